@@ -18,7 +18,7 @@ use blockdb::internals::disk::Vfs;
 use blockdb::internals::disk::pool::FilePool;
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::ledger::{
-    BodySlot, Ledger, LedgerOptions, LedgerPosition, PendingLeaf, StoredLeaf,
+    Ledger, LedgerBodySlot, LedgerOptions, LedgerPosition, PendingLeaf, StoredLeaf,
 };
 use blockdb::internals::lsm::BlockCache;
 use blockdb::internals::shard::entry::signed::TreeHead;
@@ -30,7 +30,7 @@ use blockdb::{Document, Options, Result};
 const SHARD: u32 = 0;
 
 /// A block as the forger edits it. Its header is derived from these fields.
-pub struct Block {
+pub struct EditableBlock {
     /// Its leaves without the header.
     pub leaves: Vec<StoredLeaf>,
     /// The time in the header, in microseconds since 1970.
@@ -43,9 +43,9 @@ pub struct Forger {
     pub disk: Arc<SimDisk>,
     dir: PathBuf,
     /// The id of the database, which is also the id of its system collection.
-    pub database: CollectionId,
+    pub database_id: CollectionId,
     /// The restart point that the next opening will use.
-    pub restart: RestartPoint,
+    pub restart_point: RestartPoint,
 }
 
 impl Forger {
@@ -53,18 +53,22 @@ impl Forger {
     pub fn new(disk: Arc<SimDisk>, dir: &str) -> Result<Forger> {
         let dir = PathBuf::from(dir);
         let found = RestartPoint::load(&*disk, &dir, SHARD)?;
-        let (database, restart) = found.expect("a database has a restart point");
-        Ok(Forger { disk, dir, database, restart })
+        let (database_id, restart_point) = found.expect("a database has a restart point");
+        Ok(Forger { disk, dir, database_id, restart_point })
     }
 
     /// Lets `edit` change the blocks of a collection, and then rewrites its ledger and tiles. Sequence numbers,
     /// revisions and the links between them are recomputed.
-    pub fn rewrite(&mut self, id: CollectionId, edit: impl FnOnce(&mut [Block])) -> Result<()> {
-        let mut blocks = self.blocks(id)?;
-        edit(&mut blocks);
-        blocks.retain(|block| !block.leaves.is_empty());
-        number(&mut blocks);
-        let folder = self.folder(id);
+    pub fn rewrite(
+        &mut self,
+        id: CollectionId,
+        edit: impl FnOnce(&mut [EditableBlock]),
+    ) -> Result<()> {
+        let mut read_blocks = self.blocks(id)?;
+        edit(&mut read_blocks);
+        read_blocks.retain(|block| !block.leaves.is_empty());
+        renumber_leaves(&mut read_blocks);
+        let folder = self.collection_folder(id);
         for dir in [folder.clone(), folder.join("tiles")] {
             // A short log has no tiles.
             for entry in self.disk.list(&dir).unwrap_or_default() {
@@ -73,33 +77,33 @@ impl Forger {
                 }
             }
         }
-        let ledger = self.ledger(id, LedgerPosition::default());
-        for block in &blocks {
-            let mut leaves = block.leaves.iter().map(pending);
+        let open_ledger = self.ledger(id, LedgerPosition::default());
+        for block in &read_blocks {
+            let mut leaves = block.leaves.iter().map(pending_leaf);
             let count = block.leaves.len() as u64;
-            ledger.append(ledger.seal(block.sealed_us, &mut leaves, count)?)?;
+            open_ledger.append(open_ledger.seal(block.sealed_us, &mut leaves, count)?)?;
         }
-        self.restart.collections.insert(id, ledger.sync()?);
+        self.restart_point.ledger_positions.insert(id, open_ledger.sync()?);
         Ok(())
     }
 
     /// Stores the restart point, and lets the engine rebuild everything that is derived from ledgers. This needs no
     /// key.
-    pub fn repair(&mut self, options: &Options) -> Result<()> {
-        self.store()?;
+    pub fn rebuild_derived_files(&mut self, options: &Options) -> Result<()> {
+        self.store_restart_point()?;
         options.repair(&self.dir, None)?;
         *self = Forger::new(self.disk.clone(), &self.dir.to_string_lossy())?;
         Ok(())
     }
 
     /// Stores the restart point with a valid checksum.
-    pub fn store(&self) -> Result<()> {
-        self.restart.store(&*self.disk, &self.dir, self.database, SHARD)
+    pub fn store_restart_point(&self) -> Result<()> {
+        self.restart_point.store(&*self.disk, &self.dir, self.database_id, SHARD)
     }
 
     /// Writes or removes the checkpoint of a collection.
     pub fn set_checkpoint(&self, id: CollectionId, note: Option<&str>) {
-        let path = self.folder(id).join("checkpoint");
+        let path = self.collection_folder(id).join("checkpoint");
         match note {
             Some(note) => self.disk.write_file(path, note),
             // The file may be missing already.
@@ -108,82 +112,92 @@ impl Forger {
     }
 
     /// Returns the current size and root of a collection's log.
-    pub fn head(&self, id: CollectionId) -> Result<TreeHead> {
-        let tiles = self.ledger(id, self.restart.collections[&id]).tiles();
+    pub fn tree_head(&self, id: CollectionId) -> Result<TreeHead> {
+        let tiles = self.ledger(id, self.restart_point.ledger_positions[&id]).tiles();
         Ok(TreeHead { size: tiles.size(), root: root_at(&tiles, tiles.size())? })
     }
 
-    /// Installs the attacker's own keys in the key folder and in the records of the system collection. With `instead`
+    /// Installs the attacker's own keys in the key folder and in the records of the system collection. With `should_replace`
     /// they replace the genuine pair. Otherwise they are a second pair that claims to follow it.
-    pub fn bring_keys(&mut self, instead: bool) -> Result<()> {
+    pub fn install_own_keys(&mut self, should_replace: bool) -> Result<()> {
         let folder = self.dir.join("global_metadata").join("keys");
         let disk = self.disk.clone();
-        let number = if instead { 1 } else { 2 };
-        let record = |genuine: &StoredLeaf| {
-            let BodySlot::Live { salt, body } = &genuine.slot else { panic!("nobody erased it") };
+        let key_pair_number = if should_replace { 1 } else { 2 };
+        let forge_key_record = |genuine: &StoredLeaf| {
+            // A live body has not been erased.
+            let LedgerBodySlot::Live { salt, body } = &genuine.body_slot else {
+                panic!("nobody erased it")
+            };
             let mut object = Document::from_canonical(body.clone())?.to_object();
-            let mut own = Vec::new();
+            let mut forged_keys = Vec::new();
             for (field, kind) in [("log", KeyKind::Log), ("cose", KeyKind::Cose)] {
-                let Some(Value::String(line)) = object.get(field) else {
+                let Some(Value::String(verifier_key_text)) = object.get(field) else {
                     panic!("a pair has both")
                 };
-                let key = SigningKey::from_seed(VerifierKey::parse(line)?.name(), kind, &[66; 32])?;
+                let key = SigningKey::from_seed(
+                    VerifierKey::parse(verifier_key_text)?.name(),
+                    kind,
+                    &[66; 32],
+                )?;
                 object.insert(field, key.verifier().to_string());
-                let file = folder.join(format!("{field}-{number}.key"));
+                let file = folder.join(format!("{field}-{key_pair_number}.key"));
                 disk.write_file(file, format!("{}\n", *key.to_text()));
-                own.push(key);
+                forged_keys.push(key);
             }
-            if !instead {
-                let name = own[0].name();
-                let log = own[0].verifier();
-                let cose = own[1].verifier();
-                let since = object.get("created_at").expect("a pair has its time").clone();
-                let Value::Timestamp(time) = &since else { panic!("it is a time") };
-                let text = format!("blockdb/rotation@1\n{name}\n2\n{time}\n{log}\n{cose}\n");
+            if !should_replace {
+                let name = forged_keys[0].name();
+                let log_verifier_key = forged_keys[0].verifier();
+                let cose_verifier_key = forged_keys[1].verifier();
+                let created_at = object.get("created_at").expect("a pair has its time").clone();
+                let Value::Timestamp(time) = &created_at else { panic!("it is a time") };
+                let text = format!(
+                    "blockdb/rotation@1\n{name}\n2\n{time}\n{log_verifier_key}\n{cose_verifier_key}\n"
+                );
                 object.insert("number", 2i64);
-                object.insert("overlap_until", since);
-                object.insert("rotation", sign_statement(&text, &[&own[0]])?.to_string());
+                object.insert("overlap_until", created_at);
+                object.insert("rotation", sign_statement(&text, &[&forged_keys[0]])?.to_string());
             }
             let body = Document::from_value(&object)?.into_bytes();
-            let key = genuine.key.as_ref().map(|_| format!("signing/{number}").into());
-            let slot = BodySlot::Live { salt: *salt, body };
-            Ok::<_, blockdb::Error>(StoredLeaf { key, slot, ..genuine.clone() })
+            let key = genuine.key.as_ref().map(|_| format!("signing/{key_pair_number}").into());
+            let body_slot = LedgerBodySlot::Live { salt: *salt, body };
+            Ok::<_, blockdb::Error>(StoredLeaf { key, body_slot, ..genuine.clone() })
         };
-        let mut made = Ok(());
-        self.rewrite(self.database, |blocks| {
+        let mut result = Ok(());
+        self.rewrite(self.database_id, |blocks| {
             let leaves = blocks.iter_mut().map(|block| &mut block.leaves);
             for leaves in leaves {
-                let is_pair = |leaf: &StoredLeaf| leaf.key.as_deref() == Some(b"signing/1");
-                let Some(place) = leaves.iter().position(is_pair) else { continue };
-                match record(&leaves[place]) {
-                    Ok(leaf) if instead => leaves[place] = leaf,
-                    Ok(leaf) => leaves.insert(place + 1, leaf),
-                    Err(error) => made = Err(error),
+                let is_first_key_pair =
+                    |leaf: &StoredLeaf| leaf.key.as_deref() == Some(b"signing/1");
+                let Some(index) = leaves.iter().position(is_first_key_pair) else { continue };
+                match forge_key_record(&leaves[index]) {
+                    Ok(leaf) if should_replace => leaves[index] = leaf,
+                    Ok(leaf) => leaves.insert(index + 1, leaf),
+                    Err(error) => result = Err(error),
                 }
             }
         })?;
-        made
+        result
     }
 
-    fn folder(&self, id: CollectionId) -> PathBuf {
-        self.dir.join("collections").join(id.folder())
+    fn collection_folder(&self, id: CollectionId) -> PathBuf {
+        self.dir.join("collections").join(id.folder_name())
     }
 
     fn ledger(&self, id: CollectionId, end: LedgerPosition) -> Ledger {
         let pool = Arc::new(FilePool::new(self.disk.clone(), 16));
         let cache = Arc::new(BlockCache::new(1 << 20));
-        Ledger::open(pool, cache, self.folder(id), id.0, LedgerOptions::default(), end)
+        Ledger::open(pool, cache, self.collection_folder(id), id.0, LedgerOptions::default(), end)
     }
 
-    fn blocks(&self, id: CollectionId) -> Result<Vec<Block>> {
+    fn blocks(&self, id: CollectionId) -> Result<Vec<EditableBlock>> {
         let mut blocks = Vec::new();
         let mut leaves = Vec::new();
-        for leaf in self.ledger(id, self.restart.collections[&id]).iter(0, true) {
+        for leaf in self.ledger(id, self.restart_point.ledger_positions[&id]).iter(0, true) {
             let leaf = leaf?;
-            match &leaf.slot {
-                BodySlot::Header(header) => {
+            match &leaf.body_slot {
+                LedgerBodySlot::Header(header) => {
                     let sealed_us = header.timestamp;
-                    blocks.push(Block { leaves: std::mem::take(&mut leaves), sealed_us });
+                    blocks.push(EditableBlock { leaves: std::mem::take(&mut leaves), sealed_us });
                 }
                 _ => leaves.push(leaf),
             }
@@ -193,18 +207,18 @@ impl Forger {
 }
 
 /// Numbers leaves and revisions as the engine does.
-fn number(blocks: &mut [Block]) {
-    let mut newest: HashMap<Vec<u8>, (u64, u64)> = HashMap::new();
+fn renumber_leaves(blocks: &mut [EditableBlock]) {
+    let mut newest_revision_and_seq: HashMap<Vec<u8>, (u64, u64)> = HashMap::new();
     let mut seq = 0;
     for block in blocks {
         for leaf in &mut block.leaves {
             leaf.seq = seq;
             seq += 1;
             if let (LeafKind::Record, Some(key)) = (leaf.kind, &leaf.key) {
-                let before = newest.get(&**key).copied();
-                let revision = before.map_or(1, |(revision, _)| revision + 1);
-                (leaf.revision, leaf.prev_seq) = (Some(revision), before.map(|(_, seq)| seq));
-                newest.insert(key.to_vec(), (revision, leaf.seq));
+                let previous = newest_revision_and_seq.get(&**key).copied();
+                let revision = previous.map_or(1, |(revision, _)| revision + 1);
+                (leaf.revision, leaf.prev_seq) = (Some(revision), previous.map(|(_, seq)| seq));
+                newest_revision_and_seq.insert(key.to_vec(), (revision, leaf.seq));
             }
         }
         // The block header is a leaf too.
@@ -212,15 +226,17 @@ fn number(blocks: &mut [Block]) {
     }
 }
 
-fn pending(leaf: &StoredLeaf) -> PendingLeaf<'_> {
-    let BodySlot::Live { salt, body } = &leaf.slot else { panic!("leaf {} has no body", leaf.seq) };
+fn pending_leaf(leaf: &StoredLeaf) -> PendingLeaf<'_> {
+    let LedgerBodySlot::Live { salt, body } = &leaf.body_slot else {
+        panic!("leaf {} has no body", leaf.seq)
+    };
     PendingLeaf {
         kind: leaf.kind,
         key: leaf.key.as_deref(),
         revision: leaf.revision,
         prev_seq: leaf.prev_seq,
         time_us: leaf.time_us,
-        schema: leaf.schema,
+        schema_version: leaf.schema_version,
         txn: leaf.txn.as_deref(),
         actor: leaf.actor.as_deref(),
         salt: *salt,

@@ -29,7 +29,7 @@
 //! | `columns` | A count from columns leaves out replaced and erased records, and no column file keeps an erased value. |
 //! | `queries` | Generated queries give the same results as SQLite. |
 //! | `indexes` | Indexes and schemas are created and removed atomically, even if a crash interrupts the operation. |
-//! | `places` | A position in one log is rejected by every other log, also after a restore. Reading continues after the record it names. |
+//! | `log_positions` | A position in one log is rejected by every other log, also after a restore. Reading continues after the record it names. |
 //! | `backup` | A backup holds one consistent state of a database in use. A restored database has the same records and proofs, even if a crash interrupts the backup or the restore. |
 //! | `archive` | A collection with archived segments answers as a local one does, after a crash at any step and an outage from any request on. A changed, swapped or missing object is named. Erasures reach all objects, and a restored database shares none with its original. |
 //! | `transactions` | A transaction sees its own writes, is applied completely or not at all, and leaves no lock. |
@@ -52,7 +52,9 @@
 //! `core/bugs.txt`, and each defect must make its suite fail.
 
 pub mod auditor;
+// Checks the database's proofs with third-party implementations.
 pub mod foreign;
+// An attacker who rewrites a closed database without its keys.
 pub mod forger;
 pub mod history;
 pub mod packages;
@@ -63,13 +65,13 @@ pub mod vectors;
 /// Returns true in a debug build, which is too slow for the counts of CI. The profile `suites` also enables assertions,
 /// so `cfg!(debug_assertions)` cannot distinguish the two; the name of the build folder does.
 pub fn is_debug_build() -> bool {
-    let own = std::env::current_exe().unwrap_or_default();
-    own.ancestors().nth(2).is_some_and(|profile| profile.ends_with("debug"))
+    let executable = std::env::current_exe().unwrap_or_default();
+    executable.ancestors().nth(2).is_some_and(|profile| profile.ends_with("debug"))
 }
 
 /// The name of the running test program, as `cargo test --test` expects it. Cargo appends a hash to the name of the file.
-pub fn program() -> String {
-    let own = std::env::current_exe().unwrap_or_default();
-    let file = own.file_name().unwrap_or_default().to_string_lossy();
+pub fn test_program_name() -> String {
+    let executable = std::env::current_exe().unwrap_or_default();
+    let file = executable.file_name().unwrap_or_default().to_string_lossy();
     file.split('-').next().unwrap_or_default().to_owned()
 }

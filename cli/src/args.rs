@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use blockdb::LogBound;
 #[cfg(feature = "server")]
 use blockdb::Reads;
-use blockdb::hosting::collections::is_reserved;
+use blockdb::hosting::collections::is_reserved_name;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -30,10 +30,10 @@ type Reads = String;
 pub const DB_DEFAULT: &str = "./blockdb-data";
 
 /// Help heading of options for remote servers.
-const SERVER_HEADING: &str = "Options for servers";
+const SERVER_OPTIONS_HEADING: &str = "Options for servers";
 
 /// Help heading of options that store signing keys outside the database. Most users do not need them.
-const KEY_HEADING: &str = "Options for signing keys outside of the database";
+const KEY_OPTIONS_HEADING: &str = "Options for signing keys outside of the database";
 
 /// BlockDB, the append-only document database that can prove what it stores
 #[derive(Parser, Debug)]
@@ -59,7 +59,7 @@ pub struct Cli {
     /// Whether neither `--db` nor `BLOCKDB_DB` names the database
     #[arg(skip)]
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
-    pub has_default_db: bool,
+    pub uses_default_db_path: bool,
 
     /// Whether the command line has `--db`
     #[arg(skip)]
@@ -94,33 +94,33 @@ pub struct Cli {
     pub wait: Option<u32>,
 
     /// File that contains the access token for the server. The default is the token in BLOCKDB_TOKEN
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_HEADING)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_OPTIONS_HEADING)]
     pub token_file: Option<PathBuf>,
 
     /// File with the CA certificate of the server. The default is the file in BLOCKDB_CA
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_HEADING)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_OPTIONS_HEADING)]
     pub ca: Option<PathBuf>,
 
     /// Consistency of reads from a cluster: linearizable, session, local, or a maximum staleness such as 5s. With
     /// this option, all nodes listed in --db serve reads
-    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVER_HEADING)]
+    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVER_OPTIONS_HEADING)]
     #[cfg_attr(feature = "server", arg(value_parser = option_parser(str::parse::<Reads>)))]
     pub reads: Option<Reads>,
 
     /// File with the key that signs checkpoints, if the key is stored outside the database. If the file is missing
     /// when a database is created, the key is created there
     #[arg(long, global = true, env = "BLOCKDB_SIGNING_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEY_HEADING)]
+    #[arg(value_name = "FILE", help_heading = KEY_OPTIONS_HEADING)]
     pub signing_key: Option<PathBuf>,
 
     /// File with the key that signs COSE receipts. Requires --signing-key
     #[arg(long, global = true, env = "BLOCKDB_COSE_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEY_HEADING)]
+    #[arg(value_name = "FILE", help_heading = KEY_OPTIONS_HEADING)]
     pub cose_key: Option<PathBuf>,
 
     /// External program that holds the signing keys; see blockdb help key
     #[arg(long, global = true, env = "BLOCKDB_SIGNING_COMMAND", hide_env_values = true)]
-    #[arg(value_name = "CMD", help_heading = KEY_HEADING)]
+    #[arg(value_name = "CMD", help_heading = KEY_OPTIONS_HEADING)]
     pub signing_command: Option<String>,
 
     /// The command to run
@@ -130,39 +130,39 @@ pub struct Cli {
 
 impl Cli {
     /// The definition of the command line, with the layout of its help.
-    pub fn definition() -> clap::Command {
+    pub fn command_with_help_layout() -> clap::Command {
         help::for_terminal(Cli::command())
     }
 
     /// Parses the arguments of this process.
     pub fn from_arguments() -> Result<Cli, clap::Error> {
-        let mut definition = without_empty_variables(Cli::definition());
+        let mut definition = without_empty_env_vars(Cli::command_with_help_layout());
         let mut matches = definition.try_get_matches_from_mut(std::env::args_os())?;
         if matches.subcommand_name() == Some(help::OPTIONS_TOPIC) {
             // The topic has nothing to run. clap returns its help as an error.
             definition.try_get_matches_from_mut(["blockdb", "help", help::OPTIONS_TOPIC])?;
         }
-        let source = matches.value_source("db");
+        let db_option_source = matches.value_source("db");
         let names_reserved = matches.subcommand().is_some_and(|(_, arguments)| {
             let name = |id| arguments.try_get_one::<String>(id).ok().flatten();
-            ["name", "prefix"].into_iter().filter_map(name).any(|name| is_reserved(name))
+            ["name", "prefix"].into_iter().filter_map(name).any(|name| is_reserved_name(name))
         });
         let cli = Cli::from_arg_matches_mut(&mut matches);
         let cli = cli.map_err(|error| error.format(&mut definition))?;
-        let program = match source {
+        let program = match db_option_source {
             Some(ValueSource::CommandLine) => {
                 format!("blockdb --db {}", shell_quote(&cli.db.to_string_lossy()))
             }
             _ => "blockdb".to_owned(),
         };
-        let has_default_db = source == Some(ValueSource::DefaultValue);
-        let has_db_argument = source == Some(ValueSource::CommandLine);
-        Ok(Cli { has_default_db, has_db_argument, program, names_reserved, ..cli })
+        let uses_default_db_path = db_option_source == Some(ValueSource::DefaultValue);
+        let has_db_argument = db_option_source == Some(ValueSource::CommandLine);
+        Ok(Cli { uses_default_db_path, has_db_argument, program, names_reserved, ..cli })
     }
 }
 
 /// Treats an empty environment variable like a missing one. Docker Compose passes variables without a value in this way.
-fn without_empty_variables(command: clap::Command) -> clap::Command {
+fn without_empty_env_vars(command: clap::Command) -> clap::Command {
     let is_empty = |option: &Arg| {
         option.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty())
     };
@@ -170,17 +170,17 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
         true => option.env(None::<&'static str>),
         false => option,
     });
-    command.mut_subcommands(without_empty_variables)
+    command.mut_subcommands(without_empty_env_vars)
 }
 
 /// Rejoins the field paths of a list that was split at every comma. A comma after a backslash is a part of a name.
-pub fn field_list(pieces: &[String]) -> Vec<String> {
+pub fn rejoin_field_paths(parts: &[String]) -> Vec<String> {
     let ends_in_escape = |path: &str| (path.len() - path.trim_end_matches('\\').len()) % 2 == 1;
     let mut paths: Vec<String> = Vec::new();
-    for piece in pieces {
+    for part in parts {
         match paths.last_mut() {
-            Some(path) if ends_in_escape(path) => path.extend([",", piece.as_str()]),
-            _ => paths.push(piece.clone()),
+            Some(path) if ends_in_escape(path) => path.extend([",", part.as_str()]),
+            _ => paths.push(part.clone()),
         }
     }
     paths
@@ -225,6 +225,7 @@ pub struct AsOfArgs {
 impl AsOfArgs {
     /// Parses the time.
     pub fn to_bound(&self) -> blockdb::Result<LogBound> {
+        // `moment` takes the time or the sequence number. Without both, the bound is the present.
         LogBound::moment(self.as_of.as_deref(), self.as_of_seq)
     }
 }
@@ -243,149 +244,149 @@ change. It needs no database and removes its temporary files.
 
 With --ui, it shows the console on a month of made-up audit events, with one incident to find.
 To keep this database, name a new folder with --db.")]
-    Demo(crate::commands::tools::demo::Demo),
+    Demo(crate::commands::tools::demo::DemoCommand),
     /// Create a collection, and the database if it does not exist
-    Create(create::Create),
+    Create(create::CreateCommand),
     /// Change the settings of a collection
-    Configure(configure::Configure),
+    Configure(configure::ConfigureCommand),
     /// List the collections
-    Collections(collections::Collections),
+    Collections(collections::CollectionsCommand),
     /// Show the identity, settings and size of a collection
-    Describe(describe::Describe),
+    Describe(describe::DescribeCommand),
     /// Drop a collection, and release its name
-    Drop(drop::Drop),
+    Drop(drop::DropCommand),
     /// Erase documents for ever, by key or by person
-    Erase(erase::Erase),
+    Erase(erase::EraseCommand),
     /// List what was erased, so that a restore can erase it again
-    Erasures(erasures::Erasures),
+    Erasures(erasures::ErasuresCommand),
     /// Set legal holds, and see how many records expire soon
-    Hold(hold::Hold),
+    Hold(hold::HoldCommand),
     /// Confirm the clock, and erase expired records now
-    Expire(expire::Expire),
+    Expire(expire::ExpireCommand),
     /// Insert one document under a new key
-    Insert(write::Insert),
+    Insert(write::InsertCommand),
     /// Append a revision of a key, or insert the key if it is new
-    Put(write::Put),
+    Put(write::PutCommand),
     /// Import JSON, CSV and the exports of other databases
-    Import(import::Import),
+    Import(import::ImportCommand),
     /// Export records as JSON lines, CSV or Parquet
-    Export(export::Export),
+    Export(export::ExportCommand),
     /// Store every change of PostgreSQL tables as a revision
     #[cfg(feature = "server")]
-    Follow(crate::commands::records::follow::Follow),
+    Follow(crate::commands::records::follow::FollowCommand),
     /// List the rows of PostgreSQL that differ from their history
     #[cfg(feature = "server")]
-    Compare(crate::commands::records::follow::Compare),
+    Compare(crate::commands::records::follow::CompareCommand),
     /// Show a record by its key
-    Get(read::Get),
+    Get(read::GetCommand),
     /// Show who wrote which revisions, and when
-    History(read::History),
+    History(read::HistoryCommand),
     /// Show which fields changed between two revisions or moments
-    Diff(diff::Diff),
+    Diff(diff::DiffCommand),
     /// Show the spans and logs of an OpenTelemetry trace
     #[cfg(feature = "server")]
-    Trace(crate::commands::records::trace::Trace),
+    Trace(crate::commands::records::trace::TraceCommand),
     /// Show records in key order
-    Scan(read::Scan),
+    Scan(read::ScanCommand),
     /// Show the records that match a filter
-    Find(find::Find),
+    Find(find::FindCommand),
     /// Show the records that contain some words
-    Search(search::Search),
+    Search(search::SearchCommand),
     /// Count all records, or those that match a filter
-    Count(find::Count),
+    Count(find::CountCommand),
     /// Show counts, sums and other values for groups of records
-    Aggregate(aggregate::Aggregate),
+    Aggregate(aggregate::AggregateCommand),
     /// Show the hours with unusually many or few records
     #[cfg(feature = "server")]
-    Unusual(crate::commands::records::unusual::Unusual),
+    Unusual(crate::commands::records::unusual::UnusualCommand),
     /// Run SQL, or serve the PostgreSQL protocol (needs blockdb-sql)
-    Sql(sql::Sql),
+    Sql(sql::SqlCommand),
     /// Print records as they are committed
-    Watch(watch::Watch),
+    Watch(watch::WatchCommand),
     /// Set or show the JSON Schema that documents must match
     Schema(schema::SchemaCommand),
     /// Run a list of operations as one atomic transaction
-    Txn(txn::Txn),
+    Txn(txn::TxnCommand),
     /// Create, drop or list secondary indexes
-    Index(index::Index),
+    Index(index::IndexCommand),
     /// Seal pending records into a block now
-    Seal(seal::Seal),
+    Seal(seal::SealCommand),
     /// Print a signed checkpoint: the size and root hash of a log
-    Checkpoint(checkpoint::Checkpoint),
+    Checkpoint(checkpoint::CheckpointCommand),
     /// Write a receipt, which proves that a record is in the log
-    Prove(prove::Prove),
+    Prove(prove::ProveCommand),
     /// Prove a period or the result of a query, in one file
     #[cfg(feature = "server")]
-    Evidence(crate::commands::proofs::evidence::Evidence),
+    Evidence(crate::commands::proofs::evidence::EvidenceCommand),
     /// Check a receipt or evidence offline, with only the verifier key
-    Check(check::Check),
+    Check(check::CheckCommand),
     /// Show a receipt, or split it into files for third-party tools
-    Receipt(receipt::Receipt),
+    Receipt(receipt::ReceiptCommand),
     /// Print the public keys that auditors need
-    VerifierKey(verifier_key::VerifierKey),
+    VerifierKey(verifier_key::VerifierKeyCommand),
     /// List, rotate or revoke signing keys; rotate the master key
-    Key(key::Key),
+    Key(key::KeyCommand),
     /// Encrypt the files of the database
-    Encrypt(encrypt::Encrypt),
+    Encrypt(encrypt::EncryptCommand),
     /// Create, list or revoke access tokens
-    Token(access::Token),
+    Token(access::TokenCommand),
     /// List, define or remove roles for tokens
-    Role(access::Role),
+    Role(access::RoleCommand),
     /// Manage tenants, which have their own collections and limits
-    Tenant(access::Tenant),
+    Tenant(access::TenantCommand),
     /// Create TLS certificates for servers, nodes and clients
     #[cfg(feature = "server")]
-    Certs(crate::commands::protection::certs::Certs),
+    Certs(crate::commands::protection::certs::CertsCommand),
     /// Export a log to a folder for transparency-log tools
-    ExportTlog(export_tlog::ExportTlog),
+    ExportTlog(export_tlog::ExportTlogCommand),
     /// Set up the folder in which an auditor's commands remember
     #[cfg(feature = "server")]
-    Auditor(crate::commands::proofs::auditor::Auditor),
+    Auditor(crate::commands::proofs::auditor::AuditorCommand),
     /// Check all data against its hashes and signatures
-    Verify(verify::Verify),
+    Verify(verify::VerifyCommand),
     /// Rebuild tables, indexes and tiles from the ledger
-    Repair(repair::Repair),
+    Repair(repair::RepairCommand),
     /// Back up the database; later backups copy only new data
-    Backup(backup::Backup),
+    Backup(backup::BackupCommand),
     /// Create a database from a backup in a folder or bucket
-    Restore(restore::Restore),
+    Restore(restore::RestoreCommand),
     /// Move old segments to a bucket or a folder, or bring them back
     #[cfg(feature = "server")]
-    Archive(crate::commands::tools::archive::Archive),
+    Archive(crate::commands::tools::archive::ArchiveCommand),
     /// Show statistics of the database or of a collection
-    Stats(stats::Stats),
+    Stats(stats::StatsCommand),
     /// Show live statistics of the database in the terminal
-    Top(top::Top),
+    Top(top::TopCommand),
     /// Measure the speed of BlockDB on this machine
-    Bench(bench::Bench),
+    Bench(bench::BenchCommand),
     /// Set up a server with TLS, tokens, encryption and backups
     #[cfg(feature = "server")]
-    Init(crate::commands::servers::init::Init),
+    Init(crate::commands::servers::init::InitCommand),
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
-    Serve(crate::commands::servers::serve::Serve),
+    Serve(crate::commands::servers::serve::ServeCommand),
     /// Open the console in a browser
     #[cfg(feature = "server")]
-    Ui(crate::commands::servers::ui::Ui),
+    Ui(crate::commands::servers::ui::UiCommand),
     /// Ask a server whether it is ready
     #[cfg(feature = "server")]
-    Health(crate::commands::servers::health::Health),
+    Health(crate::commands::servers::health::HealthCommand),
     /// Create and administer a cluster
     #[cfg(feature = "server")]
-    Cluster(crate::commands::servers::cluster::Cluster),
+    Cluster(crate::commands::servers::cluster::ClusterCommand),
     /// Run a cluster on this machine for tests and development
     #[cfg(feature = "server")]
-    Dev(crate::commands::servers::dev::Dev),
+    Dev(crate::commands::servers::dev::DevCommand),
     /// Run a witness, or ask witnesses to cosign checkpoints
     #[cfg(feature = "server")]
-    Witness(crate::commands::proofs::witness::Witness),
+    Witness(crate::commands::proofs::witness::WitnessCommand),
     /// Verify a server from another machine, and raise alarms
     #[cfg(feature = "server")]
-    Monitor(crate::commands::proofs::monitor::Monitor),
+    Monitor(crate::commands::proofs::monitor::MonitorCommand),
     /// Print a completion script for a shell
-    Completions(manual::Completions),
+    Completions(manual::CompletionsCommand),
     /// Print a manual page
-    Man(manual::Man),
+    Man(manual::ManCommand),
 }
 
 #[cfg(test)]
@@ -405,12 +406,12 @@ mod tests {
 
     #[test]
     fn the_arguments_of_the_command_line_are_consistent() {
-        Cli::definition().debug_assert();
+        Cli::command_with_help_layout().debug_assert();
     }
 
     #[test]
     fn every_command_that_an_operation_names_exists() {
-        let commands = Cli::definition();
+        let commands = Cli::command_with_help_layout();
         for operation in blockdb::api::catalogue::OPERATIONS {
             let exists = operation.command.map(|name| commands.find_subcommand(name).is_some());
             assert_ne!(exists, Some(false), "{operation:?}");

@@ -12,7 +12,7 @@ use clap::error::ErrorKind as UsageKind;
 use serde_json::{Map, Value, json};
 
 use crate::args::{Cli, Command};
-use crate::output::{OutputFormat, printable};
+use crate::output::{OutputFormat, escape_control_chars};
 
 /// The reason why a command failed.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub enum CommandFailure {
 }
 
 /// The result of a command.
-pub type Outcome<T = ()> = Result<T, CommandFailure>;
+pub type CommandResult<T = ()> = Result<T, CommandFailure>;
 
 impl From<Error> for CommandFailure {
     fn from(error: Error) -> Self {
@@ -51,12 +51,12 @@ impl CommandFailure {
     }
 }
 
-impl From<steps::Failure> for CommandFailure {
-    fn from(failure: steps::Failure) -> Self {
+impl From<steps::TransferError> for CommandFailure {
+    fn from(failure: steps::TransferError) -> Self {
         match failure {
-            steps::Failure::Error(error) => CommandFailure::Error(error),
-            steps::Failure::Output(error) => CommandFailure::Output(error),
-            steps::Failure::Rejected => CommandFailure::RejectedLines,
+            steps::TransferError::Error(error) => CommandFailure::Error(error),
+            steps::TransferError::Output(error) => CommandFailure::Output(error),
+            steps::TransferError::AllFilesRejected => CommandFailure::RejectedLines,
         }
     }
 }
@@ -68,9 +68,9 @@ impl From<std::io::Error> for CommandFailure {
 }
 
 /// Reports the outcome of a command and returns its exit status.
-pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
+pub fn report_outcome(outcome: CommandResult, cli: &Cli) -> ExitCode {
     let format = cli.output;
-    let advice = |error: &Error| advice(error, cli);
+    let advice = |error: &Error| advice_for_error(error, cli);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader has closed the pipe, because it needs no more output.
@@ -97,22 +97,26 @@ pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
 
 /// Reports an error in the command line, or prints the requested help.
 pub fn report_usage(error: &clap::Error) -> ExitCode {
-    let words = || std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let is_json = asks_for_json(words());
+    let arguments = || std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let is_json = asks_for_json(arguments());
     if error.kind() == UsageKind::InvalidUtf8 {
         let format = if is_json { OutputFormat::Json } else { OutputFormat::Table };
-        return report_error(&not_utf8(std::env::args_os(), std::env::vars_os()), None, format);
+        return report_error(
+            &not_utf8_error(std::env::args_os(), std::env::vars_os()),
+            None,
+            format,
+        );
     }
     let is_help = matches!(error.kind(), UsageKind::DisplayHelp | UsageKind::DisplayVersion);
     let rendered = error.render().to_string();
-    let text = without_passwords(&rendered, words());
+    let text = redact_passwords(&rendered, arguments());
     if is_help || !is_json {
         // Help is written to stdout and errors to stderr. A closed pipe is not reported.
         let _ = match is_help || text == rendered {
             true => error.print(),
             false => write!(std::io::stderr(), "{text}"),
         };
-        if let Some(tip) = tip(error.kind(), words()) {
+        if let Some(tip) = usage_tip(error.kind(), arguments()) {
             let _ = writeln!(std::io::stderr(), "\n  {tip}");
         }
         return ExitCode::from(if is_help { 0 } else { Code::InvalidArgument.exit_status() });
@@ -122,12 +126,12 @@ pub fn report_usage(error: &clap::Error) -> ExitCode {
 }
 
 /// The parser quotes the arguments that it refuses. Those that can contain a password are replaced.
-fn without_passwords(text: &str, words: impl Iterator<Item = String>) -> String {
+fn redact_passwords(text: &str, arguments: impl Iterator<Item = String>) -> String {
     let may_have_password = |word: &&str| {
-        let user = word.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
-        user.is_some_and(|(user, _)| user.contains(':')) || word.contains("password=")
+        let userinfo_and_host = word.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+        userinfo_and_host.is_some_and(|(user, _)| user.contains(':')) || word.contains("password=")
     };
-    words.fold(text.to_owned(), |text, word| {
+    arguments.fold(text.to_owned(), |text, word| {
         let value = word.strip_prefix("--").and_then(|option| option.split_once('='));
         let secret = Some(value.map_or(&*word, |(_, value)| value)).filter(may_have_password);
         secret.map_or_else(
@@ -140,14 +144,14 @@ fn without_passwords(text: &str, words: impl Iterator<Item = String>) -> String 
 /// The error for an argument or an environment variable that is not valid UTF-8. Such text usually comes from a file
 /// or terminal with another encoding. The parser does not name the argument that it refused. Paths are accepted in any
 /// encoding, so all candidates are named.
-fn not_utf8(
+fn not_utf8_error(
     words: impl Iterator<Item = OsString>,
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Error {
     let is_not_utf8 = |text: &OsString| text.to_str().is_none();
     let quoted = |text: OsString| format!("{:?}", text.to_string_lossy());
     let words: Vec<String> = words.skip(1).filter(is_not_utf8).map(quoted).collect();
-    let what = match &words[..] {
+    let problem = match &words[..] {
         [] => {
             let invalid_variables = variables.filter(|(name, value)| {
                 name.to_string_lossy().starts_with("BLOCKDB_") && is_not_utf8(value)
@@ -162,12 +166,14 @@ fn not_utf8(
             words.join(", ")
         ),
     };
-    Error::invalid(format!("{what}; save its source file as UTF-8, or set the terminal to UTF-8"))
+    Error::invalid(format!(
+        "{problem}; save its source file as UTF-8, or set the terminal to UTF-8"
+    ))
 }
 
 /// Advice for mistakes of new users, about which the parser knows nothing: JSON without quotes, which the shell splits
 /// at spaces, and the commands of other programs for deleting and listing.
-fn tip(kind: UsageKind, words: impl Iterator<Item = String>) -> Option<&'static str> {
+fn usage_tip(kind: UsageKind, words: impl Iterator<Item = String>) -> Option<&'static str> {
     let mut words = words.skip(1);
     match kind {
         UsageKind::UnknownArgument => {
@@ -217,19 +223,22 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
         stderr,
         "error: {}: {}",
         error.code().as_str(),
-        printable(&error.detail_with_place())
+        escape_control_chars(&error.detail_with_place())
     )?;
     for Violation { path, rule, found } in error.errors() {
-        let what = format!("{rule}, found {found}");
+        let violation_text = format!("{rule}, found {found}");
         // The message of a wrong filter already contains its first faults, and that of a unique value its index.
-        if error.shows(&what) || (rule == "unique" && error.shows(&format!("index {found:?}"))) {
+        // `shows` tells whether the message of the error already contains a text.
+        if error.shows(&violation_text)
+            || (rule == "unique" && error.shows(&format!("index {found:?}")))
+        {
             continue;
         }
         let location = match path.is_empty() {
             true => "at the top level".to_owned(),
             false => format!("field {path}"),
         };
-        writeln!(stderr, "  {}", printable(&format!("{location}: {what}")))?;
+        writeln!(stderr, "  {}", escape_control_chars(&format!("{location}: {violation_text}")))?;
     }
     if let Some(advice) = advice { writeln!(stderr, "  {advice}") } else { Ok(()) }
 }
@@ -245,33 +254,33 @@ fn to_json(error: &Error) -> Value {
         let errors = error
             .errors()
             .iter()
-            .map(|each| json!({ "path": each.path, "rule": each.rule, "found": each.found }));
+            .map(|violation| json!({ "path": violation.path, "rule": violation.rule, "found": violation.found }));
         object.insert("errors".to_owned(), errors.collect());
     }
     Value::Object(object)
 }
 
 /// Advice that names commands, which the engine's own messages cannot do. They begin like the user's own command.
-fn advice(error: &Error, cli: &Cli) -> Option<String> {
-    let program = &cli.program;
+fn advice_for_error(error: &Error, cli: &Cli) -> Option<String> {
+    let command_prefix = &cli.program;
     let text = match error.code() {
         Code::CollectionNotFound => {
             format!(
-                "{program} collections lists all collections; {program} create NAME creates one"
+                "{command_prefix} collections lists all collections; {command_prefix} create NAME creates one"
             )
         }
         Code::DuplicateKey if error.reason() == Some(Reason::UniqueValue) => {
-            format!("{program} index list NAME shows the indexes of a collection")
+            format!("{command_prefix} index list NAME shows the indexes of a collection")
         }
         Code::DuplicateKey => format!(
-            "records are never overwritten; {program} put appends a revision if the collection has revisions"
+            "records are never overwritten; {command_prefix} put appends a revision if the collection has revisions"
         ),
         Code::Locked => {
             "wait for that process or stop it; commands that only read still work".to_owned()
         }
         Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Verify(_)) => {
             format!(
-                "{program} repair rebuilds damaged tables, indexes and columns, and corrects single wrong bytes in records; if it reports lost records, restore them from a copy that you trust"
+                "{command_prefix} repair rebuilds damaged tables, indexes and columns, and corrects single wrong bytes in records; if it reports lost records, restore them from a copy that you trust"
             )
         }
         Code::Corrupt | Code::IntegrityViolation if matches!(cli.command, Command::Restore(_)) => {
@@ -280,7 +289,7 @@ fn advice(error: &Error, cli: &Cli) -> Option<String> {
                 .to_owned()
         }
         Code::Corrupt | Code::IntegrityViolation => {
-            format!("{program} verify lists all faults, and says what helps")
+            format!("{command_prefix} verify lists all faults, and says what helps")
         }
         Code::NotLeader if cli.url().is_none() => {
             "this is the folder of a node; connect to a running one with --db http://NODE"

@@ -1,6 +1,6 @@
 //! Access to the user's files: receipts and certificates. The demonstration also uses it to change
 //! one byte of a ledger. No other module of this crate opens files; the engine alone manages database files.
-//! [`check_output`] refuses to write among them.
+//! [`check_output_path`] refuses to write among them.
 #![allow(
     clippy::disallowed_methods,
     reason = "the engine's file-system trait is only for database files"
@@ -10,16 +10,16 @@ use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReaders, FileReplacement, RealVfs};
+use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs};
 use blockdb::{Error, Result};
-use blockdb_transfer::files::{check_output, open, write_with};
+use blockdb_transfer::files::{check_output_path, open, replace_file_with};
 
 /// Maximum length read from a text file. Tokens, certificates and keys have only a few kilobytes.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
-/// Writes a file with [`write_with`], so an existing one keeps its content if this fails.
+/// Writes a file with [`replace_file_with`], so an existing one keeps its content if this fails.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    write_with(path, |file| {
+    replace_file_with(path, |file| {
         file.write_all(bytes).map_err(|error| Error::storage("write", path, error))
     })
 }
@@ -27,7 +27,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
 /// Writes files into a folder, which is created if it is missing. If any of the files exists already, nothing is
 /// written.
 pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {
-    files.iter().try_for_each(|(name, _)| check_output(&dir.join(name)))?;
+    files.iter().try_for_each(|(name, _)| check_output_path(&dir.join(name)))?;
     if let Some((name, _)) =
         files.iter().find(|(name, _)| dir.join(name).symlink_metadata().is_ok())
     {
@@ -41,8 +41,8 @@ pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {
     for (name, bytes) in files {
         let path = dir.join(name);
         let mut options = OpenOptions::new();
-        let opened = options.write(true).create_new(true).open(&path);
-        opened
+        let open_result = options.write(true).create_new(true).open(&path);
+        open_result
             .and_then(|mut file| file.write_all(bytes))
             .map_err(|error| Error::storage("write", &path, error))?;
     }
@@ -51,16 +51,16 @@ pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {
 
 /// Creates a folder if it is missing.
 pub fn create_folder(dir: &Path) -> Result<()> {
-    check_output(dir)?;
+    check_output_path(dir)?;
     std::fs::create_dir_all(dir).map_err(|error| {
         Error::invalid(format!("the folder {} cannot be created: {error}", dir.display()))
     })
 }
 
 /// Replaces a file atomically and durably, so that a running server never reads a partial file.
-pub fn replace(path: &Path, bytes: &[u8], readers: FileReaders) -> Result<()> {
-    check_output(path)?;
-    FileReplacement::new(path).readers(readers).write(&RealVfs, bytes)
+pub fn replace(path: &Path, bytes: &[u8], readers: FileReadPermission) -> Result<()> {
+    check_output_path(path)?;
+    FileReplacement::new(path).readable_by(readers).write(&RealVfs, bytes)
 }
 
 /// Reads a short text file.
@@ -70,7 +70,7 @@ pub fn read_text(path: &Path) -> Result<String> {
     file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
-    blockdb::hosting::text::decode(&bytes).map(String::from).map_err(|error| {
+    blockdb::hosting::text::decode_text(&bytes).map(String::from).map_err(|error| {
         Error::invalid(format!("the file {} is {}", path.display(), error.detail()))
     })
 }
@@ -78,16 +78,16 @@ pub fn read_text(path: &Path) -> Result<String> {
 /// Returns the largest file in `dir` whose name begins with `prefix`, and its length.
 pub fn largest_file(dir: &Path, prefix: &str) -> Result<Option<(PathBuf, u64)>> {
     let to_error = |error| Error::storage("list", dir, error);
-    let mut best: Option<(PathBuf, u64)> = None;
+    let mut largest: Option<(PathBuf, u64)> = None;
     for entry in std::fs::read_dir(dir).map_err(to_error)? {
         let entry = entry.map_err(to_error)?;
         let length = entry.metadata().map_err(to_error)?.len();
         let has_prefix = entry.file_name().to_string_lossy().starts_with(prefix);
-        if has_prefix && best.as_ref().is_none_or(|(_, best_length)| length > *best_length) {
-            best = Some((entry.path(), length));
+        if has_prefix && largest.as_ref().is_none_or(|(_, best_length)| length > *best_length) {
+            largest = Some((entry.path(), length));
         }
     }
-    Ok(best)
+    Ok(largest)
 }
 
 /// Inverts the lowest bit of one byte. Returns the old and the new byte.

@@ -4,17 +4,17 @@ use std::borrow::Cow;
 use std::io::Read;
 use std::path::Path;
 
-use blockdb::proof::period::stream::{STREAM_MARK, is_stream};
+use blockdb::proof::period::stream::{PERIOD_FILE_MAGIC, is_period_file};
 use blockdb::{Error, Result};
 use blockdb_transfer::files;
-use blockdb_transfer::steps::{DOCUMENT_TEXT_BYTES_MAX, source_name};
+use blockdb_transfer::steps::{DOCUMENT_TEXT_BYTES_MAX, input_display_name};
 
 /// Reads the whole file `name`, or standard input for `-`. The length is limited to that of a document.
 pub fn read_bytes(name: &Path) -> Result<Vec<u8>> {
-    read_rest(open(name)?, name)
+    read_rest(open_file_or_stdin(name)?, name)
 }
 
-fn open(name: &Path) -> Result<Box<dyn Read>> {
+fn open_file_or_stdin(name: &Path) -> Result<Box<dyn Read>> {
     Ok(match name == Path::new("-") {
         true => Box::new(std::io::stdin().lock()),
         false => Box::new(files::open(name)?),
@@ -22,39 +22,41 @@ fn open(name: &Path) -> Result<Box<dyn Read>> {
 }
 
 /// A file with a proof.
-pub enum Proof {
+pub enum ProofInput {
     /// The bytes of a receipt, a completeness proof or an evidence file.
     Buffered(Vec<u8>),
-    /// A period file, which can be larger than the memory.
+    /// A period file: all records of a time span with their proof. It can be larger than the memory.
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
-    Period(Box<dyn Read>),
+    PeriodFile(Box<dyn Read>),
 }
 
 /// Opens the proof in the file `name`, or in standard input for `-`.
-pub fn open_proof(name: &Path) -> Result<Proof> {
-    let mut source = open(name)?;
-    let mut start = Vec::new();
-    let read = source.by_ref().take(STREAM_MARK.len() as u64).read_to_end(&mut start);
-    if read.map_err(|error| Error::storage("read", source_name(name), error))? == 0 {
+pub fn open_proof(name: &Path) -> Result<ProofInput> {
+    let mut source = open_file_or_stdin(name)?;
+    let mut leading_bytes = Vec::new();
+    let read_result =
+        source.by_ref().take(PERIOD_FILE_MAGIC.len() as u64).read_to_end(&mut leading_bytes);
+    if read_result.map_err(|error| Error::storage("read", input_display_name(name), error))? == 0 {
         return Err(Error::invalid(format!(
             "{} is empty, expected a receipt",
-            source_name(name).display()
+            input_display_name(name).display()
         )));
     }
-    let is_period = is_stream(&start);
-    let source = std::io::Cursor::new(start).chain(source);
+    let is_period = is_period_file(&leading_bytes);
+    let source = std::io::Cursor::new(leading_bytes).chain(source);
     Ok(if is_period {
-        Proof::Period(Box::new(source))
+        ProofInput::PeriodFile(Box::new(source))
     } else {
-        Proof::Buffered(read_rest(source, name)?)
+        ProofInput::Buffered(read_rest(source, name)?)
     })
 }
 
 fn read_rest(mut source: impl Read, name: &Path) -> Result<Vec<u8>> {
-    let name = source_name(name);
+    let name = input_display_name(name);
     let mut bytes = Vec::new();
-    let read = source.by_ref().take(DOCUMENT_TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
-    read.map_err(|error| Error::storage("read", name, error))?;
+    let read_result =
+        source.by_ref().take(DOCUMENT_TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    read_result.map_err(|error| Error::storage("read", name, error))?;
     if bytes.len() > DOCUMENT_TEXT_BYTES_MAX {
         return Err(Error::too_large(
             &format!("the size of {} in bytes", name.display()),
@@ -65,25 +67,25 @@ fn read_rest(mut source: impl Read, name: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Like [`read_bytes`], but an empty file is an error. `what` describes the expected content in error messages.
-pub fn read_non_empty(name: &Path, what: &str) -> Result<Vec<u8>> {
+/// Like [`read_bytes`], but an empty file is an error. `expected_content` describes the expected content in error messages.
+pub fn read_non_empty(name: &Path, expected_content: &str) -> Result<Vec<u8>> {
     let bytes = read_bytes(name)?;
     match bytes.is_empty() {
         true => Err(Error::invalid(format!(
-            "{} is empty, expected a {what}",
-            source_name(name).display()
+            "{} is empty, expected a {expected_content}",
+            input_display_name(name).display()
         ))),
         false => Ok(bytes),
     }
 }
 
-/// Reads a text file and decodes it, see [`blockdb::hosting::text::decode`]. `what` describes the expected content in error
+/// Reads a text file and decodes it, see [`blockdb::hosting::text::decode_text`]. `expected_content` describes the expected content in error
 /// messages.
-pub fn read_text(name: &Path, what: &str) -> Result<String> {
-    let bytes = read_non_empty(name, what)?;
-    let text = blockdb::hosting::text::decode(&bytes).map(Cow::into_owned);
+pub fn read_text(name: &Path, expected_content: &str) -> Result<String> {
+    let bytes = read_non_empty(name, expected_content)?;
+    let text = blockdb::hosting::text::decode_text(&bytes).map(Cow::into_owned);
     text.map_err(|error| {
-        let name = source_name(name).display();
-        Error::invalid(format!("{name} is not a {what}: it is {}", error.detail()))
+        let name = input_display_name(name).display();
+        Error::invalid(format!("{name} is not a {expected_content}: it is {}", error.detail()))
     })
 }

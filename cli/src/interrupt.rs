@@ -11,8 +11,8 @@ const INTERRUPTED_STATUS: i32 = 130;
 /// Installs a handler that sets the returned flag on the first interrupt. A second interrupt ends the process. Only one
 /// handler can be installed per process.
 pub fn install_handler() -> Result<Arc<AtomicBool>> {
-    let stop = Arc::new(AtomicBool::new(false));
-    let handler_flag = stop.clone();
+    let stop_flag = Arc::new(AtomicBool::new(false));
+    let handler_flag = stop_flag.clone();
     let handler = move || {
         if handler_flag.swap(true, Ordering::Relaxed) {
             std::process::exit(INTERRUPTED_STATUS);
@@ -21,5 +21,5 @@ pub fn install_handler() -> Result<Arc<AtomicBool>> {
     ctrlc::set_handler(handler).map_err(|error| {
         Error::new(Code::Internal, format!("cannot install the handler for Ctrl-C: {error}"))
     })?;
-    Ok(stop)
+    Ok(stop_flag)
 }

@@ -39,8 +39,8 @@ fn main() -> ExitCode {
         Err(error) => return exit::report_usage(&error),
     };
     #[cfg(feature = "server")]
-    if let Err(error) = cli.find_audited_database().and_then(|()| cli.find_server_folder()) {
-        return exit::finish(Err(error.into()), &cli);
+    if let Err(error) = cli.default_to_audited_database().and_then(|()| cli.find_server_folder()) {
+        return exit::report_outcome(Err(error.into()), &cli);
     }
     // A short query can spend half of its time while Linux fills pages of 2 MiB with zeros. If this call fails, the
     // query is only slower.
@@ -53,5 +53,5 @@ fn main() -> ExitCode {
     }
     let mut output = output::Output::new(cli.output);
     let outcome = commands::run(&cli, &mut output).and_then(|()| Ok(output.flush()?));
-    exit::finish(outcome, &cli)
+    exit::report_outcome(outcome, &cli)
 }

@@ -7,23 +7,23 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::hosting::guests::ProcessKind;
 use blockdb::hosting::is_in_memory;
+use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::hosting::system::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
 
 use crate::args::Cli;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::output::{OutputFormat, print_note};
 #[cfg(feature = "server")]
 use crate::server_folder;
 
 /// How long commands wait for the lock of the folder by default. Hooks often run several commands at once, and each holds
 /// the lock for less than a second.
-const WAIT_SECONDS: u32 = 5;
+const LOCK_WAIT_SECONDS_DEFAULT: u32 = 5;
 /// How long commands wait by default for a server that is starting. A person who has mistyped its address waits as long.
 #[cfg(feature = "server")]
-const SERVER_START_SECONDS: u32 = 2;
+const SERVER_START_WAIT_SECONDS_DEFAULT: u32 = 2;
 /// How long a command has the folder open before it serves other processes. Until then they wait, and short commands do not
 /// pay for starting a server.
 const SHARING_DELAY: Duration = Duration::from_millis(250);
@@ -73,34 +73,35 @@ impl Cli {
 
     /// Opens the existing database for reading. If another process shares the folder, the result is its client, and has all
     /// acknowledged writes.
-    pub fn open_to_read(&self) -> Result<Db> {
+    pub fn open_for_reading(&self) -> Result<Db> {
         #[cfg(feature = "server")]
-        if let Some(node) = self.connect_to_read_node()? {
+        if let Some(node) = self.connect_to_node_for_read()? {
             return Ok(node);
         }
         #[cfg(feature = "server")]
-        if self.internal_keys_dir().is_some() {
+        if self.stored_signing_keys_dir().is_some() {
+            // `join` connects to the process that shares the folder. It returns `None` if there is none.
             match self.with_sharing(self.with_command_options(self.options()?)?)?.join(&self.db) {
                 Ok(Some(db)) => return Ok(db),
                 Ok(None) => {}
                 // A user who may only read cannot connect.
                 Err(error) if error.code() == Code::StorageFailed && is_write_denied(&error) => {}
                 Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {
-                    let why = error.detail_with_place();
+                    let reason = error.detail_with_place();
                     print_note(
                         self.output,
-                        &format!("{why}; only records in closed blocks are read"),
+                        &format!("{reason}; only records in closed blocks are read"),
                     );
                 }
                 Err(error) => return Err(error),
             }
         }
-        self.open_files()
+        self.open_read_only_or_connect()
     }
 
-    /// Like [`Cli::open_to_read`], but reads the files of a shared folder too. So the result does not depend on another process,
+    /// Like [`Cli::open_for_reading`], but reads the files of a shared folder too. So the result does not depend on another process,
     /// and has [`Db::database`] unless `--db` is a URL.
-    pub fn open_files(&self) -> Result<Db> {
+    pub fn open_read_only_or_connect(&self) -> Result<Db> {
         let db = self.open(self.options()?.create(false).read_only(true))?;
         for warning in db.recovery().into_iter().flat_map(|report| &report.warnings) {
             print_note(self.output, warning);
@@ -110,28 +111,37 @@ impl Cli {
 
     /// Opens the existing database for writing, runs `action` and closes it. If another process shares the folder,
     /// `action` runs as a client of that process.
-    pub fn write<T>(&self, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.write_with(self.write_options()?.create(false), action)
+    pub fn run_with_write_access<T>(
+        &self,
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
+        self.run_write_with_options(self.write_options()?.create(false), action)
     }
 
-    /// Like [`Cli::write`], with options that are built from [`Cli::write_options`]. They can create the database.
-    pub fn write_with<T>(
+    /// Like [`Cli::run_with_write_access`], with options that are built from [`Cli::write_options`]. They can create the database.
+    pub fn run_write_with_options<T>(
         &self,
         options: Options,
-        action: impl FnOnce(&Db) -> Outcome<T>,
-    ) -> Outcome<T> {
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         let options = self.with_sharing(options)?;
         self.run_on_node_or_open(options.clone(), |db| self.while_sharing(&options, db, action))
     }
 
-    /// Like [`Cli::write`], but waits until no other process has the folder open. So `action` can use [`Db::database`]
+    /// Like [`Cli::run_with_write_access`], but waits until no other process has the folder open. So `action` can use [`Db::database`]
     /// unless `--db` is a URL.
-    pub fn write_exclusive<T>(&self, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+    pub fn run_with_exclusive_access<T>(
+        &self,
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         self.open_and_run(self.write_options()?.create(false), action)
     }
 
-    /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs, and never serves other processes.
-    pub fn write_once<T>(&self, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+    /// Like [`Cli::run_with_write_access`], for a single call that writes. This needs fewer syncs, and never serves other processes.
+    pub fn run_single_write<T>(
+        &self,
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         self.run_on_node_or_open(
             self.with_sharing(self.write_options()?.create(false).for_one_write())?,
             action,
@@ -141,12 +151,13 @@ impl Cli {
     /// Opens the database with the options of a server, and creates it if it does not exist. The server itself logs
     /// the recovery report.
     #[cfg(feature = "server")]
-    pub fn open_to_serve(&self, options: Options, has_tokens: bool) -> Result<Db> {
+    pub fn open_for_server(&self, options: Options, has_tokens: bool) -> Result<Db> {
         if self.folder().is_err() {
             return self.open(options);
         }
+        // `shared` lets this process serve the folder to local clients.
         let options = blockdb_server::shared(options)?;
-        let options = options.participant(ProcessKind::Server { has_tokens });
+        let options = options.process_kind(ProcessKind::Server { has_tokens });
         let db = self.open(options.clone())?;
         self.serve_local_clients(&options, &db);
         Ok(db)
@@ -154,13 +165,13 @@ impl Cli {
 
     /// Options for opening the database with the settings of a server.
     #[cfg(feature = "server")]
-    pub fn options_to_serve(&self, config: &blockdb_server::Config) -> Result<Options> {
+    pub fn server_options(&self, config: &blockdb_server::Config) -> Result<Options> {
         let server = &config.server;
         let options =
             server_folder::with_master_key(config.archive.add_credentials(options()), config)?;
         let options = self.with_command_options(options)?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
-        Ok(match config.archive.for_engine() {
+        Ok(match config.archive.to_engine_settings() {
             Some(archive) => options.archive(archive),
             None => options,
         })
@@ -170,24 +181,24 @@ impl Cli {
     /// `None` if a block or a signature is still missing. In this case `sign` runs with write access. If the database
     /// cannot be opened for writing, because another process has it open or it is read-only, `sign` runs with read
     /// access and returns the last signed state.
-    pub fn read_or_sign<T>(
+    pub fn read_or_sign_if_needed<T>(
         &self,
         try_read_only: impl FnOnce(&Db) -> Result<Option<T>>,
         sign: impl FnOnce(&Db) -> Result<T>,
-    ) -> Outcome<T> {
-        let reader = self.open_to_read()?;
+    ) -> CommandResult<T> {
+        let reader = self.open_for_reading()?;
         if !reader.is_embedded() {
             return Ok(sign(&reader)?);
         }
         if let Some(proof) = try_read_only(&reader)? {
             return Ok(proof);
         }
-        let explain = |error: &Error| {
+        let print_unsigned_note = |error: &Error| {
             let consequence = "nothing can be signed now, so this is the last signed state";
             print_note(self.output, &format!("{}; {consequence}", error.detail_with_place()));
         };
-        if let Err(error) = self.check_user() {
-            explain(&error);
+        if let Err(error) = self.check_os_user() {
+            print_unsigned_note(&error);
             return Ok(sign(&reader)?);
         }
         // By default this does not wait for the lock. If a program holds it, the result is the last signed state.
@@ -199,38 +210,38 @@ impl Cli {
                 self.run_and_close(&db, |db| self.while_sharing(&options, db, |db| Ok(sign(db)?)))
             }
             Err(error) if is_write_denied(&error) => {
-                explain(&error);
+                print_unsigned_note(&error);
                 Ok(sign(&reader)?)
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// [`Cli::read_or_sign`] for a proof that is complete up to a time. If read access gives a proof that `is_stale`,
+    /// [`Cli::read_or_sign_if_needed`] for a proof that is complete up to a time. If read access gives a proof that `is_stale`,
     /// `sign` makes a newer one. If that fails, the stale proof is returned.
     pub fn read_fresh_or_sign<T>(
         &self,
         try_read_only: impl FnOnce(&Db) -> Result<Option<T>>,
         is_stale: impl FnOnce(&T) -> bool,
         sign: impl FnOnce(&Db) -> Result<T>,
-    ) -> Outcome<T> {
-        let mut stale = None;
+    ) -> CommandResult<T> {
+        let mut stale_proof = None;
         let read_if_fresh = |db: &Db| {
-            stale = try_read_only(db)?;
-            Ok(stale.take_if(|proof| !is_stale(proof)))
+            stale_proof = try_read_only(db)?;
+            Ok(stale_proof.take_if(|proof| !is_stale(proof)))
         };
-        match (self.read_or_sign(read_if_fresh, sign), stale) {
-            (Err(CommandFailure::Error(error)), Some(stale)) => {
+        match (self.read_or_sign_if_needed(read_if_fresh, sign), stale_proof) {
+            (Err(CommandFailure::Error(error)), Some(stale_proof)) => {
                 let consequence = "so the proof is complete only up to the last leaf of the log";
                 print_note(self.output, &format!("{}; {consequence}", error.detail_with_place()));
-                Ok(stale)
+                Ok(stale_proof)
             }
             (result, _) => result,
         }
     }
 
     /// The folder of the signing keys, if the database stores them itself.
-    pub fn internal_keys_dir(&self) -> Option<PathBuf> {
+    pub fn stored_signing_keys_dir(&self) -> Option<PathBuf> {
         let has_external_keys = self.signing_key.is_some() || self.signing_command.is_some();
         let folder = self.folder().ok().filter(|_| !has_external_keys)?;
         Some(folder.join("global_metadata").join("keys"))
@@ -239,7 +250,7 @@ impl Cli {
     /// The default options, with the master key of the server's folder.
     pub fn options(&self) -> Result<Options> {
         #[cfg(feature = "server")]
-        if let Some(config) = self.settings_with_key()? {
+        if let Some(config) = self.server_settings_for_master_key()? {
             return server_folder::with_master_key(
                 config.archive.add_credentials(options()),
                 &config,
@@ -249,22 +260,22 @@ impl Cli {
     }
 
     /// Refuses a user whose files the server of the database could not use.
-    pub fn check_user(&self) -> Result<()> {
+    pub fn check_os_user(&self) -> Result<()> {
         #[cfg(feature = "server")]
-        self.server_folder.iter().try_for_each(server_folder::check_user)?;
+        self.server_folder.iter().try_for_each(server_folder::refuse_root_for_foreign_folder)?;
         Ok(())
     }
 
     /// Refuses the folder of a server whose database is missing.
-    pub fn check_server_database(&self) -> Result<()> {
+    pub fn check_server_folder_has_database(&self) -> Result<()> {
         #[cfg(feature = "server")]
-        self.server_folder.iter().try_for_each(|folder| folder.check_database())?;
+        self.server_folder.iter().try_for_each(|folder| folder.check_database_exists())?;
         Ok(())
     }
 
     /// Options for opening the database for writing, with the signing keys given on the command line.
     pub fn write_options(&self) -> Result<Options> {
-        self.check_user()?;
+        self.check_os_user()?;
         self.with_command_options(self.options()?)
     }
 
@@ -275,20 +286,20 @@ impl Cli {
             self.cose_key.as_deref(),
             self.signing_command.as_deref(),
         )?;
-        let options = options.participant(ProcessKind::Command);
+        let options = options.process_kind(ProcessKind::Command);
         Ok(options.keys(keys.unwrap_or_default()).wait_ms(self.wait_ms()))
     }
 
     /// How long to wait for a folder that another process has locked.
     pub fn wait_ms(&self) -> u64 {
-        u64::from(self.wait.unwrap_or(WAIT_SECONDS)) * 1000
+        u64::from(self.wait.unwrap_or(LOCK_WAIT_SECONDS_DEFAULT)) * 1000
     }
 
     /// Options for connecting to a server, with the token and the CA certificate given on the command line.
     #[cfg(feature = "server")]
     pub fn connect_options(&self) -> Result<blockdb::ConnectOptions> {
         // The engine takes a path as text, or the content of the file. The name of a file may have any encoding.
-        let text = |path: &Path| match path.to_str() {
+        let path_or_content = |path: &Path| match path.to_str() {
             Some(path) => Ok(path.to_owned()),
             None => crate::files::read_text(path).map(|content| content.trim().to_owned()),
         };
@@ -300,10 +311,10 @@ impl Cli {
                     "the file given by --token-file does not exist; do not pass the token itself, because other users can see arguments",
                 ));
             }
-            options = options.token(&text(path)?);
+            options = options.token(&path_or_content(path)?);
         }
         if let Some(path) = &self.ca {
-            options = options.ca(&text(path)?);
+            options = options.ca(&path_or_content(path)?);
         }
         if let Some(reads) = self.reads {
             options = options.reads(reads);
@@ -319,7 +330,8 @@ impl Cli {
     /// Connects to a server, and waits for it if it is starting.
     #[cfg(feature = "server")]
     pub fn connect_with(&self, options: blockdb::ConnectOptions, url: &str) -> Result<Db> {
-        let wait = Duration::from_secs(self.wait.unwrap_or(SERVER_START_SECONDS).into());
+        let wait =
+            Duration::from_secs(self.wait.unwrap_or(SERVER_START_WAIT_SECONDS_DEFAULT).into());
         options.starts_within(wait).connect(url)
     }
 
@@ -334,7 +346,7 @@ impl Cli {
     /// not use these keys.
     fn with_sharing(&self, options: Options) -> Result<Options> {
         #[cfg(feature = "server")]
-        if self.internal_keys_dir().is_some() {
+        if self.stored_signing_keys_dir().is_some() {
             return blockdb_server::shared(options);
         }
         Ok(options)
@@ -345,20 +357,20 @@ impl Cli {
         &self,
         options: &Options,
         db: &Db,
-        action: impl FnOnce(&Db) -> Outcome<T>,
-    ) -> Outcome<T> {
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         if !db.is_embedded() {
             return action(db);
         }
         std::thread::scope(|scope| {
             // Nothing is sent. The channel closes when `action` has ended.
-            let (_running, done_receiver) = channel::<()>();
-            let share = move || {
+            let (_done_sender, done_receiver) = channel::<()>();
+            let serve_after_delay = move || {
                 if done_receiver.recv_timeout(SHARING_DELAY) == Err(RecvTimeoutError::Timeout) {
                     self.serve_local_clients(options, db);
                 }
             };
-            if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, share) {
+            if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, serve_after_delay) {
                 print_note(
                     self.output,
                     &format!("{NOT_SHARED_NOTE}: cannot start a thread: {error}"),
@@ -378,8 +390,8 @@ impl Cli {
     fn open_and_run<T>(
         &self,
         options: Options,
-        action: impl FnOnce(&Db) -> Outcome<T>,
-    ) -> Outcome<T> {
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         self.run_and_close(&self.open(options)?, action)
     }
 
@@ -387,8 +399,8 @@ impl Cli {
     fn run_on_node_or_open<T>(
         &self,
         options: Options,
-        action: impl FnOnce(&Db) -> Outcome<T>,
-    ) -> Outcome<T> {
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         #[cfg(feature = "server")]
         if let Some(node) = self.connect_to_node()? {
             return self.run_and_close(&node, action).map_err(|failure| match failure {
@@ -401,7 +413,11 @@ impl Cli {
         self.open_and_run(options, action)
     }
 
-    fn run_and_close<T>(&self, db: &Db, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+    fn run_and_close<T>(
+        &self,
+        db: &Db,
+        action: impl FnOnce(&Db) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         report_recovery(db, self.output);
         if !db.can_sign() {
             print_note(
@@ -419,8 +435,8 @@ impl Cli {
         if let Some(url) = self.url() {
             return self.connect(url);
         }
-        check_folder(&self.db)?;
-        self.check_server_database()?;
+        check_is_folder_path(&self.db)?;
+        self.check_server_folder_has_database()?;
         let dir_name = self.db.display();
         options.open(&self.db).map_err(|error| match error.code() {
             Code::NotFound if self.is_in_memory() => Error::invalid(
@@ -442,7 +458,7 @@ impl Cli {
 
 /// Refuses a file, and the address of a server without `http://`. Otherwise the error would be about a file inside the
 /// path, or a folder with the name of the server would be created.
-pub fn check_folder(db: &Path) -> Result<()> {
+pub fn check_is_folder_path(db: &Path) -> Result<()> {
     let dir_name = db.display();
     if db.is_file() {
         return Err(Error::invalid(format!(
@@ -466,23 +482,24 @@ fn is_address(text: &str) -> bool {
 
 /// Builds the source of signing keys from command-line options. Returns `None` if no option was given.
 pub fn key_source(
-    log: Option<&Path>,
-    cose: Option<&Path>,
+    log_key_file: Option<&Path>,
+    cose_key_file: Option<&Path>,
     command: Option<&str>,
 ) -> Result<Option<KeySource>> {
     let is_private_key =
         |path: &Path| path.as_os_str().as_encoded_bytes().starts_with(b"PRIVATE+KEY+");
-    if log.into_iter().chain(cose).any(is_private_key) {
+    if log_key_file.into_iter().chain(cose_key_file).any(is_private_key) {
         return Err(Error::invalid(
             "pass a file that contains the signing key, not the key itself",
         ));
     }
-    match (log, cose, command) {
+    match (log_key_file, cose_key_file, command) {
         (None, None, None) => Ok(None),
         (None, None, Some(line)) => Ok(Some(KeySource::Command(SigningCommand::parse(line)?))),
-        (Some(log), cose, None) => {
-            Ok(Some(KeySource::Files { log: log.to_owned(), cose: cose.map(Path::to_owned) }))
-        }
+        (Some(log_key_file), cose_key_file, None) => Ok(Some(KeySource::Files {
+            log: log_key_file.to_owned(),
+            cose: cose_key_file.map(Path::to_owned),
+        })),
         (None, Some(_), None) => {
             Err(Error::invalid("a key for COSE receipts requires a signing key for checkpoints"))
         }
@@ -502,6 +519,7 @@ fn is_write_denied(error: &Error) -> bool {
 /// Reports recovery after an unclean shutdown, and warnings.
 fn report_recovery(db: &Db, format: OutputFormat) {
     let Some(report) = db.recovery() else { return };
+    // `clean` means that the last process had closed the database.
     if !report.created && !report.clean {
         print_note(
             format,

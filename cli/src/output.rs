@@ -6,20 +6,20 @@ use std::fmt::Write as _;
 use std::io::{BufWriter, IsTerminal, Stdout, Write};
 
 use blockdb::{Find, Record, Warning};
-use blockdb_transfer::similar;
+use blockdb_transfer::suggestions;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 
 /// Maximum number of rows per table. A long listing repeats the headings, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 100;
 /// Maximum length of a document in a row on a terminal, where the row is cut to the width anyway.
 const DOCUMENT_CHARS_MAX: usize = 400;
 /// Width of a terminal that does not report one.
-const COLUMNS_DEFAULT: u16 = 100;
+const TERMINAL_WIDTH_DEFAULT: u16 = 100;
 const BUFFER_BYTES: usize = 64 << 10;
 const RECORD_HEADINGS: [&str; 5] = ["key", "seq", "revision", "timestamp", "document"];
 
@@ -71,8 +71,8 @@ impl Output {
     }
 
     /// The number of characters in a line of the terminal.
-    pub fn width(&self) -> usize {
-        Table::new().width().filter(|width| *width > 0).unwrap_or(COLUMNS_DEFAULT).into()
+    pub fn terminal_width(&self) -> usize {
+        Table::new().width().filter(|width| *width > 0).unwrap_or(TERMINAL_WIDTH_DEFAULT).into()
     }
 
     pub fn flush(&mut self) -> std::io::Result<()> {
@@ -80,12 +80,12 @@ impl Output {
     }
 
     /// Writes one line of text.
-    pub fn line(&mut self, text: &str) -> std::io::Result<()> {
+    pub fn write_line(&mut self, text: &str) -> std::io::Result<()> {
         writeln!(self.out, "{text}")
     }
 
     /// Writes bytes unchanged.
-    pub fn raw(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+    pub fn write_raw(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.out.write_all(bytes)
     }
 
@@ -95,25 +95,25 @@ impl Output {
     }
 
     /// Writes a single object as JSON, or as a list of its fields.
-    pub fn object(&mut self, object: &impl Serialize) -> std::io::Result<()> {
+    pub fn write_object(&mut self, object: &impl Serialize) -> std::io::Result<()> {
         let value = serde_json::to_value(object)?;
         if self.is_json() {
             return writeln!(self.out, "{value}");
         }
         let mut rows = Vec::new();
-        flatten("", &value, self.is_terminal, &mut rows);
-        self.rows(&[], rows)
+        flatten_to_rows("", &value, self.is_terminal, &mut rows);
+        self.write_rows(&[], rows)
     }
 
     /// Writes a list. Each item is a JSON object, or a table row produced by `row`.
-    pub fn list<T: Serialize>(
+    pub fn write_list<T: Serialize>(
         &mut self,
         items: &[T],
         headings: &[&str],
         row: impl Fn(&T) -> Vec<String>,
     ) -> std::io::Result<()> {
         if !self.is_json() {
-            return self.rows(headings, items.iter().map(row).collect());
+            return self.write_rows(headings, items.iter().map(row).collect());
         }
         for item in items {
             writeln!(self.out, "{}", serde_json::to_string(item)?)?;
@@ -122,22 +122,23 @@ impl Output {
     }
 
     /// Writes complete rows. Long lines are wrapped by the terminal.
-    pub fn rows(&mut self, headings: &[&str], rows: Vec<Vec<String>>) -> std::io::Result<()> {
+    pub fn write_rows(&mut self, headings: &[&str], rows: Vec<Vec<String>>) -> std::io::Result<()> {
         self.write_table(headings, rows, ContentArrangement::Disabled)
     }
 
     /// Writes rows of a name and a sentence. On a terminal, the sentence is wrapped between words, within its column.
-    pub fn wrapped_rows(&mut self, rows: Vec<Vec<String>>) -> std::io::Result<()> {
+    pub fn write_wrapped_rows(&mut self, rows: Vec<Vec<String>>) -> std::io::Result<()> {
         if !self.is_terminal {
-            return self.rows(&[], rows);
+            return self.write_rows(&[], rows);
         }
         let indent = rows.iter().map(|row| row[0].len() + 2).max().unwrap_or(0);
-        let columns = Table::new().width().filter(|it| *it > 0).unwrap_or(COLUMNS_DEFAULT);
+        let terminal_width =
+            Table::new().width().filter(|it| *it > 0).unwrap_or(TERMINAL_WIDTH_DEFAULT);
         for row in rows {
             let mut line = format!("{:indent$}", row[0]);
-            for word in printable(&row[1]).split(' ') {
+            for word in escape_control_chars(&row[1]).split(' ') {
                 if line.len() > indent
-                    && line.chars().count() + word.chars().count() > columns.into()
+                    && line.chars().count() + word.chars().count() > terminal_width.into()
                 {
                     writeln!(self.out, "{}", line.trim_end())?;
                     line = " ".repeat(indent);
@@ -150,15 +151,15 @@ impl Output {
     }
 
     /// Writes rows as they arrive, each cut to one line of the terminal. Returns their number.
-    pub fn truncated_rows(
+    pub fn write_truncated_rows(
         &mut self,
         headings: &[&str],
         mut rows: impl Iterator<Item = blockdb::Result<Vec<String>>>,
-    ) -> Outcome<u64> {
+    ) -> CommandResult<u64> {
         let mut count = 0;
         loop {
             let mut table: Vec<_> = rows.by_ref().take(TABLE_ROWS_MAX).collect::<Result<_, _>>()?;
-            table.iter_mut().flatten().for_each(shorten);
+            table.iter_mut().flatten().for_each(truncate_cell);
             let length = table.len();
             self.write_table(headings, table, ContentArrangement::Dynamic)?;
             count += length as u64;
@@ -180,7 +181,8 @@ impl Output {
         }
         if !self.is_terminal {
             for row in rows {
-                let cells: Vec<String> = row.iter().map(|cell| printable(cell)).collect();
+                let cells: Vec<String> =
+                    row.iter().map(|cell| escape_control_chars(cell)).collect();
                 writeln!(self.out, "{}", cells.join("\t"))?;
             }
             return Ok(());
@@ -192,13 +194,14 @@ impl Output {
         table.set_delimiter('\0');
         // The terminals of `script` and `docker run -t` can have no size.
         if table.width() == Some(0) {
-            table.set_width(COLUMNS_DEFAULT);
+            table.set_width(TERMINAL_WIDTH_DEFAULT);
         }
         if !headings.is_empty() {
             table.set_header(headings);
         }
         for row in rows {
-            let mut cells = comfy_table::Row::from(row.iter().map(|cell| printable(cell)));
+            let mut cells =
+                comfy_table::Row::from(row.iter().map(|cell| escape_control_chars(cell)));
             if truncates {
                 cells.max_height(1);
             }
@@ -211,20 +214,20 @@ impl Output {
     }
 
     /// Writes one record as JSON. On a terminal, writes its metadata followed by the indented document.
-    pub fn record(&mut self, record: &Record) -> Outcome {
+    pub fn write_record(&mut self, record: &Record) -> CommandResult {
         if self.is_json() || !self.is_terminal {
-            return self.records(std::iter::once(Ok(record.clone()))).map(drop);
+            return self.write_records(std::iter::once(Ok(record.clone()))).map(drop);
         }
         let mut pairs = vec![
-            pair("key", &record.key),
-            pair("seq", &record.seq),
-            pair("revision", &record.revision),
-            pair("timestamp", &record.timestamp),
+            name_value_row("key", &record.key),
+            name_value_row("seq", &record.seq),
+            name_value_row("revision", &record.revision),
+            name_value_row("timestamp", &record.timestamp),
         ];
-        pairs.extend(record.schema.map(|schema| pair("schema", &schema)));
-        pairs.extend(record.transaction.as_ref().map(|id| pair("transaction", id)));
-        pairs.extend(record.actor.as_ref().map(|actor| pair("actor", actor)));
-        self.rows(&[], pairs)?;
+        pairs.extend(record.schema.map(|schema| name_value_row("schema", &schema)));
+        pairs.extend(record.transaction.as_ref().map(|id| name_value_row("transaction", id)));
+        pairs.extend(record.actor.as_ref().map(|actor| name_value_row("actor", actor)));
+        self.write_rows(&[], pairs)?;
         let document: Value =
             serde_json::to_value(&record.document).map_err(std::io::Error::from)?;
         writeln!(self.out, "{document:#}")?;
@@ -232,19 +235,19 @@ impl Output {
     }
 
     /// Writes records as they arrive. Returns their number.
-    pub fn records(
+    pub fn write_records(
         &mut self,
         records: impl Iterator<Item = blockdb::Result<Record>>,
-    ) -> Outcome<u64> {
-        self.records_with(RecordColumns::Standard, records)
+    ) -> CommandResult<u64> {
+        self.write_records_with(RecordColumns::Standard, records)
     }
 
-    /// [`Output::records`] with other columns.
-    pub fn records_with(
+    /// [`Output::write_records`] with other columns.
+    pub fn write_records_with(
         &mut self,
         columns: RecordColumns,
         records: impl Iterator<Item = blockdb::Result<Record>>,
-    ) -> Outcome<u64> {
+    ) -> CommandResult<u64> {
         let mut count = 0;
         let mut buffered_rows = Vec::new();
         for record in records {
@@ -260,15 +263,15 @@ impl Output {
             }
             buffered_rows.push((row, record.actor));
             if !self.is_terminal || buffered_rows.len() == TABLE_ROWS_MAX {
-                self.record_rows(columns, std::mem::take(&mut buffered_rows))?;
+                self.write_record_rows(columns, std::mem::take(&mut buffered_rows))?;
             }
         }
-        self.record_rows(columns, buffered_rows)?;
+        self.write_record_rows(columns, buffered_rows)?;
         Ok(count)
     }
 
     /// Writes the rows of records, each with its actor.
-    fn record_rows(
+    fn write_record_rows(
         &mut self,
         columns: RecordColumns,
         rows: Vec<(Vec<String>, Option<String>)>,
@@ -280,13 +283,13 @@ impl Output {
             headings.insert(0, "collection");
         }
         // A terminal cuts the document, so it comes last. In a pipe, the other columns keep their numbers.
-        let actor_at = headings.len() - usize::from(self.is_terminal);
+        let actor_index = headings.len() - usize::from(self.is_terminal);
         if has_actors {
-            headings.insert(actor_at, "actor");
+            headings.insert(actor_index, "actor");
         }
         let with_actor = |(mut row, actor): (Vec<String>, Option<String>)| {
             if has_actors {
-                row.insert(actor_at, actor.unwrap_or_default());
+                row.insert(actor_index, actor.unwrap_or_default());
             }
             row
         };
@@ -304,11 +307,11 @@ pub fn progress_bar(length: u64, template: &str) -> ProgressBar {
     ProgressBar::new(length).with_style(style)
 }
 
-fn pair(name: &str, value: &impl ToString) -> Vec<String> {
+fn name_value_row(name: &str, value: &impl ToString) -> Vec<String> {
     vec![name.to_owned(), value.to_string()]
 }
 
-fn shorten(cell: &mut String) {
+fn truncate_cell(cell: &mut String) {
     if let Some((end, _)) = cell.char_indices().nth(DOCUMENT_CHARS_MAX) {
         cell.truncate(end);
     }
@@ -317,7 +320,7 @@ fn shorten(cell: &mut String) {
 fn record_row(record: &Record, is_terminal: bool) -> Vec<String> {
     let mut document = record.document.to_json();
     if is_terminal {
-        shorten(&mut document);
+        truncate_cell(&mut document);
     }
     vec![
         record.key.clone(),
@@ -329,27 +332,27 @@ fn record_row(record: &Record, is_terminal: bool) -> Vec<String> {
 }
 
 /// Converts the fields of an object to rows of name and value. Nested fields get dotted names.
-fn flatten(name: &str, value: &Value, is_terminal: bool, rows: &mut Vec<Vec<String>>) {
+fn flatten_to_rows(name: &str, value: &Value, is_terminal: bool, rows: &mut Vec<Vec<String>>) {
     match value {
         Value::Object(fields) => {
             for (field, value) in fields {
                 let dot = if name.is_empty() { "" } else { "." };
-                flatten(&format!("{name}{dot}{field}"), value, is_terminal, rows);
+                flatten_to_rows(&format!("{name}{dot}{field}"), value, is_terminal, rows);
             }
         }
-        Value::Null if is_terminal => rows.push(pair(name, &"-")),
-        Value::Null => rows.push(pair(name, &"")),
-        Value::String(text) => rows.push(pair(name, text)),
+        Value::Null if is_terminal => rows.push(name_value_row(name, &"-")),
+        Value::Null => rows.push(name_value_row(name, &"")),
+        Value::String(text) => rows.push(name_value_row(name, text)),
         Value::Number(number) if is_terminal && name.contains("bytes") => {
             let bytes = HumanBytes(number.as_u64().unwrap_or_default());
-            rows.push(pair(name, &format!("{number} ({bytes})")));
+            rows.push(name_value_row(name, &format!("{number} ({bytes})")));
         }
-        other => rows.push(pair(name, other)),
+        other => rows.push(name_value_row(name, other)),
     }
 }
 
 /// Escapes control characters, so that text cannot move the cursor or break lines and columns.
-pub fn printable(text: &str) -> String {
+pub fn escape_control_chars(text: &str) -> String {
     // The second kind changes the direction of the text that follows.
     let is_control = |char: char| {
         char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -368,22 +371,28 @@ pub fn printable(text: &str) -> String {
 }
 
 /// Prints a note to the user on stderr, as text or as a JSON object.
-pub fn print_note(format: OutputFormat, sentence: &str) {
+pub fn print_note(format: OutputFormat, message: &str) {
     // A note that cannot be printed must not stop the command.
     let _ = match format {
         OutputFormat::Json => {
-            writeln!(std::io::stderr(), "{}", serde_json::json!({ "note": sentence }))
+            writeln!(std::io::stderr(), "{}", serde_json::json!({ "note": message }))
         }
-        OutputFormat::Table => writeln!(std::io::stderr(), "note: {}", printable(sentence)),
+        OutputFormat::Table => {
+            writeln!(std::io::stderr(), "note: {}", escape_control_chars(message))
+        }
     };
 }
 
-/// Prints warnings about the values that a query has skipped, and the notes in `unknown_fields`. These notes replace
+/// Prints warnings about the values that a query has skipped, and the notes in `unknown_field_notes`. These notes replace
 /// the warnings that count exactly 0 records.
-pub fn print_skipped_values(skipped: &[Warning], unknown_fields: &[String], format: OutputFormat) {
-    let is_shown = |it: &&Warning| unknown_fields.is_empty() || it.count > 0 || !it.is_exact;
+pub fn print_skipped_values(
+    skipped: &[Warning],
+    unknown_field_notes: &[String],
+    format: OutputFormat,
+) {
+    let is_shown = |it: &&Warning| unknown_field_notes.is_empty() || it.count > 0 || !it.is_exact;
     print_warnings(format, skipped.iter().filter(is_shown));
-    unknown_fields.iter().for_each(|sentence| print_note(format, sentence));
+    unknown_field_notes.iter().for_each(|message| print_note(format, message));
 }
 
 /// Prints warnings of the engine as notes. In JSON, the field `warning` has their codes and fields.
@@ -402,8 +411,8 @@ pub fn print_warnings<'w>(format: OutputFormat, warnings: impl IntoIterator<Item
 }
 
 /// Prints the notes about the types in a query.
-pub fn print_type_notes(find: &Find, format: OutputFormat) {
-    similar::type_notes(find).iter().for_each(|sentence| print_note(format, sentence));
+pub fn print_type_mismatch_notes(find: &Find, format: OutputFormat) {
+    suggestions::type_mismatch_notes(find).iter().for_each(|message| print_note(format, message));
 }
 
 #[cfg(test)]
@@ -412,16 +421,16 @@ mod tests {
 
     #[test]
     fn control_characters_of_a_key_never_reach_the_terminal() {
-        assert_eq!(printable("a\u{1b}[2Jb\tc\n"), "a\\u{1b}[2Jb\\tc\\n");
-        assert_eq!(printable("pay \u{202e}001"), "pay \\u{202e}001");
-        assert_eq!(printable("Zürich 東京"), "Zürich 東京");
+        assert_eq!(escape_control_chars("a\u{1b}[2Jb\tc\n"), "a\\u{1b}[2Jb\\tc\\n");
+        assert_eq!(escape_control_chars("pay \u{202e}001"), "pay \\u{202e}001");
+        assert_eq!(escape_control_chars("Zürich 東京"), "Zürich 東京");
     }
 
     #[test]
     fn an_object_is_shown_as_dotted_fields_in_its_own_order() {
         let value = serde_json::json!({ "b": 1, "a": { "log_bytes": 2048, "c": null } });
         let mut rows = Vec::new();
-        flatten("", &value, true, &mut rows);
+        flatten_to_rows("", &value, true, &mut rows);
         assert_eq!(rows, [["b", "1"], ["a.log_bytes", "2048 (2.00 KiB)"], ["a.c", "-"]]);
     }
 }

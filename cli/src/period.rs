@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 
 use blockdb::proof::answer::followed;
 use blockdb::{Collection, Object, Result};
-use blockdb_transfer::period::COMMIT_TIME;
-use blockdb_transfer::{When, period};
+use blockdb_transfer::period::COMMIT_TIME_FIELD;
+use blockdb_transfer::{PeriodBound, period};
 use clap::Args;
 
 use crate::args::option_parser;
@@ -16,11 +16,11 @@ use crate::output::{OutputFormat, print_note};
 #[derive(Args, Clone, Debug, Default)]
 pub struct PeriodArgs {
     /// Only records at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
-    pub since: Option<When>,
+    #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
+    pub since: Option<PeriodBound>,
     /// Only records up to this time, or to the end of this day
-    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
-    pub until: Option<When>,
+    #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
+    pub until: Option<PeriodBound>,
     /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
     #[arg(long, value_name = "ZONE")]
     pub time_zone: Option<String>,
@@ -40,7 +40,7 @@ impl Deref for PeriodArgs {
 
 /// The period of a query. It limits the event time, if the collection has one.
 #[derive(Args, Clone, Debug, Default)]
-pub struct EventPeriod {
+pub struct EventPeriodArgs {
     #[command(flatten)]
     pub period: PeriodArgs,
     /// Field with the time of a record, or $time for the commit time [default: time_field, or else $time]
@@ -51,23 +51,24 @@ pub struct EventPeriod {
     used: OnceLock<Option<String>>,
 }
 
-impl EventPeriod {
+impl EventPeriodArgs {
     /// Adds the period to a filter.
-    pub fn add_to_filter(&self, collection: &Collection, filter: Object) -> Result<Object> {
-        let period = self.period.by(collection, self.time.as_deref())?;
+    pub fn filter_for(&self, collection: &Collection, filter: Object) -> Result<Object> {
+        let period = self.period.for_collection(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
-        period.narrow_object(filter)
+        period.add_to_filter(filter)
     }
 
     /// Prints whether the period refers to a field or to the commit time, unless the user has chosen this. The commit
     /// time is the default, so it is only mentioned for an empty result.
     pub fn print_time_source(&self, is_empty: bool, format: OutputFormat) {
-        match self.used.get().filter(|_| self.time.is_none() && !self.period.is_open()) {
+        match self.used.get().filter(|_| self.time.is_none() && !self.period.is_unbounded()) {
             // For a followed table, the time of PostgreSQL's commit is what users expect.
+            // `followed::TIME` is the field with that time in a collection that captures a PostgreSQL table.
             Some(Some(field)) if field != followed::TIME => print_note(
                 format,
                 &format!(
-                    "the period is that of the field {field:?}; --time '{COMMIT_TIME}' uses the commit time"
+                    "the period is that of the field {field:?}; --time '{COMMIT_TIME_FIELD}' uses the commit time"
                 ),
             ),
             Some(None) if is_empty => {
@@ -83,7 +84,7 @@ impl EventPeriod {
 
 /// The period of a command that follows the log. It limits the commit time by default, so that no late event is missed.
 #[derive(Args, Clone, Debug, Default)]
-pub struct LogPeriod {
+pub struct LogPeriodArgs {
     #[command(flatten)]
     pub period: PeriodArgs,
     /// Field with the time for --since and --until [default: the commit time]
@@ -91,15 +92,17 @@ pub struct LogPeriod {
     pub time: Option<String>,
 }
 
-impl LogPeriod {
+impl LogPeriodArgs {
     /// The field of `--time`, unless it is the commit time.
-    pub fn field(&self) -> Option<&str> {
-        self.time.as_deref().filter(|field| *field != COMMIT_TIME)
+    pub fn time_field(&self) -> Option<&str> {
+        self.time.as_deref().filter(|field| *field != COMMIT_TIME_FIELD)
     }
 
     /// Prints that the period refers to the commit time, if queries of this collection would use the event time.
     pub fn print_time_source(&self, collection: &Collection, format: OutputFormat) -> Result<()> {
-        if let (None, Some(field)) = (&self.time, self.period.by(collection, None)?.field()) {
+        if let (None, Some(field)) =
+            (&self.time, self.period.for_collection(collection, None)?.field())
+        {
             let hint = format!("--time {field:?} uses the event time");
             print_note(format, &format!("the period is that of the commit time; {hint}"));
         }
@@ -107,15 +110,17 @@ impl LogPeriod {
     }
 
     /// Adds the period to a filter.
-    pub fn add_to_filter(&self, collection: &Collection, filter: Object) -> Result<Object> {
-        match self.field() {
-            Some(field) => self.period.by(collection, Some(field))?.narrow_object(filter),
-            None => self.period.narrow_object(filter),
+    pub fn filter_for(&self, collection: &Collection, filter: Object) -> Result<Object> {
+        match self.time_field() {
+            Some(field) => {
+                self.period.for_collection(collection, Some(field))?.add_to_filter(filter)
+            }
+            None => self.period.add_to_filter(filter),
         }
     }
 }
 
-impl Deref for LogPeriod {
+impl Deref for LogPeriodArgs {
     type Target = PeriodArgs;
 
     fn deref(&self) -> &PeriodArgs {

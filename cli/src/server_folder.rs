@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::{Db, Error, MasterKey, Options, Result};
 use blockdb_server::Config;
 use blockdb_server::setup::{DATA_FOLDER, ServerFolder};
@@ -21,7 +21,7 @@ impl Cli {
                 if let Some((invitation, root)) =
                     serve.invitation()?.zip(root).filter(|_| !self.has_db_argument)
                 {
-                    root.exists().then(|| check_owner(root)).transpose()?;
+                    root.exists().then(|| check_folder_owner(root)).transpose()?;
                     invitation.unpack(root)?;
                 }
                 root
@@ -39,10 +39,10 @@ impl Cli {
             None => ServerFolder::detect(&self.db),
         };
         if let Some(folder) = &named_folder {
-            self.db = folder.database();
-            self.has_default_db = false;
+            self.db = folder.database_dir();
+            self.uses_default_db_path = false;
             self.names_server_folder = true;
-        } else if ServerFolder::containing(&self.db.join(DATA_FOLDER), DATA_FOLDER).is_some() {
+        } else if ServerFolder::from_child_path(&self.db.join(DATA_FOLDER), DATA_FOLDER).is_some() {
             // Earlier versions have created such a database when a command named the folder of a server.
             let dir_name = self.db.display();
             let warning = format!(
@@ -51,7 +51,7 @@ impl Cli {
             print_note(self.output, &warning);
         }
         self.server_folder =
-            named_folder.or_else(|| ServerFolder::containing(&self.db, DATA_FOLDER));
+            named_folder.or_else(|| ServerFolder::from_child_path(&self.db, DATA_FOLDER));
 
         match self.server_folder.clone().filter(|_| self.names_server_folder) {
             Some(folder) => self.set_connection_defaults(&folder),
@@ -64,6 +64,7 @@ impl Cli {
         let needs_url = match &self.command {
             // It finds the address itself, because some of its actions need the files.
             Command::Cluster(_) => false,
+            // `now` is the option `--now`, which asks the server for its scheduled backup.
             Command::Backup(backup) if backup.now => true,
             Command::Key(key) if key.can_run_on_server() && folder.is_in_use() => true,
             Command::Encrypt(encrypt) if !encrypt.status && folder.is_in_use() => true,
@@ -71,11 +72,11 @@ impl Cli {
             _ => return Ok(()),
         };
         if !self.has_ca() {
-            let authority = folder.settings()?.tls.authority;
-            self.ca = (!authority.is_empty()).then(|| authority.into());
+            let ca_path = folder.settings()?.tls.authority;
+            self.ca = (!ca_path.is_empty()).then(|| ca_path.into());
         }
         if !self.has_token() {
-            self.token_file = folder.operator_token();
+            self.token_file = folder.operator_token_file();
         }
         if needs_url {
             self.db = folder_server_url(self)?.into();
@@ -93,12 +94,13 @@ impl Cli {
             _ => return Ok(None),
         };
         let mut options = self.connect_options()?;
-        let authority = folder.settings()?.tls.authority;
-        if !self.has_ca() && !authority.is_empty() {
-            options = options.ca(&authority);
+        let ca_path = folder.settings()?.tls.authority;
+        if !self.has_ca() && !ca_path.is_empty() {
+            options = options.ca(&ca_path);
         }
-        let writer = folder.writer_token().filter(|_| self.needs_only_writer_role());
-        if let Some(path) = writer.or_else(|| folder.operator_token()).filter(|_| !self.has_token())
+        let writer_token = folder.writer_token_file().filter(|_| self.needs_only_writer_role());
+        if let Some(path) =
+            writer_token.or_else(|| folder.operator_token_file()).filter(|_| !self.has_token())
         {
             options = options.token(read_text(&path)?.trim());
         }
@@ -106,11 +108,13 @@ impl Cli {
     }
 
     /// [`Cli::connect_to_node`] for a read. Without a token for it, this returns `None`, and the caller reads the files.
-    pub fn connect_to_read_node(&self) -> Result<Option<Db>> {
+    pub fn connect_to_node_for_read(&self) -> Result<Option<Db>> {
         let Some(folder) = self.server_folder.as_ref().filter(|_| self.names_server_folder) else {
             return Ok(None);
         };
-        if self.needs_only_writer_role() && (self.has_token() || folder.writer_token().is_some()) {
+        if self.needs_only_writer_role()
+            && (self.has_token() || folder.writer_token_file().is_some())
+        {
             return self.connect_to_node();
         }
         if self.is_running_node(folder)? {
@@ -142,29 +146,29 @@ impl Cli {
     /// Whether a cluster node runs in `folder`. Unlike a single server, a node serves no local clients through its
     /// folder.
     fn is_running_node(&self, folder: &ServerFolder) -> Result<bool> {
-        Ok(folder.is_in_use() && founding::is_member(&self.options()?, &self.db)?)
+        Ok(folder.is_in_use() && cluster_bootstrap::is_cluster_folder(&self.options()?, &self.db)?)
     }
 
     fn has_token(&self) -> bool {
-        self.token_file.is_some() || has_variable("BLOCKDB_TOKEN")
+        self.token_file.is_some() || has_env_variable("BLOCKDB_TOKEN")
     }
 
     /// Whether the command line or the environment names the CA of a server.
     pub fn has_ca(&self) -> bool {
-        self.ca.is_some() || has_variable("BLOCKDB_CA")
+        self.ca.is_some() || has_env_variable("BLOCKDB_CA")
     }
 
     /// If the user has named the folder of a node, sets the address on which this node listens for clients.
     pub fn set_node_listen_address(&self, config: &mut Config, options: &Options) -> Result<()> {
-        if self.names_server_folder && founding::is_member(options, &self.db)? {
-            let announced = founding::client_address(options, &self.db)?;
-            config.server.listen = ServerFolder::node_listen_address(config, &announced)?;
+        if self.names_server_folder && cluster_bootstrap::is_cluster_folder(options, &self.db)? {
+            let advertised_address = cluster_bootstrap::client_address(options, &self.db)?;
+            config.server.listen = ServerFolder::node_listen_address(config, &advertised_address)?;
         }
         Ok(())
     }
 
     /// The settings that name the master key. Returns `None` if the environment has a key, because that one applies.
-    pub fn settings_with_key(&self) -> Result<Option<Config>> {
+    pub fn server_settings_for_master_key(&self) -> Result<Option<Config>> {
         let folder = self.server_folder.as_ref().filter(|_| MasterKey::of_environment().is_none());
         let config = folder.map(ServerFolder::settings).transpose()?;
         // Otherwise the author of a folder could run any program as root, or as an auditor who only reads it.
@@ -178,7 +182,7 @@ impl Cli {
     }
 }
 
-fn has_variable(name: &str) -> bool {
+fn has_env_variable(name: &str) -> bool {
     std::env::var_os(name).is_some_and(|value| !value.is_empty())
 }
 
@@ -198,17 +202,17 @@ pub fn has_master_key(config: &Config) -> bool {
 
 /// Refuses to let root write to the folder of another user's server, which could not use root's files. The permissions of the
 /// folder stop all other users.
-pub fn check_user(folder: &ServerFolder) -> Result<()> {
+pub fn refuse_root_for_foreign_folder(folder: &ServerFolder) -> Result<()> {
     // Before a restore, the folder of the database is missing, or is a new volume of root.
-    match folder.check_database() {
-        Ok(()) => check_owner(&folder.database()),
-        Err(_) => check_owner(folder.root()),
+    match folder.check_database_exists() {
+        Ok(()) => check_folder_owner(&folder.database_dir()),
+        Err(_) => check_folder_owner(folder.root()),
     }
 }
 
-/// [`check_user`] for an existing folder that is to become that of a server.
+/// [`refuse_root_for_foreign_folder`] for an existing folder that is to become that of a server.
 #[cfg(unix)]
-pub fn check_owner(path: &Path) -> Result<()> {
+pub fn check_folder_owner(path: &Path) -> Result<()> {
     use std::os::unix::fs::MetadataExt;
 
     if !rustix::process::geteuid().is_root() {
@@ -226,6 +230,6 @@ pub fn check_owner(path: &Path) -> Result<()> {
 
 /// New files inherit the permissions of their folder.
 #[cfg(not(unix))]
-pub fn check_owner(_path: &Path) -> Result<()> {
+pub fn check_folder_owner(_path: &Path) -> Result<()> {
     Ok(())
 }

@@ -27,8 +27,9 @@ fn catch_up(db: &Db) -> Result<i64> {
     let mut total: Total = stored.document.deserialize()?;
 
     // `changes` ends at the present. `watch` would wait for further records.
-    let after = LogBound::parse_given(total.cursor.as_deref())?;
-    for record in db.collection("orders").changes(after, None)? {
+    // Without a cursor, `parse_given` returns no bound, so the read begins at the first record.
+    let start_bound = LogBound::parse_given(total.cursor.as_deref())?;
+    for record in db.collection("orders").changes(start_bound, None)? {
         let record = record?;
         total.cents += record.document.deserialize::<Order>()?.cents;
         total.cursor = Some(record.cursor());

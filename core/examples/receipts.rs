@@ -25,8 +25,8 @@ pub fn main() -> blockdb::Result<()> {
 
     // A receipt with a changed document is refused.
     let mut forged = receipt.clone();
-    let field_at = forged.windows(8).position(|bytes| bytes == b"customer");
-    forged[field_at.expect("the receipt contains the document")] = b'C';
+    let field_offset = forged.windows(8).position(|bytes| bytes == b"customer");
+    forged[field_offset.expect("the receipt contains the document")] = b'C';
     let refusal = blockdb::check(&forged, &keys).expect_err("the document was changed");
     println!("refused: {refusal}");
 

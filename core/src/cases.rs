@@ -10,14 +10,14 @@ fn is_sampling() -> bool {
     cfg!(debug_assertions) && std::env::var_os("BLOCKDB_FULL").is_none()
 }
 
-/// The number of cases for a test that tries `full` of them in a soak.
-pub fn cases(full: u32) -> u32 {
-    reduced_cases(10, full)
+/// The number of cases for a test that tries `full_count` of them in a soak.
+pub fn case_count(full_count: u32) -> u32 {
+    reduced_case_count(10, full_count)
 }
 
-/// The number of cases for a slow test: `full` in a soak, one in `stride` of them otherwise.
-pub fn reduced_cases(stride: u32, full: u32) -> u32 {
-    if is_sampling() { full.div_ceil(stride) } else { full }
+/// The number of cases for a slow test: `full_count` in a soak, one in `stride` of them otherwise.
+pub fn reduced_case_count(stride: u32, full_count: u32) -> u32 {
+    if is_sampling() { full_count.div_ceil(stride) } else { full_count }
 }
 
 /// `BLOCKDB_SEED`, or 0 if it is not set.
@@ -27,12 +27,15 @@ fn seed() -> u64 {
 }
 
 /// Whether this run tries case `number`: every one in a soak, one in `stride` otherwise.
-pub fn is_sampled(stride: u64, number: u64) -> bool {
+pub fn should_run_case(stride: u64, number: u64) -> bool {
     !is_sampling() || number % stride == seed() % stride
 }
 
 /// The elements of `all` that this run tries: every one in a soak, one in `stride` otherwise.
-pub fn sample<T>(stride: usize, all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+pub fn sample_of_cases<T>(
+    stride: usize,
+    all: impl IntoIterator<Item = T>,
+) -> impl Iterator<Item = T> {
     let stride = if is_sampling() { stride } else { 1 };
     all.into_iter().skip(seed() as usize % stride).step_by(stride)
 }

@@ -19,6 +19,7 @@ const ERROR_PATTERNS: &[(Reason, &str)] = &[
     (Reason::KeyExists, "* with a different document*"),
     (Reason::KeyErased, "* belongs to the erased record *"),
     (Reason::TimeAhead, "* ahead of the clock of its leader*"),
+    // `OtherHistory` means that a log does not continue the one that the reader knows, as after a restore.
     (Reason::OtherHistory, ACCEPT_ADVICE_PATTERN),
     (Reason::OtherGroup, "* is not in this group of the cluster*"),
     (Reason::ArchiveUnavailable, "*the archive * is not available: *"),
@@ -33,25 +34,27 @@ const FAULT_PATTERNS: &[(Reason, &str)] = &[
 
 /// The advice to add a line to a file of keys.
 const ACCEPT_ADVICE_PATTERN: &str = "*`accept *";
-/// The sentences of `not_checked` about the caller's checkpoint, receipt or answer, after the name of the collection.
-const NOT_COMPARED: &[&str] =
+/// The sentences of `not_checked` about the caller's checkpoint, receipt or completeness proof ("answer"),
+/// after the name of the collection.
+const NOT_COMPARED_PATTERNS: &[&str] =
     &["the checkpoint given of *", "the checkpoint of the * given of *", "the answer given of *"];
-const NOT_AUDITED: &str = "the answer given of * was not audited*";
+const NOT_AUDITED_PATTERN: &str = "the answer given of * was not audited*";
 /// The end of an entry of `not_searched`, after the name of a collection and a number.
-const DAMAGED_SUFFIX: &str = " damaged leaves)";
+const DAMAGED_LEAVES_SUFFIX: &str = " damaged leaves)";
 /// The remark of an error that has ended a bulk insert has a number after the first and before the second.
-const BULK_STOP: [&str; 2] = ["it is item ", " items were inserted before"];
+const BULK_STOP_MARKERS: [&str; 2] = ["it is item ", " items were inserted before"];
 
 /// The reason of an error that came without one.
 pub fn infer_reason(code: Code, detail: &str) -> Option<Reason> {
-    first_match(ERROR_PATTERNS.iter().filter(|(reason, _)| reason.code() == code), detail)
+    first_matching_reason(ERROR_PATTERNS.iter().filter(|(reason, _)| reason.code() == code), detail)
 }
 
 /// The progress of a bulk insert, from an error that came without it.
 pub fn infer_bulk_stop(detail: &str) -> Option<BulkStop> {
-    let text = without_quoted(detail);
-    let remark = text.rsplit_once(BULK_STOP[1])?.0.rsplit_once("; ")?.1;
-    let Some(numbers) = remark.strip_prefix(BULK_STOP[0]) else {
+    let text = without_quoted_text(detail);
+    let remark = text.rsplit_once(BULK_STOP_MARKERS[1])?.0.rsplit_once("; ")?.1;
+    let Some(numbers) = remark.strip_prefix(BULK_STOP_MARKERS[0]) else {
+        // `item` is the position of the item that has failed, and `inserted` the number stored before it.
         return Some(BulkStop { item: None, inserted: remark.parse().ok()? });
     };
     let (item, inserted) = numbers.split_once(", ")?;
@@ -61,47 +64,52 @@ pub fn infer_bulk_stop(detail: &str) -> Option<BulkStop> {
 /// Fills the typed fields that a report of a verification lacks.
 pub fn backfill_verify_report(report: &mut VerifyReport) {
     for fault in &mut report.faults {
-        fault.reason = fault.reason.or_else(|| first_match(FAULT_PATTERNS.iter(), &fault.what));
+        fault.reason =
+            fault.reason.or_else(|| first_matching_reason(FAULT_PATTERNS.iter(), &fault.what));
     }
-    let not_compared = |line: &String| {
+    let parse_not_compared = |line: &String| {
         // The name of a collection has no colon.
-        let (collection, what) = line.split_once(": ")?;
-        NOT_COMPARED.iter().any(|pattern| matches(pattern, what)).then(|| NotCompared {
-            collection: collection.to_owned(),
-            what: what.to_owned(),
-            is_unaudited: matches(NOT_AUDITED, what),
-        })
+        let (collection, description) = line.split_once(": ")?;
+        NOT_COMPARED_PATTERNS.iter().any(|pattern| matches_pattern(pattern, description)).then(
+            || NotCompared {
+                collection: collection.to_owned(),
+                // `what` is the description of the evidence that was not compared.
+                what: description.to_owned(),
+                is_unaudited: matches_pattern(NOT_AUDITED_PATTERN, description),
+            },
+        )
     };
     if report.not_compared.is_none() {
-        report.not_compared = report.not_checked.iter().find_map(not_compared);
+        report.not_compared = report.not_checked.iter().find_map(parse_not_compared);
     }
 }
 
 /// Fills `damaged_collections` of a report about a person, if it lacks them.
-pub fn backfill_damaged(damaged: &mut Vec<String>, not_searched: &[String]) {
+pub fn backfill_damaged_collections(damaged: &mut Vec<String>, not_searched: &[String]) {
     if damaged.is_empty() {
-        let entries =
-            not_searched.iter().filter_map(|it| it.strip_suffix(DAMAGED_SUFFIX)?.split_once(" ("));
+        let entries = not_searched
+            .iter()
+            .filter_map(|it| it.strip_suffix(DAMAGED_LEAVES_SUFFIX)?.split_once(" ("));
         damaged.extend(entries.map(|(name, _)| name.to_owned()));
     }
 }
 
 /// Whether the response of a witness names the line that accepts a log. The protocol of witnesses has only text, so
 /// this holds for all builds.
-pub fn has_accept_advice(response: &str) -> bool {
-    matches(ACCEPT_ADVICE_PATTERN, response)
+pub fn names_accept_line(response: &str) -> bool {
+    matches_pattern(ACCEPT_ADVICE_PATTERN, response)
 }
 
-fn first_match<'a>(
-    mut rows: impl Iterator<Item = &'a (Reason, &'static str)>,
+fn first_matching_reason<'a>(
+    mut patterns: impl Iterator<Item = &'a (Reason, &'static str)>,
     message: &str,
 ) -> Option<Reason> {
-    let text = without_quoted(message);
-    rows.find(|(_, pattern)| matches(pattern, &text)).map(|(reason, _)| *reason)
+    let text = without_quoted_text(message);
+    patterns.find(|(_, pattern)| matches_pattern(pattern, &text)).map(|(reason, _)| *reason)
 }
 
 /// Whether `text` matches `pattern`, which ends with `*`. Each `*` stands for any text.
-fn matches(pattern: &str, text: &str) -> bool {
+fn matches_pattern(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let rest = text.strip_prefix(parts.next().unwrap_or_default());
     rest.and_then(|rest| parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
@@ -109,7 +117,7 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 /// Empties all quotations. Messages quote the keys and values of users, which could imitate a phrase.
-fn without_quoted(message: &str) -> String {
+fn without_quoted_text(message: &str) -> String {
     let mut text = String::new();
     let mut is_quoted = false;
     let mut characters = message.chars();
@@ -128,5 +136,5 @@ fn without_quoted(message: &str) -> String {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -67,6 +67,7 @@ pub mod hosting;
 #[cfg_attr(doc, doc(hidden))]
 pub mod internals;
 mod ledger;
+mod legacy_api;
 mod legacy_messages;
 mod limits;
 mod lsm;
@@ -82,7 +83,7 @@ mod transaction;
 mod verify;
 mod wal;
 
-#[cfg(all(test, explored))]
+#[cfg(all(test, schedule_exploration))]
 mod schedules;
 mod sorting;
 
@@ -92,7 +93,7 @@ pub use blockdb_verifier::{doc, document, error, proof};
 
 #[doc(inline)]
 pub use api::access as access_control;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 #[doc(inline)]
 pub use api::aio;
 pub use api::answers::{

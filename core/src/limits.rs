@@ -26,7 +26,7 @@ pub const REQUEST_ID_BYTES_MAX: usize = 64;
 /// A message between client and server: the largest atomic batch and its framing.
 pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
 /// Stored results of requests with an id, about 150 bytes each.
-pub const REQUESTS_MAX: usize = 200_000;
+pub const STORED_REQUEST_RESULTS_MAX: usize = 200_000;
 /// The items of a message from server to client, unless a single one is larger. gRPC clients accept
 /// messages of 4 MiB by default; the rest is for other fields.
 pub const RESPONSE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
@@ -41,14 +41,14 @@ pub const DIFF_BATCH_RECORDS: u64 = 25_000;
 pub const SORT_BYTES_MAX: u64 = 64 << 20;
 /// Records that one query remembers to avoid duplicates. This needs at most 64 MiB, and much less for neighbouring
 /// records.
-pub const DISTINCT_RECORDS_MAX: usize = 2_000_000;
+pub const DEDUPLICATED_RECORDS_MAX: usize = 2_000_000;
 /// The smallest memory budget that can process a batch of the maximum size in small pieces.
 pub const MEMORY_BYTES_MIN: u64 = 4 << 20;
 /// The leaves in the proof of a period. With their path and in base64, they fit into one response.
-pub const PERIOD_BYTES_MAX: usize = 2 << 20;
+pub const PERIOD_PROOF_BYTES_MAX: usize = 2 << 20;
 /// Time limit for a program that holds a signing key. A hardware token that requires a touch
 /// responds faster, and a program that hangs must not block closing for longer.
-pub const SIGNING_COMMAND_MS_MAX: u64 = 10_000;
+pub const SIGNING_COMMAND_TIMEOUT_MS: u64 = 10_000;
 /// Bytes read from the output of such a program: a key line, a signature, or the start of an error
 /// message.
 pub const SIGNING_COMMAND_OUTPUT_BYTES_MAX: u64 = 4 << 10;
@@ -59,7 +59,7 @@ pub const TRUST_ORIGINS_MAX: usize = 10_000;
 pub const TRUST_BYTES_MAX: u64 = 32 << 20;
 /// An older note that is kept next to the current one only to recognise it. Twice this size is used
 /// for each log.
-pub const TRUST_RECENT_BYTES_MAX: usize = 4 << 10;
+pub const TRUST_CACHED_NOTE_BYTES_MAX: usize = 4 << 10;
 /// Evidence files that a client stores. Further forks of a log prove nothing new.
 pub const EVIDENCE_FILES_MAX: u32 = 100;
 /// Time limit for the lock waits of a single operation. By default, transactions do not live longer
@@ -68,7 +68,7 @@ pub const LOCK_WAIT_MS_MAX: u64 = 30_000;
 /// Time limit for waiting on a worker that fails and retries, for example while the disk is full.
 /// It is long enough to notice space that is freed soon, and short enough for clients to get a
 /// response.
-pub const WORKER_RETRIES_MS_MAX: u64 = 10_000;
+pub const WORKER_RETRY_WAIT_MS_MAX: u64 = 10_000;
 /// Time limit for waiting while no worker finishes anything. A table of 32 MiB, a block, or a
 /// ledger segment of 256 MiB takes less on any working disk.
 pub const WORKER_STALL_MS_MAX: u64 = 300_000;
@@ -85,7 +85,7 @@ pub const TRANSACTION_LOCKS_MAX: usize = 1_000_000;
 pub const TRANSACTION_PREDICATES_MAX: usize = 1_000;
 /// Prepared, unresolved transactions in one shard. Each holds its locks and is part of every
 /// restart point. More than this means that a coordinator is faulty.
-pub const PREPARED_MAX: usize = 10_000;
+pub const PREPARED_TRANSACTIONS_MAX: usize = 10_000;
 /// Log entries of all prepared transactions in one shard: two transactions of the maximum size.
 /// They are held in memory and repeated in every restart point.
 pub const PREPARED_BYTES_MAX: u64 = 2 * BATCH_BYTES_MAX as u64;
@@ -95,15 +95,15 @@ pub const PARTICIPANTS_MAX: usize = 256;
 pub const PREPARED_LOCKS_MAX: usize = 10 * BATCH_RECORDS_MAX;
 /// Decisions of one shard that not all participants have acknowledged. At the limit, the shard
 /// prepares no further transactions until some are acknowledged.
-pub const DECISIONS_MAX: usize = 100_000;
+pub const UNACKNOWLEDGED_DECISIONS_MAX: usize = 100_000;
 /// How long the outcome of a transaction over several shards is available. Clients retry for 24
 /// hours; this is twice as long. The value is part of the format, because all replicas must forget
 /// an outcome at the same log entry.
-pub const TOMBSTONE_MS: u64 = 48 * 3_600_000;
+pub const TXN_OUTCOME_RETENTION_MS: u64 = 48 * 3_600_000;
 /// Outcomes that one shard remembers, about 12 MB of its restart point. Beyond the limit, the
 /// oldest are forgotten early, and transactions that began before them are refused. The value is
-/// part of the format, like [`TOMBSTONE_MS`].
-pub const TOMBSTONES_MAX: usize = 1 << 18;
+/// part of the format, like [`TXN_OUTCOME_RETENTION_MS`].
+pub const TXN_OUTCOMES_MAX: usize = 1 << 18;
 /// How far the start time in a transaction's id may be ahead of this clock. When the outcome of an
 /// id from a faster clock is forgotten, other transactions would be refused as too old.
 pub const START_TIME_SKEW_MS_MAX: u64 = 60_000;
@@ -121,10 +121,10 @@ pub const FILTER_NETWORKS_MAX: usize = 1000;
 /// to match a text grows with the size of the program.
 pub const FILTER_PATTERN_PROGRAM_BYTES_MAX: usize = 4 << 20;
 /// One operand of `$words`. It is folded before its words are counted.
-pub const SEARCH_BYTES_MAX: usize = 16 << 10;
+pub const WORD_SEARCH_BYTES_MAX: usize = 16 << 10;
 /// Errors of a filter that are reported together. They suffice to correct it and keep the response
 /// small.
-pub const FILTER_FAULTS_MAX: usize = 100;
+pub const FILTER_VIOLATIONS_MAX: usize = 100;
 /// Elements of an indexed array. Each becomes an index entry, and all are written with the record.
 pub const INDEX_ELEMENTS_MAX: usize = 1000;
 /// All keys of one document in one index. An array multiplies the values of the other fields.
@@ -145,7 +145,7 @@ pub const AGGREGATE_VALUES_MAX: usize = 100;
 /// for a sort.
 pub const AGGREGATE_BYTES_MIN: u64 = 64 << 20;
 /// With a larger budget, the groups may use the budget divided by this number.
-pub const AGGREGATE_MEMORY_SHARE: u64 = 4;
+pub const AGGREGATE_MEMORY_DIVISOR: u64 = 4;
 /// Passes of an aggregation over the records. Their time grows with the square of the number of groups.
 pub const AGGREGATE_PASSES_MAX: u64 = 64;
 /// Memory for the groups that an aggregation returns. They are sorted together, and returned as one list.
@@ -157,12 +157,12 @@ pub const NAMED_COLUMNS_MAX: usize = 32;
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
 /// Records that may be read to count the values that a query has skipped, even if the query reads fewer. This takes a
 /// few milliseconds.
-pub const SKIPPED_SCAN_RECORDS_MIN: u64 = 20_000;
+pub const WARNING_SCAN_RECORDS_MIN: u64 = 20_000;
 /// Records of a sort that are examined for amounts and times as text: so many that it reads, and so many that it
 /// returns.
-pub const SORT_EXAMINED_MAX: u64 = 1000;
+pub const SORT_SAMPLE_RECORDS_MAX: u64 = 1000;
 /// Records whose field names are compared with a field that a query has found in no record.
-pub const NAMES_EXAMINED_MAX: usize = 100;
+pub const FIELD_NAME_SAMPLE_RECORDS_MAX: usize = 100;
 /// What imports remember about a collection. Each revision of its descriptor contains a copy.
 pub const IMPORT_PROFILE_BYTES_MAX: usize = 256 << 10;
 /// The setting `time_format`. It is interpreted for each value.
@@ -243,7 +243,7 @@ pub const CLOCK_IDLE_MS_MAX: i64 = 30 * 24 * 3_600_000;
 /// causes no doubt, and neither does a wrong time zone.
 pub const CLOCK_GAP_MS_MAX: i64 = 2 * 24 * 3_600_000;
 /// How long a gap stays doubted. The operator needs time to see the warning and correct the clock.
-pub const CLOCK_DOUBT_MS: i64 = 24 * 3_600_000;
+pub const CLOCK_DOUBT_DURATION_MS: i64 = 24 * 3_600_000;
 /// A longer gap stays doubted until a user confirms the clock. A yearly job needs no confirmation.
 pub const CLOCK_UNCONFIRMED_MS_MAX: i64 = 400 * 24 * 3_600_000;
 /// The longest minimum age of records: a hundred years. It cannot be lowered, so a mistyped number would last for
@@ -253,4 +253,4 @@ pub const RETAIN_MIN_DAYS_MAX: u64 = 36_525;
 pub const RETAIN_MIN_UNCONFIRMED_DAYS_MAX: u64 = 3_660;
 /// How long a node waits until its Raft group commits a batch. After that, the outcome of the batch
 /// is unknown.
-pub const PROPOSAL_MS_MAX: u64 = 10_000;
+pub const PROPOSAL_WAIT_MS_MAX: u64 = 10_000;

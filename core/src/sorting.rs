@@ -5,23 +5,23 @@
 use std::cmp::Ordering;
 
 /// Stable sorts, with the results of the slice's methods of the same names.
-pub(crate) trait ColdSort<T> {
-    fn cold_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
+pub(crate) trait SizeOptimizedSort<T> {
+    fn size_optimized_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
-    fn cold_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
-        self.cold_sort_by(|a, b| key(a).cmp(&key(b)));
+    fn size_optimized_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
+        self.size_optimized_sort_by(|a, b| key(a).cmp(&key(b)));
     }
 
-    fn cold_sort(&mut self)
+    fn size_optimized_sort(&mut self)
     where
         T: Ord,
     {
-        self.cold_sort_by(T::cmp);
+        self.size_optimized_sort_by(T::cmp);
     }
 }
 
-impl<T> ColdSort<T> for [T] {
-    fn cold_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+impl<T> SizeOptimizedSort<T> for [T] {
+    fn size_optimized_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
         if self.len() > 1 {
             let order = sorted_indexes(self.len(), &mut |a, b| compare(&self[a], &self[b]));
             apply_permutation(order, &mut |a, b| self.swap(a, b));
@@ -43,16 +43,16 @@ fn apply_permutation(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) 
     for start in 0..order.len() {
         let mut index = start;
         while order[index] != start {
-            let from = std::mem::replace(&mut order[index], index);
-            swap(index, from);
-            index = from;
+            let source_index = std::mem::replace(&mut order[index], index);
+            swap(index, source_index);
+            index = source_index;
         }
         order[index] = index;
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use proptest::prelude::*;
 
@@ -64,7 +64,7 @@ mod tests {
             let mut items: Vec<(usize, u8)> = keys.into_iter().enumerate().collect();
             let mut expected = items.clone();
             expected.sort_by_key(|(_, key)| *key);
-            items.cold_sort_by_key(|(_, key)| *key);
+            items.size_optimized_sort_by_key(|(_, key)| *key);
             prop_assert_eq!(items, expected);
         }
     }

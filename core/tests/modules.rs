@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 /// The modules of `core/src` in order. All of them may use `limits.rs` and the verifier.
-const ENGINE: &[&str] = &[
+const ENGINE_MODULES: &[&str] = &[
     "host",
     "disk",
     "archive",
@@ -31,6 +31,7 @@ const ENGINE: &[&str] = &[
     "checker",
     "client",
     "embedded",
+    "legacy_api",
     "sharding",
     "hosting",
     "schedules",
@@ -38,7 +39,7 @@ const ENGINE: &[&str] = &[
 
 /// The layers of `core/src/shard` in order. The parts of one layer may use each other. The struct `Shard` has a field for most
 /// later parts, and they add methods to it. This test sees paths, and not the calls of such methods.
-const SHARD: &[&[&str]] = &[
+const SHARD_LAYERS: &[&[&str]] = &[
     &["metrics"],
     &["retention_stats"],
     &["epoch"],
@@ -63,7 +64,7 @@ const SHARD: &[&[&str]] = &[
     &["commit", "replica", "placement", "two_phase"],
     &["context"],
     // The work that loads, writes, repairs and deletes the files of collections.
-    &["recovery", "load_collection", "derived", "background", "erasure", "repair"],
+    &["recovery", "load_collection", "derived_files", "background", "erasure", "repair"],
     &["apply"],
     &["clock"],
     &["signing"],
@@ -72,7 +73,7 @@ const SHARD: &[&[&str]] = &[
 ];
 
 /// The folders of `server/src` in order. All of them may use the files next to them, which hold the shared state.
-const SERVER: [&str; 11] = [
+const SERVER_FOLDERS: [&str; 11] = [
     "config",
     "logs",
     "transport",
@@ -88,72 +89,78 @@ const SERVER: [&str; 11] = [
 
 /// An allowed use of a later module.
 #[derive(Debug)]
-struct Exception {
+struct LayerException {
     /// The file or folder that has the use.
-    user: &'static str,
+    importer: &'static str,
     /// The path that it may use, with everything below it.
-    used: &'static str,
+    allowed_path: &'static str,
 }
 
-const ENGINE_EXCEPTIONS: &[Exception] = &[
+const ENGINE_EXCEPTIONS: &[LayerException] = &[
     // A host includes a file system.
-    Exception { user: "host", used: "disk" },
+    LayerException { importer: "host", allowed_path: "disk" },
     // The pool of open files hands the archive to the ledgers. It never calls it.
-    Exception { user: "disk/pool.rs", used: "archive::Archive" },
+    LayerException { importer: "disk/pool.rs", allowed_path: "archive::Archive" },
     // The tests of locks explore thread schedules.
-    Exception { user: "transaction/locks/tests", used: "schedules" },
+    LayerException { importer: "transaction/locks/tests", allowed_path: "schedules" },
     // A database stores which backups run, reports their schedule, and lets a cluster back up its other groups.
-    Exception { user: "database/mod.rs", used: "backup::BackupActivity" },
-    Exception { user: "database/stats.rs", used: "backup::schedule::ScheduledBackups" },
-    Exception { user: "database/other_groups.rs", used: "backup" },
+    LayerException { importer: "database/mod.rs", allowed_path: "backup::BackupActivity" },
+    LayerException {
+        importer: "database/stats.rs",
+        allowed_path: "backup::schedule::ScheduledBackups",
+    },
+    LayerException { importer: "database/other_groups.rs", allowed_path: "backup" },
     // The one description of an operation includes how the embedded engine runs it.
-    Exception { user: "api/operation", used: "embedded" },
+    LayerException { importer: "api/operation", allowed_path: "embedded" },
     // Programs use parts of both engines through aliases in `api`.
-    Exception { user: "api/mod.rs", used: "client" },
-    Exception { user: "api/mod.rs", used: "embedded" },
+    LayerException { importer: "api/mod.rs", allowed_path: "client" },
+    LayerException { importer: "api/mod.rs", allowed_path: "embedded" },
 ];
 
 /// The facts about a collection include its earlier descriptors, which are in the system collection of the shard.
-const SHARD_EXCEPTIONS: &[Exception] = &[Exception { user: "maps/facts.rs", used: "Shard" }];
+const SHARD_EXCEPTIONS: &[LayerException] =
+    &[LayerException { importer: "maps/proof_metadata.rs", allowed_path: "Shard" }];
 
-const SERVER_EXCEPTIONS: &[Exception] = &[
+const SERVER_EXCEPTIONS: &[LayerException] = &[
     // Each job checks its own settings.
-    Exception { user: "config", used: "jobs" },
+    LayerException { importer: "config", allowed_path: "jobs" },
     // The queue of inserts is tested through both protocols.
-    Exception { user: "requests/insert_queue/tests.rs", used: "http" },
-    Exception { user: "requests/insert_queue/tests.rs", used: "grpc" },
+    LayerException { importer: "requests/insert_queue/tests.rs", allowed_path: "http" },
+    LayerException { importer: "requests/insert_queue/tests.rs", allowed_path: "grpc" },
 ];
 
 const FILES_PER_FOLDER_MAX: usize = 25;
 
-fn project() -> PathBuf {
+fn project_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("core is in the project").to_owned()
 }
 
 /// The files and the subfolders of a folder.
-fn entries(folder: &Path) -> (Vec<PathBuf>, Vec<PathBuf>) {
+fn files_and_subfolders(folder: &Path) -> (Vec<PathBuf>, Vec<PathBuf>) {
     let listed = std::fs::read_dir(folder).expect("a folder can be listed");
     let paths = listed.map(|entry| entry.expect("a folder can be listed").path());
     paths.partition(|path| !path.is_dir())
 }
 
-fn name_of(path: &Path) -> &str {
+fn file_name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).expect("the project's names are UTF-8")
 }
 
 /// `folder` and all folders below it.
-fn folders_from(folder: &Path) -> Vec<PathBuf> {
-    let below = entries(folder).1.into_iter().flat_map(|inner| folders_from(&inner));
-    below.chain([folder.to_owned()]).collect()
+fn folder_tree(folder: &Path) -> Vec<PathBuf> {
+    let descendants =
+        files_and_subfolders(folder).1.into_iter().flat_map(|subfolder| folder_tree(&subfolder));
+    descendants.chain([folder.to_owned()]).collect()
 }
 
 /// The Rust files of a top-level module: its folder, a file of this name, or both.
-fn files_of(source: &Path, module: &str) -> Vec<PathBuf> {
+fn module_files(source: &Path, module: &str) -> Vec<PathBuf> {
     let folder = source.join(module);
-    let folders = if folder.is_dir() { folders_from(&folder) } else { Vec::new() };
-    let mut files: Vec<PathBuf> = folders.iter().flat_map(|folder| entries(folder).0).collect();
+    let folders = if folder.is_dir() { folder_tree(&folder) } else { Vec::new() };
+    let mut files: Vec<PathBuf> =
+        folders.iter().flat_map(|folder| files_and_subfolders(folder).0).collect();
     files.push(folder.with_extension("rs"));
-    files.retain(|file| file.is_file() && name_of(file).ends_with(".rs"));
+    files.retain(|file| file.is_file() && file_name(file).ends_with(".rs"));
     let is_type = module.starts_with(char::is_uppercase);
     assert!(is_type || !files.is_empty(), "{} has no module {module}", source.display());
     files
@@ -195,7 +202,7 @@ fn is_within(path: &str, outer: &str) -> bool {
 }
 
 /// The paths below the module `root` that a file uses, also through `super`. `file` is relative to the folder of `root`.
-fn uses_below(root: &str, file: &Path, text: &str) -> Vec<String> {
+fn used_paths_below(root: &str, file: &Path, text: &str) -> Vec<String> {
     let depth = file.iter().filter(|name| *name != "mod.rs").count();
     let mut used = used_paths(text, &format!("{root}::"));
     used.extend(used_paths(without_tests(text), &"super::".repeat(depth)));
@@ -212,55 +219,59 @@ fn is_test(file: &Path) -> bool {
 }
 
 /// Checks that `layers` list all folders of `source`, that none of them uses a later layer, and that each exception is needed.
-/// `uses` returns the paths in a file.
+/// `find_used_paths` returns the paths in a file.
 fn check_layers(
     source: &Path,
     layers: &[&[&str]],
-    exceptions: &[Exception],
-    uses: fn(&Path, &str) -> Vec<String>,
+    exceptions: &[LayerException],
+    find_used_paths: fn(&Path, &str) -> Vec<String>,
 ) {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     let listed = layers.concat();
-    for folder in entries(source).1.iter().filter(|folder| !listed.contains(&name_of(folder))) {
-        faults.push(format!("{} is not listed in this test", folder.display()));
+    for folder in
+        files_and_subfolders(source).1.iter().filter(|folder| !listed.contains(&file_name(folder)))
+    {
+        violations.push(format!("{} is not listed in this test", folder.display()));
     }
-    let mut unneeded: Vec<&Exception> = exceptions.iter().collect();
+    let mut unused_exceptions: Vec<&LayerException> = exceptions.iter().collect();
     for (index, layer) in layers.iter().enumerate() {
-        let later = layers[index + 1..].concat();
-        for file in layer.iter().flat_map(|module| files_of(source, module)) {
+        let later_modules = layers[index + 1..].concat();
+        for file in layer.iter().flat_map(|module| module_files(source, module)) {
             let text = std::fs::read_to_string(&file).expect("a source file can be read");
-            let inner = file.strip_prefix(source).expect("the file is below the folder");
-            for used in uses(inner, &text) {
-                let allows =
-                    |it: &Exception| inner.starts_with(it.user) && is_within(&used, it.used);
-                unneeded.retain(|it| !allows(it));
-                let is_later = later.iter().any(|module| is_within(&used, module));
+            let relative_path = file.strip_prefix(source).expect("the file is below the folder");
+            for used_path in find_used_paths(relative_path, &text) {
+                let allows = |it: &LayerException| {
+                    relative_path.starts_with(it.importer) && is_within(&used_path, it.allowed_path)
+                };
+                unused_exceptions.retain(|it| !allows(it));
+                let is_later = later_modules.iter().any(|module| is_within(&used_path, module));
                 if is_later && !exceptions.iter().any(allows) {
-                    faults.push(format!("{} uses the later {used}", file.display()));
+                    violations.push(format!("{} uses the later {used_path}", file.display()));
                 }
             }
         }
     }
-    faults.extend(unneeded.iter().map(|exception| format!("{exception:?} is not needed")));
-    assert!(faults.is_empty(), "the modules are not in order:\n{}", faults.join("\n"));
+    violations
+        .extend(unused_exceptions.iter().map(|exception| format!("{exception:?} is not needed")));
+    assert!(violations.is_empty(), "the modules are not in order:\n{}", violations.join("\n"));
 }
 
 /// Checks the top modules of a crate, with their tests. Each module is a layer of its own.
-fn check_order(source: &Path, order: &[&str], exceptions: &[Exception]) {
+fn check_order(source: &Path, order: &[&str], exceptions: &[LayerException]) {
     let layers: Vec<&[&str]> = order.chunks(1).collect();
-    check_layers(source, &layers, exceptions, |file, text| uses_below("crate", file, text));
+    check_layers(source, &layers, exceptions, |file, text| used_paths_below("crate", file, text));
 }
 
 /// The folders `src` of all crates below `folder`, also of other workspaces.
 fn sources_of_crates(folder: &Path) -> Vec<PathBuf> {
     let is_crate = folder.join("Cargo.toml").is_file();
     let mut sources = Vec::new();
-    for inner in entries(folder).1 {
-        match name_of(&inner) {
-            "src" if is_crate => sources.push(inner),
+    for subfolder in files_and_subfolders(folder).1 {
+        match file_name(&subfolder) {
+            "src" if is_crate => sources.push(subfolder),
             "target" | "node_modules" => {}
-            name if name.starts_with('.') || inner.is_symlink() => {}
-            _ => sources.extend(sources_of_crates(&inner)),
+            name if name.starts_with('.') || subfolder.is_symlink() => {}
+            _ => sources.extend(sources_of_crates(&subfolder)),
         }
     }
     sources
@@ -268,23 +279,23 @@ fn sources_of_crates(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_module_uses_only_modules_that_are_listed_before_it() {
-    check_order(&project().join("core/src"), ENGINE, ENGINE_EXCEPTIONS);
+    check_order(&project_root().join("core/src"), ENGINE_MODULES, ENGINE_EXCEPTIONS);
 }
 
 #[test]
 fn the_map_in_the_documentation_lists_the_modules_in_their_order() {
-    let page = std::fs::read_to_string(project().join("docs/internals/architecture.md"));
+    let page = std::fs::read_to_string(project_root().join("docs/internals/architecture.md"));
     let page = page.expect("the page can be read");
     let table = page.lines().skip_while(|line| !line.starts_with("| module |"));
     let table: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
     let listed: Vec<&str> = table.iter().filter_map(|row| row.split('`').nth(1)).collect();
-    assert_eq!(listed, ENGINE);
+    assert_eq!(listed, ENGINE_MODULES);
     assert!(table.len() <= 30, "a reader must be able to survey the map");
 }
 
 #[test]
 fn a_folder_of_the_server_uses_only_folders_that_are_listed_before_it() {
-    check_order(&project().join("server/src"), &SERVER, SERVER_EXCEPTIONS);
+    check_order(&project_root().join("server/src"), &SERVER_FOLDERS, SERVER_EXCEPTIONS);
 }
 
 #[test]
@@ -297,54 +308,60 @@ fn uses_are_found_in_imports_and_expressions_but_not_in_comments() {
 #[test]
 fn uses_are_found_in_lists_and_through_super() {
     let text = "use crate::{\n a::{B, C},\n d,\n};\nuse super::e;\nuse super::super::f;";
-    assert_eq!(uses_below("crate", Path::new("x/y.rs"), text), ["a::B", "a::C", "d", "f"]);
+    assert_eq!(used_paths_below("crate", Path::new("x/y.rs"), text), ["a::B", "a::C", "d", "f"]);
 }
 
 #[test]
 fn a_part_of_the_shard_uses_no_later_layer() {
-    let source = project().join("core/src/shard");
-    for file in entries(&source).0 {
-        let part = name_of(&file).trim_end_matches(".rs");
-        assert!(part == "mod" || SHARD.concat().contains(&part), "{part} is in no layer");
+    let source = project_root().join("core/src/shard");
+    for file in files_and_subfolders(&source).0 {
+        let part = file_name(&file).trim_end_matches(".rs");
+        assert!(part == "mod" || SHARD_LAYERS.concat().contains(&part), "{part} is in no layer");
     }
     // The tests of a part run a whole shard.
-    check_layers(&source, SHARD, SHARD_EXCEPTIONS, |file, text| match is_test(file) {
+    check_layers(&source, SHARD_LAYERS, SHARD_EXCEPTIONS, |file, text| match is_test(file) {
         true => Vec::new(),
-        false => uses_below("crate::shard", file, without_tests(text)),
+        false => used_paths_below("crate::shard", file, without_tests(text)),
     });
 }
 
 #[test]
 fn a_module_of_the_verifier_uses_only_modules_that_are_listed_before_it() {
-    check_order(&project().join("libs/verifier/src"), &["text", "document", "proof"], &[]);
+    check_order(&project_root().join("libs/verifier/src"), &["text", "document", "proof"], &[]);
 }
 
 #[test]
 fn no_folder_of_rust_sources_has_more_than_25_files() {
-    let sources = sources_of_crates(&project());
+    let sources = sources_of_crates(&project_root());
     for expected in ["core/src", "libs/storage/src", "sql/src"] {
-        assert!(sources.contains(&project().join(expected)), "{expected} was not found");
+        assert!(sources.contains(&project_root().join(expected)), "{expected} was not found");
     }
-    let mut crowded = Vec::new();
-    for folder in sources.iter().flat_map(|source| folders_from(source)) {
-        let files = entries(&folder).0.len();
+    let mut crowded_folders = Vec::new();
+    for folder in sources.iter().flat_map(|source| folder_tree(source)) {
+        let files = files_and_subfolders(&folder).0.len();
         if files > FILES_PER_FOLDER_MAX {
-            crowded.push(format!("{} has {files} files", folder.display()));
+            crowded_folders.push(format!("{} has {files} files", folder.display()));
         }
     }
-    assert!(crowded.is_empty(), "group these files into subfolders:\n{}", crowded.join("\n"));
+    assert!(
+        crowded_folders.is_empty(),
+        "group these files into subfolders:\n{}",
+        crowded_folders.join("\n")
+    );
 }
 
 /// The lines of a source that name the engine's insides. Comments and the unit tests at its end are left out.
 fn uses_of_internals(text: &str) -> Vec<&str> {
-    let names = |code: &str, start: &str| {
-        let mut rests = code.split(start).skip(1);
+    let contains_token = |code: &str, token: &str| {
+        let mut rests = code.split(token).skip(1);
         rests.any(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
     };
     let lines = text.lines().take_while(|line| *line != "mod tests {");
     let code = lines.map(|line| line.split("//").next().unwrap_or_default());
     code.filter(|code| {
-        code.contains("internals::") || names(code, "::internals") || names(code, ".shard")
+        code.contains("internals::")
+            || contains_token(code, "::internals")
+            || contains_token(code, ".shard")
     })
     .collect()
 }
@@ -357,6 +374,7 @@ fn features_with_internals(manifest: &str) -> Vec<&str> {
         if line.starts_with('[') {
             is_for_tests = line.contains("dev-dependencies");
         }
+        // The feature `tested` is meant for tests only, as is `internals`.
         if !is_for_tests && (line.contains("internals\"") || line.contains("tested\"")) {
             found.push(line);
         }
@@ -367,28 +385,36 @@ fn features_with_internals(manifest: &str) -> Vec<&str> {
 /// A build of the workspace has the feature `internals` in all crates, so the compiler would accept these uses there.
 #[test]
 fn no_product_code_outside_the_engine_reaches_its_internals() {
-    let project = project();
+    let project = project_root();
     let mut sources = sources_of_crates(&project);
     sources.retain(|it| {
-        !["core", "tests", "xtask"].iter().any(|own| it.starts_with(project.join(own)))
+        !["core", "tests", "xtask"]
+            .iter()
+            .any(|excluded_folder| it.starts_with(project.join(excluded_folder)))
     });
     assert!(sources.contains(&project.join("server/src")), "the server was not found");
-    let mut faults = Vec::new();
-    let mut check = |file: &Path, find: fn(&str) -> Vec<&str>| {
+    let mut violations = Vec::new();
+    let mut check = |file: &Path, find_violations: fn(&str) -> Vec<&str>| {
         let text = std::fs::read_to_string(file).expect("a source file can be read");
-        faults.extend(find(&text).iter().map(|line| format!("{}: {line}", file.display())));
+        violations.extend(
+            find_violations(&text).iter().map(|line| format!("{}: {line}", file.display())),
+        );
     };
     check(&project.join("Cargo.toml"), features_with_internals);
     for source in &sources {
         check(&source.with_file_name("Cargo.toml"), features_with_internals);
-        for file in folders_from(source).iter().flat_map(|folder| entries(folder).0) {
-            let inner = file.strip_prefix(source).expect("the file is below the folder");
-            if name_of(&file).ends_with(".rs") && !is_test(inner) {
+        for file in folder_tree(source).iter().flat_map(|folder| files_and_subfolders(folder).0) {
+            let relative_path = file.strip_prefix(source).expect("the file is below the folder");
+            if file_name(&file).ends_with(".rs") && !is_test(relative_path) {
                 check(&file, uses_of_internals);
             }
         }
     }
-    assert!(faults.is_empty(), "use the public API or `blockdb::hosting`:\n{}", faults.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "use the public API or `blockdb::hosting`:\n{}",
+        violations.join("\n")
+    );
 }
 
 #[test]

@@ -13,7 +13,7 @@ mod transfers;
 use std::path::Path;
 
 /// The first example of docs/guides/rust.md. The others are parts of the programs.
-fn guide() -> blockdb::Result<()> {
+fn rust_guide_example() -> blockdb::Result<()> {
     use blockdb::{Aggregate, CollectionOptions, Db, doc};
 
     let db = Db::open("./data")?;
@@ -36,7 +36,7 @@ fn guide() -> blockdb::Result<()> {
 }
 
 /// The example of docs/concepts/transactions.md.
-fn transactions() -> blockdb::Result<()> {
+fn transactions_example() -> blockdb::Result<()> {
     use blockdb::{CollectionOptions, Db, Value, doc};
 
     let db = Db::open("./data")?;
@@ -56,35 +56,40 @@ fn transactions() -> blockdb::Result<()> {
 type Example = fn() -> blockdb::Result<()>;
 
 /// Text without indentation, because the copies are indented.
-fn flat(text: &str) -> String {
+fn strip_indentation(text: &str) -> String {
     text.lines().map(str::trim).collect::<Vec<_>>().join("\n")
 }
 
-fn root() -> &'static Path {
+fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
 #[test]
 fn the_pages_show_only_code_that_runs_here() {
-    let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
-    let mut sources = vec![flat(include_str!("readme.rs"))];
+    let read = |path: &str| std::fs::read_to_string(repository_root().join(path)).unwrap();
+    let mut sources = vec![strip_indentation(include_str!("readme.rs"))];
     for program in ["consumer", "receipts", "transfers"] {
-        sources.push(flat(&read(&format!("core/examples/{program}.rs"))));
+        sources.push(strip_indentation(&read(&format!("core/examples/{program}.rs"))));
     }
     // The ledger has a test of its own.
     for module in ["ledger", "routes"] {
-        sources.push(flat(&read(&format!("examples/axum/src/{module}.rs"))));
+        sources.push(strip_indentation(&read(&format!("examples/axum/src/{module}.rs"))));
     }
-    let programs = std::fs::read_dir(root().join("core/examples")).unwrap().count();
+    let programs = std::fs::read_dir(repository_root().join("core/examples")).unwrap().count();
     assert_eq!(programs, 3, "add each program of core/examples to this file");
 
     for page in ["docs/guides/rust.md", "docs/concepts/transactions.md"] {
         let text = read(page);
         assert!(text.contains("```rust\n"), "{page} has no example");
         for rest in text.split("```rust\n").skip(1) {
-            let (printed, _) = rest.split_once("```").unwrap();
-            let is_copied = sources.iter().any(|source| source.contains(&flat(printed)));
-            assert!(is_copied, "copy the changed example of {page} to {}:\n{printed}", file!());
+            let (example_code, _) = rest.split_once("```").unwrap();
+            let is_copied =
+                sources.iter().any(|source| source.contains(&strip_indentation(example_code)));
+            assert!(
+                is_copied,
+                "copy the changed example of {page} to {}:\n{example_code}",
+                file!()
+            );
         }
     }
 }
@@ -92,7 +97,7 @@ fn the_pages_show_only_code_that_runs_here() {
 #[test]
 fn the_examples_of_the_pages_run_as_printed() {
     // The first must also work with the data of its last run, because readers try it again.
-    let examples: [(Example, usize); 2] = [(guide, 2), (transactions, 1)];
+    let examples: [(Example, usize); 2] = [(rust_guide_example, 2), (transactions_example, 1)];
     for (example, runs) in examples {
         // The examples write to the current folder.
         let folder = tempfile::tempdir().unwrap();
@@ -100,7 +105,7 @@ fn the_examples_of_the_pages_run_as_printed() {
         for _ in 0..runs {
             example().unwrap();
         }
-        std::env::set_current_dir(root()).unwrap();
+        std::env::set_current_dir(repository_root()).unwrap();
     }
 }
 

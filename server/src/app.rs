@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use axum::http::Extensions;
-use blockdb::api::catalogue::{OperationTarget, needs};
-use blockdb::api::operation::{Control, Registration};
+use blockdb::api::catalogue::{OperationTarget, required_permissions};
+use blockdb::api::operation::{OperationControl, OperationRegistration};
 use blockdb::api::pagination::{self, Revisions};
 use blockdb::hosting::Database;
-use blockdb::hosting::access::{self, AccessRequest, Needs, Permission, TenantQuota};
+use blockdb::hosting::access::{self, AccessRequest, AccessRequirement, Permission, TenantQuota};
 use blockdb::hosting::node::groups::{GroupRouter, PrefixFeed};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::{
@@ -50,32 +50,32 @@ pub struct App {
 /// count.
 #[derive(Debug)]
 pub struct ServerState {
-    /// The engine without any checks. Operations of a caller get it from [`App::checked_engine`].
-    pub engine: Arc<Database>,
+    /// The engine without any checks. Operations of a caller get it from [`App::authorized_engine`].
+    pub unchecked_engine: Arc<Database>,
     /// Authentication.
-    pub access: Arc<Authenticator>,
+    pub authenticator: Arc<Authenticator>,
     /// Wakes feeds.
-    pub commits: CommitNotifier,
+    pub commit_notifier: CommitNotifier,
     /// Single inserts that wait to be committed together.
-    pub inserts: InsertQueue,
+    pub insert_queue: InsertQueue,
     /// The contact of this node with its cluster, if it belongs to one.
     pub cluster_contact: Option<LeaderContact>,
     /// Scheduled backups.
     pub backups: Arc<BackupScheduler>,
-    /// The jobs that get the logs of `engine` cosigned, published and time-stamped. The server sets this once.
+    /// The jobs that get the logs of `unchecked_engine` cosigned, published and time-stamped. The server sets this once.
     attestation_jobs: OnceLock<Weak<AttestationJobs>>,
     /// The last complete verification of each collection on this node.
     #[cfg(feature = "console")]
     pub(crate) verifications: Arc<blockdb_console::trust::Verifications>,
     /// Number of requests that ended in a panic.
-    pub panics: Arc<AtomicU64>,
+    pub panic_count: Arc<AtomicU64>,
     /// The requests of each token and collection.
     pub(crate) traffic: Arc<TrafficCounters>,
     /// The writes that clients have cancelled.
     pub(crate) cancelled_writes: Arc<CancelledWrites>,
     /// The permits to run calls. A reload of the configuration can replace the pools atomically.
     pub(crate) permit_pools: Arc<ArcSwap<PermitPools>>,
-    /// The groups of the cluster, if [`App::db`] is the whole database and `engine` only its group 0.
+    /// The groups of the cluster, if [`App::db`] is the whole database and `unchecked_engine` only its group 0.
     group_router: Option<Arc<GroupRouter>>,
 }
 
@@ -94,32 +94,33 @@ impl Deref for App {
 impl App {
     /// Serves `db` without authentication, with up to `calls_max` concurrent calls and `queue_max` waiting ones.
     pub fn new(db: Db, calls_max: usize, queue_max: usize) -> Self {
-        let access = Authenticator::new(&db, &AuthSettings::default());
-        let access = access.expect("the default settings name no files");
+        let authenticator = Authenticator::new(&db, &AuthSettings::default());
+        let authenticator = authenticator.expect("the default settings name no files");
         let [calls_max, queue_max] =
             [calls_max, queue_max].map(|max| u32::try_from(max).unwrap_or(u32::MAX));
         let limits = Limits { calls_max, queue_max, ..Limits::default() };
-        App::with_access(db, Arc::new(access), None, &limits)
+        App::with_authenticator(db, Arc::new(authenticator), None, &limits)
     }
 
-    /// Serves `db` as `access` allows it. A node of a cluster has a `cluster_contact` with the others.
-    pub fn with_access(
+    /// Serves `db` to the callers that the authenticator admits. A node of a cluster has a `cluster_contact` with
+    /// the others.
+    pub fn with_authenticator(
         db: Db,
-        access: Arc<Authenticator>,
+        authenticator: Arc<Authenticator>,
         cluster_contact: Option<LeaderContact>,
         limits: &Limits,
     ) -> Self {
         let state = ServerState {
-            engine: db.database().clone(),
-            access,
-            commits: CommitNotifier::new(db.database().commit_signal()),
-            inserts: InsertQueue::default(),
+            unchecked_engine: db.database().clone(),
+            authenticator,
+            commit_notifier: CommitNotifier::new(db.database().commit_signal()),
+            insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: Arc::default(),
             attestation_jobs: OnceLock::new(),
             #[cfg(feature = "console")]
             verifications: Arc::default(),
-            panics: Arc::default(),
+            panic_count: Arc::default(),
             traffic: Arc::default(),
             cancelled_writes: Arc::default(),
             permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(limits))),
@@ -143,7 +144,7 @@ impl App {
         let db = group_router.cluster_db()?;
         let state = ServerState {
             group_router: Some(group_router.clone()),
-            commits: CommitNotifier::polling(),
+            commit_notifier: CommitNotifier::polling(),
             ..self.state_for(&db, Some(contact))
         };
         Ok(App::with_state(db, state))
@@ -168,16 +169,16 @@ impl App {
 
     fn state_for(&self, db: &Db, cluster_contact: Option<LeaderContact>) -> ServerState {
         ServerState {
-            engine: db.database().clone(),
-            access: self.access.clone(),
-            commits: CommitNotifier::new(db.database().commit_signal()),
-            inserts: InsertQueue::default(),
+            unchecked_engine: db.database().clone(),
+            authenticator: self.authenticator.clone(),
+            commit_notifier: CommitNotifier::new(db.database().commit_signal()),
+            insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: self.backups.clone(),
             attestation_jobs: OnceLock::new(),
             #[cfg(feature = "console")]
             verifications: self.verifications.clone(),
-            panics: self.panics.clone(),
+            panic_count: self.panic_count.clone(),
             traffic: self.traffic.clone(),
             cancelled_writes: self.cancelled_writes.clone(),
             permit_pools: self.permit_pools.clone(),
@@ -188,7 +189,7 @@ impl App {
     fn with_state(db: Db, state: ServerState) -> Self {
         App {
             transactions: OpenTransactions::new(db.clone())
-                .spanning_groups(state.group_router.is_some()),
+                .with_spans_groups(state.group_router.is_some()),
             caller: None,
             enclosing_transactions: None,
             client: None,
@@ -205,7 +206,7 @@ impl App {
 
     fn for_caller(&self, extensions: &Extensions) -> Result<App> {
         let client = extensions.get::<Arc<RequestClient>>().cloned();
-        if !self.access.is_required() {
+        if !self.authenticator.is_required() {
             return Ok(App { client, ..self.clone() });
         }
         let caller = extensions.get::<Caller>().cloned();
@@ -213,8 +214,8 @@ impl App {
             Error::new(Code::Unauthenticated, "the request has not been authenticated")
         })?;
         Ok(App {
-            db: self.db.guarded(&caller.guard),
-            transactions: self.transactions.for_caller(&caller.guard),
+            db: self.db.with_access_guard(&caller.access_guard),
+            transactions: self.transactions.for_caller(&caller.access_guard),
             caller: Some(caller),
             client,
             ..self.clone()
@@ -222,93 +223,107 @@ impl App {
     }
 
     /// Counts the current request for `collection`.
-    pub(crate) fn count_for_collection(&self, collection: &str) {
-        self.client.iter().for_each(|it| it.account.set_collection(&self.traffic, collection));
+    pub(crate) fn attribute_request_to(&self, collection: &str) {
+        self.client
+            .iter()
+            .for_each(|it| it.traffic_account.set_collection(&self.traffic, collection));
     }
 
     /// The name of the caller; empty if the server does not authenticate.
     pub fn caller_name(&self) -> &str {
-        self.caller.as_ref().map_or("", |caller| &caller.guard.principal.name)
+        self.caller.as_ref().map_or("", |caller| &caller.access_guard.principal.name)
     }
 
     /// Returns the engine, for an operation on one collection that [`Db`] does not offer. Fails if the caller lacks
     /// the permission.
-    pub fn checked_engine(&self, operation: &str, collection: &str) -> Result<&Arc<Database>> {
+    pub fn authorized_engine(&self, operation: &str, collection: &str) -> Result<&Arc<Database>> {
         self.check_permission(
             operation,
-            needs(OperationTarget::Collection, operation),
+            required_permissions(OperationTarget::Collection, operation),
             collection,
             None,
         )?;
-        Ok(&self.engine)
+        Ok(&self.unchecked_engine)
     }
 
     /// Fails if the caller may not execute an operation on a collection, or on the record with the key `key`.
     pub fn check_permission(
         &self,
         operation: &str,
-        needs: Needs,
+        requirement: AccessRequirement,
         collection: &str,
         key: Option<&str>,
     ) -> Result<()> {
         match &self.caller {
-            Some(caller) => caller.guard.check_key(operation, needs, Some(collection), key),
+            Some(caller) => {
+                caller.access_guard.check_key_access(operation, requirement, Some(collection), key)
+            }
             None => Ok(()),
         }
     }
 
-    /// [`App::checked_engine`] for a write. Fails also if the caller's tenant has reached its limits.
+    /// [`App::authorized_engine`] for a write. Fails also if the caller's tenant has reached its limits.
     pub fn engine_for_write(
         &self,
         operation: &str,
-        needs: Needs,
+        requirement: AccessRequirement,
         collection: &str,
     ) -> Result<&Arc<Database>> {
-        self.check_permission(operation, needs, collection, None)?;
-        self.tenant()
-            .map_or(Ok(TenantQuota::UNLIMITED), |tenant| tenant.remaining_quota(&self.engine))?;
-        Ok(&self.engine)
+        self.check_permission(operation, requirement, collection, None)?;
+        self.tenant().map_or(Ok(TenantQuota::UNLIMITED), |tenant| {
+            tenant.remaining_quota(&self.unchecked_engine)
+        })?;
+        Ok(&self.unchecked_engine)
     }
 
     /// Removes keys and values of stored records from the error of a write, unless the caller may read them.
     pub fn redact_error(&self, collection: &str, error: Error) -> Error {
         match &self.caller {
-            Some(caller) => caller.guard.redact_error(collection, error),
+            Some(caller) => caller.access_guard.redact_error(collection, error),
             None => error,
         }
     }
 
     /// Returns the revisions of a key, the oldest first, or those after `cursor`. Fails if the caller may not read
     /// them.
-    pub fn revisions(&self, name: &str, key: &str, cursor: Option<&str>) -> Result<Revisions> {
+    pub fn revisions(
+        &self,
+        collection: &str,
+        key: &str,
+        cursor: Option<&str>,
+    ) -> Result<Revisions> {
         self.check_permission(
             "history",
-            needs(OperationTarget::Collection, "history"),
-            name,
+            required_permissions(OperationTarget::Collection, "history"),
+            collection,
             Some(key),
         )?;
-        Revisions::of_key(&self.engine, name, key, cursor)
+        Revisions::of_key(&self.unchecked_engine, collection, key, cursor)
     }
 
     /// Fails if this node has lost contact with its cluster, because its feeds would get no new records. With
     /// `accepts_stale`, the reader is not refused.
-    pub fn check_feed(&self, accepts_stale: bool) -> Result<()> {
+    pub fn check_feed_freshness(&self, accepts_stale: bool) -> Result<()> {
         match &self.cluster_contact {
-            Some(contact) if !accepts_stale => contact.check(),
+            Some(contact) if !accepts_stale => contact.check_connected(),
             _ => Ok(()),
         }
     }
 
     /// Counts `count` more requests of the caller's tenant, for a call that contains several. Fails with
     /// `rate_limited` if the tenant sends too many.
-    pub fn count_requests(&self, count: u32) -> Result<()> {
-        self.tenant().map_or(Ok(()), |tenant| self.access.limits.take_requests(tenant, count))
+    pub fn charge_requests_to_tenant(&self, count: u32) -> Result<()> {
+        self.tenant().map_or(Ok(()), |tenant| {
+            self.authenticator.tenant_limiter.admit_requests(tenant, count)
+        })
     }
 
     /// Counts a feed of the caller's tenant until the returned value is dropped. Fails with `rate_limited` if the
     /// tenant has too many.
     pub fn acquire_feed_permit(&self) -> Result<Option<FeedPermit>> {
-        self.tenant().map(|tenant| self.access.limits.acquire_feed(tenant)).transpose()
+        self.tenant()
+            .map(|tenant| self.authenticator.tenant_limiter.acquire_feed(tenant))
+            .transpose()
     }
 
     /// Changes the limits for new calls. Running and waiting calls keep their permits.
@@ -320,16 +335,17 @@ impl App {
 
     /// The commit time of the latest visible commit. Later commits get later times.
     pub fn last_commit_time(&self) -> Timestamp {
-        Timestamp::from_micros(self.engine.status().last_time_us)
+        Timestamp::from_micros(self.unchecked_engine.status().last_time_us)
     }
 
     /// Like [`App::last_commit_time`], for the collections whose names begin with `prefix`. They can be in several groups.
-    pub async fn prefix_commit_time(&self, prefix: &str) -> Result<Timestamp> {
+    pub async fn last_commit_time_for_prefix(&self, prefix: &str) -> Result<Timestamp> {
         let Some(group_router) = self.group_router.clone() else {
             return Ok(self.last_commit_time());
         };
         let prefix = prefix.to_owned();
-        self.call(move |_| PrefixFeed::new(&group_router, &prefix).present_time()).await
+        // `call` runs the function on a blocking thread.
+        self.call(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier()).await
     }
 
     /// Whether [`App::db`] has the collections of several groups.
@@ -340,22 +356,25 @@ impl App {
     /// Reads the document of a result again if it was released to save memory.
     pub fn reload_document(&self, result: OperationResult) -> Result<OperationResult> {
         match &self.group_router {
-            Some(group_router) => pagination::complete_in(&group_router.cluster_db()?, result),
-            None => pagination::complete(&self.engine, result),
+            Some(group_router) => pagination::reload_released_document_across_groups(
+                &group_router.cluster_db()?,
+                result,
+            ),
+            None => pagination::reload_released_document(&self.unchecked_engine, result),
         }
     }
 
     /// The receipt of exactly the revision in `record`. In a feed this is not always the newest one. `None` if the
     /// record was erased since, together with its personal key.
-    pub fn receipt(&self, record: &Record) -> Result<Option<Vec<u8>>> {
+    pub fn receipt_for_revision(&self, record: &Record) -> Result<Option<Vec<u8>>> {
         let options = ProveOptions { revision: Some(record.revision), ..ProveOptions::default() };
         let collection = self.db.collection(&record.collection);
         let receipt = match collection.prove_with(&record.key, &options) {
             Err(error) if error.code() == Code::NotFound => return Ok(None),
             receipt => receipt?,
         };
-        let view = || self.engine.collection(&record.collection);
-        if self.spans_groups() || view().is_ok_and(|view| view.has_personal_keys) {
+        let collection_view = || self.unchecked_engine.collection(&record.collection);
+        if self.spans_groups() || collection_view().is_ok_and(|view| view.has_personal_keys) {
             // Another record can have the key and the revision by now.
             let seq = decode_leaf(&Receipt::decode(&receipt)?.leaf)?.seq;
             return Ok((seq == record.seq).then_some(receipt));
@@ -364,8 +383,8 @@ impl App {
     }
 
     /// Counts a call that ended in a panic, and returns the error for its client.
-    pub fn record_panic(&self) -> Error {
-        self.panics.fetch_add(1, Ordering::Relaxed);
+    pub fn count_panic_and_make_error(&self) -> Error {
+        self.panic_count.fetch_add(1, Ordering::Relaxed);
         Error::new(Code::Internal, "the call ended early; see the log")
     }
 
@@ -380,22 +399,23 @@ impl App {
     }
 
     /// Executes an operation that a client has requested. Returns the result as JSON.
-    pub fn perform(
+    pub fn execute_operation(
         &self,
-        operation: &Registration,
+        operation: &OperationRegistration,
         arguments: &Document,
-        control: &Control<'_>,
+        control: &OperationControl<'_>,
     ) -> Result<String> {
-        if operation.facts.needs == Needs::One(Permission::Grant) {
-            self.check_authentication()?;
+        // `facts` is the specification of the operation, and `needs` the permission that it requires.
+        if operation.facts.needs == AccessRequirement::Single(Permission::Grant) {
+            self.require_authentication_enabled()?;
         }
         operation.perform(&self.db, arguments, control)
     }
 
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local
     /// clients of a shared folder pass, because they can do that with its files anyway.
-    fn check_authentication(&self) -> Result<()> {
-        match self.access.is_required() || self.access.clients_have_file_access {
+    fn require_authentication_enabled(&self) -> Result<()> {
+        match self.authenticator.is_required() || self.authenticator.clients_have_file_access {
             true => Ok(()),
             false => Err(Error::new(
                 Code::PermissionDenied,
@@ -405,8 +425,8 @@ impl App {
     }
 
     /// Manages tokens, roles and tenants. A server without authentication refuses this.
-    pub fn manage_access(&self, request: &AccessRequest) -> Result<access::AccessResponse> {
-        self.check_authentication()?;
+    pub fn manage_access(&self, request: &AccessRequest) -> Result<access::AccessResult> {
+        self.require_authentication_enabled()?;
         self.db.manage_access(request)
     }
 }

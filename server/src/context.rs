@@ -1,5 +1,8 @@
-//! The state that the parts of a running server share: the database, the configuration in force, metrics, health, and
-//! the phase between start and end.
+//! The state that the parts of a running server share: the database, the configuration in force, metrics,
+//! health, and the phase between start and end.
+//!
+//! A cluster consists of Raft groups. Group 0 describes the cluster; the others are called further groups.
+//! A protection is a safeguard that a database can require of its servers, such as tokens or backups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +48,7 @@ pub struct ServerContext {
     /// The configuration in force. A reload replaces it as a whole, and readers take no lock.
     pub config: Arc<ArcSwap<Config>>,
     /// Why the configuration file was refused when it was last read.
-    pub(crate) invalid_settings: ArcSwapOption<String>,
+    pub(crate) config_reload_error: ArcSwapOption<String>,
     /// What the configuration takes from the database, and the required protections that do not work.
     pub(crate) protections: ProtectionState,
     /// Counters of the server itself.
@@ -59,7 +62,7 @@ pub struct ServerContext {
     /// The state of the followed PostgreSQL database.
     pub cdc_status: Arc<CdcStatusCell>,
     /// The usual activity, and what differs from it.
-    pub(crate) anomalies: AnomalyJob,
+    pub(crate) anomaly_job: AnomalyJob,
     /// The node of the cluster, if the server belongs to one.
     pub cluster: Option<Arc<ClusterNode>>,
     /// The replicas of further groups on this node.
@@ -78,7 +81,7 @@ impl ServerContext {
         tls: Arc<TlsConfigs>,
         cluster: Option<Arc<ClusterNode>>,
     ) -> Self {
-        app.backups.configure(&config.backup, app.engine.wall_us());
+        app.backups.configure(&config.backup, app.unchecked_engine.wall_us());
         let config = Arc::new(ArcSwap::from_pointee(config));
         let attestation_jobs = AttestationJobs::new(app.db.clone(), config.clone());
         app.set_attestation_jobs(&attestation_jobs);
@@ -93,10 +96,10 @@ impl ServerContext {
                 &replicas,
                 &cdc_status,
             ),
-            invalid_settings: ArcSwapOption::empty(),
+            config_reload_error: ArcSwapOption::empty(),
             protections: ProtectionState::new(config.load_full()),
             cdc_status,
-            anomalies: AnomalyJob::default(),
+            anomaly_job: AnomalyJob::default(),
             attestation_jobs,
             app,
             config,
@@ -111,18 +114,18 @@ impl ServerContext {
 
     /// The engine without access checks, for work of the server itself.
     pub fn database(&self) -> &Arc<Database> {
-        &self.app.engine
+        &self.app.unchecked_engine
     }
 
     /// The databases of all groups on this node, beginning with group 0. They do not check access.
     pub fn databases(&self) -> Vec<Db> {
-        groups::databases(&self.app.db, &self.replicas)
+        groups::all_databases(&self.app.db, &self.replicas)
     }
 
     /// The witnesses that have cosigned another history of a log, in all groups that this node leads.
     pub fn fork_reports(&self) -> Vec<String> {
         let replicas = self.replicas.load();
-        let other_groups = replicas.values().flat_map(|replica| replica.other_histories());
+        let other_groups = replicas.values().flat_map(|replica| replica.fork_reports());
         self.attestation_jobs.fork_reports().into_iter().chain(other_groups).collect()
     }
 
@@ -164,6 +167,6 @@ impl ServerContext {
 }
 
 /// Converts a setting in milliseconds.
-pub fn ms(milliseconds: u32) -> Duration {
+pub fn duration_from_ms(milliseconds: u32) -> Duration {
     Duration::from_millis(u64::from(milliseconds))
 }

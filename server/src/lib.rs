@@ -33,23 +33,23 @@ pub mod requests;
 #[cfg(feature = "authority")]
 pub mod setup;
 mod tasks;
-mod tick;
+mod timer_alignment;
 mod transport;
 
 use blockdb::{Options, Result};
 
 pub use app::App;
-pub use config::{Config, Sources};
+pub use config::{Config, ConfigSources};
 pub use health::readiness::check_ready;
 pub use process::serve::Server;
 #[cfg(windows)]
-pub use process::signals::begin_service;
+pub use process::signals::begin_windows_service;
 #[cfg(feature = "console")]
-pub use process::viewer::view;
+pub use process::viewer::serve_read_only_console;
 pub use process::{NodeFolder, run, run_node};
 #[cfg(feature = "authority")]
 pub use transport::tls::authority;
-pub use transport::tls::names_of;
+pub use transport::tls::subject_alt_names;
 
 /// Lets several processes use a folder at the same time. The first one that opens it serves the others over a Unix socket in
 /// the folder, or on Windows over a port of this machine. When it ends, another one takes over. Their calls continue, and no

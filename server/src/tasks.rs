@@ -16,11 +16,11 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
 
 /// A result without its type.
-pub type AnyResult = Box<dyn Any + Send>;
+pub type TypeErasedResult = Box<dyn Any + Send>;
 
 /// A running task with the result `T`, like a [`JoinHandle`]. Dropping it does not end the task.
 #[derive(Debug)]
-pub struct Task<T>(JoinHandle<AnyResult>, PhantomData<fn() -> T>);
+pub struct Task<T>(JoinHandle<TypeErasedResult>, PhantomData<fn() -> T>);
 
 impl<T> Task<T> {
     /// Ends the task at its next `await`. A blocking one runs to its end if it has begun.
@@ -43,12 +43,12 @@ impl<T: 'static> Future for Task<T> {
 }
 
 /// Hides the type of a result.
-pub fn erase_type<T: Send + 'static>(result: T) -> AnyResult {
+pub fn erase_type<T: Send + 'static>(result: T) -> TypeErasedResult {
     Box::new(result)
 }
 
 /// The opposite of [`erase_type`].
-pub fn restore<T: 'static>(result: AnyResult) -> T {
+pub fn restore<T: 'static>(result: TypeErasedResult) -> T {
     *result.downcast().expect("a result is restored to the type that it had")
 }
 
@@ -62,18 +62,18 @@ pub fn spawn_on<T: Send + 'static>(
     runtime: &Handle,
     future: impl Future<Output = T> + Send + 'static,
 ) -> Task<T> {
-    let future: BoxFuture<'static, AnyResult> = Box::pin(future.map(erase_type));
+    let future: BoxFuture<'static, TypeErasedResult> = Box::pin(future.map(erase_type));
     Task(runtime.spawn(future), PhantomData)
 }
 
 /// Runs `work` on a thread for blocking work of the current runtime.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
-    let work: Box<dyn FnOnce() -> AnyResult + Send> = Box::new(|| erase_type(work()));
+    let work: Box<dyn FnOnce() -> TypeErasedResult + Send> = Box::new(|| erase_type(work()));
     Task(tokio::task::spawn_blocking(work), PhantomData)
 }
 
 /// Runs `work` on a thread that may wait for the disk. `description` names it in the error after a panic.
-pub async fn blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     description: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -84,9 +84,9 @@ pub async fn blocking<T: Send + 'static>(
 
 /// A flag that stops blocking work. It is set when its owner is dropped, because a blocking task cannot be aborted.
 #[derive(Default)]
-pub struct StopWhenDropped(pub Arc<AtomicBool>);
+pub struct StopOnDrop(pub Arc<AtomicBool>);
 
-impl Drop for StopWhenDropped {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -5,16 +5,16 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use blockdb::{Code, Db, Error};
-use blockdb_server::Sources;
+use blockdb_server::ConfigSources;
 use blockdb_test_support::{ports, wait};
 
 #[test]
 fn a_fatal_storage_failure_ends_the_process_with_status_1() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
-    let engine = db.clone();
+    let db_handle = db.clone();
     let address = ports::reserve_address();
-    let sources = Sources { listen: Some(address.clone()), ..Sources::default() };
+    let sources = ConfigSources { listen: Some(address.clone()), ..ConfigSources::default() };
     let config = sources.load().unwrap();
     let server = std::thread::spawn(move || {
         blockdb_server::run(db, blockdb::Options::new(), &sources, config)
@@ -29,7 +29,8 @@ fn a_fatal_storage_failure_ends_the_process_with_status_1() {
     // The status is 1 even for a corrupt file, because status 3 is reserved for commands that check files for
     // corruption.
     let cause = Error::new(Code::Corrupt, "a block is not what was written");
-    engine.database().shard.env.poison(&cause);
+    // Poisoning makes the engine refuse all further writes, as after a fault of the disk.
+    db_handle.database().shard.env.poison(&cause);
     let error = server.join().unwrap().unwrap_err();
     assert_eq!(error.code().exit_status(), 1);
     assert!(error.detail().contains("a block is not what was written"), "{error}");

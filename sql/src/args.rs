@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum, value_parser};
 
-use crate::limits::Limits;
+use crate::limits::StatementLimits;
 
 /// Read-only SQL for BlockDB: runs a statement, or serves the PostgreSQL protocol
 #[derive(Parser, Debug)]
@@ -75,9 +75,9 @@ pub enum Format {
 }
 
 impl Args {
-    pub fn limits(&self) -> Limits {
-        Limits {
-            time: Duration::from_secs(self.timeout.into()),
+    pub fn limits(&self) -> StatementLimits {
+        StatementLimits {
+            timeout: Duration::from_secs(self.timeout.into()),
             memory_bytes: (self.memory_mb as usize).saturating_mul(1 << 20),
             sample_records: self.sample_records,
         }

@@ -1,4 +1,4 @@
-//! Errors with two codes: the SQLSTATE for the port, and the code of BlockDB for the command.
+//! Errors with two codes: the SQLSTATE for PostgreSQL clients, and the code of BlockDB for the command line.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::parser::ParserError;
 use pgwire::error::PgWireError;
 
 /// SQLSTATE codes (PostgreSQL manual, appendix A).
-pub mod state {
+pub mod sqlstate {
     pub const CONNECTION_FAILURE: &str = "08006";
     pub const PROTOCOL_VIOLATION: &str = "08P01";
     pub const NOT_SUPPORTED: &str = "0A000";
@@ -51,12 +51,12 @@ pub mod state {
     pub const CORRUPT: &str = "XX001";
 }
 
-pub type Outcome<T> = Result<T, Failure>;
+pub type SqlResult<T> = Result<T, SqlError>;
 
 /// Why a statement, a login or the program failed.
 #[derive(Clone, Debug)]
-pub struct Failure {
-    pub state: &'static str,
+pub struct SqlError {
+    pub sqlstate: &'static str,
     pub code: Code,
     pub message: String,
     /// The reader of the output has left.
@@ -65,157 +65,167 @@ pub struct Failure {
     pub routine: Option<&'static str>,
 }
 
-impl Failure {
-    pub fn new(state: &'static str, message: impl Into<String>) -> Failure {
-        let code = match state {
-            state::UNKNOWN_TABLE => Code::CollectionNotFound,
-            state::READ_ONLY => Code::ReadOnly,
-            state::NOT_SUPPORTED => Code::Unsupported,
-            state::CANCELED => Code::Timeout,
-            state::OUT_OF_MEMORY | state::LIMIT_EXCEEDED | state::TOO_COMPLEX => Code::TooLarge,
-            state::IO => Code::Unavailable,
-            state::INTERNAL => Code::Internal,
+impl SqlError {
+    pub fn new(sqlstate_code: &'static str, message: impl Into<String>) -> SqlError {
+        let code = match sqlstate_code {
+            sqlstate::UNKNOWN_TABLE => Code::CollectionNotFound,
+            sqlstate::READ_ONLY => Code::ReadOnly,
+            sqlstate::NOT_SUPPORTED => Code::Unsupported,
+            sqlstate::CANCELED => Code::Timeout,
+            sqlstate::OUT_OF_MEMORY | sqlstate::LIMIT_EXCEEDED | sqlstate::TOO_COMPLEX => {
+                Code::TooLarge
+            }
+            sqlstate::IO => Code::Unavailable,
+            sqlstate::INTERNAL => Code::Internal,
             _ => Code::InvalidArgument,
         };
-        Failure { state, code, message: message.into(), is_closed_pipe: false, routine: None }
+        SqlError {
+            sqlstate: sqlstate_code,
+            code,
+            message: message.into(),
+            is_closed_pipe: false,
+            routine: None,
+        }
     }
 
     /// For a prepared statement whose columns have changed. Some drivers compare PostgreSQL's message, and JDBC the routine.
-    pub fn of_changed_result() -> Failure {
-        let failure = Failure::new(state::NOT_SUPPORTED, "cached plan must not change result type");
-        Failure { routine: Some("RevalidateCachedQuery"), ..failure }
+    pub fn result_type_changed_error() -> SqlError {
+        let failure =
+            SqlError::new(sqlstate::NOT_SUPPORTED, "cached plan must not change result type");
+        SqlError { routine: Some("RevalidateCachedQuery"), ..failure }
     }
 
     /// For a subquery that cannot become a join.
-    pub fn of_subquery() -> Failure {
+    pub fn unsupported_subquery_error() -> SqlError {
         let message = "a subquery of this form is not supported; write it as a join, with GROUP BY \
                        or a window function if needed";
-        Failure::new(state::NOT_SUPPORTED, message)
+        SqlError::new(sqlstate::NOT_SUPPORTED, message)
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for SqlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for SqlError {}
 
-impl From<blockdb::Error> for Failure {
-    fn from(error: blockdb::Error) -> Failure {
-        let state = match error.code() {
-            Code::Unauthenticated => state::INVALID_AUTHORIZATION,
-            Code::PermissionDenied => state::NO_PRIVILEGE,
-            Code::CollectionNotFound => state::UNKNOWN_TABLE,
-            Code::InvalidArgument => state::INVALID_PARAMETER,
-            Code::TooLarge => state::LIMIT_EXCEEDED,
-            Code::RateLimited => state::NO_RESOURCES,
-            Code::Timeout => state::CANCELED,
-            Code::Unavailable | Code::NotLeader | Code::Closed => state::CONNECTION_FAILURE,
-            Code::Corrupt | Code::IntegrityViolation => state::CORRUPT,
-            Code::Unsupported => state::NOT_SUPPORTED,
-            Code::Internal => state::INTERNAL,
-            _ => state::SYSTEM,
+impl From<blockdb::Error> for SqlError {
+    fn from(error: blockdb::Error) -> SqlError {
+        let sqlstate_code = match error.code() {
+            Code::Unauthenticated => sqlstate::INVALID_AUTHORIZATION,
+            Code::PermissionDenied => sqlstate::NO_PRIVILEGE,
+            Code::CollectionNotFound => sqlstate::UNKNOWN_TABLE,
+            Code::InvalidArgument => sqlstate::INVALID_PARAMETER,
+            Code::TooLarge => sqlstate::LIMIT_EXCEEDED,
+            Code::RateLimited => sqlstate::NO_RESOURCES,
+            Code::Timeout => sqlstate::CANCELED,
+            Code::Unavailable | Code::NotLeader | Code::Closed => sqlstate::CONNECTION_FAILURE,
+            Code::Corrupt | Code::IntegrityViolation => sqlstate::CORRUPT,
+            Code::Unsupported => sqlstate::NOT_SUPPORTED,
+            Code::Internal => sqlstate::INTERNAL,
+            _ => sqlstate::SYSTEM,
         };
-        Failure { code: error.code(), ..Failure::new(state, error.detail_with_place()) }
+        // `detail_with_place` adds the file and the offset of a storage fault to the text.
+        SqlError { code: error.code(), ..SqlError::new(sqlstate_code, error.detail_with_place()) }
     }
 }
 
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Failure {
+impl From<std::io::Error> for SqlError {
+    fn from(error: std::io::Error) -> SqlError {
         let is_closed_pipe = error.kind() == std::io::ErrorKind::BrokenPipe;
-        Failure { is_closed_pipe, ..Failure::new(state::IO, error.to_string()) }
+        SqlError { is_closed_pipe, ..SqlError::new(sqlstate::IO, error.to_string()) }
     }
 }
 
-impl From<tokio::task::JoinError> for Failure {
-    fn from(error: tokio::task::JoinError) -> Failure {
-        Failure::new(state::INTERNAL, format!("the statement failed: {error}"))
+impl From<tokio::task::JoinError> for SqlError {
+    fn from(error: tokio::task::JoinError) -> SqlError {
+        SqlError::new(sqlstate::INTERNAL, format!("the statement failed: {error}"))
     }
 }
 
-impl From<ParserError> for Failure {
-    fn from(error: ParserError) -> Failure {
+impl From<ParserError> for SqlError {
+    fn from(error: ParserError) -> SqlError {
         match error {
             ParserError::TokenizerError(text) | ParserError::ParserError(text) => {
-                Failure::new(state::SYNTAX, format!("syntax error: {text}"))
+                SqlError::new(sqlstate::SYNTAX, format!("syntax error: {text}"))
             }
             ParserError::RecursionLimitExceeded => {
-                Failure::new(state::TOO_COMPLEX, "the statement is nested too deeply")
+                SqlError::new(sqlstate::TOO_COMPLEX, "the statement is nested too deeply")
             }
         }
     }
 }
 
-impl From<PgWireError> for Failure {
-    fn from(error: PgWireError) -> Failure {
+impl From<PgWireError> for SqlError {
+    fn from(error: PgWireError) -> SqlError {
         match error {
             PgWireError::IoError(error) => error.into(),
-            PgWireError::UserError(info) => Failure::new(state::DATA_EXCEPTION, info.message),
+            PgWireError::UserError(info) => SqlError::new(sqlstate::DATA_EXCEPTION, info.message),
             PgWireError::FailedToParseParameter(error) => {
-                Failure::new(state::INVALID_TEXT, format!("invalid parameter: {error}"))
+                SqlError::new(sqlstate::INVALID_TEXT, format!("invalid parameter: {error}"))
             }
-            other => Failure::new(state::PROTOCOL_VIOLATION, other.to_string()),
+            other => SqlError::new(sqlstate::PROTOCOL_VIOLATION, other.to_string()),
         }
     }
 }
 
-impl From<ArrowError> for Failure {
-    fn from(error: ArrowError) -> Failure {
+impl From<ArrowError> for SqlError {
+    fn from(error: ArrowError) -> SqlError {
         DataFusionError::from(error).into()
     }
 }
 
-impl From<Failure> for DataFusionError {
-    fn from(failure: Failure) -> DataFusionError {
+impl From<SqlError> for DataFusionError {
+    fn from(failure: SqlError) -> DataFusionError {
         DataFusionError::External(Box::new(failure))
     }
 }
 
-impl From<DataFusionError> for Failure {
-    fn from(error: DataFusionError) -> Failure {
+impl From<DataFusionError> for SqlError {
+    fn from(error: DataFusionError) -> SqlError {
         let root = error.find_root();
-        let state = match root {
-            DataFusionError::External(inner) => match inner.downcast_ref::<Failure>() {
-                Some(own) => return own.clone(),
-                None => state::DATA_EXCEPTION,
+        let sqlstate_code = match root {
+            DataFusionError::External(inner) => match inner.downcast_ref::<SqlError>() {
+                Some(sql_error) => return sql_error.clone(),
+                None => sqlstate::DATA_EXCEPTION,
             },
             DataFusionError::ResourcesExhausted(_) => {
                 let message = "the statement needs more memory than --memory-mb allows; \
                                narrow it with WHERE, or add LIMIT";
-                return Failure::new(state::OUT_OF_MEMORY, message);
+                return SqlError::new(sqlstate::OUT_OF_MEMORY, message);
             }
-            DataFusionError::SQL(..) => state::SYNTAX,
+            DataFusionError::SQL(..) => sqlstate::SYNTAX,
             DataFusionError::NotImplemented(text)
                 if text.contains("<subquery>") || text.contains("OuterReferenceColumn") =>
             {
-                return Failure::of_subquery();
+                return SqlError::unsupported_subquery_error();
             }
-            DataFusionError::NotImplemented(_) => state::NOT_SUPPORTED,
+            DataFusionError::NotImplemented(_) => sqlstate::NOT_SUPPORTED,
             DataFusionError::SchemaError(error, _) => match **error {
-                SchemaError::FieldNotFound { .. } => state::UNKNOWN_COLUMN,
-                _ => state::AMBIGUOUS_COLUMN,
+                SchemaError::FieldNotFound { .. } => sqlstate::UNKNOWN_COLUMN,
+                _ => sqlstate::AMBIGUOUS_COLUMN,
             },
             // DataFusion has no codes for these, only texts.
             DataFusionError::Plan(text) if text.starts_with("Invalid function") => {
-                state::UNKNOWN_FUNCTION
+                sqlstate::UNKNOWN_FUNCTION
             }
             DataFusionError::Plan(text)
                 if text.starts_with("table '") && text.ends_with("not found") =>
             {
-                state::UNKNOWN_TABLE
+                sqlstate::UNKNOWN_TABLE
             }
-            DataFusionError::Plan(_) => state::INVALID_STATEMENT,
+            DataFusionError::Plan(_) => sqlstate::INVALID_STATEMENT,
             DataFusionError::ArrowError(error, _) => match **error {
-                ArrowError::DivideByZero => state::DIVISION_BY_ZERO,
-                ArrowError::ArithmeticOverflow(_) => state::OUT_OF_RANGE,
-                ArrowError::CastError(_) | ArrowError::ParseError(_) => state::INVALID_TEXT,
-                _ => state::DATA_EXCEPTION,
+                ArrowError::DivideByZero => sqlstate::DIVISION_BY_ZERO,
+                ArrowError::ArithmeticOverflow(_) => sqlstate::OUT_OF_RANGE,
+                ArrowError::CastError(_) | ArrowError::ParseError(_) => sqlstate::INVALID_TEXT,
+                _ => sqlstate::DATA_EXCEPTION,
             },
-            DataFusionError::Execution(_) => state::DATA_EXCEPTION,
-            _ => state::INTERNAL,
+            DataFusionError::Execution(_) => sqlstate::DATA_EXCEPTION,
+            _ => sqlstate::INTERNAL,
         };
-        Failure::new(state, root.message())
+        SqlError::new(sqlstate_code, root.message())
     }
 }

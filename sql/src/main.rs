@@ -25,17 +25,19 @@ use clap::Parser;
 use tokio::runtime::{Builder, Runtime};
 
 use args::{Args, Format};
-use failure::{Failure, Outcome, state};
+use failure::{SqlError, SqlResult, sqlstate};
 use limits::STACK_BYTES;
-use query::Engine;
+use query::QueryEngine;
 
 fn main() -> ExitCode {
     let args = Args::parse();
     let format = args.output;
     // The first thread has a small stack, and syntax trees are dropped recursively.
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || run(&args));
-    let outcome = thread.map_err(Failure::from).and_then(|thread| {
-        thread.join().unwrap_or_else(|_| Err(Failure::new(state::INTERNAL, "the program failed")))
+    let outcome = thread.map_err(SqlError::from).and_then(|thread| {
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(SqlError::new(sqlstate::INTERNAL, "the program failed")))
     });
     let Err(failure) = outcome else { return ExitCode::SUCCESS };
     if failure.is_closed_pipe {
@@ -44,35 +46,36 @@ fn main() -> ExitCode {
     let code = failure.code.as_str();
     let line = match format {
         Format::Json => {
-            serde_json::json!({"code": code, "detail": failure.message, "sqlstate": failure.state})
+            serde_json::json!({"code": code, "detail": failure.message, "sqlstate": failure.sqlstate})
                 .to_string()
         }
-        Format::Table => format!("error: {code}: {}", output::printable(&failure.message)),
+        Format::Table => format!("error: {code}: {}", output::escape_control_chars(&failure.message)),
     };
     // If standard error is closed, only the exit status reports the failure.
     let _ = writeln!(std::io::stderr(), "{line}");
     ExitCode::from(failure.code.exit_status())
 }
 
-fn run(args: &Args) -> Outcome<()> {
+fn run(args: &Args) -> SqlResult<()> {
     // Queries have their own threads, so that connections notice cancel requests while all of these compute.
-    let (connections, queries) = (runtime()?, runtime()?);
-    let engine = Engine::new(args.limits(), queries.handle().clone())?;
+    let (connection_runtime, query_runtime) = (build_runtime()?, build_runtime()?);
+    let engine = QueryEngine::new(args.limits(), query_runtime.handle().clone())?;
     let outcome = match (&args.statement, args.listen) {
-        (_, Some(address)) => port::Port::new(args, address, engine)
-            .and_then(|port| connections.block_on(port.serve())),
-        (Some(text), None) => source::Source::new(args).and_then(|source| {
+        (_, Some(address)) => port::PgServer::new(args, address, engine)
+            .and_then(|server| connection_runtime.block_on(server.serve())),
+        (Some(text), None) => source::DatabaseSource::new(args).and_then(|source| {
+            // `None`: there is no token of a PostgreSQL client.
             let session = query::Session::new(engine, source.open(None)?);
-            connections.block_on(output::print(args, session, text))
+            connection_runtime.block_on(output::run_and_print(args, session, text))
         }),
         (None, None) => unreachable!("the parser requires a statement or --listen"),
     };
     // A query that has exceeded its time may still wait for the server.
-    connections.shutdown_background();
-    queries.shutdown_background();
+    connection_runtime.shutdown_background();
+    query_runtime.shutdown_background();
     outcome
 }
 
-fn runtime() -> std::io::Result<Runtime> {
+fn build_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()
 }

@@ -15,11 +15,11 @@ use datafusion::arrow::json::writer::{
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use crate::args::{Args, Format};
-use crate::failure::{Failure, Outcome, state};
+use crate::failure::{SqlError, SqlResult, sqlstate};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::port::CopyOut;
-use crate::query::{Answer, Command, Session};
-use crate::values::{Type, Zone, array_of, read};
+use crate::query::{Session, SqlCommand, StatementResult};
+use crate::values::{SqlTimeZone, ValueType, array_from_values, values_from_array};
 
 /// Rows of one table on a terminal. A long result repeats the headings, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 100;
@@ -36,7 +36,7 @@ enum Layout {
 }
 
 /// Runs the statements in `text`, and prints their results.
-pub async fn print(args: &Args, mut session: Session, text: &str) -> Outcome<()> {
+pub async fn run_and_print(args: &Args, mut session: Session, text: &str) -> SqlResult<()> {
     let layout = match (args.csv, args.output) {
         (true, _) => Layout::Csv,
         (false, Format::Json) => Layout::Json,
@@ -48,21 +48,22 @@ pub async fn print(args: &Args, mut session: Session, text: &str) -> Outcome<()>
     for command in session.parse(text).await? {
         if matches!(
             command,
-            Command::Declare { .. } | Command::Fetch { .. } | Command::Close(Some(_))
+            SqlCommand::Declare { .. } | SqlCommand::Fetch { .. } | SqlCommand::Close(Some(_))
         ) {
             let message = "cursors need a client of the port (--listen); use SELECT";
-            return Err(Failure::new(state::NOT_SUPPORTED, message));
+            return Err(SqlError::new(sqlstate::NOT_SUPPORTED, message));
         }
-        let watch = session.watch();
-        let Answer::Rows(mut rows) = session.run(&command, Vec::new(), &watch).await? else {
+        let control = session.begin_request();
+        let StatementResult::Rows(mut rows) = session.run(&command, Vec::new(), &control).await?
+        else {
             continue;
         };
         for warning in session.take_warnings() {
             writeln!(std::io::stderr(), "warning: {}", warning.message)?;
         }
-        if let Command::Copy(_, options) = &command {
+        if let SqlCommand::Copy(_, options) = &command {
             let mut copy = CopyOut::new(rows, options)?;
-            while let Some(lines) = copy.next(&watch).await? {
+            while let Some(lines) = copy.next_messages(&control).await? {
                 out.write_all(&lines.concat())?;
             }
             continue;
@@ -74,7 +75,7 @@ pub async fn print(args: &Args, mut session: Session, text: &str) -> Outcome<()>
             writeln!(out, "{}", heading.join(","))?;
         }
         let mut is_empty = true;
-        while let Some(batch) = rows.next(&watch).await? {
+        while let Some(batch) = rows.next_batch(&control).await? {
             is_empty &= batch.num_rows() == 0;
             write_batch(&mut out, layout, &schema, &batch)?;
         }
@@ -85,23 +86,24 @@ pub async fn print(args: &Args, mut session: Session, text: &str) -> Outcome<()>
     Ok(out.flush()?)
 }
 
-fn read_input() -> Outcome<String> {
+fn read_input() -> SqlResult<String> {
     let mut text = String::new();
     std::io::stdin().take(MESSAGE_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
     if text.len() > MESSAGE_BYTES_MAX {
         let message = format!("the statement has more than {MESSAGE_BYTES_MAX} bytes");
-        return Err(Failure::new(state::LIMIT_EXCEEDED, message));
+        return Err(SqlError::new(sqlstate::LIMIT_EXCEEDED, message));
     }
     Ok(text)
 }
 
 /// Numbers repeated names, because a JSON object has each name once: `sum`, `sum_2`.
 fn with_distinct_names(schema: &Schema) -> SchemaRef {
-    let given: HashSet<&String> = schema.fields().iter().map(|field| field.name()).collect();
+    let original_names: HashSet<&String> =
+        schema.fields().iter().map(|field| field.name()).collect();
     let mut used = HashSet::new();
     let fields = schema.fields().iter().map(|field| {
         let (mut name, mut number) = (field.name().clone(), 1);
-        while used.contains(&name) || (number > 1 && given.contains(&name)) {
+        while used.contains(&name) || (number > 1 && original_names.contains(&name)) {
             number += 1;
             name = format!("{}_{number}", field.name());
         }
@@ -113,20 +115,20 @@ fn with_distinct_names(schema: &Schema) -> SchemaRef {
     ))
 }
 
-/// Only the names of `names` are used.
+/// Only the names of `header_schema` are used.
 fn write_batch(
     out: &mut impl Write,
     layout: Layout,
-    names: &Schema,
+    header_schema: &Schema,
     batch: &RecordBatch,
-) -> Outcome<()> {
-    let arrays = batch.columns().iter().map(|array| printed(array, layout));
-    let arrays = arrays.collect::<Outcome<Vec<_>>>()?;
+) -> SqlResult<()> {
+    let arrays = batch.columns().iter().map(|array| to_printable_array(array, layout));
+    let arrays = arrays.collect::<SqlResult<Vec<_>>>()?;
     if layout == Layout::Json {
-        let columns = names.fields().iter().zip(&arrays);
+        let columns = header_schema.fields().iter().zip(&arrays);
         let named = columns.map(|(field, column)| (field.name(), column.clone()));
         let builder = WriterBuilder::new().with_explicit_nulls(true);
-        let builder = builder.with_encoder_factory(Arc::new(JsonTexts));
+        let builder = builder.with_encoder_factory(Arc::new(RawJsonEncoderFactory));
         let mut writer = builder.build::<_, LineDelimited>(Vec::new());
         writer.write(&RecordBatch::try_from_iter(named)?)?;
         writer.finish()?;
@@ -137,7 +139,7 @@ fn write_batch(
         let is_text = original.data_type().is_string();
         Ok((ArrayFormatter::try_new(column, &options)?, column.logical_nulls(), is_text))
     });
-    let columns = columns.collect::<Outcome<Vec<_>>>()?;
+    let columns = columns.collect::<SqlResult<Vec<_>>>()?;
     let mut rows = Vec::with_capacity(batch.num_rows());
     for row in 0..batch.num_rows() {
         let cells = columns.iter().map(|(formatter, nulls, is_text)| {
@@ -147,25 +149,33 @@ fn write_batch(
             let text = formatter.value(row).try_to_string()?;
             Ok(match layout {
                 Layout::Csv => csv_cell(&text, *is_text),
-                _ => printable(&text).into_owned(),
+                _ => escape_control_chars(&text).into_owned(),
             })
         });
-        rows.push(cells.collect::<Outcome<Vec<String>>>()?);
+        rows.push(cells.collect::<SqlResult<Vec<String>>>()?);
     }
     if layout == Layout::Aligned {
-        return rows.chunks(TABLE_ROWS_MAX).try_for_each(|rows| write_table(out, names, rows));
+        return rows
+            .chunks(TABLE_ROWS_MAX)
+            .try_for_each(|rows| write_table(out, header_schema, rows));
     }
     let separator = if layout == Layout::Csv { "," } else { "\t" };
     Ok(rows.iter().try_for_each(|row| writeln!(out, "{}", row.join(separator)))?)
 }
 
 /// Converts the values to text that Arrow would not print as PostgreSQL does.
-fn printed(array: &ArrayRef, layout: Layout) -> Outcome<ArrayRef> {
-    match Type::of(array.data_type()) {
-        Some(of) if of == Type::Interval || (of.needs_key() && layout != Layout::Json) => {
-            let zone = Zone::of(array.data_type())?;
-            let texts = read(array)?.into_iter().map(|value| value.cast(Type::Text, &zone));
-            array_of(texts.collect::<Outcome<_>>()?, Type::Text, &zone)
+fn to_printable_array(array: &ArrayRef, layout: Layout) -> SqlResult<ArrayRef> {
+    match ValueType::from_arrow(array.data_type()) {
+        Some(sql_type)
+            if sql_type == ValueType::Interval
+                // `needs_sort_key` is true for `numeric`, `interval`, `jsonb` and arrays.
+                || (sql_type.needs_sort_key() && layout != Layout::Json) =>
+        {
+            let zone = SqlTimeZone::from_arrow_type(array.data_type())?;
+            let texts = values_from_array(array)?
+                .into_iter()
+                .map(|value| value.cast(ValueType::Text, &zone));
+            array_from_values(texts.collect::<SqlResult<_>>()?, ValueType::Text, &zone)
         }
         _ => Ok(array.clone()),
     }
@@ -173,23 +183,25 @@ fn printed(array: &ArrayRef, layout: Layout) -> Outcome<ArrayRef> {
 
 /// Copies `numeric` and `jsonb` values, because their texts are JSON.
 #[derive(Debug)]
-struct JsonTexts;
+struct RawJsonEncoderFactory;
 
-struct Verbatim<'a>(&'a dyn Array);
+struct RawJsonEncoder<'a>(&'a dyn Array);
 
-impl EncoderFactory for JsonTexts {
+impl EncoderFactory for RawJsonEncoderFactory {
     fn make_default_encoder<'a>(
         &self,
         _: &'a FieldRef,
         array: &'a dyn Array,
         _: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
+        // `numeric` is stored as `LargeBinary`, and `jsonb` as `BinaryView`.
         let is_json = matches!(array.data_type(), DataType::LargeBinary | DataType::BinaryView);
-        Ok(is_json.then(|| NullableEncoder::new(Box::new(Verbatim(array)), array.logical_nulls())))
+        Ok(is_json
+            .then(|| NullableEncoder::new(Box::new(RawJsonEncoder(array)), array.logical_nulls())))
     }
 }
 
-impl Encoder for Verbatim<'_> {
+impl Encoder for RawJsonEncoder<'_> {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         out.extend(match self.0.as_binary_opt::<i64>() {
             Some(numbers) => numbers.value(row),
@@ -198,10 +210,16 @@ impl Encoder for Verbatim<'_> {
     }
 }
 
-fn write_table(out: &mut impl Write, names: &Schema, rows: &[Vec<String>]) -> Outcome<()> {
+fn write_table(
+    out: &mut impl Write,
+    header_schema: &Schema,
+    rows: &[Vec<String>],
+) -> SqlResult<()> {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-    table.set_header(names.fields().iter().map(|field| printable(field.name()))).add_rows(rows);
+    table
+        .set_header(header_schema.fields().iter().map(|field| escape_control_chars(field.name())))
+        .add_rows(rows);
     Ok(writeln!(out, "{}", table.trim_fmt())?)
 }
 
@@ -217,7 +235,7 @@ fn csv_cell(text: &str, is_text: bool) -> String {
 }
 
 /// Escapes control characters, so that stored text cannot control a terminal or break a row.
-pub fn printable(text: &str) -> Cow<'_, str> {
+pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
     if !text.contains(char::is_control) {
         return Cow::Borrowed(text);
     }

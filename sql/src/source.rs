@@ -5,44 +5,44 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::hosting::access::AUDIT_NAME;
-use blockdb::hosting::guests::ProcessKind;
+use blockdb::hosting::access::AUDIT_COLLECTION_NAME;
+use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::{Code, ConnectOptions, Db, Error, Options};
 
 use crate::args::{Args, Format};
-use crate::failure::Outcome;
+use crate::failure::SqlResult;
 
 /// How long to wait for a process that shares the folder, but does not answer yet. The command `blockdb` waits as long.
-const WAIT_MS: u64 = 5000;
+const OWNER_WAIT_MS: u64 = 5000;
 
-/// The place of the database.
+/// The location of the database.
 #[derive(Clone, Debug)]
-pub enum Source {
+pub enum DatabaseSource {
     Folder { path: PathBuf, format: Format },
     Server { url: String, options: Box<ConnectOptions> },
 }
 
 /// An open database.
 #[derive(Clone, Debug)]
-pub struct Database {
+pub struct OpenDatabase {
     pub db: Db,
     /// `None` for a server.
-    folder: Option<Arc<Folder>>,
+    folder: Option<Arc<DatabaseFolder>>,
 }
 
 /// A folder, for one command or one connection.
 #[derive(Debug)]
-struct Folder {
+struct DatabaseFolder {
     path: PathBuf,
     /// The format of the note that records can be missing.
     format: Format,
-    has_noted: AtomicBool,
+    has_printed_note: AtomicBool,
 }
 
-impl Source {
-    pub fn new(args: &Args) -> Outcome<Source> {
+impl DatabaseSource {
+    pub fn new(args: &Args) -> SqlResult<DatabaseSource> {
         let Some(url) = args.db.to_str().filter(|db| db.contains("://")) else {
-            return Ok(Source::Folder { path: args.db.clone(), format: args.output });
+            return Ok(DatabaseSource::Folder { path: args.db.clone(), format: args.output });
         };
         let mut options = ConnectOptions::new().impatient();
         if let Some(path) = &args.token_file {
@@ -53,37 +53,40 @@ impl Source {
             options = options.token(token.trim());
         }
         if let Some(path) = &args.ca {
-            options = options.ca(&read(path)?);
+            options = options.ca(&read_argument_file(path)?);
         }
         if let Some(reads) = &args.reads {
             options = options.reads(reads.parse()?);
         }
-        Ok(Source::Server { url: url.to_owned(), options: Box::new(options) })
+        Ok(DatabaseSource::Server { url: url.to_owned(), options: Box::new(options) })
     }
 
     /// Opens the folder, or connects to the server. Blocks. `token` replaces that of the command line.
-    pub fn open(&self, token: Option<&str>) -> Outcome<Database> {
+    pub fn open(&self, token: Option<&str>) -> SqlResult<OpenDatabase> {
         match self {
-            Source::Folder { path, format } => {
-                let folder =
-                    Folder { path: path.clone(), format: *format, has_noted: false.into() };
-                Ok(Database { db: folder.open(None)?, folder: Some(Arc::new(folder)) })
+            DatabaseSource::Folder { path, format } => {
+                let folder = DatabaseFolder {
+                    path: path.clone(),
+                    format: *format,
+                    has_printed_note: false.into(),
+                };
+                Ok(OpenDatabase { db: folder.open(None)?, folder: Some(Arc::new(folder)) })
             }
-            Source::Server { url, options } => {
+            DatabaseSource::Server { url, options } => {
                 let options = ConnectOptions::clone(options);
                 let options = match token {
                     Some(token) => options.token(token),
                     None => options,
                 };
-                Ok(Database { db: options.connect(url)?, folder: None })
+                Ok(OpenDatabase { db: options.connect(url)?, folder: None })
             }
         }
     }
 }
 
-impl Database {
+impl OpenDatabase {
     /// A handle with the current state. Blocks.
-    pub fn current(&self) -> Outcome<Db> {
+    pub fn current_db(&self) -> SqlResult<Db> {
         match &self.folder {
             Some(folder) => folder.open(Some(&self.db)),
             None => Ok(self.db.clone()),
@@ -91,21 +94,23 @@ impl Database {
     }
 
     /// Fails if the server no longer accepts the token. Blocks.
-    pub fn check_token(&self) -> Outcome<()> {
+    pub fn check_token(&self) -> SqlResult<()> {
         // Every token may list collections, and this prefix selects at most one.
         if self.folder.is_none() {
-            self.db.collections(AUDIT_NAME)?;
+            self.db.collections(AUDIT_COLLECTION_NAME)?;
         }
         Ok(())
     }
 }
 
-impl Folder {
+impl DatabaseFolder {
     /// Connects to the process that shares the folder, because only it has all acknowledged writes. Without one, this reads
     /// the files, and shows their state at this moment.
-    fn open(&self, earlier: Option<&Db>) -> Outcome<Db> {
-        let guest = Options::new().participant(ProcessKind::Command).wait_ms(WAIT_MS);
-        let refusal = match guest.join(&self.path) {
+    fn open(&self, previous_db: Option<&Db>) -> SqlResult<Db> {
+        // `join` connects to the owner of the folder as a local client. It returns `None` if there is no owner.
+        let local_client_options =
+            Options::new().process_kind(ProcessKind::Command).wait_ms(OWNER_WAIT_MS);
+        let join_error = match local_client_options.join(&self.path) {
             Ok(Some(db)) => return Ok(db),
             Ok(None) => None,
             // The owner does not answer, or this user may only read the files.
@@ -114,14 +119,15 @@ impl Folder {
             }
             Err(error) => return Err(error.into()),
         };
-        let db = match earlier.filter(|db| db.is_embedded()) {
+        let db = match previous_db.filter(|db| db.is_embedded()) {
             Some(db) => db.refreshed()?,
             None => self.open_files()?,
         };
-        if db.is_beside_writer() && !self.has_noted.swap(true, Ordering::Relaxed) {
-            let unshared = "another process has the folder open, and does not share it";
-            let why = refusal.as_ref().map_or(unshared, |error| error.detail());
-            self.note(&format!("{why}; only records in closed blocks are read"));
+        // `is_beside_writer` means that the files were opened read-only while another process was writing to them.
+        if db.is_beside_writer() && !self.has_printed_note.swap(true, Ordering::Relaxed) {
+            let default_reason = "another process has the folder open, and does not share it";
+            let reason = join_error.as_ref().map_or(default_reason, |error| error.detail());
+            self.print_note(&format!("{reason}; only records in closed blocks are read"));
         }
         Ok(db)
     }
@@ -140,10 +146,10 @@ impl Folder {
         })
     }
 
-    fn note(&self, text: &str) {
+    fn print_note(&self, text: &str) {
         let line = match self.format {
             Format::Json => serde_json::json!({ "note": text }).to_string(),
-            Format::Table => format!("note: {}", crate::output::printable(text)),
+            Format::Table => format!("note: {}", crate::output::escape_control_chars(text)),
         };
         // The statement must continue if standard error is closed.
         let _ = writeln!(std::io::stderr(), "{line}");
@@ -151,7 +157,7 @@ impl Folder {
 }
 
 /// Reads a file that the command line names.
-pub fn read(path: &Path) -> blockdb::Result<String> {
+pub fn read_argument_file(path: &Path) -> blockdb::Result<String> {
     read_text(path)
         .map_err(|error| Error::invalid(format!("{} cannot be read: {error}", path.display())))
 }
@@ -159,6 +165,6 @@ pub fn read(path: &Path) -> blockdb::Result<String> {
 /// Reads and decodes a text file. Errors do not contain its name.
 fn read_text(path: &Path) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;
-    let text = blockdb::hosting::text::decode(&bytes).map(String::from);
+    let text = blockdb::hosting::text::decode_text(&bytes).map(String::from);
     text.map_err(|error| std::io::Error::other(error.detail().to_owned()))
 }

@@ -4,7 +4,7 @@
 
 /// A data item.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Item<'a> {
+pub enum CborItem<'a> {
     /// An integer.
     Number(i128),
     /// A byte string.
@@ -12,11 +12,11 @@ pub enum Item<'a> {
     /// A text string.
     Text(&'a str),
     /// An array.
-    Array(Vec<Item<'a>>),
+    Array(Vec<CborItem<'a>>),
     /// A map. Its keys are in ascending order of their encoded bytes.
-    Map(Vec<(Item<'a>, Item<'a>)>),
+    Map(Vec<(CborItem<'a>, CborItem<'a>)>),
     /// A tag and its content.
-    Tag(u64, Box<Item<'a>>),
+    Tag(u64, Box<CborItem<'a>>),
     /// null.
     Null,
 }
@@ -25,31 +25,31 @@ pub enum Item<'a> {
 const DEPTH_MAX: usize = 8;
 
 /// Decodes `bytes`, which must hold exactly one item.
-pub fn read(bytes: &[u8]) -> Option<Item<'_>> {
+pub fn decode(bytes: &[u8]) -> Option<CborItem<'_>> {
     let mut rest = bytes;
     let item = read_item(&mut rest, DEPTH_MAX)?;
     rest.is_empty().then_some(item)
 }
 
 /// Decodes the first item of an array of two. The second one can be of any type.
-pub fn first_of_two(bytes: &[u8]) -> Option<Item<'_>> {
+pub fn decode_first_of_pair(bytes: &[u8]) -> Option<CborItem<'_>> {
     let mut rest = bytes.strip_prefix(&[0x82])?;
     let first = read_item(&mut rest, DEPTH_MAX)?;
     (!rest.is_empty()).then_some(first)
 }
 
 fn take<'a>(rest: &mut &'a [u8], count: u64) -> Option<&'a [u8]> {
-    let (taken, behind) = rest.split_at_checked(usize::try_from(count).ok()?)?;
-    *rest = behind;
+    let (taken, remainder) = rest.split_at_checked(usize::try_from(count).ok()?)?;
+    *rest = remainder;
     Some(taken)
 }
 
 /// Reads the argument of a head. It must use the shortest encoding.
-fn read_argument(rest: &mut &[u8], short: u8) -> Option<u64> {
-    if short < 24 {
-        return Some(u64::from(short));
+fn read_argument(rest: &mut &[u8], additional_info: u8) -> Option<u64> {
+    if additional_info < 24 {
+        return Some(u64::from(additional_info));
     }
-    let (width, too_small) = match short {
+    let (width, shorter_encoding_max) = match additional_info {
         24 => (1, 23),
         25 => (2, 0xff),
         26 => (4, 0xffff),
@@ -57,80 +57,82 @@ fn read_argument(rest: &mut &[u8], short: u8) -> Option<u64> {
         _ => return None,
     };
     let number = take(rest, width)?.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));
-    (number > too_small).then_some(number)
+    (number > shorter_encoding_max).then_some(number)
 }
 
-fn read_item<'a>(rest: &mut &'a [u8], depth: usize) -> Option<Item<'a>> {
-    let depth = depth.checked_sub(1)?;
-    let first = take(rest, 1)?[0];
-    if first == 0xf6 {
-        return Some(Item::Null);
+fn read_item<'a>(rest: &mut &'a [u8], remaining_depth: usize) -> Option<CborItem<'a>> {
+    let remaining_depth = remaining_depth.checked_sub(1)?;
+    let initial_byte = take(rest, 1)?[0];
+    if initial_byte == 0xf6 {
+        return Some(CborItem::Null);
     }
-    let argument = read_argument(rest, first & 0x1f)?;
-    Some(match first >> 5 {
-        0 => Item::Number(i128::from(argument)),
-        1 => Item::Number(-1 - i128::from(argument)),
-        2 => Item::Bytes(take(rest, argument)?),
-        3 => Item::Text(std::str::from_utf8(take(rest, argument)?).ok()?),
-        4 => Item::Array((0..argument).map(|_| read_item(rest, depth)).collect::<Option<_>>()?),
+    let argument = read_argument(rest, initial_byte & 0x1f)?;
+    Some(match initial_byte >> 5 {
+        0 => CborItem::Number(i128::from(argument)),
+        1 => CborItem::Number(-1 - i128::from(argument)),
+        2 => CborItem::Bytes(take(rest, argument)?),
+        3 => CborItem::Text(std::str::from_utf8(take(rest, argument)?).ok()?),
+        4 => CborItem::Array(
+            (0..argument).map(|_| read_item(rest, remaining_depth)).collect::<Option<_>>()?,
+        ),
         5 => {
             let mut fields: Vec<_> = Vec::new();
-            let mut before: &[u8] = &[];
+            let mut previous_key: &[u8] = &[];
             for _ in 0..argument {
                 let start = *rest;
-                let name = read_item(rest, depth)?;
+                let name = read_item(rest, remaining_depth)?;
                 let encoded = &start[..start.len() - rest.len()];
-                if encoded <= before {
+                if encoded <= previous_key {
                     return None;
                 }
-                before = encoded;
-                fields.push((name, read_item(rest, depth)?));
+                previous_key = encoded;
+                fields.push((name, read_item(rest, remaining_depth)?));
             }
-            Item::Map(fields)
+            CborItem::Map(fields)
         }
-        6 => Item::Tag(argument, Box::new(read_item(rest, depth)?)),
+        6 => CborItem::Tag(argument, Box::new(read_item(rest, remaining_depth)?)),
         _ => return None,
     })
 }
 
-impl<'a> Item<'a> {
+impl<'a> CborItem<'a> {
     /// Returns an unsigned 64-bit integer.
-    pub fn unsigned(&self) -> Option<u64> {
-        if let Item::Number(number) = self { u64::try_from(*number).ok() } else { None }
+    pub fn as_u64(&self) -> Option<u64> {
+        if let CborItem::Number(number) = self { u64::try_from(*number).ok() } else { None }
     }
 
     /// Returns a signed 64-bit integer.
-    pub fn signed(&self) -> Option<i64> {
-        if let Item::Number(number) = self { i64::try_from(*number).ok() } else { None }
+    pub fn as_i64(&self) -> Option<i64> {
+        if let CborItem::Number(number) = self { i64::try_from(*number).ok() } else { None }
     }
 
     /// Returns a byte string.
-    pub fn bytes(&self) -> Option<&'a [u8]> {
-        if let Item::Bytes(bytes) = self { Some(bytes) } else { None }
+    pub fn as_bytes(&self) -> Option<&'a [u8]> {
+        if let CborItem::Bytes(bytes) = self { Some(bytes) } else { None }
     }
 
     /// Returns a byte string of length `N`.
-    pub fn fixed<const N: usize>(&self) -> Option<[u8; N]> {
-        self.bytes()?.try_into().ok()
+    pub fn as_byte_array<const N: usize>(&self) -> Option<[u8; N]> {
+        self.as_bytes()?.try_into().ok()
     }
 
     /// Returns a text string.
-    pub fn text(&self) -> Option<&'a str> {
-        if let Item::Text(text) = self { Some(text) } else { None }
+    pub fn as_str(&self) -> Option<&'a str> {
+        if let CborItem::Text(text) = self { Some(text) } else { None }
     }
 
     /// Returns the items of an array.
-    pub fn array(&self) -> Option<&[Item<'a>]> {
-        if let Item::Array(items) = self { Some(items) } else { None }
+    pub fn as_array(&self) -> Option<&[CborItem<'a>]> {
+        if let CborItem::Array(items) = self { Some(items) } else { None }
     }
 
     /// Returns the entries of a map.
-    pub fn map(&self) -> Option<&[(Item<'a>, Item<'a>)]> {
-        if let Item::Map(fields) = self { Some(fields) } else { None }
+    pub fn as_map(&self) -> Option<&[(CborItem<'a>, CborItem<'a>)]> {
+        if let CborItem::Map(fields) = self { Some(fields) } else { None }
     }
 
     /// Returns `Some(None)` for null, and otherwise the result of `read`. Returns `None` if `read` fails.
-    pub fn optional<T>(&self, read: impl FnOnce(&Self) -> Option<T>) -> Option<Option<T>> {
-        if *self == Item::Null { Some(None) } else { read(self).map(Some) }
+    pub fn decode_nullable<T>(&self, read: impl FnOnce(&Self) -> Option<T>) -> Option<Option<T>> {
+        if *self == CborItem::Null { Some(None) } else { read(self).map(Some) }
     }
 }

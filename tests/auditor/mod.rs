@@ -9,22 +9,24 @@
 //! | `record` | leaves and block headers |
 //! | `receipt` | receipts in CBOR and JSON, and COSE receipts |
 //! | `tile` | tile paths and entry bundles |
-//! | `judge` | the test vectors in `tests/vectors` |
+//! | `test_vectors` | the test vectors in `tests/vectors` |
 //!
 //! The two verifiers share only libraries for SHA-256, Ed25519, ML-DSA, base64 and JSON. The auditor is slow and
 //! reports no reasons: it returns its findings or rejects the input. It is for tests only.
 
 mod cbor;
-mod judge;
 mod receipt;
 mod record;
+mod test_vectors;
 mod text;
 mod tile;
 mod tree;
 
-pub use judge::judge;
-pub use tile::bundle;
-pub use tree::{Tree, continues, includes, leads_to, leaf_hash};
+pub use test_vectors::verify_test_vector;
+pub use tile::split_bundle;
+pub use tree::{
+    ReferenceTree, leaf_hash, root_from_inclusion_path, verify_consistency_path, verify_inclusion,
+};
 
 /// A SHA-256 hash.
 pub type Hash = [u8; 32];

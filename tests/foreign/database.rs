@@ -12,8 +12,8 @@ use blockdb::proof::{
 };
 use blockdb::{Collection, CollectionOptions, Options, ProveOptions, Result, doc};
 
-use super::cases::{Corpus, Maker, head, keys};
-use super::folders::Folder;
+use super::cases::{CaseBuilder, Corpus, keys_json, parse_checkpoint};
+use super::folders::TileFolder;
 
 const START_US: i64 = 1_767_225_600_000_000;
 
@@ -30,7 +30,7 @@ fn cosigned(note: &str, witness: &SigningKey) -> Result<String> {
 }
 
 /// Returns the cosigned receipt of a record, including its COSE part.
-fn receipt(orders: &Collection, number: i64, witness: &SigningKey) -> Result<Receipt> {
+fn cosigned_receipt(orders: &Collection, number: i64, witness: &SigningKey) -> Result<Receipt> {
     let options = ProveOptions { cose: true, ..ProveOptions::default() };
     let mut receipt = Receipt::decode(&orders.prove_with(&key(number), &options)?)?;
     let proof = TlogProof::parse(&receipt.proof)?;
@@ -41,7 +41,7 @@ fn receipt(orders: &Collection, number: i64, witness: &SigningKey) -> Result<Rec
 
 impl Corpus {
     /// Creates a database, writes to it, and collects its output. The result is the same in every run.
-    pub fn of_database() -> Result<Self> {
+    pub fn from_database() -> Result<Self> {
         let disk = Arc::new(SimDisk::new());
         let host = Host::simulated(disk.clone(), SimClock::new(START_US), 0xf0_4e16);
         let db = Options::new().host(host).log_name("shop.example").open("/db")?;
@@ -49,22 +49,22 @@ impl Corpus {
         let orders = db.create_collection("orders", settings)?;
         let witness = SigningKey::from_seed("witness.example/one", KeyKind::Witness, &[7; 32])?;
 
-        let mut maker = Maker::default();
+        let mut builder = CaseBuilder::default();
         let mut notes: Vec<String> = Vec::new();
         for number in 0..600 {
             orders.insert((key(number), doc! { "n": number, "cents": number * 99 }))?;
             if number % 80 == 40 {
                 notes.push(cosigned(&orders.checkpoint()?, &witness)?);
-                let receipt = receipt(&orders, number / 2, &witness)?;
-                maker.receipt(&receipt)?;
+                let receipt = cosigned_receipt(&orders, number / 2, &witness)?;
+                builder.add_receipt(&receipt)?;
             }
         }
-        notes.iter().for_each(|note| maker.checkpoint(note));
+        notes.iter().for_each(|note| builder.add_checkpoint(note));
         for pair in notes.windows(2) {
-            let (old, new) = (head(&pair[0]), head(&pair[1]));
+            let (old, new) = (parse_checkpoint(&pair[0]), parse_checkpoint(&pair[1]));
             let path = orders.consistency(old.size, new.size)?.path;
             verify_consistency(old.size, &old.root, new.size, &new.root, &path)?;
-            maker.consistency((old.size, old.root), (new.size, new.root), &path);
+            builder.add_consistency((old.size, old.root), (new.size, new.root), &path);
         }
 
         orders.export_tlog("/exported", &|_, _| {})?;
@@ -72,36 +72,37 @@ impl Corpus {
             let name = path.strip_prefix("/exported").ok()?.to_string_lossy().into_owned();
             Some((name, disk.read_file(&path)))
         });
-        let folder = Folder::exported(files.collect::<BTreeMap<_, _>>());
+        let folder = TileFolder::from_exported_files(files.collect::<BTreeMap<_, _>>());
 
-        let own = VerifierKeys::parse(&db.verifier_key()?)?;
-        let origin = head(&notes[0]).origin;
-        let log = &own.logs(&origin)[0];
-        let cose = &own.cose(&origin)[0];
-        let keys = keys(&origin, log, cose, &witness.verifier());
-        let last = receipt(&orders, 599, &witness)?;
-        let mut handed: Vec<(&str, Vec<u8>)> =
+        let database_keys = VerifierKeys::parse(&db.verifier_key()?)?;
+        let origin = parse_checkpoint(&notes[0]).origin;
+        // `logs` and `cose` return the keys that may sign checkpoints and COSE receipts of an origin.
+        let log = &database_keys.logs(&origin)[0];
+        let cose = &database_keys.cose(&origin)[0];
+        let keys = keys_json(&origin, log, cose, &witness.verifier());
+        let last = cosigned_receipt(&orders, 599, &witness)?;
+        let mut auditor_files: Vec<(&str, Vec<u8>)> =
             last.files().into_iter().map(|(name, bytes)| (name, bytes.to_vec())).collect();
-        handed.push(("earlier.checkpoint", notes.swap_remove(1).into_bytes()));
+        auditor_files.push(("earlier.checkpoint", notes.swap_remove(1).into_bytes()));
         for (name, field) in
             [("log.key", "log"), ("witness.key", "witness"), ("cose.pem", "cose_pem")]
         {
-            handed.push((name, keys[field].as_str().expect("keys are texts").into()));
+            auditor_files.push((name, keys[field].as_str().expect("keys are texts").into()));
         }
-        Ok(Corpus { keys, cases: maker.cases, folders: vec![folder], handed })
+        Ok(Corpus { keys, cases: builder.cases, tile_folders: vec![folder], auditor_files })
     }
 }
 
-impl Maker {
+impl CaseBuilder {
     /// Adds the parts of a receipt as separate cases.
-    fn receipt(&mut self, receipt: &Receipt) -> Result<()> {
+    fn add_receipt(&mut self, receipt: &Receipt) -> Result<()> {
         let proof = TlogProof::parse(&receipt.proof)?;
-        let checkpoint = head(&proof.checkpoint);
+        let checkpoint = parse_checkpoint(&proof.checkpoint);
         let cose = CoseReceipt::decode(receipt.cose.as_deref().expect("it was asked for"))?;
-        self.proof(&receipt.proof, &receipt.leaf);
+        self.add_proof(&receipt.proof, &receipt.leaf);
         let tree = (checkpoint.size, checkpoint.root);
-        self.inclusion(&receipt.leaf, proof.index, tree, &proof.path);
-        self.cose(&cose, &receipt.leaf, &checkpoint.root);
+        self.add_inclusion(&receipt.leaf, proof.index, tree, &proof.path);
+        self.add_cose_inclusion(&cose, &receipt.leaf, &checkpoint.root);
         Ok(())
     }
 }

@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::auditor::bundle;
+use crate::auditor::split_bundle;
 use blockdb::proof::tile::{TileSpan, perfect_root, tile_span};
 use blockdb::proof::tlog_tiles::{TileContent, bundle_files, encode_tile, push_entry, tile_files};
 use blockdb::proof::{Checkpoint, Frontier, Hash, HashSource, SigningKey, hash_leaf, root_at};
 
 /// Sizes around the limits where a new tile level begins, and one with three levels.
-pub const SIZES: [u64; 8] = [1, 255, 256, 257, 65_535, 65_536, 65_537, 70_000];
+pub const LOG_SIZES: [u64; 8] = [1, 255, 256, 257, 65_535, 65_536, 65_537, 70_000];
 
 /// The name of the folder that a database exported.
-pub const EXPORTED: &str = "exported";
+pub const EXPORTED_FOLDER_NAME: &str = "exported";
 
 /// A log in memory and the files of its folder.
-pub struct Folder {
+pub struct TileFolder {
     /// The name of the folder in the corpus.
     pub name: String,
     /// The leaves.
@@ -27,32 +27,33 @@ pub struct Folder {
 }
 
 /// A bit in a file, and a leaf whose proof depends on it.
-pub struct Flip {
+pub struct BitFlip {
     /// The file.
     pub path: String,
     /// The position of the byte whose lowest bit is flipped.
-    pub byte: usize,
+    pub byte_offset: usize,
     /// The leaf.
-    pub leaf: u64,
+    pub affected_leaf_index: u64,
 }
 
-impl HashSource for Folder {
+impl HashSource for TileFolder {
     fn node(&self, level: u8, index: u64) -> blockdb::Result<Hash> {
+        // The node is the root over these neighbouring hashes of one tile.
         let TileSpan { level, first, count } = tile_span(level, index);
         perfect_root(&self.levels[usize::from(level)][first as usize..][..count as usize])
     }
 }
 
-impl Folder {
+impl TileFolder {
     /// Creates the log of `record 0`, `record 1` and so on. Other tools build the same log from lines of text.
-    pub fn of_records(size: u64, origin: &str, key: &SigningKey) -> Self {
+    pub fn with_numbered_records(size: u64, origin: &str, key: &SigningKey) -> Self {
         let leaves = (0..size).map(|n| format!("record {n}").into_bytes()).collect();
-        Folder::new(size.to_string(), leaves, origin, key)
+        TileFolder::new(size.to_string(), leaves, origin, key)
     }
 
     /// Creates the log of these leaves.
     pub fn new(name: String, leaves: Vec<Vec<u8>>, origin: &str, key: &SigningKey) -> Self {
-        let mut folder = Folder::of_leaves(name, leaves);
+        let mut folder = TileFolder::from_leaves(name, leaves);
         let note = folder.checkpoint(origin).sign(&[key]).expect("the key covers the origin");
         folder.files.insert("checkpoint".to_owned(), note.to_string().into_bytes());
         folder.add_tiles();
@@ -60,18 +61,18 @@ impl Folder {
     }
 
     /// Creates a folder from exported files. The leaves come from its bundles.
-    pub fn exported(files: BTreeMap<String, Vec<u8>>) -> Self {
+    pub fn from_exported_files(files: BTreeMap<String, Vec<u8>>) -> Self {
         let mut leaves = Vec::new();
         // With fewer than a thousand bundles, the order of the paths is that of the leaves.
         for (path, bytes) in files.iter().filter(|(path, _)| path.starts_with("tile/entries/")) {
             let width =
                 path.split_once(".p/").map_or(256, |(_, width)| width.parse().expect("a width"));
-            leaves.extend(bundle(bytes, width).expect("a bundle holds what its name says"));
+            leaves.extend(split_bundle(bytes, width).expect("a bundle holds what its name says"));
         }
-        Folder { files, ..Folder::of_leaves(EXPORTED.to_owned(), leaves) }
+        TileFolder { files, ..TileFolder::from_leaves(EXPORTED_FOLDER_NAME.to_owned(), leaves) }
     }
 
-    fn of_leaves(name: String, leaves: Vec<Vec<u8>>) -> Self {
+    fn from_leaves(name: String, leaves: Vec<Vec<u8>>) -> Self {
         let mut levels = vec![Vec::new()];
         let mut frontier = Frontier::new();
         for leaf in &leaves {
@@ -85,7 +86,7 @@ impl Folder {
                 }
             });
         }
-        Folder { name, leaves, levels, files: BTreeMap::new() }
+        TileFolder { name, leaves, levels, files: BTreeMap::new() }
     }
 
     /// Returns the checkpoint that the log signs.
@@ -122,11 +123,15 @@ impl Folder {
 
     /// Returns bits in all kinds of files: full and partial tiles of each level, and bundles. The proof of a leaf
     /// contains the hash of its neighbour and not its own, so a flipped hash affects the neighbour's proof.
-    pub fn flips(&self) -> Vec<Flip> {
+    pub fn bit_flips(&self) -> Vec<BitFlip> {
         let mut flips = Vec::new();
-        let mut add = |path: &str, byte: usize, leaf: u64| {
+        let mut add = |path: &str, byte_offset: usize, leaf_index: u64| {
             if self.files.contains_key(path) {
-                flips.push(Flip { path: path.to_owned(), byte, leaf });
+                flips.push(BitFlip {
+                    path: path.to_owned(),
+                    byte_offset,
+                    affected_leaf_index: leaf_index,
+                });
             }
         };
         match self.size() {
@@ -146,7 +151,7 @@ impl Folder {
                 add("tile/2/000.p/1", 16, 69_999);
                 add("tile/entries/273.p/112", 2, 273 * 256);
             }
-            size if self.name == EXPORTED => {
+            size if self.name == EXPORTED_FOLDER_NAME => {
                 add("tile/0/000", 32, 0);
                 add("tile/1/000.p/2", 0, 256);
                 add("tile/entries/000", 2, 0);

@@ -21,5 +21,5 @@ mod database;
 mod flips;
 mod folders;
 
-pub use cases::{Case, Corpus};
-pub use folders::{Flip, Folder, SIZES};
+pub use cases::{Corpus, CorpusCase};
+pub use folders::{BitFlip, LOG_SIZES, TileFolder};

@@ -36,14 +36,14 @@ pub(super) fn classify_cycle<'h>(
     let count = |class: EdgeClass| cycle.iter().filter(|step| step.edge.class == class).count();
     let predicate_rw_count = count(EdgeClass::PredicateReadWrite);
     let rw_count = count(EdgeClass::ReadWrite) + predicate_rw_count;
-    let is_timed = cycle.iter().any(|step| step.edge.needs_real_time);
+    let needs_real_time = cycle.iter().any(|step| step.edge.needs_real_time);
     match rw_count {
         0 if count(EdgeClass::WriteRead) == 0 => AnomalyKind::G0,
         0 => AnomalyKind::G1c,
-        1 if is_timed => AnomalyKind::GSingle,
+        1 if needs_real_time => AnomalyKind::GSingle,
         1 => classify_single_rw(history, graph, cycle),
         _ if predicate_rw_count > 0 => AnomalyKind::G2,
-        _ if !is_timed && is_about_one_key(graph, cycle) => AnomalyKind::P4,
+        _ if !needs_real_time && narrow_to_one_key(graph, cycle) => AnomalyKind::P4,
         _ => AnomalyKind::G2Item,
     }
 }
@@ -53,36 +53,38 @@ fn classify_single_rw<'h>(
     graph: &SerializationGraph<'h>,
     cycle: &mut Cycle<'h>,
 ) -> AnomalyKind {
-    if is_about_one_key(graph, cycle) {
+    if narrow_to_one_key(graph, cycle) {
         return AnomalyKind::P4;
     }
     let [first, .., last] = &mut cycle[..] else { return AnomalyKind::GSingle };
     // The last edge may be a ww edge. The same two transactions may also have wr edges, which these names need.
     let class = EdgeClass::WriteRead;
-    let seen = CycleStep { edge: DependencyEdge { class, ..last.edge }, ..*last };
-    let incoming = parallel_reasons(graph, &seen);
-    let mut outgoing = parallel_reasons(graph, first);
-    outgoing.push(first.edge.reason);
+    let write_read_step = CycleStep { edge: DependencyEdge { class, ..last.edge }, ..*last };
+    let incoming_reasons = parallel_reasons(graph, &write_read_step);
+    let mut outgoing_reasons = parallel_reasons(graph, first);
+    outgoing_reasons.push(first.edge.reason);
     if first.edge.class == EdgeClass::PredicateReadWrite {
-        let mut keys: Vec<&str> = incoming.iter().map(|seen| seen.key).collect();
+        let mut keys: Vec<&str> = incoming_reasons.iter().map(|reason| reason.key).collect();
         keys.push(first.edge.reason.key);
-        let reader = first.from;
-        let writer = first.edge.to;
+        let reader_txn = first.from;
+        let writer_txn = first.edge.to;
         for key in keys {
-            outgoing.extend(graph.selections.missed(history, reader, writer, key));
+            outgoing_reasons.extend(
+                graph.predicate_index.missed_key_reasons(history, reader_txn, writer_txn, key),
+            );
         }
     }
     let pairs = || {
-        outgoing
+        outgoing_reasons
             .iter()
-            .flat_map(|outgoing| incoming.iter().map(move |incoming| (outgoing, incoming)))
+            .flat_map(|outgoing| incoming_reasons.iter().map(move |incoming| (outgoing, incoming)))
     };
-    for (kind, fits) in [
+    for (kind, predicate) in [
         (AnomalyKind::PMP, predicates_disagree as fn(&_, &_) -> bool),
         (AnomalyKind::OTV, observed_write_vanishes),
     ] {
         if let Some((outgoing, incoming)) =
-            pairs().find(|(outgoing, incoming)| fits(outgoing, incoming))
+            pairs().find(|(outgoing, incoming)| predicate(outgoing, incoming))
         {
             first.edge.reason = *outgoing;
             last.edge.reason = *incoming;
@@ -98,14 +100,15 @@ fn classify_single_rw<'h>(
 fn predicates_disagree(outgoing: &EdgeReason<'_>, incoming: &EdgeReason<'_>) -> bool {
     let by_predicate =
         outgoing.read_method != ReadMethod::Key && incoming.read_method != ReadMethod::Key;
-    let missed = |reason: &EdgeReason<'_>| matches!(reason.read_method, ReadMethod::Missed(_));
+    let missed =
+        |reason: &EdgeReason<'_>| matches!(reason.read_method, ReadMethod::MissedByPredicate(_));
     let differ = missed(outgoing) != missed(incoming);
-    outgoing.key == incoming.key && outgoing.op != incoming.op && by_predicate && differ
+    outgoing.key == incoming.key && outgoing.op_index != incoming.op_index && by_predicate && differ
 }
 
 /// Returns true if the newer version was read before the older one.
 fn observed_write_vanishes(outgoing: &EdgeReason<'_>, incoming: &EdgeReason<'_>) -> bool {
-    incoming.op < outgoing.op
+    incoming.op_index < outgoing.op_index
 }
 
 /// Returns the reasons of all edges parallel to a step. There are none if the step passed through auxiliary nodes.
@@ -124,41 +127,53 @@ fn parallel_reasons<'h>(
 
 /// Returns true if every step has an edge about the same key and none is a wr edge. The steps then get the reasons of
 /// these edges.
-fn is_about_one_key<'h>(graph: &SerializationGraph<'h>, cycle: &mut Cycle<'h>) -> bool {
-    let fits = |step: &CycleStep<'_>| {
+fn narrow_to_one_key<'h>(graph: &SerializationGraph<'h>, cycle: &mut Cycle<'h>) -> bool {
+    let is_ww_or_rw = |step: &CycleStep<'_>| {
         matches!(step.edge.class, EdgeClass::WriteWrite | EdgeClass::ReadWrite)
     };
-    if !cycle.iter().all(fits) {
+    if !cycle.iter().all(is_ww_or_rw) {
         return false;
     }
-    let all: Vec<Vec<EdgeReason<'h>>> =
+    let reasons_per_step: Vec<Vec<EdgeReason<'h>>> =
         cycle.iter().map(|step| parallel_reasons(graph, step)).collect();
-    let find_for_key = |reasons: &[EdgeReason<'h>], key: &str, list: bool| {
-        reasons.iter().find(|reason| reason.key == key && is_list(reason) == list).copied()
+    let find_for_key = |reasons: &[EdgeReason<'h>], key: &str, wants_list: bool| {
+        reasons
+            .iter()
+            .find(|reason| reason.key == key && is_about_list_append(reason) == wants_list)
+            .copied()
     };
-    for reason in all.first().into_iter().flatten() {
-        let same = all.iter().map(|reasons| find_for_key(reasons, reason.key, is_list(reason)));
-        if let Some(same) = same.collect::<Option<Vec<_>>>() {
-            cycle.iter_mut().zip(same).for_each(|(step, reason)| step.edge.reason = reason);
+    for reason in reasons_per_step.first().into_iter().flatten() {
+        let same_key_reasons = reasons_per_step
+            .iter()
+            .map(|reasons| find_for_key(reasons, reason.key, is_about_list_append(reason)));
+        if let Some(same_key_reasons) = same_key_reasons.collect::<Option<Vec<_>>>() {
+            cycle
+                .iter_mut()
+                .zip(same_key_reasons)
+                .for_each(|(step, reason)| step.edge.reason = reason);
             return true;
         }
     }
     false
 }
 
-fn is_list(reason: &EdgeReason<'_>) -> bool {
-    reason.after.is_some_and(|after| after.number.is_none())
+fn is_about_list_append(reason: &EdgeReason<'_>) -> bool {
+    // Only the versions of a register have a `register_version` from the database. Elements of a list have none.
+    reason.later_version.is_some_and(|after| after.register_version.is_none())
 }
 
 /// Describes an edge in words.
 pub(super) fn explain(history: &TxnHistory, step: &CycleStep<'_>) -> String {
     let CycleStep { from, edge } = step;
     let [left, right] = [*from, edge.to].map(|node| history.transactions[node].id);
-    let EdgeReason { key, before, after, read_method, .. } = edge.reason;
+    let EdgeReason { key, earlier_version: before, later_version: after, read_method, .. } =
+        edge.reason;
     let describe = |version: Option<KeyVersion>| match version {
         None => format!("no {key}"),
-        Some(KeyVersion { value, number: Some(number), .. }) => format!("{key}={value}@{number}"),
-        Some(KeyVersion { value, number: None, .. }) => format!("{key}+{value}"),
+        Some(KeyVersion { value, register_version: Some(number), .. }) => {
+            format!("{key}={value}@{number}")
+        }
+        Some(KeyVersion { value, register_version: None, .. }) => format!("{key}+{value}"),
     };
     let (before, after) = (describe(before), describe(after));
     let (arrow, reason) = match (edge.class, read_method) {
@@ -168,16 +183,16 @@ pub(super) fn explain(history: &TxnHistory, step: &CycleStep<'_>) -> String {
         (EdgeClass::WriteRead, ReadMethod::Key) => {
             ("wr", format!("T{right} read {before}, which T{left} wrote"))
         }
-        (EdgeClass::WriteRead, ReadMethod::Selected(description)) => {
+        (EdgeClass::WriteRead, ReadMethod::SelectedByPredicate(description)) => {
             ("wr", format!("T{right} selected {before} by \"{description}\", which T{left} wrote"))
         }
-        (EdgeClass::WriteRead, ReadMethod::Missed(description)) => {
+        (EdgeClass::WriteRead, ReadMethod::MissedByPredicate(description)) => {
             let reason = format!(
                 "T{right} did not select {key} by \"{description}\" once T{left} wrote {before}"
             );
             ("wr", reason)
         }
-        (EdgeClass::ReadWrite, ReadMethod::Selected(description)) => {
+        (EdgeClass::ReadWrite, ReadMethod::SelectedByPredicate(description)) => {
             let reason = format!(
                 "T{left} selected {before} by \"{description}\", and T{right} wrote {after} next"
             );
@@ -188,7 +203,8 @@ pub(super) fn explain(history: &TxnHistory, step: &CycleStep<'_>) -> String {
         }
         (
             EdgeClass::PredicateReadWrite,
-            ReadMethod::Missed(description) | ReadMethod::Selected(description),
+            ReadMethod::MissedByPredicate(description)
+            | ReadMethod::SelectedByPredicate(description),
         ) => {
             let reason = format!(
                 "T{left} did not select {key} by \"{description}\", and T{right} wrote {after}, which it \
@@ -198,7 +214,7 @@ pub(super) fn explain(history: &TxnHistory, step: &CycleStep<'_>) -> String {
         }
         _ => ("rt", format!("T{left} had ended before T{right} began")),
     };
-    let timed = edge.needs_real_time && edge.class != EdgeClass::RealTime;
-    let suffix = if timed { " (real time leaves no other version)" } else { "" };
+    let is_real_time_only = edge.needs_real_time && edge.class != EdgeClass::RealTime;
+    let suffix = if is_real_time_only { " (real time leaves no other version)" } else { "" };
     format!("T{left} -{arrow}-> T{right}: {reason}{suffix}")
 }

@@ -5,12 +5,12 @@
 pub(super) type AdjacencyList = Vec<Vec<usize>>;
 
 /// Returns the component number of each node. An edge never leads to a greater number.
-pub(super) fn components(targets: &AdjacencyList) -> Vec<usize> {
+pub(super) fn component_numbers(targets: &AdjacencyList) -> Vec<usize> {
     let mut search = TarjanSearch {
         targets,
         visit_order: vec![UNSEEN; targets.len()],
         low_link: vec![UNSEEN; targets.len()],
-        component: vec![UNSEEN; targets.len()],
+        component_by_node: vec![UNSEEN; targets.len()],
         stack: Vec::new(),
         visited_count: 0,
         component_count: 0,
@@ -20,12 +20,12 @@ pub(super) fn components(targets: &AdjacencyList) -> Vec<usize> {
             search.descend(root);
         }
     }
-    search.component
+    search.component_by_node
 }
 
 /// Returns the components with at least two nodes. The nodes of each are in ascending order.
 pub(super) fn cyclic_components(targets: &AdjacencyList) -> Vec<Vec<usize>> {
-    let component = components(targets);
+    let component = component_numbers(targets);
     let mut nodes: Vec<usize> = (0..targets.len()).collect();
     nodes.sort_by_key(|node| (component[*node], *node));
     let groups = nodes.chunk_by(|left, right| component[*left] == component[*right]);
@@ -40,7 +40,7 @@ struct TarjanSearch<'a> {
     visit_order: Vec<usize>,
     /// For each node, the earliest entered node known to be reachable from it that has no component yet.
     low_link: Vec<usize>,
-    component: Vec<usize>,
+    component_by_node: Vec<usize>,
     /// Nodes without a component.
     stack: Vec<usize>,
     visited_count: usize,
@@ -57,14 +57,14 @@ impl TarjanSearch<'_> {
     fn descend(&mut self, root: usize) {
         self.enter(root);
         let mut path = vec![(root, 0)];
-        while let Some((node, next)) = path.last_mut() {
+        while let Some((node, next_edge_index)) = path.last_mut() {
             let node = *node;
-            if let Some(to) = self.targets[node].get(*next).copied() {
-                *next += 1;
+            if let Some(to) = self.targets[node].get(*next_edge_index).copied() {
+                *next_edge_index += 1;
                 if self.visit_order[to] == UNSEEN {
                     self.enter(to);
                     path.push((to, 0));
-                } else if self.component[to] == UNSEEN {
+                } else if self.component_by_node[to] == UNSEEN {
                     self.low_link[node] = self.low_link[node].min(self.visit_order[to]);
                 }
                 continue;
@@ -81,7 +81,7 @@ impl TarjanSearch<'_> {
 
     fn pop_component(&mut self, node: usize) {
         while let Some(member) = self.stack.pop() {
-            self.component[member] = self.component_count;
+            self.component_by_node[member] = self.component_count;
             if member == node {
                 break;
             }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::components::{components, cyclic_components};
+use super::components::{component_numbers, cyclic_components};
 use super::graph::{DependencyEdge, EdgeClass, SerializationGraph};
 use super::{Anomaly, AnomalyKind, AnomalyReport, TxnHistory, classify, lost_updates};
 
@@ -44,14 +44,14 @@ pub(super) fn search<'h>(
 ) {
     let mut is_reported = vec![false; graph.len()];
     for needs_real_time in [false, true] {
-        let targets = (0..graph.len()).map(|node| {
+        let adjacency_list = (0..graph.len()).map(|node| {
             let edges = graph
                 .edges_from(node)
                 .iter()
                 .filter(|edge| needs_real_time || !edge.needs_real_time);
             edges.map(|edge| edge.to).collect()
         });
-        for nodes in cyclic_components(&targets.collect()) {
+        for nodes in cyclic_components(&adjacency_list.collect()) {
             if nodes.iter().any(|node| is_reported[*node]) {
                 continue;
             }
@@ -78,7 +78,7 @@ pub(super) fn search<'h>(
 fn to_anomaly(history: &TxnHistory, kind: AnomalyKind, cycle: &Cycle<'_>) -> Anomaly {
     Anomaly {
         kind,
-        realtime: cycle.iter().any(|step| step.edge.needs_real_time),
+        needs_real_time: cycle.iter().any(|step| step.edge.needs_real_time),
         transactions: cycle.iter().map(|step| history.transactions[step.from].id).collect(),
         reasons: cycle.iter().map(|step| classify::explain(history, step)).collect(),
     }
@@ -88,7 +88,7 @@ fn to_anomaly(history: &TxnHistory, kind: AnomalyKind, cycle: &Cycle<'_>) -> Ano
 struct Component<'g, 'h> {
     nodes: Vec<usize>,
     /// The number of transactions among the nodes; they come first.
-    transactions: usize,
+    transaction_count: usize,
     edges: Vec<Vec<(usize, &'g DependencyEdge<'h>)>>,
 }
 
@@ -103,11 +103,12 @@ impl<'g, 'h> Component<'g, 'h> {
             edges.filter_map(|edge| Some((local_index(edge.to)?, edge))).collect()
         });
         let edges = edges.collect();
-        let transactions = nodes.partition_point(|node| *node < graph.transactions);
-        Component { nodes, transactions, edges }
+        let transaction_count = nodes.partition_point(|node| *node < graph.transaction_count);
+        Component { nodes, transaction_count, edges }
     }
 }
 
+// An auxiliary node of the graph is no transaction. An `Auxiliary` edge continues a dependency from it.
 use EdgeClass::{Auxiliary, PredicateReadWrite, ReadWrite, RealTime, WriteRead, WriteWrite};
 
 /// A search for cycles: a first edge, then a shortest path back to its start.
@@ -119,14 +120,14 @@ struct CycleSearch {
     /// True if the path back must contain an anti-dependency.
     needs_second_rw: bool,
     /// True if longer cycles are examined too, because they can have a different name.
-    examines_longer: bool,
+    should_examine_longer_cycles: bool,
 }
 
-const ONE_RW: CycleSearch = CycleSearch {
+const SINGLE_RW_SEARCH: CycleSearch = CycleSearch {
     first_classes: &[ReadWrite, PredicateReadWrite],
     return_classes: &[WriteWrite, WriteRead],
     needs_second_rw: false,
-    examines_longer: true,
+    should_examine_longer_cycles: true,
 };
 
 const DEPENDENCY_SEARCHES: [CycleSearch; 5] = [
@@ -134,26 +135,26 @@ const DEPENDENCY_SEARCHES: [CycleSearch; 5] = [
         first_classes: &[WriteWrite],
         return_classes: &[WriteWrite],
         needs_second_rw: false,
-        examines_longer: false,
+        should_examine_longer_cycles: false,
     },
     CycleSearch {
         first_classes: &[WriteRead],
         return_classes: &[WriteWrite, WriteRead],
         needs_second_rw: false,
-        examines_longer: false,
+        should_examine_longer_cycles: false,
     },
-    ONE_RW,
+    SINGLE_RW_SEARCH,
     CycleSearch {
         first_classes: &[ReadWrite],
         return_classes: &[WriteWrite, WriteRead, ReadWrite],
         needs_second_rw: true,
-        examines_longer: false,
+        should_examine_longer_cycles: false,
     },
     CycleSearch {
         first_classes: &[PredicateReadWrite],
         return_classes: &[WriteWrite, WriteRead, ReadWrite, PredicateReadWrite],
         needs_second_rw: true,
-        examines_longer: false,
+        should_examine_longer_cycles: false,
     },
 ];
 
@@ -162,18 +163,18 @@ const REAL_TIME_SEARCHES: [CycleSearch; 3] = [
         first_classes: &[WriteWrite, WriteRead, RealTime],
         return_classes: &[WriteWrite, WriteRead, RealTime],
         needs_second_rw: false,
-        examines_longer: false,
+        should_examine_longer_cycles: false,
     },
     CycleSearch {
         return_classes: &[WriteWrite, WriteRead, RealTime],
-        examines_longer: false,
-        ..ONE_RW
+        should_examine_longer_cycles: false,
+        ..SINGLE_RW_SEARCH
     },
     CycleSearch {
         first_classes: &[ReadWrite, PredicateReadWrite],
         return_classes: &[WriteWrite, WriteRead, ReadWrite, PredicateReadWrite, RealTime],
         needs_second_rw: true,
-        examines_longer: false,
+        should_examine_longer_cycles: false,
     },
 ];
 
@@ -190,22 +191,23 @@ impl CycleSearch {
         component: &Component<'_, 'h>,
         cycles: &mut ShortestCycles<'h>,
     ) {
-        let targets = component.edges.iter().map(|edges| {
-            let back = edges.iter().filter(|(_, edge)| self.allows_on_return(edge.class));
-            back.map(|(to, _)| *to).collect()
+        let adjacency_list = component.edges.iter().map(|edges| {
+            let return_edges = edges.iter().filter(|(_, edge)| self.allows_on_return(edge.class));
+            return_edges.map(|(to, _)| *to).collect()
         });
-        let component_ids = components(&targets.collect());
-        let mut walker = Walker::new(self, component, &component_ids);
+        let component_ids = component_numbers(&adjacency_list.collect());
+        let mut walker = CycleWalker::new(self, component, &component_ids);
         let mut shortest = usize::MAX;
-        for from in 0..component.transactions {
+        for from in 0..component.transaction_count {
             for (to, edge) in &component.edges[from] {
-                // Without a path back there is no cycle.
+                // An edge never leads to a greater component number, so there is no path back, and no cycle.
                 if component_ids[*to] < component_ids[from]
                     || !self.first_classes.contains(&edge.class)
                 {
                     continue;
                 }
-                let length_max = if self.examines_longer { usize::MAX } else { shortest };
+                let length_max =
+                    if self.should_examine_longer_cycles { usize::MAX } else { shortest };
                 let Some(walk) = walker.shortest_closed_walk(from, (*to, edge), length_max) else {
                     continue;
                 };
@@ -225,36 +227,36 @@ type WalkState = usize;
 
 /// Finds paths back, one after the other. The number of the current walk marks the states seen, so that they need no
 /// reset between walks.
-struct Walker<'a, 'g, 'h> {
+struct CycleWalker<'a, 'g, 'h> {
     search: &'a CycleSearch,
     component: &'a Component<'g, 'h>,
     /// The strongly connected component of each node, using only the edges that are allowed on the path back.
     component_ids: &'a [usize],
     steps_left: usize,
-    walks: u32,
+    walk_count: u32,
     /// For each state, the number of the last walk that has reached it.
-    seen: Vec<u32>,
-    lengths: Vec<usize>,
+    last_seen_walk: Vec<u32>,
+    path_lengths: Vec<usize>,
     predecessors: Vec<(WalkState, Option<&'g DependencyEdge<'h>>)>,
 }
 
-impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
+impl<'a, 'g, 'h> CycleWalker<'a, 'g, 'h> {
     fn new(
         search: &'a CycleSearch,
         component: &'a Component<'g, 'h>,
         component_ids: &'a [usize],
     ) -> Self {
-        let states = 2 * component.nodes.len();
-        let edges: usize = component.edges.iter().map(Vec::len).sum();
-        Walker {
+        let state_count = 2 * component.nodes.len();
+        let edge_count: usize = component.edges.iter().map(Vec::len).sum();
+        CycleWalker {
             search,
             component,
             component_ids,
-            steps_left: STEPS_MAX + 4 * (edges + states),
-            walks: 0,
-            seen: vec![0; states],
-            lengths: vec![0; states],
-            predecessors: vec![(0, None); states],
+            steps_left: STEPS_MAX + 4 * (edge_count + state_count),
+            walk_count: 0,
+            last_seen_walk: vec![0; state_count],
+            path_lengths: vec![0; state_count],
+            predecessors: vec![(0, None); state_count],
         }
     }
 
@@ -267,14 +269,14 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
         length_max: usize,
     ) -> Option<Cycle<'h>> {
         let first: WalkState = 2 * to + usize::from(!self.search.needs_second_rw);
-        self.walks += 1;
-        let weight = |node: usize| usize::from(node < self.component.transactions);
-        (self.seen[first], self.lengths[first]) = (self.walks, weight(to));
+        self.walk_count += 1;
+        let weight = |node: usize| usize::from(node < self.component.transaction_count);
+        (self.last_seen_walk[first], self.path_lengths[first]) = (self.walk_count, weight(to));
         self.predecessors[first] = (first, None);
         let mut frontier = VecDeque::from([first]);
         while let Some(state) = frontier.pop_front() {
             let node = state / 2;
-            let length = self.lengths[state];
+            let length = self.path_lengths[state];
             if state == 2 * goal + 1 {
                 return Some(self.trace_back(goal, edge, state));
             }
@@ -286,12 +288,13 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
                 }
                 let next = 2 * to + ((state % 2) | usize::from(edge.class.is_rw()));
                 let next_length = length + weight(*to);
-                let known = self.seen[next] == self.walks && self.lengths[next] <= next_length;
-                if known || next_length > length_max {
+                let is_known = self.last_seen_walk[next] == self.walk_count
+                    && self.path_lengths[next] <= next_length;
+                if is_known || next_length > length_max {
                     continue;
                 }
-                self.seen[next] = self.walks;
-                self.lengths[next] = next_length;
+                self.last_seen_walk[next] = self.walk_count;
+                self.path_lengths[next] = next_length;
                 self.predecessors[next] = (state, Some(edge));
                 match weight(*to) {
                     0 => frontier.push_front(next),
@@ -306,21 +309,21 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
     /// of the edge that leaves it.
     fn trace_back(&self, goal: usize, edge: &DependencyEdge<'h>, last: WalkState) -> Cycle<'h> {
         let mut edges: Vec<(usize, &DependencyEdge<'h>)> = Vec::new();
-        let mut at = last;
-        while let (before, Some(edge)) = self.predecessors[at] {
+        let mut state = last;
+        while let (before, Some(edge)) = self.predecessors[state] {
             edges.push((before / 2, edge));
-            at = before;
+            state = before;
         }
         edges.push((goal, edge));
         let mut walk: Cycle<'h> = Vec::new();
         for (node, edge) in edges.into_iter().rev() {
-            match walk.last_mut().filter(|_| node >= self.component.transactions) {
+            match walk.last_mut().filter(|_| node >= self.component.transaction_count) {
                 Some(step) => {
-                    let op = step.edge.reason.op;
+                    let op_index = step.edge.reason.op_index;
                     let needs_real_time = step.edge.needs_real_time;
                     step.edge.to = edge.to;
                     step.edge.reason = edge.reason;
-                    step.edge.reason.op = op;
+                    step.edge.reason.op_index = op_index;
                     step.edge.needs_real_time = needs_real_time;
                 }
                 None => walk.push(CycleStep { from: self.component.nodes[node], edge: *edge }),

@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::predicate_reads::PredicateIndex;
 use super::versions::{KeyVersion, VersionChain, VersionOrder, without_own_appends};
-use super::{AnomalyReport, HistoryOp, TxnEnd, TxnHistory};
+use super::{AnomalyReport, HistoryOp, TxnHistory, TxnOutcome};
 
 /// The reason why one transaction precedes another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,9 +42,9 @@ pub(super) enum ReadMethod<'h> {
     #[default]
     Key,
     /// Selected by the predicate with this description.
-    Selected(&'h str),
+    SelectedByPredicate(&'h str),
     /// Not selected by the predicate with this description.
-    Missed(&'h str),
+    MissedByPredicate(&'h str),
 }
 
 /// Details of an edge.
@@ -53,11 +53,11 @@ pub(super) struct EdgeReason<'h> {
     /// The key.
     pub key: &'h str,
     /// The earlier version, which was read or overwritten.
-    pub before: Option<KeyVersion>,
+    pub earlier_version: Option<KeyVersion>,
     /// The later version, which was written.
-    pub after: Option<KeyVersion>,
+    pub later_version: Option<KeyVersion>,
     /// Index of the reader's operation.
-    pub op: usize,
+    pub op_index: usize,
     /// How it read.
     pub read_method: ReadMethod<'h>,
 }
@@ -75,16 +75,16 @@ pub(super) struct DependencyEdge<'h> {
     pub reason: EdgeReason<'h>,
 }
 
-/// The graph. Nodes below `transactions` are indexes of transactions; the others are auxiliary nodes.
+/// The graph. Nodes below `transaction_count` are indexes of transactions; the others are auxiliary nodes.
 #[derive(Debug)]
 pub(super) struct SerializationGraph<'h> {
     /// The number of transactions.
-    pub transactions: usize,
+    pub transaction_count: usize,
     edges: Vec<Vec<DependencyEdge<'h>>>,
     /// The last version that each transaction wrote of each key. The flag separates lists from registers.
     last_write: HashMap<(usize, &'h str, bool), KeyVersion>,
-    /// The runs of each predicate.
-    pub selections: PredicateIndex<'h>,
+    /// For each predicate, the runs of consecutive versions that do not match it.
+    pub predicate_index: PredicateIndex<'h>,
 }
 
 impl<'h> SerializationGraph<'h> {
@@ -93,28 +93,29 @@ impl<'h> SerializationGraph<'h> {
         versions: &VersionOrder<'h>,
         report: &mut AnomalyReport,
     ) -> Self {
-        let transactions = history.transactions.len();
+        let transaction_count = history.transactions.len();
         let mut graph = SerializationGraph {
-            transactions,
-            edges: vec![Vec::new(); transactions],
+            transaction_count,
+            edges: vec![Vec::new(); transaction_count],
             last_write: HashMap::new(),
-            selections: PredicateIndex::default(),
+            predicate_index: PredicateIndex::default(),
         };
-        for (&key, chain) in versions.registers.iter().chain(&versions.lists) {
+        for (&key, chain) in versions.chains_by_key.iter().chain(&versions.lists) {
             graph.add_write_edges(key, chain);
         }
-        let mut selections = PredicateIndex::default();
+        let mut predicate_index = PredicateIndex::default();
         for (index, transaction) in history.transactions.iter().enumerate() {
-            if versions.committed[index] {
+            if versions.is_committed_by_txn[index] {
                 graph.add_key_reads(index, &transaction.ops, versions);
-                let counts = selections.add_predicate_reads(&mut graph, history, versions, index);
-                report.undecided += counts.undecided;
-                report.decided_by_time += counts.decided_by_time;
+                let counts =
+                    predicate_index.add_predicate_reads(&mut graph, history, versions, index);
+                report.undecided_count += counts.undecided_count;
+                report.decided_by_time_count += counts.decided_by_time_count;
             }
         }
-        graph.selections = selections;
+        graph.predicate_index = predicate_index;
         let all = graph.edges.iter().flatten();
-        report.edges = all.filter(|edge| edge.class != EdgeClass::Auxiliary).count();
+        report.edge_count = all.filter(|edge| edge.class != EdgeClass::Auxiliary).count();
         graph.add_real_time_edges(history, versions);
         graph
     }
@@ -135,7 +136,7 @@ impl<'h> SerializationGraph<'h> {
     }
 
     /// Adds an edge, unless it connects a node to itself.
-    pub fn add(&mut self, from: usize, edge: DependencyEdge<'h>) {
+    pub fn add_edge(&mut self, from: usize, edge: DependencyEdge<'h>) {
         if from != edge.to {
             self.edges[from].push(edge);
         }
@@ -149,18 +150,25 @@ impl<'h> SerializationGraph<'h> {
     }
 
     fn add_write_edges(&mut self, key: &'h str, chain: &VersionChain) {
-        for version in chain.versions.iter().chain(&chain.unordered) {
-            self.last_write.insert((version.writer, key, version.number.is_none()), *version);
+        for version in chain.versions.iter().chain(&chain.unordered_tail) {
+            self.last_write
+                .insert((version.writer, key, version.register_version.is_none()), *version);
         }
         let pairs = chain.versions.windows(2).map(|pair| (pair[0], pair[1]));
         let last = chain.versions.last();
-        let unordered = chain.unordered.iter().filter_map(|unordered| Some((*last?, *unordered)));
+        let unordered =
+            chain.unordered_tail.iter().filter_map(|unordered| Some((*last?, *unordered)));
         for (before, after) in pairs.chain(unordered) {
             let earlier = Some(before);
             let later = Some(after);
-            let reason = EdgeReason { key, before: earlier, after: later, ..EdgeReason::default() };
+            let reason = EdgeReason {
+                key,
+                earlier_version: earlier,
+                later_version: later,
+                ..EdgeReason::default()
+            };
             let class = EdgeClass::WriteWrite;
-            self.add(
+            self.add_edge(
                 before.writer,
                 DependencyEdge { to: after.writer, class, needs_real_time: false, reason },
             );
@@ -171,7 +179,7 @@ impl<'h> SerializationGraph<'h> {
     fn add_key_reads(&mut self, reader: usize, ops: &'h [HistoryOp], versions: &VersionOrder<'h>) {
         let mut own_writes: HashSet<&str> = HashSet::new();
         let mut own_elements: HashMap<&str, Vec<i64>> = HashMap::new();
-        for (op, operation) in ops.iter().enumerate() {
+        for (op_index, operation) in ops.iter().enumerate() {
             match operation {
                 HistoryOp::Write { key, .. } => {
                     own_writes.insert(key);
@@ -180,14 +188,14 @@ impl<'h> SerializationGraph<'h> {
                     own_elements.entry(key).or_default().push(*element);
                 }
                 HistoryOp::Read { key, seen } if !own_writes.contains(key.as_str()) => {
-                    let chain = versions.registers.get(key.as_str());
-                    let reason = EdgeReason { key, op, ..EdgeReason::default() };
+                    let chain = versions.chains_by_key.get(key.as_str());
+                    let reason = EdgeReason { key, op_index, ..EdgeReason::default() };
                     self.add_read_edges(reader, chain, seen.map(|seen| seen.value), reason);
                 }
                 HistoryOp::ReadList { key, elements } => {
-                    let own_writes = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
-                    let newest = without_own_appends(elements, own_writes).last().copied();
-                    let reason = EdgeReason { key, op, ..EdgeReason::default() };
+                    let own_appends = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
+                    let newest = without_own_appends(elements, own_appends).last().copied();
+                    let reason = EdgeReason { key, op_index, ..EdgeReason::default() };
                     self.add_read_edges(reader, versions.lists.get(key.as_str()), newest, reason);
                 }
                 HistoryOp::Read { .. } | HistoryOp::ReadWhere { .. } => {}
@@ -205,24 +213,26 @@ impl<'h> SerializationGraph<'h> {
     ) {
         let Some(chain) = chain else { return };
         // A value without a position was rolled back or never written. `reads.rs` reports it.
-        let Some(position) = value.map_or(Some(0), |value| chain.position(value)) else { return };
-        let before = chain.at(position);
-        let reason = EdgeReason { before, ..reason };
+        let Some(position) = value.map_or(Some(0), |value| chain.position_of_value(value)) else {
+            return;
+        };
+        let before = chain.version_at(position);
+        let reason = EdgeReason { earlier_version: before, ..reason };
         if let Some(seen) = before {
             let class = EdgeClass::WriteRead;
-            self.add(
+            self.add_edge(
                 seen.writer,
                 DependencyEdge { to: reader, class, needs_real_time: false, reason },
             );
         }
         let next = match chain.versions.get(position) {
             Some(next) => std::slice::from_ref(next),
-            None => &chain.unordered[..],
+            None => &chain.unordered_tail[..],
         };
         for next in next {
-            let reason = EdgeReason { after: Some(*next), ..reason };
+            let reason = EdgeReason { later_version: Some(*next), ..reason };
             let class = EdgeClass::ReadWrite;
-            self.add(
+            self.add_edge(
                 reader,
                 DependencyEdge { to: next.writer, class, needs_real_time: false, reason },
             );
@@ -233,34 +243,35 @@ impl<'h> SerializationGraph<'h> {
     /// edges to the next end time and to the transactions that began before that one. A transaction that began exactly
     /// at an end time does not count as later.
     fn add_real_time_edges(&mut self, history: &TxnHistory, versions: &VersionOrder<'_>) {
-        let is_committed = |index: &usize| versions.committed[*index];
-        let spans: Vec<(usize, (u64, u64))> = (0..self.transactions)
+        let is_committed = |index: &usize| versions.is_committed_by_txn[*index];
+        let spans: Vec<(usize, (u64, u64))> = (0..self.transaction_count)
             .filter(is_committed)
-            .filter_map(|index| Some((index, history.transactions[index].valid_span()?)))
+            .filter_map(|index| Some((index, history.transactions[index].valid_time_span()?)))
             .collect();
-        let acknowledged = |index: usize| history.transactions[index].end == TxnEnd::Committed;
-        let ended = spans.iter().filter(|(index, _)| acknowledged(*index));
+        let is_acknowledged =
+            |index: usize| history.transactions[index].outcome == TxnOutcome::Committed;
+        let ended = spans.iter().filter(|(index, _)| is_acknowledged(*index));
         let mut ends: Vec<(u64, usize)> = ended.map(|(index, span)| (span.1, *index)).collect();
         ends.sort_unstable();
-        let first = self.add_auxiliary_nodes(ends.len());
+        let first_end_node = self.add_auxiliary_nodes(ends.len());
         let auxiliary_edge = |to| {
             let reason = EdgeReason::default();
             DependencyEdge { to, class: EdgeClass::Auxiliary, needs_real_time: true, reason }
         };
         for (position, (_, index)) in ends.iter().enumerate() {
-            let end_node = first + position;
-            self.add(
+            let end_node = first_end_node + position;
+            self.add_edge(
                 *index,
                 DependencyEdge { class: EdgeClass::RealTime, ..auxiliary_edge(end_node) },
             );
             if position + 1 < ends.len() {
-                self.add(end_node, auxiliary_edge(end_node + 1));
+                self.add_edge(end_node, auxiliary_edge(end_node + 1));
             }
         }
         for (index, (began, _)) in spans {
-            let before = ends.partition_point(|(ended, _)| *ended < began);
-            if let Some(position) = before.checked_sub(1) {
-                self.add(first + position, auxiliary_edge(index));
+            let earlier_end_count = ends.partition_point(|(ended, _)| *ended < began);
+            if let Some(position) = earlier_end_count.checked_sub(1) {
+                self.add_edge(first_end_node + position, auxiliary_edge(index));
             }
         }
     }

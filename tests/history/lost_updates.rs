@@ -15,11 +15,12 @@ pub(super) fn find_in_component<'h>(
     component: &[usize],
     cycles: &mut ShortestCycles<'h>,
 ) {
-    let transactions = component.iter().copied().filter(|node| *node < graph.transactions);
+    let transactions = component.iter().copied().filter(|node| *node < graph.transaction_count);
     let candidates =
         transactions.flat_map(|node| graph.edges_from(node).iter().map(move |e| (node, e)));
     for (reader, edge) in candidates.filter(|(_, edge)| edge.class == EdgeClass::ReadWrite) {
         if let Some(cycle) = lost_update_cycle(graph, reader, edge) {
+            // P4 is the name of the lost update in the literature on isolation levels.
             cycles.keep_if_shorter(AnomalyKind::P4, cycle);
         }
     }
@@ -30,15 +31,17 @@ fn lost_update_cycle<'h>(
     reader: usize,
     edge: &DependencyEdge<'h>,
 ) -> Option<Cycle<'h>> {
-    let next = edge.reason.after?;
-    let own_write = graph.last_write(reader, edge.reason.key, next.number.is_none())?;
-    if own_write.position <= next.position {
+    let next_version = edge.reason.later_version?;
+    // The last argument says whether the key is a list. List elements have no register version.
+    let own_write =
+        graph.last_write(reader, edge.reason.key, next_version.register_version.is_none())?;
+    if own_write.position <= next_version.position {
         return None;
     }
     let reason = EdgeReason {
         key: edge.reason.key,
-        before: Some(next),
-        after: Some(own_write),
+        earlier_version: Some(next_version),
+        later_version: Some(own_write),
         ..EdgeReason::default()
     };
     let overwrite =
@@ -50,22 +53,23 @@ fn lost_update_cycle<'h>(
 }
 
 /// Reports transactions that read a version, and then wrote the version after a missing one.
-pub(super) fn report_unobserved(
+pub(super) fn report_unobserved_overwrites(
     history: &TxnHistory,
     versions: &VersionOrder<'_>,
     report: &mut AnomalyReport,
 ) {
     for (index, transaction) in history.transactions.iter().enumerate() {
-        if !versions.committed[index] {
+        if !versions.is_committed_by_txn[index] {
             continue;
         }
         let mut written_keys: HashSet<&str> = HashSet::new();
         let mut check_read = |key: &str, value: Option<i64>| {
-            let Some(chain) = versions.registers.get(key) else { return };
-            let position = value.map_or(Some(0), |value| chain.position(value));
-            let next = position.and_then(|position| chain.at(position + 1));
-            if next.is_some_and(|next| next.writer == index && next.gap == VersionGap::OtherWriter)
-            {
+            let Some(chain) = versions.chains_by_key.get(key) else { return };
+            let position = value.map_or(Some(0), |value| chain.position_of_value(value));
+            let next = position.and_then(|position| chain.version_at(position + 1));
+            if next.is_some_and(|next| {
+                next.writer == index && next.gap_before == VersionGap::UnreportedByOtherWriters
+            }) {
                 let id = transaction.id;
                 let reason = format!(
                     "T{id} read {key} and wrote it, and somebody who was never answered had \
@@ -83,9 +87,9 @@ pub(super) fn report_unobserved(
                     check_read(key, seen.map(|seen| seen.value));
                 }
                 HistoryOp::ReadWhere { matched, .. } => {
-                    let foreign =
+                    let reads_of_other_writes =
                         matched.iter().filter(|(key, _)| !written_keys.contains(key.as_str()));
-                    foreign.for_each(|(key, seen)| check_read(key, Some(seen.value)));
+                    reads_of_other_writes.for_each(|(key, seen)| check_read(key, Some(seen.value)));
                 }
                 _ => {}
             }

@@ -57,7 +57,7 @@
 //!     None => seen.read("accounts", "alice", RecordedRead::ABSENT),
 //! }
 //! let found = txn.find("accounts", group_is_3)?;          // (key, RecordedRead) of each record
-//! seen.predicate("accounts", "group = 3", found, |_, document| group_of(document) == 3);
+//! seen.read_where("accounts", "group = 3", found, |_, document| group_of(document) == 3);
 //! let token = recorder.token();
 //! let document = doc! { "token": token, "group": 3 };
 //! seen.write("accounts", "alice", token, document.clone());   // before the call, which may never get a response
@@ -65,13 +65,13 @@
 //! match txn.commit() {
 //!     Ok(records) => seen.committed(&revisions_of(&records)),  // of the writes, in order
 //!     Err(error) if error.is_refusal() => seen.aborted(),
-//!     Err(_) => seen.unknown(),                                // also if `seen` is dropped
+//!     Err(_) => seen.end_with_unknown_outcome(),                                // also if `seen` is dropped
 //! }
 //! // After all threads have ended:
 //! let history = recorder.history();
 //! let report = history.check();
 //! assert!(report.is_clean(), "{}", history.explain(&report));
-//! assert!(report.undecided < report.edges / 10, "{report}");
+//! assert!(report.undecided_count < report.edge_count / 10, "{report}");
 //! ```
 //!
 //! An insert that is refused because its key exists counts as a read of the revision in the error. Reads that return
@@ -153,7 +153,7 @@ pub enum HistoryOp {
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TxnEnd {
+pub enum TxnOutcome {
     /// It was acknowledged.
     Committed,
     /// It was refused or rolled back, and had no effect.
@@ -172,15 +172,15 @@ pub struct RecordedTxn {
     /// Its operations, in order.
     pub ops: Vec<HistoryOp>,
     /// How it ended.
-    pub end: TxnEnd,
+    pub outcome: TxnOutcome,
     /// Start and end on a clock shared by all transactions; `None` excludes it from real-time order.
-    pub span: Option<(u64, u64)>,
+    pub time_span: Option<(u64, u64)>,
 }
 
 impl RecordedTxn {
     /// Start and end, if they are known and in order.
-    fn valid_span(&self) -> Option<(u64, u64)> {
-        self.span.filter(|(began, ended)| began <= ended)
+    fn valid_time_span(&self) -> Option<(u64, u64)> {
+        self.time_span.filter(|(began, ended)| began <= ended)
     }
 }
 
@@ -190,18 +190,19 @@ pub struct TxnHistory {
     /// The transactions.
     pub transactions: Vec<RecordedTxn>,
     /// Operations left out because the versions they read could not be determined.
-    pub unresolved: usize,
+    pub unresolved_op_count: usize,
 }
 
 impl TxnHistory {
     /// Checks the history for anomalies.
     pub fn check(&self) -> AnomalyReport {
-        let mut report = AnomalyReport { undecided: self.unresolved, ..AnomalyReport::default() };
+        let mut report =
+            AnomalyReport { undecided_count: self.unresolved_op_count, ..AnomalyReport::default() };
         let versions = versions::VersionOrder::build(self, &mut report);
-        lost_updates::report_unobserved(self, &versions, &mut report);
+        lost_updates::report_unobserved_overwrites(self, &versions, &mut report);
         let graph = graph::SerializationGraph::build(self, &versions, &mut report);
         cycles::search(self, &graph, &mut report);
-        report.anomalies.sort_by_key(|anomaly| (anomaly.realtime, anomaly.kind));
+        report.anomalies.sort_by_key(|anomaly| (anomaly.needs_real_time, anomaly.kind));
         report
     }
 }

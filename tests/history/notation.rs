@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 use super::{
-    AnomalyReport, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory,
+    AnomalyReport, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnHistory, TxnOutcome,
 };
 
 /// A description of a syntax error.
@@ -27,28 +27,28 @@ impl TxnHistory {
     pub fn parse(text: &str) -> Result<Self, NotationError> {
         let words = split_words(text)?;
         let versions = WrittenVersions::from_words(&words)?;
-        let mut open: BTreeMap<u64, RecordedTxn> = BTreeMap::new();
+        let mut open_transactions: BTreeMap<u64, RecordedTxn> = BTreeMap::new();
         let mut transactions = Vec::new();
         for (tick, word) in (1..).zip(&words) {
-            let transaction = open.entry(word.id).or_insert_with(|| RecordedTxn {
-                id: word.id,
-                process: word.id,
+            let transaction = open_transactions.entry(word.txn_id).or_insert_with(|| RecordedTxn {
+                id: word.txn_id,
+                process: word.txn_id,
                 ops: Vec::new(),
-                end: TxnEnd::Unknown,
-                span: Some((tick, tick)),
+                outcome: TxnOutcome::Unknown,
+                time_span: Some((tick, tick)),
             });
-            match word.end()? {
-                Some(end) => {
-                    transaction.end = end;
-                    transaction.span = transaction.span.map(|(began, _)| (began, tick));
-                    transactions.extend(open.remove(&word.id));
+            match word.parse_outcome()? {
+                Some(outcome) => {
+                    transaction.outcome = outcome;
+                    transaction.time_span = transaction.time_span.map(|(began, _)| (began, tick));
+                    transactions.extend(open_transactions.remove(&word.txn_id));
                 }
-                None => transaction.ops.push(word.op(&versions)?),
+                None => transaction.ops.push(word.parse_op(&versions)?),
             }
         }
-        match open.keys().next() {
+        match open_transactions.keys().next() {
             Some(id) => Err(format!("T{id} has no end: write c{id}, a{id} or u{id}")),
-            None => Ok(TxnHistory { transactions, unresolved: 0 }),
+            None => Ok(TxnHistory { transactions, unresolved_op_count: 0 }),
         }
     }
 
@@ -58,10 +58,12 @@ impl TxnHistory {
         for anomaly in &report.anomalies {
             text += &format!("\n{anomaly}");
             for id in &anomaly.transactions {
-                let named = self.transactions.iter().filter(|transaction| transaction.id == *id);
-                for transaction in named {
+                let matching_transactions =
+                    self.transactions.iter().filter(|transaction| transaction.id == *id);
+                for transaction in matching_transactions {
+                    // `process` is the client that ran the transaction.
                     text += &format!("\n    {transaction}    process {}", transaction.process);
-                    if let Some((began, ended)) = transaction.span {
+                    if let Some((began, ended)) = transaction.time_span {
                         text += &format!(", {began} to {ended}");
                     }
                 }
@@ -72,14 +74,14 @@ impl TxnHistory {
 }
 
 /// One word, split but not interpreted.
-struct Word<'t> {
+struct NotationWord<'t> {
     verb: &'t str,
-    id: u64,
+    txn_id: u64,
     /// The text between the brackets.
     body: &'t str,
 }
 
-fn split_words(text: &str) -> Result<Vec<Word<'_>>, NotationError> {
+fn split_words(text: &str) -> Result<Vec<NotationWord<'_>>, NotationError> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -91,7 +93,7 @@ fn split_words(text: &str) -> Result<Vec<Word<'_>>, NotationError> {
         };
         let split = head.find(|c: char| c.is_ascii_digit()).unwrap_or(head.len());
         let (verb, id) = head.split_at(split);
-        words.push(Word { verb, id: parse_number(id, head)?, body });
+        words.push(NotationWord { verb, txn_id: parse_number(id, head)?, body });
         rest = after.trim_start();
     }
     Ok(words)
@@ -130,9 +132,9 @@ fn parse_value(text: &str) -> Result<ParsedValue<'_>, NotationError> {
 struct WrittenVersions<'t>(HashMap<(&'t str, i64), u64>);
 
 impl<'t> WrittenVersions<'t> {
-    fn from_words(words: &[Word<'t>]) -> Result<Self, NotationError> {
+    fn from_words(words: &[NotationWord<'t>]) -> Result<Self, NotationError> {
         let mut last: HashMap<&str, u64> = HashMap::new();
-        let mut numbers = HashMap::new();
+        let mut versions_by_write = HashMap::new();
         for word in words.iter().filter(|word| word.verb == "w") {
             let parsed = parse_value(word.body)?;
             let Some(value) = parsed.value else { continue };
@@ -143,9 +145,9 @@ impl<'t> WrittenVersions<'t> {
                 VersionSpec::Unknown => continue,
             };
             *last = version.max(*last);
-            numbers.insert((parsed.key, value), version);
+            versions_by_write.insert((parsed.key, value), version);
         }
-        Ok(WrittenVersions(numbers))
+        Ok(WrittenVersions(versions_by_write))
     }
 
     fn parse_observed(
@@ -165,8 +167,8 @@ impl<'t> WrittenVersions<'t> {
         &self,
         text: &str,
     ) -> Result<Vec<(String, ObservedVersion)>, NotationError> {
-        let named = text.split(',').filter(|part| !part.trim().is_empty());
-        let seen = named.map(|part| {
+        let parts = text.split(',').filter(|part| !part.trim().is_empty());
+        let seen = parts.map(|part| {
             let (key, seen) = self.parse_observed(part)?;
             Ok((key, seen.ok_or(format!("{part:?} needs a value"))?))
         });
@@ -174,30 +176,30 @@ impl<'t> WrittenVersions<'t> {
     }
 }
 
-impl Word<'_> {
-    fn end(&self) -> Result<Option<TxnEnd>, NotationError> {
+impl NotationWord<'_> {
+    fn parse_outcome(&self) -> Result<Option<TxnOutcome>, NotationError> {
         match self.verb {
-            "c" => Ok(Some(TxnEnd::Committed)),
-            "a" => Ok(Some(TxnEnd::Aborted)),
-            "u" => Ok(Some(TxnEnd::Unknown)),
+            "c" => Ok(Some(TxnOutcome::Committed)),
+            "a" => Ok(Some(TxnOutcome::Aborted)),
+            "u" => Ok(Some(TxnOutcome::Unknown)),
             "w" | "r" | "p" | "l" | "q" => Ok(None),
             other => Err(format!("{other:?} is not an operation")),
         }
     }
 
-    fn op(&self, numbers: &WrittenVersions<'_>) -> Result<HistoryOp, NotationError> {
+    fn parse_op(&self, versions: &WrittenVersions<'_>) -> Result<HistoryOp, NotationError> {
         let body = self.body;
-        let syntax_error = || format!("{}{}({body}) is not understood", self.verb, self.id);
+        let syntax_error = || format!("{}{}({body}) is not understood", self.verb, self.txn_id);
         match self.verb {
             "w" => {
                 let ParsedValue { key, value, version } = parse_value(body)?;
                 let value = value.ok_or_else(syntax_error)?;
-                let known = numbers.0.get(&(key, value)).copied();
+                let known = versions.0.get(&(key, value)).copied();
                 let version = known.filter(|_| !matches!(version, VersionSpec::Unknown));
                 Ok(HistoryOp::Write { key: key.to_owned(), value, version })
             }
             "r" => {
-                let (key, seen) = numbers.parse_observed(body)?;
+                let (key, seen) = versions.parse_observed(body)?;
                 Ok(HistoryOp::Read { key, seen })
             }
             "p" => {
@@ -212,20 +214,20 @@ impl Word<'_> {
                 Ok(HistoryOp::ReadList { key: key.to_owned(), elements })
             }
             _ => {
-                let (predicate, found) = body.split_once(':').ok_or_else(syntax_error)?;
+                let (predicate, results) = body.split_once(':').ok_or_else(syntax_error)?;
                 let (keys, values) = predicate.trim().split_once(' ').ok_or_else(syntax_error)?;
                 let (from, to) = keys.split_once("..").ok_or_else(syntax_error)?;
                 let (min, max) = values.split_once("..").ok_or_else(syntax_error)?;
-                let (matched, unmatched) = found.split_once(';').unwrap_or((found, ""));
+                let (matched, unmatched) = results.split_once(';').unwrap_or((results, ""));
                 Ok(HistoryOp::ReadWhere {
-                    predicate: ReadPredicate::values(
+                    predicate: ReadPredicate::from_value_range(
                         from,
                         to,
                         parse_number(min, body)?,
                         parse_number(max, body)?,
                     ),
-                    matched: numbers.parse_observed_list(matched)?,
-                    unmatched: numbers.parse_observed_list(unmatched)?,
+                    matched: versions.parse_observed_list(matched)?,
+                    unmatched: versions.parse_observed_list(unmatched)?,
                 })
             }
         }
@@ -262,10 +264,10 @@ impl fmt::Display for RecordedTxn {
                 }
             }
         }
-        let end = match self.end {
-            TxnEnd::Committed => 'c',
-            TxnEnd::Aborted => 'a',
-            TxnEnd::Unknown => 'u',
+        let end = match self.outcome {
+            TxnOutcome::Committed => 'c',
+            TxnOutcome::Aborted => 'a',
+            TxnOutcome::Unknown => 'u',
         };
         write!(f, "{end}{id}")
     }

@@ -30,7 +30,7 @@ impl ReadPredicate {
     }
 
     /// Selects keys from `from` to before `to` with values from `min` to `max`.
-    pub fn values(from: &str, to: &str, min: i64, max: i64) -> Self {
+    pub fn from_value_range(from: &str, to: &str, min: i64, max: i64) -> Self {
         let description = format!("{from}..{to} {min}..{max}");
         let test = move |_: &str, value: i64| (min..=max).contains(&value);
         ReadPredicate::new(description, from, Some(to.to_owned()), test)
@@ -42,7 +42,7 @@ impl ReadPredicate {
     }
 
     /// The first key, and the exclusive end.
-    pub(super) fn range(&self) -> (&str, Option<&str>) {
+    pub(super) fn key_range(&self) -> (&str, Option<&str>) {
         (&self.from, self.to.as_deref())
     }
 
@@ -52,13 +52,13 @@ impl ReadPredicate {
     }
 
     /// Returns true if a key in range passes the test with `value`.
-    pub(super) fn passes(&self, key: &str, value: i64) -> bool {
+    pub(super) fn passes_test(&self, key: &str, value: i64) -> bool {
         (self.test)(key, value)
     }
 
     /// Returns true if `key` is selected when it has `value`.
     pub fn selects(&self, key: &str, value: i64) -> bool {
-        self.is_in_range(key) && self.passes(key, value)
+        self.is_in_range(key) && self.passes_test(key, value)
     }
 }
 

@@ -26,7 +26,7 @@ use std::ops::Bound;
 use super::graph::{DependencyEdge, EdgeClass, EdgeReason, ReadMethod, SerializationGraph};
 use super::version_numbers::UnnumberedWrite;
 use super::versions::{KeyVersion, VersionChain, VersionGap, VersionOrder};
-use super::{HistoryOp, ObservedVersion, ReadPredicate, TxnEnd, TxnHistory};
+use super::{HistoryOp, ObservedVersion, ReadPredicate, TxnHistory, TxnOutcome};
 
 /// The runs of all predicates, by description.
 #[derive(Debug, Default)]
@@ -39,9 +39,9 @@ struct PredicateRuns<'h> {
     /// Keys with one run, each with its first matching version.
     single_run_keys: Vec<(&'h str, KeyVersion)>,
     /// The index of each key in `single_run_keys`.
-    leaves: HashMap<&'h str, usize>,
+    leaf_index_by_key: HashMap<&'h str, usize>,
     /// Keys with several runs.
-    multi_run_keys: Vec<(&'h str, Vec<Run>)>,
+    multi_run_keys: Vec<(&'h str, Vec<NonMatchingRun>)>,
     /// Offset of the tree over `single_run_keys` in the graph: tree node `n` is graph node `tree_offset + n`. The root
     /// is node 1, and the children of node `n` are `2n` and `2n + 1`. Nodes from `single_run_keys.len()` on are the
     /// leaves.
@@ -50,10 +50,10 @@ struct PredicateRuns<'h> {
 
 /// Consecutive versions that do not match.
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct NonMatchingRun {
     begin: VersionPoint,
     /// The position of the matching version that follows.
-    next: Option<usize>,
+    next_match_position: Option<usize>,
 }
 
 /// A point in the version order of a key.
@@ -79,49 +79,56 @@ impl VersionPoint {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AmbiguityCounts {
     /// The run could not be determined.
-    pub undecided: usize,
+    pub undecided_count: usize,
     /// The run was determined from real time alone.
-    pub decided_by_time: usize,
+    pub decided_by_time_count: usize,
 }
 
 /// The run that a predicate read has seen.
 struct ObservedRun {
-    run: Run,
+    run: NonMatchingRun,
     /// Whether only real time determined the run.
-    by_time: bool,
+    is_decided_by_time: bool,
 }
 
 /// Returns the runs of a key, or `None` if no version of it matches.
-fn runs(
+fn non_matching_runs(
     predicate: &ReadPredicate,
     key: &str,
     chain: &VersionChain,
     unnumbered: &HashMap<&str, Vec<UnnumberedWrite>>,
-) -> Option<Vec<Run>> {
-    let selects = |value: i64| predicate.passes(key, value);
+) -> Option<Vec<NonMatchingRun>> {
+    let selects = |value: i64| predicate.passes_test(key, value);
     if !chain.versions.iter().any(|version| selects(version.value)) {
         return None;
     }
     let mut unnumbered = unnumbered.get(key).into_iter().flatten();
     let may_have_hidden_run = unnumbered.any(|unnumbered| !selects(unnumbered.value));
-    let mut runs = vec![Run { begin: VersionPoint::at(0), next: None }];
-    let mut is_open = true;
+    let mut runs = vec![NonMatchingRun { begin: VersionPoint::at(0), next_match_position: None }];
+    let mut is_in_run = true;
     for version in &chain.versions {
-        if version.gap != VersionGap::Contiguous && may_have_hidden_run && !is_open {
-            runs.push(Run { begin: VersionPoint::gap_after(version.position - 1), next: None });
-            is_open = true;
+        if version.gap_before != VersionGap::Contiguous && may_have_hidden_run && !is_in_run {
+            runs.push(NonMatchingRun {
+                begin: VersionPoint::gap_after(version.position - 1),
+                next_match_position: None,
+            });
+            is_in_run = true;
         }
-        match (selects(version.value), is_open, runs.last_mut()) {
-            (true, true, Some(run)) => run.next = Some(version.position),
-            (false, false, _) => {
-                runs.push(Run { begin: VersionPoint::at(version.position), next: None })
-            }
+        match (selects(version.value), is_in_run, runs.last_mut()) {
+            (true, true, Some(run)) => run.next_match_position = Some(version.position),
+            (false, false, _) => runs.push(NonMatchingRun {
+                begin: VersionPoint::at(version.position),
+                next_match_position: None,
+            }),
             _ => {}
         }
-        is_open = !selects(version.value);
+        is_in_run = !selects(version.value);
     }
-    if may_have_hidden_run && !is_open {
-        runs.push(Run { begin: VersionPoint::gap_after(chain.versions.len()), next: None });
+    if may_have_hidden_run && !is_in_run {
+        runs.push(NonMatchingRun {
+            begin: VersionPoint::gap_after(chain.versions.len()),
+            next_match_position: None,
+        });
     }
     Some(runs)
 }
@@ -132,24 +139,29 @@ impl<'h> PredicateRuns<'h> {
         versions: &VersionOrder<'h>,
         graph: &mut SerializationGraph<'h>,
     ) -> Self {
-        let mut selection = PredicateRuns::default();
-        let (from, to) = predicate.range();
+        let mut predicate_runs = PredicateRuns::default();
+        let (from, to) = predicate.key_range();
         if to.is_some_and(|to| to < from) {
-            return selection;
+            return predicate_runs;
         }
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
-        for (&key, chain) in versions.registers.range::<str, _>(bounds) {
-            let Some(runs) = runs(predicate, key, chain, &versions.unnumbered) else { continue };
-            match (&runs[..], runs[0].next.and_then(|next| chain.at(next))) {
+        for (&key, chain) in versions.chains_by_key.range::<str, _>(bounds) {
+            let Some(runs) = non_matching_runs(predicate, key, chain, &versions.unnumbered_writes)
+            else {
+                continue;
+            };
+            match (&runs[..], runs[0].next_match_position.and_then(|next| chain.version_at(next))) {
                 ([_], Some(first)) => {
-                    selection.leaves.insert(key, selection.single_run_keys.len());
-                    selection.single_run_keys.push((key, first));
+                    predicate_runs
+                        .leaf_index_by_key
+                        .insert(key, predicate_runs.single_run_keys.len());
+                    predicate_runs.single_run_keys.push((key, first));
                 }
-                _ => selection.multi_run_keys.push((key, runs)),
+                _ => predicate_runs.multi_run_keys.push((key, runs)),
             }
         }
-        selection.build_tree(predicate, graph);
-        selection
+        predicate_runs.build_tree(predicate, graph);
+        predicate_runs
     }
 
     fn build_tree(&mut self, predicate: &'h ReadPredicate, graph: &mut SerializationGraph<'h>) {
@@ -157,26 +169,26 @@ impl<'h> PredicateRuns<'h> {
         self.tree_offset = graph.add_auxiliary_nodes(count);
         for node in 1..count {
             for child in [2 * node, 2 * node + 1] {
-                let edge = self.edge(predicate, child, EdgeClass::Auxiliary, 0);
-                graph.add(self.tree_offset + node, edge);
+                let edge = self.edge_to_tree_node(predicate, child, EdgeClass::Auxiliary, 0);
+                graph.add_edge(self.tree_offset + node, edge);
             }
         }
     }
 
     /// Returns an edge to a tree node, or to the transaction if the node is a leaf.
-    fn edge(
+    fn edge_to_tree_node(
         &self,
         predicate: &'h ReadPredicate,
         node: usize,
         class: EdgeClass,
-        op: usize,
+        op_index: usize,
     ) -> DependencyEdge<'h> {
-        let read_method = ReadMethod::Missed(predicate.description());
-        let reason = EdgeReason { op, read_method, ..EdgeReason::default() };
+        let read_method = ReadMethod::MissedByPredicate(predicate.description());
+        let reason = EdgeReason { op_index, read_method, ..EdgeReason::default() };
         match node.checked_sub(self.single_run_keys.len()) {
             Some(leaf) => {
                 let (key, first) = self.single_run_keys[leaf];
-                let reason = EdgeReason { key, after: Some(first), ..reason };
+                let reason = EdgeReason { key, later_version: Some(first), ..reason };
                 DependencyEdge { to: first.writer, class, needs_real_time: false, reason }
             }
             None => DependencyEdge {
@@ -189,7 +201,7 @@ impl<'h> PredicateRuns<'h> {
     }
 
     /// Returns the tree nodes that cover all leaves except those in `skipped`.
-    fn cover(&self, mut skipped: Vec<usize>) -> Vec<usize> {
+    fn covering_nodes(&self, mut skipped: Vec<usize>) -> Vec<usize> {
         let count = self.single_run_keys.len();
         skipped.push(count);
         skipped.sort_unstable();
@@ -215,10 +227,10 @@ impl<'h> PredicateRuns<'h> {
 }
 
 /// A transaction that reads by predicate.
-struct Reader<'a, 'h> {
+struct PredicateReader<'a, 'h> {
     history: &'h TxnHistory,
     versions: &'a VersionOrder<'h>,
-    index: usize,
+    txn_index: usize,
     /// The position of the version that it read of each key, before it wrote this key.
     read_positions: HashMap<&'h str, usize>,
     /// All keys that it writes.
@@ -228,12 +240,12 @@ struct Reader<'a, 'h> {
 }
 
 /// One read by predicate, with its operation index and its result.
-struct Read<'a, 'h> {
-    op: usize,
+struct PredicateRead<'a, 'h> {
+    op_index: usize,
     predicate: &'h ReadPredicate,
     matched: HashMap<&'h str, ObservedVersion>,
     unmatched: HashMap<&'h str, ObservedVersion>,
-    selection: &'a PredicateRuns<'h>,
+    predicate_runs: &'a PredicateRuns<'h>,
 }
 
 impl<'h> PredicateIndex<'h> {
@@ -251,29 +263,30 @@ impl<'h> PredicateIndex<'h> {
         if !ops.iter().any(|op| matches!(op, HistoryOp::ReadWhere { .. })) {
             return counts;
         }
-        let mut reader = Reader {
+        let mut reader = PredicateReader {
             history,
             versions,
-            index,
+            txn_index: index,
             read_positions: HashMap::new(),
             writes: HashSet::new(),
             written_so_far: HashSet::new(),
         };
         reader.collect_accesses(ops);
-        for (op, operation) in ops.iter().enumerate() {
+        for (op_index, operation) in ops.iter().enumerate() {
             match operation {
                 HistoryOp::Write { key, .. } => {
                     reader.written_so_far.insert(key);
                 }
                 HistoryOp::ReadWhere { predicate, matched, unmatched } => {
-                    let selection = self
+                    let predicate_runs = self
                         .by_description
                         .entry(predicate.description())
                         .or_insert_with(|| PredicateRuns::build(predicate, versions, graph));
                     let to_entry = |(key, seen): &'h (String, ObservedVersion)| (&**key, *seen);
                     let matched = matched.iter().map(to_entry).collect();
                     let unmatched = unmatched.iter().map(to_entry).collect();
-                    let read = Read { op, predicate, matched, unmatched, selection };
+                    let read =
+                        PredicateRead { op_index, predicate, matched, unmatched, predicate_runs };
                     reader.add_edges(graph, &read, &mut counts);
                 }
                 _ => {}
@@ -284,7 +297,7 @@ impl<'h> PredicateIndex<'h> {
 
     /// Returns a reason for each predicate read that missed `key` as written by `writer`. Returns nothing for keys with
     /// several runs.
-    pub fn missed(
+    pub fn missed_key_reasons(
         &self,
         history: &'h TxnHistory,
         reader: usize,
@@ -292,25 +305,29 @@ impl<'h> PredicateIndex<'h> {
         key: &'h str,
     ) -> Vec<EdgeReason<'h>> {
         let mut reasons = Vec::new();
-        for (op, operation) in history.transactions[reader].ops.iter().enumerate() {
+        for (op_index, operation) in history.transactions[reader].ops.iter().enumerate() {
             match operation {
                 // After its own write, the transaction sees that write.
                 HistoryOp::Write { key: written_key, .. } if written_key == key => break,
                 HistoryOp::ReadWhere { predicate, matched, .. } => {
                     let description = predicate.description();
-                    let Some(selection) = self.by_description.get(description) else { continue };
-                    let leaf =
-                        selection.leaves.get(key).map(|leaf| selection.single_run_keys[*leaf]);
+                    let Some(predicate_runs) = self.by_description.get(description) else {
+                        continue;
+                    };
+                    let leaf = predicate_runs
+                        .leaf_index_by_key
+                        .get(key)
+                        .map(|leaf| predicate_runs.single_run_keys[*leaf]);
                     let Some((_, first)) = leaf.filter(|(_, first)| first.writer == writer) else {
                         continue;
                     };
                     if matched.iter().all(|(selected, _)| selected != key) {
-                        let read_method = ReadMethod::Missed(description);
+                        let read_method = ReadMethod::MissedByPredicate(description);
                         reasons.push(EdgeReason {
                             key,
-                            before: None,
-                            after: Some(first),
-                            op,
+                            earlier_version: None,
+                            later_version: Some(first),
+                            op_index,
                             read_method,
                         });
                     }
@@ -322,7 +339,7 @@ impl<'h> PredicateIndex<'h> {
     }
 }
 
-impl<'h> Reader<'_, 'h> {
+impl<'h> PredicateReader<'_, 'h> {
     /// Records the versions that the transaction read before it wrote the keys, and the keys it writes.
     fn collect_accesses(&mut self, ops: &'h [HistoryOp]) {
         for op in ops {
@@ -340,8 +357,9 @@ impl<'h> Reader<'_, 'h> {
     }
 
     fn record_read(&mut self, key: &'h str, value: Option<i64>) {
-        let chain = self.versions.registers.get(key).filter(|_| !self.writes.contains(key));
-        let position = chain.and_then(|chain| value.map_or(Some(0), |value| chain.position(value)));
+        let chain = self.versions.chains_by_key.get(key).filter(|_| !self.writes.contains(key));
+        let position =
+            chain.and_then(|chain| value.map_or(Some(0), |value| chain.position_of_value(value)));
         if let Some(position) = position {
             self.read_positions.entry(key).or_insert(position);
         }
@@ -350,50 +368,60 @@ impl<'h> Reader<'_, 'h> {
     fn add_edges(
         &self,
         graph: &mut SerializationGraph<'h>,
-        read: &Read<'_, 'h>,
+        read: &PredicateRead<'_, 'h>,
         counts: &mut AmbiguityCounts,
     ) {
-        let Read { op, predicate, selection, .. } = read;
+        let PredicateRead { op_index, predicate, predicate_runs, .. } = read;
         // A selected record counts as a read by key.
-        for (&key, seen) in &read.matched {
+        for (&key, observed) in &read.matched {
             if !self.written_so_far.contains(key) {
-                let read_method = ReadMethod::Selected(predicate.description());
-                let reason = EdgeReason { key, op: *op, read_method, ..EdgeReason::default() };
-                let chain = self.versions.registers.get(key);
-                graph.add_read_edges(self.index, chain, Some(seen.value), reason);
+                let read_method = ReadMethod::SelectedByPredicate(predicate.description());
+                let reason =
+                    EdgeReason { key, op_index: *op_index, read_method, ..EdgeReason::default() };
+                let chain = self.versions.chains_by_key.get(key);
+                graph.add_read_edges(self.txn_index, chain, Some(observed.value), reason);
             }
         }
         // The reader precedes the writer of each key with one run that it has missed.
         let mut skipped: Vec<usize> = Vec::new();
         for key in read.matched.keys().chain(&self.written_so_far) {
-            skipped.extend(selection.leaves.get(key));
+            skipped.extend(predicate_runs.leaf_index_by_key.get(key));
         }
         for key in &self.writes {
             let is_own_write =
-                |leaf: &&usize| selection.single_run_keys[**leaf].1.writer == self.index;
-            skipped.extend(selection.leaves.get(key).filter(is_own_write));
+                |leaf: &&usize| predicate_runs.single_run_keys[**leaf].1.writer == self.txn_index;
+            skipped.extend(predicate_runs.leaf_index_by_key.get(key).filter(is_own_write));
         }
-        for (key, seen) in &read.unmatched {
-            let chain = self.versions.registers.get(key);
-            let has_position = chain.is_some_and(|chain| chain.position(seen.value).is_some());
-            if let Some(leaf) = selection.leaves.get(key).filter(|_| !has_position) {
+        for (key, observed) in &read.unmatched {
+            let chain = self.versions.chains_by_key.get(key);
+            let has_position =
+                chain.is_some_and(|chain| chain.position_of_value(observed.value).is_some());
+            if let Some(leaf) = predicate_runs.leaf_index_by_key.get(key).filter(|_| !has_position)
+            {
                 skipped.push(*leaf);
-                counts.undecided += 1;
+                counts.undecided_count += 1;
             }
         }
-        for node in selection.cover(skipped) {
-            let edge = selection.edge(predicate, node, EdgeClass::PredicateReadWrite, *op);
-            graph.add(self.index, edge);
+        for node in predicate_runs.covering_nodes(skipped) {
+            let edge = predicate_runs.edge_to_tree_node(
+                predicate,
+                node,
+                EdgeClass::PredicateReadWrite,
+                *op_index,
+            );
+            graph.add_edge(self.txn_index, edge);
         }
         // For a missed key with several runs, the run that was seen must be determined first.
-        for (key, runs) in &selection.multi_run_keys {
-            let seen = read.matched.contains_key(key) || self.written_so_far.contains(key);
-            if seen {
+        for (key, runs) in &predicate_runs.multi_run_keys {
+            let is_seen = read.matched.contains_key(key) || self.written_so_far.contains(key);
+            if is_seen {
                 continue;
             }
             match self.add_missed_key_edges(graph, read, key, runs) {
-                None => counts.undecided += 1,
-                Some(timed) => counts.decided_by_time += usize::from(timed),
+                None => counts.undecided_count += 1,
+                Some(is_decided_by_time) => {
+                    counts.decided_by_time_count += usize::from(is_decided_by_time)
+                }
             }
         }
     }
@@ -403,109 +431,120 @@ impl<'h> Reader<'_, 'h> {
     fn add_missed_key_edges(
         &self,
         graph: &mut SerializationGraph<'h>,
-        read: &Read<'_, 'h>,
+        read: &PredicateRead<'_, 'h>,
         key: &'h str,
-        runs: &[Run],
+        runs: &[NonMatchingRun],
     ) -> Option<bool> {
-        let chain = self.versions.registers.get(key)?;
-        let reported = read.unmatched.get(key).map(|seen| chain.position(seen.value));
-        let chosen = match reported {
+        let chain = self.versions.chains_by_key.get(key)?;
+        let reported = read.unmatched.get(key).map(|seen| chain.position_of_value(seen.value));
+        let observed_run = match reported {
             Some(position) => position
                 .and_then(|position| run_containing(runs, VersionPoint::at(position)))
-                .map(|run| ObservedRun { run, by_time: false }),
+                .map(|run| ObservedRun { run, is_decided_by_time: false }),
             None => self.choose_run(key, chain, runs),
         };
-        let ObservedRun { run, by_time: needs_real_time } = chosen?;
-        let read_method = ReadMethod::Missed(read.predicate.description());
-        let reason = EdgeReason { key, op: read.op, read_method, ..EdgeReason::default() };
-        if let Some(seen) = chain.at(run.begin.position) {
+        let ObservedRun { run, is_decided_by_time: needs_real_time } = observed_run?;
+        let read_method = ReadMethod::MissedByPredicate(read.predicate.description());
+        let reason =
+            EdgeReason { key, op_index: read.op_index, read_method, ..EdgeReason::default() };
+        if let Some(seen) = chain.version_at(run.begin.position) {
             // If the reader itself later wrote the first version of the run, it saw a version that came too early. The
             // edge then starts at the writer of the reported version, which follows the reader's own write.
-            let reported = reported.flatten().and_then(|position| chain.at(position));
-            let seen = reported.filter(|_| seen.writer == self.index).unwrap_or(seen);
-            let reason = EdgeReason { before: Some(seen), ..reason };
+            let reported = reported.flatten().and_then(|position| chain.version_at(position));
+            let seen = reported.filter(|_| seen.writer == self.txn_index).unwrap_or(seen);
+            let reason = EdgeReason { earlier_version: Some(seen), ..reason };
             let class = EdgeClass::WriteRead;
-            graph.add(
+            graph.add_edge(
                 seen.writer,
-                DependencyEdge { to: self.index, class, needs_real_time, reason },
+                DependencyEdge { to: self.txn_index, class, needs_real_time, reason },
             );
         }
-        if let Some(next) = run.next.and_then(|next| chain.at(next)) {
-            let reason = EdgeReason { after: Some(next), ..reason };
+        if let Some(next) = run.next_match_position.and_then(|next| chain.version_at(next)) {
+            let reason = EdgeReason { later_version: Some(next), ..reason };
             let class = EdgeClass::PredicateReadWrite;
-            graph.add(
-                self.index,
+            graph.add_edge(
+                self.txn_index,
                 DependencyEdge { to: next.writer, class, needs_real_time, reason },
             );
         }
         Some(needs_real_time)
     }
 
-    fn choose_run(&self, key: &'h str, chain: &VersionChain, runs: &[Run]) -> Option<ObservedRun> {
+    fn choose_run(
+        &self,
+        key: &'h str,
+        chain: &VersionChain,
+        runs: &[NonMatchingRun],
+    ) -> Option<ObservedRun> {
         // In any serial order, a transaction that writes a key sees the version just before its own.
-        let own_write = || chain.versions.iter().find(|version| version.writer == self.index);
+        let own_write = || chain.versions.iter().find(|version| version.writer == self.txn_index);
         let own_write = || self.writes.contains(key).then(own_write).flatten();
-        let own_write =
-            || match own_write().map(|own_write| (own_write.position - 1, own_write.gap))? {
-                (before, VersionGap::Contiguous) => Some(VersionPoint::at(before)),
-                (before, VersionGap::OtherWriter) => Some(VersionPoint::gap_after(before)),
-                (_, VersionGap::SameWriter) => None,
-            };
+        let own_write = || match own_write()
+            .map(|own_write| (own_write.position - 1, own_write.gap_before))?
+        {
+            (before, VersionGap::Contiguous) => Some(VersionPoint::at(before)),
+            (before, VersionGap::UnreportedByOtherWriters) => Some(VersionPoint::gap_after(before)),
+            (_, VersionGap::SameWriter) => None,
+        };
         let read = self.read_positions.get(key).map(|position| VersionPoint::at(*position));
         if let Some(point) = read.or_else(own_write) {
-            return run_containing(runs, point).map(|run| ObservedRun { run, by_time: false });
+            return run_containing(runs, point)
+                .map(|run| ObservedRun { run, is_decided_by_time: false });
         }
-        let span = self.history.transactions[self.index].valid_span()?;
-        let in_time =
-            |run: &&Run| !self.is_past(chain, run, span) && !self.is_future(key, chain, run);
-        let mut possible = runs.iter().filter(in_time);
+        let span = self.history.transactions[self.txn_index].valid_time_span()?;
+        let is_possible_in_real_time = |run: &&NonMatchingRun| {
+            !self.is_past(chain, run, span) && !self.is_future(key, chain, run)
+        };
+        let mut possible = runs.iter().filter(is_possible_in_real_time);
         match (possible.next(), possible.next()) {
-            (Some(only), None) => Some(ObservedRun { run: *only, by_time: true }),
+            (Some(only), None) => Some(ObservedRun { run: *only, is_decided_by_time: true }),
             (Some(_), Some(_)) => None,
             // No run fits. Return the last one that had certainly ended, so that the violation is reported.
             (None, _) => {
                 let past = runs.iter().rfind(|run| self.is_past(chain, run, span));
-                past.map(|run| ObservedRun { run: *run, by_time: true })
+                past.map(|run| ObservedRun { run: *run, is_decided_by_time: true })
             }
         }
     }
 
     /// Returns true if an acknowledged write had ended the run before the transaction began.
-    fn is_past(&self, chain: &VersionChain, run: &Run, (began, _): (u64, u64)) -> bool {
-        let next = run.next.and_then(|next| chain.at(next));
+    fn is_past(&self, chain: &VersionChain, run: &NonMatchingRun, (began, _): (u64, u64)) -> bool {
+        let next = run.next_match_position.and_then(|next| chain.version_at(next));
         let writer = next.map(|next| &self.history.transactions[next.writer]);
-        let acknowledged = writer.filter(|writer| writer.end == TxnEnd::Committed);
-        acknowledged.and_then(|writer| writer.valid_span()).is_some_and(|(_, ended)| ended < began)
+        let acknowledged = writer.filter(|writer| writer.outcome == TxnOutcome::Committed);
+        acknowledged
+            .and_then(|writer| writer.valid_time_span())
+            .is_some_and(|(_, ended)| ended < began)
     }
 
     /// Returns true if the run began only after the transaction had ended.
-    fn is_future(&self, key: &str, chain: &VersionChain, run: &Run) -> bool {
+    fn is_future(&self, key: &str, chain: &VersionChain, run: &NonMatchingRun) -> bool {
         let transactions = &self.history.transactions;
-        let transaction = &transactions[self.index];
+        let transaction = &transactions[self.txn_index];
         let Some((_, ended)) =
-            transaction.valid_span().filter(|_| transaction.end == TxnEnd::Committed)
+            transaction.valid_time_span().filter(|_| transaction.outcome == TxnOutcome::Committed)
         else {
             return false;
         };
-        let later = |writer: usize| {
-            transactions[writer].valid_span().is_some_and(|(began, _)| ended < began)
+        let began_later = |writer: usize| {
+            transactions[writer].valid_time_span().is_some_and(|(began, _)| ended < began)
         };
         match run.begin {
             VersionPoint { position, is_in_gap: false } => {
-                chain.at(position).is_some_and(|first| later(first.writer))
+                chain.version_at(position).is_some_and(|first| began_later(first.writer))
             }
             VersionPoint { is_in_gap: true, .. } => self
                 .versions
-                .unnumbered
+                .unnumbered_writes
                 .get(key)
                 .into_iter()
                 .flatten()
-                .all(|write| later(write.writer)),
+                .all(|write| began_later(write.writer)),
         }
     }
 }
 
 /// Returns the last run that begins at or before `point`.
-fn run_containing(runs: &[Run], point: VersionPoint) -> Option<Run> {
+fn run_containing(runs: &[NonMatchingRun], point: VersionPoint) -> Option<NonMatchingRun> {
     runs.iter().rfind(|run| run.begin <= point).copied()
 }

@@ -4,19 +4,19 @@
 use std::collections::{HashMap, HashSet};
 
 use super::versions::{WriteIndex, without_own_appends};
-use super::{AnomalyKind, AnomalyReport, HistoryOp, ObservedVersion, TxnEnd, TxnHistory};
+use super::{AnomalyKind, AnomalyReport, HistoryOp, ObservedVersion, TxnHistory, TxnOutcome};
 
-/// Checks the reads of all committed transactions. The writers are those of registers, then those of lists.
+/// Checks the reads of all committed transactions. `committed` has one flag per transaction of `history`.
 pub(super) fn check_reads<'h>(
     history: &'h TxnHistory,
     committed: &[bool],
-    [written, appended]: [&WriteIndex<'h>; 2],
+    [register_writes, list_appends]: [&WriteIndex<'h>; 2],
     report: &mut AnomalyReport,
 ) {
     for (index, transaction) in history.transactions.iter().enumerate() {
         if committed[index] {
-            let checker = ReadChecker { history, index, report: &mut *report };
-            checker.check_ops(&transaction.ops, written, appended);
+            let checker = ReadChecker { history, txn_index: index, report: &mut *report };
+            checker.check_ops(&transaction.ops, register_writes, list_appends);
         }
     }
 }
@@ -24,7 +24,7 @@ pub(super) fn check_reads<'h>(
 /// Checks the reads of one committed transaction.
 struct ReadChecker<'a, 'h> {
     history: &'h TxnHistory,
-    index: usize,
+    txn_index: usize,
     report: &'a mut AnomalyReport,
 }
 
@@ -32,8 +32,8 @@ impl<'h> ReadChecker<'_, 'h> {
     fn check_ops(
         mut self,
         ops: &'h [HistoryOp],
-        written: &WriteIndex<'h>,
-        appended: &WriteIndex<'h>,
+        register_writes: &WriteIndex<'h>,
+        list_appends: &WriteIndex<'h>,
     ) {
         let mut own_writes: HashMap<&str, i64> = HashMap::new();
         let mut own_elements: HashMap<&str, Vec<i64>> = HashMap::new();
@@ -46,37 +46,39 @@ impl<'h> ReadChecker<'_, 'h> {
                     own_elements.entry(key).or_default().push(*element);
                 }
                 HistoryOp::Read { key, seen } => match own_writes.get(key.as_str()) {
-                    Some(own_writes) => {
-                        self.check_own_write(key, *own_writes, seen.map(|seen| seen.value))
+                    Some(own_value) => {
+                        self.check_own_write(key, *own_value, seen.map(|seen| seen.value))
                     }
                     None => {
                         if let Some(seen) = seen {
-                            self.check_other_write(key, seen.value, true, written);
+                            self.check_other_write(key, seen.value, true, register_writes);
                         }
                     }
                 },
                 HistoryOp::ReadList { key, elements } => {
-                    let own_writes = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
-                    self.check_list(key, elements, own_writes, appended);
+                    let own_appends = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
+                    self.check_list(key, elements, own_appends, list_appends);
                 }
                 HistoryOp::ReadWhere { predicate, matched, unmatched } => {
                     for (key, seen) in matched.iter().chain(unmatched) {
                         match own_writes.get(key.as_str()) {
-                            Some(own_writes) => {
-                                self.check_own_write(key, *own_writes, Some(seen.value))
+                            Some(own_value) => {
+                                self.check_own_write(key, *own_value, Some(seen.value))
                             }
-                            None => self.check_other_write(key, seen.value, true, written),
+                            None => self.check_other_write(key, seen.value, true, register_writes),
                         }
                     }
                     let is_selected = |(key, seen): &&(String, ObservedVersion)| {
                         predicate.selects(key, seen.value)
                     };
-                    let is_wrong = |found: &&(String, ObservedVersion)| {
-                        written.contains_key(&(&*found.0, found.1.value)) && !is_selected(found)
+                    let is_wrongly_matched = |found: &&(String, ObservedVersion)| {
+                        register_writes.contains_key(&(&*found.0, found.1.value))
+                            && !is_selected(found)
                     };
-                    let wrong = matched.iter().find(is_wrong);
-                    let wrong = wrong.or_else(|| unmatched.iter().find(is_selected));
-                    if let Some((key, seen)) = wrong {
+                    let misclassified = matched.iter().find(is_wrongly_matched);
+                    let misclassified =
+                        misclassified.or_else(|| unmatched.iter().find(is_selected));
+                    if let Some((key, seen)) = misclassified {
                         let detail =
                             format!("{key}={} on the wrong side of a predicate", seen.value);
                         self.report_anomaly(AnomalyKind::Contradiction, &[], &detail);
@@ -90,7 +92,7 @@ impl<'h> ReadChecker<'_, 'h> {
                     for (key, value) in &own_writes {
                         if predicate.selects(key, *value) && !selected.contains(key) {
                             let detail = format!("no {key} by a predicate after it wrote {value}");
-                            self.report_anomaly(AnomalyKind::Internal, &[], &detail);
+                            self.report_anomaly(AnomalyKind::MissedOwnWrite, &[], &detail);
                         }
                     }
                 }
@@ -100,18 +102,18 @@ impl<'h> ReadChecker<'_, 'h> {
 
     fn report_anomaly(&mut self, kind: AnomalyKind, others: &[usize], detail: &str) {
         let id = |index: &usize| self.history.transactions[*index].id;
-        let ids = std::iter::once(&self.index).chain(others).map(id).collect();
-        let reason = format!("T{} read {detail}", id(&self.index));
+        let ids = std::iter::once(&self.txn_index).chain(others).map(id).collect();
+        let reason = format!("T{} read {detail}", id(&self.txn_index));
         self.report.add_anomaly(kind, ids, reason);
     }
 
-    fn check_own_write(&mut self, key: &str, own_value: i64, found: Option<i64>) {
-        if found != Some(own_value) {
-            let found = found.map_or("nothing".to_owned(), |found| found.to_string());
+    fn check_own_write(&mut self, key: &str, own_value: i64, actual: Option<i64>) {
+        if actual != Some(own_value) {
+            let actual = actual.map_or("nothing".to_owned(), |actual| actual.to_string());
             self.report_anomaly(
-                AnomalyKind::Internal,
+                AnomalyKind::MissedOwnWrite,
                 &[],
-                &format!("{found} of {key} after it wrote {own_value}"),
+                &format!("{actual} of {key} after it wrote {own_value}"),
             );
         }
     }
@@ -122,30 +124,31 @@ impl<'h> ReadChecker<'_, 'h> {
         key: &'h str,
         value: i64,
         is_newest: bool,
-        writers: &WriteIndex<'h>,
+        write_index: &WriteIndex<'h>,
     ) {
-        let Some(written) = writers.get(&(key, value)) else {
+        let Some(write_info) = write_index.get(&(key, value)) else {
             self.report_anomaly(
-                AnomalyKind::Unwritten,
+                AnomalyKind::UnwrittenValue,
                 &[],
                 &format!("{key}={value}, which nobody wrote"),
             );
             return;
         };
-        if written.writer == self.index {
+        if write_info.writer == self.txn_index {
             if is_newest {
                 let detail = format!("{key}={value} before it wrote that itself");
-                self.report_anomaly(AnomalyKind::Internal, &[], &detail);
+                self.report_anomaly(AnomalyKind::MissedOwnWrite, &[], &detail);
             }
             return;
         }
-        let writer = &self.history.transactions[written.writer];
-        if writer.end == TxnEnd::Aborted {
+        let writer = &self.history.transactions[write_info.writer];
+        if writer.outcome == TxnOutcome::Aborted {
             let detail = format!("{key}={value}, which T{} wrote and rolled back", writer.id);
-            self.report_anomaly(AnomalyKind::G1a, &[written.writer], &detail);
-        } else if is_newest && written.overwritten {
+            // Adya's anomalies: G1a is an aborted read, and G1b an intermediate read.
+            self.report_anomaly(AnomalyKind::G1a, &[write_info.writer], &detail);
+        } else if is_newest && write_info.is_overwritten_by_own_txn {
             let detail = format!("{key}={value}, which T{} itself wrote over", writer.id);
-            self.report_anomaly(AnomalyKind::G1b, &[written.writer], &detail);
+            self.report_anomaly(AnomalyKind::G1b, &[write_info.writer], &detail);
         }
     }
 
@@ -154,16 +157,16 @@ impl<'h> ReadChecker<'_, 'h> {
         key: &'h str,
         elements: &[i64],
         own_elements: &[i64],
-        appended: &WriteIndex<'h>,
+        list_appends: &WriteIndex<'h>,
     ) {
         if !elements.ends_with(own_elements) {
             let detail = format!("{key}={elements:?} after it appended {own_elements:?}");
-            self.report_anomaly(AnomalyKind::Internal, &[], &detail);
+            self.report_anomaly(AnomalyKind::MissedOwnWrite, &[], &detail);
         }
-        let foreign = without_own_appends(elements, own_elements);
-        for (index, element) in foreign.iter().enumerate() {
-            let is_newest = index + 1 == foreign.len();
-            self.check_other_write(key, *element, is_newest, appended);
+        let other_elements = without_own_appends(elements, own_elements);
+        for (index, element) in other_elements.iter().enumerate() {
+            let is_newest = index + 1 == other_elements.len();
+            self.check_other_write(key, *element, is_newest, list_appends);
         }
     }
 }

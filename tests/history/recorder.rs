@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory};
+use super::{HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnHistory, TxnOutcome};
 
 /// The result of a read: the revision of a key, and the token in the document if the workload extracted it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl From<(u64, i64)> for RecordedRead {
     }
 }
 
-type Matches<D> = dyn Fn(&str, &D) -> bool + Send + Sync;
+type DocumentMatchFn<D> = dyn Fn(&str, &D) -> bool + Send + Sync;
 
 /// An operation whose tokens may still be unknown. Keys include their collection.
 enum RawOp<D> {
@@ -50,16 +50,16 @@ enum RawOp<D> {
     Read { key: String, found: RecordedRead },
     Append { key: String, element: i64 },
     ReadList { key: String, elements: Vec<i64> },
-    Select { selection: Selection<D>, found: Vec<(String, RecordedRead)> },
+    Select { selection: RecordedPredicate<D>, found: Vec<(String, RecordedRead)> },
 }
 
-struct Selection<D> {
+struct RecordedPredicate<D> {
     description: String,
     /// The prefix of all keys of the collection.
     prefix: String,
     from: String,
     to: String,
-    matches: Arc<Matches<D>>,
+    matches: Arc<DocumentMatchFn<D>>,
 }
 
 struct FinishedAttempt<D> {
@@ -68,8 +68,8 @@ struct FinishedAttempt<D> {
     steps: Vec<RawOp<D>>,
     /// Revisions of the writes, in order; 0 if unknown.
     revisions: Vec<u64>,
-    end: TxnEnd,
-    span: (u64, u64),
+    outcome: TxnOutcome,
+    time_span: (u64, u64),
 }
 
 /// The state that all clones of a recorder share.
@@ -132,7 +132,7 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
     }
 
     /// Returns a unique number that identifies a document or a list element.
-    pub fn token(&self) -> i64 {
+    pub fn new_token(&self) -> i64 {
         self.shared.next_token.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -143,7 +143,7 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
         TxnRecording {
             id: self.shared.next_id.fetch_add(1, Ordering::Relaxed),
             process,
-            began: self.shared.tick(),
+            began_tick: self.shared.tick(),
             steps: Vec::new(),
             shared: Some(self.shared.clone()),
         }
@@ -167,15 +167,15 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
             for step in &attempt.steps {
                 match resolver.resolve(step, &mut revisions) {
                     Some(op) => ops.push(op),
-                    None => history.unresolved += 1,
+                    None => history.unresolved_op_count += 1,
                 }
             }
             history.transactions.push(RecordedTxn {
                 id: attempt.id,
                 process: attempt.process,
                 ops,
-                end: attempt.end,
-                span: Some(attempt.span),
+                outcome: attempt.outcome,
+                time_span: Some(attempt.time_span),
             });
         }
         history
@@ -186,7 +186,7 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
 pub struct TxnRecording<D: Clone + Send + Sync + 'static = ()> {
     id: u64,
     process: u64,
-    began: u64,
+    began_tick: u64,
     steps: Vec<RawOp<D>>,
     /// `None` after the end.
     shared: Option<Arc<RecorderState<D>>>,
@@ -231,7 +231,7 @@ impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
 
     /// Records a read of all records of a collection that match a predicate, with its result. The description
     /// identifies the predicate, so it must include all values that are compared.
-    pub fn predicate(
+    pub fn read_where(
         &mut self,
         collection: &str,
         description: &str,
@@ -240,7 +240,13 @@ impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
     ) {
         // The end of the range is the prefix with the character after the slash, "0".
         let (from, to) = (qualified_key(collection, ""), format!("{collection}0"));
-        self.select(collection, format!("{collection}: {description}"), from..to, found, matches);
+        self.record_predicate_read(
+            collection,
+            format!("{collection}: {description}"),
+            from..to,
+            found,
+            matches,
+        );
     }
 
     /// Records a read of all records in a range of keys, with its result.
@@ -252,10 +258,10 @@ impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
     ) {
         let description = format!("{collection}/{}..{}", keys.start, keys.end);
         let keys = qualified_key(collection, keys.start)..qualified_key(collection, keys.end);
-        self.select(collection, description, keys, found, |_, _| true);
+        self.record_predicate_read(collection, description, keys, found, |_, _| true);
     }
 
-    fn select(
+    fn record_predicate_read(
         &mut self,
         collection: &str,
         description: String,
@@ -266,7 +272,7 @@ impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
         let prefix = qualified_key(collection, "");
         let Range { start: from, end: to } = keys;
         let matches = Arc::new(matches);
-        let selection = Selection { description, prefix, from, to, matches };
+        let selection = RecordedPredicate { description, prefix, from, to, matches };
         let found = found.into_iter().map(|(key, found)| (qualified_key(collection, &key), found));
         self.steps.push(RawOp::Select { selection, found: found.collect() });
     }
@@ -276,34 +282,41 @@ impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
     pub fn committed(mut self, revisions: &[u64]) {
         let writes = self.steps.iter().filter(|step| matches!(step, RawOp::Write { .. })).count();
         assert!(revisions.len() <= writes, "{} revisions of {writes} writes", revisions.len());
-        self.end(TxnEnd::Committed, revisions);
+        self.end(TxnOutcome::Committed, revisions);
     }
 
     /// Records that the transaction was refused or rolled back. No read may ever return its writes.
     pub fn aborted(mut self) {
-        self.end(TxnEnd::Aborted, &[]);
+        self.end(TxnOutcome::Aborted, &[]);
     }
 
     /// Records that the outcome is unknown: all of the transaction took effect or none of it, now or later.
-    pub fn unknown(mut self) {
-        self.end(TxnEnd::Unknown, &[]);
+    pub fn end_with_unknown_outcome(mut self) {
+        self.end(TxnOutcome::Unknown, &[]);
     }
 
-    fn end(&mut self, end: TxnEnd, revisions: &[u64]) {
+    fn end(&mut self, end: TxnOutcome, revisions: &[u64]) {
         let Some(shared) = self.shared.take() else { return };
         let revisions = revisions.to_vec();
         let steps = std::mem::take(&mut self.steps);
         let id = self.id;
         let process = self.process;
-        let span = (self.began, shared.tick());
-        lock(&shared.finished).push(FinishedAttempt { id, process, steps, revisions, end, span });
+        let time_span = (self.began_tick, shared.tick());
+        lock(&shared.finished).push(FinishedAttempt {
+            id,
+            process,
+            steps,
+            revisions,
+            outcome: end,
+            time_span,
+        });
         shared.open_recordings.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 impl<D: Clone + Send + Sync + 'static> Drop for TxnRecording<D> {
     fn drop(&mut self) {
-        self.end(TxnEnd::Unknown, &[]);
+        self.end(TxnOutcome::Unknown, &[]);
     }
 }
 
@@ -312,7 +325,7 @@ impl<D: Clone + Send + Sync + 'static> Drop for TxnRecording<D> {
 struct TokenIndex {
     by_revision: HashMap<(String, u64), i64>,
     /// Writes whose revision is unknown.
-    unnumbered: HashMap<String, Vec<i64>>,
+    writes_without_revision: HashMap<String, Vec<i64>>,
 }
 
 impl TokenIndex {
@@ -342,7 +355,7 @@ impl TokenIndex {
         }
         for (attempt, key, found) in reads {
             let is_own_write =
-                |token: i64| attempt.steps.iter().any(|step| step.writes(key, token));
+                |token: i64| attempt.steps.iter().any(|step| step.is_write_of(key, token));
             if let Some(token) = found.token.filter(|token| !is_own_write(*token)) {
                 record(key, found.revision, token);
             }
@@ -352,7 +365,7 @@ impl TokenIndex {
         let mut unnumbered: HashMap<String, Vec<i64>> = HashMap::new();
         for step in finished
             .iter()
-            .filter(|attempt| attempt.end != TxnEnd::Aborted)
+            .filter(|attempt| attempt.outcome != TxnOutcome::Aborted)
             .flat_map(|attempt| &attempt.steps)
         {
             if let RawOp::Write { key, token } = step
@@ -361,12 +374,12 @@ impl TokenIndex {
                 unnumbered.entry(key.clone()).or_default().push(*token);
             }
         }
-        TokenIndex { by_revision, unnumbered }
+        TokenIndex { by_revision, writes_without_revision: unnumbered }
     }
 }
 
 impl<D> RawOp<D> {
-    fn writes(&self, target_key: &str, token: i64) -> bool {
+    fn is_write_of(&self, target_key: &str, token: i64) -> bool {
         matches!(self, RawOp::Write { key, token: written_token } if key == target_key && *written_token == token)
     }
 }
@@ -407,7 +420,7 @@ impl<'a, D: Send + Sync + 'static> OpResolver<'a, D> {
                     matched
                         .extend(self.resolve_version(key, found)?.map(|seen| (key.clone(), seen)));
                 }
-                let predicate = selection.predicate(self.documents);
+                let predicate = selection.to_read_predicate(self.documents);
                 HistoryOp::ReadWhere { predicate, matched, unmatched: Vec::new() }
             }
         })
@@ -424,25 +437,27 @@ impl<'a, D: Send + Sync + 'static> OpResolver<'a, D> {
         let own_write = || self.own_writes.get(key).copied();
         let value = match found.token.or_else(known).or_else(own_write) {
             Some(value) => value,
-            None => match self.tokens.unnumbered.get(key).map_or(&[][..], Vec::as_slice) {
-                // No write matches. A negative value cannot be a token, so the checker reports it as unwritten.
-                [] => 0_i64.saturating_sub_unsigned(version),
-                [only] => *only,
-                _ => return None,
-            },
+            None => {
+                match self.tokens.writes_without_revision.get(key).map_or(&[][..], Vec::as_slice) {
+                    // No write matches. A negative value cannot be a token, so the checker reports it as unwritten.
+                    [] => 0_i64.saturating_sub_unsigned(version),
+                    [only] => *only,
+                    _ => return None,
+                }
+            }
         };
         Some(Some(ObservedVersion { value, version }))
     }
 }
 
-impl<D: Send + Sync + 'static> Selection<D> {
-    fn predicate(&self, documents: &Arc<HashMap<i64, D>>) -> ReadPredicate {
+impl<D: Send + Sync + 'static> RecordedPredicate<D> {
+    fn to_read_predicate(&self, documents: &Arc<HashMap<i64, D>>) -> ReadPredicate {
         let documents = documents.clone();
         let matches = self.matches.clone();
-        let prefix = self.prefix.len();
+        let prefix_len = self.prefix.len();
         let test = move |key: &str, token: i64| {
             let document = documents.get(&token);
-            document.is_some_and(|document| matches(key.get(prefix..).unwrap_or(key), document))
+            document.is_some_and(|document| matches(key.get(prefix_len..).unwrap_or(key), document))
         };
         ReadPredicate::new(self.description.clone(), self.from.clone(), Some(self.to.clone()), test)
     }

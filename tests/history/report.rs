@@ -9,9 +9,9 @@ pub enum AnomalyKind {
     /// Observations contradict each other: no order of versions explains them.
     Contradiction,
     /// A read returned a version that no transaction wrote.
-    Unwritten,
+    UnwrittenValue,
     /// A transaction did not see its own write.
-    Internal,
+    MissedOwnWrite,
     /// Write cycle: two transactions overwrote each other.
     G0,
     /// Aborted read: a transaction read a version that was rolled back.
@@ -38,8 +38,8 @@ impl AnomalyKind {
     /// All kinds, in order of severity.
     pub const ALL: [AnomalyKind; 13] = [
         AnomalyKind::Contradiction,
-        AnomalyKind::Unwritten,
-        AnomalyKind::Internal,
+        AnomalyKind::UnwrittenValue,
+        AnomalyKind::MissedOwnWrite,
         AnomalyKind::G0,
         AnomalyKind::G1a,
         AnomalyKind::G1b,
@@ -55,8 +55,8 @@ impl AnomalyKind {
     fn name_and_meaning(self) -> (&'static str, &'static str) {
         match self {
             AnomalyKind::Contradiction => ("contradiction", "no order of versions explains it"),
-            AnomalyKind::Unwritten => ("unwritten", "a version that nobody wrote"),
-            AnomalyKind::Internal => ("internal", "own writes not seen"),
+            AnomalyKind::UnwrittenValue => ("unwritten", "a version that nobody wrote"),
+            AnomalyKind::MissedOwnWrite => ("internal", "own writes not seen"),
             AnomalyKind::G0 => ("G0", "write cycle"),
             AnomalyKind::G1a => ("G1a", "aborted read"),
             AnomalyKind::G1b => ("G1b", "intermediate read"),
@@ -92,7 +92,7 @@ pub struct Anomaly {
     /// The kind.
     pub kind: AnomalyKind,
     /// True if the anomaly depends on real time: on one transaction having ended before another began.
-    pub realtime: bool,
+    pub needs_real_time: bool,
     /// The transactions involved. For a cycle these are its members in order; each precedes the next, and the last
     /// precedes the first.
     pub transactions: Vec<u64>,
@@ -102,7 +102,7 @@ pub struct Anomaly {
 
 impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.realtime {
+        match self.needs_real_time {
             true => write!(f, "real-time violation, {} with real time:", self.kind)?,
             false => write!(f, "{} ({}):", self.kind, self.kind.meaning())?,
         }
@@ -122,15 +122,15 @@ pub struct AnomalyReport {
     /// The anomalies found. For cycles, one of each kind per strongly connected component.
     pub anomalies: Vec<Anomaly>,
     /// Transactions that count as committed.
-    pub transactions: usize,
+    pub transaction_count: usize,
     /// Dependencies between them.
-    pub edges: usize,
+    pub edge_count: usize,
     /// Observations with several explanations, which were not used.
-    pub undecided: usize,
+    pub undecided_count: usize,
     /// Observations that only real time could explain. Cycles that use them count as real-time anomalies.
-    pub decided_by_time: usize,
+    pub decided_by_time_count: usize,
     /// Anomalies that were counted and not kept.
-    pub omitted: usize,
+    pub omitted_count: usize,
 }
 
 impl AnomalyReport {
@@ -141,15 +141,15 @@ impl AnomalyReport {
 
     /// Returns true if all anomalies found are real-time violations.
     pub fn is_serializable(&self) -> bool {
-        self.anomalies.iter().all(|anomaly| anomaly.realtime)
+        self.anomalies.iter().all(|anomaly| anomaly.needs_real_time)
     }
 
     /// The kinds found without real time, each once, most severe first.
-    pub fn kinds(&self) -> Vec<AnomalyKind> {
+    pub fn anomaly_kinds_ignoring_real_time(&self) -> Vec<AnomalyKind> {
         let mut kinds: Vec<AnomalyKind> = self
             .anomalies
             .iter()
-            .filter(|anomaly| !anomaly.realtime)
+            .filter(|anomaly| !anomaly.needs_real_time)
             .map(|anomaly| anomaly.kind)
             .collect();
         kinds.dedup();
@@ -157,11 +157,11 @@ impl AnomalyReport {
     }
 
     /// The kinds found that depend on real time.
-    pub fn realtime_kinds(&self) -> Vec<AnomalyKind> {
+    pub fn kinds_with_real_time(&self) -> Vec<AnomalyKind> {
         let mut kinds: Vec<AnomalyKind> = self
             .anomalies
             .iter()
-            .filter(|anomaly| anomaly.realtime)
+            .filter(|anomaly| anomaly.needs_real_time)
             .map(|anomaly| anomaly.kind)
             .collect();
         kinds.dedup();
@@ -174,7 +174,7 @@ impl AnomalyReport {
         transactions: Vec<u64>,
         reason: String,
     ) {
-        let anomaly = Anomaly { kind, realtime: false, transactions, reasons: vec![reason] };
+        let anomaly = Anomaly { kind, needs_real_time: false, transactions, reasons: vec![reason] };
         let same_kind = || self.anomalies.iter().filter(|existing| existing.kind == kind);
         if same_kind().any(|existing| *existing == anomaly) {
             return;
@@ -182,14 +182,21 @@ impl AnomalyReport {
         if same_kind().count() < REPORTED_MAX {
             self.anomalies.push(anomaly)
         } else {
-            self.omitted += 1
+            self.omitted_count += 1
         }
     }
 }
 
 impl fmt::Display for AnomalyReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let AnomalyReport { transactions, edges, undecided, anomalies, omitted, .. } = self;
+        let AnomalyReport {
+            transaction_count: transactions,
+            edge_count: edges,
+            undecided_count: undecided,
+            anomalies,
+            omitted_count: omitted,
+            ..
+        } = self;
         let count = anomalies.len() + omitted;
         write!(
             f,

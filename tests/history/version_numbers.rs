@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::versions::WriteIndex;
-use super::{AnomalyKind, AnomalyReport, HistoryOp, ObservedVersion, TxnEnd, TxnHistory};
+use super::{AnomalyKind, AnomalyReport, HistoryOp, ObservedVersion, TxnHistory, TxnOutcome};
 
 /// A write without a known version, which may have taken effect.
 #[derive(Clone, Copy, Debug)]
@@ -23,21 +23,21 @@ pub(super) type InferredWrites<'h> = HashMap<(&'h str, i64), Option<u64>>;
 pub(super) struct VersionNumbers<'h> {
     /// The values of each key, by version.
     pub values: BTreeMap<&'h str, BTreeMap<u64, i64>>,
-    numbers: HashMap<(&'h str, i64), u64>,
+    version_by_value: HashMap<(&'h str, i64), u64>,
 }
 
 impl<'h> VersionNumbers<'h> {
     /// Collects the versions seen by committed transactions, and reports contradictions.
     pub fn collect(
         history: &'h TxnHistory,
-        committed: &[bool],
+        is_committed_by_txn: &[bool],
         written: &WriteIndex<'h>,
         inferred: &InferredWrites<'h>,
         report: &mut AnomalyReport,
     ) -> Self {
         let mut numbers = VersionNumbers::default();
         for (index, transaction) in history.transactions.iter().enumerate() {
-            if !committed[index] {
+            if !is_committed_by_txn[index] {
                 continue;
             }
             // The versions of a transaction's own writes are provisional until it has ended.
@@ -71,7 +71,7 @@ impl<'h> VersionNumbers<'h> {
 
     fn record(&mut self, key: &'h str, seen: ObservedVersion, report: &mut AnomalyReport) {
         let ObservedVersion { value, version } = seen;
-        let number = *self.numbers.entry((key, value)).or_insert(version);
+        let number = *self.version_by_value.entry((key, value)).or_insert(version);
         if number != version {
             let reason = format!("{key}={value} is said to be version {version} and {number}");
             report.add_anomaly(AnomalyKind::Contradiction, Vec::new(), reason);
@@ -91,9 +91,10 @@ impl<'h> VersionNumbers<'h> {
     ) -> HashMap<&'h str, Vec<UnnumberedWrite>> {
         let mut unnumbered: HashMap<&str, Vec<UnnumberedWrite>> = HashMap::new();
         for (writer, transaction) in history.transactions.iter().enumerate() {
-            for op in transaction.ops.iter().filter(|_| transaction.end != TxnEnd::Aborted) {
+            for op in transaction.ops.iter().filter(|_| transaction.outcome != TxnOutcome::Aborted)
+            {
                 if let HistoryOp::Write { key, value, .. } = op
-                    && !self.numbers.contains_key(&(key.as_str(), *value))
+                    && !self.version_by_value.contains_key(&(key.as_str(), *value))
                 {
                     unnumbered
                         .entry(key)
@@ -120,10 +121,11 @@ impl<'h> VersionNumbers<'h> {
         for (key, values) in &self.values {
             if Self::missing_count(values) > unnumbered.get(key).map_or(0, Vec::len) as u64 {
                 let newest = values.keys().next_back().copied().unwrap_or(0);
-                let first = (1..).find(|number| !values.contains_key(number)).unwrap_or(0);
-                let reason =
-                    format!("{key} has a version {newest}, and nobody wrote version {first}");
-                report.add_anomaly(AnomalyKind::Unwritten, Vec::new(), reason);
+                let first_missing = (1..).find(|number| !values.contains_key(number)).unwrap_or(0);
+                let reason = format!(
+                    "{key} has a version {newest}, and nobody wrote version {first_missing}"
+                );
+                report.add_anomaly(AnomalyKind::UnwrittenValue, Vec::new(), reason);
             }
         }
     }

@@ -1,9 +1,10 @@
 //! The version order of each key, as far as it is known, and the set of transactions that count as committed.
+//! A key is either a register, whose writes replace its value, or a list, to which writes append elements.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::version_numbers::{InferredWrites, UnnumberedWrite, VersionNumbers};
-use super::{AnomalyKind, AnomalyReport, HistoryOp, TxnEnd, TxnHistory, reads};
+use super::{AnomalyKind, AnomalyReport, HistoryOp, TxnHistory, TxnOutcome, reads};
 
 /// One version of a key. For a list, the state after this element was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,11 +14,11 @@ pub(super) struct KeyVersion {
     /// The value or the list element.
     pub value: i64,
     /// The version number from the database; `None` for list elements.
-    pub number: Option<u64>,
+    pub register_version: Option<u64>,
     /// Its position in the chain, starting at 1.
     pub position: usize,
     /// Whether unreported versions precede it.
-    pub gap: VersionGap,
+    pub gap_before: VersionGap,
 }
 
 /// Unreported versions directly before another version.
@@ -28,7 +29,7 @@ pub(super) enum VersionGap {
     /// The transaction that wrote the later version may have written all of them.
     SameWriter,
     /// Other transactions wrote some of them.
-    OtherWriter,
+    UnreportedByOtherWriters,
 }
 
 /// The known versions of one key. A version that its own transaction overwrote has no entry; the later version takes
@@ -38,26 +39,32 @@ pub(super) struct VersionChain {
     /// Committed versions, oldest first. The key is absent before the first.
     pub versions: Vec<KeyVersion>,
     /// Committed versions that follow all of `versions`, in unknown order.
-    pub unordered: Vec<KeyVersion>,
+    pub unordered_tail: Vec<KeyVersion>,
     positions: HashMap<i64, usize>,
 }
 
 impl VersionChain {
     /// Returns the position of the version with this value.
-    pub fn position(&self, value: i64) -> Option<usize> {
+    pub fn position_of_value(&self, value: i64) -> Option<usize> {
         self.positions.get(&value).copied()
     }
 
     /// Returns the version at a position. Position 0 means absence.
-    pub fn at(&self, position: usize) -> Option<KeyVersion> {
+    pub fn version_at(&self, position: usize) -> Option<KeyVersion> {
         self.versions.get(position.checked_sub(1)?).copied()
     }
 
-    fn push(&mut self, writer: usize, value: i64, number: Option<u64>, gap: VersionGap) {
+    fn push(&mut self, writer: usize, value: i64, register_version: Option<u64>, gap: VersionGap) {
         let overwritten = self.versions.pop_if(|last| last.writer == writer);
-        let gap = overwritten.map_or(gap, |overwritten| overwritten.gap);
+        let gap = overwritten.map_or(gap, |overwritten| overwritten.gap_before);
         let position = self.versions.len() + 1;
-        self.versions.push(KeyVersion { writer, value, number, position, gap });
+        self.versions.push(KeyVersion {
+            writer,
+            value,
+            register_version,
+            position,
+            gap_before: gap,
+        });
         self.positions.insert(value, position);
     }
 }
@@ -68,7 +75,7 @@ pub(super) struct WriteInfo {
     /// Index of the transaction.
     pub writer: usize,
     /// True if the transaction wrote the key again.
-    pub overwritten: bool,
+    pub is_overwritten_by_own_txn: bool,
 }
 
 /// All writes, by key and value.
@@ -78,13 +85,13 @@ pub(super) type WriteIndex<'h> = HashMap<(&'h str, i64), WriteInfo>;
 #[derive(Debug, Default)]
 pub(super) struct VersionOrder<'h> {
     /// Registers by key.
-    pub registers: BTreeMap<&'h str, VersionChain>,
+    pub chains_by_key: BTreeMap<&'h str, VersionChain>,
     /// Lists by key.
     pub lists: BTreeMap<&'h str, VersionChain>,
     /// Writes of registers without a known version, which may have taken effect.
-    pub unnumbered: HashMap<&'h str, Vec<UnnumberedWrite>>,
+    pub unnumbered_writes: HashMap<&'h str, Vec<UnnumberedWrite>>,
     /// For each transaction, whether it counts as committed.
-    pub committed: Vec<bool>,
+    pub is_committed_by_txn: Vec<bool>,
 }
 
 /// Returns the elements that other transactions had appended when a list was read.
@@ -94,35 +101,45 @@ pub(super) fn without_own_appends<'e>(elements: &'e [i64], own_elements: &[i64])
 
 impl<'h> VersionOrder<'h> {
     pub fn build(history: &'h TxnHistory, report: &mut AnomalyReport) -> Self {
-        let written = index_writes(history, report, false);
-        let appended = index_writes(history, report, true);
-        let resolved = resolve_versions(history, &written, &appended, report);
+        let register_writes = index_writes(history, report, false);
+        let list_appends = index_writes(history, report, true);
+        let resolved = resolve_versions(history, &register_writes, &list_appends, report);
         let ResolvedVersions { committed, numbers, unnumbered } = resolved;
-        report.transactions = committed.iter().filter(|committed| **committed).count();
-        let mut versions = VersionOrder { committed, unnumbered, ..VersionOrder::default() };
-        versions.order_registers(numbers, &written);
-        versions.order_lists(history, &appended, report);
-        reads::check_reads(history, &versions.committed, [&written, &appended], report);
+        report.transaction_count = committed.iter().filter(|committed| **committed).count();
+        let mut versions = VersionOrder {
+            is_committed_by_txn: committed,
+            unnumbered_writes: unnumbered,
+            ..VersionOrder::default()
+        };
+        versions.order_registers(numbers, &register_writes);
+        versions.order_lists(history, &list_appends, report);
+        reads::check_reads(
+            history,
+            &versions.is_committed_by_txn,
+            [&register_writes, &list_appends],
+            report,
+        );
         versions
     }
 
     fn order_registers(&mut self, numbers: VersionNumbers<'h>, written: &WriteIndex<'h>) {
         for (key, numbers) in numbers.values {
-            let chain = self.registers.entry(key).or_default();
+            let chain = self.chains_by_key.entry(key).or_default();
             for (number, value) in numbers {
                 let writer = written.get(&(key, value)).map(|written| written.writer);
-                if let Some(writer) = writer.filter(|writer| self.committed[*writer]) {
-                    let newest = chain.versions.last().and_then(|last| last.number).unwrap_or(0);
-                    let missing = (number - newest).saturating_sub(1);
-                    let unnumbered = self.unnumbered.get(key).into_iter().flatten();
-                    let gap = match missing {
+                if let Some(writer) = writer.filter(|writer| self.is_committed_by_txn[*writer]) {
+                    let newest_version =
+                        chain.versions.last().and_then(|last| last.register_version).unwrap_or(0);
+                    let missing_version_count = (number - newest_version).saturating_sub(1);
+                    let unnumbered = self.unnumbered_writes.get(key).into_iter().flatten();
+                    let gap = match missing_version_count {
                         0 => VersionGap::Contiguous,
                         _ if unnumbered.filter(|write| write.writer == writer).count() as u64
-                            >= missing =>
+                            >= missing_version_count =>
                         {
                             VersionGap::SameWriter
                         }
-                        _ => VersionGap::OtherWriter,
+                        _ => VersionGap::UnreportedByOtherWriters,
                     };
                     chain.push(writer, value, Some(number), gap);
                 }
@@ -138,14 +155,15 @@ impl<'h> VersionOrder<'h> {
         report: &mut AnomalyReport,
     ) {
         // Find the longest read of each list.
-        let mut longest: BTreeMap<&str, (&[i64], u64)> = BTreeMap::new();
+        let mut longest_reads: BTreeMap<&str, (&[i64], u64)> = BTreeMap::new();
         for (index, transaction) in history.transactions.iter().enumerate() {
             for op in &transaction.ops {
                 let HistoryOp::ReadList { key, elements } = op else { continue };
-                if !self.committed[index] {
+                if !self.is_committed_by_txn[index] {
                     continue;
                 }
-                let longest_read = longest.entry(key).or_insert((&elements[..], transaction.id));
+                let longest_read =
+                    longest_reads.entry(key).or_insert((&elements[..], transaction.id));
                 let (long, short) = match elements.len() > longest_read.0.len() {
                     true => (&elements[..], longest_read.0),
                     false => (longest_read.0, &elements[..]),
@@ -167,7 +185,7 @@ impl<'h> VersionOrder<'h> {
             }
         }
         // This read gives the order of its elements.
-        for (key, (elements, reader)) in longest {
+        for (key, (elements, reader)) in longest_reads {
             let distinct: BTreeSet<&i64> = elements.iter().collect();
             if distinct.len() < elements.len() {
                 let reason = format!("T{reader} read {key}={elements:?}: an element stands twice");
@@ -176,7 +194,7 @@ impl<'h> VersionOrder<'h> {
             let chain = self.lists.entry(key).or_default();
             for element in elements {
                 let writer = appended.get(&(key, *element)).map(|written| written.writer);
-                if let Some(writer) = writer.filter(|writer| self.committed[*writer]) {
+                if let Some(writer) = writer.filter(|writer| self.is_committed_by_txn[*writer]) {
                     chain.push(writer, *element, None, VersionGap::Contiguous);
                 }
             }
@@ -186,13 +204,19 @@ impl<'h> VersionOrder<'h> {
             for op in &transaction.ops {
                 let HistoryOp::Append { key, element } = op else { continue };
                 let chain = self.lists.entry(key).or_default();
-                if self.committed[index] && chain.position(*element).is_none() {
+                if self.is_committed_by_txn[index] && chain.position_of_value(*element).is_none() {
                     let position = chain.versions.len() + 1;
                     let writer = index;
                     let value = *element;
                     let number = None;
                     let gap = VersionGap::Contiguous;
-                    chain.unordered.push(KeyVersion { writer, value, number, position, gap });
+                    chain.unordered_tail.push(KeyVersion {
+                        writer,
+                        value,
+                        register_version: number,
+                        position,
+                        gap_before: gap,
+                    });
                 }
             }
         }
@@ -203,24 +227,24 @@ impl<'h> VersionOrder<'h> {
 fn index_writes<'h>(
     history: &'h TxnHistory,
     report: &mut AnomalyReport,
-    lists: bool,
+    is_for_lists: bool,
 ) -> WriteIndex<'h> {
     let mut writers = WriteIndex::new();
     for (index, transaction) in history.transactions.iter().enumerate() {
-        let mut last: HashMap<&str, i64> = HashMap::new();
+        let mut last_values: HashMap<&str, i64> = HashMap::new();
         for op in &transaction.ops {
             let (key, value) = match op {
-                HistoryOp::Write { key, value, .. } if !lists => (key, value),
-                HistoryOp::Append { key, element } if lists => (key, element),
+                HistoryOp::Write { key, value, .. } if !is_for_lists => (key, value),
+                HistoryOp::Append { key, element } if is_for_lists => (key, element),
                 _ => continue,
             };
-            if let Some(before) = last.insert(key, *value)
-                && let Some(written) = writers.get_mut(&(key.as_str(), before))
+            if let Some(previous_value) = last_values.insert(key, *value)
+                && let Some(written) = writers.get_mut(&(key.as_str(), previous_value))
             {
-                written.overwritten = true;
+                written.is_overwritten_by_own_txn = true;
             }
-            let new = WriteInfo { writer: index, overwritten: false };
-            if let Some(other) = writers.insert((key.as_str(), *value), new) {
+            let write_info = WriteInfo { writer: index, is_overwritten_by_own_txn: false };
+            if let Some(other) = writers.insert((key.as_str(), *value), write_info) {
                 let ids = vec![history.transactions[other.writer].id, transaction.id];
                 let reason = format!(
                     "T{} and T{} both wrote {value} to {key}: histories to be judged write no \
@@ -266,7 +290,7 @@ fn resolve_versions<'h>(
         newly_inferred.retain(|write, _| !inferred.contains_key(write));
         if newly_inferred.is_empty() || round == ROUNDS_MAX || !contradictions.is_clean() {
             report.anomalies.append(&mut contradictions.anomalies);
-            report.omitted += contradictions.omitted;
+            report.omitted_count += contradictions.omitted_count;
             // Contradicting observations explain missing versions, so the gaps are not reported as well.
             if report.is_clean() {
                 numbers.report_gaps(&unnumbered, report);
@@ -285,18 +309,21 @@ fn infer_committed(
     appended: &WriteIndex<'_>,
     inferred: &InferredWrites<'_>,
 ) -> Vec<bool> {
-    let ends = history.transactions.iter().map(|transaction| transaction.end);
-    let mut committed: Vec<bool> = ends.map(|end| end == TxnEnd::Committed).collect();
+    let outcomes = history.transactions.iter().map(|transaction| transaction.outcome);
+    let mut committed: Vec<bool> =
+        outcomes.map(|outcome| outcome == TxnOutcome::Committed).collect();
     for writer in
         inferred.keys().filter_map(|write| written.get(write)).map(|written| written.writer)
     {
-        committed[writer] |= history.transactions[writer].end == TxnEnd::Unknown;
+        committed[writer] |= history.transactions[writer].outcome == TxnOutcome::Unknown;
     }
     let mut worklist: Vec<usize> = (0..committed.len()).filter(|index| committed[*index]).collect();
     while let Some(reader) = worklist.pop() {
-        let mut observe = |found: Option<&WriteInfo>| {
-            let unknown = |writer: &usize| history.transactions[*writer].end == TxnEnd::Unknown;
-            if let Some(writer) = found.map(|found| found.writer).filter(unknown)
+        let mut mark_writer_committed = |write_info: Option<&WriteInfo>| {
+            let has_unknown_outcome =
+                |writer: &usize| history.transactions[*writer].outcome == TxnOutcome::Unknown;
+            if let Some(writer) =
+                write_info.map(|write_info| write_info.writer).filter(has_unknown_outcome)
                 && !std::mem::replace(&mut committed[writer], true)
             {
                 worklist.push(writer);
@@ -305,16 +332,16 @@ fn infer_committed(
         for op in &history.transactions[reader].ops {
             match op {
                 HistoryOp::Read { key, seen: Some(seen) } => {
-                    observe(written.get(&(key.as_str(), seen.value)));
+                    mark_writer_committed(written.get(&(key.as_str(), seen.value)));
                 }
                 HistoryOp::ReadList { key, elements } => {
                     elements.iter().for_each(|element| {
-                        observe(appended.get(&(key.as_str(), *element)));
+                        mark_writer_committed(appended.get(&(key.as_str(), *element)));
                     });
                 }
                 HistoryOp::ReadWhere { matched, unmatched, .. } => {
                     for (key, seen) in matched.iter().chain(unmatched) {
-                        observe(written.get(&(key.as_str(), seen.value)));
+                        mark_writer_committed(written.get(&(key.as_str(), seen.value)));
                     }
                 }
                 _ => {}

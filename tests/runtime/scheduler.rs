@@ -16,7 +16,7 @@ use super::time::SimInstant;
 const MAIN_TASK_ID: u64 = 0;
 
 thread_local! {
-    static CURRENT: RefCell<Option<Arc<Scheduler>>> = const { RefCell::new(None) };
+    static CURRENT_SCHEDULER: RefCell<Option<Arc<Scheduler>>> = const { RefCell::new(None) };
 }
 
 /// Identifies a timer. Timers with the same deadline fire in the order of their creation.
@@ -64,7 +64,9 @@ impl Scheduler {
 
     /// Returns the scheduler that runs on this thread.
     pub fn current() -> Arc<Self> {
-        CURRENT.with_borrow(Clone::clone).expect("the simulated runtime is used only in `block_on`")
+        CURRENT_SCHEDULER
+            .with_borrow(Clone::clone)
+            .expect("the simulated runtime is used only in `block_on`")
     }
 
     fn state(&self) -> MutexGuard<'_, SchedulerState> {
@@ -118,7 +120,7 @@ impl Scheduler {
 
     /// Runs all tasks until `future` is ready. Panics if nothing can wake it any more.
     pub fn block_on<F: Future>(self: &Arc<Self>, future: F) -> F::Output {
-        let _current = CurrentGuard::set(self);
+        let _current = CurrentSchedulerGuard::set(self);
         let mut future = pin!(future);
         let waker = self.enqueue(MAIN_TASK_ID);
         loop {
@@ -162,7 +164,7 @@ impl Scheduler {
 
     /// Drops all tasks, including those that their destructors spawn.
     pub fn drop_tasks(self: &Arc<Self>) {
-        let _current = CurrentGuard::set(self);
+        let _current = CurrentSchedulerGuard::set(self);
         loop {
             let Some(task) = self.state().tasks.pop_first() else { return };
             drop(task);
@@ -186,18 +188,18 @@ impl Wake for TaskWaker {
 }
 
 /// Makes a scheduler the current one of this thread until the guard is dropped.
-struct CurrentGuard {
+struct CurrentSchedulerGuard {
     previous: Option<Arc<Scheduler>>,
 }
 
-impl CurrentGuard {
+impl CurrentSchedulerGuard {
     fn set(scheduler: &Arc<Scheduler>) -> Self {
-        CurrentGuard { previous: CURRENT.replace(Some(scheduler.clone())) }
+        CurrentSchedulerGuard { previous: CURRENT_SCHEDULER.replace(Some(scheduler.clone())) }
     }
 }
 
-impl Drop for CurrentGuard {
+impl Drop for CurrentSchedulerGuard {
     fn drop(&mut self) {
-        CURRENT.set(self.previous.take());
+        CURRENT_SCHEDULER.set(self.previous.take());
     }
 }

@@ -108,12 +108,12 @@ impl Drop for SimSleep {
 /// A future with a time limit. If the future is ready at the deadline, its output counts.
 pub struct SimTimeout<F> {
     future: Pin<Box<F>>,
-    limit: SimSleep,
+    timer: SimSleep,
 }
 
 impl<F> SimTimeout<F> {
-    pub(super) fn new(limit: SimSleep, future: F) -> Self {
-        SimTimeout { future: Box::pin(future), limit }
+    pub(super) fn new(deadline_sleep: SimSleep, future: F) -> Self {
+        SimTimeout { future: Box::pin(future), timer: deadline_sleep }
     }
 }
 
@@ -123,7 +123,7 @@ impl<F: Future> Future for SimTimeout<F> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match self.future.as_mut().poll(context) {
             Poll::Ready(output) => Poll::Ready(Ok(output)),
-            Poll::Pending => Pin::new(&mut self.limit).poll(context).map(|()| Err(TimedOut)),
+            Poll::Pending => Pin::new(&mut self.timer).poll(context).map(|()| Err(TimedOut)),
         }
     }
 }

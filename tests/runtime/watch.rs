@@ -16,8 +16,9 @@ impl Watch for SimWatch {
     type Receiver<T: OptionalSend + OptionalSync> = SimReceiver<T>;
     type Ref<'a, T: OptionalSend + 'a> = watch::Ref<'a, T>;
 
-    fn channel<T: OptionalSend + OptionalSync>(first: T) -> (SimSender<T>, SimReceiver<T>) {
-        let sender = SimSender { value: watch::Sender::new(first), changed: Arc::default() };
+    fn channel<T: OptionalSend + OptionalSync>(initial_value: T) -> (SimSender<T>, SimReceiver<T>) {
+        let sender =
+            SimSender { value: watch::Sender::new(initial_value), changed: Arc::default() };
         let receiver = sender.subscribe();
         (sender, receiver)
     }

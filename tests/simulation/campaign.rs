@@ -20,7 +20,7 @@ use std::time::Duration;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::real::RealClock;
 
-use super::script::Script;
+use super::script::WorkloadScript;
 
 /// A test stops after this many failures by default, because more of them rarely add information.
 const FAILURES_MAX_DEFAULT: usize = 4;
@@ -32,22 +32,22 @@ const CASE_TIMEOUT_US: u64 = 1200 * 1_000_000;
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One run of a test.
-pub struct Campaign {
+pub struct TestCampaign {
     package: &'static str,
     /// The test program, which may contain several suites.
     program: String,
     suite: &'static str,
     test: &'static str,
     /// The number of cases to run.
-    pub cases: u64,
+    pub case_count: u64,
     seed: u64,
     soak_us: Option<u64>,
     /// Run only this script.
-    pub workload: Option<String>,
+    pub selected_workload: Option<String>,
     /// Run only this moment, fault or step.
-    pub step: Option<u64>,
+    pub selected_step: Option<u64>,
     /// Run only this crash.
-    pub crash: Option<String>,
+    pub selected_crash: Option<String>,
     clock: RealClock,
     /// The sum of the counts that successful cases have returned.
     passed_cases: AtomicU64,
@@ -91,8 +91,9 @@ impl RunningCases {
 
     fn abort_if_hung(&self, now_us: u64) {
         let cases = self.lock();
-        let hangs = |started_us: u64| now_us.saturating_sub(started_us) > CASE_TIMEOUT_US;
-        if let Some(RunningCase { command, .. }) = cases.values().find(|it| hangs(it.started_us)) {
+        let is_hung = |started_us: u64| now_us.saturating_sub(started_us) > CASE_TIMEOUT_US;
+        if let Some(RunningCase { command, .. }) = cases.values().find(|it| is_hung(it.started_us))
+        {
             eprintln!("a case hangs\n  repeat: {command}");
             std::process::abort();
         }
@@ -112,12 +113,12 @@ pub struct CaseId {
     pub crash: Option<String>,
 }
 
-fn parse_env<T: FromStr>(name: &str) -> Option<T> {
-    let text = env::var(name).ok().filter(|text| !text.is_empty())?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} has a wrong value: {text:?}")))
+fn parse_env<T: FromStr>(variable: &str) -> Option<T> {
+    let text = env::var(variable).ok().filter(|text| !text.is_empty())?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} has a wrong value: {text:?}")))
 }
 
-impl Campaign {
+impl TestCampaign {
     /// Creates the run of `test` in `suite` with `cases` cases. Builds with assertions run half of them, and debug
     /// builds a twentieth.
     pub fn begin(suite: &'static str, test: &'static str, cases: u64) -> Self {
@@ -130,17 +131,17 @@ impl Campaign {
         let clock = RealClock::new();
         let running = Arc::default();
         RunningCases::spawn_watchdog(&running, clock);
-        Campaign {
+        TestCampaign {
             package: "blockdb-tests",
-            program: crate::program(),
+            program: crate::test_program_name(),
             suite,
             test,
-            cases: parse_env("BLOCKDB_IMAGES").unwrap_or(cases),
+            case_count: parse_env("BLOCKDB_IMAGES").unwrap_or(cases),
             seed: parse_env("BLOCKDB_SEED").unwrap_or(1),
             soak_us: soak_seconds.map(|seconds| seconds * 1_000_000),
-            workload: parse_env("BLOCKDB_WORKLOAD"),
-            step: parse_env("BLOCKDB_STEP"),
-            crash: parse_env("BLOCKDB_CRASH"),
+            selected_workload: parse_env("BLOCKDB_WORKLOAD"),
+            selected_step: parse_env("BLOCKDB_STEP"),
+            selected_crash: parse_env("BLOCKDB_CRASH"),
             clock,
             passed_cases: AtomicU64::new(0),
             started_cases: AtomicU64::new(0),
@@ -151,19 +152,19 @@ impl Campaign {
     }
 
     /// Lets a debug build run `cases` cases instead of a twentieth, for a test whose cases are slow.
-    pub fn in_debug_build(self, cases: u64) -> Self {
+    pub fn with_debug_case_count(self, cases: u64) -> Self {
         let is_default = crate::is_debug_build() && parse_env::<u64>("BLOCKDB_IMAGES").is_none();
-        if is_default { Campaign { cases, ..self } } else { self }
+        if is_default { TestCampaign { case_count: cases, ..self } } else { self }
     }
 
     /// Names the package of a suite that is not in `tests`.
     pub fn in_package(self, package: &'static str) -> Self {
-        Campaign { package, ..self }
+        TestCampaign { package, ..self }
     }
 
     /// Runs `round` with the first seed, and with further seeds until the soak time is over. Then prints the number of
     /// cases, and panics if any failed.
-    pub fn run_rounds(self, mut round: impl FnMut(&Campaign, u64)) {
+    pub fn run_rounds(self, mut round: impl FnMut(&TestCampaign, u64)) {
         for seed in self.seed.. {
             round(&self, seed);
             let is_over = self.soak_us.is_none_or(|limit_us| self.clock.monotonic_us() >= limit_us);
@@ -189,9 +190,12 @@ impl Campaign {
     }
 
     /// Returns the scripts selected by the environment.
-    pub fn select_scripts(&self, scripts: Vec<Script>) -> Vec<Script> {
-        let is_selected =
-            |script: &Script| self.workload.as_deref().is_none_or(|name| name == script.name);
+    pub fn select_scripts(&self, scripts: Vec<WorkloadScript>) -> Vec<WorkloadScript> {
+        let is_selected = |script: &WorkloadScript| {
+            self.selected_workload
+                .as_deref()
+                .is_none_or(|selected_name| selected_name == script.name)
+        };
         scripts.into_iter().filter(is_selected).collect()
     }
 
@@ -201,12 +205,12 @@ impl Campaign {
     }
 
     /// Runs one case. `test_case` returns the number of cases it counts as.
-    pub fn run_case(&self, name: &CaseId, test_case: impl FnOnce() -> Result<u64, String>) {
+    pub fn run_case(&self, case_id: &CaseId, test_case: impl FnOnce() -> Result<u64, String>) {
         let number = self.started_cases.fetch_add(1, Ordering::Relaxed);
         let started_us = self.clock.monotonic_us();
         self.running
             .lock()
-            .insert(number, RunningCase { started_us, command: self.repeat_command(name) });
+            .insert(number, RunningCase { started_us, command: self.repeat_command(case_id) });
         let outcome = catch_unwind(AssertUnwindSafe(test_case)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -216,17 +220,18 @@ impl Campaign {
         match outcome {
             Ok(count) => drop(self.passed_cases.fetch_add(count, Ordering::Relaxed)),
             Err(failure) => {
-                let report = format!("{failure}\n  repeat: {}", self.repeat_command(name));
+                let report = format!("{failure}\n  repeat: {}", self.repeat_command(case_id));
                 println!("{report}");
                 self.failures.lock().unwrap_or_else(PoisonError::into_inner).push(report);
             }
         }
     }
 
-    fn repeat_command(&self, name: &CaseId) -> String {
-        let mut command = format!("BLOCKDB_SEED={} BLOCKDB_WORKLOAD={}", name.seed, name.workload);
+    fn repeat_command(&self, case_id: &CaseId) -> String {
+        let mut command =
+            format!("BLOCKDB_SEED={} BLOCKDB_WORKLOAD={}", case_id.seed, case_id.workload);
         for (key, value) in
-            [("STEP", name.step.map(|step| step.to_string())), ("CRASH", name.crash.clone())]
+            [("STEP", case_id.step.map(|step| step.to_string())), ("CRASH", case_id.crash.clone())]
         {
             if let Some(value) = value {
                 command.push_str(&format!(" BLOCKDB_{key}={value}"));

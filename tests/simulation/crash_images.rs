@@ -9,7 +9,7 @@ use super::mix_seeds;
 
 /// A kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Crash {
+pub struct SimCrash {
     /// The mode of the power loss. `None` if only the process is killed; then all written bytes remain.
     pub power_loss: Option<CrashMode>,
     /// Selects which unsynced data is lost.
@@ -18,22 +18,27 @@ pub struct Crash {
 
 /// The order in which the images of one moment are made. Modes that lose more data appear twice.
 const MODE_CYCLE: [Option<CrashMode>; 8] = [
-    Some(CrashMode::M3),
-    Some(CrashMode::M1),
+    Some(CrashMode::LostDirEntries),
+    Some(CrashMode::LostSectors),
     None,
-    Some(CrashMode::M2),
-    Some(CrashMode::M0),
-    Some(CrashMode::M3),
-    Some(CrashMode::M1),
-    Some(CrashMode::M2),
+    Some(CrashMode::TornSector),
+    Some(CrashMode::OrderedPrefix),
+    Some(CrashMode::LostDirEntries),
+    Some(CrashMode::LostSectors),
+    Some(CrashMode::TornSector),
 ];
 
-impl Crash {
+impl SimCrash {
     /// Returns `count` crashes of a moment. The start in the cycle of modes depends on the moment.
-    pub fn plan(seed: u64, moment: u64, count: u64) -> impl Iterator<Item = Crash> {
+    pub fn variants_at_crash_point(
+        seed: u64,
+        crash_point_number: u64,
+        count: u64,
+    ) -> impl Iterator<Item = SimCrash> {
         (0..count).map(move |index| {
-            let power_loss = MODE_CYCLE[((moment + index) % MODE_CYCLE.len() as u64) as usize];
-            Crash { power_loss, seed: mix_seeds(mix_seeds(seed, moment), index) }
+            let power_loss =
+                MODE_CYCLE[((crash_point_number + index) % MODE_CYCLE.len() as u64) as usize];
+            SimCrash { power_loss, seed: mix_seeds(mix_seeds(seed, crash_point_number), index) }
         })
     }
 
@@ -46,7 +51,7 @@ impl Crash {
     }
 }
 
-impl fmt::Display for Crash {
+impl fmt::Display for SimCrash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.power_loss {
             None => write!(f, "kill:{}", self.seed),
@@ -55,7 +60,7 @@ impl fmt::Display for Crash {
     }
 }
 
-impl FromStr for Crash {
+impl FromStr for SimCrash {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -63,13 +68,13 @@ impl FromStr for Crash {
         let (mode, seed) = text.split_once(':').ok_or_else(syntax_error)?;
         let seed = seed.parse().map_err(|_| syntax_error())?;
         if mode == "kill" {
-            return Ok(Crash { power_loss: None, seed });
+            return Ok(SimCrash { power_loss: None, seed });
         }
-        let modes = CrashMode::HONEST.into_iter();
-        let power = modes
+        let modes = CrashMode::WITH_RELIABLE_SYNC.into_iter();
+        let power_loss_mode = modes
             .into_iter()
             .find(|known| format!("{known:?}") == mode)
             .ok_or_else(syntax_error)?;
-        Ok(Crash { power_loss: Some(power), seed })
+        Ok(SimCrash { power_loss: Some(power_loss_mode), seed })
     }
 }

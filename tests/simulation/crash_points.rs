@@ -14,7 +14,7 @@ pub struct CrashPoint {
     /// Its number within the recording.
     pub number: u64,
     /// The index of the current step of the script.
-    pub step: usize,
+    pub script_step: usize,
     /// The operation about to run; `None` at the end.
     pub next_op: Option<DiskOp>,
     /// The disk as a killed process would leave it.
@@ -25,7 +25,7 @@ pub struct CrashPoint {
 
 impl fmt::Display for CrashPoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "moment {} (script step {}", self.number, self.step)?;
+        write!(f, "moment {} (script step {}", self.number, self.script_step)?;
         match &self.next_op {
             Some(op) => {
                 write!(
@@ -50,11 +50,11 @@ struct Recording {
     /// The index of the current step of the script.
     step: usize,
     /// The number of crash points so far, including those that are not kept.
-    count: u64,
+    crash_point_count: u64,
     /// If this is set, only the crash point with this number is kept.
-    selected: Option<u64>,
+    selected_number: Option<u64>,
     /// Whether no crash point is kept.
-    count_only: bool,
+    should_only_count: bool,
     /// The crash points that were kept.
     crash_points: Vec<CrashPoint>,
 }
@@ -72,14 +72,14 @@ impl CrashPointRecorder {
     /// Creates a recorder that only counts moments.
     pub fn counting() -> Self {
         let recorder = Self::default();
-        recorder.with_lock(|recording| recording.count_only = true);
+        recorder.with_lock(|recording| recording.should_only_count = true);
         recorder
     }
 
     /// Creates a recorder that keeps one moment.
-    pub fn keeping_only(number: u64) -> Self {
+    pub fn for_single_crash_point(number: u64) -> Self {
         let recorder = Self::default();
-        recorder.with_lock(|recording| recording.selected = Some(number));
+        recorder.with_lock(|recording| recording.selected_number = Some(number));
         recorder
     }
 
@@ -88,30 +88,38 @@ impl CrashPointRecorder {
     }
 
     /// Starts to record the operations of `disk`.
-    pub fn watch(&self, disk: &SimDisk) {
+    pub fn observe_disk(&self, disk: &SimDisk) {
         let recorder = self.clone();
-        let observer = move |disk: &SimDisk, op: &DiskOp| recorder.capture(disk, Some(op.clone()));
+        let observer =
+            move |disk: &SimDisk, op: &DiskOp| recorder.record_crash_point(disk, Some(op.clone()));
         disk.set_observer(Some(Arc::new(observer)));
     }
 
     /// Records the current moment.
-    pub fn capture(&self, disk: &SimDisk, next_op: Option<DiskOp>) {
+    pub fn record_crash_point(&self, disk: &SimDisk, next_op: Option<DiskOp>) {
         self.with_lock(|recording| {
-            let number = recording.count;
-            recording.count += 1;
-            if recording.count_only || recording.selected.is_some_and(|selected| selected != number)
+            let number = recording.crash_point_count;
+            recording.crash_point_count += 1;
+            if recording.should_only_count
+                || recording.selected_number.is_some_and(|selected| selected != number)
             {
                 return;
             }
             let step = recording.step;
             let history = recording.history.clone();
             let disk = disk.process_crash_image();
-            recording.crash_points.push(CrashPoint { number, step, next_op, disk, history });
+            recording.crash_points.push(CrashPoint {
+                number,
+                script_step: step,
+                next_op,
+                disk,
+                history,
+            });
         });
     }
 
     /// Sets the history for the following moments.
-    pub fn publish(&self, history: &AckHistory) {
+    pub fn publish_history(&self, history: &AckHistory) {
         self.with_lock(|recording| recording.history = Arc::new(history.clone()));
     }
 
@@ -122,7 +130,7 @@ impl CrashPointRecorder {
 
     /// Returns the number of moments so far, including those not kept.
     pub fn count(&self) -> u64 {
-        self.with_lock(|recording| recording.count)
+        self.with_lock(|recording| recording.crash_point_count)
     }
 
     /// Returns the moments that were kept.

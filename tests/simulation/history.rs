@@ -15,26 +15,26 @@ pub struct AckHistory {
     pub unsynced: Vec<ModelEffect>,
     /// Calls since the last acknowledged one that had no response or returned an error. At most one of them may have
     /// taken effect, and of that one possibly only a prefix of its log entries.
-    pub in_doubt: Vec<Vec<ModelEffect>>,
+    pub in_doubt_calls: Vec<Vec<ModelEffect>>,
     /// The state before the last acknowledged log entry.
-    pub before_last: DatabaseModel,
+    pub state_before_last_entry: DatabaseModel,
     /// Whether the database was ever opened. Before that it may not exist.
-    pub exists: bool,
+    pub was_ever_opened: bool,
     /// The numbers of the master keys that may open the database. There are two while a change of the key has no
     /// response, and none if the process has no master key.
-    pub master_keys: Vec<u8>,
+    pub master_key_numbers: Vec<u8>,
     /// Whether the encryption of all files was acknowledged.
     pub is_encrypted: bool,
     /// Whether the master key may have changed since then. Files of the earlier key are then left for the next encryption.
-    pub has_earlier_keys: bool,
+    pub has_master_key_changed: bool,
 }
 
 impl AckHistory {
     /// Records an acknowledged change.
     pub fn acknowledge(&mut self, effects: &[ModelEffect], durability: Durability) {
-        self.in_doubt.clear();
+        self.in_doubt_calls.clear();
         let earlier = effects.split_last().map_or(&[][..], |(_, earlier)| earlier);
-        self.before_last = self.visible().with_effects(earlier);
+        self.state_before_last_entry = self.visible_state().with_effects(earlier);
         match durability {
             Durability::Sync => effects.iter().for_each(|effect| self.durable.apply(effect)),
             _ => self.unsynced.extend_from_slice(effects),
@@ -49,7 +49,7 @@ impl AckHistory {
     }
 
     /// Records that everything acknowledged up to the last change of `name` is on disk.
-    pub fn mark_durable_through(&mut self, name: &str) {
+    pub fn mark_durable_through_last_change_of(&mut self, name: &str) {
         let last = self.unsynced.iter().rposition(|effect| effect.affects(name));
         for effect in self.unsynced.drain(..last.map_or(0, |index| index + 1)) {
             self.durable.apply(&effect);
@@ -59,35 +59,35 @@ impl AckHistory {
     /// Records blocks of `name` that a call returned. They are on disk and never change.
     pub fn record_blocks(&mut self, name: &str, blocks: &[BlockInfo]) {
         if self.durable.collections.contains_key(name) {
-            self.durable.collection_mut(name).blocks = blocks.to_vec();
+            self.durable.collection_mut(name).returned_blocks = blocks.to_vec();
         }
     }
 
     /// Returns the history of a machine that was started again after a crash, and had the state `recovered`.
     pub fn after_crash(&self, recovered: DatabaseModel) -> AckHistory {
-        let master_keys = self.master_keys.clone();
+        let master_key_numbers = self.master_key_numbers.clone();
         let is_encrypted = self.is_encrypted;
         AckHistory {
             durable: recovered,
-            exists: true,
-            master_keys,
+            was_ever_opened: true,
+            master_key_numbers,
             is_encrypted,
-            has_earlier_keys: self.has_earlier_keys,
+            has_master_key_changed: self.has_master_key_changed,
             ..AckHistory::default()
         }
     }
 
     /// Returns the state that readers of the running process must see.
-    pub fn visible(&self) -> DatabaseModel {
+    pub fn visible_state(&self) -> DatabaseModel {
         self.durable.with_effects(&self.unsynced)
     }
 
     /// Returns every state that a crash may leave, the most probable first: all acknowledged effects, then these with a
     /// call in doubt, then these without some effects that were not on disk.
     pub fn allowed_states(&self) -> impl Iterator<Item = DatabaseModel> + '_ {
-        let acknowledged = self.visible();
+        let acknowledged = self.visible_state();
         let with_in_doubt = self
-            .in_doubt
+            .in_doubt_calls
             .iter()
             .flat_map(|effects| (1..=effects.len()).map(move |count| &effects[..count]));
         let with_in_doubt: Vec<DatabaseModel> =

@@ -9,7 +9,7 @@ use blockdb::{Code, Error};
 #[derive(Debug, Default)]
 pub struct InsertOutcomes {
     /// Acknowledged records.
-    certain: BTreeMap<String, i64>,
+    acknowledged_records: BTreeMap<String, i64>,
     /// Records with an unknown outcome.
     in_doubt: BTreeMap<String, Vec<i64>>,
 }
@@ -22,8 +22,8 @@ impl InsertOutcomes {
         number: i64,
         outcome: &Result<(), Error>,
     ) -> Result<(), String> {
-        let is_taken =
-            self.certain.contains_key(key) || self.certain.values().any(|taken| *taken == number);
+        let is_taken = self.acknowledged_records.contains_key(key)
+            || self.acknowledged_records.values().any(|taken| *taken == number);
         let may_be_taken = || {
             self.in_doubt.contains_key(key)
                 || self.in_doubt.values().flatten().any(|taken| *taken == number)
@@ -31,7 +31,7 @@ impl InsertOutcomes {
         match outcome {
             Ok(()) if is_taken => Err(format!("{key} with {number} was inserted twice")),
             Ok(()) => {
-                self.certain.insert(key.to_owned(), number);
+                self.acknowledged_records.insert(key.to_owned(), number);
                 Ok(())
             }
             Err(error) => match error.code() {
@@ -47,21 +47,22 @@ impl InsertOutcomes {
     }
 
     /// How many writes were acknowledged.
-    pub fn acknowledged(&self) -> usize {
-        self.certain.len()
+    pub fn acknowledged_count(&self) -> usize {
+        self.acknowledged_records.len()
     }
 
     /// Checks the records found, given as key and number.
     pub fn check(&self, found: &BTreeMap<String, i64>) -> Result<(), String> {
-        for (key, number) in &self.certain {
+        for (key, number) in &self.acknowledged_records {
             if found.get(key) != Some(number) {
                 return Err(format!("{key} has {:?} and not {number}", found.get(key)));
             }
         }
         let mut key_by_number = BTreeMap::new();
         for (key, number) in found {
-            let is_possible = self.in_doubt.get(key).is_some_and(|all| all.contains(number));
-            if !is_possible && self.certain.get(key) != Some(number) {
+            let is_possible =
+                self.in_doubt.get(key).is_some_and(|numbers| numbers.contains(number));
+            if !is_possible && self.acknowledged_records.get(key) != Some(number) {
                 return Err(format!("{key} with {number} was never written"));
             }
             if let Some(other) = key_by_number.insert(number, key) {

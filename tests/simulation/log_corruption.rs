@@ -10,13 +10,18 @@ use blockdb::{Code, Db, Fault, VerifyOptions};
 
 use super::crash_points::CrashPoint;
 use super::model::DatabaseModel;
-use super::{FOLDER, SimMachine, oracle};
+use super::{DB_DIR, SimMachine, oracle};
 
-/// Flips bits of one byte of a log file and checks the result of opening the database.
-pub fn flip_in_log(machine: &SimMachine, moment: &CrashPoint, seed: u64) -> Result<u64, String> {
+/// Flips bits of one byte of a log file and checks the result of opening the database. Returns the number
+/// of cases that were checked: 0 without a log file, and otherwise 1.
+pub fn flip_log_bits_and_check(
+    machine: &SimMachine,
+    crash_point: &CrashPoint,
+    seed: u64,
+) -> Result<u64, String> {
     let mut rng = SeededRng::new(seed);
-    let disk = moment.disk.process_crash_image();
-    let folder = Path::new(FOLDER).join("log");
+    let disk = crash_point.disk.process_crash_image();
+    let folder = Path::new(DB_DIR).join("log");
     let segments: Vec<_> = disk
         .files()
         .into_iter()
@@ -25,15 +30,21 @@ pub fn flip_in_log(machine: &SimMachine, moment: &CrashPoint, seed: u64) -> Resu
                 && path.extension().is_some_and(|extension| extension == "log")
         })
         .collect();
-    let Some(path) = segments.get(rng.below(segments.len() as u64) as usize) else { return Ok(0) };
+    let Some(path) = segments.get(rng.next_below(segments.len() as u64) as usize) else {
+        return Ok(0);
+    };
     let bytes = disk.read_file(path);
-    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
-    let offset = if rng.chance(9, 10) { rng.below(used) } else { rng.below(bytes.len() as u64) };
-    let mask = [0x01, 0x80, 0xff][rng.below(3) as usize];
+    let used_bytes = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
+    let offset = if rng.chance(9, 10) {
+        rng.next_below(used_bytes)
+    } else {
+        rng.next_below(bytes.len() as u64)
+    };
+    let mask = [0x01, 0x80, 0xff][rng.next_below(3) as usize];
     disk.flip_bits(path, offset, mask);
-    let description = format!("{mask:#04x} at byte {offset} of {used} of {}", path.display());
-    let machine = machine.with_disk(disk, seed).with_own_clock(seed);
-    let machine = machine.with_master_keys(&moment.history);
+    let description = format!("{mask:#04x} at byte {offset} of {used_bytes} of {}", path.display());
+    let machine = machine.with_disk(disk, seed).with_own_jumping_clock(seed);
+    let machine = machine.with_master_keys(&crash_point.history);
 
     let db = match machine.open() {
         Ok(db) => db,
@@ -43,10 +54,12 @@ pub fn flip_in_log(machine: &SimMachine, moment: &CrashPoint, seed: u64) -> Resu
                 .map_err(|reason| format!("{description}: {reason}"));
         }
     };
-    let acknowledged = without_blocks(&moment.history.visible());
-    let without_last_entry = without_blocks(&moment.history.before_last);
-    oracle::compare(&db, &acknowledged)
-        .or_else(|first| oracle::compare(&db, &without_last_entry).map_err(|_| first))
+    let acknowledged = without_returned_blocks(&crash_point.history.visible_state());
+    let without_last_entry = without_returned_blocks(&crash_point.history.state_before_last_entry);
+    oracle::compare_with_model(&db, &acknowledged)
+        .or_else(|first_failure| {
+            oracle::compare_with_model(&db, &without_last_entry).map_err(|_| first_failure)
+        })
         .and_then(|()| verify(&db))
         .map(|()| 1)
         .map_err(|reason| format!("{description} went unnoticed: {reason}"))
@@ -77,12 +90,13 @@ fn check_names_file(error: &blockdb::Error, path: &Path) -> Result<(), String> {
     }
 }
 
-/// The seal of known blocks may have been in the dropped group, so they are not compared.
-fn without_blocks(model: &DatabaseModel) -> DatabaseModel {
+/// Forgets the blocks that calls have returned. Their seal may have been in the dropped group, so they are
+/// not compared.
+fn without_returned_blocks(model: &DatabaseModel) -> DatabaseModel {
     let mut model = model.clone();
     let names: Vec<String> = model.collections.keys().cloned().collect();
     for name in names {
-        model.collection_mut(&name).blocks.clear();
+        model.collection_mut(&name).returned_blocks.clear();
     }
     model
 }

@@ -50,7 +50,7 @@ use blockdb::{Code, Db, Durability, MasterKey, Options, Result, Tuning};
 use self::history::AckHistory;
 
 /// The folder of every simulated database.
-pub const FOLDER: &str = "/db";
+pub const DB_DIR: &str = "/db";
 
 /// The start time of simulated clocks: 2026-01-01, in microseconds since 1970.
 const START_US: i64 = 1_767_225_600_000_000;
@@ -81,12 +81,12 @@ impl SimMachine {
     }
 
     /// Returns the same machine with another disk and other salts.
-    pub fn with_disk(&self, disk: SimDisk, salt: u64) -> Self {
-        SimMachine { disk, seed: mix_seeds(self.seed, salt), ..self.clone() }
+    pub fn with_disk(&self, disk: SimDisk, seed_variation: u64) -> Self {
+        SimMachine { disk, seed: mix_seeds(self.seed, seed_variation), ..self.clone() }
     }
 
     /// Returns the same machine with its own clock, which may have jumped.
-    pub fn with_own_clock(&self, seed: u64) -> Self {
+    pub fn with_own_jumping_clock(&self, seed: u64) -> Self {
         let jumps_us = [0, -3_600_000_000, 60_000_000, 315_360_000_000_000];
         let jump_us = jumps_us[(seed % 4) as usize];
         SimMachine { clock: SimClock::new(self.clock.wall_us() + jump_us), ..self.clone() }
@@ -94,7 +94,7 @@ impl SimMachine {
 
     /// Returns the same machine with the master keys that its database may have at that time.
     pub fn with_master_keys(&self, history: &AckHistory) -> Self {
-        SimMachine { master_keys: history.master_keys.clone(), ..self.clone() }
+        SimMachine { master_keys: history.master_key_numbers.clone(), ..self.clone() }
     }
 
     /// Returns the options with which this machine opens its database.
@@ -102,12 +102,12 @@ impl SimMachine {
         self.options_with(self.master_keys.first().copied())
     }
 
-    fn options_with(&self, master: Option<u8>) -> Options {
+    fn options_with(&self, master_key_number: Option<u8>) -> Options {
         let host = Host::simulated(Arc::new(self.disk.clone()), self.clock.clone(), self.seed);
         let options = Options::new().host(host).tuning(self.tuning.clone());
         let options = options.durability(self.durability);
-        match master {
-            Some(master) => options.master_key(master_key(master)),
+        match master_key_number {
+            Some(master_key_number) => options.master_key(master_key(master_key_number)),
             None => options,
         }
     }
@@ -123,11 +123,11 @@ impl SimMachine {
     }
 
     /// Opens the database with the first master key that is not refused.
-    fn open_with(&self, adapt: impl Fn(Options) -> Options) -> Result<Db> {
+    fn open_with(&self, adapt_options: impl Fn(Options) -> Options) -> Result<Db> {
         let mut master_keys = self.master_keys.iter().copied();
         loop {
-            let options = adapt(self.options_with(master_keys.next()));
-            match options.open(Path::new(FOLDER)) {
+            let options = adapt_options(self.options_with(master_keys.next()));
+            match options.open(Path::new(DB_DIR)) {
                 Err(error) if master_keys.len() > 0 && is_wrong_master_key(&error) => {}
                 opened => return opened,
             }
@@ -166,7 +166,7 @@ pub fn tiny_tuning() -> Tuning {
         ..Tuning::for_memory(4 << 20)
     };
     // Tables of a few records are moved to deeper levels, as normal tables are.
-    tuning.compaction.small_bytes = 256;
+    tuning.compaction.small_table_bytes = 256;
     tuning
 }
 

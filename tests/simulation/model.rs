@@ -37,13 +37,13 @@ pub struct WriteAck {
 #[derive(Clone, Debug, Default)]
 pub struct ModelCollection {
     /// All revisions of all records, in commit order.
-    pub entries: Vec<ModelRecord>,
-    /// Positions in `entries` by key, oldest revision first.
-    pub keys: BTreeMap<String, Vec<usize>>,
+    pub records: Vec<ModelRecord>,
+    /// Positions in `records` by key, oldest revision first.
+    pub positions_by_key: BTreeMap<String, Vec<usize>>,
     /// All settings by name.
     pub settings: BTreeMap<String, Value>,
     /// Blocks that a call returned. They never change.
-    pub blocks: Vec<BlockInfo>,
+    pub returned_blocks: Vec<BlockInfo>,
 }
 
 /// All live collections.
@@ -52,7 +52,7 @@ pub struct DatabaseModel {
     /// The collections by name.
     pub collections: BTreeMap<String, Arc<ModelCollection>>,
     /// The number of administrative operations so far. Each adds one record to the system collection.
-    pub admin_ops: u64,
+    pub admin_op_count: u64,
 }
 
 /// One atomic change, which corresponds to one log entry.
@@ -152,27 +152,31 @@ impl ModelCollection {
     }
 
     /// Returns true if `settings` would change any value.
-    pub fn changed_by(&self, settings: &[(String, Value)]) -> bool {
+    pub fn is_changed_by(&self, settings: &[(String, Value)]) -> bool {
         let mut other = self.clone();
         other.apply_settings(settings);
         other.settings != self.settings
     }
 
     fn append(&mut self, entry: ModelRecord) {
-        self.keys.entry(entry.key.clone()).or_default().push(self.entries.len());
-        self.entries.push(entry);
+        self.positions_by_key.entry(entry.key.clone()).or_default().push(self.records.len());
+        self.records.push(entry);
     }
 
     fn erase(&mut self, key: &str, revision: u64) {
-        let positions = self.keys.get(key).into_iter().flatten();
+        let positions = self.positions_by_key.get(key).into_iter().flatten();
         for position in positions {
-            self.entries[*position].is_erased |= self.entries[*position].revision == revision;
+            self.records[*position].is_erased |= self.records[*position].revision == revision;
         }
     }
 
     /// Returns all revisions of `key`, oldest first.
     pub fn revisions_of(&self, key: &str) -> impl DoubleEndedIterator<Item = &ModelRecord> {
-        self.keys.get(key).into_iter().flatten().map(|position| &self.entries[*position])
+        self.positions_by_key
+            .get(key)
+            .into_iter()
+            .flatten()
+            .map(|position| &self.records[*position])
     }
 
     /// Returns a revision of `key`.
@@ -191,14 +195,14 @@ impl ModelCollection {
     }
 
     /// Returns the readable revisions of all records, in commit order.
-    pub fn readable(&self) -> impl Iterator<Item = &ModelRecord> {
-        self.entries.iter().filter(|entry| !entry.is_erased)
+    pub fn readable_records(&self) -> impl Iterator<Item = &ModelRecord> {
+        self.records.iter().filter(|entry| !entry.is_erased)
     }
 
     /// Returns the newest revision of every key, in key order. Keys whose newest revision is erased are left out.
     pub fn newest_by_key(&self) -> impl DoubleEndedIterator<Item = &ModelRecord> {
-        let newest = self.keys.values().filter_map(|positions| positions.last());
-        newest.map(|position| &self.entries[*position]).filter(|entry| !entry.is_erased)
+        let newest = self.positions_by_key.values().filter_map(|positions| positions.last());
+        newest.map(|position| &self.records[*position]).filter(|entry| !entry.is_erased)
     }
 }
 
@@ -209,15 +213,15 @@ impl DatabaseModel {
             ModelEffect::Create { name, settings } => {
                 let created = ModelCollection::new(settings);
                 self.collections.insert(name.clone(), Arc::new(created));
-                self.admin_ops += 1;
+                self.admin_op_count += 1;
             }
             ModelEffect::Configure { name, settings } => {
                 self.collection_mut(name).apply_settings(settings);
-                self.admin_ops += 1;
+                self.admin_op_count += 1;
             }
             ModelEffect::Drop { name } => {
                 self.collections.remove(name);
-                self.admin_ops += 1;
+                self.admin_op_count += 1;
             }
             ModelEffect::Append { name, entries } => self.append(name, entries),
             ModelEffect::Transaction { parts } => {

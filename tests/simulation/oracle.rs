@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::document::{Timestamp, Value};
-use blockdb::internals::collection::SYSTEM_NAME;
+use blockdb::internals::collection::SYSTEM_COLLECTION_NAME;
 use blockdb::{
     BlockInfo, Code, Collection, CollectionInfo, CollectionOptions, Db, Record, VerifyOptions, doc,
 };
@@ -35,7 +35,7 @@ pub fn check_recovery(
             .map_err(|failure| format!("opening read-only first: {failure}"))?;
     }
     let db = machine.open().map_err(|error| format!("it does not open: {error}"))?;
-    let actual = find_state(&db, history)?;
+    let actual = find_matching_state(&db, history)?;
     check_encryption(&db, history)?;
     check_known_blocks(&db, &actual)?;
     verify(&db)?;
@@ -50,8 +50,8 @@ pub fn check_recovery(
 fn check_known_blocks(db: &Db, actual: &DatabaseModel) -> Result<(), String> {
     for (name, expected) in &actual.collections {
         let info = db.collection(name).describe().map_err(|error| format!("{name}: {error}"))?;
-        if info.blocks < expected.blocks.len() as u64 {
-            let known = expected.blocks.len();
+        if info.blocks < expected.returned_blocks.len() as u64 {
+            let known = expected.returned_blocks.len();
             return Err(format!(
                 "collection {name} has {} blocks, {known} were sealed",
                 info.blocks
@@ -67,9 +67,9 @@ fn check_encryption(db: &Db, history: &AckHistory) -> Result<(), String> {
         db.database().encryptor().status().map_err(|error| format!("encryption: {error}"))?;
     // Files of an earlier master key wait for the next encryption. Plain files must never be accepted again.
     let may_be_plain = db.database().encryptor().accepts_plain_files();
-    let has_lost_files = may_be_plain.map_err(|error| format!("encryption: {error}"))?
-        || (status.files_left > 0 && !history.has_earlier_keys);
-    match history.is_encrypted && (!status.is_encrypted || has_lost_files) {
+    let has_lost_encryption = may_be_plain.map_err(|error| format!("encryption: {error}"))?
+        || (status.files_left > 0 && !history.has_master_key_changed);
+    match history.is_encrypted && (!status.is_encrypted || has_lost_encryption) {
         true => Err(format!("the database was encrypted, and now it is {status:?}")),
         false => Ok(()),
     }
@@ -80,10 +80,10 @@ fn check_read_only(machine: &SimMachine, history: &AckHistory) -> Result<(), Str
     let before = machine.files();
     match machine.open_read_only() {
         Ok(db) => {
-            find_state(&db, history)?;
+            find_matching_state(&db, history)?;
             verify(&db)?;
         }
-        Err(_) if !history.exists => {}
+        Err(_) if !history.was_ever_opened => {}
         Err(error) => return Err(error.to_string()),
     }
     check_same_files(&before, &machine.files())
@@ -137,26 +137,26 @@ fn check_continued_use(machine: &SimMachine, db: Db, actual: &DatabaseModel) -> 
     let created = db.create_collection("judge", CollectionOptions::new());
     created.map_err(|error| format!("creating a collection: {error}"))?;
     model.apply(&ModelEffect::Create { name: "judge".to_owned(), settings: Vec::new() });
-    compare(&db, &model)?;
+    compare_with_model(&db, &model)?;
     db.run_background().map_err(|error| format!("background work: {error}"))?;
     db.close().map_err(|error| format!("closing: {error}"))?;
     drop(db);
 
     let before = machine.files();
     let db = machine.open_read_only().map_err(|error| format!("opening again: {error}"))?;
-    compare(&db, &model)?;
+    compare_with_model(&db, &model)?;
     verify(&db)?;
     drop(db);
     check_same_files(&before, &machine.files())
 }
 
 /// Returns the allowed state that matches the content of the database.
-pub fn find_state(db: &Db, history: &AckHistory) -> Result<DatabaseModel, String> {
+pub fn find_matching_state(db: &Db, history: &AckHistory) -> Result<DatabaseModel, String> {
     let mut first_mismatch = None;
     let mut count = 0;
     for state in history.allowed_states() {
         count += 1;
-        match compare(db, &state) {
+        match compare_with_model(db, &state) {
             Ok(()) => return Ok(state),
             Err(failure) => first_mismatch = first_mismatch.or(Some(failure)),
         }
@@ -175,26 +175,27 @@ pub fn verify(db: &Db) -> Result<(), String> {
 }
 
 /// Compares everything that a reader can see with the model.
-pub fn compare(db: &Db, model: &DatabaseModel) -> Result<(), String> {
+pub fn compare_with_model(db: &Db, model: &DatabaseModel) -> Result<(), String> {
     let infos = db.collections("").map_err(|error| format!("collections: {error}"))?;
     let names: Vec<&str> = infos.iter().map(|info| info.name.as_str()).collect();
     let expected: Vec<&str> = model.collections.keys().map(String::as_str).collect();
     if names != expected {
         return Err(format!("collections are {names:?}, expected {expected:?}"));
     }
-    let system = db.collection(SYSTEM_NAME).describe();
+    let system = db.collection(SYSTEM_COLLECTION_NAME).describe();
     let system_records = system.map_err(|error| format!("_system: {error}"))?.records;
     // Each pair of signing keys has a record too. The first is written when the database is first opened for writing.
-    let pairs = db.database().keys().pairs().map_err(|error| format!("keys: {error}"))?;
-    let expected = model.admin_ops + pairs.len() as u64;
+    let key_pairs =
+        db.database().keys().recorded_key_pairs().map_err(|error| format!("keys: {error}"))?;
+    let expected = model.admin_op_count + key_pairs.len() as u64;
     if system_records != expected {
         return Err(format!("_system holds {system_records} records, expected {expected}"));
     }
-    let mut commits = CommitTimes::new();
+    let mut commit_times = CommitTimes::new();
     for (info, expected) in infos.iter().zip(model.collections.values()) {
         let check = CollectionCheck { collection: db.collection(&info.name), info, expected };
         check
-            .compare(&mut commits)
+            .compare(&mut commit_times)
             .map_err(|failure| format!("collection {}: {failure}", info.name))?;
     }
     Ok(())
@@ -211,8 +212,8 @@ struct CollectionCheck<'a> {
 }
 
 impl CollectionCheck<'_> {
-    fn compare(&self, commits: &mut CommitTimes) -> Result<(), String> {
-        self.check_sequence(commits)?;
+    fn compare(&self, commit_times: &mut CommitTimes) -> Result<(), String> {
+        self.check_sequence(commit_times)?;
         self.check_counts()?;
         self.check_keys()?;
         self.check_settings()?;
@@ -221,23 +222,23 @@ impl CollectionCheck<'_> {
 
     /// Compares all revisions of all records, in sequence order. The records of one transaction must have the same time
     /// in all collections.
-    fn check_sequence(&self, commits: &mut CommitTimes) -> Result<(), String> {
-        let mut expected = self.expected.readable();
+    fn check_sequence(&self, commit_times: &mut CommitTimes) -> Result<(), String> {
+        let mut expected = self.expected.readable_records();
         let records = self.collection.changes(None, None).map_err(|error| error.to_string())?;
         let mut count = 0;
         let mut last = None::<Record>;
         for record in records {
             let record = record.map_err(|error| format!("record {count}: {error}"))?;
-            let entry = expected.next().ok_or_else(|| {
+            let model_record = expected.next().ok_or_else(|| {
                 format!("{} {} too much, expected {count} records", record.key, record.revision)
             })?;
-            check_record(&record, entry)?;
+            check_record(&record, model_record)?;
             if last.is_some_and(|last| last.seq >= record.seq || last.timestamp > record.timestamp)
             {
                 return Err(format!("seq or time went back at {record:?}"));
             }
             if let Some(id) = &record.transaction {
-                let time = *commits.entry(id.clone()).or_insert(record.timestamp);
+                let time = *commit_times.entry(id.clone()).or_insert(record.timestamp);
                 if time != record.timestamp {
                     return Err(format!("{record:?} is of a transaction committed at {time}"));
                 }
@@ -255,7 +256,7 @@ impl CollectionCheck<'_> {
         let keys = self.expected.newest_by_key().count() as u64;
         let count = self.collection.count().map_err(|error| format!("count: {error}"))?;
         let actual = (count, self.info.keys, self.info.records);
-        let expected = (keys, keys, self.expected.entries.len() as u64);
+        let expected = (keys, keys, self.expected.records.len() as u64);
         match actual == expected {
             true => Ok(()),
             false => Err(format!("count, keys and records are {actual:?}, expected {expected:?}")),
@@ -267,15 +268,15 @@ impl CollectionCheck<'_> {
         let mut expected = self.expected.newest_by_key();
         for record in self.collection.scan(..) {
             let record = record.map_err(|error| format!("scan: {error}"))?;
-            let entry =
+            let model_record =
                 expected.next().ok_or_else(|| format!("scan shows {} too much", record.key))?;
-            check_record(&record, entry).map_err(|failure| format!("scan: {failure}"))?;
+            check_record(&record, model_record).map_err(|failure| format!("scan: {failure}"))?;
         }
-        if let Some(entry) = expected.next() {
-            return Err(format!("scan does not show {}", entry.key));
+        if let Some(model_record) = expected.next() {
+            return Err(format!("scan does not show {}", model_record.key));
         }
-        let step = (self.expected.keys.len() / 8).max(1);
-        for key in self.expected.keys.keys().step_by(step) {
+        let step = (self.expected.positions_by_key.len() / 8).max(1);
+        for key in self.expected.positions_by_key.keys().step_by(step) {
             self.check_key(key).map_err(|failure| format!("key {key}: {failure}"))?;
         }
         match self.collection.get("never written") {
@@ -290,14 +291,16 @@ impl CollectionCheck<'_> {
         if history.len() != expected.len() {
             return Err(format!("{} revisions, expected {}", history.len(), expected.len()));
         }
-        for (record, entry) in history.iter().zip(&expected) {
-            check_record(record, entry)?;
+        for (record, model_record) in history.iter().zip(&expected) {
+            check_record(record, model_record)?;
         }
         let from_history =
             |revision: u64| history.iter().find(|record| record.revision == revision);
-        let entry = self.expected.newest(key);
-        let newest = check_erased_read(self.collection.get(key), entry)?;
-        if newest.as_ref() != entry.and_then(|entry| from_history(entry.revision)) {
+        let model_record = self.expected.newest(key);
+        let newest = check_erased_read(self.collection.get(key), model_record)?;
+        if newest.as_ref()
+            != model_record.and_then(|model_record| from_history(model_record.revision))
+        {
             return Err(format!("get shows {newest:?}, not the last of its history"));
         }
         let first = check_erased_read(
@@ -335,23 +338,24 @@ impl CollectionCheck<'_> {
         for id in 0..self.info.blocks {
             let block =
                 self.collection.block(id).map_err(|error| format!("block {id}: {error}"))?;
-            let follows = match &last {
+            let is_successor = match &last {
                 Some(last) => {
                     block.previous_hash == last.hash
                         && block.first_seq == last.first_seq + last.count + 1
                 }
                 None => block.first_seq == 0,
             };
-            if block.id != id || !follows {
+            if block.id != id || !is_successor {
                 return Err(format!("block {block:?} does not follow {last:?}"));
             }
             if let Some(known) =
-                self.expected.blocks.get(id as usize).filter(|known| **known != block)
+                self.expected.returned_blocks.get(id as usize).filter(|known| **known != block)
             {
                 return Err(format!("block {id} was {known:?} and is {block:?}"));
             }
             last = Some(block);
         }
+        // `head` is the hash of the newest block header.
         if last.map(|last| last.hash) != self.info.head {
             return Err(format!("the head is not the hash of block {}", self.info.blocks));
         }
@@ -365,7 +369,7 @@ pub fn check_erased_read(
     actual: blockdb::Result<Option<Record>>,
     expected: Option<&ModelRecord>,
 ) -> Result<Option<Record>, String> {
-    let is_erased = expected.is_some_and(|entry| entry.is_erased);
+    let is_erased = expected.is_some_and(|model_record| model_record.is_erased);
     match actual {
         Err(error) if is_erased && error.code() == Code::Erased => Ok(None),
         Err(error) => Err(error.to_string()),
@@ -377,12 +381,20 @@ pub fn check_erased_read(
 }
 
 /// Checks that a record has the expected content and transaction, and the expected position if that is known.
-pub fn check_record(record: &Record, entry: &ModelRecord) -> Result<(), String> {
-    let equal = (&record.key, record.revision, &record.document, &record.transaction)
-        == (&entry.key, entry.revision, &entry.body, &entry.transaction);
-    let ack_matches = entry.ack.is_none_or(|ack_matches| {
-        ack_matches.seq == record.seq
-            && ack_matches.timestamp.is_none_or(|time| time == record.timestamp)
+pub fn check_record(record: &Record, model_record: &ModelRecord) -> Result<(), String> {
+    let is_content_equal = (&record.key, record.revision, &record.document, &record.transaction)
+        == (
+            &model_record.key,
+            model_record.revision,
+            &model_record.body,
+            &model_record.transaction,
+        );
+    let ack_matches = model_record.ack.is_none_or(|ack| {
+        ack.seq == record.seq && ack.timestamp.is_none_or(|time| time == record.timestamp)
     });
-    if equal && ack_matches { Ok(()) } else { Err(format!("found {record:?}, expected {entry:?}")) }
+    if is_content_equal && ack_matches {
+        Ok(())
+    } else {
+        Err(format!("found {record:?}, expected {model_record:?}"))
+    }
 }

@@ -11,20 +11,20 @@ use blockdb::{
     Code, Collection, Db, Document, Durability, ErasedRevisions, LogPosition, Record, Tuning, doc,
 };
 
-use super::crash_images::Crash;
+use super::crash_images::SimCrash;
 use super::history::AckHistory;
 use super::model::{DatabaseModel, ModelCollection, ModelRecord};
 use super::oracle;
-use super::script::{ScriptStep, TransactionWrite, document};
+use super::script::{ScriptStep, TransactionWrite, random_document};
 use super::session::{SimSession, StepOutcome};
 use super::{SimMachine, tiny_tuning};
 
-const NAMES: [&str; 5] = ["default", "a", "b", "a.sub", "z-9"];
+const COLLECTION_NAMES: [&str; 5] = ["default", "a", "b", "a.sub", "z-9"];
 
 /// Runs a walk of `steps` steps from `seed`.
-pub fn walk(seed: u64, steps: u64) -> Result<(), String> {
+pub fn run_random_walk(seed: u64, steps: u64) -> Result<(), String> {
     let mut rng = SeededRng::new(seed);
-    let durability = match rng.below(6) {
+    let durability = match rng.next_below(6) {
         0 => Durability::None,
         1 => Durability::Interval(50),
         _ => Durability::Sync,
@@ -37,22 +37,22 @@ pub fn walk(seed: u64, steps: u64) -> Result<(), String> {
     for number in 0..steps {
         let step = match rng.chance(1, 80) {
             true => next_encryption_step(&session.history),
-            false => random_step(&mut rng, &session.history.visible()),
+            false => random_step(&mut rng, &session.history.visible_state()),
         };
         let add_context = |failure: String| format!("{failure}\n  at step {number}: {step:.300?}");
-        match rng.below(100) {
+        match rng.next_below(100) {
             0..3 => crash_within(&mut session, &step, &mut rng).map_err(add_context)?,
             3 => session
-                .reboot(Crash { power_loss: random_power_loss(&mut rng), seed: rng.next_u64() })
+                .reboot(SimCrash { power_loss: random_power_loss(&mut rng), seed: rng.next_u64() })
                 .map_err(add_context)?,
-            _ => match session.perform(&step).map_err(add_context)? {
+            _ => match session.run_step(&step).map_err(add_context)? {
                 StepOutcome::Done => {}
                 outcome => return Err(add_context(format!("without any fault: {outcome:?}"))),
             },
         }
         check_random_read(&session, &mut rng).map_err(add_context)?;
     }
-    session.check_all()?;
+    session.check_and_resolve_in_doubt_writes()?;
     match session.db() {
         Some(db) => oracle::verify(db),
         None => Ok(()),
@@ -61,22 +61,22 @@ pub fn walk(seed: u64, steps: u64) -> Result<(), String> {
 
 /// Chooses each size limit at random, from tiny to normal.
 fn random_tuning(rng: &mut SeededRng) -> Tuning {
-    let mut size = |small: u64, spread: u64| small << rng.below(spread);
+    let mut random_size = |min_size: u64, shift_bound: u64| min_size << rng.next_below(shift_bound);
     let mut tuning = Tuning {
-        file_handles_max: size(16, 4) as usize,
-        log_bytes_max: size(32 << 10, 6),
-        log_segment_bytes: size(4 << 10, 6),
-        ledger_segment_bytes: size(2 << 10, 8),
-        frame_bytes: size(128, 8) as usize,
-        table_bytes_max: size(2 << 10, 8),
-        flush_bytes_max: size(4 << 10, 6),
-        close_flush_entries_min: size(4, 8) as usize,
+        file_handles_max: random_size(16, 4) as usize,
+        log_bytes_max: random_size(32 << 10, 6),
+        log_segment_bytes: random_size(4 << 10, 6),
+        ledger_segment_bytes: random_size(2 << 10, 8),
+        frame_bytes: random_size(128, 8) as usize,
+        table_bytes_max: random_size(2 << 10, 8),
+        flush_bytes_max: random_size(4 << 10, 6),
+        close_flush_entries_min: random_size(4, 8) as usize,
         ..tiny_tuning()
     };
     // So that all kinds of compactions take place, on several levels.
-    tuning.compaction.level1_bytes = size(2 << 10, 8);
-    tuning.compaction.small_bytes = size(64, 8);
-    tuning.compaction.rewrite_ratio_max = size(1, 5);
+    tuning.compaction.level1_bytes = random_size(2 << 10, 8);
+    tuning.compaction.small_table_bytes = random_size(64, 8);
+    tuning.compaction.rewrite_ratio_max = random_size(1, 5);
     tuning
 }
 
@@ -84,9 +84,9 @@ fn random_power_loss(
     rng: &mut SeededRng,
 ) -> Option<blockdb::internals::disk::simulated::CrashMode> {
     use blockdb::internals::disk::simulated::CrashMode;
-    match rng.below(5) {
+    match rng.next_below(5) {
         4 => None,
-        mode => Some(CrashMode::HONEST[mode as usize]),
+        mode => Some(CrashMode::WITH_RELIABLE_SYNC[mode as usize]),
     }
 }
 
@@ -96,21 +96,21 @@ fn crash_within(
     step: &ScriptStep,
     rng: &mut SeededRng,
 ) -> Result<(), String> {
-    let at = session.machine.disk.ops() + rng.below(30);
-    session.machine.disk.crash_at(at);
+    let op_index = session.machine.disk.op_count() + rng.next_below(30);
+    session.machine.disk.crash_at_op(op_index);
     session.is_powered_off = true;
     if !matches!(step, ScriptStep::Reopen | ScriptStep::Kill | ScriptStep::ReopenWithKey { .. }) {
-        session.perform(step)?;
+        session.run_step(step)?;
     } else if let Some(db) = session.db() {
         // An interrupted close acknowledges nothing.
         let _ = db.close();
     }
-    session.reboot(Crash { power_loss: random_power_loss(rng), seed: rng.next_u64() })
+    session.reboot(SimCrash { power_loss: random_power_loss(rng), seed: rng.next_u64() })
 }
 
 fn random_key(rng: &mut SeededRng) -> String {
-    let number = rng.below(48);
-    match rng.below(6) {
+    let number = rng.next_below(48);
+    match rng.next_below(6) {
         0 => format!("p/{number}"),
         1 => format!("é{number}"),
         2 => format!("{number:0>40}"),
@@ -120,76 +120,82 @@ fn random_key(rng: &mut SeededRng) -> String {
 
 /// Returns a key that probably exists.
 fn known_key(rng: &mut SeededRng, collection: Option<&ModelCollection>) -> String {
-    let entries = collection.map_or(&[][..], |collection| &collection.entries);
-    match entries.get(rng.below(entries.len() as u64) as usize) {
+    let entries = collection.map_or(&[][..], |collection| &collection.records);
+    match entries.get(rng.next_below(entries.len() as u64) as usize) {
         Some(entry) if rng.chance(3, 4) => entry.key.clone(),
         _ => random_key(rng),
     }
 }
 
 fn random_body(rng: &mut SeededRng) -> Document {
-    match rng.below(20) {
+    match rng.next_below(20) {
         0 => doc! {},
-        1 => doc! { "large": "y".repeat(rng.below(6_000) as usize) },
-        _ => document(rng),
+        1 => doc! { "large": "y".repeat(rng.next_below(6_000) as usize) },
+        _ => random_document(rng),
     }
 }
 
 /// Returns the next step of an encryption: a master key, the encryption itself, and then other master keys.
 fn next_encryption_step(history: &AckHistory) -> ScriptStep {
-    match history.master_keys.last() {
-        None => ScriptStep::ReopenWithKey { master: 1 },
+    match history.master_key_numbers.last() {
+        None => ScriptStep::ReopenWithKey { master_key_number: 1 },
         Some(_) if !history.is_encrypted => ScriptStep::Encrypt,
-        Some(master) => ScriptStep::ChangeKey { master: master % 100 + 1 },
+        Some(key_number) => ScriptStep::ChangeMasterKey { master_key_number: key_number % 100 + 1 },
     }
 }
 
-fn erase(rng: &mut SeededRng, name: String, collection: Option<&ModelCollection>) -> ScriptStep {
-    let keys = (0..=rng.below(4)).map(|_| known_key(rng, collection)).collect();
-    let revisions = match rng.below(4) {
+fn random_erase_step(
+    rng: &mut SeededRng,
+    name: String,
+    collection: Option<&ModelCollection>,
+) -> ScriptStep {
+    let keys = (0..=rng.next_below(4)).map(|_| known_key(rng, collection)).collect();
+    let revisions = match rng.next_below(4) {
+        // `Only` erases the single revision of a key, and is refused if the key has several.
         0 => ErasedRevisions::Only,
-        1 => ErasedRevisions::One(1 + rng.below(3)),
+        1 => ErasedRevisions::One(1 + rng.next_below(3)),
         _ => ErasedRevisions::All,
     };
     ScriptStep::Erase { name, keys, revisions, in_background: rng.chance(1, 2) }
 }
 
 fn random_step(rng: &mut SeededRng, model: &DatabaseModel) -> ScriptStep {
-    let name = NAMES[rng.below(NAMES.len() as u64) as usize].to_owned();
+    let name = COLLECTION_NAMES[rng.next_below(COLLECTION_NAMES.len() as u64) as usize].to_owned();
     let collection = model.collections.get(&name).map(|collection| &**collection);
     if collection.is_none() && name != "default" && rng.chance(3, 4) {
         return ScriptStep::Create { name, settings: random_settings(rng, true) };
     }
-    match rng.below(100) {
+    match rng.next_below(100) {
         0..20 => ScriptStep::Insert { name, key: random_key(rng), body: random_body(rng) },
-        20..22 => erase(rng, name, collection),
+        20..22 => random_erase_step(rng, name, collection),
         22..40 => {
-            let newest = |key: &str| {
+            let newest_revision_of = |key: &str| {
                 let newest = collection.and_then(|collection| collection.newest(key));
                 newest.map_or(0, |entry| entry.revision)
             };
             let key = known_key(rng, collection);
-            let expect = rng.chance(1, 2).then(|| newest(&key) + rng.below(4) / 3);
-            ScriptStep::Put { name, key, body: random_body(rng), expect }
+            let expected_revision =
+                rng.chance(1, 2).then(|| newest_revision_of(&key) + rng.next_below(4) / 3);
+            ScriptStep::Put { name, key, body: random_body(rng), expected_revision }
         }
-        40..50 => transaction(rng, model),
+        40..50 => random_transaction_step(rng, model),
         50..62 => {
-            let count = rng.below(24);
+            let count = rng.next_below(24);
             let items = (0..count).map(|_| (random_key(rng), random_body(rng))).collect();
             ScriptStep::InsertMany {
                 name,
                 items,
-                batch: 1 + rng.below(12) as usize,
-                skip: rng.chance(3, 4),
+                batch_size: 1 + rng.next_below(12) as usize,
+                should_skip_refused: rng.chance(3, 4),
             }
         }
         62..68 => ScriptStep::Seal { name },
-        68..73 => ScriptStep::Rotate { name },
-        73..80 => ScriptStep::Background,
-        80..83 => ScriptStep::RestartPoint,
-        83 => ScriptStep::Settle,
-        84..87 => ScriptStep::Elapse { ms: rng.below(3_000) },
-        87 => ScriptStep::ClockJump { seconds: rng.below(7_200) as i64 - 3_600 },
+        68..73 => ScriptStep::RotateMemtable { name },
+        73..80 => ScriptStep::RunBackground,
+        80..83 => ScriptStep::MakeRestartPoint,
+        83 => ScriptStep::WaitForBackgroundWork,
+        84..87 => ScriptStep::AdvanceClock { ms: rng.next_below(3_000) },
+        87 => ScriptStep::ClockJump { seconds: rng.next_below(7_200) as i64 - 3_600 },
         88..91 => ScriptStep::Create { name, settings: random_settings(rng, true) },
         91..94 => ScriptStep::Configure { name, settings: random_settings(rng, false) },
         // The model forgets dropped collections, which can still be purged.
@@ -203,13 +209,15 @@ fn random_step(rng: &mut SeededRng, model: &DatabaseModel) -> ScriptStep {
 }
 
 /// Returns a transaction with writes to any collections. Most of them are valid, and some keys occur several times.
-fn transaction(rng: &mut SeededRng, model: &DatabaseModel) -> ScriptStep {
+fn random_transaction_step(rng: &mut SeededRng, model: &DatabaseModel) -> ScriptStep {
     let existing: Vec<&String> = model.collections.keys().collect();
     let mut writes: Vec<TransactionWrite> = Vec::new();
-    for _ in 0..rng.below(10) {
-        let name = match existing.get(rng.below(existing.len() as u64) as usize) {
+    for _ in 0..rng.next_below(10) {
+        let name = match existing.get(rng.next_below(existing.len() as u64) as usize) {
             Some(name) if rng.chance(19, 20) => (*name).clone(),
-            _ => NAMES[rng.below(NAMES.len() as u64) as usize].to_owned(),
+            _ => {
+                COLLECTION_NAMES[rng.next_below(COLLECTION_NAMES.len() as u64) as usize].to_owned()
+            }
         };
         let collection = model.collections.get(&name).map(|collection| &**collection);
         let is_put = match collection.is_some_and(ModelCollection::allows_revisions) {
@@ -220,37 +228,37 @@ fn transaction(rng: &mut SeededRng, model: &DatabaseModel) -> ScriptStep {
         let key = match earlier_write {
             Some(write) if rng.chance(1, 3) => write.key.clone(),
             _ if is_put || rng.chance(1, 20) => known_key(rng, collection),
-            _ => format!("t{}", rng.below(1 << 20)),
+            _ => format!("t{}", rng.next_below(1 << 20)),
         };
         writes.push(TransactionWrite { name, key, body: random_body(rng), is_put });
     }
-    ScriptStep::Transaction { writes, rolls_back: rng.chance(1, 8) }
+    ScriptStep::Transaction { writes, should_roll_back: rng.chance(1, 8) }
 }
 
 fn random_settings(rng: &mut SeededRng, is_new: bool) -> Vec<(String, Value)> {
     let all = [
-        ("block_records", Value::Int(1 + rng.below(20) as i64)),
-        ("seal_interval_ms", Value::Int(rng.below(3) as i64 * 700)),
-        ("compression", Value::String(["lz4", "none"][rng.below(2) as usize].to_owned())),
-        ("flush_bytes", Value::Int(1024 << rng.below(8))),
-        ("description", Value::String(format!("number {}", rng.below(3)))),
+        ("block_records", Value::Int(1 + rng.next_below(20) as i64)),
+        ("seal_interval_ms", Value::Int(rng.next_below(3) as i64 * 700)),
+        ("compression", Value::String(["lz4", "none"][rng.next_below(2) as usize].to_owned())),
+        ("flush_bytes", Value::Int(1024 << rng.next_below(8))),
+        ("description", Value::String(format!("number {}", rng.next_below(3)))),
         ("revisions", Value::Bool(rng.chance(4, 5))),
         ("flush_interval_ms", Value::Null),
     ];
-    let count = if is_new { 3 } else { 1 };
-    let chosen = all.into_iter().filter(|_| rng.chance(count, 5));
+    let chances_in_five = if is_new { 3 } else { 1 };
+    let chosen = all.into_iter().filter(|_| rng.chance(chances_in_five, 5));
     chosen.map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// Checks one collection with one kind of read.
 fn check_random_read(session: &SimSession, rng: &mut SeededRng) -> Result<(), String> {
     let Some(db) = session.db() else { return Ok(()) };
-    let model = session.history.visible();
+    let model = session.history.visible_state();
     if rng.chance(1, 25) {
-        return oracle::compare(db, &model);
+        return oracle::compare_with_model(db, &model);
     }
     let Some((name, expected)) =
-        model.collections.iter().nth(rng.below(model.collections.len() as u64) as usize)
+        model.collections.iter().nth(rng.next_below(model.collections.len() as u64) as usize)
     else {
         return Ok(());
     };
@@ -265,7 +273,7 @@ struct ReadCheck<'a> {
 
 impl ReadCheck<'_> {
     fn check_random(&self, rng: &mut SeededRng, db: &Db) -> Result<(), String> {
-        match rng.below(7) {
+        match rng.next_below(7) {
             0 => self.check_get(rng),
             1 => self.check_get_many(rng),
             2 | 3 => self.check_scan(rng),
@@ -276,8 +284,8 @@ impl ReadCheck<'_> {
                 let stats = self.collection.stats().map_err(|error| error.to_string())?;
                 let listed =
                     db.collections(self.collection.name()).map_err(|error| error.to_string())?;
-                let keys = self.expected.newest_by_key().count() as u64;
-                let expected = (keys, self.expected.entries.len() as u64);
+                let key_count = self.expected.newest_by_key().count() as u64;
+                let expected = (key_count, self.expected.records.len() as u64);
                 match (count, stats.records) == expected && !listed.is_empty() {
                     true => Ok(()),
                     false => Err(format!("count {count} and {stats:?}, expected {expected:?}")),
@@ -288,7 +296,7 @@ impl ReadCheck<'_> {
 
     fn check_get(&self, rng: &mut SeededRng) -> Result<(), String> {
         let key = known_key(rng, Some(self.expected));
-        let revision = rng.below(4);
+        let revision = rng.next_below(4);
         let check_result = |found, entry: Option<&ModelRecord>| {
             let found = oracle::check_erased_read(found, entry)?;
             check_record(found.as_ref(), entry.filter(|entry| !entry.is_erased))
@@ -302,7 +310,7 @@ impl ReadCheck<'_> {
 
     fn check_get_many(&self, rng: &mut SeededRng) -> Result<(), String> {
         let keys: Vec<String> =
-            (0..rng.below(9)).map(|_| known_key(rng, Some(self.expected))).collect();
+            (0..rng.next_below(9)).map(|_| known_key(rng, Some(self.expected))).collect();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         let found = self.collection.get_many(&keys).map_err(|error| error.to_string())?;
         if found.len() != keys.len() {
@@ -324,13 +332,13 @@ impl ReadCheck<'_> {
     }
 
     fn check_scan(&self, rng: &mut SeededRng) -> Result<(), String> {
-        let bound = |rng: &mut SeededRng| match rng.below(3) {
+        let bound = |rng: &mut SeededRng| match rng.next_below(3) {
             0 => Bound::Unbounded,
             1 => Bound::Included(known_key(rng, Some(self.expected))),
             _ => Bound::Excluded(known_key(rng, Some(self.expected))),
         };
         let (lower, upper) = (bound(rng), bound(rng));
-        let prefix = ["", "k", "k1", "p/", "é", "00", "\u{10ffff}"][rng.below(7) as usize];
+        let prefix = ["", "k", "k1", "p/", "é", "00", "\u{10ffff}"][rng.next_below(7) as usize];
         let by_prefix = rng.chance(1, 3);
         let is_in_range = |key: &str| match by_prefix {
             true => key.starts_with(prefix),
@@ -347,7 +355,7 @@ impl ReadCheck<'_> {
             }
         };
         let reverse = rng.chance(1, 2);
-        let limit = if rng.chance(1, 2) { rng.below(20) } else { u64::MAX };
+        let limit = if rng.chance(1, 2) { rng.next_below(20) } else { u64::MAX };
         let mut expected: Vec<&ModelRecord> =
             self.expected.newest_by_key().filter(|entry| is_in_range(&entry.key)).collect();
         if reverse {
@@ -370,28 +378,28 @@ impl ReadCheck<'_> {
     }
 
     fn check_changes(&self, rng: &mut SeededRng) -> Result<(), String> {
-        let end = self.expected.entries.last().and_then(|entry| entry.ack).map_or(9, |r| r.seq + 3);
-        let after = rng.chance(2, 3).then(|| rng.below(end));
-        let until = rng.chance(1, 2).then(|| rng.below(end));
-        let has_all_acks = self.expected.entries.iter().all(|entry| entry.ack.is_some());
+        let end = self.expected.records.last().and_then(|entry| entry.ack).map_or(9, |r| r.seq + 3);
+        let after = rng.chance(2, 3).then(|| rng.next_below(end));
+        let until = rng.chance(1, 2).then(|| rng.next_below(end));
+        let has_all_acks = self.expected.records.iter().all(|entry| entry.ack.is_some());
         if !has_all_acks {
             return Ok(());
         }
         let is_in_range = |entry: &&ModelRecord| {
-            let seq = entry.ack.map_or(0, |receipt| receipt.seq);
+            let seq = entry.ack.map_or(0, |ack| ack.seq);
             after.is_none_or(|after| seq > after) && until.is_none_or(|until| seq <= until)
         };
         let found =
             self.collection.changes(after.map(LogPosition::Seq), until.map(LogPosition::Seq));
-        let size = self.collection.describe().map_err(|error| error.to_string())?.size;
-        if after.is_some_and(|after| after >= size) {
+        let leaf_count = self.collection.describe().map_err(|error| error.to_string())?.size;
+        if after.is_some_and(|after| after >= leaf_count) {
             return match found {
                 Err(error) if error.code() == Code::PreconditionFailed => Ok(()),
-                found => Err(format!("changes {after:?} beyond {size}: {:?}", found.err())),
+                found => Err(format!("changes {after:?} beyond {leaf_count}: {:?}", found.err())),
             };
         }
         let found = found.map_err(|error| error.to_string())?;
-        check_records(found, self.expected.readable().filter(is_in_range))
+        check_records(found, self.expected.readable_records().filter(is_in_range))
             .map_err(|failure| format!("changes {after:?} {until:?}: {failure}"))
     }
 }

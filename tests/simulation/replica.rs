@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use blockdb::internals::database::Database;
-use blockdb::internals::ledger::BodySlot;
+use blockdb::internals::ledger::LedgerBodySlot;
 use blockdb::proof::{BlockHeader, Hash, hash_leaf, hash_node};
 
 /// The data that one collection commits to.
@@ -25,11 +25,11 @@ pub fn read_merkle_content(
     database: &Database,
 ) -> Result<BTreeMap<[u8; 16], MerkleContent>, String> {
     let state = database.shard.snapshot();
-    let mut all = BTreeMap::new();
+    let mut contents_by_id = BTreeMap::new();
     for (id, view) in state.collections.iter() {
         let mut content = MerkleContent::default();
         let mut hashes = Vec::new();
-        for leaf in view.leaves(0) {
+        for leaf in view.leaves_from(0) {
             let leaf = leaf.map_err(|error| format!("collection {id}: {error}"))?;
             let mut encoded = Vec::new();
             leaf.encode(id.0, &mut encoded)
@@ -43,12 +43,12 @@ pub fn read_merkle_content(
             }
             hashes.push(hash_leaf(&encoded));
             content.leaves.push(encoded);
-            content.bodies.push(match leaf.slot {
-                BodySlot::Live { salt, body } => Some((salt, body.to_vec())),
+            content.bodies.push(match leaf.body_slot {
+                LedgerBodySlot::Live { salt, body } => Some((salt, body.to_vec())),
                 _ => None,
             });
         }
-        for block in 0..view.collection.ledger.position().blocks {
+        for block in 0..view.collection.ledger.position().block_count {
             let header = view.collection.ledger.header(block);
             let (header, hash) = header
                 .map_err(|error| format!("collection {id}: {error}"))?
@@ -56,17 +56,17 @@ pub fn read_merkle_content(
             check_header(&header, &hash, &hashes)?;
             content.headers.push((header, hash));
         }
-        content.root = root(&hashes);
-        all.insert(id.0, content);
+        content.root = merkle_root(&hashes);
+        contents_by_id.insert(id.0, content);
     }
-    Ok(all)
+    Ok(contents_by_id)
 }
 
 /// Checks that a header commits to the tree before it, and is itself the leaf after its block.
 fn check_header(header: &BlockHeader, hash: &Hash, hashes: &[Hash]) -> Result<(), String> {
     let index = (header.first_seq + header.count) as usize;
     let is_valid = hashes.get(index) == Some(hash)
-        && hashes.get(..index).is_some_and(|before| root(before) == header.merkle_root);
+        && hashes.get(..index).is_some_and(|before| merkle_root(before) == header.merkle_root);
     match is_valid {
         true => Ok(()),
         false => {
@@ -76,13 +76,13 @@ fn check_header(header: &BlockHeader, hash: &Hash, hashes: &[Hash]) -> Result<()
 }
 
 /// The Merkle tree hash as defined in RFC 6962 section 2.1.
-pub fn root(hashes: &[Hash]) -> Hash {
+pub fn merkle_root(hashes: &[Hash]) -> Hash {
     match hashes {
         [] => [0; 32],
         [one] => *one,
         _ => {
             let split = hashes.len().next_power_of_two() / 2;
-            hash_node(&root(&hashes[..split]), &root(&hashes[split..]))
+            hash_node(&merkle_root(&hashes[..split]), &merkle_root(&hashes[split..]))
         }
     }
 }

@@ -45,9 +45,9 @@ pub enum ScriptStep {
         /// Keys and documents.
         items: Vec<(String, Document)>,
         /// Number of items committed together.
-        batch: usize,
+        batch_size: usize,
         /// Whether refused items are skipped.
-        skip: bool,
+        should_skip_refused: bool,
     },
     /// `put`.
     Put {
@@ -58,7 +58,7 @@ pub enum ScriptStep {
         /// The document.
         body: Document,
         /// The required current revision.
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
     },
     /// `erase`.
     Erase {
@@ -76,7 +76,7 @@ pub enum ScriptStep {
         /// The writes in call order.
         writes: Vec<TransactionWrite>,
         /// Whether it is rolled back although no write was refused.
-        rolls_back: bool,
+        should_roll_back: bool,
     },
     /// `seal`.
     Seal {
@@ -84,18 +84,18 @@ pub enum ScriptStep {
         name: String,
     },
     /// Starts a new memtable, so that the old one can be flushed.
-    Rotate {
+    RotateMemtable {
         /// The collection.
         name: String,
     },
     /// Runs all background work that is due.
-    Background,
+    RunBackground,
     /// Creates a restart point and recycles the log before it.
-    RestartPoint,
-    /// Calls `Db::settle`, which also makes all acknowledged writes durable.
-    Settle,
+    MakeRestartPoint,
+    /// Calls `Db::settle`, which waits for all background work and makes all acknowledged writes durable.
+    WaitForBackgroundWork,
     /// Advances the time.
-    Elapse {
+    AdvanceClock {
         /// The time that passes, in milliseconds.
         ms: u64,
     },
@@ -111,14 +111,14 @@ pub enum ScriptStep {
     /// `close`, then open again with this master key.
     ReopenWithKey {
         /// Its number.
-        master: u8,
+        master_key_number: u8,
     },
     /// Encrypts the database.
     Encrypt,
     /// Replaces the master key of an encrypted database.
-    ChangeKey {
+    ChangeMasterKey {
         /// The number of the new one.
-        master: u8,
+        master_key_number: u8,
     },
 }
 
@@ -137,7 +137,7 @@ pub struct TransactionWrite {
 
 /// A workload.
 #[derive(Clone, Debug)]
-pub struct Script {
+pub struct WorkloadScript {
     /// Its name, which is used to repeat a failure.
     pub name: &'static str,
     /// Durability of the database.
@@ -163,8 +163,8 @@ impl ScriptBuilder {
     }
 
     /// Returns the finished script.
-    pub fn finish(self, name: &'static str, durability: Durability) -> Script {
-        Script { name, durability, tuning: super::tiny_tuning(), steps: self.steps }
+    pub fn finish(self, name: &'static str, durability: Durability) -> WorkloadScript {
+        WorkloadScript { name, durability, tuning: super::tiny_tuning(), steps: self.steps }
     }
 
     /// Adds a step.
@@ -175,7 +175,7 @@ impl ScriptBuilder {
 
     /// Creates a collection with small blocks.
     pub fn create(&mut self, name: &str, revisions: bool) -> &mut Self {
-        let block_records = 4 + self.rng.below(5) as i64;
+        let block_records = 4 + self.rng.next_below(5) as i64;
         let settings = vec![
             ("block_records".to_owned(), Value::Int(block_records)),
             ("revisions".to_owned(), Value::Bool(revisions)),
@@ -185,7 +185,7 @@ impl ScriptBuilder {
 
     /// Inserts one record under `key`.
     pub fn insert(&mut self, name: &str, key: &str) -> &mut Self {
-        let body = document(&mut self.rng);
+        let body = random_document(&mut self.rng);
         self.step(ScriptStep::Insert { name: name.to_owned(), key: key.to_owned(), body })
     }
 
@@ -201,16 +201,21 @@ impl ScriptBuilder {
     /// Inserts records `from..to` of a series as one batch.
     pub fn insert_batch(&mut self, name: &str, from: u64, to: u64) -> &mut Self {
         let items: Vec<_> =
-            (from..to).map(|number| (series_key(number), document(&mut self.rng))).collect();
-        let batch = items.len().max(1);
-        self.step(ScriptStep::InsertMany { name: name.to_owned(), items, batch, skip: false })
+            (from..to).map(|number| (series_key(number), random_document(&mut self.rng))).collect();
+        let batch_size = items.len().max(1);
+        self.step(ScriptStep::InsertMany {
+            name: name.to_owned(),
+            items,
+            batch_size,
+            should_skip_refused: false,
+        })
     }
 
     /// Puts the next revision of a record of a series.
     pub fn put(&mut self, name: &str, number: u64) -> &mut Self {
-        let body = document(&mut self.rng);
+        let body = random_document(&mut self.rng);
         let key = series_key(number);
-        self.step(ScriptStep::Put { name: name.to_owned(), key, body, expect: None })
+        self.step(ScriptStep::Put { name: name.to_owned(), key, body, expected_revision: None })
     }
 
     /// Erases all revisions of some records of a series.
@@ -219,7 +224,7 @@ impl ScriptBuilder {
     }
 
     /// Like [`ScriptBuilder::erase`], but the documents are removed from the files in the background.
-    pub fn erase_later(&mut self, name: &str, numbers: &[u64]) -> &mut Self {
+    pub fn erase_in_background(&mut self, name: &str, numbers: &[u64]) -> &mut Self {
         self.erase_revisions(name, numbers, ErasedRevisions::All, true)
     }
 
@@ -238,13 +243,13 @@ impl ScriptBuilder {
     /// Commits a transaction with the writes given in the notation of `ScriptBuilder::parse_writes`.
     pub fn transaction(&mut self, writes: &str) -> &mut Self {
         let writes = self.parse_writes(writes);
-        self.step(ScriptStep::Transaction { writes, rolls_back: false })
+        self.step(ScriptStep::Transaction { writes, should_roll_back: false })
     }
 
     /// Rolls back a transaction with the writes given in the notation of `ScriptBuilder::parse_writes`.
-    pub fn rolled_back(&mut self, writes: &str) -> &mut Self {
+    pub fn rolled_back_transaction(&mut self, writes: &str) -> &mut Self {
         let writes = self.parse_writes(writes);
-        self.step(ScriptStep::Transaction { writes, rolls_back: true })
+        self.step(ScriptStep::Transaction { writes, should_roll_back: true })
     }
 
     /// Parses writes: `a+x` inserts key `x` into `a`, and `a=x` puts it.
@@ -253,11 +258,11 @@ impl ScriptBuilder {
     /// If a word has another form. Scripts are written by hand.
     fn parse_writes(&mut self, words: &str) -> Vec<TransactionWrite> {
         let write = |word: &str| {
-            let sign = word.find(['+', '=']).expect("a write is name+key or name=key");
-            let name = word[..sign].to_owned();
-            let key = word[sign + 1..].to_owned();
-            let is_put = word[sign..].starts_with('=');
-            TransactionWrite { name, key, body: document(&mut self.rng), is_put }
+            let operator_index = word.find(['+', '=']).expect("a write is name+key or name=key");
+            let name = word[..operator_index].to_owned();
+            let key = word[operator_index + 1..].to_owned();
+            let is_put = word[operator_index..].starts_with('=');
+            TransactionWrite { name, key, body: random_document(&mut self.rng), is_put }
         };
         words.split_whitespace().map(write).collect()
     }
@@ -269,7 +274,8 @@ impl ScriptBuilder {
 
     /// Flushes the memtable of a collection.
     pub fn flush(&mut self, name: &str) -> &mut Self {
-        self.step(ScriptStep::Rotate { name: name.to_owned() }).step(ScriptStep::Background)
+        self.step(ScriptStep::RotateMemtable { name: name.to_owned() })
+            .step(ScriptStep::RunBackground)
     }
 
     /// Changes one setting.
@@ -290,12 +296,12 @@ pub fn series_key(number: u64) -> String {
 }
 
 /// Returns a document of a few to a few hundred bytes, partly compressible.
-pub fn document(rng: &mut SeededRng) -> Document {
-    let words = match rng.below(12) {
+pub fn random_document(rng: &mut SeededRng) -> Document {
+    let word_count = match rng.next_below(12) {
         0 => 60,
         1..4 => 20,
-        _ => rng.below(8),
+        _ => rng.next_below(8),
     };
-    let text: String = (0..words).map(|_| format!("{:x} ", rng.below(1 << 20))).collect();
-    doc! { "n": rng.below(1 << 40) as i64, "text": text, "pad": "x".repeat(rng.below(40) as usize) }
+    let text: String = (0..word_count).map(|_| format!("{:x} ", rng.next_below(1 << 20))).collect();
+    doc! { "n": rng.next_below(1 << 40) as i64, "text": text, "pad": "x".repeat(rng.next_below(40) as usize) }
 }

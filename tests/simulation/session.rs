@@ -7,12 +7,12 @@ use blockdb::{
 };
 
 use super::SimMachine;
-use super::crash_images::Crash;
+use super::crash_images::SimCrash;
 use super::crash_points::CrashPointRecorder;
 use super::history::AckHistory;
 use super::model::{ModelEffect, WriteAck};
 use super::oracle;
-use super::script::{Script, ScriptStep};
+use super::script::{ScriptStep, WorkloadScript};
 
 mod batches;
 mod keys;
@@ -43,32 +43,32 @@ pub struct SimSession {
     /// The acknowledged effects and the calls in doubt.
     pub history: AckHistory,
     /// Replaces a kill by an orderly reopening. Planned faults are attached to the disk, so it must not be replaced.
-    pub keep_disk: bool,
+    pub should_reopen_instead_of_kill: bool,
     /// Set after the disk has lost power. Nothing can be read then, so a failed call stays in doubt.
     pub is_powered_off: bool,
     /// Counts reads as operations that can fail. Reads of the oracle are never counted.
-    pub reads_fail: bool,
+    pub can_reads_fail: bool,
     db: Option<Db>,
     recorder: Option<CrashPointRecorder>,
-    openings: u64,
+    open_count: u64,
 }
 
 impl SimSession {
     /// Creates a session whose database is not open yet.
     pub fn new(machine: SimMachine, recorder: Option<CrashPointRecorder>) -> Self {
         if let Some(recorder) = &recorder {
-            recorder.watch(&machine.disk);
+            recorder.observe_disk(&machine.disk);
         }
         let history = AckHistory::default();
         SimSession {
             machine,
             history,
-            keep_disk: false,
+            should_reopen_instead_of_kill: false,
             is_powered_off: false,
-            reads_fail: false,
+            can_reads_fail: false,
             db: None,
             recorder,
-            openings: 0,
+            open_count: 0,
         }
     }
 
@@ -78,7 +78,7 @@ impl SimSession {
     }
 
     /// Opens the database and runs a whole script. Every engine failure counts as a violation.
-    pub fn run(&mut self, script: &Script) -> Result<(), String> {
+    pub fn run(&mut self, script: &WorkloadScript) -> Result<(), String> {
         let violation = |step: usize, failure: String| {
             let description =
                 script.steps.get(step).map(|step| format!("{step:?}")).unwrap_or_default();
@@ -92,13 +92,13 @@ impl SimSession {
             if let Some(recorder) = &self.recorder {
                 recorder.begin_step(index);
             }
-            match self.perform(step).map_err(|failure| violation(index, failure))? {
+            match self.run_step(step).map_err(|failure| violation(index, failure))? {
                 StepOutcome::Done => {}
                 outcome => return Err(violation(index, format!("without any fault: {outcome:?}"))),
             }
         }
         if let Some(recorder) = &self.recorder {
-            recorder.capture(&self.machine.disk, None);
+            recorder.record_crash_point(&self.machine.disk, None);
             self.machine.disk.set_observer(None);
         }
         Ok(())
@@ -106,11 +106,11 @@ impl SimSession {
 
     /// Opens the database, with retries.
     pub fn open(&mut self) -> StepOutcome {
-        self.publish_history();
-        self.machine.disk.count_reads(self.reads_fail);
+        self.publish_history_to_recorder();
+        self.machine.disk.set_reads_can_fail(self.can_reads_fail);
         for attempt in 1.. {
-            self.openings += 1;
-            let machine = self.machine.with_disk(self.machine.disk.clone(), self.openings);
+            self.open_count += 1;
+            let machine = self.machine.with_disk(self.machine.disk.clone(), self.open_count);
             match machine.with_master_keys(&self.history).open() {
                 Ok(db) => {
                     self.db = Some(db);
@@ -122,23 +122,23 @@ impl SimSession {
                 Err(_) => {}
             }
         }
-        self.history.exists = true;
-        self.publish_history();
+        self.history.was_ever_opened = true;
+        self.publish_history_to_recorder();
         StepOutcome::Done
     }
 
-    fn publish_history(&self) {
+    fn publish_history_to_recorder(&self) {
         if let Some(recorder) = &self.recorder {
-            recorder.publish(&self.history);
+            recorder.publish_history(&self.history);
         }
     }
 
     /// Runs one step. `Err` reports a violation of the engine's contract.
-    pub fn perform(&mut self, step: &ScriptStep) -> Result<StepOutcome, String> {
+    pub fn run_step(&mut self, step: &ScriptStep) -> Result<StepOutcome, String> {
         self.machine.clock.advance_us(1_000);
         let Some(db) = self.db.clone() else { return Err("the session is over".to_owned()) };
         let outcome = match step {
-            ScriptStep::Elapse { ms } => {
+            ScriptStep::AdvanceClock { ms } => {
                 self.machine.clock.advance_us(ms * 1_000);
                 return Ok(StepOutcome::Done);
             }
@@ -147,13 +147,14 @@ impl SimSession {
                 return Ok(StepOutcome::Done);
             }
             ScriptStep::Reopen => return self.reopen(db),
-            ScriptStep::Kill if self.keep_disk => return self.reopen(db),
+            ScriptStep::Kill if self.should_reopen_instead_of_kill => return self.reopen(db),
             ScriptStep::Kill => return self.kill(db),
-            ScriptStep::Rotate { name } => to_outcome(db.rotate(name)),
-            ScriptStep::Background => to_outcome(db.run_background()),
-            ScriptStep::RestartPoint | ScriptStep::Settle => {
+            ScriptStep::RotateMemtable { name } => to_outcome(db.rotate(name)),
+            ScriptStep::RunBackground => to_outcome(db.run_background()),
+            ScriptStep::MakeRestartPoint | ScriptStep::WaitForBackgroundWork => {
                 let result = match step {
-                    ScriptStep::Settle => db.settle(),
+                    // `settle` waits until all background work is done, and makes a restart point.
+                    ScriptStep::WaitForBackgroundWork => db.settle(),
                     _ => db.make_restart_point(),
                 };
                 if result.is_ok() {
@@ -162,36 +163,40 @@ impl SimSession {
                 to_outcome(result)
             }
             ScriptStep::Seal { name } => return self.seal(&db.collection(name)),
-            ScriptStep::ReopenWithKey { master } => return self.reopen_with_key(db, *master),
+            ScriptStep::ReopenWithKey { master_key_number } => {
+                return self.reopen_with_key(db, *master_key_number);
+            }
             ScriptStep::Encrypt => self.encrypt(&db)?,
-            ScriptStep::ChangeKey { master } => self.change_key(&db, *master),
+            ScriptStep::ChangeMasterKey { master_key_number } => {
+                self.change_key(&db, *master_key_number)
+            }
             _ => return self.write(&db, step),
         };
-        self.publish_history();
+        self.publish_history_to_recorder();
         Ok(outcome)
     }
 
     fn write(&mut self, db: &Db, step: &ScriptStep) -> Result<StepOutcome, String> {
-        let plan = StepPlan::predict(step, &self.history.visible());
-        if let ScriptStep::Transaction { writes, rolls_back } = step {
-            return self.transaction(db, plan, writes, *rolls_back);
+        let plan = StepPlan::predict(step, &self.history.visible_state());
+        if let ScriptStep::Transaction { writes, should_roll_back } = step {
+            return self.transaction(db, plan, writes, *should_roll_back);
         }
         self.mark_in_doubt(&plan);
-        let result = self.call(db, step, &plan)?;
+        let result = self.make_call(db, step, &plan)?;
         let is_durable = matches!(step, ScriptStep::Erase { .. }) && result.is_ok();
-        // `call` has already acknowledged records, for each call or batch.
-        let acknowledged = match (step, &result) {
+        // `make_call` has already acknowledged records, for each call or batch.
+        let acknowledged_count = match (step, &result) {
             (ScriptStep::InsertMany { .. }, _) => {
-                plan.batches.last().map_or(0, |last| last.effects.end)
+                plan.batches.last().map_or(0, |last| last.effect_range.end)
             }
             (ScriptStep::Insert { .. } | ScriptStep::Put { .. }, Ok(())) => plan.effects.len(),
             _ => 0,
         };
-        let outcome = self.check_result(db, result, &plan, acknowledged)?;
+        let outcome = self.check_result(db, result, &plan, acknowledged_count)?;
         if is_durable && !plan.effects.is_empty() {
             // An erasure syncs the log in every mode.
             self.history.mark_durable();
-            self.publish_history();
+            self.publish_history_to_recorder();
         }
         Ok(outcome)
     }
@@ -199,38 +204,38 @@ impl SimSession {
     /// Records the effects of a call that is about to be made.
     fn mark_in_doubt(&mut self, plan: &StepPlan) {
         if !plan.effects.is_empty() {
-            self.history.in_doubt.push(plan.effects.clone());
-            self.publish_history();
+            self.history.in_doubt_calls.push(plan.effects.clone());
+            self.publish_history_to_recorder();
         }
     }
 
-    /// Compares a response with the plan. The first `acknowledged` effects are already acknowledged.
+    /// Compares a response with the plan. The first `acknowledged_count` effects are already acknowledged.
     fn check_result(
         &mut self,
         db: &Db,
         result: Result<(), Error>,
         plan: &StepPlan,
-        acknowledged: usize,
+        acknowledged_count: usize,
     ) -> Result<StepOutcome, String> {
-        let outcome = match (result, plan.refusal) {
+        let outcome = match (result, plan.refusal_code) {
             (Ok(()), Some(code)) => Err(format!("expected {}, but it succeeded", code.as_str())),
             (Err(error), None) => self.handle_failure(db, error),
             (Err(error), Some(code)) if error.code() != code => self.handle_failure(db, error),
             // The call succeeded, or was refused after the planned effects.
             _ => {
-                if !plan.effects[acknowledged..].is_empty() {
+                if !plan.effects[acknowledged_count..].is_empty() {
                     self.history
-                        .acknowledge(&plan.effects[acknowledged..], self.machine.durability);
+                        .acknowledge(&plan.effects[acknowledged_count..], self.machine.durability);
                 }
                 Ok(StepOutcome::Done)
             }
         };
-        self.publish_history();
+        self.publish_history_to_recorder();
         outcome
     }
 
     /// Makes the call and checks its response. Records are acknowledged for each call or batch.
-    fn call(
+    fn make_call(
         &mut self,
         db: &Db,
         step: &ScriptStep,
@@ -258,26 +263,26 @@ impl SimSession {
                 plan.check_erased(db.collection(name).erase(&keys, &options), *in_background)
             }
             ScriptStep::Insert { name, key, body } => {
-                let answer = db.collection(name).insert((key.clone(), body.clone()));
-                self.acknowledge_record(plan, answer)
+                let write_result = db.collection(name).insert((key.clone(), body.clone()));
+                self.acknowledge_record(plan, write_result)
             }
-            ScriptStep::Put { name, key, body, expect } => {
-                let answer = db.collection(name).put(key, body.clone(), *expect);
-                self.acknowledge_record(plan, answer)
+            ScriptStep::Put { name, key, body, expected_revision } => {
+                let write_result = db.collection(name).put(key, body.clone(), *expected_revision);
+                self.acknowledge_record(plan, write_result)
             }
-            ScriptStep::InsertMany { name, items, batch, skip } => {
-                let on_error = if *skip { OnError::Skip } else { OnError::Stop };
-                let options = InsertMany { batch: *batch, on_error };
+            ScriptStep::InsertMany { name, items, batch_size, should_skip_refused } => {
+                let on_error = if *should_skip_refused { OnError::Skip } else { OnError::Stop };
+                let options = InsertMany { batch: *batch_size, on_error };
                 let mut batches =
                     BatchChecker { session: self, plan, report_count: 0, mismatch: None };
-                let answer = db.collection(name).insert_many_with(
+                let write_result = db.collection(name).insert_many_with(
                     items.iter().cloned(),
                     options,
                     &mut |processed, result| batches.check_progress(processed, result),
                 );
                 match batches.mismatch {
-                    Some(fault) => Err(fault),
-                    None => Ok(answer.map(drop)),
+                    Some(mismatch) => Err(mismatch),
+                    None => Ok(write_result.map(drop)),
                 }
             }
             _ => Ok(Ok(())),
@@ -312,16 +317,16 @@ impl SimSession {
         if self.is_powered_off {
             return Ok(StepOutcome::Failed(error));
         }
-        let in_doubt = self.history.in_doubt.last().cloned().unwrap_or_default();
-        let visible = self.history.visible();
+        let in_doubt = self.history.in_doubt_calls.last().cloned().unwrap_or_default();
+        let visible = self.history.visible_state();
         let states = (0..=in_doubt.len()).map(|count| visible.with_effects(&in_doubt[..count]));
         let mut first_mismatch = None;
         for (count, state) in states.enumerate() {
-            match self.without_read_faults(|_| oracle::compare(db, &state)) {
+            match self.without_read_faults(|_| oracle::compare_with_model(db, &state)) {
                 Ok(()) => {
                     if count > 0 {
                         self.history.acknowledge(&in_doubt[..count], self.machine.durability);
-                        self.history.in_doubt.push(in_doubt[count..].to_vec());
+                        self.history.in_doubt_calls.push(in_doubt[count..].to_vec());
                     }
                     return Ok(StepOutcome::Failed(error));
                 }
@@ -335,9 +340,9 @@ impl SimSession {
 
     fn seal(&mut self, collection: &Collection) -> Result<StepOutcome, String> {
         let name = collection.name().to_owned();
-        let known = self.history.visible();
+        let model = self.history.visible_state();
         let result = collection.seal();
-        let newest = match (result, known.collections.get(&name)) {
+        let newest = match (result, model.collections.get(&name)) {
             (Ok(newest), Some(_)) => newest,
             (Ok(_), None) => return Err(format!("sealed {name}, which does not exist")),
             (Err(error), None) if error.code() == Code::CollectionNotFound => {
@@ -345,11 +350,11 @@ impl SimSession {
             }
             (Err(error), _) => return Ok(StepOutcome::Failed(error)),
         };
-        self.history.mark_durable_through(&name);
+        self.history.mark_durable_through_last_change_of(&name);
         if let Some(newest) = newest {
             self.without_read_faults(|session| session.record_blocks(collection, newest.id + 1))?;
         }
-        self.publish_history();
+        self.publish_history_to_recorder();
         Ok(StepOutcome::Done)
     }
 
@@ -358,7 +363,7 @@ impl SimSession {
         let Some(known) = self.history.durable.collections.get(collection.name()) else {
             return Ok(());
         };
-        let mut blocks: Vec<BlockInfo> = known.blocks.clone();
+        let mut blocks: Vec<BlockInfo> = known.returned_blocks.clone();
         for id in blocks.len() as u64..count {
             blocks.push(collection.block(id).map_err(|error| format!("block {id}: {error}"))?);
         }
@@ -371,14 +376,14 @@ impl SimSession {
         for info in db.collections("").map_err(|error| format!("collections: {error}"))? {
             self.record_blocks(&db.collection(&info.name), info.blocks)?;
         }
-        self.publish_history();
+        self.publish_history_to_recorder();
         Ok(())
     }
 
     fn reopen(&mut self, db: Db) -> Result<StepOutcome, String> {
-        let closed = db.close();
+        let close_result = db.close();
         self.db = None;
-        if closed.is_ok() {
+        if close_result.is_ok() {
             self.history.mark_durable();
         }
         drop(db);
@@ -387,10 +392,10 @@ impl SimSession {
         }
         self.history.mark_durable();
         self.without_read_faults(|session| {
-            session.check_all()?;
+            session.check_and_resolve_in_doubt_writes()?;
             session.record_all_blocks()
         })?;
-        match closed {
+        match close_result {
             Ok(()) => Ok(StepOutcome::Done),
             Err(error) => Ok(StepOutcome::Failed(error)),
         }
@@ -401,7 +406,7 @@ impl SimSession {
         self.machine.disk = old.process_crash_image();
         old.set_observer(None);
         if let Some(recorder) = &self.recorder {
-            recorder.watch(&self.machine.disk);
+            recorder.observe_disk(&self.machine.disk);
         }
         self.db = None;
         drop(db);
@@ -410,7 +415,7 @@ impl SimSession {
         }
         self.history.mark_durable();
         self.without_read_faults(|session| {
-            session.check_all()?;
+            session.check_and_resolve_in_doubt_writes()?;
             session.record_all_blocks()
         })?;
         Ok(StepOutcome::Done)
@@ -418,7 +423,7 @@ impl SimSession {
 
     /// Restarts the machine after a power loss. The database must open without repair and show a state that its history
     /// allows. That state is the expected one from then on.
-    pub fn reboot(&mut self, crash: Crash) -> Result<(), String> {
+    pub fn reboot(&mut self, crash: SimCrash) -> Result<(), String> {
         let old = self.machine.disk.clone();
         self.machine.disk = crash.image_of(&old);
         self.is_powered_off = false;
@@ -427,32 +432,32 @@ impl SimSession {
             return Err(format!("it does not open after {crash}: {error}"));
         }
         let Some(db) = self.db.clone() else { return Ok(()) };
-        let recovered = oracle::find_state(&db, &self.history)
+        let recovered = oracle::find_matching_state(&db, &self.history)
             .map_err(|failure| format!("after {crash}: {failure}"))?;
         oracle::verify(&db).map_err(|failure| format!("after {crash}: {failure}"))?;
         self.history = self.history.after_crash(recovered);
-        self.publish_history();
+        self.publish_history_to_recorder();
         self.record_all_blocks()
     }
 
     /// Reads from the database without counting the operations.
     fn without_read_faults<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
-        self.machine.disk.count_reads(false);
+        self.machine.disk.set_reads_can_fail(false);
         let result = read(self);
-        self.machine.disk.count_reads(self.reads_fail);
+        self.machine.disk.set_reads_can_fail(self.can_reads_fail);
         result
     }
 
     /// Checks that readers see the acknowledged state. One additional call may be visible if it was in doubt when the
     /// database was reopened. It then counts as applied.
-    pub fn check_all(&mut self) -> Result<(), String> {
+    pub fn check_and_resolve_in_doubt_writes(&mut self) -> Result<(), String> {
         let Some(db) = self.db.clone() else { return Ok(()) };
-        let recovered = oracle::find_state(&db, &self.history)?;
-        if !self.history.in_doubt.is_empty() {
+        let recovered = oracle::find_matching_state(&db, &self.history)?;
+        if !self.history.in_doubt_calls.is_empty() {
             self.history.durable = recovered;
             self.history.unsynced.clear();
-            self.history.in_doubt.clear();
-            self.publish_history();
+            self.history.in_doubt_calls.clear();
+            self.publish_history_to_recorder();
         }
         Ok(())
     }
@@ -460,13 +465,13 @@ impl SimSession {
     /// Checks that readers of the running process see exactly the acknowledged state.
     pub fn check_reads(&self) -> Result<(), String> {
         match &self.db {
-            Some(db) => oracle::compare(db, &self.history.visible()),
+            Some(db) => oracle::compare_with_model(db, &self.history.visible_state()),
             None => Ok(()),
         }
     }
 
     /// Ends the session without closing the database. The disk keeps its current state.
-    pub fn abandon(mut self) -> (SimMachine, AckHistory) {
+    pub fn end_without_close(mut self) -> (SimMachine, AckHistory) {
         let disk = self.machine.disk.process_crash_image();
         self.machine.disk.set_observer(None);
         self.db = None;

@@ -1,4 +1,4 @@
-//! A collection in memory, built from public parts of the module `proof`. The test vectors describe it.
+//! A collection in memory, built from public parts of `blockdb::proof`. The test vectors describe it.
 
 use blockdb::doc;
 use blockdb::proof::{
@@ -7,126 +7,133 @@ use blockdb::proof::{
     SigningKey, TlogProof, commitment, consistency_path, hash_leaf, inclusion_path, root_at,
 };
 
-use super::Chance;
-use crate::auditor::Tree;
+use super::SplitMix64;
+use crate::auditor::ReferenceTree;
 
 /// The name of the database in all test vectors.
-pub const DATABASE: &str = "vectors.example/shop";
+pub const DATABASE_NAME: &str = "vectors.example/shop";
 /// The origin of the log in all test vectors.
 pub const ORIGIN: &str = "vectors.example/shop/orders";
 
 /// The keys of all signers.
-pub struct Signers {
+pub struct VectorSigners {
     /// The key of the database for checkpoints.
-    pub log: SigningKey,
+    pub log_key: SigningKey,
     /// The key before the last rotation.
-    pub older: SigningKey,
+    pub previous_log_key: SigningKey,
     /// The key for COSE receipts.
-    pub cose: SigningKey,
+    pub cose_key: SigningKey,
     /// A witness.
     pub witness: SigningKey,
     /// A witness whose key the reader does not have.
-    pub stranger: SigningKey,
+    pub unknown_witness: SigningKey,
 }
 
-impl Signers {
+impl VectorSigners {
     /// Creates all keys from one source of random numbers.
-    pub fn new(chance: &mut Chance) -> Self {
+    pub fn new(rng: &mut SplitMix64) -> Self {
         let mut key = |name: &str, kind| {
-            SigningKey::from_seed(name, kind, &chance.bytes()).expect("the names are good")
+            SigningKey::from_seed(name, kind, &rng.bytes()).expect("the names are good")
         };
-        Signers {
-            log: key(DATABASE, KeyKind::Log),
-            older: key(DATABASE, KeyKind::Log),
-            cose: key(DATABASE, KeyKind::Cose),
+        VectorSigners {
+            log_key: key(DATABASE_NAME, KeyKind::Log),
+            previous_log_key: key(DATABASE_NAME, KeyKind::Log),
+            cose_key: key(DATABASE_NAME, KeyKind::Cose),
             witness: key("witness.example/one", KeyKind::Witness),
-            stranger: key("witness.example/other", KeyKind::Witness),
+            unknown_witness: key("witness.example/other", KeyKind::Witness),
         }
     }
 
     /// Returns the file of verifier keys that a reader configures.
-    pub fn file(&self) -> String {
-        let keys = [&self.log, &self.older, &self.cose, &self.witness];
+    pub fn verifier_key_file(&self) -> String {
+        let keys = [&self.log_key, &self.previous_log_key, &self.cose_key, &self.witness];
         keys.iter().map(|key| format!("{}\n", key.verifier())).collect()
     }
 
     /// Returns the file with the database keys revoked after a checkpoint of `size` leaves.
-    pub fn revoked_file(&self, size: u64) -> String {
-        let keys = [&self.log, &self.cose].map(|key| format!("{} until {size}\n", key.verifier()));
+    pub fn revoked_key_file(&self, size: u64) -> String {
+        let keys =
+            [&self.log_key, &self.cose_key].map(|key| format!("{} until {size}\n", key.verifier()));
         format!("{}{}{}\n", keys[0], keys[1], self.witness.verifier())
     }
 }
 
 /// A log of records with a block header after about every seventh leaf.
-pub struct Log {
+pub struct VectorLog {
     /// Whether the keys are in the bodies, and not in the leaves.
     has_personal_keys: bool,
     /// The bytes of all leaves.
     pub leaves: Vec<Vec<u8>>,
+    /// The salt and body of each leaf, which open its commitment.
     openings: Vec<Opening>,
+    /// Each block header with the sequence number of its leaf.
     headers: Vec<(u64, BlockHeader)>,
-    tree: Tree,
+    tree: ReferenceTree,
     /// Whether checkpoints have a line of a witness whose key the reader does not have.
-    pub has_stranger: bool,
+    pub has_unknown_witness: bool,
 }
 
-const COLLECTION: [u8; 16] = *b"vectors, orders.";
+const COLLECTION_ID: [u8; 16] = *b"vectors, orders.";
 const TIME_US: i64 = 1_795_496_400_000_000;
 
-impl HashSource for Log {
+impl HashSource for VectorLog {
     fn node(&self, level: u8, index: u64) -> blockdb::Result<Hash> {
         let start = (index << level) as usize;
-        Ok(self.tree.hash(start, start + (1 << level)))
+        Ok(self.tree.range_hash(start, start + (1 << level)))
     }
 }
 
-impl Log {
+impl VectorLog {
     /// Creates a log of `size` leaves.
-    pub fn new(size: u64, chance: &mut Chance) -> Self {
-        Log::with(size, false, chance)
+    pub fn new(size: u64, rng: &mut SplitMix64) -> Self {
+        VectorLog::build(size, false, rng)
     }
 
     /// Creates a log of `size` leaves whose records have personal keys.
-    pub fn with_personal_keys(size: u64, chance: &mut Chance) -> Self {
-        Log::with(size, true, chance)
+    pub fn with_personal_keys(size: u64, rng: &mut SplitMix64) -> Self {
+        VectorLog::build(size, true, rng)
     }
 
-    fn with(size: u64, has_personal_keys: bool, chance: &mut Chance) -> Self {
+    fn build(size: u64, has_personal_keys: bool, rng: &mut SplitMix64) -> Self {
         let mut leaves = Vec::new();
         let mut openings = Vec::new();
         let mut headers = Vec::new();
         let mut first_seq = 0;
         for seq in 0..size {
-            if seq - first_seq > 4 + chance.below(4) {
+            if seq - first_seq > 4 + rng.next_below(4) {
                 let hashes = leaves.iter().map(|leaf: &Vec<u8>| hash_leaf(leaf)).collect();
-                let header =
-                    header(&headers, first_seq, seq, Tree::new(hashes).hash(0, seq as usize));
-                leaves.push(header.leaf(COLLECTION, seq));
+                let header = block_header(
+                    &headers,
+                    first_seq,
+                    seq,
+                    ReferenceTree::new(hashes).range_hash(0, seq as usize),
+                );
+                leaves.push(header.leaf(COLLECTION_ID, seq));
                 openings.push(Opening { salt: [0; 16], body: header.body() });
                 headers.push((seq, header));
                 first_seq = seq + 1;
             } else {
-                let mut opening = opening(seq, chance);
+                let mut opening = random_opening(seq, rng);
                 if has_personal_keys {
-                    opening.body = keyed(&key_of(seq), &opening.body);
+                    opening.body = body_with_key(&key_for_seq(seq), &opening.body);
                 }
-                let key = (!has_personal_keys).then(|| key_of(seq).into_bytes());
-                leaves.push(record(seq, key, &opening, chance));
+                let key = (!has_personal_keys).then(|| key_for_seq(seq).into_bytes());
+                leaves.push(encode_record_leaf(seq, key, &opening, rng));
                 openings.push(opening);
             }
         }
-        let tree = Tree::new(leaves.iter().map(|leaf| hash_leaf(leaf)).collect());
-        Log { has_personal_keys, leaves, openings, headers, tree, has_stranger: false }
+        let tree = ReferenceTree::new(leaves.iter().map(|leaf| hash_leaf(leaf)).collect());
+        VectorLog { has_personal_keys, leaves, openings, headers, tree, has_unknown_witness: false }
     }
 
     /// Returns true if the leaf at `seq` is a record.
     pub fn is_record(&self, seq: u64) -> bool {
-        self.headers.iter().all(|(header, _)| *header != seq)
+        self.headers.iter().all(|(header_seq, _)| *header_seq != seq)
     }
 
     /// Returns the root at `size`.
     pub fn root(&self, size: u64) -> Hash {
-        self.tree.hash(0, size as usize)
+        self.tree.range_hash(0, size as usize)
     }
 
     /// Returns salt and body of the leaf at `seq`.
@@ -135,28 +142,29 @@ impl Log {
     }
 
     /// Returns the id of the block of the record at `seq`, if the block is sealed at `size`.
-    pub fn block(&self, seq: u64, size: u64) -> Option<u64> {
+    pub fn block_id(&self, seq: u64, size: u64) -> Option<u64> {
         let header = self.headers.iter().find(|(header, _)| *header > seq && *header < size);
         header.map(|(_, header)| header.id)
     }
 
     /// Returns the key of the record at `seq`.
     pub fn key(&self, seq: u64) -> String {
-        key_of(seq)
+        key_for_seq(seq)
     }
 
     /// Returns the unsigned checkpoint at `size`.
-    pub fn head(&self, size: u64) -> Checkpoint {
+    pub fn checkpoint(&self, size: u64) -> Checkpoint {
         let root = root_at(self, size).expect("the tree is in memory");
         Checkpoint::new(ORIGIN, size, root).expect("the origin is good")
     }
 
     /// Returns the signed checkpoint at `size`.
-    pub fn note(&self, size: u64, signers: &Signers) -> String {
-        let mut note = self.head(size).sign(&[&signers.log]).expect("the key covers the origin");
-        let stranger = self.has_stranger.then_some((&signers.stranger, 7));
+    pub fn signed_checkpoint(&self, size: u64, signers: &VectorSigners) -> String {
+        let mut note =
+            self.checkpoint(size).sign(&[&signers.log_key]).expect("the key covers the origin");
+        let unknown_witness = self.has_unknown_witness.then_some((&signers.unknown_witness, 7));
         let witness = (&signers.witness, 1_795_496_460);
-        for (witness, time_s) in stranger.into_iter().chain([witness]) {
+        for (witness, time_s) in unknown_witness.into_iter().chain([witness]) {
             let line = witness.cosign(note.text(), time_s).expect("it is a witness");
             note.push(line).expect("a note has room for two more lines");
         }
@@ -164,60 +172,66 @@ impl Log {
     }
 
     /// Returns the proof of the leaf at `seq`.
-    pub fn proof(&self, seq: u64, size: u64, signers: &Signers) -> TlogProof {
+    pub fn inclusion_proof(&self, seq: u64, size: u64, signers: &VectorSigners) -> TlogProof {
         let path = inclusion_path(self, seq, size).expect("the tree is in memory");
-        TlogProof::new(seq, path, self.note(size, signers)).expect("it is within the limits")
+        TlogProof::new(seq, path, self.signed_checkpoint(size, signers))
+            .expect("it is within the limits")
     }
 
     /// Returns the COSE receipt of the leaf at `seq`, or `None` for a tree of one leaf.
-    pub fn cose(&self, seq: u64, size: u64, signers: &Signers) -> Option<CoseReceipt> {
+    pub fn cose_receipt(
+        &self,
+        seq: u64,
+        size: u64,
+        signers: &VectorSigners,
+    ) -> Option<CoseReceipt> {
         let path = inclusion_path(self, seq, size).expect("the tree is in memory");
         let subject = if self.has_personal_keys { ORIGIN.to_owned() } else { self.key(seq) };
         let claims = CoseClaims { issuer: ORIGIN.to_owned(), subject };
         let proof = CoseProof::Inclusion { size, index: seq, path };
-        CoseReceipt::sign(&signers.cose, Some(claims), proof, &self.head(size).root).ok()
+        CoseReceipt::sign(&signers.cose_key, Some(claims), proof, &self.checkpoint(size).root).ok()
     }
 
-    /// Returns the consistency proof between two sizes.
-    pub fn since(&self, held: u64, size: u64) -> ConsistencyProof {
-        let path = consistency_path(self, held.min(size), held.max(size));
-        ConsistencyProof { held_size: held, path: path.expect("the tree is in memory") }
+    /// Returns the consistency proof between `size` and `held_size`, the size of the reader's own checkpoint.
+    pub fn consistency_proof(&self, held_size: u64, size: u64) -> ConsistencyProof {
+        let path = consistency_path(self, held_size.min(size), held_size.max(size));
+        ConsistencyProof { held_size, path: path.expect("the tree is in memory") }
     }
 
-    /// Returns a receipt of the record at `seq`. Each bit of `parts` adds a part: body, COSE receipt, block, and
-    /// consistency proof from `held`.
+    /// Returns a receipt of the record at `seq`. Each bit of `part_flags` adds a part: body, COSE receipt, block, and
+    /// consistency proof from `held_size`.
     pub fn receipt(
         &self,
         seq: u64,
         size: u64,
-        held: u64,
-        parts: u64,
-        signers: &Signers,
+        held_size: u64,
+        part_flags: u64,
+        signers: &VectorSigners,
     ) -> Receipt {
         let leaf = self.leaves[seq as usize].clone();
-        let mut receipt = Receipt::new(leaf, &self.proof(seq, size, signers));
-        if parts & 1 != 0 {
+        let mut receipt = Receipt::new(leaf, &self.inclusion_proof(seq, size, signers));
+        if part_flags & 1 != 0 {
             receipt.opening = Some(self.openings[seq as usize].clone());
         }
-        if parts & 2 != 0 {
-            receipt.cose = self.cose(seq, size, signers).map(|receipt| receipt.encode());
+        if part_flags & 2 != 0 {
+            receipt.cose = self.cose_receipt(seq, size, signers).map(|receipt| receipt.encode());
         }
         let header = self.headers.iter().find(|(header, _)| *header > seq && *header < size);
-        if let Some((header_seq, header)) = header.filter(|_| parts & 4 != 0) {
+        if let Some((header_seq, header)) = header.filter(|_| part_flags & 4 != 0) {
             receipt.block = Some(BlockProof {
                 leaf: self.leaves[*header_seq as usize].clone(),
-                proof: self.proof(*header_seq, size, signers).to_string(),
+                proof: self.inclusion_proof(*header_seq, size, signers).to_string(),
                 body: header.body(),
             });
         }
-        if parts & 8 != 0 {
-            receipt.since = Some(self.since(held, size));
+        if part_flags & 8 != 0 {
+            receipt.since = Some(self.consistency_proof(held_size, size));
         }
         receipt
     }
 }
 
-fn key_of(seq: u64) -> String {
+fn key_for_seq(seq: u64) -> String {
     match seq % 3 {
         0 => format!("order-{seq:04}"),
         1 => format!("ключ/{seq}"),
@@ -225,7 +239,7 @@ fn key_of(seq: u64) -> String {
     }
 }
 
-fn header(
+fn block_header(
     headers: &[(u64, BlockHeader)],
     first_seq: u64,
     seq: u64,
@@ -233,7 +247,7 @@ fn header(
 ) -> BlockHeader {
     BlockHeader {
         id: headers.len() as u64,
-        previous_hash: headers.last().map_or([0; 32], |(seq, last)| last.hash(COLLECTION, *seq)),
+        previous_hash: headers.last().map_or([0; 32], |(seq, last)| last.hash(COLLECTION_ID, *seq)),
         first_seq,
         count: seq - first_seq,
         merkle_root,
@@ -241,31 +255,36 @@ fn header(
     }
 }
 
-fn opening(seq: u64, chance: &mut Chance) -> Opening {
-    let text = "x".repeat(chance.below(40) as usize);
-    let document = doc! { "n": seq as i64, "cents": chance.below(100_000) as i64, "text": text };
-    Opening { salt: chance.bytes(), body: document.as_bytes().to_vec() }
+fn random_opening(seq: u64, rng: &mut SplitMix64) -> Opening {
+    let text = "x".repeat(rng.next_below(40) as usize);
+    let document = doc! { "n": seq as i64, "cents": rng.next_below(100_000) as i64, "text": text };
+    Opening { salt: rng.bytes(), body: document.as_bytes().to_vec() }
 }
 
 /// The body that contains key and document: a CBOR array of both.
-fn keyed(key: &str, document: &[u8]) -> Vec<u8> {
+fn body_with_key(key: &str, document: &[u8]) -> Vec<u8> {
     assert!(key.len() < 24, "the head of a longer text has more bytes");
     [&[0x82, 0x60 | key.len() as u8], key.as_bytes(), document].concat()
 }
 
-fn record(seq: u64, key: Option<Vec<u8>>, opening: &Opening, chance: &mut Chance) -> Vec<u8> {
-    let revision = 1 + u64::from(chance.below(4) == 0);
+fn encode_record_leaf(
+    seq: u64,
+    key: Option<Vec<u8>>,
+    opening: &Opening,
+    rng: &mut SplitMix64,
+) -> Vec<u8> {
+    let revision = 1 + u64::from(rng.next_below(4) == 0);
     Leaf {
         kind: LeafKind::Record,
         seq,
-        collection: COLLECTION,
+        collection: COLLECTION_ID,
         key,
         revision: Some(revision),
         prev_seq: (revision > 1).then_some(seq / 2),
         time_us: TIME_US + seq as i64,
-        schema: Some(chance.below(3)),
-        txn: (chance.below(3) == 0).then(|| chance.bytes::<16>().to_vec()),
-        actor: (chance.below(3) == 0).then(|| "ada@example".to_owned()),
+        schema: Some(rng.next_below(3)),
+        txn: (rng.next_below(3) == 0).then(|| rng.bytes::<16>().to_vec()),
+        actor: (rng.next_below(3) == 0).then(|| "ada@example".to_owned()),
         commit_alg: COMMITMENT_SHA256,
         commitment: commitment(&opening.salt, &opening.body),
         body_len: opening.body.len() as u64,

@@ -7,16 +7,16 @@ use std::sync::{Mutex, PoisonError};
 use crate::step::TaskStep;
 use crate::workspace;
 
-/// Whether [`build`] has succeeded.
+/// Whether [`build_cli_and_libraries`] has succeeded.
 static IS_BUILT: Mutex<bool> = Mutex::new(false);
 
 /// Builds all of them without optimisation. After the tests were built, this takes no time. Later calls do nothing, so
 /// that no part changes a program that another part runs.
-pub fn build() -> anyhow::Result<()> {
+pub fn build_cli_and_libraries() -> anyhow::Result<()> {
     let mut is_built = IS_BUILT.lock().unwrap_or_else(PoisonError::into_inner);
     if !*is_built {
         TaskStep::cargo_workspace("products", ["build"], ["--lib", "--bins", "--test", "modules"])
-            .compiles()
+            .counted_as_compile_time()
             .run()?;
         *is_built = true;
     }
@@ -25,21 +25,21 @@ pub fn build() -> anyhow::Result<()> {
 
 /// Builds the command and the libraries for Python and Node as a plain `cargo test` would: incrementally, and without lints.
 pub fn build_incrementally() -> anyhow::Result<()> {
-    TaskStep::cargo("products", ["build"])
+    TaskStep::new("products", ["build"])
         .args(workspace::BINDING_TEST_ARGS.map(str::to_owned))
-        .compiles()
+        .counted_as_compile_time()
         .run()
 }
 
 /// The path of the command after the build.
-pub fn command_path() -> PathBuf {
-    workspace::target().join("debug").join(format!("blockdb{}", std::env::consts::EXE_SUFFIX))
+pub fn cli_path() -> PathBuf {
+    workspace::target_dir().join("debug").join(format!("blockdb{}", std::env::consts::EXE_SUFFIX))
 }
 
 /// Builds the command and the library of a package for this machine. Returns the paths of both. The engine and the server are
 /// those of `cargo build --release -p blockdb-cli`, so they are compiled once for the command, Python and Node.
 pub fn build_release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
-    TaskStep::cargo(
+    TaskStep::new(
         "release",
         ["build", "--release", "--locked", "-p", "blockdb-cli", "-p", package],
     )
@@ -47,7 +47,7 @@ pub fn build_release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
     .env("PYO3_BUILD_EXTENSION_MODULE", "1")
     .run()?;
     let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
-    Ok((workspace::target().join("release").join(name), library_path("release", package)))
+    Ok((workspace::target_dir().join("release").join(name), library_path("release", package)))
 }
 
 /// The path of the native library of a package, in the folder of a profile.
@@ -55,5 +55,5 @@ pub fn library_path(profile: &str, package: &str) -> PathBuf {
     let prefix = std::env::consts::DLL_PREFIX;
     let suffix = std::env::consts::DLL_SUFFIX;
     let name = format!("{prefix}{}{suffix}", package.replace('-', "_"));
-    workspace::target().join(profile).join(name)
+    workspace::target_dir().join(profile).join(name)
 }

@@ -7,7 +7,7 @@ use anyhow::Context;
 use crate::workspace::path_arg;
 
 /// Creates an empty folder. An existing folder is deleted first.
-pub fn recreate(folder: &Path) -> anyhow::Result<()> {
+pub fn recreate_empty(folder: &Path) -> anyhow::Result<()> {
     if folder.exists() {
         std::fs::remove_dir_all(folder)?;
     }

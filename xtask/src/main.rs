@@ -28,7 +28,7 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::checks::{CiPart, compiler, plan, quick, schema, soak, sql, suites, upgrade};
+use crate::checks::{CiPart, compiler, plan, quick_tests, schema, soak, sql, suites, upgrade};
 use crate::languages::{bundlers, console, node, python, swift, verifier};
 use crate::release::target::ReleaseTarget;
 use crate::release::{archives, sql_package};
@@ -171,13 +171,13 @@ enum Language {
 }
 
 fn main() -> ExitCode {
-    if let Some(status) = compiler::run_as_compiler() {
+    if let Some(status) = compiler::run_if_compiler_wrapper() {
         return status;
     }
     match run(XtaskCli::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            terminal::failed(&format!("{error:#}"));
+            terminal::print_failure(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -185,53 +185,62 @@ fn main() -> ExitCode {
 
 fn run(task: Task) -> anyhow::Result<()> {
     match task {
-        Task::Demo { args } => demo(args),
+        Task::Demo { args } => run_demo(args),
         Task::Test { swift: true, .. } => swift::run(),
-        Task::Test { free_threaded: true, .. } => python::free_threaded(),
+        Task::Test { free_threaded: true, .. } => python::test_free_threaded(),
         Task::Test { schema: Some(suite), .. } => schema::run(&suite),
         Task::Test { bundlers: true, .. } => bundlers::run(),
-        Task::Test { package: Some(Package::Python), args, .. } => python::test(args),
-        Task::Test { package: Some(Package::Node), args, .. } => node::test(args),
-        Task::Test { package: Some(Package::Console), args, .. } => console::test(args),
-        Task::Test { rest: true, .. } => checks::run(&plan::REST),
-        Task::Test { compatibility: true, .. } => checks::run(&plan::COMPATIBILITY),
-        Task::Test { only, .. } if only.is_empty() => quick::run(),
+        Task::Test { package: Some(Package::Python), args, .. } => python::run_tests(args),
+        Task::Test { package: Some(Package::Node), args, .. } => node::run_tests(args),
+        Task::Test { package: Some(Package::Console), args, .. } => console::run_tests(args),
+        // These are the checks of CI that come after the quick tests.
+        Task::Test { rest: true, .. } => checks::run(&plan::REST_PLAN),
+        Task::Test { compatibility: true, .. } => checks::run(&plan::COMPATIBILITY_PLAN),
+        Task::Test { only, .. } if only.is_empty() => quick_tests::run(),
         Task::Test { only, .. } => checks::run_only(&only),
         Task::Lint => checks::run_only(&[CiPart::Lint]),
-        Task::Bench { page: true, .. } => bench::write_page(),
-        Task::Bench { args, .. } => bench::compare(args),
+        Task::Bench { page: true, .. } => bench::measure_and_write_page(),
+        Task::Bench { args, .. } => bench::compare_engines(args),
         Task::Sql => sql::run(),
         Task::Soak(arguments) => soak::run(&arguments),
-        Task::Golden { write } => golden(write.as_deref()),
+        Task::Golden { write } => run_golden_suite(write.as_deref()),
         Task::Upgrade { revision } => upgrade::run(&revision),
         Task::Foreign => checks::run_only(&[CiPart::Foreign]),
-        Task::Package { language, platform, program } => package(language, platform, program),
-        Task::Release { folder } => release::complete(&std::path::absolute(folder)?),
+        Task::Package { language, platform, program } => {
+            build_packages(language, platform, program)
+        }
+        Task::Release { folder } => {
+            release::add_platform_independent_files(&std::path::absolute(folder)?)
+        }
         Task::Platforms { only } => platforms::run(&only),
         Task::Vectors { write } => {
-            let step = suites::step("vectors")?;
+            // The ignored test of this suite writes the files.
+            let step = suites::suite_step("vectors")?;
             if write { step.arg("--ignored").run() } else { step.run() }
         }
-        Task::Reports => reports::write(),
+        Task::Reports => reports::write_generated_files(),
         Task::Pages => verifier::write_pages(),
     }
 }
 
 /// Builds the command without the server, and runs its demonstration.
-fn demo(args: Vec<String>) -> anyhow::Result<()> {
-    let build = TaskStep::cargo("demo", ["build"]).args(workspace::DEMO_ARGS.map(str::to_owned));
-    build.env("CARGO_INCREMENTAL", "0").run_quietly()?;
+fn run_demo(args: Vec<String>) -> anyhow::Result<()> {
+    let build = TaskStep::new("demo", ["build"]).args(workspace::DEMO_ARGS.map(str::to_owned));
+    build.env("CARGO_INCREMENTAL", "0").run_without_status_lines()?;
     // The next build of the tests replaces the program, but the demonstration tells the user to go on with it.
-    let folder = workspace::target().join("demo");
-    folders::recreate(&folder)?;
-    let command = artifacts::command_path();
+    let folder = workspace::target_dir().join("demo");
+    folders::recreate_empty(&folder)?;
+    let command = artifacts::cli_path();
     let demo_program = folder.join(command.file_name().context("the command has a name")?);
     std::fs::copy(&command, &demo_program).with_context(|| workspace::path_arg(&demo_program))?;
-    TaskStep::cargo("demo", ["demo"]).program(demo_program).args(args).run_quietly()
+    TaskStep::new("demo", ["demo"])
+        .override_program(demo_program)
+        .args(args)
+        .run_without_status_lines()
 }
 
 /// Builds the release packages for a language.
-fn package(
+fn build_packages(
     language: Language,
     mut platforms: Vec<ReleaseTarget>,
     program: Option<PathBuf>,
@@ -240,16 +249,16 @@ fn package(
         program.is_none() || matches!(language, Language::Sql),
         "only the package `sql` takes a program; leave out --program"
     );
-    let has_platforms = !matches!(language, Language::Verifier);
+    let is_platform_specific = !matches!(language, Language::Verifier);
     anyhow::ensure!(
-        has_platforms || platforms.is_empty(),
+        is_platform_specific || platforms.is_empty(),
         "the package `verifier` is the same on all platforms; leave out --platform"
     );
     // Packages for Python and Node can use the compiler and the libraries of a Linux machine. The name of an archive
     // promises that the command runs on all machines of the platform.
-    let can_be_native =
+    let can_use_host_build =
         cfg!(target_os = "linux") && !matches!(language, Language::Command | Language::Sql);
-    if has_platforms && platforms.is_empty() && !can_be_native {
+    if is_platform_specific && platforms.is_empty() && !can_use_host_build {
         let host = ReleaseTarget::host();
         platforms.push(host.context("this machine has no release packages; choose a --platform")?);
     }
@@ -268,11 +277,11 @@ fn package(
     }
 }
 
-/// Runs the suite `golden`. It opens every folder of tests/golden and compares its content with the expected content
-/// stored there. With BLOCKDB_GOLDEN_WRITE, it writes a new folder instead.
-fn golden(write: Option<&str>) -> anyhow::Result<()> {
-    let step = suites::step("golden")?;
-    let Some(name) = write else { return step.run() };
+/// Runs the suite "golden". It opens every folder of tests/golden and compares its content with the expected
+/// content stored there. With BLOCKDB_GOLDEN_WRITE, it writes a new folder instead.
+fn run_golden_suite(new_folder_name: Option<&str>) -> anyhow::Result<()> {
+    let step = suites::suite_step("golden")?;
+    let Some(name) = new_folder_name else { return step.run() };
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     anyhow::ensure!(
         name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed),
@@ -327,7 +336,7 @@ mod tests {
 
     #[test]
     fn the_verifier_has_no_platform() {
-        let error = package(Language::Verifier, vec![ReleaseTarget::LinuxX64], None)
+        let error = build_packages(Language::Verifier, vec![ReleaseTarget::LinuxX64], None)
             .unwrap_err()
             .to_string();
         assert!(error.ends_with("leave out --platform"), "{error}");

@@ -15,16 +15,16 @@ struct PinnedPackages {
     /// The installation folder.
     folder: PathBuf,
     /// A copy of the pins, written after a complete installation.
-    stamp: PathBuf,
+    stamp_file: PathBuf,
     pins: String,
 }
 
 impl PinnedPackages {
     /// The packages pinned in the file `pins`, installed in `folder` below the build folder.
     fn new(folder: &str, pins: &Path) -> anyhow::Result<Self> {
-        let folder = workspace::target().join(folder);
+        let folder = workspace::target_dir().join(folder);
         let pins = std::fs::read_to_string(pins).with_context(|| path_arg(pins))?;
-        Ok(PinnedPackages { stamp: folder.join("installed"), folder, pins })
+        Ok(PinnedPackages { stamp_file: folder.join("installed"), folder, pins })
     }
 
     /// Runs `steps` in an empty folder if the packages are not installed yet. `cache_key` describes further inputs
@@ -35,7 +35,7 @@ impl PinnedPackages {
         steps: impl FnOnce(&Path) -> anyhow::Result<Vec<TaskStep>>,
     ) -> anyhow::Result<()> {
         let expected_stamp = format!("{cache_key}\n{}", self.pins);
-        if std::fs::read_to_string(&self.stamp).is_ok_and(|found| found == expected_stamp) {
+        if std::fs::read_to_string(&self.stamp_file).is_ok_and(|stamp| stamp == expected_stamp) {
             return Ok(());
         }
         if self.folder.exists() {
@@ -45,7 +45,7 @@ impl PinnedPackages {
         for step in steps(&self.folder)? {
             step.run()?;
         }
-        Ok(std::fs::write(&self.stamp, expected_stamp)?)
+        Ok(std::fs::write(&self.stamp_file, expected_stamp)?)
     }
 }
 
@@ -95,8 +95,8 @@ impl Python {
     }
 
     /// A step that runs this interpreter.
-    fn step<const N: usize>(&self, name: &str, args: [&str; N]) -> TaskStep {
-        let step = TaskStep::cargo(name, args).program(self.program);
+    fn command_step<const N: usize>(&self, name: &str, args: [&str; N]) -> TaskStep {
+        let step = TaskStep::new(name, args).override_program(self.program);
         match &self.pyenv_version {
             Some(version) => step.env(PYENV_VERSION_VAR, version),
             None => step,
@@ -112,9 +112,10 @@ impl Python {
     ) -> anyhow::Result<PathBuf> {
         let packages = PinnedPackages::new(folder, pins)?;
         let environment = packages.folder.join("venv");
-        let venv_python = interpreter(&environment);
+        let venv_python = venv_interpreter(&environment);
         packages.install(&self.version, |_| {
-            let create = self.step("python venv", ["-m", "venv"]).arg(path_arg(&environment));
+            let create =
+                self.command_step("python venv", ["-m", "venv"]).arg(path_arg(&environment));
             let (create, install) = match installer {
                 Installer::Pip => (create, pip_install(&venv_python)),
                 Installer::Uv => (create.arg("--without-pip"), uv_install(&venv_python)?),
@@ -138,14 +139,14 @@ fn pip_install(python: &Path) -> TaskStep {
     // Most modules are never imported, so compiling all of them would take longer than using them.
     let install =
         ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
-    TaskStep::cargo("python packages", install).program(python)
+    TaskStep::new("python packages", install).override_program(python)
 }
 
 fn uv_install(python: &Path) -> anyhow::Result<TaskStep> {
-    let uv = tools_venv("tools/python", &tools::pins_file())?.with_file_name("uv");
-    let install = TaskStep::cargo("python packages", ["pip", "install", "--quiet", "--python"]);
-    let cache = workspace::target().join("tools").join("uv-cache");
-    Ok(install.program(uv).arg(path_arg(python)).arg("--cache-dir").arg(path_arg(&cache)))
+    let uv = tools_venv("tools/python", &tools::pinned_versions_file())?.with_file_name("uv");
+    let install = TaskStep::new("python packages", ["pip", "install", "--quiet", "--python"]);
+    let cache = workspace::target_dir().join("tools").join("uv-cache");
+    Ok(install.override_program(uv).arg(path_arg(python)).arg("--cache-dir").arg(path_arg(&cache)))
 }
 
 /// The environment variable that selects a pyenv version.
@@ -169,8 +170,8 @@ pub fn install_npm_packages(folder: &str, source: &Path) -> anyhow::Result<PathB
         }
         let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
         Ok(vec![
-            TaskStep::cargo("node packages", install)
-                .program(npm_program("npm"))
+            TaskStep::new("node packages", install)
+                .override_program(npm_program("npm"))
                 .arg(path_arg(install_folder)),
         ])
     })?;
@@ -178,13 +179,13 @@ pub fn install_npm_packages(folder: &str, source: &Path) -> anyhow::Result<PathB
 }
 
 /// The interpreter of a virtual environment.
-pub fn interpreter(environment: &Path) -> PathBuf {
+pub fn venv_interpreter(environment: &Path) -> PathBuf {
     environment.join(if cfg!(windows) { "Scripts/python.exe" } else { "bin/python" })
 }
 
 /// A step that runs Python without any packages.
 pub fn python_step<const N: usize>(name: &str, args: [&str; N]) -> anyhow::Result<TaskStep> {
-    Ok(Python::find()?.step(name, args))
+    Ok(Python::find()?.command_step(name, args))
 }
 
 /// The name of a program that npm installs: itself, or one of a package. On Windows it is a script.

@@ -9,17 +9,18 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::checks::compiler::{self, LintTiming};
-use crate::checks::{deferred_lints, leaked_processes, scratch};
+use crate::checks::{deferred_lints, leaked_processes, tmpfs};
 use crate::{terminal, workspace};
 
 thread_local! {
-    /// Total time of this thread's steps marked with [`TaskStep::compiles`].
-    static COMPILING: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// Total time of this thread's steps marked with [`TaskStep::counted_as_compile_time`].
+    static COMPILE_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Total compile time of this thread. Each part runs on one thread, and other parts may run at the same time.
+/// Total compile time of this thread. Each part (a check of a CI run) runs on one thread, and other parts may
+/// run at the same time.
 pub fn total_compile_time() -> Duration {
-    COMPILING.get()
+    COMPILE_TIME.get()
 }
 
 /// A named command.
@@ -32,22 +33,22 @@ pub struct TaskStep {
     /// The working folder; `None` for the root of the source tree.
     folder: Option<PathBuf>,
     /// Whether the duration counts as compile time in the final table.
-    compiles: bool,
-    /// With a value, cargo uses [`compiler`] as the compiler.
-    lints: Option<LintTiming>,
+    is_compile_step: bool,
+    /// With a value, cargo compiles through the wrapper in [`compiler`], which runs the lints or postpones them.
+    lint_timing: Option<LintTiming>,
 }
 
 impl TaskStep {
-    /// A step that runs cargo.
-    pub fn cargo<const N: usize>(name: &str, args: [&str; N]) -> Self {
+    /// A step that runs cargo, unless [`TaskStep::override_program`] selects another program.
+    pub fn new<const N: usize>(name: &str, args: [&str; N]) -> Self {
         Self {
             name: name.to_owned(),
             program: "cargo".into(),
             args: args.map(str::to_owned).to_vec(),
             env: Vec::new(),
             folder: None,
-            compiles: false,
-            lints: None,
+            is_compile_step: false,
+            lint_timing: None,
         }
     }
 
@@ -59,30 +60,30 @@ impl TaskStep {
         args: [&str; N],
     ) -> Self {
         let mut step =
-            TaskStep::cargo(name, command).args(workspace::WORKSPACE_ARGS.map(str::to_owned));
-        step.lints = Some(LintTiming::Now);
+            TaskStep::new(name, command).args(workspace::WORKSPACE_ARGS.map(str::to_owned));
+        step.lint_timing = Some(LintTiming::Now);
         step.args(args.map(str::to_owned))
     }
 
     /// Compiles to the same files as [`TaskStep::cargo_workspace`], and runs the lints now or later.
     pub fn with_lints(mut self, lints: LintTiming) -> Self {
-        self.lints = Some(lints);
+        self.lint_timing = Some(lints);
         self
     }
 
     /// Counts the duration as compile time.
-    pub fn compiles(mut self) -> Self {
-        self.compiles = true;
+    pub fn counted_as_compile_time(mut self) -> Self {
+        self.is_compile_step = true;
         self
     }
 
-    pub fn named(mut self, name: &str) -> Self {
+    pub fn with_name(mut self, name: &str) -> Self {
         self.name = name.to_owned();
         self
     }
 
     /// Runs this program instead of cargo.
-    pub fn program(mut self, program: impl Into<OsString>) -> Self {
+    pub fn override_program(mut self, program: impl Into<OsString>) -> Self {
         self.program = program.into();
         self
     }
@@ -110,20 +111,20 @@ impl TaskStep {
 
     /// Announces the step, runs it and prints how long it took.
     pub fn run(&self) -> anyhow::Result<()> {
-        terminal::begin(&self.name, &self.shell_line());
+        terminal::print_step_start(&self.name, &self.shell_line());
         let started = Instant::now();
-        let outcome = self.run_quietly();
+        let outcome = self.run_without_status_lines();
         let elapsed = started.elapsed();
-        if self.compiles {
-            COMPILING.set(COMPILING.get() + elapsed);
+        if self.is_compile_step {
+            COMPILE_TIME.set(COMPILE_TIME.get() + elapsed);
         }
         outcome?;
-        terminal::done(&self.name, elapsed);
+        terminal::print_step_done(&self.name, elapsed);
         Ok(())
     }
 
     /// Runs the command without printing name and duration, for commands whose own output matters.
-    pub fn run_quietly(&self) -> anyhow::Result<()> {
+    pub fn run_without_status_lines(&self) -> anyhow::Result<()> {
         let status = self.command()?.status().with_context(|| self.shell_line())?;
         if !status.success() {
             bail!("{}, {status}; to repeat it:\n  {}", self.name, self.shell_line());
@@ -156,17 +157,18 @@ impl TaskStep {
         if let Some(output) = terminal::capture_file()? {
             command.stdout(output.try_clone()?).stderr(output);
         }
+        // The tag lets the run find and kill the processes that outlive their part.
         leaked_processes::tag_command(&mut command);
-        scratch::set_tmpdir(&mut command);
+        tmpfs::set_tmpdir(&mut command);
         // Tests start some large Python programs many times. Their compiled modules are kept below the build folder, also on
         // machines that forbid writing them next to the sources.
         command.env_remove("PYTHONDONTWRITEBYTECODE");
-        command.env("PYTHONPYCACHEPREFIX", workspace::target().join("bytecode"));
-        if let Some(lints) = self.lints {
+        command.env("PYTHONPYCACHEPREFIX", workspace::target_dir().join("bytecode"));
+        if let Some(lints) = self.lint_timing {
             if lints == LintTiming::Now {
                 deferred_lints::run()?;
             }
-            command.envs(compiler::environment(lints)?);
+            command.envs(compiler::wrapper_env_vars(lints)?);
         }
         // Remove variables that `cargo run` sets for xtask's own crate. Build scripts that depend on them would
         // otherwise run again each time.
@@ -211,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_printed_command_survives_the_shell() {
-        let step = TaskStep::cargo("doc", ["doc"]).env("RUSTDOCFLAGS", "-D warnings").arg("it's");
+        let step = TaskStep::new("doc", ["doc"]).env("RUSTDOCFLAGS", "-D warnings").arg("it's");
         assert_eq!(step.shell_line(), r"RUSTDOCFLAGS='-D warnings' cargo doc 'it'\''s'");
     }
 }

@@ -13,17 +13,17 @@ use crate::packages::tools_venv;
 use crate::step::TaskStep;
 use crate::workspace;
 
-const PINS: &str = include_str!("../tools.txt");
+const PINNED_VERSIONS: &str = include_str!("../tools.txt");
 
 /// The file with the versions of the tools.
-pub fn pins_file() -> PathBuf {
+pub fn pinned_versions_file() -> PathBuf {
     workspace::root().join("xtask").join("tools.txt")
 }
 
 /// Returns the path of the tool `name`, and installs it if it is missing.
-pub fn tool(name: &str) -> anyhow::Result<PathBuf> {
+pub fn ensure_tool(name: &str) -> anyhow::Result<PathBuf> {
     let version = pinned_version(name).with_context(|| format!("xtask/tools.txt has no {name}"))?;
-    let install_root = workspace::target().join("tools").join(name);
+    let install_root = workspace::target_dir().join("tools").join(name);
     let built_program =
         install_root.join("bin").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     if let Some(found) = [PathBuf::from(name), built_program.clone()]
@@ -32,33 +32,34 @@ pub fn tool(name: &str) -> anyhow::Result<PathBuf> {
     {
         return Ok(found);
     }
-    let installed = tools_venv("tools/python", &pins_file())
+    let installed = tools_venv("tools/python", &pinned_versions_file())
         .map(|python| python.with_file_name(name))
         .inspect_err(|error| {
-            crate::terminal::row(false, &format!("no ready-made {name}: {error:#}"))
+            crate::terminal::print_result_row(false, &format!("no ready-made {name}: {error:#}"))
         });
     if let Some(installed) = installed.ok().filter(|path| has_version(path, version)) {
         return Ok(installed);
     }
-    build(name, version, &install_root)?;
+    build_tool_from_source(name, version, &install_root)?;
     Ok(built_program)
 }
 
 /// Builds a tool from its crate. An unoptimised build takes a fraction of the time, and the tool is fast enough.
-fn build(name: &str, version: &str, root: &Path) -> anyhow::Result<()> {
-    TaskStep::cargo(&format!("install {name}"), ["install", "--debug", "--locked", name])
+fn build_tool_from_source(name: &str, version: &str, root: &Path) -> anyhow::Result<()> {
+    // The first argument is the label of the step.
+    TaskStep::new(&format!("install {name}"), ["install", "--debug", "--locked", name])
         .args(["--version".to_owned(), version.to_owned()])
         .args(["--root".to_owned(), workspace::path_arg(root)])
         .args(["--target-dir".to_owned(), workspace::path_arg(&root.join("build"))])
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
-        .compiles()
+        .counted_as_compile_time()
         .run()
 }
 
 /// The pinned version of a tool.
 fn pinned_version(name: &str) -> Option<&'static str> {
     let prefix = format!("astral-dev-toolchain-{name}==");
-    PINS.lines().find_map(|line| line.strip_prefix(&prefix))
+    PINNED_VERSIONS.lines().find_map(|line| line.strip_prefix(&prefix))
 }
 
 /// Whether `program` exists and has this version.
@@ -88,7 +89,9 @@ pub fn install_std(target: &str) -> anyhow::Result<()> {
     if has_std(target)? {
         return Ok(());
     }
-    let add = TaskStep::cargo("standard library", ["target", "add", target]).program("rustup");
+    // This step runs `rustup` in the place of cargo.
+    let add =
+        TaskStep::new("standard library", ["target", "add", target]).override_program("rustup");
     add.run().with_context(|| format!("the standard library for {target} cannot be installed"))
 }
 

@@ -11,8 +11,9 @@ pub fn root() -> PathBuf {
 }
 
 /// All crates with all features, except the generator for Kotlin and Swift, which takes minutes to compile.
-/// The other selections for unoptimised builds enable the same features of dependencies,
-/// through the packages in `xtask/features`. Otherwise cargo would compile these dependencies again.
+/// The feature "tested" enables all that tests need of the engine. The other selections for unoptimised
+/// builds enable the same features of dependencies, through the packages in `xtask/features`. Otherwise cargo
+/// would compile these dependencies again.
 pub const WORKSPACE_ARGS: [&str; 4] =
     ["--workspace", "--locked", "--features", "blockdb/tested,blockdb-server/otel"];
 
@@ -44,7 +45,7 @@ pub fn path_arg(path: &Path) -> String {
 }
 
 /// The build folder, for any cargo configuration: this program is stored two levels below it.
-pub fn target() -> PathBuf {
+pub fn target_dir() -> PathBuf {
     let exe = std::env::current_exe().ok();
     let target = exe.as_deref().and_then(|exe| exe.ancestors().nth(2));
     target.map_or_else(|| root().join("target"), Path::to_path_buf)
@@ -58,21 +59,23 @@ mod tests {
     use crate::step::TaskStep;
 
     /// The crates that `selection` compiles, each with its features. `edges` are the kinds of dependencies that count.
-    fn crates(selection: &[&str], edges: &str) -> BTreeSet<String> {
+    fn compiled_crates(selection: &[&str], edges: &str) -> BTreeSet<String> {
         let tree = ["tree", "--prefix", "none", "--format", "{p} [{f}]", "--edges", edges];
-        let step =
-            TaskStep::cargo("tree", tree).args(selection.iter().map(|arg| (*arg).to_owned()));
+        let step = TaskStep::new("tree", tree).args(selection.iter().map(|arg| (*arg).to_owned()));
         step.output().unwrap().lines().map(|line| line.replace(" (*)", "")).collect()
     }
 
-    fn name(line: &str) -> &str {
+    fn crate_name(line: &str) -> &str {
         line.split(" [").next().unwrap()
     }
 
     /// The crates that `full_build` compiles too, but only with other features.
-    fn compiled_again(part: &BTreeSet<String>, full_build: &BTreeSet<String>) -> Vec<String> {
-        let pairs = part.difference(full_build).filter_map(|line| {
-            let other = full_build.iter().find(|other| name(other) == name(line))?;
+    fn crates_with_other_features(
+        partial_build: &BTreeSet<String>,
+        full_build: &BTreeSet<String>,
+    ) -> Vec<String> {
+        let pairs = partial_build.difference(full_build).filter_map(|line| {
+            let other = full_build.iter().find(|other| crate_name(other) == crate_name(line))?;
             Some(format!("{line}\n  and {other}"))
         });
         pairs.collect()
@@ -80,29 +83,29 @@ mod tests {
 
     #[test]
     fn all_unoptimised_builds_share_their_dependencies() {
-        const TESTS: &str = "normal,build,dev";
-        let full_build = crates(&WORKSPACE_ARGS, TESTS);
-        let mut parts = vec![
-            crates(&["-p", "xtask"], "normal,build"),
-            crates(&DEMO_ARGS, "normal,build"),
-            crates(&BINDING_TEST_ARGS, "normal,build"),
-            crates(&["-p", "blockdb"], TESTS),
-            crates(&["-p", "blockdb-verifier"], TESTS),
+        const TEST_EDGES: &str = "normal,build,dev";
+        let full_build = compiled_crates(&WORKSPACE_ARGS, TEST_EDGES);
+        let mut partial_builds = vec![
+            compiled_crates(&["-p", "xtask"], "normal,build"),
+            compiled_crates(&DEMO_ARGS, "normal,build"),
+            compiled_crates(&BINDING_TEST_ARGS, "normal,build"),
+            compiled_crates(&["-p", "blockdb"], TEST_EDGES),
+            compiled_crates(&["-p", "blockdb-verifier"], TEST_EDGES),
         ];
         let names =
             "arrow audit cli console evidence otlp postgres server storage tests transfer unusual";
         for package in names.split(' ') {
-            let part = crates(&["-p", &format!("blockdb-{package}")], TESTS);
-            let engine = part.iter().find(|line| line.starts_with("blockdb v")).unwrap();
+            let partial_build = compiled_crates(&["-p", &format!("blockdb-{package}")], TEST_EDGES);
+            let engine = partial_build.iter().find(|line| line.starts_with("blockdb v")).unwrap();
             assert!(
                 full_build.contains(engine),
                 "the tests of {package} need the feature `tested`"
             );
-            parts.push(part);
+            partial_builds.push(partial_build);
         }
-        for mut part in parts {
-            part.retain(|line| !line.starts_with("blockdb"));
-            let duplicates = compiled_again(&part, &full_build).join("\n");
+        for mut partial_build in partial_builds {
+            partial_build.retain(|line| !line.starts_with("blockdb"));
+            let duplicates = crates_with_other_features(&partial_build, &full_build).join("\n");
             assert!(
                 duplicates.is_empty(),
                 "add the missing features in xtask/features:\n{duplicates}"
@@ -112,10 +115,10 @@ mod tests {
 
     #[test]
     fn the_command_and_the_packages_share_one_release_build() {
-        let command = crates(&["-p", "blockdb-cli"], "normal,build");
+        let command = compiled_crates(&["-p", "blockdb-cli"], "normal,build");
         for package in ["blockdb-python", "blockdb-node"] {
-            let both = crates(&["-p", "blockdb-cli", "-p", package], "normal,build");
-            let duplicates = compiled_again(&command, &both).join("\n");
+            let both = compiled_crates(&["-p", "blockdb-cli", "-p", package], "normal,build");
+            let duplicates = crates_with_other_features(&command, &both).join("\n");
             assert!(
                 duplicates.is_empty(),
                 "enable the features of {package} in Cargo.toml:\n{duplicates}"

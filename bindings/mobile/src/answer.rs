@@ -1,4 +1,5 @@
-//! Completeness proofs, called answers: the calls of a collection, and the offline check.
+//! Completeness proofs (`Answer` in the names of the public API): the calls of a collection, and the offline
+//! check.
 
 use blockdb::{
     AnswerOptions, Auditor, CheckedAnswer, Document, FindVerifiedOptions, ProveFindOptions,
@@ -26,7 +27,7 @@ pub struct NativeQuestion {
     pub as_of_seq: Option<i64>,
 }
 
-fn checked_seq(as_of_seq: Option<i64>) -> Result<Option<u64>> {
+fn non_negative_seq(as_of_seq: Option<i64>) -> Result<Option<u64>> {
     as_of_seq.map(|seq| non_negative("as_of_seq", seq)).transpose()
 }
 
@@ -40,13 +41,14 @@ impl NativeDatabase {
         since: Option<String>,
         last: bool,
     ) -> Result<Vec<u8>> {
-        let NativeQuestion { filter: matching, history, totals, sum, as_of_seq } = question;
-        let as_of_seq = checked_seq(as_of_seq)?;
+        let NativeQuestion { filter: filter_json, history, totals, sum, as_of_seq } = question;
+        let as_of_seq = non_negative_seq(as_of_seq)?;
+        // `since` is a checkpoint that the caller has stored. With `last`, an existing map commitment is used.
         let options = ProveFindOptions { history, totals, sum, as_of_seq, since, last };
         Ok(self
             .0
             .collection(collection)
-            .prove_find(parse_filter(matching.as_deref())?, &options)?)
+            .prove_find(parse_filter(filter_json.as_deref())?, &options)?)
     }
 
     /// Returns the records of a filter after checking that none is left out.
@@ -57,10 +59,10 @@ impl NativeDatabase {
         history: bool,
         as_of_seq: Option<i64>,
     ) -> Result<NativePage> {
-        let options = FindVerifiedOptions { history, as_of_seq: checked_seq(as_of_seq)? };
-        let matching = parse_filter(Some(matching))?;
+        let options = FindVerifiedOptions { history, as_of_seq: non_negative_seq(as_of_seq)? };
+        let filter = parse_filter(Some(matching))?;
         let guard = ProofWarningGuard(self.0.collection(collection));
-        let records = guard.0.find_verified(matching, options)?;
+        let records = guard.0.find_verified(filter, options)?;
         NativePage::from_records(guard.attach_to(records))
     }
 
@@ -71,11 +73,11 @@ impl NativeDatabase {
         matching: &str,
         sum: Option<String>,
     ) -> Result<String> {
-        let matching = parse_filter(Some(matching))?;
+        let filter = parse_filter(Some(matching))?;
         to_json(
             &ProofWarningGuard(self.0.collection(collection))
                 .0
-                .count_verified(matching, sum.as_deref())?,
+                .count_verified(filter, sum.as_deref())?,
         )
     }
 }
@@ -163,20 +165,26 @@ pub fn check_answer_offline(
     complete_until: Option<String>,
 ) -> Result<NativeCheckedAnswer> {
     let filter = question.filter.as_deref().map(Document::from_json).transpose()?;
-    let expected = AnswerOptions {
-        log: options.check_options()?,
+    let answer_options = AnswerOptions {
+        // `log` has the requirements for the checkpoint. `expect` would be a receipt that the answer must include.
+        log: options.to_check_options()?,
         filter: filter.as_ref(),
         form: None,
-        as_of_seq: checked_seq(question.as_of_seq)?,
+        as_of_seq: non_negative_seq(question.as_of_seq)?,
         sum: question.sum.as_deref(),
         auditor: Auditor::of(auditor.as_deref(), audits.as_deref())?,
         expect: None,
     }
     .with_form(question.history, question.totals)?;
     let until = complete_until.as_deref().map(blockdb::Timestamp::parse).transpose()?;
-    let keys = options.keys()?;
+    let keys = options.trusted_keys()?;
     let collection = options.collection.as_deref();
+    // `check_answer_of` also requires this collection, and completeness up to the time `until`.
     NativeCheckedAnswer::from_checked(blockdb::check_answer_of(
-        &answer, &keys, expected, collection, until,
+        &answer,
+        &keys,
+        answer_options,
+        collection,
+        until,
     )?)
 }

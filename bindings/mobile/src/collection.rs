@@ -12,7 +12,7 @@ use crate::database::{NativeDatabase, to_json};
 use crate::error::Result;
 use crate::page::{
     NativePage, NativeQuery, NativeRange, NativeWatch, QueryPage, non_negative, parse_filter,
-    parse_position,
+    parse_log_bound,
 };
 use crate::record::{NativeItem, NativeRecord};
 use crate::warning::{ProofWarningGuard, QueryWarningGuard};
@@ -30,13 +30,18 @@ pub struct NativeErasure {
     pub background: bool,
 }
 
+/// Asks the witnesses to cosign the collection's checkpoint.
 #[cfg(feature = "witnesses")]
-fn ask(on: &Collection, witnesses: &[String], policy: &str) -> blockdb::Result<Cosigned> {
-    blockdb_audit::cosigning::ask_now(on, witnesses, policy)
+fn request_cosignatures(
+    collection: &Collection,
+    witnesses: &[String],
+    policy: &str,
+) -> blockdb::Result<Cosigned> {
+    blockdb_audit::cosigning::ask_now(collection, witnesses, policy)
 }
 
 #[cfg(not(feature = "witnesses"))]
-fn ask(_: &Collection, _: &[String], _: &str) -> blockdb::Result<Cosigned> {
+fn request_cosignatures(_: &Collection, _: &[String], _: &str) -> blockdb::Result<Cosigned> {
     let detail = "this library was built without the feature `witnesses`, as for phones; use `blockdb witness ask`";
     Err(blockdb::Error::new(blockdb::Code::Unsupported, detail))
 }
@@ -91,8 +96,10 @@ impl NativeDatabase {
         as_of: Option<String>,
     ) -> Result<Option<NativeRecord>> {
         let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
-        let as_of = parse_position(as_of.as_deref())?;
-        crate::warning::warn_all(self.0.collection(collection).warnings_at(as_of)?);
+        let as_of = parse_log_bound(as_of.as_deref())?;
+        // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
+        crate::warning::report_coverage_warnings(self.0.collection(collection).warnings_at(as_of)?);
+        // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
         let record = self.0.collection(collection).get_given(key, revision, as_of)?;
         Ok(record.map(NativeRecord::from))
     }
@@ -116,9 +123,9 @@ impl NativeDatabase {
 
     /// Returns records sorted by key.
     pub fn scan(&self, collection: &str, range: NativeRange) -> Result<NativePage> {
-        let as_of = parse_position(range.as_of.as_deref())?;
+        let as_of = parse_log_bound(range.as_of.as_deref())?;
         let (range, limit) = range.into_range_and_limit()?;
-        crate::warning::warn_all(self.0.collection(collection).warnings_at(as_of)?);
+        crate::warning::report_coverage_warnings(self.0.collection(collection).warnings_at(as_of)?);
         let scan = self.0.collection(collection).scan_range(range).as_of(as_of);
         NativePage::from_records(limit.map_or(scan.clone(), |limit| scan.limit(limit)).iter()?)
     }
@@ -126,8 +133,9 @@ impl NativeDatabase {
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         let warnings = QueryWarningGuard::new(collection);
+        // `find_as` takes a complete query. `tallying` counts the values that it cannot compare or sort.
         let find =
-            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.tally);
+            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.sink);
         NativePage::from_records(warnings.attach_to(find.iter()?))
     }
 
@@ -141,9 +149,8 @@ impl NativeDatabase {
     ) -> Result<QueryPage> {
         let find = self.0.collection(collection).find_as(query.to_find_query()?);
         let warnings = QueryWarningGuard::new(collection);
-        let page = find
-            .tallying(&warnings.tally)
-            .page(non_negative("limit", limit)?, cursor.as_deref())?;
+        let page =
+            find.tallying(&warnings.sink).page(non_negative("limit", limit)?, cursor.as_deref())?;
         let records = page.records.into_iter().map(NativeRecord::from).collect();
         Ok(QueryPage { records, next_cursor: page.next_cursor })
     }
@@ -166,8 +173,8 @@ impl NativeDatabase {
             .0
             .collection(collection)
             .find(parse_filter(matching.as_deref())?)?
-            .tallying(&warnings.tally);
-        Ok(find.as_of(parse_position(as_of.as_deref())?).all_revisions(all_revisions).count()?
+            .tallying(&warnings.sink);
+        Ok(find.as_of(parse_log_bound(as_of.as_deref())?).all_revisions(all_revisions).count()?
             as i64)
     }
 
@@ -177,7 +184,7 @@ impl NativeDatabase {
         let groups = self
             .0
             .collection(collection)
-            .aggregate_tallying(&query, &QueryWarningGuard::new(collection).tally)?;
+            .aggregate_tallying(&query, &QueryWarningGuard::new(collection).sink)?;
         Ok(groups.iter().map(Document::to_json).collect())
     }
 
@@ -189,8 +196,8 @@ impl NativeDatabase {
         until: Option<String>,
         limit: Option<i64>,
     ) -> Result<NativePage> {
-        let after = parse_position(after.as_deref())?;
-        let until = parse_position(until.as_deref())?;
+        let after = parse_log_bound(after.as_deref())?;
+        let until = parse_log_bound(until.as_deref())?;
         let records = self.0.collection(collection).changes(after, until)?;
         let events =
             records.map(|result| result.map(|record| Event { cursor: record.cursor(), record }));
@@ -208,7 +215,7 @@ impl NativeDatabase {
         matching: Option<String>,
     ) -> Result<Arc<NativeWatch>> {
         let collection = self.0.collection(collection);
-        let after = parse_position(after.as_deref())?;
+        let after = parse_log_bound(after.as_deref())?;
         let watch = match matching {
             None => collection.watch(after)?,
             Some(text) => collection.watch_matching(after, parse_filter(Some(&text))?)?,
@@ -227,6 +234,7 @@ impl NativeDatabase {
         cose: bool,
     ) -> Result<Vec<u8>> {
         let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
+        // `block` adds the header of the record's block, and `cose` a COSE receipt (RFC 9942).
         let options = ProveOptions { revision, since, block, cose };
         Ok(self.0.collection(collection).prove_with(key, &options)?)
     }
@@ -250,7 +258,7 @@ impl NativeDatabase {
         witnesses: Vec<String>,
         policy: &str,
     ) -> Result<String> {
-        to_json(&ask(&self.0.collection(collection), &witnesses, policy)?)
+        to_json(&request_cosignatures(&self.0.collection(collection), &witnesses, policy)?)
     }
 
     /// Checks that the log contains everything that a checkpoint from another place has signed.

@@ -39,6 +39,7 @@ pub struct NativeOptions {
 
 impl NativeOptions {
     fn to_options(&self) -> Result<Options> {
+        // With `for_app`, a full disk opens read-only, and commit times ignore date changes between two openings.
         let mut options = with_master_key(default_options(), self.master_key.as_deref())
             .for_app()
             .create(self.create)
@@ -52,7 +53,7 @@ impl NativeOptions {
         if let Some(state) = &self.state {
             options = options.state(state);
         }
-        Ok(if self.shared { shared(options)? } else { options })
+        Ok(if self.shared { enable_sharing(options)? } else { options })
     }
 }
 
@@ -71,25 +72,28 @@ pub fn set_temporary_folder(path: String) {
 
 /// Packages for phones cannot open archives.
 fn default_options() -> Options {
+    // The feature `published` adds object stores: archives, backups in buckets, and published checkpoints.
     #[cfg(feature = "published")]
     return blockdb_storage::options();
     #[cfg(not(feature = "published"))]
     Options::new()
 }
 
+/// Lets several processes use the database folder at the same time.
 #[cfg(feature = "shared")]
-fn shared(options: Options) -> blockdb::Result<Options> {
+fn enable_sharing(options: Options) -> blockdb::Result<Options> {
     blockdb_server::shared(options)
 }
 
 #[cfg(not(feature = "shared"))]
-fn shared(_: Options) -> blockdb::Result<Options> {
+fn enable_sharing(_: Options) -> blockdb::Result<Options> {
     let detail = "this library was built without the feature `shared`, as for phones; open the folder in one process";
     Err(Error::new(blockdb::Code::Unsupported, detail))
 }
 
+/// Checks that the logs contain the checkpoints published at `address`. Returns the report as JSON.
 #[cfg(feature = "published")]
-fn published(
+fn verify_published_checkpoints(
     db: &Db,
     address: &str,
     collection: Option<String>,
@@ -97,6 +101,7 @@ fn published(
     endpoint: Option<String>,
     evidence: Option<String>,
 ) -> Result<String> {
+    // `evidence` is the path prefix of the files that are written if a log contradicts a checkpoint.
     let evidence = evidence.map(Into::into);
     let options =
         blockdb_storage::PublishedOptions { collection, verifier_key, endpoint, evidence };
@@ -104,7 +109,7 @@ fn published(
 }
 
 #[cfg(not(feature = "published"))]
-fn published(
+fn verify_published_checkpoints(
     _: &Db,
     _: &str,
     _: Option<String>,
@@ -202,8 +207,9 @@ pub fn restore_database(
             blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
         blockdb_storage::restore(&options, backup, path, &restore_options)?
     };
+    // `restore_to_blocks_or_time` restores the state at `time` if there is one, and otherwise up to `blocks`.
     #[cfg(not(feature = "published"))]
-    let report = options.restore_given(backup, path, &blocks, time)?;
+    let report = options.restore_to_blocks_or_time(backup, path, &blocks, time)?;
     if let Some(keys) = &signing_keys {
         let add_context =
             |error: Error| error.note("the database was restored without signing keys");
@@ -291,6 +297,7 @@ impl NativeDatabase {
         from_block: Option<i64>,
         stop: &StopSign,
     ) -> Result<String> {
+        // `against` has stored checkpoints, and `expect` a stored proof. The logs must still contain them.
         let options = VerifyOptions {
             collection,
             threads: 0,
@@ -312,7 +319,7 @@ impl NativeDatabase {
         endpoint: Option<String>,
         evidence: Option<String>,
     ) -> Result<String> {
-        published(&self.0, address, collection, verifier_key, endpoint, evidence)
+        verify_published_checkpoints(&self.0, address, collection, verifier_key, endpoint, evidence)
     }
 
     /// Returns the recovery report of opening. `None` for a database on a server.

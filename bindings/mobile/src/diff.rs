@@ -4,7 +4,7 @@ use blockdb::Document;
 
 use crate::database::NativeDatabase;
 use crate::error::Result;
-use crate::page::{non_negative, parse_position};
+use crate::page::{non_negative, parse_log_bound};
 
 #[uniffi::export]
 impl NativeDatabase {
@@ -17,11 +17,12 @@ impl NativeDatabase {
         key: Option<String>,
         limit: Option<i64>,
     ) -> Result<Vec<String>> {
-        let after = parse_position(after.as_deref())?;
-        let until = parse_position(until.as_deref())?;
+        let after = parse_log_bound(after.as_deref())?;
+        let until = parse_log_bound(until.as_deref())?;
         let limit = limit.map(|limit| non_negative("limit", limit)).transpose()?;
         let collection = self.0.collection(collection);
-        crate::warning::warn_all(collection.warnings_between(after, until)?);
+        // These warnings name the parts of the period that the captured history of a PostgreSQL table lacks.
+        crate::warning::report_coverage_warnings(collection.warnings_between(after, until)?);
         let changes = match key {
             Some(key) => collection.diff_key(&key, after, until)?,
             None => collection.diff(after, until)?,

@@ -38,6 +38,7 @@ pub struct BrokenRule {
 
 impl From<Error> for NativeFailure {
     fn from(error: Error) -> Self {
+        // `errors` lists the violated rules of a schema or a filter.
         let errors = error.errors().iter().map(|violation| BrokenRule {
             path: violation.path.clone(),
             rule: violation.rule.clone(),
@@ -45,6 +46,7 @@ impl From<Error> for NativeFailure {
         });
         NativeFailure::Failed {
             code: error.code().as_str().to_owned(),
+            // `detail_with_place` appends the file and the offset of a storage fault.
             detail: error.detail_with_place(),
             retryable: error.retryable(),
             errors: errors.collect(),

@@ -14,30 +14,35 @@
 //! - **Every call blocks.** The Kotlin and Swift layers run it on a thread that may block. A caller that is cancelled
 //!   awaits its write, which happens completely or not at all.
 //! - **Waiting needs no thread.** A call that would wait for a lock or for new records returns instead, and runs again
-//!   when its wait has ended (`turn.rs`). If it is cancelled meanwhile, it has no effect.
+//!   when its wait has ended (`resumable_call.rs`). If it is cancelled meanwhile, it has no effect.
 
 mod answer;
+// Lists all error codes and operations, for the tests of the Kotlin and Swift layers.
 mod catalogue;
 mod collection;
 mod database;
 mod diff;
 mod error;
 mod page;
-mod period;
+mod period_file;
 mod receipt;
 mod record;
+mod resumable_call;
 mod transaction;
-mod turn;
 mod warning;
 
+// A question is the query of a completeness proof, and an answer is the proof.
 pub use answer::{NativeCheckedAnswer, NativeQuestion};
 pub use collection::NativeErasure;
+// A `StopSign` cancels a long call from another thread.
 pub use database::{NativeDatabase, NativeOptions, StopSign};
 pub use error::{BrokenRule, NativeFailure};
 pub use page::{NativePage, NativeQuery, NativeRange, NativeReader, NativeWatch, QueryPage};
+// `NativeChecked` is the verified content of a receipt.
 pub use receipt::{NativeChecked, ReceiptOptions};
 pub use record::{NativeItem, NativeRecord};
+// A `NativeTurn` is a resumable call.
+pub use resumable_call::NativeTurn;
 pub use transaction::NativeTransaction;
-pub use turn::NativeTurn;
 
 uniffi::setup_scaffolding!("blockdb");

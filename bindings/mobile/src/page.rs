@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use crate::error::Result;
 use crate::record::NativeRecord;
 
-/// Maximum number of records per page. A page also ends when it has reached [`PAGE_BYTES`].
+/// Maximum number of records per page. A page also ends when it has reached [`PAGE_BYTES_TARGET`].
 const PAGE_RECORDS_MAX: usize = 256;
-const PAGE_BYTES: usize = 64 << 10;
+const PAGE_BYTES_TARGET: usize = 64 << 10;
 
 /// The first records of a result, and a reader for the remaining ones.
 #[derive(Debug, uniffi::Record)]
@@ -60,12 +60,12 @@ impl Pager {
             return Err(error.into());
         }
         let mut records = Vec::new();
-        let mut bytes = 0;
-        while records.len() < PAGE_RECORDS_MAX && bytes < PAGE_BYTES {
+        let mut page_bytes = 0;
+        while records.len() < PAGE_RECORDS_MAX && page_bytes < PAGE_BYTES_TARGET {
             match self.source.next() {
                 None => return Ok((records, false)),
                 Some(Ok(record)) => {
-                    bytes += record.document.len();
+                    page_bytes += record.document.len();
                     records.push(record);
                 }
                 Some(Err(error)) if records.is_empty() => return Err(error.into()),
@@ -124,6 +124,7 @@ impl NativeWatch {
     /// Waits for a record, and also returns the following ones that are already available. The page is empty after
     /// `stop`.
     pub fn next_page(&self) -> Result<Vec<NativeRecord>> {
+        // `page` waits for the next event, and returns it with those that are already available.
         let events = self.watch.lock().page(Duration::MAX)?;
         Ok(events.into_iter().map(NativeRecord::from).collect())
     }
@@ -184,7 +185,7 @@ pub struct NativeQuery {
 impl NativeQuery {
     /// Converts the query to the engine's type.
     pub fn to_find_query(&self) -> Result<FindQuery> {
-        let as_of = parse_position(self.as_of.as_deref())?;
+        let as_of = parse_log_bound(self.as_of.as_deref())?;
         let query = FindQuery::new(parse_filter(self.filter.as_deref())?)?.as_of(as_of);
         let mut query =
             query.all_revisions(self.all_revisions).skip(non_negative("skip", self.skip)?);
@@ -207,7 +208,7 @@ pub fn parse_filter(text: Option<&str>) -> Result<Object> {
 }
 
 /// Parses a position in a log.
-pub fn parse_position(text: Option<&str>) -> Result<LogBound> {
+pub fn parse_log_bound(text: Option<&str>) -> Result<LogBound> {
     Ok(LogBound::parse_given(text)?)
 }
 

@@ -31,7 +31,7 @@ pub struct ReceiptOptions {
 
 impl ReceiptOptions {
     /// The trusted keys. By default, they are those of the environment.
-    pub fn keys(&self) -> Result<VerifierKeys> {
+    pub fn trusted_keys(&self) -> Result<VerifierKeys> {
         let from_env =
             || std::env::var("BLOCKDB_VERIFIER_KEY").ok().filter(|text| !text.is_empty());
         let key = self.verifier_key.clone().or_else(from_env);
@@ -39,12 +39,13 @@ impl ReceiptOptions {
     }
 
     /// Converts the other options to the engine's type.
-    pub fn check_options(&self) -> Result<CheckOptions<'_>> {
+    pub fn to_check_options(&self) -> Result<CheckOptions<'_>> {
         Ok(CheckOptions {
             since: self.since.as_deref(),
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
             witnesses_min: non_negative("witnesses", self.witnesses)? as usize,
+            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         })
     }
@@ -80,7 +81,7 @@ pub struct NativeChecked {
 /// Checks a receipt.
 #[uniffi::export]
 pub fn check_receipt(receipt: Vec<u8>, options: ReceiptOptions) -> Result<NativeChecked> {
-    let checked = check_with(&receipt, &options.keys()?, options.check_options()?)?;
+    let checked = check_with(&receipt, &options.trusted_keys()?, options.to_check_options()?)?;
     require_collection(options.collection.as_deref(), &checked.collection)?;
     Ok(NativeChecked {
         assessment: to_json(&checked.assessment)?,

@@ -8,7 +8,7 @@ use blockdb::{Collection, QueryWarnings, Records, Warning};
 use parking_lot::Mutex;
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
-const FIELDS_MAX: usize = 1000;
+const REPORTED_FIELDS_MAX: usize = 1000;
 
 /// A warning of the engine. Those of opening, backups and checks have only a message.
 #[derive(Clone, Debug, Default, uniffi::Record)]
@@ -58,7 +58,7 @@ pub fn set_warning_sink(sink: Box<dyn WarningSink>) {
     SINK.get_or_init(|| sink);
 }
 
-fn send(warning: NativeWarning) {
+fn send_to_sink(warning: NativeWarning) {
     if let Some(sink) = SINK.get() {
         sink.warn(warning);
     }
@@ -66,12 +66,12 @@ fn send(warning: NativeWarning) {
 
 /// Passes a warning that has only a message to the app.
 pub fn warn(message: String) {
-    send(NativeWarning { message, ..NativeWarning::default() });
+    send_to_sink(NativeWarning { message, ..NativeWarning::default() });
 }
 
 /// Passes the warnings about the coverage of a history to the app.
-pub fn warn_all(warnings: Vec<Warning>) {
-    warnings.into_iter().for_each(|it| send(it.into()));
+pub fn report_coverage_warnings(warnings: Vec<Warning>) {
+    warnings.into_iter().for_each(|it| send_to_sink(it.into()));
 }
 
 /// A collection during a verified read. It reports what the read has not proven, at the latest when it is dropped.
@@ -102,16 +102,16 @@ impl Drop for ProofWarningGuard {
 pub struct QueryWarningGuard {
     collection: String,
     /// Receives the warnings of the query.
-    pub tally: QueryWarnings,
+    pub sink: QueryWarnings,
 }
 
 impl QueryWarningGuard {
     /// A guard for one query of `collection`.
     pub fn new(collection: &str) -> Self {
-        QueryWarningGuard { collection: collection.to_owned(), tally: QueryWarnings::default() }
+        QueryWarningGuard { collection: collection.to_owned(), sink: QueryWarnings::default() }
     }
 
-    /// Reports the entries when the records are dropped.
+    /// Reports the collected warnings when the records are dropped.
     pub fn attach_to(self, records: Records) -> Records {
         Box::new(records.inspect(move |_| _ = &self))
     }
@@ -120,17 +120,18 @@ impl QueryWarningGuard {
 impl Drop for QueryWarningGuard {
     fn drop(&mut self) {
         // Pairs of a collection and a field.
-        static REPORTED: Mutex<BTreeSet<(String, String)>> = Mutex::new(BTreeSet::new());
-        for entry in self.tally.take() {
-            let mut reported = REPORTED.lock();
-            if reported.len() >= FIELDS_MAX {
+        static REPORTED_FIELDS: Mutex<BTreeSet<(String, String)>> = Mutex::new(BTreeSet::new());
+        for warning in self.sink.take() {
+            let mut reported = REPORTED_FIELDS.lock();
+            if reported.len() >= REPORTED_FIELDS_MAX {
                 reported.clear();
             }
-            if entry.field == blockdb::proof::answer::followed::GAPS
-                || reported.insert((self.collection.clone(), entry.field.clone()))
+            // A warning about gaps in the captured history of a PostgreSQL table is reported every time.
+            if warning.field == blockdb::proof::answer::followed::GAPS
+                || reported.insert((self.collection.clone(), warning.field.clone()))
             {
                 drop(reported);
-                send(entry.into());
+                send_to_sink(warning.into());
             }
         }
     }

@@ -7,17 +7,17 @@ use std::time::Instant;
 
 use blockdb::{CollectionOptions, Db, Document, Durability, Options, Record, Result, doc};
 
-const RECORDS: u64 = 200_000;
-const SCANS: usize = 5;
+const RECORD_COUNT: u64 = 200_000;
+const SCAN_RUNS: usize = 5;
 
-fn user(n: u64) -> String {
+fn user_name(n: u64) -> String {
     format!("u{}", n * 7919 % 100_000)
 }
 
 /// A typical document of about 256 bytes of JSON.
 fn document(n: u64) -> Document {
     doc! {
-        "user": user(n),
+        "user": user_name(n),
         "action": "document.updated",
         "path": format!("/v1/projects/{n}/documents/{}", n * 31),
         "status": 200,
@@ -31,10 +31,10 @@ fn document(n: u64) -> Document {
 }
 
 fn key(n: u64) -> String {
-    format!("k{:07}", n * 7919 % RECORDS)
+    format!("k{:07}", n * 7919 % RECORD_COUNT)
 }
 
-fn measure(name: &str, count: u64, operation: impl FnMut() -> Result<()>) -> Result<()> {
+fn measure_once(name: &str, count: u64, operation: impl FnMut() -> Result<()>) -> Result<()> {
     measure_median(name, 1, count, operation)
 }
 
@@ -71,37 +71,40 @@ fn open(folder: &std::path::Path) -> Result<Db> {
 }
 
 fn measure_calls(db: &Db) -> Result<()> {
-    let single = db.create_collection("one", CollectionOptions::new())?;
-    let bulk = db.create_collection("many", CollectionOptions::new())?;
-    measure("insert", RECORDS, || {
-        (0..RECORDS).try_for_each(|n| single.insert((key(n), document(n))).map(drop))
+    let single_inserts = db.create_collection("one", CollectionOptions::new())?;
+    let bulk_inserts = db.create_collection("many", CollectionOptions::new())?;
+    measure_once("insert", RECORD_COUNT, || {
+        (0..RECORD_COUNT).try_for_each(|n| single_inserts.insert((key(n), document(n))).map(drop))
     })?;
-    measure("get", RECORDS, || {
-        (0..RECORDS).try_for_each(|n| single.get(&key(n)).map(|record| drop(black_box(record))))
+    measure_once("get", RECORD_COUNT, || {
+        (0..RECORD_COUNT)
+            .try_for_each(|n| single_inserts.get(&key(n)).map(|record| drop(black_box(record))))
     })?;
     // These records fit into the processor's cache, so other programs that use memory have little influence.
-    measure("get, 1,000 records", RECORDS, || {
-        (0..RECORDS)
-            .try_for_each(|n| single.get(&key(n % 1000)).map(|record| drop(black_box(record))))
+    measure_once("get, 1,000 records", RECORD_COUNT, || {
+        (0..RECORD_COUNT).try_for_each(|n| {
+            single_inserts.get(&key(n % 1000)).map(|record| drop(black_box(record)))
+        })
     })?;
-    single.insert(("small", doc! { "n": 1 }))?;
-    measure("get, one field", RECORDS, || {
-        (0..RECORDS).try_for_each(|_| single.get("small").map(|record| drop(black_box(record))))
+    single_inserts.insert(("small", doc! { "n": 1 }))?;
+    measure_once("get, one field", RECORD_COUNT, || {
+        (0..RECORD_COUNT)
+            .try_for_each(|_| single_inserts.get("small").map(|record| drop(black_box(record))))
     })?;
-    single.create_index("by_user", &["user"], Default::default())?;
-    measure("find, first", RECORDS / 10, || {
-        let find = |n| single.find(doc! { "user": user(n) })?.first();
-        (0..RECORDS / 10).try_for_each(|n| find(n).map(|record| drop(black_box(record))))
+    single_inserts.create_index("by_user", &["user"], Default::default())?;
+    measure_once("find, first", RECORD_COUNT / 10, || {
+        let find = |n| single_inserts.find(doc! { "user": user_name(n) })?.first();
+        (0..RECORD_COUNT / 10).try_for_each(|n| find(n).map(|record| drop(black_box(record))))
     })?;
-    measure("insert_many", RECORDS, || {
-        bulk.insert_many((0..RECORDS).map(|n| (key(n), document(n)))).map(drop)
+    measure_once("insert_many", RECORD_COUNT, || {
+        bulk_inserts.insert_many((0..RECORD_COUNT).map(|n| (key(n), document(n)))).map(drop)
     })?;
-    measure_median("scan", SCANS, RECORDS, || {
-        bulk.scan(..).into_iter().try_for_each(|record| record.map(|r| drop(black_box(r))))
+    measure_median("scan", SCAN_RUNS, RECORD_COUNT, || {
+        bulk_inserts.scan(..).into_iter().try_for_each(|record| record.map(|r| drop(black_box(r))))
     })?;
     // JavaScript always decodes documents, so compare its scan with this one.
-    measure_median("scan, as objects", SCANS, RECORDS, || {
+    measure_median("scan, as objects", SCAN_RUNS, RECORD_COUNT, || {
         let read = |record: Record| drop(black_box(record.document.to_object()));
-        bulk.scan(..).into_iter().try_for_each(|record| record.map(read))
+        bulk_inserts.scan(..).into_iter().try_for_each(|record| record.map(read))
     })
 }

@@ -13,26 +13,26 @@
 //! to a server needs no thread at all. All run the same operations, each of which is one call of the engine's API.
 
 mod operations;
-mod port;
 mod records;
 mod request;
 mod response;
+mod response_port;
 mod shapes;
-mod texts;
+mod text_segments;
 
 use std::sync::Arc;
 
-use blockdb::api::calls::{Calls, start_inline};
+use blockdb::api::calls::{CallExecutor, start_inline};
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::hosting::supervision::attempt;
+use blockdb::hosting::supervision::try_non_blocking;
 use napi::bindgen_prelude::{
     Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };
 use napi_derive::napi;
 
 use crate::operations::NativeObject;
-use crate::port::Port;
 use crate::response::NativeResponse;
+use crate::response_port::Port;
 
 /// Calls make many small allocations that other threads free, which is slow with the allocator of the C library.
 #[global_allocator]
@@ -84,7 +84,8 @@ impl Handle {
         if !is_embedded || !cfg!(target_os = "linux") {
             return None;
         }
-        let response = attempt(|| operations::execute(&self.0, request_bytes(&bytes, length)))?;
+        let response =
+            try_non_blocking(|| operations::execute(&self.0, request_bytes(&bytes, length)))?;
         Some(to_sync_response(response, bytes))
     }
 
@@ -92,14 +93,14 @@ impl Handle {
     /// contains the transactions whose functions make the request.
     #[napi]
     pub fn send(&self, port: &Port, id: u32, bytes: BufferSlice<'_>, length: u32, inside: &Inside) {
-        let resource = self.0.clone();
+        let native_object = self.0.clone();
         let request = request_bytes(&bytes, length).to_vec();
-        let is_inline = operations::is_short_remote_call(&resource, &request);
-        let operation = move || operations::try_execute(&resource, &request);
+        let is_inline = operations::is_short_remote_call(&native_object, &request);
+        let execute_request = move || operations::try_execute(&native_object, &request);
         let respond = port.responder(id);
-        let call = inside.0.clone().within(|| match is_inline {
-            true => start_inline(operation, respond),
-            false => Calls::shared().start(operation, respond),
+        let call = inside.0.clone().run_within(|| match is_inline {
+            true => start_inline(execute_request, respond),
+            false => CallExecutor::shared().start(execute_request, respond),
         });
         port.register_call(id, call);
     }
@@ -118,16 +119,16 @@ impl Handle {
     /// Releases the native object without waiting for JavaScript's garbage collector.
     #[napi]
     pub fn release(&mut self) {
-        let resource = std::mem::replace(&mut self.0, Arc::new(NativeObject::Released));
+        let native_object = std::mem::replace(&mut self.0, Arc::new(NativeObject::Released));
         // This is a JavaScript thread, and dropping the resource may block.
-        if resource.drop_may_block() {
-            let mut resource = Some(resource);
+        if native_object.drop_may_block() {
+            let mut native_object = Some(native_object);
             // If no thread can be started, the resource is dropped on this one.
             let release = move || {
-                drop(resource.take());
+                drop(native_object.take());
                 Ok(())
             };
-            Calls::shared().start(release, drop);
+            CallExecutor::shared().start(release, drop);
         }
     }
 }
@@ -156,7 +157,8 @@ impl Inside {
     #[napi]
     pub fn with(&self, transaction: &Handle) -> napi::Result<Inside> {
         match &*transaction.0 {
-            NativeObject::Transaction(tx) => Ok(Inside(self.0.clone().within(|| tx.inside()))),
+            // `inside` returns the enclosing transactions of this thread together with `tx`.
+            NativeObject::Transaction(tx) => Ok(Inside(self.0.clone().run_within(|| tx.inside()))),
             _ => Err(napi::Error::from_reason("the object is not an open transaction")),
         }
     }
@@ -165,5 +167,5 @@ impl Inside {
 /// Returns the field names of a shape, given its number in a response.
 #[napi]
 pub fn fields_of(shape: u32) -> Vec<String> {
-    shapes::names(shape)
+    shapes::field_names(shape)
 }

@@ -15,7 +15,7 @@ use minicbor::data::Type;
 /// A request that is being decoded.
 pub struct RequestDecoder<'a>(Decoder<'a>);
 
-fn malformed(error: minicbor::decode::Error) -> Error {
+fn malformed_request_error(error: minicbor::decode::Error) -> Error {
     Error::invalid(format!("invalid arguments for the operation: {error}"))
 }
 
@@ -29,29 +29,31 @@ impl<'a> RequestDecoder<'a> {
         self.0.position() < self.0.input().len()
     }
 
-    pub fn text(&mut self) -> Result<&'a str> {
-        self.0.str().map_err(malformed)
+    pub fn read_text(&mut self) -> Result<&'a str> {
+        self.0.str().map_err(malformed_request_error)
     }
 
     /// Reads the path of a file or folder that the call writes.
     pub fn output_path(&mut self) -> Result<&'a str> {
-        let path = self.text()?;
-        blockdb_transfer::files::check_output(path.as_ref())?;
+        let path = self.read_text()?;
+        blockdb_transfer::files::check_output_path(path.as_ref())?;
         Ok(path)
     }
 
     /// Reads a number that is not negative.
-    pub fn number(&mut self) -> Result<u64> {
-        self.0.u64().map_err(malformed)
+    pub fn read_number(&mut self) -> Result<u64> {
+        self.0.u64().map_err(malformed_request_error)
     }
 
     /// Reads a Boolean. `false` if it was omitted.
-    pub fn flag(&mut self) -> Result<bool> {
-        Ok(self.optional(|request| request.0.bool().map_err(malformed))?.unwrap_or_default())
+    pub fn read_flag(&mut self) -> Result<bool> {
+        Ok(self
+            .read_optional(|request| request.0.bool().map_err(malformed_request_error))?
+            .unwrap_or_default())
     }
 
     pub fn bytes(&mut self) -> Result<&'a [u8]> {
-        self.0.bytes().map_err(malformed)
+        self.0.bytes().map_err(malformed_request_error)
     }
 
     /// Reads a document. The bytes are copied, because the document may stay in a cache and must not keep the request
@@ -66,10 +68,13 @@ impl<'a> RequestDecoder<'a> {
     }
 
     /// Reads an argument that can be omitted.
-    pub fn optional<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
-        if !self.has_more() || self.0.datatype().map_err(malformed)? == Type::Null {
+    pub fn read_optional<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<Option<T>> {
+        if !self.has_more() || self.0.datatype().map_err(malformed_request_error)? == Type::Null {
             if self.has_more() {
-                self.0.null().map_err(malformed)?;
+                self.0.null().map_err(malformed_request_error)?;
             }
             return Ok(None);
         }
@@ -78,9 +83,9 @@ impl<'a> RequestDecoder<'a> {
 
     /// Reads a list of texts. Empty if it was omitted.
     pub fn texts(&mut self) -> Result<Vec<String>> {
-        let texts = self.optional(|request| {
-            let texts = request.0.array_iter::<String>().map_err(malformed)?;
-            texts.collect::<Result<_, _>>().map_err(malformed)
+        let texts = self.read_optional(|request| {
+            let texts = request.0.array_iter::<String>().map_err(malformed_request_error)?;
+            texts.collect::<Result<_, _>>().map_err(malformed_request_error)
         })?;
         Ok(texts.unwrap_or_default())
     }
@@ -90,44 +95,48 @@ impl<'a> RequestDecoder<'a> {
     pub fn named_arguments(&mut self) -> Result<Document> {
         let mut fields = Vec::new();
         while self.has_more() {
-            let name = self.text()?.to_owned();
-            fields.extend(self.optional(Self::value)?.map(|value| (name, value)));
+            let name = self.read_text()?.to_owned();
+            fields.extend(self.read_optional(Self::value)?.map(|value| (name, value)));
         }
         Document::from_value(&fields.into_iter().collect())
     }
 
     /// Reads an argument of any type. A byte string is a document.
     fn value(&mut self) -> Result<Value> {
-        Ok(match self.0.datatype().map_err(malformed)? {
-            Type::Bool => Value::Bool(self.flag()?),
-            Type::String => Value::String(self.text()?.to_owned()),
+        Ok(match self.0.datatype().map_err(malformed_request_error)? {
+            Type::Bool => Value::Bool(self.read_flag()?),
+            Type::String => Value::String(self.read_text()?.to_owned()),
             Type::Array => {
-                let count = self.0.array().map_err(malformed)?.unwrap_or_default();
+                let count = self.0.array().map_err(malformed_request_error)?.unwrap_or_default();
                 Value::Array((0..count).map(|_| self.value()).collect::<Result<_>>()?)
             }
             Type::Bytes => Value::Object(self.object()?),
-            Type::F16 | Type::F32 | Type::F64 => Value::Float(self.0.f64().map_err(malformed)?),
-            _ => Value::Int(self.0.i64().map_err(malformed)?),
+            Type::F16 | Type::F32 | Type::F64 => {
+                Value::Float(self.0.f64().map_err(malformed_request_error)?)
+            }
+            _ => Value::Int(self.0.i64().map_err(malformed_request_error)?),
         })
     }
 
     /// Reads an optional key and a document.
-    pub fn item(&mut self) -> Result<Keyed> {
-        let key = self.optional(Self::text)?.map(str::to_owned);
+    pub fn read_keyed_document(&mut self) -> Result<Keyed> {
+        let key = self.read_optional(Self::read_text)?.map(str::to_owned);
         Ok(Keyed { key, document: self.document()? })
     }
 
     /// Reads a position in a log, given as text.
-    pub fn position(&mut self) -> Result<LogBound> {
-        LogBound::parse_given(self.optional(Self::text)?)
+    pub fn read_log_bound(&mut self) -> Result<LogBound> {
+        // `parse_given` returns the open bound if the position was omitted.
+        LogBound::parse_given(self.read_optional(Self::read_text)?)
     }
 
     /// Reads the prefix, start, end and direction of a scan.
-    pub fn range(&mut self) -> Result<KeyRange> {
-        let prefix = self.optional(Self::text)?.unwrap_or_default();
-        let (start, end) = (self.optional(Self::text)?, self.optional(Self::text)?);
+    pub fn key_range(&mut self) -> Result<KeyRange> {
+        let prefix = self.read_optional(Self::read_text)?.unwrap_or_default();
+        let (start, end) =
+            (self.read_optional(Self::read_text)?, self.read_optional(Self::read_text)?);
         let [start, end] = [start, end].map(|bound| bound.map(str::to_owned));
-        Ok(KeyRange::between(prefix, start, end, self.flag()?))
+        Ok(KeyRange::between(prefix, start, end, self.read_flag()?))
     }
 
     /// Reads the filter, sort order, fields, skip, limit and moment of a query, and whether it searches all revisions.
@@ -141,38 +150,39 @@ impl<'a> RequestDecoder<'a> {
         if !fields.is_empty() {
             query = query.fields(&fields)?;
         }
-        if let Some(count) = self.optional(Self::number)? {
+        if let Some(count) = self.read_optional(Self::read_number)? {
             query = query.skip(count);
         }
-        if let Some(limit) = self.optional(Self::number)? {
+        if let Some(limit) = self.read_optional(Self::read_number)? {
             query = query.limit(limit);
         }
-        Ok(query.as_of(self.position()?).all_revisions(self.flag()?))
+        Ok(query.as_of(self.read_log_bound()?).all_revisions(self.read_flag()?))
     }
 
-    /// Reads the description of groups.
+    /// Reads an aggregation query: how to group the records, and which values to compute.
     pub fn aggregate(&mut self) -> Result<Aggregate> {
         self.document()?.deserialize()
     }
 
-    /// Reads the requirements that receipts and answers have in common.
-    pub fn check_options(&mut self) -> Result<CheckOptions<'a>> {
+    /// Reads the requirements that receipts and completeness proofs have in common.
+    pub fn proof_check_options(&mut self) -> Result<CheckOptions<'a>> {
         Ok(CheckOptions {
-            since: self.optional(Self::text)?,
-            origin: self.optional(Self::text)?,
-            key: self.optional(Self::text)?,
-            witnesses_min: self.optional(Self::number)?.unwrap_or_default() as usize,
+            since: self.read_optional(Self::read_text)?,
+            origin: self.read_optional(Self::read_text)?,
+            key: self.read_optional(Self::read_text)?,
+            witnesses_min: self.read_optional(Self::read_number)?.unwrap_or_default() as usize,
+            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         })
     }
 
     /// Reads the options of a transaction.
     pub fn transaction_options(&mut self) -> Result<TransactionOptions> {
-        let mut options = TransactionOptions { read_only: self.flag()?, ..Default::default() };
-        if let Some(timeout_ms) = self.optional(Self::number)? {
+        let mut options = TransactionOptions { read_only: self.read_flag()?, ..Default::default() };
+        if let Some(timeout_ms) = self.read_optional(Self::read_number)? {
             options = options.timeout_ms(timeout_ms);
         }
-        if let Some(lock_timeout_ms) = self.optional(Self::number)? {
+        if let Some(lock_timeout_ms) = self.read_optional(Self::read_number)? {
             options = options.lock_timeout_ms(lock_timeout_ms);
         }
         Ok(options)

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::operations::NativeObject;
 use crate::records::RecordEncoder;
-use crate::texts::COPIED_BYTES_MAX;
+use crate::text_segments::V8_COPIED_SUBSTRING_BYTES_MAX;
 
 const INFALLIBLE_WRITE: &str = "writing to a vector cannot fail";
 
@@ -25,7 +25,7 @@ const INITIAL_CAPACITY_BYTES: usize = 1024;
 /// Values of the status byte.
 const STATUS_OK: u8 = 0;
 const STATUS_ERROR: u8 = 1;
-/// Like `STATUS_OK`, but the items are followed by the texts of the records (`texts.rs`). The last four bytes are their offset.
+/// Like `STATUS_OK`, but the items are followed by the texts of the records (`text_segments.rs`). The last four bytes are their offset.
 const STATUS_OK_WITH_TEXTS: u8 = 2;
 /// Warnings follow as JSON, after their length in four bytes. The response itself comes after them.
 const STATUS_WARNINGS: u8 = 3;
@@ -67,13 +67,13 @@ impl ResponseWriter {
         self
     }
 
-    /// Writes a value, or `null`.
+    /// Writes a value, or CBOR null.
     pub fn optional(mut self, value: Option<impl minicbor::Encode<()>>) -> Self {
         self.encoder().encode(value).expect(INFALLIBLE_WRITE);
         self
     }
 
-    pub fn flag(mut self, flag: bool) -> Self {
+    pub fn with_bool(mut self, flag: bool) -> Self {
         self.encoder().bool(flag).expect(INFALLIBLE_WRITE);
         self
     }
@@ -91,34 +91,34 @@ impl ResponseWriter {
         self
     }
 
-    /// Writes the fields of a record in a fixed order, with the document last. Writes `null` for `None`.
-    pub fn record(&mut self, record: Option<&Record>) {
-        let Some(record) = record else { return self.null() };
+    /// Writes the fields of a record in a fixed order, with the document last. Writes CBOR null for `None`.
+    pub fn write_record(&mut self, record: Option<&Record>) {
+        let Some(record) = record else { return self.write_null() };
         self.encoder().str(&record.collection).expect(INFALLIBLE_WRITE);
         // Programs often keep only the keys, so a key must not keep other texts in memory.
-        if record.key.len() <= COPIED_BYTES_MAX {
+        if record.key.len() <= V8_COPIED_SUBSTRING_BYTES_MAX {
             self.record_encoder.texts.add(record.key.as_bytes(), &mut self.bytes);
         } else {
             self.encoder().str(&record.key).expect(INFALLIBLE_WRITE);
         }
         let mut encoder = self.encoder();
-        let written = encoder
+        let write_result = encoder
             .u64(record.seq)
             .and_then(|out| out.u64(record.revision)?.i64(record.timestamp.micros()))
             .and_then(|out| {
                 out.encode(record.schema)?.encode(&record.transaction)?.encode(&record.actor)
             });
-        written.expect(INFALLIBLE_WRITE);
-        self.record_encoder.document(record.document.as_bytes(), &mut self.bytes);
+        write_result.expect(INFALLIBLE_WRITE);
+        self.record_encoder.write_document(record.document.as_bytes(), &mut self.bytes);
     }
 
     /// Writes an event: its cursor, then its record.
-    pub fn event(&mut self, event: &Event) {
+    pub fn write_event(&mut self, event: &Event) {
         self.encoder().str(&event.cursor).expect(INFALLIBLE_WRITE);
-        self.record(Some(&event.record));
+        self.write_record(Some(&event.record));
     }
 
-    fn null(&mut self) {
+    fn write_null(&mut self) {
         self.encoder().null().expect(INFALLIBLE_WRITE);
     }
 }
@@ -127,8 +127,10 @@ impl NativeResponse {
     /// Puts the collected `warnings` in front of an encoded response.
     pub fn with_warnings(self, warnings: &QueryWarnings) -> Self {
         match (self, warnings.take()) {
-            (NativeResponse::Bytes(bytes), entries) if !entries.is_empty() => {
-                let text = serde_json::json!(entries).to_string();
+            (NativeResponse::Bytes(bytes), collected_warnings)
+                if !collected_warnings.is_empty() =>
+            {
+                let text = serde_json::json!(collected_warnings).to_string();
                 let length = (text.len() as u32).to_be_bytes();
                 NativeResponse::Bytes(
                     [&[STATUS_WARNINGS][..], &length, text.as_bytes(), &bytes].concat(),
@@ -162,7 +164,7 @@ impl From<()> for NativeResponse {
 impl From<Option<Record>> for NativeResponse {
     fn from(record: Option<Record>) -> Self {
         let mut writer = ResponseWriter::new();
-        writer.record(record.as_ref());
+        writer.write_record(record.as_ref());
         writer.into()
     }
 }
@@ -173,17 +175,18 @@ impl From<Record> for NativeResponse {
     }
 }
 
-/// Writes records to the end of the response, with `null` for missing ones.
+/// Writes records to the end of the response, with CBOR null for missing ones.
 impl FromIterator<Option<Record>> for NativeResponse {
-    fn from_iter<I: IntoIterator<Item = Option<Record>>>(record_encoder: I) -> Self {
+    fn from_iter<I: IntoIterator<Item = Option<Record>>>(records: I) -> Self {
         let mut writer = ResponseWriter::new();
-        record_encoder.into_iter().for_each(|record| writer.record(record.as_ref()));
+        records.into_iter().for_each(|record| writer.write_record(record.as_ref()));
         writer.into()
     }
 }
 
 impl From<Error> for NativeResponse {
     fn from(error: Error) -> Self {
+        // `bulk_stop` tells how far a bulk insert had come when this error ended it.
         let stop = error
             .bulk_stop()
             .map(|stop| serde_json::json!({ "item": stop.item, "remark": stop.to_string() }));

@@ -12,14 +12,14 @@ use parking_lot::RwLock;
 const SHAPES_MAX: usize = 1024;
 
 /// Maximum total length of the names of a shape in bytes.
-pub const NAMES_BYTES_MAX: usize = 2048;
+pub const SHAPE_NAMES_BYTES_MAX: usize = 2048;
 
 /// The field names of a map, in order.
 pub struct Shape {
     /// The number of the shape in responses.
     pub number: u16,
     /// The encoded names, one after the other.
-    pub names: Vec<u8>,
+    pub encoded_names: Vec<u8>,
 }
 
 /// All shapes found since the process started. They are never freed, so no reference counting is needed.
@@ -34,39 +34,40 @@ struct Shapes {
 
 static SHAPES: LazyLock<RwLock<Shapes>> = LazyLock::new(RwLock::default);
 
-/// Returns the shape with these encoded names, which have at most [`NAMES_BYTES_MAX`] bytes. Returns `None` if the limit of
+/// Returns the shape with these encoded names, which have at most [`SHAPE_NAMES_BYTES_MAX`] bytes. Returns `None` if the limit of
 /// shapes is exceeded.
-pub fn find_or_register(names: &[u8]) -> Option<&'static Shape> {
+pub fn find_or_register(encoded_names: &[u8]) -> Option<&'static Shape> {
     let shapes = SHAPES.read();
-    let existing = shapes.by_names.get(names).copied();
+    let existing = shapes.by_names.get(encoded_names).copied();
     let is_full = shapes.by_number.len() == SHAPES_MAX;
     drop(shapes);
     // Known shapes need only the read lock, even if the limit is reached.
-    if existing.is_some() || is_full { existing } else { register(names) }
+    if existing.is_some() || is_full { existing } else { register(encoded_names) }
 }
 
-fn register(names: &[u8]) -> Option<&'static Shape> {
+fn register(encoded_names: &[u8]) -> Option<&'static Shape> {
     let mut shapes = SHAPES.write();
     // Another thread may have added the shape meanwhile.
-    if let Some(existing) = shapes.by_names.get(names) {
+    if let Some(existing) = shapes.by_names.get(encoded_names) {
         return Some(existing);
     }
     if shapes.by_number.len() == SHAPES_MAX {
         return None;
     }
-    decode_names(names)?;
-    let shape = Shape { number: shapes.by_number.len() as u16, names: names.to_vec() };
+    decode_names(encoded_names)?;
+    let shape =
+        Shape { number: shapes.by_number.len() as u16, encoded_names: encoded_names.to_vec() };
     let shape: &'static Shape = Box::leak(Box::new(shape));
     shapes.by_number.push(shape);
-    shapes.by_names.insert(&shape.names, shape);
+    shapes.by_names.insert(&shape.encoded_names, shape);
     Some(shape)
 }
 
 /// Returns the field names of a shape, in order. `number` comes from a response.
-pub fn names(number: u32) -> Vec<String> {
+pub fn field_names(number: u32) -> Vec<String> {
     let shapes = SHAPES.read();
     let shape = shapes.by_number.get(number as usize);
-    shape.and_then(|shape| decode_names(&shape.names)).unwrap_or_default()
+    shape.and_then(|shape| decode_names(&shape.encoded_names)).unwrap_or_default()
 }
 
 /// Returns `None` if a name is not a text.

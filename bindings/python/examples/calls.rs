@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use blockdb::{Db, Document, Durability, Options, doc};
 
-const CALLS: usize = 100_000;
-const FINDS: usize = 20_000;
-const RECORDS: usize = 200_000;
+const CALL_COUNT: usize = 100_000;
+const FIND_COUNT: usize = 20_000;
+const RECORD_COUNT: usize = 200_000;
 
 /// A document whose encoding has about 256 bytes.
 fn document(n: usize) -> Document {
@@ -30,36 +30,39 @@ fn measure_us(count: usize, operation: impl FnOnce()) -> f64 {
 fn main() {
     let folder = std::env::args().nth(1).expect("the folder for a database");
     let db: Db = Options::new().durability(Durability::None).open(folder).unwrap();
-    let bulk = db.create_collection("many", Default::default()).unwrap();
-    let items = (0..RECORDS).map(|n| (format!("{n:08}"), document(n)));
-    let insert_many = measure_us(RECORDS, || drop(bulk.insert_many(items).unwrap()));
-    let scan = measure_us(RECORDS, || {
-        assert_eq!(bulk.scan(..).into_iter().map(Result::unwrap).count(), RECORDS);
+    let bulk_inserts = db.create_collection("many", Default::default()).unwrap();
+    let items = (0..RECORD_COUNT).map(|n| (format!("{n:08}"), document(n)));
+    let insert_many_us =
+        measure_us(RECORD_COUNT, || drop(bulk_inserts.insert_many(items).unwrap()));
+    let scan_us = measure_us(RECORD_COUNT, || {
+        assert_eq!(bulk_inserts.scan(..).into_iter().map(Result::unwrap).count(), RECORD_COUNT);
     });
-    let read = measure_us(RECORDS, || {
-        let values = bulk.scan(..).into_iter().map(|record| record.unwrap().document.to_object());
-        assert_eq!(values.filter(|values| values.len() == 8).count(), RECORDS);
+    let scan_and_decode_us = measure_us(RECORD_COUNT, || {
+        let values =
+            bulk_inserts.scan(..).into_iter().map(|record| record.unwrap().document.to_object());
+        assert_eq!(values.filter(|values| values.len() == 8).count(), RECORD_COUNT);
     });
-    let keys: Vec<String> = (0..CALLS).map(|n| format!("{n:08}")).collect();
-    let get =
-        measure_us(CALLS, || keys.iter().for_each(|key| drop(bulk.get(key).unwrap().unwrap())));
-    let single = db.create_collection("one", Default::default()).unwrap();
+    let keys: Vec<String> = (0..CALL_COUNT).map(|n| format!("{n:08}")).collect();
+    let get_us = measure_us(CALL_COUNT, || {
+        keys.iter().for_each(|key| drop(bulk_inserts.get(key).unwrap().unwrap()))
+    });
+    let single_inserts = db.create_collection("one", Default::default()).unwrap();
     let documents: Vec<Document> = (0..1000).map(document).collect();
-    let insert = measure_us(CALLS, || {
+    let insert_us = measure_us(CALL_COUNT, || {
         for (key, document) in keys.iter().zip(documents.iter().cycle()) {
-            single.insert((key.as_str(), document.clone())).unwrap();
+            single_inserts.insert((key.as_str(), document.clone())).unwrap();
         }
     });
-    bulk.create_index("by_user", &["user"], Default::default()).unwrap();
-    let find = measure_us(FINDS, || {
-        for n in 0..FINDS {
-            let found = bulk.find(doc! { "user": format!("user-{n:08}") }).unwrap().first();
+    bulk_inserts.create_index("by_user", &["user"], Default::default()).unwrap();
+    let find_us = measure_us(FIND_COUNT, || {
+        for n in 0..FIND_COUNT {
+            let found = bulk_inserts.find(doc! { "user": format!("user-{n:08}") }).unwrap().first();
             assert!(found.unwrap().is_some());
         }
     });
     let timings = doc! {
-        "insert_many, per record": insert_many, "scan, per record": scan,
-        "scan and read, per record": read, "get": get, "insert": insert, "find one": find,
+        "insert_many, per record": insert_many_us, "scan, per record": scan_us,
+        "scan and read, per record": scan_and_decode_us, "get": get_us, "insert": insert_us, "find one": find_us,
     };
     println!("{}", timings.to_json());
     db.close().unwrap();

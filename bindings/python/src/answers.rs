@@ -1,4 +1,4 @@
-//! Checks completeness proofs, called answers, without a database.
+//! Checks completeness proofs (`Answer` in the names of the public API) without a database.
 
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Document, Timestamp};
@@ -10,11 +10,11 @@ use crate::error::{OrRaise, to_json};
 use crate::proof::load_verifier_keys;
 use crate::record::Record;
 use crate::value;
-use crate::wait::run_detached;
+use crate::wait::run_without_gil;
 
 /// Converts the filter of a query.
-pub fn filter(argument: &Bound<'_, PyAny>) -> PyResult<Document> {
-    let filter = value::filter("filter", argument);
+pub fn parse_filter(argument: &Bound<'_, PyAny>) -> PyResult<Document> {
+    let filter = value::to_filter("filter", argument);
     filter.and_then(|filter| Document::from_value(&filter)).or_raise(argument.py())
 }
 
@@ -39,8 +39,9 @@ pub fn check_answer<'py>(
     collection: Arg<Option<&str>>,
     complete_until: Arg<Option<&str>>,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let filter = filter.map(self::filter).transpose()?;
+    let filter = filter.map(self::parse_filter).transpose()?;
     let options = AnswerOptions {
+        // `log` has the requirements for the checkpoint. `known` would be one that is already verified.
         log: CheckOptions {
             since: since.0,
             origin: origin.0,
@@ -49,23 +50,25 @@ pub fn check_answer<'py>(
             known: None,
         },
         filter: filter.as_ref(),
+        // `form` is the kind of query. `with_form` sets it below.
         form: None,
         as_of_seq: as_of_seq.0,
         sum: sum.0,
         auditor: Auditor::of(auditor.0, audits.0).or_raise(py)?,
+        // `expect` would be a receipt whose record the answer must include.
         expect: None,
     };
-    let checked = run_detached(py, || {
+    let checked = run_without_gil(py, || {
         let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), load_verifier_keys)?;
         let options = options.with_form(history.0, totals.0)?;
-        let until = complete_until.0.map(Timestamp::parse).transpose()?;
-        blockdb::check_answer_of(answer.0, &keys, options, collection.0, until)
+        let complete_until_time = complete_until.0.map(Timestamp::parse).transpose()?;
+        blockdb::check_answer_of(answer.0, &keys, options, collection.0, complete_until_time)
     })?;
-    checked_fields(py, checked)
+    checked_answer_to_dict(py, checked)
 }
 
 /// `sum` is decimal text, and `erased_revisions` and `assessment` are JSON.
-fn checked_fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>> {
+fn checked_answer_to_dict(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>> {
     let fields = PyDict::new(py);
     fields.set_item("assessment", to_json(&checked.assessment).or_raise(py)?)?;
     fields.set_item("origin", checked.origin)?;
@@ -78,8 +81,9 @@ fn checked_fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, 
     fields.set_item("count", checked.count)?;
     fields.set_item("sum", checked.sum)?;
     fields.set_item("sum_field", checked.sum_field)?;
+    // `covered` is the number of leaves of the log that the proof covers.
     fields.set_item("covered", checked.covered)?;
-    fields.set_item("time", value::datetime(py, checked.time)?)?;
+    fields.set_item("time", value::to_datetime(py, checked.time)?)?;
     fields.set_item("size", checked.size)?;
     fields.set_item("statement_seq", checked.statement_seq)?;
     fields.set_item("erased", checked.erased)?;

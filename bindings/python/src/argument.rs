@@ -5,8 +5,9 @@
 //! Python versions do not show them. Therefore the exception class extracts the name from the note (`_WrongArgument`
 //! in `errors.py`).
 //!
-//! The arguments of `perform` arrive in one `dict`. The Python layer first checks each of them with [`text`], [`texts`],
-//! [`flag`], [`whole`] or [`mapping`], so that the errors are those of typed calls.
+//! The Python method `perform` runs an operation by its name, and its arguments arrive in one `dict`. The
+//! Python layer first checks each of them with [`text`], [`texts`], [`flag`], [`whole`] or [`mapping`], so
+//! that the errors are those of typed calls.
 
 use std::path::PathBuf;
 
@@ -17,7 +18,7 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyDateTime, PyIterator, PyString};
 
-use crate::error::{OrRaise, raise};
+use crate::error::{OrRaise, to_py_err};
 use crate::value;
 
 /// Maximum number of characters of an invalid value in the message.
@@ -32,13 +33,13 @@ pub trait ExpectedType {
     const EXPECTED: &'static str;
 }
 
-macro_rules! expected {
+macro_rules! impl_expected_type {
     ($($type:ty: $words:literal,)+) => {
         $(impl ExpectedType for $type { const EXPECTED: &'static str = $words; })+
     };
 }
 
-expected! {
+impl_expected_type! {
     String: "a str",
     &str: "a str",
     Vec<String>: "a list of str",
@@ -78,7 +79,7 @@ where
     type Error = PyErr;
 
     fn extract(argument: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        let key = value::as_text(&argument)?;
+        let key = value::to_stored_text(&argument)?;
         let converted: T = convert(None, key.as_borrowed())?;
         Ok(KeyArg(converted))
     }
@@ -130,7 +131,7 @@ pub fn whole(name: &str, given: &Bound<'_, PyAny>) -> PyResult<i64> {
 /// Checks that the argument `name` is a valid document.
 #[pyfunction]
 pub fn mapping<'py>(name: &str, given: Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-    let document = value::object(name, &given).and_then(|object| Document::from_value(&object));
+    let document = value::to_object(name, &given).and_then(|object| Document::from_value(&object));
     document.or_raise(given.py())?;
     Ok(given)
 }
@@ -138,7 +139,7 @@ pub fn mapping<'py>(name: &str, given: Bound<'py, PyAny>) -> PyResult<Bound<'py,
 /// Returns a filter with its operands in the form that the engine takes in a document.
 #[pyfunction]
 pub fn operands(given: &Bound<'_, PyAny>) -> PyResult<value::DocumentDict> {
-    let filter = value::filter("filter", given).and_then(|object| Document::from_value(&object));
+    let filter = value::to_filter("filter", given).and_then(|object| Document::from_value(&object));
     filter.map(value::DocumentDict).or_raise(given.py())
 }
 
@@ -149,23 +150,26 @@ fn argument_error(
     expected: &str,
     is_overflow: bool,
 ) -> PyErr {
-    static MAKE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    static EXCEPTION_FACTORY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let py = argument.py();
-    let make = || -> PyResult<PyErr> {
+    let make_exception = || -> PyResult<PyErr> {
         let text = argument.repr()?.to_string();
         let mut found: String = text.chars().take(REPR_CHARS_MAX).collect();
         if found.len() < text.len() {
             found.push('…');
         }
-        let make = MAKE.import(py, "blockdb.errors", "wrong_argument")?;
+        let exception_factory = EXCEPTION_FACTORY.import(py, "blockdb.errors", "wrong_argument")?;
         let detail = format!("must be {expected}, got {found}");
-        Ok(PyErr::from_value(make.call1((name, detail, is_overflow))?))
+        Ok(PyErr::from_value(exception_factory.call1((name, detail, is_overflow))?))
     };
-    make().unwrap_or_else(|failure| failure)
+    make_exception().unwrap_or_else(|failure| failure)
 }
 
 /// Returns the iterator of an argument that must be iterable.
-pub fn iterate<'py>(name: &str, argument: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyIterator>> {
+pub fn to_iterator<'py>(
+    name: &str,
+    argument: &Bound<'py, PyAny>,
+) -> PyResult<Bound<'py, PyIterator>> {
     match argument.hasattr("__iter__")? || argument.hasattr("__getitem__")? {
         // An exception raised by the program's own `__iter__` is passed on unchanged.
         true => argument.try_iter(),
@@ -174,11 +178,12 @@ pub fn iterate<'py>(name: &str, argument: &Bound<'py, PyAny>) -> PyResult<Bound<
 }
 
 /// Converts a time: a datetime, or a text in RFC 3339.
-pub fn time(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<Option<Timestamp>> {
+pub fn parse_time(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<Option<Timestamp>> {
     let Some(argument) = argument else { return Ok(None) };
     if let Ok(time) = argument.cast::<PyDateTime>() {
-        let to_exception =
-            |detail| raise(argument.py(), &blockdb::Error::invalid(format!("{name}: {detail}")));
+        let to_exception = |detail| {
+            to_py_err(argument.py(), &blockdb::Error::invalid(format!("{name}: {detail}")))
+        };
         return value::timestamp(time).map(Some).map_err(to_exception);
     }
     let expected = "a datetime with a time zone, or a str like 2026-11-24T05:00:00Z";
@@ -190,22 +195,26 @@ pub fn time(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<Option<
 }
 
 /// Converts a position in a log: a number, a time or a text.
-pub fn position(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<LogBound> {
+pub fn parse_log_bound(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<LogBound> {
+    // `LogBound::Open` means no bound. `LogBound::Place` is a sequence number or a time.
     let Some(argument) = argument else { return Ok(LogBound::Open) };
     if let Ok(time) = argument.cast::<PyDateTime>() {
-        let to_exception =
-            |detail| raise(argument.py(), &blockdb::Error::invalid(format!("{name}: {detail}")));
+        let to_exception = |detail| {
+            to_py_err(argument.py(), &blockdb::Error::invalid(format!("{name}: {detail}")))
+        };
         let bound = value::timestamp(time).map(|time| LogBound::Place(LogPosition::Time(time)));
         return bound.map_err(to_exception);
     }
-    let invalid = |is_overflow| {
+    let invalid_error = |is_overflow| {
         let expected = "an int from 0 to 2**64 - 1, a datetime with a time zone, a cursor, or a record's \
                         number and time as seq@timestamp";
         argument_error(argument, Some(name), expected, is_overflow)
     };
     if let Ok(text) = argument.cast::<PyString>() {
-        return LogBound::parse(text.to_str()?).map_err(|_| invalid(false));
+        return LogBound::parse(text.to_str()?).map_err(|_| invalid_error(false));
     }
     let seq = argument.extract().map(|seq| LogBound::Place(LogPosition::Seq(seq)));
-    seq.map_err(|error: PyErr| invalid(error.is_instance_of::<PyOverflowError>(argument.py())))
+    seq.map_err(|error: PyErr| {
+        invalid_error(error.is_instance_of::<PyOverflowError>(argument.py()))
+    })
 }

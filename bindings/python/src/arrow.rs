@@ -11,14 +11,14 @@ use pyo3::types::PyCapsule;
 use crate::argument::Arg;
 use crate::fork::ProcessLocal;
 use crate::record::Record;
-use crate::wait::run_detached;
+use crate::wait::run_without_gil;
 
 /// The types that the caller has chosen: pairs of a field and a type.
 pub type ColumnTypes = Vec<(String, String)>;
 
 /// Reads the types that the caller has chosen.
 pub fn parse_column_types(types: &ColumnTypes) -> blockdb::Result<Columns> {
-    Columns::chosen(types.iter().map(|(field, kind)| (field.as_str(), kind.as_str())))
+    Columns::with_chosen_types(types.iter().map(|(field, kind)| (field.as_str(), kind.as_str())))
 }
 
 /// Batches that become a capsule.
@@ -38,7 +38,7 @@ impl<'py> IntoPyObject<'py> for ArrowStream {
             Ok(batches) => batches.lock().unwrap_or_else(PoisonError::into_inner).next(),
             Err(error) => Some(Err(error)),
         };
-        let stream = blockdb_arrow::export(schema, next);
+        let stream = blockdb_arrow::to_ffi_stream(schema, next);
         PyCapsule::new_with_value(py, stream, c"arrow_array_stream")
     }
 }
@@ -51,9 +51,9 @@ pub fn arrow_of(
     records: Vec<Py<Record>>,
     schema: Arg<ColumnTypes>,
 ) -> PyResult<ArrowStream> {
-    run_detached(py, || {
-        let columns = parse_column_types(&schema.0)?.strict();
+    run_without_gil(py, || {
+        let columns = parse_column_types(&schema.0)?.refusing_mixed_nested_values();
         let records = records.iter().map(|record| Ok(record.get().inner().clone()));
-        blockdb_arrow::table(records, columns).map(ArrowStream)
+        blockdb_arrow::records_to_batches(records, columns).map(ArrowStream)
     })
 }

@@ -14,8 +14,8 @@ use std::sync::mpsc::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::api::bulk_input::{BulkInput, WAIT_US_MAX};
-use blockdb::api::calls::stop_flag;
+use blockdb::api::bulk_input::{BATCH_DELAY_US_MAX, BulkInput};
+use blockdb::api::calls::current_cancellation_flag;
 use blockdb::hosting::limits::BATCH_BYTES_MAX;
 use blockdb::{
     BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
@@ -26,7 +26,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyIterator, PyString, PyTuple};
 
 use crate::argument;
-use crate::error::{OrRaise, raise, to_json};
+use crate::error::{OrRaise, to_json, to_py_err};
 use crate::event_loop;
 use crate::record::DocumentModel;
 use crate::shutdown;
@@ -48,9 +48,9 @@ pub struct BulkInsertCall {
     items: Py<PyIterator>,
     batch_size: usize,
     /// Whether a batch ends early if its items come slowly.
-    flushes_early: bool,
+    should_flush_early: bool,
     /// Whether invalid items are skipped. Otherwise the first one ends the insert.
-    skips_invalid: bool,
+    should_skip_invalid: bool,
 }
 
 /// The result as JSON text, or the exception that ended the insert.
@@ -73,13 +73,20 @@ impl BulkInsertCall {
         model: DocumentModel,
         items: &Bound<'_, PyAny>,
         batch_size: Option<usize>,
-        skips_invalid: bool,
+        should_skip_invalid: bool,
     ) -> PyResult<Self> {
         // A list has all its items ready, so its batches are not split, even on a busy machine.
-        let flushes_early = batch_size.is_none() && !items.hasattr("__len__")?;
+        let should_flush_early = batch_size.is_none() && !items.hasattr("__len__")?;
         let batch_size = batch_size.unwrap_or(InsertMany::default().batch).max(1);
-        let items = argument::iterate("items", items)?.unbind();
-        Ok(BulkInsertCall { collection, model, items, batch_size, flushes_early, skips_invalid })
+        let items = argument::to_iterator("items", items)?.unbind();
+        Ok(BulkInsertCall {
+            collection,
+            model,
+            items,
+            batch_size,
+            should_flush_early,
+            should_skip_invalid,
+        })
     }
 
     /// Inserts the items. An awaited insert takes them on another thread, because the program's iterator may block.
@@ -87,11 +94,14 @@ impl BulkInsertCall {
         if mode == CallMode::Blocking {
             return self.run(py, &AtomicBool::new(false))?.into_py_any(py);
         }
-        let mut bulk = Some(self);
+        let mut bulk_insert = Some(self);
+        // The arguments say that the call may not end soon after it is cancelled, and that it has no timeout.
         event_loop::start(py, false, None, move || {
-            let bulk = bulk.take().expect("it does not run again");
-            let is_cancelled = stop_flag();
-            let result = shutdown::attach(|py| JsonResult(bulk.run(py, &is_cancelled)));
+            let bulk_insert = bulk_insert.take().expect("it does not run again");
+            let is_cancelled = current_cancellation_flag();
+            let result = shutdown::attach_unless_shutting_down(|py| {
+                JsonResult(bulk_insert.run(py, &is_cancelled))
+            });
             result.ok_or_else(|| Error::new(Code::Closed, "the interpreter has ended"))
         })
     }
@@ -101,40 +111,42 @@ impl BulkInsertCall {
             collection,
             model,
             items,
-            batch_size: batch,
-            flushes_early,
-            skips_invalid,
+            batch_size,
+            should_flush_early,
+            should_skip_invalid,
         } = self;
-        let on_error = if skips_invalid { OnError::Skip } else { OnError::Stop };
+        let on_error = if should_skip_invalid { OnError::Skip } else { OnError::Stop };
         let items = items.into_bound(py);
         let rejected = RejectedItems::default();
         let partial_batch = PartialBatch::default();
+        // `Keyed` is a document with an optional key.
         let (batch_sender, batches) = sync_channel::<Vec<Keyed>>(QUEUED_BATCHES_MAX);
         let mut consumer = BatchConsumer {
             batches,
             partial_batch: partial_batch.clone(),
-            flushes_early,
+            should_flush_early,
             is_paused: true,
         };
         let mut producer = BatchProducer {
             items,
             model,
-            batch,
+            batch_size,
             partial_batch,
-            skips_invalid,
+            should_skip_invalid,
             is_cancelled,
             next_index: 0,
             rejected,
         };
         let (result_sender, result_receiver) = channel();
         // Start the writing thread.
-        let enclosing = enclosing_transactions(py)?;
+        let open_transactions_of_caller = enclosing_transactions(py)?;
         spawn_thread(move || {
-            let options = InsertMany { batch, on_error };
+            let options = InsertMany { batch: batch_size, on_error };
             let items = std::iter::from_fn(|| consumer.next()).flatten();
+            // `insert_incoming` commits the items so far at each `BulkInput::Pause`, even if their batch is not full.
             let insert = || collection.insert_incoming(items, options, &mut |_, _| {});
             // The caller may have been interrupted.
-            let _ = result_sender.send(enclosing.within(insert));
+            let _ = result_sender.send(open_transactions_of_caller.run_within(insert));
         })
         .or_raise(py)?;
         // Convert the items on this thread, and discard an incomplete batch after an error.
@@ -152,10 +164,11 @@ impl BulkInsertCall {
         let result = await_result(py, result_receiver, None)?.expect("waited for without a limit");
         match (producer_result, result) {
             // The error of the writing thread concerns earlier items.
-            (_, Err(error)) => Err(raise(py, &error)),
+            (_, Err(error)) => Err(to_py_err(py, &error)),
             (Err(StopReason::Raised(error)), Ok(result)) => {
                 // Before Python 3.11, exceptions have no notes.
                 if error.value(py).hasattr("add_note")? {
+                    // `BulkStop` tells how far the insert had come: the failed item, and the number of inserted ones.
                     let note = BulkStop { item: None, inserted: result.inserted }.to_string();
                     error.value(py).call_method1("add_note", (note,))?;
                 }
@@ -163,7 +176,7 @@ impl BulkInsertCall {
             }
             (Err(StopReason::InvalidItem(error)), Ok(result)) => {
                 let stop = BulkStop { item: Some(producer.next_index), inserted: result.inserted };
-                Err(raise(py, &error.ending_bulk(stop)))
+                Err(to_py_err(py, &error.ending_bulk(stop)))
             }
             (Ok(()), Ok(result)) => to_json(&producer.rejected.merge(result)).or_raise(py),
         }
@@ -187,7 +200,7 @@ struct BatchConsumer {
     /// The incomplete batch, which the caller's thread fills.
     partial_batch: PartialBatch,
     /// Whether this thread may take the incomplete batch after a timeout.
-    flushes_early: bool,
+    should_flush_early: bool,
     /// Whether all items so far were followed by a pause.
     is_paused: bool,
 }
@@ -195,21 +208,24 @@ struct BatchConsumer {
 impl BatchConsumer {
     /// Returns the next batch. It is followed by a pause if the next complete one is late.
     fn next(&mut self) -> Option<impl Iterator<Item = BulkInput> + use<>> {
-        let (items, pauses) = match self.batches.recv_timeout(Duration::from_micros(WAIT_US_MAX)) {
-            Ok(batch) => (batch, false),
-            Err(RecvTimeoutError::Disconnected) => return None,
-            Err(RecvTimeoutError::Timeout) => {
-                // This lock keeps a later batch from beginning, so a batch that has just arrived stays in order.
-                let mut partial_batch = self.partial_batch.lock();
-                match self.batches.try_recv() {
-                    Ok(batch) => (batch, false),
-                    Err(_) if self.flushes_early => (std::mem::take(&mut *partial_batch), true),
-                    Err(_) => (Vec::new(), true),
+        let (items, should_pause) =
+            match self.batches.recv_timeout(Duration::from_micros(BATCH_DELAY_US_MAX)) {
+                Ok(batch) => (batch, false),
+                Err(RecvTimeoutError::Disconnected) => return None,
+                Err(RecvTimeoutError::Timeout) => {
+                    // This lock keeps a later batch from beginning, so a batch that has just arrived stays in order.
+                    let mut partial_batch = self.partial_batch.lock();
+                    match self.batches.try_recv() {
+                        Ok(batch) => (batch, false),
+                        Err(_) if self.should_flush_early => {
+                            (std::mem::take(&mut *partial_batch), true)
+                        }
+                        Err(_) => (Vec::new(), true),
+                    }
                 }
-            }
-        };
-        let is_new_pause = pauses && !(items.is_empty() && self.is_paused);
-        self.is_paused = pauses;
+            };
+        let is_new_pause = should_pause && !(items.is_empty() && self.is_paused);
+        self.is_paused = should_pause;
         Some(items.into_iter().map(BulkInput::Item).chain(is_new_pause.then_some(BulkInput::Pause)))
     }
 }
@@ -231,11 +247,11 @@ struct BatchProducer<'py> {
     /// Converts the objects of the program to documents.
     model: DocumentModel,
     /// The maximum number of items in a batch.
-    batch: usize,
+    batch_size: usize,
     /// The incomplete batch, shared with `BatchConsumer`. It is not locked while Python code runs.
     partial_batch: PartialBatch,
     /// Whether an invalid item is added to `rejected`. Otherwise it ends the insert.
-    skips_invalid: bool,
+    should_skip_invalid: bool,
     /// The index of the next item of the iterator.
     next_index: u64,
     /// The skipped items, which are merged into the result of the engine.
@@ -249,7 +265,7 @@ impl BatchProducer<'_> {
         batches: &SyncSender<Vec<Keyed>>,
     ) -> std::result::Result<(), StopReason> {
         loop {
-            let mut batch = self.batch()?;
+            let mut batch = self.next_batch()?;
             if batch.is_empty() || self.is_cancelled.load(Ordering::Relaxed) {
                 return Ok(());
             }
@@ -272,13 +288,13 @@ impl BatchProducer<'_> {
     }
 
     /// Takes as many items as the engine commits at once.
-    fn batch(&mut self) -> std::result::Result<Vec<Keyed>, StopReason> {
+    fn next_batch(&mut self) -> std::result::Result<Vec<Keyed>, StopReason> {
         let py = self.items.py();
         let mut count = 0;
-        let mut bytes = 0;
-        self.partial_batch.lock().reserve(self.batch.min(4096));
-        while count < self.batch && bytes < BATCH_BYTES_MAX / 2 {
-            let Some(next) = shutdown::call_back(py, || self.items.next()) else { break };
+        let mut batch_bytes = 0;
+        self.partial_batch.lock().reserve(self.batch_size.min(4096));
+        while count < self.batch_size && batch_bytes < BATCH_BYTES_MAX / 2 {
+            let Some(next) = shutdown::run_python_callback(py, || self.items.next()) else { break };
             // If the consumer was dropped, the writing thread has ended with an error.
             if self.is_cancelled.load(Ordering::Relaxed)
                 || Arc::strong_count(&self.partial_batch.0) == 1
@@ -286,16 +302,18 @@ impl BatchProducer<'_> {
                 break;
             }
             let next = next.map_err(StopReason::Raised)?;
-            match shutdown::call_back(py, || convert_item(&self.model, &next)) {
+            match shutdown::run_python_callback(py, || convert_item(&self.model, &next)) {
                 Ok(item) => {
                     let mut partial_batch = self.partial_batch.lock();
                     // The writing thread may have taken the earlier items.
-                    bytes = item.document.len_bytes()
-                        + if partial_batch.is_empty() { 0 } else { bytes };
+                    batch_bytes = item.document.len_bytes()
+                        + if partial_batch.is_empty() { 0 } else { batch_bytes };
                     partial_batch.push(item);
                     count = partial_batch.len();
                 }
-                Err(error) if self.skips_invalid => self.rejected.add(self.next_index, &error),
+                Err(error) if self.should_skip_invalid => {
+                    self.rejected.add(self.next_index, &error)
+                }
                 Err(error) => return Err(StopReason::InvalidItem(error)),
             }
             self.next_index += 1;
@@ -308,17 +326,18 @@ fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed>
     let Ok(pair) = item.cast::<PyTuple>() else {
         return Ok(Keyed { key: None, document: model.to_bulk_document(item)? });
     };
-    let invalid_item =
+    let invalid_item_error =
         || Error::invalid("an item must be a document, or a pair of key and document");
     let (key, document) =
-        pair.extract::<(Bound<'_, PyAny>, Bound<'_, PyAny>)>().map_err(|_| invalid_item())?;
-    let key = value::as_text(&key).map_err(|error| Error::invalid(format!("the key: {error}")))?;
+        pair.extract::<(Bound<'_, PyAny>, Bound<'_, PyAny>)>().map_err(|_| invalid_item_error())?;
+    let key =
+        value::to_stored_text(&key).map_err(|error| Error::invalid(format!("the key: {error}")))?;
     let key = match key.cast::<PyString>() {
         Ok(key) => {
             Some(key.to_str().map_err(|_| Error::invalid("the key is not UTF-8"))?.to_owned())
         }
         Err(_) if key.is_none() => None,
-        Err(_) => return Err(invalid_item()),
+        Err(_) => return Err(invalid_item_error()),
     };
     Ok(Keyed { key, document: model.to_bulk_document(&document)? })
 }

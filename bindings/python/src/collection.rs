@@ -8,18 +8,19 @@ use blockdb::{
     Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, KeyRange,
     Keyed, ProveFindOptions, ProveOptions, QueryWarnings,
 };
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use pyo3::prelude::*;
 
 use crate::answers;
-use crate::argument::{Arg, KeyArg, position};
+use crate::argument::{Arg, KeyArg, parse_log_bound};
 use crate::bulk::BulkInsertCall;
 use crate::database::DatabaseHandle;
-use crate::error::{OrRaise, raise, to_json};
+use crate::error::{OrRaise, to_json, to_py_err};
 use crate::feed::Feed;
 use crate::fork::ProcessLocal;
-use crate::periods::{self, OptionalText};
+use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
+// `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
 use crate::scan::{Answer, min_limit};
 use crate::value;
 use crate::wait::{CallOutput, CallResult};
@@ -60,7 +61,7 @@ impl Collection {
         mut operation: impl FnMut(&CollectionHandle) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
-        handle.database.mode.call(py, timeout_ms, move || operation(&handle))
+        handle.database.call_mode.call(py, timeout_ms, move || operation(&handle))
     }
 }
 
@@ -81,7 +82,7 @@ pub fn build_query(
     limit: Option<u64>,
 ) -> blockdb::Result<FindQuery> {
     let filter =
-        filter.map(|filter| value::filter("filter", filter)).transpose()?.unwrap_or_default();
+        filter.map(|filter| value::to_filter("filter", filter)).transpose()?.unwrap_or_default();
     let mut query = FindQuery::new(filter)?.sort_by(sort)?.fields(fields)?;
     if let Some(limit) = limit {
         query = query.limit(limit);
@@ -91,7 +92,7 @@ pub fn build_query(
 
 /// Reads the description of groups. Its names are those of the engine.
 pub fn parse_aggregate(query: &Bound<'_, PyAny>) -> blockdb::Result<Aggregate> {
-    Document::from_value(&value::filter("query", query)?)?.deserialize()
+    Document::from_value(&value::to_filter("query", query)?)?.deserialize()
 }
 
 #[pymethods]
@@ -143,7 +144,7 @@ impl Collection {
             batch.0,
             skip.0,
         )?;
-        bulk.insert(py, handle.database.mode)
+        bulk.insert(py, handle.database.call_mode)
     }
 
     #[pyo3(signature = (key, revision, as_of=None))]
@@ -154,10 +155,13 @@ impl Collection {
         revision: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
-        let as_of = position("as_of", as_of)?;
+        let as_of = parse_log_bound("as_of", as_of)?;
+        // `LogBound::Open` means that no moment is given, so the present is read.
         if as_of != blockdb::LogBound::Open {
             return self.call(py, None, move |collection| {
+                // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
                 let warnings = collection.warnings_at(as_of)?;
+                // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
                 let found = collection.get_given(&key.0, revision.0, as_of)?;
                 Ok(WithWarnings(
                     found.map(|record| collection.model.wrap_record(record)),
@@ -166,12 +170,12 @@ impl Collection {
             });
         }
         let handle = self.0.get().or_raise(py)?;
-        if handle.database.reads_inline() {
+        if handle.database.reads_on_calling_thread() {
             // This is the most frequent call, so it borrows the handle.
             return match py.detach(|| handle.get_given(&key.0, revision.0, as_of)) {
                 Ok(Some(record)) => Ok(Py::new(py, handle.model.wrap_record(record))?.into_any()),
                 Ok(None) => Ok(py.None()),
-                Err(error) => Err(raise(py, &error)),
+                Err(error) => Err(to_py_err(py, &error)),
             };
         }
         let database = &handle.database;
@@ -212,7 +216,7 @@ impl Collection {
         reverse: Arg<bool>,
         as_of: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Answer> {
-        let as_of = position("as_of", as_of)?;
+        let as_of = parse_log_bound("as_of", as_of)?;
         let handle = self.0.get().or_raise(py)?;
         let scan = handle.collection.scan_range(KeyRange::between(
             prefix.0.unwrap_or_default(),
@@ -221,7 +225,7 @@ impl Collection {
             reverse.0,
         ));
         let scan = scan.as_of(as_of);
-        let mode = handle.database.mode;
+        let mode = handle.database.call_mode;
         let model = &handle.model;
         let warning_sink = QueryWarnings::default();
         let warnings = warning_sink.clone();
@@ -254,14 +258,15 @@ impl Collection {
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?;
         let warning_sink = QueryWarnings::default();
+        // `tallying` counts the values that the query cannot compare or sort.
         let query = build_query(filter, &sort.0, &fields.0, None)
             .or_raise(py)?
             .skip(skip.0)
             .tallying(&warning_sink);
         let find = handle
             .collection
-            .find_as(query.as_of(position("as_of", as_of)?).all_revisions(all_revisions.0));
-        let mode = handle.database.mode;
+            .find_as(query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0));
+        let mode = handle.database.call_mode;
         let model = handle.model.for_fields(&fields.0);
         let result = Answer::from_records(mode, &model, move |read_limit| {
             match min_limit(limit.0, read_limit) {
@@ -269,7 +274,7 @@ impl Collection {
                 None => find.iter(),
             }
         });
-        let result = result.for_query(handle.database.reads_inline(), warning_sink);
+        let result = result.for_query(handle.database.reads_on_calling_thread(), warning_sink);
         Ok(result.with_limit(limit.0).with_collection(&handle.collection, fields.0))
     }
 
@@ -288,7 +293,7 @@ impl Collection {
         skip: Arg<u64>,
     ) -> CallResult {
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
-        let query = query.as_of(position("as_of", as_of)?).all_revisions(all_revisions.0);
+        let query = query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
             let warning_sink = QueryWarnings::default();
             let page = collection
@@ -315,7 +320,7 @@ impl Collection {
         skip: Arg<u64>,
     ) -> CallResult {
         let query = build_query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?.skip(skip.0);
-        let query = query.as_of(position("as_of", as_of)?).all_revisions(all_revisions.0);
+        let query = query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
             to_json(&collection.find_as(query.clone()).explain()?)
         })
@@ -331,7 +336,7 @@ impl Collection {
     ) -> CallResult {
         let query = build_query(filter, &[], &[], None)
             .or_raise(py)?
-            .as_of(position("as_of", as_of)?)
+            .as_of(parse_log_bound("as_of", as_of)?)
             .all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
             let warning_sink = QueryWarnings::default();
@@ -359,10 +364,10 @@ impl Collection {
         limit: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?.clone();
-        let after = position("after", after)?;
-        let until = position("until", until)?;
+        let after = parse_log_bound("after", after)?;
+        let until = parse_log_bound("until", until)?;
         let limit = limit.0.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
-        let mode = handle.database.mode;
+        let mode = handle.database.call_mode;
         let model = handle.model.clone();
         Ok(Answer::from_records(mode, &model, move |_| {
             let records = handle.changes(after, until)?;
@@ -376,10 +381,10 @@ impl Collection {
         after: Option<&Bound<'_, PyAny>>,
         filter: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
-        let mode = self.0.get().or_raise(py)?.database.mode;
-        let after = position("after", after)?;
+        let mode = self.0.get().or_raise(py)?.database.call_mode;
+        let after = parse_log_bound("after", after)?;
         let filter =
-            filter.map(|filter| value::filter("filter", filter)).transpose().or_raise(py)?;
+            filter.map(|filter| value::to_filter("filter", filter)).transpose().or_raise(py)?;
         self.call(py, None, move |collection| {
             let watch = match &filter {
                 Some(filter) => collection.watch_matching(after, filter.clone())?,
@@ -448,7 +453,7 @@ impl Collection {
         until: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?.clone();
-        let mode = handle.database.mode;
+        let mode = handle.database.call_mode;
         let model = handle.model.clone();
         let scan = move |_| handle.scan_verified(after.0, until.0);
         Ok(Answer::from_records(mode, &model, scan))
@@ -467,13 +472,14 @@ impl Collection {
         last: Arg<bool>,
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
-        let filter = answers::filter(filter)?;
+        let filter = answers::parse_filter(filter)?;
         let options = ProveFindOptions {
             history: history.0,
             totals: totals.0,
             sum: sum.0,
             as_of_seq: as_of_seq.0,
             since: since.0,
+            // With `last`, an existing map commitment is used, and nothing is written.
             last: last.0,
         };
         self.call(py, timeout_ms.0, move |collection| {
@@ -488,10 +494,10 @@ impl Collection {
         history: Arg<bool>,
         as_of_seq: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
-        let filter = answers::filter(filter)?;
+        let filter = answers::parse_filter(filter)?;
         let options = FindVerifiedOptions { history: history.0, as_of_seq: as_of_seq.0 };
         let handle = self.0.get().or_raise(py)?.clone();
-        let mode = handle.database.mode;
+        let mode = handle.database.call_mode;
         let model = handle.model.clone();
         let find = move |_| handle.find_verified(filter.clone(), options);
         Ok(Answer::from_records(mode, &model, find))
@@ -504,7 +510,7 @@ impl Collection {
         sum: Arg<Option<String>>,
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
-        let filter = answers::filter(filter)?;
+        let filter = answers::parse_filter(filter)?;
         self.call(py, timeout_ms.0, move |collection| {
             to_json(&collection.count_verified(filter.clone(), sum.0.as_deref())?)
         })
@@ -539,15 +545,15 @@ impl Collection {
         time_zone: OptionalText,
         verifier_key: OptionalText,
     ) -> CallResult {
-        let options = periods::options(since, until, time_zone, verifier_key);
+        let period_options = period_files::options(since, until, time_zone, verifier_key);
         self.call(py, None, move |collection| {
-            to_json(&blockdb_evidence::prove_period(collection, &path.0, &options)?)
+            to_json(&blockdb_evidence::prove_period(collection, &path.0, &period_options)?)
         })
     }
 
     fn export_tlog(&self, py: Python<'_>, path: Arg<PathBuf>) -> CallResult {
         self.call(py, None, move |collection| {
-            check_output(&path.0)?;
+            check_output_path(&path.0)?;
             to_json(&collection.export_tlog(&path.0, &|_, _| {})?)
         })
     }

@@ -4,23 +4,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use blockdb::api::calls::stop_flag;
+use blockdb::api::calls::current_cancellation_flag;
 use blockdb::{
     ConnectOptions, Db, Durability, MasterKey, OperationList, OperationResult, Options,
     TransactionOptions, VerifyOptions,
 };
 use blockdb_storage::PublishedOptions;
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-use crate::argument::{Arg, iterate, time};
+use crate::argument::{Arg, parse_time, to_iterator};
 use crate::collection::Collection;
 use crate::error::{OrRaise, to_json};
 use crate::feed::Feed;
 use crate::fork::ProcessLocal;
 use crate::record::{DocumentModel, Record};
-use crate::reopen::{Reopener, absolute, absolute_if_file};
+use crate::reopen_after_fork::{Reopener, absolute_if_file, absolute_path};
 use crate::scan::Answer;
 use crate::transaction::Transaction;
 use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
@@ -35,7 +35,7 @@ pub struct DatabaseHandle {
     /// The handle that the collections and transactions of this database share.
     pub db: Db,
     /// How the calls of its handles return their results.
-    pub mode: CallMode,
+    pub call_mode: CallMode,
     /// The database is on a server or in another process, so every call may block.
     is_remote: bool,
     /// Writes wait until the disk is synced.
@@ -50,7 +50,7 @@ impl DatabaseHandle {
     fn new(db: Db, mode: CallMode, syncs_writes: bool, reopener: Arc<Reopener>) -> DatabaseHandle {
         let is_remote = !db.is_embedded();
         let open_transactions = AtomicUsize::new(0);
-        DatabaseHandle { db, mode, is_remote, syncs_writes, open_transactions, reopener }
+        DatabaseHandle { db, call_mode: mode, is_remote, syncs_writes, open_transactions, reopener }
     }
 
     fn into_database(self) -> Database {
@@ -60,13 +60,13 @@ impl DatabaseHandle {
     /// The same database for a forked process.
     pub fn reopen_after_fork(&self) -> blockdb::Result<Arc<DatabaseHandle>> {
         self.reopener.get_or_open(|db| {
-            DatabaseHandle::new(db, self.mode, self.syncs_writes, self.reopener.clone())
+            DatabaseHandle::new(db, self.call_mode, self.syncs_writes, self.reopener.clone())
         })
     }
 
     /// Whether the calling thread reads a record itself.
-    pub fn reads_inline(&self) -> bool {
-        !self.is_remote && self.mode == CallMode::Blocking
+    pub fn reads_on_calling_thread(&self) -> bool {
+        !self.is_remote && self.call_mode == CallMode::Blocking
     }
 
     /// Reads one record. This blocks only if the database is on a server.
@@ -76,9 +76,10 @@ impl DatabaseHandle {
         operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         if self.is_remote {
-            self.mode.call_brief(py, operation)
+            // `call_lightweight` is for calls that do little work, but can wait for a lock or a server.
+            self.call_mode.call_lightweight(py, operation)
         } else {
-            self.mode.call_non_blocking(py, operation)
+            self.call_mode.call_non_blocking(py, operation)
         }
     }
 
@@ -93,9 +94,9 @@ impl DatabaseHandle {
             || self.syncs_writes
             || self.open_transactions.load(Ordering::Relaxed) > 0;
         match timeout_ms {
-            Some(_) => self.mode.call(py, timeout_ms, operation),
-            None if may_wait => self.mode.call_brief(py, operation),
-            None => self.mode.call_non_blocking(py, operation),
+            Some(_) => self.call_mode.call(py, timeout_ms, operation),
+            None if may_wait => self.call_mode.call_lightweight(py, operation),
+            None => self.call_mode.call_non_blocking(py, operation),
         }
     }
 }
@@ -120,15 +121,15 @@ pub fn open(
     let durability = Durability::parse(durability.0).or_raise(py)?;
     let verifier_key = verifier_key.0.map(absolute_if_file);
     let master_key = master_key.0.map(absolute_if_file);
-    state.0.as_deref().map(check_output).transpose().or_raise(py)?;
-    let state = state.0.map(absolute);
-    let options = move || {
+    state.0.as_deref().map(check_output_path).transpose().or_raise(py)?;
+    let checkpoint_state_file = state.0.map(absolute_path);
+    let build_options = move || {
         let mut options = blockdb_storage::options().create(create.0).read_only(read_only.0);
         options = options.durability(durability).memory_mb(memory_mb.0).wait_ms(wait_ms.0);
         if let Some(key) = &verifier_key {
             options = options.verifier_key(key);
         }
-        if let Some(state) = &state {
+        if let Some(state) = &checkpoint_state_file {
             options = options.state(state);
         }
         if let Some(key) = &master_key {
@@ -136,11 +137,12 @@ pub fn open(
         }
         if shared.0 { blockdb_server::shared(options) } else { Ok(options) }
     };
-    let initial_options = options().or_raise(py)?;
-    let dir = absolute(path.0.clone());
+    let initial_options = build_options().or_raise(py)?;
+    let dir = absolute_path(path.0.clone());
+    // `join_later` does not wait: the first call connects to the owner of the shared folder, or takes over.
     let reopener = match (shared.0, read_only.0) {
-        (true, _) => Reopener::new(move || options()?.join_later(&dir)),
-        (false, true) => Reopener::new(move || options()?.open(&dir)),
+        (true, _) => Reopener::new(move || build_options()?.join_later(&dir)),
+        (false, true) => Reopener::new(move || build_options()?.open(&dir)),
         (false, false) => Reopener::parent_only(&path.0),
     };
     let mode = CallMode::from_awaited(awaited.0);
@@ -170,24 +172,24 @@ pub fn connect(
     reads: Arg<Option<&str>>,
     awaited: Arg<bool>,
 ) -> CallResult {
-    let reads = reads.0.map(str::parse).transpose().or_raise(py)?;
-    state.0.as_deref().map(check_output).transpose().or_raise(py)?;
+    let read_mode = reads.0.map(str::parse).transpose().or_raise(py)?;
+    state.0.as_deref().map(check_output_path).transpose().or_raise(py)?;
     let verifier_key = verifier_key.0.map(absolute_if_file);
-    let state = state.0.map(absolute);
-    let options = move || {
+    let checkpoint_state_file = state.0.map(absolute_path);
+    let build_options = move || {
         let mut options = ConnectOptions::new().timeout_ms(timeout_ms.0);
-        if let Some(reads) = reads {
+        if let Some(reads) = read_mode {
             options = options.reads(reads);
         }
         if let Some(key) = &verifier_key {
             options = options.verifier_key(key);
         }
-        if let Some(state) = &state {
+        if let Some(state) = &checkpoint_state_file {
             options = options.state(state);
         }
         options
     };
-    let mut initial_options = options();
+    let mut initial_options = build_options();
     if let Some(token) = token.0 {
         initial_options = initial_options.token(token);
     }
@@ -197,10 +199,12 @@ pub fn connect(
     let mode = CallMode::from_awaited(awaited.0);
     mode.call(py, None, move || {
         let db = initial_options.connect(&urls.0)?;
-        let options = options.clone();
+        let build_options = build_options.clone();
         let urls = urls.0.clone();
+        // `security` loads the token and the certificates now, because a forked process may lack the rights.
+        // `connect_later` does not wait: the first call connects.
         let security = initial_options.security()?;
-        let reopener = Reopener::new(move || options().connect_later(&urls, &security));
+        let reopener = Reopener::new(move || build_options().connect_later(&urls, &security));
         Ok(DatabaseHandle::new(db, mode, true, reopener).into_database())
     })
 }
@@ -216,9 +220,9 @@ pub fn restore(
     erasures: Arg<Option<String>>,
     awaited: Arg<bool>,
 ) -> CallResult {
-    let time = time("at", at)?;
+    let time = parse_time("at", at)?;
     CallMode::from_awaited(awaited.0).call(py, None, move || {
-        check_output(&path.0)?;
+        check_output_path(&path.0)?;
         let blocks: Vec<(&str, u64)> = blocks.0.iter().map(|(name, id)| (&**name, *id)).collect();
         let options = Options::new().apply_erasures(erasures.0.as_deref());
         let restore_options =
@@ -251,19 +255,19 @@ pub fn repair(
 
 /// Converts a list of operations to JSON text. The document of each operation is converted separately, so that the
 /// size limit applies to it alone.
-fn operation_list(operations: &Bound<'_, PyAny>) -> PyResult<String> {
+fn operations_to_json(operations: &Bound<'_, PyAny>) -> PyResult<String> {
     let py = operations.py();
     let mut list = Vec::new();
-    for (index, operation) in iterate("operations", operations)?.enumerate() {
+    for (index, operation) in to_iterator("operations", operations)?.enumerate() {
         let add_index = |error: blockdb::Error| error.note(format!("in operation {index}"));
         let fields = operation?.cast_into::<PyDict>()?.copy()?;
         let document = fields.get_item("document")?;
         if document.is_some() {
             fields.del_item("document")?;
         }
-        let mut text = value::document(&fields).map_err(add_index).or_raise(py)?.to_json();
+        let mut text = value::to_document(&fields).map_err(add_index).or_raise(py)?.to_json();
         if let Some(document) = document {
-            let document = value::document(&document).map_err(add_index).or_raise(py)?.to_json();
+            let document = value::to_document(&document).map_err(add_index).or_raise(py)?.to_json();
             text.pop();
             text.push_str(if text.len() > 1 { "," } else { "" });
             text.push_str(&format!("\"document\":{document}}}"));
@@ -276,7 +280,7 @@ fn operation_list(operations: &Bound<'_, PyAny>) -> PyResult<String> {
 /// The result of an operation in a list.
 #[derive(IntoPyObject)]
 #[expect(clippy::large_enum_variant, reason = "each value is converted at once")]
-enum Listed {
+enum PyOperationResult {
     /// A report about a write, as JSON text.
     Written(String),
     Read(Option<Record>),
@@ -290,7 +294,7 @@ impl Database {
         mut operation: impl FnMut(&Db) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
-        database.mode.call(py, None, move || operation(&database.db))
+        database.call_mode.call(py, None, move || operation(&database.db))
     }
 }
 
@@ -308,7 +312,7 @@ impl Database {
 
     /// A forked process compares the handles of its parent, because its own may not have connected yet.
     fn is_same(&self, other: &Bound<'_, Database>) -> bool {
-        self.0.original().db.is_same_database(&other.get().0.original().db)
+        self.0.original_value().db.is_same_database(&other.get().0.original_value().db)
     }
 
     /// Executes an operation by its name, such as `collection.due`. Returns the answer as JSON text.
@@ -320,9 +324,9 @@ impl Database {
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
-        let arguments = value::document(arguments).or_raise(py)?;
+        let arguments = value::to_document(arguments).or_raise(py)?;
         database
-            .mode
+            .call_mode
             .call(py, timeout_ms.0, move || database.db.perform_named(&operation, &arguments))
     }
 
@@ -334,7 +338,7 @@ impl Database {
         options: &Bound<'_, PyAny>,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
-        transfer::run(py, database, name.0, options, move |call, db| {
+        transfer::run_transfer(py, database, name.0, options, move |call, db| {
             call.import_files(db, &files.0)
         })
     }
@@ -347,7 +351,7 @@ impl Database {
         options: &Bound<'_, PyAny>,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
-        transfer::run(py, database, name.0, options, move |call, db| {
+        transfer::run_transfer(py, database, name.0, options, move |call, db| {
             call.preview_import(db, &files.0)
         })
     }
@@ -360,7 +364,9 @@ impl Database {
         options: &Bound<'_, PyAny>,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
-        transfer::run(py, database, name.0, options, move |call, db| call.export_file(db, &path.0))
+        transfer::run_transfer(py, database, name.0, options, move |call, db| {
+            call.export_file(db, &path.0)
+        })
     }
 
     fn collections(&self, py: Python<'_>, prefix: Arg<String>) -> CallResult {
@@ -380,8 +386,10 @@ impl Database {
             timeout_ms: timeout_ms.0,
             lock_timeout_ms: lock_timeout_ms.0,
         };
-        let owner = database.clone();
-        database.read(py, move || Ok(Transaction::new(owner.clone(), owner.db.begin(options)?)))
+        let shared_database = database.clone();
+        database.read(py, move || {
+            Ok(Transaction::new(shared_database.clone(), shared_database.db.begin(options)?))
+        })
     }
 
     fn run(
@@ -391,16 +399,20 @@ impl Database {
         read_only: Arg<bool>,
         timeout_ms: Arg<u64>,
     ) -> CallResult {
-        let list = operation_list(operations)?;
+        let operations_json = operations_to_json(operations)?;
         let options = TransactionOptions { read_only: read_only.0, ..Default::default() }
             .timeout_ms(timeout_ms.0);
         self.call(py, move |db| {
-            let outcome = db.run(&OperationList::from_json(&list)?, options)?;
+            let outcome = db.run(&OperationList::from_json(&operations_json)?, options)?;
             let results = outcome.results.into_iter().map(|result| match result {
-                OperationResult::Written(written) => to_json(&written).map(Listed::Written),
-                OperationResult::Read(record) => Ok(Listed::Read(record.map(Record::new))),
+                OperationResult::Written(written) => {
+                    to_json(&written).map(PyOperationResult::Written)
+                }
+                OperationResult::Read(record) => {
+                    Ok(PyOperationResult::Read(record.map(Record::new)))
+                }
             });
-            let results: Vec<Listed> = results.collect::<blockdb::Result<_>>()?;
+            let results: Vec<PyOperationResult> = results.collect::<blockdb::Result<_>>()?;
             Ok((outcome.transaction, outcome.timestamp, results))
         })
     }
@@ -412,12 +424,13 @@ impl Database {
         after: Arg<Option<String>>,
     ) -> PyResult<Answer> {
         let database = self.0.get().or_raise(py)?.clone();
-        let mode = database.mode;
+        let mode = database.call_mode;
+        // `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
         Ok(Answer::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
     }
 
     fn watch(&self, py: Python<'_>, prefix: Arg<String>, after: Arg<Option<String>>) -> CallResult {
-        let mode = self.0.get().or_raise(py)?.mode;
+        let mode = self.0.get().or_raise(py)?.call_mode;
         let watch = move |db: &Db| db.watch(&prefix.0, after.0.as_deref());
         self.call(py, move |db| Ok(Feed::new(mode, DocumentModel::default(), watch(db)?)))
     }
@@ -438,6 +451,7 @@ impl Database {
                 .map(crate::proof::load_verifier_keys)
                 .transpose()
                 .or_raise(py)?,
+            // `against` has stored checkpoints, and `expect` a stored proof. The logs must still contain them.
             against: against.0,
             expect: expect.0,
             from_block: from_block.0,
@@ -445,7 +459,7 @@ impl Database {
         };
         self.call(py, move |db| {
             // After an interrupt, nothing waits for the result, so end the verification.
-            let stop = Some(stop_flag());
+            let stop = Some(current_cancellation_flag());
             to_json(&db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})?)
         })
     }
@@ -459,9 +473,11 @@ impl Database {
         endpoint: Arg<Option<String>>,
         evidence: Arg<Option<PathBuf>>,
     ) -> CallResult {
-        let not_unicode = |address| blockdb::Error::invalid(format!("{address:?} is not Unicode"));
-        let address = address.0.into_os_string().into_string().map_err(not_unicode).or_raise(py)?;
-        evidence.0.as_deref().map(check_output).transpose().or_raise(py)?;
+        let not_unicode_error =
+            |address| blockdb::Error::invalid(format!("{address:?} is not Unicode"));
+        let address =
+            address.0.into_os_string().into_string().map_err(not_unicode_error).or_raise(py)?;
+        evidence.0.as_deref().map(check_output_path).transpose().or_raise(py)?;
         let options = PublishedOptions {
             collection: collection.0,
             verifier_key: verifier_key.0,
@@ -480,18 +496,18 @@ impl Database {
     /// Returns the report and its warning.
     fn backup(&self, py: Python<'_>, path: Arg<PathBuf>) -> CallResult {
         self.call(py, move |db| {
-            check_output(&path.0)?;
+            check_output_path(&path.0)?;
             let report = db.backup(&path.0)?;
             Ok((to_json(&report)?, report.warning()))
         })
     }
 
     fn close(&self, py: Python<'_>) -> CallResult {
-        let original = self.0.original();
+        let original = self.0.original_value();
         // A forked process closes only a database of its own. Handlers that run at its exit close all handles.
         let reopened = original.reopener.close();
         let database = if self.0.is_inherited() { reopened } else { Some(original.clone()) };
-        original.mode.call(py, None, move || {
+        original.call_mode.call(py, None, move || {
             database.as_ref().map_or(Ok(()), |database| database.db.close())?;
             Ok(NoneResult)
         })

@@ -1,10 +1,10 @@
 //! What revisions have changed. A comparison is many operations, so it cannot run again after a wait.
 
 use blockdb::Document;
-use blockdb::api::calls::blocking;
+use blockdb::api::calls::run_blocking;
 use pyo3::prelude::*;
 
-use crate::argument::{Arg, KeyArg, position};
+use crate::argument::{Arg, KeyArg, parse_log_bound};
 use crate::collection::Collection;
 use crate::value;
 use crate::wait::CallResult;
@@ -20,10 +20,12 @@ pub fn diff(
     key: KeyArg<Option<String>>,
     limit: Arg<Option<usize>>,
 ) -> CallResult {
-    let after = position("after", after)?;
-    let until = position("until", until)?;
+    let after = parse_log_bound("after", after)?;
+    let until = parse_log_bound("until", until)?;
+    // `of` is the collection on which Python has called the method.
     of.call(py, None, move |collection| {
-        blocking(|| {
+        run_blocking(|| {
+            // These warnings name the parts of the period that the captured history of a PostgreSQL table lacks.
             let warnings = collection.warnings_between(after, until)?;
             let changes = match &key.0 {
                 Some(key) => collection.diff_key(key, after, until)?,
@@ -49,7 +51,7 @@ pub fn diff_revisions(
 ) -> CallResult {
     of.call(py, None, move |collection| {
         let change =
-            blocking(|| collection.diff_revisions(&key.0, from_revision.0, to_revision.0))?;
+            run_blocking(|| collection.diff_revisions(&key.0, from_revision.0, to_revision.0))?;
         Document::from_serialize(&change).map(value::DocumentDict)
     })
 }

@@ -5,17 +5,23 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
 /// Creates the exception for `error`.
-pub fn raise(py: Python<'_>, error: &Error) -> PyErr {
-    static MAKE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let make = || -> PyResult<PyErr> {
-        let make = MAKE.import(py, "blockdb.errors", "from_code")?;
+pub fn to_py_err(py: Python<'_>, error: &Error) -> PyErr {
+    static EXCEPTION_FACTORY: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    let make_exception = || -> PyResult<PyErr> {
+        let exception_factory = EXCEPTION_FACTORY.import(py, "blockdb.errors", "from_code")?;
         let violations: Vec<(&str, &str, &str)> =
             error.errors().iter().map(|e| (&*e.path, &*e.rule, &*e.found)).collect();
         let code = error.code().as_str();
         let reason = error.reason().map(Reason::as_str);
-        Ok(PyErr::from_value(make.call1((code, error.detail_with_place(), violations, reason))?))
+        Ok(PyErr::from_value(exception_factory.call1((
+            code,
+            // The detail, followed by the file and the offset of a storage fault.
+            error.detail_with_place(),
+            violations,
+            reason,
+        ))?))
     };
-    make().unwrap_or_else(|failure| failure)
+    make_exception().unwrap_or_else(|failure| failure)
 }
 
 /// Converts a result of the engine to a Python result.
@@ -26,7 +32,7 @@ pub trait OrRaise<T> {
 
 impl<T> OrRaise<T> for blockdb::Result<T> {
     fn or_raise(self, py: Python<'_>) -> PyResult<T> {
-        self.map_err(|error| raise(py, &error))
+        self.map_err(|error| to_py_err(py, &error))
     }
 }
 

@@ -16,12 +16,12 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
 use crate::error::OrRaise;
-use crate::wait::{CallOutput, CallResult, handles_signals};
+use crate::wait::{CallOutput, CallResult, must_not_block_long};
 use crate::{fork, shutdown};
 
 thread_local! {
     /// The event loop of this thread, if calls are pending.
-    static PORT: RefCell<Weak<LoopInbox>> = const { RefCell::new(Weak::new()) };
+    static CURRENT_INBOX: RefCell<Weak<LoopInbox>> = const { RefCell::new(Weak::new()) };
 }
 
 /// An event loop with pending calls.
@@ -32,7 +32,7 @@ struct LoopInbox {
     call_soon_threadsafe: Py<PyAny>,
     /// Native threads add results, and the loop takes all of them. The thread that adds the first
     /// one schedules the callback. It releases this lock before it takes the interpreter.
-    ready: Mutex<Vec<FinishedCall>>,
+    finished_calls: Mutex<Vec<FinishedCall>>,
 }
 
 /// The result of a call, to be converted on the thread of the event loop.
@@ -51,13 +51,13 @@ pub fn start<T: CallOutput>(
     timeout_ms: Option<u64>,
     operation: impl FnMut() -> Result<T> + Send + 'static,
 ) -> CallResult {
-    static FUTURE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    static FUTURE_CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     // The loops of other threads get no more results when the program ends.
-    if handles_signals(py)? {
+    if must_not_block_long(py)? {
         shutdown::cancel_shutdown();
     }
     let inbox = LoopInbox::current(py)?;
-    let future = FUTURE.import(py, "blockdb._calls", "CallFuture")?;
+    let future = FUTURE_CLASS.import(py, "blockdb._calls", "CallFuture")?;
     let future = future.call1((&inbox.event_loop, timeout_ms, is_brief))?.unbind();
     let pending_future = future.clone_ref(py);
     let call = fork::call_pool().start(operation, move |result| {
@@ -69,47 +69,47 @@ pub fn start<T: CallOutput>(
 }
 
 impl LoopInbox {
-    /// Returns the port of the running event loop.
+    /// Returns the inbox of the running event loop.
     fn current(py: Python<'_>) -> PyResult<Arc<LoopInbox>> {
         static GET_RUNNING_LOOP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         let event_loop = GET_RUNNING_LOOP.import(py, "asyncio", "get_running_loop")?.call0()?;
-        let cached = PORT.with(|inbox| inbox.borrow().upgrade());
+        let cached = CURRENT_INBOX.with(|inbox| inbox.borrow().upgrade());
         if let Some(inbox) = cached.filter(|inbox| inbox.event_loop.is(&event_loop)) {
             return Ok(inbox);
         }
         let inbox = Arc::new(LoopInbox {
             call_soon_threadsafe: event_loop.getattr("call_soon_threadsafe")?.unbind(),
             event_loop: event_loop.unbind(),
-            ready: Mutex::default(),
+            finished_calls: Mutex::default(),
         });
-        PORT.with(|cached| *cached.borrow_mut() = Arc::downgrade(&inbox));
+        CURRENT_INBOX.with(|cached| *cached.borrow_mut() = Arc::downgrade(&inbox));
         Ok(inbox)
     }
 
     /// Passes a result to the event loop.
     fn push(self: Arc<Self>, finished: FinishedCall) {
-        let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-        ready.push(finished);
-        if ready.len() > 1 {
+        let mut finished_calls = self.finished_calls.lock().unwrap_or_else(PoisonError::into_inner);
+        finished_calls.push(finished);
+        if finished_calls.len() > 1 {
             // The callback for the first one delivers this one, too.
             return;
         }
-        drop(ready);
-        let delivered = shutdown::attach(|py| {
+        drop(finished_calls);
+        let schedule_result = shutdown::attach_unless_shutting_down(|py| {
             let deliver = Deliver(self.clone());
             if self.call_soon_threadsafe.call1(py, (deliver,)).is_err() {
                 // The event loop was closed, so nothing waits for its results.
                 drop(self.drain());
             }
         });
-        if delivered.is_none() {
+        if schedule_result.is_none() {
             // The process is ending.
             drop(self.drain());
         }
     }
 
     fn drain(&self) -> Vec<FinishedCall> {
-        std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.finished_calls.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -123,6 +123,7 @@ impl Deliver {
         for FinishedCall { future, convert } in self.0.drain() {
             // It is done if the caller has cancelled it, or if its time is over.
             if future.call_method0(py, "done")?.is_truthy(py)? {
+                // `end` tells the future that its native call has finished too.
                 future.call_method0(py, "end")?;
                 continue;
             }

@@ -24,10 +24,16 @@ pub struct Feed {
 }
 
 impl Feed {
-    pub fn new(style: CallMode, model: DocumentModel, watch: Watch) -> Self {
+    pub fn new(mode: CallMode, model: DocumentModel, watch: Watch) -> Self {
         let stopper = watch.stopper();
-        let closed = Arc::default();
-        Feed { watch: ProcessLocal::new(Mutex::new(watch)), stopper, closed, style, model }
+        let is_closed = Arc::default();
+        Feed {
+            watch: ProcessLocal::new(Mutex::new(watch)),
+            stopper,
+            closed: is_closed,
+            style: mode,
+            model,
+        }
     }
 }
 
@@ -36,19 +42,20 @@ impl Feed {
     /// Returns the next records. The result is empty if the time is over, or if the feed or its database was closed.
     fn next(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> CallResult {
         let watch = self.watch.get().or_raise(py)?.clone();
-        let closed = self.closed.clone();
+        let is_closed = self.closed.clone();
         let timeout = timeout_ms.0.map_or(Duration::MAX, Duration::from_millis);
         let model = self.model.clone();
         self.style.call(py, None, move || {
-            if closed.load(Ordering::Relaxed) {
+            if is_closed.load(Ordering::Relaxed) {
                 return Ok(Vec::new());
             }
+            // `page` waits for the next event, and returns it with the following ones that are available.
             match watch.lock().unwrap_or_else(PoisonError::into_inner).page(timeout) {
                 Ok(events) => {
                     Ok(events.into_iter().map(|event| model.wrap_event(event)).collect::<Vec<_>>())
                 }
                 Err(error) if error.code() == Code::Closed => {
-                    closed.store(true, Ordering::Relaxed);
+                    is_closed.store(true, Ordering::Relaxed);
                     Ok(Vec::new())
                 }
                 Err(error) => Err(error),

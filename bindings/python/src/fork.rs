@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
-use blockdb::api::calls::Calls;
+use blockdb::api::calls::CallExecutor;
 use blockdb::hosting::system::close_inherited_locks;
 use blockdb::{Code, Error};
 use pyo3::prelude::*;
@@ -19,7 +19,7 @@ use crate::shutdown;
 static FORK_GENERATION: AtomicU64 = AtomicU64::new(0);
 /// The process that `FORK_GENERATION` describes. 0 until the first call.
 static PROCESS_ID: AtomicU32 = AtomicU32::new(0);
-static CALL_POOL: LazyLock<ArcSwap<Calls>> = LazyLock::new(ArcSwap::default);
+static CALL_POOL: LazyLock<ArcSwap<CallExecutor>> = LazyLock::new(ArcSwap::default);
 
 /// Number of forks between the process that started the interpreter and this one.
 pub fn fork_generation() -> u64 {
@@ -30,7 +30,7 @@ pub fn fork_generation() -> u64 {
 }
 
 /// The threads for calls of this process.
-pub fn call_pool() -> Arc<Calls> {
+pub fn call_pool() -> Arc<CallExecutor> {
     fork_generation();
     CALL_POOL.load_full()
 }
@@ -53,7 +53,7 @@ pub fn forked(py: Python<'_>) -> PyResult<()> {
     close_inherited_locks();
     shutdown::reset_after_fork();
     #[cfg(unix)]
-    let sockets = blockdb::hosting::system::take_inherited();
+    let sockets = blockdb::hosting::system::take_inherited_sockets();
     #[cfg(not(unix))]
     let sockets = BTreeMap::new();
     PROCESS_ID.store(current_pid, Ordering::Release);
@@ -123,13 +123,13 @@ impl<T: Send + Sync> ProcessLocal<T> {
     }
 
     /// The value with which this was created, also if it [is inherited](ProcessLocal::is_inherited).
-    pub fn original(&self) -> &Arc<T> {
+    pub fn original_value(&self) -> &Arc<T> {
         self.value.as_ref().expect("only drop takes the value")
     }
 
     /// Returns the value of this process.
     pub fn get(&self) -> blockdb::Result<&Arc<T>> {
-        let value = self.original();
+        let value = self.original_value();
         if !self.is_inherited() {
             return Ok(value);
         }

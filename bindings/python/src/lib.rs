@@ -27,11 +27,11 @@ mod error;
 mod event_loop;
 mod feed;
 mod fork;
-mod logs;
-mod periods;
+mod log_outbox;
+mod period_files;
 mod proof;
 mod record;
-mod reopen;
+mod reopen_after_fork;
 mod scan;
 mod shutdown;
 mod transaction;
@@ -58,6 +58,7 @@ mod native {
 
     #[pymodule_export]
     use crate::answers::check_answer;
+    // These check and convert arguments for the Python layer. `whole` checks an unsigned integer.
     #[pymodule_export]
     use crate::argument::{flag, mapping, operands, split_fields, text, texts, whole};
     #[pymodule_export]
@@ -75,9 +76,9 @@ mod native {
     #[pymodule_export]
     use crate::fork::forked;
     #[pymodule_export]
-    use crate::logs::Outbox;
+    use crate::log_outbox::Outbox;
     #[pymodule_export]
-    use crate::periods::check_period;
+    use crate::period_files::check_period;
     #[pymodule_export]
     use crate::proof::{check, unpack};
     #[pymodule_export]
@@ -86,6 +87,7 @@ mod native {
     use crate::scan::{Answer, Pages};
     #[pymodule_export]
     use crate::shutdown::await_threads;
+    // `use_contexts` lets calls ask `blockdb._green` for the transactions of their context.
     #[pymodule_export]
     use crate::transaction::{Transaction, use_contexts};
     #[pymodule_export]
@@ -98,10 +100,10 @@ mod native {
     /// Refuses a second interpreter, because static variables keep objects of the first. Each has its own `sys`.
     #[pymodule_init]
     fn check_interpreter(module: &Bound<'_, PyModule>) -> PyResult<()> {
-        static FIRST: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+        static FIRST_PACKAGE: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
         let py = module.py();
         let sys = py.import("sys")?;
-        if FIRST.get_or_init(py, || sys.clone().unbind()).is(&sys) {
+        if FIRST_PACKAGE.get_or_init(py, || sys.clone().unbind()).is(&sys) {
             return Ok(());
         }
         Err(PyImportError::new_err(
@@ -112,8 +114,8 @@ mod native {
     /// Returns the first module `blockdb` that this process has imported completely. `package` is the current one.
     #[pyfunction]
     fn first_package(py: Python<'_>, package: Py<PyModule>) -> Py<PyModule> {
-        static FIRST: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
-        FIRST.get_or_init(py, || package).clone_ref(py)
+        static FIRST_PACKAGE: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+        FIRST_PACKAGE.get_or_init(py, || package).clone_ref(py)
     }
 
     /// Returns all error codes, and for each whether a failed call may be repeated.
@@ -125,6 +127,7 @@ mod native {
     /// Returns all operations with the object they belong to.
     #[pyfunction]
     fn operations() -> Vec<(&'static str, &'static str)> {
+        // `on` is the kind of object on which the operation is called, such as a database or a collection.
         OPERATIONS.iter().map(|operation| (operation.on.as_str(), operation.name)).collect()
     }
 }

@@ -6,7 +6,7 @@ use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::require_collection;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Trust, check_with};
-use blockdb_audit::timestamp::{self, Authority};
+use blockdb_audit::timestamp::{self, TimestampAuthority};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
@@ -14,7 +14,7 @@ use crate::argument::Arg;
 use crate::error::{OrRaise, to_json};
 use crate::record::Record;
 use crate::value;
-use crate::wait::run_detached;
+use crate::wait::run_without_gil;
 
 /// Parses verifier keys from a single key or a file.
 pub fn load_verifier_keys(verifier_key: &str) -> blockdb::Result<VerifierKeys> {
@@ -41,14 +41,17 @@ pub fn check<'py>(
         origin: origin.0,
         key: key.0,
         witnesses_min: witnesses.0,
+        // `known` would be a checkpoint whose signatures were already verified.
         known: None,
     };
-    let (checked, existed_before) = run_detached(py, || {
+    let (checked, existed_before) = run_without_gil(py, || {
         let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), load_verifier_keys)?;
         let Some(path) = timestamp_authority.0 else {
             return Ok((check_with(receipt.0, &keys, options)?, None));
         };
-        let stamped = timestamp::check(receipt.0, &keys, options, &Authority::from_file(path)?)?;
+        // A time-stamping authority confirms that the record existed before a time.
+        let stamped =
+            timestamp::check(receipt.0, &keys, options, &TimestampAuthority::from_file(path)?)?;
         Ok((stamped.checked, Some(stamped.existed_before)))
     })?;
     require_collection(collection.0, &checked.collection).or_raise(py)?;
@@ -64,7 +67,7 @@ pub fn check<'py>(
     fields.set_item("block", checked.block)?;
     fields.set_item("since", checked.since)?;
     fields.set_item("replaces", checked.replaces.map(|predecessor| predecessor.to_string()))?;
-    let existed_before = existed_before.map(|time| value::datetime(py, time)).transpose()?;
+    let existed_before = existed_before.map(|time| value::to_datetime(py, time)).transpose()?;
     fields.set_item("existed_before", existed_before)?;
     Ok(fields)
 }

@@ -30,12 +30,11 @@ pub fn fields_to_store<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, 
         return py.get_type::<PyDict>().call1((mapping,));
     };
     let record = record.get();
-    let stored = record.changed_fields(py)?.into_bound(py);
+    let stored_fields = record.fields_with_changes(py)?.into_bound(py);
     match (record.model.document_converter(), record.places.get(py)) {
-        (Some(convert), Some(places)) => {
-            models_module(py)?.call_method1("edited", (convert.bind(py), mapping, places.bind(py)))
-        }
-        _ => Ok(stored.into_any()),
+        (Some(converter), Some(places)) => models_module(py)?
+            .call_method1("edited", (converter.bind(py), mapping, places.bind(py))),
+        _ => Ok(stored_fields.into_any()),
     }
 }
 
@@ -43,58 +42,61 @@ pub fn fields_to_store<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, 
 /// threads clone it without the interpreter.
 #[derive(Clone, Default)]
 pub struct DocumentModel {
-    convert: Option<Arc<Py<PyAny>>>,
+    converter: Option<Arc<Py<PyAny>>>,
     /// Whether a query has chosen the fields. The document is then a `dict`, and the model only limits the iteration.
     is_projection: bool,
 }
 
 impl DocumentModel {
-    pub fn new(convert: Option<Py<PyAny>>) -> Self {
-        DocumentModel { convert: convert.map(Arc::new), is_projection: false }
+    pub fn new(converter: Option<Py<PyAny>>) -> Self {
+        DocumentModel { converter: converter.map(Arc::new), is_projection: false }
     }
 
     /// Returns the model for documents with these fields, or with all if there are none.
     pub fn for_fields(&self, fields: &[String]) -> Self {
-        DocumentModel { convert: self.convert.clone(), is_projection: !fields.is_empty() }
+        DocumentModel { converter: self.converter.clone(), is_projection: !fields.is_empty() }
     }
 
     /// Returns the function that creates `record.document`, unless that is a `dict`.
     fn document_converter(&self) -> Option<&Arc<Py<PyAny>>> {
-        self.convert.as_ref().filter(|_| !self.is_projection)
+        self.converter.as_ref().filter(|_| !self.is_projection)
     }
 
     /// Converts a value for a write: the model validates it, and its result is stored. Raises an error unless a read would
     /// return the same.
     pub fn to_document(&self, input: &Bound<'_, PyAny>) -> PyResult<Document> {
         let py = input.py();
-        match &self.convert {
-            Some(convert) => shutdown::call_back(py, || DocumentModel::validate(convert, input)),
-            None => value::document(input).or_raise(py),
+        match &self.converter {
+            Some(converter) => {
+                shutdown::run_python_callback(py, || DocumentModel::validate(converter, input))
+            }
+            None => value::to_document(input).or_raise(py),
         }
     }
 
-    fn validate(convert: &Py<PyAny>, input: &Bound<'_, PyAny>) -> PyResult<Document> {
+    fn validate(converter: &Py<PyAny>, input: &Bound<'_, PyAny>) -> PyResult<Document> {
         let py = input.py();
-        let encode = |value: &Bound<'_, PyAny>| value::document(value).or_raise(py);
+        let encode = |value: &Bound<'_, PyAny>| value::to_document(value).or_raise(py);
         let models = models_module(py)?;
         if let Ok(record) = input.cast::<Record>()
             && let Some(record_converter) = record.get().model.document_converter()
             && models
-                .call_method1("is_same_model", (convert.bind(py), record_converter.bind(py)))?
+                .call_method1("is_same_model", (converter.bind(py), record_converter.bind(py)))?
                 .is_truthy()?
         {
-            return encode(&models.call_method1("whole", (convert.bind(py), input))?);
+            return encode(&models.call_method1("whole", (converter.bind(py), input))?);
         }
-        let (object, convert): (Bound<'_, PyAny>, Bound<'_, PyAny>) =
-            models.call_method1("validated", (convert.bind(py), input))?.extract()?;
-        let read = |document: &Document| convert.call1((value::dict(py, document)?,));
+        let (object, converter): (Bound<'_, PyAny>, Bound<'_, PyAny>) =
+            models.call_method1("validated", (converter.bind(py), input))?.extract()?;
+        let read_as_model = |document: &Document| converter.call1((value::to_dict(py, document)?,));
 
         let document = encode(&object)?;
-        let read_back = read(&document)?;
-        models.call_method1("refuse_lost", (&object, &read_back, value::dict(py, &document)?))?;
+        let read_back = read_as_model(&document)?;
+        models
+            .call_method1("refuse_lost", (&object, &read_back, value::to_dict(py, &document)?))?;
         // An object can have fields that were assigned after its validation. So the model may correct it once.
         let corrected = encode(&read_back)?;
-        match corrected == document || encode(&read(&corrected)?)? == corrected {
+        match corrected == document || encode(&read_as_model(&corrected)?)? == corrected {
             true => Ok(corrected),
             false => Err(Error::invalid(UNSTABLE_MODEL_ERROR)).or_raise(py),
         }
@@ -102,8 +104,8 @@ impl DocumentModel {
 
     /// [`DocumentModel::to_document`] for an item of a bulk insert.
     pub fn to_bulk_document(&self, input: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
-        if self.convert.is_none() {
-            return value::document(input);
+        if self.converter.is_none() {
+            return value::to_document(input);
         }
         self.to_document(input).map_err(|error| {
             Error::invalid(format!("the model refuses the document: {}", error.value(input.py())))
@@ -151,59 +153,61 @@ impl Record {
     }
 
     /// Returns the document as a `dict`.
-    fn fields(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
+    fn stored_fields_dict(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
         if let Some(fields) = self.fields.get(py) {
             return Ok(fields.clone_ref(py));
         }
         // `get_or_try_init` would release the interpreter for each record. If another thread is faster, its `dict` stays.
-        let _ = self.fields.set(py, value::dict(py, &self.record.document)?.unbind());
-        self.fields(py)
+        let _ = self.fields.set(py, value::to_dict(py, &self.record.document)?.unbind());
+        self.stored_fields_dict(py)
     }
 
     /// Returns the document as a `dict`, with the program's changes of the lists and dicts in the view.
-    fn changed_fields(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
-        let stored = self.fields(py)?.into_bound(py);
+    fn fields_with_changes(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
+        let stored_fields = self.stored_fields_dict(py)?.into_bound(py);
         if let Some(view) = self.view.get(py) {
-            view.call_method1(py, "save_changes", (&stored,))?;
+            view.call_method1(py, "save_changes", (&stored_fields,))?;
         }
-        Ok(stored.unbind())
+        Ok(stored_fields.unbind())
     }
 
     /// Returns the document as an object of the model.
-    fn object(&self, py: Python<'_>, convert: &Py<PyAny>) -> PyResult<Py<PyAny>> {
+    fn model_object(&self, py: Python<'_>, converter: &Py<PyAny>) -> PyResult<Py<PyAny>> {
         // The object may take over parts of the `dict`, so it gets its own.
-        let read = || {
+        let convert = || {
             let blockdb::Record { collection, key, document, .. } = &self.record;
-            let fields = value::dict(py, document)?;
-            shutdown::call_back(py, || convert.call1(py, (fields,))).or_else(|error| {
+            let fields = value::to_dict(py, document)?;
+            shutdown::run_python_callback(py, || converter.call1(py, (fields,))).or_else(|error| {
                 let note = format!("in the record '{key}' of '{collection}'");
                 models_module(py)?.call_method1("add_note", (error.value(py), note))?;
                 Err(error)
             })
         };
-        self.document.get_or_try_init(py, read).map(|document| document.clone_ref(py))
+        self.document.get_or_try_init(py, convert).map(|document| document.clone_ref(py))
     }
 
     /// Returns the fields that iteration yields: those of the model, or all stored ones if there is none.
     fn visible_fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        let stored = self.fields(py)?.into_bound(py);
-        let Some(convert) = &self.model.convert else { return Ok(stored) };
-        let convert: &Py<PyAny> = convert;
-        let create = || -> PyResult<Py<PyAny>> {
-            let object =
-                match (!self.model.is_projection).then(|| self.object(py, convert)).transpose() {
-                    Ok(object) => object,
-                    // `document` raises this error. The fields of such a record stay readable.
-                    Err(error) if error.is_instance_of::<PyException>(py) => None,
-                    Err(error) => return Err(error),
-                };
+        let stored_fields = self.stored_fields_dict(py)?.into_bound(py);
+        let Some(converter) = &self.model.converter else { return Ok(stored_fields) };
+        let converter: &Py<PyAny> = converter;
+        let create_view = || -> PyResult<Py<PyAny>> {
+            let object = match (!self.model.is_projection)
+                .then(|| self.model_object(py, converter))
+                .transpose()
+            {
+                Ok(object) => object,
+                // `document` raises this error. The fields of such a record stay readable.
+                Err(error) if error.is_instance_of::<PyException>(py) => None,
+                Err(error) => return Err(error),
+            };
             let models = models_module(py)?;
-            let view = || models.call_method1("View", (convert.bind(py), object, &stored));
-            shutdown::call_back(py, view).map(Bound::unbind)
+            let view = || models.call_method1("View", (converter.bind(py), object, &stored_fields));
+            shutdown::run_python_callback(py, view).map(Bound::unbind)
         };
-        let view = self.view.get_or_try_init(py, create)?.bind(py);
+        let view = self.view.get_or_try_init(py, create_view)?.bind(py);
         if self.model.is_projection || self.places.get(py).is_some() {
-            shutdown::call_back(py, || view.call_method1("refresh", (&stored,)))?;
+            shutdown::run_python_callback(py, || view.call_method1("refresh", (&stored_fields,)))?;
         }
         Ok(view.getattr("fields")?.cast_into::<PyDict>()?)
     }
@@ -212,7 +216,7 @@ impl Record {
     fn field<'py>(&self, name: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
         let py = name.py();
         match self.visible_fields(py)?.get_item(name)? {
-            None => self.fields(py)?.into_bound(py).get_item(name),
+            None => self.stored_fields_dict(py)?.into_bound(py).get_item(name),
             found => Ok(found),
         }
     }
@@ -255,7 +259,7 @@ impl Record {
 
     #[getter]
     fn timestamp<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        value::datetime(py, self.record.timestamp)
+        value::to_datetime(py, self.record.timestamp)
     }
 
     #[getter]
@@ -281,14 +285,15 @@ impl Record {
 
     #[getter]
     fn document(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let Some(convert) = self.model.document_converter() else {
+        let Some(converter) = self.model.document_converter() else {
             return self.stored(py).map(Py::into_any);
         };
-        let object = self.object(py, convert)?;
+        let object = self.model_object(py, converter)?;
         if self.places.get(py).is_none() {
             let models = models_module(py)?;
-            let places =
-                shutdown::call_back(py, || models.call_method1("places", (object.bind(py),)))?;
+            let places = shutdown::run_python_callback(py, || {
+                models.call_method1("places", (object.bind(py),))
+            })?;
             // If another thread is faster, its result stays.
             let _ = self.places.set(py, places.unbind());
         }
@@ -297,7 +302,11 @@ impl Record {
 
     #[getter]
     fn stored(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
-        if self.model.is_projection { self.changed_fields(py) } else { self.fields(py) }
+        if self.model.is_projection {
+            self.fields_with_changes(py)
+        } else {
+            self.stored_fields_dict(py)
+        }
     }
 
     /// `Record[Event]` in type annotations.
@@ -359,7 +368,7 @@ impl Record {
     /// For `pickle` and `copy`.
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, UnpickleArgs<'py>)> {
         let record = &self.record;
-        let state = State {
+        let state = PickledRecord {
             collection: record.collection.clone(),
             key: record.key.clone(),
             seq: record.seq,
@@ -370,14 +379,15 @@ impl Record {
             actor: record.actor.clone(),
             document: PyBytes::new(py, record.document.as_bytes()),
             cursor: self.cursor.clone(),
-            model: self.model.convert.as_ref().map(|model| model.bind(py).clone()),
+            model: self.model.converter.as_ref().map(|model| model.bind(py).clone()),
         };
         // The program may have changed what it has received.
-        let fields = self.fields.get(py).map(|_| self.changed_fields(py)).transpose()?;
-        let exposed = self.document.get(py).zip(self.places.get(py));
-        let exposed = exposed.map(|(object, places)| (object.clone_ref(py), places.clone_ref(py)));
+        let fields = self.fields.get(py).map(|_| self.fields_with_changes(py)).transpose()?;
+        let exposed_document = self.document.get(py).zip(self.places.get(py));
+        let exposed_document =
+            exposed_document.map(|(object, places)| (object.clone_ref(py), places.clone_ref(py)));
         let create = py.import("blockdb._native")?.getattr("unpickled")?;
-        Ok((create, (state, self.model.is_projection, fields, exposed)))
+        Ok((create, (state, self.model.is_projection, fields, exposed_document)))
     }
 
     fn to_json(&self) -> String {
@@ -446,7 +456,7 @@ pub fn as_stored(
 
 /// The fields of a pickled record.
 #[derive(FromPyObject, IntoPyObject)]
-pub struct State<'py> {
+pub struct PickledRecord<'py> {
     #[pyo3(item)]
     collection: String,
     #[pyo3(item)]
@@ -475,14 +485,14 @@ pub struct State<'py> {
 type ExposedDocument = Option<(Py<PyAny>, Py<PyAny>)>;
 
 /// The arguments of [`unpickled`].
-type UnpickleArgs<'py> = (State<'py>, bool, Option<Py<PyDict>>, ExposedDocument);
+type UnpickleArgs<'py> = (PickledRecord<'py>, bool, Option<Py<PyDict>>, ExposedDocument);
 
 /// Creates a record from the result of `Record.__reduce__`.
 #[pyfunction]
 #[pyo3(signature = (state, is_part = false, fields = None, shared = None))]
 pub fn unpickled(
     py: Python<'_>,
-    state: State<'_>,
+    state: PickledRecord<'_>,
     is_part: bool,
     fields: Option<Py<PyDict>>,
     shared: ExposedDocument,
@@ -499,6 +509,7 @@ pub fn unpickled(
         actor: state.actor,
         document: document.or_raise(py)?,
     };
+    // `is_part` means that a query has chosen the fields. `shared` is the document that the program received.
     let model = DocumentModel {
         is_projection: is_part,
         ..DocumentModel::new(state.model.map(Bound::unbind))

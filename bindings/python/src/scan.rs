@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::supervision::{NON_BLOCKING_RECORDS_MAX, attempt};
+use blockdb::hosting::supervision::{NON_BLOCKING_RECORDS_MAX, try_non_blocking};
 use blockdb::{Collection, Error, Events, QueryWarnings, Records, Result};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -23,12 +23,13 @@ const PAGE_RECORDS_MAX: usize = 1024;
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 type RecordIter = Box<dyn Iterator<Item = Result<Record>> + Send>;
-type StartScan = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
+type StartScanFn = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 
 /// The result of a scan, a query or a log. It can be read repeatedly; each time it starts from the beginning.
+// The result set of a read. It is unrelated to completeness proofs.
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Answer {
-    begin: ProcessLocal<StartScan>,
+    begin: ProcessLocal<StartScanFn>,
     /// The collection whose schema declares the columns of Arrow streams.
     collection: Option<ProcessLocal<Collection>>,
     /// The fields that the documents have; all if there are none.
@@ -43,14 +44,14 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Marks a query outside of transactions. The entries of `tally` are emitted as warnings.
-    pub fn for_query(self, is_embedded: bool, tally: QueryWarnings) -> Self {
-        Answer { is_embedded: Some(is_embedded), tally, ..self }
+    /// Marks a query outside of transactions. The entries of `warnings` are emitted as warnings.
+    pub fn for_query(self, is_embedded: bool, warnings: QueryWarnings) -> Self {
+        Answer { is_embedded: Some(is_embedded), tally: warnings, ..self }
     }
 
-    /// Emits the entries of `tally` as warnings.
-    pub fn with_warnings(self, tally: QueryWarnings) -> Self {
-        Answer { tally, ..self }
+    /// Emits the entries of `warnings` as warnings.
+    pub fn with_warnings(self, warnings: QueryWarnings) -> Self {
+        Answer { tally: warnings, ..self }
     }
 
     /// Sets the limit of the query. If it is small, the first page tries to read one more record, and so finds the
@@ -59,14 +60,14 @@ impl Answer {
         Answer { limit, ..self }
     }
 
-    fn new(style: CallMode, begin: StartScan) -> Self {
+    fn new(mode: CallMode, start_scan: StartScanFn) -> Self {
         Answer {
-            begin: ProcessLocal::new(begin),
+            begin: ProcessLocal::new(start_scan),
             collection: None,
             fields: Vec::new(),
             limit: None,
             is_embedded: None,
-            style,
+            style: mode,
             tally: QueryWarnings::default(),
         }
     }
@@ -76,55 +77,55 @@ impl Answer {
         Answer { collection: Some(ProcessLocal::new(collection.clone())), fields, ..self }
     }
 
-    /// `begin` returns the records. Its argument is an upper limit for their number.
+    /// `open_records` returns the records. Its argument is an upper limit for their number.
     pub fn from_records(
-        style: CallMode,
+        mode: CallMode,
         model: &DocumentModel,
-        begin: impl Fn(Option<u64>) -> Result<Records> + Send + Sync + 'static,
+        open_records: impl Fn(Option<u64>) -> Result<Records> + Send + Sync + 'static,
     ) -> Self {
         let model = model.clone();
         let start_scan = move |limit| {
-            let records = begin(limit)?;
+            let records = open_records(limit)?;
             let model = model.clone();
             Ok(Box::new(records.map(move |record| record.map(|it| model.wrap_record(it))))
                 as RecordIter)
         };
-        Answer::new(style, Box::new(start_scan))
+        Answer::new(mode, Box::new(start_scan))
     }
 
     /// Like [`Answer::from_records`], but for feeds of many collections.
     pub fn from_events(
-        style: CallMode,
-        begin: impl Fn() -> Result<Events> + Send + Sync + 'static,
+        mode: CallMode,
+        open_events: impl Fn() -> Result<Events> + Send + Sync + 'static,
     ) -> Self {
         let start_scan =
             move |_| {
-                let events = begin()?;
+                let events = open_events()?;
                 Ok(Box::new(
                     events.map(|event| event.map(|it| DocumentModel::default().wrap_event(it))),
                 ) as RecordIter)
             };
-        Answer::new(style, Box::new(start_scan))
+        Answer::new(mode, Box::new(start_scan))
     }
 }
 
 /// Returns the smaller of two optional limits.
-pub fn min_limit(one: Option<u64>, other: Option<u64>) -> Option<u64> {
-    one.into_iter().chain(other).min()
+pub fn min_limit(a: Option<u64>, b: Option<u64>) -> Option<u64> {
+    a.into_iter().chain(b).min()
 }
 
 #[pymethods]
 impl Answer {
     /// Starts reading from the beginning. The query runs when the first page is requested.
     fn pages(&self, py: Python<'_>, limit: Arg<Option<u64>>) -> PyResult<Pages> {
-        let begin = self.begin.get().or_raise(py)?.clone();
+        let start_scan = self.begin.get().or_raise(py)?.clone();
         let small_limit =
             min_limit(self.limit, limit.0).filter(|limit| *limit <= NON_BLOCKING_RECORDS_MAX);
         let pager = Pager {
-            begin,
+            start_scan,
             limit: limit.0,
             records: None,
-            page_records: small_limit.map_or(FIRST_PAGE_RECORDS, |limit| limit as usize + 1),
+            next_page_len: small_limit.map_or(FIRST_PAGE_RECORDS, |limit| limit as usize + 1),
             is_exhausted: false,
             pending_error: None,
         };
@@ -140,20 +141,20 @@ impl Answer {
 
     /// Reads all records, and returns them as an Arrow stream whose columns suit all values.
     fn arrow_table(&self, py: Python<'_>, schema: Arg<ColumnTypes>) -> CallResult {
-        let begin = self.begin.get().or_raise(py)?.clone();
-        let tally = self.tally.clone();
+        let start_scan = self.begin.get().or_raise(py)?.clone();
+        let warnings = self.tally.clone();
         self.style.call(py, None, move || {
             let columns = parse_column_types(&schema.0)?;
-            let records = begin(None)?.map(|record| record.map(Record::into_inner));
-            blockdb_arrow::table(records, columns)
-                .map(|table| WithWarnings(ArrowStream(table), tally.clone()))
+            let records = start_scan(None)?.map(|record| record.map(Record::into_inner));
+            blockdb_arrow::records_to_batches(records, columns)
+                .map(|table| WithWarnings(ArrowStream(table), warnings.clone()))
         })
     }
 
     /// Returns an Arrow stream that reads the records on demand. The reader of the stream cannot await, so this call
     /// blocks with both styles.
     fn arrow_stream(&self, py: Python<'_>, schema: Arg<ColumnTypes>) -> CallResult {
-        let begin = self.begin.get().or_raise(py)?.clone();
+        let start_scan = self.begin.get().or_raise(py)?.clone();
         let collection =
             self.collection.as_ref().map(ProcessLocal::get).transpose().or_raise(py)?.cloned();
         let fields = self.fields.clone();
@@ -164,8 +165,8 @@ impl Answer {
             {
                 columns = columns.with_schema(&declared.source, &fields);
             }
-            let records = begin(None)?.map(|record| record.map(Record::into_inner));
-            blockdb_arrow::stream(Box::new(records), columns).map(ArrowStream)
+            let records = start_scan(None)?.map(|record| record.map(Record::into_inner));
+            blockdb_arrow::records_to_lazy_batches(Box::new(records), columns).map(ArrowStream)
         })
     }
 }
@@ -182,12 +183,12 @@ pub struct Pages {
 
 /// The position in a result. `Pages` holds its mutex while it reads a page.
 struct Pager {
-    begin: Arc<StartScan>,
+    start_scan: Arc<StartScanFn>,
     limit: Option<u64>,
     /// `None` before the first page. Beginning may have to wait for a lock, and is then repeated.
     records: Option<RecordIter>,
     /// The size of the next page. It grows with each page.
-    page_records: usize,
+    next_page_len: usize,
     is_exhausted: bool,
     /// The error that ended the last page early. The next call returns it.
     pending_error: Option<Error>,
@@ -202,15 +203,15 @@ impl Pager {
             Some(records) => records,
             None => {
                 let limit = self.limit.map_or(usize::MAX, |limit| limit as usize);
-                self.records.insert(Box::new((self.begin)(self.limit)?.take(limit)))
+                self.records.insert(Box::new((self.start_scan)(self.limit)?.take(limit)))
             }
         };
-        let mut page = Vec::with_capacity(if self.is_exhausted { 0 } else { self.page_records });
-        let mut bytes = 0;
-        while page.len() < self.page_records && bytes < PAGE_BYTES_MAX {
+        let mut page = Vec::with_capacity(if self.is_exhausted { 0 } else { self.next_page_len });
+        let mut page_bytes = 0;
+        while page.len() < self.next_page_len && page_bytes < PAGE_BYTES_MAX {
             match records.next() {
                 Some(Ok(record)) => {
-                    bytes += record.document_bytes();
+                    page_bytes += record.document_bytes();
                     page.push(record);
                 }
                 Some(Err(error)) if page.is_empty() => return Err(error),
@@ -224,7 +225,7 @@ impl Pager {
                 }
             }
         }
-        self.page_records = (self.page_records * 8).min(PAGE_RECORDS_MAX);
+        self.next_page_len = (self.next_page_len * 8).min(PAGE_RECORDS_MAX);
         Ok(page)
     }
 }
@@ -234,26 +235,26 @@ impl Pages {
     /// Returns the next records. The result is empty after the last record.
     fn next(&self, py: Python<'_>) -> CallResult {
         let pager = self.source.get().or_raise(py)?.clone();
-        let tally = self.tally.clone();
+        let warnings = self.tally.clone();
         let progress = pager.try_lock().map(|it| (it.records.is_some(), it.is_exhausted)).ok();
         let (has_begun, is_exhausted) = progress.unwrap_or((true, false));
-        let page = move || -> Result<WithWarnings<Vec<Record>>> {
+        let read_page = move || -> Result<WithWarnings<Vec<Record>>> {
             Ok(WithWarnings(
                 pager.lock().unwrap_or_else(PoisonError::into_inner).next_page()?,
-                tally.clone(),
+                warnings.clone(),
             ))
         };
         let is_embedded = self.is_embedded.filter(|_| !has_begun);
         if is_embedded == Some(true)
-            && let Some(page) = py.detach(|| attempt(&page))
+            && let Some(page) = py.detach(|| try_non_blocking(&read_page))
         {
             return page.or_raise(py)?.into_py_any(py);
         }
         // The empty page after the end takes no work, and a server does the work for a first one.
         if is_exhausted || is_embedded == Some(false) {
-            self.style.call_brief(py, page)
+            self.style.call_lightweight(py, read_page)
         } else {
-            self.style.call(py, None, page)
+            self.style.call(py, None, read_page)
         }
     }
 }

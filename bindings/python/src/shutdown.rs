@@ -15,7 +15,7 @@ use pyo3::prelude::*;
 
 /// How long the end of the process waits at most. Only a blocking iterator of a bulk insert needs that long.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long other threads pause in [`call_back`]. The pause has an end, because a later exit function may join them.
+/// How long other threads pause in [`run_python_callback`]. The pause has an end, because a later exit function may join them.
 const CALLBACK_PAUSE: Duration = Duration::from_secs(4);
 /// Interval at which the main thread checks whether other threads still run Python code.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -25,10 +25,10 @@ static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
 /// Number of threads on which native code has called Python code.
 static THREADS_IN_PYTHON: AtomicI64 = AtomicI64::new(0);
 /// Set by [`await_threads`].
-static EXIT: OnceLock<Exit> = OnceLock::new();
+static SHUTDOWN_START: OnceLock<ShutdownStart> = OnceLock::new();
 
 /// The thread that ends the interpreter, and when it began to.
-struct Exit {
+struct ShutdownStart {
     thread: ThreadId,
     started: Instant,
 }
@@ -50,7 +50,7 @@ impl Drop for PythonCallGuard {
 }
 
 /// Runs Python code on a native thread. Returns `None` if the interpreter ends or has ended.
-pub fn attach<T>(callback: impl FnOnce(Python<'_>) -> T) -> Option<T> {
+pub fn attach_unless_shutting_down<T>(callback: impl FnOnce(Python<'_>) -> T) -> Option<T> {
     let result = Python::try_attach(|py| {
         (!IS_SHUTTING_DOWN.load(Ordering::Relaxed)).then(|| {
             let _guard = PythonCallGuard::enter();
@@ -62,11 +62,11 @@ pub fn attach<T>(callback: impl FnOnce(Python<'_>) -> T) -> Option<T> {
 
 /// Runs Python code of the caller, such as its iterator or model. If another thread ends the interpreter, this one pauses first.
 /// PyO3 then stops it safely when it asks for the interpreter again.
-pub fn call_back<T>(py: Python<'_>, callback: impl FnOnce() -> T) -> T {
+pub fn run_python_callback<T>(py: Python<'_>, callback: impl FnOnce() -> T) -> T {
     if IS_SHUTTING_DOWN.load(Ordering::Relaxed)
-        && let Some(exit) = EXIT.get()
-        && exit.thread != thread::current().id()
-        && let Some(remaining) = CALLBACK_PAUSE.checked_sub(exit.started.elapsed())
+        && let Some(shutdown_start) = SHUTDOWN_START.get()
+        && shutdown_start.thread != thread::current().id()
+        && let Some(remaining) = CALLBACK_PAUSE.checked_sub(shutdown_start.started.elapsed())
     {
         py.detach(|| thread::sleep(remaining));
     }
@@ -80,7 +80,7 @@ pub fn call_back<T>(py: Python<'_>, callback: impl FnOnce() -> T) -> T {
 pub fn await_threads(py: Python<'_>) {
     IS_SHUTTING_DOWN.store(true, Ordering::Relaxed);
     let started = Instant::now();
-    EXIT.get_or_init(|| Exit { thread: thread::current().id(), started });
+    SHUTDOWN_START.get_or_init(|| ShutdownStart { thread: thread::current().id(), started });
     while THREADS_IN_PYTHON.load(Ordering::Relaxed) > 0 && started.elapsed() < SHUTDOWN_TIMEOUT {
         py.detach(|| thread::sleep(POLL_INTERVAL));
     }

@@ -22,17 +22,17 @@ use crate::wait::{CallOutput, CallResult, NoneResult};
 pub struct Transaction(ProcessLocal<TransactionHandle>);
 
 struct TransactionHandle {
-    /// The database, whose counter `open_transactions` includes this one until `end`.
+    /// The database, whose counter `open_transactions` includes this one until `mark_ended`.
     database: Arc<DatabaseHandle>,
     /// The transaction of the engine. `drop` rolls it back if it is still open.
     transaction: blockdb::Transaction,
-    /// Set by the first `end`, so that the counter is decremented only once.
+    /// Set by the first `mark_ended`, so that the counter is decremented only once.
     has_ended: AtomicBool,
 }
 
 impl TransactionHandle {
     /// Marks the locks as released, so that other writes need not expect to wait for them.
-    fn end(&self) {
+    fn mark_ended(&self) {
         if !self.has_ended.swap(true, Ordering::Relaxed) {
             self.database.open_transactions.fetch_sub(1, Ordering::Relaxed);
         }
@@ -42,29 +42,32 @@ impl TransactionHandle {
 impl Drop for TransactionHandle {
     fn drop(&mut self) {
         self.transaction.rollback();
-        self.end();
+        self.mark_ended();
     }
 }
 
 /// Whether greenlets or threads of a pool have entered transactions. The thread then does not show who makes a call.
-static HAS_CONTEXTS: AtomicBool = AtomicBool::new(false);
+static HAS_TRANSACTION_CONTEXTS: AtomicBool = AtomicBool::new(false);
 
 /// Lets calls ask `blockdb._green` for the transactions of their context.
 #[pyfunction]
 pub fn use_contexts() {
-    HAS_CONTEXTS.store(true, Ordering::Relaxed);
+    HAS_TRANSACTION_CONTEXTS.store(true, Ordering::Relaxed);
 }
 
 /// The transactions whose code makes the current call.
 pub fn enclosing_transactions(py: Python<'_>) -> PyResult<EnclosingTransactions> {
-    let mut enclosing = EnclosingTransactions::here();
-    if HAS_CONTEXTS.load(Ordering::Relaxed) {
-        static INSIDE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        for transaction in INSIDE.import(py, "blockdb._green", "inside")?.call0()?.try_iter()? {
+    let mut enclosing = EnclosingTransactions::current();
+    if HAS_TRANSACTION_CONTEXTS.load(Ordering::Relaxed) {
+        static CONTEXT_TRANSACTIONS_FN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        for transaction in
+            CONTEXT_TRANSACTIONS_FN.import(py, "blockdb._green", "inside")?.call0()?.try_iter()?
+        {
             let transaction = transaction?.cast_into::<Transaction>()?;
             // A transaction of a parent process holds no locks in this process.
             if let Ok(handle) = transaction.get().0.get() {
-                enclosing = enclosing.within(|| handle.transaction.inside());
+                // `inside` returns the enclosing transactions of this thread together with this one.
+                enclosing = enclosing.run_within(|| handle.transaction.inside());
             }
         }
     }
@@ -87,17 +90,18 @@ impl Transaction {
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
-        txn.database.mode.call(py, None, move || operation(&txn.transaction))
+        // The call mode decides how the result reaches Python. The operation can be run again after a wait.
+        txn.database.call_mode.call(py, None, move || operation(&txn.transaction))
     }
 
     /// Makes a call on one record.
-    fn call_brief<T: CallOutput>(
+    fn call_lightweight<T: CallOutput>(
         &self,
         py: Python<'_>,
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
-        txn.database.mode.call_brief(py, move || operation(&txn.transaction))
+        txn.database.call_mode.call_lightweight(py, move || operation(&txn.transaction))
     }
 
     /// Makes a call that ends the transaction if it succeeds.
@@ -107,9 +111,9 @@ impl Transaction {
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
-        txn.database.mode.call_brief(py, move || {
+        txn.database.call_mode.call_lightweight(py, move || {
             let result = operation(&txn.transaction)?;
-            txn.end();
+            txn.mark_ended();
             Ok(result)
         })
     }
@@ -140,7 +144,7 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let item = Keyed { key: key.0, document: DocumentModel::new(model).to_document(document)? };
-        self.call_brief(py, move |txn| txn.collection(&collection.0).insert(item.clone()))
+        self.call_lightweight(py, move |txn| txn.collection(&collection.0).insert(item.clone()))
     }
 
     fn put(
@@ -153,7 +157,7 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let document = DocumentModel::new(model).to_document(document)?;
-        self.call_brief(py, move |txn| {
+        self.call_lightweight(py, move |txn| {
             txn.collection(&collection.0).put(&key.0, document.clone(), expect.0)
         })
     }
@@ -167,7 +171,7 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let model = DocumentModel::new(model);
-        self.call_brief(py, move |txn| {
+        self.call_lightweight(py, move |txn| {
             let collection = txn.collection(&collection.0);
             let found = match for_update.0 {
                 true => collection.get_for_update(&key.0),
@@ -191,10 +195,15 @@ impl Transaction {
     ) -> PyResult<Answer> {
         let txn = self.0.get().or_raise(py)?.clone();
         let range = KeyRange::between(prefix.0.unwrap_or_default(), start.0, end.0, reverse.0);
-        Ok(Answer::from_records(txn.database.mode, &DocumentModel::new(model), move |read_limit| {
-            let collection = txn.transaction.collection(&collection.0);
-            collection.scan_range(range.clone(), min_limit(limit.0, read_limit))
-        }))
+        // An `Answer` is the result of a query, whose records are read when Python asks for them.
+        Ok(Answer::from_records(
+            txn.database.call_mode,
+            &DocumentModel::new(model),
+            move |read_limit| {
+                let collection = txn.transaction.collection(&collection.0);
+                collection.scan_range(range.clone(), min_limit(limit.0, read_limit))
+            },
+        ))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -212,7 +221,8 @@ impl Transaction {
         let model = DocumentModel::new(model).for_fields(&fields.0);
         let txn = self.0.get().or_raise(py)?.clone();
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
-        Ok(Answer::from_records(txn.database.mode, &model, move |read_limit| {
+        Ok(Answer::from_records(txn.database.call_mode, &model, move |read_limit| {
+            // `find_as` takes a complete query, and not only a filter.
             let find = txn.transaction.collection(&collection.0).find_as(query.clone());
             min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
         }))
@@ -242,6 +252,7 @@ impl Transaction {
     }
 
     fn commit(&self, py: Python<'_>) -> CallResult {
+        // `commit_now` is the commit for callers that only borrow the transaction.
         self.call_and_end(py, |txn| to_json(&txn.commit_now()?))
     }
 
@@ -286,7 +297,7 @@ impl Transaction {
         // This can pause before the next attempt.
         self.call(py, move |txn| {
             let next = txn.next_attempt(code)?;
-            handle.end();
+            handle.mark_ended();
             Ok(next.map(|next| Transaction::new(handle.database.clone(), next)))
         })
     }

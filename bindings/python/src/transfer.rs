@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use blockdb::api::calls::stop_flag;
+use blockdb::api::calls::current_cancellation_flag;
 use blockdb::{Db, Result};
 use blockdb_transfer::Caller;
-use blockdb_transfer::named::Call;
+use blockdb_transfer::named_options::TransferCall;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
@@ -25,35 +25,45 @@ const CANCEL_TIMEOUT_MS: u64 = 5000;
 /// Refuses a path among the files of a database, for a file that Python writes.
 #[pyfunction]
 pub fn check_output(py: Python<'_>, path: Arg<PathBuf>) -> PyResult<()> {
-    blockdb_transfer::files::check_output(&path.0).or_raise(py)
+    blockdb_transfer::files::check_output_path(&path.0).or_raise(py)
 }
 
 /// Runs `operation`, which returns a report as JSON, on another thread.
-pub fn run(
+pub fn run_transfer(
     py: Python<'_>,
     database: Arc<DatabaseHandle>,
     collection: String,
     options: &Bound<'_, PyAny>,
-    operation: impl Fn(Call, &Db) -> Result<String> + Send + 'static,
+    operation: impl Fn(TransferCall, &Db) -> Result<String> + Send + 'static,
 ) -> CallResult {
-    let options = value::filter("options", options).or_raise(py)?;
-    let mode = database.mode;
+    // The options are converted like a filter, because they can contain one.
+    let options = value::to_filter("options", options).or_raise(py)?;
+    let mode = database.call_mode;
     let operation = move || {
         let collection = collection.clone();
         let options = options.clone();
         operation(
-            Call { caller: Caller::Python, collection, options, observer: stop_flag() },
+            // The stop flag is the only observer: it cancels the transfer, and ignores its progress.
+            TransferCall {
+                caller: Caller::Python,
+                collection,
+                options,
+                observer: current_cancellation_flag(),
+            },
             &database.db,
         )
     };
     match mode {
         CallMode::Async => mode.call(py, None, operation),
-        CallMode::Blocking => wait(py, operation),
+        CallMode::Blocking => run_blocking(py, operation),
     }
 }
 
 /// Waits for the report. After Ctrl-C it also waits for the call to end, so that the program finds what was stored.
-fn wait(py: Python<'_>, operation: impl FnMut() -> Result<String> + Send + 'static) -> CallResult {
+fn run_blocking(
+    py: Python<'_>,
+    operation: impl FnMut() -> Result<String> + Send + 'static,
+) -> CallResult {
     let (report_sender, report_receiver) = channel();
     let (end_sender, end_receiver) = channel();
     let on_done = move |result: Result<String>| {
@@ -62,7 +72,7 @@ fn wait(py: Python<'_>, operation: impl FnMut() -> Result<String> + Send + 'stat
         drop(report_sender.send(result));
         drop(end_sender.send(Ok(detail)));
     };
-    let call = enclosing_transactions(py)?.within(|| call_pool().start(operation, on_done));
+    let call = enclosing_transactions(py)?.run_within(|| call_pool().start(operation, on_done));
     let interrupt = match await_result(py, report_receiver, None) {
         Ok(result) => {
             return result.expect("waited for without a limit").or_raise(py)?.into_py_any(py);

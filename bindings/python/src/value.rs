@@ -4,12 +4,12 @@
 //! |---|---|
 //! | `None`, `bool`, `str`, `int` of 64 bits signed, `float` | the same |
 //! | `bytes`, `bytearray`, `memoryview` | binary |
-//! | `datetime` with a time zone | timestamp |
+//! | datetime with a time zone | timestamp |
 //! | `Decimal` | decimal text; in a filter `{"$decimal": text}` |
 //! | `UUID`, `date`, `time`, IP addresses, paths | text, also as the name of a field |
 //! | `Enum` | its value |
 //! | `list`, `tuple` | array |
-//! | `dict` and other mappings with names of `str`, dataclasses, pydantic models | object |
+//! | dict and other mappings with names of `str`, dataclasses, pydantic models | object |
 //!
 //! Any other value is rejected with the path of its field and a suggested replacement, because an implicit conversion
 //! could change its meaning.
@@ -30,26 +30,34 @@ use pyo3::types::{
     PyMemoryView, PyString, PyTuple, PyTzInfo,
 };
 
-use crate::error::raise;
+use crate::error::to_py_err;
 use crate::record::fields_to_store;
 
-/// Converts a Python `dict` to a document.
-pub fn document(value: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
-    Document::from_value(&object("a document", value)?)
+/// Converts a Python dict to a document.
+pub fn to_document(value: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
+    Document::from_value(&to_object("a document", value)?)
 }
 
-/// Converts a Python `dict` to an object. `name` describes the argument in error messages.
-pub fn object(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
-    as_object(name, value, to_value(value)?)
+/// Converts a Python dict to an object. `name` describes the argument in error messages.
+pub fn to_object(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
+    require_object(name, value, to_value(value)?)
 }
 
-/// Converts a Python `dict` that is a filter, or contains one.
-pub fn filter(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
-    let mut converter = ValueConverter { bytes_left: DOCUMENT_BYTES_MAX, is_filter: true };
-    as_object(name, value, converter.value(value, 0).map_err(ConversionError::into_error)?)
+/// Converts a Python dict that is a filter, or contains one.
+pub fn to_filter(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
+    let mut converter = ValueConverter { remaining_bytes: DOCUMENT_BYTES_MAX, is_filter: true };
+    require_object(
+        name,
+        value,
+        converter.convert_value(value, 0).map_err(ConversionError::into_error)?,
+    )
 }
 
-fn as_object(name: &str, value: &Bound<'_, PyAny>, converted: Value) -> blockdb::Result<Object> {
+fn require_object(
+    name: &str,
+    value: &Bound<'_, PyAny>,
+    converted: Value,
+) -> blockdb::Result<Object> {
     match converted {
         Value::Object(object) => Ok(object),
         _ => Err(Error::invalid(format!("{name} must be a dict, got {}", type_name(value)))),
@@ -59,8 +67,8 @@ fn as_object(name: &str, value: &Bound<'_, PyAny>, converted: Value) -> blockdb:
 /// Converts any supported Python value.
 pub fn to_value(value: &Bound<'_, PyAny>) -> blockdb::Result<Value> {
     // A list can contain itself, or occur many times. Therefore the limit applies to the amount of data read.
-    let mut converter = ValueConverter { bytes_left: DOCUMENT_BYTES_MAX, is_filter: false };
-    converter.value(value, 0).map_err(ConversionError::into_error)
+    let mut converter = ValueConverter { remaining_bytes: DOCUMENT_BYTES_MAX, is_filter: false };
+    converter.convert_value(value, 0).map_err(ConversionError::into_error)
 }
 
 /// The reason why a value cannot be stored. The path is built while the error is returned through the containers.
@@ -103,23 +111,27 @@ fn type_name(value: &Bound<'_, PyAny>) -> String {
 }
 
 struct ValueConverter {
-    bytes_left: usize,
+    remaining_bytes: usize,
     /// Whether values are the operands of a filter.
     is_filter: bool,
 }
 
 impl ValueConverter {
     /// Converts a value in a container at nesting level `depth`.
-    fn value(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> Result<Value, ConversionError> {
+    fn convert_value(
+        &mut self,
+        value: &Bound<'_, PyAny>,
+        depth: usize,
+    ) -> Result<Value, ConversionError> {
         self.charge_bytes(1)?;
         if let Ok(text) = value.cast::<PyString>() {
-            return self.text(text).map(Value::String);
+            return self.convert_text(text).map(Value::String);
         }
         if let Ok(value) = value.cast::<PyBool>() {
             return Ok(Value::Bool(value.is_true()));
         }
         if value.cast::<PyInt>().is_ok() {
-            return integer(value);
+            return convert_integer(value);
         }
         if let Ok(value) = value.cast::<PyFloat>() {
             return Ok(Value::Float(value.value()));
@@ -128,18 +140,18 @@ impl ValueConverter {
             return Ok(Value::Null);
         }
         if let Ok(fields) = value.cast::<PyDict>() {
-            return self.object(fields, depth + 1).map(Value::Object);
+            return self.convert_object(fields, depth + 1).map(Value::Object);
         }
         if let Ok(items) = value.cast::<PyList>() {
-            return self.array(items.iter(), items.len(), depth + 1);
+            return self.convert_array(items.iter(), items.len(), depth + 1);
         }
         if let Ok(items) = value.cast::<PyTuple>() {
-            return self.array(items.iter(), items.len(), depth + 1);
+            return self.convert_array(items.iter(), items.len(), depth + 1);
         }
-        self.uncommon_value(value, depth)
+        self.convert_uncommon_value(value, depth)
     }
 
-    fn uncommon_value(
+    fn convert_uncommon_value(
         &mut self,
         value: &Bound<'_, PyAny>,
         depth: usize,
@@ -173,22 +185,22 @@ impl ValueConverter {
         }
         // Integers of other libraries, such as numpy.
         if value.hasattr("__index__").unwrap_or(false) && value.extract::<i128>().is_ok() {
-            return integer(value);
+            return convert_integer(value);
         }
         if value.cast::<PyMapping>().is_ok() {
             let dict = fields_to_store(value)
                 .map_err(|error| ConversionError::new(value, error.to_string()))?;
-            return self.value(&dict, depth);
+            return self.convert_value(&dict, depth);
         }
         match to_plain_value(value)
             .map_err(|error| ConversionError::new(value, error.to_string()))?
         {
-            Some(plain) => self.value(&plain, depth),
+            Some(plain) => self.convert_value(&plain, depth),
             None => Err(ConversionError::new(value, unsupported_type_hint(value))),
         }
     }
 
-    fn text(&mut self, text: &Bound<'_, PyString>) -> Result<String, ConversionError> {
+    fn convert_text(&mut self, text: &Bound<'_, PyString>) -> Result<String, ConversionError> {
         let utf8 = text.to_str().map_err(|_| {
             let detail = "the string contains a lone surrogate, which cannot be encoded in UTF-8";
             ConversionError::new(text, detail)
@@ -197,7 +209,7 @@ impl ValueConverter {
         Ok(utf8.to_owned())
     }
 
-    fn object(
+    fn convert_object(
         &mut self,
         fields: &Bound<'_, PyDict>,
         depth: usize,
@@ -209,16 +221,16 @@ impl ValueConverter {
         let mut has_converted_names = false;
         for (name, value) in entries {
             has_converted_names |= !name.is_instance_of::<PyString>();
-            let name =
-                as_text(&name).map_err(|error| ConversionError::new(&name, error.to_string()))?;
+            let name = to_stored_text(&name)
+                .map_err(|error| ConversionError::new(&name, error.to_string()))?;
             let Ok(text) = name.cast::<PyString>() else {
                 let detail = format!("names of fields are str, found {}", type_name(&name));
                 return Err(ConversionError::new(&name, detail).prepend_path(&name));
             };
-            let text = self.text(text)?;
-            match self.value(&value, depth) {
+            let text = self.convert_text(text)?;
+            match self.convert_value(&value, depth) {
                 Ok(value) => fields.push((text, value)),
-                Err(refusal) => return Err(refusal.prepend_path(text)),
+                Err(item_error) => return Err(item_error.prepend_path(text)),
             }
         }
         if has_converted_names {
@@ -227,22 +239,23 @@ impl ValueConverter {
         Ok(fields.into_iter().collect())
     }
 
-    fn array<'py>(
+    fn convert_array<'py>(
         &mut self,
         items: impl Iterator<Item = Bound<'py, PyAny>>,
         count: usize,
         depth: usize,
     ) -> Result<Value, ConversionError> {
         check_depth(depth)?;
-        let mut values = Vec::with_capacity(count.min(self.bytes_left));
+        let mut values = Vec::with_capacity(count.min(self.remaining_bytes));
         for (index, item) in items.enumerate() {
-            values.push(self.value(&item, depth).map_err(|error| error.prepend_path(index))?);
+            values
+                .push(self.convert_value(&item, depth).map_err(|error| error.prepend_path(index))?);
         }
         Ok(Value::Array(values))
     }
 
     fn charge_bytes(&mut self, bytes: usize) -> Result<(), ConversionError> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
+        self.remaining_bytes = self.remaining_bytes.checked_sub(bytes).ok_or_else(|| {
             let detail =
                 format!("the size of a document in bytes is limited to {DOCUMENT_BYTES_MAX}");
             ConversionError::too_large(detail)
@@ -269,20 +282,20 @@ fn decimal_text(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
 
 /// Returns what documents store for a value of another type, such as a UUID or a dataclass. `None` if there is no rule.
 fn to_plain_value<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
-    static PLAIN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let convert = PLAIN.import(value.py(), "blockdb.models.conversion", "plain")?;
-    let plain = crate::shutdown::call_back(value.py(), || convert.call1((value,)))?;
+    static PLAIN_VALUE_FUNCTION: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    let convert = PLAIN_VALUE_FUNCTION.import(value.py(), "blockdb.models.conversion", "plain")?;
+    let plain = crate::shutdown::run_python_callback(value.py(), || convert.call1((value,)))?;
     Ok((!plain.is_none()).then_some(plain))
 }
 
 /// Returns the `str` that documents store for a key or a name, such as a UUID. Other values are returned unchanged.
-pub fn as_text<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+pub fn to_stored_text<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     static AS_TEXT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     if value.is_instance_of::<PyString>() || value.is_none() {
         return Ok(value.clone());
     }
     let convert = AS_TEXT.import(value.py(), "blockdb.models.conversion", "as_text")?;
-    crate::shutdown::call_back(value.py(), || convert.call1((value,)))
+    crate::shutdown::run_python_callback(value.py(), || convert.call1((value,)))
 }
 
 /// Refuses two names with the same text, such as a UUID and its `str`, because one of their values would be lost.
@@ -308,7 +321,7 @@ fn check_depth(depth: usize) -> Result<(), ConversionError> {
     Err(ConversionError::too_large(detail))
 }
 
-fn integer(value: &Bound<'_, PyAny>) -> Result<Value, ConversionError> {
+fn convert_integer(value: &Bound<'_, PyAny>) -> Result<Value, ConversionError> {
     value.extract::<i64>().map(Value::Int).map_err(|_| {
         let detail = "the integer exceeds 64 bits; use a str or a float";
         ConversionError { type_name: None, ..ConversionError::new(value, detail) }
@@ -347,40 +360,40 @@ pub fn timestamp(time: &Bound<'_, PyDateTime>) -> Result<Timestamp, String> {
     if nanos.is_ok_and(|nanos| nanos != 0) {
         return Err("a timestamp has only microseconds; use value.floor(\"us\")".to_owned());
     }
-    let since_epoch = time.sub(epoch(py).map_err(to_message)?).map_err(to_message)?;
+    let since_epoch = time.sub(unix_epoch(py).map_err(to_message)?).map_err(to_message)?;
     let unit = PyDelta::new(py, 0, 0, 1, false).map_err(to_message)?;
     let micros = since_epoch.floor_div(unit).and_then(|micros| micros.extract());
     micros.map(Timestamp::from_micros).map_err(to_message)
 }
 
-fn epoch(py: Python<'_>) -> PyResult<&Bound<'_, PyDateTime>> {
+fn unix_epoch(py: Python<'_>) -> PyResult<&Bound<'_, PyDateTime>> {
     static EPOCH: PyOnceLock<Py<PyDateTime>> = PyOnceLock::new();
-    let make = || {
+    let create_epoch = || {
         let utc = PyTzInfo::utc(py)?;
         PyDateTime::new(py, 1970, 1, 1, 0, 0, 0, 0, Some(&utc)).map(Bound::unbind)
     };
-    EPOCH.get_or_try_init(py, make).map(|epoch| epoch.bind(py))
+    EPOCH.get_or_try_init(py, create_epoch).map(|epoch| epoch.bind(py))
 }
 
-/// Converts a timestamp to a Python `datetime` in UTC.
-pub fn datetime(py: Python<'_>, time: Timestamp) -> PyResult<Bound<'_, PyAny>> {
+/// Converts a timestamp to a Python datetime in UTC.
+pub fn to_datetime(py: Python<'_>, time: Timestamp) -> PyResult<Bound<'_, PyAny>> {
     const DAY_US: i64 = 86_400_000_000;
     let days = time.micros().div_euclid(DAY_US);
-    let rest = time.micros().rem_euclid(DAY_US);
-    let seconds = rest / 1_000_000;
-    let micros = rest % 1_000_000;
+    let micros_of_day = time.micros().rem_euclid(DAY_US);
+    let seconds = micros_of_day / 1_000_000;
+    let micros = micros_of_day % 1_000_000;
     let since_epoch = PyDelta::new(py, days as i32, seconds as i32, micros as i32, false);
-    since_epoch.and_then(|since_epoch| epoch(py)?.add(since_epoch)).map_err(|error| {
+    since_epoch.and_then(|since_epoch| unix_epoch(py)?.add(since_epoch)).map_err(|error| {
         if !error.is_instance_of::<PyOverflowError>(py) {
             return error;
         }
         let detail =
             format!("{time} is before the year 1, which datetime does not support; use to_json()");
-        raise(py, &Error::new(Code::Unsupported, detail))
+        to_py_err(py, &Error::new(Code::Unsupported, detail))
     })
 }
 
-/// A document that is returned as a Python `dict`.
+/// A document that is returned as a Python dict.
 pub struct DocumentDict(pub Document);
 
 impl<'py> IntoPyObject<'py> for DocumentDict {
@@ -389,21 +402,21 @@ impl<'py> IntoPyObject<'py> for DocumentDict {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        dict(py, &self.0)
+        to_dict(py, &self.0)
     }
 }
 
 /// Fails with an exception of Python, or with a fault in the bytes of a document.
 type DecodeResult<'py, T> = Result<Bound<'py, T>, Box<dyn std::error::Error>>;
 
-/// Converts a document to a Python `dict`, directly from its encoding.
-pub fn dict<'py>(py: Python<'py>, document: &Document) -> PyResult<Bound<'py, PyDict>> {
+/// Converts a document to a Python dict, directly from its encoding.
+pub fn to_dict<'py>(py: Python<'py>, document: &Document) -> PyResult<Bound<'py, PyDict>> {
     let fields = decode_map(py, &mut Decoder::new(document.as_bytes()), 1);
     fields.map_err(|failure| match failure.downcast::<PyErr>() {
         Ok(error) => *error,
         Err(fault) => {
             let detail = format!("the stored document is not canonical: {fault}");
-            raise(py, &Error::new(Code::Corrupt, detail))
+            to_py_err(py, &Error::new(Code::Corrupt, detail))
         }
     })
 }
@@ -415,7 +428,10 @@ fn decode_map<'py>(
 ) -> DecodeResult<'py, PyDict> {
     let dict = PyDict::new(py);
     for _ in 0..decoder.map()?.ok_or("an indefinite length")? {
-        dict.set_item(field_name(py, text_bytes(decoder)?)?, decode_value(py, decoder, depth)?)?;
+        dict.set_item(
+            cached_field_name(py, read_text_bytes(decoder)?)?,
+            decode_value(py, decoder, depth)?,
+        )?;
     }
     Ok(dict)
 }
@@ -427,7 +443,7 @@ fn decode_value<'py>(
     depth: usize,
 ) -> DecodeResult<'py, PyAny> {
     Ok(match decoder.datatype()? {
-        Type::String => decode_text(py, text_bytes(decoder)?)?.into_any(),
+        Type::String => decode_text(py, read_text_bytes(decoder)?)?.into_any(),
         Type::Null => decoder.null().map(|()| py.None().into_bound(py))?,
         Type::Bool => PyBool::new(py, decoder.bool()?).to_owned().into_any(),
         Type::F16 | Type::F32 | Type::F64 => PyFloat::new(py, decoder.f64()?).into_any(),
@@ -438,7 +454,7 @@ fn decode_value<'py>(
             let [_, seconds, _, micros] =
                 [decoder.i64()?, decoder.i64()?, decoder.i64()?, decoder.i64()?];
             let micros = seconds.saturating_mul(1_000_000).saturating_add(micros);
-            datetime(py, Timestamp::from_micros(micros))?
+            to_datetime(py, Timestamp::from_micros(micros))?
         }
         Type::Array | Type::Map if depth >= DOCUMENT_DEPTH_MAX => {
             return Err("nested too deep".into());
@@ -459,7 +475,7 @@ fn decode_value<'py>(
 
 /// Returns the bytes of the next text. `Decoder::str` would also check them, which Python does again.
 #[inline]
-fn text_bytes<'b>(decoder: &mut Decoder<'b>) -> Result<&'b [u8], Box<dyn std::error::Error>> {
+fn read_text_bytes<'b>(decoder: &mut Decoder<'b>) -> Result<&'b [u8], Box<dyn std::error::Error>> {
     // The heads of texts with up to 255 bytes (RFC 8949, 3).
     let (head_bytes, length) = match decoder.input().get(decoder.position()..) {
         Some([first @ 0x60..=0x77, ..]) => (1, first & 0x1f),
@@ -482,7 +498,7 @@ fn decode_text<'py>(py: Python<'py>, bytes: &[u8]) -> DecodeResult<'py, PyString
 }
 
 /// Returns the name of a field. The first short name with each hash is kept, because most documents have the same ones.
-fn field_name<'py>(py: Python<'py>, name: &[u8]) -> DecodeResult<'py, PyString> {
+fn cached_field_name<'py>(py: Python<'py>, name: &[u8]) -> DecodeResult<'py, PyString> {
     type CachedName = OnceLock<(Box<[u8]>, Py<PyString>)>;
     static NAMES: [CachedName; 2048] = [const { OnceLock::new() }; 2048];
     let hash = name.iter().fold(0_usize, |hash, byte| hash.wrapping_mul(31) ^ usize::from(*byte));

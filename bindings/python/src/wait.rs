@@ -21,7 +21,7 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
 use pyo3::{IntoPyObjectExt, intern};
 
-use crate::error::{OrRaise, raise};
+use crate::error::{OrRaise, to_py_err};
 use crate::event_loop;
 use crate::fork::{call_pool, fork_generation};
 use crate::transaction::enclosing_transactions;
@@ -32,7 +32,7 @@ const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(40);
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The detail of the error for a call that reached its timeout.
-pub const NO_RESPONSE: &str = "no response in time; a write may or may not have taken effect";
+pub const TIMEOUT_MESSAGE: &str = "no response in time; a write may or may not have taken effect";
 
 /// The result of a call, or a future with the result.
 pub type CallResult = PyResult<Py<PyAny>>;
@@ -64,9 +64,9 @@ pub enum CallMode {
 }
 
 impl CallMode {
-    /// Returns the mode of `blockdb.aio` if `awaited` is set.
-    pub fn from_awaited(awaited: bool) -> Self {
-        if awaited { CallMode::Async } else { CallMode::Blocking }
+    /// Returns the mode of `blockdb.aio` if `is_async` is set.
+    pub fn from_awaited(is_async: bool) -> Self {
+        if is_async { CallMode::Async } else { CallMode::Blocking }
     }
 
     /// Makes a call that may block, for at most `timeout_ms`. `operation` runs again from its beginning if the call has to
@@ -79,12 +79,13 @@ impl CallMode {
     ) -> CallResult {
         match self {
             CallMode::Blocking => run_interruptible(py, timeout_ms, operation)?.into_py_any(py),
+            // The second argument of `start` says whether the call ends soon after it is cancelled.
             CallMode::Async => event_loop::start(py, false, timeout_ms, operation),
         }
     }
 
     /// Makes a call that does little work, but can wait for a lock, for new records or for a server.
-    pub fn call_brief<T: CallOutput>(
+    pub fn call_lightweight<T: CallOutput>(
         self,
         py: Python<'_>,
         operation: impl FnMut() -> Result<T> + Send + 'static,
@@ -102,7 +103,7 @@ impl CallMode {
         operation: impl FnMut() -> Result<T> + Send + 'static,
     ) -> CallResult {
         match self {
-            CallMode::Blocking => run_detached(py, operation)?.into_py_any(py),
+            CallMode::Blocking => run_without_gil(py, operation)?.into_py_any(py),
             // A read from the disk would delay the event loop.
             CallMode::Async => event_loop::start(py, true, None, operation),
         }
@@ -110,7 +111,7 @@ impl CallMode {
 }
 
 /// Runs an operation that never blocks for long.
-pub fn run_detached<T: Send>(
+pub fn run_without_gil<T: Send>(
     py: Python<'_>,
     operation: impl FnOnce() -> Result<T> + Send,
 ) -> PyResult<T> {
@@ -123,22 +124,23 @@ fn run_inline<T: Send>(
     mut operation: impl FnMut() -> Result<T> + Send,
 ) -> PyResult<T> {
     let enclosing = enclosing_transactions(py)?;
-    if !handles_signals(py)? {
-        return run_detached(py, || enclosing.within(operation));
+    if !must_not_block_long(py)? {
+        return run_without_gil(py, || enclosing.run_within(operation));
     }
-    let (wake, mut wakeups) = sync_channel(1);
+    let (wakeup_sender, mut wakeups) = sync_channel(1);
     // A full channel already has a signal.
-    let call =
-        ResumableCall::with_blocking_limit(blocking_limit(py)?, move || _ = wake.try_send(()));
-    let mut run = || py.detach(|| call.run(|| enclosing.clone().within(&mut operation)));
+    let call = ResumableCall::with_blocking_limit(blocking_limit(py)?, move || {
+        _ = wakeup_sender.try_send(())
+    });
+    let mut run = || py.detach(|| call.run(|| enclosing.clone().run_within(&mut operation)));
     loop {
         if let Some(result) = run() {
             return result.or_raise(py);
         }
         let wakeups = &mut wakeups;
-        if let Err(interrupt) =
-            poll_until(py, call.wait_timeout(), move |time| wakeups.recv_timeout(time).ok())
-        {
+        if let Err(interrupt) = poll_until(py, call.wait_timeout(), move |poll_timeout| {
+            wakeups.recv_timeout(poll_timeout).ok()
+        }) {
             // This run leaves the queue of the lock. The caller gets the interrupt instead of its result.
             call.cancel();
             drop(run());
@@ -161,20 +163,20 @@ fn run_interruptible<T: Send + 'static>(
     timeout_ms: Option<u64>,
     operation: impl FnMut() -> Result<T> + Send + 'static,
 ) -> PyResult<T> {
-    if timeout_ms.is_none() && !handles_signals(py)? {
+    if timeout_ms.is_none() && !must_not_block_long(py)? {
         return run_inline(py, operation);
     }
     let (sender, receiver) = channel();
     // After a timeout or a signal, nothing receives the result.
     let call = enclosing_transactions(py)?
-        .within(|| call_pool().start(operation, move |result| drop(sender.send(result))));
+        .run_within(|| call_pool().start(operation, move |result| drop(sender.send(result))));
     let result = await_result(py, receiver, timeout_ms);
     if !matches!(result, Ok(Some(_))) {
         call.cancel();
     }
     match result? {
         Some(result) => result.or_raise(py),
-        None => Err(raise(py, &Error::new(Code::Timeout, NO_RESPONSE))),
+        None => Err(to_py_err(py, &Error::new(Code::Timeout, TIMEOUT_MESSAGE))),
     }
 }
 
@@ -184,8 +186,8 @@ pub fn await_result<T: Send>(
     receiver: Receiver<Result<T>>,
     timeout_ms: Option<u64>,
 ) -> PyResult<Option<Result<T>>> {
-    poll_until(py, timeout_ms.map(Duration::from_millis), move |time| {
-        match receiver.recv_timeout(time) {
+    poll_until(py, timeout_ms.map(Duration::from_millis), move |poll_timeout| {
+        match receiver.recv_timeout(poll_timeout) {
             Ok(result) => Some(result),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
@@ -202,37 +204,38 @@ pub fn poll_until<T: Send>(
     timeout: Option<Duration>,
     mut poll: impl FnMut(Duration) -> Option<T> + Send,
 ) -> PyResult<Option<T>> {
-    static PAUSE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    static YIELD_TO_GREENLETS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let started = Instant::now();
     let timeout = timeout.unwrap_or(Duration::MAX);
-    let mut slice = if handles_signals(py)? { FIRST_POLL_INTERVAL } else { Duration::MAX };
+    let mut poll_interval =
+        if must_not_block_long(py)? { FIRST_POLL_INTERVAL } else { Duration::MAX };
     loop {
         let remaining = timeout.saturating_sub(started.elapsed());
-        let result = py.detach(|| poll(remaining.min(slice)));
-        if result.is_some() || remaining <= slice {
+        let result = py.detach(|| poll(remaining.min(poll_interval)));
+        if result.is_some() || remaining <= poll_interval {
             return Ok(result);
         }
         py.check_signals()?;
-        let pause = PAUSE.import(py, "blockdb._green", "pause")?;
+        let pause = YIELD_TO_GREENLETS.import(py, "blockdb._green", "pause")?;
         let has_paused = pause.call1((started.elapsed().as_secs_f64(),))?.is_truthy()?;
-        slice = if has_paused { Duration::ZERO } else { SIGNAL_POLL_INTERVAL };
+        poll_interval = if has_paused { Duration::ZERO } else { SIGNAL_POLL_INTERVAL };
     }
 }
 
 /// Whether this thread handles signals or runs greenlets, so that it must not block for long.
-pub fn handles_signals(py: Python<'_>) -> PyResult<bool> {
+pub fn must_not_block_long(py: Python<'_>) -> PyResult<bool> {
     thread_local! {
         // Stored with the number of forks, because the thread that forks becomes the main thread of the child.
-        static KNOWN: Cell<Option<(u64, bool)>> = const { Cell::new(None) };
+        static CACHED_RESULT: Cell<Option<(u64, bool)>> = const { Cell::new(None) };
     }
     if let Some((_, cached)) =
-        KNOWN.get().filter(|(generation, _)| *generation == fork_generation())
+        CACHED_RESULT.get().filter(|(generation, _)| *generation == fork_generation())
     {
         return Ok(cached);
     }
-    let is_main = py.import("blockdb._green")?.call_method0("has_duties")?.is_truthy()?;
-    KNOWN.set(Some((fork_generation(), is_main)));
-    Ok(is_main)
+    let must_not_block = py.import("blockdb._green")?.call_method0("has_duties")?.is_truthy()?;
+    CACHED_RESULT.set(Some((fork_generation(), must_not_block)));
+    Ok(must_not_block)
 }
 
 /// Starts a thread. Returns `unavailable` if this fails.

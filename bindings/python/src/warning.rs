@@ -15,16 +15,17 @@ impl<'py, T: IntoPyObject<'py>> IntoPyObject<'py> for WithWarnings<T> {
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
         static WARN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        for entry in self.1.take() {
+        for warning in self.1.take() {
+            // The module `blockdb.left_out` reports the values that a query has skipped.
             let warn = WARN.import(py, "blockdb.left_out", "warn")?;
             warn.call1((
-                entry.message,
-                entry.field,
-                entry.count,
-                entry.is_exact,
-                entry.code,
-                entry.since,
-                entry.until,
+                warning.message,
+                warning.field,
+                warning.count,
+                warning.is_exact,
+                warning.code,
+                warning.since,
+                warning.until,
             ))?;
         }
         self.0.into_bound_py_any(py)

@@ -8,23 +8,23 @@ use serde::Deserialize;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::proof::{
-    Assessment, CheckOptions, CoseStatus, Leaf, Progress, Reader, Verdict, VerifierKeys,
+    Assessment, CheckOptions, CheckpointRelation, CoseStatus, Leaf, Reader, Verdict, VerifierKeys,
 };
 
-pub const VEC_WRITES: &str = "writing to a vector cannot fail";
+pub const INFALLIBLE_WRITE: &str = "writing to a vector cannot fail";
 
 /// The request, and after the call the result. JavaScript reads and writes its bytes.
-static EXCHANGE: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+static EXCHANGE_BUFFER: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
-fn exchange() -> MutexGuard<'static, Vec<u8>> {
-    EXCHANGE.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_exchange_buffer() -> MutexGuard<'static, Vec<u8>> {
+    EXCHANGE_BUFFER.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the address where JavaScript writes a request of `length` bytes.
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
 pub extern "C" fn reserve(length: usize) -> *mut u8 {
-    let mut exchange = exchange();
+    let mut exchange = lock_exchange_buffer();
     *exchange = vec![0; length];
     exchange.as_mut_ptr()
 }
@@ -33,10 +33,11 @@ pub extern "C" fn reserve(length: usize) -> *mut u8 {
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
 pub extern "C" fn check(options: usize) -> *const u8 {
-    let mut exchange = exchange();
+    let mut exchange = lock_exchange_buffer();
     let request = std::mem::take(&mut *exchange);
     let (options, receipt) = request.split_at(options);
-    *exchange = checked(options, receipt).unwrap_or_else(|error| refusal(&error));
+    *exchange =
+        check_and_encode_receipt(options, receipt).unwrap_or_else(|error| encode_error(&error));
     exchange.as_ptr()
 }
 
@@ -44,33 +45,36 @@ pub extern "C" fn check(options: usize) -> *const u8 {
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
 pub extern "C" fn check_answer(options: usize) -> *const u8 {
-    let mut exchange = exchange();
+    let mut exchange = lock_exchange_buffer();
     let request = std::mem::take(&mut *exchange);
     let (options, answer) = request.split_at(options);
-    *exchange = crate::answer::checked(options, answer).unwrap_or_else(|error| refusal(&error));
+    *exchange = crate::answer::check_and_encode(options, answer)
+        .unwrap_or_else(|error| encode_error(&error));
     exchange.as_ptr()
 }
 
-/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys, and the next `pages` bytes the hashes
-/// of the known pages, if the page can judge this. Then follow `asked` bytes with the user's requirements in JSON.
-/// Returns the address of the result, a text with the report in JSON.
+/// Checks the file in the request for a page. Its first `keys` bytes are the user's keys, and the
+/// next `pages` bytes the hashes of the known pages, if the page can judge this. Then follow
+/// `requirements` bytes with the user's requirements in JSON. Returns the address of the result, a
+/// text with the report in JSON.
 #[allow(unsafe_code, reason = "no other library is linked that could export the same name")]
 #[unsafe(no_mangle)]
-pub extern "C" fn report(keys: usize, pages: usize, asked: usize, now_ms: f64) -> *const u8 {
-    let mut exchange = exchange();
+pub extern "C" fn report(keys: usize, pages: usize, requirements: usize, now_ms: f64) -> *const u8 {
+    let mut exchange = lock_exchange_buffer();
     let request = std::mem::take(&mut *exchange);
     let (keys, rest) = request.split_at(keys);
     let (pages, rest) = rest.split_at(pages);
-    let (asked, file) = rest.split_at(asked);
-    let report = crate::report::of(keys, pages, asked, file, (now_ms * 1e3) as i64);
-    Encoder::new(&mut *exchange).str(&report).expect(VEC_WRITES);
+    let (requirements, file) = rest.split_at(requirements);
+    let report =
+        crate::report::build_report(keys, pages, requirements, file, (now_ms * 1e3) as i64);
+    Encoder::new(&mut *exchange).str(&report).expect(INFALLIBLE_WRITE);
     exchange.as_ptr()
 }
 
 /// The options of `check` and `checkAnswer` in `node/verifier`. Those after `witnesses` are only for answers.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Options {
+pub struct VerifierOptions {
     verifier_key: Option<String>,
     since: Option<String>,
     origin: Option<String>,
@@ -91,14 +95,14 @@ pub struct Options {
     pub now_ms: Option<i64>,
 }
 
-impl Options {
-    pub fn parse(json: &[u8]) -> Result<Options> {
+impl VerifierOptions {
+    pub fn parse(json: &[u8]) -> Result<VerifierOptions> {
         serde_json::from_slice(json)
             .map_err(|error| Error::invalid(format!("invalid options: {error}")))
     }
 
     /// The requirements for the checkpoint and the key.
-    pub fn required(&self) -> CheckOptions<'_> {
+    pub fn check_options(&self) -> CheckOptions<'_> {
         CheckOptions {
             since: self.since.as_deref(),
             origin: self.origin.as_deref(),
@@ -106,11 +110,12 @@ impl Options {
             witnesses_min: self
                 .witnesses
                 .map_or(0, |witnesses| witnesses.try_into().unwrap_or(usize::MAX)),
+            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         }
     }
 
-    pub fn keys(&self) -> Result<VerifierKeys> {
+    pub fn trusted_keys(&self) -> Result<VerifierKeys> {
         let Some(text) = &self.verifier_key else {
             let detail = "no verifier key is given, so nothing can be proven: set verifierKey to the line that \
                           `blockdb verifier-key` prints on the database's machine";
@@ -141,27 +146,32 @@ pub fn take_document(verdict: &mut Verdict) -> Result<Option<Document>> {
 
 /// Checks a receipt. The result is an array of the verdict's fields in the order in which `node/verifier/src/check.ts`
 /// reads them. Absent values are null.
-fn checked(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
-    let options = Options::parse(options)?;
-    let keys = options.keys()?;
+fn check_and_encode_receipt(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
+    let options = VerifierOptions::parse(options)?;
+    let keys = options.trusted_keys()?;
+    // A `Reader` is the party that checks a proof: its trusted keys, its clock and its requirements.
     let reader = Reader { collection: options.collection.as_deref(), ..Reader::new(&keys) };
-    let (mut verdict, assessment) = reader.receipt(receipt, options.required())?;
+    let (mut verdict, assessment) = reader.receipt(receipt, options.check_options())?;
     let document = take_document(&mut verdict)?;
     assessment.to_result()?;
     let mut result = Vec::new();
-    encode(&verdict, &assessment, &mut Encoder::new(&mut result)).expect(VEC_WRITES);
+    encode_verdict(&verdict, &assessment, &mut Encoder::new(&mut result)).expect(INFALLIBLE_WRITE);
     match document {
         Some(document) => result.extend_from_slice(document.as_bytes()),
-        None => drop(Encoder::new(&mut result).map(0).expect(VEC_WRITES)),
+        None => drop(Encoder::new(&mut result).map(0).expect(INFALLIBLE_WRITE)),
     }
     Ok(result)
 }
 
 /// The result of writing CBOR to a vector.
-pub type Written = std::result::Result<(), minicbor::encode::Error<std::convert::Infallible>>;
+pub type EncodeResult = std::result::Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
 /// Writes all fields but the last one, the document.
-fn encode(verdict: &Verdict, assessment: &Assessment, out: &mut Encoder<&mut Vec<u8>>) -> Written {
+fn encode_verdict(
+    verdict: &Verdict,
+    assessment: &Assessment,
+    out: &mut Encoder<&mut Vec<u8>>,
+) -> EncodeResult {
     let cose = match verdict.cose {
         CoseStatus::Absent => "absent",
         CoseStatus::PathHolds => "path_holds",
@@ -176,34 +186,34 @@ fn encode(verdict: &Verdict, assessment: &Assessment, out: &mut Encoder<&mut Vec
         .bool(verdict.body_matches)?
         .str(cose)?
         .encode(verdict.block.as_ref().map(|header| header.id))?
-        .encode(verdict.since.map(progress_word))?
+        .encode(verdict.since.map(progress_label))?
         .encode(verdict.replaces.as_ref().map(ToString::to_string))?;
     encode_record(&verdict.key, &verdict.leaf, out)
 }
 
 /// Writes the seven fields of a record that come before its document.
-pub fn encode_record(key: &str, leaf: &Leaf, out: &mut Encoder<&mut Vec<u8>>) -> Written {
+pub fn encode_record(key: &str, leaf: &Leaf, out: &mut Encoder<&mut Vec<u8>>) -> EncodeResult {
     out.str(key)?
         .u64(leaf.seq)?
         .u64(leaf.revision.unwrap_or(1))?
         .i64(leaf.time_us)?
         .encode(leaf.schema.filter(|version| *version > 0))?
-        .encode(leaf.txn.as_deref().map(transaction_id))?
+        .encode(leaf.txn.as_deref().map(format_transaction_id))?
         .encode(&leaf.actor)?
         .ok()
 }
 
-/// The value of `since` in a result.
-pub fn progress_word(progress: Progress) -> &'static str {
+/// The value of `since` in a result: how the proof's checkpoint relates to the caller's stored one.
+pub fn progress_label(progress: CheckpointRelation) -> &'static str {
     match progress {
-        Progress::Same => "same",
-        Progress::Ahead => "ahead",
-        Progress::Behind => "behind",
+        CheckpointRelation::Same => "same",
+        CheckpointRelation::Ahead => "ahead",
+        CheckpointRelation::Behind => "behind",
     }
 }
 
 /// Formats a transaction's id as a UUID, or as hexadecimal digits if it does not have 16 bytes.
-pub fn transaction_id(bytes: &[u8]) -> String {
+pub fn format_transaction_id(bytes: &[u8]) -> String {
     match uuid::Uuid::from_slice(bytes) {
         Ok(id) => id.to_string(),
         Err(_) => crate::text::hex(bytes),
@@ -211,8 +221,8 @@ pub fn transaction_id(bytes: &[u8]) -> String {
 }
 
 /// The result for an error: a text with the properties of `BlockDBError` as JSON.
-fn refusal(error: &Error) -> Vec<u8> {
-    let told = serde_json::json!({
+fn encode_error(error: &Error) -> Vec<u8> {
+    let error_json = serde_json::json!({
         "code": error.code(),
         "reason": error.reason(),
         "detail": error.detail(),
@@ -221,6 +231,6 @@ fn refusal(error: &Error) -> Vec<u8> {
         "errors": error.errors(),
     });
     let mut result = Vec::new();
-    Encoder::new(&mut result).str(&told.to_string()).expect(VEC_WRITES);
+    Encoder::new(&mut result).str(&error_json.to_string()).expect(INFALLIBLE_WRITE);
     result
 }

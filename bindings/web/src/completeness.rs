@@ -1,4 +1,5 @@
-//! The part of a page's report about an answer: its query, and up to where it is complete.
+//! The part of a page's report about an answer (a completeness proof): its query, and up to where it is
+//! complete.
 
 use serde::Serialize;
 
@@ -12,7 +13,7 @@ const ERASED_LISTED_MAX: usize = 100;
 /// `Complete` in `node/verifier/page/report.ts`, which describes the fields.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Complete {
+pub struct CompletenessReport {
     is_period: bool,
     filter: String,
     form: &'static str,
@@ -26,33 +27,35 @@ pub struct Complete {
     witnesses: Vec<String>,
 }
 
-impl Complete {
-    pub fn of_period(verdict: &PeriodVerdict) -> Complete {
+impl CompletenessReport {
+    pub fn from_period(verdict: &PeriodVerdict) -> CompletenessReport {
         let period = &verdict.period;
-        Complete {
+        CompletenessReport {
             is_period: true,
             filter: period.question.filter.to_json(),
+            // `replaced` counts the revisions that are left out because a later one replaces them.
             form: if period.replaced == 0 { "history" } else { "records" },
             time: Timestamp::from_micros(period.time_us).to_string(),
             earlier_position: period.question.as_of_seq.map(|seq| seq.to_string()),
             erased: period.erased.records().to_string(),
             witnesses: verdict.witnesses.iter().map(|it| it.name.clone()).collect(),
-            ..Complete::default()
+            ..CompletenessReport::default()
         }
     }
 
-    pub fn of(verdict: &AnswerVerdict) -> Complete {
+    pub fn from_answer(verdict: &AnswerVerdict) -> CompletenessReport {
         let claim = &verdict.claim;
         let mut erased = verdict.records.iter().filter_map(|found| {
             let (_, reason) = found.content.as_ref().err()?;
             Some([found.key.clone(), found.leaf.revision.unwrap_or(1).to_string(), reason.clone()])
         });
         let sum = claim.definition.sum().zip(verdict.totals);
-        Complete {
+        CompletenessReport {
             is_period: false,
             filter: claim.question.filter.to_json(),
             form: claim.question.form.as_str(),
             time: Timestamp::from_micros(claim.time_us).to_string(),
+            // `earlier_position` is set if the answer is as of a position before the end of its map commitment.
             earlier_position: claim.earlier_position().map(|seq| seq.to_string()),
             count: verdict.totals.map(|totals| totals.count.to_string()),
             sum: sum.map(|(field, totals)| (field.to_owned(), totals.sum.to_string())),

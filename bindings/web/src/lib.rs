@@ -16,11 +16,10 @@
 #[cfg(target_family = "wasm")]
 mod answer;
 #[cfg(target_family = "wasm")]
-mod asked;
-#[cfg(target_family = "wasm")]
 mod call;
 #[cfg(target_family = "wasm")]
 mod completeness;
+// The code that reads and checks evidence files.
 #[cfg(target_family = "wasm")]
 #[path = "../../../libs/evidence/src/reader/mod.rs"]
 mod reader;
@@ -28,6 +27,8 @@ mod reader;
 mod record;
 #[cfg(target_family = "wasm")]
 mod report;
+#[cfg(target_family = "wasm")]
+mod requirements;
 
 // `reader` finds the verifier's modules under these names, here and in `libs/evidence`.
 #[cfg(target_family = "wasm")]

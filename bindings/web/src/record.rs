@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use crate::call::{take_document, transaction_id};
+use crate::call::{format_transaction_id, take_document};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::answer::followed::{author, changed_columns, committed};
@@ -19,7 +19,7 @@ const TABLE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Record {
+pub struct ReportRecord {
     key: String,
     seq: String,
     revision: String,
@@ -30,20 +30,22 @@ pub struct Record {
     witnesses: Vec<(String, Option<String>)>,
     /// Whether the receipt has a line that claims to be a time stamp. It is not verified.
     has_stamp: bool,
-    content: Option<Content>,
+    content: Option<DocumentContent>,
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<Change>,
+    // Set if change data capture has copied this revision from PostgreSQL.
     #[serde(skip)]
-    revised: Option<Revised>,
+    revised: Option<CapturedRevision>,
+    // The earlier log that this record's log replaces, in words.
     #[serde(skip)]
     pub replaces: Option<String>,
 }
 
 /// A revision of a row that change data capture has copied from another database.
-struct Revised {
+struct CapturedRevision {
     seq: u64,
     prev_seq: Option<u64>,
-    committed: Timestamp,
+    commit_time: Timestamp,
     row: Document,
 }
 
@@ -53,16 +55,17 @@ struct Change {
     committed: String,
     author: Option<String>,
     /// `None` if the previous revision is erased.
-    columns: Option<Vec<Column>>,
+    columns: Option<Vec<ColumnChange>>,
 }
 
 /// Its name, its values before and after as JSON, and whether a migration has changed it.
 #[derive(Serialize)]
-struct Column(String, Option<String>, Option<String>, bool);
+struct ColumnChange(String, Option<String>, Option<String>, bool);
 
-/// Adds the changes to the `records` of a period. `earlier` has the revisions before it that they replace.
-pub fn add_changes(records: &mut [Record], earlier: &BTreeMap<u64, Document>) {
-    let mut rows = earlier.clone();
+/// Adds the changes to the `records` of a period. `earlier_revisions` has the revisions before it
+/// that they replace.
+pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u64, Document>) {
+    let mut rows = earlier_revisions.clone();
     rows.extend(
         records.iter().filter_map(|it| it.revised.as_ref()).map(|it| (it.seq, it.row.clone())),
     );
@@ -77,12 +80,18 @@ pub fn add_changes(records: &mut [Record], earlier: &BTreeMap<u64, Document>) {
             let changed = changed_columns(&before, &after).into_iter();
             changed
                 .map(|it| {
-                    Column(it.name.to_owned(), json(it.before), json(it.after), it.is_migrated)
+                    ColumnChange(
+                        it.name.to_owned(),
+                        json(it.before),
+                        json(it.after),
+                        it.is_migrated,
+                    )
                 })
                 .collect()
         });
         record.change = Some(Change {
-            committed: revised.committed.to_string(),
+            committed: revised.commit_time.to_string(),
+            // `author` is the user whom the application has named for the change in PostgreSQL.
             author: author(&after),
             columns,
         });
@@ -91,61 +100,71 @@ pub fn add_changes(records: &mut [Record], earlier: &BTreeMap<u64, Document>) {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Content {
+enum DocumentContent {
     Table(Vec<Row>),
     Json(String),
 }
 
 /// A value that contains no others: the names that lead to it, its type, and its text.
 #[derive(Serialize)]
-struct Row(Vec<Step>, &'static str, String);
+struct Row(Vec<PathSegment>, &'static str, String);
 
 #[derive(Clone, Serialize)]
 #[serde(untagged)]
-enum Step {
+enum PathSegment {
     Field(String),
     Item(usize),
 }
 
 /// The record of a valid `receipt`.
-pub fn record(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<Record> {
+pub fn record_from_receipt(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<ReportRecord> {
     let document = take_document(&mut verdict)?;
     let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
+    // An `EarlierStamp` is the time stamp of another checkpoint of the same history.
     let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
-    Ok(Record {
+    Ok(ReportRecord {
         has_stamp: note.signatures().iter().any(is_stamp),
         replaces: verdict.replaces.as_ref().map(ToString::to_string),
-        ..Record::of(&verdict.key, &verdict.leaf, document.as_ref(), &verdict.witnesses)?
+        ..ReportRecord::from_leaf(
+            &verdict.key,
+            &verdict.leaf,
+            document.as_ref(),
+            &verdict.witnesses,
+        )?
     })
 }
 
-impl Record {
-    pub fn of(
+impl ReportRecord {
+    pub fn from_leaf(
         key: &str,
         leaf: &Leaf,
         document: Option<&Document>,
         witnesses: &[Cosigner],
-    ) -> Result<Record> {
-        let time_of = |seconds: u64| {
+    ) -> Result<ReportRecord> {
+        let format_time = |seconds: u64| {
             let micros = i64::try_from(seconds).ok()?.checked_mul(1_000_000)?;
             (micros > 0).then(|| Timestamp::from_micros(micros).to_string())
         };
-        Ok(Record {
+        Ok(ReportRecord {
             key: key.to_owned(),
             seq: leaf.seq.to_string(),
             revision: leaf.revision.unwrap_or(1).to_string(),
             time: Timestamp::from_micros(leaf.time_us).to_string(),
             actor: leaf.actor.clone(),
-            transaction: leaf.txn.as_deref().map(transaction_id),
-            witnesses: witnesses.iter().map(|it| (it.name.clone(), time_of(it.time_s))).collect(),
+            transaction: leaf.txn.as_deref().map(format_transaction_id),
+            witnesses: witnesses
+                .iter()
+                .map(|it| (it.name.clone(), format_time(it.time_s)))
+                .collect(),
             has_stamp: false,
-            content: document.map(content).transpose()?,
+            content: document.map(document_content).transpose()?,
             change: None,
             revised: document.and_then(|row| {
-                Some(Revised {
+                Some(CapturedRevision {
                     seq: leaf.seq,
                     prev_seq: leaf.prev_seq,
-                    committed: committed(row).ok()??,
+                    // `committed` returns the time of PostgreSQL's commit, if a follower has written the document.
+                    commit_time: committed(row).ok()??,
                     row: row.clone(),
                 })
             }),
@@ -154,44 +173,47 @@ impl Record {
     }
 }
 
-fn content(document: &Document) -> Result<Content> {
+fn document_content(document: &Document) -> Result<DocumentContent> {
     if document.len_bytes() <= TABLE_BYTES_MAX {
         let mut rows = Vec::new();
-        for (name, value) in by_name(&document.try_to_object()?) {
-            add_rows(&mut vec![Step::Field(name.to_owned())], value, &mut rows);
+        for (name, value) in fields_sorted_by_name(&document.try_to_object()?) {
+            add_rows(&mut vec![PathSegment::Field(name.to_owned())], value, &mut rows);
         }
         if rows.len() <= TABLE_ROWS_MAX {
-            return Ok(Content::Table(rows));
+            return Ok(DocumentContent::Table(rows));
         }
     }
-    Ok(Content::Json(document.to_json()))
+    Ok(DocumentContent::Json(document.to_json()))
 }
 
 /// The fields in alphabetical order. Documents store short names first, which would look random to a reader.
-fn by_name(object: &Object) -> Vec<(&str, &Value)> {
+fn fields_sorted_by_name(object: &Object) -> Vec<(&str, &Value)> {
     let mut fields: Vec<_> = object.iter().collect();
     fields.sort_unstable_by_key(|(name, _)| *name);
     fields
 }
 
 /// Adds the rows of `value`. It stops after one more than [`TABLE_ROWS_MAX`].
-fn add_rows(path: &mut Vec<Step>, value: &Value, rows: &mut Vec<Row>) {
+fn add_rows(path: &mut Vec<PathSegment>, value: &Value, rows: &mut Vec<Row>) {
     if rows.len() > TABLE_ROWS_MAX {
         return;
     }
-    let mut descend = |step: Step, inner: &Value| {
+    let mut descend = |step: PathSegment, inner: &Value| {
         path.push(step);
         add_rows(path, inner, rows);
         path.pop();
     };
     let (kind, text) = match value {
         Value::Object(fields) if !fields.is_empty() => {
-            return by_name(fields)
+            return fields_sorted_by_name(fields)
                 .into_iter()
-                .for_each(|(name, it)| descend(Step::Field(name.to_owned()), it));
+                .for_each(|(name, it)| descend(PathSegment::Field(name.to_owned()), it));
         }
         Value::Array(items) if !items.is_empty() => {
-            return items.iter().zip(1..).for_each(|(it, number)| descend(Step::Item(number), it));
+            return items
+                .iter()
+                .zip(1..)
+                .for_each(|(it, number)| descend(PathSegment::Item(number), it));
         }
         Value::Object(_) => ("literal", "{}".to_owned()),
         Value::Array(_) => ("literal", "[]".to_owned()),

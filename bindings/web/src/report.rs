@@ -5,23 +5,23 @@
 
 use serde::Serialize;
 
-use crate::asked::Asked;
 use crate::call::refuse_secret;
-use crate::completeness::Complete;
+use crate::completeness::CompletenessReport;
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::proof::answer::{AnswerDecoder, is_answer};
 use crate::proof::assessment::Line;
 use crate::proof::period::stream::is_stream;
 use crate::proof::{
-    self, Assessment, CheckOptions, KeyKind, Receipt, Standing, TlogProof, VerifiedCheckpoint,
+    self, Assessment, CheckOptions, CheckStatus, KeyKind, Receipt, TlogProof, VerifiedCheckpoint,
     VerifierKeys,
 };
 use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
 use crate::reader::file::{EvidenceFile, RECORDS_MAX, Remarks, is_html};
 use crate::reader::proofs::{Findings, fingerprint, fingerprints_of_signers};
-use crate::record::{Record, add_changes, record};
+use crate::record::{ReportRecord, add_changes, record_from_receipt};
+use crate::requirements::Requirements;
 use crate::text::{decode, hex};
 
 #[derive(Clone, Copy, Default, Serialize)]
@@ -66,15 +66,16 @@ struct Report {
     given_keys: Vec<String>,
     /// The fingerprints of the keys that have signed.
     signers: Vec<String>,
+    // What the maker of an evidence file has noted in it, such as the time at which it was made.
     remarks: Option<Remarks>,
-    log: Option<Log>,
-    records: Vec<Record>,
+    log: Option<LogSummary>,
+    records: Vec<ReportRecord>,
     /// The claim of an answer.
-    complete: Option<Complete>,
+    complete: Option<CompletenessReport>,
 }
 
 #[derive(Serialize)]
-struct Log {
+struct LogSummary {
     origin: String,
     collection: String,
     size: String,
@@ -83,53 +84,63 @@ struct Log {
 }
 
 /// What the user has given as their key.
-enum Given {
-    Nothing,
+enum UserKey {
+    Absent,
     Keys(VerifierKeys),
     /// It selects among the keys in an evidence file.
     Fingerprint(String),
 }
 
-impl Given {
+impl UserKey {
     fn keys(&self) -> Option<&VerifierKeys> {
-        if let Given::Keys(keys) = self { Some(keys) } else { None }
+        if let UserKey::Keys(keys) = self { Some(keys) } else { None }
     }
 }
 
-/// Checks `file` with the user's `keys`, which are the bytes of a text file. Either can be empty. `pages` has the hashes of the known
-/// pages, and is empty in an evidence file, which cannot vouch for itself. Returns JSON.
-pub fn of(keys: &[u8], pages: &[u8], asked: &[u8], file: &[u8], now_us: i64) -> String {
+/// Checks `file` with the user's `keys`, which are the bytes of a text file. Either can be empty.
+/// `known_page_hashes` has the hashes of the known pages, and is empty in an evidence file, which
+/// cannot vouch for itself. Returns JSON.
+pub fn build_report(
+    keys: &[u8],
+    known_page_hashes: &[u8],
+    requirements: &[u8],
+    file: &[u8],
+    now_us: i64,
+) -> String {
     let mut report = Report::default();
-    let mut given = read_keys(keys).unwrap_or_else(|error| {
+    let mut user_key = read_keys(keys).unwrap_or_else(|error| {
         report.key_error = Some(error.detail().to_owned());
-        Given::Nothing
+        UserKey::Absent
     });
-    if matches!(given, Given::Fingerprint(_)) && !file.is_empty() && !is_html(file) {
-        let why = "a fingerprint is enough only for an evidence file; give the key itself";
-        report.key_error = Some(why.to_owned());
-        given = Given::Nothing;
+    if matches!(user_key, UserKey::Fingerprint(_)) && !file.is_empty() && !is_html(file) {
+        let message = "a fingerprint is enough only for an evidence file; give the key itself";
+        report.key_error = Some(message.to_owned());
+        user_key = UserKey::Absent;
     }
-    report.given_keys = match &given {
-        Given::Fingerprint(text) => vec![text.clone()],
-        _ => given.keys().into_iter().flat_map(log_keys).map(fingerprint).collect(),
+    report.given_keys = match &user_key {
+        UserKey::Fingerprint(text) => vec![text.clone()],
+        _ => user_key.keys().into_iter().flat_map(log_keys).map(fingerprint).collect(),
     };
-    let asked = Asked::parse(asked, now_us).inspect_err(|error| {
+    let requirements = Requirements::parse(requirements, now_us).inspect_err(|error| {
         report.verdict = Verdict::Unclear;
         report.detail = Some(error.detail().to_owned());
     });
-    if let Ok(asked) = &asked
-        && let Err(error) = report.check(file, &given, pages, asked)
+    if let Ok(requirements) = &requirements
+        && let Err(error) = report.check(file, &user_key, known_page_hashes, requirements)
     {
         report.detail = Some(error.detail().to_owned());
-        let is_valid_alone = |keys: &VerifierKeys| {
-            let alone = Given::Keys(keys.without_requirements().into_owned());
-            Report::default().check(file, &alone, pages, asked).is_ok()
+        let is_valid_without_checkpoints = |keys: &VerifierKeys| {
+            let keys_only = UserKey::Keys(keys.without_requirements().into_owned());
+            Report::default().check(file, &keys_only, known_page_hashes, requirements).is_ok()
         };
-        let with_checkpoints = given.keys().filter(|keys| !keys.checkpoints().is_empty());
+        let keys_with_checkpoints = user_key.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
+            // `of_other_question` recognises the error for a file with another query, collection or key.
             _ if Assessment::of_other_question(&error).is_some() => Verdict::OtherQuery,
             Code::Unverified => Verdict::Open,
-            Code::IntegrityViolation if with_checkpoints.is_some_and(is_valid_alone) => {
+            Code::IntegrityViolation
+                if keys_with_checkpoints.is_some_and(is_valid_without_checkpoints) =>
+            {
                 Verdict::OtherHistory
             }
             Code::IntegrityViolation if report.signers.is_empty() => Verdict::Invalid,
@@ -140,7 +151,7 @@ pub fn of(keys: &[u8], pages: &[u8], asked: &[u8], file: &[u8], now_us: i64) -> 
     serde_json::to_string(&report).expect("texts can always be written")
 }
 
-fn read_keys(bytes: &[u8]) -> Result<Given> {
+fn read_keys(bytes: &[u8]) -> Result<UserKey> {
     if bytes.len() as u64 > VERIFIER_KEYS_BYTES_MAX {
         return Err(Error::invalid("it is too long for a file of verifier keys"));
     }
@@ -148,21 +159,21 @@ fn read_keys(bytes: &[u8]) -> Result<Given> {
     refuse_secret(&text, "it")?;
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     if digits.is_empty() {
-        return Ok(Given::Nothing);
+        return Ok(UserKey::Absent);
     }
     if digits.len() == 64 && digits.iter().all(u8::is_ascii_hexdigit) {
         let groups: Vec<_> = digits.chunks(4).map(String::from_utf8_lossy).collect();
-        return Ok(Given::Fingerprint(groups.join(" ").to_ascii_lowercase()));
+        return Ok(UserKey::Fingerprint(groups.join(" ").to_ascii_lowercase()));
     }
     let keys = VerifierKeys::parse(&text)?;
     if log_keys(&keys).next().is_none() {
         return Err(Error::invalid("it lacks the line with the key of the log; give all lines"));
     }
-    for kept in keys.checkpoints() {
-        VerifiedCheckpoint::verify(&kept.note, &keys)
+    for pinned_checkpoint in keys.checkpoints() {
+        VerifiedCheckpoint::verify(&pinned_checkpoint.note, &keys)
             .map_err(|error| error.within("one of its checkpoints"))?;
     }
-    Ok(Given::Keys(keys))
+    Ok(UserKey::Keys(keys))
 }
 
 fn log_keys(keys: &VerifierKeys) -> impl Iterator<Item = &proof::VerifierKey> {
@@ -170,54 +181,70 @@ fn log_keys(keys: &VerifierKeys) -> impl Iterator<Item = &proof::VerifierKey> {
 }
 
 impl Report {
-    fn check(&mut self, file: &[u8], given: &Given, pages: &[u8], asked: &Asked) -> Result<()> {
+    fn check(
+        &mut self,
+        file: &[u8],
+        user_key: &UserKey,
+        known_page_hashes: &[u8],
+        requirements: &Requirements,
+    ) -> Result<()> {
         match is_html(file) {
-            true => self.check_evidence(file, given, pages, asked),
-            false if is_answer(file) => self.check_answer(file, given.keys(), asked),
+            true => self.check_evidence(file, user_key, known_page_hashes, requirements),
+            false if is_answer(file) => self.check_answer(file, user_key.keys(), requirements),
             false if is_stream(file) => Err(Error::invalid(
                 "it is a period file; check it with the command `blockdb check`, or ask for the period as an HTML file",
             )),
-            false => self.check_receipt(file, given.keys(), asked),
+            false => self.check_receipt(file, user_key.keys(), requirements),
         }
     }
 
     fn check_evidence(
         &mut self,
         html: &[u8],
-        given: &Given,
-        pages: &[u8],
-        asked: &Asked,
+        user_key: &UserKey,
+        known_page_hashes: &[u8],
+        requirements: &Requirements,
     ) -> Result<()> {
         let file = EvidenceFile::read(html)?;
         // The pages never get these keys, so that they cannot offer them as the user's own.
         self.remarks = Some(Remarks { keys: String::new(), ..file.remarks.clone() });
         let check_with = |keys: &VerifierKeys| {
-            let reader = asked.reader(keys);
-            assess(&file, &reader, CheckOptions::default(), asked.result())
+            let reader = requirements.reader(keys);
+            assess(&file, &reader, CheckOptions::default(), requirements.expected_query())
         };
-        let enclosed = |only| check_with(&enclosed_keys(&file.remarks.keys, only)?);
-        let checked = match given {
-            Given::Nothing => enclosed(None),
-            Given::Keys(keys) => check_with(keys),
-            Given::Fingerprint(text) => enclosed(Some(text.as_str())),
+        let check_with_embedded_keys =
+            |only_fingerprint| check_with(&embedded_keys(&file.remarks.keys, only_fingerprint)?);
+        let checked = match user_key {
+            UserKey::Absent => check_with_embedded_keys(None),
+            UserKey::Keys(keys) => check_with(keys),
+            UserKey::Fingerprint(text) => check_with_embedded_keys(Some(text.as_str())),
         };
         let (findings, mut assessment) = checked.inspect_err(|_| {
-            self.signers = enclosed(None).map(|(it, _)| it.fingerprints).unwrap_or_default();
+            self.signers =
+                check_with_embedded_keys(None).map(|(it, _)| it.fingerprints).unwrap_or_default();
         })?;
-        if !pages.is_empty() {
-            let mut known = pages.split(u8::is_ascii_whitespace);
-            assess_page(&mut assessment, known.any(|hash| hash == file.page_hash.as_bytes()));
+        if !known_page_hashes.is_empty() {
+            let mut known_hashes = known_page_hashes.split(u8::is_ascii_whitespace);
+            assess_page(
+                &mut assessment,
+                known_hashes.any(|hash| hash == file.page_hash.as_bytes()),
+            );
         }
+        // `anchor` is the signed checkpoint that contains all records.
         let Findings { records, anchor, fingerprints, completeness } = findings;
-        let records = records.into_iter().zip(&file.receipts).map(|(it, bytes)| record(it, bytes));
+        let records = records
+            .into_iter()
+            .zip(&file.receipts)
+            .map(|(it, bytes)| record_from_receipt(it, bytes));
         let records = records.collect::<Result<_>>()?;
-        self.show(Findings { records, anchor, fingerprints, completeness });
-        match given {
-            Given::Nothing => {
-                let foreign = assessment.deciding().filter(|it| it.topic == "page");
-                self.detail = foreign.map(|it| it.text.clone());
+        self.set_findings(Findings { records, anchor, fingerprints, completeness });
+        match user_key {
+            UserKey::Absent => {
+                // `deciding` returns the first requirement that determines the verdict.
+                let unknown_page_finding = assessment.deciding().filter(|it| it.topic == "page");
+                self.detail = unknown_page_finding.map(|it| it.text.clone());
             }
-            _ => self.conclude(&assessment),
+            _ => self.set_verdict(&assessment),
         }
         Ok(())
     }
@@ -226,32 +253,33 @@ impl Report {
         &mut self,
         bytes: &[u8],
         keys: Option<&VerifierKeys>,
-        asked: &Asked,
+        requirements: &Requirements,
     ) -> Result<()> {
         // As for the command, only a readable receipt can be invalid.
         let receipt = Receipt::read(bytes).map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
         let (verdict, mut assessment) =
-            asked.reader(keys).receipt(bytes, CheckOptions::default())?;
-        if asked.result().is_some() {
+            requirements.reader(keys).receipt(bytes, CheckOptions::default())?;
+        if requirements.expected_query().is_some() {
+            // `require` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor refuted.
             assessment.require(
                 "completeness",
-                Standing::Open,
+                CheckStatus::Open,
                 "a receipt proves one record, and not all records of a period or a filter",
             );
         }
-        let records = vec![record(verdict, bytes)?];
-        let signed =
+        let records = vec![record_from_receipt(verdict, bytes)?];
+        let verified_checkpoint =
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
-        let anchor = signed.checkpoint().clone();
-        let fingerprints = fingerprints_of_signers(&signed, keys);
-        self.show(Findings {
+        let anchor = verified_checkpoint.checkpoint().clone();
+        let fingerprints = fingerprints_of_signers(&verified_checkpoint, keys);
+        self.set_findings(Findings {
             records,
             anchor,
             fingerprints,
             completeness: Completeness::NotClaimed,
         });
-        self.conclude(&assessment);
+        self.set_verdict(&assessment);
         Ok(())
     }
 
@@ -259,15 +287,17 @@ impl Report {
         &mut self,
         bytes: &[u8],
         keys: Option<&VerifierKeys>,
-        asked: &Asked,
+        requirements: &Requirements,
     ) -> Result<()> {
         // As for the command, only an answer with a readable head can be invalid.
         let head = AnswerDecoder(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
-        let reader = asked.reader(keys);
-        let (verdict, assessment) = reader.answer(bytes, asked.result().unwrap_or_default())?;
-        let shown = verdict.records.iter().filter_map(|it| Some((it, it.content.as_ref().ok()?)));
-        let count = shown.clone().count();
+        let reader = requirements.reader(keys);
+        let (verdict, assessment) =
+            reader.answer(bytes, requirements.expected_query().unwrap_or_default())?;
+        let unerased_records =
+            verdict.records.iter().filter_map(|it| Some((it, it.content.as_ref().ok()?)));
+        let count = unerased_records.clone().count();
         if count > RECORDS_MAX {
             let error = Error::too_large(
                 "the number of records on a page",
@@ -276,38 +306,40 @@ impl Report {
             );
             return Err(error.note("use `blockdb check`"));
         }
-        let records = shown.map(|(found, document)| {
-            Record::of(&found.key, &found.leaf, Some(document), &verdict.witnesses)
+        let records = unerased_records.map(|(found, document)| {
+            ReportRecord::from_leaf(&found.key, &found.leaf, Some(document), &verdict.witnesses)
         });
-        let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
-        self.show(Findings {
+        let verified_checkpoint = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
+        self.set_findings(Findings {
             records: records.collect::<Result<_>>()?,
             anchor: verdict.checkpoint.clone(),
-            fingerprints: fingerprints_of_signers(&signed, keys),
+            fingerprints: fingerprints_of_signers(&verified_checkpoint, keys),
             completeness: Completeness::Stated(Box::new(verdict)),
         });
-        self.conclude(&assessment);
+        self.set_verdict(&assessment);
         Ok(())
     }
 
-    fn show(&mut self, findings: Findings<Record>) {
+    fn set_findings(&mut self, findings: Findings<ReportRecord>) {
         let Findings { mut records, anchor, fingerprints, completeness } = findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
         match completeness {
+            // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
             Completeness::Stated(answer) => {
                 replaces = answer.replaces.as_ref().map(ToString::to_string);
-                self.complete = Some(Complete::of(&answer));
+                self.complete = Some(CompletenessReport::from_answer(&answer));
             }
             Completeness::Period(verdict) => {
                 replaces = verdict.replaces.as_ref().map(ToString::to_string);
-                self.complete = Some(Complete::of_period(&verdict));
+                self.complete = Some(CompletenessReport::from_period(&verdict));
+                // A period "of source" is in PostgreSQL's commit times. `earlier` has the revisions that it replaces.
                 if verdict.period.is_of_source() {
                     add_changes(&mut records, &verdict.period.earlier);
                 }
             }
             Completeness::NotClaimed | Completeness::Unverified(_) => {}
         }
-        self.log = Some(Log {
+        self.log = Some(LogSummary {
             collection: proof::LogName::of(&anchor.origin).collection().to_owned(),
             size: anchor.size.to_string(),
             root: hex(&anchor.root),
@@ -318,8 +350,9 @@ impl Report {
         self.records = records;
     }
 
-    fn conclude(&mut self, assessment: &Assessment) {
+    fn set_verdict(&mut self, assessment: &Assessment) {
         (self.verdict, self.detail) = match assessment.to_result() {
+            // `is_green` means proven and without a warning.
             Ok(()) if assessment.is_green() => (Verdict::Proven, None),
             Ok(()) => (Verdict::Warned, assessment.warnings().next().map(|it| it.text.clone())),
             Err(error) if error.code() == Code::Unverified => {
@@ -332,20 +365,22 @@ impl Report {
     }
 }
 
-/// The keys for logs among those in a file, or `only` the one with this fingerprint. Witnesses and rules are left out, because only the
-/// user can choose them.
-fn enclosed_keys(text: &str, only: Option<&str>) -> Result<VerifierKeys> {
-    let invalid = |detail: &str| {
+/// The keys for logs among those in a file, or just the one with `only_fingerprint`. Witnesses and
+/// rules are left out, because only the user can choose them.
+fn embedded_keys(text: &str, only_fingerprint: Option<&str>) -> Result<VerifierKeys> {
+    let invalid_keys_error = |detail: &str| {
         Error::new(Code::IntegrityViolation, format!("the keys in the file are invalid: {detail}"))
     };
     let mut keys = VerifierKeys::new();
-    let all = VerifierKeys::parse(text).map_err(|error| invalid(error.detail()))?;
-    for key in log_keys(&all).filter(|key| only.is_none_or(|only| fingerprint(key) == only)) {
+    let all_keys = VerifierKeys::parse(text).map_err(|error| invalid_keys_error(error.detail()))?;
+    for key in log_keys(&all_keys).filter(|key| {
+        only_fingerprint.is_none_or(|only_fingerprint| fingerprint(key) == only_fingerprint)
+    }) {
         keys.push(key.clone())?;
     }
-    match (keys.is_empty(), only) {
+    match (keys.is_empty(), only_fingerprint) {
         (false, _) => Ok(keys),
-        (true, None) => Err(invalid("none is for a log")),
+        (true, None) => Err(invalid_keys_error("none is for a log")),
         (true, Some(_)) => {
             Err(Error::new(Code::IntegrityViolation, "no key in the file has your fingerprint"))
         }

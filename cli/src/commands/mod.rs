@@ -11,11 +11,11 @@ pub mod servers;
 pub mod tools;
 
 use crate::args::{Cli, Command};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 /// Runs the chosen command.
-pub fn run(cli: &Cli, output: &mut Output) -> Outcome {
+pub fn run(cli: &Cli, output: &mut Output) -> CommandResult {
     match &cli.command {
         Command::Demo(args) => args.run(cli, output),
         Command::Create(args) => args.run(cli, output),

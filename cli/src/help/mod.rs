@@ -23,7 +23,7 @@ pub const OPTIONS_TOPIC: &str = "options";
 
 /// The headings of the overview and their commands. Each heading has a folder under `commands`. A build without the
 /// server lacks some of the commands.
-const HEADINGS: [(&str, &str); 5] = [
+const COMMANDS_BY_HEADING: [(&str, &str); 5] = [
     ("Collections", "create collections describe configure schema index drop"),
     (
         "Records",
@@ -43,7 +43,7 @@ const HEADINGS: [(&str, &str); 5] = [
 /// Columns for the name of a command in the overview.
 const NAME_COLUMNS: usize = 12;
 
-const FIRST_STEPS: &str = concat!(
+const FIRST_STEPS_TEXT: &str = concat!(
     "  blockdb demo                     Try the main features on sample data\n",
     "  blockdb import people FILE       Store your own JSON or CSV\n",
     "  blockdb find people --limit 5    Read it back",
@@ -52,11 +52,11 @@ const FIRST_STEPS: &str = concat!(
 const MORE_HELP: &str =
     "blockdb COMMAND -h shows examples; blockdb help options lists global options.";
 
-const GLOBAL_OPTIONS: &str = "Global options such as --db and --output: blockdb help options";
+const GLOBAL_OPTIONS_HINT: &str = "Global options such as --db and --output: blockdb help options";
 
 const OPTIONS_ABOUT: &str = "Global options, which all commands accept before or after their name";
 
-const OPTIONS_NOTES: &str = "\
+const GLOBAL_OPTIONS_NOTES: &str = "\
 Example:
   blockdb --db ./shop --output json get orders o-1
   blockdb collections --db https://db.example.com:7420 --token-file app.token
@@ -79,21 +79,24 @@ pub fn for_terminal(root: Command) -> Command {
         .about(OPTIONS_ABOUT)
         .help_template("{about-with-newline}\n{all-args}{after-help}")
         .args(listed_options)
-        .after_help(unwrap_paragraphs(OPTIONS_NOTES))
+        .after_help(unwrap_paragraphs(GLOBAL_OPTIONS_NOTES))
         .hide(true);
-    let overview = overview(&root);
+    let overview_text = overview(&root);
     root.mut_args(|option| {
         let is_global = option.is_global_set();
         option.hide(is_global)
     })
     .mut_subcommands(with_short_help)
     .subcommand(topic)
-    .override_help(overview)
+    .override_help(overview_text)
 }
 
 /// Prepares `root` for the main manual page, which lists the global options itself.
 pub fn for_manual(root: Command) -> Command {
-    root.after_help(format!("Start here:\n{FIRST_STEPS}\n\n{}", unwrap_paragraphs(OPTIONS_NOTES)))
+    root.after_help(format!(
+        "Start here:\n{FIRST_STEPS_TEXT}\n\n{}",
+        unwrap_paragraphs(GLOBAL_OPTIONS_NOTES)
+    ))
 }
 
 fn global_options(root: &Command) -> impl Iterator<Item = &Arg> {
@@ -102,33 +105,36 @@ fn global_options(root: &Command) -> impl Iterator<Item = &Arg> {
 
 /// The text of `blockdb --help`. clap would list all commands under one heading.
 fn overview(root: &Command) -> StyledStr {
-    let heading = root.get_styles().get_header();
-    let literal = root.get_styles().get_literal();
-    let mut lines = vec![about(root), format!("{heading}Start here:{heading:#}\n{FIRST_STEPS}")];
-    for (title, names) in HEADINGS {
-        let mut commands = commands_of(root, names).peekable();
+    let heading_style = root.get_styles().get_header();
+    let literal_style = root.get_styles().get_literal();
+    let mut lines = vec![
+        about_text(root),
+        format!("{heading_style}Start here:{heading_style:#}\n{FIRST_STEPS_TEXT}"),
+    ];
+    for (title, names) in COMMANDS_BY_HEADING {
+        let mut commands = commands_named(root, names).peekable();
         if commands.peek().is_some() {
             // The first steps need no empty line after them, which keeps the overview within its length.
-            let gap = if title == HEADINGS[0].0 { "" } else { "\n" };
-            lines.push(format!("{gap}{heading}{title}:{heading:#}"));
+            let gap = if title == COMMANDS_BY_HEADING[0].0 { "" } else { "\n" };
+            lines.push(format!("{gap}{heading_style}{title}:{heading_style:#}"));
         }
         for command in commands {
             let name = command.get_name();
-            let about = about(command);
-            lines.push(format!("  {literal}{name:NAME_COLUMNS$}{literal:#}  {about}"));
+            let about = about_text(command);
+            lines.push(format!("  {literal_style}{name:NAME_COLUMNS$}{literal_style:#}  {about}"));
         }
     }
     let usage = "blockdb [--db PATH|URL] [--output json] COMMAND ...";
-    lines.push(format!("{heading}Usage:{heading:#} {usage}\n{MORE_HELP}"));
+    lines.push(format!("{heading_style}Usage:{heading_style:#} {usage}\n{MORE_HELP}"));
     lines.join("\n").into()
 }
 
 /// The commands of a heading that this build has.
-fn commands_of<'a>(root: &'a Command, names: &'a str) -> impl Iterator<Item = &'a Command> {
+fn commands_named<'a>(root: &'a Command, names: &'a str) -> impl Iterator<Item = &'a Command> {
     names.split(' ').filter_map(move |name| root.find_subcommand(name))
 }
 
-fn about(command: &Command) -> String {
+fn about_text(command: &Command) -> String {
     command.get_about().map(ToString::to_string).unwrap_or_default()
 }
 
@@ -139,11 +145,11 @@ fn examples_and_notes(command: &Command) -> String {
 
 /// Leaves the notes out of the short help of `command` and its subcommands.
 fn with_short_help(command: Command) -> Command {
-    let long = examples_and_notes(&command);
-    let examples = long.split("\n\n").next().unwrap_or_default();
+    let long_help = examples_and_notes(&command);
+    let examples = long_help.split("\n\n").next().unwrap_or_default();
     command
-        .after_help(format!("{examples}\n\n{GLOBAL_OPTIONS}"))
-        .after_long_help(format!("{long}\n\n{GLOBAL_OPTIONS}"))
+        .after_help(format!("{examples}\n\n{GLOBAL_OPTIONS_HINT}"))
+        .after_long_help(format!("{long_help}\n\n{GLOBAL_OPTIONS_HINT}"))
         .mut_subcommands(with_short_help)
 }
 

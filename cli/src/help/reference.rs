@@ -7,8 +7,8 @@ use std::path::Path;
 use clap::{Arg, Command, CommandFactory};
 
 use super::{
-    HEADINGS, OPTIONS_ABOUT, OPTIONS_NOTES, about, commands_of, examples_and_notes, global_options,
-    unwrap_paragraphs,
+    COMMANDS_BY_HEADING, GLOBAL_OPTIONS_NOTES, OPTIONS_ABOUT, about_text, commands_named,
+    examples_and_notes, global_options, unwrap_paragraphs,
 };
 use crate::args::Cli;
 
@@ -25,17 +25,17 @@ fn page() -> String {
     let mut root = Cli::command();
     root.build();
     let mut page = format!("{INTRODUCTION}| heading | commands |\n|---|---|\n");
-    for (title, names) in HEADINGS {
+    for (title, names) in COMMANDS_BY_HEADING {
         let links: Vec<String> =
             names.split(' ').map(|name| format!("[{name}](#blockdb-{name})")).collect();
         page += &format!("| {title} | {} |\n", links.join(", "));
     }
     page += &format!("\n## Global options\n\n{OPTIONS_ABOUT}.\n\n");
     page += &table(global_options(&root));
-    page += &notes_markdown(&unwrap_paragraphs(OPTIONS_NOTES));
-    for (title, names) in HEADINGS {
+    page += &notes_markdown(&unwrap_paragraphs(GLOBAL_OPTIONS_NOTES));
+    for (title, names) in COMMANDS_BY_HEADING {
         page += &format!("## {title}\n\n");
-        for command in commands_of(&root, names) {
+        for command in commands_named(&root, names) {
             let name = format!("blockdb {}", command.get_name());
             page += &section("###", &name, command);
             for subcommand in
@@ -48,7 +48,7 @@ fn page() -> String {
     format!("{}\n", page.trim_end())
 }
 
-fn section(level: &str, name: &str, command: &Command) -> String {
+fn section(heading_marker: &str, name: &str, command: &Command) -> String {
     let is_listed = |option: &&Arg| {
         !option.is_global_set() && !option.is_hide_set() && option.get_id() != "help"
     };
@@ -56,8 +56,8 @@ fn section(level: &str, name: &str, command: &Command) -> String {
     let usage = usage.trim_start_matches("Usage: ");
     let options = command.get_arguments().filter(|option| !option.is_positional());
     format!(
-        "{level} {name}\n\n{}.\n\n`{usage}`\n\n{}{}",
-        escape_markdown(&about(command)),
+        "{heading_marker} {name}\n\n{}.\n\n`{usage}`\n\n{}{}",
+        escape_markdown(&about_text(command)),
         table(command.get_positionals().chain(options).filter(is_listed)),
         notes_markdown(&examples_and_notes(command)),
     )
@@ -106,13 +106,13 @@ fn notes_markdown(text: &str) -> String {
 fn escape_markdown(text: &str) -> String {
     let mut escaped = String::new();
     let mut is_code = false;
-    for letter in text.chars() {
-        is_code ^= letter == '`';
-        let begins_emphasis = letter == '_' && escaped.ends_with(' ');
-        if !is_code && (begins_emphasis || "\\*<$".contains(letter)) {
+    for character in text.chars() {
+        is_code ^= character == '`';
+        let begins_emphasis = character == '_' && escaped.ends_with(' ');
+        if !is_code && (begins_emphasis || "\\*<$".contains(character)) {
             escaped.push('\\');
         }
-        escaped.push(letter);
+        escaped.push(character);
     }
     escaped
 }

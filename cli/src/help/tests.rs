@@ -6,7 +6,8 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::{
-    FIRST_STEPS, HEADINGS, OPTIONS_NOTES, commands_of, examples_and_notes, global_options,
+    COMMANDS_BY_HEADING, FIRST_STEPS_TEXT, GLOBAL_OPTIONS_NOTES, commands_named,
+    examples_and_notes, global_options,
 };
 use crate::args::Cli;
 
@@ -16,10 +17,10 @@ const COLUMNS_MAX: usize = 80;
 
 thread_local! {
     /// Building the definition takes much longer than parsing a command line with it.
-    static DEFINITION: RefCell<Command> = RefCell::new(Cli::definition().term_width(COLUMNS_MAX));
+    static DEFINITION: RefCell<Command> = RefCell::new(Cli::command_with_help_layout().term_width(COLUMNS_MAX));
 }
 
-fn matches_of<W: Into<OsString> + Clone>(
+fn parse_arguments<W: Into<OsString> + Clone>(
     words: impl Iterator<Item = W>,
 ) -> Result<ArgMatches, clap::Error> {
     DEFINITION.with_borrow_mut(|definition| definition.try_get_matches_from_mut(words))
@@ -28,45 +29,45 @@ fn matches_of<W: Into<OsString> + Clone>(
 /// All commands and subcommands, each with the words that name it, such as `key rotate`.
 fn all_commands() -> Vec<(String, Command)> {
     let root = Cli::command();
-    let mut all = Vec::new();
+    let mut commands = Vec::new();
     for command in root.get_subcommands() {
         let name = command.get_name();
-        all.push((name.to_owned(), command.clone()));
-        for inner in command.get_subcommands() {
-            assert!(!inner.has_subcommands(), "the help has only two levels");
-            all.push((format!("{name} {}", inner.get_name()), inner.clone()));
+        commands.push((name.to_owned(), command.clone()));
+        for subcommand in command.get_subcommands() {
+            assert!(!subcommand.has_subcommands(), "the help has only two levels");
+            commands.push((format!("{name} {}", subcommand.get_name()), subcommand.clone()));
         }
     }
-    all
+    commands
 }
 
 /// The help that `blockdb` prints for these arguments.
 fn help(arguments: &str) -> String {
     let words = ["blockdb"].into_iter().chain(arguments.split(' '));
-    let error = matches_of(words).unwrap_err();
+    let error = parse_arguments(words).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{arguments}");
     error.render().to_string()
 }
 
 /// The indented command lines of a help text that call `blockdb`. A line continues after `\` and within single quotes.
 fn command_lines(text: &str) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
-    let mut continues = false;
+    let mut commands: Vec<String> = Vec::new();
+    let mut is_continued = false;
     for line in text.lines() {
         let is_call = line.starts_with("  ") && line.contains("blockdb ");
-        match found.last_mut() {
-            Some(last) if continues => *last += &format!("\n{line}"),
-            _ if is_call || line.starts_with("  echo ") => found.push(line.to_owned()),
+        match commands.last_mut() {
+            Some(last) if is_continued => *last += &format!("\n{line}"),
+            _ if is_call || line.starts_with("  echo ") => commands.push(line.to_owned()),
             _ => continue,
         }
-        let last = found.last().unwrap();
-        continues = last.ends_with('\\') || last.matches('\'').count() % 2 == 1;
+        let last = commands.last().unwrap();
+        is_continued = last.ends_with('\\') || last.matches('\'').count() % 2 == 1;
     }
-    found
+    commands
 }
 
 /// Parses the call of `blockdb` in a command line, and returns the words that name its command.
-fn parse(line: &str) -> String {
+fn parse_example(line: &str) -> String {
     // Every second part is inside single quotes.
     let unquoted: String = line.split('\'').step_by(2).collect();
     assert!(!unquoted.contains(['$', '`', '"']), "a shell would change this example:\n{line}");
@@ -74,7 +75,7 @@ fn parse(line: &str) -> String {
         .unwrap_or_else(|| panic!("a quote is open:\n{line}"));
     let call = words.into_iter().skip_while(|word| word != "blockdb");
     let call = call.take_while(|word| !["|", ">", ">>"].contains(&word.as_str()));
-    let matches = matches_of(call).unwrap_or_else(|error| panic!("{line}\n{error}"));
+    let matches = parse_arguments(call).unwrap_or_else(|error| panic!("{line}\n{error}"));
     Cli::from_arg_matches(&matches).unwrap();
     let (name, inner) = matches.subcommand().unwrap();
     inner.subcommand_name().map_or(name.to_owned(), |inner| format!("{name} {inner}"))
@@ -99,8 +100,8 @@ fn every_command_is_under_exactly_one_heading() {
         let rows = overview.lines().filter(|line| line.starts_with(&format!("  {name} ")));
         assert_eq!(rows.count(), 1, "name {name} once in HEADINGS");
     }
-    for (title, names) in HEADINGS.into_iter().filter(|_| cfg!(feature = "server")) {
-        let count = commands_of(&root, names).count();
+    for (title, names) in COMMANDS_BY_HEADING.into_iter().filter(|_| cfg!(feature = "server")) {
+        let count = commands_named(&root, names).count();
         assert_eq!(count, names.split(' ').count(), "{title} names an unknown command");
     }
 }
@@ -108,11 +109,11 @@ fn every_command_is_under_exactly_one_heading() {
 #[test]
 fn global_options_are_listed_in_one_place_and_accepted_by_every_command() {
     let root = Cli::command();
-    let topic = help("help options");
+    let options_help = help("help options");
     let rows: Vec<String> = global_options(&root)
         .map(|option| format!("  --{} <", option.get_long().unwrap()))
         .collect();
-    assert_eq!(rows.iter().find(|row| !topic.contains(*row)), None, "{topic}");
+    assert_eq!(rows.iter().find(|row| !options_help.contains(*row)), None, "{options_help}");
     for (name, _) in all_commands() {
         for flag in ["-h", "--help"] {
             let text = help(&format!("{name} --db elsewhere --wait 1 --ca ca.crt {flag}"));
@@ -121,7 +122,7 @@ fn global_options_are_listed_in_one_place_and_accepted_by_every_command() {
         }
     }
     let line = "blockdb man --db elsewhere --signing-key a --cose-key b";
-    let matches = matches_of(line.split(' ')).unwrap();
+    let matches = parse_arguments(line.split(' ')).unwrap();
     assert_eq!(Cli::from_arg_matches(&matches).unwrap().db, Path::new("elsewhere"));
 }
 
@@ -155,18 +156,21 @@ fn every_command_has_an_example_and_all_examples_are_valid() {
         let text = examples_and_notes(&command);
         assert!(text.starts_with("Example:\n  "), "{name} has no example");
         let (examples, notes) = text.split_once("\n\n").unwrap_or((&text, ""));
-        let called: Vec<String> = command_lines(examples).iter().map(|line| parse(line)).collect();
-        let calls_command = |called: &String| format!("{called} ").starts_with(&format!("{name} "));
-        assert!(called.iter().any(calls_command), "no example of {name} calls it");
+        let called_commands: Vec<String> =
+            command_lines(examples).iter().map(|line| parse_example(line)).collect();
+        let calls_command =
+            |called_command: &String| format!("{called_command} ").starts_with(&format!("{name} "));
+        assert!(called_commands.iter().any(calls_command), "no example of {name} calls it");
         for line in command_lines(notes) {
-            parse(&line);
+            parse_example(&line);
         }
     }
-    let topic_examples: Vec<String> =
-        command_lines(OPTIONS_NOTES).iter().map(|line| parse(line)).collect();
-    assert_eq!(topic_examples, ["get", "collections"]);
+    let options_help_examples: Vec<String> =
+        command_lines(GLOBAL_OPTIONS_NOTES).iter().map(|line| parse_example(line)).collect();
+    assert_eq!(options_help_examples, ["get", "collections"]);
     // A description follows each first step.
-    let steps = FIRST_STEPS.lines().map(|line| parse(line.trim().split("  ").next().unwrap()));
+    let steps =
+        FIRST_STEPS_TEXT.lines().map(|line| parse_example(line.trim().split("  ").next().unwrap()));
     assert_eq!(steps.collect::<Vec<_>>(), ["demo", "import", "find"]);
 }
 

@@ -13,35 +13,35 @@ fn one_node_makes_a_scheduled_backup() {
         let events = db.create_collection("events", CollectionOptions::new()).unwrap();
         events.insert(("e-1", doc! {})).unwrap();
     });
-    let place = shell.path("backup");
-    cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
+    let backup_dir = shell.path("backup");
+    cluster.env_variables.push(("BLOCKDB_BACKUP_PLACE", backup_dir.to_str().unwrap().to_owned()));
     cluster.start_all();
-    let made = |cluster: &Cluster| {
+    let backup_count = |cluster: &Cluster| {
         let logs = (1..=3).map(|node| cluster.log(node));
         logs.map(|log| log.matches("a backup was made").count()).sum::<usize>()
     };
-    let get = |url: String| shell.ok(&format!("curl -s --noproxy '*' {url}"));
-    wait::until("a node makes a backup", || made(&cluster) > 0);
+    let get = |url: String| shell.run_ok(&format!("curl -s --noproxy '*' {url}"));
+    wait::until("a node makes a backup", || backup_count(&cluster) > 0);
     for node in 1..=3 {
         wait::until(&format!("node {node} makes no backup"), || {
             get(cluster.url(node) + "/health/ready").contains(r#""is_running":false"#)
         });
     }
-    assert_eq!(made(&cluster), 1);
+    assert_eq!(backup_count(&cluster), 1);
 
     // The other nodes would look at the backups again only after minutes. After a start, they look at once.
-    cluster.terminate();
+    cluster.terminate_all();
     cluster.start_all();
     for node in 1..=3 {
         wait::until(&format!("node {node} finds the backup"), || {
             let metrics = get(cluster.url(node) + "/metrics");
-            let last =
+            let last_backup_seconds =
                 metrics.lines().find_map(|it| it.strip_prefix("blockdb_backup_last_seconds "));
-            last.is_some_and(|seconds| seconds.parse::<f64>().unwrap() > 0.0)
+            last_backup_seconds.is_some_and(|seconds| seconds.parse::<f64>().unwrap() > 0.0)
         });
     }
-    assert_eq!(made(&cluster), 0);
-    assert_eq!(Options::new().backup_times(&place).unwrap().len(), 1);
-    shell.ok("blockdb --db again restore backup");
-    assert_eq!(shell.ok("blockdb --db again count events").trim(), "1");
+    assert_eq!(backup_count(&cluster), 0);
+    assert_eq!(Options::new().backup_times(&backup_dir).unwrap().len(), 1);
+    shell.run_ok("blockdb --db again restore backup");
+    assert_eq!(shell.run_ok("blockdb --db again count events").trim(), "1");
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use blockdb::internals::raft::membership::bootstrap;
-use blockdb::internals::raft::peer::{client, identity_target};
+use blockdb::internals::raft::peer::{identity_target, new_peer_client};
 use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
 use blockdb::internals::raft::{LogId, MemberAddresses, Membership, MissingEntries, Vote};
 use blockdb::{
@@ -18,45 +18,47 @@ use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, process, wait};
 
 use crate::shell::Shell;
-use crate::shell::cluster::{Cluster, Elections};
+use crate::shell::cluster::{Cluster, ElectionTimeout};
 
 /// Begins to replace the data of a stopped node by a copy, which deletes the data.
-pub fn interrupt_copy(data: &Path) {
+pub fn interrupt_data_copy(data_dir: &Path) {
     let leader_vote = Vote::new_committed(u64::MAX, 1);
     let missing =
         MissingEntries { leader_vote, last_purged: LogId::new_term_index(u64::MAX, u64::MAX) };
-    let folder =
-        ReceivingFolder::for_stopped_node(data, &Options::new(), Some(&missing)).unwrap().unwrap();
-    drop(folder.begin().unwrap());
+    let folder = ReceivingFolder::for_stopped_node(data_dir, &Options::new(), Some(&missing))
+        .unwrap()
+        .unwrap();
+    drop(folder.begin_copy().unwrap());
 }
 
 #[test]
 fn a_node_copies_the_data_again_if_its_folder_is_an_older_copy_or_a_copy_was_interrupted() {
     let shell = Shell::new();
     let (mut cluster, events) = start_with_events(&shell);
-    let write = |from: i64| {
-        (from..from + 20).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
+    let insert_20_records = |first_key: i64| {
+        (first_key..first_key + 20)
+            .for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     };
-    write(0);
+    insert_20_records(0);
     let node = cluster.leader() % 3 + 1;
     let data = format!("node-{node}/data");
     cluster.kill(node);
-    shell.ok(&format!("cp -r {data} older"));
+    shell.run_ok(&format!("cp -r {data} older"));
     cluster.start_node(node);
-    write(20);
+    insert_20_records(20);
     cluster.kill(node);
-    shell.ok(&format!("rm -r {data} && mv older {data}"));
+    shell.run_ok(&format!("rm -r {data} && mv older {data}"));
     cluster.start_node(node);
     cluster.kill(node);
-    interrupt_copy(&shell.path(&data));
+    interrupt_data_copy(&shell.path(&data));
     cluster.start_node(node);
     // Without the third node, each write needs this one.
     let leader = cluster.leader();
     cluster.kill((1..=3).find(|other| *other != node && *other != leader).unwrap());
-    write(40);
+    insert_20_records(40);
     let options = ConnectOptions::new().reads(Reads::Linearizable);
-    let own = options.connect(&cluster.url(node)).unwrap().collection("events");
-    assert_eq!(own.count().unwrap(), 60);
+    let events_on_node = options.connect(&cluster.url(node)).unwrap().collection("events");
+    assert_eq!(events_on_node.count().unwrap(), 60);
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn the_folders_of_a_stopped_cluster_have_all_records_and_signatures() {
     let shell = Shell::new();
     let (mut cluster, events) = start_with_events(&shell);
     (0..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
-    cluster.terminate();
+    cluster.terminate_all();
     check_stopped_folders(&shell);
 }
 
@@ -76,9 +78,9 @@ fn a_node_that_has_led_before_stores_the_last_signatures_when_it_stops() {
     events.checkpoint().unwrap();
     send_node_request(&cluster.url(cluster.leader()), NodeAdminRequest::TransferLead(None))
         .unwrap();
-    cluster.await_followers();
+    cluster.await_followers_caught_up();
     (1..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
-    cluster.terminate();
+    cluster.terminate_all();
     check_stopped_folders(&shell);
 }
 
@@ -102,45 +104,48 @@ fn check_stopped_folders(shell: &Shell) {
         assert!(report.is_clean(), "node {node}: {:?}", report.faults);
         let last = events.get("4").unwrap().unwrap();
         let checkpoint = events.checkpoint().unwrap();
-        let signed: u64 = checkpoint.lines().nth(1).unwrap().parse().unwrap();
-        assert!(signed > last.seq, "node {node}: {checkpoint}");
+        let signed_size: u64 = checkpoint.lines().nth(1).unwrap().parse().unwrap();
+        assert!(signed_size > last.seq, "node {node}: {checkpoint}");
     }
 }
 
 #[test]
 fn a_node_that_copies_data_can_be_stopped() {
     let shell = Shell::new();
-    let ports: [String; 4] = std::array::from_fn(|_| ports::reserve_address());
+    let addresses: [String; 4] = std::array::from_fn(|_| ports::reserve_address());
     let nodes = [0, 1].map(|node| {
         let folder = shell.path(&format!("node-{node}"));
         std::fs::create_dir(&folder).unwrap();
         (
             folder.join("data"),
-            MemberAddresses::new(ports[2 + node].clone(), ports[node].clone()).unwrap(),
+            MemberAddresses::new(addresses[2 + node].clone(), addresses[node].clone()).unwrap(),
         )
     });
     bootstrap::bootstrap_cluster(&Options::new(), &nodes).unwrap();
-    let mut server = ServerProcess::start_with(&shell.path("node-0"), &["--listen", &ports[0]]);
-    let (own, _) = bootstrap::peer_client_addresses(&Options::new(), &nodes[0].0).unwrap();
+    let mut server = ServerProcess::start_with(&shell.path("node-0"), &["--listen", &addresses[0]]);
+    let (identity, _) =
+        bootstrap::identity_and_peer_client_addresses(&Options::new(), &nodes[0].0).unwrap();
+    // The request tells the node that its leader has deleted the log up to `deleted`, so it needs a copy.
     let request = wire::CopyNeededRequest {
-        target: Some(identity_target(own)),
+        target: Some(identity_target(identity)),
         vote: Some(wire::Vote { term: 1000, node: 2, committed: true }),
         deleted: Some(wire::LogId { term: 1000, index: 1_000_000 }),
     };
-    let requested = async { client(&ports[2], None).unwrap().copy_needed(request).await };
-    tokio::runtime::Runtime::new().unwrap().block_on(requested).unwrap();
+    let send_request =
+        async { new_peer_client(&addresses[2], None).unwrap().copy_needed(request).await };
+    tokio::runtime::Runtime::new().unwrap().block_on(send_request).unwrap();
     // The other node does not run, so this one tries to reach it again and again.
-    server.next_line_with("copying the ledgers failed");
+    server.await_log_line("copying the ledgers failed");
     assert!(server.terminate().success());
 }
 
 #[test]
 fn a_new_node_can_be_stopped_before_it_has_joined() {
     let shell = Shell::new();
-    let ports: [String; 3] = std::array::from_fn(|_| ports::reserve_address());
-    let mut command = process::blockdb();
-    command.args(["--db", "data", "serve", "--join", &ports[0]]);
-    command.args(["--listen", &ports[1], "--peer-listen", &ports[2]]);
+    let addresses: [String; 3] = std::array::from_fn(|_| ports::reserve_address());
+    let mut command = process::blockdb_command();
+    command.args(["--db", "data", "serve", "--join", &addresses[0]]);
+    command.args(["--listen", &addresses[1], "--peer-listen", &addresses[2]]);
     command.current_dir(shell.path("")).stderr(Stdio::null());
     let node = ServerProcess::spawn(command);
     // The node marks its folder before it tries to connect. No other node runs.
@@ -152,35 +157,45 @@ fn a_new_node_can_be_stopped_before_it_has_joined() {
 /// The three databases have the same id and size, but one record differs in one of them.
 #[test]
 fn a_node_whose_data_differs_from_the_others_stops() {
-    clusters::run_alone();
+    clusters::lock_exclusive_cluster_run();
     let shell = Shell::new();
-    let ports: [String; 6] = std::array::from_fn(|_| ports::reserve_address());
-    let data = |node: usize| shell.path(&format!("node-{node}/data"));
-    let copy = |to: usize| shell.ok(&format!("cp -r node-1 node-{to}"));
+    let addresses: [String; 6] = std::array::from_fn(|_| ports::reserve_address());
+    let data_dir_of = |node: usize| shell.path(&format!("node-{node}/data"));
+    let copy_first_node_to = |to: usize| shell.run_ok(&format!("cp -r node-1 node-{to}"));
     let write = |node: usize, number: i64| {
-        let db = Db::open(data(node)).unwrap();
+        let db = Db::open(data_dir_of(node)).unwrap();
         db.collection("events").insert(("e-1", doc! { "n": number })).unwrap();
         db.close().unwrap();
     };
-    std::fs::create_dir_all(data(1).parent().unwrap()).unwrap();
-    let db = Db::open(data(1)).unwrap();
+    std::fs::create_dir_all(data_dir_of(1).parent().unwrap()).unwrap();
+    let db = Db::open(data_dir_of(1)).unwrap();
     db.create_collection("events", Default::default()).unwrap();
     db.close().unwrap();
-    copy(3);
+    copy_first_node_to(3);
     write(1, 1);
-    copy(2);
+    copy_first_node_to(2);
     write(3, 2);
     let members = (1..=3_u64).map(|node| {
-        let at = 2 * (node as usize - 1);
-        (node, MemberAddresses::new(ports[at + 1].clone(), ports[at].clone()).unwrap())
+        let port_index = 2 * (node as usize - 1);
+        (
+            node,
+            MemberAddresses::new(addresses[port_index + 1].clone(), addresses[port_index].clone())
+                .unwrap(),
+        )
     });
     let voters = vec![BTreeSet::from([1, 2, 3])];
     let members = Membership::new(voters, members.collect::<BTreeMap<_, _>>()).unwrap();
     for node in 1..=3 {
-        bootstrap::bootstrap_node(&data(node), &Options::new(), node as u64, [7; 16], &members)
-            .unwrap();
+        bootstrap::bootstrap_node(
+            &data_dir_of(node),
+            &Options::new(),
+            node as u64,
+            [7; 16],
+            &members,
+        )
+        .unwrap();
     }
-    let variables = [Elections::Long.variable()];
+    let variables = [ElectionTimeout::Long.env_variable()];
     let start =
         |node| ServerProcess::start_with_env(&shell.path(&format!("node-{node}")), &[], &variables);
     let mut servers: Vec<ServerProcess> = (1..=3).map(start).collect();

@@ -10,29 +10,29 @@ use blockdb_test_support::{clusters, ports, process, wait};
 use crate::shell::Shell;
 
 /// A `blockdb dev` process. An interrupt (Ctrl-C) stops its nodes.
-struct Dev {
+struct DevProcess {
     child: Child,
     output: Arc<Mutex<String>>,
 }
 
-impl Dev {
-    fn start(shell: &Shell, nodes: u16, port: u16) -> Dev {
-        clusters::run_alone();
-        let mut command = process::blockdb();
-        let nodes = nodes.to_string();
+impl DevProcess {
+    fn start(shell: &Shell, node_count: u16, port: u16) -> DevProcess {
+        clusters::lock_exclusive_cluster_run();
+        let mut command = process::blockdb_command();
+        let nodes = node_count.to_string();
         let port = port.to_string();
         command.args(["--db", "try", "dev", "--nodes", &nodes, "--port", &port]);
         command.current_dir(shell.path("")).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let output = Arc::<Mutex<String>>::default();
-        let target = output.clone();
+        let output_buffer = output.clone();
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
-                *target.lock().unwrap() += &(line + "\n");
+                *output_buffer.lock().unwrap() += &(line + "\n");
             }
         });
-        Dev { child, output }
+        DevProcess { child, output }
     }
 
     /// Waits for a leader and returns its node id.
@@ -44,16 +44,16 @@ impl Dev {
     }
 
     /// The process id of a node, from the output line that tells users how to kill it.
-    fn process_of(&self, node: u64) -> String {
-        let start = format!("node {node} | process ");
+    fn pid_of_node(&self, node: u64) -> String {
+        let prefix = format!("node {node} | process ");
         wait::until_some("the output names the process", || {
             let output = self.output.lock().unwrap();
-            let found = output.lines().rev().find_map(|line| line.strip_prefix(start.as_str()))?;
-            Some(found.split(':').next()?.to_owned())
+            let rest = output.lines().rev().find_map(|line| line.strip_prefix(prefix.as_str()))?;
+            Some(rest.split(':').next()?.to_owned())
         })
     }
 
-    fn end(mut self) {
+    fn stop(mut self) {
         self.interrupt();
         assert!(self.child.wait().unwrap().success());
     }
@@ -63,7 +63,7 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
             self.interrupt();
@@ -83,40 +83,40 @@ fn the_first_example_of_the_documentation_works() {
     let shell = Shell::new();
     let port = reserve_port_for_dev();
     let urls = [port, port + 1, port + 2].map(|port| format!("http://127.0.0.1:{port}")).join(",");
-    let run = |line: &str| shell.ok(&format!("BLOCKDB_DB={urls} blockdb {line}"));
-    let dev = Dev::start(&shell, 3, port);
+    let run = |line: &str| shell.run_ok(&format!("BLOCKDB_DB={urls} blockdb {line}"));
+    let dev = DevProcess::start(&shell, 3, port);
     let leader = dev.leader(&urls);
     run("create events");
     run(r#"insert events --key e-1 '{"user": "u1"}'"#);
     assert!(run("cluster status").contains("leader"));
     let kill = if cfg!(windows) { "taskkill /f /pid" } else { "kill -9" };
-    shell.ok(&format!("{kill} {}", dev.process_of(leader)));
+    shell.run_ok(&format!("{kill} {}", dev.pid_of_node(leader)));
     run(r#"insert events --key e-2 '{"user": "u2"}'"#);
     assert!(run("get events e-1").contains("u1"));
-    dev.end();
+    dev.stop();
 
     // The second run starts the same nodes with their data, and creates no others.
-    let dev = Dev::start(&shell, 5, port);
+    let dev = DevProcess::start(&shell, 5, port);
     dev.leader(&urls);
     assert!(!shell.path("try/node-4").exists());
     assert!(run("get events e-2").contains("u2"));
-    dev.end();
+    dev.stop();
 }
 
 #[cfg(unix)]
 #[test]
 fn the_nodes_end_when_the_reader_of_the_output_has_ended() {
-    clusters::run_alone();
+    clusters::lock_exclusive_cluster_run();
     let shell = Shell::new();
     let port = reserve_port_for_dev();
-    let mut command = shell.blockdb(&format!("--db try dev --nodes 2 --port {port}"));
+    let mut command = shell.blockdb_command(&format!("--db try dev --nodes 2 --port {port}"));
     let mut dev = command.stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(dev.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let process =
+    let parse_pid =
         |line: String| Some(line.split_once("| process ")?.1.split(':').next()?.to_owned());
     // This closes the pipe. `dev` notices that when it prints the next line, at the latest about the killed node.
-    let nodes: Vec<String> = lines.filter_map(process).take(2).collect();
-    shell.run(&format!("kill -9 {}", nodes[0]));
+    let pids: Vec<String> = lines.filter_map(parse_pid).take(2).collect();
+    shell.run(&format!("kill -9 {}", pids[0]));
     assert!(dev.wait().unwrap().success());
-    assert_ne!(shell.run(&format!("kill -0 {}", nodes[1])).status, 0, "the other node still runs");
+    assert_ne!(shell.run(&format!("kill -0 {}", pids[1])).status, 0, "the other node still runs");
 }

@@ -6,7 +6,7 @@ use blockdb::{CollectionOptions, Db, doc};
 use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::wait;
 
-use crate::is_full;
+use crate::is_full_run;
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
 
@@ -14,32 +14,32 @@ use crate::shell::cluster::Cluster;
 /// only from 20 kills on, because a few slow writes on a busy machine prove nothing.
 #[test]
 fn writes_continue_after_the_leader_is_killed_or_drained() {
-    let usual = if is_full() { 10 } else { 1 };
-    let kills = std::env::var("BLOCKDB_KILLS").map_or(usual, |text| text.parse().unwrap());
+    let default_kills = if is_full_run() { 10 } else { 1 };
+    let kills = std::env::var("BLOCKDB_KILLS").map_or(default_kills, |text| text.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with_short_elections(folder.path(), |db| {
         db.create_collection("events", CollectionOptions::new()).unwrap();
     });
     let events = Db::connect(&cluster.urls()).unwrap().collection("events");
-    let write = |key: String| {
-        let begun = Instant::now();
+    let timed_write = |key: String| {
+        let start_time = Instant::now();
         events.insert((key, doc! {})).unwrap();
-        begun.elapsed()
+        start_time.elapsed()
     };
-    let mut after_kills = Vec::new();
-    let mut after_drains = Vec::new();
-    for kill in 0..kills {
-        write(format!("before-{kill}"));
-        cluster.await_followers();
+    let mut kill_latencies = Vec::new();
+    let mut drain_latencies = Vec::new();
+    for round in 0..kills {
+        timed_write(format!("before-{round}"));
+        cluster.await_followers_caught_up();
         let leader = cluster.leader();
         cluster.kill(leader);
-        after_kills.push(write(format!("killed-{kill}")));
+        kill_latencies.push(timed_write(format!("killed-{round}")));
         cluster.start_node(leader);
-        cluster.await_followers();
+        cluster.await_followers_caught_up();
 
         let leader = cluster.leader();
         send_node_request(&cluster.url(leader), NodeAdminRequest::Drain).unwrap();
-        after_drains.push(write(format!("drained-{kill}")));
+        drain_latencies.push(timed_write(format!("drained-{round}")));
         // A drained node can lead again only after a restart.
         cluster.kill(leader);
         cluster.start_node(leader);
@@ -47,17 +47,18 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
     assert_eq!(events.count().unwrap(), 3 * kills);
     let report = |change: &str, mut times: Vec<Duration>| {
         times.sort();
-        let at = |share: f64| times[((times.len() - 1) as f64 * share).round() as usize];
-        let median = at(0.5);
-        let slow = at(0.99);
-        println!("first write after a {change}: median {median:?}, 99 of 100 {slow:?}");
-        (median, slow)
+        let percentile =
+            |fraction: f64| times[((times.len() - 1) as f64 * fraction).round() as usize];
+        let median = percentile(0.5);
+        let p99 = percentile(0.99);
+        println!("first write after a {change}: median {median:?}, 99 of 100 {p99:?}");
+        (median, p99)
     };
-    let (median, slow) = report("kill", after_kills);
-    let (drained, _) = report("drain", after_drains);
+    let (median, p99) = report("kill", kill_latencies);
+    let (drain_median, _) = report("drain", drain_latencies);
     if kills >= 20 {
-        assert!(median <= Duration::from_secs(3) && slow <= Duration::from_secs(5));
-        assert!(drained <= Duration::from_millis(100));
+        assert!(median <= Duration::from_secs(3) && p99 <= Duration::from_secs(5));
+        assert!(drain_median <= Duration::from_millis(100));
     }
 }
 
@@ -95,24 +96,24 @@ fn a_transaction_runs_again_if_its_leader_is_lost() {
     });
     let db = Db::connect(&cluster.urls()).unwrap();
     // The leader is lost before the commit, or before another call.
-    for writes in 1..=2 {
-        let mut runs = 0;
-        let done = db.transaction(|tx| {
-            runs += 1;
+    for write_count in 1..=2 {
+        let mut attempt_count = 0;
+        let result = db.transaction(|tx| {
+            attempt_count += 1;
             let events = tx.collection("events");
-            events.insert((format!("first-{writes}"), doc! {}))?;
-            if runs == 1 {
+            events.insert((format!("first-{write_count}"), doc! {}))?;
+            if attempt_count == 1 {
                 let leader = cluster.leader();
                 cluster.kill(leader);
                 cluster.start_node(leader);
             }
-            match writes {
+            match write_count {
                 1 => Ok(()),
-                _ => events.insert((format!("second-{writes}"), doc! {})).map(drop),
+                _ => events.insert((format!("second-{write_count}"), doc! {})).map(drop),
             }
         });
-        done.unwrap();
-        assert!(runs > 1);
+        result.unwrap();
+        assert!(attempt_count > 1);
     }
     assert_eq!(db.collection("events").count().unwrap(), 3);
 }
@@ -127,14 +128,14 @@ fn a_transaction_runs_again_if_its_leader_is_lost_during_a_scan() {
         events.insert_many(large).unwrap();
     });
     let db = Db::connect(&cluster.urls()).unwrap();
-    let mut runs = 0;
-    let counted = db.transaction(|tx| {
-        runs += 1;
+    let mut attempt_count = 0;
+    let count_result = db.transaction(|tx| {
+        attempt_count += 1;
         let mut count = 0;
         for record in tx.collection("events").scan(..)? {
             record?;
             count += 1;
-            if runs == 1 && count == 1 {
+            if attempt_count == 1 && count == 1 {
                 let leader = cluster.leader();
                 cluster.kill(leader);
                 cluster.start_node(leader);
@@ -142,8 +143,8 @@ fn a_transaction_runs_again_if_its_leader_is_lost_during_a_scan() {
         }
         Ok(count)
     });
-    assert_eq!(counted.unwrap(), 200);
-    assert!(runs > 1);
+    assert_eq!(count_result.unwrap(), 200);
+    assert!(attempt_count > 1);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests clusters of real processes: loss of the leader, drained nodes, joining and leaving, recovery, backups and groups.
-//! `BLOCKDB_FULL=1` repeats more reads, kills and drains, and plays all scenarios.
+//! `BLOCKDB_FULL=1` repeats more reads, kills and drains, and plays all scenarios. A scenario is a
+//! conformance test in a text file: `play` executes its commands, and `answer` formats their results.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes and clocks.
 
 #[path = "../../../server/tests/conformance/answer.rs"]
@@ -30,6 +31,6 @@ mod recovery;
 mod upgrade;
 
 /// Whether the tests use large counts.
-fn is_full() -> bool {
+fn is_full_run() -> bool {
     std::env::var_os("BLOCKDB_FULL").is_some()
 }

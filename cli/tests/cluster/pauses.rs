@@ -27,76 +27,82 @@ use std::time::{Duration, Instant};
 
 use blockdb_test_support::process::Signal;
 use blockdb_test_support::{clusters, wait};
-use relay::Links;
-use systems::{BlockDb, Etcd, System};
+use relay::LinkMatrix;
+use systems::{BlockDbCluster, EtcdCluster, MeasuredCluster};
 
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 /// Interval of the writes at each node. Each begins although earlier ones may still wait.
-const WRITE_EVERY: Duration = Duration::from_millis(50);
-/// Time without trouble before the next one.
-const HEALED: Duration = Duration::from_secs(4);
-/// The longest pauses that BlockDB allows while the leader or a follower is in trouble.
-const LEADER_MAX: Duration = Duration::from_secs(5);
-const FOLLOWER_MAX: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
+/// Time without a fault before the next one is injected.
+const SETTLE_TIME: Duration = Duration::from_secs(4);
+/// The longest pauses that BlockDB allows while the leader or a follower has a fault.
+const MAX_LEADER_PAUSE: Duration = Duration::from_secs(5);
+const MAX_FOLLOWER_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
-enum Trouble {
+enum NodeFault {
     /// Messages from the node take longer, and those to it too if this is set.
-    Slow { delay_ms: u64, is_both: bool },
+    Slow { delay_ms: u64, is_bidirectional: bool },
     /// The links of the node lose this number of packets per thousand.
     Lossy(u64),
     /// The process is paused.
     Paused,
 }
 
-impl Trouble {
-    fn all() -> Vec<Trouble> {
+impl NodeFault {
+    fn all() -> Vec<NodeFault> {
         let delays = [60, 100, 200, 500];
-        let slow = |is_both| delays.map(|delay_ms| Trouble::Slow { delay_ms, is_both });
-        let others = [Trouble::Lossy(50), Trouble::Lossy(200), Trouble::Paused];
+        let slow = |is_bidirectional| {
+            delays.map(|delay_ms| NodeFault::Slow { delay_ms, is_bidirectional })
+        };
+        let others = [NodeFault::Lossy(50), NodeFault::Lossy(200), NodeFault::Paused];
         [&slow(false)[..], &slow(true), &others].concat()
     }
 
-    fn name(self) -> String {
+    fn description(self) -> String {
         match self {
-            Trouble::Slow { delay_ms, is_both: false } => {
+            NodeFault::Slow { delay_ms, is_bidirectional: false } => {
                 format!("packets from it take {delay_ms} ms longer")
             }
-            Trouble::Slow { delay_ms, is_both: true } => {
+            NodeFault::Slow { delay_ms, is_bidirectional: true } => {
                 format!("packets in both directions take {delay_ms} ms longer")
             }
-            Trouble::Lossy(per_thousand) => {
+            NodeFault::Lossy(per_thousand) => {
                 format!("{} % of its packets are lost", per_thousand / 10)
             }
-            Trouble::Paused => "its process hangs".to_owned(),
+            NodeFault::Paused => "its process hangs".to_owned(),
         }
     }
 
-    fn begin(self, system: &dyn System, node: usize) {
-        let others = (0..NODES).filter(|other| *other != node);
+    fn inject(self, cluster: &dyn MeasuredCluster, node: usize) {
+        let others = (0..NODE_COUNT).filter(|other| *other != node);
         for other in others {
-            let links = system.links();
+            let links = cluster.links();
             match self {
-                Trouble::Slow { delay_ms, is_both } => {
-                    links.set((node, other), delay_ms, 0);
-                    links.set((other, node), if is_both { delay_ms } else { 0 }, 0);
+                NodeFault::Slow { delay_ms, is_bidirectional } => {
+                    links.set_delay_and_loss((node, other), delay_ms, 0);
+                    links.set_delay_and_loss(
+                        (other, node),
+                        if is_bidirectional { delay_ms } else { 0 },
+                        0,
+                    );
                 }
-                Trouble::Lossy(per_thousand) => {
-                    links.set((node, other), 0, per_thousand);
-                    links.set((other, node), 0, per_thousand);
+                NodeFault::Lossy(per_thousand) => {
+                    links.set_delay_and_loss((node, other), 0, per_thousand);
+                    links.set_delay_and_loss((other, node), 0, per_thousand);
                 }
-                Trouble::Paused => {}
+                NodeFault::Paused => {}
             }
         }
-        if let Trouble::Paused = self {
-            system.signal(node, Signal::STOP);
+        if let NodeFault::Paused = self {
+            cluster.signal(node, Signal::STOP);
         }
     }
 
-    fn end(self, system: &dyn System, node: usize) {
-        system.links().heal();
-        if let Trouble::Paused = self {
-            system.signal(node, Signal::CONT);
+    fn clear(self, cluster: &dyn MeasuredCluster, node: usize) {
+        cluster.links().heal();
+        if let NodeFault::Paused = self {
+            cluster.signal(node, Signal::CONT);
         }
     }
 }
@@ -104,115 +110,129 @@ impl Trouble {
 /// Writes at all nodes until this value is dropped.
 struct Writers {
     /// When writes were acknowledged.
-    acknowledged: Arc<Mutex<Vec<Instant>>>,
-    _running: Arc<()>,
+    ack_times: Arc<Mutex<Vec<Instant>>>,
+    _keep_alive: Arc<()>,
 }
 
 impl Writers {
-    fn start(system: &Arc<dyn System>) -> Writers {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let acknowledged = Arc::<Mutex<Vec<Instant>>>::default();
-        let running = Arc::new(());
-        for node in 0..NODES {
-            let system = system.clone();
-            let acknowledged = acknowledged.clone();
-            let running = Arc::downgrade(&running);
+    fn start(cluster: &Arc<dyn MeasuredCluster>) -> Writers {
+        static NEXT_RECORD_NUMBER: AtomicU64 = AtomicU64::new(0);
+        let ack_times = Arc::<Mutex<Vec<Instant>>>::default();
+        let keep_alive = Arc::new(());
+        for node in 0..NODE_COUNT {
+            let cluster = cluster.clone();
+            let ack_times = ack_times.clone();
+            let keep_alive = Arc::downgrade(&keep_alive);
             std::thread::spawn(move || {
-                while running.strong_count() > 0 {
-                    let system = system.clone();
-                    let acknowledged = acknowledged.clone();
+                while keep_alive.strong_count() > 0 {
+                    let cluster = cluster.clone();
+                    let ack_times = ack_times.clone();
                     std::thread::spawn(move || {
-                        if system.write(node, NUMBER.fetch_add(1, Ordering::Relaxed)) {
-                            acknowledged.lock().unwrap().push(Instant::now());
+                        if cluster.write(node, NEXT_RECORD_NUMBER.fetch_add(1, Ordering::Relaxed)) {
+                            ack_times.lock().unwrap().push(Instant::now());
                         }
                     });
                     // The rate of the writes is the input of the measurement.
-                    wait::let_time_pass(WRITE_EVERY);
+                    wait::let_time_pass(WRITE_INTERVAL);
                 }
             });
         }
-        Writers { acknowledged, _running: running }
+        Writers { ack_times, _keep_alive: keep_alive }
     }
 
     /// Waits until writes succeed all the time.
-    fn settle(&self) {
-        let expected = HEALED.div_duration_f64(WRITE_EVERY) * NODES as f64;
+    fn await_steady_rate(&self) {
+        let expected_ack_count = SETTLE_TIME.div_duration_f64(WRITE_INTERVAL) * NODE_COUNT as f64;
         wait::until("the nodes recover", || {
-            self.acknowledged.lock().unwrap().clear();
+            self.ack_times.lock().unwrap().clear();
             // The rate is measured over this time.
-            wait::let_time_pass(HEALED);
-            self.acknowledged.lock().unwrap().len() as f64 > expected * 0.8
+            wait::let_time_pass(SETTLE_TIME);
+            self.ack_times.lock().unwrap().len() as f64 > expected_ack_count * 0.8
         });
     }
 
-    /// Returns the longest time without an acknowledged write since `begun`.
-    fn longest_pause(&self, begun: Instant) -> Duration {
-        let mut times = self.acknowledged.lock().unwrap().clone();
+    /// Returns the longest time without an acknowledged write since `start_time`.
+    fn longest_pause(&self, start_time: Instant) -> Duration {
+        let mut times = self.ack_times.lock().unwrap().clone();
         times.push(Instant::now());
-        times.retain(|time| *time >= begun);
+        times.retain(|time| *time >= start_time);
         times.sort();
-        let mut last = begun;
+        let mut last = start_time;
         let pause = |time: Instant| time - std::mem::replace(&mut last, time);
         times.into_iter().map(pause).max().unwrap_or_default()
     }
 }
 
-/// Waits at its end until the last writes have ended. Otherwise their threads could keep the nodes running after the test.
-struct LastWrites<'a>(&'a Arc<dyn System>);
+/// Waits on drop until all writes have ended. Their threads could otherwise keep the nodes running.
+struct PendingWritesGuard<'a>(&'a Arc<dyn MeasuredCluster>);
 
-impl Drop for LastWrites<'_> {
+impl Drop for PendingWritesGuard<'_> {
     fn drop(&mut self) {
         wait::until("the last writes have ended", || Arc::strong_count(self.0) == 1);
     }
 }
 
-/// Returns the longest pause for each trouble, if the leader has it and if a follower has it.
-fn measure(system: &Arc<dyn System>, length: Duration) -> Vec<[Duration; 2]> {
-    let _last = LastWrites(system);
-    let writers = Writers::start(system);
-    let pause = |trouble: Trouble, leads: bool| {
-        writers.settle();
-        let leader = system.leader();
-        let node = if leads { leader } else { (leader + 1) % NODES };
-        let begun = Instant::now();
-        trouble.begin(&**system, node);
+/// Returns the longest pause for each fault: on the leader, and on a follower.
+fn measure_pauses(
+    cluster: &Arc<dyn MeasuredCluster>,
+    fault_duration: Duration,
+) -> Vec<[Duration; 2]> {
+    let _pending_writes = PendingWritesGuard(cluster);
+    let writers = Writers::start(cluster);
+    let measure_pause = |fault: NodeFault, is_on_leader: bool| {
+        writers.await_steady_rate();
+        let leader = cluster.leader();
+        let node = if is_on_leader { leader } else { (leader + 1) % NODE_COUNT };
+        let start_time = Instant::now();
+        fault.inject(&**cluster, node);
         // The length of the trouble is the input of the measurement.
-        wait::let_time_pass(length);
-        let longest = writers.longest_pause(begun);
-        trouble.end(&**system, node);
-        println!("{}, {}: {longest:?}", trouble.name(), if leads { "leader" } else { "follower" });
+        wait::let_time_pass(fault_duration);
+        let longest = writers.longest_pause(start_time);
+        fault.clear(&**cluster, node);
+        println!(
+            "{}, {}: {longest:?}",
+            fault.description(),
+            if is_on_leader { "leader" } else { "follower" }
+        );
         longest
     };
-    Trouble::all().into_iter().map(|trouble| [true, false].map(|it| pause(trouble, it))).collect()
+    NodeFault::all()
+        .into_iter()
+        .map(|fault| [true, false].map(|it| measure_pause(fault, it)))
+        .collect()
 }
 
-fn blockdb(folder: &Path) -> Arc<dyn System> {
-    Arc::new(BlockDb::start(folder, &Links::new()))
+fn start_blockdb(folder: &Path) -> Arc<dyn MeasuredCluster> {
+    Arc::new(BlockDbCluster::start(folder, &LinkMatrix::new()))
 }
 
 #[test]
 #[ignore = "measures for 11 minutes on idle processors"]
 fn writes_go_on_while_one_node_of_a_real_cluster_is_in_trouble() {
-    clusters::run_alone();
+    clusters::lock_exclusive_cluster_run();
     let seconds = std::env::var("BLOCKDB_SECONDS").map_or(10, |text| text.parse().unwrap());
-    let length = Duration::from_secs(seconds);
+    let fault_duration = Duration::from_secs(seconds);
     let folder = tempfile::tempdir().unwrap();
-    let mut columns = vec![("BlockDB", measure(&blockdb(folder.path()), length))];
+    let mut columns =
+        vec![("BlockDB", measure_pauses(&start_blockdb(folder.path()), fault_duration))];
     if let Some(program) = std::env::var_os("ETCD") {
-        let etcd: Arc<dyn System> = Arc::new(Etcd::start(&program, folder.path(), &Links::new()));
-        columns.push(("etcd", measure(&etcd, length)));
+        let etcd: Arc<dyn MeasuredCluster> =
+            Arc::new(EtcdCluster::start(&program, folder.path(), &LinkMatrix::new()));
+        columns.push(("etcd", measure_pauses(&etcd, fault_duration)));
     }
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
     println!("\nLongest pause in seconds, {build} build:\n");
-    let heads = columns.iter().map(|(name, _)| format!(" {name}, it leads | {name}, it follows |"));
-    println!("| trouble of one node |{}", heads.collect::<String>());
+    let headers =
+        columns.iter().map(|(name, _)| format!(" {name}, it leads | {name}, it follows |"));
+    println!("| trouble of one node |{}", headers.collect::<String>());
     println!("|---|{}", "---:|---:|".repeat(columns.len()));
-    for (row, trouble) in Trouble::all().into_iter().enumerate() {
+    for (row, fault) in NodeFault::all().into_iter().enumerate() {
         let cells = columns.iter().flat_map(|(_, pauses)| pauses[row]);
         let cells = cells.map(|pause| format!(" {:.1} |", pause.as_secs_f64()));
-        println!("| {} |{}", trouble.name(), cells.collect::<String>());
+        println!("| {} |{}", fault.description(), cells.collect::<String>());
     }
-    let is_long =
-        |[leader, follower]: &&[Duration; 2]| *leader > LEADER_MAX || *follower > FOLLOWER_MAX;
+    let is_long = |[leader, follower]: &&[Duration; 2]| {
+        *leader > MAX_LEADER_PAUSE || *follower > MAX_FOLLOWER_PAUSE
+    };
     assert_eq!(columns[0].1.iter().filter(is_long).count(), 0, "BlockDB pauses for too long");
 }

@@ -3,7 +3,7 @@
 mod answers;
 mod archive;
 mod columns;
-mod followers;
+mod postgres_followers;
 mod protections;
 
 use std::process::Command;
@@ -16,54 +16,66 @@ use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, process, wait};
 
 use crate::shell::Shell;
-use crate::shell::cluster::Elections;
-use archive::Archived;
+use crate::shell::cluster::ElectionTimeout;
+use archive::ArchiveWorkload;
 
 /// Three nodes, of which some may run the earlier build.
-struct Mixed {
+struct MixedVersionCluster {
     shell: Shell,
     /// The path of the earlier program.
-    older: String,
+    old_binary: String,
     /// Whether this program knows archives. The nodes then share one.
     has_archive: bool,
     /// The addresses of the three nodes for clients, and then those for other nodes.
-    ports: Vec<String>,
+    addresses: Vec<String>,
     nodes: Vec<Option<ServerProcess>>,
 }
 
-impl Mixed {
+impl MixedVersionCluster {
     /// Lets the earlier build found the cluster, with a collection in each of three groups.
-    fn found() -> Mixed {
-        clusters::run_alone();
-        let older = std::env::var("BLOCKDB_OLDER").unwrap();
+    fn bootstrap() -> MixedVersionCluster {
+        clusters::lock_exclusive_cluster_run();
+        let old_binary = std::env::var("BLOCKDB_OLDER").unwrap();
         let shell = Shell::new();
-        let has_archive = shell.run(&format!("'{older}' archive --help")).status == 0;
-        let ports: Vec<String> = (0..6).map(|_| ports::reserve_address()).collect();
-        let mut mixed =
-            Mixed { shell, older, has_archive, ports: ports.clone(), nodes: Vec::new() };
-        for at in 0..3 {
-            let addresses = format!("--listen {} --peer-listen {}", ports[at], ports[at + 3]);
-            let mut command = mixed.serve(Command::new(&mixed.older), at);
-            if at == 0 {
-                mixed.shell.ok(&format!("'{}' --db node-0 cluster init {addresses}", mixed.older));
+        let has_archive = shell.run(&format!("'{old_binary}' archive --help")).status == 0;
+        let all_addresses: Vec<String> = (0..6).map(|_| ports::reserve_address()).collect();
+        let mut cluster = MixedVersionCluster {
+            shell,
+            old_binary,
+            has_archive,
+            addresses: all_addresses.clone(),
+            nodes: Vec::new(),
+        };
+        for node_index in 0..3 {
+            let addresses = format!(
+                "--listen {} --peer-listen {}",
+                all_addresses[node_index],
+                all_addresses[node_index + 3]
+            );
+            let mut command = cluster.serve_command(Command::new(&cluster.old_binary), node_index);
+            if node_index == 0 {
+                cluster.shell.run_ok(&format!(
+                    "'{}' --db node-0 cluster init {addresses}",
+                    cluster.old_binary
+                ));
             } else {
-                command.args(["--join", &ports[3]]).args(addresses.split(' '));
+                command.args(["--join", &all_addresses[3]]).args(addresses.split(' '));
             }
-            mixed.nodes.push(Some(ServerProcess::from_command(command)));
+            cluster.nodes.push(Some(ServerProcess::from_command(command)));
         }
-        mixed.await_health();
-        mixed.older("cluster add-groups 2");
+        cluster.await_health();
+        cluster.run_old_binary("cluster add-groups 2");
         for (group, name) in ["events", "left", "right"].into_iter().enumerate() {
-            mixed.older(&format!("create {name} --group {group}"));
+            cluster.run_old_binary(&format!("create {name} --group {group}"));
         }
-        mixed
+        cluster
     }
 
     /// Lets `program` serve the folder of a node. Earlier builds without an archive refuse its settings.
-    fn serve(&self, program: Command, at: usize) -> Command {
-        let mut command = self.shell.prepare(program);
-        command.args(["--db", &format!("node-{at}"), "serve"]);
-        command.envs([Elections::Long.variable()]);
+    fn serve_command(&self, program: Command, node_index: usize) -> Command {
+        let mut command = self.shell.with_folder_and_env(program);
+        command.args(["--db", &format!("node-{node_index}"), "serve"]);
+        command.envs([ElectionTimeout::Long.env_variable()]);
         if self.has_archive {
             command.env("BLOCKDB_ARCHIVE_PLACE", self.shell.path("archive"));
             command.env("BLOCKDB_ARCHIVE_AFTER", "0s");
@@ -71,91 +83,106 @@ impl Mixed {
         command
     }
 
-    fn url(&self, at: usize) -> String {
-        format!("http://{}", self.ports[at])
+    fn url(&self, node_index: usize) -> String {
+        format!("http://{}", self.addresses[node_index])
     }
 
     fn urls(&self) -> String {
-        [0, 1, 2].map(|at| self.url(at)).join(",")
+        [0, 1, 2].map(|node_index| self.url(node_index)).join(",")
     }
 
     /// Runs the earlier command on the cluster.
     #[track_caller]
-    fn older(&self, arguments: &str) -> String {
-        self.shell.ok(&format!("'{}' --db {} {arguments}", self.older, self.urls()))
+    fn run_old_binary(&self, arguments: &str) -> String {
+        self.shell.run_ok(&format!("'{}' --db {} {arguments}", self.old_binary, self.urls()))
     }
 
-    /// Whether the earlier build reads all that this one writes. No level was added after `import --time-field`.
-    fn has_own_level(&self) -> bool {
-        self.shell.ok(&format!("'{}' import --help", self.older)).contains("--time-field")
+    /// Whether the earlier build reads all that this one writes. A cluster's level says which formats its nodes
+    /// may write. No level was added after `import --time-field`.
+    fn has_same_format_level(&self) -> bool {
+        self.shell.run_ok(&format!("'{}' import --help", self.old_binary)).contains("--time-field")
     }
 
-    /// The problems that the node `at` lists.
-    fn problems(&self, at: usize) -> String {
-        send_node_request(&self.url(at), NodeAdminRequest::Status).unwrap().problems.join("\n")
+    /// The problems that the node `node_index` lists.
+    fn problems(&self, node_index: usize) -> String {
+        send_node_request(&self.url(node_index), NodeAdminRequest::Status)
+            .unwrap()
+            .problems
+            .join("\n")
     }
 
     /// Waits until the leader knows three voters and no problem except their versions.
     fn await_health(&self) {
         wait::until_ok("the cluster is healthy", || {
-            let all =
-                [0, 1, 2].map(|at| send_node_request(&self.url(at), NodeAdminRequest::Status));
-            let is_healthy = all.iter().flatten().any(|status| {
-                let votes = status.nodes.iter().filter(|node| node.role != "learner").count();
-                let is_fine = status.problems.iter().all(|problem| problem.contains("version"));
-                status.node == status.leader && votes == 3 && is_fine
+            let statuses = [0, 1, 2].map(|node_index| {
+                send_node_request(&self.url(node_index), NodeAdminRequest::Status)
             });
-            if is_healthy { Ok(()) } else { Err(format!("{all:?}")) }
+            let is_healthy = statuses.iter().flatten().any(|status| {
+                let voter_count = status.nodes.iter().filter(|node| node.role != "learner").count();
+                let has_only_version_problems =
+                    status.problems.iter().all(|problem| problem.contains("version"));
+                status.node == status.leader && voter_count == 3 && has_only_version_problems
+            });
+            if is_healthy { Ok(()) } else { Err(format!("{statuses:?}")) }
         });
     }
 
     /// Starts a node again with this build. It asks for leases, which earlier nodes neither grant nor wait for.
-    fn upgrade(&mut self, at: usize) {
-        assert!(self.nodes[at].take().unwrap().terminate().success());
-        let mut command = self.serve(process::blockdb(), at);
+    fn upgrade(&mut self, node_index: usize) {
+        assert!(self.nodes[node_index].take().unwrap().terminate().success());
+        let mut command = self.serve_command(process::blockdb_command(), node_index);
         command.env("BLOCKDB_CLUSTER_READ_LEASES", "true");
-        self.nodes[at] = Some(ServerProcess::from_command(command));
+        self.nodes[node_index] = Some(ServerProcess::from_command(command));
         self.await_health();
     }
 
-    /// Lets each node lead group 0, and uses the cluster with the earlier command. `written` counts its records.
-    fn use_with_each_leader(&self, written: &mut u64, archived: &mut Option<Archived>) {
+    /// Lets each node lead group 0, and uses the cluster with the earlier command. `written_count` counts its records.
+    fn exercise_each_leader(
+        &self,
+        written_count: &mut u64,
+        archive_workload: &mut Option<ArchiveWorkload>,
+    ) {
         for leader in 1..=3 {
-            self.older(&format!("cluster transfer-leader {leader}"));
-            *written += 1;
-            self.older(&format!("insert events --key e-{written} '{{}}'"));
-            for at in 0..3 {
+            self.run_old_binary(&format!("cluster transfer-leader {leader}"));
+            *written_count += 1;
+            self.run_old_binary(&format!("insert events --key e-{written_count} '{{}}'"));
+            for node_index in 0..3 {
                 let options = ConnectOptions::new().reads("linearizable".parse().unwrap());
-                let events = options.connect(&self.url(at)).unwrap().collection("events");
-                assert_eq!(events.count().unwrap(), *written);
+                let events = options.connect(&self.url(node_index)).unwrap().collection("events");
+                assert_eq!(events.count().unwrap(), *written_count);
             }
-            archived.iter_mut().for_each(|archived| archived.hold_and_erase(self));
+            archive_workload
+                .iter_mut()
+                .for_each(|archive_workload| archive_workload.hold_and_erase(self));
         }
         // The collection returns to its group, so that it passes all of them.
         for group in [1, 2, 0] {
-            self.older(&format!("cluster move events --to {group}"));
+            self.run_old_binary(&format!("cluster move events --to {group}"));
         }
     }
 
     /// Imports a table with this build, and returns the notes.
     fn import(&self) -> String {
         self.shell.write("rows.csv", "text,amount\na,$1.50\n");
-        let ran = self.shell.run(&format!("blockdb --db {} import rows rows.csv", self.url(0)));
-        assert_eq!(ran.status, 0, "{ran:?}");
-        ran.stderr
+        let output = self.shell.run(&format!("blockdb --db {} import rows rows.csv", self.url(0)));
+        assert_eq!(output.status, 0, "{output:?}");
+        output.stderr
     }
 
-    /// Checks that node 1, which runs this build, names what waits for node 3, and refuses only what that node cannot read.
-    fn check_waiting(&self) {
-        let is_named = || self.problems(0).contains("node 3 runs an earlier version");
-        wait::until("the status names the earlier node", is_named);
-        self.older("cluster transfer-leader 1");
+    /// Checks that node 1, which runs this build, reports that node 3 is not upgraded yet, and refuses only
+    /// what that node cannot read.
+    fn check_pending_upgrade(&self) {
+        let is_old_node_reported = || self.problems(0).contains("node 3 runs an earlier version");
+        wait::until("the status names the earlier node", is_old_node_reported);
+        self.run_old_binary("cluster transfer-leader 1");
         assert!(self.import().contains("cannot remember this import"));
-        let ran =
+        let output =
             self.shell.run(&format!("blockdb --db {} configure events columns=n", self.urls()));
         match self.has_archive {
-            true => assert_eq!(ran.status, 0, "{ran:?}"),
-            false => assert!(ran.stderr.contains("node 3 runs an earlier version"), "{ran:?}"),
+            true => assert_eq!(output.status, 0, "{output:?}"),
+            false => {
+                assert!(output.stderr.contains("node 3 runs an earlier version"), "{output:?}")
+            }
         }
     }
 
@@ -164,61 +191,78 @@ impl Mixed {
         if !self.has_archive {
             return;
         }
-        self.older(&format!("create {name} --group 0"));
-        self.older(&format!(r#"insert {name} --key mail '{{"to": "ann.lee@example.org"}}'"#));
-        self.older(&format!(r#"insert {name} --key number '{{"order": 4711}}'"#));
-        self.older(&format!(r#"insert {name} --key amount '{{"n": "1,200.00"}}'"#));
-        self.older(&format!(r#"insert {name} --key flag '{{"ok": "True"}}'"#));
+        self.run_old_binary(&format!("create {name} --group 0"));
+        self.run_old_binary(&format!(
+            r#"insert {name} --key mail '{{"to": "ann.lee@example.org"}}'"#
+        ));
+        self.run_old_binary(&format!(r#"insert {name} --key number '{{"order": 4711}}'"#));
+        self.run_old_binary(&format!(r#"insert {name} --key amount '{{"n": "1,200.00"}}'"#));
+        self.run_old_binary(&format!(r#"insert {name} --key flag '{{"ok": "True"}}'"#));
         let filter = r#"{"$or": [{"$words": "lee@example.org"}, {"$words": "4711"}, {"n": {"$gt": 9}}, {"ok": true}]}"#;
-        self.older(&format!("hold set {name} case --filter '{filter}'"));
-        let mut lists = [3, 1].into_iter().map(|leader| {
-            self.older(&format!("cluster transfer-leader {leader}"));
-            let db = self.url(leader - 1);
-            self.shell.ok(&format!("'{}' --db {db} --output json hold list {name}", self.older))
+        self.run_old_binary(&format!("hold set {name} case --filter '{filter}'"));
+        let mut hold_lists = [3, 1].into_iter().map(|leader| {
+            self.run_old_binary(&format!("cluster transfer-leader {leader}"));
+            let leader_url = self.url(leader - 1);
+            self.shell.run_ok(&format!(
+                "'{}' --db {leader_url} --output json hold list {name}",
+                self.old_binary
+            ))
         });
-        assert_eq!(lists.next(), lists.next());
+        assert_eq!(hold_lists.next(), hold_lists.next());
     }
 
     /// Checks that the earlier program can neither join the upgraded cluster, nor return as node 3.
-    fn check_refusals(&mut self) {
-        let own = ports::reserve_address();
-        let peer = ports::reserve_address();
-        let addresses = format!("--listen {own} --peer-listen {peer}");
-        let join =
-            format!("'{}' --db node-3 serve --join {} {addresses}", self.older, self.ports[3]);
-        let ran = self.shell.run(&join);
-        assert!(ran.status != 0 && ran.stderr.contains("runs an earlier version"), "{ran:?}");
+    fn check_old_binary_refused(&mut self) {
+        let client_address = ports::reserve_address();
+        let peer_address = ports::reserve_address();
+        let addresses = format!("--listen {client_address} --peer-listen {peer_address}");
+        let join = format!(
+            "'{}' --db node-3 serve --join {} {addresses}",
+            self.old_binary, self.addresses[3]
+        );
+        let output = self.shell.run(&join);
+        assert!(
+            output.status != 0 && output.stderr.contains("runs an earlier version"),
+            "{output:?}"
+        );
         // Builds without archives cannot open the folder any more.
         if self.has_archive {
             assert!(self.nodes[2].take().unwrap().terminate().success());
-            let mut earlier = self.serve(Command::new(&self.older), 2);
+            let mut old_command = self.serve_command(Command::new(&self.old_binary), 2);
             // Builds with `init` read the level of their cluster, and end by themselves.
-            let knows_levels = self.shell.run(&format!("'{}' init --help", self.older)).status == 0;
-            let mut returned = None;
-            if knows_levels {
-                let ended = earlier.output().unwrap();
-                let is_explained = String::from_utf8_lossy(&ended.stderr).contains("was upgraded");
-                assert!(!ended.status.success() && is_explained, "{ended:?}");
+            let knows_format_levels =
+                self.shell.run(&format!("'{}' init --help", self.old_binary)).status == 0;
+            let mut old_server = None;
+            if knows_format_levels {
+                let exit_output = old_command.output().unwrap();
+                let is_explained =
+                    String::from_utf8_lossy(&exit_output.stderr).contains("was upgraded");
+                assert!(!exit_output.status.success() && is_explained, "{exit_output:?}");
             } else {
-                returned = Some(ServerProcess::spawn(earlier));
+                old_server = Some(ServerProcess::spawn(old_command));
                 let is_refused = || self.problems(0).contains("node 3 is refused");
                 wait::until("the status names the refused node", is_refused);
             }
-            self.shell.ok(&format!("blockdb --db {} insert left --key late '{{}}'", self.url(0)));
-            if let Some(returned) = returned {
-                returned.kill();
+            self.shell
+                .run_ok(&format!("blockdb --db {} insert left --key late '{{}}'", self.url(0)));
+            if let Some(old_server) = old_server {
+                old_server.kill();
             }
-            self.nodes[2] = Some(ServerProcess::from_command(self.serve(process::blockdb(), 2)));
+            self.nodes[2] = Some(ServerProcess::from_command(
+                self.serve_command(process::blockdb_command(), 2),
+            ));
             self.await_end_of_upgrade();
         }
     }
 
     fn await_end_of_upgrade(&self) {
-        wait::until("no node lists a problem", || (0..3).all(|at| self.problems(at).is_empty()));
+        wait::until("no node lists a problem", || {
+            (0..3).all(|node_index| self.problems(node_index).is_empty())
+        });
     }
 }
 
-impl Drop for Mixed {
+impl Drop for MixedVersionCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.nodes.iter().flatten().for_each(|node| eprintln!("{}", node.log()));
@@ -226,8 +270,8 @@ impl Drop for Mixed {
     }
 }
 
-/// Writes pairs of records to two groups until `is_over`. Returns the keys of the acknowledged transactions.
-fn write_pairs(urls: &str, is_over: &AtomicBool) -> Vec<String> {
+/// Writes pairs of records to two groups until `should_stop`. Returns the keys of the acknowledged transactions.
+fn write_pairs(urls: &str, should_stop: &AtomicBool) -> Vec<String> {
     let db = Db::connect(urls).unwrap();
     let write = |key: &String| {
         // The pause sets the rate of the workload.
@@ -238,80 +282,91 @@ fn write_pairs(urls: &str, is_over: &AtomicBool) -> Vec<String> {
         }
         tx.commit()
     };
-    let keys = (0..).take_while(|_| !is_over.load(Ordering::Relaxed)).map(|n| format!("pair-{n}"));
+    let keys =
+        (0..).take_while(|_| !should_stop.load(Ordering::Relaxed)).map(|n| format!("pair-{n}"));
     keys.filter(|key| write(key).is_ok()).collect()
 }
 
 #[test]
 #[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
 fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
-    static IS_OVER: AtomicBool = AtomicBool::new(false);
-    let mut mixed = Mixed::found();
-    let mut written = 0;
-    let mut archived = mixed.has_archive.then(|| Archived::fill(&mixed));
-    let urls = mixed.urls();
-    let writer = std::thread::spawn(move || write_pairs(&urls, &IS_OVER));
-    for at in 0..3 {
-        mixed.upgrade(at);
-        mixed.use_with_each_leader(&mut written, &mut archived);
+    static SHOULD_STOP: AtomicBool = AtomicBool::new(false);
+    let mut cluster = MixedVersionCluster::bootstrap();
+    let mut written_count = 0;
+    let mut archive_workload = cluster.has_archive.then(|| ArchiveWorkload::populate(&cluster));
+    let urls = cluster.urls();
+    let writer = std::thread::spawn(move || write_pairs(&urls, &SHOULD_STOP));
+    for node_index in 0..3 {
+        cluster.upgrade(node_index);
+        cluster.exercise_each_leader(&mut written_count, &mut archive_workload);
         // An earlier node restarts while others run this build.
-        if at < 2 {
-            mixed.nodes[2].take().unwrap().kill();
-            mixed.nodes[2] =
-                Some(ServerProcess::from_command(mixed.serve(Command::new(&mixed.older), 2)));
-            mixed.await_health();
-            if !mixed.has_own_level() {
-                mixed.check_waiting();
+        if node_index < 2 {
+            cluster.nodes[2].take().unwrap().kill();
+            cluster.nodes[2] = Some(ServerProcess::from_command(
+                cluster.serve_command(Command::new(&cluster.old_binary), 2),
+            ));
+            cluster.await_health();
+            if !cluster.has_same_format_level() {
+                cluster.check_pending_upgrade();
             }
-            mixed.check_holds_agree(&format!("held-{at}"));
-            archived.iter_mut().for_each(Archived::add_segment);
+            cluster.check_holds_agree(&format!("held-{node_index}"));
+            archive_workload.iter_mut().for_each(ArchiveWorkload::add_segment);
         }
     }
-    mixed.await_end_of_upgrade();
-    wait::until("imports are remembered", || mixed.import().contains("was imported before"));
-    IS_OVER.store(true, Ordering::Relaxed);
-    let acknowledged = writer.join().unwrap();
-    let db = Db::connect(&mixed.urls()).unwrap();
+    cluster.await_end_of_upgrade();
+    wait::until("imports are remembered", || cluster.import().contains("was imported before"));
+    SHOULD_STOP.store(true, Ordering::Relaxed);
+    let acknowledged_keys = writer.join().unwrap();
+    let db = Db::connect(&cluster.urls()).unwrap();
     // The hold keeps the record that only the earlier build matches, and gains the three others.
     wait::until("the hold protects all its records", || {
-        !mixed.has_archive || db.collection("held-0").holds().unwrap()[0].records == Some(4)
+        !cluster.has_archive || db.collection("held-0").holds().unwrap()[0].records == Some(4)
     });
     let [left, right] = ["left", "right"].map(|name| {
         let records = db.collection(name).scan(..).all().unwrap();
         records.into_iter().map(|record| record.key).collect::<Vec<_>>()
     });
     assert_eq!(left, right);
-    assert!(acknowledged.len() > 50 && acknowledged.iter().all(|key| left.contains(key)));
-    archived.iter_mut().for_each(|archived| archived.check_at_end(&mixed));
+    assert!(acknowledged_keys.len() > 50 && acknowledged_keys.iter().all(|key| left.contains(key)));
+    archive_workload
+        .iter_mut()
+        .for_each(|archive_workload| archive_workload.check_at_end(&cluster));
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
-    println!("{} transactions were acknowledged during the upgrade", acknowledged.len());
-    if !mixed.has_own_level() {
-        mixed.check_refusals();
+    println!("{} transactions were acknowledged during the upgrade", acknowledged_keys.len());
+    if !cluster.has_same_format_level() {
+        cluster.check_old_binary_refused();
     }
 }
 
 #[test]
 #[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
 fn an_earlier_node_copies_an_archived_collection_whose_word_index_was_rebuilt() {
-    let mut mixed = Mixed::found();
-    if !mixed.has_archive {
+    let mut cluster = MixedVersionCluster::bootstrap();
+    if !cluster.has_archive {
         return;
     }
-    Archived::fill(&mixed);
-    mixed.older("index create letters words '$words(text)'");
-    mixed.upgrade(0);
-    mixed.older("cluster transfer-leader 1");
+    ArchiveWorkload::populate(&cluster);
+    cluster.run_old_binary("index create letters words '$words(text)'");
+    cluster.upgrade(0);
+    cluster.run_old_binary("cluster transfer-leader 1");
     // After another start, the manifest has the tables of the index.
-    mixed.upgrade(0);
-    mixed.older("cluster transfer-leader 1");
-    let own = ports::reserve_address();
-    let peer = ports::reserve_address();
-    let mut join = mixed.serve(Command::new(&mixed.older), 3);
-    join.args(["--join", &mixed.ports[3], "--listen", &own, "--peer-listen", &peer]);
-    let joined = ServerProcess::from_command(join);
-    let local = ConnectOptions::new().reads("local".parse().unwrap());
-    let letters = local.connect(&joined.url).unwrap().collection("letters");
+    cluster.upgrade(0);
+    cluster.run_old_binary("cluster transfer-leader 1");
+    let client_address = ports::reserve_address();
+    let peer_address = ports::reserve_address();
+    let mut join = cluster.serve_command(Command::new(&cluster.old_binary), 3);
+    join.args([
+        "--join",
+        &cluster.addresses[3],
+        "--listen",
+        &client_address,
+        "--peer-listen",
+        &peer_address,
+    ]);
+    let joined_server = ServerProcess::from_command(join);
+    let local_read_options = ConnectOptions::new().reads("local".parse().unwrap());
+    let letters = local_read_options.connect(&joined_server.url).unwrap().collection("letters");
     wait::until("the earlier node finds the word", || {
         letters.find(doc! { "text": { "$words": "7" } }).unwrap().count().is_ok_and(|it| it == 1)
     });

@@ -14,13 +14,13 @@ const BLOCKS: u64 = 4;
 const BLOCK_RECORDS: u64 = 300;
 
 /// A closed database whose collection `users` has several blocks without compression.
-struct Bench {
+struct LedgerFixture {
     shell: Shell,
     options: Options,
-    ledger: PathBuf,
+    ledger_path: PathBuf,
 }
 
-impl Bench {
+impl LedgerFixture {
     fn new(is_encrypted: bool) -> Self {
         let shell = Shell::new();
         let options = match is_encrypted {
@@ -45,18 +45,18 @@ impl Bench {
         db.close().unwrap();
         // Now tables have all keys, so that the collection accepts writes in spite of damage.
         options.repair(shell.path("data"), None).unwrap();
-        let ledger = shell.path(&format!("data/collections/col_{id}/blockchain_000001.dat"));
-        Bench { shell, options, ledger }
+        let ledger_path = shell.path(&format!("data/collections/col_{id}/blockchain_000001.dat"));
+        LedgerFixture { shell, options, ledger_path }
     }
 
     fn open(&self) -> Db {
         self.options.open(self.shell.path("data")).unwrap()
     }
 
-    fn change(&self, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut bytes = std::fs::read(&self.ledger).unwrap();
+    fn modify_ledger(&self, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = std::fs::read(&self.ledger_path).unwrap();
         change(&mut bytes);
-        std::fs::write(&self.ledger, bytes).unwrap();
+        std::fs::write(&self.ledger_path, bytes).unwrap();
     }
 
     fn is_clean(&self) -> bool {
@@ -65,103 +65,133 @@ impl Bench {
     }
 
     /// The content of the ledger, with zeros for damaged pages.
-    fn content(&self, db: &Db) -> Vec<u8> {
+    fn read_ledger_plaintext(&self, db: &Db) -> Vec<u8> {
         let vfs = &db.database().shard.env.host.vfs;
-        let file = vfs.open(&self.ledger, blockdb::internals::disk::FileAccess::Read).unwrap();
+        let file = vfs.open(&self.ledger_path, blockdb::internals::disk::FileAccess::Read).unwrap();
         let mut bytes = vec![0; file.size().unwrap() as usize];
-        for (piece, offset) in bytes.chunks_mut(1012).zip((0..).step_by(1012)) {
-            if file.read_exact_at(piece, offset).is_err() {
-                piece.fill(0);
+        for (chunk, offset) in bytes.chunks_mut(1012).zip((0..).step_by(1012)) {
+            if file.read_exact_at(chunk, offset).is_err() {
+                chunk.fill(0);
             }
         }
         bytes
     }
 }
 
-fn position(bytes: &[u8], text: &str) -> Option<usize> {
+fn find_text(bytes: &[u8], text: &str) -> Option<usize> {
     bytes.windows(text.len()).position(|it| it == text.as_bytes())
 }
 
 #[test]
 fn repair_corrects_one_wrong_bit_in_any_kind_of_page_of_an_encrypted_ledger() {
-    let bench = Bench::new(true);
-    let original = std::fs::read(&bench.ledger).unwrap();
-    let version = |page: &usize| {
+    let fixture = LedgerFixture::new(true);
+    let original = std::fs::read(&fixture.ledger_path).unwrap();
+    // In an encrypted file, pages 1 to 4 are slots, of which the highest version counts. Chunks follow them.
+    let slot_version = |page: &usize| {
         u64::from_le_bytes(original[page * PAGE_BYTES + 12..][..8].try_into().unwrap())
     };
-    let slot = (1..5).max_by_key(version).unwrap() * PAGE_BYTES;
-    let chunk = 6 * PAGE_BYTES;
+    let newest_slot_offset = (1..5).max_by_key(slot_version).unwrap() * PAGE_BYTES;
+    let chunk_offset = 6 * PAGE_BYTES;
     // In a chunk: nonce, version, length, text and tag. In the newest slot: version, length and tag or text.
-    let in_chunk = [3, 13, 21, 124, PAGE_BYTES - 1].map(|at| chunk + at);
-    for offset in in_chunk.into_iter().chain([12, 21, 33].map(|at| slot + at)) {
-        bench.change(|bytes| bytes[offset] ^= 4);
-        assert!(!bench.is_clean(), "byte {offset}");
-        let report = bench.options.repair(bench.shell.path("data"), None).unwrap();
+    let offsets_in_chunk =
+        [3, 13, 21, 124, PAGE_BYTES - 1].map(|offset_in_page| chunk_offset + offset_in_page);
+    for offset in offsets_in_chunk
+        .into_iter()
+        .chain([12, 21, 33].map(|offset_in_page| newest_slot_offset + offset_in_page))
+    {
+        fixture.modify_ledger(|bytes| bytes[offset] ^= 4);
+        assert!(!fixture.is_clean(), "byte {offset}");
+        let report = fixture.options.repair(fixture.shell.path("data"), None).unwrap();
         assert!(
             report.collections.iter().all(|it| it.lost.is_empty()),
             "byte {offset}: {report:?}"
         );
-        assert!(std::fs::read(&bench.ledger).unwrap() == original, "byte {offset}");
+        assert!(std::fs::read(&fixture.ledger_path).unwrap() == original, "byte {offset}");
     }
     // The beginning of the file has a copy.
-    bench.change(|bytes| [70, 5 * PAGE_BYTES + 9].into_iter().for_each(|at| bytes[at] ^= 1));
-    bench.options.repair(bench.shell.path("data"), None).unwrap();
-    assert!(std::fs::read(&bench.ledger).unwrap() == original);
-    assert!(bench.is_clean());
+    fixture.modify_ledger(|bytes| {
+        [70, 5 * PAGE_BYTES + 9].into_iter().for_each(|file_offset| bytes[file_offset] ^= 1)
+    });
+    fixture.options.repair(fixture.shell.path("data"), None).unwrap();
+    assert!(std::fs::read(&fixture.ledger_path).unwrap() == original);
+    assert!(fixture.is_clean());
 }
 
 #[test]
 fn erasure_and_purge_pass_over_damage_that_cannot_be_corrected() {
     for is_encrypted in [false, true] {
-        for place in ["<document 0450>", "k450", "BLCK"] {
-            let bench = Bench::new(is_encrypted);
-            let content = bench.content(&bench.open());
+        for marker in ["<document 0450>", "k450", "BLCK"] {
+            let fixture = LedgerFixture::new(is_encrypted);
+            let content = fixture.read_ledger_plaintext(&fixture.open());
             // All places are in the block of the records 300 to 599.
-            let before = position(&content, "<document 0299>").unwrap();
-            let at = before + position(&content[before..], place).unwrap();
-            let at = if is_encrypted { (6 + at / 4048) * PAGE_BYTES + 32 + at % 4048 } else { at };
-            bench.change(|bytes| bytes[at..at + 4].iter_mut().for_each(|byte| *byte ^= 0xff));
+            let block_start = find_text(&content, "<document 0299>").unwrap();
+            let offset = block_start + find_text(&content[block_start..], marker).unwrap();
+            let offset = if is_encrypted {
+                (6 + offset / 4048) * PAGE_BYTES + 32 + offset % 4048
+            } else {
+                offset
+            };
+            fixture.modify_ledger(|bytes| {
+                bytes[offset..offset + 4].iter_mut().for_each(|byte| *byte ^= 0xff)
+            });
 
-            let db = bench.open();
+            let db = fixture.open();
             let users = db.collection("users");
-            let readable = || {
+            let readable_numbers = || {
                 (0..BLOCKS * BLOCK_RECORDS)
                     .filter(|n| matches!(users.get(&format!("k{n}")), Ok(Some(_))))
             };
-            let mut expected: Vec<u64> = readable().collect();
+            let mut expected: Vec<u64> = readable_numbers().collect();
             // One record before the damage, the nearest ones on both sides of it, and one after it.
             let gap = expected.windows(2).find(|pair| pair[1] > pair[0] + 1).unwrap();
             for number in [10, gap[0], gap[1], 1100] {
-                let erased = users.erase(
+                let erase_result = users.erase(
                     &[&format!("k{number}")],
                     &EraseOptions { reason: "a request".to_owned(), ..Default::default() },
                 );
-                assert!(erased.unwrap().is_removed, "{place}, {is_encrypted}");
-                assert_eq!(position(&bench.content(&db), &format!("<document {number:04}>")), None);
+                assert!(erase_result.unwrap().is_removed, "{marker}, {is_encrypted}");
+                assert_eq!(
+                    find_text(
+                        &fixture.read_ledger_plaintext(&db),
+                        &format!("<document {number:04}>")
+                    ),
+                    None
+                );
                 expected.retain(|other| *other != number);
             }
-            assert_eq!(readable().collect::<Vec<_>>(), expected, "{place}, {is_encrypted}");
+            assert_eq!(
+                readable_numbers().collect::<Vec<_>>(),
+                expected,
+                "{marker}, {is_encrypted}"
+            );
             db.close().unwrap();
-            assert!(!bench.is_clean(), "the damage is still reported");
+            assert!(!fixture.is_clean(), "the damage is still reported");
 
-            let db = bench.open();
+            let db = fixture.open();
             db.drop_collection("users", true).unwrap();
-            assert_eq!(position(&bench.content(&db), "<document"), None, "{place}, {is_encrypted}");
+            assert_eq!(
+                find_text(&fixture.read_ledger_plaintext(&db), "<document"),
+                None,
+                "{marker}, {is_encrypted}"
+            );
             db.close().unwrap();
-            bench.open().collection("default").insert(doc! {}).unwrap();
+            fixture.open().collection("default").insert(doc! {}).unwrap();
         }
     }
 }
 
 #[test]
 fn repair_names_a_collection_whose_ledger_is_empty_or_missing() {
-    let bench = Bench::new(false);
-    bench.change(Vec::clear);
+    let fixture = LedgerFixture::new(false);
+    fixture.modify_ledger(Vec::clear);
     for _ in 0..2 {
         for command in ["blockdb repair", "blockdb repair users"] {
-            let ran = bench.shell.run(command);
-            assert!(ran.status == 3 && ran.stderr.contains("users: lost records 0 to"), "{ran:?}");
+            let output = fixture.shell.run(command);
+            assert!(
+                output.status == 3 && output.stderr.contains("users: lost records 0 to"),
+                "{output:?}"
+            );
         }
-        let _ = std::fs::remove_file(&bench.ledger);
+        let _ = std::fs::remove_file(&fixture.ledger_path);
     }
 }

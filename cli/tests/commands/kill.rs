@@ -19,31 +19,37 @@ use blockdb::{Options, VerifyOptions};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
-const BATCH: u64 = 20;
-const WRITERS: usize = 2;
+const BATCH_SIZE: u64 = 20;
+const WRITER_COUNT: usize = 2;
 
-fn variable(name: &str, default: u64) -> u64 {
+fn env_u64(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-fn line(writer: usize, number: u64) -> String {
+fn input_line(writer: usize, number: u64) -> String {
     format!("{{\"id\":\"w{writer}-{number:08}\",\"n\":{number},\"text\":\"some text to store\"}}\n")
 }
 
 /// An importing process. The thread `feeder` writes its input, and the thread `reader` collects its acknowledgements.
-struct Import {
+struct ImportProcess {
     child: Child,
     acks: mpsc::Receiver<u64>,
     feeder: std::thread::JoinHandle<()>,
     reader: std::thread::JoinHandle<()>,
-    /// The acknowledged lines that [`Import::begin`] has seen.
-    begun: u64,
+    /// The acknowledged lines that [`ImportProcess::await_first_ack`] has seen.
+    first_ack_line_count: u64,
 }
 
-fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64) -> Import {
-    let mut child = Command::new(blockdb)
+fn spawn_import(
+    binary: &Path,
+    db: &Path,
+    collection: &str,
+    writer: usize,
+    first_number: u64,
+) -> ImportProcess {
+    let mut child = Command::new(binary)
         .args(["--db", &db.to_string_lossy(), "--output", "json", "import", collection, "-"])
-        .args(["--key-field", "id", "--batch", &BATCH.to_string(), "--acks"])
+        .args(["--key-field", "id", "--batch", &BATCH_SIZE.to_string(), "--acks"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -52,8 +58,9 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
     let mut input = child.stdin.take().expect("piped");
     let feeder = std::thread::spawn(move || {
         // An import stores an incomplete batch if its input pauses, so each write is a whole batch.
-        for first in (from..from + 2_000_000).step_by(BATCH as usize) {
-            let batch: String = (first..first + BATCH).map(|number| line(writer, number)).collect();
+        for first in (first_number..first_number + 2_000_000).step_by(BATCH_SIZE as usize) {
+            let batch: String =
+                (first..first + BATCH_SIZE).map(|number| input_line(writer, number)).collect();
             // The write fails after the process was killed.
             if input.write_all(batch.as_bytes()).is_err() {
                 break;
@@ -61,21 +68,21 @@ fn import(blockdb: &Path, db: &Path, collection: &str, writer: usize, from: u64)
         }
     });
     let output = BufReader::new(child.stdout.take().expect("piped"));
-    let (send, acks) = mpsc::channel();
+    let (ack_sender, acks) = mpsc::channel();
     let reader = std::thread::spawn(move || {
         for text in output.lines().map_while(Result::ok) {
             if let Ok(acknowledged) = text.trim().parse::<u64>() {
-                let _ = send.send(acknowledged);
+                let _ = ack_sender.send(acknowledged);
             }
         }
     });
-    Import { child, acks, feeder, reader, begun: 0 }
+    ImportProcess { child, acks, feeder, reader, first_ack_line_count: 0 }
 }
 
-impl Import {
+impl ImportProcess {
     /// Waits for the first acknowledgement.
-    fn begin(&mut self) {
-        self.begun = self.acks.recv_timeout(wait::TIMEOUT).unwrap_or_else(|_| {
+    fn await_first_ack(&mut self) {
+        self.first_ack_line_count = self.acks.recv_timeout(wait::TIMEOUT).unwrap_or_else(|_| {
             self.child.kill().expect("it can be killed");
             let status = self.child.wait().expect("it ends");
             let messages = std::io::read_to_string(self.child.stderr.take().expect("piped"));
@@ -89,7 +96,7 @@ impl Import {
         self.child.wait().expect("it ends");
         self.feeder.join().expect("the feeder ends");
         self.reader.join().expect("the reader ends");
-        self.acks.try_iter().max().unwrap_or(0).max(self.begun)
+        self.acks.try_iter().max().unwrap_or(0).max(self.first_ack_line_count)
     }
 }
 
@@ -101,97 +108,113 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
 #[test]
 #[ignore = "a measurement"]
 fn reopening_after_a_kill_takes_less_than_a_second() {
-    let slowest = kill_imports();
-    assert!(slowest < Duration::from_secs(1), "reopening took {slowest:?}");
+    let slowest_reopen = kill_imports();
+    assert!(slowest_reopen < Duration::from_secs(1), "reopening took {slowest_reopen:?}");
 }
 
 /// Kills imports, and checks the database after each kill. Returns the longest time that reopening has taken.
 fn kill_imports() -> Duration {
-    let other = std::env::var_os("BLOCKDB_COMMAND");
-    let blockdb = other.as_ref().map_or(Path::new(env!("CARGO_BIN_EXE_blockdb")), Path::new);
+    let other_binary = std::env::var_os("BLOCKDB_COMMAND");
+    let binary = other_binary.as_ref().map_or(Path::new(env!("CARGO_BIN_EXE_blockdb")), Path::new);
     let is_full = std::env::var_os("BLOCKDB_FULL").is_some();
-    let kills = variable("BLOCKDB_KILLS", if is_full { 200 } else { 50 });
-    let seconds = std::env::var("BLOCKDB_SOAK_SECONDS").ok().and_then(|text| text.parse().ok());
-    let seed = variable("BLOCKDB_SEED", 1);
+    let kill_count_min = env_u64("BLOCKDB_KILLS", if is_full { 200 } else { 50 });
+    let soak_seconds =
+        std::env::var("BLOCKDB_SOAK_SECONDS").ok().and_then(|text| text.parse().ok());
+    let seed = env_u64("BLOCKDB_SEED", 1);
     println!(
-        "repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kills} cargo test -p blockdb-cli --test commands kill::"
+        "repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kill_count_min} cargo test -p blockdb-cli --test commands kill::"
     );
-    let mut dice = SeededRng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let begun = Instant::now();
-    let mut acknowledged = 0;
-    let mut slowest = Duration::ZERO;
-    let mut count = 0;
-    while count < kills || seconds.is_some_and(|s| begun.elapsed() < Duration::from_secs(s)) {
+    let start_time = Instant::now();
+    let mut total_acked = 0;
+    let mut slowest_reopen = Duration::ZERO;
+    let mut kill_count = 0;
+    while kill_count < kill_count_min
+        || soak_seconds.is_some_and(|s| start_time.elapsed() < Duration::from_secs(s))
+    {
         // Each database is used for ten kills.
-        let db = folder.path().join(format!("db{}", count / 10));
-        let mut from = [0; WRITERS];
+        let db = folder.path().join(format!("db{}", kill_count / 10));
+        let mut record_counts = [0; WRITER_COUNT];
         // The process may have been killed before it created the database.
         if db.join("shard/0/restart").exists() {
-            from = check(&db, &[0; WRITERS], &mut slowest);
+            record_counts = reopen_and_verify(&db, &[0; WRITER_COUNT], &mut slowest_reopen);
         }
         // Only one process can open the database for writing, so the writers take turns.
-        let writer = (count % WRITERS as u64) as usize;
-        let mut process = import(blockdb, &db, &format!("c{writer}"), writer, from[writer]);
+        let writer = (kill_count % WRITER_COUNT as u64) as usize;
+        let mut process =
+            spawn_import(binary, &db, &format!("c{writer}"), writer, record_counts[writer]);
         // Half of the kills of each writer come after an acknowledgement. The others can hit the start and the recovery,
         // except on Windows and in emulators, which need seconds to start a process.
-        if count % 4 < 2 || other.is_some() || cfg!(windows) {
-            process.begin();
+        if kill_count % 4 < 2 || other_binary.is_some() || cfg!(windows) {
+            process.await_first_ack();
         }
         // The moment of the kill is random.
-        wait::let_time_pass(Duration::from_micros(5_000 + dice.below(120_000)));
+        wait::let_time_pass(Duration::from_micros(5_000 + rng.next_below(120_000)));
         let acked = process.kill();
-        acknowledged += acked;
-        if other.is_some() {
+        total_acked += acked;
+        if other_binary.is_some() {
             // The other command must recover the database itself.
-            run_other(blockdb, &db, &["seal", &format!("c{writer}")]);
-            run_other(blockdb, &db, &["verify"]);
+            run_binary(binary, &db, &["seal", &format!("c{writer}")]);
+            run_binary(binary, &db, &["verify"]);
         }
         if db.join("shard/0/restart").exists() {
-            let mut least = from;
-            least[writer] += acked;
-            check(&db, &least, &mut slowest);
+            let mut min_counts = record_counts;
+            min_counts[writer] += acked;
+            reopen_and_verify(&db, &min_counts, &mut slowest_reopen);
         } else {
             assert_eq!(acked, 0, "records were acknowledged by a database that does not exist");
         }
-        count += 1;
+        kill_count += 1;
     }
     println!(
-        "{count} kills, {acknowledged} lines acknowledged, none lost; slowest reopening {slowest:?}"
+        "{kill_count} kills, {total_acked} lines acknowledged, none lost; slowest reopening {slowest_reopen:?}"
     );
-    assert!(acknowledged > kills, "the processes were killed before they did anything");
-    slowest
+    assert!(total_acked > kill_count_min, "the processes were killed before they did anything");
+    slowest_reopen
 }
 
 /// Reopens the database for writing and verifies it. Returns the number of records of each writer. There must be at
-/// least `least`, without gaps, and only complete batches.
-fn check(db: &Path, least: &[u64; WRITERS], slowest: &mut Duration) -> [u64; WRITERS] {
-    let begun = Instant::now();
-    let opened = Options::new().create(false).open(db).expect("a killed database opens unaided");
-    *slowest = (*slowest).max(begun.elapsed());
-    let mut found = [0; WRITERS];
-    for (writer, found) in found.iter_mut().enumerate() {
-        let collection = opened.collection(&format!("c{writer}"));
+/// least `min_counts`, without gaps, and only complete batches.
+fn reopen_and_verify(
+    db: &Path,
+    min_counts: &[u64; WRITER_COUNT],
+    slowest_reopen: &mut Duration,
+) -> [u64; WRITER_COUNT] {
+    let start_time = Instant::now();
+    let database = Options::new().create(false).open(db).expect("a killed database opens unaided");
+    *slowest_reopen = (*slowest_reopen).max(start_time.elapsed());
+    let mut record_counts = [0; WRITER_COUNT];
+    for (writer, record_count) in record_counts.iter_mut().enumerate() {
+        let collection = database.collection(&format!("c{writer}"));
         let Ok(changes) = collection.changes(None, None) else { continue };
         for record in changes {
             let record = record.expect("a record can be read");
-            assert_eq!(record.key, format!("w{writer}-{:08}", *found), "a hole or a stranger");
-            *found += 1;
+            assert_eq!(
+                record.key,
+                format!("w{writer}-{:08}", *record_count),
+                "a hole or a stranger"
+            );
+            *record_count += 1;
         }
-        assert_eq!(collection.count().expect("it can be counted"), *found);
-        assert_eq!(*found % BATCH, 0, "a batch is there by half");
-        assert!(*found >= least[writer], "acknowledged {}, found {found}", least[writer]);
+        assert_eq!(collection.count().expect("it can be counted"), *record_count);
+        assert_eq!(*record_count % BATCH_SIZE, 0, "a batch is there by half");
+        assert!(
+            *record_count >= min_counts[writer],
+            "acknowledged {}, found {record_count}",
+            min_counts[writer]
+        );
     }
-    let report = opened.verify(&VerifyOptions::default(), &|_, _| {}).expect("verify runs");
+    let report = database.verify(&VerifyOptions::default(), &|_, _| {}).expect("verify runs");
     assert!(report.is_clean(), "{:?}", report.faults);
-    opened.close().expect("it closes");
-    found
+    database.close().expect("it closes");
+    record_counts
 }
 
 /// Starts an import into a new database, and kills it after the first acknowledgement.
-fn killed_import(db: &Path) {
-    let mut process = import(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, "c0", 0, 0);
-    process.begin();
+fn import_and_kill(db: &Path) {
+    let mut process = spawn_import(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, "c0", 0, 0);
+    process.await_first_ack();
     process.kill();
 }
 
@@ -199,22 +222,24 @@ fn killed_import(db: &Path) {
 fn damage_last_write(db: &Path) {
     let logs = std::fs::read_dir(db.join("log")).expect("there is a log");
     let logs = logs.map(|entry| entry.expect("it can be listed").path());
-    let log = logs.filter(|path| path.extension().is_some_and(|end| end == "log")).max();
+    let log =
+        logs.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max();
     let log = log.expect("there is a log");
     let mut bytes = std::fs::read(&log).expect("it can be read");
-    let last = bytes.iter().rposition(|byte| *byte != 0).expect("it holds something");
-    bytes[last] ^= 0x80;
+    let last_written_offset =
+        bytes.iter().rposition(|byte| *byte != 0).expect("it holds something");
+    bytes[last_written_offset] ^= 0x80;
     std::fs::write(&log, bytes).expect("it can be written");
 }
 
 /// Runs the command and returns its standard output and standard error.
 fn run(db: &Path, arguments: &[&str]) -> (String, String) {
-    run_other(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, arguments)
+    run_binary(Path::new(env!("CARGO_BIN_EXE_blockdb")), db, arguments)
 }
 
-/// Like [`run`], but with the command `blockdb`.
-fn run_other(blockdb: &Path, db: &Path, arguments: &[&str]) -> (String, String) {
-    let mut command = Command::new(blockdb);
+/// Like [`run`], but with the program at the given path.
+fn run_binary(binary: &Path, db: &Path, arguments: &[&str]) -> (String, String) {
+    let mut command = Command::new(binary);
     let output = command.arg("--db").arg(db).args(arguments).output().expect("the command starts");
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     let text = |bytes| String::from_utf8(bytes).expect("text");
@@ -225,31 +250,35 @@ fn run_other(blockdb: &Path, db: &Path, arguments: &[&str]) -> (String, String) 
 fn verify_hashes_what_count_sees_after_a_kill() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let db = folder.path().join("db");
-    killed_import(&db);
+    import_and_kill(&db);
     let count: u64 = run(&db, &["count", "c0"]).0.trim().parse().expect("a number");
-    assert!(count >= BATCH);
+    assert!(count >= BATCH_SIZE);
     let (report, _) = run(&db, &["--output", "json", "verify"]);
     let report: blockdb::VerifyReport = serde_json::from_str(&report).expect("a report");
-    let found = report.collections.iter().find(|each| each.name == "c0").expect("it is there");
-    assert_eq!(found.records, count);
+    let collection_report =
+        report.collections.iter().find(|each| each.name == "c0").expect("it is there");
+    assert_eq!(collection_report.records, count);
 }
 
 #[test]
 fn reading_and_writing_commands_report_a_damaged_last_write() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let db = folder.path().join("db");
-    killed_import(&db);
+    import_and_kill(&db);
     damage_last_write(&db);
-    let words = "the last write in the log does not match its checksum and was ";
-    for (arguments, done) in [
+    let expected_text = "the last write in the log does not match its checksum and was ";
+    for (arguments, expected_action) in [
         (vec!["count", "c0"], Some("left out")),
         (vec!["insert", "c0", r#"{"id": "new"}"#], Some("cut off")),
         (vec!["count", "c0"], None),
     ] {
         let (_, notes) = run(&db, &arguments);
-        let found = notes.split_once(words).map(|(_, rest)| rest);
-        assert_eq!(found.is_some(), done.is_some(), "{arguments:?}: {notes}");
-        assert!(found.unwrap_or_default().starts_with(done.unwrap_or_default()), "{notes}");
+        let reported_action = notes.split_once(expected_text).map(|(_, rest)| rest);
+        assert_eq!(reported_action.is_some(), expected_action.is_some(), "{arguments:?}: {notes}");
+        assert!(
+            reported_action.unwrap_or_default().starts_with(expected_action.unwrap_or_default()),
+            "{notes}"
+        );
     }
 }
 
@@ -257,11 +286,11 @@ fn reading_and_writing_commands_report_a_damaged_last_write() {
 fn a_server_logs_a_damaged_last_write() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let db = folder.path().join("db");
-    killed_import(&db);
+    import_and_kill(&db);
     damage_last_write(&db);
     let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
     command.arg("--db").arg(&db).args(["serve", "--listen", "127.0.0.1:0"]);
     let server = ServerProcess::from_command(command);
-    let words = "does not match its checksum and was cut off";
-    assert!(server.startup_log.contains(words), "{}", server.startup_log);
+    let expected_text = "does not match its checksum and was cut off";
+    assert!(server.startup_log.contains(expected_text), "{}", server.startup_log);
 }

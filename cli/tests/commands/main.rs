@@ -3,6 +3,7 @@
 #[path = "../shell/mod.rs"]
 mod shell;
 
+// An "answer" is a completeness proof.
 mod answers;
 mod archive;
 mod command;

@@ -22,43 +22,45 @@ use blockdb::{
 use blockdb_test_support::wait;
 
 /// What a process does: a word and two numbers.
-const ROLE: &str = "BLOCKDB_TEST_ROLE";
-const FOLDER: &str = "BLOCKDB_TEST_FOLDER";
+const ROLE_VARIABLE: &str = "BLOCKDB_TEST_ROLE";
+const FOLDER_VARIABLE: &str = "BLOCKDB_TEST_FOLDER";
 /// Begins the lines in which a process reports its progress. The others are those of the test program.
-const REPORT: char = '@';
-/// The number of records that a writer inserts before it needs a [`permit`].
-const AHEAD_MAX: u64 = 16;
+const PROGRESS_PREFIX: char = '@';
+/// The number of records that a writer inserts before it needs a [`grant_permits`].
+const INITIAL_PERMITS: u64 = 16;
 
-fn variable(name: &str, default: u64) -> u64 {
+fn env_u64(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-fn open(folder: &Path) -> Db {
+fn open_shared(folder: &Path) -> Db {
     blockdb_server::shared(Options::new()).unwrap().open(folder).unwrap()
 }
 
-fn report(number: u64) {
-    println!("{REPORT}{number}");
+fn report_progress(number: u64) {
+    println!("{PROGRESS_PREFIX}{number}");
     std::io::stdout().flush().unwrap();
 }
 
-fn field(record: &blockdb::Record, name: &str) -> u64 {
+fn u64_field(record: &blockdb::Record, name: &str) -> u64 {
     record.document.get(name).unwrap().unwrap().as_i64().unwrap() as u64
 }
 
 /// The program of the other processes. As a test it does nothing.
 #[test]
 fn another_process() {
-    let (Some(role), Some(folder)) = (std::env::var(ROLE).ok(), std::env::var_os(FOLDER)) else {
+    let (Some(role), Some(folder)) =
+        (std::env::var(ROLE_VARIABLE).ok(), std::env::var_os(FOLDER_VARIABLE))
+    else {
         return;
     };
     let mut words = role.split(' ');
-    let act = words.next().unwrap();
-    let mut next = || words.next().unwrap().parse::<u64>().unwrap();
-    let db = open(folder.as_ref());
-    match act {
-        "write" => write(&db, next(), next()),
-        "watch" => watch(&db, next()),
+    let action = words.next().unwrap();
+    let mut next_number = || words.next().unwrap().parse::<u64>().unwrap();
+    let db = open_shared(folder.as_ref());
+    match action {
+        "write" => run_writer(&db, next_number(), next_number()),
+        "watch" => run_watcher(&db, next_number()),
         _ => panic!("no role {role}"),
     }
 }
@@ -67,33 +69,33 @@ fn another_process() {
 ///
 /// While its standard input is open, the writer waits for permits, and does not end. So the test decides what happens
 /// before the last write, however slowly it runs.
-fn write(db: &Db, writer: u64, count: u64) {
+fn run_writer(db: &Db, writer_number: u64, count: u64) {
     let events = db.collection("events");
     let mut permits = std::io::stdin().lines();
     for n in 0..count {
-        if n >= AHEAD_MAX {
+        if n >= INITIAL_PERMITS {
             permits.next().transpose().unwrap();
         }
-        let document = doc! { "writer": writer as i64, "n": n as i64 };
+        let document = doc! { "writer": writer_number as i64, "n": n as i64 };
         if n % 16 > 0 {
             events.insert(document).unwrap();
         } else {
-            let counted = db.transaction(|tx| {
+            let transaction_result = db.transaction(|tx| {
                 let counters = tx.collection("counters");
-                let counted = counters.get_for_update("counted")?;
-                let count = counted.map_or(0, |record| field(&record, "n"));
+                let counter_record = counters.get_for_update("counted")?;
+                let count = counter_record.map_or(0, |record| u64_field(&record, "n"));
                 counters.put("counted", doc! { "n": count as i64 + 1 }, None)?;
                 tx.collection("events").insert(document.clone())
             });
-            counted.unwrap();
+            transaction_result.unwrap();
         }
-        report(n + 1);
+        report_progress(n + 1);
     }
     permits.for_each(drop);
 }
 
 /// Lets a writer insert `count` more records.
-fn permit(writer: &mut Child, count: usize) {
+fn grant_permits(writer: &mut Child, count: usize) {
     if let Some(input) = &mut writer.stdin {
         // The write fails if the writer was killed.
         let _ = input.write_all("\n".repeat(count).as_bytes());
@@ -101,23 +103,28 @@ fn permit(writer: &mut Child, count: usize) {
 }
 
 /// Lets a writer insert all its records, and end.
-fn release(writer: &mut Child) {
+fn release_writer(writer: &mut Child) {
     drop(writer.stdin.take());
 }
 
-/// Reports the sequence number of each record after `after`.
-fn watch(db: &Db, after: u64) {
-    for event in db.collection("events").watch(Some(LogPosition::Seq(after))).unwrap() {
-        report(event.unwrap().record.seq);
+/// Reports the sequence number of each record after `after_seq`.
+fn run_watcher(db: &Db, after_seq: u64) {
+    for event in db.collection("events").watch(Some(LogPosition::Seq(after_seq))).unwrap() {
+        report_progress(event.unwrap().record.seq);
     }
 }
 
 /// Starts another process. Its reports arrive with its number, and `None` after its end.
-fn start(folder: &Path, role: &str, number: u64, reports: &Sender<(u64, Option<u64>)>) -> Child {
+fn spawn_worker(
+    folder: &Path,
+    role: &str,
+    worker_number: u64,
+    reports: &Sender<(u64, Option<u64>)>,
+) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["processes::another_process", "--exact", "--nocapture"])
-        .env(ROLE, role)
-        .env(FOLDER, folder)
+        .env(ROLE_VARIABLE, role)
+        .env(FOLDER_VARIABLE, folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -126,17 +133,17 @@ fn start(folder: &Path, role: &str, number: u64, reports: &Sender<(u64, Option<u
     let reports = reports.clone();
     std::thread::spawn(move || {
         for line in lines.map_while(std::io::Result::ok) {
-            if let Some((_, report)) = line.split_once(REPORT) {
-                let _ = reports.send((number, Some(report.parse().unwrap())));
+            if let Some((_, report)) = line.split_once(PROGRESS_PREFIX) {
+                let _ = reports.send((worker_number, Some(report.parse().unwrap())));
             }
         }
-        let _ = reports.send((number, None));
+        let _ = reports.send((worker_number, None));
     });
     child
 }
 
 /// The process that has the folder open.
-fn owner(folder: &Path) -> Option<u32> {
+fn owner_pid(folder: &Path) -> Option<u32> {
     let text = std::fs::read_to_string(folder.join("LOCK")).ok()?;
     text.strip_prefix("process ")?.split(' ').next()?.parse().ok()
 }
@@ -145,8 +152,8 @@ fn owner(folder: &Path) -> Option<u32> {
 struct Writer {
     process: Child,
     /// The number of records that it has to insert.
-    count: u64,
-    acknowledged: u64,
+    target_count: u64,
+    acknowledged_count: u64,
     is_killed: bool,
 }
 
@@ -158,56 +165,63 @@ fn kill_owners(
 ) -> (BTreeMap<u64, Writer>, Vec<u64>) {
     let (sender, reports): (_, Receiver<(u64, Option<u64>)>) = channel();
     let mut writers = BTreeMap::new();
-    let write = |number: u64, count: u64| {
-        let process = start(folder, &format!("write {number} {count}"), number, &sender);
-        Writer { process, count, acknowledged: 0, is_killed: false }
+    let spawn_writer = |number: u64, count: u64| {
+        let process = spawn_worker(folder, &format!("write {number} {count}"), number, &sender);
+        Writer { process, target_count: count, acknowledged_count: 0, is_killed: false }
     };
     for number in 1..=processes {
-        writers.insert(number, write(number, records / processes));
+        writers.insert(number, spawn_writer(number, records / processes));
     }
     // The feed has the number 0.
-    let mut feed = start(folder, "watch 0 0", 0, &sender);
-    let mut seen = Vec::new();
-    let mut running = processes;
-    let mut acknowledged = 0;
-    let mut killed = 0;
-    let mut last_killed = None;
-    let mut complete = None;
-    let mut is_feed_killed = false;
+    let mut watcher = spawn_worker(folder, "watch 0 0", 0, &sender);
+    let mut delivered_seqs = Vec::new();
+    let mut running_writers = processes;
+    let mut total_acknowledged_count = 0;
+    let mut kill_count = 0;
+    let mut last_killed_pid = None;
+    let mut final_count = None;
+    let mut is_watcher_killed = false;
     loop {
         let (number, report) = reports.recv_timeout(wait::TIMEOUT).expect("it goes on");
         match (number, report) {
-            (0, Some(seq)) => seen.push(seq),
+            (0, Some(seq)) => delivered_seqs.push(seq),
             (0, None) => {
                 // It was the owner. The next one continues.
-                assert!(std::mem::take(&mut is_feed_killed), "the feed failed");
-                feed.wait().unwrap();
-                let last = seen.last().copied().unwrap_or(0);
-                feed = start(folder, &format!("watch {last} 0"), 0, &sender);
+                assert!(std::mem::take(&mut is_watcher_killed), "the feed failed");
+                watcher.wait().unwrap();
+                let last = delivered_seqs.last().copied().unwrap_or(0);
+                watcher = spawn_worker(folder, &format!("watch {last} 0"), 0, &sender);
             }
             (_, Some(count)) => {
                 let writer = writers.get_mut(&number).unwrap();
-                acknowledged += count - writer.acknowledged;
-                writer.acknowledged = count;
-                permit(&mut writer.process, 1);
+                total_acknowledged_count += count - writer.acknowledged_count;
+                writer.acknowledged_count = count;
+                grant_permits(&mut writer.process, 1);
             }
             (_, None) => {
                 let writer = writers.get_mut(&number).unwrap();
-                let ended = writer.process.wait().unwrap();
-                assert_eq!(ended.success(), !writer.is_killed, "writer {number}: {ended}");
-                let left = writer.count - writer.acknowledged;
-                match writer.is_killed && left > 0 {
+                let exit_status = writer.process.wait().unwrap();
+                assert_eq!(
+                    exit_status.success(),
+                    !writer.is_killed,
+                    "writer {number}: {exit_status}"
+                );
+                let remaining_count = writer.target_count - writer.acknowledged_count;
+                match writer.is_killed && remaining_count > 0 {
                     true => {
-                        let next = writers.len() as u64 + 1;
-                        writers.insert(next, write(next, left));
+                        let next_writer_number = writers.len() as u64 + 1;
+                        writers.insert(
+                            next_writer_number,
+                            spawn_writer(next_writer_number, remaining_count),
+                        );
                     }
-                    false => running -= 1,
+                    false => running_writers -= 1,
                 }
             }
         }
-        if killed < kills
-            && acknowledged > (killed + 1) * records / (kills + 1)
-            && let Some(owner) = owner(folder).filter(|owner| last_killed != Some(*owner))
+        if kill_count < kills
+            && total_acknowledged_count > (kill_count + 1) * records / (kills + 1)
+            && let Some(owner) = owner_pid(folder).filter(|owner| last_killed_pid != Some(*owner))
         {
             let writer = writers.values_mut().find(|writer| writer.process.id() == owner);
             let process = match writer {
@@ -216,106 +230,122 @@ fn kill_owners(
                     &mut writer.process
                 }
                 None => {
-                    is_feed_killed = true;
-                    &mut feed
+                    is_watcher_killed = true;
+                    &mut watcher
                 }
             };
             assert_eq!(process.id(), owner);
             process.kill().unwrap();
-            killed += 1;
-            last_killed = Some(owner);
+            kill_count += 1;
+            last_killed_pid = Some(owner);
         }
-        if killed == kills {
-            writers.values_mut().for_each(|writer| release(&mut writer.process));
+        if kill_count == kills {
+            writers.values_mut().for_each(|writer| release_writer(&mut writer.process));
         }
-        if running == 0 && complete.is_none() {
-            complete = Some(open(folder).collection("events").count().unwrap());
+        if running_writers == 0 && final_count.is_none() {
+            final_count = Some(open_shared(folder).collection("events").count().unwrap());
         }
-        if complete.is_some_and(|count| seen.len() as u64 >= count) {
+        if final_count.is_some_and(|count| delivered_seqs.len() as u64 >= count) {
             break;
         }
     }
-    feed.kill().unwrap();
-    feed.wait().unwrap();
-    assert_eq!(killed, kills);
-    (writers, seen)
+    watcher.kill().unwrap();
+    watcher.wait().unwrap();
+    assert_eq!(kill_count, kills);
+    (writers, delivered_seqs)
 }
 
 #[test]
 fn processes_lose_nothing_and_do_nothing_twice_when_their_owner_is_killed() {
-    let full = std::env::var_os("BLOCKDB_FULL").is_some();
-    let [processes, records, kills] = if full { [8, 100_000, 10] } else { [4, 4_000, 4] };
-    let sizes = [
-        variable("BLOCKDB_PROCESSES", processes),
-        variable("BLOCKDB_RECORDS", records),
-        variable("BLOCKDB_KILLS", kills),
+    let is_full_run = std::env::var_os("BLOCKDB_FULL").is_some();
+    let [processes, records, kills] = if is_full_run { [8, 100_000, 10] } else { [4, 4_000, 4] };
+    let run_parameters = [
+        env_u64("BLOCKDB_PROCESSES", processes),
+        env_u64("BLOCKDB_RECORDS", records),
+        env_u64("BLOCKDB_KILLS", kills),
     ];
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("data");
-    let db = open(&folder);
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("data");
+    let db = open_shared(&folder);
     db.create_collection("events", CollectionOptions::new()).unwrap();
     db.create_collection("counters", CollectionOptions::new().revisions(true)).unwrap();
     db.close().unwrap();
-    let begun = Instant::now();
-    let (writers, seen) = kill_owners(&folder, sizes);
+    let start_time = Instant::now();
+    let (writers, delivered_seqs) = kill_owners(&folder, run_parameters);
 
     let db = Db::open(&folder).unwrap();
-    let mut found = BTreeMap::<u64, Vec<u64>>::new();
+    let mut numbers_by_writer = BTreeMap::<u64, Vec<u64>>::new();
     let mut seqs = Vec::new();
-    let mut counted = 0;
+    let mut expected_counter = 0;
+    // `LogBound::Open` sets no bound, so this reads the log from its beginning.
     for record in db.collection("events").changes(LogBound::Open, None).unwrap() {
         let record = record.unwrap();
-        let n = field(&record, "n");
-        found.entry(field(&record, "writer")).or_default().push(n);
-        counted += u64::from(n.is_multiple_of(16));
+        let n = u64_field(&record, "n");
+        numbers_by_writer.entry(u64_field(&record, "writer")).or_default().push(n);
+        expected_counter += u64::from(n.is_multiple_of(16));
         seqs.push(record.seq);
     }
     for (number, writer) in &writers {
-        let mine = found.remove(number).unwrap_or_default();
+        let stored_numbers = numbers_by_writer.remove(number).unwrap_or_default();
         // The last write of a killed process was not acknowledged, so it may exist or not.
-        let most = writer.acknowledged + u64::from(writer.is_killed);
-        assert!((writer.acknowledged..=most).contains(&(mine.len() as u64)), "writer {number}");
-        assert_eq!(mine, (0..mine.len() as u64).collect::<Vec<_>>(), "writer {number}");
+        let max_count = writer.acknowledged_count + u64::from(writer.is_killed);
+        assert!(
+            (writer.acknowledged_count..=max_count).contains(&(stored_numbers.len() as u64)),
+            "writer {number}"
+        );
+        assert_eq!(
+            stored_numbers,
+            (0..stored_numbers.len() as u64).collect::<Vec<_>>(),
+            "writer {number}"
+        );
     }
-    assert_eq!(seen, seqs, "the feed missed something or delivered it twice");
+    assert_eq!(delivered_seqs, seqs, "the feed missed something or delivered it twice");
     let counter = db.collection("counters").get("counted").unwrap().unwrap();
-    assert_eq!(field(&counter, "n"), counted, "a transaction was applied partially or twice");
+    assert_eq!(
+        u64_field(&counter, "n"),
+        expected_counter,
+        "a transaction was applied partially or twice"
+    );
     assert!(db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap().is_clean());
-    let [processes, _, kills] = sizes;
-    println!("{processes} processes, {} records, {kills} kills: {:?}", seqs.len(), begun.elapsed());
+    let [processes, _, kills] = run_parameters;
+    println!(
+        "{processes} processes, {} records, {kills} kills: {:?}",
+        seqs.len(),
+        start_time.elapsed()
+    );
 }
 
 #[test]
 fn an_owner_that_closes_the_database_hands_over_at_once() {
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("data");
-    let db = open(&folder);
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("data");
+    let db = open_shared(&folder);
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     db.create_collection("counters", CollectionOptions::new().revisions(true)).unwrap();
     let (sender, reports) = channel();
-    let mut writer = start(&folder, "write 1 2000", 1, &sender);
-    let next = || reports.recv_timeout(wait::TIMEOUT).unwrap().1;
-    permit(&mut writer, 500);
-    while next() != Some(20) {}
+    let mut writer = spawn_worker(&folder, "write 1 2000", 1, &sender);
+    let next_progress = || reports.recv_timeout(wait::TIMEOUT).unwrap().1;
+    grant_permits(&mut writer, 500);
+    while next_progress() != Some(20) {}
     // A database that is in use is not closed by another handle.
-    open(&folder).close().unwrap();
+    open_shared(&folder).close().unwrap();
     assert!(events.count().unwrap() >= 20);
     db.close().unwrap();
     // The writer takes the folder over with its next call.
-    permit(&mut writer, 500);
-    wait::until("the writer is the owner", || owner(&folder) == Some(writer.id()));
+    grant_permits(&mut writer, 500);
+    wait::until("the writer is the owner", || owner_pid(&folder) == Some(writer.id()));
 
-    // This process is a guest now, and becomes the owner again when the other one has ended.
-    let db = open(&folder);
+    // This process is a local client now, and becomes the owner again when the other one has ended.
+    let db = open_shared(&folder);
     assert!(!db.is_embedded());
     let events = db.collection("events");
     let tx = db.begin(Default::default()).unwrap();
     tx.collection("events").insert(doc! { "writer": 2, "n": 0 }).unwrap();
-    release(&mut writer);
-    while next().is_some() {}
+    release_writer(&mut writer);
+    while next_progress().is_some() {}
     assert!(writer.wait().unwrap().success());
     assert_eq!(events.count().unwrap(), 2000);
-    assert_eq!(owner(&folder), Some(std::process::id()));
+    assert_eq!(owner_pid(&folder), Some(std::process::id()));
     assert_eq!(tx.commit().unwrap_err().code(), Code::Conflict);
     assert_eq!(events.count().unwrap(), 2000);
     db.close().unwrap();
@@ -325,9 +355,9 @@ fn an_owner_that_closes_the_database_hands_over_at_once() {
 }
 
 /// Another process that has a folder open. Dropping this kills it.
-struct Owner(Child);
+struct OwnerProcess(Child);
 
-impl Drop for Owner {
+impl Drop for OwnerProcess {
     fn drop(&mut self) {
         self.0.kill().unwrap();
         self.0.wait().unwrap();
@@ -335,21 +365,21 @@ impl Drop for Owner {
 }
 
 /// Starts a process that becomes the owner of a new database in `folder`.
-fn start_owner(folder: &Path) -> Owner {
-    let db = open(folder);
+fn start_owner(folder: &Path) -> OwnerProcess {
+    let db = open_shared(folder);
     db.create_collection("events", CollectionOptions::new().revisions(true)).unwrap();
     db.close().unwrap();
-    let process = Owner(start(folder, "watch 0 0", 0, &channel().0));
-    wait::until("the process is the owner", || owner(folder) == Some(process.0.id()));
+    let process = OwnerProcess(spawn_worker(folder, "watch 0 0", 0, &channel().0));
+    wait::until("the process is the owner", || owner_pid(folder) == Some(process.0.id()));
     process
 }
 
 #[test]
 fn a_process_does_not_create_the_database_again_after_it_was_deleted() {
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("data");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("data");
     let process = start_owner(&folder);
-    let db = open(&folder);
+    let db = open_shared(&folder);
     assert_eq!(db.collection("events").count().unwrap(), 0);
     drop(process);
     std::fs::remove_dir_all(&folder).unwrap();
@@ -359,12 +389,12 @@ fn a_process_does_not_create_the_database_again_after_it_was_deleted() {
 
 #[test]
 fn a_transaction_may_pause_for_as_long_as_with_an_embedded_database() {
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("data");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("data");
     let _process = start_owner(&folder);
-    let db = open(&folder);
+    let db = open_shared(&folder);
     let mut runs = 0;
-    let changed = db.transaction(|tx| {
+    let result = db.transaction(|tx| {
         runs += 1;
         let events = tx.collection("events");
         events.get_for_update("a")?;
@@ -372,26 +402,26 @@ fn a_transaction_may_pause_for_as_long_as_with_an_embedded_database() {
         wait::let_time_pass(Duration::from_secs(12));
         events.put("a", doc! { "n": 1 }, None)
     });
-    changed.unwrap();
+    result.unwrap();
     assert_eq!(runs, 1);
 }
 
 #[test]
 fn other_options_than_those_of_the_open_database_are_refused_at_once() {
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("data");
-    let _db = open(&folder);
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("data");
+    let _db = open_shared(&folder);
     // A call that waits would never return.
     let other = Options::new().durability(Durability::None).wait_ms(u64::MAX);
-    let refused = blockdb_server::shared(other).unwrap().open(&folder).unwrap_err();
-    assert_eq!(refused.code(), Code::Locked);
-    assert!(refused.detail().contains("durability"), "{refused}");
+    let refusal = blockdb_server::shared(other).unwrap().open(&folder).unwrap_err();
+    assert_eq!(refusal.code(), Code::Locked);
+    assert!(refusal.detail().contains("durability"), "{refusal}");
 }
 
 #[test]
 fn commands_use_a_folder_that_processes_share_and_not_one_that_is_open_alone() {
-    let temporary = tempfile::tempdir().unwrap();
-    let folder = temporary.path().join("data");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("data");
     let insert = |wait_seconds: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
         command.arg("--db").arg(&folder).args([
@@ -403,18 +433,18 @@ fn commands_use_a_folder_that_processes_share_and_not_one_that_is_open_alone() {
         ]);
         command.output().unwrap()
     };
-    let db = open(&folder);
+    let db = open_shared(&folder);
     db.collection("default").insert(doc! {}).unwrap();
     assert!(insert("120").status.success());
     assert_eq!(db.collection("default").count().unwrap(), 2);
     db.close().unwrap();
 
     let db = Db::open(&folder).unwrap();
-    let refused = insert("0");
-    let told = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && told.contains("option `shared`"), "{told}");
+    let refusal = insert("0");
+    let stderr = String::from_utf8_lossy(&refusal.stderr);
+    assert!(!refusal.status.success() && stderr.contains("option `shared`"), "{stderr}");
     // Another handle of the same process lets others in.
-    let shared = open(&folder);
+    let shared = open_shared(&folder);
     assert!(insert("120").status.success());
     assert_eq!(shared.collection("default").count().unwrap(), 3);
     db.close().unwrap();
@@ -422,41 +452,41 @@ fn commands_use_a_folder_that_processes_share_and_not_one_that_is_open_alone() {
 
 #[test]
 fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
-    let temporary = tempfile::tempdir().unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
     let run = |line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
-        command.current_dir(temporary.path()).args(["--db", "data"]);
-        let done = command.args(line.split(' ')).output().unwrap();
-        (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
+        command.current_dir(temp_dir.path()).args(["--db", "data"]);
+        let output = command.args(line.split(' ')).output().unwrap();
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    let ok = |line: &str| {
+    let run_ok = |line: &str| {
         // This process never releases the folder, so the long wait only allows for slow responses.
-        let (is_done, message) = run(&format!("--wait 120 {line}"));
-        assert!(is_done, "{line}: {message}");
+        let (is_success, message) = run(&format!("--wait 120 {line}"));
+        assert!(is_success, "{line}: {message}");
     };
-    let db = open(&temporary.path().join("data"));
+    let db = open_shared(&temp_dir.path().join("data"));
     let users = db.create_collection("users", CollectionOptions::new()).unwrap();
     for name in ["ada", "bo"] {
         users.insert((name, doc! { "name": name })).unwrap();
     }
     let schema = r#"{"properties":{"name":{"x-subject":true}}}"#;
-    std::fs::write(temporary.path().join("schema.json"), schema).unwrap();
-    ok("schema set users schema.json");
-    ok("index create users by_name name");
-    ok("configure users retain_max_days=90");
-    ok("hold set users case-7");
+    std::fs::write(temp_dir.path().join("schema.json"), schema).unwrap();
+    run_ok("schema set users schema.json");
+    run_ok("index create users by_name name");
+    run_ok("configure users retain_max_days=90");
+    run_ok("hold set users case-7");
     assert!(run("--wait 120 erase users bo --reason first --yes").1.contains("retained"));
-    ok("hold release users case-7");
-    ok("erase users bo --all --reason first --yes");
-    ok("erase --subject ada --reason second --yes");
+    run_ok("hold release users case-7");
+    run_ok("erase users bo --all --reason first --yes");
+    run_ok("erase --subject ada --reason second --yes");
     for name in ["ada", "bo"] {
         assert_eq!(users.get(name).unwrap_err().code(), Code::Erased);
     }
     // The path is relative to the folder of the command.
-    ok("backup copy");
-    assert!(temporary.path().join("copy/collections").exists());
-    ok("seal users");
-    ok("drop users --purge --yes");
+    run_ok("backup copy");
+    assert!(temp_dir.path().join("copy/collections").exists());
+    run_ok("seal users");
+    run_ok("drop users --purge --yes");
     for line in ["--wait 0 encrypt", "--wait 0 key rotate"] {
         assert!(run(line).1.contains("needs the folder alone"), "{line}");
     }

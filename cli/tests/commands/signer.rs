@@ -11,7 +11,7 @@ use std::io::Read;
 
 use blockdb::proof::{KeyKind, Signer, SigningKey};
 
-use crate::shell::{Shell, objects};
+use crate::shell::{Shell, parse_json_lines};
 
 /// The signing program. It runs this test binary to use the key.
 const SCRIPT: &str = r#"
@@ -30,9 +30,9 @@ exit $status
 /// Run by the script, not a test of its own: it does nothing without `HOLDER_ACT`.
 #[test]
 fn the_program_that_holds_the_key() {
-    let Ok(act) = std::env::var("HOLDER_ACT") else { return };
+    let Ok(action) = std::env::var("HOLDER_ACT") else { return };
     let key = SigningKey::from_seed("token.example/slot-7", KeyKind::Log, &[7; 32]).unwrap();
-    let answer = match &*act {
+    let response = match &*action {
         "public log" => key.verifier().to_string().into_bytes(),
         "sign log" => {
             let mut message = Vec::new();
@@ -41,43 +41,47 @@ fn the_program_that_holds_the_key() {
         }
         _ => return,
     };
-    std::fs::write(std::env::var("HOLDER_ANSWER").unwrap(), answer).unwrap();
+    std::fs::write(std::env::var("HOLDER_ANSWER").unwrap(), response).unwrap();
 }
 
 #[test]
 fn a_database_signs_through_a_program_and_waits_while_it_cannot_answer() {
     let shell = Shell::new();
     shell.write("holder.sh", SCRIPT);
-    let holder = std::env::current_exe().unwrap();
-    let set = format!("HOLDER='{}' BLOCKDB_SIGNING_COMMAND='sh holder.sh'", holder.display());
+    let key_holder_binary = std::env::current_exe().unwrap();
+    let signer_env =
+        format!("HOLDER='{}' BLOCKDB_SIGNING_COMMAND='sh holder.sh'", key_holder_binary.display());
 
-    shell.ok(&format!("{set} blockdb create events"));
-    shell.ok(&format!("{set} blockdb insert events --key e-1 '{{}}'"));
-    let keys = shell.json("verifier-key", 0);
+    shell.run_ok(&format!("{signer_env} blockdb create events"));
+    shell.run_ok(&format!("{signer_env} blockdb insert events --key e-1 '{{}}'"));
+    let keys = shell.run_json("verifier-key", 0);
     assert_eq!(keys.len(), 1, "the program has no key for COSE receipts: {keys:?}");
     assert!(keys[0]["name"].as_str().unwrap().starts_with("blockdb.local/"), "{keys:?}");
-    shell.ok("blockdb verifier-key > auditor.key && blockdb prove events e-1 > e-1.receipt");
-    assert_eq!(shell.json("check e-1.receipt --verifier-key auditor.key", 0)[0]["size"], 4);
+    shell.run_ok("blockdb verifier-key > auditor.key && blockdb prove events e-1 > e-1.receipt");
+    assert_eq!(shell.run_json("check e-1.receipt --verifier-key auditor.key", 0)[0]["size"], 4);
 
     shell.write("unplugged", "");
-    shell.ok(&format!("{set} blockdb insert events --key e-2 '{{}}'"));
-    let ran = shell.run(&format!("{set} blockdb --output json prove events e-2"));
-    let error = &objects(&ran.stderr)[0];
-    assert_eq!((ran.status, &error["code"]), (1, &"unavailable".into()), "{ran:?}");
-    assert!(error["detail"].as_str().unwrap().contains("the token is not plugged in"), "{ran:?}");
-    assert_eq!(shell.json("checkpoint events", 2).len(), 0, "nobody signs without the key");
+    shell.run_ok(&format!("{signer_env} blockdb insert events --key e-2 '{{}}'"));
+    let output = shell.run(&format!("{signer_env} blockdb --output json prove events e-2"));
+    let error = &parse_json_lines(&output.stderr)[0];
+    assert_eq!((output.status, &error["code"]), (1, &"unavailable".into()), "{output:?}");
+    assert!(
+        error["detail"].as_str().unwrap().contains("the token is not plugged in"),
+        "{output:?}"
+    );
+    assert_eq!(shell.run_json("checkpoint events", 2).len(), 0, "nobody signs without the key");
 
     std::fs::remove_file(shell.path("unplugged")).unwrap();
-    shell.ok(&format!("{set} blockdb prove events e-2 > e-2.receipt"));
-    assert_eq!(shell.json("check e-2.receipt --verifier-key auditor.key", 0)[0]["size"], 6);
+    shell.run_ok(&format!("{signer_env} blockdb prove events e-2 > e-2.receipt"));
+    assert_eq!(shell.run_json("check e-2.receipt --verifier-key auditor.key", 0)[0]["size"], 6);
 
-    shell.ok("blockdb --db second create events");
-    shell.ok(&format!(
+    shell.run_ok("blockdb --db second create events");
+    shell.run_ok(&format!(
         "HOLDER='{}' blockdb --db second key rotate --new-signing-command 'sh holder.sh'",
-        holder.display()
+        key_holder_binary.display()
     ));
-    shell.ok(&format!("{set} blockdb --db second insert events --key e-1 '{{}}'"));
-    shell.ok("blockdb --db second verifier-key | head -n 1 > newest.key");
-    shell.ok("blockdb --db second prove events e-1 > second.receipt");
-    shell.ok("blockdb check second.receipt --verifier-key newest.key");
+    shell.run_ok(&format!("{signer_env} blockdb --db second insert events --key e-1 '{{}}'"));
+    shell.run_ok("blockdb --db second verifier-key | head -n 1 > newest.key");
+    shell.run_ok("blockdb --db second prove events e-1 > second.receipt");
+    shell.run_ok("blockdb check second.receipt --verifier-key newest.key");
 }

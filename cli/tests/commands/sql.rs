@@ -5,13 +5,13 @@
 use crate::shell::Shell;
 
 /// A shell with a copy of the command in `bin`, and with a script in `other` that prints how it was called.
-fn shell() -> Shell {
+fn shell_with_fake_sql() -> Shell {
     let shell = Shell::new();
     shell.write(
         "script",
         "#!/bin/sh\nprintf '%s\\n' \"$0\" \"$@\" \"token=$BLOCKDB_TOKEN\"\nexit 4\n",
     );
-    shell.ok(
+    shell.run_ok(
         "mkdir bin other && cp \"$(command -v blockdb)\" bin && install script other/blockdb-sql",
     );
     shell
@@ -19,7 +19,7 @@ fn shell() -> Shell {
 
 #[test]
 fn the_program_is_searched_next_to_the_command_and_then_in_path() {
-    let shell = shell();
+    let shell = shell_with_fake_sql();
     let missing = shell.run("PATH=bin blockdb sql 'select 1'");
     assert_eq!(missing.status, 1, "{missing:?}");
     assert!(missing.stderr.contains("cargo install --locked --path sql"), "{missing:?}");
@@ -28,29 +28,33 @@ fn the_program_is_searched_next_to_the_command_and_then_in_path() {
     assert_eq!(in_path.status, 4, "{in_path:?}");
     assert_eq!(in_path.stdout, "other/blockdb-sql\n--db=data\n--\nselect 1\ntoken=\n");
 
-    let own = shell.run("cp other/blockdb-sql bin && PATH=bin:other blockdb sql 'select 1'");
-    assert!(own.stdout.lines().next().unwrap().ends_with("/bin/blockdb-sql"), "{own:?}");
+    let next_to_binary =
+        shell.run("cp other/blockdb-sql bin && PATH=bin:other blockdb sql 'select 1'");
+    assert!(
+        next_to_binary.stdout.lines().next().unwrap().ends_with("/bin/blockdb-sql"),
+        "{next_to_binary:?}"
+    );
 }
 
 #[test]
 fn options_are_passed_on_but_no_token_is_an_argument() {
-    let shell = shell();
+    let shell = shell_with_fake_sql();
     shell.write("app.token", "secret");
-    let words = |line: &str| {
-        let ran = shell.run(&format!("PATH=bin:other BLOCKDB_TOKEN=own blockdb {line}"));
-        ran.stdout.lines().skip(1).collect::<Vec<_>>().join(" ")
+    let forwarded_arguments = |line: &str| {
+        let output = shell.run(&format!("PATH=bin:other BLOCKDB_TOKEN=own blockdb {line}"));
+        output.stdout.lines().skip(1).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(
-        words(
+        forwarded_arguments(
             "--db https://localhost:1 --output json --token-file app.token --ca c sql --timeout 5 -"
         ),
         "--db=https://localhost:1 --output=json --token-file=app.token --ca=c --timeout=5 -- - token=own"
     );
     assert_eq!(
-        words("sql --listen 127.0.0.1:0 --certs certs --connections 3 --memory-mb 9"),
+        forwarded_arguments("sql --listen 127.0.0.1:0 --certs certs --connections 3 --memory-mb 9"),
         "--db=data --listen=127.0.0.1:0 --certs=certs --connections=3 --memory-mb=9 token="
     );
-    let token = shell.run("PATH=bin:other blockdb --token-file secret sql 'select 1'");
-    assert_eq!((token.status, token.stdout.as_str()), (2, ""), "{token:?}");
-    assert!(!token.stderr.contains("secret"), "{token:?}");
+    let token_output = shell.run("PATH=bin:other blockdb --token-file secret sql 'select 1'");
+    assert_eq!((token_output.status, token_output.stdout.as_str()), (2, ""), "{token_output:?}");
+    assert!(!token_output.stderr.contains("secret"), "{token_output:?}");
 }

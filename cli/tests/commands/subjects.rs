@@ -1,39 +1,43 @@
 //! Tests what a data protection officer does with the command: seeing, exporting and erasing the records about a person.
 #![allow(clippy::unwrap_used, reason = "a test, its helpers included")]
 
-use crate::shell::{Shell, objects};
+use crate::shell::{Shell, parse_json_lines};
 
-const ERASE: &str = "blockdb erase --subject ada@example.org --reason request-1 --yes";
+const ERASE_COMMAND: &str = "blockdb erase --subject ada@example.org --reason request-1 --yes";
 
-/// Creates the collection `users`, whose field `mail` is marked, and puts documents under their keys.
-fn users(shell: &Shell, options: &str, records: &[(&str, &str)]) {
+/// Creates the collection "users", whose field "mail" is marked as the subject, and puts documents under
+/// their keys.
+fn create_users(shell: &Shell, options: &str, records: &[(&str, &str)]) {
     shell.write("schema.json", r#"{"properties": {"mail": {"x-subject": true}}}"#);
-    shell.ok(&format!("blockdb create users --revisions --schema schema.json {options}"));
+    shell.run_ok(&format!("blockdb create users --revisions --schema schema.json {options}"));
     for (key, document) in records {
-        shell.ok(&format!("blockdb put users {key} '{document}'"));
+        shell.run_ok(&format!("blockdb put users {key} '{document}'"));
     }
 }
 
 #[test]
 fn records_are_exported_and_counted_before_they_are_erased() {
-    for shell in [Shell::new(), Shell::served()] {
+    for shell in [Shell::new(), Shell::with_server()] {
         let ada = r#"{"mail": "Ada@Example.org", "n": 9007199254740993}"#;
-        users(&shell, "", &[("u1", ada), ("u2", r#"{"mail": "bob@example.org"}"#)]);
-        let exported = shell.ok("blockdb export --subject ada@example.org");
+        create_users(&shell, "", &[("u1", ada), ("u2", r#"{"mail": "bob@example.org"}"#)]);
+        let exported = shell.run_ok("blockdb export --subject ada@example.org");
         assert_eq!(
-            objects(&exported),
-            shell.json("get users u1", 0).into_iter().map(without_schema).collect::<Vec<_>>()
+            parse_json_lines(&exported),
+            shell.run_json("get users u1", 0).into_iter().map(without_schema).collect::<Vec<_>>()
         );
         let preview = shell.run("blockdb erase --subject ada@example.org");
         assert!(
             preview.status == 2 && preview.stdout.contains("Would erase:     1"),
             "{preview:?}"
         );
-        assert_eq!(shell.ok("blockdb export --subject ada@example.org"), exported);
-        assert!(shell.ok(ERASE).contains("Erased records:  1"));
+        assert_eq!(shell.run_ok("blockdb export --subject ada@example.org"), exported);
+        assert!(shell.run_ok(ERASE_COMMAND).contains("Erased records:  1"));
         assert_eq!(shell.run("blockdb export --subject ada@example.org").status, 4);
-        let again = shell.run(ERASE);
-        assert!(again.status == 0 && again.stderr.contains("no record matches now"), "{again:?}");
+        let second_erasure = shell.run(ERASE_COMMAND);
+        assert!(
+            second_erasure.status == 0 && second_erasure.stderr.contains("no record matches now"),
+            "{second_erasure:?}"
+        );
     }
 }
 
@@ -45,11 +49,11 @@ fn without_schema(mut record: serde_json::Value) -> serde_json::Value {
 #[test]
 fn an_erasure_that_erases_nothing_fails() {
     let shell = Shell::new();
-    users(&shell, "", &[("u1", r#"{"mail": "ada@example.org"}"#)]);
+    create_users(&shell, "", &[("u1", r#"{"mail": "ada@example.org"}"#)]);
     assert_eq!(shell.run("blockdb erase --subject ada@example.com --reason r --yes").status, 4);
     assert_eq!(shell.run("blockdb erase --subject ada@example.org --yes").status, 2);
-    shell.ok("blockdb configure users retain_min_days=30");
-    let retained = shell.run(ERASE);
+    shell.run_ok("blockdb configure users retain_min_days=30");
+    let retained = shell.run(ERASE_COMMAND);
     assert!(retained.status == 1 && retained.stderr.contains("retained"), "{retained:?}");
     assert!(retained.stdout.contains("the minimum age of the last one ends at"), "{retained:?}");
 }
@@ -58,20 +62,20 @@ fn an_erasure_that_erases_nothing_fails() {
 fn the_advice_for_other_revisions_erases_them() {
     let shell = Shell::new();
     let revisions = [r#"{"mail": "ada@old.example"}"#, r#"{"mail": "ada@example.org"}"#];
-    users(&shell, "", &revisions.map(|document| ("u1", document)));
-    let erased = shell.run(ERASE);
-    assert!(erased.stdout.contains("stay: 1\n    keys: [\"u1\"]"), "{erased:?}");
-    let advice = erased.stderr.split_once(", run ").unwrap().1.trim();
-    shell.ok(&advice.replace("KEY", "u1").replace("TEXT", "request-1"));
-    let report = shell.ok(ERASE);
+    create_users(&shell, "", &revisions.map(|document| ("u1", document)));
+    let erase_output = shell.run(ERASE_COMMAND);
+    assert!(erase_output.stdout.contains("stay: 1\n    keys: [\"u1\"]"), "{erase_output:?}");
+    let advice = erase_output.stderr.split_once(", run ").unwrap().1.trim();
+    shell.run_ok(&advice.replace("KEY", "u1").replace("TEXT", "request-1"));
+    let report = shell.run_ok(ERASE_COMMAND);
     assert!(report.contains("Erased records:  2") && !report.contains("revisions"), "{report}");
 }
 
 #[test]
 fn a_marked_key_field_gets_a_note_unless_keys_are_personal() {
     let shell = Shell::new();
-    users(&shell, "", &[]);
-    shell.ok("blockdb create later --key-field mail");
+    create_users(&shell, "", &[]);
+    shell.run_ok("blockdb create later --key-field mail");
     for (command, has_note) in [
         ("create plain --key-field mail --schema schema.json", true),
         ("create personal --key-field mail --schema schema.json --personal-keys", false),
@@ -79,32 +83,36 @@ fn a_marked_key_field_gets_a_note_unless_keys_are_personal() {
         ("configure users key_field=mail", true),
         ("schema set later schema.json", true),
     ] {
-        let ran = shell.run(&format!("blockdb {command}"));
-        assert_eq!((ran.status, ran.stderr.contains("--personal-keys")), (0, has_note), "{ran:?}");
+        let output = shell.run(&format!("blockdb {command}"));
+        assert_eq!(
+            (output.status, output.stderr.contains("--personal-keys")),
+            (0, has_note),
+            "{output:?}"
+        );
     }
 }
 
 #[test]
 #[cfg(unix)]
 fn a_wrong_byte_is_corrected_and_other_damage_fails_the_command() {
-    for wrong_bytes in [1, 6] {
+    for wrong_byte_count in [1, 6] {
         let shell = Shell::new();
-        users(&shell, "", &[]);
-        shell.ok("blockdb configure users compression=none");
-        shell.ok(r#"blockdb put users u1 '{"mail": "ada@example.org", "text": "SECRET"}'"#);
-        shell.ok("blockdb put users u2 '{}'");
-        let file = shell.ok("grep -rla SECRET .");
+        create_users(&shell, "", &[]);
+        shell.run_ok("blockdb configure users compression=none");
+        shell.run_ok(r#"blockdb put users u1 '{"mail": "ada@example.org", "text": "SECRET"}'"#);
+        shell.run_ok("blockdb put users u2 '{}'");
+        let file = shell.run_ok("grep -rla SECRET .");
         let mut bytes = shell.read(file.trim());
-        let at = bytes.windows(6).position(|part| part == b"SECRET").unwrap();
-        bytes[at..at + wrong_bytes].iter_mut().for_each(|byte| *byte ^= 1);
+        let offset = bytes.windows(6).position(|part| part == b"SECRET").unwrap();
+        bytes[offset..offset + wrong_byte_count].iter_mut().for_each(|byte| *byte ^= 1);
         shell.write(file.trim(), bytes);
 
         let export = shell.run("blockdb export --subject ada@example.org");
         assert!(![0, 4].contains(&export.status) && export.stderr.contains("repair"), "{export:?}");
-        let erased = shell.run(&format!("{ERASE} --output json"));
-        let report = &objects(&erased.stdout)[0];
-        let is_corrected = wrong_bytes == 1;
-        assert_eq!(erased.status == 0, is_corrected, "{erased:?}");
+        let erase_output = shell.run(&format!("{ERASE_COMMAND} --output json"));
+        let report = &parse_json_lines(&erase_output.stdout)[0];
+        let is_corrected = wrong_byte_count == 1;
+        assert_eq!(erase_output.status == 0, is_corrected, "{erase_output:?}");
         assert_eq!(report["outcome"], if is_corrected { "erased" } else { "incomplete" });
         assert_eq!(report["collections"][0]["is_removed"], is_corrected);
         assert_eq!(shell.run("grep -rqa ada@example.org .").status == 1, is_corrected);
@@ -114,13 +122,13 @@ fn a_wrong_byte_is_corrected_and_other_damage_fails_the_command() {
 #[test]
 fn a_pattern_that_matches_no_collection_is_named() {
     let shell = Shell::new();
-    users(&shell, "", &[("u1", r#"{"mail": "ada@example.org"}"#)]);
-    for command in ["blockdb export --subject ada@example.org", ERASE] {
-        for (on, status) in [("--on user", 4), ("--on user --on users", 0)] {
-            let ran = shell.run(&format!("{command} {on}"));
+    create_users(&shell, "", &[("u1", r#"{"mail": "ada@example.org"}"#)]);
+    for command in ["blockdb export --subject ada@example.org", ERASE_COMMAND] {
+        for (pattern_options, status) in [("--on user", 4), ("--on user --on users", 0)] {
+            let output = shell.run(&format!("{command} {pattern_options}"));
             assert!(
-                ran.status == status && ran.stderr.contains("no collection matches user;"),
-                "{ran:?}"
+                output.status == status && output.stderr.contains("no collection matches user;"),
+                "{output:?}"
             );
         }
     }

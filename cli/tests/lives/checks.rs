@@ -1,4 +1,5 @@
-//! The checks that follow each step. The defences are judged when they look (`defences`).
+//! The checks that follow each step of a life, which is one simulated run of a database through years.
+//! The module `defences` judges each defence when it inspects the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,152 +8,173 @@ use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::{Db, Record, VerifyOptions};
 use blockdb_tests::simulation::file_search;
 
-use crate::life::Life;
-use crate::model::{Fate, MARK, Model, document, key_text};
-use crate::outcome::{Outcome, require};
-use crate::sites::{FOLDER, Machine, OBJECTS};
+use crate::check_result::{CheckResult, ensure};
+use crate::deployments::{DB_FOLDER, Machine, OBJECTS_FOLDER};
+use crate::life::LifeSimulation;
+use crate::model::{DOCUMENT_MARKER, Model, RecordState, key_text, record_document};
 
-pub fn after_step(life: &mut Life) -> Outcome {
-    records(life)?;
-    no_alarm(&life.site.engine())?;
-    life.site.check_alarms()?;
-    for machine in life.site.machines() {
-        absent(&machine, FOLDER, &life.model.removed)?;
-        encrypted(&machine, FOLDER)?;
+pub fn check_after_step(life: &mut LifeSimulation) -> CheckResult {
+    check_records(life)?;
+    check_verify_clean(&life.running_db.leader_db())?;
+    life.running_db.check_alarms()?;
+    for machine in life.running_db.machines() {
+        check_absent_from_files(&machine, DB_FOLDER, &life.model.numbers_absent_from_files)?;
+        check_encrypted(&machine, DB_FOLDER)?;
     }
-    archive(life)
+    check_archive(life)
 }
 
-/// The master keys of the operator open all objects, and nothing else does. If no node reports a waiting removal, no object and no
-/// remains contain an erased document.
-pub fn archive(life: &Life) -> Outcome {
-    let machine = life.machine();
+/// The master keys of the operator open all objects, and nothing else does. If no node reports a pending
+/// removal, no object contains an erased document, and neither does a leftover: the remains of an
+/// interrupted write, or a version of a deleted object.
+pub fn check_archive(life: &LifeSimulation) -> CheckResult {
+    let machine = life.leader_machine();
     let Some(bucket) = &machine.bucket else { return Ok(()) };
-    let is_removed = |db: &Db| db.database().shard.waiting_removals().count == 0;
-    let mut gone = life.model.removed.clone();
-    if life.site.engines().iter().all(is_removed) {
-        gone.extend(&life.model.erased);
+    let has_no_pending_removals = |db: &Db| db.database().shard.pending_removal_stats().count == 0;
+    let mut removed_numbers = life.model.numbers_absent_from_files.clone();
+    if life.running_db.node_dbs().iter().all(has_no_pending_removals) {
+        removed_numbers.extend(&life.model.erased_serial_numbers);
     }
-    absent_from_archive(&machine, &gone)?;
-    if !machine.masters.is_empty() {
-        let found = documents_in(&bucket.own_files(None)?, OBJECTS);
-        require!(found.is_empty(), "objects are readable without the master key: {found:?}");
+    check_absent_from_archive(&machine, &removed_numbers)?;
+    if !machine.master_key_numbers.is_empty() {
+        let found = document_numbers_in_files(&bucket.active_files(None)?, OBJECTS_FOLDER);
+        ensure!(found.is_empty(), "objects are readable without the master key: {found:?}");
     }
     Ok(())
 }
 
-/// No object of the database, and no remains of one, contain the documents with these numbers.
-pub fn absent_from_archive(machine: &Machine, numbers: &BTreeSet<u64>) -> Outcome {
-    let mut found = documents_in(&machine.decrypted_objects()?, OBJECTS);
+/// No object of the database, and no leftover of one, contains the documents with these numbers.
+pub fn check_absent_from_archive(machine: &Machine, numbers: &BTreeSet<u64>) -> CheckResult {
+    let mut found = document_numbers_in_files(&machine.decrypted_objects()?, OBJECTS_FOLDER);
     found.retain(|(number, _)| numbers.contains(number));
-    require!(found.is_empty(), "the archive still contains erased documents: {found:?}");
+    ensure!(found.is_empty(), "the archive still contains erased documents: {found:?}");
     Ok(())
 }
 
 /// No protected record is gone, and no erased one is back. Notes the records that have expired.
-pub fn records(life: &mut Life) -> Outcome {
+pub fn check_records(life: &mut LifeSimulation) -> CheckResult {
     let db = life.db();
-    let missing = compare(life, &db)?;
-    if !missing.is_empty() {
-        life.note(format!("the records {missing:?} have gone by a rule or an earlier request"));
-        life.count("gone by a rule");
-        for log in life.model.logs.values() {
-            let old = log.live().filter(|entry| log.may_expire(entry, life.now_us));
-            life.model.expired.extend(old.map(|it| it.number).filter(|it| missing.contains(it)));
+    let missing_numbers = compare_with_life_model(life, &db)?;
+    if !missing_numbers.is_empty() {
+        life.log_detail(format!(
+            "the records {missing_numbers:?} have gone by a rule or an earlier request"
+        ));
+        life.count_event("gone by a rule");
+        for model_collection in life.model.collections.values() {
+            let expirable = model_collection
+                .live_records()
+                .filter(|entry| model_collection.may_expire(entry, life.true_time_us));
+            life.model.expired.extend(
+                expirable.map(|it| it.serial_number).filter(|it| missing_numbers.contains(it)),
+            );
         }
-        life.model.erase(&missing);
+        life.model.mark_erased(&missing_numbers);
     }
     Ok(())
 }
 
 /// Compares `db` with the model. Returns the records that it lacks, if it may lack them.
-pub fn compare(life: &Life, db: &Db) -> Outcome<BTreeSet<u64>> {
-    compare_with(&life.model, life.now_us, db)
+pub fn compare_with_life_model(life: &LifeSimulation, db: &Db) -> CheckResult<BTreeSet<u64>> {
+    compare_with_model(&life.model, life.true_time_us, db)
 }
 
-/// [`compare`] with any model, at the true time `now_us`.
-pub fn compare_with(model: &Model, now_us: i64, db: &Db) -> Outcome<BTreeSet<u64>> {
+/// [`compare_with_life_model`] with any model, at the true time `now_us`.
+pub fn compare_with_model(model: &Model, now_us: i64, db: &Db) -> CheckResult<BTreeSet<u64>> {
     let names: Vec<String> = db.collections("")?.into_iter().map(|info| info.name).collect();
-    require!(names.iter().eq(model.logs.keys()), "the collections are {names:?}");
+    ensure!(names.iter().eq(model.collections.keys()), "the collections are {names:?}");
     let mut missing = BTreeSet::new();
-    for (name, log) in &model.logs {
-        let mut found = by_number(db.collection(name).changes(None, None)?)?;
-        for entry in &log.entries {
-            match found.remove(&entry.number) {
+    for (name, model_collection) in &model.collections {
+        let mut stored_records =
+            records_by_serial_number(db.collection(name).changes(None, None)?)?;
+        for entry in &model_collection.records {
+            match stored_records.remove(&entry.serial_number) {
                 Some(record) => {
-                    require!(entry.fate != Fate::Erased, "an erased record is back: {entry:?}");
-                    let is_same = record.key == key_text(entry.key)
-                        && record.document == document(entry.number, entry.key);
-                    require!(is_same, "{entry:?} has changed to {}", record.to_json());
-                }
-                None if entry.fate == Fate::Erased => {}
-                None => {
-                    require!(
-                        log.may_lose(entry, now_us),
-                        "a record of {name} is gone at {now_us}, but must be kept: {entry:?}; minimum {}, maximum {}, {:?}",
-                        log.min_days,
-                        log.max_days,
-                        log.holds
+                    ensure!(
+                        entry.state != RecordState::Erased,
+                        "an erased record is back: {entry:?}"
                     );
-                    missing.insert(entry.number);
+                    let is_same = record.key == key_text(entry.key)
+                        && record.document == record_document(entry.serial_number, entry.key);
+                    ensure!(is_same, "{entry:?} has changed to {}", record.to_json());
+                }
+                None if entry.state == RecordState::Erased => {}
+                None => {
+                    ensure!(
+                        model_collection.may_lose(entry, now_us),
+                        "a record of {name} is gone at {now_us}, but must be kept: {entry:?}; minimum {}, maximum {}, {:?}",
+                        model_collection.retain_min_days,
+                        model_collection.retain_max_days,
+                        model_collection.holds
+                    );
+                    missing.insert(entry.serial_number);
                 }
             }
         }
-        require!(found.is_empty(), "{name} has records of another history: {:?}", found.keys());
+        ensure!(
+            stored_records.is_empty(),
+            "{name} has records of another history: {:?}",
+            stored_records.keys()
+        );
     }
     Ok(missing)
 }
 
 /// Collects records by the numbers in their documents.
-pub fn by_number(
+pub fn records_by_serial_number(
     records: impl Iterator<Item = blockdb::Result<Record>>,
-) -> Outcome<BTreeMap<u64, Record>> {
+) -> CheckResult<BTreeMap<u64, Record>> {
     let mut found = BTreeMap::new();
     for record in records {
         let record = record?;
         let number = record.document.get("n")?.and_then(|number| number.as_i64());
         let number = number.expect("each document has a number").unsigned_abs();
-        require!(found.insert(number, record).is_none(), "the record {number} is there twice");
+        ensure!(found.insert(number, record).is_none(), "the record {number} is there twice");
     }
     Ok(found)
 }
 
 /// `verify` finds no fault in an honest database.
-pub fn no_alarm(db: &Db) -> Outcome {
+pub fn check_verify_clean(db: &Db) -> CheckResult {
     let report =
         db.verify(&VerifyOptions { threads: 1, ..VerifyOptions::default() }, &|_, _| {})?;
-    require!(report.is_clean(), "a false alarm of verify: {:?}", report.faults);
+    ensure!(report.is_clean(), "a false alarm of verify: {:?}", report.faults);
     Ok(())
 }
 
 /// No file of a folder contains the documents with these numbers. The log of an encrypted database is not searched.
-pub fn absent(machine: &Machine, folder: &str, numbers: &BTreeSet<u64>) -> Outcome {
+pub fn check_absent_from_files(
+    machine: &Machine,
+    folder: &str,
+    numbers: &BTreeSet<u64>,
+) -> CheckResult {
     if numbers.is_empty() {
         return Ok(());
     }
-    let mut found = documents_in(&machine.decrypted(folder)?, folder);
+    let mut found = document_numbers_in_files(&machine.decrypted_folder(folder)?, folder);
     found.retain(|(number, _)| numbers.contains(number));
-    require!(found.is_empty(), "files still contain erased documents: {found:?}");
+    ensure!(found.is_empty(), "files still contain erased documents: {found:?}");
     Ok(())
 }
 
 /// On a machine with a master key, no file of a folder contains a readable document.
-pub fn encrypted(machine: &Machine, folder: &str) -> Outcome {
-    if machine.masters.is_empty() {
+pub fn check_encrypted(machine: &Machine, folder: &str) -> CheckResult {
+    if machine.master_key_numbers.is_empty() {
         return Ok(());
     }
-    let found = documents_in(&machine.disk, folder);
-    require!(found.is_empty(), "documents are readable without the master key: {found:?}");
+    let found = document_numbers_in_files(&machine.disk, folder);
+    ensure!(found.is_empty(), "documents are readable without the master key: {found:?}");
     Ok(())
 }
 
 /// The numbers of the documents in the files of a folder.
-pub fn documents_in(disk: &SimDisk, folder: &str) -> BTreeSet<(u64, PathBuf)> {
+pub fn document_numbers_in_files(disk: &SimDisk, folder: &str) -> BTreeSet<(u64, PathBuf)> {
     let mut found = BTreeSet::new();
     for path in disk.files().into_iter().filter(|path| path.starts_with(Path::new(folder))) {
-        let bytes = file_search::contents(disk, &path);
-        for at in memchr::memchr_iter(b'~', &bytes) {
-            let Some(rest) = bytes[at..].strip_prefix(MARK.as_bytes()) else { continue };
+        let bytes = file_search::raw_and_decompressed_bytes(disk, &path);
+        for offset in memchr::memchr_iter(b'~', &bytes) {
+            let Some(rest) = bytes[offset..].strip_prefix(DOCUMENT_MARKER.as_bytes()) else {
+                continue;
+            };
             let (digits, rest) =
                 rest.split_at(rest.iter().take_while(|it| it.is_ascii_digit()).count());
             let number = String::from_utf8_lossy(digits).parse().ok();

@@ -1,10 +1,11 @@
-//! Plays the life of a database through years. A seed chooses the features of the life, its defences, and the order of its
-//! steps. A plain model knows the true time and the true history.
+//! Plays the life of a database through years. A seed chooses the features of the life, its defences, and
+//! the order of its steps. A plain model knows the true time and the true history. A defence is a party that
+//! can detect a cheating operator, such as a witness, an auditor or a monitor.
 //!
 //! ```text
-//!   steps/*  ──act──▶  sites/*: embedded, server or cluster  ◀──look──  defences/*
-//!      │                            │                                       │
-//!      └──change──▶  model  ──▶  checks, after each step                    └── judged by the model
+//!   steps/*  ──act──▶  deployments/*: embedded, server or cluster  ◀──look──  defences/*
+//!      │                            │                                             │
+//!      └──change──▶  model  ──▶  checks, after each step                          └── judged by the model
 //! ```
 //!
 //! The claims:
@@ -44,27 +45,27 @@
 //! `BLOCKDB_IMAGES=10000 cargo xtask soak lives --seconds 1` plays 10,000 lives of each way.
 #![allow(clippy::disallowed_methods, reason = "monitor and published checkpoints use real folders")]
 
+mod check_result;
 mod checks;
 mod defences;
+mod deployments;
 mod life;
 mod model;
-mod outcome;
-mod sites;
 mod steps;
 
 use std::sync::{Mutex, PoisonError};
 
-use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::campaign::{CaseId, TestCampaign};
 use blockdb_tests::simulation::mix_seeds;
 
-use life::{Plan, Seen};
-use sites::Way;
+use deployments::Deployment;
+use life::{EventCounts, StepPlan};
 
 /// The steps of a life.
-const STEPS: u64 = 30;
-/// How many of the steps and [`EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
-const MISSING_MAX: [(usize, usize); 2] = [(50, 3), (500, 0)];
-const EVENTS: [&str; 15] = [
+const STEPS_PER_LIFE: u64 = 30;
+/// How many of the steps and [`EXPECTED_EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
+const MAX_MISSING_EVENTS: [(usize, usize); 2] = [(50, 3), (500, 0)];
+const EXPECTED_EVENTS: [&str; 15] = [
     "gone by a rule",
     "refused by a rule",
     "second history noticed",
@@ -83,48 +84,61 @@ const EVENTS: [&str; 15] = [
 ];
 
 /// Plays `count` lives. Debug builds play a twentieth of them.
-fn play(test: &'static str, way: Way, count: u64) {
-    Campaign::begin("lives", test, count).in_package("blockdb-cli").run_rounds(|campaign, seed| {
-        let numbers = campaign.step.map_or_else(|| (0..campaign.cases).collect(), |it| vec![it]);
-        let seen = Mutex::new(Seen::new());
-        campaign.for_each_parallel(&numbers, |number| {
-            let name =
-                CaseId { seed, workload: "life".to_owned(), step: Some(*number), crash: None };
-            campaign.run_case(&name, || {
-                let own = life::play(
-                    way,
-                    mix_seeds(mix_seeds(seed, way as u64), *number),
-                    Plan::Random(STEPS),
-                )?;
-                let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-                own.into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
-                Ok(1)
+fn run_lives(test: &'static str, deployment: Deployment, count: u64) {
+    TestCampaign::begin("lives", test, count).in_package("blockdb-cli").run_rounds(
+        |campaign, seed| {
+            let life_numbers = campaign
+                .selected_step
+                .map_or_else(|| (0..campaign.case_count).collect(), |it| vec![it]);
+            let event_counts = Mutex::new(EventCounts::new());
+            campaign.for_each_parallel(&life_numbers, |number| {
+                let case_id =
+                    CaseId { seed, workload: "life".to_owned(), step: Some(*number), crash: None };
+                campaign.run_case(&case_id, || {
+                    let life_counts = life::run_life(
+                        deployment,
+                        mix_seeds(mix_seeds(seed, deployment as u64), *number),
+                        StepPlan::Random(STEPS_PER_LIFE),
+                    )?;
+                    let mut event_counts =
+                        event_counts.lock().unwrap_or_else(PoisonError::into_inner);
+                    life_counts.into_iter().for_each(|(event, count)| {
+                        *event_counts.entry(event).or_default() += count
+                    });
+                    Ok(1)
+                });
             });
-        });
-        let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
-        println!("{seen:?}");
-        let wanted = steps::all(way).map(|step| step.name).chain(EVENTS);
-        let missing: Vec<&str> = wanted.filter(|what| !seen.contains_key(what)).collect();
-        for (lives, missing_max) in MISSING_MAX {
-            let is_judged = numbers.len() >= lives && !campaign.has_too_many_failures();
-            assert!(!is_judged || missing.len() <= missing_max, "these never happen: {missing:?}");
-        }
-    });
+            let event_counts = event_counts.into_inner().unwrap_or_else(PoisonError::into_inner);
+            println!("{event_counts:?}");
+            let expected_events =
+                steps::all_steps(deployment).map(|step| step.name).chain(EXPECTED_EVENTS);
+            let missing: Vec<&str> =
+                expected_events.filter(|event| !event_counts.contains_key(event)).collect();
+            for (lives_min, missing_max) in MAX_MISSING_EVENTS {
+                let has_enough_lives =
+                    life_numbers.len() >= lives_min && !campaign.has_too_many_failures();
+                assert!(
+                    !has_enough_lives || missing.len() <= missing_max,
+                    "these never happen: {missing:?}"
+                );
+            }
+        },
+    );
 }
 
 #[test]
 fn an_embedded_database_keeps_its_promises_through_years() {
-    play("an_embedded_database_keeps_its_promises_through_years", Way::Embedded, 1_400);
+    run_lives("an_embedded_database_keeps_its_promises_through_years", Deployment::Embedded, 1_400);
 }
 
 #[test]
 fn a_server_with_a_monitor_keeps_its_promises_through_years() {
-    play("a_server_with_a_monitor_keeps_its_promises_through_years", Way::Server, 120);
+    run_lives("a_server_with_a_monitor_keeps_its_promises_through_years", Deployment::Server, 120);
 }
 
 #[test]
 fn a_cluster_keeps_its_promises_through_years() {
-    play("a_cluster_keeps_its_promises_through_years", Way::Cluster, 200);
+    run_lives("a_cluster_keeps_its_promises_through_years", Deployment::Cluster, 200);
 }
 
 /// Few random lives have these steps in this order.
@@ -141,8 +155,9 @@ fn a_commit_and_restarts_do_not_make_a_wrong_clock_look_right() {
         "hours pass",
     ];
     for number in 0..12 {
-        let lived = life::play(Way::Embedded, mix_seeds(0, number), Plan::Fixed(STORY));
-        lived.unwrap_or_else(|what| panic!("{what}"));
+        let result =
+            life::run_life(Deployment::Embedded, mix_seeds(0, number), StepPlan::Fixed(STORY));
+        result.unwrap_or_else(|message| panic!("{message}"));
     }
 }
 
@@ -166,20 +181,27 @@ fn answers_stay_right_through_erasures_expiry_restores_and_restarts() {
         "days pass",
         "ask for answers",
     ];
-    for (way, lives) in [(Way::Embedded, 3), (Way::Server, 1), (Way::Cluster, 2)] {
+    for (deployment, lives) in
+        [(Deployment::Embedded, 3), (Deployment::Server, 1), (Deployment::Cluster, 2)]
+    {
         for number in 0..lives {
-            let lived = life::play(way, mix_seeds(1, number), Plan::Fixed(STORY));
-            lived.unwrap_or_else(|what| panic!("{what}"));
+            let result = life::run_life(deployment, mix_seeds(1, number), StepPlan::Fixed(STORY));
+            result.unwrap_or_else(|message| panic!("{message}"));
         }
     }
 }
 
-/// Plays a story of a database with an archive in each of `ways`.
-fn play_referring(story: &'static [&'static str], ways: &[(Way, u64)]) {
-    for (way, lives) in ways {
+/// Plays a story of a database with an archive, with the given number of lives in each of `deployments`.
+/// Its backups have references: they name the archived segments instead of copying them.
+fn run_story_with_references(story: &'static [&'static str], deployments: &[(Deployment, u64)]) {
+    for (deployment, lives) in deployments {
         for number in 0..*lives {
-            let lived = life::play(*way, mix_seeds(2, number), Plan::Referring(story));
-            lived.unwrap_or_else(|what| panic!("{what}"));
+            let result = life::run_life(
+                *deployment,
+                mix_seeds(2, number),
+                StepPlan::FixedWithReferences(story),
+            );
+            result.unwrap_or_else(|message| panic!("{message}"));
         }
     }
 }
@@ -195,7 +217,7 @@ fn references_stay_valid_through_a_restore_and_a_lost_object() {
         "unused objects are deleted",
         "an object is lost",
     ];
-    play_referring(STORY, &[(Way::Embedded, 4), (Way::Cluster, 1)]);
+    run_story_with_references(STORY, &[(Deployment::Embedded, 4), (Deployment::Cluster, 1)]);
 }
 
 /// Few random lives replace the master key after a restore, or start a snapshot after the place has changed.
@@ -210,21 +232,22 @@ fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
         "segments move to the archive",
         "a snapshot erases and purges",
     ];
-    play_referring(STORY, &[(Way::Embedded, 6)]);
+    run_story_with_references(STORY, &[(Deployment::Embedded, 6)]);
 }
 
 /// In the first two, a backup meets stubs that name replaced objects. In the third, a power loss follows a kill while a map is built.
 /// In the fourth, the settings return to a destination that has objects of an earlier move.
 #[test]
 fn lives_with_rare_events_keep_their_promises() {
-    for (base, way, number) in [
-        (11, Way::Cluster, 163),
-        (11, Way::Cluster, 391),
-        (11, Way::Server, 55),
-        (21, Way::Embedded, 1631),
+    for (base_seed, deployment, number) in [
+        (11, Deployment::Cluster, 163),
+        (11, Deployment::Cluster, 391),
+        (11, Deployment::Server, 55),
+        (21, Deployment::Embedded, 1631),
     ] {
-        let seed = mix_seeds(mix_seeds(base, way as u64), number);
-        life::play(way, seed, Plan::Pinned(STEPS)).unwrap_or_else(|what| panic!("{what}"));
+        let seed = mix_seeds(mix_seeds(base_seed, deployment as u64), number);
+        life::run_life(deployment, seed, StepPlan::RandomWithPinnedFeatures(STEPS_PER_LIFE))
+            .unwrap_or_else(|message| panic!("{message}"));
     }
 }
 
@@ -239,7 +262,7 @@ fn erasures_reach_the_archive_of_a_cluster_and_those_of_copies_do_not() {
         "two keys are erased within seconds",
         "the cluster is recovered",
     ];
-    play_referring(STORY, &[(Way::Cluster, 3)]);
+    run_story_with_references(STORY, &[(Deployment::Cluster, 3)]);
 }
 
 /// Few random lives repair a backup several times, with erased records and references.
@@ -255,7 +278,7 @@ fn a_damaged_backup_is_repaired_after_erasures_and_with_references() {
         "the master key is replaced",
         "a backup is damaged and repaired",
     ];
-    play_referring(STORY, &[(Way::Embedded, 6), (Way::Cluster, 1)]);
+    run_story_with_references(STORY, &[(Deployment::Embedded, 6), (Deployment::Cluster, 1)]);
 }
 
 /// CI plays few lives of a server.
@@ -273,7 +296,8 @@ fn a_restored_server_misses_its_settings_and_is_restored_to_a_moment() {
         "a start with fewer settings",
     ];
     for number in 0..2 {
-        let lived = life::play(Way::Server, mix_seeds(3, number), Plan::Fixed(STORY));
-        lived.unwrap_or_else(|what| panic!("{what}"));
+        let result =
+            life::run_life(Deployment::Server, mix_seeds(3, number), StepPlan::Fixed(STORY));
+        result.unwrap_or_else(|message| panic!("{message}"));
     }
 }

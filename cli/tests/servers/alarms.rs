@@ -2,7 +2,8 @@
 //! writes, and for documents that a database withholds.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test with real files")]
 
-mod copies;
+mod monitor_backups;
+// `removals` tests how a monitor reports erased, expired and purged documents.
 mod removals;
 mod withheld;
 
@@ -18,12 +19,12 @@ fn verify(db: &Db) -> VerifyReport {
     db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap()
 }
 
-fn read_only(dir: &Path) -> Db {
+fn open_read_only(dir: &Path) -> Db {
     Options::new().read_only(true).open(dir).unwrap()
 }
 
 /// The file `name` of a collection in the database folder `dir`.
-fn file_of(dir: &Path, collection: &Collection, name: &str) -> PathBuf {
+fn collection_file(dir: &Path, collection: &Collection, name: &str) -> PathBuf {
     dir.join(format!("collections/col_{}/{name}", collection.describe().unwrap().id))
 }
 
@@ -40,10 +41,10 @@ fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
     events.insert_many((0..100).map(|n| doc! { "n": n })).unwrap();
     events.checkpoint().unwrap();
     let leader = cluster.leader();
-    let note = file_of(&folder(leader), &events, "checkpoint");
+    let checkpoint_path = collection_file(&folder(leader), &events, "checkpoint");
     (1..=3).for_each(|node| cluster.kill(node));
     for node in 1..=3 {
-        let report = verify(&read_only(&folder(node)));
+        let report = verify(&open_read_only(&folder(node)));
         assert!(report.is_clean(), "node {node}: {report:?}");
     }
 
@@ -54,23 +55,26 @@ fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
     }
 
     // All nodes return to an earlier state, except for this file.
-    cluster.terminate();
-    shell.ok("mkdir earlier && cp -r node-1 node-2 node-3 earlier");
+    cluster.terminate_all();
+    shell.run_ok("mkdir earlier && cp -r node-1 node-2 node-3 earlier");
     cluster.start_all();
     let events = Db::connect(&cluster.urls()).unwrap().collection("events");
     events.insert(doc! {}).unwrap();
-    let later = events.checkpoint().unwrap();
+    let later_checkpoint = events.checkpoint().unwrap();
     (1..=3).for_each(|node| cluster.kill(node));
     for node in 1..=3 {
         std::fs::remove_dir_all(shell.path(&format!("node-{node}"))).unwrap();
-        shell.ok(&format!("mv earlier/node-{node} node-{node}"));
+        shell.run_ok(&format!("mv earlier/node-{node} node-{node}"));
     }
     cluster.start_all();
     let db = Db::connect(&cluster.urls()).unwrap();
-    let in_folder = note.strip_prefix(folder(leader)).unwrap();
+    let relative_path = checkpoint_path.strip_prefix(folder(leader)).unwrap();
     wait::until_ok("the verification reports the rollback", || {
-        (1..=3).for_each(|node| std::fs::write(folder(node).join(in_folder), &later).unwrap());
+        (1..=3).for_each(|node| {
+            std::fs::write(folder(node).join(relative_path), &later_checkpoint).unwrap()
+        });
         let report = verify(&db);
+        // `what` is the description of a fault.
         let is_reported = report.faults.iter().any(|fault| fault.what.contains("rolled back"));
         is_reported.then_some(()).ok_or(format!("{report:?}"))
     });
@@ -84,7 +88,7 @@ fn a_collection_that_a_writer_has_just_created_is_not_reported_as_corrupt() {
         let events = db.create_collection(name, Default::default()).unwrap();
         events.insert(doc! { "user": "ada" }).unwrap();
         events.create_index("by_user", &["user"], IndexOptions::default()).unwrap();
-        let report = verify(&read_only(&shell.path("data")));
+        let report = verify(&open_read_only(&shell.path("data")));
         assert!(report.is_clean(), "{report:?}");
     }
 }
@@ -92,11 +96,11 @@ fn a_collection_that_a_writer_has_just_created_is_not_reported_as_corrupt() {
 #[test]
 fn an_index_that_a_writer_has_just_dropped_is_not_a_fault() {
     let shell = Shell::new();
-    shell.ok("blockdb create events && blockdb index create events by_user user");
-    shell.ok("blockdb insert events '{\"user\":\"ada\"}' && blockdb repair");
+    shell.run_ok("blockdb create events && blockdb index create events by_user user");
+    shell.run_ok("blockdb insert events '{\"user\":\"ada\"}' && blockdb repair");
     let db = Db::open(shell.path("data")).unwrap();
     db.collection("events").drop_index("by_user").unwrap();
-    let reader = read_only(&shell.path("data"));
+    let reader = open_read_only(&shell.path("data"));
     let report = verify(&reader);
     assert!(report.is_clean(), "{report:?}");
     assert_eq!(
@@ -113,7 +117,7 @@ fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_not_a_fault() {
     for name in ["events", "_system"] {
         db.collection(name).checkpoint().unwrap();
     }
-    let reader = read_only(&shell.path("data"));
+    let reader = open_read_only(&shell.path("data"));
     db.rotate_key_with(&Default::default(), std::time::Duration::ZERO).unwrap();
     events.insert(doc! {}).unwrap();
     events.checkpoint().unwrap();
@@ -125,16 +129,16 @@ fn a_checkpoint_of_a_key_that_a_writer_has_just_made_is_not_a_fault() {
 #[test]
 fn a_writer_that_begins_after_a_read_only_open_causes_no_fault_and_hides_no_damage() {
     let shell = Shell::new();
-    shell.ok("blockdb create events && blockdb create other && blockdb insert other '{}'");
-    shell.ok("blockdb insert events --key a '{}' && blockdb insert events --key b '{}'");
+    shell.run_ok("blockdb create events && blockdb create other && blockdb insert other '{}'");
+    shell.run_ok("blockdb insert events --key a '{}' && blockdb insert events --key b '{}'");
     let dir = shell.path("data");
-    let reader = read_only(&dir);
-    shell.ok("blockdb insert events '{}' && blockdb erase events a --reason test --yes");
+    let reader = open_read_only(&dir);
+    shell.run_ok("blockdb insert events '{}' && blockdb erase events a --reason test --yes");
     let report = verify(&reader);
     assert!(report.is_clean(), "{report:?}");
     assert_eq!(report.collections.len(), 3);
 
-    let ledger = file_of(&dir, &reader.collection("other"), "blockchain_000001.dat");
+    let ledger = collection_file(&dir, &reader.collection("other"), "blockchain_000001.dat");
     let mut bytes = std::fs::read(&ledger).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(&ledger, bytes).unwrap();

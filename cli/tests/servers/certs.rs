@@ -3,18 +3,18 @@
 
 use crate::shell::Shell;
 
-const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
+const P256_KEY_OPTIONS: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
-/// Lets OpenSSL create a CA in `folder`, with a `key` of this kind and further `options`.
-fn company(shell: &Shell, folder: &str, key: &str, options: &str) {
-    shell.ok(&format!(
-        "mkdir {folder} && openssl req -x509 -newkey {key} -nodes -keyout {folder}/ca.key -out {folder}/ca.crt \
+/// Lets OpenSSL create a CA in `folder`. `key_options` select the kind of its key, and `options` are passed on.
+fn create_company_ca(shell: &Shell, folder: &str, key_options: &str, options: &str) {
+    shell.run_ok(&format!(
+        "mkdir {folder} && openssl req -x509 -newkey {key_options} -nodes -keyout {folder}/ca.key -out {folder}/ca.crt \
          -days 3650 -addext keyUsage=critical,keyCertSign {options}"
     ));
 }
 
-fn verify(shell: &Shell, folder: &str) {
-    shell.ok(&format!(
+fn verify_with_openssl(shell: &Shell, folder: &str) {
+    shell.run_ok(&format!(
         "cd {folder} && openssl verify -x509_strict -CAfile ca.crt server.crt node.crt client.crt"
     ));
 }
@@ -22,58 +22,58 @@ fn verify(shell: &Shell, folder: &str) {
 #[track_caller]
 fn assert_refused(shell: &Shell, arguments: &str, cause: &str) {
     let before = shell.files("");
-    let ran = shell.run(&format!("blockdb certs {arguments}"));
-    assert!(ran.status == 2 && ran.stderr.contains(cause), "{ran:?}");
+    let output = shell.run(&format!("blockdb certs {arguments}"));
+    assert!(output.status == 2 && output.stderr.contains(cause), "{output:?}");
     assert!(shell.files("") == before, "{arguments} has changed files");
 }
 
 #[test]
 fn the_authority_of_a_company_signs_valid_certificates() {
-    for key in [P256, "rsa:2048", "ed25519"] {
+    for key_options in [P256_KEY_OPTIONS, "rsa:2048", "ed25519"] {
         let shell = Shell::new();
-        company(
+        create_company_ca(
             &shell,
             "company",
-            key,
+            key_options,
             "-utf8 -subj '/C=CH/O=Zürich AG/CN=Root/emailAddress=ca@example.com'",
         );
-        shell.ok(
+        shell.run_ok(
             "blockdb certs certs --authority company --host '*.example.com' --host fd00:0:0:1::5",
         );
-        verify(&shell, "certs");
-        shell.ok("blockdb certs certs --authority company --renew");
-        shell.ok("cd certs && openssl verify -CAfile ca.crt -verify_ip fd00:0:0:1::5 -verify_hostname a.example.com server.crt");
+        verify_with_openssl(&shell, "certs");
+        shell.run_ok("blockdb certs certs --authority company --renew");
+        shell.run_ok("cd certs && openssl verify -CAfile ca.crt -verify_ip fd00:0:0:1::5 -verify_hostname a.example.com server.crt");
     }
 }
 
 #[test]
 fn an_authority_whose_certificates_would_be_invalid_is_refused() {
     let shell = Shell::new();
-    company(
+    create_company_ca(
         &shell,
         "limited",
-        P256,
+        P256_KEY_OPTIONS,
         "-subj /CN=Root -addext 'nameConstraints=permitted;DNS:example.com'",
     );
     assert_refused(&shell, "new --authority limited", "would refuse it");
-    company(&shell, "domain", P256, "-subj /DC=com/DC=example/CN=Root");
+    create_company_ca(&shell, "domain", P256_KEY_OPTIONS, "-subj /DC=com/DC=example/CN=Root");
     assert_refused(&shell, "new --authority domain", "DC=example");
-    shell.ok("blockdb certs own && mkdir leaf && cp own/server.crt leaf/ca.crt && cp own/server.key leaf/ca.key");
+    shell.run_ok("blockdb certs own && mkdir leaf && cp own/server.crt leaf/ca.crt && cp own/server.key leaf/ca.key");
     assert_refused(&shell, "new --authority leaf", "not the certificate of a CA");
-    shell.ok("cp limited/ca.key own");
+    shell.run_ok("cp limited/ca.key own");
     assert_refused(&shell, "own --renew", "belongs to another CA");
 }
 
 #[test]
 fn a_renewal_changes_the_authority_only_after_the_folder_trusts_the_new_one() {
     let shell = Shell::new();
-    shell.ok("blockdb certs certs && blockdb certs other");
+    shell.run_ok("blockdb certs certs && blockdb certs other");
     assert_refused(&shell, "certs --renew --authority other", "another CA");
-    shell.ok("cat other/ca.crt >> certs/ca.crt");
-    let both = shell.read("certs/ca.crt");
-    shell.ok("blockdb certs certs --renew --authority other");
-    assert_eq!(shell.read("certs/ca.crt"), both);
-    shell.ok("openssl verify -CAfile other/ca.crt certs/server.crt");
+    shell.run_ok("cat other/ca.crt >> certs/ca.crt");
+    let ca_bundle = shell.read("certs/ca.crt");
+    shell.run_ok("blockdb certs certs --renew --authority other");
+    assert_eq!(shell.read("certs/ca.crt"), ca_bundle);
+    shell.run_ok("openssl verify -CAfile other/ca.crt certs/server.crt");
 }
 
 #[test]
@@ -87,12 +87,12 @@ fn a_host_must_be_one_name_or_address() {
 #[test]
 fn the_default_validity_is_the_longest_that_apple_accepts() {
     let shell = Shell::new();
-    shell.ok("blockdb certs certs && blockdb init shop");
-    verify(&shell, "certs");
+    shell.run_ok("blockdb certs certs && blockdb init shop");
+    verify_with_openssl(&shell, "certs");
     for file in ["certs/server.crt", "shop/certs/server.crt"] {
         let time_us = |option: &str| {
             let line =
-                shell.ok(&format!("openssl x509 -in {file} -noout -dateopt iso_8601 {option}"));
+                shell.run_ok(&format!("openssl x509 -in {file} -noout -dateopt iso_8601 {option}"));
             let (_, time) = line.trim().split_once('=').unwrap();
             blockdb::Timestamp::parse(&time.replace(' ', "T")).unwrap().micros()
         };
@@ -103,21 +103,28 @@ fn the_default_validity_is_the_longest_that_apple_accepts() {
 #[test]
 fn a_certificate_of_an_intermediate_authority_leads_to_the_root() {
     let shell = Shell::new();
-    company(&shell, "root", P256, "-subj /CN=Root");
-    company(&shell, "team", P256, "-subj /CN=Team -CA root/ca.crt -CAkey root/ca.key");
-    shell.ok("blockdb certs certs --authority team");
-    shell.ok("openssl verify -CAfile root/ca.crt -untrusted certs/server.crt certs/server.crt");
+    create_company_ca(&shell, "root", P256_KEY_OPTIONS, "-subj /CN=Root");
+    create_company_ca(
+        &shell,
+        "team",
+        P256_KEY_OPTIONS,
+        "-subj /CN=Team -CA root/ca.crt -CAkey root/ca.key",
+    );
+    shell.run_ok("blockdb certs certs --authority team");
+    shell.run_ok("openssl verify -CAfile root/ca.crt -untrusted certs/server.crt certs/server.crt");
 }
 
 #[test]
 fn the_settings_of_a_server_decide_where_its_certificates_are() {
     let shell = Shell::new();
-    shell.ok("blockdb init shop && mv shop/certs tls");
-    shell.ok("sed s,/shop/certs/,/tls/, shop/blockdb.toml > new && mv new shop/blockdb.toml");
+    shell.run_ok("blockdb init shop && mv shop/certs tls");
+    shell.run_ok("sed s,/shop/certs/,/tls/, shop/blockdb.toml > new && mv new shop/blockdb.toml");
     let before = shell.read("tls/server.crt");
-    shell.ok("blockdb certs shop --renew --authority shop/recovery");
+    shell.run_ok("blockdb certs shop --renew --authority shop/recovery");
     assert_ne!(shell.read("tls/server.crt"), before);
     // These settings name no certificate.
-    shell.ok("blockdb --db own/data create orders && touch own/blockdb.toml && blockdb certs own");
-    verify(&shell, "own");
+    shell.run_ok(
+        "blockdb --db own/data create orders && touch own/blockdb.toml && blockdb certs own",
+    );
+    verify_with_openssl(&shell, "own");
 }

@@ -19,7 +19,7 @@ const GUIDE_URL: &str = "postgres://audit@localhost/shop";
 const PASSWORD: &str = "correct-horse";
 
 /// The transaction of `pgbench` with few accounts, so that the snapshot is short.
-const TRANSFER: &str = "\\set aid random(1, 300)\n\\set tid random(1, 10)\n\\set delta random(1, 5000)\n\
+const TRANSFER_SCRIPT: &str = "\\set aid random(1, 300)\n\\set tid random(1, 10)\n\\set delta random(1, 5000)\n\
     BEGIN;\n\
     UPDATE pgbench_accounts SET abalance = abalance + :delta WHERE aid = :aid;\n\
     UPDATE pgbench_tellers SET tbalance = tbalance + :delta WHERE tid = :tid;\n\
@@ -30,25 +30,25 @@ const TABLES: [&str; 4] =
     ["pgbench_accounts", "pgbench_tellers", "pgbench_branches", "pgbench_history"];
 
 /// Starts the command. Its messages are added to the file `log`.
-fn start(shell: &Shell, arguments: &str) -> ServerProcess {
+fn spawn_logged(shell: &Shell, arguments: &str) -> ServerProcess {
     let log = OpenOptions::new().create(true).append(true).open(shell.path("log")).unwrap();
-    let mut command = shell.blockdb(arguments);
+    let mut command = shell.blockdb_command(arguments);
     command.stderr(log);
     ServerProcess::spawn(command)
 }
 
-fn log(shell: &Shell) -> String {
+fn read_log(shell: &Shell) -> String {
     fs::read_to_string(shell.path("log")).unwrap()
 }
 
-/// Waits for a condition, and fails at once if a command of [`start`] logs an error.
+/// Waits for a condition, and fails at once if a command of [`spawn_logged`] logs an error.
 #[track_caller]
-fn wait_without_error(shell: &Shell, what: &str, mut is_true: impl FnMut() -> bool) {
-    wait::until_ok(what, || {
-        if is_true() {
+fn wait_without_error(shell: &Shell, description: &str, mut condition: impl FnMut() -> bool) {
+    wait::until_ok(description, || {
+        if condition() {
             return Ok(());
         }
-        let log = log(shell);
+        let log = read_log(shell);
         assert!(!log.contains("error:"), "{log}");
         Err(log)
     });
@@ -66,71 +66,86 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
     postgres.set_auth_rules(&["host all all 127.0.0.1/32 scram-sha-256"]);
     postgres.restart();
     let shell = Shell::new();
-    let url = postgres.url_of(&format!("audit:{PASSWORD}"), "shop");
+    let url = postgres.url_for_user_and_database(&format!("audit:{PASSWORD}"), "shop");
     let commands = GUIDE.lines().filter_map(|line| line.strip_prefix("$ blockdb "));
     let commands: Vec<String> = commands.map(|line| line.replace(GUIDE_URL, &url)).collect();
-    let [follow, history, compare, ..] = commands.as_slice() else { panic!("{commands:?}") };
+    let [follow_command, history_command, compare_command, ..] = commands.as_slice() else {
+        panic!("{commands:?}")
+    };
 
-    let refused = shell.run(&format!("blockdb follow {url} --tables order,payment"));
+    let refusal = shell.run(&format!("blockdb follow {url} --tables order,payment"));
     assert_eq!(
-        (refused.status, refused.stderr.matches("problem: ").count()),
+        (refusal.status, refusal.stderr.matches("problem: ").count()),
         (1, 2),
-        "{refused:?}"
+        "{refusal:?}"
     );
     let denied = shell
         .run(&format!("blockdb follow {} --tables orders", url.replace(PASSWORD, "wrong-horse")));
     assert!(denied.status == 1 && !shell.path("data").exists(), "{denied:?}");
 
-    let surplus = shell.run(&format!("blockdb follow {url} {url} --tables orders"));
-    assert!(surplus.stderr.contains("unexpected argument"), "{surplus:?}");
+    let extra_argument_output = shell.run(&format!("blockdb follow {url} {url} --tables orders"));
+    assert!(
+        extra_argument_output.stderr.contains("unexpected argument"),
+        "{extra_argument_output:?}"
+    );
 
-    let follower = start(&shell, follow);
-    wait_without_error(&shell, "the follower has started", || log(&shell).contains("following"));
+    let follower = spawn_logged(&shell, follow_command);
+    wait_without_error(&shell, "the follower has started", || {
+        read_log(&shell).contains("following")
+    });
     postgres.psql("\\c shop\nUPDATE orders SET total = 12.50");
     wait_without_error(&shell, "the history has the update", || {
-        shell.ok(&format!("blockdb {history}")).contains("12.50")
+        shell.run_ok(&format!("blockdb {history_command}")).contains("12.50")
     });
-    assert_eq!(shell.ok(&format!("blockdb {compare}")), "tables: 2, rows: 1, differences: 0\n");
+    assert_eq!(
+        shell.run_ok(&format!("blockdb {compare_command}")),
+        "tables: 2, rows: 1, differences: 0\n"
+    );
     assert!(shell.run("blockdb put orders 42 '{}'").stderr.contains("only follow writes to it"));
 
     // A program that imitates the follower makes a difference.
     assert!(follower.terminate().success());
-    let position = shell.json("get postgres.blockdb_shop position", 0).remove(0);
+    let position = shell.run_json("get postgres.blockdb_shop position", 0).remove(0);
     let writes = serde_json::json!([
         {"op": "put", "collection": "orders", "key": "42", "document": {"id": 42, "total": "25"}},
         {"op": "put", "collection": "postgres.blockdb_shop", "key": "position", "document": position["document"]},
     ]);
     shell.write("writes.json", writes.to_string());
-    shell.ok("blockdb txn writes.json");
-    let logged = log(&shell).len();
-    let follower = start(&shell, follow);
+    shell.run_ok("blockdb txn writes.json");
+    let log_offset = read_log(&shell).len();
+    let follower = spawn_logged(&shell, follow_command);
     wait_without_error(&shell, "it has started again", || {
-        log(&shell)[logged..].contains("following")
+        read_log(&shell)[log_offset..].contains("following")
     });
-    let compared = shell.run(&format!("blockdb {compare}"));
+    let comparison = shell.run(&format!("blockdb {compare_command}"));
     assert_eq!(
-        (compared.status, compared.stdout.lines().next()),
+        (comparison.status, comparison.stdout.lines().next()),
         (3, Some("changed orders 42: total")),
-        "{compared:?}"
+        "{comparison:?}"
     );
-    let asking = start(&shell, &format!("follow {url} --resync"));
+    let resync_follower = spawn_logged(&shell, &format!("follow {url} --resync"));
     // The asking one can get the slot while the other one connects again. Then it stores the differences itself.
     let has_taken_over = || {
-        log(&shell).matches("another follower has the slot").count() > 1
-            && shell.run(&format!("blockdb {compare}")).status == 0
+        read_log(&shell).matches("another follower has the slot").count() > 1
+            && shell.run(&format!("blockdb {compare_command}")).status == 0
     };
     wait_without_error(&shell, "the differences are stored", || {
-        log(&shell).contains("has stored the differences") || has_taken_over()
+        read_log(&shell).contains("has stored the differences") || has_taken_over()
     });
-    shell.ok(&format!("blockdb {compare}"));
-    assert!(asking.terminate().success() && follower.terminate().success());
+    shell.run_ok(&format!("blockdb {compare_command}"));
+    assert!(resync_follower.terminate().success() && follower.terminate().success());
 
-    let removed = shell.ok(&format!("blockdb follow {url} --remove"));
-    assert_eq!(removed, "removed the slot and the publication blockdb_shop\n");
-    let journal = shell.ok("blockdb --output json history");
-    for text in
-        [refused.stderr, denied.stderr, surplus.stderr, compared.stderr, log(&shell), journal]
-    {
+    let remove_output = shell.run_ok(&format!("blockdb follow {url} --remove"));
+    assert_eq!(remove_output, "removed the slot and the publication blockdb_shop\n");
+    let history_output = shell.run_ok("blockdb --output json history");
+    for text in [
+        refusal.stderr,
+        denied.stderr,
+        extra_argument_output.stderr,
+        comparison.stderr,
+        read_log(&shell),
+        history_output,
+    ] {
         assert!(!text.contains("horse"), "{text}");
     }
 }
@@ -146,24 +161,24 @@ fn the_history_of_an_earlier_build_continues_with_its_tables_and_excluded_column
              INSERT INTO users VALUES (1, 'Ada', 'horse'), (2, 'Bea', 'horse'), (4, 'Dan', 'horse')",
         );
         let url = postgres.url();
-        shell.ok("blockdb verify");
-        let ran = shell.run(&format!("blockdb follow {url} --tables users"));
-        assert!(ran.status == 1 && ran.stderr.contains("another server"), "{ran:?}");
+        shell.run_ok("blockdb verify");
+        let output = shell.run(&format!("blockdb follow {url} --tables users"));
+        assert!(output.status == 1 && output.stderr.contains("another server"), "{output:?}");
 
-        let follower = start(&shell, &format!("follow {url} --resync"));
+        let follower = spawn_logged(&shell, &format!("follow {url} --resync"));
         wait_without_error(&shell, "the follower has started", || {
-            log(&shell).contains("following")
+            read_log(&shell).contains("following")
         });
         postgres.psql("UPDATE users SET name = 'Ann' WHERE id = 1");
         wait_without_error(&shell, "the update is stored", || {
-            shell.ok("blockdb get users 1").contains("Ann")
+            shell.run_ok("blockdb get users 1").contains("Ann")
         });
-        shell.ok(&format!("blockdb compare {url}"));
+        shell.run_ok(&format!("blockdb compare {url}"));
         assert!(follower.terminate().success());
         // The earlier build has stored five revisions. Only the new row, the update and both ends of the gap are added.
-        let revisions = shell.ok("blockdb export users --after 0");
+        let revisions = shell.run_ok("blockdb export users --after 0");
         assert!(revisions.lines().count() == 9 && !revisions.contains("horse"), "{revisions}");
-        shell.ok("blockdb verify");
+        shell.run_ok("blockdb verify");
     }
 }
 
@@ -171,7 +186,7 @@ fn the_history_of_an_earlier_build_continues_with_its_tables_and_excluded_column
 #[ignore = "needs PostgreSQL"]
 fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_killed() {
     let mut postgres = Postgres::start();
-    let kills: u64 = std::env::var("BLOCKDB_KILLS").map_or(2, |count| count.parse().unwrap());
+    let kill_count: u64 = std::env::var("BLOCKDB_KILLS").map_or(2, |count| count.parse().unwrap());
     postgres.pgbench(&["-i", "-I", "dtp"]);
     postgres.psql(
         "ALTER TABLE pgbench_history ADD id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY;
@@ -180,8 +195,8 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
     );
     let shell = Shell::new();
     let url = postgres.url();
-    shell.write("transfer.sql", TRANSFER);
-    let bench = |postgres: &Postgres| {
+    shell.write("transfer.sql", TRANSFER_SCRIPT);
+    let start_pgbench = |postgres: &Postgres| {
         let mut command = postgres.command("pgbench");
         command
             .args(["-n", "-c", "2", "-R", "200", "-T", "600", "-f"])
@@ -189,12 +204,12 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
         command.stdout(Stdio::null()).stderr(Stdio::null());
         ServerProcess::spawn(command)
     };
-    let follow = format!("follow {url} --tables {}", TABLES.join(","));
+    let follow_command = format!("follow {url} --tables {}", TABLES.join(","));
     // Waits for a commit of the follower, and then for a time that moves the kill in each round.
-    let works = |postgres: &Postgres, round: u64| {
-        let end = postgres.psql("SELECT pg_current_wal_lsn()");
+    let await_progress = |postgres: &Postgres, round: u64| {
+        let current_lsn = postgres.psql("SELECT pg_current_wal_lsn()");
         let query = format!(
-            "SELECT bool_or(confirmed_flush_lsn > '{end}') FROM pg_replication_slots WHERE active"
+            "SELECT bool_or(confirmed_flush_lsn > '{current_lsn}') FROM pg_replication_slots WHERE active"
         );
         wait_without_error(&shell, "the follower confirms a commit", || {
             postgres.psql(&query) == "t"
@@ -203,49 +218,50 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
     };
 
     // The follower has the folder, so its kill is also one of the database.
-    let mut pgbench = bench(&postgres);
-    let mut follower = start(&shell, &follow);
-    for round in 0..kills {
-        works(&postgres, round);
+    let mut pgbench = start_pgbench(&postgres);
+    let mut follower = spawn_logged(&shell, &follow_command);
+    for round in 0..kill_count {
+        await_progress(&postgres, round);
         follower.kill();
-        follower = start(&shell, &follow);
-        works(&postgres, round + 1);
+        follower = spawn_logged(&shell, &follow_command);
+        await_progress(&postgres, round + 1);
         postgres.kill();
         pgbench.kill();
         postgres.restart();
-        pgbench = bench(&postgres);
+        pgbench = start_pgbench(&postgres);
     }
     follower.kill();
 
     // Two followers write to a server.
     let address = ports::reserve_address();
     let mut server = ServerProcess::start(&shell.path(""), &address);
-    let db = format!("--db {}", server.url);
-    let followers = [(); 2].map(|()| start(&shell, &format!("{db} {follow}")));
+    let db_option = format!("--db {}", server.url);
+    let followers =
+        [(); 2].map(|()| spawn_logged(&shell, &format!("{db_option} {follow_command}")));
     wait_without_error(&shell, "one follower is the standby", || {
-        log(&shell).contains("another follower")
+        read_log(&shell).contains("another follower")
     });
-    for round in 0..kills {
-        works(&postgres, round);
+    for round in 0..kill_count {
+        await_progress(&postgres, round);
         server.kill();
         server = ServerProcess::start(&shell.path(""), &address);
     }
-    assert_eq!(shell.json(&format!("{db} compare {url}"), 0)[0]["pending"], 0);
+    assert_eq!(shell.run_json(&format!("{db_option} compare {url}"), 0)[0]["pending"], 0);
     pgbench.kill();
     wait_without_error(&shell, "the sessions of pgbench have ended", || {
         postgres.psql("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgbench'")
             == "0"
     });
-    assert_eq!(shell.json(&format!("{db} compare {url}"), 0)[0]["pending"], 0);
+    assert_eq!(shell.run_json(&format!("{db_option} compare {url}"), 0)[0]["pending"], 0);
     followers.into_iter().for_each(|follower| assert!(follower.terminate().success()));
 
     // Each transaction has one revision in each table, and all of them are in one commit.
     let mut transactions = BTreeMap::<String, Vec<(&str, Value)>>::new();
-    let mut copied = 0;
+    let mut snapshot_rows = 0;
     for table in TABLES {
-        for record in shell.json(&format!("{db} history {table}"), 0) {
+        for record in shell.run_json(&format!("{db_option} history {table}"), 0) {
             match &record["document"]["_change"]["transaction"] {
-                Value::Null => copied += usize::from(table == "pgbench_history"),
+                Value::Null => snapshot_rows += usize::from(table == "pgbench_history"),
                 id => transactions
                     .entry(id.to_string())
                     .or_default()
@@ -262,10 +278,10 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
     }
     assert!(!transactions.is_empty());
     assert_eq!(
-        (copied + transactions.len()).to_string(),
+        (snapshot_rows + transactions.len()).to_string(),
         postgres.psql("SELECT count(*) FROM pgbench_history")
     );
-    assert!(!log(&shell).contains("gap"), "{}", log(&shell));
+    assert!(!read_log(&shell).contains("gap"), "{}", read_log(&shell));
 }
 
 #[test]
@@ -275,38 +291,42 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     let shell = Shell::new();
     postgres.psql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)");
     let url = postgres.url();
-    let follow = |options: &str| {
+    let follow_until_caught_up = |options: &str| {
         shell.write("log", "");
-        let follower = start(&shell, &format!("follow {url} {options}"));
+        let follower = spawn_logged(&shell, &format!("follow {url} {options}"));
         wait_without_error(&shell, "the follower has started", || {
-            log(&shell).contains("following")
+            read_log(&shell).contains("following")
         });
-        shell.ok(&format!("blockdb compare {url}"));
+        shell.run_ok(&format!("blockdb compare {url}"));
         assert!(follower.terminate().success());
         wait_without_error(&shell, "the slot is free", || {
             postgres.psql("SELECT count(*) FROM pg_replication_slots WHERE active") == "0"
         });
     };
-    let now = || {
+    let postgres_now = || {
         postgres
             .psql(r#"SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')"#)
     };
-    let update = |n: u32| {
-        let author = r#"pg_logical_emit_message(true, 'blockdb', '{"user": "grace"}')"#;
-        postgres.psql(&format!("BEGIN; SELECT {author}; UPDATE t SET n = {n}; COMMIT"));
-        now()
+    let update_and_get_time = |n: u32| {
+        let author_message_sql = r#"pg_logical_emit_message(true, 'blockdb', '{"user": "grace"}')"#;
+        postgres.psql(&format!("BEGIN; SELECT {author_message_sql}; UPDATE t SET n = {n}; COMMIT"));
+        postgres_now()
     };
-    let read = |time: &str| shell.run(&format!("blockdb --output json get t 1 --as-of {time}"));
-    follow("--tables t");
-    let first = update(1);
-    let second = update(2);
-    assert!(read(&first).stderr.contains("stopped or behind"));
-    let ran = shell.run(&format!("blockdb history --since {first} --until {second}"));
-    assert!(ran.status == 0 && ran.stderr.contains("stopped or behind"), "{ran:?}");
-    follow("--tables t");
-    let ran = read(&first);
-    assert!(ran.stdout.contains(r#""n":1"#) && ran.stderr.is_empty(), "{ran:?}");
-    let change = &shell.json(&format!("diff t --after {first} --until {second}"), 0)[0];
+    let read_as_of =
+        |time: &str| shell.run(&format!("blockdb --output json get t 1 --as-of {time}"));
+    follow_until_caught_up("--tables t");
+    let first_update_time = update_and_get_time(1);
+    let second_update_time = update_and_get_time(2);
+    assert!(read_as_of(&first_update_time).stderr.contains("stopped or behind"));
+    let output = shell
+        .run(&format!("blockdb history --since {first_update_time} --until {second_update_time}"));
+    assert!(output.status == 0 && output.stderr.contains("stopped or behind"), "{output:?}");
+    follow_until_caught_up("--tables t");
+    let output = read_as_of(&first_update_time);
+    assert!(output.stdout.contains(r#""n":1"#) && output.stderr.is_empty(), "{output:?}");
+    let change = &shell
+        .run_json(&format!("diff t --after {first_update_time} --until {second_update_time}"), 0)
+        [0];
     assert_eq!(
         (&change["actor"], &change["fields"][0]["actor"]),
         (&"grace".into(), &"grace".into())
@@ -314,41 +334,60 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     assert_eq!(change["fields"].as_array().unwrap().len(), 1, "{change}");
 
     for command in ["history", "history t", "history t 1", "find t --all-revisions"] {
-        let found = shell.json(&format!("{command} --since {first} --until {second}"), 0);
+        let found = shell.run_json(
+            &format!("{command} --since {first_update_time} --until {second_update_time}"),
+            0,
+        );
         assert!(found.len() == 1 && found[0]["document"]["n"] == 2, "{command}: {found:?}");
     }
-    assert_eq!(shell.ok(&format!("blockdb history --since {second}")), "");
-    assert!(shell.ok(&format!("blockdb export t --as-of {first}")).contains(r#""n":1"#));
-    let made = shell.json(&format!("evidence t --since {first} --until {second} -o late.html"), 0);
-    assert_eq!(made[0]["records"], 1);
+    assert_eq!(shell.run_ok(&format!("blockdb history --since {second_update_time}")), "");
+    assert!(
+        shell.run_ok(&format!("blockdb export t --as-of {first_update_time}")).contains(r#""n":1"#)
+    );
+    let evidence_result = shell.run_json(
+        &format!(
+            "evidence t --since {first_update_time} --until {second_update_time} -o late.html"
+        ),
+        0,
+    );
+    assert_eq!(evidence_result[0]["records"], 1);
 
     postgres.psql("SELECT pg_drop_replication_slot('blockdb_postgres')");
-    let (within, _) = (update(999), update(2));
-    follow("--resync");
-    assert!(read(&within).stderr.contains("t has a gap") && read(&first).stderr.is_empty());
-    let made = shell.run("blockdb evidence t --all-revisions --filter '{}' -o t.html");
-    assert!(made.status == 0 && made.stderr.contains("t has a gap"), "{made:?}");
-    shell.write("key", shell.ok("blockdb verifier-key"));
-    shell.ok(&format!(
-        "blockdb evidence t --time '$time' --since {second} --until {within} -o p.html"
+    let (time_in_gap, _) = (update_and_get_time(999), update_and_get_time(2));
+    follow_until_caught_up("--resync");
+    assert!(
+        read_as_of(&time_in_gap).stderr.contains("t has a gap")
+            && read_as_of(&first_update_time).stderr.is_empty()
+    );
+    let evidence_result = shell.run("blockdb evidence t --all-revisions --filter '{}' -o t.html");
+    assert!(
+        evidence_result.status == 0 && evidence_result.stderr.contains("t has a gap"),
+        "{evidence_result:?}"
+    );
+    shell.write("key", shell.run_ok("blockdb verifier-key"));
+    shell.run_ok(&format!(
+        "blockdb evidence t --time '$time' --since {second_update_time} --until {time_in_gap} -o p.html"
     ));
-    let checked = shell.run("blockdb check p.html --verifier-key key");
-    assert!(format!("{checked:?}").contains("the collection has a gap"), "{checked:?}");
-    let erased = shell.run("blockdb erase t 1 --all-revisions --reason request --yes");
-    assert!(erased.status == 0 && erased.stderr.contains("can bring the data back"), "{erased:?}");
-    let ran = shell.run("blockdb history t 1");
-    assert!(ran.status == 4 && ran.stderr.contains("are erased"), "{ran:?}");
+    let check_output = shell.run("blockdb check p.html --verifier-key key");
+    assert!(format!("{check_output:?}").contains("the collection has a gap"), "{check_output:?}");
+    let erase_output = shell.run("blockdb erase t 1 --all-revisions --reason request --yes");
+    assert!(
+        erase_output.status == 0 && erase_output.stderr.contains("can bring the data back"),
+        "{erase_output:?}"
+    );
+    let output = shell.run("blockdb history t 1");
+    assert!(output.status == 4 && output.stderr.contains("are erased"), "{output:?}");
 }
 
 #[test]
 fn each_read_of_a_time_before_the_history_warns_once() {
-    for shell in [Shell::new(), Shell::served()] {
-        shell.ok("blockdb create t --revisions");
-        shell.ok("blockdb configure t ended_field=_change.ended time_field=_change.time");
+    for shell in [Shell::new(), Shell::with_server()] {
+        shell.run_ok("blockdb create t --revisions");
+        shell.run_ok("blockdb configure t ended_field=_change.ended time_field=_change.time");
         let change = r#"{"time":{"$timestamp":"2021-01-01T00:00:00Z"}}"#;
-        shell.ok(&format!(r#"blockdb put t 1 '{{"n":1,"_change":{change}}}'"#));
+        shell.run_ok(&format!(r#"blockdb put t 1 '{{"n":1,"_change":{change}}}'"#));
         let period = "--since 2020-01-01 --until 2020-01-31";
-        for read in [
+        for read_command in [
             format!("find t {period}"),
             format!("count t {period}"),
             format!("search t word {period}"),
@@ -358,29 +397,29 @@ fn each_read_of_a_time_before_the_history_warns_once() {
             "export t --as-of 2020-01-01T00:00:00Z".to_owned(),
             r#"export t --as-of 2020-01-01T00:00:00Z --filter '{"n":1}'"#.to_owned(),
         ] {
-            let ran = shell.run(&format!("blockdb {read}"));
-            let warnings = ran.stderr.matches("only begins at").count();
-            assert_eq!((ran.status, warnings), (0, 1), "{read}: {ran:?}");
+            let output = shell.run(&format!("blockdb {read_command}"));
+            let warnings = output.stderr.matches("only begins at").count();
+            assert_eq!((output.status, warnings), (0, 1), "{read_command}: {output:?}");
         }
-        let ran = shell.run(r#"blockdb count t '{"n":1}'"#);
-        assert_eq!(ran.stderr, "");
+        let output = shell.run(r#"blockdb count t '{"n":1}'"#);
+        assert_eq!(output.stderr, "");
     }
 }
 
 #[test]
 fn an_earlier_state_warns_if_an_erased_revision_may_have_replaced_it() {
     let shell = Shell::new();
-    shell.ok("blockdb create t --revisions && blockdb configure t ended_field=_change.ended");
+    shell.run_ok("blockdb create t --revisions && blockdb configure t ended_field=_change.ended");
     for day in 1..=3 {
         let change = format!(r#"{{"time":{{"$timestamp":"2020-01-0{day}T00:00:00Z"}}}}"#);
-        shell.ok(&format!(r#"blockdb put t 1 '{{"_change":{change}}}'"#));
+        shell.run_ok(&format!(r#"blockdb put t 1 '{{"_change":{change}}}'"#));
     }
     let warns = |day: u8| {
-        let ran = shell.run(&format!("blockdb get t 1 --as-of 2020-01-0{day}T12:00:00Z"));
-        assert_eq!(ran.status, 0, "{ran:?}");
-        ran.stderr.contains("of t is erased")
+        let output = shell.run(&format!("blockdb get t 1 --as-of 2020-01-0{day}T12:00:00Z"));
+        assert_eq!(output.status, 0, "{output:?}");
+        output.stderr.contains("of t is erased")
     };
     assert!(!warns(2));
-    shell.ok("blockdb erase t 1 --revision 2 --reason asked --yes");
+    shell.run_ok("blockdb erase t 1 --revision 2 --reason asked --yes");
     assert!(warns(2) && !warns(3));
 }

@@ -1,4 +1,6 @@
-//! Tests the commands that keep running, each as a process: a server, a witness and a monitor.
+//! Tests the commands that keep running, each as a process: a server, a witness and a monitor. `answers`
+//! tests completeness proofs, `liar` a server that signs false data, `replacement` servers that replace a
+//! lost one, and `follow` the capture of PostgreSQL tables. `moto` is a mock of S3.
 
 #[path = "../../../libs/storage/tests/moto/mod.rs"]
 mod moto;
@@ -9,12 +11,12 @@ mod alarms;
 mod answers;
 mod buckets;
 mod certs;
-mod crowd;
 mod direct_backups;
 mod follow;
-mod following;
+mod follow_config;
 mod init;
 mod liar;
+mod misbehaving_clients;
 mod monitor;
 mod network;
 mod older_copy;

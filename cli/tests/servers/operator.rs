@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::internals::collection::Descriptor;
+use blockdb::internals::collection::CollectionDescriptor;
 use blockdb::internals::host::{Clock, Host};
 use blockdb::internals::shard::commit::admin_op::AdminOp;
 use blockdb::proof::Positions;
@@ -12,9 +12,9 @@ use blockdb::{Db, EraseOptions, Options};
 
 /// The clock of the machine, set ahead by some microseconds.
 #[derive(Debug)]
-struct Ahead(Arc<dyn Clock>, i64);
+struct OffsetClock(Arc<dyn Clock>, i64);
 
-impl Clock for Ahead {
+impl Clock for OffsetClock {
     fn wall_us(&self) -> i64 {
         self.0.wall_us() + self.1
     }
@@ -25,27 +25,30 @@ impl Clock for Ahead {
 }
 
 /// Opens a database with a clock that is `days` ahead, and confirms this clock.
-pub fn open_ahead(dir: &Path, days: i64) -> Db {
+pub fn open_with_clock_ahead(dir: &Path, days: i64) -> Db {
     let mut host = Host::real();
-    host.clock = Arc::new(Ahead(host.clock.clone(), days * 86_400_000_000));
+    host.clock = Arc::new(OffsetClock(host.clock.clone(), days * 86_400_000_000));
     let db = Options::new().host(host).open(dir).unwrap();
+    // `true` confirms the clock, and `None` means that no user is authenticated.
     db.database().eraser().expire(true, &None).unwrap();
     db
 }
 
 /// Removes the minimum age and the holds of a collection, without a leaf in its log.
-pub fn forget_rules(db: &Db, name: &str) {
+pub fn strip_retention_rules(db: &Db, name: &str) {
     let shard = &db.database().shard;
-    let mut descriptor = Descriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
+    let mut descriptor =
+        CollectionDescriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
     descriptor.settings.retain_min_days = 0;
     descriptor.holds.clear();
     AdminOp::begin(shard).unwrap().commit_descriptor(&descriptor, None).unwrap();
 }
 
 /// Lets records expire, without a leaf with this setting in their log.
-pub fn expire_secretly(db: &Db, name: &str, days: u64) {
+pub fn expire_without_settings_leaf(db: &Db, name: &str, days: u64) {
     let shard = &db.database().shard;
-    let mut descriptor = Descriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
+    let mut descriptor =
+        CollectionDescriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
     descriptor.settings.retain_max_days = days;
     AdminOp::begin(shard).unwrap().commit_descriptor(&descriptor, None).unwrap();
     db.database().eraser().expire(true, &None).unwrap();
@@ -57,12 +60,13 @@ pub fn erase(db: &Db, name: &str, key: &str) {
 }
 
 /// Removes a document from the ledger, without an erasure leaf.
-pub fn withhold(db: &Db, name: &str, key: &str) {
+pub fn withhold_document(db: &Db, name: &str, key: &str) {
     let collection = db.collection(name);
     collection.checkpoint().unwrap();
     let positions = Positions::from_iter([collection.get(key).unwrap().unwrap().seq]);
     let state = db.database().shard.snapshot();
     let ledger = &state.by_name(name).unwrap().collection.ledger;
-    ledger.hide(&positions);
+    // Hidden records are no longer returned. `erase` then removes their documents from the files.
+    ledger.hide_records(&positions);
     ledger.erase(&positions, &|| {}).unwrap();
 }

@@ -1,148 +1,162 @@
-//! Restores with the recovery folder: trials, and servers that replace their original.
+//! Restores with the recovery folder, in which `init` keeps the keys and settings for a lost machine:
+//! trial restores, and servers that replace their original.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use crate::shell::guarded::Guarded;
+use crate::shell::protected_server::ProtectedServer;
 use crate::shell::{Shell, golden};
 
 /// Inserts a record into the folder `shop`, and returns its commit time.
 fn insert(shell: &Shell, key: &str) -> String {
-    let inserted = shell.json(&format!("--db shop insert orders --key {key} '{{}}'"), 0);
+    let inserted = shell.run_json(&format!("--db shop insert orders --key {key} '{{}}'"), 0);
     inserted[0]["timestamp"].as_str().unwrap().to_owned()
 }
 
 /// The server in `folder` takes the old tokens, signs with the old key, publishes, and makes backups.
-fn assert_guarded(guarded: &Guarded, folder: &str) {
-    let server = guarded.serve(folder);
-    guarded.ok("app", "insert orders --key after '{}'");
-    guarded.shell.ok(&format!("blockdb --db {folder} backup --now"));
-    guarded.ok("auditor", "verify --verifier-key safe/auditor/auditor.key");
-    guarded.until_ok(&format!("find {folder}/checkpoints | grep 'orders.[0-9]*/.*checkpoint'"));
+fn assert_protections_work(protected: &ProtectedServer, folder: &str) {
+    let server = protected.serve(folder);
+    protected.run_ok_as("app", "insert orders --key after '{}'");
+    protected.shell.run_ok(&format!("blockdb --db {folder} backup --now"));
+    protected.run_ok_as("auditor", "verify --verifier-key safe/auditor/auditor.key");
+    protected
+        .retry_until_ok(&format!("find {folder}/checkpoints | grep 'orders.[0-9]*/.*checkpoint'"));
     assert!(!server.log().contains("protection"), "{}", server.log());
     assert!(server.terminate().success());
 }
 
 #[test]
 fn a_lost_machine_comes_back_from_the_backup_and_the_recovery_folder() {
-    let guarded = Guarded::init(Shell::new(), "--host db.example.com");
-    let shell = &guarded.shell;
+    let protected = ProtectedServer::run_init(Shell::new(), "--host db.example.com");
+    let shell = &protected.shell;
     // The copy of the settings in the recovery folder does not have this destination.
-    guarded.append("shop", &format!("[backup]\nplace = {:?}\n", shell.path("share")));
-    let server = guarded.serve("shop");
-    guarded.ok("app", "create orders");
-    guarded.ok("app", "insert orders --key before '{}'");
-    guarded.ok("operator", "backup --now");
-    guarded.ok("operator", "erasures");
-    let refused = shell.run(&guarded.client(guarded.port, "app", "erasures"));
-    assert!(refused.stderr.contains(r#""erase" or "backup""#), "{refused:?}");
+    protected.append_settings("shop", &format!("[backup]\nplace = {:?}\n", shell.path("share")));
+    let server = protected.serve("shop");
+    protected.run_ok_as("app", "create orders");
+    protected.run_ok_as("app", "insert orders --key before '{}'");
+    protected.run_ok_as("operator", "backup --now");
+    protected.run_ok_as("operator", "erasures");
+    let refusal = shell.run(&protected.client_command(protected.port, "app", "erasures"));
+    assert!(refusal.stderr.contains(r#""erase" or "backup""#), "{refusal:?}");
     server.kill();
 
-    let steps =
-        shell.ok("rm -r shop && blockdb --db again restore share --recovery safe --replace");
+    let next_steps =
+        shell.run_ok("rm -r shop && blockdb --db again restore share --recovery safe --replace");
     assert!(
-        steps.contains("  accept blockdb.local/") && steps.contains("is for db.example.com"),
-        "{steps}"
+        next_steps.contains("  accept blockdb.local/")
+            && next_steps.contains("is for db.example.com"),
+        "{next_steps}"
     );
-    guarded.use_own_port("again");
-    assert_guarded(&guarded, "again");
-    let report = shell.json("--db trial restore share --recovery safe", 0);
+    protected.configure_reserved_port("again");
+    assert_protections_work(&protected, "again");
+    let report = shell.run_json("--db trial restore share --recovery safe", 0);
     assert!(report.iter().any(|it| it["name"] == "orders" && it["records"] == 2), "{report:?}");
 }
 
 #[test]
 fn a_restore_to_a_moment_keeps_the_old_backup_and_begins_a_new_one() {
-    let guarded = Guarded::init(Shell::new(), "");
-    let shell = &guarded.shell;
-    shell.ok("blockdb --db shop create orders");
-    let good = insert(shell, "good");
-    let bad = insert(shell, "bad");
-    shell.ok("blockdb --db shop backup shop/backup");
-    let old = shell.files("shop/backup/collections");
+    let protected = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &protected.shell;
+    shell.run_ok("blockdb --db shop create orders");
+    let good_time = insert(shell, "good");
+    let bad_time = insert(shell, "bad");
+    shell.run_ok("blockdb --db shop backup shop/backup");
+    let old_backup_files = shell.files("shop/backup/collections");
 
-    let restore = format!("blockdb --db shop restore shop/backup --recovery safe --at {good}");
+    let restore = format!("blockdb --db shop restore shop/backup --recovery safe --at {good_time}");
     assert!(shell.run(&restore).stderr.contains("add --replace"));
     assert!(shell.run(&format!("{restore} --replace")).stderr.contains("still has a database"));
-    let steps = shell.ok(&format!("mv shop/data old && {restore} --replace"));
-    assert!(steps.contains("shop/backup-restore-"), "{steps}");
-    assert_guarded(&guarded, "shop");
-    assert_eq!(shell.ok("blockdb --db shop count orders"), "2\n");
-    assert!(shell.files("shop/backup/collections") == old);
+    let next_steps = shell.run_ok(&format!("mv shop/data old && {restore} --replace"));
+    assert!(next_steps.contains("shop/backup-restore-"), "{next_steps}");
+    assert_protections_work(&protected, "shop");
+    assert_eq!(shell.run_ok("blockdb --db shop count orders"), "2\n");
+    assert!(shell.files("shop/backup/collections") == old_backup_files);
 
     // The old address leads to the history that is in use, except for times before the replacement.
-    let restored = |name: &str, options: &str| {
-        shell.ok(&format!("blockdb --db {name} restore shop/backup --recovery safe {options}"));
-        shell.ok(&format!("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db {name} export orders"))
+    let restore_and_export = |name: &str, options: &str| {
+        shell.run_ok(&format!("blockdb --db {name} restore shop/backup --recovery safe {options}"));
+        shell.run_ok(&format!(
+            "BLOCKDB_MASTER_KEY=safe/master.key blockdb --db {name} export orders"
+        ))
     };
-    let current = restored("current", "");
+    let current = restore_and_export("current", "");
     assert!(current.contains("\"after\"") && !current.contains("\"bad\""), "{current}");
-    assert!(restored("abandoned", &format!("--at {bad}")).contains("\"bad\""));
-    let ran = shell.run("blockdb backup --verify shop/backup --recovery safe");
-    assert!(ran.status == 0 && ran.stderr.contains("continue in"), "{ran:?}");
+    assert!(restore_and_export("abandoned", &format!("--at {bad_time}")).contains("\"bad\""));
+    let output = shell.run("blockdb backup --verify shop/backup --recovery safe");
+    assert!(output.status == 0 && output.stderr.contains("continue in"), "{output:?}");
 }
 
 #[test]
 fn a_missing_backup_is_never_answered_with_the_abandoned_history() {
-    let guarded = Guarded::init(Shell::new(), "");
-    let shell = &guarded.shell;
+    let protected = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &protected.shell;
     let restore = "restore shop/backup --recovery safe";
-    let replace = |time: &str| {
-        shell.ok(&format!("rm -r shop/data && blockdb --db shop {restore} --replace --at {time}"));
-        shell.ok("ls -d shop/backup-restore-* | tail -n 1").trim().to_owned()
+    let replace_and_get_new_backup = |time: &str| {
+        shell.run_ok(&format!(
+            "rm -r shop/data && blockdb --db shop {restore} --replace --at {time}"
+        ));
+        shell.run_ok("ls -d shop/backup-restore-* | tail -n 1").trim().to_owned()
     };
-    shell.ok("blockdb --db shop create orders");
-    let good = insert(shell, "good");
+    shell.run_ok("blockdb --db shop create orders");
+    let good_time = insert(shell, "good");
     insert(shell, "bad");
-    shell.ok("blockdb --db shop backup shop/backup");
+    shell.run_ok("blockdb --db shop backup shop/backup");
     let assert_refused = |arguments: &str| {
-        let ran = shell.run(&format!("blockdb --db refused {arguments}"));
-        assert!(ran.status == 4 && ran.stderr.contains(&format!("--at {good}")), "{ran:?}");
+        let output = shell.run(&format!("blockdb --db refused {arguments}"));
+        assert!(
+            output.status == 4 && output.stderr.contains(&format!("--at {good_time}")),
+            "{output:?}"
+        );
     };
 
     // The new server is lost before its first backup, and the advice brings it back.
-    let middle = replace(&good);
+    let middle_backup = replace_and_get_new_backup(&good_time);
     assert_refused(restore);
-    assert_eq!(replace(&good), middle);
-    let second = insert(shell, "second");
+    assert_eq!(replace_and_get_new_backup(&good_time), middle_backup);
+    let second_time = insert(shell, "second");
     insert(shell, "worse");
-    shell.ok(&format!("blockdb --db shop backup {middle}"));
-    shell.ok(&format!("blockdb --db shop backup {}", replace(&second)));
+    shell.run_ok(&format!("blockdb --db shop backup {middle_backup}"));
+    shell.run_ok(&format!("blockdb --db shop backup {}", replace_and_get_new_backup(&second_time)));
 
-    shell.ok(&format!("find {middle} -mindepth 1 ! -name continued -delete"));
-    assert_refused(&format!("{restore} --at {second}"));
-    let report = shell.json(&format!("--db current {restore}"), 0);
+    shell.run_ok(&format!("find {middle_backup} -mindepth 1 ! -name continued -delete"));
+    assert_refused(&format!("{restore} --at {second_time}"));
+    let report = shell.run_json(&format!("--db current {restore}"), 0);
     assert!(report.iter().any(|it| it["name"] == "orders" && it["records"] == 2), "{report:?}");
 
-    shell.ok(&format!("rm -r {middle}"));
+    shell.run_ok(&format!("rm -r {middle_backup}"));
     assert_refused(restore);
     assert_refused("backup --verify shop/backup --recovery safe");
 }
 
 #[test]
 fn a_server_that_is_restored_from_an_older_copy_of_its_backup_can_make_backups() {
-    let guarded = Guarded::init(Shell::new(), "");
-    let shell = &guarded.shell;
-    shell.ok("blockdb --db shop create orders && blockdb --db shop backup weekly");
+    let protected = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &protected.shell;
+    shell.run_ok("blockdb --db shop create orders && blockdb --db shop backup weekly");
     insert(shell, "later");
-    shell.ok("blockdb --db shop backup shop/backup && rm -r shop/data");
+    shell.run_ok("blockdb --db shop backup shop/backup && rm -r shop/data");
     let restore =
         "blockdb --db shop restore weekly --recovery safe --replace --at 2200-01-01T09:00:00";
     assert!(shell.run(restore).stderr.contains("is in the future"));
-    let ran = shell.run(&format!("{restore}Z"));
-    assert!(ran.status == 0 && ran.stderr.contains("the backup ends there"), "{ran:?}");
-    assert_guarded(&guarded, "shop");
+    let output = shell.run(&format!("{restore}Z"));
+    assert!(output.status == 0 && output.stderr.contains("the backup ends there"), "{output:?}");
+    assert_protections_work(&protected, "shop");
 }
 
 #[test]
 fn a_trial_signs_publishes_and_backs_up_nothing_even_with_the_settings_of_its_original() {
-    let guarded = Guarded::init(Shell::new(), "");
-    let shell = &guarded.shell;
-    shell.ok("blockdb --db shop create orders && blockdb --db shop backup shop/backup");
+    let protected = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &protected.shell;
+    shell.run_ok("blockdb --db shop create orders && blockdb --db shop backup shop/backup");
     let before = shell.files("shop");
-    shell.ok("blockdb --db trial restore shop/backup --recovery safe");
-    let server = guarded.serve("--db trial --config shop/blockdb.toml");
-    guarded.ok("app", "insert orders '{}'");
+    shell.run_ok("blockdb --db trial restore shop/backup --recovery safe");
+    let server = protected.serve("--db trial --config shop/blockdb.toml");
+    protected.run_ok_as("app", "insert orders '{}'");
     for (token, command) in [("app", "checkpoint orders"), ("operator", "backup --now")] {
-        assert_ne!(shell.run(&guarded.client(guarded.port, token, command)).status, 0, "{command}");
+        assert_ne!(
+            shell.run(&protected.client_command(protected.port, token, command)).status,
+            0,
+            "{command}"
+        );
     }
     assert!(server.terminate().success());
     assert!(shell.files("shop") == before);
@@ -150,12 +164,12 @@ fn a_trial_signs_publishes_and_backs_up_nothing_even_with_the_settings_of_its_or
 
 #[test]
 fn revocations_stay_in_force_and_bring_their_replacements() {
-    let guarded = Guarded::init(Shell::new(), "");
-    let shell = &guarded.shell;
-    shell.ok("blockdb --db shop create orders");
-    let good = insert(shell, "good");
-    let key = shell.json("--db shop key list", 0)[0]["id"].as_str().unwrap().to_owned();
-    shell.ok("mv safe/tokens/app.token safe/tokens/stolen.token");
+    let protected = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &protected.shell;
+    shell.run_ok("blockdb --db shop create orders");
+    let good_time = insert(shell, "good");
+    let key = shell.run_json("--db shop key list", 0)[0]["id"].as_str().unwrap().to_owned();
+    shell.run_ok("mv safe/tokens/app.token safe/tokens/stolen.token");
     for command in [
         "token create app-2 --role writer > safe/tokens/app.token",
         "token create intruder --role eraser > safe/tokens/intruder.token",
@@ -164,53 +178,54 @@ fn revocations_stay_in_force_and_bring_their_replacements() {
         &format!("key revoke {key} > safe/auditor/auditor.key"),
         "backup shop/backup",
     ] {
-        shell.ok(&format!("blockdb --db shop {command}"));
+        shell.run_ok(&format!("blockdb --db shop {command}"));
     }
 
-    shell.ok("cp shop/data/global_metadata/keys/* safe/keys && rm -r shop/data");
-    let ran = shell.run(&format!(
-        "blockdb --db shop restore shop/backup --recovery safe --replace --at {good}"
+    shell.run_ok("cp shop/data/global_metadata/keys/* safe/keys && rm -r shop/data");
+    let output = shell.run(&format!(
+        "blockdb --db shop restore shop/backup --recovery safe --replace --at {good_time}"
     ));
     for note in [
         "\"app\" was revoked",
         "\"intruder\" was created since, and is not",
         &format!("{key} was revoked"),
     ] {
-        assert!(ran.status == 0 && ran.stderr.contains(note), "{note}: {ran:?}");
+        assert!(output.status == 0 && output.stderr.contains(note), "{note}: {output:?}");
     }
-    assert_guarded(&guarded, "shop");
-    let _server = guarded.serve("shop");
+    assert_protections_work(&protected, "shop");
+    let _server = protected.serve("shop");
     for token in ["stolen", "intruder"] {
-        let ran = shell.run(&guarded.client(guarded.port, token, "collections"));
-        assert!(ran.stderr.contains("unauthenticated"), "{token}: {ran:?}");
+        let output = shell.run(&protected.client_command(protected.port, token, "collections"));
+        assert!(output.stderr.contains("unauthenticated"), "{token}: {output:?}");
     }
 }
 
 #[test]
 fn the_folder_of_an_earlier_init_is_served_checked_and_replaced() {
-    for shell in golden::unpack_init() {
-        let guarded = Guarded::of(shell);
-        let shell = &guarded.shell;
-        let export = "blockdb --db shop export orders | cmp - orders.jsonl";
-        shell.ok(export);
-        shell.ok("blockdb check period.html --verifier-key auditor.key && blockdb --db shop verify --verifier-key auditor.key");
+    for shell in golden::unpack_server_folders() {
+        let protected = ProtectedServer::from_existing(shell);
+        let shell = &protected.shell;
+        let compare_export_command = "blockdb --db shop export orders | cmp - orders.jsonl";
+        shell.run_ok(compare_export_command);
+        shell.run_ok("blockdb check period.html --verifier-key auditor.key && blockdb --db shop verify --verifier-key auditor.key");
         assert_eq!(
-            shell.ok("blockdb --db shop count orders --since 2026-03-02 --until 2026-03-02"),
+            shell.run_ok("blockdb --db shop count orders --since 2026-03-02 --until 2026-03-02"),
             "1\n"
         );
-        shell
-            .ok("blockdb backup --verify shop/backup --recovery safe && cp -r shop/backup earlier");
+        shell.run_ok(
+            "blockdb backup --verify shop/backup --recovery safe && cp -r shop/backup earlier",
+        );
 
-        let server = guarded.serve("shop");
-        guarded.ok("operator", "backup --now");
+        let server = protected.serve("shop");
+        protected.run_ok_as("operator", "backup --now");
         assert!(server.terminate().success());
-        let record = &shell.json("--db shop get _system protections", 0)[0]["document"];
+        let record = &shell.run_json("--db shop get _system protections", 0)[0]["document"];
         let names: Vec<&String> = record["protections"].as_object().unwrap().keys().collect();
         assert_eq!(names.len(), 4, "{names:?}");
 
-        shell.ok("rm -r shop && blockdb --db shop restore earlier --recovery safe --replace");
-        shell.ok(export);
-        guarded.use_own_port("shop");
-        assert_guarded(&guarded, "shop");
+        shell.run_ok("rm -r shop && blockdb --db shop restore earlier --recovery safe --replace");
+        shell.run_ok(compare_export_command);
+        protected.configure_reserved_port("shop");
+        assert_protections_work(&protected, "shop");
     }
 }

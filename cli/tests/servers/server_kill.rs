@@ -14,34 +14,39 @@ use blockdb::{CollectionOptions, ConnectOptions, Db, VerifyOptions, doc};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
-fn variable(name: &str, default: u64) -> u64 {
+fn env_u64(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Number of clients that share a connection. Their inserts share gRPC calls.
-const SHARING: u64 = 4;
+const CLIENTS_PER_CONNECTION: u64 = 4;
 /// The key of the record that follows all records of the clients.
 const LAST_KEY: &str = "last";
 
 /// Runs one client. It alternates between inserts without a key and new revisions of one key. Returns the number of
-/// acknowledged writes of each kind, and adds them to `acknowledged` meanwhile.
-fn write(db: &Db, client: u64, acknowledged: &AtomicU64, over: &AtomicBool) -> (u64, u64) {
+/// acknowledged writes of each kind, and adds them to `acknowledged_count` meanwhile.
+fn run_client(
+    db: &Db,
+    client_index: u64,
+    acknowledged_count: &AtomicU64,
+    should_stop: &AtomicBool,
+) -> (u64, u64) {
     let events = db.collection("events");
     let counters = db.collection("counters");
-    let mut inserted = 0;
-    let mut put = 0;
-    while !over.load(Ordering::Relaxed) {
+    let mut insert_count = 0;
+    let mut put_count = 0;
+    while !should_stop.load(Ordering::Relaxed) {
         events
-            .insert(doc! { "client": client as i64, "n": inserted as i64 })
+            .insert(doc! { "client": client_index as i64, "n": insert_count as i64 })
             .expect("repeated until it is done");
-        inserted += 1;
+        insert_count += 1;
         counters
-            .put(&client.to_string(), doc! { "n": put as i64 }, Some(put))
+            .put(&client_index.to_string(), doc! { "n": put_count as i64 }, Some(put_count))
             .expect("repeated, too");
-        put += 1;
-        acknowledged.fetch_add(2, Ordering::Relaxed);
+        put_count += 1;
+        acknowledged_count.fetch_add(2, Ordering::Relaxed);
     }
-    (inserted, put)
+    (insert_count, put_count)
 }
 
 /// Connects with a timeout that no restart of the server exceeds.
@@ -51,9 +56,9 @@ fn connect(url: &str) -> Db {
 
 #[test]
 fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
-    let kills = variable("BLOCKDB_KILLS", 8);
-    let clients = variable("BLOCKDB_CLIENTS", 32);
-    let mut dice = SeededRng::new(variable("BLOCKDB_SEED", 1));
+    let kill_count = env_u64("BLOCKDB_KILLS", 8);
+    let client_count = env_u64("BLOCKDB_CLIENTS", 32);
+    let mut rng = SeededRng::new(env_u64("BLOCKDB_SEED", 1));
     let folder = tempfile::tempdir().unwrap();
     let address = ports::reserve_address();
     let mut server = ServerProcess::start(folder.path(), &address);
@@ -61,52 +66,54 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
     let db = connect(&url);
     db.create_collection("events", CollectionOptions::new()).unwrap();
     db.create_collection("counters", CollectionOptions::new().revisions(true)).unwrap();
-    let over = AtomicBool::new(false);
-    let acknowledged = AtomicU64::new(0);
+    let should_stop = AtomicBool::new(false);
+    let acknowledged_count = AtomicU64::new(0);
     let wait_for_writes = || {
-        let before = acknowledged.load(Ordering::Relaxed);
+        let before = acknowledged_count.load(Ordering::Relaxed);
         wait::until("the clients write", || {
-            acknowledged.load(Ordering::Relaxed) > before + clients
+            acknowledged_count.load(Ordering::Relaxed) > before + client_count
         });
     };
-    let dbs: Vec<Db> = (0..clients.div_ceil(SHARING)).map(|_| connect(&url)).collect();
+    let dbs: Vec<Db> =
+        (0..client_count.div_ceil(CLIENTS_PER_CONNECTION)).map(|_| connect(&url)).collect();
     // The feed starts before the first record.
     let mut watch = db.collection("events").watch(None).unwrap();
-    let (told, seen, _server) = std::thread::scope(|scope| {
-        let writers: Vec<_> = (0..clients)
-            .map(|client| {
-                let db = &dbs[(client / SHARING) as usize];
-                let acknowledged = &acknowledged;
-                let over = &over;
-                scope.spawn(move || write(db, client, acknowledged, over))
+    let (write_counts, watched_seqs, _server) = std::thread::scope(|scope| {
+        let writers: Vec<_> = (0..client_count)
+            .map(|client_index| {
+                let db = &dbs[(client_index / CLIENTS_PER_CONNECTION) as usize];
+                let acknowledged_count = &acknowledged_count;
+                let should_stop = &should_stop;
+                scope.spawn(move || run_client(db, client_index, acknowledged_count, should_stop))
             })
             .collect();
         let watcher = scope.spawn(|| {
-            let mut seen = Vec::new();
+            let mut watched_seqs = Vec::new();
             loop {
                 let event = watch.next_within(wait::TIMEOUT).expect("the feed continues");
                 let record = event.expect("the next record arrives").record;
                 if record.key == LAST_KEY {
-                    return seen;
+                    return watched_seqs;
                 }
-                seen.push(record.seq);
+                watched_seqs.push(record.seq);
             }
         });
-        for _ in 0..kills {
+        for _ in 0..kill_count {
             wait_for_writes();
             // The moment of the kill is random.
-            wait::let_time_pass(Duration::from_millis(dice.below(450)));
+            wait::let_time_pass(Duration::from_millis(rng.next_below(450)));
             server.kill();
             server = ServerProcess::start(folder.path(), &address);
         }
         wait_for_writes();
-        over.store(true, Ordering::Relaxed);
-        let told: Vec<_> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
+        should_stop.store(true, Ordering::Relaxed);
+        let write_counts: Vec<_> =
+            writers.into_iter().map(|writer| writer.join().unwrap()).collect();
         db.collection("events").insert((LAST_KEY, doc! {})).unwrap();
-        (told, watcher.join().unwrap(), server)
+        (write_counts, watcher.join().unwrap(), server)
     });
 
-    let mut found: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    let mut numbers_by_client: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut seqs = Vec::new();
     for record in db.collection("events").changes(None, None).unwrap() {
         let record = record.unwrap();
@@ -114,20 +121,30 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
             continue;
         }
         let field = |name| record.document.get(name).unwrap().unwrap().as_i64().unwrap() as u64;
-        found.entry(field("client")).or_default().push(field("n"));
+        numbers_by_client.entry(field("client")).or_default().push(field("n"));
         seqs.push(record.seq);
     }
-    let mut sum = 0;
-    for (client, (inserted, put)) in told.into_iter().enumerate() {
-        let mine = found.remove(&(client as u64)).unwrap_or_default();
-        assert_eq!(mine, (0..inserted).collect::<Vec<_>>(), "client {client}: lost or doubled");
-        let history = db.collection("counters").history(&client.to_string()).unwrap();
-        assert_eq!(history.len() as u64, put, "client {client}: lost or doubled revisions");
-        sum += inserted + put;
+    let mut total_writes = 0;
+    for (client_index, (insert_count, put_count)) in write_counts.into_iter().enumerate() {
+        let stored_numbers = numbers_by_client.remove(&(client_index as u64)).unwrap_or_default();
+        assert_eq!(
+            stored_numbers,
+            (0..insert_count).collect::<Vec<_>>(),
+            "client {client_index}: lost or doubled"
+        );
+        let history = db.collection("counters").history(&client_index.to_string()).unwrap();
+        assert_eq!(
+            history.len() as u64,
+            put_count,
+            "client {client_index}: lost or doubled revisions"
+        );
+        total_writes += insert_count + put_count;
     }
-    assert_eq!(seen, seqs, "a watcher missed something or saw it twice");
+    assert_eq!(watched_seqs, seqs, "a watcher missed something or saw it twice");
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
-    println!("{kills} kills, {clients} clients, {sum} writes, none lost, none doubled");
-    assert!(sum > kills * clients, "they hardly wrote");
+    println!(
+        "{kill_count} kills, {client_count} clients, {total_writes} writes, none lost, none doubled"
+    );
+    assert!(total_writes > kill_count * client_count, "they hardly wrote");
 }

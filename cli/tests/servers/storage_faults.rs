@@ -16,68 +16,68 @@ use std::time::Duration;
 use blockdb::internals::host::simulated::SeededRng;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
-use blockdb_storage::{ObjectStorage, PlaceOptions, name_of};
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions, checkpoint_object_name};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
-use crate::moto::{Moto, ProxyFault, proxy};
+use crate::moto::{Moto, ProxyFault, start_proxy};
 use crate::shell::Shell;
 
-const BACKUPS: &str = "s3://plain/backup";
-const CHECKPOINTS: &str = "s3://plain/audit";
+const BACKUP_URL: &str = "s3://plain/backup";
+const CHECKPOINTS_URL: &str = "s3://plain/audit";
 /// About as many requests as a backup of this test sends.
-const REQUESTS: u64 = 28;
+const REQUESTS_PER_BACKUP: u64 = 28;
 
-fn variable(name: &str, default: u64) -> u64 {
+fn env_u64(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Decides which requests to the storage fail.
-struct Faults {
-    dice: SeededRng,
+struct FaultInjector {
+    rng: SeededRng,
     /// Whether all requests fail.
     is_down: bool,
     /// The fault of one request of a backup, and how many others come before it.
-    held: Option<(u64, ProxyFault)>,
+    scheduled_fault: Option<(u64, ProxyFault)>,
     /// How often each request has failed since its last success.
-    failures: HashMap<String, u32>,
+    failure_counts: HashMap<String, u32>,
 }
 
-impl Faults {
-    fn next(&mut self, request: String) -> Option<ProxyFault> {
+impl FaultInjector {
+    fn fault_for(&mut self, request: String) -> Option<ProxyFault> {
         if request.contains("backup")
-            && let Some((before, fault)) = self.held.take()
+            && let Some((skip_count, fault)) = self.scheduled_fault.take()
         {
-            if before == 0 {
+            if skip_count == 0 {
                 return Some(fault);
             }
-            self.held = Some((before - 1, fault));
+            self.scheduled_fault = Some((skip_count - 1, fault));
         }
         if self.is_down {
             return Some(ProxyFault::Status(503));
         }
-        let failures = self.failures.entry(request).or_default();
+        let failures = self.failure_counts.entry(request).or_default();
         // A request is sent up to five times.
-        if *failures == 3 || self.dice.below(100) >= 15 {
+        if *failures == 3 || self.rng.next_below(100) >= 15 {
             *failures = 0;
             return None;
         }
         *failures += 1;
-        Some(match self.dice.below(6) {
+        Some(match self.rng.next_below(6) {
             0 => ProxyFault::RequestLost,
             1 => ProxyFault::ResponseLost,
-            2 => ProxyFault::Partial,
+            2 => ProxyFault::PartialResponse,
             3 => ProxyFault::Status(500),
             4 => ProxyFault::Status(503),
             // Longer than `publish.timeout_ms`.
-            _ => ProxyFault::Late(Duration::from_millis(1500)),
+            _ => ProxyFault::Delayed(Duration::from_millis(1500)),
         })
     }
 }
 
 /// The environment of a command that uses the storage at `endpoint`.
-pub fn environment<'a>(
-    options: &'a PlaceOptions,
+pub fn aws_variables<'a>(
+    options: &'a ObjectStoreOptions,
     endpoint: &'a str,
 ) -> [(&'static str, &'a str); 5] {
     [
@@ -89,8 +89,8 @@ pub fn environment<'a>(
     ]
 }
 
-/// Checks a restored database. It has at least the first `least` records, in order.
-fn check(folder: &Path, least: u64) {
+/// Checks a restored database. It has at least the first `min_records` records, in order.
+fn check_restored(folder: &Path, min_records: u64) {
     let db = Options::new().create(false).open(folder).unwrap();
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
@@ -100,27 +100,27 @@ fn check(folder: &Path, least: u64) {
         assert_eq!(n, Some(count), "a record is missing or doubled");
         count += 1;
     }
-    assert!(count as u64 >= least, "{count} of {least} reported records");
+    assert!(count as u64 >= min_records, "{count} of {min_records} reported records");
 }
 
 /// Ends the writer, also if the test fails.
-struct Ending<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ending<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Inserts numbered records and signs the log, until `is_over`. `written` is the number of acknowledged records so far.
-fn write(db: &Db, written: &AtomicU64, is_over: &AtomicBool) {
+/// Inserts numbered records and signs the log, until `should_stop`. `written_count` is the number of acknowledged records so far.
+fn insert_until_stopped(db: &Db, written_count: &AtomicU64, should_stop: &AtomicBool) {
     let events = db.collection("events");
-    for n in written.load(Ordering::Relaxed).. {
-        if is_over.load(Ordering::Relaxed) {
+    for n in written_count.load(Ordering::Relaxed).. {
+        if should_stop.load(Ordering::Relaxed) {
             return;
         }
         events.insert(doc! { "n": n as i64 }).expect("repeated until it is done");
-        written.store(n + 1, Ordering::Relaxed);
+        written_count.store(n + 1, Ordering::Relaxed);
         if n.is_multiple_of(100) {
             events.checkpoint().expect("repeated, too");
         }
@@ -130,114 +130,124 @@ fn write(db: &Db, written: &AtomicU64, is_over: &AtomicBool) {
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
-    let kills = variable("BLOCKDB_KILLS", 5);
-    let seed = variable("BLOCKDB_SEED", 1);
-    println!("repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kills} cargo xtask test --only storage");
-    let mut dice = SeededRng::new(seed);
+    let kill_count = env_u64("BLOCKDB_KILLS", 5);
+    let seed = env_u64("BLOCKDB_SEED", 1);
+    println!(
+        "repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kill_count} cargo xtask test --only storage"
+    );
+    let mut rng = SeededRng::new(seed);
     let moto = Moto::start();
     let shell = Shell::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let faults = Arc::new(Mutex::new(Faults {
-        dice: SeededRng::new(seed + 1),
+    let faults = Arc::new(Mutex::new(FaultInjector {
+        rng: SeededRng::new(seed + 1),
         is_down: false,
-        held: None,
-        failures: HashMap::new(),
+        scheduled_fault: None,
+        failure_counts: HashMap::new(),
     }));
-    let next = faults.clone();
-    let direct = moto.options.endpoint.as_deref().unwrap();
-    let address = runtime.block_on(proxy(direct, move |request| {
-        next.lock().unwrap().next(format!("{} {}", request.method(), request.uri()))
+    let proxy_faults = faults.clone();
+    let direct_endpoint = moto.options.endpoint.as_deref().unwrap();
+    let address = runtime.block_on(start_proxy(direct_endpoint, move |request| {
+        proxy_faults.lock().unwrap().fault_for(format!("{} {}", request.method(), request.uri()))
     }));
     let endpoint = format!("http://{address}");
-    let with_faults = environment(&moto.options, &endpoint);
-    let without = environment(&moto.options, direct);
-    let copy = shell.path("copy");
+    let faulty_variables = aws_variables(&moto.options, &endpoint);
+    let direct_variables = aws_variables(&moto.options, direct_endpoint);
+    let copy_folder = shell.path("copy");
     let settings = format!(
-        "[backup]\nplace = {BACKUPS:?}\nschedule = \"1m\"\ncopy = {copy:?}\n\
-         [publish]\nplace = {CHECKPOINTS:?}\ninterval_ms = 1000\ntimeout_ms = 1000\n"
+        "[backup]\nplace = {BACKUP_URL:?}\nschedule = \"1m\"\ncopy = {copy_folder:?}\n\
+         [publish]\nplace = {CHECKPOINTS_URL:?}\ninterval_ms = 1000\ntimeout_ms = 1000\n"
     );
     shell.write("blockdb.toml", settings);
-    let listen = ports::reserve_address();
+    let listen_address = ports::reserve_address();
     let start = || {
-        let arguments = ["--config", "blockdb.toml", "--listen", &listen];
-        ServerProcess::start_with_env(&shell.path("."), &arguments, &with_faults)
+        let arguments = ["--config", "blockdb.toml", "--listen", &listen_address];
+        ServerProcess::start_with_env(&shell.path("."), &arguments, &faulty_variables)
     };
     let mut server = start();
     let url = server.url.clone();
     let db = Db::connect(&url).unwrap();
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
-    let others = db.collection("_system").count().unwrap();
+    let system_record_count = db.collection("_system").count().unwrap();
 
-    let written = AtomicU64::new(1);
-    let is_over = AtomicBool::new(false);
+    let written_count = AtomicU64::new(1);
+    let should_stop = AtomicBool::new(false);
     // Makes a backup, and returns how many records of `events` it has.
     let back_up = || -> Result<u64> {
-        let before = written.load(Ordering::Relaxed);
+        let acknowledged_count = written_count.load(Ordering::Relaxed);
         // Like a command, with a connection of its own.
-        let records = Db::connect(&url)?.backup("")?.records - others;
-        assert!(records >= before, "{records} of {before} acknowledged records");
+        let records = Db::connect(&url)?.backup("")?.records - system_record_count;
+        assert!(
+            records >= acknowledged_count,
+            "{records} of {acknowledged_count} acknowledged records"
+        );
         Ok(records)
     };
-    let restore = |name: &str, least: u64| {
-        let mut command = shell.blockdb(&format!("--db {name} restore {BACKUPS}"));
-        let output = command.envs(with_faults).output().unwrap();
+    let restore = |name: &str, min_records: u64| {
+        let mut command = shell.blockdb_command(&format!("--db {name} restore {BACKUP_URL}"));
+        let output = command.envs(faulty_variables).output().unwrap();
         assert!(output.status.success(), "{output:?}");
-        check(&shell.path(name), least);
+        check_restored(&shell.path(name), min_records);
     };
-    let compare = |db: &str| {
-        let mut command = shell.blockdb(&format!("--db {db} verify --against {CHECKPOINTS}"));
-        let output = command.envs(without).output().unwrap();
+    let verify_against_published = |db: &str| {
+        let mut command =
+            shell.blockdb_command(&format!("--db {db} verify --against {CHECKPOINTS_URL}"));
+        let output = command.envs(direct_variables).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
-    let published = ObjectStorage::open(CHECKPOINTS, &moto.options).unwrap();
+    let checkpoint_store = ObjectStorage::open(CHECKPOINTS_URL, &moto.options).unwrap();
     // Waits until the newest checkpoint is published. No writer runs.
-    let await_newest = || {
+    let await_newest_published = || {
         let note = events.checkpoint().unwrap();
         let checkpoint = Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap();
-        let name = name_of(&checkpoint);
+        let name = checkpoint_object_name(&checkpoint);
         wait::until(&format!("{name} is published"), || {
-            runtime.block_on(published.get(&name)).unwrap().is_some()
+            runtime.block_on(checkpoint_store.get(&name)).unwrap().is_some()
         });
     };
     events.insert(doc! { "n": 0 }).unwrap();
-    await_newest();
+    await_newest_published();
 
-    let mut reported = back_up().unwrap();
+    let mut reported_records = back_up().unwrap();
     let server = std::thread::scope(|scope| {
-        let _ending = Ending(&is_over);
-        scope.spawn(|| write(&db, &written, &is_over));
-        for kill in 0..kills {
-            let (held, ended) = channel();
-            let fault = ProxyFault::Held { is_carried_out: dice.below(2) == 0, held: held.clone() };
-            faults.lock().unwrap().held = Some((dice.below(REQUESTS), fault));
+        let _stop_guard = StopOnDrop(&should_stop);
+        scope.spawn(|| insert_until_stopped(&db, &written_count, &should_stop));
+        for kill_index in 0..kill_count {
+            let (notify_tx, notified) = channel();
+            let fault = ProxyFault::NeverAnswered {
+                is_forwarded: rng.next_below(2) == 0,
+                notify_tx: notify_tx.clone(),
+            };
+            faults.lock().unwrap().scheduled_fault =
+                Some((rng.next_below(REQUESTS_PER_BACKUP), fault));
             let back_up = &back_up;
-            let interrupted = scope.spawn(move || {
-                let done = back_up();
-                held.send(()).unwrap();
-                done
+            let backup_thread = scope.spawn(move || {
+                let result = back_up();
+                notify_tx.send(()).unwrap();
+                result
             });
-            ended.recv_timeout(wait::TIMEOUT).expect("the backup ends or waits for the storage");
-            faults.lock().unwrap().held = None;
+            notified.recv_timeout(wait::TIMEOUT).expect("the backup ends or waits for the storage");
+            faults.lock().unwrap().scheduled_fault = None;
             server.kill();
             server = start();
-            match interrupted.join().unwrap() {
-                Ok(records) => reported = records,
+            match backup_thread.join().unwrap() {
+                Ok(records) => reported_records = records,
                 Err(error) => assert_eq!(error.code(), Code::Unavailable, "{error}"),
             }
-            restore(&format!("restored-{kill}"), reported);
+            restore(&format!("restored-{kill_index}"), reported_records);
 
-            if kill % 2 == 1 {
+            if kill_index % 2 == 1 {
                 faults.lock().unwrap().is_down = true;
                 assert_eq!(back_up().unwrap_err().code(), Code::Unavailable);
                 faults.lock().unwrap().is_down = false;
             }
-            reported = back_up().unwrap();
-            compare(&url);
+            reported_records = back_up().unwrap();
+            verify_against_published(&url);
         }
         server
     });
-    restore("restored", reported);
-    await_newest();
+    restore("restored", reported_records);
+    await_newest_published();
     assert!(server.terminate().success());
-    compare("data");
+    verify_against_published("data");
 }

@@ -15,13 +15,14 @@ use crate::shell::Shell;
 struct Console {
     child: Child,
     host: String,
+    /// The secret in the printed address, which is exchanged once for the token.
     ticket: String,
     token: String,
 }
 
 impl Console {
     fn start(shell: &Shell, arguments: &str) -> Console {
-        let mut command = shell.blockdb(arguments);
+        let mut command = shell.blockdb_command(arguments);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -50,12 +51,12 @@ impl Console {
         serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap()
     }
 
-    fn exchange(&self) -> Value {
+    fn exchange_ticket(&self) -> Value {
         self.post("/console/session", json!({ "ticket": self.ticket }))
     }
 
     fn sign_in(&mut self) {
-        self.token = self.exchange()["token"].as_str().unwrap().to_owned();
+        self.token = self.exchange_ticket()["token"].as_str().unwrap().to_owned();
     }
 
     fn wait_for_count(&self, count: u64) {
@@ -77,18 +78,22 @@ fn the_address_of_the_demo_works_once_and_the_console_changes_nothing() {
     let shell = Shell::new();
     let mut console = Console::start(&shell, "--db data demo --ui --no-open");
     assert!(console.host.starts_with("127.0.0.1:"));
-    let before = shell.database();
-    let attack = || json!({ "filter": { "client.ip": "203.0.113.66" } });
+    let before = shell.database_files();
+    let attack_filter = || json!({ "filter": { "client.ip": "203.0.113.66" } });
     console.token = console.ticket.clone();
-    assert_eq!(console.post("/v1/collections/events/count", attack())["code"], "unauthenticated");
+    assert_eq!(
+        console.post("/v1/collections/events/count", attack_filter())["code"],
+        "unauthenticated"
+    );
     console.sign_in();
-    assert_eq!(console.exchange()["code"], "unauthenticated");
-    assert_eq!(console.post("/v1/collections/events/count", attack())["count"], 245);
+    assert_eq!(console.exchange_ticket()["code"], "unauthenticated");
+    assert_eq!(console.post("/v1/collections/events/count", attack_filter())["count"], 245);
     assert_eq!(console.post("/v1/verify", json!({}))["faults"], json!([]));
-    let typed =
+    let parsed_query =
         console.post("/v1/collections/events/filter", json!({ "query": "client.ip:203.0.113.66" }));
-    let found = console.post("/v1/collections/events/count", json!({ "filter": typed["filter"] }));
-    assert_eq!(found["count"], 245, "{typed}");
+    let found =
+        console.post("/v1/collections/events/count", json!({ "filter": parsed_query["filter"] }));
+    assert_eq!(found["count"], 245, "{parsed_query}");
     let times =
         console.post("/v1/collections/events/times", json!({ "field": "at", "values": [] }));
     assert_eq!(times["times"], json!([]));
@@ -96,20 +101,23 @@ fn the_address_of_the_demo_works_once_and_the_console_changes_nothing() {
     let backup = console.post("/v1/backup", json!({ "folder": shell.path("copy") }));
     assert_eq!([&insert["code"], &backup["code"]], ["read_only"; 2]);
     drop(console);
-    assert!(shell.database() == before);
+    assert!(shell.database_files() == before);
 
-    let again = shell.blockdb("--db data demo --ui --no-open").output().unwrap();
-    assert!(String::from_utf8_lossy(&again.stderr).contains("already has a database"), "{again:?}");
+    let second_run = shell.blockdb_command("--db data demo --ui --no-open").output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&second_run.stderr).contains("already has a database"),
+        "{second_run:?}"
+    );
 }
 
 #[test]
 fn writers_work_meanwhile_and_their_records_appear() {
     let shell = Shell::new();
-    shell.ok("blockdb --db data create events");
+    shell.run_ok("blockdb --db data create events");
     let mut console = Console::start(&shell, "--db data ui --no-open");
     console.sign_in();
     console.wait_for_count(0);
-    shell.ok("blockdb --db data insert events '{\"n\": 1}'");
+    shell.run_ok("blockdb --db data insert events '{\"n\": 1}'");
     console.wait_for_count(1);
 
     let mut feed = BufReader::new(console.send("GET /v1/collections/events/changes?after=0", ""));
@@ -125,7 +133,7 @@ fn writers_work_meanwhile_and_their_records_appear() {
 
 #[test]
 fn the_console_of_a_server_is_only_named() {
-    let printed =
-        Shell::new().ok("blockdb --db http://127.0.0.1:1/,http://127.0.0.1:2 ui --no-open");
-    assert_eq!(printed, "http://127.0.0.1:1/console\n");
+    let stdout =
+        Shell::new().run_ok("blockdb --db http://127.0.0.1:1/,http://127.0.0.1:2 ui --no-open");
+    assert_eq!(stdout, "http://127.0.0.1:1/console\n");
 }

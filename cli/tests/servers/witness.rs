@@ -24,9 +24,9 @@ use blockdb_tests::simulation::{SimMachine, tiny_tuning};
 use crate::shell::Shell;
 
 /// A third-party program that is killed at the end of the test.
-struct Process(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Process {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // The process has ended already, unless the test failed.
         let _ = self.0.kill();
@@ -35,43 +35,49 @@ impl Drop for Process {
 }
 
 /// Starts the witness in the folder `witness`.
-fn start(shell: &Shell) -> ServerProcess {
+fn start_witness(shell: &Shell) -> ServerProcess {
     let arguments = "witness serve witness --logs logs.txt --listen 127.0.0.1:0";
-    ServerProcess::with_own_log_format(shell.blockdb(arguments))
+    ServerProcess::from_command_keeping_log_format(shell.blockdb_command(arguments))
 }
 
 #[test]
 fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
     let shell = Shell::new();
-    shell.ok("blockdb create events && blockdb insert events --key e-1 '{\"n\":1}'");
-    shell.ok("blockdb verifier-key > logs.txt");
-    let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
+    shell.run_ok("blockdb create events && blockdb insert events --key e-1 '{\"n\":1}'");
+    shell.run_ok("blockdb verifier-key > logs.txt");
+    let keys = shell.run_ok("blockdb witness serve witness --name w1.example --print-key");
     let key = keys.lines().next().unwrap();
-    assert_eq!(keys, shell.ok("blockdb witness serve witness --print-key"));
-    shell.write("auditor.key", format!("{}{keys}", shell.ok("blockdb verifier-key")));
+    assert_eq!(keys, shell.run_ok("blockdb witness serve witness --print-key"));
+    shell.write("auditor.key", format!("{}{keys}", shell.run_ok("blockdb verifier-key")));
 
-    shell.ok("blockdb prove events e-1 -o early.receipt");
-    let ran = shell.run("blockdb check early.receipt --verifier-key auditor.key --witnesses 1");
-    assert!(ran.status == 1 && ran.stderr.contains("so ask again"), "{ran:?}");
+    shell.run_ok("blockdb prove events e-1 -o early.receipt");
+    let output = shell.run("blockdb check early.receipt --verifier-key auditor.key --witnesses 1");
+    assert!(output.status == 1 && output.stderr.contains("so ask again"), "{output:?}");
 
     for number in 2..4 {
-        let witness = start(&shell);
-        let ask = format!("witness ask events --witness '{} {key}'", witness.url);
-        let asked = shell.json(&ask, 0);
-        assert_eq!(asked[0]["witnesses"][0], "w1.example", "{asked:?}");
+        let witness = start_witness(&shell);
+        let ask_command = format!("witness ask events --witness '{} {key}'", witness.url);
+        // The last argument is the expected exit status.
+        let report = shell.run_json(&ask_command, 0);
+        assert_eq!(report[0]["witnesses"][0], "w1.example", "{report:?}");
         // Dropping it kills the process.
         drop(witness);
-        shell.ok("blockdb prove events e-1 -o e-1.receipt");
-        let told = shell.ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
-        assert!(told.contains("1 of 1 configured witnesses signed"), "{told}");
-        shell.ok(&format!("blockdb insert events '{{\"n\":{number}}}'"));
+        shell.run_ok("blockdb prove events e-1 -o e-1.receipt");
+        let check_output =
+            shell.run_ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
+        assert!(check_output.contains("1 of 1 configured witnesses signed"), "{check_output}");
+        shell.run_ok(&format!("blockdb insert events '{{\"n\":{number}}}'"));
     }
 
-    let unused = ports::reserve_address();
-    let ran = shell.run(&format!("blockdb witness ask --witness 'http://{unused} {key}'"));
-    assert!(ran.status == 1 && ran.stderr.contains("only 0 of 1 needed witnesses"), "{ran:?}");
-    let ran = shell.run("blockdb witness serve new --print-key");
-    assert!(ran.status == 2 && ran.stderr.contains("--name"), "{ran:?}");
+    let unused_address = ports::reserve_address();
+    let output =
+        shell.run(&format!("blockdb witness ask --witness 'http://{unused_address} {key}'"));
+    assert!(
+        output.status == 1 && output.stderr.contains("only 0 of 1 needed witnesses"),
+        "{output:?}"
+    );
+    let output = shell.run("blockdb witness serve new --print-key");
+    assert!(output.status == 2 && output.stderr.contains("--name"), "{output:?}");
 }
 
 #[test]
@@ -81,44 +87,47 @@ fn a_power_loss_after_a_cosignature_causes_no_alarm_later() {
     let events = db.create_collection("events", Default::default()).unwrap();
     let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
     let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
-    let [line, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
-    note.put(line).unwrap();
-    blockdb::api::witness::store(&events, &note.to_string(), &key.verifiers()[..1], 1).unwrap();
-    for (mode, seed) in CrashMode::HONEST.into_iter().cycle().zip(0..40) {
-        let left = machine.with_disk(machine.disk.crash_image(mode, seed), seed);
-        left.open().unwrap().close().unwrap();
-        let report = left.open().unwrap().verify(&Default::default(), &|_, _| {}).unwrap();
+    let [cosignature, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
+    // `put` adds the signature line to the note.
+    note.put(cosignature).unwrap();
+    blockdb::api::witness::store_cosignatures(&events, &note.to_string(), &key.verifiers()[..1], 1)
+        .unwrap();
+    for (mode, seed) in CrashMode::WITH_RELIABLE_SYNC.into_iter().cycle().zip(0..40) {
+        let crashed_machine = machine.with_disk(machine.disk.crash_image(mode, seed), seed);
+        crashed_machine.open().unwrap().close().unwrap();
+        let report =
+            crashed_machine.open().unwrap().verify(&Default::default(), &|_, _| {}).unwrap();
         assert!(report.is_clean(), "{mode:?}, seed {seed}: {:?}", report.faults);
     }
 }
 
 /// A command for a program that `cargo xtask foreign` has built.
-fn foreign(program: &str) -> Command {
+fn third_party_command(program: &str) -> Command {
     let folder = std::env::var("BLOCKDB_FOREIGN_WITNESS").expect("run `cargo xtask foreign`");
     Command::new(Path::new(&folder).join(program))
 }
 
 /// Starts a command that answers on its standard output.
-fn converse(command: &mut Command) -> (Process, impl FnMut() -> String) {
+fn spawn_with_line_reader(command: &mut Command) -> (KillOnDrop, impl FnMut() -> String) {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut output = BufReader::new(child.stdout.take().unwrap());
-    let line = move || {
+    let read_line = move || {
         let mut line = String::new();
         assert!(output.read_line(&mut line).unwrap() > 0, "the program has ended");
         line.trim_end().to_owned()
     };
-    (Process(child), line)
+    (KillOnDrop(child), read_line)
 }
 
-/// Starts litewitness with the key `fingerprint`. Returns its URL and its verifier key.
-fn start_litewitness(shell: &Shell, fingerprint: &str) -> (Process, String) {
+/// Starts litewitness with the key `fingerprint`. Returns its process, and its URL and key in one text.
+fn start_litewitness(shell: &Shell, fingerprint: &str) -> (KillOnDrop, String) {
     // It cannot choose a free port itself.
     let address = ports::reserve_address();
-    let mut command = foreign("litewitness");
+    let mut command = third_party_command("litewitness");
     command.args(["-name", "lite.example", "-db", "lite.db", "-ssh-agent", "agent"]);
     command.args(["-key", fingerprint, "-listen", &address]);
     command.current_dir(shell.path("")).stderr(Stdio::null());
-    let mut process = Process(command.spawn().unwrap());
+    let mut process = KillOnDrop(command.spawn().unwrap());
     let mut stream = wait::until_ok("litewitness listens", || {
         assert_eq!(process.0.try_wait().unwrap(), None, "litewitness has ended");
         TcpStream::connect(&address)
@@ -137,60 +146,64 @@ fn start_litewitness(shell: &Shell, fingerprint: &str) -> (Process, String) {
 #[ignore = "`cargo xtask foreign` builds the programs that it needs"]
 fn litewitness_cosigns_our_log_and_refuses_a_second_history() {
     let shell = Shell::new();
-    shell.ok("blockdb create events && blockdb insert events --key e-1 '{\"n\":1}'");
-    let key = shell.ok("blockdb verifier-key --collection events");
+    shell.run_ok("blockdb create events && blockdb insert events --key e-1 '{\"n\":1}'");
+    let key = shell.run_ok("blockdb verifier-key --collection events");
     let key = key.lines().next().unwrap();
-    for act in ["add-log", "add-key"] {
-        let mut command = foreign("witnessctl");
-        command.args([act, "-db", "lite.db", "-origin", key.split('+').next().unwrap()]);
-        if act == "add-key" {
+    for action in ["add-log", "add-key"] {
+        let mut command = third_party_command("witnessctl");
+        command.args([action, "-db", "lite.db", "-origin", key.split('+').next().unwrap()]);
+        if action == "add-key" {
             command.args(["-key", key]);
         }
         assert!(command.current_dir(shell.path("")).status().unwrap().success());
     }
-    let mut agent = foreign("witness");
-    let (_agent, mut line) = converse(agent.args(["agent", "agent"]).current_dir(shell.path("")));
-    let (_lite, witness) = start_litewitness(&shell, &line());
-    let lite_key = witness.split(' ').nth(1).unwrap();
-    shell.write("auditor.key", format!("{}{lite_key}\n", shell.ok("blockdb verifier-key")));
+    let mut agent = third_party_command("witness");
+    let (_agent, mut read_line) =
+        spawn_with_line_reader(agent.args(["agent", "agent"]).current_dir(shell.path("")));
+    let (_litewitness, witness_spec) = start_litewitness(&shell, &read_line());
+    let litewitness_key = witness_spec.split(' ').nth(1).unwrap();
+    shell.write(
+        "auditor.key",
+        format!("{}{litewitness_key}\n", shell.run_ok("blockdb verifier-key")),
+    );
 
-    shell.ok("cp -r data other");
-    let ask = format!("witness ask events --witness '{witness}'");
+    shell.run_ok("cp -r data other");
+    let ask_command = format!("witness ask events --witness '{witness_spec}'");
     for number in 2..5 {
-        let asked = shell.json(&ask, 0);
-        assert_eq!(asked[0]["witnesses"][0], "lite.example", "{asked:?}");
-        shell.ok("blockdb prove events e-1 -o e-1.receipt");
-        shell.ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
-        shell.ok(&format!("blockdb insert events --key e-{number} '{{\"n\":{number}}}'"));
+        let report = shell.run_json(&ask_command, 0);
+        assert_eq!(report[0]["witnesses"][0], "lite.example", "{report:?}");
+        shell.run_ok("blockdb prove events e-1 -o e-1.receipt");
+        shell.run_ok("blockdb check e-1.receipt --verifier-key auditor.key --witnesses 1");
+        shell.run_ok(&format!("blockdb insert events --key e-{number} '{{\"n\":{number}}}'"));
     }
     // The copy has the same signing key.
-    shell.ok("blockdb --db other insert events --key e-2 '{\"n\":0}'");
-    let refused = shell.json(&format!("--db other {ask}"), 3);
-    assert_eq!(refused[0]["failures"][0]["code"], "integrity_violation", "{refused:?}");
+    shell.run_ok("blockdb --db other insert events --key e-2 '{\"n\":0}'");
+    let refusal = shell.run_json(&format!("--db other {ask_command}"), 3);
+    assert_eq!(refusal[0]["failures"][0]["code"], "integrity_violation", "{refusal:?}");
 }
 
 #[test]
 #[ignore = "`cargo xtask foreign` builds the programs that it needs"]
 fn our_witness_cosigns_a_log_of_tessera() {
     let shell = Shell::new();
-    let mut command = foreign("witness");
+    let mut command = third_party_command("witness");
     command.args(["log", "log", "log.example/tessera"]).current_dir(shell.path(""));
-    let (mut log, mut line) = converse(&mut command);
-    let log_key = line();
+    let (mut tessera_process, mut read_line) = spawn_with_line_reader(&mut command);
+    let log_key = read_line();
     shell.write("logs.txt", &log_key);
-    let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
-    let witness = start(&shell);
-    let mut input = log.0.stdin.take().unwrap();
+    let keys = shell.run_ok("blockdb witness serve witness --name w1.example --print-key");
+    let witness = start_witness(&shell);
+    let mut input = tessera_process.0.stdin.take().unwrap();
     writeln!(input, "{} {}", keys.lines().next().unwrap(), witness.url).unwrap();
-    let known: Vec<_> = [&*log_key, keys.lines().next().unwrap()]
+    let known_keys: Vec<_> = [&*log_key, keys.lines().next().unwrap()]
         .map(|key| VerifierKey::parse(key).unwrap())
         .into();
     for size in 1..5 {
         writeln!(input, "leaf {size}").unwrap();
         // Tessera publishes only checkpoints that satisfy its policy.
-        let note: String = serde_json::from_str(&line()).unwrap();
+        let note: String = serde_json::from_str(&read_line()).unwrap();
         let note = Note::parse(&note).unwrap();
         assert_eq!(Checkpoint::parse_text(note.text()).unwrap().size, size);
-        assert_eq!(note.signers(&known).unwrap().len(), 2, "{note}");
+        assert_eq!(note.signers(&known_keys).unwrap().len(), 2, "{note}");
     }
 }

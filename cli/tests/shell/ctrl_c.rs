@@ -3,6 +3,6 @@
 #[test]
 #[ignore = "not a test: `interrupt` runs it"]
 fn the_process_that_presses_ctrl_c() {
-    let process = std::env::var("INTERRUPTED_PROCESS").unwrap().parse().unwrap();
-    blockdb_windows::press_ctrl_c(process).unwrap();
+    let process_id = std::env::var("INTERRUPTED_PROCESS").unwrap().parse().unwrap();
+    blockdb_windows::send_ctrl_c(process_id).unwrap();
 }

@@ -8,16 +8,16 @@ use deno_task_shell::ShellPipeReader;
 use regex::{NoExpand, Regex};
 
 /// A call of a command.
-pub struct Call {
-    pub words: Vec<String>,
+pub struct Invocation {
+    pub arguments: Vec<String>,
     pub folder: PathBuf,
     pub stdin: ShellPipeReader,
 }
 
 /// A command. It returns its output and its exit status.
-pub type Filter = fn(Call) -> (Vec<u8>, i32);
+pub type BuiltinFn = fn(Invocation) -> (Vec<u8>, i32);
 
-pub const FILTERS: [(&str, Filter); 16] = [
+pub const BUILTINS: [(&str, BuiltinFn); 16] = [
     ("cat", cat),
     ("cmp", cmp),
     ("cut", cut),
@@ -36,22 +36,22 @@ pub const FILTERS: [(&str, Filter); 16] = [
     ("zcat", zcat),
 ];
 
-impl Call {
+impl Invocation {
     /// Removes the option `name`, and returns whether it was given.
-    fn flag(&mut self, name: &str) -> bool {
-        let found = self.words.iter().position(|word| word == name);
-        found.map(|at| self.words.remove(at)).is_some()
+    fn take_flag(&mut self, name: &str) -> bool {
+        let found = self.arguments.iter().position(|word| word == name);
+        found.map(|index| self.arguments.remove(index)).is_some()
     }
 
     /// Removes the option `name`, and returns its value.
-    fn value(&mut self, name: &str) -> Option<String> {
-        let at = self.words.iter().position(|word| word == name)?;
-        self.words.drain(at..=at + 1).next_back()
+    fn take_value(&mut self, name: &str) -> Option<String> {
+        let index = self.arguments.iter().position(|word| word == name)?;
+        self.arguments.drain(index..=index + 1).next_back()
     }
 
     /// Reads the file that the only remaining word names, or else the standard input.
-    fn bytes(self) -> Vec<u8> {
-        match &self.words[..] {
+    fn read_bytes(self) -> Vec<u8> {
+        match &self.arguments[..] {
             [] => {
                 let mut bytes = Vec::new();
                 self.stdin.pipe_to(&mut bytes).unwrap();
@@ -62,32 +62,39 @@ impl Call {
         }
     }
 
-    /// [`Call::bytes`] as text.
-    fn input(self) -> String {
-        String::from_utf8(self.bytes()).unwrap()
+    /// [`Invocation::read_bytes`] as text.
+    fn read_text(self) -> String {
+        String::from_utf8(self.read_bytes()).unwrap()
     }
 }
 
-fn joined(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
+fn join_lines(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
     lines.into_iter().flat_map(|line| format!("{}\n", line.as_ref()).into_bytes()).collect()
 }
 
 /// The command of the shell itself would wait forever in front of a full pipe.
-fn cat(call: Call) -> (Vec<u8>, i32) {
-    if call.words.is_empty() {
-        return (call.bytes(), 0);
+fn cat(call: Invocation) -> (Vec<u8>, i32) {
+    if call.arguments.is_empty() {
+        return (call.read_bytes(), 0);
     }
-    (call.words.iter().flat_map(|file| std::fs::read(call.folder.join(file)).unwrap()).collect(), 0)
+    (
+        call.arguments
+            .iter()
+            .flat_map(|file| std::fs::read(call.folder.join(file)).unwrap())
+            .collect(),
+        0,
+    )
 }
 
-fn cmp(call: Call) -> (Vec<u8>, i32) {
-    let [one, other] = [0, 1].map(|at| std::fs::read(call.folder.join(&call.words[at])).unwrap());
-    (Vec::new(), i32::from(one != other))
+fn cmp(call: Invocation) -> (Vec<u8>, i32) {
+    let [first_content, second_content] =
+        [0, 1].map(|index| std::fs::read(call.folder.join(&call.arguments[index])).unwrap());
+    (Vec::new(), i32::from(first_content != second_content))
 }
 
-fn cut(mut call: Call) -> (Vec<u8>, i32) {
-    let separator = call.value("-d").unwrap_or_else(|| "\t".to_owned());
-    let fields = call.value("-f").unwrap();
+fn cut(mut call: Invocation) -> (Vec<u8>, i32) {
+    let separator = call.take_value("-d").unwrap_or_else(|| "\t".to_owned());
+    let fields = call.take_value("-f").unwrap();
     let fields: Vec<usize> = fields.split(',').map(|field| field.parse().unwrap()).collect();
     let cut = |line: &str| match line.contains(&separator) {
         true => {
@@ -96,14 +103,14 @@ fn cut(mut call: Call) -> (Vec<u8>, i32) {
         }
         false => line.to_owned(),
     };
-    (joined(call.input().lines().map(cut)), 0)
+    (join_lines(call.read_text().lines().map(cut)), 0)
 }
 
 /// Lists the files whose names have an ending, as in `find copy -name '*.key'`.
-fn find(mut call: Call) -> (Vec<u8>, i32) {
-    let ending = call.value("-name").unwrap().trim_start_matches('*').to_owned();
+fn find(mut call: Invocation) -> (Vec<u8>, i32) {
+    let suffix = call.take_value("-name").unwrap().trim_start_matches('*').to_owned();
     let mut found = Vec::new();
-    let mut folders = call.words;
+    let mut folders = call.arguments;
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(call.folder.join(&folder)).unwrap() {
             let entry = entry.unwrap();
@@ -111,110 +118,113 @@ fn find(mut call: Call) -> (Vec<u8>, i32) {
             if entry.path().is_dir() { folders.push(path) } else { found.push(path) }
         }
     }
-    (joined(found.iter().filter(|path| path.ends_with(&ending))), 0)
+    (join_lines(found.iter().filter(|path| path.ends_with(&suffix))), 0)
 }
 
-fn grep(mut call: Call) -> (Vec<u8>, i32) {
-    let [counts, only, inverts] = ["-c", "-o", "-v"].map(|name| call.flag(name));
-    let mut patterns: Vec<String> = std::iter::from_fn(|| call.value("-e")).collect();
+fn grep(mut call: Invocation) -> (Vec<u8>, i32) {
+    let [should_count, only_matching, should_invert] =
+        ["-c", "-o", "-v"].map(|name| call.take_flag(name));
+    let mut patterns: Vec<String> = std::iter::from_fn(|| call.take_value("-e")).collect();
     if patterns.is_empty() {
-        patterns.push(call.words.remove(0));
+        patterns.push(call.arguments.remove(0));
     }
     let pattern = Regex::new(&patterns.join("|")).unwrap();
-    let input = call.input();
-    let found: Vec<&str> = match only {
+    let input = call.read_text();
+    let found: Vec<&str> = match only_matching {
         true => pattern.find_iter(&input).map(|found| found.as_str()).collect(),
-        false => input.lines().filter(|line| pattern.is_match(line) != inverts).collect(),
+        false => input.lines().filter(|line| pattern.is_match(line) != should_invert).collect(),
     };
     let status = i32::from(found.is_empty());
-    (if counts { joined([found.len().to_string()]) } else { joined(found) }, status)
+    (if should_count { join_lines([found.len().to_string()]) } else { join_lines(found) }, status)
 }
 
-fn gzip(mut call: Call) -> (Vec<u8>, i32) {
-    if call.flag("-dc") {
+fn gzip(mut call: Invocation) -> (Vec<u8>, i32) {
+    if call.take_flag("-dc") {
         return zcat(call);
     }
-    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-    packed.write_all(&call.bytes()).unwrap();
-    (packed.finish().unwrap(), 0)
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(&call.read_bytes()).unwrap();
+    (encoder.finish().unwrap(), 0)
 }
 
-fn head(mut call: Call) -> (Vec<u8>, i32) {
-    if let Some(count) = call.value("-c") {
-        return (call.bytes().into_iter().take(count.parse().unwrap()).collect(), 0);
+fn head(mut call: Invocation) -> (Vec<u8>, i32) {
+    if let Some(count) = call.take_value("-c") {
+        return (call.read_bytes().into_iter().take(count.parse().unwrap()).collect(), 0);
     }
-    let count = call.value("-n").unwrap().parse().unwrap();
-    (joined(call.input().lines().take(count)), 0)
+    let count = call.take_value("-n").unwrap().parse().unwrap();
+    (join_lines(call.read_text().lines().take(count)), 0)
 }
 
-fn ls(call: Call) -> (Vec<u8>, i32) {
-    assert!(call.words.is_empty(), "unknown options: {:?}", call.words);
+fn ls(call: Invocation) -> (Vec<u8>, i32) {
+    assert!(call.arguments.is_empty(), "unknown options: {:?}", call.arguments);
     let entries = std::fs::read_dir(call.folder).unwrap();
     let mut names: Vec<_> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
-    (joined(names), 0)
+    (join_lines(names), 0)
 }
 
-fn printf(call: Call) -> (Vec<u8>, i32) {
-    let (format, values) = call.words.split_first().unwrap();
+fn printf(call: Invocation) -> (Vec<u8>, i32) {
+    let (format, values) = call.arguments.split_first().unwrap();
     let format = format.replace("\\n", "\n");
-    let filled =
+    let format_value =
         |value: &String| format.replace("%020d", &format!("{value:0>20}")).replace("%s", value);
-    let text = if values.is_empty() { format.clone() } else { values.iter().map(filled).collect() };
+    let text =
+        if values.is_empty() { format.clone() } else { values.iter().map(format_value).collect() };
     (text.into_bytes(), 0)
 }
 
 /// Prints one line, as in `sed -n 2p`, or replaces text, as in `sed s/a/b/` and `sed 1s/a/b/`.
-fn sed(mut call: Call) -> (Vec<u8>, i32) {
-    if let Some(script) = call.value("-n") {
+fn sed(mut call: Invocation) -> (Vec<u8>, i32) {
+    if let Some(script) = call.take_value("-n") {
         let number: usize = script.trim_end_matches('p').parse().unwrap();
-        return (joined(call.input().lines().nth(number - 1)), 0);
+        return (join_lines(call.read_text().lines().nth(number - 1)), 0);
     }
-    let script = call.words.remove(0);
-    let (only, script) = script.split_once('s').unwrap();
+    let script = call.arguments.remove(0);
+    let (line_address, script) = script.split_once('s').unwrap();
     let parts: Vec<&str> = script[1..].split(&script[..1]).collect();
     let pattern = Regex::new(&parts[0].replace('}', "\\}")).unwrap();
-    let replace = |(number, line): (u32, &str)| match only.is_empty() || only.parse() == Ok(number)
+    let replace = |(number, line): (u32, &str)| match line_address.is_empty()
+        || line_address.parse() == Ok(number)
     {
         true => pattern.replace(line, NoExpand(parts[1])).into_owned(),
         false => line.to_owned(),
     };
-    (joined((1..).zip(call.input().lines()).map(replace)), 0)
+    (join_lines((1..).zip(call.read_text().lines()).map(replace)), 0)
 }
 
-fn tail(mut call: Call) -> (Vec<u8>, i32) {
-    let count: usize = call.value("-n").unwrap().parse().unwrap();
-    let input = call.input();
-    (joined(input.lines().skip(input.lines().count().saturating_sub(count))), 0)
+fn tail(mut call: Invocation) -> (Vec<u8>, i32) {
+    let count: usize = call.take_value("-n").unwrap().parse().unwrap();
+    let input = call.read_text();
+    (join_lines(input.lines().skip(input.lines().count().saturating_sub(count))), 0)
 }
 
-fn tee(mut call: Call) -> (Vec<u8>, i32) {
-    let file = call.folder.join(call.words.remove(0));
-    let input = call.input();
+fn tee(mut call: Invocation) -> (Vec<u8>, i32) {
+    let file = call.folder.join(call.arguments.remove(0));
+    let input = call.read_text();
     std::fs::write(file, &input).unwrap();
     (input.into_bytes(), 0)
 }
 
-fn touch(call: Call) -> (Vec<u8>, i32) {
-    for file in &call.words {
+fn touch(call: Invocation) -> (Vec<u8>, i32) {
+    for file in &call.arguments {
         std::fs::File::options().append(true).create(true).open(call.folder.join(file)).unwrap();
     }
     (Vec::new(), 0)
 }
 
-fn tr(mut call: Call) -> (Vec<u8>, i32) {
-    assert_eq!(call.value("-d").as_deref(), Some(r"\r"), "unknown options");
-    (call.input().replace('\r', "").into_bytes(), 0)
+fn tr(mut call: Invocation) -> (Vec<u8>, i32) {
+    assert_eq!(call.take_value("-d").as_deref(), Some(r"\r"), "unknown options");
+    (call.read_text().replace('\r', "").into_bytes(), 0)
 }
 
-fn wc(mut call: Call) -> (Vec<u8>, i32) {
-    assert!(call.flag("-l"), "unknown options: {:?}", call.words);
-    (joined([call.input().lines().count().to_string()]), 0)
+fn wc(mut call: Invocation) -> (Vec<u8>, i32) {
+    assert!(call.take_flag("-l"), "unknown options: {:?}", call.arguments);
+    (join_lines([call.read_text().lines().count().to_string()]), 0)
 }
 
-fn zcat(call: Call) -> (Vec<u8>, i32) {
+fn zcat(call: Invocation) -> (Vec<u8>, i32) {
     let mut bytes = Vec::new();
-    flate2::read::MultiGzDecoder::new(&call.bytes()[..]).read_to_end(&mut bytes).unwrap();
+    flate2::read::MultiGzDecoder::new(&call.read_bytes()[..]).read_to_end(&mut bytes).unwrap();
     (bytes, 0)
 }

@@ -14,7 +14,7 @@ use super::Shell;
 pub fn unpack(folder: &str, prefix: &str) -> Vec<Shell> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(folder);
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let paths = paths.filter(|path| path.extension().is_some_and(|ending| ending == "zip"));
+    let paths = paths.filter(|path| path.extension().is_some_and(|extension| extension == "zip"));
     let shells: Vec<Shell> = paths.map(|path| unpack_one(&path, prefix)).collect();
     assert!(!shells.is_empty());
     shells
@@ -22,7 +22,7 @@ pub fn unpack(folder: &str, prefix: &str) -> Vec<Shell> {
 
 /// Unpacks the database `data` with its `archive`, and the backups `backup` and `bucket` that refer to this. `kind` is `plain`,
 /// or `encrypted` with the key `master.key`. The settings of `data` name the unpacked archive.
-pub fn unpack_archived(kind: &str) -> Vec<Shell> {
+pub fn unpack_databases_with_archive(kind: &str) -> Vec<Shell> {
     let shells = unpack("features", &format!("{kind}/"));
     for shell in &shells {
         let folder = shell.path("").canonicalize().unwrap();
@@ -33,14 +33,14 @@ pub fn unpack_archived(kind: &str) -> Vec<Shell> {
 }
 
 /// Unpacks the server `shop` with its recovery folder `safe`.
-pub fn unpack_init() -> Vec<Shell> {
+pub fn unpack_server_folders() -> Vec<Shell> {
     let shells = unpack("init", "");
     for shell in &shells {
         let folder = shell.path("").canonicalize().unwrap();
         let settings = String::from_utf8(shell.read("shop/blockdb.toml")).unwrap();
         shell.write("shop/blockdb.toml", settings.replace("FOLDER", folder.to_str().unwrap()));
         // The certificate of the server expires long before its CA.
-        shell.ok("blockdb certs renewed --authority safe && mv renewed/server.* shop/certs");
+        shell.run_ok("blockdb certs renewed --authority safe && mv renewed/server.* shop/certs");
     }
     shells
 }
@@ -61,6 +61,6 @@ fn unpack_one(path: &Path, prefix: &str) -> Shell {
         shell.write(name, bytes);
     }
     // An archive does not keep the permissions of keys.
-    shell.ok("chmod -R go-rwx .");
+    shell.run_ok("chmod -R go-rwx .");
     shell
 }

@@ -1,4 +1,5 @@
-//! Runs shell commands in a new folder. `blockdb` is the program just built, and its default database is `./data`.
+//! Runs shell commands in a new folder. `blockdb` is the program just built.
+//! Its default database is `./data`.
 //! On Unix, `sh` runs the command lines. Tests that also run on Windows use only what `portable.rs` understands.
 #![allow(
     clippy::disallowed_methods,
@@ -14,9 +15,9 @@ mod ctrl_c;
 mod filters;
 #[cfg(unix)]
 pub mod golden;
-pub mod guarded;
 #[cfg(windows)]
 mod portable;
+pub mod protected_server;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ use blockdb_test_support::{ports, process};
 use serde_json::Value;
 
 /// The environment variables that a shell sets.
-type Variables = [(&'static str, OsString); 2];
+type ShellEnvVars = [(&'static str, OsString); 2];
 
 /// A folder for commands. It is removed when this value is dropped.
 pub struct Shell {
@@ -38,7 +39,7 @@ pub struct Shell {
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     pub status: i32,
     pub stdout: String,
     pub stderr: String,
@@ -50,9 +51,9 @@ impl Shell {
     }
 
     /// A shell whose commands connect to a server for `data`.
-    pub fn served() -> Self {
+    pub fn with_server() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let server = Some(ServerProcess::start(folder.path(), ports::ANY));
+        let server = Some(ServerProcess::start(folder.path(), ports::ANY_PORT_ADDRESS));
         Shell { folder, server }
     }
 
@@ -68,32 +69,35 @@ impl Shell {
         std::fs::read(self.path(name)).unwrap()
     }
 
-    fn variables(&self) -> Variables {
+    fn variables(&self) -> ShellEnvVars {
         let folder = Path::new(env!("CARGO_BIN_EXE_blockdb")).parent().unwrap().to_owned();
-        let others = std::env::var_os("PATH").unwrap_or_default();
-        let path = std::env::join_paths([folder].into_iter().chain(std::env::split_paths(&others)));
+        let inherited_path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths(
+            [folder].into_iter().chain(std::env::split_paths(&inherited_path)),
+        );
         let db = self.server.as_ref().map_or("data", |server| &server.url);
         [("PATH", path.unwrap()), ("BLOCKDB_DB", db.into())]
     }
 
     /// Prepares `command` to run in the folder, with the variables of this shell.
-    pub fn prepare(&self, mut command: Command) -> Command {
+    pub fn with_folder_and_env(&self, mut command: Command) -> Command {
         command.current_dir(self.folder.path()).envs(self.variables()).stdin(Stdio::null());
         command
     }
 
-    /// Prepares `blockdb` without running it. Spaces separate the `arguments`.
-    pub fn blockdb(&self, arguments: &str) -> Command {
-        let mut command = self.prepare(process::blockdb());
+    /// Prepares the program `blockdb` without running it. Spaces separate the `arguments`.
+    pub fn blockdb_command(&self, arguments: &str) -> Command {
+        let mut command = self.with_folder_and_env(process::blockdb_command());
         command.args(arguments.split_whitespace());
         command
     }
 
     /// Runs a command line.
     #[cfg(unix)]
-    pub fn run(&self, line: &str) -> Ran {
-        let output = self.prepare(Command::new("sh")).args(["-c", line]).output().unwrap();
-        Ran {
+    pub fn run(&self, line: &str) -> CommandOutput {
+        let output =
+            self.with_folder_and_env(Command::new("sh")).args(["-c", line]).output().unwrap();
+        CommandOutput {
             status: output.status.code().expect("a signal ended it"),
             stdout: String::from_utf8(output.stdout).unwrap(),
             stderr: String::from_utf8(output.stderr).unwrap(),
@@ -102,26 +106,26 @@ impl Shell {
 
     /// Runs a command line.
     #[cfg(windows)]
-    pub fn run(&self, line: &str) -> Ran {
+    pub fn run(&self, line: &str) -> CommandOutput {
         portable::run(line, self.folder.path(), self.variables())
     }
 
     /// Runs a command line that must succeed. Returns its standard output.
-    pub fn ok(&self, line: &str) -> String {
-        let ran = self.run(line);
-        assert_eq!(ran.status, 0, "{line}: {ran:?}");
-        ran.stdout
+    pub fn run_ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert_eq!(output.status, 0, "{line}: {output:?}");
+        output.stdout
     }
 
-    /// Runs `blockdb --output json …`, which must exit with `status`. Returns the JSON objects of its standard output.
-    pub fn json(&self, arguments: &str, status: i32) -> Vec<Value> {
-        let ran = self.run(&format!("blockdb --output json {arguments}"));
-        assert_eq!(ran.status, status, "{arguments}: {ran:?}");
-        objects(&ran.stdout)
+    /// Runs `blockdb --output json …`, which must exit with `expected_status`. Returns the JSON objects of its standard output.
+    pub fn run_json(&self, arguments: &str, expected_status: i32) -> Vec<Value> {
+        let output = self.run(&format!("blockdb --output json {arguments}"));
+        assert_eq!(output.status, expected_status, "{arguments}: {output:?}");
+        parse_json_lines(&output.stdout)
     }
 
     /// The path and the content of every file of the database.
-    pub fn database(&self) -> Vec<(PathBuf, Vec<u8>)> {
+    pub fn database_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         self.files("data")
     }
 
@@ -145,6 +149,6 @@ impl Shell {
 }
 
 /// Parses one JSON object per line.
-pub fn objects(text: &str) -> Vec<Value> {
+pub fn parse_json_lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }

@@ -4,21 +4,25 @@ use crate::shell::Shell;
 
 #[test]
 fn a_repeated_import_leaves_out_the_rows_of_erased_records() {
-    for shell in [Shell::new(), Shell::served()] {
+    for shell in [Shell::new(), Shell::with_server()] {
         let mut rows = "id,n\na,1\nb,2\n".to_owned();
         shell.write("s.csv", &rows);
-        shell.ok("blockdb import s s.csv --key-field id --on-existing revise");
-        shell.ok("blockdb erase s a --reason r --yes");
+        shell.run_ok("blockdb import s s.csv --key-field id --on-existing revise");
+        shell.run_ok("blockdb erase s a --reason r --yes");
         for mode in ["skip", "revise", "skip --on-error stop", "revise --on-error stop"] {
-            let unchanged = rows.lines().count() - 1;
-            rows += &format!("new-{unchanged},3\n");
+            let unchanged_count = rows.lines().count() - 1;
+            rows += &format!("new-{unchanged_count},3\n");
             shell.write("s.csv", &rows);
-            let ran = shell.run(&format!("blockdb import s s.csv --on-existing {mode}"));
-            let counts = ["inserted 1,".to_owned(), format!("unchanged {unchanged},")];
-            assert!(ran.status == 0 && counts.iter().all(|it| ran.stdout.contains(it)), "{ran:?}");
+            let output = shell.run(&format!("blockdb import s s.csv --on-existing {mode}"));
+            let expected_texts =
+                ["inserted 1,".to_owned(), format!("unchanged {unchanged_count},")];
             assert!(
-                ran.stderr.contains("line 2: key \"a\" belongs to an erased record"),
-                "{ran:?}"
+                output.status == 0 && expected_texts.iter().all(|it| output.stdout.contains(it)),
+                "{output:?}"
+            );
+            assert!(
+                output.stderr.contains("line 2: key \"a\" belongs to an erased record"),
+                "{output:?}"
             );
             assert!(shell.run("blockdb get s a").stderr.contains("erased"));
         }
@@ -27,43 +31,48 @@ fn a_repeated_import_leaves_out_the_rows_of_erased_records() {
 }
 
 /// Stores three revisions of the key `k` in the collection `s`.
-fn revised(shell: &Shell) {
+fn import_three_revisions(shell: &Shell) {
     shell.write("s.csv", "id,n\nk,1\nk,2\nk,3\n");
-    shell.ok("blockdb import s s.csv --key-field id --on-existing revise");
+    shell.run_ok("blockdb import s s.csv --key-field id --on-existing revise");
 }
 
 #[test]
 fn an_older_export_does_not_bring_back_erased_revisions() {
-    for erased in ["--revision 1", "--revision 3", "--all-revisions"] {
+    for erase_options in ["--revision 1", "--revision 3", "--all-revisions"] {
         let shell = Shell::new();
-        revised(&shell);
-        shell.ok(&format!("blockdb export s old && blockdb erase s k {erased} --reason r --yes"));
-        let before = shell.ok("blockdb export s");
+        import_three_revisions(&shell);
+        shell.run_ok(&format!(
+            "blockdb export s old && blockdb erase s k {erase_options} --reason r --yes"
+        ));
+        let before = shell.run_ok("blockdb export s");
         for mode in ["skip", "revise"] {
-            shell.ok(&format!("blockdb import s old --on-existing {mode}"));
+            shell.run_ok(&format!("blockdb import s old --on-existing {mode}"));
         }
-        assert_eq!(shell.ok("blockdb export s"), before, "{erased}");
+        assert_eq!(shell.run_ok("blockdb export s"), before, "{erase_options}");
     }
 }
 
 #[test]
 fn a_gap_in_the_revisions_is_reported_with_advice_that_works() {
-    for (shell, erased) in [(Shell::new(), 1), (Shell::served(), 2)] {
-        revised(&shell);
-        shell.ok("blockdb put s other '{\"id\":\"other\"}'");
-        shell.ok("blockdb erase s other --reason r --yes");
+    for (shell, erased_revision) in [(Shell::new(), 1), (Shell::with_server(), 2)] {
+        import_three_revisions(&shell);
+        shell.run_ok("blockdb put s other '{\"id\":\"other\"}'");
+        shell.run_ok("blockdb erase s other --reason r --yes");
         assert_eq!(shell.run("blockdb export s all").stderr, "");
 
-        shell.ok(&format!("blockdb erase s k --revision {erased} --reason r --yes"));
-        let ran = shell.run("blockdb export s all");
-        let note = format!("revision {erased} of key \"k\" was erased");
-        assert!(ran.stderr.contains(&note) && ran.stderr.contains("--newest"), "{ran:?}");
-        for line in ["a all", "b all --on-existing revise --on-error stop"] {
-            let ran = shell.run(&format!("blockdb import {line}"));
-            assert!(ran.status != 0 && ran.stderr.contains("export with --newest"), "{ran:?}");
+        shell.run_ok(&format!("blockdb erase s k --revision {erased_revision} --reason r --yes"));
+        let output = shell.run("blockdb export s all");
+        let note = format!("revision {erased_revision} of key \"k\" was erased");
+        assert!(output.stderr.contains(&note) && output.stderr.contains("--newest"), "{output:?}");
+        for import_arguments in ["a all", "b all --on-existing revise --on-error stop"] {
+            let output = shell.run(&format!("blockdb import {import_arguments}"));
+            assert!(
+                output.status != 0 && output.stderr.contains("export with --newest"),
+                "{output:?}"
+            );
         }
         assert_eq!(shell.run("blockdb export s newest --newest").stderr, "");
-        shell.ok("blockdb import copy newest");
-        assert_eq!(shell.json("get copy k", 0)[0]["document"]["n"], 3);
+        shell.run_ok("blockdb import copy newest");
+        assert_eq!(shell.run_json("get copy k", 0)[0]["document"]["n"], 3);
     }
 }

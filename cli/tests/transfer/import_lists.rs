@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::shell::{Shell, objects};
+use crate::shell::{Shell, parse_json_lines};
 
-fn stored(input: &Value, copies: usize) -> Vec<Value> {
+fn import_and_export(input: &Value, copies: usize) -> Vec<Value> {
     let shell = Shell::new();
     shell.write("input", format!("{input}\n").repeat(copies));
-    shell.ok("blockdb import c input");
-    objects(&shell.ok("blockdb export c --documents"))
+    shell.run_ok("blockdb import c input");
+    parse_json_lines(&shell.run_ok("blockdb export c --documents"))
 }
 
 #[test]
@@ -20,14 +20,14 @@ fn a_document_with_a_list_that_is_named_as_in_a_known_format_is_stored_whole() {
         json!({ "product": 1, "features": [{ "name": "Feature flags" }] }),
         json!({ "resourceType": "List", "entry": [{ "item": { "reference": "Patient/1" } }] }),
     ] {
-        assert_eq!(stored(&document, 2), [document.clone(), document]);
+        assert_eq!(import_and_export(&document, 2), [document.clone(), document]);
     }
 }
 
 #[test]
 fn a_scan_of_dynamodb_without_texts_is_recognised() {
     let scan = json!({ "Items": [{ "id": { "N": "1" } }, { "id": { "N": "2" } }], "Count": 2 });
-    assert_eq!(stored(&scan, 1), [json!({ "id": 1 }), json!({ "id": 2 })]);
+    assert_eq!(import_and_export(&scan, 1), [json!({ "id": 1 }), json!({ "id": 2 })]);
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn json_in_a_field_is_unpacked_also_in_later_files() {
         r#"{"log":"{\"status\":500}\n","stream":"stdout"}{"log":"{started\n","stream":"stdout"}"#,
     );
     assert_eq!(shell.run("blockdb import c a --unpack lgo").status, 2);
-    shell.ok("blockdb import c a --unpack log && blockdb import c a");
-    assert_eq!(shell.ok("blockdb count c --query log.status=500"), "2\n");
-    assert_eq!(shell.ok(r#"blockdb count c '{"log":"{started\n"}'"#), "2\n");
+    shell.run_ok("blockdb import c a --unpack log && blockdb import c a");
+    assert_eq!(shell.run_ok("blockdb count c --query log.status=500"), "2\n");
+    assert_eq!(shell.run_ok(r#"blockdb count c '{"log":"{started\n"}'"#), "2\n");
 }

@@ -12,7 +12,8 @@ const LINES: &str = "{\"id\":\"a\",\"n\":1,\"in\":{\"x\":1.5}}\n{\"id\":\"b\",\"
 fn a_dry_run_describes_the_documents_and_stores_nothing() {
     let shell = Shell::new();
     shell.write("lines", LINES);
-    let told = shell.json("import c lines --key-field id --dry-run", 1).pop().unwrap();
+    // The second argument of `run_json` is the expected exit status.
+    let preview = shell.run_json("import c lines --key-field id --dry-run", 1).pop().unwrap();
     let expected = json!({
         "documents": 3, "rejected": 1, "formats": ["JSON"], "key_field": "id", "has_keys": true,
         "repeated_keys": 1, "has_more_fields": false,
@@ -27,21 +28,21 @@ fn a_dry_run_describes_the_documents_and_stores_nothing() {
             { "key": "a", "document": { "id": "a", "n": 3 } },
         ],
     });
-    assert_eq!(told, expected);
-    let ran = shell.run("blockdb import c lines --key-field id --dry-run");
-    assert!(ran.stdout.starts_with("documents\t3\nrejected\t1\nformat\tJSON\n"), "{ran:?}");
-    assert!(ran.stdout.contains("\nn\tinteger 2, string 1\t3\n"), "{ran:?}");
-    assert!(ran.stderr.contains("nothing was stored"), "{ran:?}");
+    assert_eq!(preview, expected);
+    let output = shell.run("blockdb import c lines --key-field id --dry-run");
+    assert!(output.stdout.starts_with("documents\t3\nrejected\t1\nformat\tJSON\n"), "{output:?}");
+    assert!(output.stdout.contains("\nn\tinteger 2, string 1\t3\n"), "{output:?}");
+    assert!(output.stderr.contains("nothing was stored"), "{output:?}");
     assert!(!shell.path("data").exists());
 
     // The key field of the collection is used, and a wrong one is named.
-    shell.ok("blockdb create c --key-field id > /dev/null");
-    let told = shell.json("import c lines --dry-run", 1).pop().unwrap();
-    assert_eq!(told["key_field"], "id");
-    let ran = shell.run("blockdb import other lines --key-field Id --dry-run");
-    assert!(ran.status == 2 && ran.stderr.contains("did you mean \"id\"?"), "{ran:?}");
-    assert_eq!(shell.ok("blockdb count c").trim(), "0");
-    assert_eq!(shell.json("collections", 0).len(), 1);
+    shell.run_ok("blockdb create c --key-field id > /dev/null");
+    let preview = shell.run_json("import c lines --dry-run", 1).pop().unwrap();
+    assert_eq!(preview["key_field"], "id");
+    let output = shell.run("blockdb import other lines --key-field Id --dry-run");
+    assert!(output.status == 2 && output.stderr.contains("did you mean \"id\"?"), "{output:?}");
+    assert_eq!(shell.run_ok("blockdb count c").trim(), "0");
+    assert_eq!(shell.run_json("collections", 0).len(), 1);
 }
 
 #[test]
@@ -57,9 +58,9 @@ fn an_input_without_documents_is_noted() {
     ] {
         shell.write("failed-export", text);
         for option in ["--dry-run", ""] {
-            let ran = shell.run(&format!("blockdb import c failed-export {option}"));
-            assert!(ran.status == 0, "{ran:?}");
-            assert!(ran.stderr.contains("the input has no documents"), "{text}: {ran:?}");
+            let output = shell.run(&format!("blockdb import c failed-export {option}"));
+            assert!(output.status == 0, "{output:?}");
+            assert!(output.stderr.contains("the input has no documents"), "{text}: {output:?}");
         }
     }
 }
@@ -68,20 +69,20 @@ fn an_input_without_documents_is_noted() {
 fn a_script_creates_a_collection_with_a_similar_name_with_a_note() {
     let shell = Shell::new();
     shell.write("lines", "{\"n\":1}\n");
-    shell.ok("blockdb import events lines");
-    let ran = shell.run("blockdb import evnets lines");
-    assert!(ran.status == 0 && ran.stderr.contains("there is also \"events\""), "{ran:?}");
-    let ran = shell.run("blockdb import events2 lines");
-    assert!(ran.status == 0 && ran.stderr.is_empty(), "{ran:?}");
+    shell.run_ok("blockdb import events lines");
+    let output = shell.run("blockdb import evnets lines");
+    assert!(output.status == 0 && output.stderr.contains("there is also \"events\""), "{output:?}");
+    let output = shell.run("blockdb import events2 lines");
+    assert!(output.status == 0 && output.stderr.is_empty(), "{output:?}");
 }
 
 /// Runs a command on a terminal, where the user enters `answer`. Returns the status and what the terminal shows.
 #[cfg(target_os = "linux")]
-pub fn on_terminal(shell: &Shell, command: &str, answer: &str) -> (i32, String) {
+pub fn run_on_terminal(shell: &Shell, command: &str, answer: &str) -> (i32, String) {
     shell.write("command", command);
     shell.write("answer", format!("{answer}\n"));
-    let ran = shell.run("script -qec 'sh command' /dev/null < answer");
-    (ran.status, ran.stdout)
+    let output = shell.run("script -qec 'sh command' /dev/null < answer");
+    (output.status, output.stdout)
 }
 
 #[cfg(target_os = "linux")]
@@ -92,13 +93,14 @@ fn a_terminal_shows_the_named_fields_and_the_text_that_was_found() {
     let event =
         format!(r#"{{"at":"2026-03-04T09:30:00Z","account":"mallory","message":"{message}"}}"#);
     shell.write("lines", &event);
-    shell.ok("blockdb import events lines");
+    shell.run_ok("blockdb import events lines");
     for (arguments, expected) in [
         ("find events --fields account,at", "mallory  2026-03-04 09:30:00+00:00"),
         ("search events password", "xxx invalid password yyy"),
     ] {
-        let (_, shown) = on_terminal(&shell, &format!("stty cols 120; blockdb {arguments}"), "");
-        assert!(shown.contains(expected), "{shown}");
+        let (_, screen) =
+            run_on_terminal(&shell, &format!("stty cols 120; blockdb {arguments}"), "");
+        assert!(screen.contains(expected), "{screen}");
     }
 }
 
@@ -107,44 +109,48 @@ fn a_terminal_shows_the_named_fields_and_the_text_that_was_found() {
 fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     let shell = Shell::new();
     shell.write("lines", "{\"user\":1}\n{\"user\":2}\n");
-    shell.ok("blockdb import events lines");
+    shell.run_ok("blockdb import events lines");
     let import = "blockdb import evnets lines";
-    let (status, shown) = on_terminal(&shell, import, "n");
-    assert!(status == 4 && shown.contains("no collection \"evnets\", but \"events\""), "{shown}");
+    let (status, screen) = run_on_terminal(&shell, import, "n");
+    assert!(status == 4 && screen.contains("no collection \"evnets\", but \"events\""), "{screen}");
     let names = || -> Vec<serde_json::Value> {
-        shell.json("collections", 0).iter().map(|each| each["name"].clone()).collect()
+        shell.run_json("collections", 0).iter().map(|each| each["name"].clone()).collect()
     };
-    let (status, shown) = on_terminal(&shell, "blockdb import log lines", "");
-    assert!(status == 4 && shown.contains("no collection \"log\", but \"events\""), "{shown}");
+    let (status, screen) = run_on_terminal(&shell, "blockdb import log lines", "");
+    assert!(status == 4 && screen.contains("no collection \"log\", but \"events\""), "{screen}");
     assert_eq!(names(), ["events"]);
-    let (status, shown) = on_terminal(&shell, "blockdb import events lines", "");
-    assert!(status == 0 && !shown.contains("[y/N]"), "{shown}");
-    let (status, shown) = on_terminal(&shell, import, "y");
-    assert_eq!((status, names().len()), (0, 2), "{shown}");
+    let (status, screen) = run_on_terminal(&shell, "blockdb import events lines", "");
+    assert!(status == 0 && !screen.contains("[y/N]"), "{screen}");
+    let (status, screen) = run_on_terminal(&shell, import, "y");
+    assert_eq!((status, names().len()), (0, 2), "{screen}");
 
-    let (_, shown) = on_terminal(&shell, "blockdb count events '{\"usr\":{\"$ne\":1}}'", "");
-    assert!(shown.starts_with('4') || shown.contains("\n4"), "{shown}");
-    assert!(shown.contains("no record has a field \"usr\"; did you mean \"user\"?"), "{shown}");
-    let (_, shown) = on_terminal(&shell, "blockdb find events '{\"usr\":1}'", "");
-    assert!(shown.contains("no record matches") && shown.contains("mean \"user\"?"), "{shown}");
-    let (_, shown) = on_terminal(&shell, "blockdb find events '{\"usr\":{\"$ne\":1}}'", "");
-    assert!(shown.contains("did you mean \"user\"?"), "{shown}");
-    let (_, shown) = on_terminal(&shell, "blockdb aggregate events --per day --time usr", "");
-    assert!(shown.contains("no record has a field \"usr\""), "{shown}");
-    let (_, shown) = on_terminal(&shell, "blockdb count events '{\"user\":7}'", "");
-    assert!(!shown.contains("no record has"), "{shown}");
-    let (status, shown) = on_terminal(&shell, "blockdb index create events by_user user,-usr", "");
-    assert!(status == 0 && shown.contains("no record has a field \"usr\""), "{shown}");
-    assert_eq!(shown.matches("no record has").count(), 1, "{shown}");
-    let ran = shell.run("blockdb count events '{\"usr\":1}'");
-    assert!(ran.status == 0 && ran.stderr.contains("no record has a field \"usr\""), "{ran:?}");
+    let (_, screen) = run_on_terminal(&shell, "blockdb count events '{\"usr\":{\"$ne\":1}}'", "");
+    assert!(screen.starts_with('4') || screen.contains("\n4"), "{screen}");
+    assert!(screen.contains("no record has a field \"usr\"; did you mean \"user\"?"), "{screen}");
+    let (_, screen) = run_on_terminal(&shell, "blockdb find events '{\"usr\":1}'", "");
+    assert!(screen.contains("no record matches") && screen.contains("mean \"user\"?"), "{screen}");
+    let (_, screen) = run_on_terminal(&shell, "blockdb find events '{\"usr\":{\"$ne\":1}}'", "");
+    assert!(screen.contains("did you mean \"user\"?"), "{screen}");
+    let (_, screen) = run_on_terminal(&shell, "blockdb aggregate events --per day --time usr", "");
+    assert!(screen.contains("no record has a field \"usr\""), "{screen}");
+    let (_, screen) = run_on_terminal(&shell, "blockdb count events '{\"user\":7}'", "");
+    assert!(!screen.contains("no record has"), "{screen}");
+    let (status, screen) =
+        run_on_terminal(&shell, "blockdb index create events by_user user,-usr", "");
+    assert!(status == 0 && screen.contains("no record has a field \"usr\""), "{screen}");
+    assert_eq!(screen.matches("no record has").count(), 1, "{screen}");
+    let output = shell.run("blockdb count events '{\"usr\":1}'");
+    assert!(
+        output.status == 0 && output.stderr.contains("no record has a field \"usr\""),
+        "{output:?}"
+    );
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn records_are_readable_on_a_terminal_without_a_size() {
     let shell = Shell::new();
-    shell.ok(r#"echo '{"id": "ada-lovelace"}' | blockdb import people - --key-field id"#);
-    let (status, shown) = on_terminal(&shell, "stty cols 0 rows 0; blockdb find people", "");
-    assert!(status == 0 && shown.contains("ada-lovelace"), "{shown}");
+    shell.run_ok(r#"echo '{"id": "ada-lovelace"}' | blockdb import people - --key-field id"#);
+    let (status, screen) = run_on_terminal(&shell, "stty cols 0 rows 0; blockdb find people", "");
+    assert!(status == 0 && screen.contains("ada-lovelace"), "{screen}");
 }

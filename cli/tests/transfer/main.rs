@@ -3,6 +3,8 @@
 #[path = "../shell/mod.rs"]
 mod shell;
 
+mod bank_statements;
+// No command may write the user's files among those of a database.
 mod destinations;
 mod erased;
 mod export;
@@ -14,6 +16,6 @@ mod import_files;
 mod import_lists;
 mod import_missing;
 mod import_preview;
+// Overlapping bank statements store each payment once.
 mod overlaps;
-mod statements;
 mod tables;

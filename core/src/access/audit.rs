@@ -17,7 +17,7 @@ use crate::shard::state::CollectionView;
 use crate::transaction::{KeyPrecondition, WriteCaller, WriteItem, write_one};
 
 /// The name of the collection.
-pub const AUDIT_NAME: &str = "_audit";
+pub const AUDIT_COLLECTION_NAME: &str = "_audit";
 /// Longest wait for locks when an event is stored, so that a lock held for long cannot stop the server.
 const LOCK_TIMEOUT_MS: u64 = 5_000;
 /// Longer texts of an event are cut off. Every valid name, key and address is shorter.
@@ -128,6 +128,7 @@ pub struct AuditLog {
 }
 
 fn audit_write_error(error: Error) -> Error {
+    // `within` puts this text in front of the message.
     error.within("the audit log cannot be written")
 }
 
@@ -145,20 +146,24 @@ impl AuditLog {
     /// erased. `None` if this node does not know the collection.
     pub(super) fn has_personal_keys(&self, collection: &str) -> Option<bool> {
         let state = self.database.shard.snapshot();
-        let local = state.by_name(collection).ok().map(|view| view.collection.has_personal_keys);
-        let local = local.or_else(|| {
-            Some(state.light_catalog.as_ref()?.by_name(collection)?.settings.personal_keys)
+        let local_setting =
+            state.by_name(collection).ok().map(|view| view.collection.has_personal_keys);
+        // A light replica of group 0 has only the system collection. It knows the others from `light_replica_catalog`.
+        let local_setting = local_setting.or_else(|| {
+            Some(state.light_replica_catalog.as_ref()?.by_name(collection)?.settings.personal_keys)
         });
-        let directory = state.groups().filter(|directory| directory.is_in_other_group(collection));
-        local.or_else(|| Some(directory?.placements.get(collection)?.has_personal_keys))
+        let directory = state
+            .multi_group_directory()
+            .filter(|directory| directory.is_in_other_group(collection));
+        local_setting.or_else(|| Some(directory?.placements.get(collection)?.has_personal_keys))
     }
 
     fn open_collection(&self) -> Result<CollectionView> {
-        let result = self.database.shard.snapshot().by_name(AUDIT_NAME).cloned();
+        let result = self.database.shard.snapshot().by_name(AUDIT_COLLECTION_NAME).cloned();
         match result {
             Err(error) if error.code() == Code::CollectionNotFound => {
                 let options = CollectionOptions::new().if_not_exists(true);
-                self.database.create_with_any_name(AUDIT_NAME, &options, &None)
+                self.database.create_with_any_name(AUDIT_COLLECTION_NAME, &options, &None)
             }
             result => result,
         }
@@ -211,11 +216,11 @@ impl AuditLog {
 
     fn store_or_forward(&self, event: Document, user: Option<&str>) -> Result<()> {
         non_blocking::check_may_block()?;
-        let stored = match self.database.leader.remote_leader(&self.database.shard) {
-            None => crate::host::supervision::run_detached(|| self.store(event, user)),
+        let result = match self.database.leader_client.remote_leader(&self.database.shard) {
+            None => crate::host::supervision::run_ignoring_disconnect(|| self.store(event, user)),
             Some(leader) => leader.log_audit_event(event, user),
         };
-        stored.map_err(audit_write_error)
+        result.map_err(audit_write_error)
     }
 
     /// Stores an event of this node, or one received from another node of the cluster.
@@ -224,21 +229,25 @@ impl AuditLog {
         let view = self.open_collection()?;
         let shard = &self.database.shard;
         let env = &shard.env;
-        let key = env.key_source.next(env.commit_clock.now_us(), &*env.host.random).to_string();
+        let key = env.key_generator.next(env.commit_clock.now_us(), &*env.host.random).to_string();
         let item = WriteItem { key, document: event };
-        let caller = WriteCaller { actor: user.map(Arc::from), request: None };
+        let caller = WriteCaller { actor: user.map(Arc::from), idempotency_key: None };
         let store = || {
             write_one(
                 shard,
                 &self.database.locks,
                 &view,
                 item,
-                KeyPrecondition::New,
+                KeyPrecondition::MustNotExist,
                 caller,
                 || Ok(()),
             )
         };
-        call_timeout::with_limit(call_timeout::clamp_ms(LOCK_TIMEOUT_MS), store).map(drop)
+        call_timeout::with_lock_timeout(
+            call_timeout::clamp_to_lock_timeout_ms(LOCK_TIMEOUT_MS),
+            store,
+        )
+        .map(drop)
     }
 
     /// Records a refused or failed operation, unless an equal event was recorded less than a minute ago. Returns
@@ -249,9 +258,9 @@ impl AuditLog {
         let document = event.to_document()?;
         let now_us = self.now_us();
         let repeat_count = {
-            let mut repeats = self.deduplicator.lock();
-            let repeat_count = repeats.count_event(event, &document, now_us)?;
-            if repeat_count.is_some() && repeats.is_any_throttled(now_us) {
+            let mut deduplicator = self.deduplicator.lock();
+            let repeat_count = deduplicator.count_event(event, &document, now_us)?;
+            if repeat_count.is_some() && deduplicator.is_any_throttled(now_us) {
                 self.is_any_throttled.store(true, Ordering::Relaxed);
             }
             repeat_count
@@ -262,8 +271,8 @@ impl AuditLog {
 
     /// Whether an equal operation of the same user has failed less than a minute ago.
     pub(super) fn has_failed_recently(&self, start_event: &AuditEvent<'_>) -> bool {
-        let failed = AuditEvent { outcome: AuditOutcome::Failed, ..start_event.clone() };
-        self.deduplicator.lock().has_recent(&failed, self.now_us())
+        let failure_event = AuditEvent { outcome: AuditOutcome::Failed, ..start_event.clone() };
+        self.deduplicator.lock().has_recent(&failure_event, self.now_us())
     }
 
     /// Fails with `rate_limited` if too many different operations of `user` were refused or have failed within the
@@ -277,16 +286,16 @@ impl AuditLog {
 
     /// Records the number of repetitions of each event that was recorded more than a minute ago. With `is_shutdown`,
     /// it does this for all events.
-    pub fn flush_repeats(&self, is_shutdown: bool) -> Result<()> {
+    pub fn flush_repeat_counts(&self, is_shutdown: bool) -> Result<()> {
         let now_us = self.now_us();
-        let due = {
-            let mut repeats = self.deduplicator.lock();
-            let due = repeats.take_due(now_us, is_shutdown)?;
-            self.is_any_throttled.store(repeats.is_any_throttled(now_us), Ordering::Relaxed);
-            due
+        let expired_summaries = {
+            let mut deduplicator = self.deduplicator.lock();
+            let expired_summaries = deduplicator.take_expired_summaries(now_us, is_shutdown)?;
+            self.is_any_throttled.store(deduplicator.is_any_throttled(now_us), Ordering::Relaxed);
+            expired_summaries
         };
-        for RepeatSummary { user, mut event, repeated } in due {
-            event.insert("repeated", Value::Int(repeated as i64));
+        for RepeatSummary { user, mut event, repeat_count } in expired_summaries {
+            event.insert("repeated", Value::Int(repeat_count as i64));
             self.store_or_forward(Document::from_value(&event)?, user.as_deref())?;
         }
         Ok(())

@@ -12,13 +12,13 @@ use crate::error::{Code, Error, Result};
 /// Equal events within this time are recorded once.
 const WINDOW_US: u64 = 60_000_000;
 /// Maximum number of different events of one user within this time.
-pub(super) const DISTINCT_MAX: usize = 2_000;
+pub(super) const DISTINCT_EVENTS_MAX: usize = 2_000;
 
 /// An event that was recorded recently.
 #[derive(Debug)]
 struct RecordedEvent {
     /// Time of the recording, by the monotonic clock.
-    at_us: u64,
+    recorded_at_us: u64,
     /// Number of equal events since then.
     repeat_count: u64,
     event: Object,
@@ -26,7 +26,7 @@ struct RecordedEvent {
 
 impl RecordedEvent {
     fn is_recent(&self, now_us: u64) -> bool {
-        now_us.saturating_sub(self.at_us) < WINDOW_US
+        now_us.saturating_sub(self.recorded_at_us) < WINDOW_US
     }
 }
 
@@ -40,8 +40,9 @@ struct UserWindow {
 
 impl UserWindow {
     fn is_full(&self, now_us: u64) -> bool {
-        let recent = || self.events.values().filter(|recorded| recorded.is_recent(now_us)).count();
-        self.events.len() >= DISTINCT_MAX && recent() >= DISTINCT_MAX
+        let recent_count =
+            || self.events.values().filter(|recorded| recorded.is_recent(now_us)).count();
+        self.events.len() >= DISTINCT_EVENTS_MAX && recent_count() >= DISTINCT_EVENTS_MAX
     }
 }
 
@@ -56,11 +57,12 @@ pub(super) struct RepeatSummary {
     /// The stored form of the event.
     pub event: Object,
     /// The number of events that were counted instead of recorded.
-    pub repeated: u64,
+    pub repeat_count: u64,
 }
 
 /// Everything that distinguishes events of one user, except for their details.
 fn event_key(event: &AuditEvent<'_>) -> String {
+    // `from` is the address of the client, and `hold` the name of the legal hold that the operation concerns.
     let AuditEvent { operation, outcome, object, index, hold, from, .. } = event;
     format!("{outcome:?} {operation} {object:?} {index:?} {hold:?} {from:?}")
 }
@@ -74,41 +76,44 @@ impl AuditDeduplicator {
         document: &Document,
         now_us: u64,
     ) -> Result<Option<u64>> {
-        let recent = self.0.entry(event.user.map(str::to_owned)).or_default();
+        let window = self.0.entry(event.user.map(str::to_owned)).or_default();
         let key = event_key(event);
-        if let Some(recorded) = recent.events.get_mut(&key).filter(|it| it.is_recent(now_us)) {
+        if let Some(recorded) = window.events.get_mut(&key).filter(|it| it.is_recent(now_us)) {
             recorded.repeat_count += 1;
             return Ok(None);
         }
-        if recent.is_full(now_us) {
-            recent.throttled_calls += 1;
+        if window.is_full(now_us) {
+            window.throttled_calls += 1;
             return Ok(None);
         }
-        let recorded =
-            RecordedEvent { at_us: now_us, repeat_count: 0, event: document.try_to_object()? };
-        let earlier = recent.events.insert(key, recorded);
-        Ok(Some(earlier.map_or(0, |earlier| earlier.repeat_count)))
+        let recorded = RecordedEvent {
+            recorded_at_us: now_us,
+            repeat_count: 0,
+            event: document.try_to_object()?,
+        };
+        let previous = window.events.insert(key, recorded);
+        Ok(Some(previous.map_or(0, |previous| previous.repeat_count)))
     }
 
     /// Whether an event of this kind was recorded less than a minute ago.
     pub fn has_recent(&self, event: &AuditEvent<'_>, now_us: u64) -> bool {
-        let recent = self.0.get(&event.user.map(str::to_owned));
-        let recorded = recent.and_then(|recent| recent.events.get(&event_key(event)));
+        let window = self.0.get(&event.user.map(str::to_owned));
+        let recorded = window.and_then(|window| window.events.get(&event_key(event)));
         recorded.is_some_and(|recorded| recorded.is_recent(now_us))
     }
 
     /// Whether a user has caused the maximum number of different events.
     pub fn is_any_throttled(&self, now_us: u64) -> bool {
-        self.0.iter().any(|(user, recent)| user.is_some() && recent.is_full(now_us))
+        self.0.iter().any(|(user, window)| user.is_some() && window.is_full(now_us))
     }
 
     /// Fails with `rate_limited` if `user` has caused the maximum number of different events, and counts this refusal.
     pub fn check_not_throttled(&mut self, user: &str, now_us: u64) -> Result<()> {
-        let recent = self.0.get_mut(&Some(user.to_owned()));
-        let Some(recent) = recent.filter(|recent| recent.is_full(now_us)) else { return Ok(()) };
-        recent.throttled_calls += 1;
+        let window = self.0.get_mut(&Some(user.to_owned()));
+        let Some(window) = window.filter(|window| window.is_full(now_us)) else { return Ok(()) };
+        window.throttled_calls += 1;
         let detail = format!(
-            "{DISTINCT_MAX} different calls of {user:?} were refused or have failed within a minute; its next calls are \
+            "{DISTINCT_EVENTS_MAX} different calls of {user:?} were refused or have failed within a minute; its next calls are \
              refused until the minute is over"
         );
         Err(Error::new(Code::RateLimited, detail))
@@ -116,30 +121,34 @@ impl AuditDeduplicator {
 
     /// Removes the events that are no longer recent, or all of them with `is_shutdown`. Returns those that were
     /// repeated.
-    pub fn take_due(&mut self, now_us: u64, is_shutdown: bool) -> Result<Vec<RepeatSummary>> {
-        let mut due = Vec::new();
-        for (user, recent) in &mut self.0 {
-            if recent.throttled_calls > 0 && (is_shutdown || !recent.is_full(now_us)) {
+    pub fn take_expired_summaries(
+        &mut self,
+        now_us: u64,
+        is_shutdown: bool,
+    ) -> Result<Vec<RepeatSummary>> {
+        let mut summaries = Vec::new();
+        for (user, window) in &mut self.0 {
+            if window.throttled_calls > 0 && (is_shutdown || !window.is_full(now_us)) {
                 let detail = "too many different calls were refused or have failed before";
                 let event = AuditEvent::new(user.as_deref(), "any", AuditOutcome::Refused);
                 let event = AuditEvent { detail: Some(detail), ..event }.to_document()?;
-                let throttled_calls = std::mem::take(&mut recent.throttled_calls);
-                due.push(RepeatSummary {
+                let throttled_calls = std::mem::take(&mut window.throttled_calls);
+                summaries.push(RepeatSummary {
                     user: user.clone(),
                     event: event.try_to_object()?,
-                    repeated: throttled_calls,
+                    repeat_count: throttled_calls,
                 });
             }
             let expired =
-                recent.events.extract_if(|_, recorded| is_shutdown || !recorded.is_recent(now_us));
+                window.events.extract_if(|_, recorded| is_shutdown || !recorded.is_recent(now_us));
             let repeated = expired.filter(|(_, recorded)| recorded.repeat_count > 0);
-            due.extend(repeated.map(|(_, it)| RepeatSummary {
+            summaries.extend(repeated.map(|(_, it)| RepeatSummary {
                 user: user.clone(),
                 event: it.event,
-                repeated: it.repeat_count,
+                repeat_count: it.repeat_count,
             }));
         }
-        self.0.retain(|_, recent| !recent.events.is_empty());
-        Ok(due)
+        self.0.retain(|_, window| !window.events.is_empty());
+        Ok(summaries)
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::audit::{AuditEvent, AuditLog, AuditOutcome};
-use super::pattern::Pattern;
-use super::permission::{Needs, Permission};
+use super::pattern::CollectionPattern;
+use super::permission::{AccessRequirement, Permission};
 use super::principal::Principal;
 use super::registry::AccessRegistry;
 use crate::error::{Code, Error, Result};
@@ -20,9 +20,9 @@ pub struct AccessGuard {
     /// The address of the client.
     pub client_address: Option<Arc<str>>,
     /// The audit log.
-    pub audit: Arc<AuditLog>,
+    pub audit_log: Arc<AuditLog>,
     /// Collections whose reads are recorded too.
-    pub audited_reads: Arc<[Pattern]>,
+    pub audited_read_patterns: Arc<[CollectionPattern]>,
     /// Whether the leader of the cluster checks a refused request again. The leader then records the refusal.
     pub is_rechecked_by_leader: bool,
 }
@@ -37,29 +37,43 @@ pub struct AuditTarget<'a> {
 }
 
 impl AccessGuard {
-    fn event<'a>(
+    fn build_event<'a>(
         &'a self,
         operation: &'a str,
-        object: Option<&'a str>,
+        object_name: Option<&'a str>,
         outcome: AuditOutcome,
     ) -> AuditEvent<'a> {
         let Principal { name, tenant, .. } = &*self.principal;
         let tenant = tenant.as_ref().map(|tenant| tenant.name.as_str());
-        let from = self.client_address.as_deref();
-        AuditEvent { object, from, tenant, ..AuditEvent::new(Some(name), operation, outcome) }
+        let client_address = self.client_address.as_deref();
+        // `object_name` is what the operation acts on: a collection, a backup folder, a token, a role or a tenant.
+        AuditEvent {
+            object: object_name,
+            from: client_address,
+            tenant,
+            ..AuditEvent::new(Some(name), operation, outcome)
+        }
     }
 
     /// Returns the caller with its current rights. Fails with `unauthenticated` if its token has expired or was
     /// revoked.
     pub fn current_principal(&self) -> Result<Arc<Principal>> {
-        self.registry.refresh(&self.principal)
+        self.registry.refresh_principal(&self.principal)
     }
 
     /// Records a read of all collections whose names begin with `prefix`, if reads of any of them are audited.
     pub fn audit_prefix_read(&self, operation: &str, prefix: &str) -> Result<()> {
-        let prefix_pattern = Pattern::parse(&format!("{prefix}*"))?;
-        match self.audited_reads.iter().any(|pattern| pattern.and(&prefix_pattern).is_some()) {
-            true => self.audit.record(&self.event(operation, Some(prefix), AuditOutcome::Begun)),
+        let prefix_pattern = CollectionPattern::parse(&format!("{prefix}*"))?;
+        match self
+            .audited_read_patterns
+            .iter()
+            .any(|pattern| pattern.intersect(&prefix_pattern).is_some())
+        {
+            true => self.audit_log.record(&self.build_event(
+                operation,
+                Some(prefix),
+                AuditOutcome::Begun,
+            )),
             false => Ok(()),
         }
     }
@@ -69,17 +83,17 @@ impl AccessGuard {
     pub fn check(
         &self,
         operation: &str,
-        requirement: Needs,
+        requirement: AccessRequirement,
         collection: Option<&str>,
     ) -> Result<()> {
-        self.check_key(operation, requirement, collection, None)
+        self.check_key_access(operation, requirement, collection, None)
     }
 
     /// Like [`AccessGuard::check`], for an operation on one record.
-    pub fn check_key(
+    pub fn check_key_access(
         &self,
         operation: &str,
-        requirement: Needs,
+        requirement: AccessRequirement,
         collection: Option<&str>,
         key: Option<&str>,
     ) -> Result<()> {
@@ -89,45 +103,57 @@ impl AccessGuard {
                 "the name of the collection has {length} bytes, the limit is {COLLECTION_NAME_BYTES_MAX}"
             )));
         }
-        self.audit.check_not_throttled(&self.principal.name)?;
-        if self.current_principal()?.satisfies(requirement, collection) {
-            let is_audited =
-                |name: &str| self.audited_reads.iter().any(|pattern| pattern.covers(name));
+        self.audit_log.check_not_throttled(&self.principal.name)?;
+        if self.current_principal()?.meets_requirement(requirement, collection) {
+            let is_audited = |name: &str| {
+                self.audited_read_patterns.iter().any(|pattern| pattern.matches_name(name))
+            };
+            // `Permission::Follow` allows reading the change feed.
             let is_read = matches!(
                 requirement,
-                Needs::One(Permission::Read | Permission::Follow | Permission::Prove)
+                AccessRequirement::Single(
+                    Permission::Read | Permission::Follow | Permission::Prove
+                )
             );
             if is_read && collection.is_some_and(is_audited) {
-                let event = self.event(operation, collection, AuditOutcome::Begun);
+                let event = self.build_event(operation, collection, AuditOutcome::Begun);
                 // A collection that was dropped, or is not known here yet, can have personal keys.
-                let may_log_key = |name| self.audit.has_personal_keys(name) == Some(false);
+                let may_log_key = |name| self.audit_log.has_personal_keys(name) == Some(false);
                 let key = key.filter(|_| collection.is_none_or(may_log_key));
-                self.audit.record(&AuditEvent { key, ..event })?;
+                self.audit_log.record(&AuditEvent { key, ..event })?;
             }
             return Ok(());
         }
         let name = &self.principal.name;
         let scope = match collection {
             Some(collection) => format!("in collection {collection:?}"),
-            None if matches!(requirement, Needs::Anywhere(_)) => "in a collection".to_owned(),
+            None if matches!(requirement, AccessRequirement::InAnyCollection(_)) => {
+                "in a collection".to_owned()
+            }
             None => "in all collections".to_owned(),
         };
-        let needed = match requirement {
-            Needs::One(permission) | Needs::Anywhere(permission) => {
+        let needed_permission = match requirement {
+            AccessRequirement::Single(permission)
+            | AccessRequirement::InAnyCollection(permission) => {
                 format!("the permission {:?}", permission.as_str())
             }
-            Needs::Either(first, second) => {
+            AccessRequirement::Either(first, second) => {
                 format!("the permission {:?} or {:?}", first.as_str(), second.as_str())
             }
-            Needs::Sight | Needs::Login => "a permission".to_owned(),
+            AccessRequirement::AnyPermission | AccessRequirement::Authenticated => {
+                "a permission".to_owned()
+            }
         };
-        let detail = format!("{name:?} may not use {operation}: it needs {needed} {scope}");
+        let detail =
+            format!("{name:?} may not use {operation}: it needs {needed_permission} {scope}");
         let error = Error::new(Code::PermissionDenied, detail);
         if self.is_rechecked_by_leader {
             return Err(error);
         }
-        let event = self.event(operation, collection, AuditOutcome::Refused);
-        match self.audit.record_deduplicated(&AuditEvent { detail: Some(error.detail()), ..event })
+        let event = self.build_event(operation, collection, AuditOutcome::Refused);
+        match self
+            .audit_log
+            .record_deduplicated(&AuditEvent { detail: Some(error.detail()), ..event })
         {
             Ok(_) => Err(error),
             Err(audit_error) => Err(error.note(audit_error.detail())),
@@ -163,15 +189,15 @@ impl AccessGuard {
         object: Option<&str>,
         AuditTarget { index, hold }: AuditTarget<'_>,
     ) -> Result<()> {
-        self.audit.check_not_throttled(&self.principal.name)?;
+        self.audit_log.check_not_throttled(&self.principal.name)?;
         let start_event =
-            AuditEvent { index, hold, ..self.event(operation, object, AuditOutcome::Begun) };
+            AuditEvent { index, hold, ..self.build_event(operation, object, AuditOutcome::Begun) };
         // If an equal operation has failed within the last minute, its event names this one, too. Then only a success
         // is recorded, so that a client that repeats a failing call does not fill the log.
-        if self.audit.has_failed_recently(&start_event) {
+        if self.audit_log.has_failed_recently(&start_event) {
             Ok(())
         } else {
-            self.audit.record(&start_event)
+            self.audit_log.record(&start_event)
         }
     }
 
@@ -183,19 +209,20 @@ impl AccessGuard {
         AuditTarget { index, hold }: AuditTarget<'_>,
         result: Result<T>,
     ) -> Result<T> {
-        let event = |outcome| AuditEvent { index, hold, ..self.event(operation, object, outcome) };
+        let event =
+            |outcome| AuditEvent { index, hold, ..self.build_event(operation, object, outcome) };
         let error = match result {
             Ok(value) => {
-                return self.audit.record_success(&event(AuditOutcome::Done)).map(|()| value);
+                return self.audit_log.record_success(&event(AuditOutcome::Done)).map(|()| value);
             }
             Err(error) => error,
         };
-        let detail = match object.and_then(|name| self.audit.has_personal_keys(name)) {
+        let detail = match object.and_then(|name| self.audit_log.has_personal_keys(name)) {
             // The detail can contain a personal key.
             Some(true) => error.code().as_str(),
             Some(false) | None => error.detail(),
         };
-        match self.audit.record_deduplicated(&AuditEvent {
+        match self.audit_log.record_deduplicated(&AuditEvent {
             detail: Some(detail),
             ..event(AuditOutcome::Failed)
         }) {
@@ -206,16 +233,16 @@ impl AccessGuard {
 
     /// Whether the caller may know the documents of the collection `name`.
     pub fn may_see_documents(&self, name: &str) -> bool {
-        let may = |permission| self.principal.may(permission, name);
-        may(Permission::Read) || may(Permission::Follow)
+        let has_permission = |permission| self.principal.has_permission(permission, name);
+        has_permission(Permission::Read) || has_permission(Permission::Follow)
     }
 
     /// Fails unless [`AccessGuard::may_see_documents`]. An operation needs this if its proofs list documents, because
     /// `prove` alone only opens records whose keys the caller knows.
-    pub fn check_listing(&self, operation: &str, name: &str) -> Result<()> {
+    pub fn check_may_see_documents(&self, operation: &str, name: &str) -> Result<()> {
         match self.may_see_documents(name) {
             true => Ok(()),
-            false => self.check(operation, Needs::One(Permission::Read), Some(name)),
+            false => self.check(operation, AccessRequirement::Single(Permission::Read), Some(name)),
         }
     }
 
@@ -229,6 +256,7 @@ impl AccessGuard {
             }
             _ => return error,
         };
+        // `reduced_to` replaces the message, and drops the reason, which would reveal the same.
         error.reduced_to(detail)
     }
 }

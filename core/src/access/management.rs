@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::pattern::Pattern;
+use super::pattern::CollectionPattern;
 use super::registry::{
-    AccessRegistry, AccessTable, ROLE_PREFIX, StoredRole, StoredTenant, StoredToken, TENANT_PREFIX,
-    TOKEN_PREFIX, expiry_clock_us, issue_token,
+    AccessRegistry, AccessTable, ROLE_KEY_PREFIX, StoredRole, StoredTenant, StoredToken,
+    TENANT_KEY_PREFIX, TOKEN_KEY_PREFIX, expiry_check_time_us, issue_token,
 };
 use super::role::{BUILT_IN_ROLES, Grant, built_in_grants};
 use super::tenant::Tenant;
-use crate::collection::name::validate_name;
+use crate::collection::name::validate_collection_name;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -32,7 +32,7 @@ pub struct NewToken {
     pub roles: Vec<String>,
     /// The collections in which the roles apply. Empty means all collections.
     #[serde(default)]
-    pub on: Vec<Pattern>,
+    pub on: Vec<CollectionPattern>,
     /// The tenant it belongs to.
     #[serde(default)]
     pub tenant: Option<String>,
@@ -112,7 +112,7 @@ impl AccessRequest {
     }
 
     /// The name of the operation in the audit log, and the name of its object.
-    pub fn words(&self) -> (&'static str, Option<&str>) {
+    pub fn audit_operation_and_object(&self) -> (&'static str, Option<&str>) {
         match self {
             AccessRequest::CreateToken(token) => ("create_token", Some(&token.name)),
             AccessRequest::Tokens {} => ("tokens", None),
@@ -135,7 +135,7 @@ pub struct TokenInfo {
     /// Names of roles.
     pub roles: Vec<String>,
     /// The collections in which the roles apply.
-    pub on: Vec<Pattern>,
+    pub on: Vec<CollectionPattern>,
     /// The tenant it belongs to.
     pub tenant: Option<String>,
     /// When it was created, RFC 3339.
@@ -198,7 +198,7 @@ pub struct TenantInfo {
 /// The result of an [`AccessRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AccessResponse {
+pub enum AccessResult {
     /// The new token.
     Issued(IssuedToken),
     /// Tokens by name.
@@ -240,7 +240,7 @@ fn check_name(name: &str) -> Result<()> {
     }
 }
 
-fn not_found(kind: &str, name: &str) -> Error {
+fn not_found_error(kind: &str, name: &str) -> Error {
     Error::new(Code::NotFound, format!("there is no {kind} {name:?}"))
 }
 
@@ -249,17 +249,17 @@ pub fn execute_request(
     database: &Database,
     request: &AccessRequest,
     actor: &Actor,
-) -> Result<AccessResponse> {
+) -> Result<AccessResult> {
     database.check_open()?;
     let manager = || AccessManager::begin(database, actor);
     match request {
-        AccessRequest::CreateToken(new) => {
-            return manager()?.create_token(new).map(AccessResponse::Issued);
+        AccessRequest::CreateToken(new_token) => {
+            return manager()?.create_token(new_token).map(AccessResult::Issued);
         }
         AccessRequest::RevokeToken { name } => manager()?.revoke(name)?,
         AccessRequest::SetRole { name, grants } => manager()?.set_role(name, grants)?,
         AccessRequest::RemoveRole { name } => manager()?.remove_role(name)?,
-        AccessRequest::SetTenant(new) => manager()?.set_tenant(new)?,
+        AccessRequest::SetTenant(new_tenant) => manager()?.set_tenant(new_tenant)?,
         AccessRequest::RemoveTenant { name } => manager()?.remove_tenant(name)?,
         AccessRequest::Tokens {} | AccessRequest::Roles {} | AccessRequest::Tenants {} => {}
     }
@@ -267,26 +267,26 @@ pub fn execute_request(
     Ok(match request {
         AccessRequest::SetRole { .. }
         | AccessRequest::Roles {}
-        | AccessRequest::RemoveRole { .. } => AccessResponse::Roles(roles(&table)),
+        | AccessRequest::RemoveRole { .. } => AccessResult::Roles(role_infos(&table)),
         AccessRequest::SetTenant(_)
         | AccessRequest::Tenants {}
-        | AccessRequest::RemoveTenant { .. } => AccessResponse::Tenants(
+        | AccessRequest::RemoveTenant { .. } => AccessResult::Tenants(
             table.tenants().map(|tenant| tenant_info(database, tenant)).collect(),
         ),
         _ => {
-            let now_us = expiry_clock_us(&database.shard);
+            let now_us = expiry_check_time_us(&database.shard);
             let tokens = table.tokens_by_name();
-            AccessResponse::Tokens(
+            AccessResult::Tokens(
                 tokens.values().map(|token| TokenInfo::from_stored(token, now_us)).collect(),
             )
         }
     })
 }
 
-fn roles(table: &AccessTable) -> Vec<RoleInfo> {
+fn role_infos(table: &AccessTable) -> Vec<RoleInfo> {
     let built_in = BUILT_IN_ROLES.iter().map(|(name, _, _)| RoleInfo {
         name: (*name).to_owned(),
-        grants: table.grants(name),
+        grants: table.grants_of_role(name),
         built_in: true,
     });
     let custom = table.roles.iter().map(|(name, grants)| RoleInfo {
@@ -323,64 +323,72 @@ impl<'a> AccessManager<'a> {
     /// Waits until no other change of access is running, so that nothing changes between reading and writing.
     pub fn begin(database: &'a Database, actor: &Actor) -> Result<Self> {
         database.check_writable()?;
-        let admin_op =
-            shard::commit::admin_op::AdminOp::begin_access(&database.shard)?.with_actor(actor);
+        let admin_op = shard::commit::admin_op::AdminOp::begin_access_change(&database.shard)?
+            .with_actor(actor);
         // A later change may have overtaken a cancelled one.
         crate::host::suspension::check_not_cancelled()
             .map(|()| AccessManager { database, admin_op })
     }
 
     pub fn now_us(&self) -> i64 {
-        expiry_clock_us(&self.database.shard)
+        expiry_check_time_us(&self.database.shard)
     }
 
-    pub fn table(&self) -> Result<std::sync::Arc<AccessTable>> {
+    pub fn access_table(&self) -> Result<std::sync::Arc<AccessTable>> {
         AccessRegistry::new(self.database).table()
     }
 
-    pub fn store(&self, prefix: &str, name: &str, value: &impl Serialize) -> Result<()> {
+    pub fn store_record(&self, prefix: &str, name: &str, value: &impl Serialize) -> Result<()> {
         let body = Document::from_serialize(value)?;
         self.admin_op.commit_system_record(&format!("{prefix}{name}"), &body)
     }
 
-    /// Validates `new`, and generates a token. Returns its text and its record, which is not stored yet.
-    pub fn prepare_token(&self, new: &NewToken) -> Result<(String, StoredToken)> {
-        check_name(&new.name)?;
-        let table = self.table()?;
+    /// Validates `new_token`, and generates a token. Returns its text and its record, which is not stored yet.
+    pub fn prepare_token(&self, new_token: &NewToken) -> Result<(String, StoredToken)> {
+        check_name(&new_token.name)?;
+        let table = self.access_table()?;
         let now_us = self.now_us();
-        if table.tokens_by_name().get(new.name.as_str()).is_some_and(|token| token.is_valid(now_us))
+        if table
+            .tokens_by_name()
+            .get(new_token.name.as_str())
+            .is_some_and(|token| token.is_valid(now_us))
         {
             return Err(Error::invalid(format!(
                 "there is a token {:?} already; revoke it first, or choose another name",
-                new.name
+                new_token.name
             )));
         }
-        if new.roles.is_empty() {
+        if new_token.roles.is_empty() {
             return Err(Error::invalid(
                 "a token needs at least one role, such as reader or writer",
             ));
         }
-        for role in &new.roles {
-            if table.grants(role).is_empty() {
-                return Err(not_found("role", role));
+        for role in &new_token.roles {
+            if table.grants_of_role(role).is_empty() {
+                return Err(not_found_error("role", role));
             }
         }
-        if let Some(tenant) = new.tenant.as_ref().filter(|name| !table.tenants.contains_key(*name))
+        if let Some(tenant) =
+            new_token.tenant.as_ref().filter(|name| !table.tenants.contains_key(*name))
         {
-            return Err(not_found("tenant", tenant));
+            return Err(not_found_error("tenant", tenant));
         }
-        let patterns = if new.on.is_empty() { vec![Pattern::all()] } else { new.on.clone() };
-        let expires_at = new.expires_in_seconds.map(|seconds| {
+        let patterns = if new_token.on.is_empty() {
+            vec![CollectionPattern::all()]
+        } else {
+            new_token.on.clone()
+        };
+        let expires_at = new_token.expires_in_seconds.map(|seconds| {
             let lifetime_us = Duration::from_secs(seconds).as_micros().min(i64::MAX as u128) as i64;
             Timestamp::from_micros(now_us.saturating_add(lifetime_us)).min(Timestamp::MAX)
         });
         let token = StoredToken {
-            name: new.name.clone(),
+            name: new_token.name.clone(),
             id: String::new(),
             hash: String::new(),
-            roles: new.roles.clone(),
+            roles: new_token.roles.clone(),
             on: patterns,
-            tenant: new.tenant.clone(),
+            tenant: new_token.tenant.clone(),
             created_at: Timestamp::from_micros(self.database.shard.env.commit_clock.now_us()),
             expires_at,
             revoked_at: None,
@@ -388,21 +396,21 @@ impl<'a> AccessManager<'a> {
         Ok(issue_token(&self.database.shard, token))
     }
 
-    fn create_token(&self, new: &NewToken) -> Result<IssuedToken> {
-        let (token, stored) = self.prepare_token(new)?;
-        self.store(TOKEN_PREFIX, &stored.name, &stored)?;
+    fn create_token(&self, new_token: &NewToken) -> Result<IssuedToken> {
+        let (token, stored) = self.prepare_token(new_token)?;
+        self.store_record(TOKEN_KEY_PREFIX, &stored.name, &stored)?;
         Ok(IssuedToken { token, info: TokenInfo::from_stored(&stored, self.now_us()) })
     }
 
     fn revoke(&self, name: &str) -> Result<()> {
-        let table = self.table()?;
+        let table = self.access_table()?;
         let token = table.tokens_by_name().get(name).copied().cloned();
-        let token = token.ok_or_else(|| not_found("token", name))?;
+        let token = token.ok_or_else(|| not_found_error("token", name))?;
         if token.revoked_at.is_some() {
             return Ok(());
         }
         let revoked_at = Some(Timestamp::from_micros(self.now_us()));
-        self.store(TOKEN_PREFIX, name, &StoredToken { revoked_at, ..token })
+        self.store_record(TOKEN_KEY_PREFIX, name, &StoredToken { revoked_at, ..token })
     }
 
     fn set_role(&self, name: &str, grants: &[Grant]) -> Result<()> {
@@ -410,32 +418,34 @@ impl<'a> AccessManager<'a> {
         if built_in_grants(name).is_some() {
             return Err(Error::invalid(format!("role {name:?} is built in; choose another name")));
         }
+        // `may` lists the permissions of a grant.
         if grants.is_empty() || grants.iter().any(|grant| grant.may.is_empty()) {
             let detail = "a role needs at least one permission, such as read";
             return Err(Error::invalid(detail));
         }
-        self.store(ROLE_PREFIX, name, &StoredRole { grants: grants.to_vec() })
+        self.store_record(ROLE_KEY_PREFIX, name, &StoredRole { grants: grants.to_vec() })
     }
 
     fn remove_role(&self, name: &str) -> Result<()> {
-        match self.table()?.roles.contains_key(name) {
-            true => self.store(ROLE_PREFIX, name, &StoredRole { grants: Vec::new() }),
-            false => Err(not_found("role", name)),
+        match self.access_table()?.roles.contains_key(name) {
+            true => self.store_record(ROLE_KEY_PREFIX, name, &StoredRole { grants: Vec::new() }),
+            false => Err(not_found_error("role", name)),
         }
     }
 
-    fn set_tenant(&self, new: &NewTenant) -> Result<()> {
-        check_name(&new.name)?;
-        let table = self.table()?;
-        let old_prefix = table.tenants.get(&new.name).and_then(|tenant| tenant.pattern.prefix());
-        let prefix = new.prefix.clone().or_else(|| old_prefix.map(str::to_owned));
-        let prefix = prefix.unwrap_or_else(|| format!("{}.", new.name));
-        validate_name(&prefix)?;
-        let pattern = Pattern::with_prefix(&prefix)?;
-        let overlaps = |tenant: &&std::sync::Arc<Tenant>| {
-            tenant.name != new.name && tenant.pattern.and(&pattern).is_some()
+    fn set_tenant(&self, new_tenant: &NewTenant) -> Result<()> {
+        check_name(&new_tenant.name)?;
+        let table = self.access_table()?;
+        let old_prefix =
+            table.tenants.get(&new_tenant.name).and_then(|tenant| tenant.pattern.prefix());
+        let prefix = new_tenant.prefix.clone().or_else(|| old_prefix.map(str::to_owned));
+        let prefix = prefix.unwrap_or_else(|| format!("{}.", new_tenant.name));
+        validate_collection_name(&prefix)?;
+        let pattern = CollectionPattern::with_prefix(&prefix)?;
+        let has_overlapping_prefix = |tenant: &&std::sync::Arc<Tenant>| {
+            tenant.name != new_tenant.name && tenant.pattern.intersect(&pattern).is_some()
         };
-        if let Some(other) = table.tenants().find(overlaps) {
+        if let Some(other) = table.tenants().find(has_overlapping_prefix) {
             return Err(Error::invalid(format!(
                 "the prefix {prefix:?} overlaps with that of tenant {:?}, {:?}",
                 other.name,
@@ -444,21 +454,21 @@ impl<'a> AccessManager<'a> {
         }
         let tenant = StoredTenant {
             prefix,
-            records_max: new.records_max,
-            bytes_max: new.bytes_max,
-            requests_per_second: new.requests_per_second,
-            feeds_max: new.feeds_max,
+            records_max: new_tenant.records_max,
+            bytes_max: new_tenant.bytes_max,
+            requests_per_second: new_tenant.requests_per_second,
+            feeds_max: new_tenant.feeds_max,
             removed: false,
         };
-        self.store(TENANT_PREFIX, &new.name, &tenant)
+        self.store_record(TENANT_KEY_PREFIX, &new_tenant.name, &tenant)
     }
 
     fn remove_tenant(&self, name: &str) -> Result<()> {
-        let table = self.table()?;
-        let tenant = table.tenants.get(name).ok_or_else(|| not_found("tenant", name))?;
+        let table = self.access_table()?;
+        let tenant = table.tenants.get(name).ok_or_else(|| not_found_error("tenant", name))?;
         let prefix = tenant.pattern.prefix().unwrap_or_default().to_owned();
-        self.store(
-            TENANT_PREFIX,
+        self.store_record(
+            TENANT_KEY_PREFIX,
             name,
             &StoredTenant { prefix, removed: true, ..Default::default() },
         )

@@ -9,7 +9,7 @@
 //! Tokens, roles and tenants are records of the system collection, so every node of a cluster has them. A revocation
 //! takes effect on a node as soon as the node has applied it. Only hashes of tokens are stored.
 
-pub(crate) mod administrator;
+pub(crate) mod admin_bootstrap;
 mod audit;
 mod audit_deduplication;
 mod guard;
@@ -17,32 +17,33 @@ mod management;
 mod pagination;
 mod pattern;
 mod permission;
+mod permitted_collections;
 mod principal;
+// The stored record of the safeguards that the database requires of its servers, such as tokens.
 pub(crate) mod protections;
 mod registry;
 mod role;
-mod scope;
 mod tenant;
 mod token;
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
-pub use administrator::ensure_administrator;
-pub use audit::{AUDIT_NAME, AuditEvent, AuditLog, AuditOutcome};
+pub use admin_bootstrap::ensure_administrator;
+pub use audit::{AUDIT_COLLECTION_NAME, AuditEvent, AuditLog, AuditOutcome};
 pub use guard::{AccessGuard, AuditTarget};
 /// The earlier name, which programs that call `Db::manage_access` use.
 pub use management::AccessRequest as Act;
 pub use management::{
-    AccessRequest, AccessResponse, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo,
-    TokenInfo, execute_request,
+    AccessRequest, AccessResult, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo,
+    execute_request,
 };
-pub use pattern::Pattern;
-pub use permission::{Needs, Permission, Permissions};
-pub use principal::{Principal, Right};
+pub use pattern::CollectionPattern;
+pub use permission::{AccessRequirement, Permission, Permissions};
+pub use permitted_collections::permitted_patterns;
+pub use principal::{AccessRight, Principal};
 pub use registry::{AccessRegistry, AccessTable};
 pub use role::{BUILT_IN_ROLES, Grant};
-pub use scope::permitted_patterns;
-pub use tenant::{Tenant, TenantQuota, TenantUsage, usage_in_group};
-pub use token::{TokenId, is_token};
+pub use tenant::{Tenant, TenantQuota, TenantUsage, tenant_usage_in_group};
+pub use token::{TokenId, has_token_format};

@@ -3,64 +3,62 @@
 
 use serde::Serialize;
 
-use super::management::{AccessRequest, AccessResponse, RoleInfo};
+use super::management::{AccessRequest, AccessResult, RoleInfo};
 use crate::error::{Code, Error, Result};
 
-impl AccessResponse {
+impl AccessResult {
     /// The operation that returns this list; `None` for a new token.
-    pub fn list(&self) -> Option<AccessRequest> {
+    pub fn list_request(&self) -> Option<AccessRequest> {
         match self {
-            AccessResponse::Issued(_) => None,
-            AccessResponse::Tokens(_) => Some(AccessRequest::Tokens {}),
-            AccessResponse::Roles(_) => Some(AccessRequest::Roles {}),
-            AccessResponse::Tenants(_) => Some(AccessRequest::Tenants {}),
+            AccessResult::Issued(_) => None,
+            AccessResult::Tokens(_) => Some(AccessRequest::Tokens {}),
+            AccessResult::Roles(_) => Some(AccessRequest::Roles {}),
+            AccessResult::Tenants(_) => Some(AccessRequest::Tenants {}),
         }
     }
 
-    /// Returns the items after the one with the name `last`.
-    pub fn after(self, last: &str) -> AccessResponse {
+    /// Returns the items after the one with the name `last_name`.
+    pub fn skip_past_name(self, last_name: &str) -> AccessResult {
         match self {
-            AccessResponse::Issued(token) => AccessResponse::Issued(token),
-            AccessResponse::Tokens(mut tokens) => {
-                tokens.retain(|token| token.name.as_str() > last);
-                AccessResponse::Tokens(tokens)
+            AccessResult::Issued(token) => AccessResult::Issued(token),
+            AccessResult::Tokens(mut tokens) => {
+                tokens.retain(|token| token.name.as_str() > last_name);
+                AccessResult::Tokens(tokens)
             }
-            AccessResponse::Roles(roles) => AccessResponse::Roles(roles_after(roles, last)),
-            AccessResponse::Tenants(mut tenants) => {
-                tenants.retain(|tenant| tenant.name.as_str() > last);
-                AccessResponse::Tenants(tenants)
+            AccessResult::Roles(roles) => AccessResult::Roles(roles_after(roles, last_name)),
+            AccessResult::Tenants(mut tenants) => {
+                tenants.retain(|tenant| tenant.name.as_str() > last_name);
+                AccessResult::Tenants(tenants)
             }
         }
     }
 
     /// Shortens the list to `items_max` items, and to fewer if their JSON has more than `bytes_max` bytes. At least
     /// one item remains. Returns the name of the last one if others were removed.
-    pub fn shorten(&mut self, items_max: usize, bytes_max: usize) -> Option<String> {
+    pub fn truncate_to_page(&mut self, items_max: usize, bytes_max: usize) -> Option<String> {
         match self {
-            AccessResponse::Issued(_) => None,
-            AccessResponse::Tokens(tokens) => {
-                let is_truncated = shorten(tokens, items_max, bytes_max);
+            AccessResult::Issued(_) => None,
+            AccessResult::Tokens(tokens) => {
+                let is_truncated = truncate_page(tokens, items_max, bytes_max);
                 tokens.last().filter(|_| is_truncated).map(|last| last.name.clone())
             }
-            AccessResponse::Roles(roles) => {
-                let is_truncated = shorten(roles, items_max, bytes_max);
+            AccessResult::Roles(roles) => {
+                let is_truncated = truncate_page(roles, items_max, bytes_max);
                 roles.last().filter(|_| is_truncated).map(|last| last.name.clone())
             }
-            AccessResponse::Tenants(tenants) => {
-                let is_truncated = shorten(tenants, items_max, bytes_max);
+            AccessResult::Tenants(tenants) => {
+                let is_truncated = truncate_page(tenants, items_max, bytes_max);
                 tenants.last().filter(|_| is_truncated).map(|last| last.name.clone())
             }
         }
     }
 
     /// Appends the next page of the same list.
-    pub fn append(&mut self, next: AccessResponse) -> Result<()> {
+    pub fn append(&mut self, next: AccessResult) -> Result<()> {
         match (self, next) {
-            (AccessResponse::Tokens(tokens), AccessResponse::Tokens(next)) => tokens.extend(next),
-            (AccessResponse::Roles(roles), AccessResponse::Roles(next)) => roles.extend(next),
-            (AccessResponse::Tenants(tenants), AccessResponse::Tenants(next)) => {
-                tenants.extend(next)
-            }
+            (AccessResult::Tokens(tokens), AccessResult::Tokens(next)) => tokens.extend(next),
+            (AccessResult::Roles(roles), AccessResult::Roles(next)) => roles.extend(next),
+            (AccessResult::Tenants(tenants), AccessResult::Tenants(next)) => tenants.extend(next),
             _ => {
                 let detail = "the server returned a part of another list";
                 return Err(Error::new(Code::Internal, detail));
@@ -71,18 +69,18 @@ impl AccessResponse {
 }
 
 /// The built-in roles come first, in an order of their own. No other role can have one of their names.
-fn roles_after(mut roles: Vec<RoleInfo>, last: &str) -> Vec<RoleInfo> {
-    match roles.iter().position(|role| role.built_in && role.name == last) {
+fn roles_after(mut roles: Vec<RoleInfo>, last_name: &str) -> Vec<RoleInfo> {
+    match roles.iter().position(|role| role.built_in && role.name == last_name) {
         Some(position) => roles.split_off(position + 1),
         None => {
-            roles.retain(|role| !role.built_in && role.name.as_str() > last);
+            roles.retain(|role| !role.built_in && role.name.as_str() > last_name);
             roles
         }
     }
 }
 
-/// Shortens `list` as [`AccessResponse::shorten`] does. Returns whether items were removed.
-fn shorten<T: Serialize>(list: &mut Vec<T>, items_max: usize, bytes_max: usize) -> bool {
+/// Shortens `list` as [`AccessResult::truncate_to_page`] does. Returns whether items were removed.
+fn truncate_page<T: Serialize>(list: &mut Vec<T>, items_max: usize, bytes_max: usize) -> bool {
     let mut bytes = 0;
     let fitting = list.iter().take(items_max).take_while(|item| {
         let json = serde_json::to_string(item).expect("strings and numbers always serialize");
@@ -96,7 +94,7 @@ fn shorten<T: Serialize>(list: &mut Vec<T>, items_max: usize, bytes_max: usize) 
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::access::BUILT_IN_ROLES;
@@ -106,9 +104,9 @@ mod tests {
     }
 
     /// The built-in roles, and then two others.
-    fn roles() -> AccessResponse {
+    fn roles() -> AccessResult {
         let built_in = BUILT_IN_ROLES.iter().map(|(name, _, _)| role(name, true));
-        AccessResponse::Roles(built_in.chain([role("a", false), role("z", false)]).collect())
+        AccessResult::Roles(built_in.chain([role("a", false), role("z", false)]).collect())
     }
 
     #[test]
@@ -118,26 +116,26 @@ mod tests {
             [(1, usize::MAX), (3, usize::MAX), (99, 2 * item_bytes), (99, 0)]
         {
             let mut merged = roles();
-            let mut last = merged.shorten(items_max, bytes_max);
-            let mut parts = 1;
-            while let Some(name) = last {
-                let mut part = roles().after(&name);
-                last = part.shorten(items_max, bytes_max);
-                merged.append(part).unwrap();
-                parts += 1;
+            let mut last_name = merged.truncate_to_page(items_max, bytes_max);
+            let mut page_count = 1;
+            while let Some(name) = last_name {
+                let mut page = roles().skip_past_name(&name);
+                last_name = page.truncate_to_page(items_max, bytes_max);
+                merged.append(page).unwrap();
+                page_count += 1;
             }
             assert_eq!(merged, roles(), "{items_max} {bytes_max}");
-            assert!(parts > 2, "{items_max} {bytes_max}: {parts}");
+            assert!(page_count > 2, "{items_max} {bytes_max}: {page_count}");
         }
-        assert_eq!(roles().shorten(99, usize::MAX), None);
+        assert_eq!(roles().truncate_to_page(99, usize::MAX), None);
     }
 
     #[test]
     fn a_part_of_another_list_is_refused() {
         assert_eq!(
-            roles().append(AccessResponse::Tokens(Vec::new())).unwrap_err().code(),
+            roles().append(AccessResult::Tokens(Vec::new())).unwrap_err().code(),
             Code::Internal
         );
-        assert_eq!(roles().list(), Some(AccessRequest::Roles {}));
+        assert_eq!(roles().list_request(), Some(AccessRequest::Roles {}));
     }
 }

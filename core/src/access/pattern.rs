@@ -4,42 +4,42 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collection::name::{is_reserved, validate_name};
+use crate::collection::name::{is_reserved_name, validate_collection_name};
 use crate::error::{Error, Result};
 
 /// Selects the collections of a right. `*` does not include the database's own collections, whose names begin with
 /// `_`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Pattern(String);
+pub struct CollectionPattern(String);
 
-impl Pattern {
+impl CollectionPattern {
     /// Parses a pattern.
-    pub fn parse(text: &str) -> Result<Pattern> {
+    pub fn parse(text: &str) -> Result<CollectionPattern> {
         let name = text.strip_suffix('*').unwrap_or(text);
         if text != "*" {
-            validate_name(name).map_err(|error| {
+            validate_collection_name(name).map_err(|error| {
                 Error::invalid(format!(
                     "invalid pattern {text:?}: {}; use a collection name, a prefix like acme.*, or *",
                     error.detail()
                 ))
             })?;
         }
-        Ok(Pattern(text.to_owned()))
+        Ok(CollectionPattern(text.to_owned()))
     }
 
     /// All collections.
-    pub fn all() -> Pattern {
-        Pattern("*".to_owned())
+    pub fn all() -> CollectionPattern {
+        CollectionPattern("*".to_owned())
     }
 
     /// All collections whose names begin with `prefix`.
-    pub fn with_prefix(prefix: &str) -> Result<Pattern> {
-        Pattern::parse(&format!("{prefix}*"))
+    pub fn with_prefix(prefix: &str) -> Result<CollectionPattern> {
+        CollectionPattern::parse(&format!("{prefix}*"))
     }
 
     /// Whether this is `*`.
-    pub fn is_all(&self) -> bool {
+    pub fn matches_all_collections(&self) -> bool {
         self.0 == "*"
     }
 
@@ -49,16 +49,16 @@ impl Pattern {
     }
 
     /// Whether the collection `name` matches.
-    pub fn covers(&self, name: &str) -> bool {
+    pub fn matches_name(&self, name: &str) -> bool {
         match self.prefix() {
-            Some(prefix) => name.starts_with(prefix) && !is_reserved(name),
+            Some(prefix) => name.starts_with(prefix) && !is_reserved_name(name),
             None => self.0 == name,
         }
     }
 
     /// Returns the pattern of all names that match both patterns, or `None` if there are none.
-    pub fn and(&self, other: &Pattern) -> Option<Pattern> {
-        let contains = |outer: &Pattern, inner: &Pattern| match outer.prefix() {
+    pub fn intersect(&self, other: &CollectionPattern) -> Option<CollectionPattern> {
+        let contains = |outer: &CollectionPattern, inner: &CollectionPattern| match outer.prefix() {
             Some(prefix) => inner.0.trim_end_matches('*').starts_with(prefix),
             None => outer == inner,
         };
@@ -70,22 +70,22 @@ impl Pattern {
     }
 }
 
-impl fmt::Display for Pattern {
+impl fmt::Display for CollectionPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl TryFrom<String> for Pattern {
+impl TryFrom<String> for CollectionPattern {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Pattern, String> {
-        Pattern::parse(&text).map_err(|error| error.detail().to_owned())
+    fn try_from(text: String) -> Result<CollectionPattern, String> {
+        CollectionPattern::parse(&text).map_err(|error| error.detail().to_owned())
     }
 }
 
-impl From<Pattern> for String {
-    fn from(pattern: Pattern) -> String {
+impl From<CollectionPattern> for String {
+    fn from(pattern: CollectionPattern) -> String {
         pattern.0
     }
 }

@@ -94,16 +94,16 @@ impl<'de> Deserialize<'de> for Permission {
 
 /// The permission that an operation requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub enum AccessRequirement {
     /// A valid token is enough. The operation itself neither returns nor changes data.
-    Login,
+    Authenticated,
     /// Any permission in the collection.
-    Sight,
+    AnyPermission,
     /// This permission in the collection, or in all collections if the operation affects the whole database.
-    One(Permission),
+    Single(Permission),
     /// This permission in at least one collection. The operation then uses only such collections.
-    Anywhere(Permission),
-    /// Like [`Needs::One`], with either of these permissions.
+    InAnyCollection(Permission),
+    /// Like [`AccessRequirement::Single`], with either of these permissions.
     Either(Permission, Permission),
 }
 
@@ -120,6 +120,6 @@ impl Permissions {
 
 impl FromIterator<Permission> for Permissions {
     fn from_iter<I: IntoIterator<Item = Permission>>(permissions: I) -> Self {
-        Permissions(permissions.into_iter().fold(0, |set, one| set | 1 << one as u16))
+        Permissions(permissions.into_iter().fold(0, |set, permission| set | 1 << permission as u16))
     }
 }

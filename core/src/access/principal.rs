@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::pattern::Pattern;
-use super::permission::{Needs, Permission, Permissions};
+use super::pattern::CollectionPattern;
+use super::permission::{AccessRequirement, Permission, Permissions};
 use super::tenant::Tenant;
-use crate::collection::name::is_reserved;
+use crate::collection::name::is_reserved_name;
 
 /// Permissions in the collections of one pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Right {
+pub struct AccessRight {
     /// The permissions.
     pub permissions: Permissions,
     /// The collections.
-    pub pattern: Pattern,
+    pub pattern: CollectionPattern,
 }
 
 /// A caller with its rights. Without a matching right everything is denied.
@@ -22,7 +22,7 @@ pub struct Principal {
     /// The name that records carry as their `actor`.
     pub name: Arc<str>,
     /// The rights.
-    pub rights: Vec<Right>,
+    pub rights: Vec<AccessRight>,
     /// The tenant, whose limits apply.
     pub tenant: Option<Arc<Tenant>>,
     /// The id of the token. `None` for tokens of identity providers.
@@ -34,40 +34,50 @@ pub struct Principal {
 impl Principal {
     /// Whether the caller has `permission` in the collection `name`. The database's own collections can be read with
     /// `audit`, and no caller can change them.
-    pub fn may(&self, permission: Permission, name: &str) -> bool {
-        match is_reserved(name) {
-            true => permission.is_read_only() && self.may_everywhere(Permission::Audit),
+    pub fn has_permission(&self, permission: Permission, name: &str) -> bool {
+        match is_reserved_name(name) {
+            true => permission.is_read_only() && self.has_permission_everywhere(Permission::Audit),
             false => self
                 .rights
                 .iter()
-                .any(|right| right.permissions.has(permission) && right.pattern.covers(name)),
+                .any(|right| right.permissions.has(permission) && right.pattern.matches_name(name)),
         }
     }
 
     /// Whether the caller has `permission` in all collections. Operations on the whole database require this.
-    pub fn may_everywhere(&self, permission: Permission) -> bool {
-        self.rights.iter().any(|right| right.permissions.has(permission) && right.pattern.is_all())
+    pub fn has_permission_everywhere(&self, permission: Permission) -> bool {
+        self.rights.iter().any(|right| {
+            right.permissions.has(permission) && right.pattern.matches_all_collections()
+        })
     }
 
     /// Whether the caller may know that the collection `name` exists.
     pub fn can_see(&self, name: &str) -> bool {
-        self.rights.iter().any(|right| right.pattern.covers(name))
-            || self.may(Permission::Read, name)
+        self.rights.iter().any(|right| right.pattern.matches_name(name))
+            || self.has_permission(Permission::Read, name)
     }
 
     /// Whether the caller meets `requirement` in `collection`, or in the whole database if it is `None`.
-    pub fn satisfies(&self, requirement: Needs, collection: Option<&str>) -> bool {
+    pub fn meets_requirement(
+        &self,
+        requirement: AccessRequirement,
+        collection: Option<&str>,
+    ) -> bool {
         match (requirement, collection) {
-            (Needs::Login, _) => true,
-            (Needs::Sight, Some(name)) => self.can_see(name),
-            (Needs::Sight, None) => true,
-            (Needs::One(permission), Some(name)) => self.may(permission, name),
-            (Needs::One(permission), None) => self.may_everywhere(permission),
-            (Needs::Either(first, second), _) => {
-                self.satisfies(Needs::One(first), collection)
-                    || self.satisfies(Needs::One(second), collection)
+            (AccessRequirement::Authenticated, _) => true,
+            (AccessRequirement::AnyPermission, Some(name)) => self.can_see(name),
+            (AccessRequirement::AnyPermission, None) => true,
+            (AccessRequirement::Single(permission), Some(name)) => {
+                self.has_permission(permission, name)
             }
-            (Needs::Anywhere(permission), _) => {
+            (AccessRequirement::Single(permission), None) => {
+                self.has_permission_everywhere(permission)
+            }
+            (AccessRequirement::Either(first, second), _) => {
+                self.meets_requirement(AccessRequirement::Single(first), collection)
+                    || self.meets_requirement(AccessRequirement::Single(second), collection)
+            }
+            (AccessRequirement::InAnyCollection(permission), _) => {
                 self.rights.iter().any(|right| right.permissions.has(permission))
             }
         }
@@ -75,7 +85,7 @@ impl Principal {
 
     /// Returns the longest common prefix of all collections below `prefix` in which the caller has `permission`. With
     /// it, a feed does not read collections whose events it would discard.
-    pub fn narrow_prefix(&self, permission: Permission, prefix: &str) -> String {
+    pub fn narrowest_permitted_prefix(&self, permission: Permission, prefix: &str) -> String {
         let rights = self.rights.iter().filter(|right| right.permissions.has(permission));
         let texts = rights.map(|right| String::from(right.pattern.clone()));
         let prefixes = texts.filter_map(|text| {

@@ -1,13 +1,14 @@
-//! Stores the protections that a database requires of its servers. The server decides what the record means.
+//! Stores the protections that a database requires of its servers: safeguards, such as tokens or backups,
+//! that a server must not turn off by accident. The server decides what the record means.
 
 use std::sync::Arc;
 
 use crate::access::{AuditEvent, AuditLog, AuditOutcome};
-use crate::backup::restore::PROTECTIONS_KEY;
+use crate::backup::restore::PROTECTIONS_RECORD_KEY;
 use crate::database::Database;
 use crate::document::Document;
 use crate::error::Result;
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::shard::commit::admin_op::AdminOp;
 
 impl Database {
@@ -15,9 +16,11 @@ impl Database {
     pub fn protections(&self) -> Result<Option<Document>> {
         self.check_open()?;
         let state = self.shard.snapshot();
-        let record = state.collections[&state.system_id].get(PROTECTIONS_KEY.as_bytes(), None)?;
-        match record.map(|leaf| leaf.slot) {
-            Some(BodySlot::Live { body, .. }) => Document::from_canonical(body).map(Some),
+        let record = state.collections[&state.system_collection_id]
+            .get(PROTECTIONS_RECORD_KEY.as_bytes(), None)?;
+        // The `body_slot` of a leaf has its document, or says why there is none.
+        match record.map(|leaf| leaf.body_slot) {
+            Some(LedgerBodySlot::Live { body, .. }) => Document::from_canonical(body).map(Some),
             _ => Ok(None),
         }
     }
@@ -25,33 +28,33 @@ impl Database {
     /// The id of the master key, if the folder is encrypted.
     pub fn master_key_id(&self) -> Result<Option<String>> {
         let Some(encryption) = self.host().vfs.encryption() else { return Ok(None) };
-        Ok(encryption.keys(self.dir())?.map(|keys| keys.master_id.clone()))
+        Ok(encryption.folder_keys(self.dir())?.map(|keys| keys.master_key_id.clone()))
     }
 
     /// Identifies this copy of the database. A restore changes it, and the recovery of a cluster does not.
-    pub fn lineage(&self) -> u64 {
+    pub fn restore_generation(&self) -> u64 {
         let state = self.shard.snapshot();
-        state.collections[&state.system_id].descriptor.base_generation()
+        state.collections[&state.system_collection_id].descriptor.base_generation()
     }
 }
 
-/// Replaces the record of the required protections by `next`, unless it has changed since the caller has `read` it. The audit log
-/// gets the `events` first, so that no change takes effect without them.
-pub fn record_protections(
+/// Replaces the record of the required protections by `replacement`, unless the stored record differs from
+/// `expected`. The audit log gets the `events` first, so that no change takes effect without them.
+pub fn store_required_protections(
     database: &Arc<Database>,
-    read: Option<&Document>,
-    next: &Document,
+    expected: Option<&Document>,
+    replacement: &Document,
     events: &[AuditEvent<'_>],
 ) -> Result<()> {
     database.check_writable()?;
-    let admin_op = AdminOp::begin_access(&database.shard)?;
-    if database.protections()?.as_ref() != read {
+    let admin_op = AdminOp::begin_access_change(&database.shard)?;
+    if database.protections()?.as_ref() != expected {
         return Ok(());
     }
     let audit = AuditLog::new(database);
     for event in events {
         audit.record(&AuditEvent { outcome: AuditOutcome::Begun, ..event.clone() })?;
     }
-    admin_op.commit_system_record(PROTECTIONS_KEY, next)?;
+    admin_op.commit_system_record(PROTECTIONS_RECORD_KEY, replacement)?;
     events.iter().try_for_each(|event| audit.record_success(event))
 }

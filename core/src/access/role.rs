@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::pattern::Pattern;
+use super::pattern::CollectionPattern;
 use super::permission::Permission;
 use super::permission::Permission::{
     Audit, Backup, Configure, Create, Drop, Erase, Follow, Grant as Grants, Operate, Prove, Purge,
@@ -17,8 +17,8 @@ pub struct Grant {
     /// The permissions.
     pub may: Vec<Permission>,
     /// The collections.
-    #[serde(default = "Pattern::all")]
-    pub on: Pattern,
+    #[serde(default = "CollectionPattern::all")]
+    pub on: CollectionPattern,
 }
 
 /// The built-in roles: name, description and permissions.
@@ -50,5 +50,5 @@ pub const BUILT_IN_ROLES: [(&str, &str, &[Permission]); 6] = [
 /// The permissions of a built-in role.
 pub fn built_in_grants(name: &str) -> Option<Vec<Grant>> {
     let (_, _, permissions) = BUILT_IN_ROLES.iter().find(|(known, _, _)| *known == name)?;
-    Some(vec![Grant { may: permissions.to_vec(), on: Pattern::all() }])
+    Some(vec![Grant { may: permissions.to_vec(), on: CollectionPattern::all() }])
 }

@@ -3,8 +3,8 @@
 
 use parking_lot::Mutex;
 
-use super::audit::AUDIT_NAME;
-use super::pattern::Pattern;
+use super::audit::AUDIT_COLLECTION_NAME;
+use super::pattern::CollectionPattern;
 use crate::database::Database;
 pub use crate::database::other_groups::TenantUsage;
 use crate::error::{Code, Error, Result};
@@ -19,7 +19,7 @@ pub struct Tenant {
     /// The name.
     pub name: String,
     /// The collections.
-    pub pattern: Pattern,
+    pub pattern: CollectionPattern,
     /// Maximum number of records, counting all revisions. It is also the maximum number of collections.
     pub records_max: Option<u64>,
     /// Maximum size of all documents and audit events in bytes.
@@ -62,15 +62,16 @@ impl TenantQuota {
 }
 
 /// Counts the data of the tenant `name` in one group.
-pub fn usage_in_group(database: &Database, name: &str, prefix: &str) -> TenantUsage {
+pub fn tenant_usage_in_group(database: &Database, name: &str, prefix: &str) -> TenantUsage {
     let state = database.shard.snapshot();
-    let names = state.names.range(prefix.to_owned()..);
+    let names = state.ids_by_name.range(prefix.to_owned()..);
     let tenant_names = names.take_while(|(name, _)| name.starts_with(prefix));
-    let views = tenant_names.filter_map(|(_, id)| state.collections.get(id));
-    let audit_bytes = database.audit_bytes.tenant_bytes(&database.shard, AUDIT_NAME, name);
-    let usages = views.map(|view| TenantUsage {
+    let collection_views = tenant_names.filter_map(|(_, id)| state.collections.get(id));
+    let audit_bytes =
+        database.audit_usage.tenant_bytes(&database.shard, AUDIT_COLLECTION_NAME, name);
+    let usages = collection_views.map(|view| TenantUsage {
         collections: 1,
-        records: view.records,
+        records: view.record_count,
         bytes: view.body_bytes,
     });
     usages.fold(TenantUsage { bytes: audit_bytes, ..TenantUsage::default() }, TenantUsage::plus)
@@ -79,11 +80,19 @@ pub fn usage_in_group(database: &Database, name: &str, prefix: &str) -> TenantUs
 impl Tenant {
     /// Counts the tenant's data. For other groups of a cluster, it uses a recent count.
     pub fn usage(&self, database: &Database) -> TenantUsage {
-        let local = usage_in_group(database, &self.name, self.pattern.prefix().unwrap_or_default());
-        let counted_group =
-            database.shard.current().light_catalog.is_none().then_some(database.shard.env.group);
-        let others = database.other_groups().map(|others| others.usage(&self.name, counted_group));
-        local.plus(others.unwrap_or_default())
+        let local =
+            tenant_usage_in_group(database, &self.name, self.pattern.prefix().unwrap_or_default());
+        // A light replica has none of the tenant's collections, so `local` does not cover its group.
+        let locally_counted_group = database
+            .shard
+            .current_state()
+            .light_replica_catalog
+            .is_none()
+            .then_some(database.shard.env.group_id);
+        let other_groups_usage = database
+            .other_groups()
+            .map(|other_groups| other_groups.tenant_usage(&self.name, locally_counted_group));
+        local.plus(other_groups_usage.unwrap_or_default())
     }
 
     /// Returns the usage as it was within the last second.
@@ -97,7 +106,11 @@ impl Tenant {
             }
         };
         match *cache {
-            Some((at_us, usage)) if now_us.saturating_sub(at_us) < USAGE_CACHE_TTL_US => Ok(usage),
+            Some((counted_at_us, usage))
+                if now_us.saturating_sub(counted_at_us) < USAGE_CACHE_TTL_US =>
+            {
+                Ok(usage)
+            }
             _ => {
                 // This reads events from the disk.
                 non_blocking::check_may_block()?;

@@ -40,38 +40,46 @@ impl Fixture {
         Fixture { dir, db, registry, audit }
     }
 
-    fn issue(&self, new: NewToken) -> IssuedToken {
-        match self.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
-            AccessResponse::Issued(token) => token,
+    fn issue_token(&self, new_token: NewToken) -> IssuedToken {
+        match self.db.manage_access(&AccessRequest::CreateToken(new_token)).unwrap() {
+            AccessResult::Issued(token) => token,
             other => panic!("{other:?}"),
         }
     }
 
-    fn token(&self, name: &str, roles: &[&str], on: &[&str]) -> String {
-        let on = on.iter().map(|text| Pattern::parse(text).unwrap()).collect();
+    fn create_token(&self, name: &str, roles: &[&str], patterns: &[&str]) -> String {
+        let patterns =
+            patterns.iter().map(|text| CollectionPattern::parse(text).unwrap()).collect();
         let roles = roles.iter().map(|role| (*role).to_owned()).collect();
-        self.issue(NewToken { name: name.to_owned(), roles, on, ..NewToken::default() }).token
+        self.issue_token(NewToken {
+            name: name.to_owned(),
+            // `on` lists the collections in which the roles apply.
+            roles,
+            on: patterns,
+            ..NewToken::default()
+        })
+        .token
     }
 
     fn login(&self, token: &str) -> Db {
         let principal = self.registry.authenticate(token).unwrap();
         let audit = self.audit.clone();
-        let audited_reads = [Pattern::parse("pay.*").unwrap()];
+        let audited_reads = [CollectionPattern::parse("pay.*").unwrap()];
         let registry = self.registry.clone();
         let audited_reads = audited_reads.into();
         let guard = AccessGuard {
             principal,
             registry,
             client_address: None,
-            audit,
-            audited_reads,
+            audit_log: audit,
+            audited_read_patterns: audited_reads,
             is_rechecked_by_leader: false,
         };
-        self.db.guarded(&Arc::new(guard))
+        self.db.with_access_guard(&Arc::new(guard))
     }
 
-    fn events(&self) -> Vec<Object> {
-        let records = self.db.collection(AUDIT_NAME).scan(..).all().unwrap();
+    fn audit_events(&self) -> Vec<Object> {
+        let records = self.db.collection(AUDIT_COLLECTION_NAME).scan(..).all().unwrap();
         records.into_iter().map(|record| record.document.to_object()).collect()
     }
 }
@@ -82,10 +90,12 @@ fn error_code<T: std::fmt::Debug>(result: crate::Result<T>) -> Code {
 
 #[test]
 fn a_pattern_matches_names_and_intersects_with_other_patterns() {
-    let pattern = |text: &str| Pattern::parse(text).unwrap();
-    assert!(pattern("acme.*").covers("acme.events") && !pattern("acme.*").covers("acmee"));
-    assert!(pattern("*").covers("a") && !pattern("*").covers("_audit"));
-    for (a, b, both) in [
+    let pattern = |text: &str| CollectionPattern::parse(text).unwrap();
+    assert!(
+        pattern("acme.*").matches_name("acme.events") && !pattern("acme.*").matches_name("acmee")
+    );
+    assert!(pattern("*").matches_name("a") && !pattern("*").matches_name("_audit"));
+    for (a, b, intersection) in [
         ("*", "acme.*", Some("acme.*")),
         ("acme.*", "acme.a*", Some("acme.a*")),
         ("acme.events", "acme.*", Some("acme.events")),
@@ -93,31 +103,35 @@ fn a_pattern_matches_names_and_intersects_with_other_patterns() {
         ("acme.event", "acme.event*", Some("acme.event")),
         ("a*", "b*", None),
     ] {
-        assert_eq!(pattern(a).and(&pattern(b)), both.map(pattern), "{a} {b}");
-        assert_eq!(pattern(b).and(&pattern(a)), both.map(pattern), "{b} {a}");
+        assert_eq!(pattern(a).intersect(&pattern(b)), intersection.map(pattern), "{a} {b}");
+        assert_eq!(pattern(b).intersect(&pattern(a)), intersection.map(pattern), "{b} {a}");
     }
-    for wrong in ["", "_audit", "a**", "*a", "ä"] {
-        assert_eq!(error_code(Pattern::parse(wrong)), Code::InvalidArgument, "{wrong}");
+    for invalid in ["", "_audit", "a**", "*a", "ä"] {
+        assert_eq!(
+            error_code(CollectionPattern::parse(invalid)),
+            Code::InvalidArgument,
+            "{invalid}"
+        );
     }
 }
 
 #[test]
 fn a_token_is_accepted_until_it_is_revoked_and_its_secret_is_stored_nowhere() {
     let fixture = Fixture::new();
-    let token = fixture.token("app", &["writer"], &["acme.*"]);
+    let token = fixture.create_token("app", &["writer"], &["acme.*"]);
     assert_eq!(&*fixture.registry.authenticate(&token).unwrap().name, "app");
     let secret = token.rsplit('_').next().unwrap();
     let records = fixture.db.collection("_system").scan(..).all().unwrap();
     assert!(records.iter().all(|record| !record.document.to_json().contains(secret)));
 
-    let mut other = token.clone();
-    let last = if other.pop() == Some('0') { '1' } else { '0' };
-    other.push(last);
-    for wrong in [&other, &token[..60], "", "Bearer", &token.to_uppercase()] {
+    let mut altered_token = token.clone();
+    let changed_digit = if altered_token.pop() == Some('0') { '1' } else { '0' };
+    altered_token.push(changed_digit);
+    for invalid in [&altered_token, &token[..60], "", "Bearer", &token.to_uppercase()] {
         assert_eq!(
-            error_code(fixture.registry.authenticate(wrong)),
+            error_code(fixture.registry.authenticate(invalid)),
             Code::Unauthenticated,
-            "{wrong}"
+            "{invalid}"
         );
     }
     let duplicate = fixture.db.manage_access(&AccessRequest::CreateToken(NewToken {
@@ -130,19 +144,19 @@ fn a_token_is_accepted_until_it_is_revoked_and_its_secret_is_stored_nowhere() {
     fixture.db.manage_access(&AccessRequest::RevokeToken { name: "app".to_owned() }).unwrap();
     let error = fixture.registry.authenticate(&token).unwrap_err();
     assert!(error.detail().contains("revoked"), "{error}");
-    fixture.token("app", &["reader"], &[]);
+    fixture.create_token("app", &["reader"], &[]);
 }
 
 #[test]
 fn an_expired_token_is_refused() {
     let fixture = Fixture::new();
-    let new = NewToken {
+    let new_token = NewToken {
         name: "short".to_owned(),
         roles: vec!["reader".to_owned()],
         expires_in_seconds: Some(0),
         ..NewToken::default()
     };
-    let error = fixture.registry.authenticate(&fixture.issue(new).token).unwrap_err();
+    let error = fixture.registry.authenticate(&fixture.issue_token(new_token).token).unwrap_err();
     assert!(error.detail().contains("expired"), "{error}");
 }
 
@@ -153,19 +167,19 @@ fn rights_hold_in_calls_transactions_lists_and_feeds() {
         let collection = fixture.db.create_collection(name, Default::default()).unwrap();
         collection.insert(("1", doc! { "n": 1 })).unwrap();
     }
-    let db = fixture.login(&fixture.token("app", &["writer"], &["acme.*"]));
+    let db = fixture.login(&fixture.create_token("app", &["writer"], &["acme.*"]));
     let record = db.collection("acme.events").insert(("2", doc! {})).unwrap();
     assert_eq!(record.actor.as_deref(), Some("app"));
     let stored = fixture.db.collection("acme.events").get("2").unwrap().unwrap();
     assert_eq!(stored.actor.as_deref(), Some("app"));
 
     // The error is the same for an existing and a missing collection.
-    let refusal = |name: &str| {
+    let refusal_text = |name: &str| {
         let error = db.collection(name).get("1").unwrap_err();
         assert_eq!(error.code(), Code::PermissionDenied);
         error.detail().replace(name, "")
     };
-    assert_eq!(refusal("other"), refusal("missing"));
+    assert_eq!(refusal_text("other"), refusal_text("missing"));
     assert_eq!(error_code(db.collection("_system").scan(..).all()), Code::PermissionDenied);
     assert_eq!(error_code(db.collection("_audit").insert(doc! {})), Code::PermissionDenied);
     assert_eq!(error_code(db.drop_collection("acme.events", false)), Code::PermissionDenied);
@@ -195,7 +209,7 @@ fn rights_hold_in_calls_transactions_lists_and_feeds() {
 #[test]
 fn administrative_operations_and_refusals_are_in_the_audit_log() {
     let fixture = Fixture::new();
-    let db = fixture.login(&fixture.token("ada", &["writer", "eraser"], &[]));
+    let db = fixture.login(&fixture.create_token("ada", &["writer", "eraser"], &[]));
     let info = db.create_collection("pay.roll", Default::default()).unwrap().describe().unwrap();
     assert_eq!(info.created_by.as_deref(), Some("ada"));
     assert_eq!(
@@ -208,7 +222,7 @@ fn administrative_operations_and_refusals_are_in_the_audit_log() {
     }
     db.drop_collection("pay.roll", true).unwrap();
     let lines: Vec<String> = fixture
-        .events()
+        .audit_events()
         .iter()
         .map(|event| {
             let text = |name: &str| event.get(name).and_then(|value| value.as_str()).unwrap_or("-");
@@ -237,14 +251,17 @@ fn administrative_operations_and_refusals_are_in_the_audit_log() {
             "ada purge_collection done pay.roll -",
         ]
     );
-    assert_eq!(error_code(fixture.db.drop_collection(AUDIT_NAME, false)), Code::InvalidArgument);
-    let auditor = fixture.login(&fixture.token("eve", &["auditor"], &[]));
-    assert!(auditor.collection(AUDIT_NAME).changes(None, None).unwrap().count() > 5);
-    auditor.collection(AUDIT_NAME).prove(&first_key(&fixture)).unwrap();
+    assert_eq!(
+        error_code(fixture.db.drop_collection(AUDIT_COLLECTION_NAME, false)),
+        Code::InvalidArgument
+    );
+    let auditor = fixture.login(&fixture.create_token("eve", &["auditor"], &[]));
+    assert!(auditor.collection(AUDIT_COLLECTION_NAME).changes(None, None).unwrap().count() > 5);
+    auditor.collection(AUDIT_COLLECTION_NAME).prove(&first_audit_key(&fixture)).unwrap();
 }
 
-fn first_key(fixture: &Fixture) -> String {
-    fixture.db.collection(AUDIT_NAME).scan(..).limit(1).all().unwrap().remove(0).key
+fn first_audit_key(fixture: &Fixture) -> String {
+    fixture.db.collection(AUDIT_COLLECTION_NAME).scan(..).limit(1).all().unwrap().remove(0).key
 }
 
 #[test]
@@ -258,13 +275,13 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
         error_code(fixture.db.manage_access(&AccessRequest::SetTenant(overlapping))),
         Code::InvalidArgument
     );
-    let new = NewToken {
+    let new_token = NewToken {
         name: "app".to_owned(),
         roles: vec!["writer".to_owned(), "operator".to_owned(), "auditor".to_owned()],
         tenant: Some("acme".to_owned()),
         ..NewToken::default()
     };
-    let token = fixture.issue(new).token;
+    let token = fixture.issue_token(new_token).token;
     let db = fixture.login(&token);
     assert_eq!(
         error_code(db.create_collection("events", Default::default())),
@@ -290,16 +307,16 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
     };
     fixture.db.manage_access(&tenant(Some("store."), None)).unwrap();
     fixture.db.manage_access(&tenant(None, Some(10_000))).unwrap();
-    let new = NewToken {
+    let new_token = NewToken {
         name: "shop-app".to_owned(),
         roles: vec!["writer".to_owned()],
         tenant: Some("shop".to_owned()),
         ..NewToken::default()
     };
-    let shop = fixture.login(&fixture.issue(new).token);
+    let shop = fixture.login(&fixture.issue_token(new_token).token);
     let orders = shop.create_collection("store.orders", Default::default()).unwrap();
-    let error = orders.insert_many((0..100).map(|_| doc! { "text": "x".repeat(1000) }));
-    assert_eq!(error_code(error), Code::StorageFull);
+    let insert_result = orders.insert_many((0..100).map(|_| doc! { "text": "x".repeat(1000) }));
+    assert_eq!(error_code(insert_result), Code::StorageFull);
     assert_eq!(orders.count().unwrap(), 9);
 
     fixture.db.manage_access(&AccessRequest::RemoveTenant { name: "acme".to_owned() }).unwrap();
@@ -316,7 +333,7 @@ fn a_revocation_ends_running_calls() {
     let revoke = |name: &str| {
         fixture.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
     };
-    let login = |name: &str| fixture.login(&fixture.token(name, &["writer"], &[]));
+    let login = |name: &str| fixture.login(&fixture.create_token(name, &["writer"], &[]));
 
     let mut feed = login("feed").collection("events").watch(crate::LogBound::default()).unwrap();
     events.insert(doc! {}).unwrap();
@@ -333,8 +350,8 @@ fn a_revocation_ends_running_calls() {
     });
     let options = InsertMany { batch: 100, ..Default::default() };
     let import = login("import").collection("events");
-    let imported = import.insert_many_with(items, options, &mut |_, _| {});
-    assert_eq!(error_code(imported), Code::Unauthenticated);
+    let import_result = import.insert_many_with(items, options, &mut |_, _| {});
+    assert_eq!(error_code(import_result), Code::Unauthenticated);
     let count = events.count().unwrap();
     assert!(count < 1000, "{count}");
 
@@ -349,16 +366,20 @@ fn a_revocation_ends_running_calls() {
 fn own_roles_have_the_permissions_that_they_list() {
     let fixture = Fixture::new();
     let grants = vec![
-        Grant { may: vec![Permission::Read], on: Pattern::all() },
-        Grant { may: vec![Permission::Write], on: Pattern::parse("ledger").unwrap() },
+        Grant { may: vec![Permission::Read], on: CollectionPattern::all() },
+        Grant { may: vec![Permission::Write], on: CollectionPattern::parse("ledger").unwrap() },
     ];
-    let set = |name: &str| AccessRequest::SetRole { name: name.to_owned(), grants: grants.clone() };
-    fixture.db.manage_access(&set("clerk")).unwrap();
-    assert_eq!(error_code(fixture.db.manage_access(&set("admin"))), Code::InvalidArgument);
+    let set_role_request =
+        |name: &str| AccessRequest::SetRole { name: name.to_owned(), grants: grants.clone() };
+    fixture.db.manage_access(&set_role_request("clerk")).unwrap();
+    assert_eq!(
+        error_code(fixture.db.manage_access(&set_role_request("admin"))),
+        Code::InvalidArgument
+    );
     for name in ["ledger", "other"] {
         fixture.db.create_collection(name, Default::default()).unwrap();
     }
-    let db = fixture.login(&fixture.token("ada", &["clerk"], &[]));
+    let db = fixture.login(&fixture.create_token("ada", &["clerk"], &[]));
     db.collection("ledger").insert(doc! {}).unwrap();
     db.collection("other").count().unwrap();
     assert_eq!(error_code(db.collection("other").insert(doc! {})), Code::PermissionDenied);

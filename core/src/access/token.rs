@@ -15,7 +15,7 @@ const SECRET_DIGITS: usize = 64;
 pub struct TokenId(pub String);
 
 /// Whether a text has the format of a BlockDB token.
-pub fn is_token(text: &str) -> bool {
+pub fn has_token_format(text: &str) -> bool {
     parse(text).is_some()
 }
 

@@ -1,10 +1,10 @@
 //! Requests and responses of [`Db::manage_access`](crate::Db::manage_access): tokens, roles and tenants.
 
 pub use crate::access::{
-    AccessRequest, AccessResponse, Grant, IssuedToken, NewTenant, NewToken, Permission,
-    Permissions, RoleInfo, TenantInfo, TokenInfo,
+    AccessRequest, AccessResult, Grant, IssuedToken, NewTenant, NewToken, Permission, Permissions,
+    RoleInfo, TenantInfo, TokenInfo,
 };
 
 // Programs for version 0.1 use this name.
 #[doc(hidden)]
-pub use self::AccessResponse as Answer;
+pub use self::AccessResult as Answer;

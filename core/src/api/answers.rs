@@ -1,10 +1,10 @@
-//! Options and results of queries with a completeness proof, which is called an *answer*. `proof/answer` decides what
-//! is valid.
+//! Options and results of queries with a completeness proof. Names of the public API call such a proof an
+//! *answer*. `proof/answer` decides what is valid.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::api::proofs::progress_word;
+use crate::api::proofs::checkpoint_relation_name;
 use crate::api::record::Record;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
@@ -23,9 +23,11 @@ pub struct ProveFindOptions {
     pub sum: Option<String>,
     /// Ignore the leaves after this one.
     pub as_of_seq: Option<u64>,
-    /// A checkpoint that the caller already has, as a signed note. The answer then includes a consistency proof from it.
+    /// A checkpoint that the caller already has, as a signed note. The proof then includes a consistency proof
+    /// from it.
     pub since: Option<String>,
-    /// Use the last statement that witnesses have cosigned, or else the last one. This writes nothing, and the answer can be older.
+    /// Use the last map commitment that witnesses have cosigned, or else the last one. This writes nothing, and
+    /// the result can be older.
     pub last: bool,
 }
 
@@ -64,8 +66,8 @@ pub struct ErasedRevision {
     pub reason: String,
 }
 
-/// The facts that an answer has proven. Unless `auditor` is set, or you have audited the statement yourself, its completeness is
-/// the operator's signed word.
+/// The facts that a completeness proof has proven. Unless `auditor` is set, or you have audited the map
+/// commitment yourself, only the signature of the operator shows that the result is complete.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct CheckedAnswer {
@@ -95,13 +97,13 @@ pub struct CheckedAnswer {
     pub time: Timestamp,
     /// Number of leaves of the signed checkpoint. If it equals `covered`, the answer is current for it.
     pub size: u64,
-    /// The position of the statement in the log.
+    /// The position of the map commitment in the log.
     pub statement_seq: u64,
     /// The number of erased records of the whole collection. Indexes and personal keys leave them out.
     pub erased: u64,
     /// Number of configured witnesses that have cosigned the checkpoint. Witnesses do not audit.
     pub witnesses: usize,
-    /// The auditor who has built the maps again and has signed the statement, if the check has required one.
+    /// The auditor who has built the maps again and has signed the map commitment, if the check has required one.
     pub auditor: Option<String>,
     /// Relation of the answer's checkpoint to the one that the caller already had: `same`, `ahead` or `behind`.
     pub since: Option<&'static str>,
@@ -111,11 +113,14 @@ pub struct CheckedAnswer {
     pub assessment: Assessment,
 }
 
-/// A record of an answer, or its erased revision.
-pub(super) fn into_record(collection: &str, found: FoundRecord) -> Result<Record, ErasedRevision> {
-    let FoundRecord { key, leaf, content } = found;
+/// Converts a record of a completeness proof. Returns its erased revision if it has no document.
+pub(super) fn convert_found_record(
+    collection: &str,
+    found_record: FoundRecord,
+) -> Result<Record, ErasedRevision> {
+    let FoundRecord { key, leaf, content } = found_record;
     match content {
-        Ok(document) => Ok(Record::of_proven(collection, key, &leaf, document)),
+        Ok(document) => Ok(Record::from_proven_leaf(collection, key, &leaf, document)),
         Err((erasure_seq, reason)) => Err(ErasedRevision {
             key,
             seq: leaf.seq,
@@ -134,16 +139,17 @@ impl CheckedAnswer {
 
     /// The result of a check that [`proof::answer`](crate::proof::answer) has made. Its assessment is empty.
     pub fn of(verdict: AnswerVerdict) -> CheckedAnswer {
+        // `claim` has the query (`question`), the definition of its map, and the part of the log that is covered.
         let AnswerVerdict { claim, collection, checkpoint, totals, .. } = verdict;
         let mut records = Vec::new();
         let mut erased_revisions = Vec::new();
-        for found in verdict.records {
-            match into_record(&collection, found) {
+        for found_record in verdict.records {
+            match convert_found_record(&collection, found_record) {
                 Ok(record) => records.push(record),
                 Err(erased) => erased_revisions.push(erased),
             }
         }
-        let sum = totals.zip(claim.definition.sum());
+        let totals_and_sum_field = totals.zip(claim.definition.sum());
         CheckedAnswer {
             origin: checkpoint.origin,
             collection,
@@ -153,16 +159,18 @@ impl CheckedAnswer {
             count: totals.map_or(records.len() as u64, |totals| totals.count),
             records,
             erased_revisions,
-            sum: sum.map(|(Totals { sum, .. }, _)| sum.to_string()),
-            sum_field: sum.map(|(_, field)| field.to_owned()),
+            sum: totals_and_sum_field.map(|(Totals { sum, .. }, _)| sum.to_string()),
+            sum_field: totals_and_sum_field.map(|(_, field)| field.to_owned()),
+            // `covered` is the number of leaves for which the result is complete.
             covered: claim.covered,
             time: Timestamp::from_micros(claim.time_us),
             size: checkpoint.size,
+            // `statement` is the map commitment.
             statement_seq: claim.statement.seq,
             erased: claim.erased,
             witnesses: verdict.witnesses.len(),
             auditor: verdict.auditor,
-            since: verdict.since.map(progress_word),
+            since: verdict.since.map(checkpoint_relation_name),
             replaces: verdict.replaces,
             assessment: Assessment::default(),
         }
@@ -171,7 +179,7 @@ impl CheckedAnswer {
     /// Formats the result as one JSON object on one line.
     pub fn to_json(&self) -> String {
         #[derive(Serialize)]
-        struct Shown<'a> {
+        struct CheckedAnswerJson<'a> {
             collection: &'a str,
             origin: &'a str,
             filter: Box<RawValue>,
@@ -193,13 +201,13 @@ impl CheckedAnswer {
             records: Vec<Box<RawValue>>,
             assessment: &'a Assessment,
         }
-        let raw = |json: String| {
+        let to_raw_json = |json: String| {
             RawValue::from_string(json).expect("documents and records are written as JSON")
         };
-        let output = Shown {
+        let output = CheckedAnswerJson {
             collection: &self.collection,
             origin: &self.origin,
-            filter: raw(self.filter.to_json()),
+            filter: to_raw_json(self.filter.to_json()),
             form: self.form,
             as_of_seq: self.as_of_seq,
             count: self.count,
@@ -215,7 +223,7 @@ impl CheckedAnswer {
             since: self.since,
             replaces: self.replaces.as_ref().map(ToString::to_string),
             erased_revisions: &self.erased_revisions,
-            records: self.records.iter().map(|record| raw(record.to_json())).collect(),
+            records: self.records.iter().map(|record| to_raw_json(record.to_json())).collect(),
             assessment: &self.assessment,
         };
         serde_json::to_string(&output).expect("strings and numbers always serialize")
@@ -259,7 +267,9 @@ pub fn check_answer_of(
 ) -> Result<CheckedAnswer> {
     let now_us = Some(Host::real().clock.wall_us());
     let complete_until_us = complete_until.map(|time| time.micros());
+    // A `Reader` is the party that checks a proof, with its keys and expectations.
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(keys) };
+    // `answer` verifies the completeness proof, and assesses it by the reader's expectations.
     let (verdict, assessment) = reader.answer(answer, options)?;
     assessment.to_result().map(|()| CheckedAnswer::assessed(verdict, assessment))
 }

@@ -21,20 +21,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::Db;
-use crate::api::bulk_input::{BulkInput, BulkRules};
-use crate::api::find::aggregate::group;
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
+use crate::api::find::aggregate::group_records;
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::guardable::ServerEngine;
 use crate::api::info::CollectionInfo;
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
-use crate::api::operation::Execution;
+use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{Event, LogBound, Span};
+use crate::api::position::{Event, LogBound, LogSpan};
+// `Keyed` is a document to insert, with an optional key.
 use crate::api::range::Keyed;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
 use crate::api::retries::RetryTimer;
+use crate::api::server_engine::ServerEngine;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::api::watch::Stopper;
@@ -56,10 +57,10 @@ pub type Records = Box<dyn Iterator<Item = Result<Record>> + Send>;
 pub type CollectionInfos = Box<dyn Iterator<Item = Result<CollectionInfo>> + Send>;
 
 /// A function that a scan calls for each record.
-pub type Visit<'a> = &'a mut dyn FnMut(RecordRef<'_>) -> Result<()>;
+pub type RecordVisitor<'a> = &'a mut dyn FnMut(RecordRef<'_>) -> Result<()>;
 
 /// Opens the files of a database read-only.
-pub type OpenFiles<'a> = Box<dyn FnOnce() -> Result<Arc<Database>> + 'a>;
+pub type ReadOnlyOpener<'a> = Box<dyn FnOnce() -> Result<Arc<Database>> + 'a>;
 
 /// Progress callback of long operations: the amount of work done, and the total.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
@@ -79,11 +80,11 @@ pub trait ChangeFeed: Send {
 /// A database. Each operation is documented at the public method that calls it.
 pub trait Engine: Debug + Send + Sync {
     /// Executes an [`Operation`](crate::api::operation::Operation).
-    fn perform(&self, execution: &dyn Execution) -> Result<()>;
-    /// [`Db::collections`](crate::Db::collections), after the name `last`
-    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos>;
+    fn perform(&self, execution: &dyn OperationExecution) -> Result<()>;
+    /// [`Db::collections`](crate::Db::collections), after the name `after_name`
+    fn collections(&self, prefix: &str, after_name: Option<&str>) -> Result<CollectionInfos>;
     /// [`Db::begin`](crate::Db::begin)
-    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>>;
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn TransactionSession>>;
     /// [`Db::run`](crate::Db::run)
     fn run(
         &self,
@@ -129,7 +130,7 @@ pub trait Engine: Debug + Send + Sync {
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = BulkInput>,
-        options: BulkRules,
+        options: BulkInsertOptions,
         on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult>;
     /// [`Collection::get`](crate::Collection::get) of `revision`, or of the newest revision if it is `None`
@@ -155,7 +156,7 @@ pub trait Engine: Debug + Send + Sync {
         range: &KeyRange,
         limit: Option<u64>,
         as_of: LogBound,
-        visit: Visit<'_>,
+        visit: RecordVisitor<'_>,
     ) -> Result<()> {
         self.scan(name, range, limit, as_of)?
             .try_for_each(|record| visit(RecordRef::from(&record?)))
@@ -170,7 +171,7 @@ pub trait Engine: Debug + Send + Sync {
     /// [`Collection::count`](crate::Collection::count) of all keys, or of those that match `query`
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64>;
     /// [`Collection::changes`](crate::Collection::changes)
-    fn changes(&self, name: &str, span: Span) -> Result<Records>;
+    fn changes(&self, name: &str, span: LogSpan) -> Result<Records>;
     /// [`Collection::watch`](crate::Collection::watch)
     fn watch(
         &self,
@@ -227,11 +228,11 @@ pub trait Engine: Debug + Send + Sync {
 
     /// The id of the database, without I/O. `None` if no server has sent it yet.
     fn database_id(&self) -> Option<CollectionId> {
-        self.embedded().map(|database| database.shard.env.root_id)
+        self.embedded().map(|database| database.shard.env.root_database_id)
     }
 
     /// If this is a local client of a shared folder: a function that opens its files read-only.
-    fn shared_folder(&self) -> Option<OpenFiles<'_>> {
+    fn shared_folder(&self) -> Option<ReadOnlyOpener<'_>> {
         None
     }
 
@@ -246,7 +247,7 @@ pub trait Engine: Debug + Send + Sync {
 pub type Events = Box<dyn Iterator<Item = Result<Event>> + Send>;
 
 /// An open transaction. Dropping it rolls it back.
-pub trait Session: Debug + Send + Sync {
+pub trait TransactionSession: Debug + Send + Sync {
     /// The transaction's id. Its records contain it.
     fn id(&self) -> String;
     /// Its state.
@@ -273,11 +274,11 @@ pub trait Session: Debug + Send + Sync {
         // Without any field, whole documents would be read.
         fields.push("$key".to_owned());
         let query = FindQuery::new(request.filter.clone())?.fields(&fields)?;
-        group(&aggregation, || self.find(name, &query))
+        group_records(&aggregation, || self.find(name, &query))
     }
     /// Commits all writes atomically. If `wants_info` is false, returns `None` instead of building a `CommitInfo`.
     fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;
-    /// Like [`Session::commit`], but the result may lack the records. This can be faster.
+    /// Like [`TransactionSession::commit`], but the result may lack the records. This can be faster.
     #[doc(hidden)]
     fn commit_briefly(&self, request: &RequestId) -> Result<CommitInfo> {
         Ok(self.commit(true, Some(request))?.expect("commit returns its info if it is asked to"))
@@ -292,7 +293,7 @@ pub trait Session: Debug + Send + Sync {
     }
     /// Begins a new attempt after an abort. It keeps the age of this transaction, so that it
     /// wins against younger ones.
-    fn again(&self) -> Result<Box<dyn Session>>;
+    fn again(&self) -> Result<Box<dyn TransactionSession>>;
     /// The clock and the random source for pauses between attempts.
     fn pace(&self) -> RetryTimer;
     /// Records that the current thread starts running this transaction's function.
@@ -303,4 +304,11 @@ pub trait Session: Debug + Send + Sync {
 
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
-pub use self::{ChangeFeed as Follow, OnBatchCommitted as Committed};
+pub use self::{
+    ChangeFeed as Follow, OnBatchCommitted as Committed, RecordVisitor as Visit,
+    TransactionSession as Session,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::ReadOnlyOpener as OpenFiles;

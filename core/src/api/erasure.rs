@@ -5,9 +5,9 @@ use crate::api::db::Db;
 use crate::api::operation;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::operation::erasure::{
-    Due, DueRecords, Erase, Erased, HoldInfo, Holds, ReleaseHold, SetHold,
+    CountDueRecords, DueRecords, EraseRecords, Erased, HoldInfo, ListHolds, ReleaseHold, SetHold,
 };
-use crate::api::operation::expiry::Expire;
+use crate::api::operation::expiry::ExpireRecords;
 use crate::api::position::LogBound;
 use crate::database::archive::garbage_collection::{ArchiveOptions, ArchiveReport};
 use crate::document::Document;
@@ -33,9 +33,10 @@ impl Collection {
     pub fn erase(&self, keys: &[&str], options: &EraseOptions) -> Result<Erased> {
         let revision = match options.revisions {
             ErasedRevisions::One(revision) => Some(revision),
+            // `Only` means the only revision of a key. If the key has several, the erasure is refused.
             ErasedRevisions::Only | ErasedRevisions::All => None,
         };
-        self.perform(&Erase {
+        self.perform(&EraseRecords {
             collection: self.name().to_owned(),
             keys: keys.iter().map(|key| (*key).to_owned()).collect(),
             reason: options.reason.clone(),
@@ -61,16 +62,17 @@ impl Collection {
         until: LogBound,
         request: ListErased,
     ) -> impl Iterator<Item = Result<ErasureInfo>> + Send + use<> {
+        // `LogBound::Open` means that the range has no such bound.
         let [after, until] =
             [after, until].map(|bound| (bound != LogBound::Open).then(|| bound.to_string()));
-        let mut next =
+        let mut next_request =
             Some(ListErased { collection: self.name().to_owned(), after, until, ..request });
         let collection = self.clone();
         let pages = std::iter::from_fn(move || {
-            let request = next.take()?;
+            let request = next_request.take()?;
             Some(match collection.perform(&request) {
                 Ok(page) => {
-                    next = page.next.map(|(from_erasure, from_seq)| ListErased {
+                    next_request = page.next.map(|(from_erasure, from_seq)| ListErased {
                         from_erasure,
                         from_seq,
                         ..request
@@ -110,13 +112,13 @@ impl Collection {
 
     /// Returns the legal holds, each with the number of records that it protects.
     pub fn holds(&self) -> Result<Vec<HoldInfo>> {
-        self.perform(&Holds { collection: self.name().to_owned() }).map(|list| list.holds)
+        self.perform(&ListHolds { collection: self.name().to_owned() }).map(|list| list.holds)
     }
 
     /// Returns how many records will be erased within the next `days` days, because they are older than the setting
     /// `retain_max_days`.
     pub fn due(&self, days: u64) -> Result<DueRecords> {
-        self.perform(&Due { collection: self.name().to_owned(), days })
+        self.perform(&CountDueRecords { collection: self.name().to_owned(), days })
     }
 }
 
@@ -131,7 +133,7 @@ impl Db {
     /// over. With `confirm`, the caller states that the clock is right. The database then trusts the clock again after
     /// a jump, and erases them now.
     pub fn expire(&self, confirm: bool) -> Result<ExpiryReport> {
-        self.perform(&Expire { confirm })
+        self.perform(&ExpireRecords { confirm })
     }
 
     /// Takes the ownership of the archive, or finds the objects that nothing uses and deletes them after a confirmation. In a cluster,

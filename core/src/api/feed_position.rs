@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 
 /// A position in the order of all events of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ pub struct FeedPosition {
     /// Sequence number in the collection's log.
     pub seq: u64,
 }
-fields!(FeedPosition { time_us, id, seq });
+impl_binary_field!(FeedPosition { time_us, id, seq });
 
 const POSITION_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 4;
@@ -30,8 +30,8 @@ impl FeedPosition {
     /// Encodes the cursor: `base64url(time || id || seq || CRC-32C)`, numbers little-endian.
     pub fn encode(&self) -> String {
         let mut bytes = Vec::with_capacity(POSITION_BYTES + CHECKSUM_BYTES);
-        self.put(&mut bytes);
-        crc32c::crc32c(&bytes).put(&mut bytes);
+        self.encode_to(&mut bytes);
+        crc32c::crc32c(&bytes).encode_to(&mut bytes);
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
@@ -41,7 +41,7 @@ impl FeedPosition {
         let length = URL_SAFE_NO_PAD.decode_slice(cursor, &mut bytes).ok()?;
         let (mut position, checksum) = bytes.split_at(POSITION_BYTES);
         let is_intact = length == bytes.len() && checksum == crc32c::crc32c(position).to_le_bytes();
-        Field::take(&mut position).filter(|_| is_intact)
+        BinaryField::decode_from(&mut position).filter(|_| is_intact)
     }
 }
 
@@ -50,7 +50,7 @@ impl FeedPosition {
 pub use self::FeedPosition as Mark;
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 

@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 use crate::collection::IndexState;
 use crate::collection::descriptor::SchemaVersion;
 use crate::database::archive::ArchiveInfo;
-use crate::database::schema_and_indexes::{IndexProgress, build_progress};
+use crate::database::schema_and_indexes::{IndexProgress, index_build_progress};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
+// A `Definition` has the fields by which a map is sorted, and the field that it sums up.
 use crate::proof::answer::Definition;
 use crate::proof::{BlockHeader, Hash};
 use crate::query::EventTime;
-use crate::shard::derived::maps::schedule::MapProgress;
+use crate::shard::derived_files::maps::schedule::MapProgress;
 use crate::shard::state::CollectionView;
 use crate::text::hex;
 
@@ -84,10 +85,12 @@ pub struct MapInfo {
 
 impl MapInfo {
     fn list(view: &CollectionView) -> Vec<MapInfo> {
-        let info = |map: &Definition| {
-            let MapProgress { built_fraction, bytes, problem } = view.collection.map_progress(map);
+        let to_map_info = |map: &Definition| {
+            let MapProgress { built_fraction, bytes, last_error: problem } =
+                view.collection.map_progress(map);
+            // The key map has no fields, and is shown as `$key`.
             let fields =
-                map.fields().chain(map.is_of_keys().then_some("$key")).map(str::to_owned).collect();
+                map.fields().chain(map.is_key_map().then_some("$key")).map(str::to_owned).collect();
             MapInfo {
                 fields,
                 sum: map.sum().map(str::to_owned),
@@ -97,7 +100,7 @@ impl MapInfo {
             }
         };
         // The collection could not have been loaded with an invalid definition.
-        view.descriptor.map_definitions().iter().flatten().map(info).collect()
+        view.descriptor.map_definitions().iter().flatten().map(to_map_info).collect()
     }
 }
 
@@ -157,7 +160,7 @@ impl SchemaInfo {
         let source = Document::from_value(&schema.source).ok()?.to_json();
         Some(SchemaInfo {
             version: schema.version,
-            set_at: Timestamp::from_micros(schema.set_us).to_string(),
+            set_at: Timestamp::from_micros(schema.set_at_us).to_string(),
             source: serde_json::from_str(&source).ok()?,
         })
     }
@@ -177,7 +180,7 @@ impl IndexInfo {
             sparse: index.sparse,
             state: index.state.as_str().to_owned(),
             built: progress.built_fraction,
-            entries: progress.entries,
+            entries: progress.entry_count,
             bytes: progress.bytes,
             uses: progress.query_count,
             created_at: Timestamp::from_micros(index.created_us).to_string(),
@@ -238,6 +241,7 @@ pub struct SettingsInfo {
 impl SettingsInfo {
     /// Whether its revisions have the form and the times of a table of PostgreSQL.
     pub fn is_followed(&self) -> bool {
+        // `ENDED` is the path of the field with which a follower marks deleted rows.
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }
 
@@ -251,7 +255,7 @@ impl CollectionInfo {
     pub(crate) fn from_view(view: &CollectionView) -> Self {
         let descriptor = &view.descriptor;
         let settings = &view.descriptor.settings;
-        let position = view.collection.ledger.position();
+        let ledger_end = view.collection.ledger.position();
         // A damaged collection must be described, too. The reader has noted the damage, and health checks report it.
         let last_changed_us = view.last_changed_us().unwrap_or_default();
         CollectionInfo {
@@ -261,13 +265,13 @@ impl CollectionInfo {
             created_at: Timestamp::from_micros(descriptor.created_us).to_string(),
             created_by: descriptor.created_by.clone(),
             last_changed_at: last_changed_us.map(|us| Timestamp::from_micros(us).to_string()),
-            keys: view.readable_keys(),
-            records: view.records,
+            keys: view.readable_key_count(),
+            records: view.record_count,
             size: view.end_seq,
-            blocks: position.blocks,
-            head: (position.blocks > 0).then(|| hex(&position.head_hash)),
+            blocks: ledger_end.block_count,
+            head: (ledger_end.block_count > 0).then(|| hex(&ledger_end.head_hash)),
             holds: descriptor.holds.len() as u64,
-            archive: ArchiveInfo::describe(view),
+            archive: ArchiveInfo::from_view_tolerating_damage(view),
             maps: MapInfo::list(view),
             settings: SettingsInfo {
                 block_records: settings.block_records,
@@ -291,7 +295,7 @@ impl CollectionInfo {
             indexes: descriptor
                 .indexes
                 .iter()
-                .map(|index| IndexInfo::from_progress(build_progress(view, index)))
+                .map(|index| IndexInfo::from_progress(index_build_progress(view, index)))
                 .collect(),
         }
     }
@@ -336,7 +340,7 @@ impl BlockInfo {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use crate::{Db, doc};
 
@@ -347,16 +351,16 @@ mod tests {
         let events = db.create_collection("events", Default::default()).unwrap();
         let last_changed = |db: &Db| db.collection("events").describe().unwrap().last_changed_at;
         assert_eq!(last_changed(&db), None);
-        let written = events.insert(("e-1", doc! {})).unwrap().timestamp.to_string();
-        assert_eq!(last_changed(&db), Some(written.clone()));
+        let written_at = events.insert(("e-1", doc! {})).unwrap().timestamp.to_string();
+        assert_eq!(last_changed(&db), Some(written_at.clone()));
         // The header of a block is not a change.
         events.seal().unwrap();
-        assert_eq!(last_changed(&db), Some(written.clone()));
+        assert_eq!(last_changed(&db), Some(written_at.clone()));
         events.configure(&[("block_records".to_owned(), 64.into())]).unwrap();
-        let configured = last_changed(&db);
-        assert!(configured > Some(written), "{configured:?}");
+        let configured_at = last_changed(&db);
+        assert!(configured_at > Some(written_at), "{configured_at:?}");
         db.close().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
-        assert_eq!(last_changed(&db), configured);
+        assert_eq!(last_changed(&db), configured_at);
     }
 }

@@ -19,8 +19,12 @@ pub struct VerifiedLeaf {
 pub(crate) type VerifiedLeafRef<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
 
 /// Limit of the later leaves that are searched for an erasure before an empty batch is returned.
-pub const SEARCHED_AT_ONCE: u64 = 16_384;
+pub const ERASURE_SEARCH_LEAVES_MAX: u64 = 16_384;
 
 /// An iterator over the leaves of a range, in batches. It ends after the first error. An empty batch shows that the
 /// search for the erasure of a missing document has made progress.
 pub type VerifiedLeaves = Box<dyn Iterator<Item = Result<Vec<VerifiedLeaf>>> + Send>;
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::ERASURE_SEARCH_LEAVES_MAX as SEARCHED_AT_ONCE;

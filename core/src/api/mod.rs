@@ -6,7 +6,7 @@
 //! database or a connection to a server. [`operation`] describes each operation once, and [`catalogue`] lists them all.
 
 pub mod access;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 pub mod aio;
 pub mod answers;
 pub mod bulk_input;
@@ -19,7 +19,6 @@ pub mod engine;
 mod erasure;
 pub mod feed_position;
 pub mod find;
-pub(crate) mod guardable;
 pub mod info;
 pub mod leaves;
 pub mod operation;
@@ -32,6 +31,7 @@ pub mod record;
 pub mod request;
 pub mod results;
 pub mod retries;
+pub(crate) mod server_engine;
 pub mod transaction;
 pub mod trust;
 pub mod watch;
@@ -77,6 +77,11 @@ pub use crate::embedded::{group_insert, pagination, version};
 #[doc(hidden)]
 pub mod remote {
     pub use crate::client::*;
+    // Programs for version 0.1 use these names.
+    pub use crate::client::{
+        ClientSecurity as Security, ConnectionObserver as Observer, RemoteEngine as Remote,
+        split_addresses as addresses,
+    };
 }
 
 // Programs for version 0.1 use these names.

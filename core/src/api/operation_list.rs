@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::api::db::Db;
-use crate::api::engine::Session;
+use crate::api::engine::TransactionSession;
 use crate::api::range::{IntoItem, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -16,7 +16,7 @@ use crate::document::mistake::explain;
 use crate::error::{Error, Result, check_limit};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::shard::entry::idempotency::id_reused;
+use crate::shard::entry::idempotency::request_id_reused_error;
 use crate::text::strip_bom;
 use crate::transaction::TransactionOptions;
 
@@ -77,7 +77,7 @@ pub struct OperationResults {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wire<'a> {
+struct JsonListEntry<'a> {
     op: String,
     collection: String,
     key: Option<String>,
@@ -92,6 +92,7 @@ impl OperationList {
     pub fn from_json(text: &str) -> Result<Self> {
         let text = strip_bom(text.as_bytes());
         let raw: Vec<&RawValue> = serde_json::from_slice(text).map_err(|error| {
+            // `explain` describes why the JSON parser has refused the text.
             Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
         })?;
         check_limit("the number of operations in a transaction", raw.len(), BATCH_RECORDS_MAX)?;
@@ -123,7 +124,7 @@ impl OperationList {
     }
 
     /// Limits the size of the documents in the results. Records beyond `bytes_max` have a document of zero bytes, which
-    /// [`complete`](crate::api::pagination::complete) reads again. A server cannot hold 100,000 large documents in memory.
+    /// [`reload_released_document`](crate::api::pagination::reload_released_document) reads again. A server cannot hold 100,000 large documents in memory.
     #[doc(hidden)]
     pub fn holding_at_most(self, bytes_max: usize) -> Self {
         OperationList { result_bytes_max: Some(bytes_max), ..self }
@@ -135,12 +136,12 @@ impl OperationList {
         self.result_bytes_max.is_some()
     }
 
-    /// Adds the size of a record to `bytes`, the size of those before it. Releases its document if this is too much.
-    fn limit_result_bytes(&self, bytes: &mut usize, found: Option<&mut Record>) {
-        let (Some(bytes_max), Some(record)) = (self.result_bytes_max, found) else { return };
-        *bytes += record.document.len_bytes();
+    /// Adds the size of a record to `result_bytes`, the size of those before it. Releases its document if this is too much.
+    fn limit_result_bytes(&self, result_bytes: &mut usize, read_record: Option<&mut Record>) {
+        let (Some(bytes_max), Some(record)) = (self.result_bytes_max, read_record) else { return };
+        *result_bytes += record.document.len_bytes();
         // The transaction's own records have no sequence number yet. They share their memory with its writes.
-        if *bytes > bytes_max && record.seq > 0 {
+        if *result_bytes > bytes_max && record.seq > 0 {
             record.document = Document::from_trusted(Bytes::new());
         }
     }
@@ -172,32 +173,32 @@ impl OperationList {
 
 impl ListEntry {
     fn parse(text: &str) -> Result<ListEntry> {
-        let wire: Wire<'_> =
+        let json_entry: JsonListEntry<'_> =
             serde_json::from_str(text).map_err(|error| Error::invalid(error.to_string()))?;
-        let missing =
-            |field: &str| Error::invalid(format!("{:?} needs the field {field:?}", wire.op));
-        let unexpected =
-            |field: &str| Error::invalid(format!("{:?} takes no field {field:?}", wire.op));
-        let document = wire.document.map(|raw| Document::from_json(raw.get())).transpose()?;
-        let writes = wire.op != "get";
-        if !writes && document.is_some() {
-            return Err(unexpected("document"));
+        let missing_field_error =
+            |field: &str| Error::invalid(format!("{:?} needs the field {field:?}", json_entry.op));
+        let unexpected_field_error =
+            |field: &str| Error::invalid(format!("{:?} takes no field {field:?}", json_entry.op));
+        let document = json_entry.document.map(|raw| Document::from_json(raw.get())).transpose()?;
+        let is_write = json_entry.op != "get";
+        if !is_write && document.is_some() {
+            return Err(unexpected_field_error("document"));
         }
-        if wire.op != "put" && wire.expect.is_some() {
-            return Err(unexpected("expect"));
+        if json_entry.op != "put" && json_entry.expect.is_some() {
+            return Err(unexpected_field_error("expect"));
         }
-        let required_document = || document.clone().ok_or_else(|| missing("document"));
-        let key = || wire.key.clone().ok_or_else(|| missing("key"));
-        let op = match &wire.op[..] {
-            "insert" => RecordOp::Insert(wire.key.clone(), required_document()?),
-            "put" => RecordOp::Put(key()?, required_document()?, wire.expect),
+        let required_document = || document.clone().ok_or_else(|| missing_field_error("document"));
+        let key = || json_entry.key.clone().ok_or_else(|| missing_field_error("key"));
+        let op = match &json_entry.op[..] {
+            "insert" => RecordOp::Insert(json_entry.key.clone(), required_document()?),
+            "put" => RecordOp::Put(key()?, required_document()?, json_entry.expect),
             "get" => RecordOp::Get(key()?),
             other => {
                 let detail = format!("op is {other:?}, expected \"insert\", \"put\" or \"get\"");
                 return Err(Error::invalid(detail));
             }
         };
-        Ok(ListEntry { collection: wire.collection, op })
+        Ok(ListEntry { collection: json_entry.collection, op })
     }
 }
 
@@ -230,12 +231,12 @@ struct ListExecution {
     /// The results of the operations so far, as [`ListEntry::execute`] returns them.
     results: Vec<Option<Option<Record>>>,
     /// Size of the documents in `results`.
-    bytes: usize,
+    result_bytes: usize,
 }
 
 impl ListExecution {
     fn begin(transaction: Transaction) -> Self {
-        ListExecution { transaction, results: Vec::new(), bytes: 0 }
+        ListExecution { transaction, results: Vec::new(), result_bytes: 0 }
     }
 }
 
@@ -258,42 +259,44 @@ impl OperationList {
         request: Option<&RequestId>,
         recover: impl Fn(&Error) -> Result<Option<OperationResults>>,
     ) -> Result<OperationResults> {
-        let mut progress = match suspension::take_stashed() {
-            Some(progress) => progress,
+        // A call that was suspended for a wait has stashed its state, and takes it back here.
+        let mut execution = match suspension::take_kept_value() {
+            Some(execution) => execution,
             None => ListExecution::begin(begin()?),
         };
         // Retry until an attempt commits. A suspended call continues where it has stopped.
         let commit = loop {
-            let error = match self.execute_remaining(&mut progress, request) {
+            let error = match self.execute_remaining(&mut execution, request) {
                 Ok(commit) => break commit,
                 Err(error) if suspension::is_suspended() => {
-                    suspension::stash(progress);
+                    suspension::keep_until_resumed(execution);
                     return Err(error);
                 }
                 Err(error) => error,
             };
-            progress.transaction.rollback();
+            execution.transaction.rollback();
             if let Some(results) = recover(&error)? {
                 return Ok(results);
             }
-            match progress.transaction.retry(error.code())? {
-                Some(next) => progress = ListExecution::begin(next),
+            match execution.transaction.retry(error.code())? {
+                Some(next) => execution = ListExecution::begin(next),
                 None => return Err(error),
             }
         };
         // Merge the results of the reads and the writes, in the order of the list.
         let commit = commit.expect("commit returns its info if it is asked to");
-        let mut written = commit.records;
-        let mut read = progress.results.into_iter();
-        written.reverse();
-        let results = self.operations.iter().map(|operation| match read.next().flatten() {
+        let mut written_records = commit.records;
+        let mut read_results = execution.results.into_iter();
+        written_records.reverse();
+        let results = self.operations.iter().map(|operation| match read_results.next().flatten() {
             Some(record) => OperationResult::Read(record),
             // A result that was looked up after a lost response has its records in this order only within each
             // collection.
             None => {
-                let index =
-                    written.iter().rposition(|record| record.collection == operation.collection);
-                OperationResult::Written(written.remove(index.expect("one for each write")))
+                let index = written_records
+                    .iter()
+                    .rposition(|record| record.collection == operation.collection);
+                OperationResult::Written(written_records.remove(index.expect("one for each write")))
             }
         });
         Ok(OperationResults {
@@ -306,16 +309,20 @@ impl OperationList {
     /// Executes the operations that are left, and commits.
     fn execute_remaining(
         &self,
-        progress: &mut ListExecution,
+        execution: &mut ListExecution,
         request: Option<&RequestId>,
     ) -> Result<Option<CommitInfo>> {
-        let session = progress.transaction.session();
-        for (index, operation) in self.operations.iter().enumerate().skip(progress.results.len()) {
+        let session = execution.transaction.session();
+        for (index, operation) in self.operations.iter().enumerate().skip(execution.results.len()) {
             let result = operation.execute(session);
             let mut result = result.map_err(|error| error.note(format!("in operation {index}")))?;
-            self.limit_result_bytes(&mut progress.bytes, result.as_mut().and_then(Option::as_mut));
-            progress.results.push(result);
+            self.limit_result_bytes(
+                &mut execution.result_bytes,
+                result.as_mut().and_then(Option::as_mut),
+            );
+            execution.results.push(result);
         }
+        // `true` asks for the `CommitInfo`.
         session.commit(true, request)
     }
 
@@ -332,18 +339,18 @@ impl OperationList {
         get: impl Fn(&str, &str) -> Result<Option<Record>>,
     ) -> Result<OperationResults> {
         // Within each collection, the stored records are in the order of the writes.
-        let mut written = commit.records;
-        let mut bytes = 0;
+        let mut written_records = commit.records;
+        let mut result_bytes = 0;
         let results = self.operations.iter().map(|operation| {
             let name = &operation.collection;
             if let RecordOp::Get(key) = &operation.op {
                 let mut found = get(name, key)?;
-                self.limit_result_bytes(&mut bytes, found.as_mut());
+                self.limit_result_bytes(&mut result_bytes, found.as_mut());
                 return Ok(OperationResult::Read(found));
             }
-            let index = written.iter().position(|record| record.collection == *name);
-            let index = index.ok_or_else(|| id_reused("it wrote other records"))?;
-            Ok(OperationResult::Written(written.remove(index)))
+            let index = written_records.iter().position(|record| record.collection == *name);
+            let index = index.ok_or_else(|| request_id_reused_error("it wrote other records"))?;
+            Ok(OperationResult::Written(written_records.remove(index)))
         });
         Ok(OperationResults {
             results: results.collect::<Result<_>>()?,
@@ -356,32 +363,41 @@ impl OperationList {
 impl ListEntry {
     fn to_json(&self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
-        let key = |key: &str| format!(",\"key\":{}", quoted(key));
-        let (op, rest) = match &self.op {
+        let key_member = |key: &str| format!(",\"key\":{}", quoted(key));
+        let (op, other_members) = match &self.op {
             RecordOp::Insert(explicit_key, document) => {
-                let explicit_key = explicit_key.as_deref().map(key).unwrap_or_default();
+                let explicit_key = explicit_key.as_deref().map(key_member).unwrap_or_default();
                 ("insert", format!("{explicit_key},\"document\":{}", document.to_json()))
             }
             RecordOp::Put(record_key, document, expect) => {
                 let expect = expect.map(|n| format!(",\"expect\":{n}")).unwrap_or_default();
-                ("put", format!("{},\"document\":{}{expect}", key(record_key), document.to_json()))
+                (
+                    "put",
+                    format!(
+                        "{},\"document\":{}{expect}",
+                        key_member(record_key),
+                        document.to_json()
+                    ),
+                )
             }
-            RecordOp::Get(record_key) => ("get", key(record_key)),
+            RecordOp::Get(record_key) => ("get", key_member(record_key)),
         };
-        format!("{{\"op\":\"{op}\",\"collection\":{}{rest}}}", quoted(&self.collection))
+        format!("{{\"op\":\"{op}\",\"collection\":{}{other_members}}}", quoted(&self.collection))
     }
 
     /// Executes the operation. Returns the record read, or `None` for a write.
-    fn execute(&self, session: &dyn Session) -> Result<Option<Option<Record>>> {
+    fn execute(&self, session: &dyn TransactionSession) -> Result<Option<Option<Record>>> {
         let name = &self.collection;
         match &self.op {
             RecordOp::Insert(key, document) => {
+                // `Keyed` is a document to insert, with an optional key.
                 let item = Keyed { key: key.clone(), document: document.clone() };
                 session.insert(name, item).map(|_| None)
             }
             RecordOp::Put(key, document, expect) => {
                 session.put(name, key, document.clone(), *expect).map(|_| None)
             }
+            // `false` reads without locking the key for writing.
             RecordOp::Get(key) => session.get(name, key, false).map(Some),
         }
     }
@@ -412,7 +428,7 @@ impl OperationResult {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
     use crate::api::pagination;
@@ -444,26 +460,30 @@ mod tests {
 
         let limited = list.clone().holding_at_most(1500);
         for attempt in ["first", "repeated"] {
-            let done = run(&limited);
-            let OperationResult::Read(Some(released)) = &done.results[2] else {
-                panic!("{done:?}")
+            let response = run(&limited);
+            let OperationResult::Read(Some(emptied_record)) = &response.results[2] else {
+                panic!("{response:?}")
             };
-            assert_eq!(released.document.len_bytes(), 0, "{attempt}");
+            assert_eq!(emptied_record.document.len_bytes(), 0, "{attempt}");
             // The results show the revision that the list has read.
             events.put("e-1", doc! { "text": "y".repeat(1000) }, None).unwrap();
-            let complete = |result| pagination::complete(db.database(), result).unwrap();
-            let results: Vec<OperationResult> = done.results.into_iter().map(complete).collect();
+            let reload_document =
+                |result| pagination::reload_released_document(db.database(), result).unwrap();
+            let results: Vec<OperationResult> =
+                response.results.into_iter().map(reload_document).collect();
             assert_eq!(results[1], results[2], "{attempt}");
             let own = matches!(&results[3], OperationResult::Read(Some(own)) if own.key == "e-2");
             assert!(own, "{attempt}: {results:?}");
             assert_eq!(results[4], OperationResult::Read(None));
         }
         // A name can be used again by another log.
-        let released = run(&limited).results.remove(2);
+        let emptied_result = run(&limited).results.remove(2);
         db.drop_collection("events", false).unwrap();
-        assert!(pagination::complete(db.database(), released.clone()).is_err());
+        assert!(
+            pagination::reload_released_document(db.database(), emptied_result.clone()).is_err()
+        );
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert_many((0..9).map(|n| doc! { "n": n })).unwrap();
-        assert!(pagination::complete(db.database(), released).is_err());
+        assert!(pagination::reload_released_document(db.database(), emptied_result).is_err());
     }
 }

@@ -56,7 +56,7 @@ pub enum LogBound {
 
 /// A range of a log. `after` is exclusive, `until` is inclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span {
+pub struct LogSpan {
     /// The start (default: the beginning of the log).
     pub after: LogBound,
     /// The end (default: the last record at the time of the call).
@@ -82,6 +82,7 @@ impl LogPosition {
         if let Ok(seq) = text.parse() {
             return Ok(LogPosition::Seq(seq));
         }
+        // `parse_loosely` also accepts other notations with a zone, such as `2026-03-05 04:00 UTC`.
         Timestamp::parse_loosely(text).map(LogPosition::Time).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid position {text:?}; use a sequence number or a time such as 2026-01-31T12:00:00Z"
@@ -193,12 +194,12 @@ pub struct Event {
     pub cursor: String,
 }
 
-// Programs for version 0.1 use this name.
+// Programs for version 0.1 use these names.
 #[doc(hidden)]
-pub use self::LogPosition as Place;
+pub use self::{LogPosition as Place, LogSpan as Span};
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::collection::CollectionId;

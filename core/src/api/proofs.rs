@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::access::{AUDIT_NAME, AuditEvent, AuditLog, AuditOutcome};
+use crate::access::{AUDIT_COLLECTION_NAME, AuditEvent, AuditLog, AuditOutcome};
 use crate::api::Db;
 use crate::api::record::Record;
 use crate::database::Database;
-use crate::database::proofs::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
+use crate::database::proofs::keyring::{KEY_OVERLAP_DEFAULT, KeyPair, KeySource};
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
+// `CheckpointRelation` is the relation of a checkpoint to one that the reader already has. A `Reader` checks proofs
+// with the keys of an auditor, and a `Verdict` has the facts that it has found in a receipt.
 use crate::proof::{
-    Assessment, CheckOptions, CoseStatus, Progress, Reader, Receipt, Replacement, Verdict,
-    VerifierKey, VerifierKeys,
+    Assessment, CheckOptions, CheckpointRelation, CoseStatus, Reader, Receipt, Replacement,
+    Verdict, VerifierKey, VerifierKeys,
 };
 
 /// The facts that a receipt has proven. A receipt cannot prove that a record is the newest revision of its
@@ -53,12 +55,12 @@ impl Checked {
         let leaf = &verdict.leaf;
         let document = match &verdict.body {
             Some(body) => Document::from_canonical(body.clone().into())
-                .map_err(|error| proof_error(format!("body: {}", error.detail())))?,
+                .map_err(|error| integrity_error(format!("body: {}", error.detail())))?,
             None => Document::from_value(&Object::new())?,
         };
         Ok(Checked {
             collection: verdict.collection.clone(),
-            record: Record::of_proven(&verdict.collection, verdict.key, leaf, document),
+            record: Record::from_proven_leaf(&verdict.collection, verdict.key, leaf, document),
             origin: verdict.origin,
             size: verdict.size,
             witnesses: verdict.witnesses.len(),
@@ -69,7 +71,7 @@ impl Checked {
                 CoseStatus::Signed => "signed",
             },
             block: verdict.block.map(|header| header.id),
-            since: verdict.since.map(progress_word),
+            since: verdict.since.map(checkpoint_relation_name),
             replaces: verdict.replaces,
             assessment,
         })
@@ -78,7 +80,7 @@ impl Checked {
     /// Formats the result as one JSON object on one line.
     pub fn to_json(&self) -> String {
         #[derive(Serialize)]
-        struct Shown<'a> {
+        struct CheckedJson<'a> {
             collection: &'a str,
             origin: &'a str,
             in_the_log: bool,
@@ -100,7 +102,7 @@ impl Checked {
         if let Some(fields) = record.as_object_mut().filter(|_| !self.body_matches) {
             fields.remove("document");
         }
-        let output = Shown {
+        let output = CheckedJson {
             collection: &self.collection,
             origin: &self.origin,
             in_the_log: true,
@@ -119,15 +121,15 @@ impl Checked {
 }
 
 /// The name of a relation between two checkpoints in reports.
-pub fn progress_word(progress: Progress) -> &'static str {
-    match progress {
-        Progress::Same => "same",
-        Progress::Ahead => "ahead",
-        Progress::Behind => "behind",
+pub fn checkpoint_relation_name(relation: CheckpointRelation) -> &'static str {
+    match relation {
+        CheckpointRelation::Same => "same",
+        CheckpointRelation::Ahead => "ahead",
+        CheckpointRelation::Behind => "behind",
     }
 }
 
-fn proof_error(detail: String) -> Error {
+fn integrity_error(detail: String) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
 
@@ -179,13 +181,14 @@ fn with_audit_log(
     database: &Arc<Database>,
     operation: &str,
     object: Option<&str>,
-    body: impl FnOnce() -> Result<()>,
+    run_operation: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    if database.shard.snapshot().by_name(AUDIT_NAME).is_err() {
-        return body();
+    if database.shard.snapshot().by_name(AUDIT_COLLECTION_NAME).is_err() {
+        return run_operation();
     }
+    // `Begun` records that the operation is allowed and about to run.
     let event = AuditEvent::new(None, operation, AuditOutcome::Begun);
-    AuditLog::new(database).run_audited(&AuditEvent { object, ..event }, body)
+    AuditLog::new(database).run_audited(&AuditEvent { object, ..event }, run_operation)
 }
 
 impl Db {
@@ -200,6 +203,7 @@ impl Db {
                 Err(error) if error.code() == Code::ReadOnly => collection.last_checkpoint()?,
                 note => Some(note?),
             };
+            // `keep` adds the signed checkpoint to the file.
             note.iter().try_for_each(|note| file.keep(note))?;
         }
         Ok(file)
@@ -209,18 +213,18 @@ impl Db {
     /// is opened with [`Options::keys`](crate::Options::keys). Always true for a server, which manages its
     /// keys itself.
     pub fn can_sign(&self) -> bool {
-        self.engine.embedded().is_none_or(|database| database.shard.signing.signer().is_some())
+        self.engine.embedded().is_none_or(|database| database.shard.signer.signer().is_some())
     }
 
     /// Returns the public keys recorded in the system collection, the oldest first.
     pub fn key_pairs(&self) -> Result<Vec<KeyPair>> {
-        self.embedded()?.keys().pairs()
+        self.embedded()?.keys().recorded_key_pairs()
     }
 
     /// Creates new signing keys. The old keys also sign for thirty more days. Distribute the new
     /// [`Db::verifier_key`].
     pub fn rotate_key(&self) -> Result<()> {
-        self.rotate_key_with(&KeySource::Folder, OVERLAP_DEFAULT)
+        self.rotate_key_with(&KeySource::Folder, KEY_OVERLAP_DEFAULT)
     }
 
     /// [`Db::rotate_key`] with a given location for the new keys, and a given time for which the old ones
@@ -244,3 +248,7 @@ impl Db {
         })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::checkpoint_relation_name as progress_word;

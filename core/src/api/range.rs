@@ -19,7 +19,7 @@ pub trait KeyBounds {
     fn into_key_range(self) -> KeyRange;
 }
 
-fn range(lower: Bound<&str>, upper: Bound<&str>) -> KeyRange {
+fn key_range(lower: Bound<&str>, upper: Bound<&str>) -> KeyRange {
     let owned = |bound: Bound<&str>| bound.map(|key| key.as_bytes().to_vec());
     KeyRange { lower: owned(lower), upper: owned(upper), reverse: false }
 }
@@ -32,25 +32,25 @@ impl KeyBounds for RangeFull {
 
 impl KeyBounds for Range<&str> {
     fn into_key_range(self) -> KeyRange {
-        range(Bound::Included(self.start), Bound::Excluded(self.end))
+        key_range(Bound::Included(self.start), Bound::Excluded(self.end))
     }
 }
 
 impl KeyBounds for RangeFrom<&str> {
     fn into_key_range(self) -> KeyRange {
-        range(Bound::Included(self.start), Bound::Unbounded)
+        key_range(Bound::Included(self.start), Bound::Unbounded)
     }
 }
 
 impl KeyBounds for RangeTo<&str> {
     fn into_key_range(self) -> KeyRange {
-        range(Bound::Unbounded, Bound::Excluded(self.end))
+        key_range(Bound::Unbounded, Bound::Excluded(self.end))
     }
 }
 
 impl KeyBounds for RangeInclusive<&str> {
     fn into_key_range(self) -> KeyRange {
-        range(Bound::Included(self.start()), Bound::Included(self.end()))
+        key_range(Bound::Included(self.start()), Bound::Included(self.end()))
     }
 }
 
@@ -186,20 +186,22 @@ impl IntoItem for Keyed {
 pub(crate) struct ItemConverter<I> {
     items: I,
     /// The number of items that were converted.
-    count: u64,
+    converted_count: u64,
     failure: Option<Error>,
 }
 
 impl<I> ItemConverter<I> {
     pub fn new(items: I) -> Self {
-        ItemConverter { items, count: 0, failure: None }
+        ItemConverter { items, converted_count: 0, failure: None }
     }
 
     /// Returns the result of the insert, or the error that has ended its input.
     pub fn finish(self, result: BulkResult) -> Result<BulkResult> {
-        let stop = BulkStop { item: Some(self.count), inserted: result.inserted };
+        let stop_position =
+            BulkStop { item: Some(self.converted_count), inserted: result.inserted };
         match self.failure {
-            Some(error) => Err(error.ending_bulk(stop)),
+            // `ending_bulk` adds to the error how far the bulk insert has come.
+            Some(error) => Err(error.ending_bulk(stop_position)),
             None => Ok(result),
         }
     }
@@ -214,7 +216,7 @@ impl<I: Iterator<Item: IntoItem>> Iterator for ItemConverter<I> {
         }
         match Keyed::try_from_item(self.items.next()?) {
             Ok(item) => {
-                self.count += 1;
+                self.converted_count += 1;
                 Some(BulkInput::Item(item))
             }
             Err(error) => {

@@ -9,11 +9,11 @@ use crate::api::find::Page;
 use crate::api::position::{Event, LogBound};
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::ledger::{BodySlot, BorrowedBody, BorrowedLeaf, StoredLeaf};
+use crate::ledger::{BorrowedBody, BorrowedLeaf, LedgerBodySlot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind};
 pub(crate) use crate::query::source::format_transaction_id;
 use crate::query::{EncodedRecord, Projection, Provenance, TransactionId};
-use crate::transaction::PROVISIONAL_SEQ;
+use crate::transaction::FIRST_PROVISIONAL_SEQ;
 
 /// A committed document with its key and its position in the collection's log. With serde, it has the form of
 /// [`Record::to_json`].
@@ -47,8 +47,9 @@ impl Record {
             return Ok(None);
         }
         // The record takes over the reference to the document.
-        let body = match std::mem::replace(&mut leaf.slot, BodySlot::Skipped) {
-            BodySlot::Live { body, .. } => Some(body),
+        // `body_slot` has the body of the leaf, or says why it has none. `Skipped` is only a placeholder here.
+        let body = match std::mem::replace(&mut leaf.body_slot, LedgerBodySlot::Skipped) {
+            LedgerBodySlot::Live { body, .. } => Some(body),
             _ => None,
         };
         Record::with_body(collection, &leaf.as_borrowed(), body).map(Some)
@@ -56,7 +57,12 @@ impl Record {
 
     /// The record of a leaf that a proof has shown.
     #[doc(hidden)]
-    pub fn of_proven(collection: &str, key: String, leaf: &Leaf, document: Document) -> Record {
+    pub fn from_proven_leaf(
+        collection: &str,
+        key: String,
+        leaf: &Leaf,
+        document: Document,
+    ) -> Record {
         Record {
             collection: collection.to_owned(),
             key,
@@ -79,16 +85,17 @@ impl Record {
     ) -> Result<Option<Record>> {
         let is_record =
             leaf.kind == LeafKind::Record && leaf.key.as_deref() == Some(key.as_bytes());
-        match leaf.slot {
-            BodySlot::Live { body, .. } if is_record => Ok(Some(Record {
+        match leaf.body_slot {
+            LedgerBodySlot::Live { body, .. } if is_record => Ok(Some(Record {
                 collection: collection.to_owned(),
                 key: key.to_owned(),
                 seq: leaf.seq,
                 revision: leaf.revision.unwrap_or(1),
                 timestamp: Timestamp::from_micros(leaf.time_us),
-                schema: leaf.schema.filter(|version| *version > 0),
+                schema: leaf.schema_version.filter(|version| *version > 0),
                 transaction: leaf.txn.as_deref().map(format_transaction_id),
                 actor: leaf.actor,
+                // `from_trusted` does not validate the bytes, because they were validated when they were stored.
                 document: Document::from_trusted(body),
             })),
             _ => Record::from_leaf(collection, leaf),
@@ -98,7 +105,7 @@ impl Record {
     /// Converts a leaf that must be a record, because a key refers to it.
     pub(crate) fn from_borrowed(collection: &str, leaf: &BorrowedLeaf<'_>) -> Result<Record> {
         let body = match leaf.body {
-            BorrowedBody::Live { owner, body } => Some(owner.slice_ref(body)),
+            BorrowedBody::Live { backing_bytes: buffer, body } => Some(buffer.slice_ref(body)),
             _ => None,
         };
         Record::with_body(collection, leaf, body)
@@ -107,14 +114,14 @@ impl Record {
     fn with_body(collection: &str, leaf: &BorrowedLeaf<'_>, body: Option<Bytes>) -> Result<Record> {
         // An erasure can have removed the key too.
         let body = body.ok_or_else(|| erased_error(leaf.seq))?;
-        let key = key_of(leaf)?;
+        let key = record_key(leaf)?;
         Ok(Record {
             collection: collection.to_owned(),
             key: key.to_owned(),
             seq: leaf.seq,
             revision: leaf.revision.unwrap_or(1),
             timestamp: Timestamp::from_micros(leaf.time_us),
-            schema: leaf.schema.filter(|version| *version > 0),
+            schema: leaf.schema_version.filter(|version| *version > 0),
             transaction: leaf.txn.map(format_transaction_id),
             actor: leaf.actor.map(str::to_owned),
             document: Document::from_trusted(body),
@@ -127,7 +134,7 @@ impl Record {
         collection: &str,
         leaf: StoredLeaf,
     ) -> Result<Option<Record>> {
-        let is_uncommitted = leaf.seq >= PROVISIONAL_SEQ;
+        let is_uncommitted = leaf.seq >= FIRST_PROVISIONAL_SEQ;
         let mut record = Record::from_leaf(collection, leaf)?;
         if let Some(record) = record.as_mut().filter(|_| is_uncommitted) {
             record.seq = 0;
@@ -177,31 +184,31 @@ impl Record {
     /// The record as one JSON object on one line.
     pub fn to_json(&self) -> String {
         let mut out = String::with_capacity(160 + self.document.as_bytes().len());
-        let mut field = |name: &str, value: String| {
+        let mut write_field = |name: &str, value: String| {
             out.push(if out.is_empty() { '{' } else { ',' });
-            out.push_str(&quoted(name));
+            out.push_str(&json_string(name));
             out.push(':');
             out.push_str(&value);
         };
-        field("collection", quoted(&self.collection));
-        field("key", quoted(&self.key));
+        write_field("collection", json_string(&self.collection));
+        write_field("key", json_string(&self.key));
         if self.seq > 0 {
-            field("seq", self.seq.to_string());
+            write_field("seq", self.seq.to_string());
         }
-        field("revision", self.revision.to_string());
+        write_field("revision", self.revision.to_string());
         if self.seq > 0 {
-            field("timestamp", quoted(&self.timestamp.to_string()));
+            write_field("timestamp", json_string(&self.timestamp.to_string()));
         }
         if let Some(schema) = self.schema {
-            field("schema", schema.to_string());
+            write_field("schema", schema.to_string());
         }
         if let Some(transaction) = &self.transaction {
-            field("transaction", quoted(transaction));
+            write_field("transaction", json_string(transaction));
         }
         if let Some(actor) = &self.actor {
-            field("actor", quoted(actor));
+            write_field("actor", json_string(actor));
         }
-        field("document", self.document.to_json());
+        write_field("document", self.document.to_json());
         out.push('}');
         out
     }
@@ -291,14 +298,14 @@ impl<'a> RecordRef<'a> {
     #[inline(always)]
     pub(crate) fn from_leaf(collection: &'a str, leaf: &BorrowedLeaf<'a>) -> Result<RecordRef<'a>> {
         let BorrowedBody::Live { body, .. } = leaf.body else { return Err(erased_error(leaf.seq)) };
-        let key = key_of(leaf)?;
+        let key = record_key(leaf)?;
         Ok(RecordRef {
             collection,
             key,
             seq: leaf.seq,
             revision: leaf.revision.unwrap_or(1),
             timestamp: Timestamp::from_micros(leaf.time_us),
-            schema: leaf.schema.filter(|version| *version > 0),
+            schema: leaf.schema_version.filter(|version| *version > 0),
             transaction: leaf.txn.map(|id| Cow::Owned(format_transaction_id(id))),
             actor: leaf.actor,
             document: DocumentRef::from_trusted(body),
@@ -339,7 +346,7 @@ impl<'a> From<&'a Record> for RecordRef<'a> {
 
 /// Returns the key of a leaf that must be a record, because a key refers to it.
 #[inline(always)]
-fn key_of<'a>(leaf: &BorrowedLeaf<'a>) -> Result<&'a str> {
+fn record_key<'a>(leaf: &BorrowedLeaf<'a>) -> Result<&'a str> {
     let (LeafKind::Record, Some(key)) = (leaf.kind, leaf.key) else {
         let detail = format!("a key refers to seq {}, which is not a record", leaf.seq);
         return Err(Error::new(Code::Corrupt, detail));
@@ -354,6 +361,6 @@ fn erased_error(seq: u64) -> Error {
     Error::new(Code::Erased, detail)
 }
 
-fn quoted(text: &str) -> String {
+fn json_string(text: &str) -> String {
     serde_json::Value::String(text.to_owned()).to_string()
 }

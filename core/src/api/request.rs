@@ -21,23 +21,23 @@ pub struct RequestId {
     /// How long the response is stored, in seconds.
     pub keep_seconds: u32,
     /// Hash of the request's content. It detects a different request with the same id.
-    pub(crate) digest: u64,
+    pub(crate) content_hash: u64,
     /// How long a repeated request waits for the first one, in milliseconds.
     pub(crate) wait_ms: u64,
 }
 
 /// True if `error` reports that a different request has used this id.
-pub fn is_name_taken(error: &Error) -> bool {
+pub fn is_request_id_reused(error: &Error) -> bool {
     error.reason() == Some(Reason::RequestIdReused)
 }
 
 /// How long the response to a user-chosen id is stored.
-const NAMED_KEEP_SECONDS: u32 = 24 * 3600;
+const NAMED_ID_RETENTION_SECONDS: u32 = 24 * 3600;
 
 impl RequestId {
     /// Creates the id with number `number` on `lane`.
     pub fn new(lane: [u8; 16], number: u64, keep_seconds: u32) -> Self {
-        RequestId { lane, number, keep_seconds, digest: 0, wait_ms: u64::MAX }
+        RequestId { lane, number, keep_seconds, content_hash: 0, wait_ms: u64::MAX }
     }
 
     /// Limits how long a repeated request waits while the first one is still running. After that it fails with
@@ -53,12 +53,12 @@ impl RequestId {
             hasher.update(&(part.len() as u64).to_le_bytes());
             hasher.update(part);
         }
-        RequestId { digest: hasher.digest(), ..self }
+        RequestId { content_hash: hasher.digest(), ..self }
     }
 
     /// The id for a user-chosen `name`, valid for `caller` only.
     pub fn named(caller: &str, name: &str) -> Self {
-        RequestId::new(derive_slot(caller, name.as_bytes()), 0, NAMED_KEEP_SECONDS)
+        RequestId::new(derive_slot(caller, name.as_bytes()), 0, NAMED_ID_RETENTION_SECONDS)
     }
 
     /// Restricts the id to one caller. No other caller gets its response, even with the same slot and number.
@@ -73,13 +73,17 @@ fn derive_slot(caller: &str, name: &[u8]) -> [u8; 16] {
     hasher.update(caller);
     hasher.update(name);
     let hash: [u8; 32] = hasher.finalize().into();
-    let mut lane = [0; 16];
-    lane.copy_from_slice(&hash[..16]);
-    lane
+    let mut slot_id = [0; 16];
+    slot_id.copy_from_slice(&hash[..16]);
+    slot_id
 }
 
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::is_request_id_reused as is_name_taken;
+
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 

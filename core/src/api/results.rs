@@ -16,7 +16,7 @@ use crate::transaction::OnError;
 #[derive(Clone, Debug)]
 pub struct Scan {
     pub(crate) engine: Arc<dyn Engine>,
-    pub(crate) name: String,
+    pub(crate) collection_name: String,
     pub(crate) range: KeyRange,
     pub(crate) limit: Option<u64>,
     pub(crate) as_of: LogBound,
@@ -44,7 +44,7 @@ impl Scan {
     /// Returns an iterator that reads records on demand. Errors that occur at the start are returned
     /// immediately.
     pub fn iter(&self) -> Result<Records> {
-        self.engine.scan(&self.name, &self.range, self.limit, self.as_of)
+        self.engine.scan(&self.collection_name, &self.range, self.limit, self.as_of)
     }
 
     /// Calls `visit` for each record. An error of `visit` ends the scan and is returned. With an embedded
@@ -65,7 +65,13 @@ impl Scan {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn for_each(&self, mut visit: impl FnMut(RecordRef<'_>) -> Result<()>) -> Result<()> {
-        self.engine.scan_each(&self.name, &self.range, self.limit, self.as_of, &mut visit)
+        self.engine.scan_each(
+            &self.collection_name,
+            &self.range,
+            self.limit,
+            self.as_of,
+            &mut visit,
+        )
     }
 
     /// Returns the first record, if any.
@@ -111,6 +117,7 @@ pub struct BulkError {
     /// The error code.
     pub code: Code,
     /// The reason of the error, if it has one.
+    // `if_known` reads a reason that this version does not know as `None`.
     #[serde(default, deserialize_with = "Reason::if_known")]
     pub reason: Option<Reason>,
     /// The error message.
@@ -169,20 +176,20 @@ impl BulkResult {
     #[doc(hidden)]
     pub fn add_rejected(&mut self, cause: &str, count: u64) {
         self.rejected += count;
-        match self.causes.binary_search_by(|known| known.cause.as_str().cmp(cause)) {
-            Ok(at) => self.causes[at].count += count,
-            Err(at) => self.causes.insert(at, BulkCause { cause: cause.to_owned(), count }),
+        match self.causes.binary_search_by(|entry| entry.cause.as_str().cmp(cause)) {
+            Ok(index) => self.causes[index].count += count,
+            Err(index) => self.causes.insert(index, BulkCause { cause: cause.to_owned(), count }),
         }
     }
 
     /// Gives up to `count` items of the cause `from` the cause `to`.
     #[doc(hidden)]
     pub fn change_cause(&mut self, from: &str, to: &str, count: u64) {
-        let Some(known) = self.causes.iter_mut().find(|known| known.cause == from) else { return };
-        let count = count.min(known.count);
-        known.count -= count;
+        let Some(entry) = self.causes.iter_mut().find(|entry| entry.cause == from) else { return };
+        let count = count.min(entry.count);
+        entry.count -= count;
         self.rejected -= count;
         self.add_rejected(to, count);
-        self.causes.retain(|known| known.count > 0);
+        self.causes.retain(|entry| entry.count > 0);
     }
 }

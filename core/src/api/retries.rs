@@ -20,7 +20,7 @@ const RETRY_BACKOFF: Backoff =
 pub(crate) const ATTEMPTS_MIN: u32 = 6;
 
 /// Whether the engine aborts transactions with this code, so that another attempt can succeed.
-pub(crate) fn is_abort(code: Code) -> bool {
+pub(crate) fn is_retryable_abort(code: Code) -> bool {
     matches!(code, Code::Conflict | Code::Deadlock)
 }
 
@@ -29,82 +29,82 @@ pub(crate) fn is_abort(code: Code) -> bool {
 pub struct RetryTimer {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    background: BackgroundMode,
+    background_mode: BackgroundMode,
 }
 
 impl RetryTimer {
     /// The clock and random source of an embedded database.
-    pub fn of(host: &Host) -> Self {
+    pub fn from_host(host: &Host) -> Self {
         let clock = host.clock.clone();
         let random = host.random.clone();
-        RetryTimer { clock, random, background: host.background }
+        RetryTimer { clock, random, background_mode: host.background_mode }
     }
 
     /// The clock and random source of the operating system, for clients of a server.
     pub fn real() -> Self {
         let clock = Arc::new(RealClock::new());
         let random = Arc::new(RealRandom::new());
-        RetryTimer { clock, random, background: BackgroundMode::Threads }
+        RetryTimer { clock, random, background_mode: BackgroundMode::Threads }
     }
 
-    /// Pauses for a random time below `longest`.
-    fn pause(&self, longest: Duration) {
-        let random: [u8; 8] = self.random.array();
-        let us = u64::from_le_bytes(random) % longest.as_micros() as u64;
+    /// Pauses for a random time below `max_pause`.
+    fn pause(&self, max_pause: Duration) {
+        let random_bytes: [u8; 8] = self.random.random_bytes();
+        let pause_us = u64::from_le_bytes(random_bytes) % max_pause.as_micros() as u64;
         // With manual background work, no other thread makes progress during a pause.
-        if self.background == BackgroundMode::Threads {
-            std::thread::park_timeout(Duration::from_micros(us));
+        if self.background_mode == BackgroundMode::Threads {
+            std::thread::park_timeout(Duration::from_micros(pause_us));
         }
     }
 }
 
 /// Counts the attempts of one function.
 #[derive(Clone, Debug)]
-pub struct Retries {
+pub struct RetryState {
     timer: RetryTimer,
     /// Number of attempts so far, including the current one.
-    attempts: u32,
+    attempt_count: u32,
     /// The upper limit of the pause before the current attempt.
-    pause: Option<Duration>,
+    max_pause: Option<Duration>,
     /// Until this time another attempt may begin, in monotonic microseconds.
     deadline_us: u64,
 }
 
-impl Retries {
+impl RetryState {
     /// Begins with the first attempt, of a transaction with the timeout `timeout_ms`.
     pub fn begin(timer: RetryTimer, timeout_ms: u64) -> Self {
         let deadline_us =
             timer.clock.monotonic_us().saturating_add(timeout_ms.saturating_mul(1000));
-        Retries { timer, attempts: 1, pause: None, deadline_us }
+        RetryState { timer, attempt_count: 1, max_pause: None, deadline_us }
     }
 
     /// Pauses and returns the state of the next attempt. Returns `None` if the failure with `code` is final.
-    pub fn next(&self, code: Code) -> Option<Retries> {
-        is_abort(code).then(|| self.after_abort())?
+    pub fn after_failure(&self, code: Code) -> Option<RetryState> {
+        is_retryable_abort(code).then(|| self.pause_after_abort())?
     }
 
     /// Pauses and returns the state of the next attempt. Returns `None` if the time is over and there were enough attempts.
-    pub(crate) fn after_abort(&self) -> Option<Retries> {
+    pub(crate) fn pause_after_abort(&self) -> Option<RetryState> {
         let is_in_time = self.timer.clock.monotonic_us() < self.deadline_us;
-        if !is_in_time && self.attempts >= ATTEMPTS_MIN {
+        if !is_in_time && self.attempt_count >= ATTEMPTS_MIN {
             return None;
         }
-        let pause = RETRY_BACKOFF.next_delay(self.pause);
-        self.timer.pause(pause);
-        Some(Retries {
-            attempts: self.attempts.saturating_add(1),
-            pause: Some(pause),
+        let max_pause = RETRY_BACKOFF.next_delay(self.max_pause);
+        self.timer.pause(max_pause);
+        Some(RetryState {
+            attempt_count: self.attempt_count.saturating_add(1),
+            max_pause: Some(max_pause),
             ..self.clone()
         })
     }
 }
 
-// Programs for version 0.1 use this name.
+// Programs for version 0.1 use these names.
 #[doc(hidden)]
-pub use self::RetryTimer as Pace;
+pub use self::{RetryState as Retries, RetryTimer as Pace};
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::host::simulated::{SimClock, SimRandom};
@@ -115,20 +115,20 @@ mod tests {
         let timer = RetryTimer {
             clock: Arc::new(clock.clone()),
             random: Arc::new(SimRandom::new(1)),
-            background: BackgroundMode::Manual,
+            background_mode: BackgroundMode::Manual,
         };
-        let mut last = Retries::begin(timer.clone(), 1_000);
+        let mut retries = RetryState::begin(timer.clone(), 1_000);
         for _ in 0..100 {
-            last = last.next(Code::Deadlock).expect("in time");
+            retries = retries.after_failure(Code::Deadlock).expect("in time");
         }
-        assert!(last.next(Code::LockTimeout).is_none(), "a lock timeout is final");
+        assert!(retries.after_failure(Code::LockTimeout).is_none(), "a lock timeout is final");
         clock.advance_us(1_000_000);
-        assert!(last.next(Code::Conflict).is_none(), "the time is over");
-        let mut slow = Retries::begin(timer, 1);
+        assert!(retries.after_failure(Code::Conflict).is_none(), "the time is over");
+        let mut slow_retries = RetryState::begin(timer, 1);
         for _ in 1..6 {
             clock.advance_us(1_000_000);
-            slow = slow.next(Code::Conflict).expect("few attempts so far");
+            slow_retries = slow_retries.after_failure(Code::Conflict).expect("few attempts so far");
         }
-        assert!(slow.next(Code::Conflict).is_none());
+        assert!(slow_retries.after_failure(Code::Conflict).is_none());
     }
 }

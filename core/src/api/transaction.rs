@@ -7,13 +7,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::api::db::Db;
-use crate::api::engine::{Records, Session};
+use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::{FindQuery, IntoFilter, query_methods};
 use crate::api::position::LogBound;
 use crate::api::range::{IntoItem, KeyBounds, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::{ATTEMPTS_MIN, Retries, is_abort};
+use crate::api::retries::{ATTEMPTS_MIN, RetryState, is_retryable_abort};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
@@ -54,9 +54,9 @@ pub use write_order::WriteOrder;
 #[derive(Debug)]
 pub struct Transaction {
     /// Executes the calls, in this process or on a server.
-    session: Box<dyn Session>,
+    session: Box<dyn TransactionSession>,
     /// Decides whether an abort is followed by another attempt.
-    retries: Retries,
+    retries: RetryState,
     /// The order in which the collections were written, for sorting the records in the result of
     /// the commit. It is locked after a write has succeeded, and not during the write.
     write_order: Mutex<WriteOrder>,
@@ -106,13 +106,14 @@ impl From<CommittedRecord> for WrittenInfo {
 impl Db {
     /// Begins a transaction. End it with [`Transaction::commit`] or [`Transaction::rollback`].
     pub fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
-        Ok(Transaction::of(self.engine.begin(options)?, options))
+        Ok(Transaction::from_session(self.engine.begin(options)?, options))
     }
 
     /// Returns the result of the commit with the request id `id` ([`Transaction::commit_once`],
     /// [`Db::run_once`]), as long as it is stored. A server's client always gets `None`; it repeats the
     /// commit instead. The records are grouped by collection.
     pub fn committed(&self, id: &RequestId) -> Result<Option<CommitInfo>> {
+        // `outcome` looks up the stored result of the request.
         self.engine.outcome(id)
     }
 
@@ -210,47 +211,51 @@ impl Db {
         &self,
         options: TransactionOptions,
         body: &mut impl FnMut(&Transaction) -> Result<T, E>,
-        code_of: fn(&E) -> Option<Code>,
+        error_code: fn(&E) -> Option<Code>,
     ) -> Result<T, E> {
         let attempt = |tx: &Transaction| {
-            let value = tx.run(|| body(tx))?;
+            let value = tx.run_as_body(|| body(tx))?;
             tx.session.commit(false, None)?;
             Ok(value)
         };
         // The function must not run again because of a wait, so it blocks the thread.
-        suspension::blocking(|| self.begin(options)?.retry_loop(attempt, code_of))
+        suspension::run_blocking(|| self.begin(options)?.retry_loop(attempt, error_code))
     }
 }
 
 /// True if a transaction that failed with `code` runs again regardless of the time passed. `attempts` is the
 /// number of attempts so far. [`Transaction::retry`] also considers the time.
 #[doc(hidden)]
-pub fn is_run_again(code: Code, attempts: u32) -> bool {
-    attempts < ATTEMPTS_MIN && is_abort(code)
+pub fn should_always_retry(code: Code, attempts: u32) -> bool {
+    attempts < ATTEMPTS_MIN && is_retryable_abort(code)
 }
 
 impl Transaction {
     /// Creates the first attempt from a session that was begun with `options`.
-    pub(crate) fn of(session: Box<dyn Session>, options: TransactionOptions) -> Self {
-        let retries = Retries::begin(session.pace(), options.timeout_ms);
+    pub(crate) fn from_session(
+        session: Box<dyn TransactionSession>,
+        options: TransactionOptions,
+    ) -> Self {
+        // `pace` returns the clock and the random source for the pauses between attempts.
+        let retries = RetryState::begin(session.pace(), options.timeout_ms);
         Transaction::with_retries(session, retries)
     }
 
-    fn with_retries(session: Box<dyn Session>, retries: Retries) -> Self {
+    fn with_retries(session: Box<dyn TransactionSession>, retries: RetryState) -> Self {
         Transaction { session, retries, write_order: Mutex::default() }
     }
 
     /// The session that executes the calls.
-    pub(crate) fn session(&self) -> &dyn Session {
+    pub(crate) fn session(&self) -> &dyn TransactionSession {
         &*self.session
     }
 
-    /// Runs `attempt` on this transaction, and again on a new one after an abort. `code_of` returns the code of an error
+    /// Runs `attempt` on this transaction, and again on a new one after an abort. `error_code` returns the code of an error
     /// of BlockDB.
     pub(crate) fn retry_loop<T, E: From<Error>>(
         self,
         mut attempt: impl FnMut(&Transaction) -> Result<T, E>,
-        code_of: fn(&E) -> Option<Code>,
+        error_code: fn(&E) -> Option<Code>,
     ) -> Result<T, E> {
         let mut tx = self;
         loop {
@@ -258,7 +263,7 @@ impl Transaction {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
-            match tx.next_attempt(code_of(&error))? {
+            match tx.next_attempt(error_code(&error))? {
                 Some(next) => tx = next,
                 None => return Err(error),
             }
@@ -279,20 +284,21 @@ impl Transaction {
     #[doc(hidden)]
     pub fn next_attempt(&self, code: Option<Code>) -> Result<Option<Transaction>> {
         // These steps must not run again because of a wait.
-        suspension::blocking(|| {
+        suspension::run_blocking(|| {
             self.rollback();
-            let should_retry = self.session.was_aborted() || code.is_some_and(is_abort);
+            let should_retry = self.session.was_aborted() || code.is_some_and(is_retryable_abort);
             if !should_retry || self.state() == TransactionState::Committed {
                 return Ok(None);
             }
-            let Some(retries) = self.retries.after_abort() else { return Ok(None) };
+            let Some(retries) = self.retries.pause_after_abort() else { return Ok(None) };
+            // `again` begins a new session with the age of this one.
             Ok(Some(Transaction::with_retries(self.session.again()?, retries)))
         })
     }
 
     /// Runs the transaction's function on this thread. Until it returns, the engine refuses calls of this
     /// thread outside the transaction that would wait for the transaction's locks.
-    pub(crate) fn run<T>(&self, function: impl FnOnce() -> T) -> T {
+    pub(crate) fn run_as_body<T>(&self, function: impl FnOnce() -> T) -> T {
         struct LeaveGuard<'t>(&'t Transaction);
         impl Drop for LeaveGuard<'_> {
             fn drop(&mut self) {
@@ -321,12 +327,12 @@ impl Transaction {
 
     /// Returns the list of running functions for the function of this transaction: the list of the current
     /// thread and this transaction. It is for asynchronous functions, which do not run on one thread. Run each
-    /// call of the function with [`EnclosingTransactions::within`].
+    /// call of the function with [`EnclosingTransactions::run_within`].
     #[cfg_attr(doc, doc(hidden))]
     pub fn inside(&self) -> EnclosingTransactions {
-        EnclosingTransactions::here().within(|| {
+        EnclosingTransactions::current().run_within(|| {
             self.enter();
-            EnclosingTransactions::here()
+            EnclosingTransactions::current()
         })
     }
 
@@ -375,7 +381,7 @@ impl Transaction {
         let info = self.session.commit(true, request)?;
         let info = info.expect("commit returns its info if it is asked to");
         // A client may have repeated the commit, and received the stored result.
-        Ok(self.write_order.lock().restore(info))
+        Ok(self.write_order.lock().reorder_records(info))
     }
 
     /// The order of the writes so far, for a server that answers repeated commits.
@@ -394,7 +400,7 @@ impl Transaction {
     /// it wins against younger ones.
     #[cfg_attr(doc, doc(hidden))]
     pub fn again(&self) -> Result<Transaction> {
-        let session = suspension::blocking(|| self.session.again())?;
+        let session = suspension::run_blocking(|| self.session.again())?;
         Ok(Transaction::with_retries(session, self.retries.clone()))
     }
 
@@ -409,7 +415,7 @@ impl Transaction {
 #[derive(Clone, Debug)]
 pub struct TransactionCollection<'t> {
     /// The session of the transaction, which executes the calls.
-    session: &'t dyn Session,
+    session: &'t dyn TransactionSession,
     /// The write order of the transaction. Each successful write adds to it.
     write_order: &'t Mutex<WriteOrder>,
     /// The collection that each call names.
@@ -479,7 +485,7 @@ impl<'t> TransactionCollection<'t> {
     /// Groups records, as [`Collection::aggregate`](crate::Collection::aggregate) does. It reads all records that match, and a
     /// server sends the needed fields of them to the client.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        refuse_historical(
+        reject_historical_query(
             LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?,
             query.all_revisions,
         )?;
@@ -488,11 +494,12 @@ impl<'t> TransactionCollection<'t> {
 }
 
 /// Refuses a query for an earlier moment or for all revisions, because all reads of a transaction see one state.
-fn refuse_historical(as_of: LogBound, all_revisions: bool) -> Result<()> {
+fn reject_historical_query(as_of: LogBound, all_revisions: bool) -> Result<()> {
     match as_of {
         LogBound::Open if all_revisions => Err(Error::invalid(
             "a transaction cannot search all revisions; make this call outside of it",
         )),
+        // `LogBound::Open` means that no moment is given, which is the present.
         LogBound::Open => Ok(()),
         _ => Err(Error::invalid(
             "a transaction cannot read an earlier point in time; make this call outside of it",
@@ -503,7 +510,7 @@ fn refuse_historical(as_of: LogBound, all_revisions: bool) -> Result<()> {
 /// A query within a transaction.
 #[derive(Clone, Debug)]
 pub struct TransactionFind<'t> {
-    session: &'t dyn Session,
+    session: &'t dyn TransactionSession,
     name: String,
     query: FindQuery,
 }
@@ -513,17 +520,17 @@ impl TransactionFind<'_> {
 
     /// Returns an iterator that reads records on demand.
     pub fn iter(&self) -> Result<Records> {
-        refuse_historical(self.query.as_of, self.query.all_revisions)?;
+        reject_historical_query(self.query.as_of, self.query.all_revisions)?;
         if self.query.skip == 0 {
             return self.session.find(&self.name, &self.query);
         }
         // The records are skipped here, because the transaction may be on a node that does not know `skip`.
-        let limit = self.query.search_limit();
+        let limit = self.query.limit_including_skip();
         let query = FindQuery { skip: 0, limit, ..self.query.clone() };
-        let mut skip = self.query.skip;
+        let mut remaining_skip_count = self.query.skip;
         let is_after_skip = move |record: &Result<Record>| {
-            let is_skipped = skip > 0 && record.is_ok();
-            skip -= u64::from(is_skipped);
+            let is_skipped = remaining_skip_count > 0 && record.is_ok();
+            remaining_skip_count -= u64::from(is_skipped);
             !is_skipped
         };
         Ok(Box::new(self.session.find(&self.name, &query)?.filter(is_after_skip)))
@@ -531,11 +538,11 @@ impl TransactionFind<'_> {
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub fn count(&self) -> Result<u64> {
-        refuse_historical(self.query.as_of, self.query.all_revisions)?;
+        reject_historical_query(self.query.as_of, self.query.all_revisions)?;
         self.session.count(&self.name, &self.query)
     }
 }
 
-// Programs for version 0.1 use this name.
+// Programs for version 0.1 use these names.
 #[doc(hidden)]
-pub use self::EnclosingTransactions as Running;
+pub use self::{EnclosingTransactions as Running, should_always_retry as is_run_again};

@@ -12,7 +12,7 @@ use crate::host::suspension;
 /// Timeout of one call to the feed. The iterator repeats the call until an event arrives.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of events in a page.
-const PAGE_EVENTS: usize = 256;
+const PAGE_EVENTS_MAX: usize = 256;
 /// Size of the documents at which a page ends, in bytes.
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -26,7 +26,7 @@ pub struct Watch {
 #[derive(Clone)]
 pub struct Stopper {
     /// Set by `stop` before it calls `wake`, and never cleared. All clones share it.
-    stopped: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
     /// Interrupts the wait of the reader. It runs on the thread that calls `stop`.
     wake: Arc<dyn Fn() + Send + Sync>,
 }
@@ -35,18 +35,18 @@ impl Stopper {
     /// Creates a stopper. It calls `wake` to wake the waiting thread, which then checks
     /// [`Stopper::is_stopped`].
     pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
-        Stopper { stopped: Arc::default(), wake: Arc::new(wake) }
+        Stopper { is_stopped: Arc::default(), wake: Arc::new(wake) }
     }
 
     /// Stops the watch. A waiting call returns immediately, and no further events are returned.
     pub fn stop(&self) {
-        self.stopped.store(true, Ordering::Release);
+        self.is_stopped.store(true, Ordering::Release);
         (self.wake)();
     }
 
     /// True once [`Stopper::stop`] was called.
     pub fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
+        self.is_stopped.load(Ordering::Acquire)
     }
 }
 
@@ -93,7 +93,7 @@ impl Watch {
         while let Some(event) = next {
             bytes += event.record.document.len_bytes();
             page.push(event);
-            let is_full = page.len() >= PAGE_EVENTS || bytes >= PAGE_BYTES;
+            let is_full = page.len() >= PAGE_EVENTS_MAX || bytes >= PAGE_BYTES;
             // An error does not move the feed. So the next page tries again, and reports it if it lasts.
             next = if is_full { None } else { self.next_within(Duration::ZERO).unwrap_or(None) };
         }
@@ -107,7 +107,7 @@ impl Iterator for Watch {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let feed = self.feed.as_mut()?;
-            match suspension::blocking(|| feed.next(POLL_TIMEOUT)) {
+            match suspension::run_blocking(|| feed.next(POLL_TIMEOUT)) {
                 Ok(None) if feed.stopper().is_stopped() => self.feed = None,
                 Ok(None) => continue,
                 Ok(Some(event)) => return Some(Ok(event)),

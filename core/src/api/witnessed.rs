@@ -8,9 +8,9 @@ mod recipient;
 
 use std::time::Duration;
 
-pub use self::recipient::{IssuedProof, Recipient};
+pub use self::recipient::{IssuedProof, ProofRecipient};
 use crate::api::collection::Collection;
-use crate::api::operation::witnesses::LastCosigned;
+use crate::api::operation::witnesses::GetLastCosigned;
 use crate::api::trust::Trust;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -44,16 +44,16 @@ impl WitnessWait {
 
     /// Waits until the witnesses that `keys` require have signed all leaves of `checkpoint`.
     #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
-    pub fn require(
+    pub fn wait_until_cosigned(
         &self,
         collection: &Collection,
         keys: &VerifierKeys,
         checkpoint: &Checkpoint,
     ) -> Result<()> {
         loop {
-            let is_last = self.host.clock.monotonic_us() >= self.deadline_us;
+            let is_past_deadline = self.host.clock.monotonic_us() >= self.deadline_us;
             match require_witnessed(collection, keys, checkpoint) {
-                Err(error) if error.code() == Code::Unverified && !is_last => {
+                Err(error) if error.code() == Code::Unverified && !is_past_deadline => {
                     std::thread::sleep(POLL_INTERVAL)
                 }
                 result => return result,
@@ -62,7 +62,7 @@ impl WitnessWait {
     }
 }
 
-/// The result of [`WitnessWait::for_proof`].
+/// The result of [`WitnessWait::wait_for_proof_cosignatures`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WitnessWaitOutcome {
     /// Witnesses have signed the proof, or none are asked.
@@ -76,17 +76,21 @@ pub enum WitnessWaitOutcome {
 impl WitnessWait {
     /// Waits for the witnesses that have signed earlier checkpoints, if the checkpoint `note` of a new proof lacks them. The maker
     /// of a proof need not know their keys, so nothing is verified.
-    pub fn for_proof(&self, collection: &Collection, note: &str) -> Result<WitnessWaitOutcome> {
-        let (size, has_witness) = size_and_witness(note)?;
+    pub fn wait_for_proof_cosignatures(
+        &self,
+        collection: &Collection,
+        note: &str,
+    ) -> Result<WitnessWaitOutcome> {
+        let (size, has_witness) = parse_size_and_has_cosignature(note)?;
         if has_witness || !self.has_server {
             return Ok(WitnessWaitOutcome::Needless);
         }
         Ok(
-            match (Recipient { keys: None, is_served: true })
+            match (ProofRecipient { keys: None, has_server: true })
                 .await_cosignatures(self, collection, size)?
             {
                 None => WitnessWaitOutcome::Needless,
-                Some(signed) if signed >= size => WitnessWaitOutcome::Signed,
+                Some(cosigned_size) if cosigned_size >= size => WitnessWaitOutcome::Signed,
                 Some(_) => WitnessWaitOutcome::TooLong,
             },
         )
@@ -94,7 +98,7 @@ impl WitnessWait {
 }
 
 /// The size of a signed checkpoint, and whether it has the line of a witness. Lines that carry leaves have our own names.
-fn size_and_witness(note: &str) -> Result<(u64, bool)> {
+fn parse_size_and_has_cosignature(note: &str) -> Result<(u64, bool)> {
     let note = Note::parse(note)?;
     let Checkpoint { origin, size, .. } = Checkpoint::parse_text(note.text())?;
     let mut lines = note.signatures().iter().filter(|line| !is_timestamp(line));
@@ -112,22 +116,26 @@ pub fn require_witnessed(
     if keys.witnesses_min() == 0 {
         return Ok(());
     }
-    let witnessed = witnessed_size(collection, keys, verified)?;
-    require_size(collection, keys, witnessed, verified.size)
+    let cosigned_size = witnessed_size(collection, keys, verified)?;
+    check_enough_leaves_witnessed(collection, keys, cosigned_size, verified.size)
 }
 
 /// Checks that the witnesses have signed the leaf `seq`, which `trust` has just verified.
-pub(super) fn require_leaf(collection: &Collection, trust: &Trust, seq: u64) -> Result<()> {
-    let mut witnessed = 0;
+pub(super) fn require_leaf_witnessed(
+    collection: &Collection,
+    trust: &Trust,
+    seq: u64,
+) -> Result<()> {
+    let mut cosigned_size = 0;
     if let Some(cosigned) = last_cosigned(collection, trust.keys())? {
         let cosigned = cosigned.checkpoint();
         let origin = &cosigned.origin;
         trust.require_log(origin, collection.name())?;
-        if let Some(held) = trust.held(origin) {
-            witnessed = common_size(collection, held.checkpoint(), cosigned)?;
+        if let Some(trusted) = trust.held(origin) {
+            cosigned_size = common_size(collection, trusted.checkpoint(), cosigned)?;
         }
     }
-    require_size(collection, trust.keys(), witnessed, seq + 1)
+    check_enough_leaves_witnessed(collection, trust.keys(), cosigned_size, seq + 1)
 }
 
 /// The last position of a scan: `until` if the witnesses have signed it, and without `until` the last leaf of `verified`
@@ -138,10 +146,11 @@ pub(super) fn last_witnessed_seq(
     verified: &Checkpoint,
     until: Option<u64>,
 ) -> Result<u64> {
-    let witnessed = witnessed_size(collection, keys, verified)?;
-    let end = until.map_or(witnessed, |until| until.saturating_add(1).min(verified.size)).max(1);
-    require_size(collection, keys, witnessed, end)?;
-    Ok(end - 1)
+    let cosigned_size = witnessed_size(collection, keys, verified)?;
+    let end_seq =
+        until.map_or(cosigned_size, |until| until.saturating_add(1).min(verified.size)).max(1);
+    check_enough_leaves_witnessed(collection, keys, cosigned_size, end_seq)?;
+    Ok(end_seq - 1)
 }
 
 /// The number of leaves of `verified` that enough witnesses have signed.
@@ -172,34 +181,40 @@ fn last_cosigned(
     collection: &Collection,
     keys: &VerifierKeys,
 ) -> Result<Option<VerifiedCheckpoint>> {
-    let operation = LastCosigned { collection: collection.name().to_owned() };
+    let operation = GetLastCosigned { collection: collection.name().to_owned() };
     let Some(note) = collection.perform(&operation)?.note else { return Ok(None) };
     let verified = VerifiedCheckpoint::verify(&note, keys)?;
     Ok(Some(verified).filter(|it| it.witnesses().len() >= keys.witnesses_min()))
 }
 
 /// Proves that one of two checkpoints contains the other. Returns the smaller size.
-fn common_size(collection: &Collection, held: &Checkpoint, received: &Checkpoint) -> Result<u64> {
-    let (low, high) = (held.size.min(received.size), held.size.max(received.size));
-    let proof =
-        needs_proof(held, received).then(|| collection.consistency(low, high)).transpose()?;
-    let proof = proof.map(|proof| ConsistencyProof { held_size: held.size, ..proof });
-    compare_in_history(held, received, proof.as_ref()).map(|_| low)
+fn common_size(
+    collection: &Collection,
+    trusted: &Checkpoint,
+    received: &Checkpoint,
+) -> Result<u64> {
+    let (min_size, max_size) = (trusted.size.min(received.size), trusted.size.max(received.size));
+    let proof = needs_proof(trusted, received)
+        .then(|| collection.consistency(min_size, max_size))
+        .transpose()?;
+    // `held_size` is the size of the checkpoint that the client already trusts.
+    let proof = proof.map(|proof| ConsistencyProof { held_size: trusted.size, ..proof });
+    compare_in_history(trusted, received, proof.as_ref()).map(|_| min_size)
 }
 
-fn require_size(
+fn check_enough_leaves_witnessed(
     collection: &Collection,
     keys: &VerifierKeys,
-    witnessed: u64,
+    cosigned_size: u64,
     size: u64,
 ) -> Result<()> {
-    if witnessed >= size {
+    if cosigned_size >= size {
         return Ok(());
     }
     let name = collection.name();
-    let required = keys.witnesses_min();
+    let required_count = keys.witnesses_min();
     let detail = format!(
-        "the required witnesses ({required}) have signed {witnessed} of the {size} entries of {name:?}; they sign new \
+        "the required witnesses ({required_count}) have signed {cosigned_size} of the {size} entries of {name:?}; they sign new \
          records within seconds, so try again; if this lasts, they are not asked or they refuse this history"
     );
     Err(Error::new(Code::Unverified, detail))

@@ -1,4 +1,5 @@
-//! An LRU cache of archived chunks. A read of one record needs three pieces of its chunk, and a scan all of them.
+//! An LRU cache of archived chunks. A read of one record needs three parts of its chunk, and a scan needs
+//! all of them.
 
 use std::collections::VecDeque;
 
@@ -8,10 +9,10 @@ use crate::host::sync::Mutex;
 use crate::proof::Hash;
 
 /// A scan fetches up to 8 MiB at once.
-const BYTES_MIN: u64 = 16 << 20;
+const CAPACITY_BYTES_MIN: u64 = 16 << 20;
 /// Frames and records that are needed again are in the block cache. This one only has to last for the reads in
 /// progress.
-const BYTES_MAX: u64 = 64 << 20;
+const CAPACITY_BYTES_MAX: u64 = 64 << 20;
 /// The chunks are searched one by one.
 const CHUNKS_MAX: usize = 1024;
 
@@ -27,7 +28,7 @@ pub struct ChunkCache {
 impl ChunkCache {
     /// A cache for a database with this memory budget.
     pub fn for_memory(memory_bytes: u64) -> ChunkCache {
-        let bytes_max = (memory_bytes / 8).clamp(BYTES_MIN, BYTES_MAX) as usize;
+        let bytes_max = (memory_bytes / 8).clamp(CAPACITY_BYTES_MIN, CAPACITY_BYTES_MAX) as usize;
         ChunkCache { bytes_max, chunks: Mutex::default() }
     }
 

@@ -1,17 +1,18 @@
-//! The file in the folder of a database that lists the object stores in which it has objects. A copy of the folder has
-//! the same file, so it only proves an ownership together with the fingerprint of the folder (`ownership.rs`).
+//! The file in the folder of a database that lists the object stores in which it has objects. A copy of the
+//! folder has the same file, so it only proves an ownership together with the fingerprint of the folder
+//! (`ownership.rs`). A *marker* is the object in the object store that names the owners and their tokens.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::Archive;
+use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::read_if_exists;
-use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
 
 /// The name of the file.
-pub const CLAIMS_FILE: &str = "archive.claims";
+pub const OWNERSHIP_CLAIMS_FILE: &str = "archive.claims";
 /// It has a line for each archived collection of an encrypted database.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
@@ -39,7 +40,9 @@ pub(super) struct ArchiveClaims {
 /// A folder in an object store that this database has marked as its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ArchiveClaim {
+    /// The path or URL of the object store.
     pub address: String,
+    /// The folder of this database in the object store.
     pub folder: String,
     /// How the object store was reached. The settings may name another service by now.
     pub endpoint: String,
@@ -66,19 +69,19 @@ impl ArchiveClaim {
 impl ArchiveClaims {
     /// If the bucket at `address` was claimed in another service than `endpoint`, that one becomes a former object
     /// store.
-    fn switch_endpoint(mut self, address: &str, endpoint: &str) -> ArchiveClaims {
-        let is_moved = |it: &&mut ArchiveClaim| {
+    fn with_endpoint(mut self, address: &str, endpoint: &str) -> ArchiveClaims {
+        let has_other_endpoint = |it: &&mut ArchiveClaim| {
             it.address == address && address.contains("://") && it.endpoint != endpoint
         };
-        let mut former = Vec::new();
-        for claim in self.claims.iter_mut().filter(is_moved) {
-            former.push(ArchiveClaim {
+        let mut former_claims = Vec::new();
+        for claim in self.claims.iter_mut().filter(has_other_endpoint) {
+            former_claims.push(ArchiveClaim {
                 address: claim.address.clone() + &claim.service_suffix(),
                 ..claim.clone()
             });
             endpoint.clone_into(&mut claim.endpoint);
         }
-        for claim in former {
+        for claim in former_claims {
             self.remove(&claim.address, &claim.folder);
             self.claims.push(claim);
         }
@@ -99,7 +102,7 @@ pub(super) struct MasterKeyStatus {
     /// The id of the current key.
     pub id: String,
     /// Whether the folder has had another master key, which archived objects may still use.
-    pub has_former: bool,
+    pub has_former_key: bool,
 }
 
 impl Archive {
@@ -115,19 +118,21 @@ impl Archive {
         change: impl FnOnce(&mut ArchiveClaims),
     ) -> Result<ArchiveClaims> {
         let mut cached = self.claims.lock();
-        let path = self.dir.join(CLAIMS_FILE);
+        let path = self.dir.join(OWNERSHIP_CLAIMS_FILE);
         if cached.is_none() {
-            let damaged = || ArchiveClaims { was_damaged: true, ..ArchiveClaims::default() };
+            let damaged_claims = || ArchiveClaims { was_damaged: true, ..ArchiveClaims::default() };
             let loaded = match read_if_exists(&*self.vfs, &path, FILE_BYTES_MAX) {
-                Ok(Some(bytes)) => serde_json::from_slice(&bytes).unwrap_or_else(|_| damaged()),
+                Ok(Some(bytes)) => {
+                    serde_json::from_slice(&bytes).unwrap_or_else(|_| damaged_claims())
+                }
                 Ok(None) => ArchiveClaims::default(),
-                Err(error) if error.code() == Code::Corrupt => damaged(),
+                Err(error) if error.code() == Code::Corrupt => damaged_claims(),
                 Err(error) => return Err(error),
             };
             *cached = Some(match &self.store_factory {
-                Some(stores) => loaded.switch_endpoint(
+                Some(store_factory) => loaded.with_endpoint(
                     &self.settings.place,
-                    &stores.resolve_endpoint(&self.settings.endpoint),
+                    &store_factory.resolve_endpoint(&self.settings.endpoint),
                 ),
                 None => loaded,
             });
@@ -137,48 +142,57 @@ impl Archive {
         if cached.as_ref() != Some(&claims) {
             let text = serde_json::to_vec_pretty(&claims);
             let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-            self.retry_without_ballast(|| replace_file(&*self.vfs, &path, &text))?;
+            // If the disk is full, a file that reserves space is deleted to make room.
+            self.retry_with_reserved_space(|| replace_file(&*self.vfs, &path, &text))?;
             *cached = Some(claims.clone());
         }
         Ok(claims)
     }
 
-    /// Whether the file was found damaged, so that former object stores may be missing from it. `acknowledge` clears
+    /// Whether the file was found damaged, so that former object stores may be missing from it. `should_clear_flag` clears
     /// the flag.
-    pub(crate) fn has_lost_claims(&self, acknowledge: bool) -> Result<bool> {
+    pub(crate) fn has_lost_claims(&self, should_clear_flag: bool) -> Result<bool> {
         let was_damaged = self.claims()?.was_damaged;
-        self.update_claims(|it| it.was_damaged &= !acknowledge).map(|_| was_damaged)
+        self.update_claims(|it| it.was_damaged &= !should_clear_flag).map(|_| was_damaged)
     }
 
     /// The id of the master key of the folder, if it is encrypted, and whether it has had another one.
     pub(super) fn master_key_status(&self) -> Result<Option<MasterKeyStatus>> {
-        let keys = self.vfs.encryption().map(|it| it.keys(&self.dir)).transpose()?.flatten();
+        let keys = self.vfs.encryption().map(|it| it.folder_keys(&self.dir)).transpose()?.flatten();
         Ok(keys.map(|keys| MasterKeyStatus {
-            id: keys.master_id.clone(),
-            has_former: keys.has_former_masters(),
+            id: keys.master_key_id.clone(),
+            has_former_key: keys.has_retired_master_keys(),
         }))
     }
 
     /// Requests that all objects are encrypted with the master key of the folder. The request survives restarts.
     pub(crate) fn request_encryption(&self) -> Result<()> {
-        let master = self.master_key_status()?.map(|master| master.id);
-        self.update_claims(|claims| claims.wanted_master = master).map(drop)
+        let master_key_id = self.master_key_status()?.map(|master_key_id| master_key_id.id);
+        self.update_claims(|claims| claims.wanted_master = master_key_id).map(drop)
     }
 
     /// The id of the master key of the folder, if objects of `collection` may lack it, and whether their encryption
     /// was requested.
     pub(crate) fn pending_master_key(&self, collection: &str) -> Result<Option<(String, bool)>> {
-        let Some(MasterKeyStatus { id: master, has_former }) = self.master_key_status()? else {
+        let Some(MasterKeyStatus { id: master_key_id, has_former_key }) =
+            self.master_key_status()?
+        else {
             return Ok(None);
         };
         let ArchiveClaims { wanted_master, masters, .. } = self.claims()?;
-        let is_requested = wanted_master.as_ref() == Some(&master);
-        let may_lack = (has_former || is_requested) && masters.get(collection) != Some(&master);
-        Ok(may_lack.then_some((master, is_requested)))
+        let is_requested = wanted_master.as_ref() == Some(&master_key_id);
+        let may_lack =
+            (has_former_key || is_requested) && masters.get(collection) != Some(&master_key_id);
+        Ok(may_lack.then_some((master_key_id, is_requested)))
     }
 
-    /// Notes that all objects of `collection` have the master key with the id `master`.
-    pub(crate) fn record_master_key(&self, collection: &str, master: String) -> Result<()> {
-        self.update_claims(|it| drop(it.masters.insert(collection.to_owned(), master))).map(drop)
+    /// Notes that all objects of `collection` have the master key with the id `master_key_id`.
+    pub(crate) fn record_master_key_id(
+        &self,
+        collection: &str,
+        master_key_id: String,
+    ) -> Result<()> {
+        self.update_claims(|it| drop(it.masters.insert(collection.to_owned(), master_key_id)))
+            .map(drop)
     }
 }

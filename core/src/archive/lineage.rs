@@ -1,4 +1,6 @@
 //! The claims that a copied or moved folder inherits. They still have the fingerprint of the original folder.
+//! A *claim* records that the database owns a folder in an object store. The *marker* is the object there
+//! that names the owner, and the `term` of a claim is 0 until a marker is known to exist.
 //!
 //! A folder that takes over an object store succeeds the folder that has claimed this object store, and no other one.
 //! It gets the former object stores and the backups of that predecessor. All other inherited claims stay as they are
@@ -18,7 +20,7 @@ pub(crate) struct InheritedClaim {
     pub store: Arc<ArchiveStore>,
     pub folder: String,
     /// The fingerprint of the folder that has claimed it.
-    pub predecessor: String,
+    pub claimant_fingerprint: String,
 }
 
 impl Archive {
@@ -30,12 +32,13 @@ impl Archive {
             .claims
             .into_iter()
             .filter(|it| it.term > 0 && it.fingerprint != own_fingerprint);
-        let inherited = |ArchiveClaim { address, folder, fingerprint, .. }| InheritedClaim {
-            store: self.store_at(&address),
-            folder,
-            predecessor: fingerprint,
-        };
-        Ok(claims.map(inherited).collect())
+        let to_inherited_claim =
+            |ArchiveClaim { address, folder, fingerprint, .. }| InheritedClaim {
+                store: self.store_at(&address),
+                folder,
+                claimant_fingerprint: fingerprint,
+            };
+        Ok(claims.map(to_inherited_claim).collect())
     }
 
     /// Makes the claim of `folder` and the backups of its predecessor those of this folder.
@@ -53,14 +56,14 @@ impl Archive {
                 .filter(|it| **it == predecessor)
                 .for_each(|it| it.clone_from(&own_fingerprint));
             // A claim without a marker was an attempt that failed.
-            let is_taken = |it: &&mut ArchiveClaim| {
+            let should_take_over = |it: &&mut ArchiveClaim| {
                 it.fingerprint == predecessor
                     && (it.term == 0 || it.address == store.address() && it.folder == folder)
             };
             claims
                 .claims
                 .iter_mut()
-                .filter(is_taken)
+                .filter(should_take_over)
                 .for_each(|it| it.fingerprint.clone_from(&own_fingerprint));
         };
         self.update_claims(take_over).map(drop)
@@ -68,7 +71,7 @@ impl Archive {
 
     /// Gives the inherited claims of a node of a cluster its own fingerprint, so that it no longer counts as a copy.
     /// They only keep their endpoints, because the marker lists the former object stores.
-    pub(super) fn adopt_claims(&self, own_fingerprint: &str) -> Result<()> {
+    pub(super) fn adopt_inherited_claims(&self, own_fingerprint: &str) -> Result<()> {
         let adopt = |claim: &mut ArchiveClaim| {
             (claim.fingerprint, claim.term) = (own_fingerprint.to_owned(), 0)
         };
@@ -80,36 +83,44 @@ impl Archive {
 
     /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach
     /// that backup, and the original could not continue it any more.
-    pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
+    pub(crate) fn check_may_continue_backup(
+        &self,
+        address: &str,
+        is_new_backup: bool,
+    ) -> Result<()> {
         let ArchiveClaims { claims, backups, has_claimed, .. } = self.claims()?;
+        // `place` is the configured object store. `has_claimed` is whether this folder or its original ever claimed
+        // one.
         if claims.is_empty()
-            && (has_claimed || self.settings.place.is_empty() || self.identity().is_replica)
+            && (has_claimed || self.settings.place.is_empty() || self.identity().is_cluster_node)
         {
             return Ok(());
         }
         let FolderFingerprint { hash: own_fingerprint, created_us } = self.fingerprint()?;
         // Earlier versions wrote no claims, so a copy of such a folder is recognised only by its age.
         let is_copy = match claims.is_empty() {
-            true => self.identity().predates(created_us),
+            true => self.identity().predates_folder(created_us),
             false => claims.iter().any(|it| it.fingerprint != own_fingerprint),
         };
         // A folder has many spellings, and a mount can put another one under the same path.
-        let name = match address.contains("://") || !is_copy {
+        let backup_key = match address.contains("://") || !is_copy {
             true => address.to_owned(),
             false => {
-                let path =
-                    self.vfs.resolve(Path::new(address)).during("resolve", Path::new(address))?;
+                let path = self
+                    .vfs
+                    .resolve_symlinks(Path::new(address))
+                    .during("resolve", Path::new(address))?;
                 let created_us =
                     self.vfs.folder_identity(&path).during("inspect", &path)?.created_us;
                 format!("{} {}", path.display(), created_us.unwrap_or_default())
             }
         };
-        if !is_copy || backups.get(&name) == Some(&own_fingerprint) {
+        if !is_copy || backups.get(&backup_key) == Some(&own_fingerprint) {
             return Ok(());
         }
-        if is_new {
+        if is_new_backup {
             return self
-                .update_claims(|it| drop(it.backups.insert(name, own_fingerprint)))
+                .update_claims(|it| drop(it.backups.insert(backup_key, own_fingerprint)))
                 .map(drop);
         }
         let detail = format!(

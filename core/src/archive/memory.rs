@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{ArchiveSettings, ObjectStore, ObjectStoreFactory, is_object};
+use super::{ArchiveSettings, ObjectStore, ObjectStoreFactory, is_archive_object};
 use crate::error::{Code, Error, Result};
 
 /// All object stores. Clones share them.
@@ -25,22 +25,22 @@ pub struct MemoryStoreState {
     /// The objects by their addresses.
     pub objects: BTreeMap<String, Bytes>,
     /// The number of all requests.
-    pub requests: u64,
+    pub request_count: u64,
     /// The bytes that reads have returned.
     pub read_bytes: u64,
     /// The number of objects with blocks that were created.
     pub objects_created: u64,
     /// The request with this number has its effect but fails, and all later ones fail without an effect.
-    pub fail_from_request: Option<u64>,
+    pub first_failing_request: Option<u64>,
     /// Content that is kept under addresses without an object: of interrupted writes, and versions of objects that
     /// others have deleted.
-    pub leftovers: BTreeMap<String, Bytes>,
+    pub leftover_data: BTreeMap<String, Bytes>,
     /// Whether a new object replaces one of its name, as in a service without conditional writes.
     pub allows_overwrite: bool,
     /// Whether deletions fail, as with object lock.
-    pub is_locked: bool,
+    pub has_object_lock: bool,
     /// The number of requests that hang at the moment.
-    pub blocked_requests: u64,
+    pub blocked_request_count: u64,
     /// Whether requests block. `MemoryStores::set_hanging` changes it, and notifies the condition
     /// variable.
     is_hanging: bool,
@@ -75,29 +75,31 @@ impl ObjectStoreFactory for MemoryStores {
 
 impl MemoryStore {
     /// The names and lengths of the entries below the folder at `address`.
-    fn list_below(&self, all: &BTreeMap<String, Bytes>, address: &str) -> Vec<(String, u64)> {
+    fn list_below(&self, entries: &BTreeMap<String, Bytes>, address: &str) -> Vec<(String, u64)> {
         let prefix = format!("{}/", address.trim_end_matches('/'));
-        let below = all.iter().filter(|(key, _)| key.starts_with(&prefix));
-        below.map(|(key, it)| (key[self.root.len() + 1..].to_owned(), it.len() as u64)).collect()
+        let matching_entries = entries.iter().filter(|(key, _)| key.starts_with(&prefix));
+        matching_entries
+            .map(|(key, it)| (key[self.root.len() + 1..].to_owned(), it.len() as u64))
+            .collect()
     }
 
-    fn request<T>(
+    fn simulate_request<T>(
         &self,
         name: &str,
         run: impl FnOnce(&mut MemoryStoreState, String) -> T,
     ) -> Result<T> {
-        let unavailable = || Error::new(Code::Unavailable, "no connection");
+        let unavailable_error = || Error::new(Code::Unavailable, "no connection");
         let mut state = self.stores.state();
-        state.blocked_requests += 1;
+        state.blocked_request_count += 1;
         self.stores.hang_changed.wait_while(&mut state, |state| state.is_hanging);
-        state.blocked_requests -= 1;
-        state.requests += 1;
-        if state.fail_from_request.is_some_and(|from| state.requests > from) {
-            return Err(unavailable());
+        state.blocked_request_count -= 1;
+        state.request_count += 1;
+        if state.first_failing_request.is_some_and(|from| state.request_count > from) {
+            return Err(unavailable_error());
         }
         let result = run(&mut state, format!("{}/{name}", self.root));
-        if state.fail_from_request == Some(state.requests) {
-            Err(unavailable())
+        if state.first_failing_request == Some(state.request_count) {
+            Err(unavailable_error())
         } else {
             Ok(result)
         }
@@ -105,12 +107,12 @@ impl MemoryStore {
 }
 
 impl ObjectStore for MemoryStore {
-    fn prepare(&self) -> Result<()> {
+    fn create_root_folder(&self) -> Result<()> {
         Ok(())
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
-        self.request(name, |state, address| {
+        self.simulate_request(name, |state, address| {
             let object = state.objects.get(&address)?;
             let length = object.len() as u64;
             let Range { start, end } = range.unwrap_or(0..length);
@@ -121,40 +123,42 @@ impl ObjectStore for MemoryStore {
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.request(name, |state, address| {
+        self.simulate_request(name, |state, address| {
             if state.allows_overwrite || !state.objects.contains_key(&address) {
-                state.objects_created += u64::from(is_object(address.as_ref()));
+                state.objects_created += u64::from(is_archive_object(address.as_ref()));
                 state.objects.insert(address, bytes);
             }
         })
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        self.request(folder, |state, address| self.list_below(&state.objects, &address))
+        self.simulate_request(folder, |state, address| self.list_below(&state.objects, &address))
     }
 
-    fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        let start = if folder.is_empty() { 0 } else { folder.len() + 1 };
-        let top_folder =
-            |(name, _): (String, u64)| Some(name[..start + name[start..].find('/')?].to_owned());
+    fn list_folders(&self, folder: &str) -> Result<Vec<String>> {
+        let folder_prefix_len = if folder.is_empty() { 0 } else { folder.len() + 1 };
+        let top_folder = |(name, _): (String, u64)| {
+            Some(name[..folder_prefix_len + name[folder_prefix_len..].find('/')?].to_owned())
+        };
         let folders: BTreeSet<String> =
             self.list(folder)?.into_iter().filter_map(top_folder).collect();
         Ok(folders.into_iter().collect())
     }
 
-    fn list_leftovers(&self, folder: &str) -> Result<Vec<String>> {
-        let entries =
-            self.request(folder, |state, address| self.list_below(&state.leftovers, &address))?;
+    fn list_hidden_remnants(&self, folder: &str) -> Result<Vec<String>> {
+        let entries = self.simulate_request(folder, |state, address| {
+            self.list_below(&state.leftover_data, &address)
+        })?;
         Ok(entries.into_iter().map(|(name, _)| name).collect())
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        self.request(name, |state, address| {
-            if state.is_locked {
+        self.simulate_request(name, |state, address| {
+            if state.has_object_lock {
                 return Err(Error::new(Code::PermissionDenied, "the object is locked"));
             }
             state.objects.remove(&address);
-            state.leftovers.remove(&address);
+            state.leftover_data.remove(&address);
             Ok(())
         })?
     }

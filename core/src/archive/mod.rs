@@ -1,7 +1,8 @@
 //! The object stores to which closed segments move: buckets and folders. The engine gets them from outside
-//! ([`ObjectStoreFactory`]), so it needs no runtime and no HTTP client. `ledger/archive` decides what is in the
-//! objects, and `shard/archive` when segments move. `ownership.rs` keeps copies of a database from changing its
-//! objects.
+//! ([`ObjectStoreFactory`]), so it needs no runtime and no HTTP client. `ledger/archive` decides what is in
+//! the objects, and `shard/archive` when segments move. `ownership.rs` keeps copies of a database from
+//! changing its objects: the owner writes a *marker* into the store, and notes this locally as a *claim*,
+//! with a *fingerprint* that tells its own folder from copies of it.
 
 mod cache;
 mod claims;
@@ -32,25 +33,25 @@ use crate::host::{Clock, Host, Random, non_blocking};
 
 pub(crate) use cache::ChunkCache;
 use claims::ArchiveClaims;
-pub use claims::CLAIMS_FILE;
+pub use claims::OWNERSHIP_CLAIMS_FILE;
 pub use object_store::{ArchiveStore, ArchiveTraffic};
-pub use owner_marker::{OWNER_FOLDER, check_capabilities};
+pub use owner_marker::{OWNER_FOLDER, check_store_capabilities};
 pub(crate) use ownership::ArchiveIdentity;
 use ownership::OwnershipState;
 pub use ownership::{ArchiveNodeReport, ArchivePeers};
-pub use settings::{ArchiveSettings, SETTINGS_FILE};
+pub use settings::{ARCHIVE_SETTINGS_FILE, ArchiveSettings};
 
 /// A file that reserves disk space. It is deleted if the disk is too full for the write that lets archiving free
 /// space.
-pub const BALLAST_FILE: &str = "archive.spare";
-const BALLAST_BYTES: usize = 1 << 20;
+pub const RESERVED_SPACE_FILE: &str = "archive.spare";
+const RESERVED_SPACE_BYTES: usize = 1 << 20;
 /// How long background work leaves archived segments alone after a read has failed.
 const BACKOFF_US: u64 = 3_000_000;
 
 /// Named objects that never change. All methods block. Names have parts that are separated by `/`.
 pub trait ObjectStore: Send + Sync + Debug {
     /// Creates the folder of an object store that was never used. Other methods fail while it is missing.
-    fn prepare(&self) -> Result<()>;
+    fn create_root_folder(&self) -> Result<()>;
 
     /// The part `range` of an object, or all of it, and the length of the whole object. The part is shorter if the
     /// object ends before it. `None` if the object does not exist.
@@ -65,11 +66,11 @@ pub trait ObjectStore: Send + Sync + Debug {
 
     /// The names of the folders directly below `folder`, which is empty for the whole object store. They begin with
     /// `folder`.
-    fn folders(&self, folder: &str) -> Result<Vec<String>>;
+    fn list_folders(&self, folder: &str) -> Result<Vec<String>>;
 
     /// The names below `folder` that are not listed, and under which content is kept: that of interrupted writes, and
     /// versions of deleted objects. [`ObjectStore::delete`] removes them.
-    fn list_leftovers(&self, folder: &str) -> Result<Vec<String>>;
+    fn list_hidden_remnants(&self, folder: &str) -> Result<Vec<String>>;
 
     /// Deletes an object with all its versions. This succeeds if it does not exist.
     fn delete(&self, name: &str) -> Result<()>;
@@ -77,7 +78,7 @@ pub trait ObjectStore: Send + Sync + Debug {
 
 /// Whether the file that a fault names is an object in an archive. Its name has two positions with 20 digits, which no
 /// local file has.
-pub fn is_object(file: &Path) -> bool {
+pub fn is_archive_object(file: &Path) -> bool {
     let is_position = |text: &str| text.len() == 20 && text.bytes().all(|it| it.is_ascii_digit());
     let positions = file.file_stem().and_then(|stem| stem.to_str()?.split_once('-'));
     positions.is_some_and(|(first, end)| is_position(first) && is_position(end))
@@ -114,8 +115,8 @@ pub struct Archive {
     vfs: Arc<dyn Vfs>,
     /// The folder of the database.
     dir: PathBuf,
-    /// Locked while [`BALLAST_FILE`] changes.
-    ballast_lock: Mutex<()>,
+    /// Locked while [`RESERVED_SPACE_FILE`] changes.
+    reserved_space_lock: Mutex<()>,
     /// Which copy of the database this is. Group 0 sets it, and all groups read it.
     identity: Mutex<ArchiveIdentity>,
     /// `None` until the file is read.
@@ -144,7 +145,7 @@ impl Archive {
             cache: ChunkCache::for_memory(memory_bytes),
             vfs: host.vfs.clone(),
             dir: dir.to_owned(),
-            ballast_lock: Mutex::default(),
+            reserved_space_lock: Mutex::default(),
             identity: Mutex::default(),
             claims: Mutex::default(),
             ownership: OwnershipState::default(),
@@ -174,7 +175,7 @@ impl Archive {
     /// The folder of this database in each object store. A restored database has another one than its original.
     pub(crate) fn database_folder(&self) -> String {
         let identity = self.identity.lock();
-        format!("{}-{}", identity.database, identity.lineage)
+        format!("{}-{}", identity.database_id, identity.initial_generation)
     }
 
     /// The folder in each object store for the objects of a collection.
@@ -201,6 +202,7 @@ impl Archive {
         let fingerprint =
             (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().hash;
         // A copy of the folder has the claims of its original, which must not concern it.
+        // The term of a claim is 0 until its owner marker is known to exist.
         for claim in
             claims.into_iter().filter(|claim| claim.term > 0 && claim.fingerprint == fingerprint)
         {
@@ -216,18 +218,18 @@ impl Archive {
 
     /// Creates the folder of `store`, unless this database has used it. Then a missing folder is a disk that is not
     /// mounted.
-    pub(crate) fn prepare(&self, store: &ArchiveStore) -> Result<()> {
-        if self.has_claim(store)? { Ok(()) } else { store.prepare() }
+    pub(crate) fn create_store_if_new(&self, store: &ArchiveStore) -> Result<()> {
+        if self.has_ownership_marker(store)? { Ok(()) } else { store.prepare() }
     }
 
     /// Whether this database has had an object store. If its file cannot be read, the work on the archive reports
     /// this.
-    pub(crate) fn has_used_stores(&self) -> bool {
-        self.claimed_folders().map_or(true, |all| !all.is_empty())
+    pub(crate) fn has_ever_had_object_store(&self) -> bool {
+        self.claimed_folders().map_or(true, |folders| !folders.is_empty())
     }
 
     /// Whether this database has written a marker to `store`.
-    pub(crate) fn has_claim(&self, store: &ArchiveStore) -> Result<bool> {
+    pub(crate) fn has_ownership_marker(&self, store: &ArchiveStore) -> Result<bool> {
         Ok(self.claims()?.claims.iter().any(|it| it.address == store.address() && it.term > 0))
     }
 
@@ -239,7 +241,7 @@ impl Archive {
         else {
             return Ok(self.store_at(address));
         };
-        self.prepare(&configured)?;
+        self.create_store_if_new(&configured)?;
         Ok(if configured.list(folder)?.is_empty() { self.store_at(address) } else { configured })
     }
 
@@ -249,14 +251,14 @@ impl Archive {
             let mut settings = self.settings.clone();
             let mut bare_address = address;
             let claims = (settings.place != address).then(|| self.claims()).transpose();
-            let mut all = claims.iter().flatten().flat_map(|it| &it.claims);
-            if let Some(claim) = all.find(|it| it.address == address) {
+            let mut all_claims = claims.iter().flatten().flat_map(|it| &it.claims);
+            if let Some(claim) = all_claims.find(|it| it.address == address) {
                 bare_address = address.strip_suffix(&claim.service_suffix()).unwrap_or(address);
                 settings.endpoint = claim.endpoint.clone();
                 settings.region = claim.region.clone();
             }
             let store = claims.and_then(|_| match &self.store_factory {
-                Some(stores) => stores.open(bare_address, &settings),
+                Some(factory) => factory.open(bare_address, &settings),
                 None => Err(Error::new(
                     Code::Unsupported,
                     "this program cannot open archives; connect to a server, or in Rust use `blockdb_storage::options`",
@@ -269,7 +271,7 @@ impl Archive {
 
     /// Probes each object store whose last request has failed. So a failure that a reader has met is reported until it
     /// ends.
-    pub(crate) fn probe(&self) -> Result<()> {
+    pub(crate) fn probe_failed_stores(&self) -> Result<()> {
         let stores: Vec<Arc<ArchiveStore>> = self.open_stores.lock().values().cloned().collect();
         stores.iter().try_for_each(|store| store.probe())
     }
@@ -286,7 +288,7 @@ impl Archive {
     pub(crate) fn back_off_on_outage<T>(&self, result: Result<T>) -> Result<T> {
         let is_unavailable = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
         // A non-blocking call fails before it sends a request, so its error does not show an outage.
-        if is_unavailable && !non_blocking::has_failed() {
+        if is_unavailable && !non_blocking::needs_blocking_retry() {
             self.back_off();
         }
         result
@@ -304,41 +306,41 @@ impl Archive {
     }
 
     /// Whether the archive has probably caused `error`, which was returned a moment ago.
-    pub fn is_cause_of(&self, error: &Error) -> bool {
+    pub fn is_likely_cause_of(&self, error: &Error) -> bool {
         error.code() == Code::Unavailable && self.backoff_deadline_us().is_some()
     }
 
-    /// Creates [`BALLAST_FILE`] if it is missing and the disk has space for it.
-    pub(crate) fn ensure_ballast(&self) -> Result<()> {
-        let _guard = self.ballast_lock.lock();
+    /// Creates [`RESERVED_SPACE_FILE`] if it is missing and the disk has space for it.
+    pub(crate) fn ensure_reserved_space(&self) -> Result<()> {
+        let _guard = self.reserved_space_lock.lock();
         let vfs = &*self.vfs;
-        let path = self.dir.join(BALLAST_FILE);
+        let path = self.dir.join(RESERVED_SPACE_FILE);
         if if_exists(vfs.open(&path, crate::disk::FileAccess::Read))
             .during("open", &path)?
             .is_some()
         {
             return Ok(());
         }
-        let create = || vfs.create(&path, false)?.write_all_at(&vec![0; BALLAST_BYTES], 0);
+        let create = || vfs.create(&path, false)?.write_all_at(&vec![0; RESERVED_SPACE_BYTES], 0);
         match create().during("write", &path) {
             Err(error) if error.code() == Code::StorageFull => remove_if_exists(vfs, &path),
-            created => created,
+            result => result,
         }
     }
 
-    /// Deletes [`BALLAST_FILE`].
-    pub(crate) fn release_ballast(&self) -> Result<()> {
-        let _guard = self.ballast_lock.lock();
-        remove_if_exists(&*self.vfs, &self.dir.join(BALLAST_FILE))
+    /// Deletes [`RESERVED_SPACE_FILE`].
+    pub(crate) fn release_reserved_space(&self) -> Result<()> {
+        let _guard = self.reserved_space_lock.lock();
+        remove_if_exists(&*self.vfs, &self.dir.join(RESERVED_SPACE_FILE))
     }
 
-    /// Runs `write`. If the disk is full, deletes [`BALLAST_FILE`] and runs it again.
-    pub(crate) fn retry_without_ballast(&self, write: impl Fn() -> Result<()>) -> Result<()> {
+    /// Runs `write`. If the disk is full, deletes [`RESERVED_SPACE_FILE`] and runs it again.
+    pub(crate) fn retry_with_reserved_space(&self, write: impl Fn() -> Result<()>) -> Result<()> {
         match write() {
             Err(error) if error.code() == Code::StorageFull => {
-                self.release_ballast().and_then(|()| write())
+                self.release_reserved_space().and_then(|()| write())
             }
-            written => written,
+            result => result,
         }
     }
 }

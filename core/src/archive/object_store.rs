@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{ArchiveSettings, ObjectStore, check_capabilities};
+use super::{ArchiveSettings, ObjectStore, check_store_capabilities};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::host::{Clock, local_only, non_blocking, supervision};
+use crate::host::{Clock, archive_bypass, non_blocking, supervision};
 
 /// Time between a failed request and the next attempt.
 const RETRY_DELAY_US: u64 = 500_000;
@@ -24,13 +24,13 @@ const ATTEMPT_TIMEOUT_US: u64 = 60_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveTraffic {
     /// Their number.
-    pub requests: u64,
+    pub request_count: u64,
     /// The bytes that they have returned.
     pub bytes: u64,
 }
 
 thread_local! {
-    static TRAFFIC: Cell<ArchiveTraffic> = const { Cell::new(ArchiveTraffic { requests: 0, bytes: 0 }) };
+    static TRAFFIC: Cell<ArchiveTraffic> = const { Cell::new(ArchiveTraffic { request_count: 0, bytes: 0 }) };
 }
 
 impl ArchiveTraffic {
@@ -40,9 +40,12 @@ impl ArchiveTraffic {
     }
 
     /// The reads of this thread since `self` was taken.
-    pub fn since(self) -> ArchiveTraffic {
+    pub fn traffic_since(self) -> ArchiveTraffic {
         let now = TRAFFIC.get();
-        ArchiveTraffic { requests: now.requests - self.requests, bytes: now.bytes - self.bytes }
+        ArchiveTraffic {
+            request_count: now.request_count - self.request_count,
+            bytes: now.bytes - self.bytes,
+        }
     }
 }
 
@@ -86,16 +89,8 @@ impl ArchiveStore {
         let is_prepared = AtomicBool::new(false);
         let outage = Mutex::default();
         let address = address.to_owned();
-        let failed_object = Mutex::default();
-        ArchiveStore {
-            address,
-            settings,
-            store,
-            clock,
-            is_prepared,
-            outage,
-            last_failed_object: failed_object,
-        }
+        let last_failed_object = Mutex::default();
+        ArchiveStore { address, settings, store, clock, is_prepared, outage, last_failed_object }
     }
 
     /// Its address.
@@ -133,15 +128,15 @@ impl ArchiveStore {
         }
     }
 
-    /// See [`check_capabilities`].
-    pub(super) fn test_capabilities(&self, folder: &str, probe: &str) -> Result<()> {
-        self.send_request(|store| check_capabilities(store, folder, probe))
+    /// See [`check_store_capabilities`].
+    pub(super) fn test_capabilities(&self, folder: &str, probe_name: &str) -> Result<()> {
+        self.send_request(|store| check_store_capabilities(store, folder, probe_name))
     }
 
-    /// See [`ObjectStore::prepare`].
+    /// See [`ObjectStore::create_root_folder`].
     pub fn prepare(&self) -> Result<()> {
         if !self.is_prepared.load(Ordering::Acquire) {
-            self.send_request(|store| store.prepare())?;
+            self.send_request(|store| store.create_root_folder())?;
             self.is_prepared.store(true, Ordering::Release);
         }
         Ok(())
@@ -157,9 +152,9 @@ impl ArchiveStore {
         };
         let object =
             self.send_request(|store| store.read(name, range)).inspect_err(record_failure)?;
-        let ArchiveTraffic { requests, bytes } = TRAFFIC.get();
-        let read = object.as_ref().map_or(0, |(read, _)| read.len() as u64);
-        TRAFFIC.set(ArchiveTraffic { requests: requests + 1, bytes: bytes + read });
+        let ArchiveTraffic { request_count, bytes } = TRAFFIC.get();
+        let read_bytes = object.as_ref().map_or(0, |(read_bytes, _)| read_bytes.len() as u64);
+        TRAFFIC.set(ArchiveTraffic { request_count: request_count + 1, bytes: bytes + read_bytes });
         Ok(object)
     }
 
@@ -173,14 +168,14 @@ impl ArchiveStore {
         self.send_request(|store| store.list(folder))
     }
 
-    /// See [`ObjectStore::folders`].
-    pub fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        self.send_request(|store| store.folders(folder))
+    /// See [`ObjectStore::list_folders`].
+    pub fn list_folders(&self, folder: &str) -> Result<Vec<String>> {
+        self.send_request(|store| store.list_folders(folder))
     }
 
-    /// See [`ObjectStore::list_leftovers`].
+    /// See [`ObjectStore::list_hidden_remnants`].
     pub fn list_leftovers(&self, folder: &str) -> Result<Vec<String>> {
-        self.send_request(|store| store.list_leftovers(folder))
+        self.send_request(|store| store.list_hidden_remnants(folder))
     }
 
     /// See [`ObjectStore::delete`].
@@ -190,9 +185,12 @@ impl ArchiveStore {
 
     fn send_request<T>(&self, request: impl FnOnce(&dyn ObjectStore) -> Result<T>) -> Result<T> {
         non_blocking::check_may_block()?;
-        local_only::check_may_fetch()?;
-        let store =
-            self.store.as_ref().map_err(|error| self.unavailable_error(&self.cause(error)))?;
+        // This fails if the thread is trying to serve a read from local files only.
+        archive_bypass::check_may_fetch()?;
+        let store = self
+            .store
+            .as_ref()
+            .map_err(|error| self.unavailable_error(&self.error_cause_text(error)))?;
         if let Some(Outage { cause, retry_at_us }) = &mut *self.outage.lock() {
             let now_us = self.clock.monotonic_us();
             if now_us < *retry_at_us {
@@ -200,20 +198,20 @@ impl ArchiveStore {
             }
             *retry_at_us = now_us + ATTEMPT_TIMEOUT_US;
         }
-        supervision::release_cpu();
+        supervision::release_cpu_permit();
         let result = request(&**store);
         // Only `unavailable` is an outage, because an object store that refuses one kind of request may serve the
         // others.
         let outage = result.as_ref().err().filter(|error| error.code() == Code::Unavailable);
         *self.outage.lock() = outage.map(|error| Outage {
-            cause: self.cause(error),
+            cause: self.error_cause_text(error),
             retry_at_us: self.clock.monotonic_us() + RETRY_DELAY_US,
         });
-        result.map_err(|error| self.unavailable_error(&self.cause(&error)))
+        result.map_err(|error| self.unavailable_error(&self.error_cause_text(&error)))
     }
 
     /// The text of an error of the store, without the address, which the caller adds.
-    fn cause(&self, error: &Error) -> String {
+    fn error_cause_text(&self, error: &Error) -> String {
         let address = format!("{}: ", self.address.trim_end_matches('/'));
         error.detail().replacen(&address, "", 1)
     }

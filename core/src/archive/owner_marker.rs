@@ -68,8 +68,9 @@ impl OwnerMarker {
         let text = serde_json::to_vec(self);
         let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
         store.create(&marker_name(folder, self.number), text.into())?;
-        let mut earlier = marker_numbers(store, folder)?.into_iter().filter(|it| *it < self.number);
-        earlier.try_for_each(|number| store.delete(&marker_name(folder, number)))
+        let mut earlier_numbers =
+            marker_numbers(store, folder)?.into_iter().filter(|it| *it < self.number);
+        earlier_numbers.try_for_each(|number| store.delete(&marker_name(folder, number)))
     }
 }
 
@@ -78,18 +79,22 @@ pub(super) fn contention_error(store: &ArchiveStore, folder: &str) -> Error {
     Error::new(Code::Unavailable, detail)
 }
 
-/// Tests what an archive relies on, with the object `probe` in `folder`. No other program may use this name meanwhile.
-pub fn check_capabilities(store: &dyn ObjectStore, folder: &str, probe: &str) -> Result<()> {
-    let name = format!("{folder}/{probe}");
-    let unsupported = |detail: &str| Err(Error::new(Code::Unsupported, detail));
+/// Tests what an archive relies on, with the object `probe_name` in `folder`. No other program may use this name meanwhile.
+pub fn check_store_capabilities(
+    store: &dyn ObjectStore,
+    folder: &str,
+    probe_name: &str,
+) -> Result<()> {
+    let name = format!("{folder}/{probe_name}");
+    let unsupported_error = |detail: &str| Err(Error::new(Code::Unsupported, detail));
     let is_listed = || Ok::<_, Error>(store.list(folder)?.iter().any(|(it, _)| *it == name));
 
     // An interrupted test may have left the probe behind.
     if is_listed()? {
         store.delete(&name)?;
     }
-    let first = Bytes::from_static(b"first");
-    store.create(&name, first.clone())?;
+    let first_content = Bytes::from_static(b"first");
+    store.create(&name, first_content.clone())?;
     store.create(&name, Bytes::from_static(b"second"))?;
     let read_back = store.read(&name, None)?;
     let was_listed = is_listed()?;
@@ -98,13 +103,16 @@ pub fn check_capabilities(store: &dyn ObjectStore, folder: &str, probe: &str) ->
     })?;
 
     match read_back {
-        None => unsupported("an object that was just created cannot be read"),
-        Some((bytes, _)) if bytes != first => unsupported(
+        None => unsupported_error("an object that was just created cannot be read"),
+        Some((bytes, _)) if bytes != first_content => unsupported_error(
             "the service has replaced an object, but an archive needs conditional writes (If-None-Match)",
         ),
-        _ if !was_listed => unsupported("an object that was just created is not listed"),
-        _ if is_listed()? || store.list_leftovers(folder)?.contains(&name) => {
-            unsupported("a deleted object is still there, so erasures would not remove documents")
+        _ if !was_listed => unsupported_error("an object that was just created is not listed"),
+        // Leftovers are the remains of interrupted writes, and the versions of deleted objects.
+        _ if is_listed()? || store.list_hidden_remnants(folder)?.contains(&name) => {
+            unsupported_error(
+                "a deleted object is still there, so erasures would not remove documents",
+            )
         }
         _ => Ok(()),
     }

@@ -1,5 +1,7 @@
-//! Establishes that this database owns its objects, and that an object store is the right one. `ownership_rules.rs`
-//! decides; this file reads and writes markers and claims.
+//! Establishes that this database owns its objects, and that an object store is the right one.
+//! `ownership_rules.rs` decides; this file reads and writes markers and claims. A *marker* is an object in
+//! the store that lists the owning database folders, each with a random *token*. A *claim* is a folder's
+//! local record of a store that it uses, with the tokens that it has written there.
 //!
 //! Code that creates or deletes an object calls [`Archive::check_owner`] first. Reading needs no ownership.
 
@@ -13,9 +15,9 @@ use super::claims::{ArchiveClaim, ArchiveClaims};
 use super::owner_marker::{OWNER_FOLDER, OwnerMarker, contention_error};
 use super::ownership_rules::{OwnershipEvidence, OwnershipStatus, decide_ownership};
 use super::{Archive, ArchiveStore};
-use crate::disk::fields::fields;
+use crate::disk::fields::impl_binary_field;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::text::hex;
 
@@ -32,24 +34,24 @@ const ATTEMPTS_MAX: usize = 8;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ArchiveIdentity {
     /// The id of the database.
-    pub database: String,
+    pub database_id: String,
     /// The log generation with which it was created or restored.
-    pub lineage: u64,
+    pub initial_generation: u64,
     /// Its log generation now.
     pub generation: u64,
     /// When it was created or restored, in microseconds since the epoch.
     pub created_us: Option<i64>,
     /// Whether the folder belongs to a node of a cluster.
-    pub is_replica: bool,
+    pub is_cluster_node: bool,
     /// Whether another process or node can have erasures that this one lacks.
     pub may_lack_erasures: bool,
 }
 
 impl ArchiveIdentity {
     /// Whether the database existed before a folder that was created at `folder_created_us`.
-    pub(super) fn predates(&self, folder_created_us: Option<i64>) -> bool {
-        let ages = folder_created_us.zip(self.created_us);
-        ages.is_some_and(|(folder_created_us, created_us)| {
+    pub(super) fn predates_folder(&self, folder_created_us: Option<i64>) -> bool {
+        let creation_times = folder_created_us.zip(self.created_us);
+        creation_times.is_some_and(|(folder_created_us, created_us)| {
             folder_created_us > created_us + COPY_THRESHOLD_US
         })
     }
@@ -66,7 +68,7 @@ pub(super) struct FolderFingerprint {
 
 /// The other nodes of a cluster.
 pub trait ArchivePeers: Debug + Send + Sync {
-    /// Requests [`Archive::report`] from each of them. `None` for a node that does not respond.
+    /// Requests [`Archive::node_report`] from each of them. `None` for a node that does not respond.
     fn reports(&self) -> Result<Vec<(u64, Option<ArchiveNodeReport>)>>;
 }
 
@@ -75,9 +77,9 @@ pub trait ArchivePeers: Debug + Send + Sync {
 pub struct ArchiveNodeReport {
     fingerprint: String,
     /// The id of its master key.
-    master: Option<String>,
+    master_key_id: Option<String>,
     /// The markers that it has last read, by the paths of their folders. For a former object store, its claim.
-    seen: BTreeMap<String, ObservedMarker>,
+    observed_markers: BTreeMap<String, ObservedMarker>,
 }
 
 /// A marker that a node has read.
@@ -91,8 +93,8 @@ struct ObservedMarker {
     is_owner: bool,
 }
 
-fields! {
-    ArchiveNodeReport { fingerprint, master, seen }
+impl_binary_field! {
+    ArchiveNodeReport { fingerprint, master_key_id, observed_markers }
     ObservedMarker { id, term, is_owner }
 }
 
@@ -101,96 +103,101 @@ fields! {
 pub(super) struct OwnershipState {
     /// When this process last replaced its token in each folder, in monotonic microseconds. Locked while a marker is
     /// read or written.
-    pub renewed_us: Mutex<BTreeMap<String, u64>>,
+    pub token_renewed_at_us: Mutex<BTreeMap<String, u64>>,
     /// The markers that were last read, by the paths of their folders. It is locked after
-    /// `renewed_us`, and never during a request.
+    /// `token_renewed_at_us`, and never during a request.
     observed_markers: Mutex<BTreeMap<String, ObservedMarker>>,
     /// When all checks last passed, in monotonic microseconds. Locked during a check.
-    checked_us: Mutex<Option<u64>>,
+    last_checked_at_us: Mutex<Option<u64>>,
     /// Fetches the reports of the other nodes. `None` until `set_peers`. Callers clone it, so that
     /// the lock is not held during a request.
     pub peers: Mutex<Option<Arc<dyn ArchivePeers>>>,
 }
 
-fn folder_key(store: &ArchiveStore, folder: &str) -> String {
+fn folder_path_text(store: &ArchiveStore, folder: &str) -> String {
     store.path(folder).display().to_string()
 }
 
 /// Whether `store` has objects of collections in `folder`.
 fn has_objects(store: &ArchiveStore, folder: &str) -> Result<bool> {
-    Ok(store.folders(folder)?.iter().any(|it| it.rsplit('/').next() != Some(OWNER_FOLDER)))
+    Ok(store.list_folders(folder)?.iter().any(|it| it.rsplit('/').next() != Some(OWNER_FOLDER)))
 }
 
 impl Archive {
-    /// Returns `precondition_failed` unless this database owns the objects with the prefix `name` in `store`.
-    pub(crate) fn check_owner(&self, store: &ArchiveStore, name: &str) -> Result<()> {
-        if bug!("copy_changes_objects") {
+    /// Returns `precondition_failed` unless this database owns the objects with the prefix `object_prefix` in `store`.
+    pub(crate) fn check_owner(&self, store: &ArchiveStore, object_prefix: &str) -> Result<()> {
+        if seeded_bug!("copy_changes_objects") {
             return Ok(());
         }
         // The token in a former object store is rarely renewed, so it cannot tell an old snapshot from the owner.
         if let Some(configured) =
             self.configured_store().filter(|configured| configured.address() != store.address())
-            && self.has_claim(&configured)?
+            && self.has_ownership_marker(&configured)?
         {
             self.acquire_ownership(&configured, &self.database_folder(), false)?;
         }
-        self.acquire_ownership(store, name.split('/').next().unwrap_or(name), false)
+        self.acquire_ownership(
+            store,
+            object_prefix.split('/').next().unwrap_or(object_prefix),
+            false,
+        )
     }
 
     /// Returns `precondition_failed` if `store` lacks the marker that this database has written for the objects with
-    /// the prefix `name`. An empty list then proves nothing.
-    pub(crate) fn check_mounted(&self, store: &ArchiveStore, name: &str) -> Result<()> {
-        let folder = name.split('/').next().unwrap_or(name);
-        if self.is_mounted(store, name)? {
+    /// the prefix `object_prefix`. An empty list then proves nothing.
+    pub(crate) fn check_mounted(&self, store: &ArchiveStore, object_prefix: &str) -> Result<()> {
+        let folder = object_prefix.split('/').next().unwrap_or(object_prefix);
+        if self.is_mounted(store, object_prefix)? {
             Ok(())
         } else {
-            Err(missing_marker_error(&folder_key(store, folder)))
+            Err(missing_marker_error(&folder_path_text(store, folder)))
         }
     }
 
     /// Whether [`Archive::check_mounted`] passes.
-    pub(crate) fn is_mounted(&self, store: &ArchiveStore, name: &str) -> Result<bool> {
-        let folder = name.split('/').next().unwrap_or(name);
+    pub(crate) fn is_mounted(&self, store: &ArchiveStore, object_prefix: &str) -> Result<bool> {
+        let folder = object_prefix.split('/').next().unwrap_or(object_prefix);
         let is_claimed = self.claims()?.find(store.address(), folder).is_some_and(|it| it.term > 0);
         Ok(!is_claimed || !store.list(&format!("{folder}/{OWNER_FOLDER}"))?.is_empty())
     }
 
     /// Makes this database the owner of the objects in `folder`. Another copy of it then cannot change them.
     pub(crate) fn take_over(&self, store: &ArchiveStore, folder: &str) -> Result<()> {
-        *self.ownership.checked_us.lock() = None;
+        *self.ownership.last_checked_at_us.lock() = None;
         self.acquire_ownership(store, folder, true)
     }
 
     /// Checks that segments can move to the object store of the settings. A good result holds for some time.
-    pub(crate) fn check_store(&self) -> Result<()> {
-        let mut checked_us = self.ownership.checked_us.lock();
+    pub(crate) fn check_configured_store(&self) -> Result<()> {
+        let mut last_checked_at_us = self.ownership.last_checked_at_us.lock();
         let now_us = self.clock.monotonic_us();
-        if checked_us.is_some_and(|at_us| now_us < at_us + CHECK_INTERVAL_US) {
+        if last_checked_at_us.is_some_and(|at_us| now_us < at_us + CHECK_INTERVAL_US) {
             return Ok(());
         }
         // After a failure, the object store is tested again.
-        let is_tested = checked_us.take().is_some();
+        let has_tested_capabilities = last_checked_at_us.take().is_some();
         let folder = self.database_folder();
         if let Some(store) = self.configured_store() {
             self.check_outside_database(&store)?;
             self.acquire_ownership(&store, &folder, false)?;
-            if !is_tested {
+            if !has_tested_capabilities {
                 self.test_capabilities(&store, &folder)?;
             }
-            self.share_former_stores(None)?;
+            self.sync_former_stores_with_marker(None)?;
             self.check_peers_share_store(&store, &folder)?;
         }
-        *checked_us = Some(now_us);
+        *last_checked_at_us = Some(now_us);
         Ok(())
     }
 
     /// Returns `precondition_failed` unless all nodes have the master key of this one. Others could not read its
     /// objects.
     pub(crate) fn check_master_keys(&self) -> Result<()> {
-        let local_master = self.master_key_status()?.map(|master| master.id);
+        let local_master_key_id = self.master_key_status()?.map(|master| master.id);
         let mut reports = self.peer_reports()?.into_iter();
-        match reports.find(|(_, report)| report.as_ref().is_none_or(|it| it.master != local_master))
-        {
+        match reports.find(|(_, report)| {
+            report.as_ref().is_none_or(|it| it.master_key_id != local_master_key_id)
+        }) {
             None => Ok(()),
             Some((node, _)) => Err(Error::new(
                 Code::PreconditionFailed,
@@ -203,20 +210,24 @@ impl Archive {
     }
 
     /// Builds the report for the other nodes. This sends no request.
-    pub fn report(&self) -> Result<ArchiveNodeReport> {
+    pub fn node_report(&self) -> Result<ArchiveNodeReport> {
         let fingerprint = self.fingerprint()?.hash;
-        let master = self.master_key_status()?.map(|master| master.id);
-        let mut seen = self.ownership.observed_markers.lock().clone();
+        let master_key_id = self.master_key_status()?.map(|master_key_id| master_key_id.id);
+        let mut observed_markers = self.ownership.observed_markers.lock().clone();
         // Only an erasure reads the marker of a former object store.
         for claim in
             self.claims()?.claims.into_iter().filter(|it| it.address != self.settings.place)
         {
             let term = claim.term;
             let is_owner = claim.fingerprint == fingerprint;
-            let key = folder_key(&self.store_at(&claim.address), &claim.folder);
-            seen.entry(key).or_insert(ObservedMarker { id: claim.id, term, is_owner });
+            let folder_path = folder_path_text(&self.store_at(&claim.address), &claim.folder);
+            observed_markers.entry(folder_path).or_insert(ObservedMarker {
+                id: claim.id,
+                term,
+                is_owner,
+            });
         }
-        Ok(ArchiveNodeReport { fingerprint, master, seen })
+        Ok(ArchiveNodeReport { fingerprint, master_key_id, observed_markers })
     }
 
     /// When a copy of this database last used `folder`, in microseconds since the epoch. `None` if it has no marker.
@@ -224,17 +235,17 @@ impl Archive {
         Ok(OwnerMarker::read(store, folder)?.map(|marker| marker.time_us))
     }
 
-    /// Whether `one` and `other` are two addresses of the same `folder`.
+    /// Whether `first_store` and `second_store` are two addresses of the same `folder`.
     pub(crate) fn is_same_store(
         &self,
-        one: &ArchiveStore,
-        other: &ArchiveStore,
+        first_store: &ArchiveStore,
+        second_store: &ArchiveStore,
         folder: &str,
     ) -> Result<bool> {
         let name = format!("{folder}/{OWNER_FOLDER}/probe-{}", self.new_token());
-        one.create(&name, "probe".into())?;
-        let read = other.read(&name, None);
-        one.delete(&name).and(read).map(|found| found.is_some())
+        first_store.create(&name, "probe".into())?;
+        let read_result = second_store.read(&name, None);
+        first_store.delete(&name).and(read_result).map(|found| found.is_some())
     }
 
     /// Drops the claim of `folder`, so that erasures do not look there any more.
@@ -242,25 +253,28 @@ impl Archive {
         &self,
         store: &ArchiveStore,
         folder: &str,
-        delete_markers: bool,
+        should_delete_markers: bool,
     ) -> Result<()> {
-        let is_shared = self.share_former_stores(Some((store.address(), folder)))?;
-        let _guard = self.ownership.renewed_us.lock();
+        let is_shared = self.sync_former_stores_with_marker(Some((store.address(), folder)))?;
+        let _guard = self.ownership.token_renewed_at_us.lock();
         // Otherwise the marker stays for the other nodes of a cluster, which have claims of their own.
-        if delete_markers && (is_shared || !self.identity().is_replica) {
+        if should_delete_markers && (is_shared || !self.identity().is_cluster_node) {
             let markers = store.list(&format!("{folder}/{OWNER_FOLDER}"))?;
             markers.iter().try_for_each(|(name, _)| store.delete(name))?;
         }
         let fingerprint = self.fingerprint()?.hash;
         let forget = |claims: &mut ArchiveClaims| {
             // An inherited claim stays, because it shows that this folder is a copy.
-            let old =
+            let released_claim =
                 claims.find(store.address(), folder).filter(|it| it.fingerprint == fingerprint);
-            let Some(old) = old.cloned() else { return };
+            let Some(released_claim) = released_claim.cloned() else { return };
             claims.remove(store.address(), folder);
             // Another address of the same object store has the same marker.
-            let same = claims.claims.iter_mut().filter(|it| it.id == old.id && !delete_markers);
-            same.for_each(|claim| claim.tokens.extend(old.tokens.clone()));
+            let alias_claims = claims
+                .claims
+                .iter_mut()
+                .filter(|it| it.id == released_claim.id && !should_delete_markers);
+            alias_claims.for_each(|claim| claim.tokens.extend(released_claim.tokens.clone()));
         };
         self.update_claims(forget).map(drop)
     }
@@ -270,29 +284,29 @@ impl Archive {
         &self,
         store: &ArchiveStore,
         folder: &str,
-        takes_over: bool,
+        is_takeover: bool,
     ) -> Result<()> {
-        let mut renewed_us = self.ownership.renewed_us.lock();
-        let key = folder_key(store, folder);
+        let mut token_renewed_at_us = self.ownership.token_renewed_at_us.lock();
+        let folder_path = folder_path_text(store, folder);
         let mut written_token = None;
         let FolderFingerprint { hash: fingerprint, created_us: folder_created_us } =
             self.fingerprint()?;
-        self.prepare(store)?;
+        self.create_store_if_new(store)?;
         for _ in 0..ATTEMPTS_MAX {
             // Read the newest marker, and decide who owns the objects.
-            let marker =
-                OwnerMarker::read(store, folder).inspect_err(|_| self.cache_marker(&key, None))?;
-            let has_owned = renewed_us.contains_key(&key);
+            let marker = OwnerMarker::read(store, folder)
+                .inspect_err(|_| self.cache_marker(&folder_path, None))?;
+            let was_owner = token_renewed_at_us.contains_key(&folder_path);
             let status = self.evaluate_ownership(
                 store,
                 folder,
                 marker.as_ref(),
                 &fingerprint,
                 folder_created_us,
-                has_owned,
+                was_owner,
             )?;
             self.cache_marker(
-                &key,
+                &folder_path,
                 marker.as_ref().map(|it| (it, status == OwnershipStatus::Owner)),
             );
 
@@ -301,46 +315,54 @@ impl Archive {
             let token = marker.as_ref().and_then(|it| it.owners.get(&fingerprint));
             if let Some(marker) = marker.as_ref().filter(|_| status == OwnershipStatus::Owner) {
                 if token == written_token.as_ref() {
-                    renewed_us.insert(key, now_us);
-                    let is_node = takes_over && self.identity().is_replica;
-                    if is_node && folder == self.database_folder() || marker.owners.len() > 1 {
-                        self.adopt_claims(&fingerprint)?;
+                    token_renewed_at_us.insert(folder_path, now_us);
+                    let is_replica_takeover = is_takeover && self.identity().is_cluster_node;
+                    if is_replica_takeover && folder == self.database_folder()
+                        || marker.owners.len() > 1
+                    {
+                        self.adopt_inherited_claims(&fingerprint)?;
                     }
                     return self.save_claim(store, folder, Some(marker), written_token.as_slice());
                 }
-                if !takes_over
-                    && renewed_us.get(&key).is_some_and(|at_us| now_us < at_us + TOKEN_RENEWAL_US)
+                if !is_takeover
+                    && token_renewed_at_us
+                        .get(&folder_path)
+                        .is_some_and(|at_us| now_us < at_us + TOKEN_RENEWAL_US)
                 {
                     return Ok(());
                 }
             }
             // Otherwise, write the next marker. The next iteration shows whether this write has won.
-            let mut next = self.next_marker(marker.as_ref());
+            let mut new_marker = self.next_marker(marker.as_ref());
             match status {
-                _ if takes_over => (next.term, next.owners) = (next.term + 1, BTreeMap::new()),
-                OwnershipStatus::Owner => self.drop_former_nodes(&mut next, &fingerprint)?,
+                _ if is_takeover => {
+                    (new_marker.term, new_marker.owners) = (new_marker.term + 1, BTreeMap::new())
+                }
+                OwnershipStatus::Owner => self.drop_former_nodes(&mut new_marker, &fingerprint)?,
                 OwnershipStatus::MayClaim => {}
                 OwnershipStatus::MustDispute => {
-                    (next.term, next.owners) = (next.term + 1, BTreeMap::new());
-                    next.write(store, folder)?;
+                    (new_marker.term, new_marker.owners) = (new_marker.term + 1, BTreeMap::new());
+                    new_marker.write(store, folder)?;
                     continue;
                 }
-                OwnershipStatus::NotOwner => return Err(not_owner_error(&key, marker.as_ref())),
-                OwnershipStatus::MarkerMissing => return Err(missing_marker_error(&key)),
+                OwnershipStatus::NotOwner => {
+                    return Err(not_owner_error(&folder_path, marker.as_ref()));
+                }
+                OwnershipStatus::MarkerMissing => return Err(missing_marker_error(&folder_path)),
             }
             if marker.is_none() {
                 // The marker relies on conditional writes.
                 self.test_capabilities(store, folder)?;
             }
 
-            takes_over.then(|| self.take_over_claim(store, folder)).transpose()?;
+            is_takeover.then(|| self.take_over_claim(store, folder)).transpose()?;
             // The claim is saved before the marker. So after a crash, it has the token of whichever marker exists.
             let new_token = self.new_token();
             let old_token = token.filter(|_| status == OwnershipStatus::Owner);
             let tokens: Vec<String> = old_token.into_iter().chain([&new_token]).cloned().collect();
             self.save_claim(store, folder, marker.as_ref(), &tokens)?;
-            next.owners.insert(fingerprint.clone(), new_token.clone());
-            next.write(store, folder)?;
+            new_marker.owners.insert(fingerprint.clone(), new_token.clone());
+            new_marker.write(store, folder)?;
             written_token = Some(new_token);
         }
         Err(contention_error(store, folder))
@@ -355,37 +377,40 @@ impl Archive {
         marker: Option<&OwnerMarker>,
         fingerprint: &str,
         folder_created_us: Option<i64>,
-        has_owned: bool,
+        was_owner: bool,
     ) -> Result<OwnershipStatus> {
         let identity = self.identity();
         let claims = self.claims()?;
         let evidence = OwnershipEvidence {
             fingerprint,
-            generation: identity.generation,
-            is_replica: identity.is_replica,
-            is_newer_than_database: identity.predates(folder_created_us),
+            log_generation: identity.generation,
+            is_replica: identity.is_cluster_node,
+            is_newer_than_database: identity.predates_folder(folder_created_us),
             claims: &claims,
             claimed_term: claims.find(store.address(), folder).map(|claim| claim.term),
             has_objects: marker.is_none() && has_objects(store, folder)?,
-            has_owned,
+            was_owner,
             has_owning_peer: false,
         };
         let status = decide_ownership(marker, &evidence);
         let Some(marker) = marker.filter(|_| status != OwnershipStatus::Owner) else {
             return Ok(status);
         };
-        let key = folder_key(store, folder);
-        let owns = |report: &ArchiveNodeReport| {
-            let seen = report.seen.get(&key);
-            seen.is_some_and(|it| it.is_owner && (&it.id, it.term) == (&marker.id, marker.term))
+        let folder_path = folder_path_text(store, folder);
+        let is_owning_peer = |report: &ArchiveNodeReport| {
+            let observed_marker = report.observed_markers.get(&folder_path);
+            observed_marker
+                .is_some_and(|it| it.is_owner && (&it.id, it.term) == (&marker.id, marker.term))
         };
-        let has_owning_peer = self.peer_reports()?.iter().flat_map(|(_, it)| it).any(owns);
+        let has_owning_peer =
+            self.peer_reports()?.iter().flat_map(|(_, it)| it).any(is_owning_peer);
         Ok(decide_ownership(Some(marker), &OwnershipEvidence { has_owning_peer, ..evidence }))
     }
 
     fn next_marker(&self, marker: Option<&OwnerMarker>) -> OwnerMarker {
-        let first = || OwnerMarker { id: self.new_token(), term: 1, ..OwnerMarker::default() };
-        let marker = marker.cloned().unwrap_or_else(first);
+        let initial_marker =
+            || OwnerMarker { id: self.new_token(), term: 1, ..OwnerMarker::default() };
+        let marker = marker.cloned().unwrap_or_else(initial_marker);
         let generation = self.identity().generation;
         let time_us = self.clock.wall_us();
         OwnerMarker { number: marker.number + 1, incarnation: generation, time_us, ..marker }
@@ -395,10 +420,13 @@ impl Archive {
     fn drop_former_nodes(&self, marker: &mut OwnerMarker, fingerprint: &str) -> Result<()> {
         if marker.owners.len() > 1 && self.ownership.peers.lock().is_some() {
             let reports = self.peer_reports()?.into_iter();
-            let nodes: Option<BTreeSet<String>> =
+            let node_fingerprints: Option<BTreeSet<String>> =
                 reports.map(|(_, it)| Some(it?.fingerprint)).collect();
             marker.owners.retain(|it, _| {
-                it == fingerprint || nodes.as_ref().is_none_or(|all| all.contains(it))
+                it == fingerprint
+                    || node_fingerprints
+                        .as_ref()
+                        .is_none_or(|fingerprints| fingerprints.contains(it))
             });
         }
         Ok(())
@@ -422,7 +450,7 @@ impl Archive {
         let fingerprint = self.fingerprint()?.hash;
         let folder = folder.to_owned();
         let tokens = tokens.to_vec();
-        let stored = self.update_claims(|claims| {
+        let update_result = self.update_claims(|claims| {
             claims.has_claimed = true;
             claims.remove(&address, &folder);
             claims.claims.push(ArchiveClaim {
@@ -436,26 +464,37 @@ impl Archive {
                 tokens,
             });
         });
-        stored.map(drop)
+        update_result.map(drop)
     }
 
-    fn cache_marker(&self, key: &str, marker: Option<(&OwnerMarker, bool)>) {
-        let mut all = self.ownership.observed_markers.lock();
-        all.remove(key);
+    fn cache_marker(&self, folder_path: &str, marker: Option<(&OwnerMarker, bool)>) {
+        let mut observed_markers = self.ownership.observed_markers.lock();
+        observed_markers.remove(folder_path);
         if let Some((OwnerMarker { id, term, .. }, is_owner)) = marker {
-            all.insert(key.to_owned(), ObservedMarker { id: id.clone(), term: *term, is_owner });
+            observed_markers.insert(
+                folder_path.to_owned(),
+                ObservedMarker { id: id.clone(), term: *term, is_owner },
+            );
         }
     }
 
     /// Checks that the other nodes have read the same marker. Once objects exist, a node that does not respond is
     /// ignored.
     fn check_peers_share_store(&self, store: &ArchiveStore, folder: &str) -> Result<()> {
-        let key = folder_key(store, folder);
-        let local_marker_id =
-            self.ownership.observed_markers.lock().get(&key).map(|seen| seen.id.clone());
+        let folder_path = folder_path_text(store, folder);
+        let local_marker_id = self
+            .ownership
+            .observed_markers
+            .lock()
+            .get(&folder_path)
+            .map(|observed_marker| observed_marker.id.clone());
         for (node, report) in self.peer_reports()? {
-            let reason = match report.as_ref().map(|it| it.seen.get(&key)) {
-                Some(Some(seen)) if Some(&seen.id) == local_marker_id.as_ref() => continue,
+            let reason = match report.as_ref().map(|it| it.observed_markers.get(&folder_path)) {
+                Some(Some(observed_marker))
+                    if Some(&observed_marker.id) == local_marker_id.as_ref() =>
+                {
+                    continue;
+                }
                 Some(Some(_)) => {
                     "sees other objects there; all nodes need the same share or service"
                 }
@@ -472,11 +511,12 @@ impl Archive {
 
     /// Refuses an object store that would be lost together with the database.
     fn check_outside_database(&self, store: &ArchiveStore) -> Result<()> {
-        let dir = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
+        let dir = self.vfs.resolve_symlinks(&self.dir).during("resolve", &self.dir)?;
         let path = std::path::Path::new(store.address().trim_start_matches("file://"));
         // Links can only be followed in the part that exists.
-        let existing = path.ancestors().find_map(|part| self.vfs.resolve(part).ok());
-        match path.is_absolute() && existing.is_some_and(|it| it.starts_with(&dir)) {
+        let existing_ancestor =
+            path.ancestors().find_map(|part| self.vfs.resolve_symlinks(part).ok());
+        match path.is_absolute() && existing_ancestor.is_some_and(|it| it.starts_with(&dir)) {
             false => Ok(()),
             true => Err(Error::new(
                 Code::PreconditionFailed,
@@ -502,19 +542,21 @@ impl Archive {
 
     /// Returns a hash that distinguishes the folder of the database from its copies, and the folder's creation time.
     pub(super) fn fingerprint(&self) -> Result<FolderFingerprint> {
-        let path = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
+        let path = self.vfs.resolve_symlinks(&self.dir).during("resolve", &self.dir)?;
         let identity = self.vfs.folder_identity(&path).during("inspect", &path)?;
         let digest = Sha256::digest(format!("{} {}", identity.id, path.display()));
         // The files may have been copied into a folder that is older than the database.
-        let inner = path.join("collections");
-        let inner = crate::disk::if_exists::if_exists(self.vfs.folder_identity(&inner))
-            .during("inspect", &inner)?;
-        let created_us = identity.created_us.max(inner.and_then(|it| it.created_us));
+        let collections_dir = path.join("collections");
+        let collections_dir_identity =
+            crate::disk::if_exists::if_exists(self.vfs.folder_identity(&collections_dir))
+                .during("inspect", &collections_dir)?;
+        let created_us =
+            identity.created_us.max(collections_dir_identity.and_then(|it| it.created_us));
         Ok(FolderFingerprint { hash: hex(&digest[..8]), created_us })
     }
 
     fn new_token(&self) -> String {
-        hex(&self.random.array::<12>())
+        hex(&self.random.random_bytes::<12>())
     }
 }
 

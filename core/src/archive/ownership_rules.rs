@@ -1,5 +1,6 @@
-//! Decides whether a folder of a database owns the objects in an object store. Nothing here accesses a file or the
-//! object store.
+//! Decides whether a folder of a database owns the objects in an object store. Nothing here accesses a file
+//! or the object store. The *marker* in the store names the owners, and a *claim* is the folder's own note of
+//! a marker. The *term* of a marker increases when the ownership is taken or disputed.
 //!
 //! | what differs | between the original and |
 //! |---|---|
@@ -17,7 +18,7 @@ use super::owner_marker::OwnerMarker;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OwnershipEvidence<'a> {
     pub fingerprint: &'a str,
-    pub generation: u64,
+    pub log_generation: u64,
     pub is_replica: bool,
     /// Whether the folder is younger than the database in it.
     pub is_newer_than_database: bool,
@@ -27,7 +28,7 @@ pub(super) struct OwnershipEvidence<'a> {
     /// Whether the object store has objects in the folder. This only matters without a marker.
     pub has_objects: bool,
     /// Whether this process has owned them before.
-    pub has_owned: bool,
+    pub was_owner: bool,
     /// Whether another node of its cluster owns them.
     pub has_owning_peer: bool,
 }
@@ -64,8 +65,8 @@ pub(super) fn decide_ownership(
         };
     };
     let token = marker.owners.get(evidence.fingerprint);
-    if marker.incarnation != evidence.generation {
-        let is_recovered = token.is_some() && marker.incarnation < evidence.generation;
+    if marker.incarnation != evidence.log_generation {
+        let is_recovered = token.is_some() && marker.incarnation < evidence.log_generation;
         return if is_recovered { OwnershipStatus::MustDispute } else { OwnershipStatus::NotOwner };
     }
     match token {
@@ -73,7 +74,7 @@ pub(super) fn decide_ownership(
         Some(token) if claims.iter().any(|claim| claim.tokens.contains(token)) => {
             OwnershipStatus::Owner
         }
-        Some(_) if evidence.has_owning_peer && !evidence.has_owned => OwnershipStatus::MayClaim,
+        Some(_) if evidence.has_owning_peer && !evidence.was_owner => OwnershipStatus::MayClaim,
         Some(_) if evidence.claimed_term.is_some_and(|term| term < marker.term) => {
             OwnershipStatus::NotOwner
         }
@@ -88,7 +89,7 @@ pub(super) fn decide_ownership(
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::super::claims::ArchiveClaim;
     use super::OwnershipStatus::{MarkerMissing, MayClaim, MustDispute, NotOwner, Owner};
@@ -102,13 +103,13 @@ mod tests {
     fn base_evidence(claims: &ArchiveClaims) -> OwnershipEvidence<'_> {
         OwnershipEvidence {
             fingerprint: "here",
-            generation: 1,
+            log_generation: 1,
             is_replica: false,
             is_newer_than_database: false,
             claims,
             claimed_term: claims.claims.first().map(|claim| claim.term),
             has_objects: true,
-            has_owned: false,
+            was_owner: false,
             has_owning_peer: false,
         }
     }
@@ -117,7 +118,7 @@ mod tests {
     fn only_a_folder_that_looks_like_the_original_claims_objects_without_a_marker() {
         let no_claims = ArchiveClaims::default();
         let original = base_evidence(&no_claims);
-        let other = marker(1, "there", "t");
+        let other_marker = marker(1, "there", "t");
         let copy = OwnershipEvidence { is_newer_than_database: true, ..original };
         assert_eq!(decide_ownership(None, &original), MayClaim);
         assert_eq!(decide_ownership(None, &copy), NotOwner);
@@ -125,8 +126,8 @@ mod tests {
             decide_ownership(None, &OwnershipEvidence { has_objects: false, ..copy }),
             MayClaim
         );
-        assert_eq!(decide_ownership(Some(&other), &copy), NotOwner);
-        assert_eq!(decide_ownership(Some(&other), &original), MustDispute);
+        assert_eq!(decide_ownership(Some(&other_marker), &copy), NotOwner);
+        assert_eq!(decide_ownership(Some(&other_marker), &original), MustDispute);
         assert_eq!(decide_ownership(Some(&marker(2, "there", "t")), &original), NotOwner);
     }
 
@@ -137,34 +138,41 @@ mod tests {
         let claims = vec![ArchiveClaim { fingerprint, term: 1, tokens, ..ArchiveClaim::default() }];
         let claims = ArchiveClaims { claims, ..ArchiveClaims::default() };
         let evidence = base_evidence(&claims);
-        let ours = marker(1, "here", "t");
+        let own_marker = marker(1, "here", "t");
         let snapshot_marker = marker(1, "here", "u");
-        assert_eq!(decide_ownership(Some(&ours), &evidence), Owner);
+        assert_eq!(decide_ownership(Some(&own_marker), &evidence), Owner);
         assert_eq!(decide_ownership(None, &evidence), MarkerMissing);
         assert_eq!(decide_ownership(Some(&snapshot_marker), &evidence), MustDispute);
         assert_eq!(decide_ownership(Some(&marker(3, "here", "u")), &evidence), NotOwner);
 
         let copy = OwnershipEvidence { fingerprint: "copy", ..evidence };
-        assert_eq!(decide_ownership(Some(&ours), &copy), NotOwner);
+        assert_eq!(decide_ownership(Some(&own_marker), &copy), NotOwner);
         assert_eq!(
-            decide_ownership(Some(&ours), &OwnershipEvidence { generation: 9, ..copy }),
+            decide_ownership(Some(&own_marker), &OwnershipEvidence { log_generation: 9, ..copy }),
             NotOwner
         );
         assert_eq!(
-            decide_ownership(Some(&ours), &OwnershipEvidence { generation: 9, ..evidence }),
+            decide_ownership(
+                Some(&own_marker),
+                &OwnershipEvidence { log_generation: 9, ..evidence }
+            ),
             MustDispute
         );
 
-        let node = OwnershipEvidence { is_replica: true, has_owning_peer: true, ..evidence };
+        let cluster_node =
+            OwnershipEvidence { is_replica: true, has_owning_peer: true, ..evidence };
         assert_eq!(
-            decide_ownership(Some(&ours), &OwnershipEvidence { fingerprint: "moved", ..node }),
+            decide_ownership(
+                Some(&own_marker),
+                &OwnershipEvidence { fingerprint: "moved", ..cluster_node }
+            ),
             MayClaim
         );
-        assert_eq!(decide_ownership(Some(&snapshot_marker), &node), MayClaim);
+        assert_eq!(decide_ownership(Some(&snapshot_marker), &cluster_node), MayClaim);
         assert_eq!(
             decide_ownership(
                 Some(&snapshot_marker),
-                &OwnershipEvidence { has_owned: true, ..node }
+                &OwnershipEvidence { was_owner: true, ..cluster_node }
             ),
             MustDispute
         );

@@ -7,13 +7,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Vfs;
+use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::read_if_exists;
-use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
-use crate::text::duration::{DAYS, HOURS, MINUTES, SECONDS, WEEKS, parse};
+use crate::text::duration::{DAYS, HOURS, MINUTES, SECONDS, WEEKS, parse_duration};
 
 /// The name of the file.
-pub const SETTINGS_FILE: &str = "archive.toml";
+pub const ARCHIVE_SETTINGS_FILE: &str = "archive.toml";
 /// The file has a few lines.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -50,7 +50,7 @@ impl ArchiveSettings {
     pub fn check(&self) -> Result<()> {
         let has_rule = self.age()?.is_some() || self.local_mb > 0;
         let is_address = self.place.contains("://") || Path::new(&self.place).is_absolute();
-        let fault = match (self.place.is_empty(), has_rule) {
+        let error_message = match (self.place.is_empty(), has_rule) {
             _ if !["", "copies", "references"].contains(&self.backups.as_str()) => {
                 "archive.backups must be \"copies\" or \"references\""
             }
@@ -63,19 +63,21 @@ impl ArchiveSettings {
             }
             _ => return Ok(()),
         };
-        Err(Error::invalid(fault))
+        Err(Error::invalid(error_message))
     }
 
     /// The value of `after`.
     pub fn age(&self) -> Result<Option<Duration>> {
-        let invalid = || {
+        let invalid_age_error = || {
             Error::invalid(format!(
                 "invalid archive.after {:?}: use a number with s, m, h, d or w, as 90d",
                 self.after
             ))
         };
-        let age =
-            || parse(&self.after, &[SECONDS, MINUTES, HOURS, DAYS, WEEKS]).ok_or_else(invalid);
+        let age = || {
+            parse_duration(&self.after, &[SECONDS, MINUTES, HOURS, DAYS, WEEKS])
+                .ok_or_else(invalid_age_error)
+        };
         (!self.after.is_empty()).then(age).transpose()
     }
 
@@ -84,20 +86,21 @@ impl ArchiveSettings {
         !self.place.is_empty() && !self.bring_back
     }
 
-    /// Whether a backup refers to archived segments instead of copying them. `lacks_space` means that it has
+    /// Whether a backup refers to archived segments instead of copying them. `lacks_space_for_copies` means that it has
     /// references, and that their copies are not known to fit.
-    pub(crate) fn backs_up_references(&self, lacks_space: bool) -> bool {
-        self.backups == "references" || self.backups.is_empty() && lacks_space
+    pub(crate) fn should_back_up_references(&self, lacks_space_for_copies: bool) -> bool {
+        self.backups == "references" || self.backups.is_empty() && lacks_space_for_copies
     }
 
     /// Reads the file in the folder `dir`. Without a file, the settings are empty.
     pub fn load(vfs: &dyn Vfs, dir: &Path) -> Result<ArchiveSettings> {
-        let path = dir.join(SETTINGS_FILE);
+        let path = dir.join(ARCHIVE_SETTINGS_FILE);
         let Some(bytes) = read_if_exists(vfs, &path, FILE_BYTES_MAX)? else {
             return Ok(ArchiveSettings::default());
         };
         let read = || {
-            let file: SettingsFile = toml::from_str(&crate::text::decode(&bytes)?)
+            // `decode_text` accepts UTF-8 and UTF-16, with or without a byte-order mark.
+            let file: SettingsFile = toml::from_str(&crate::text::decode_text(&bytes)?)
                 .map_err(|error| Error::invalid(error.message()))?;
             file.archive.check().map(|()| file.archive)
         };
@@ -109,12 +112,12 @@ impl ArchiveSettings {
         self.check()?;
         let text = toml::to_string(&SettingsFile { archive: self.clone() });
         let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-        replace_file(vfs, &dir.join(SETTINGS_FILE), text.as_bytes())
+        replace_file(vfs, &dir.join(ARCHIVE_SETTINGS_FILE), text.as_bytes())
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::disk::simulated::SimDisk;
@@ -123,19 +126,19 @@ mod tests {
         let disk = SimDisk::new();
         let dir = Path::new("db");
         disk.create_dir(dir).unwrap();
-        replace_file(&disk, &dir.join(SETTINGS_FILE), bytes).unwrap();
+        replace_file(&disk, &dir.join(ARCHIVE_SETTINGS_FILE), bytes).unwrap();
         ArchiveSettings::load(&disk, dir)
     }
 
     #[test]
     fn a_file_from_any_editor_gives_the_same_settings() {
         let text = "[archive]\nplace = \"s3://old/shop\"\nafter = \"90d\"\n";
-        let clean = load_bytes(text.as_bytes()).unwrap();
-        assert_eq!(clean.age().unwrap(), Some(Duration::from_secs(90 * 86_400)));
+        let expected = load_bytes(text.as_bytes()).unwrap();
+        assert_eq!(expected.age().unwrap(), Some(Duration::from_secs(90 * 86_400)));
         let with_bom = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let utf16: Vec<u8> = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(load_bytes(with_bom.as_bytes()).unwrap(), clean);
-        assert_eq!(load_bytes(&utf16).unwrap(), clean);
+        assert_eq!(load_bytes(with_bom.as_bytes()).unwrap(), expected);
+        assert_eq!(load_bytes(&utf16).unwrap(), expected);
     }
 
     #[test]
@@ -149,7 +152,7 @@ mod tests {
         ] {
             let error = load_bytes(format!("[archive]\n{lines}").as_bytes()).unwrap_err();
             assert!(error.detail().contains(cause), "{error}");
-            assert!(error.detail().contains(SETTINGS_FILE), "{error}");
+            assert!(error.detail().contains(ARCHIVE_SETTINGS_FILE), "{error}");
         }
     }
 }

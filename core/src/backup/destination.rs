@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::backup::BackupManager;
-use crate::database::memory::IN_MEMORY;
+use crate::database::in_memory::IN_MEMORY_PATH;
 use crate::error::{Error, Result, Storage};
 
 impl BackupManager<'_> {
@@ -13,14 +13,14 @@ impl BackupManager<'_> {
     /// `dir` may be missing.
     pub(crate) fn check_destination(&self, dir: &Path) -> Result<()> {
         let env = &self.shard.env;
-        if env.is_in_memory && dir.starts_with(IN_MEMORY) {
+        if env.is_in_memory && dir.starts_with(IN_MEMORY_PATH) {
             let dir = dir.display();
             let detail = format!("{dir} is in memory and ends with the database; choose a folder");
             return Err(Error::invalid(detail));
         }
         let resolve = |path: &Path| match path.as_os_str().is_empty() {
-            true => env.host.vfs.resolve(Path::new(".")),
-            false => env.host.vfs.resolve(path),
+            true => env.host.vfs.resolve_symlinks(Path::new(".")),
+            false => env.host.vfs.resolve_symlinks(path),
         };
         let database_dir = resolve(&env.dir).during("find", &env.dir)?;
         for ancestor in dir.ancestors() {
@@ -42,7 +42,7 @@ impl BackupManager<'_> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use crate::{Code, Db, doc};
 

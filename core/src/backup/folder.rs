@@ -7,16 +7,16 @@ use super::ledger_copy::{ArchiveCopyMode, LedgerCopies, prepare_folder};
 use super::references::{ArchiveAlignment, BackupPassOutcome};
 use super::retention::BackupRetention;
 use super::{
-    BackupReport, SNAPSHOT_ATTEMPTS_MAX, check_same_database, erased_too_fast_error,
-    history_mismatch_error, is_damage_of, states,
+    BackupReport, SNAPSHOT_ATTEMPTS_MAX, backup_states, erased_too_fast_error,
+    history_mismatch_error, is_collection_damage, validate_existing_backup,
 };
 use crate::collection::{CollectionId, CollectionStatus};
-use crate::database::leader::LeaderClient;
+use crate::database::leader_forwarding::LeaderClient;
 use crate::disk::VfsLock;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
-use crate::ledger::{ArchivedSource, LedgerPosition};
+use crate::host::bugs::seeded_bug;
+use crate::ledger::{BackupSourceArchive, LedgerPosition};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::log_generation::SealedSnapshot;
@@ -30,7 +30,7 @@ pub(super) struct FolderBackup<'a> {
     dir: &'a Path,
     ledgers: LedgerCopies,
     /// The restart point of the last run.
-    previous: RestartPoint,
+    previous_restart_point: RestartPoint,
     _lock: Box<dyn VfsLock>,
 }
 
@@ -44,18 +44,21 @@ impl<'a> FolderBackup<'a> {
         let env = &shard.env;
         let encryption = shard.env.host.vfs.encryption();
         if let Some(encryption) = encryption {
-            encryption.share_keys(&env.dir, dir)?;
+            encryption.allow_reading_with_keys_of(&env.dir, dir)?;
         }
-        let check = |existing| check_same_database(existing, env.database_id, dir);
-        let (_lock, previous) = prepare_folder(&*env.host.vfs, dir, check)?;
-        env.archive.check_backup(&dir.to_string_lossy(), previous.collections.is_empty())?;
+        let check = |existing| validate_existing_backup(existing, env.system_collection_id, dir);
+        let (_lock, previous_restart_point) = prepare_folder(&*env.host.vfs, dir, check)?;
+        env.archive.check_may_continue_backup(
+            &dir.to_string_lossy(),
+            previous_restart_point.ledger_positions.is_empty(),
+        )?;
         if let Some(encryption) = encryption {
             encryption.inherit_keys(&env.dir, dir)?;
         }
         let ledgers = LedgerCopies::new(&env.host, dir, env.tuning.ledger_segment_bytes)
             .with_archive(&env.archive);
-        ledgers.begin_backup(&previous, env.database_id)?;
-        Ok(FolderBackup { shard, leader, dir, ledgers, previous, _lock })
+        ledgers.begin_backup(&previous_restart_point, env.system_collection_id)?;
+        Ok(FolderBackup { shard, leader, dir, ledgers, previous_restart_point, _lock })
     }
 
     /// Adds the current state.
@@ -63,36 +66,44 @@ impl<'a> FolderBackup<'a> {
         let env = &self.shard.env;
         let ledgers = &self.ledgers;
         let mut report = BackupReport::default();
-        let uses_references = ledgers.uses_references(&env.archive, &self.previous)?;
+        let uses_references =
+            ledgers.uses_references(&env.archive, &self.previous_restart_point)?;
         let archive_mode =
             if uses_references { ArchiveCopyMode::Reference } else { ArchiveCopyMode::CopyBlocks };
-        let (snapshot, collections) = self.copy_snapshot(archive_mode, &mut report)?;
-        let mut restart_point = self.restart_point(&snapshot, collections)?;
-        report.collections = restart_point.collections.len() as u64;
-        report.records = restart_point.collections.values().map(|end| end.records).sum();
+        let (snapshot, ledger_ends) = self.copy_snapshot(archive_mode, &mut report)?;
+        let mut restart_point = self.build_restart_point(&snapshot, ledger_ends)?;
+        report.collections = restart_point.ledger_positions.len() as u64;
+        report.records = restart_point.ledger_positions.values().map(|end| end.record_count).sum();
 
         // Store the restart point, and bring the references to archived segments up to date.
         let mut sources = BTreeMap::new();
-        for id in restart_point.collections.keys() {
+        for id in restart_point.ledger_positions.keys() {
             let source = &snapshot.state.collections[id].collection.ledger;
-            let end_seq = if uses_references { source.referable_end()? } else { 0 };
+            let end_seq = if uses_references { source.referenceable_end_seq()? } else { 0 };
             if snapshot.state.collections[id].descriptor.status == CollectionStatus::Purged {
                 source.mark_purged();
             }
             let reference_at = Box::new(|seq| source.newest_reference_at(seq));
-            sources.insert(*id, ArchivedSource { end_seq, reference_at });
+            sources.insert(*id, BackupSourceArchive { end_seq, reference_at });
         }
-        let ArchiveAlignment { referenced_records, has_fetched, outcome } =
-            ledgers.align_with_archive(&mut restart_point, env.database_id, &sources)?;
+        let ArchiveAlignment { referenced_records, has_fetched_blocks, outcome } =
+            ledgers.align_with_archive(&mut restart_point, env.system_collection_id, &sources)?;
 
         let outcome = outcome.and(self.erase_in_copy(&snapshot, &mut restart_point)?);
         // Purge only after the restart point is stored. The previous backup may end within a
         // segment, and a purge completes that segment.
         if self.purge_in_copy(&snapshot, &mut restart_point)? {
-            return Ok((report, BackupPassOutcome::Unfinished));
+            return Ok((report, BackupPassOutcome::StateNotStored));
         }
-        states::add(&*env.host.vfs, self.dir, env.database_id, &restart_point, retention)?;
-        if let Some(encryption) = env.host.vfs.encryption().filter(|_| !bug!("backup_stays_plain"))
+        backup_states::add_state(
+            &*env.host.vfs,
+            self.dir,
+            env.system_collection_id,
+            &restart_point,
+            retention,
+        )?;
+        if let Some(encryption) =
+            env.host.vfs.encryption().filter(|_| !seeded_bug!("backup_stays_plain"))
         {
             let now = Timestamp::from_micros(env.host.clock.wall_us());
             encryption.adopt_master_key(&env.dir, self.dir, now)?;
@@ -102,43 +113,50 @@ impl<'a> FolderBackup<'a> {
         }
         outcome.map(|()| {
             (
+                // `referred` counts the records that the backup has only as references to the archive.
                 BackupReport { referred: referenced_records, ..report },
-                BackupPassOutcome::after_store(has_fetched),
+                BackupPassOutcome::from_fetched_blocks(has_fetched_blocks),
             )
         })
     }
 
-    /// The restart point for the ledgers of `snapshot`, which end with `collections`. Copies the last checkpoints of
+    /// The restart point for the ledgers of `snapshot`, which end with `ledger_ends`. Copies the last checkpoints of
     /// dropped collections.
-    fn restart_point(
+    fn build_restart_point(
         &self,
         snapshot: &SealedSnapshot,
-        collections: BTreeMap<CollectionId, LedgerPosition>,
+        ledger_ends: BTreeMap<CollectionId, LedgerPosition>,
     ) -> Result<RestartPoint> {
         let mut restart_point = RestartPoint {
-            collections,
+            ledger_positions: ledger_ends,
             last_time_us: snapshot.time_us,
-            clock: self.shard.env.clock_mark(snapshot.time_us),
+            clock_record: self.shard.env.clock_record(snapshot.time_us),
             clean_shutdown: true,
             copy_state: Some(CopyState::Backup),
             ..RestartPoint::default()
         };
-        for id in restart_point.collections.keys() {
+        for id in restart_point.ledger_positions.keys() {
             let view = &snapshot.state.collections[id];
             // The leaves of a purged collection have no bodies, and the run purges its copy.
             let is_purged = view.descriptor.status == CollectionStatus::Purged;
             if !is_purged && !view.collection.erasures.load().leaves.is_empty() {
                 // If this run is interrupted, the next one erases the documents.
-                restart_point
-                    .removed_seqs
-                    .insert(*id, self.previous.removed_seqs.get(id).copied().unwrap_or(0));
+                restart_point.first_unremoved_erasure_seqs.insert(
+                    *id,
+                    self.previous_restart_point
+                        .first_unremoved_erasure_seqs
+                        .get(id)
+                        .copied()
+                        .unwrap_or(0),
+                );
             }
             // The log of a dropped collection does not grow, so its last checkpoint stays valid.
-            if let Some(signed) =
-                view.signed_head.filter(|_| view.descriptor.status != CollectionStatus::Live)
+            if let Some(signed_head) = view
+                .last_signed_checkpoint
+                .filter(|_| view.descriptor.status != CollectionStatus::Live)
             {
-                restart_point.signed.insert(*id, signed);
-                if self.previous.signed.get(id) != Some(&signed)
+                restart_point.signed_tree_heads.insert(*id, signed_head);
+                if self.previous_restart_point.signed_tree_heads.get(id) != Some(&signed_head)
                     || !self.ledgers.has_checkpoint(*id)?
                 {
                     self.ledgers.copy_checkpoint(*id, &view.collection.dir)?;
@@ -160,22 +178,23 @@ impl<'a> FolderBackup<'a> {
     ) -> Result<(SealedSnapshot, BTreeMap<CollectionId, LedgerPosition>)> {
         let dir = self.dir;
         let ledgers = &self.ledgers;
-        let mut ends = self.previous.collections.clone();
+        let mut ends = self.previous_restart_point.ledger_positions.clone();
         for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
             let snapshot = self.take_snapshot()?;
             if let Some(id) = ends.keys().find(|id| !snapshot.end_seqs.contains_key(id)) {
                 return Err(history_mismatch_error(dir, format!("collection {id} is missing")));
             }
             let mut lacks_documents = false;
+            // `left_out` counts the purged collections that the backup skips, because their logs cannot be read.
             report.left_out = 0;
             for (id, end_seq) in &snapshot.end_seqs {
                 let view = &snapshot.state.collections[id];
                 let start = ends.get(id).copied().unwrap_or_default();
-                let is_optional =
+                let may_be_skipped =
                     view.descriptor.status == CollectionStatus::Purged && start.end_seq == 0;
                 // Only a copy shows whether all of it can be read. References may replace it afterwards.
                 let archive_mode =
-                    if is_optional { ArchiveCopyMode::CopyBlocks } else { archive_mode };
+                    if may_be_skipped { ArchiveCopyMode::CopyBlocks } else { archive_mode };
                 let copy_result = ledgers.append_from(
                     *id,
                     start,
@@ -183,9 +202,12 @@ impl<'a> FolderBackup<'a> {
                     *end_seq,
                     archive_mode,
                 );
-                if is_optional
-                    && copy_result.as_ref().is_err_and(|error| is_damage_of(*id, error, dir))
+                if may_be_skipped
+                    && copy_result
+                        .as_ref()
+                        .is_err_and(|error| is_collection_damage(*id, error, dir))
                 {
+                    // Opening truncates the partial copy to `start`.
                     ledgers.open_for_append(*id, start)?;
                     report.left_out += 1;
                     continue;
@@ -198,10 +220,11 @@ impl<'a> FolderBackup<'a> {
                     _ => error,
                 })?;
                 ends.insert(*id, copy_result.end);
-                report.blocks += copy_result.blocks;
+                report.blocks += copy_result.block_count;
                 report.bytes += copy_result.bytes;
-                lacks_documents |= view.collection.is_erased_later(start.end_seq..*end_seq)
-                    || self.is_purged_after(&snapshot, *id)?;
+                lacks_documents |=
+                    view.collection.may_be_erased_by_later_leaf(start.end_seq..*end_seq)
+                        || self.is_purged_after(&snapshot, *id)?;
             }
             if !lacks_documents {
                 return Ok((snapshot, ends));
@@ -215,7 +238,7 @@ impl<'a> FolderBackup<'a> {
             None => SealedSnapshot::seal_all(self.shard)?,
             Some(leader) => SealedSnapshot::wait_for(self.shard, leader.seal_all()?)?,
         };
-        if snapshot.state.groups().is_some() {
+        if snapshot.state.multi_group_directory().is_some() {
             let detail = "the cluster has got shards; try again";
             return Err(Error::new(Code::Unavailable, detail));
         }
@@ -230,10 +253,12 @@ impl<'a> FolderBackup<'a> {
         else {
             return Ok(false);
         };
-        let system = &state.collections[&state.system_id];
-        let newest =
-            system.collection.newest_revision(view.descriptor.key().as_bytes(), system.end_seq)?;
-        Ok(newest.is_some_and(|hit| hit.seq >= snapshot.end_seqs[&state.system_id]))
+        let system_view = &state.collections[&state.system_collection_id];
+        let newest_revision = system_view
+            .collection
+            .newest_revision(view.descriptor.key().as_bytes(), system_view.end_seq)?;
+        Ok(newest_revision
+            .is_some_and(|revision| revision.seq >= snapshot.end_seqs[&state.system_collection_id]))
     }
 
     /// Removes the documents of purged collections. A ledger in which this meets damage is deleted, because it may
@@ -245,7 +270,7 @@ impl<'a> FolderBackup<'a> {
     ) -> Result<bool> {
         let ledgers = &self.ledgers;
         let mut has_deleted = false;
-        for (id, end) in restart_point.collections.clone() {
+        for (id, end) in restart_point.ledger_positions.clone() {
             if snapshot.state.collections[&id].descriptor.status != CollectionStatus::Purged {
                 continue;
             }
@@ -254,9 +279,10 @@ impl<'a> FolderBackup<'a> {
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 _ => has_deleted = true,
             }
-            restart_point.collections.remove(&id);
-            restart_point.signed.remove(&id);
-            ledgers.store_restart_point(restart_point, self.shard.env.database_id)?;
+            restart_point.ledger_positions.remove(&id);
+            restart_point.signed_tree_heads.remove(&id);
+            ledgers.store_restart_point(restart_point, self.shard.env.system_collection_id)?;
+            // Opening at the default position truncates the ledger to nothing.
             ledgers.open_for_append(id, LedgerPosition::default())?;
         }
         Ok(has_deleted)
@@ -273,22 +299,23 @@ impl<'a> FolderBackup<'a> {
         let ledgers = &self.ledgers;
         let mut is_changed = false;
         let mut outcome = Ok(());
-        for (id, removed_seq) in &mut restart_point.removed_seqs {
-            let (collection, Some(end)) =
-                (&snapshot.state.collections[id].collection, restart_point.collections.get_mut(id))
-            else {
+        for (id, first_unremoved_seq) in &mut restart_point.first_unremoved_erasure_seqs {
+            let (collection, Some(end)) = (
+                &snapshot.state.collections[id].collection,
+                restart_point.ledger_positions.get_mut(id),
+            ) else {
                 continue;
             };
             let erasures = collection.erasures.load_full();
-            let is_due = |seq: u64| seq >= *removed_seq && seq < end.end_seq;
+            let is_unapplied = |seq: u64| seq >= *first_unremoved_seq && seq < end.end_seq;
             let mut erased_seqs = Positions::default();
-            for leaf in erasures.leaves.iter().filter(|leaf| is_due(leaf.seq)) {
+            for leaf in erasures.leaves.iter().filter(|leaf| is_unapplied(leaf.seq)) {
                 erased_seqs.add(&collection.erasure_at(leaf.seq)?.positions);
             }
-            if !erased_seqs.is_empty() && !bug!("backup_keeps_erased") {
+            if !erased_seqs.is_empty() && !seeded_bug!("backup_keeps_erased") {
                 match ledgers.erase(*id, *end, &erased_seqs) {
                     Ok(new_end) => {
-                        *removed_seq = end.end_seq;
+                        *first_unremoved_seq = end.end_seq;
                         *end = new_end;
                         is_changed = true;
                     }
@@ -300,7 +327,9 @@ impl<'a> FolderBackup<'a> {
             }
         }
         is_changed
-            .then(|| ledgers.store_restart_point(restart_point, self.shard.env.database_id))
+            .then(|| {
+                ledgers.store_restart_point(restart_point, self.shard.env.system_collection_id)
+            })
             .transpose()?;
         Ok(outcome)
     }

@@ -5,15 +5,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::archive::{Archive, SETTINGS_FILE};
+use crate::archive::{ARCHIVE_SETTINGS_FILE, Archive};
 use crate::collection::CollectionId;
 use crate::database::recovery::{
-    FOLDERS, SHARD_NUMBER, make_folders, refuse_orphaned_data, take_lock,
+    DATABASE_FOLDERS, SHARD_NUMBER, acquire_folder_lock, check_no_orphaned_data, make_folders,
 };
-use crate::disk::encryption::folder_keys::KEY_FILES;
+use crate::disk::atomic_replace::replace_file;
+use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
 use crate::disk::if_exists::{list_if_exists, read_if_exists};
 use crate::disk::pool::FilePool;
-use crate::disk::replace::replace_file;
 use crate::disk::{Vfs, VfsLock};
 use crate::error::{Error, Result, Storage};
 use crate::host::Host;
@@ -58,12 +58,12 @@ pub(crate) struct LedgerCopyResult {
     /// The end of the copy; everything before it is durable.
     pub end: LedgerPosition,
     /// Blocks that this call added, and their bytes.
-    pub blocks: u64,
+    pub block_count: u64,
     pub bytes: u64,
 }
 
 /// The beginning of a copied ledger whose segments are in an archive.
-struct ArchivedStart {
+struct ArchivedPrefix {
     /// The length of the blocks that had to be copied for it.
     bytes: u64,
     /// The leaves before this one are not read back from the local disk.
@@ -96,14 +96,18 @@ impl LedgerCopies {
         self.vfs.free_bytes(&self.dir).during("check the space of", &self.dir)
     }
 
-    /// The runs that an audit keeps in the folder of a collection.
-    pub fn maps(&self, id: CollectionId) -> maps::RunFolder {
-        maps::RunFolder::new(self.pool.clone(), self.folder(id).join(maps::MAPS_FOLDER), id.0)
+    /// The sorted runs of map entries that an audit of map commitments keeps in the folder of a collection.
+    pub fn map_run_folder(&self, id: CollectionId) -> maps::RunFolder {
+        maps::RunFolder::new(
+            self.pool.clone(),
+            self.collection_dir(id).join(maps::MAPS_FOLDER),
+            id.0,
+        )
     }
 
     /// The folder of a collection.
-    pub(super) fn folder(&self, id: CollectionId) -> PathBuf {
-        self.dir.join("collections").join(id.folder())
+    pub(super) fn collection_dir(&self, id: CollectionId) -> PathBuf {
+        self.dir.join("collections").join(id.folder_name())
     }
 
     /// A ledger that ends at `position`.
@@ -111,15 +115,15 @@ impl LedgerCopies {
         let options = LedgerOptions { segment_bytes: self.segment_bytes, ..Default::default() };
         let pool = self.pool.clone();
         let cache = self.cache.clone();
-        Ledger::open(pool, cache, self.folder(id), id.0, options, position)
+        Ledger::open(pool, cache, self.collection_dir(id), id.0, options, position)
     }
 
     /// Opens the ledger of `id`, which ends at `start`, to add blocks from elsewhere.
     pub fn open_for_append(&self, id: CollectionId, start: LedgerPosition) -> Result<Ledger> {
         let ledger = self.ledger(id, start);
-        let folder = self.folder(id);
+        let folder = self.collection_dir(id);
         self.vfs.create_dir(&folder).during("create folder", &folder)?;
-        ledger.truncate()?;
+        ledger.truncate_to_position()?;
         Ok(ledger)
     }
 
@@ -132,30 +136,32 @@ impl LedgerCopies {
         start: LedgerPosition,
         source: &Ledger,
         end_seq: u64,
-        archived: ArchiveCopyMode<'_>,
+        archive_mode: ArchiveCopyMode<'_>,
     ) -> Result<LedgerCopyResult> {
         let ledger = self.ledger(id, start);
         if start.end_seq >= end_seq {
             let bytes = ledger.copy_blocks(source, end_seq)?;
-            return Ok(LedgerCopyResult { end: start, blocks: 0, bytes });
+            return Ok(LedgerCopyResult { end: start, block_count: 0, bytes });
         }
-        let folder = self.folder(id);
+        let folder = self.collection_dir(id);
         self.vfs.create_dir(&folder).during("create folder", &folder)?;
         // Remove blocks that an interrupted copy left after the end in the restart point.
-        ledger.truncate()?;
-        let ArchivedStart { bytes: first_bytes, end_seq: checked_seq } = match archived {
-            ArchiveCopyMode::Reference => append_references(&ledger, source, end_seq)?,
-            ArchiveCopyMode::Rearchive(destination, is_due) => {
-                copy_and_archive(&ledger, source, end_seq, destination, is_due)?
-            }
-            ArchiveCopyMode::CopyBlocks => ArchivedStart { bytes: 0, end_seq: 0 },
-        };
-        let bytes = first_bytes + ledger.copy_blocks(source, end_seq)?;
+        ledger.truncate_to_position()?;
+        let ArchivedPrefix { bytes: prefix_bytes, end_seq: archived_prefix_end_seq } =
+            match archive_mode {
+                ArchiveCopyMode::Reference => append_references(&ledger, source, end_seq)?,
+                ArchiveCopyMode::Rearchive(destination, should_archive) => {
+                    copy_and_archive(&ledger, source, end_seq, destination, should_archive)?
+                }
+                ArchiveCopyMode::CopyBlocks => ArchivedPrefix { bytes: 0, end_seq: 0 },
+            };
+        let bytes = prefix_bytes + ledger.copy_blocks(source, end_seq)?;
         let end = ledger.sync()?;
         // The last header contains the root of all leaves before it, so equal headers and equal
         // roots mean equal ledgers.
         let is_same = end.head_hash == source.verified_head_hash(end_seq)?
-            && ledger.recompute_root(start.end_seq.max(checked_seq))? == ledger.root()?;
+            && ledger.recompute_root(start.end_seq.max(archived_prefix_end_seq))?
+                == ledger.root()?;
         if !is_same {
             return Err(Error::corrupt(
                 &folder,
@@ -163,38 +169,40 @@ impl LedgerCopies {
                 "the copied blocks differ when they are read back",
             ));
         }
-        Ok(LedgerCopyResult { end, blocks: end.blocks - start.blocks, bytes })
+        Ok(LedgerCopyResult { end, block_count: end.block_count - start.block_count, bytes })
     }
 
     /// Replaces the ledger of `id` by a copy of the files of `source`, of which parts are lost. See
     /// [`Ledger::salvage`].
-    pub fn salvage(
+    pub fn copy_with_holes(
         &self,
         id: CollectionId,
         source: &Ledger,
-        is_lost: &dyn Fn(&Error) -> bool,
+        is_loss_error: &dyn Fn(&Error) -> bool,
     ) -> Result<Positions> {
-        self.open_for_append(id, LedgerPosition::default())?.salvage(source, is_lost)
+        self.open_for_append(id, LedgerPosition::default())?.salvage(source, is_loss_error)
     }
 
     /// Reads and hashes the local segments of a ledger that ends at `end`, and compares its head and root with the
     /// stored ones.
     #[cfg(feature = "cluster")]
-    pub fn check(&self, id: CollectionId, end: LedgerPosition) -> Result<()> {
+    pub fn verify_local_segments(&self, id: CollectionId, end: LedgerPosition) -> Result<()> {
         let ledger = self.ledger(id, end);
-        ledger.truncate()?;
+        ledger.truncate_to_position()?;
         let is_same = ledger.verified_head_hash(end.end_seq)? == end.head_hash
-            && ledger.recompute_root(ledger.archived_end()?)? == ledger.root()?;
+            && ledger.recompute_root(ledger.archived_end_seq()?)? == ledger.root()?;
         match is_same {
             true => Ok(()),
-            false => Err(Error::corrupt(&self.folder(id), 0, "the copy differs from its source")),
+            false => {
+                Err(Error::corrupt(&self.collection_dir(id), 0, "the copy differs from its source"))
+            }
         }
     }
 
     /// Erases all documents of a purged collection, including those copied before the purge.
     /// Returns the new end of the ledger.
     pub fn purge(&self, id: CollectionId, end: LedgerPosition) -> Result<LedgerPosition> {
-        self.maps(id).clear()?;
+        self.map_run_folder(id).clear()?;
         let ledger = self.ledger(id, end);
         ledger.purge_bodies()?;
         Ok(ledger.position())
@@ -203,10 +211,10 @@ impl LedgerCopies {
     /// Whether an erasure or a purge has passed over damage in the ledger of `id`.
     pub fn has_unrepaired_damage(&self, id: CollectionId) -> bool {
         self.pool
-            .damages()
+            .damage_registry()
             .list()
             .iter()
-            .any(|it| !it.is_repaired && it.file.starts_with(self.folder(id)))
+            .any(|it| !it.is_repaired && it.file.starts_with(self.collection_dir(id)))
     }
 
     /// Erases the documents of the records `erased_seqs`, which were copied before their erasure. Returns the new end
@@ -218,21 +226,23 @@ impl LedgerCopies {
         erased_seqs: &Positions,
     ) -> Result<LedgerPosition> {
         let ledger = self.ledger(id, end);
-        ledger.hide(erased_seqs);
-        ledger.erase(erased_seqs, &|| {}).and_then(|()| ledger.check_frames(erased_seqs))?;
+        ledger.hide_records(erased_seqs);
+        ledger
+            .erase(erased_seqs, &|| {})
+            .and_then(|()| ledger.check_frame_checksums(erased_seqs))?;
         Ok(ledger.position())
     }
 
-    /// Copies the last signed checkpoint of a collection from the folder `from`, if there is one.
-    pub fn copy_checkpoint(&self, id: CollectionId, from: &Path) -> Result<()> {
-        let path = from.join("checkpoint");
+    /// Copies the last signed checkpoint of a collection from the folder `source_dir`, if there is one.
+    pub fn copy_checkpoint(&self, id: CollectionId, source_dir: &Path) -> Result<()> {
+        let path = source_dir.join("checkpoint");
         let checkpoint = read_if_exists(&*self.vfs, &path, NOTE_BYTES_MAX)?;
         checkpoint.map_or(Ok(()), |checkpoint| self.store_checkpoint(id, &checkpoint))
     }
 
     /// Whether the file with the last signed checkpoint of a collection exists.
     pub(super) fn has_checkpoint(&self, id: CollectionId) -> Result<bool> {
-        let entries = list_if_exists(&*self.vfs, &self.folder(id))?;
+        let entries = list_if_exists(&*self.vfs, &self.collection_dir(id))?;
         Ok(entries.iter().any(|entry| entry.name == "checkpoint"))
     }
 
@@ -243,18 +253,18 @@ impl LedgerCopies {
 
     /// The file with the last signed checkpoint of a collection.
     pub(super) fn checkpoint_path(&self, id: CollectionId) -> PathBuf {
-        self.folder(id).join("checkpoint")
+        self.collection_dir(id).join("checkpoint")
     }
 
     /// Stores the restart point, which makes all copied blocks valid at once.
     pub fn store_restart_point(
         &self,
-        restart: &RestartPoint,
+        restart_point: &RestartPoint,
         database_id: CollectionId,
     ) -> Result<()> {
         let folder = self.dir.join("collections");
         self.vfs.sync_dir(&folder).during("sync folder", &folder)?;
-        restart.store(&*self.vfs, &self.dir, database_id, SHARD_NUMBER)
+        restart_point.store(&*self.vfs, &self.dir, database_id, SHARD_NUMBER)
     }
 
     /// Gives a new backup folder a restart point without collections. Without one, the ledgers of an interrupted first
@@ -273,9 +283,9 @@ impl LedgerCopies {
 
 /// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks
 /// that it had to copy, and the end of the last reference.
-fn append_references(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<ArchivedStart> {
+fn append_references(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<ArchivedPrefix> {
     let mut bytes = 0;
-    let mut referred_seq = 0;
+    let mut referenced_end_seq = 0;
     let next_seq = || ledger.position().end_seq;
     while let Some(reference) = source.reference_at(next_seq())?
         && reference.end_seq() < end_seq
@@ -286,13 +296,13 @@ fn append_references(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<A
             bytes += ledger.copy_blocks(source, reference.end_seq())?;
         } else {
             ledger.append_reference(&reference)?;
-            referred_seq = reference.end_seq();
+            referenced_end_seq = reference.end_seq();
         }
     }
-    Ok(ArchivedStart { bytes, end_seq: referred_seq })
+    Ok(ArchivedPrefix { bytes, end_seq: referenced_end_seq })
 }
 
-/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `destination` if it `is_due`. So the
+/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `destination` if it `should_archive`. So the
 /// disk needs no more space than that of the original. Returns the length of the blocks, and the end of those that
 /// were moved.
 fn copy_and_archive(
@@ -300,27 +310,27 @@ fn copy_and_archive(
     source: &Ledger,
     end_seq: u64,
     destination: &ArchiveDestination,
-    is_due: &dyn Fn(&OldestLocalSegment) -> Result<bool>,
-) -> Result<ArchivedStart> {
+    should_archive: &dyn Fn(&OldestLocalSegment) -> Result<bool>,
+) -> Result<ArchivedPrefix> {
     let upload_options = SegmentUploadOptions {
         destination,
         may_create: true,
-        awaits_erasures: false,
-        renews_keys: true,
+        may_lack_erasures: false,
+        should_renew_keys: true,
         cancel: &|| Ok(()),
     };
     let mut bytes = 0;
     while ledger.position().end_seq < end_seq {
         // This ends after one block.
         bytes += ledger.copy_blocks(source, ledger.position().end_seq + 1)?;
-        if let Some(oldest) = ledger.oldest_local()?
-            && is_due(&oldest)?
+        if let Some(oldest) = ledger.oldest_local_segment()?
+            && should_archive(&oldest)?
         {
             ledger.sync()?;
             ledger.archive_segment(oldest.number, &upload_options)?;
         }
     }
-    Ok(ArchivedStart { bytes, end_seq: ledger.archived_end()? })
+    Ok(ArchivedPrefix { bytes, end_seq: ledger.archived_end_seq()? })
 }
 
 /// Prepares a folder for a copy. `check` accepts or refuses it by its restart point. It runs twice:
@@ -332,9 +342,9 @@ pub(crate) fn prepare_folder<T>(
     check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
 ) -> Result<(Box<dyn VfsLock>, T)> {
     check_folder(vfs, dir, &check)?;
-    let lock = take_lock(vfs, dir, true)?;
+    let lock = acquire_folder_lock(vfs, dir, true)?;
     let check_result = check_folder(vfs, dir, &check)?;
-    make_folders(vfs, dir, &FOLDERS)?;
+    make_folders(vfs, dir, &DATABASE_FOLDERS)?;
     Ok((lock, check_result))
 }
 
@@ -346,25 +356,25 @@ pub(crate) fn check_folder<T>(
 ) -> Result<T> {
     let existing = RestartPoint::load(vfs, dir, SHARD_NUMBER)?;
     if existing.is_none() {
-        refuse_foreign_files(vfs, dir)?;
+        reject_foreign_files(vfs, dir)?;
     }
     check(existing)
 }
 
 /// Refuses a folder that contains anything except what an interrupted creation leaves, or what a new file system has.
-fn refuse_foreign_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+fn reject_foreign_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let entries = list_if_exists(vfs, dir)?;
     let is_expected = |name: &str| {
-        ["LOCK", SETTINGS_FILE, "lost+found"].contains(&name)
-            || FOLDERS.contains(&name)
-            || name.starts_with(KEY_FILES[0])
+        ["LOCK", ARCHIVE_SETTINGS_FILE, "lost+found"].contains(&name)
+            || DATABASE_FOLDERS.contains(&name)
+            || name.starts_with(ENCRYPTION_KEY_FILES[0])
     };
     match entries.iter().find(|entry| !is_expected(&entry.name)) {
-        Some(other) => Err(Error::invalid(format!(
+        Some(foreign_entry) => Err(Error::invalid(format!(
             "{} is not empty: it contains {}; name a new folder",
             dir.display(),
-            other.name
+            foreign_entry.name
         ))),
-        None => refuse_orphaned_data(vfs, dir),
+        None => check_no_orphaned_data(vfs, dir),
     }
 }

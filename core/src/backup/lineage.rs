@@ -19,49 +19,56 @@ use crate::shard::Shard;
 
 impl Database {
     /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
-    pub fn generation(&self) -> u64 {
+    pub fn restore_generation(&self) -> u64 {
         database_generation(&self.shard)
     }
 }
 
 impl BackupManager<'_> {
-    /// The [generation](Database::generation) of the database that has made the backup in `dir`. `None` if there is no
+    /// The [generation](Database::restore_generation) of the database that has made the backup in `dir`. `None` if there is no
     /// backup.
     pub fn backup_generation(&self, dir: &Path) -> Result<Option<u64>> {
         let env = &self.shard.env;
-        let newest = self.newest_state(dir)?;
-        let Some(end) = newest.collections.get(&env.database_id) else { return Ok(None) };
-        let copy = LedgerCopies::new(&env.host, dir, env.tuning.ledger_segment_bytes);
-        let backup_ledger = copy.ledger(env.database_id, *end);
+        let newest_state = self.newest_state(dir)?;
+        let Some(end) = newest_state.ledger_positions.get(&env.system_collection_id) else {
+            return Ok(None);
+        };
+        let backup_ledgers = LedgerCopies::new(&env.host, dir, env.tuning.ledger_segment_bytes);
+        let backup_ledger = backup_ledgers.ledger(env.system_collection_id, *end);
 
         // Usually the backup has the beginning of the own system collection, with its last restore. Then nothing is
         // scanned.
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system_id];
-        let last_restore = system
+        let system_view = &state.collections[&state.system_collection_id];
+        let last_restore = system_view
             .collection
-            .newest_revision(system.descriptor.key().as_bytes(), system.end_seq)?;
-        let tiles = system.collection.ledger.tiles();
-        if last_restore.is_none_or(|hit| hit.seq < end.end_seq)
+            .newest_revision(system_view.descriptor.key().as_bytes(), system_view.end_seq)?;
+        let tiles = system_view.collection.ledger.tiles();
+        if last_restore.is_none_or(|revision| revision.seq < end.end_seq)
             && end.end_seq <= tiles.size()
             && proof::root_at(&tiles, end.end_seq)? == backup_ledger.root()?
         {
             return Ok(Some(database_generation(self.shard)));
         }
         let descriptors = restore::read_descriptors(&backup_ledger, u64::MAX)?;
-        Ok(Some(descriptors.get(&env.database_id).map_or(1, |system| system.log_generation())))
+        Ok(Some(
+            descriptors
+                .get(&env.system_collection_id)
+                .map_or(1, |system_descriptor| system_descriptor.log_generation()),
+        ))
     }
 
     /// Whether the backup in `dir` has blocks that this database lacks, so that it cannot continue this backup.
-    pub fn is_behind_folder(&self, dir: &Path) -> Result<bool> {
+    pub fn is_behind_folder_backup(&self, dir: &Path) -> Result<bool> {
         // `dir` can be temporary, and the file system of the database would keep its keys for ever.
         let host = &self.shard.env.host;
         let encryption = host.vfs.encryption();
-        let encryption = encryption
-            .map(|it| EncryptedVfs::new(it.inner().clone(), host.random.clone(), it.master_key()));
+        let encryption = encryption.map(|it| {
+            EncryptedVfs::new(it.inner().clone(), host.random.clone(), it.master_key_source())
+        });
         let vfs: &dyn Vfs = encryption.as_ref().map_or(&*host.vfs, |encryption| encryption);
-        let (_, newest) = restore::load_backup(vfs, dir)?;
-        for (id, end) in newest.collections {
+        let (_, newest_restart_point) = restore::load_backup(vfs, dir)?;
+        for (id, end) in newest_restart_point.ledger_positions {
             if self.lacks_block(id, end.end_seq, &end.head_hash)? {
                 return Ok(true);
             }
@@ -69,12 +76,13 @@ impl BackupManager<'_> {
         Ok(false)
     }
 
-    /// [`BackupManager::is_behind_folder`] for a direct backup.
-    pub fn is_behind_bucket(&self, bucket: &dyn BackupBucket) -> Result<bool> {
+    /// [`BackupManager::is_behind_folder_backup`] for a direct backup.
+    pub fn is_behind_bucket_backup(&self, bucket: &dyn BackupBucket) -> Result<bool> {
         let head = bucket.head()?;
+        // With `true`, the head is the newest one of the backup.
         let unpacker = ObjectUnpacker::new(&self.shard.env.host, bucket, &head, true)?;
         for (id, log) in unpacker.read::<BackupCatalog>(&head.catalog)?.logs {
-            if self.lacks_block(id, log.source.end_seq, &log.source.head)? {
+            if self.lacks_block(id, log.source.end_seq, &log.source.head_hash)? {
                 return Ok(true);
             }
         }
@@ -82,22 +90,26 @@ impl BackupManager<'_> {
     }
 
     /// False for the collections of other groups, which this node may not have.
-    fn lacks_block(&self, id: CollectionId, end_seq: u64, head: &proof::Hash) -> Result<bool> {
+    fn lacks_block(&self, id: CollectionId, end_seq: u64, head_hash: &proof::Hash) -> Result<bool> {
         let state = self.shard.snapshot();
-        match state.collections.get(&id).filter(|view| view.descriptor.status.is_owned_here()) {
-            Some(view) => Ok(!view.collection.ledger.has_block(end_seq, head)?),
-            None => Ok(state.groups().is_none()),
+        match state
+            .collections
+            .get(&id)
+            .filter(|view| view.descriptor.status.is_owned_by_this_group())
+        {
+            Some(view) => Ok(!view.collection.ledger.has_block(end_seq, head_hash)?),
+            None => Ok(state.multi_group_directory().is_none()),
         }
     }
 
     /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.
-    pub(super) fn explain_mismatch(&self, dir: &Path, error: Error) -> Error {
+    pub(super) fn explain_history_mismatch(&self, dir: &Path, error: Error) -> Error {
         if error.code() != Code::IntegrityViolation {
             return error;
         }
         match self.backup_generation(dir) {
             Ok(Some(generation)) if generation > database_generation(self.shard) => {
-                taken_over_error(&dir.display().to_string(), generation)
+                backups_continued_by_copy_error(&dir.display().to_string(), generation)
             }
             Ok(Some(generation)) if generation < database_generation(self.shard) => {
                 behind_original_error(&dir.display().to_string())
@@ -112,11 +124,11 @@ impl BackupManager<'_> {
 
 fn database_generation(shard: &Shard) -> u64 {
     let state = shard.snapshot();
-    state.collections[&state.system_id].descriptor.log_generation()
+    state.collections[&state.system_collection_id].descriptor.log_generation()
 }
 
 /// The error of a database whose backups in `location` were continued by its restored copy with this generation.
-pub fn taken_over_error(location: &str, generation: u64) -> Error {
+pub fn backups_continued_by_copy_error(location: &str, generation: u64) -> Error {
     let detail = format!(
         "a restored copy of this database (restore-{generation}) has continued the backups in {location}, so a restore from there \
          returns the records of this copy; use a new destination for the backups of this database"

@@ -1,12 +1,12 @@
 //! A backup that is made from the verified leaves of a server, on a machine that has no access to the server's files.
 //!
 //! ```text
-//!   server ──verified leaves──▶ append_leaf ──whole blocks──▶ ledgers ──▶ finish_deferring: restart point
+//!   server ──verified leaves──▶ append_leaf ──whole blocks──▶ ledgers ──▶ finish: restart point
 //! ```
 //!
 //! The folder is an ordinary backup (see `backup/mod.rs`), which later calls extend. The restart point is
 //! replaced last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted,
-//! with keys of its own.
+//! with keys of its own. A *reference* stands for a segment that is in the archive, instead of a copy of it.
 
 mod deferred_removals;
 
@@ -20,26 +20,28 @@ use bytes::Bytes;
 use crate::archive::Archive;
 use crate::backup::ledger_copy::{LedgerCopies, prepare_folder};
 use crate::backup::references::{ArchiveAlignment, BackupPassOutcome};
-use crate::backup::restore::{erasures_from, read_descriptors};
+use crate::backup::restore::{erased_positions_from, read_descriptors};
 use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
-use crate::backup::{BackupReport, check_same_database, history_mismatch_error, states};
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::backup::{
+    BackupReport, backup_states, history_mismatch_error, validate_existing_backup,
+};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::database::{Database, Options};
 use crate::disk::VfsLock;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::ledger::{
-    ArchivedSource, BodySlot, Ledger, LedgerPosition, SegmentReference, StoredLeaf,
+    BackupSourceArchive, Ledger, LedgerBodySlot, LedgerPosition, SegmentReference, StoredLeaf,
 };
 use crate::maps::audit::{MapAudit, MapAuditResult};
-use crate::proof::answer::Statement;
+use crate::proof::answer::MapCommitment;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
 use crate::shard::restart_point::{CopyState, PartialBackup, RestartPoint};
 
-pub use deferred_removals::{CopiedLog, DeferredRemovals};
+pub use deferred_removals::{DeferredRemovals, MirroredLogReader};
 
 /// A backup folder that grows by verified leaves.
 #[derive(Debug)]
@@ -50,7 +52,7 @@ pub struct BackupMirror {
     /// The folder of the database whose master key it needs, if that is on this machine.
     source_dir: Option<PathBuf>,
     ledgers: LedgerCopies,
-    restart: RestartPoint,
+    restart_point: RestartPoint,
     /// The logs to which this run has appended.
     appenders: BTreeMap<CollectionId, LogAppender>,
     /// The system collections of further groups that were copied.
@@ -66,19 +68,19 @@ struct LogAppender {
     ledger: Ledger,
     next_seq: u64,
     /// The leaves after the last whole block.
-    leaves: Vec<StoredLeaf>,
-    first_erasure: Option<u64>,
+    pending_leaves: Vec<StoredLeaf>,
+    first_erasure_seq: Option<u64>,
     /// The new records without a document whose erasure leaves have not arrived yet.
     awaiting_erasure: Positions,
     /// Whether one of the new leaves is a map commitment, or can be one.
     has_map_commitment: bool,
     /// Bytes of the blocks that were added.
-    bytes: u64,
+    appended_bytes: u64,
 }
 
 impl BackupMirror {
     /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system
-    /// collection. `options` have the master key. Errors are those of [`super::BackupManager::write`].
+    /// collection. `options` have the master key. Errors are those of [`super::BackupManager::write_backup`].
     pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
         let mirror = BackupMirror::lock_folder(
             options.host.clone(),
@@ -91,7 +93,7 @@ impl BackupMirror {
             // An earlier call may have begun the folder without a master key.
             encryption.enable_encryption(dir, true)?;
         }
-        mirror.ledgers.begin_backup(&mirror.restart, database_id)?;
+        mirror.ledgers.begin_backup(&mirror.restart_point, database_id)?;
         Ok(mirror)
     }
 
@@ -100,17 +102,22 @@ impl BackupMirror {
     pub fn open_for_database(database: &Database, dir: &Path) -> Result<Self> {
         let env = &database.shard.env;
         let encryption = env.host.vfs.encryption();
-        encryption.iter().try_for_each(|encryption| encryption.share_keys(&env.dir, dir))?;
+        encryption
+            .iter()
+            .try_for_each(|encryption| encryption.allow_reading_with_keys_of(&env.dir, dir))?;
         let mirror = BackupMirror::lock_folder(
             env.host.clone(),
             &env.archive,
             env.tuning.ledger_segment_bytes,
             dir,
-            env.database_id,
+            env.system_collection_id,
         )?;
-        env.archive.check_backup(&dir.to_string_lossy(), mirror.restart.collections.is_empty())?;
+        env.archive.check_may_continue_backup(
+            &dir.to_string_lossy(),
+            mirror.restart_point.ledger_positions.is_empty(),
+        )?;
         encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
-        mirror.ledgers.begin_backup(&mirror.restart, env.database_id)?;
+        mirror.ledgers.begin_backup(&mirror.restart_point, env.system_collection_id)?;
         Ok(BackupMirror { source_dir: Some(env.dir.clone()), ..mirror })
     }
 
@@ -121,8 +128,8 @@ impl BackupMirror {
         dir: &Path,
         database_id: CollectionId,
     ) -> Result<Self> {
-        let check = |existing| check_same_database(existing, database_id, dir);
-        let (lock, restart) = prepare_folder(&*host.vfs, dir, check)?;
+        let check = |existing| validate_existing_backup(existing, database_id, dir);
+        let (lock, restart_point) = prepare_folder(&*host.vfs, dir, check)?;
         let ledgers = LedgerCopies::new(&host, dir, segment_bytes).with_archive(archive);
         let dir = dir.to_owned();
         let appenders = BTreeMap::new();
@@ -132,7 +139,7 @@ impl BackupMirror {
             dir,
             source_dir: None,
             ledgers,
-            restart,
+            restart_point,
             appenders,
             group_system_ids: BTreeSet::new(),
             deferred_removals: BTreeMap::new(),
@@ -142,21 +149,21 @@ impl BackupMirror {
 
     /// Whether this run of the backup refers to archived segments.
     pub fn uses_references(&self, archive: &Archive) -> Result<bool> {
-        self.ledgers.uses_references(archive, &self.restart)
+        self.ledgers.uses_references(archive, &self.restart_point)
     }
 
     /// The number of leaves that the folder has of a log.
-    pub fn size(&self, id: CollectionId) -> u64 {
+    pub fn leaf_count(&self, id: CollectionId) -> u64 {
         match self.appenders.get(&id) {
             Some(appender) => appender.next_seq,
-            None => self.restart.collections.get(&id).map_or(0, |end| end.end_seq),
+            None => self.restart_point.ledger_positions.get(&id).map_or(0, |end| end.end_seq),
         }
     }
 
     /// Whether `leaf` shows that the folder has another history of its log: it is at the position of the folder's last
     /// leaf, which is the header of a block and so covers all earlier ones, but it differs.
     pub fn is_contradicted_by(&self, leaf: &Leaf) -> bool {
-        let end = self.restart.collections.get(&CollectionId(leaf.collection));
+        let end = self.restart_point.ledger_positions.get(&CollectionId(leaf.collection));
         end.is_some_and(|end| {
             leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head_hash
         })
@@ -164,8 +171,9 @@ impl BackupMirror {
 
     /// Whether the folder has leaves of a log, and the erasure leaf of each missing document among them. A record can
     /// be erased while the leaves before its erasure are copied.
-    pub fn is_self_contained(&self, id: CollectionId) -> bool {
-        self.size(id) > 0 && self.appenders.get(&id).is_none_or(|it| it.awaiting_erasure.is_empty())
+    pub fn has_leaves_and_their_erasures(&self, id: CollectionId) -> bool {
+        self.leaf_count(id) > 0
+            && self.appenders.get(&id).is_none_or(|it| it.awaiting_erasure.is_empty())
     }
 
     /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `salted_body` is the salt and
@@ -178,27 +186,29 @@ impl BackupMirror {
         salted_body: Option<([u8; 16], Bytes)>,
     ) -> Result<()> {
         let id = CollectionId(leaf.collection);
-        if leaf.seq < self.size(id) {
+        if leaf.seq < self.leaf_count(id) {
             return Ok(());
         }
-        let appender = self.appenders(id)?;
+        let appender = self.appender_mut(id)?;
         if leaf.seq != appender.next_seq {
             let detail = format!("leaf {} of collection {id} is missing", appender.next_seq);
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
         match leaf.kind {
             LeafKind::BlockHeader => {
-                appender.bytes += appender.ledger.append_received(&appender.leaves, leaf)?;
-                appender.leaves.clear();
+                appender.appended_bytes +=
+                    appender.ledger.append_received(&appender.pending_leaves, leaf)?;
+                appender.pending_leaves.clear();
             }
             kind => {
                 if kind == LeafKind::Erasure {
-                    appender.first_erasure.get_or_insert(leaf.seq);
+                    appender.first_erasure_seq.get_or_insert(leaf.seq);
                 }
+                // `is_claimed_by_leaf` is true if the leaf has the form of a map commitment.
                 appender.has_map_commitment |= kind == LeafKind::Settings
                     && salted_body
                         .as_ref()
-                        .is_none_or(|(_, body)| Statement::is_claimed(kind, body));
+                        .is_none_or(|(_, body)| MapCommitment::is_claimed_by_leaf(kind, body));
                 match &salted_body {
                     None => appender.awaiting_erasure.push_last(leaf.seq),
                     Some((_, body)) if kind == LeafKind::Erasure => {
@@ -209,7 +219,7 @@ impl BackupMirror {
                     }
                     Some(_) => {}
                 }
-                appender.leaves.push(to_stored_leaf(leaf, salted_body));
+                appender.pending_leaves.push(to_stored_leaf(leaf, salted_body));
             }
         }
         appender.next_seq += 1;
@@ -223,53 +233,56 @@ impl BackupMirror {
         id: CollectionId,
         reference: &SegmentReference,
     ) -> Result<bool> {
-        let appender = self.appenders(id)?;
+        let appender = self.appender_mut(id)?;
         if reference.first_seq() != appender.next_seq || !appender.ledger.accepts_references()? {
             return Ok(false);
         }
         appender.ledger.append_reference(reference)?;
         // It may have erasure leaves.
-        appender.first_erasure.get_or_insert(appender.next_seq);
+        appender.first_erasure_seq.get_or_insert(appender.next_seq);
         appender.next_seq = reference.end_seq();
         Ok(true)
     }
 
     /// The copy of the log `id`, ready to grow.
-    fn appenders(&mut self, id: CollectionId) -> Result<&mut LogAppender> {
+    fn appender_mut(&mut self, id: CollectionId) -> Result<&mut LogAppender> {
         Ok(match self.appenders.entry(id) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                let start = self.restart.collections.get(&id).copied().unwrap_or_default();
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(vacant) => {
+                let start =
+                    self.restart_point.ledger_positions.get(&id).copied().unwrap_or_default();
                 let ledger = self.ledgers.open_for_append(id, start)?;
                 let next_seq = start.end_seq;
-                let leaves = Vec::new();
-                new.insert(LogAppender {
+                let pending_leaves = Vec::new();
+                vacant.insert(LogAppender {
                     ledger,
                     next_seq,
-                    leaves,
-                    first_erasure: None,
+                    pending_leaves,
+                    first_erasure_seq: None,
                     awaiting_erasure: Positions::default(),
                     has_map_commitment: false,
-                    bytes: 0,
+                    appended_bytes: 0,
                 })
             }
         })
     }
 
     /// Audits the new map commitments of the log `id`, and passes the findings to `report`. The audit's runs stay in
-    /// the folder for the next call, and erasures reach them. Call this before [`BackupMirror::finish_deferring`],
+    /// the folder for the next call, and erasures reach them. Call this before [`BackupMirror::finish_with_deferred_removals`],
     /// which removes documents that the audit can need.
-    pub fn audit(
+    pub fn audit_map_commitments(
         &self,
         id: CollectionId,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
         report: &mut dyn FnMut(Vec<MapAuditResult>) -> Result<()>,
     ) -> Result<()> {
-        let folder = self.ledgers.maps(id);
+        let folder = self.ledgers.map_run_folder(id);
         let appender = self.appenders.get(&id);
-        let Some(appender) = appender.filter(|_| self.is_self_contained(id)) else { return Ok(()) };
+        let Some(appender) = appender.filter(|_| self.has_leaves_and_their_erasures(id)) else {
+            return Ok(());
+        };
         if !appender.has_map_commitment
-            && (appender.first_erasure.is_none() || !MapAudit::has_progress(&folder)?)
+            && (appender.first_erasure_seq.is_none() || !MapAudit::has_progress(&folder)?)
         {
             return Ok(());
         }
@@ -280,17 +293,17 @@ impl BackupMirror {
     }
 
     /// Records that `id` is the system collection of another group than 0. It must be copied before
-    /// [`BackupMirror::finish_deferring`].
+    /// [`BackupMirror::finish_with_deferred_removals`].
     pub fn register_group(&mut self, id: CollectionId) {
         self.group_system_ids.insert(id);
     }
 
-    /// The end of [`BackupMirror::finish_deferring`].
+    /// The end of [`BackupMirror::finish_with_deferred_removals`].
     fn finish(mut self) -> Result<BackupReport> {
         self.appenders.retain(|_, appender| appender.awaiting_erasure.is_empty());
         let report = self.sync()?;
         self.merge_group_descriptors()?;
-        self.store(&BTreeMap::new())?.outcome?;
+        self.store_and_apply_removals(&BTreeMap::new())?.outcome?;
         self.finish_encryption()?;
         Ok(report)
     }
@@ -302,20 +315,25 @@ impl BackupMirror {
         if self.group_system_ids.is_empty() {
             return Ok(());
         }
-        self.restart.foreign_descriptors.clear();
+        self.restart_point.other_group_descriptors.clear();
         for id in &self.group_system_ids {
-            let end = self.restart.collections.remove(id).unwrap_or_default();
+            let end = self.restart_point.ledger_positions.remove(id).unwrap_or_default();
             let group_descriptors =
                 read_descriptors(&self.ledgers.ledger(*id, end), u64::MAX)?.into_values();
-            self.restart
-                .foreign_descriptors
-                .extend(group_descriptors.filter(|it| it.id != *id && it.status.is_owned_here()));
+            self.restart_point.other_group_descriptors.extend(
+                group_descriptors.filter(|it| it.id != *id && it.status.is_owned_by_this_group()),
+            );
         }
         let all_descriptors = self.descriptors()?;
-        let is_copied = |it: &&Descriptor| self.restart.collections.contains_key(&it.id);
-        match all_descriptors.values().filter(is_copied).find(|it| !it.status.is_owned_here()) {
+        let is_copied =
+            |it: &&CollectionDescriptor| self.restart_point.ledger_positions.contains_key(&it.id);
+        match all_descriptors
+            .values()
+            .filter(is_copied)
+            .find(|it| !it.status.is_owned_by_this_group())
+        {
             None => Ok(()),
-            Some(Descriptor { name, .. }) => {
+            Some(CollectionDescriptor { name, .. }) => {
                 let detail = format!(
                     "collection {name:?} has moved between groups while it was copied; the next round tries again"
                 );
@@ -325,24 +343,25 @@ impl BackupMirror {
     }
 
     /// The newest descriptors of all collections.
-    fn descriptors(&self) -> Result<BTreeMap<CollectionId, Descriptor>> {
-        let system =
-            self.ledgers.ledger(self.database_id, self.restart.collections[&self.database_id]);
-        let mut descriptors = read_descriptors(&system, u64::MAX)?;
-        self.restart.merge_foreign_descriptors(&mut descriptors);
+    fn descriptors(&self) -> Result<BTreeMap<CollectionId, CollectionDescriptor>> {
+        let system_ledger = self
+            .ledgers
+            .ledger(self.database_id, self.restart_point.ledger_positions[&self.database_id]);
+        let mut descriptors = read_descriptors(&system_ledger, u64::MAX)?;
+        self.restart_point.merge_other_group_descriptors(&mut descriptors);
         Ok(descriptors)
     }
 
-    /// Like [`BackupMirror::finish_deferring`], for a backup of `snapshot`. Keeps the earlier states that `retention`
+    /// Like [`BackupMirror::finish_with_deferred_removals`], for a backup of `snapshot`. Keeps the earlier states that `retention`
     /// includes. `sources` are the logs of `snapshot`. Also returns whether blocks were fetched for references.
     pub fn finish_backup(
         mut self,
         snapshot: &BackupSnapshot,
         retention: &BackupRetention,
-        sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
+        sources: &BTreeMap<CollectionId, BackupSourceArchive<'_>>,
     ) -> Result<(BackupReport, BackupPassOutcome)> {
         let vfs = self.host.vfs.clone();
-        let previous = self.restart.clone();
+        let previous_restart_point = self.restart_point.clone();
         let mut report = self.sync()?;
         let other_logs =
             self.check_log_ends(snapshot.collections.iter().map(|(_, source)| source))?;
@@ -350,49 +369,65 @@ impl BackupMirror {
             return Err(history_mismatch_error(&self.dir, format!("collection {id} is missing")));
         }
 
-        // The collections of groups that were left out stay in the folder, for the earlier states.
+        // The collections of skipped groups stay in the folder, for the earlier states.
         report.collections -= other_logs.len() as u64;
-        report.records -= other_logs.values().map(|end| end.records).sum::<u64>();
-        let historic_collections = previous
-            .foreign_descriptors
+        report.records -= other_logs.values().map(|end| end.record_count).sum::<u64>();
+        let historic_descriptors = previous_restart_point
+            .other_group_descriptors
             .iter()
             .filter(|it| other_logs.contains_key(&it.id))
             .cloned();
-        self.restart.foreign_descriptors =
-            snapshot.group_descriptors().into_iter().chain(historic_collections).collect();
+        self.restart_point.other_group_descriptors =
+            snapshot.other_group_descriptors().into_iter().chain(historic_descriptors).collect();
         let historic_collections = other_logs.into_keys().collect();
-        self.restart.partial =
+        self.restart_point.partial_backup =
             snapshot.partial.clone().map(|it| PartialBackup { historic_collections, ..it });
-        self.restart.last_time_us = snapshot.time_us;
-        let involves_partial = snapshot.partial.is_some() || previous.partial.is_some();
-        if involves_partial && !previous.collections.is_empty() {
+        self.restart_point.last_time_us = snapshot.time_us;
+        let is_either_state_partial =
+            snapshot.partial.is_some() || previous_restart_point.partial_backup.is_some();
+        if is_either_state_partial && !previous_restart_point.ledger_positions.is_empty() {
             // A crash may have prevented the copy of the last state, which the new one must not replace.
-            states::add(&*vfs, &self.dir, self.database_id, &previous, retention)?;
-            // The groups that were left out may have had the latest time.
-            self.restart.last_time_us = snapshot.time_us.max(previous.last_time_us + 1);
+            backup_states::add_state(
+                &*vfs,
+                &self.dir,
+                self.database_id,
+                &previous_restart_point,
+                retention,
+            )?;
+            // The skipped groups may have had the latest time.
+            self.restart_point.last_time_us =
+                snapshot.time_us.max(previous_restart_point.last_time_us + 1);
         }
-        let ArchiveAlignment { referenced_records, has_fetched, outcome } = self.store(sources)?;
-        states::add(&*vfs, &self.dir, self.database_id, &self.restart, retention)?;
+        let ArchiveAlignment { referenced_records, has_fetched_blocks: has_fetched, outcome } =
+            self.store_and_apply_removals(sources)?;
+        backup_states::add_state(
+            &*vfs,
+            &self.dir,
+            self.database_id,
+            &self.restart_point,
+            retention,
+        )?;
         self.finish_encryption()?;
         outcome.map(|()| {
             (
+                // `referred` counts the records that the backup has only as references to the archive.
                 BackupReport { referred: referenced_records, ..report },
-                BackupPassOutcome::after_store(has_fetched),
+                BackupPassOutcome::from_fetched_blocks(has_fetched),
             )
         })
     }
 
-    /// Like [`BackupMirror::finish_deferring`], for a folder that must end with `sources`. `described` are the newest
+    /// Like [`BackupMirror::finish_with_deferred_removals`], for a folder that must end with `sources`. `descriptors` are the newest
     /// descriptors.
     pub(super) fn finish_copy<'o>(
         mut self,
         sources: impl Iterator<Item = &'o SourceCollection>,
-        described: Vec<Descriptor>,
+        descriptors: Vec<CollectionDescriptor>,
     ) -> Result<()> {
         self.sync()?;
         self.check_log_ends(sources)?;
-        self.restart.foreign_descriptors = described;
-        self.store(&BTreeMap::new())?.outcome?;
+        self.restart_point.other_group_descriptors = descriptors;
+        self.store_and_apply_removals(&BTreeMap::new())?.outcome?;
         self.finish_encryption()
     }
 
@@ -402,19 +437,20 @@ impl BackupMirror {
         &mut self,
         sources: impl Iterator<Item = &'o SourceCollection>,
     ) -> Result<BTreeMap<CollectionId, LedgerPosition>> {
-        let mut ends = self.restart.collections.clone();
-        for SourceCollection { descriptor, end_seq, head, last_checkpoint } in sources {
+        let mut ends = self.restart_point.ledger_positions.clone();
+        for SourceCollection { descriptor, end_seq, head_hash, last_checkpoint } in sources {
             let end = ends.remove(&descriptor.id).unwrap_or_default();
-            if (end.end_seq, end.head_hash) != (*end_seq, *head) {
+            if (end.end_seq, end.head_hash) != (*end_seq, *head_hash) {
                 return Err(history_mismatch_error(
                     &self.dir,
                     format!("the log of {} was rolled back or rewritten", descriptor.name),
                 ));
             }
-            if let Some((signed, text)) = last_checkpoint
-                && self.restart.signed.insert(descriptor.id, *signed) != Some(*signed)
+            if let Some((signed_head, checkpoint_text)) = last_checkpoint
+                && self.restart_point.signed_tree_heads.insert(descriptor.id, *signed_head)
+                    != Some(*signed_head)
             {
-                self.ledgers.store_checkpoint(descriptor.id, text.as_bytes())?;
+                self.ledgers.store_checkpoint(descriptor.id, checkpoint_text.as_bytes())?;
             }
         }
         Ok(ends)
@@ -425,45 +461,49 @@ impl BackupMirror {
     fn sync(&mut self) -> Result<BackupReport> {
         let mut report = BackupReport::default();
         for (id, appender) in &self.appenders {
-            let previous = self.restart.collections.get(id).copied().unwrap_or_default();
+            let previous = self.restart_point.ledger_positions.get(id).copied().unwrap_or_default();
             let end = appender.ledger.sync()?;
             if !self.group_system_ids.contains(id) {
-                report.blocks += end.blocks - previous.blocks;
-                report.bytes += appender.bytes;
+                report.blocks += end.block_count - previous.block_count;
+                report.bytes += appender.appended_bytes;
             }
-            self.restart.collections.insert(*id, end);
-            if let Some(seq) = appender.first_erasure {
-                self.restart.removed_seqs.entry(*id).or_insert(seq);
+            self.restart_point.ledger_positions.insert(*id, end);
+            if let Some(seq) = appender.first_erasure_seq {
+                self.restart_point.first_unremoved_erasure_seqs.entry(*id).or_insert(seq);
             }
         }
         self.appenders.clear();
-        if !self.restart.collections.contains_key(&self.database_id) {
+        if !self.restart_point.ledger_positions.contains_key(&self.database_id) {
             let detail = "a copy needs the collection _system, which describes all others";
             return Err(Error::invalid(detail));
         }
-        for (_, end) in
-            self.restart.collections.iter().filter(|(id, _)| !self.group_system_ids.contains(*id))
+        for (_, end) in self
+            .restart_point
+            .ledger_positions
+            .iter()
+            .filter(|(id, _)| !self.group_system_ids.contains(*id))
         {
             report.collections += 1;
-            report.records += end.records;
+            report.records += end.record_count;
         }
-        let ends = self.restart.collections.values();
-        self.restart.last_time_us = ends.map(|end| end.last_time_us).max().unwrap_or_default();
-        self.restart.clean_shutdown = true;
-        self.restart.copy_state = Some(CopyState::Backup);
+        let ends = self.restart_point.ledger_positions.values();
+        self.restart_point.last_time_us =
+            ends.map(|end| end.last_time_us).max().unwrap_or_default();
+        self.restart_point.clean_shutdown = true;
+        self.restart_point.copy_state = Some(CopyState::Backup);
         Ok(report)
     }
 
     /// Stores the restart point, archives the same segments as `sources`, and removes the documents that were erased
     /// or purged.
-    fn store(
+    fn store_and_apply_removals(
         &mut self,
-        sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
+        sources: &BTreeMap<CollectionId, BackupSourceArchive<'_>>,
     ) -> Result<ArchiveAlignment> {
         let alignment =
-            self.ledgers.align_with_archive(&mut self.restart, self.database_id, sources)?;
-        self.erase()?;
-        self.purge().map(|()| alignment)
+            self.ledgers.align_with_archive(&mut self.restart_point, self.database_id, sources)?;
+        self.apply_erasures()?;
+        self.apply_purges().map(|()| alignment)
     }
 
     fn finish_encryption(&self) -> Result<()> {
@@ -479,8 +519,8 @@ impl BackupMirror {
     }
 
     /// Removes the documents of purged collections. A restore would not return them either.
-    fn purge(&self) -> Result<()> {
-        let ends = &self.restart.collections;
+    fn apply_purges(&self) -> Result<()> {
+        let ends = &self.restart_point.ledger_positions;
         for (id, descriptor) in self.descriptors()? {
             if let Some(end) =
                 ends.get(&id).filter(|_| descriptor.status == CollectionStatus::Purged)
@@ -493,28 +533,31 @@ impl BackupMirror {
     }
 
     /// Removes the documents of records that were copied before their erasure.
-    fn erase(&mut self) -> Result<()> {
+    fn apply_erasures(&mut self) -> Result<()> {
         let mut is_changed = false;
-        for (id, removed_seq) in &mut self.restart.removed_seqs {
-            let Some(end) = self.restart.collections.get_mut(id) else { continue };
-            if *removed_seq >= end.end_seq {
+        for (id, first_unremoved_seq) in &mut self.restart_point.first_unremoved_erasure_seqs {
+            let Some(end) = self.restart_point.ledger_positions.get_mut(id) else { continue };
+            if *first_unremoved_seq >= end.end_seq {
                 continue;
             }
             // Erasure leaves in archived segments name only records in such segments.
             let ledger = self.ledgers.ledger(*id, *end);
-            let mut erased_seqs = erasures_from(&ledger, ledger.archived_end()?.max(*removed_seq))?;
+            let mut erased_seqs = erased_positions_from(
+                &ledger,
+                ledger.archived_end_seq()?.max(*first_unremoved_seq),
+            )?;
             let deferred = self.deferred_removals.get(id);
-            deferred.iter().for_each(|deferred| erased_seqs.remove(&deferred.erased));
+            deferred.iter().for_each(|deferred| erased_seqs.remove(&deferred.erased_seqs));
             if !erased_seqs.is_empty() {
                 *end = self.ledgers.erase(*id, *end, &erased_seqs)?;
             }
             let first_deferred_seq =
-                deferred.and_then(|deferred| deferred.first_erasure).unwrap_or(u64::MAX);
-            *removed_seq = first_deferred_seq.clamp(*removed_seq, end.end_seq);
+                deferred.and_then(|deferred| deferred.first_erasure_seq).unwrap_or(u64::MAX);
+            *first_unremoved_seq = first_deferred_seq.clamp(*first_unremoved_seq, end.end_seq);
             is_changed = true;
         }
         if is_changed {
-            self.ledgers.store_restart_point(&self.restart, self.database_id)
+            self.ledgers.store_restart_point(&self.restart_point, self.database_id)
         } else {
             Ok(())
         }
@@ -531,14 +574,14 @@ pub(crate) fn to_stored_leaf(leaf: &Leaf, salted_body: Option<([u8; 16], Bytes)>
         revision: leaf.revision,
         prev_seq: leaf.prev_seq,
         time_us: leaf.time_us,
-        schema: leaf.schema,
+        schema_version: leaf.schema,
         txn: leaf.txn.clone().map(Bytes::from),
         actor: leaf.actor.clone(),
-        commit_alg: leaf.commit_alg,
+        commitment_algorithm: leaf.commit_alg,
         body_len: leaf.body_len,
-        slot: match salted_body {
-            Some((salt, body)) => BodySlot::Live { salt, body },
-            None => BodySlot::Erased(leaf.commitment),
+        body_slot: match salted_body {
+            Some((salt, body)) => LedgerBodySlot::Live { salt, body },
+            None => LedgerBodySlot::Erased(leaf.commitment),
         },
     }
 }

@@ -10,12 +10,14 @@
 //! Only the ledgers are copied, because everything else can be rebuilt from them. Tables, indexes,
 //! the log and the secret signing keys are left out. The restart point is replaced last, so an
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
-//! `states.rs` keeps earlier states. `references.rs` decides whether archived segments are copied.
+//! A *state* is the database as one run of the backup has found it. `backup_states.rs` keeps earlier states.
+//! `references.rs` decides whether archived segments are copied.
 //!
-//! This folder also has the restore (`restore.rs`, `sharded_restore.rs`), the earlier states in a backup (`states.rs`,
+//! This folder also has the restore (`restore.rs`, `sharded_restore.rs`), the earlier states in a backup (`backup_states.rs`,
 //! `retention.rs`, `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go
-//! to a bucket without a folder (`direct/`). `scrub/` finds and repairs their damage.
+//! from the database to a bucket without a local folder (`direct/`). `scrub/` finds and repairs their damage.
 
+pub mod backup_states;
 pub(crate) mod destination;
 pub mod direct;
 mod folder;
@@ -30,7 +32,6 @@ pub mod schedule;
 pub mod scrub;
 pub(crate) mod sharded_restore;
 pub mod snapshot;
-pub mod states;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -40,12 +41,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::folder::FolderBackup;
-use crate::backup::references::repeat_until_complete;
+use crate::backup::references::repeat_backup_until_complete;
 use crate::backup::retention::BackupRetention;
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::handle::GroupHandle;
-use crate::database::leader::SharedLeaderClient;
+use crate::database::leader_forwarding::SharedLeaderClient;
 use crate::database::recovery::SHARD_NUMBER;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
@@ -93,7 +94,7 @@ impl BackupReport {
                 self.left_out
             )
         });
-        let versions = self.may_keep_erased.then(|| {
+        let versions_warning = self.may_keep_erased.then(|| {
             "the bucket keeps deleted parts of earlier backups as versions, or does not allow s3:ListBucketVersions, so it may still have \
              erased documents; a lifecycle rule for noncurrent versions removes them"
                 .to_owned()
@@ -101,7 +102,7 @@ impl BackupReport {
         references_warning
             .into_iter()
             .chain(skipped_warning)
-            .chain(versions)
+            .chain(versions_warning)
             .reduce(|first, second| format!("{first}. Also, {second}"))
     }
 }
@@ -112,23 +113,28 @@ pub(crate) struct BackupActivity {
     /// The scheduled backups of a server.
     schedule: Mutex<Option<Weak<dyn schedule::BackupSchedule>>>,
     /// A mutex for each folder that a backup is written to.
-    folders: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>,
+    folder_locks: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>,
 }
 
 /// Writes the backups of a database, and reads what they contain.
 #[derive(Debug)]
 pub struct BackupManager<'a> {
-    handle: GroupHandle<'a>,
+    group_handle: GroupHandle<'a>,
     shard: &'a Arc<Shard>,
-    leader: &'a SharedLeaderClient,
+    leader_client: &'a SharedLeaderClient,
     activity: &'a BackupActivity,
 }
 
 impl Database {
     /// Backups into folders and buckets.
     pub fn backups(&self) -> BackupManager<'_> {
-        let Database { shard, leader, backup_activity, .. } = self;
-        BackupManager { handle: self.group_handle(), shard, leader, activity: backup_activity }
+        let Database { shard, leader_client: leader, backup_activity, .. } = self;
+        BackupManager {
+            group_handle: self.group_handle(),
+            shard,
+            leader_client: leader,
+            activity: backup_activity,
+        }
     }
 }
 
@@ -147,38 +153,39 @@ impl BackupManager<'_> {
     /// - `corrupt`: a block of the database or of the backup is damaged; the error names it;
     /// - `locked`: another process writes a backup into the folder;
     /// - `unavailable`: new records are erased all the time while they are copied.
-    pub fn write(
+    pub fn write_backup(
         &self,
         dir: &Path,
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<BackupReport> {
+        // `Error::place` returns the file and the offset of a storage fault.
         let is_in_backup =
             |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
-        self.update(dir, retention, skipped_groups).map_err(|error| match error.code() {
+        self.repair_and_add_state(dir, retention, skipped_groups).map_err(|error| match error.code() {
             Code::Corrupt if is_in_backup(&error) => error.note(
                 "this backup cannot be restored completely, and may keep erased documents; run `blockdb backup --verify` on it, so that the \
                  next backup repairs it. If this fails, back up to a new destination, and then delete this one",
             ),
-            _ => self.explain_mismatch(dir, error),
+            _ => self.explain_history_mismatch(dir, error),
         })
     }
 
-    fn update(
+    fn repair_and_add_state(
         &self,
         dir: &Path,
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<BackupReport> {
-        self.handle.check_writable()?;
+        self.group_handle.check_writable()?;
         self.check_destination(dir)?;
         // Damage that cannot be repaired must not keep new records out of the backup.
-        let repaired = self.repair(dir);
-        let added = self.add_state(dir, retention, skipped_groups);
-        match (repaired, added) {
+        let repair_result = self.repair_marked_damage(dir);
+        let add_result = self.add_state(dir, retention, skipped_groups);
+        match (repair_result, add_result) {
             (Err(repair_error), Err(error)) if error.code() == Code::Corrupt => Err(repair_error),
             (Err(repair_error), Ok(_)) => Err(repair_error.note("the new state is stored")),
-            (_, added) => added,
+            (_, add_result) => add_result,
         }
     }
 
@@ -188,19 +195,19 @@ impl BackupManager<'_> {
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<BackupReport> {
-        if self.shard.current().groups().is_some()
-            && let Some(other_groups) = self.handle.other_groups()
+        if self.shard.current_state().multi_group_directory().is_some()
+            && let Some(other_groups) = self.group_handle.other_groups()
         {
             return other_groups.backup(dir, retention, skipped_groups);
         }
         skipped_groups
             .first()
             .map_or(Ok(()), |group| Err(partial::cannot_skip_group_error(*group)))?;
-        self.handle.check_one_group("backed up")?;
-        let folder = self.folder_mutex(dir);
-        let _folder_guard = folder.lock();
-        let leader = self.leader.remote_leader(self.shard);
-        repeat_until_complete(|| {
+        self.group_handle.check_single_group("backed up")?;
+        let folder_lock = self.folder_mutex(dir);
+        let _folder_guard = folder_lock.lock();
+        let leader = self.leader_client.remote_leader(self.shard);
+        repeat_backup_until_complete(|| {
             FolderBackup::begin(self.shard, leader.as_deref(), dir)?.run(retention)
         })
     }
@@ -208,7 +215,7 @@ impl BackupManager<'_> {
     /// The mutex for changes of the folder `dir`. A backup continues when its caller is cancelled, and the caller may
     /// try again at once.
     fn folder_mutex(&self, dir: &Path) -> Arc<Mutex<()>> {
-        let mut folders = self.activity.folders.lock();
+        let mut folders = self.activity.folder_locks.lock();
         folders.retain(|_, folder| Arc::strong_count(folder) > 1);
         folders.entry(dir.to_owned()).or_default().clone()
     }
@@ -216,16 +223,16 @@ impl BackupManager<'_> {
     /// The newest state of the backup in `dir`, or an empty one for a new folder.
     fn newest_state(&self, dir: &Path) -> Result<RestartPoint> {
         let env = &self.shard.env;
-        check_same_database(
+        validate_existing_backup(
             RestartPoint::load(&*env.host.vfs, dir, SHARD_NUMBER)?,
-            env.database_id,
+            env.system_collection_id,
             dir,
         )
     }
 }
 
 /// The restart point of an existing backup of this database, or an empty one for a new folder.
-pub(crate) fn check_same_database(
+pub(crate) fn validate_existing_backup(
     existing: Option<(CollectionId, RestartPoint)>,
     database_id: CollectionId,
     dir: &Path,
@@ -233,30 +240,31 @@ pub(crate) fn check_same_database(
     let dir = dir.display();
     match existing {
         None => Ok(RestartPoint::default()),
-        Some((_, point)) if point.copy_state != Some(CopyState::Backup) => Err(Error::invalid(
-            format!("{dir} holds a database; choose another folder for the backup"),
-        )),
+        Some((_, restart_point)) if restart_point.copy_state != Some(CopyState::Backup) => Err(
+            Error::invalid(format!("{dir} holds a database; choose another folder for the backup")),
+        ),
         Some((id, _)) if id != database_id => {
             Err(Error::invalid(format!("{dir} holds a backup of another database, {id}")))
         }
-        Some((_, point)) => Ok(point),
+        Some((_, restart_point)) => Ok(restart_point),
     }
 }
 
-/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`. An
+/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup_dir`. An
 /// unavailable archive counts too, because it may never return. So does the damage that another node reports, which
 /// comes without its file.
-fn is_damage_of(id: CollectionId, error: &Error, backup: &Path) -> bool {
-    let names = [id.to_string(), id.folder()];
-    let is_of_collection =
+fn is_collection_damage(id: CollectionId, error: &Error, backup_dir: &Path) -> bool {
+    let names = [id.to_string(), id.folder_name()];
+    let is_collection_path =
         |path: &Path| path.iter().any(|part| names.iter().any(|name| part == name.as_str()));
-    let is_elsewhere = |(path, _): (&Path, _)| !is_of_collection(path) || path.starts_with(backup);
-    is_unreadable(error)
+    let is_elsewhere =
+        |(path, _): (&Path, _)| !is_collection_path(path) || path.starts_with(backup_dir);
+    is_unreadable_leaves_error(error)
         && !(error.code() == Code::Corrupt && error.place().is_some_and(is_elsewhere))
 }
 
 /// Whether `error` says that leaves cannot be read, for now or for good.
-fn is_unreadable(error: &Error) -> bool {
+fn is_unreadable_leaves_error(error: &Error) -> bool {
     error.code() == Code::Corrupt || error.reason() == Some(Reason::ArchiveUnavailable)
 }
 

@@ -1,6 +1,8 @@
 //! Decides whether a backup folder copies archived segments or refers to them, and brings its references up to date.
 //!
-//! A backup with copies can be restored alone. One with references needs the archive, so each run checks its objects.
+//! A backup with copies can be restored alone. One with references needs the archive, so each run checks its
+//! objects. For each collection, a restart point names the first erasure leaf whose documents may still be in
+//! the files. Setting this position to 0 repeats all removals.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,11 +12,11 @@ use super::ledger_copy::LedgerCopies;
 use crate::archive::Archive;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::ArchivedSource;
+use crate::ledger::BackupSourceArchive;
 use crate::shard::restart_point::RestartPoint;
 
 /// Copies are known to fit if this much stays free, and a quarter of their length.
-const SPARE_BYTES: u64 = 64 << 20;
+const FREE_BYTES_MARGIN: u64 = 64 << 20;
 /// One pass for each kind of [`BackupPassOutcome`], and one for a purge that happens meanwhile.
 const PASSES_MAX: usize = 4;
 
@@ -24,7 +26,7 @@ pub(super) struct ArchiveAlignment {
     /// The number of records to which the backup only refers.
     pub referenced_records: u64,
     /// Whether blocks were fetched for references.
-    pub has_fetched: bool,
+    pub has_fetched_blocks: bool,
     /// The first failure. It must not keep erased documents in the backup, so the caller returns it last.
     pub outcome: Result<()>,
 }
@@ -36,14 +38,18 @@ impl LedgerCopies {
         archive: &Archive,
         previous: &RestartPoint,
     ) -> Result<bool> {
-        let mut bytes = 0;
-        for (id, end) in previous.collections.iter().filter(|(_, end)| end.segment > 1) {
-            bytes += self.ledger(*id, *end).archived_part()?.map_or(0, |part| part.bytes);
+        let mut archived_bytes = 0;
+        for (id, ledger_end) in
+            previous.ledger_positions.iter().filter(|(_, ledger_end)| ledger_end.segment_number > 1)
+        {
+            archived_bytes +=
+                self.ledger(*id, *ledger_end).archived_part()?.map_or(0, |part| part.bytes);
         }
-        let fits = |free_bytes: u64| free_bytes >= bytes + bytes / 4 + SPARE_BYTES;
+        let fits =
+            |free_bytes: u64| free_bytes >= archived_bytes + archived_bytes / 4 + FREE_BYTES_MARGIN;
         Ok(archive
             .settings()
-            .backs_up_references(bytes > 0 && !self.free_bytes()?.is_some_and(fits)))
+            .should_back_up_references(archived_bytes > 0 && !self.free_bytes()?.is_some_and(fits)))
     }
 
     /// Stores `restart_point`, and gives its ledgers the references of their `sources`.
@@ -51,35 +57,36 @@ impl LedgerCopies {
         &self,
         restart_point: &mut RestartPoint,
         database_id: CollectionId,
-        sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
+        sources: &BTreeMap<CollectionId, BackupSourceArchive<'_>>,
     ) -> Result<ArchiveAlignment> {
         let ledgers = sources.iter().filter_map(|(id, source)| {
-            Some((*id, self.ledger(*id, *restart_point.collections.get(id)?), source))
+            Some((*id, self.ledger(*id, *restart_point.ledger_positions.get(id)?), source))
         });
         let ledgers: Vec<_> = ledgers.collect();
         let mut interim_point = restart_point.clone();
         for (id, ledger, _) in &ledgers {
             // Blocks that are fetched may have documents that were erased since.
-            if ledger.referenced_records()? > 0 {
-                interim_point.removed_seqs.entry(*id).and_modify(|seq| *seq = 0);
+            if ledger.referenced_record_count()? > 0 {
+                interim_point.first_unremoved_erasure_seqs.entry(*id).and_modify(|seq| *seq = 0);
             }
         }
         self.store_restart_point(&interim_point, database_id)?;
 
         let mut alignment =
-            ArchiveAlignment { referenced_records: 0, has_fetched: false, outcome: Ok(()) };
+            ArchiveAlignment { referenced_records: 0, has_fetched_blocks: false, outcome: Ok(()) };
         for (id, ledger, source) in ledgers {
-            let fetched = ledger.sync_references(source).map_err(explain_missing_object);
-            if !matches!(fetched, Ok(false)) {
-                restart_point.removed_seqs.entry(id).and_modify(|seq| *seq = 0);
+            let fetch_result = ledger.sync_references(source).map_err(explain_missing_object);
+            if !matches!(fetch_result, Ok(false)) {
+                restart_point.first_unremoved_erasure_seqs.entry(id).and_modify(|seq| *seq = 0);
             }
-            alignment.has_fetched |= matches!(fetched, Ok(true));
-            alignment.outcome = alignment.outcome.and(fetched.map(drop));
+            alignment.has_fetched_blocks |= matches!(fetch_result, Ok(true));
+            alignment.outcome = alignment.outcome.and(fetch_result.map(drop));
             // Its blocks were read back when they were copied, but a whole file is easily lost.
-            alignment.outcome = alignment.outcome.and(ledger.check_segments());
-            alignment.referenced_records += ledger.referenced_records()?;
+            alignment.outcome = alignment.outcome.and(ledger.check_segments_complete());
+            alignment.referenced_records += ledger.referenced_record_count()?;
         }
-        if interim_point.removed_seqs != restart_point.removed_seqs {
+        if interim_point.first_unremoved_erasure_seqs != restart_point.first_unremoved_erasure_seqs
+        {
             self.store_restart_point(restart_point, database_id)?;
         }
         Ok(alignment)
@@ -93,29 +100,29 @@ pub enum BackupPassOutcome {
     Complete,
     /// It has stored the state, and fetched blocks for references. They may lack documents that were erased after this
     /// state.
-    Fetched,
+    FetchedBlocks,
     /// It has stored no state, because it has deleted the damaged copy of a purged log.
-    Unfinished,
+    StateNotStored,
 }
 
 impl BackupPassOutcome {
-    pub(super) fn after_store(has_fetched: bool) -> BackupPassOutcome {
-        if has_fetched { BackupPassOutcome::Fetched } else { BackupPassOutcome::Complete }
+    pub(super) fn from_fetched_blocks(has_fetched: bool) -> BackupPassOutcome {
+        if has_fetched { BackupPassOutcome::FetchedBlocks } else { BackupPassOutcome::Complete }
     }
 }
 
 /// Runs `pass`, which makes a backup, until it is complete.
-pub(crate) fn repeat_until_complete(
+pub(crate) fn repeat_backup_until_complete(
     pass: impl Fn() -> Result<(BackupReport, BackupPassOutcome)>,
 ) -> Result<BackupReport> {
-    let mut blocks = 0;
+    let mut block_count = 0;
     let mut bytes = 0;
     for _ in 0..PASSES_MAX {
         let (report, outcome) = pass()?;
-        blocks += report.blocks;
+        block_count += report.blocks;
         bytes += report.bytes;
         if outcome == BackupPassOutcome::Complete {
-            return Ok(BackupReport { blocks, bytes, ..report });
+            return Ok(BackupReport { blocks: block_count, bytes, ..report });
         }
     }
     let detail = format!(
@@ -126,7 +133,8 @@ pub(crate) fn repeat_until_complete(
 
 /// Explains why an object matters to a backup.
 pub(super) fn explain_missing_object(error: Error) -> Error {
-    let is_object = |(path, _): (&Path, _)| crate::archive::is_object(path);
+    let is_object = |(path, _): (&Path, _)| crate::archive::is_archive_object(path);
+    // The place of an error is the file and the offset of the damage.
     match error.code() == Code::Corrupt && error.place().is_some_and(is_object) {
         true => error.note(
             "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new destination",
@@ -139,7 +147,7 @@ pub(super) fn explain_missing_object(error: Error) -> Error {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use std::cell::Cell;
 
@@ -149,7 +157,7 @@ mod tests {
     fn only_a_complete_pass_is_a_success() {
         let run = |passes: &[BackupPassOutcome]| {
             let pass_count = Cell::new(0);
-            repeat_until_complete(|| {
+            repeat_backup_until_complete(|| {
                 let outcome =
                     passes[pass_count.replace(pass_count.get() + 1).min(passes.len() - 1)];
                 Ok((BackupReport { blocks: 1, ..BackupReport::default() }, outcome))
@@ -158,8 +166,8 @@ mod tests {
         assert_eq!(run(&[BackupPassOutcome::Complete]).unwrap().blocks, 1);
         assert_eq!(
             run(&[
-                BackupPassOutcome::Unfinished,
-                BackupPassOutcome::Fetched,
+                BackupPassOutcome::StateNotStored,
+                BackupPassOutcome::FetchedBlocks,
                 BackupPassOutcome::Complete
             ])
             .unwrap()
@@ -167,7 +175,9 @@ mod tests {
             3
         );
         assert_eq!(
-            run(&[BackupPassOutcome::Fetched, BackupPassOutcome::Unfinished]).unwrap_err().code(),
+            run(&[BackupPassOutcome::FetchedBlocks, BackupPassOutcome::StateNotStored])
+                .unwrap_err()
+                .code(),
             Code::Unavailable
         );
     }

@@ -21,19 +21,19 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::ledgers::{check_target_is_new, check_target_path};
-pub(crate) use self::revocations::{PROTECTIONS_KEY, TOKEN_PREFIX};
+pub(crate) use self::revocations::{PROTECTIONS_RECORD_KEY, TOKEN_RECORD_PREFIX};
 use crate::backup::ledger_copy::{LedgerCopies, check_folder};
 use crate::backup::snapshot::SourceCollection;
-use crate::backup::{partial, states};
-use crate::collection::{CollectionId, Descriptor};
+use crate::backup::{backup_states, partial};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::database::Options;
 use crate::database::recovery::SHARD_NUMBER;
 use crate::disk::Vfs;
-use crate::disk::encryption::folder_keys::read_id;
+use crate::disk::encryption::folder_keys::read_keys_id;
 use crate::document::{Document, Timestamp};
 use crate::erasure::erasure_file::AppliedErasures;
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::{BodySlot, Ledger, StoredLeaf};
+use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::restart_point::{CopyState, RestartPoint};
 use crate::shard::state::directory::PendingRestore;
@@ -74,11 +74,11 @@ pub(super) struct RestoreSource<'a> {
     pub dir: &'a Path,
     pub database_id: CollectionId,
     /// The restart point of the folder, which is its newest state.
-    pub latest: RestartPoint,
+    pub newest_restart_point: RestartPoint,
     /// The state to restore. Of its positions, only the number of leaves is used.
-    pub target: RestartPoint,
+    pub target_restart_point: RestartPoint,
     /// The collections of the state that other groups restore.
-    pub in_other_groups: Vec<SourceCollection>,
+    pub other_group_collections: Vec<SourceCollection>,
     /// The logs that the folder has only up to a lost part, with its error.
     pub truncated_logs: BTreeMap<CollectionId, Error>,
 }
@@ -110,7 +110,7 @@ pub struct RestoredCollection {
     pub root: String,
 }
 
-/// Creates a database in the new folder `dir` from the backup in `backup`. `blocks` names
+/// Creates a database in the new folder `dir` from the backup in `backup`. `last_blocks` names
 /// collections with the last block to restore; others are restored completely.
 ///
 /// Every block is hashed again and compared with the backup. The new database has the same records
@@ -118,8 +118,7 @@ pub struct RestoredCollection {
 /// database from then on. Checkpoints that the old database signed after the backup are not
 /// contradicted.
 ///
-/// - `not_found`: there is no backup in `backup`; `collection_not_found`: it has no collection of
-///   that name;
+/// - `not_found`: there is no backup in `backup`; `collection_not_found`: it has no collection of that name;
 /// - `invalid_argument`: `dir` is not empty, or the collection has no such block;
 /// - `corrupt`: the backup is damaged; the error names the place. If it says so, `dir` has a database with all that is
 ///   intact;
@@ -140,9 +139,9 @@ pub struct RestoredCollection {
 pub fn restore(
     backup: impl AsRef<Path>,
     dir: impl AsRef<Path>,
-    blocks: &[(&str, u64)],
+    last_blocks: &[(&str, u64)],
 ) -> Result<RestoreReport> {
-    Options::new().restore(backup, dir, blocks)
+    Options::new().restore(backup, dir, last_blocks)
 }
 
 /// Restores the whole database as it was at `time`. See [`Options::restore_at`].
@@ -181,9 +180,9 @@ impl Options {
         &self,
         backup: impl AsRef<Path>,
         dir: impl AsRef<Path>,
-        blocks: &[(&str, u64)],
+        last_blocks: &[(&str, u64)],
     ) -> Result<RestoreReport> {
-        self.restore_state(backup.as_ref(), dir.as_ref(), blocks, None)
+        self.restore_state(backup.as_ref(), dir.as_ref(), last_blocks, None)
     }
 
     /// Restores all transactions in the backup that were committed until `time`. A cluster with several groups is
@@ -204,28 +203,31 @@ impl Options {
     /// [`Options::restore_at`] if there is a time, and otherwise [`Options::restore`]. Language bindings have one call
     /// for both.
     #[doc(hidden)]
-    pub fn restore_given(
+    pub fn restore_to_blocks_or_time(
         &self,
         backup: impl AsRef<Path>,
         dir: impl AsRef<Path>,
-        blocks: &[(&str, u64)],
+        last_blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
-        check_time_or_blocks(blocks, time)?;
-        self.restore_state(backup.as_ref(), dir.as_ref(), blocks, time)
+        check_time_or_blocks(last_blocks, time)?;
+        self.restore_state(backup.as_ref(), dir.as_ref(), last_blocks, time)
     }
 
-    /// The checks of [`Options::restore_given`] that need no backup, for callers that must fetch it first. It changes
+    /// The checks of [`Options::restore_to_blocks_or_time`] that need no backup, for callers that must fetch it first. It changes
     /// nothing.
     #[doc(hidden)]
     pub fn check_restore(
         &self,
         dir: &Path,
-        blocks: &[(&str, u64)],
+        last_blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<()> {
-        check_time_or_blocks(blocks, time)?;
-        if self.restored_nodes.is_some_and(|nodes| nodes == 0 || !blocks.is_empty()) {
+        check_time_or_blocks(last_blocks, time)?;
+        if self
+            .restore_cluster_node_count
+            .is_some_and(|nodes| nodes == 0 || !last_blocks.is_empty())
+        {
             return Err(Error::invalid(
                 "a restore that keeps the groups needs at least one node, and cannot end at earlier blocks",
             ));
@@ -237,7 +239,7 @@ impl Options {
     /// Refuses [`Options::keep_groups`] for `backup`, which is a backup folder or has the files of one.
     #[doc(hidden)]
     pub fn check_one_group(&self, backup: &Path) -> Result<()> {
-        match self.restored_nodes {
+        match self.restore_cluster_node_count {
             None => Ok(()),
             Some(_) => Err(Error::invalid(format!(
                 "the backup in {} can only be restored as one group; --nodes needs a backup that was sent to a bucket without \
@@ -251,52 +253,61 @@ impl Options {
         &self,
         backup: &Path,
         dir: &Path,
-        blocks: &[(&str, u64)],
+        last_blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
         self.check_one_group(backup)?;
         let vfs = &*self.host.vfs;
-        let (database_id, latest) =
-            load_backup(vfs, backup).map_err(|error| explain_encrypted(vfs, backup, error))?;
+        let (database_id, latest) = load_backup(vfs, backup)
+            .map_err(|error| explain_encrypted_backup_error(vfs, backup, error))?;
         let mut source = RestoreSource {
             dir: backup,
             database_id,
-            target: latest.clone(),
-            latest,
-            in_other_groups: Vec::new(),
+            target_restart_point: latest.clone(),
+            newest_restart_point: latest,
+            other_group_collections: Vec::new(),
             truncated_logs: BTreeMap::new(),
         };
-        if let Some(time) = time.filter(|time| time.micros() < source.latest.last_time_us) {
+        if let Some(time) =
+            time.filter(|time| time.micros() < source.newest_restart_point.last_time_us)
+        {
             // A monitor names a stored state by its time. Its logs end at different moments.
             let point_in_time = match self.backup_times(backup)?.contains(&time) {
                 true => None,
-                false => source.state_at(self, dir, time)?,
+                false => source.restart_point_at(self, dir, time)?,
             };
-            source.target = match point_in_time {
+            source.target_restart_point = match point_in_time {
                 Some(point_in_time) => point_in_time,
-                None => states::load_at(vfs, backup, database_id, &source.latest, time)?,
+                None => backup_states::load_state_at(
+                    vfs,
+                    backup,
+                    database_id,
+                    &source.newest_restart_point,
+                    time,
+                )?,
             };
         }
-        source.target = partial::without_skipped_collections(source.target);
-        let target = &source.target;
-        if let Some(partial) = &target.partial {
+        source.target_restart_point =
+            partial::without_skipped_collections(source.target_restart_point);
+        let target = &source.target_restart_point;
+        if let Some(partial) = &target.partial_backup {
             let time_us = target.last_time_us;
-            self.check_partial(
+            self.check_partial_state_accepted(
                 Some(partial),
                 time_us,
-                states::last_complete_time_us(vfs, backup, time_us)?,
+                backup_states::last_complete_time_us(vfs, backup, time_us)?,
             )?;
         }
-        let state_us = target.last_time_us;
+        let state_time_us = target.last_time_us;
         Ok(self
-            .restore_source(source, dir, blocks, &RestoreScope::SingleGroup)?
-            .warn_if_older(state_us, time))
+            .restore_source(source, dir, last_blocks, &RestoreScope::SingleGroup)?
+            .warn_if_older(state_time_us, time))
     }
 
     /// Whether `error` means that a part of the backup is lost, so that a restore continues without it.
-    fn is_loss(&self, error: &Error) -> bool {
+    fn is_data_loss(&self, error: &Error) -> bool {
         error.code() == Code::Corrupt
-            || self.accepts_partial && error.reason() == Some(Reason::ArchiveUnavailable)
+            || self.accepts_partial_restore && error.reason() == Some(Reason::ArchiveUnavailable)
     }
 
     /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.
@@ -308,8 +319,9 @@ impl Options {
 
 pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, RestartPoint)> {
     match RestartPoint::load(vfs, dir, SHARD_NUMBER)? {
-        Some((_, point))
-            if point.copy_state == Some(CopyState::Backup) && point.collections.is_empty() =>
+        Some((_, restart_point))
+            if restart_point.copy_state == Some(CopyState::Backup)
+                && restart_point.ledger_positions.is_empty() =>
         {
             let detail = format!(
                 "there is no backup in {}, because the first one is not complete; run it again",
@@ -317,7 +329,9 @@ pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, Re
             );
             Err(Error::new(Code::NotFound, detail))
         }
-        Some((id, point)) if point.copy_state == Some(CopyState::Backup) => Ok((id, point)),
+        Some((id, restart_point)) if restart_point.copy_state == Some(CopyState::Backup) => {
+            Ok((id, restart_point))
+        }
         Some(_) => Err(Error::invalid(format!("{} is a database, not a backup", dir.display()))),
         None => {
             let detail = format!("there is no backup in {}", dir.display());
@@ -327,9 +341,9 @@ pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, Re
 }
 
 /// Replaces the error for an encrypted file. Its advice is for `open`, which has other options.
-pub(super) fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
+pub(super) fn explain_encrypted_backup_error(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
     let lacks_key = error.code() == Code::InvalidArgument && vfs.encryption().is_none();
-    if !lacks_key || !matches!(read_id(vfs, backup), Ok(Some(_))) {
+    if !lacks_key || !matches!(read_keys_id(vfs, backup), Ok(Some(_))) {
         return error;
     }
     Error::invalid(format!(
@@ -340,8 +354,8 @@ pub(super) fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> E
 }
 
 /// Refuses a time together with blocks.
-fn check_time_or_blocks(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
-    match time.is_some() && !blocks.is_empty() {
+fn check_time_or_blocks(last_blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
+    match time.is_some() && !last_blocks.is_empty() {
         true => Err(Error::invalid("at and blocks are both given; use only one of them")),
         false => Ok(()),
     }
@@ -350,32 +364,32 @@ fn check_time_or_blocks(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Resu
 /// The newest descriptor of each collection, read from the leaves of the system collection before
 /// `end_seq`.
 pub(crate) fn read_descriptors(
-    system: &Ledger,
+    system_ledger: &Ledger,
     end_seq: u64,
-) -> Result<BTreeMap<CollectionId, Descriptor>> {
-    let mut newest = BTreeMap::new();
-    for leaf in system.iter(0, true) {
+) -> Result<BTreeMap<CollectionId, CollectionDescriptor>> {
+    let mut descriptors = BTreeMap::new();
+    for leaf in system_ledger.iter(0, true) {
         let leaf = leaf?;
         if leaf.seq >= end_seq {
             break;
         }
-        if let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot)
-            && Descriptor::is_key(key)
+        if let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, leaf.body_slot)
+            && CollectionDescriptor::is_key(key)
         {
-            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
-            newest.insert(descriptor.id, descriptor);
+            let descriptor = CollectionDescriptor::from_document(&Document::from_canonical(body)?)?;
+            descriptors.insert(descriptor.id, descriptor);
         }
     }
-    Ok(newest)
+    Ok(descriptors)
 }
 
 /// The records that the leaves from `first_seq` on erase.
-pub(crate) fn erasures_from(ledger: &Ledger, first_seq: u64) -> Result<Positions> {
+pub(crate) fn erased_positions_from(ledger: &Ledger, first_seq: u64) -> Result<Positions> {
     let mut erased = Positions::default();
-    for leaf in ledger.iter(first_seq, false).for_hashing() {
+    for leaf in ledger.iter(first_seq, false).leaving_keys_in_bodies() {
         let leaf = leaf?;
         if leaf.kind == LeafKind::Erasure
-            && let Some(StoredLeaf { slot: BodySlot::Live { body, .. }, .. }) =
+            && let Some(StoredLeaf { body_slot: LedgerBodySlot::Live { body, .. }, .. }) =
                 ledger.read(leaf.seq)?
         {
             let erasure = Erasure::from_document(&Document::from_canonical(body)?, leaf.seq)?;

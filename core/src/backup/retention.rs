@@ -1,4 +1,4 @@
-//! Which earlier states of a database a backup keeps. [`BackupRetention::kept`] is a pure function of their times.
+//! Which earlier states of a database a backup keeps. [`BackupRetention::retained_times`] is a pure function of their times.
 
 use std::collections::BTreeSet;
 
@@ -30,10 +30,10 @@ impl Default for BackupRetention {
 
 impl BackupRetention {
     /// Returns which of the states at `times_us` to keep. The times are microseconds since 1970.
-    pub fn kept(&self, times_us: &BTreeSet<i64>) -> BTreeSet<i64> {
-        let newest = times_us.iter().rev().copied();
-        let mut retained: BTreeSet<i64> = newest.take(self.last.max(1) as usize).collect();
-        for (count, period) in [
+    pub fn retained_times(&self, times_us: &BTreeSet<i64>) -> BTreeSet<i64> {
+        let newest_first = times_us.iter().rev().copied();
+        let mut retained: BTreeSet<i64> = newest_first.take(self.last.max(1) as usize).collect();
+        for (count, period_number) in [
             (self.daily, day_number as fn(i64) -> i64),
             (self.weekly, week_number as fn(i64) -> i64),
             (self.monthly, month_number as fn(i64) -> i64),
@@ -43,7 +43,7 @@ impl BackupRetention {
                 if periods.len() >= count as usize {
                     break;
                 }
-                if periods.insert(period(*time_us)) {
+                if periods.insert(period_number(*time_us)) {
                     retained.insert(*time_us);
                 }
             }
@@ -51,14 +51,14 @@ impl BackupRetention {
         retained
     }
 
-    /// [`BackupRetention::kept`] for a backup that also has partial states. These never displace a complete one.
-    pub fn kept_with_partial(
+    /// [`BackupRetention::retained_times`] for a backup that also has partial states. These never displace a complete one.
+    pub fn retained_times_with_partial(
         &self,
-        complete_us: &BTreeSet<i64>,
-        partial_us: &BTreeSet<i64>,
+        complete_times_us: &BTreeSet<i64>,
+        partial_times_us: &BTreeSet<i64>,
     ) -> BTreeSet<i64> {
-        let retained_of_all = self.kept(&(complete_us | partial_us));
-        &self.kept(complete_us) | &(&retained_of_all & partial_us)
+        let retained_of_all = self.retained_times(&(complete_times_us | partial_times_us));
+        &self.retained_times(complete_times_us) | &(&retained_of_all & partial_times_us)
     }
 }
 
@@ -77,7 +77,7 @@ fn month_number(time_us: i64) -> i64 {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use proptest::prelude::*;
 
@@ -98,51 +98,51 @@ mod tests {
             "2026-02-03T10:00:00Z",
             "2026-02-03T11:00:00Z",
         ]);
-        let none = BackupRetention { last: 0, daily: 0, weekly: 0, monthly: 0 };
+        let keep_none = BackupRetention { last: 0, daily: 0, weekly: 0, monthly: 0 };
         for (retention, retained) in [
-            (none, &["2026-02-03T11:00:00Z"][..]),
+            (keep_none, &["2026-02-03T11:00:00Z"][..]),
             (
-                BackupRetention { last: 2, ..none },
+                BackupRetention { last: 2, ..keep_none },
                 &["2026-02-03T10:00:00Z", "2026-02-03T11:00:00Z"],
             ),
             (
-                BackupRetention { daily: 3, ..none },
+                BackupRetention { daily: 3, ..keep_none },
                 &["2026-02-01T23:59:59Z", "2026-02-02T00:00:00Z", "2026-02-03T11:00:00Z"],
             ),
             // 2026-02-02 is a Monday.
             (
-                BackupRetention { weekly: 9, ..none },
+                BackupRetention { weekly: 9, ..keep_none },
                 &["2026-02-01T23:59:59Z", "2026-02-03T11:00:00Z"],
             ),
             (
-                BackupRetention { monthly: 2, ..none },
+                BackupRetention { monthly: 2, ..keep_none },
                 &["2026-01-31T23:00:00Z", "2026-02-03T11:00:00Z"],
             ),
         ] {
-            assert_eq!(retention.kept(&all_times), times(retained), "{retention:?}");
+            assert_eq!(retention.retained_times(&all_times), times(retained), "{retention:?}");
         }
     }
 
     proptest! {
         #[test]
         fn backups_after_each_other_keep_what_the_rule_promises(
-            steps_min in prop::collection::vec(1i64..4000, 1..200),
+            step_lengths_minutes in prop::collection::vec(1i64..4000, 1..200),
             (last, daily, weekly, monthly) in (0u32..6, 0u32..10, 0u32..6, 0u32..4),
         ) {
-            let keep = BackupRetention { last, daily, weekly, monthly };
+            let retention = BackupRetention { last, daily, weekly, monthly };
             let (mut now_us, mut all, mut stored) = (0, BTreeSet::new(), BTreeSet::new());
-            for step_min in steps_min {
-                now_us += step_min * 60_000_000;
+            for step_minutes in step_lengths_minutes {
+                now_us += step_minutes * 60_000_000;
                 all.insert(now_us);
                 stored.insert(now_us);
-                stored = keep.kept(&stored);
+                stored = retention.retained_times(&stored);
                 // Deleting after each backup gives the same result as deciding once.
-                prop_assert_eq!(&stored, &keep.kept(&all));
+                prop_assert_eq!(&stored, &retention.retained_times(&all));
                 prop_assert!(stored.contains(&now_us));
                 prop_assert!(stored.len() >= all.len().min(last as usize));
                 let days: BTreeSet<i64> = all.iter().map(|time| day_number(*time)).collect();
-                let kept: BTreeSet<i64> = stored.iter().map(|time| day_number(*time)).collect();
-                prop_assert!(days.iter().rev().take(daily as usize).all(|day| kept.contains(day)));
+                let retained_days: BTreeSet<i64> = stored.iter().map(|time| day_number(*time)).collect();
+                prop_assert!(days.iter().rev().take(daily as usize).all(|day| retained_days.contains(day)));
                 let count = last.max(1) + daily + weekly + monthly;
                 prop_assert!(stored.len() <= count as usize);
             }

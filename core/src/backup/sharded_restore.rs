@@ -4,8 +4,9 @@
 //!   restore: group 0 ──▶ its directory lists the other groups as awaited ──▶ nodes join ──▶ one node restores each group
 //! ```
 //!
-//! This file has the first two steps, and `sharding/fan_out/restore.rs` the others. An awaited group counts as founded. So calls that
-//! need it fail, and none returns a result without its collections.
+//! This file has the first two steps, and `sharding/fan_out/restore.rs` the others. An awaited group counts
+//! as founded, which means that it has had its first leader. So calls that need it fail, and none returns a
+//! result without its collections.
 //!
 //! The groups get new numbers. Their system collections are new, and witnesses would refuse them under the names of
 //! the old ones.
@@ -13,8 +14,8 @@
 use std::collections::BTreeMap;
 
 use crate::backup::snapshot::SourceCollection;
-use crate::collection::{CollectionStatus, Descriptor};
-use crate::database::restored::{log_key, recorded};
+use crate::collection::{CollectionDescriptor, CollectionStatus};
+use crate::database::restored::{read_restore_record, restored_log_record_key};
 use crate::database::{Database, Options};
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
@@ -34,8 +35,9 @@ fn write_system_value(admin_op: &AdminOp<'_>, key: &str, value: Value) -> Result
 
 /// The file of erasures that the last restore of group 0 with such a file was given.
 #[cfg(all(feature = "cluster", feature = "client"))]
-pub(crate) fn stored_erasure_file(root: &Shard) -> Result<Option<String>> {
-    Ok(recorded(root, ERASURES_KEY)?.and_then(|file| file.as_str().map(str::to_owned)))
+pub(crate) fn stored_erasure_file(root_shard: &Shard) -> Result<Option<String>> {
+    Ok(read_restore_record(root_shard, ERASURES_KEY)?
+        .and_then(|file| file.as_str().map(str::to_owned)))
 }
 
 impl Options {
@@ -43,24 +45,24 @@ impl Options {
     /// nodes of the new cluster, as soon as it has `nodes` nodes. This needs a backup that was sent to a bucket
     /// without a local copy.
     pub fn keep_groups(mut self, nodes: Option<u32>) -> Self {
-        self.restored_nodes = nodes;
+        self.restore_cluster_node_count = nodes;
         self
     }
 }
 
 /// Returns the collections that were moving to or from group 0, and are not restored with it. They get the status
-/// `moved`. If no other group is restored (`is_single_group`), so do the purged ones that the backup has left out.
+/// `moved`. If no other group is restored (`is_single_group`), so do the purged ones that the backup skips.
 pub(super) fn abandoned_collections<'d>(
-    absent: impl Iterator<Item = &'d Descriptor>,
+    absent_descriptors: impl Iterator<Item = &'d CollectionDescriptor>,
     is_single_group: bool,
-) -> Vec<Descriptor> {
-    let is_gone = |it: &&Descriptor| match it.status {
-        CollectionStatus::Arriving | CollectionStatus::Leaving => true,
+) -> Vec<CollectionDescriptor> {
+    let is_abandoned = |it: &&CollectionDescriptor| match it.status {
+        CollectionStatus::MovingIn | CollectionStatus::MovingOut => true,
         status => is_single_group && status == CollectionStatus::Purged,
     };
-    absent
-        .filter(is_gone)
-        .map(|it| Descriptor { status: CollectionStatus::Moved, ..it.clone() })
+    absent_descriptors
+        .filter(is_abandoned)
+        .map(|it| CollectionDescriptor { status: CollectionStatus::Moved, ..it.clone() })
         .collect()
 }
 
@@ -68,20 +70,20 @@ pub(super) fn abandoned_collections<'d>(
 /// this past of a collection in group 0, also after it has moved.
 pub(super) fn record_log_starts<'o>(
     database: &Database,
-    live: impl Iterator<Item = &'o SourceCollection>,
+    live_collections: impl Iterator<Item = &'o SourceCollection>,
 ) -> Result<()> {
     let admin_op = AdminOp::begin(&database.shard)?;
-    let generation = database.generation();
-    for SourceCollection { descriptor, end_seq, .. } in live {
+    let generation = database.restore_generation();
+    for SourceCollection { descriptor, end_seq, .. } in live_collections {
         let status = CollectionStatus::Moved;
         let predecessor_count = generation - 1;
         admin_op.commit_descriptor(
-            &Descriptor { status, predecessor_count, ..descriptor.clone() },
+            &CollectionDescriptor { status, predecessor_count, ..descriptor.clone() },
             None,
         )?;
         write_system_value(
             &admin_op,
-            &log_key(descriptor.id, generation),
+            &restored_log_record_key(descriptor.id, generation),
             Value::Int(*end_seq as i64),
         )?;
     }
@@ -95,17 +97,18 @@ pub(super) fn register_pending_groups(
     old_directory: &ShardDirectory,
     missing_groups: &[u32],
     pending_restore: &PendingRestore,
-    erasures: Option<&str>,
+    erasure_file: Option<&str>,
 ) -> Result<()> {
     let admin_op = AdminOp::begin(&database.shard)?;
-    if let Some(file) = erasures {
+    if let Some(file) = erasure_file {
         write_system_value(&admin_op, ERASURES_KEY, Value::String(file.to_owned()))?;
     }
-    let restored =
+    let restored_groups =
         old_directory.groups.keys().copied().filter(|number| !missing_groups.contains(number));
     let successors: BTreeMap<u32, u32> =
-        restored.zip(old_directory.last_group_number + 1..).collect();
+        restored_groups.zip(old_directory.last_group_number + 1..).collect();
     for (number, successor) in &successors {
+        // `wanted` is the replication factor, and `lead_in` the region that should have the leader.
         let GroupRecord { wanted, lead_in, election_ms, .. } =
             GroupRecord::clone(&old_directory.groups[number]);
         let restore = Some(PendingRestore { group: *number, ..pending_restore.clone() });
@@ -119,11 +122,12 @@ pub(super) fn register_pending_groups(
         };
         DirectoryRecord::Group(*successor, group).commit(&admin_op)?;
     }
-    let generation = database.generation();
+    let generation = database.restore_generation();
     for (name, placement) in &old_directory.placements {
         let Some(&group) = successors.get(&placement.group) else { continue };
-        // The retirement has used the next stamp.
+        // The stamp is a fencing token that grows with each revision. The retirement has used the next one.
         let stamp = placement.stamp + 2;
+        // `incarnation` is the log generation.
         let placement = Placement {
             group,
             incarnation: generation,

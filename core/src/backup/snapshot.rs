@@ -1,7 +1,7 @@
 //! The collections of a consistent snapshot, as a backup has to contain them.
 
-use crate::collection::{CollectionStatus, Descriptor};
-use crate::disk::fields::fields;
+use crate::collection::{CollectionDescriptor, CollectionStatus};
+use crate::disk::fields::impl_binary_field;
 use crate::error::Result;
 use crate::proof::Hash;
 use crate::shard::Shard;
@@ -13,11 +13,11 @@ use crate::shard::restart_point::PartialBackup;
 #[derive(Clone, Debug)]
 pub struct SourceCollection {
     /// Its descriptor.
-    pub descriptor: Descriptor,
+    pub descriptor: CollectionDescriptor,
     /// The number of its leaves.
     pub end_seq: u64,
     /// The hash of its last block.
-    pub head: Hash,
+    pub head_hash: Hash,
     /// If it was dropped, its last signed checkpoint.
     pub last_checkpoint: Option<(TreeHead, String)>,
 }
@@ -29,12 +29,12 @@ pub struct BackupSnapshot {
     pub time_us: i64,
     /// The collections, each with the number of its group.
     pub collections: Vec<(u32, SourceCollection)>,
-    /// What it lacks, if groups were left out.
+    /// What it lacks, if groups were skipped.
     pub partial: Option<PartialBackup>,
 }
 
-fields! {
-    SourceCollection { descriptor, end_seq, head, last_checkpoint }
+impl_binary_field! {
+    SourceCollection { descriptor, end_seq, head_hash, last_checkpoint }
     BackupSnapshot { time_us, collections, partial }
 }
 
@@ -45,21 +45,21 @@ impl SourceCollection {
         for (id, &end_seq) in &snapshot.end_seqs {
             let view = &snapshot.state.collections[id];
             // The system collections of other groups only describe their collections.
-            if !view.descriptor.status.is_owned_here()
-                || (snapshot.state.is_secondary_group && *id == snapshot.state.system_id)
+            if !view.descriptor.status.is_owned_by_this_group()
+                || (snapshot.state.is_secondary_group && *id == snapshot.state.system_collection_id)
             {
                 continue;
             }
-            let head = view.collection.ledger.verified_head_hash(end_seq)?;
+            let head_hash = view.collection.ledger.verified_head_hash(end_seq)?;
             // The log of a dropped collection does not grow, so its last checkpoint stays valid.
             let checkpoint = match view.descriptor.status {
                 CollectionStatus::Live => None,
-                _ => shard.signing.latest_note(shard, view)?,
+                _ => shard.signer.latest_signed_note(shard, view)?,
             };
             let last_checkpoint =
                 checkpoint.map(|checkpoint| (checkpoint.tree_head, checkpoint.text.clone()));
-            let descriptor = Descriptor::clone(&view.descriptor);
-            sources.push(SourceCollection { descriptor, end_seq, head, last_checkpoint });
+            let descriptor = CollectionDescriptor::clone(&view.descriptor);
+            sources.push(SourceCollection { descriptor, end_seq, head_hash, last_checkpoint });
         }
         Ok(sources)
     }
@@ -72,7 +72,7 @@ impl SourceCollection {
 
 impl BackupSnapshot {
     /// The descriptors of the collections in other groups than 0.
-    pub(crate) fn group_descriptors(&self) -> Vec<Descriptor> {
+    pub(crate) fn other_group_descriptors(&self) -> Vec<CollectionDescriptor> {
         let in_other_groups = self.collections.iter().filter(|(group, _)| *group != 0);
         in_other_groups.map(|(_, source)| source.descriptor.clone()).collect()
     }

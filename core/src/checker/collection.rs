@@ -1,11 +1,16 @@
-//! Verifies one collection of a server: its signed log, the caller's checkpoints, the missing documents, and the caller's answer.
+//! Verifies one collection of a server: its signed log, the caller's checkpoints, the missing documents, and
+//! the caller's completeness proof.
+//!
+//! A *claim* is a checkpoint, a receipt or an *answer* that the caller has kept. An answer is the result of a
+//! query with its completeness proof. The *opening* of a leaf is the salt and the body that it commits to.
+//! A *waiver* is a line of the verifier keys which accepts that a log does not continue a checkpoint.
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{LogChecker, SERVER_FILE_NAME, SignedLog, interrupted_error};
-use crate::api::trust::omissions::refuse_withheld;
+use super::{LogChecker, SERVER_FAULT_FILE_NAME, SignedLog, interrupted_error};
+use crate::api::trust::missing_documents::check_no_documents_withheld;
 use crate::backup::mirror::to_stored_leaf;
 use crate::document::Timestamp;
 use crate::error::{Code, Reason, Result, Storage};
@@ -14,12 +19,12 @@ use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::lsm::BlockCache;
 use crate::maps::ProvenResult;
 use crate::proof::assessment::removals::max_days_of;
-use crate::proof::{LeafKind, LogName, Removals, Standing, verify_consistency};
+use crate::proof::{CheckStatus, LeafKind, LogName, Removals, verify_consistency};
 use crate::text::hex;
 use crate::verify::evidence::VerifiedClaim;
 use crate::verify::maps::{AuditedLog, MapCheck};
 use crate::verify::retention_audit::LogSummary;
-use crate::verify::scratch::with_scratch_dir;
+use crate::verify::scratch_folder::with_scratch_dir;
 use crate::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
 
 /// The number of further checkpoints that are requested before a missing document counts as withheld. A record can be erased while
@@ -49,40 +54,48 @@ impl LogChecker<'_> {
         }
         // Read the remaining leaves.
         let new_count = new_leaves.seqs.end - new_leaves.seqs.start;
-        let new_seq = checkpoint.size - new_count;
-        let first_seq = self.first_seq(name, report)?.min(new_seq);
-        let on_progress = |read: u64| {
-            progress((first_seq + new_count + read).min(checkpoint.size));
+        let first_new_seq = checkpoint.size - new_count;
+        let first_seq = self.first_seq_to_read(name, report)?.min(first_new_seq);
+        let on_progress = |read_count: u64| {
+            progress((first_seq + new_count + read_count).min(checkpoint.size));
             if self.options.is_stopped() { Err(interrupted_error()) } else { Ok(()) }
         };
-        let tally = match consistent_claims.iter().find_map(|it| it.answer.as_ref()) {
-            Some(answer) if first_seq == 0 => {
-                self.audit_answer(log, checkpoint.size, answer, report, &on_progress)?
-            }
-            answer => {
-                if answer.is_some() {
-                    let what = "the answer given, because an audit needs the whole log";
-                    report.add_not_compared(name, what.to_owned(), false);
+        let summary = match consistent_claims.iter().find_map(|it| it.proven_result.as_ref()) {
+            Some(proven_result) if first_seq == 0 => self.audit_completeness_proof(
+                log,
+                checkpoint.size,
+                proven_result,
+                report,
+                &on_progress,
+            )?,
+            proven_result => {
+                if proven_result.is_some() {
+                    let description = "the answer given, because an audit needs the whole log";
+                    report.add_not_compared(name, description.to_owned(), false);
                 }
                 let threads = match self.options.threads {
                     0 => Workers::for_host(&self.host).count(),
                     threads => threads,
                 };
-                let mut tally =
-                    log.read_parallel(first_seq..new_seq, (&self.host, threads), &on_progress)?;
-                tally.append(new_leaves);
-                self.check_missing_documents(log, checkpoint.size, &mut tally).map(|()| tally)?
+                let mut summary = log.read_parallel(
+                    first_seq..first_new_seq,
+                    (&self.host, threads),
+                    &on_progress,
+                )?;
+                summary.append(new_leaves);
+                self.check_missing_documents(log, checkpoint.size, &mut summary)
+                    .map(|()| summary)?
             }
         };
 
         // Check the writer, the times and the auditor's rules.
         let now_us = self.host.clock.wall_us();
         if self.options.verifier_keys.is_none() {
-            tally.assess_writer(name, &mut report.assessment);
+            summary.assess_cdc_writer(name, &mut report.assessment);
         }
-        tally.assess_times(name, Some(now_us), &mut report.assessment);
+        summary.assess_times(name, Some(now_us), &mut report.assessment);
         if let Some(keys) = &self.options.verifier_keys {
-            tally.assess_rules(
+            summary.assess_retention_rules(
                 &checkpoint.origin,
                 keys,
                 &|seqs, visit| log.visit_leaves(seqs, visit),
@@ -92,63 +105,64 @@ impl LogChecker<'_> {
         }
         // Count the erased records, and compare them with the missing documents.
         let mut removals = Removals::default();
-        let receipt_seq = consistent_claims.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
-        let mut max_days = None;
-        for admin_leaf in &tally.admin_leaves {
+        let receipt_seq = consistent_claims.iter().find_map(|it| Some(it.receipt_leaf.as_ref()?.0));
+        let mut retain_max_days = None;
+        for admin_leaf in &summary.admin_leaves {
             if admin_leaf.kind != LeafKind::Erasure {
-                max_days = admin_leaf
+                retain_max_days = admin_leaf
                     .body
                     .as_ref()
                     .and_then(|body| max_days_of(admin_leaf.kind, body))
-                    .or(max_days);
+                    .or(retain_max_days);
                 continue;
             }
             let erasure = &admin_leaf.erasure()?;
-            let mut read = Ok(());
+            let mut read_result = Ok(());
             removals.add_erasure(
                 erasure,
                 (admin_leaf.time_us, admin_leaf.actor.as_deref()),
-                max_days,
+                retain_max_days,
                 |seq| {
                     let mut time_us = None;
-                    let tally = log.read(seq..seq.saturating_add(1), &mut |leaves| {
+                    let summary = log.read(seq..seq.saturating_add(1), &mut |leaves| {
                         time_us = leaves.first().map(|(leaf, _)| leaf.time_us).or(time_us);
                         Ok(())
                     });
-                    read = tally.map(drop);
+                    read_result = summary.map(drop);
                     time_us
                 },
             );
-            read?;
+            read_result?;
             if receipt_seq.is_some_and(|seq| erasure.positions.contains(seq)) {
                 let time = Timestamp::from_micros(admin_leaf.time_us).to_string();
                 report.erased_by =
                     Some(ErasedBy { seq: admin_leaf.seq, time, reason: erasure.reason.clone() });
             }
         }
-        let missing = tally.without_body.count();
+        let missing_count = summary.bodyless_seqs.count();
         let erased_count = removals.records();
-        if missing > erased_count {
+        if missing_count > erased_count {
             let text = format!(
-                "{missing} documents of {name:?} are gone, but its erasures count only {erased_count}"
+                "{missing_count} documents of {name:?} are gone, but its erasures count only {erased_count}"
             );
-            report.assessment.mention("erasures", Standing::Open, text);
+            // `CheckStatus::Open` means that nothing proves or contradicts the statement.
+            report.assessment.add_notice("erasures", CheckStatus::Open, text);
         }
         report.collections.push(VerifiedCollection {
             name: name.to_owned(),
             status: "live".to_owned(),
-            blocks: tally.blocks,
+            blocks: summary.block_count,
             leaves: checkpoint.size,
             signed_size: Some(checkpoint.size),
-            records: tally.records,
-            bytes: tally.bytes,
+            records: summary.record_count,
+            bytes: summary.document_bytes,
             table_entries: 0,
             index_entries: 0,
             root: hex(&checkpoint.root),
-            head: tally.head.map(|hash| hex(&hash)),
+            head: summary.last_header_hash.map(|hash| hex(&hash)),
             removals,
         });
-        Ok(tally)
+        Ok(summary)
     }
 
     /// Whether `log` extends the checkpoint of `claim`. Then it also contains the leaf of a receipt.
@@ -160,105 +174,113 @@ impl LogChecker<'_> {
     ) -> Result<bool> {
         let checkpoint = log.checkpoint();
         let name = claim.collection();
-        let what = claim.description;
-        let claimed = &claim.checkpoint;
-        if LogName::of(&claimed.origin).name != LogName::of(&checkpoint.origin).name {
+        let description = claim.description;
+        let claimed_checkpoint = &claim.checkpoint;
+        if LogName::of(&claimed_checkpoint.origin).name != LogName::of(&checkpoint.origin).name {
             report.faults.push(claim.missing_log_fault());
             return Ok(false);
         }
-        if let Some(why) = claim.waiver(&checkpoint.origin, &self.keys) {
-            match claim.leaf.is_some() || claim.answer.is_some() {
-                true => report.add_not_compared(name, why, false),
-                false => claim.report_waiver(&why, report),
+        if let Some(waiver_reason) = claim.waiver_reason(&checkpoint.origin, &self.keys) {
+            match claim.receipt_leaf.is_some() || claim.proven_result.is_some() {
+                true => report.add_not_compared(name, waiver_reason, false),
+                false => claim.report_waiver(&waiver_reason, report),
             }
             return Ok(false);
         }
-        let size = claimed.size;
-        let end = checkpoint.size;
-        let contradiction = if size > end {
+        let claimed_size = claimed_checkpoint.size;
+        let log_size = checkpoint.size;
+        let contradiction = if claimed_size > log_size {
             format!(
-                "{what} is of {size} entries, the log has {end}: it was rolled back, or this is an older copy"
+                "{description} is of {claimed_size} entries, the log has {log_size}: it was rolled back, or this is an older copy"
             )
         } else {
-            let path = if size > 0 && size < end {
-                log.collection().consistency(size, end)?.path
+            let path = if claimed_size > 0 && claimed_size < log_size {
+                log.collection().consistency(claimed_size, log_size)?.path
             } else {
                 Vec::new()
             };
-            if size == 0
-                || verify_consistency(size, &claimed.root, end, &checkpoint.root, &path).is_ok()
+            if claimed_size == 0
+                || verify_consistency(
+                    claimed_size,
+                    &claimed_checkpoint.root,
+                    log_size,
+                    &checkpoint.root,
+                    &path,
+                )
+                .is_ok()
             {
                 return Ok(true);
             }
             format!(
-                "the first {size} entries do not have the root of {what}: history was rewritten since, or it is of another history"
+                "the first {claimed_size} entries do not have the root of {description}: history was rewritten since, or it is of another history"
             )
         };
-        let other = claim.fork_description(&checkpoint.origin);
-        let reason = other.as_ref().map(|_| Reason::OtherHistory);
-        report.faults.push(Fault { reason, ..claim.fault(other.unwrap_or(contradiction)) });
+        let fork_description = claim.fork_description(&checkpoint.origin);
+        let reason = fork_description.as_ref().map(|_| Reason::OtherHistory);
+        report
+            .faults
+            .push(Fault { reason, ..claim.fault(fork_description.unwrap_or(contradiction)) });
         Ok(false)
     }
 
     /// The first leaf to read.
-    fn first_seq(&self, name: &str, report: &mut VerifyReport) -> Result<u64> {
+    fn first_seq_to_read(&self, name: &str, report: &mut VerifyReport) -> Result<u64> {
         let Some(block) = self.options.from_block.filter(|block| *block > 0) else { return Ok(0) };
-        let first_seq = self.db.collection(name).block(block)?.first_seq;
+        let first_seq = self.run_db.collection(name).block(block)?.first_seq;
         report
             .not_checked
             .push(format!("{name}: the {first_seq} entries before block {block} were not read"));
         Ok(first_seq)
     }
 
-    /// Fails unless an erasure in the signed log names each missing document of `tally`, which ends at `end_seq`.
+    /// Fails unless an erasure in the signed log names each missing document of `summary`, which ends at `end_seq`.
     fn check_missing_documents(
         &self,
         log: &SignedLog,
         mut end_seq: u64,
-        tally: &mut LogSummary,
+        summary: &mut LogSummary,
     ) -> Result<()> {
-        let mut missing = tally.without_body.clone();
-        missing.remove(&tally.erased()?);
+        let mut missing = summary.bodyless_seqs.clone();
+        missing.remove(&summary.erased_positions()?);
         for _ in 0..EXTRA_CHECKPOINTS_MAX {
             if missing.is_empty() {
                 break;
             }
-            let seqs: Range<u64> =
-                end_seq..SignedLog::request(&log.db, &log.name)?.checkpoint().size;
+            let seqs: Range<u64> = end_seq..SignedLog::fetch(&log.db, &log.name)?.checkpoint().size;
             end_seq = end_seq.max(seqs.end);
-            let later = log.read(seqs, &mut |_| {
+            let later_summary = log.read(seqs, &mut |_| {
                 if self.options.is_stopped() { Err(interrupted_error()) } else { Ok(()) }
             })?;
-            missing.remove(&later.erased()?);
-            tally.admin_leaves.extend(later.admin_leaves);
+            missing.remove(&later_summary.erased_positions()?);
+            summary.admin_leaves.extend(later_summary.admin_leaves);
         }
-        refuse_withheld(&log.name, &missing)
+        check_no_documents_withheld(&log.name, &missing)
     }
 
-    /// Reads the first `size` leaves into a temporary ledger, and audits `answer` on it.
-    fn audit_answer(
+    /// Reads the first `size` leaves into a temporary ledger, and audits `proven_result` on it.
+    fn audit_completeness_proof(
         &self,
         log: &SignedLog,
         size: u64,
-        answer: &ProvenResult,
+        proven_result: &ProvenResult,
         report: &mut VerifyReport,
         on_progress: &dyn Fn(u64) -> Result<()>,
     ) -> Result<LogSummary> {
-        with_scratch_dir(&self.host, false, |pool, dir| {
+        with_scratch_dir(&self.host, false, |file_pool, dir| {
             // Copy the log, block by block.
             let mut ledger = None::<Ledger>;
             let mut block = Vec::new();
-            let mut maps = MapCheck::default();
+            let mut map_check = MapCheck::default();
             let dir = dir.join("log");
-            pool.vfs().create_dir(&dir).during("create folder", &dir)?;
-            let mut tally = log.read(0..size, &mut |leaves| {
+            file_pool.vfs().create_dir(&dir).during("create folder", &dir)?;
+            let mut summary = log.read(0..size, &mut |leaves| {
                 for (leaf, opening) in leaves {
                     if leaf.kind != LeafKind::BlockHeader {
                         let leaf = to_stored_leaf(
                             &leaf.to_owned(),
                             opening.map(|(salt, body)| (*salt, body.clone())),
                         );
-                        maps.add_leaf(&leaf);
+                        map_check.add_leaf(&leaf);
                         block.push(leaf);
                         continue;
                     }
@@ -266,7 +288,7 @@ impl LogChecker<'_> {
                         let cache = Arc::new(BlockCache::new(CACHE_BYTES));
                         let options = LedgerOptions::default();
                         Ledger::open(
-                            pool.clone(),
+                            file_pool.clone(),
                             cache,
                             dir.clone(),
                             leaf.collection,
@@ -278,7 +300,7 @@ impl LogChecker<'_> {
                 }
                 on_progress(leaves.last().map_or(0, |(leaf, _)| leaf.seq + 1))
             })?;
-            self.check_missing_documents(log, size, &mut tally)?;
+            self.check_missing_documents(log, size, &mut summary)?;
             let Some(ledger) = ledger.filter(|_| block.is_empty()) else {
                 return Err(crate::Error::new(
                     Code::IntegrityViolation,
@@ -286,31 +308,31 @@ impl LogChecker<'_> {
                 ));
             };
             // Rebuild the maps from the copy, and compare them with the answer.
-            let erased = tally.erased()?;
-            let erasures = tally
+            let erased = summary.erased_positions()?;
+            let erasures = summary
                 .admin_leaves_of(LeafKind::Erasure)
                 .map(|admin_leaf| Ok((admin_leaf.seq, admin_leaf.erasure()?)));
             let erasures = erasures.collect::<Result<Vec<_>>>()?;
-            let audited = AuditedLog {
+            let audited_log = AuditedLog {
                 name: &log.name,
-                file: Path::new(SERVER_FILE_NAME),
+                file: Path::new(SERVER_FAULT_FILE_NAME),
                 ledger: &ledger,
-                runs: None,
+                map_run_folder: None,
                 is_erased: &|seq| erased.contains(seq),
-                is_erased_after: &|end| {
+                may_be_erased_after: &|end| {
                     erasures.iter().any(|(seq, it)| *seq >= end && it.positions.meets(0, end))
                 },
-                size: (size, tally.bytes),
+                leaf_count_and_bytes: (size, summary.document_bytes),
             };
             let mut faults = Vec::new();
-            maps.finish(
-                (&audited, &self.host, self.options),
-                (Some(answer), true),
+            map_check.finish(
+                (&audited_log, &self.host, self.options),
+                (Some(proven_result), true),
                 &mut faults,
                 report,
             )?;
             report.faults.extend(faults);
-            Ok(tally)
+            Ok(summary)
         })
     }
 }

@@ -16,17 +16,22 @@ pub trait AuditState {
     /// Whether the log `origin`, of which the verifier keys have a checkpoint, must still exist.
     fn expects_log(&self, origin: &str) -> bool;
 
-    /// Gets the `listed` collections, and the origins of the checkpoints that are compared. Returns the names of the collections to follow.
-    fn begin(&mut self, listed: &[CollectionInfo], pinned: Vec<String>) -> Result<Vec<String>>;
+    /// Gets the listed collections, and the origins of the checkpoints that are compared. Returns the names of
+    /// the collections to follow.
+    fn choose_collections(
+        &mut self,
+        collections: &[CollectionInfo],
+        pinned_origins: Vec<String>,
+    ) -> Result<Vec<String>>;
 
     /// Receives the response to a request for a checkpoint. All responses arrive before the first leaf is read.
     fn on_checkpoint(&mut self, log: Option<&SignedLog>) -> Result<()>;
 
     /// Decides whether a log may be remembered, for example by its witnesses. Returns false if it is only compared.
-    fn admit(&mut self, log: &SignedLog) -> Result<bool>;
+    fn should_track(&mut self, log: &SignedLog) -> Result<bool>;
 
     /// Returns where the reading of a log continues.
-    fn resume(&mut self, log: &SignedLog) -> Result<ResumePosition>;
+    fn resume_position(&mut self, log: &SignedLog) -> Result<ResumePosition>;
 
     /// Gets the next verified leaves. An empty batch shows that the search for an erasure has made progress.
     fn store_leaves(&mut self, log: &SignedLog, leaves: Vec<VerifiedLeaf>) -> Result<()>;
@@ -49,7 +54,7 @@ pub struct ResumePosition {
     /// The first leaf that the audit state needs, for example for its copy.
     pub first_seq: u64,
     /// The first leaf that is not judged yet.
-    pub new_seq: u64,
+    pub first_new_seq: u64,
 }
 
 impl SignedLog {
@@ -60,34 +65,42 @@ impl SignedLog {
         audit_state: &mut dyn AuditState,
         progress: &dyn Fn(u64),
     ) -> Result<LogSummary> {
-        let ResumePosition { mut first_seq, new_seq } = audit_state.resume(self)?;
+        let ResumePosition { mut first_seq, first_new_seq } = audit_state.resume_position(self)?;
         let size = self.checkpoint().size;
-        let mut total = LogSummary::new(&self.name);
+        let mut total_summary = LogSummary::new(&self.name);
         loop {
             let end_seq = size.min(first_seq + LEAVES_PER_SAVE);
             let mut new_leaves = LogSummary::new(&self.name);
-            let read = self.collection().leaves_verified(first_seq, end_seq).and_then(|batches| {
-                for leaves in batches {
-                    let leaves = leaves?;
-                    for it in leaves.iter().filter(|it| it.leaf.seq >= new_seq) {
-                        new_leaves.add_received(
-                            &it.leaf.as_ref(),
-                            it.opening.as_ref().map(|(_, body)| body),
-                        );
+            let read_result =
+                self.collection().leaves_verified(first_seq, end_seq).and_then(|batches| {
+                    for leaves in batches {
+                        let leaves = leaves?;
+                        for verified_leaf in leaves
+                            .iter()
+                            .filter(|verified_leaf| verified_leaf.leaf.seq >= first_new_seq)
+                        {
+                            // The opening of a leaf is the salt and the body that it commits to.
+                            new_leaves.add_verified_leaf(
+                                &verified_leaf.leaf.as_ref(),
+                                verified_leaf.opening.as_ref().map(|(_, body)| body),
+                            );
+                        }
+                        progress(new_leaves.seqs.end.saturating_sub(first_new_seq));
+                        audit_state.store_leaves(self, leaves)?;
                     }
-                    progress(new_leaves.seqs.end.saturating_sub(new_seq));
-                    audit_state.store_leaves(self, leaves)?;
-                }
-                Ok(())
-            });
+                    Ok(())
+                });
             // A copy also has the leaves before a failure, so their removals are judged in any case.
-            let save_result =
-                audit_state.save_progress(self, &new_leaves, read.is_ok().then_some(end_seq));
-            read.and(save_result)?;
-            total.append(new_leaves);
+            let save_result = audit_state.save_progress(
+                self,
+                &new_leaves,
+                read_result.is_ok().then_some(end_seq),
+            );
+            read_result.and(save_result)?;
+            total_summary.append(new_leaves);
             first_seq = end_seq;
             if first_seq == size {
-                return Ok(total);
+                return Ok(total_summary);
             }
         }
     }
@@ -105,12 +118,13 @@ impl LogChecker<'_> {
         for pinned in self.pinned_checkpoints.iter().filter(|it| it.collection() == log.name) {
             self.check_consistency(pinned, log, &mut report)?;
             if let Some(fault) = report.faults.pop() {
+                // `what` is the description of the fault, and `within` puts a context before the text of an error.
                 let error =
                     Error::new(Code::IntegrityViolation, fault.what).with_reason(fault.reason);
                 return Err(error.within("compared with the checkpoint in your file"));
             }
         }
-        match audit_state.admit(log)? {
+        match audit_state.should_track(log)? {
             true => log.read_new_leaves(audit_state, progress),
             false => Ok(LogSummary::new(&log.name)),
         }

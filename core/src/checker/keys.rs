@@ -1,12 +1,12 @@
 //! Finds the keys that a verification trusts, and checks the signatures of the caller's files with them.
 
-use super::is_hidden;
+use super::is_hidden_collection_error;
 use crate::api::Db;
-use crate::collection::SYSTEM_NAME;
-use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX};
+use crate::collection::SYSTEM_COLLECTION_NAME;
+use crate::database::proofs::keyring::{KEY_PAIR_RECORD_PREFIX, KeyPair};
 use crate::error::Result;
 use crate::proof::{KeyKind, VerifierKey, VerifierKeys};
-use crate::verify::evidence::{EvidenceClaim, VerifiedClaim, retain_this_database};
+use crate::verify::evidence::{EvidenceClaim, VerifiedClaim, retain_claims_of_this_database};
 use crate::verify::signatures::KnownKeys;
 use crate::verify::{VerifyOptions, VerifyReport};
 
@@ -16,37 +16,44 @@ pub fn load_trusted_keys(
     options: &VerifyOptions,
     report: &mut VerifyReport,
 ) -> Result<KnownKeys> {
-    let recorded = VerifierKeys::parse(&db.verifier_key()?)?;
-    let trusted = options.verifier_keys.clone().unwrap_or_else(|| recorded.clone());
+    let recorded_keys = VerifierKeys::parse(&db.verifier_key()?)?;
+    let trusted_keys = options.verifier_keys.clone().unwrap_or_else(|| recorded_keys.clone());
     let is_new = |key: &VerifierKey| {
         key.kind() == KeyKind::Log
-            && trusted.iter().all(|known| known.public_bytes() != key.public_bytes())
+            && trusted_keys.iter().all(|known| known.public_bytes() != key.public_bytes())
     };
-    let mut pairs = Vec::new();
-    if recorded.iter().any(is_new) {
+    let mut key_pairs = Vec::new();
+    if recorded_keys.iter().any(is_new) {
         // These records need no proof, because both keys sign each rotation.
-        let read = db.collection(SYSTEM_NAME).changes(None, None).and_then(|records| {
-            for record in records {
-                let record = record?;
-                if record.key.starts_with(RECORD_PREFIX) && record.revision == 1 {
-                    pairs.push(KeyPair::from_document(&record.document)?);
+        let read_result =
+            db.collection(SYSTEM_COLLECTION_NAME).changes(None, None).and_then(|records| {
+                for record in records {
+                    let record = record?;
+                    if record.key.starts_with(KEY_PAIR_RECORD_PREFIX) && record.revision == 1 {
+                        key_pairs.push(KeyPair::from_document(&record.document)?);
+                    }
                 }
-            }
-            Ok(())
-        });
-        match read {
-            Err(error) if is_hidden(&error) => {
+                Ok(())
+            });
+        match read_result {
+            Err(error) if is_hidden_collection_error(&error) => {
                 report
                     .not_checked
                     .push(format!("rotations of the signing key: {}", error.detail()));
             }
-            read => read?,
+            read_result => read_result?,
         }
     }
-    let trusted = Some(trusted);
-    let recorded = Some(recorded);
-    let are_pinned = options.verifier_keys.is_some();
-    let mut keys = KnownKeys { pairs, trusted, recorded, are_pinned, are_unreadable: false };
+    let trusted_keys = Some(trusted_keys);
+    let recorded_keys = Some(recorded_keys);
+    let are_from_caller = options.verifier_keys.is_some();
+    let mut keys = KnownKeys {
+        recorded_key_pairs: key_pairs,
+        trusted: trusted_keys,
+        recorded_keys,
+        are_from_caller,
+        are_recorded_keys_unreadable: false,
+    };
     keys.follow_rotations(report)?;
     Ok(keys)
 }
@@ -57,7 +64,7 @@ pub fn verify_claims(
     keys: &KnownKeys,
     report: &mut VerifyReport,
 ) -> Result<Vec<VerifiedClaim>> {
-    retain_this_database(&mut claims, keys, report);
+    retain_claims_of_this_database(&mut claims, keys, report);
     let mut verified_claims = Vec::new();
     for claim in claims {
         verified_claims.extend(claim.verify(keys, &mut report.faults)?);

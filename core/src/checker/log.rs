@@ -42,7 +42,7 @@ struct ReadProgress {
 
 impl SignedLog {
     /// Requests a new checkpoint. Errors are those of [`Collection::checkpoint_verified`].
-    pub fn request(db: &Db, name: &str) -> Result<SignedLog> {
+    pub fn fetch(db: &Db, name: &str) -> Result<SignedLog> {
         let observed = db.collection(name).checkpoint_verified()?;
         Ok(SignedLog { db: db.clone(), name: name.to_owned(), observed })
     }
@@ -75,15 +75,16 @@ impl SignedLog {
         seqs: Range<u64>,
         on_batch: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<LogSummary> {
-        let mut tally = LogSummary::new(&self.name);
+        let mut summary = LogSummary::new(&self.name);
         let log = (&*self.name, &*self.checkpoint().origin);
         self.db.engine.visit_leaves(log, seqs, &self.db.trust, &mut |leaves| {
+            // The opening of a leaf is the salt and the body that it commits to.
             for (leaf, opening) in leaves {
-                tally.add_received(leaf, opening.map(|(_, body)| body));
+                summary.add_verified_leaf(leaf, opening.map(|(_, body)| body));
             }
             on_batch(leaves)
         })?;
-        Ok(tally)
+        Ok(summary)
     }
 
     /// Reads `seqs` with up to `threads` threads. `progress` gets the number of leaves that were read, and ends the reading with an
@@ -94,56 +95,60 @@ impl SignedLog {
         (host, threads): (&Host, usize),
         progress: &dyn Fn(u64) -> Result<()>,
     ) -> Result<LogSummary> {
-        let count = seqs.end.saturating_sub(seqs.start);
+        let leaf_count = seqs.end.saturating_sub(seqs.start);
         let parts_max = threads.clamp(1, PARTS_MAX) as u64;
-        let parts = (count / PART_LEAVES_MIN).clamp(1, parts_max);
-        let start =
-            |part: u64| if part == parts { seqs.end } else { seqs.start + count / parts * part };
-        let shared = Arc::new(ReadProgress::default());
+        let part_count = (leaf_count / PART_LEAVES_MIN).clamp(1, parts_max);
+        let part_start = |part: u64| {
+            if part == part_count { seqs.end } else { seqs.start + leaf_count / part_count * part }
+        };
+        let read_progress = Arc::new(ReadProgress::default());
         let mut workers = Vec::new();
         // Start a thread for each part but the first, which this thread reads.
-        let mut combined = (1..parts)
+        let mut combined = (1..part_count)
             .try_for_each(|part| {
                 let log = self.clone();
-                let shared = shared.clone();
-                let seqs = start(part)..start(part + 1);
+                let read_progress = read_progress.clone();
+                let seqs = part_start(part)..part_start(part + 1);
                 let result = Arc::new(Mutex::new(Err(Error::new(
                     crate::Code::Internal,
                     "a thread of verify has panicked",
                 ))));
-                let slot = result.clone();
-                let read = move || {
-                    let tally = log.read(seqs, &mut |leaves| {
-                        shared.leaves_read.fetch_add(leaves.len() as u64, Ordering::Relaxed);
-                        if shared.is_cancelled.load(Ordering::Relaxed) {
+                let result_slot = result.clone();
+                let read_part = move || {
+                    let summary = log.read(seqs, &mut |leaves| {
+                        read_progress.leaves_read.fetch_add(leaves.len() as u64, Ordering::Relaxed);
+                        if read_progress.is_cancelled.load(Ordering::Relaxed) {
                             Err(super::interrupted_error())
                         } else {
                             Ok(())
                         }
                     });
-                    *slot.lock() = tally;
+                    *result_slot.lock() = summary;
                 };
                 let thread = host
                     .threads
-                    .start(THREAD_NAME, Box::new(read))
+                    .start(THREAD_NAME, Box::new(read_part))
                     .map_err(|error| spawn_error(THREAD_NAME, &error))?;
                 workers.push((thread, result));
                 Ok(())
             })
             .and_then(|()| {
-                self.read(start(0)..start(1), &mut |leaves| {
-                    let count = leaves.len() as u64;
-                    progress(shared.leaves_read.fetch_add(count, Ordering::Relaxed) + count)
+                self.read(part_start(0)..part_start(1), &mut |leaves| {
+                    let leaf_count = leaves.len() as u64;
+                    progress(
+                        read_progress.leaves_read.fetch_add(leaf_count, Ordering::Relaxed)
+                            + leaf_count,
+                    )
                 })
             });
         // Combine the results in the order of the log.
         for (thread, result) in workers {
-            shared.is_cancelled.store(combined.is_err(), Ordering::Relaxed);
+            read_progress.is_cancelled.store(combined.is_err(), Ordering::Relaxed);
             // After a panic, `result` still has its first error.
             let _ = thread.join();
-            let next = std::mem::replace(&mut *result.lock(), Ok(LogSummary::default()));
+            let part_result = std::mem::replace(&mut *result.lock(), Ok(LogSummary::default()));
             combined = combined.and_then(|mut combined| {
-                combined.append(next?);
+                combined.append(part_result?);
                 Ok(combined)
             });
         }

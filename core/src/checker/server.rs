@@ -14,20 +14,21 @@ impl Db {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        if options.has_evidence() {
+        if options.has_caller_evidence() {
             // A call that ran again would read everything again.
-            return suspension::blocking(|| {
+            return suspension::run_blocking(|| {
                 crate::checker::LogChecker::verify(self, options, None, progress)
             });
         }
-        let mut report = self.perform_verify(options, progress)?;
+        let mut report = self.verify_at_file_owner(options, progress)?;
         // The owner of a shared folder is a process of the same user, which has read the caller's own files.
+        // `shared_folder` is `Some` for a local client of a shared folder.
         let source = if self.engine.shared_folder().is_some() {
-            ReportSource::Folder
+            ReportSource::LocalFiles
         } else {
             ReportSource::Server
         };
-        report.assess(options, source)?;
+        report.set_assessment(options, source)?;
         Ok(report)
     }
 }

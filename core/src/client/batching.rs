@@ -29,9 +29,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use crate::client::routes::{GROUPS_MAX, insert_bounded};
-use crate::client::status::{decode_error, error_of, is_unknown_method};
+use crate::client::status::{decode_error, error_from_grpc_status, is_unknown_method};
 use crate::client::transport::{
-    BoxedFuture, ClientTransport, GrpcClient, RETRY_DELAY_MIN, RetryPolicy, calling, is_transient,
+    BoxedFuture, ClientTransport, GrpcClient, RETRY_DELAY_MIN, RetryPolicy, grpc_call_fn,
+    is_transient,
 };
 use crate::error::Result;
 use crate::host::batch_delay;
@@ -61,9 +62,9 @@ pub struct CallBatcher {
 impl Default for CallBatcher {
     fn default() -> Self {
         CallBatcher {
-            inserts: GroupBatchers::new(insert_all),
-            gets: GroupBatchers::new(get_all),
-            proofs: GroupBatchers::new(prove_all),
+            inserts: GroupBatchers::new(send_insert_batch),
+            gets: GroupBatchers::new(send_get_batch),
+            proofs: GroupBatchers::new(send_prove_batch),
         }
     }
 }
@@ -78,14 +79,14 @@ impl CallBatcher {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
         // Within the function of a transaction, the call needs a header of its own.
-        if EnclosingTransactions::remote().is_empty()
+        if EnclosingTransactions::current_remote_ids().is_empty()
             && let Some(record) = self.inserts.submit(transport, group, &request, deadline).await?
         {
             return Ok(record);
         }
-        let destination = transport.leader_of(&request.collection);
+        let destination = transport.leader_destination(&request.collection);
         transport
-            .call(deadline, RetryPolicy::Idempotent, &destination, calling!(insert, request))
+            .call(deadline, RetryPolicy::Idempotent, &destination, grpc_call_fn!(insert, request))
             .await
     }
 
@@ -97,12 +98,12 @@ impl CallBatcher {
     ) -> Result<v1::GetResponse> {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
-        if let Some(found) = self.gets.submit(transport, group, &request, deadline).await? {
-            return Ok(found);
+        if let Some(response) = self.gets.submit(transport, group, &request, deadline).await? {
+            return Ok(response);
         }
-        let destination = transport.reader_of(&request.collection);
+        let destination = transport.read_destination(&request.collection);
         transport
-            .call(deadline, RetryPolicy::Idempotent, &destination, calling!(get, request))
+            .call(deadline, RetryPolicy::Idempotent, &destination, grpc_call_fn!(get, request))
             .await
     }
 
@@ -114,32 +115,32 @@ impl CallBatcher {
     ) -> Result<v1::Receipt> {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
-        if EnclosingTransactions::remote().is_empty()
+        if EnclosingTransactions::current_remote_ids().is_empty()
             && let Some(receipt) = self.proofs.submit(transport, group, &request, deadline).await?
         {
             return Ok(receipt);
         }
-        let destination = transport.leader_of(&request.collection);
+        let destination = transport.leader_destination(&request.collection);
         transport
-            .call(deadline, RetryPolicy::Idempotent, &destination, calling!(prove, request))
+            .call(deadline, RetryPolicy::Idempotent, &destination, grpc_call_fn!(prove, request))
             .await
     }
 }
 
 /// Sends a single insert with `Insert`, and several with `InsertEach`.
-fn insert_all(
+fn send_insert_batch(
     transport: Arc<ClientTransport>,
     inserts: Vec<v1::InsertRequest>,
 ) -> BatchFuture<v1::Record> {
     Box::pin(async move {
         let destination =
-            transport.leader_of(inserts.first().map_or("", |first| &first.collection));
+            transport.leader_destination(inserts.first().map_or("", |first| &first.collection));
         let inserts = match <[_; 1]>::try_from(inserts) {
             Err(inserts) => inserts,
             Ok([insert]) => {
                 let send = |mut client: GrpcClient| async move { client.insert(insert).await };
                 let record = transport.call_once(&destination, send).await;
-                return Ok(vec![Some(record.map_err(|status| error_of(&status)))]);
+                return Ok(vec![Some(record.map_err(|status| error_from_grpc_status(&status)))]);
             }
         };
         let request = v1::InsertEachRequest { inserts };
@@ -156,18 +157,19 @@ fn insert_all(
 }
 
 /// Sends a single read with `Get`, and several with `GetEach`.
-fn get_all(
+fn send_get_batch(
     transport: Arc<ClientTransport>,
     gets: Vec<v1::GetRequest>,
 ) -> BatchFuture<v1::GetResponse> {
     Box::pin(async move {
-        let destination = transport.reader_of(gets.first().map_or("", |first| &first.collection));
+        let destination =
+            transport.read_destination(gets.first().map_or("", |first| &first.collection));
         let gets = match <[_; 1]>::try_from(gets) {
             Err(gets) => gets,
             Ok([get]) => {
                 let send = |mut client: GrpcClient| async move { client.get(get).await };
-                let found = transport.call_once(&destination, send).await;
-                return Ok(vec![Some(found.map_err(|status| error_of(&status)))]);
+                let response = transport.call_once(&destination, send).await;
+                return Ok(vec![Some(response.map_err(|status| error_from_grpc_status(&status)))]);
             }
         };
         let request = v1::GetEachRequest { gets };
@@ -178,21 +180,23 @@ fn get_all(
 }
 
 /// Sends a single request for a receipt with `Prove`, and several with `ProveEach`.
-fn prove_all(
+fn send_prove_batch(
     transport: Arc<ClientTransport>,
-    proofs: Vec<v1::ProveRequest>,
+    prove_requests: Vec<v1::ProveRequest>,
 ) -> BatchFuture<v1::Receipt> {
     Box::pin(async move {
-        let destination = transport.leader_of(proofs.first().map_or("", |first| &first.collection));
-        let proofs = match <[_; 1]>::try_from(proofs) {
-            Err(proofs) => proofs,
-            Ok([proof]) => {
-                let send = |mut client: GrpcClient| async move { client.prove(proof).await };
+        let destination = transport
+            .leader_destination(prove_requests.first().map_or("", |first| &first.collection));
+        let prove_requests = match <[_; 1]>::try_from(prove_requests) {
+            Err(prove_requests) => prove_requests,
+            Ok([prove_request]) => {
+                let send =
+                    |mut client: GrpcClient| async move { client.prove(prove_request).await };
                 let receipt = transport.call_once(&destination, send).await;
-                return Ok(vec![Some(receipt.map_err(|status| error_of(&status)))]);
+                return Ok(vec![Some(receipt.map_err(|status| error_from_grpc_status(&status)))]);
             }
         };
-        let request = v1::ProveEachRequest { proofs };
+        let request = v1::ProveEachRequest { proofs: prove_requests };
         let send = |mut client: GrpcClient| async move { client.prove_each(request).await };
         let results = transport.call_once(&destination, send).await?.results.into_iter();
         Ok(results.map(|result| result.found.map(Ok)).collect())
@@ -245,7 +249,7 @@ struct RequestBatcher<Q, A> {
     /// Sends requests in one call.
     send_batch: fn(Arc<ClientTransport>, Vec<Q>) -> BatchFuture<A>,
     /// Whether the server is of an earlier version, which does not know shared calls.
-    is_unsupported: AtomicBool,
+    is_batching_unsupported: AtomicBool,
 }
 
 /// The waiting requests and their senders, guarded by `RequestBatcher::queue`.
@@ -256,7 +260,7 @@ struct RequestQueue<Q, A> {
     /// Number of requests that have left the queue.
     sent_count: u64,
     /// Number of senders so far. Only the last one takes requests from the queue.
-    last_sender: u64,
+    last_sender_id: u64,
     /// Whether the last sender is running.
     is_sending: bool,
 }
@@ -269,13 +273,13 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
         let queue = RequestQueue {
             waiting: VecDeque::new(),
             sent_count: 0,
-            last_sender: 0,
+            last_sender_id: 0,
             is_sending: false,
         };
         Arc::new(RequestBatcher {
             queue: Mutex::new(queue),
             send_batch,
-            is_unsupported: AtomicBool::new(false),
+            is_batching_unsupported: AtomicBool::new(false),
         })
     }
 
@@ -288,14 +292,14 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
         deadline: Instant,
     ) -> Result<Option<A>> {
         transport.check_open()?;
-        if transport.driver.is_sequential()
-            || self.is_unsupported.load(Ordering::Relaxed)
+        if transport.runtime_driver.are_calls_sequential()
+            || self.is_batching_unsupported.load(Ordering::Relaxed)
             || request.encoded_len() > REQUEST_BYTES_MAX
         {
             return Ok(None);
         }
         let (reply, mut response) = oneshot::channel();
-        let (number, mut sender) = self.enqueue(transport, (request.clone(), reply));
+        let (request_number, mut sender_id) = self.enqueue(transport, (request.clone(), reply));
         let mut is_queued = true;
         loop {
             let wake_at = if is_queued { Instant::now() + BATCH_WAIT_MAX } else { deadline };
@@ -307,7 +311,9 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
                 Ok(Ok(response)) => return response.map(Some),
                 Ok(Err(_)) => return Ok(None),
                 Err(_) if Instant::now() >= deadline => return Err(transport.timeout_error()),
-                Err(_) => is_queued = self.bypass_slow_sender(transport, number, &mut sender),
+                Err(_) => {
+                    is_queued = self.bypass_slow_sender(transport, request_number, &mut sender_id)
+                }
             }
         }
     }
@@ -316,30 +322,30 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
     fn enqueue(
         self: &Arc<Self>,
         transport: &Arc<ClientTransport>,
-        waiting: (Q, ReplySender<A>),
+        entry: (Q, ReplySender<A>),
     ) -> (u64, u64) {
         let mut queue = self.queue.lock();
-        queue.waiting.push_back(waiting);
+        queue.waiting.push_back(entry);
         if !queue.is_sending {
             self.spawn_sender(transport, &mut queue);
         }
-        (queue.sent_count + queue.waiting.len() as u64, queue.last_sender)
+        (queue.sent_count + queue.waiting.len() as u64, queue.last_sender_id)
     }
 
-    /// Starts another sender if the request `number` still waits for `sender`, whose call is slow. Returns
+    /// Starts another sender if the request `request_number` still waits for `sender_id`, whose call is slow. Returns
     /// whether the request is in the queue.
     fn bypass_slow_sender(
         self: &Arc<Self>,
         transport: &Arc<ClientTransport>,
-        number: u64,
-        sender: &mut u64,
+        request_number: u64,
+        sender_id: &mut u64,
     ) -> bool {
         let mut queue = self.queue.lock();
-        let is_queued = number > queue.sent_count;
-        if is_queued && queue.last_sender == *sender {
+        let is_queued = request_number > queue.sent_count;
+        if is_queued && queue.last_sender_id == *sender_id {
             self.spawn_sender(transport, &mut queue);
         }
-        *sender = queue.last_sender;
+        *sender_id = queue.last_sender_id;
         is_queued
     }
 
@@ -348,13 +354,13 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
         transport: &Arc<ClientTransport>,
         queue: &mut RequestQueue<Q, A>,
     ) {
-        queue.last_sender += 1;
+        queue.last_sender_id += 1;
         queue.is_sending = true;
-        transport.spawn_detached(self.clone().run_sender(transport.clone(), queue.last_sender));
+        transport.spawn_detached(self.clone().run_sender(transport.clone(), queue.last_sender_id));
     }
 
     /// Sends requests until the queue is empty, or until another sender has started.
-    async fn run_sender(self: Arc<Self>, transport: Arc<ClientTransport>, sender: u64) {
+    async fn run_sender(self: Arc<Self>, transport: Arc<ClientTransport>, sender_id: u64) {
         let mut last_batch_len = 0;
         loop {
             if last_batch_len > 1 {
@@ -362,21 +368,19 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
                 yield_now().await;
             }
             self.await_more_requests(last_batch_len);
-            let Some((requests, replies)) = self.take_batch(sender) else { return };
+            let Some((requests, replies)) = self.take_batch(sender_id) else { return };
             last_batch_len = requests.len();
             let batch_call = (self.send_batch)(transport.clone(), requests);
             match timeout(transport.timeout(), batch_call).await {
                 Ok(Ok(responses)) => {
                     let pairs = replies.into_iter().zip(responses);
-                    for (reply, response) in
-                        pairs.filter_map(|(destination, it)| Some((destination, it?)))
-                    {
+                    for (reply, response) in pairs.filter_map(|(reply, it)| Some((reply, it?))) {
                         // The caller may have stopped waiting.
                         let _ = reply.send(response);
                     }
                 }
                 Ok(Err(status)) if is_unknown_method(&status) => {
-                    self.is_unsupported.store(true, Ordering::Relaxed);
+                    self.is_batching_unsupported.store(true, Ordering::Relaxed);
                 }
                 // Each caller makes the call itself and gets its own error.
                 Ok(Err(_)) | Err(_) => {}
@@ -391,16 +395,17 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
         if last_batch_len > 1 {
             let started = Instant::now();
             let now_us = || started.elapsed().as_micros() as u64;
+            // The wait ends after one attempt that brings no new request.
             batch_delay::wait_for_batch(last_batch_len, 1, now_us, || {
                 self.queue.lock().waiting.len()
             });
         }
     }
 
-    /// Takes the requests of the next call from the queue. Returns `None` if `sender` has to end.
-    fn take_batch(&self, sender: u64) -> Option<(Vec<Q>, Vec<ReplySender<A>>)> {
+    /// Takes the requests of the next call from the queue. Returns `None` if `sender_id` has to end.
+    fn take_batch(&self, sender_id: u64) -> Option<(Vec<Q>, Vec<ReplySender<A>>)> {
         let mut queue = self.queue.lock();
-        if queue.last_sender != sender {
+        if queue.last_sender_id != sender_id {
             return None;
         }
         let count = queue.waiting.len().min(REQUESTS_MAX);
@@ -413,16 +418,19 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::security::Security;
+    use crate::client::security::ClientSecurity;
 
-    /// A request whose call lasts until [`END_OF_SLOW_CALL`] is notified.
-    const SLOW: u64 = 7;
+    /// A request with this count makes its call last until [`END_OF_SLOW_CALL`] is notified.
+    const SLOW_REQUEST_MARKER: u64 = 7;
     static END_OF_SLOW_CALL: tokio::sync::Notify = tokio::sync::Notify::const_new();
 
     /// Answers each request with the number of requests in its call.
-    fn count_all(_: Arc<ClientTransport>, requests: Vec<v1::CountResponse>) -> BatchFuture<usize> {
+    fn respond_with_batch_len(
+        _: Arc<ClientTransport>,
+        requests: Vec<v1::CountResponse>,
+    ) -> BatchFuture<usize> {
         Box::pin(async move {
-            if requests.iter().any(|request| request.count == SLOW) {
+            if requests.iter().any(|request| request.count == SLOW_REQUEST_MARKER) {
                 END_OF_SLOW_CALL.notified().await;
             }
             // The round trip, during which further requests arrive.
@@ -435,30 +443,30 @@ mod tests {
     type CountingBatcher = Arc<RequestBatcher<v1::CountResponse, usize>>;
 
     /// The transport is never used, so it opens no connection.
-    fn counting() -> (Arc<ClientTransport>, CountingBatcher) {
+    fn counting_fixture() -> (Arc<ClientTransport>, CountingBatcher) {
         let timeout = Duration::from_secs(60);
-        let security = Security::default();
+        let security = ClientSecurity::default();
         let transport = ClientTransport::new("http://127.0.0.1:1", timeout, None, &security);
-        (Arc::new(transport.unwrap()), RequestBatcher::new(count_all))
+        (Arc::new(transport.unwrap()), RequestBatcher::new(respond_with_batch_len))
     }
 
-    fn submit_count(counting: &(Arc<ClientTransport>, CountingBatcher), count: u64) -> usize {
-        let (transport, batcher) = counting;
+    fn submit_count(fixture: &(Arc<ClientTransport>, CountingBatcher), count: u64) -> usize {
+        let (transport, batcher) = fixture;
         let request = v1::CountResponse { count, left_out: Vec::new() };
         let batcher = batcher.clone();
         let task_transport = transport.clone();
-        let submitted = async move {
+        let submit_future = async move {
             batcher.submit(&task_transport, &request, task_transport.deadline()).await
         };
-        transport.block_on(submitted).unwrap().unwrap()
+        transport.block_on(submit_future).unwrap().unwrap()
     }
 
     #[test]
     fn a_lone_request_is_sent_alone_and_those_that_arrive_meanwhile_together() {
-        let counting = counting();
-        assert_eq!(submit_count(&counting, 1), 1);
+        let fixture = counting_fixture();
+        assert_eq!(submit_count(&fixture, 1), 1);
         let largest_batch = std::thread::scope(|scope| {
-            let work = || (0..20).map(|_| submit_count(&counting, 1)).max();
+            let work = || (0..20).map(|_| submit_count(&fixture, 1)).max();
             let threads: Vec<_> = (0..8).map(|_| scope.spawn(work)).collect();
             threads.into_iter().filter_map(|thread| thread.join().unwrap()).max()
         });
@@ -467,23 +475,23 @@ mod tests {
 
     #[test]
     fn each_group_has_one_queue_of_its_own() {
-        let batcher = GroupBatchers::new(count_all);
+        let batcher = GroupBatchers::new(respond_with_batch_len);
         assert!(Arc::ptr_eq(&batcher.for_group(1), &batcher.for_group(1)));
         assert!(!Arc::ptr_eq(&batcher.for_group(1), &batcher.for_group(2)));
     }
 
     #[test]
     fn others_do_not_wait_for_a_slow_call() {
-        let counting = counting();
+        let fixture = counting_fixture();
         std::thread::scope(|scope| {
-            let slow = scope.spawn(|| submit_count(&counting, SLOW));
-            while counting.1.queue.lock().sent_count == 0 {
+            let slow_caller = scope.spawn(|| submit_count(&fixture, SLOW_REQUEST_MARKER));
+            while fixture.1.queue.lock().sent_count == 0 {
                 std::thread::yield_now();
             }
             for _ in 0..10 {
-                submit_count(&counting, 1);
+                submit_count(&fixture, 1);
             }
-            assert!(!slow.is_finished());
+            assert!(!slow_caller.is_finished());
             END_OF_SLOW_CALL.notify_one();
         });
     }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use crate::api::find::FindQuery;
 use crate::api::operation::aggregation::AggregateRecords;
-use crate::api::operation::{Control, perform};
+use crate::api::operation::{OperationControl, perform};
 use crate::api::position::LogBound;
 use crate::client::batching::CallBatcher;
-use crate::client::dialing::LocalDial;
+use crate::client::dialing::LocalConnector;
 use crate::client::handshake::{probe_request, wait_for_server};
-use crate::client::identity::split_database;
+use crate::client::identity::split_database_id;
 use crate::client::reads::Reads;
-use crate::client::security::Security;
-use crate::client::transport::{ClientTransport, RetryPolicy, ask};
-use crate::client::verified::SearchedRange;
+use crate::client::security::ClientSecurity;
+use crate::client::transport::{ClientTransport, RetryPolicy, call_rpc};
+use crate::client::verified::SearchedErasureRange;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -24,74 +24,82 @@ use crate::query::Aggregate;
 
 /// The client of a server's database.
 #[derive(Debug)]
-pub struct Remote {
+pub struct RemoteEngine {
     /// The connections, which transactions, feeds and iterators share with this client.
     pub(super) transport: Arc<ClientTransport>,
     /// The queues that batch single requests of concurrent callers.
     pub(super) batcher: Arc<CallBatcher>,
-    /// Whether the server is known to read earlier states ([`Remote::require_as_of`]).
+    /// Whether the server is known to read earlier states ([`RemoteEngine::check_as_of_supported`]).
     supports_as_of: AtomicBool,
     /// Whether the server is known to search all revisions.
     supports_all_revisions: AtomicBool,
     /// The erasures that the last verified scan has found. The next one often continues it.
-    pub(super) erasure_cache: Arc<Mutex<Option<SearchedRange>>>,
+    pub(super) erasure_cache: Arc<Mutex<Option<SearchedErasureRange>>>,
 }
 
-impl Remote {
+impl RemoteEngine {
     /// Connects, and checks that a server responds. Waits up to `startup_timeout` for a server that is starting.
     pub fn connect(
         urls: &str,
         timeout: Duration,
         reads: Option<Reads>,
-        security: &Security,
+        security: &ClientSecurity,
         random: &dyn Random,
         startup_timeout: Duration,
-    ) -> Result<Remote> {
+    ) -> Result<RemoteEngine> {
         let transport = Arc::new(ClientTransport::new(urls, timeout, reads, security)?);
+        // `Reads` is the read consistency. Any node can serve `Local` and `Session` reads.
         let needs_leader = !matches!(reads, Some(Reads::Local | Reads::Session));
-        let connected = wait_for_server(&transport, needs_leader, startup_timeout)
-            .and_then(|()| transport.compare_databases());
+        let connect_result = wait_for_server(&transport, needs_leader, startup_timeout)
+            .and_then(|()| transport.check_same_database());
         let addresses =
-            split_database(urls)?.0.split(',').map(|url| url.trim().trim_end_matches('/'));
-        connected.map_err(|error| match addresses.clone().any(|url| error.shows(url)) {
+            split_database_id(urls)?.0.split(',').map(|url| url.trim().trim_end_matches('/'));
+        // `shows` says whether the text of the error already contains the address.
+        connect_result.map_err(|error| match addresses.clone().any(|url| error.shows(url)) {
             true => error,
             false => error.note(format!("address: {urls}")),
         })?;
-        Ok(Remote::from_transport(transport, random))
+        Ok(RemoteEngine::from_transport(transport, random))
     }
 
     /// Connects to the process that owns a shared folder. It has no network address.
-    pub fn dialing(
-        server: Arc<dyn LocalDial>,
+    pub fn connect_local(
+        connector: Arc<dyn LocalConnector>,
         timeout: Duration,
         random: &dyn Random,
-    ) -> Result<Remote> {
-        let transport = Arc::new(ClientTransport::local(server, timeout)?);
+    ) -> Result<RemoteEngine> {
+        let transport = Arc::new(ClientTransport::local(connector, timeout)?);
         wait_for_server(&transport, true, Duration::MAX)?;
-        Ok(Remote::from_transport(transport, random))
+        Ok(RemoteEngine::from_transport(transport, random))
     }
 
-    /// Like [`Remote::dialing`], but the first call connects.
-    pub fn dialing_later(
-        server: Arc<dyn LocalDial>,
+    /// Like [`RemoteEngine::connect_local`], but the first call connects.
+    pub fn connect_local_lazily(
+        connector: Arc<dyn LocalConnector>,
         timeout: Duration,
         random: &dyn Random,
-    ) -> Result<Remote> {
-        Ok(Remote::from_transport(Arc::new(ClientTransport::local(server, timeout)?), random))
+    ) -> Result<RemoteEngine> {
+        Ok(RemoteEngine::from_transport(
+            Arc::new(ClientTransport::local(connector, timeout)?),
+            random,
+        ))
     }
 
-    pub(super) fn from_transport(transport: Arc<ClientTransport>, random: &dyn Random) -> Remote {
-        transport.writes.draw_client(random);
+    pub(super) fn from_transport(
+        transport: Arc<ClientTransport>,
+        random: &dyn Random,
+    ) -> RemoteEngine {
+        transport.write_tracker.assign_random_client_id(random);
         let batcher = Arc::default();
         let erasure_cache = Arc::default();
         let supports_as_of = AtomicBool::new(false);
         let supports_all_revisions = AtomicBool::new(false);
-        Remote { transport, batcher, supports_as_of, supports_all_revisions, erasure_cache }
+        RemoteEngine { transport, batcher, supports_as_of, supports_all_revisions, erasure_cache }
     }
 
     /// The same client, for an iterator that makes further calls.
-    pub(super) fn clone_handle(&self) -> Remote {
-        Remote {
+    pub(super) fn clone_handle(&self) -> RemoteEngine {
+        RemoteEngine {
             transport: self.transport.clone(),
             batcher: self.batcher.clone(),
             supports_as_of: AtomicBool::new(false),
@@ -101,7 +109,8 @@ impl Remote {
     }
 
     /// Fails if the server is older than queries for an earlier moment.
-    pub(super) fn require_as_of(&self, name: &str, as_of: LogBound) -> Result<()> {
+    pub(super) fn check_as_of_supported(&self, name: &str, as_of: LogBound) -> Result<()> {
+        // `LogBound::Open` means that no bound is given, so the query reads the present.
         if as_of == LogBound::Open {
             return Ok(());
         }
@@ -110,12 +119,12 @@ impl Remote {
     }
 
     /// Fails if the server is older than an option of `query`.
-    pub(super) fn require_options(&self, name: &str, query: &FindQuery) -> Result<()> {
+    pub(super) fn check_query_supported(&self, name: &str, query: &FindQuery) -> Result<()> {
         if query.all_revisions {
             let query = Aggregate::new().all_revisions(true);
             self.probe_feature(name, &self.supports_all_revisions, query, "search all revisions")?;
         }
-        self.require_as_of(name, query.as_of)
+        self.check_as_of_supported(name, query.as_of)
     }
 
     /// Fails if the server does not know the option that `query` has. It would ignore the option in a request for records,
@@ -136,7 +145,7 @@ impl Remote {
         let request =
             AggregateRecords { collection: name.to_owned(), query: query.filter(empty_filter) };
         // The response is remembered, so this must not run again because of a wait.
-        suspension::blocking(|| perform(self, &request, &Control::default())).map_err(|error| {
+        suspension::run_blocking(|| perform(self, &request, &OperationControl::default())).map_err(|error| {
             match error.code() {
                 Code::InvalidArgument => Error::new(
                     Code::Unsupported,
@@ -150,11 +159,15 @@ impl Remote {
     }
 
     /// Gets the current position in the log of a cluster, because the responses in a stream do not include it.
-    pub(super) fn refresh_log_position(&self) {
-        if self.transport.balances_reads() {
+    pub(super) fn refresh_cluster_log_position(&self) {
+        if self.transport.is_balancing_reads() {
             // If no node responds within the timeout, reads fail as well.
-            let _ =
-                ask!(self.transport, RetryPolicy::Idempotent, list_collections, probe_request());
+            let _ = call_rpc!(
+                self.transport,
+                RetryPolicy::Idempotent,
+                list_collections,
+                probe_request()
+            );
         }
     }
 }

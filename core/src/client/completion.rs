@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::client::enclosing_transactions::propagate;
+use crate::client::enclosing_transactions::propagate_enclosing_transactions;
 use crate::client::transport::driver::SpawnedCall;
 use crate::client::transport::{BoxedFuture, ClientTransport, run_boxed};
 use crate::error::{Code, Error, Result};
@@ -32,22 +32,22 @@ impl ClientTransport {
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let begin = || propagate(operation(self.clone()));
-        let Some(call) = suspension::repeatable(suspension::current_call) else {
-            return run_boxed(begin(), |mut future| {
-                if !self.driver.drive(&mut future, DRIVE_TIME_BLOCKING) {
+        let make_future = || propagate_enclosing_transactions(operation(self.clone()));
+        let Some(call) = suspension::run_suspendable(suspension::current_call) else {
+            return run_boxed(make_future(), |mut future| {
+                if !self.runtime_driver.drive_on_caller(&mut future, DRIVE_TIME_BLOCKING) {
                     self.block_on_boxed(future);
                 }
             });
         };
-        let in_flight = match suspension::repeatable(suspension::take_stashed) {
+        let in_flight = match suspension::run_suspendable(suspension::take_kept_value) {
             Some(in_flight) => in_flight,
-            None => InFlightOperation::begin(self, &call, begin()),
+            None => InFlightOperation::begin(self, &call, make_future()),
         };
-        if let Some(result) = in_flight.take() {
+        if let Some(result) = in_flight.take_result() {
             drop(in_flight);
-            if call.blocking_limit() == BlockingLimit::None {
-                self.driver.park_if_idle();
+            if call.blocking_limit() == BlockingLimit::NeverBlock {
+                self.runtime_driver.park_io_thread_if_idle();
             }
             return result;
         }
@@ -58,9 +58,9 @@ impl ClientTransport {
                 "the call was cancelled; a write may have happened",
             ));
         }
-        let suspended = call.suspend(None);
-        suspension::repeatable(|| suspension::stash(in_flight));
-        Err(suspended)
+        let suspension_error = call.suspend(None);
+        suspension::run_suspendable(|| suspension::keep_until_resumed(in_flight));
+        Err(suspension_error)
     }
 }
 
@@ -85,10 +85,13 @@ impl<T: Send + 'static> InFlightOperation<T> {
             let result = operation.await;
             *guard.result.lock() = Some(result);
         });
-        InFlightOperation { result, _task: transport.start(operation, call.blocking_limit()) }
+        InFlightOperation {
+            result,
+            _task: transport.start_operation(operation, call.blocking_limit()),
+        }
     }
 
-    fn take(&self) -> Option<Result<T>> {
+    fn take_result(&self) -> Option<Result<T>> {
         self.result.lock().take()
     }
 }
@@ -115,17 +118,21 @@ impl<T> Drop for CompletionGuard<T> {
 
 impl ClientTransport {
     /// Runs a boxed future on the runtime. Its first step is taken on this thread. Returns `None` if it has ended.
-    fn start(
+    fn start_operation(
         &self,
         mut future: BoxedFuture<()>,
-        wait_budget: BlockingLimit,
+        blocking_limit: BlockingLimit,
     ) -> Option<SpawnedCall> {
-        let time = match wait_budget {
-            BlockingLimit::None => return self.driver.send(future),
+        let drive_time = match blocking_limit {
+            BlockingLimit::NeverBlock => return self.runtime_driver.send_without_waiting(future),
             BlockingLimit::Short => DRIVE_TIME_SHORT,
             BlockingLimit::Long => DRIVE_TIME_LONG,
         };
-        if self.driver.drive(&mut future, time) { None } else { self.driver.spawn_call(future) }
+        if self.runtime_driver.drive_on_caller(&mut future, drive_time) {
+            None
+        } else {
+            self.runtime_driver.spawn_call(future)
+        }
     }
 }
 
@@ -141,7 +148,7 @@ impl std::task::Wake for CallWaker {
 }
 
 /// Returns a waker for `call`.
-pub fn waker(call: &Arc<ResumableCall>) -> Waker {
+pub fn call_waker(call: &Arc<ResumableCall>) -> Waker {
     Arc::new(CallWaker(Arc::downgrade(call))).into()
 }
 

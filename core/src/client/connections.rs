@@ -11,11 +11,13 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::codegen::{Service, StdError};
 use tonic::transport::Endpoint;
 
-use crate::client::dialing::{Dialer, LocalDial};
-use crate::client::identity::{DatabaseIdentity, STREAMS};
-use crate::client::pool::{PermitBody, Pool, TrafficClass, connection_window_bytes};
-use crate::client::security::Security;
-use crate::client::status::{of_connection, of_dialled, status_of};
+use crate::client::dialing::{Dialer, LocalConnector};
+use crate::client::identity::{DatabaseIdentity, MAX_STREAMS_HEADER_NAME};
+use crate::client::pool::{ConnectionPool, PermitBody, TrafficClass, connection_window_bytes};
+use crate::client::security::ClientSecurity;
+use crate::client::status::{
+    connection_failure_status, local_connection_failure_status, status_from_error,
+};
 use crate::client::transport::BoxedFuture;
 use crate::client::transport::call_stream::client::GrpcConnection;
 use crate::error::Result;
@@ -39,13 +41,13 @@ pub struct NodeConnections(Arc<NodeEndpoint>);
 struct NodeEndpoint {
     /// `None` for a server without an address.
     url: Option<String>,
-    pool: Pool<Arc<GrpcConnection>>,
+    pool: ConnectionPool<Arc<GrpcConnection>>,
     identity: Arc<DatabaseIdentity>,
 }
 
 impl fmt::Debug for NodeConnections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Connections").field(&self.0.url).field(&self.0.pool).finish()
+        f.debug_tuple("NodeConnections").field(&self.0.url).field(&self.0.pool).finish()
     }
 }
 
@@ -56,7 +58,7 @@ impl NodeConnections {
         url: &str,
         timeout: Duration,
         has_other_nodes: bool,
-        security: &Security,
+        security: &ClientSecurity,
         identity: Arc<DatabaseIdentity>,
     ) -> Result<Self> {
         let (connect_timeout, ping_interval, ping_timeout) = match has_other_nodes {
@@ -72,7 +74,7 @@ impl NodeConnections {
     }
 
     /// Prepares the connections to a server without an address.
-    pub(super) fn local(server: &Arc<dyn LocalDial>, identity: Arc<DatabaseIdentity>) -> Self {
+    pub(super) fn local(server: &Arc<dyn LocalConnector>, identity: Arc<DatabaseIdentity>) -> Self {
         // The HTTP/2 library needs an address, but does not use it.
         let endpoint = Endpoint::from_static("http://localhost");
         let pool =
@@ -98,30 +100,34 @@ fn new_pool(
     dialer: Dialer,
     ping_interval: Duration,
     ping_timeout: Duration,
-) -> Pool<Arc<GrpcConnection>> {
+) -> ConnectionPool<Arc<GrpcConnection>> {
     let endpoint = endpoint
         .http2_keep_alive_interval(ping_interval)
         .keep_alive_timeout(ping_timeout)
         .initial_connection_window_size(connection_window_bytes(STREAM_WINDOW_BYTES))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .http2_max_header_list_size(HEADER_BYTES_MAX);
-    Pool::new(move || {
+    ConnectionPool::new(move || {
         Arc::new(GrpcConnection::new(endpoint.connect_with_connector_lazy(dialer.clone())))
     })
 }
 
 impl NodeEndpoint {
     fn check_headers(&self, headers: &HeaderMap) -> Result<()> {
-        let requests_max = headers.get(STREAMS).and_then(|value| value.to_str().ok()?.parse().ok());
-        requests_max.into_iter().for_each(|requests_max| self.pool.limit(requests_max));
-        self.identity.check(self.url.as_deref().unwrap_or_default(), headers)
+        let requests_max = headers
+            .get(MAX_STREAMS_HEADER_NAME)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        requests_max
+            .into_iter()
+            .for_each(|requests_max| self.pool.limit_requests_per_connection(requests_max));
+        self.identity.check_response_headers(self.url.as_deref().unwrap_or_default(), headers)
     }
 
     /// The status of a request that failed without a response.
     fn failure_status(&self, error: StdError) -> Status {
         match &self.url {
-            Some(url) => of_connection(url, error),
-            None => of_dialled(&*error),
+            Some(url) => connection_failure_status(url, error),
+            None => local_connection_failure_status(&*error),
         }
     }
 }
@@ -140,12 +146,12 @@ impl Service<Request<Body>> for NodeConnections {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let node = self.0.clone();
         Box::pin(async move {
-            let acquired = node.pool.take(TrafficClass::of(request.uri().path()));
-            let (connection, permit) = acquired.map_err(|error| status_of(&error))?;
-            node.identity.add_to(request.headers_mut());
+            let acquired = node.pool.acquire(TrafficClass::from_path(request.uri().path()));
+            let (connection, permit) = acquired.map_err(|error| status_from_error(&error))?;
+            node.identity.add_request_header(request.headers_mut());
             let response =
                 connection.send(request).await.map_err(|error| node.failure_status(error))?;
-            node.check_headers(response.headers()).map_err(|error| status_of(&error))?;
+            node.check_headers(response.headers()).map_err(|error| status_from_error(&error))?;
             Ok(response.map(|body| PermitBody::new(body, permit)))
         })
     }

@@ -1,4 +1,4 @@
-//! Opens the connections of a client: over TCP, or through [`LocalDial`] if the server has no address, because it is
+//! Opens the connections of a client: over TCP, or through [`LocalConnector`] if the server has no address, because it is
 //! another process that has a shared folder open.
 
 use std::fmt::Debug;
@@ -24,11 +24,11 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 /// Opens connections to a server.
-pub trait LocalDial: Debug + Send + Sync {
+pub trait LocalConnector: Debug + Send + Sync {
     /// Opens a connection. This may take long, so it runs on a thread of a runtime that may block.
     fn dial(&self) -> Result<Box<dyn ByteStream>>;
     /// Opens the files of the server's database read-only.
-    fn open_files(&self) -> Result<Arc<Database>>;
+    fn open_read_only(&self) -> Result<Arc<Database>>;
     /// Releases what the connections needed. No further ones are opened.
     fn close(&self) -> Result<()>;
 }
@@ -37,8 +37,8 @@ pub trait LocalDial: Debug + Send + Sync {
 #[derive(Clone, Debug)]
 pub(super) enum Dialer {
     Network(HttpConnector),
-    /// Does not keep the server's [`LocalDial`] alive, because the library drops this later than the client.
-    Local(Weak<dyn LocalDial>),
+    /// Does not keep the server's [`LocalConnector`] alive, because the library drops this later than the client.
+    Local(Weak<dyn LocalConnector>),
 }
 
 impl Dialer {
@@ -68,8 +68,9 @@ impl Service<Uri> for Dialer {
                     Box::new(connector.call(address).await?.into_inner())
                 }
                 Dialer::Local(server) => {
-                    let closed = || Error::new(Code::Closed, "the connection was closed");
-                    spawn_blocking(move || server.upgrade().ok_or_else(closed)?.dial()).await??
+                    let closed_error = || Error::new(Code::Closed, "the connection was closed");
+                    spawn_blocking(move || server.upgrade().ok_or_else(closed_error)?.dial())
+                        .await??
                 }
             };
             Ok(TokioIo::new(CoalescingStream::new(stream, Arc::new(()))))
@@ -86,25 +87,25 @@ mod tests {
 
     use super::*;
     use crate::client::routes::CallDestination;
-    use crate::client::transport::{ClientTransport, RetryPolicy, calling};
+    use crate::client::transport::{ClientTransport, RetryPolicy, grpc_call_fn};
 
     /// A folder whose owner does not respond, except that the third connection finds no database.
     #[derive(Debug)]
     struct UnresponsiveFolder {
-        dials: AtomicU32,
-        dialled: Sender<()>,
+        dial_count: AtomicU32,
+        dial_sender: Sender<()>,
     }
 
-    impl LocalDial for UnresponsiveFolder {
+    impl LocalConnector for UnresponsiveFolder {
         fn dial(&self) -> Result<Box<dyn ByteStream>> {
-            let _ = self.dialled.send(());
-            Err(match self.dials.fetch_add(1, Ordering::Relaxed) {
+            let _ = self.dial_sender.send(());
+            Err(match self.dial_count.fetch_add(1, Ordering::Relaxed) {
                 2 => Error::new(Code::NotFound, "there is no database"),
                 _ => Error::new(Code::Unavailable, "no process answers"),
             })
         }
 
-        fn open_files(&self) -> Result<Arc<Database>> {
+        fn open_read_only(&self) -> Result<Arc<Database>> {
             Err(Error::new(Code::NotFound, "there is no database"))
         }
 
@@ -113,10 +114,10 @@ mod tests {
         }
     }
 
-    fn count(transport: &Arc<ClientTransport>, retry: RetryPolicy) -> Code {
-        let count = calling!(count, v1::CountRequest::default());
+    fn count_error_code(transport: &Arc<ClientTransport>, retry: RetryPolicy) -> Code {
+        let count_call = grpc_call_fn!(count, v1::CountRequest::default());
         transport
-            .call_blocking(transport.deadline(), retry, CallDestination::CURRENT, count)
+            .call_blocking(transport.deadline(), retry, CallDestination::CURRENT_NODE, count_call)
             .unwrap_err()
             .code()
     }
@@ -129,23 +130,24 @@ mod tests {
             (RetryPolicy::UntilSentNoDeadline, Code::NotFound),
             (RetryPolicy::Never, Code::Unavailable),
         ] {
-            let folder = UnresponsiveFolder { dials: AtomicU32::new(0), dialled: channel().0 };
+            let folder =
+                UnresponsiveFolder { dial_count: AtomicU32::new(0), dial_sender: channel().0 };
             let transport =
                 ClientTransport::local(Arc::new(folder), Duration::from_secs(60)).unwrap();
-            assert_eq!(count(&Arc::new(transport), retry), code, "{retry:?}");
+            assert_eq!(count_error_code(&Arc::new(transport), retry), code, "{retry:?}");
         }
     }
 
     #[test]
     fn a_call_that_is_repeated_ends_when_its_client_is_closed() {
-        let (dialled, dials) = channel();
-        let folder = UnresponsiveFolder { dials: AtomicU32::new(3), dialled };
+        let (dial_sender, dial_receiver) = channel();
+        let folder = UnresponsiveFolder { dial_count: AtomicU32::new(3), dial_sender };
         let transport =
             ClientTransport::local(Arc::new(folder), Duration::from_secs(3600)).unwrap();
         let transport = Arc::new(transport);
         std::thread::scope(|scope| {
-            let call = scope.spawn(|| count(&transport, RetryPolicy::Idempotent));
-            dials.recv().unwrap();
+            let call = scope.spawn(|| count_error_code(&transport, RetryPolicy::Idempotent));
+            dial_receiver.recv().unwrap();
             transport.close().unwrap();
             assert_eq!(call.join().unwrap(), Code::Closed);
         });

@@ -13,32 +13,39 @@ use crate::transaction::locks::EnclosingTransactions;
 
 /// The header with the ids of the transactions whose functions the calling thread runs: outermost first, separated by
 /// commas.
-pub const INSIDE: &str = "blockdb-inside";
+pub const ENCLOSING_TRANSACTIONS_HEADER: &str = "blockdb-inside";
 
 /// Returns a request with `message`, and with this header if the current thread runs such a function.
-pub(super) fn request<T>(message: T) -> Request<T> {
-    match EnclosingTransactions::remote() {
+pub(super) fn new_request<T>(message: T) -> Request<T> {
+    match EnclosingTransactions::current_remote_ids() {
         ids if ids.is_empty() => Request::new(message),
-        ids => request_within(&ids.join(","), message),
+        ids => request_in_transactions(&ids.join(","), message),
     }
 }
 
 /// Returns a request with `message` that is made inside the functions of the transactions `ids`, which are separated by commas.
-pub(super) fn request_within<T>(ids: &str, message: T) -> Request<T> {
+pub(super) fn request_in_transactions<T>(ids: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if let Ok(ids) = ids.parse::<MetadataValue<Ascii>>() {
-        request.metadata_mut().insert(INSIDE, ids);
+        request.metadata_mut().insert(ENCLOSING_TRANSACTIONS_HEADER, ids);
     }
     request
 }
 
 /// Makes the calls of `operation` inside the functions that the current thread runs, also if it continues on another
 /// thread.
-pub(super) fn propagate<F: Future>(operation: F) -> impl Future<Output = F::Output> {
-    let enclosing = (!EnclosingTransactions::remote().is_empty()).then(EnclosingTransactions::here);
+pub(super) fn propagate_enclosing_transactions<F: Future>(
+    operation: F,
+) -> impl Future<Output = F::Output> {
+    let enclosing = (!EnclosingTransactions::current_remote_ids().is_empty())
+        .then(EnclosingTransactions::current);
     async move {
         let Some(enclosing) = enclosing else { return operation.await };
         let mut operation = pin!(operation);
-        poll_fn(|context| enclosing.clone().within(|| operation.as_mut().poll(context))).await
+        poll_fn(|context| enclosing.clone().run_within(|| operation.as_mut().poll(context))).await
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::ENCLOSING_TRANSACTIONS_HEADER as INSIDE;

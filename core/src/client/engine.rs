@@ -8,15 +8,16 @@ use std::path::Path;
 use blockdb_proto::v1;
 
 use crate::api::Db;
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{
-    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, OpenFiles, Records, Session,
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, ReadOnlyOpener, Records,
+    TransactionSession,
 };
 use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
-use crate::api::operation::Execution;
+use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
-use crate::api::position::{LogBound, Span};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -24,12 +25,12 @@ use crate::api::results::BulkResult;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
-use crate::client::client::Remote;
+use crate::client::client::RemoteEngine;
 use crate::client::feed::{FeedCursor, RemoteFeed};
 use crate::client::session::RemoteSession;
 use crate::client::stream::resuming::RemainingRead;
-use crate::client::transport::{RetryPolicy, ask, calling, read};
-use crate::client::{import, multipart, perform, verified, wire};
+use crate::client::transport::{RetryPolicy, call_rpc, grpc_call_fn, read_rpc};
+use crate::client::{import, multipart, named_operations, verified, wire};
 use crate::collection::CollectionId;
 use crate::document::{Document, Object};
 use crate::error::{Error, Result};
@@ -38,49 +39,51 @@ use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 use crate::verify::{VerifyOptions, VerifyReport};
 
-impl Engine for Remote {
-    fn perform(&self, execution: &dyn Execution) -> Result<()> {
-        perform::perform(&self.transport, execution)
+impl Engine for RemoteEngine {
+    // Executes an operation that is named in the request, such as an administrative one.
+    fn perform(&self, execution: &dyn OperationExecution) -> Result<()> {
+        named_operations::perform(&self.transport, execution)
     }
 
-    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+    fn collections(&self, prefix: &str, last_name: Option<&str>) -> Result<CollectionInfos> {
         let prefix = prefix.to_owned();
         let mut infos =
             self.transport.run_operation(|transport| multipart::collections(transport, prefix))?;
-        infos.retain(|info| last.is_none_or(|last| info.name.as_str() > last));
+        infos.retain(|info| last_name.is_none_or(|last| info.name.as_str() > last));
         Ok(Box::new(infos.into_iter().map(Ok)))
     }
 
-    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn TransactionSession>> {
         RemoteSession::begin(&self.transport, self.transport.deadline(), options, None)
     }
 
+    // Runs a list of operations as one transaction.
     fn run(
         &self,
         list: &OperationList,
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let writes = self.transport.writes.clone();
+        let write_tracker = self.transport.write_tracker.clone();
         let id = request.copied();
         let response = self.transport.run_operation(|transport| {
             let operations = list.to_json();
-            let options = Some(wire::options(&options));
+            let options = Some(wire::encode_transaction_options(&options));
             async move {
                 let transact = |id| {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
                     multipart::transact(transport, request)
                 };
-                writes.request(id, None, transact).await
+                write_tracker.send_with_request_id(id, None, transact).await
             }
         })?;
         let results = response.results.into_iter().map(|result| {
-            match wire::needed(result.result, "result")? {
+            match wire::required_field(result.result, "result")? {
                 v1::operation_result::Result::Written(written) => {
-                    Ok(OperationResult::Written(wire::read_written(written)))
+                    Ok(OperationResult::Written(wire::decode_written_record(written)))
                 }
                 v1::operation_result::Result::Read(read) => {
-                    Ok(OperationResult::Read(read.record.map(wire::read_record).transpose()?))
+                    Ok(OperationResult::Read(read.record.map(wire::decode_record).transpose()?))
                 }
             }
         });
@@ -96,27 +99,28 @@ impl Engine for Remote {
         Ok(None)
     }
 
+    // The feed of all collections with this prefix. It ends at the present, while that of `watch_of` continues.
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        let scope = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        RemoteFeed::begin(self.transport.clone(), scope, None, false)
+        let feed_cursor = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
+        RemoteFeed::begin(self.transport.clone(), feed_cursor, None, false)
             .map(|feed| Box::new(feed) as Events)
     }
 
     fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        let scope = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), scope, None, true)?))
+        let feed_cursor = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
+        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), feed_cursor, None, true)?))
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
         // The other process can have another working directory.
-        let absolute = self.transport.is_local().then(|| std::path::absolute(dir)).transpose();
-        let absolute = absolute.map_err(|error| Error::storage("find", dir, error))?;
-        let dir = absolute.as_deref().unwrap_or(dir);
+        let absolute_dir = self.transport.is_local().then(|| std::path::absolute(dir)).transpose();
+        let absolute_dir = absolute_dir.map_err(|error| Error::storage("find", dir, error))?;
+        let dir = absolute_dir.as_deref().unwrap_or(dir);
         let folder =
             dir.to_str().ok_or_else(|| Error::invalid("the folder's name is not UTF-8"))?;
         let request = v1::BackupRequest { folder: folder.to_owned() };
-        wire::read_told(
-            &ask!(self.transport, RetryPolicy::UntilSentNoDeadline, backup, request)?.json,
+        wire::decode_json(
+            &call_rpc!(self.transport, RetryPolicy::UntilSentNoDeadline, backup, request)?.json,
         )
     }
 
@@ -124,9 +128,10 @@ impl Engine for Remote {
         self.transport.identity.id()
     }
 
-    fn shared_folder(&self) -> Option<OpenFiles<'_>> {
+    // Opens the folder read-only, if this is a local client of its owner.
+    fn shared_folder(&self) -> Option<ReadOnlyOpener<'_>> {
         let server = self.transport.local_server()?;
-        Some(Box::new(move || server.open_files()))
+        Some(Box::new(move || server.open_read_only()))
     }
 
     fn close(&self) -> Result<()> {
@@ -138,7 +143,7 @@ impl Engine for Remote {
         let id = request.copied();
         let record = self.transport.run_operation(|transport| {
             let collection = name.to_owned();
-            let item = Some(wire::item(&item));
+            let item = Some(wire::encode_item(&item));
             async move {
                 let insert = async |id| {
                     let transaction = None;
@@ -146,10 +151,10 @@ impl Engine for Remote {
                     let insert = v1::InsertRequest { collection, item, transaction, request };
                     batcher.insert(&transport, insert).await
                 };
-                transport.writes.request(id, None, insert).await
+                transport.write_tracker.send_with_request_id(id, None, insert).await
             }
         });
-        wire::read_inserted(record?, item.document)
+        wire::decode_inserted_record(record?, item.document)
     }
 
     fn put(
@@ -164,7 +169,8 @@ impl Engine for Remote {
         let record = self.transport.run_operation(|transport| {
             let collection = name.to_owned();
             let key = key.to_owned();
-            let destination = transport.leader_of(name);
+            let destination = transport.leader_destination(name);
+            // `wire::document` encodes the document as a message.
             let document = Some(wire::document(&document));
             async move {
                 let put = |id| {
@@ -178,46 +184,50 @@ impl Engine for Remote {
                         transport.deadline(),
                         RetryPolicy::Idempotent,
                         &destination,
-                        calling!(put, put),
+                        grpc_call_fn!(put, put),
                     )
                 };
-                transport.writes.request(id, Some((&collection, &key)), put).await
+                transport
+                    .write_tracker
+                    .send_with_request_id(id, Some((&collection, &key)), put)
+                    .await
             }
         });
-        wire::read_record(record?)
+        wire::decode_record(record?)
     }
 
+    // A bulk insert with the options that only servers set.
     fn insert_by_rules(
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = BulkInput>,
-        options: BulkRules,
+        options: BulkInsertOptions,
         on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
         // The items can be taken only once, so this must not run again because of a wait.
-        suspension::blocking(|| import::insert_many(self, name, items, options, on_commit))
+        suspension::run_blocking(|| import::insert_many(self, name, items, options, on_commit))
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
         let batcher = self.batcher.clone();
-        let found = self.transport.run_operation(|transport| {
+        let response = self.transport.run_operation(|transport| {
             let collection = name.to_owned();
             let key = key.to_owned();
             let request = v1::GetRequest { collection, key, revision, ..Default::default() };
             async move { batcher.get(&transport, request).await }
         });
-        found?.record.map(wire::read_record).transpose()
+        response?.record.map(wire::decode_record).transpose()
     }
 
     fn get_as_of(&self, name: &str, key: &str, as_of: LogBound) -> Result<Option<Record>> {
-        self.require_as_of(name, as_of)?;
+        self.check_as_of_supported(name, as_of)?;
         let request = v1::GetRequest {
             collection: name.to_owned(),
             key: key.to_owned(),
-            as_of: wire::place(as_of),
+            as_of: wire::encode_log_bound(as_of),
             ..Default::default()
         };
-        read!(self.transport, name, get, request)?.record.map(wire::read_record).transpose()
+        read_rpc!(self.transport, name, get, request)?.record.map(wire::decode_record).transpose()
     }
 
     fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
@@ -240,12 +250,12 @@ impl Engine for Remote {
         limit: Option<u64>,
         as_of: LogBound,
     ) -> Result<Records> {
-        self.require_as_of(name, as_of)?;
+        self.check_as_of_supported(name, as_of)?;
         RemainingRead::Scan { range: range.clone(), limit, as_of }.read(&self.transport, name)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        self.require_options(name, query)?;
+        self.check_query_supported(name, query)?;
         RemainingRead::for_query(query).read(&self.transport, name)
     }
 
@@ -256,8 +266,9 @@ impl Engine for Remote {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<Page> {
-        self.require_options(name, query)?;
+        self.check_query_supported(name, query)?;
         let warnings = query.warnings.clone();
+        // `wire::query` builds the request. Its last argument is the id of a transaction.
         let query = wire::query(name, query, None)?;
         let cursor = cursor.map(str::to_owned);
         self.transport
@@ -265,28 +276,30 @@ impl Engine for Remote {
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
-        self.require_options(name, query)?;
+        self.check_query_supported(name, query)?;
         let request = wire::query(name, query, None)?;
-        wire::read_told(&read!(self.transport, name, explain, request)?.json)
+        wire::decode_json(&read_rpc!(self.transport, name, explain, request)?.json)
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
+        // `LogBound::Open` means that no bound is given, so the present is counted.
         let as_of = query.map_or(LogBound::Open, |query| query.as_of);
-        query.map_or(Ok(()), |query| self.require_options(name, query))?;
+        query.map_or(Ok(()), |query| self.check_query_supported(name, query))?;
         let request = v1::CountRequest {
             collection: name.to_owned(),
-            filter: query.map(|query| wire::object(&query.filter)).transpose()?,
+            filter: query.map(|query| wire::encode_object(&query.filter)).transpose()?,
             transaction: None,
-            as_of: wire::place(as_of),
+            as_of: wire::encode_log_bound(as_of),
             all_revisions: query.is_some_and(|query| query.all_revisions),
+            // `left_out` is the old word for values that the query has skipped.
             count_left_out: query.is_some_and(|query| query.warnings.is_some()),
         };
-        let response = read!(self.transport, name, count, request)?;
-        wire::read_warnings(response.left_out, query.and_then(|query| query.warnings.as_ref()));
+        let response = read_rpc!(self.transport, name, count, request)?;
+        wire::collect_warnings(response.left_out, query.and_then(|query| query.warnings.as_ref()));
         Ok(response.count)
     }
 
-    fn changes(&self, name: &str, span: Span) -> Result<Records> {
+    fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
         RemainingRead::Changes(span).read(&self.transport, name)
     }
 
@@ -296,9 +309,9 @@ impl Engine for Remote {
         after: LogBound,
         filter: Option<&Object>,
     ) -> Result<Box<dyn ChangeFeed>> {
-        let filter = filter.map(wire::object).transpose()?;
-        let scope = FeedCursor::Collection(name.to_owned(), after);
-        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), scope, filter, true)?))
+        let filter = filter.map(wire::encode_object).transpose()?;
+        let feed_cursor = FeedCursor::Collection(name.to_owned(), after);
+        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), feed_cursor, filter, true)?))
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
@@ -322,7 +335,7 @@ impl Engine for Remote {
         trust: &Arc<Trust>,
         visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<()> {
-        verified::visit(self, log, seqs, trust, visit)
+        verified::visit_leaves(self, log, seqs, trust, visit)
     }
 
     fn leaves_verified(
@@ -332,7 +345,7 @@ impl Engine for Remote {
         end_seq: u64,
         trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
-        verified::leaves(self, name, first_seq, end_seq, trust)
+        verified::scan_leaves(self, name, first_seq, end_seq, trust)
     }
 
     fn verify_as_client(

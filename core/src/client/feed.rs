@@ -15,16 +15,16 @@ use tonic::{Status, Streaming};
 use crate::api::engine::ChangeFeed;
 use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::watch::Stopper;
-use crate::client::completion::{poll_once, waker};
+use crate::client::completion::{call_waker, poll_once};
 use crate::client::routes::CallDestination;
-use crate::client::status::error_of;
+use crate::client::status::error_from_grpc_status;
 use crate::client::transport::{
-    BoxedFuture, ClientTransport, RetryPolicy, calling, is_transient, truncated_error,
+    BoxedFuture, ClientTransport, RetryPolicy, grpc_call_fn, is_transient, truncated_response_error,
 };
 use crate::client::wire;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::host::suspension::{self, repeatable};
+use crate::host::suspension::{self, run_suspendable};
 
 /// Pause before another attempt if a server ends a feed before its first message.
 const REOPEN_DELAY: Duration = Duration::from_millis(100);
@@ -40,6 +40,7 @@ pub enum FeedCursor {
 
 impl FeedCursor {
     /// Sets the position of a feed that was requested from the next commit on.
+    // `LogBound::Place` is a sequence number or a time, which is valid in any log.
     fn start_at(&mut self, time: Timestamp) {
         match self {
             FeedCursor::Collection(_, after) => *after = LogBound::Place(LogPosition::Time(time)),
@@ -64,33 +65,33 @@ pub struct RemoteFeed {
     /// The wait for the next message. `None` while the feed is not connected.
     pending_receive: Option<BoxedFuture<ReceivedMessage>>,
     /// The events of the last message that were not returned yet.
-    ready: std::vec::IntoIter<v1::Event>,
+    buffered_events: std::vec::IntoIter<v1::Event>,
     /// An error that the next call returns.
     deferred_error: Option<Error>,
     /// Lets another thread end the feed.
     stopper: Stopper,
     /// Notified by the stopper. If the transport is closed, [`ClientTransport::subscribe_closed`] reports it instead.
-    stopped: Arc<Notify>,
+    stop_signal: Arc<Notify>,
 }
 
 /// Waits for the next message of `stream`. It must also arrive while no caller waits.
 fn receive_next(
     mut stream: Streaming<v1::Events>,
-    stopped: Arc<Notify>,
-    client: &ClientTransport,
+    stop_signal: Arc<Notify>,
+    transport: &ClientTransport,
 ) -> BoxedFuture<ReceivedMessage> {
-    let mut closing = client.subscribe_closed();
-    let runtime_guard = client.driver.keep_running();
+    let mut closed_receiver = transport.subscribe_closed();
+    let runtime_guard = transport.runtime_driver.keep_runtime_running();
     Box::pin(async move {
         let _runtime_guard = runtime_guard;
         let received = {
-            let closed = closing.wait_for(|closed| *closed);
+            let closed = closed_receiver.wait_for(|closed| *closed);
             let mut message = pin!(stream.message());
-            let mut stopped = pin!(stopped.notified());
+            let mut stop_signal = pin!(stop_signal.notified());
             let mut closed = pin!(closed);
             poll_fn(|cx| {
                 let is_stopped =
-                    stopped.as_mut().poll(cx).is_ready() || closed.as_mut().poll(cx).is_ready();
+                    stop_signal.as_mut().poll(cx).is_ready() || closed.as_mut().poll(cx).is_ready();
                 if is_stopped { Poll::Ready(None) } else { message.as_mut().poll(cx).map(Some) }
             })
             .await
@@ -102,30 +103,31 @@ fn receive_next(
 /// Connects, and waits for the first message. For a live feed, the server sends it immediately. After that, no event
 /// is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
 /// continues it. The first past event can take longer to find.
-async fn open(
+async fn open_feed_stream(
     transport: Arc<ClientTransport>,
     request: v1::FeedRequest,
     deadline: Instant,
 ) -> Result<(Streaming<v1::Events>, Option<v1::Events>)> {
-    let destination = CallDestination::any(transport.balances_reads());
+    let destination = CallDestination::any_node(transport.is_balancing_reads());
     loop {
         let feed = transport.call(
             deadline,
             RetryPolicy::Idempotent,
             &destination,
-            calling!(feed, request.clone()),
+            grpc_call_fn!(feed, request.clone()),
         );
         let mut stream = feed.await?;
         if !request.follow {
-            let first = stream.message().await.map_err(|status| error_of(&status))?;
-            return Ok((stream, first));
+            let first_message =
+                stream.message().await.map_err(|status| error_from_grpc_status(&status))?;
+            return Ok((stream, first_message));
         }
-        let first =
+        let first_message =
             timeout_at(deadline, stream.message()).await.map_err(|_| transport.timeout_error())?;
-        let error = match first {
+        let error = match first_message {
             Ok(Some(events)) => return Ok((stream, Some(events))),
-            Ok(None) => truncated_error("the beginning of the feed"),
-            Err(status) => error_of(&status),
+            Ok(None) => truncated_response_error("the beginning of the feed"),
+            Err(status) => error_from_grpc_status(&status),
         };
         let is_retryable = is_transient(&error) && error.code() != Code::RateLimited;
         if !is_retryable || Instant::now() + REOPEN_DELAY >= deadline {
@@ -143,10 +145,10 @@ impl RemoteFeed {
         filter: Option<v1::Document>,
         is_live: bool,
     ) -> Result<RemoteFeed> {
-        let ready = Vec::new().into_iter();
-        let stopped = Arc::new(Notify::new());
-        let wake = stopped.clone();
-        let stopper = Stopper::new(move || wake.notify_one());
+        let buffered_events = Vec::new().into_iter();
+        let stop_signal = Arc::new(Notify::new());
+        let stopper_signal = stop_signal.clone();
+        let stopper = Stopper::new(move || stopper_signal.notify_one());
         let pending_receive = None;
         let deferred_error = None;
         let mut feed = RemoteFeed {
@@ -155,10 +157,10 @@ impl RemoteFeed {
             filter,
             is_live,
             pending_receive,
-            ready,
+            buffered_events,
             deferred_error,
             stopper,
-            stopped,
+            stop_signal,
         };
         feed.connect()?;
         Ok(feed)
@@ -173,7 +175,7 @@ impl RemoteFeed {
         match &self.cursor {
             FeedCursor::Collection(name, after) => {
                 request.scope = Some(v1::feed_request::Scope::Collection(name.clone()));
-                request.after = wire::place(*after);
+                request.after = wire::encode_log_bound(*after);
             }
             FeedCursor::Prefix(prefix, cursor) => {
                 request.scope = Some(v1::feed_request::Scope::Prefix(prefix.clone()));
@@ -181,9 +183,10 @@ impl RemoteFeed {
             }
         }
         let deadline = self.transport.deadline();
-        let (stream, first) =
-            self.transport.run_operation(|transport| open(transport, request, deadline))?;
-        self.handle_message((stream, Some(Ok(first)))).map(drop)
+        let (stream, first_message) = self
+            .transport
+            .run_operation(|transport| open_feed_stream(transport, request, deadline))?;
+        self.handle_message((stream, Some(Ok(first_message)))).map(drop)
     }
 
     /// Takes the events of a message, and begins to wait for the next one. Returns false if the feed has ended or was
@@ -192,12 +195,13 @@ impl RemoteFeed {
         match received {
             None => self.transport.check_open().map(|()| false),
             Some(Ok(Some(events))) => {
+                // The time after which a feed begins that was requested from the next commit on.
                 if let Some(time_us) = events.begins_us {
                     self.cursor.start_at(Timestamp::from_micros(time_us));
                 }
-                self.ready = events.events.into_iter();
+                self.buffered_events = events.events.into_iter();
                 self.pending_receive =
-                    Some(receive_next(stream, self.stopped.clone(), &self.transport));
+                    Some(receive_next(stream, self.stop_signal.clone(), &self.transport));
                 Ok(true)
             }
             Some(Ok(None)) if self.is_live => {
@@ -205,7 +209,7 @@ impl RemoteFeed {
                 Err(Error::new(Code::Unavailable, detail))
             }
             Some(Ok(None)) => Ok(false),
-            Some(Err(status)) => Err(error_of(&status)),
+            Some(Err(status)) => Err(error_from_grpc_status(&status)),
         }
     }
 
@@ -214,8 +218,11 @@ impl RemoteFeed {
         let Some(mut pending_receive) = self.pending_receive.take() else { return Ok(None) };
         let call = suspension::current_call().filter(|_| remaining != Some(Duration::ZERO));
         let received = if call.is_some() || remaining == Some(Duration::ZERO) {
-            let _context = self.transport.enter();
-            poll_once(&mut pending_receive, &call.as_ref().map_or(Waker::noop().clone(), waker))
+            let _context = self.transport.enter_runtime();
+            poll_once(
+                &mut pending_receive,
+                &call.as_ref().map_or(Waker::noop().clone(), call_waker),
+            )
         } else {
             let received;
             (received, pending_receive) = self.transport.block_on(async move {
@@ -238,7 +245,7 @@ impl RemoteFeed {
     }
 
     fn pop_event(&mut self) -> Option<Result<Event>> {
-        let event = wire::read_event(self.ready.next()?);
+        let event = wire::decode_event(self.buffered_events.next()?);
         if let Ok(event) = &event {
             match &mut self.cursor {
                 FeedCursor::Collection(_, after) => *after = LogBound::from(&event.record),
@@ -255,18 +262,18 @@ struct RemoteFeedDeadline(Option<Instant>);
 impl ChangeFeed for RemoteFeed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
         // A cancelled call runs once more. Nobody gets its result, so it must not take an event.
-        let is_stopped = self.stopper.is_stopped() || repeatable(suspension::is_cancelled);
+        let is_stopped = self.stopper.is_stopped() || run_suspendable(suspension::is_cancelled);
         if !is_stopped && let Some(event) = self.pop_event() {
             return event.map(Some);
         }
-        repeatable(|| {
-            let deadline = match suspension::take_stashed() {
+        run_suspendable(|| {
+            let deadline = match suspension::take_kept_value() {
                 Some(RemoteFeedDeadline(deadline)) => deadline,
                 None => self.transport.now().checked_add(timeout),
             };
             let next = self.next_until(deadline);
             if suspension::is_suspended() {
-                suspension::stash(RemoteFeedDeadline(deadline));
+                suspension::keep_until_resumed(RemoteFeedDeadline(deadline));
             }
             next
         })
@@ -290,8 +297,10 @@ impl RemoteFeed {
             }
             let remaining =
                 deadline.map(|deadline| deadline.saturating_duration_since(self.transport.now()));
-            let is_expired = remaining == Some(Duration::ZERO);
-            if is_expired && (self.pending_receive.is_none() || self.deferred_error.is_some()) {
+            let has_deadline_passed = remaining == Some(Duration::ZERO);
+            if has_deadline_passed
+                && (self.pending_receive.is_none() || self.deferred_error.is_some())
+            {
                 return Ok(None);
             }
             if self.pending_receive.is_none() {
@@ -305,7 +314,7 @@ impl RemoteFeed {
                 // The next round connects again.
                 Err(error) if is_transient(&error) => {}
                 // A caller that does not wait may ignore the error. So the next call returns it again.
-                Err(error) if is_expired => self.deferred_error = Some(error),
+                Err(error) if has_deadline_passed => self.deferred_error = Some(error),
                 Err(error) => return Err(error),
             }
         }
@@ -328,7 +337,7 @@ impl Iterator for RemoteFeed {
                 // The server has disconnected this slow reader. The new stream also includes the events committed
                 // meanwhile.
                 Err(error) if error.code() == Code::RateLimited => {
-                    if let Err(error) = suspension::blocking(|| self.connect()) {
+                    if let Err(error) = suspension::run_blocking(|| self.connect()) {
                         return Some(Err(error));
                     }
                 }

@@ -9,7 +9,9 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::client::routes::CallDestination;
-use crate::client::status::{error_of, is_lasting, is_of_server, is_unknown_method};
+use crate::client::status::{
+    error_from_grpc_status, is_permanent_failure, is_server_error, is_unknown_method,
+};
 use crate::client::transport::{ClientTransport, GrpcClient, is_transient};
 use crate::error::{Code, Error, Result};
 
@@ -31,25 +33,26 @@ pub fn wait_for_server(
     needs_leader: bool,
     startup_timeout: Duration,
 ) -> Result<()> {
-    let count = transport.address_count();
-    let started = transport.now();
+    let address_count = transport.address_count();
+    let started_at = transport.now();
     let deadline = transport.deadline();
     let mut best_error = None;
-    let mut permanent_failures = 0;
+    let mut permanent_failure_count = 0;
     for attempt in 1.. {
-        let node = transport.current_node();
+        let node_index = transport.current_node();
         let now = transport.now();
-        let probe_deadline = if count > 1 { deadline.min(now + PROBE_TIMEOUT) } else { deadline };
+        let probe_deadline =
+            if address_count > 1 { deadline.min(now + PROBE_TIMEOUT) } else { deadline };
         let Some(response) = probe(transport, probe_deadline) else {
             if probe_deadline == deadline {
                 break;
             }
-            transport.fail_over(node);
+            transport.fail_over(node_index);
             continue;
         };
         let Err(status) = response else { return Ok(()) };
-        let error = error_of(&status);
-        let is_from_server = is_of_server(&status);
+        let error = error_from_grpc_status(&status);
+        let is_from_server = is_server_error(&status);
         if !is_transient(&error) {
             return Err(error);
         }
@@ -57,21 +60,22 @@ pub fn wait_for_server(
             return Ok(());
         }
         // Count the addresses in a row where waiting does not help.
-        let is_starting = now - started < startup_timeout;
-        let may_recover = (is_from_server && count > 1) || (is_starting && !is_lasting(&status));
-        permanent_failures = if may_recover { 0 } else { permanent_failures + 1 };
+        let is_starting = now - started_at < startup_timeout;
+        let may_recover = (is_from_server && address_count > 1)
+            || (is_starting && !is_permanent_failure(&status));
+        permanent_failure_count = if may_recover { 0 } else { permanent_failure_count + 1 };
         // The response of a server explains more than a failed connection to another address.
         if is_from_server || !matches!(best_error, Some((true, _))) {
             best_error = Some((is_from_server, error));
         }
-        let has_tried_all = attempt % count == 0;
-        if permanent_failures == count
+        let has_tried_all = attempt % address_count == 0;
+        if permanent_failure_count == address_count
             || (has_tried_all && transport.now() + RETRY_DELAY >= deadline)
         {
             break;
         }
         if has_tried_all {
-            transport.pause(RETRY_DELAY);
+            transport.sleep_blocking(RETRY_DELAY);
         }
     }
     Err(match best_error {
@@ -89,17 +93,20 @@ fn probe(transport: &Arc<ClientTransport>, deadline: Instant) -> Option<Result<(
     let task_transport = transport.clone();
     transport.block_on(async move {
         let response = async {
-            if !task_transport.balances_reads() {
+            if !task_transport.is_balancing_reads() {
                 let list = |mut client: GrpcClient| async move {
                     client.list_collections(probe_request()).await
                 };
-                return task_transport.call_once(&CallDestination::CURRENT, list).await.map(drop);
+                return task_transport
+                    .call_once(&CallDestination::CURRENT_NODE, list)
+                    .await
+                    .map(drop);
             }
             // A read that any node may serve, also if the cluster has no leader. Earlier versions do not know it.
             let get = |mut client: GrpcClient| async move {
                 client.get_each(v1::GetEachRequest::default()).await
             };
-            match task_transport.call_once(&CallDestination::any(true), get).await {
+            match task_transport.call_once(&CallDestination::any_node(true), get).await {
                 Err(status) if is_unknown_method(&status) => Ok(()),
                 result => result.map(drop),
             }

@@ -14,19 +14,19 @@ use tonic::codegen::http::{HeaderMap, HeaderValue};
 use crate::collection::CollectionId;
 use crate::error::{Error, Result};
 
-/// The header with the id of the database. In a request, [`ANY`] asks for the id. In a response, [`OTHER`] means that
+/// The header with the id of the database. In a request, [`ANY_DATABASE_HEADER_VALUE`] asks for the id. In a response, [`WRONG_DATABASE_HEADER_VALUE`] means that
 /// the server has refused the request, because it has another database.
-pub const DATABASE: &str = "blockdb-database";
-/// The value of [`DATABASE`] in requests of a client that does not know the id yet.
-pub const ANY: &str = "any";
-/// The value of [`DATABASE`] in responses to requests for another database.
-pub const OTHER: &str = "other";
+pub const DATABASE_HEADER_NAME: &str = "blockdb-database";
+/// The value of [`DATABASE_HEADER_NAME`] in requests of a client that does not know the id yet.
+pub const ANY_DATABASE_HEADER_VALUE: &str = "any";
+/// The value of [`DATABASE_HEADER_NAME`] in responses to requests for another database.
+pub const WRONG_DATABASE_HEADER_VALUE: &str = "other";
 /// The header with the number of requests that one connection carries at once. Servers add it to responses with
-/// [`DATABASE`] if it is less than the usual 100.
-pub const STREAMS: &str = "blockdb-streams";
+/// [`DATABASE_HEADER_NAME`] if it is less than the usual 100.
+pub const MAX_STREAMS_HEADER_NAME: &str = "blockdb-streams";
 
 /// Splits `?database=ID` off the end of the addresses.
-pub fn split_database(urls: &str) -> Result<(&str, Option<CollectionId>)> {
+pub fn split_database_id(urls: &str) -> Result<(&str, Option<CollectionId>)> {
     let Some((urls, id)) = urls.split_once("?database=") else { return Ok((urls, None)) };
     match CollectionId::parse(id.trim()) {
         Some(id) => Ok((urls, Some(id))),
@@ -40,7 +40,7 @@ pub fn split_database(urls: &str) -> Result<(&str, Option<CollectionId>)> {
 #[derive(Debug)]
 pub(super) struct DatabaseIdentity {
     /// The id, and the address that returned it.
-    first_seen: OnceLock<(HeaderValue, String)>,
+    first_seen_id_and_url: OnceLock<(HeaderValue, String)>,
     /// Whether the client has more than one address.
     has_other_nodes: bool,
     /// The id that the addresses name.
@@ -54,25 +54,26 @@ impl DatabaseIdentity {
             let id = HeaderValue::try_from(id.to_string());
             OnceLock::from((id.expect("an id has only letters, digits and dashes"), String::new()))
         });
-        DatabaseIdentity { first_seen, has_other_nodes, expected_id }
+        DatabaseIdentity { first_seen_id_and_url: first_seen, has_other_nodes, expected_id }
     }
 
     /// The id, once it is known.
     pub fn id(&self) -> Option<CollectionId> {
-        CollectionId::parse(self.first_seen.get()?.0.to_str().ok()?)
+        CollectionId::parse(self.first_seen_id_and_url.get()?.0.to_str().ok()?)
     }
 
     /// Whether the id is known and has to be compared.
     pub fn needs_comparison(&self) -> bool {
-        self.has_other_nodes && self.first_seen.get().is_some()
+        self.has_other_nodes && self.first_seen_id_and_url.get().is_some()
     }
 
     /// Adds the header to a request.
-    pub fn add_to(&self, headers: &mut HeaderMap) {
-        match self.first_seen.get() {
-            None => headers.insert(DATABASE, HeaderValue::from_static(ANY)),
+    pub fn add_request_header(&self, headers: &mut HeaderMap) {
+        match self.first_seen_id_and_url.get() {
+            None => headers
+                .insert(DATABASE_HEADER_NAME, HeaderValue::from_static(ANY_DATABASE_HEADER_VALUE)),
             Some((id, _)) if self.has_other_nodes || self.expected_id.is_some() => {
-                headers.insert(DATABASE, id.clone())
+                headers.insert(DATABASE_HEADER_NAME, id.clone())
             }
             // The database of a single server may be replaced while clients are connected.
             Some(_) => None,
@@ -80,11 +81,11 @@ impl DatabaseIdentity {
     }
 
     /// Reads the headers of a response from `url`. `invalid_argument` if the server there has another database.
-    pub fn check(&self, url: &str, headers: &HeaderMap) -> Result<()> {
-        let Some(id) = headers.get(DATABASE) else { return Ok(()) };
-        if id != OTHER {
+    pub fn check_response_headers(&self, url: &str, headers: &HeaderMap) -> Result<()> {
+        let Some(id) = headers.get(DATABASE_HEADER_NAME) else { return Ok(()) };
+        if id != WRONG_DATABASE_HEADER_VALUE {
             // Another address may have responded first. Its requests are compared from now on.
-            let _ = self.first_seen.set((id.clone(), url.to_owned()));
+            let _ = self.first_seen_id_and_url.set((id.clone(), url.to_owned()));
             return Ok(());
         }
         if let Some(expected_id) = self.expected_id {
@@ -92,10 +93,22 @@ impl DatabaseIdentity {
                 "{url} has another database than {expected_id}, which the address names; connect to a server of this database"
             )));
         }
-        let first = self.first_seen.get().map_or("another address", |(_, first)| first);
+        let first_url =
+            self.first_seen_id_and_url.get().map_or("another address", |(_, first_url)| first_url);
         Err(Error::invalid(format!(
-            "{url} and {first} have different databases, but all addresses of a client must belong to one database; \
+            "{url} and {first_url} have different databases, but all addresses of a client must belong to one database; \
              connect with the addresses of one server or cluster"
         )))
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    ANY_DATABASE_HEADER_VALUE as ANY, WRONG_DATABASE_HEADER_VALUE as OTHER,
+    split_database_id as split_database,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{DATABASE_HEADER_NAME as DATABASE, MAX_STREAMS_HEADER_NAME as STREAMS};

@@ -8,72 +8,73 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::OnBatchCommitted;
 use crate::api::results::BulkResult;
-use crate::client::client::Remote;
-use crate::client::status::error_of;
-use crate::client::transport::{GrpcClient, RetryPolicy, truncated_error};
+use crate::client::client::RemoteEngine;
+use crate::client::status::error_from_grpc_status;
+use crate::client::transport::{GrpcClient, RetryPolicy, truncated_response_error};
 use crate::client::{enclosing_transactions, wire};
 use crate::error::{Error, Result};
 use crate::transaction::OnError;
 
 /// Limits of one message: the maximum number of items, and the size in bytes at which it is sent.
 const MESSAGE_ITEMS_MAX: usize = 1000;
-const MESSAGE_ITEM_BYTES: usize = 1 << 20;
+const MESSAGE_TARGET_BYTES: usize = 1 << 20;
 /// Number of messages in the queue, so that the next one is encoded while one is sent.
 const MESSAGES_AHEAD: usize = 4;
 /// How often the client shows that it is alive. By default, a server disconnects it after a minute without a message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends empty messages until the import ends, because the caller can take any time for its next item.
-async fn keep_alive(messages: mpsc::WeakSender<v1::InsertManyRequest>) {
+async fn keep_alive(request_sender: mpsc::WeakSender<v1::InsertManyRequest>) {
     loop {
         tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
-        let Some(messages) = messages.upgrade() else { return };
+        let Some(request_sender) = request_sender.upgrade() else { return };
         // If the queue is full, other messages are waiting. If it is closed, the caller gets the server's error.
-        let _ = messages.try_send(v1::InsertManyRequest::default());
+        let _ = request_sender.try_send(v1::InsertManyRequest::default());
     }
 }
 
 /// Inserts `items` into the collection `name`. Calls `on_commit` after each batch.
 pub fn insert_many(
-    remote: &Remote,
+    remote: &RemoteEngine,
     name: &str,
     items: &mut dyn Iterator<Item = BulkInput>,
-    options: BulkRules,
+    options: BulkInsertOptions,
     on_commit: OnBatchCommitted<'_>,
 ) -> Result<BulkResult> {
     // Open the stream with a message that has only the options.
-    let first = v1::InsertManyRequest {
+    let first_message = v1::InsertManyRequest {
         options: Some(v1::InsertManyOptions {
             collection: name.to_owned(),
             batch: options.batch as u64,
-            skip: options.skipping.on_error == OnError::Skip,
-            skip_identical: options.skipping.identical,
+            skip: options.skip_policy.on_error == OnError::Skip,
+            skip_identical: options.skip_policy.should_skip_identical,
         }),
         items: Vec::new(),
         pause: false,
     };
-    let _runtime_guard = remote.transport.driver.keep_running();
+    let _runtime_guard = remote.transport.runtime_driver.keep_runtime_running();
     // The server responds before it has any item. Until then, the call can be repeated at another address.
     let sender_slot = Arc::new(Mutex::new(None));
+    // Each attempt opens a channel of its own. The slot keeps the sender of the last one.
     let attempt_slot = sender_slot.clone();
-    let begin = move |mut client: GrpcClient| {
+    let open_stream = move |mut client: GrpcClient| {
         let (request_sender, request_receiver) =
             mpsc::channel::<v1::InsertManyRequest>(MESSAGES_AHEAD);
         // The channel is empty, so this cannot fail.
-        let _ = request_sender.try_send(first.clone());
+        let _ = request_sender.try_send(first_message.clone());
         *attempt_slot.lock() = Some(request_sender);
-        let request = enclosing_transactions::request(ReceiverStream::new(request_receiver));
+        let request = enclosing_transactions::new_request(ReceiverStream::new(request_receiver));
         async move { client.insert_many(request).await }
     };
-    let destination = remote.transport.leader_of(name);
+    let destination = remote.transport.leader_destination(name);
     let mut responses = remote.transport.call_blocking(
         remote.transport.deadline(),
         RetryPolicy::Idempotent,
         destination,
-        begin,
+        open_stream,
     )?;
     let request_sender = sender_slot.lock().take().expect("the call has begun");
     remote.transport.spawn_detached(keep_alive(request_sender.downgrade()));
@@ -89,8 +90,8 @@ pub fn insert_many(
     });
     let mut result = BulkResult::default();
     let mut handle_response = |response: Result<v1::InsertManyResponse, tonic::Status>| {
-        let response = response.map_err(|status| error_of(&status))?;
-        result = wire::read_bulk(wire::needed(response.result, "result")?);
+        let response = response.map_err(|status| error_from_grpc_status(&status))?;
+        result = wire::decode_bulk_result(wire::required_field(response.result, "result")?);
         if response.items > 0 {
             on_commit(response.items, &result);
         }
@@ -112,11 +113,11 @@ pub fn insert_many(
     drop(request_sender);
     for response in response_receiver {
         if handle_response(response)? {
-            remote.refresh_log_position();
+            remote.refresh_cluster_log_position();
             return Ok(result);
         }
     }
-    Err(truncated_error("the import"))
+    Err(truncated_response_error("the import"))
 }
 
 /// Groups items into messages of limited size.
@@ -128,21 +129,22 @@ impl ImportMessages<'_> {
     fn next(&mut self) -> Option<v1::InsertManyRequest> {
         let mut items = Vec::new();
         let mut bytes = 0;
-        let mut pause = false;
-        while !pause && items.len() < MESSAGE_ITEMS_MAX && bytes < MESSAGE_ITEM_BYTES {
+        // A pause means that the input has no further item for now, so the message is sent at once.
+        let mut is_paused = false;
+        while !is_paused && items.len() < MESSAGE_ITEMS_MAX && bytes < MESSAGE_TARGET_BYTES {
             match self.items.next() {
                 Some(BulkInput::Item(item)) => {
                     bytes += item.document.len_bytes();
-                    items.push(wire::item(&item));
+                    items.push(wire::encode_item(&item));
                 }
-                Some(BulkInput::Pause) => pause = true,
+                Some(BulkInput::Pause) => is_paused = true,
                 None => break,
             }
         }
-        (pause || !items.is_empty()).then_some(v1::InsertManyRequest {
+        (is_paused || !items.is_empty()).then_some(v1::InsertManyRequest {
             options: None,
             items,
-            pause,
+            pause: is_paused,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! A server's database, as an implementation of [`Engine`](crate::api::engine::Engine) over gRPC.
 //!
 //! ```text
-//!   Db::connect ──▶ Remote ──▶ transport: one runtime, and connections to each address
+//!   Db::connect ──▶ engine ──▶ transport: one runtime, and connections to each address
 //!                     │          ├─ a call is repeated after a temporary error if that is safe,
 //!                     │          │  until the timeout
 //!                     │          ├─ routes: a call on a collection goes to the leader of its group
@@ -16,8 +16,9 @@
 //!                     └─ verified: receipts are checked here, with the keys that this client trusts
 //! ```
 //!
-//! Operations are async functions, and each caller waits for its own. Verified reads trust no statement of the server
-//! without a proof.
+//! Operations are async functions, and each caller waits for its own. Verified reads trust no statement of
+//! the server without a proof. `session` has the transactions that a server keeps open, and `import` the bulk
+//! inserts.
 
 mod batching;
 #[allow(clippy::module_inception, reason = "the file has the client itself")]
@@ -32,7 +33,7 @@ mod handshake;
 pub mod identity;
 mod import;
 mod multipart;
-mod perform;
+mod named_operations;
 pub mod pool;
 pub mod reads;
 pub mod request_slots;
@@ -52,13 +53,13 @@ use crate::api::db::Db;
 use crate::database::Options;
 use crate::error::Result;
 
-pub use client::Remote;
+pub use client::RemoteEngine;
 use reads::Reads;
 use security::SecurityOptions;
-pub use security::{Credentials, Security};
+pub use security::{ClientSecurity, Credentials};
 #[doc(hidden)]
 pub use transport::call_stream;
-pub use transport::write_coalescing::{CoalescingStream, Observer};
+pub use transport::write_coalescing::{CoalescingStream, ConnectionObserver};
 
 /// How to reach a server.
 ///
@@ -73,7 +74,7 @@ pub use transport::write_coalescing::{CoalescingStream, Observer};
 pub struct ConnectOptions {
     timeout_ms: u64,
     /// How long connecting waits while no server listens, unless the timeout is shorter.
-    starts_within: Duration,
+    startup_timeout: Duration,
     reads: Option<Reads>,
     security: SecurityOptions,
     /// The trusted keys, the state file, and the sources of files, time and randomness.
@@ -84,7 +85,7 @@ impl Default for ConnectOptions {
     fn default() -> Self {
         ConnectOptions {
             timeout_ms: 30_000,
-            starts_within: Duration::MAX,
+            startup_timeout: Duration::MAX,
             reads: None,
             security: SecurityOptions::default(),
             local_options: Options::new(),
@@ -113,7 +114,7 @@ impl ConnectOptions {
     /// Waits only for `time` while no server listens at the address.
     #[doc(hidden)]
     pub fn starts_within(mut self, time: Duration) -> Self {
-        self.starts_within = time;
+        self.startup_timeout = time;
         self
     }
 
@@ -133,7 +134,7 @@ impl ConnectOptions {
     /// The certificate authority that signed the server's certificate, as a PEM file or its content (default:
     /// `BLOCKDB_CA`, or else the authorities that this machine trusts).
     pub fn ca(mut self, authority: &str) -> Self {
-        self.security.authority = Some(authority.to_owned());
+        self.security.ca_pem_or_path = Some(authority.to_owned());
         self
     }
 
@@ -146,8 +147,8 @@ impl ConnectOptions {
 
     /// Reads the token and the certificates that these options name.
     #[doc(hidden)]
-    pub fn security(&self) -> Result<Security> {
-        Security::read(&self.security, &*self.local_options.host.vfs)
+    pub fn security(&self) -> Result<ClientSecurity> {
+        ClientSecurity::load(&self.security, &*self.local_options.host.vfs)
     }
 
     /// [`Options::verifier_key`](crate::Options::verifier_key)
@@ -171,14 +172,14 @@ impl ConnectOptions {
         let trust = self.local_options.load_trust()?;
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
         let random = &*self.local_options.host.random;
-        let urls = addresses(urls).join(",");
-        let remote = Remote::connect(
+        let urls = split_addresses(urls).join(",");
+        let remote = RemoteEngine::connect(
             &urls,
             timeout,
             self.reads,
             &self.security()?,
             random,
-            self.starts_within,
+            self.startup_timeout,
         )?;
         Ok(Db { engine: Arc::new(remote), trust })
     }
@@ -186,16 +187,17 @@ impl ConnectOptions {
     /// Like [`ConnectOptions::connect`], but does not wait: the first call connects. `security` is the result of
     /// [`ConnectOptions::security`], because a forked process may have given up the right to read those files.
     #[doc(hidden)]
-    pub fn connect_later(&self, urls: &str, security: &Security) -> Result<Db> {
+    pub fn connect_later(&self, urls: &str, security: &ClientSecurity) -> Result<Db> {
         let trust = self.local_options.load_trust()?;
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
         let transport = transport::ClientTransport::new(
-            &addresses(urls).join(","),
+            &split_addresses(urls).join(","),
             timeout,
             self.reads,
             security,
         )?;
-        let remote = Remote::from_transport(Arc::new(transport), &*self.local_options.host.random);
+        let remote =
+            RemoteEngine::from_transport(Arc::new(transport), &*self.local_options.host.random);
         Ok(Db { engine: Arc::new(remote), trust })
     }
 }
@@ -209,14 +211,15 @@ impl Db {
 }
 
 /// Splits a list of addresses that are separated by commas. Those without a scheme get the scheme of the first one.
-pub fn addresses(urls: &str) -> Vec<String> {
-    let all = || urls.split(',').map(str::trim);
-    let scheme = all().next().and_then(|first| first.split_once("://")).map(|(scheme, _)| scheme);
-    let complete = |url: &str| match scheme {
+pub fn split_addresses(urls: &str) -> Vec<String> {
+    let split_urls = || urls.split(',').map(str::trim);
+    let scheme =
+        split_urls().next().and_then(|first| first.split_once("://")).map(|(scheme, _)| scheme);
+    let with_scheme = |url: &str| match scheme {
         Some(scheme) if !url.contains("://") => format!("{scheme}://{url}"),
         _ => url.to_owned(),
     };
-    all().map(complete).collect()
+    split_urls().map(with_scheme).collect()
 }
 
 // Programs for version 0.1 use these names.
@@ -227,11 +230,14 @@ pub use self::{
 
 #[cfg(test)]
 mod tests {
-    use super::addresses;
+    use super::split_addresses;
 
     #[test]
     fn addresses_without_a_scheme_get_that_of_the_first() {
-        assert_eq!(addresses("https://a, b:1,http://c"), ["https://a", "https://b:1", "http://c"]);
-        assert_eq!(addresses("a,http://b"), ["a", "http://b"]);
+        assert_eq!(
+            split_addresses("https://a, b:1,http://c"),
+            ["https://a", "https://b:1", "http://c"]
+        );
+        assert_eq!(split_addresses("a,http://b"), ["a", "http://b"]);
     }
 }

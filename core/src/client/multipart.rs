@@ -13,7 +13,7 @@ use crate::api::info::CollectionInfo;
 use crate::api::record::Record;
 use crate::client::routes::CallDestination;
 use crate::client::status::is_unknown_method;
-use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, calling};
+use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, grpc_call_fn};
 use crate::client::{enclosing_transactions, wire};
 use crate::error::{Code, Error, Result};
 use crate::limits::PAGE_BYTES_MAX;
@@ -26,12 +26,12 @@ const ATTEMPTS_MAX: usize = 3;
 struct PartReader {
     transport: Arc<ClientTransport>,
     /// How often the list was read from its beginning.
-    attempts: usize,
+    attempt_count: usize,
 }
 
 impl PartReader {
     fn new(transport: Arc<ClientTransport>) -> Self {
-        PartReader { transport, attempts: 0 }
+        PartReader { transport, attempt_count: 0 }
     }
 
     /// Makes a call that only reads the collection `name`. Each has the timeout of a call.
@@ -46,16 +46,16 @@ impl PartReader {
     {
         let deadline = Instant::now() + self.transport.timeout();
         self.transport
-            .call(deadline, RetryPolicy::Idempotent, &self.transport.reader_of(name), send)
+            .call(deadline, RetryPolicy::Idempotent, &self.transport.read_destination(name), send)
             .await
     }
 
     /// Whether to read the list again from its beginning, because the server has refused its cursor. This happens if the
     /// collection is dropped and created again between two parts.
-    fn should_restart<T>(&mut self, read: &Result<T>) -> bool {
-        self.attempts += 1;
-        let is_refused = read.as_ref().is_err_and(|it| it.code() == Code::PreconditionFailed);
-        is_refused && self.attempts < ATTEMPTS_MAX
+    fn should_restart<T>(&mut self, result: &Result<T>) -> bool {
+        self.attempt_count += 1;
+        let is_refused = result.as_ref().is_err_and(|it| it.code() == Code::PreconditionFailed);
+        is_refused && self.attempt_count < ATTEMPTS_MAX
     }
 }
 
@@ -67,41 +67,46 @@ pub async fn get_many(
 ) -> Result<Vec<Option<Record>>> {
     let mut reader = PartReader::new(transport);
     loop {
-        let found = get_all(&reader, &name, &keys).await;
-        if !reader.should_restart(&found) {
-            return found;
+        let result = get_many_attempt(&reader, &name, &keys).await;
+        if !reader.should_restart(&result) {
+            return result;
         }
     }
 }
 
-async fn get_all(reader: &PartReader, name: &str, keys: &[String]) -> Result<Vec<Option<Record>>> {
-    let mut found = Vec::with_capacity(keys.len());
+async fn get_many_attempt(
+    reader: &PartReader,
+    name: &str,
+    keys: &[String],
+) -> Result<Vec<Option<Record>>> {
+    let mut records = Vec::with_capacity(keys.len());
     let mut cursor: Option<String> = None;
     let mut keys_max = keys.len();
     loop {
         let request = v1::GetManyRequest {
             collection: name.to_owned(),
-            keys: keys[found.len()..].iter().take(keys_max).cloned().collect(),
+            keys: keys[records.len()..].iter().take(keys_max).cloned().collect(),
             in_parts: true,
             cursor: cursor.clone(),
         };
-        let part = reader.read(name, calling!(get_many, request)).await?;
-        let count = part.found.len();
+        let part = reader.read(name, grpc_call_fn!(get_many, request)).await?;
+        // `found` has one entry for each key of this part, also if the key has no record.
+        let part_record_count = part.found.len();
         for entry in part.found {
-            found.push(entry.record.map(wire::read_record).transpose()?);
+            records.push(entry.record.map(wire::decode_record).transpose()?);
         }
-        if found.len() == keys.len() {
-            return Ok(found);
+        if records.len() == keys.len() {
+            return Ok(records);
         }
         cursor = part.next_cursor.or(cursor);
-        if count == 0 || found.len() > keys.len() || cursor.is_none() {
-            let found = found.len();
-            let keys = keys.len();
-            let detail = format!("the server returned {found} results for {keys} keys");
+        if part_record_count == 0 || records.len() > keys.len() || cursor.is_none() {
+            let record_count = records.len();
+            let key_count = keys.len();
+            let detail = format!("the server returned {record_count} results for {key_count} keys");
             return Err(Error::new(Code::Internal, detail));
         }
         // The next part will have about as many records, so its request does not need all remaining keys.
-        keys_max = 2 * count;
+        keys_max = 2 * part_record_count;
     }
 }
 
@@ -113,23 +118,23 @@ pub async fn history(
 ) -> Result<Vec<Record>> {
     let mut reader = PartReader::new(transport);
     loop {
-        let revisions = all_revisions(&reader, &name, &key).await;
+        let revisions = history_attempt(&reader, &name, &key).await;
         if !reader.should_restart(&revisions) {
             return revisions;
         }
     }
 }
 
-async fn all_revisions(reader: &PartReader, name: &str, key: &str) -> Result<Vec<Record>> {
+async fn history_attempt(reader: &PartReader, name: &str, key: &str) -> Result<Vec<Record>> {
     let mut records = Vec::new();
     let mut cursor = None;
     loop {
         let collection = name.to_owned();
         let key = key.to_owned();
         let request = v1::HistoryRequest { collection, key, in_parts: true, cursor };
-        let part = reader.read(name, calling!(history, request)).await?;
+        let part = reader.read(name, grpc_call_fn!(history, request)).await?;
         for record in part.records {
-            records.push(wire::read_record(record)?);
+            records.push(wire::decode_record(record)?);
         }
         if part.next_cursor.is_none() {
             return Ok(records);
@@ -152,16 +157,18 @@ pub async fn page(
     loop {
         let remaining = limit - records.len() as u64;
         let request = v1::FindPageRequest { query: Some(query.clone()), limit: remaining, cursor };
-        let part = reader.read(&query.collection, calling!(find_page, request)).await?;
-        wire::check_skipped(query.skip, part.has_skipped)?;
-        let count = part.records.len() as u64;
-        wire::read_warnings(part.left_out, warnings.as_ref());
+        let part = reader.read(&query.collection, grpc_call_fn!(find_page, request)).await?;
+        // `has_skipped` confirms that the server has applied `skip`. `left_out` has warnings about skipped values.
+        wire::check_skip_applied(query.skip, part.has_skipped)?;
+        let part_record_count = part.records.len() as u64;
+        wire::collect_warnings(part.left_out, warnings.as_ref());
         for record in part.records {
-            let record = wire::read_record(record)?;
+            let record = wire::decode_record(record)?;
             bytes += record.document.len_bytes();
             records.push(record);
         }
-        let is_full = count == 0 || count >= remaining || bytes >= PAGE_BYTES_MAX;
+        let is_full =
+            part_record_count == 0 || part_record_count >= remaining || bytes >= PAGE_BYTES_MAX;
         if is_full || part.next_cursor.is_none() {
             return Ok(Page { records, next_cursor: part.next_cursor });
         }
@@ -179,12 +186,12 @@ pub async fn collections(
     loop {
         let request = v1::ListCollectionsRequest { prefix: prefix.clone(), in_parts: true, cursor };
         let deadline = Instant::now() + transport.timeout();
-        let list = calling!(list_collections, request);
+        let list = grpc_call_fn!(list_collections, request);
         let part = transport
-            .call(deadline, RetryPolicy::Idempotent, &CallDestination::CURRENT, list)
+            .call(deadline, RetryPolicy::Idempotent, &CallDestination::CURRENT_NODE, list)
             .await?;
         for json in &part.json {
-            infos.push(wire::read_told(json)?);
+            infos.push(wire::decode_json(json)?);
         }
         if part.next_cursor.is_none() {
             return Ok(infos);
@@ -193,32 +200,32 @@ pub async fn collections(
     }
 }
 
-/// `in_parts!(transport, method_in_parts, method, request, join)` makes a call whose response comes in several
-/// messages, which `join` puts together. A server of an earlier version only knows `method`, which returns a single
-/// message.
-macro_rules! in_parts {
+/// `call_multipart!(transport, method_in_parts, method, request, join)` makes a call whose response
+/// comes in several messages, which `join` puts together. A server of an earlier version only knows
+/// `method`, which returns a single message.
+macro_rules! call_multipart {
     ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr) => {{
         let (transport, request) = ($transport, $request);
         let deadline = Instant::now() + transport.timeout();
-        let asked = request.clone();
-        let whole = transport.call(
+        let request_copy = request.clone();
+        let joined_response = transport.call(
             deadline,
             RetryPolicy::Idempotent,
-            &CallDestination::CURRENT,
+            &CallDestination::CURRENT_NODE,
             move |mut client: GrpcClient| {
-                let request = enclosing_transactions::request(asked.clone());
+                let request = enclosing_transactions::new_request(request_copy.clone());
                 async move { join_parts(client.$method_in_parts(request).await, $join).await }
             },
         );
-        match whole.await? {
-            Some(whole) => Ok(whole),
+        match joined_response.await? {
+            Some(joined_response) => Ok(joined_response),
             None => {
                 transport
                     .call(
                         deadline,
                         RetryPolicy::Idempotent,
-                        &CallDestination::CURRENT,
-                        calling!($method, request),
+                        &CallDestination::CURRENT_NODE,
+                        grpc_call_fn!($method, request),
                     )
                     .await
             }
@@ -234,7 +241,7 @@ pub async fn transact(
     let join = |combined: &mut v1::TransactResponse, part: v1::TransactResponse| {
         combined.results.extend(part.results);
     };
-    in_parts!(transport, transact_in_parts, transact, request, join)
+    call_multipart!(transport, transact_in_parts, transact, request, join)
 }
 
 /// Commits a transaction.
@@ -245,7 +252,7 @@ pub async fn commit(
     let join = |combined: &mut v1::CommitResponse, part: v1::CommitResponse| {
         combined.records.extend(part.records);
     };
-    in_parts!(transport, commit_in_parts, commit, request, join)
+    call_multipart!(transport, commit_in_parts, commit, request, join)
 }
 
 /// Joins the messages of a response. Returns `None` if the server has not executed the call, because it is of an
@@ -273,22 +280,22 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::client::security::Security;
+    use crate::client::security::ClientSecurity;
 
     #[test]
     fn a_list_whose_log_is_replaced_is_read_from_its_beginning() {
         // The transport is never used, so it opens no connection.
         let timeout = Duration::from_secs(60);
-        let security = Security::default();
+        let security = ClientSecurity::default();
         let transport =
             ClientTransport::new("http://127.0.0.1:1", timeout, None, &security).unwrap();
         let transport = Arc::new(transport);
-        let refused: Result<()> = Err(Error::new(Code::PreconditionFailed, "no"));
+        let refused_result: Result<()> = Err(Error::new(Code::PreconditionFailed, "no"));
         let mut reader = PartReader::new(transport.clone());
-        let again = [(); 3].map(|()| reader.should_restart(&refused));
-        assert_eq!(again, [true, true, false]);
+        let should_restart = [(); 3].map(|()| reader.should_restart(&refused_result));
+        assert_eq!(should_restart, [true, true, false]);
         assert!(!PartReader::new(transport.clone()).should_restart(&Ok(())));
-        let other: Result<()> = Err(Error::new(Code::NotFound, "no"));
-        assert!(!PartReader::new(transport).should_restart(&other));
+        let other_result: Result<()> = Err(Error::new(Code::NotFound, "no"));
+        assert!(!PartReader::new(transport).should_restart(&other_result));
     }
 }

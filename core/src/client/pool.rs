@@ -20,7 +20,7 @@ use crate::error::{Code, Error, Result};
 
 /// Requests on one connection at the same time. Servers should allow at least 100 (RFC 9113, section 6.5.2). The rest
 /// is a margin, because a server can notice the end of a request later than the client.
-pub const REQUESTS_MAX: u32 = 90;
+pub const CONNECTION_REQUESTS_MAX: u32 = 90;
 /// Connections to one server. By default a server accepts 128 from one machine.
 const CONNECTIONS_MAX: usize = 100;
 
@@ -28,7 +28,7 @@ const CONNECTIONS_MAX: usize = 100;
 /// streams pause, the data of another one still fits. The factor is necessary because the window is renewed only after
 /// half of it was used.
 pub const fn connection_window_bytes(stream_bytes: u32) -> u32 {
-    2 * (REQUESTS_MAX + 1) * stream_bytes
+    2 * (CONNECTION_REQUESTS_MAX + 1) * stream_bytes
 }
 
 /// How a request uses its connection.
@@ -45,7 +45,7 @@ pub enum TrafficClass {
 
 impl TrafficClass {
     /// The class of a gRPC request with this path.
-    pub fn of(path: &str) -> TrafficClass {
+    pub fn from_path(path: &str) -> TrafficClass {
         match path.rsplit('/').next().unwrap_or_default() {
             "InsertMany" => TrafficClass::Upload,
             "Scan" | "Find" | "Changes" | "Feed" | "ProveRange" | "Verify" => TrafficClass::Stream,
@@ -58,7 +58,11 @@ impl TrafficClass {
 type ConnectionLoad = [u32; 3];
 
 /// Returns the number of the connection for a request, out of those with these loads. `None` if it needs another one.
-fn choose(loads: &[ConnectionLoad], class: TrafficClass, requests_max: u32) -> Option<usize> {
+fn choose_connection(
+    loads: &[ConnectionLoad],
+    class: TrafficClass,
+    requests_max: u32,
+) -> Option<usize> {
     let requests_max = if class == TrafficClass::Upload { 1 } else { requests_max };
     loads.iter().position(|load| {
         let total: u32 = load.iter().sum();
@@ -66,19 +70,19 @@ fn choose(loads: &[ConnectionLoad], class: TrafficClass, requests_max: u32) -> O
     })
 }
 
-/// Like [`choose`] if no other connection can be opened: the one with the fewest requests.
+/// Like [`choose_connection`] if no other connection can be opened: the one with the fewest requests.
 fn choose_least_loaded(loads: &[ConnectionLoad], requests_max: u32) -> Option<usize> {
     let totals = loads.iter().map(|load| load.iter().sum::<u32>()).enumerate();
     totals.filter(|(_, total)| *total < requests_max).min_by_key(|(_, total)| *total).map(|it| it.0)
 }
 
 /// The connections to one server. Clones share them.
-pub struct Pool<C>(Arc<PoolInner<C>>);
+pub struct ConnectionPool<C>(Arc<PoolInner<C>>);
 
 struct PoolInner<C> {
     /// Creates a connection. It runs while `connections` is locked.
     connect: Box<dyn Fn() -> C + Send + Sync>,
-    /// [`REQUESTS_MAX`], or the limit of the server if that is lower.
+    /// [`CONNECTION_REQUESTS_MAX`], or the limit of the server if that is lower.
     requests_max: AtomicU32,
     /// The connections, and the load of each at the same index. None is ever removed, so the index
     /// in a `ConnectionPermit` stays valid.
@@ -87,46 +91,49 @@ struct PoolInner<C> {
 
 /// The connections of a pool, guarded by its mutex.
 struct PoolEntries<C> {
-    open: Vec<C>,
+    open_connections: Vec<C>,
     /// The load of the connection with the same index.
     loads: Vec<ConnectionLoad>,
 }
 
-impl<C> Clone for Pool<C> {
+impl<C> Clone for ConnectionPool<C> {
     fn clone(&self) -> Self {
-        Pool(self.0.clone())
+        ConnectionPool(self.0.clone())
     }
 }
 
-impl<C> fmt::Debug for Pool<C> {
+impl<C> fmt::Debug for ConnectionPool<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Pool").field(&self.0.connections.lock().loads).finish()
+        f.debug_tuple("ConnectionPool").field(&self.0.connections.lock().loads).finish()
     }
 }
 
-impl<C: Clone> Pool<C> {
+impl<C: Clone> ConnectionPool<C> {
     /// A pool whose connections are made by `connect`, when they are needed.
     pub fn new(connect: impl Fn() -> C + Send + Sync + 'static) -> Self {
-        let requests_max = AtomicU32::new(REQUESTS_MAX);
-        Pool(Arc::new(PoolInner {
+        let requests_max = AtomicU32::new(CONNECTION_REQUESTS_MAX);
+        ConnectionPool(Arc::new(PoolInner {
             connect: Box::new(connect),
             requests_max,
-            connections: Mutex::new(PoolEntries { open: Vec::new(), loads: Vec::new() }),
+            connections: Mutex::new(PoolEntries {
+                open_connections: Vec::new(),
+                loads: Vec::new(),
+            }),
         }))
     }
 
     /// Puts at most `requests_max` further requests on one connection, because the server does not allow more.
-    pub fn limit(&self, requests_max: u32) {
+    pub fn limit_requests_per_connection(&self, requests_max: u32) {
         self.0.requests_max.fetch_min(requests_max.max(1), Ordering::Relaxed);
     }
 
     /// Returns the connection for a request. It counts there until the returned [`ConnectionPermit`] is dropped.
     /// `too_large` if all connections are full.
-    pub fn take(&self, class: TrafficClass) -> Result<(C, ConnectionPermit<C>)> {
+    pub fn acquire(&self, class: TrafficClass) -> Result<(C, ConnectionPermit<C>)> {
         let requests_max = self.0.requests_max.load(Ordering::Relaxed);
         let mut connections = self.0.connections.lock();
-        let PoolEntries { open, loads } = &mut *connections;
-        let index = match choose(loads, class, requests_max) {
+        let PoolEntries { open_connections: open, loads } = &mut *connections;
+        let index = match choose_connection(loads, class, requests_max) {
             Some(index) => index,
             None if open.len() < CONNECTIONS_MAX => {
                 open.push((self.0.connect)());
@@ -149,7 +156,7 @@ impl<C: Clone> Pool<C> {
 
 /// Counts a request in the load of its connection until it is dropped.
 pub struct ConnectionPermit<C> {
-    pool: Pool<C>,
+    pool: ConnectionPool<C>,
     index: usize,
     class: TrafficClass,
 }
@@ -205,51 +212,60 @@ impl<B: Body + Unpin, C> Body for PermitBody<B, C> {
 
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
-pub use self::{ConnectionPermit as Place, PermitBody as Placed, TrafficClass as Use};
+pub use self::{
+    ConnectionPermit as Place, ConnectionPool as Pool, PermitBody as Placed, TrafficClass as Use,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::CONNECTION_REQUESTS_MAX as REQUESTS_MAX;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// A pool that numbers its connections.
-    fn numbered() -> Pool<u32> {
+    fn numbered_pool() -> ConnectionPool<u32> {
         let next = AtomicU32::new(0);
-        Pool::new(move || next.fetch_add(1, Ordering::Relaxed))
+        ConnectionPool::new(move || next.fetch_add(1, Ordering::Relaxed))
     }
 
-    fn take_many(
-        pool: &Pool<u32>,
+    fn acquire_many(
+        pool: &ConnectionPool<u32>,
         class: TrafficClass,
         count: u32,
     ) -> Vec<(u32, ConnectionPermit<u32>)> {
-        (0..count).map(|_| pool.take(class).unwrap()).collect()
+        (0..count).map(|_| pool.acquire(class).unwrap()).collect()
     }
 
     #[test]
     fn calls_wait_neither_for_streams_nor_for_uploads_nor_for_many_other_calls() {
-        let pool = numbered();
-        let streams = take_many(&pool, TrafficClass::Stream, REQUESTS_MAX + 1);
-        assert_eq!((streams[0].0, streams[REQUESTS_MAX as usize].0), (0, 1));
-        let uploads = take_many(&pool, TrafficClass::Upload, 2);
+        let pool = numbered_pool();
+        let streams = acquire_many(&pool, TrafficClass::Stream, CONNECTION_REQUESTS_MAX + 1);
+        assert_eq!((streams[0].0, streams[CONNECTION_REQUESTS_MAX as usize].0), (0, 1));
+        let uploads = acquire_many(&pool, TrafficClass::Upload, 2);
         assert_eq!((uploads[0].0, uploads[1].0), (2, 3));
-        let calls = take_many(&pool, TrafficClass::Call, REQUESTS_MAX + 1);
-        assert_eq!((calls[0].0, calls[REQUESTS_MAX as usize].0), (4, 5));
+        let calls = acquire_many(&pool, TrafficClass::Call, CONNECTION_REQUESTS_MAX + 1);
+        assert_eq!((calls[0].0, calls[CONNECTION_REQUESTS_MAX as usize].0), (4, 5));
         // Connections without requests can be used for anything.
         drop((streams, uploads));
-        assert_eq!(take_many(&pool, TrafficClass::Upload, 2).iter().map(|it| it.0).sum::<u32>(), 1);
-        assert_eq!(pool.take(TrafficClass::Call).unwrap().0, 0);
+        assert_eq!(
+            acquire_many(&pool, TrafficClass::Upload, 2).iter().map(|it| it.0).sum::<u32>(),
+            1
+        );
+        assert_eq!(pool.acquire(TrafficClass::Call).unwrap().0, 0);
     }
 
     #[test]
     fn a_client_with_too_many_requests_learns_its_limit() {
-        let pool = numbered();
-        pool.limit(2);
-        let uploads = take_many(&pool, TrafficClass::Upload, CONNECTIONS_MAX as u32);
+        let pool = numbered_pool();
+        pool.limit_requests_per_connection(2);
+        let uploads = acquire_many(&pool, TrafficClass::Upload, CONNECTIONS_MAX as u32);
         // Short calls share the connections of others if there can be no more.
-        let calls = take_many(&pool, TrafficClass::Call, CONNECTIONS_MAX as u32);
-        let error = pool.take(TrafficClass::Stream).map(drop).unwrap_err();
+        let calls = acquire_many(&pool, TrafficClass::Call, CONNECTIONS_MAX as u32);
+        let error = pool.acquire(TrafficClass::Stream).map(drop).unwrap_err();
         assert!(error.code() == Code::TooLarge && error.detail().contains("200 calls"), "{error}");
         drop((uploads, calls));
-        pool.take(TrafficClass::Stream).unwrap();
+        pool.acquire(TrafficClass::Stream).unwrap();
     }
 }

@@ -14,18 +14,18 @@ use crate::error::{Error, Result};
 use crate::text::duration::{self, MILLISECONDS, SECONDS};
 
 /// The header with the [`Reads`] of a request. Any node may serve a read that has it.
-pub const READS: &str = "blockdb-reads";
+pub const READS_HEADER: &str = "blockdb-reads";
 /// The value of that header for reads that may return old data.
-pub const LOCAL: &str = "local";
+pub const LOCAL_READS_VALUE: &str = "local";
 /// The header with a position in the cluster's log. In a response, the node has applied the log up to this
 /// position. In a request, it is the newest position that the client has received.
-pub const SEEN: &str = "blockdb-seen";
+pub const SEEN_POSITION_HEADER: &str = "blockdb-seen";
 /// The header with the address of the leader, in responses that another node forwarded from it.
-pub const LEADER: &str = "blockdb-leader";
+pub const LEADER_ADDRESS_HEADER: &str = "blockdb-leader";
 /// The header of a response with the group of its collection, if the cluster has several groups.
-pub const GROUP: &str = "blockdb-group";
-/// Replaces [`LEADER`] in such a response: the address of the leader of this group.
-pub const GROUP_LEADER: &str = "blockdb-group-leader";
+pub const GROUP_HEADER: &str = "blockdb-group";
+/// Replaces [`LEADER_ADDRESS_HEADER`] in such a response: the address of the leader of this group.
+pub const GROUP_LEADER_HEADER: &str = "blockdb-group-leader";
 /// After a failure, a node gets no reads for this time.
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(5);
 
@@ -56,7 +56,7 @@ impl fmt::Display for Reads {
             Reads::Linearizable => f.write_str("linearizable"),
             Reads::Session => f.write_str("session"),
             Reads::Within(time) => write!(f, "{}ms", time.as_millis()),
-            Reads::Local => f.write_str(LOCAL),
+            Reads::Local => f.write_str(LOCAL_READS_VALUE),
         }
     }
 }
@@ -68,9 +68,9 @@ impl FromStr for Reads {
         let parsed = match text {
             "linearizable" => Some(Reads::Linearizable),
             "session" => Some(Reads::Session),
-            LOCAL => Some(Reads::Local),
+            LOCAL_READS_VALUE => Some(Reads::Local),
             // The header has the time in milliseconds.
-            _ => duration::parse(text, &[MILLISECONDS, SECONDS])
+            _ => duration::parse_duration(text, &[MILLISECONDS, SECONDS])
                 .filter(|time| u64::try_from(time.as_millis()).is_ok())
                 .map(Reads::Within),
         };
@@ -85,7 +85,7 @@ impl FromStr for Reads {
 /// The headers of reads that any node may serve.
 #[derive(Clone, Debug)]
 pub(super) struct ReadHeaders {
-    /// The value of the header `READS`.
+    /// The value of the header `READS_HEADER`.
     consistency: MetadataValue<Ascii>,
     /// The log position in `ReadBalancer::seen_position`. It is only read here.
     seen_position: Arc<AtomicU64>,
@@ -93,8 +93,8 @@ pub(super) struct ReadHeaders {
 
 impl ReadHeaders {
     pub fn add_to(&self, headers: &mut MetadataMap) {
-        headers.insert(READS, self.consistency.clone());
-        headers.insert(SEEN, self.seen_position.load(Ordering::Acquire).into());
+        headers.insert(READS_HEADER, self.consistency.clone());
+        headers.insert(SEEN_POSITION_HEADER, self.seen_position.load(Ordering::Acquire).into());
     }
 }
 
@@ -104,7 +104,7 @@ pub(super) struct ReadBalancer {
     /// The newest position in the cluster's log that this client has received.
     seen_position: Arc<AtomicU64>,
     /// The round-robin counter that chooses the node for the next read.
-    next: AtomicUsize,
+    round_robin_counter: AtomicUsize,
     /// Host and port of each node.
     addresses: Vec<String>,
     /// When each node last failed.
@@ -122,7 +122,7 @@ impl ReadBalancer {
         let failed_at = Mutex::new(vec![None; addresses.len()]);
         ReadBalancer {
             seen_position: Arc::default(),
-            next: AtomicUsize::new(0),
+            round_robin_counter: AtomicUsize::new(0),
             addresses,
             failed_at,
         }
@@ -139,7 +139,7 @@ impl ReadBalancer {
     /// Stores the log position from the headers of a response, if it is the newest.
     pub fn record_position(&self, headers: &MetadataMap) {
         if let Some(position) =
-            headers.get(SEEN).and_then(|value| value.to_str().ok()?.parse().ok())
+            headers.get(SEEN_POSITION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok())
         {
             self.seen_position.fetch_max(position, Ordering::AcqRel);
         }
@@ -152,12 +152,14 @@ impl ReadBalancer {
     }
 
     /// Returns the next node in turn. Nodes that failed recently are skipped, unless all did.
-    pub fn next(&self, now: Instant) -> usize {
-        let failed = self.failed_at.lock();
-        let first = self.next.fetch_add(1, Ordering::Relaxed);
-        let round_robin = (0..failed.len()).map(|step| (first + step) % failed.len());
-        let is_healthy = |node: &usize| failed[*node].is_none_or(|at| now >= at + FAILURE_COOLDOWN);
-        round_robin.clone().find(is_healthy).unwrap_or(first % failed.len())
+    pub fn next_node(&self, now: Instant) -> usize {
+        let failure_times = self.failed_at.lock();
+        let first = self.round_robin_counter.fetch_add(1, Ordering::Relaxed);
+        let round_robin = (0..failure_times.len()).map(|step| (first + step) % failure_times.len());
+        let is_healthy = |node: &usize| {
+            failure_times[*node].is_none_or(|failed_at| now >= failed_at + FAILURE_COOLDOWN)
+        };
+        round_robin.clone().find(is_healthy).unwrap_or(first % failure_times.len())
     }
 
     /// Records that a node failed, so that it is skipped for a while.
@@ -166,6 +168,17 @@ impl ReadBalancer {
     }
 }
 
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    GROUP_HEADER as GROUP, GROUP_LEADER_HEADER as GROUP_LEADER, LOCAL_READS_VALUE as LOCAL,
+    READS_HEADER as READS, SEEN_POSITION_HEADER as SEEN,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::LEADER_ADDRESS_HEADER as LEADER;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,12 +186,12 @@ mod tests {
     #[test]
     fn read_modes_round_trip_as_text() {
         let times = [0, 1, 1500, 60_000].map(|ms| Reads::Within(Duration::from_millis(ms)));
-        let words = [Reads::Linearizable, Reads::Session, Reads::Local];
-        for reads in times.into_iter().chain(words) {
+        let named_modes = [Reads::Linearizable, Reads::Session, Reads::Local];
+        for reads in times.into_iter().chain(named_modes) {
             assert_eq!(reads.to_string().parse::<Reads>().unwrap(), reads);
         }
-        for wrong in ["", "s", "ms", "5", "-1s", "5 s", "Session", "99999999999999999999s"] {
-            assert!(wrong.parse::<Reads>().is_err(), "{wrong}");
+        for invalid_text in ["", "s", "ms", "5", "-1s", "5 s", "Session", "99999999999999999999s"] {
+            assert!(invalid_text.parse::<Reads>().is_err(), "{invalid_text}");
         }
     }
 
@@ -187,8 +200,8 @@ mod tests {
         let balancer = ReadBalancer::new("http://a:1,http://b:1");
         for (address, node) in [("b:1", Some(1)), ("b:2", None), ("c:1", None)] {
             let mut headers = MetadataMap::new();
-            headers.insert(GROUP_LEADER, MetadataValue::from_static(address));
-            assert_eq!(balancer.node_from_header(&headers, GROUP_LEADER), node);
+            headers.insert(GROUP_LEADER_HEADER, MetadataValue::from_static(address));
+            assert_eq!(balancer.node_from_header(&headers, GROUP_LEADER_HEADER), node);
         }
     }
 
@@ -196,11 +209,11 @@ mod tests {
     fn nodes_take_turns_and_failed_ones_are_left_out() {
         let balancer = ReadBalancer::new("http://a,http://b,http://c");
         let now = Instant::now();
-        assert_eq!([0; 4].map(|_| balancer.next(now)), [0, 1, 2, 0]);
+        assert_eq!([0; 4].map(|_| balancer.next_node(now)), [0, 1, 2, 0]);
         balancer.mark_failed(1, now);
-        assert_eq!([0; 3].map(|_| balancer.next(now)), [2, 2, 0]);
-        assert_eq!([0; 3].map(|_| balancer.next(now + FAILURE_COOLDOWN)), [1, 2, 0]);
+        assert_eq!([0; 3].map(|_| balancer.next_node(now)), [2, 2, 0]);
+        assert_eq!([0; 3].map(|_| balancer.next_node(now + FAILURE_COOLDOWN)), [1, 2, 0]);
         (0..3).for_each(|node| balancer.mark_failed(node, now));
-        assert!(balancer.next(now) < 3);
+        assert!(balancer.next_node(now) < 3);
     }
 }

@@ -29,10 +29,11 @@ pub struct CallDestination {
 
 impl CallDestination {
     /// The current address of the client, which all calls of transactions and of the whole database use.
-    pub const CURRENT: CallDestination = CallDestination { is_balanced: false, collection: None };
+    pub const CURRENT_NODE: CallDestination =
+        CallDestination { is_balanced: false, collection: None };
 
     /// The next node in round-robin order if the call `is_balanced`, and otherwise the current address.
-    pub fn any(is_balanced: bool) -> Self {
+    pub fn any_node(is_balanced: bool) -> Self {
         CallDestination { is_balanced, collection: None }
     }
 }
@@ -82,7 +83,7 @@ impl RouteCache {
 
     /// Stores the `group` and its `leader` from the response to a call. A response names no leader if the node has not
     /// forwarded the call. The known leader is kept then.
-    pub fn record(&self, destination: &CallDestination, group: u32, leader: Option<usize>) {
+    pub fn record_route(&self, destination: &CallDestination, group: u32, leader: Option<usize>) {
         self.has_groups.store(true, Ordering::Relaxed);
         let mut tables = self.tables.lock();
         if let Some(collection) = &destination.collection
@@ -97,7 +98,7 @@ impl RouteCache {
 
     /// Forgets that `node` leads the group of a call that has failed there. Another call may already have found the new
     /// leader, which is kept.
-    pub fn forget(&self, destination: &CallDestination, node: usize) {
+    pub fn forget_leader(&self, destination: &CallDestination, node: usize) {
         let Some(collection) = &destination.collection else { return };
         let RouteTables { groups, leaders } = &mut *self.tables.lock();
         if let Some(group) = groups.get(collection)
@@ -123,7 +124,7 @@ mod tests {
     /// Routes of a client that has received a response with a group.
     fn routes() -> RouteCache {
         let routes = RouteCache::default();
-        routes.record(&CallDestination::CURRENT, 0, None);
+        routes.record_route(&CallDestination::CURRENT_NODE, 0, None);
         routes
     }
 
@@ -137,15 +138,15 @@ mod tests {
     fn collections_of_one_group_share_its_leader() {
         let routes = routes();
         let [a, b, c] = ["a", "b", "c"].map(|name| routes.destination(name, false));
-        routes.record(&a, 1, Some(2));
-        routes.record(&b, 1, None);
-        routes.record(&c, 2, None);
+        routes.record_route(&a, 1, Some(2));
+        routes.record_route(&b, 1, None);
+        routes.record_route(&c, 2, None);
         assert_eq!(
             [&a, &b, &c].map(|destination| routes.leader(destination)),
             [Some(2), Some(2), None]
         );
         assert_eq!(["b", "c", "d"].map(|name| routes.group(name)), [Some(1), Some(2), None]);
-        assert_eq!(routes.leader(&CallDestination::CURRENT), None);
+        assert_eq!(routes.leader(&CallDestination::CURRENT_NODE), None);
     }
 
     #[test]
@@ -153,7 +154,7 @@ mod tests {
         let routes = routes();
         let destination = routes.destination("orders", false);
         for (group, leader) in [(1, 2), (1, 0), (2, 1)] {
-            routes.record(&destination, group, Some(leader));
+            routes.record_route(&destination, group, Some(leader));
             assert_eq!(
                 (routes.group("orders"), routes.leader(&destination)),
                 (Some(group), Some(leader))
@@ -165,10 +166,10 @@ mod tests {
     fn a_failed_leader_is_forgotten_but_its_successor_is_not() {
         let routes = routes();
         let destination = routes.destination("orders", false);
-        routes.record(&destination, 1, Some(2));
-        routes.forget(&destination, 0);
+        routes.record_route(&destination, 1, Some(2));
+        routes.forget_leader(&destination, 0);
         assert_eq!(routes.leader(&destination), Some(2));
-        routes.forget(&destination, 2);
+        routes.forget_leader(&destination, 2);
         assert_eq!((routes.group("orders"), routes.leader(&destination)), (Some(1), None));
     }
 
@@ -176,12 +177,12 @@ mod tests {
     fn the_memory_is_bounded() {
         let routes = routes();
         for number in 0..=COLLECTIONS_MAX as u32 {
-            routes.record(&routes.destination(&number.to_string(), false), number, Some(0));
+            routes.record_route(&routes.destination(&number.to_string(), false), number, Some(0));
         }
         assert_eq!(routes.group(&COLLECTIONS_MAX.to_string()), Some(COLLECTIONS_MAX as u32));
-        let long = "a".repeat(COLLECTION_NAME_BYTES_MAX + 1);
-        routes.record(&routes.destination(&long, false), 1, None);
-        assert_eq!(routes.group(&long), None);
+        let long_name = "a".repeat(COLLECTION_NAME_BYTES_MAX + 1);
+        routes.record_route(&routes.destination(&long_name, false), 1, None);
+        assert_eq!(routes.group(&long_name), None);
         let tables = routes.tables.lock();
         assert!(tables.groups.len() <= COLLECTIONS_MAX && tables.leaders.len() <= GROUPS_MAX);
     }

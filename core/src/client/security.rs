@@ -9,15 +9,15 @@ use tonic::service::Interceptor;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
-use crate::access::is_token;
+use crate::access::has_token_format;
 use crate::api::trust::read_bounded;
-use crate::client::identity::DATABASE;
+use crate::client::identity::DATABASE_HEADER_NAME;
 use crate::client::reads::ReadHeaders;
-use crate::client::request_slots::{GIVEN_UP, WriteTracker};
+use crate::client::request_slots::{CANCELLED_WRITES_HEADER, WriteTracker};
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
-use crate::text::{decode, decode_pem};
+use crate::text::{decode_pem, decode_text};
 
 /// Maximum size of a file. Tokens of identity providers have a few kilobytes, and certificate files rarely
 /// more than 300 KiB.
@@ -31,14 +31,16 @@ pub(super) struct SecurityOptions {
     /// A token, or a file with one.
     pub token: Option<String>,
     /// Certificates of authorities in PEM, or a file with them.
-    pub authority: Option<String>,
+    pub ca_pem_or_path: Option<String>,
     /// Files with a certificate and its key.
     pub certificate: Option<(String, String)>,
 }
 
 impl fmt::Debug for SecurityOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Given").field("token", &self.token.is_some()).finish_non_exhaustive()
+        f.debug_struct("SecurityOptions")
+            .field("token", &self.token.is_some())
+            .finish_non_exhaustive()
     }
 }
 
@@ -47,17 +49,17 @@ impl fmt::Debug for SecurityOptions {
 pub struct Credentials {
     token: Option<MetadataValue<Ascii>>,
     read_headers: Option<ReadHeaders>,
-    database: Option<MetadataValue<Ascii>>,
-    pub(super) writes: Arc<WriteTracker>,
+    database_id: Option<MetadataValue<Ascii>>,
+    pub(super) write_tracker: Arc<WriteTracker>,
 }
 
 impl Credentials {
     /// Names the database that the calls are meant for. Servers of other ones refuse them.
-    pub fn meant_for(self, database: Option<CollectionId>) -> Self {
+    pub fn for_database(self, database: Option<CollectionId>) -> Self {
         let header = |id: CollectionId| {
             id.to_string().parse().expect("an id has only letters, digits and dashes")
         };
-        Credentials { database: database.map(header), ..self }
+        Credentials { database_id: database.map(header), ..self }
     }
 
     /// Adds the headers of reads that any node may serve.
@@ -77,11 +79,13 @@ impl Interceptor for Credentials {
         if let Some(token) = &self.token {
             request.metadata_mut().insert("authorization", token.clone());
         }
-        if let Some(database) = &self.database {
-            request.metadata_mut().insert(DATABASE, database.clone());
+        if let Some(database) = &self.database_id {
+            request.metadata_mut().insert(DATABASE_HEADER_NAME, database.clone());
         }
-        if let Some(ids) = self.writes.header().and_then(|ids| ids.parse().ok()) {
-            request.metadata_mut().insert(GIVEN_UP, ids);
+        if let Some(cancelled_writes) =
+            self.write_tracker.cancelled_writes_header().and_then(|ids| ids.parse().ok())
+        {
+            request.metadata_mut().insert(CANCELLED_WRITES_HEADER, cancelled_writes);
         }
         if let Some(read_headers) = &self.read_headers {
             read_headers.add_to(request.metadata_mut());
@@ -92,15 +96,17 @@ impl Interceptor for Credentials {
 
 /// The identity of a client, and the authority that it trusts.
 #[derive(Clone, Default)]
-pub struct Security {
+pub struct ClientSecurity {
     credentials: Credentials,
-    authority: Option<Certificate>,
-    identity: Option<Identity>,
+    ca_certificate: Option<Certificate>,
+    tls_identity: Option<Identity>,
 }
 
-impl fmt::Debug for Security {
+impl fmt::Debug for ClientSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Security").field("credentials", &self.credentials).finish_non_exhaustive()
+        f.debug_struct("ClientSecurity")
+            .field("credentials", &self.credentials)
+            .finish_non_exhaustive()
     }
 }
 
@@ -108,9 +114,12 @@ fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
-fn read_pem_file(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
-    let missing = || Error::new(Code::NotFound, format!("{what}: there is no file {path:?}"));
-    Ok(decode_pem(&read_bounded(vfs, path.as_ref(), FILE_BYTES_MAX)?.ok_or_else(missing)?))
+fn read_pem_file(vfs: &dyn Vfs, setting_name: &str, path: &str) -> Result<Vec<u8>> {
+    let missing_file_error =
+        || Error::new(Code::NotFound, format!("{setting_name}: there is no file {path:?}"));
+    Ok(decode_pem(
+        &read_bounded(vfs, path.as_ref(), FILE_BYTES_MAX)?.ok_or_else(missing_file_error)?,
+    ))
 }
 
 /// Returns the token in `text`, or in the file that `text` names. Errors do not repeat the text, because it
@@ -118,57 +127,65 @@ fn read_pem_file(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
 fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
     // A program may have read the text from a file with a byte-order mark.
     let text = text.trim_start_matches('\u{FEFF}').trim();
-    if is_token(text) || text.starts_with(JWT_PREFIX) {
+    if has_token_format(text) || text.starts_with(JWT_PREFIX) {
         return Ok(text.to_owned());
     }
-    let unknown = || {
+    let unknown_token_error = || {
         Error::invalid(
             "the given token is neither a token of BlockDB, nor a JSON Web Token, nor a file with one",
         )
     };
-    let bytes = read_bounded(vfs, text.as_ref(), FILE_BYTES_MAX).map_err(|_| unknown())?;
-    let bytes = bytes.ok_or_else(unknown)?;
-    let content = decode(&bytes).map_err(|_| unknown())?;
+    let bytes =
+        read_bounded(vfs, text.as_ref(), FILE_BYTES_MAX).map_err(|_| unknown_token_error())?;
+    let bytes = bytes.ok_or_else(unknown_token_error)?;
+    let content = decode_text(&bytes).map_err(|_| unknown_token_error())?;
     let content = content.trim();
-    match is_token(content) || content.starts_with(JWT_PREFIX) {
+    match has_token_format(content) || content.starts_with(JWT_PREFIX) {
         true => Ok(content.to_owned()),
         false => Err(Error::invalid("the file given as token contains no token")),
     }
 }
 
-impl Security {
+impl ClientSecurity {
     /// Reads the given values. Missing ones are read from the environment.
-    pub(super) fn read(options: &SecurityOptions, vfs: &dyn Vfs) -> Result<Security> {
+    pub(super) fn load(options: &SecurityOptions, vfs: &dyn Vfs) -> Result<ClientSecurity> {
         let token = options.token.clone().or_else(|| env_var("BLOCKDB_TOKEN"));
         let token = token.map(|text| read_token(vfs, &text)).transpose()?;
-        let credentials = token.map(|token| {
+        let authorization_header = token.map(|token| {
             let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
                 .parse()
                 .map_err(|_| Error::invalid("the token contains invalid characters"))?;
             value.set_sensitive(true);
             Ok::<_, Error>(value)
         });
-        let authority = options.authority.clone().or_else(|| env_var("BLOCKDB_CA"));
+        let authority = options.ca_pem_or_path.clone().or_else(|| env_var("BLOCKDB_CA"));
         let authority = authority.map(|text| match text.contains("-----BEGIN") {
             true => Ok(decode_pem(text.as_bytes())),
             false => read_pem_file(vfs, "ca", &text),
         });
-        let pair =
+        let certificate_from_env =
             || Some((env_var("BLOCKDB_CLIENT_CERTIFICATE")?, env_var("BLOCKDB_CLIENT_KEY")?));
-        let identity = options.certificate.clone().or_else(pair).map(|(certificate, key)| {
-            let certificate = read_pem_file(vfs, "client certificate", &certificate)?;
-            Ok::<_, Error>(Identity::from_pem(certificate, read_pem_file(vfs, "client key", &key)?))
-        });
-        Ok(Security {
-            credentials: Credentials { token: credentials.transpose()?, ..Credentials::default() },
-            authority: authority.transpose()?.map(Certificate::from_pem),
-            identity: identity.transpose()?,
+        let identity =
+            options.certificate.clone().or_else(certificate_from_env).map(|(certificate, key)| {
+                let certificate = read_pem_file(vfs, "client certificate", &certificate)?;
+                Ok::<_, Error>(Identity::from_pem(
+                    certificate,
+                    read_pem_file(vfs, "client key", &key)?,
+                ))
+            });
+        Ok(ClientSecurity {
+            credentials: Credentials {
+                token: authorization_header.transpose()?,
+                ..Credentials::default()
+            },
+            ca_certificate: authority.transpose()?.map(Certificate::from_pem),
+            tls_identity: identity.transpose()?,
         })
     }
 
     /// The headers to send with each call of a new client.
     pub fn credentials(&self) -> Credentials {
-        Credentials { writes: Arc::default(), ..self.credentials.clone() }
+        Credentials { write_tracker: Arc::default(), ..self.credentials.clone() }
     }
 
     /// Returns the endpoint of the server at `url`, which must begin with `http://` or `https://`. If there
@@ -183,36 +200,41 @@ impl Security {
                 "the address of a server contains no user and no password; use a token",
             ));
         }
-        let invalid_address = || {
+        let invalid_address_error = || {
             Error::invalid(format!(
                 "invalid address {url:?}: use one like http://127.0.0.1:7420 or https://db.example.com:7420"
             ))
         };
         let is_encrypted = url.starts_with("https://");
         if !is_encrypted && !url.starts_with("http://") {
-            return Err(invalid_address());
+            return Err(invalid_address_error());
         }
-        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|_| invalid_address())?;
+        let endpoint =
+            Endpoint::from_shared(url.to_owned()).map_err(|_| invalid_address_error())?;
         let path = endpoint.uri().path();
         if !path.trim_matches('/').is_empty() {
             return Err(Error::invalid(format!(
                 "invalid address {url:?}: a server has no path; remove {path:?}"
             )));
         }
-        if let Some(at) = url.find(['?', '#']) {
+        if let Some(query_start) = url.find(['?', '#']) {
             return Err(Error::invalid(format!(
                 "invalid address {url:?}: a server has no query; remove {:?}",
-                &url[at..]
+                &url[query_start..]
             )));
         }
         // `Uri` drops a port above 65535, and the call would go to port 80.
         let authority = endpoint.uri().authority().map_or("", |authority| authority.as_str());
         let after_host = authority.rsplit(']').next().unwrap_or_default();
         if after_host.contains(':') && endpoint.uri().port_u16().is_none() {
-            return Err(invalid_address());
+            return Err(invalid_address_error());
         }
-        let host =
-            endpoint.uri().host().ok_or_else(invalid_address)?.trim_matches(['[', ']']).to_owned();
+        let host = endpoint
+            .uri()
+            .host()
+            .ok_or_else(invalid_address_error)?
+            .trim_matches(['[', ']'])
+            .to_owned();
         // Without TLS, a token may only be sent to this machine.
         if !is_encrypted {
             let address = host.parse::<std::net::IpAddr>();
@@ -226,7 +248,7 @@ impl Security {
             };
         }
         // Configure TLS with the trusted authorities and the certificate of the client.
-        let tls = match &self.authority {
+        let tls = match &self.ca_certificate {
             Some(authority) => ClientTlsConfig::new().ca_certificate(authority.clone()),
             // iOS does not list its authorities, so the library has those of Mozilla. On Android, the Kotlin layer passes them.
             #[cfg(target_os = "ios")]
@@ -234,7 +256,7 @@ impl Security {
             #[cfg(not(target_os = "ios"))]
             None => ClientTlsConfig::new().with_native_roots(),
         };
-        let tls = match &self.identity {
+        let tls = match &self.tls_identity {
             Some(identity) => tls.identity(identity.clone()),
             None => tls,
         };
@@ -252,7 +274,7 @@ mod tests {
 
     #[test]
     fn an_address_has_a_known_scheme_a_host_a_valid_port_and_no_path() {
-        let security = Security::default();
+        let security = ClientSecurity::default();
         for good in ["http://127.0.0.1:7420", "http://[::1]:7420/", "http://localhost", "http://a"]
         {
             security.endpoint(good).unwrap();
@@ -276,7 +298,7 @@ mod tests {
     #[test]
     fn a_password_in_an_address_is_refused_and_not_repeated() {
         for bad in ["http://alice:secret@localhost:7420", "https://secret@db.example.com/x"] {
-            let error = Security::default().endpoint(bad).unwrap_err();
+            let error = ClientSecurity::default().endpoint(bad).unwrap_err();
             assert!(error.detail().contains("use a token"), "{bad}: {error}");
             assert!(!error.to_string().contains("secret"), "{error}");
         }

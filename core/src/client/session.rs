@@ -9,19 +9,19 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tonic::{Response, Status, Streaming};
 
-use crate::api::engine::{Records, Session};
+use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::{RetryTimer, is_abort};
+use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::client::handshake::probe_request;
 use crate::client::request_slots::WriteTracker;
 use crate::client::routes::CallDestination;
-use crate::client::status::error_of;
+use crate::client::status::error_from_grpc_status;
 use crate::client::stream::RecordStream;
-use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, ask, calling};
+use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, call_rpc, grpc_call_fn};
 use crate::client::{enclosing_transactions, multipart, wire};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
@@ -51,7 +51,7 @@ pub struct RemoteSession {
     abort_state: Arc<AbortState>,
     /// The writes of this transaction that have no response yet. If one was cancelled, the
     /// transaction cannot commit.
-    writes: Arc<WriteTracker>,
+    write_tracker: Arc<WriteTracker>,
     /// Renews the lease while the transaction is open.
     renewal_task: JoinHandle<()>,
 }
@@ -67,6 +67,7 @@ struct AbortState {
 
 impl AbortState {
     fn abort_error(&self) -> Option<Error> {
+        // `Error::again` clones an error.
         self.abort_error.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
     }
 
@@ -88,7 +89,7 @@ impl AbortState {
             Some(Reason::TransactionLost) => true,
             // The server is there, and another attempt would fail in the same way.
             Some(Reason::ArchiveUnavailable) => false,
-            _ => is_lost || is_abort(error.code()),
+            _ => is_lost || is_retryable_abort(error.code()),
         };
         if is_aborted {
             let mut abort = self.abort_error.lock().unwrap_or_else(PoisonError::into_inner);
@@ -107,11 +108,13 @@ async fn renew_lease(transport: Weak<ClientTransport>, id: String) {
         if transport.check_open().is_err() {
             return;
         }
-        let request = enclosing_transactions::request_within(&id, probe_request());
+        let request = enclosing_transactions::request_in_transactions(&id, probe_request());
         let list = |mut client: GrpcClient| async move { client.list_collections(request).await };
-        let renewed = transport.call_once(&CallDestination::CURRENT, list).await;
+        let renewal_result = transport.call_once(&CallDestination::CURRENT_NODE, list).await;
         // The next server does not know the transaction.
-        if renewed.is_err_and(|status| error_of(&status).code() != Code::RateLimited) {
+        if renewal_result
+            .is_err_and(|status| error_from_grpc_status(&status).code() != Code::RateLimited)
+        {
             return;
         }
     }
@@ -124,16 +127,19 @@ impl RemoteSession {
         deadline: Instant,
         options: TransactionOptions,
         previous_id: Option<String>,
-    ) -> Result<Box<dyn Session>> {
-        let request =
-            v1::BeginRequest { options: Some(wire::options(&options)), again: previous_id };
+    ) -> Result<Box<dyn TransactionSession>> {
+        // `again` names the aborted attempt that this one repeats.
+        let request = v1::BeginRequest {
+            options: Some(wire::encode_transaction_options(&options)),
+            again: previous_id,
+        };
         let retry =
             if request.again.is_none() { RetryPolicy::Idempotent } else { RetryPolicy::Never };
         let response = transport.call_blocking(
             deadline,
             retry,
-            CallDestination::CURRENT,
-            calling!(begin, request),
+            CallDestination::CURRENT_NODE,
+            grpc_call_fn!(begin, request),
         )?;
         let renew = renew_lease(Arc::downgrade(transport), response.transaction.clone());
         let renewal_task = transport.spawn(Box::pin(renew));
@@ -144,7 +150,7 @@ impl RemoteSession {
             options,
             state: Mutex::new(TransactionState::Active),
             abort_state: Arc::default(),
-            writes: Arc::default(),
+            write_tracker: Arc::default(),
             renewal_task,
         }))
     }
@@ -182,7 +188,7 @@ impl RemoteSession {
         let records = RecordStream::begin(
             &transport,
             RetryPolicy::Never,
-            CallDestination::CURRENT,
+            CallDestination::CURRENT_NODE,
             None,
             send,
         );
@@ -195,11 +201,11 @@ impl RemoteSession {
     /// Rolls the transaction back and fails if it was aborted, or if a write was cancelled before the commit began.
     /// The server may stage such a write at any time, also after a later one.
     fn check_usable(&self) -> Result<()> {
-        let has_open_write = !self.abort_state.is_committing.load(Ordering::Acquire)
-            && self.writes.header().is_some();
+        let has_cancelled_write = !self.abort_state.is_committing.load(Ordering::Acquire)
+            && self.write_tracker.cancelled_writes_header().is_some();
         let error = match self.abort_state.abort_error() {
             Some(abort) => abort,
-            None if has_open_write => Error::invalid(
+            None if has_cancelled_write => Error::invalid(
                 "a write of the transaction was cancelled or got no response, and the server may still execute it, so \
                  nothing was committed; run the transaction again",
             ),
@@ -215,17 +221,17 @@ impl RemoteSession {
         F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
     {
         let deadline = self.transport.deadline();
-        let destination = CallDestination::CURRENT;
+        let destination = CallDestination::CURRENT_NODE;
         let record = self.transport.run_operation(|transport| {
             // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
-            let in_flight = self.writes.begin(suspension::stop_flag());
-            let checked = self.check_usable();
+            let in_flight = self.write_tracker.begin(suspension::current_cancellation_flag());
+            let usable_result = self.check_usable();
             async move {
-                checked?;
+                usable_result?;
                 let record = transport.call(deadline, RetryPolicy::Never, &destination, send).await;
                 let code = record.as_ref().err().map(Error::code);
                 if !matches!(code, Some(Code::Timeout | Code::Unavailable)) {
-                    in_flight.end();
+                    in_flight.complete();
                 }
                 record
             }
@@ -234,7 +240,7 @@ impl RemoteSession {
     }
 }
 
-impl Session for RemoteSession {
+impl TransactionSession for RemoteSession {
     fn id(&self) -> String {
         self.id.clone()
     }
@@ -250,11 +256,11 @@ impl Session for RemoteSession {
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
         let request = v1::InsertRequest {
             collection: name.to_owned(),
-            item: Some(wire::item(&item)),
+            item: Some(wire::encode_item(&item)),
             transaction: Some(self.id.clone()),
             request: None,
         };
-        self.write(calling!(insert, request))
+        self.write(grpc_call_fn!(insert, request))
     }
 
     fn put(
@@ -262,17 +268,17 @@ impl Session for RemoteSession {
         name: &str,
         key: &str,
         document: Document,
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
     ) -> Result<String> {
         let request = v1::PutRequest {
             collection: name.to_owned(),
             key: key.to_owned(),
             document: Some(wire::document(&document)),
-            expect,
+            expect: expected_revision,
             transaction: Some(self.id.clone()),
             request: None,
         };
-        self.write(calling!(put, request))
+        self.write(grpc_call_fn!(put, request))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
@@ -285,12 +291,12 @@ impl Session for RemoteSession {
             for_update,
             as_of: None,
         };
-        let found = ask!(self.transport, RetryPolicy::Never, get, request);
-        self.track_errors(found)?.record.map(wire::read_record).transpose()
+        let response = call_rpc!(self.transport, RetryPolicy::Never, get, request);
+        self.track_errors(response)?.record.map(wire::decode_record).transpose()
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
-        let (lower, upper) = wire::range(range);
+        let (lower, upper) = wire::encode_key_range(range);
         let request = v1::ScanRequest {
             collection: name.to_owned(),
             lower,
@@ -300,26 +306,27 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             as_of: None,
         };
-        self.stream_records(calling!(scan, request))
+        self.stream_records(grpc_call_fn!(scan, request))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         let request = wire::query(name, query, Some(&self.id))?;
-        self.stream_records(calling!(find, request))
+        self.stream_records(grpc_call_fn!(find, request))
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
         self.check_usable()?;
         let request = v1::CountRequest {
             collection: name.to_owned(),
-            filter: Some(wire::object(&query.filter)?),
+            filter: Some(wire::encode_object(&query.filter)?),
             transaction: Some(self.id.clone()),
             as_of: None,
             all_revisions: query.all_revisions,
+            // This would also count the values that the query skips.
             count_left_out: false,
         };
-        let counted = ask!(self.transport, RetryPolicy::Never, count, request);
-        self.track_errors(counted).map(|counted| counted.count)
+        let response = call_rpc!(self.transport, RetryPolicy::Never, count, request);
+        self.track_errors(response).map(|response| response.count)
     }
 
     fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
@@ -327,20 +334,20 @@ impl Session for RemoteSession {
         self.abort_state.is_committing.store(true, Ordering::Release);
         let request = v1::CommitRequest {
             transaction: self.id.clone(),
-            request: request.map(wire::request),
+            request: request.map(wire::encode_request_id),
             without_records: !wants_info,
         };
         // The server answers a repeated commit with the stored result.
-        let committed = match wants_info {
+        let response = match wants_info {
             true => self.transport.run_operation(|transport| multipart::commit(transport, request)),
-            false => ask!(self.transport, RetryPolicy::Idempotent, commit, request),
+            false => call_rpc!(self.transport, RetryPolicy::Idempotent, commit, request),
         };
-        let committed = self.track_errors(committed)?;
+        let response = self.track_errors(response)?;
         self.finish(TransactionState::Committed);
-        let records = committed.records.into_iter().map(wire::read_written).collect();
+        let records = response.records.into_iter().map(wire::decode_written_record).collect();
         Ok(wants_info.then(|| CommitInfo {
             transaction: self.id.clone(),
-            timestamp: committed.timestamp,
+            timestamp: response.timestamp,
             records,
         }))
     }
@@ -353,33 +360,37 @@ impl Session for RemoteSession {
         let request = v1::TransactionRequest { transaction: self.id.clone() };
         // The state has changed already, so this must not run again because of a wait. If the request is lost, the server
         // ends the transaction when its lease expires.
-        let _ =
-            suspension::blocking(|| ask!(self.transport, RetryPolicy::Never, rollback, request));
+        let _ = suspension::run_blocking(|| {
+            call_rpc!(self.transport, RetryPolicy::Never, rollback, request)
+        });
     }
 
     fn was_aborted(&self) -> bool {
         self.abort_state.abort_error().is_some()
     }
 
-    fn again(&self) -> Result<Box<dyn Session>> {
+    // Begins a new attempt after an abort. It keeps the age of this transaction.
+    fn again(&self) -> Result<Box<dyn TransactionSession>> {
         let deadline = self.transport.deadline();
-        let next =
+        let next_session =
             RemoteSession::begin(&self.transport, deadline, self.options, Some(self.id.clone()));
-        let is_lost = next.as_ref().is_err_and(|error| {
+        let is_lost = next_session.as_ref().is_err_and(|error| {
             use Code::{Conflict, NotLeader, TransactionExpired, Unavailable};
             matches!(error.code(), Conflict | NotLeader | TransactionExpired | Unavailable)
         });
         match is_lost {
             // The server does not know this transaction and its age any more.
             true => RemoteSession::begin(&self.transport, deadline, self.options, None),
-            false => next,
+            false => next_session,
         }
     }
 
+    // The clock and the random source for the pauses between attempts.
     fn pace(&self) -> RetryTimer {
         RetryTimer::real()
     }
 
+    // Records that the current thread starts to run the function of this transaction.
     fn enter(&self) {
         EnclosingTransactions::enter_remote(&self.id);
     }

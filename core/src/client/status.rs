@@ -17,14 +17,14 @@ use crate::legacy_messages;
 /// Limits for the parts of a status. gRPC clients accept 8 KiB of headers. The headers contain the message
 /// twice, and most of the status in base64.
 const MESSAGE_BYTES_MAX: usize = 900;
-const ERRORS_BYTES_MAX: usize = 2000;
+const VIOLATIONS_JSON_BYTES_MAX: usize = 2000;
 /// Size of the violations in standard gRPC form, for third-party clients.
-const VIOLATIONS_BYTES_MAX: usize = 600;
+const GRPC_VIOLATIONS_BYTES_MAX: usize = 600;
 
 /// The domain of the error codes in `ErrorInfo`.
 const DOMAIN: &str = "blockdb";
 /// The metadata key of the violated rules, which are JSON.
-const ERRORS_KEY: &str = "errors";
+const VIOLATIONS_KEY: &str = "errors";
 /// The metadata key of the [`Reason`]. The value is empty without one, so only servers of earlier builds lack the key.
 const REASON_KEY: &str = "reason";
 /// The metadata keys of a [`BulkStop`].
@@ -32,7 +32,7 @@ const ITEM_KEY: &str = "item";
 const INSERTED_KEY: &str = "inserted";
 
 /// Converts an error to a status.
-pub fn status_of(error: &Error) -> Status {
+pub fn status_from_error(error: &Error) -> Status {
     // Codes without an HTTP status concern the server's own database handle. They occur while the server
     // stops.
     let code = match error.code() {
@@ -41,28 +41,38 @@ pub fn status_of(error: &Error) -> Status {
     };
     let reason = error.reason().filter(|reason| reason.code() == code).map_or("", Reason::as_str);
     let mut metadata = HashMap::from([(REASON_KEY.to_owned(), reason.to_owned())]);
+    // `BulkStop` says at which item a bulk insert has ended, and how many it had inserted.
     if let Some(BulkStop { item, inserted }) = error.bulk_stop() {
         metadata.insert(INSERTED_KEY.to_owned(), inserted.to_string());
         metadata.extend(item.map(|item| (ITEM_KEY.to_owned(), item.to_string())));
     }
     let mut details = ErrorDetails::new();
+    // The "place" of an error is the file and the byte offset of a storage fault.
     let mut detail = truncate_message(&error.detail_with_place());
+    // `errors` lists the schema rules that a document violates.
     let violations = error.errors();
     if !violations.is_empty() {
         let length =
             |violation: &Violation| serde_json::to_string(violation).map_or(0, |it| it.len() + 1);
-        let included =
-            &violations[..count_fitting(violations.iter().map(length), ERRORS_BYTES_MAX)];
-        metadata.insert(ERRORS_KEY.to_owned(), serde_json::to_string(included).unwrap_or_default());
-        if included.len() < violations.len() {
-            detail += &format!("; only the first {} fit into this response", included.len());
+        let included_violations =
+            &violations[..count_fitting(violations.iter().map(length), VIOLATIONS_JSON_BYTES_MAX)];
+        metadata.insert(
+            VIOLATIONS_KEY.to_owned(),
+            serde_json::to_string(included_violations).unwrap_or_default(),
+        );
+        if included_violations.len() < violations.len() {
+            detail +=
+                &format!("; only the first {} fit into this response", included_violations.len());
         }
-        let text = included.iter().map(|violation| {
+        let descriptions = included_violations.iter().map(|violation| {
             (&violation.path, format!("{}, found {}", violation.rule, violation.found))
         });
-        let lengths = text.clone().map(|(path, what)| path.len() + what.len() + 8);
-        for (path, what) in text.take(count_fitting(lengths, VIOLATIONS_BYTES_MAX)) {
-            details.add_bad_request_violation(path, what);
+        let lengths =
+            descriptions.clone().map(|(path, description)| path.len() + description.len() + 8);
+        for (path, description) in
+            descriptions.take(count_fitting(lengths, GRPC_VIOLATIONS_BYTES_MAX))
+        {
+            details.add_bad_request_violation(path, description);
         }
     }
     details.set_error_info(code.as_str(), DOMAIN, metadata);
@@ -89,60 +99,66 @@ fn truncate_message(detail: &str) -> String {
 }
 
 /// Converts a status to an error. A status without a BlockDB code comes from the connection or from a proxy.
-pub fn error_of(status: &Status) -> Error {
+pub fn error_from_grpc_status(status: &Status) -> Error {
     let details = status.get_error_details();
     let info = details.error_info().filter(|info| info.domain == DOMAIN);
     let Some((code, info)) = info.and_then(|info| Some((Code::parse(&info.reason)?, info))) else {
-        let words = status_text(status);
-        return match words.contains(MALFORMED_TEXT) {
+        let status_message = status_text(status);
+        return match status_message.contains(MALFORMED_TEXT) {
             // A repeated call would get the same response.
-            true => Error::new(Code::Internal, format!("the response was malformed: {words}")),
-            false if words.contains(CONNECTION_LOST_TEXT) => Error::new(
+            true => {
+                Error::new(Code::Internal, format!("the response was malformed: {status_message}"))
+            }
+            false if status_message.contains(CONNECTION_LOST_TEXT) => Error::new(
                 from_grpc_code(status.code()),
                 "the connection ended during the call; the server, or the process that has the folder open, may have \
                  stopped",
             ),
-            false => Error::new(from_grpc_code(status.code()), words),
+            false => Error::new(from_grpc_code(status.code()), status_message),
         };
     };
-    let errors =
-        info.metadata.get(ERRORS_KEY).map(|text| serde_json::from_str::<Vec<Violation>>(text));
-    let errors = errors.and_then(Result::ok).unwrap_or_default();
+    let violations =
+        info.metadata.get(VIOLATIONS_KEY).map(|text| serde_json::from_str::<Vec<Violation>>(text));
+    let violations = violations.and_then(Result::ok).unwrap_or_default();
     let detail = status.message();
     let number = |key: &str| info.metadata.get(key)?.parse().ok();
-    let (reason, stop) = match info.metadata.get(REASON_KEY) {
-        Some(word) => {
-            let stop =
+    let (reason, bulk_stop) = match info.metadata.get(REASON_KEY) {
+        Some(reason_name) => {
+            let bulk_stop =
                 number(INSERTED_KEY).map(|inserted| BulkStop { item: number(ITEM_KEY), inserted });
-            (Reason::parse(word), stop)
+            (Reason::parse(reason_name), bulk_stop)
         }
         None => {
             (legacy_messages::infer_reason(code, detail), legacy_messages::infer_bulk_stop(detail))
         }
     };
-    Error::new(code, detail).with_reason(reason).with_bulk_stop(stop).with_errors(errors)
+    Error::new(code, detail).with_reason(reason).with_bulk_stop(bulk_stop).with_errors(violations)
 }
 
 /// Encodes an error as a `google.rpc.Status`, for responses with several results.
 pub fn encode_error(error: &Error) -> Bytes {
-    Bytes::copy_from_slice(status_of(error).details())
+    Bytes::copy_from_slice(status_from_error(error).details())
 }
 
 /// Decodes an error of a response with several results.
 pub fn decode_error(details: Bytes) -> Error {
     match pb::Status::decode(details.clone()) {
-        Ok(status) => error_of(&Status::with_details(status.code.into(), status.message, details)),
+        Ok(status) => error_from_grpc_status(&Status::with_details(
+            status.code.into(),
+            status.message,
+            details,
+        )),
         Err(error) => Error::new(Code::Internal, format!("the response was malformed: {error}")),
     }
 }
 
 /// Whether the server does not know the method of a call, because it is of an earlier version.
 pub fn is_unknown_method(status: &Status) -> bool {
-    status.code() == tonic::Code::Unimplemented && !is_of_server(status)
+    status.code() == tonic::Code::Unimplemented && !is_server_error(status)
 }
 
 /// Whether the status is an error of a BlockDB server, and not of the connection or a proxy.
-pub fn is_of_server(status: &Status) -> bool {
+pub fn is_server_error(status: &Status) -> bool {
     let details = status.get_error_details();
     details.error_info().is_some_and(|info| info.domain == DOMAIN)
 }
@@ -169,9 +185,9 @@ fn status_text(status: &Status) -> String {
     text
 }
 
-/// The status of a request to `url` that failed without a response. [`is_lasting`] tells whether waiting can help.
-pub fn of_connection(url: &str, error: StdError) -> Status {
-    let (code, text) = explain(url, &Status::from_error(error));
+/// The status of a request to `url` that failed without a response. [`is_permanent_failure`] tells whether waiting can help.
+pub fn connection_failure_status(url: &str, error: StdError) -> Status {
+    let (code, text) = describe_connection_failure(url, &Status::from_error(error));
     Status::new(code, text)
 }
 
@@ -187,18 +203,18 @@ impl fmt::Display for UnsentMarker {
 
 impl std::error::Error for UnsentMarker {}
 
-/// Whether a request to a server without an address was not sent, because no connection could be opened.
+/// Whether a request to the owner of a shared folder was not sent, because no connection could be opened.
 pub fn is_unsent(status: &Status) -> bool {
     std::error::Error::source(status).is_some_and(|source| source.is::<UnsentMarker>())
 }
 
-/// The status of a request to a server without an address that failed without a response.
-pub fn of_dialled(error: &(dyn std::error::Error + 'static)) -> Status {
+/// The status of a request to the owner of a shared folder that failed without a response.
+pub fn local_connection_failure_status(error: &(dyn std::error::Error + 'static)) -> Status {
     let mut source = Some(error);
     while let Some(cause) = source {
         // No connection could be opened.
         if let Some(dial_error) = cause.downcast_ref::<Error>() {
-            let mut status = status_of(dial_error);
+            let mut status = status_from_error(dial_error);
             status.set_source(Arc::new(UnsentMarker));
             return status;
         }
@@ -209,7 +225,7 @@ pub fn of_dialled(error: &(dyn std::error::Error + 'static)) -> Status {
 }
 
 /// Describes a request to `url` that failed without a response: the address, the first cause, and what to do.
-pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
+pub fn describe_connection_failure(url: &str, status: &Status) -> (tonic::Code, String) {
     let mut cause = status.message().to_owned();
     let mut source = std::error::Error::source(status);
     while let Some(inner) = source {
@@ -218,7 +234,7 @@ pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
     }
     let is_closed = ["closed", "reset", "broken pipe"].iter().any(|word| cause.contains(word));
     let (code, advice) = match permanent_error_advice(url, &cause) {
-        Some(advice) => (PERMANENT_CODE, advice),
+        Some(advice) => (PERMANENT_FAILURE_CODE, advice),
         None if cause.contains("refused") => (status.code(), refused_advice(url)),
         None if is_closed => (status.code(), closed_advice(url)),
         None => (status.code(), String::new()),
@@ -227,29 +243,29 @@ pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
 }
 
 /// The gRPC code of errors that stay until someone changes the address, the certificates or the server.
-const PERMANENT_CODE: tonic::Code = tonic::Code::FailedPrecondition;
+const PERMANENT_FAILURE_CODE: tonic::Code = tonic::Code::FailedPrecondition;
 
 /// Whether a status without a BlockDB code is permanent, so that waiting does not help.
-pub fn is_lasting(status: &Status) -> bool {
-    status.code() == PERMANENT_CODE && !is_of_server(status)
+pub fn is_permanent_failure(status: &Status) -> bool {
+    status.code() == PERMANENT_FAILURE_CODE && !is_server_error(status)
 }
 
 /// Advice for permanent errors, whose texts name only the symptom.
 fn permanent_error_advice(url: &str, cause: &str) -> Option<String> {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
-    let has = |symptom: &str| cause.contains(symptom);
-    Some(if has("InvalidContentType") {
+    let has_symptom = |symptom: &str| cause.contains(symptom);
+    Some(if has_symptom("InvalidContentType") {
         format!("; the server has no TLS: use http://{address}")
-    } else if has("frame with invalid size") {
+    } else if has_symptom("frame with invalid size") {
         format!("; the server has TLS, or is not a BlockDB server: use https://{address}")
-    } else if has("UnknownIssuer") {
+    } else if has_symptom("UnknownIssuer") {
         "; give the certificate of the server's authority: `ca`, --ca or BLOCKDB_CA".to_owned()
-    } else if has("CertificateRequired") {
+    } else if has_symptom("CertificateRequired") {
         "; the server needs a client certificate: set BLOCKDB_CLIENT_CERTIFICATE and BLOCKDB_CLIENT_KEY"
             .to_owned()
-    } else if has("failed to lookup address") {
+    } else if has_symptom("failed to lookup address") {
         "; check the name of the server".to_owned()
-    } else if has("certificate") {
+    } else if has_symptom("certificate") {
         String::new()
     } else {
         return None;
@@ -315,6 +331,18 @@ fn from_grpc_code(code: tonic::Code) -> Code {
     }
 }
 
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    connection_failure_status as of_connection, describe_connection_failure as explain,
+    is_permanent_failure as is_lasting, is_server_error as is_of_server,
+    local_connection_failure_status as of_dialled, status_from_error as status_of,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::error_from_grpc_status as error_of;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -328,36 +356,47 @@ mod tests {
 
     #[test]
     fn every_error_round_trips_through_a_grpc_status() {
-        let rule = |path: &str| Violation {
+        let violation = |path: &str| Violation {
             path: path.to_owned(),
             rule: "minimum 0".to_owned(),
             found: "-1".to_owned(),
         };
         assert!(Code::ALL.iter().all(|code| grpc_code(*code) != tonic::Code::Unknown));
         for code in Code::ALL.iter().filter(|code| code.http_status() > 0) {
-            let sent = Error::new(*code, "what happened").with_errors(vec![rule("a.b"), rule("")]);
-            let got = error_of(&status_of(&sent));
-            assert_eq!((got.code(), got.detail()), (*code, "what happened"));
-            assert_eq!(got.errors(), sent.errors());
-            let got = decode_error(encode_error(&sent));
-            assert_eq!((got.code(), got.to_string()), (*code, sent.to_string()));
-            assert_eq!(got.errors(), sent.errors());
+            let sent = Error::new(*code, "what happened")
+                .with_errors(vec![violation("a.b"), violation("")]);
+            let received = error_from_grpc_status(&status_from_error(&sent));
+            assert_eq!((received.code(), received.detail()), (*code, "what happened"));
+            assert_eq!(received.errors(), sent.errors());
+            let received = decode_error(encode_error(&sent));
+            assert_eq!((received.code(), received.to_string()), (*code, sent.to_string()));
+            assert_eq!(received.errors(), sent.errors());
         }
-        let many = Error::new(Code::SchemaViolation, "no").with_errors(vec![rule("a.b"); 1000]);
-        let long = Error::new(Code::Internal, "ä".repeat(5000)).with_errors(vec![rule("ä"); 1000]);
-        for sent in [many, long] {
-            let status = status_of(&sent);
+        let error_with_many_violations =
+            Error::new(Code::SchemaViolation, "no").with_errors(vec![violation("a.b"); 1000]);
+        let error_with_long_text =
+            Error::new(Code::Internal, "ä".repeat(5000)).with_errors(vec![violation("ä"); 1000]);
+        for sent in [error_with_many_violations, error_with_long_text] {
+            let status = status_from_error(&sent);
             assert!(header_bytes(&status) < 8192, "{}", header_bytes(&status));
-            assert!((10..1000).contains(&error_of(&status).errors().len()));
+            assert!((10..1000).contains(&error_from_grpc_status(&status).errors().len()));
         }
         let corrupt = Error::corrupt(std::path::Path::new("x.dat"), 7, "bent");
-        assert_eq!(error_of(&status_of(&corrupt)).to_string(), corrupt.to_string());
-        let lost = error_of(&Status::unavailable("connection refused"));
+        assert_eq!(
+            error_from_grpc_status(&status_from_error(&corrupt)).to_string(),
+            corrupt.to_string()
+        );
+        let lost = error_from_grpc_status(&Status::unavailable("connection refused"));
         assert_eq!((lost.code(), lost.retryable()), (Code::Unavailable, true));
-        let cut = error_of(&Status::unknown(format!("h2 protocol error: {CONNECTION_LOST_TEXT}")));
-        assert!(cut.detail().starts_with("the connection ended during the call"), "{cut}");
+        let truncated = error_from_grpc_status(&Status::unknown(format!(
+            "h2 protocol error: {CONNECTION_LOST_TEXT}"
+        )));
+        assert!(
+            truncated.detail().starts_with("the connection ended during the call"),
+            "{truncated}"
+        );
         let malformed = "h2 protocol error: http2 error: unspecific protocol error detected";
-        let malformed = error_of(&Status::internal(malformed));
+        let malformed = error_from_grpc_status(&Status::internal(malformed));
         assert_eq!((malformed.code(), malformed.retryable()), (Code::Internal, false));
     }
 
@@ -365,12 +404,18 @@ mod tests {
     fn a_reason_survives_rewording_and_the_wire_but_not_a_reduction() {
         let stop = BulkStop { item: Some(3), inserted: 2 };
         for reason in Reason::ALL.iter().copied().filter(|it| it.code().http_status() > 0) {
+            // `ending_bulk` adds the progress of a bulk insert, `within` puts a context before the text, and `again`
+            // clones.
             let sent = Error::because(reason, "why").ending_bulk(stop).within("line 1").again();
             let sent = sent.with_code(reason.code());
-            for got in [error_of(&status_of(&sent)), decode_error(encode_error(&sent))] {
-                assert_eq!((got.reason(), got.bulk_stop()), (Some(reason), Some(stop)));
-                assert_eq!(got.without_bulk_stop().detail(), "line 1: why");
+            for received in [
+                error_from_grpc_status(&status_from_error(&sent)),
+                decode_error(encode_error(&sent)),
+            ] {
+                assert_eq!((received.reason(), received.bulk_stop()), (Some(reason), Some(stop)));
+                assert_eq!(received.without_bulk_stop().detail(), "line 1: why");
             }
+            // `reduced_to` replaces the text, and keeps only the code, the remarks and the progress of a bulk insert.
             let reduced = sent.reduced_to("no");
             assert_eq!((reduced.reason(), reduced.bulk_stop()), (None, Some(stop)));
             assert_eq!(sent.with_code(Code::Internal).reason(), None);
@@ -380,21 +425,32 @@ mod tests {
     #[test]
     fn only_the_text_of_a_server_without_reasons_is_read() {
         let text = "the archive a is not available: no answer";
-        let received = |word: Option<&str>| {
-            let metadata = word.map(|word| (REASON_KEY.to_owned(), word.to_owned()));
+        let received = |reason_name: Option<&str>| {
+            let metadata =
+                reason_name.map(|reason_name| (REASON_KEY.to_owned(), reason_name.to_owned()));
             let metadata: HashMap<_, _> = metadata.into_iter().collect();
             let details = ErrorDetails::with_error_info("unavailable", DOMAIN, metadata);
-            error_of(&Status::with_error_details(tonic::Code::Unavailable, text, details))
+            error_from_grpc_status(&Status::with_error_details(
+                tonic::Code::Unavailable,
+                text,
+                details,
+            ))
         };
         assert_eq!(received(None).reason(), Some(Reason::ArchiveUnavailable));
         let newer = received(Some("of_a_later_release"));
         assert_eq!((newer.code(), newer.reason()), (Code::Unavailable, None));
-        assert_eq!(error_of(&status_of(&Error::new(Code::Unavailable, text))).reason(), None);
+        assert_eq!(
+            error_from_grpc_status(&status_from_error(&Error::new(Code::Unavailable, text)))
+                .reason(),
+            None
+        );
     }
 
     #[test]
     fn an_error_of_a_connection_names_the_address_to_use() {
-        let explained = |url: &str, cause: &str| explain(url, &Status::unavailable(cause)).1;
+        let explained = |url: &str, cause: &str| {
+            describe_connection_failure(url, &Status::unavailable(cause)).1
+        };
         for (url, cause, advice) in [
             ("https://a:1", "received corrupt message of type InvalidContentType", "http://a:1"),
             ("http://a:1", "connection error detected: frame with invalid size", "https://a:1"),

@@ -12,13 +12,13 @@ use tonic::{Response, Status, Streaming};
 use crate::api::position::LogBound;
 use crate::api::record::Record;
 use crate::client::routes::CallDestination;
-use crate::client::status::error_of;
+use crate::client::status::error_from_grpc_status;
 use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy};
 use crate::client::wire;
 use crate::error::{Error, Result};
 use crate::host::non_blocking::NON_BLOCKING_RECORDS_MAX;
 use crate::query::QueryWarnings;
-use crate::shard::state::is_other_group;
+use crate::shard::state::is_other_group_error;
 
 /// A result with a small limit is read at once up to this size. This is more than a page of the bindings, so that their
 /// first page waits only once.
@@ -29,19 +29,19 @@ pub struct RecordStream {
     transport: Arc<ClientTransport>,
     /// `None` after the last message.
     stream: Option<Streaming<v1::Records>>,
-    ready: std::vec::IntoIter<v1::Record>,
+    buffered_records: std::vec::IntoIter<v1::Record>,
     /// The warnings about skipped values that have arrived with the first records.
-    skipped: Vec<v1::LeftOut>,
+    pending_warnings: Vec<v1::LeftOut>,
     /// Receives the warnings, if the caller collects them.
     warnings: Option<QueryWarnings>,
     /// The number of records up to the limit of the query. Only set if the caller collects warnings.
-    remaining: Option<u64>,
+    remaining_count: Option<u64>,
     /// The error that follows the records that are ready.
     deferred_error: Option<Error>,
-    /// The state that the server reads, once it has named it.
+    /// The log position of the snapshot that the server reads, once the server has reported it.
     snapshot: Option<v1::Place>,
     /// Whether the first message has confirmed `skip`.
-    has_skipped: bool,
+    is_skip_confirmed: bool,
 }
 
 impl RecordStream {
@@ -59,52 +59,61 @@ impl RecordStream {
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         let deadline = transport.deadline();
-        let is_short = limit.is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
-        let (first, stream, deferred_error) = transport.run_operation(|transport| async move {
-            let mut stream = transport.call(deadline, retry, &destination, &send).await?;
-            let mut first = v1::Records::default();
-            loop {
-                let next = match stream.message().await.map_err(|status| error_of(&status)) {
-                    Ok(Some(next)) => next,
-                    // The collection has moved after the response began, so the node could not forward the call any more.
-                    Err(error)
-                        if first.records.is_empty()
-                            && retry == RetryPolicy::Idempotent
-                            && is_other_group(&error)
-                            && Instant::now() < deadline =>
+        let has_small_limit = limit.is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
+        let (prefetched, stream, deferred_error) =
+            transport.run_operation(|transport| async move {
+                let mut stream = transport.call(deadline, retry, &destination, &send).await?;
+                let mut prefetched = v1::Records::default();
+                loop {
+                    let next = match stream
+                        .message()
+                        .await
+                        .map_err(|status| error_from_grpc_status(&status))
                     {
-                        stream = transport.call(deadline, retry, &destination, &send).await?;
-                        first = v1::Records::default();
-                        continue;
+                        Ok(Some(next)) => next,
+                        // The collection has moved after the response began, so the node could not forward the call any more.
+                        Err(error)
+                            if prefetched.records.is_empty()
+                                && retry == RetryPolicy::Idempotent
+                                && is_other_group_error(&error)
+                                && Instant::now() < deadline =>
+                        {
+                            stream = transport.call(deadline, retry, &destination, &send).await?;
+                            prefetched = v1::Records::default();
+                            continue;
+                        }
+                        Err(error) if prefetched.records.is_empty() => return Err(error),
+                        end_of_stream => return Ok((prefetched, None, end_of_stream.err())),
+                    };
+                    prefetched.records.extend(next.records);
+                    prefetched.left_out.extend(next.left_out);
+                    prefetched.snapshot = prefetched.snapshot.or(next.snapshot);
+                    // `has_skipped` confirms that the server has applied the `skip` of the query.
+                    prefetched.has_skipped |= next.has_skipped;
+                    if !has_small_limit || prefetched.encoded_len() > PREFETCH_BYTES {
+                        return Ok((prefetched, Some(stream), None));
                     }
-                    Err(error) if first.records.is_empty() => return Err(error),
-                    ended => return Ok((first, None, ended.err())),
-                };
-                first.records.extend(next.records);
-                first.left_out.extend(next.left_out);
-                first.snapshot = first.snapshot.or(next.snapshot);
-                first.has_skipped |= next.has_skipped;
-                if !is_short || first.encoded_len() > PREFETCH_BYTES {
-                    return Ok((first, Some(stream), None));
                 }
-            }
-        })?;
+            })?;
         Ok(RecordStream {
             transport: transport.clone(),
             stream,
-            ready: first.records.into_iter(),
-            skipped: first.left_out,
+            buffered_records: prefetched.records.into_iter(),
+            pending_warnings: prefetched.left_out,
             warnings: None,
-            remaining: None,
+            remaining_count: None,
             deferred_error,
-            snapshot: first.snapshot,
-            has_skipped: first.has_skipped,
+            snapshot: prefetched.snapshot,
+            is_skip_confirmed: prefetched.has_skipped,
         })
     }
 
     /// Fails if the server has ignored the `skip` of the query. A result without records is right in either case.
-    pub fn check_skipped(&self, skip: u64) -> Result<()> {
-        wire::check_skipped(skip, self.has_skipped || self.ready.as_slice().is_empty())
+    pub fn check_skip_applied(&self, skip: u64) -> Result<()> {
+        wire::check_skip_applied(
+            skip,
+            self.is_skip_confirmed || self.buffered_records.as_slice().is_empty(),
+        )
     }
 
     /// Whether all records have arrived.
@@ -112,26 +121,27 @@ impl RecordStream {
         self.stream.is_none() && self.deferred_error.is_none()
     }
 
-    /// The state that the server reads. `None` until the server has named it, which earlier versions never do.
+    /// The snapshot that the server reads. `None` until the server reports it, which earlier versions never do.
     pub fn snapshot(&self) -> Result<Option<LogBound>> {
-        self.snapshot.clone().map(|position| wire::read_place(Some(position))).transpose()
+        self.snapshot.clone().map(|position| wire::decode_log_bound(Some(position))).transpose()
     }
 
     /// Passes the warnings of a query with this `limit` to `warnings`.
     pub fn with_warnings(mut self, warnings: Option<QueryWarnings>, limit: Option<u64>) -> Self {
-        wire::read_warnings(std::mem::take(&mut self.skipped), warnings.as_ref());
-        RecordStream { remaining: limit.filter(|_| warnings.is_some()), warnings, ..self }
+        wire::collect_warnings(std::mem::take(&mut self.pending_warnings), warnings.as_ref());
+        RecordStream { remaining_count: limit.filter(|_| warnings.is_some()), warnings, ..self }
     }
 
-    fn fetch(&mut self) -> Result<Option<v1::Records>> {
+    fn fetch_message(&mut self) -> Result<Option<v1::Records>> {
         let Some(mut stream) = self.stream.take() else {
             return self.deferred_error.take().map_or(Ok(None), Err);
         };
         let (message, stream) =
             self.transport.block_on(async move { (stream.message().await, stream) });
-        let mut message = message.map_err(|status| error_of(&status))?;
-        let skipped = message.as_mut().map(|message| std::mem::take(&mut message.left_out));
-        wire::read_warnings(skipped.unwrap_or_default(), self.warnings.as_ref());
+        let mut message = message.map_err(|status| error_from_grpc_status(&status))?;
+        let skipped_value_warnings =
+            message.as_mut().map(|message| std::mem::take(&mut message.left_out));
+        wire::collect_warnings(skipped_value_warnings.unwrap_or_default(), self.warnings.as_ref());
         if let Some(snapshot) = message.as_mut().and_then(|message| message.snapshot.take()) {
             self.snapshot = Some(snapshot);
         }
@@ -145,15 +155,17 @@ impl Iterator for RecordStream {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(record) = self.ready.next() {
-                self.remaining = self.remaining.map(|remaining| remaining.saturating_sub(1));
+            if let Some(record) = self.buffered_records.next() {
+                self.remaining_count =
+                    self.remaining_count.map(|remaining| remaining.saturating_sub(1));
                 // A caller that has set a limit may stop at the last record, so fetch the warnings before returning
                 // it.
-                let end = if self.remaining == Some(0) { self.fetch() } else { Ok(None) };
-                return Some(end.and_then(|_| wire::read_record(record)));
+                let final_fetch =
+                    if self.remaining_count == Some(0) { self.fetch_message() } else { Ok(None) };
+                return Some(final_fetch.and_then(|_| wire::decode_record(record)));
             }
-            match self.fetch() {
-                Ok(records) => self.ready = records?.records.into_iter(),
+            match self.fetch_message() {
+                Ok(records) => self.buffered_records = records?.records.into_iter(),
                 Err(error) => return Some(Err(error)),
             }
         }

@@ -5,7 +5,7 @@ pub mod call_stream;
 mod calls;
 pub(super) mod driver;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 pub(super) mod write_coalescing;
 
@@ -24,13 +24,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::service::interceptor::InterceptedService;
 
 use crate::client::connections::NodeConnections;
-use crate::client::dialing::LocalDial;
-use crate::client::identity::{DatabaseIdentity, split_database};
+use crate::client::dialing::LocalConnector;
+use crate::client::identity::{DatabaseIdentity, split_database_id};
 use crate::client::reads::{ReadBalancer, Reads};
 use crate::client::request_slots::WriteTracker;
 use crate::client::routes::{CallDestination, RouteCache};
-use crate::client::security::{Credentials, Security};
-use crate::client::status::error_of;
+use crate::client::security::{ClientSecurity, Credentials};
+use crate::client::status::error_from_grpc_status;
 use crate::error::{Code, Error, Result};
 use crate::host::backoff::Backoff;
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -43,53 +43,54 @@ pub type GrpcClient = BlockDbClient<InterceptedService<NodeConnections, Credenti
 /// A boxed future.
 pub(super) type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// `calling!(method, request)` is a function that makes the gRPC call `method` once.
-macro_rules! calling {
+/// `grpc_call_fn!(method, request)` is a function that makes the gRPC call `method` once.
+macro_rules! grpc_call_fn {
     ($method:ident, $request:expr) => {{
         let request = $request;
         move |mut client: $crate::client::transport::GrpcClient| {
-            let request = $crate::client::enclosing_transactions::request(request.clone());
+            let request = $crate::client::enclosing_transactions::new_request(request.clone());
             async move { client.$method(request).await }
         }
     }};
 }
-pub(super) use calling;
+pub(super) use grpc_call_fn;
 
-/// `ask!(transport, repeat, method, request)` makes the gRPC call `method`.
-macro_rules! ask {
-    ($transport:expr, $repeat:expr, $method:ident, $request:expr) => {{
+/// `call_rpc!(transport, retry_policy, method, request)` makes the gRPC call `method`.
+macro_rules! call_rpc {
+    ($transport:expr, $retry_policy:expr, $method:ident, $request:expr) => {{
         use $crate::client::routes::CallDestination;
-        use $crate::client::transport::calling;
+        use $crate::client::transport::grpc_call_fn;
         $transport.call_blocking(
             $transport.deadline(),
-            $repeat,
-            CallDestination::CURRENT,
-            calling!($method, $request),
+            $retry_policy,
+            CallDestination::CURRENT_NODE,
+            grpc_call_fn!($method, $request),
         )
     }};
 }
-pub(super) use ask;
+pub(super) use call_rpc;
 
-/// `read!(transport, name, method, request)` makes a gRPC call that only reads the collection `name`, outside of
-/// transactions. Any node of a cluster may serve it if the client has set how new the data must be.
-macro_rules! read {
+/// `read_rpc!(transport, name, method, request)` makes a gRPC call that only reads the collection `name`,
+/// outside of transactions. Any node of a cluster may serve it if the client has set how new the data must
+/// be.
+macro_rules! read_rpc {
     ($transport:expr, $name:expr, $method:ident, $request:expr) => {{
-        use $crate::client::transport::{RetryPolicy, calling};
+        use $crate::client::transport::{RetryPolicy, grpc_call_fn};
         $transport.call_blocking(
             $transport.deadline(),
             RetryPolicy::Idempotent,
-            $transport.reader_of($name),
-            calling!($method, $request),
+            $transport.read_destination($name),
+            grpc_call_fn!($method, $request),
         )
     }};
 }
-pub(super) use read;
+pub(super) use read_rpc;
 
 /// The first pause before a call is repeated.
 pub(super) const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 const RETRY_BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, Duration::from_millis(500));
-/// How long connecting waits for the other addresses of a client, to compare their databases. Nodes in one place answer
-/// within this time, and a machine that has vanished delays the first call only by this.
+/// How long connecting waits for the other addresses, to compare their database ids. Nodes in one data center
+/// respond within this time, and an unreachable machine delays the first call only by this.
 const ID_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Whether a call may be repeated after a temporary error.
@@ -110,7 +111,7 @@ pub enum RetryPolicy {
 #[derive(Debug)]
 pub struct ClientTransport {
     /// Owns the runtime, and decides which thread runs it.
-    pub(super) driver: RuntimeDriver,
+    pub(super) runtime_driver: RuntimeDriver,
     /// The connections to each address.
     connections: Vec<NodeConnections>,
     /// Checks that all addresses serve the same database.
@@ -118,12 +119,12 @@ pub struct ClientTransport {
     /// One gRPC client for each address, in the order of `connections`.
     clients: Vec<GrpcClient>,
     /// The clients for reads that any node may serve. Empty if the leader answers all reads.
-    readers: Vec<GrpcClient>,
+    read_clients: Vec<GrpcClient>,
     /// Chooses the node for each read that any node may serve.
     balancer: ReadBalancer,
     /// Index of the address that calls go to: the last one that worked, or that of the leader if a response
     /// named it.
-    current: AtomicUsize,
+    current_node_index: AtomicUsize,
     /// Calls on a collection go to the leader of its group instead, if it is known.
     routes: RouteCache,
     /// The timeout of a call, including its retries.
@@ -131,9 +132,9 @@ pub struct ClientTransport {
     /// True once the transport is closed.
     closed: watch::Sender<bool>,
     /// The owner of a shared folder, if this is its local client.
-    server: Option<Arc<dyn LocalDial>>,
+    local_server: Option<Arc<dyn LocalConnector>>,
     /// Tracks the writes in flight. Each call sends the numbers of the cancelled ones to the server.
-    pub(super) writes: Arc<WriteTracker>,
+    pub(super) write_tracker: Arc<WriteTracker>,
 }
 
 impl ClientTransport {
@@ -142,9 +143,9 @@ impl ClientTransport {
         urls: &str,
         timeout: Duration,
         reads: Option<Reads>,
-        security: &Security,
+        security: &ClientSecurity,
     ) -> Result<ClientTransport> {
-        let (urls, expected_id) = split_database(urls)?;
+        let (urls, expected_id) = split_database_id(urls)?;
         let has_other_nodes = urls.contains(',');
         let identity = Arc::new(DatabaseIdentity::new(has_other_nodes, expected_id));
         let connect = |url: &str| {
@@ -165,7 +166,7 @@ impl ClientTransport {
     }
 
     /// Prepares connections to a server without an address.
-    pub fn local(server: Arc<dyn LocalDial>, timeout: Duration) -> Result<ClientTransport> {
+    pub fn local(server: Arc<dyn LocalConnector>, timeout: Duration) -> Result<ClientTransport> {
         let identity = Arc::new(DatabaseIdentity::new(false, None));
         let connections = vec![NodeConnections::local(&server, identity.clone())];
         let balancer = ReadBalancer::new("");
@@ -188,68 +189,71 @@ impl ClientTransport {
         timeout: Duration,
         reads: Option<Reads>,
         credentials: Credentials,
-        server: Option<Arc<dyn LocalDial>>,
+        server: Option<Arc<dyn LocalConnector>>,
     ) -> Result<ClientTransport> {
-        let clients_with = |credentials: Credentials| {
-            connections.iter().map(|each| new_client(each, credentials.clone())).collect()
+        let build_clients = |credentials: Credentials| {
+            connections
+                .iter()
+                .map(|node_connections| new_client(node_connections, credentials.clone()))
+                .collect()
         };
         let read_headers = reads.map(|reads| balancer.read_headers(reads)).transpose()?;
-        let readers = read_headers
-            .map(|read_headers| clients_with(credentials.clone().with_read_headers(read_headers)));
-        let writes = credentials.writes.clone();
-        let clients = clients_with(credentials);
+        let read_clients = read_headers
+            .map(|read_headers| build_clients(credentials.clone().with_read_headers(read_headers)));
+        let write_tracker = credentials.write_tracker.clone();
+        let clients = build_clients(credentials);
         Ok(ClientTransport {
-            driver: RuntimeDriver::start()?,
+            runtime_driver: RuntimeDriver::start()?,
             connections,
             identity,
             clients,
-            readers: readers.unwrap_or_default(),
+            read_clients: read_clients.unwrap_or_default(),
             balancer,
-            current: AtomicUsize::new(0),
+            current_node_index: AtomicUsize::new(0),
             routes: RouteCache::default(),
             timeout,
             closed: watch::Sender::new(false),
-            server,
-            writes,
+            local_server: server,
+            write_tracker,
         })
     }
 
     /// Fails if an address has another database than the one that has responded first. An address that does not
     /// respond soon is not waited for, because its first call is checked too.
-    pub fn compare_databases(&self) -> Result<()> {
+    pub fn check_same_database(&self) -> Result<()> {
         if !self.identity.needs_comparison() {
             return Ok(());
         }
-        let all = self.connections.clone();
-        let compared = self.block_on(async move {
-            let mut comparing: JoinSet<_> =
-                all.into_iter().map(NodeConnections::check_database_id).collect();
-            let all_compared = async {
-                while let Some(compared) = comparing.join_next().await {
+        let connections = self.connections.clone();
+        let check_result = self.block_on(async move {
+            let mut checks: JoinSet<_> =
+                connections.into_iter().map(NodeConnections::check_database_id).collect();
+            let join_all = async {
+                while let Some(check_result) = checks.join_next().await {
                     // A comparison that panicked shows nothing.
-                    compared.unwrap_or(Ok(()))?;
+                    check_result.unwrap_or(Ok(()))?;
                 }
                 Ok(())
             };
-            timeout(ID_CHECK_TIMEOUT, all_compared).await
+            timeout(ID_CHECK_TIMEOUT, join_all).await
         });
-        compared.unwrap_or(Ok(())).map_err(|status| error_of(&status))
+        check_result.unwrap_or(Ok(())).map_err(|status| error_from_grpc_status(&status))
     }
 
     /// Refuses further calls, and ends waiting feeds.
     pub fn close(&self) -> Result<()> {
         self.closed.send_replace(true);
-        self.server.as_ref().map_or(Ok(()), |server| server.close())
+        self.local_server.as_ref().map_or(Ok(()), |server| server.close())
     }
 
     /// Whether the server is another process of this machine.
     pub fn is_local(&self) -> bool {
-        self.server.is_some()
+        self.local_server.is_some()
     }
 
     /// The server, if it is another process of this machine.
-    pub fn local_server(&self) -> Option<&dyn LocalDial> {
-        self.server.as_deref()
+    pub fn local_server(&self) -> Option<&dyn LocalConnector> {
+        self.local_server.as_deref()
     }
 
     /// Whether another server continues if the one in use ends. It does not know open transactions.
@@ -282,9 +286,9 @@ impl ClientTransport {
     /// [`ClientTransport::block_on`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would
     /// add a megabyte to every app.
     pub(super) fn block_on_boxed(&self, future: BoxedFuture<()>) {
-        let _runtime_guard = self.driver.keep_running();
+        let _runtime_guard = self.runtime_driver.keep_runtime_running();
         if Handle::try_current().is_err() {
-            return self.driver.handle().block_on(future);
+            return self.runtime_driver.handle().block_on(future);
         }
         let (sender, receiver) = mpsc::sync_channel(1);
         self.spawn_detached(async move {
@@ -298,18 +302,19 @@ impl ClientTransport {
     }
 
     /// True if reads are distributed over the nodes of a cluster.
-    pub fn balances_reads(&self) -> bool {
-        !self.readers.is_empty()
+    pub fn is_balancing_reads(&self) -> bool {
+        !self.read_clients.is_empty()
     }
 
     /// The destination of a call on `collection` that a leader has to answer.
-    pub fn leader_of(&self, collection: &str) -> CallDestination {
+    pub fn leader_destination(&self, collection: &str) -> CallDestination {
+        // With `false`, the call may not go to a node that does not lead.
         self.routes.destination(collection, false)
     }
 
     /// The destination of a call that only reads `collection`, outside of transactions.
-    pub fn reader_of(&self, collection: &str) -> CallDestination {
-        self.routes.destination(collection, self.balances_reads())
+    pub fn read_destination(&self, collection: &str) -> CallDestination {
+        self.routes.destination(collection, self.is_balancing_reads())
     }
 
     /// The group of `collection`, if the cluster has several groups and a response has named it.
@@ -324,33 +329,38 @@ impl ClientTransport {
 
     /// The index of the address that calls go to.
     pub fn current_node(&self) -> usize {
-        self.current.load(Ordering::Relaxed)
+        self.current_node_index.load(Ordering::Relaxed)
     }
 
     /// Sends further calls to the address after the index `node`, unless another call has already changed the address.
     pub fn fail_over(&self, node: usize) {
         let next = (node + 1) % self.clients.len();
-        let _ = self.current.compare_exchange(node, next, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.current_node_index.compare_exchange(
+            node,
+            next,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
     }
 
     /// Gives futures on this thread the clock of the runtime.
-    pub fn enter(&self) -> EnterGuard<'_> {
-        self.driver.handle().enter()
+    pub fn enter_runtime(&self) -> EnterGuard<'_> {
+        self.runtime_driver.handle().enter()
     }
 
     /// Starts a task of the runtime.
     pub fn spawn(&self, task: BoxedFuture<()>) -> JoinHandle<()> {
-        self.driver.handle().spawn(task)
+        self.runtime_driver.handle().spawn(task)
     }
 
     /// Pauses, by the clock of the runtime.
-    pub fn pause(&self, length: Duration) {
-        self.block_on(async move { sleep(length).await });
+    pub fn sleep_blocking(&self, duration: Duration) {
+        self.block_on(async move { sleep(duration).await });
     }
 
     /// The time, by the clock of the runtime.
     pub fn now(&self) -> Instant {
-        let _context = self.enter();
+        let _context = self.enter_runtime();
         Instant::now()
     }
 
@@ -379,14 +389,14 @@ impl ClientTransport {
     }
 }
 
-/// Returns the output of `future`, which `finish` runs to its end.
+/// Returns the output of `future`, which `run_to_completion` runs to its end.
 pub(super) fn run_boxed<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
-    finish: impl FnOnce(BoxedFuture<()>),
+    run_to_completion: impl FnOnce(BoxedFuture<()>),
 ) -> T {
     let output = Arc::new(Mutex::new(None));
     let slot = output.clone();
-    finish(Box::pin(async move {
+    run_to_completion(Box::pin(async move {
         let output = future.await;
         *slot.lock() = Some(output);
     }));
@@ -400,8 +410,11 @@ pub fn is_transient(error: &Error) -> bool {
 }
 
 /// The error for a response that ended too early.
-pub fn truncated_error(what: &str) -> Error {
-    Error::new(Code::Unavailable, format!("the connection ended before {what} was complete"))
+pub fn truncated_response_error(response_name: &str) -> Error {
+    Error::new(
+        Code::Unavailable,
+        format!("the connection ended before {response_name} was complete"),
+    )
 }
 
 fn new_client(connections: &NodeConnections, credentials: Credentials) -> GrpcClient {

@@ -1,5 +1,6 @@
 //! Verified reads from a server. The server sends leaves and proofs. They are checked here, with the keys in
-//! this client's configuration and with the remembered checkpoint of the log.
+//! this client's configuration and with the remembered checkpoint of the log. The *opening* of a leaf is the
+//! salt and the body that it commits to. An erased leaf has none.
 
 mod erasure_search;
 
@@ -9,16 +10,16 @@ use blockdb_proto::v1;
 use tonic::Streaming;
 
 use self::erasure_search::ErasureSearch;
-pub(super) use self::erasure_search::SearchedRange;
+pub(super) use self::erasure_search::SearchedErasureRange;
 use crate::api::engine::Records;
 use crate::api::leaves::{VerifiedLeaf, VerifiedLeafRef, VerifiedLeaves};
-use crate::api::operation::proofs::{self, path_between};
-use crate::api::operation::{Control, perform};
+use crate::api::operation::proofs::{self, fetch_consistency_path};
+use crate::api::operation::{OperationControl, perform};
 use crate::api::record::Record;
 use crate::api::trust::Trust;
-use crate::client::client::Remote;
-use crate::client::status::error_of;
-use crate::client::transport::{RetryPolicy, calling};
+use crate::client::client::RemoteEngine;
+use crate::client::status::error_from_grpc_status;
+use crate::client::transport::{RetryPolicy, grpc_call_fn};
 use crate::client::wire;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -29,10 +30,15 @@ use crate::proof::{
 };
 
 /// Returns the newest revision of a key that the server has, after verifying that it is in the log.
-pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Record> {
+pub fn get(
+    remote: &RemoteEngine,
+    collection_name: &str,
+    key: &str,
+    trust: &Trust,
+) -> Result<Record> {
     let response = remote.transport.run_operation(|transport| {
         let batcher = remote.batcher.clone();
-        let collection = name.to_owned();
+        let collection = collection_name.to_owned();
         let key = key.to_owned();
         let request = v1::ProveRequest { collection, key, ..Default::default() };
         async move { batcher.prove(&transport, request).await }
@@ -40,11 +46,12 @@ pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Reco
     let receipt = Receipt::decode(&response.receipt)?;
     let proof = TlogProof::parse(&receipt.proof)?;
     // The call waits without a thread for the proof, which can take long, but not for the next steps.
-    let verified =
-        suspension::blocking(|| verify_checkpoint(remote, name, &proof.checkpoint, trust))?;
+    let verified = suspension::run_blocking(|| {
+        verify_checkpoint(remote, collection_name, &proof.checkpoint, trust)
+    })?;
     let leaf = decode_leaf(&receipt.leaf)?;
-    let is_other = |found: &[u8]| found != key.as_bytes();
-    if leaf.key.is_some_and(is_other) || leaf.seq != proof.index {
+    let is_other_key = |found: &[u8]| found != key.as_bytes();
+    if leaf.key.is_some_and(is_other_key) || leaf.seq != proof.index {
         return Err(wrong_key_error(key));
     }
     proof.verify(&proof::hash_leaf(&receipt.leaf), verified.checkpoint())?;
@@ -52,39 +59,49 @@ pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Reco
         Error::new(Code::NotFound, format!("the document of {key:?} was erased; its proof remains"))
     })?;
     leaf.check_body(&opening.salt, &opening.body)?;
-    let record = record_from_leaf(name, &leaf, opening.body.into())?
-        .ok_or_else(|| violation(format!("the server's leaf for {key:?} is not a record")))?;
+    let record = record_from_leaf(collection_name, &leaf, opening.body.into())?
+        .ok_or_else(|| integrity_error(format!("the server's leaf for {key:?} is not a record")))?;
     // The key can be in the body.
     if record.key == key { Ok(record) } else { Err(wrong_key_error(key)) }
 }
 
 fn wrong_key_error(key: &str) -> Error {
-    violation(format!("the server's proof is not for the record {key:?}"))
+    integrity_error(format!("the server's proof is not for the record {key:?}"))
 }
 
 /// Verifies a checkpoint that the server sent for this collection's log.
 pub(super) fn verify_checkpoint(
-    remote: &Remote,
-    name: &str,
+    remote: &RemoteEngine,
+    collection_name: &str,
     note: &str,
     trust: &Trust,
 ) -> Result<Arc<VerifiedCheckpoint>> {
     let origin = Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
-    trust.require_log(&origin, name)?;
-    let path = |trusted_size: u64, received_size: u64| {
-        path_between(remote, name, received_size.min(trusted_size), received_size.max(trusted_size))
+    trust.require_log(&origin, collection_name)?;
+    let fetch_consistency_proof = |trusted_size: u64, received_size: u64| {
+        fetch_consistency_path(
+            remote,
+            collection_name,
+            received_size.min(trusted_size),
+            received_size.max(trusted_size),
+        )
     };
-    Ok(trust.observe(&origin, note, path)?.checkpoint)
+    // `observe` verifies the checkpoint and its consistency with the remembered one, and remembers the newer one.
+    Ok(trust.observe(&origin, note, fetch_consistency_proof)?.checkpoint)
 }
 
 /// The record of a leaf with this body, which was checked.
-fn record_from_leaf(name: &str, leaf: &LeafRef<'_>, body: bytes::Bytes) -> Result<Option<Record>> {
+fn record_from_leaf(
+    collection_name: &str,
+    leaf: &LeafRef<'_>,
+    body: bytes::Bytes,
+) -> Result<Option<Record>> {
     if leaf.kind != proof::LeafKind::Record {
         return Ok(None);
     }
     let (key, document) = leaf.key_and_document(&body)?;
     Ok(Some(Record {
-        collection: name.to_owned(),
+        collection: collection_name.to_owned(),
         key: key.to_owned(),
         seq: leaf.seq,
         revision: leaf.revision.unwrap_or(1),
@@ -98,15 +115,17 @@ fn record_from_leaf(name: &str, leaf: &LeafRef<'_>, body: bytes::Bytes) -> Resul
 
 /// Returns all records of a range of the log, verified. The range ends at the current end of the log or before.
 pub fn scan(
-    remote: &Remote,
-    name: &str,
+    remote: &RemoteEngine,
+    collection_name: &str,
     after: Option<u64>,
     until: Option<u64>,
     trust: &Arc<Trust>,
 ) -> Result<Records> {
     let first_seq = after.map_or(0, |after| after.saturating_add(1));
     // If the call ran again, it would find another end of the log.
-    let scan = suspension::blocking(|| begin_clamped_scan(remote, name, first_seq, until, trust))?;
+    let scan = suspension::run_blocking(|| {
+        begin_clamped_scan(remote, collection_name, first_seq, until, trust)
+    })?;
     let Some(mut scan) = scan else { return Ok(Box::new(std::iter::empty())) };
     let batches = std::iter::from_fn(move || scan.next_batch(to_records));
     Ok(Box::new(batches.flat_map(|batch_result| {
@@ -119,9 +138,9 @@ pub fn scan(
 }
 
 /// Returns the leaves from `first_seq` up to `end_seq`, which must not be beyond the end of a verified checkpoint.
-pub fn leaves(
-    remote: &Remote,
-    name: &str,
+pub fn scan_leaves(
+    remote: &RemoteEngine,
+    collection_name: &str,
     first_seq: u64,
     end_seq: u64,
     trust: &Arc<Trust>,
@@ -129,15 +148,15 @@ pub fn leaves(
     if first_seq >= end_seq {
         return Ok(Box::new(std::iter::empty()));
     }
-    let mut scan = begin_scan(remote, name, first_seq, end_seq, trust)?;
+    let mut scan = begin_scan(remote, collection_name, first_seq, end_seq, trust)?;
     Ok(Box::new(std::iter::from_fn(move || scan.next_batch(to_owned_leaves))))
 }
 
 /// Passes the verified leaves of a range of the log `origin` to `visit`, message by message. The caller must look for the erasures of
 /// missing documents.
-pub(super) fn visit(
-    remote: &Remote,
-    (name, origin): (&str, &str),
+pub(super) fn visit_leaves(
+    remote: &RemoteEngine,
+    (collection_name, origin): (&str, &str),
     seqs: std::ops::Range<u64>,
     trust: &Arc<Trust>,
     visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
@@ -145,9 +164,9 @@ pub(super) fn visit(
     if seqs.is_empty() {
         return Ok(());
     }
-    let mut scan = begin_scan(remote, name, seqs.start, seqs.end, trust)?;
+    let mut scan = begin_scan(remote, collection_name, seqs.start, seqs.end, trust)?;
     scan.check_same_log(&Checkpoint { origin: origin.to_owned(), ..scan.checkpoint.clone() })?;
-    while let Some(message) = scan.fetch()? {
+    while let Some(message) = scan.fetch_message()? {
         visit(&scan.verify(&message)?)?;
     }
     Ok(())
@@ -155,92 +174,95 @@ pub(super) fn visit(
 
 /// Begins a scan that ends after `until`, or at the end of the log. Returns `None` if this range is empty.
 fn begin_clamped_scan(
-    remote: &Remote,
-    name: &str,
+    remote: &RemoteEngine,
+    collection_name: &str,
     first_seq: u64,
     until: Option<u64>,
     trust: &Arc<Trust>,
 ) -> Result<Option<RemoteLeafScan>> {
     // Only a signed checkpoint shows where the log ends. Otherwise, the server could leave out the last records.
-    let size = fetch_checkpoint(remote, name, trust)?.checkpoint().size;
+    let size = fetch_checkpoint(remote, collection_name, trust)?.checkpoint().size;
     let end_seq = until.map_or(size, |until| until.saturating_add(1).min(size));
     if first_seq < end_seq {
-        return begin_scan(remote, name, first_seq, end_seq, trust).map(Some);
+        return begin_scan(remote, collection_name, first_seq, end_seq, trust).map(Some);
     }
     // The server refuses a range that begins after the end of the log.
-    request_range(remote, name, first_seq, first_seq)?;
+    request_range(remote, collection_name, first_seq, first_seq)?;
     Ok(None)
 }
 
 /// Requests and verifies a checkpoint of the whole log.
 pub(super) fn fetch_checkpoint(
-    remote: &Remote,
-    name: &str,
+    remote: &RemoteEngine,
+    collection_name: &str,
     trust: &Trust,
 ) -> Result<Arc<VerifiedCheckpoint>> {
-    let checkpoint = proofs::Checkpoint { collection: name.to_owned(), last: false };
-    let signed = perform(remote, &checkpoint, &Control::default())?;
-    verify_checkpoint(remote, name, &wire::needed(signed.note, "note")?, trust)
+    // With `last`, the server would return its last signed checkpoint instead of signing a new one.
+    let checkpoint = proofs::Checkpoint { collection: collection_name.to_owned(), last: false };
+    let signed = perform(remote, &checkpoint, &OperationControl::default())?;
+    verify_checkpoint(remote, collection_name, &wire::required_field(signed.note, "note")?, trust)
 }
 
 /// Requests a range that is not empty, and verifies the checkpoint in the first message. The log must contain the range.
 fn begin_scan(
-    remote: &Remote,
-    name: &str,
+    remote: &RemoteEngine,
+    collection_name: &str,
     first_seq: u64,
     end_seq: u64,
     trust: &Arc<Trust>,
 ) -> Result<RemoteLeafScan> {
-    let (first, stream) = request_range(remote, name, first_seq, end_seq)?;
-    let first = first.ok_or_else(|| missing_leaves_error(first_seq))?;
-    let note = wire::needed(first.checkpoint.clone(), "checkpoint")?;
-    let observed = suspension::blocking(|| verify_checkpoint(remote, name, &note, trust))?;
-    let checkpoint = observed.checkpoint().clone();
+    let (first_message, stream) = request_range(remote, collection_name, first_seq, end_seq)?;
+    let first_message = first_message.ok_or_else(|| missing_leaves_error(first_seq))?;
+    let note = wire::required_field(first_message.checkpoint.clone(), "checkpoint")?;
+    let verified_checkpoint =
+        suspension::run_blocking(|| verify_checkpoint(remote, collection_name, &note, trust))?;
+    let checkpoint = verified_checkpoint.checkpoint().clone();
     if checkpoint.size < end_seq {
         return Err(missing_leaves_error(checkpoint.size));
     }
     Ok(RemoteLeafScan {
         remote: remote.clone_handle(),
         trust: trust.clone(),
-        is_paused: false,
-        search: None,
-        name: name.to_owned(),
+        is_paused_for_search: false,
+        erasure_search: None,
+        collection_name: collection_name.to_owned(),
         checkpoint,
-        collection: None,
+        collection_id: None,
         next_seq: first_seq,
         end_seq,
         stream: Some(stream),
-        message: Some(first),
+        pending_message: Some(first_message),
     })
 }
 
 /// Requests a range. Returns the first message, if there is one, and the stream of the others.
 fn request_range(
-    remote: &Remote,
-    name: &str,
+    remote: &RemoteEngine,
+    collection_name: &str,
     first_seq: u64,
     end_seq: u64,
 ) -> Result<(Option<v1::ProvenLeaves>, Streaming<v1::ProvenLeaves>)> {
-    let request = v1::ProveRangeRequest { collection: name.to_owned(), first_seq, end_seq };
-    let destination = remote.transport.leader_of(name);
-    let prove = calling!(prove_range, request);
+    let request =
+        v1::ProveRangeRequest { collection: collection_name.to_owned(), first_seq, end_seq };
+    let destination = remote.transport.leader_destination(collection_name);
+    let prove = grpc_call_fn!(prove_range, request);
     let mut stream = remote.transport.call_blocking(
         remote.transport.deadline(),
         RetryPolicy::Idempotent,
         destination,
         prove,
     )?;
-    let (first, stream) =
+    let (first_message, stream) =
         remote.transport.block_on(async move { (stream.message().await, stream) });
-    Ok((first.map_err(|status| error_of(&status))?, stream))
+    Ok((first_message.map_err(|status| error_from_grpc_status(&status))?, stream))
 }
 
 /// The records among verified leaves.
-fn to_records(name: &str, leaves: Vec<VerifiedLeafRef<'_>>) -> Result<Vec<Record>> {
+fn to_records(collection_name: &str, leaves: Vec<VerifiedLeafRef<'_>>) -> Result<Vec<Record>> {
     let mut records = Vec::with_capacity(leaves.len());
     for (leaf, opening) in leaves {
         if let Some((_, body)) = opening {
-            records.extend(record_from_leaf(name, &leaf, body.clone())?);
+            records.extend(record_from_leaf(collection_name, &leaf, body.clone())?);
         }
     }
     Ok(records)
@@ -256,44 +278,52 @@ fn to_owned_leaves(_: &str, leaves: Vec<VerifiedLeafRef<'_>>) -> Result<Vec<Veri
 
 /// A range of verified leaves, which arrives in several messages.
 struct RemoteLeafScan {
-    remote: Remote,
+    remote: RemoteEngine,
     trust: Arc<Trust>,
     /// Whether the stream was closed for a search for erasures, and has to be requested again.
-    is_paused: bool,
-    search: Option<ErasureSearch>,
-    name: String,
+    is_paused_for_search: bool,
+    /// The search for erasures that the next call of `next_batch` continues.
+    erasure_search: Option<ErasureSearch>,
+    collection_name: String,
     checkpoint: Checkpoint,
     /// The collection id, which must be the same in all leaves.
-    collection: Option<[u8; 16]>,
+    collection_id: Option<[u8; 16]>,
     next_seq: u64,
     /// The end of the requested range. The server must send exactly the leaves before it.
     end_seq: u64,
     stream: Option<Streaming<v1::ProvenLeaves>>,
-    message: Option<v1::ProvenLeaves>,
+    /// A message that has been received, but whose leaves have not been returned yet.
+    pending_message: Option<v1::ProvenLeaves>,
 }
 
 impl RemoteLeafScan {
     /// Verifies the leaves of the next message.
     fn verify<'m>(&mut self, message: &'m v1::ProvenLeaves) -> Result<Vec<VerifiedLeafRef<'m>>> {
         if message.first_seq != self.next_seq || message.leaves.is_empty() {
-            return Err(violation(format!("leaf {} is missing", self.next_seq)));
+            return Err(integrity_error(format!("leaf {} is missing", self.next_seq)));
         }
         if message.leaves.len() as u64 > self.end_seq - self.next_seq {
-            return Err(violation(format!("the server sends leaves after {}", self.end_seq - 1)));
+            return Err(integrity_error(format!(
+                "the server sends leaves after {}",
+                self.end_seq - 1
+            )));
         }
-        let hashes = batch::hash_leaves(message.leaves.iter().map(|proven| &proven.leaf[..]));
+        let hashes =
+            batch::hash_leaves(message.leaves.iter().map(|proven_leaf| &proven_leaf.leaf[..]));
         let mut verified_leaves: Vec<VerifiedLeafRef<'m>> =
             Vec::with_capacity(message.leaves.len());
-        for (proven, seq) in message.leaves.iter().zip(self.next_seq..) {
-            let leaf = decode_leaf(&proven.leaf)?;
-            let collection = *self.collection.get_or_insert(leaf.collection);
-            if leaf.seq != seq || leaf.collection != collection {
-                return Err(violation(format!("leaf {seq} has a wrong position or collection")));
+        for (proven_leaf, seq) in message.leaves.iter().zip(self.next_seq..) {
+            let leaf = decode_leaf(&proven_leaf.leaf)?;
+            let collection_id = *self.collection_id.get_or_insert(leaf.collection);
+            if leaf.seq != seq || leaf.collection != collection_id {
+                return Err(integrity_error(format!(
+                    "leaf {seq} has a wrong position or collection"
+                )));
             }
-            let opening = match (&proven.salt, &proven.body) {
+            let opening = match (&proven_leaf.salt, &proven_leaf.body) {
                 (Some(salt), Some(body)) => {
                     let salt = <&[u8; 16]>::try_from(&salt[..]).map_err(|_| {
-                        violation(format!("the salt of leaf {seq} has a wrong length"))
+                        integrity_error(format!("the salt of leaf {seq} has a wrong length"))
                     })?;
                     Some((salt, body))
                 }
@@ -301,16 +331,16 @@ impl RemoteLeafScan {
             };
             verified_leaves.push((leaf, opening));
         }
-        let with_body =
+        let leaves_with_body =
             || verified_leaves.iter().filter_map(|(leaf, opening)| Some((leaf, (*opening)?)));
         let commitments =
-            batch::commitments(with_body().map(|(_, (salt, body))| (salt, &body[..])));
-        for ((leaf, (_, body)), commitment) in with_body().zip(commitments) {
+            batch::commitments(leaves_with_body().map(|(_, (salt, body))| (salt, &body[..])));
+        for ((leaf, (_, body)), commitment) in leaves_with_body().zip(commitments) {
             leaf.check_commitment(&commitment, body)?;
         }
         let range = RangeProof {
-            left: wire::read_hashes(&message.left)?,
-            right: wire::read_hashes(&message.right)?,
+            left: wire::decode_hashes(&message.left)?,
+            right: wire::decode_hashes(&message.right)?,
         };
         let Checkpoint { size, root, .. } = &self.checkpoint;
         proof::verify_range(self.next_seq, &hashes, *size, &range, root)?;
@@ -319,12 +349,12 @@ impl RemoteLeafScan {
     }
 
     /// Requests another range of the same log.
-    fn reopen(&self, first_seq: u64, end_seq: u64) -> Result<RemoteLeafScan> {
-        let scan = suspension::blocking(|| {
-            begin_scan(&self.remote, &self.name, first_seq, end_seq, &self.trust)
+    fn open_range(&self, first_seq: u64, end_seq: u64) -> Result<RemoteLeafScan> {
+        let scan = suspension::run_blocking(|| {
+            begin_scan(&self.remote, &self.collection_name, first_seq, end_seq, &self.trust)
         })?;
         self.check_same_log(&scan.checkpoint)?;
-        Ok(RemoteLeafScan { collection: self.collection, ..scan })
+        Ok(RemoteLeafScan { collection_id: self.collection_id, ..scan })
     }
 
     fn check_same_log(&self, checkpoint: &Checkpoint) -> Result<()> {
@@ -333,57 +363,61 @@ impl RemoteLeafScan {
         }
         let detail = format!(
             "collection {:?} has got another log while it was read; read it again",
-            self.name
+            self.collection_name
         );
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    fn fetch(&mut self) -> Result<Option<v1::ProvenLeaves>> {
-        if self.is_paused && self.message.is_none() && self.next_seq < self.end_seq {
-            *self = self.reopen(self.next_seq, self.end_seq)?;
+    fn fetch_message(&mut self) -> Result<Option<v1::ProvenLeaves>> {
+        if self.is_paused_for_search
+            && self.pending_message.is_none()
+            && self.next_seq < self.end_seq
+        {
+            *self = self.open_range(self.next_seq, self.end_seq)?;
         }
-        if let Some(message) = self.message.take() {
+        if let Some(message) = self.pending_message.take() {
             return Ok(Some(message));
         }
         let stream = self.stream.take().filter(|_| self.next_seq < self.end_seq);
         let Some(mut stream) = stream else { return Ok(None) };
         let (message, stream) =
             self.remote.transport.block_on(async move { (stream.message().await, stream) });
-        let message = message.map_err(|status| error_of(&status))?;
+        let message = message.map_err(|status| error_from_grpc_status(&status))?;
         let message = message.ok_or_else(|| missing_leaves_error(self.next_seq))?;
         self.stream = Some(stream);
         Ok(Some(message))
     }
 
-    /// Returns the content of the next message, as read by `read`. Returns nothing more after an error.
+    /// Returns the content of the next message, as read by `convert`. Returns nothing more after an error.
     fn next_batch<T>(
         &mut self,
-        read: impl FnOnce(&str, Vec<VerifiedLeafRef<'_>>) -> Result<Vec<T>>,
+        convert: impl FnOnce(&str, Vec<VerifiedLeafRef<'_>>) -> Result<Vec<T>>,
     ) -> Option<Result<Vec<T>>> {
-        let message = self.fetch().transpose()?;
+        let message = self.fetch_message().transpose()?;
         let batch_result = message.and_then(|message| {
             let leaves = self.verify(&message)?;
-            if suspension::blocking(|| self.check_missing_documents(&leaves))? {
-                return read(&self.name, leaves);
+            // False means that the search for the erasures of missing documents has not ended yet.
+            if suspension::run_blocking(|| self.step_erasure_search(&leaves))? {
+                return convert(&self.collection_name, leaves);
             }
             // The next call continues the search for this message.
             drop(leaves);
             self.next_seq = message.first_seq;
-            self.message = Some(message);
+            self.pending_message = Some(message);
             Ok(Vec::new())
         });
         if batch_result.is_err() {
             self.stream = None;
-            self.is_paused = false;
+            self.is_paused_for_search = false;
         }
         Some(batch_result)
     }
 }
 
 fn missing_leaves_error(seq: u64) -> Error {
-    violation(format!("the leaves from {seq} on are missing"))
+    integrity_error(format!("the leaves from {seq} on are missing"))
 }
 
-fn violation(detail: String) -> Error {
+fn integrity_error(detail: String) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }

@@ -9,6 +9,7 @@ use crate::api::info::BlockInfo;
 use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
+// `Keyed` is a document with an optional key.
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
@@ -22,7 +23,7 @@ use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
 /// Returns a required field of a message.
-pub fn needed<T>(field: Option<T>, name: &str) -> Result<T> {
+pub fn required_field<T>(field: Option<T>, name: &str) -> Result<T> {
     field.ok_or_else(|| Error::invalid(format!("the message lacks the field {name:?}")))
 }
 
@@ -33,34 +34,34 @@ pub fn document(document: &Document) -> v1::Document {
 }
 
 /// Converts an object, as a document.
-pub fn object(object: &Object) -> Result<v1::Document> {
+pub fn encode_object(object: &Object) -> Result<v1::Document> {
     Document::from_value(object).map(|encoded| document(&encoded))
 }
 
 /// Reads a document in CBOR or JSON.
-pub fn read_document(document: Option<v1::Document>) -> Result<Document> {
-    match needed(document.and_then(|document| document.form), "document")? {
+pub fn decode_document(document: Option<v1::Document>) -> Result<Document> {
+    match required_field(document.and_then(|document| document.form), "document")? {
         v1::document::Form::Cbor(bytes) => {
-            supervision::begin_conversion(bytes.len())?;
+            supervision::begin_json_conversion(bytes.len())?;
             Document::from_canonical(bytes)
         }
         v1::document::Form::Json(text) => {
-            supervision::begin_conversion(text.len())?;
+            supervision::begin_json_conversion(text.len())?;
             Document::from_json(&text)
         }
     }
 }
 
 /// Reads an object. A missing one is read as empty.
-pub fn read_object(document: Option<v1::Document>) -> Result<Object> {
+pub fn decode_object(document: Option<v1::Document>) -> Result<Object> {
     match document {
-        Some(document) => read_document(Some(document))?.try_to_object(),
+        Some(document) => decode_document(Some(document))?.try_to_object(),
         None => Ok(Object::new()),
     }
 }
 
 /// Converts a record.
-pub fn record(record: Record) -> v1::Record {
+pub fn encode_record(record: Record) -> v1::Record {
     v1::Record {
         collection: record.collection,
         key: record.key,
@@ -75,21 +76,21 @@ pub fn record(record: Record) -> v1::Record {
 }
 
 /// Reads a record.
-pub fn read_record(mut record: v1::Record) -> Result<Record> {
-    let document = read_document(record.document.take())?;
-    Ok(with_document(record, document))
+pub fn decode_record(mut record: v1::Record) -> Result<Record> {
+    let document = decode_document(record.document.take())?;
+    Ok(record_with_document(record, document))
 }
 
-/// Reads the record of an insert. It lacks the document if this is the one that was `sent`.
-pub fn read_inserted(mut record: v1::Record, sent: Document) -> Result<Record> {
+/// Reads the record of an insert. It lacks the document if this equals `sent_document`.
+pub fn decode_inserted_record(mut record: v1::Record, sent_document: Document) -> Result<Record> {
     let document = match record.document.take() {
-        None => sent,
-        document => read_document(document)?,
+        None => sent_document,
+        document => decode_document(document)?,
     };
-    Ok(with_document(record, document))
+    Ok(record_with_document(record, document))
 }
 
-fn with_document(record: v1::Record, document: Document) -> Record {
+fn record_with_document(record: v1::Record, document: Document) -> Record {
     Record {
         collection: record.collection,
         key: record.key,
@@ -104,62 +105,69 @@ fn with_document(record: v1::Record, document: Document) -> Record {
 }
 
 /// Reads an event.
-pub fn read_event(event: v1::Event) -> Result<Event> {
-    Ok(Event { record: read_record(needed(event.record, "record")?)?, cursor: event.cursor })
+pub fn decode_event(event: v1::Event) -> Result<Event> {
+    Ok(Event {
+        record: decode_record(required_field(event.record, "record")?)?,
+        cursor: event.cursor,
+    })
 }
 
 /// Converts an item to insert.
-pub fn item(item: &Keyed) -> v1::Item {
+pub fn encode_item(item: &Keyed) -> v1::Item {
     v1::Item { key: item.key.clone(), document: Some(document(&item.document)) }
 }
 
 /// Reads an item to insert.
-pub fn read_item(item: v1::Item) -> Result<Keyed> {
-    Ok(Keyed { key: item.key, document: read_document(item.document)? })
+pub fn decode_item(item: v1::Item) -> Result<Keyed> {
+    Ok(Keyed { key: item.key, document: decode_document(item.document)? })
 }
 
 /// Converts a position in a log. For a record it includes the plain sequence number, which is all that
 /// servers of earlier versions read.
-pub fn place(bound: LogBound) -> Option<v1::Place> {
+pub fn encode_log_bound(bound: LogBound) -> Option<v1::Place> {
     use v1::place::Place::{Seq, TimeUs};
-    let (place, record) = match bound {
+    // `Open` means that no bound is given. `Place` is a sequence number or a time, which is valid in any log.
+    let (position, record) = match bound {
         LogBound::Open => return None,
         LogBound::Place(LogPosition::Seq(seq)) => (Seq(seq), None),
         LogBound::Place(LogPosition::Time(time)) => (TimeUs(time.micros()), None),
         LogBound::Record { seq, .. } => (Seq(seq), Some(bound.to_string())),
         LogBound::Event(feed_position) => (Seq(feed_position.seq), Some(bound.to_string())),
     };
-    Some(v1::Place { place: Some(place), record })
+    Some(v1::Place { place: Some(position), record })
 }
 
 /// Reads a position in a log. A missing one is read as [`LogBound::Open`].
-pub fn read_place(place: Option<v1::Place>) -> Result<LogBound> {
-    let Some(v1::Place { place, record }) = place else { return Ok(LogBound::Open) };
+pub fn decode_log_bound(position: Option<v1::Place>) -> Result<LogBound> {
+    let Some(v1::Place { place: position, record }) = position else { return Ok(LogBound::Open) };
     if let Some(record) = record {
         return LogBound::parse(&record);
     }
-    let place = place.map(|place| match place {
+    let position = position.map(|position| match position {
         v1::place::Place::Seq(seq) => LogPosition::Seq(seq),
         v1::place::Place::TimeUs(time_us) => LogPosition::Time(Timestamp::from_micros(time_us)),
     });
-    Ok(LogBound::from(place))
+    Ok(LogBound::from(position))
 }
 
 /// Converts a request id.
-pub fn request(id: &RequestId) -> v1::RequestId {
+pub fn encode_request_id(id: &RequestId) -> v1::RequestId {
     v1::RequestId { lane: Bytes::copy_from_slice(&id.lane), number: id.number }
 }
 
 /// Reads a request id, whose response is stored for `keep_seconds`.
-pub fn read_request(id: Option<v1::RequestId>, keep_seconds: u32) -> Result<Option<RequestId>> {
+pub fn decode_request_id(
+    id: Option<v1::RequestId>,
+    keep_seconds: u32,
+) -> Result<Option<RequestId>> {
     let Some(id) = id else { return Ok(None) };
-    let lane = <[u8; 16]>::try_from(&id.lane[..])
+    let slot_id = <[u8; 16]>::try_from(&id.lane[..])
         .map_err(|_| Error::invalid("the lane of a request id must have 16 bytes"))?;
-    Ok(Some(RequestId::new(lane, id.number, keep_seconds)))
+    Ok(Some(RequestId::new(slot_id, id.number, keep_seconds)))
 }
 
 /// Converts a range of keys.
-pub fn range(range: &KeyRange) -> (Option<v1::KeyBound>, Option<v1::KeyBound>) {
+pub fn encode_key_range(range: &KeyRange) -> (Option<v1::KeyBound>, Option<v1::KeyBound>) {
     use std::ops::Bound;
     let bound = |bound: &Bound<Vec<u8>>| match bound {
         Bound::Unbounded => None,
@@ -170,7 +178,7 @@ pub fn range(range: &KeyRange) -> (Option<v1::KeyBound>, Option<v1::KeyBound>) {
 }
 
 /// Reads a range of keys.
-pub fn read_range(
+pub fn decode_key_range(
     lower: Option<v1::KeyBound>,
     upper: Option<v1::KeyBound>,
     reverse: bool,
@@ -185,24 +193,28 @@ pub fn read_range(
 }
 
 /// Converts a query.
-pub fn query(name: &str, query: &FindQuery, transaction: Option<&str>) -> Result<v1::FindRequest> {
+pub fn query(
+    collection: &str,
+    query: &FindQuery,
+    transaction: Option<&str>,
+) -> Result<v1::FindRequest> {
     Ok(v1::FindRequest {
-        collection: name.to_owned(),
-        filter: Some(object(&query.filter)?),
+        collection: collection.to_owned(),
+        filter: Some(encode_object(&query.filter)?),
         sort: query.sort.clone(),
         fields: query.fields.clone(),
         skip: query.skip,
         limit: query.limit,
         transaction: transaction.map(str::to_owned),
-        as_of: place(query.as_of),
+        as_of: encode_log_bound(query.as_of),
         all_revisions: query.all_revisions,
         count_left_out: query.warnings.is_some(),
     })
 }
 
 /// Takes the warnings of a query, for a response.
-pub fn left_out(warnings: &QueryWarnings) -> Vec<v1::LeftOut> {
-    let write = |Warning { code, field, count, is_exact, message, since, until }| v1::LeftOut {
+pub fn encode_warnings(warnings: &QueryWarnings) -> Vec<v1::LeftOut> {
+    let encode = |Warning { code, field, count, is_exact, message, since, until }| v1::LeftOut {
         code,
         field,
         count,
@@ -211,12 +223,12 @@ pub fn left_out(warnings: &QueryWarnings) -> Vec<v1::LeftOut> {
         since,
         until,
     };
-    warnings.take().into_iter().map(write).collect()
+    warnings.take().into_iter().map(encode).collect()
 }
 
 /// Adds the warnings of a response to those that the caller collects.
-pub(super) fn read_warnings(entries: Vec<v1::LeftOut>, warnings: Option<&QueryWarnings>) {
-    let read = |v1::LeftOut { code, field, count, is_exact, message, since, until }| Warning {
+pub(super) fn collect_warnings(entries: Vec<v1::LeftOut>, warnings: Option<&QueryWarnings>) {
+    let decode = |v1::LeftOut { code, field, count, is_exact, message, since, until }| Warning {
         code,
         field,
         count,
@@ -226,15 +238,15 @@ pub(super) fn read_warnings(entries: Vec<v1::LeftOut>, warnings: Option<&QueryWa
         until,
     };
     if let Some(warnings) = warnings {
-        warnings.add(entries.into_iter().map(read));
+        warnings.add(entries.into_iter().map(decode));
     }
 }
 
 /// Reads a query. Its filter, sort and fields are checked when it runs.
-pub fn read_query(request: v1::FindRequest) -> Result<FindQuery> {
+pub fn decode_query(request: v1::FindRequest) -> Result<FindQuery> {
     Ok(FindQuery {
-        as_of: read_place(request.as_of)?,
-        filter: read_object(request.filter)?,
+        as_of: decode_log_bound(request.as_of)?,
+        filter: decode_object(request.filter)?,
         sort: request.sort,
         fields: request.fields,
         skip: request.skip,
@@ -245,7 +257,7 @@ pub fn read_query(request: v1::FindRequest) -> Result<FindQuery> {
 }
 
 /// Fails if the server has returned records from the beginning of a result, although the query has `skip`.
-pub(super) fn check_skipped(skip: u64, has_skipped: bool) -> Result<()> {
+pub(super) fn check_skip_applied(skip: u64, has_skipped: bool) -> Result<()> {
     if skip == 0 || has_skipped {
         return Ok(());
     }
@@ -255,7 +267,7 @@ pub(super) fn check_skipped(skip: u64, has_skipped: bool) -> Result<()> {
 }
 
 /// Converts the options of a transaction.
-pub fn options(options: &TransactionOptions) -> v1::TransactionOptions {
+pub fn encode_transaction_options(options: &TransactionOptions) -> v1::TransactionOptions {
     v1::TransactionOptions {
         read_only: options.read_only,
         timeout_ms: Some(options.timeout_ms),
@@ -264,7 +276,7 @@ pub fn options(options: &TransactionOptions) -> v1::TransactionOptions {
 }
 
 /// Reads the options of a transaction. Missing ones have their defaults.
-pub fn read_options(options: Option<v1::TransactionOptions>) -> TransactionOptions {
+pub fn decode_transaction_options(options: Option<v1::TransactionOptions>) -> TransactionOptions {
     let default = TransactionOptions::default();
     let Some(options) = options else { return default };
     TransactionOptions {
@@ -275,19 +287,19 @@ pub fn read_options(options: Option<v1::TransactionOptions>) -> TransactionOptio
 }
 
 /// Converts one record of a commit.
-pub fn written(written: WrittenInfo) -> v1::Written {
+pub fn encode_written_record(written: WrittenInfo) -> v1::Written {
     let WrittenInfo { collection, key, seq, revision } = written;
     v1::Written { collection, key, seq, revision }
 }
 
 /// Reads one record of a commit.
-pub fn read_written(written: v1::Written) -> WrittenInfo {
+pub fn decode_written_record(written: v1::Written) -> WrittenInfo {
     let v1::Written { collection, key, seq, revision } = written;
     WrittenInfo { collection, key, seq, revision }
 }
 
 /// Converts the result of a bulk insert. Its errors are included only if the insert is done.
-pub fn bulk(result: &BulkResult, is_done: bool) -> v1::BulkResult {
+pub fn encode_bulk_result(result: &BulkResult, is_done: bool) -> v1::BulkResult {
     let errors = result.errors.iter().filter(|_| is_done).map(|error| v1::BulkError {
         index: error.index,
         code: error.code.as_str().to_owned(),
@@ -306,11 +318,11 @@ pub fn bulk(result: &BulkResult, is_done: bool) -> v1::BulkResult {
 }
 
 /// Reads the result of a bulk insert.
-pub fn read_bulk(result: v1::BulkResult) -> BulkResult {
+pub fn decode_bulk_result(result: v1::BulkResult) -> BulkResult {
     let errors = result.errors.into_iter().map(|error| {
         let code = Code::parse(&error.code).unwrap_or(Code::Internal);
         let reason = match &error.reason {
-            Some(word) => Reason::parse(word),
+            Some(reason_name) => Reason::parse(reason_name),
             None => legacy_messages::infer_reason(code, &error.detail),
         };
         BulkError { index: error.index, code, reason, detail: error.detail }
@@ -327,36 +339,36 @@ pub fn read_bulk(result: v1::BulkResult) -> BulkResult {
 }
 
 /// Converts a block.
-pub fn block(block: BlockInfo) -> v1::BlockInfo {
+pub fn encode_block(block: BlockInfo) -> v1::BlockInfo {
     let BlockInfo { id, previous_hash, first_seq, count, merkle_root, timestamp, hash } = block;
     v1::BlockInfo { id, previous_hash, first_seq, count, merkle_root, timestamp, hash }
 }
 
 /// Reads a block.
-pub fn read_block(block: v1::BlockInfo) -> BlockInfo {
+pub fn decode_block(block: v1::BlockInfo) -> BlockInfo {
     let v1::BlockInfo { id, previous_hash, first_seq, count, merkle_root, timestamp, hash } = block;
     BlockInfo { id, previous_hash, first_seq, count, merkle_root, timestamp, hash }
 }
 
 /// Converts hashes.
-pub fn hashes(hashes: &[Hash]) -> Vec<Bytes> {
+pub fn encode_hashes(hashes: &[Hash]) -> Vec<Bytes> {
     hashes.iter().map(|hash| Bytes::copy_from_slice(hash)).collect()
 }
 
 /// Reads hashes.
-pub fn read_hashes(hashes: &[Bytes]) -> Result<Vec<Hash>> {
-    let wrong_length = || Error::new(Code::IntegrityViolation, "a hash must have 32 bytes");
-    hashes.iter().map(|hash| Hash::try_from(&hash[..]).map_err(|_| wrong_length())).collect()
+pub fn decode_hashes(hashes: &[Bytes]) -> Result<Vec<Hash>> {
+    let wrong_length_error = || Error::new(Code::IntegrityViolation, "a hash must have 32 bytes");
+    hashes.iter().map(|hash| Hash::try_from(&hash[..]).map_err(|_| wrong_length_error())).collect()
 }
 
 /// Serializes a value as JSON.
-pub fn told<T: serde::Serialize>(value: &T) -> v1::Description {
+pub fn encode_json<T: serde::Serialize>(value: &T) -> v1::Description {
     let json = serde_json::to_string(value).expect("strings and numbers always serialize");
     v1::Description { json, next_cursor: None }
 }
 
 /// Parses a value from JSON.
-pub fn read_told<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
+pub fn decode_json<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
     serde_json::from_str(json).map_err(|error| {
         Error::new(
             Code::Unsupported,
@@ -364,3 +376,19 @@ pub fn read_told<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
         )
     })
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    decode_block as read_block, decode_bulk_result as read_bulk, decode_document as read_document,
+    decode_event as read_event, decode_hashes as read_hashes,
+    decode_inserted_record as read_inserted, decode_item as read_item, decode_json as read_told,
+    decode_key_range as read_range, decode_log_bound as read_place, decode_object as read_object,
+    decode_query as read_query, decode_record as read_record, decode_request_id as read_request,
+    decode_transaction_options as read_options, decode_written_record as read_written,
+    encode_block as block, encode_bulk_result as bulk, encode_hashes as hashes,
+    encode_item as item, encode_json as told, encode_key_range as range, encode_log_bound as place,
+    encode_object as object, encode_record as record, encode_request_id as request,
+    encode_transaction_options as options, encode_warnings as left_out,
+    encode_written_record as written, required_field as needed,
+};

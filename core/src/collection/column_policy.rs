@@ -1,4 +1,5 @@
-//! The setting `columns`: the fields that always have columns, and those that never have.
+//! The setting `columns`: the fields that always have columns, and those that never have. A `Target` is a
+//! field of the document, or a property of the record such as `$key` or `$time`.
 
 use crate::error::{Error, Result, check_limit};
 use crate::limits::NAMED_COLUMNS_MAX;
@@ -22,42 +23,42 @@ impl ColumnPolicy {
         let parse = |name: &str| {
             Target::parse(name).map_err(|error| error.note("it was given in the setting columns"))
         };
-        for word in setting.map(FieldPath::split_list).unwrap_or_default() {
-            match word.strip_prefix('-') {
-                _ if word == FORBID_OTHERS => policy.forbids_others = true,
-                _ if word == "*" => {
+        for entry in setting.map(FieldPath::split_list).unwrap_or_default() {
+            match entry.strip_prefix('-') {
+                _ if entry == FORBID_OTHERS => policy.forbids_others = true,
+                _ if entry == "*" => {
                     let advice = "name them, or leave the setting empty so that fields get columns when they are used";
                     return Err(Error::invalid(format!(
                         "columns cannot be made for all fields; {advice}"
                     )));
                 }
                 Some(name) => policy.forbidden.push(parse(name)?),
-                None => policy.required.push(parse(&word)?),
+                None => policy.required.push(parse(&entry)?),
             }
         }
         let count = policy.required.len().max(policy.forbidden.len());
         check_limit("the number of fields in the setting columns", count, NAMED_COLUMNS_MAX)?;
-        for (at, target) in policy.required.iter().enumerate() {
-            let fault = match (target, policy.forbidden_by(target)) {
+        for (index, target) in policy.required.iter().enumerate() {
+            let problem = match (target, policy.forbidden_by(target)) {
                 (Target::Key, _) => {
                     "cannot have a column, because the tables of keys find it".into()
                 }
-                _ if policy.required[..at].contains(target) => "is given twice".into(),
+                _ if policy.required[..index].contains(target) => "is given twice".into(),
                 (_, Some(forbidden)) => format!("is named, but forbidden by -{forbidden}"),
                 (_, None) => continue,
             };
-            return Err(Error::invalid(format!("invalid setting columns: {target} {fault}")));
+            return Err(Error::invalid(format!("invalid setting columns: {target} {problem}")));
         }
         Ok(policy)
     }
 
     /// The fields that always have columns.
-    pub fn required(&self) -> &[Target] {
+    pub fn named_fields(&self) -> &[Target] {
         &self.required
     }
 
     /// Whether a field may get a column because it is used.
-    pub fn allows_automatic(&self, target: &Target) -> bool {
+    pub fn allows_automatic_column(&self, target: &Target) -> bool {
         !self.forbids_others
             && !self.required.contains(target)
             && self.forbidden_by(target).is_none()
@@ -66,28 +67,28 @@ impl ColumnPolicy {
     /// A forbidden field of which the column of `target` could contain a value.
     fn forbidden_by(&self, target: &Target) -> Option<&Target> {
         self.forbidden.iter().find(|forbidden| match (forbidden.field(), target.field()) {
-            (Some(a), Some(b)) => a.is_or_passes(b) || b.is_or_passes(a),
+            (Some(a), Some(b)) => a.is_same_or_nested_in(b) || b.is_same_or_nested_in(a),
             _ => *forbidden == target,
         })
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn a_forbidden_field_covers_its_parts_its_parents_and_its_readings() {
         let policy = ColumnPolicy::parse(Some("action, -user.email,-$actor")).unwrap();
-        let is_allowed = |name| policy.allows_automatic(&Target::parse(name).unwrap());
+        let is_allowed = |name| policy.allows_automatic_column(&Target::parse(name).unwrap());
         for name in ["user", "user.email", "user.email.host", "$number(user.email)", "$actor"] {
             assert!(!is_allowed(name), "{name}");
         }
         assert!(is_allowed("user.id") && is_allowed("$time"));
-        let only = ColumnPolicy::parse(Some("action,-*")).unwrap();
-        assert_eq!(only.required(), policy.required());
-        assert!(!only.allows_automatic(&Target::Time));
+        let exclusive_policy = ColumnPolicy::parse(Some("action,-*")).unwrap();
+        assert_eq!(exclusive_policy.named_fields(), policy.named_fields());
+        assert!(!exclusive_policy.allows_automatic_column(&Target::Time));
     }
 
     #[test]

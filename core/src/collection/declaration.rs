@@ -8,13 +8,13 @@ use serde::de::{self, DeserializeOwned, Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
 use crate::collection::index::{IndexDescriptor, IndexOptions};
-use crate::collection::name::validate_name_of;
+use crate::collection::name::validate_object_name;
 use crate::collection::{CollectionOptions, CollectionSettings};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::INDEXES_MAX;
 use crate::query::words::WordFields;
 use crate::query::{FieldPath, IndexFields};
-use crate::schema::similar::is_similar_name;
+use crate::schema::similar_names::is_similar_name;
 use crate::schema::{DeclaredFields, FieldLookup};
 
 /// An index in the declaration of a collection.
@@ -38,7 +38,7 @@ pub struct IndexDeclaration {
 
 impl IndexDeclaration {
     /// Whether `index` has this name, these fields and these options.
-    pub(crate) fn describes(&self, index: &IndexDescriptor) -> bool {
+    pub(crate) fn matches_descriptor(&self, index: &IndexDescriptor) -> bool {
         self.name == index.name
             && self.fields == index.fields
             && self.unique == index.unique
@@ -52,10 +52,10 @@ impl IndexDeclaration {
     }
 
     /// Checks the name and the options. Returns the fields of documents that the index reads.
-    pub(crate) fn check(&self) -> Result<Vec<FieldPath>> {
-        validate_name_of("index", &self.name)?;
+    pub(crate) fn validate(&self) -> Result<Vec<FieldPath>> {
+        validate_object_name("index", &self.name)?;
         let fields = IndexFields::parse(&self.fields)?;
-        match fields.words() {
+        match fields.word_fields() {
             Some(_) if self.unique => {
                 Err(Error::invalid("a word index cannot be unique; leave out this option"))
             }
@@ -107,15 +107,15 @@ impl CollectionOptions {
     }
 
     /// Refuses invalid indexes, and names that the model, the schema, the indexes and the settings do not agree on.
-    pub(crate) fn check_names(&self, settings: &CollectionSettings) -> Result<()> {
+    pub(crate) fn check_field_names(&self, settings: &CollectionSettings) -> Result<()> {
         if self.indexes.is_empty() && self.model_fields.is_none() {
             return Ok(());
         }
-        let names = KnownFields {
+        let known_fields = KnownFields {
             model: self.model_fields.as_deref(),
             schema: self.schema.as_ref().map(DeclaredFields::from_schema),
         };
-        names.check_model()?;
+        known_fields.check_model()?;
 
         check_limit("the number of indexes of a collection", self.indexes.len(), INDEXES_MAX)?;
         for (position, index) in self.indexes.iter().enumerate() {
@@ -123,8 +123,8 @@ impl CollectionOptions {
             if self.indexes[..position].iter().any(|earlier| earlier.name == index.name) {
                 return Err(Error::invalid(format!("{used_by} is declared twice")));
             }
-            for path in index.check().map_err(|error| error.within(&used_by))? {
-                names.check(&used_by, &path, FieldRequirement::Declared)?;
+            for path in index.validate().map_err(|error| error.within(&used_by))? {
+                known_fields.check_field(&used_by, &path, FieldRequirement::Declared)?;
             }
         }
 
@@ -135,7 +135,7 @@ impl CollectionOptions {
         ] {
             // Earlier versions accepted every text as the key field.
             if let Some(Ok(path)) = field.as_deref().map(FieldPath::parse) {
-                names.check(setting, &path, requirement)?;
+                known_fields.check_field(setting, &path, requirement)?;
             }
         }
         Ok(())
@@ -158,11 +158,11 @@ struct KnownFields<'a> {
 }
 
 impl KnownFields<'_> {
-    fn in_schema(&self, path: &[&str]) -> Option<FieldLookup> {
+    fn look_up_in_schema(&self, path: &[&str]) -> Option<FieldLookup> {
         self.schema.as_ref().map(|schema| schema.look_up(path))
     }
 
-    fn in_model(&self, path: &[&str]) -> Option<FieldLookup> {
+    fn look_up_in_own_model(&self, path: &[&str]) -> Option<FieldLookup> {
         self.model.map(|model| look_up_in_model(model, path))
     }
 
@@ -170,28 +170,36 @@ impl KnownFields<'_> {
     fn check_model(&self) -> Result<()> {
         for field in self.model.unwrap_or_default() {
             let path: Vec<&str> = field.split('.').collect();
-            let Some(FieldLookup::Unknown { is_forbidden, similar }) = self.in_schema(&path) else {
+            let Some(FieldLookup::Unknown { is_forbidden, similar: similar_name }) =
+                self.look_up_in_schema(&path)
+            else {
                 continue;
             };
             // The model can have both spellings on purpose.
             let is_in_model = |name: &String| {
-                self.in_model(&Vec::from_iter(name.split('.'))) == Some(FieldLookup::Known)
+                self.look_up_in_own_model(&Vec::from_iter(name.split('.')))
+                    == Some(FieldLookup::Known)
             };
-            let similar = similar.filter(|name| !is_in_model(name));
+            let similar = similar_name.filter(|name| !is_in_model(name));
             if is_forbidden || similar.is_some() {
-                return Err(unknown_field("the model", field, "the schema", similar));
+                return Err(unknown_field_error("the model", field, "the schema", similar));
             }
         }
         Ok(())
     }
 
     /// Refuses a field of an index or a setting that no document of the program can have.
-    fn check(&self, used_by: &str, path: &FieldPath, requirement: FieldRequirement) -> Result<()> {
+    fn check_field(
+        &self,
+        used_by: &str,
+        path: &FieldPath,
+        requirement: FieldRequirement,
+    ) -> Result<()> {
         let names: Vec<&str> = path.names().collect();
         let refuse = |missing_in, similar| {
-            Err(unknown_field(used_by, &names.join("."), missing_in, similar))
+            Err(unknown_field_error(used_by, &names.join("."), missing_in, similar))
         };
-        match (self.in_model(&names), self.in_schema(&names)) {
+        match (self.look_up_in_own_model(&names), self.look_up_in_schema(&names)) {
             (_, Some(FieldLookup::Unknown { is_forbidden: true, similar })) => {
                 refuse("the schema", similar)
             }
@@ -209,7 +217,12 @@ impl KnownFields<'_> {
     }
 }
 
-fn unknown_field(used_by: &str, field: &str, missing_in: &str, similar: Option<String>) -> Error {
+fn unknown_field_error(
+    used_by: &str,
+    field: &str,
+    missing_in: &str,
+    similar: Option<String>,
+) -> Error {
     let advice = match similar {
         Some(similar) => format!("did you mean {similar:?}?"),
         None => format!("use the name under which the field is stored, or add it to {missing_in}"),
@@ -266,7 +279,7 @@ impl<'de> Deserializer<'de> for FieldNameCollector<'_> {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
     use crate::doc;
@@ -277,7 +290,7 @@ mod tests {
         let mut options = CollectionOptions::new().index("i", &[field], IndexOptions::default());
         options.model_fields = model.map(|it| it.iter().map(|name| name.to_string()).collect());
         options.schema = schema.map(|schema| schema.to_object());
-        let checked = options.check_names(&CollectionSettings::default());
+        let checked = options.check_field_names(&CollectionSettings::default());
         checked.map_or_else(|error| error.detail().to_owned(), |()| "accepted".to_owned())
     }
 

@@ -3,7 +3,7 @@
 //! revision.
 
 use crate::collection::{CollectionId, CollectionSettings, IndexDescriptor};
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::answer::Definition;
@@ -19,9 +19,9 @@ pub enum CollectionStatus {
     /// kept.
     Purged,
     /// It moves here from another group, which still has it. Only its blocks are added.
-    Arriving,
+    MovingIn,
     /// It moves to another group, and accepts no more writes.
-    Leaving,
+    MovingOut,
     /// Another group has it. Its files here have been deleted or are being deleted.
     Moved,
 }
@@ -33,14 +33,14 @@ impl CollectionStatus {
             CollectionStatus::Live => "live",
             CollectionStatus::Dropped => "dropped",
             CollectionStatus::Purged => "purged",
-            CollectionStatus::Arriving => "arriving",
-            CollectionStatus::Leaving => "leaving",
+            CollectionStatus::MovingIn => "arriving",
+            CollectionStatus::MovingOut => "leaving",
             CollectionStatus::Moved => "moved",
         }
     }
 
     /// Whether the collection belongs to this group, and to no other one.
-    pub fn is_owned_here(self) -> bool {
+    pub fn is_owned_by_this_group(self) -> bool {
         matches!(
             self,
             CollectionStatus::Live | CollectionStatus::Dropped | CollectionStatus::Purged
@@ -49,7 +49,7 @@ impl CollectionStatus {
 
     /// Whether this group has all leaves of the collection.
     pub fn has_all_leaves(self) -> bool {
-        self.is_owned_here() || self == CollectionStatus::Leaving
+        self.is_owned_by_this_group() || self == CollectionStatus::MovingOut
     }
 
     /// Whether its documents and tables have been deleted or are being deleted.
@@ -75,7 +75,7 @@ pub struct Tombstone {
 
 /// The complete description of a collection in the system collection.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Descriptor {
+pub struct CollectionDescriptor {
     /// The unique id.
     pub id: CollectionId,
     /// The name. It can be used again after the collection was dropped.
@@ -106,14 +106,14 @@ pub struct Descriptor {
     pub postponed_erasure_seq: Option<u64>,
     /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/log_generation/forced_recovery.rs`). It stays
     /// known when the collection moves.
-    pub recovered_seq: Option<u64>,
+    pub recovery_leaf_seq: Option<u64>,
     /// The log generation before the first recovery since the collection was created or restored.
-    pub recovered_from: Option<u64>,
+    pub generation_before_recovery: Option<u64>,
     /// The options that earlier file imports have saved.
     pub import_profile: Option<ImportProfile>,
     /// The journal of the PostgreSQL follower that owns the collection (`follower_ownership.rs`). A journal names
     /// itself.
-    pub journal: Option<String>,
+    pub follower_journal: Option<String>,
 }
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
@@ -128,7 +128,7 @@ pub struct LegalHold {
     /// A filter for further records.
     pub filter: Option<Object>,
     /// When it was set, in microseconds since the epoch.
-    pub set_us: i64,
+    pub set_at_us: i64,
 }
 
 impl LegalHold {
@@ -136,7 +136,7 @@ impl LegalHold {
     pub fn to_object(&self) -> Object {
         let mut object = Object::new();
         object.insert("name", Value::String(self.name.clone()));
-        object.insert("set_at", Value::Timestamp(Timestamp::from_micros(self.set_us)));
+        object.insert("set_at", Value::Timestamp(Timestamp::from_micros(self.set_at_us)));
         if !self.keys.is_empty() {
             let keys = self.keys.iter().map(|key| Value::String(key.clone()));
             object.insert("keys", Value::Array(keys.collect()));
@@ -162,26 +162,26 @@ impl LegalHold {
             None => Vec::new(),
             Some(Value::Array(keys)) => {
                 let texts = keys.iter().map(|key| key.as_str().map(str::to_owned));
-                texts.collect::<Option<_>>().ok_or_else(|| malformed("keys"))?
+                texts.collect::<Option<_>>().ok_or_else(|| malformed_field_error("keys"))?
             }
-            Some(_) => return Err(malformed("keys")),
+            Some(_) => return Err(malformed_field_error("keys")),
         };
         let seqs = match object.get("records") {
             None => Vec::new(),
             Some(Value::Array(seqs)) => {
                 let seqs = seqs.iter().map(|seq| u64::try_from(seq.as_i64()?).ok());
-                seqs.collect::<Option<_>>().ok_or_else(|| malformed("records"))?
+                seqs.collect::<Option<_>>().ok_or_else(|| malformed_field_error("records"))?
             }
-            Some(_) => return Err(malformed("records")),
+            Some(_) => return Err(malformed_field_error("records")),
         };
         let filter = match object.get("filter") {
             None => None,
             Some(Value::Object(filter)) => Some(filter.clone()),
-            Some(_) => return Err(malformed("filter")),
+            Some(_) => return Err(malformed_field_error("filter")),
         };
         let name = text_field(object, "name")?.to_owned();
-        let set_us = time_field_us(object, "set_at")?;
-        Ok(LegalHold { name, keys, seqs, filter, set_us })
+        let set_at_us = time_field_us(object, "set_at")?;
+        Ok(LegalHold { name, keys, seqs, filter, set_at_us })
     }
 }
 
@@ -203,7 +203,7 @@ pub struct SchemaVersion {
     /// Starts at 1 and increases by one.
     pub version: u32,
     /// The time at which it was set, in microseconds since the epoch.
-    pub set_us: i64,
+    pub set_at_us: i64,
     /// The original JSON Schema.
     pub source: Object,
 }
@@ -212,7 +212,7 @@ const KEY_PREFIX: &str = "collection/";
 /// The field of the settings that contains the legal holds.
 pub const LEGAL_HOLDS_FIELD: &str = "legal_holds";
 
-impl Descriptor {
+impl CollectionDescriptor {
     /// The key of the system record.
     pub fn key(&self) -> String {
         format!("{KEY_PREFIX}{}", self.id)
@@ -233,15 +233,15 @@ impl Descriptor {
         }
         object.insert("status", Value::String(self.status.as_str().to_owned()));
         object.insert("created_at", Value::Timestamp(Timestamp::from_micros(self.created_us)));
-        if let Some(by) = &self.created_by {
-            object.insert("created_by", Value::String(by.clone()));
+        if let Some(principal) = &self.created_by {
+            object.insert("created_by", Value::String(principal.clone()));
         }
         object.insert("settings", Value::Object(self.settings_with_holds()));
         if self.settings.provable {
             object.insert("provable", true);
         }
         object.extend(
-            self.settings.named_time_settings().map(|(name, text)| (name, Value::from(text))),
+            self.settings.configured_time_settings().map(|(name, text)| (name, Value::from(text))),
         );
         if let Some(schema) = &self.schema {
             object.insert("schema", Value::Object(schema.to_object()));
@@ -255,14 +255,14 @@ impl Descriptor {
             object.insert("import_profile", profile.text.as_str());
             object.insert("import_secret", profile.secret.as_str());
         }
-        object.extend(self.journal.as_deref().map(|name| ("journal", name)));
+        object.extend(self.follower_journal.as_deref().map(|name| ("journal", name)));
         if let Some(seq) = self.postponed_erasure_seq {
             object.insert("postponed_erasure", Value::Int(seq as i64));
         }
-        if let Some(seq) = self.recovered_seq {
+        if let Some(seq) = self.recovery_leaf_seq {
             object.insert("recovered", Value::Int(seq as i64));
         }
-        if let Some(generation) = self.recovered_from {
+        if let Some(generation) = self.generation_before_recovery {
             object.insert("recovered_from", Value::Int(generation as i64));
         }
         if let Some(tombstone) = &self.tombstone {
@@ -274,28 +274,30 @@ impl Descriptor {
         Document::from_value(&object)
     }
 
-    /// Parses a document created by [`Descriptor::to_document`].
-    pub fn from_document(document: &Document) -> Result<Descriptor> {
+    /// Parses a document created by [`CollectionDescriptor::to_document`].
+    pub fn from_document(document: &Document) -> Result<CollectionDescriptor> {
         let object = document.try_to_object()?;
         let (settings, holds) = match object.get("settings") {
             Some(Value::Object(settings)) => settings_and_holds(settings)?,
-            _ => return Err(malformed("settings")),
+            _ => return Err(malformed_field_error("settings")),
         };
-        let optional = |name| object.get(name).and_then(Value::as_str).map(str::to_owned);
-        let [time_field, time_format, time_zone] = super::settings::TIME_SETTINGS.map(optional);
+        let optional_text = |name| object.get(name).and_then(Value::as_str).map(str::to_owned);
+        let [time_field, time_format, time_zone] =
+            super::settings::TIME_SETTINGS.map(optional_text);
         let status = match text_field(&object, "status")? {
             "live" => CollectionStatus::Live,
             "dropped" => CollectionStatus::Dropped,
             "purged" => CollectionStatus::Purged,
-            "arriving" => CollectionStatus::Arriving,
-            "leaving" => CollectionStatus::Leaving,
+            "arriving" => CollectionStatus::MovingIn,
+            "leaving" => CollectionStatus::MovingOut,
             "moved" => CollectionStatus::Moved,
-            _ => return Err(malformed("status")),
+            _ => return Err(malformed_field_error("status")),
         };
-        Ok(Descriptor {
-            id: CollectionId::parse(text_field(&object, "id")?).ok_or_else(|| malformed("id"))?,
+        Ok(CollectionDescriptor {
+            id: CollectionId::parse(text_field(&object, "id")?)
+                .ok_or_else(|| malformed_field_error("id"))?,
             name: text_field(&object, "name")?.to_owned(),
-            predecessor_count: number_field(&object, "predecessors")?,
+            predecessor_count: number_field_or_zero(&object, "predecessors")?,
             status,
             created_us: time_field_us(&object, "created_at")?,
             created_by: match object.get("created_by") {
@@ -318,41 +320,43 @@ impl Descriptor {
             schema: match object.get("schema") {
                 None => None,
                 Some(Value::Object(schema)) => Some(SchemaVersion::from_object(schema)?),
-                Some(_) => return Err(malformed("schema")),
+                Some(_) => return Err(malformed_field_error("schema")),
             },
             indexes: match object.get("indexes") {
                 None => Vec::new(),
                 Some(Value::Array(indexes)) => {
                     indexes.iter().map(parse_index).collect::<Result<_>>()?
                 }
-                Some(_) => return Err(malformed("indexes")),
+                Some(_) => return Err(malformed_field_error("indexes")),
             },
-            next_index_id: u32::try_from(number_field(&object, "next_index_id")?)
-                .map_err(|_| malformed("next_index_id"))?,
+            next_index_id: u32::try_from(number_field_or_zero(&object, "next_index_id")?)
+                .map_err(|_| malformed_field_error("next_index_id"))?,
             holds,
-            postponed_erasure_seq: Some(number_field(&object, "postponed_erasure")?)
+            postponed_erasure_seq: Some(number_field_or_zero(&object, "postponed_erasure")?)
                 .filter(|seq| *seq > 0),
-            recovered_seq: Some(number_field(&object, "recovered")?).filter(|seq| *seq > 0),
-            recovered_from: Some(number_field(&object, "recovered_from")?).filter(|it| *it > 0),
-            journal: optional("journal"),
-            import_profile: (optional("import_profile").zip(optional("import_secret")))
+            recovery_leaf_seq: Some(number_field_or_zero(&object, "recovered")?)
+                .filter(|seq| *seq > 0),
+            generation_before_recovery: Some(number_field_or_zero(&object, "recovered_from")?)
+                .filter(|it| *it > 0),
+            follower_journal: optional_text("journal"),
+            import_profile: (optional_text("import_profile").zip(optional_text("import_secret")))
                 .map(|(text, secret)| ImportProfile { text, secret }),
         })
     }
 
     /// The settings with the legal holds. It is also the body of the leaf that records a change of them.
     pub fn settings_with_holds(&self) -> Object {
-        let mut rules = self.settings.to_object();
+        let mut settings = self.settings.to_object();
         if !self.holds.is_empty() {
             // Older programs refuse a setting that they do not know, instead of ignoring the holds.
             let holds = self.holds.iter().map(|hold| Value::Object(hold.to_object()));
-            rules.insert(LEGAL_HOLDS_FIELD, Value::Array(holds.collect()));
+            settings.insert(LEGAL_HOLDS_FIELD, Value::Array(holds.collect()));
         }
-        rules
+        settings
     }
 
     /// Whether the hourly round of expiry may have to erase records of this collection.
-    pub fn awaits_expiry(&self) -> bool {
+    pub fn needs_expiry(&self) -> bool {
         self.status == CollectionStatus::Live
             && (self.settings.retain_max_days > 0 || self.postponed_erasure_seq.is_some())
     }
@@ -364,7 +368,7 @@ impl Descriptor {
 
     /// The log generation with which the collection was created or restored. A recovery does not change it.
     pub fn base_generation(&self) -> u64 {
-        self.recovered_from.unwrap_or(self.log_generation())
+        self.generation_before_recovery.unwrap_or(self.log_generation())
     }
 
     /// The last part of the log's origin: the name, followed by `~` and the log generation if earlier logs had the
@@ -378,9 +382,9 @@ impl Descriptor {
 
     /// Adjusts the indexes after a restore has truncated the ledger at `end_seq`. All later records
     /// are indexed when they are written.
-    pub fn truncate_indexes(&mut self, end_seq: u64) {
+    pub fn clamp_index_backfills_to(&mut self, end_seq: u64) {
         for index in &mut self.indexes {
-            index.since_seq = index.since_seq.min(end_seq);
+            index.backfill_end_seq = index.backfill_end_seq.min(end_seq);
         }
     }
 
@@ -389,10 +393,11 @@ impl Descriptor {
         if !self.settings.provable || self.status != CollectionStatus::Live {
             return Ok(Vec::new());
         }
+        // The default `Definition` describes the map of the keys.
         let mut maps = vec![Definition::default()];
         for index in self.indexes.iter().filter(|index| index.is_ready()) {
-            let new = index.map_definition()?.filter(|map| !maps.contains(map));
-            maps.extend(new);
+            let new_map = index.map_definition()?.filter(|map| !maps.contains(map));
+            maps.extend(new_map);
         }
         Ok(maps)
     }
@@ -416,13 +421,16 @@ impl Descriptor {
 }
 
 /// Like the bytes of its system record. Descriptors are much smaller than the largest document, so encoding cannot fail.
-impl Field for Descriptor {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.to_document().map(Document::into_bytes).unwrap_or_default().put(out);
+impl BinaryField for CollectionDescriptor {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.to_document().map(Document::into_bytes).unwrap_or_default().encode_to(out);
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        Descriptor::from_document(&Document::from_canonical(Field::take(from)?).ok()?).ok()
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        CollectionDescriptor::from_document(
+            &Document::from_canonical(BinaryField::decode_from(from)?).ok()?,
+        )
+        .ok()
     }
 }
 
@@ -432,7 +440,7 @@ impl SchemaVersion {
     pub fn to_object(&self) -> Object {
         let mut object = Object::new();
         object.insert("version", Value::Int(i64::from(self.version)));
-        object.insert("set_at", Value::Timestamp(Timestamp::from_micros(self.set_us)));
+        object.insert("set_at", Value::Timestamp(Timestamp::from_micros(self.set_at_us)));
         object.insert("source", Value::Object(self.source.clone()));
         object
     }
@@ -444,10 +452,10 @@ impl SchemaVersion {
         };
         let source = match object.get("source") {
             Some(Value::Object(source)) => source.clone(),
-            _ => return Err(malformed("source")),
+            _ => return Err(malformed_field_error("source")),
         };
-        let version = version.ok_or_else(|| malformed("version"))?;
-        Ok(SchemaVersion { version, set_us: time_field_us(object, "set_at")?, source })
+        let version = version.ok_or_else(|| malformed_field_error("version"))?;
+        Ok(SchemaVersion { version, set_at_us: time_field_us(object, "set_at")?, source })
     }
 }
 
@@ -455,11 +463,13 @@ fn settings_and_holds(object: &Object) -> Result<(CollectionSettings, Vec<LegalH
     let Some(holds) = object.get(LEGAL_HOLDS_FIELD) else {
         return Ok((CollectionSettings::from_object(object)?, Vec::new()));
     };
-    let Value::Array(holds) = holds else { return Err(malformed(LEGAL_HOLDS_FIELD)) };
-    let hold = |hold: &Value| {
-        LegalHold::from_object(hold.as_object().ok_or_else(|| malformed(LEGAL_HOLDS_FIELD))?)
+    let Value::Array(holds) = holds else { return Err(malformed_field_error(LEGAL_HOLDS_FIELD)) };
+    let parse_hold = |hold: &Value| {
+        LegalHold::from_object(
+            hold.as_object().ok_or_else(|| malformed_field_error(LEGAL_HOLDS_FIELD))?,
+        )
     };
-    let holds = holds.iter().map(hold).collect::<Result<_>>()?;
+    let holds = holds.iter().map(parse_hold).collect::<Result<_>>()?;
     let mut settings = Object::new();
     for (key, value) in object.iter().filter(|(key, _)| *key != LEGAL_HOLDS_FIELD) {
         settings.insert(key, value.clone());
@@ -468,22 +478,24 @@ fn settings_and_holds(object: &Object) -> Result<(CollectionSettings, Vec<LegalH
 }
 
 /// A number that is omitted from the object if it is zero.
-fn number_field(object: &Object, field: &str) -> Result<u64> {
+fn number_field_or_zero(object: &Object, field: &str) -> Result<u64> {
     match object.get(field) {
         None => Ok(0),
-        Some(Value::Int(number)) => u64::try_from(*number).map_err(|_| malformed(field)),
-        Some(_) => Err(malformed(field)),
+        Some(Value::Int(number)) => {
+            u64::try_from(*number).map_err(|_| malformed_field_error(field))
+        }
+        Some(_) => Err(malformed_field_error(field)),
     }
 }
 
 fn parse_index(value: &Value) -> Result<IndexDescriptor> {
-    IndexDescriptor::from_object(value.as_object().ok_or_else(|| malformed("indexes"))?)
+    IndexDescriptor::from_object(value.as_object().ok_or_else(|| malformed_field_error("indexes"))?)
 }
 
 fn parse_tombstone(object: &Object) -> Result<Tombstone> {
     let size = match object.get("final_size") {
         Some(Value::Int(size)) if *size >= 0 => *size as u64,
-        _ => return Err(malformed("final_size")),
+        _ => return Err(malformed_field_error("final_size")),
     };
     let root = match object.get("final_root") {
         Some(Value::Binary(root)) => root.as_slice().try_into().ok(),
@@ -492,22 +504,26 @@ fn parse_tombstone(object: &Object) -> Result<Tombstone> {
     Ok(Tombstone {
         dropped_us: time_field_us(object, "dropped_at")?,
         size,
-        root: root.ok_or_else(|| malformed("final_root"))?,
+        root: root.ok_or_else(|| malformed_field_error("final_root"))?,
         erased: false,
     })
 }
 
 fn text_field<'a>(object: &'a Object, field: &str) -> Result<&'a str> {
-    if let Some(Value::String(text)) = object.get(field) { Ok(text) } else { Err(malformed(field)) }
+    if let Some(Value::String(text)) = object.get(field) {
+        Ok(text)
+    } else {
+        Err(malformed_field_error(field))
+    }
 }
 
 pub(super) fn time_field_us(object: &Object, field: &str) -> Result<i64> {
     match object.get(field) {
         Some(Value::Timestamp(time)) => Ok(time.micros()),
-        _ => Err(malformed(field)),
+        _ => Err(malformed_field_error(field)),
     }
 }
 
-pub(super) fn malformed(field: &str) -> Error {
+pub(super) fn malformed_field_error(field: &str) -> Error {
     Error::new(Code::Corrupt, format!("a record of _system lacks a valid field {field:?}"))
 }

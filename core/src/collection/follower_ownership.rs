@@ -1,24 +1,25 @@
 //! Protects the collections of a PostgreSQL follower, the process that captures the changes of a PostgreSQL
 //! database.
 //!
-//! A follower owns its collections and its journal. Their records are written only in a transaction that also
-//! updates the position in the journal. No change of their definitions may hide the history or stop the follower.
+//! A follower owns its collections and its *journal*, the collection in which it stores its position. Their
+//! records are written only in a transaction that also updates this position. No change of their definitions
+//! may hide the history or stop the follower.
 
-use super::{Descriptor, IndexDescriptor};
+use super::{CollectionDescriptor, IndexDescriptor};
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
 
-impl Descriptor {
+impl CollectionDescriptor {
     /// Whether it is the journal of a follower.
     pub fn is_journal(&self) -> bool {
-        self.journal.as_ref() == Some(&self.name)
+        self.follower_journal.as_ref() == Some(&self.name)
     }
 
     /// Refuses a write to an owned collection, unless `updates_journal` confirms that its transaction updates the
     /// journal.
     #[inline]
-    pub fn check_writer(&self, updates_journal: impl FnOnce(&str) -> bool) -> Result<()> {
-        if self.journal.as_deref().is_none_or(updates_journal) {
+    pub fn check_follower_write(&self, updates_journal: impl FnOnce(&str) -> bool) -> Result<()> {
+        if self.follower_journal.as_deref().is_none_or(updates_journal) {
             return Ok(());
         }
         let detail = format!(
@@ -29,18 +30,22 @@ impl Descriptor {
     }
 
     /// Refuses the `next` descriptor of an owned collection, if it would falsify the history or refuse rows.
-    pub fn check_owned_change(&self, next: &Descriptor) -> Result<()> {
-        let is_new_unique = |it: &IndexDescriptor| it.unique && self.index(&it.name).is_none();
+    pub fn check_change_allowed_for_captured_table(
+        &self,
+        next: &CollectionDescriptor,
+    ) -> Result<()> {
+        let is_new_unique_index =
+            |it: &IndexDescriptor| it.unique && self.index(&it.name).is_none();
         let new_schema = next.schema.as_ref().filter(|_| next.schema != self.schema);
-        let problem = if self.journal.is_none() {
+        let problem = if self.follower_journal.is_none() {
             return Ok(());
         } else if next.settings.ended_field != self.settings.ended_field {
             "its ended_field cannot be changed"
         } else if next.settings.key_field.is_some() && self.settings.key_field.is_none() {
             "it cannot have a key_field"
-        } else if self.settings.is_shortened_by(next.settings.retain_max_days) {
+        } else if self.settings.is_retention_shortened_by(next.settings.retain_max_days) {
             "it cannot have retain_max_days"
-        } else if next.indexes.iter().any(is_new_unique) {
+        } else if next.indexes.iter().any(is_new_unique_index) {
             "it must accept every row; create an index that is not unique"
         } else if new_schema.is_some() && self.is_journal() {
             "it cannot have a schema"

@@ -3,23 +3,23 @@
 
 use std::fmt;
 
-use crate::disk::fields::fields;
+use crate::disk::fields::impl_binary_field;
 use crate::host::Random;
 
 /// A collection's id. The id of the system collection is also the id of the database.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CollectionId(pub [u8; 16]);
-fields!(CollectionId { 0 });
+impl_binary_field!(CollectionId { 0 });
 
 impl CollectionId {
     /// A new random id (UUID version 4, RFC 9562 section 5.4).
     pub fn random(random: &dyn Random) -> Self {
-        let bytes: [u8; 16] = random.array();
+        let bytes: [u8; 16] = random.random_bytes();
         CollectionId(*uuid::Builder::from_random_bytes(bytes).as_uuid().as_bytes())
     }
 
     /// The name of the collection's folder below `collections/`.
-    pub fn folder(&self) -> String {
+    pub fn folder_name(&self) -> String {
         format!("col_{self}")
     }
 

@@ -2,7 +2,7 @@
 //! entries. After the first (`building`), new records are indexed when they are written. The second
 //! sets the state to `ready` or `failed`.
 
-use crate::collection::descriptor::{malformed, time_field_us};
+use crate::collection::descriptor::{malformed_field_error, time_field_us};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Result, Violation};
 use crate::proof::answer::Definition;
@@ -60,7 +60,7 @@ pub struct IndexDescriptor {
     pub created_us: i64,
     /// Records from this sequence number on are indexed when they are written. Earlier ones are
     /// indexed by the build.
-    pub since_seq: u64,
+    pub backfill_end_seq: u64,
     /// The lifecycle state.
     pub state: IndexState,
     /// Whether it has a map, the sorted Merkle tree from which completeness proofs are made.
@@ -71,7 +71,7 @@ pub struct IndexDescriptor {
 
 impl IndexDescriptor {
     /// Whether new records must be indexed.
-    pub fn is_live(&self) -> bool {
+    pub fn accepts_new_entries(&self) -> bool {
         !matches!(self.state, IndexState::Failed(_))
     }
 
@@ -82,6 +82,7 @@ impl IndexDescriptor {
 
     /// Its map, if it is provable. A map has no directions.
     pub fn map_definition(&self) -> Result<Option<Definition>> {
+        // A `Definition` has the fields by which a map is sorted, and the field that it sums up.
         let fields: Vec<&str> =
             self.fields.iter().map(|it| it.strip_prefix('-').unwrap_or(it)).collect();
         self.provable.then(|| Definition::new(&fields, self.sum_field.as_deref())).transpose()
@@ -97,7 +98,7 @@ impl IndexDescriptor {
         object.insert("unique", Value::Bool(self.unique));
         object.insert("sparse", Value::Bool(self.sparse));
         object.insert("created_at", Value::Timestamp(Timestamp::from_micros(self.created_us)));
-        object.insert("since_seq", Value::Int(self.since_seq as i64));
+        object.insert("since_seq", Value::Int(self.backfill_end_seq as i64));
         object.insert("state", Value::String(self.state.as_str().to_owned()));
         if self.provable {
             object.insert("provable", true);
@@ -120,11 +121,11 @@ impl IndexDescriptor {
     pub fn from_object(object: &Object) -> Result<Self> {
         let number = |field| match object.get(field) {
             Some(Value::Int(number)) if *number >= 0 => Ok(*number as u64),
-            _ => Err(malformed(field)),
+            _ => Err(malformed_field_error(field)),
         };
         let boolean = |field| match object.get(field) {
             Some(Value::Bool(boolean)) => Ok(*boolean),
-            _ => Err(malformed(field)),
+            _ => Err(malformed_field_error(field)),
         };
         let fields = match object.get("fields") {
             Some(Value::Array(fields)) => fields.iter().map(|field| field.as_str()).collect(),
@@ -135,21 +136,21 @@ impl IndexDescriptor {
             Some("building") => IndexState::Building,
             Some("ready") => IndexState::Ready,
             Some("failed") => IndexState::Failed(parse_violations(object)?),
-            _ => return Err(malformed("state")),
+            _ => return Err(malformed_field_error("state")),
         };
         Ok(IndexDescriptor {
-            id: u32::try_from(number("id")?).map_err(|_| malformed("id"))?,
+            id: u32::try_from(number("id")?).map_err(|_| malformed_field_error("id"))?,
             name: text_field(object, "name")?,
             fields: fields
                 .filter(|fields| !fields.is_empty())
-                .ok_or_else(|| malformed("fields"))?
+                .ok_or_else(|| malformed_field_error("fields"))?
                 .into_iter()
                 .map(str::to_owned)
                 .collect(),
             unique: boolean("unique")?,
             sparse: boolean("sparse")?,
             created_us: time_field_us(object, "created_at")?,
-            since_seq: number("since_seq")?,
+            backfill_end_seq: number("since_seq")?,
             state,
             provable: object.contains("provable") && boolean("provable")?,
             sum_field: object.get("sum").and_then(Value::as_str).map(str::to_owned),
@@ -158,9 +159,11 @@ impl IndexDescriptor {
 }
 
 fn parse_violations(object: &Object) -> Result<Vec<Violation>> {
-    let Some(Value::Array(errors)) = object.get("errors") else { return Err(malformed("errors")) };
+    let Some(Value::Array(errors)) = object.get("errors") else {
+        return Err(malformed_field_error("errors"));
+    };
     let parse_violation = |error: &Value| {
-        let error = error.as_object().ok_or_else(|| malformed("errors"))?;
+        let error = error.as_object().ok_or_else(|| malformed_field_error("errors"))?;
         Ok(Violation {
             path: text_field(error, "path")?,
             rule: text_field(error, "rule")?,
@@ -171,11 +174,15 @@ fn parse_violations(object: &Object) -> Result<Vec<Violation>> {
 }
 
 fn text_field(object: &Object, field: &str) -> Result<String> {
-    object.get(field).and_then(Value::as_str).map(str::to_owned).ok_or_else(|| malformed(field))
+    object
+        .get(field)
+        .and_then(Value::as_str)
+        .map(str::to_owned)
+        .ok_or_else(|| malformed_field_error(field))
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -188,7 +195,7 @@ mod tests {
             unique: true,
             sparse: false,
             created_us: 1_700_000_000_000_000,
-            since_seq: 42,
+            backfill_end_seq: 42,
             state: IndexState::Ready,
             provable: true,
             sum_field: Some("amount".to_owned()),

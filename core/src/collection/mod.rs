@@ -2,7 +2,7 @@
 //! collection that create, configure and drop collections.
 //!
 //! ```text
-//!   create/configure/drop ──► Descriptor ──► record of `_system` (key collection/<uuid>)
+//!   create/configure/drop ──► descriptor ──► record of `_system` (key collection/<uuid>)
 //!                                 │               its newest revision is authoritative
 //!                                 └────► metadata.toml, collections.toml (rendered for users)
 //! ```
@@ -21,13 +21,13 @@ pub mod metadata_toml;
 pub mod name;
 pub mod settings;
 
-pub use descriptor::{CollectionStatus, Descriptor};
+pub use descriptor::{CollectionDescriptor, CollectionStatus};
 pub use id::CollectionId;
 pub use index::{IndexDescriptor, IndexState};
 pub use settings::{CollectionOptions, CollectionSettings};
 
 /// The name of the system collection. It can be read like any other, but only administrative
 /// operations write to it.
-pub const SYSTEM_NAME: &str = "_system";
+pub const SYSTEM_COLLECTION_NAME: &str = "_system";
 /// The collection for writes without a collection name.
-pub const DEFAULT_NAME: &str = "default";
+pub const DEFAULT_COLLECTION_NAME: &str = "default";

@@ -6,13 +6,13 @@ use crate::limits::COLLECTION_NAME_BYTES_MAX;
 
 /// Returns `invalid_argument` for an invalid name. Names that start with `_` are reserved for the
 /// engine.
-pub fn validate_name(name: &str) -> Result<()> {
-    validate_name_of("collection", name)
+pub fn validate_collection_name(name: &str) -> Result<()> {
+    validate_object_name("collection", name)
 }
 
-/// [`validate_name`] for another `kind` of object, which the error names.
-pub(crate) fn validate_name_of(kind: &str, name: &str) -> Result<()> {
-    let fault = if name.is_empty() {
+/// [`validate_collection_name`] for another `kind` of object, which the error names.
+pub(crate) fn validate_object_name(kind: &str, name: &str) -> Result<()> {
+    let problem = if name.is_empty() {
         "is empty".to_owned()
     } else if name.len() > COLLECTION_NAME_BYTES_MAX {
         format!("has {} bytes, the limit is {COLLECTION_NAME_BYTES_MAX}", name.len())
@@ -25,31 +25,31 @@ pub(crate) fn validate_name_of(kind: &str, name: &str) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::invalid(format!("{kind} name {name:?} {fault}")))
+    Err(Error::invalid(format!("{kind} name {name:?} {problem}")))
 }
 
 /// Whether a name is reserved for the engine. Users can read such collections, but only the engine
 /// writes to them.
-pub fn is_reserved(name: &str) -> bool {
+pub fn is_reserved_name(name: &str) -> bool {
     name.starts_with('_')
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn names_are_refused_with_the_reason() {
         for good in ["a", "9", "acme.events", "A_b-c.0", &"x".repeat(128)] {
-            validate_name(good).unwrap();
+            validate_collection_name(good).unwrap();
         }
         for (bad, reason) in
             [("", "empty"), ("_system", "begin"), (".a", "begin"), ("a/b", "'/'"), ("ä", "begin")]
         {
-            let error = validate_name(bad).unwrap_err();
+            let error = validate_collection_name(bad).unwrap_err();
             assert!(error.detail().contains(reason), "{bad}: {error}");
         }
-        assert!(validate_name(&"x".repeat(129)).is_err());
+        assert!(validate_collection_name(&"x".repeat(129)).is_err());
     }
 }

@@ -47,8 +47,8 @@ pub struct CollectionSettings {
     pub ended_field: Option<String>,
     /// The fields that always or never have columns ([`ColumnPolicy`]).
     pub columns: Option<String>,
-    /// Whether the collection has maps, which prove that an answer is complete (default no). It is stored outside the other settings,
-    /// because earlier monitors refuse a setting that they do not know.
+    /// Whether the collection has maps, from which completeness proofs are made (default no). It is stored
+    /// outside the other settings, because earlier monitors refuse a setting that they do not know.
     pub provable: bool,
     /// The field that says when the event of a record happened ([`EventTime`]). Like `provable`, it is stored outside the other
     /// settings, and so are its format and its zone.
@@ -67,7 +67,7 @@ pub const TIME_SETTINGS: [&str; 3] = ["time_field", "time_format", "time_zone"];
 pub const CONFIRM_FLAG: &str = "confirm";
 
 /// Whether `changes` contain the flag [`CONFIRM_FLAG`].
-pub fn is_confirmed(changes: &[(String, Value)]) -> bool {
+pub fn has_confirm_flag(changes: &[(String, Value)]) -> bool {
     changes.iter().any(|(key, value)| key == CONFIRM_FLAG && *value == Value::Bool(true))
 }
 
@@ -78,9 +78,9 @@ impl CollectionSettings {
     }
 
     /// The names and values of those [`TIME_SETTINGS`] that are set.
-    pub fn named_time_settings(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let all = TIME_SETTINGS.into_iter().zip(self.time_settings());
-        all.filter_map(|(name, value)| Some((name, value.as_deref()?)))
+    pub fn configured_time_settings(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let settings = TIME_SETTINGS.into_iter().zip(self.time_settings());
+        settings.filter_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 
     /// How the collection reads the times of its events. `None` if it has no `time_field`.
@@ -89,12 +89,13 @@ impl CollectionSettings {
     }
 
     /// Whether the collection holds the captured changes of a PostgreSQL table, or is a copy of such a collection.
-    pub fn is_followed(&self) -> bool {
+    pub fn is_postgres_capture(&self) -> bool {
+        // `ENDED` is the field with which a follower marks the records of deleted rows.
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }
 
     /// Whether records would expire earlier with `retain_max_days` set to `days`.
-    pub fn is_shortened_by(&self, days: u64) -> bool {
+    pub fn is_retention_shortened_by(&self, days: u64) -> bool {
         days > 0 && (self.retain_max_days == 0 || days < self.retain_max_days)
     }
 
@@ -199,7 +200,7 @@ impl CollectionOptions {
 
     /// The settings that result from these options.
     pub fn settings(&self) -> Result<CollectionSettings> {
-        CollectionSettings::default().changed(&self.changes)
+        CollectionSettings::default().with_changes(&self.changes)
     }
 
     /// The requested changes, in order.
@@ -210,7 +211,7 @@ impl CollectionOptions {
 
 impl CollectionSettings {
     /// These settings with `changes` applied in order. `null` restores a default.
-    pub fn changed(&self, changes: &[(String, Value)]) -> Result<CollectionSettings> {
+    pub fn with_changes(&self, changes: &[(String, Value)]) -> Result<CollectionSettings> {
         let mut next = self.clone();
         for (key, value) in changes {
             next.apply_change(key, value)?;
@@ -279,7 +280,7 @@ impl CollectionSettings {
             "columns" => {
                 self.columns = match value {
                     Value::Array(_) => {
-                        return Err(invalid_setting(
+                        return Err(invalid_setting_error(
                             key,
                             "one text such as \"action,user\"",
                             value,
@@ -294,7 +295,7 @@ impl CollectionSettings {
                     Value::Null => default.compression,
                     Value::String(word) if word == "none" => Compression::None,
                     Value::String(word) if word == "lz4" => Compression::Lz4,
-                    other => return Err(invalid_setting(key, "\"none\" or \"lz4\"", other)),
+                    other => return Err(invalid_setting_error(key, "\"none\" or \"lz4\"", other)),
                 }
             }
             _ => {
@@ -345,15 +346,19 @@ impl CollectionSettings {
     pub fn from_object(object: &Object) -> Result<CollectionSettings> {
         // Earlier versions accepted every text as the key field.
         let key_field = parse_text("key_field", object.get("key_field").unwrap_or(&Value::Null))?;
-        let others = object.iter().filter(|(key, _)| *key != "key_field");
+        let other_settings = object.iter().filter(|(key, _)| *key != "key_field");
         let changes: Vec<(String, Value)> =
-            others.map(|(key, value)| (key.to_owned(), value.clone())).collect();
-        Ok(CollectionSettings { key_field, ..CollectionSettings::default().changed(&changes)? })
+            other_settings.map(|(key, value)| (key.to_owned(), value.clone())).collect();
+        Ok(CollectionSettings {
+            key_field,
+            ..CollectionSettings::default().with_changes(&changes)?
+        })
     }
 }
 
 /// The value of a setting that names a field. Refuses values that are computed from a field.
 fn parse_stored_field(key: &str, value: &Value) -> Result<Option<String>> {
+    // `argument` returns the text between the parentheses if the field has the form `name(...)`.
     let is_computed = |field: &str| {
         ["$number", "$time", "$each"].iter().any(|name| argument(name, field).is_some())
     };
@@ -367,9 +372,10 @@ fn parse_stored_field(key: &str, value: &Value) -> Result<Option<String>> {
 
 /// Parses a `KEY=VALUE` argument of the command line. Numbers and booleans are recognised by their
 /// text; an empty value restores the default.
-pub fn parse_change(word: &str) -> Result<(String, Value)> {
-    let (key, value) =
-        word.split_once('=').ok_or_else(|| Error::invalid(format!("{word:?} is not KEY=VALUE")))?;
+pub fn parse_setting_assignment(assignment: &str) -> Result<(String, Value)> {
+    let (key, value) = assignment
+        .split_once('=')
+        .ok_or_else(|| Error::invalid(format!("{assignment:?} is not KEY=VALUE")))?;
     let value = match value {
         "" => Value::Null,
         "true" => Value::Bool(true),
@@ -393,7 +399,7 @@ fn parse_number(key: &str, value: &Value, default: u64, min: u64) -> Result<u64>
     match value {
         Value::Null => Ok(default),
         Value::Int(number) if *number >= min as i64 => Ok(*number as u64),
-        other => Err(invalid_setting(key, &format!("an integer of at least {min}"), other)),
+        other => Err(invalid_setting_error(key, &format!("an integer of at least {min}"), other)),
     }
 }
 
@@ -402,7 +408,7 @@ fn parse_flag(key: &str, value: &Value) -> Result<bool> {
     match value {
         Value::Bool(on) => Ok(*on),
         Value::Null => Ok(false),
-        other => Err(invalid_setting(key, "true or false", other)),
+        other => Err(invalid_setting_error(key, "true or false", other)),
     }
 }
 
@@ -410,11 +416,11 @@ fn parse_text(key: &str, value: &Value) -> Result<Option<String>> {
     match value {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.clone())),
-        other => Err(invalid_setting(key, "a string", other)),
+        other => Err(invalid_setting_error(key, "a string", other)),
     }
 }
 
-fn invalid_setting(key: &str, expected: &str, found: &Value) -> Error {
+fn invalid_setting_error(key: &str, expected: &str, found: &Value) -> Error {
     let found = match found {
         Value::Null => "null".to_owned(),
         Value::Bool(on) => on.to_string(),
@@ -426,7 +432,7 @@ fn invalid_setting(key: &str, expected: &str, found: &Value) -> Error {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -447,7 +453,7 @@ mod tests {
 
     #[test]
     fn a_wrong_setting_names_itself_and_what_it_takes() {
-        for (word, named) in [
+        for (assignment, expected_detail) in [
             ("block_records=0", "at least 1"),
             ("blok=1", "\"blok\""),
             ("compression=zip", "\"none\" or \"lz4\""),
@@ -455,16 +461,18 @@ mod tests {
             ("personal_keys=1", "true or false"),
             ("ended_field=$x", "\"$x\""),
         ] {
-            let change = parse_change(word).unwrap();
-            let error = CollectionSettings::default().changed(&[change]).unwrap_err();
-            assert!(error.detail().contains(named), "{word}: {error}");
+            let change = parse_setting_assignment(assignment).unwrap();
+            let error = CollectionSettings::default().with_changes(&[change]).unwrap_err();
+            assert!(error.detail().contains(expected_detail), "{assignment}: {error}");
         }
     }
 
     #[test]
     fn revisions_are_never_turned_off() {
-        let on = CollectionOptions::new().revisions(true).settings().unwrap();
-        let error = on.changed(&[("revisions".to_owned(), Value::Bool(false))]).unwrap_err();
+        let with_revisions = CollectionOptions::new().revisions(true).settings().unwrap();
+        let error = with_revisions
+            .with_changes(&[("revisions".to_owned(), Value::Bool(false))])
+            .unwrap_err();
         assert_eq!(error.code(), Code::Unsupported);
     }
 }

@@ -3,11 +3,11 @@
 //! entry carries out the operation.
 
 use crate::collection::descriptor::{ImportProfile, SchemaVersion, Tombstone};
-use crate::collection::name::{is_reserved, validate_name};
-use crate::collection::settings::is_confirmed;
-use crate::collection::{CollectionId, CollectionOptions, CollectionStatus, Descriptor};
+use crate::collection::name::{is_reserved_name, validate_collection_name};
+use crate::collection::settings::has_confirm_flag;
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionOptions, CollectionStatus};
 use crate::database::Database;
-use crate::database::confirmation::{check_min_retention, check_not_destructive};
+use crate::database::rule_change_confirmation::{check_min_retention, check_not_destructive};
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::IMPORT_PROFILE_BYTES_MAX;
@@ -18,18 +18,18 @@ use crate::shard::entry::Actor;
 use crate::shard::erasure::retention::RetentionChecker;
 use crate::shard::signing::fetch_signed_leaves;
 use crate::shard::state::CollectionView;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 impl Database {
     /// Creates a collection, and begins to build its indexes. With `if_not_exists`, an existing collection is returned
-    /// instead of an error, if it has all that `options` declare (`declaration.rs`).
+    /// instead of an error, if it has all that `options` declare (`collection_declaration.rs`).
     pub fn create_collection(
         &self,
         name: &str,
         options: &CollectionOptions,
         actor: &Actor,
     ) -> Result<CollectionView> {
-        validate_name(name)?;
+        validate_collection_name(name)?;
         self.create_with_any_name(name, options, actor)
     }
 
@@ -50,10 +50,10 @@ impl Database {
         self.check_writable()?;
         let settings = options.settings()?;
         options.schema.as_ref().map(Schema::compile).transpose()?;
-        options.check_names(&settings)?;
+        options.check_field_names(&settings)?;
         let first_version = |source| SchemaVersion {
             version: 1,
-            set_us: self.shard.env.commit_clock.now_us(),
+            set_at_us: self.shard.env.commit_clock.now_us(),
             source,
         };
         let schema = options.schema.clone().map(first_version);
@@ -62,19 +62,19 @@ impl Database {
             return self.accept_existing(view, options);
         }
         let state = self.shard.snapshot();
-        let lookup_error = state.missing_error(name);
+        let lookup_error = state.missing_collection_error(name);
         if lookup_error.code() != Code::CollectionNotFound {
             return Err(lookup_error);
         }
-        check_min_retention(0, &settings, is_confirmed(options.changes()))?;
-        let moved_logs =
-            state.directory.as_ref().map_or(0, |directory| directory.max_generation(name));
-        let groups = self.group_handle().all_groups()?;
+        check_min_retention(0, &settings, has_confirm_flag(options.changes()))?;
+        let max_moved_generation =
+            state.group_directory.as_ref().map_or(0, |directory| directory.max_generation(name));
+        let groups = self.group_handle().shared_groups()?;
         let _naming_guard = groups.naming_lock.lock();
         let predecessor_count =
-            self.group_handle().count_earlier_logs(&groups, name)?.max(moved_logs);
+            self.group_handle().count_earlier_logs(&groups, name)?.max(max_moved_generation);
         let random = &*self.shard.env.host.random;
-        let descriptor = Descriptor {
+        let descriptor = CollectionDescriptor {
             id: CollectionId::random(random),
             name: name.to_owned(),
             predecessor_count,
@@ -88,16 +88,16 @@ impl Database {
             next_index_id: 0,
             holds: Vec::new(),
             postponed_erasure_seq: None,
-            recovered_seq: None,
-            recovered_from: None,
+            recovery_leaf_seq: None,
+            generation_before_recovery: None,
             import_profile: None,
-            journal: None,
+            follower_journal: None,
         };
-        let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
+        let genesis = descriptor.genesis_body(self.shard.env.root_database_id)?;
         admin_op.commit_descriptor(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
         // Other processes that start now wait for `admin_op`, so they find the collection with all its indexes.
         for index in &options.indexes {
-            self.begin_index(&admin_op, name, index, true)?;
+            self.begin_index_build(&admin_op, name, index, true)?;
         }
         self.shard.snapshot().by_name(name).cloned()
     }
@@ -108,19 +108,21 @@ impl Database {
         name: &str,
         changes: &[(String, Value)],
         actor: &Actor,
-    ) -> Result<Descriptor> {
+    ) -> Result<CollectionDescriptor> {
         self.check_writable()?;
-        refuse_system(name, "configured")?;
+        check_not_reserved(name, "configured")?;
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let mut descriptor = Descriptor::clone(&view.descriptor);
-        descriptor.settings = descriptor.settings.changed(changes)?;
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
+        descriptor.settings = descriptor.settings.with_changes(changes)?;
         if descriptor.settings.personal_keys != view.descriptor.settings.personal_keys {
             let detail = "personal_keys can only be set when a collection is created; copy the records to a new one";
             return Err(Error::new(Code::Unsupported, detail));
         }
-        let days = descriptor.settings.retain_max_days;
-        if descriptor.settings.is_followed() && view.descriptor.settings.is_shortened_by(days) {
+        let new_max_days = descriptor.settings.retain_max_days;
+        if descriptor.settings.is_postgres_capture()
+            && view.descriptor.settings.is_retention_shortened_by(new_max_days)
+        {
             return Err(Error::new(
                 Code::PreconditionFailed,
                 "retain_max_days would erase rows that PostgreSQL still has, and stop the follower; erase old revisions instead",
@@ -133,14 +135,14 @@ impl Database {
                 .for_each(|index| (index.provable, index.sum_field) = (false, None));
         }
         let old_min_days = view.descriptor.settings.retain_min_days;
-        check_min_retention(old_min_days, &descriptor.settings, is_confirmed(changes))?;
-        if !is_confirmed(changes) {
+        check_min_retention(old_min_days, &descriptor.settings, has_confirm_flag(changes))?;
+        if !has_confirm_flag(changes) {
             // Counting can take long, so writers continue meanwhile. `admin_op` excludes other changes of the
             // descriptor.
             check_not_destructive(&view, &descriptor, &self.shard)?;
         }
-        let _gate = view.collection.collection_lock.write();
-        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
+        let _collection_guard = view.collection.collection_lock.write();
+        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         if descriptor.settings == view.descriptor.settings {
             return Ok(descriptor);
         }
@@ -149,7 +151,7 @@ impl Database {
         let has_leaf = descriptor.settings_with_holds() != view.descriptor.settings_with_holds()
             || descriptor.settings.provable != view.descriptor.settings.provable;
         admin_op.commit_descriptor(&descriptor, has_leaf.then_some((LeafKind::Settings, &body)))?;
-        if view.descriptor.settings.is_shortened_by(descriptor.settings.retain_max_days) {
+        if view.descriptor.settings.is_retention_shortened_by(descriptor.settings.retain_max_days) {
             self.shard.purger.schedule_now(&self.shard);
         }
         Ok(descriptor)
@@ -157,7 +159,7 @@ impl Database {
 
     /// Replaces the import profile if its text is `expected`, and if the secret stays the same. Returns the profile
     /// afterwards.
-    pub fn swap_import_profile(
+    pub fn compare_and_swap_import_profile(
         &self,
         name: &str,
         expected: &str,
@@ -165,11 +167,12 @@ impl Database {
         actor: &Actor,
     ) -> Result<ImportProfile> {
         self.check_writable()?;
-        refuse_system(name, "imported into")?;
+        check_not_reserved(name, "imported into")?;
         let bytes = next.text.len() + next.secret.len();
         check_limit("the size of an import profile in bytes", bytes, IMPORT_PROFILE_BYTES_MAX)?;
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
-        let mut descriptor = Descriptor::clone(&self.shard.snapshot().by_name(name)?.descriptor);
+        let mut descriptor =
+            CollectionDescriptor::clone(&self.shard.snapshot().by_name(name)?.descriptor);
         let current = descriptor.import_profile.take().unwrap_or_default();
         let keeps_secret = current.secret.is_empty() || current.secret == next.secret;
         if current.text != expected || !keeps_secret || current == *next {
@@ -186,38 +189,39 @@ impl Database {
     /// Leaves and tiles are kept forever. If only dropped collections have the name, `purge` purges these.
     pub fn drop_collection(&self, name: &str, purge: bool, actor: &Actor) -> Result<Tombstone> {
         self.check_writable()?;
-        refuse_system(name, "dropped")?;
+        check_not_reserved(name, "dropped")?;
         if purge
             && let Err(lookup_error) = self.shard.snapshot().by_name(name)
             && lookup_error.code() == Code::CollectionNotFound
         {
             return self.purge_dropped(name, actor)?.ok_or(lookup_error);
         }
-        self.refuse_needed_journal(name)?;
+        self.check_cdc_journal_not_needed(name)?;
         // Writers and other operations must not wait for the archive. If it is unavailable, the last blocks are not
         // signed now.
         match fetch_signed_leaves(self.shard.snapshot().by_name(name)?) {
             Err(error) if error.code() == Code::Unavailable => {}
-            fetched => fetched?,
+            fetch_result => fetch_result?,
         }
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let gate = view.collection.collection_lock.write();
-        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
+        let collection_guard = view.collection.collection_lock.write();
+        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         // Records may have been written before the collection was locked.
         RetentionChecker::at_trusted_time(self.shard.snapshot().by_name(name)?, &self.shard)?
-            .check_drop()?;
+            .check_droppable()?;
         self.shard.seal(view.collection.id)?;
         self.shard.sealer.wait_for_ledger(&self.shard, view.collection.id)?;
-        self.shard.signing.sign_if_possible(&self.shard, &[view.collection.id])?;
+        self.shard.signer.sign_if_possible(&self.shard, &[view.collection.id])?;
         let position = view.collection.ledger.position();
         let tombstone = Tombstone {
             dropped_us: self.shard.env.commit_clock.now_us(),
             size: position.end_seq,
             root: proof::root_at(&view.collection.ledger.tiles(), position.end_seq)?,
+            // `erased` says that no file contains the documents any more.
             erased: false,
         };
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
         descriptor.status =
             if purge { CollectionStatus::Purged } else { CollectionStatus::Dropped };
         descriptor.tombstone = Some(tombstone.clone());
@@ -226,16 +230,19 @@ impl Database {
             return Ok(tombstone);
         }
         let purge_result = self.shard.purger.purge(&self.shard, view.collection.id);
-        let erased = self.shard.log_cleaner.erase_log(&self.shard)?;
-        drop((gate, admin_op));
+        let is_removed_from_wal =
+            self.shard.log_cleaner.remove_logged_entries_from_wal(&self.shard)?;
+        drop((collection_guard, admin_op));
         let archive_result = self.shard.archiver.finish_purge(&self.shard, view.collection.id);
-        purge_result.and(archive_result).map(|()| Tombstone { erased, ..tombstone })
+        purge_result
+            .and(archive_result)
+            .map(|()| Tombstone { erased: is_removed_from_wal, ..tombstone })
     }
 
     /// Purges the dropped collections with this name in all groups. Returns the final state of the last one, or `None`
     /// if there is none.
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Option<Tombstone>> {
-        let has_groups = self.shard.current().groups().is_some();
+        let has_groups = self.shard.current_state().multi_group_directory().is_some();
         match self.other_groups().filter(|_| has_groups) {
             Some(other_groups) => Ok(other_groups
                 .purge_dropped(name, actor)?
@@ -252,16 +259,16 @@ impl Database {
         actor: &Actor,
     ) -> Result<Option<Tombstone>> {
         let admin_op = AdminOp::begin(&self.shard)?.with_actor(actor);
-        let mut dropped: Vec<Descriptor> = (self.shard.snapshot().collections.values())
+        let mut dropped: Vec<CollectionDescriptor> = (self.shard.snapshot().collections.values())
             .filter(|view| {
                 view.descriptor.status == CollectionStatus::Dropped && view.descriptor.name == name
             })
-            .map(|view| Descriptor {
+            .map(|view| CollectionDescriptor {
                 status: CollectionStatus::Purged,
-                ..Descriptor::clone(&view.descriptor)
+                ..CollectionDescriptor::clone(&view.descriptor)
             })
             .collect();
-        dropped.cold_sort_by_key(|descriptor| descriptor.predecessor_count);
+        dropped.size_optimized_sort_by_key(|descriptor| descriptor.predecessor_count);
         let Some(tombstone) = dropped.last().and_then(|last| last.tombstone.clone()) else {
             return Ok(None);
         };
@@ -270,18 +277,19 @@ impl Database {
             admin_op.commit_descriptor(descriptor, None)?;
             purge_result = purge_result.and(self.shard.purger.purge(&self.shard, descriptor.id));
         }
-        let erased = self.shard.log_cleaner.erase_log(&self.shard)?;
+        let is_removed_from_wal =
+            self.shard.log_cleaner.remove_logged_entries_from_wal(&self.shard)?;
         drop(admin_op);
         for descriptor in &dropped {
             purge_result =
                 purge_result.and(self.shard.archiver.finish_purge(&self.shard, descriptor.id));
         }
-        purge_result.map(|()| Some(Tombstone { erased, ..tombstone }))
+        purge_result.map(|()| Some(Tombstone { erased: is_removed_from_wal, ..tombstone }))
     }
 }
 
-pub(crate) fn refuse_system(name: &str, action: &str) -> Result<()> {
-    match is_reserved(name) {
+pub(crate) fn check_not_reserved(name: &str, action: &str) -> Result<()> {
+    match is_reserved_name(name) {
         true => Err(Error::new(
             Code::PermissionDenied,
             format!(

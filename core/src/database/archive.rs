@@ -1,4 +1,5 @@
-//! The archive of a database, as callers see it. `shard/archive` does the work.
+//! The archive of a database, as callers see it. The archive is the object store to which closed ledger
+//! segments move. `shard/archive` does the work.
 
 pub mod garbage_collection;
 mod takeover;
@@ -11,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{
-    Archive, ArchiveIdentity, ArchiveSettings, ObjectStoreFactory, SETTINGS_FILE,
+    ARCHIVE_SETTINGS_FILE, Archive, ArchiveIdentity, ArchiveSettings, ObjectStoreFactory,
 };
 use crate::database::handle::GroupHandle;
 use crate::database::{Database, Options};
@@ -65,7 +66,7 @@ impl ArchiveInfo {
     }
 
     /// Like [`ArchiveInfo::of`], but stores an error in `problem`, so that a damaged collection can be described.
-    pub(crate) fn describe(view: &CollectionView) -> Option<ArchiveInfo> {
+    pub(crate) fn from_view_tolerating_damage(view: &CollectionView) -> Option<ArchiveInfo> {
         ArchiveInfo::of(view).unwrap_or_else(|error| {
             let until = Timestamp::from_micros(0).to_string();
             Some(ArchiveInfo { until, problem: Some(error.to_string()), ..ArchiveInfo::default() })
@@ -90,7 +91,7 @@ impl Options {
 
     /// The archive of the database in `dir`.
     pub(crate) fn open_archive(&self, dir: &Path) -> Result<Arc<Archive>> {
-        if let Some(parent) = &self.parent {
+        if let Some(parent) = &self.parent_group {
             return Ok(parent.archive().clone());
         }
         let settings = match &self.archive {
@@ -108,56 +109,58 @@ impl Options {
 }
 
 /// The warning for a program that writes to a database with an archive, and cannot reach it.
-pub(super) fn unreachable_warning(archive: &Archive) -> Option<String> {
+pub(super) fn unreachable_archive_warning(archive: &Archive) -> Option<String> {
+    // `place` is the address of the object store.
     let address = &archive.settings().place;
     (!address.is_empty() && !archive.can_open_stores()).then(|| {
-        format!("this program cannot open the archive {address} of {SETTINGS_FILE}: no segment moves, and archived ones cannot be read")
+        format!("this program cannot open the archive {address} of {ARCHIVE_SETTINGS_FILE}: no segment moves, and archived ones cannot be read")
     })
 }
 
 /// Moves due segments to the archive of a database, takes its ownership, and deletes its unused objects.
 #[derive(Debug)]
 pub struct ArchiveManager<'a> {
-    handle: GroupHandle<'a>,
+    group_handle: GroupHandle<'a>,
     shard: &'a Arc<Shard>,
 }
 
 impl Database {
     /// The archive.
     pub fn archive(&self) -> ArchiveManager<'_> {
-        ArchiveManager { handle: self.group_handle(), shard: &self.shard }
+        ArchiveManager { group_handle: self.group_handle(), shard: &self.shard }
     }
 }
 
 impl ArchiveManager<'_> {
     /// Tells the archive which copy of the database this is. Only group 0 knows it.
-    pub(super) fn publish_identity(&self) {
+    pub(super) fn set_archive_identity(&self) {
         let state = self.shard.snapshot();
         let env = &self.shard.env;
-        if self.handle.parent.is_some() {
+        if self.group_handle.parent.is_some() {
             return;
         }
-        let system = &state.collections[&state.system_id];
-        let lineage = system.descriptor.base_generation();
+        let system = &state.collections[&state.system_collection_id];
+        let base_generation = system.descriptor.base_generation();
         let generation = system.descriptor.log_generation();
-        let created_us = match lineage {
+        // The base generation is 1 for the original database. After a restore, it is its time in milliseconds.
+        let created_us = match base_generation {
             // If the leaf is damaged, the age of the folder proves nothing.
             1 => self
                 .is_used()
                 .then(|| system.collection.read(0).ok())
                 .flatten()
                 .map(|leaf| leaf.time_us),
-            restored_ms => Some(restored_ms as i64 * 1000),
+            restore_time_ms => Some(restore_time_ms as i64 * 1000),
         };
-        let database = env.root_id.to_string();
+        let database_id = env.root_database_id.to_string();
         let is_replica = self.shard.is_replica();
         let may_lack_erasures = is_replica || env.has_external_writer;
         env.archive.set_identity(ArchiveIdentity {
-            database,
-            lineage,
+            database_id,
+            initial_generation: base_generation,
             generation,
             created_us,
-            is_replica,
+            is_cluster_node: is_replica,
             may_lack_erasures,
         });
     }
@@ -167,33 +170,33 @@ impl ArchiveManager<'_> {
         let archive = &self.shard.env.archive;
         archive.can_open_stores()
             && (*archive.settings() != ArchiveSettings::default()
-                || archive.has_used_stores()
-                || self.shard.has_archived())
+                || archive.has_ever_had_object_store()
+                || self.shard.has_archived_segments())
     }
 
     /// Moves all segments that are due to the archive, or back from it, and completes purges and encryptions there. An
-    /// open database does the same in the background. `progress` is called after each segment.
-    pub fn move_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
-        self.handle.check_writable()?;
+    /// open database does the same in the background. `on_progress` is called after each segment.
+    pub fn move_due_segments(&self, on_progress: &mut dyn FnMut()) -> Result<()> {
+        self.group_handle.check_writable()?;
         let shard = self.shard;
-        let mut waits = 0;
-        shard.write_blocks()?;
+        let mut waiting_rounds = 0;
+        shard.write_sealed_blocks()?;
         loop {
             let seen_notifications = shard.env.progress_signal.count();
-            match shard.archiver.run_round(shard, &|| self.handle.check_open())? {
+            match shard.archiver.run_round(shard, &|| self.group_handle.check_open())? {
                 ArchiveProgress::Idle => return Ok(()),
-                ArchiveProgress::Moved => {
-                    waits = 0;
-                    progress();
+                ArchiveProgress::SegmentMoved => {
+                    waiting_rounds = 0;
+                    on_progress();
                 }
-                ArchiveProgress::Waiting if waits == WAITING_ROUNDS_MAX => {
+                ArchiveProgress::Waiting if waiting_rounds == WAITING_ROUNDS_MAX => {
                     let detail = "a due segment still waits for a flush or an erasure; `blockdb verify` names waiting erasures";
                     return Err(Error::new(Code::Timeout, detail));
                 }
                 ArchiveProgress::Waiting => {
-                    waits += 1;
-                    shard.expedite_removals();
-                    match shard.env.host.background {
+                    waiting_rounds += 1;
+                    shard.expedite_erasure_removals();
+                    match shard.env.host.background_mode {
                         BackgroundMode::Manual => shard.run_background()?,
                         BackgroundMode::Threads => {
                             shard.env.progress_signal.wait(seen_notifications, Some(ROUND_WAIT_MAX))

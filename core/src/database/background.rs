@@ -8,7 +8,7 @@ mod worker_pool;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::database::encrypt::{continue_encryption, is_interruption};
+use crate::database::encrypt::{continue_encryption, is_resumable_error};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::CancelFlag;
 use crate::host::suspension::ResumableCall;
@@ -39,11 +39,11 @@ pub struct BackgroundWorkers {
     /// The threads that this database shares with others, instead of a sealer and table workers of its own.
     pool_membership: Option<PoolMembership>,
     /// Requests the shutdown of the workers. They check it between rounds, and during long work.
-    stop: Arc<CancelFlag>,
+    stop_flag: Arc<CancelFlag>,
     /// The shard that the threads work on. `None` before they are started, and after `stop`.
     shard: Option<Arc<Shard>>,
     /// Starts the threads when it is woken.
-    start: Option<Arc<ResumableCall>>,
+    deferred_start: Option<Arc<ResumableCall>>,
     /// Whether the thread that encrypts the files is running.
     is_encrypting: Arc<AtomicBool>,
 }
@@ -58,19 +58,19 @@ impl BackgroundWorkers {
     ) -> Result<BackgroundWorkers> {
         let mut workers =
             BackgroundWorkers { shard: Some(shard.clone()), ..BackgroundWorkers::default() };
-        let started = match worker_pool {
+        let start_result = match worker_pool {
             Some(worker_pool) => {
-                worker_pool.register(shard, &workers.stop).and_then(|membership| {
+                worker_pool.register(shard, &workers.stop_flag).and_then(|membership| {
                     workers.pool_membership = Some(membership);
                     workers.start_syncer(durability)
                 })
             }
             None => workers.start_all(durability),
         };
-        if started.is_err() {
+        if start_result.is_err() {
             workers.stop();
         }
-        started.map(|()| workers)
+        start_result.map(|()| workers)
     }
 
     /// Starts the threads as soon as there is work for them, unless `workers` are stopped before. If a thread cannot
@@ -83,13 +83,13 @@ impl BackgroundWorkers {
         // Weak references prevent a cycle, because the shard holds the callback.
         let weak_workers = Arc::downgrade(workers);
         let weak_shard = Arc::downgrade(shard);
-        let start = ResumableCall::new(move || {
+        let deferred_start = ResumableCall::new(move || {
             let (Some(workers), Some(shard)) = (weak_workers.upgrade(), weak_shard.upgrade())
             else {
                 return;
             };
             let mut workers = workers.lock();
-            if workers.stop.is_cancelled() {
+            if workers.stop_flag.is_cancelled() {
                 return;
             }
             workers.shard = Some(shard.clone());
@@ -98,16 +98,16 @@ impl BackgroundWorkers {
                 shard.env.poison(&error);
             }
         });
-        shard.env.work_signal.wake_next(&start);
-        workers.lock().start = Some(start);
+        shard.env.work_signal.wake_on_next_notify(&deferred_start);
+        workers.lock().deferred_start = Some(deferred_start);
     }
 
     fn start_all(&mut self, durability: Durability) -> Result<()> {
-        self.start_jobs(WorkerKind::Sealer)?;
+        self.start_worker(WorkerKind::Sealer)?;
         let is_in_memory = self.shard.as_ref().is_some_and(|shard| shard.env.is_in_memory);
         let table_workers = if is_in_memory { 1 } else { TABLE_WORKERS };
         for _ in 0..table_workers {
-            self.start_jobs(WorkerKind::Tables)?;
+            self.start_worker(WorkerKind::TableWorker)?;
         }
         self.start_syncer(durability)
     }
@@ -116,7 +116,7 @@ impl BackgroundWorkers {
     /// delayed sync would break the promise of the durability.
     fn start_syncer(&mut self, durability: Durability) -> Result<()> {
         match durability {
-            Durability::Interval(_) => self.start_jobs(WorkerKind::Syncer),
+            Durability::Interval(_) => self.start_worker(WorkerKind::Syncer),
             Durability::Sync | Durability::None => Ok(()),
         }
     }
@@ -127,10 +127,10 @@ impl BackgroundWorkers {
             return Ok(());
         }
         let is_encrypting = self.is_encrypting.clone();
-        let started = self.spawn("blockdb-encrypt", move |worker| {
-            let mut completed_key = None;
-            while !worker.is_stopped() && !worker.encrypt_files(&mut completed_key) {
-                worker.pause(if completed_key.is_some() {
+        let spawn_result = self.spawn("blockdb-encrypt", move |worker| {
+            let mut completed_key_number = None;
+            while !worker.is_stopped() && !worker.encrypt_files(&mut completed_key_number) {
+                worker.sleep_unless_stopped(if completed_key_number.is_some() {
                     SEGMENT_POLL_INTERVAL
                 } else {
                     ENCRYPTION_RETRY_DELAY
@@ -138,17 +138,17 @@ impl BackgroundWorkers {
             }
             is_encrypting.store(false, Ordering::Release);
         });
-        started.inspect_err(|_| self.is_encrypting.store(false, Ordering::Release))
+        spawn_result.inspect_err(|_| self.is_encrypting.store(false, Ordering::Release))
     }
 
     /// Starts the threads that use the archive. They are never shared, because they wait for the network.
     pub(super) fn start_archiver(&mut self) -> Result<()> {
-        self.start_jobs(WorkerKind::ArchiveWorker)?;
-        self.start_jobs(WorkerKind::Archiver)
+        self.start_worker(WorkerKind::ArchiveDependentJobs)?;
+        self.start_worker(WorkerKind::Archiver)
     }
 
-    fn start_jobs(&mut self, thread: WorkerKind) -> Result<()> {
-        self.spawn(thread.name(), move |worker| worker.run(thread))
+    fn start_worker(&mut self, kind: WorkerKind) -> Result<()> {
+        self.spawn(kind.name(), move |worker| worker.run(kind))
     }
 
     fn spawn(
@@ -157,8 +157,9 @@ impl BackgroundWorkers {
         body: impl FnOnce(&Worker) + Send + 'static,
     ) -> Result<()> {
         let Some(shard) = &self.shard else { return Ok(()) };
-        let health_index = shard.env.workers.register(name);
-        let worker = Worker { name, health_index, shard: shard.clone(), stop: self.stop.clone() };
+        let health_index = shard.env.worker_health.register(name);
+        let worker =
+            Worker { name, health_index, shard: shard.clone(), stop_flag: self.stop_flag.clone() };
         // If the thread cannot start, `body` is dropped, and with it the worker, which records its
         // end.
         let body = Box::new(move || {
@@ -173,11 +174,11 @@ impl BackgroundWorkers {
     /// Stops and joins the threads. A step that has begun is finished, except for a compaction,
     /// which is aborted.
     pub fn stop(&mut self) {
-        self.stop.cancel();
+        self.stop_flag.cancel();
         if let Some(shard) = self.shard.take() {
             shard.env.work_signal.notify();
             shard.env.progress_signal.notify();
-            shard.archiver.wake.notify();
+            shard.archiver.wake_signal.notify();
         }
         for thread in self.threads.drain(..) {
             // A worker that panicked has already disabled writes in its `drop`.
@@ -194,37 +195,38 @@ struct Worker {
     /// Its index in [`WorkerHealth`](crate::shard::environment::worker_health::WorkerHealth).
     health_index: usize,
     shard: Arc<Shard>,
-    stop: Arc<CancelFlag>,
+    stop_flag: Arc<CancelFlag>,
 }
 
 impl Worker {
-    /// Runs the rounds of `thread` whenever they are due, until the workers are stopped.
-    fn run(&self, thread: WorkerKind) {
-        let signal = thread.signal(&self.shard);
+    /// Runs the rounds of `kind` whenever they are due, until the workers are stopped.
+    fn run(&self, kind: WorkerKind) {
+        let signal = kind.signal(&self.shard);
         loop {
             let seen_notifications = signal.count();
             if self.is_stopped() {
                 return;
             }
-            let wait = self.run_round(thread).wait_time(&self.shard);
-            if wait != Some(Duration::ZERO) {
-                signal.wait(seen_notifications, wait);
+            let wait_time = self.run_round(kind).wait_time(&self.shard);
+            if wait_time != Some(Duration::ZERO) {
+                signal.wait(seen_notifications, wait_time);
             }
         }
     }
 
-    fn run_round(&self, thread: WorkerKind) -> NextRun {
-        let retry_us = || self.shard.env.host.clock.monotonic_us() + RETRY_DELAY.as_micros() as u64;
-        let next = self.run_step(|shard| run_round(shard, thread, &*self.stop));
-        next.unwrap_or_else(|| NextRun::At(retry_us()))
+    fn run_round(&self, kind: WorkerKind) -> NextRun {
+        let retry_at_us =
+            || self.shard.env.host.clock.monotonic_us() + RETRY_DELAY.as_micros() as u64;
+        let next_run = self.run_step(|shard| run_round(shard, kind, &*self.stop_flag));
+        next_run.unwrap_or_else(|| NextRun::At(retry_at_us()))
     }
 
     fn is_stopped(&self) -> bool {
-        self.stop.is_cancelled()
+        self.stop_flag.is_cancelled()
     }
 
     /// Waits, also while other work is due, until the workers are stopped.
-    fn pause(&self, duration: Duration) {
+    fn sleep_unless_stopped(&self, duration: Duration) {
         let env = &self.shard.env;
         let end_us = env.host.clock.monotonic_us() + duration.as_micros() as u64;
         loop {
@@ -238,29 +240,34 @@ impl Worker {
     }
 
     /// Encrypts the files of the database. Returns false if this was interrupted and has to continue.
-    fn encrypt_files(&self, completed_key: &mut Option<u32>) -> bool {
-        let is_complete = self.run_step(|shard| match continue_encryption(shard, completed_key) {
-            // For example, the master key cannot be read. Until then, the files stay as they are. The error is not
-            // noted as one of a worker: callers that wait for other work would get it.
-            Err(error) if is_interruption(&error) => {
-                *completed_key = None;
-                Ok(false)
-            }
-            encrypted => encrypted.inspect_err(|error| handle_failure(shard, "encrypting", error)),
-        });
+    fn encrypt_files(&self, completed_key_number: &mut Option<u32>) -> bool {
+        let is_complete =
+            self.run_step(|shard| match continue_encryption(shard, completed_key_number) {
+                // For example, the master key cannot be read. Until then, the files stay as they are. The error is not
+                // noted as one of a worker: callers that wait for other work would get it.
+                Err(error) if is_resumable_error(&error) => {
+                    *completed_key_number = None;
+                    Ok(false)
+                }
+                result => result.inspect_err(|error| handle_failure(shard, "encrypting", error)),
+            });
         is_complete.unwrap_or(false)
     }
 
     /// Runs one step, and shows its state to the callers that wait for workers. Returns `None` if it has failed.
     fn run_step<T>(&self, action: impl FnOnce(&Shard) -> Result<T>) -> Option<T> {
         let env = &self.shard.env;
-        env.workers.mark_busy(self.health_index, env.host.clock.monotonic_us());
+        env.worker_health.mark_busy(self.health_index, env.host.clock.monotonic_us());
         let result = action(&self.shard);
-        env.workers.mark_idle(self.health_index);
+        env.worker_health.mark_idle(self.health_index);
         if let Err(error) = &result
             && error.code() == Code::StorageFull
         {
-            env.workers.record_failure(self.health_index, env.host.clock.monotonic_us(), error);
+            env.worker_health.record_failure(
+                self.health_index,
+                env.host.clock.monotonic_us(),
+                error,
+            );
         }
         result.ok()
     }
@@ -274,7 +281,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.shard.env.workers.mark_stopped(self.health_index);
+        self.shard.env.worker_health.mark_stopped(self.health_index);
     }
 }
 
@@ -290,5 +297,5 @@ impl Drop for PanicGuard<'_> {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests;

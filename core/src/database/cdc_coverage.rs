@@ -2,9 +2,9 @@
 //! the times that its history covers. The *journal* is a collection of the follower. It has the beginning, the
 //! migrations and the time that the follower has reached. The gaps are a record of the followed collection itself.
 
-use crate::collection::Descriptor;
+use crate::collection::CollectionDescriptor;
 use crate::database::Database;
-use crate::database::admin::refuse_system;
+use crate::database::admin::check_not_reserved;
 use crate::database::handle::GroupHandle;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -12,7 +12,7 @@ use crate::host::{non_blocking, supervision};
 use crate::proof::LeafKind;
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{
-    Coverage, CoverageWarning, Gap, POSITION_KEY, coverage_key, is_journal_name,
+    Coverage, CoverageWarning, Gap, JOURNAL_POSITION_KEY, coverage_key, is_journal_name,
 };
 use crate::query::Warning;
 use crate::shard::commit::admin_op::AdminOp;
@@ -25,42 +25,53 @@ impl Database {
     /// this holds.
     pub fn assign_to_follower(&self, name: &str, journal: &str, actor: &Actor) -> Result<()> {
         self.check_writable()?;
-        refuse_system(name, "followed")?;
+        check_not_reserved(name, "followed")?;
         let id = self.shard.snapshot().by_name(name)?.descriptor.id;
-        let key =
-            if name == journal { POSITION_KEY.to_owned() } else { coverage_key(&id.to_string()) };
-        let is_listed = is_journal_name(journal)
+        let key = if name == journal {
+            JOURNAL_POSITION_KEY.to_owned()
+        } else {
+            coverage_key(&id.to_string())
+        };
+        let is_in_journal = is_journal_name(journal)
             && self.group_handle().journal_record(journal, &key)?.is_some();
 
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        match view.descriptor.journal.as_deref() {
+        match view.descriptor.follower_journal.as_deref() {
             Some(owner) if owner == journal => return Ok(()),
-            None if is_listed && (name == journal || view.descriptor.settings.is_followed()) => {}
+            None if is_in_journal
+                && (name == journal || view.descriptor.settings.is_postgres_capture()) => {}
             _ => {
                 return Err(Error::invalid(format!(
                     "collection {name:?} does not belong to the follower with the journal {journal:?}"
                 )));
             }
         }
-        let _gate = view.collection.collection_lock.write();
-        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
+        let _collection_guard = view.collection.collection_lock.write();
+        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         let journal = Some(journal.to_owned());
+        // `LogFacts` is the body of a leaf that states properties of the log for auditors.
         let body = LogFacts { journal: journal.clone(), ..LogFacts::default() }.to_document()?;
-        let descriptor = Descriptor { journal, ..Descriptor::clone(&view.descriptor) };
+        let descriptor = CollectionDescriptor {
+            follower_journal: journal,
+            ..CollectionDescriptor::clone(&view.descriptor)
+        };
         admin_op.commit_descriptor(&descriptor, Some((LeafKind::Settings, &body)))
     }
 
     /// Refuses to drop a journal before the collections that it has in this group.
-    pub(super) fn refuse_needed_journal(&self, name: &str) -> Result<()> {
+    pub(super) fn check_cdc_journal_not_needed(&self, name: &str) -> Result<()> {
         let state = self.shard.snapshot();
         if !state.by_name(name)?.descriptor.is_journal() {
             return Ok(());
         }
-        let mut live =
-            state.names.values().filter_map(|id| state.live(*id)).map(|view| &view.descriptor);
-        let Some(dependent) =
-            live.find(|it| it.journal.as_deref() == Some(name) && !it.is_journal())
+        let mut live_descriptors = state
+            .ids_by_name
+            .values()
+            .filter_map(|id| state.live_view(*id))
+            .map(|view| &view.descriptor);
+        let Some(dependent) = live_descriptors
+            .find(|it| it.follower_journal.as_deref() == Some(name) && !it.is_journal())
         else {
             return Ok(());
         };
@@ -76,56 +87,64 @@ impl Database {
         self.group_handle().coverage(name)
     }
 
-    /// The warnings about the states from `first` to `last`. `None` means the beginning of the history, and the
+    /// The warnings about the states from `from_time` to `to_time`. `None` means the beginning of the history, and the
     /// present. They hold for each read that begins after this call.
     pub fn coverage_warnings(
         &self,
         name: &str,
-        first: Option<Timestamp>,
-        last: Option<Timestamp>,
+        from_time: Option<Timestamp>,
+        to_time: Option<Timestamp>,
     ) -> Result<Vec<Warning>> {
         let Some(coverage) = self.coverage(name)? else { return Ok(Vec::new()) };
-        let mut caveats = coverage.doubts(first, last);
-        if last.is_none()
-            && coverage.lags(Timestamp::from_micros(self.shard.env.commit_clock.now_us()))
+        let mut coverage_warnings = coverage.warnings_between(from_time, to_time);
+        if to_time.is_none()
+            && coverage.is_lagging_at(Timestamp::from_micros(self.shard.env.commit_clock.now_us()))
         {
-            caveats.push(CoverageWarning::Behind(coverage.until));
+            coverage_warnings.push(CoverageWarning::Behind(coverage.until));
         }
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let has_ended = matches!(caveats.last(), Some(CoverageWarning::Behind(_)))
+        let has_ended = matches!(coverage_warnings.last(), Some(CoverageWarning::Behind(_)))
             && self
                 .group_handle()
                 .recorded_coverage(&view.descriptor)?
                 .is_some_and(|it| it.until.is_some());
-        for time in first.into_iter().chain(last.filter(|_| last != first)) {
-            caveats.extend(self.undated_erasure(&view, time)?.map(CoverageWarning::Erased));
+        for time in from_time.into_iter().chain(to_time.filter(|_| to_time != from_time)) {
+            coverage_warnings
+                .extend(self.find_undated_erasure(&view, time)?.map(CoverageWarning::Erased));
         }
-        caveats.dedup();
-        let warning = |caveat| match caveat {
-            CoverageWarning::Behind(Some(end)) if has_ended => Warning::after_history(end, name),
-            caveat => Warning::for_incomplete_history(caveat, name),
+        coverage_warnings.dedup();
+        // `Behind` has the time up to which the follower has captured changes.
+        let to_warning = |coverage_warning| match coverage_warning {
+            CoverageWarning::Behind(Some(end)) if has_ended => {
+                Warning::for_time_after_history_end(end, name)
+            }
+            coverage_warning => Warning::for_incomplete_history(coverage_warning, name),
         };
-        Ok(caveats.into_iter().map(warning).collect())
+        Ok(coverage_warnings.into_iter().map(to_warning).collect())
     }
 
     /// An erased revision that the state at `time` lacks, although PostgreSQL may have committed it before.
-    fn undated_erasure(&self, view: &CollectionView, time: Timestamp) -> Result<Option<u64>> {
-        let erasures = view.collection.erasures_for_table();
+    fn find_undated_erasure(&self, view: &CollectionView, time: Timestamp) -> Result<Option<u64>> {
+        let erasures = view.collection.erasures_including_pending();
         if erasures.leaves.is_empty() {
             return Ok(None);
         }
-        let undated = view.undated_seqs_at(time)?;
-        let Some(seq) = erasures.positions.within(undated.start, undated.end).first() else {
+        let undated_seqs = view.seqs_not_known_later_than(time)?;
+        let Some(seq) = erasures.positions.within(undated_seqs.start, undated_seqs.end).first()
+        else {
             return Ok(None);
         };
         // The commit is later if the follower had passed that time before it stored the revision.
         let state = self.shard.snapshot();
-        if let Some(Ok(journal)) = view.descriptor.journal.as_ref().map(|name| state.by_name(name))
+        if let Some(Ok(journal)) =
+            view.descriptor.follower_journal.as_ref().map(|name| state.by_name(name))
         {
-            let journal_then = journal
-                .clone()
-                .truncated_to(journal.seq_at_time(view.collection.read_leaf(seq)?.time_us)?);
-            if follower_time(read_document(&journal_then, POSITION_KEY)?)? >= Some(time) {
+            let journal_at_write_time = journal.clone().truncated_to(
+                journal.seq_at_time(view.collection.read_leaf_without_body(seq)?.time_us)?,
+            );
+            if follower_position_time(read_document(&journal_at_write_time, JOURNAL_POSITION_KEY)?)?
+                >= Some(time)
+            {
                 return Ok(None);
             }
         }
@@ -137,8 +156,8 @@ impl GroupHandle<'_> {
     /// See [`Database::coverage`].
     pub fn coverage(self, name: &str) -> Result<Option<Coverage>> {
         self.check_open()?;
-        let descriptor = self.shard.current().by_name(name)?.descriptor.clone();
-        if !descriptor.settings.is_followed() {
+        let descriptor = self.shard.current_state().by_name(name)?.descriptor.clone();
+        if !descriptor.settings.is_postgres_capture() {
             return Ok(None);
         }
         non_blocking::check_may_block()?;
@@ -147,40 +166,45 @@ impl GroupHandle<'_> {
             ..Coverage::default()
         };
         let mut until = None;
-        if let Some(journal) = &descriptor.journal {
-            // The position is read first, because a follower records each doubt before its position passes it.
-            until = follower_time(self.journal_record(journal, POSITION_KEY)?)?;
+        if let Some(journal) = &descriptor.follower_journal {
+            // The position is read first, because a follower records each gap before its position passes it.
+            until = follower_position_time(self.journal_record(journal, JOURNAL_POSITION_KEY)?)?;
             match self.recorded_coverage(&descriptor)? {
                 Some(recorded) => coverage = recorded,
                 // The journal is lost, so nothing shows that the history is complete.
                 None => coverage.gaps.push(Gap { since: None, until: None }),
             }
         }
-        let view = self.shard.prepared_barrier().resolved_view(name, ReadScope::Collection)?;
-        coverage.gaps.extend(view.gaps()?.into_iter().flat_map(|(_, gaps)| gaps));
+        let view = self
+            .shard
+            .prepared_txn_barrier()
+            .view_after_prepared_resolved(name, ReadScope::Collection)?;
+        coverage.gaps.extend(view.latest_gaps_record()?.into_iter().flat_map(|(_, gaps)| gaps));
         // The journal's record has an end only if the table is not followed any more.
         coverage.until = match coverage.until.or(until) {
-            None => view.last_source_commit()?,
-            known => known,
+            None => view.last_source_commit_time()?,
+            known_until => known_until,
         };
         Ok(Some(coverage))
     }
 
     /// The part of a collection's coverage that its journal records.
-    fn recorded_coverage(self, descriptor: &Descriptor) -> Result<Option<Coverage>> {
-        let Some(journal) = &descriptor.journal else { return Ok(None) };
+    fn recorded_coverage(self, descriptor: &CollectionDescriptor) -> Result<Option<Coverage>> {
+        let Some(journal) = &descriptor.follower_journal else { return Ok(None) };
         let record = self.journal_record(journal, &coverage_key(&descriptor.id.to_string()))?;
-        Ok(record.and_then(|it| Coverage::of_object(&it.to_object())))
+        Ok(record.and_then(|it| Coverage::from_object(&it.to_object())))
     }
 
     /// The newest document of a key in a journal, which can be in another group.
     fn journal_record(self, journal: &str, key: &str) -> Result<Option<Document>> {
         let result = match (
-            self.shard.prepared_barrier().resolved_view(journal, ReadScope::Key(key.as_bytes())),
+            self.shard
+                .prepared_txn_barrier()
+                .view_after_prepared_resolved(journal, ReadScope::Key(key.as_bytes())),
             self.other_groups(),
         ) {
             (Err(error), Some(other_groups)) if error.code() == Code::NotLeader => {
-                supervision::release_cpu();
+                supervision::release_cpu_permit();
                 other_groups.read_document(journal, key)
             }
             (view, _) => view.and_then(|view| read_document(&view, key)),
@@ -198,7 +222,7 @@ fn read_document(view: &CollectionView, key: &str) -> Result<Option<Document>> {
 
 /// The time that a `position` has reached. That of an earlier follower does not count, because it does not record
 /// which tables it has left.
-fn follower_time(position: Option<Document>) -> Result<Option<Timestamp>> {
+fn follower_position_time(position: Option<Document>) -> Result<Option<Timestamp>> {
     let Some(position) = position else { return Ok(None) };
     let has_coverage = position.get("has_coverage")? == Some(true.into());
     Ok(position

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::database::Options;
+use crate::database::in_memory::IN_MEMORY_PATH;
 use crate::database::local_clients::ProcessKind;
-use crate::database::memory::IN_MEMORY;
 use crate::disk::{LockHolder, Vfs, VfsLock};
 use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::host::BackgroundMode;
@@ -13,7 +13,7 @@ use crate::shard::environment::Durability;
 /// Ends the text in the lock file of a process that serves other processes.
 pub(super) const SHARED_SUFFIX: &str = " (shared)";
 /// Follows the id of a process that shares the folder and is a command or a server.
-pub(super) const COMMAND_MARKER: &str = " of blockdb";
+pub(super) const CLI_PROCESS_MARKER: &str = " of blockdb";
 /// Precedes the durability of a process, unless it is `sync`.
 pub(super) const DURABILITY_MARKER: &str = " with durability ";
 /// A server locks this file while it waits for the lock of a shared folder.
@@ -27,35 +27,40 @@ pub(super) fn no_database_error(dir: &Path) -> Error {
 /// Whether a process has the database open for writing.
 pub(crate) fn is_locked(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
     let path = dir.join("LOCK");
+    // `during` adds the operation and the path to an I/O error.
     vfs.is_locked(&path).during("look at the lock", &path)
 }
 
-/// Takes the lock of the folder. Creates the folder if it is missing and `create` is set.
-pub(crate) fn take_lock(vfs: &dyn Vfs, dir: &Path, create: bool) -> Result<Box<dyn VfsLock>> {
-    take_lock_with_suffix(vfs, dir, create, "", ProcessKind::Command)
-}
-
-/// [`take_lock`], with `suffix` in the text for processes that find the folder locked.
-fn take_lock_with_suffix(
+/// Takes the lock of the folder. Creates the folder if it is missing and `should_create` is set.
+pub(crate) fn acquire_folder_lock(
     vfs: &dyn Vfs,
     dir: &Path,
-    create: bool,
+    should_create: bool,
+) -> Result<Box<dyn VfsLock>> {
+    acquire_lock_with_suffix(vfs, dir, should_create, "", ProcessKind::Command)
+}
+
+/// [`acquire_folder_lock`], with `suffix` in the text for processes that find the folder locked.
+fn acquire_lock_with_suffix(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    should_create: bool,
     suffix: &str,
     process_kind: ProcessKind,
 ) -> Result<Box<dyn VfsLock>> {
     if vfs.list(dir).is_err() {
-        if !create {
+        if !should_create {
             return Err(no_database_error(dir));
         }
         check_folder_name(dir)?;
         make_dirs(vfs, dir)?;
     }
     let path = dir.join("LOCK");
-    let owner = format!("process {}", std::process::id());
-    vfs.lock(&path, &format!("{owner}{suffix}")).map_err(|error| match error.kind() {
+    let this_process = format!("process {}", std::process::id());
+    vfs.lock(&path, &format!("{this_process}{suffix}")).map_err(|error| match error.kind() {
         std::io::ErrorKind::WouldBlock => {
-            let holder = LockHolder::from_error(&error);
-            let is_this_process = format!("{holder} ").starts_with(&format!("{owner} "));
+            let holder = LockHolder::text_from_error(&error);
+            let is_this_process = format!("{holder} ").starts_with(&format!("{this_process} "));
             let advice = match (holder.ends_with(SHARED_SUFFIX), process_kind) {
                 _ if is_this_process => "which is this process: use the handle that is open, or close it first",
                 (true, ProcessKind::Program) => {
@@ -86,18 +91,24 @@ fn take_lock_with_suffix(
 /// Takes the lock of the folder. Waits for another process as long as the options allow.
 pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn VfsLock>> {
     let host = &options.host;
-    let wait_ms = options.wait_ms;
+    let wait_ms = options.lock_wait_ms;
     let deadline_us = host.clock.monotonic_us().saturating_add(wait_ms.saturating_mul(1000));
     let suffix = lock_text_suffix(options);
     // A repair and a node of a cluster cannot share a folder, so they get the advice of a command that cannot.
-    let is_exclusive = options.repair.is_some() || options.is_cluster_member;
-    let process_kind = if is_exclusive { ProcessKind::Command } else { options.participant };
+    let is_exclusive = options.repair_scope.is_some() || options.is_cluster_member;
+    let process_kind = if is_exclusive { ProcessKind::Command } else { options.process_kind };
     loop {
-        match take_lock_with_suffix(&*host.vfs, dir, options.create, &suffix, process_kind) {
+        match acquire_lock_with_suffix(
+            &*host.vfs,
+            dir,
+            options.create_if_missing,
+            &suffix,
+            process_kind,
+        ) {
             // The file system tries for some milliseconds before it reports the lock. A simulated one does not wait.
             Err(error)
                 if error.code() == Code::Locked
-                    && host.background == BackgroundMode::Threads
+                    && host.background_mode == BackgroundMode::Threads
                     && host.clock.monotonic_us() < deadline_us => {}
             Err(error) if error.code() == Code::Locked && wait_ms > 0 => {
                 return Err(error.note(format!("waited for {wait_ms} ms")));
@@ -109,15 +120,15 @@ pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn Vfs
 
 /// The text in the lock file after the id of the process. `local_clients/owner_checks.rs` reads it.
 fn lock_text_suffix(options: &Options) -> String {
-    let shares = options.local_client_server.is_some();
+    let is_shared = options.local_client_server.is_some();
     let mut text = String::new();
-    if shares && options.participant != ProcessKind::Program {
-        text += COMMAND_MARKER;
+    if is_shared && options.process_kind != ProcessKind::Program {
+        text += CLI_PROCESS_MARKER;
     }
     if options.durability != Durability::Sync {
         text += &format!("{DURABILITY_MARKER}{}", options.durability);
     }
-    if shares {
+    if is_shared {
         text += SHARED_SUFFIX;
     }
     text
@@ -125,14 +136,15 @@ fn lock_text_suffix(options: &Options) -> String {
 
 /// Whether `path` is a URL. Libraries for paths, such as Python's, reduce its two slashes to one.
 pub(crate) fn is_url(path: &Path) -> bool {
-    let is_reduced = ["s3:", "http:", "https:"].iter().any(|scheme| path.starts_with(scheme));
-    is_reduced || path.to_string_lossy().contains("://")
+    let has_single_slash_scheme =
+        ["s3:", "http:", "https:"].iter().any(|scheme| path.starts_with(scheme));
+    has_single_slash_scheme || path.to_string_lossy().contains("://")
 }
 
 /// Refuses to create a folder whose name other databases interpret differently.
 pub(crate) fn check_folder_name(dir: &Path) -> Result<()> {
     let name = dir.to_string_lossy();
-    let advice = if name == IN_MEMORY || name.starts_with("file::memory:") {
+    let advice = if name == IN_MEMORY_PATH || name.starts_with("file::memory:") {
         "only `open` with the path `:memory:` makes a database in memory"
     } else if is_url(dir) {
         "to reach a server, use `connect`"

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use crate::archive::Archive;
-use crate::collection::{Descriptor, SYSTEM_NAME};
+use crate::collection::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use crate::database::background::WorkerPool;
 use crate::database::other_groups::OtherGroups;
 use crate::database::proofs::keyring::SharedKeyring;
@@ -47,7 +47,7 @@ pub(crate) struct LocalGroups {
     /// Held while a collection gets its name, because names are unique over all groups.
     pub(super) naming_lock: Mutex<()>,
     /// On a node of a cluster: the connection to all groups.
-    pub(super) cluster: Mutex<Option<Arc<dyn OtherGroups>>>,
+    pub(super) cluster_connection: Mutex<Option<Arc<dyn OtherGroups>>>,
 }
 
 /// Group 0, as another group of the same database uses it.
@@ -71,24 +71,26 @@ impl ParentGroup {
 
     /// The identity of group `number`, as its restart point stores it.
     pub fn group_identity(&self, number: u32) -> ParentDatabase {
-        ParentDatabase { database_id: self.shard.env.database_id, group: number }
+        ParentDatabase { database_id: self.shard.env.system_collection_id, group: number }
     }
 
     /// The number of earlier logs that the system collection of group 0 had when group `number` was added. The other
     /// groups of a restored database must not use the origins of the original either.
-    pub fn predecessors(&self, number: u32) -> Result<u64> {
+    pub fn predecessor_count_for_group(&self, number: u32) -> Result<u64> {
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system_id];
+        let system = &state.collections[&state.system_collection_id];
         // Only a recovery changes it while the other groups exist.
-        if system.descriptor.recovered_seq.is_none() {
+        if system.descriptor.recovery_leaf_seq.is_none() {
             return Ok(system.descriptor.predecessor_count);
         }
-        let listings = system.revisions(DirectoryRecord::group_key(number).as_bytes())?;
-        let added_seq = listings.iter().map(|entry| entry.seq).min().unwrap_or(u64::MAX);
+        let group_revisions =
+            system.revision_entries(DirectoryRecord::group_key(number).as_bytes())?;
+        let added_seq = group_revisions.iter().map(|entry| entry.seq).min().unwrap_or(u64::MAX);
         let revisions = system.history(system.descriptor.key().as_bytes())?;
         match revisions.iter().rfind(|leaf| leaf.seq < added_seq).and_then(StoredLeaf::body) {
             Some(body) => {
-                Ok(Descriptor::from_document(&Document::from_canonical(body)?)?.predecessor_count)
+                Ok(CollectionDescriptor::from_document(&Document::from_canonical(body)?)?
+                    .predecessor_count)
             }
             None => Ok(0),
         }
@@ -124,20 +126,20 @@ pub(super) fn check_group_identity(
 }
 
 /// The name of a system collection. Its log needs another origin than those of the other groups.
-pub(super) fn system_name(identity: Option<ParentDatabase>) -> String {
+pub(super) fn system_collection_name(identity: Option<ParentDatabase>) -> String {
     match identity {
-        None => SYSTEM_NAME.to_owned(),
-        Some(ParentDatabase { group, .. }) => format!("{SYSTEM_NAME}.{group}"),
+        None => SYSTEM_COLLECTION_NAME.to_owned(),
+        Some(ParentDatabase { group, .. }) => format!("{SYSTEM_COLLECTION_NAME}.{group}"),
     }
 }
 
 /// The resources for a database as of its restart point. Its groups share them.
 pub(super) fn worker_pool_for(
     options: &Options,
-    restart: &RestartPoint,
+    restart_point: &RestartPoint,
 ) -> Option<Arc<WorkerPool>> {
-    let is_needed = options.worker_pool.is_none() && !restart.groups.is_empty();
-    match is_needed {
+    let needs_new_pool = options.worker_pool.is_none() && !restart_point.other_groups.is_empty();
+    match needs_new_pool {
         true => Some(Arc::new(WorkerPool::new(&options.tuning))),
         false => options.worker_pool.clone(),
     }
@@ -161,7 +163,7 @@ impl LocalGroups {
     }
 
     /// Lets the other groups replace all segments of their logs, in the background.
-    pub fn rotate_wals(&self) {
+    pub fn request_wal_rewrite(&self) {
         for shard in self.shards() {
             shard.log_cleaner.request_cleaning();
             shard.env.work_signal.notify();
@@ -169,10 +171,11 @@ impl LocalGroups {
     }
 
     /// Closes all groups except group 0. Returns the first error.
-    pub fn close(&self, completely: bool) -> Result<()> {
-        let open = std::mem::take(&mut *self.open_groups.lock());
-        let closed = open.values().map(|group| group.close_handle(completely));
-        closed.fold(Ok(()), Result::and)
+    pub fn close(&self, should_close_completely: bool) -> Result<()> {
+        let open_groups = std::mem::take(&mut *self.open_groups.lock());
+        let close_results =
+            open_groups.values().map(|group| group.close_handle(should_close_completely));
+        close_results.fold(Ok(()), Result::and)
     }
 }
 
@@ -181,12 +184,12 @@ impl Database {
     pub(super) fn open_groups(&self, numbers: &[u32]) -> Result<()> {
         for &number in numbers {
             // A node of a cluster has replicas of only some groups.
-            let restart = RestartPoint::load(
+            let restart_point = RestartPoint::load(
                 &*self.shard.env.host.vfs,
                 &self.group_dir(number),
                 SHARD_NUMBER,
             );
-            if self.shard.is_replica() && restart?.is_none() {
+            if self.shard.is_replica() && restart_point?.is_none() {
                 continue;
             }
             let group = self.open_group(number, false)?;
@@ -195,8 +198,8 @@ impl Database {
         Ok(())
     }
 
-    fn open_group(&self, number: u32, create: bool) -> Result<Arc<Database>> {
-        Database::open(&self.group_dir(number), &self.group_options(number)?.create(create))
+    fn open_group(&self, number: u32, should_create: bool) -> Result<Arc<Database>> {
+        Database::open(&self.group_dir(number), &self.group_options(number)?.create(should_create))
     }
 
     /// The folder of another group.
@@ -208,17 +211,17 @@ impl Database {
     /// The options for the folder of another group. They do not open it as a node of a cluster.
     #[doc(hidden)]
     pub fn group_options(&self, number: u32) -> Result<Options> {
-        let no_resources = || {
+        let no_resources_error = || {
             let detail =
                 "only a database that was opened with `share_resources` can have several groups";
             Error::new(Code::Unsupported, detail)
         };
-        let mut options = self.groups.options.clone().ok_or_else(no_resources)?;
+        let mut options = self.groups.options.clone().ok_or_else(no_resources_error)?;
         options.is_cluster_member = false;
-        options.encrypts = false;
-        options.group = number;
+        options.should_encrypt = false;
+        options.group_id = number;
         options.local_client_server = None;
-        options.parent = Some(ParentGroup {
+        options.parent_group = Some(ParentGroup {
             shard: self.shard.clone(),
             keyring: self.keyring.clone(),
             groups: Arc::downgrade(&self.groups),
@@ -231,7 +234,7 @@ impl Database {
     #[doc(hidden)]
     pub fn create_group(&self, number: u32) -> Result<Arc<Database>> {
         self.check_writable()?;
-        if number == 0 || self.parent.is_some() {
+        if number == 0 || self.group_zero.is_some() {
             let detail = "only group 0 creates other groups, and their numbers begin with 1";
             return Err(Error::invalid(detail));
         }
@@ -256,7 +259,8 @@ impl Database {
     /// Returns a handle to another group. Close it before the database.
     #[doc(hidden)]
     pub fn group(&self, number: u32) -> Result<Arc<Database>> {
-        let group = self.groups.open_groups.lock().get(&number).and_then(|group| group.share());
+        let group =
+            self.groups.open_groups.lock().get(&number).and_then(|group| group.try_clone_handle());
         group.ok_or_else(|| {
             Error::new(Code::NotFound, format!("the database has no group {number}"))
         })
@@ -266,10 +270,10 @@ impl Database {
     pub(crate) fn has_log(&self, log_name: &str) -> bool {
         let state = self.shard.snapshot();
         let mut descriptors = state.collections.values().map(|view| &view.descriptor);
-        descriptors.any(|it| it.status.is_owned_here() && it.log_name() == log_name)
+        descriptors.any(|it| it.status.is_owned_by_this_group() && it.log_name() == log_name)
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

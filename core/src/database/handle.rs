@@ -15,7 +15,7 @@ use crate::shard::Shard;
 pub(crate) struct GroupHandle<'a> {
     /// The log of this group.
     pub shard: &'a Arc<Shard>,
-    closed: &'a AtomicBool,
+    is_closed: &'a AtomicBool,
     is_disk_full: bool,
     /// The other groups, if this is group 0.
     pub groups: &'a Arc<LocalGroups>,
@@ -25,21 +25,21 @@ pub(crate) struct GroupHandle<'a> {
 
 impl Database {
     pub(crate) fn group_handle(&self) -> GroupHandle<'_> {
-        let Database { shard, closed, groups, .. } = self;
+        let Database { shard, is_closed, groups, .. } = self;
         GroupHandle {
             shard,
-            closed,
+            is_closed,
             is_disk_full: self.is_disk_full,
             groups,
-            parent: self.parent.as_ref(),
+            parent: self.group_zero.as_ref(),
         }
     }
 }
 
 impl<'a> GroupHandle<'a> {
-    /// Returns `closed` after the database was closed.
+    /// Fails with `Code::Closed` after the database was closed.
     pub fn check_open(self) -> Result<()> {
-        match self.closed.load(Ordering::Acquire) {
+        match self.is_closed.load(Ordering::Acquire) {
             true => Err(Error::new(Code::Closed, "the database was closed")),
             false => Ok(()),
         }
@@ -58,8 +58,8 @@ impl<'a> GroupHandle<'a> {
     }
 
     /// Refuses an operation that does not include the other groups.
-    pub fn check_one_group(self, operation: &str) -> Result<()> {
-        match self.parent.is_none() && self.shard.sealer.lock().groups.is_empty() {
+    pub fn check_single_group(self, operation: &str) -> Result<()> {
+        match self.parent.is_none() && self.shard.sealer.lock().other_groups.is_empty() {
             true => Ok(()),
             false => {
                 let detail = format!("a database with several groups cannot be {operation}");
@@ -69,7 +69,7 @@ impl<'a> GroupHandle<'a> {
     }
 
     /// Refuses changes of the signing keys in another group than 0.
-    pub fn check_is_root(self) -> Result<()> {
+    pub fn check_is_group_zero(self) -> Result<()> {
         match self.parent {
             Some(_) => Err(Error::invalid("the signing keys of a database belong to its group 0")),
             None => Ok(()),
@@ -77,7 +77,7 @@ impl<'a> GroupHandle<'a> {
     }
 
     /// The shard of group 0, whose system collection contains the signing keys.
-    pub fn root_shard(self) -> &'a Arc<Shard> {
+    pub fn group_zero_shard(self) -> &'a Arc<Shard> {
         self.parent.map_or(self.shard, |parent| &parent.shard)
     }
 
@@ -96,7 +96,7 @@ impl<'a> GroupHandle<'a> {
     }
 
     /// What this group has in common with the others.
-    pub fn all_groups(self) -> Result<Arc<LocalGroups>> {
+    pub fn shared_groups(self) -> Result<Arc<LocalGroups>> {
         match self.parent {
             None => Ok(self.groups.clone()),
             Some(parent) => parent
@@ -108,30 +108,32 @@ impl<'a> GroupHandle<'a> {
 
     /// The connection to the other groups, if this is a node of a cluster.
     pub fn other_groups(self) -> Option<Arc<dyn OtherGroups>> {
-        self.all_groups().ok()?.cluster.lock().clone()
+        self.shared_groups().ok()?.cluster_connection.lock().clone()
     }
 
     /// Returns the number of earlier logs that the next collection `name` has in any group. Fails if it exists in
     /// another group. The caller holds the lock `naming_lock` of `groups`.
     pub fn count_earlier_logs(self, groups: &LocalGroups, name: &str) -> Result<u64> {
         let other_groups = groups.open_groups();
-        let mut shards = vec![self.root_shard()];
+        let mut shards = vec![self.group_zero_shard()];
         shards.extend(other_groups.iter().map(|group| &group.shard));
-        let mut predecessors = 0;
+        let mut predecessor_count = 0;
         for shard in shards {
             let state = shard.snapshot();
             if state.by_name(name).is_ok() {
-                let detail = format!("collection {name:?} exists in group {}", shard.env.group);
+                let detail = format!("collection {name:?} exists in group {}", shard.env.group_id);
                 return Err(Error::new(Code::CollectionExists, detail));
             }
-            let same_name = state.collections.values().filter(|view| view.descriptor.name == name);
-            let same_name =
-                same_name.map(|view| view.descriptor.log_generation()).max().unwrap_or(0);
+            let same_name_logs =
+                state.collections.values().filter(|view| view.descriptor.name == name);
+            let max_generation =
+                same_name_logs.map(|view| view.descriptor.log_generation()).max().unwrap_or(0);
             // After a restore, the original database may have signed logs that this copy does not know.
-            // The `predecessors` of the system collection exceed all of them.
-            let restored_min = state.collections[&state.system_id].descriptor.predecessor_count;
-            predecessors = predecessors.max(same_name).max(restored_min);
+            // The `predecessor_count` of the system collection exceeds all of them.
+            let min_count_after_restore =
+                state.collections[&state.system_collection_id].descriptor.predecessor_count;
+            predecessor_count = predecessor_count.max(max_generation).max(min_count_after_restore);
         }
-        Ok(predecessors)
+        Ok(predecessor_count)
     }
 }

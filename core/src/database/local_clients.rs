@@ -30,7 +30,7 @@ use crate::disk::Vfs;
 use crate::disk::encryption::cipher::{
     Cipher, DataKey, NONCE_BYTES, SecretKeyBytes, TAG_BYTES, new_nonce,
 };
-use crate::disk::encryption::folder_keys::{FolderKeys, read_id};
+use crate::disk::encryption::folder_keys::{FolderKeys, read_keys_id};
 use crate::error::{Error, Result};
 use crate::host::Random;
 
@@ -71,7 +71,7 @@ pub trait LocalClientServer: Debug + Send + Sync {
         &self,
         database: Arc<Database>,
         socket: connections::Listener,
-        owner: ProcessKind,
+        owner_kind: ProcessKind,
     ) -> Result<Box<dyn Debug + Send>>;
 }
 
@@ -87,7 +87,7 @@ pub(super) struct RunningLocalServer {
 impl Drop for RunningLocalServer {
     fn drop(&mut self) {
         // Local clients now wait for the next owner. If the socket cannot be removed, they are refused and wait too.
-        let _ = connections::remove(&self.dir);
+        let _ = connections::remove_socket_file(&self.dir);
     }
 }
 
@@ -98,25 +98,28 @@ impl Database {
         &self,
         dir: &Path,
         server: &dyn LocalClientServer,
-        owner: ProcessKind,
+        owner_kind: ProcessKind,
     ) -> Result<()> {
         let mut running_server = self.local_server.lock();
         if running_server.is_none() {
-            let is_private = owner == ProcessKind::Server { has_tokens: true };
+            let is_private = owner_kind == ProcessKind::Server { has_tokens: true };
             let (socket, secret) =
                 connections::listen(dir, is_private, &*self.shard.env.host.random).map_err(
-                    |error| Error::storage("create", &dir.join(connections::NAME), error),
+                    |error| {
+                        Error::storage("create", &dir.join(connections::SOCKET_FILE_NAME), error)
+                    },
                 )?;
             *self.socket_secret.lock() = secret;
-            let server = server.start(self.new_handle(true), socket, owner)?;
+            // `true` marks the handle as that of the server, which is stopped before the folder is closed.
+            let server = server.start(self.new_handle(true), socket, owner_kind)?;
             *running_server = Some(RunningLocalServer { dir: dir.to_owned(), _server: server });
         }
         Ok(())
     }
 
     /// A new challenge for a local client.
-    pub fn challenge(&self) -> Challenge {
-        self.shard.env.host.random.array()
+    pub fn new_challenge(&self) -> Challenge {
+        self.shard.env.host.random.random_bytes()
     }
 
     /// Checks the response of a client to this challenge, and returns the tag of the owner. `None` if the client could
@@ -128,7 +131,7 @@ impl Database {
     ) -> Result<Option<AuthTag>> {
         let env = &self.shard.env;
         let encryption = env.host.vfs.encryption();
-        let keys = encryption.map_or(Ok(None), |encryption| encryption.keys(&env.dir))?;
+        let keys = encryption.map_or(Ok(None), |encryption| encryption.folder_keys(&env.dir))?;
         let secret = self.socket_secret.lock().clone();
         let (key_number, auth_tag) =
             response.split_first_chunk().expect("a proof begins with a number");
@@ -165,7 +168,7 @@ impl ClientHandshake {
     /// For the folder `dir`. Fails if it is encrypted and `vfs` does not have the right key.
     pub fn for_folder(vfs: &dyn Vfs, dir: &Path) -> Result<ClientHandshake> {
         let Some(encryption) = vfs.encryption() else {
-            return match read_id(vfs, dir)? {
+            return match read_keys_id(vfs, dir)? {
                 None => Ok(ClientHandshake { keys: None, secret: None }),
                 Some(_) => Err(Error::invalid(format!(
                     "the database in {} is encrypted; open it with its master key: BLOCKDB_MASTER_KEY, or the option \
@@ -174,7 +177,7 @@ impl ClientHandshake {
                 ))),
             };
         };
-        let keys = encryption.keys(dir)?;
+        let keys = encryption.folder_keys(dir)?;
         Ok(ClientHandshake {
             keys: keys.map(|keys| (keys, encryption.random().clone())),
             secret: None,
@@ -195,7 +198,7 @@ impl ClientHandshake {
     fn key(&self) -> Option<(u32, DataKey, &dyn Random)> {
         match (&self.keys, &self.secret) {
             (Some((keys, random)), _) => {
-                let (key_number, key) = keys.newest();
+                let (key_number, key) = keys.newest_key();
                 Some((key_number, key.clone(), &**random))
             }
             (None, Some((secret, random))) => Some((0, key_from_secret(secret), &**random)),
@@ -257,7 +260,7 @@ fn is_valid_auth_tag(key: &DataKey, associated_data: &[u8], auth_tag: &[u8]) -> 
     key.decrypt(*nonce, associated_data, &mut [], tag)
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
     use crate::database::Options;
@@ -266,61 +269,64 @@ mod tests {
 
     #[test]
     fn owner_and_client_of_an_encrypted_database_prove_that_they_have_its_keys() {
-        let temporary = tempfile::tempdir().unwrap();
-        let dir = temporary.path().join("data");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("data");
         let key = MasterKey::new(&MasterKey::generate());
         let options_with = |key: &MasterKey| Options::new().master_key(key.clone());
         let database = options_with(&key).open_database(&dir).unwrap();
 
         let client = ClientHandshake::for_folder(&*options_with(&key).host.vfs, &dir).unwrap();
-        let challenge = database.challenge();
+        let challenge = database.new_challenge();
         let response = client.respond(&challenge);
         let owner_tag = database.authenticate_client(&challenge, &response).unwrap().unwrap();
         assert!(client.accepts_owner(&response, &owner_tag));
         // Without the keys, neither zeros nor recorded messages help.
-        let refused = |response: &ChallengeResponse| {
-            database.authenticate_client(&database.challenge(), response).unwrap().is_none()
+        let is_refused = |response: &ChallengeResponse| {
+            database.authenticate_client(&database.new_challenge(), response).unwrap().is_none()
         };
-        assert!(refused(&ChallengeResponse::default()) && refused(&response));
+        assert!(is_refused(&ChallengeResponse::default()) && is_refused(&response));
         let response = client.respond(&challenge);
         assert!(
             !client.accepts_owner(&response, &AuthTag::default())
                 && !client.accepts_owner(&response, &owner_tag)
         );
 
-        let other = MasterKey::new(&MasterKey::generate());
-        let refused = |vfs: &dyn Vfs| ClientHandshake::for_folder(vfs, &dir).unwrap_err();
-        assert!(refused(&*options_with(&other).host.vfs).detail().contains("master key"));
-        assert!(refused(&*Host::real().vfs).detail().contains("is encrypted"));
+        let other_key = MasterKey::new(&MasterKey::generate());
+        let handshake_error = |vfs: &dyn Vfs| ClientHandshake::for_folder(vfs, &dir).unwrap_err();
+        assert!(
+            handshake_error(&*options_with(&other_key).host.vfs).detail().contains("master key")
+        );
+        assert!(handshake_error(&*Host::real().vfs).detail().contains("is encrypted"));
     }
 
     #[test]
     fn on_a_public_socket_owner_and_client_prove_that_they_have_its_secret() {
-        let temporary = tempfile::tempdir().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
         let random = Host::real().random;
-        let [secret, other] = [(); 2].map(|()| Some(SecretKeyBytes::random(&*random)));
+        let [secret, other_secret] = [(); 2].map(|()| Some(SecretKeyBytes::random(&*random)));
         let plain = Options::new();
         let encrypted = Options::new().master_key(MasterKey::new(&MasterKey::generate()));
         for (name, options) in [("plain", plain), ("encrypted", encrypted)] {
-            let dir = temporary.path().join(name);
+            let dir = temp_dir.path().join(name);
             let database = options.open_database(&dir).unwrap();
             *database.socket_secret.lock() = secret.clone();
             let client = |secret: &Option<SecretKeyBytes>| {
                 let client = ClientHandshake::for_folder(&*options.host.vfs, &dir).unwrap();
                 client.with_secret(secret.clone(), &random)
             };
-            let challenge = database.challenge();
+            let challenge = database.new_challenge();
             let response = client(&secret).respond(&challenge);
             let owner_tag = database.authenticate_client(&challenge, &response).unwrap().unwrap();
             assert!(client(&secret).accepts_owner(&response, &owner_tag), "{name}");
-            for wrong in [&None, &other] {
-                let response = client(wrong).respond(&challenge);
+            for wrong_secret in [&None, &other_secret] {
+                let response = client(wrong_secret).respond(&challenge);
                 assert!(
                     database.authenticate_client(&challenge, &response).unwrap().is_none(),
                     "{name}"
                 );
                 assert!(
-                    wrong.is_none() || !client(wrong).accepts_owner(&response, &owner_tag),
+                    wrong_secret.is_none()
+                        || !client(wrong_secret).accepts_owner(&response, &owner_tag),
                     "{name}"
                 );
             }
@@ -329,13 +335,13 @@ mod tests {
 
     #[test]
     fn a_local_client_of_a_database_that_is_not_encrypted_needs_no_key() {
-        let temporary = tempfile::tempdir().unwrap();
-        let dir = temporary.path().join("data");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("data");
         let database = Options::new().open_database(&dir).unwrap();
         let master_key = MasterKey::new(&MasterKey::generate());
         for options in [Options::new(), Options::new().master_key(master_key)] {
             let client = ClientHandshake::for_folder(&*options.host.vfs, &dir).unwrap();
-            let challenge = database.challenge();
+            let challenge = database.new_challenge();
             let response = client.respond(&challenge);
             let owner_tag = database.authenticate_client(&challenge, &response).unwrap().unwrap();
             assert!(client.accepts_owner(&response, &owner_tag));

@@ -23,14 +23,14 @@ impl Options {
     }
 
     /// Lets the commit times of an app continue. Returns a warning about its clock or its disk.
-    pub(super) fn resume_app_clock(&self, env: &ShardEnv) -> Result<Option<String>> {
+    pub(super) fn resume_mobile_app_clock(&self, env: &ShardEnv) -> Result<Option<String>> {
         match self.is_mobile_app && !self.read_only && !self.is_in_memory {
             true => env.resume_clock().map(clock_change_warning),
             false => Ok(self.is_disk_full.then(|| DISK_FULL_MESSAGE.to_owned())),
         }
     }
 
-    pub(super) fn open_even_if_full(&self, dir: &Path) -> Result<Arc<Database>> {
+    pub(super) fn open_or_read_only_if_full(&self, dir: &Path) -> Result<Arc<Database>> {
         match Database::open(dir, self) {
             // The owner of a shared folder has to write for its local clients.
             Err(full_error)
@@ -43,7 +43,7 @@ impl Options {
                     _ => error,
                 })
             }
-            opened => opened,
+            result => result,
         }
     }
 }

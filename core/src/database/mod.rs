@@ -19,17 +19,15 @@ pub mod archive;
 mod audit_usage;
 pub mod background;
 mod cdc_coverage;
-pub(crate) mod confirmation;
-mod declaration;
+mod collection_declaration;
 pub mod encrypt;
-pub(crate) mod fault;
 pub(crate) mod folder_lock;
 pub(crate) mod groups;
 pub(crate) mod handle;
 pub(crate) mod hosted;
-pub mod leader;
+pub mod in_memory;
+pub mod leader_forwarding;
 pub mod local_clients;
-pub mod memory;
 mod mobile_app;
 mod options;
 pub mod other_groups;
@@ -39,14 +37,16 @@ pub mod recovery;
 pub mod recovery_report;
 pub mod repair;
 pub(crate) mod restored;
+pub(crate) mod rule_change_confirmation;
 pub mod schema_and_indexes;
 pub mod stats;
+pub(crate) mod verification_fault;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::backup::BackupActivity;
-use crate::database::recovery::recheck;
+use crate::database::recovery::retrying_open;
 use crate::disk::VfsLock;
 use crate::disk::encryption::cipher::SecretKeyBytes;
 use crate::error::Result;
@@ -55,7 +55,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::shard::environment::Durability;
 use crate::shard::log_generation::begin_log_generation;
-use crate::shard::{Shard, derived};
+use crate::shard::{Shard, derived_files};
 use crate::transaction::LockManager;
 
 use audit_usage::AuditUsage;
@@ -110,82 +110,82 @@ pub struct Database {
     /// The secret that local clients must have, if every user can connect to their socket.
     socket_secret: Arc<Mutex<Option<SecretKeyBytes>>>,
     /// Whether this handle was closed.
-    closed: AtomicBool,
+    is_closed: AtomicBool,
     /// The options, if the database was opened read-only. Such a handle shows one state of the
     /// folder until [`Database::reopen`] is called.
     pub(crate) reopen_options: Option<Options>,
     /// The options, until the log of the Raft group has been applied.
     pending_open_options: Arc<Mutex<Option<Options>>>,
     /// The connection to the leader of the cluster.
-    pub leader: leader::SharedLeaderClient,
+    pub leader_client: leader_forwarding::SharedLeaderClient,
     /// The scheduled and the running backups.
     pub(crate) backup_activity: Arc<BackupActivity>,
     /// The size of the audit events of each tenant.
-    pub(crate) audit_bytes: Arc<AuditUsage>,
-    /// The other groups, if this is group 0.
+    pub(crate) audit_usage: Arc<AuditUsage>,
+    /// The other groups, if this is group 0. A group is a shard with its own log; group 0 is the database itself.
     pub(crate) groups: Arc<LocalGroups>,
     /// Group 0, if this is another group.
-    pub(crate) parent: Option<ParentGroup>,
+    pub(crate) group_zero: Option<ParentGroup>,
 }
 
 impl Database {
     /// Opens the database in `dir`.
     pub fn open(dir: &Path, options: &Options) -> Result<Arc<Database>> {
-        let opened = recheck::open(dir, options)?;
+        let opened = retrying_open::open(dir, options)?;
         assert_eq!(opened.lock.is_none(), options.read_only, "exactly the writer locks the folder");
         let pooled_options = opened
             .worker_pool
             .map(|worker_pool| Options { worker_pool: Some(worker_pool), ..options.clone() });
         let options = pooled_options.as_ref().unwrap_or(options);
         let clock = options.host.clock.clone();
-        let background = options.host.background;
+        let background = options.host.background_mode;
         let locks = LockManager::new(clock, background);
         // The sealer does not run yet. Later it holds this lock while it writes the blocks of replayed records.
-        let groups = opened.shard.sealer.lock().groups.clone();
+        let group_numbers = opened.shard.sealer.lock().other_groups.clone();
         if !options.read_only {
-            opened.shard.participant().attach_locks(Arc::new(locks.clone()))?;
+            opened.shard.two_phase_participant().attach_lock_manager(Arc::new(locks.clone()))?;
         }
         let database = Arc::new(Database {
             shard: opened.shard,
             locks,
             recovery: opened.report,
             workers: Arc::default(),
-            keyring: options.parent.as_ref().map(|it| it.keyring.clone()).unwrap_or_default(),
+            keyring: options.parent_group.as_ref().map(|it| it.keyring.clone()).unwrap_or_default(),
             folder_lock: Arc::new(Mutex::new(opened.lock)),
             handle_count: Arc::new(Mutex::new(1)),
             close_lock: Arc::default(),
             is_disk_full: options.is_disk_full,
             is_server_handle: false,
-            is_opened_by_command: options.participant == local_clients::ProcessKind::Command,
+            is_opened_by_command: options.process_kind == local_clients::ProcessKind::Command,
             local_server: Arc::default(),
             socket_secret: Arc::default(),
-            closed: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
             reopen_options: options.read_only.then(|| options.clone()),
             pending_open_options: Arc::new(Mutex::new(
                 options.is_cluster_member.then(|| options.clone()),
             )),
-            leader: Default::default(),
+            leader_client: Default::default(),
             backup_activity: Arc::default(),
-            audit_bytes: Arc::default(),
+            audit_usage: Arc::default(),
             groups: LocalGroups::new(options),
-            parent: options.parent.clone(),
+            group_zero: options.parent_group.clone(),
         });
-        if let Some(parent) = &options.parent {
+        if let Some(parent) = &options.parent_group {
             parent.register_shard(&database.shard);
         }
-        database.archive().publish_identity();
+        database.archive().set_archive_identity();
         if !options.read_only && !options.is_cluster_member {
-            database.begin_work(options)?;
+            database.start_normal_operation(options)?;
         }
         if !options.is_cluster_member {
-            database.open_groups(&groups)?;
+            database.open_groups(&group_numbers)?;
         }
         Ok(database)
     }
 
     /// Returns another handle of this database. The folder is closed with the last handle. Returns `None` if all are
     /// closed.
-    pub fn share(&self) -> Option<Arc<Database>> {
+    pub fn try_clone_handle(&self) -> Option<Arc<Database>> {
         let mut handle_count = self.handle_count.lock();
         if *handle_count == 0 {
             return None;
@@ -210,20 +210,20 @@ impl Database {
             is_opened_by_command: self.is_opened_by_command,
             local_server: self.local_server.clone(),
             socket_secret: self.socket_secret.clone(),
-            closed: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
             reopen_options: self.reopen_options.clone(),
             pending_open_options: self.pending_open_options.clone(),
-            leader: self.leader.clone(),
+            leader_client: self.leader_client.clone(),
             backup_activity: self.backup_activity.clone(),
-            audit_bytes: self.audit_bytes.clone(),
+            audit_usage: self.audit_usage.clone(),
             groups: self.groups.clone(),
-            parent: self.parent.clone(),
+            group_zero: self.group_zero.clone(),
         })
     }
 
     /// Whether this process has handles that are not closed.
     #[cfg(feature = "client")]
-    pub(crate) fn has_handles(&self) -> bool {
+    pub(crate) fn has_open_handles(&self) -> bool {
         *self.handle_count.lock() > 0
     }
 
@@ -238,8 +238,8 @@ impl Database {
     pub fn finish_opening(&self) -> Result<RecoveryReport> {
         let mut report = self.recovery.clone();
         let Some(options) = self.pending_open_options.lock().take() else { return Ok(report) };
-        recovery::finish(&self.shard, &mut report)?;
-        self.begin_work(&options)?;
+        recovery::finish_recovery(&self.shard, &mut report)?;
+        self.start_normal_operation(&options)?;
         Ok(report)
     }
 
@@ -259,32 +259,34 @@ impl Database {
     }
 
     /// Starts normal operation.
-    fn begin_work(&self, options: &Options) -> Result<()> {
-        assert!(!self.shard.recovery.is_running(), "work begins after the replay of the log");
+    fn start_normal_operation(&self, options: &Options) -> Result<()> {
+        assert!(!self.shard.recovery.is_replaying(), "work begins after the replay of the log");
         // Complete the work that a restore or a crash has left.
         begin_log_generation(&self.shard)?;
-        self.archive().publish_identity();
+        self.archive().set_archive_identity();
         self.shard.toml_renderer.render_at_opening(self.shard.context())?;
         // This looks for lost checkpoint files. A purge makes a restart point, after which all of them count as
         // durable.
-        self.shard.signing.queue_unsigned(&self.shard, self.recovery.created);
+        // `created` says whether this opening has created the database.
+        self.shard.signer.queue_unsigned(&self.shard, self.recovery.created);
         self.shard.purger.resume_after_recovery(&self.shard)?;
-        self.shard.removals.complete(&self.shard)?;
-        options.later_retention.apply(&self.shard)?;
+        self.shard.removal_queue.complete_all_removals(&self.shard)?;
+        options.retention_after_restore.apply(&self.shard)?;
         self.keys().open(options)?;
         // Start the background jobs.
         if self.archive().is_used() {
-            self.shard.jobs.use_archive(&self.shard);
+            self.shard.jobs.enable_archive_jobs(&self.shard);
         }
-        if options.host.background == BackgroundMode::Threads {
-            if options.encrypts {
-                self.encryptor().encrypted_vfs()?;
+        if options.host.background_mode == BackgroundMode::Threads {
+            if options.should_encrypt {
+                // This fails if the database was opened without a master key.
+                self.encryptor().writable_encrypted_vfs()?;
             }
             if options.is_in_memory && options.worker_pool.is_none() {
                 BackgroundWorkers::start_on_demand(&self.workers, &self.shard, options.durability);
                 return Ok(());
             }
-            let encrypts = options.encrypts || encrypt::has_plain_files(&self.shard)?;
+            let should_encrypt = options.should_encrypt || encrypt::has_plain_files(&self.shard)?;
             let mut workers = self.workers.lock();
             *workers = BackgroundWorkers::start(
                 &self.shard,
@@ -292,7 +294,7 @@ impl Database {
                 options.worker_pool.as_ref(),
             )?;
             // If this fails, the database is closed, which stops the other threads.
-            if encrypts {
+            if should_encrypt {
                 workers.start_encryption()?;
             }
             if self.shard.jobs.uses_archive() {
@@ -302,7 +304,7 @@ impl Database {
         Ok(())
     }
 
-    /// Returns `closed` after the database was closed.
+    /// Fails with `Code::Closed` after the database was closed.
     pub fn check_open(&self) -> Result<()> {
         self.group_handle().check_open()
     }
@@ -328,8 +330,8 @@ impl Database {
         self.group_handle().check_writable()
     }
 
-    /// Ends all calls that wait for locks or for an index, with `closed`. A server does this before it waits for
-    /// running calls, because the locks may belong to clients that can no longer release them.
+    /// Ends all calls that wait for locks or for an index, with `Code::Closed`. A server does this before it
+    /// waits for running calls, because the locks may belong to clients that can no longer release them.
     pub fn cancel_waits(&self) {
         self.locks.abort_waits();
         self.shard.env.progress_signal.notify();
@@ -344,15 +346,15 @@ impl Database {
 
     /// Like [`Database::close`], but makes all ledgers durable, however many there are. Then the log is
     /// not needed any more.
-    pub fn close_completely(&self) -> Result<()> {
+    pub fn close_with_all_ledgers_synced(&self) -> Result<()> {
         self.close_handle(true)
     }
 
-    fn close_handle(&self, completely: bool) -> Result<()> {
-        if self.closed.swap(true, Ordering::AcqRel) || self.is_server_handle {
+    fn close_handle(&self, should_sync_all_ledgers: bool) -> Result<()> {
+        if self.is_closed.swap(true, Ordering::AcqRel) || self.is_server_handle {
             return Ok(());
         }
-        let _closing = self.close_lock.lock();
+        let _close_guard = self.close_lock.lock();
         let is_last = {
             let mut handle_count = self.handle_count.lock();
             *handle_count -= 1;
@@ -364,11 +366,11 @@ impl Database {
         };
         if !is_last {
             // The feeds of this handle end.
-            self.shard.env.publish_signal.notify();
+            self.shard.env.state_published_signal.notify();
             return match self.shard.env.durability {
                 Durability::Sync => Ok(()),
                 Durability::Interval(_) | Durability::None => {
-                    self.shard.sealer.sync_log_now(self.shard.context())
+                    self.shard.sealer.sync_wal_now(self.shard.context())
                 }
             };
         }
@@ -376,21 +378,25 @@ impl Database {
         let local_server = self.local_server.lock().take();
         drop(local_server);
         self.cancel_waits();
-        let groups_result = self.groups.close(completely);
+        let groups_result = self.groups.close(should_sync_all_ledgers);
         // A short run would otherwise end before the background thread has looked for expired records. In a cluster,
         // the next leader continues the expiry.
         let env = &self.shard.env;
-        let runs_expiry = !env.read_only && !env.is_in_memory && !self.shard.is_replica();
-        let expiry_result = if runs_expiry { self.shard.run_expiry() } else { Ok(()) };
-        let result = if self.shard.env.read_only { Ok(()) } else { self.close_writer(completely) };
+        let should_run_expiry = !env.read_only && !env.is_in_memory && !self.shard.is_replica();
+        let expiry_result = if should_run_expiry { self.shard.run_expiry() } else { Ok(()) };
+        let result = if self.shard.env.read_only {
+            Ok(())
+        } else {
+            self.close_writable_database(should_sync_all_ledgers)
+        };
         self.workers.lock().stop();
-        self.shard.env.publish_signal.notify();
+        self.shard.env.state_published_signal.notify();
         if !self.shard.env.read_only && !self.shard.is_replica() {
             // Closing may have failed early.
             self.shard.stop_writes();
         }
         // Languages with a garbage collector keep a closed handle for long.
-        self.shard.env.pool.close_unused();
+        self.shard.env.file_pool.close_unused();
         *self.folder_lock.lock() = None;
         result.and(groups_result).and(expiry_result)
     }
@@ -402,22 +408,22 @@ impl Database {
     }
 
     fn stop_workers(&self) {
-        self.shard.env.stopping.cancel();
+        self.shard.env.stop_flag.cancel();
         self.workers.lock().stop();
-        self.shard.env.stopping.reset();
+        self.shard.env.stop_flag.reset();
     }
 
-    fn close_writer(&self, completely: bool) -> Result<()> {
+    fn close_writable_database(&self, should_sync_all_ledgers: bool) -> Result<()> {
         let shard = &self.shard;
         if shard.env.is_in_memory {
-            self.discard();
+            self.discard_in_memory();
             return Ok(());
         }
         if self.pending_open_options.lock().is_some() {
             return Ok(());
         }
         shard.env.check_healthy()?;
-        let deadline_us = || match completely {
+        let deadline_us = || match should_sync_all_ledgers {
             true => u64::MAX,
             false => shard.env.host.clock.monotonic_us() + CLOSING_STEP_US_MAX,
         };
@@ -427,12 +433,12 @@ impl Database {
         }
         shard.seal_all()?;
         self.stop_workers();
-        shard.write_blocks()?;
-        shard.signing.sign_unsigned(shard, deadline_us())?;
+        shard.write_sealed_blocks()?;
+        shard.signer.sign_unsigned(shard, deadline_us())?;
         // After the signatures, because this has no time limit, and the process may be killed.
-        shard.removals.complete(shard)?;
+        shard.removal_queue.complete_all_removals(shard)?;
         shard.table_workers.flush_at_close(shard, deadline_us())?;
-        derived::build_at_close(
+        derived_files::build_at_close(
             shard,
             if self.is_opened_by_command { u64::MAX } else { deadline_us() },
         );

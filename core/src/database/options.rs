@@ -8,10 +8,10 @@ use crate::database::Database;
 use crate::database::background::WorkerPool;
 use crate::database::folder_lock::make_private_folder;
 use crate::database::groups::ParentGroup;
+use crate::database::in_memory::is_in_memory;
 use crate::database::local_clients::{LocalClientServer, ProcessKind};
-use crate::database::memory::is_in_memory;
 use crate::database::proofs::keyring::KeySource;
-use crate::database::restored::retention::LaterRetention;
+use crate::database::restored::retention::PostRestoreRetention;
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
 use crate::error::{Error, Result};
 use crate::host::Host;
@@ -22,36 +22,36 @@ use crate::shard::environment::{Durability, Tuning};
 /// Options for opening a database. The defaults suit an embedded database on a server.
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub(crate) create: bool,
+    pub(crate) create_if_missing: bool,
     pub(crate) read_only: bool,
     /// The collections whose derived files the opening rebuilds. `None` for a normal opening.
-    pub(crate) repair: Option<RepairScope>,
+    pub(crate) repair_scope: Option<RepairScope>,
     pub(crate) durability: Durability,
     pub(crate) tuning: Tuning,
     pub(crate) host: Host,
     pub(crate) log_name: Option<String>,
-    pub(crate) keys: KeySource,
+    pub(crate) key_source: KeySource,
     pub(crate) verifier_key: Option<String>,
     /// The file in which verified calls remember the last checkpoint of each log.
-    pub(crate) state: Option<PathBuf>,
+    pub(crate) checkpoint_state_file: Option<PathBuf>,
     /// How long to wait for the lock of the folder.
-    pub(crate) wait_ms: u64,
-    pub(crate) seals_each_write: bool,
+    pub(crate) lock_wait_ms: u64,
+    pub(crate) should_seal_each_write: bool,
     /// Whether the database is opened as a node of a cluster.
     pub(crate) is_cluster_member: bool,
     /// Number of the Raft group that the folder belongs to.
-    pub(crate) group: u32,
-    pub(crate) encrypts: bool,
+    pub(crate) group_id: u32,
+    pub(crate) should_encrypt: bool,
     /// Whether a read-only open expects that another process writes, even if the folder is not locked at this moment.
-    pub(crate) assumes_writer: bool,
+    pub(crate) assumes_external_writer: bool,
     /// The file of erasures that a restore applies.
     pub(crate) erasure_file: Option<Arc<str>>,
     /// The rules that the first opening after a restore adds.
-    pub(crate) later_retention: LaterRetention,
+    pub(crate) retention_after_restore: PostRestoreRetention,
     /// Whether a restore may use a state that lacks some groups.
-    pub(crate) accepts_partial: bool,
+    pub(crate) accepts_partial_restore: bool,
     /// The number of nodes of the new cluster, if a restore keeps the groups.
-    pub(crate) restored_nodes: Option<u32>,
+    pub(crate) restore_cluster_node_count: Option<u32>,
     /// The settings of the archive. `None` for those in the folder.
     pub(crate) archive: Option<ArchiveSettings>,
     /// Opens the object stores of archives.
@@ -59,7 +59,7 @@ pub struct Options {
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) local_client_server: Option<Arc<dyn LocalClientServer>>,
     /// The kind of this process, which decides how it shares a folder.
-    pub(crate) participant: ProcessKind,
+    pub(crate) process_kind: ProcessKind,
     /// Whether an app opens it (`mobile_app.rs`).
     pub(crate) is_mobile_app: bool,
     /// Whether an app opens it read-only, because the disk is full.
@@ -69,41 +69,42 @@ pub struct Options {
     /// Resources and worker threads for several databases; `None` if each has its own.
     pub(crate) worker_pool: Option<Arc<WorkerPool>>,
     /// Group 0, if the folder belongs to another group of a database.
-    pub(crate) parent: Option<ParentGroup>,
+    pub(crate) parent_group: Option<ParentGroup>,
 }
 
 impl Default for Options {
     fn default() -> Self {
         let options = Options {
-            create: true,
+            create_if_missing: true,
             read_only: false,
-            repair: None,
+            repair_scope: None,
             durability: Durability::Sync,
             tuning: Tuning::for_memory(256 << 20),
             host: Host::real(),
             log_name: None,
-            keys: KeySource::Folder,
+            key_source: KeySource::Folder,
             verifier_key: None,
-            state: None,
-            wait_ms: 0,
-            seals_each_write: false,
+            checkpoint_state_file: None,
+            lock_wait_ms: 0,
+            should_seal_each_write: false,
             is_cluster_member: false,
-            group: 0,
-            encrypts: false,
-            assumes_writer: false,
+            group_id: 0,
+            should_encrypt: false,
+            assumes_external_writer: false,
             erasure_file: None,
-            later_retention: LaterRetention::default(),
-            accepts_partial: false,
-            restored_nodes: None,
+            retention_after_restore: PostRestoreRetention::default(),
+            accepts_partial_restore: false,
+            restore_cluster_node_count: None,
             archive: None,
             store_factory: None,
             local_client_server: None,
-            participant: ProcessKind::Program,
+            // `Program` is an application that embeds the database, as opposed to a command or a server.
+            process_kind: ProcessKind::Program,
             is_mobile_app: false,
             is_disk_full: false,
             is_in_memory: false,
             worker_pool: None,
-            parent: None,
+            parent_group: None,
         };
         match MasterKey::of_environment() {
             Some(key) => options.master_key(key),
@@ -120,7 +121,7 @@ impl Options {
 
     /// Whether to create a missing database (default yes).
     pub fn create(mut self, create: bool) -> Self {
-        self.create = create;
+        self.create_if_missing = create;
         self
     }
 
@@ -171,11 +172,11 @@ impl Options {
 
     /// The environment: files, clock, randomness (default: those of the system).
     pub fn host(mut self, host: Host) -> Self {
-        let master = self.host.vfs.encryption().map(EncryptedVfs::master_key);
+        let master_key = self.host.vfs.encryption().map(EncryptedVfs::master_key_source);
         let is_encrypted = host.vfs.encryption().is_some();
         self.host = host;
-        match master.filter(|_| !is_encrypted) {
-            Some(master) => self.master_key(master),
+        match master_key.filter(|_| !is_encrypted) {
+            Some(master_key) => self.master_key(master_key),
             None => self,
         }
     }
@@ -184,11 +185,11 @@ impl Options {
     /// if there is a key. An existing one stays as it is until `blockdb encrypt`, or
     /// [`Db::encrypt`](crate::Db::encrypt), encrypts it.
     pub fn master_key(mut self, key: MasterKey) -> Self {
-        let files = match self.host.vfs.encryption() {
+        let inner_vfs = match self.host.vfs.encryption() {
             Some(encryption) => encryption.inner().clone(),
             None => self.host.vfs.clone(),
         };
-        self.host.vfs = Arc::new(EncryptedVfs::new(files, self.host.random.clone(), key));
+        self.host.vfs = Arc::new(EncryptedVfs::new(inner_vfs, self.host.random.clone(), key));
         self
     }
 
@@ -202,7 +203,7 @@ impl Options {
 
     /// Where the signing keys are stored (default: in the database folder).
     pub fn keys(mut self, keys: KeySource) -> Self {
-        self.keys = keys;
+        self.key_source = keys;
         self
     }
 
@@ -217,7 +218,7 @@ impl Options {
     /// detected after a restart (default: `BLOCKDB_STATE`). Without a file, checkpoints are
     /// remembered until the database is closed.
     pub fn state(mut self, path: impl Into<PathBuf>) -> Self {
-        self.state = Some(path.into());
+        self.checkpoint_state_file = Some(path.into());
         self
     }
 
@@ -225,13 +226,13 @@ impl Options {
     /// with `locked` at once). In a shared folder, this also limits the wait for a process that does not respond,
     /// which is a minute by default.
     pub fn wait_ms(mut self, wait_ms: u64) -> Self {
-        self.wait_ms = wait_ms;
+        self.lock_wait_ms = wait_ms;
         self
     }
 
     /// Whether to encrypt the files of an existing database while it is in use (default no). This needs a master key.
     pub fn encrypts(mut self, encrypts: bool) -> Self {
-        self.encrypts = encrypts;
+        self.should_encrypt = encrypts;
         self
     }
 
@@ -245,8 +246,8 @@ impl Options {
 
     /// The kind of this process (default: a program).
     #[doc(hidden)]
-    pub fn participant(mut self, participant: ProcessKind) -> Self {
-        self.participant = participant;
+    pub fn process_kind(mut self, process_kind: ProcessKind) -> Self {
+        self.process_kind = process_kind;
         self
     }
 
@@ -258,7 +259,7 @@ impl Options {
     /// For a program that writes once and then closes the database: each write ends its block, which saves a sync.
     #[doc(hidden)]
     pub fn for_one_write(mut self) -> Self {
-        self.seals_each_write = true;
+        self.should_seal_each_write = true;
         self
     }
 
@@ -273,7 +274,7 @@ impl Options {
     #[doc(hidden)]
     #[cfg(feature = "cluster")]
     pub fn of_group(mut self, group: u32) -> Self {
-        self.group = group;
+        self.group_id = group;
         self
     }
 
@@ -281,7 +282,7 @@ impl Options {
     pub fn open_database(&self, dir: &Path) -> Result<Arc<Database>> {
         match is_in_memory(dir) {
             true => self.open_in_memory(),
-            false if self.is_mobile_app => self.open_even_if_full(dir),
+            false if self.is_mobile_app => self.open_or_read_only_if_full(dir),
             false => Database::open(dir, self),
         }
     }
@@ -289,14 +290,14 @@ impl Options {
 
 impl Durability {
     /// Parses `sync`, `interval:<ms>` or `none`.
-    pub fn parse(word: &str) -> Result<Self> {
-        let interval = word.strip_prefix("interval:").and_then(|ms| ms.parse().ok());
-        match (word, interval) {
+    pub fn parse(text: &str) -> Result<Self> {
+        let interval = text.strip_prefix("interval:").and_then(|ms| ms.parse().ok());
+        match (text, interval) {
             ("sync", _) => Ok(Durability::Sync),
             ("none", _) => Ok(Durability::None),
             (_, Some(interval_ms)) if interval_ms > 0 => Ok(Durability::Interval(interval_ms)),
             _ => Err(Error::invalid(format!(
-                "invalid durability {word:?}: use sync, interval:<ms> or none"
+                "invalid durability {text:?}: use sync, interval:<ms> or none"
             ))),
         }
     }

@@ -49,10 +49,11 @@ pub trait OtherGroups: Debug + Send + Sync {
         skipped_groups: &[u32],
     ) -> Result<BackupReport>;
 
-    /// Lets the leaders of the groups send a direct backup.
-    fn send_backup(&self, attempt: &BackupAttempt<'_>) -> Result<UploadedBackup>;
+    /// Lets the leaders of the groups upload a direct backup, which goes straight to an object store.
+    fn upload_direct_backup(&self, attempt: &BackupAttempt<'_>) -> Result<UploadedBackup>;
 
-    /// Returns some leaves of the collection `id` of a further group. Empty if no such group has the leaf `first_seq`.
+    /// Returns some leaves of the collection `id` from a group other than 0. Empty if no such group has the
+    /// leaf `first_seq`.
     fn read_leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<TransferLeaf>>;
 
     /// Returns the newest document of a key, from the leader of its group.
@@ -62,14 +63,14 @@ pub trait OtherGroups: Debug + Send + Sync {
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>>;
 
     /// Returns the data of a tenant in all groups except the given one, as it was a moment ago.
-    fn usage(&self, tenant: &str, except: Option<u32>) -> TenantUsage;
+    fn tenant_usage(&self, tenant: &str, excluded_group: Option<u32>) -> TenantUsage;
 
     /// Lets the leader of group 0 log a time stamp of the collection `id`.
-    fn record_timestamp(&self, id: CollectionId, stamp: StoredTimestamp) -> Result<()>;
+    fn log_timestamp_token(&self, id: CollectionId, stamp: StoredTimestamp) -> Result<()>;
 
     /// Asks all nodes whether they have removed the documents that `group` has erased from these collections, up to
     /// its entry `applied_index`. Waits for some seconds. Returns the nodes that have not confirmed it.
-    fn unconfirmed_nodes(
+    fn nodes_without_confirmed_removal(
         &self,
         group: u32,
         applied_index: u64,
@@ -85,7 +86,7 @@ pub trait OtherGroups: Debug + Send + Sync {
 impl Database {
     /// Sets the connection to the other groups. Must be called on group 0.
     pub fn set_other_groups(&self, other_groups: Arc<dyn OtherGroups>) {
-        *self.groups.cluster.lock() = Some(other_groups);
+        *self.groups.cluster_connection.lock() = Some(other_groups);
     }
 
     /// The connection to the other groups, if this is a node of a cluster.

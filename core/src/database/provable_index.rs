@@ -1,15 +1,15 @@
-//! Gives an index a map, so that its answers can be proven. All stored revisions must fit into the map, and later ones
-//! that do not are refused.
+//! Gives an index a map, the Merkle structure from which completeness proofs of its queries are made. All
+//! stored revisions must fit into the map, and later ones that do not are refused.
 
-use crate::collection::Descriptor;
+use crate::collection::CollectionDescriptor;
 use crate::collection::index::IndexDescriptor;
 use crate::database::Database;
-use crate::database::admin::refuse_system;
-use crate::database::schema_and_indexes::{IndexProgress, index_not_found};
+use crate::database::admin::check_not_reserved;
+use crate::database::schema_and_indexes::{IndexProgress, index_not_found_error};
 use crate::document::{Document, DocumentRef};
 use crate::error::{Code, Error, Result, Violation};
 use crate::host::supervision;
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::proof::LeafKind;
 use crate::proof::answer::Definition;
 use crate::query::IndexFields;
@@ -18,29 +18,29 @@ use crate::shard::entry::Actor;
 use crate::shard::state::CollectionView;
 
 impl Database {
-    /// Makes an index provable, and with it the collection. `sum` is the field that totals add up.
+    /// Makes an index provable, and with it the collection. `sum_field` is the field that totals add up.
     pub fn make_provable(
         &self,
         name: &str,
         index_name: &str,
-        sum: Option<&str>,
+        sum_field: Option<&str>,
         actor: &Actor,
     ) -> Result<IndexProgress> {
         self.check_writable()?;
-        refuse_system(name, "made provable")?;
+        check_not_reserved(name, "made provable")?;
         let mut last_check = None;
         // The first pass lets writes and other administrative operations continue. The last one reads what has arrived
         // meanwhile.
         let view = self.shard.snapshot().by_name(name)?.clone();
-        if check_records(&view, index_name, sum, &mut last_check)?.is_some() {
+        if check_records(&view, index_name, sum_field, &mut last_check)?.is_some() {
             let admin_op = AdminOp::begin(&self.shard)?.with_actor(actor);
             let collection = self.shard.snapshot().by_name(name)?.collection.clone();
-            let _gate = collection.collection_lock.write();
-            self.shard.prepared_barrier().check_none_prepared(collection.id, name)?;
-            let view = self.shard.snapshot().view_of(&collection, name)?.clone();
-            if let Some(index) = check_records(&view, index_name, sum, &mut last_check)? {
+            let _collection_guard = collection.collection_lock.write();
+            self.shard.prepared_txn_barrier().check_none_prepared(collection.id, name)?;
+            let view = self.shard.snapshot().live_view_of(&collection, name)?.clone();
+            if let Some(index) = check_records(&view, index_name, sum_field, &mut last_check)? {
                 let body = Document::from_value(&index.to_object())?;
-                let mut descriptor = Descriptor::clone(&view.descriptor);
+                let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
                 descriptor.settings.provable = true;
                 descriptor
                     .indexes
@@ -59,12 +59,12 @@ impl Database {
 fn check_records(
     view: &CollectionView,
     index_name: &str,
-    sum: Option<&str>,
+    sum_field: Option<&str>,
     last_check: &mut Option<(CollectionView, Definition)>,
 ) -> Result<Option<IndexDescriptor>> {
     let name = &view.descriptor.name;
     let current_index =
-        view.descriptor.index(index_name).ok_or_else(|| index_not_found(name, index_name))?;
+        view.descriptor.index(index_name).ok_or_else(|| index_not_found_error(name, index_name))?;
     if !current_index.is_ready() {
         let detail = format!(
             "index {index_name:?} is {}; only an index that is ready can become provable",
@@ -72,12 +72,12 @@ fn check_records(
         );
         return Err(Error::new(Code::PreconditionFailed, detail));
     }
-    if IndexFields::parse(&current_index.fields)?.words().is_some() {
+    if IndexFields::parse(&current_index.fields)?.word_fields().is_some() {
         return Err(Error::invalid("a word index cannot be provable"));
     }
     let index = IndexDescriptor {
         provable: true,
-        sum_field: sum.map(str::to_owned),
+        sum_field: sum_field.map(str::to_owned),
         ..current_index.clone()
     };
     let Some(definition) = index.map_definition()?.filter(|_| index != *current_index) else {
@@ -92,28 +92,30 @@ fn check_records(
         }
         _ => supervision::begin_long_work().map(|()| 0)?,
     };
-    for leaf in view.leaves(from_seq) {
+    for leaf in view.leaves_from(from_seq) {
         let leaf = leaf?;
-        let (LeafKind::Record, BodySlot::Live { body, .. }) = (leaf.kind, &leaf.slot) else {
+        let (LeafKind::Record, LedgerBodySlot::Live { body, .. }) = (leaf.kind, &leaf.body_slot)
+        else {
             continue;
         };
-        if let Err(error) = definition.check(DocumentRef::from_trusted(body), leaf.actor.as_deref())
+        if let Err(error) =
+            definition.check_record_fits(DocumentRef::from_trusted(body), leaf.actor.as_deref())
         {
             let key = String::from_utf8_lossy(leaf.key.as_deref().unwrap_or_default());
-            let found = format!(
+            let violation_detail = format!(
                 "revision {} of key {key:?}: {}",
                 leaf.revision.unwrap_or(1),
                 error.detail()
             );
             let detail = format!(
-                "index {index_name:?} cannot become provable, because a map has all revisions that are not erased: {found}"
+                "index {index_name:?} cannot become provable, because a map has all revisions that are not erased: {violation_detail}"
             );
             let violation = Violation {
                 path: current_index.fields.join(","),
                 rule: error.code().as_str().to_owned(),
-                found,
+                found: violation_detail,
             };
-            return Err(error.reworded(detail).with_errors(vec![violation]));
+            return Err(error.with_detail(detail).with_errors(vec![violation]));
         }
     }
     *last_check = Some((view.clone(), definition));

@@ -1,16 +1,16 @@
 //! Opens a database: builds a running shard from the files. Each step depends only on the steps
 //! before it. Nothing is repaired silently; the report lists everything that was removed.
 
-pub(crate) mod recheck;
+pub(crate) mod retrying_open;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, CollectionSettings, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionSettings, CollectionStatus};
 use crate::database::background::WorkerPool;
 use crate::database::folder_lock::{is_locked, no_database_error, sync_parent};
-use crate::database::groups::{check_group_identity, system_name, worker_pool_for};
+use crate::database::groups::{check_group_identity, system_collection_name, worker_pool_for};
 pub use crate::database::recovery_report::RecoveryReport;
 use crate::database::recovery_report::clock_jump_warning;
 use crate::database::{Options, archive, encrypt, restored};
@@ -18,13 +18,13 @@ use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::BackgroundMode;
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::commit::state::LogBackend;
 use crate::shard::entry::idempotency::IdempotencyKey;
-use crate::shard::entry::{self, BatchBuilder, NewRecord, orders_erasure};
+use crate::shard::entry::{self, BatchBuilder, NewRecord, is_erasure_entry};
 use crate::shard::environment::feature_level::FeatureLevels;
 use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::environment::{Durability, ShardEnv};
@@ -35,7 +35,7 @@ use crate::shard::restart_point::{CopyState, ParentDatabase, RestartPoint};
 use crate::shard::state::CollectionView;
 use crate::wal::{self, ReplayOutcome, WalFrameKind, WalOptions, WalWriter};
 
-pub(crate) use crate::database::folder_lock::{take_lock, wait_for_lock};
+pub(crate) use crate::database::folder_lock::{acquire_folder_lock, wait_for_lock};
 
 /// The embedded database has one shard.
 pub(crate) const SHARD_NUMBER: u32 = 0;
@@ -46,7 +46,8 @@ pub(crate) const SHARD_NUMBER: u32 = 0;
 pub(crate) const COPY_MARKER_FILE: &str = "copying";
 
 /// The folders of a database.
-pub(crate) const FOLDERS: [&str; 5] = ["log", "shard", "shard/0", "collections", "global_metadata"];
+pub(crate) const DATABASE_FOLDERS: [&str; 5] =
+    ["log", "shard", "shard/0", "collections", "global_metadata"];
 
 /// A running shard, its lock and the recovery report.
 pub(super) struct RecoveredShard {
@@ -63,13 +64,14 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     let vfs = &*options.host.vfs;
     let mut report = RecoveryReport::default();
     let (lock, has_concurrent_writer) = match options.read_only {
-        true => (None, options.assumes_writer || is_locked(vfs, dir)?),
+        true => (None, options.assumes_external_writer || is_locked(vfs, dir)?),
         false => (Some(wait_for_lock(dir, options)?), false),
     };
-    let group_identity = options.parent.as_ref().map(|parent| parent.group_identity(options.group));
-    let (database_id, restart) = match RestartPoint::load(vfs, dir, SHARD_NUMBER)? {
+    let group_identity =
+        options.parent_group.as_ref().map(|parent| parent.group_identity(options.group_id));
+    let (database_id, restart_point) = match RestartPoint::load(vfs, dir, SHARD_NUMBER)? {
         Some(stored) => stored,
-        None if options.read_only || !options.create => {
+        None if options.read_only || !options.create_if_missing => {
             return Err(
                 match RestartPoint::read(vfs, &dir.join(COPY_MARKER_FILE), SHARD_NUMBER)? {
                     Some(_) => incomplete_copy_error(dir),
@@ -83,35 +85,43 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
         }
     };
     // Refuse options that do not fit the folder, and decide what has to be rebuilt.
-    check_group_identity(dir, restart.parent, group_identity)?;
-    report.clean = restart.clean_shutdown;
-    let is_member = restart.member.is_some();
-    if is_member != options.is_cluster_member && !options.read_only {
-        return Err(cluster_mismatch_error(dir, is_member));
+    check_group_identity(dir, restart_point.parent_database, group_identity)?;
+    // `clean` reports whether the last process has closed the database.
+    report.clean = restart_point.clean_shutdown;
+    let is_cluster_folder = restart_point.member_state.is_some();
+    if is_cluster_folder != options.is_cluster_member && !options.read_only {
+        return Err(cluster_mismatch_error(dir, is_cluster_folder));
     }
     if options.is_cluster_member && options.durability != Durability::Sync {
         return Err(Error::invalid(
             "invalid durability for a node of a cluster; use `sync`, which is the default",
         ));
     }
-    let repair = match restart.copy_state {
-        None => options.repair.clone(),
-        Some(copied) => {
+    let repair_scope = match restart_point.copy_state {
+        None => options.repair_scope.clone(),
+        Some(copy_state) => {
             // The restore of a damaged backup asks for a repair, which keeps what is readable.
-            let copy_scope = repair_scope_for_copy(dir, copied, options.read_only)?;
-            Some(options.repair.clone().filter(|it| *it == RepairScope::All).unwrap_or(copy_scope))
+            let copy_scope = repair_scope_for_copy(dir, copy_state, options.read_only)?;
+            Some(
+                options
+                    .repair_scope
+                    .clone()
+                    .filter(|it| *it == RepairScope::All)
+                    .unwrap_or(copy_scope),
+            )
         }
     };
     // After a crash, make the names of files durable before recovery relies on them.
-    let is_closed =
-        !has_concurrent_writer && wal::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
+    let wal_ends_at_restart_point = !has_concurrent_writer
+        && wal::log_ends_at(vfs, &dir.join("log"), restart_point.log_synced_position)?;
     // The first node of a cluster keeps the restart point of its last close as a single database while it writes.
-    let is_unchanged = is_closed && restart.clean_shutdown && !is_member;
-    if !options.read_only && !is_unchanged {
+    let was_closed_cleanly =
+        wal_ends_at_restart_point && restart_point.clean_shutdown && !is_cluster_folder;
+    if !options.read_only && !was_closed_cleanly {
         sync_directories(vfs, dir)?;
     }
     // Build the environment and an empty shard.
-    let worker_pool = worker_pool_for(options, &restart);
+    let worker_pool = worker_pool_for(options, &restart_point);
     let mut env = ShardEnv::new(
         options.host.clone(),
         dir,
@@ -124,69 +134,76 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     env.set_archive(options.open_archive(dir)?);
     report
         .warnings
-        .extend(archive::unreachable_warning(&env.archive).filter(|_| !options.read_only));
-    env.feature_levels = match &options.parent {
+        .extend(archive::unreachable_archive_warning(&env.archive).filter(|_| !options.read_only));
+    env.feature_levels = match &options.parent_group {
         Some(parent) => parent.feature_levels().clone(),
         None => Arc::new(FeatureLevels::new(
-            restart.member.as_ref().map(|member| member.identity.group),
+            restart_point.member_state.as_ref().map(|member| member.identity.group_id),
         )),
     };
     report.warnings.extend(encrypt::unused_key_warning(options, dir)?);
-    report.warnings.extend(options.resume_app_clock(&env)?);
-    env.repair = repair.clone();
-    env.seals_each_write = options.seals_each_write;
+    report.warnings.extend(options.resume_mobile_app_clock(&env)?);
+    env.repair_scope = repair_scope.clone();
+    env.should_seal_each_write = options.should_seal_each_write;
     env.is_in_memory = options.is_in_memory;
     env.shard_number = SHARD_NUMBER;
-    env.group = options.group;
-    env.root_id = group_identity.map_or(database_id, |group_identity| group_identity.database_id);
+    env.group_id = options.group_id;
+    env.root_database_id =
+        group_identity.map_or(database_id, |group_identity| group_identity.database_id);
     env.has_external_writer = has_concurrent_writer;
-    env.was_closed_cleanly = is_unchanged;
-    env.has_unsynced_ledgers =
-        is_closed && !restart.clean_shutdown && !is_member && repair.is_none();
-    let shard = Arc::new(Shard::new(Arc::new(env), restart.clone()));
-    match repair {
+    env.was_closed_cleanly = was_closed_cleanly;
+    env.has_unsynced_ledgers = wal_ends_at_restart_point
+        && !restart_point.clean_shutdown
+        && !is_cluster_folder
+        && repair_scope.is_none();
+    let shard = Arc::new(Shard::new(Arc::new(env), restart_point.clone()));
+    match repair_scope {
         Some(_) => shard.sealer.statistics.remove(&shard.env)?,
         None => shard.sealer.statistics.load(&shard.env)?,
     }
     // Load the system collection, and then each collection that it describes.
-    let predecessor_count =
-        options.parent.as_ref().map_or(Ok(0), |it| it.predecessors(options.group))?;
-    shard.register(vec![Descriptor {
+    // The predecessors of a log are the earlier logs with the same name.
+    let predecessor_count = options
+        .parent_group
+        .as_ref()
+        .map_or(Ok(0), |it| it.predecessor_count_for_group(options.group_id))?;
+    shard.register_collections(vec![CollectionDescriptor {
         predecessor_count,
         ..system_descriptor(database_id, group_identity)
     }])?;
-    let mut descriptors = load_descriptors(&shard).map_err(missing_is_corrupt)?;
-    restart.merge_foreign_descriptors(&mut descriptors);
-    if restart.copy_state.is_some() {
+    let mut descriptors = load_descriptors(&shard).map_err(missing_file_as_corrupt)?;
+    restart_point.merge_other_group_descriptors(&mut descriptors);
+    if restart_point.copy_state.is_some() {
         for descriptor in descriptors.values_mut() {
-            let position = restart.collections.get(&descriptor.id);
-            descriptor.truncate_indexes(position.map_or(0, |position| position.end_seq));
-            if restart.lost_erasures.get(&descriptor.id).is_some_and(Positions::is_all) {
+            let position = restart_point.ledger_positions.get(&descriptor.id);
+            descriptor.clamp_index_backfills_to(position.map_or(0, |position| position.end_seq));
+            if restart_point.erasures_to_reapply.get(&descriptor.id).is_some_and(Positions::is_all)
+            {
                 // It was purged after the restored state. `begin_log_generation` logs this.
                 descriptor.status = CollectionStatus::Purged;
             }
         }
     }
-    shard.register(descriptors.into_values().collect())?;
-    registration::load_directory(&shard)?;
+    shard.register_collections(descriptors.into_values().collect())?;
+    registration::load_placement_directory(&shard)?;
     shard.env.feature_levels.load(&shard)?;
     if options.is_cluster_member {
         // The node can commit before it has applied its log.
-        shard.clock().check_at_open()?;
-        // `finish` does the rest once the log of the group has been applied.
+        shard.clock_guard().check_for_jump_at_open()?;
+        // `finish_recovery` does the rest once the log of the group has been applied.
         return Ok(RecoveredShard { shard, lock, report, worker_pool });
     }
     // Replay the log after the restart point, unless another process is writing to it.
-    if !has_concurrent_writer && is_member {
+    if !has_concurrent_writer && is_cluster_folder {
         replay_raft_log(&shard, &mut report)?;
     } else if !has_concurrent_writer {
-        let recovered = replay_wal(&shard, &restart, &mut report)?;
+        let replay_outcome = replay_wal(&shard, &restart_point, &mut report)?;
         if !options.read_only {
-            open_wal(&shard, recovered)?;
+            open_wal(&shard, replay_outcome)?;
         }
     }
-    shard.clock().check_at_open()?;
-    finish(&shard, &mut report)?;
+    shard.clock_guard().check_for_jump_at_open()?;
+    finish_recovery(&shard, &mut report)?;
     if !options.read_only {
         write_system_genesis(&shard)?;
     }
@@ -194,46 +211,50 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
 }
 
 /// Completes the opening after the log has been applied.
-pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
+pub(super) fn finish_recovery(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let env = &shard.env;
     let last_commit_us = shard.snapshot().last_time_us;
-    env.key_source.continue_after(last_commit_us);
-    assert!(shard.recovery.is_running(), "an opening is completed once");
+    env.key_generator.generate_keys_after(last_commit_us);
+    assert!(shard.recovery.is_replaying(), "an opening is completed once");
     shard.recovery.finish();
-    let applied = shard.current().applied;
-    shard.moved_collections.postpone(applied);
+    let applied_index = shard.current_state().applied_index;
+    shard.moved_collections.set_all_move_indexes(applied_index);
     // Add the warnings to the report.
-    if !env.read_only && !shard.is_replica() && shard.current().groups().is_some() {
+    if !env.read_only
+        && !shard.is_replica()
+        && shard.current_state().multi_group_directory().is_some()
+    {
         report.warnings.push(
             "this folder has only group 0 of a restored cluster: run `blockdb cluster init` on it, start it, and let the other \
              nodes join"
                 .to_owned(),
         );
     }
-    if env.read_only && shard.current().groups().is_some() {
-        let visible = match shard.current().light_catalog {
+    if env.read_only && shard.current_state().multi_group_directory().is_some() {
+        // A light replica of group 0 has a catalog instead of the collections, except for the system collection.
+        let visible_collections = match shard.current_state().light_replica_catalog {
             Some(_) => "the system collection",
             None => "the collections of group 0",
         };
         report.warnings.push(format!(
-            "the cluster of this node has several groups, and its folder shows only {visible}: connect to a running node for \
+            "the cluster of this node has several groups, and its folder shows only {visible_collections}: connect to a running node for \
              the others"
         ));
     }
     report.record_clock_skew(env.host.clock.wall_us(), last_commit_us);
-    report.add_warnings(env.read_only, last_commit_us);
-    report.warn_of_damage(&env.pool.damages().list());
+    report.add_torn_tail_and_clock_warnings(env.read_only, last_commit_us);
+    report.add_damage_warnings(&env.file_pool.damage_registry().list());
     if !env.read_only {
-        report.warnings.extend(clock_jump_warning(shard.purger.clock_lag_ms(shard)));
+        report.warnings.extend(clock_jump_warning(shard.purger.expiry_lag_ms(shard)));
     }
     // The descriptor of a new collection can still be in the writer's log, which is not read here.
     if !env.has_external_writer {
-        check_all_described(shard, &env.dir)?;
+        check_all_have_descriptors(shard, &env.dir)?;
     }
     if env.read_only || can_defer_block_writes(shard) {
         Ok(())
     } else {
-        shard.write_blocks().map(drop)
+        shard.write_sealed_blocks().map(drop)
     }
 }
 
@@ -241,14 +262,16 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
 /// read them from memory.
 fn can_defer_block_writes(shard: &Shard) -> bool {
     let env = &shard.env;
-    if env.host.background != BackgroundMode::Threads || env.repair.is_some() || shard.is_replica()
+    if env.host.background_mode != BackgroundMode::Threads
+        || env.repair_scope.is_some()
+        || shard.is_replica()
     {
         return false;
     }
     // Proofs need all blocks that a signed checkpoint contains. A purge that is completed after the
     // opening must find all records in the ledger.
     let is_complete = |view: &CollectionView| {
-        let signed_size = view.signed_head.map_or(0, |signed| signed.size);
+        let signed_size = view.last_signed_checkpoint.map_or(0, |signed| signed.size);
         signed_size <= view.collection.ledger.position().end_seq
             && (view.descriptor.status != CollectionStatus::Purged
                 || view.collection.seal_queue.lock().is_empty())
@@ -273,11 +296,17 @@ fn cluster_mismatch_error(dir: &Path, is_member: bool) -> Error {
 }
 
 /// What must be rebuilt in a folder that was copied. Returns an error if the copy cannot be opened.
-fn repair_scope_for_copy(dir: &Path, copied: CopyState, read_only: bool) -> Result<RepairScope> {
+fn repair_scope_for_copy(
+    dir: &Path,
+    copy_state: CopyState,
+    read_only: bool,
+) -> Result<RepairScope> {
     let path = dir.display();
-    match copied {
+    match copy_state {
         CopyState::Restored { .. } | CopyState::Replica if !read_only => Ok(RepairScope::Restored),
-        CopyState::Restored { .. } | CopyState::Restoring => Err(restored::unfinished(dir)),
+        CopyState::Restored { .. } | CopyState::Restoring => {
+            Err(restored::unfinished_restore_error(dir))
+        }
         CopyState::Replica => Err(Error::invalid(format!(
             "{path} has an unfinished copy of a cluster's data; start its node to complete it: \
              `blockdb --db {path} serve`"
@@ -294,10 +323,10 @@ fn repair_scope_for_copy(dir: &Path, copied: CopyState, read_only: bool) -> Resu
 /// a complete close, only the name of the restart point may not be durable. The first step that depends
 /// on it stores a new one.
 fn sync_directories(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    let restart = RestartPoint::path(dir, SHARD_NUMBER);
+    let restart_point = RestartPoint::path(dir, SHARD_NUMBER);
     let collections = dir.join("collections");
-    let registry = dir.join("global_metadata");
-    for folder in [restart.parent().unwrap_or(dir), &collections, &registry] {
+    let metadata_dir = dir.join("global_metadata");
+    for folder in [restart_point.parent().unwrap_or(dir), &collections, &metadata_dir] {
         vfs.sync_dir(folder).during("sync folder", folder)?;
     }
     Ok(())
@@ -317,31 +346,36 @@ fn incomplete_copy_error(dir: &Path) -> Error {
 fn create(
     dir: &Path,
     options: &Options,
-    parent: Option<ParentDatabase>,
+    group_identity: Option<ParentDatabase>,
 ) -> Result<(CollectionId, RestartPoint)> {
     let vfs = &*options.host.vfs;
-    let replaced = RestartPoint::read(vfs, &dir.join(COPY_MARKER_FILE), SHARD_NUMBER)?;
-    if replaced.as_ref().is_some_and(|(_, restart)| restart.member.is_some()) {
+    let replaced_restart_point =
+        RestartPoint::read(vfs, &dir.join(COPY_MARKER_FILE), SHARD_NUMBER)?;
+    if replaced_restart_point
+        .as_ref()
+        .is_some_and(|(_, restart_point)| restart_point.member_state.is_some())
+    {
         return Err(cluster_mismatch_error(dir, true));
     }
-    let is_empty = refuse_orphaned_data(vfs, dir);
-    is_empty
-        .map_err(|error| if replaced.is_some() { incomplete_copy_error(dir) } else { error })?;
-    if replaced.is_some() {
+    let orphan_check = check_no_orphaned_data(vfs, dir);
+    orphan_check.map_err(|error| {
+        if replaced_restart_point.is_some() { incomplete_copy_error(dir) } else { error }
+    })?;
+    if replaced_restart_point.is_some() {
         // An attempt to join a cluster has copied nothing. Its mark must not remain: it would allow a
         // later attempt to delete this database, if the database lost its restart point.
         let marker_path = dir.join(COPY_MARKER_FILE);
         vfs.unlink(&marker_path).during("remove", &marker_path)?;
     }
     // All groups use the keys of the database.
-    if let Some(encryption) = vfs.encryption().filter(|_| parent.is_none()) {
+    if let Some(encryption) = vfs.encryption().filter(|_| group_identity.is_none()) {
         encryption.enable_encryption(dir, false)?;
     }
-    make_folders(vfs, dir, &FOLDERS)?;
+    make_folders(vfs, dir, &DATABASE_FOLDERS)?;
     let id = CollectionId::random(&*options.host.random);
-    let restart = RestartPoint { parent, ..RestartPoint::default() };
-    restart.store(vfs, dir, id, SHARD_NUMBER)?;
-    Ok((id, restart))
+    let restart_point = RestartPoint { parent_database: group_identity, ..RestartPoint::default() };
+    restart_point.store(vfs, dir, id, SHARD_NUMBER)?;
+    Ok((id, restart_point))
 }
 
 /// Creates the folders below `dir` and syncs their names and that of `dir`. `folders` lists parents
@@ -359,7 +393,7 @@ pub(crate) fn make_folders(vfs: &dyn Vfs, dir: &Path, folders: &[&str]) -> Resul
 
 /// A folder with data but without a restart point is a damaged database. It must not be treated as
 /// empty.
-pub(crate) fn refuse_orphaned_data(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+pub(crate) fn check_no_orphaned_data(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     for folder in ["log", "collections"] {
         let path = dir.join(folder);
         let Ok(entries) = vfs.list(&path) else { continue };
@@ -380,10 +414,10 @@ pub(crate) fn refuse_orphaned_data(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 fn system_descriptor(
     database_id: CollectionId,
     group_identity: Option<ParentDatabase>,
-) -> Descriptor {
-    Descriptor {
+) -> CollectionDescriptor {
+    CollectionDescriptor {
         id: database_id,
-        name: system_name(group_identity),
+        name: system_collection_name(group_identity),
         predecessor_count: 0,
         status: CollectionStatus::Live,
         created_us: 0,
@@ -395,33 +429,34 @@ fn system_descriptor(
         next_index_id: 0,
         holds: Vec::new(),
         postponed_erasure_seq: None,
-        recovered_seq: None,
-        recovered_from: None,
+        recovery_leaf_seq: None,
+        generation_before_recovery: None,
         import_profile: None,
-        journal: None,
+        follower_journal: None,
     }
 }
 
 /// Reports a file that a manifest names but that does not exist as `corrupt`.
-fn missing_is_corrupt(error: Error) -> Error {
+fn missing_file_as_corrupt(error: Error) -> Error {
     let source = std::error::Error::source(&error);
-    let not_found = source
+    let is_not_found = source
         .and_then(|source| source.downcast_ref::<std::io::Error>())
         .is_some_and(|source| source.kind() == std::io::ErrorKind::NotFound);
+    // `place` returns the file and the byte offset that the error names.
     match error.place() {
-        Some((path, _)) if not_found => Error::corrupt(path, 0, "the file is missing"),
+        Some((path, _)) if is_not_found => Error::corrupt(path, 0, "the file is missing"),
         _ => error,
     }
 }
 
 /// The descriptors in the sealed part of the system collection.
-fn load_descriptors(shard: &Shard) -> Result<BTreeMap<CollectionId, Descriptor>> {
+fn load_descriptors(shard: &Shard) -> Result<BTreeMap<CollectionId, CollectionDescriptor>> {
     let state = shard.snapshot();
-    let view = &state.collections[&state.system_id];
+    let view = &state.collections[&state.system_collection_id];
     let mut descriptors = BTreeMap::new();
     for leaf in view.scan(&KeyRange::prefix(b"collection/")) {
-        if let BodySlot::Live { body, .. } = leaf?.slot {
-            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
+        if let LedgerBodySlot::Live { body, .. } = leaf?.body_slot {
+            let descriptor = CollectionDescriptor::from_document(&Document::from_canonical(body)?)?;
             descriptors.insert(descriptor.id, descriptor);
         }
     }
@@ -431,19 +466,25 @@ fn load_descriptors(shard: &Shard) -> Result<BTreeMap<CollectionId, Descriptor>>
 /// Applies the log entries after the restart point.
 fn replay_wal(
     shard: &Shard,
-    restart: &RestartPoint,
+    restart_point: &RestartPoint,
     report: &mut RecoveryReport,
 ) -> Result<Option<ReplayOutcome>> {
     let env = &shard.env;
     let records_before = count_records(shard);
-    assert_eq!(shard.snapshot().applied, restart.applied, "the replay begins at the restart point");
-    let mut next_index = restart.applied + 1;
+    assert_eq!(
+        shard.snapshot().applied_index,
+        restart_point.applied_index,
+        "the replay begins at the restart point"
+    );
+    let mut next_index = restart_point.applied_index + 1;
     let mut apply_frame = |frame: wal::WalFrame| {
-        if frame.kind == WalFrameKind::Entry && orders_erasure(&frame.payload, env.database_id)? {
+        if frame.kind == WalFrameKind::Entry
+            && is_erasure_entry(&frame.payload, env.system_collection_id)?
+        {
             // A crash may have interrupted the erasure, so the log may still contain the documents.
             shard.log_cleaner.request_cleaning();
         }
-        if frame.kind != WalFrameKind::Entry || frame.index <= restart.applied {
+        if frame.kind != WalFrameKind::Entry || frame.index <= restart_point.applied_index {
             return Ok(());
         }
         if frame.index != next_index {
@@ -455,43 +496,48 @@ fn replay_wal(
         let txn = (frame.txn != [0; 16]).then_some(frame.txn);
         let entry = entry::decode(frame.payload.clone(), txn)?;
         let idempotency_key = IdempotencyKey::decode(&frame.request_id);
-        shard.replay(frame.index, entry, idempotency_key, frame.position)?;
+        shard.replay(frame.index, entry, idempotency_key, frame.end_position)?;
         next_index += 1;
         report.entries_replayed += 1;
         Ok(())
     };
-    let recovered = wal::replay(
+    let replay_outcome = wal::replay(
         &env.host.vfs,
         &env.dir.join("log"),
-        env.database_id.0,
-        (restart.log_synced.generation > 0).then_some(restart.log_synced),
+        env.system_collection_id.0,
+        (restart_point.log_synced_position.generation > 0)
+            .then_some(restart_point.log_synced_position),
         0,
         &mut apply_frame,
     )?;
-    assert_eq!(shard.snapshot().applied, next_index - 1, "only the replay applies entries");
+    assert_eq!(shard.snapshot().applied_index, next_index - 1, "only the replay applies entries");
     report.records_replayed = count_records(shard).saturating_sub(records_before);
-    let truncated_at = recovered
-        .torn_at
-        .map(|at| (env.dir.join("log").join(wal::segment_name(at.generation)), at));
-    report.record_torn_tail(recovered.torn_bytes, truncated_at, recovered.has_full_torn_frame);
-    report.clean = recovered.was_closed;
-    Ok((recovered.end.generation > 0).then_some(recovered))
+    let truncated_at = replay_outcome.torn_at.map(|position| {
+        (env.dir.join("log").join(wal::segment_name(position.generation)), position)
+    });
+    report.record_torn_tail(
+        replay_outcome.torn_bytes,
+        truncated_at,
+        replay_outcome.has_full_torn_frame,
+    );
+    report.clean = replay_outcome.was_closed_cleanly;
+    Ok((replay_outcome.end.generation > 0).then_some(replay_outcome))
 }
 
 /// Applies the log of the group of a stopped cluster node, which contains its unsealed records.
 fn replay_raft_log(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let records_before = count_records(shard);
     let dir = shard.env.dir.join("raft");
-    let replayed = offline_replay::replay(shard, &dir)?;
-    report.entries_replayed = replayed.applied;
+    let replay_outcome = offline_replay::replay(shard, &dir)?;
+    report.entries_replayed = replay_outcome.applied_count;
     report.records_replayed = count_records(shard).saturating_sub(records_before);
-    if replayed.in_doubt == 0 {
+    if replay_outcome.in_doubt_count == 0 {
         shard.recovery.mark_caught_up();
     } else {
         report.warnings.push(format!(
             "the last {} log entries with writes are not shown, because this node does not know whether the other nodes have \
              stored them: start it to find out",
-            replayed.in_doubt
+            replay_outcome.in_doubt_count
         ));
     }
     Ok(())
@@ -500,11 +546,12 @@ fn replay_raft_log(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
 /// Records of all collections except the system collection.
 fn count_records(shard: &Shard) -> u64 {
     let state = shard.snapshot();
-    let user_collections = state.collections.iter().filter(|(id, _)| **id != state.system_id);
-    user_collections.map(|(_, view)| view.records).sum()
+    let user_collections =
+        state.collections.iter().filter(|(id, _)| **id != state.system_collection_id);
+    user_collections.map(|(_, view)| view.record_count).sum()
 }
 
-fn open_wal(shard: &Shard, recovered: Option<ReplayOutcome>) -> Result<()> {
+fn open_wal(shard: &Shard, replay_outcome: Option<ReplayOutcome>) -> Result<()> {
     let env = &shard.env;
     assert!(
         !env.read_only && !env.has_external_writer,
@@ -512,17 +559,17 @@ fn open_wal(shard: &Shard, recovered: Option<ReplayOutcome>) -> Result<()> {
     );
     let options = WalOptions {
         segment_bytes: env.tuning.log_segment_bytes,
-        database_id: env.database_id.0,
+        database_id: env.system_collection_id.0,
         syncs_each_group: env.durability == Durability::Sync,
     };
     let dir = env.dir.join("log");
-    let log = WalWriter::open(env.host.vfs.clone(), &dir, options, recovered.as_ref())?;
+    let log = WalWriter::open(env.host.vfs.clone(), &dir, options, replay_outcome.as_ref())?;
     shard.committer.lock_state().backend = LogBackend::Wal(Box::new(log));
     Ok(())
 }
 
 /// Returns `corrupt` if a collection in the restart point is missing in the system collection.
-fn check_all_described(shard: &Shard, dir: &Path) -> Result<()> {
+fn check_all_have_descriptors(shard: &Shard, dir: &Path) -> Result<()> {
     match shard.recovery.unregistered_collection() {
         None => Ok(()),
         Some(id) => Err(Error::corrupt(
@@ -536,14 +583,14 @@ fn check_all_described(shard: &Shard, dir: &Path) -> Result<()> {
 /// Writes the first leaf of a new database.
 fn write_system_genesis(shard: &Shard) -> Result<()> {
     let state = shard.snapshot();
-    let view = &state.collections[&state.system_id];
+    let view = &state.collections[&state.system_collection_id];
     if view.end_seq > 0 {
         return Ok(());
     }
-    let body = view.descriptor.genesis_body(shard.env.root_id)?;
-    let salt: [u8; 16] = shard.env.host.random.array();
+    let body = view.descriptor.genesis_body(shard.env.root_database_id)?;
+    let salt: [u8; 16] = shard.env.host.random.random_bytes();
     let mut batch = BatchBuilder::new(shard.write_permit()?, None);
-    batch.begin_part(state.system_id);
+    batch.begin_collection_part(state.system_collection_id);
     batch.add_record(&NewRecord::unkeyed(LeafKind::Genesis, &body, salt));
     shard.commit(CommitWork::Write(batch.finish())).map(drop)
 }

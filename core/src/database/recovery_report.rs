@@ -72,7 +72,11 @@ impl RecoveryReport {
 
     /// Adds the warnings. A read-only handle assigns no times, so it gets no warning about the
     /// clock.
-    pub(super) fn add_warnings(&mut self, read_only: bool, last_commit_us: i64) {
+    pub(super) fn add_torn_tail_and_clock_warnings(
+        &mut self,
+        read_only: bool,
+        last_commit_us: i64,
+    ) {
         self.warnings.extend(self.torn_tail_warning(read_only));
         if !read_only {
             self.warnings.extend(self.clock_warning(last_commit_us));
@@ -80,13 +84,13 @@ impl RecoveryReport {
     }
 
     /// Adds a warning for each damaged file.
-    pub(super) fn warn_of_damage(&mut self, damages: &[DamagedFile]) {
-        self.warnings.extend(damages.iter().map(|DamagedFile { file, what, is_repaired, .. }| {
+    pub(super) fn add_damage_warnings(&mut self, damages: &[DamagedFile]) {
+        self.warnings.extend(damages.iter().map(|DamagedFile { file, what: description, is_repaired, .. }| {
             let file = file.display();
             match is_repaired {
-                true => format!("{file} was damaged ({what}) and has been repaired; check the disk and the memory"),
+                true => format!("{file} was damaged ({description}) and has been repaired; check the disk and the memory"),
                 false => format!(
-                    "{file} is damaged: {what}. Its collection is read-only, or in part unreadable. See \"Damaged \
+                    "{file} is damaged: {description}. Its collection is read-only, or in part unreadable. See \"Damaged \
                      files\" in docs/operate/troubleshooting.md"
                 ),
             }
@@ -184,5 +188,5 @@ pub fn format_duration(ms: i64) -> String {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collection::SYSTEM_NAME;
+use crate::collection::SYSTEM_COLLECTION_NAME;
 use crate::database::{Database, Options};
 use crate::error::Result;
 use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::repair::rebuild::RepairedCollection;
-use crate::shard::state::collection_not_found;
-use crate::sorting::ColdSort;
+use crate::shard::state::collection_not_found_error;
+use crate::sorting::SizeOptimizedSort;
 
 /// The result of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,19 +33,19 @@ impl Options {
             Some(name) => RepairScope::Named(name.to_owned()),
         };
         let mut options = self.clone();
-        options.create = false;
+        options.create_if_missing = false;
         options.read_only = false;
-        options.repair = Some(scope);
+        options.repair_scope = Some(scope);
         let database = Database::open(dir.as_ref(), &options)?;
-        let mut collections = database.shard.recovery.take_repaired();
+        let mut collections = database.shard.recovery.take_repaired_collections();
         for group in database.groups.open_groups() {
-            collections.extend(group.shard.recovery.take_repaired());
+            collections.extend(group.shard.recovery.take_repaired_collections());
         }
-        collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
+        collections.size_optimized_sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(name) = collection {
             let is_repaired = collections.iter().any(|repaired| repaired.name == name);
-            if !is_repaired && name != SYSTEM_NAME {
-                return Err(collection_not_found(name));
+            if !is_repaired && name != SYSTEM_COLLECTION_NAME {
+                return Err(collection_not_found_error(name));
             }
         }
         database.close()?;

@@ -6,9 +6,9 @@ use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::SchemaVersion;
 pub use crate::collection::index::IndexOptions;
 use crate::collection::index::{IndexDescriptor, IndexState};
-use crate::collection::{CollectionId, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::database::Database;
-use crate::database::admin::refuse_system;
+use crate::database::admin::check_not_reserved;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Reason, Result, Violation, check_limit};
 use crate::host::supervision;
@@ -30,7 +30,7 @@ pub struct IndexProgress {
     /// Share of the existing records that are indexed, from 0 to 1.
     pub built_fraction: f64,
     /// Its entries.
-    pub entries: u64,
+    pub entry_count: u64,
     /// Bytes of its table files.
     pub bytes: u64,
     /// Queries that used it since the database was opened.
@@ -38,18 +38,18 @@ pub struct IndexProgress {
 }
 
 impl Database {
-    /// Makes `source` the schema of a collection. Returns its version. The new schema is accepted
+    /// Makes `schema_source` the schema of a collection. Returns its version. The new schema is accepted
     /// if it accepts everything that the old one accepts, or if it accepts the newest revision of
     /// every record. Otherwise `schema_violation` lists the incompatible changes and the first
-    /// invalid documents. Keys and values of these documents are only named with `shows_data`.
+    /// invalid documents. Keys and values of these documents are only named with `can_show_data`.
     pub fn set_schema(
         &self,
         name: &str,
-        source: &Object,
+        schema_source: &Object,
         actor: &Actor,
-        shows_data: bool,
+        can_show_data: bool,
     ) -> Result<u32> {
-        self.set_schema_if(name, source, actor, shows_data, &|_| Ok(true))
+        self.set_schema_if(name, schema_source, actor, can_show_data, &|_| Ok(true))
     }
 
     /// [`Database::set_schema`], unless `should_set` returns false when no other change of the collection can come
@@ -57,42 +57,44 @@ impl Database {
     pub(super) fn set_schema_if(
         &self,
         name: &str,
-        source: &Object,
+        schema_source: &Object,
         actor: &Actor,
-        shows_data: bool,
+        can_show_data: bool,
         should_set: &dyn Fn(&CollectionView) -> Result<bool>,
     ) -> Result<u32> {
         self.check_writable()?;
-        refuse_system(name, "given a schema")?;
-        let schema = Schema::compile(source)?;
+        check_not_reserved(name, "given a schema")?;
+        let schema = Schema::compile(schema_source)?;
         let incompatible_changes = |view: &CollectionView| {
             let current_schema = view.collection.schema.load();
             Schema::incompatibilities(current_schema.as_ref().map(|old| &old.schema), &schema)
         };
-        let check =
+        let check_records =
             |view: &CollectionView, from_seq: u64, changes: &[Violation]| match &find_violations(
                 view, &schema, from_seq,
             )?[..]
             {
                 [] => Ok(()),
-                violations if shows_data => Err(schema_violation_error(name, changes, violations)),
+                violations if can_show_data => {
+                    Err(schema_violation_error(name, changes, violations))
+                }
                 violations => Err(schema_violation_error(
                     name,
                     changes,
-                    &redact_violations(violations, source),
+                    &redact_violations(violations, schema_source),
                 )),
             };
         // Check existing records while writes and other administrative operations continue. Records
         // that arrive meanwhile are checked below.
         let view = self.shard.snapshot().by_name(name)?.clone();
         let id = view.collection.id;
-        let mut checked_seq = 0;
+        let mut checked_end_seq = 0;
         let changes = incompatible_changes(&view);
-        let is_same_schema = |old: &SchemaVersion| old.source == *source;
+        let is_same_schema = |old: &SchemaVersion| old.source == *schema_source;
         if !changes.is_empty() && !view.descriptor.schema.as_ref().is_some_and(is_same_schema) {
             supervision::begin_long_work()?;
-            check(&view, 0, &changes)?;
-            checked_seq = view.end_seq;
+            check_records(&view, 0, &changes)?;
+            checked_end_seq = view.end_seq;
         }
         // Exclude other administrative operations, and check the records that have arrived since.
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
@@ -106,21 +108,21 @@ impl Database {
         let changes = incompatible_changes(&view);
         let is_compatible = changes.is_empty();
         if !is_compatible {
-            let from_seq = if view.collection.id == id { checked_seq } else { 0 };
-            check(&view, from_seq, &changes)?;
+            let from_seq = if view.collection.id == id { checked_end_seq } else { 0 };
+            check_records(&view, from_seq, &changes)?;
         }
         // Block writers, check the last records, and log the schema.
-        let checked_seq = view.end_seq;
-        let _gate = view.collection.collection_lock.write();
-        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
+        let checked_end_seq = view.end_seq;
+        let _collection_guard = view.collection.collection_lock.write();
+        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if !is_compatible {
-            check(&view, checked_seq, &changes)?;
+            check_records(&view, checked_end_seq, &changes)?;
         }
-        let set_us = self.shard.env.commit_clock.now_us();
-        let schema = SchemaVersion { version, set_us, source: source.clone() };
+        let set_at_us = self.shard.env.commit_clock.now_us();
+        let schema = SchemaVersion { version, set_at_us, source: schema_source.clone() };
         let body = Document::from_value(&schema.to_object())?;
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
         descriptor.schema = Some(schema);
         admin_op.commit_descriptor(&descriptor, Some((LeafKind::Settings, &body)))?;
         Ok(version)
@@ -138,17 +140,17 @@ impl Database {
         actor: &Actor,
     ) -> Result<IndexProgress> {
         self.check_writable()?;
-        refuse_system(name, "indexed")?;
-        let declared = IndexDeclaration {
+        check_not_reserved(name, "indexed")?;
+        let declaration = IndexDeclaration {
             name: index_name.to_owned(),
             fields: fields.iter().map(|field| (*field).to_owned()).collect(),
             unique: options.unique,
             sparse: options.sparse,
             background: options.background,
         };
-        declared.check()?;
+        declaration.validate()?;
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
-        let id = self.begin_index(&admin_op, name, &declared, options.if_not_exists)?;
+        let id = self.begin_index_build(&admin_op, name, &declaration, options.if_not_exists)?;
         drop(admin_op);
         match options.background {
             true => self.index_progress(name, index_name),
@@ -157,17 +159,20 @@ impl Database {
     }
 
     /// Logs the start of an index build. With `if_not_exists`, an existing equal index is used.
-    pub(super) fn begin_index(
+    pub(super) fn begin_index_build(
         &self,
         admin_op: &AdminOp<'_>,
         name: &str,
-        declared: &IndexDeclaration,
+        declaration: &IndexDeclaration,
         if_not_exists: bool,
     ) -> Result<CollectionId> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let index_name = &declared.name;
+        let index_name = &declaration.name;
         if let Some(existing) = view.descriptor.index(index_name) {
-            return match if_not_exists && declared.describes(existing) && existing.is_live() {
+            return match if_not_exists
+                && declaration.matches_descriptor(existing)
+                && existing.accepts_new_entries()
+            {
                 true => Ok(view.collection.id),
                 false => Err(Error::invalid(format!(
                     "collection {name:?} has an index {index_name:?} on {} ({}); drop it first",
@@ -176,23 +181,23 @@ impl Database {
                 ))),
             };
         }
-        let indexes = view.descriptor.indexes.len() + 1;
-        check_limit("the number of indexes of a collection", indexes, INDEXES_MAX)?;
+        let index_count = view.descriptor.indexes.len() + 1;
+        check_limit("the number of indexes of a collection", index_count, INDEXES_MAX)?;
         // The collection lock ensures that no write is in progress. Every record from here on is
         // indexed when it is written.
-        let _gate = view.collection.collection_lock.write();
-        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
+        let _collection_guard = view.collection.collection_lock.write();
+        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
         descriptor.next_index_id += 1;
         let index = IndexDescriptor {
             id: descriptor.next_index_id,
             name: index_name.to_owned(),
-            fields: declared.fields.clone(),
-            unique: declared.unique,
-            sparse: declared.sparse,
+            fields: declaration.fields.clone(),
+            unique: declaration.unique,
+            sparse: declaration.sparse,
             created_us: self.shard.env.commit_clock.now_us(),
-            since_seq: view.end_seq,
+            backfill_end_seq: view.end_seq,
             state: IndexState::Building,
             provable: false,
             sum_field: None,
@@ -209,10 +214,10 @@ impl Database {
             let state = self.shard.snapshot();
             let dropped_error =
                 || Error::new(Code::NotFound, format!("index {index_name:?} was dropped"));
-            let view = state.live(id).ok_or_else(dropped_error)?;
+            let view = state.live_view(id).ok_or_else(dropped_error)?;
             let index = view.descriptor.index(index_name).ok_or_else(dropped_error)?;
             match &index.state {
-                IndexState::Ready => Ok(Some(build_progress(view, index))),
+                IndexState::Ready => Ok(Some(index_build_progress(view, index))),
                 IndexState::Failed(errors) => Err(failed_build_error(&index.name, errors)),
                 IndexState::Building if self.locks.is_closing() => {
                     let detail = format!(
@@ -223,16 +228,20 @@ impl Database {
                 IndexState::Building => Ok(None),
             }
         };
-        let build = || {
+        let run_build_step = || {
             let state = self.shard.snapshot();
-            if let Some(view) = state.live(id) {
+            if let Some(view) = state.live_view(id) {
                 // Without background threads, no other thread would resolve the prepared
                 // transactions.
-                self.shard.prepared_barrier().check_none_prepared(id, &view.descriptor.name)?;
+                self.shard.prepared_txn_barrier().check_none_prepared(id, &view.descriptor.name)?;
             }
             self.shard.run_background()
         };
-        self.shard.env.wait_for_workers(&format!("index {index_name:?} to be built"), poll, build)
+        self.shard.env.wait_for_workers(
+            &format!("index {index_name:?} to be built"),
+            poll,
+            run_build_step,
+        )
     }
 
     /// Drops an index. Its files are deleted when the last query that reads them has ended.
@@ -242,10 +251,10 @@ impl Database {
             let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
             let view = self.shard.snapshot().by_name(name)?.clone();
             let index = view.descriptor.index(index_name);
-            let index_id = index.ok_or_else(|| index_not_found(name, index_name))?.id;
-            let _gate = view.collection.collection_lock.write();
-            self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
-            let mut descriptor = Descriptor::clone(&view.descriptor);
+            let index_id = index.ok_or_else(|| index_not_found_error(name, index_name))?.id;
+            let _collection_guard = view.collection.collection_lock.write();
+            self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
+            let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
             descriptor.indexes.retain(|index| index.id != index_id);
             admin_op.commit_descriptor(&descriptor, None)?;
             (view.collection.id, index_id)
@@ -257,36 +266,40 @@ impl Database {
     pub fn indexes(&self, name: &str) -> Result<Vec<IndexProgress>> {
         self.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        Ok(view.descriptor.indexes.iter().map(|index| build_progress(&view, index)).collect())
+        Ok(view.descriptor.indexes.iter().map(|index| index_build_progress(&view, index)).collect())
     }
 
     /// One index of a collection.
     pub fn index_progress(&self, name: &str, index_name: &str) -> Result<IndexProgress> {
         let view = self.shard.snapshot().by_name(name)?.clone();
         let index = view.descriptor.index(index_name);
-        Ok(build_progress(&view, index.ok_or_else(|| index_not_found(name, index_name))?))
+        Ok(index_build_progress(
+            &view,
+            index.ok_or_else(|| index_not_found_error(name, index_name))?,
+        ))
     }
 }
 
 /// The progress of `index`.
-pub fn build_progress(view: &CollectionView, index: &IndexDescriptor) -> IndexProgress {
+pub fn index_build_progress(view: &CollectionView, index: &IndexDescriptor) -> IndexProgress {
     let open_index = view.collection.index(index.id);
     let mut built_fraction = 0.0;
-    let mut entries = 0;
+    let mut entry_count = 0;
     let mut bytes = 0;
     let mut query_count = 0;
     if let Some(open_index) = &open_index {
         let tables = open_index.tables.load();
-        let built_seq = open_index.built_seq.load(std::sync::atomic::Ordering::Acquire);
-        built_fraction = match index.since_seq {
+        let backfilled_seq =
+            open_index.backfilled_end_seq.load(std::sync::atomic::Ordering::Acquire);
+        built_fraction = match index.backfill_end_seq {
             0 => 1.0,
-            since_seq => (built_seq as f64 / since_seq as f64).min(1.0),
+            backfill_end_seq => (backfilled_seq as f64 / backfill_end_seq as f64).min(1.0),
         };
-        entries = tables.entry_count();
+        entry_count = tables.entry_count();
         bytes = tables.tables().map(|table| table.meta().file_bytes).sum();
         query_count = open_index.query_count.load(std::sync::atomic::Ordering::Relaxed);
     }
-    IndexProgress { descriptor: index.clone(), built_fraction, entries, bytes, query_count }
+    IndexProgress { descriptor: index.clone(), built_fraction, entry_count, bytes, query_count }
 }
 
 /// Returns the records of `view` from `from_seq` on that violate the schema, up to a limit.
@@ -296,22 +309,23 @@ fn find_violations(
     from_seq: u64,
 ) -> Result<Vec<Violation>> {
     let mut violations = Vec::new();
-    for leaf in view.leaves(from_seq) {
+    for leaf in view.leaves_from(from_seq) {
         let leaf = leaf?;
         let (Some(key), Some(document)) = (&leaf.key, leaf.record_document()) else { continue };
-        if let Err(error) = schema.check(document) {
+        if let Err(error) = schema.validate_and_fill_defaults(document) {
             // Earlier revisions cannot be changed, so only the newest revision of a key must match.
             if view.get(key, None)?.is_some_and(|newest| newest.seq != leaf.seq) {
                 continue;
             }
             let key = String::from_utf8_lossy(key);
-            let first = error.errors().first();
+            let first_error = error.errors().first();
             violations.push(Violation {
-                path: first.map(|first| first.path.clone()).unwrap_or_default(),
-                rule: first.map(|first| first.rule.clone()).unwrap_or_default(),
+                path: first_error.map(|first_error| first_error.path.clone()).unwrap_or_default(),
+                rule: first_error.map(|first_error| first_error.rule.clone()).unwrap_or_default(),
+                // `found` is the readable description of what violates the rule.
                 found: format!(
                     "record {key:?}: {}",
-                    first.map_or(error.detail(), |first| &first.found)
+                    first_error.map_or(error.detail(), |first_error| &first_error.found)
                 ),
             });
             if violations.len() >= VIOLATIONS_MAX {
@@ -324,10 +338,10 @@ fn find_violations(
 
 /// Returns `schema_violation` for a schema that records violate. `changes` are its incompatible changes.
 fn schema_violation_error(name: &str, changes: &[Violation], violations: &[Violation]) -> Error {
-    let breaks = |rule: &str| violations.iter().any(|violation| violation.rule == rule);
-    let advice = if breaks("required") {
+    let violates_rule = |rule: &str| violations.iter().any(|violation| violation.rule == rule);
+    let advice = if violates_rule("required") {
         "; give a new required field a `default`, or write it into the records first"
-    } else if breaks("additionalProperties") {
+    } else if violates_rule("additionalProperties") {
         "; keep the field in the schema without a `default` until no record has it"
     } else {
         ""
@@ -368,18 +382,18 @@ fn is_path_in_schema(schema: &Object, path: &str) -> bool {
 
 /// The error of an index whose build has found `errors`.
 pub(crate) fn failed_build_error(index_name: &str, errors: &[Violation]) -> Error {
-    let first = errors.first().map(|error| error.found.as_str()).unwrap_or_default();
+    let first_detail = errors.first().map(|error| error.found.as_str()).unwrap_or_default();
     let code = match errors.first().map(|error| error.rule.as_str()) {
         Some("too_large") => Code::TooLarge,
         Some("invalid_argument") => Code::InvalidArgument,
         Some("corrupt") => Code::Corrupt,
         _ => Code::DuplicateKey,
     };
-    let detail = format!("index {index_name:?} could not be built: {first}");
+    let detail = format!("index {index_name:?} could not be built: {first_detail}");
     // The reason applies only to `duplicate_key`.
     Error::new(code, detail).with_reason(Reason::UniqueValue).with_errors(errors.to_vec())
 }
 
-pub(super) fn index_not_found(name: &str, index_name: &str) -> Error {
+pub(super) fn index_not_found_error(name: &str, index_name: &str) -> Error {
     Error::new(Code::NotFound, format!("collection {name:?} has no index {index_name:?}"))
 }

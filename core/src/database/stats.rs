@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::schedule::ScheduledBackups;
-use crate::collection::name::is_reserved;
-use crate::database::schema_and_indexes::build_progress;
+use crate::collection::name::is_reserved_name;
+use crate::database::schema_and_indexes::index_build_progress;
 use crate::database::{Database, RecoveryReport};
 use crate::error::Result;
 use crate::shard::metrics::{CountedOp, EffortStats, OperationStats};
@@ -172,30 +172,32 @@ impl Database {
         let env = &self.shard.env;
         let (cache_hits, cache_misses) = env.cache.hits_and_misses();
         let state = self.shard.snapshot();
-        let level0_tables = state.collections.values().map(|view| view.collection.level0_tables());
+        let level0_tables =
+            state.collections.values().map(|view| view.collection.level0_table_count());
         Ok(DatabaseStats {
-            collections: state.names.keys().filter(|name| !is_reserved(name)).count() as u64,
+            collections: state.ids_by_name.keys().filter(|name| !is_reserved_name(name)).count()
+                as u64,
             durability: env.durability.to_string(),
             sha256: blockdb_sha256::description(),
-            applied: state.applied,
+            applied: state.applied_index,
             log_bytes: self.shard.log_bytes(),
             memory_bytes_max: env.tuning.memory_bytes,
             cache_bytes: env.cache.bytes(),
             memtable_bytes: env.memtable_memory.shard_bytes(),
-            pending_bytes: env.pending_memory.shard_bytes(),
+            pending_bytes: env.pending_record_memory.shard_bytes(),
             cache_hits,
             cache_misses,
-            open_files: env.pool.open_count() as u64,
+            open_files: env.file_pool.open_count() as u64,
             level0_tables_max: level0_tables.max().unwrap_or(0) as u64,
             log_syncs: env.metrics.log_syncs.stats(),
             flushes: env.metrics.flushes.stats(),
             compactions: env.metrics.compactions.stats(),
             stalls: env.metrics.stalls.stats(),
             slowdowns: env.metrics.slowdowns.stats(),
-            transactions: self.shard.sessions.stats(),
-            waiting_for_locks: self.locks.stats().waiting as u64,
-            times_ahead_ms: self.shard.clock().times_ahead_ms(),
-            clock_doubt_ms: self.shard.purger.clock_lag_ms(&self.shard),
+            transactions: self.shard.open_transactions.stats(),
+            waiting_for_locks: self.locks.stats().waiting_owner_count as u64,
+            times_ahead_ms: self.shard.clock_guard().commit_time_ahead_ms(),
+            clock_doubt_ms: self.shard.purger.expiry_lag_ms(&self.shard),
             expired_records: self.shard.retention_stats.total().records,
             purged_collections: self.shard.retention_stats.total().collections,
             recovery: self.recovery.clone(),
@@ -207,18 +209,19 @@ impl Database {
 /// Statistics of one collection at `now_us`, in microseconds since the epoch.
 pub fn collection_stats(view: &CollectionView, now_us: i64) -> Result<CollectionStats> {
     let collection = &view.collection;
-    let progress = *collection.progress.lock();
+    let apply_progress = *collection.progress.lock();
     let tables = collection.tables.load();
-    let (validation_accepted, validation_rejected) = collection.operations.validation_counts();
+    let (validation_accepted, validation_rejected) =
+        collection.operation_counters.validation_counts();
     let table_bytes: Vec<u64> = tables.tables().map(|table| table.meta().file_bytes).collect();
     Ok(CollectionStats {
         collection: view.descriptor.name.clone(),
-        keys: view.readable_keys(),
-        records: view.records,
+        keys: view.readable_key_count(),
+        records: view.record_count,
         leaves: view.end_seq,
         growth: GrowthStats::compute(view, now_us)?,
-        blocks: collection.ledger.position().blocks,
-        pending: progress.next_seq - progress.first_unsealed_seq,
+        blocks: collection.ledger.position().block_count,
+        pending: apply_progress.next_seq - apply_progress.first_unsealed_seq,
         document_bytes: view.body_bytes,
         ledger_bytes: collection.ledger.bytes_on_disk(),
         table_bytes: table_bytes.iter().sum(),
@@ -230,7 +233,7 @@ pub fn collection_stats(view: &CollectionView, now_us: i64) -> Result<Collection
         operations: CountedOp::ALL
             .iter()
             .map(|operation| {
-                (operation.as_str().to_owned(), collection.operations.stats(*operation))
+                (operation.as_str().to_owned(), collection.operation_counters.stats(*operation))
             })
             .collect(),
         indexes: view
@@ -238,13 +241,13 @@ pub fn collection_stats(view: &CollectionView, now_us: i64) -> Result<Collection
             .indexes
             .iter()
             .map(|index| {
-                let progress = build_progress(view, index);
+                let build_progress = index_build_progress(view, index);
                 IndexStats {
                     name: index.name.clone(),
                     state: index.state.as_str().to_owned(),
-                    entries: progress.entries,
-                    bytes: progress.bytes,
-                    uses: progress.query_count,
+                    entries: build_progress.entry_count,
+                    bytes: build_progress.bytes,
+                    uses: build_progress.query_count,
                 }
             })
             .collect(),
@@ -252,7 +255,7 @@ pub fn collection_stats(view: &CollectionView, now_us: i64) -> Result<Collection
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use crate::{Db, doc};
 
@@ -267,6 +270,7 @@ mod tests {
             for key in ["a", "z"] {
                 events.insert((format!("{key}{round}"), doc! { "round": round })).unwrap();
             }
+            // `rotate` flushes the memtables to tables, and `settle` waits until the background work has ended.
             db.rotate("events").unwrap();
             db.settle().unwrap();
         }

@@ -49,19 +49,19 @@ impl Compression {
         Compression::None
     }
 
-    /// Returns the original `raw_bytes` bytes of `stored`. Errors contain `path` and `offset`.
+    /// Returns the original `raw_len` bytes of `stored`. Errors contain `path` and `offset`.
     pub fn decompress(
         self,
         stored: &[u8],
-        raw_bytes: usize,
+        raw_len: usize,
         path: &Path,
         offset: u64,
     ) -> Result<Vec<u8>> {
         match self {
-            Compression::None if stored.len() == raw_bytes => Ok(stored.to_vec()),
-            Compression::None => Err(wrong_length(path, offset)),
+            Compression::None if stored.len() == raw_len => Ok(stored.to_vec()),
+            Compression::None => Err(wrong_length_error(path, offset)),
             Compression::Lz4 => {
-                let mut raw = vec![0; raw_bytes];
+                let mut raw = vec![0; raw_len];
                 self.decompress_into(stored, &mut raw, path, offset)?;
                 Ok(raw)
             }
@@ -82,15 +82,15 @@ impl Compression {
                 raw.copy_from_slice(stored);
                 Ok(())
             }
-            Compression::None => Err(wrong_length(path, offset)),
+            Compression::None => Err(wrong_length_error(path, offset)),
             Compression::Lz4 => match lz4_flex::block::decompress_into(stored, raw) {
                 Ok(size) if size == raw.len() => Ok(()),
-                _ => Err(wrong_length(path, offset)),
+                _ => Err(wrong_length_error(path, offset)),
             },
         }
     }
 }
 
-fn wrong_length(path: &Path, offset: u64) -> Error {
+fn wrong_length_error(path: &Path, offset: u64) -> Error {
     Error::corrupt(path, offset, "the frame does not decompress to its length")
 }

@@ -16,7 +16,7 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 const FILES_MAX: usize = 100;
 
 /// Returns `None` instead of an error with the code `corrupt`.
-pub(crate) fn unless_corrupt<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn none_if_corrupt<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.code() == Code::Corrupt => Ok(None),
         result => result.map(Some),
@@ -41,12 +41,12 @@ type Listener = Arc<dyn Fn() + Send + Sync>;
 /// The damaged files of a database.
 #[derive(Default)]
 pub struct DamageRegistry {
-    /// The damaged files, oldest first. Lock order: this mutex, then `handed_out`.
+    /// The damaged files, oldest first. Lock order: this mutex, then `taken_files`.
     files: Mutex<Vec<DamagedFile>>,
-    /// Whether `files` has entries that [`DamageRegistry::take_new`] has not returned yet.
+    /// Whether `files` has entries that [`DamageRegistry::take_next_damaged`] has not returned yet.
     has_new: AtomicBool,
-    /// The files returned by [`DamageRegistry::take_new`].
-    handed_out: Mutex<Vec<PathBuf>>,
+    /// The files returned by [`DamageRegistry::take_next_damaged`].
+    taken_files: Mutex<Vec<PathBuf>>,
     /// Called after each new damage, without any lock held.
     listener: Mutex<Option<Listener>>,
     /// The number of corrected errors in each file of a ledger.
@@ -67,6 +67,7 @@ impl DamageRegistry {
 
     /// Notes the file of an error with the code `corrupt`. Ignores other errors.
     pub fn report(&self, error: &Error) {
+        // `place` returns the file and the byte offset that the error names.
         let Some((file, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return;
         };
@@ -89,39 +90,40 @@ impl DamageRegistry {
     }
 
     /// Returns a file that was not returned before, unless it is repaired.
-    pub fn take_new(&self) -> Option<DamagedFile> {
-        if !self.has_new() {
+    pub fn take_next_damaged(&self) -> Option<DamagedFile> {
+        if !self.has_new_damage() {
             return None;
         }
         let files = self.files.lock();
-        let mut taken = self.handed_out.lock();
-        let next = files.iter().find(|damage| !damage.is_repaired && !taken.contains(&damage.file));
+        let mut taken_paths = self.taken_files.lock();
+        let next =
+            files.iter().find(|damage| !damage.is_repaired && !taken_paths.contains(&damage.file));
         match next {
-            Some(next) => taken.push(next.file.clone()),
+            Some(next) => taken_paths.push(next.file.clone()),
             None => self.has_new.store(false, Ordering::Release),
         }
         next.cloned()
     }
 
-    /// Whether [`DamageRegistry::take_new`] may return a file.
-    pub fn has_new(&self) -> bool {
+    /// Whether [`DamageRegistry::take_next_damaged`] may return a file.
+    pub fn has_new_damage(&self) -> bool {
         self.has_new.load(Ordering::Acquire)
     }
 
     /// Marks the files for which `is_repaired` returns true as repaired.
     pub fn mark_repaired(&self, is_repaired: impl Fn(&Path) -> bool) {
         let mut files = self.files.lock();
-        let mut taken = self.handed_out.lock();
+        let mut taken_paths = self.taken_files.lock();
         for damage in files.iter_mut().filter(|damage| is_repaired(&damage.file)) {
             damage.is_repaired = true;
         }
-        taken.retain(|file| !is_repaired(file));
+        taken_paths.retain(|file| !is_repaired(file));
     }
 
     /// Removes files that were deleted.
     pub fn forget(&self, is_deleted: impl Fn(&Path) -> bool) {
         self.files.lock().retain(|damage| !is_deleted(&damage.file));
-        self.handed_out.lock().retain(|file| !is_deleted(file));
+        self.taken_files.lock().retain(|file| !is_deleted(file));
     }
 
     /// All damaged files, in the order in which they were found. Repaired ones are included.
@@ -146,28 +148,32 @@ impl DamageRegistry {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn each_damaged_file_is_taken_once_until_it_is_repaired_and_damaged_again() {
-        let damages = DamageRegistry::default();
+        let registry = DamageRegistry::default();
         let first = Path::new("a/1");
         let second = Path::new("a/2");
-        damages.report(&Error::new(Code::Corrupt, "no file is known"));
-        damages.report(&Error::storage("read", first, std::io::Error::other("not damage")));
-        assert_eq!(damages.take_new(), None);
+        registry.report(&Error::new(Code::Corrupt, "no file is known"));
+        registry.report(&Error::storage("read", first, std::io::Error::other("not damage")));
+        assert_eq!(registry.take_next_damaged(), None);
         for (file, offset) in [(first, 7), (second, 8), (first, 9)] {
-            damages.report(&Error::corrupt(file, offset, "wrong"));
+            registry.report(&Error::corrupt(file, offset, "wrong"));
         }
-        let taken = || damages.take_new().map(|damage| damage.offset);
-        assert_eq!([taken(), taken(), taken()], [Some(Some(7)), Some(Some(8)), None]);
-        damages.mark_repaired(|file| file == first);
-        assert_eq!(taken(), None);
-        damages.report(&Error::corrupt(first, 10, "wrong again"));
-        assert_eq!([taken(), taken()], [Some(Some(10)), None]);
-        let repaired: Vec<bool> = damages.list().iter().map(|damage| damage.is_repaired).collect();
-        assert_eq!(repaired, [false, false]);
+        let take_offset = || registry.take_next_damaged().map(|damage| damage.offset);
+        assert_eq!(
+            [take_offset(), take_offset(), take_offset()],
+            [Some(Some(7)), Some(Some(8)), None]
+        );
+        registry.mark_repaired(|file| file == first);
+        assert_eq!(take_offset(), None);
+        registry.report(&Error::corrupt(first, 10, "wrong again"));
+        assert_eq!([take_offset(), take_offset()], [Some(Some(10)), None]);
+        let repaired_flags: Vec<bool> =
+            registry.list().iter().map(|damage| damage.is_repaired).collect();
+        assert_eq!(repaired_flags, [false, false]);
     }
 }

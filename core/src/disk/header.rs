@@ -10,13 +10,13 @@
 use std::path::Path;
 
 use crate::disk::VfsFile;
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::error::{Code, Error, Result, Storage};
 
 /// Bytes of a file header.
 pub const HEADER_BYTES: usize = 64;
 const MAGIC: &[u8; 8] = b"BLOCKDB\0";
-const VERSION: u16 = 1;
+const FORMAT_VERSION: u16 = 1;
 
 /// The content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ pub enum FileKind {
     /// The values of one field in some leaves; number: low 32 bits of the field's id.
     Column = 9,
     /// The sorted entries of some leaves in one map.
-    Run = 10,
+    MapRun = 10,
     /// The progress of an audit of map commitments.
-    Audit = 11,
+    MapAuditProgress = 11,
 }
 
 /// The identity of a file: kind, owner (collection or database id) and number.
@@ -52,7 +52,7 @@ pub struct FileHeader {
     /// The kind of file.
     pub kind: FileKind,
     /// The collection (or database) it belongs to.
-    pub owner: [u8; 16],
+    pub owner_id: [u8; 16],
     /// Its number among files of the same kind.
     pub number: u32,
 }
@@ -67,22 +67,23 @@ fn with_checksum(mut bytes: [u8; HEADER_BYTES]) -> [u8; HEADER_BYTES] {
 /// Returns a file with this header, and with a body that has its length and CRC-32C before it.
 pub fn encode_file(header: [u8; HEADER_BYTES], body: &[u8]) -> Vec<u8> {
     let mut bytes = header.to_vec();
-    (body.len() as u32, crc32c::crc32c(body)).put(&mut bytes);
+    (body.len() as u32, crc32c::crc32c(body)).encode_to(&mut bytes);
     bytes.extend_from_slice(body);
     bytes
 }
 
 /// Returns the header of such a file. The caller must check it before it reads the body.
 pub fn decode_header<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8; HEADER_BYTES]> {
-    let ends_early = || Error::corrupt(path, bytes.len() as u64, "the file ends in its header");
-    bytes.first_chunk().ok_or_else(ends_early)
+    let truncated_error =
+        || Error::corrupt(path, bytes.len() as u64, "the file ends in its header");
+    bytes.first_chunk().ok_or_else(truncated_error)
 }
 
 /// Returns the body of such a file.
-pub fn body_of<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8]> {
+pub fn checksum_verified_body<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8]> {
     let mut body = bytes.get(HEADER_BYTES..).unwrap_or_default();
-    let declared: Option<(u32, u32)> = Field::take(&mut body);
-    match declared == Some((body.len() as u32, crc32c::crc32c(body))) {
+    let len_and_checksum: Option<(u32, u32)> = BinaryField::decode_from(&mut body);
+    match len_and_checksum == Some((body.len() as u32, crc32c::crc32c(body))) {
         true => Ok(body),
         false => Err(Error::corrupt(path, 64, "the file does not match its length and checksum")),
     }
@@ -100,9 +101,9 @@ impl FileHeader {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
         bytes[8..10].copy_from_slice(&(self.kind as u16).to_le_bytes());
-        bytes[10..12].copy_from_slice(&VERSION.to_le_bytes());
+        bytes[10..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
         bytes[20..24].copy_from_slice(&features.to_le_bytes());
-        bytes[40..56].copy_from_slice(&self.owner);
+        bytes[40..56].copy_from_slice(&self.owner_id);
         bytes[56..60].copy_from_slice(&self.number.to_le_bytes());
         with_checksum(bytes)
     }
@@ -117,7 +118,9 @@ impl FileHeader {
 
     /// Cipher and key of an encrypted file. Returns `None` if `bytes` are not the header of one.
     pub fn cipher_and_key_id(bytes: &[u8; HEADER_BYTES]) -> Option<(u32, u32)> {
-        let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
+        let u32_at = |offset: usize| {
+            u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("4 bytes"))
+        };
         let is_intact = &bytes[..8] == MAGIC && crc32c::crc32c(&bytes[..60]) == u32_at(60);
         (is_intact && u32_at(24) != 0).then(|| (u32_at(24), u32_at(28)))
     }
@@ -128,11 +131,11 @@ impl FileHeader {
         self.check_with_features(0, bytes, path).map(drop)
     }
 
-    /// Like [`FileHeader::check`], for a reader that knows the incompatible features `supported`.
+    /// Like [`FileHeader::check`], for a reader that knows the incompatible features `supported_features`.
     /// Returns the features that the file uses.
     pub fn check_with_features(
         &self,
-        supported: u32,
+        supported_features: u32,
         bytes: &[u8; HEADER_BYTES],
         path: &Path,
     ) -> Result<u32> {
@@ -144,10 +147,14 @@ impl FileHeader {
             return Err(Error::corrupt(path, 60, "file header does not match its checksum"));
         }
         let version = u16::from_le_bytes([bytes[10], bytes[11]]);
-        let incompatible = u32::from_le_bytes(bytes[20..24].try_into().expect("four bytes"));
-        if version > VERSION || incompatible & !supported != 0 || bytes[32..40] != [0; 8] {
+        let incompatible_features =
+            u32::from_le_bytes(bytes[20..24].try_into().expect("four bytes"));
+        if version > FORMAT_VERSION
+            || incompatible_features & !supported_features != 0
+            || bytes[32..40] != [0; 8]
+        {
             let detail = format!(
-                "{} needs a newer BlockDB (format {version}, features {incompatible:#x})",
+                "{} needs a newer BlockDB (format {version}, features {incompatible_features:#x})",
                 path.display()
             );
             return Err(Error::new(Code::Unsupported, detail));
@@ -159,31 +166,31 @@ impl FileHeader {
                 path.display()
             )));
         }
-        if *bytes != self.encode_with_features(incompatible) {
+        if *bytes != self.encode_with_features(incompatible_features) {
             let detail = format!(
                 "the file belongs elsewhere: expected {:?} number {}",
                 self.kind, self.number
             );
             return Err(Error::corrupt(path, 8, detail));
         }
-        Ok(incompatible)
+        Ok(incompatible_features)
     }
 
     /// Reads and checks the header of an open file.
-    pub fn read(&self, file: &dyn VfsFile, path: &Path) -> Result<()> {
+    pub fn read_and_check(&self, file: &dyn VfsFile, path: &Path) -> Result<()> {
         self.read_with_features(0, file, path).map(drop)
     }
 
-    /// Like [`FileHeader::read`], for a reader that knows the incompatible features `supported`.
+    /// Like [`FileHeader::read_and_check`], for a reader that knows the incompatible features `supported_features`.
     pub fn read_with_features(
         &self,
-        supported: u32,
+        supported_features: u32,
         file: &dyn VfsFile,
         path: &Path,
     ) -> Result<u32> {
         let mut bytes = [0; HEADER_BYTES];
-        let read = file.read_exact_at(&mut bytes, 0);
-        read.reading(path, 0, "the file is shorter than its header")?;
-        self.check_with_features(supported, &bytes, path)
+        let read_result = file.read_exact_at(&mut bytes, 0);
+        read_result.reading(path, 0, "the file is shorter than its header")?;
+        self.check_with_features(supported_features, &bytes, path)
     }
 }

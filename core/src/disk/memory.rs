@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::paged_content::{PagedContent, check_len};
+use super::paged_content::{PagedContent, check_file_size_limit};
 use super::{DirEntry, FileAccess, LockHolder, Vfs, VfsFile, VfsLock};
 use crate::disk::if_exists::if_exists;
 use crate::error::{Code, Error};
@@ -67,7 +67,7 @@ fn closed_error() -> io::Error {
     io::Error::other(Error::new(Code::Closed, "the database was closed"))
 }
 
-fn not_found() -> io::Error {
+fn not_found_error() -> io::Error {
     ErrorKind::NotFound.into()
 }
 
@@ -77,25 +77,25 @@ fn split_path(path: &Path) -> io::Result<(&Path, &str)> {
     path.parent().zip(name).ok_or_else(|| ErrorKind::InvalidInput.into())
 }
 
-fn find(folders: &Folders, path: &Path) -> io::Result<Entry> {
+fn find_entry(folders: &Folders, path: &Path) -> io::Result<Entry> {
     if folders.contains_key(path) {
         return Ok(Entry::Folder);
     }
     let (folder, name) = split_path(path)?;
-    folders.get(folder).and_then(|entries| entries.get(name)).cloned().ok_or_else(not_found)
+    folders.get(folder).and_then(|entries| entries.get(name)).cloned().ok_or_else(not_found_error)
 }
 
 fn find_file(folders: &Folders, path: &Path) -> io::Result<Arc<Inode>> {
-    match find(folders, path)? {
+    match find_entry(folders, path)? {
         Entry::File(node) => Ok(node),
         Entry::Folder => Err(ErrorKind::IsADirectory.into()),
     }
 }
 
 /// Adds an entry under a name that is free.
-fn add(folders: &mut Folders, path: &Path, entry: Entry) -> io::Result<()> {
+fn add_entry(folders: &mut Folders, path: &Path, entry: Entry) -> io::Result<()> {
     let (folder, name) = split_path(path)?;
-    let entries = folders.get_mut(folder).ok_or_else(not_found)?;
+    let entries = folders.get_mut(folder).ok_or_else(not_found_error)?;
     if entries.contains_key(name) {
         return Err(ErrorKind::AlreadyExists.into());
     }
@@ -103,17 +103,17 @@ fn add(folders: &mut Folders, path: &Path, entry: Entry) -> io::Result<()> {
     Ok(())
 }
 
-fn remove(folders: &mut Folders, path: &Path) -> io::Result<()> {
+fn remove_entry(folders: &mut Folders, path: &Path) -> io::Result<()> {
     let (folder, name) = split_path(path)?;
-    let entries = folders.get_mut(folder).ok_or_else(not_found)?;
-    entries.remove(name).map(drop).ok_or_else(not_found)
+    let entries = folders.get_mut(folder).ok_or_else(not_found_error)?;
+    entries.remove(name).map(drop).ok_or_else(not_found_error)
 }
 
 fn create_file(folders: &mut Folders, path: &Path) -> io::Result<Arc<Inode>> {
     let content = RwLock::new(Some(PagedContent::default()));
-    let node = Arc::new(Inode { content, is_locked: AtomicBool::new(false) });
-    add(folders, path, Entry::File(node.clone()))?;
-    Ok(node)
+    let inode = Arc::new(Inode { content, is_locked: AtomicBool::new(false) });
+    add_entry(folders, path, Entry::File(inode.clone()))?;
+    Ok(inode)
 }
 
 impl Vfs for MemoryVfs {
@@ -123,7 +123,7 @@ impl Vfs for MemoryVfs {
         }
         self.with_folders(|folders| {
             if !folders.contains_key(path) {
-                add(folders, path, Entry::Folder)?;
+                add_entry(folders, path, Entry::Folder)?;
                 folders.insert(path.to_owned(), BTreeMap::new());
             }
             Ok(())
@@ -137,30 +137,32 @@ impl Vfs for MemoryVfs {
         }
     }
 
-    fn is_open_to_others(&self, path: &Path) -> io::Result<bool> {
-        self.fallback_for(path).map_or(Ok(false), |fallback| fallback.is_open_to_others(path))
+    fn is_world_accessible(&self, path: &Path) -> io::Result<bool> {
+        self.fallback_for(path).map_or(Ok(false), |fallback| fallback.is_world_accessible(path))
     }
 
     fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
         if let Some(fallback) = self.fallback_for(path) {
             return fallback.open(path, access);
         }
-        let node = self.with_folders(|folders| find_file(folders, path))?;
-        Ok(Arc::new(MemoryFile { node, access }))
+        let inode = self.with_folders(|folders| find_file(folders, path))?;
+        Ok(Arc::new(MemoryFile { inode, access }))
     }
 
     fn create(&self, path: &Path, private: bool) -> io::Result<Arc<dyn VfsFile>> {
         if let Some(fallback) = self.fallback_for(path) {
             return fallback.create(path, private);
         }
-        let node = self.with_folders(|folders| create_file(folders, path))?;
-        Ok(Arc::new(MemoryFile { node, access: FileAccess::ReadWrite }))
+        let inode = self.with_folders(|folders| create_file(folders, path))?;
+        Ok(Arc::new(MemoryFile { inode, access: FileAccess::ReadWrite }))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match self.fallback_for(path) {
             Some(fallback) => fallback.sync_dir(path),
-            None => self.with_folders(|folders| folders.get(path).map(drop).ok_or_else(not_found)),
+            None => {
+                self.with_folders(|folders| folders.get(path).map(drop).ok_or_else(not_found_error))
+            }
         }
     }
 
@@ -171,16 +173,16 @@ impl Vfs for MemoryVfs {
             _ => return Err(ErrorKind::CrossesDevices.into()),
         }
         self.with_folders(|folders| {
-            let node = find_file(folders, from)?;
-            match find(folders, to) {
+            let inode = find_file(folders, from)?;
+            match find_entry(folders, to) {
                 Ok(Entry::Folder) => return Err(ErrorKind::IsADirectory.into()),
-                Ok(Entry::File(replaced)) if Arc::ptr_eq(&replaced, &node) => return Ok(()),
-                Ok(Entry::File(_)) => remove(folders, to)?,
+                Ok(Entry::File(replaced)) if Arc::ptr_eq(&replaced, &inode) => return Ok(()),
+                Ok(Entry::File(_)) => remove_entry(folders, to)?,
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
-            add(folders, to, Entry::File(node))?;
-            remove(folders, from)
+            add_entry(folders, to, Entry::File(inode))?;
+            remove_entry(folders, from)
         })
     }
 
@@ -189,7 +191,7 @@ impl Vfs for MemoryVfs {
             Some(fallback) => fallback.unlink(path),
             None => self.with_folders(|folders| {
                 find_file(folders, path)?;
-                remove(folders, path)
+                remove_entry(folders, path)
             }),
         }
     }
@@ -198,13 +200,13 @@ impl Vfs for MemoryVfs {
         if let Some(fallback) = self.fallback_for(path) {
             return fallback.remove_dir(path);
         }
-        self.with_folders(|folders| match find(folders, path)? {
+        self.with_folders(|folders| match find_entry(folders, path)? {
             Entry::File(_) => Err(ErrorKind::NotADirectory.into()),
             Entry::Folder if folders.get(path).is_some_and(|entries| !entries.is_empty()) => {
                 Err(ErrorKind::DirectoryNotEmpty.into())
             }
             Entry::Folder => {
-                remove(folders, path)?;
+                remove_entry(folders, path)?;
                 folders.remove(path);
                 Ok(())
             }
@@ -216,7 +218,7 @@ impl Vfs for MemoryVfs {
             return fallback.list(path);
         }
         self.with_folders(|folders| {
-            let entries = folders.get(path).ok_or_else(not_found)?.iter();
+            let entries = folders.get(path).ok_or_else(not_found_error)?.iter();
             let entry = |(name, entry): (&String, &Entry)| DirEntry {
                 name: name.clone(),
                 is_dir: matches!(entry, Entry::Folder),
@@ -225,19 +227,19 @@ impl Vfs for MemoryVfs {
         })
     }
 
-    fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>> {
+    fn lock(&self, path: &Path, holder_text: &str) -> io::Result<Box<dyn VfsLock>> {
         if let Some(fallback) = self.fallback_for(path) {
-            return fallback.lock(path, owner);
+            return fallback.lock(path, holder_text);
         }
-        let node = self.with_folders(|folders| match find_file(folders, path) {
+        let inode = self.with_folders(|folders| match find_file(folders, path) {
             Err(error) if error.kind() == ErrorKind::NotFound => create_file(folders, path),
-            found => found,
+            result => result,
         })?;
-        if node.is_locked.swap(true, Ordering::AcqRel) {
-            return Err(LockHolder::error(&node.read(PagedContent::to_bytes)?));
+        if inode.is_locked.swap(true, Ordering::AcqRel) {
+            return Err(LockHolder::would_block_error(&inode.read(PagedContent::to_bytes)?));
         }
-        let lock = MemoryLock(node);
-        lock.0.change(|content| *content = PagedContent::from_bytes(owner.as_bytes()))?;
+        let lock = MemoryLock(inode);
+        lock.0.modify(|content| *content = PagedContent::from_bytes(holder_text.as_bytes()))?;
         Ok(Box::new(lock))
     }
 
@@ -257,15 +259,15 @@ impl Vfs for MemoryVfs {
         self.fallback_for(path).map_or(Ok(None), |fallback| fallback.is_private(path))
     }
 
-    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+    fn resolve_symlinks(&self, path: &Path) -> io::Result<PathBuf> {
         match self.fallback_for(path) {
-            Some(fallback) => fallback.resolve(path),
-            None => self.with_folders(|folders| find(folders, path).map(|_| path.to_owned())),
+            Some(fallback) => fallback.resolve_symlinks(path),
+            None => self.with_folders(|folders| find_entry(folders, path).map(|_| path.to_owned())),
         }
     }
 
-    fn hide_from_others(&self, path: &Path) -> io::Result<()> {
-        self.fallback_for(path).map_or(Ok(()), |fallback| fallback.hide_from_others(path))
+    fn revoke_world_permissions(&self, path: &Path) -> io::Result<()> {
+        self.fallback_for(path).map_or(Ok(()), |fallback| fallback.revoke_world_permissions(path))
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<Option<u64>> {
@@ -287,14 +289,14 @@ impl Inode {
         self.content.read().as_ref().map(action).ok_or_else(closed_error)
     }
 
-    fn change(&self, action: impl FnOnce(&mut PagedContent)) -> io::Result<()> {
+    fn modify(&self, action: impl FnOnce(&mut PagedContent)) -> io::Result<()> {
         self.content.write().as_mut().map(action).ok_or_else(closed_error)
     }
 }
 
 #[derive(Debug)]
 struct MemoryFile {
-    node: Arc<Inode>,
+    inode: Arc<Inode>,
     access: FileAccess,
 }
 
@@ -309,23 +311,23 @@ impl MemoryFile {
 
 impl VfsFile for MemoryFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.node.read(|content| content.read(offset, buf))
+        self.inode.read(|content| content.read(offset, buf))
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.check_writable()?;
-        check_len(offset.checked_add(buf.len() as u64))?;
-        self.node.change(|content| content.write(offset, buf))
+        check_file_size_limit(offset.checked_add(buf.len() as u64))?;
+        self.inode.modify(|content| content.write(offset, buf))
     }
 
     fn size(&self) -> io::Result<u64> {
-        self.node.read(PagedContent::len)
+        self.inode.read(PagedContent::len)
     }
 
     fn set_len(&self, size: u64) -> io::Result<()> {
         self.check_writable()?;
-        check_len(Some(size))?;
-        self.node.change(|content| content.set_len(size))
+        check_file_size_limit(Some(size))?;
+        self.inode.modify(|content| content.set_len(size))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -341,12 +343,12 @@ impl VfsLock for MemoryLock {}
 impl Drop for MemoryLock {
     fn drop(&mut self) {
         // This fails only if the memory is already free.
-        let _ = self.0.change(|content| content.set_len(0));
+        let _ = self.0.modify(|content| content.set_len(0));
         self.0.is_locked.store(false, Ordering::Release);
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
     use crate::disk::simulated::SimDisk;
@@ -370,20 +372,20 @@ mod tests {
     fn a_removed_file_and_a_closed_database_need_no_memory() {
         let vfs = MemoryVfs::new("memory", Arc::new(SimDisk::new()));
         let path = Path::new("memory/f");
-        let node = |path: &Path| {
+        let weak_inode = |path: &Path| {
             Arc::downgrade(&vfs.with_folders(|folders| find_file(folders, path)).unwrap())
         };
         drop(vfs.create(path, false).unwrap());
-        let removed = node(path);
+        let removed_inode = weak_inode(path);
         vfs.unlink(path).unwrap();
-        assert_eq!(removed.strong_count(), 0);
+        assert_eq!(removed_inode.strong_count(), 0);
 
-        let open = vfs.create(path, false).unwrap();
-        open.write_all_at(&[1; 100], 0).unwrap();
-        let kept = node(path).upgrade().unwrap();
+        let open_file = vfs.create(path, false).unwrap();
+        open_file.write_all_at(&[1; 100], 0).unwrap();
+        let open_inode = weak_inode(path).upgrade().unwrap();
         vfs.free_memory();
-        assert!(kept.content.read().is_none());
-        for error in [open.size().unwrap_err(), vfs.list("memory".as_ref()).unwrap_err()] {
+        assert!(open_inode.content.read().is_none());
+        for error in [open_file.size().unwrap_err(), vfs.list("memory".as_ref()).unwrap_err()] {
             assert_eq!(Error::storage("read", path, error).code(), Code::Closed);
         }
     }

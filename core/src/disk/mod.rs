@@ -6,7 +6,8 @@
 //! - A new or renamed directory entry survives only after `sync_dir` of its folder.
 //! - After a failed sync, the state of all bytes written before it is unknown.
 
-pub mod closed_fds;
+pub mod atomic_replace;
+pub mod closed_fd_detection;
 pub mod compression;
 pub mod damage;
 pub mod encryption;
@@ -14,12 +15,11 @@ pub mod fields;
 pub mod header;
 pub mod if_exists;
 #[cfg(any(not(unix), test))]
-pub mod loopback;
+pub mod loopback_port;
 pub mod memory;
 mod paged_content;
 pub mod pool;
 pub mod real;
-pub mod replace;
 #[cfg(any(test, feature = "simulated"))]
 pub mod simulated;
 #[cfg(unix)]
@@ -72,7 +72,7 @@ pub trait Vfs: Send + Sync + Debug {
     }
     /// Whether users can read or enter a folder who are neither its owner nor in its group. Returns
     /// false if the system has no such permissions.
-    fn is_open_to_others(&self, _path: &Path) -> io::Result<bool> {
+    fn is_world_accessible(&self, _path: &Path) -> io::Result<bool> {
         Ok(false)
     }
     /// Opens an existing file.
@@ -91,9 +91,9 @@ pub trait Vfs: Send + Sync + Debug {
     /// Lists the entries of a folder, sorted by name.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Acquires the exclusive lock on `path` and writes `owner` into the file. Creates the file if
-    /// it is missing, and empties it when the lock is released. Fails with [`LockHolder::error`] if
+    /// it is missing, and empties it when the lock is released. Fails with [`LockHolder::would_block_error`] if
     /// another process holds the lock.
-    fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>>;
+    fn lock(&self, path: &Path, holder_text: &str) -> io::Result<Box<dyn VfsLock>>;
     /// Whether another process holds the exclusive lock on `path`. Changes nothing. Returns false
     /// if the file is missing.
     fn is_locked(&self, path: &Path) -> io::Result<bool>;
@@ -112,12 +112,12 @@ pub trait Vfs: Send + Sync + Debug {
         Ok(None)
     }
     /// The absolute path of an existing file or folder, without links.
-    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+    fn resolve_symlinks(&self, path: &Path) -> io::Result<PathBuf> {
         Ok(path.to_owned())
     }
     /// Removes the permissions of users who are neither the owner nor in the group of the file. Does
     /// nothing if the system has no such permissions.
-    fn hide_from_others(&self, _path: &Path) -> io::Result<()> {
+    fn revoke_world_permissions(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
     /// Free space for new data at `path`, or `None` if the system does not report it.
@@ -149,8 +149,8 @@ pub trait VfsFile: Send + Sync + Debug {
     fn drop_cache(&self) {}
     /// Announces that each of the next writes is synced at once. The system can then write small ones without its
     /// cache, which is faster. This changes no data, and a system may ignore it.
-    fn expect_syncs(&self) {}
-    /// For a file whose content is in an archive: the end of the piece with the byte at `offset`. Reading further
+    fn hint_frequent_syncs(&self) {}
+    /// For a file whose content is in an archive: the end of the chunk with the byte at `offset`. Reading further
     /// costs another request. `None` for all offsets of other files.
     fn archive_chunk_end(&self, _offset: u64) -> Option<u64> {
         None
@@ -182,13 +182,13 @@ pub struct LockHolder(String);
 
 impl LockHolder {
     /// The error of the kind `WouldBlock` for a lock whose file contains `text`.
-    pub fn error(text: &[u8]) -> io::Error {
+    pub fn would_block_error(text: &[u8]) -> io::Error {
         let holder = LockHolder(String::from_utf8_lossy(text).trim().to_owned());
         io::Error::new(io::ErrorKind::WouldBlock, holder)
     }
 
     /// The text in such an error.
-    pub fn from_error(error: &io::Error) -> &str {
+    pub fn text_from_error(error: &io::Error) -> &str {
         let holder = error.get_ref().and_then(|inner| inner.downcast_ref::<LockHolder>());
         holder.map_or("", |holder| &holder.0)
     }

@@ -80,12 +80,12 @@ impl PagedContent {
     /// Reads bytes regardless of the length. Missing pages are read as zeros.
     pub fn read_pages(&self, offset: u64, buf: &mut [u8]) {
         for (index, page_offset, range) in page_spans(offset, buf.len()) {
-            let piece = &mut buf[range];
+            let slice = &mut buf[range];
             match self.pages.get(index) {
                 Some(Some(page)) => {
-                    piece.copy_from_slice(&page[page_offset..page_offset + piece.len()])
+                    slice.copy_from_slice(&page[page_offset..page_offset + slice.len()])
                 }
-                _ => piece.fill(0),
+                _ => slice.fill(0),
             }
         }
     }
@@ -93,20 +93,20 @@ impl PagedContent {
     /// Stores bytes without changing the length.
     pub fn write_pages(&mut self, offset: u64, bytes: &[u8]) {
         for (index, page_offset, range) in page_spans(offset, bytes.len()) {
-            let piece = &bytes[range];
+            let slice = &bytes[range];
             let is_stored = self.pages.get(index).is_some_and(Option::is_some);
             // A missing page is read as zeros.
-            if is_stored || *piece != ZEROS[..piece.len()] {
-                self.page_mut(index)[page_offset..page_offset + piece.len()].copy_from_slice(piece);
+            if is_stored || *slice != ZEROS[..slice.len()] {
+                self.page_mut(index)[page_offset..page_offset + slice.len()].copy_from_slice(slice);
             }
         }
     }
 
     /// Zeroes a range without changing the length.
     #[cfg(any(test, feature = "simulated"))]
-    pub fn zero(&mut self, start: u64, end: u64) {
-        let stored = (self.pages.len() * PAGE_BYTES) as u64;
-        let count = end.min(stored).saturating_sub(start) as usize;
+    pub fn zero_range(&mut self, start: u64, end: u64) {
+        let stored_bytes = (self.pages.len() * PAGE_BYTES) as u64;
+        let count = end.min(stored_bytes).saturating_sub(start) as usize;
         for (index, page_offset, range) in page_spans(start, count) {
             if self.pages[index].is_some() {
                 self.page_mut(index)[page_offset..page_offset + range.len()].fill(0);
@@ -124,9 +124,10 @@ impl PagedContent {
 }
 
 /// Returns an error if a length exceeds the maximum file size.
-pub(super) fn check_len(len: Option<u64>) -> io::Result<u64> {
-    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, "a file in memory is too large");
-    len.filter(|len| *len <= FILE_BYTES_MAX).ok_or_else(too_large)
+pub(super) fn check_file_size_limit(len: Option<u64>) -> io::Result<u64> {
+    let too_large_error =
+        || io::Error::new(io::ErrorKind::FileTooLarge, "a file in memory is too large");
+    len.filter(|len| *len <= FILE_BYTES_MAX).ok_or_else(too_large_error)
 }
 
 /// Splits a range of a file into pages: page index, offset in the page, range in the buffer.
@@ -134,22 +135,22 @@ fn page_spans(
     offset: u64,
     count: usize,
 ) -> impl Iterator<Item = (usize, usize, std::ops::Range<usize>)> {
-    let mut done = 0;
+    let mut done_bytes = 0;
     std::iter::from_fn(move || {
-        if done >= count {
+        if done_bytes >= count {
             return None;
         }
-        let file_offset = offset + done as u64;
+        let file_offset = offset + done_bytes as u64;
         let page_offset = (file_offset % PAGE_BYTES as u64) as usize;
-        let size = (PAGE_BYTES - page_offset).min(count - done);
-        let range = done..done + size;
-        done += size;
+        let size = (PAGE_BYTES - page_offset).min(count - done_bytes);
+        let range = done_bytes..done_bytes + size;
+        done_bytes += size;
         Some(((file_offset / PAGE_BYTES as u64) as usize, page_offset, range))
     })
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::host::simulated::SeededRng;
@@ -160,12 +161,12 @@ mod tests {
         let mut content = PagedContent::default();
         let mut model = Vec::new();
         for round in 0..2_000 {
-            let offset = rng.below(20_000) as usize;
+            let offset = rng.next_below(20_000) as usize;
             if rng.chance(1, 4) {
                 content.set_len(offset as u64);
                 model.resize(offset, 0);
             } else {
-                let bytes = vec![round as u8 | 1; rng.below(6_000) as usize];
+                let bytes = vec![round as u8 | 1; rng.next_below(6_000) as usize];
                 content.write(offset as u64, &bytes);
                 if !bytes.is_empty() {
                     model.resize(model.len().max(offset + bytes.len()), 0);
@@ -179,15 +180,15 @@ mod tests {
     #[test]
     fn zeros_and_removed_bytes_need_no_pages() {
         let mut content = PagedContent::default();
-        let pages = |content: &PagedContent| content.pages.iter().flatten().count();
+        let count_pages = |content: &PagedContent| content.pages.iter().flatten().count();
         content.write(0, &[0; 3 * PAGE_BYTES]);
-        assert_eq!((content.len(), pages(&content)), (3 * PAGE_BYTES as u64, 0));
+        assert_eq!((content.len(), count_pages(&content)), (3 * PAGE_BYTES as u64, 0));
         content.write(PAGE_BYTES as u64, &[1]);
-        assert_eq!(pages(&content), 1);
+        assert_eq!(count_pages(&content), 1);
         content.write(PAGE_BYTES as u64, &[0]);
         assert_eq!(content.to_bytes(), [0; 3 * PAGE_BYTES]);
         content.set_len(0);
-        assert_eq!(pages(&content), 0);
+        assert_eq!(count_pages(&content), 0);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! the same time, it is opened once. Other files can be used while one is being opened.
 //!
 //! Rules for callers:
-//! - Call `forget` before you unlink or rename a file, and request the path again only afterwards.
+//! - Call `evict` before you unlink or rename a file, and request the path again only afterwards.
 //! - Always use the same spelling of a path. Keys are compared as bytes, because comparing them as
 //!   paths takes three times as long, and every read needs such a comparison.
 
@@ -39,9 +39,9 @@ pub struct FilePool {
     /// Never held while a file is opened or closed, because both can be slow.
     state: Mutex<FilePoolState>,
     /// Notified whenever an open or create call has ended.
-    opened: Condvar,
+    open_finished: Condvar,
     /// Damage that was found in the files.
-    damages: DamageRegistry,
+    damage_registry: DamageRegistry,
     /// The archive with the content of those files that are only stubs on the local disk.
     archive: OnceLock<Arc<Archive>>,
 }
@@ -52,19 +52,19 @@ struct FilePoolState {
     /// The open handles by path. A handle is idle if this map has its only strong reference.
     files: HashMap<OsString, PooledFile>,
     /// Paths that are being opened. The mutex is not held during that time.
-    opening: HashSet<OsString>,
+    opening_paths: HashSet<OsString>,
     /// Handles that left the pool while a caller used them. They count as open until they are
     /// dropped.
     detached: Vec<Weak<dyn VfsFile>>,
     /// Incremented with each use, to find the least recently used handles.
-    clock: u64,
+    use_counter: u64,
 }
 
 #[derive(Debug)]
 struct PooledFile {
     file: Arc<dyn VfsFile>,
     access: FileAccess,
-    last_used: u64,
+    last_use_tick: u64,
 }
 
 impl FilePool {
@@ -72,15 +72,15 @@ impl FilePool {
     pub fn new(vfs: Arc<dyn Vfs>, capacity: usize) -> Self {
         let capacity = capacity.max(1);
         let state = Mutex::default();
-        let opened = Condvar::new();
-        let damages = DamageRegistry::default();
+        let open_finished = Condvar::new();
+        let damage_registry = DamageRegistry::default();
         FilePool {
             vfs,
             capacity,
             shared_limit: None,
             state,
-            opened,
-            damages,
+            open_finished,
+            damage_registry,
             archive: OnceLock::new(),
         }
     }
@@ -88,11 +88,11 @@ impl FilePool {
     /// Returns the file at `path`, open at least for `access`. Fails with `storage_failed` if it is
     /// missing.
     pub fn get(&self, path: &Path, access: FileAccess) -> Result<Arc<dyn VfsFile>> {
-        self.get_with(path, access, Ok)
+        self.get_or_open_wrapped(path, access, Ok)
     }
 
     /// Like [`FilePool::get`]. If the file has to be opened, the pool keeps the handle that `wrap` makes of it.
-    pub fn get_with(
+    pub fn get_or_open_wrapped(
         &self,
         path: &Path,
         access: FileAccess,
@@ -103,38 +103,39 @@ impl FilePool {
             if let Some(file) = state.find(path, access) {
                 return Ok(file);
             }
-            if non_blocking::is_active() {
+            // The thread attempts a call that must not wait. It fails here, and is repeated on a thread that may wait.
+            if non_blocking::is_attempt_active() {
                 return Err(Error::storage("open", path, non_blocking::fail_attempt()));
             }
-            if !state.opening.contains(path.as_os_str()) {
+            if !state.opening_paths.contains(path.as_os_str()) {
                 break;
             }
-            self.opened.wait(&mut state);
+            self.open_finished.wait(&mut state);
         }
-        state.opening.insert(path.into());
+        state.opening_paths.insert(path.into());
         drop(state);
         let open = || wrap(self.vfs.open(path, access)?).map_err(io::Error::other);
         self.open_and_insert(path, access, open).during("open", path)
     }
 
     /// Creates the file `path`, opens it for reading and writing, and keeps its handle.
-    pub fn create(&self, path: &Path, private: bool) -> Result<Arc<dyn VfsFile>> {
+    pub fn create(&self, path: &Path, is_private: bool) -> Result<Arc<dyn VfsFile>> {
         let mut state = self.state.lock();
-        while state.opening.contains(path.as_os_str()) {
-            self.opened.wait(&mut state);
+        while state.opening_paths.contains(path.as_os_str()) {
+            self.open_finished.wait(&mut state);
         }
-        state.opening.insert(path.into());
+        state.opening_paths.insert(path.into());
         drop(state);
-        self.open_and_insert(path, FileAccess::ReadWrite, || self.vfs.create(path, private))
+        self.open_and_insert(path, FileAccess::ReadWrite, || self.vfs.create(path, is_private))
             .during("create", path)
     }
 
     /// Removes the handle of `path` from the pool. It is closed as soon as no caller uses it.
-    pub fn forget(&self, path: &Path) {
+    pub fn evict(&self, path: &Path) {
         let mut state = self.state.lock();
         // An open in progress would add the handle again after this call.
-        while state.opening.contains(path.as_os_str()) {
-            self.opened.wait(&mut state);
+        while state.opening_paths.contains(path.as_os_str()) {
+            self.open_finished.wait(&mut state);
         }
         let removed = state.files.remove(path.as_os_str());
         if let Some(removed) = &removed {
@@ -145,7 +146,7 @@ impl FilePool {
 
     /// Closes all handles that no caller uses.
     pub fn close_unused(&self) {
-        self.close_own_idle(0);
+        self.close_own_idle_down_to(0);
     }
 
     /// Number of open handles, including those in use by callers.
@@ -169,12 +170,12 @@ impl FilePool {
     }
 
     /// Damaged files that were found by readers.
-    pub fn damages(&self) -> &DamageRegistry {
-        &self.damages
+    pub fn damage_registry(&self) -> &DamageRegistry {
+        &self.damage_registry
     }
 
     /// Frees a handle if needed, calls `open` for `path`, and adds the handle to the pool. The
-    /// caller has added `path` to `opening`.
+    /// caller has added `path` to `opening_paths`.
     fn open_and_insert(
         &self,
         path: &Path,
@@ -191,8 +192,8 @@ impl FilePool {
             result => result?,
         };
         let mut state = self.state.lock();
-        let last_used = state.tick();
-        let pooled = PooledFile { file: file.clone(), access, last_used };
+        let use_tick = state.next_use_tick();
+        let pooled = PooledFile { file: file.clone(), access, last_use_tick: use_tick };
         let replaced = state.files.insert(path.into(), pooled);
         if let Some(replaced) = &replaced {
             state.track_detached(&replaced.file);
@@ -209,18 +210,18 @@ impl FilePool {
     fn close_idle(&self, open_max: usize) {
         match &self.shared_limit {
             Some(shared) => shared.close_idle(open_max),
-            None => self.close_own_idle(open_max),
+            None => self.close_own_idle_down_to(open_max),
         }
     }
 
     /// Closes idle handles of this pool, least recently used first, until at most `open_max` are open.
-    fn close_own_idle(&self, open_max: usize) {
-        let closed = self.state.lock().take_idle(open_max);
-        drop(closed);
+    fn close_own_idle_down_to(&self, open_max: usize) {
+        let idle_files = self.state.lock().take_idle(open_max);
+        drop(idle_files);
     }
 }
 
-/// Removes a path from `opening` when dropped, so that waiting callers continue even after an error
+/// Removes a path from `opening_paths` when dropped, so that waiting callers continue even after an error
 /// or panic.
 struct OpeningGuard<'a> {
     pool: &'a FilePool,
@@ -229,24 +230,24 @@ struct OpeningGuard<'a> {
 
 impl Drop for OpeningGuard<'_> {
     fn drop(&mut self) {
-        self.pool.state.lock().opening.remove(self.path.as_os_str());
-        self.pool.opened.notify_all();
+        self.pool.state.lock().opening_paths.remove(self.path.as_os_str());
+        self.pool.open_finished.notify_all();
     }
 }
 
 impl FilePoolState {
-    fn tick(&mut self) -> u64 {
-        self.clock += 1;
-        self.clock
+    fn next_use_tick(&mut self) -> u64 {
+        self.use_counter += 1;
+        self.use_counter
     }
 
     fn find(&mut self, path: &Path, access: FileAccess) -> Option<Arc<dyn VfsFile>> {
-        let last_used = self.tick();
+        let use_tick = self.next_use_tick();
         let pooled = self.files.get_mut(path.as_os_str())?;
         if access == FileAccess::ReadWrite && pooled.access == FileAccess::Read {
             return None;
         }
-        pooled.last_used = last_used;
+        pooled.last_use_tick = use_tick;
         Some(pooled.file.clone())
     }
 
@@ -260,7 +261,7 @@ impl FilePoolState {
 
     fn open_count(&self) -> usize {
         let detached = self.detached.iter().filter(|file| file.strong_count() > 0).count();
-        self.files.len() + self.opening.len() + detached
+        self.files.len() + self.opening_paths.len() + detached
     }
 
     /// Removes idle handles until at most `open_max` are open. If any has to be closed, an eighth of the pool is
@@ -276,7 +277,7 @@ impl FilePoolState {
             .files
             .iter()
             .filter(|(_, pooled)| Arc::strong_count(&pooled.file) == 1)
-            .map(|(path, pooled)| (pooled.last_used, path.as_os_str()))
+            .map(|(path, pooled)| (pooled.last_use_tick, path.as_os_str()))
             .collect();
         idle.sort_unstable();
         let paths: Vec<OsString> =
@@ -287,12 +288,12 @@ impl FilePoolState {
 
 /// The errors of a process or a system that has run out of file handles: `EMFILE` and `ENFILE`, on Windows
 /// `ERROR_TOO_MANY_OPEN_FILES`.
-const OUT_OF_HANDLES: &[i32] = if cfg!(windows) { &[4] } else { &[24, 23] };
+const OUT_OF_HANDLES_CODES: &[i32] = if cfg!(windows) { &[4] } else { &[24, 23] };
 
 fn is_out_of_handles(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|code| OUT_OF_HANDLES.contains(&code))
+    error.raw_os_error().is_some_and(|code| OUT_OF_HANDLES_CODES.contains(&code))
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -15,7 +15,7 @@ use rustix::io::{Errno, FdFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketType};
 
 /// Its name in the folder.
-pub const NAME: &str = "SOCKET";
+pub const SOCKET_FILE_NAME: &str = "SOCKET";
 /// Connections that wait until they are accepted. Further ones are refused.
 const BACKLOG: i32 = 128;
 
@@ -30,11 +30,11 @@ static SOCKETS: Mutex<BTreeMap<RawFd, u64>> = Mutex::new(BTreeMap::new());
 /// left. `dir` must be absolute. The users who can write to the lock file can connect, or only its own user if the
 /// socket `is_private`.
 pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
-    remove(dir)?;
+    remove_socket_file(dir)?;
     let socket = new_socket()?;
     with_address(dir, |address| rustix::net::bind(&socket, address))?;
     // Before `listen`, the system refuses all connections.
-    copy_permissions(&dir.join("LOCK"), &dir.join(NAME), is_private)?;
+    copy_permissions(&dir.join("LOCK"), &dir.join(SOCKET_FILE_NAME), is_private)?;
     rustix::net::listen(&socket, BACKLOG)?;
     Ok(UnixListener::from(socket))
 }
@@ -77,16 +77,16 @@ pub fn connect(dir: &Path) -> io::Result<UnixStream> {
 }
 
 /// Removes the socket, if there is one.
-pub fn remove(dir: &Path) -> io::Result<()> {
-    match rustix::fs::unlink(dir.join(NAME)) {
+pub fn remove_socket_file(dir: &Path) -> io::Result<()> {
+    match rustix::fs::unlink(dir.join(SOCKET_FILE_NAME)) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Adds a socket to those that [`take_inherited`] returns.
+/// Adds a socket to those that [`take_inherited_sockets`] returns.
 #[allow(clippy::unnecessary_cast, reason = "the type of an inode depends on the system")]
-pub fn register(socket: impl AsFd) -> io::Result<()> {
+pub fn register_socket(socket: impl AsFd) -> io::Result<()> {
     let inode = rustix::fs::fstat(&socket)?.st_ino as u64;
     // A fork can leave the mutex locked for ever. A socket that is missing here only delays a takeover.
     if let Some(mut sockets) = SOCKETS.try_lock_for(LOCK_TIMEOUT) {
@@ -98,7 +98,7 @@ pub fn register(socket: impl AsFd) -> io::Result<()> {
 /// For a process that was just forked: the descriptors and inodes of the sockets of its parent. The caller must close
 /// each descriptor that still is a socket with this inode. Otherwise the other processes would not notice the end of
 /// the parent.
-pub fn take_inherited() -> BTreeMap<RawFd, u64> {
+pub fn take_inherited_sockets() -> BTreeMap<RawFd, u64> {
     // A thread of the parent may have held the mutex during the fork.
     SOCKETS.try_lock().map(|mut sockets| std::mem::take(&mut *sockets)).unwrap_or_default()
 }
@@ -106,7 +106,7 @@ pub fn take_inherited() -> BTreeMap<RawFd, u64> {
 fn new_socket() -> io::Result<OwnedFd> {
     let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None)?;
     rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
-    register(&socket)?;
+    register_socket(&socket)?;
     // Otherwise a write to a process that has ended could end this one. Accepted connections inherit this. On Linux,
     // writes have a flag for it.
     #[cfg(target_vendor = "apple")]
@@ -120,21 +120,22 @@ fn with_address(
     dir: &Path,
     action: impl Fn(&SocketAddrUnix) -> rustix::io::Result<()>,
 ) -> io::Result<()> {
-    match SocketAddrUnix::new(dir.join(NAME)) {
+    match SocketAddrUnix::new(dir.join(SOCKET_FILE_NAME)) {
         Err(Errno::NAMETOOLONG) => {}
         address => return Ok(action(&address?)?),
     }
-    let link = link_to(dir)?;
-    let result = SocketAddrUnix::new(link.join(NAME)).and_then(|address| action(&address));
+    let link = create_temp_symlink(dir)?;
+    let result =
+        SocketAddrUnix::new(link.join(SOCKET_FILE_NAME)).and_then(|address| action(&address));
     rustix::fs::unlink(&link)?;
     Ok(result?)
 }
 
 /// Creates a link to `dir` in the system's folder for temporary files.
-fn link_to(dir: &Path) -> io::Result<PathBuf> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
+fn create_temp_symlink(dir: &Path) -> io::Result<PathBuf> {
+    static NEXT_LINK_NUMBER: AtomicU32 = AtomicU32::new(0);
     loop {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_LINK_NUMBER.fetch_add(1, Ordering::Relaxed);
         let link = std::env::temp_dir().join(format!("blockdb-{}-{number}", std::process::id()));
         match symlink(dir, &link) {
             // A killed process with the same id has left it.
@@ -152,7 +153,7 @@ fn link_to(dir: &Path) -> io::Result<PathBuf> {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use std::io::{Read, Write};
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -162,26 +163,29 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "the test makes a lock file")]
     fn a_socket_is_found_at_any_length_of_its_path_and_replaces_an_earlier_one() {
-        let temporary = tempfile::tempdir().unwrap();
-        for dir in [temporary.path().join("short"), temporary.path().join("long".repeat(50))] {
+        let temp_dir = tempfile::tempdir().unwrap();
+        for dir in [temp_dir.path().join("short"), temp_dir.path().join("long".repeat(50))] {
             rustix::fs::mkdir(&dir, Mode::from_raw_mode(0o755)).unwrap();
             let lock = std::fs::File::create(dir.join("LOCK")).unwrap();
             lock.set_permissions(std::fs::Permissions::from_mode(0o640)).unwrap();
             assert_eq!(connect(&dir).unwrap_err().kind(), io::ErrorKind::NotFound);
 
             drop(listen(&dir, true).unwrap());
-            assert_eq!(dir.join(NAME).symlink_metadata().unwrap().mode() & 0o777, 0o600);
+            assert_eq!(
+                dir.join(SOCKET_FILE_NAME).symlink_metadata().unwrap().mode() & 0o777,
+                0o600
+            );
             assert_eq!(connect(&dir).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 
             let listener = listen(&dir, false).unwrap();
-            let rights = dir.join(NAME).symlink_metadata().unwrap().permissions().mode();
-            assert_eq!(rights & 0o777, 0o640);
+            let mode = dir.join(SOCKET_FILE_NAME).symlink_metadata().unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o640);
             connect(&dir).unwrap().write_all(b"x").unwrap();
             let mut received = String::new();
             listener.accept().unwrap().0.read_to_string(&mut received).unwrap();
             assert_eq!(received, "x");
-            remove(&dir).unwrap();
-            remove(&dir).unwrap();
+            remove_socket_file(&dir).unwrap();
+            remove_socket_file(&dir).unwrap();
         }
     }
 }

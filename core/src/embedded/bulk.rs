@@ -24,7 +24,7 @@ use std::thread::Builder;
 use std::time::Duration;
 
 use self::pipeline::BulkPipeline;
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::OnBatchCommitted;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::embedded::collection::CollectionRef;
@@ -35,22 +35,22 @@ use crate::host::threads::spawn_error;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::shard::metrics::CountedOp;
 use crate::shard::state::CollectionView;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 use crate::transaction::locks::EnclosingTransactions;
 use crate::transaction::{
-    self, BatchResult, BulkEncoder, OnError, PreparedBatch, RejectedItem, Skipping,
+    self, BatchResult, BulkEncoder, OnError, PreparedBatch, RejectedItem, SkipPolicy,
 };
 
 /// Number of errors that a bulk insert reports in detail. Further errors are only counted.
 const BULK_ERRORS_MAX: usize = 100;
 /// Number of batches that may be in flight when the next one is begun. While some of them are committed
 /// together, the caller's thread prepares as many others.
-const BATCHES_AHEAD_MAX: usize = 16;
+const IN_FLIGHT_BATCHES_MAX: usize = 16;
 /// Memory of the batches that may be in flight when the next one is begun. One batch is always allowed.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// How long the caller keeps its permit (`host/supervision.rs`) while it waits for a commit, which needs a processor
 /// too. Most commits take less.
-const COMMIT_WAIT_MAX: Duration = Duration::from_millis(20);
+const CPU_PERMIT_HOLD_MAX: Duration = Duration::from_millis(20);
 /// Approximate memory of a record that is not committed yet, without its key and document.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
@@ -58,17 +58,17 @@ const RECORD_OVERHEAD_BYTES: usize = 128;
 pub fn insert_many(
     target: CollectionRef<'_>,
     items: &mut dyn Iterator<Item = BulkInput>,
-    options: BulkRules,
+    options: BulkInsertOptions,
     on_commit: OnBatchCommitted<'_>,
 ) -> Result<BulkResult> {
     let view = target.writable_view()?;
     // Some iterators return further items after their end. These do not belong to the call.
     let items = &mut items.fuse();
     let mut bulk = BulkInsert::new(target, view, options);
-    let has_threads = target.database.shard.env.host.background == BackgroundMode::Threads;
+    let can_use_threads = target.database.shard.env.host.background_mode == BackgroundMode::Threads;
     while let Some(first) = bulk.read_batch(items) {
         // Threads are only worth their start if the second batch follows at once.
-        if has_threads
+        if can_use_threads
             && !first.1.ends_in_pause
             && let Some(second) = bulk.read_batch(items)
         {
@@ -77,8 +77,9 @@ pub fn insert_many(
             return Ok(bulk.result);
         }
         let (batch, meta) = first;
-        if meta.count > 0 {
-            supervision::check_rights().map_err(|error| error.note(bulk.stop_point()))?;
+        if meta.item_count > 0 {
+            supervision::check_caller_rights()
+                .map_err(|error| error.note(bulk.progress_so_far()))?;
             let outcome = bulk.commit(batch);
             bulk.record_outcome(meta, outcome)?;
             on_commit(bulk.items_done, &bulk.result);
@@ -92,22 +93,22 @@ type BatchOutcome = Result<BatchResult>;
 
 /// The indexes of a batch's items within the call, and the items that were rejected during preparation.
 struct BatchMeta {
-    indexes: Vec<u64>,
-    rejected: Vec<(u64, Error)>,
-    count: u64,
+    item_indexes: Vec<u64>,
+    rejections: Vec<(u64, Error)>,
+    item_count: u64,
     /// Size of the documents.
-    bytes: usize,
+    document_bytes: usize,
     /// Approximate memory of the batch.
     memory_bytes: usize,
-    memory: MemoryReservation,
+    reservation: MemoryReservation,
     /// Whether the source paused after these items.
     ends_in_pause: bool,
 }
 
 impl BatchMeta {
     /// True if an item that was rejected during preparation ends the call.
-    fn has_fatal_rejection(&self, skipping: Skipping) -> bool {
-        self.rejected.iter().any(|(_, error)| skipping.stops_at(error))
+    fn has_fatal_rejection(&self, skip_policy: SkipPolicy) -> bool {
+        self.rejections.iter().any(|(_, error)| skip_policy.should_stop_at(error))
     }
 }
 
@@ -115,7 +116,7 @@ impl BatchMeta {
 struct BulkInsert<'a> {
     target: CollectionRef<'a>,
     view: CollectionView,
-    options: BulkRules,
+    options: BulkInsertOptions,
     items_read: u64,
     /// The result so far.
     result: BulkResult,
@@ -125,7 +126,7 @@ struct BulkInsert<'a> {
 
 impl<'a> BulkInsert<'a> {
     /// Starts with an empty result.
-    fn new(target: CollectionRef<'a>, view: CollectionView, options: BulkRules) -> Self {
+    fn new(target: CollectionRef<'a>, view: CollectionView, options: BulkInsertOptions) -> Self {
         BulkInsert {
             target,
             view,
@@ -145,75 +146,76 @@ impl<'a> BulkInsert<'a> {
     ) -> Option<(PreparedBatch, BatchMeta)> {
         let target = self.target;
         let collection = self.view.collection.clone();
-        let size = self.options.batch.max(1);
-        let expected = items.size_hint().1.unwrap_or(usize::MAX).min(size).min(4096);
-        let indexes = Vec::with_capacity(expected);
+        // `batch` is the number of items per batch, and `skip_policy` says which rejected items do not end the call.
+        let batch_size = self.options.batch.max(1);
+        let capacity = items.size_hint().1.unwrap_or(usize::MAX).min(batch_size).min(4096);
+        let item_indexes = Vec::with_capacity(capacity);
         let rejections = Vec::new();
         let mut meta = BatchMeta {
-            indexes,
-            rejected: rejections,
-            count: 0,
-            bytes: 0,
+            item_indexes,
+            rejections,
+            item_count: 0,
+            document_bytes: 0,
             memory_bytes: 0,
-            memory: MemoryReservation::default(),
+            reservation: MemoryReservation::default(),
             ends_in_pause: false,
         };
-        let mut draft =
-            BulkEncoder::new(&target.database.shard, &collection, target.actor.clone(), expected);
-        while meta.count < size as u64
-            && meta.bytes < BATCH_BYTES_MAX / 2
+        let mut encoder =
+            BulkEncoder::new(&target.database.shard, &collection, target.actor.clone(), capacity);
+        while meta.item_count < batch_size as u64
+            && meta.document_bytes < BATCH_BYTES_MAX / 2
             && let Some(next) = items.next()
         {
             let BulkInput::Item(item) = next else {
                 meta.ends_in_pause = true;
                 break;
             };
-            let index = self.items_read + meta.count;
-            meta.count += 1;
-            meta.bytes += item.document.len_bytes();
-            match target.keyed_item(&self.view, item) {
+            let index = self.items_read + meta.item_count;
+            meta.item_count += 1;
+            meta.document_bytes += item.document.len_bytes();
+            match target.assign_key(&self.view, item) {
                 Ok(item) => {
-                    meta.memory_bytes += item.bytes() + RECORD_OVERHEAD_BYTES;
-                    draft.add(item);
-                    meta.indexes.push(index);
-                    if let Err(error) = meta.memory.grow_to(meta.memory_bytes as u64) {
-                        meta.rejected.push((index, error));
+                    meta.memory_bytes += item.size_bytes() + RECORD_OVERHEAD_BYTES;
+                    encoder.add(item);
+                    meta.item_indexes.push(index);
+                    if let Err(error) = meta.reservation.grow_to(meta.memory_bytes as u64) {
+                        meta.rejections.push((index, error));
                     }
                 }
-                Err(error) => meta.rejected.push((index, error)),
+                Err(error) => meta.rejections.push((index, error)),
             }
         }
-        self.items_read += meta.count;
-        if self.options.skipping.on_error == OnError::Stop && !meta.rejected.is_empty() {
+        self.items_read += meta.item_count;
+        if self.options.skip_policy.on_error == OnError::Stop && !meta.rejections.is_empty() {
             // Nothing of this batch will be written.
-            draft.clear();
-            meta.indexes.clear();
+            encoder.clear();
+            meta.item_indexes.clear();
         }
-        (meta.count > 0 || meta.ends_in_pause).then(|| (draft.finish(), meta))
+        (meta.item_count > 0 || meta.ends_in_pause).then(|| (encoder.finish(), meta))
     }
 
     /// Commits a prepared batch.
     fn commit(&self, batch: PreparedBatch) -> BatchOutcome {
-        commit(self.target, &self.view, batch, self.options.skipping)
+        commit(self.target, &self.view, batch, self.options.skip_policy)
     }
 
     /// Adds the result of a batch to the total. Returns an error if it ends the call.
     fn record_outcome(&mut self, meta: BatchMeta, outcome: BatchOutcome) -> Result<()> {
         let BatchResult { first_seq, count, rejected } =
-            outcome.map_err(|error| error.ending_bulk(self.stop_point()))?;
+            outcome.map_err(|error| error.ending_bulk(self.progress_so_far()))?;
         if count > 0 {
             self.result.inserted += count;
             self.result.first_seq.get_or_insert(first_seq);
             self.result.last_seq = Some(first_seq + count - 1);
         }
-        let item_index = |rejected: &RejectedItem| meta.indexes[rejected.index as usize];
+        let item_index = |rejected: &RejectedItem| meta.item_indexes[rejected.index as usize];
         let rejected = rejected.into_iter().map(|rejected| (item_index(&rejected), rejected.error));
-        let mut rejections: Vec<(u64, Error)> = rejected.chain(meta.rejected).collect();
-        rejections.cold_sort_by_key(|(index, _)| *index);
+        let mut rejections: Vec<(u64, Error)> = rejected.chain(meta.rejections).collect();
+        rejections.size_optimized_sort_by_key(|(index, _)| *index);
         for (index, error) in rejections {
             self.record_rejection(index, error)?;
         }
-        self.items_done += meta.count;
+        self.items_done += meta.item_count;
         Ok(())
     }
 
@@ -226,42 +228,44 @@ impl<'a> BulkInsert<'a> {
     ) -> Result<()> {
         let target = self.target;
         let view = self.view.clone();
-        let skipping = self.options.skipping;
+        let skip_policy = self.options.skip_policy;
         std::thread::scope(|scope| {
             // Start the two threads that check and commit.
             let (batch_sender, batch_receiver) = mpsc::channel::<PreparedBatch>();
             let (outcome_sender, outcomes) = mpsc::channel::<BatchOutcome>();
-            let stages =
+            let pipeline =
                 Arc::new(BulkPipeline::new(&target.database.shard, batch_receiver, outcome_sender));
             for _ in 0..2 {
                 let name = "blockdb-bulk";
-                let running = EnclosingTransactions::here();
-                let stages = stages.clone();
+                let enclosing_transactions = EnclosingTransactions::current();
+                let pipeline = pipeline.clone();
                 let view = &view;
-                let work = move || running.within(|| stages.run(target, view, skipping));
-                let started = Builder::new().name(name.to_owned()).spawn_scoped(scope, work);
-                started.map_err(|cause| spawn_error(name, &cause))?;
+                let work = move || {
+                    enclosing_transactions.run_within(|| pipeline.run(target, view, skip_policy))
+                };
+                let spawn_result = Builder::new().name(name.to_owned()).spawn_scoped(scope, work);
+                spawn_result.map_err(|cause| spawn_error(name, &cause))?;
             }
             // Only the threads keep the other ends of the channels, so the channels close with them.
-            drop(stages);
+            drop(pipeline);
             // Prepare batches on this thread, and collect their results in order.
             let mut in_flight = VecDeque::new();
             while let Some((batch, meta)) = first_batches.next().or_else(|| self.read_batch(items))
             {
                 if in_flight
                     .back()
-                    .is_some_and(|last: &BatchMeta| last.has_fatal_rejection(skipping))
+                    .is_some_and(|last: &BatchMeta| last.has_fatal_rejection(skip_policy))
                 {
                     break;
                 }
-                if meta.count == 0 {
+                if meta.item_count == 0 {
                     self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
                     continue;
                 }
                 // The caller may have lost its rights since the beginning, for example because its token was revoked.
-                if let Err(error) = supervision::check_rights() {
+                if let Err(error) = supervision::check_caller_rights() {
                     self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
-                    return Err(error.ending_bulk(self.stop_point()));
+                    return Err(error.ending_bulk(self.progress_so_far()));
                 }
                 let is_paused = meta.ends_in_pause;
                 if batch_sender.send(batch).is_err() {
@@ -271,32 +275,32 @@ impl<'a> BulkInsert<'a> {
                 }
                 in_flight.push_back(meta);
                 // The next items may come from a client that waits for these results before it sends more.
-                let may_block = items.size_hint().0 < self.options.batch.max(1);
-                let ahead = match (is_paused, may_block) {
+                let may_input_block = items.size_hint().0 < self.options.batch.max(1);
+                let in_flight_limit = match (is_paused, may_input_block) {
                     (true, _) => 0,
                     (false, true) => 1,
                     (false, false) => in_flight_max(&in_flight),
                 };
-                self.read_results(&mut in_flight, ahead, &outcomes, on_commit)?;
+                self.read_results(&mut in_flight, in_flight_limit, &outcomes, on_commit)?;
             }
             self.read_results(&mut in_flight, 0, &outcomes, on_commit)
         })
     }
 
-    /// Reads the available results. Waits for more until at most `ahead` batches are in flight.
+    /// Reads the available results. Waits for more until at most `in_flight_limit` batches are in flight.
     fn read_results(
         &mut self,
         in_flight: &mut VecDeque<BatchMeta>,
-        ahead: usize,
+        in_flight_limit: usize,
         outcomes: &mpsc::Receiver<BatchOutcome>,
         on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<()> {
         loop {
-            let outcome = match in_flight.len() > ahead {
-                true => match outcomes.recv_timeout(COMMIT_WAIT_MAX) {
+            let outcome = match in_flight.len() > in_flight_limit {
+                true => match outcomes.recv_timeout(CPU_PERMIT_HOLD_MAX) {
                     Err(RecvTimeoutError::Timeout) => {
                         // The commit may wait for the locks of an operation that waits for a permit.
-                        supervision::release_cpu();
+                        supervision::release_cpu_permit();
                         outcomes.recv().map_err(|_| worker_lost_error())?
                     }
                     outcome => outcome.map_err(|_| worker_lost_error())?,
@@ -313,21 +317,21 @@ impl<'a> BulkInsert<'a> {
     }
 
     fn record_rejection(&mut self, index: u64, error: Error) -> Result<()> {
-        if self.options.skipping.stops_at(&error) {
-            return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.stop_point() }));
+        if self.options.skip_policy.should_stop_at(&error) {
+            return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.progress_so_far() }));
         }
         let is_identical = error.reason() == Some(Reason::IdenticalDocument);
         let cause = if is_identical { BulkCause::IDENTICAL } else { error.code().as_str() };
         self.result.add_rejected(cause, 1);
         if self.result.errors.len() < BULK_ERRORS_MAX
-            && !self.options.skipping.is_already_stored(&error)
+            && !self.options.skip_policy.is_already_stored(&error)
         {
             self.result.errors.push(BulkError::new(index, &error));
         }
         Ok(())
     }
 
-    fn stop_point(&self) -> BulkStop {
+    fn progress_so_far(&self) -> BulkStop {
         BulkStop { item: None, inserted: self.result.inserted }
     }
 }
@@ -338,21 +342,21 @@ fn in_flight_max(in_flight: &VecDeque<BatchMeta>) -> usize {
     let mut bytes = 0;
     let newest = in_flight.iter().rev().take_while(|meta| {
         bytes += meta.memory_bytes;
-        bytes <= AHEAD_BYTES_MAX
+        bytes <= IN_FLIGHT_BYTES_MAX
     });
-    newest.count().clamp(1, BATCHES_AHEAD_MAX)
+    newest.count().clamp(1, IN_FLIGHT_BATCHES_MAX)
 }
 
 fn commit(
     target: CollectionRef<'_>,
     view: &CollectionView,
     batch: PreparedBatch,
-    skipping: Skipping,
+    skip_policy: SkipPolicy,
 ) -> BatchOutcome {
     let shard = &target.database.shard;
     let locks = &target.database.locks;
     target.with_stats(view, CountedOp::Insert, || {
-        let checked = transaction::check_batch(shard, locks, view, batch, skipping)?;
+        let checked = transaction::check_batch(shard, locks, view, batch, skip_policy)?;
         Ok(checked.commit(shard)?.swap_remove(0))
     })
 }
@@ -363,5 +367,5 @@ fn worker_lost_error() -> Error {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -25,34 +25,34 @@ use crate::api::position::{Event, LogBound};
 use crate::api::record::Record;
 use crate::api::watch::Stopper;
 use crate::collection::CollectionId;
-use crate::collection::name::is_reserved;
+use crate::collection::name::is_reserved_name;
 use crate::database::Database;
 use crate::document::Object;
 use crate::embedded::collection::{ChangeIter, CollectionRef};
-use crate::embedded::positions::{check_same_log, checked_seq_after, resolve_cursor};
+use crate::embedded::log_positions::{check_same_log, resolve_cursor, validated_first_seq_after};
 use crate::error::{Code, Error, Result};
-use crate::host::suspension::{self, repeatable};
+use crate::host::suspension::{self, run_suspendable};
 use crate::query::Filter;
 use crate::shard::state::{CollectionView, ShardState};
 
 /// Interval at which a feed reopens a folder that another process writes, in microseconds.
 const REOPEN_INTERVAL_US: u64 = 500_000;
 
-/// Returns the live collections whose names begin with `prefix` and come after `last`, ordered by name.
+/// Returns the live collections whose names begin with `prefix` and follow `after_name`, ordered by name.
 /// Reserved collections are included only if `prefix` is reserved too.
 pub fn collections_with_prefix<'a>(
     state: &'a ShardState,
     prefix: &'a str,
-    last: Option<&'a str>,
+    after_name: Option<&'a str>,
 ) -> impl Iterator<Item = &'a CollectionView> {
-    let start = match last {
-        Some(last) if last >= prefix => Bound::Excluded(last),
+    let start = match after_name {
+        Some(after_name) if after_name >= prefix => Bound::Excluded(after_name),
         _ => Bound::Included(prefix),
     };
     let range: (Bound<&str>, Bound<&str>) = (start, Bound::Unbounded);
-    let names = state.names.range::<_, str>(range);
+    let names = state.ids_by_name.range::<_, str>(range);
     let names = names.take_while(move |(name, _)| name.starts_with(prefix));
-    let names = names.filter(move |(name, _)| !is_reserved(name) || is_reserved(prefix));
+    let names = names.filter(move |(name, _)| !is_reserved_name(name) || is_reserved_name(prefix));
     names.filter_map(|(_, id)| state.collections.get(id))
 }
 
@@ -87,12 +87,12 @@ pub fn watch(
 ) -> Result<Box<dyn ChangeFeed>> {
     let filter = filter.map(Filter::parse).transpose()?;
     let view = target.view()?;
-    let time = view.descriptor.settings.event_time()?;
-    let filter = filter.map(|filter| filter.with_event_time(time.as_ref()));
+    let event_time = view.descriptor.settings.event_time()?;
+    let filter = filter.map(|filter| filter.with_event_time(event_time.as_ref()));
     let scope = FeedScope::Collection { id: view.collection.id, name: target.name.to_owned() };
     let mut feed = EmbeddedFeed::new(target.database, scope, filter);
-    let from_seq = checked_seq_after(target.database, &view, after, view.end_seq)?;
-    feed.positions.insert(view.collection.id, from_seq);
+    let from_seq = validated_first_seq_after(target.database, &view, after, view.end_seq)?;
+    feed.next_seqs.insert(view.collection.id, from_seq);
     Ok(Box::new(feed))
 }
 
@@ -106,8 +106,8 @@ pub fn events_after(
     let mut streams = Vec::new();
     for view in collections_with_prefix(state, prefix, None) {
         // Most collections have no new records, which needs no search.
-        let end = view.collection.ledger.position();
-        if end.end_seq < view.end_seq || end.last_time_us >= position.time_us {
+        let ledger_end = view.collection.ledger.position();
+        if ledger_end.end_seq < view.end_seq || ledger_end.last_time_us >= position.time_us {
             streams.push((view.collection.id, ChangeIter::new(view, position.next_seq_in(view)?)));
         }
     }
@@ -148,17 +148,17 @@ struct EmbeddedFeed {
     database: Arc<Database>,
     /// The database that the feed reads. Usually it is the caller's database. If that is read-only, it shows
     /// a single state of the folder, so the feed opens the folder again and reads the newer state.
-    source: Arc<Database>,
-    /// The time by which `source` was open, in monotonic microseconds.
+    current_database: Arc<Database>,
+    /// The time by which `current_database` was open, in monotonic microseconds.
     opened_us: u64,
     scope: FeedScope,
     filter: Option<Filter>,
     /// The next sequence number of each collection. A collection without an entry was created later, and is
     /// read from its beginning.
-    positions: HashMap<CollectionId, u64>,
+    next_seqs: HashMap<CollectionId, u64>,
     batch: MergedChanges,
-    /// Where `batch` ends in each collection. `positions` moves there only after the whole batch was read, so that
-    /// the call after a failed read begins at the first event that was not returned.
+    /// Where `batch` ends in each collection. `next_seqs` moves there only after the whole batch was read, so
+    /// that the call after a failed read begins at the first event that was not returned.
     batch_ends: Vec<(CollectionId, u64)>,
     stopper: Stopper,
 }
@@ -168,25 +168,27 @@ impl EmbeddedFeed {
         let env = database.shard.env.clone();
         EmbeddedFeed {
             database: database.clone(),
-            source: database.clone(),
+            current_database: database.clone(),
             opened_us: env.host.clock.monotonic_us(),
             scope,
             filter,
-            positions: HashMap::new(),
+            next_seqs: HashMap::new(),
             batch: MergedChanges::default(),
             batch_ends: Vec::new(),
-            stopper: Stopper::new(move || env.publish_signal.notify()),
+            stopper: Stopper::new(move || env.state_published_signal.notify()),
         }
     }
 
     fn start(&mut self, start: FeedStart<'_>) -> Result<()> {
         self.database.check_open()?;
-        let state = self.source.shard.snapshot();
+        let state = self.current_database.shard.snapshot();
         let position = match start {
-            FeedStart::After(cursor) => Some(resolve_cursor(&self.source, &state, cursor)?),
+            FeedStart::After(cursor) => {
+                Some(resolve_cursor(&self.current_database, &state, cursor)?)
+            }
             FeedStart::Beginning | FeedStart::Now => None,
         };
-        let positions = self.views(&state)?.into_iter().map(|view| {
+        let next_seqs = self.views_in_scope(&state)?.into_iter().map(|view| {
             let next_seq = match (&position, &start) {
                 (Some(position), _) => position.next_seq_in(view)?,
                 (None, FeedStart::Now) => view.end_seq,
@@ -194,21 +196,21 @@ impl EmbeddedFeed {
             };
             Ok((view.collection.id, next_seq))
         });
-        self.positions = positions.collect::<Result<_>>()?;
+        self.next_seqs = next_seqs.collect::<Result<_>>()?;
         Ok(())
     }
 
-    fn views<'a>(&'a self, state: &'a ShardState) -> Result<Vec<&'a CollectionView>> {
+    fn views_in_scope<'a>(&'a self, state: &'a ShardState) -> Result<Vec<&'a CollectionView>> {
         match &self.scope {
-            FeedScope::Prefix(_) if state.groups().is_some() => {
+            FeedScope::Prefix(_) if state.multi_group_directory().is_some() => {
                 let detail =
                     "the cluster has several groups now; continue the feed after its last event";
                 Err(Error::new(Code::NotLeader, detail))
             }
             FeedScope::Prefix(prefix) => Ok(collections_with_prefix(state, prefix, None).collect()),
-            FeedScope::Collection { id, name } => match state.live(*id) {
+            FeedScope::Collection { id, name } => match state.live_view(*id) {
                 Some(view) => Ok(vec![view]),
-                None => Err(state.missing_error(name)),
+                None => Err(state.missing_collection_error(name)),
             },
         }
     }
@@ -216,11 +218,11 @@ impl EmbeddedFeed {
     /// Prepares a batch of the changes since the last call. Returns false if no log has grown.
     fn load_batch(&mut self) -> Result<bool> {
         self.database.check_open()?;
-        let state = self.source.shard.snapshot();
+        let state = self.current_database.shard.snapshot();
         let mut streams = Vec::new();
         let mut ends = Vec::new();
-        for view in self.views(&state)? {
-            let next_seq = self.positions.get(&view.collection.id).copied().unwrap_or(0);
+        for view in self.views_in_scope(&state)? {
+            let next_seq = self.next_seqs.get(&view.collection.id).copied().unwrap_or(0);
             if next_seq < view.end_seq {
                 streams.push((view.collection.id, ChangeIter::new(view, next_seq)));
                 ends.push((view.collection.id, view.end_seq));
@@ -235,22 +237,22 @@ impl EmbeddedFeed {
     fn next_in_batch(&mut self) -> Result<Option<Event>> {
         while let Some((position, record)) = self.batch.pop().transpose()? {
             let is_match = self.matches_filter(&record)?;
-            self.positions.insert(position.id, position.seq + 1);
+            self.next_seqs.insert(position.id, position.seq + 1);
             if is_match {
                 return Ok(Some(Event { record, cursor: position.encode() }));
             }
         }
-        self.positions.extend(self.batch_ends.drain(..));
+        self.next_seqs.extend(self.batch_ends.drain(..));
         Ok(None)
     }
 
     /// Reopens a folder that was opened read-only, and continues in the same logs.
     fn reopen(&mut self) -> Result<()> {
-        let newer = self.database.reopen()?;
-        let before = self.source.shard.snapshot();
-        let now = newer.shard.snapshot();
-        self.positions.keys().try_for_each(|id| check_same_log(&before, &now, *id))?;
-        self.source = newer;
+        let reopened_database = self.database.reopen()?;
+        let old_state = self.current_database.shard.snapshot();
+        let new_state = reopened_database.shard.snapshot();
+        self.next_seqs.keys().try_for_each(|id| check_same_log(&old_state, &new_state, *id))?;
+        self.current_database = reopened_database;
         Ok(())
     }
 
@@ -262,14 +264,15 @@ impl EmbeddedFeed {
 
     fn matches_filter(&self, record: &Record) -> Result<bool> {
         let Some(filter) = &self.filter else { return Ok(true) };
-        filter.check(&record.encoded())
+        filter.accepts_record(&record.encoded())
     }
 
     fn wait_for_event(&mut self, timeout: Duration) -> Result<Option<Event>> {
         let env = &self.database.shard.env.clone();
         let clock = &*env.host.clock;
         let timeout_us = u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
-        let deadline_us = match suspension::take_stashed() {
+        // Instead of blocking, a call can be suspended and run again later. It keeps its deadline between runs.
+        let deadline_us = match suspension::take_kept_value() {
             Some(FeedDeadline(deadline_us)) => deadline_us,
             None => clock.monotonic_us().saturating_add(timeout_us),
         };
@@ -281,7 +284,7 @@ impl EmbeddedFeed {
             if event.is_some() {
                 return Ok(event);
             }
-            let seen = env.publish_signal.count();
+            let publish_count = env.state_published_signal.count();
             if self.load_batch()? {
                 continue;
             }
@@ -297,9 +300,11 @@ impl EmbeddedFeed {
                 return Ok(None);
             }
             if !self.stopper.is_stopped() {
-                let waited =
-                    env.publish_signal.wait_or_suspend(seen, Duration::from_micros(remaining_us));
-                waited.inspect_err(|_| suspension::stash(FeedDeadline(deadline_us)))?;
+                let wait_result = env
+                    .state_published_signal
+                    .wait_or_suspend(publish_count, Duration::from_micros(remaining_us));
+                wait_result
+                    .inspect_err(|_| suspension::keep_until_resumed(FeedDeadline(deadline_us)))?;
             }
         }
         Ok(None)
@@ -311,7 +316,7 @@ struct FeedDeadline(u64);
 
 impl ChangeFeed for EmbeddedFeed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
-        repeatable(|| self.wait_for_event(timeout))
+        run_suspendable(|| self.wait_for_event(timeout))
     }
 
     fn stopper(&self) -> Stopper {
@@ -323,13 +328,13 @@ impl ChangeFeed for EmbeddedFeed {
 #[derive(Default)]
 struct MergedChanges {
     /// The next record of each stream, with the index of this stream.
-    heads: BTreeMap<FeedPosition, (Record, usize)>,
+    next_records: BTreeMap<FeedPosition, (Record, usize)>,
     streams: Vec<(CollectionId, ChangeIter)>,
 }
 
 impl MergedChanges {
     fn new(streams: Vec<(CollectionId, ChangeIter)>) -> Result<MergedChanges> {
-        let mut batch = MergedChanges { heads: BTreeMap::new(), streams };
+        let mut batch = MergedChanges { next_records: BTreeMap::new(), streams };
         (0..batch.streams.len()).try_for_each(|index| batch.advance(index))?;
         Ok(batch)
     }
@@ -339,15 +344,15 @@ impl MergedChanges {
         if let Some(record) = changes.next().transpose()? {
             let position =
                 FeedPosition { time_us: record.timestamp.micros(), id: *id, seq: record.seq };
-            self.heads.insert(position, (record, index));
+            self.next_records.insert(position, (record, index));
         }
         Ok(())
     }
 
     fn pop(&mut self) -> Option<Result<(FeedPosition, Record)>> {
-        let (position, (record, index)) = self.heads.pop_first()?;
+        let (position, (record, index)) = self.next_records.pop_first()?;
         if let Err(error) = self.advance(index) {
-            self.heads.clear();
+            self.next_records.clear();
             return Some(Err(error));
         }
         Some(Ok((position, record)))

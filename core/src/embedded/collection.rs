@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use crate::api::engine::{Records, Visit};
+use crate::api::engine::{RecordVisitor, Records};
 use crate::api::info::BlockInfo;
-use crate::api::position::{LogBound, LogPosition, Span};
+use crate::api::position::{LogBound, LogPosition, LogSpan};
 use crate::api::range::{IntoItem, Keyed};
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
-use crate::collection::name::is_reserved;
-use crate::collection::{CollectionOptions, DEFAULT_NAME};
+use crate::collection::name::is_reserved_name;
+use crate::collection::{CollectionOptions, DEFAULT_COLLECTION_NAME};
 use crate::database::Database;
 use crate::document::{Document, Timestamp, key_from_value, validate_key};
 use crate::embedded::idempotency;
-use crate::embedded::positions::{checked_seq_after, seq_after};
+use crate::embedded::log_positions::{seq_after, validated_first_seq_after};
 use crate::embedded::replica_lag::AppliedHorizon;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Code, Error, Result};
-use crate::host::suspension::{self, repeatable};
+use crate::host::suspension::{self, run_suspendable};
 use crate::host::{non_blocking, supervision};
 use crate::shard::entry::Actor;
 use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
@@ -42,19 +42,20 @@ impl CollectionRef<'_> {
     /// Returns the newest state of the collection.
     pub fn view(&self) -> Result<CollectionView> {
         self.database.check_open()?;
-        self.database.shard.current().by_name(self.name).cloned()
+        self.database.shard.current_state().by_name(self.name).cloned()
     }
 
     /// Returns the view for reading the keys in `scope`. If a transaction over several shards has prepared writes to
     /// them, waits until it is resolved.
     pub fn resolved_view(&self, scope: ReadScope<'_>) -> Result<CollectionView> {
         self.database.check_open()?;
-        self.database.shard.prepared_barrier().resolved_view(self.name, scope)
+        self.database.shard.prepared_txn_barrier().view_after_prepared_resolved(self.name, scope)
     }
 
     /// [`CollectionRef::resolved_view`] for a read that ends at `until`. The records of a prepared transaction get
     /// later times and positions than all applied entries. So a read that ends within these entries does not wait.
     fn resolved_view_until(&self, scope: ReadScope<'_>, until: LogBound) -> Result<CollectionView> {
+        // `LogBound::Open` means that no bound was given, so the read goes up to the present.
         if until == LogBound::Open {
             return self.resolved_view(scope);
         }
@@ -63,6 +64,7 @@ impl CollectionRef<'_> {
         let view = state.by_name(self.name)?;
         let is_applied = match until {
             LogBound::Open => false,
+            // A `Place` is a bare time or sequence number. A `Record` or an `Event` names an entry of one log.
             LogBound::Place(LogPosition::Time(time)) => time.micros() <= state.last_time_us,
             LogBound::Place(LogPosition::Seq(seq)) | LogBound::Record { seq, .. } => {
                 seq < view.end_seq
@@ -80,20 +82,22 @@ impl CollectionRef<'_> {
         scope: ReadScope<'_>,
         as_of: LogBound,
     ) -> Result<CollectionView> {
+        // The horizon detects that this node may lack records of that moment.
         let horizon = AppliedHorizon::capture(&self.database.shard, as_of);
-        let newest = self.resolved_view_until(scope, as_of)?;
+        let newest_view = self.resolved_view_until(scope, as_of)?;
         if as_of == LogBound::Open {
-            return Ok(newest);
+            return Ok(newest_view);
         }
         if let LogBound::Place(LogPosition::Time(time)) = as_of
-            && newest.descriptor.settings.is_followed()
+            && newest_view.descriptor.settings.is_postgres_capture()
         {
-            let end_seq = newest.end_seq_at_source_time(time)?;
-            horizon.map_or(Ok(()), |horizon| horizon.check(&newest, as_of, end_seq))?;
-            return Ok(newest.truncated_to(end_seq));
+            let end_seq = newest_view.end_seq_at_source_time(time)?;
+            horizon.map_or(Ok(()), |horizon| horizon.check(&newest_view, as_of, end_seq))?;
+            return Ok(newest_view.truncated_to(end_seq));
         }
         let name = &self.name;
-        let end_seq = checked_seq_after(self.database, &newest, as_of, newest.end_seq);
+        let end_seq =
+            validated_first_seq_after(self.database, &newest_view, as_of, newest_view.end_seq);
         let end_seq = end_seq.map_err(|error| match error.code() {
             Code::PreconditionFailed => Error::new(
                 Code::PreconditionFailed,
@@ -101,11 +105,11 @@ impl CollectionRef<'_> {
             ),
             _ => error,
         })?;
-        match end_seq <= newest.end_seq {
+        match end_seq <= newest_view.end_seq {
             true => {
-                let end_seq = newest.end_of_commit(end_seq)?;
-                horizon.map_or(Ok(()), |horizon| horizon.check(&newest, as_of, end_seq))?;
-                Ok(newest.truncated_to(end_seq))
+                let end_seq = newest_view.end_of_commit(end_seq)?;
+                horizon.map_or(Ok(()), |horizon| horizon.check(&newest_view, as_of, end_seq))?;
+                Ok(newest_view.truncated_to(end_seq))
             }
             // Another process writes, or has written since this one opened the folder.
             false => Err(Error::new(
@@ -119,31 +123,35 @@ impl CollectionRef<'_> {
 
     /// Returns the view for a write outside of transactions.
     pub fn writable_view(&self) -> Result<CollectionView> {
-        let view = self.writable_in_transaction()?;
-        view.descriptor.check_writer(|_| false)?;
+        let view = self.writable_view_in_transaction()?;
+        // A collection that captures a PostgreSQL table refuses writes that do not update its follower's journal.
+        view.descriptor.check_follower_write(|_| false)?;
         Ok(view)
     }
 
     /// Returns the view for writing. Creates the default collection on its first write.
-    pub fn writable_in_transaction(&self) -> Result<CollectionView> {
+    pub fn writable_view_in_transaction(&self) -> Result<CollectionView> {
         self.database.check_writable()?;
-        if is_reserved(self.name) {
+        if is_reserved_name(self.name) {
             return Err(Error::new(
                 Code::PermissionDenied,
                 format!("collection {:?} is reserved; only the database writes to it", self.name),
             ));
         }
         match self.view() {
-            Err(error) if error.code() == Code::CollectionNotFound && self.name == DEFAULT_NAME => {
+            Err(error)
+                if error.code() == Code::CollectionNotFound
+                    && self.name == DEFAULT_COLLECTION_NAME =>
+            {
                 let options = CollectionOptions::new().if_not_exists(true);
-                self.database.create_collection(DEFAULT_NAME, &options, self.actor)
+                self.database.create_collection(DEFAULT_COLLECTION_NAME, &options, self.actor)
             }
-            found => found,
+            result => result,
         }
     }
 
     /// Determines the key of an item: the given one, the one in the key field, or a new one.
-    pub fn keyed_item(&self, view: &CollectionView, item: impl IntoItem) -> Result<WriteItem> {
+    pub fn assign_key(&self, view: &CollectionView, item: impl IntoItem) -> Result<WriteItem> {
         let (explicit_key, document) = item.into_item();
         let key = choose_key(view, self.database, explicit_key, &document)?;
         validate_key(&key)?;
@@ -161,55 +169,61 @@ impl CollectionRef<'_> {
             return body();
         }
         let clock = &*self.database.shard.env.host.clock;
-        let started_us = view.collection.operations.begin(operation, clock);
+        let started_us = view.collection.operation_counters.begin(operation, clock);
         let result = body();
-        match non_blocking::has_failed() {
-            true => view.collection.operations.undo_begin(operation),
-            false => view.collection.operations.end(operation, started_us, clock),
+        match non_blocking::needs_blocking_retry() {
+            true => view.collection.operation_counters.undo_begin(operation),
+            false => view.collection.operation_counters.end(operation, started_us, clock),
         }
         result
     }
 
     /// Returns a record that was just written.
     pub fn written_record(&self, written: WrittenRecord) -> Record {
-        let WrittenRecord { item, seq, revision, time_us, schema } = written;
+        let WrittenRecord { item, seq, revision, time_us, schema_version } = written;
         Record {
             collection: self.name.to_owned(),
             key: item.key,
             seq,
             revision,
             timestamp: Timestamp::from_micros(time_us),
-            schema: Some(u64::from(schema)).filter(|version| *version > 0),
+            schema: Some(u64::from(schema_version)).filter(|version| *version > 0),
             transaction: None,
             actor: self.actor.as_deref().map(str::to_owned),
             document: item.document,
         }
     }
 
-    /// Inserts one item. With an `id`, a repeated request returns the first result.
-    pub fn insert(&self, item: Keyed, id: Option<&RequestId>) -> Result<Record> {
-        let Some(id) = id else { return repeatable(|| self.execute_insert(item, None)) };
-        let idempotency_key = self.insert_idempotency_key(&item, id);
+    /// Inserts one item. With a `request_id`, a repeated request returns the first result.
+    pub fn insert(&self, item: Keyed, request_id: Option<&RequestId>) -> Result<Record> {
+        let Some(request_id) = request_id else {
+            return run_suspendable(|| self.execute_insert(item, None));
+        };
+        let idempotency_key = self.insert_idempotency_key(&item, request_id);
         let replay = |stored: &RequestResult| idempotency::stored_record(self.database, stored);
         let insert = || self.execute_insert(item, Some(idempotency_key));
-        idempotency_key.execute_once(&self.database.shard, id.wait_ms, replay, insert)
+        idempotency_key.execute_once(&self.database.shard, request_id.wait_ms, replay, insert)
     }
 
     /// The request id with a hash of the insert's content.
-    pub fn insert_idempotency_key(&self, item: &Keyed, id: &RequestId) -> IdempotencyKey {
+    pub fn insert_idempotency_key(&self, item: &Keyed, request_id: &RequestId) -> IdempotencyKey {
         let key = item.key.as_deref().unwrap_or_default();
         let content = [b"insert", self.name.as_bytes(), key.as_bytes(), item.document.as_bytes()];
-        idempotency::idempotency_key(id, &content)
+        idempotency::idempotency_key(request_id, &content)
     }
 
-    fn execute_insert(&self, item: Keyed, request: Option<IdempotencyKey>) -> Result<Record> {
+    fn execute_insert(
+        &self,
+        item: Keyed,
+        idempotency_key: Option<IdempotencyKey>,
+    ) -> Result<Record> {
         let view = self.writable_view()?;
         self.write(
             &view,
             CountedOp::Insert,
-            self.keyed_item(&view, item)?,
-            KeyPrecondition::New,
-            request,
+            self.assign_key(&view, item)?,
+            KeyPrecondition::MustNotExist,
+            idempotency_key,
         )
     }
 
@@ -219,73 +233,93 @@ impl CollectionRef<'_> {
         view: &CollectionView,
         operation: CountedOp,
         item: WriteItem,
-        expect: KeyPrecondition,
-        request: Option<IdempotencyKey>,
+        precondition: KeyPrecondition,
+        idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Record> {
         let shard = &self.database.shard;
         let locks = &self.database.locks;
-        let caller = WriteCaller { actor: self.actor.clone(), request };
-        let write =
-            || write_one(shard, locks, view, item, expect, caller, suspension::check_not_cancelled);
+        let caller = WriteCaller { actor: self.actor.clone(), idempotency_key };
+        let write = || {
+            write_one(
+                shard,
+                locks,
+                view,
+                item,
+                precondition,
+                caller,
+                suspension::check_not_cancelled,
+            )
+        };
         self.with_stats(view, operation, write).map(|written| self.written_record(written))
     }
 
-    /// Appends a revision. With an `id`, a repeated request returns the first result.
+    /// Appends a revision. With a `request_id`, a repeated request returns the first result.
     pub fn put(
         &self,
         key: &str,
         document: Document,
-        expect: Option<u64>,
-        id: Option<&RequestId>,
+        expected_revision: Option<u64>,
+        request_id: Option<&RequestId>,
     ) -> Result<Record> {
-        let Some(id) = id else {
-            return repeatable(|| self.execute_put(key, document, expect, None));
+        let Some(request_id) = request_id else {
+            return run_suspendable(|| self.execute_put(key, document, expected_revision, None));
         };
-        let expected = expect.map_or([0; 9], |expect| {
+        let expected_revision_bytes = expected_revision.map_or([0; 9], |expected_revision| {
             let mut bytes = [1; 9];
-            bytes[1..].copy_from_slice(&expect.to_le_bytes());
+            bytes[1..].copy_from_slice(&expected_revision.to_le_bytes());
             bytes
         });
-        let content: [&[u8]; 5] =
-            [b"put", self.name.as_bytes(), key.as_bytes(), document.as_bytes(), &expected];
-        let idempotency_key = idempotency::idempotency_key(id, &content);
+        let content: [&[u8]; 5] = [
+            b"put",
+            self.name.as_bytes(),
+            key.as_bytes(),
+            document.as_bytes(),
+            &expected_revision_bytes,
+        ];
+        let idempotency_key = idempotency::idempotency_key(request_id, &content);
         let replay = |stored: &RequestResult| idempotency::stored_record(self.database, stored);
-        let put = || self.execute_put(key, document, expect, Some(idempotency_key));
-        idempotency_key.execute_once(&self.database.shard, id.wait_ms, replay, put)
+        let put = || self.execute_put(key, document, expected_revision, Some(idempotency_key));
+        idempotency_key.execute_once(&self.database.shard, request_id.wait_ms, replay, put)
     }
 
     fn execute_put(
         &self,
         key: &str,
         document: Document,
-        expect: Option<u64>,
-        request: Option<IdempotencyKey>,
+        expected_revision: Option<u64>,
+        idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Record> {
-        self.put_to(&self.writable_view()?, key, document, expect, request)
+        self.put_to_view(&self.writable_view()?, key, document, expected_revision, idempotency_key)
     }
 
     /// Appends a revision to the collection of `view`, even if its name now belongs to another one.
-    pub fn put_to(
+    pub fn put_to_view(
         &self,
         view: &CollectionView,
         key: &str,
         document: Document,
-        expect: Option<u64>,
-        request: Option<IdempotencyKey>,
+        expected_revision: Option<u64>,
+        idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Record> {
-        let item = self.keyed_item(view, (key, document))?;
-        self.write(view, CountedOp::Put, item, KeyPrecondition::Revision(expect), request)
+        let item = self.assign_key(view, (key, document))?;
+        self.write(
+            view,
+            CountedOp::Put,
+            item,
+            KeyPrecondition::Revision(expected_revision),
+            idempotency_key,
+        )
     }
 
     /// Returns revision `revision` of a key, or the newest one.
     pub fn get(&self, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
         self.database.check_open()?;
         let scope = ReadScope::Key(key.as_bytes());
-        let found =
-            self.database.shard.prepared_barrier().read_resolved(self.name, scope, |view| {
+        let stored_leaf =
+            self.database.shard.prepared_txn_barrier().read_resolved(self.name, scope, |view| {
                 self.with_stats(view, CountedOp::Get, || view.get(key.as_bytes(), revision))
             })?;
-        found.map_or(Ok(None), |leaf| Record::from_lookup(self.name, key, leaf))
+        stored_leaf.map_or(Ok(None), |leaf| Record::from_lookup(self.name, key, leaf))
     }
 
     /// [`CollectionRef::get`] in the newest state or in an earlier one. Also returns the view that was read.
@@ -296,9 +330,9 @@ impl CollectionRef<'_> {
         as_of: LogBound,
     ) -> Result<(CollectionView, Option<Record>)> {
         let view = self.resolved_view_as_of(ReadScope::Key(key.as_bytes()), as_of)?;
-        let found =
+        let stored_leaf =
             self.with_stats(&view, CountedOp::Get, || view.get(key.as_bytes(), revision))?;
-        let record = match found {
+        let record = match stored_leaf {
             Some(leaf) => Record::from_leaf(self.name, leaf)?,
             None => None,
         };
@@ -337,12 +371,13 @@ impl CollectionRef<'_> {
         range: &KeyRange,
         limit: Option<u64>,
     ) -> Result<Records> {
-        view.collection.operations.count(CountedOp::Scan);
+        view.collection.operation_counters.count_untimed(CountedOp::Scan);
         let name = self.name.to_owned();
         let soft_deletes = SoftDeleteFilter::for_view(view)?;
         let mut leaves = view.scan(range).with_size_hint(limit);
-        let records =
-            std::iter::from_fn(move || leaves.next_as(|leaf| Record::from_borrowed(&name, leaf)));
+        let records = std::iter::from_fn(move || {
+            leaves.next_mapped(|leaf| Record::from_borrowed(&name, leaf))
+        });
         Ok(soft_deletes.skip_deleted(records, limit))
     }
 
@@ -352,23 +387,23 @@ impl CollectionRef<'_> {
         range: &KeyRange,
         limit: Option<u64>,
         as_of: LogBound,
-        visit: Visit<'_>,
+        visit: RecordVisitor<'_>,
     ) -> Result<()> {
         let view = self.resolved_view_as_of(ReadScope::Range(range), as_of)?;
-        view.collection.operations.count(CountedOp::Scan);
+        view.collection.operation_counters.count_untimed(CountedOp::Scan);
         let mut leaves = view.scan(range).with_size_hint(limit);
         let soft_deletes = SoftDeleteFilter::for_view(&view)?;
         let mut remaining = limit.unwrap_or(u64::MAX);
         while remaining > 0 {
-            let visited = leaves.next_as(|leaf| {
+            let visited_count = leaves.next_mapped(|leaf| {
                 let record = RecordRef::from_leaf(self.name, leaf)?;
                 match soft_deletes.is_deleted(record.document)? {
                     true => Ok(0),
                     false => visit(record).map(|()| 1),
                 }
             });
-            match visited {
-                Some(visited) => remaining -= visited?,
+            match visited_count {
+                Some(visited_count) => remaining -= visited_count?,
                 None => break,
             }
         }
@@ -376,15 +411,15 @@ impl CollectionRef<'_> {
     }
 
     /// Returns records in sequence order.
-    pub fn changes(&self, span: Span) -> Result<Records> {
+    pub fn changes(&self, span: LogSpan) -> Result<Records> {
         self.changes_with_view(span).map(|(_, records)| records)
     }
 
     /// Like [`CollectionRef::changes`], but also returns the state at the end of the range.
-    pub fn changes_with_view(&self, span: Span) -> Result<(CollectionView, Records)> {
+    pub fn changes_with_view(&self, span: LogSpan) -> Result<(CollectionView, Records)> {
         let horizon = AppliedHorizon::capture(&self.database.shard, span.until);
         let view = self.resolved_view_until(ReadScope::Collection, span.until)?;
-        let from_seq = checked_seq_after(self.database, &view, span.after, 0)?;
+        let from_seq = validated_first_seq_after(self.database, &view, span.after, 0)?;
         let end_seq = seq_after(self.database, &view, span.until, u64::MAX)?;
         horizon.map_or(Ok(()), |horizon| horizon.check(&view, span.until, end_seq))?;
         let changes = ChangeIter { end_seq, ..ChangeIter::new(&view, from_seq) };
@@ -397,26 +432,32 @@ impl CollectionRef<'_> {
         let view = self.view()?;
         self.database.shard.seal(view.collection.id)?;
         self.database.shard.sealer.wait_for_ledger(&self.database.shard, view.collection.id)?;
-        match view.collection.ledger.position().blocks.checked_sub(1) {
-            Some(newest) => self.block(newest).map(Some),
+        match view.collection.ledger.position().block_count.checked_sub(1) {
+            Some(newest_block_number) => self.block(newest_block_number).map(Some),
             None => Ok(None),
         }
     }
 
     /// Returns the header of a block. If the block is sealed but not in the ledger yet, waits for it: after a
     /// crash, the caller may have seen it before.
-    pub fn block(&self, id: u64) -> Result<BlockInfo> {
+    pub fn block(&self, block_number: u64) -> Result<BlockInfo> {
         let collection = self.view()?.collection;
         let shard = &self.database.shard;
-        let mut header = collection.ledger.header(id)?;
-        if header.is_none() && !shard.env.read_only && id < collection.sealed_blocks() {
-            let read_header = || collection.ledger.header(id);
-            let write = || shard.write_blocks().map(drop);
+        let mut header = collection.ledger.header(block_number)?;
+        if header.is_none()
+            && !shard.env.read_only
+            && block_number < collection.sealed_block_count()
+        {
+            let read_header = || collection.ledger.header(block_number);
+            let write = || shard.write_sealed_blocks().map(drop);
             header =
                 Some(shard.env.wait_for_workers("a block to be written", read_header, write)?);
         }
         let (header, hash) = header.ok_or_else(|| {
-            Error::new(Code::NotFound, format!("collection {:?} has no block {id}", self.name))
+            Error::new(
+                Code::NotFound,
+                format!("collection {:?} has no block {block_number}", self.name),
+            )
         })?;
         Ok(BlockInfo::from_header(&header, &hash))
     }
@@ -435,7 +476,7 @@ impl ChangeIter {
     /// Starts at `from_seq`.
     pub fn new(view: &CollectionView, from_seq: u64) -> Self {
         let name = view.descriptor.name.clone();
-        let leaves = view.leaves(from_seq);
+        let leaves = view.leaves_from(from_seq);
         let view = view.clone();
         ChangeIter { name, view, leaves, end_seq: u64::MAX, has_failed: false }
     }
@@ -449,7 +490,9 @@ impl Iterator for ChangeIter {
             return None;
         }
         loop {
-            if let Err(error) = self.view.check_live().and_then(|()| supervision::check()) {
+            if let Err(error) =
+                self.view.check_not_dropped().and_then(|()| supervision::check_cancelled())
+            {
                 self.has_failed = true;
                 return Some(Err(error));
             }
@@ -497,5 +540,5 @@ fn choose_key(
 /// fastest.
 fn new_key(database: &Database) -> String {
     let env = &database.shard.env;
-    env.key_source.next(env.commit_clock.now_us(), &*env.host.random).to_string()
+    env.key_generator.next(env.commit_clock.now_us(), &*env.host.random).to_string()
 }

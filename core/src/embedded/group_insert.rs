@@ -7,11 +7,11 @@ use std::sync::Arc;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::collection::name::is_reserved;
+use crate::collection::name::is_reserved_name;
 use crate::database::Database;
 use crate::embedded::collection::CollectionRef;
 use crate::error::Result;
-use crate::shard::commit::committer::{CommitOutcome, CommitWork, WriteCollector};
+use crate::shard::commit::committer::{CommitOutcome, CommitWork, CommitterRole};
 use crate::shard::entry::Actor;
 use crate::shard::metrics::CountedOp;
 use crate::shard::state::CollectionView;
@@ -19,8 +19,9 @@ use crate::transaction::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 
 /// The insert of one caller.
 #[derive(Clone, Debug)]
-pub struct Insert {
+pub struct InsertWithRequestId {
     /// The document and, if given, its key.
+    // `Keyed` is a document with an optional key.
     pub item: Keyed,
     /// The request id, if given.
     pub request: Option<RequestId>,
@@ -33,7 +34,7 @@ pub enum InsertOutcome {
     Done(Result<Record>),
     /// Nothing was written. The caller must execute the insert alone. That call waits for locks, for background work, for
     /// the archive and for other inserts of the same key. Or it returns an error, or the stored result of a repeated request.
-    Alone(Insert),
+    Alone(InsertWithRequestId),
 }
 
 /// The validated inserts of one caller into one collection.
@@ -45,7 +46,7 @@ pub struct InsertGroup {
     /// `None` if the collection is missing, reserved, or that of a follower.
     view: Option<CollectionView>,
     /// `None` if no insert can be executed together with others.
-    candidates: Option<ValidatedInserts>,
+    validated_inserts: Option<ValidatedInserts>,
 }
 
 impl InsertGroup {
@@ -55,37 +56,41 @@ impl InsertGroup {
         database: &Arc<Database>,
         name: String,
         actor: Actor,
-        inserts: Vec<Result<Insert>>,
+        inserts: Vec<Result<InsertWithRequestId>>,
     ) -> InsertGroup {
         let target = CollectionRef { database, name: &name, actor: &actor };
         // An insert that is executed alone reports these errors, or creates the default collection.
-        let view =
-            target.view().ok().filter(|it| !is_reserved(&name) && it.descriptor.journal.is_none());
-        let candidates = view.as_ref().and_then(|view| validate_inserts(target, view, &inserts));
-        let result = |insert: Result<Insert>| match insert {
+        let view = target
+            .view()
+            .ok()
+            .filter(|it| !is_reserved_name(&name) && it.descriptor.follower_journal.is_none());
+        let validated_inserts =
+            view.as_ref().and_then(|view| validate_inserts(target, view, &inserts));
+        let initial_outcome = |insert: Result<InsertWithRequestId>| match insert {
             Ok(insert) => InsertOutcome::Alone(insert),
             Err(error) => InsertOutcome::Done(Err(error)),
         };
-        let results = inserts.into_iter().map(result).collect();
-        InsertGroup { name, actor, results, view, candidates }
+        let results = inserts.into_iter().map(initial_outcome).collect();
+        InsertGroup { name, actor, results, view, validated_inserts }
     }
 
     /// Sets the results of the inserts that were written or rejected, and counts them.
     fn record_results(
         &mut self,
         database: &Arc<Database>,
-        decided: Vec<GroupedInsertResult>,
+        insert_results: Vec<GroupedInsertResult>,
         started_us: u64,
     ) {
         let Some(view) = &self.view else { return };
         let target = CollectionRef { database, name: &self.name, actor: &self.actor };
-        let operations = &view.collection.operations;
+        let operation_counters = &view.collection.operation_counters;
         let clock = &*database.shard.env.host.clock;
-        for GroupedInsertResult { index, result } in decided {
+        for GroupedInsertResult { index, result } in insert_results {
             self.results[index] =
                 InsertOutcome::Done(result.map(|written| target.written_record(written)));
-            let timed = operations.begin(CountedOp::Insert, clock).map(|_| started_us);
-            operations.end(CountedOp::Insert, timed, clock);
+            let sampled_start_us =
+                operation_counters.begin(CountedOp::Insert, clock).map(|_| started_us);
+            operation_counters.end(CountedOp::Insert, sampled_start_us, clock);
         }
     }
 }
@@ -94,106 +99,116 @@ impl InsertGroup {
 fn validate_inserts(
     target: CollectionRef<'_>,
     view: &CollectionView,
-    inserts: &[Result<Insert>],
+    inserts: &[Result<InsertWithRequestId>],
 ) -> Option<ValidatedInserts> {
     let mut candidates = Vec::with_capacity(inserts.len());
     let mut items = Vec::with_capacity(inserts.len());
     for (index, insert) in inserts.iter().enumerate() {
-        let Ok(Insert { item, request }) = insert else { continue };
-        let Ok(keyed) = target.keyed_item(view, item.clone()) else { continue };
-        let request = request.as_ref().map(|id| target.insert_idempotency_key(item, id));
-        candidates.push(GroupedInsert { index, request });
-        items.push(keyed);
+        let Ok(InsertWithRequestId { item, request }) = insert else { continue };
+        let Ok(write_item) = target.assign_key(view, item.clone()) else { continue };
+        let idempotency_key = request.as_ref().map(|id| target.insert_idempotency_key(item, id));
+        candidates.push(GroupedInsert { index, idempotency_key });
+        items.push(write_item);
     }
     let shard = &target.database.shard;
     (!items.is_empty())
         .then(|| ValidatedInserts::new(shard, view, candidates, items, target.actor.clone()))
 }
 
-/// Called with the index of a part when its locks are held. If it fails, the caller must execute these inserts alone.
+/// Called with the index of a group when its locks are held. If it fails, the caller must execute these
+/// inserts alone.
 pub type PreCommitCheck<'a> = &'a dyn Fn(usize) -> Result<()>;
 
-/// Executes the inserts of all `parts` with one commit. Returns the results of each part, in the order of its inserts.
-pub fn insert_parts(
+/// Executes the inserts of all `groups` with one commit. Returns each group's results in insert order.
+pub fn insert_groups(
     database: &Arc<Database>,
-    parts: Vec<InsertGroup>,
+    groups: Vec<InsertGroup>,
     pre_commit: PreCommitCheck<'_>,
 ) -> Vec<Vec<InsertOutcome>> {
-    execute(database, parts, pre_commit, &mut |works| database.shard.commit_each(works))
+    lock_and_commit_groups(database, groups, pre_commit, &mut |works| {
+        database.shard.commit_each(works)
+    })
 }
 
-/// Like [`insert_parts`], for inserts into the collection `name`, each for the user next to it.
-pub fn insert_each(
+/// Like [`insert_groups`], for inserts into the collection `name`, each for the user next to it.
+pub fn insert_into_collection(
     database: &Arc<Database>,
     name: &str,
-    inserts: Vec<(Result<Insert>, Actor)>,
+    inserts: Vec<(Result<InsertWithRequestId>, Actor)>,
     pre_commit: &dyn Fn() -> Result<()>,
 ) -> Vec<InsertOutcome> {
     let mut inserts = inserts.into_iter().peekable();
-    let mut parts = Vec::new();
+    let mut groups = Vec::new();
     while let Some((first, actor)) = inserts.next() {
         let mut same_actor = vec![first];
         while let Some((insert, _)) = inserts.next_if(|(_, other)| *other == actor) {
             same_actor.push(insert);
         }
-        parts.push(InsertGroup::new(database, name.to_owned(), actor, same_actor));
+        groups.push(InsertGroup::new(database, name.to_owned(), actor, same_actor));
     }
-    insert_parts(database, parts, &|_| pre_commit()).into_iter().flatten().collect()
+    insert_groups(database, groups, &|_| pre_commit()).into_iter().flatten().collect()
 }
 
 /// The thread that commits all writes of a database, until this is dropped. Other writers wait for its next
-/// [`Inserter::insert`]. So the thread must not wait for anything else, and must not write in another way.
-pub struct Inserter<'a> {
+/// [`CommitTurn::insert`]. So the thread must not wait for anything else, and must not write in another way.
+pub struct CommitTurn<'a> {
     database: &'a Arc<Database>,
-    collector: WriteCollector<'a>,
+    committer_role: CommitterRole<'a>,
 }
 
-impl<'a> Inserter<'a> {
+impl<'a> CommitTurn<'a> {
     /// Waits until the commit in progress has ended.
     pub fn new(database: &'a Arc<Database>) -> Self {
-        Inserter { database, collector: WriteCollector::new(&database.shard) }
+        CommitTurn { database, committer_role: CommitterRole::new(&database.shard) }
     }
 
-    /// Like [`insert_parts`]. The commit begins at once, and includes all other writes that wait.
+    /// Like [`insert_groups`]. The commit begins at once, and includes all other writes that wait.
     pub fn insert(
         &mut self,
-        parts: Vec<InsertGroup>,
+        groups: Vec<InsertGroup>,
         pre_commit: PreCommitCheck<'_>,
     ) -> Vec<Vec<InsertOutcome>> {
-        execute(self.database, parts, pre_commit, &mut |works| self.collector.commit_each(works))
+        lock_and_commit_groups(self.database, groups, pre_commit, &mut |works| {
+            self.committer_role.commit_each(works)
+        })
     }
 
     /// Whether another inserter waits until this one is dropped.
-    pub fn is_awaited(&self) -> bool {
-        self.collector.has_waiters()
+    pub fn has_waiters(&self) -> bool {
+        self.committer_role.has_waiters()
     }
 }
 
-fn execute(
+fn lock_and_commit_groups(
     database: &Arc<Database>,
-    mut parts: Vec<InsertGroup>,
+    mut groups: Vec<InsertGroup>,
     pre_commit: PreCommitCheck<'_>,
     commit: &mut dyn FnMut(Vec<CommitWork>) -> Vec<Result<CommitOutcome>>,
 ) -> Vec<Vec<InsertOutcome>> {
     let shard = &database.shard;
     let started_us = shard.env.host.clock.monotonic_us();
     let is_writable = database.check_writable().is_ok();
-    let mut works = Vec::new();
-    let mut locked = Vec::with_capacity(parts.len());
-    for (index, InsertGroup { view, candidates, .. }) in parts.iter_mut().enumerate() {
-        let inserts = view.as_ref().zip(candidates.take()).filter(|_| is_writable);
-        // After an error, the part has written nothing. Its inserts wait or get the error when they are executed alone.
-        locked.push(inserts.and_then(|(view, candidates)| {
-            candidates.lock(shard, &database.locks, view, &|| pre_commit(index), &mut works).ok()
+    let mut commit_works = Vec::new();
+    let mut locked_groups = Vec::with_capacity(groups.len());
+    for (index, InsertGroup { view, validated_inserts, .. }) in groups.iter_mut().enumerate() {
+        let inserts = view.as_ref().zip(validated_inserts.take()).filter(|_| is_writable);
+        // After an error, the group has written nothing. Its inserts wait or get the error when executed alone.
+        locked_groups.push(inserts.and_then(|(view, validated_inserts)| {
+            validated_inserts
+                .lock(shard, &database.locks, view, &|| pre_commit(index), &mut commit_works)
+                .ok()
         }));
     }
 
-    let mut committed = commit(works).into_iter();
-    let decided = locked.into_iter().map(|part| part.map(|part| part.finish(&mut committed)));
-    let decided: Vec<Vec<GroupedInsertResult>> = decided.map(Option::unwrap_or_default).collect();
-    let results = parts.into_iter().zip(decided).map(|(mut part, decided)| {
-        part.record_results(database, decided, started_us);
-        part.results
+    let mut commit_outcomes = commit(commit_works).into_iter();
+    let insert_results = locked_groups
+        .into_iter()
+        .map(|group| group.map(|group| group.finish(&mut commit_outcomes)));
+    let insert_results: Vec<Vec<GroupedInsertResult>> =
+        insert_results.map(Option::unwrap_or_default).collect();
+    let results = groups.into_iter().zip(insert_results).map(|(mut group, insert_results)| {
+        group.record_results(database, insert_results, started_us);
+        group.results
     });
     results.collect()
 }
@@ -201,3 +216,7 @@ fn execute(
 // Programs for version 0.1 use this name.
 #[doc(hidden)]
 pub use self::InsertOutcome as Each;
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{InsertWithRequestId as Insert, insert_into_collection as insert_each};

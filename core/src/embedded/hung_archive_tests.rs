@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use blockdb_test_support::wait;
 
-use crate::api::group_insert::{Insert, InsertOutcome, insert_each};
+use crate::api::group_insert::{InsertOutcome, InsertWithRequestId, insert_into_collection};
 use crate::archive::memory::MemoryStores;
 use crate::disk::simulated::SimDisk;
 use crate::host::simulated::SimClock;
@@ -27,7 +27,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(collection: &CollectionOptions) -> Fixture {
+    fn new(collection_options: &CollectionOptions) -> Fixture {
         let clock = SimClock::new(1_700_000_000_000_000);
         let stores = MemoryStores::default();
         let host = Host::simulated(Arc::new(SimDisk::new()), clock.clone(), 1);
@@ -37,11 +37,16 @@ impl Fixture {
             ..Tuning::for_memory(4 << 20)
         };
         let options = Options::new().tuning(tuning).archive_stores(Arc::new(stores.clone()));
-        let db =
-            options.clone().host(host.clone()).archive(archive_immediately()).open("/db").unwrap();
+        let db = options
+            .clone()
+            .host(host.clone())
+            .archive(immediate_archive_settings())
+            .open("/db")
+            .unwrap();
         db.create_collection("new", Default::default()).unwrap();
         for name in ["old", "older"] {
-            let events = db.create_collection(name, collection.clone().block_records(5)).unwrap();
+            let events =
+                db.create_collection(name, collection_options.clone().block_records(5)).unwrap();
             events
                 .create_index("by_n", &["n"], IndexOptions { unique: true, ..Default::default() })
                 .unwrap();
@@ -50,58 +55,60 @@ impl Fixture {
             events.prove("k1").unwrap();
             insert_numbers(&db, name, 7..200);
         }
-        db.database().archive().move_due(&mut || {}).unwrap();
+        db.database().archive().move_due_segments(&mut || {}).unwrap();
         db.database()
             .shard
             .env
             .poison(&crate::Error::new(Code::StorageFailed, "the test ends this run"));
         db.close().unwrap_err();
-        let host = Host { background: BackgroundMode::Threads, ..host };
+        let host = Host { background_mode: BackgroundMode::Threads, ..host };
         Fixture { db: options.host(host).open("/db").unwrap(), clock, stores }
     }
 
     /// Succeeds if a request to the bucket hangs.
     fn check_hanging(&self) -> Result<(), ()> {
-        if self.stores.state().blocked_requests > 0 { Ok(()) } else { Err(()) }
+        if self.stores.state().blocked_request_count > 0 { Ok(()) } else { Err(()) }
     }
 
-    /// Runs `slow` until a request hangs, and then `others`. Returns the result of `slow` after the bucket has answered.
+    /// Runs `blocked_call` until a request hangs, and then `other_calls`. Returns the result of `blocked_call`
+    /// after the bucket has answered.
     fn while_hanging<T: Send>(
         &self,
-        slow: impl FnOnce() -> T + Send,
-        others: impl FnOnce() + Send,
+        blocked_call: impl FnOnce() -> T + Send,
+        other_calls: impl FnOnce() + Send,
     ) -> T {
         self.stores.set_hanging(true);
         std::thread::scope(|scope| {
-            let slow = scope.spawn(slow);
-            let (done, is_done) = mpsc::channel();
-            let hangs = wait::within(wait::TIMEOUT, || self.check_hanging()).is_ok();
+            let blocked_call = scope.spawn(blocked_call);
+            let (done_sender, done_receiver) = mpsc::channel();
+            let is_hanging = wait::retry_within(wait::TIMEOUT, || self.check_hanging()).is_ok();
             scope.spawn(move || {
-                others();
-                done.send(())
+                other_calls();
+                done_sender.send(())
             });
-            let ended = is_done.recv_timeout(wait::TIMEOUT);
+            let other_calls_result = done_receiver.recv_timeout(wait::TIMEOUT);
             self.stores.set_hanging(false);
-            assert!(hangs, "the slow call needs the archive");
-            ended.expect("the other calls end while the bucket hangs");
-            slow.join().unwrap()
+            assert!(is_hanging, "the slow call needs the archive");
+            other_calls_result.expect("the other calls end while the bucket hangs");
+            blocked_call.join().unwrap()
         })
     }
 
     /// Needs the sealer, the table workers and the signing key, for a collection without archived segments.
     fn exercise_background_jobs(&self) {
-        let new = self.db.create_collection("another", Default::default()).unwrap();
+        let collection = self.db.create_collection("another", Default::default()).unwrap();
         for round in 0..40 {
             insert_numbers(&self.db, "another", round * 10..round * 10 + 10);
+            // `rotate` flushes the memtables of the collection to tables.
             self.db.rotate("another").unwrap();
         }
-        new.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
-        new.prove("k399").unwrap();
+        collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
+        collection.prove("k399").unwrap();
         insert_numbers(&self.db, "old", 1000..1010);
     }
 }
 
-fn archive_immediately() -> ArchiveSettings {
+fn immediate_archive_settings() -> ArchiveSettings {
     ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() }
 }
 
@@ -112,17 +119,17 @@ fn insert_numbers(db: &Db, name: &str, numbers: Range<i64>) {
 }
 
 #[test]
-fn the_queue_of_inserts_leaves_archived_keys_and_values_to_their_callers() {
+fn grouped_inserts_return_archived_keys_and_values_for_an_individual_retry() {
     let fixture = Fixture::new(&CollectionOptions::new());
     let insert = |key: &str, n: i64| {
         let item = Keyed { key: Some(key.to_owned()), document: doc! { "n": n } };
-        (Ok(Insert { item, request: None }), None)
+        (Ok(InsertWithRequestId { item, request: None }), None)
     };
-    let others = || {
+    let other_calls = || {
         let inserts =
             vec![insert("k20", 20), insert("a", 500), insert("b", 21), insert("k199", 199)];
-        let outcomes = insert_each(fixture.db.database(), "old", inserts, &|| Ok(()));
-        let is_right = matches!(
+        let outcomes = insert_into_collection(fixture.db.database(), "old", inserts, &|| Ok(()));
+        let is_expected = matches!(
             outcomes[..],
             [
                 InsertOutcome::Alone(_),
@@ -131,21 +138,22 @@ fn the_queue_of_inserts_leaves_archived_keys_and_values_to_their_callers() {
                 InsertOutcome::Done(Err(_))
             ]
         );
-        assert!(is_right, "{outcomes:?}");
+        assert!(is_expected, "{outcomes:?}");
     };
-    fixture.while_hanging(|| fixture.db.collection("old").get("k5"), others).unwrap();
+    fixture.while_hanging(|| fixture.db.collection("old").get("k5"), other_calls).unwrap();
 }
 
 #[test]
 fn a_repeated_archived_key_delays_no_other_write_and_no_change_of_its_collection() {
     let fixture = Fixture::new(&CollectionOptions::new());
     let old = fixture.db.collection("old");
-    let others = || {
+    let other_calls = || {
         old.configure(&[("block_records".into(), 6.into())]).unwrap();
         fixture.exercise_background_jobs();
     };
-    let repeated = fixture.while_hanging(|| old.insert(("k5", doc! { "n": 5 })), others);
-    assert_eq!(repeated.unwrap_err().reason(), Some(Reason::IdenticalDocument));
+    let duplicate_result =
+        fixture.while_hanging(|| old.insert(("k5", doc! { "n": 5 })), other_calls);
+    assert_eq!(duplicate_result.unwrap_err().reason(), Some(Reason::IdenticalDocument));
 }
 
 #[test]
@@ -154,11 +162,12 @@ fn a_write_that_has_waited_for_the_archive_meets_the_rules_that_were_set_meanwhi
         Fixture::new(&CollectionOptions::new().revisions(true).set("personal_keys", true));
     let old = fixture.db.collection("old");
     let revise = || old.put("k5", doc! { "n": 5, "new": 1 }, None);
-    let index = || {
+    let create_index = || {
         let options = IndexOptions { background: true, ..Default::default() };
         old.create_index("by_new", &["new"], options).unwrap();
     };
-    assert_eq!(fixture.while_hanging(revise, index).unwrap().revision, 2);
+    assert_eq!(fixture.while_hanging(revise, create_index).unwrap().revision, 2);
+    // `settle` waits until the background work has ended.
     fixture.db.settle().unwrap();
     let index = old.indexes().unwrap().pop().unwrap();
     assert_eq!((&*index.name, &*index.state, index.entries), ("by_new", "ready", 201));
@@ -178,15 +187,15 @@ fn an_erasure_that_waits_for_the_archive_sees_a_hold_that_was_placed_meanwhile()
 #[test]
 fn index_builds_over_archived_records_leave_the_table_workers_free() {
     let fixture = Fixture::new(&CollectionOptions::new());
-    let build = |name| {
+    let start_index_build = |name| {
         let options = IndexOptions { background: true, ..Default::default() };
         fixture.db.collection(name).create_index("other", &["other"], options).unwrap();
     };
-    let others = || {
-        build("older");
+    let other_calls = || {
+        start_index_build("older");
         fixture.exercise_background_jobs();
     };
-    fixture.while_hanging(|| build("old"), others);
+    fixture.while_hanging(|| start_index_build("old"), other_calls);
     fixture.db.settle().unwrap();
 }
 
@@ -204,12 +213,12 @@ fn a_signature_that_needs_archived_leaves_delays_neither_blocks_nor_other_signat
 fn the_expiry_of_archived_records_delays_neither_blocks_nor_other_operations() {
     let fixture = Fixture::new(&CollectionOptions::new().set("retain_max_days", 1));
     let shard = &fixture.db.database().shard;
-    shard.signing.sign_all(shard).unwrap();
+    shard.signer.sign_all(shard).unwrap();
     let expire = || {
         fixture.clock.advance_us(2 * DAY_US);
         // A round that ends just after this jump has seen no expired record, and the next one is due an hour later.
         // `while_hanging` reports it if no request hangs.
-        let _ = wait::within(wait::TIMEOUT, || {
+        let _ = wait::retry_within(wait::TIMEOUT, || {
             fixture.check_hanging().inspect_err(|()| {
                 fixture.clock.advance_us(DAY_US / 24);
                 shard.env.work_signal.notify();

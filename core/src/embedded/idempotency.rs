@@ -13,19 +13,30 @@ use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
 /// Returns the request's id with a hash of `content`. If `content` is empty, the id keeps its hash.
 pub fn idempotency_key(id: &RequestId, content: &[&[u8]]) -> IdempotencyKey {
     let id = if content.is_empty() { *id } else { id.with_content_hash(content) };
-    let RequestId { lane: request_slot, number, keep_seconds: ttl_seconds, digest, .. } = id;
-    IdempotencyKey { request_slot, number, digest, ttl_seconds }
+    let RequestId {
+        lane: request_slot,
+        // `number` counts the requests of the slot.
+        number,
+        keep_seconds: ttl_seconds,
+        content_hash: digest,
+        ..
+    } = id;
+    IdempotencyKey { request_slot, request_number: number, digest, ttl_seconds }
 }
 
 /// Returns the only record that a request wrote.
 pub fn stored_record(database: &Database, stored: &RequestResult) -> Result<Record> {
-    let first = stored.parts.first().ok_or_else(collection_dropped)?;
-    read_record(database, first.0, first.1)
+    // Each range has a collection, a first sequence number and a number of records.
+    let first_range = stored.seq_ranges.first().ok_or_else(collection_dropped_error)?;
+    read_record(database, first_range.0, first_range.1)
 }
 
 /// Returns the result of a request's commit. Its records are grouped by collection.
-pub fn stored_commit(database: &Database, stored: &RequestResult) -> Result<CommitInfo> {
-    let positions = stored.parts.iter().flat_map(|(id, first_seq, count)| {
+pub fn commit_info_from_stored_result(
+    database: &Database,
+    stored: &RequestResult,
+) -> Result<CommitInfo> {
+    let positions = stored.seq_ranges.iter().flat_map(|(id, first_seq, count)| {
         (*first_seq..first_seq + u64::from(*count)).map(|seq| (*id, seq))
     });
     let records = positions.map(|(id, seq)| {
@@ -42,13 +53,14 @@ pub fn stored_commit(database: &Database, stored: &RequestResult) -> Result<Comm
 fn read_record(database: &Database, id: CollectionId, seq: u64) -> Result<Record> {
     let state = database.shard.snapshot();
     // The results of requests move with their collection, so its next group can answer.
-    let view =
-        state.live(id).ok_or_else(|| state.moved_error(id).unwrap_or_else(collection_dropped))?;
+    let view = state
+        .live_view(id)
+        .ok_or_else(|| state.moved_error(id).unwrap_or_else(collection_dropped_error))?;
     let record = Record::from_leaf(&view.descriptor.name, view.collection.read(seq)?)?;
-    record.ok_or_else(collection_dropped)
+    record.ok_or_else(collection_dropped_error)
 }
 
-fn collection_dropped() -> Error {
+fn collection_dropped_error() -> Error {
     let detail = "the request was executed before, but its collection has been dropped since";
     Error::new(Code::NotFound, detail)
 }

@@ -17,9 +17,13 @@ pub struct CollectionInfoIter {
 }
 
 impl CollectionInfoIter {
-    /// Lists the live collections whose names begin with `prefix`, after the name `last`.
-    pub fn new(state: Arc<ShardState>, prefix: &str, last: Option<&str>) -> Self {
-        CollectionInfoIter { state, prefix: prefix.to_owned(), last_name: last.map(str::to_owned) }
+    /// Lists the live collections whose names begin with `prefix`, starting after `after_name`.
+    pub fn new(state: Arc<ShardState>, prefix: &str, after_name: Option<&str>) -> Self {
+        CollectionInfoIter {
+            state,
+            prefix: prefix.to_owned(),
+            last_name: after_name.map(str::to_owned),
+        }
     }
 }
 
@@ -35,7 +39,7 @@ impl Iterator for CollectionInfoIter {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use crate::Db;
 

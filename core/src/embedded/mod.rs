@@ -4,47 +4,48 @@ pub(crate) mod authorized;
 mod bulk;
 pub(crate) mod change_feed;
 pub mod collection;
-mod coverage;
 pub mod group_insert;
+mod history_coverage_warnings;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod hung_archive_tests;
 pub(crate) mod idempotency;
 mod listing;
+pub(crate) mod log_positions;
 mod open;
 mod open_folders;
 pub mod pagination;
-pub(crate) mod positions;
 mod query;
 mod replica_lag;
 #[cfg(feature = "client")]
 mod shared_folder;
 mod soft_delete;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 pub(crate) mod transaction;
-mod verified;
+mod verified_reads;
 pub mod version;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::access::AccessGuard;
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{
-    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, Session, Visit,
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, RecordVisitor, Records,
+    TransactionSession,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::guardable::ServerEngine;
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
-use crate::api::operation::Execution;
+use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{LogBound, Span};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::BulkResult;
+use crate::api::server_engine::ServerEngine;
 use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
@@ -52,7 +53,7 @@ use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::Result;
 use crate::host::supervision;
-use crate::host::suspension::{blocking, repeatable};
+use crate::host::suspension::{run_blocking, run_suspendable};
 use crate::shard::entry::Actor;
 use crate::shard::entry::idempotency::RequestResult;
 use crate::shard::read::KeyRange;
@@ -87,26 +88,31 @@ impl EmbeddedEngine {
 }
 
 impl ServerEngine for EmbeddedEngine {
-    fn execute(&self, execution: &dyn Execution, guard: Option<&AccessGuard>) -> Result<()> {
+    fn execute(
+        &self,
+        execution: &dyn OperationExecution,
+        guard: Option<&AccessGuard>,
+    ) -> Result<()> {
         // After a stall, a server can receive a client's cancelled request together with its next one.
+        // `facts` returns the specification of the operation.
         if execution.facts().writes {
-            supervision::check_caller()?;
+            supervision::check_caller_connected()?;
         }
         execution.run(&self.database, &self.actor, guard)
     }
 }
 
 impl Engine for EmbeddedEngine {
-    fn perform(&self, execution: &dyn Execution) -> Result<()> {
+    fn perform(&self, execution: &dyn OperationExecution) -> Result<()> {
         self.execute(execution, None)
     }
 
-    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+    fn collections(&self, prefix: &str, after_name: Option<&str>) -> Result<CollectionInfos> {
         self.database.check_open()?;
-        Ok(Box::new(CollectionInfoIter::new(self.database.shard.snapshot(), prefix, last)))
+        Ok(Box::new(CollectionInfoIter::new(self.database.shard.snapshot(), prefix, after_name)))
     }
 
-    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn TransactionSession>> {
         transaction::begin(&self.database, options, &self.actor, None)
     }
 
@@ -116,25 +122,29 @@ impl Engine for EmbeddedEngine {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let begin = || self.begin(options).map(|session| Transaction::of(session, options));
-        let Some(id) = request else { return repeatable(|| list.run(begin, None)) };
+        let begin =
+            || self.begin(options).map(|session| Transaction::from_session(session, options));
+        let Some(id) = request else { return run_suspendable(|| list.run(begin, None)) };
         let shard = &self.database.shard;
         let content = list.to_json();
         let id = id.with_content_hash(&[b"run", content.as_bytes()]);
         let replay = |stored: &RequestResult| {
-            let commit = idempotency::stored_commit(&self.database, stored)?;
+            let commit = idempotency::commit_info_from_stored_result(&self.database, stored)?;
             list.replay(commit, |name, key| self.get(name, key, None))
         };
         let idempotency_key = idempotency::idempotency_key(&id, &[]);
         idempotency_key
-            .execute_once(shard, id.wait_ms, replay, || blocking(|| list.run(begin, Some(&id))))
+            .execute_once(shard, id.wait_ms, replay, || run_blocking(|| list.run(begin, Some(&id))))
     }
 
+    // Returns the stored result of the transaction that was committed under the id `request`.
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
         let stored =
             idempotency::idempotency_key(request, &[]).stored_result(&self.database.shard)?;
-        stored.map(|stored| idempotency::stored_commit(&self.database, &stored)).transpose()
+        stored
+            .map(|stored| idempotency::commit_info_from_stored_result(&self.database, &stored))
+            .transpose()
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
@@ -146,7 +156,7 @@ impl Engine for EmbeddedEngine {
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
-        self.database.backups().write(dir, &Default::default(), &[])
+        self.database.backups().write_backup(dir, &Default::default(), &[])
     }
 
     fn close(&self) -> Result<()> {
@@ -162,20 +172,21 @@ impl Engine for EmbeddedEngine {
         name: &str,
         key: &str,
         document: Document,
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
         request: Option<&RequestId>,
     ) -> Result<Record> {
-        self.collection(name).put(key, document, expect, request)
+        self.collection(name).put(key, document, expected_revision, request)
     }
 
+    // A bulk insert whose options include the rules for skipping items, which only servers set.
     fn insert_by_rules(
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = BulkInput>,
-        options: BulkRules,
-        committed: OnBatchCommitted<'_>,
+        options: BulkInsertOptions,
+        on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
-        bulk::insert_many(self.collection(name), items, options, committed)
+        bulk::insert_many(self.collection(name), items, options, on_commit)
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
@@ -210,7 +221,7 @@ impl Engine for EmbeddedEngine {
         range: &KeyRange,
         limit: Option<u64>,
         as_of: LogBound,
-        visit: Visit<'_>,
+        visit: RecordVisitor<'_>,
     ) -> Result<()> {
         self.collection(name).scan_each(range, limit, as_of, visit)
     }
@@ -237,7 +248,7 @@ impl Engine for EmbeddedEngine {
         query::count(self.collection(name), query)
     }
 
-    fn changes(&self, name: &str, span: Span) -> Result<Records> {
+    fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
         self.collection(name).changes(span)
     }
 
@@ -251,7 +262,7 @@ impl Engine for EmbeddedEngine {
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
-        verified::get(self.collection(name), key, trust)
+        verified_reads::get(self.collection(name), key, trust)
     }
 
     fn scan_verified(
@@ -261,7 +272,7 @@ impl Engine for EmbeddedEngine {
         until: Option<u64>,
         trust: &Arc<Trust>,
     ) -> Result<Records> {
-        verified::scan(self.collection(name), after, until, trust)
+        verified_reads::scan(self.collection(name), after, until, trust)
     }
 
     fn leaves_verified(
@@ -271,7 +282,7 @@ impl Engine for EmbeddedEngine {
         end_seq: u64,
         trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
-        verified::leaves(self.collection(name), first_seq..end_seq, trust)
+        verified_reads::leaves(self.collection(name), first_seq..end_seq, trust)
     }
 
     fn visit_leaves(
@@ -281,14 +292,15 @@ impl Engine for EmbeddedEngine {
         trust: &Arc<Trust>,
         visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<()> {
-        let mut batches = verified::leaves(self.collection(name), seqs, trust)?;
+        let mut batches = verified_reads::leaves(self.collection(name), seqs, trust)?;
         trust.require_log(origin, name)?;
         batches.try_for_each(|batch| {
             let batch = batch?;
-            let opened = batch
+            // The opening of a leaf is its salt and its document. An erased record has none.
+            let leaf_refs = batch
                 .iter()
                 .map(|it| (it.leaf.as_ref(), it.opening.as_ref().map(|(salt, body)| (salt, body))));
-            visit(&opened.collect::<Vec<_>>())
+            visit(&leaf_refs.collect::<Vec<_>>())
         })
     }
 

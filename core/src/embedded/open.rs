@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::api::db::Db;
 use crate::api::trust::Trust;
-use crate::database::memory::is_in_memory;
+use crate::database::in_memory::is_in_memory;
 use crate::database::{Database, Options};
 #[cfg(feature = "client")]
 use crate::embedded::shared_folder::SharedFolder;
@@ -52,8 +52,8 @@ impl Options {
         let has_keys = self.durability != Durability::None;
         if is_in_memory(path) && trust.keys().is_empty() && has_keys {
             // The key of a new database cannot be known before. So verified calls trust it, unless other keys are given.
-            let own = database.keys().verifier_key()?.join("\n");
-            trust = self.clone().verifier_key(&own).load_trust()?;
+            let own_verifier_key = database.keys().verifier_key()?.join("\n");
+            trust = self.clone().verifier_key(&own_verifier_key).load_trust()?;
         }
         Ok(Db { engine: Arc::new(EmbeddedEngine::new(database)), trust })
     }
@@ -62,27 +62,28 @@ impl Options {
     #[doc(hidden)]
     #[cfg(feature = "client")]
     pub fn join(&self, path: &Path) -> Result<Option<Db>> {
-        SharedFolder::join(self, path)
+        SharedFolder::connect_to_owner(self, path)
     }
 
     /// Returns a handle of the shared folder `path` without waiting: its first call connects to the owner, or takes over.
     #[doc(hidden)]
     #[cfg(feature = "client")]
     pub fn join_later(&self, path: &Path) -> Result<Db> {
-        SharedFolder::join_lazily(self, path)
+        SharedFolder::connect_to_owner_lazily(self, path)
     }
 
     /// Lets other processes use `db`, which a command or a server has opened in `path` with these options. Does nothing if `db`
     /// is a client, or if the options are not for a shared folder.
     #[doc(hidden)]
     pub fn serve_guests(&self, db: &Db, path: &Path) -> Result<()> {
+        // `embedded` returns the database if this process has opened it, and `None` for a client of a server.
         let Some((database, server)) =
             db.engine.embedded().zip(self.local_client_server.as_deref())
         else {
             return Ok(());
         };
         let dir = std::path::absolute(path).map_err(|error| Error::storage("find", path, error))?;
-        database.serve_local_clients(&dir, server, self.participant)
+        database.serve_local_clients(&dir, server, self.process_kind)
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
-use crate::database::memory::is_in_memory;
+use crate::database::in_memory::is_in_memory;
 use crate::database::{Database, Options};
 use crate::disk::if_exists::list_if_exists;
 use crate::error::{Code, Error, Result};
@@ -23,10 +23,10 @@ struct OpenFolder {
     /// These references are weak, so that dropping the last handle still closes the database.
     handles: Vec<Weak<Database>>,
     /// [`Database::close_lock`] of these handles.
-    closing: Arc<sync::Mutex<()>>,
+    close_lock: Arc<sync::Mutex<()>>,
 }
 
-type FolderSlot = Arc<Mutex<OpenFolder>>;
+type SharedOpenFolder = Arc<Mutex<OpenFolder>>;
 
 /// The open folders of one process.
 struct FolderRegistry {
@@ -34,7 +34,7 @@ struct FolderRegistry {
     pid: u32,
     /// The folders by their identity in the file system. A thread releases this lock before it
     /// waits for the lock of a folder.
-    by_path: Mutex<HashMap<PathBuf, FolderSlot>>,
+    by_path: Mutex<HashMap<PathBuf, SharedOpenFolder>>,
 }
 
 impl FolderRegistry {
@@ -59,62 +59,66 @@ impl FolderRegistry {
 /// Opens the database in `path`, or returns another handle if this process has it open for writing.
 pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
     // Each opening of `:memory:` makes a new database.
-    let is_shared = !options.read_only
+    let is_shareable = !options.read_only
         && !options.is_cluster_member
-        && options.repair.is_none()
+        && options.repair_scope.is_none()
         && !is_in_memory(path);
-    let folder = options.host.vfs.canonical_path(path).filter(|_| is_shared);
+    let folder = options.host.vfs.canonical_path(path).filter(|_| is_shareable);
     let Some(folder) = folder else { return options.open_database(path) };
     let folder = {
         let registry = FolderRegistry::current();
         let mut folders = registry.by_path.lock();
-        let is_open = |folder: &FolderSlot| folder.try_lock().is_none_or(|it| it.is_open());
+        let is_open = |folder: &SharedOpenFolder| folder.try_lock().is_none_or(|it| it.is_open());
         folders.retain(|_, folder| Arc::strong_count(folder) > 1 || is_open(folder));
         folders.entry(folder).or_default().clone()
     };
     // Another thread may be opening the folder.
-    let mut opened = folder.lock();
-    let handle = opened.handles.iter().filter_map(Weak::upgrade).find_map(|open| open.share());
-    let database = match (handle, &opened.options) {
-        (Some(database), Some(first)) => {
+    let mut open_folder = folder.lock();
+    let handle = open_folder
+        .handles
+        .iter()
+        .filter_map(Weak::upgrade)
+        .find_map(|open| open.try_clone_handle());
+    let database = match (handle, &open_folder.options) {
+        (Some(database), Some(first_options)) => {
             check_not_deleted(options, path)?;
-            check_same_options(first, options, path)?;
+            check_same_options(first_options, options, path)?;
             database
         }
         _ => {
             // Another thread may be closing the last handle.
-            drop(opened.closing.lock());
+            drop(open_folder.close_lock.lock());
             let database = options.open_database(path)?;
             if database.shard.env.read_only {
                 // The disk is full. The next call tries to write again.
                 return Ok(database);
             }
-            opened.closing = database.close_lock.clone();
+            open_folder.close_lock = database.close_lock.clone();
             // The options stay here when the database is closed. They must not keep its memory and threads.
-            opened.options = Some(Options { worker_pool: None, ..options.clone() });
+            open_folder.options = Some(Options { worker_pool: None, ..options.clone() });
             database
         }
     };
-    opened.handles.retain(|handle| handle.strong_count() > 0);
-    opened.handles.push(Arc::downgrade(&database));
+    open_folder.handles.retain(|handle| handle.strong_count() > 0);
+    open_folder.handles.push(Arc::downgrade(&database));
     Ok(database)
 }
 
 /// Whether this process has the database in `path` open for writing. Waits while another thread opens it.
 #[cfg(feature = "client")]
-pub fn is_open(options: &Options, path: &Path) -> bool {
-    let Some(folder) = options.host.vfs.canonical_path(path) else { return false };
-    let folder = FolderRegistry::current().by_path.lock().get(&folder).cloned();
+pub fn is_open_in_this_process(options: &Options, path: &Path) -> bool {
+    let Some(canonical_path) = options.host.vfs.canonical_path(path) else { return false };
+    let folder = FolderRegistry::current().by_path.lock().get(&canonical_path).cloned();
     folder.is_some_and(|folder| {
         let handles = &folder.lock().handles;
-        handles.iter().filter_map(Weak::upgrade).any(|handle| handle.has_handles())
+        handles.iter().filter_map(Weak::upgrade).any(|handle| handle.has_open_handles())
     })
 }
 
 impl OpenFolder {
     fn is_open(&self) -> bool {
         // A handle that is being dropped still has the mutex.
-        Arc::strong_count(&self.closing) > 1
+        Arc::strong_count(&self.close_lock) > 1
     }
 }
 
@@ -131,22 +135,22 @@ fn check_not_deleted(options: &Options, path: &Path) -> Result<()> {
 }
 
 /// Refuses options that the open database does not have.
-fn check_same_options(first: &Options, options: &Options, path: &Path) -> Result<()> {
-    let mb = |options: &Options| (options.tuning.memory_bytes >> 20).to_string();
-    let compared = [
-        ("durability", first.durability.to_string(), options.durability.to_string()),
-        ("memory_mb", mb(first), mb(options)),
-        ("tuning", format!("{:?}", first.tuning), format!("{:?}", options.tuning)),
-        ("log_name", format!("{:?}", first.log_name), format!("{:?}", options.log_name)),
-        ("archive", format!("{:?}", first.archive), format!("{:?}", options.archive)),
-        ("keys", format!("{:?}", first.keys), format!("{:?}", options.keys)),
+fn check_same_options(first_options: &Options, options: &Options, path: &Path) -> Result<()> {
+    let memory_mb = |options: &Options| (options.tuning.memory_bytes >> 20).to_string();
+    let comparisons = [
+        ("durability", first_options.durability.to_string(), options.durability.to_string()),
+        ("memory_mb", memory_mb(first_options), memory_mb(options)),
+        ("tuning", format!("{:?}", first_options.tuning), format!("{:?}", options.tuning)),
+        ("log_name", format!("{:?}", first_options.log_name), format!("{:?}", options.log_name)),
+        ("archive", format!("{:?}", first_options.archive), format!("{:?}", options.archive)),
+        ("keys", format!("{:?}", first_options.key_source), format!("{:?}", options.key_source)),
     ];
-    match compared.into_iter().find(|(_, first, requested)| first != requested) {
+    match comparisons.into_iter().find(|(_, current_value, requested)| current_value != requested) {
         None => Ok(()),
-        Some((name, first, requested)) => Err(Error::new(
+        Some((name, current_value, requested)) => Err(Error::new(
             Code::Locked,
             format!(
-                "the database in {} is open in this process with {name} {first}, not {requested}: use the same \
+                "the database in {} is open in this process with {name} {current_value}, not {requested}: use the same \
                  options, or close it first",
                 path.display()
             ),
@@ -154,7 +158,7 @@ fn check_same_options(first: &Options, options: &Options, path: &Path) -> Result
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
     use crate::{Db, Durability, doc};
@@ -165,23 +169,24 @@ mod tests {
         let path = dir.path().join("data");
         let first = Db::open(&path).unwrap();
         let second = Db::open(dir.path().join("./data")).unwrap();
+        // The empty prefix selects all collections.
         let mut feed = first.watch("", None).unwrap();
         second.collection("default").insert(("a", doc! {})).unwrap();
         assert_eq!(first.collection("default").count().unwrap(), 1);
         assert_eq!(feed.next().unwrap().unwrap().record.key, "a");
 
-        let other = Options::new().durability(Durability::None);
-        let refused = other.open(&path).unwrap_err();
-        assert_eq!(refused.code(), Code::Locked);
-        assert!(refused.detail().contains("with durability sync, not none"), "{refused}");
+        let other_options = Options::new().durability(Durability::None);
+        let error = other_options.open(&path).unwrap_err();
+        assert_eq!(error.code(), Code::Locked);
+        assert!(error.detail().contains("with durability sync, not none"), "{error}");
 
         first.close().unwrap();
         assert_eq!(first.collection("default").count().unwrap_err().code(), Code::Closed);
         assert!(feed.next().is_none(), "the feeds of a closed handle end");
         second.collection("default").insert(("b", doc! {})).unwrap();
         drop(second);
-        let again = other.open(&path).unwrap();
-        assert_eq!(again.collection("default").count().unwrap(), 2);
+        let reopened = other_options.open(&path).unwrap();
+        assert_eq!(reopened.collection("default").count().unwrap(), 2);
     }
 
     #[cfg(unix)]
@@ -192,11 +197,8 @@ mod tests {
         let first = Db::open(&path).unwrap();
         let vfs = Options::new().host.vfs;
         vfs.rename(&path, &dir.path().join("trash")).unwrap();
-        let refused = Db::open(&path).unwrap_err();
-        assert!(
-            refused.code() == Code::Locked && refused.detail().contains("deleted"),
-            "{refused}"
-        );
+        let error = Db::open(&path).unwrap_err();
+        assert!(error.code() == Code::Locked && error.detail().contains("deleted"), "{error}");
         vfs.rename(&dir.path().join("trash"), &path).unwrap();
         Db::open(&path).unwrap().close().unwrap();
         first.close().unwrap();

@@ -10,11 +10,11 @@ use crate::api::engine::Records;
 use crate::api::feed_position::FeedPosition;
 use crate::api::find::FindQuery;
 use crate::api::operation_list::OperationResult;
-use crate::api::position::{LogBound, Span};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::record::Record;
 use crate::database::Database;
 use crate::embedded::collection::CollectionRef;
-use crate::embedded::positions::seq_after;
+use crate::embedded::log_positions::seq_after;
 use crate::embedded::query::find_with_view;
 use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
@@ -22,7 +22,7 @@ use crate::lsm::TableEntry;
 use crate::proof::LeafKind;
 use crate::shard::metrics::CountedOp;
 use crate::shard::read::KeyRange;
-use crate::shard::state::{CollectionView, collection_not_found};
+use crate::shard::state::{CollectionView, collection_not_found_error};
 use crate::shard::two_phase::ReadScope;
 
 /// One state of a collection, from which a list is read.
@@ -35,12 +35,13 @@ pub struct Snapshot {
 impl Snapshot {
     /// Returns the newest state for reading `keys`, or the state with this `cursor`. Errors:
     /// `precondition_failed` if the state belongs to another log.
-    pub fn of_keys(
+    pub fn for_keys(
         database: &Arc<Database>,
         name: &str,
         keys: &[&str],
         cursor: Option<&str>,
     ) -> Result<Self> {
+        // `resolved_view` waits until prepared transactions that write these keys are committed or aborted.
         let mut view =
             CollectionRef { database, name, actor: &None }.resolved_view(ReadScope::Keys(keys))?;
         if let Some(cursor) = cursor {
@@ -50,7 +51,7 @@ impl Snapshot {
     }
 
     /// Begins a query. Returns its records, and the state that it reads.
-    pub fn of_query(
+    pub fn begin_query(
         database: &Arc<Database>,
         name: &str,
         query: &FindQuery,
@@ -61,7 +62,7 @@ impl Snapshot {
     }
 
     /// Begins a scan. Returns its records, and the state that it reads.
-    pub fn of_scan(
+    pub fn begin_scan(
         database: &Arc<Database>,
         name: &str,
         range: &KeyRange,
@@ -75,14 +76,18 @@ impl Snapshot {
     }
 
     /// Begins to read a range of the log. Returns its records, and the state at its end.
-    pub fn of_changes(database: &Arc<Database>, name: &str, span: Span) -> Result<(Records, Self)> {
+    pub fn begin_changes(
+        database: &Arc<Database>,
+        name: &str,
+        span: LogSpan,
+    ) -> Result<(Records, Self)> {
         let (view, records) =
             CollectionRef { database, name, actor: &None }.changes_with_view(span)?;
         Ok((records, Snapshot { database: database.clone(), name: name.to_owned(), view }))
     }
 
     /// Runs `read`, which reads several keys, and counts it as one operation in the statistics.
-    pub fn counted<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub fn count_as_one_operation<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
         let target = CollectionRef { database: &self.database, name: &self.name, actor: &None };
         target.with_stats(&self.view, CountedOp::Get, read)
     }
@@ -98,30 +103,31 @@ impl Snapshot {
 
     /// Returns the cursor of this state.
     pub fn cursor(&self) -> Result<String> {
-        self.moment().map(|moment| moment.to_string())
+        self.log_position().map(|position| position.to_string())
     }
 
     /// Returns the position in the log that has this state.
-    pub fn moment(&self) -> Result<LogBound> {
+    pub fn log_position(&self) -> Result<LogBound> {
         let collection = &self.view.collection;
         let mut reader = collection.ledger.reader();
         // The last leaf can be the header of a block that this node or another one has not written yet. Its time
         // is not known there. The leaf before it identifies the same records.
-        let is_known = |leaf: &StoredLeaf| leaf.kind != LeafKind::BlockHeader;
-        let newest = (0..self.view.end_seq)
+        let is_on_all_nodes = |leaf: &StoredLeaf| leaf.kind != LeafKind::BlockHeader;
+        let newest_leaf = (0..self.view.end_seq)
             .rev()
             .find_map(|seq| {
                 let leaf = collection.try_read_with(&mut reader, seq);
-                leaf.map(|leaf| leaf.filter(is_known)).transpose()
+                leaf.map(|leaf| leaf.filter(is_on_all_nodes)).transpose()
             })
             .transpose()?;
-        let newest = newest.ok_or_else(|| {
+        let newest_leaf = newest_leaf.ok_or_else(|| {
             Error::new(Code::Corrupt, format!("the log of collection {:?} is empty", self.name))
         })?;
+        // `LogBound::Event` is the position of one leaf, as the cursor of a feed names it.
         Ok(LogBound::Event(FeedPosition {
-            time_us: newest.time_us,
+            time_us: newest_leaf.time_us,
             id: collection.id,
-            seq: newest.seq,
+            seq: newest_leaf.seq,
         }))
     }
 }
@@ -131,9 +137,9 @@ pub struct Revisions {
     name: String,
     key: String,
     view: CollectionView,
-    remaining: RangeInclusive<u64>,
+    remaining_revisions: RangeInclusive<u64>,
     /// The revisions of a personal key that are not erased, the newest first. Looking up each of them would take long.
-    personal_entries: Option<Vec<TableEntry>>,
+    personal_key_entries: Option<Vec<TableEntry>>,
 }
 
 impl Revisions {
@@ -146,35 +152,43 @@ impl Revisions {
         key: &str,
         cursor: Option<&str>,
     ) -> Result<Self> {
-        let reach = ReadScope::Key(key.as_bytes());
-        let view = CollectionRef { database, name, actor: &None }.resolved_view(reach)?;
-        let mut last_revision = 0;
-        let last = cursor.map(|cursor| cursor_seq(database, &view, cursor)).transpose()?;
+        let scope = ReadScope::Key(key.as_bytes());
+        let view = CollectionRef { database, name, actor: &None }.resolved_view(scope)?;
+        let mut last_returned_revision = 0;
+        let cursor_record_seq =
+            cursor.map(|cursor| cursor_seq(database, &view, cursor)).transpose()?;
         // If a personal key was erased with a revision, only later ones are left, and they were not returned yet.
-        if let Some(last) = last.filter(|last| !view.collection.is_key_erased(*last)) {
-            let last = view.collection.read_leaf(last)?;
-            if last.key.as_deref() != Some(key.as_bytes()) {
+        if let Some(seq) = cursor_record_seq.filter(|seq| !view.collection.is_key_erased(*seq)) {
+            let cursor_leaf = view.collection.read_leaf_without_body(seq)?;
+            if cursor_leaf.key.as_deref() != Some(key.as_bytes()) {
                 return Err(Error::invalid(format!(
                     "the cursor belongs to another key, not to {key:?}; repeat the request without one"
                 )));
             }
-            last_revision = last.revision.unwrap_or(1);
+            last_returned_revision = cursor_leaf.revision.unwrap_or(1);
         }
-        let newest = view
+        // In the entries of a key, `rank` is the revision number.
+        let newest_revision = view
             .collection
             .newest_revision(key.as_bytes(), view.end_seq)?
-            .map_or(0, |hit| hit.rank);
+            .map_or(0, |entry| entry.rank);
         let has_personal_keys = view.collection.has_personal_keys;
         let personal_entries =
-            has_personal_keys.then(|| view.revisions(key.as_bytes())).transpose()?;
+            has_personal_keys.then(|| view.revision_entries(key.as_bytes())).transpose()?;
         let name = name.to_owned();
         let key = key.to_owned();
-        Ok(Revisions { name, key, view, remaining: last_revision + 1..=newest, personal_entries })
+        Ok(Revisions {
+            name,
+            key,
+            view,
+            remaining_revisions: last_returned_revision + 1..=newest_revision,
+            personal_key_entries: personal_entries,
+        })
     }
 
     /// Whether no revisions are left.
     pub fn is_empty(&self) -> bool {
-        self.remaining.is_empty()
+        self.remaining_revisions.is_empty()
     }
 
     /// Returns the cursor of the record with this sequence number and commit time.
@@ -184,7 +198,7 @@ impl Revisions {
 
     /// Returns a revision. `None` if it is erased.
     fn read(&self, revision: u64) -> Result<Option<Record>> {
-        let leaf = match &self.personal_entries {
+        let leaf = match &self.personal_key_entries {
             None => self.view.get(self.key.as_bytes(), Some(revision))?,
             Some(entries) => {
                 let index = entries.binary_search_by(|entry| revision.cmp(&entry.rank));
@@ -209,28 +223,39 @@ impl Iterator for Revisions {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let revision = self.remaining.next()?;
-            if let Some(read) = self.read(revision).transpose() {
-                return Some(read);
+            let revision = self.remaining_revisions.next()?;
+            if let Some(record) = self.read(revision).transpose() {
+                return Some(record);
             }
         }
     }
 }
 
-/// Reads the document of a result again if [`OperationList::holding_at_most`](crate::OperationList::holding_at_most)
-/// has released it. Stored records never change. Errors: `collection_not_found` if the collection was dropped since.
-pub fn complete(database: &Arc<Database>, result: OperationResult) -> Result<OperationResult> {
-    reload_document(result, |released| reload_record(database, released))
+/// Reads the document of a result again if
+/// [`OperationList::holding_at_most`](crate::OperationList::holding_at_most) has released it. Stored records
+/// never change. Errors: `collection_not_found` if the collection was dropped since.
+pub fn reload_released_document(
+    database: &Arc<Database>,
+    result: OperationResult,
+) -> Result<OperationResult> {
+    reload_document(result, |released_record| reload_record(database, released_record))
 }
 
-/// Like [`complete`], for a database with several groups.
-pub fn complete_in(db: &Db, result: OperationResult) -> Result<OperationResult> {
-    reload_document(result, |released| {
-        let stored = db.engine.get(&released.collection, &released.key, Some(released.revision))?;
+/// Like [`reload_released_document`], for a database with several groups.
+pub fn reload_released_document_across_groups(
+    db: &Db,
+    result: OperationResult,
+) -> Result<OperationResult> {
+    reload_document(result, |released_record| {
+        let stored = db.engine.get(
+            &released_record.collection,
+            &released_record.key,
+            Some(released_record.revision),
+        )?;
         // Another log can have the name now.
         stored
-            .filter(|stored| stored.timestamp == released.timestamp)
-            .ok_or_else(|| collection_not_found(&released.collection))
+            .filter(|stored| stored.timestamp == released_record.timestamp)
+            .ok_or_else(|| collection_not_found_error(&released_record.collection))
     })
 }
 
@@ -238,27 +263,28 @@ fn reload_document(
     result: OperationResult,
     read: impl FnOnce(&Record) -> Result<Record>,
 ) -> Result<OperationResult> {
-    let released = match result {
+    let released_record = match result {
         OperationResult::Read(Some(record)) if record.document.len_bytes() == 0 => record,
         result => return Ok(result),
     };
-    let stored = read(&released).map_err(|error| {
+    let stored = read(&released_record).map_err(|error| {
         error.note("the operations were carried out, but this result cannot be read again")
     })?;
     Ok(OperationResult::Read(Some(stored)))
 }
 
-fn reload_record(database: &Arc<Database>, released: &Record) -> Result<Record> {
-    let name = released.collection.as_str();
+fn reload_record(database: &Arc<Database>, released_record: &Record) -> Result<Record> {
+    let name = released_record.collection.as_str();
     let view = CollectionRef { database, name, actor: &None }.view()?;
-    let stored = match released.seq < view.end_seq {
-        true => Record::from_leaf(name, view.collection.read(released.seq)?)?,
+    let stored = match released_record.seq < view.end_seq {
+        true => Record::from_leaf(name, view.collection.read(released_record.seq)?)?,
         false => None,
     };
     // Another log can have the name now.
-    let is_same =
-        |stored: &Record| stored.key == released.key && stored.timestamp == released.timestamp;
-    stored.filter(is_same).ok_or_else(|| collection_not_found(name))
+    let is_same = |stored: &Record| {
+        stored.key == released_record.key && stored.timestamp == released_record.timestamp
+    };
+    stored.filter(is_same).ok_or_else(|| collection_not_found_error(name))
 }
 
 /// Returns the sequence number of the leaf that `cursor` identifies, if the log contains this leaf.
@@ -279,7 +305,13 @@ fn cursor_seq(database: &Arc<Database>, view: &CollectionView, cursor: &str) -> 
     Ok(position.seq)
 }
 
-#[cfg(all(test, not(explored)))]
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    reload_released_document as complete, reload_released_document_across_groups as complete_in,
+};
+
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
     use crate::{Db, doc};
@@ -291,7 +323,7 @@ mod tests {
         let events = db.create_collection("events", Default::default()).unwrap();
         let record = events.insert(("e-1", doc! {})).unwrap();
         events.seal().unwrap();
-        let snapshot = Snapshot::of_keys(db.database(), "events", &["e-1"], None).unwrap();
+        let snapshot = Snapshot::for_keys(db.database(), "events", &["e-1"], None).unwrap();
         assert_eq!(snapshot.view.end_seq, record.seq + 2, "the last leaf is a block header");
         let position = FeedPosition::decode(&snapshot.cursor().unwrap()).unwrap();
         assert_eq!((position.seq, position.time_us), (record.seq, record.timestamp.micros()));

@@ -8,7 +8,7 @@ use crate::api::record::Record;
 use crate::archive::ArchiveTraffic;
 use crate::document::{Document, Object, Value};
 use crate::embedded::collection::CollectionRef;
-use crate::embedded::coverage::check_coverage;
+use crate::embedded::history_coverage_warnings::check_coverage;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Error, Result};
 use crate::host::non_blocking::{self, NON_BLOCKING_RECORDS_MAX};
@@ -42,44 +42,50 @@ pub fn find_with_view(
     target: CollectionRef<'_>,
     query: &FindQuery,
 ) -> Result<(CollectionView, Records)> {
-    let is_short = query.search_limit().is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
-    if query.as_of != LogBound::Open || !is_short {
+    let has_small_limit =
+        query.limit_including_skip().is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
+    // `LogBound::Open` means that no moment was given, so the query reads the present.
+    if query.as_of != LogBound::Open || !has_small_limit {
         non_blocking::check_may_block()?;
     }
     let parsed = query.parse()?;
-    check_coverage(target, query.as_of, &parsed.search.filter, query.warnings.as_ref())?;
+    // For a followed PostgreSQL table, this adds warnings about moments that its history does not cover.
+    check_coverage(target, query.as_of, &parsed.shard_query.filter, query.warnings.as_ref())?;
     let view = query_view(target, query.as_of, query.all_revisions)?;
-    if non_blocking::is_active() {
+    if non_blocking::is_attempt_active() {
         let matches: Result<Vec<Record>> =
             QueryResults::new(target, view.clone(), query, parsed).and_then(Iterator::collect);
-        if matches.is_err() || non_blocking::has_failed() {
+        if matches.is_err() || non_blocking::needs_blocking_retry() {
             query.warnings.iter().for_each(|warnings| drop(warnings.take()));
             non_blocking::check_may_block()?;
         }
-        view.collection.operations.count(CountedOp::Find);
+        view.collection.operation_counters.count_untimed(CountedOp::Find);
         return Ok((view, Box::new(matches?.into_iter().map(Ok))));
     }
-    view.collection.operations.count(CountedOp::Find);
+    view.collection.operation_counters.count_untimed(CountedOp::Find);
     let records = QueryResults::new(target, view.clone(), query, parsed)?;
     Ok((view, Box::new(records)))
 }
 
 /// Counts the records that match, or all keys if there is no query.
 pub fn count(target: CollectionRef<'_>, query: Option<&FindQuery>) -> Result<u64> {
-    let all = FindQuery::default();
-    let request = query.unwrap_or(&all);
-    let search = request.parse()?.search;
-    check_coverage(target, request.as_of, &search.filter, request.warnings.as_ref())?;
+    let match_all = FindQuery::default();
+    let request = query.unwrap_or(&match_all);
+    let shard_query = request.parse()?.shard_query;
+    check_coverage(target, request.as_of, &shard_query.filter, request.warnings.as_ref())?;
     let view = query_view(target, request.as_of, request.all_revisions)?;
 
-    if search.filter.is_all() && !(request.all_revisions && view.gaps()?.is_some()) {
+    // A collection that follows a PostgreSQL table can have a record that lists the gaps of its history.
+    if shard_query.filter.matches_everything()
+        && !(request.all_revisions && view.latest_gaps_record()?.is_some())
+    {
         return SoftDeleteFilter::for_query(&view, request.all_revisions)?.count_live(&view);
     }
-    let view = view.with_warnings(request.warnings.is_some());
-    let query = SoftDeleteFilter::rewrite_query(&view, &search)?;
+    let view = view.with_mismatch_tracking(request.warnings.is_some());
+    let query = SoftDeleteFilter::rewrite_query(&view, &shard_query)?;
     let count = view.count(&query.filter)?;
-    let absent = WarningProbe::for_empty_result(&query.filter, count == 0);
-    request.report_warnings(view.query_warnings(&query.filter, &Sort::default(), absent)?);
+    let probes = WarningProbe::for_empty_result(&query.filter, count == 0);
+    request.report_warnings(view.query_warnings(&query.filter, &Sort::default(), probes)?);
     Ok(count)
 }
 
@@ -92,7 +98,7 @@ pub fn aggregate(
     let as_of = LogBound::moment(request.as_of.as_deref(), request.as_of_seq)?;
     let coverage_warnings = QueryWarnings::default();
     check_coverage(target, as_of, &aggregation.filter, Some(&coverage_warnings))?;
-    let view = query_view(target, as_of, request.all_revisions)?.with_warnings(true);
+    let view = query_view(target, as_of, request.all_revisions)?.with_mismatch_tracking(true);
     if let Some(time) = view.descriptor.settings.event_time()? {
         aggregation = Aggregation::with_event_time(request, Some(&time))?;
     }
@@ -102,10 +108,10 @@ pub fn aggregate(
         limit: None,
         after_seq: None,
     };
-    let (groups, mut skipped) =
+    let (groups, mut warnings) =
         view.aggregate(&aggregation, &SoftDeleteFilter::rewrite_query(&view, &query)?.filter)?;
-    skipped.extend(coverage_warnings.take());
-    Ok((groups, skipped))
+    warnings.extend(coverage_warnings.take());
+    Ok((groups, warnings))
 }
 
 /// Returns one page, from the snapshot of the first page.
@@ -116,37 +122,37 @@ pub fn page(
     cursor: Option<&str>,
 ) -> Result<Page> {
     let mut parsed = query.parse()?;
-    check_coverage(target, query.as_of, &parsed.search.filter, query.warnings.as_ref())?;
+    check_coverage(target, query.as_of, &parsed.shard_query.filter, query.warnings.as_ref())?;
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
     let view = query_view(target, as_of, query.all_revisions)?;
-    view.collection.operations.count(CountedOp::Find);
-    if parsed.search.sort.is_empty() {
-        parsed.search.sort = Sort::parse(&["$seq".to_owned()])?;
+    view.collection.operation_counters.count_untimed(CountedOp::Find);
+    if parsed.shard_query.sort.is_empty() {
+        parsed.shard_query.sort = Sort::parse(&["$seq".to_owned()])?;
     }
     // Bind the cursor to this query and this generation of the log. A restore keeps the id of the collection.
-    let mut scope = view.collection.id.0.to_vec();
-    scope.extend_from_slice(&view.descriptor.log_generation().to_le_bytes());
-    scope.extend_from_slice(query.as_of.to_string().as_bytes());
+    let mut hash_input = view.collection.id.0.to_vec();
+    hash_input.extend_from_slice(&view.descriptor.log_generation().to_le_bytes());
+    hash_input.extend_from_slice(query.as_of.to_string().as_bytes());
     if query.all_revisions {
-        scope.extend_from_slice(b" all revisions");
+        hash_input.extend_from_slice(b" all revisions");
     }
-    let hash = query_hash(&scope, &parsed.search.filter, &parsed.search.sort);
+    let hash = query_hash(&hash_input, &parsed.shard_query.filter, &parsed.shard_query.sort);
     let view = match cursor {
         None => view,
         Some(cursor) => {
             let cursor = QueryCursor::decode(cursor)?;
-            cursor.check(hash)?;
+            cursor.check_query_hash(hash)?;
             if cursor.end_seq > view.end_seq || cursor.last_seq >= cursor.end_seq {
                 return Err(Error::invalid("the cursor points beyond the collection's end"));
             }
-            parsed.search.after_seq = Some(cursor.last_seq);
+            parsed.shard_query.after_seq = Some(cursor.last_seq);
             parsed.skip = 0;
             view.truncated_to(cursor.end_seq)
         }
     };
     // One additional record shows whether there is a next page.
-    parsed.search.limit = Some(parsed.skip.saturating_add(limit + 1));
+    parsed.shard_query.limit = Some(parsed.skip.saturating_add(limit + 1));
     let mut results = QueryResults::new(target, view.clone(), query, parsed)?;
     let bytes_max = query.page_bytes_max.unwrap_or(usize::MAX);
     let mut records = Vec::new();
@@ -169,8 +175,10 @@ pub fn page(
         Some(last) => {
             let end_seq = view.end_seq;
             let last_seq = last.seq;
-            let after = Vec::new();
-            Some(QueryCursor { query: hash, end_seq, after, last_seq }.encode()?)
+            let last_position = Vec::new();
+            // `last_position` is the sort key of the last record. If it is empty, it is computed from the record
+            // `last_seq`.
+            Some(QueryCursor { query_hash: hash, end_seq, last_position, last_seq }.encode()?)
         }
     };
     Ok(Page { records, next_cursor })
@@ -178,12 +186,12 @@ pub fn page(
 
 /// Executes the query, and returns its plan and how much it read.
 pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> {
-    let ParsedQuery { search, skip, .. } = query.parse()?;
+    let ParsedQuery { shard_query, skip, .. } = query.parse()?;
     let warnings = QueryWarnings::default();
-    check_coverage(target, query.as_of, &search.filter, Some(&warnings))?;
-    let view = query_view(target, query.as_of, query.all_revisions)?.with_warnings(true);
-    let query = SoftDeleteFilter::rewrite_query(&view, &search)?;
-    let before = ArchiveTraffic::current_thread();
+    check_coverage(target, query.as_of, &shard_query.filter, Some(&warnings))?;
+    let view = query_view(target, query.as_of, query.all_revisions)?.with_mismatch_tracking(true);
+    let query = SoftDeleteFilter::rewrite_query(&view, &shard_query)?;
+    let traffic_before = ArchiveTraffic::current_thread();
     let (plan, index) = view.plan(&query)?;
     let mut matches = view.execute_plan(&query, &plan, index.clone())?;
     let mut records_found: u64 = 0;
@@ -191,15 +199,15 @@ pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> 
         leaf?;
         records_found += 1;
     }
-    let reads = matches.reads();
+    let reads = matches.read_counts();
     let mut plan = plan.explain();
-    let columns = matches.column_reads();
-    if columns.rows > 0 {
-        plan.insert("columns", columns.fields);
-        plan.insert("column_rows", Value::try_from(columns.rows)?);
+    let column_reads = matches.column_reads();
+    if column_reads.row_count > 0 {
+        plan.insert("columns", column_reads.fields);
+        plan.insert("column_rows", Value::try_from(column_reads.row_count)?);
     }
     if let Some(archived) = view.collection.ledger.archived_part()? {
-        let ArchiveTraffic { requests, bytes } = before.since();
+        let ArchiveTraffic { request_count: requests, bytes } = traffic_before.traffic_since();
         let mut archive = Object::new();
         archive.insert("place", archived.address);
         archive.insert("size", Value::try_from(archived.end_seq)?);
@@ -216,8 +224,8 @@ pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> 
     Ok(Explain {
         access: access.to_owned(),
         index: index.map(|index| index.name.clone()),
-        entries_read: reads.entries,
-        records_read: reads.records,
+        entries_read: reads.entry_count,
+        records_read: reads.record_count,
         records_found: records_found.saturating_sub(skip),
         plan: serde_json::to_value(Document::from_value(&plan)?)
             .map_err(|error| Error::invalid(error.to_string()))?,
@@ -227,13 +235,13 @@ pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> 
 /// Reads the records of a result on demand.
 struct QueryResults {
     matches: QueryExecution,
-    name: String,
+    collection_name: String,
     projection: Projection,
     /// The number of results that are still to be omitted.
-    skip: u64,
+    skip_count: u64,
     /// `None` if the caller wants no warnings, or after they were reported.
     pending_warnings: Option<PendingWarnings>,
-    is_empty: bool,
+    has_no_matches: bool,
 }
 
 /// The inputs from which the warnings of a query are computed at its end.
@@ -251,8 +259,8 @@ impl QueryResults {
         request: &FindQuery,
         parsed: ParsedQuery,
     ) -> Result<Self> {
-        let view = view.with_warnings(request.warnings.is_some());
-        let query = SoftDeleteFilter::rewrite_query(&view, &parsed.search)?;
+        let view = view.with_mismatch_tracking(request.warnings.is_some());
+        let query = SoftDeleteFilter::rewrite_query(&view, &parsed.shard_query)?;
         let matches = view.find(&query)?;
 
         let warnings = request.warnings.clone();
@@ -260,25 +268,25 @@ impl QueryResults {
             warnings.map(|sink| PendingWarnings { sink, view, query: query.into_owned() });
         Ok(QueryResults {
             matches,
-            name: target.name.to_owned(),
+            collection_name: target.name.to_owned(),
             projection: parsed.projection,
-            skip: parsed.skip,
+            skip_count: parsed.skip,
             pending_warnings: warnings,
-            is_empty: true,
+            has_no_matches: true,
         })
     }
 
     /// Reports the values that the query has skipped. Later calls do nothing.
     fn report_warnings(&mut self) -> Result<()> {
         if let Some(PendingWarnings { sink, view, query }) = self.pending_warnings.take() {
-            let absent = WarningProbe::for_empty_result(&query.filter, self.is_empty);
-            sink.add(view.query_warnings(&query.filter, &query.sort, absent)?);
+            let probes = WarningProbe::for_empty_result(&query.filter, self.has_no_matches);
+            sink.add(view.query_warnings(&query.filter, &query.sort, probes)?);
         }
         Ok(())
     }
 
     fn project(&self, leaf: crate::ledger::StoredLeaf) -> Result<Option<Record>> {
-        let record = Record::from_leaf(&self.name, leaf)?;
+        let record = Record::from_leaf(&self.collection_name, leaf)?;
         record.map(|record| record.project(&self.projection)).transpose()
     }
 }
@@ -289,7 +297,7 @@ impl Iterator for QueryResults {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let leaf = self.matches.next();
-            self.is_empty &= leaf.is_none();
+            self.has_no_matches &= leaf.is_none();
             // A caller that has set a limit may stop at the last record, so report before returning it.
             if self.pending_warnings.is_some()
                 && leaf.as_ref().is_none_or(|leaf| leaf.is_ok() && self.matches.is_at_limit())
@@ -297,8 +305,8 @@ impl Iterator for QueryResults {
             {
                 return Some(Err(error));
             }
-            if self.skip > 0 && matches!(leaf, Some(Ok(_))) {
-                self.skip -= 1;
+            if self.skip_count > 0 && matches!(leaf, Some(Ok(_))) {
+                self.skip_count -= 1;
                 continue;
             }
             let record = leaf?.and_then(|leaf| self.project(leaf)).transpose();

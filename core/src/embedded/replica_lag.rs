@@ -14,15 +14,20 @@ pub struct AppliedHorizon<'a> {
     shard: &'a Shard,
     is_leader: bool,
     /// The time of the last applied entry, in microseconds since the epoch.
-    applied_us: i64,
+    last_applied_time_us: i64,
 }
 
 impl<'a> AppliedHorizon<'a> {
     /// The horizon for reading up to `bound`. `None` if nothing has to be checked.
     pub fn capture(shard: &'a Shard, bound: LogBound) -> Option<Self> {
+        // `LogBound::Open` means that no bound was given, so the read has no moment to check.
         (bound != LogBound::Open && shard.is_replica()).then(|| {
             let is_leader = shard.is_leader();
-            AppliedHorizon { shard, is_leader, applied_us: shard.current().last_time_us }
+            AppliedHorizon {
+                shard,
+                is_leader,
+                last_applied_time_us: shard.current_state().last_time_us,
+            }
         })
     }
 
@@ -33,16 +38,17 @@ impl<'a> AppliedHorizon<'a> {
             return Ok(());
         }
         let moment_us = match bound {
+            // `LogBound::Place` is a bound at a position of the log, here at a time.
             LogBound::Place(LogPosition::Time(time)) => time.micros(),
             _ if end_seq > view.end_seq => i64::MAX,
             // More records can have the commit time of the last one.
             _ => view.time_at(end_seq.saturating_sub(1))?,
         };
-        if moment_us < self.applied_us {
+        if moment_us < self.last_applied_time_us {
             return Ok(());
         }
         if self.is_leader {
-            self.shard.epoch().count_leader_read();
+            self.shard.epoch().record_read_that_needs_leadership();
             return Ok(());
         }
         let detail = format!(

@@ -27,8 +27,8 @@ use tokio::net::UnixStream as AsyncConnection;
 
 use crate::api::db::Db;
 use crate::api::trust::Trust;
-use crate::client::Remote;
-use crate::client::dialing::{ByteStream, LocalDial};
+use crate::client::RemoteEngine;
+use crate::client::dialing::{ByteStream, LocalConnector};
 use crate::database::folder_lock::SERVER_LOCK_FILE;
 use crate::database::local_clients::connections::{self, Stream as Connection};
 use crate::database::local_clients::{
@@ -42,12 +42,13 @@ use crate::host::Random;
 
 /// How long a local client repeats a call while no process responds. Meanwhile, another one becomes the owner.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The lowest limit of this time that `wait_ms` can set. Pings need five seconds to notice an owner that does not respond.
+/// The lowest limit of this time that `lock_wait_ms` can set. Pings need five seconds to notice an owner that
+/// does not respond.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// How long `open` waits for an owner that is opening or closing the folder. It may have to replay a long log.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same for a command or a server, unless `wait_ms` is longer. Another command serves local clients only after a
-/// moment.
+/// The same for a command or a server, unless `lock_wait_ms` is longer. Another command serves local clients
+/// only after a moment.
 const COMMAND_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for a lost connection. The call then tries again.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -96,51 +97,52 @@ impl SharedFolder {
         }
         let trust = options.load_trust()?;
         let folder = SharedFolder::new(options, path)?;
-        let wait = Duration::from_millis(options.wait_ms);
+        let lock_wait = Duration::from_millis(options.lock_wait_ms);
         // The messages of a command have the path that the user has typed.
-        let (path, timeout) = match options.participant {
-            ProcessKind::Program if wait.is_zero() => (&*folder.dir, OPEN_TIMEOUT),
-            ProcessKind::Program => (&*folder.dir, wait),
-            _ => (path, wait.max(COMMAND_OPEN_TIMEOUT)),
+        let (path, timeout) = match options.process_kind {
+            // `Program` is a user's program that embeds the library, as opposed to the command or a server.
+            ProcessKind::Program if lock_wait.is_zero() => (&*folder.dir, OPEN_TIMEOUT),
+            ProcessKind::Program => (&*folder.dir, lock_wait),
+            _ => (path, lock_wait.max(COMMAND_OPEN_TIMEOUT)),
         };
         match folder.connect_or_open(path, timeout)? {
             FolderRole::Owner(database) => {
-                if options.participant == ProcessKind::Program {
-                    folder.serve(&database)?;
+                if options.process_kind == ProcessKind::Program {
+                    folder.serve_local_clients(&database)?;
                 }
                 Ok(Db { engine: Arc::new(EmbeddedEngine::new(database)), trust })
             }
             FolderRole::LocalClient(_) => {
-                owner_checks::check_takeover(options, &folder.dir)?;
-                folder.into_local_client(trust, Remote::dialing)
+                owner_checks::check_can_take_over(options, &folder.dir)?;
+                folder.into_local_client(trust, RemoteEngine::connect_local)
             }
         }
     }
 
-    /// Connects to the process that shares the folder `path`. `None` if there is none, and `locked` if it does not
-    /// respond within `wait_ms`. If `options` have no server, this process never becomes the owner.
-    pub fn join(options: &Options, path: &Path) -> Result<Option<Db>> {
+    /// Connects to the process that shares the folder `path`. `None` if there is none, and `locked` if it does
+    /// not respond within `lock_wait_ms`. If `options` have no server, this process never becomes the owner.
+    pub fn connect_to_owner(options: &Options, path: &Path) -> Result<Option<Db>> {
         let folder = SharedFolder::new(options, path)?;
         let clock = &options.host.clock;
         let started_us = clock.monotonic_us();
-        let timeout_ms = options.wait_ms.max(COMMAND_OPEN_TIMEOUT.as_millis() as u64);
+        let timeout_ms = options.lock_wait_ms.max(COMMAND_OPEN_TIMEOUT.as_millis() as u64);
         let mut first_owner = None;
         while folder.connect()?.is_none() {
             // A command that has just started does not respond yet, but the files may lack its acknowledged writes.
-            let Some(owner) = owner_checks::sharing_owner(options, &folder.dir)? else {
+            let Some(owner) = owner_checks::describe_sharing_owner(options, &folder.dir)? else {
                 return Ok(None);
             };
             // Short commands can follow each other without a pause. Those that begin later do not concern the caller.
-            let is_later = *first_owner.get_or_insert_with(|| owner.clone()) != owner;
-            if is_later && !folder.dir.join(connections::NAME).exists() {
+            let is_later_owner = *first_owner.get_or_insert_with(|| owner.clone()) != owner;
+            if is_later_owner && !folder.dir.join(connections::SOCKET_FILE_NAME).exists() {
                 return Ok(None);
             }
             if (clock.monotonic_us() - started_us) / 1000 >= timeout_ms {
                 return Err(folder.unresponsive_error(&owner, timeout_ms));
             }
-            pause();
+            sleep_poll_interval();
         }
-        match folder.into_local_client(options.load_trust()?, Remote::dialing) {
+        match folder.into_local_client(options.load_trust()?, RemoteEngine::connect_local) {
             // It has ended meanwhile.
             Err(error) if error.code() == Code::Unavailable => Ok(None),
             local_client => local_client.map(Some),
@@ -148,9 +150,9 @@ impl SharedFolder {
     }
 
     /// Returns a local client that connects to the owner of `path`, or takes over, at its first call.
-    pub fn join_lazily(options: &Options, path: &Path) -> Result<Db> {
+    pub fn connect_to_owner_lazily(options: &Options, path: &Path) -> Result<Db> {
         SharedFolder::new(options, path)?
-            .into_local_client(options.load_trust()?, Remote::dialing_later)
+            .into_local_client(options.load_trust()?, RemoteEngine::connect_local_lazily)
     }
 
     fn new(options: &Options, path: &Path) -> Result<SharedFolder> {
@@ -162,44 +164,45 @@ impl SharedFolder {
     fn into_local_client(
         mut self,
         trust: Arc<Trust>,
-        client: fn(Arc<dyn LocalDial>, Duration, &dyn Random) -> Result<Remote>,
+        create_client: fn(Arc<dyn LocalConnector>, Duration, &dyn Random) -> Result<RemoteEngine>,
     ) -> Result<Db> {
-        let wait = Duration::from_millis(self.options.wait_ms);
-        let timeout = match self.options.participant {
+        let lock_wait = Duration::from_millis(self.options.lock_wait_ms);
+        let timeout = match self.options.process_kind {
             _ if self.options.local_client_server.is_none() => CALL_TIMEOUT_MIN,
-            ProcessKind::Program if !wait.is_zero() => wait.max(CALL_TIMEOUT_MIN),
-            _ => wait.max(CALL_TIMEOUT),
+            ProcessKind::Program if !lock_wait.is_zero() => lock_wait.max(CALL_TIMEOUT_MIN),
+            _ => lock_wait.max(CALL_TIMEOUT),
         };
         // The database exists. If somebody deletes it, calls must fail, and not continue in a new one.
-        self.options.create = false;
+        self.options.create_if_missing = false;
         // The client repeats its calls.
-        self.options.wait_ms = 0;
+        self.options.lock_wait_ms = 0;
         let random = self.options.host.random.clone();
-        let remote = client(Arc::new(self), timeout, &*random)?;
+        let remote = create_client(Arc::new(self), timeout, &*random)?;
         Ok(Db { engine: Arc::new(remote), trust })
     }
 
     /// Connects to the owner of the folder. If it has none, this process opens it as `path`. `timeout` is how long to
-    /// wait for an owner that does not respond yet. For a process that does not serve others, `wait_ms` applies.
+    /// wait for an owner that does not respond yet. For a process that does not serve others, `lock_wait_ms`
+    /// applies.
     fn connect_or_open(&self, path: &Path, timeout: Duration) -> Result<FolderRole> {
         let clock = &self.options.host.clock;
         let started_us = clock.monotonic_us();
-        let has_waited = |ms: u64| clock.monotonic_us() - started_us >= ms.saturating_mul(1000);
+        let has_waited_ms = |ms: u64| clock.monotonic_us() - started_us >= ms.saturating_mul(1000);
         let timeout_ms = timeout.as_millis() as u64;
         // This function does the waiting.
         let options = self.options.clone().wait_ms(0);
-        let is_server = matches!(options.participant, ProcessKind::Server { .. });
+        let is_server = matches!(options.process_kind, ProcessKind::Server { .. });
         let mut server_lock = None;
         loop {
             // Become a local client if an owner responds.
             let can_own = options.local_client_server.is_some();
-            let is_owner = can_own && open_folders::is_open(&options, &self.dir);
-            let yields_to_server = !is_server && is_server_waiting(&options, &self.dir)?;
+            let is_owner = can_own && open_folders::is_open_in_this_process(&options, &self.dir);
+            let should_yield_to_server = !is_server && is_server_waiting(&options, &self.dir)?;
             if !is_server
-                && (!is_owner || yields_to_server)
+                && (!is_owner || should_yield_to_server)
                 && let Some(stream) = self.connect()?
             {
-                owner_checks::check_durability(&options, &self.dir)?;
+                owner_checks::check_same_durability(&options, &self.dir)?;
                 return Ok(FolderRole::LocalClient(stream));
             }
             if !can_own {
@@ -208,11 +211,11 @@ impl SharedFolder {
                 return Err(Error::new(Code::Unavailable, detail));
             }
             // A server that waits for the folder has priority, so do not compete for its lock.
-            if yields_to_server {
-                if has_waited(timeout_ms) {
+            if should_yield_to_server {
+                if has_waited_ms(timeout_ms) {
                     return Err(self.unresponsive_error("a server that is starting", timeout_ms));
                 }
-                pause();
+                sleep_poll_interval();
                 continue;
             }
             // Finding out that another process has the lock takes some milliseconds, so this loop needs no pause. If this
@@ -226,18 +229,18 @@ impl SharedFolder {
                 {
                     error
                 }
-                opened => return Ok(FolderRole::Owner(opened?)),
+                open_result => return Ok(FolderRole::Owner(open_result?)),
             };
             // Another process has the lock. Fail if the timeout has passed, or else try again.
-            let wait_ms = self.options.wait_ms;
+            let wait_ms = self.options.lock_wait_ms;
             match lock_error.reason() == Some(Reason::FolderShared) {
-                true if has_waited(timeout_ms) && is_server => {
+                true if has_waited_ms(timeout_ms) && is_server => {
                     return Err(lock_error.note(format!(
                         "waited for {timeout_ms} ms; programs can share the folder with a server that has started before \
                          them"
                     )));
                 }
-                true if has_waited(timeout_ms) => {
+                true if has_waited_ms(timeout_ms) => {
                     return Err(self.unresponsive_error(
                         &owner_checks::describe_owner(&options, &self.dir)?,
                         timeout_ms,
@@ -247,7 +250,7 @@ impl SharedFolder {
                     server_lock = self.announce_server()?
                 }
                 false if wait_ms == 0 => return Err(lock_error),
-                false if has_waited(wait_ms) => {
+                false if has_waited_ms(wait_ms) => {
                     return Err(lock_error.note(format!("waited for {wait_ms} ms")));
                 }
                 true | false => {}
@@ -270,40 +273,40 @@ impl SharedFolder {
         let path = self.dir.join(SERVER_LOCK_FILE);
         match self.options.host.vfs.lock(&path, "") {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
-            locked => locked.map(Some).during("lock", &path),
+            lock_result => lock_result.map(Some).during("lock", &path),
         }
     }
 
-    fn serve(&self, database: &Database) -> Result<()> {
+    fn serve_local_clients(&self, database: &Database) -> Result<()> {
         let Some(server) = self.options.local_client_server.as_deref() else { return Ok(()) };
-        database.serve_local_clients(&self.dir, server, self.options.participant)
+        database.serve_local_clients(&self.dir, server, self.options.process_kind)
     }
 
     /// Connects to the owner. Returns `None` if no owner responds.
     fn connect(&self) -> Result<Option<Connection>> {
-        let socket = self.dir.join(connections::NAME);
+        let socket = self.dir.join(connections::SOCKET_FILE_NAME);
         // Most commands find no owner, and this is all that the search costs them.
         if !socket.exists() {
             return Ok(None);
         }
-        let local_client = ClientHandshake::for_folder(&*self.options.host.vfs, &self.dir)?;
-        let connected = connections::connect(&self.dir).and_then(|(mut stream, secret)| {
-            let local_client = local_client.with_secret(secret, &self.options.host.random);
+        let handshake = ClientHandshake::for_folder(&*self.options.host.vfs, &self.dir)?;
+        let connect_result = connections::connect(&self.dir).and_then(|(mut stream, secret)| {
+            let handshake = handshake.with_secret(secret, &self.options.host.random);
             let mut challenge = Challenge::default();
             let mut owner_proof = AuthTag::default();
             stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
             stream.read_exact(&mut challenge)?;
-            let proof = local_client.respond(&challenge);
+            let proof = handshake.respond(&challenge);
             stream.write_all(&proof)?;
             stream.read_exact(&mut owner_proof)?;
             stream.set_read_timeout(None)?;
-            match local_client.accepts_owner(&proof, &owner_proof) {
+            match handshake.accepts_owner(&proof, &owner_proof) {
                 true => Ok(stream),
                 // A process without the keys serves this socket.
                 false => Err(ErrorKind::ConnectionRefused.into()),
             }
         });
-        match connected {
+        match connect_result {
             Ok(stream) => Ok(Some(stream)),
             Err(error) if is_owner_unreachable(error.kind()) => Ok(None),
             // A killed process of another user has left this socket.
@@ -314,7 +317,7 @@ impl SharedFolder {
 }
 
 #[allow(clippy::disallowed_methods, reason = "it waits for another real process")]
-fn pause() {
+fn sleep_poll_interval() {
     std::thread::sleep(OWNER_POLL_INTERVAL);
 }
 
@@ -363,7 +366,7 @@ fn is_owner_unreachable(kind: ErrorKind) -> bool {
     kinds.contains(&kind)
 }
 
-impl LocalDial for SharedFolder {
+impl LocalConnector for SharedFolder {
     fn dial(&self) -> Result<Box<dyn ByteStream>> {
         // Other connections of this handle wait during `connect_or_open`.
         let mut ownership = self.ownership.lock();
@@ -376,7 +379,7 @@ impl LocalDial for SharedFolder {
                 match self.connect_or_open(&self.dir, RECONNECT_TIMEOUT)? {
                     FolderRole::LocalClient(stream) => Some(stream),
                     FolderRole::Owner(database) => {
-                        self.serve(&database)?;
+                        self.serve_local_clients(&database)?;
                         *ownership = FolderOwnership::Owner(database);
                         let ownership = Arc::downgrade(&self.ownership);
                         tokio::spawn(yield_to_server(
@@ -395,17 +398,19 @@ impl LocalDial for SharedFolder {
         let stream = stream.ok_or_else(|| {
             Error::new(Code::Unavailable, "this process has the folder open, but does not respond")
         })?;
-        let dialled = stream.set_nonblocking(true);
-        let dialled = dialled.and_then(|()| AsyncConnection::from_std(stream));
-        match dialled {
+        let nonblocking_result = stream.set_nonblocking(true);
+        let async_stream = nonblocking_result.and_then(|()| AsyncConnection::from_std(stream));
+        match async_stream {
             Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => {
-                Err(Error::storage("connect to", &self.dir.join(connections::NAME), error))
-            }
+            Err(error) => Err(Error::storage(
+                "connect to",
+                &self.dir.join(connections::SOCKET_FILE_NAME),
+                error,
+            )),
         }
     }
 
-    fn open_files(&self) -> Result<Arc<Database>> {
+    fn open_read_only(&self) -> Result<Arc<Database>> {
         let options =
             Options { local_client_server: None, read_only: true, ..self.options.clone() };
         options.open_database(&self.dir)

@@ -54,11 +54,11 @@ impl SoftDeleteFilter {
             // Each adapter moves every record once more, which costs a tenth of a scan.
             return Box::new(records.take(limit));
         }
-        let marked = move |record: Result<Record>| -> Result<(bool, Record)> {
+        let with_deleted_flag = move |record: Result<Record>| -> Result<(bool, Record)> {
             let record = record?;
             Ok((self.is_deleted(record.document.borrowed())?, record))
         };
-        let live = records.map(marked).filter_map(|found| match found {
+        let live = records.map(with_deleted_flag).filter_map(|result| match result {
             Ok((true, _)) => None,
             Ok((false, record)) => Some(Ok(record)),
             Err(error) => Some(Err(error)),
@@ -72,25 +72,27 @@ impl SoftDeleteFilter {
         view: &CollectionView,
         query: &'q ShardQuery,
     ) -> Result<Cow<'q, ShardQuery>> {
-        let hides_gap_list =
-            view.descriptor.settings.is_followed() && matches_gap_list(view, &query.filter)?;
-        let hidden = if hides_gap_list {
+        // A collection that follows a PostgreSQL table can have a record that lists the gaps of its history.
+        // Only that record has the field `GAPS`, so it can be hidden like a soft-deleted one.
+        let should_hide_gap_list = view.descriptor.settings.is_postgres_capture()
+            && matches_gap_list(view, &query.filter)?;
+        let soft_deletes = if should_hide_gap_list {
             SoftDeleteFilter(Some(FieldPath::parse(GAPS)?))
         } else {
             SoftDeleteFilter::for_query(view, view.shows_all_revisions)?
         };
-        let query = hidden.exclude_deleted(query);
-        let Some(time) = view.descriptor.settings.event_time()? else { return Ok(query) };
+        let query = soft_deletes.exclude_deleted(query);
+        let Some(event_time) = view.descriptor.settings.event_time()? else { return Ok(query) };
         let ShardQuery { filter, sort, limit, after_seq } = query.into_owned();
-        let filter = filter.with_event_time(Some(&time));
-        let sort = sort.with_event_time(&time);
+        let filter = filter.with_event_time(Some(&event_time));
+        let sort = sort.with_event_time(&event_time);
         Ok(Cow::Owned(ShardQuery { filter, sort, limit, after_seq }))
     }
 
     /// Returns the query without soft-deleted records. A filter that names the field finds them, too.
     pub fn exclude_deleted<'q>(&self, query: &'q ShardQuery) -> Cow<'q, ShardQuery> {
         match &self.0 {
-            Some(field) if !query.filter.names(field) => {
+            Some(field) if !query.filter.references_field(field) => {
                 let filter = query.filter.clone().and(Filter::exists(field, false));
                 Cow::Owned(ShardQuery { filter, ..query.clone() })
             }
@@ -111,11 +113,15 @@ impl SoftDeleteFilter {
 /// Whether a search for rows of a followed table would find the record that lists the gaps of its history. A filter
 /// only on keys, positions or commit times reads the raw log, as evidence does.
 fn matches_gap_list(view: &CollectionView, filter: &Filter) -> Result<bool> {
-    let includes_deleted = view.shows_all_revisions || filter.names(&FieldPath::parse(ENDED)?);
-    Ok(includes_deleted && (filter.is_all() || filter.needs_document()) && view.gaps()?.is_some())
+    // `ENDED` is the field that marks the deleted rows of a followed table.
+    let includes_deleted =
+        view.shows_all_revisions || filter.references_field(&FieldPath::parse(ENDED)?);
+    Ok(includes_deleted
+        && (filter.matches_everything() || filter.needs_document())
+        && view.latest_gaps_record()?.is_some())
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use crate::shard::read::KeyRange;
     use crate::{CollectionOptions, Db, IndexOptions, Object, Result, doc};

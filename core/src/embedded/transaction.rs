@@ -1,4 +1,4 @@
-//! Transactions of the embedded engine, as an implementation of [`engine::Session`].
+//! Transactions of the embedded engine, as an implementation of [`engine::TransactionSession`].
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::api::find::{FindQuery, ParsedQuery};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::{RetryTimer, is_abort};
+use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
@@ -15,7 +15,7 @@ use crate::embedded::collection::CollectionRef;
 use crate::embedded::idempotency;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::Result;
-use crate::host::suspension::{self, repeatable};
+use crate::host::suspension::{self, run_suspendable};
 use crate::query::Projection;
 use crate::shard::entry::Actor;
 use crate::shard::metrics::CountedOp;
@@ -41,7 +41,7 @@ pub fn begin(
     options: TransactionOptions,
     actor: &Actor,
     lock_owner: Option<LockOwner>,
-) -> Result<Box<dyn engine::Session>> {
+) -> Result<Box<dyn engine::TransactionSession>> {
     match options.read_only {
         true => database.check_open()?,
         false => database.check_writable()?,
@@ -91,16 +91,17 @@ impl EmbeddedSession {
         &self,
         name: &str,
         item: Keyed,
-        expect: KeyPrecondition,
-        kind: CountedOp,
+        precondition: KeyPrecondition,
+        operation: CountedOp,
     ) -> Result<String> {
         let target = self.collection(name);
-        let view = target.writable_in_transaction()?;
-        let item = target.keyed_item(&view, item)?;
+        let view = target.writable_view_in_transaction()?;
+        let item = target.assign_key(&view, item)?;
+        // The record that lists the gaps in the history of a followed PostgreSQL table must not lose any of them.
         view.check_gaps_preserved(&item.key, &item.document)?;
         let key = item.key.clone();
-        let write = || self.session.write(&view, item, expect);
-        repeatable(|| target.with_stats(&view, kind, write))?;
+        let write = || self.session.write(&view, item, precondition);
+        run_suspendable(|| target.with_stats(&view, operation, write))?;
         Ok(key)
     }
 
@@ -108,20 +109,20 @@ impl EmbeddedSession {
     fn read<T>(
         &self,
         name: &str,
-        kind: CountedOp,
+        operation: CountedOp,
         read: impl FnOnce(&CollectionView) -> Result<T>,
     ) -> Result<T> {
         let view = self.view(name)?;
-        repeatable(|| {
+        run_suspendable(|| {
             if !suspension::is_resumed() {
-                view.collection.operations.count(kind);
+                view.collection.operation_counters.count_untimed(operation);
             }
             read(&view)
         })
     }
 }
 
-impl engine::Session for EmbeddedSession {
+impl engine::TransactionSession for EmbeddedSession {
     fn id(&self) -> String {
         self.session.id().to_string()
     }
@@ -135,7 +136,7 @@ impl engine::Session for EmbeddedSession {
     }
 
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
-        self.write(name, item, KeyPrecondition::New, CountedOp::Insert)
+        self.write(name, item, KeyPrecondition::MustNotExist, CountedOp::Insert)
     }
 
     fn put(
@@ -143,17 +144,17 @@ impl engine::Session for EmbeddedSession {
         name: &str,
         key: &str,
         document: Document,
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
     ) -> Result<String> {
         let item = Keyed { key: Some(key.to_owned()), document };
-        self.write(name, item, KeyPrecondition::Revision(expect), CountedOp::Put)
+        self.write(name, item, KeyPrecondition::Revision(expected_revision), CountedOp::Put)
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
         let view = self.view(name)?;
         let mode = if for_update { LockMode::Exclusive } else { LockMode::Shared };
         let get = || self.session.get(&view, key, mode);
-        match repeatable(|| self.collection(name).with_stats(&view, CountedOp::Get, get))? {
+        match run_suspendable(|| self.collection(name).with_stats(&view, CountedOp::Get, get))? {
             Some(leaf) => Record::from_transaction_leaf(name, leaf),
             None => Ok(None),
         }
@@ -164,34 +165,34 @@ impl engine::Session for EmbeddedSession {
         let scan_limit = soft_deletes.scan_limit(limit);
         let scan = |view: &CollectionView| self.session.scan(view, range, scan_limit);
         let merged = self.read(name, CountedOp::Scan, scan)?;
-        let read =
+        let records =
             TransactionRecords { merged, name: name.to_owned(), projection: Projection::all() };
-        Ok(soft_deletes.skip_deleted(read, limit))
+        Ok(soft_deletes.skip_deleted(records, limit))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        let ParsedQuery { search, projection, .. } = query.parse()?;
+        let ParsedQuery { shard_query, projection, .. } = query.parse()?;
         let find = |view: &CollectionView| {
-            self.session.find(view, &*SoftDeleteFilter::rewrite_query(view, &search)?)
+            self.session.find(view, &*SoftDeleteFilter::rewrite_query(view, &shard_query)?)
         };
         let merged = self.read(name, CountedOp::Find, find)?;
         Ok(Box::new(TransactionRecords { merged, name: name.to_owned(), projection }))
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
-        let search = query.parse()?.search;
+        let shard_query = query.parse()?.shard_query;
         let view = self.view(name)?;
-        let query = SoftDeleteFilter::rewrite_query(&view, &search)?;
-        repeatable(|| self.session.count(&view, &query))
+        let query = SoftDeleteFilter::rewrite_query(&view, &shard_query)?;
+        run_suspendable(|| self.session.count(&view, &query))
     }
 
-    fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
+    fn commit(&self, needs_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
         // To repeat the request, the caller asks for the stored result, because a transaction commits only
         // once.
         let idempotency_key = request.map(|id| idempotency::idempotency_key(id, &[]));
-        let commit = repeatable(|| self.session.commit(idempotency_key))?;
-        Ok(wants_info.then(|| CommitInfo::from_commit(self.id(), commit)))
+        let commit = run_suspendable(|| self.session.commit(idempotency_key))?;
+        Ok(needs_info.then(|| CommitInfo::from_commit(self.id(), commit)))
     }
 
     fn rollback(&self) {
@@ -199,23 +200,26 @@ impl engine::Session for EmbeddedSession {
     }
 
     fn was_aborted(&self) -> bool {
-        self.session.failure().is_some_and(is_abort)
+        self.session.failure_code().is_some_and(is_retryable_abort)
     }
 
-    fn again(&self) -> Result<Box<dyn engine::Session>> {
-        begin(&self.database, self.options, &self.actor, Some(self.session.take_owner()))
+    // Begins the next attempt after an abort. It keeps this transaction's age, so it wins against younger ones.
+    fn again(&self) -> Result<Box<dyn engine::TransactionSession>> {
+        begin(&self.database, self.options, &self.actor, Some(self.session.take_lock_owner()))
     }
 
+    // Returns the clock and the random source for the pauses between attempts.
     fn pace(&self) -> RetryTimer {
-        RetryTimer::of(&self.database.shard.env.host)
+        RetryTimer::from_host(&self.database.shard.env.host)
     }
 
+    // `enter` and `leave` mark the time in which this thread runs the caller's transaction function.
     fn enter(&self) {
-        self.session.enter();
+        self.session.enter_function();
     }
 
     fn leave(&self) {
-        self.session.leave();
+        self.session.leave_function();
     }
 }
 

@@ -39,7 +39,7 @@ impl Version {
 
     /// Whether the revision number means the same record in the log of `view`. After a personal key was erased, another
     /// record can have it.
-    fn is_in(&self, view: &CollectionView) -> bool {
+    fn is_valid_in(&self, view: &CollectionView) -> bool {
         (self.collection, self.incarnation)
             == (view.collection.id, view.descriptor.log_generation())
             && !view.collection.is_key_erased(self.seq)
@@ -77,7 +77,8 @@ pub fn get(
     key: &str,
     revision: Option<u64>,
 ) -> Result<Option<(Record, Version)>> {
-    read(database, name, key, revision, LogBound::Open)
+    // `LogBound::Open` means no bound, so this reads the present.
+    get_with_version(database, name, key, revision, LogBound::Open)
 }
 
 /// Returns the revision of a key that was the newest one at an earlier moment, with its version.
@@ -87,10 +88,10 @@ pub fn get_as_of(
     key: &str,
     as_of: LogBound,
 ) -> Result<Option<(Record, Version)>> {
-    read(database, name, key, None, as_of)
+    get_with_version(database, name, key, None, as_of)
 }
 
-fn read(
+fn get_with_version(
     database: &Arc<Database>,
     name: &str,
     key: &str,
@@ -107,50 +108,55 @@ fn read(
 
 /// Returns the version of a record that was just written. Returns `None` if its collection was dropped since,
 /// or if the record cannot be read again. These cases are not errors, because the write itself has succeeded.
-pub fn of_written(database: &Database, record: &Record) -> Option<Version> {
-    let state = database.shard.current();
+pub fn version_of_written_record(database: &Database, record: &Record) -> Option<Version> {
+    let state = database.shard.current_state();
     let view = state.by_name(&record.collection).ok()?;
     if record.seq >= view.end_seq {
         return None;
     }
     // Two logs that have had the same name never have the same commit times.
-    let leaf = view.collection.read_leaf(record.seq).ok()?;
+    let leaf = view.collection.read_leaf_without_body(record.seq).ok()?;
     (leaf.time_us == record.timestamp.micros()).then(|| Version::new(view, record))
 }
 
-/// Appends a revision if the newest one is as `expected`. With an `id`, a repeated request returns the first
+/// Appends a revision if the newest one meets `condition`. With an `id`, a repeated request returns the first
 /// result.
-pub fn put(
+pub fn put_if(
     database: &Arc<Database>,
     name: &str,
     key: &str,
     document: Document,
-    expected: &PutCondition,
+    condition: &PutCondition,
     id: Option<&RequestId>,
     actor: &Actor,
 ) -> Result<Record> {
     let target = CollectionRef { database, name, actor };
-    match expected {
+    match condition {
         PutCondition::Anything => return target.put(key, document, None, id),
         PutCondition::Absent => return target.put(key, document, Some(0), id),
-        PutCondition::OneOf(known) => {
-            if let [KnownRevision::Revision(revision)] = known[..] {
+        PutCondition::OneOf(known_revisions) => {
+            if let [KnownRevision::Revision(revision)] = known_revisions[..] {
                 return target.put(key, document, Some(revision), id);
             }
         }
         PutCondition::Present | PutCondition::NoneOf(_) => {}
     }
     // The hash of this text is stored with the request id, so the `Debug` output must stay the same.
-    let content = format!("{expected:?}");
+    let condition_text = format!("{condition:?}");
     let put = |document: Document, idempotency_key: Option<IdempotencyKey>| {
         // The condition is checked in the log that is written to.
         let view = target.writable_view()?;
-        let expect = expected_revision(&view, key, expected)?;
-        target.put_to(&view, key, document, expect, idempotency_key)
+        let required_revision = expected_revision(&view, key, condition)?;
+        target.put_to_view(&view, key, document, required_revision, idempotency_key)
     };
     let Some(id) = id else { return put(document, None) };
-    let content: [&[u8]; 5] =
-        [b"put if", name.as_bytes(), key.as_bytes(), document.as_bytes(), content.as_bytes()];
+    let content: [&[u8]; 5] = [
+        b"put if",
+        name.as_bytes(),
+        key.as_bytes(),
+        document.as_bytes(),
+        condition_text.as_bytes(),
+    ];
     let idempotency_key = idempotency::idempotency_key(id, &content);
     let replay = |stored: &RequestResult| idempotency::stored_record(database, stored);
     idempotency_key
@@ -162,41 +168,44 @@ pub fn put(
 fn expected_revision(
     view: &CollectionView,
     key: &str,
-    expected: &PutCondition,
+    condition: &PutCondition,
 ) -> Result<Option<u64>> {
     let newest = || -> Result<u64> {
+        // In the entries of a key, `rank` is the revision number.
         Ok(view.collection.newest_revision(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
     };
-    let refuse = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
-    let in_this_log = |known: &[KnownRevision]| -> Vec<u64> {
+    let precondition_error = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
+    let revisions_in_this_log = |known: &[KnownRevision]| -> Vec<u64> {
         let revisions = known.iter().filter_map(|known| match known {
             KnownRevision::Revision(revision) => Some(*revision),
-            KnownRevision::Version(version) => version.is_in(view).then_some(version.revision),
+            KnownRevision::Version(version) => {
+                version.is_valid_in(view).then_some(version.revision)
+            }
         });
         revisions.collect()
     };
-    let candidates = match expected {
+    let candidates = match condition {
         PutCondition::Anything => return Ok(None),
         PutCondition::Absent => return Ok(Some(0)),
         PutCondition::Present if newest()? == 0 => {
-            return refuse(format!("there is no key {key:?}"));
+            return precondition_error(format!("there is no key {key:?}"));
         }
         // The key still exists when the put is executed, unless it is personal and erased at this moment.
         PutCondition::Present => return Ok(None),
         PutCondition::NoneOf(known) => {
             let newest = newest()?;
-            let excluded = in_this_log(known);
+            let excluded = revisions_in_this_log(known);
             if excluded.contains(&newest) {
                 let detail = format!("key {key:?} is at revision {newest}, which the put excludes");
-                return refuse(detail);
+                return precondition_error(detail);
             }
             // Revisions only grow, so a concurrent put can only reach an excluded one that is higher.
             return Ok(excluded.iter().any(|revision| *revision > newest).then_some(newest));
         }
-        PutCondition::OneOf(known) => in_this_log(known),
+        PutCondition::OneOf(known) => revisions_in_this_log(known),
     };
     match candidates[..] {
-        [] => refuse(format!(
+        [] => precondition_error(format!(
             "key {key:?} is at none of the expected versions: collection {:?} was created again or restored \
              since, or they are of another or an erased record; read it again",
             view.descriptor.name
@@ -206,7 +215,7 @@ fn expected_revision(
             let newest = newest()?;
             match candidates.contains(&newest) {
                 true => Ok(Some(newest)),
-                false => refuse(format!(
+                false => precondition_error(format!(
                     "key {key:?} is at revision {newest}, expected one of {candidates:?}"
                 )),
             }
@@ -217,3 +226,11 @@ fn expected_revision(
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
 pub use self::{KnownRevision as Known, PutCondition as Expected};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::version_of_written_record as of_written;
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::put_if as put;

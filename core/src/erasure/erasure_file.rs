@@ -20,15 +20,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::erasure::Eraser;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
-use crate::ledger::{BodySlot, Ledger};
+use crate::ledger::{Ledger, LedgerBodySlot};
 use crate::proof::assessment::removals::expiry_days;
 use crate::proof::{Hash, LeafKind, Positions};
 use crate::shard::commit::admin_op::AdminOp;
-use crate::shard::erasure::postponed::{erase_due, postpone, postponed_positions};
+use crate::shard::erasure::postponed::{erase_due_records, postpone_erasure, postponed_positions};
 use crate::shard::state::CollectionView;
 use lineage::{LogLineage, has_retention_rules};
 
@@ -39,28 +39,28 @@ const POSTPONED_REASON: &str = "requested before the restore of an earlier state
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ErasureFile {
     database_id: CollectionId,
-    collections: Vec<ListedCollection>,
+    collections: Vec<CollectionErasures>,
 }
 
 /// The erased records of one collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct ListedCollection {
+struct CollectionErasures {
     id: CollectionId,
     /// Only for people who read the file.
     name: String,
     /// Live, dropped or purged.
     status: CollectionStatus,
     lineage: LogLineage,
-    blocks: Vec<ListedBlock>,
+    blocks: Vec<BlockErasures>,
     /// The records whose erasure a rule has postponed.
-    postponed: Vec<ListedBlock>,
+    postponed: Vec<BlockErasures>,
 }
 
 /// The listed records of one collection that still have their documents in a backup.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreErasurePlan {
     /// Those whose documents are not restored.
-    pub immediate: Positions,
+    pub seqs_to_erase_now: Positions,
     /// Those that were erased in a log which does not continue the backup. The restored rules decide about them.
     from_other_lineage: Positions,
     /// Those whose erasure was postponed.
@@ -69,8 +69,8 @@ pub(crate) struct RestoreErasurePlan {
 
 /// The erased records of one block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct ListedBlock {
-    id: u64,
+struct BlockErasures {
+    block_number: u64,
     hash: Hash,
     /// They may include leaves that are not records.
     positions: Positions,
@@ -88,24 +88,30 @@ pub struct AppliedErasures {
 impl Eraser<'_> {
     /// Returns the file of erasures. It leaves out expired records, because a restored database erases them by itself.
     pub fn erasure_file(&self) -> Result<String> {
-        self.handle.check_open()?;
-        let mut file =
-            ErasureFile { database_id: self.shard.env.database_id, collections: Vec::new() };
-        for shard in self.handle.shards() {
+        self.group_handle.check_open()?;
+        let mut file = ErasureFile {
+            database_id: self.shard.env.system_collection_id,
+            collections: Vec::new(),
+        };
+        for shard in self.group_handle.shards() {
             let state = shard.snapshot();
-            let owned_views =
-                state.collections.values().filter(|view| view.descriptor.status.is_owned_here());
+            let owned_views = state
+                .collections
+                .values()
+                .filter(|view| view.descriptor.status.is_owned_by_this_group());
             for view in owned_views {
                 let add_context =
                     |error: Error| error.note(format!("in {:?}", view.descriptor.name));
-                let mut listed = list_erasures(view).map_err(add_context)?;
-                if !listed.blocks.is_empty() {
-                    listed.lineage = LogLineage::read(view, [self.handle.root_shard(), &shard])
-                        .map_err(add_context)?;
+                let mut collection_erasures = list_erasures(view).map_err(add_context)?;
+                if !collection_erasures.blocks.is_empty() {
+                    collection_erasures.lineage =
+                        LogLineage::read(view, [self.group_handle.group_zero_shard(), &shard])
+                            .map_err(add_context)?;
                 }
-                let has_records = !listed.blocks.is_empty() || !listed.postponed.is_empty();
-                if has_records || listed.status != CollectionStatus::Live {
-                    file.collections.push(listed);
+                let has_records = !collection_erasures.blocks.is_empty()
+                    || !collection_erasures.postponed.is_empty();
+                if has_records || collection_erasures.status != CollectionStatus::Live {
+                    file.collections.push(collection_erasures);
                 }
             }
         }
@@ -114,7 +120,7 @@ impl Eraser<'_> {
 
     /// Requests the erasure of the records that a restore has copied although they are listed, and erases those that
     /// no rule protects.
-    pub(crate) fn postpone_listed(
+    pub(crate) fn request_listed_erasures(
         &self,
         id: CollectionId,
         plan: &RestoreErasurePlan,
@@ -123,34 +129,36 @@ impl Eraser<'_> {
         let mut positions = plan.from_other_lineage.clone();
         positions.add(&plan.postponed);
         let state = self.shard.snapshot();
-        let Some(view) = state.live(id).filter(|_| !positions.is_empty()) else { return Ok(()) };
+        let Some(view) = state.live_view(id).filter(|_| !positions.is_empty()) else {
+            return Ok(());
+        };
         let mut newly_postponed = positions.clone();
         newly_postponed.remove(&postponed_positions(view)?);
         let admin_op = AdminOp::begin(self.shard)?;
-        postpone(&admin_op, view, newly_postponed, POSTPONED_REASON)?;
-        erase_due(&admin_op, id)?;
+        postpone_erasure(&admin_op, view, newly_postponed, POSTPONED_REASON)?;
+        erase_due_records(&admin_op, id)?;
         let count_retained =
             |seqs: &Positions| seqs.iter().filter(|seq| !view.collection.is_erased(*seq)).count();
         applied.records += positions.count() - count_retained(&positions) as u64;
         let name = &view.descriptor.name;
-        let from_other_lineage = count_retained(&plan.from_other_lineage);
-        let postponed = count_retained(&plan.postponed);
-        if from_other_lineage > 0 {
+        let other_lineage_count = count_retained(&plan.from_other_lineage);
+        let postponed_count = count_retained(&plan.postponed);
+        if other_lineage_count > 0 {
             applied.not_applied.push(format!(
-                "{name}: {from_other_lineage} listed records were restored, because a rule in the backup protects them, and the file \
+                "{name}: {other_lineage_count} listed records were restored, because a rule in the backup protects them, and the file \
                  is from a log that does not continue this backup. They are erased when the rule ends. If the file is from \
                  a trial copy, restore again with the file of the original"
             ));
         }
-        if postponed > 0 {
+        if postponed_count > 0 {
             applied.not_applied.push(format!(
-                "{name}: the erasure of {postponed} records is postponed again. They are erased when their rule ends"
+                "{name}: the erasure of {postponed_count} records is postponed again. They are erased when their rule ends"
             ));
         }
-        let unprotected = plan.postponed.count() - postponed as u64;
-        if unprotected > 0 {
+        let unprotected_count = plan.postponed.count() - postponed_count as u64;
+        if unprotected_count > 0 {
             applied.not_applied.push(format!(
-                "{name}: the erasure of {unprotected} records was not postponed again, because no rule in the backup \
+                "{name}: the erasure of {unprotected_count} records was not postponed again, because no rule in the backup \
                  protects them now. They were erased. If a later rule still applies to them, keep the backup"
             ));
         }
@@ -158,7 +166,7 @@ impl Eraser<'_> {
     }
 }
 
-fn list_erasures(view: &CollectionView) -> Result<ListedCollection> {
+fn list_erasures(view: &CollectionView) -> Result<CollectionErasures> {
     let collection = &view.collection;
     let status = view.descriptor.status;
     let is_purged = status == CollectionStatus::Purged;
@@ -167,12 +175,13 @@ fn list_erasures(view: &CollectionView) -> Result<ListedCollection> {
         runs.push((0, view.end_seq));
     } else {
         // The leaves that the opening could not read may be erasures.
-        collection.check_keys()?;
-        collection.ledger.check_end()?;
+        collection.check_no_lost_keys()?;
+        collection.ledger.check_appendable()?;
         for leaf in &collection.erasures.load_full().leaves {
             let erasure = collection.erasure_at(leaf.seq)?;
+            // Skips expiries: erasures whose reason states an age, and which no user has requested.
             if expiry_days(&erasure.reason).is_none()
-                || collection.read_leaf(leaf.seq)?.actor.is_some()
+                || collection.read_leaf_without_body(leaf.seq)?.actor.is_some()
             {
                 runs.extend_from_slice(erasure.positions.runs());
             }
@@ -188,11 +197,11 @@ fn list_erasures(view: &CollectionView) -> Result<ListedCollection> {
                 && (error.code() == Code::Corrupt
                     || error.reason() == Some(Reason::ArchiveUnavailable)) =>
         {
-            group_by_block(ledger, &erased.within(ledger.archived_end()?, view.end_seq))?
+            group_by_block(ledger, &erased.within(ledger.archived_end_seq()?, view.end_seq))?
         }
         blocks => blocks?,
     };
-    Ok(ListedCollection {
+    Ok(CollectionErasures {
         id: collection.id,
         name: view.descriptor.name.clone(),
         status,
@@ -202,18 +211,18 @@ fn list_erasures(view: &CollectionView) -> Result<ListedCollection> {
     })
 }
 
-fn group_by_block(ledger: &Ledger, erased: &Positions) -> Result<Vec<ListedBlock>> {
+fn group_by_block(ledger: &Ledger, erased: &Positions) -> Result<Vec<BlockErasures>> {
     let mut blocks = Vec::new();
     let mut next_seq = erased.first();
     // Records after the last block are in no backup.
     while let Some(seq) = next_seq
-        && let Some((header, hash)) = ledger.header_of_seq(seq)?
+        && let Some((header, hash)) = ledger.block_header_containing(seq)?
     {
-        supervision::check_rights()?;
+        supervision::check_caller_rights()?;
         let header_seq = header.first_seq + header.count;
         let positions = erased.within(header.first_seq, header_seq);
         if !positions.is_empty() {
-            blocks.push(ListedBlock { id: header.id, hash, positions });
+            blocks.push(BlockErasures { block_number: header.id, hash, positions });
         }
         next_seq = erased.first_from(header_seq + 1);
     }
@@ -236,51 +245,51 @@ impl ErasureFile {
 
     /// Joins the file of group 0 and those of further groups.
     #[cfg(all(feature = "cluster", feature = "client"))]
-    pub fn join(root: &str, others: &[String]) -> Result<String> {
-        let mut merged = ErasureFile::parse(root)?;
+    pub fn merge_texts(group_zero_text: &str, others: &[String]) -> Result<String> {
+        let mut merged = ErasureFile::parse(group_zero_text)?;
         for other in others {
             merged.collections.extend(ErasureFile::parse(other)?.collections);
         }
         Ok(merged.into_text())
     }
 
-    fn find_collection(&self, id: CollectionId) -> Option<&ListedCollection> {
-        self.collections.iter().find(|listed| listed.id == id)
+    fn find_collection(&self, id: CollectionId) -> Option<&CollectionErasures> {
+        self.collections.iter().find(|entry| entry.id == id)
     }
 
     /// Whether the collection was purged, with exactly the blocks of `ledger`.
     pub fn has_purge_of(&self, id: CollectionId, ledger: &Ledger) -> bool {
         let purged =
-            self.find_collection(id).filter(|listed| listed.status == CollectionStatus::Purged);
-        let last = purged.and_then(|listed| listed.blocks.last());
+            self.find_collection(id).filter(|entry| entry.status == CollectionStatus::Purged);
+        let last = purged.and_then(|entry| entry.blocks.last());
         last.is_some_and(|last| last.hash == ledger.position().head_hash)
     }
 
-    /// Returns the listed records that still have their documents in `ledger`, before `end_seq`. Adds the result to
-    /// `applied`. `is_lost` says which errors of the ledger the restore passes over.
+    /// Returns the listed records that still have their documents in `ledger`, before `end_seq`. Adds the result
+    /// to `applied`. `is_ignorable` says which errors of the ledger the restore ignores.
     pub(crate) fn plan_for_restore(
         &self,
-        descriptor: &Descriptor,
-        (ledger, is_lost): (&Ledger, &dyn Fn(&Error) -> bool),
+        descriptor: &CollectionDescriptor,
+        (ledger, is_ignorable): (&Ledger, &dyn Fn(&Error) -> bool),
         end_seq: u64,
         applied: &mut AppliedErasures,
     ) -> Result<RestoreErasurePlan> {
-        let Some(listed) = self.find_collection(descriptor.id) else {
+        let Some(entry) = self.find_collection(descriptor.id) else {
             return Ok(RestoreErasurePlan::default());
         };
         let name = &descriptor.name;
         let mut mismatched_blocks = 0;
-        let mut find = |blocks| {
+        let mut find_live_records = |blocks| {
             records_with_documents(
                 blocks,
                 descriptor,
-                (ledger, is_lost),
+                (ledger, is_ignorable),
                 end_seq,
                 &mut mismatched_blocks,
             )
         };
-        let erased = find(&listed.blocks[..])?;
-        let mut postponed = find(&listed.postponed[..])?;
+        let erased = find_live_records(&entry.blocks[..])?;
+        let mut postponed = find_live_records(&entry.postponed[..])?;
         postponed.remove(&erased);
         if mismatched_blocks > 0 {
             applied.not_applied.push(format!(
@@ -298,14 +307,14 @@ impl ErasureFile {
             }
             return Ok(RestoreErasurePlan::default());
         }
-        if listed.status != CollectionStatus::Live {
+        if entry.status != CollectionStatus::Live {
             applied.not_applied.push(format!(
                 "{name}: the collection was dropped later, and the restore has brought it back. To remove it again, run \
                  `blockdb drop {name} --purge --yes` on the restored database"
             ));
         }
         if mismatched_blocks > 0 && has_retention_rules(descriptor)
-            || !listed.lineage.may_override(descriptor, end_seq)
+            || !entry.lineage.may_override_retention(descriptor, end_seq)
         {
             return Ok(RestoreErasurePlan {
                 from_other_lineage: erased,
@@ -314,12 +323,16 @@ impl ErasureFile {
             });
         }
         applied.records += erased.count();
-        Ok(RestoreErasurePlan { immediate: erased, postponed, ..RestoreErasurePlan::default() })
+        Ok(RestoreErasurePlan {
+            seqs_to_erase_now: erased,
+            postponed,
+            ..RestoreErasurePlan::default()
+        })
     }
 
     /// The leaves that the file lists as erased from the collection `id`.
-    pub(crate) fn erased_from(&self, id: CollectionId) -> Positions {
-        let blocks = self.find_collection(id).into_iter().flat_map(|listed| &listed.blocks);
+    pub(crate) fn erased_positions(&self, id: CollectionId) -> Positions {
+        let blocks = self.find_collection(id).into_iter().flat_map(|entry| &entry.blocks);
         Positions::from_runs(blocks.flat_map(|block| block.positions.runs().iter().copied()))
     }
 
@@ -327,15 +340,19 @@ impl ErasureFile {
     /// blocks.
     pub(crate) fn warn_about_newer_records(
         &self,
-        blocks: &BTreeMap<CollectionId, u64>,
+        block_counts: &BTreeMap<CollectionId, u64>,
         applied: &mut AppliedErasures,
     ) {
-        let has_later = |listed: &&ListedCollection| {
-            let restored = blocks.get(&listed.id).copied().unwrap_or(0);
-            listed.blocks.iter().chain(&listed.postponed).any(|block| block.id >= restored)
+        let has_newer_blocks = |entry: &&CollectionErasures| {
+            let restored_block_count = block_counts.get(&entry.id).copied().unwrap_or(0);
+            entry
+                .blocks
+                .iter()
+                .chain(&entry.postponed)
+                .any(|block| block.block_number >= restored_block_count)
         };
-        let later = self.collections.iter().filter(has_later);
-        let names: Vec<&str> = later.map(|listed| listed.name.as_str()).collect();
+        let newer_collections = self.collections.iter().filter(has_newer_blocks);
+        let names: Vec<&str> = newer_collections.map(|entry| entry.name.as_str()).collect();
         if !names.is_empty() {
             applied.not_applied.push(format!(
                 "{}: the file also lists records that are newer than the restored state. The file of the restored database \
@@ -349,9 +366,9 @@ impl ErasureFile {
 /// Returns the records of `blocks` that have their documents in `ledger`, before `end_seq`. Counts the blocks that
 /// differ.
 fn records_with_documents(
-    blocks: &[ListedBlock],
-    descriptor: &Descriptor,
-    (ledger, is_lost): (&Ledger, &dyn Fn(&Error) -> bool),
+    blocks: &[BlockErasures],
+    descriptor: &CollectionDescriptor,
+    (ledger, is_ignorable): (&Ledger, &dyn Fn(&Error) -> bool),
     end_seq: u64,
     mismatched_blocks: &mut u64,
 ) -> Result<Positions> {
@@ -359,8 +376,8 @@ fn records_with_documents(
     let mut earlier_revisions = Vec::new();
     let mut reader = ledger.reader();
     // Returns false after the end.
-    let mut add = |block: &ListedBlock| -> Result<bool> {
-        let stored_header = ledger.header(block.id)?;
+    let mut add_block = |block: &BlockErasures| -> Result<bool> {
+        let stored_header = ledger.header(block.block_number)?;
         let Some((header, hash)) = stored_header.filter(|(header, _)| header.first_seq < end_seq)
         else {
             return Ok(false);
@@ -372,7 +389,9 @@ fn records_with_documents(
         let header_seq = header.first_seq + header.count;
         for seq in block.positions.within(header.first_seq, header_seq).iter() {
             let leaf = reader.read(seq)?.filter(|leaf| leaf.kind == LeafKind::Record);
-            let Some(leaf) = leaf.filter(|leaf| matches!(leaf.slot, BodySlot::Live { .. })) else {
+            let Some(leaf) =
+                leaf.filter(|leaf| matches!(leaf.body_slot, LedgerBodySlot::Live { .. }))
+            else {
                 continue;
             };
             seqs.push_last(seq);
@@ -381,7 +400,8 @@ fn records_with_documents(
             let mut prev_seq = leaf.prev_seq.filter(|_| descriptor.settings.personal_keys);
             while let Some(seq) = prev_seq.filter(|seq| !seqs.contains(*seq)) {
                 let leaf = ledger.read(seq)?;
-                let leaf = leaf.filter(|leaf| matches!(leaf.slot, BodySlot::Live { .. }));
+                let leaf =
+                    leaf.filter(|leaf| matches!(leaf.body_slot, LedgerBodySlot::Live { .. }));
                 earlier_revisions.extend(leaf.is_some().then_some((seq, seq)));
                 prev_seq = leaf.and_then(|leaf| leaf.prev_seq);
             }
@@ -390,11 +410,13 @@ fn records_with_documents(
     };
     let mut unreadable = Positions::default();
     for block in blocks {
-        match add(block) {
+        match add_block(block) {
             // The restore of a damaged backup may still find some of these documents.
-            Err(error) if is_lost(&error) => unreadable.add(&block.positions.within(0, end_seq)),
+            Err(error) if is_ignorable(&error) => {
+                unreadable.add(&block.positions.within(0, end_seq))
+            }
             Ok(false) => break,
-            added => added.map(drop)?,
+            result => result.map(drop)?,
         }
     }
     seqs.add(&unreadable);

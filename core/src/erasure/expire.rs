@@ -11,7 +11,7 @@ use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
 use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::erasure::postponed;
-use crate::shard::erasure::purge::{RETENTION, is_due};
+use crate::shard::erasure::purge::{DROPPED_COLLECTION_RETENTION, is_purge_due};
 use crate::shard::erasure::removal::finish_erasures;
 use crate::shard::erasure::retention::RetentionChecker;
 
@@ -43,14 +43,14 @@ impl Eraser<'_> {
     /// records and purges these collections. Returns `corrupt` or `unavailable` if expired records cannot be read, and
     /// so are not erased.
     pub fn expire(&self, confirm: bool, actor: &Actor) -> Result<ExpiryReport> {
-        self.handle.check_open()?;
+        self.group_handle.check_open()?;
         let mut report = match confirm {
             true => self.expire_now(actor)?,
             false => self.count_expired_at(self.confirmed_time_us()?)?,
         };
         // In a cluster, the leader of each group gets the call.
         if !self.shard.is_replica() {
-            for group in self.handle.groups.open_groups() {
+            for group in self.group_handle.groups.open_groups() {
                 report.add(&group.eraser().expire(confirm, actor)?);
             }
         }
@@ -60,45 +60,51 @@ impl Eraser<'_> {
     /// The time that counts after a confirmation.
     fn confirmed_time_us(&self) -> Result<i64> {
         let env = &self.shard.env;
-        if !env.trusted_clock.has_voters() || env.read_only {
+        if !env.trusted_clock.uses_cluster_time() || env.read_only {
             return Ok(env.host.clock.wall_us());
         }
-        self.shard.clock().trusted_times().map(|times| times.for_max_age_us).ok_or_else(|| {
-            let detail = "the clocks of most nodes are not known yet; try again in some seconds";
-            Error::new(Code::Unavailable, detail)
-        })
+        self.shard.clock_guard().trusted_times().map(|times| times.time_for_expiry_us).ok_or_else(
+            || {
+                let detail =
+                    "the clocks of most nodes are not known yet; try again in some seconds";
+                Error::new(Code::Unavailable, detail)
+            },
+        )
     }
 
     fn count_expired_at(&self, now_us: i64) -> Result<ExpiryReport> {
         let clock_at = Timestamp::from_micros(now_us).to_string();
         let mut report = ExpiryReport { clock_at, ..ExpiryReport::default() };
         for view in self.shard.snapshot().collections.values() {
-            report.dropped_collections += u64::from(is_due(&view.descriptor, RETENTION, now_us));
+            report.dropped_collections +=
+                u64::from(is_purge_due(&view.descriptor, DROPPED_COLLECTION_RETENTION, now_us));
             if view.descriptor.status == CollectionStatus::Live {
                 report.records += RetentionChecker::at_time(view, self.shard, now_us)?
                     .expiry_forecast(0)?
-                    .records;
-                report.records += postponed::count_due(view, self.shard, now_us)?;
+                    .record_count;
+                report.records +=
+                    postponed::count_unprotected_postponed_records(view, self.shard, now_us)?;
             }
         }
         Ok(report)
     }
 
     fn expire_now(&self, actor: &Actor) -> Result<ExpiryReport> {
-        self.handle.check_writable()?;
+        self.group_handle.check_writable()?;
         let shard = &**self.shard;
         let admin_op = AdminOp::begin(shard)?.with_actor(actor);
+        // Nodes below the feature level `Archives` do not support an expiry on request.
         shard.env.feature_levels.check_all_support(FeatureLevel::Archives, "expiry")?;
         let now_us = self.confirmed_time_us()?;
         let clock_at = Timestamp::from_micros(now_us).to_string();
-        shard.clock().confirm()?;
+        shard.clock_guard().trust_local_clock()?;
         let state = shard.snapshot();
         let totals_before = shard.retention_stats.total();
         shard.purger.run_round(&admin_op)?;
         let totals_after = shard.retention_stats.total();
         drop(admin_op);
-        for view in state.names.values().filter_map(|id| state.live(*id)) {
-            if view.descriptor.awaits_expiry() {
+        for view in state.ids_by_name.values().filter_map(|id| state.live_view(*id)) {
+            if view.descriptor.needs_expiry() {
                 finish_erasures(shard, view.collection.id)?;
             }
         }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::collection::Descriptor;
+use crate::collection::CollectionDescriptor;
 use crate::collection::descriptor::LegalHold;
-use crate::database::admin::refuse_system;
-use crate::database::confirmation::check_not_destructive;
-use crate::disk::damage::unless_corrupt;
+use crate::database::admin::check_not_reserved;
+use crate::database::rule_change_confirmation::check_not_destructive;
+use crate::disk::damage::none_if_corrupt;
 use crate::document::Document;
 use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result, check_limit};
@@ -20,25 +20,29 @@ use crate::shard::state::CollectionView;
 
 impl Eraser<'_> {
     /// Sets a legal hold on records of a collection. A hold with the same name must be released first.
-    pub fn set_hold(&self, name: &str, hold: LegalHold, actor: &Actor) -> Result<()> {
+    pub fn set_hold(&self, collection_name: &str, hold: LegalHold, actor: &Actor) -> Result<()> {
         if hold.name.is_empty() || hold.name.len() > 128 {
             return Err(Error::invalid("a legal hold needs a name of 1 to 128 bytes"));
         }
         check_limit("the number of keys in a legal hold", hold.keys.len(), HOLD_KEYS_MAX)?;
         let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
         self.change_holds(
-            name,
+            collection_name,
             actor,
             |_| Ok(()),
             |view, descriptor, now_us| {
-                filter.iter().try_for_each(|filter| refuse_personal_keys(view, filter))?;
+                filter
+                    .iter()
+                    .try_for_each(|filter| check_filter_has_no_personal_keys(view, filter))?;
                 if descriptor.holds.iter().any(|other| other.name == hold.name) {
-                    let detail =
-                        format!("collection {name:?} already has the legal hold {:?}", hold.name);
+                    let detail = format!(
+                        "collection {collection_name:?} already has the legal hold {:?}",
+                        hold.name
+                    );
                     return Err(Error::new(Code::PreconditionFailed, detail));
                 }
                 check_limit("the number of legal holds", descriptor.holds.len() + 1, HOLDS_MAX)?;
-                let hold = LegalHold { set_us: now_us, ..hold };
+                let hold = LegalHold { set_at_us: now_us, ..hold };
                 descriptor.holds.push(match view.collection.has_personal_keys {
                     true => replace_keys_with_seqs(view, hold)?,
                     false => hold,
@@ -60,29 +64,35 @@ impl Eraser<'_> {
 
     /// Returns the number of records that each legal hold protects, by its name. Empty if damage prevents the count,
     /// because the holds must still be listed then.
-    pub fn protected_records(&self, name: &str) -> Result<BTreeMap<String, u64>> {
+    pub fn held_record_counts(&self, name: &str) -> Result<BTreeMap<String, u64>> {
         let view = self.shard.snapshot().by_name(name)?.clone();
         let counts = RetentionChecker::at_trusted_time(&view, self.shard)?.count_protected();
-        let counts = unless_corrupt(counts)?.unwrap_or_default();
+        let counts = none_if_corrupt(counts)?.unwrap_or_default();
         Ok(view.descriptor.holds.iter().map(|hold| hold.name.clone()).zip(counts).collect())
     }
 
     /// Releases a legal hold. Without `confirm`, fails with `precondition_failed` if records would expire at once.
-    pub fn release_hold(&self, name: &str, hold: &str, confirm: bool, actor: &Actor) -> Result<()> {
-        let check = |view: &CollectionView| {
-            let mut proposed = Descriptor::clone(&view.descriptor);
-            proposed.holds.retain(|other| other.name != hold);
+    pub fn release_hold(
+        &self,
+        name: &str,
+        hold_name: &str,
+        confirm: bool,
+        actor: &Actor,
+    ) -> Result<()> {
+        let check_confirmed = |view: &CollectionView| {
+            let mut proposed = CollectionDescriptor::clone(&view.descriptor);
+            proposed.holds.retain(|other| other.name != hold_name);
             if confirm { Ok(()) } else { check_not_destructive(view, &proposed, self.shard) }
         };
-        self.change_holds(name, actor, check, |_, descriptor, _| {
-            let index = descriptor.holds.iter().position(|other| other.name == hold);
-            let not_found = || {
+        self.change_holds(name, actor, check_confirmed, |_, descriptor, _| {
+            let index = descriptor.holds.iter().position(|other| other.name == hold_name);
+            let not_found_error = || {
                 Error::new(
                     Code::NotFound,
-                    format!("collection {name:?} has no legal hold {hold:?}"),
+                    format!("collection {name:?} has no legal hold {hold_name:?}"),
                 )
             };
-            descriptor.holds.remove(index.ok_or_else(not_found)?);
+            descriptor.holds.remove(index.ok_or_else(not_found_error)?);
             // The next round waits for the end of this operation.
             self.shard.purger.schedule_now(self.shard);
             Ok(())
@@ -95,17 +105,17 @@ impl Eraser<'_> {
         name: &str,
         actor: &Actor,
         check: impl FnOnce(&CollectionView) -> Result<()>,
-        change: impl FnOnce(&CollectionView, &mut Descriptor, i64) -> Result<()>,
+        change: impl FnOnce(&CollectionView, &mut CollectionDescriptor, i64) -> Result<()>,
     ) -> Result<()> {
-        self.handle.check_writable()?;
-        refuse_system(name, "changed")?;
+        self.group_handle.check_writable()?;
+        check_not_reserved(name, "changed")?;
         let admin_op = AdminOp::begin_for_request(self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         check(&view)?;
         // No erasure is decided at the same time.
-        let _gate = view.collection.collection_lock.write();
-        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+        let _collection_guard = view.collection.collection_lock.write();
+        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
         let now_us = self.shard.env.commit_clock.now_us();
         change(self.shard.snapshot().by_name(name)?, &mut descriptor, now_us)?;
         let body = Document::from_value(&descriptor.settings_with_holds())?;
@@ -121,7 +131,7 @@ impl Eraser<'_> {
 }
 
 /// Fails if a filter would put personal keys into the logs, which keep it for ever.
-fn refuse_personal_keys(view: &CollectionView, filter: &Filter) -> Result<()> {
+fn check_filter_has_no_personal_keys(view: &CollectionView, filter: &Filter) -> Result<()> {
     if !view.collection.has_personal_keys {
         return Ok(());
     }
@@ -130,8 +140,9 @@ fn refuse_personal_keys(view: &CollectionView, filter: &Filter) -> Result<()> {
         let backslash = if field.starts_with('$') { "\\" } else { "" };
         FieldPath::parse(&format!("{backslash}{field}")).ok()
     });
-    let reads_field = |field: FieldPath| filter.names(&field) || filter.searches_all_texts();
-    match filter.names_key() || key_field.is_some_and(reads_field) {
+    let reads_field =
+        |field: FieldPath| filter.references_field(&field) || filter.searches_all_texts();
+    match filter.references_key() || key_field.is_some_and(reads_field) {
         false => Ok(()),
         true => Err(Error::invalid(format!(
             "the filter of the hold names keys of collection {:?}, which are personal, and filters can never be erased; \
@@ -146,13 +157,13 @@ fn refuse_personal_keys(view: &CollectionView, filter: &Filter) -> Result<()> {
 fn replace_keys_with_seqs(view: &CollectionView, mut hold: LegalHold) -> Result<LegalHold> {
     for key in std::mem::take(&mut hold.keys) {
         let newest = view.collection.newest_revision(key.as_bytes(), view.end_seq)?;
-        let not_found = || {
+        let not_found_error = || {
             let detail = format!("collection {:?} has no key {key:?}", view.descriptor.name);
             Error::new(Code::NotFound, detail)
         };
-        let seq = newest.ok_or_else(not_found)?.seq;
+        let seq = newest.ok_or_else(not_found_error)?.seq;
         // Commit times can be slightly ahead of the clock, and the hold must not be older than its records.
-        hold.set_us = hold.set_us.max(view.collection.read_leaf(seq)?.time_us);
+        hold.set_at_us = hold.set_at_us.max(view.collection.read_leaf_without_body(seq)?.time_us);
         hold.seqs.push(seq);
     }
     Ok(hold)

@@ -5,7 +5,7 @@ pub mod erasure_file;
 pub mod expire;
 pub(crate) mod holds;
 pub mod records;
-pub(crate) mod removals;
+pub(crate) mod removal_summary;
 pub mod subjects;
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::transaction::LockManager;
 /// Erases and protects the records of a database.
 #[derive(Debug)]
 pub struct Eraser<'a> {
-    handle: GroupHandle<'a>,
+    group_handle: GroupHandle<'a>,
     shard: &'a Arc<Shard>,
     locks: &'a LockManager,
 }
@@ -26,6 +26,6 @@ pub struct Eraser<'a> {
 impl Database {
     /// Erasures, expiry and legal holds.
     pub fn eraser(&self) -> Eraser<'_> {
-        Eraser { handle: self.group_handle(), shard: &self.shard, locks: &self.locks }
+        Eraser { group_handle: self.group_handle(), shard: &self.shard, locks: &self.locks }
     }
 }

@@ -1,9 +1,9 @@
 //! Erasure of single records. Their documents disappear for ever, while their leaves and all proofs stay.
 
 use crate::collection::CollectionId;
-use crate::database::admin::refuse_system;
+use crate::database::admin::check_not_reserved;
 use crate::erasure::Eraser;
-use crate::erasure::subjects::{SubjectId, normalize};
+use crate::erasure::subjects::{SubjectId, normalize_subject};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::proof::Positions;
@@ -45,16 +45,17 @@ impl Eraser<'_> {
         options: &EraseOptions,
         caller: WriteCaller,
     ) -> Result<ErasedRecords> {
-        self.handle.check_writable()?;
-        refuse_system(name, "erased from")?;
+        self.group_handle.check_writable()?;
+        check_not_reserved(name, "erased from")?;
         check_reason(&options.reason)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if view.collection.has_personal_keys {
-            keys.iter()
-                .filter(|key| !normalize(key).is_empty())
-                .try_for_each(|key| SubjectId::new(key)?.check_reason(&options.reason))?;
+            keys.iter().filter(|key| !normalize_subject(key).is_empty()).try_for_each(|key| {
+                SubjectId::new(key)?.reject_identifying_reason(&options.reason)
+            })?;
         }
         let selection = ErasureSelection::Revisions(options.revisions);
+        // `requested_reason` trims the reason, and marks it if it would look like the reason of an expiry.
         let reason = &requested_reason(&options.reason);
         let logged_erasure =
             transaction::erase(self.shard, self.locks, &view, keys, selection, reason, caller);
@@ -69,20 +70,25 @@ impl Eraser<'_> {
             let is_removed_here = finish_erasures(self.shard, id)?;
             self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
         };
-        if is_removed && logged_erasure.records == 0 {
+        if is_removed && logged_erasure.erased_count == 0 {
             check_not_resurrected(&view, keys)?;
         }
-        Ok(ErasedRecords { records: logged_erasure.records, seq: logged_erasure.seq, is_removed })
+        Ok(ErasedRecords {
+            records: logged_erasure.erased_count,
+            seq: logged_erasure.seq,
+            is_removed,
+        })
     }
 
     /// Completes the removals of earlier calls before `not_found` is returned. An erased personal key is missing too,
     /// and the caller takes this error as the proof that nothing is left of it.
     fn finish_earlier_erasures(&self, view: &CollectionView, not_found: Error) -> Result<Error> {
         let ids = [view.collection.id];
+        // `leaves` are the erasure leaves of the collection.
         if view.collection.erasures.load().leaves.is_empty() {
             return Ok(not_found);
         }
-        if !self.shard.has_removed(&ids) {
+        if !self.shard.is_removal_complete(&ids) {
             finish_erasures(self.shard, view.collection.id)?;
         }
         if !view.collection.has_personal_keys {
@@ -93,27 +99,29 @@ impl Eraser<'_> {
             Some([]) => {
                 not_found.note("all nodes have removed the erased documents of this collection")
             }
-            Some(nodes) => not_found.note(describe_unconfirmed(nodes)),
+            Some(nodes) => not_found.note(describe_unconfirmed_nodes(nodes)),
         })
     }
 
     /// Returns the nodes of the cluster that do not confirm, within some seconds, that no erased document of these
     /// collections is in their files. `None` without a cluster.
     pub(crate) fn unconfirmed_nodes(&self, ids: &[CollectionId]) -> Result<Option<Vec<u64>>> {
-        let Some(other_groups) = self.handle.other_groups() else { return Ok(None) };
+        let Some(other_groups) = self.group_handle.other_groups() else { return Ok(None) };
         // A node keeps its log until the records in it are in blocks, and only the leader ends blocks.
         match self.shard.seal_all() {
             // The responses of the nodes show whether the next leader has done it.
             Err(error) if error.code() == Code::NotLeader => {}
-            sealed => sealed?,
+            result => result?,
         }
-        let applied = self.shard.snapshot().applied;
-        other_groups.unconfirmed_nodes(self.shard.env.group, applied, ids).map(Some)
+        let applied_index = self.shard.snapshot().applied_index;
+        other_groups
+            .nodes_without_confirmed_removal(self.shard.env.group_id, applied_index, ids)
+            .map(Some)
     }
 }
 
 /// Names the nodes that have not confirmed a removal.
-pub(crate) fn describe_unconfirmed(nodes: &[u64]) -> String {
+pub(crate) fn describe_unconfirmed_nodes(nodes: &[u64]) -> String {
     let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
     format!(
         "these nodes have not confirmed that erased documents have left their files: {}. See `blockdb cluster status`, and \
@@ -132,7 +140,7 @@ pub(crate) fn check_reason(reason: &str) -> Result<()> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 /// Returns `corrupt` if an operator has put back a file or an object from before the erasure of these keys.
@@ -140,11 +148,12 @@ fn check_not_resurrected(view: &CollectionView, keys: &[&str]) -> Result<()> {
     let collection = &view.collection;
     let mut seqs = Vec::new();
     for key in keys {
-        let revisions = view.revisions(key.as_bytes())?.into_iter();
+        let revisions = view.revision_entries(key.as_bytes())?.into_iter();
         seqs.extend(revisions.filter(|it| collection.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
     }
     let erased = Positions::from_runs(seqs);
-    for seq in erased.within(collection.ledger.archived_end()?, view.end_seq).iter() {
+    // `within` keeps the positions in this half-open range.
+    for seq in erased.within(collection.ledger.archived_end_seq()?, view.end_seq).iter() {
         if !collection.read(seq)?.is_erased() {
             let detail = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
             return Err(Error::corrupt(&collection.dir, 0, detail));

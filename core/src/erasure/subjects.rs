@@ -12,7 +12,7 @@ mod search;
 
 use std::cell::{Cell, RefCell};
 
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::document::Timestamp;
 use crate::erasure::Eraser;
 use crate::erasure::records::check_reason;
@@ -21,15 +21,15 @@ use crate::proof::Positions;
 use crate::proof::assessment::removals::requested_reason;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
-use crate::shard::erasure::postponed::postpone;
+use crate::shard::erasure::postponed::postpone_erasure;
 use crate::shard::erasure::removal::finish_erasures;
-use crate::shard::erasure::retention::days_us;
+use crate::shard::erasure::retention::days_to_us;
 use crate::shard::state::CollectionView;
 use crate::transaction::{self, ErasureSelection, WriteCaller};
 
 pub use export::{SubjectExport, SubjectRecord};
 pub use identifier::SubjectId;
-pub(crate) use identifier::normalize;
+pub(crate) use identifier::normalize_subject;
 pub use report::{ErasedFrom, ErasureEntry, SubjectOutcome, SubjectReport};
 use search::SubjectMatches;
 pub use search::SubjectQuery;
@@ -37,12 +37,12 @@ pub use search::SubjectQuery;
 /// Keys whose records one leaf erases.
 const KEYS_PER_ERASURE: usize = 10_000;
 /// Keys with other revisions that a report lists for one collection.
-const KEYS_LISTED_MAX: usize = 100;
+const REPORTED_KEYS_MAX: usize = 100;
 
 /// The result of an erasure, or of its dry run, in one collection.
 struct CollectionOutcome {
     /// The records that a dry run would erase. Empty after a real erasure.
-    planned: Positions,
+    erasable_positions: Positions,
     /// Whether the erased documents are removed from the files.
     is_removed: bool,
 }
@@ -62,14 +62,16 @@ impl Eraser<'_> {
         reason: &str,
         actor: &Actor,
     ) -> Result<SubjectReport> {
-        self.handle.check_writable()?;
+        self.group_handle.check_writable()?;
         check_reason(reason)?;
         let searched_ids = RefCell::new(Vec::new());
-        let is_revised = Cell::new(false);
+        let has_concurrent_revision = Cell::new(false);
+        // `requested_reason` trims the reason, and marks it if it would look like the reason of an expiry.
         let reason = &requested_reason(reason);
         let erase = |view: &CollectionView, matches: &SubjectMatches| {
             self.erase_matches(view, matches, reason, actor)?;
-            is_revised.set(is_revised.get() || self.is_revised(view, matches)?);
+            has_concurrent_revision
+                .set(has_concurrent_revision.get() || self.has_newer_revision(view, matches)?);
             searched_ids.borrow_mut().push(view.collection.id);
             // An earlier call may have erased the records, and an operator may have put old objects back since.
             let check_archive = || {
@@ -77,17 +79,18 @@ impl Eraser<'_> {
                     .ledger
                     .check_no_stale_objects(&view.collection.erasures.load_full().positions)
             };
-            let removed = finish_erasures(self.shard, view.collection.id);
-            let removed = removed.and_then(|it| it.then(check_archive).transpose().map(|_| it));
+            let removal_result = finish_erasures(self.shard, view.collection.id);
+            let removal_result =
+                removal_result.and_then(|it| it.then(check_archive).transpose().map(|_| it));
             // A damaged file is reported by `verify`.
-            let is_removed = unless_corrupt(removed)?.unwrap_or(false);
-            Ok(CollectionOutcome { planned: Positions::default(), is_removed })
+            let is_removed = none_if_corrupt(removal_result)?.unwrap_or(false);
+            Ok(CollectionOutcome { erasable_positions: Positions::default(), is_removed })
         };
-        let mut report = self.report_subject(query, reason, false, erase)?;
+        let mut report = self.search_and_report(query, reason, false, erase)?;
         // The erasure may have waited for a transaction that has revised one of the records.
-        if is_revised.get() {
+        if has_concurrent_revision.get() {
             searched_ids.take();
-            report = self.report_subject(query, reason, false, erase)?;
+            report = self.search_and_report(query, reason, false, erase)?;
         }
         let searched_ids = searched_ids.into_inner();
         if !searched_ids.is_empty()
@@ -103,47 +106,53 @@ impl Eraser<'_> {
     }
 
     /// Returns the report of [`Eraser::erase_subject`] without erasing anything.
-    pub fn count_subject(&self, query: &SubjectQuery<'_>, reason: &str) -> Result<SubjectReport> {
-        self.handle.check_open()?;
-        self.report_subject(query, &requested_reason(reason), true, |view, matches| {
+    pub fn preview_subject_erasure(
+        &self,
+        query: &SubjectQuery<'_>,
+        reason: &str,
+    ) -> Result<SubjectReport> {
+        self.group_handle.check_open()?;
+        self.search_and_report(query, &requested_reason(reason), true, |view, matches| {
             let keys: Vec<&str> = matches.keys.iter().map(String::as_str).collect();
             let selection = ErasureSelection::Matching(&matches.positions);
             let planned = transaction::plan_erasure(self.shard, view, &keys, selection)?;
-            Ok(CollectionOutcome { planned, is_removed: false })
+            Ok(CollectionOutcome { erasable_positions: planned, is_removed: false })
         })
     }
 
-    /// Searches each collection, and passes its records to `handle`. This function returns the positions that it would
-    /// erase but has not erased, and whether the erased documents are removed from the files.
-    fn report_subject(
+    /// Searches each collection, passes its matching records to `process_matches`, and builds the report.
+    fn search_and_report(
         &self,
         query: &SubjectQuery<'_>,
         reason: &str,
         is_dry_run: bool,
-        handle: impl Fn(&CollectionView, &SubjectMatches) -> Result<CollectionOutcome>,
+        process_matches: impl Fn(&CollectionView, &SubjectMatches) -> Result<CollectionOutcome>,
     ) -> Result<SubjectReport> {
-        query.subject.check_reason(reason)?;
-        let state = self.shard.prepared_barrier().wait_for_all()?;
+        query.subject.reject_identifying_reason(reason)?;
+        // Waits until the prepared transactions over several shards are decided, because they can add records.
+        let state = self.shard.prepared_txn_barrier().wait_for_all()?;
         // A cancelled erasure must not find what its caller has written since.
         crate::host::suspension::check_not_cancelled()?;
-        let (marked, not_searched) = self.marked_collections(&state, query)?;
+        let (searchable_collections, not_searched) = self.searchable_collections(&state, query)?;
         let reason_text = reason.to_owned();
-        let on = query.collections.to_vec();
+        let collection_patterns = query.collections.to_vec();
         let mut report = SubjectReport {
             reason: reason_text,
             not_searched,
-            on,
+            // `on` lists the collections to which the search is limited.
+            on: collection_patterns,
             is_dry_run,
             ..SubjectReport::default()
         };
-        for collection in marked {
+        for collection in searchable_collections {
             let view = collection.view;
             let erased_before = erasures_with_reason(view, reason)?.positions;
             let mut matches = collection.search(query, &erased_before)?;
-            if matches.damaged_leaves > 0 && !is_dry_run && matches.correct_errors(view)? {
+            if matches.damaged_leaf_count > 0 && !is_dry_run && matches.correct_damage(view)? {
                 matches = collection.search(query, &erased_before)?;
             }
-            let CollectionOutcome { planned, is_removed } = handle(view, &matches)?;
+            let CollectionOutcome { erasable_positions: planned, is_removed } =
+                process_matches(view, &matches)?;
             let is_retained =
                 |seq: &u64| !view.collection.is_erased(*seq) && !planned.contains(*seq);
             let retained: Vec<u64> = matches.positions.iter().filter(is_retained).collect();
@@ -151,19 +160,22 @@ impl Eraser<'_> {
                 collection: view.descriptor.name.clone(),
                 erasures: erasures_with_reason(view, reason)?.entries,
                 retained: retained.len() as u64,
-                is_removed: is_removed && matches.damaged_leaves == 0,
+                is_removed: is_removed && matches.damaged_leaf_count == 0,
                 erasable: planned.count(),
                 retained_until: self.min_retention_end(view, retained.last())?,
-                other_case: matches.other_case,
-                mentions: matches.mentions,
-                lasting_keys: matches.unerasable_keys,
+                other_case: matches.other_case_count,
+                // These records stay, because they name the person only in their key or in a part of a marked field.
+                mentions: matches.partial_match_count,
+                // These keys name the person and stay in the log, because the collection does not have personal keys.
+                lasting_keys: matches.unerasable_key_count,
                 ..ErasedFrom::default()
             };
             for (key, seqs) in &matches.other_revisions {
                 let retained_count = seqs.iter().filter(|seq| is_retained(seq)).count() as u64;
                 entry.other_revisions += retained_count;
+                // These revisions do not name the person. They are erased because they precede an erased revision.
                 report.earlier_revisions += seqs.len() as u64 - retained_count;
-                let has_capacity = entry.other_revision_keys.len() < KEYS_LISTED_MAX;
+                let has_capacity = entry.other_revision_keys.len() < REPORTED_KEYS_MAX;
                 if retained_count > 0 && has_capacity && !query.subject.occurs_in(key) {
                     entry.other_revision_keys.push(key.clone());
                 }
@@ -196,13 +208,13 @@ impl Eraser<'_> {
             matches.positions.iter().filter(|seq| !view.collection.is_erased(*seq)).collect();
         for retained in retained.chunks(KEYS_PER_ERASURE) {
             let admin_op = AdminOp::begin(self.shard)?.with_actor(actor);
-            postpone(&admin_op, view, retained.iter().copied().collect(), reason)?;
+            postpone_erasure(&admin_op, view, retained.iter().copied().collect(), reason)?;
         }
         Ok(())
     }
 
     /// Whether a key that was found has got a revision since `view`.
-    fn is_revised(&self, view: &CollectionView, matches: &SubjectMatches) -> Result<bool> {
+    fn has_newer_revision(&self, view: &CollectionView, matches: &SubjectMatches) -> Result<bool> {
         let state = self.shard.snapshot();
         let current_view = state
             .collections
@@ -229,7 +241,8 @@ impl Eraser<'_> {
     ) -> Result<Option<String>> {
         let days = view.descriptor.settings.retain_min_days;
         let Some(seq) = seq.filter(|_| days > 0) else { return Ok(None) };
-        let end_us = view.collection.read_leaf(*seq)?.time_us.saturating_add(days_us(days));
+        let end_us =
+            view.collection.read_leaf_without_body(*seq)?.time_us.saturating_add(days_to_us(days));
         let end = Timestamp::from_micros(end_us.min(Timestamp::MAX.micros()));
         Ok((end_us > self.shard.env.commit_clock.now_us()).then(|| end.to_string()))
     }
@@ -243,7 +256,8 @@ fn erasures_with_reason(view: &CollectionView, reason: &str) -> Result<LoggedEra
         let erasure = view.collection.erasure_at(leaf.seq)?;
         if erasure.reason == reason {
             let time =
-                Timestamp::from_micros(view.collection.read_leaf(leaf.seq)?.time_us).to_string();
+                Timestamp::from_micros(view.collection.read_leaf_without_body(leaf.seq)?.time_us)
+                    .to_string();
             entries.push(ErasureEntry { seq: leaf.seq, time, records: erasure.records });
             positions.add(&erasure.positions);
         }
@@ -252,5 +266,5 @@ fn erasures_with_reason(view: &CollectionView, reason: &str) -> Result<LoggedEra
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -7,32 +7,33 @@ use super::sync::thread;
 /// returns.
 const DELAY_US_MAX: u64 = 5_000;
 
-/// Lets other threads run until `expected` requests wait, until `tries_max` attempts in a row bring no request, or
+/// Lets other threads run until `expected_count` requests wait, until `idle_yields_max` attempts in a row bring no request, or
 /// until the pause has its maximum length. `now_us` returns a monotonic time.
 pub fn wait_for_batch(
-    expected: usize,
-    tries_max: usize,
+    expected_count: usize,
+    idle_yields_max: usize,
     now_us: impl Fn() -> u64,
     queue_len: impl Fn() -> usize,
 ) {
-    let mut arrived = queue_len();
-    let mut tries = 0;
-    if arrived >= expected {
+    let mut arrived_count = queue_len();
+    let mut idle_yields = 0;
+    if arrived_count >= expected_count {
         return;
     }
     let deadline_us = now_us().saturating_add(DELAY_US_MAX);
-    while arrived < expected && tries < tries_max && now_us() < deadline_us {
+    while arrived_count < expected_count && idle_yields < idle_yields_max && now_us() < deadline_us
+    {
         thread::yield_now();
-        tries += 1;
+        idle_yields += 1;
         let len = queue_len();
-        if len > arrived {
-            arrived = len;
-            tries = 0;
+        if len > arrived_count {
+            arrived_count = len;
+            idle_yields = 0;
         }
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use std::cell::Cell;
 
@@ -40,13 +41,13 @@ mod tests {
 
     /// Returns how often the queue was polled. Its length is `length(polls)`. Other threads run for `poll_us` before
     /// each poll.
-    fn count_polls(tries_max: usize, poll_us: u64, length: fn(usize) -> usize) -> usize {
+    fn count_polls(idle_yields_max: usize, poll_us: u64, length: fn(usize) -> usize) -> usize {
         let polls = Cell::new(0);
         let queue_len = || {
             polls.set(polls.get() + 1);
             length(polls.get())
         };
-        wait_for_batch(100, tries_max, || polls.get() as u64 * poll_us, queue_len);
+        wait_for_batch(100, idle_yields_max, || polls.get() as u64 * poll_us, queue_len);
         polls.get()
     }
 

@@ -1,38 +1,39 @@
 //! Seeded defects, which test the test suites (`cargo xtask soak bugs`). `core/bugs.txt` lists them.
 //!
 //! They exist only in a build with `cfg(bug)`, which `build.rs` sets if `BLOCKDB_BUG` is set. Such a build contains
-//! all of them, and the variable names the one that the running program has. In every other build `bug!` is the
+//! all of them, and the variable names the one that the running program has. In every other build `seeded_bug!` is the
 //! constant `false`, and the variable is never read.
 
 use std::sync::LazyLock;
 
 const ENV_VAR: &str = "BLOCKDB_BUG";
 /// The value of the variable for a build with all defects, and for a program that has none of them.
-const ANY: &str = "any";
+const BUILD_ALL_BUGS: &str = "any";
 const BUG_LIST: &str = include_str!("../../bugs.txt");
 
-/// The defect that this program has. The text is empty or [`ANY`] if it has none.
+/// The defect that this program has. The text is empty or [`BUILD_ALL_BUGS`] if it has none.
 static ACTIVE_BUG: LazyLock<String> = LazyLock::new(|| {
     let name = std::env::var(ENV_VAR).unwrap_or_default();
-    let is_known = name.is_empty() || name == ANY || is_listed(&name);
+    let is_known = name.is_empty() || name == BUILD_ALL_BUGS || is_listed(&name);
     assert!(is_known, "{ENV_VAR}={name}: core/bugs.txt lists no such defect");
     name
 });
 
 /// Whether this program has the defect with this name. A name that `core/bugs.txt` does not list does not compile.
-macro_rules! bug {
+macro_rules! seeded_bug {
     ($name:literal) => {
-        cfg!(bug) && $crate::host::bugs::is_chosen(const { $crate::host::bugs::listed($name) })
+        cfg!(bug)
+            && $crate::host::bugs::is_active_bug(const { $crate::host::bugs::assert_listed($name) })
     };
 }
-pub(crate) use bug;
+pub(crate) use seeded_bug;
 
-pub(crate) fn is_chosen(name: &str) -> bool {
+pub(crate) fn is_active_bug(name: &str) -> bool {
     *ACTIVE_BUG == name
 }
 
 /// Returns `name`. Called at compile time, where a panic is a compile error.
-pub(crate) const fn listed(name: &str) -> &str {
+pub(crate) const fn assert_listed(name: &str) -> &str {
     assert!(is_listed(name), "core/bugs.txt lists no such defect");
     name
 }
@@ -59,15 +60,15 @@ const fn is_listed(name: &str) -> bool {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn only_whole_names_of_the_list_are_defects() {
         assert!(is_listed("skip_log_sync") && is_listed("report_without_sync"));
-        for wrong in ["", "any", "skip_log", "log_sync", "crash"] {
-            assert!(!is_listed(wrong), "{wrong:?}");
+        for unlisted_name in ["", "any", "skip_log", "log_sync", "crash"] {
+            assert!(!is_listed(unlisted_name), "{unlisted_name:?}");
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Ends long work early. The work checks a [`Cancel`] between its steps.
+//! Ends long work early. The work checks a [`Cancellation`] between its steps.
 
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 
 /// Tells long work when to end: a [`CancelFlag`], or a closure if there are several reasons.
-pub trait Cancel {
+pub trait Cancellation {
     /// Fails with the reason if the work has to end.
     fn check(&self) -> Result<()>;
 }
 
-impl<F: Fn() -> Result<()>> Cancel for F {
+impl<F: Fn() -> Result<()>> Cancellation for F {
     fn check(&self) -> Result<()> {
         self()
     }
@@ -36,7 +36,7 @@ impl CancelFlag {
     }
 }
 
-impl Cancel for CancelFlag {
+impl Cancellation for CancelFlag {
     fn check(&self) -> Result<()> {
         match self.is_cancelled() {
             true => Err(Error::new(Code::Closed, "the database is being closed")),

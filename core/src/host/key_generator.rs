@@ -24,34 +24,34 @@ pub struct KeyGenerator {
 impl KeyGenerator {
     /// Lets all keys from here on sort after those made up to `time_us`, microseconds since the
     /// epoch. Called when a database is opened: the clock may have gone back since it was closed.
-    pub fn continue_after(&self, time_us: i64) {
+    pub fn generate_keys_after(&self, time_us: i64) {
         let Ok(time_us) = u64::try_from(time_us) else { return };
         // A key of the same millisecond can have any fraction, so the next millisecond is the first
         // that is free.
-        let last = ((time_us / 1000 + 1) << FRACTION_BITS) - 1;
+        let last_used_ticks = ((time_us / 1000 + 1) << FRACTION_BITS) - 1;
         if time_us > 0 {
-            self.last_ticks.fetch_max(last, Ordering::Relaxed);
+            self.last_ticks.fetch_max(last_used_ticks, Ordering::Relaxed);
         }
     }
 
     /// A key greater than every key made before. `now_us` is the time by [`super::slewed_clock`]: commits are not
     /// dated before a key, so a key must not follow a jump of the clock either.
     pub fn next(&self, now_us: i64, random: &dyn Random) -> Uuid {
-        let now = ticks(now_us);
+        let now = to_key_ticks(now_us);
         // The closure always returns a value, so both variants hold the value before.
         let (Ok(previous) | Err(previous)) =
             self.last_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |newest| {
                 Some(now.max(newest + 1))
             });
         let key_ticks = now.max(previous + 1);
-        let mut bytes: [u8; 10] = random.array();
+        let mut bytes: [u8; 10] = random.random_bytes();
         let fraction = (key_ticks & ((1 << FRACTION_BITS) - 1)) as u16;
         bytes[..2].copy_from_slice(&fraction.to_be_bytes());
         uuid::Builder::from_unix_timestamp_millis(key_ticks >> FRACTION_BITS, &bytes).into_uuid()
     }
 
     /// The millisecond of the newest key, in microseconds since the epoch. A commit is never dated
-    /// earlier, so that [`KeyGenerator::continue_after`] with the time of the last commit is enough.
+    /// earlier, so that [`KeyGenerator::generate_keys_after`] with the time of the last commit is enough.
     pub fn newest_us(&self) -> i64 {
         let millis = self.last_ticks.load(Ordering::Relaxed) >> FRACTION_BITS;
         i64::try_from(millis * 1000).unwrap_or(i64::MAX)
@@ -59,14 +59,14 @@ impl KeyGenerator {
 }
 
 /// Milliseconds and their fraction in units of 1/4096, rounded down. Times before 1970 count as 0.
-fn ticks(wall_us: i64) -> u64 {
+fn to_key_ticks(wall_us: i64) -> u64 {
     let wall_us = u64::try_from(wall_us).unwrap_or(0);
     let fraction = ((wall_us % 1000) << FRACTION_BITS) / 1000;
     ((wall_us / 1000) << FRACTION_BITS) | fraction
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::host::Clock;
@@ -95,9 +95,9 @@ mod tests {
         };
         assert_eq!(millis(&keys[0]), Some(START_US as u64 / 1000));
         assert_eq!(millis(&keys[9_999]), Some(START_US as u64 / 1000 + 2));
-        let tails: std::collections::BTreeSet<_> =
+        let random_parts: std::collections::BTreeSet<_> =
             keys.iter().map(|key| key.as_bytes()[8..].to_vec()).collect();
-        assert_eq!(tails.len(), keys.len(), "the other 62 bits stay random");
+        assert_eq!(random_parts.len(), keys.len(), "the other 62 bits stay random");
     }
 
     #[test]
@@ -120,7 +120,7 @@ mod tests {
         let mut keys = Vec::new();
         for _ in 0..5 {
             let generator = KeyGenerator::default();
-            generator.continue_after(keys.last().map_or(0, |_| clock.wall_us()));
+            generator.generate_keys_after(keys.last().map_or(0, |_| clock.wall_us()));
             keys.extend((0..100).map(|_| generator.next(clock.wall_us(), &random)));
             clock.set_wall_us(generator.newest_us());
         }
@@ -132,15 +132,15 @@ mod tests {
         let generator = KeyGenerator::default();
         let clock = SimClock::new(START_US);
         let random = SimRandom::new(4);
-        let draw =
+        let generate_keys =
             || (0..5_000).map(|_| generator.next(clock.wall_us(), &random)).collect::<Vec<_>>();
-        let mut all = std::thread::scope(|scope| {
-            let threads: Vec<_> = (0..4).map(|_| scope.spawn(draw)).collect();
-            let drawn = threads.into_iter().map(|thread| thread.join().unwrap());
-            drawn.inspect(|keys| assert!(is_ascending(keys))).flatten().collect::<Vec<_>>()
+        let mut all_keys = std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..4).map(|_| scope.spawn(generate_keys)).collect();
+            let keys_by_thread = threads.into_iter().map(|thread| thread.join().unwrap());
+            keys_by_thread.inspect(|keys| assert!(is_ascending(keys))).flatten().collect::<Vec<_>>()
         });
-        all.sort();
-        all.dedup_by_key(|key| u64::from_be_bytes(key.as_bytes()[..8].try_into().unwrap()));
-        assert_eq!(all.len(), 20_000, "no two keys share timestamp and fraction");
+        all_keys.sort();
+        all_keys.dedup_by_key(|key| u64::from_be_bytes(key.as_bytes()[..8].try_into().unwrap()));
+        assert_eq!(all_keys.len(), 20_000, "no two keys share timestamp and fraction");
     }
 }

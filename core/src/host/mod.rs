@@ -2,13 +2,13 @@
 //! Wall time is used only for timestamps of records, through [`slewed_clock`], which does not follow jumps
 //! of the clock. All waits and deadlines use the monotonic clock.
 
+pub mod archive_bypass;
 pub mod backoff;
 pub mod batch_delay;
 pub(crate) mod bugs;
 pub mod call_timeout;
 pub mod cancel;
 pub mod key_generator;
-pub mod local_only;
 pub mod non_blocking;
 pub mod parallel;
 pub mod real;
@@ -38,14 +38,14 @@ pub trait Clock: Send + Sync + Debug {
     fn monotonic_us(&self) -> u64;
     /// Like [`Clock::monotonic_us`] with another start, and including the time in which the machine
     /// slept, if the system reports it.
-    fn elapsed_us(&self) -> u64 {
+    fn elapsed_with_sleep_us(&self) -> u64 {
         self.monotonic_us()
     }
     /// Microseconds since the machine started, if the system reports them. All processes see the same value.
     fn uptime_us(&self) -> Option<u64> {
         None
     }
-    /// Names the start of [`Clock::elapsed_us`], if it is known. Only readings with the same name can be compared.
+    /// Names the start of [`Clock::elapsed_with_sleep_us`], if it is known. Only readings with the same name can be compared.
     fn boot_id(&self) -> Option<String> {
         None
     }
@@ -57,14 +57,14 @@ pub trait Random: Send + Sync + Debug {
     fn fill(&self, bytes: &mut [u8]);
     /// Fills `bytes` for keys and nonces. They also differ between copies of this process, as when a virtual
     /// machine is restored to the same snapshot twice. This takes longer.
-    fn fill_unique(&self, bytes: &mut [u8]) {
+    fn fill_snapshot_safe(&self, bytes: &mut [u8]) {
         self.fill(bytes);
     }
 }
 
 impl dyn Random + '_ {
     /// Returns random bytes from [`Random::fill`].
-    pub fn array<const N: usize>(&self) -> [u8; N] {
+    pub fn random_bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         self.fill(&mut bytes);
         bytes
@@ -90,7 +90,7 @@ pub struct Host {
     /// Randomness.
     pub random: Arc<dyn Random>,
     /// How background work runs.
-    pub background: BackgroundMode,
+    pub background_mode: BackgroundMode,
     /// Starts threads for background work.
     pub threads: Arc<dyn ThreadSpawner>,
 }

@@ -8,7 +8,7 @@
 
 mod pipeline;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::panic::resume_unwind;
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use super::supervision::{self, HelperPermit, MemoryPermit, Supervisor};
 use super::threads::RealThreads;
-use super::{BackgroundMode, Host, ThreadSpawner, local_only, non_blocking};
+use super::{BackgroundMode, Host, ThreadSpawner, archive_bypass, non_blocking};
 use crate::error::{Code, Error, Result};
 
 pub use pipeline::Pipeline;
@@ -39,8 +39,9 @@ pub struct Workers {
 impl Workers {
     /// One worker for each processor. Simulations have a single one, so that they repeat from a seed.
     pub fn for_host(host: &Host) -> Workers {
-        let is_simulated = cfg!(explored) || host.background == BackgroundMode::Manual;
-        let count = if is_simulated { 1 } else { host.threads.processors().max(1) };
+        let is_simulated =
+            cfg!(schedule_exploration) || host.background_mode == BackgroundMode::Manual;
+        let count = if is_simulated { 1 } else { host.threads.cpu_count().max(1) };
         Workers { threads: host.threads.clone(), count }
     }
 
@@ -51,8 +52,8 @@ impl Workers {
 
     /// This many threads, on any machine.
     #[cfg(test)]
-    #[cfg(not(explored))]
-    pub(crate) fn exactly(count: usize) -> Workers {
+    #[cfg(not(schedule_exploration))]
+    pub(crate) fn with_count(count: usize) -> Workers {
         Workers { count, ..Workers::single() }
     }
 
@@ -93,7 +94,7 @@ impl Workers {
     }
 
     /// Like [`Workers::map`], for tasks that each own one of `items`, such as a buffer or a mutable reference.
-    pub fn map_each<I: Send, T: Send>(
+    pub fn map_owned<I: Send, T: Send>(
         &self,
         items: impl IntoIterator<Item = I>,
         task: impl Fn(I) -> Result<T> + Sync,
@@ -118,17 +119,17 @@ impl Workers {
         // Helpers would not know that the caller must not wait for the disk or the archive.
         if self.count == 1
             || task_count <= 1
-            || non_blocking::is_active()
-            || local_only::is_active()
+            || non_blocking::is_attempt_active()
+            || archive_bypass::is_active()
         {
             (0..task_count).try_for_each(|index| task(&mut caller_state, index))?;
             return Ok(vec![caller_state]);
         }
-        let job = Job::new(task_count);
+        let job = JobState::new(task_count);
         let idle_states: Mutex<Vec<S>> = Mutex::new(Vec::new());
         self.run(&job, &mut |index| task(&mut caller_state, index), &|helper| {
-            let idle = idle_states.lock().pop();
-            let mut state = idle.unwrap_or_else(&init);
+            let idle_state = idle_states.lock().pop();
+            let mut state = idle_state.unwrap_or_else(&init);
             job.run_as_helper(helper, &mut |index| task(&mut state, index));
             idle_states.lock().push(state);
         });
@@ -143,21 +144,22 @@ impl Workers {
     /// Works on `job` until no task is left, and starts helpers that call `helper_body`.
     fn run(
         &self,
-        job: &Job,
+        job: &JobState,
         task: &mut dyn FnMut(usize) -> Result<()>,
-        helper_body: &(dyn Fn(&Helper) + Sync),
+        helper_body: &(dyn Fn(&HelperSupervisor) + Sync),
     ) {
         std::thread::scope(|scope| {
             let _stop = StopOnPanic(job);
             let mut helpers = Vec::new();
-            let mut can_start = true;
-            while let Some(index) = job.take() {
+            let mut can_start_helpers = true;
+            while let Some(index) = job.claim_task() {
                 // Permits that were in use at the last task can be free by now.
-                can_start = can_start && self.start_helpers(scope, job, helper_body, &mut helpers);
-                job.report(index, task(index));
+                can_start_helpers =
+                    can_start_helpers && self.start_helpers(scope, job, helper_body, &mut helpers);
+                job.record_result(index, task(index));
             }
             if helpers.iter().any(|helper| !helper.is_finished()) {
-                supervision::release_cpu();
+                supervision::release_cpu_permit();
             }
             // Unlike the end of the scope, a join also waits for the thread's destructors. The library can be unloaded
             // after the call.
@@ -172,12 +174,12 @@ impl Workers {
     fn start_helpers<'scope>(
         &self,
         scope: &'scope Scope<'scope, '_>,
-        job: &'scope Job,
-        helper_body: &'scope (dyn Fn(&Helper) + Sync),
+        job: &'scope JobState,
+        helper_body: &'scope (dyn Fn(&HelperSupervisor) + Sync),
         helpers: &mut Vec<ScopedJoinHandle<'scope, ()>>,
     ) -> bool {
-        let target_helpers = job.tasks_left().min(self.count - 1);
-        for _ in job.helpers.load(Ordering::Acquire)..target_helpers {
+        let target_helpers = job.remaining_tasks().min(self.count - 1);
+        for _ in job.helper_count.load(Ordering::Acquire)..target_helpers {
             let permit = match supervision::supervisor().map(|it| it.try_helper_permit()) {
                 Some(None) => break,
                 Some(permit) => permit,
@@ -186,17 +188,17 @@ impl Workers {
             let tenant = supervision::tenant();
             let body = move || {
                 let _stop = StopOnPanic(job);
-                let task_limit = job.task_limit.clone();
-                let helper = Rc::new(Helper {
+                let task_end_index = job.task_end_index.clone();
+                let helper = Rc::new(HelperSupervisor {
                     permit,
                     tenant,
-                    task_limit,
+                    task_end_index,
                     current_task: AtomicUsize::new(0),
                 });
                 supervision::with_supervisor(helper.clone(), || helper_body(&helper));
-                job.helpers.fetch_sub(1, Ordering::AcqRel);
+                job.helper_count.fetch_sub(1, Ordering::AcqRel);
             };
-            job.helpers.fetch_add(1, Ordering::AcqRel);
+            job.helper_count.fetch_add(1, Ordering::AcqRel);
             // The other workers do the tasks of a thread that the system refuses.
             match self.threads.start_scoped(scope, HELPER_NAME, Box::new(body)) {
                 Ok(helper) => helpers.push(helper),
@@ -208,111 +210,112 @@ impl Workers {
 }
 
 /// The state that the workers of a job share.
-struct Job {
+struct JobState {
     /// The lowest task that no worker has taken.
     next_task: AtomicUsize,
     /// The results of this task and of higher ones are not needed.
-    task_limit: Arc<AtomicUsize>,
+    task_end_index: Arc<AtomicUsize>,
     /// The number of helpers that run.
-    helpers: AtomicUsize,
-    /// Any worker replaces it if a lower task fails, and lowers `task_limit` under the same lock.
-    failure: Mutex<Option<Failure>>,
+    helper_count: AtomicUsize,
+    /// Any worker replaces it if a lower task fails, and lowers `task_end_index` under the same lock.
+    failure: Mutex<Option<TaskFailure>>,
 }
 
 /// The lowest task that has failed.
-struct Failure {
+struct TaskFailure {
     /// The index of the task.
     task: usize,
     /// The error that the whole job returns.
     error: Error,
 }
 
-impl Job {
-    fn new(task_count: usize) -> Job {
-        Job {
+impl JobState {
+    fn new(task_count: usize) -> JobState {
+        JobState {
             next_task: AtomicUsize::new(0),
-            task_limit: Arc::new(AtomicUsize::new(task_count)),
-            helpers: AtomicUsize::new(0),
+            task_end_index: Arc::new(AtomicUsize::new(task_count)),
+            helper_count: AtomicUsize::new(0),
             failure: Mutex::new(None),
         }
     }
 
-    fn tasks_left(&self) -> usize {
-        self.task_limit
+    fn remaining_tasks(&self) -> usize {
+        self.task_end_index
             .load(Ordering::Acquire)
             .saturating_sub(self.next_task.load(Ordering::Acquire))
     }
 
-    fn take(&self) -> Option<usize> {
+    fn claim_task(&self) -> Option<usize> {
         let index = self.next_task.fetch_add(1, Ordering::AcqRel);
-        (index < self.task_limit.load(Ordering::Acquire)).then_some(index)
+        (index < self.task_end_index.load(Ordering::Acquire)).then_some(index)
     }
 
     /// Lower tasks continue after a failure, because one of them can fail too.
-    fn report(&self, task: usize, result: Result<()>) {
+    fn record_result(&self, task: usize, result: Result<()>) {
         let Err(error) = result else { return };
         let mut failure = self.failure.lock();
         if failure.as_ref().is_none_or(|lowest| task < lowest.task) {
-            *failure = Some(Failure { task, error });
-            self.task_limit.fetch_min(task, Ordering::AcqRel);
+            *failure = Some(TaskFailure { task, error });
+            self.task_end_index.fetch_min(task, Ordering::AcqRel);
         }
     }
 
     /// Runs tasks on the thread of `helper`, until none is left or another operation waits for its permit.
-    fn run_as_helper(&self, helper: &Helper, task: &mut dyn FnMut(usize) -> Result<()>) {
+    fn run_as_helper(&self, helper: &HelperSupervisor, task: &mut dyn FnMut(usize) -> Result<()>) {
         while !helper.permit.as_ref().is_some_and(|permit| permit.is_contended()) {
-            let Some(index) = self.take() else { return };
+            let Some(index) = self.claim_task() else { return };
             helper.current_task.store(index, Ordering::Relaxed);
-            self.report(index, task(index));
+            self.record_result(index, task(index));
         }
     }
 }
 
 /// Stops the other workers if this worker panics.
-struct StopOnPanic<'a>(&'a Job);
+struct StopOnPanic<'a>(&'a JobState);
 
 impl Drop for StopOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.task_limit.store(0, Ordering::Release);
+            self.0.task_end_index.store(0, Ordering::Release);
         }
     }
 }
 
 /// Supervises the tasks of a helper. It has no spare permits, so a job inside such a task starts no further threads.
-struct Helper {
+struct HelperSupervisor {
     /// `None` if the caller has no supervisor.
     permit: Option<Box<dyn HelperPermit>>,
     /// The tenant of the caller, on whose behalf the helper works.
     tenant: Option<Arc<str>>,
-    /// See [`Job::task_limit`].
-    task_limit: Arc<AtomicUsize>,
+    /// See [`JobState::task_end_index`].
+    task_end_index: Arc<AtomicUsize>,
     /// The task that runs.
     current_task: AtomicUsize,
 }
 
-impl Supervisor for Helper {
-    fn check(&self) -> Result<()> {
-        if self.current_task.load(Ordering::Relaxed) >= self.task_limit.load(Ordering::Acquire) {
+impl Supervisor for HelperSupervisor {
+    fn check_cancelled(&self) -> Result<()> {
+        if self.current_task.load(Ordering::Relaxed) >= self.task_end_index.load(Ordering::Acquire)
+        {
             // The caller gets the error of the lower task.
             return Err(Error::new(Code::Unavailable, "another part of the operation has failed"));
         }
-        self.check_caller()
+        self.check_caller_connected()
     }
 
     fn begin_long_work(&self) -> Result<()> {
         Ok(())
     }
 
-    fn check_rights(&self) -> Result<()> {
-        self.check_caller()
+    fn check_still_authorized(&self) -> Result<()> {
+        self.check_caller_connected()
     }
 
-    fn check_caller(&self) -> Result<()> {
+    fn check_caller_connected(&self) -> Result<()> {
         self.permit.as_ref().map_or(Ok(()), |permit| permit.check_caller())
     }
 
-    fn release_cpu(&self) {}
+    fn release_cpu_permit(&self) {}
 
     /// The caller takes the permit for the whole job, before its tasks use much memory.
     fn acquire_memory(&self) -> Result<MemoryPermit> {

@@ -28,7 +28,7 @@ impl Host {
             vfs: Arc::new(RealVfs::new()),
             clock: Arc::new(RealClock::new()),
             random: Arc::new(RealRandom::new()),
-            background: BackgroundMode::Threads,
+            background_mode: BackgroundMode::Threads,
             threads: Arc::new(RealThreads),
         }
     }
@@ -71,8 +71,8 @@ impl Clock for RealClock {
         let micros =
             |duration: std::time::Duration| i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
         match SystemTime::now().duration_since(UNIX_EPOCH) {
-            Ok(since) => micros(since),
-            Err(before) => -micros(before.duration()),
+            Ok(since_epoch) => micros(since_epoch),
+            Err(before_epoch) => -micros(before_epoch.duration()),
         }
     }
 
@@ -82,21 +82,22 @@ impl Clock for RealClock {
 
     // `Instant` stands still while a Linux or Apple machine sleeps.
     #[cfg(unix)]
-    fn elapsed_us(&self) -> u64 {
-        let now = rustix::time::clock_gettime(AWAKE_OR_ASLEEP);
+    fn elapsed_with_sleep_us(&self) -> u64 {
+        let now = rustix::time::clock_gettime(SUSPEND_AWARE_CLOCK);
         now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
     }
 
     #[cfg(unix)]
     fn uptime_us(&self) -> Option<u64> {
-        Some(self.elapsed_us())
+        Some(self.elapsed_with_sleep_us())
     }
 
     // Apple's systems give apps no such id. There, only the readings of one process can be compared.
     #[cfg(unix)]
     fn boot_id(&self) -> Option<String> {
         static ID: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-            let random_id = |_| crate::text::hex(&<dyn Random>::array::<16>(&RealRandom::new()));
+            let random_id =
+                |_| crate::text::hex(&<dyn Random>::random_bytes::<16>(&RealRandom::new()));
             std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_else(random_id)
         });
         Some(ID.trim().to_owned())
@@ -105,9 +106,9 @@ impl Clock for RealClock {
 
 /// The monotonic clock that also runs while the machine sleeps.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-const AWAKE_OR_ASLEEP: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+const SUSPEND_AWARE_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]
-const AWAKE_OR_ASLEEP: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+const SUSPEND_AWARE_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
 /// Cryptographically strong random bytes, one stream per thread.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +131,7 @@ impl Default for RealRandom {
 
 impl Random for RealRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        let streamed = STREAM.try_with(|stream| {
+        let result = THREAD_RANDOM_STREAM.try_with(|stream| {
             let mut stream = stream.borrow_mut();
             match &mut *stream {
                 Some(stream) if stream.can_serve(self.pid, bytes.len()) => stream,
@@ -139,19 +140,19 @@ impl Random for RealRandom {
             .fill(bytes);
         });
         // The thread is ending and has no stream any more, so these bytes come from the system.
-        if streamed.is_err() {
-            system_bytes(bytes);
+        if result.is_err() {
+            fill_from_os(bytes);
         }
     }
 
-    fn fill_unique(&self, bytes: &mut [u8]) {
+    fn fill_snapshot_safe(&self, bytes: &mut [u8]) {
         // A snapshot contains the streams of all threads. The system notices that it was restored.
-        system_bytes(bytes);
+        fill_from_os(bytes);
     }
 }
 
 thread_local! {
-    static STREAM: RefCell<Option<RandomStream>> = const { RefCell::new(None) };
+    static THREAD_RANDOM_STREAM: RefCell<Option<RandomStream>> = const { RefCell::new(None) };
 }
 
 struct RandomStream {
@@ -163,7 +164,7 @@ struct RandomStream {
 impl RandomStream {
     fn seeded() -> Self {
         let mut seed = <StdRng as SeedableRng>::Seed::default();
-        system_bytes(&mut seed);
+        fill_from_os(&mut seed);
         RandomStream {
             generator: StdRng::from_seed(seed),
             pid: std::process::id(),
@@ -173,8 +174,8 @@ impl RandomStream {
 
     // The process id is compared with the caller's, noted when its host was made, because asking
     // the system at every call would cost more than the bytes.
-    fn can_serve(&self, pid: u32, count: usize) -> bool {
-        self.pid == pid && self.bytes_until_reseed >= count.min(RESEED_BYTES)
+    fn can_serve(&self, pid: u32, byte_count: usize) -> bool {
+        self.pid == pid && self.bytes_until_reseed >= byte_count.min(RESEED_BYTES)
     }
 
     fn fill(&mut self, bytes: &mut [u8]) {
@@ -184,13 +185,13 @@ impl RandomStream {
 }
 
 /// Bytes from the operating system itself.
-fn system_bytes(bytes: &mut [u8]) {
+fn fill_from_os(bytes: &mut [u8]) {
     // Salts must never be guessable, so there is nothing to fall back to.
     SysRng.try_fill_bytes(bytes).expect("the operating system provides random bytes");
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -203,10 +204,10 @@ mod tests {
     #[test]
     fn salts_do_not_repeat_within_or_across_threads() {
         let random = RealRandom::new();
-        let draw = move || (0..10_000).map(|_| salt(&random)).collect::<Vec<_>>();
-        let threads: Vec<_> = (0..4).map(|_| std::thread::spawn(draw)).collect();
+        let generate_salts = move || (0..10_000).map(|_| salt(&random)).collect::<Vec<_>>();
+        let threads: Vec<_> = (0..4).map(|_| std::thread::spawn(generate_salts)).collect();
         let mut salts: Vec<_> = threads.into_iter().flat_map(|t| t.join().unwrap()).collect();
-        salts.extend(draw());
+        salts.extend(generate_salts());
         let count = salts.len();
         salts.sort();
         salts.dedup();
@@ -237,7 +238,7 @@ mod tests {
         assert!(clock.wall_us() > 1_700_000_000_000_000);
         let first = clock.monotonic_us();
         assert!(clock.monotonic_us() >= first);
-        let first = clock.elapsed_us();
-        assert!(first > 0 && clock.elapsed_us() >= first);
+        let first = clock.elapsed_with_sleep_us();
+        assert!(first > 0 && clock.elapsed_with_sleep_us() >= first);
     }
 }

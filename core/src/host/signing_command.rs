@@ -25,7 +25,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::error::{Code, Error, Result};
 use crate::host::Clock;
 use crate::host::real::RealClock;
-use crate::limits::{SIGNING_COMMAND_MS_MAX, SIGNING_COMMAND_OUTPUT_BYTES_MAX};
+use crate::limits::{SIGNING_COMMAND_OUTPUT_BYTES_MAX, SIGNING_COMMAND_TIMEOUT_MS};
 use crate::proof::{KeyKind, Signer, VerifierKey};
 
 /// Interval between two checks whether the program has exited, after it has closed its output.
@@ -48,24 +48,24 @@ impl SigningCommand {
         if argv.is_empty() {
             return Err(Error::invalid("the signing command is empty; name a program"));
         }
-        Ok(SigningCommand { argv, timeout: Duration::from_millis(SIGNING_COMMAND_MS_MAX) })
+        Ok(SigningCommand { argv, timeout: Duration::from_millis(SIGNING_COMMAND_TIMEOUT_MS) })
     }
 
     /// Runs the program with `subcommand` as an additional argument. Returns its output.
-    pub(crate) fn output(&self, subcommand: &str) -> Result<Vec<u8>> {
+    pub(crate) fn run_subcommand(&self, subcommand: &str) -> Result<Vec<u8>> {
         let output = self.run(&[subcommand], b"")?;
         match output.status.success() {
             true => Ok(output.stdout),
             false => Err(Error::new(
                 Code::Unavailable,
-                format!("{self} {subcommand}: {}", output.reason()),
+                format!("{self} {subcommand}: {}", output.failure_reason()),
             )),
         }
     }
 
     /// Runs the program with more arguments, and writes `input` to its standard input.
     fn run(&self, arguments: &[&str], input: &[u8]) -> Result<CommandOutput> {
-        let unavailable = |detail: String| {
+        let unavailable_error = |detail: String| {
             Error::new(Code::Unavailable, format!("{self} {}: {detail}", arguments.join(" ")))
         };
         let mut child = Command::new(&self.argv[0])
@@ -75,7 +75,7 @@ impl SigningCommand {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| unavailable(error.to_string()))?;
+            .map_err(|error| unavailable_error(error.to_string()))?;
         let result = self.communicate(&mut child, input);
         // Always kill and reap the child. This has no effect if it has already exited.
         if !matches!(result, Ok(Some(_))) {
@@ -84,8 +84,8 @@ impl SigningCommand {
         }
         match result {
             Ok(Some(output)) => Ok(output),
-            Ok(None) => Err(unavailable(format!("no response within {:?}", self.timeout))),
-            Err(error) => Err(unavailable(error.to_string())),
+            Ok(None) => Err(unavailable_error(format!("no response within {:?}", self.timeout))),
+            Err(error) => Err(unavailable_error(error.to_string())),
         }
     }
 
@@ -106,14 +106,14 @@ impl SigningCommand {
         let stdout = spawn_reader(child.stdout.take())?;
         let stderr = spawn_reader(child.stderr.take())?;
         let Some(stdout_bytes) = receive(&stdout, remaining()) else { return Ok(None) };
-        let Some(stderr_output) = receive(&stderr, remaining()) else { return Ok(None) };
+        let Some(stderr_bytes) = receive(&stderr, remaining()) else { return Ok(None) };
         loop {
             match child.try_wait()? {
                 Some(status) => {
                     return Ok(Some(CommandOutput {
                         status,
                         stdout: stdout_bytes,
-                        stderr: stderr_output,
+                        stderr: stderr_bytes,
                     }));
                 }
                 None if remaining().is_zero() => return Ok(None),
@@ -138,7 +138,7 @@ struct CommandOutput {
 
 impl CommandOutput {
     /// The reason of a failure: the first line of the program's standard error, or its status.
-    fn reason(&self) -> String {
+    fn failure_reason(&self) -> String {
         let stderr_output = String::from_utf8_lossy(&self.stderr);
         match stderr_output.lines().map(str::trim).find(|line| !line.is_empty()) {
             Some(line) => line.chars().take(STDERR_CHARS_MAX).collect(),
@@ -184,7 +184,7 @@ impl CommandSigner {
         name: &str,
     ) -> Result<Option<Self>> {
         let output = command.run(&["public", kind_argument(kind)?], b"")?;
-        let unavailable = |detail: &str| {
+        let unavailable_error = |detail: &str| {
             Error::new(
                 Code::Unavailable,
                 format!("{command} public {}: {detail}", kind_argument(kind).unwrap_or_default()),
@@ -193,12 +193,12 @@ impl CommandSigner {
         match output.status.success() {
             true => {}
             false if kind == KeyKind::Cose => return Ok(None),
-            false => return Err(unavailable(&output.reason())),
+            false => return Err(unavailable_error(&output.failure_reason())),
         }
         let line = std::str::from_utf8(&output.stdout).unwrap_or_default().trim();
-        let key = VerifierKey::parse(line).map_err(|error| unavailable(error.detail()))?;
+        let key = VerifierKey::parse(line).map_err(|error| unavailable_error(error.detail()))?;
         if key.kind() != kind {
-            return Err(unavailable(&format!(
+            return Err(unavailable_error(&format!(
                 "expected a {kind:?} key, found a {:?} key",
                 key.kind()
             )));
@@ -214,6 +214,7 @@ impl CommandSigner {
 }
 
 impl Signer for CommandSigner {
+    // Returns the public key that verifies the signatures.
     fn verifier(&self) -> VerifierKey {
         self.key.clone()
     }
@@ -221,19 +222,19 @@ impl Signer for CommandSigner {
     fn sign(&self, message: &[u8]) -> Result<[u8; 64]> {
         let kind = kind_argument(self.key.kind())?;
         let output = self.command.run(&["sign", kind], message)?;
-        let unavailable = |detail: &str| {
+        let unavailable_error = |detail: &str| {
             Error::new(Code::Unavailable, format!("{} sign {kind}: {detail}", self.command))
         };
         if !output.status.success() {
-            return Err(unavailable(&output.reason()));
+            return Err(unavailable_error(&output.failure_reason()));
         }
         let signature = STANDARD.decode(output.stdout.trim_ascii()).ok();
         let signature = signature.and_then(|bytes| <[u8; 64]>::try_from(bytes).ok());
-        let signature =
-            signature.ok_or_else(|| unavailable("the output is not the base64 of 64 bytes"))?;
+        let signature = signature
+            .ok_or_else(|| unavailable_error("the output is not the base64 of 64 bytes"))?;
         self.key
             .verify(message, &signature)
-            .map_err(|_| unavailable(&format!("the signature is not one of {}", self.key)))?;
+            .map_err(|_| unavailable_error(&format!("the signature is not one of {}", self.key)))?;
         Ok(signature)
     }
 }
@@ -251,7 +252,7 @@ fn kind_argument(kind: KeyKind) -> Result<&'static str> {
 // The tests write programs for `sh`.
 #[cfg(test)]
 #[cfg(unix)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 #[allow(clippy::disallowed_methods, reason = "the test is a user who writes a script")]
 mod tests {
     use super::*;
@@ -261,12 +262,12 @@ mod tests {
     const MESSAGE: &str = "blockdb.example/shop/orders\n1\nroot\n";
 
     /// A program that knows one key and the signature of one message, and fails as `fault` describes.
-    struct Program {
+    struct FakeSigningProgram {
         folder: tempfile::TempDir,
         key: SigningKey,
     }
 
-    impl Program {
+    impl FakeSigningProgram {
         fn new(fault: &str) -> Self {
             let folder = tempfile::tempdir().unwrap();
             let key = SigningKey::from_seed("hsm.example/1", KeyKind::Log, &[7; 32]).unwrap();
@@ -280,7 +281,7 @@ mod tests {
                 MESSAGE.replace('\n', "\\n"),
             );
             std::fs::write(folder.path().join("signer.sh"), script).unwrap();
-            Program { folder, key }
+            FakeSigningProgram { folder, key }
         }
 
         fn command(&self) -> SigningCommand {
@@ -297,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_program_signs_under_the_name_of_the_database() {
-        let program = Program::new("");
+        let program = FakeSigningProgram::new("");
         let signer =
             CommandSigner::request_key(&program.command(), KeyKind::Log, NAME).unwrap().unwrap();
         assert_eq!(signer.verifier(), program.signer().verifier());
@@ -307,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_program_may_have_no_key_for_cose_receipts() {
-        let program = Program::new("");
+        let program = FakeSigningProgram::new("");
         assert!(
             CommandSigner::request_key(&program.command(), KeyKind::Cose, NAME).unwrap().is_none()
         );
@@ -316,20 +317,25 @@ mod tests {
 
     #[test]
     fn every_failure_of_a_program_is_unavailable_and_says_why() {
-        let fails = |fault: &str, message: &str, why: &str| {
-            let error = Program::new(fault).signer().sign(message.as_bytes()).unwrap_err();
+        let assert_fails = |fault: &str, message: &str, expected_detail: &str| {
+            let error =
+                FakeSigningProgram::new(fault).signer().sign(message.as_bytes()).unwrap_err();
             assert_eq!(error.code(), Code::Unavailable, "{error}");
-            assert!(error.detail().contains(why), "{error}");
+            assert!(error.detail().contains(expected_detail), "{error}");
         };
-        fails("echo '  the token is locked' >&2; exit 1", MESSAGE, ": the token is locked");
-        fails("exit 9", MESSAGE, "9");
-        fails("echo nonsense; exit 0", MESSAGE, "base64");
-        fails("head -c 100000 /dev/zero; exit 0", MESSAGE, "base64");
-        fails("", "another message", "");
-        let other = STANDARD.encode([1; 64]);
-        fails(&format!("echo {other}; exit 0"), MESSAGE, "not one of blockdb.example/shop+");
-        let missing = SigningCommand::parse("/nowhere/signer").unwrap();
-        let error = CommandSigner::request_key(&missing, KeyKind::Log, NAME).unwrap_err();
+        assert_fails("echo '  the token is locked' >&2; exit 1", MESSAGE, ": the token is locked");
+        assert_fails("exit 9", MESSAGE, "9");
+        assert_fails("echo nonsense; exit 0", MESSAGE, "base64");
+        assert_fails("head -c 100000 /dev/zero; exit 0", MESSAGE, "base64");
+        assert_fails("", "another message", "");
+        let wrong_signature = STANDARD.encode([1; 64]);
+        assert_fails(
+            &format!("echo {wrong_signature}; exit 0"),
+            MESSAGE,
+            "not one of blockdb.example/shop+",
+        );
+        let missing_command = SigningCommand::parse("/nowhere/signer").unwrap();
+        let error = CommandSigner::request_key(&missing_command, KeyKind::Log, NAME).unwrap_err();
         assert_eq!(error.code(), Code::Unavailable, "{error}");
         assert!(SigningCommand::parse(" \t ").is_err());
     }
@@ -337,7 +343,7 @@ mod tests {
     #[test]
     fn a_program_that_hangs_is_stopped() {
         for fault in ["exec sleep 600", "exec >&- 2>&-; exec sleep 600"] {
-            let program = Program::new(fault);
+            let program = FakeSigningProgram::new(fault);
             let mut signer = program.signer();
             signer.command.timeout = Duration::from_millis(200);
             let error = signer.sign(MESSAGE.as_bytes()).unwrap_err();

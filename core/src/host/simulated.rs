@@ -21,7 +21,7 @@ impl Host {
             vfs,
             clock: Arc::new(clock),
             random: Arc::new(SimRandom::new(seed)),
-            background: BackgroundMode::Manual,
+            background_mode: BackgroundMode::Manual,
             threads: Arc::new(RealThreads),
         }
     }
@@ -34,7 +34,7 @@ struct ClockState {
     /// The monotonic time, which does not advance during a simulated sleep.
     monotonic_us: AtomicU64,
     /// The total length of the simulated sleeps. The elapsed time includes it.
-    asleep_us: AtomicU64,
+    suspended_us: AtomicU64,
 }
 
 /// A clock that only moves when a test moves it. Clones share their time.
@@ -44,9 +44,9 @@ pub struct SimClock(Arc<ClockState>);
 impl SimClock {
     /// A clock that shows `wall_us` microseconds since the Unix epoch, and zero monotonic time.
     pub fn new(wall_us: i64) -> Self {
-        let times =
-            ClockState { wall_us: wall_us.into(), monotonic_us: 0.into(), asleep_us: 0.into() };
-        SimClock(Arc::new(times))
+        let state =
+            ClockState { wall_us: wall_us.into(), monotonic_us: 0.into(), suspended_us: 0.into() };
+        SimClock(Arc::new(state))
     }
 
     /// Sets only the wall clock, to any time.
@@ -76,8 +76,8 @@ impl SimClock {
     }
 
     /// Simulates a machine that sleeps: the monotonic clock stops, and the wall clock continues.
-    pub fn sleep_us(&self, delta_us: u64) {
-        self.0.asleep_us.fetch_add(delta_us, Ordering::SeqCst);
+    pub fn simulate_suspend_us(&self, delta_us: u64) {
+        self.0.suspended_us.fetch_add(delta_us, Ordering::SeqCst);
         self.advance_wall_us(i64::try_from(delta_us).unwrap_or(i64::MAX));
     }
 }
@@ -91,12 +91,12 @@ impl Clock for SimClock {
         self.0.monotonic_us.load(Ordering::SeqCst)
     }
 
-    fn elapsed_us(&self) -> u64 {
-        self.monotonic_us() + self.0.asleep_us.load(Ordering::SeqCst)
+    fn elapsed_with_sleep_us(&self) -> u64 {
+        self.monotonic_us() + self.0.suspended_us.load(Ordering::SeqCst)
     }
 
     fn uptime_us(&self) -> Option<u64> {
-        Some(self.elapsed_us())
+        Some(self.elapsed_with_sleep_us())
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -128,13 +128,13 @@ impl SeededRng {
     }
 
     /// A number below `bound`; zero if `bound` is zero. Its bias is below `bound / 2^64`.
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub fn next_below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
     /// True `count` times out of `total`, on average.
     pub fn chance(&mut self, count: u64, total: u64) -> bool {
-        self.below(total) < count
+        self.next_below(total) < count
     }
 
     /// Fills `bytes`.
@@ -172,17 +172,17 @@ impl LimitedThreads {
         LimitedThreads(count.into())
     }
 
-    fn take_one(&self) -> io::Result<()> {
-        let taken = self
+    fn acquire_thread_slot(&self) -> io::Result<()> {
+        let result = self
             .0
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| remaining.checked_sub(1));
-        taken.map(drop).map_err(|_| io::ErrorKind::WouldBlock.into())
+        result.map(drop).map_err(|_| io::ErrorKind::WouldBlock.into())
     }
 }
 
 impl ThreadSpawner for LimitedThreads {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
-        self.take_one()?;
+        self.acquire_thread_slot()?;
         RealThreads.start(name, body)
     }
 
@@ -192,13 +192,13 @@ impl ThreadSpawner for LimitedThreads {
         name: &str,
         body: Box<dyn FnOnce() + Send + 'scope>,
     ) -> io::Result<ScopedJoinHandle<'scope, ()>> {
-        self.take_one()?;
+        self.acquire_thread_slot()?;
         RealThreads.start_scoped(scope, name, body)
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn numbers_stay_below_their_bound() {
         let mut rng = SeededRng::new(3);
-        assert!((0..1000).all(|_| rng.below(7) < 7));
-        assert_eq!(rng.below(0), 0);
+        assert!((0..1000).all(|_| rng.next_below(7) < 7));
+        assert_eq!(rng.next_below(0), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Lets a server end or delay the operation on the current thread. Long reads call [`check`] every few
+//! Lets a server end or delay the operation on the current thread. Long reads call [`check_cancelled`] every few
 //! records. So they end when their client disconnects, and those of one client leave time for others. Without a
 //! supervisor, as in embedded use, operations always continue.
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX};
 
-/// Steps between two calls of [`Supervisor::check`]. A step reads a record or an index entry.
+/// Steps between two calls of [`Supervisor::check_cancelled`]. A step reads a record or an index entry.
 const STEPS_PER_CHECK: u32 = 64;
 /// Converting a document of this size takes about a millisecond.
 const SLOW_CONVERSION_BYTES: usize = 128 << 10;
@@ -21,18 +21,18 @@ const MEMORY_PERMIT_BYTES: u64 = 8 << 20;
 pub trait Supervisor {
     /// Called regularly by long reads. Fails if the result is not needed any more. May block to let other operations
     /// run.
-    fn check(&self) -> Result<()>;
-    /// Called before work that takes milliseconds and cannot be interrupted. May block like [`Supervisor::check`].
+    fn check_cancelled(&self) -> Result<()>;
+    /// Called before work that takes milliseconds and cannot be interrupted. May block like [`Supervisor::check_cancelled`].
     fn begin_long_work(&self) -> Result<()>;
     /// Called before each part of a long write. Fails if the caller has lost its rights since the beginning.
-    fn check_rights(&self) -> Result<()>;
+    fn check_still_authorized(&self) -> Result<()>;
     /// Called before a change that cannot be stopped, and during a wait for a lock. Fails if the caller has
     /// disconnected. Does not block.
-    fn check_caller(&self) -> Result<()> {
+    fn check_caller_connected(&self) -> Result<()> {
         Ok(())
     }
     /// Called before the thread waits for something. Other operations can use the processor meanwhile.
-    fn release_cpu(&self);
+    fn release_cpu_permit(&self);
     /// Waits for a permit to use much memory. It is returned when all clones are dropped.
     fn acquire_memory(&self) -> Result<MemoryPermit>;
     /// The tenant whose share the operation uses, if it has one.
@@ -50,7 +50,7 @@ pub trait Supervisor {
 pub trait HelperPermit: Send {
     /// Whether another operation needs the permit or the processor.
     fn is_contended(&self) -> bool;
-    /// See [`Supervisor::check_caller`].
+    /// See [`Supervisor::check_caller_connected`].
     fn check_caller(&self) -> Result<()>;
 }
 
@@ -60,71 +60,76 @@ pub type MemoryPermit = Arc<dyn Any + Send + Sync>;
 thread_local! {
     static SUPERVISOR: RefCell<Option<Rc<dyn Supervisor>>> = const { RefCell::new(None) };
     /// Steps since the last check.
-    static DONE: Cell<u32> = const { Cell::new(0) };
+    static STEPS_SINCE_CHECK: Cell<u32> = const { Cell::new(0) };
     /// Whether the operation continues if its caller disconnects.
-    static IS_DETACHED: Cell<bool> = const { Cell::new(false) };
+    static IGNORES_DISCONNECT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Calls `run` with `supervisor` as the supervisor of this thread.
 pub fn with_supervisor<T>(supervisor: Rc<dyn Supervisor>, run: impl FnOnce() -> T) -> T {
     let _guard = RestoreOnDrop {
         supervisor: SUPERVISOR.replace(Some(supervisor)),
-        is_detached: IS_DETACHED.replace(false),
+        ignores_disconnect: IGNORES_DISCONNECT.replace(false),
     };
     run()
 }
 
 /// Calls `run`, which has to take effect also if the caller disconnects.
-pub(crate) fn run_detached<T>(run: impl FnOnce() -> T) -> T {
-    let _guard = RestoreOnDrop { supervisor: supervisor(), is_detached: IS_DETACHED.replace(true) };
+pub(crate) fn run_ignoring_disconnect<T>(run: impl FnOnce() -> T) -> T {
+    let _guard = RestoreOnDrop {
+        supervisor: supervisor(),
+        ignores_disconnect: IGNORES_DISCONNECT.replace(true),
+    };
     run()
 }
 
 /// Must be called for each step of a long read, and not while the thread holds locks that other callers need.
-pub fn check() -> Result<()> {
-    let step_count = DONE.get() + 1;
+pub fn check_cancelled() -> Result<()> {
+    let step_count = STEPS_SINCE_CHECK.get() + 1;
     if step_count < STEPS_PER_CHECK {
-        DONE.set(step_count);
+        STEPS_SINCE_CHECK.set(step_count);
         return Ok(());
     }
-    DONE.set(0);
-    non_blocking::spend_budget(NON_BLOCKING_BYTES_MAX)?;
-    supervisor().map_or(Ok(()), |supervisor| supervisor.check())
+    STEPS_SINCE_CHECK.set(0);
+    non_blocking::charge_examined_bytes(NON_BLOCKING_BYTES_MAX)?;
+    supervisor().map_or(Ok(()), |supervisor| supervisor.check_cancelled())
 }
 
-/// Like [`check`], for steps that take a millisecond or more.
-pub fn check_now() -> Result<()> {
+/// Like [`check_cancelled`], for steps that take a millisecond or more.
+pub fn check_cancelled_now() -> Result<()> {
     non_blocking::check_may_block()?;
-    supervisor().map_or(Ok(()), |supervisor| supervisor.check())
+    supervisor().map_or(Ok(()), |supervisor| supervisor.check_cancelled())
 }
 
 /// Must be called before a document of `bytes` bytes is parsed or converted to JSON.
-pub fn begin_conversion(bytes: usize) -> Result<()> {
+pub fn begin_json_conversion(bytes: usize) -> Result<()> {
     if bytes > NON_BLOCKING_BYTES_MAX {
         non_blocking::check_may_block()?;
     }
     if bytes > SLOW_CONVERSION_BYTES { begin_long_work() } else { Ok(()) }
 }
 
-/// Must be called before work that takes long and does not call [`check`].
+/// Must be called before work that takes long and does not call [`check_cancelled`].
 pub fn begin_long_work() -> Result<()> {
     supervisor().map_or(Ok(()), |supervisor| supervisor.begin_long_work())
 }
 
 /// Must be called before each part of a long write.
-pub fn check_rights() -> Result<()> {
-    supervisor().map_or(Ok(()), |supervisor| supervisor.check_rights())
+pub fn check_caller_rights() -> Result<()> {
+    supervisor().map_or(Ok(()), |supervisor| supervisor.check_still_authorized())
 }
 
-/// See [`Supervisor::check_caller`].
-pub fn check_caller() -> Result<()> {
-    supervisor().filter(|_| !IS_DETACHED.get()).map_or(Ok(()), |it| it.check_caller())
+/// See [`Supervisor::check_caller_connected`].
+pub fn check_caller_connected() -> Result<()> {
+    supervisor()
+        .filter(|_| !IGNORES_DISCONNECT.get())
+        .map_or(Ok(()), |it| it.check_caller_connected())
 }
 
 /// Must be called before the thread waits for a lock, another thread or a client.
-pub fn release_cpu() {
+pub fn release_cpu_permit() {
     if let Some(supervisor) = supervisor() {
-        supervisor.release_cpu();
+        supervisor.release_cpu_permit();
     }
 }
 
@@ -159,36 +164,37 @@ impl MemoryReservation {
 /// Sets the earlier state again, also after a panic.
 struct RestoreOnDrop {
     supervisor: Option<Rc<dyn Supervisor>>,
-    is_detached: bool,
+    ignores_disconnect: bool,
 }
 
 impl Drop for RestoreOnDrop {
     fn drop(&mut self) {
         SUPERVISOR.set(self.supervisor.take());
-        IS_DETACHED.set(self.is_detached);
+        IGNORES_DISCONNECT.set(self.ignores_disconnect);
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::{Code, Db, Error, InsertMany, doc};
 
-    /// Allows `checks_left` checks, and counts permits for memory.
+    /// Allows `remaining_checks` checks, and counts permits for memory.
     #[derive(Default)]
     struct CountingSupervisor {
-        checks_left: Cell<u32>,
+        remaining_checks: Cell<u32>,
         /// Number of parts that may be written.
-        parts_left: Cell<u32>,
-        permits: Cell<u32>,
+        remaining_writes: Cell<u32>,
+        memory_permit_count: Cell<u32>,
         is_disconnected: bool,
     }
 
     impl Supervisor for CountingSupervisor {
-        fn check(&self) -> Result<()> {
-            let remaining = self.checks_left.get().checked_sub(1);
-            self.checks_left.set(remaining.ok_or_else(|| Error::new(Code::Unavailable, "gone"))?);
+        fn check_cancelled(&self) -> Result<()> {
+            let remaining = self.remaining_checks.get().checked_sub(1);
+            self.remaining_checks
+                .set(remaining.ok_or_else(|| Error::new(Code::Unavailable, "gone"))?);
             Ok(())
         }
 
@@ -196,21 +202,21 @@ mod tests {
             Ok(())
         }
 
-        fn check_rights(&self) -> Result<()> {
-            let remaining = self.parts_left.get().checked_sub(1);
-            self.parts_left
+        fn check_still_authorized(&self) -> Result<()> {
+            let remaining = self.remaining_writes.get().checked_sub(1);
+            self.remaining_writes
                 .set(remaining.ok_or_else(|| Error::new(Code::Unauthenticated, "revoked"))?);
             Ok(())
         }
 
-        fn check_caller(&self) -> Result<()> {
+        fn check_caller_connected(&self) -> Result<()> {
             if self.is_disconnected { Err(Error::new(Code::Unavailable, "gone")) } else { Ok(()) }
         }
 
-        fn release_cpu(&self) {}
+        fn release_cpu_permit(&self) {}
 
         fn acquire_memory(&self) -> Result<MemoryPermit> {
-            self.permits.set(self.permits.get() + 1);
+            self.memory_permit_count.set(self.memory_permit_count.get() + 1);
             Ok(Arc::new(()))
         }
     }
@@ -218,10 +224,11 @@ mod tests {
     #[test]
     fn only_a_supervised_read_can_be_stopped_by_its_supervisor() {
         let supervisor = Rc::new(CountingSupervisor {
-            checks_left: Cell::new(3),
+            remaining_checks: Cell::new(3),
             ..CountingSupervisor::default()
         });
-        let steps = || (0..10 * STEPS_PER_CHECK).take_while(|_| check().is_ok()).count() as u32;
+        let steps =
+            || (0..10 * STEPS_PER_CHECK).take_while(|_| check_cancelled().is_ok()).count() as u32;
         let step_count = with_supervisor(supervisor, steps);
         assert!((3 * STEPS_PER_CHECK..=4 * STEPS_PER_CHECK).contains(&step_count), "{step_count}");
         assert_eq!(steps(), 10 * STEPS_PER_CHECK);
@@ -236,27 +243,27 @@ mod tests {
                 [(1000, 0), (MEMORY_PERMIT_BYTES, 0), (MEMORY_PERMIT_BYTES + 1, 1), (1 << 40, 1)]
             {
                 memory.grow_to(bytes).unwrap();
-                assert_eq!(supervisor.permits.get(), permits, "{bytes}");
+                assert_eq!(supervisor.memory_permit_count.get(), permits, "{bytes}");
             }
         });
     }
 
-    fn open() -> (Db, tempfile::TempDir) {
+    fn open_temp_db() -> (Db, tempfile::TempDir) {
         let dir = tempfile::tempdir().unwrap();
         (Db::open(dir.path().join("data")).unwrap(), dir)
     }
 
     #[test]
     fn the_supervisor_can_stop_long_reads_and_verifications() {
-        let (db, _dir) = open();
+        let (db, _dir) = open_temp_db();
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert_many((0..1000).map(|n| doc! { "n": n })).unwrap();
         events.create_index("by_n", &["n"], Default::default()).unwrap();
-        let supervised = |read: &dyn Fn() -> Result<()>| {
+        let supervised_error_code = |read: &dyn Fn() -> Result<()>| {
             let remaining = Cell::new(2);
             with_supervisor(
                 Rc::new(CountingSupervisor {
-                    checks_left: remaining,
+                    remaining_checks: remaining,
                     ..CountingSupervisor::default()
                 }),
                 read,
@@ -265,20 +272,21 @@ mod tests {
             .code()
         };
         let unmatched_filter = || doc! { "n": { "$gte": 0 }, "other": 1 };
-        let find = || events.find(unmatched_filter())?.iter()?.try_for_each(|one| one.map(drop));
+        let find =
+            || events.find(unmatched_filter())?.iter()?.try_for_each(|record| record.map(drop));
         let sort = || {
             events
                 .find(unmatched_filter())?
                 .sort("-other")?
                 .iter()?
-                .try_for_each(|one| one.map(drop))
+                .try_for_each(|record| record.map(drop))
         };
         let count = || events.find(doc! { "n": { "$gte": 0 } })?.count().map(drop);
-        let scan = || events.scan(..).iter()?.try_for_each(|one| one.map(drop));
-        let changes = || events.changes(None, None)?.try_for_each(|one| one.map(drop));
+        let scan = || events.scan(..).iter()?.try_for_each(|record| record.map(drop));
+        let changes = || events.changes(None, None)?.try_for_each(|record| record.map(drop));
         let reads: [&dyn Fn() -> Result<()>; 5] = [&find, &sort, &count, &scan, &changes];
         for (index, read) in reads.into_iter().enumerate() {
-            assert_eq!(supervised(read), Code::Unavailable, "read {index}");
+            assert_eq!(supervised_error_code(read), Code::Unavailable, "read {index}");
             read().unwrap();
         }
         let verify = || db.verify(&Default::default(), &|_, _| {});
@@ -288,7 +296,7 @@ mod tests {
 
     #[test]
     fn an_operation_whose_caller_has_left_changes_nothing() {
-        let (db, _dir) = open();
+        let (db, _dir) = open_temp_db();
         let events = db.create_collection("events", Default::default()).unwrap();
         let supervisor =
             Rc::new(CountingSupervisor { is_disconnected: true, ..CountingSupervisor::default() });
@@ -298,20 +306,20 @@ mod tests {
             Code::Unavailable
         );
         assert!(events.holds().unwrap().is_empty());
-        with_supervisor(supervisor, || run_detached(hold)).unwrap();
+        with_supervisor(supervisor, || run_ignoring_disconnect(hold)).unwrap();
     }
 
     #[test]
     fn no_batch_is_committed_after_the_caller_has_lost_its_rights() {
-        let (db, _dir) = open();
+        let (db, _dir) = open_temp_db();
         let events = db.create_collection("events", Default::default()).unwrap();
         let insert = |items: usize| {
-            let parts_left = Cell::new(2);
+            let remaining_writes = Cell::new(2);
             let options = InsertMany { batch: 10, ..InsertMany::default() };
             let items = (0..items).map(|n| doc! { "n": n as i64 });
             let supervisor = CountingSupervisor {
-                parts_left,
-                checks_left: Cell::new(u32::MAX),
+                remaining_writes,
+                remaining_checks: Cell::new(u32::MAX),
                 ..Default::default()
             };
             let insert = || events.insert_many_with(items, options, &mut |_, _| {});

@@ -8,7 +8,7 @@
 //!    └──────────── wake ◄──────────┘ granted, timed out, or cancelled
 //! ```
 //!
-//! Only operations that have no effect before their wait can run again. They say so with `repeatable`. All others
+//! Only operations that have no effect before their wait can run again. They say so with `run_suspendable`. All others
 //! block their thread as usual.
 
 use std::any::Any;
@@ -26,14 +26,14 @@ thread_local! {
     /// The call that the thread runs.
     static CALL: RefCell<Option<Arc<ResumableCall>>> = const { RefCell::new(None) };
     /// Whether the thread is inside an operation that can run again.
-    static IS_REPEATABLE: Cell<bool> = const { Cell::new(false) };
+    static IS_SUSPENDABLE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How long a call may block its thread until a server responds. After that, it waits without a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockingLimit {
     /// The thread runs an event loop.
-    None,
+    NeverBlock,
     /// The thread also runs cooperative tasks, such as greenlets.
     Short,
     /// The thread only has to notice signals and cancellations.
@@ -46,7 +46,7 @@ pub struct ResumableCall {
     wake: Box<dyn Fn() + Send + Sync>,
     /// How long a run may block its thread for the response of a server.
     blocking_limit: BlockingLimit,
-    /// Set by `cancel` from any thread, and never cleared. `stop_flag` shares it with long
+    /// Set by `cancel` from any thread, and never cleared. `current_cancellation_flag` shares it with long
     /// operations.
     is_cancelled: Arc<AtomicBool>,
     /// Written by the thread that runs the call. Each run can have another thread.
@@ -63,12 +63,12 @@ struct WaitState {
     /// How long the wait may last.
     timeout: Option<Duration>,
     /// The values that an operation has saved for its next run.
-    stashed: Vec<Box<dyn Any + Send>>,
+    kept_values: Vec<Box<dyn Any + Send>>,
 }
 
 impl fmt::Debug for ResumableCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Resumable").finish_non_exhaustive()
+        f.debug_struct("ResumableCall").finish_non_exhaustive()
     }
 }
 
@@ -99,7 +99,7 @@ impl ResumableCall {
     pub fn run<T>(self: &Arc<Self>, body: impl FnOnce() -> T) -> Option<T> {
         let guard = self.enter();
         let result = body();
-        guard.leave().then_some(result)
+        guard.finish_run().then_some(result)
     }
 
     /// Marks the thread as running the call, until the returned value is dropped. For callers that cannot pass a
@@ -152,14 +152,14 @@ pub struct CallGuard {
 
 impl CallGuard {
     /// Ends the run. Returns whether the call has ended; otherwise it waits.
-    pub fn leave(self) -> bool {
+    pub fn finish_run(self) -> bool {
         let mut state = self.call.state.lock();
         state.is_resumed = true;
         if std::mem::take(&mut state.is_suspended) {
             return false;
         }
         // An operation that failed before its wait has not taken this. Dropping it can wake other calls.
-        let stashed = std::mem::take(&mut state.stashed);
+        let stashed = std::mem::take(&mut state.kept_values);
         drop(state);
         drop(stashed);
         true
@@ -169,7 +169,7 @@ impl CallGuard {
 /// The earlier state of the thread. Dropping it restores this state, also after a panic.
 struct SavedThreadState {
     call: Option<Arc<ResumableCall>>,
-    is_repeatable: bool,
+    is_suspendable: bool,
     /// It belongs to this thread.
     _thread: PhantomData<*const ()>,
 }
@@ -177,8 +177,8 @@ struct SavedThreadState {
 impl SavedThreadState {
     fn replace(call: Option<Arc<ResumableCall>>) -> SavedThreadState {
         let call = CALL.with(|current| current.replace(call));
-        let is_repeatable = IS_REPEATABLE.with(|flag| flag.replace(false));
-        SavedThreadState { call, is_repeatable, _thread: PhantomData }
+        let is_suspendable = IS_SUSPENDABLE.with(|flag| flag.replace(false));
+        SavedThreadState { call, is_suspendable, _thread: PhantomData }
     }
 }
 
@@ -186,24 +186,24 @@ impl Drop for SavedThreadState {
     fn drop(&mut self) {
         let previous = self.call.take();
         drop(CALL.with(|call| call.replace(previous)));
-        IS_REPEATABLE.with(|flag| flag.set(self.is_repeatable));
+        IS_SUSPENDABLE.with(|flag| flag.set(self.is_suspendable));
     }
 }
 
 /// Runs an operation that can run again after any of its waits.
-pub(crate) fn repeatable<T>(body: impl FnOnce() -> T) -> T {
-    struct Restore(bool);
-    impl Drop for Restore {
+pub(crate) fn run_suspendable<T>(body: impl FnOnce() -> T) -> T {
+    struct RestoreOnDrop(bool);
+    impl Drop for RestoreOnDrop {
         fn drop(&mut self) {
-            IS_REPEATABLE.with(|flag| flag.set(self.0));
+            IS_SUSPENDABLE.with(|flag| flag.set(self.0));
         }
     }
-    let _restore = Restore(IS_REPEATABLE.with(|flag| flag.replace(true)));
+    let _restore = RestoreOnDrop(IS_SUSPENDABLE.with(|flag| flag.replace(true)));
     body()
 }
 
 /// Runs code that must not run again, inside a call that otherwise could. Its waits block the thread.
-pub fn blocking<T>(body: impl FnOnce() -> T) -> T {
+pub fn run_blocking<T>(body: impl FnOnce() -> T) -> T {
     let _saved = SavedThreadState::replace(None);
     body()
 }
@@ -211,11 +211,11 @@ pub fn blocking<T>(body: impl FnOnce() -> T) -> T {
 /// The call of this thread, if it can wait without a thread here.
 #[inline]
 pub(crate) fn current_call() -> Option<Arc<ResumableCall>> {
-    if IS_REPEATABLE.with(Cell::get) { CALL.with(|call| call.borrow().clone()) } else { None }
+    if IS_SUSPENDABLE.with(Cell::get) { CALL.with(|call| call.borrow().clone()) } else { None }
 }
 
 /// Returns a flag that is set when the call of this thread is cancelled. Long operations check it to end early.
-pub fn stop_flag() -> Arc<AtomicBool> {
+pub fn current_cancellation_flag() -> Arc<AtomicBool> {
     let flag = CALL.with(|call| call.borrow().as_ref().map(|call| call.is_cancelled.clone()));
     flag.unwrap_or_default()
 }
@@ -226,7 +226,7 @@ pub(crate) fn check_not_cancelled() -> Result<()> {
     if CALL.with(|call| call.borrow().as_ref().is_some_and(|call| call.is_cancelled())) {
         return Err(Error::new(Code::Timeout, "the call was cancelled, and has written nothing"));
     }
-    super::supervision::check_caller()
+    super::supervision::check_caller_connected()
 }
 
 /// Whether [`check_not_cancelled`] can fail on this thread.
@@ -250,22 +250,22 @@ pub(crate) fn is_resumed() -> bool {
     current_call().is_some_and(|call| call.is_resumed())
 }
 
-/// Suspends the call of this thread for `time`.
-pub(crate) fn sleep(time: Duration) -> Result<()> {
-    repeatable(current_call).map_or(Ok(()), |call| Err(call.suspend(Some(time))))
+/// Suspends the call of this thread for `duration`.
+pub(crate) fn sleep(duration: Duration) -> Result<()> {
+    run_suspendable(current_call).map_or(Ok(()), |call| Err(call.suspend(Some(duration))))
 }
 
 /// Keeps a value for the next run of the call of this thread, which is suspended.
-pub(crate) fn stash<T: Send + 'static>(value: T) {
+pub(crate) fn keep_until_resumed<T: Send + 'static>(value: T) {
     if let Some(call) = current_call() {
-        call.state.lock().stashed.push(Box::new(value));
+        call.state.lock().kept_values.push(Box::new(value));
     }
 }
 
 /// Takes the value of this type that the last run has kept.
-pub(crate) fn take_stashed<T: Send + 'static>() -> Option<T> {
+pub(crate) fn take_kept_value<T: Send + 'static>() -> Option<T> {
     let call = current_call()?;
     let mut state = call.state.lock();
-    let index = state.stashed.iter().position(|stashed| stashed.is::<T>())?;
-    state.stashed.swap_remove(index).downcast().ok().map(|value| *value)
+    let index = state.kept_values.iter().position(|stashed| stashed.is::<T>())?;
+    state.kept_values.swap_remove(index).downcast().ok().map(|value| *value)
 }

@@ -24,7 +24,7 @@ pub trait ThreadSpawner: Send + Sync + Debug {
     }
 
     /// The number of threads of this process that can run at the same time.
-    fn processors(&self) -> usize {
+    fn cpu_count(&self) -> usize {
         // Finding the number takes several reads of files. A lock around it could stay held in the child of a `fork`.
         static CACHED_COUNT: AtomicUsize = AtomicUsize::new(0);
         if CACHED_COUNT.load(Ordering::Relaxed) == 0 {

@@ -2,15 +2,15 @@
 //! expire or purge a dropped collection, because none of this can be undone.
 //!
 //! A single database has one clock. It compares the clock with the last time at which it ran, and *doubts* a long gap.
-//! Doubted time does not count for the age of records. The doubt is stored ([`ClockRecord`]), because the next commit
+//! Doubted time does not count for the age of records. The doubt is stored ([`ClockDoubtRecord`]), because the next commit
 //! would make the clock look right. It ends after a day, or when a user confirms the clock.
 //!
 //! ```text
 //!   last run ──────── gap, doubted ────────▶ open ──── one day ────▶ the gap counts
 //! ```
 //!
-//! A wrong clock can also show that the day has passed. If the uptime of the machine contradicts this, the gap is
-//! *withheld* from the minimum age for another day.
+//! A wrong clock can also show that the day has passed. If the uptime of the machine contradicts this, the
+//! gap stays doubted for the minimum age for another day.
 //!
 //! In a cluster, the time is the latest one that more than half of the voters have reached.
 
@@ -19,79 +19,95 @@ use std::sync::Arc;
 use super::Clock;
 use crate::host::sync::Mutex;
 use crate::limits::{
-    CLOCK_DOUBT_MS, CLOCK_GAP_MS_MAX, CLOCK_IDLE_MS_MAX, CLOCK_SKEW_MS_MAX,
+    CLOCK_DOUBT_DURATION_MS, CLOCK_GAP_MS_MAX, CLOCK_IDLE_MS_MAX, CLOCK_SKEW_MS_MAX,
     CLOCK_UNCONFIRMED_MS_MAX,
 };
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
-const GAP_US_MAX: i64 = CLOCK_GAP_MS_MAX * 1_000;
-const UNCONFIRMED_US_MAX: i64 = CLOCK_UNCONFIRMED_MS_MAX * 1_000;
+/// A gap since the last run of up to this length is believed. A longer one is doubted.
+const TRUSTED_GAP_US_MAX: i64 = CLOCK_GAP_MS_MAX * 1_000;
+/// A doubted time above this length stays doubted until a user confirms the clock.
+const UNCONFIRMED_GAP_US_MAX: i64 = CLOCK_UNCONFIRMED_MS_MAX * 1_000;
 /// A day of doubt lasts at least this long by the uptime. It is a little less than a day, because the two clocks drift
 /// apart.
-const UPTIME_US_MIN: u64 = CLOCK_DOUBT_MS.unsigned_abs() * 1_000 / 24 * 23;
+const DOUBT_UPTIME_US_MIN: u64 = CLOCK_DOUBT_DURATION_MS.unsigned_abs() * 1_000 / 24 * 23;
 
 /// The stored state of the doubt about the clock. All times are in microseconds, points in time since the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClockRecord {
+pub struct ClockDoubtRecord {
     /// The last time at which the database ran, by its clock.
-    pub seen_us: i64,
+    pub last_run_us: i64,
     /// How much of the time before is doubted.
     pub doubted_us: i64,
     /// When the day of doubt began, by the same clock.
-    pub since_us: i64,
+    pub doubt_start_us: i64,
     /// How much further time is doubted only for the minimum age.
-    pub withheld_us: i64,
+    pub min_age_doubted_us: i64,
     /// The uptime of the machine when the day of doubt began.
-    pub uptime_us: u64,
+    pub doubt_start_uptime_us: u64,
 }
 
-impl ClockRecord {
-    fn without_doubt(seen_us: i64) -> Self {
-        ClockRecord { seen_us, ..ClockRecord::default() }
+impl ClockDoubtRecord {
+    fn without_doubt(last_run_us: i64) -> Self {
+        ClockDoubtRecord { last_run_us, ..ClockDoubtRecord::default() }
     }
 
     /// All time that does not count for the minimum age.
-    fn uncounted_us(self) -> i64 {
-        self.doubted_us.saturating_add(self.withheld_us)
+    fn total_doubted_us(self) -> i64 {
+        self.doubted_us.saturating_add(self.min_age_doubted_us)
     }
 
     /// The record after the database has run until `now_us`.
     fn advanced_to(self, now_us: i64, uptime_us: Option<u64>) -> Self {
-        let seen_us = self.seen_us.max(now_us);
-        let has_day_passed = seen_us.saturating_sub(self.since_us) >= CLOCK_DOUBT_MS * 1_000;
-        if !has_day_passed || self.doubted_us > UNCONFIRMED_US_MAX {
-            return ClockRecord { seen_us, ..self };
+        let last_run_us = self.last_run_us.max(now_us);
+        let has_day_passed =
+            last_run_us.saturating_sub(self.doubt_start_us) >= CLOCK_DOUBT_DURATION_MS * 1_000;
+        if !has_day_passed || self.doubted_us > UNCONFIRMED_GAP_US_MAX {
+            return ClockDoubtRecord { last_run_us, ..self };
         }
         // A lower uptime shows only that the machine was started again.
-        let too_early = self.uptime_us..self.uptime_us.saturating_add(UPTIME_US_MIN);
-        match (self.uncounted_us(), uptime_us) {
-            (withheld_us @ 1.., Some(uptime_us)) if too_early.contains(&uptime_us) => {
-                ClockRecord { seen_us, doubted_us: 0, since_us: seen_us, withheld_us, uptime_us }
+        let premature_uptimes = self.doubt_start_uptime_us
+            ..self.doubt_start_uptime_us.saturating_add(DOUBT_UPTIME_US_MIN);
+        match (self.total_doubted_us(), uptime_us) {
+            (min_age_doubted_us @ 1.., Some(uptime_us))
+                if premature_uptimes.contains(&uptime_us) =>
+            {
+                ClockDoubtRecord {
+                    last_run_us,
+                    doubted_us: 0,
+                    doubt_start_us: last_run_us,
+                    min_age_doubted_us,
+                    doubt_start_uptime_us: uptime_us,
+                }
             }
-            _ => ClockRecord::without_doubt(seen_us),
+            _ => ClockDoubtRecord::without_doubt(last_run_us),
         }
     }
 
     /// The record after an open at `now_us`.
     fn after_open(self, now_us: i64, uptime_us: Option<u64>) -> Self {
-        let gap_us = now_us.saturating_sub(self.seen_us);
+        let gap_us = now_us.saturating_sub(self.last_run_us);
         // A clock that went back, or that jumped by years, does not show that a day has passed.
-        let before = match gap_us {
-            0..=GAP_US_MAX => return self.advanced_to(now_us, uptime_us),
-            ..0 => ClockRecord { doubted_us: self.uncounted_us(), withheld_us: 0, ..self },
-            _ if gap_us <= UNCONFIRMED_US_MAX => self.advanced_to(now_us, uptime_us),
+        let previous_record = match gap_us {
+            0..=TRUSTED_GAP_US_MAX => return self.advanced_to(now_us, uptime_us),
+            ..0 => ClockDoubtRecord {
+                doubted_us: self.total_doubted_us(),
+                min_age_doubted_us: 0,
+                ..self
+            },
+            _ if gap_us <= UNCONFIRMED_GAP_US_MAX => self.advanced_to(now_us, uptime_us),
             _ => self,
         };
-        let trusted_us = self.seen_us.saturating_sub(before.doubted_us);
+        let trusted_us = self.last_run_us.saturating_sub(previous_record.doubted_us);
         match now_us.saturating_sub(trusted_us) {
-            doubted_us if doubted_us > GAP_US_MAX => ClockRecord {
-                seen_us: now_us,
+            doubted_us if doubted_us > TRUSTED_GAP_US_MAX => ClockDoubtRecord {
+                last_run_us: now_us,
                 doubted_us,
-                since_us: now_us,
-                withheld_us: before.withheld_us,
-                uptime_us: uptime_us.unwrap_or_default(),
+                doubt_start_us: now_us,
+                min_age_doubted_us: previous_record.min_age_doubted_us,
+                doubt_start_uptime_us: uptime_us.unwrap_or_default(),
             },
-            _ => ClockRecord::without_doubt(now_us.max(trusted_us)),
+            _ => ClockDoubtRecord::without_doubt(now_us.max(trusted_us)),
         }
     }
 }
@@ -103,23 +119,24 @@ pub struct TrustedTimes {
     pub for_min_age_us: i64,
     /// For the maximum age and for purges. They promise that documents are gone in time, so a gap of up to
     /// [`CLOCK_IDLE_MS_MAX`] counts at once.
-    pub for_max_age_us: i64,
+    pub time_for_expiry_us: i64,
 }
 
 /// A time that continues with the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-struct Anchor {
+struct TimeAnchor {
     time_us: i64,
     elapsed_us: u64,
 }
 
-impl Anchor {
+impl TimeAnchor {
     fn new(time_us: i64, clock: &dyn Clock) -> Self {
-        Anchor { time_us, elapsed_us: clock.elapsed_us() }
+        TimeAnchor { time_us, elapsed_us: clock.elapsed_with_sleep_us() }
     }
 
     fn now_us(self, clock: &dyn Clock) -> i64 {
-        self.time_us.saturating_add_unsigned(clock.elapsed_us().saturating_sub(self.elapsed_us))
+        self.time_us
+            .saturating_add_unsigned(clock.elapsed_with_sleep_us().saturating_sub(self.elapsed_us))
     }
 }
 
@@ -131,16 +148,16 @@ enum TimeAuthority {
     /// Those of the voters of a cluster, which have not responded yet.
     AwaitingVoters,
     /// Those of most voters.
-    Majority(Anchor),
+    Majority(TimeAnchor),
 }
 
 /// The basis of the trusted time, guarded by `TrustedClock::state`.
 #[derive(Debug)]
 struct TrustState {
     /// The last reading of the local clock that followed no jump.
-    local: Anchor,
+    local_anchor: TimeAnchor,
     /// How much time is doubted. `advance` keeps it current.
-    record: ClockRecord,
+    record: ClockDoubtRecord,
     /// Whether the clock of this machine or those of the voters decide.
     authority: TimeAuthority,
 }
@@ -150,10 +167,10 @@ impl TrustState {
     /// each jump slowly, which adds up to months if nobody corrects the clock.
     fn advance(&mut self, clock: &dyn Clock, slewed_us: i64) -> i64 {
         let wall_us = clock.wall_us();
-        if wall_us.abs_diff(self.local.now_us(clock)) <= GAP_US_MAX.unsigned_abs() {
-            self.local = Anchor::new(wall_us, clock);
+        if wall_us.abs_diff(self.local_anchor.now_us(clock)) <= TRUSTED_GAP_US_MAX.unsigned_abs() {
+            self.local_anchor = TimeAnchor::new(wall_us, clock);
         }
-        let now_us = self.local.now_us(clock).min(slewed_us);
+        let now_us = self.local_anchor.now_us(clock).min(slewed_us);
         self.record = self.record.advanced_to(now_us, clock.uptime_us());
         now_us
     }
@@ -172,43 +189,49 @@ pub struct TrustedClock {
 impl TrustedClock {
     /// Starts without doubt at the time that `clock` shows now.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let local = Anchor::new(clock.wall_us(), &*clock);
+        let local = TimeAnchor::new(clock.wall_us(), &*clock);
         let state = TrustState {
-            local,
-            record: ClockRecord::without_doubt(local.time_us),
+            local_anchor: local,
+            record: ClockDoubtRecord::without_doubt(local.time_us),
             authority: TimeAuthority::LocalClock,
         };
         TrustedClock { clock, state: Mutex::new(state) }
     }
 
     /// Compares the clock with the `stored` record, or else with the last commit, which is 0 in a new database.
-    pub fn open(&self, stored: Option<ClockRecord>, last_commit_us: i64, slewed_us: i64) {
-        let last =
-            stored.or((last_commit_us > 0).then(|| ClockRecord::without_doubt(last_commit_us)));
-        if let Some(last) = last {
-            self.state.lock().record = last.after_open(slewed_us, self.clock.uptime_us());
+    pub fn check_gap_at_open(
+        &self,
+        stored: Option<ClockDoubtRecord>,
+        last_commit_us: i64,
+        slewed_us: i64,
+    ) {
+        let last_record = stored
+            .or((last_commit_us > 0).then(|| ClockDoubtRecord::without_doubt(last_commit_us)));
+        if let Some(last_record) = last_record {
+            self.state.lock().record = last_record.after_open(slewed_us, self.clock.uptime_us());
         }
     }
 
     /// Trusts no time until [`TrustedClock::update_voter_times`] was called.
-    pub fn await_voters(&self) {
+    pub fn distrust_until_cluster_time(&self) {
         self.state.lock().authority = TimeAuthority::AwaitingVoters;
     }
 
-    /// Takes the current times of those of the `voters` that have responded. If most voters agree with each other,
-    /// returns their time.
-    pub fn update_voter_times(&self, times_us: &[i64], voters: usize) -> Option<i64> {
-        if voters == 1 && times_us.len() == 1 {
+    /// Takes the current times of the voters that have responded. If most of all `voter_count` voters agree with
+    /// each other, returns their time.
+    pub fn update_voter_times(&self, times_us: &[i64], voter_count: usize) -> Option<i64> {
+        if voter_count == 1 && times_us.len() == 1 {
             self.state.lock().authority = TimeAuthority::LocalClock;
             return None;
         }
         let mut sorted = times_us.to_vec();
-        sorted.cold_sort_by(|a, b| b.cmp(a));
-        let time_us = *sorted.get(voters / 2)?;
-        self.state.lock().authority = TimeAuthority::Majority(Anchor::new(time_us, &*self.clock));
+        sorted.size_optimized_sort_by(|a, b| b.cmp(a));
+        let time_us = *sorted.get(voter_count / 2)?;
+        self.state.lock().authority =
+            TimeAuthority::Majority(TimeAnchor::new(time_us, &*self.clock));
         let skew_us_max = CLOCK_SKEW_MS_MAX.unsigned_abs() * 1_000;
         let agreeing = sorted.iter().filter(|other| other.abs_diff(time_us) <= skew_us_max);
-        (agreeing.count() > voters / 2).then_some(time_us)
+        (agreeing.count() > voter_count / 2).then_some(time_us)
     }
 
     /// The trusted times. `None` if the voters of the cluster have not responded yet.
@@ -217,38 +240,39 @@ impl TrustedClock {
         let (now_us, record) = match state.authority {
             TimeAuthority::AwaitingVoters => return None,
             TimeAuthority::Majority(majority) => {
-                (majority.now_us(&*self.clock).min(slewed_us), ClockRecord::default())
+                (majority.now_us(&*self.clock).min(slewed_us), ClockDoubtRecord::default())
             }
             TimeAuthority::LocalClock => (state.advance(&*self.clock, slewed_us), state.record),
         };
-        let for_min_age_us = now_us.saturating_sub(record.uncounted_us());
-        let is_long = record.doubted_us > CLOCK_IDLE_MS_MAX * 1_000;
+        let for_min_age_us = now_us.saturating_sub(record.total_doubted_us());
+        let is_long_gap = record.doubted_us > CLOCK_IDLE_MS_MAX * 1_000;
         let for_max_age_us =
-            if is_long { now_us.saturating_sub(record.doubted_us) } else { now_us };
-        Some(TrustedTimes { for_min_age_us, for_max_age_us })
+            if is_long_gap { now_us.saturating_sub(record.doubted_us) } else { now_us };
+        Some(TrustedTimes { for_min_age_us, time_for_expiry_us: for_max_age_us })
     }
 
     /// Whether the clocks of a cluster decide, so that no user can confirm the local one.
-    pub fn has_voters(&self) -> bool {
+    pub fn uses_cluster_time(&self) -> bool {
         !matches!(self.state.lock().authority, TimeAuthority::LocalClock)
     }
 
     /// Ends all doubt about the local clock.
-    pub fn confirm(&self) {
-        let local = Anchor::new(self.clock.wall_us(), &*self.clock);
+    pub fn trust_local_clock(&self) {
+        let local = TimeAnchor::new(self.clock.wall_us(), &*self.clock);
         let mut state = self.state.lock();
-        (state.local, state.record) = (local, ClockRecord::without_doubt(local.time_us));
+        (state.local_anchor, state.record) =
+            (local, ClockDoubtRecord::without_doubt(local.time_us));
     }
 
     /// The record to store. `None` if the time of the last commit serves as well.
-    pub fn record_to_store(&self, last_commit_us: i64, slewed_us: i64) -> Option<ClockRecord> {
+    pub fn record_to_store(&self, last_commit_us: i64, slewed_us: i64) -> Option<ClockDoubtRecord> {
         let mut state = self.state.lock();
         if matches!(state.authority, TimeAuthority::Majority(_)) || last_commit_us <= 0 {
             return None;
         }
         state.advance(&*self.clock, slewed_us);
         let is_far_from_commit =
-            state.record.seen_us.abs_diff(last_commit_us) > GAP_US_MAX.unsigned_abs();
-        (state.record.uncounted_us() > 0 || is_far_from_commit).then_some(state.record)
+            state.record.last_run_us.abs_diff(last_commit_us) > TRUSTED_GAP_US_MAX.unsigned_abs();
+        (state.record.total_doubted_us() > 0 || is_far_from_commit).then_some(state.record)
     }
 }

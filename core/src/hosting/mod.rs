@@ -12,46 +12,47 @@ pub mod node;
 mod sampled_verification;
 
 pub use blockdb_verifier::text;
-pub use metrics::largest_collections;
+pub use metrics::largest_collection_stats;
 pub use sampled_verification::{
     OldestVerification, SampleVerifier, VerificationPasses, VerifiedSample,
 };
 
-pub use crate::access::protections::record_protections;
+pub use crate::access::protections::store_required_protections;
 pub use crate::collection::CollectionId;
 pub use crate::database::Database;
 pub use crate::database::hosted::snapshot::CollectionSnapshot;
-pub use crate::database::hosted::{CommitSignal, FolderVersion, HostedStatus};
-pub use crate::database::memory::{IN_MEMORY, is_in_memory};
+pub use crate::database::hosted::{CommitSignal, DatabaseStatus, FolderVersion};
+pub use crate::database::in_memory::{IN_MEMORY_PATH, is_in_memory};
 pub use crate::database::recovery_report::{
     clock_jump_warning, clock_skew_warning, format_duration,
 };
 pub use crate::disk::damage::DamagedFile;
-pub use crate::erasure::removals::summarize_removals;
+pub use crate::erasure::removal_summary::summarize_erasures;
 pub use crate::shard::entry::signed::TreeHead;
-pub use crate::shard::erasure::pending_removals::WaitingRemovals;
+pub use crate::shard::erasure::pending_removals::PendingRemovalStats;
 pub use crate::shard::metrics::EffortStats;
 pub use crate::shard::repair::rebuild::LostLeaves;
 
 /// Tokens, roles, tenants and the audit log.
 pub mod access {
     pub use crate::access::{
-        AUDIT_NAME, AccessGuard, AccessRegistry, AccessRequest, AccessResponse, AccessTable,
-        AuditEvent, AuditLog, AuditOutcome, AuditTarget, BUILT_IN_ROLES, Grant, Needs, NewTenant,
-        NewToken, Pattern, Permission, Principal, RoleInfo, Tenant, TenantInfo, TenantQuota,
-        TenantUsage, TokenInfo, ensure_administrator, is_token,
+        AUDIT_COLLECTION_NAME, AccessGuard, AccessRegistry, AccessRequest, AccessRequirement,
+        AccessResult, AccessTable, AuditEvent, AuditLog, AuditOutcome, AuditTarget, BUILT_IN_ROLES,
+        CollectionPattern, Grant, NewTenant, NewToken, Permission, Principal, RoleInfo, Tenant,
+        TenantInfo, TenantQuota, TenantUsage, TokenInfo, ensure_administrator, has_token_format,
     };
 }
 
 /// Backups and archives in buckets, their schedule, and the copy that a monitor keeps.
 pub mod backups {
     pub use crate::archive::{
-        ArchiveStore, ObjectStore, ObjectStoreFactory, SETTINGS_FILE, check_capabilities, is_object,
+        ARCHIVE_SETTINGS_FILE, ArchiveStore, ObjectStore, ObjectStoreFactory,
+        check_store_capabilities, is_archive_object,
     };
     pub use crate::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
-    pub use crate::backup::lineage::{behind_original_error, taken_over_error};
-    pub use crate::backup::mirror::{BackupMirror, CopiedLog, DeferredRemovals};
-    pub use crate::backup::partial::group_names;
+    pub use crate::backup::lineage::{backups_continued_by_copy_error, behind_original_error};
+    pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};
+    pub use crate::backup::partial::format_group_names;
     pub use crate::backup::schedule::BackupSchedule;
     pub use crate::backup::scrub::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
     pub use crate::maps::audit::MapAuditResult;
@@ -61,17 +62,19 @@ pub mod backups {
 pub mod collections {
     pub use crate::collection::descriptor::{ImportProfile, LEGAL_HOLDS_FIELD, LegalHold};
     pub use crate::collection::follower_ownership::accepts_all_documents;
-    pub use crate::collection::name::{is_reserved, validate_name};
-    pub use crate::collection::settings::{CONFIRM_FLAG, CollectionSettings, parse_change};
-    pub use crate::collection::{CollectionStatus, Descriptor, SYSTEM_NAME};
+    pub use crate::collection::name::{is_reserved_name, validate_collection_name};
+    pub use crate::collection::settings::{
+        CONFIRM_FLAG, CollectionSettings, parse_setting_assignment,
+    };
+    pub use crate::collection::{CollectionDescriptor, CollectionStatus, SYSTEM_COLLECTION_NAME};
     pub use crate::query::cidr::IpNetwork;
     pub use crate::query::words::{Phrase, QUOTES, WORDS_OPERATOR};
     pub use crate::query::{
-        EncodedRecord, EventTime, FieldPath, Filter, PathValues, QueryCursor, Reading,
+        Coercion, EncodedRecord, EventTime, FieldPath, Filter, PathValues, QueryCursor,
         RecordSource, Sort, Target, query_hash,
     };
-    pub use crate::schema::similar::is_similar_name;
-    pub use crate::schema::{Schema, SubjectMarks};
+    pub use crate::schema::similar_names::is_similar_name;
+    pub use crate::schema::{DataSubjectMarks, Schema};
     pub use crate::transaction::erasure_fence_key;
 }
 
@@ -79,14 +82,14 @@ pub mod collections {
 pub mod checker {
     pub use crate::checker::{AuditState, LogChecker, ResumePosition, SignedLog};
     pub use crate::verify::retention_audit::{
-        AuditInputs, CollectionWatch, CollectionWatches, DeferredRemoval, LogSummary, ReadLeaves,
-        RetentionAuditor, RetentionEvent, RetentionFindings, RetentionRules, deferred_removals,
-        reject_future_commitment,
+        AuditInputs, CollectionAuditState, CollectionAuditStates, DeferredRemoval, LeafBatchReader,
+        LogSummary, RetentionAuditor, RetentionEvent, RetentionFindings, RetentionRules,
+        deferred_removals, reject_future_commitment,
     };
 }
 
 /// Serving the other processes that share a folder.
-pub mod guests {
+pub mod local_clients {
     pub use crate::database::local_clients::connections::Listener;
     pub use crate::database::local_clients::{ChallengeResponse, LocalClientServer, ProcessKind};
 }
@@ -96,7 +99,7 @@ pub mod limits {
     pub use crate::limits::{
         BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX, DECIMAL_TEXT_BYTES_MAX,
         DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT, KEY_BYTES_MAX,
-        MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROPOSAL_MS_MAX,
+        MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROPOSAL_WAIT_MS_MAX,
         RESPONSE_BYTES_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,
     };
 }
@@ -104,26 +107,27 @@ pub mod limits {
 /// Control over the call that runs on this thread: its deadline, its share of the machine, and whether it may wait.
 pub mod supervision {
     pub use crate::host::batch_delay::wait_for_batch;
-    pub use crate::host::call_timeout::with_limit;
+    pub use crate::host::call_timeout::with_lock_timeout;
     pub use crate::host::non_blocking::{
-        NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, attempt,
+        NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, try_non_blocking,
     };
     pub use crate::host::supervision::{
-        HelperPermit, MemoryPermit, MemoryReservation, Supervisor, begin_conversion,
-        begin_long_work, check, check_caller, check_now, release_cpu, with_supervisor,
+        HelperPermit, MemoryPermit, MemoryReservation, Supervisor, begin_json_conversion,
+        begin_long_work, check_caller_connected, check_cancelled, check_cancelled_now,
+        release_cpu_permit, with_supervisor,
     };
     pub use crate::host::suspension::{BlockingLimit, ResumableCall};
 }
 
 /// Files, clocks, random numbers and threads, which tests can simulate.
 pub mod system {
-    pub use crate::disk::closed_fds::check_intact;
-    pub use crate::disk::fields::Field;
+    pub use crate::disk::atomic_replace::{FileReadPermission, FileReplacement, replace_file};
+    pub use crate::disk::closed_fd_detection::check_runtime_fds_not_closed;
+    pub use crate::disk::fields::BinaryField;
     pub use crate::disk::if_exists::{if_exists, list_if_exists, read_if_exists};
     pub use crate::disk::real::{RealVfs, close_inherited_locks};
-    pub use crate::disk::replace::{FileReaders, FileReplacement, replace_file};
     #[cfg(unix)]
-    pub use crate::disk::socket::{register, take_inherited};
+    pub use crate::disk::socket::{register_socket, take_inherited_sockets};
     pub use crate::disk::{FileAccess, Vfs, VfsLock};
     pub use crate::host::backoff::Backoff;
     pub use crate::host::key_generator::KeyGenerator;

@@ -22,20 +22,20 @@ use crate::error::Result;
 use crate::shard::metrics::ScrubProgress;
 use crate::verify::{Fault, VerifyOptions, VerifyReport};
 
-/// While other collections wait, one gets at most `1 / SHARES` of a sample.
-const SHARE_DIVISOR: u64 = 4;
+/// While other collections wait, one gets at most `1 / SHARE_DIVISOR` of a sample.
+const COLLECTION_SHARE_DIVISOR: u64 = 4;
 /// A part counts as at least `1 / PARTS_MAX` of a sample, because its signatures and tables are read too.
-const PARTS_MAX: u64 = 100;
+const PARTS_PER_SAMPLE_MAX: u64 = 100;
 
 /// The passes over collections that began or ended in one sample. No pass begins after an earlier one of the same sample.
 #[derive(Clone, Debug, Default)]
 pub struct VerificationPasses {
     /// The name and the folder of each collection whose pass began.
-    pub begun: Vec<(String, PathBuf)>,
+    pub started_collections: Vec<(String, PathBuf)>,
     /// The folders of the collections that were read to their end.
-    pub ended: Vec<PathBuf>,
+    pub finished_dirs: Vec<PathBuf>,
     /// The same collections, and the number of leaves that their passes have covered.
-    pub covered: Vec<(CollectionId, u64)>,
+    pub verified_leaf_counts: Vec<(CollectionId, u64)>,
 }
 
 /// A verified part of the database.
@@ -68,15 +68,16 @@ pub struct OldestVerification {
 }
 
 impl OldestVerification {
-    /// Returns the oldest check of `database`. `None` before its first sample.
+    /// Returns the oldest verification of `database`. `None` before its first sample.
     pub fn find(database: &Database) -> Option<OldestVerification> {
         let shard = &database.shard;
         let now_ms = wall_ms(database);
         let state = shard.snapshot();
-        let ages = state.names.iter().filter_map(|(name, id)| {
-            let pass = *state.collections.get(id)?.collection.operations.scrub.lock();
-            let was_verified = pass.last_complete_ms > 0;
-            let since_ms = if was_verified { pass.last_complete_ms } else { pass.begun_ms };
+        let ages = state.ids_by_name.iter().filter_map(|(name, id)| {
+            let pass =
+                *state.collections.get(id)?.collection.operation_counters.scrub_progress.lock();
+            let was_verified = pass.last_complete_start_ms > 0;
+            let since_ms = if was_verified { pass.last_complete_start_ms } else { pass.started_ms };
             Some((now_ms.saturating_sub(since_ms), name, was_verified)).filter(|_| since_ms > 0)
         });
         let (age_ms, name, was_verified) = ages.max()?;
@@ -104,7 +105,7 @@ fn wall_ms(database: &Database) -> u64 {
 /// Chooses and verifies one sample after the other.
 #[derive(Debug, Default)]
 pub struct SampleVerifier {
-    /// When each collection was verified last, as the number of the turn. Collections without a number come first.
+    /// The visit number of each collection's last verification. Collections without a number come first.
     last_visits: BTreeMap<CollectionId, u64>,
 }
 
@@ -113,40 +114,42 @@ impl SampleVerifier {
     pub fn verify_next(&mut self, databases: &[Db], records_max: u64) -> Result<VerifiedSample> {
         let last_visits = &mut self.last_visits;
         let states: Vec<_> = databases.iter().map(|db| db.database().shard.snapshot()).collect();
-        last_visits.retain(|id, _| states.iter().any(|state| state.live(*id).is_some()));
-        // The turn, name and id of each collection, and the position of its database.
+        last_visits.retain(|id, _| states.iter().any(|state| state.live_view(*id).is_some()));
+        // The last visit number, name and id of each collection, and the position of its database.
         let mut queue: BTreeSet<(u64, &String, CollectionId, usize)> = BTreeSet::new();
         for (db_index, state) in states.iter().enumerate() {
             let now_ms = wall_ms(databases[db_index].database());
-            for (name, id) in &state.names {
+            for (name, id) in &state.ids_by_name {
                 let Some(view) = state.collections.get(id) else { continue };
-                let mut pass = view.collection.operations.scrub.lock();
+                let mut pass = view.collection.operation_counters.scrub_progress.lock();
                 // The first pass counts from now, also if it has to wait.
-                if pass.last_complete_ms == 0 && pass.begun_ms == 0 {
-                    pass.begun_ms = now_ms;
+                if pass.last_complete_start_ms == 0 && pass.started_ms == 0 {
+                    pass.started_ms = now_ms;
                 }
                 queue.insert((last_visits.get(id).copied().unwrap_or(0), name, *id, db_index));
             }
         }
-        let mut visit = last_visits.values().max().copied().unwrap_or(0);
+        let mut visit_number = last_visits.values().max().copied().unwrap_or(0);
         let mut sample = VerifiedSample::default();
-        let mut remaining = records_max;
-        while remaining > 0
+        let mut remaining_records = records_max;
+        while remaining_records > 0
             && let Some((_, name, id, db_index)) = queue.pop_first()
         {
-            let share = if queue.is_empty() {
-                remaining
+            let record_budget = if queue.is_empty() {
+                remaining_records
             } else {
-                (records_max / SHARE_DIVISOR).clamp(1, remaining)
+                (records_max / COLLECTION_SHARE_DIVISOR).clamp(1, remaining_records)
             };
-            let part = verify_part(&databases[db_index], name, id, share, &mut sample.passes)?;
-            remaining = remaining.saturating_sub(part.records.max(records_max / PARTS_MAX).max(1));
-            visit += 1;
-            last_visits.insert(id, visit);
-            if part.lacks_archive {
+            let part =
+                verify_part(&databases[db_index], name, id, record_budget, &mut sample.passes)?;
+            remaining_records = remaining_records
+                .saturating_sub(part.records.max(records_max / PARTS_PER_SAMPLE_MAX).max(1));
+            visit_number += 1;
+            last_visits.insert(id, visit_number);
+            if part.is_archive_unavailable {
                 sample.blocked_by_archive = Some(name.clone());
-            } else if !part.ends_pass {
-                queue.insert((visit, name, id, db_index));
+            } else if !part.is_pass_complete {
+                queue.insert((visit_number, name, id, db_index));
             }
             sample.collection.clone_from(name);
             sample.records += part.records;
@@ -164,14 +167,14 @@ struct VerifiedPart {
     faults: Vec<Fault>,
     seconds: f64,
     /// Whether the collection was read completely.
-    ends_pass: bool,
-    /// Whether the archive was away, so that the part has to be verified again.
-    lacks_archive: bool,
+    is_pass_complete: bool,
+    /// Whether the archive was unavailable, so that the part has to be verified again.
+    is_archive_unavailable: bool,
 }
 
 impl VerifiedPart {
     fn add(&mut self, report: VerifyReport) {
-        self.records += report.collections.iter().map(|each| each.records).sum::<u64>();
+        self.records += report.collections.iter().map(|collection| collection.records).sum::<u64>();
         self.seconds += report.seconds;
         self.faults.extend(report.faults);
     }
@@ -186,58 +189,62 @@ fn verify_part(
     passes: &mut VerificationPasses,
 ) -> Result<VerifiedPart> {
     let database = db.database();
-    let mut part = VerifiedPart { ends_pass: true, ..VerifiedPart::default() };
-    let collection = || {
+    let mut part = VerifiedPart { is_pass_complete: true, ..VerifiedPart::default() };
+    let live_collection = || {
         // A replica is closed and deleted when it moves to another node.
         database.check_open().ok()?;
-        database.shard.snapshot().live(id).map(|view| view.collection.clone())
+        database.shard.snapshot().live_view(id).map(|view| view.collection.clone())
     };
-    let Some(open_collection) = collection() else { return Ok(part) };
-    let blocks = || open_collection.ledger.position().blocks;
-    let mut pass = *open_collection.operations.scrub.lock();
-    if pass.end_block == 0 || pass.next_block >= blocks() {
-        let is_first = pass.last_complete_ms == 0 && pass.begun_ms > 0;
-        let begun_ms = if is_first { pass.begun_ms } else { wall_ms(database) };
-        pass = ScrubProgress { begun_ms, next_block: 0, end_block: blocks().max(1), ..pass };
-        passes.begun.push((name.to_owned(), open_collection.dir.clone()));
+    let Some(open_collection) = live_collection() else { return Ok(part) };
+    let block_count = || open_collection.ledger.position().block_count;
+    let mut pass = *open_collection.operation_counters.scrub_progress.lock();
+    if pass.end_block == 0 || pass.next_block >= block_count() {
+        let is_first = pass.last_complete_start_ms == 0 && pass.started_ms > 0;
+        let started_ms = if is_first { pass.started_ms } else { wall_ms(database) };
+        pass = ScrubProgress { started_ms, next_block: 0, end_block: block_count().max(1), ..pass };
+        passes.started_collections.push((name.to_owned(), open_collection.dir.clone()));
     }
     let from_block = Some(pass.next_block).filter(|block| *block > 0);
     // The collection can be dropped at any time. Then its files may be missing.
     let Some(report) =
-        verify_with_retry(db, name, from_block, records_max, || collection().is_some())?
+        verify_with_retry(db, name, from_block, records_max, || live_collection().is_some())?
     else {
-        return Ok(VerifiedPart { lacks_archive: collection().is_some(), ..part });
+        return Ok(VerifiedPart { is_archive_unavailable: live_collection().is_some(), ..part });
     };
-    let next = report.interrupted.as_ref().map(|interrupted| interrupted.from_block);
+    let next_block = report.interrupted.as_ref().map(|interrupted| interrupted.from_block);
     part.add(report);
     // If damage hides the position of a block, a run reads all blocks before it again. Without progress, the pass ends.
-    let is_stuck = next.is_some_and(|next| next <= pass.next_block);
-    let next = next.filter(|_| !is_stuck);
-    match next {
-        Some(next) if next < pass.end_block => {
-            *open_collection.operations.scrub.lock() = ScrubProgress { next_block: next, ..pass };
-            part.ends_pass = false;
+    let is_stuck = next_block.is_some_and(|next_block| next_block <= pass.next_block);
+    let next_block = next_block.filter(|_| !is_stuck);
+    match next_block {
+        Some(next_block) if next_block < pass.end_block => {
+            *open_collection.operation_counters.scrub_progress.lock() =
+                ScrubProgress { next_block, ..pass };
+            part.is_pass_complete = false;
             return Ok(part);
         }
         Some(_) => {
             // Newer blocks belong to the next pass. Compare the tables and indexes, which are read with the last block.
-            let last = Some(blocks() - 1).filter(|block| *block > 0);
+            let last_block = Some(block_count() - 1).filter(|block| *block > 0);
             let Some(report) =
-                verify_with_retry(db, name, last, u64::MAX, || collection().is_some())?
+                verify_with_retry(db, name, last_block, u64::MAX, || live_collection().is_some())?
             else {
-                return Ok(VerifiedPart { lacks_archive: collection().is_some(), ..part });
+                return Ok(VerifiedPart {
+                    is_archive_unavailable: live_collection().is_some(),
+                    ..part
+                });
             };
             part.add(report);
         }
         None => {}
     }
-    *open_collection.operations.scrub.lock() =
-        ScrubProgress { last_complete_ms: pass.begun_ms, ..ScrubProgress::default() };
+    *open_collection.operation_counters.scrub_progress.lock() =
+        ScrubProgress { last_complete_start_ms: pass.started_ms, ..ScrubProgress::default() };
     if !is_stuck {
-        passes.ended.push(open_collection.dir.clone());
+        passes.finished_dirs.push(open_collection.dir.clone());
         // The pass has reported a header that cannot be read.
-        if let Ok(Some((last, _))) = open_collection.ledger.header(pass.end_block - 1) {
-            passes.covered.push((id, last.first_seq + last.count + 1));
+        if let Ok(Some((last_header, _))) = open_collection.ledger.header(pass.end_block - 1) {
+            passes.verified_leaf_counts.push((id, last_header.first_seq + last_header.count + 1));
         }
     }
     Ok(part)
@@ -250,25 +257,27 @@ fn verify_with_retry(
     name: &str,
     from_block: Option<u64>,
     records_max: u64,
-    exists: impl Fn() -> bool,
+    collection_exists: impl Fn() -> bool,
 ) -> Result<Option<VerifyReport>> {
-    let read = || find_faults(db.database(), name, from_block, records_max);
-    let report = match read() {
+    let verify_once = || find_faults(db.database(), name, from_block, records_max);
+    let report = match verify_once() {
         Ok(report) if report.faults.is_empty() => Ok(report),
         // Writers and workers can have changed the files while they were read.
-        Ok(first) => read().map(|mut second| {
+        Ok(first) => verify_once().map(|mut second| {
             let files: BTreeSet<_> = first.faults.iter().map(|fault| &fault.file).collect();
             second.faults.retain(|fault| files.contains(&fault.file));
             second
         }),
-        Err(_) => read(),
+        Err(_) => verify_once(),
     };
-    if !exists() {
+    if !collection_exists() {
         return Ok(None);
     }
     let report = match report {
         // An outage is not a fault of the data. If it lasts, the verification is late.
-        Err(error) if db.database().shard.env.archive.is_cause_of(&error) => return Ok(None),
+        Err(error) if db.database().shard.env.archive.is_likely_cause_of(&error) => {
+            return Ok(None);
+        }
         report => report?,
     };
     db.database().record_damage(&report);
@@ -283,7 +292,7 @@ fn find_faults(
     records_max: u64,
 ) -> Result<VerifyReport> {
     let stop = Arc::new(AtomicBool::new(false));
-    let first = AtomicU64::new(u64::MAX);
+    let initial_leaf_count = AtomicU64::new(u64::MAX);
     let options = VerifyOptions {
         collection: Some(name.to_owned()),
         threads: 1,
@@ -292,8 +301,9 @@ fn find_faults(
         ..VerifyOptions::default()
     };
     let progress = |leaves: u64, _: u64| {
-        let first = first.fetch_min(leaves, Ordering::Relaxed).min(leaves);
-        stop.store(leaves - first >= records_max, Ordering::Relaxed);
+        let initial_leaf_count =
+            initial_leaf_count.fetch_min(leaves, Ordering::Relaxed).min(leaves);
+        stop.store(leaves - initial_leaf_count >= records_max, Ordering::Relaxed);
     };
     database.find_faults(&options, None, &progress)
 }

@@ -7,18 +7,20 @@
 //! finished segment follows from its blocks, so it is written again as a whole.
 //!
 //! In an encrypted file, the layer below corrects single bits first (`disk/encryption/error_correction.rs`).
+//!
+//! The head of a block is its first part on disk, with the header fields and the directory of its frames.
 
 use std::path::Path;
 
 use super::files::LedgerFiles;
 use super::format::block::{BlockHead, FrameKind, HEAD_FIXED_BYTES};
 use super::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex, footer_bytes};
-use super::inspect::inspect;
-use super::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_BYTES};
-use super::read::locate::{purged_trailer, read_trailer};
-use super::write::recover::segment_number;
+use super::inspect::inspect_block;
+use super::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_READ_BYTES};
+use super::read::locate::{read_trailer, read_trailer_if_purged};
+use super::write::recover::parse_segment_number;
 use crate::disk::FileAccess;
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::if_exists::if_exists;
 use crate::error::{Code, Error, Result, Storage};
@@ -33,7 +35,7 @@ pub(super) struct BytePatch {
 /// The segment that is being corrected.
 struct SegmentCorrector<'a> {
     files: &'a LedgerFiles,
-    number: u32,
+    segment_number: u32,
     window: FileWindow,
     /// Offsets of the corrected pieces.
     corrected_offsets: Vec<u64>,
@@ -45,31 +47,35 @@ impl LedgerFiles {
     pub fn correct_segment(&self, path: &Path) -> Result<Vec<u64>> {
         let name = path.file_name().and_then(|name| name.to_str());
         let Some(number) =
-            name.and_then(segment_number).filter(|_| path.parent() == Some(self.dir()))
+            name.and_then(parse_segment_number).filter(|_| path.parent() == Some(self.dir()))
         else {
             return Ok(Vec::new());
         };
-        let corrected_bits =
-            self.pool().vfs().encryption().map(|it| it.correct_bits(path)).transpose();
+        let bit_correction_result =
+            self.pool().vfs().encryption().map(|it| it.correct_single_bit_errors(path)).transpose();
         // The next line reports a missing file.
         let corrected_offsets =
-            if_exists(corrected_bits).during("correct", path)?.flatten().unwrap_or_default();
-        let window = FileWindow::new(self.open_existing(path)?, path.to_owned(), STREAM_BYTES)?;
-        let mut corrector = SegmentCorrector { files: self, number, window, corrected_offsets };
+            if_exists(bit_correction_result).during("correct", path)?.flatten().unwrap_or_default();
+        let window =
+            FileWindow::new(self.open_existing(path)?, path.to_owned(), STREAM_READ_BYTES)?;
+        let mut corrector =
+            SegmentCorrector { files: self, segment_number: number, window, corrected_offsets };
         corrector.correct_header()?;
-        if number != self.current_view().end.segment && corrector.is_stub()? {
+        if number != self.current_view().end.segment_number && corrector.is_stub()? {
             // The correction may have left the raw stub in the file pool, where readers expect the virtual file.
-            self.pool().forget(path);
-            corrector.corrected_offsets.extend(self.archived().repair_stub(number)?);
+            self.pool().evict(path);
+            corrector.corrected_offsets.extend(self.archived_segments().repair_stub(number)?);
         } else {
             corrector.correct_blocks()?;
         }
         if let Some(offset) = corrector.corrected_offsets.first() {
             let detail =
                 "a wrong byte was corrected; check the memory and the disk of this machine";
-            self.pool().damages().report(&Error::corrupt(path, *offset, detail));
-            self.pool().damages().mark_repaired(|file| file == path);
-            self.pool().damages().add_corrections(path, corrector.corrected_offsets.len() as u64);
+            self.pool().damage_registry().report(&Error::corrupt(path, *offset, detail));
+            self.pool().damage_registry().mark_repaired(|file| file == path);
+            self.pool()
+                .damage_registry()
+                .add_corrections(path, corrector.corrected_offsets.len() as u64);
             // The index of the unfinished segment may lack a block.
             self.unload_indexes(&mut self.lock_appender());
         }
@@ -89,7 +95,7 @@ impl SegmentCorrector<'_> {
                 .map(|(position, (a, b))| (position, a ^ b))
                 .collect::<Vec<_>>()
         };
-        for expected in self.files.headers.possible_headers(self.number) {
+        for expected in self.files.file_headers.possible_headers(self.segment_number) {
             if let [(position, xor)] = differences(&expected)[..] {
                 self.apply(BytePatch { offset: position as u64, xor })?;
                 break;
@@ -101,14 +107,16 @@ impl SegmentCorrector<'_> {
     /// Whether the file is the stub of an archived segment.
     fn is_stub(&mut self) -> Result<bool> {
         let header = self.window.get_if_intact(0, HEADER_BYTES)?.and_then(|it| it.try_into().ok());
-        Ok(header.is_some_and(|header| self.files.headers.is_stub_header(self.number, header)))
+        Ok(header.is_some_and(|header| {
+            self.files.file_headers.is_stub_header(self.segment_number, header)
+        }))
     }
 
     /// Corrects block heads, frames and the footer.
     fn correct_blocks(&mut self) -> Result<()> {
         // Find the end of the blocks. It is unknown if the trailer is damaged.
         let mut end = self.files.current_view().end;
-        if self.number == end.segment {
+        if self.segment_number == end.segment_number {
             end.offset = match self.files.resolve_end_offset(&mut self.window, &end) {
                 // The file header cannot be corrected, but other pieces may be.
                 Err(error) if matches!(error.code(), Code::Corrupt | Code::Unsupported) => {
@@ -117,22 +125,22 @@ impl SegmentCorrector<'_> {
                 offset => offset?,
             };
         }
-        let is_unfinished =
-            self.number == end.segment && purged_trailer(&mut self.window, &end)?.is_none();
+        let is_unfinished = self.segment_number == end.segment_number
+            && read_trailer_if_purged(&mut self.window, &end)?.is_none();
         let trailer = if is_unfinished { None } else { read_trailer(&mut self.window)? };
-        let limit = match (is_unfinished, trailer) {
+        let blocks_end = match (is_unfinished, trailer) {
             (true, _) => Some(end.offset),
             (false, trailer) => trailer.map(|trailer| trailer.footer_offset),
         };
-        let end_offset = limit.unwrap_or(self.window.file_bytes());
+        let end_offset = blocks_end.unwrap_or(self.window.file_bytes());
         // Correct each block, and rebuild the index for the footer.
         let mut index = SparseIndex::default();
-        let mut last = None::<BlockHead>;
+        let mut last_head = None::<BlockHead>;
         let mut offset = HEADER_BYTES as u64;
         let mut is_intact = true;
         while offset < end_offset {
-            let rest = self.window.file_bytes().saturating_sub(offset);
-            if limit.is_none() && rest == footer_bytes(index.len()) {
+            let remaining_bytes = self.window.file_bytes().saturating_sub(offset);
+            if blocks_end.is_none() && remaining_bytes == footer_bytes(index.len()) {
                 break;
             }
             let head = match self.window.read_head(offset, end_offset) {
@@ -142,7 +150,7 @@ impl SegmentCorrector<'_> {
                     Some(head) => head,
                     None => {
                         is_intact = false;
-                        let previous_block = last.as_ref().map(BlockHead::id);
+                        let previous_block = last_head.as_ref().map(BlockHead::id);
                         let next = self.window.find_head(offset + 1, end_offset, previous_block)?;
                         let Some((next, head)) = next else { break };
                         offset = next;
@@ -153,18 +161,21 @@ impl SegmentCorrector<'_> {
             };
             self.correct_frames(offset, &head, end_offset)?;
             // The footer can be rebuilt only from consecutive blocks.
-            is_intact &=
-                last.as_ref().is_none_or(|last| last.id().checked_add(1) == Some(head.id()));
-            index.add_sparse(BlockIndexEntry {
+            is_intact &= last_head
+                .as_ref()
+                .is_none_or(|last_head| last_head.id().checked_add(1) == Some(head.id()));
+            index.add_if_stride_reached(BlockIndexEntry {
                 first_seq: head.first_seq(),
-                block: head.id(),
+                block_id: head.id(),
                 offset,
             });
             offset += head.block_bytes();
-            last = Some(head);
+            last_head = Some(head);
         }
-        match last {
-            Some(last) if is_intact && !is_unfinished => self.correct_footer(offset, &index, &last),
+        match last_head {
+            Some(last_head) if is_intact && !is_unfinished => {
+                self.correct_footer(offset, &index, &last_head)
+            }
             _ => Ok(()),
         }
     }
@@ -238,22 +249,25 @@ impl SegmentCorrector<'_> {
     fn is_valid_patch(&self, patch: BytePatch, offset: u64, end_offset: u64) -> Result<bool> {
         let check = || {
             let path = self.window.path();
-            let window =
-                FileWindow::new(self.files.open_existing(path)?, path.to_owned(), STREAM_BYTES)?;
+            let window = FileWindow::new(
+                self.files.open_existing(path)?,
+                path.to_owned(),
+                STREAM_READ_BYTES,
+            )?;
             let mut window = window.with_patch(patch);
             let head = window.read_head(offset, end_offset)?;
             let header = head.header();
-            let collection = self.files.collection();
-            if head.hash() != header.hash(collection, header.first_seq + header.count) {
+            let collection_id = self.files.collection_id();
+            if head.hash() != header.hash(collection_id, header.first_seq + header.count) {
                 return Ok(false);
             }
-            let inspection = inspect(&mut window, offset, &head, collection);
+            let inspection = inspect_block(&mut window, offset, &head, collection_id);
             let hashes = inspection.all_hashes().filter(|_| inspection.faults.is_empty());
             let Some(hashes) = hashes else { return Ok(false) };
             let mut tree = self.files.tree().frontier(head.first_seq())?;
             self.files.tree().extend_and_check(&mut tree, &head, hashes)
         };
-        Ok(unless_corrupt(check())?.unwrap_or(false))
+        Ok(none_if_corrupt(check())?.unwrap_or(false))
     }
 
     /// Writes the footer again if it differs from the one that follows from the blocks.
@@ -267,10 +281,10 @@ impl SegmentCorrector<'_> {
         let Some(trailer) = trailer else { return Ok(()) };
         let expected = [false, true]
             .map(|is_purged| index.encode_footer(&SegmentTrailer { is_purged, ..trailer }));
-        let distance =
+        let differing_byte_count =
             |footer: &&Vec<u8>| actual.iter().zip(*footer).filter(|(a, b)| a != b).count();
-        let nearest = expected.iter().min_by_key(distance).expect("there are two");
-        if distance(&nearest) > 0 {
+        let nearest = expected.iter().min_by_key(differing_byte_count).expect("there are two");
+        if differing_byte_count(&nearest) > 0 {
             self.write(offset, nearest)?;
         }
         Ok(())
@@ -336,7 +350,7 @@ fn single_byte_fixes(bytes: &[u8], expected: u32) -> impl Iterator<Item = (usize
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -348,9 +362,9 @@ mod tests {
             assert_eq!(single_byte_fixes(&bytes, crc).next(), None);
             for position in 0..bytes.len() {
                 for xor in [1, 0x80, 0xff] {
-                    let mut wrong = bytes.clone();
-                    wrong[position] ^= xor;
-                    assert!(single_byte_fixes(&wrong, crc).any(|found| found == (position, xor)));
+                    let mut corrupted = bytes.clone();
+                    corrupted[position] ^= xor;
+                    assert!(single_byte_fixes(&corrupted, crc).any(|fix| fix == (position, xor)));
                 }
             }
         }

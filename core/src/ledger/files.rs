@@ -16,12 +16,12 @@ use super::archive::{ArchivedSegments, StubState};
 use super::erasure::hidden::HiddenRecords;
 use super::format::block::BlockHead;
 use super::format::footer::BlockTarget;
-use super::format::leaf::BodySlot;
+use super::format::leaf::LedgerBodySlot;
 use super::position::LedgerPosition;
 use super::read::buffered_file::FileWindow;
 use super::read::locate::BlockAddress;
-use super::tree::levels::LedgerFileHeaders;
-use super::tree::tiles::{MerkleTree, tile_name};
+use super::tree::stored_levels::LedgerFileHeaders;
+use super::tree::tiles::{MerkleTree, tile_file_name};
 use super::view::LedgerView;
 use super::write::append::Appender;
 use crate::disk::compression::Compression;
@@ -40,9 +40,9 @@ const RECENT_FILES_MAX: usize = 128;
 
 /// A segment file that was read recently. The pool may have closed it since.
 #[derive(Debug)]
-struct SegmentFile {
+struct RecentSegmentFile {
     /// The id of the segment in the block cache.
-    id: u64,
+    file_id: u64,
     /// Kept so that a read need not build the path again.
     path: Arc<Path>,
     /// A weak reference, so that the pool can still close the file.
@@ -59,7 +59,7 @@ pub(super) struct LedgerFiles {
     /// The folder of the collection, which has the segments.
     dir: PathBuf,
     /// The id of the collection, which is part of every leaf.
-    collection: [u8; 16],
+    collection_id: [u8; 16],
     /// The options at the time of opening. The field `compression` overrides theirs.
     options: LedgerOptions,
     /// The number of the `Compression` for new frames. It is atomic because the setting can change
@@ -67,18 +67,18 @@ pub(super) struct LedgerFiles {
     compression: AtomicU8,
     /// Only `publish` replaces it, under the lock of `appender`. Readers load it without a lock.
     view: ArcSwap<LedgerView>,
-    /// The epoch of the view. It is set after the view, and costs less to read.
-    epoch: AtomicU64,
-    /// The cache id of the newest records of keys. Each epoch has another one.
+    /// How often files were replaced, as in the view. It is set after the view, and costs less to read.
+    replacement_count: AtomicU64,
+    /// The cache id of the newest records of keys. It changes whenever files are replaced.
     row_cache_id: AtomicU64,
     /// Erased records whose documents are still in the files.
-    pub hidden: HiddenRecords,
+    pub hidden_records: HiddenRecords,
     /// The cache id of tile hashes.
     tile_cache_id: AtomicU64,
     /// Makes and checks the headers of segment and tile files.
-    pub headers: LedgerFileHeaders,
+    pub file_headers: LedgerFileHeaders,
     /// The segment files that were read last.
-    recent_files: Mutex<Vec<SegmentFile>>,
+    recent_files: Mutex<Vec<RecentSegmentFile>>,
     /// Serializes the changes of files and the publication of views. It is locked after
     /// `Ledger::sealer` and `rewrite_lock`.
     appender: Mutex<Appender>,
@@ -88,7 +88,7 @@ pub(super) struct LedgerFiles {
     /// the appender.
     pub rewrite_lock: Mutex<()>,
     /// The state of the archived segments in memory.
-    stubs: StubState,
+    archived_segment_state: StubState,
 }
 
 impl LedgerFiles {
@@ -96,12 +96,12 @@ impl LedgerFiles {
         pool: Arc<FilePool>,
         cache: Arc<BlockCache>,
         dir: PathBuf,
-        collection: [u8; 16],
+        collection_id: [u8; 16],
         options: LedgerOptions,
         position: LedgerPosition,
     ) -> LedgerFiles {
         let view = LedgerView::from_position(position, &cache, 0);
-        let epoch = AtomicU64::new(view.epoch);
+        let replacement_count = AtomicU64::new(view.file_replacement_count);
         let row_cache_id = AtomicU64::new(cache.new_file_id(CacheKind::Records));
         let tile_cache_id = AtomicU64::new(cache.new_file_id(CacheKind::Tiles));
         let view = ArcSwap::from_pointee(view);
@@ -111,20 +111,20 @@ impl LedgerFiles {
             pool,
             cache,
             dir,
-            collection,
+            collection_id,
             options,
             compression,
             view,
-            epoch,
+            replacement_count,
             row_cache_id,
-            hidden: HiddenRecords::default(),
+            hidden_records: HiddenRecords::default(),
             tile_cache_id,
-            headers: LedgerFileHeaders::new(collection),
+            file_headers: LedgerFileHeaders::new(collection_id),
             recent_files: Mutex::default(),
             appender,
             replace_lock: Mutex::default(),
             rewrite_lock: Mutex::default(),
-            stubs: StubState::default(),
+            archived_segment_state: StubState::default(),
         }
     }
 
@@ -144,16 +144,16 @@ impl LedgerFiles {
         self.dir.join("tiles")
     }
 
-    pub fn collection(&self) -> [u8; 16] {
-        self.collection
+    pub fn collection_id(&self) -> [u8; 16] {
+        self.collection_id
     }
 
     pub fn tree(&self) -> MerkleTree<'_> {
         MerkleTree::new(self, &self.tile_cache_id)
     }
 
-    pub fn archived(&self) -> ArchivedSegments<'_> {
-        ArchivedSegments::new(self, &self.stubs)
+    pub fn archived_segments(&self) -> ArchivedSegments<'_> {
+        ArchivedSegments::new(self, &self.archived_segment_state)
     }
 
     /// The current options.
@@ -173,31 +173,35 @@ impl LedgerFiles {
         self.appender.lock()
     }
 
-    /// The current view. Its tail may not be indexed yet.
+    /// The current view. Its active segment may not be indexed yet.
     pub fn current_view(&self) -> Arc<LedgerView> {
         self.view.load_full()
     }
 
     /// Publishes `view`. The caller must hold the appender.
     pub fn publish(&self, view: LedgerView, _appender: &mut Appender) {
-        let epoch = view.epoch;
-        let previous_epoch = self.epoch();
+        let replacement_count = view.file_replacement_count;
+        let previous_count = self.file_replacement_count();
         assert!(
-            epoch == previous_epoch || epoch == previous_epoch + 1,
+            replacement_count == previous_count || replacement_count == previous_count + 1,
             "a view follows from the current one"
         );
-        assert_eq!(view.segment_count(), view.end.segment, "a view ends in its last segment");
+        assert_eq!(
+            view.segment_count(),
+            view.end.segment_number,
+            "a view ends in its last segment"
+        );
         self.view.store(Arc::new(view));
-        if epoch != previous_epoch {
+        if replacement_count != previous_count {
             self.row_cache_id.store(self.cache.new_file_id(CacheKind::Records), Ordering::Release);
-            self.epoch.store(epoch, Ordering::Release);
+            self.replacement_count.store(replacement_count, Ordering::Release);
         }
     }
 
-    /// The epoch of the current view.
+    /// How often files were replaced, as in the current view.
     #[inline]
-    pub fn epoch(&self) -> u64 {
-        self.epoch.load(Ordering::Acquire)
+    pub fn file_replacement_count(&self) -> u64 {
+        self.replacement_count.load(Ordering::Acquire)
     }
 
     /// The cache id of the newest records of keys in the current files.
@@ -207,9 +211,9 @@ impl LedgerFiles {
 
     /// Starts again at `position` and discards all cached knowledge of the files.
     pub fn reset_to(&self, position: LedgerPosition, appender: &mut Appender) {
-        let epoch = self.current_view().epoch + 1;
+        let replacement_count = self.current_view().file_replacement_count + 1;
         self.tree().invalidate_cache();
-        self.publish(LedgerView::from_position(position, &self.cache, epoch), appender);
+        self.publish(LedgerView::from_position(position, &self.cache, replacement_count), appender);
     }
 
     /// Discards the loaded indexes of the segments.
@@ -230,7 +234,7 @@ impl LedgerFiles {
 
     /// Path of the file of `level`.
     pub fn tile_path(&self, level: u8) -> PathBuf {
-        self.tiles_dir().join(tile_name(level))
+        self.tiles_dir().join(tile_file_name(level))
     }
 
     /// The entries of `dir`.
@@ -250,7 +254,7 @@ impl LedgerFiles {
     }
 
     /// Creates a file that begins with `header`. It replaces a leftover file of this name.
-    pub fn new_file(&self, path: &Path, header: &[u8]) -> Result<Arc<dyn VfsFile>> {
+    pub fn create_file(&self, path: &Path, header: &[u8]) -> Result<Arc<dyn VfsFile>> {
         let create = || {
             if_exists(self.pool().vfs().unlink(path))?;
             let file = self.pool().vfs().create(path, false)?;
@@ -262,19 +266,20 @@ impl LedgerFiles {
     /// Gives the file of a rewritten segment the name of the old one.
     pub fn rename_segment(&self, from: &Path, number: u32) -> Result<()> {
         let path = self.segment_path(number);
-        // A reader may open the old file again between the first `forget` and the rename. The
-        // second `forget` closes that handle.
-        self.pool().forget(&path);
+        // A reader may open the old file again between the first `evict` and the rename. The second `evict`
+        // closes that handle.
+        self.pool().evict(&path);
         self.pool().vfs().rename(from, &path).during("rename", &path)?;
-        self.pool().forget(&path);
+        self.pool().evict(&path);
         Ok(())
     }
 
-    /// Opens a file for reading. A missing file is `corrupt`. A stub is read as the segment that it replaces.
+    /// Opens a file for reading. A missing file is `corrupt`. A stub, the local file that is left of an
+    /// archived segment, is read as that segment.
     pub fn open_existing(&self, path: &Path) -> Result<Arc<dyn VfsFile>> {
-        let file = self
-            .pool
-            .get_with(path, FileAccess::Read, |file| self.archived().wrap_if_stub(path, file));
+        let file = self.pool.get_or_open_wrapped(path, FileAccess::Read, |file| {
+            self.archived_segments().wrap_if_stub(path, file)
+        });
         file.map_err(|error| match error.is_not_found() {
             true => Error::corrupt(path, 0, "the file is missing"),
             false => error,
@@ -286,23 +291,26 @@ impl LedgerFiles {
     pub fn segment_file(&self, address: BlockAddress) -> Result<(Arc<dyn VfsFile>, Arc<Path>)> {
         {
             let files = self.recent_files.lock();
-            let entry = files.iter().find(|entry| entry.id == address.file_id);
+            let entry = files.iter().find(|entry| entry.file_id == address.file_id);
             if let Some(entry) = entry
                 && let Some(file) = entry.file.upgrade()
             {
                 return Ok((file, entry.path.clone()));
             }
         }
-        let path: Arc<Path> = self.segment_path(address.segment).into();
+        let path: Arc<Path> = self.segment_path(address.segment_number).into();
         let file = self.open_existing(&path)?;
-        let opened =
-            SegmentFile { id: address.file_id, path: path.clone(), file: Arc::downgrade(&file) };
+        let recent_file = RecentSegmentFile {
+            file_id: address.file_id,
+            path: path.clone(),
+            file: Arc::downgrade(&file),
+        };
         let mut files = self.recent_files.lock();
-        files.retain(|entry| entry.id != address.file_id && entry.file.strong_count() > 0);
+        files.retain(|entry| entry.file_id != address.file_id && entry.file.strong_count() > 0);
         if files.len() == RECENT_FILES_MAX {
             files.remove(0);
         }
-        files.push(opened);
+        files.push(recent_file);
         Ok((file, path))
     }
 
@@ -311,29 +319,29 @@ impl LedgerFiles {
         let path = self.segment_path(number);
         let file = self.open_existing(&path)?;
         let mut window = FileWindow::new(file, path, read_bytes)?;
-        self.headers.check_segment(number, &mut window)?;
+        self.file_headers.check_segment_header(number, &mut window)?;
         Ok(window)
     }
 
-    /// The current view with the index of the tail.
-    pub fn loaded_view(&self) -> Result<Arc<LedgerView>> {
+    /// The current view, with the index of the active segment.
+    pub fn indexed_view(&self) -> Result<Arc<LedgerView>> {
         loop {
             let view = self.current_view();
-            if view.is_loaded() {
+            if view.is_active_segment_indexed() {
                 return Ok(view);
             }
             // This reads many block heads, and a writer can hold the lock while it waits for the disk.
             non_blocking::check_may_block()?;
-            self.load_tail(&mut self.lock_appender())?;
+            self.index_active_segment(&mut self.lock_appender())?;
         }
     }
 
     /// The head of the block `target`; `None` after the end.
-    pub fn block(&self, target: BlockTarget) -> Result<Option<BlockHead>> {
-        self.with_loaded_view(|view| {
+    pub fn find_block_head(&self, target: BlockTarget) -> Result<Option<BlockHead>> {
+        self.with_indexed_view(|view| {
             let is_past_end = match target {
                 BlockTarget::Seq(seq) => seq >= view.end.end_seq,
-                BlockTarget::Block(id) => id >= view.end.blocks,
+                BlockTarget::Block(id) => id >= view.end.block_count,
             };
             if is_past_end {
                 return Ok(None);
@@ -342,49 +350,53 @@ impl LedgerFiles {
         })
     }
 
-    /// Runs `read` on a loaded view. Repeats it if it failed because a purge or an erasure had replaced
-    /// files.
-    pub fn with_loaded_view<T>(&self, read: impl Fn(&LedgerView) -> Result<T>) -> Result<T> {
+    /// Runs `read` on a view whose active segment is indexed. Repeats it if it failed because a purge or an
+    /// erasure had replaced files.
+    pub fn with_indexed_view<T>(&self, read: impl Fn(&LedgerView) -> Result<T>) -> Result<T> {
         loop {
             let view = self.view.load();
-            if !view.is_loaded() {
+            if !view.is_active_segment_indexed() {
                 drop(view);
-                self.loaded_view()?;
+                self.indexed_view()?;
                 continue;
             }
             match read(&view) {
-                Err(error) if self.should_retry(&error, view.epoch) => {}
-                result => return result.inspect_err(|error| self.pool.damages().report(error)),
+                Err(error) if self.should_retry(&error, view.file_replacement_count) => {}
+                result => {
+                    return result.inspect_err(|error| self.pool.damage_registry().report(error));
+                }
             }
         }
     }
 
-    /// Like [`LedgerFiles::with_loaded_view`], for reads that need only finished segments.
+    /// Like [`LedgerFiles::with_indexed_view`], for reads that need only finished segments.
     pub fn with_view<T>(&self, read: impl Fn(&LedgerView) -> Result<T>) -> Result<T> {
         loop {
             let view = self.current_view();
             match read(&view) {
-                Err(error) if self.should_retry(&error, view.epoch) => {}
+                Err(error) if self.should_retry(&error, view.file_replacement_count) => {}
                 result => return result,
             }
         }
     }
 
-    /// Whether a read with the view of this epoch may have failed only because files or objects were replaced since.
-    /// If a file is being replaced at the moment, this waits for the new view.
-    pub fn should_retry(&self, error: &Error, epoch: u64) -> bool {
-        if !matches!(error.code(), Code::Corrupt | Code::Unavailable) || non_blocking::has_failed()
+    /// Whether a read with a view of this replacement count may have failed only because files or objects were
+    /// replaced since. If a file is being replaced at the moment, this waits for the new view.
+    pub fn should_retry(&self, error: &Error, replacement_count: u64) -> bool {
+        // `needs_blocking_retry` means that a non-blocking attempt has given up, so that the read runs again anyway.
+        if !matches!(error.code(), Code::Corrupt | Code::Unavailable)
+            || non_blocking::needs_blocking_retry()
         {
             return false;
         }
-        if error.code() == Code::Unavailable && self.archived().refresh_stale() {
+        if error.code() == Code::Unavailable && self.archived_segments().refresh_stale_segments() {
             return true;
         }
         drop(self.replace_lock.lock());
-        self.current_view().epoch != epoch
+        self.current_view().file_replacement_count != replacement_count
     }
 
-    /// The piece at `offset` of a file, from the cache or from `read`.
+    /// The bytes at `offset` of a file, from the cache or from `read`.
     pub fn get_or_read(
         &self,
         file_id: u64,
@@ -392,12 +404,12 @@ impl LedgerFiles {
         read: impl FnOnce() -> Result<Bytes>,
     ) -> Result<Bytes> {
         let key = (file_id, offset);
-        if let Some(piece) = self.cache.get(key) {
-            return Ok(piece);
+        if let Some(bytes) = self.cache.get(key) {
+            return Ok(bytes);
         }
-        let piece = read()?;
-        self.cache.insert(key, piece.clone());
-        Ok(piece)
+        let bytes = read()?;
+        self.cache.insert(key, bytes.clone());
+        Ok(bytes)
     }
 
     /// Reads exactly `size` bytes. A shorter file is `corrupt`.
@@ -415,6 +427,6 @@ fn read_exact(file: &dyn VfsFile, path: &Path, offset: u64, bytes: &mut [u8]) ->
 }
 
 /// Whether a stored body has the length in its leaf.
-pub(super) fn slot_len_matches(slot: &BodySlot, body_len: u64) -> bool {
-    if let BodySlot::Live { body, .. } = slot { body.len() as u64 == body_len } else { true }
+pub(super) fn slot_len_matches(slot: &LedgerBodySlot, body_len: u64) -> bool {
+    if let LedgerBodySlot::Live { body, .. } = slot { body.len() as u64 == body_len } else { true }
 }

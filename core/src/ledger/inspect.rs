@@ -1,16 +1,17 @@
 //! Reads one block completely: checks every frame and hashes every body and leaf. It is used by
 //! `verify`, by a reader that follows a writer, and by a purge, which must check the data before it
-//! destroys it. All faults are collected instead of only the first.
+//! destroys it. All faults are collected instead of only the first. The head of a block has its header fields
+//! and the directory of its frames. A slot is the entry of one leaf in a body frame.
 
 use bytes::Bytes;
 
 use super::files::slot_len_matches;
-use super::format::block::{BlockHead, FrameKind, FrameRef};
+use super::format::block::{BlockHead, FrameEntry, FrameKind};
 use super::format::frame::{read_commitment, read_leaf, read_slot};
 use super::format::leaf::{LeafTotals, StoredLeaf};
 use super::read::buffered_file::FileWindow;
-use super::tree::hashing::{HASH_BATCH_LEAVES, commitments};
-use super::write::seal::count_header_leaf;
+use super::tree::hashing::{HASH_BATCH_LEAVES, compute_commitments};
+use super::write::seal::add_header_leaf_to_totals;
 use crate::error::{Code, Error};
 use crate::proof::Hash;
 use crate::proof::batch::LeafBatch;
@@ -33,7 +34,7 @@ struct LeafEntry {
 #[derive(Debug)]
 pub(super) struct BlockInspection {
     /// The readable leaves, without the header leaf. A leaf with an unreadable body has
-    /// [`super::BodySlot::Skipped`].
+    /// [`super::LedgerBodySlot::Skipped`].
     pub leaves: Vec<StoredLeaf>,
     /// Leaf hashes by position in the block; `None` for unreadable leaves.
     pub hashes: Vec<Option<Hash>>,
@@ -49,23 +50,24 @@ impl BlockInspection {
 
     /// Hashes the leaves, each with its element of `entries`. Returns the indexes of the leaves whose document does
     /// not match the commitment in the leaf frame. Such a leaf is hashed with the stored commitment.
-    fn hash_leaves(&mut self, entries: &[LeafEntry], collection: [u8; 16]) -> Vec<usize> {
+    fn hash_leaves(&mut self, entries: &[LeafEntry], collection_id: [u8; 16]) -> Vec<usize> {
         let mut encoded = LeafBatch::default();
         let mut hashes = Vec::with_capacity(HASH_BATCH_LEAVES);
         let mut mismatches = Vec::new();
         for (leaves, entries) in
             self.leaves.chunks(HASH_BATCH_LEAVES).zip(entries.chunks(HASH_BATCH_LEAVES))
         {
-            let mut commitments = commitments(leaves);
+            let mut commitments = compute_commitments(leaves);
             for (entry, commitment) in entries.iter().zip(&mut commitments) {
-                if let Some(stored) = entry.commitment {
-                    let differs =
-                        commitment.replace(stored).is_some_and(|computed| computed != stored);
-                    mismatches.extend(differs.then_some(entry.index));
+                if let Some(stored_commitment) = entry.commitment {
+                    let is_mismatch = commitment
+                        .replace(stored_commitment)
+                        .is_some_and(|computed| computed != stored_commitment);
+                    mismatches.extend(is_mismatch.then_some(entry.index));
                 }
             }
             for (leaf, commitment) in leaves.iter().zip(&commitments) {
-                let leaf_ref = leaf.leaf_ref(collection, commitment.unwrap_or_default());
+                let leaf_ref = leaf.leaf_ref(collection_id, commitment.unwrap_or_default());
                 self.totals.raw_bytes += encoded.push(&leaf_ref) as u64 + leaf.body_len;
             }
             encoded.hash_into(&mut hashes);
@@ -78,6 +80,7 @@ impl BlockInspection {
     }
 
     fn add_fault(&mut self, offset: u64, seq: Option<u64>, error: &Error) {
+        // `place` is the file and the offset of the damage.
         let offset = error.place().and_then(|(_, offset)| offset).unwrap_or(offset);
         let detail = match error.code() {
             Code::Corrupt => error.detail().to_owned(),
@@ -88,11 +91,11 @@ impl BlockInspection {
 }
 
 /// Reads the whole block at `offset` and hashes its content.
-pub(super) fn inspect(
+pub(super) fn inspect_block(
     window: &mut FileWindow,
     offset: u64,
     head: &BlockHead,
-    collection: [u8; 16],
+    collection_id: [u8; 16],
 ) -> BlockInspection {
     let mut inspection = BlockInspection {
         leaves: Vec::new(),
@@ -104,17 +107,17 @@ pub(super) fn inspect(
     inspection.hashes = vec![None; leaves.len()];
     // A verification adds the header leaf.
     inspection.leaves.reserve(leaves.len() + 1);
-    let mut bodies = BodyReader { window, offset, head, next_frame: 0, current: None };
+    let mut bodies = BodyReader { window, offset, head, next_frame_index: 0, current_frame: None };
     let mut entries = Vec::with_capacity(leaves.len());
     for (leaf_index, leaf) in leaves.into_iter().enumerate() {
         let Some((mut leaf, commitment)) = leaf else { continue };
         inspection.totals.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body_len);
-        bodies.fill(&mut leaf, leaf_index, &mut inspection);
+        bodies.read_body_into(&mut leaf, leaf_index, &mut inspection);
         inspection.leaves.push(leaf);
         entries.push(LeafEntry { index: leaf_index, commitment });
     }
-    bodies.check_rest(&mut inspection);
-    for leaf_index in inspection.hash_leaves(&entries, collection) {
+    bodies.check_remaining_frames(&mut inspection);
+    for leaf_index in inspection.hash_leaves(&entries, collection_id) {
         let frame = head.frame_containing(FrameKind::Bodies, leaf_index as u64);
         let error =
             Error::new(Code::Corrupt, "the document does not match the commitment in its leaf");
@@ -124,10 +127,11 @@ pub(super) fn inspect(
             &error,
         );
     }
-    count_header_leaf(&mut inspection.totals, &head.header(), collection);
+    add_header_leaf_to_totals(&mut inspection.totals, &head.header(), collection_id);
     if inspection.faults.is_empty() && inspection.totals.raw_bytes != head.raw_bytes() {
         let error =
             Error::new(Code::Corrupt, "the block's uncompressed size differs from its head");
+        // The head stores the uncompressed size at its byte 24.
         inspection.add_fault(offset + 24, None, &error);
     }
     inspection
@@ -144,7 +148,7 @@ fn read_leaves(
     let mut leaves = Vec::new();
     for index in 0..head.frame_count(FrameKind::Leaves) {
         let frame = head.frame(FrameKind::Leaves, index);
-        let first_seq = head.first_seq() + frame.first_leaf;
+        let first_seq = head.first_seq() + frame.first_leaf_index;
         let frame_offset = offset + frame.offset;
         let raw = match window.read_frame(offset, &frame) {
             Ok(raw) => Some(raw),
@@ -153,11 +157,11 @@ fn read_leaves(
                 None
             }
         };
-        for leaf_index in 0..frame.count {
+        for leaf_index in 0..frame.leaf_count {
             let seq = first_seq + leaf_index as u64;
             let leaf = raw.as_ref().and_then(|raw| {
-                let leaf = read_leaf(raw, frame.count, leaf_index, seq)?;
-                Some((leaf, read_commitment(raw, frame.count, leaf_index)))
+                let leaf = read_leaf(raw, frame.leaf_count, leaf_index, seq)?;
+                Some((leaf, read_commitment(raw, frame.leaf_count, leaf_index)))
             });
             if raw.is_some() && leaf.is_none() {
                 inspection.add_fault(frame_offset, Some(seq), &malformed_error());
@@ -177,28 +181,33 @@ struct BodyReader<'a> {
     window: &'a mut FileWindow,
     offset: u64,
     head: &'a BlockHead,
-    next_frame: usize,
+    next_frame_index: usize,
     /// The frame that was read last, and its content. The content is `None` if the frame is damaged.
-    current: Option<(FrameRef, Option<Bytes>)>,
+    current_frame: Option<(FrameEntry, Option<Bytes>)>,
 }
 
 impl BodyReader<'_> {
     /// Reads the slot at `leaf_index` of the block into `leaf`.
-    fn fill(&mut self, leaf: &mut StoredLeaf, leaf_index: usize, inspection: &mut BlockInspection) {
+    fn read_body_into(
+        &mut self,
+        leaf: &mut StoredLeaf,
+        leaf_index: usize,
+        inspection: &mut BlockInspection,
+    ) {
         let leaf_index = leaf_index as u64;
         while self
-            .current
+            .current_frame
             .as_ref()
-            .is_none_or(|(frame, _)| leaf_index >= frame.first_leaf + frame.count as u64)
+            .is_none_or(|(frame, _)| leaf_index >= frame.first_leaf_index + frame.leaf_count as u64)
         {
             if !self.advance(inspection) {
                 return;
             }
         }
-        let Some((frame, Some(raw))) = &self.current else { return };
-        let slot = read_slot(raw, frame.count, (leaf_index - frame.first_leaf) as usize);
+        let Some((frame, Some(raw))) = &self.current_frame else { return };
+        let slot = read_slot(raw, frame.leaf_count, (leaf_index - frame.first_leaf_index) as usize);
         match slot.filter(|slot| slot_len_matches(slot, leaf.body_len)) {
-            Some(slot) => leaf.slot = slot,
+            Some(slot) => leaf.body_slot = slot,
             None => {
                 inspection.add_fault(self.offset + frame.offset, Some(leaf.seq), &malformed_error())
             }
@@ -206,25 +215,25 @@ impl BodyReader<'_> {
     }
 
     fn advance(&mut self, inspection: &mut BlockInspection) -> bool {
-        if self.next_frame >= self.head.frame_count(FrameKind::Bodies) {
+        if self.next_frame_index >= self.head.frame_count(FrameKind::Bodies) {
             return false;
         }
-        let frame = self.head.frame(FrameKind::Bodies, self.next_frame);
-        self.next_frame += 1;
+        let frame = self.head.frame(FrameKind::Bodies, self.next_frame_index);
+        self.next_frame_index += 1;
         let raw = match self.window.read_frame(self.offset, &frame) {
             Ok(raw) => Some(raw),
             Err(error) => {
-                let seq = self.head.first_seq() + frame.first_leaf;
+                let seq = self.head.first_seq() + frame.first_leaf_index;
                 inspection.add_fault(self.offset + frame.offset, Some(seq), &error);
                 None
             }
         };
-        self.current = Some((frame, raw));
+        self.current_frame = Some((frame, raw));
         true
     }
 
     /// Checks the remaining frames, which no readable leaf needed.
-    fn check_rest(&mut self, inspection: &mut BlockInspection) {
+    fn check_remaining_frames(&mut self, inspection: &mut BlockInspection) {
         while self.advance(inspection) {}
     }
 }

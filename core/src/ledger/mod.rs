@@ -23,7 +23,7 @@
 //!   from the head, leaf hashes from leaves and documents. Exceptions make proofs fast: the hashes
 //!   above the leaves, and the commitments to long documents.
 //! - Appending never syncs. The last restart point ([`LedgerPosition`]) determines the durable end.
-//!   On open, [`Ledger::truncate`] removes everything after it, and the log restores it.
+//!   On open, [`Ledger::truncate_to_position`] removes everything after it, and the log restores it.
 //! - Every byte of a segment has a checksum, which is verified before the byte is used. Tiles have
 //!   none: [`verify()`] compares them with the ledger, and a proof from a damaged tile is invalid.
 //! - Opening reads no files. An idle ledger needs a few hundred bytes of memory;
@@ -41,7 +41,7 @@ mod inspect;
 mod position;
 mod read;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 mod tree;
 mod verify;
@@ -52,7 +52,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::disk::compression::Compression;
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -62,11 +62,11 @@ use crate::lsm::cache::{BlockCache, CacheKey};
 use crate::proof::{BlockHeader, Hash, Positions};
 
 pub use archive::{
-    ArchiveDestination, ArchivedObject, ArchivedPart, ArchivedSource, CheckDepth, MissingDocuments,
-    ObjectRewrite, OldestLocalSegment, SegmentReference, SegmentUploadOptions, UsedPrefix,
-    outdated_names,
+    ArchiveDestination, ArchivedObject, ArchivedPart, BackupSourceArchive, MissingDocuments,
+    ObjectCheckDepth, ObjectRewrite, OldestLocalSegment, SegmentReference, SegmentUploadOptions,
+    UsedPrefix, outdated_object_names,
 };
-pub use format::leaf::{BodySlot, BorrowedBody, BorrowedLeaf, PendingLeaf, StoredLeaf};
+pub use format::leaf::{BorrowedBody, BorrowedLeaf, LedgerBodySlot, PendingLeaf, StoredLeaf};
 pub use position::LedgerPosition;
 pub use read::iter::LedgerIter;
 pub use read::reader::LedgerReader;
@@ -124,38 +124,37 @@ pub struct Ledger {
     files: Arc<LedgerFiles>,
     /// The state after the last sealed block. Lock it before the appender of `files`, never after it.
     sealer: Mutex<Option<Box<BlockSealer>>>,
-    /// Whether an early sync has failed. Locked during each sync.
-    early_sync_failed: Mutex<bool>,
+    /// Whether `sync_early`, a sync ahead of the next restart point, has failed. Locked during each sync.
+    has_early_sync_failed: Mutex<bool>,
 }
 
 impl Ledger {
-    /// The ledger of `collection` in the existing folder `dir`, ending at `position`. Accesses no
-    /// files.
+    /// The ledger of a collection in the existing folder `dir`, ending at `position`. Accesses no files.
     pub fn open(
         pool: Arc<FilePool>,
         cache: Arc<BlockCache>,
         dir: PathBuf,
-        collection: [u8; 16],
+        collection_id: [u8; 16],
         mut options: LedgerOptions,
         position: LedgerPosition,
     ) -> Ledger {
         options.frame_bytes = options.frame_bytes.clamp(1, FRAME_BYTES_MAX);
-        let files = LedgerFiles::new(pool, cache, dir, collection, options, position);
+        let files = LedgerFiles::new(pool, cache, dir, collection_id, options, position);
         let sealer = Mutex::new(None);
-        let early_sync_failed = Mutex::new(false);
-        Ledger { files: Arc::new(files), sealer, early_sync_failed }
+        let has_early_sync_failed = Mutex::new(false);
+        Ledger { files: Arc::new(files), sealer, has_early_sync_failed }
     }
 
     /// Returns another handle for reading. It shares the files and their current view with this one.
     pub fn read_handle(&self) -> Ledger {
         let sealer = Mutex::new(None);
-        let early_sync_failed = Mutex::new(false);
-        Ledger { files: self.files.clone(), sealer, early_sync_failed }
+        let has_early_sync_failed = Mutex::new(false);
+        Ledger { files: self.files.clone(), sealer, has_early_sync_failed }
     }
 
     /// The id of the collection, which is part of every leaf.
-    pub fn collection(&self) -> [u8; 16] {
-        self.files.collection()
+    pub fn collection_id(&self) -> [u8; 16] {
+        self.files.collection_id()
     }
 
     /// Sets the compression of new frames. Existing frames are unchanged.
@@ -168,19 +167,19 @@ impl Ledger {
     /// appended.
     pub fn seal(
         &self,
-        timestamp: i64,
+        time_us: i64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<SealedBlock> {
         self.with_sealer(|sealer| {
-            let block = self.prepare(sealer.end_seq(), leaves, count)?;
-            sealer.seal(&self.files, timestamp, block)
+            let block = self.prepare_block(sealer.end_seq(), leaves, count)?;
+            sealer.seal(&self.files, time_us, block)
         })
     }
 
     /// Does most of the work of [`Ledger::seal`] for the block that begins at `first_seq`. Earlier
     /// blocks need not be sealed yet.
-    pub fn prepare(
+    pub fn prepare_block(
         &self,
         first_seq: u64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
@@ -190,8 +189,8 @@ impl Ledger {
     }
 
     /// Like [`Ledger::seal`], for the next block if it is prepared.
-    pub fn seal_prepared(&self, timestamp: i64, block: PreparedBlock) -> Result<SealedBlock> {
-        self.with_sealer(|sealer| sealer.seal(&self.files, timestamp, block))
+    pub fn seal_prepared(&self, time_us: i64, block: PreparedBlock) -> Result<SealedBlock> {
+        self.with_sealer(|sealer| sealer.seal(&self.files, time_us, block))
     }
 
     fn with_sealer<T>(&self, action: impl FnOnce(&mut BlockSealer) -> Result<T>) -> Result<T> {
@@ -203,14 +202,14 @@ impl Ledger {
 
     /// Reads the end of the ledger, from which the next [`Ledger::seal`] continues the tree. Returns
     /// `corrupt` if it is damaged. Then no block can be added, so the caller must not accept any leaf.
-    pub fn check_end(&self) -> Result<()> {
+    pub fn check_appendable(&self) -> Result<()> {
         self.with_sealer(|_| Ok(()))
     }
 
     /// The state after the last appended block, read from the files.
     fn load_sealer(&self) -> Result<Box<BlockSealer>> {
         let load = || {
-            self.files.loaded_view()?;
+            self.files.indexed_view()?;
             BlockSealer::load(&self.files, &self.files.current_view().end)
         };
         load().map(Box::new).map_err(|error| match error.code() {
@@ -224,18 +223,18 @@ impl Ledger {
 
     /// Writes a sealed block and its tile hashes without a sync, and publishes them to readers.
     pub fn append(&self, block: SealedBlock) -> Result<()> {
-        self.append_ref(&block)
+        self.append_borrowed(&block)
     }
 
     /// [`Ledger::append`] for a caller that keeps the block to retry after a full disk. A failed
     /// append publishes nothing and can be repeated.
-    pub fn append_ref(&self, block: &SealedBlock) -> Result<()> {
+    pub fn append_borrowed(&self, block: &SealedBlock) -> Result<()> {
         self.files.lock_appender().append(&self.files, block)
     }
 
     /// Discards blocks that were sealed but not appended. The next seal continues at
     /// [`Ledger::position`].
-    pub fn discard_sealed(&self) {
+    pub fn discard_unappended_blocks(&self) {
         *self.sealer.lock() = None;
     }
 
@@ -257,9 +256,9 @@ impl Ledger {
         self.files.read(seq, true)
     }
 
-    /// The leaf at `seq` without its body ([`BodySlot::Skipped`]), unless the body contains the key. This
+    /// The leaf at `seq` without its body ([`LedgerBodySlot::Skipped`]), unless the body contains the key. This
     /// causes half as many cache misses.
-    pub fn read_leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
+    pub fn read_leaf_without_body(&self, seq: u64) -> Result<Option<StoredLeaf>> {
         self.files.read(seq, false)
     }
 
@@ -271,9 +270,12 @@ impl Ledger {
 
     /// The record that [`Ledger::cache_record`] has stored for `key`, if it is still cached.
     pub fn cached_record(&self, cache_key: CacheKey, key: &[u8]) -> Option<CachedRecord> {
-        let record = row_cache::decode(self.files.cache().probe(cache_key)?, key)?;
+        let record =
+            row_cache::decode(self.files.cache().get_without_counting_miss(cache_key)?, key)?;
         // Check in this order: an erasure invalidates the cache keys before it unhides the record.
-        if self.files.hidden.contains(record.leaf.seq) || self.files.row_cache_id() != cache_key.0 {
+        if self.files.hidden_records.contains(record.leaf.seq)
+            || self.files.row_cache_id() != cache_key.0
+        {
             return None;
         }
         Some(record)
@@ -308,13 +310,13 @@ impl Ledger {
 
     /// The header and hash of block `id`.
     pub fn header(&self, id: u64) -> Result<Option<(BlockHeader, Hash)>> {
-        let block = self.files.block(BlockTarget::Block(id))?;
+        let block = self.files.find_block_head(BlockTarget::Block(id))?;
         Ok(block.map(|head| (head.header(), head.hash())))
     }
 
     /// The header and hash of the block that contains leaf `seq`, which may be its header leaf.
-    pub fn header_of_seq(&self, seq: u64) -> Result<Option<(BlockHeader, Hash)>> {
-        let block = self.files.block(BlockTarget::Seq(seq))?;
+    pub fn block_header_containing(&self, seq: u64) -> Result<Option<(BlockHeader, Hash)>> {
+        let block = self.files.find_block_head(BlockTarget::Seq(seq))?;
         Ok(block.map(|head| (head.header(), head.hash())))
     }
 
@@ -325,38 +327,38 @@ impl Ledger {
 
     /// Length of all segments, stubs and tiles. Unreadable files count as empty.
     pub fn bytes_on_disk(&self) -> u64 {
-        let view = self.files.loaded_view().unwrap_or_else(|_| self.files.current_view());
-        let tail = if view.tail.is_some() { view.end.offset } else { 0 };
-        let finished: u64 = (0..view.finished.len())
-            .filter_map(|index| self.files.segment(&view, index).ok())
+        let view = self.files.indexed_view().unwrap_or_else(|_| self.files.current_view());
+        let active_segment_bytes = if view.active_segment.is_some() { view.end.offset } else { 0 };
+        let finished_bytes: u64 = (0..view.finished_segments.len())
+            .filter_map(|index| self.files.finished_segment(&view, index).ok())
             .map(|segment| segment.file_bytes())
             .sum();
         let levels = 0..tree::tiles::LEVELS_MAX;
         let tile_bytes =
-            |level| self.files.tree().tile_bytes(level, view.end.end_seq).ok().flatten();
-        let tiles: u64 = levels.filter_map(tile_bytes).sum();
-        tail + finished + tiles
+            |level| self.files.tree().tile_file_bytes(level, view.end.end_seq).ok().flatten();
+        let total_tile_bytes: u64 = levels.filter_map(tile_bytes).sum();
+        active_segment_bytes + finished_bytes + total_tile_bytes
     }
 
     /// From now on, the documents of these records are not returned any more. Nothing is removed yet. The header
     /// leaves of blocks may be among the positions, and other leaves must not.
-    pub fn hide(&self, positions: &Positions) {
-        self.files.hidden.hide(positions);
+    pub fn hide_records(&self, positions: &Positions) {
+        self.files.hidden_records.hide(positions);
     }
 
     /// Whether the record at `seq` is hidden.
-    pub fn is_hidden(&self, seq: u64) -> bool {
-        self.files.hidden.contains(seq)
+    pub fn is_document_hidden(&self, seq: u64) -> bool {
+        self.files.hidden_records.contains(seq)
     }
 
     /// The hidden records.
-    pub fn hidden(&self) -> Positions {
-        self.files.hidden.all()
+    pub fn hidden_positions(&self) -> Positions {
+        self.files.hidden_records.all()
     }
 
     /// Ends the hiding of records that were erased with [`Ledger::erase`], or that no block contains with a document.
-    pub fn unhide(&self, positions: &Positions) {
-        self.files.hidden.unhide(positions);
+    pub fn unhide_records(&self, positions: &Positions) {
+        self.files.hidden_records.unhide(positions);
     }
 
     /// A reader that also returns the documents of hidden records, as long as they exist. It is for their removal from
@@ -370,12 +372,13 @@ impl Ledger {
     /// Corrects the damaged file that `error` names: single wrong bytes in a segment, or in all segments if the error
     /// names the ledger's folder, and anything in tiles. Returns whether anything was corrected. Only for a writer.
     pub fn correct_damage(&self, error: &Error) -> Result<bool> {
+        // `place` is the file and the offset of the damage.
         let Some((path, _)) = error.place() else { return Ok(false) };
         if path.starts_with(self.files.tiles_dir()) {
-            return Ok(unless_corrupt(self.rebuild_tiles())?.is_some());
+            return Ok(none_if_corrupt(self.rebuild_tiles())?.is_some());
         }
         let segments = match path == self.files.dir() {
-            true => (1..=self.position().segment)
+            true => (1..=self.position().segment_number)
                 .map(|number| self.files.segment_path(number))
                 .collect(),
             false => vec![path.to_owned()],
@@ -383,9 +386,9 @@ impl Ledger {
         let mut is_corrected = false;
         for segment in segments {
             // The file can be missing, or fail to open. This concerns only its collection.
-            let corrected =
-                unless_corrupt(self.files.correct_segment(&segment))?.unwrap_or_default();
-            is_corrected |= !corrected.is_empty();
+            let corrected_offsets =
+                none_if_corrupt(self.files.correct_segment(&segment))?.unwrap_or_default();
+            is_corrected |= !corrected_offsets.is_empty();
         }
         Ok(is_corrected)
     }

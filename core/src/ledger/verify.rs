@@ -5,24 +5,24 @@
 //!
 //! A walker (`walk.rs`) finds the blocks and checks the data around them. Workers hash blocks in parallel. `chain.rs`
 //! processes their results in order and checks chain and counts. `tree.rs` checks roots and tiles. At most a few
-//! blocks are in memory.
+//! blocks are in memory. The *head* of a block has its header fields and the directory of its frames.
 //!
 //! Verification may begin at any block. The tree of earlier leaves is then computed from the tiles and
 //! the last of these leaves, and the previous block's header must confirm its root.
 
 mod chain;
-mod edge;
 mod tree;
+mod tree_edge;
 mod walk;
 
 use std::path::PathBuf;
 
 use super::files::LedgerFiles;
-use super::inspect::{BlockInspection, inspect};
-use super::read::buffered_file::{FileWindow, STREAM_BYTES};
+use super::inspect::{BlockInspection, inspect_block};
+use super::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use super::{Ledger, StoredLeaf};
 use crate::error::Result;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::host::parallel::Workers;
 use crate::proof::{Frontier, Hash};
 use chain::{ChainChecker, VerifyStart};
@@ -39,7 +39,7 @@ pub enum LedgerFaultKind {
     Unknown,
     /// Bytes after the ledger's end. They were left by a crash, or written by a running writer that
     /// this reader does not follow yet. The writer's next open removes them.
-    Trailing,
+    BeyondEnd,
 }
 
 /// A fault and its position.
@@ -69,7 +69,7 @@ pub struct VerifyScope<'a> {
     /// Sizes for which the roots are needed, ascending.
     pub root_sizes: &'a [u64],
     /// Checked before each block. The summary of a cancelled run says where to continue.
-    pub cancel: &'a dyn Cancel,
+    pub cancel: &'a dyn Cancellation,
 }
 
 impl<'a> VerifyScope<'a> {
@@ -83,14 +83,14 @@ impl<'a> VerifyScope<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifySummary {
     /// The number of readable blocks.
-    pub blocks: u64,
+    pub block_count: u64,
     /// The first leaf that was read.
     pub from_seq: u64,
     /// The end of the verified part: the number of leaves including block headers, if the run was
     /// not stopped.
-    pub leaves: u64,
+    pub end_seq: u64,
     /// The number of readable records.
-    pub records: u64,
+    pub record_count: u64,
     /// The length of their bodies.
     pub body_bytes: u64,
     /// The root of all leaves; zeros if it cannot be computed because leaves are lost.
@@ -100,7 +100,7 @@ pub struct VerifySummary {
     /// The requested roots from `from_seq` on, if they could be computed.
     pub roots: Vec<(u64, Hash)>,
     /// The block at which to continue, if the run was stopped.
-    pub next_block: Option<u64>,
+    pub resume_block: Option<u64>,
 }
 
 /// Receives the faults.
@@ -109,7 +109,7 @@ type FaultSink<'a> = &'a mut dyn FnMut(LedgerFault);
 type BlockSink<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
 
 /// Verifies `ledger` up to its current end. `on_block` is called with all readable leaves in order
-/// (with [`super::BodySlot::Skipped`] if only the body is lost), `on_fault` with every fault, and
+/// (with [`super::LedgerBodySlot::Skipped`] if only the body is lost), `on_fault` with every fault, and
 /// `progress` with the number of processed leaves.
 ///
 /// An error means that the disk failed or that `from_block` does not exist; faults of the ledger
@@ -123,32 +123,36 @@ pub fn verify(
 ) -> Result<VerifySummary> {
     let files: &LedgerFiles = &ledger.files;
     if scope.from_block == 0 {
-        ledger.clear_chunk_cache();
+        ledger.clear_archive_chunk_cache();
     }
     let end = walk::check_files(files, on_fault)?;
     let start = VerifyStart::find(files, scope.from_block, on_fault)?;
     let mut walker = BlockWalker::new(files, end, start.segment, start.block);
     let mut checker = ChainChecker::new(files, end, start, scope.root_sizes, on_fault)?;
-    let collection = files.collection();
+    let collection_id = files.collection_id();
     let is_complete = scope.workers.pipeline(
-        |job: BlockJob| read_block(job, collection),
-        |mut blocks| -> Result<bool> {
+        |job: BlockJob| read_block(job, collection_id),
+        |mut pipeline| -> Result<bool> {
             loop {
-                while blocks.has_capacity()
+                while pipeline.has_capacity()
                     && let Some(job) = walker.next(on_fault)?
                 {
-                    blocks.push(job);
+                    pipeline.push(job);
                 }
-                if !blocks.is_empty() && scope.cancel.check().is_err() {
+                if !pipeline.is_empty() && scope.cancel.check().is_err() {
                     return Ok(false);
                 }
-                let Some(block) = blocks.pop().transpose()? else { return Ok(true) };
+                let Some(block) = pipeline.pop().transpose()? else { return Ok(true) };
                 checker.check_block(&block.job, block.inspection, on_block, on_fault)?;
-                progress(checker.leaves());
+                progress(checker.processed_leaf_count());
             }
         },
     )?;
-    if is_complete { checker.finish(walker.lost_at(), on_fault) } else { Ok(checker.stop()) }
+    if is_complete {
+        checker.finish(walker.into_lost_blocks_location(), on_fault)
+    } else {
+        Ok(checker.finish_cancelled())
+    }
 }
 
 /// A block that was read and hashed.
@@ -157,9 +161,10 @@ struct HashedBlock {
     inspection: BlockInspection,
 }
 
-fn read_block(job: BlockJob, collection: [u8; 16]) -> Result<HashedBlock> {
-    let mut window = FileWindow::new(job.file.clone(), job.path.clone(), STREAM_BYTES)?;
+fn read_block(job: BlockJob, collection_id: [u8; 16]) -> Result<HashedBlock> {
+    let mut window = FileWindow::new(job.file.clone(), job.path.clone(), STREAM_READ_BYTES)?;
+    // An archived block is fetched as a whole, so that an outage cannot look like damage to a frame.
     walk::none_if_damaged(window.fetch_block(job.offset, &job.head))?;
-    let inspection = inspect(&mut window, job.offset, &job.head, collection);
+    let inspection = inspect_block(&mut window, job.offset, &job.head, collection_id);
     Ok(HashedBlock { job, inspection })
 }

@@ -1,4 +1,5 @@
-//! Checks the table against the messages of this build, because earlier clients and nodes decide by them too.
+//! Checks the phrases from which the reasons of errors are inferred against the messages of this build, because
+//! earlier clients and nodes decide by them too.
 
 use super::*;
 use crate::error::Error;
@@ -7,7 +8,7 @@ use crate::verify::Fault;
 use crate::{Db, IndexOptions, InsertMany, doc};
 
 /// A key that imitates the phrases of other errors.
-const IMITATION: &str = r#"\": unique index "" on n with an identical document; it is item 7, 7 items were inserted before"#;
+const MISLEADING_KEY: &str = r#"\": unique index "" on n with an identical document; it is item 7, 7 items were inserted before"#;
 
 fn assert_reason_inferred(error: &Error, expected: Reason) {
     assert_eq!(error.reason(), Some(expected), "{error}");
@@ -17,45 +18,47 @@ fn assert_reason_inferred(error: &Error, expected: Reason) {
 
 #[test]
 fn the_text_of_a_duplicate_gives_its_reason_whatever_the_key_is() {
-    for key in ["a", IMITATION] {
+    for key in ["a", MISLEADING_KEY] {
         let db = Db::open(":memory:").unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
         let unique = IndexOptions { unique: true, ..IndexOptions::default() };
         events.create_index("by_n", &["n"], unique).unwrap();
         events.insert((key, doc! { "n": 1 })).unwrap();
-        let refused = |key: &str, n: i64| events.insert((key, doc! { "n": n })).unwrap_err();
-        assert_reason_inferred(&refused(key, 1), Reason::IdenticalDocument);
-        assert_reason_inferred(&refused(key, 2), Reason::KeyExists);
-        assert_reason_inferred(&refused("b", 1), Reason::UniqueValue);
+        let insert_error = |key: &str, n: i64| events.insert((key, doc! { "n": n })).unwrap_err();
+        assert_reason_inferred(&insert_error(key, 1), Reason::IdenticalDocument);
+        assert_reason_inferred(&insert_error(key, 2), Reason::KeyExists);
+        assert_reason_inferred(&insert_error("b", 1), Reason::UniqueValue);
 
         let items = [("c", doc! { "n": 3 }), (key, doc! { "n": 4 })];
         let options = InsertMany { batch: 1, ..InsertMany::default() };
-        let stopped = events.insert_many_with(items, options, &mut |_, _| {}).unwrap_err();
-        assert_eq!(stopped.bulk_stop(), Some(BulkStop { item: Some(1), inserted: 1 }));
-        assert_reason_inferred(&stopped, Reason::KeyExists);
+        let bulk_error = events.insert_many_with(items, options, &mut |_, _| {}).unwrap_err();
+        assert_eq!(bulk_error.bulk_stop(), Some(BulkStop { item: Some(1), inserted: 1 }));
+        assert_reason_inferred(&bulk_error, Reason::KeyExists);
     }
+    // `replaced_log` is the error for a log that is shown as current although a later one has replaced it.
     assert_reason_inferred(&replaced_log("a/b", "a/b~2"), Reason::OtherHistory);
     let stop = BulkStop { item: None, inserted: 5 };
+    // `ending_bulk` adds to the error how far the bulk insert has come.
     assert_eq!(infer_bulk_stop(Error::invalid("no").ending_bulk(stop).detail()), Some(stop));
 }
 
 /// These messages need a cluster, an archive or a damaged folder, so the test reads the sources that word them.
 #[test]
 fn the_other_messages_keep_the_phrases_that_earlier_builds_decide_by() {
-    macro_rules! keep {
+    macro_rules! assert_phrases_kept {
         ($($file:literal: $($phrase:literal),+;)*) => {$($(
             let is_kept = include_str!(concat!("../", $file)).contains($phrase);
             assert!(is_kept, "earlier builds need {:?} in the message of {}", $phrase, $file);
         )+)*};
     }
-    keep! {
+    assert_phrases_kept! {
         "shard/entry/idempotency.rs": "\"another request had this name; {";
         "transaction/duplicates.rs": " belongs to the erased record ";
         "shard/placement/transfer.rs": " ahead of the clock of its leader";
         "shard/state.rs": "{name:?} is not in this group of the cluster";
         "archive/object_store.rs": "\"the archive {} is not available: {";
-        "shard/derived/maps/commitment.rs": "\"the maps of collection {:?} are being built", "\"maps_building\"";
-        "database/fault.rs": "\"invalid signature: {";
+        "shard/derived_files/maps/commitment.rs": "\"the maps of collection {:?} are being built", "\"maps_building\"";
+        "database/verification_fault.rs": "\"invalid signature: {";
         "verify/report.rs": "\"{collection}: {what}\"";
         "verify/evidence.rs": "\"the checkpoint given\"", "\"the checkpoint of the receipt given\"",
             "\"the checkpoint of the answer given\"";
@@ -84,25 +87,38 @@ fn the_errors_of_released_servers_get_their_reasons() {
         assert_eq!(infer_reason(Code::Internal, detail), None);
         assert_eq!(infer_reason(expected.code(), &format!("key {detail:?} is wrong")), None);
     }
-    let hidden = "the key, or a value of a unique index, exists already";
-    assert_eq!(infer_reason(Code::DuplicateKey, hidden), None);
+    let redacted_detail = "the key, or a value of a unique index, exists already";
+    assert_eq!(infer_reason(Code::DuplicateKey, redacted_detail), None);
 }
 
 #[test]
 fn the_reports_of_released_servers_get_their_typed_fields() {
-    let completed = |line: &str| {
+    let backfilled_is_unaudited = |line: &str| {
         let mut report = VerifyReport { not_checked: vec![line.to_owned()], ..Default::default() };
         backfill_verify_report(&mut report);
         assert_eq!(report.is_clean(), report.not_compared.is_none());
+        // `not_compared` is set if a given checkpoint or completeness proof could not be compared with the database.
         report.not_compared.map(|it| it.is_unaudited)
     };
-    assert_eq!(completed("a: the checkpoint given of 9 leaves is newer than the 4"), Some(false));
-    assert_eq!(completed("a: the answer given of 9 leaves was not audited, because"), Some(true));
-    assert_eq!(completed("a: the checkpoint given, because the verifier keys accept"), None);
-    assert_eq!(completed("/data/the checkpoint given of May/x: not a file of BlockDB"), None);
+    assert_eq!(
+        backfilled_is_unaudited("a: the checkpoint given of 9 leaves is newer than the 4"),
+        Some(false)
+    );
+    assert_eq!(
+        backfilled_is_unaudited("a: the answer given of 9 leaves was not audited, because"),
+        Some(true)
+    );
+    assert_eq!(
+        backfilled_is_unaudited("a: the checkpoint given, because the verifier keys accept"),
+        None
+    );
+    assert_eq!(
+        backfilled_is_unaudited("/data/the checkpoint given of May/x: not a file of BlockDB"),
+        None
+    );
 
-    let fault = |more: &str| -> Fault {
-        serde_json::from_str(&format!(r#"{{"file":"f",{more}}}"#)).unwrap()
+    let fault = |extra_fields: &str| -> Fault {
+        serde_json::from_str(&format!(r#"{{"file":"f",{extra_fields}}}"#)).unwrap()
     };
     let faults = vec![
         fault(r#""what":"invalid signature: no configured key""#),
@@ -115,6 +131,9 @@ fn the_reports_of_released_servers_get_their_typed_fields() {
     assert_eq!(reasons, [Some(Reason::InvalidSignature), None, None]);
 
     let mut damaged = Vec::new();
-    backfill_damaged(&mut damaged, &["a (dropped)".to_owned(), "b (2 damaged leaves)".to_owned()]);
+    backfill_damaged_collections(
+        &mut damaged,
+        &["a (dropped)".to_owned(), "b (2 damaged leaves)".to_owned()],
+    );
     assert_eq!(damaged, ["b"]);
 }

@@ -12,7 +12,7 @@ impl TableSet {
     /// For each of `keys`, whether it may be stored. False is always correct.
     pub fn may_contain_each(&self, keys: &[&[u8]]) -> Result<Vec<bool>> {
         let mut may_contain = vec![false; keys.len()];
-        if keys.iter().min().is_none_or(|smallest| self.ends_before(smallest)) {
+        if keys.iter().min().is_none_or(|smallest| self.are_all_keys_below(smallest)) {
             return Ok(may_contain);
         }
         let mut by_hash: Vec<(u64, usize)> =
@@ -23,26 +23,26 @@ impl TableSet {
                 may_contain[index] = may_contain[index] || memtable.may_contain(keys[index], hash);
             }
         }
-        for number in 0..self.level_count() {
-            let level = self.level(number);
-            let mut pages: Vec<Option<(u32, Bytes)>> = vec![None; level.len()];
+        for level_number in 0..self.level_count() {
+            let level = self.level(level_number);
+            let mut cached_filter_pages: Vec<Option<(u32, Bytes)>> = vec![None; level.len()];
             for &(hash, index) in &by_hash {
                 if may_contain[index] {
                     continue;
                 }
                 let key = keys[index];
                 // Tables of level 0 overlap. In deeper levels, only one table can contain the key.
-                let tables = match number {
+                let candidate_indexes = match level_number {
                     0 => 0..level.len(),
                     _ => {
                         let first = level.partition_point(|table| table.meta().last_key[..] < *key);
                         first..level.len().min(first + 1)
                     }
                 };
-                for table in tables {
-                    if !may_contain[index] && level[table].covers(key) {
-                        may_contain[index] =
-                            level[table].may_contain_hash(hash, &mut pages[table])?;
+                for table_index in candidate_indexes {
+                    if !may_contain[index] && level[table_index].is_in_key_range(key) {
+                        may_contain[index] = level[table_index]
+                            .may_contain_hash(hash, &mut cached_filter_pages[table_index])?;
                     }
                 }
             }
@@ -51,8 +51,8 @@ impl TableSet {
     }
 
     /// Whether all stored keys are less than `key`.
-    fn ends_before(&self, key: &[u8]) -> bool {
-        self.tables_last_key().is_none_or(|last| last < key)
+    fn are_all_keys_below(&self, key: &[u8]) -> bool {
+        self.max_table_key().is_none_or(|last| last < key)
             && self
                 .memtables()
                 .iter()

@@ -4,6 +4,9 @@
 //! is therefore a binary search over a few adjacent numbers, followed by at most sixteen entries.
 //! Blocks are read in place. Every bound is checked, so invalid bytes cannot cause a panic.
 //!
+//! The *rank* orders the entries of one key, newest first. It is the revision in a primary table, and the
+//! sequence number in an index table.
+//!
 //! Entry: varint `shared << 2 | rank_is_seq << 1`, varint suffix length, varint rank (absent if it
 //! equals the sequence number), varint zigzag of the difference to the previous sequence number (to
 //! 0 at a restart), and the suffix.
@@ -32,74 +35,77 @@ pub const RESTART_INTERVAL: usize = 16;
 pub struct DataBlockBuilder {
     bytes: Vec<u8>,
     /// Offset of each restart.
-    restarts: Vec<u32>,
+    restart_offsets: Vec<u32>,
     /// The concatenated keys of the restarts, and the end of each.
     restart_keys: Vec<u8>,
     restart_key_ends: Vec<usize>,
     last_key: Vec<u8>,
     last_seq: u64,
-    since_restart: usize,
-    has_repeats: bool,
+    entries_since_restart: usize,
+    uses_repeat_encoding: bool,
 }
 
 impl DataBlockBuilder {
     /// A builder that writes repeats if `has_repeats` is true.
     pub fn new(has_repeats: bool) -> Self {
-        DataBlockBuilder { has_repeats, ..DataBlockBuilder::default() }
+        DataBlockBuilder { uses_repeat_encoding: has_repeats, ..DataBlockBuilder::default() }
     }
 
     /// Appends `entry`. It must follow the previous one in table order.
     pub fn add(&mut self, entry: &EntryRef<'_>) {
-        if self.since_restart == RESTART_INTERVAL || self.restarts.is_empty() {
-            self.restarts.push(self.bytes.len() as u32);
+        if self.entries_since_restart == RESTART_INTERVAL || self.restart_offsets.is_empty() {
+            self.restart_offsets.push(self.bytes.len() as u32);
             self.restart_keys.extend_from_slice(entry.key);
             self.restart_key_ends.push(self.restart_keys.len());
-            self.since_restart = 0;
+            self.entries_since_restart = 0;
             self.last_seq = 0;
             self.last_key.clear();
         } else if let Some(repeat) = self.encode_repeat(entry) {
-            varint::put(&mut self.bytes, repeat);
+            varint::encode(&mut self.bytes, repeat);
             self.last_seq = entry.seq;
-            self.since_restart += 1;
+            self.entries_since_restart += 1;
             return;
         }
-        let shared = shared_bytes(&self.last_key, entry.key);
-        let rank_is_seq = entry.rank == entry.seq;
-        varint::put(&mut self.bytes, (shared as u64) << 2 | u64::from(rank_is_seq) << 1);
-        varint::put(&mut self.bytes, (entry.key.len() - shared) as u64);
-        if !rank_is_seq {
-            varint::put(&mut self.bytes, entry.rank);
+        let shared_len = common_prefix_len(&self.last_key, entry.key);
+        let is_rank_seq = entry.rank == entry.seq;
+        varint::encode(&mut self.bytes, (shared_len as u64) << 2 | u64::from(is_rank_seq) << 1);
+        varint::encode(&mut self.bytes, (entry.key.len() - shared_len) as u64);
+        if !is_rank_seq {
+            varint::encode(&mut self.bytes, entry.rank);
         }
-        varint::put(&mut self.bytes, varint::zigzag(entry.seq.wrapping_sub(self.last_seq) as i64));
-        self.bytes.extend_from_slice(&entry.key[shared..]);
-        self.last_key.truncate(shared);
-        self.last_key.extend_from_slice(&entry.key[shared..]);
+        varint::encode(
+            &mut self.bytes,
+            varint::zigzag(entry.seq.wrapping_sub(self.last_seq) as i64),
+        );
+        self.bytes.extend_from_slice(&entry.key[shared_len..]);
+        self.last_key.truncate(shared_len);
+        self.last_key.extend_from_slice(&entry.key[shared_len..]);
         self.last_seq = entry.seq;
-        self.since_restart += 1;
+        self.entries_since_restart += 1;
     }
 
     /// The encoding of `entry` as a repeat, if it can be one.
     fn encode_repeat(&self, entry: &EntryRef<'_>) -> Option<u64> {
-        if !self.has_repeats || entry.rank != entry.seq || entry.key != self.last_key {
+        if !self.uses_repeat_encoding || entry.rank != entry.seq || entry.key != self.last_key {
             return None;
         }
         Some(self.last_seq.checked_sub(entry.seq)?.checked_mul(2)? | 1)
     }
 
     /// The length of the block if it were finished now.
-    pub fn bytes_len(&self) -> usize {
-        self.bytes.len() + RESTART_BYTES * self.restarts.len() + TRAILER_BYTES
+    pub fn encoded_len(&self) -> usize {
+        self.bytes.len() + RESTART_BYTES * self.restart_offsets.len() + TRAILER_BYTES
     }
 
     /// Whether the block has no entries.
     pub fn is_empty(&self) -> bool {
-        self.restarts.is_empty()
+        self.restart_offsets.is_empty()
     }
 
     /// Passes the finished block to `consume` and starts a new one with the same buffers.
     pub fn finish<T>(&mut self, consume: impl FnOnce(&[u8]) -> T) -> T {
         let first_end = self.restart_key_ends.first().copied().unwrap_or(0);
-        let common_bytes = shared_bytes(&self.restart_keys[..first_end], &self.last_key);
+        let common_bytes = common_prefix_len(&self.restart_keys[..first_end], &self.last_key);
         self.bytes.extend_from_slice(&self.restart_keys[..common_bytes]);
         let mut start = 0;
         for &end in &self.restart_key_ends {
@@ -107,14 +113,14 @@ impl DataBlockBuilder {
             self.bytes.extend_from_slice(&head.to_le_bytes());
             start = end;
         }
-        for restart in &self.restarts {
+        for restart in &self.restart_offsets {
             self.bytes.extend_from_slice(&restart.to_le_bytes());
         }
         self.bytes.extend_from_slice(&(common_bytes as u32).to_le_bytes());
-        self.bytes.extend_from_slice(&(self.restarts.len() as u32).to_le_bytes());
+        self.bytes.extend_from_slice(&(self.restart_offsets.len() as u32).to_le_bytes());
         let result = consume(&self.bytes);
         self.bytes.clear();
-        self.restarts.clear();
+        self.restart_offsets.clear();
         self.restart_keys.clear();
         self.restart_key_ends.clear();
         result
@@ -129,7 +135,7 @@ pub enum BlockLookup {
     /// A greater key follows, so no block contains a matching entry.
     Absent,
     /// The block ended before a greater key, so the next block may contain a match.
-    Exhausted,
+    EndOfBlock,
 }
 
 /// A block that is read in place.
@@ -140,14 +146,14 @@ pub struct DataBlock<'a> {
     prefix: &'a [u8],
     /// For each restart, the four bytes of its key that follow `prefix`.
     key_heads: &'a [u8],
-    restarts: &'a [u8],
+    restart_offsets: &'a [u8],
 }
 
 /// The number of shared bytes of a repeat, which shares the whole previous key.
-const WHOLE_KEY: usize = usize::MAX;
+const SHARED_WHOLE_KEY: usize = usize::MAX;
 
 struct DeltaEntry<'a> {
-    shared: usize,
+    shared_len: usize,
     suffix: &'a [u8],
     rank: u64,
     seq: u64,
@@ -157,34 +163,34 @@ impl<'a> DataBlock<'a> {
     /// Validates the arrays of a block.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> ParseResult<Self> {
-        let too_short = MalformedTable("a block is too short for its restarts");
-        let trailer_offset = bytes.len().checked_sub(TRAILER_BYTES).ok_or(too_short)?;
+        let too_short_error = MalformedTable("a block is too short for its restarts");
+        let trailer_offset = bytes.len().checked_sub(TRAILER_BYTES).ok_or(too_short_error)?;
         let prefix_bytes = u32_at(bytes, trailer_offset)? as usize;
         let count = u32_at(bytes, trailer_offset + 4)? as usize;
         let arrays_offset = count
             .checked_mul(RESTART_BYTES)
             .and_then(|size| trailer_offset.checked_sub(size))
-            .ok_or(too_short)?;
-        let prefix = arrays_offset.checked_sub(prefix_bytes).ok_or(too_short)?;
+            .ok_or(too_short_error)?;
+        let prefix_offset = arrays_offset.checked_sub(prefix_bytes).ok_or(too_short_error)?;
         if count == 0 {
-            return Err(too_short);
+            return Err(too_short_error);
         }
         let (key_heads, restarts) = bytes[arrays_offset..trailer_offset].split_at(count * 4);
         Ok(DataBlock {
-            entries: &bytes[..prefix],
-            prefix: &bytes[prefix..arrays_offset],
+            entries: &bytes[..prefix_offset],
+            prefix: &bytes[prefix_offset..arrays_offset],
             key_heads,
-            restarts,
+            restart_offsets: restarts,
         })
     }
 
     /// The number of restarts, at least one.
     pub fn restart_count(&self) -> usize {
-        self.restarts.len() / 4
+        self.restart_offsets.len() / 4
     }
 
     fn restart_offset(&self, number: usize) -> ParseResult<usize> {
-        Ok(u32_at(self.restarts, number * 4)? as usize)
+        Ok(u32_at(self.restart_offsets, number * 4)? as usize)
     }
 
     /// The end of the interval of restart `number`.
@@ -200,18 +206,19 @@ impl<'a> DataBlock<'a> {
     #[inline(always)]
     fn decode(&self, offset: &mut usize, last_seq: u64) -> ParseResult<DeltaEntry<'a>> {
         let bytes = self.entries;
-        let head = get_varint(bytes, offset)?;
-        if head & 1 != 0 {
-            let seq = last_seq.checked_sub(head >> 1).filter(|seq| *seq < last_seq);
+        let first_varint = get_varint(bytes, offset)?;
+        if first_varint & 1 != 0 {
+            let seq = last_seq.checked_sub(first_varint >> 1).filter(|seq| *seq < last_seq);
             let seq = seq.ok_or(MalformedTable("a repeat is not below the previous entry"))?;
-            return Ok(DeltaEntry { shared: WHOLE_KEY, suffix: &[], rank: seq, seq });
+            return Ok(DeltaEntry { shared_len: SHARED_WHOLE_KEY, suffix: &[], rank: seq, seq });
         }
         let suffix_bytes = get_varint(bytes, offset)?;
-        let rank = if head & 2 == 0 { Some(get_varint(bytes, offset)?) } else { None };
+        let rank = if first_varint & 2 == 0 { Some(get_varint(bytes, offset)?) } else { None };
         let seq = last_seq.wrapping_add_signed(varint::unzigzag(get_varint(bytes, offset)?));
         let suffix = get_slice(bytes, offset, suffix_bytes)?;
-        let shared = usize::try_from(head >> 2).map_err(|_| SHARED_TOO_LONG)?;
-        Ok(DeltaEntry { shared, suffix, rank: rank.unwrap_or(seq), seq })
+        let shared_len =
+            usize::try_from(first_varint >> 2).map_err(|_| SHARED_PREFIX_TOO_LONG_ERROR)?;
+        Ok(DeltaEntry { shared_len, suffix, rank: rank.unwrap_or(seq), seq })
     }
 
     /// The number of restarts whose entry is before `boundary`.
@@ -227,7 +234,7 @@ impl<'a> DataBlock<'a> {
             let is_before = restart_head < target_head
                 || restart_head == target_head && {
                     let entry = self.decode(&mut self.restart_offset(middle)?, 0)?;
-                    boundary.is_after(entry.suffix, entry.rank)
+                    boundary.is_after_entry(entry.suffix, entry.rank)
                 };
             if is_before {
                 low = middle + 1;
@@ -241,7 +248,7 @@ impl<'a> DataBlock<'a> {
     /// Appends the sequence numbers below `end_seq` of the entries in interval `number`, without
     /// reading their keys. Returns false and appends nothing if an entry has another rank than 1. Its
     /// key can have further entries.
-    pub(crate) fn collect_seqs(
+    pub(crate) fn collect_first_revision_seqs(
         &self,
         number: usize,
         end_seq: u64,
@@ -262,50 +269,50 @@ impl<'a> DataBlock<'a> {
                 seqs.push(seq);
             }
         }
-        if offset == end { Ok(true) } else { Err(BAD_INTERVAL_END) }
+        if offset == end { Ok(true) } else { Err(BAD_INTERVAL_END_ERROR) }
     }
 
     /// The first entry of `key` with a rank of at most `rank_max` and a sequence number below
     /// `end_seq`.
     ///
-    /// Keys are not reconstructed. `matched` is the number of leading bytes that the previous entry
+    /// Keys are not reconstructed. `matched_len` is the number of leading bytes that the previous entry
     /// has in common with `key`. While the previous entry is smaller than `key`, an entry that
-    /// shares more than `matched` bytes with it is smaller too, and an entry that shares fewer
+    /// shares more than `matched_len` bytes with it is smaller too, and an entry that shares fewer
     /// bytes is greater.
     pub fn find_newest(&self, key: &[u8], rank_max: u64, end_seq: u64) -> ParseResult<BlockLookup> {
         let mut interval =
-            self.restarts_before(&SeekBoundary::at(key, rank_max))?.saturating_sub(1);
+            self.restarts_before(&SeekBoundary::before_entry(key, rank_max))?.saturating_sub(1);
         let mut offset = self.restart_offset(interval)?;
         let mut end = self.interval_end(interval)?;
-        let mut matched = 0;
+        let mut matched_len = 0;
         let mut seq = 0;
         let mut is_restart = true;
         // Whether the previous entry has `key`.
-        let mut is_key = false;
+        let mut is_same_key = false;
         while offset < self.entries.len() {
             if offset >= end {
                 interval += 1;
                 end = self.interval_end(interval)?;
-                matched = 0;
+                matched_len = 0;
                 seq = 0;
                 is_restart = true;
             }
             let entry = self.decode(&mut offset, seq)?;
             seq = entry.seq;
-            let shared = if is_restart { 0 } else { entry.shared };
+            let shared_len = if is_restart { 0 } else { entry.shared_len };
             is_restart = false;
-            if shared > matched {
-                is_key &= shared == WHOLE_KEY;
-                if is_key && entry.rank <= rank_max && seq < end_seq {
+            if shared_len > matched_len {
+                is_same_key &= shared_len == SHARED_WHOLE_KEY;
+                if is_same_key && entry.rank <= rank_max && seq < end_seq {
                     return Ok(BlockLookup::Hit(TableHit { rank: entry.rank, seq }));
                 }
                 continue;
             }
-            if shared < matched {
+            if shared_len < matched_len {
                 return Ok(BlockLookup::Absent);
             }
-            let rest = &key[matched..];
-            let common_bytes = shared_bytes(entry.suffix, rest);
+            let rest = &key[matched_len..];
+            let common_bytes = common_prefix_len(entry.suffix, rest);
             match (entry.suffix.get(common_bytes), rest.get(common_bytes)) {
                 (None, None) if entry.rank <= rank_max && seq < end_seq => {
                     return Ok(BlockLookup::Hit(TableHit { rank: entry.rank, seq }));
@@ -315,17 +322,18 @@ impl<'a> DataBlock<'a> {
                     return Ok(BlockLookup::Absent);
                 }
                 next_bytes => {
-                    (matched, is_key) = (matched + common_bytes, next_bytes == (None, None))
+                    (matched_len, is_same_key) =
+                        (matched_len + common_bytes, next_bytes == (None, None))
                 }
             }
         }
-        Ok(BlockLookup::Exhausted)
+        Ok(BlockLookup::EndOfBlock)
     }
 }
 
-const SHARED_TOO_LONG: MalformedTable =
+const SHARED_PREFIX_TOO_LONG_ERROR: MalformedTable =
     MalformedTable("an entry shares more bytes than the previous key has");
-const BAD_INTERVAL_END: MalformedTable =
+const BAD_INTERVAL_END_ERROR: MalformedTable =
     MalformedTable("an interval does not end at the next restart");
 
 /// The first four bytes, zero-padded, as a number that preserves the order.
@@ -341,7 +349,7 @@ fn key_head(suffix: &[u8]) -> u32 {
 
 /// The length of the common prefix.
 #[inline(always)]
-pub(crate) fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     let bytes_max = a.len().min(b.len());
     let mut count = 0;
     // Compare eight bytes at a time. Single bytes would dominate a lookup with long common
@@ -392,25 +400,25 @@ impl RestartInterval {
             }
             let entry = block.decode(&mut offset, seq)?;
             seq = entry.seq;
-            if entry.shared == WHOLE_KEY {
+            if entry.shared_len == SHARED_WHOLE_KEY {
                 self.entries.push(IntervalEntry { key_start, key_end, rank: entry.rank, seq });
                 continue;
             }
-            if entry.shared > key_end - key_start {
-                return Err(SHARED_TOO_LONG);
+            if entry.shared_len > key_end - key_start {
+                return Err(SHARED_PREFIX_TOO_LONG_ERROR);
             }
-            if entry.shared + entry.suffix.len() > TABLE_KEY_BYTES_MAX {
+            if entry.shared_len + entry.suffix.len() > TABLE_KEY_BYTES_MAX {
                 return Err(MalformedTable("a key exceeds the maximum length"));
             }
             let start = self.keys.len();
-            self.keys.extend_from_within(key_start..key_start + entry.shared);
+            self.keys.extend_from_within(key_start..key_start + entry.shared_len);
             self.keys.extend_from_slice(entry.suffix);
             key_start = start;
             key_end = self.keys.len();
             self.entries.push(IntervalEntry { key_start, key_end, rank: entry.rank, seq });
         }
         if offset != end || self.entries.is_empty() {
-            return Err(BAD_INTERVAL_END);
+            return Err(BAD_INTERVAL_END_ERROR);
         }
         Ok(())
     }
@@ -422,14 +430,14 @@ impl RestartInterval {
 
     /// Entry `number`.
     pub fn entry(&self, number: usize) -> Option<EntryRef<'_>> {
-        let slot = self.entries.get(number)?;
-        let key = &self.keys[slot.key_start..slot.key_end];
-        Some(EntryRef { key, rank: slot.rank, seq: slot.seq })
+        let entry = self.entries.get(number)?;
+        let key = &self.keys[entry.key_start..entry.key_end];
+        Some(EntryRef { key, rank: entry.rank, seq: entry.seq })
     }
 
     /// The number of entries before `boundary`.
     pub(crate) fn count_before(&self, boundary: &SeekBoundary<'_>) -> usize {
-        let key = |slot: &IntervalEntry| &self.keys[slot.key_start..slot.key_end];
-        self.entries.partition_point(|slot| boundary.is_after(key(slot), slot.rank))
+        let key = |entry: &IntervalEntry| &self.keys[entry.key_start..entry.key_end];
+        self.entries.partition_point(|entry| boundary.is_after_entry(key(entry), entry.rank))
     }
 }

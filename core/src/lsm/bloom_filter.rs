@@ -35,16 +35,16 @@ pub fn hash(key: &[u8]) -> u64 {
     xxh3_64(key)
 }
 
-/// The bit of word `word` that `hash` selects.
+/// The bit of word `word_index` that `hash` selects.
 #[inline]
-fn mask(hash: u64, word: usize) -> u32 {
-    1 << ((hash as u32).wrapping_mul(SALTS[word]) >> 27)
+fn word_mask(hash: u64, word_index: usize) -> u32 {
+    1 << ((hash as u32).wrapping_mul(SALTS[word_index]) >> 27)
 }
 
-/// The block of `hash` among `blocks`.
+/// The block of `hash` among `block_count`.
 #[inline]
-fn block_index(hash: u64, blocks: u32) -> u32 {
-    (((hash >> 32) * u64::from(blocks)) >> 32) as u32
+fn block_index(hash: u64, block_count: u32) -> u32 {
+    (((hash >> 32) * u64::from(block_count)) >> 32) as u32
 }
 
 /// The position of a hash in the filter.
@@ -52,41 +52,41 @@ fn block_index(hash: u64, blocks: u32) -> u32 {
 pub struct FilterProbe {
     /// The number of the page.
     pub page: u32,
-    offset: usize,
+    offset_in_page: usize,
     hash: u64,
 }
 
 impl FilterProbe {
-    /// The probe for `hash` in a filter of `blocks` blocks.
+    /// The probe for `hash` in a filter of `block_count` blocks.
     #[inline]
-    pub fn new(hash: u64, blocks: u32) -> Self {
-        let block = block_index(hash, blocks);
+    pub fn new(hash: u64, block_count: u32) -> Self {
+        let block = block_index(hash, block_count);
         let offset = (block % PAGE_BLOCKS) as usize * BLOCK_BYTES;
-        FilterProbe { page: block / PAGE_BLOCKS, offset, hash }
+        FilterProbe { page: block / PAGE_BLOCKS, offset_in_page: offset, hash }
     }
 
     /// Whether the table may contain the key; `None` if the page is too short.
     #[inline]
     pub fn may_contain(&self, page: &[u8]) -> Option<bool> {
-        let block = page.get(self.offset..self.offset + BLOCK_BYTES)?;
-        let mut missing = 0;
-        for (word, bytes) in block.chunks_exact(4).enumerate() {
+        let block = page.get(self.offset_in_page..self.offset_in_page + BLOCK_BYTES)?;
+        let mut missing_bits = 0;
+        for (word_index, bytes) in block.chunks_exact(4).enumerate() {
             let bits = u32::from_le_bytes(bytes.try_into().expect("four bytes"));
-            missing |= mask(self.hash, word) & !bits;
+            missing_bits |= word_mask(self.hash, word_index) & !bits;
         }
-        Some(missing == 0)
+        Some(missing_bits == 0)
     }
 }
 
-/// Length of page `page` in a filter of `blocks` blocks; 0 after the last.
-pub fn page_bytes(page: u32, blocks: u32) -> usize {
-    let remaining_blocks = blocks.saturating_sub(page.saturating_mul(PAGE_BLOCKS));
+/// Length of page `page` in a filter of `block_count` blocks; 0 after the last.
+pub fn page_bytes(page: u32, block_count: u32) -> usize {
+    let remaining_blocks = block_count.saturating_sub(page.saturating_mul(PAGE_BLOCKS));
     remaining_blocks.min(PAGE_BLOCKS) as usize * BLOCK_BYTES
 }
 
-/// The number of pages in a filter of `blocks` blocks.
-pub fn page_count(blocks: u32) -> u32 {
-    blocks.div_ceil(PAGE_BLOCKS)
+/// The number of pages in a filter of `block_count` blocks.
+pub fn page_count(block_count: u32) -> u32 {
+    block_count.div_ceil(PAGE_BLOCKS)
 }
 
 /// Collects the hashes of a table's keys. The size of the filter depends on their number.
@@ -109,13 +109,16 @@ impl FilterBuilder {
     /// The encoded filter with `bits_per_key`, at least one block.
     pub fn finish(&self, bits_per_key: u32) -> Vec<u8> {
         let bits = self.hashes.len() as u64 * u64::from(bits_per_key);
-        let blocks = bits.div_ceil(8 * BLOCK_BYTES as u64).clamp(1, u64::from(u32::MAX)) as u32;
-        let mut bytes = vec![0; blocks as usize * BLOCK_BYTES];
+        let block_count =
+            bits.div_ceil(8 * BLOCK_BYTES as u64).clamp(1, u64::from(u32::MAX)) as u32;
+        let mut bytes = vec![0; block_count as usize * BLOCK_BYTES];
         for &hash in &self.hashes {
-            let start = block_index(hash, blocks) as usize * BLOCK_BYTES;
-            for (word, slot) in bytes[start..start + BLOCK_BYTES].chunks_exact_mut(4).enumerate() {
-                let bits = u32::from_le_bytes((&*slot).try_into().expect("four bytes"));
-                slot.copy_from_slice(&(bits | mask(hash, word)).to_le_bytes());
+            let start = block_index(hash, block_count) as usize * BLOCK_BYTES;
+            for (word_index, word_bytes) in
+                bytes[start..start + BLOCK_BYTES].chunks_exact_mut(4).enumerate()
+            {
+                let bits = u32::from_le_bytes((&*word_bytes).try_into().expect("four bytes"));
+                word_bytes.copy_from_slice(&(bits | word_mask(hash, word_index)).to_le_bytes());
             }
         }
         bytes
@@ -123,15 +126,15 @@ impl FilterBuilder {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     fn may_contain(filter: &[u8], key: &[u8]) -> bool {
-        let blocks = (filter.len() / BLOCK_BYTES) as u32;
-        let probe = FilterProbe::new(hash(key), blocks);
+        let block_count = (filter.len() / BLOCK_BYTES) as u32;
+        let probe = FilterProbe::new(hash(key), block_count);
         let start = probe.page as usize * PAGE_BYTES;
-        let page = &filter[start..start + page_bytes(probe.page, blocks)];
+        let page = &filter[start..start + page_bytes(probe.page, block_count)];
         probe.may_contain(page).expect("the page is whole")
     }
 

@@ -24,7 +24,7 @@ mod sharded_pool;
 mod shares;
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::sync::Arc;
@@ -48,18 +48,18 @@ use crate::host::striped_counter::StripedCounter;
 const LENT_STEP_BYTES: u64 = 4 << 20;
 
 /// The index of the pool of columns. The others come before it.
-const COLUMN_POOL: usize = CacheKind::Columns as usize;
+const COLUMN_POOL_INDEX: usize = CacheKind::Columns as usize;
 
 /// The bytes that the ghosts of each pool cover in a cache of `capacity` bytes. More would underrate pools that lack
 /// only a little memory, and fewer would have too few hits.
-fn ghost_bytes(capacity: u64) -> u64 {
+fn ghost_coverage_bytes(capacity: u64) -> u64 {
     capacity / 32
 }
 
 /// A concurrent cache of immutable blocks.
 pub struct BlockCache {
     /// The pools of small pieces, indexed by `CacheKind`. Their own locks are taken after `budget`.
-    pools: [ShardedPool; COLUMN_POOL],
+    pools: [ShardedPool; COLUMN_POOL_INDEX],
     /// The shares of the pools. A small piece locks this on a missed hit, and when its insert starts a rebalance.
     budget: Mutex<CacheBudget>,
     /// The number for the next file id. Ids are never reused, so the pieces of a replaced file
@@ -67,15 +67,15 @@ pub struct BlockCache {
     next_file_number: AtomicU64,
     /// The lookups that have found their piece, for the metrics.
     hits: StripedCounter,
-    /// The calls of `get` that have found nothing. `probe` does not count its misses.
+    /// The calls of `get` that have found nothing. `get_without_counting_miss` does not count its misses.
     misses: StripedCounter,
     /// The admission filter: a full cache prefers pieces that were missed twice.
     recent_misses: RecentKeys,
     /// For each pool, the bytes that were inserted since its last rebalance.
-    inserted_bytes: [AtomicU64; COLUMN_POOL],
+    inserted_bytes: [AtomicU64; COLUMN_POOL_INDEX],
     /// The value of `inserted_bytes` at which the pools are measured. It is written under `budget`,
     /// and read without it.
-    rebalance_bytes: AtomicU64,
+    rebalance_threshold_bytes: AtomicU64,
     /// Whether seven eighths of the capacity were in use at the last measurement. It is written
     /// under `budget`, and read without it.
     is_full: AtomicBool,
@@ -88,9 +88,9 @@ pub struct BlockCache {
 #[derive(Debug)]
 struct CacheBudget {
     /// The capacity without lent memory.
-    base_capacity: u64,
+    base_capacity_bytes: u64,
     /// The shares that the pools should have. `apply_shares` resizes the pools to them.
-    target: PoolShares,
+    target_shares: PoolShares,
     /// The shares that the pools have at the moment.
     applied_shares: BytesPerPool,
     /// The free memory that each pool has even when it is full: up to a piece per shard.
@@ -109,21 +109,21 @@ impl std::fmt::Debug for BlockCache {
 impl BlockCache {
     /// A cache of at most `capacity` bytes.
     pub fn new(capacity: u64) -> Self {
-        let evicted_cold = Arc::new(RecentKeys::new(capacity));
-        let pool = |kind| {
+        let evicted_cold_keys = Arc::new(RecentKeys::new(capacity));
+        let new_pool = |kind| {
             ShardedPool::new(
                 kind,
                 capacity,
-                GhostCache::new(ghost_bytes(capacity)),
-                evicted_cold.clone(),
+                GhostCache::new(ghost_coverage_bytes(capacity)),
+                evicted_cold_keys.clone(),
             )
         };
         let cache = BlockCache {
             pools: [CacheKind::Records, CacheKind::Frames, CacheKind::Tables, CacheKind::Tiles]
-                .map(pool),
+                .map(new_pool),
             budget: Mutex::new(CacheBudget {
-                base_capacity: capacity,
-                target: PoolShares::new(capacity),
+                base_capacity_bytes: capacity,
+                target_shares: PoolShares::new(capacity),
                 applied_shares: BytesPerPool::default(),
                 slack_bytes: BytesPerPool::default(),
                 columns: ColumnPool::default(),
@@ -133,7 +133,7 @@ impl BlockCache {
             misses: StripedCounter::default(),
             recent_misses: RecentKeys::new(capacity),
             inserted_bytes: Default::default(),
-            rebalance_bytes: AtomicU64::new(0),
+            rebalance_threshold_bytes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             lent_bytes: AtomicU64::new(0),
         };
@@ -157,7 +157,7 @@ impl BlockCache {
 
     /// The block at `key`, if cached. A miss is not counted, because the caller then tries another
     /// way.
-    pub fn probe(&self, key: CacheKey) -> Option<Bytes> {
+    pub fn get_without_counting_miss(&self, key: CacheKey) -> Option<Bytes> {
         let cached = self.look_up(key)?;
         self.hits.increment();
         Some(cached)
@@ -182,10 +182,10 @@ impl BlockCache {
 
     #[inline(never)]
     fn learn_from_miss(&self, pool: &ShardedPool, key: CacheKey) {
-        let missed_ns = pool.ghosts().ghost_hit_ns(key);
-        if missed_ns > 0 {
+        let miss_cost_ns = pool.ghosts().ghost_hit_saving_ns(key);
+        if miss_cost_ns > 0 {
             let mut budget = self.budget.lock();
-            budget.target.reward(CacheKind::from_key(key) as usize, missed_ns);
+            budget.target_shares.reward_missed_hit(CacheKind::from_key(key) as usize, miss_cost_ns);
             self.apply_shares(&mut budget);
         }
     }
@@ -197,15 +197,15 @@ impl BlockCache {
 
     /// Records a miss of `key`. Returns whether `key` was also among the last `recent_count` misses. If so, a full
     /// cache should admit it.
-    pub fn record_repeated_miss(&self, key: CacheKey, recent_count: u32) -> bool {
-        self.recent_misses.record(key, recent_count)
+    pub fn record_miss_and_check_repeat(&self, key: CacheKey, recent_count: u32) -> bool {
+        self.recent_misses.record_and_check_repeat(key, recent_count)
     }
 
     /// Whether the piece at `key`, which was just missed, should be cached. A full cache takes a piece
     /// that was also missed recently, and one in eight of the others. So pieces that are needed once
     /// rarely replace others, and all that are needed often enter it.
     pub fn should_admit(&self, key: CacheKey) -> bool {
-        if self.has_free_space() || self.record_repeated_miss(key, u32::MAX) {
+        if self.has_free_space() || self.record_miss_and_check_repeat(key, u32::MAX) {
             return true;
         }
         // The multiplication spreads the numbers evenly, also if a reader gets every second one.
@@ -219,68 +219,73 @@ impl BlockCache {
         let weight = weight_of(&block);
         let Some(pool) = self.pools.get(index) else { return self.insert_column(key, block) };
         let inserted_bytes = self.inserted_bytes[index].fetch_add(weight, Relaxed) + weight;
-        if inserted_bytes >= self.rebalance_bytes.load(Relaxed) || pool.is_large(weight) {
+        if inserted_bytes >= self.rebalance_threshold_bytes.load(Relaxed) || pool.is_large(weight) {
             self.inserted_bytes[index].store(0, Relaxed);
-            self.rebalance_for(key, weight);
+            self.rebalance_before_insert(key, weight);
         }
         pool.insert(key, block);
     }
 
     /// Tries to grow the pool of `key` before a piece of this weight is inserted.
     #[inline(never)]
-    fn rebalance_for(&self, key: CacheKey, weight: u64) {
+    fn rebalance_before_insert(&self, key: CacheKey, weight: u64) {
         let kind = CacheKind::from_key(key);
         let mut budget = self.budget.lock();
         let pool = &self.pools[kind as usize];
-        let needed = weight * pool.shards();
+        let needed_bytes = weight * pool.shard_count();
         // Large pieces are too rare for the sampled ghosts, so each repeated miss counts as a missed hit. A piece
         // that would need most of the cache earns nothing.
-        let recent_count =
-            (ghost_bytes(budget.base_capacity) / weight).clamp(16, u32::MAX.into()) as u32;
+        let recent_count = (ghost_coverage_bytes(budget.base_capacity_bytes) / weight)
+            .clamp(16, u32::MAX.into()) as u32;
         if pool.is_large(weight)
-            && needed < budget.target.capacity() / 4 * 3
-            && self.record_repeated_miss(key, recent_count)
+            && needed_bytes < budget.target_shares.capacity() / 4 * 3
+            && self.record_miss_and_check_repeat(key, recent_count)
         {
-            budget.target.reward(kind as usize, kind.miss_cost_ns(weight));
+            budget.target_shares.reward_missed_hit(kind as usize, kind.miss_cost_ns(weight));
         }
-        budget.slack_bytes[kind as usize] = needed;
+        budget.slack_bytes[kind as usize] = needed_bytes;
         // Shards do not fill evenly, so a pool needs spare memory in order to evict nothing.
-        let spare = budget.applied_shares[kind as usize] / 4 + 2 * needed;
-        self.grant_free_memory(&mut budget, kind as usize, spare);
+        let spare_bytes = budget.applied_shares[kind as usize] / 4 + 2 * needed_bytes;
+        self.grant_free_memory(&mut budget, kind as usize, spare_bytes);
     }
 
     #[inline(never)]
     fn insert_column(&self, key: CacheKey, piece: Bytes) {
         let mut budget = self.budget.lock();
-        let missed_ns = budget.columns.ghost_hit_ns(key);
-        budget.target.reward(COLUMN_POOL, missed_ns);
-        budget.slack_bytes[COLUMN_POOL] = weight_of(&piece);
-        self.grant_free_memory(&mut budget, COLUMN_POOL, weight_of(&piece));
-        let share = budget.applied_shares[COLUMN_POOL];
+        let miss_cost_ns = budget.columns.ghost_hit_saving_ns(key);
+        budget.target_shares.reward_missed_hit(COLUMN_POOL_INDEX, miss_cost_ns);
+        budget.slack_bytes[COLUMN_POOL_INDEX] = weight_of(&piece);
+        self.grant_free_memory(&mut budget, COLUMN_POOL_INDEX, weight_of(&piece));
+        let share = budget.applied_shares[COLUMN_POOL_INDEX];
         budget.columns.insert(key, piece, share);
     }
 
     /// Measures the pools, and gives one of them up to `free_bytes_target` free bytes from the free memory of the
     /// others.
-    fn grant_free_memory(&self, budget: &mut CacheBudget, pool: usize, free_bytes_target: u64) {
+    fn grant_free_memory(
+        &self,
+        budget: &mut CacheBudget,
+        pool_index: usize,
+        free_bytes_target: u64,
+    ) {
         let mut used = self.used_bytes(budget);
         for (used, slack) in used.iter_mut().zip(budget.slack_bytes) {
             *used += slack.min(*used);
         }
-        budget.target.grant_free_memory(pool, free_bytes_target, &used);
+        budget.target_shares.grant_free_memory(pool_index, free_bytes_target, &used);
         self.apply_shares(budget);
         self.update_is_full(budget, &used);
     }
 
     fn update_is_full(&self, budget: &CacheBudget, used: &BytesPerPool) {
-        let is_full = used.iter().sum::<u64>() >= budget.target.capacity() / 8 * 7;
+        let is_full = used.iter().sum::<u64>() >= budget.target_shares.capacity() / 8 * 7;
         self.is_full.store(is_full, Relaxed);
     }
 
     /// Gives the pools their shares. Those that shrink come first, so that the sum never exceeds the capacity.
     fn apply_shares(&self, budget: &mut CacheBudget) {
         let old_shares = budget.applied_shares;
-        let shares = budget.target.shares();
+        let shares = budget.target_shares.shares();
         let shrinking = (0..shares.len()).filter(|pool| shares[*pool] < old_shares[*pool]);
         let growing = (0..shares.len()).filter(|pool| shares[*pool] > old_shares[*pool]);
         for index in shrinking.chain(growing) {
@@ -293,17 +298,19 @@ impl BlockCache {
     }
 
     /// Removes all pieces of these files.
-    pub fn evict_files(&self, files: &[u64]) {
-        self.pools.iter().for_each(|pool| pool.evict_files(files));
-        self.budget.lock().columns.evict_files(files);
+    pub fn evict_files(&self, file_ids: &[u64]) {
+        self.pools.iter().for_each(|pool| pool.evict_files(file_ids));
+        self.budget.lock().columns.evict_files(file_ids);
     }
 
     /// Changes the capacity in bytes, without lent memory. Excess entries are evicted immediately.
     pub fn set_capacity(&self, capacity: u64) {
         let mut budget = self.budget.lock();
-        budget.base_capacity = capacity;
-        budget.columns.set_ghost_coverage(ghost_bytes(capacity));
-        self.pools.iter().for_each(|pool| pool.ghosts().set_coverage(ghost_bytes(capacity)));
+        budget.base_capacity_bytes = capacity;
+        budget.columns.set_ghost_coverage(ghost_coverage_bytes(capacity));
+        self.pools
+            .iter()
+            .for_each(|pool| pool.ghosts().set_coverage(ghost_coverage_bytes(capacity)));
         self.resize(&mut budget);
     }
 
@@ -319,14 +326,14 @@ impl BlockCache {
         self.resize(&mut budget);
     }
 
-    /// Applies a change of the capacity. Lent memory counts only up to half of `base_capacity`, which is the
+    /// Applies a change of the capacity. Lent memory counts only up to half of `base_capacity_bytes`, which is the
     /// memory of all memtables in the same budget. So a reduced capacity takes effect at once, although
     /// memtables keep their earlier budget until the next opening.
     fn resize(&self, budget: &mut CacheBudget) {
-        let lent_bytes = self.lent_bytes.load(Relaxed).min(budget.base_capacity / 2);
+        let lent_bytes = self.lent_bytes.load(Relaxed).min(budget.base_capacity_bytes / 2);
         let used = self.used_bytes(budget);
-        budget.target.resize(budget.base_capacity + lent_bytes, &used);
-        self.rebalance_bytes.store(budget.target.step_bytes(), Relaxed);
+        budget.target_shares.resize(budget.base_capacity_bytes + lent_bytes, &used);
+        self.rebalance_threshold_bytes.store(budget.target_shares.step_bytes(), Relaxed);
         self.apply_shares(budget);
         self.update_is_full(budget, &used);
     }

@@ -1,6 +1,6 @@
-//! Compaction: merges tables, so that lookups search few of them. [`pick`] selects the next job with a
+//! Compaction: merges tables, so that lookups search few of them. [`pick_compaction`] selects the next job with a
 //! pure function of the tables and of the running jobs, so it can be tested without files. The caller
-//! executes the job with [`run`].
+//! executes the job with [`run_compaction`].
 //!
 //! Flushes write to level 0, whose tables may overlap. A flush to level 1 could conflict with a
 //! compaction that writes there. Each deeper level is sorted, disjoint, and
@@ -17,14 +17,14 @@
 
 mod picker;
 
-use crate::host::cancel::Cancel;
-use crate::sorting::ColdSort;
+use crate::host::cancel::Cancellation;
+use crate::sorting::SizeOptimizedSort;
 use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(test)]
-pub(super) use picker::comparisons;
-pub use picker::pick;
+pub(super) use picker::key_comparison_count;
+pub use picker::pick_compaction;
 
 use super::LEVEL_COUNT_MAX;
 use super::cursor::{MergeInput, RunCursor, ScanDirection};
@@ -46,7 +46,7 @@ const INDEX_ENTRY_BYTES: u64 = 24;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionOptions {
     /// Number of level-0 tables that starts a compaction. Every lookup searches all of them.
-    pub level0_tables: usize,
+    pub level0_trigger_tables: usize,
     /// Size of a level relative to the one above. A larger ratio means fewer levels but more
     /// expensive merges.
     pub level_ratio: u64,
@@ -58,14 +58,14 @@ pub struct CompactionOptions {
     pub level0_stop_tables: usize,
     /// Smaller tables are merged with their neighbours, because each table costs a file and an entry
     /// in the manifest. The table of a full memtable is larger, so bulk loads are not rewritten.
-    pub small_bytes: u64,
+    pub small_table_bytes: u64,
     /// A merge from level 0 may rewrite this many times the bytes that it brings to level 1. With full
     /// memtables it rewrites about three times as many.
     pub rewrite_ratio_max: u64,
     /// Largest number of level-0 tables in one merge. It limits how long the merge takes.
-    pub inputs_max: usize,
+    pub level0_inputs_max: usize,
     /// Memory for reading the level-0 tables of one merge. A single table may need more.
-    pub inputs_bytes_max: u64,
+    pub level0_inputs_memory_bytes_max: u64,
 }
 
 impl Default for CompactionOptions {
@@ -78,15 +78,15 @@ impl CompactionOptions {
     /// Thresholds for tables of up to `table_bytes_max`.
     pub fn for_tables(table_bytes_max: u64) -> Self {
         CompactionOptions {
-            level0_tables: 4,
+            level0_trigger_tables: 4,
             level_ratio: 8,
             level1_bytes: table_bytes_max * 4,
             level0_slow_tables: 12,
             level0_stop_tables: 24,
-            small_bytes: table_bytes_max / 64,
+            small_table_bytes: table_bytes_max / 64,
             rewrite_ratio_max: 16,
-            inputs_max: 16,
-            inputs_bytes_max: table_bytes_max / 4,
+            level0_inputs_max: 16,
+            level0_inputs_memory_bytes_max: table_bytes_max / 4,
         }
     }
 
@@ -114,7 +114,7 @@ impl CompactionOptions {
     }
 
     /// The first level after level 0 that has space for `bytes`. The last level has no limit.
-    pub(super) fn level_for(&self, bytes: u64) -> u8 {
+    pub(super) fn first_level_fitting(&self, bytes: u64) -> u8 {
         let last = LEVEL_COUNT_MAX - 1;
         let level = (1..last).find(|level| bytes <= self.level_bytes_max(*level));
         level.unwrap_or(last) as u8
@@ -132,16 +132,16 @@ pub enum WriteStall {
     Stop,
 }
 
-/// One compaction. It replaces the inputs by tables on `level_to`.
+/// One compaction. It replaces the inputs by tables on `output_level`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompactionJob {
     /// The level of the inputs, or the upper one of two levels.
-    pub level_from: u8,
+    pub input_level: u8,
     /// The level below it, or the same level if small tables are merged with each other.
-    pub level_to: u8,
+    pub output_level: u8,
     /// Numbers of the input tables on both levels, in ascending order.
     pub inputs: Vec<u32>,
-    /// All inputs are on `level_from` and only change their level. No file is read or written.
+    /// All inputs are on `input_level` and only change their level. No file is read or written.
     pub is_trivial_move: bool,
 }
 
@@ -161,23 +161,23 @@ pub(super) fn read_memory_bytes(table: &TableMeta) -> u64 {
 
 /// Merges `inputs`, the tables of `job`, into new tables on its lower level. The outputs are durable
 /// when this function returns. It returns `unavailable` soon after `cancel` is set.
-pub fn run(
+pub fn run_compaction(
     job: &CompactionJob,
     inputs: &[Arc<Table>],
     files: &TableFiles,
     allocate_number: &mut dyn FnMut() -> u32,
     options: &TableOptions,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<Vec<TableMeta>> {
     let mut options = options.clone();
-    if job.level_from == job.level_to {
+    if job.input_level == job.output_level {
         // Small tables become one table, whatever their sum is. Several outputs could have the size
         // of the inputs, and would be selected again. On level 0 they could also be in the wrong
         // order.
         options.table_bytes_max = u64::MAX;
     }
     let entries = merge_tables(inputs, TableReadMode::NoFillCache)?;
-    write_tables(files, allocate_number, job.level_to, entries, &options, cancel)
+    write_tables(files, allocate_number, job.output_level, entries, &options, cancel)
 }
 
 /// All entries of `inputs` in order. Memory is limited to the index and one block per run of disjoint
@@ -194,7 +194,8 @@ pub(super) fn merge_tables(inputs: &[Arc<Table>], mode: TableReadMode) -> Result
 /// Divides the tables into as few runs as possible. Each run is sorted and disjoint.
 fn disjoint_runs(tables: &[Arc<Table>]) -> Vec<Vec<Arc<Table>>> {
     let mut sorted = tables.to_vec();
-    sorted.cold_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
+    // The `size_optimized_sort_by` methods sort like those of `std`, but compile to less code.
+    sorted.size_optimized_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
     let mut runs: Vec<Vec<Arc<Table>>> = Vec::new();
     for table in sorted {
         let can_extend = |run: &&mut Vec<Arc<Table>>| {

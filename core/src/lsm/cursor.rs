@@ -2,6 +2,9 @@
 //! direction. They own the data that they read, so a scan can continue after its version was
 //! replaced. A table cursor decodes one restart interval at a time. This works equally well in both
 //! directions and keeps short scans cheap.
+//!
+//! The *rank* orders the entries of one key, newest first: it is the revision or the sequence number. A
+//! memtable has a skip list, and *chunks*: sorted arrays of the entries of large batches.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -9,9 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::block::{DataBlock, RestartInterval};
-use super::index::{BlockHandle, IndexBlock};
 use super::memtable::ChunkCursor;
 use super::reader::{Table, TableReadMode};
+use super::table_index::{BlockHandle, IndexBlock};
 use super::{EntryRef, MalformedTable, MemTable, SeekBoundary};
 use crate::error::Result;
 
@@ -54,7 +57,7 @@ pub(crate) fn start_boundary<'a>(
 #[derive(Debug)]
 pub(crate) enum MergeInput {
     SkipList(SkipListCursor),
-    Chunk(ChunkCursor),
+    MemTableChunks(ChunkCursor),
     Tables(RunCursor),
 }
 
@@ -63,7 +66,7 @@ impl MergeInput {
     pub(crate) fn entry(&self) -> Option<EntryRef<'_>> {
         match self {
             MergeInput::SkipList(cursor) => cursor.entry(),
-            MergeInput::Chunk(cursor) => cursor.entry(),
+            MergeInput::MemTableChunks(cursor) => cursor.entry(),
             MergeInput::Tables(cursor) => cursor.entry(),
         }
     }
@@ -75,7 +78,7 @@ impl MergeInput {
                 cursor.advance();
                 Ok(())
             }
-            MergeInput::Chunk(cursor) => {
+            MergeInput::MemTableChunks(cursor) => {
                 cursor.advance();
                 Ok(())
             }
@@ -84,9 +87,9 @@ impl MergeInput {
     }
 
     /// The cursor of a table, if it is at the last entry of an interval.
-    pub(crate) fn at_interval_end(&self) -> Option<&TableCursor> {
+    pub(crate) fn table_cursor_at_interval_end(&self) -> Option<&TableCursor> {
         match self {
-            MergeInput::SkipList(_) | MergeInput::Chunk(_) => None,
+            MergeInput::SkipList(_) | MergeInput::MemTableChunks(_) => None,
             MergeInput::Tables(cursor) => {
                 cursor.cursor.as_ref().filter(|cursor| cursor.is_at_interval_end())
             }
@@ -113,7 +116,7 @@ impl MergeInput {
     #[inline]
     pub(crate) fn interval_lookahead(&self) -> Option<(usize, EntryRef<'_>)> {
         match self {
-            MergeInput::SkipList(_) | MergeInput::Chunk(_) => None,
+            MergeInput::SkipList(_) | MergeInput::MemTableChunks(_) => None,
             MergeInput::Tables(cursor) => cursor.cursor.as_ref()?.interval_lookahead(),
         }
     }
@@ -133,13 +136,13 @@ struct CopiedEntry {
 /// pinned between them.
 #[derive(Debug)]
 pub(crate) struct SkipListCursor {
-    table: Arc<MemTable>,
+    memtable: Arc<MemTable>,
     direction: ScanDirection,
     keys: Vec<u8>,
     /// The copied entries. Their keys are concatenated in `keys`.
     batch: Vec<CopiedEntry>,
     position: usize,
-    batch_entries: usize,
+    batch_size: usize,
 }
 
 impl SkipListCursor {
@@ -150,9 +153,9 @@ impl SkipListCursor {
     ) -> Self {
         let keys = Vec::new();
         let batch = Vec::new();
-        let batch_entries = BATCH_ENTRIES_MIN;
+        let batch_size = BATCH_ENTRIES_MIN;
         let mut cursor =
-            SkipListCursor { table, direction, keys, batch, position: 0, batch_entries };
+            SkipListCursor { memtable: table, direction, keys, batch, position: 0, batch_size };
         cursor.fill(boundary);
         cursor
     }
@@ -171,11 +174,13 @@ impl SkipListCursor {
         let key = self.keys[key_start..key_end].to_vec();
         // The next batch starts after this entry in the direction of the cursor.
         let boundary = match (self.direction, rank.checked_sub(1)) {
-            (ScanDirection::Reverse, _) => SeekBoundary::at(&key, rank),
-            (ScanDirection::Forward, Some(lower_rank)) => SeekBoundary::at(&key, lower_rank),
+            (ScanDirection::Reverse, _) => SeekBoundary::before_entry(&key, rank),
+            (ScanDirection::Forward, Some(lower_rank)) => {
+                SeekBoundary::before_entry(&key, lower_rank)
+            }
             (ScanDirection::Forward, None) => SeekBoundary::after(&key),
         };
-        self.batch_entries = (self.batch_entries * 2).min(BATCH_ENTRIES_MAX);
+        self.batch_size = (self.batch_size * 2).min(BATCH_ENTRIES_MAX);
         self.fill(Some(boundary));
     }
 
@@ -185,11 +190,16 @@ impl SkipListCursor {
         self.position = 0;
         let keys = &mut self.keys;
         let batch = &mut self.batch;
-        self.table.visit(boundary, self.direction, self.batch_entries, |key, rank, seq| {
-            let key_start = keys.len();
-            key.append_to(keys);
-            batch.push(CopiedEntry { key_start, key_end: keys.len(), rank, seq });
-        });
+        self.memtable.visit_skip_list(
+            boundary,
+            self.direction,
+            self.batch_size,
+            |key, rank, seq| {
+                let key_start = keys.len();
+                key.append_to(keys);
+                batch.push(CopiedEntry { key_start, key_end: keys.len(), rank, seq });
+            },
+        );
     }
 }
 
@@ -212,7 +222,7 @@ impl RunCursor {
         mode: TableReadMode,
     ) -> Result<Self> {
         let ends_before = |table: &Arc<Table>| {
-            boundary.is_some_and(|boundary| boundary.is_after(&table.meta().last_key, 0))
+            boundary.is_some_and(|boundary| boundary.is_after_entry(&table.meta().last_key, 0))
         };
         let first = match (boundary, direction) {
             (None, ScanDirection::Reverse) => tables.len(),
@@ -272,7 +282,7 @@ impl RunCursor {
 #[derive(Debug)]
 pub(crate) struct TableCursor {
     table: Arc<Table>,
-    index: Bytes,
+    index_bytes: Bytes,
     direction: ScanDirection,
     mode: TableReadMode,
     /// The current data block.
@@ -295,14 +305,14 @@ impl TableCursor {
         direction: ScanDirection,
         mode: TableReadMode,
     ) -> Result<Self> {
-        let index = table.index(mode)?;
+        let index = table.read_index(mode)?;
         let mut cursor = TableCursor {
             table,
-            index,
+            index_bytes: index,
             direction,
             mode,
             block_index: 0,
-            handle: BlockHandle { offset: 0, bytes: 0 },
+            handle: BlockHandle { offset: 0, len_bytes: 0 },
             block: Bytes::new(),
             restart_index: 0,
             interval: RestartInterval::default(),
@@ -346,7 +356,7 @@ impl TableCursor {
         let mut next = self.restart_index + 1;
         let end = self.restart_index + 1 + count;
         self.with_block(|block| {
-            while next < end && block.collect_seqs(next, end_seq, seqs)? {
+            while next < end && block.collect_first_revision_seqs(next, end_seq, seqs)? {
                 next += 1;
             }
             Ok(())
@@ -380,8 +390,8 @@ impl TableCursor {
     }
 
     fn seek(&mut self, boundary: &SeekBoundary<'_>) -> Result<()> {
-        let number = self.with_index(|index| index.seek(boundary))?;
-        if number == self.with_index(|index| Ok(index.count()))? {
+        let block_index = self.with_index(|index| index.seek(boundary))?;
+        if block_index == self.with_index(|index| Ok(index.count()))? {
             return match self.direction {
                 ScanDirection::Forward => {
                     self.is_exhausted = true;
@@ -390,10 +400,10 @@ impl TableCursor {
                 ScanDirection::Reverse => self.seek_to_last(),
             };
         }
-        self.load_block(number)?;
-        let restarts = self.with_block(|block| block.restarts_before(boundary))?;
+        self.load_block(block_index)?;
+        let restarts_before = self.with_block(|block| block.restarts_before(boundary))?;
         // The boundary is in the interval of the last restart before it, or at its end.
-        self.load_interval(restarts.saturating_sub(1))?;
+        self.load_interval(restarts_before.saturating_sub(1))?;
         let entries_before = self.interval.count_before(boundary);
         match self.direction {
             ScanDirection::Forward if entries_before == self.interval.count() => {
@@ -414,8 +424,8 @@ impl TableCursor {
     fn seek_to_last(&mut self) -> Result<()> {
         let last = self.with_index(|index| Ok(index.count() - 1))?;
         self.load_block(last)?;
-        let restarts = self.with_block(|block| Ok(block.restart_count()))?;
-        self.load_interval(restarts - 1)?;
+        let restart_count = self.with_block(|block| Ok(block.restart_count()))?;
+        self.load_interval(restart_count - 1)?;
         self.entry_index = self.interval.count() - 1;
         Ok(())
     }
@@ -437,8 +447,8 @@ impl TableCursor {
             self.load_interval(self.restart_index - 1)?;
         } else if self.block_index > 0 {
             self.load_block(self.block_index - 1)?;
-            let restarts = self.with_block(|block| Ok(block.restart_count()))?;
-            self.load_interval(restarts - 1)?;
+            let restart_count = self.with_block(|block| Ok(block.restart_count()))?;
+            self.load_interval(restart_count - 1)?;
         } else {
             self.is_exhausted = true;
             return Ok(());
@@ -447,19 +457,19 @@ impl TableCursor {
         Ok(())
     }
 
-    fn load_block(&mut self, number: usize) -> Result<()> {
-        self.handle = self.with_index(|index| Ok(index.entry(number)?.handle))?;
+    fn load_block(&mut self, block_index: usize) -> Result<()> {
+        self.handle = self.with_index(|index| Ok(index.entry(block_index)?.handle))?;
         self.block = self.table.read(self.handle, self.mode)?;
-        self.block_index = number;
+        self.block_index = block_index;
         Ok(())
     }
 
     /// Loads an interval, which has at least one entry, and moves to its first entry.
-    fn load_interval(&mut self, restart: usize) -> Result<()> {
+    fn load_interval(&mut self, restart_index: usize) -> Result<()> {
         let loaded =
-            DataBlock::new(&self.block).and_then(|block| self.interval.load(&block, restart));
+            DataBlock::new(&self.block).and_then(|block| self.interval.load(&block, restart_index));
         loaded.map_err(|error| error.into_error(&self.table.path(), self.handle.offset))?;
-        self.restart_index = restart;
+        self.restart_index = restart_index;
         self.entry_index = 0;
         Ok(())
     }
@@ -468,7 +478,7 @@ impl TableCursor {
         &self,
         read: impl FnOnce(&IndexBlock<'_>) -> Result<T, MalformedTable>,
     ) -> Result<T> {
-        IndexBlock::new(&self.index).and_then(|index| read(&index)).or_else(|error| {
+        IndexBlock::new(&self.index_bytes).and_then(|index| read(&index)).or_else(|error| {
             let offset = self.table.footer()?.index_offset;
             Err(error.into_error(&self.table.path(), offset))
         })

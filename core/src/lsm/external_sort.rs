@@ -88,7 +88,8 @@ impl TableSorter {
         }
         let mut tables: Vec<TableMeta> =
             self.planner.runs.into_iter().flat_map(|run| run.tables).collect();
-        let level = compaction.level_for(tables.iter().map(|table| table.file_bytes).sum());
+        let level =
+            compaction.first_level_fitting(tables.iter().map(|table| table.file_bytes).sum());
         tables.iter_mut().for_each(|table| table.level = level);
         Ok(tables)
     }
@@ -143,8 +144,8 @@ impl MergePlanner {
     /// Takes runs that must be merged before more are added. Returns their tables together.
     fn next_merge(&mut self) -> Option<SortedRun> {
         let merge_counts: BTreeSet<u32> = self.runs.iter().map(|run| run.merge_count).collect();
-        let full_tier = merge_counts.into_iter().find(|merges| {
-            let tier = self.runs.iter().filter(|run| run.merge_count == *merges);
+        let full_tier = merge_counts.into_iter().find(|merge_count| {
+            let tier = self.runs.iter().filter(|run| run.merge_count == *merge_count);
             let bytes: u64 = tier.clone().map(SortedRun::read_memory_bytes).sum();
             let count = tier.count();
             count >= RUNS_MAX || count > 1 && bytes > self.read_memory_bytes_max
@@ -156,12 +157,12 @@ impl MergePlanner {
     /// that were merged least often, because they are the smallest.
     fn next_final_merge(&mut self) -> Option<SortedRun> {
         while self.runs.len() > 1 {
-            let merges = self.runs.iter().map(|run| run.merge_count).min()?;
-            if self.runs.iter().filter(|run| run.merge_count == merges).count() > 1 {
-                return Some(self.take_tier(merges));
+            let merge_count = self.runs.iter().map(|run| run.merge_count).min()?;
+            if self.runs.iter().filter(|run| run.merge_count == merge_count).count() > 1 {
+                return Some(self.take_tier(merge_count));
             }
             // A single run is merged together with those that were merged once more.
-            let lowest_tier = self.runs.iter_mut().filter(|run| run.merge_count == merges);
+            let lowest_tier = self.runs.iter_mut().filter(|run| run.merge_count == merge_count);
             lowest_tier.for_each(|run| run.merge_count += 1);
         }
         None
@@ -185,7 +186,7 @@ impl SortedRun {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -195,7 +196,7 @@ mod tests {
             number,
             level: 0,
             file_bytes: 16 << 20,
-            entries: 800_000,
+            entry_count: 800_000,
             first_key: first.to_be_bytes().to_vec(),
             last_key: last.to_be_bytes().to_vec(),
             min_seq: u64::from(number),
@@ -206,39 +207,43 @@ mod tests {
 
     /// Adds the tables of `count` memtables, and merges them as a sorter does. Returns the largest
     /// number of runs in one merge, and how often a table was merged on average.
-    fn sort(count: u32, table_of: impl Fn(u32) -> TableMeta, bytes_max: u64) -> (usize, f64) {
-        let mut runs = MergePlanner { runs: Vec::new(), read_memory_bytes_max: bytes_max };
+    fn simulate_sort(
+        count: u32,
+        make_table: impl Fn(u32) -> TableMeta,
+        bytes_max: u64,
+    ) -> (usize, f64) {
+        let mut planner = MergePlanner { runs: Vec::new(), read_memory_bytes_max: bytes_max };
         let mut fan_in_max = 0;
-        let mut merged = 0;
-        let mut merge = |runs: &mut MergePlanner, runs_before: usize, inputs: SortedRun| {
-            fan_in_max = fan_in_max.max(runs_before - runs.runs.len());
-            merged += inputs.tables.len();
-            runs.add(inputs.tables, inputs.merge_count + 1);
+        let mut merged_table_count = 0;
+        let mut merge = |planner: &mut MergePlanner, runs_before: usize, inputs: SortedRun| {
+            fan_in_max = fan_in_max.max(runs_before - planner.runs.len());
+            merged_table_count += inputs.tables.len();
+            planner.add(inputs.tables, inputs.merge_count + 1);
         };
         for number in 0..count {
-            runs.add(vec![table_of(number)], 0);
-            let mut runs_before = runs.runs.len();
-            while let Some(inputs) = runs.next_merge() {
-                merge(&mut runs, runs_before, inputs);
-                runs_before = runs.runs.len();
+            planner.add(vec![make_table(number)], 0);
+            let mut runs_before = planner.runs.len();
+            while let Some(inputs) = planner.next_merge() {
+                merge(&mut planner, runs_before, inputs);
+                runs_before = planner.runs.len();
             }
         }
-        let mut runs_before = runs.runs.len();
-        while let Some(inputs) = runs.next_final_merge() {
-            merge(&mut runs, runs_before, inputs);
-            runs_before = runs.runs.len();
+        let mut runs_before = planner.runs.len();
+        while let Some(inputs) = planner.next_final_merge() {
+            merge(&mut planner, runs_before, inputs);
+            runs_before = planner.runs.len();
         }
-        assert_eq!(runs.runs.len(), 1);
-        assert_eq!(runs.runs[0].tables.len(), count as usize);
-        (fan_in_max, merged as f64 / f64::from(count))
+        assert_eq!(planner.runs.len(), 1);
+        assert_eq!(planner.runs[0].tables.len(), count as usize);
+        (fan_in_max, merged_table_count as f64 / f64::from(count))
     }
 
     #[test]
     fn unordered_memtables_are_merged_three_times_at_most_and_64_at_once() {
         let unordered = |number| table(number, 0, u32::MAX);
-        assert_eq!(sort(1, unordered, u64::MAX), (0, 0.0));
-        assert_eq!(sort(63, unordered, u64::MAX), (63, 1.0));
-        let (fan_in_max, merges) = sort(10_000, unordered, u64::MAX);
+        assert_eq!(simulate_sort(1, unordered, u64::MAX), (0, 0.0));
+        assert_eq!(simulate_sort(63, unordered, u64::MAX), (63, 1.0));
+        let (fan_in_max, merges) = simulate_sort(10_000, unordered, u64::MAX);
         assert!(
             fan_in_max <= RUNS_MAX + 1 && merges <= 3.0,
             "{fan_in_max} runs at once, {merges} merges"
@@ -248,16 +253,20 @@ mod tests {
     #[test]
     fn runs_are_merged_earlier_if_memory_is_short() {
         let unordered = |number| table(number, 0, u32::MAX);
-        let reading_bytes = read_memory_bytes(&unordered(0));
-        let (fan_in_max, merges) = sort(1000, unordered, 10 * reading_bytes);
+        let table_read_memory_bytes = read_memory_bytes(&unordered(0));
+        let (fan_in_max, merges) = simulate_sort(1000, unordered, 10 * table_read_memory_bytes);
         assert!(fan_in_max <= 12 && merges <= 4.0, "{fan_in_max} runs at once, {merges} merges");
     }
 
     #[test]
     fn memtables_of_growing_keys_are_not_merged() {
-        assert_eq!(sort(10_000, |number| table(number, 10 * number, 10 * number + 9), 0), (0, 0.0));
+        assert_eq!(
+            simulate_sort(10_000, |number| table(number, 10 * number, 10 * number + 9), 0),
+            (0, 0.0)
+        );
         // If neighbours overlap, as with several writers, two runs are merged once.
-        let sorted = sort(10_000, |number| table(number, 10 * number, 10 * number + 12), u64::MAX);
-        assert_eq!(sorted, (2, 1.0));
+        let fan_in_and_merges =
+            simulate_sort(10_000, |number| table(number, 10 * number, 10 * number + 12), u64::MAX);
+        assert_eq!(fan_in_and_merges, (2, 1.0));
     }
 }

@@ -18,50 +18,55 @@ use crate::error::{Result, Storage};
 pub struct TableFiles {
     pool: Arc<FilePool>,
     dir: PathBuf,
-    owner: [u8; 16],
-    stem: String,
+    collection_id: [u8; 16],
+    file_name_prefix: String,
     extension: &'static str,
-    has_repeats: bool,
+    has_repeat_encoding: bool,
 }
 
 impl TableFiles {
-    /// The primary tables of collection `owner`, in the collection's folder.
-    pub fn primary(pool: Arc<FilePool>, dir: &Path, owner: [u8; 16]) -> Self {
+    /// The primary tables of collection `collection_id`, in the collection's folder.
+    pub fn primary(pool: Arc<FilePool>, dir: &Path, collection_id: [u8; 16]) -> Self {
         TableFiles {
             pool,
             dir: dir.to_owned(),
-            owner,
-            stem: "sstable".into(),
+            collection_id,
+            file_name_prefix: "sstable".into(),
             extension: "sst",
-            has_repeats: false,
+            has_repeat_encoding: false,
         }
     }
 
-    /// The tables of index `name` of collection `owner`, in the folder of its indexes. The index
+    /// The tables of index `name` of collection `collection_id`, in the folder of its indexes. The index
     /// name is part of the file names.
-    pub fn index(pool: Arc<FilePool>, dir: &Path, owner: [u8; 16], name: &str) -> Self {
+    pub fn secondary_index(
+        pool: Arc<FilePool>,
+        dir: &Path,
+        collection_id: [u8; 16],
+        name: &str,
+    ) -> Self {
         TableFiles {
             pool,
             dir: dir.to_owned(),
-            owner,
-            stem: name.to_owned(),
+            collection_id,
+            file_name_prefix: name.to_owned(),
             extension: "idx",
-            has_repeats: false,
+            has_repeat_encoding: false,
         }
     }
 
-    /// Sets whether the blocks have [repeats](super::block). Earlier versions cannot read them.
-    pub fn with_repeats(self, has_repeats: bool) -> Self {
-        TableFiles { has_repeats, ..self }
+    /// Sets whether the blocks use the [repeat encoding](super::block). Earlier versions cannot read it.
+    pub fn with_repeat_encoding(self, has_repeat_encoding: bool) -> Self {
+        TableFiles { has_repeat_encoding, ..self }
     }
 
     /// A builder for the blocks of these tables.
     pub(super) fn block_builder(&self) -> DataBlockBuilder {
-        DataBlockBuilder::new(self.has_repeats)
+        DataBlockBuilder::new(self.has_repeat_encoding)
     }
 
     /// The number of a table file of any index. Numbers are unique within a collection.
-    pub fn parse_index_number(path: &Path) -> Option<u32> {
+    pub fn parse_index_table_number(path: &Path) -> Option<u32> {
         let stem = path.file_name()?.to_str()?.strip_suffix(".idx")?;
         let (_, digits) = stem.rsplit_once('_').filter(|(_, digits)| digits.len() >= 6)?;
         digits.parse().ok()
@@ -79,20 +84,20 @@ impl TableFiles {
 
     /// The path of table `number`.
     pub fn path(&self, number: u32) -> PathBuf {
-        self.dir.join(self.name(number))
+        self.dir.join(self.file_name(number))
     }
 
     /// The number in a file name; `None` if the file is not one of these.
     pub fn parse_number(&self, name: &str) -> Option<u32> {
-        let middle = name.strip_prefix(&self.stem)?.strip_prefix('_')?;
+        let middle = name.strip_prefix(&self.file_name_prefix)?.strip_prefix('_')?;
         let digits = middle.strip_suffix(self.extension)?.strip_suffix('.')?;
         let number = digits.parse().ok()?;
-        (self.name(number) == name).then_some(number)
+        (self.file_name(number) == name).then_some(number)
     }
 
     /// The file header of table `number`.
     pub fn header(&self, number: u32) -> FileHeader {
-        FileHeader { kind: FileKind::Table, owner: self.owner, number }
+        FileHeader { kind: FileKind::Table, owner_id: self.collection_id, number }
     }
 
     /// Removes table files that are not in `live`, which a crash has left. Must be called on open,
@@ -108,7 +113,7 @@ impl TableFiles {
         }
         for &number in &unlisted {
             let path = self.path(number);
-            self.pool.forget(&path);
+            self.pool.evict(&path);
             vfs.unlink(&path).during("remove", &path)?;
         }
         Ok(unlisted)
@@ -117,18 +122,18 @@ impl TableFiles {
     /// Deletes one file, if it still exists. The caller syncs the folder.
     pub(crate) fn delete(&self, number: u32) -> Result<()> {
         let path = self.path(number);
-        self.pool.forget(&path);
+        self.pool.evict(&path);
         remove_if_exists(&**self.pool.vfs(), &path)
     }
 
     /// Removes one file. Errors are ignored, because the next open removes unlisted files.
     pub(crate) fn delete_best_effort(&self, number: u32) {
         let path = self.path(number);
-        self.pool.forget(&path);
+        self.pool.evict(&path);
         let _ = self.pool.vfs().unlink(&path);
     }
 
-    fn name(&self, number: u32) -> String {
-        format!("{}_{number:06}.{}", self.stem, self.extension)
+    fn file_name(&self, number: u32) -> String {
+        format!("{}_{number:06}.{}", self.file_name_prefix, self.extension)
     }
 }

@@ -2,7 +2,7 @@
 //! compaction. On success, the files and their folder are synced, so a manifest may name them. On
 //! failure, the new files are removed.
 
-use crate::host::cancel::{Cancel, CancelFlag};
+use crate::host::cancel::{CancelFlag, Cancellation};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,24 +12,24 @@ use super::merge::SortedEntries;
 use super::writer::{TableOptions, TableWriter};
 use crate::disk::pool::FilePool;
 use crate::error::{Result, Storage};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 
 /// Number of entries written between two checks of the cancel flag.
 const CANCEL_CHECK_ENTRIES: u64 = 1024;
 
-/// Writes `entries` as primary tables on `level`, numbered from `number`. The next free number is
-/// `number` plus the number of returned tables.
-pub fn write_table(
+/// Writes `entries` as primary tables on `level`, numbered from `first_number`. The next free number is
+/// `first_number` plus the number of returned tables.
+pub fn write_primary_tables(
     pool: &Arc<FilePool>,
     dir: &Path,
-    owner: [u8; 16],
-    number: u32,
+    collection_id: [u8; 16],
+    first_number: u32,
     level: u8,
     entries: impl SortedEntries,
     options: &TableOptions,
 ) -> Result<Vec<TableMeta>> {
-    let files = TableFiles::primary(pool.clone(), dir, owner);
-    let mut next = number;
+    let files = TableFiles::primary(pool.clone(), dir, collection_id);
+    let mut next = first_number;
     let mut allocate_number = || {
         next += 1;
         next - 1
@@ -45,7 +45,7 @@ pub fn write_tables(
     level: u8,
     entries: impl SortedEntries,
     options: &TableOptions,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<Vec<TableMeta>> {
     let mut numbers = Vec::new();
     let mut allocate_number = || {
@@ -53,7 +53,8 @@ pub fn write_tables(
         numbers.push(number);
         number
     };
-    let result = write_all(files, &mut allocate_number, level, entries, options, cancel);
+    let result =
+        write_and_sync_tables(files, &mut allocate_number, level, entries, options, cancel);
     if result.is_err() {
         for &number in &numbers {
             files.delete_best_effort(number);
@@ -62,13 +63,13 @@ pub fn write_tables(
     result
 }
 
-fn write_all(
+fn write_and_sync_tables(
     files: &TableFiles,
     allocate_number: &mut dyn FnMut() -> u32,
     level: u8,
     mut entries: impl SortedEntries,
     options: &TableOptions,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<Vec<TableMeta>> {
     let mut tables = Vec::new();
     let mut writer: Option<TableWriter<'_>> = None;
@@ -78,11 +79,11 @@ fn write_all(
             cancel.check()?;
         }
         count += 1;
-        if options.omits(&entry) {
+        if options.should_drop(&entry) {
             continue;
         }
-        if let Some(full) = writer.take_if(|writer| writer.is_full_before(entry.key)) {
-            tables.push(full.finish()?);
+        if let Some(full_writer) = writer.take_if(|writer| writer.is_full_before(entry.key)) {
+            tables.push(full_writer.finish()?);
         }
         let current = match &mut writer {
             Some(current) => current,
@@ -93,7 +94,8 @@ fn write_all(
     if let Some(last) = writer {
         tables.push(last.finish()?);
     }
-    if !tables.is_empty() && !bug!("publish_table_early") {
+    // `seeded_bug!` is true only in a test build with this seeded defect.
+    if !tables.is_empty() && !seeded_bug!("publish_table_early") {
         let dir = files.dir();
         files.pool().vfs().sync_dir(dir).during("sync", dir)?;
     }

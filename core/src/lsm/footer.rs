@@ -7,7 +7,7 @@ use std::path::Path;
 use super::decode::{u32_at, u64_at};
 use super::frame::checksum;
 use super::{MalformedTable, ParseResult};
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::error::{Error, Result};
 
 /// Length of a footer.
@@ -24,7 +24,7 @@ pub struct TableMeta {
     /// The length of the file.
     pub file_bytes: u64,
     /// The number of entries.
-    pub entries: u64,
+    pub entry_count: u64,
     /// The smallest key.
     pub first_key: Vec<u8>,
     /// The greatest key.
@@ -45,13 +45,13 @@ pub struct TableFooter {
     /// Length of the index frame. The footer follows it.
     pub index_bytes: u32,
     /// The number of data blocks.
-    pub data_blocks: u32,
+    pub data_block_count: u32,
     /// Offset of the filter, which follows the data blocks.
     pub filter_offset: u64,
     /// The number of filter blocks.
-    pub filter_blocks: u32,
+    pub filter_block_count: u32,
     /// The number of entries.
-    pub entries: u64,
+    pub entry_count: u64,
     /// The smallest sequence number.
     pub min_seq: u64,
     /// The greatest sequence number.
@@ -59,7 +59,7 @@ pub struct TableFooter {
     /// The length of the file.
     pub file_bytes: u64,
     /// The number of distinct keys.
-    pub keys: u64,
+    pub key_count: u64,
     /// CRC-32C of all bytes before the footer.
     pub contents_checksum: u32,
 }
@@ -70,44 +70,44 @@ impl TableFooter {
         self.file_bytes - FOOTER_BYTES as u64
     }
 
-    /// Encodes the footer of a file whose header checksum is `seed`. Also returns the footer's
+    /// Encodes the footer of a file whose header checksum is `header_checksum`. Also returns the footer's
     /// checksum.
-    pub fn encode(&self, seed: u32) -> (Vec<u8>, u32) {
+    pub fn encode(&self, header_checksum: u32) -> (Vec<u8>, u32) {
         let mut bytes = MAGIC.to_vec();
-        (self.index_offset, self.index_bytes, self.data_blocks).put(&mut bytes);
-        (self.filter_offset, self.filter_blocks, 0u32).put(&mut bytes);
-        (self.entries, self.min_seq, self.max_seq).put(&mut bytes);
-        (self.file_bytes, self.keys, self.contents_checksum).put(&mut bytes);
-        let crc = checksum(seed, self.offset(), &bytes);
-        crc.put(&mut bytes);
+        (self.index_offset, self.index_bytes, self.data_block_count).encode_to(&mut bytes);
+        (self.filter_offset, self.filter_block_count, 0u32).encode_to(&mut bytes);
+        (self.entry_count, self.min_seq, self.max_seq).encode_to(&mut bytes);
+        (self.file_bytes, self.key_count, self.contents_checksum).encode_to(&mut bytes);
+        let crc = checksum(header_checksum, self.offset(), &bytes);
+        crc.encode_to(&mut bytes);
         (bytes, crc)
     }
 
-    /// Decodes the footer of a file of `file_bytes`. Its checksum must be `expected`, which comes
+    /// Decodes the footer of a file of `file_bytes`. Its checksum must be `expected_checksum`, which comes
     /// from the manifest.
     pub fn decode(
         bytes: &[u8; FOOTER_BYTES],
-        seed: u32,
+        header_checksum: u32,
         file_bytes: u64,
-        expected: u32,
+        expected_checksum: u32,
         path: &Path,
     ) -> Result<Self> {
         let offset = file_bytes.saturating_sub(FOOTER_BYTES as u64);
-        let corrupt =
+        let corrupt_error =
             |field_offset: u64, detail: &str| Error::corrupt(path, offset + field_offset, detail);
         let stored_crc = u32_at(bytes, 84).map_err(|error| error.into_error(path, offset))?;
         if &bytes[..8] != MAGIC {
-            return Err(corrupt(0, "the file does not end as a table: wrong magic"));
+            return Err(corrupt_error(0, "the file does not end as a table: wrong magic"));
         }
-        if checksum(seed, offset, &bytes[..84]) != stored_crc {
-            return Err(corrupt(84, "the table footer does not match its checksum"));
+        if checksum(header_checksum, offset, &bytes[..84]) != stored_crc {
+            return Err(corrupt_error(84, "the table footer does not match its checksum"));
         }
-        if stored_crc != expected {
-            return Err(corrupt(84, "the table is not the one in the manifest"));
+        if stored_crc != expected_checksum {
+            return Err(corrupt_error(84, "the table is not the one in the manifest"));
         }
         let footer = Self::parse(bytes).map_err(|error| error.into_error(path, offset))?;
         if footer.file_bytes != file_bytes || !footer.is_contiguous() {
-            return Err(corrupt(8, "the parts of the table do not fill the file"));
+            return Err(corrupt_error(8, "the parts of the table do not fill the file"));
         }
         Ok(footer)
     }
@@ -119,14 +119,14 @@ impl TableFooter {
         Ok(TableFooter {
             index_offset: u64_at(bytes, 8)?,
             index_bytes: u32_at(bytes, 16)?,
-            data_blocks: u32_at(bytes, 20)?,
+            data_block_count: u32_at(bytes, 20)?,
             filter_offset: u64_at(bytes, 24)?,
-            filter_blocks: u32_at(bytes, 32)?,
-            entries: u64_at(bytes, 40)?,
+            filter_block_count: u32_at(bytes, 32)?,
+            entry_count: u64_at(bytes, 40)?,
             min_seq: u64_at(bytes, 48)?,
             max_seq: u64_at(bytes, 56)?,
             file_bytes: u64_at(bytes, 64)?,
-            keys: u64_at(bytes, 72)?,
+            key_count: u64_at(bytes, 72)?,
             contents_checksum: u32_at(bytes, 80)?,
         })
     }
@@ -134,10 +134,10 @@ impl TableFooter {
     /// Whether filter, index and footer follow each other without gaps, and none is empty.
     fn is_contiguous(&self) -> bool {
         let filter_end =
-            self.filter_page_offset(super::bloom_filter::page_count(self.filter_blocks));
+            self.filter_page_offset(super::bloom_filter::page_count(self.filter_block_count));
         let index_end = self.index_offset.checked_add(u64::from(self.index_bytes));
-        self.filter_blocks > 0
-            && self.data_blocks > 0
+        self.filter_block_count > 0
+            && self.data_block_count > 0
             && self.filter_offset > crate::disk::header::HEADER_BYTES as u64
             && filter_end == Some(self.index_offset)
             && index_end == self.file_bytes.checked_sub(FOOTER_BYTES as u64)
@@ -148,13 +148,14 @@ impl TableFooter {
     pub(crate) fn filter_page_offset(&self, page: u32) -> Option<u64> {
         let trailer_bytes = u64::from(page) * super::frame::TRAILER_BYTES as u64;
         let full_page_bytes = u64::from(page) * super::bloom_filter::PAGE_BYTES as u64;
-        let filter_bytes = u64::from(self.filter_blocks) * super::bloom_filter::BLOCK_BYTES as u64;
+        let filter_bytes =
+            u64::from(self.filter_block_count) * super::bloom_filter::BLOCK_BYTES as u64;
         self.filter_offset.checked_add(full_page_bytes.min(filter_bytes) + trailer_bytes)
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use proptest::prelude::*;
@@ -163,7 +164,7 @@ mod tests {
         #[test]
         fn random_footers_are_refused_and_never_panic(
             bytes in proptest::array::uniform32(any::<u8>()),
-            seal in any::<bool>(),
+            has_valid_checksum in any::<bool>(),
             file_bytes in any::<u64>(),
         ) {
             let mut footer = [0; FOOTER_BYTES];
@@ -171,10 +172,10 @@ mod tests {
             footer[8..40].copy_from_slice(&bytes);
             footer[40..72].copy_from_slice(&bytes);
             let offset = file_bytes.saturating_sub(FOOTER_BYTES as u64);
-            let sum = if seal { checksum(1, offset, &footer[..84]) } else { 0 };
-            footer[84..].copy_from_slice(&sum.to_le_bytes());
+            let crc = if has_valid_checksum { checksum(1, offset, &footer[..84]) } else { 0 };
+            footer[84..].copy_from_slice(&crc.to_le_bytes());
             let path = Path::new("t.sst");
-            prop_assert!(TableFooter::decode(&footer, 1, file_bytes, sum, path).is_err());
+            prop_assert!(TableFooter::decode(&footer, 1, file_bytes, crc, path).is_err());
         }
     }
 }

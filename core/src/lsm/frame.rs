@@ -15,12 +15,12 @@ use crate::error::{Error, Result};
 /// Length of the trailer after the stored bytes.
 pub(crate) const TRAILER_BYTES: usize = 9;
 /// The largest possible expansion of LZ4. A larger stated length is invalid.
-const EXPANSION_MAX: usize = 255;
+const LZ4_EXPANSION_FACTOR_MAX: usize = 255;
 
-/// The checksum of `bytes` at `offset` in the file whose header checksum is `seed`.
-pub(crate) fn checksum(seed: u32, offset: u64, bytes: &[u8]) -> u32 {
+/// The checksum of `bytes` at `offset` in the file whose header checksum is `header_checksum`.
+pub(crate) fn checksum(header_checksum: u32, offset: u64, bytes: &[u8]) -> u32 {
     let mut prefix = [0; 12];
-    prefix[..4].copy_from_slice(&seed.to_le_bytes());
+    prefix[..4].copy_from_slice(&header_checksum.to_le_bytes());
     prefix[4..].copy_from_slice(&offset.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c(&prefix), bytes)
 }
@@ -29,7 +29,7 @@ pub(crate) fn checksum(seed: u32, offset: u64, bytes: &[u8]) -> u32 {
 pub(crate) fn encode(
     raw: &[u8],
     compression: Compression,
-    seed: u32,
+    header_checksum: u32,
     offset: u64,
     out: &mut Vec<u8>,
 ) -> usize {
@@ -37,31 +37,36 @@ pub(crate) fn encode(
     let codec = compression.compress(raw, out);
     out.push(codec as u8);
     out.extend_from_slice(&(raw.len() as u32).to_le_bytes());
-    let crc = checksum(seed, offset, &out[start..]);
+    let crc = checksum(header_checksum, offset, &out[start..]);
     out.extend_from_slice(&crc.to_le_bytes());
     out.len() - start
 }
 
 /// Decodes the frame `stored`, which was read at `offset` of `path`.
-pub(crate) fn decode(mut stored: Vec<u8>, seed: u32, offset: u64, path: &Path) -> Result<Bytes> {
-    let corrupt = |detail: &str| Error::corrupt(path, offset, detail);
+pub(crate) fn decode(
+    mut stored: Vec<u8>,
+    header_checksum: u32,
+    offset: u64,
+    path: &Path,
+) -> Result<Bytes> {
+    let corrupt_error = |detail: &str| Error::corrupt(path, offset, detail);
     let Some(end) = stored.len().checked_sub(TRAILER_BYTES) else {
-        return Err(corrupt("a table frame is shorter than its trailer"));
+        return Err(corrupt_error("a table frame is shorter than its trailer"));
     };
     let crc = u32::from_le_bytes(stored[end + 5..].try_into().expect("four bytes"));
-    if checksum(seed, offset, &stored[..end + 5]) != crc {
-        return Err(corrupt("a table frame does not match its checksum"));
+    if checksum(header_checksum, offset, &stored[..end + 5]) != crc {
+        return Err(corrupt_error("a table frame does not match its checksum"));
     }
     let raw_bytes = u32::from_le_bytes(stored[end + 1..end + 5].try_into().expect("four bytes"));
     let raw_bytes = raw_bytes as usize;
     let codec = Compression::from_number(stored[end])
-        .ok_or_else(|| corrupt("a table frame names an unknown codec"))?;
+        .ok_or_else(|| corrupt_error("a table frame names an unknown codec"))?;
     stored.truncate(end);
     match codec {
         Compression::None if raw_bytes == end => Ok(Bytes::from(stored)),
-        Compression::None => Err(corrupt("a table frame does not have its stated length")),
-        _ if raw_bytes > end.saturating_mul(EXPANSION_MAX) => {
-            Err(corrupt("a table frame has an invalid length"))
+        Compression::None => Err(corrupt_error("a table frame does not have its stated length")),
+        _ if raw_bytes > end.saturating_mul(LZ4_EXPANSION_FACTOR_MAX) => {
+            Err(corrupt_error("a table frame has an invalid length"))
         }
         codec => Ok(Bytes::from(codec.decompress(&stored, raw_bytes, path, offset)?)),
     }

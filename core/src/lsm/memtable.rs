@@ -8,6 +8,8 @@
 //!
 //! Both store the first sixteen bytes of a key as two numbers. So most comparisons need only one
 //! cache line, and keys of up to sixteen bytes need no further memory.
+//!
+//! The *rank* orders the entries of one key, newest first: it is the revision or the sequence number.
 
 mod chunk;
 mod run;
@@ -29,25 +31,25 @@ use crate::host::sync::ArcSwap;
 pub(crate) use self::run::ChunkCursor;
 
 /// Bytes of a key that are stored in the node.
-const HEAD_BYTES: usize = 16;
+const KEY_PREFIX_BYTES: usize = 16;
 /// Memory of a node without the rest of its key: key and value (56), height and references (8), a
 /// tower of two pointers on average (16), and the header of the allocation (8).
-const NODE_BYTES: u64 = 56 + 8 + 16 + 8;
+const SKIP_LIST_NODE_BYTES: u64 = 56 + 8 + 16 + 8;
 /// Entries that an estimate counts individually. This takes about fifty microseconds.
 const ESTIMATE_ENTRIES_MAX: usize = 2048;
 /// Allocator overhead for the rest of a key: a header, and rounding to sixteen bytes.
-const TAIL_OVERHEAD_BYTES: u64 = 16;
+const KEY_SUFFIX_OVERHEAD_BYTES: u64 = 16;
 /// Number of entries from which a batch becomes a chunk. With fewer entries, creating and merging
 /// chunks would take as long as inserting into the skip list.
 const CHUNK_ENTRIES_MIN: usize = 32;
 
 /// The first sixteen bytes of a key, zero-padded, as two numbers that are ordered like the bytes.
 #[inline]
-fn key_head(key: &[u8]) -> [u64; 2] {
+fn key_prefix_words(key: &[u8]) -> [u64; 2] {
     let bytes = match key.first_chunk() {
         Some(bytes) => *bytes,
         None => {
-            let mut bytes = [0; HEAD_BYTES];
+            let mut bytes = [0; KEY_PREFIX_BYTES];
             bytes[..key.len()].copy_from_slice(key);
             bytes
         }
@@ -56,49 +58,56 @@ fn key_head(key: &[u8]) -> [u64; 2] {
     [(number >> 64) as u64, number as u64]
 }
 
-/// Appends a key to `out`, given its head, the length of the head, and the rest.
-fn append_key(head: [u64; 2], head_bytes: usize, tail: &[u8], out: &mut Vec<u8>) {
-    for part in head {
+/// Appends a key to `out`, given its zero-padded prefix, the length of this prefix, and the rest.
+fn append_key(prefix: [u64; 2], prefix_len: usize, suffix: &[u8], out: &mut Vec<u8>) {
+    for part in prefix {
         out.extend_from_slice(&part.to_be_bytes());
     }
-    out.truncate(out.len() - (HEAD_BYTES - head_bytes));
-    out.extend_from_slice(tail);
+    out.truncate(out.len() - (KEY_PREFIX_BYTES - prefix_len));
+    out.extend_from_slice(suffix);
 }
 
-/// A key and its rank, in table order. `head` contains the first sixteen bytes, zero-padded. Keys
-/// with equal heads of equal length are ordered by `tail`, which is empty for shorter keys.
+/// A key and its rank, in table order. The prefix contains the first sixteen bytes, zero-padded. Keys
+/// with equal prefixes of equal length are ordered by their suffixes, which are empty for shorter keys.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MemKey {
-    head: [u64; 2],
+    key_prefix: [u64; 2],
     rank: u64,
-    head_bytes: u8,
-    tail: Box<[u8]>,
+    key_prefix_len: u8,
+    key_suffix: Box<[u8]>,
 }
 
 impl MemKey {
     fn new(key: &[u8], rank: u64) -> Self {
-        let (start, tail) = key.split_at(key.len().min(HEAD_BYTES));
-        MemKey { head: key_head(key), rank, head_bytes: start.len() as u8, tail: tail.into() }
+        let (prefix, suffix) = key.split_at(key.len().min(KEY_PREFIX_BYTES));
+        MemKey {
+            key_prefix: key_prefix_words(key),
+            rank,
+            key_prefix_len: prefix.len() as u8,
+            key_suffix: suffix.into(),
+        }
     }
 
     fn has_same_key(&self, other: &MemKey) -> bool {
-        self.head == other.head && self.head_bytes == other.head_bytes && self.tail == other.tail
+        self.key_prefix == other.key_prefix
+            && self.key_prefix_len == other.key_prefix_len
+            && self.key_suffix == other.key_suffix
     }
 
     /// Appends the key's bytes to `out`.
     pub(crate) fn append_to(&self, out: &mut Vec<u8>) {
-        append_key(self.head, usize::from(self.head_bytes), &self.tail, out);
+        append_key(self.key_prefix, usize::from(self.key_prefix_len), &self.key_suffix, out);
     }
 }
 
 impl Ord for MemKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        self.head[0]
-            .cmp(&other.head[0])
-            .then_with(|| self.head[1].cmp(&other.head[1]))
-            .then_with(|| self.head_bytes.cmp(&other.head_bytes))
-            .then_with(|| self.tail.cmp(&other.tail))
+        self.key_prefix[0]
+            .cmp(&other.key_prefix[0])
+            .then_with(|| self.key_prefix[1].cmp(&other.key_prefix[1]))
+            .then_with(|| self.key_prefix_len.cmp(&other.key_prefix_len))
+            .then_with(|| self.key_suffix.cmp(&other.key_suffix))
             .then_with(|| other.rank.cmp(&self.rank))
     }
 }
@@ -113,12 +122,12 @@ impl PartialOrd for MemKey {
 #[derive(Debug, Default)]
 pub struct MemTable {
     /// The entries of single inserts and small batches. The skip list needs no lock.
-    entries: SkipMap<MemKey, u64>,
+    skip_list: SkipMap<MemKey, u64>,
     /// The entries of large batches, oldest run first. Only the writer replaces the list.
     runs: ArcSwap<Vec<Arc<ChunkRun>>>,
     /// Number of entries in the runs.
     run_entry_count: AtomicUsize,
-    /// A Bloom filter over the keys of both `entries` and `runs`.
+    /// A Bloom filter over the keys of both `skip_list` and `runs`.
     bloom: MemTableFilter,
     /// The estimated memory, including the filter. Only the writer adds to it.
     bytes: AtomicU64,
@@ -132,11 +141,12 @@ impl MemTable {
 
     /// Adds (`key`, `rank`) at `seq`. Repeating an entry has no visible effect.
     pub fn insert(&self, key: &[u8], rank: u64, seq: u64) {
-        let tail_bytes = key.len().saturating_sub(HEAD_BYTES) as u64;
-        let tail_cost = if tail_bytes == 0 { 0 } else { tail_bytes + TAIL_OVERHEAD_BYTES };
-        self.entries.insert(MemKey::new(key, rank), seq);
+        let suffix_bytes = key.len().saturating_sub(KEY_PREFIX_BYTES) as u64;
+        let suffix_memory_bytes =
+            if suffix_bytes == 0 { 0 } else { suffix_bytes + KEY_SUFFIX_OVERHEAD_BYTES };
+        self.skip_list.insert(MemKey::new(key, rank), seq);
         let filter_bytes = self.add_to_filter(key);
-        self.bytes.fetch_add(NODE_BYTES + tail_cost + filter_bytes, Relaxed);
+        self.bytes.fetch_add(SKIP_LIST_NODE_BYTES + suffix_memory_bytes + filter_bytes, Relaxed);
     }
 
     /// Adds the entries of one batch, given as key, rank and sequence number. `count` is their
@@ -179,7 +189,7 @@ impl MemTable {
         }
         chunk.sort();
         chunk.shrink_to_fit();
-        self.bytes.fetch_add(chunk.bytes(), Relaxed);
+        self.bytes.fetch_add(chunk.used_bytes(), Relaxed);
         self.run_entry_count.fetch_add(chunk.len(), Relaxed);
         let mut newest = ChunkRun::from_chunk(chunk);
         let mut runs = self.runs.load().to_vec();
@@ -204,8 +214,8 @@ impl MemTable {
     /// Creates the Bloom filter from all keys. Returns its memory.
     fn build_filter(&self) -> u64 {
         let runs = self.runs.load();
-        let in_skip_list = self.entries.iter().map(|entry| key_bytes(entry.key()));
-        self.bloom.build(in_skip_list.chain(runs.iter().flat_map(|run| run.keys())))
+        let skip_list_keys = self.skip_list.iter().map(|entry| key_bytes(entry.key()));
+        self.bloom.build(skip_list_keys.chain(runs.iter().flat_map(|run| run.keys())))
     }
 
     /// Whether `key` may exist. `hash` is its hash in filters. False is always correct.
@@ -223,15 +233,15 @@ impl MemTable {
         }
         let runs = self.runs.load();
         // Ranks of a key increase with time, so the first hit is the newest one in all runs.
-        let in_runs = runs.iter().rev().find_map(|run| run.get_newest(key, end_seq));
-        let in_skip_list = self.newest_in_skip_list(key, end_seq);
-        in_skip_list.into_iter().chain(in_runs).max_by_key(|hit| hit.rank)
+        let run_hit = runs.iter().rev().find_map(|run| run.get_newest(key, end_seq));
+        let skip_list_hit = self.newest_in_skip_list(key, end_seq);
+        skip_list_hit.into_iter().chain(run_hit).max_by_key(|hit| hit.rank)
     }
 
     /// [`MemTable::get_newest`] in the skip list.
     fn newest_in_skip_list(&self, key: &[u8], end_seq: u64) -> Option<TableHit> {
         let seek_key = MemKey::new(key, u64::MAX);
-        let mut entry = self.entries.lower_bound(Bound::Included(&seek_key))?;
+        let mut entry = self.skip_list.lower_bound(Bound::Included(&seek_key))?;
         while entry.key().has_same_key(&seek_key) {
             let rank = entry.key().rank;
             let seq = *entry.value();
@@ -248,7 +258,7 @@ impl MemTable {
         if !self.bloom.may_contain(key) {
             return None;
         }
-        if let Some(entry) = self.entries.get(&MemKey::new(key, rank)) {
+        if let Some(entry) = self.skip_list.get(&MemKey::new(key, rank)) {
             let seq = *entry.value();
             return (seq < end_seq).then_some(TableHit { rank, seq });
         }
@@ -262,7 +272,7 @@ impl MemTable {
 
     /// The number of entries.
     pub fn len(&self) -> usize {
-        self.entries.len() + self.run_entry_count.load(Relaxed)
+        self.skip_list.len() + self.run_entry_count.load(Relaxed)
     }
 
     /// Whether there are no entries.
@@ -273,15 +283,18 @@ impl MemTable {
     /// The smallest key.
     pub fn first_key(&self) -> Option<Vec<u8>> {
         let runs = self.runs.load();
-        let in_skip_list = self.entries.front().map(|entry| key_bytes(entry.key()));
-        in_skip_list.into_iter().chain(runs.iter().filter_map(|run| run.keys().next())).min()
+        let skip_list_first_key = self.skip_list.front().map(|entry| key_bytes(entry.key()));
+        skip_list_first_key.into_iter().chain(runs.iter().filter_map(|run| run.keys().next())).min()
     }
 
     /// The greatest key.
     pub fn last_key(&self) -> Option<Vec<u8>> {
         let runs = self.runs.load();
-        let in_skip_list = self.entries.back().map(|entry| key_bytes(entry.key()));
-        in_skip_list.into_iter().chain(runs.iter().filter_map(|run| run.keys().next_back())).max()
+        let skip_list_last_key = self.skip_list.back().map(|entry| key_bytes(entry.key()));
+        skip_list_last_key
+            .into_iter()
+            .chain(runs.iter().filter_map(|run| run.keys().next_back()))
+            .max()
     }
 
     /// The approximate number of entries with keys from `lower` to `upper`. In the skip list they
@@ -297,13 +310,14 @@ impl MemTable {
             Bound::Unbounded => Bound::Unbounded,
         };
         let range = (key_bound(lower, true), key_bound(upper, false));
-        let counted = self.entries.range(range).take(ESTIMATE_ENTRIES_MAX).count();
-        let in_skip_list = match counted < ESTIMATE_ENTRIES_MAX {
+        let counted = self.skip_list.range(range).take(ESTIMATE_ENTRIES_MAX).count();
+        let skip_list_count = match counted < ESTIMATE_ENTRIES_MAX {
             true => counted,
-            false => (self.entries.len() / 4).max(counted),
+            false => (self.skip_list.len() / 4).max(counted),
         };
-        let in_runs = self.runs.load().iter().map(|run| run.count(lower, upper)).sum();
-        usize::saturating_add(in_skip_list, in_runs) as u64
+        let run_entry_count =
+            self.runs.load().iter().map(|run| run.count_entries_in_range(lower, upper)).sum();
+        usize::saturating_add(skip_list_count, run_entry_count) as u64
     }
 
     /// All entries in order, for a flush.
@@ -321,26 +335,30 @@ impl MemTable {
         direction: ScanDirection,
         sources: &mut Vec<MergeInput>,
     ) {
-        if !self.entries.is_empty() {
+        if !self.skip_list.is_empty() {
             let cursor = SkipListCursor::new(self.clone(), boundary, direction);
             sources.push(MergeInput::SkipList(cursor));
         }
         for run in self.runs.load().iter() {
-            sources.push(MergeInput::Chunk(ChunkCursor::new(run.clone(), boundary, direction)));
+            sources.push(MergeInput::MemTableChunks(ChunkCursor::new(
+                run.clone(),
+                boundary,
+                direction,
+            )));
         }
     }
 
     /// Calls `on_entry` for up to `count` entries of the skip list in `direction`, starting at
     /// `boundary` or at the first or last entry.
-    pub(crate) fn visit(
+    pub(crate) fn visit_skip_list(
         &self,
         boundary: Option<SeekBoundary<'_>>,
         direction: ScanDirection,
         count: usize,
         mut on_entry: impl FnMut(&MemKey, u64, u64),
     ) {
-        let key =
-            boundary.map(|boundary| (MemKey::new(boundary.key, boundary.rank), boundary.after));
+        let key = boundary
+            .map(|boundary| (MemKey::new(boundary.key, boundary.rank), boundary.is_after_key));
         let mut visit_all = |entries: &mut dyn Iterator<Item = _>| {
             for entry in entries.take(count) {
                 let entry: crossbeam_skiplist::map::Entry<'_, MemKey, u64> = entry;
@@ -349,29 +367,33 @@ impl MemTable {
         };
         match (direction, &key) {
             (ScanDirection::Forward, Some((key, true))) => {
-                visit_all(&mut self.entries.range((Bound::Excluded(key), Bound::Unbounded)));
+                visit_all(&mut self.skip_list.range((Bound::Excluded(key), Bound::Unbounded)));
             }
             (ScanDirection::Forward, Some((key, false))) => {
-                visit_all(&mut self.entries.range((Bound::Included(key), Bound::Unbounded)));
+                visit_all(&mut self.skip_list.range((Bound::Included(key), Bound::Unbounded)));
             }
-            (ScanDirection::Forward, None) => visit_all(&mut self.entries.iter()),
+            (ScanDirection::Forward, None) => visit_all(&mut self.skip_list.iter()),
             (ScanDirection::Reverse, Some((key, true))) => {
-                visit_all(&mut self.entries.range((Bound::Unbounded, Bound::Included(key))).rev());
+                visit_all(
+                    &mut self.skip_list.range((Bound::Unbounded, Bound::Included(key))).rev(),
+                );
             }
             (ScanDirection::Reverse, Some((key, false))) => {
-                visit_all(&mut self.entries.range((Bound::Unbounded, Bound::Excluded(key))).rev());
+                visit_all(
+                    &mut self.skip_list.range((Bound::Unbounded, Bound::Excluded(key))).rev(),
+                );
             }
-            (ScanDirection::Reverse, None) => visit_all(&mut self.entries.iter().rev()),
+            (ScanDirection::Reverse, None) => visit_all(&mut self.skip_list.iter().rev()),
         }
     }
 }
 
 fn key_bytes(key: &MemKey) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + key.tail.len());
+    let mut bytes = Vec::with_capacity(KEY_PREFIX_BYTES + key.key_suffix.len());
     key.append_to(&mut bytes);
     bytes
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -15,16 +15,16 @@ use super::bloom_filter;
 /// Number of keys from which a filter is used. With fewer keys, a search is cheap.
 pub(super) const FILTER_KEYS_MIN: usize = 1024;
 /// Keys per filter. A memtable of 32 MiB has 300,000 to 700,000 keys.
-const CAPACITIES: [usize; 5] = [1 << 14, 1 << 18, 1 << 20, 1 << 23, 1 << 26];
+const FILTER_KEY_CAPACITIES: [usize; 5] = [1 << 14, 1 << 18, 1 << 20, 1 << 23, 1 << 26];
 const KEYS_PER_WORD: usize = 4;
 const BITS_SET_PER_KEY: u32 = 4;
 
 /// The keys that may be in a memtable.
 #[derive(Debug, Default)]
 pub(super) struct MemTableFilter {
-    /// One filter for each of `CAPACITIES`, allocated when it is needed. Only the writer of the
+    /// One filter for each of `FILTER_KEY_CAPACITIES`, allocated when it is needed. Only the writer of the
     /// memtable sets bits, and readers take no lock.
-    filters: [OnceLock<Box<[AtomicU64]>>; CAPACITIES.len()],
+    filters: [OnceLock<Box<[AtomicU64]>>; FILTER_KEY_CAPACITIES.len()],
 }
 
 impl MemTableFilter {
@@ -37,11 +37,11 @@ impl MemTableFilter {
     /// for one filter, creates further ones. Returns the allocated memory. Readers use the filters
     /// when the first one is complete, which is after all others.
     pub fn build(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) -> u64 {
-        let words = new_words(0);
+        let words = new_filter_words(0);
         let mut bytes = words.len() as u64 * 8;
         for (count, key) in keys.enumerate() {
             let hash = bloom_filter::hash(key.as_ref());
-            match count < CAPACITIES[0] {
+            match count < FILTER_KEY_CAPACITIES[0] {
                 true => set_bits(&words, hash),
                 false => bytes += self.add_all(&[hash], count),
             }
@@ -51,23 +51,23 @@ impl MemTableFilter {
         bytes
     }
 
-    /// Adds the keys with these [`filter::hash`] values. `count` is the number of keys before them.
+    /// Adds the keys with these [`bloom_filter::hash`] values. `preceding_key_count` is the number of keys before them.
     /// Returns the additional memory. [`MemTableFilter::build`] must have been called before.
     ///
     /// Each key causes a cache miss. The processor waits for many of them at once if the keys of a
     /// batch are added together.
-    pub fn add_all(&self, mut hashes: &[u64], mut count: usize) -> u64 {
+    pub fn add_all(&self, mut hashes: &[u64], mut preceding_key_count: usize) -> u64 {
         let mut bytes = 0;
         while !hashes.is_empty() {
-            let (index, space) = filter_for(count);
-            let (first, rest) = hashes.split_at(hashes.len().min(space));
+            let (index, free_key_count) = filter_index_and_free_keys(preceding_key_count);
+            let (first, rest) = hashes.split_at(hashes.len().min(free_key_count));
             let words = self.filters[index].get_or_init(|| {
-                let words = new_words(index);
+                let words = new_filter_words(index);
                 bytes += words.len() as u64 * 8;
                 words
             });
             first.iter().for_each(|hash| set_bits(words, *hash));
-            (hashes, count) = (rest, count + first.len());
+            (hashes, preceding_key_count) = (rest, preceding_key_count + first.len());
         }
         bytes
     }
@@ -77,7 +77,7 @@ impl MemTableFilter {
         self.is_unbuilt() || self.may_contain_hash(bloom_filter::hash(key))
     }
 
-    /// [`MemTableFilter::may_contain`] for a key with this [`filter::hash`], if there is a filter.
+    /// [`MemTableFilter::may_contain`] for a key with this [`bloom_filter::hash`], if there is a filter.
     pub fn may_contain_hash(&self, hash: u64) -> bool {
         let mask = mask(hash);
         let filters = self.filters.iter().map_while(OnceLock::get);
@@ -88,19 +88,19 @@ impl MemTableFilter {
 }
 
 /// The filter for the next key after `count` others, and the number of keys that fit into it.
-fn filter_for(count: usize) -> (usize, usize) {
+fn filter_index_and_free_keys(count: usize) -> (usize, usize) {
     let mut end = 0;
-    for (index, capacity) in CAPACITIES.iter().enumerate() {
+    for (index, capacity) in FILTER_KEY_CAPACITIES.iter().enumerate() {
         end += capacity;
         if count < end {
             return (index, end - count);
         }
     }
-    (CAPACITIES.len() - 1, usize::MAX)
+    (FILTER_KEY_CAPACITIES.len() - 1, usize::MAX)
 }
 
-fn new_words(index: usize) -> Box<[AtomicU64]> {
-    (0..CAPACITIES[index] / KEYS_PER_WORD).map(|_| AtomicU64::new(0)).collect()
+fn new_filter_words(index: usize) -> Box<[AtomicU64]> {
+    (0..FILTER_KEY_CAPACITIES[index] / KEYS_PER_WORD).map(|_| AtomicU64::new(0)).collect()
 }
 
 /// Sets the bits of a hash. Only one thread writes, so this needs no atomic read-modify-write, which
@@ -111,8 +111,8 @@ fn set_bits(words: &[AtomicU64], hash: u64) {
 }
 
 /// The word of a hash, selected by its upper half.
-fn word_index(hash: u64, words: usize) -> usize {
-    (((hash >> 32) * words as u64) >> 32) as usize
+fn word_index(hash: u64, word_count: usize) -> usize {
+    (((hash >> 32) * word_count as u64) >> 32) as usize
 }
 
 /// The bits of a hash: four times six bits of its lower half.
@@ -121,7 +121,7 @@ fn mask(hash: u64) -> u64 {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -130,14 +130,14 @@ mod tests {
         let bloom = MemTableFilter::default();
         assert!(bloom.may_contain(b"anything"), "nothing is known at first");
         let key = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
-        let count = CAPACITIES[0] + 50_000;
+        let count = FILTER_KEY_CAPACITIES[0] + 50_000;
         let first: Vec<[u8; 8]> = (0..FILTER_KEYS_MIN as u64).map(key).collect();
         let mut bytes = bloom.build(first.iter().map(|key| &key[..]));
         let hash = |index: usize| bloom_filter::hash(&key(index as u64));
         bytes += bloom.add_all(&[hash(FILTER_KEYS_MIN)], FILTER_KEYS_MIN);
         let rest: Vec<u64> = (FILTER_KEYS_MIN + 1..count).map(hash).collect();
         bytes += bloom.add_all(&rest, FILTER_KEYS_MIN + 1);
-        assert_eq!(bytes, (CAPACITIES[0] + CAPACITIES[1]) as u64 * 2);
+        assert_eq!(bytes, (FILTER_KEY_CAPACITIES[0] + FILTER_KEY_CAPACITIES[1]) as u64 * 2);
         assert!((0..count as u64).all(|number| bloom.may_contain(&key(number))));
         let absent = 1_000_000..1_100_000u64;
         let false_positives = absent.filter(|number| bloom.may_contain(&key(*number))).count();

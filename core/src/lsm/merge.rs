@@ -1,7 +1,8 @@
 //! Merges several sorted sources. The source with the next entry is at the top of a heap. While one
 //! source stays ahead, as in runs of keys, a step needs one or two comparisons. If the source is a
 //! table, one comparison is enough for sixteen steps. A merge drops no entries, because (key, rank)
-//! is unique across its sources.
+//! is unique across its sources. The *rank* is the revision or the sequence number of an entry. An *interval*
+//! is the sixteen entries from one restart of a data block to the next.
 
 use std::cmp::Ordering;
 
@@ -89,20 +90,20 @@ impl MergingIterator {
     /// [`MergingIterator::advance`] for a forward scan that needs only the sequence numbers of the newest entries
     /// before `end_bound`. If whole intervals of a table follow that precede all other sources, appends up
     /// to `seqs_max` sequence numbers below `end_seq` of them, and moves to the entry after them.
-    pub(crate) fn advance_collecting(
+    pub(crate) fn advance_collecting_seqs(
         &mut self,
         end_bound: Option<&SeekBoundary<'_>>,
         end_seq: u64,
         seqs_max: usize,
         seqs: &mut Vec<u64>,
     ) -> Result<()> {
-        let intervals = match self.steps_without_sift == 0 && seqs_max >= RESTART_INTERVAL {
+        let interval_count = match self.steps_without_sift == 0 && seqs_max >= RESTART_INTERVAL {
             true => self.intervals_ahead(end_bound)?.min(seqs_max / RESTART_INTERVAL),
             false => 0,
         };
         match self.heap.first() {
-            Some(&source) if intervals > 0 => {
-                self.sources[source].collect_seqs(intervals, end_seq, seqs)?;
+            Some(&source) if interval_count > 0 => {
+                self.sources[source].collect_seqs(interval_count, end_seq, seqs)?;
                 self.sift_down(0);
                 self.steps_without_sift = self.count_steps_without_sift();
                 Ok(())
@@ -114,15 +115,18 @@ impl MergingIterator {
     /// Counts the intervals that follow in the first source and precede `end_bound` and all other sources.
     fn intervals_ahead(&self, end_bound: Option<&SeekBoundary<'_>>) -> Result<usize> {
         let Some(&first) = self.heap.first() else { return Ok(0) };
-        let Some(table) = self.sources[first].at_interval_end() else { return Ok(0) };
-        let mut intervals = table.intervals_before(end_bound)?;
+        let Some(table_cursor) = self.sources[first].table_cursor_at_interval_end() else {
+            return Ok(0);
+        };
+        let mut interval_count = table_cursor.intervals_before(end_bound)?;
         for &source in self.heap[1..].iter().take(2) {
-            if let Some(entry) = self.sources[source].entry().filter(|_| intervals > 0) {
-                let boundary = SeekBoundary::at(entry.key, entry.rank);
-                intervals = intervals.min(table.intervals_before(Some(&boundary))?);
+            if let Some(entry) = self.sources[source].entry().filter(|_| interval_count > 0) {
+                let boundary = SeekBoundary::before_entry(entry.key, entry.rank);
+                interval_count =
+                    interval_count.min(table_cursor.intervals_before(Some(&boundary))?);
             }
         }
-        Ok(intervals)
+        Ok(interval_count)
     }
 
     /// Counts the decoded entries of the first source, if all of them precede all other sources.
@@ -132,8 +136,8 @@ impl MergingIterator {
         let comes_later = |source: &usize| {
             let entry = self.sources[*source].entry();
             entry.is_none_or(|entry| match self.direction {
-                ScanDirection::Forward => last.table_order(&entry).is_lt(),
-                ScanDirection::Reverse => last.table_order(&entry).is_gt(),
+                ScanDirection::Forward => last.cmp_in_table_order(&entry).is_lt(),
+                ScanDirection::Reverse => last.cmp_in_table_order(&entry).is_gt(),
             })
         };
         // One of the two children of the first source is the next one.
@@ -144,7 +148,7 @@ impl MergingIterator {
         let (Some(left), Some(right)) = (self.sources[a].entry(), self.sources[b].entry()) else {
             return false;
         };
-        match (left.table_order(&right), self.direction) {
+        match (left.cmp_in_table_order(&right), self.direction) {
             (Ordering::Equal, _) => a < b,
             (order, ScanDirection::Forward) => order.is_lt(),
             (order, ScanDirection::Reverse) => order.is_gt(),

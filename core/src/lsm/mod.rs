@@ -48,33 +48,33 @@ pub mod files;
 pub mod flush;
 pub mod footer;
 mod frame;
-pub mod index;
 pub mod manifest;
 pub mod memtable;
 mod memtable_filter;
 pub mod merge;
 pub mod reader;
 mod scan;
-pub mod set;
+pub mod table_index;
+pub mod table_set;
 mod verify;
 pub mod writer;
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 pub use cache::BlockCache;
-pub use compaction::{CompactionJob, CompactionOptions, WriteStall, pick};
+pub use compaction::{CompactionJob, CompactionOptions, WriteStall, pick_compaction};
 pub use external_sort::TableSorter;
 pub use files::TableFiles;
-pub use flush::{write_table, write_tables};
+pub use flush::{write_primary_tables, write_tables};
 pub use footer::TableMeta;
 pub use manifest::TableManifest;
 pub use memtable::MemTable;
 pub use merge::{MergingIterator, SortedEntries, SortedIter};
 pub use reader::Table;
 pub use scan::{NewestOnlyScan, TableSetScan};
-pub use set::TableSet;
+pub use table_set::TableSet;
 pub use writer::{ErasureFilter, TableOptions};
 
 use std::cmp::Ordering;
@@ -107,7 +107,7 @@ pub struct EntryRef<'a> {
 
 impl EntryRef<'_> {
     /// The order of tables: key ascending, then rank descending.
-    pub fn table_order(&self, other: &EntryRef<'_>) -> Ordering {
+    pub fn cmp_in_table_order(&self, other: &EntryRef<'_>) -> Ordering {
         self.key.cmp(other.key).then(other.rank.cmp(&self.rank))
     }
 }
@@ -128,32 +128,32 @@ pub struct TableEntry {
 pub(crate) struct SeekBoundary<'a> {
     key: &'a [u8],
     rank: u64,
-    after: bool,
+    is_after_key: bool,
 }
 
 impl<'a> SeekBoundary<'a> {
     /// Before the entry (`key`, `rank`).
-    pub(crate) fn at(key: &'a [u8], rank: u64) -> Self {
-        SeekBoundary { key, rank, after: false }
+    pub(crate) fn before_entry(key: &'a [u8], rank: u64) -> Self {
+        SeekBoundary { key, rank, is_after_key: false }
     }
 
     /// Before every entry of `key`.
     pub(crate) fn before(key: &'a [u8]) -> Self {
-        SeekBoundary::at(key, u64::MAX)
+        SeekBoundary::before_entry(key, u64::MAX)
     }
 
     /// After every entry of `key`.
     pub(crate) fn after(key: &'a [u8]) -> Self {
-        SeekBoundary { key, rank: 0, after: true }
+        SeekBoundary { key, rank: 0, is_after_key: true }
     }
 
     /// Whether the entry (`key`, `rank`) is before this boundary.
     #[inline]
-    pub(crate) fn is_after(&self, key: &[u8], rank: u64) -> bool {
+    pub(crate) fn is_after_entry(&self, key: &[u8], rank: u64) -> bool {
         match key.cmp(self.key) {
             Ordering::Less => true,
             Ordering::Greater => false,
-            Ordering::Equal => self.after || rank > self.rank,
+            Ordering::Equal => self.is_after_key || rank > self.rank,
         }
     }
 }

@@ -2,6 +2,8 @@
 //! block cache, so an unused table costs little. Every piece is verified by its checksum when it is
 //! read from disk. After a table was marked obsolete, its file is deleted when the last reference
 //! is dropped, so a reader never loses the files of its snapshot.
+//!
+//! The *rank* orders the entries of one key, newest first: it is the revision or the sequence number.
 
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use std::ops::Bound;
@@ -15,8 +17,8 @@ use super::bloom_filter::{self, FilterProbe};
 use super::cache::{BlockCache, CacheKind};
 use super::files::TableFiles;
 use super::footer::{FOOTER_BYTES, TableFooter, TableMeta};
-use super::index::{BlockHandle, IndexBlock};
-use super::writer::header_seed;
+use super::table_index::{BlockHandle, IndexBlock};
+use super::writer::checksum_seed_from_header;
 use super::{MalformedTable, SeekBoundary, TableHit, frame};
 use crate::disk::{FileAccess, VfsFile};
 use crate::error::{Error, Result, Storage};
@@ -111,7 +113,7 @@ impl Table {
         end_seq: u64,
         is_last_candidate: bool,
     ) -> Result<Option<TableHit>> {
-        if self.meta.min_seq >= end_seq || !self.covers(key) {
+        if self.meta.min_seq >= end_seq || !self.is_in_key_range(key) {
             return Ok(None);
         }
         let footer = self.footer()?;
@@ -119,11 +121,11 @@ impl Table {
         if !is_last_candidate && !may_contain()? {
             return Ok(None);
         }
-        let bytes = self.index(TableReadMode::FillCache)?;
+        let bytes = self.read_index(TableReadMode::FillCache)?;
         let index_error =
             |error: MalformedTable| error.into_error(&self.path(), footer.index_offset);
         let index = IndexBlock::new(&bytes).map_err(index_error)?;
-        let first = index.seek(&SeekBoundary::at(key, rank_max)).map_err(index_error)?;
+        let first = index.seek(&SeekBoundary::before_entry(key, rank_max)).map_err(index_error)?;
         for number in first..index.count() {
             let entry = index.entry(number).map_err(index_error)?;
             let cached = self.cache.get((self.file_id, entry.handle.offset));
@@ -132,7 +134,7 @@ impl Table {
             }
             let bytes = match cached {
                 Some(bytes) => bytes,
-                None => self.read_disk(entry.handle, TableReadMode::FillCache)?,
+                None => self.read_from_disk(entry.handle, TableReadMode::FillCache)?,
             };
             let result = DataBlock::new(&bytes)
                 .and_then(|block| block.find_newest(key, rank_max, end_seq))
@@ -142,10 +144,10 @@ impl Table {
                 BlockLookup::Absent => return Ok(None),
                 // The next block can only contain more ranks of the key if this block ends with the
                 // key.
-                BlockLookup::Exhausted if key[index.prefix_len()..] != *entry.suffix => {
+                BlockLookup::EndOfBlock if key[index.prefix_len()..] != *entry.suffix => {
                     return Ok(None);
                 }
-                BlockLookup::Exhausted => {}
+                BlockLookup::EndOfBlock => {}
             }
         }
         Ok(None)
@@ -155,7 +157,7 @@ impl Table {
     /// blocks in the range.
     pub(crate) fn estimate_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> Result<u64> {
         let footer = self.footer()?;
-        let bytes = self.index(TableReadMode::FillCache)?;
+        let bytes = self.read_index(TableReadMode::FillCache)?;
         let index_error =
             |error: MalformedTable| error.into_error(&self.path(), footer.index_offset);
         let index = IndexBlock::new(&bytes).map_err(index_error)?;
@@ -170,8 +172,10 @@ impl Table {
             Bound::Included(key) => seek(SeekBoundary::after(key))?,
             Bound::Excluded(key) => seek(SeekBoundary::before(key))?,
         };
-        let per_block = self.meta.entries / (index.count().max(1) as u64);
-        Ok((last.saturating_sub(first) as u64 * per_block).max(per_block / 4).max(1))
+        let entries_per_block = self.meta.entry_count / (index.count().max(1) as u64);
+        Ok((last.saturating_sub(first) as u64 * entries_per_block)
+            .max(entries_per_block / 4)
+            .max(1))
     }
 
     /// The files to which the table belongs.
@@ -180,7 +184,7 @@ impl Table {
     }
 
     /// Whether `key` is between the first and the last key of the table.
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_in_key_range(&self, key: &[u8]) -> bool {
         key >= &self.meta.first_key[..] && key <= &self.meta.last_key[..]
     }
 
@@ -192,7 +196,7 @@ impl Table {
         last_page: &mut Option<(u32, Bytes)>,
     ) -> Result<bool> {
         let footer = self.footer()?;
-        let probe = FilterProbe::new(hash, footer.filter_blocks);
+        let probe = FilterProbe::new(hash, footer.filter_block_count);
         let handle = self.filter_page_handle(footer, probe.page)?;
         let page = match last_page.take() {
             Some((number, page)) if number == probe.page => page,
@@ -200,8 +204,9 @@ impl Table {
         };
         let may_contain = probe.may_contain(&page);
         *last_page = Some((probe.page, page));
-        let too_short = MalformedTable("the length of a filter page does not match the footer");
-        may_contain.ok_or_else(|| too_short.into_error(&self.path(), handle.offset))
+        let wrong_length_error =
+            MalformedTable("the length of a filter page does not match the footer");
+        may_contain.ok_or_else(|| wrong_length_error.into_error(&self.path(), handle.offset))
     }
 
     /// The position of filter page `page`.
@@ -210,12 +215,13 @@ impl Table {
         footer: &TableFooter,
         page: u32,
     ) -> Result<BlockHandle> {
-        let bytes = bloom_filter::page_bytes(page, footer.filter_blocks) + frame::TRAILER_BYTES;
+        let bytes =
+            bloom_filter::page_bytes(page, footer.filter_block_count) + frame::TRAILER_BYTES;
         let offset = footer.filter_page_offset(page).ok_or_else(|| {
             MalformedTable("the filter ends past the file")
                 .into_error(&self.path(), footer.filter_offset)
         })?;
-        Ok(BlockHandle { offset, bytes: bytes as u32 })
+        Ok(BlockHandle { offset, len_bytes: bytes as u32 })
     }
 
     /// The footer. Header and footer are read and verified on the first call.
@@ -230,14 +236,14 @@ impl Table {
 
     /// Reads the footer from disk.
     pub(crate) fn read_footer(&self) -> Result<TableFooter> {
-        self.load_footer().inspect_err(|error| self.files.pool().damages().report(error))
+        self.load_footer().inspect_err(|error| self.files.pool().damage_registry().report(error))
     }
 
     fn load_footer(&self) -> Result<TableFooter> {
         let path = self.path();
         let file = self.open(&path)?;
         let header = self.files.header(self.meta.number);
-        header.read(&*file, &path)?;
+        header.read_and_check(&*file, &path)?;
         let file_bytes = file.size().during("size", &path)?;
         if file_bytes != self.meta.file_bytes || file_bytes < FOOTER_BYTES as u64 {
             let detail = format!("the table has {file_bytes} bytes, not {}", self.meta.file_bytes);
@@ -245,11 +251,12 @@ impl Table {
         }
         let offset = file_bytes - FOOTER_BYTES as u64;
         let mut bytes = [0; FOOTER_BYTES];
+        // `reading` turns an early end of the file into a `corrupt` error with this message.
         file.read_exact_at(&mut bytes, offset).reading(&path, offset, TRUNCATED_MESSAGE)?;
         let crc = self.meta.checksum;
         let footer = TableFooter::decode(&bytes, self.checksum_seed(), file_bytes, crc, &path)?;
-        let stored = (footer.entries, footer.min_seq, footer.max_seq);
-        if stored != (self.meta.entries, self.meta.min_seq, self.meta.max_seq) {
+        let stored = (footer.entry_count, footer.min_seq, footer.max_seq);
+        if stored != (self.meta.entry_count, self.meta.min_seq, self.meta.max_seq) {
             let detail = "the entries in the table differ from the manifest";
             return Err(Error::corrupt(&path, offset + 40, detail));
         }
@@ -257,9 +264,9 @@ impl Table {
     }
 
     /// The bytes of the index.
-    pub(crate) fn index(&self, mode: TableReadMode) -> Result<Bytes> {
+    pub(crate) fn read_index(&self, mode: TableReadMode) -> Result<Bytes> {
         let footer = self.footer()?;
-        self.read(BlockHandle { offset: footer.index_offset, bytes: footer.index_bytes }, mode)
+        self.read(BlockHandle { offset: footer.index_offset, len_bytes: footer.index_bytes }, mode)
     }
 
     /// The raw bytes of the frame at `handle`, from the cache or from disk.
@@ -267,13 +274,14 @@ impl Table {
     pub(crate) fn read(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
         match self.cache.get((self.file_id, handle.offset)) {
             Some(bytes) => Ok(bytes),
-            None => self.read_disk(handle, mode),
+            None => self.read_from_disk(handle, mode),
         }
     }
 
     /// Reads the raw bytes of the frame at `handle` from disk.
-    pub(crate) fn read_disk(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
-        self.load(handle, mode).inspect_err(|error| self.files.pool().damages().report(error))
+    pub(crate) fn read_from_disk(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
+        self.load_frame(handle, mode)
+            .inspect_err(|error| self.files.pool().damage_registry().report(error))
     }
 
     /// Opens the file. A missing file is `corrupt`.
@@ -284,15 +292,15 @@ impl Table {
         })
     }
 
-    fn load(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
+    fn load_frame(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
         let path = self.path();
-        let end = handle.offset.checked_add(u64::from(handle.bytes));
+        let end = handle.offset.checked_add(u64::from(handle.len_bytes));
         if end.is_none_or(|end| end > self.meta.file_bytes) {
             let detail = "a piece of the table is beyond the end of the file";
             return Err(Error::corrupt(&path, handle.offset, detail));
         }
         let file = self.open(&path)?;
-        let mut stored = vec![0; handle.bytes as usize];
+        let mut stored = vec![0; handle.len_bytes as usize];
         file.read_exact_at(&mut stored, handle.offset).reading(
             &path,
             handle.offset,
@@ -306,7 +314,7 @@ impl Table {
     }
 
     fn checksum_seed(&self) -> u32 {
-        header_seed(&self.files.header(self.meta.number).encode())
+        checksum_seed_from_header(&self.files.header(self.meta.number).encode())
     }
 
     /// Reads the file up to `end`, the start of the footer, and computes its CRC-32C.

@@ -1,4 +1,5 @@
-//! Scans of a [`TableSet`](super::TableSet): all entries of a range, or the newest one of each key.
+//! Scans of a [`TableSet`](super::TableSet): all entries of a range, or the newest one of each key. The
+//! *rank* orders the entries of one key, newest first: it is the revision or the sequence number.
 
 use std::ops::Bound;
 
@@ -9,7 +10,7 @@ use crate::error::{Error, Result};
 /// The entries of a range, merged from all sources. After an error, the iterator ends.
 #[derive(Debug)]
 pub struct TableSetScan {
-    merge: MergingIterator,
+    merging_iterator: MergingIterator,
     pending_error: Option<Error>,
     end_bound: Bound<Vec<u8>>,
     end_seq: u64,
@@ -30,7 +31,7 @@ impl TableSetScan {
             Err(error) => (MergingIterator::new(Vec::new(), direction), Some(error)),
         };
         TableSetScan {
-            merge,
+            merging_iterator: merge,
             pending_error,
             end_bound: end_bound.map(<[u8]>::to_vec),
             end_seq,
@@ -40,7 +41,7 @@ impl TableSetScan {
 
     /// Keeps only the newest entry below `end_seq` of each key.
     pub fn newest_only(self, end_seq: u64) -> NewestOnlyScan {
-        NewestOnlyScan { scan: self, end_seq, last: LastEntry::default(), candidate: None }
+        NewestOnlyScan { scan: self, end_seq, last_returned: LastEntry::default(), candidate: None }
     }
 
     fn is_past_end(&self, key: &[u8]) -> bool {
@@ -53,12 +54,12 @@ impl TableSetScan {
         }
     }
 
-    fn finish(&mut self) {
-        self.merge = MergingIterator::new(Vec::new(), self.direction);
+    fn mark_exhausted(&mut self) {
+        self.merging_iterator = MergingIterator::new(Vec::new(), self.direction);
     }
 
     fn fail(&mut self, error: Error) -> Option<Result<TableEntry>> {
-        self.finish();
+        self.mark_exhausted();
         Some(Err(error))
     }
 }
@@ -71,9 +72,9 @@ impl Iterator for TableSetScan {
             return self.fail(error);
         }
         loop {
-            let entry = self.merge.entry()?;
+            let entry = self.merging_iterator.entry()?;
             if self.is_past_end(entry.key) {
-                self.finish();
+                self.mark_exhausted();
                 return None;
             }
             let visible = (entry.seq < self.end_seq).then(|| TableEntry {
@@ -81,7 +82,7 @@ impl Iterator for TableSetScan {
                 rank: entry.rank,
                 seq: entry.seq,
             });
-            if let Err(error) = self.merge.advance() {
+            if let Err(error) = self.merging_iterator.advance() {
                 // The current entry is valid. The error is returned by the next call.
                 if visible.is_some() {
                     self.pending_error = Some(error)
@@ -127,7 +128,7 @@ pub struct NewestOnlyScan {
     scan: TableSetScan,
     end_seq: u64,
     /// Forward: the last returned entry.
-    last: LastEntry,
+    last_returned: LastEntry,
     /// Reverse: the newest entry of the current key so far. In this direction ranks increase, so it
     /// is returned when the next key begins.
     candidate: Option<TableEntry>,
@@ -152,26 +153,26 @@ impl NewestOnlyScan {
     fn collect_seqs(&mut self, count: usize, seqs: &mut Vec<u64>) -> Result<()> {
         let scan = &mut self.scan;
         if let Some(error) = scan.pending_error.take() {
-            scan.finish();
+            scan.mark_exhausted();
             return Err(error);
         }
         let end_seq = self.end_seq.min(scan.end_seq);
         while seqs.len() < count
-            && let Some(entry) = scan.merge.entry()
+            && let Some(entry) = scan.merging_iterator.entry()
         {
             if scan.is_past_end(entry.key) {
-                scan.finish();
+                scan.mark_exhausted();
                 break;
             }
-            if entry.seq < end_seq && self.last.update_if_new_key(entry.key, entry.rank) {
+            if entry.seq < end_seq && self.last_returned.update_if_new_key(entry.key, entry.rank) {
                 seqs.push(entry.seq);
             }
-            let result = match self.last.rank {
+            let result = match self.last_returned.rank {
                 0 | 1 => {
                     let upper = scan.end_bound.as_ref().map(Vec::as_slice);
                     let end_bound =
                         cursor::start_boundary(Bound::Unbounded, upper, ScanDirection::Reverse);
-                    scan.merge.advance_collecting(
+                    scan.merging_iterator.advance_collecting_seqs(
                         end_bound.as_ref(),
                         end_seq,
                         count - seqs.len(),
@@ -179,11 +180,11 @@ impl NewestOnlyScan {
                     )
                 }
                 // The next entries can belong to the same key.
-                _ => scan.merge.advance(),
+                _ => scan.merging_iterator.advance(),
             };
             if let Err(error) = result {
                 if seqs.is_empty() {
-                    scan.finish();
+                    scan.mark_exhausted();
                     return Err(error);
                 }
                 // The entries so far are valid. The error is returned by the next call.
@@ -200,7 +201,9 @@ impl NewestOnlyScan {
                 Ok(entry) => entry,
                 Err(error) => return Some(Err(error)),
             };
-            if entry.seq < self.end_seq && self.last.update_if_new_key(&entry.key, entry.rank) {
+            if entry.seq < self.end_seq
+                && self.last_returned.update_if_new_key(&entry.key, entry.rank)
+            {
                 return Some(Ok(entry));
             }
         }

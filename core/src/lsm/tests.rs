@@ -21,7 +21,7 @@ use crate::disk::compression::Compression;
 use crate::disk::pool::FilePool;
 use crate::error::Result;
 
-const OWNER: [u8; 16] = [7; 16];
+const COLLECTION_ID: [u8; 16] = [7; 16];
 
 /// A folder of tables on an in-memory disk.
 struct TableFixture {
@@ -29,7 +29,7 @@ struct TableFixture {
     pool: Arc<FilePool>,
     files: Arc<TableFiles>,
     cache: Arc<BlockCache>,
-    next_number: u32,
+    next_file_number: u32,
 }
 
 impl TableFixture {
@@ -37,39 +37,44 @@ impl TableFixture {
         let disk = Arc::new(MemoryDisk::default());
         let vfs: Arc<dyn Vfs> = disk.clone();
         let pool = Arc::new(FilePool::new(vfs, 16));
-        let files = Arc::new(TableFiles::primary(pool.clone(), Path::new("c"), OWNER));
+        let files = Arc::new(TableFiles::primary(pool.clone(), Path::new("c"), COLLECTION_ID));
         let cache = Arc::new(BlockCache::new(cache_bytes));
-        TableFixture { disk, pool, files, cache, next_number: 1 }
+        TableFixture { disk, pool, files, cache, next_file_number: 1 }
     }
 
-    fn open(&self, metas: Vec<TableMeta>) -> Vec<Arc<Table>> {
+    fn open_tables(&self, metas: Vec<TableMeta>) -> Vec<Arc<Table>> {
         metas.into_iter().map(|meta| Table::new(&self.files, &self.cache, meta)).collect()
     }
 
-    fn write(&mut self, entries: impl SortedEntries, options: &TableOptions) -> Vec<Arc<Table>> {
+    fn write_tables(
+        &mut self,
+        entries: impl SortedEntries,
+        options: &TableOptions,
+    ) -> Vec<Arc<Table>> {
         let mut allocate_number = || {
-            self.next_number += 1;
-            self.next_number - 1
+            self.next_file_number += 1;
+            self.next_file_number - 1
         };
         let cancel = crate::host::cancel::CancelFlag::default();
         let metas =
+            // The number is the level of the new tables.
             write_tables(&self.files, &mut allocate_number, 0, entries, options, &cancel).unwrap();
-        self.open(metas)
+        self.open_tables(metas)
     }
 
     fn close_file(&self, table: &Table) {
-        self.pool.forget(&table.path());
+        self.pool.evict(&table.path());
     }
 }
 
-/// `count` entries with ascending keys.
+/// `count` entries with ascending keys. Each has the rank 1, which is that of a first revision.
 fn ascending_entries(count: u64) -> SortedIter<impl Iterator<Item = Result<TableEntry>>> {
     SortedIter::new((0..count).map(|number| {
         Ok(TableEntry { key: format!("user:{number:011}").into_bytes(), rank: 1, seq: number * 3 })
     }))
 }
 
-fn small_options() -> TableOptions {
+fn small_table_options() -> TableOptions {
     TableOptions { block_bytes: 128, table_bytes_max: 2048, ..TableOptions::default() }
 }
 

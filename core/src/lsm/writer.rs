@@ -1,7 +1,8 @@
 //! Writes one table file from sorted entries: data blocks, filter, index, footer. A manifest must
 //! not name the file before [`TableWriter::finish`] has synced it and the caller has synced its
 //! folder. Memory is limited to the current blocks, the index, and eight bytes per distinct key for
-//! the filter.
+//! the filter. The *rank* orders the entries of one key, newest first: it is the revision or the sequence
+//! number.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use super::block::DataBlockBuilder;
 use super::bloom_filter::{self, FilterBuilder};
 use super::files::TableFiles;
 use super::footer::{FOOTER_BYTES, TableFooter, TableMeta};
-use super::index::{BlockHandle, IndexBlockBuilder, shortest_separator};
+use super::table_index::{BlockHandle, IndexBlockBuilder, shortest_separator};
 use super::{EntryRef, TABLE_KEY_BYTES_MAX, frame};
 use crate::disk::VfsFile;
 use crate::disk::compression::Compression;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage, check_limit};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::proof::Erasures;
 
 /// Bytes buffered before a write.
@@ -35,7 +36,7 @@ pub struct ErasureFilter {
 }
 
 impl ErasureFilter {
-    fn drops(&self, entry: &EntryRef<'_>) -> bool {
+    fn should_drop(&self, entry: &EntryRef<'_>) -> bool {
         self.erasures.contains(entry.seq) && entry.key != self.marker_key
     }
 }
@@ -59,8 +60,8 @@ pub struct TableOptions {
 
 impl TableOptions {
     /// Whether an entry is not written.
-    pub(super) fn omits(&self, entry: &EntryRef<'_>) -> bool {
-        self.erasure_filter.as_ref().is_some_and(|erasure_filter| erasure_filter.drops(entry))
+    pub(super) fn should_drop(&self, entry: &EntryRef<'_>) -> bool {
+        self.erasure_filter.as_ref().is_some_and(|erasure_filter| erasure_filter.should_drop(entry))
     }
 }
 
@@ -82,7 +83,7 @@ pub struct TableWriter<'a> {
     options: &'a TableOptions,
     file: Arc<dyn VfsFile>,
     path: PathBuf,
-    number: u32,
+    table_number: u32,
     level: u8,
     checksum_seed: u32,
     buffer: Vec<u8>,
@@ -95,7 +96,7 @@ pub struct TableWriter<'a> {
     first_key: Vec<u8>,
     last_key: Vec<u8>,
     last_rank: u64,
-    entries: u64,
+    entry_count: u64,
     min_seq: u64,
     max_seq: u64,
 }
@@ -115,9 +116,9 @@ impl<'a> TableWriter<'a> {
             options,
             file,
             path,
-            number,
+            table_number: number,
             level,
-            checksum_seed: header_seed(&header),
+            checksum_seed: checksum_seed_from_header(&header),
             buffer: header.to_vec(),
             written_bytes: 0,
             contents_checksum: 0,
@@ -128,7 +129,7 @@ impl<'a> TableWriter<'a> {
             first_key: Vec::new(),
             last_key: Vec::new(),
             last_rank: 0,
-            entries: 0,
+            entry_count: 0,
             min_seq: u64::MAX,
             max_seq: 0,
         })
@@ -137,24 +138,25 @@ impl<'a> TableWriter<'a> {
     /// Whether the table has reached its maximum length and may end before `key`. All ranks of a
     /// key must be in one table.
     pub fn is_full_before(&self, key: &[u8]) -> bool {
-        let keys = self.filter.count() as u64;
-        let filter_bytes = keys * u64::from(self.options.filter_bits_per_key) / 8;
-        let bytes =
-            self.offset() + (self.block.bytes_len() + self.index.bytes_len()) as u64 + filter_bytes;
+        let key_count = self.filter.count() as u64;
+        let filter_bytes = key_count * u64::from(self.options.filter_bits_per_key) / 8;
+        let bytes = self.offset()
+            + (self.block.encoded_len() + self.index.estimated_bytes()) as u64
+            + filter_bytes;
         let bytes_max = self.options.table_bytes_max;
-        let is_full = bytes >= bytes_max || keys >= bytes_max / KEY_BYTES_MIN;
+        let is_full = bytes >= bytes_max || key_count >= bytes_max / KEY_BYTES_MIN;
         is_full && self.last_key != key
     }
 
     /// Appends `entry`, which must follow the previous one in table order.
     pub fn add(&mut self, entry: &EntryRef<'_>) -> Result<()> {
-        let is_first = self.entries == 0;
+        let is_first = self.entry_count == 0;
         let last = EntryRef { key: &self.last_key, rank: self.last_rank, seq: 0 };
-        if !is_first && last.table_order(entry).is_ge() {
+        if !is_first && last.cmp_in_table_order(entry).is_ge() {
             return Err(Error::new(Code::Internal, "a table got entries out of order"));
         }
         check_limit("the length of a table key in bytes", entry.key.len(), TABLE_KEY_BYTES_MAX)?;
-        if self.block.bytes_len() >= self.options.block_bytes && !self.block.is_empty() {
+        if self.block.encoded_len() >= self.options.block_bytes && !self.block.is_empty() {
             self.flush_block(Some(entry.key))?;
         }
         if is_first {
@@ -167,7 +169,7 @@ impl<'a> TableWriter<'a> {
         }
         self.block.add(entry);
         self.last_rank = entry.rank;
-        self.entries += 1;
+        self.entry_count += 1;
         self.min_seq = self.min_seq.min(entry.seq);
         self.max_seq = self.max_seq.max(entry.seq);
         Ok(())
@@ -175,39 +177,40 @@ impl<'a> TableWriter<'a> {
 
     /// Finishes the file and syncs it. The table must have at least one entry.
     pub fn finish(mut self) -> Result<TableMeta> {
-        if self.entries == 0 {
+        if self.entry_count == 0 {
             return Err(Error::new(Code::Internal, "a table cannot be empty"));
         }
         self.flush_block(None)?;
-        let (filter_offset, filter_blocks) = self.write_filter()?;
+        let (filter_offset, filter_block_count) = self.write_filter()?;
         let index_offset = self.offset();
         let index = self.index.finish(&self.first_key, &self.last_key);
-        let index_bytes = self.write_frame(&index, self.options.compression)?.bytes;
+        let index_bytes = self.write_frame(&index, self.options.compression)?.len_bytes;
         self.write_buffer()?;
         let footer = TableFooter {
             index_offset,
             index_bytes,
-            data_blocks: self.index.count() as u32,
+            data_block_count: self.index.count() as u32,
             filter_offset,
-            filter_blocks,
-            entries: self.entries,
+            filter_block_count,
+            entry_count: self.entry_count,
             min_seq: self.min_seq,
             max_seq: self.max_seq,
             file_bytes: self.written_bytes + FOOTER_BYTES as u64,
-            keys: self.filter.count() as u64,
+            key_count: self.filter.count() as u64,
             contents_checksum: self.contents_checksum,
         };
         let (bytes, checksum) = footer.encode(self.checksum_seed);
         self.buffer.extend_from_slice(&bytes);
         self.write_buffer()?;
-        if !bug!("publish_table_early") {
+        // `seeded_bug!` is true only in a test build with this seeded defect.
+        if !seeded_bug!("publish_table_early") {
             self.file.sync_data().during("sync", &self.path)?;
         }
         Ok(TableMeta {
-            number: self.number,
+            number: self.table_number,
             level: self.level,
             file_bytes: footer.file_bytes,
-            entries: self.entries,
+            entry_count: self.entry_count,
             first_key: self.first_key,
             last_key: self.last_key,
             min_seq: self.min_seq,
@@ -222,11 +225,11 @@ impl<'a> TableWriter<'a> {
 
     /// Writes the current block. `next_key` is the key that follows it, if any.
     fn flush_block(&mut self, next_key: Option<&[u8]>) -> Result<()> {
-        let mut rank = self.last_rank;
+        let mut separator_rank = self.last_rank;
         match next_key {
             Some(next) if next != self.last_key => {
                 shortest_separator(&self.last_key, next, &mut self.separator);
-                rank = 0;
+                separator_rank = 0;
             }
             _ => {
                 self.separator.clear();
@@ -239,7 +242,7 @@ impl<'a> TableWriter<'a> {
         let buffer = &mut self.buffer;
         let bytes =
             self.block.finish(|raw| frame::encode(raw, compression, seed, offset, buffer)) as u32;
-        self.index.add(&self.separator, rank, BlockHandle { offset, bytes });
+        self.index.add(&self.separator, separator_rank, BlockHandle { offset, len_bytes: bytes });
         if self.buffer.len() >= WRITE_BUFFER_BYTES { self.write_buffer() } else { Ok(()) }
     }
 
@@ -259,7 +262,7 @@ impl<'a> TableWriter<'a> {
         if self.buffer.len() >= WRITE_BUFFER_BYTES {
             self.write_buffer()?;
         }
-        Ok(BlockHandle { offset, bytes })
+        Ok(BlockHandle { offset, len_bytes: bytes })
     }
 
     fn write_buffer(&mut self) -> Result<()> {
@@ -272,6 +275,6 @@ impl<'a> TableWriter<'a> {
 }
 
 /// The seed of all checksums of a file: the checksum in its header.
-pub(crate) fn header_seed(header: &[u8; HEADER_BYTES]) -> u32 {
+pub(crate) fn checksum_seed_from_header(header: &[u8; HEADER_BYTES]) -> u32 {
     u32::from_le_bytes(header[HEADER_BYTES - 4..].try_into().expect("four bytes"))
 }

@@ -1,4 +1,5 @@
-//! The folder with the run files of one collection.
+//! The folder with the run files of one collection. A *run* is a part of a map for completeness proofs: a
+//! sorted Merkle tree over the entries of a range of leaves.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use crate::disk::Vfs;
 use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Ledger;
 use crate::proof::root_at;
@@ -53,7 +54,11 @@ impl RunFolder {
         self.vfs().create_dir(&self.dir).during("create folder", &self.dir)
     }
 
-    pub(super) fn new_path(&self, seqs: &std::ops::Range<u64>, erased_count: u64) -> PathBuf {
+    pub(super) fn allocate_run_path(
+        &self,
+        seqs: &std::ops::Range<u64>,
+        erased_count: u64,
+    ) -> PathBuf {
         self.dir.join(file_name(
             seqs,
             erased_count,
@@ -92,7 +97,9 @@ impl RunFolder {
             });
             match matching_run {
                 Ok(run) => runs.extend(run.map(Arc::new)),
-                Err(error) if error.code() == Code::Corrupt => self.pool.damages().report(&error),
+                Err(error) if error.code() == Code::Corrupt => {
+                    self.pool.damage_registry().report(&error)
+                }
                 // The root of a short run can need leaves in an archive that is unavailable.
                 Err(error) if matches!(error.code(), Code::Unsupported | Code::Unavailable) => {}
                 Err(error) => return Err(error),
@@ -102,25 +109,25 @@ impl RunFolder {
     }
 
     /// Reads each byte of each run, and returns the errors. `cancel` ends this with an error.
-    pub fn check(&self, cancel: &dyn Cancel) -> Result<Vec<Error>> {
+    pub fn verify_runs(&self, cancel: &dyn Cancellation) -> Result<Vec<Error>> {
         let mut errors = Vec::new();
         for run in self.open_all()? {
             cancel.check()?;
-            let checked = run.and_then(|run| {
+            let result = run.and_then(|run| {
                 let mut scan = RunScan::new(&run)?;
                 while scan.advance()? {}
-                scan.check_rest()
+                scan.verify_remaining_pages()
             });
-            errors.extend(checked.err().filter(|error| !error.is_not_found()));
+            errors.extend(result.err().filter(|error| !error.is_not_found()));
         }
         Ok(errors)
     }
 
     /// Deletes a file of this folder.
     pub fn remove(&self, path: &Path) -> Result<()> {
-        self.pool.forget(path);
+        self.pool.evict(path);
         remove_if_exists(self.vfs(), path)?;
-        self.pool.damages().mark_repaired(|file| file == path);
+        self.pool.damage_registry().mark_repaired(|file| file == path);
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 //! when to build which run.
 //!
 //! ```text
-//!   ledger ──▶ sorted chunks ──┬─merge─▶ run ──▶ pages of an answer
+//!   ledger ──▶ sorted chunks ──┬─merge─▶ run ──▶ pages of a completeness proof
 //!            smaller runs ─────┘          └────▶ root of the map ──▶ commitment, or its audit
 //! ```
 //!
@@ -16,7 +16,7 @@
 
 pub mod audit;
 mod build;
-mod compare_answer;
+mod compare_proof;
 mod entries;
 mod folder;
 mod pages;
@@ -25,8 +25,8 @@ mod reader;
 mod run;
 mod writer;
 
-pub use build::{MapRunBuilder, map_commitment};
-pub use compare_answer::{AnswerDiff, ProvenResult};
+pub use build::{MapRunBuilder, committed_map_from_runs};
+pub use compare_proof::{ProofLedgerDiff, ProvenResult};
 pub use entries::{MapEntryBatch, MapEntryMeta};
 pub use folder::{MAPS_FOLDER, RunFolder};
 pub use prove::{MapProver, mismatched_types_line, prove_leaves};

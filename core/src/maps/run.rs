@@ -1,4 +1,5 @@
-//! The file of one sorted run of a map: its name and its footer.
+//! The file of one sorted run of a map: its name and its footer. A *map* is a sorted Merkle tree for
+//! completeness proofs, and a run has its entries for one range of leaves.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -6,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::pages::{
-    self, FOOTER_TAG, PAGE_BYTES_MAX, PageHandle, put_bytes, take_array, take_bytes,
+    self, FOOTER_TAG, PAGE_BYTES_MAX, PageHandle, put_length_prefixed, take_array,
+    take_length_prefixed,
 };
 use crate::disk::header::{FileHeader, FileKind};
 use crate::disk::pool::FilePool;
@@ -39,13 +41,13 @@ pub struct MapRun {
     /// Its description.
     pub footer: RunFooter,
     /// The kinds of values in each field.
-    pub value_types: Vec<ValueKinds>,
+    pub value_kinds: Vec<ValueKinds>,
     /// The result of [`RunFooter::count_erased`] when the run was built.
     pub erased_count: u64,
     /// The file.
     pub path: PathBuf,
     /// The length of the file.
-    pub bytes: u64,
+    pub file_bytes: u64,
     /// The root of the B-tree.
     pub(super) root_page: RootPage,
     pub(super) pool: Arc<FilePool>,
@@ -65,15 +67,15 @@ impl RunFooter {
         erased.within(self.first_erasable_seq, self.seqs.end).count()
     }
 
-    /// The masks of its totals. The map of the keys has none.
+    /// The secrets that hide its running totals. The map of the keys has none.
     pub(super) fn masks(&self) -> Option<Masks> {
-        (!self.definition.is_of_keys())
+        (!self.definition.is_key_map())
             .then(|| Masks::new(&self.map_key, &self.seqs, self.entry_count))
     }
 }
 
-pub(super) fn header(collection_id: [u8; 16]) -> FileHeader {
-    FileHeader { kind: FileKind::Run, owner: collection_id, number: 0 }
+pub(super) fn run_file_header(collection_id: [u8; 16]) -> FileHeader {
+    FileHeader { kind: FileKind::MapRun, owner_id: collection_id, number: 0 }
 }
 
 /// The name of a file. No two files of a folder have the same `serial`, so a reader never meets another file than
@@ -103,7 +105,7 @@ impl MapRun {
     }
 
     /// `Less` if it may have entries of `erased` records, and `Greater` if it lacks those of others.
-    pub fn compare_erased(&self, erased: &Positions) -> Ordering {
+    pub fn compare_erased_count(&self, erased: &Positions) -> Ordering {
         self.erased_count.cmp(&self.footer.count_erased(erased))
     }
 
@@ -112,31 +114,32 @@ impl MapRun {
     }
 
     /// Appends the footer, and its length. `out` begins at `offset` of the file.
-    pub(super) fn put_footer(&self, out: &mut Vec<u8>, offset: u64) {
+    pub(super) fn encode_footer(&self, out: &mut Vec<u8>, offset: u64) {
         let RunFooter { definition, map_key, seqs, first_erasable_seq, entry_count, log_root } =
             &self.footer;
-        let file_range = pages::put_page(out, offset, FOOTER_TAG, |out| {
+        let file_range = pages::encode_page(out, offset, FOOTER_TAG, |out| {
             let numbers = [
                 seqs.start,
                 seqs.end,
                 *first_erasable_seq,
                 *entry_count,
                 self.root_page.height.into(),
-                self.value_types.len() as u64,
+                self.value_kinds.len() as u64,
             ];
-            numbers.into_iter().for_each(|number| varint::put(out, number));
-            for (field, kinds) in definition.fields().zip(&self.value_types) {
-                put_bytes(field.as_bytes(), out);
+            numbers.into_iter().for_each(|number| varint::encode(out, number));
+            for (field, kinds) in definition.fields().zip(&self.value_kinds) {
+                put_length_prefixed(field.as_bytes(), out);
                 out.push(kinds.0);
             }
-            put_bytes(definition.sum().unwrap_or_default().as_bytes(), out);
+            // `sum` is the field that the map sums up.
+            put_length_prefixed(definition.sum().unwrap_or_default().as_bytes(), out);
             out.extend(map_key.iter().chain(log_root));
-            pages::put_child(&self.root_page.handle, out);
+            pages::encode_child(&self.root_page.handle, out);
         });
         out.extend(((file_range.end - file_range.start) as u32).to_le_bytes());
     }
 
-    /// Reads the header and the footer of the file `path`, whose name states `seqs` and `erased`.
+    /// Reads the header and the footer of the file `path`, whose name states `seqs` and `erased_count`.
     pub(super) fn open(
         pool: &Arc<FilePool>,
         collection_id: [u8; 16],
@@ -144,10 +147,10 @@ impl MapRun {
         (seqs, erased_count): (Range<u64>, u64),
     ) -> Result<MapRun> {
         let file = pool.get(path, FileAccess::Read)?;
-        header(collection_id).read(&*file, path)?;
-        let bytes = file.size().during("read", path)?;
+        run_file_header(collection_id).read_and_check(&*file, path)?;
+        let file_bytes = file.size().during("read", path)?;
         let mut length = [0; 4];
-        let end = bytes.saturating_sub(4);
+        let end = file_bytes.saturating_sub(4);
         file.read_exact_at(&mut length, end).reading(path, end, "the run has no footer")?;
         let length = u32::from_le_bytes(length) as usize;
         let start = end.checked_sub(length as u64).filter(|_| length <= PAGE_BYTES_MAX);
@@ -155,25 +158,25 @@ impl MapRun {
         let mut page = vec![0; length];
         file.read_exact_at(&mut page, start).reading(path, start, "the run has no footer")?;
         let parsed = match pages::verify_page(&page, start, path)? {
-            (FOOTER_TAG, mut content) => take_footer(&mut content).filter(|it| it.0.seqs == seqs),
+            (FOOTER_TAG, mut content) => decode_footer(&mut content).filter(|it| it.0.seqs == seqs),
             _ => None,
         };
         let (footer, value_types, root_page) =
             parsed.ok_or_else(|| pages::corrupt_page_error(path, start))?;
         Ok(MapRun {
             footer,
-            value_types,
+            value_kinds: value_types,
             erased_count,
             path: path.to_owned(),
-            bytes,
+            file_bytes,
             root_page,
             pool: pool.clone(),
         })
     }
 }
 
-fn take_footer(input: &mut &[u8]) -> Option<(RunFooter, Vec<ValueKinds>, RootPage)> {
-    let mut number = || varint::take(input);
+fn decode_footer(input: &mut &[u8]) -> Option<(RunFooter, Vec<ValueKinds>, RootPage)> {
+    let mut number = || varint::decode_from(input);
     let seqs = number()?..number()?;
     let first_erasable_seq = number()?;
     let entry_count = number()?;
@@ -182,11 +185,12 @@ fn take_footer(input: &mut &[u8]) -> Option<(RunFooter, Vec<ValueKinds>, RootPag
     let mut fields = Vec::new();
     let mut kinds = Vec::new();
     for _ in 0..field_count {
-        fields.push(std::str::from_utf8(take_bytes(input)?).ok()?);
+        fields.push(std::str::from_utf8(take_length_prefixed(input)?).ok()?);
         kinds.push(ValueKinds(take_array::<1>(input)?[0]));
     }
-    let sum = Some(std::str::from_utf8(take_bytes(input)?).ok()?).filter(|sum| !sum.is_empty());
-    let definition = Definition::new(&fields, sum).ok()?;
+    let sum_field = Some(std::str::from_utf8(take_length_prefixed(input)?).ok()?)
+        .filter(|sum_field| !sum_field.is_empty());
+    let definition = Definition::new(&fields, sum_field).ok()?;
     let footer = RunFooter {
         definition,
         map_key: take_array(input)?,
@@ -196,6 +200,6 @@ fn take_footer(input: &mut &[u8]) -> Option<(RunFooter, Vec<ValueKinds>, RootPag
         log_root: take_array(input)?,
     };
     let is_valid = !footer.seqs.is_empty() && entry_count >= 2 && height < 15;
-    let root_page = RootPage { handle: pages::take_child(input)?, height: height as u8 };
+    let root_page = RootPage { handle: pages::decode_child(input)?, height: height as u8 };
     is_valid.then_some((footer, kinds, root_page))
 }

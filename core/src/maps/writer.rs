@@ -1,14 +1,15 @@
-//! Writes a run file from its entries, and computes its tree on the way.
+//! Writes a run file from its entries, and computes its Merkle tree on the way. A map is an index from which
+//! completeness proofs are made, and a run is its sorted part for one range of leaves.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::entries::TotalsStart;
-use super::pages::{self, PAGE_ITEMS, PAGE_LEVELS, PageHandle};
-use super::run::{RootPage, header};
+use super::entries::RunningTotalsStart;
+use super::pages::{self, ITEMS_PER_PAGE, MERKLE_LEVELS_PER_PAGE, PageHandle};
+use super::run::{RootPage, run_file_header};
 use super::{MapEntryBatch, MapEntryMeta, MapRun, RunFolder, RunFooter};
 use crate::disk::VfsFile;
-use crate::disk::replace::temporary_path;
+use crate::disk::atomic_replace::temporary_path;
 use crate::error::{Code, Error, Result, Storage};
 use crate::proof::answer::hashes::{Masks, SENTINELS};
 use crate::proof::answer::{Bound, Totals, ValueKinds};
@@ -16,9 +17,9 @@ use crate::proof::batch::parents;
 use crate::proof::{Frontier, Hash};
 
 /// Entries that are hashed together. They fill whole pages.
-const BATCH_ENTRIES: usize = 64 * PAGE_ITEMS;
+const BATCH_ENTRIES: usize = 64 * ITEMS_PER_PAGE;
 /// Bytes that are written at once.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// A run that is being written. Unless it is finished, it leaves a file that [`RunFolder::remove_all_except`] deletes.
 pub struct MapRunWriter<'f> {
@@ -28,13 +29,16 @@ pub struct MapRunWriter<'f> {
     path: PathBuf,
     file: Arc<dyn VfsFile>,
     /// The bytes from `offset` on.
-    out: Vec<u8>,
-    offset: u64,
+    buffer: Vec<u8>,
+    flushed_bytes: u64,
+    /// The two entries that each run has at its ends: one below and one above all values.
     sentinels: MapEntryBatch,
     /// The entries from `position` on, and the totals before them.
     batch: MapEntryBatch,
-    position: u64,
+    encoded_entry_count: u64,
+    /// The running count of the records and the sum of their amounts, from which aggregates are proven.
     totals: Totals,
+    /// The secrets that hide the running totals. The map of the keys has none.
     masks: Option<Masks>,
     value_types: Vec<ValueKinds>,
     /// For each height, the pages that have no parent yet.
@@ -46,22 +50,23 @@ impl<'f> MapRunWriter<'f> {
     /// order.
     pub fn new(folder: &'f RunFolder, footer: RunFooter, erased_count: u64) -> Result<Self> {
         folder.create()?;
-        let path = folder.new_path(&footer.seqs, erased_count);
-        let temporary = temporary_path(&path);
-        folder.remove(&temporary)?;
-        let file = folder.vfs().create(&temporary, false).during("create", &temporary)?;
+        let path = folder.allocate_run_path(&footer.seqs, erased_count);
+        let temp_path = temporary_path(&path);
+        folder.remove(&temp_path)?;
+        let file = folder.vfs().create(&temp_path, false).during("create", &temp_path)?;
         let mut sentinels = MapEntryBatch::default();
         let mut batch = MapEntryBatch::default();
         let masks = footer.masks();
         SENTINELS.iter().for_each(|value| sentinels.push(value, MapEntryMeta::default()));
-        sentinels.hash_chains(&footer.map_key);
+        sentinels.compute_hash_chains(&footer.map_key);
         batch.push(&SENTINELS[0], *sentinels.get(0).1);
         let value_types = vec![ValueKinds::default(); footer.definition.fields().len()];
         Ok(MapRunWriter {
-            out: header(folder.collection_id).encode().to_vec(),
-            offset: 0,
-            position: 0,
-            totals: masks.map(|masks| masks.first_totals()).unwrap_or_default(),
+            buffer: run_file_header(folder.collection_id).encode().to_vec(),
+            flushed_bytes: 0,
+            encoded_entry_count: 0,
+            // The totals begin with a secret value, so only their differences have a meaning.
+            totals: masks.map(|masks| masks.initial_totals()).unwrap_or_default(),
             value_types,
             pending_children: Vec::new(),
             folder,
@@ -80,80 +85,84 @@ impl<'f> MapRunWriter<'f> {
         ValueKinds::add(&mut self.value_types, value);
         self.batch.push(value, *meta);
         let is_full = self.batch.len() == BATCH_ENTRIES
-            || self.batch.bytes.len() >= WRITE_BYTES && self.batch.len().is_multiple_of(PAGE_ITEMS);
+            || self.batch.value_bytes.len() >= WRITE_BUFFER_BYTES
+                && self.batch.len().is_multiple_of(ITEMS_PER_PAGE);
         if is_full {
-            self.put_batch();
+            self.encode_batch_pages();
         }
-        if self.out.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     /// Completes the file. With `should_sync`, a power loss can remove it but not damage it.
     pub fn finish(mut self, should_sync: bool) -> Result<MapRun> {
         self.batch.push(&SENTINELS[1], *self.sentinels.get(1).1);
-        self.put_batch();
-        if self.position != self.footer.entry_count {
-            let detail =
-                format!("a run has {} entries, and not {}", self.position, self.footer.entry_count);
+        self.encode_batch_pages();
+        if self.encoded_entry_count != self.footer.entry_count {
+            let detail = format!(
+                "a run has {} entries, and not {}",
+                self.encoded_entry_count, self.footer.entry_count
+            );
             return Err(Error::new(Code::Internal, detail));
         }
         let mut height = 0;
         while height + 1 < self.pending_children.len() || self.pending_children[height].len() > 1 {
-            self.put_parent(height);
+            self.encode_parent_page(height);
             height += 1;
         }
         let mut run = MapRun {
             footer: self.footer.clone(),
-            value_types: std::mem::take(&mut self.value_types),
+            value_kinds: std::mem::take(&mut self.value_types),
             erased_count: self.erased_count,
             path: self.path.clone(),
-            bytes: 0,
+            file_bytes: 0,
             root_page: RootPage {
                 handle: self.pending_children[height].remove(0),
                 height: height as u8,
             },
             pool: self.folder.pool.clone(),
         };
-        run.put_footer(&mut self.out, self.offset);
+        run.encode_footer(&mut self.buffer, self.flushed_bytes);
         self.flush()?;
-        run.bytes = self.offset;
-        let temporary = temporary_path(&self.path);
+        run.file_bytes = self.flushed_bytes;
+        let temp_path = temporary_path(&self.path);
         if should_sync {
-            self.file.sync_data().during("sync", &temporary)?;
+            self.file.sync_data().during("sync", &temp_path)?;
         }
         drop(self.file);
-        self.folder.vfs().rename(&temporary, &run.path).during("rename", &temporary)?;
+        self.folder.vfs().rename(&temp_path, &run.path).during("rename", &temp_path)?;
         Ok(run)
     }
 
-    fn put_batch(&mut self) {
+    fn encode_batch_pages(&mut self) {
         let batch = std::mem::take(&mut self.batch);
-        let totals_start = self.masks.as_ref().map(|masks| TotalsStart {
+        let totals_start = self.masks.as_ref().map(|masks| RunningTotalsStart {
             masks,
-            position: self.position,
+            position: self.encoded_entry_count,
             totals: self.totals,
         });
         let (hashes, running_totals) = batch.leaf_hashes(totals_start);
-        let (full_pages, rest) = hashes.split_at(hashes.len() / PAGE_ITEMS * PAGE_ITEMS);
-        let mut roots = (1..PAGE_LEVELS).fold(parents(full_pages), |nodes, _| parents(&nodes));
+        let (full_pages, rest) = hashes.split_at(hashes.len() / ITEMS_PER_PAGE * ITEMS_PER_PAGE);
+        let mut roots =
+            (1..MERKLE_LEVELS_PER_PAGE).fold(parents(full_pages), |nodes, _| parents(&nodes));
         roots.extend((!rest.is_empty()).then(|| merkle_root(rest)));
-        for (start, hash) in (0..).step_by(PAGE_ITEMS).zip(roots) {
-            let range = start..batch.len().min(start + PAGE_ITEMS);
-            let context = (&self.footer.definition, self.totals);
+        for (start, hash) in (0..).step_by(ITEMS_PER_PAGE).zip(roots) {
+            let range = start..batch.len().min(start + ITEMS_PER_PAGE);
+            let definition_and_totals = (&self.footer.definition, self.totals);
             self.totals = running_totals.totals.get(range.end - 1).copied().unwrap_or_default();
-            let file_range = pages::put_page(&mut self.out, self.offset, 0, |out| {
-                pages::put_entries(&batch, range, context, out)
+            let file_range = pages::encode_page(&mut self.buffer, self.flushed_bytes, 0, |out| {
+                pages::encode_entries(&batch, range, definition_and_totals, out)
             });
             let (first, _) = batch.get(start);
             self.add_child(
                 0,
                 PageHandle {
-                    first: Bound { bytes: first.value.to_vec(), seq: first.seq },
+                    first_entry: Bound { bytes: first.value.to_vec(), seq: first.seq },
                     file_range,
                     hash,
                 },
             );
         }
-        self.position += batch.len() as u64;
+        self.encoded_entry_count += batch.len() as u64;
         self.batch = batch;
         self.batch.clear();
     }
@@ -163,31 +172,36 @@ impl<'f> MapRunWriter<'f> {
             self.pending_children.push(Vec::new());
         }
         self.pending_children[height].push(child);
-        if self.pending_children[height].len() == PAGE_ITEMS {
-            self.put_parent(height);
+        if self.pending_children[height].len() == ITEMS_PER_PAGE {
+            self.encode_parent_page(height);
         }
     }
 
     /// Writes the parent of the pages of this height that have none.
-    fn put_parent(&mut self, height: usize) {
+    fn encode_parent_page(&mut self, height: usize) {
         let mut children = std::mem::take(&mut self.pending_children[height]);
         if children.is_empty() {
             return;
         }
-        let fill =
-            |out: &mut Vec<u8>| children.iter().for_each(|child| pages::put_child(child, out));
-        let file_range = pages::put_page(&mut self.out, self.offset, height as u8 + 1, fill);
+        let encode_children =
+            |out: &mut Vec<u8>| children.iter().for_each(|child| pages::encode_child(child, out));
+        let file_range = pages::encode_page(
+            &mut self.buffer,
+            self.flushed_bytes,
+            height as u8 + 1,
+            encode_children,
+        );
         let hash = merkle_root(&children.iter().map(|child| child.hash).collect::<Vec<_>>());
         self.add_child(
             height + 1,
-            PageHandle { first: children.swap_remove(0).first, file_range, hash },
+            PageHandle { first_entry: children.swap_remove(0).first_entry, file_range, hash },
         );
     }
 
     fn flush(&mut self) -> Result<()> {
-        self.file.write_all_at(&self.out, self.offset).during("write", &self.path)?;
-        self.offset += self.out.len() as u64;
-        self.out.clear();
+        self.file.write_all_at(&self.buffer, self.flushed_bytes).during("write", &self.path)?;
+        self.flushed_bytes += self.buffer.len() as u64;
+        self.buffer.clear();
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The number of strings whose memory is prefetched together.
 const PREFETCH_BATCH: usize = 64;
 /// Smaller sets stay in the processor's cache, even if a query fills dozens in turn.
-const CACHED_SLOTS: usize = 1 << 9;
+const UNPREFETCHED_SLOTS_MAX: usize = 1 << 9;
 /// A set with more strings or bytes may not have room for another batch of a few million.
 const NEAR_FULL_STRINGS: usize = 8 << 20;
 const NEAR_FULL_BYTES: usize = 2 << 30;
@@ -19,21 +19,21 @@ const POSITION_MASK: u32 = (1 << 24) - 1;
 
 /// Byte strings in one buffer, of less than 4 GiB together.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ByteList {
+pub(super) struct ByteStringList {
     /// The strings. The bytes after the last one belong to the next.
     pub bytes: Vec<u8>,
     ends: Vec<u32>,
 }
 
-impl ByteList {
+impl ByteStringList {
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
     #[inline]
-    pub fn get(&self, at: usize) -> &[u8] {
-        let start = at.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.bytes[start as usize..self.ends[at] as usize]
+    pub fn get(&self, index: usize) -> &[u8] {
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[start as usize..self.ends[index] as usize]
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
@@ -61,35 +61,40 @@ impl ByteList {
 
 /// Different byte strings, fewer than 16 million.
 #[derive(Clone, Debug)]
-pub(super) struct ByteSet {
-    pub list: ByteList,
+pub(super) struct ByteStringSet {
+    pub strings: ByteStringList,
     /// A table with linear probing. A slot is 0, or has 8 bits of a hash and the position of its string plus 1.
     slots: Vec<u32>,
     /// Random, because users choose the strings. It decides only the slots, so it need not repeat from a seed.
     seed: u64,
 }
 
-impl Default for ByteSet {
+impl Default for ByteStringSet {
     fn default() -> Self {
-        ByteSet::with_capacity(1)
+        ByteStringSet::with_capacity(1)
     }
 }
 
-impl ByteSet {
+impl ByteStringSet {
     /// An empty set with slots for `count` strings.
     pub fn with_capacity(count: usize) -> Self {
         let slots = vec![0; (2 * count).next_power_of_two()];
-        ByteSet { list: ByteList::default(), slots, seed: RandomState::new().hash_one(0_u8) }
+        ByteStringSet {
+            strings: ByteStringList::default(),
+            slots,
+            seed: RandomState::new().hash_one(0_u8),
+        }
     }
 
     /// The memory in use.
-    pub fn bytes(&self) -> u64 {
-        (self.list.bytes.len() + size_of_val(&*self.list.ends) + size_of_val(&*self.slots)) as u64
+    pub fn memory_bytes(&self) -> u64 {
+        (self.strings.bytes.len() + size_of_val(&*self.strings.ends) + size_of_val(&*self.slots))
+            as u64
     }
 
     /// Whether the set is close to its limits.
     pub fn is_near_full(&self) -> bool {
-        self.list.len() > NEAR_FULL_STRINGS || self.list.bytes.len() > NEAR_FULL_BYTES
+        self.strings.len() > NEAR_FULL_STRINGS || self.strings.bytes.len() > NEAR_FULL_BYTES
     }
 
     /// The position of a string.
@@ -108,35 +113,36 @@ impl ByteSet {
     #[inline]
     pub fn insert_each(
         &mut self,
-        strings: &ByteList,
+        strings: &ByteStringList,
         positions: &[u32],
         mut visit: impl FnMut(usize, usize, bool),
     ) {
         let mut hashes = [0; PREFETCH_BATCH];
         for batch in positions.chunks(PREFETCH_BATCH) {
-            for (hash, at) in hashes.iter_mut().zip(batch) {
-                *hash = self.hash(strings.get(*at as usize));
+            for (hash, string_index) in hashes.iter_mut().zip(batch) {
+                *hash = self.hash(strings.get(*string_index as usize));
             }
             self.prefetch(&hashes[..batch.len()]);
-            for (hash, at) in hashes.iter().zip(batch) {
-                let (position, is_new) = self.insert_hashed(strings.get(*at as usize), *hash);
-                visit(*at as usize, position, is_new);
+            for (hash, string_index) in hashes.iter().zip(batch) {
+                let (position, is_new) =
+                    self.insert_hashed(strings.get(*string_index as usize), *hash);
+                visit(*string_index as usize, position, is_new);
             }
         }
     }
 
     #[inline]
     fn insert_hashed(&mut self, string: &[u8], hash: u64) -> (usize, bool) {
-        if 4 * (self.list.len() + 1) > 3 * self.slots.len() {
+        if 4 * (self.strings.len() + 1) > 3 * self.slots.len() {
             self.grow();
         }
         match self.find(string, hash) {
-            Ok(at) => (at, false),
+            Ok(position) => (position, false),
             Err(free_slot) => {
-                self.list.bytes.extend_from_slice(string);
-                self.list.finish_string_if(|_| true);
-                self.slots[free_slot] = hash_tag(hash) | self.list.len() as u32;
-                (self.list.len() - 1, true)
+                self.strings.bytes.extend_from_slice(string);
+                self.strings.finish_string_if(|_| true);
+                self.slots[free_slot] = hash_tag(hash) | self.strings.len() as u32;
+                (self.strings.len() - 1, true)
             }
         }
     }
@@ -144,7 +150,7 @@ impl ByteSet {
     /// Reads the memory that inserting strings with these hashes will need. In these short loops, no read waits for
     /// another one.
     fn prefetch(&self, hashes: &[u64]) {
-        if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 {
+        if self.slots.len() <= UNPREFETCHED_SLOTS_MAX || self.strings.len() == 0 {
             return;
         }
         let mut scratch = [0; PREFETCH_BATCH];
@@ -159,9 +165,9 @@ impl ByteSet {
             let slot = select_unpredictable(slot & !POSITION_MASK == hash_tag(*item), slot, 0);
             *item = (slot & POSITION_MASK).saturating_sub(1).into();
         }
-        scratch.iter_mut().for_each(|item| *item = self.list.ends[*item as usize].into());
-        let byte = |end: &u64| self.list.bytes.get(end.saturating_sub(1) as usize).unwrap_or(&0);
-        black_box(scratch.iter().fold(0, |read, end| read ^ byte(end)));
+        scratch.iter_mut().for_each(|item| *item = self.strings.ends[*item as usize].into());
+        let byte = |end: &u64| self.strings.bytes.get(end.saturating_sub(1) as usize).unwrap_or(&0);
+        black_box(scratch.iter().fold(0, |xor, end| xor ^ byte(end)));
     }
 
     #[inline]
@@ -172,17 +178,17 @@ impl ByteSet {
     /// The position of a string, or else the free slot for it.
     #[inline]
     fn find(&self, string: &[u8], hash: u64) -> Result<usize, usize> {
-        let mut at = hash as usize;
+        let mut slot_index = hash as usize;
         loop {
-            at &= self.slots.len() - 1;
-            let slot = self.slots[at];
-            let position = ((slot & POSITION_MASK) as usize).checked_sub(1).ok_or(at)?;
+            slot_index &= self.slots.len() - 1;
+            let slot = self.slots[slot_index];
+            let position = ((slot & POSITION_MASK) as usize).checked_sub(1).ok_or(slot_index)?;
             if slot & !POSITION_MASK == hash_tag(hash)
-                && bytes_equal(self.list.get(position), string)
+                && bytes_equal(self.strings.get(position), string)
             {
                 return Ok(position);
             }
-            at += 1;
+            slot_index += 1;
         }
     }
 
@@ -194,18 +200,20 @@ impl ByteSet {
         // The old slots are freed first.
         self.slots = Vec::new();
         self.slots = vec![0; mask + 1];
-        for first in (0..self.list.len()).step_by(PREFETCH_BATCH) {
-            let positions = first..self.list.len().min(first + PREFETCH_BATCH);
-            hashes.extend(positions.map(|at| (self.hash(self.list.get(at)), at as u32 + 1)));
+        for first in (0..self.strings.len()).step_by(PREFETCH_BATCH) {
+            let positions = first..self.strings.len().min(first + PREFETCH_BATCH);
+            hashes.extend(positions.map(|string_index| {
+                (self.hash(self.strings.get(string_index)), string_index as u32 + 1)
+            }));
             black_box(
-                hashes.iter().fold(0, |read, (hash, _)| read ^ self.slots[*hash as usize & mask]),
+                hashes.iter().fold(0, |xor, (hash, _)| xor ^ self.slots[*hash as usize & mask]),
             );
             for (hash, position) in hashes.drain(..) {
-                let mut at = hash as usize & mask;
-                while self.slots[at] != 0 {
-                    at = (at + 1) & mask;
+                let mut slot_index = hash as usize & mask;
+                while self.slots[slot_index] != 0 {
+                    slot_index = (slot_index + 1) & mask;
                 }
-                self.slots[at] = hash_tag(hash) | position;
+                self.slots[slot_index] = hash_tag(hash) | position;
             }
         }
     }

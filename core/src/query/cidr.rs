@@ -22,13 +22,13 @@ impl IpNetwork {
     }
 
     /// Whether it has all addresses of its IP version.
-    pub fn is_everything(self) -> bool {
+    pub fn matches_all_addresses(self) -> bool {
         self.prefix_bits == 0
     }
 
     /// Whether the network has `address`. `::ffff:10.0.0.1` also counts as `10.0.0.1`.
     pub fn contains(self, address: IpAddr) -> bool {
-        let equal_bits = match (self.address, address.to_canonical(), address) {
+        let common_prefix_bits = match (self.address, address.to_canonical(), address) {
             (IpAddr::V4(network), IpAddr::V4(other), _) => {
                 (network.to_bits() ^ other.to_bits()).leading_zeros()
             }
@@ -37,7 +37,7 @@ impl IpNetwork {
             }
             _ => return false,
         };
-        equal_bits >= self.prefix_bits
+        common_prefix_bits >= self.prefix_bits
     }
 
     /// The position of the first address of the network in a longer text.
@@ -46,19 +46,19 @@ impl IpNetwork {
         let is_member =
             |part: &str| part.trim_matches('.').parse().is_ok_and(|address| self.contains(address));
         // Colons also separate an address from a label and a port.
-        let found = text.split(|it| !is_address_char(it)).find(|part| {
+        let matching_part = text.split(|it| !is_address_char(it)).find(|part| {
             is_member(part)
                 || part.split(':').any(is_member)
                 || part.split_once(':').is_some_and(|(_, rest)| is_member(rest))
         })?;
-        Some(found.as_ptr().addr() - text.as_ptr().addr())
+        Some(matching_part.as_ptr().addr() - text.as_ptr().addr())
     }
 }
 
 /// The addresses in a text with one or several of them, such as `10.1.2.3, [::1]:443`. Each can have a port or a zone.
 pub(super) fn addresses_in(text: &str) -> impl Iterator<Item = IpAddr> {
     text.split(|it: char| it.is_whitespace() || ",;|\"'[]{}".contains(it)).filter_map(|part| {
-        let plain = part.split_once('%').map_or(part, |(address, _)| address).parse().ok();
-        plain.or_else(|| part.parse::<SocketAddr>().ok().map(|it| it.ip()))
+        let without_port = part.split_once('%').map_or(part, |(address, _)| address).parse().ok();
+        without_port.or_else(|| part.parse::<SocketAddr>().ok().map(|it| it.ip()))
     })
 }

@@ -10,7 +10,7 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::path::argument;
 use super::reading::nanos;
-use super::{FieldPath, Reading, Target};
+use super::{Coercion, FieldPath, Target};
 use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::TIME_FORMAT_BYTES_MAX;
@@ -75,21 +75,23 @@ impl EventTime {
         self.zone_name.as_deref()
     }
 
-    pub(super) fn has_format(&self) -> bool {
+    pub(super) fn has_time_format(&self) -> bool {
         self.format.is_some()
     }
 
     /// Whether the zone keeps its offset between two local times, which are given like moments in UTC.
     pub(super) fn has_fixed_offset(&self, first_nanos: i64, last_nanos: i64) -> bool {
-        let before = jiff::Timestamp::from_nanosecond(i128::from(first_nanos) - 2 * DAY_NANOS);
-        before.is_ok_and(|before| {
-            let change = self.zone.following(before).next().map(|it| it.timestamp());
-            change.is_none_or(|it| it.as_nanosecond() > i128::from(last_nanos) + 2 * DAY_NANOS)
+        let search_start =
+            jiff::Timestamp::from_nanosecond(i128::from(first_nanos) - 2 * DAY_NANOS);
+        search_start.is_ok_and(|search_start| {
+            let next_transition = self.zone.following(search_start).next().map(|it| it.timestamp());
+            next_transition
+                .is_none_or(|it| it.as_nanosecond() > i128::from(last_nanos) + 2 * DAY_NANOS)
         })
     }
 
     /// Whether `target` is the field, or `$time(…)` of it.
-    pub(super) fn is_named_by(&self, target: &Target) -> bool {
+    pub(super) fn is_same_field_as(&self, target: &Target) -> bool {
         let name = target.as_str();
         argument("$time", name).unwrap_or(name) == self.field.as_str()
     }
@@ -97,31 +99,31 @@ impl EventTime {
     /// Whether sorts, minima and maxima of `target` compare times. The field itself keeps the order of its index,
     /// unless it has a format.
     pub(super) fn sorts_as_time(&self, target: &Target) -> bool {
-        self.is_named_by(target) && (self.has_format() || target.field() != Some(&self.field))
+        self.is_same_field_as(target)
+            && (self.has_time_format() || target.field() != Some(&self.field))
     }
 
     /// The time of a value. `None` if it is not a time.
     pub fn read(&self, value: &Value) -> Option<Timestamp> {
-        Timestamp::from_nanos(self.nanos(value)?)
+        Timestamp::from_nanos(self.to_nanos(value)?)
     }
 
     /// The time in nanoseconds since 1970. A day begins at midnight.
-    pub(super) fn nanos(&self, value: &Value) -> Option<i128> {
-        self.nanos_with_days_in(value, &self.zone)
+    pub(super) fn to_nanos(&self, value: &Value) -> Option<i128> {
+        self.to_nanos_with_date_zone(value, &self.zone)
     }
 
     /// The first and the last nanosecond of an operand. They differ for a day, a month such as `2026-03`, and a year.
-    pub(super) fn span(&self, operand: &Value) -> Option<(i128, i128)> {
+    pub(super) fn operand_span_nanos(&self, operand: &Value) -> Option<(i128, i128)> {
         let (first_day, last_day) = match self.parse_value(operand) {
             Some(ParsedTime::Date(day)) => (day, day),
-            Some(_) => return self.nanos(operand).map(|nanos| (nanos, nanos)),
+            Some(_) => return self.to_nanos(operand).map(|nanos| (nanos, nanos)),
             None => {
                 let text = operand.as_str()?;
-                match parse_local(&format!("{text}-01")) {
+                match parse_local_time(&format!("{text}-01")) {
                     Some(first) => (first, first.last_of_month()),
-                    None => {
-                        parse_local(&format!("{text}-01-01")).map(|it| (it, it.last_of_year()))?
-                    }
+                    None => parse_local_time(&format!("{text}-01-01"))
+                        .map(|it| (it, it.last_of_year()))?,
                 }
             }
         };
@@ -146,13 +148,15 @@ impl EventTime {
         let contains_instant =
             |(first, last): (i128, i128)| first < instant_nanos && instant_nanos < last - 1000;
         match self.parse_value(value) {
-            Some(ParsedTime::Date(_)) => self.span(value).is_none_or(contains_instant),
+            Some(ParsedTime::Date(_)) => {
+                self.operand_span_nanos(value).is_none_or(contains_instant)
+            }
             parsed => parsed.is_none(),
         }
     }
 
-    /// Like [`EventTime::nanos`], but a day without a time of day is this day in `zone`.
-    pub(super) fn nanos_with_days_in(&self, value: &Value, zone: &TimeZone) -> Option<i128> {
+    /// Like [`EventTime::to_nanos`], but a day without a time of day is this day in `zone`.
+    pub(super) fn to_nanos_with_date_zone(&self, value: &Value, zone: &TimeZone) -> Option<i128> {
         match self.parse_value(value)? {
             ParsedTime::Instant(nanos) => Some(nanos),
             ParsedTime::Local(time) => self.local_to_nanos(time),
@@ -167,15 +171,17 @@ impl EventTime {
     fn parse_value(&self, value: &Value) -> Option<ParsedTime> {
         let formatted = match (self.format.as_deref(), value) {
             (Some(UNIX_TIME_FORMAT), _) => {
-                nanos(&Reading::Time.read(value)).map(ParsedTime::Instant)
+                // `Coercion::Time` converts a value to a timestamp, as `$time(…)` does.
+                nanos(&Coercion::Time.coerce(value)).map(ParsedTime::Instant)
             }
             (Some(format), Value::String(text)) => parse_with_format(format, text.trim()),
             (Some(format), Value::Int(digits)) => parse_with_format(format, &digits.to_string()),
             _ => None,
         };
+        // `nanos` accepts a timestamp, a time text with an offset or a Unix time.
         formatted.or_else(|| nanos(value).map(ParsedTime::Instant)).or_else(|| {
             let text = value.as_str()?;
-            let time = parse_local(text)?;
+            let time = parse_local_time(text)?;
             Some(if text.len() == DATE_BYTES {
                 ParsedTime::Date(time)
             } else {
@@ -254,25 +260,27 @@ pub(super) fn find_zone(name: &str) -> Result<TimeZone> {
 }
 
 /// The date and the time of day with which a text in ISO 8601 format begins, and the rest of the text.
-pub(super) fn split_local(text: &str) -> Option<(DateTime, &str)> {
+pub(super) fn split_local_time(text: &str) -> Option<(DateTime, &str)> {
     let bytes = text.as_bytes();
     if bytes.len() < DATE_BYTES || bytes[4] != b'-' || bytes[7] != b'-' {
         return None;
     }
     let after_day = bytes.iter().skip(DATE_BYTES + 1);
-    let clock = after_day.take_while(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.' | b','));
-    let (time, rest) = text.split_at_checked(bytes.len().min(DATE_BYTES + 1 + clock.count()))?;
+    let time_of_day_bytes =
+        after_day.take_while(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.' | b','));
+    let (time, rest) =
+        text.split_at_checked(bytes.len().min(DATE_BYTES + 1 + time_of_day_bytes.count()))?;
     Some((time.parse().ok()?, rest))
 }
 
 /// A day, or a time without an offset, in ISO 8601 format.
-pub(super) fn parse_local(text: &str) -> Option<DateTime> {
-    split_local(text).and_then(|(time, rest)| rest.is_empty().then_some(time))
+pub(super) fn parse_local_time(text: &str) -> Option<DateTime> {
+    split_local_time(text).and_then(|(time, rest)| rest.is_empty().then_some(time))
 }
 
-/// The first and the last nanosecond of a [`parse_local`] time, if it were in UTC.
-pub(super) fn local_span(text: &str) -> Option<(i128, i128)> {
-    let first = utc_nanos(parse_local(text)?);
+/// The first and the last nanosecond of a [`parse_local_time`] time, if it were in UTC.
+pub(super) fn local_time_span_nanos(text: &str) -> Option<(i128, i128)> {
+    let first = utc_nanos(parse_local_time(text)?);
     Some((first, if text.len() == DATE_BYTES { first + DAY_NANOS - 1 } else { first }))
 }
 
@@ -283,14 +291,14 @@ pub(super) fn utc_nanos(time: DateTime) -> i128 {
 
 /// Whether a text is a prefix of a time in ISO 8601 format, such as `2026-03`. It sorts correctly among such times.
 pub(super) fn is_iso_prefix(text: &str) -> bool {
-    let fits =
+    let matches_template =
         |(byte, template): (u8, u8)| byte == template || byte.is_ascii_digit() && template == b'0';
-    text.bytes().zip("0000-00-00T00:00:00".bytes()).all(fits)
+    text.bytes().zip("0000-00-00T00:00:00".bytes()).all(matches_template)
 }
 
 /// Whether a text begins with a date whose year comes last, such as `14.03.2026` or `10/Oct/2026`. The order of
 /// such texts is not that of their times.
-pub(super) fn has_year_last(text: &str) -> bool {
+pub(super) fn starts_with_year_last_date(text: &str) -> bool {
     if !text.starts_with(|first: char| first.is_ascii_digit()) {
         return false;
     }

@@ -14,7 +14,7 @@ mod matcher;
 mod parse;
 mod render;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 pub(super) mod type_mismatch;
 
@@ -26,7 +26,7 @@ use self::matcher::TextMatcher;
 use self::type_mismatch::TypeMismatch;
 use super::decimal::TEXTS;
 use super::order::compare;
-use super::source::{RecordSource, seq_value, time_value};
+use super::source::{RecordSource, time_value, u64_to_int_value};
 use super::words::Phrase;
 use super::{EventTime, FieldPath, IndexFields, PathValues, Target};
 use crate::document::{Object, Value};
@@ -41,7 +41,7 @@ use crate::error::Result;
 /// let filter = Filter::parse(&doc! { "size": { "$gte": 1000 }, "tags": "new" }.to_object())?;
 /// let document = doc! { "size": 1200, "tags": ["new", "red"] };
 /// let provenance = Default::default();
-/// assert!(filter.check(&EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document: &document })?);
+/// assert!(filter.accepts_record(&EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document: &document })?);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
@@ -56,7 +56,7 @@ pub(super) enum FilterNode {
     Or(Vec<FilterNode>),
     /// The node must not accept.
     Not(Box<FilterNode>),
-    /// One condition on one value.
+    /// One condition on one value. The `Target` is a field of the document, or metadata such as `$key`.
     Condition(Target, ValueTest),
     /// `$words`: a text at the path, or without a path any text of the document, has the phrase.
     Words(Option<FieldPath>, Phrase),
@@ -96,18 +96,18 @@ pub(super) enum ValueTest {
 /// The required order between a value and the operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CompareOp {
-    Above,
+    GreaterThan,
     AtLeast,
-    Below,
+    LessThan,
     AtMost,
 }
 
 impl CompareOp {
     fn accepts(self, order: Ordering) -> bool {
         match self {
-            CompareOp::Above => order.is_gt(),
+            CompareOp::GreaterThan => order.is_gt(),
             CompareOp::AtLeast => order.is_ge(),
-            CompareOp::Below => order.is_lt(),
+            CompareOp::LessThan => order.is_lt(),
             CompareOp::AtMost => order.is_le(),
         }
     }
@@ -116,7 +116,7 @@ impl CompareOp {
 impl Filter {
     /// The filter that accepts every record.
     pub fn all() -> Self {
-        Filter(FilterNode::all())
+        Filter(FilterNode::accept_all())
     }
 
     /// Parses a filter; see `docs/guides/queries.md`. Returns `invalid_argument` with all errors and their
@@ -131,19 +131,22 @@ impl Filter {
     }
 
     /// The filter that accepts records in which `target` is not null.
-    pub fn has(target: &Target) -> Self {
-        match target.is_always_there() {
+    pub fn target_exists(target: &Target) -> Self {
+        match target.is_present_in_every_record() {
             true => Filter::all(),
             false => Filter(FilterNode::Condition(target.clone(), ValueTest::Exists(true))),
         }
     }
 
     /// The filter that accepts all records in which `field` may be decimal text or a time as text.
-    pub fn may_have_readable_text(field: &FieldPath) -> Self {
-        let op = |op, text: &str| {
+    pub fn may_have_decimal_or_time_text(field: &FieldPath) -> Self {
+        let comparison = |op, text: &str| {
             FilterNode::Condition(Target::Field(field.clone()), ValueTest::Compare(op, text.into()))
         };
-        Filter(FilterNode::and([op(CompareOp::AtLeast, TEXTS.0), op(CompareOp::Below, TEXTS.1)]))
+        Filter(FilterNode::and([
+            comparison(CompareOp::AtLeast, TEXTS.0),
+            comparison(CompareOp::LessThan, TEXTS.1),
+        ]))
     }
 
     /// The filter that accepts what both accept.
@@ -152,37 +155,39 @@ impl Filter {
     }
 
     /// Whether a condition concerns `field` or a part of it.
-    pub fn names(&self, field: &FieldPath) -> bool {
-        self.any_target(|target| target.field().is_some_and(|path| path.is_or_passes(field)))
+    pub fn references_field(&self, field: &FieldPath) -> bool {
+        self.any_target(|target| {
+            target.field().is_some_and(|path| path.is_same_or_nested_in(field))
+        })
     }
 
     /// Whether a condition concerns `$key`.
-    pub fn names_key(&self) -> bool {
+    pub fn references_key(&self) -> bool {
         self.any_target(|target| matches!(target, Target::Key))
     }
 
     /// Whether every record is accepted.
-    pub fn is_all(&self) -> bool {
-        self.0.is_all()
+    pub fn matches_everything(&self) -> bool {
+        self.0.accepts_all()
     }
 
     /// Whether no record can be accepted.
-    pub fn is_nothing(&self) -> bool {
-        self.0.is_nothing()
+    pub fn rejects_all(&self) -> bool {
+        self.0.rejects_all()
     }
 
     /// Whether the record is accepted. Fails only if reading from `source` fails.
-    pub fn check(&self, source: &impl RecordSource) -> Result<bool> {
-        self.0.check(source, None)
+    pub fn accepts_record(&self, source: &impl RecordSource) -> Result<bool> {
+        self.0.matches(source, None)
     }
 
-    /// Like [`Filter::check`]. Calls `on_mismatch` if a condition may have met a value that it cannot compare.
-    pub(crate) fn check_reporting_mismatch(
+    /// Like [`Filter::accepts_record`]. Calls `on_mismatch` if a condition may have met a value that it cannot compare.
+    pub(crate) fn accepts_record_reporting_mismatch(
         &self,
         source: &impl RecordSource,
         on_mismatch: &dyn Fn(),
     ) -> Result<bool> {
-        self.0.check(source, Some(on_mismatch))
+        self.0.matches(source, Some(on_mismatch))
     }
 
     /// Whether the filter needs a field of the document. Otherwise the record's metadata is sufficient.
@@ -201,7 +206,7 @@ impl Filter {
     }
 
     /// Whether the filter needs metadata from the log other than the key, such as the sequence number or the actor.
-    pub fn needs_place(&self) -> bool {
+    pub fn needs_log_metadata(&self) -> bool {
         self.any_target(|target| !matches!(target, Target::Key | Target::Field(_)))
     }
 
@@ -223,52 +228,52 @@ impl Filter {
 }
 
 impl FilterNode {
-    pub(super) fn all() -> FilterNode {
+    pub(super) fn accept_all() -> FilterNode {
         FilterNode::And(Vec::new())
     }
 
-    pub(super) fn nothing() -> FilterNode {
+    pub(super) fn reject_all() -> FilterNode {
         FilterNode::Or(Vec::new())
     }
 
-    pub(super) fn is_all(&self) -> bool {
+    pub(super) fn accepts_all(&self) -> bool {
         matches!(self, FilterNode::And(nodes) if nodes.is_empty())
     }
 
-    pub(super) fn is_nothing(&self) -> bool {
+    pub(super) fn rejects_all(&self) -> bool {
         matches!(self, FilterNode::Or(nodes) if nodes.is_empty())
     }
 
     /// The conjunction in normal form.
     pub(super) fn and(nodes: impl IntoIterator<Item = FilterNode>) -> FilterNode {
-        let mut all = Vec::new();
+        let mut conjuncts = Vec::new();
         for node in nodes {
             match node {
-                FilterNode::And(inner) => all.extend(inner),
-                node if node.is_nothing() => return FilterNode::nothing(),
-                node => all.push(node),
+                FilterNode::And(inner) => conjuncts.extend(inner),
+                node if node.rejects_all() => return FilterNode::reject_all(),
+                node => conjuncts.push(node),
             }
         }
-        match <[FilterNode; 1]>::try_from(all) {
+        match <[FilterNode; 1]>::try_from(conjuncts) {
             Ok([only]) => only,
-            Err(all) => FilterNode::And(all),
+            Err(conjuncts) => FilterNode::And(conjuncts),
         }
     }
 
     /// The disjunction in normal form. If all nodes compare the same value for equality, the result
     /// is one `$in`.
     pub(super) fn or(nodes: impl IntoIterator<Item = FilterNode>) -> FilterNode {
-        let mut any = Vec::new();
+        let mut disjuncts = Vec::new();
         for node in nodes {
             match node {
-                FilterNode::Or(inner) => any.extend(inner),
-                node if node.is_all() => return FilterNode::all(),
-                node => any.push(node),
+                FilterNode::Or(inner) => disjuncts.extend(inner),
+                node if node.accepts_all() => return FilterNode::accept_all(),
+                node => disjuncts.push(node),
             }
         }
-        match <[FilterNode; 1]>::try_from(any) {
+        match <[FilterNode; 1]>::try_from(disjuncts) {
             Ok([only]) => only,
-            Err(any) => merge_equalities(&any).unwrap_or(FilterNode::Or(any)),
+            Err(disjuncts) => merge_equalities(&disjuncts).unwrap_or(FilterNode::Or(disjuncts)),
         }
     }
 
@@ -279,8 +284,8 @@ impl FilterNode {
             FilterNode::Condition(target, ValueTest::Exists(must_exist)) => {
                 FilterNode::Condition(target, ValueTest::Exists(!must_exist))
             }
-            node if node.is_all() => FilterNode::nothing(),
-            node if node.is_nothing() => FilterNode::all(),
+            node if node.accepts_all() => FilterNode::reject_all(),
+            node if node.rejects_all() => FilterNode::accept_all(),
             node => FilterNode::Not(Box::new(node)),
         }
     }
@@ -293,11 +298,11 @@ impl FilterNode {
         }
     }
 
-    fn check(&self, source: &impl RecordSource, on_mismatch: Option<&dyn Fn()>) -> Result<bool> {
+    fn matches(&self, source: &impl RecordSource, on_mismatch: Option<&dyn Fn()>) -> Result<bool> {
         match self {
             FilterNode::And(nodes) => {
                 for node in nodes {
-                    if !node.check(source, on_mismatch)? {
+                    if !node.matches(source, on_mismatch)? {
                         return Ok(false);
                     }
                 }
@@ -305,17 +310,19 @@ impl FilterNode {
             }
             FilterNode::Or(nodes) => {
                 for node in nodes {
-                    if node.check(source, on_mismatch)? {
+                    if node.matches(source, on_mismatch)? {
                         return Ok(true);
                     }
                 }
                 Ok(false)
             }
-            FilterNode::Not(node) => Ok(!node.check(source, on_mismatch)?),
-            FilterNode::Condition(target, test) => test.check(target, source, on_mismatch),
-            FilterNode::Words(Some(path), phrase) => Ok(phrase.is_in_any(&source.field(path)?)),
+            FilterNode::Not(node) => Ok(!node.matches(source, on_mismatch)?),
+            FilterNode::Condition(target, test) => test.matches(target, source, on_mismatch),
+            FilterNode::Words(Some(path), phrase) => {
+                Ok(phrase.matches_any_value(&source.field(path)?))
+            }
             FilterNode::Words(None, phrase) => {
-                source.document()?.any_text(phrase.can_be_number(), |it| phrase.is_in_text(it))
+                source.document()?.any_text(phrase.can_match_number(), |it| phrase.matches_text(it))
             }
         }
     }
@@ -396,7 +403,7 @@ impl FilterNode {
         values.dedup_by(|a, b| compare(a, b).is_eq());
         match <[Value; 1]>::try_from(values) {
             Ok([only]) => FilterNode::Condition(target, ValueTest::Equals(only)),
-            Err(values) if values.is_empty() => FilterNode::nothing(),
+            Err(values) if values.is_empty() => FilterNode::reject_all(),
             Err(values) => FilterNode::Condition(target, ValueTest::In(values)),
         }
     }
@@ -426,8 +433,8 @@ impl ValueTest {
     pub(super) fn has_intervals(&self) -> bool {
         if let ValueTest::Mismatch(mismatch) = self {
             // An index cannot look into the objects of an array.
-            let is_plain = |test: &ValueTest| !matches!(test, ValueTest::ElemMatch(_));
-            return matches!(mismatch, TypeMismatch::ForTests(tests) | TypeMismatch::OutsideTestRanges(tests) if tests.iter().all(is_plain));
+            let is_not_elem_match = |test: &ValueTest| !matches!(test, ValueTest::ElemMatch(_));
+            return matches!(mismatch, TypeMismatch::IncomparableBy(tests) | TypeMismatch::OutsideTestRanges(tests) if tests.iter().all(is_not_elem_match));
         }
         !matches!(
             self,
@@ -438,7 +445,7 @@ impl ValueTest {
         )
     }
 
-    fn check(
+    fn matches(
         &self,
         target: &Target,
         source: &impl RecordSource,
@@ -446,7 +453,7 @@ impl ValueTest {
     ) -> Result<bool> {
         Ok(match target {
             Target::Key => self.accepts_text(source.key()?),
-            Target::Seq => self.accepts(&seq_value(source.seq())),
+            Target::Seq => self.accepts(&u64_to_int_value(source.seq())),
             Target::Time => self.accepts(&time_value(source.time_us()?)),
             Target::Actor => self.accepts(&source.actor()?),
             Target::Revision => self.accepts(&source.revision()?),
@@ -483,11 +490,12 @@ impl ValueTest {
             return elements.iter().any(|element| elem_match.accepts(element));
         }
         let elements = value.as_array().unwrap_or(&[]);
-        self.accepts_single(value) || elements.iter().any(|element| self.accepts_single(element))
+        self.accepts_value_itself(value)
+            || elements.iter().any(|element| self.accepts_value_itself(element))
     }
 
     /// Whether the value itself is accepted. The elements of an array are not examined.
-    fn accepts_single(&self, value: &Value) -> bool {
+    fn accepts_value_itself(&self, value: &Value) -> bool {
         match self {
             ValueTest::Equals(operand) => {
                 compare(value, operand).is_eq()
@@ -507,10 +515,10 @@ impl ValueTest {
                 value.as_str().is_some_and(|text| self.accepts_text(text))
             }
             ValueTest::Exists(must_exist) => value.is_null() != *must_exist,
-            ValueTest::Moment(op, bound_nanos, time) => time
-                .nanos(value)
+            ValueTest::Moment(op, bound_nanos, event_time) => event_time
+                .to_nanos(value)
                 .is_some_and(|value_nanos| op.accepts(value_nanos.cmp(bound_nanos))),
-            ValueTest::Mismatch(mismatch) => mismatch.contains(value),
+            ValueTest::Mismatch(mismatch) => mismatch.matches_value(value),
             ValueTest::ElemMatch(_) => false,
         }
     }

@@ -1,5 +1,5 @@
-//! The keys of a document in an index: the concatenated encodings of its field values. The caller
-//! adds the sequence number as the rank of each entry.
+//! The keys of a document in an index: the concatenated encodings of its field values. The caller adds the
+//! sequence number to each entry, which orders the entries with equal keys.
 //!
 //! A missing field is stored as null. An array has one entry for each element and one for the whole
 //! array, so that "contains", equality with the array, and "exists" can be found, even for `[]`.
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
-pub use self::elements::OVERFLOW_KEY;
+pub use self::elements::OVERSIZED_VALUES_KEY;
 use super::order::{self, tag};
 use super::words::WordFields;
 use super::{FieldPath, PathValues, Target};
@@ -58,14 +58,14 @@ impl IndexField {
 ///
 /// let fields = IndexFields::parse(&["section", "-size"])?;
 /// let keys = fields.keys(&doc! { "section": ["games", "new"], "size": 12 }.to_object())?;
-/// assert_eq!((keys.keys.len(), keys.from_array), (3, true));
+/// assert_eq!((keys.keys.len(), keys.is_from_array), (3, true));
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IndexFields {
     /// The fields whose values are in the keys. A word index has none.
     value_fields: Vec<IndexField>,
-    words: Option<WordFields>,
+    word_fields: Option<WordFields>,
 }
 
 /// The index entries of one document.
@@ -74,11 +74,11 @@ pub struct IndexKeys {
     /// The keys without the sequence number, sorted and unique.
     pub keys: Vec<Vec<u8>>,
     /// Whether a field is an array or is in one. The index then contains arrays.
-    pub from_array: bool,
+    pub is_from_array: bool,
     /// Whether a path leads through an array to a value, or a value behind a name with a dot exceeds a limit.
-    pub from_elements: bool,
+    pub has_array_element_values: bool,
     /// Whether all fields are missing or null. A sparse index omits such a document.
-    pub all_missing: bool,
+    pub are_all_fields_missing: bool,
 }
 
 impl IndexFields {
@@ -93,7 +93,7 @@ impl IndexFields {
         if fields.iter().any(|field| WordFields::is_word_field(field)) {
             return Ok(IndexFields {
                 value_fields: Vec::new(),
-                words: Some(WordFields::parse(&fields)?),
+                word_fields: Some(WordFields::parse(&fields)?),
             });
         }
         let mut parsed: Vec<IndexField> = Vec::with_capacity(fields.len());
@@ -111,12 +111,12 @@ impl IndexFields {
             }
             parsed.push(IndexField { target, descending });
         }
-        Ok(IndexFields { value_fields: parsed, words: None })
+        Ok(IndexFields { value_fields: parsed, word_fields: None })
     }
 
     /// The texts of a word index; `None` for an index of values.
-    pub fn words(&self) -> Option<&WordFields> {
-        self.words.as_ref()
+    pub fn word_fields(&self) -> Option<&WordFields> {
+        self.word_fields.as_ref()
     }
 
     /// The fields in order.
@@ -126,7 +126,7 @@ impl IndexFields {
 
     /// The fields as users write them; `-path` means descending.
     pub fn to_strings(&self) -> Vec<String> {
-        if let Some(words) = &self.words {
+        if let Some(words) = &self.word_fields {
             return words.to_strings();
         }
         let sign = |field: &IndexField| if field.descending { "-" } else { "" };
@@ -139,7 +139,7 @@ impl IndexFields {
     }
 
     /// The position of `$actor` among the fields.
-    pub fn actor_position(&self) -> Option<usize> {
+    pub fn actor_field_index(&self) -> Option<usize> {
         self.value_fields.iter().position(|field| field.target == Target::Actor)
     }
 
@@ -149,19 +149,19 @@ impl IndexFields {
     }
 
     /// Whether a path can lead through an array or to a name with a dot ([`FieldPath::is_nested`]).
-    pub fn is_nested(&self) -> bool {
+    pub fn has_nested_paths(&self) -> bool {
         self.value_fields.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
     }
 
     /// Whether the keys of a document can depend on its top-level field `name`.
     pub(crate) fn depends_on(&self, name: &[u8]) -> bool {
-        if let Some(words) = &self.words {
+        if let Some(words) = &self.word_fields {
             return words.depends_on(name);
         }
         self.value_fields
             .iter()
             .filter_map(|field| field.target.field())
-            .any(|path| path.can_begin_with(name))
+            .any(|path| path.can_lead_to_top_level_field(name))
     }
 
     /// The keys of a document. Returns `too_large` if a value or the number of array elements
@@ -174,21 +174,22 @@ impl IndexFields {
 
     /// [`IndexFields::keys`] for a document that `actor` wrote.
     pub fn keys_with_actor(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
-        if let Some(words) = &self.words {
+        if let Some(words) = &self.word_fields {
             let keys = words.keys(document);
             return Ok(IndexKeys {
                 keys,
-                from_array: false,
-                from_elements: false,
-                all_missing: false,
+                is_from_array: false,
+                has_array_element_values: false,
+                are_all_fields_missing: false,
             });
         }
         let actor = self.actor_value(actor);
-        match self.direct_keys(document, &actor) {
+        match self.keys_without_array_objects(document, &actor) {
             Ok((keys, false)) => Ok(keys),
-            Ok((_, true)) => Ok(self.element_keys(document, &actor)),
-            Err(error) => match self.to_legacy().direct_keys(document, &actor) {
-                Ok(_) => Ok(self.element_keys(document, &actor)),
+            Ok((_, true)) => Ok(self.keys_with_array_objects(document, &actor)),
+            // `to_legacy` gives the paths the meaning of earlier versions, whose records must remain valid.
+            Err(error) => match self.to_legacy().keys_without_array_objects(document, &actor) {
+                Ok(_) => Ok(self.keys_with_array_objects(document, &actor)),
                 Err(_) => Err(error),
             },
         }
@@ -196,32 +197,38 @@ impl IndexFields {
 
     /// The value of `$actor`. The name is copied only if the index needs it.
     fn actor_value(&self, actor: Option<&str>) -> Value {
-        actor.filter(|_| self.actor_position().is_some()).into()
+        actor.filter(|_| self.actor_field_index().is_some()).into()
     }
 
     /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier
     /// versions. Also returns whether there are such values.
-    fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
-        let mut has_elements = false;
-        let direct = |field: &IndexField| match field.values_in(document, actor) {
+    fn keys_without_array_objects(
+        &self,
+        document: &Object,
+        actor: &Value,
+    ) -> Result<(IndexKeys, bool)> {
+        let mut has_array_object_values = false;
+        let direct_value = |field: &IndexField| match field.values_in(document, actor) {
             PathValues::One(value) => value,
             PathValues::Many(_) => {
-                has_elements = true;
+                has_array_object_values = true;
                 Cow::Borrowed(&Value::Null)
             }
         };
-        let values: Vec<Cow<'_, Value>> = self.value_fields.iter().map(direct).collect();
-        let array = self.array_field(&values)?;
+        let values: Vec<Cow<'_, Value>> = self.value_fields.iter().map(direct_value).collect();
+        let array_field_index = self.array_field_index(&values)?;
         let keys = IndexKeys {
-            from_elements: false,
-            all_missing: values.iter().all(|value| value.is_null()),
-            from_array: array.is_some(),
-            keys: match array {
+            has_array_element_values: false,
+            are_all_fields_missing: values.iter().all(|value| value.is_null()),
+            is_from_array: array_field_index.is_some(),
+            keys: match array_field_index {
                 None => vec![self.encode_key(&values)?],
-                Some(at) => self.array_keys(values.iter().map(|value| &**value).collect(), at)?,
+                Some(array_index) => {
+                    self.array_keys(values.iter().map(|value| &**value).collect(), array_index)?
+                }
             },
         };
-        Ok((keys, has_elements))
+        Ok((keys, has_array_object_values))
     }
 
     /// Decodes the values of an entry; missing ones are null. Returns `None` if the bytes are not a
@@ -236,18 +243,18 @@ impl IndexFields {
         values.filter(|_| rest.is_empty())
     }
 
-    /// The length of the first `fields` values in an entry. Entries with equal prefixes belong to
+    /// The length of the first `field_count` values in an entry. Entries with equal prefixes belong to
     /// one run.
-    pub fn prefix_bytes(&self, key: &[u8], fields: usize) -> Option<usize> {
-        let mut at = 0;
-        for field in self.value_fields.get(..fields)? {
-            at += order::encoded_bytes(key.get(at..)?, field.descending)?;
+    pub fn prefix_len(&self, key: &[u8], field_count: usize) -> Option<usize> {
+        let mut offset = 0;
+        for field in self.value_fields.get(..field_count)? {
+            offset += order::encoded_bytes(key.get(offset..)?, field.descending)?;
         }
-        Some(at)
+        Some(offset)
     }
 
     /// The position of the field that is an array, if any. Refuses two arrays.
-    fn array_field(&self, values: &[Cow<'_, Value>]) -> Result<Option<usize>> {
+    fn array_field_index(&self, values: &[Cow<'_, Value>]) -> Result<Option<usize>> {
         let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
         match (arrays.next(), arrays.next()) {
             (Some((first, _)), Some((second, _))) => {
@@ -258,7 +265,7 @@ impl IndexFields {
                      one array per document"
                 )))
             }
-            (first, _) => Ok(first.map(|(at, _)| at)),
+            (first, _) => Ok(first.map(|(index, _)| index)),
         }
     }
 
@@ -275,11 +282,15 @@ impl IndexFields {
         let array = values[array_index];
         let elements = array.as_array().unwrap_or(&[]);
         if elements.len() > INDEX_ELEMENTS_MAX {
-            let limit = format!(
+            let limit_name = format!(
                 "the number of elements of the indexed array {}",
                 self.value_fields[array_index].target
             );
-            return Err(Error::too_large(&limit, elements.len() as u64, INDEX_ELEMENTS_MAX as u64));
+            return Err(Error::too_large(
+                &limit_name,
+                elements.len() as u64,
+                INDEX_ELEMENTS_MAX as u64,
+            ));
         }
         let mut keys = BTreeSet::new();
         let mut bytes = 0;
@@ -288,11 +299,15 @@ impl IndexFields {
             let key = self.encode_key(&values)?;
             bytes += key.len();
             if bytes > INDEX_KEYS_BYTES_MAX {
-                let limit = format!(
+                let limit_name = format!(
                     "the size in bytes of all index keys that the array {} gives",
                     self.value_fields[array_index].target
                 );
-                return Err(Error::too_large(&limit, bytes as u64, INDEX_KEYS_BYTES_MAX as u64));
+                return Err(Error::too_large(
+                    &limit_name,
+                    bytes as u64,
+                    INDEX_KEYS_BYTES_MAX as u64,
+                ));
             }
             keys.insert(key);
         }
@@ -323,8 +338,9 @@ fn encode_field(field: &IndexField, value: &Value, out: &mut Vec<u8>) -> Result<
     encode_value(value, out);
     let bytes = out.len() - start;
     if bytes > INDEX_VALUE_BYTES_MAX {
-        let limit = format!("the encoded value of the indexed field {} in bytes", field.target);
-        return Err(Error::too_large(&limit, bytes as u64, INDEX_VALUE_BYTES_MAX as u64));
+        let limit_name =
+            format!("the encoded value of the indexed field {} in bytes", field.target);
+        return Err(Error::too_large(&limit_name, bytes as u64, INDEX_VALUE_BYTES_MAX as u64));
     }
     if field.descending {
         order::complement(&mut out[start..]);
@@ -333,7 +349,7 @@ fn encode_field(field: &IndexField, value: &Value, out: &mut Vec<u8>) -> Result<
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::doc;
@@ -355,21 +371,29 @@ mod tests {
         {
             let fields = IndexFields::parse(&[path]).unwrap();
             for document in &documents {
-                let read = document.fields_named(|name| fields.depends_on(name)).unwrap();
-                assert!(!read.contains("ab"));
-                let whole = fields.keys(&document.to_object()).unwrap();
-                assert_eq!(fields.keys(&read).unwrap(), whole, "{path} in {document:?}");
+                let needed_fields =
+                    document.decode_fields_matching(|name| fields.depends_on(name)).unwrap();
+                assert!(!needed_fields.contains("ab"));
+                let expected = fields.keys(&document.to_object()).unwrap();
+                assert_eq!(
+                    fields.keys(&needed_fields).unwrap(),
+                    expected,
+                    "{path} in {document:?}"
+                );
             }
         }
     }
 
     #[test]
     fn an_array_is_indexed_by_each_element_once_and_as_a_whole() {
-        let found = keys(&["tags", "n"], doc! { "tags": ["b", "a", "b"], "n": 1 }).unwrap();
-        assert_eq!((found.keys.len(), found.from_array), (3, true));
-        assert!(found.keys.is_sorted());
+        let index_keys = keys(&["tags", "n"], doc! { "tags": ["b", "a", "b"], "n": 1 }).unwrap();
+        assert_eq!((index_keys.keys.len(), index_keys.is_from_array), (3, true));
+        assert!(index_keys.keys.is_sorted());
         let empty = keys(&["tags", "n"], doc! { "tags": [], "n": 1 }).unwrap();
-        assert_eq!((empty.keys.len(), empty.from_array, empty.all_missing), (1, true, false));
+        assert_eq!(
+            (empty.keys.len(), empty.is_from_array, empty.are_all_fields_missing),
+            (1, true, false)
+        );
         let nested = keys(&["tags"], doc! { "tags": [[1]] }).unwrap();
         let flat = keys(&["tags"], doc! { "tags": [1] }).unwrap();
         assert!(nested.keys.iter().any(|key| flat.keys.contains(key)), "[1] is found in both");
@@ -379,9 +403,9 @@ mod tests {
     fn missing_and_null_have_one_key_and_an_entry_is_missing_only_if_all_fields_are() {
         let null = keys(&["a", "-b"], doc! { "a": null }).unwrap();
         assert_eq!(null, keys(&["a", "-b"], doc! {}).unwrap());
-        assert!(null.all_missing);
-        assert!(!keys(&["a", "-b"], doc! { "b": 0 }).unwrap().all_missing);
-        assert!(!keys(&["a"], doc! { "a": [null] }).unwrap().all_missing);
+        assert!(null.are_all_fields_missing);
+        assert!(!keys(&["a", "-b"], doc! { "b": 0 }).unwrap().are_all_fields_missing);
+        assert!(!keys(&["a"], doc! { "a": [null] }).unwrap().are_all_fields_missing);
     }
 
     #[test]
@@ -405,13 +429,13 @@ mod tests {
             assert_eq!(error.code(), Code::TooLarge);
             assert!(error.detail().contains("field a "), "{error}");
         }
-        let fits = "x".repeat(INDEX_VALUE_BYTES_MAX - 2);
-        assert!(keys(&["a"], doc! { "a": fits.clone() }).is_ok());
+        let longest_value = "x".repeat(INDEX_VALUE_BYTES_MAX - 2);
+        assert!(keys(&["a"], doc! { "a": longest_value.clone() }).is_ok());
         let many: Vec<i64> = (0..=INDEX_ELEMENTS_MAX as i64).collect();
         let error = keys(&["a"], doc! { "a": many.clone() }).unwrap_err();
         assert!(error.detail().contains("array a is limited to 1000, found 1001"), "{error}");
         assert!(keys(&["a"], doc! { "a": &many[1..] }).is_ok(), "however long as a whole");
-        let wide = doc! { "a": &many[1..], "b": fits.clone(), "c": fits };
+        let wide = doc! { "a": &many[1..], "b": longest_value.clone(), "c": longest_value };
         let error = keys(&["a", "b", "c"], wide).unwrap_err();
         assert_eq!(error.code(), Code::TooLarge);
     }
@@ -421,13 +445,13 @@ mod tests {
         let none: [&str; 0] = [];
         assert!(IndexFields::parse(&none).is_err());
         assert!(IndexFields::parse(&vec!["a"; 17]).is_err());
-        for (fields, named) in [
+        for (fields, expected_text) in [
             (["a", "$seq"], "$seq is the record's own value"),
             (["a", "-a"], "field a is given twice"),
             (["a", "-"], "\"\""),
         ] {
             let error = IndexFields::parse(&fields).unwrap_err();
-            assert!(error.detail().contains(named), "{error}");
+            assert!(error.detail().contains(expected_text), "{error}");
         }
         let fields = IndexFields::parse(&["a.b", "-c"]).unwrap();
         assert_eq!(fields.to_strings(), ["a.b", "-c"]);
@@ -440,10 +464,10 @@ mod tests {
         let key = fields.keys(&document).unwrap().keys.remove(0);
         let values = [Value::from("x"), Value::Float(1.5), Value::Null];
         assert_eq!(fields.decode(&key).unwrap(), values);
-        assert_eq!(fields.prefix_bytes(&key, 0), Some(0));
-        assert_eq!(fields.prefix_bytes(&key, 1), Some(3));
-        assert_eq!(fields.prefix_bytes(&key, 3), Some(key.len()));
-        assert_eq!(fields.prefix_bytes(&key, 4), None);
+        assert_eq!(fields.prefix_len(&key, 0), Some(0));
+        assert_eq!(fields.prefix_len(&key, 1), Some(3));
+        assert_eq!(fields.prefix_len(&key, 3), Some(key.len()));
+        assert_eq!(fields.prefix_len(&key, 4), None);
         assert_eq!(fields.decode(&key[1..]), None);
     }
 }

@@ -13,7 +13,7 @@ use super::index_key::encode_value;
 use super::order::{self, tag};
 use crate::document::{Timestamp, Value};
 use crate::limits::INDEX_VALUE_BYTES_MAX;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 pub(super) use coercion::{merge_overlapping, recheck_intervals};
 
@@ -58,7 +58,7 @@ fn prefix_successor(mut prefix: Vec<u8>) -> Vec<u8> {
 /// Sorts ranges and merges those that overlap or touch.
 pub(super) fn union(mut ranges: Vec<ByteRange>) -> Vec<ByteRange> {
     ranges.retain(|range| !range.is_empty());
-    ranges.cold_sort();
+    ranges.size_optimized_sort();
     let mut merged_ranges: Vec<ByteRange> = Vec::with_capacity(ranges.len());
     for range in ranges {
         match merged_ranges.last_mut() {
@@ -78,29 +78,29 @@ pub(super) fn union(mut ranges: Vec<ByteRange>) -> Vec<ByteRange> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct IntervalBound {
     bytes: Vec<u8>,
-    after: bool,
+    is_after: bool,
 }
 
 impl IntervalBound {
     fn before(bytes: Vec<u8>) -> Self {
-        IntervalBound { bytes, after: false }
+        IntervalBound { bytes, is_after: false }
     }
 
     fn after(bytes: Vec<u8>) -> Self {
-        IntervalBound { bytes, after: true }
+        IntervalBound { bytes, is_after: true }
     }
 
     /// The boundary as an index key: the smallest key after it, if the earlier fields have the encoding `prefix`.
     fn to_key(&self, prefix: &[u8]) -> Vec<u8> {
         let bytes = [prefix, &self.bytes].concat();
-        if self.after { prefix_successor(bytes) } else { bytes }
+        if self.is_after { prefix_successor(bytes) } else { bytes }
     }
 
     /// The same position in the descending encoding.
     fn to_descending(&self) -> Self {
         let mut bytes = self.bytes.clone();
         order::complement(&mut bytes);
-        IntervalBound { bytes, after: !self.after }
+        IntervalBound { bytes, is_after: !self.is_after }
     }
 
     fn cmp(&self, other: &IntervalBound) -> Ordering {
@@ -114,7 +114,7 @@ pub(super) struct Interval {
     lower: IntervalBound,
     upper: IntervalBound,
     /// Whether the interval contains only one value, whose whole encoding is in `lower`.
-    point: bool,
+    is_point: bool,
 }
 
 impl Interval {
@@ -123,29 +123,29 @@ impl Interval {
         Interval {
             lower: IntervalBound::before(vec![]),
             upper: IntervalBound::after(vec![]),
-            point: false,
+            is_point: false,
         }
     }
 
     fn between(lower: IntervalBound, upper: IntervalBound) -> Self {
-        Interval { lower, upper, point: false }
+        Interval { lower, upper, is_point: false }
     }
 
     fn point(bytes: Vec<u8>) -> Self {
         Interval {
             lower: IntervalBound::before(bytes.clone()),
             upper: IntervalBound::after(bytes),
-            point: true,
+            is_point: true,
         }
     }
 
     /// Whether the interval is a single value.
     pub(super) fn is_point(&self) -> bool {
-        self.point
+        self.is_point
     }
 
     /// The approximate memory of its bounds.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.lower.bytes.len().max(self.upper.bytes.len())
     }
 
@@ -178,7 +178,7 @@ impl Interval {
         }
         // If one interval is a point, return it unchanged. The same position can also be written as
         // "after the previous value", whose bytes differ from the encoding of the point.
-        let point = [self, other].into_iter().find(|interval| interval.point);
+        let point = [self, other].into_iter().find(|interval| interval.is_point);
         Some(match point {
             Some(point) => point.clone(),
             None => Interval::between(lower.clone(), upper.clone()),
@@ -215,17 +215,18 @@ pub(super) fn intersect(a: &[Interval], b: &[Interval]) -> Vec<Interval> {
 /// equivalent to the test. For an index with arrays, every record that passes the test has an entry in these
 /// intervals, and every record with such an entry passes the test, except for `$exists: false`. Neither holds for
 /// the values in the [`recheck_intervals`].
-pub(super) fn for_test(test: &ValueTest) -> Vec<Interval> {
+pub(super) fn for_value_test(test: &ValueTest) -> Vec<Interval> {
     match test {
-        ValueTest::Equals(value) => point(value).into_iter().collect(),
+        ValueTest::Equals(value) => point_interval(value).into_iter().collect(),
         ValueTest::In(values) => {
-            let mut points: Vec<Interval> = values.iter().filter_map(point).collect();
+            let mut points: Vec<Interval> = values.iter().filter_map(point_interval).collect();
             // In an index, arrays are stored by their digest, so their order differs from that of
             // the list.
-            points.cold_sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
+            points.size_optimized_sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
             points
         }
         ValueTest::Compare(_, Value::Object(_)) | ValueTest::Mismatch(_) => Vec::new(),
+        // `Moment` compares the event time with an instant.
         ValueTest::Moment(op, nanos, _) => vec![for_time_comparison(*op, *nanos)],
         ValueTest::Compare(op, operand) => {
             match operand.as_str().and_then(Timestamp::nanos_of_text) {
@@ -257,7 +258,7 @@ pub(super) fn for_test(test: &ValueTest) -> Vec<Interval> {
 }
 
 /// The interval of one value. Returns `None` if no index can contain it because it is too long.
-fn point(value: &Value) -> Option<Interval> {
+fn point_interval(value: &Value) -> Option<Interval> {
     let mut bytes = Vec::new();
     encode_value(value, &mut bytes);
     (bytes.len() <= INDEX_VALUE_BYTES_MAX).then(|| Interval::point(bytes))
@@ -270,9 +271,9 @@ fn for_comparison(op: CompareOp, operand: &Value) -> Interval {
     let (first, last) = order::type_tags(operand);
     let (first, last) = (IntervalBound::before(vec![first]), IntervalBound::after(vec![last]));
     match op {
-        CompareOp::Above => Interval::between(IntervalBound::after(bytes), last),
+        CompareOp::GreaterThan => Interval::between(IntervalBound::after(bytes), last),
         CompareOp::AtLeast => Interval::between(IntervalBound::before(bytes), last),
-        CompareOp::Below => Interval::between(first, IntervalBound::before(bytes)),
+        CompareOp::LessThan => Interval::between(first, IntervalBound::before(bytes)),
         CompareOp::AtMost => Interval::between(first, IntervalBound::after(bytes)),
     }
 }
@@ -281,8 +282,8 @@ fn for_comparison(op: CompareOp, operand: &Value) -> Interval {
 fn for_time_comparison(op: CompareOp, nanos: i128) -> Interval {
     let op = match op {
         _ if nanos % 1000 == 0 => op,
-        CompareOp::Above | CompareOp::AtLeast => CompareOp::Above,
-        CompareOp::Below | CompareOp::AtMost => CompareOp::AtMost,
+        CompareOp::GreaterThan | CompareOp::AtLeast => CompareOp::GreaterThan,
+        CompareOp::LessThan | CompareOp::AtMost => CompareOp::AtMost,
     };
     for_comparison(op, &Timestamp::from_micros(nanos.div_euclid(1000) as i64).into())
 }
@@ -295,7 +296,7 @@ fn truncate_bound(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use proptest::prelude::*;
 
@@ -324,11 +325,11 @@ mod tests {
         ]
     }
 
-    fn test() -> impl Strategy<Value = ValueTest> {
+    fn value_test_strategy() -> impl Strategy<Value = ValueTest> {
         let op = prop_oneof![
-            Just(CompareOp::Above),
+            Just(CompareOp::GreaterThan),
             Just(CompareOp::AtLeast),
-            Just(CompareOp::Below),
+            Just(CompareOp::LessThan),
             Just(CompareOp::AtMost)
         ];
         let operand = scalar().prop_filter("null has no sides", |value| !value.is_null());
@@ -343,27 +344,27 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(crate::cases::cases(3000)))]
+        #![proptest_config(ProptestConfig::with_cases(crate::cases::case_count(3000)))]
 
         #[test]
         fn a_value_is_in_the_ranges_of_exactly_the_tests_that_it_passes(
-            tests in prop::collection::vec(test(), 1..4),
-            before in scalar(),
+            tests in prop::collection::vec(value_test_strategy(), 1..4),
+            preceding_value in scalar(),
             value in scalar(),
-            after in scalar(),
+            following_value in scalar(),
             descending in any::<bool>(),
         ) {
             let mut intervals = vec![Interval::everything()];
             for test in &tests {
-                intervals = intersect(&intervals, &for_test(test));
+                intervals = intersect(&intervals, &for_value_test(test));
             }
-            let prefix = encoded(&before, !descending);
-            let key = [&prefix, &*encoded(&value, descending), &encoded(&after, false)].concat();
+            let prefix = encoded(&preceding_value, !descending);
+            let key = [&prefix, &*encoded(&value, descending), &encoded(&following_value, false)].concat();
             let passes = tests.iter().all(|test| test.accepts(&value));
             let ranges: Vec<ByteRange> =
                 intervals.iter().map(|interval| interval.key_range(&prefix, descending)).collect();
-            let holding = ranges.iter().filter(|range| range.contains(&key)).count();
-            prop_assert_eq!(holding, usize::from(passes), "{:?}", ranges);
+            let containing_range_count = ranges.iter().filter(|range| range.contains(&key)).count();
+            prop_assert_eq!(containing_range_count, usize::from(passes), "{:?}", ranges);
             for interval in intervals.iter().filter(|interval| interval.is_point()) {
                 let point = ByteRange::from_prefix(&interval.append_point(&prefix, descending));
                 prop_assert_eq!(point, interval.key_range(&prefix, descending));
@@ -378,8 +379,8 @@ mod tests {
     fn a_range_above_a_value_contains_the_next_possible_value() {
         let next = Value::Float(1.0_f64.next_up());
         for (before, value) in [(false.into(), true.into()), (Value::Int(1), next)] {
-            let above = for_test(&ValueTest::Compare(CompareOp::Above, before));
-            let point = for_test(&ValueTest::Equals(value));
+            let above = for_value_test(&ValueTest::Compare(CompareOp::GreaterThan, before));
+            let point = for_value_test(&ValueTest::Equals(value));
             assert_eq!(intersect(&above, &point), point);
             assert_eq!(intersect(&point, &above), point);
         }
@@ -388,8 +389,11 @@ mod tests {
     #[test]
     fn operands_longer_than_index_values_keep_their_place() {
         let long = "b".repeat(3000);
-        assert!(for_test(&ValueTest::Equals(Value::from(long.as_str()))).is_empty());
-        let above = &for_test(&ValueTest::Compare(CompareOp::Above, Value::from(long.as_str())))[0];
+        assert!(for_value_test(&ValueTest::Equals(Value::from(long.as_str()))).is_empty());
+        let above = &for_value_test(&ValueTest::Compare(
+            CompareOp::GreaterThan,
+            Value::from(long.as_str()),
+        ))[0];
         let range = above.key_range(&[], false);
         assert!(range.from.len() <= INDEX_VALUE_BYTES_MAX + 1);
         assert!(range.contains(&encoded(&Value::from("c"), false)));

@@ -6,11 +6,11 @@
 //!   ["-size"] ──── Sort::parse ────▶ Sort  ──┼─ plan ──▶ QueryPlan { access, residual, sorted, … }
 //!   indexes, statistics ─────────────────────┘             │
 //!                                                          ▼ the caller reads records and calls:
-//!   document ── IndexFields::keys ──▶ index entries     Filter::check   whether a record matches
-//!                 (order::encode)                       Sort::key       its position in the order
-//!                                                       Projection      the fields to return
-//!                                                       QueryCursor     the start of the next page
-//!                                                       Aggregator      the values of each group
+//!   document ── IndexFields::keys ──▶ index entries     Filter::accepts_record  whether a record matches
+//!                 (order::encode)                       Sort::sort_key          its position in the order
+//!                                                       Projection              the fields to return
+//!                                                       QueryCursor             the start of the next page
+//!                                                       Aggregator              the values of each group
 //! ```
 //!
 //! This module reads no files, clocks or tables. Statistics are provided through a trait, and the
@@ -26,9 +26,9 @@
 //!   missing one. The only exception is equality of whole objects and arrays.
 //! - **Limits.** Nesting, conditions, lists, ranges and positions have limits in `limits.rs`.
 //!
-//! An index entry consists of the encoded field values and its rank, which is the sequence number.
-//! Tables order ranks descending, so among equal values a forward scan returns the newest record
-//! first. `docs/guides/queries.md` describes filters, `docs/internals/format/index.md` the bytes of index keys.
+//! An index entry consists of the encoded field values and the sequence number. Tables order sequence
+//! numbers descending, so among equal values a forward scan returns the newest record first.
+//! `docs/guides/queries.md` describes filters, `docs/internals/format/index.md` the bytes of index keys.
 
 pub mod aggregate;
 mod byte_set;
@@ -57,11 +57,11 @@ pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};
 pub use plan::{
     PartialSort, PlannerIndex, PlannerStatistics, QueryAccessPath, QueryPlan, RunGrouping, plan,
-    plan_count, plan_values,
+    plan_count, plan_value_read,
 };
 pub use projection::Projection;
 pub use reached::PathValues;
-pub use reading::Reading;
+pub use reading::Coercion;
 pub use sort::{Sort, SortField};
 pub use source::{EncodedRecord, IndexEntry, Provenance, RecordSource, TransactionId};
 pub use warning::{LeftOut, QueryWarnings, Warning};

@@ -10,7 +10,7 @@
 //!                           cost::cheapest  of these candidates, by statistics ─▶ QueryPlan
 //! ```
 //!
-//! Every candidate plan is correct: executing its [`QueryAccessPath`], [`QueryPlan::residual`], [`QueryPlan::sorted`] and
+//! Every candidate plan is correct: executing its [`QueryAccessPath`], [`QueryPlan::residual_filter`], [`QueryPlan::is_sorted`] and
 //! [`QueryPlan::partial_sort`] gives the same records. Estimates are used only to choose between candidates, so a wrong estimate
 //! costs time but never changes the result.
 
@@ -23,7 +23,7 @@ mod model;
 mod order;
 mod primary;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 mod words;
 
@@ -53,33 +53,33 @@ pub struct PlannerIndex<'a> {
     pub sparse: bool,
     /// Whether any entry may come from an array. False must be certain, because the order and
     /// completeness of results depend on it. True for a word index, in which a record also has several entries.
-    pub holds_arrays: bool,
-    /// Whether a record may have the [`OVERFLOW_KEY`](super::index_key::OVERFLOW_KEY) instead of its values. False
+    pub has_arrays: bool,
+    /// Whether a record may have the [`OVERSIZED_VALUES_KEY`](super::index_key::OVERSIZED_VALUES_KEY) instead of its values. False
     /// must be certain.
-    pub has_overflow: bool,
+    pub has_oversized_values: bool,
     /// The approximate number of entries.
-    pub entries: u64,
+    pub entry_count: u64,
 }
 
 /// The amount of data. The numbers are estimates, and need not be exact.
 pub trait PlannerStatistics {
     /// The number of records.
-    fn records(&self) -> u64;
+    fn record_count(&self) -> u64;
 
     /// The number of index entries in a range of keys.
-    fn range_entries(&self, index: usize, from: &[u8], to: &[u8]) -> u64;
+    fn estimate_range_entries(&self, index_id: usize, from: &[u8], to: &[u8]) -> u64;
 
     /// Whether a range of keys has an index entry. Unlike the estimates, false must be certain.
-    fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool;
+    fn has_entries(&self, index_id: usize, from: &[u8], to: &[u8]) -> bool;
 
     /// The number of record keys in a range.
-    fn key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64;
+    fn estimate_key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64;
 
     /// The number of records in a range of the ledger.
-    fn ledger_records(&self, range: &LedgerRange) -> u64 {
+    fn estimate_ledger_records(&self, range: &LedgerRange) -> u64 {
         let first = range.after_seq.map_or(0, |seq| seq.saturating_add(1));
         let last = range.until_seq.unwrap_or(u64::MAX);
-        self.records().min(last.saturating_sub(first).saturating_add(1))
+        self.record_count().min(last.saturating_sub(first).saturating_add(1))
     }
 }
 
@@ -102,7 +102,7 @@ pub struct LedgerRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryAccessPath {
     /// No data, because no record can match.
-    Nothing,
+    NoPossibleMatch,
     /// Records in sequence order.
     Ledger {
         /// The range of the ledger.
@@ -113,7 +113,7 @@ pub enum QueryAccessPath {
     /// Single records by key.
     Keys {
         /// The keys, in reading order.
-        points: Vec<String>,
+        keys: Vec<String>,
     },
     /// Records in key order.
     KeyRange {
@@ -127,23 +127,23 @@ pub enum QueryAccessPath {
     /// Entries of an index.
     Index {
         /// The id of the [`PlannerIndex`].
-        index: usize,
+        index_id: usize,
         /// Ranges of keys, ascending and disjoint.
         ranges: Vec<ByteRange>,
         /// Whether to read in descending order, starting with the last range.
         reverse: bool,
         /// Whether the same record may occur several times. Only the first occurrence counts.
-        distinct: bool,
+        needs_deduplication: bool,
     },
     /// The records that a word index selects, in sequence order.
     Words {
         /// The id of the [`PlannerIndex`].
-        index: usize,
+        index_id: usize,
         /// The keys of the records.
         lookup: WordLookup,
         /// The approximate number of entries with the prefixes of `lookup`. Many of them are read before the first
         /// record.
-        prefix_entries: u64,
+        prefix_entry_count: u64,
         /// The range of the ledger.
         range: LedgerRange,
         /// Whether to read from newest to oldest.
@@ -155,9 +155,9 @@ pub enum QueryAccessPath {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunGrouping {
     /// All records form one run.
-    All,
+    SingleRun,
     /// Index entries with equal values in this many leading fields; see
-    /// [`IndexFields::prefix_bytes`].
+    /// [`IndexFields::prefix_len`].
     Fields(usize),
     /// Records with the same commit time.
     Time,
@@ -179,17 +179,17 @@ pub struct QueryPlan {
     /// The data to read.
     pub access: QueryAccessPath,
     /// The conditions to check for each record; [`Filter::all`] if there are none.
-    pub residual: Filter,
+    pub residual_filter: Filter,
     /// Whether records are read in the requested order, or no order was requested.
-    pub sorted: bool,
+    pub is_sorted: bool,
     /// How to order records without a full sort. The caller may ignore this and sort by
     /// [`super::Sort`] instead.
     pub partial_sort: Option<PartialSort>,
     /// Whether `residual` can be checked without the document: for an index with
     /// [`super::IndexEntry`] only, otherwise with the record's metadata.
-    pub covered: bool,
+    pub is_covered: bool,
     /// The approximate number of entries or records to read.
-    pub estimate: u64,
+    pub estimated_read_count: u64,
     /// The reason for this plan, as text.
     pub reason: String,
     /// The name of the index.
@@ -204,9 +204,9 @@ struct CandidatePlan {
     access: QueryAccessPath,
     residual: Filter,
     order: OrderMatch,
-    covered: bool,
+    is_covered: bool,
     /// The number of entries or records in the whole access.
-    entries: u64,
+    entry_count: u64,
     index_name: Option<String>,
     conditions: Vec<Object>,
     /// The reason for this access, as text.
@@ -237,24 +237,26 @@ pub fn plan_count(
 }
 
 /// Selects the plan for values of all matching records. Also returns whether the values are read from index entries
-/// and not from records. This needs an index for which `has_values` returns true, and a filter that its entries can
+/// and not from records. This needs an index for which `covers_values` returns true, and a filter that its entries can
 /// decide.
-pub fn plan_values(
+pub fn plan_value_read(
     filter: &Filter,
-    has_values: &dyn Fn(&IndexFields) -> bool,
+    covers_values: &dyn Fn(&IndexFields) -> bool,
     indexes: &[PlannerIndex<'_>],
     statistics: &dyn PlannerStatistics,
 ) -> (QueryPlan, bool) {
-    let all = candidate_plans(filter, &Sort::default(), indexes, statistics);
-    let (cost, plan) = cost::cheapest_with_cost(all, QueryGoal::Fetch { limit: None }, statistics);
-    let mut work_budget = index::DISJUNCTION_WORK_MAX;
-    let usable = indexes.iter().filter(|index| !index.holds_arrays && has_values(index.fields));
-    let covered: Vec<CandidatePlan> = usable
+    let candidates = candidate_plans(filter, &Sort::default(), indexes, statistics);
+    let (cost, plan) =
+        cost::cheapest_with_cost(candidates, QueryGoal::Fetch { limit: None }, statistics);
+    let mut work_budget = index::DISJUNCTION_VALUES_EXAMINED_MAX;
+    let covering_indexes =
+        indexes.iter().filter(|index| !index.has_arrays && covers_values(index.fields));
+    let covered: Vec<CandidatePlan> = covering_indexes
         .flat_map(|index| {
             let order = Sort::from_index(index.fields);
             index::candidate_plans(filter, &order, index, statistics, &mut work_budget)
         })
-        .filter(|candidate| candidate.covered && candidate.order == OrderMatch::Sorted)
+        .filter(|candidate| candidate.is_covered && candidate.order == OrderMatch::Sorted)
         .collect();
     if covered.is_empty() {
         return (plan, false);
@@ -272,13 +274,13 @@ fn candidate_plans(
     indexes: &[PlannerIndex<'_>],
     statistics: &dyn PlannerStatistics,
 ) -> Vec<CandidatePlan> {
-    if filter.is_nothing() {
-        return vec![CandidatePlan::nothing("the filter accepts no record")];
+    if filter.rejects_all() {
+        return vec![CandidatePlan::empty("the filter accepts no record")];
     }
     let mut candidates = primary::candidate_plans(filter, sort, statistics);
-    let mut work_budget = index::DISJUNCTION_WORK_MAX;
+    let mut work_budget = index::DISJUNCTION_VALUES_EXAMINED_MAX;
     for index in indexes {
-        match index.fields.words() {
+        match index.fields.word_fields() {
             Some(fields) => {
                 candidates.extend(words::candidate_plan(filter, sort, index, fields, statistics))
             }
@@ -295,13 +297,13 @@ fn candidate_plans(
 }
 
 impl CandidatePlan {
-    fn nothing(reason: &str) -> Self {
+    fn empty(reason: &str) -> Self {
         CandidatePlan {
-            access: QueryAccessPath::Nothing,
+            access: QueryAccessPath::NoPossibleMatch,
             residual: Filter::all(),
             order: OrderMatch::Sorted,
-            covered: true,
-            entries: 0,
+            is_covered: true,
+            entry_count: 0,
             index_name: None,
             conditions: Vec::new(),
             reason: reason.to_owned(),

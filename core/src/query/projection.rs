@@ -22,14 +22,14 @@ use crate::limits::PROJECTION_FIELDS_MAX;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Projection {
-    all: bool,
+    selects_all: bool,
     paths: Vec<FieldPath>,
 }
 
 impl Projection {
     /// Returns the whole document.
     pub fn all() -> Self {
-        Projection { all: true, paths: Vec::new() }
+        Projection { selects_all: true, paths: Vec::new() }
     }
 
     /// Parses paths. Returns `invalid_argument` with the invalid path.
@@ -37,21 +37,22 @@ impl Projection {
         check_limit("the number of fields to show", fields.len(), PROJECTION_FIELDS_MAX)?;
         let mut paths = Vec::new();
         for text in fields {
+            // A target is a field of the document, or metadata such as `$key`.
             let target = Target::parse(text)
                 .map_err(|error| error.note("it was given as a field to show"))?;
             paths.extend(target.field().cloned());
         }
-        Ok(Projection { all: fields.is_empty(), paths })
+        Ok(Projection { selects_all: fields.is_empty(), paths })
     }
 
     /// Whether the whole document is returned.
     pub fn is_all(&self) -> bool {
-        self.all
+        self.selects_all
     }
 
     /// Whether any part of the document is returned.
     pub fn needs_document(&self) -> bool {
-        self.all || !self.paths.is_empty()
+        self.selects_all || !self.paths.is_empty()
     }
 
     /// The document with only the selected fields. An object without selected or existing fields is
@@ -60,19 +61,20 @@ impl Projection {
     /// If a path can mean several fields of the document, all of them are kept. `$number(…)` and `$time(…)` select the
     /// stored value. So each path reaches the same values in the result as in the document.
     pub fn apply(&self, document: &Object) -> Object {
-        if self.all {
+        if self.selects_all {
             return document.clone();
         }
+        // A route is one way to match a path against field names, which can themselves contain dots.
         let routes: Vec<Route<'_>> = self.paths.iter().flat_map(FieldPath::routes).collect();
-        select(document, &routes)
+        select_fields(document, &routes)
     }
 }
 
 /// The fields of `object` that `routes` lead to. The length of the routes limits the recursion.
-fn select(object: &Object, routes: &[Route<'_>]) -> Object {
+fn select_fields(object: &Object, routes: &[Route<'_>]) -> Object {
     let mut projected = Object::new();
     let mut nested = Vec::new();
-    for (name, rest) in routes.iter().flat_map(|route| route.steps()) {
+    for (name, rest) in routes.iter().flat_map(|route| route.next_name_splits()) {
         match (object.get(name), rest) {
             (Some(value), None) => drop(projected.insert(name, value)),
             (Some(value), Some(rest)) => nested.push((name, value, rest)),
@@ -89,14 +91,15 @@ fn select(object: &Object, routes: &[Route<'_>]) -> Object {
         let routes: Vec<Route<'_>> = same_field.iter().map(|(.., rest)| *rest).collect();
         match value {
             Value::Object(object) => {
-                let inner = select(object, &routes);
+                let inner = select_fields(object, &routes);
                 if !inner.is_empty() {
                     projected.insert(name, inner);
                 }
             }
             Value::Array(elements) => {
                 let objects = elements.iter().filter_map(Value::as_object);
-                let objects: Vec<Object> = objects.map(|object| select(object, &routes)).collect();
+                let objects: Vec<Object> =
+                    objects.map(|object| select_fields(object, &routes)).collect();
                 if objects.iter().any(|object| !object.is_empty()) {
                     let elements = objects.into_iter().map(Value::Object).collect();
                     projected.insert(name, Value::Array(elements));
@@ -109,7 +112,7 @@ fn select(object: &Object, routes: &[Route<'_>]) -> Object {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::doc;
@@ -128,8 +131,8 @@ mod tests {
             doc! { "a": { "c": { "d": null } } }.to_object()
         );
         for fields in [["a", "a.b"], ["a.b", "a"]] {
-            let whole = doc! { "a": { "b": 1, "c": { "d": null } } };
-            assert_eq!(project(&fields), whole.to_object());
+            let expected = doc! { "a": { "b": 1, "c": { "d": null } } };
+            assert_eq!(project(&fields), expected.to_object());
         }
     }
 
@@ -149,9 +152,9 @@ mod tests {
 
     #[test]
     fn a_faulty_field_is_named() {
-        for (field, named) in [("$id", "\"$id\""), ("", "\"\"")] {
+        for (field, expected_text) in [("$id", "\"$id\""), ("", "\"\"")] {
             let error = Projection::parse(&[field.into()]).unwrap_err();
-            assert!(error.detail().contains(named), "{error}");
+            assert!(error.detail().contains(expected_text), "{error}");
         }
     }
 }

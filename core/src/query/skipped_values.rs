@@ -2,7 +2,7 @@
 //! them.
 //!
 //! A query only notices whether it has met such a value, which costs little. If it has, each [`WarningProbe`] is counted
-//! by a query of its own (`shard/read/find/warnings.rs`). So the number does not depend on indexes and columns.
+//! by a query of its own (`shard/read/find/type_mismatches.rs`). So the number does not depend on indexes and columns.
 
 mod advice;
 pub(crate) mod misspelled_fields;
@@ -36,8 +36,8 @@ pub(crate) struct WarningProbe {
 }
 
 impl WarningProbe {
-    fn new(path: &FieldPath, mismatch: TypeMismatch, scope: FilterNode) -> Self {
-        let filter = Filter(FilterNode::and([mismatch.clone().condition_on(path), scope]));
+    fn new(path: &FieldPath, mismatch: TypeMismatch, scope_filter: FilterNode) -> Self {
+        let filter = Filter(FilterNode::and([mismatch.clone().condition_on(path), scope_filter]));
         WarningProbe {
             path: path.clone(),
             mismatch,
@@ -48,13 +48,15 @@ impl WarningProbe {
     }
 
     /// The values for which `target` is null, if it is a conversion such as `$number(size)`.
-    pub fn for_conversion(target: &Target, scope: &Filter) -> Option<Self> {
+    pub fn for_conversion(target: &Target, scope_filter: &Filter) -> Option<Self> {
         let path = target.field()?;
-        let filter =
-            Filter(FilterNode::and([type_mismatch::failed_conversion(path)?, scope.0.clone()]));
+        let filter = Filter(FilterNode::and([
+            type_mismatch::failed_conversion_condition(path)?,
+            scope_filter.0.clone(),
+        ]));
         Some(WarningProbe {
             filter,
-            ..WarningProbe::new(path, TypeMismatch::Any, FilterNode::all())
+            ..WarningProbe::new(path, TypeMismatch::AllValues, FilterNode::accept_all())
         })
     }
 
@@ -63,13 +65,13 @@ impl WarningProbe {
         let stored_path = type_mismatch::unconverted_path(path).unwrap_or_else(|| path.clone());
         WarningProbe {
             is_field_absent: true,
-            ..WarningProbe::new(&stored_path, TypeMismatch::Any, FilterNode::all())
+            ..WarningProbe::new(&stored_path, TypeMismatch::AllValues, FilterNode::accept_all())
         }
     }
 
     /// The fields that may be misspelt, if the result of `filter` is empty.
-    pub fn for_empty_result(filter: &Filter, is_empty: bool) -> Vec<Self> {
-        let required_fields = if is_empty {
+    pub fn for_empty_result(filter: &Filter, is_result_empty: bool) -> Vec<Self> {
+        let required_fields = if is_result_empty {
             misspelled_fields::required_fields(&filter.0)
         } else {
             Default::default()
@@ -91,8 +93,8 @@ impl WarningProbe {
         let (path, tests) =
             filter.type_sensitive_tests().into_iter().find(|it| it.0 == *time.field())?;
         let operand = tests.iter().find_map(|test| test.unparsable_operand(time))?;
-        let all = WarningProbe::new(&path, TypeMismatch::Any, FilterNode::and([]));
-        Some(WarningProbe { mismatch: TypeMismatch::InvalidOperand(operand.clone()), ..all })
+        let probe = WarningProbe::new(&path, TypeMismatch::AllValues, FilterNode::and([]));
+        Some(WarningProbe { mismatch: TypeMismatch::InvalidOperand(operand.clone()), ..probe })
     }
 
     /// The event times that have no hour.
@@ -102,46 +104,50 @@ impl WarningProbe {
 
     /// The texts that a minimum or a maximum cannot compare by their meaning.
     pub fn for_min_max(path: &FieldPath, scope: &Filter) -> Self {
-        WarningProbe::new(path, TypeMismatch::OtherTexts, scope.0.clone())
+        WarningProbe::new(path, TypeMismatch::NonAmountNonTimeTexts, scope.0.clone())
     }
 
     /// The fields of the conditions.
     pub fn for_filter(filter: &Filter) -> Vec<Self> {
-        let undecided = Filter(filter.undecided());
+        let depends_on_mismatch = Filter(filter.depends_on_mismatch_condition());
         let mut probes = Vec::new();
         for (path, tests) in filter.type_sensitive_tests().into_iter().take(MISMATCH_FIELDS_MAX) {
-            probes.extend(WarningProbe::for_conversion(&Target::Field(path.clone()), &undecided));
+            probes.extend(WarningProbe::for_conversion(
+                &Target::Field(path.clone()),
+                &depends_on_mismatch,
+            ));
             probes.push(WarningProbe::new(
                 &path,
-                TypeMismatch::ForTests(tests),
-                undecided.0.clone(),
+                TypeMismatch::IncomparableBy(tests),
+                depends_on_mismatch.0.clone(),
             ));
         }
         probes
     }
 
     /// Filters that find type mismatches in the parts of an index that a query with `filter` does not read.
-    pub fn index_filters(filter: &Filter, index: &IndexFields) -> Vec<Filter> {
+    pub fn unscanned_mismatch_filters(filter: &Filter, index: &IndexFields) -> Vec<Filter> {
         let probe = |(path, tests): (FieldPath, Vec<ValueTest>)| {
-            let earlier = &index.fields()[..index.position(&path)?];
-            let is_earlier = |node: &&FilterNode| match node {
+            let leading_fields = &index.fields()[..index.position(&path)?];
+            let is_on_leading_field = |node: &&FilterNode| match node {
                 FilterNode::Condition(target, _) => {
-                    earlier.iter().any(|field| field.target == *target)
+                    leading_fields.iter().any(|field| field.target == *target)
                 }
                 _ => false,
             };
-            let mismatch_condition = type_mismatch::failed_conversion(&path)
+            let mismatch_condition = type_mismatch::failed_conversion_condition(&path)
                 .unwrap_or_else(|| TypeMismatch::OutsideTestRanges(tests).condition_on(&path));
-            let others = filter.0.conjuncts().iter().filter(is_earlier).cloned();
-            Some(Filter(FilterNode::and(others.chain([mismatch_condition]))))
+            let leading_conditions =
+                filter.0.conjuncts().iter().filter(is_on_leading_field).cloned();
+            Some(Filter(FilterNode::and(leading_conditions.chain([mismatch_condition]))))
         };
         filter.type_sensitive_tests().into_iter().filter_map(probe).collect()
     }
 
-    /// The warning for a query that has met a type mismatch, if none is among the `examined` newest records.
-    pub fn uncounted_warning(&self, examined: u64) -> Warning {
+    /// The warning for a query that has met a type mismatch, if none is among the `examined_count` newest records.
+    pub fn uncounted_warning(&self, examined_count: u64) -> Warning {
         let message = format!(
-            "the filter may have left out older records whose values it cannot compare; only the newest {examined} were examined"
+            "the filter may have left out older records whose values it cannot compare; only the newest {examined_count} were examined"
         );
         Warning::new(Warning::UNFIT_VALUES, self.path.as_str(), message)
     }
@@ -154,7 +160,7 @@ impl WarningProbe {
         example: &impl RecordSource,
     ) -> Result<Warning> {
         let stored_path = type_mismatch::unconverted_path(&self.path)
-            .filter(|_| self.mismatch == TypeMismatch::Any);
+            .filter(|_| self.mismatch == TypeMismatch::AllValues);
         let value = example.field(stored_path.as_ref().unwrap_or(&self.path))?.into_value();
         let records = match (is_exact, count) {
             (true, 1) => "1 record".to_owned(),
@@ -176,7 +182,7 @@ pub(crate) struct SortNotationTracker {
     /// The first notation of each class of values in each sort field.
     first_seen: Vec<SeenNotation>,
     /// The sort fields, by position, and the classes whose values may be sorted wrongly.
-    mixed: Vec<(usize, TypeMismatch)>,
+    mixed_notations: Vec<(usize, TypeMismatch)>,
     /// For each sort field, whether a record had a value.
     has_value: [bool; SORT_FIELDS_MAX],
 }
@@ -205,8 +211,8 @@ impl SortNotationTracker {
                 .find(|first| first.sort_field == sort_field && first.class == class);
             let is_mixed = value_notation.is_none()
                 || first.is_some_and(|first| first.notation != value_notation);
-            if is_mixed && !self.mixed.contains(&(sort_field, class.clone())) {
-                self.mixed.push((sort_field, class));
+            if is_mixed && !self.mixed_notations.contains(&(sort_field, class.clone())) {
+                self.mixed_notations.push((sort_field, class));
             } else if first.is_none() {
                 self.first_seen.push(SeenNotation { sort_field, class, notation: value_notation });
             }
@@ -222,11 +228,12 @@ impl SortNotationTracker {
                 sort.event_time_for(key).map(|time| WarningProbe::for_invalid_times(time, filter)),
             );
             probes.extend(WarningProbe::for_conversion(&key.target, filter));
-            let absent = key.target.field().filter(|_| sort.event_time_for(key).is_none());
+            let field = key.target.field().filter(|_| sort.event_time_for(key).is_none());
             probes.extend(
-                absent.filter(|_| !self.has_value[sort_field]).map(WarningProbe::for_absent_field),
+                field.filter(|_| !self.has_value[sort_field]).map(WarningProbe::for_absent_field),
             );
-            let classes = self.mixed.iter().filter(|(mixed, _)| *mixed == sort_field);
+            let classes =
+                self.mixed_notations.iter().filter(|(field_index, _)| *field_index == sort_field);
             probes.extend(classes.filter_map(|(_, class)| {
                 let probe = WarningProbe::new(key.target.field()?, class.clone(), filter.0.clone());
                 Some(WarningProbe { is_descending: key.descending, ..probe })
@@ -250,11 +257,13 @@ fn classify_notation(value: &Value) -> Option<(TypeMismatch, Option<String>)> {
         let is_all_digits = text.bytes().all(|byte| byte.is_ascii_digit());
         return Some((TypeMismatch::DecimalTexts, is_all_digits.then(|| text.len().to_string())));
     }
-    match event_time::split_local(text) {
+    match event_time::split_local_time(text) {
         Some((_, offset)) => {
             let separator = if text.get(10..11) == Some(" ") { ' ' } else { 'T' };
             Some((TypeMismatch::TimeTexts, Some(format!("{separator}{offset}"))))
         }
-        None => event_time::has_year_last(text).then_some((TypeMismatch::TimeTexts, None)),
+        None => {
+            event_time::starts_with_year_last_date(text).then_some((TypeMismatch::TimeTexts, None))
+        }
     }
 }

@@ -36,40 +36,42 @@ impl Sort {
     /// Parses fields; `-field` means descending. Returns `invalid_argument` with the invalid field.
     pub fn parse(fields: &[String]) -> Result<Self> {
         check_limit("the number of fields of a sort", fields.len(), SORT_FIELDS_MAX)?;
-        let mut keys: Vec<SortField> = Vec::with_capacity(fields.len());
+        let mut sort_fields: Vec<SortField> = Vec::with_capacity(fields.len());
         for text in fields {
             let (name, descending) = split_direction(text);
             reject_sql_direction(name)?;
             let target =
                 Target::parse(name).map_err(|error| error.note("it was given as a sort field"))?;
-            if keys.iter().any(|key| key.target == target) {
+            if sort_fields.iter().any(|sort_field| sort_field.target == target) {
                 return Err(Error::invalid(format!("the sort field {name} is given twice")));
             }
-            keys.push(SortField { target, descending });
+            sort_fields.push(SortField { target, descending });
         }
         // Sequence numbers are unique, so fields after `$seq` have no effect.
-        if let Some(seq) = keys.iter().position(|key| key.target == Target::Seq) {
-            keys.truncate(seq + 1);
+        if let Some(seq_position) =
+            sort_fields.iter().position(|sort_field| sort_field.target == Target::Seq)
+        {
+            sort_fields.truncate(seq_position + 1);
         }
-        Ok(Sort { fields: keys, event_time: None })
+        Ok(Sort { fields: sort_fields, event_time: None })
     }
 
     /// The order in which an index is read.
     pub(super) fn from_index(fields: &IndexFields) -> Self {
-        let key = |field: &IndexField| SortField {
+        let to_sort_field = |field: &IndexField| SortField {
             target: field.target.clone(),
             descending: field.descending,
         };
         let newest_first = SortField { target: Target::Seq, descending: true };
-        let fields = fields.fields().iter().map(key).chain([newest_first]).collect();
+        let fields = fields.fields().iter().map(to_sort_field).chain([newest_first]).collect();
         Sort { fields, event_time: None }
     }
 
     /// The order that these fields have in a collection with this event time.
-    pub(crate) fn with_event_time(mut self, time: &Arc<EventTime>) -> Self {
-        for key in self.fields.iter_mut().filter(|key| time.sorts_as_time(&key.target)) {
-            key.target = Target::Field(time.field().clone());
-            self.event_time = Some(time.clone());
+    pub(crate) fn with_event_time(mut self, event_time: &Arc<EventTime>) -> Self {
+        for key in self.fields.iter_mut().filter(|key| event_time.sorts_as_time(&key.target)) {
+            key.target = Target::Field(event_time.field().clone());
+            self.event_time = Some(event_time.clone());
         }
         self
     }
@@ -79,9 +81,9 @@ impl Sort {
         self.event_time.is_some()
     }
 
-    /// The event time, if `key` is read as it.
-    pub(super) fn event_time_for(&self, key: &SortField) -> Option<&Arc<EventTime>> {
-        self.event_time.as_ref().filter(|time| key.target.field() == Some(time.field()))
+    /// The event time, if this sort field is read as it.
+    pub(super) fn event_time_for(&self, sort_field: &SortField) -> Option<&Arc<EventTime>> {
+        self.event_time.as_ref().filter(|time| sort_field.target.field() == Some(time.field()))
     }
 
     /// Whether no order is requested.
@@ -96,39 +98,45 @@ impl Sort {
 
     /// The fields as users write them.
     pub fn to_strings(&self) -> Vec<String> {
-        let sign = |key: &SortField| if key.descending { "-" } else { "" };
-        self.fields.iter().map(|key| format!("{}{}", sign(key), key.target.as_str())).collect()
+        let sign = |sort_field: &SortField| if sort_field.descending { "-" } else { "" };
+        self.fields
+            .iter()
+            .map(|sort_field| format!("{}{}", sign(sort_field), sort_field.target.as_str()))
+            .collect()
     }
 
     /// The document fields that are compared.
     pub fn paths(&self) -> impl Iterator<Item = &FieldPath> {
-        self.fields.iter().filter_map(|key| key.target.field())
+        self.fields.iter().filter_map(|sort_field| sort_field.target.field())
     }
 
     /// The sort key of a record. Its bytes have the requested order. Fails only if reading from the source fails.
     pub fn sort_key(&self, source: &impl RecordSource) -> Result<Vec<u8>> {
         let mut out = Vec::with_capacity(self.fields.len() * 12 + 8);
-        for key in &self.fields {
-            match &key.target {
-                Target::Key => order::encode_text(source.key()?, key.descending, &mut out),
-                Target::Seq => encode_seq(source.seq(), key.descending, &mut out),
+        for sort_field in &self.fields {
+            match &sort_field.target {
+                Target::Key => order::encode_text(source.key()?, sort_field.descending, &mut out),
+                Target::Seq => encode_seq(source.seq(), sort_field.descending, &mut out),
                 Target::Time => {
-                    order::encode(&time_value(source.time_us()?), key.descending, &mut out);
+                    order::encode(&time_value(source.time_us()?), sort_field.descending, &mut out);
                 }
-                Target::Actor => order::encode(&source.actor()?, key.descending, &mut out),
-                Target::Revision => order::encode(&source.revision()?, key.descending, &mut out),
+                Target::Actor => order::encode(&source.actor()?, sort_field.descending, &mut out),
+                Target::Revision => {
+                    order::encode(&source.revision()?, sort_field.descending, &mut out)
+                }
                 Target::Transaction => {
-                    order::encode(&source.transaction()?, key.descending, &mut out);
+                    order::encode(&source.transaction()?, sort_field.descending, &mut out);
                 }
                 Target::Field(path) => {
                     let value = source.field(path)?.into_value();
-                    let mut put = |value: &Value| order::encode(value, key.descending, &mut out);
-                    match self.event_time_for(key).map(|time| time.nanos(&value)) {
-                        None => put(&value),
-                        Some(None) => put(&Value::Null),
+                    let mut encode =
+                        |value: &Value| order::encode(value, sort_field.descending, &mut out);
+                    match self.event_time_for(sort_field).map(|time| time.to_nanos(&value)) {
+                        None => encode(&value),
+                        Some(None) => encode(&Value::Null),
                         Some(Some(nanos)) => {
-                            put(&Value::Int(nanos.div_euclid(1000) as i64));
-                            put(&Value::Int(nanos.rem_euclid(1000) as i64));
+                            encode(&Value::Int(nanos.div_euclid(1000) as i64));
+                            encode(&Value::Int(nanos.rem_euclid(1000) as i64));
                         }
                     }
                 }
@@ -160,7 +168,7 @@ fn encode_seq(seq: u64, descending: bool, out: &mut Vec<u8>) {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::doc;
@@ -180,18 +188,18 @@ mod tests {
         ];
         let sort = sort(fields).unwrap();
         let mut keyed: Vec<(Vec<u8>, u64)> = (0..4)
-            .map(|at| {
-                let key = ["k2", "k1", "k4", "k3"][at];
-                let time_us = [7, 7, 8, 8][at];
-                let document = &documents[at];
+            .map(|i| {
+                let key = ["k2", "k1", "k4", "k3"][i];
+                let time_us = [7, 7, 8, 8][i];
+                let document = &documents[i];
                 let record = EncodedRecord {
                     key,
-                    seq: at as u64,
+                    seq: i as u64,
                     time_us,
                     provenance: Default::default(),
                     document,
                 };
-                (sort.sort_key(&record).unwrap(), at as u64)
+                (sort.sort_key(&record).unwrap(), i as u64)
             })
             .collect();
         keyed.sort();
@@ -219,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_faulty_sort_field_is_named() {
-        for (fields, named) in [
+        for (fields, expected_text) in [
             (vec!["a", "-a"], "a is given twice"),
             (vec!["$id"], "\"$id\""),
             (vec!["-"], "\"\""),
@@ -228,7 +236,7 @@ mod tests {
             (vec!["a"; 17], "limited to 16"),
         ] {
             let error = sort(&fields).unwrap_err();
-            assert!(error.detail().contains(named), "{error}");
+            assert!(error.detail().contains(expected_text), "{error}");
         }
     }
 }

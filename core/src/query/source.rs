@@ -37,7 +37,7 @@ pub trait RecordSource {
         Ok(PathValues::One(Cow::Owned(match target {
             Target::Key => self.key()?.into(),
             Target::Seq | Target::Time if !self.is_committed() => Value::Null,
-            Target::Seq => seq_value(self.seq()),
+            Target::Seq => u64_to_int_value(self.seq()),
             Target::Time => time_value(self.time_us()?),
             Target::Actor => self.actor()?,
             Target::Revision => self.revision()?,
@@ -48,7 +48,7 @@ pub trait RecordSource {
 }
 
 /// The sequence number as a value for comparisons.
-pub(super) fn seq_value(seq: u64) -> Value {
+pub(super) fn u64_to_int_value(seq: u64) -> Value {
     Value::Int(i64::try_from(seq).unwrap_or(i64::MAX))
 }
 
@@ -118,7 +118,7 @@ impl RecordSource for EncodedRecord<'_> {
     }
 
     fn revision(&self) -> Result<Value> {
-        Ok(seq_value(self.provenance.revision))
+        Ok(u64_to_int_value(self.provenance.revision))
     }
 
     fn transaction(&self) -> Result<Value> {
@@ -177,11 +177,11 @@ impl RecordSource for IndexEntry<'_> {
     }
 
     fn actor(&self) -> Result<Value> {
-        let at = self
+        let field_index = self
             .fields
-            .actor_position()
+            .actor_field_index()
             .ok_or_else(|| missing_value_error(Target::Actor.as_str()))?;
-        Ok(self.values.get(at).cloned().unwrap_or_default())
+        Ok(self.values.get(field_index).cloned().unwrap_or_default())
     }
 
     fn revision(&self) -> Result<Value> {
@@ -193,8 +193,9 @@ impl RecordSource for IndexEntry<'_> {
     }
 
     fn field(&self, path: &FieldPath) -> Result<PathValues<'_>> {
-        let at = self.fields.position(path).ok_or_else(|| missing_value_error(path.as_str()))?;
-        Ok(PathValues::One(Cow::Borrowed(self.values.get(at).unwrap_or(&Value::Null))))
+        let field_index =
+            self.fields.position(path).ok_or_else(|| missing_value_error(path.as_str()))?;
+        Ok(PathValues::One(Cow::Borrowed(self.values.get(field_index).unwrap_or(&Value::Null))))
     }
 }
 

@@ -59,12 +59,12 @@ impl Warning {
         Warning {
             since: cause.period().since.map(|it| it.to_string()),
             until: cause.period().until.map(|it| it.to_string()),
-            ..Warning::new(cause.code(), GAPS, cause.about(name))
+            ..Warning::new(cause.code(), GAPS, cause.message_for(name))
         }
     }
 
     /// The warning about a time after the `end` of a history that no follower continues.
-    pub(crate) fn after_history(end: Timestamp, name: &str) -> Warning {
+    pub(crate) fn for_time_after_history_end(end: Timestamp, name: &str) -> Warning {
         let message = format!(
             "the table of {name} was dropped or is not followed any more; its history covers no time after {end}"
         );

@@ -1,5 +1,5 @@
 //! Connects a shard to the Raft group of its replicas. The shard proposes its batches to the group, and the leader
-//! opens a write epoch.
+//! opens a write epoch: the period in which it may evaluate writes.
 //!
 //! Raft runs on the threads of an async runtime. Threads of the engine block until the runtime has a result. The
 //! runtime never blocks on them. Simulations use another runtime, which runs while a thread waits.
@@ -22,9 +22,9 @@ use super::leader::{heartbeats, role_watch};
 use super::log::raft_log::RaftLog;
 use super::log::store::LogStore;
 use super::log::sync_queue::{BlockingSpawner, SyncScheduler};
-use super::network_adapter::{AnnouncedCommit, RaftNetworkAdapter};
+use super::network_adapter::{AnnouncedCommitIndex, RaftNetworkAdapter};
 use super::state_machine::ShardStateMachine;
-use super::types::{GroupTypes, NodeId, RaftCommand};
+use super::types::{GroupTypeConfig, NodeId, RaftCommand};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -54,37 +54,37 @@ pub type RaftNode<C> = Raft<C, ShardStateMachine<C>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
     /// Interval of the heartbeats that the leader sends.
-    pub heartbeat_ms: u64,
+    pub heartbeat_interval_ms: u64,
     /// Minimum time without a heartbeat after which a follower starts an election. The maximum is twice as long.
-    pub election_ms: u64,
+    pub election_timeout_ms: u64,
 }
 
 impl Default for RaftTiming {
     fn default() -> Self {
-        RaftTiming { heartbeat_ms: 100, election_ms: 500 }
+        RaftTiming { heartbeat_interval_ms: 100, election_timeout_ms: 500 }
     }
 }
 
 /// The settings of a group.
 #[derive(Clone, Debug)]
 pub struct RaftSettings {
-    raft: Arc<Config>,
+    openraft_config: Arc<Config>,
     /// Interval of the heartbeats that the leader sends.
-    heartbeat: Duration,
+    heartbeat_interval: Duration,
     /// Time limit for the response to a heartbeat or to a request with entries.
     response_timeout: Duration,
 }
 
 /// Returns the settings of a group with this `timing`.
-pub fn config(timing: &RaftTiming) -> Result<RaftSettings> {
-    let RaftTiming { heartbeat_ms, election_ms } = *timing;
+pub fn settings_from_timing(timing: &RaftTiming) -> Result<RaftSettings> {
+    let RaftTiming { heartbeat_interval_ms, election_timeout_ms: election_ms } = *timing;
     // A follower waits for at most four times `election_ms` before it asks for votes. So if a leader sends entries but
     // gets no responses, the followers elect another one before it sends the entries again.
     let response_timeout_ms = 5 * election_ms;
     let config = Config {
         // `leader/heartbeats.rs` sends the heartbeats, and does so more often. This is the time that a removed leader
         // gives its successor, and after which openraft logs a heartbeat as late.
-        heartbeat_interval: (election_ms * 4 / 5).max(heartbeat_ms),
+        heartbeat_interval: (election_ms * 4 / 5).max(heartbeat_interval_ms),
         enable_heartbeat: false,
         // A follower that gets no message waits for the maximum, and then for a random time between the two.
         election_timeout_min: election_ms,
@@ -98,7 +98,7 @@ pub fn config(timing: &RaftTiming) -> Result<RaftSettings> {
         // A leader that has lost its quorum sends nothing for this time, so that the nodes that hear it can elect
         // another one.
         quorum_loss_probe_interval: Some(8 * election_ms),
-        // The restart points of the shard are the snapshots, and `RaftConsensus::release_up_to` decides what the log keeps.
+        // The restart points of the shard are the snapshots, and `RaftConsensus::release_log_up_to` decides what the log keeps.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // Time limit for the request that a node copies all data.
@@ -108,8 +108,8 @@ pub fn config(timing: &RaftTiming) -> Result<RaftSettings> {
     let config = config.validate();
     let config = config.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
     Ok(RaftSettings {
-        raft: Arc::new(config),
-        heartbeat: Duration::from_millis(heartbeat_ms),
+        openraft_config: Arc::new(config),
+        heartbeat_interval: Duration::from_millis(heartbeat_interval_ms),
         response_timeout: Duration::from_millis(response_timeout_ms),
     })
 }
@@ -117,7 +117,7 @@ pub fn config(timing: &RaftTiming) -> Result<RaftSettings> {
 /// How threads of the engine wait for the runtime of Raft.
 pub trait RaftRuntime: Clone + Send + Sync + 'static {
     /// Blocks until `future` is ready and returns its output.
-    fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output;
+    fn block_on_future<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output;
 
     /// Runs `future` in the background.
     fn spawn_task(&self, future: impl Future<Output = ()> + Send + 'static);
@@ -127,7 +127,7 @@ pub trait RaftRuntime: Clone + Send + Sync + 'static {
 
     /// Runs `sync`, which makes entries of a follower durable. It may also run on the calling thread, the one of Raft,
     /// because the follower cannot answer its leader before the sync has ended.
-    fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
+    fn run_follower_sync(&self, sync: impl FnOnce() + Send + 'static) {
         self.spawn_blocking_task(sync);
     }
 
@@ -139,7 +139,7 @@ pub trait RaftRuntime: Clone + Send + Sync + 'static {
 }
 
 impl RaftRuntime for tokio::runtime::Handle {
-    fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
+    fn block_on_future<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
         self.block_on(future)
     }
 
@@ -153,7 +153,7 @@ impl RaftRuntime for tokio::runtime::Handle {
 }
 
 /// The Raft group of a shard.
-struct RaftConsensus<C: GroupTypes, W> {
+struct RaftConsensus<C: GroupTypeConfig, W> {
     /// The handle of the local Raft node, which takes the proposals.
     node: RaftNode<C>,
     /// The Raft log, which replaces the WAL of the shard.
@@ -162,7 +162,7 @@ struct RaftConsensus<C: GroupTypes, W> {
     /// write it.
     erasure: Mutex<LogErasure>,
     /// How much of the log is kept even if no other node needs it.
-    log_bytes_max: u64,
+    retained_log_bytes: u64,
     /// How much of the log a leader keeps for nodes that lack entries.
     lag_bytes_max: u64,
     /// Lets threads of the engine block on the runtime of Raft.
@@ -170,7 +170,7 @@ struct RaftConsensus<C: GroupTypes, W> {
     /// The timeout of a proposal.
     proposal_timeout: Duration,
     /// Wakes the task that opens epochs.
-    suspended: Arc<Notify>,
+    epoch_closed: Arc<Notify>,
 }
 
 /// Entries that have to be removed from all files of the log, because they contain erased documents.
@@ -184,7 +184,7 @@ struct LogErasure {
     first_index_for_peers: u64,
 }
 
-impl<C: GroupTypes, W> RaftConsensus<C, W> {
+impl<C: GroupTypeConfig, W> RaftConsensus<C, W> {
     /// Returns the last entry that this node does not have to keep for itself or others.
     fn last_purgeable_index(&self) -> u64 {
         // Only the leader knows which entries the others have. A new node has none until it has copied the ledgers.
@@ -196,26 +196,27 @@ impl<C: GroupTypes, W> RaftConsensus<C, W> {
             .flatten()
             .map(|(_, last_index)| last_index.as_ref().map_or(0, |last_index| last_index.index + 1))
             .min();
-        let first_to_keep = |bytes_max| self.log.first_to_keep(bytes_max);
+        let first_to_keep = |bytes_max| self.log.first_index_to_keep(bytes_max);
         // Entries with erased documents are kept only for nodes that lack them, and only for some time.
         let LogErasure { last_index, first_index_for_peers, .. } = *self.erasure.lock();
-        let earliest =
-            first_to_keep(self.lag_bytes_max.max(self.log_bytes_max)).max(first_index_for_peers);
-        let latest = first_to_keep(self.log_bytes_max).max(last_index + 1);
-        let first = first_unreplicated
-            .map_or(latest, |unreplicated| unreplicated.min(latest).max(earliest));
-        first.saturating_sub(1)
+        let earliest_kept_index = first_to_keep(self.lag_bytes_max.max(self.retained_log_bytes))
+            .max(first_index_for_peers);
+        let latest_kept_index = first_to_keep(self.retained_log_bytes).max(last_index + 1);
+        let first_kept_index = first_unreplicated.map_or(latest_kept_index, |unreplicated| {
+            unreplicated.min(latest_kept_index).max(earliest_kept_index)
+        });
+        first_kept_index.saturating_sub(1)
     }
 }
 
-impl<C: GroupTypes, W: RaftRuntime> Consensus for RaftConsensus<C, W> {
+impl<C: GroupTypeConfig, W: RaftRuntime> Consensus for RaftConsensus<C, W> {
     fn propose(&self, entry: Bytes) -> Result<()> {
         let command = RaftCommand::new(entry)?;
-        self.runtime.wait(propose_command(&self.node, command, self.proposal_timeout))
+        self.runtime.block_on_future(propose_command(&self.node, command, self.proposal_timeout))
     }
 
     fn on_epoch_closed(&self) {
-        self.suspended.notify_one();
+        self.epoch_closed.notify_one();
     }
 
     fn log_bytes(&self) -> u64 {
@@ -227,7 +228,7 @@ impl<C: GroupTypes, W: RaftRuntime> Consensus for RaftConsensus<C, W> {
     }
 
     fn begin_erasure(&self) -> Result<u64> {
-        let (first_clean_segment, last_index) = self.log.begin_new_file()?;
+        let (first_clean_segment, last_index) = self.log.rotate_to_new_file()?;
         let mut erasure = self.erasure.lock();
         *erasure = LogErasure { first_clean_segment, last_index, ..*erasure };
         Ok(last_index)
@@ -237,36 +238,36 @@ impl<C: GroupTypes, W: RaftRuntime> Consensus for RaftConsensus<C, W> {
         self.erasure.lock().first_index_for_peers = index + 1;
     }
 
-    fn has_erased(&self) -> Result<bool> {
+    fn is_erasure_complete(&self) -> Result<bool> {
         let erasure = *self.erasure.lock();
-        self.log.try_delete_before(erasure.first_clean_segment)
+        self.log.try_delete_segments_before(erasure.first_clean_segment)
     }
 
-    fn release_up_to(&self, index: u64) {
-        let upto = self.last_purgeable_index().min(index);
+    fn release_log_up_to(&self, index: u64) {
+        let purge_index = self.last_purgeable_index().min(index);
         let node = self.node.clone();
         let log = self.log.clone();
         self.runtime.spawn_task(async move {
             // These calls only fail if the node has stopped. The next restart point repeats them.
-            if node.trigger().snapshot().await.is_err() || upto == 0 {
+            if node.trigger().snapshot().await.is_err() || purge_index == 0 {
                 return;
             }
             // Raft removes only entries that its newest snapshot contains.
             let snapshot_covers = |metrics: &RaftMetrics<C>| {
-                metrics.snapshot.is_some_and(|snapshot| snapshot.index >= upto)
+                metrics.snapshot.is_some_and(|snapshot| snapshot.index >= purge_index)
             };
             let wait_result =
                 node.wait(Some(SNAPSHOT_TIMEOUT)).metrics(snapshot_covers, "a snapshot").await;
             if wait_result.is_ok() {
-                log.schedule_purge(upto);
-                let _ = node.trigger().purge_log(upto).await;
+                log.schedule_purge(purge_index);
+                let _ = node.trigger().purge_log(purge_index).await;
             }
         });
     }
 }
 
 /// Proposes a command. Returns when this node has applied it.
-async fn propose_command<C: GroupTypes>(
+async fn propose_command<C: GroupTypeConfig>(
     node: &RaftNode<C>,
     command: RaftCommand,
     proposal_timeout: Duration,
@@ -287,23 +288,23 @@ async fn propose_command<C: GroupTypes>(
 }
 
 /// Parameters for starting a node.
-pub struct RaftStartParams<C: GroupTypes, N, W> {
+pub struct RaftStartParams<C: GroupTypeConfig, N, W> {
     /// Number of the node.
     pub node_id: NodeId,
     /// The settings of the group.
-    pub config: RaftSettings,
+    pub settings: RaftSettings,
     /// Connections to the other nodes.
     pub network: N,
     /// The log of the group.
     pub log: RaftLog,
     /// How much of the log this node always keeps, in bytes.
-    pub log_bytes_max: u64,
+    pub retained_log_bytes: u64,
     /// How much of the log this node keeps while it leads and another node lacks entries, in bytes. This includes
     /// nodes that copy the ledgers, which need all entries since the beginning of the copy.
     pub lag_bytes_max: u64,
     /// Receives the newest entry that this node announces as committed.
-    /// [`ReadIndex`](super::leader::read_index::ReadIndex) need it.
-    pub announced_commit: AnnouncedCommit,
+    /// [`ReadIndex`](super::leader::read_index::ReadIndex) needs it.
+    pub announced_commit: AnnouncedCommitIndex,
     /// The leases of this node, if it uses them. `ReadIndex` needs them too.
     pub leases: Option<Arc<ReadLeases<C>>>,
     /// How the shard's threads wait for the runtime.
@@ -313,47 +314,49 @@ pub struct RaftStartParams<C: GroupTypes, N, W> {
 }
 
 /// Starts a node and makes `database` write through the group. Runs on the runtime of the caller.
-pub async fn start<C, N, W>(
+pub async fn start_node<C, N, W>(
     database: &Database,
-    start: RaftStartParams<C, N, W>,
+    params: RaftStartParams<C, N, W>,
 ) -> Result<RaftNode<C>>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C> + NetSnapshot<C, SnapshotData = ()>,
     W: RaftRuntime,
 {
     let shard = &database.shard;
-    let RaftStartParams { node_id, config, network, log, log_bytes_max, lag_bytes_max, .. } = start;
-    let RaftStartParams { announced_commit, leases, runtime, proposal_timeout, .. } = start;
+    let RaftStartParams {
+        node_id, settings, network, log, retained_log_bytes, lag_bytes_max, ..
+    } = params;
+    let RaftStartParams { announced_commit, leases, runtime, proposal_timeout, .. } = params;
     // Start Raft with the shard as its state machine.
     let blocking_runtime = runtime.clone();
-    let background: BlockingSpawner =
+    let spawn_blocking: BlockingSpawner =
         Arc::new(move |task| blocking_runtime.spawn_blocking_task(task));
     let sync_shard = shard.clone();
     let store: LogStore = log
         .store()?
         .with_sync_scheduler(sync_scheduler(runtime.clone(), move || sync_shard.is_leader()));
-    let replica = ShardStateMachine::<C>::new(shard.clone(), store.reader(), background);
-    let RaftSettings { raft, heartbeat, response_timeout } = config;
+    let state_machine = ShardStateMachine::<C>::new(shard.clone(), store.reader(), spawn_blocking);
+    let RaftSettings { openraft_config, heartbeat_interval, response_timeout } = settings;
     let network = RaftNetworkAdapter { network, response_timeout, announced_commit, leases };
-    let node = RaftNode::<C>::new(node_id, raft, network, store, replica).await;
+    let node = RaftNode::<C>::new(node_id, openraft_config, network, store, state_machine).await;
     let node = node.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
     if log.has_erasure_entry() {
         shard.log_cleaner.request_cleaning();
     }
     // Send the writes of the shard through Raft from now on.
     let erasure = Mutex::default();
-    let suspended = Arc::<Notify>::default();
+    let epoch_closed = Arc::<Notify>::default();
     let consensus = RaftConsensus {
         node: node.clone(),
         log,
         erasure,
-        log_bytes_max,
+        retained_log_bytes,
         lag_bytes_max,
         runtime: runtime.clone(),
         proposal_timeout,
-        suspended: suspended.clone(),
+        epoch_closed: epoch_closed.clone(),
     };
     if let Err(error) = shard.join_group(Arc::new(consensus)) {
         // The node must not vote without a shard that applies its log. The first error is the cause, so a further one
@@ -361,12 +364,12 @@ where
         let _ = node.shutdown().await;
         return Err(error);
     }
-    drop(C::spawn(heartbeats::send_heartbeats(node.clone(), heartbeat, runtime.clone())));
+    drop(C::spawn(heartbeats::send_heartbeats(node.clone(), heartbeat_interval, runtime.clone())));
     drop(C::spawn(maintain_epoch(
         node.clone(),
         shard.clone(),
         proposal_timeout,
-        suspended,
+        epoch_closed,
         runtime,
     )));
     Ok(node)
@@ -380,17 +383,17 @@ pub(super) fn sync_scheduler(
 ) -> SyncScheduler {
     Arc::new(move |bytes, sync| match is_leader() || bytes > INLINE_SYNC_BYTES_MAX {
         true => runtime.spawn_blocking_task(sync),
-        false => runtime.sync_follower(sync),
+        false => runtime.run_follower_sync(sync),
     })
 }
 
 /// Opens a write epoch whenever the node leads and has none, and closes it when the node stops leading. Ends when the
 /// node stops.
-async fn maintain_epoch<C: GroupTypes>(
+async fn maintain_epoch<C: GroupTypeConfig>(
     node: RaftNode<C>,
     shard: Arc<Shard>,
     proposal_timeout: Duration,
-    suspended: Arc<Notify>,
+    epoch_closed: Arc<Notify>,
     runtime: impl RaftRuntime,
 ) {
     loop {
@@ -400,22 +403,24 @@ async fn maintain_epoch<C: GroupTypes>(
             (true, false) => {
                 // This fails if the leader has not heard from the other nodes for a moment. Retry as long as the node
                 // leads.
-                let opened = match open_epoch_command(&shard) {
+                let open_result = match open_epoch_command(&shard) {
                     Ok(command) => propose_command(&node, command, proposal_timeout).await,
                     Err(error) => Err(error),
                 };
-                if opened.is_err() || !shard.is_leader() {
+                if open_result.is_err() || !shard.is_leader() {
                     pause = EPOCH_RETRY_DELAY;
                 }
             }
-            (false, true) => shard.close_epoch(),
+            (false, true) => shard.end_leader_epoch(),
             _ => {}
         }
         let changed = pin!(role_watch::leadership_changed(&node, is_leader));
-        let suspended = pin!(suspended.notified());
+        let epoch_closed = pin!(epoch_closed.notified());
         // Waiting for a change fails when the node has stopped.
-        if let Ok(Either::Left((Err(_), _))) = C::timeout(pause, select(changed, suspended)).await {
-            shard.close_epoch();
+        if let Ok(Either::Left((Err(_), _))) =
+            C::timeout(pause, select(changed, epoch_closed)).await
+        {
+            shard.end_leader_epoch();
             return;
         }
     }

@@ -25,11 +25,11 @@ pub use log::encoding::check_membership;
 pub use log::raft_log::{RaftLog, RaftLogOptions};
 pub use log::reader::RaftLogReadHandle;
 pub use log::store::LogStore;
-pub use network_adapter::AnnouncedCommit;
+pub use network_adapter::AnnouncedCommitIndex;
 pub use state_machine::ShardStateMachine;
 pub use state_transfer::missing_entries::MissingEntries;
 pub use types::{
-    CommittedLeaderId, GroupTypes, LeaderId, LogId, MemberAddresses, Membership, NodeId,
+    CommittedLeaderId, GroupTypeConfig, LeaderId, LogId, MemberAddresses, Membership, NodeId,
     RaftCommand, RaftLogEntry, RaftPayload, TypeConfig, Vote,
 };
 

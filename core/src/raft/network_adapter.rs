@@ -2,17 +2,17 @@
 //!
 //! **Commit indexes** are sent to followers together with the next entries.
 //!
-//! After each commit, openraft sends every follower a request without entries, so that the follower applies what was
-//! committed. While clients write, the next entries follow within a millisecond, and their request contains the newest
-//! commit index too. So a request without entries waits for a short time, and is left out if another one follows.
-//! After a batch of many writers it waits longer, because the leader needs longer to answer them and to evaluate their
-//! next writes.
+//! After each commit, openraft sends every follower a request without entries, so that the follower applies
+//! what was committed. While clients write, the next entries follow within a millisecond, and their request
+//! contains the newest commit index too. So a request without entries waits for a short time, and is skipped
+//! if another one follows. After a batch of many writers it waits longer, because the leader needs longer to
+//! answer them and to evaluate their next writes.
 //!
-//! This is safe, because Raft tolerates lost messages. A request that is left out is never reported as answered, so it
-//! proves neither that a follower has an entry nor that the leader still leads. Heartbeats are not delayed. They also
-//! contain the commit index.
+//! This is safe, because Raft tolerates lost messages. A skipped request is never reported as answered, so it
+//! proves neither that a follower has an entry nor that the leader still leads. Heartbeats are not delayed.
+//! They also contain the commit index.
 //!
-//! The newest commit index that was sent is noted ([`AnnouncedCommit`]), because followers can apply an entry before
+//! The newest commit index that was sent is noted ([`AnnouncedCommitIndex`]), because followers can apply an entry before
 //! the leader.
 //!
 //! **Snapshots** are sent to a node that lacks deleted entries. openraft repeats this until it succeeds. The node
@@ -46,8 +46,8 @@ use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::leader::leases::ReadLeases;
-use super::types::{GroupTypes, NodeId, RaftLogEntry, RaftPayload};
-use crate::shard::replica::raft_entry::batch_length;
+use super::types::{GroupTypeConfig, NodeId, RaftLogEntry, RaftPayload};
+use crate::shard::replica::raft_entry::batch_entry_count;
 
 /// Followers know the commit index within this time if no entries follow.
 const COMMIT_DELAY_MIN: Duration = Duration::from_millis(2);
@@ -57,44 +57,47 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// The newest log entry that this node has announced to others as committed. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct AnnouncedCommit(Arc<AtomicU64>);
+pub struct AnnouncedCommitIndex(Arc<AtomicU64>);
 
-impl AnnouncedCommit {
+impl AnnouncedCommitIndex {
     /// Returns the index of the entry, or 0 without one.
     pub fn index(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
 
     /// Records the committed entry of a request, before it is sent.
-    fn record<C: GroupTypes>(&self, request: &AppendEntriesRequest<C>) {
+    fn record<C: GroupTypeConfig>(&self, request: &AppendEntriesRequest<C>) {
         let committed = request.leader_commit.as_ref().map_or(0, |committed| committed.index);
         self.0.fetch_max(committed, Ordering::AcqRel);
     }
 }
 
 /// Returns the number of writes in an entry.
-fn writes_in(entry: &RaftLogEntry) -> u32 {
+fn write_count(entry: &RaftLogEntry) -> u32 {
     if let RaftPayload::Normal(command) = &entry.payload {
-        batch_length(command.entry())
+        batch_entry_count(command.entry_bytes())
     } else {
         0
     }
 }
 
-/// Leaves out requests without entries that are soon followed by another request. None waits longer than `delay_max`.
+/// Skips requests without entries that are soon followed by another request. None waits longer than
+/// `delay_max`.
 fn piggyback_commits<C, S>(
     requests: S,
     delay_max: Duration,
 ) -> impl Stream<Item = AppendEntriesRequest<C>> + OptionalSend + 'static
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    stream::unfold((Some(requests), 0_u32), move |(requests, writes)| async move {
+    stream::unfold((Some(requests), 0_u32), move |(requests, last_write_count)| async move {
         let mut requests = requests?;
         let mut request = requests.next().await?;
         let deadline = C::now()
-            + COMMIT_DELAY_PER_WRITE.saturating_mul(writes).clamp(COMMIT_DELAY_MIN, delay_max);
+            + COMMIT_DELAY_PER_WRITE
+                .saturating_mul(last_write_count)
+                .clamp(COMMIT_DELAY_MIN, delay_max);
         while request.entries.is_empty() {
             match C::timeout_at(deadline, requests.next()).await {
                 Ok(Some(newer)) => request = newer,
@@ -103,8 +106,8 @@ where
                 Err(_) => break,
             }
         }
-        let writes = request.entries.last().map_or(0, writes_in);
-        Some((request, (Some(requests), writes)))
+        let last_write_count = request.entries.last().map_or(0, write_count);
+        Some((request, (Some(requests), last_write_count)))
     })
 }
 
@@ -112,7 +115,7 @@ where
 type AppendResponses<'s, C> = BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>;
 
 /// Delays each response of the node `target` until `leases` release it.
-fn hold_for_leases<C: GroupTypes>(
+fn delay_for_lease_holders<C: GroupTypeConfig>(
     responses: AppendResponses<'_, C>,
     target: NodeId,
     leases: Arc<ReadLeases<C>>,
@@ -121,7 +124,7 @@ fn hold_for_leases<C: GroupTypes>(
         let leases = leases.clone();
         async move {
             if let Ok(Ok(Some(matched))) = response {
-                leases.wait_for_holders(target, matched).await;
+                leases.wait_for_lease_holders(target, matched).await;
             }
             response
         }
@@ -129,15 +132,15 @@ fn hold_for_leases<C: GroupTypes>(
 }
 
 /// Creates the connections of a node, which make these changes.
-pub(super) struct RaftNetworkAdapter<C: GroupTypes, N> {
+pub(super) struct RaftNetworkAdapter<C: GroupTypeConfig, N> {
     pub network: N,
     /// Time limit for the response to a heartbeat or to a request with entries.
     pub response_timeout: Duration,
-    pub announced_commit: AnnouncedCommit,
+    pub announced_commit: AnnouncedCommitIndex,
     pub leases: Option<Arc<ReadLeases<C>>>,
 }
 
-impl<C: GroupTypes, N> RaftNetworkAdapter<C, N> {
+impl<C: GroupTypeConfig, N> RaftNetworkAdapter<C, N> {
     fn wrap<P>(&self, target: NodeId, peer: P) -> ConnectionAdapter<C, P> {
         let announced_commit = self.announced_commit.clone();
         let leases = self.leases.clone();
@@ -153,7 +156,7 @@ impl<C: GroupTypes, N> RaftNetworkAdapter<C, N> {
 
 impl<C, N> RaftNetworkFactory<C> for RaftNetworkAdapter<C, N>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C>,
 {
@@ -176,17 +179,17 @@ where
 }
 
 /// A connection to another node. All calls except `stream_append` and `full_snapshot` are passed on unchanged.
-pub(super) struct ConnectionAdapter<C: GroupTypes, N> {
+pub(super) struct ConnectionAdapter<C: GroupTypeConfig, N> {
     target: NodeId,
     peer: N,
     response_timeout: Duration,
-    announced_commit: AnnouncedCommit,
+    announced_commit: AnnouncedCommitIndex,
     leases: Option<Arc<ReadLeases<C>>>,
 }
 
 impl<C, N> RaftNetworkV2<C> for ConnectionAdapter<C, N>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: NetAppend<C>
         + NetBackoff<C>
         + NetSnapshot<C>
@@ -224,7 +227,7 @@ where
         let responses = NetStreamAppend::stream_append(&mut self.peer, requests, option);
         match (self.leases.clone(), self.target) {
             (Some(leases), target) => {
-                Box::pin(responses.map_ok(move |it| hold_for_leases(it, target, leases)))
+                Box::pin(responses.map_ok(move |it| delay_for_lease_holders(it, target, leases)))
             }
             (None, _) => responses,
         }

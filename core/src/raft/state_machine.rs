@@ -17,11 +17,11 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use super::log::encoding::{membership_bytes, membership_from_bytes};
+use super::log::encoding::{membership_from_bytes, membership_to_bytes};
 use super::log::reader::RaftLogReadHandle;
-use super::log::store::io_error;
+use super::log::store::to_io_error;
 use super::log::sync_queue::BlockingSpawner;
-use super::types::{GroupTypes, LogId, RaftCommand, RaftPayload};
+use super::types::{GroupTypeConfig, LogId, RaftCommand, RaftPayload};
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::member::{MemberState, RaftPosition};
@@ -35,7 +35,7 @@ pub struct ShardStateMachine<C> {
     shard: Arc<Shard>,
     log: RaftLogReadHandle,
     spawn_blocking: BlockingSpawner,
-    types: PhantomData<fn() -> C>,
+    _type_config: PhantomData<fn() -> C>,
 }
 
 impl<C> Clone for ShardStateMachine<C> {
@@ -48,7 +48,7 @@ impl<C> ShardStateMachine<C> {
     /// Creates the state machine of a shard. The shard must have been opened as a node of a cluster, and `log` must be
     /// the log of its group. Large entries are applied by `spawn_blocking`.
     pub fn new(shard: Arc<Shard>, log: RaftLogReadHandle, spawn_blocking: BlockingSpawner) -> Self {
-        ShardStateMachine { shard, log, spawn_blocking, types: PhantomData }
+        ShardStateMachine { shard, log, spawn_blocking, _type_config: PhantomData }
     }
 
     /// Returns the shard.
@@ -58,14 +58,14 @@ impl<C> ShardStateMachine<C> {
 
     /// Applies the command at `log_position`. Returns when it is applied.
     async fn apply_command(&self, log_position: RaftPosition, command: RaftCommand) -> Result<()> {
-        if command.entry().len() <= INLINE_APPLY_BYTES_MAX {
-            return self.shard.apply_replicated(log_position, command.entry());
+        if command.entry_bytes().len() <= INLINE_APPLY_BYTES_MAX {
+            return self.shard.apply_replicated(log_position, command.entry_bytes());
         }
         let (sender, receiver) = oneshot::channel();
         let shard = self.shard.clone();
         (self.spawn_blocking)(Box::new(move || {
             // Sending fails only if Raft has stopped meanwhile.
-            let _ = sender.send(shard.apply_replicated(log_position, command.entry()));
+            let _ = sender.send(shard.apply_replicated(log_position, command.entry_bytes()));
         }));
         receiver.await.map_err(|_| Error::new(Code::Internal, "applying an entry panicked"))?
     }
@@ -82,25 +82,25 @@ pub(super) fn to_position(id: LogId) -> RaftPosition {
 }
 
 /// Converts the last applied entry and the members as of it.
-fn to_applied_state<C: GroupTypes>(
+fn to_applied_state<C: GroupTypeConfig>(
     applied: Option<(RaftPosition, MemberState)>,
 ) -> Result<(Option<LogId>, StoredMembershipOf<C>)> {
-    let (log_position, member) =
+    let (log_position, member_state) =
         applied.ok_or_else(|| Error::new(Code::Internal, "the shard belongs to no cluster"))?;
-    let membership = membership_from_bytes(&member.members.bytes)?;
-    let membership_log_id = to_log_id(member.members.position);
+    let membership = membership_from_bytes(&member_state.membership.bytes)?;
+    let membership_log_id = to_log_id(member_state.membership.position);
     Ok((
         Some(to_log_id(log_position)),
         StoredMembershipOf::<C>::new(Some(membership_log_id), membership),
     ))
 }
 
-impl<C: GroupTypes> RaftStateMachine<C> for ShardStateMachine<C> {
+impl<C: GroupTypeConfig> RaftStateMachine<C> for ShardStateMachine<C> {
     type SnapshotData = ();
     type SnapshotBuilder = ShardStateMachine<C>;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembershipOf<C>)> {
-        to_applied_state::<C>(self.shard.applied_member()).map_err(io_error)
+        to_applied_state::<C>(self.shard.applied_member_state()).map_err(to_io_error)
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -116,13 +116,13 @@ impl<C: GroupTypes> RaftStateMachine<C> for ShardStateMachine<C> {
             let log_position = to_position(entry.log_id);
             match entry.payload {
                 RaftPayload::Normal(command) => {
-                    self.apply_command(log_position, command).await.map_err(io_error)?;
+                    self.apply_command(log_position, command).await.map_err(to_io_error)?;
                 }
                 RaftPayload::Membership(members) => {
-                    let bytes = membership_bytes(&members).map_err(io_error)?;
-                    self.shard.skip_replicated(log_position, Some(bytes.into()));
+                    let bytes = membership_to_bytes(&members).map_err(to_io_error)?;
+                    self.shard.apply_non_command_entry(log_position, Some(bytes.into()));
                 }
-                RaftPayload::Blank => self.shard.skip_replicated(log_position, None),
+                RaftPayload::Blank => self.shard.apply_non_command_entry(log_position, None),
             }
             if let Some(responder) = responder {
                 responder.send(());
@@ -137,7 +137,7 @@ impl<C: GroupTypes> RaftStateMachine<C> for ShardStateMachine<C> {
 
     async fn install_snapshot(&mut self, _: &SnapshotMetaOf<C>, (): ()) -> io::Result<()> {
         // The network layer never sends snapshots. It makes the node copy the ledgers and restart.
-        Err(io_error(Error::new(Code::Unsupported, "a running replica cannot be replaced")))
+        Err(to_io_error(Error::new(Code::Unsupported, "a running replica cannot be replaced")))
     }
 
     /// Returns the snapshot for a node that lacks deleted entries. It ends with the last deleted entry and not at the
@@ -145,17 +145,18 @@ impl<C: GroupTypes> RaftStateMachine<C> for ShardStateMachine<C> {
     /// are to be deleted only to nodes that are already receiving them, so they count as deleted.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, ()>>> {
         let mut snapshot = self.build_snapshot().await?;
-        snapshot.meta.last_log_id = self.log.purge_point().or(snapshot.meta.last_log_id);
+        snapshot.meta.last_log_id =
+            self.log.last_purged_or_scheduled().or(snapshot.meta.last_log_id);
         Ok(Some(snapshot))
     }
 }
 
-impl<C: GroupTypes> RaftSnapshotBuilder<C> for ShardStateMachine<C> {
+impl<C: GroupTypeConfig> RaftSnapshotBuilder<C> for ShardStateMachine<C> {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, ()>> {
         let (last_log_id, last_membership) =
-            to_applied_state::<C>(self.shard.restart_member()).map_err(io_error)?;
+            to_applied_state::<C>(self.shard.restart_point_member_state()).map_err(to_io_error)?;
         let meta = SnapshotMetaOf::<C> { last_log_id, last_membership };
         Ok(SnapshotOf::<C, ()> { meta, snapshot: () })
     }

@@ -1,6 +1,6 @@
 //! Types of BlockDB's Raft groups. This is standard Raft: a term has one leader, so a log id consists of term and
 //! index, which are also fields of a log frame. The storage supports any type configuration with these types
-//! ([`GroupTypes`]), so that tests can use another runtime.
+//! ([`GroupTypeConfig`]), so that tests can use another runtime.
 
 use std::fmt;
 
@@ -44,7 +44,7 @@ pub type RaftPayload = openraft::EntryPayload<RaftCommand, Membership>;
 pub type RaftLogEntry = openraft::Entry<CommittedLeaderId, RaftPayload>;
 
 /// A type configuration that this module supports. Implemented for every matching configuration.
-pub trait GroupTypes:
+pub trait GroupTypeConfig:
     RaftTypeConfig<
         D = RaftCommand,
         R = (),
@@ -61,7 +61,7 @@ pub trait GroupTypes:
 {
 }
 
-impl<C> GroupTypes for C where
+impl<C> GroupTypeConfig for C where
     C: RaftTypeConfig<
             D = RaftCommand,
             R = (),
@@ -94,7 +94,7 @@ impl RaftCommand {
     }
 
     /// Returns the entry.
-    pub fn entry(&self) -> &Bytes {
+    pub fn entry_bytes(&self) -> &Bytes {
         &self.0
     }
 }
@@ -121,15 +121,15 @@ pub struct MemberAddresses {
 impl MemberAddresses {
     /// Creates a node. Other nodes reach it at `peer_address`, and clients at `client_address`.
     pub fn new(peer_address: impl Into<String>, client_address: impl Into<String>) -> Result<Self> {
-        let member = MemberAddresses {
+        let addresses = MemberAddresses {
             peer_address: peer_address.into(),
             client_address: client_address.into(),
         };
-        for address in [&member.peer_address, &member.client_address] {
-            let limit = "the length of a node's address in bytes";
-            check_limit(limit, address.len(), MEMBER_ADDRESS_BYTES_MAX)?;
+        for address in [&addresses.peer_address, &addresses.client_address] {
+            let limit_name = "the length of a node's address in bytes";
+            check_limit(limit_name, address.len(), MEMBER_ADDRESS_BYTES_MAX)?;
         }
-        Ok(member)
+        Ok(addresses)
     }
 
     /// Returns the address for other nodes.

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::explore;
-use super::machine::{Machine, document, only, thread};
-use crate::embedded::group_insert::{Insert, InsertGroup, InsertOutcome, Inserter};
+use super::explore_schedules;
+use super::harness::{ScheduleHarness, allow_errors, document_for_key, thread_body};
+use crate::embedded::group_insert::{CommitTurn, InsertGroup, InsertOutcome, InsertWithRequestId};
 use crate::error::Code;
 use crate::{Db, Keyed, Records, TransactionOptions};
 
 /// The keys of two collections in one snapshot.
-fn keys(db: &Db) -> [BTreeSet<String>; 2] {
+fn snapshot_keys(db: &Db) -> [BTreeSet<String>; 2] {
     let tx = db.begin(TransactionOptions::read_only()).expect("a snapshot");
     let keys = ["a", "b"].map(|name| {
         let records: Records = tx.collection(name).scan("".."~").expect("reads");
@@ -22,167 +22,176 @@ fn keys(db: &Db) -> [BTreeSet<String>; 2] {
 
 #[test]
 fn a_snapshot_holds_whole_transactions_and_never_goes_back_in_any_schedule() {
-    explore(300, || {
-        let machine = Machine::new(&["a", "b"], 3);
+    explore_schedules(300, || {
+        let harness = ScheduleHarness::new(&["a", "b"], 3);
         let mut threads = Vec::new();
         for writer in 0..3 {
-            threads.push(thread(move |machine| {
+            threads.push(thread_body(move |harness| {
                 for number in 0..2 {
                     let key = format!("{writer}{number}");
-                    machine
+                    harness
                         .db
                         .transaction(|tx| {
-                            tx.collection("a").insert((&*key, document(&key)))?;
-                            tx.collection("b").insert((&*key, document(&key)))
+                            tx.collection("a").insert((&*key, document_for_key(&key)))?;
+                            tx.collection("b").insert((&*key, document_for_key(&key)))
                         })
                         .expect("no other thread writes these keys");
-                    machine.note("a", &key);
-                    machine.note("b", &key);
+                    harness.record_acknowledged("a", &key);
+                    harness.record_acknowledged("b", &key);
                 }
             }));
         }
         for _ in 0..2 {
-            threads.push(thread(|machine| {
-                let mut before = BTreeSet::new();
+            threads.push(thread_body(|harness| {
+                let mut previous_keys = BTreeSet::new();
                 for _ in 0..4 {
-                    let [a, b] = keys(&machine.db);
+                    let [a, b] = snapshot_keys(&harness.db);
                     assert_eq!(a, b, "half a transaction");
-                    assert!(a.is_superset(&before), "{before:?} were there before {a:?}");
-                    before = a;
+                    assert!(
+                        a.is_superset(&previous_keys),
+                        "{previous_keys:?} were there before {a:?}"
+                    );
+                    previous_keys = a;
                 }
             }));
         }
-        machine.run(threads);
-        assert_eq!(keys(&machine.db)[0].len(), 6);
-        machine.end();
+        harness.run_threads(threads);
+        assert_eq!(snapshot_keys(&harness.db)[0].len(), 6);
+        harness.close_and_verify();
     });
 }
 
 #[test]
 fn acknowledged_records_stay_readable_while_they_move_to_ledger_and_tables_in_any_schedule() {
-    explore(300, || {
-        let machine = Machine::new(&["a"], 2);
+    explore_schedules(300, || {
+        let harness = ScheduleHarness::new(&["a"], 2);
         let mut threads = Vec::new();
         for writer in 0..2 {
-            threads.push(thread(move |machine| {
+            threads.push(thread_body(move |harness| {
                 for number in 0..3 {
-                    machine.insert("a", &format!("{writer}{number}")).expect("nothing fails");
+                    harness.insert("a", &format!("{writer}{number}")).expect("nothing fails");
                 }
             }));
         }
-        threads.push(thread(|machine| {
-            machine.db.rotate("a").expect("nothing fails");
-            machine.db.make_restart_point().expect("nothing fails");
-            machine.db.rotate("a").expect("nothing fails");
+        threads.push(thread_body(|harness| {
+            // `rotate` freezes the memtable of the collection, so that it is flushed.
+            harness.db.rotate("a").expect("nothing fails");
+            harness.db.make_restart_point().expect("nothing fails");
+            harness.db.rotate("a").expect("nothing fails");
         }));
-        threads.push(thread(|machine| {
+        threads.push(thread_body(|harness| {
             for _ in 0..3 {
-                machine.check_acknowledged(&machine.db);
+                harness.check_acknowledged(&harness.db);
             }
         }));
-        machine.run(threads);
-        machine.db.settle().expect("nothing fails");
-        machine.end();
+        harness.run_threads(threads);
+        // `settle` waits until the background work is done.
+        harness.db.settle().expect("nothing fails");
+        harness.close_and_verify();
     });
 }
 
 #[test]
 fn an_acknowledgement_outlives_a_power_loss_at_any_moment_in_any_schedule() {
-    explore(200, || {
-        let machine = Machine::new(&["a", "b"], 2);
+    explore_schedules(200, || {
+        let harness = ScheduleHarness::new(&["a", "b"], 2);
         let mut threads = Vec::new();
         for writer in 0..3 {
-            threads.push(thread(move |machine| {
+            threads.push(thread_body(move |harness| {
                 for number in 0..2 {
                     let collection = if (writer + number) % 2 == 0 { "a" } else { "b" };
                     let key = format!("{writer}{number}");
-                    machine.insert(collection, &key).expect("nothing fails");
+                    harness.insert(collection, &key).expect("nothing fails");
                 }
             }));
         }
-        threads.push(thread(|machine| {
-            machine.check_after_power_loss(1);
-            machine.check_after_power_loss(2);
+        threads.push(thread_body(|harness| {
+            harness.check_after_power_loss(1);
+            harness.check_after_power_loss(2);
         }));
-        machine.run(threads);
-        machine.end();
+        harness.run_threads(threads);
+        harness.close_and_verify();
     });
 }
 
 #[test]
 fn one_of_several_inserts_of_the_same_key_succeeds_in_any_schedule() {
-    explore(300, || {
-        let machine = Machine::new(&["a"], 2);
+    explore_schedules(300, || {
+        let harness = ScheduleHarness::new(&["a"], 2);
         let threads = (0..4).map(|_| {
-            thread(|machine| match machine.insert("a", "same") {
+            thread_body(|harness| match harness.insert("a", "same") {
                 Ok(()) => {}
                 Err(error) => {
                     assert_eq!(error.code(), Code::DuplicateKey);
                     // A refused writer must be able to read the existing record.
-                    assert!(machine.db.collection("a").get("same").expect("reads").is_some());
+                    assert!(harness.db.collection("a").get("same").expect("reads").is_some());
                 }
             })
         });
-        machine.run(threads.collect());
-        assert_eq!(machine.db.collection("a").count().expect("reads"), 1);
-        machine.end();
+        harness.run_threads(threads.collect());
+        assert_eq!(harness.db.collection("a").count().expect("reads"), 1);
+        harness.close_and_verify();
     });
 }
 
 #[test]
 fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
-    explore(300, || {
-        let machine = Machine::new(&["a"], 2);
-        let mut threads = vec![thread(|machine| {
-            only(machine.insert("a", "same"), &[Code::DuplicateKey]);
+    explore_schedules(300, || {
+        let harness = ScheduleHarness::new(&["a"], 2);
+        let mut threads = vec![thread_body(|harness| {
+            allow_errors(harness.insert("a", "same"), &[Code::DuplicateKey]);
         })];
-        for own in ["x", "y"] {
-            threads.push(thread(move |machine| {
-                let keys = [own, "same"];
-                let item = |key: &str| Keyed { key: Some(key.to_owned()), document: document(key) };
-                let insert = |key| Insert { item: item(key), request: None };
+        for own_key in ["x", "y"] {
+            threads.push(thread_body(move |harness| {
+                let keys = [own_key, "same"];
+                let item = |key: &str| Keyed {
+                    key: Some(key.to_owned()),
+                    document: document_for_key(key),
+                };
+                let insert = |key| InsertWithRequestId { item: item(key), request: None };
                 let inserts = keys.into_iter().map(|key| Ok(insert(key)));
-                let database = machine.db.database();
-                let part = InsertGroup::new(database, "a".to_owned(), None, inserts.collect());
-                let each = Inserter::new(database).insert(vec![part], &|_| Ok(())).remove(0);
-                for (key, each) in keys.into_iter().zip(each) {
-                    match each {
+                let database = harness.db.database();
+                let group = InsertGroup::new(database, "a".to_owned(), None, inserts.collect());
+                // An `CommitTurn` commits all writes of the database until it is dropped. Other writers wait for it.
+                let outcomes = CommitTurn::new(database).insert(vec![group], &|_| Ok(())).remove(0);
+                for (key, outcome) in keys.into_iter().zip(outcomes) {
+                    match outcome {
                         InsertOutcome::Done(record) => {
-                            if only(record, &[Code::DuplicateKey]).is_some() {
-                                machine.note("a", key);
+                            if allow_errors(record, &[Code::DuplicateKey]).is_some() {
+                                harness.record_acknowledged("a", key);
                             }
                         }
                         InsertOutcome::Alone(_) => {
-                            only(machine.insert("a", key), &[Code::DuplicateKey]);
+                            allow_errors(harness.insert("a", key), &[Code::DuplicateKey]);
                         }
                     }
                 }
             }));
         }
-        machine.run(threads);
-        assert_eq!(machine.db.collection("a").count().expect("reads"), 3);
-        machine.end();
+        harness.run_threads(threads);
+        assert_eq!(harness.db.collection("a").count().expect("reads"), 3);
+        harness.close_and_verify();
     });
 }
 
 #[test]
 fn transactions_that_read_before_they_write_lose_no_update_in_any_schedule() {
-    explore(200, || {
-        let machine = Machine::new(&["a", "b"], 3);
+    explore_schedules(200, || {
+        let harness = ScheduleHarness::new(&["a", "b"], 3);
         let threads = (0..3).map(|_| {
-            thread(|machine| {
-                let counted = machine.db.transaction(|tx| {
+            thread_body(|harness| {
+                let result = harness.db.transaction(|tx| {
                     let count = tx.collection("a").count()?;
                     let key = format!("{count:02}");
-                    tx.collection("a").insert((&*key, document(&key)))?;
+                    tx.collection("a").insert((&*key, document_for_key(&key)))?;
                     Ok(key)
                 });
-                let key = counted.expect("three get through within six tries");
-                machine.note("a", &key);
+                let key = result.expect("three get through within six tries");
+                harness.record_acknowledged("a", &key);
             })
         });
-        machine.run(threads.collect());
-        assert_eq!(keys(&machine.db)[0], ["00", "01", "02"].map(str::to_owned).into());
-        machine.end();
+        harness.run_threads(threads.collect());
+        assert_eq!(snapshot_keys(&harness.db)[0], ["00", "01", "02"].map(str::to_owned).into());
+        harness.close_and_verify();
     });
 }

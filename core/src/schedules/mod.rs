@@ -13,10 +13,10 @@
 
 #![allow(clippy::disallowed_methods)] // The duration of a soak test is real time.
 
+mod collection_changes;
 mod commits;
 mod failures;
-mod machine;
-mod structure;
+mod harness;
 
 use std::time::{Duration, Instant};
 
@@ -28,28 +28,28 @@ const STACK_BYTES: usize = 512 << 10;
 /// Number of thread switches in a rare schedule.
 const PCT_DEPTH: usize = 3;
 
-/// Runs `work` under `schedules` thread schedules, or a tenth of them (see [`crate::cases`]).
-pub fn explore(schedules: u32, work: impl Fn() + Send + Sync + Clone + 'static) {
-    let half = crate::cases::cases(schedules).div_ceil(2) as usize;
+/// Runs `work` under `schedule_count` thread schedules, or a tenth of them (see [`crate::cases`]).
+pub fn explore_schedules(schedule_count: u32, work: impl Fn() + Send + Sync + Clone + 'static) {
+    let iterations_per_scheduler = crate::cases::case_count(schedule_count).div_ceil(2) as usize;
     let mut config = Config::new();
     // Shuttle treats all atomic operations as sequentially consistent. Further reorderings allowed
     // by relaxed ones are not tested.
     config.silence_warnings = true;
     config.stack_size = STACK_BYTES;
-    let end = variable("BLOCKDB_SOAK_SECONDS").map(|s| Instant::now() + Duration::from_secs(s));
-    for seed in variable("BLOCKDB_SEED").unwrap_or(1).. {
+    let deadline = env_u64("BLOCKDB_SOAK_SECONDS").map(|s| Instant::now() + Duration::from_secs(s));
+    for seed in env_u64("BLOCKDB_SEED").unwrap_or(1).. {
         println!("repeat with: BLOCKDB_SEED={seed} cargo xtask test --only schedules");
-        let everywhere = RandomScheduler::new_from_seed(seed, half);
-        Runner::new(everywhere, config.clone()).run(work.clone());
-        let rarely = PctScheduler::new_from_seed(seed, PCT_DEPTH, half);
-        Runner::new(rarely, config.clone()).run(work.clone());
-        if end.is_none_or(|end| Instant::now() >= end) {
+        let random_scheduler = RandomScheduler::new_from_seed(seed, iterations_per_scheduler);
+        Runner::new(random_scheduler, config.clone()).run(work.clone());
+        let pct_scheduler = PctScheduler::new_from_seed(seed, PCT_DEPTH, iterations_per_scheduler);
+        Runner::new(pct_scheduler, config.clone()).run(work.clone());
+        if deadline.is_none_or(|deadline| Instant::now() >= deadline) {
             return;
         }
     }
 }
 
 /// Reads a number from the environment.
-fn variable(name: &str) -> Option<u64> {
+fn env_u64(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }

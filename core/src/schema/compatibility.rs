@@ -2,7 +2,7 @@
 //! accepts it. This is a simulation of one automaton by the other (Milner, "An algebraic definition
 //! of simulation between programs", 1971). The pair of nodes responsible for a value is compared,
 //! then the pairs for its fields and items, each pair once. The result is conservative: undecidable
-//! cases are reported, so an empty result is a guarantee.
+//! cases are reported, so an empty result is a guarantee. An *edge* leads from a node to that of one field.
 //!
 //! A pair is compatible if the newer node, after filling in its defaults, accepts every value that
 //! the older node accepts after filling in its own. A default is always valid for the schema of its
@@ -12,17 +12,17 @@
 use std::collections::HashSet;
 use std::fmt::Display;
 
-use super::bound::{CountRange, NumberBound, is_multiple};
 use super::defaults::fill_document;
 use super::node::{ACCEPT_ALL, PatternProperties, REJECT_ALL, SchemaNode, SchemaNodeId};
-use super::order::{self, SchemaNumber};
+use super::numeric_bounds::{CountRange, NumberBound, is_multiple};
 use super::type_set::TypeSet;
-use super::validate::check;
-use super::violations::{DisplayValue, ValuePath, ViolationList, shorten};
+use super::validate::validate_value;
+use super::value_order::{self, SchemaNumber};
+use super::violations::{DisplayValue, ValuePath, ViolationList, truncate_with_ellipsis};
 use crate::document::Value;
 use crate::error::Violation;
 use crate::limits::{SCHEMA_COMPARE_STEPS_MAX, VIOLATION_FOUND_CHARS_MAX};
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// One of the two schemas.
 #[derive(Clone, Copy)]
@@ -38,8 +38,8 @@ pub(super) fn compare(older: SchemaGraph<'_>, newer: SchemaGraph<'_>) -> Vec<Vio
         older: older.nodes,
         newer: newer.nodes,
         steps: vec![root],
-        seen: HashSet::new(),
-        work: 0,
+        seen_pairs: HashSet::new(),
+        work_units: 0,
         violations: ViolationList::default(),
     };
     // The root of a document is always an object. If the pair of roots occurs again deeper in the
@@ -49,10 +49,10 @@ pub(super) fn compare(older: SchemaGraph<'_>, newer: SchemaGraph<'_>) -> Vec<Vio
     while next < comparison.steps.len() && !comparison.violations.is_full() {
         comparison.compare_pair(next, TypeSet::ALL);
         next += 1;
-        if comparison.work > SCHEMA_COMPARE_STEPS_MAX {
+        if comparison.work_units > SCHEMA_COMPARE_STEPS_MAX {
             let found =
                 format!("schemas that take more than {SCHEMA_COMPARE_STEPS_MAX} steps to compare");
-            comparison.add(String::new(), "$ref", found);
+            comparison.add_violation(String::new(), "$ref", found);
             break;
         }
     }
@@ -88,8 +88,8 @@ struct SchemaComparison<'n> {
     older: &'n [SchemaNode],
     newer: &'n [SchemaNode],
     steps: Vec<ComparisonStep<'n>>,
-    seen: HashSet<(SchemaNodeId, SchemaNodeId)>,
-    work: usize,
+    seen_pairs: HashSet<(SchemaNodeId, SchemaNodeId)>,
+    work_units: usize,
     violations: ViolationList,
 }
 
@@ -106,90 +106,110 @@ impl<'n> SchemaComparison<'n> {
         {
             return self.report(step, rule, "no value is accepted any more");
         }
-        let (enumerable, open_types) = split_enumerable(older);
-        let open_types = open_types.and(relevant_types);
-        let refused = open_types.without(newer.types);
-        let undecided = relevant_types.without(refused);
-        self.try_values(
+        let (enumerable, unenumerated_types) = split_enumerable(older);
+        let unenumerated_types = unenumerated_types.intersection(relevant_types);
+        let rejected_types = unenumerated_types.without(newer.types);
+        let undecided_types = relevant_types.without(rejected_types);
+        self.check_individual_values(
             step,
-            enumerable.iter().filter(|value| undecided.intersects(TypeSet::from_value(value))),
+            enumerable
+                .iter()
+                .filter(|value| undecided_types.intersects(TypeSet::from_value(value))),
         );
-        if !refused.is_empty() {
-            let rule = newer.type_keyword(refused);
-            self.report(step, rule, format_args!("{refused} is not accepted any more"));
+        if !rejected_types.is_empty() {
+            let rule = newer.violated_type_keyword(rejected_types);
+            self.report(step, rule, format_args!("{rejected_types} is not accepted any more"));
         }
-        let open_types = open_types.and(newer.types);
+        let unenumerated_types = unenumerated_types.intersection(newer.types);
         if !newer.enums.is_empty() {
-            self.compare_with_choices(step, open_types);
+            self.compare_with_enum(step, unenumerated_types);
         }
-        if open_types.intersects(TypeSet::NUMBER) {
+        if unenumerated_types.intersects(TypeSet::NUMBER) {
             self.compare_numbers(step, older, newer);
         }
-        if open_types.intersects(TypeSet::STRING.or(TypeSet::BINARY)) {
-            self.compare_counts(step, ["minLength", "maxLength"], older.length, newer.length);
+        if unenumerated_types.intersects(TypeSet::STRING.union(TypeSet::BINARY)) {
+            self.compare_counts(
+                step,
+                ["minLength", "maxLength"],
+                older.length_range,
+                newer.length_range,
+            );
         }
-        if open_types.intersects(TypeSet::STRING) {
+        if unenumerated_types.intersects(TypeSet::STRING) {
             self.compare_patterns(step, older, newer);
         }
-        if open_types.intersects(TypeSet::ARRAY) {
+        if unenumerated_types.intersects(TypeSet::ARRAY) {
             self.compare_items(step, older, newer);
         }
-        if open_types.intersects(TypeSet::OBJECT) {
+        if unenumerated_types.intersects(TypeSet::OBJECT) {
             self.compare_fields(step, older, newer);
         }
         // Whether one union accepts everything that another accepts is not decided.
-        if !open_types.is_empty() {
+        if !unenumerated_types.is_empty() {
             for union in &newer.unions {
                 let found = "a new or changed set of schemas, which may refuse more";
-                self.report(step, union.rule, found);
+                self.report(step, union.keyword, found);
             }
-            if newer.not.iter().any(|node| self.newer[*node].types.intersects(open_types)) {
+            if newer
+                .not_nodes
+                .iter()
+                .any(|node| self.newer[*node].types.intersects(unenumerated_types))
+            {
                 self.report(step, "not", "a new or changed schema, which may refuse more");
             }
         }
     }
 
-    /// Compares values of the types `open_types` with the list of the newer node. A list can contain all
+    /// Compares values of the types `unenumerated_types` with the list of the newer node. A list can contain all
     /// values of null and boolean, but not all of any other type.
-    fn compare_with_choices(&mut self, step: usize, open_types: TypeSet) {
+    fn compare_with_enum(&mut self, step: usize, unenumerated_types: TypeSet) {
         let finite_values = [Value::Null, Value::Bool(false), Value::Bool(true)];
-        if open_types.without(TypeSet::NULL.or(TypeSet::BOOLEAN)).is_empty() {
-            self.try_values(
+        if unenumerated_types.without(TypeSet::NULL.union(TypeSet::BOOLEAN)).is_empty() {
+            self.check_individual_values(
                 step,
                 finite_values
                     .iter()
-                    .filter(|value| open_types.intersects(TypeSet::from_value(value))),
+                    .filter(|value| unenumerated_types.intersects(TypeSet::from_value(value))),
             );
         } else {
-            let rule = self.newer[self.steps[step].pair.1].enums[0].rule;
+            let rule = self.newer[self.steps[step].pair.1].enums[0].keyword;
             self.report(step, rule, "values outside the list are not accepted any more");
         }
     }
 
     /// Used if the older node accepts only a few values, which can be tried individually. Reports
     /// every violated rule with the first value and the number of values.
-    fn try_values<'v>(&mut self, step: usize, values: impl Iterator<Item = &'v Value>) {
+    fn check_individual_values<'v>(
+        &mut self,
+        step: usize,
+        values: impl Iterator<Item = &'v Value>,
+    ) {
         let (older_id, newer_id) = self.steps[step].pair;
         let mut rejections: Vec<Rejection<'v>> = Vec::new();
         for value in values {
-            self.work += 1;
+            self.work_units += 1;
             if first_violation(self.older, older_id, value).is_some() {
                 continue;
             }
             let Some(violation) = first_violation(self.newer, newer_id, value) else { continue };
-            let same = |other: &&mut Rejection<'v>| {
+            let is_same_rule = |other: &&mut Rejection<'v>| {
                 other.violation.rule == violation.rule && other.violation.path == violation.path
             };
-            match rejections.iter_mut().find(same) {
+            match rejections.iter_mut().find(is_same_rule) {
                 Some(rejection) => rejection.count += 1,
                 None => rejections.push(Rejection { violation, value, count: 1 }),
             }
         }
         for Rejection { violation, value, count } in rejections {
             let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-            let example = shorten(DisplayValue(value), VIOLATION_FOUND_CHARS_MAX / 2);
+            let example =
+                truncate_with_ellipsis(DisplayValue(value), VIOLATION_FOUND_CHARS_MAX / 2);
             let found = format_args!("{example}{more} not accepted any more");
-            self.add(join_path(&self.path(step), &violation.path), &violation.rule, found);
+            self.add_violation(
+                join_path(&self.path(step), &violation.path),
+                &violation.rule,
+                found,
+            );
         }
     }
 
@@ -198,31 +218,43 @@ impl<'n> SchemaComparison<'n> {
         if let Some(new) = newer.minimum
             && older.minimum.is_none_or(|old| is_lower(old, new))
         {
-            self.report(step, new.minimum_rule(), describe_change(older.minimum, newer.minimum));
+            self.report(step, new.minimum_keyword(), describe_change(older.minimum, newer.minimum));
         }
         let is_higher = |old: NumberBound, new| old.compare_maximum(new).is_gt();
         if let Some(new) = newer.maximum
             && older.maximum.is_none_or(|old| is_higher(old, new))
         {
-            self.report(step, new.maximum_rule(), describe_change(older.maximum, newer.maximum));
+            self.report(step, new.maximum_keyword(), describe_change(older.maximum, newer.maximum));
         }
-        for unit in &newer.multiples_of {
-            if !older.multiples_of.iter().any(|old| is_multiple(*old, *unit)) {
-                self.report(step, "multipleOf", format_args!("{unit} is new"));
+        for divisor in &newer.multiples_of {
+            if !older.multiples_of.iter().any(|old| is_multiple(*old, *divisor)) {
+                self.report(step, "multipleOf", format_args!("{divisor} is new"));
             }
         }
     }
 
     fn compare_items(&mut self, step: usize, older: &SchemaNode, newer: &SchemaNode) {
-        self.compare_counts(step, ["minItems", "maxItems"], older.item_count, newer.item_count);
+        self.compare_counts(
+            step,
+            ["minItems", "maxItems"],
+            older.item_count_range,
+            newer.item_count_range,
+        );
         // Defaults can make different items equal.
-        if newer.unique_items && (!older.unique_items || older.has_defaults || newer.has_defaults) {
+        if newer.requires_unique_items
+            && (!older.requires_unique_items || older.has_defaults || newer.has_defaults)
+        {
             self.report(step, "uniqueItems", "items that are equal are not accepted any more");
         }
-        for index in 0..older.prefix_items.len().max(newer.prefix_items.len()) {
-            self.enqueue(step, (older.item(index), newer.item(index)), None, "prefixItems");
+        for index in 0..older.prefix_item_nodes.len().max(newer.prefix_item_nodes.len()) {
+            self.enqueue(
+                step,
+                (older.item_node(index), newer.item_node(index)),
+                None,
+                "prefixItems",
+            );
         }
-        self.enqueue(step, (older.items, newer.items), None, "items");
+        self.enqueue(step, (older.items_node, newer.items_node), None, "items");
     }
 
     fn compare_counts(
@@ -254,79 +286,108 @@ impl<'n> SchemaComparison<'n> {
     fn compare_fields(&mut self, step: usize, older: &'n SchemaNode, newer: &'n SchemaNode) {
         // Fields that are filled in are counted too, so the bounds can only be compared if there
         // are no defaults.
-        let has_no_defaults = older.defaults.is_empty() && newer.defaults.is_empty();
-        let old = if has_no_defaults { older.field_count } else { CountRange::ANY };
-        self.compare_counts(step, ["minProperties", "maxProperties"], old, newer.field_count);
-        if newer.property_names != ACCEPT_ALL {
+        let has_no_defaults =
+            older.default_edge_indexes.is_empty() && newer.default_edge_indexes.is_empty();
+        let older_field_count_range =
+            if has_no_defaults { older.field_count_range } else { CountRange::ANY };
+        self.compare_counts(
+            step,
+            ["minProperties", "maxProperties"],
+            older_field_count_range,
+            newer.field_count_range,
+        );
+        if newer.property_names_node != ACCEPT_ALL {
             self.report(step, "propertyNames", "a new or changed schema, which may refuse names");
         }
-        let mut names: Vec<&'n str> =
-            older.edges.iter().chain(&newer.edges).map(|edge| &*edge.name).collect();
-        names.cold_sort_by(|a, b| order::compare_names(a, b));
+        let mut names: Vec<&'n str> = older
+            .property_edges
+            .iter()
+            .chain(&newer.property_edges)
+            .map(|edge| &*edge.name)
+            .collect();
+        names.size_optimized_sort_by(|a, b| value_order::compare_names(a, b));
         names.dedup();
-        self.work += names.len();
+        self.work_units += names.len();
         for name in names {
             // The first node is always responsible, whatever patterns match.
-            let old = older.children(name)[0].0;
-            for (new, refused_by) in newer.children(name) {
-                self.enqueue(step, (old, new), Some(name), refused_by);
+            let old = older.field_nodes(name)[0].0;
+            for (new, reject_keyword) in newer.field_nodes(name) {
+                self.enqueue(step, (old, new), Some(name), reject_keyword);
             }
         }
-        for PatternProperties { patterns, additional } in &newer.pattern_properties {
+        for PatternProperties { patterns, additional_properties_node: additional } in
+            &newer.pattern_properties
+        {
             for (_, new) in patterns {
-                self.enqueue(step, (older.additional, *new), None, "patternProperties");
+                self.enqueue(
+                    step,
+                    (older.additional_properties_node, *new),
+                    None,
+                    "patternProperties",
+                );
             }
-            self.enqueue(step, (older.additional, *additional), None, "additionalProperties");
+            self.enqueue(
+                step,
+                (older.additional_properties_node, *additional),
+                None,
+                "additionalProperties",
+            );
         }
-        self.enqueue(step, (older.additional, newer.additional), None, "additionalProperties");
-        for edge in newer.required.iter().map(|at| &newer.edges[*at]) {
+        self.enqueue(
+            step,
+            (older.additional_properties_node, newer.additional_properties_node),
+            None,
+            "additionalProperties",
+        );
+        for edge in newer.required_edge_indexes.iter().map(|index| &newer.property_edges[*index]) {
             if edge.default.is_some() {
                 continue;
             }
-            let position =
-                older.edges.binary_search_by(|o| order::compare_names(&o.name, &edge.name));
-            let found = match position.ok().map(|at| &older.edges[at]) {
-                Some(older) if older.required && older.default.is_none() => continue,
+            let position = older
+                .property_edges
+                .binary_search_by(|o| value_order::compare_names(&o.name, &edge.name));
+            let found = match position.ok().map(|index| &older.property_edges[index]) {
+                Some(older) if older.is_required && older.default.is_none() => continue,
                 Some(older) if older.default.is_some() => "the default was removed",
                 _ => "the field was optional",
             };
-            self.add(join_path(&self.path(step), &edge.name), "required", found);
+            self.add_violation(join_path(&self.path(step), &edge.name), "required", found);
         }
     }
 
     fn enqueue(
         &mut self,
-        from: usize,
+        parent_step: usize,
         pair: (SchemaNodeId, SchemaNodeId),
         name: Option<&'n str>,
         rule: &'static str,
     ) {
         // A node that accepts nothing is reported for every field that leads to it. It has no
         // further pairs.
-        if pair.1 == REJECT_ALL || self.seen.insert(pair) {
-            self.work += 1;
+        if pair.1 == REJECT_ALL || self.seen_pairs.insert(pair) {
+            self.work_units += 1;
             self.steps.push(ComparisonStep {
                 pair,
-                reached_by: Some(Transition { parent_step: from, name, rule }),
+                reached_by: Some(Transition { parent_step, name, rule }),
             });
         }
     }
 
     fn report(&mut self, step: usize, rule: &str, found: impl Display) {
-        self.add(self.path(step), rule, found);
+        self.add_violation(self.path(step), rule, found);
     }
 
-    fn add(&mut self, path: String, rule: &str, found: impl Display) {
+    fn add_violation(&mut self, path: String, rule: &str, found: impl Display) {
         self.violations.add(path, rule, "what the older schema accepts", found);
     }
 
     /// The dotted path to a step, with `*` for any item and any unnamed field.
     fn path(&self, step: usize) -> String {
         let mut names = Vec::new();
-        let mut at = step;
-        while let Some(Transition { parent_step, name, .. }) = self.steps[at].reached_by {
+        let mut current_step = step;
+        while let Some(Transition { parent_step, name, .. }) = self.steps[current_step].reached_by {
             names.push(name.unwrap_or("*"));
-            at = parent_step;
+            current_step = parent_step;
         }
         names.reverse();
         names.join(".")
@@ -340,29 +401,30 @@ fn split_enumerable(node: &SchemaNode) -> (Vec<Value>, TypeSet) {
         return (Vec::new(), node.types);
     };
     let mut enumerable = Vec::new();
-    let mut open_types = TypeSet::NONE;
+    let mut unenumerated_types = TypeSet::NONE;
     for choice in choices.values.iter() {
         match choice {
             // If its numbers may be integers or floats, or if missing fields are filled in, too
             // many different values are equal to this one.
-            Value::Array(_) | Value::Object(_) if node.has_defaults || holds_number(choice) => {
-                open_types = open_types.or(TypeSet::from_value(choice));
+            Value::Array(_) | Value::Object(_) if node.has_defaults || contains_number(choice) => {
+                unenumerated_types = unenumerated_types.union(TypeSet::from_value(choice));
             }
             _ => {
-                enumerable
-                    .extend(SchemaNumber::from_value(choice).and_then(SchemaNumber::to_other_type));
+                enumerable.extend(
+                    SchemaNumber::from_value(choice).and_then(SchemaNumber::to_other_number_type),
+                );
                 enumerable.push(choice.clone());
             }
         }
     }
-    (enumerable, open_types.and(node.types))
+    (enumerable, unenumerated_types.intersection(node.types))
 }
 
-fn holds_number(value: &Value) -> bool {
+fn contains_number(value: &Value) -> bool {
     match value {
         Value::Int(_) | Value::Float(_) => true,
-        Value::Array(items) => items.iter().any(holds_number),
-        Value::Object(fields) => fields.iter().any(|(_, value)| holds_number(value)),
+        Value::Array(items) => items.iter().any(contains_number),
+        Value::Object(fields) => fields.iter().any(|(_, value)| contains_number(value)),
         _ => false,
     }
 }
@@ -375,20 +437,21 @@ fn first_violation(nodes: &[SchemaNode], node: SchemaNodeId, value: &Value) -> O
         return Some(Violation { path: String::new(), rule, found: error.to_string() });
     }
     let mut violations = ViolationList::default();
-    check(nodes, node, &value, &ValuePath::Root, &mut violations);
+    validate_value(nodes, node, &value, &ValuePath::Root, &mut violations);
     violations.into_violations().into_iter().next()
 }
 
 /// Describes the change of a bound.
 fn describe_change<T: Display>(old: Option<T>, new: Option<T>) -> String {
-    let word = |bound: Option<T>| bound.map_or_else(|| "none".to_owned(), |b| b.to_string());
-    format!("from {} to {}", word(old), word(new))
+    let format_bound =
+        |bound: Option<T>| bound.map_or_else(|| "none".to_owned(), |b| b.to_string());
+    format!("from {} to {}", format_bound(old), format_bound(new))
 }
 
-/// Joins `path` and the relative path `below`.
-fn join_path(path: &str, below: &str) -> String {
-    match (path, below) {
+/// Joins `path` and the relative path `relative_path`.
+fn join_path(path: &str, relative_path: &str) -> String {
+    match (path, relative_path) {
         ("", path) | (path, "") => path.to_owned(),
-        _ => format!("{path}.{below}"),
+        _ => format!("{path}.{relative_path}"),
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::subschema::{JsonPointer, Subschema, SubschemaId};
 use super::type_set::TypeSet;
 use super::violations::ViolationList;
-use super::{order, parse, reference};
+use super::{parse, reference, value_order};
 use crate::document::{Object, Route, Unescaped, Value};
 use crate::error::{Error, Result};
 
@@ -22,7 +22,7 @@ pub(super) const SUBJECT_KEYWORD: &str = "x-subject";
 type PartialName<'m> = (&'m str, SubschemaId);
 
 /// The marks of one schema.
-pub struct SubjectMarks<'s> {
+pub struct DataSubjectMarks<'s> {
     subschemas: Vec<Subschema<'s>>,
     /// For each subschema, whether a mark can be reached from it. The walk skips the other subschemas.
     leads_to_mark: Vec<bool>,
@@ -30,20 +30,20 @@ pub struct SubjectMarks<'s> {
     has_dotted_names: bool,
 }
 
-impl<'s> SubjectMarks<'s> {
+impl<'s> DataSubjectMarks<'s> {
     /// Reads the marks of a schema that was accepted before. Returns `None` if it marks no field.
     pub fn from_schema(source: &'s Object) -> Option<Self> {
         // The faults were reported when the schema was set.
         let mut violations = ViolationList::default();
         let mut subschemas = parse::parse(source, false, &mut violations);
         reference::resolve(&mut subschemas, &mut violations);
-        let leads_to_mark = mark_reachability(&subschemas.list);
+        let leads_to_mark = subschemas_leading_to_marks(&subschemas.list);
         let has_dotted_names = subschemas
             .list
             .iter()
             .flat_map(|subschema| &subschema.properties)
             .any(|(name, _)| name.contains('.'));
-        leads_to_mark[0].then_some(SubjectMarks {
+        leads_to_mark[0].then_some(DataSubjectMarks {
             subschemas: subschemas.list,
             leads_to_mark,
             has_dotted_names,
@@ -56,20 +56,23 @@ impl<'s> SubjectMarks<'s> {
     }
 
     /// Whether a field that this dotted path can mean is marked.
-    pub fn covers(&self, path: &str) -> bool {
-        let unescaped = Unescaped::of(path);
-        let routes = [Some(Route::as_written(path)), unescaped.as_ref().map(Unescaped::route)];
-        routes.into_iter().flatten().any(|route| self.covers_route(route))
+    pub fn marks_field(&self, path: &str) -> bool {
+        // A path has two readings: literally, and with its escapes resolved. Each gives a route through the fields.
+        let unescaped = Unescaped::from_escaped_path(path);
+        let routes =
+            [Some(Route::from_literal_path(path)), unescaped.as_ref().map(Unescaped::route)];
+        routes.into_iter().flatten().any(|route| self.marks_route(route))
     }
 
     /// Names a mark of this schema that `newer` lacks: by the dotted path of its field, or else by its place in the
     /// schema.
-    pub fn missing_in(&self, newer: Option<&SubjectMarks<'_>>) -> Option<String> {
-        let (fields, others) = self.marked_paths();
-        let is_kept = |path: &String| newer.is_some_and(|newer| newer.covers(path));
-        let kept_others = newer.map(|newer| newer.marked_paths().1).unwrap_or_default();
+    pub fn first_mark_missing_in(&self, newer: Option<&DataSubjectMarks<'_>>) -> Option<String> {
+        let (fields, other_locations) = self.marked_paths();
+        let is_kept = |path: &String| newer.is_some_and(|newer| newer.marks_field(path));
+        let newer_locations = newer.map(|newer| newer.marked_paths().1).unwrap_or_default();
         let lost_field = fields.into_iter().find(|path| !is_kept(path));
-        lost_field.or(others.into_iter().find(|location| !kept_others.contains(location)))
+        lost_field
+            .or(other_locations.into_iter().find(|location| !newer_locations.contains(location)))
     }
 
     /// Returns the dotted paths of the marked fields. Marks without such a path, as in
@@ -80,12 +83,12 @@ impl<'s> SubjectMarks<'s> {
         // A subschema is visited once for each field of the document that leads to it, so recursive schemas end.
         let mut visited = BTreeSet::new();
         let mut pending = VecDeque::from([(0, 0, String::new())]);
-        while let Some((id, field, path)) = pending.pop_front() {
-            if !self.leads_to_mark[id] || !visited.insert((id, field)) {
+        while let Some((id, top_level_field_id, path)) = pending.pop_front() {
+            if !self.leads_to_mark[id] || !visited.insert((id, top_level_field_id)) {
                 continue;
             }
             let subschema = &self.subschemas[id];
-            if subschema.is_subject {
+            if subschema.is_data_subject {
                 fields.push(path.clone());
                 reached.insert(id);
             }
@@ -93,23 +96,24 @@ impl<'s> SubjectMarks<'s> {
             let items = subschema.items.filter(|_| subschema.prefix_items.is_empty());
             pending.extend(
                 subschema
-                    .conjuncts()
+                    .always_applied_subschemas()
                     .chain(unions)
                     .chain(items)
-                    .map(|it| (it, field, path.clone())),
+                    .map(|it| (it, top_level_field_id, path.clone())),
             );
             for (name, child) in &subschema.properties {
                 let dot = if path.is_empty() { "" } else { "." };
-                let first = if field == 0 { *child } else { field };
-                pending.push_back((*child, first, format!("{path}{dot}{name}")));
+                let top_level_field =
+                    if top_level_field_id == 0 { *child } else { top_level_field_id };
+                pending.push_back((*child, top_level_field, format!("{path}{dot}{name}")));
             }
         }
         let others = (0..self.subschemas.len())
-            .filter(|id| self.subschemas[*id].is_subject && !reached.contains(id));
+            .filter(|id| self.subschemas[*id].is_data_subject && !reached.contains(id));
         (fields, others.map(|id| format!("#{}", JsonPointer(&self.subschemas, id))).collect())
     }
 
-    fn covers_route(&self, route: Route<'_>) -> bool {
+    fn marks_route(&self, route: Route<'_>) -> bool {
         let object = Value::Object(Object::new());
         let text = Value::String(String::new());
         // The subschemas for each rest of the route, by its length. So each rest is visited once.
@@ -117,8 +121,9 @@ impl<'s> SubjectMarks<'s> {
         let mut is_marked = false;
         while let Some((_, (route, assigned))) = pending.pop_last() {
             let applicable = self.applicable_subschemas(assigned, &object);
-            for (name, rest) in route.steps() {
-                let children = applicable.iter().flat_map(|id| self.subschemas[*id].children(name));
+            for (name, rest) in route.next_name_splits() {
+                let children =
+                    applicable.iter().flat_map(|id| self.subschemas[*id].field_subschemas(name));
                 let children = children.map(|(child, _)| child);
                 match rest {
                     Some(rest) => {
@@ -148,19 +153,25 @@ impl<'s> SubjectMarks<'s> {
         let subschemas = || applicable.iter().map(|id| &self.subschemas[*id]);
         match value {
             Value::Object(fields) => {
-                if subschemas().any(|subschema| subschema.is_subject) {
+                if subschemas().any(|subschema| subschema.is_data_subject) {
                     visit(value);
                 }
                 for (name, field) in fields.iter() {
-                    let children = subschemas().flat_map(|subschema| subschema.children(name));
-                    let (mut next, inner) =
+                    let children =
+                        subschemas().flat_map(|subschema| subschema.field_subschemas(name));
+                    let (mut next, continuing_names) =
                         self.match_dotted_name(&applicable, partial_names, name);
                     next.extend(children.map(|(child, _)| child));
-                    self.walk(next, &inner, field, visit);
-                    let names: Vec<SubschemaId> =
+                    self.walk(next, &continuing_names, field, visit);
+                    let property_name_schemas: Vec<SubschemaId> =
                         subschemas().filter_map(|subschema| subschema.property_names).collect();
-                    if !names.is_empty() {
-                        self.walk(names, &[], &Value::String(name.to_owned()), visit);
+                    if !property_name_schemas.is_empty() {
+                        self.walk(
+                            property_name_schemas,
+                            &[],
+                            &Value::String(name.to_owned()),
+                            visit,
+                        );
                     }
                 }
             }
@@ -172,14 +183,14 @@ impl<'s> SubjectMarks<'s> {
                             subschema.prefix_items.get(index).copied().or(subschema.items);
                         next.extend(item_schema);
                         // As in queries, a field that is declared with one value can contain an array of them.
-                        if subschema.is_subject || subschema.prefix_items.is_empty() {
+                        if subschema.is_data_subject || subschema.prefix_items.is_empty() {
                             next.push(*id);
                         }
                     }
                     self.walk(next, partial_names, item, visit);
                 }
             }
-            _ if subschemas().any(|subschema| subschema.is_subject) => visit(value),
+            _ if subschemas().any(|subschema| subschema.is_data_subject) => visit(value),
             _ => {}
         }
     }
@@ -204,17 +215,17 @@ impl<'s> SubjectMarks<'s> {
             let declared = subschemas.iter().flat_map(|id| &self.subschemas[*id].properties);
             let names =
                 declared.map(|(name, subschema)| (&**name, *subschema)).chain(partial_names);
-            let mut ended = Vec::new();
-            let mut continued = Vec::new();
+            let mut complete_matches = Vec::new();
+            let mut partial_matches = Vec::new();
             for (name, subschema) in names.filter(|(_, subschema)| self.leads_to_mark[*subschema]) {
                 match name.split_once('.') {
-                    None if name == word => ended.push(subschema),
-                    Some((first, rest)) if first == word => continued.push((rest, subschema)),
+                    None if name == word => complete_matches.push(subschema),
+                    Some((first, rest)) if first == word => partial_matches.push((rest, subschema)),
                     _ => {}
                 }
             }
-            subschemas = ended;
-            partial_names = continued;
+            subschemas = complete_matches;
+            partial_names = partial_matches;
         }
         (subschemas, partial_names)
     }
@@ -232,15 +243,15 @@ impl<'s> SubjectMarks<'s> {
             }
             applicable.push(id);
             let subschema = &self.subschemas[id];
-            pending.extend(subschema.conjuncts());
+            pending.extend(subschema.always_applied_subschemas());
             for union in [&subschema.any_of, &subschema.one_of] {
                 // In a union with tags, the same field can be a person in one member and a company in another one.
                 let is_tagged =
                     union.iter().any(|member| self.matches_tag(*member, value) == Some(true));
-                let fits = |member: &&SubschemaId| {
+                let can_apply = |member: &&SubschemaId| {
                     !is_tagged || self.matches_tag(**member, value) != Some(false)
                 };
-                pending.extend(union.iter().filter(fits));
+                pending.extend(union.iter().filter(can_apply));
             }
             // A field that is declared as an array can contain a single value.
             if !matches!(value, Value::Array(_)) && subschema.prefix_items.is_empty() {
@@ -253,24 +264,27 @@ impl<'s> SubjectMarks<'s> {
     /// Whether `value` has the tags of a member of a union: its fields with `const` or `enum`. `None` without tags.
     fn matches_tag(&self, member: SubschemaId, value: &Value) -> Option<bool> {
         let fields = value.as_object()?;
-        let mut fits = None;
-        let referred =
+        let mut is_match = None;
+        let reference_chain =
             |id: SubschemaId| std::iter::successors(Some(id), |id| self.subschemas[*id].reference);
-        for (name, property) in referred(member).flat_map(|id| &self.subschemas[id].properties) {
+        for (name, property) in
+            reference_chain(member).flat_map(|id| &self.subschemas[id].properties)
+        {
             let Some(found) = fields.get(name) else { continue };
-            for choices in referred(*property).flat_map(|id| &self.subschemas[id].enums) {
-                if !choices.values.iter().any(|choice| order::compare(choice, found).is_eq()) {
+            for choices in reference_chain(*property).flat_map(|id| &self.subschemas[id].enums) {
+                if !choices.values.iter().any(|choice| value_order::compare(choice, found).is_eq())
+                {
                     return Some(false);
                 }
-                fits = Some(true);
+                is_match = Some(true);
             }
         }
-        fits
+        is_match
     }
 }
 
 /// For each subschema, whether it is marked or the walk can reach a marked subschema from it.
-fn mark_reachability(subschemas: &[Subschema<'_>]) -> Vec<bool> {
+fn subschemas_leading_to_marks(subschemas: &[Subschema<'_>]) -> Vec<bool> {
     let mut parents = vec![Vec::new(); subschemas.len()];
     for (id, subschema) in subschemas.iter().enumerate() {
         let fields = subschema.properties.iter().map(|(_, field)| *field);
@@ -282,28 +296,28 @@ fn mark_reachability(subschemas: &[Subschema<'_>]) -> Vec<bool> {
             .chain(&subschema.one_of)
             .copied();
         let others = subschema
-            .conjuncts()
-            .chain(subschema.additional)
+            .always_applied_subschemas()
+            .chain(subschema.additional_properties)
             .chain(subschema.items)
             .chain(subschema.property_names);
         fields.chain(lists).chain(others).for_each(|child| parents[child].push(id));
     }
-    let mut leads = vec![false; subschemas.len()];
+    let mut leads_to_mark = vec![false; subschemas.len()];
     let mut pending: Vec<SubschemaId> =
-        (0..subschemas.len()).filter(|id| subschemas[*id].is_subject).collect();
+        (0..subschemas.len()).filter(|id| subschemas[*id].is_data_subject).collect();
     while let Some(id) = pending.pop() {
-        if !std::mem::replace(&mut leads[id], true) {
+        if !std::mem::replace(&mut leads_to_mark[id], true) {
             pending.extend(&parents[id]);
         }
     }
-    leads
+    leads_to_mark
 }
 
 /// Refuses marks that can never match, because documents would not be found then. `subschemas` are those of `source`, with
 /// their references.
-pub(super) fn check_marks(source: &Object, subschemas: &[Subschema<'_>]) -> Result<()> {
+pub(super) fn check_subject_marks(source: &Object, subschemas: &[Subschema<'_>]) -> Result<()> {
     let marked: Vec<SubschemaId> =
-        (0..subschemas.len()).filter(|id| subschemas[*id].is_subject).collect();
+        (0..subschemas.len()).filter(|id| subschemas[*id].is_data_subject).collect();
     if count_marks(source) != marked.len() {
         return Err(Error::invalid(format!(
             "{SUBJECT_KEYWORD:?} is in an object that is not a schema; put it next to the \"type\" of a field"
@@ -314,8 +328,8 @@ pub(super) fn check_marks(source: &Object, subschemas: &[Subschema<'_>]) -> Resu
         let mut locations = std::iter::successors(subschemas[id].location, |location| {
             subschemas[location.parent].location
         });
-        let is_unused = locations.any(|location| location.keyword == "not");
-        if id == 0 || is_unused || !can_identify(subschemas, id, &mut cache) {
+        let is_inside_not = locations.any(|location| location.keyword == "not");
+        if id == 0 || is_inside_not || !can_hold_identifier(subschemas, id, &mut cache) {
             return Err(Error::invalid(format!(
                 "{SUBJECT_KEYWORD:?} at \"#{}\" can match no value; mark a field that contains a text, an integer or an array \
                  of them, outside of \"not\"",
@@ -328,31 +342,37 @@ pub(super) fn check_marks(source: &Object, subschemas: &[Subschema<'_>]) -> Resu
 
 /// Whether the subschema accepts a type that can contain an identifier. The limit on references in a row limits the
 /// recursion.
-fn can_identify(subschemas: &[Subschema<'_>], id: SubschemaId, cache: &mut [Option<bool>]) -> bool {
-    if let Some(is_identifier) = cache[id] {
-        return is_identifier;
+fn can_hold_identifier(
+    subschemas: &[Subschema<'_>],
+    id: SubschemaId,
+    cache: &mut [Option<bool>],
+) -> bool {
+    if let Some(can_hold) = cache[id] {
+        return can_hold;
     }
     let subschema = &subschemas[id];
-    let mut is_identifier =
-        subschema.types.intersects(TypeSet::STRING.or(TypeSet::INTEGER).or(TypeSet::ARRAY))
-            && subschema.conjuncts().all(|other| can_identify(subschemas, other, cache));
+    let mut can_hold =
+        subschema.types.intersects(TypeSet::STRING.union(TypeSet::INTEGER).union(TypeSet::ARRAY))
+            && subschema
+                .always_applied_subschemas()
+                .all(|other| can_hold_identifier(subschemas, other, cache));
     for union in [&subschema.any_of, &subschema.one_of] {
-        is_identifier &=
-            union.is_empty() || union.iter().any(|other| can_identify(subschemas, *other, cache));
+        can_hold &= union.is_empty()
+            || union.iter().any(|other| can_hold_identifier(subschemas, *other, cache));
     }
-    cache[id] = Some(is_identifier);
-    is_identifier
+    cache[id] = Some(can_hold);
+    can_hold
 }
 
 /// The number of marks at any place.
 fn count_marks(object: &Object) -> usize {
-    fn within(value: &Value) -> usize {
+    fn count_in_value(value: &Value) -> usize {
         match value {
-            Value::Array(values) => values.iter().map(within).sum(),
+            Value::Array(values) => values.iter().map(count_in_value).sum(),
             Value::Object(object) => count_marks(object),
             _ => 0,
         }
     }
     let direct = usize::from(object.get(SUBJECT_KEYWORD) == Some(&Value::Bool(true)));
-    direct + object.iter().map(|(_, value)| within(value)).sum::<usize>()
+    direct + object.iter().map(|(_, value)| count_in_value(value)).sum::<usize>()
 }

@@ -8,7 +8,7 @@ use super::type_set::TypeSet;
 use super::violations::ViolationList;
 use super::{parse, reference};
 use crate::document::Object;
-use crate::schema::similar::is_similar_name;
+use crate::schema::similar_names::is_similar_name;
 
 /// What a schema or a model says about a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,9 +40,9 @@ impl<'s> DeclaredFields<'s> {
 
     /// Looks for the field with the names `path`, outermost first. As in queries, a path leads through arrays.
     pub fn look_up(&self, path: &[&str]) -> FieldLookup {
-        let mut current = vec![0];
+        let mut current_subschema_ids = vec![0];
         for (depth, name) in path.iter().enumerate() {
-            let subschemas = self.applicable_subschemas(current);
+            let subschemas = self.applicable_subschemas(current_subschema_ids);
             let declared = || {
                 subschemas
                     .iter()
@@ -57,18 +57,20 @@ impl<'s> DeclaredFields<'s> {
                 break;
             }
 
-            let children = subschemas.iter().flat_map(|subschema| subschema.children(name));
-            let (named, others): (Vec<_>, Vec<_>) =
+            let children = subschemas.iter().flat_map(|subschema| subschema.field_subschemas(name));
+            let (named_schemas, additional_property_schemas): (Vec<_>, Vec<_>) =
                 children.partition(|(_, keyword)| *keyword != "additionalProperties");
-            current = named.into_iter().map(|(child, _)| child).collect();
-            if current.is_empty() {
-                let closed_count =
-                    others.iter().filter(|(child, _)| self.subschemas[*child].rejects_all).count();
+            current_subschema_ids = named_schemas.into_iter().map(|(child, _)| child).collect();
+            if current_subschema_ids.is_empty() {
+                let forbidding_count = additional_property_schemas
+                    .iter()
+                    .filter(|(child, _)| self.subschemas[*child].rejects_all)
+                    .count();
                 let object_count =
                     subschemas.iter().filter(|subschema| describes_fields(subschema)).count();
                 let similar = declared().find(|other| is_similar_name(other, name));
                 return FieldLookup::Unknown {
-                    is_forbidden: closed_count > 0 && closed_count == object_count,
+                    is_forbidden: forbidding_count > 0 && forbidding_count == object_count,
                     similar: similar.map(|other| [&path[..depth], &[other]].concat().join(".")),
                 };
             }
@@ -79,10 +81,10 @@ impl<'s> DeclaredFields<'s> {
     /// The subschemas that can apply to a value of the subschemas `stack`, or to its items.
     fn applicable_subschemas(&self, mut stack: Vec<SubschemaId>) -> Vec<&Subschema<'s>> {
         let mut visited = BTreeSet::new();
-        while let Some(at) = stack.pop() {
-            if visited.insert(at) {
-                let subschema = &self.subschemas[at];
-                stack.extend(subschema.conjuncts().chain(subschema.items));
+        while let Some(id) = stack.pop() {
+            if visited.insert(id) {
+                let subschema = &self.subschemas[id];
+                stack.extend(subschema.always_applied_subschemas().chain(subschema.items));
                 stack.extend(
                     [&subschema.any_of, &subschema.one_of, &subschema.prefix_items]
                         .into_iter()
@@ -90,13 +92,13 @@ impl<'s> DeclaredFields<'s> {
                 );
             }
         }
-        visited.into_iter().map(|at| &self.subschemas[at]).collect()
+        visited.into_iter().map(|id| &self.subschemas[id]).collect()
     }
 }
 
 /// Whether the subschema decides which fields an object has. `{"type": "object"}` does, because it allows all.
 fn describes_fields(subschema: &Subschema<'_>) -> bool {
-    let is_any_object = subschema.declared_types == TypeSet::OBJECT
-        && subschema.in_place_applicators().next().is_none();
-    !subschema.properties.is_empty() || subschema.additional.is_some() || is_any_object
+    let is_any_object = subschema.types_before_format == TypeSet::OBJECT
+        && subschema.same_value_subschemas().next().is_none();
+    !subschema.properties.is_empty() || subschema.additional_properties.is_some() || is_any_object
 }

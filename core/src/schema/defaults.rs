@@ -1,15 +1,16 @@
 //! Fills in default values: in documents when they are written, and in the defaults themselves when
 //! a schema is compiled. A default is used only if its parent object exists. Values that are filled
 //! in are complete, so one walk over a document is sufficient. Sizes are limited in both cases,
-//! because nested defaults multiply, and so do many objects that lack a large default.
+//! because nested defaults multiply, and so do many objects that lack a large default. In a compiled schema,
+//! an *edge* leads from the node of an object to the node of one of its properties.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::compile::{CompiledNodes, DefaultEdge};
-use super::node::{DefaultValue, EdgeCursor, SchemaNode, SchemaNodeId};
+use super::node::{DefaultValue, PropertyEdgeCursor, SchemaNode, SchemaNodeId};
 use super::subschema::{JsonPointer, Subschema, SubschemaId};
-use super::validate::check;
+use super::validate::validate_value;
 use super::violations::{DisplayValue, ValuePath, ViolationList};
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result, check_limit};
@@ -23,41 +24,41 @@ pub(super) fn fill_document(
     document: &mut Value,
     document_bytes: usize,
 ) -> Result<bool> {
-    let mut source = CompiledDefaults { nodes, bytes: document_bytes };
-    fill(nodes, root, document, 1, &mut source)
+    let mut source = CompiledDefaults { nodes, document_bytes };
+    fill_defaults(nodes, root, document, 1, &mut source)
 }
 
 /// The source of the values to fill in.
 trait DefaultSource {
-    type Refusal;
+    type FillError;
     /// The value for the field of the edge `edge_index` of `node`, at nesting level `depth`.
     fn default_for(
         &mut self,
         node: SchemaNodeId,
         edge_index: usize,
         depth: usize,
-    ) -> Result<DefaultValue, Self::Refusal>;
+    ) -> Result<DefaultValue, Self::FillError>;
 }
 
 /// Fills in missing fields below `value`, which is at nesting level `depth`.
-fn fill<S: DefaultSource>(
+fn fill_defaults<S: DefaultSource>(
     nodes: &[SchemaNode],
     node_id: SchemaNodeId,
     value: &mut Value,
     depth: usize,
     source: &mut S,
-) -> Result<bool, S::Refusal> {
+) -> Result<bool, S::FillError> {
     let node = &nodes[node_id];
     match value {
         Value::Object(object) if node.has_defaults => {
             fill_object(nodes, node_id, object, depth, source)
         }
         Value::Array(items) if node.has_defaults => {
-            let mut filled = false;
+            let mut has_filled = false;
             for (index, item) in items.iter_mut().enumerate() {
-                filled |= fill(nodes, node.item(index), item, depth + 1, source)?;
+                has_filled |= fill_defaults(nodes, node.item_node(index), item, depth + 1, source)?;
             }
-            Ok(filled)
+            Ok(has_filled)
         }
         _ => Ok(false),
     }
@@ -69,30 +70,32 @@ fn fill_object<S: DefaultSource>(
     object: &mut Object,
     depth: usize,
     source: &mut S,
-) -> Result<bool, S::Refusal> {
+) -> Result<bool, S::FillError> {
     let node = &nodes[node_id];
-    let mut filled = false;
-    let mut cursor = EdgeCursor::new(node);
+    let mut has_filled = false;
+    let mut cursor = PropertyEdgeCursor::new(node);
     for (name, value) in object.iter_mut() {
         let edge = cursor.find(name);
-        let child = edge.map_or(node.additional, |edge| edge.node);
-        filled |= fill(nodes, child, value, depth + 1, source)?;
+        let child = edge.map_or(node.additional_properties_node, |edge| edge.node);
+        has_filled |= fill_defaults(nodes, child, value, depth + 1, source)?;
         if edge.is_none() {
-            for (child, _) in node.pattern_properties.iter().flat_map(|each| each.children(name)) {
-                filled |= fill(nodes, child, value, depth + 1, source)?;
+            for (child, _) in
+                node.pattern_properties.iter().flat_map(|group| group.field_nodes(name))
+            {
+                has_filled |= fill_defaults(nodes, child, value, depth + 1, source)?;
             }
         }
     }
     let mut missing = Vec::new();
-    for edge in &node.defaults {
-        let name = &*node.edges[*edge].name;
+    for edge in &node.default_edge_indexes {
+        let name = &*node.property_edges[*edge].name;
         if !object.contains(name) {
             let default_value = source.default_for(node_id, *edge, depth + 1)?;
             missing.push((name, (*default_value.value).clone()));
         }
     }
     if missing.is_empty() {
-        return Ok(filled);
+        return Ok(has_filled);
     }
     // Inserting a single field moves all following ones. If many are missing, sorting them in
     // together is cheaper.
@@ -106,14 +109,14 @@ fn fill_object<S: DefaultSource>(
     Ok(true)
 }
 
-/// The completed defaults of a compiled schema, for a document of `bytes`.
+/// The completed defaults of a compiled schema. `document_bytes` is the size of the document so far.
 struct CompiledDefaults<'n> {
     nodes: &'n [SchemaNode],
-    bytes: usize,
+    document_bytes: usize,
 }
 
 impl DefaultSource for CompiledDefaults<'_> {
-    type Refusal = Error;
+    type FillError = Error;
 
     fn default_for(
         &mut self,
@@ -121,14 +124,15 @@ impl DefaultSource for CompiledDefaults<'_> {
         edge_index: usize,
         _depth: usize,
     ) -> Result<DefaultValue> {
-        let edge = &self.nodes[node].edges[edge_index];
+        let edge = &self.nodes[node].property_edges[edge_index];
         let default_value = edge.default.clone().ok_or_else(|| {
             Error::new(Code::Internal, "a default of the schema was not compiled")
         })?;
-        self.bytes = self.bytes.saturating_add(edge.name.len() + default_value.bytes_min);
+        self.document_bytes =
+            self.document_bytes.saturating_add(edge.name.len() + default_value.bytes_min);
         check_limit(
             "the size of a document in bytes, with the defaults of its schema,",
-            self.bytes,
+            self.document_bytes,
             DOCUMENT_BYTES_MAX,
         )?;
         Ok(default_value)
@@ -143,15 +147,15 @@ pub(super) fn complete_defaults(
     violations: &mut ViolationList,
 ) {
     let mut completer = DefaultCompleter {
-        nodes: &nodes.list,
+        nodes: &nodes.nodes,
         subschemas,
         edge_subschemas: nodes
             .default_edges
             .iter()
-            .map(|it| ((it.node, it.edge), it.subschema))
+            .map(|it| ((it.node, it.edge_index), it.subschema))
             .collect(),
         completed: HashMap::new(),
-        bytes: 0,
+        completed_bytes: 0,
     };
     let mut validated = HashSet::new();
     let mut reported = HashSet::new();
@@ -161,10 +165,10 @@ pub(super) fn complete_defaults(
         if !validated.insert((subschema, node)) {
             return;
         }
-        let raw = subschemas[subschema].default.as_deref().unwrap_or(&Value::Null);
+        let written_default = subschemas[subschema].default.as_deref().unwrap_or(&Value::Null);
         let expected = match default_value {
-            Err(error) => Some(error.expected()),
-            Ok(default_value) => describe_violation(&nodes.list, node, &default_value.value),
+            Err(error) => Some(error.expected_description()),
+            Ok(default_value) => describe_violation(&nodes.nodes, node, &default_value.value),
         };
         if let Some(expected) = expected
             && reported.insert(subschema)
@@ -173,33 +177,33 @@ pub(super) fn complete_defaults(
                 JsonPointer(subschemas, subschema),
                 "default",
                 expected,
-                DisplayValue(raw),
+                DisplayValue(written_default),
             );
         }
     };
-    let mut finished = Vec::new();
-    for DefaultEdge { node, edge, subschema } in &nodes.default_edges {
-        let child = nodes.list[*node].edges[*edge].node;
+    let mut completed_edges = Vec::new();
+    for DefaultEdge { node, edge_index: edge, subschema } in &nodes.default_edges {
+        let child = nodes.nodes[*node].property_edges[*edge].node;
         let default_value = completer.complete(*subschema, child, 2);
         validate(*subschema, child, &default_value);
-        finished.push((*node, *edge, default_value.ok()));
+        completed_edges.push((*node, *edge, default_value.ok()));
     }
     // Defaults that no missing field uses must be valid too.
     for (subschema, node) in &nodes.default_nodes {
         let default_value = completer.complete(*subschema, *node, 2);
         validate(*subschema, *node, &default_value);
     }
-    for (node, at, default_value) in finished {
-        nodes.list[node].edges[at].default = default_value;
+    for (node, edge_index, default_value) in completed_edges {
+        nodes.nodes[node].property_edges[edge_index].default = default_value;
     }
 }
 
 /// Describes the expected value for the first violation in `value`.
 fn describe_violation(nodes: &[SchemaNode], node: SchemaNodeId, value: &Value) -> Option<String> {
     let mut violations = ViolationList::default();
-    check(nodes, node, value, &ValuePath::Root, &mut violations);
-    let first = violations.summary();
-    (violations.total() > 0).then(|| format!("a value that satisfies its own schema ({first})"))
+    validate_value(nodes, node, value, &ValuePath::Root, &mut violations);
+    let summary = violations.summary();
+    (violations.total() > 0).then(|| format!("a value that satisfies its own schema ({summary})"))
 }
 
 /// The reason why a default cannot be completed.
@@ -211,7 +215,7 @@ enum DefaultError {
 }
 
 impl DefaultError {
-    fn expected(self) -> String {
+    fn expected_description(self) -> String {
         match self {
             DefaultError::Recursive => "a default that does not contain itself".to_owned(),
             DefaultError::TooDeep => {
@@ -237,7 +241,7 @@ struct DefaultCompleter<'n, 'p, 's> {
     /// The completed defaults; `None` while one is being completed.
     completed: HashMap<(SubschemaId, SchemaNodeId), Option<Result<DefaultValue, DefaultError>>>,
     /// The bytes completed so far.
-    bytes: usize,
+    completed_bytes: usize,
 }
 
 impl DefaultCompleter<'_, '_, '_> {
@@ -254,35 +258,39 @@ impl DefaultCompleter<'_, '_, '_> {
             None => {}
         }
         self.completed.insert((subschema, node), None);
-        let result = self.fill_in(subschema, node, depth);
+        let result = self.build_completed_default(subschema, node, depth);
         self.completed.insert((subschema, node), Some(result.clone()));
         result
     }
 
-    fn fill_in(
+    fn build_completed_default(
         &mut self,
         subschema: SubschemaId,
         node: SchemaNodeId,
         depth: usize,
     ) -> Result<DefaultValue, DefaultError> {
         self.charge_bytes(0)?;
-        let raw = self.subschemas[subschema].default.clone().unwrap_or_default();
-        let mut value = (*raw).clone();
-        let filled = fill(self.nodes, node, &mut value, depth, self)?;
-        let (bytes_min, height) = size_and_height(&value);
+        let written_default = self.subschemas[subschema].default.clone().unwrap_or_default();
+        let mut value = (*written_default).clone();
+        let has_filled = fill_defaults(self.nodes, node, &mut value, depth, self)?;
+        let (bytes_min, nesting_depth) = size_and_nesting_depth(&value);
         self.charge_bytes(bytes_min)?;
-        let value = if filled { Arc::new(value) } else { raw };
-        Ok(DefaultValue { value, bytes_min, height })
+        let value = if has_filled { Arc::new(value) } else { written_default };
+        Ok(DefaultValue { value, bytes_min, nesting_depth })
     }
 
     fn charge_bytes(&mut self, bytes: usize) -> Result<(), DefaultError> {
-        self.bytes = self.bytes.saturating_add(bytes);
-        if self.bytes > SCHEMA_DEFAULT_BYTES_MAX { Err(DefaultError::TooLarge) } else { Ok(()) }
+        self.completed_bytes = self.completed_bytes.saturating_add(bytes);
+        if self.completed_bytes > SCHEMA_DEFAULT_BYTES_MAX {
+            Err(DefaultError::TooLarge)
+        } else {
+            Ok(())
+        }
     }
 }
 
 impl DefaultSource for DefaultCompleter<'_, '_, '_> {
-    type Refusal = DefaultError;
+    type FillError = DefaultError;
 
     fn default_for(
         &mut self,
@@ -297,8 +305,8 @@ impl DefaultSource for DefaultCompleter<'_, '_, '_> {
             return Err(DefaultError::Recursive);
         };
         let default_value =
-            self.complete(*subschema, self.nodes[node].edges[edge_index].node, depth)?;
-        if depth + default_value.height > DOCUMENT_DEPTH_MAX + 1 {
+            self.complete(*subschema, self.nodes[node].property_edges[edge_index].node, depth)?;
+        if depth + default_value.nesting_depth > DOCUMENT_DEPTH_MAX + 1 {
             return Err(DefaultError::TooDeep);
         }
         // Count the bytes before they are copied, because one default may be filled into many
@@ -309,18 +317,19 @@ impl DefaultSource for DefaultCompleter<'_, '_, '_> {
 }
 
 /// The minimum length of the encoding of `value`, and its levels of arrays and objects.
-fn size_and_height(value: &Value) -> (usize, usize) {
-    let add_child = |(bytes, height): (usize, usize), (more, below): (usize, usize)| {
-        (bytes + more, height.max(below + 1))
+fn size_and_nesting_depth(value: &Value) -> (usize, usize) {
+    let add_child = |(bytes, nesting_depth): (usize, usize),
+                     (child_bytes, child_height): (usize, usize)| {
+        (bytes + child_bytes, nesting_depth.max(child_height + 1))
     };
     match value {
         Value::String(text) => (1 + text.len(), 0),
         Value::Binary(bytes) => (1 + bytes.len(), 0),
-        Value::Array(items) => items.iter().map(size_and_height).fold((1, 1), add_child),
+        Value::Array(items) => items.iter().map(size_and_nesting_depth).fold((1, 1), add_child),
         Value::Object(fields) => fields
             .iter()
-            .map(|(name, value)| (1 + name.len(), size_and_height(value)))
-            .map(|(name_bytes, (bytes, height))| (name_bytes + bytes, height))
+            .map(|(name, value)| (1 + name.len(), size_and_nesting_depth(value)))
+            .map(|(name_bytes, (bytes, nesting_depth))| (name_bytes + bytes, nesting_depth))
             .fold((1, 1), add_child),
         _ => (1, 0),
     }

@@ -41,14 +41,14 @@ const REFUSED_KEYWORDS: &[(&str, &str)] = &[
 
 /// The advice for a refused keyword, which is empty if there is no replacement. Returns `None` if
 /// the keyword is not refused.
-pub(super) fn refusal_advice(word: &str, is_new_schema: bool) -> Option<&'static str> {
+pub(super) fn refusal_advice(keyword: &str, is_new_schema: bool) -> Option<&'static str> {
     let foreign = FOREIGN_KEYWORDS.iter().filter(|_| is_new_schema);
-    let mut words = REFUSED_KEYWORDS.iter().chain(foreign);
-    words.find(|(refused, _)| *refused == word).map(|(_, advice)| *advice)
+    let mut refused_keywords = REFUSED_KEYWORDS.iter().chain(foreign);
+    refused_keywords.find(|(refused, _)| *refused == keyword).map(|(_, advice)| *advice)
 }
 
 /// All refused keywords.
 #[cfg(test)]
-pub(super) fn all_refused() -> impl Iterator<Item = &'static str> {
-    REFUSED_KEYWORDS.iter().chain(FOREIGN_KEYWORDS).map(|(word, _)| *word)
+pub(super) fn all_refused_keywords() -> impl Iterator<Item = &'static str> {
+    REFUSED_KEYWORDS.iter().chain(FOREIGN_KEYWORDS).map(|(keyword, _)| *keyword)
 }

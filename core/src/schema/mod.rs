@@ -32,7 +32,6 @@
 //!   `oneOf` and `not`, a default is only an annotation, because the applicable schema is known
 //!   only after the check.
 
-mod bound;
 mod compatibility;
 mod compile;
 mod data_subject;
@@ -40,24 +39,25 @@ mod declared_fields;
 mod defaults;
 mod keyword;
 mod node;
-mod order;
+mod numeric_bounds;
 mod parse;
 pub(crate) mod pattern;
 mod reference;
-pub(crate) mod similar;
+pub(crate) mod similar_names;
 mod subschema;
 mod type_set;
 mod validate;
+mod value_order;
 mod violations;
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::fmt;
 
 use self::compatibility::SchemaGraph;
-pub use self::data_subject::SubjectMarks;
+pub use self::data_subject::DataSubjectMarks;
 pub use self::declared_fields::{DeclaredFields, FieldLookup};
 use self::node::{ACCEPT_ALL, SchemaNode, SchemaNodeId};
 use self::type_set::TypeSet;
@@ -82,10 +82,10 @@ use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX};
 ///     "required": ["user", "amount_cents"],
 /// }.to_object())?;
 ///
-/// let document = schema.check(doc! { "user": "ada", "amount_cents": 1200 })?;
+/// let document = schema.validate_and_fill_defaults(doc! { "user": "ada", "amount_cents": 1200 })?;
 /// assert_eq!(document, doc! { "user": "ada", "amount_cents": 1200, "currency": "EUR" });
 ///
-/// let error = schema.check(doc! { "user": "", "amount_cents": -5 }).unwrap_err();
+/// let error = schema.validate_and_fill_defaults(doc! { "user": "", "amount_cents": -5 }).unwrap_err();
 /// let broken: Vec<_> = error.errors().iter().map(|v| (&*v.path, &*v.rule, &*v.found)).collect();
 /// assert_eq!(broken, [
 ///     ("user", "minLength", "0 characters"),
@@ -119,11 +119,11 @@ impl Schema {
         let mut subschemas = parse::parse(source, is_new_schema, &mut violations);
         reference::resolve(&mut subschemas, &mut violations);
         let mut nodes = compile::compile(&subschemas.list)?;
-        let root = &nodes.list[nodes.root];
+        let root = &nodes.nodes[nodes.root];
         if !root.types.intersects(TypeSet::OBJECT) {
             violations.add(
                 "",
-                root.type_keyword(TypeSet::OBJECT),
+                root.violated_type_keyword(TypeSet::OBJECT),
                 "a schema of an object",
                 root.types,
             );
@@ -133,9 +133,9 @@ impl Schema {
             return Err(violations.into_error(Code::InvalidArgument, "the schema cannot be used"));
         }
         if is_new_schema {
-            data_subject::check_marks(source, &subschemas.list)?;
+            data_subject::check_subject_marks(source, &subschemas.list)?;
         }
-        Ok(Schema { source: source.clone(), nodes: nodes.list, root: nodes.root })
+        Ok(Schema { source: source.clone(), nodes: nodes.nodes, root: nodes.root })
     }
 
     /// The original schema, including annotations.
@@ -149,12 +149,13 @@ impl Schema {
     /// Returns `schema_violation` with the dotted path (items by their index), the keyword and the
     /// found value of each violation. At most a hundred are listed; the message contains the total
     /// number. Returns `too_large` if the defaults make the document exceed its limits.
-    pub fn check(&self, document: Document) -> Result<Document> {
+    pub fn validate_and_fill_defaults(&self, document: Document) -> Result<Document> {
         let mut value = Value::Object(document.try_to_object()?);
-        let bytes = document.len_bytes();
-        let filled = defaults::fill_document(&self.nodes, self.root, &mut value, bytes)?;
+        let document_bytes = document.len_bytes();
+        let has_filled =
+            defaults::fill_document(&self.nodes, self.root, &mut value, document_bytes)?;
         let mut violations = ViolationList::default();
-        validate::check(&self.nodes, self.root, &value, &ValuePath::Root, &mut violations);
+        validate::validate_value(&self.nodes, self.root, &value, &ValuePath::Root, &mut violations);
         if violations.is_aborted() {
             return Err(Error::new(
                 Code::TooLarge,
@@ -168,7 +169,7 @@ impl Schema {
             );
         }
         match value {
-            Value::Object(object) if filled => Document::from_value(&object),
+            Value::Object(object) if has_filled => Document::from_value(&object),
             _ => Ok(document),
         }
     }
@@ -185,10 +186,10 @@ impl Schema {
         if older.is_some_and(|older| older.source == newer.source) {
             return Vec::new();
         }
-        let anything = SchemaNode::predefined();
+        let accept_all_nodes = SchemaNode::predefined();
         let older = match older {
             Some(schema) => schema.graph(),
-            None => SchemaGraph { nodes: &anything, root: ACCEPT_ALL },
+            None => SchemaGraph { nodes: &accept_all_nodes, root: ACCEPT_ALL },
         };
         compatibility::compare(older, newer.graph())
     }

@@ -6,11 +6,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::bound::{CountRange, NumberBound};
-use super::order::{self, SchemaNumber};
+use super::numeric_bounds::{CountRange, NumberBound};
 use super::pattern::RegexPattern;
 use super::subschema::EnumValues;
 use super::type_set::TypeSet;
+use super::value_order::{self, SchemaNumber};
 use crate::document::Value;
 
 /// The index of a node.
@@ -26,11 +26,11 @@ pub(super) struct SchemaNode {
     /// The types that `type` and `format` accept together.
     pub(super) types: TypeSet,
     /// The types that `type` alone accepts. String then includes binary and timestamp.
-    pub(super) declared_types: TypeSet,
+    pub(super) types_before_format: TypeSet,
     /// Whether `format` affects `types`.
     pub(super) has_format: bool,
     /// The length of strings in code points, and of binary data in bytes.
-    pub(super) length: CountRange,
+    pub(super) length_range: CountRange,
     pub(super) minimum: Option<NumberBound>,
     pub(super) maximum: Option<NumberBound>,
     pub(super) multiples_of: Vec<SchemaNumber>,
@@ -38,30 +38,30 @@ pub(super) struct SchemaNode {
     /// Sorted lists. Each must contain the value.
     pub(super) enums: Vec<EnumValues>,
     /// The number of items in an array.
-    pub(super) item_count: CountRange,
-    pub(super) unique_items: bool,
+    pub(super) item_count_range: CountRange,
+    pub(super) requires_unique_items: bool,
     /// The number of fields in an object.
-    pub(super) field_count: CountRange,
+    pub(super) field_count_range: CountRange,
     /// One entry per `anyOf` or `oneOf`, with a node for each of its schemas.
     pub(super) unions: Vec<SchemaUnion>,
     /// Nodes that must refuse the value.
-    pub(super) not: Vec<SchemaNodeId>,
+    pub(super) not_nodes: Vec<SchemaNodeId>,
     /// The named fields, in canonical order.
-    pub(super) edges: Vec<PropertyEdge>,
+    pub(super) property_edges: Vec<PropertyEdge>,
     /// The edges of required fields.
-    pub(super) required: Vec<usize>,
+    pub(super) required_edge_indexes: Vec<usize>,
     /// The edges of fields with a default.
-    pub(super) defaults: Vec<usize>,
+    pub(super) default_edge_indexes: Vec<usize>,
     /// The node for fields without an edge.
-    pub(super) additional: SchemaNodeId,
+    pub(super) additional_properties_node: SchemaNodeId,
     /// Additional nodes for fields without an edge, selected by patterns.
     pub(super) pattern_properties: Vec<PatternProperties>,
     /// The node for the names of all fields, as strings.
-    pub(super) property_names: SchemaNodeId,
+    pub(super) property_names_node: SchemaNodeId,
     /// The nodes for the first items of an array.
-    pub(super) prefix_items: Vec<SchemaNodeId>,
+    pub(super) prefix_item_nodes: Vec<SchemaNodeId>,
     /// The node for all other items of an array.
-    pub(super) items: SchemaNodeId,
+    pub(super) items_node: SchemaNodeId,
     /// Whether this node or any node below it has a default.
     pub(super) has_defaults: bool,
 }
@@ -70,7 +70,7 @@ pub(super) struct SchemaNode {
 #[derive(Clone, Debug)]
 pub(super) struct SchemaUnion {
     /// The keyword.
-    pub(super) rule: &'static str,
+    pub(super) keyword: &'static str,
     pub(super) nodes: Vec<SchemaNodeId>,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct SchemaUnion {
 pub(super) struct PatternProperties {
     pub(super) patterns: Vec<(Arc<RegexPattern>, SchemaNodeId)>,
     /// The node for fields that match no pattern.
-    pub(super) additional: SchemaNodeId,
+    pub(super) additional_properties_node: SchemaNodeId,
 }
 
 /// A named field of an object.
@@ -88,9 +88,9 @@ pub(super) struct PropertyEdge {
     pub(super) name: Arc<str>,
     /// The node for the field's value.
     pub(super) node: SchemaNodeId,
-    pub(super) required: bool,
+    pub(super) is_required: bool,
     /// The keyword to report if `node` is [`REJECT_ALL`].
-    pub(super) refused_by: &'static str,
+    pub(super) reject_keyword: &'static str,
     pub(super) default: Option<DefaultValue>,
 }
 
@@ -101,13 +101,13 @@ pub(super) struct DefaultValue {
     /// The minimum length of its encoding.
     pub(super) bytes_min: usize,
     /// The number of levels of arrays and objects.
-    pub(super) height: usize,
+    pub(super) nesting_depth: usize,
 }
 
 impl SchemaNode {
     /// A node that accepts all values of `types`.
     pub(super) fn with_types(types: TypeSet) -> SchemaNode {
-        SchemaNode { types, declared_types: types, ..SchemaNode::default() }
+        SchemaNode { types, types_before_format: types, ..SchemaNode::default() }
     }
 
     /// The predefined nodes [`ACCEPT_ALL`] and [`REJECT_ALL`].
@@ -115,40 +115,51 @@ impl SchemaNode {
         vec![SchemaNode::with_types(TypeSet::ALL), SchemaNode::with_types(TypeSet::NONE)]
     }
 
-    /// The violated keyword for a value whose type `kind` is not in `types`.
-    pub(super) fn type_keyword(&self, kind: TypeSet) -> &'static str {
-        if self.has_format && self.declared_types.intersects(kind) { "format" } else { "type" }
+    /// The violated keyword for a value whose type `value_type` is not in `types`.
+    pub(super) fn violated_type_keyword(&self, value_type: TypeSet) -> &'static str {
+        if self.has_format && self.types_before_format.intersects(value_type) {
+            "format"
+        } else {
+            "type"
+        }
     }
 
     /// The nodes for the field `name`, each with the keyword to report if it is [`REJECT_ALL`]. There
     /// is one if an edge has the name; otherwise patterns can add more.
-    pub(super) fn children(&self, name: &str) -> Vec<(SchemaNodeId, &'static str)> {
-        let edge = self.edges.binary_search_by(|edge| order::compare_names(&edge.name, name));
-        match edge {
-            Ok(at) => vec![(self.edges[at].node, self.edges[at].refused_by)],
+    pub(super) fn field_nodes(&self, name: &str) -> Vec<(SchemaNodeId, &'static str)> {
+        let edge_index = self
+            .property_edges
+            .binary_search_by(|edge| value_order::compare_names(&edge.name, name));
+        match edge_index {
+            Ok(index) => {
+                vec![(self.property_edges[index].node, self.property_edges[index].reject_keyword)]
+            }
             Err(_) => {
-                let mut children = vec![(self.additional, "additionalProperties")];
+                let mut children = vec![(self.additional_properties_node, "additionalProperties")];
                 self.pattern_properties
                     .iter()
-                    .for_each(|each| children.extend(each.children(name)));
+                    .for_each(|group| children.extend(group.field_nodes(name)));
                 children
             }
         }
     }
 
     /// The node for the item at `index` of an array.
-    pub(super) fn item(&self, index: usize) -> SchemaNodeId {
-        self.prefix_items.get(index).copied().unwrap_or(self.items)
+    pub(super) fn item_node(&self, index: usize) -> SchemaNodeId {
+        self.prefix_item_nodes.get(index).copied().unwrap_or(self.items_node)
     }
 
     /// All nodes for fields and items.
     pub(super) fn child_nodes(&self) -> impl Iterator<Item = SchemaNodeId> {
-        let patterned = self
-            .pattern_properties
+        let patterned = self.pattern_properties.iter().flat_map(|group| {
+            group.patterns.iter().map(|(_, node)| *node).chain([group.additional_properties_node])
+        });
+        let edges = self.property_edges.iter().map(|edge| edge.node);
+        let items = self
+            .prefix_item_nodes
             .iter()
-            .flat_map(|each| each.patterns.iter().map(|(_, node)| *node).chain([each.additional]));
-        let edges = self.edges.iter().map(|edge| edge.node);
-        let items = self.prefix_items.iter().copied().chain([self.additional, self.items]);
+            .copied()
+            .chain([self.additional_properties_node, self.items_node]);
         edges.chain(patterned).chain(items)
     }
 
@@ -159,29 +170,32 @@ impl SchemaNode {
 
     /// Whether the node has no rules except for types.
     pub(super) fn checks_only_types(&self) -> bool {
-        let texts = self.length == CountRange::ANY && self.patterns.is_empty();
-        let numbers =
+        let has_no_string_rules = self.length_range == CountRange::ANY && self.patterns.is_empty();
+        let has_no_number_rules =
             self.minimum.is_none() && self.maximum.is_none() && self.multiples_of.is_empty();
-        let counts = self.item_count == CountRange::ANY && self.field_count == CountRange::ANY;
-        let others = self.enums.is_empty() && self.unions.is_empty() && self.not.is_empty();
-        let below = self.child_nodes().chain([self.property_names]).all(|node| node == ACCEPT_ALL);
-        texts
-            && numbers
-            && counts
-            && others
-            && !self.unique_items
-            && below
-            && self.required.is_empty()
+        let has_no_count_rules =
+            self.item_count_range == CountRange::ANY && self.field_count_range == CountRange::ANY;
+        let has_no_other_rules =
+            self.enums.is_empty() && self.unions.is_empty() && self.not_nodes.is_empty();
+        let children_accept_all =
+            self.child_nodes().chain([self.property_names_node]).all(|node| node == ACCEPT_ALL);
+        has_no_string_rules
+            && has_no_number_rules
+            && has_no_count_rules
+            && has_no_other_rules
+            && !self.requires_unique_items
+            && children_accept_all
+            && self.required_edge_indexes.is_empty()
     }
 }
 
 impl PatternProperties {
-    /// The nodes for the field `name`, as in [`SchemaNode::children`].
-    pub(super) fn children(&self, name: &str) -> Vec<(SchemaNodeId, &'static str)> {
+    /// The nodes for the field `name`, as in [`SchemaNode::field_nodes`].
+    pub(super) fn field_nodes(&self, name: &str) -> Vec<(SchemaNodeId, &'static str)> {
         let matching = self.patterns.iter().filter(|(pattern, _)| pattern.is_found_in(name));
         let mut nodes: Vec<_> = matching.map(|(_, node)| (*node, "patternProperties")).collect();
         if nodes.is_empty() {
-            nodes.push((self.additional, "additionalProperties"));
+            nodes.push((self.additional_properties_node, "additionalProperties"));
         }
         nodes
     }
@@ -189,18 +203,19 @@ impl PatternProperties {
 
 /// Finds the edges of an object's fields in canonical order. Each search starts where the previous
 /// one ended.
-pub(super) struct EdgeCursor<'n>(&'n [PropertyEdge]);
+pub(super) struct PropertyEdgeCursor<'n>(&'n [PropertyEdge]);
 
-impl<'n> EdgeCursor<'n> {
+impl<'n> PropertyEdgeCursor<'n> {
     pub(super) fn new(node: &'n SchemaNode) -> Self {
-        EdgeCursor(&node.edges)
+        PropertyEdgeCursor(&node.property_edges)
     }
 
     /// The edge of the field `name`. Names must be passed in ascending order.
     pub(super) fn find(&mut self, name: &str) -> Option<&'n PropertyEdge> {
-        let order = order::compare_names(&self.0.first()?.name, name);
+        let order = value_order::compare_names(&self.0.first()?.name, name);
         if order.is_lt() {
-            let is_before = |edge: &PropertyEdge| order::compare_names(&edge.name, name).is_lt();
+            let is_before =
+                |edge: &PropertyEdge| value_order::compare_names(&edge.name, name).is_lt();
             self.0 = &self.0[self.0.partition_point(is_before)..];
         }
         let (edge, rest) = self.0.split_first()?;

@@ -33,7 +33,7 @@ impl RegexPattern {
             && self
                 .look_aheads
                 .iter()
-                .all(|(must_match, ahead)| ahead.is_match(text) == *must_match)
+                .all(|(must_match, look_ahead)| look_ahead.is_match(text) == *must_match)
     }
 
     /// The text of the pattern.
@@ -46,9 +46,9 @@ impl RegexPattern {
 pub(crate) struct PatternCompiler<'s> {
     cache: HashMap<&'s str, Result<Arc<RegexPattern>, String>>,
     budget_bytes: usize,
-    bytes_left: usize,
+    remaining_bytes: usize,
     /// `schema` or `filter`, for error messages.
-    context: &'static str,
+    owner_kind: &'static str,
 }
 
 impl<'s> PatternCompiler<'s> {
@@ -61,8 +61,13 @@ impl<'s> PatternCompiler<'s> {
         Self::with_budget("filter", FILTER_PATTERN_PROGRAM_BYTES_MAX)
     }
 
-    fn with_budget(context: &'static str, budget_bytes: usize) -> Self {
-        PatternCompiler { cache: HashMap::new(), budget_bytes, bytes_left: budget_bytes, context }
+    fn with_budget(owner_kind: &'static str, budget_bytes: usize) -> Self {
+        PatternCompiler {
+            cache: HashMap::new(),
+            budget_bytes,
+            remaining_bytes: budget_bytes,
+            owner_kind,
+        }
     }
 
     /// Returns the compiled pattern, or one line that describes the fault in `text`.
@@ -94,26 +99,28 @@ impl<'s> PatternCompiler<'s> {
     /// So this tries increasing limits. Failed attempts take time too, so they use up the budget.
     fn compile_regex(&mut self, text: &str) -> Result<Regex, String> {
         let translated = translate_ecma_classes(text);
-        let mut limit = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
-        while self.bytes_left > 0 {
-            let bytes = limit.min(self.bytes_left);
+        let mut limit_bytes = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
+        while self.remaining_bytes > 0 {
+            let bytes = limit_bytes.min(self.remaining_bytes);
             let compiled = RegexBuilder::new(&translated)
                 .size_limit(bytes)
                 .dfa_size_limit(SCHEMA_PATTERN_CACHE_BYTES_MAX)
                 .nest_limit(SCHEMA_DEPTH_MAX as u32)
                 .build();
             match compiled {
-                Err(regex::Error::CompiledTooBig(_)) if limit < self.bytes_left => limit *= 2,
-                Err(regex::Error::CompiledTooBig(_)) => self.bytes_left = 0,
+                Err(regex::Error::CompiledTooBig(_)) if limit_bytes < self.remaining_bytes => {
+                    limit_bytes *= 2
+                }
+                Err(regex::Error::CompiledTooBig(_)) => self.remaining_bytes = 0,
                 other => {
-                    self.bytes_left -= bytes;
+                    self.remaining_bytes -= bytes;
                     return other.map_err(|error| error_summary(&error.to_string()));
                 }
             }
         }
-        let PatternCompiler { budget_bytes, context, .. } = self;
+        let PatternCompiler { budget_bytes, owner_kind, .. } = self;
         Err(format!(
-            "more than the {budget_bytes} bytes that the programs of all patterns of a {context} may take"
+            "more than the {budget_bytes} bytes that the programs of all patterns of a {owner_kind} may take"
         ))
     }
 }
@@ -123,7 +130,7 @@ impl<'s> PatternCompiler<'s> {
 /// Returns `None` if the pattern has another form.
 fn split_look_aheads(text: &str) -> Option<(Vec<(bool, String)>, String)> {
     let mut rest = text.strip_prefix('^')?;
-    let mut ahead = Vec::new();
+    let mut look_aheads = Vec::new();
     loop {
         let must_match = match rest.get(..3) {
             Some("(?!") => false,
@@ -132,12 +139,12 @@ fn split_look_aheads(text: &str) -> Option<(Vec<(bool, String)>, String)> {
         };
         let (end, _) = group_end(&rest[3..]);
         let end = 3 + end?;
-        ahead.push((must_match, format!("^(?:{})", &rest[3..end])));
+        look_aheads.push((must_match, format!("^(?:{})", &rest[3..end])));
         rest = &rest[end + 1..];
     }
     // The look-aheads would not apply to a second alternative on the outer level.
     let (_, has_alternative) = group_end(rest);
-    (!ahead.is_empty() && !has_alternative).then(|| (ahead, format!("^{rest}")))
+    (!look_aheads.is_empty() && !has_alternative).then(|| (look_aheads, format!("^{rest}")))
 }
 
 /// The position of the parenthesis that closes the group around `text`, and whether the group has a
@@ -147,14 +154,14 @@ fn group_end(text: &str) -> (Option<usize>, bool) {
     let mut in_class = false;
     let mut has_alternative = false;
     let mut chars = text.char_indices();
-    while let Some((at, char)) = chars.next() {
+    while let Some((offset, char)) = chars.next() {
         match char {
             '\\' => drop(chars.next()),
             ']' => in_class = false,
             _ if in_class => {}
             '[' => in_class = true,
             '(' => depth += 1,
-            ')' if depth == 0 => return (Some(at), has_alternative),
+            ')' if depth == 0 => return (Some(offset), has_alternative),
             ')' => depth -= 1,
             '|' => has_alternative |= depth == 0,
             _ => {}
@@ -170,11 +177,11 @@ fn translate_ecma_classes(text: &str) -> String {
     let mut rest = text.chars().peekable();
     // How many sets are open. The crate allows sets in sets.
     let mut set_depth = 0_usize;
-    let keeps_dots = has_dot_flag(text);
+    let is_dot_all = has_dot_all_flag(text);
     while let Some(char) = rest.next() {
         if char != '\\' {
             match char {
-                '.' if set_depth == 0 && !keeps_dots => {
+                '.' if set_depth == 0 && !is_dot_all => {
                     translated.push_str(r"[^\n\r\u{2028}\u{2029}]");
                     continue;
                 }
@@ -213,11 +220,12 @@ fn translate_ecma_classes(text: &str) -> String {
 }
 
 /// Whether the pattern sets the flag `s`, as in `(?s)`. `.` then includes line ends. ECMA-262 has no such groups.
-fn has_dot_flag(text: &str) -> bool {
+fn has_dot_all_flag(text: &str) -> bool {
     text.split("(?").skip(1).any(|group| {
         let flags = group.split([')', ':']).next().unwrap_or_default();
         let are_flags = flags.chars().all(|flag| flag.is_ascii_alphabetic() || flag == '-');
-        are_flags && flags.split('-').next().is_some_and(|set| set.contains('s'))
+        are_flags
+            && flags.split('-').next().is_some_and(|enabled_flags| enabled_flags.contains('s'))
     })
 }
 
@@ -228,7 +236,7 @@ fn error_summary(message: &str) -> String {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -238,7 +246,7 @@ mod tests {
 
     #[test]
     fn digits_words_and_boundaries_are_ascii_and_the_rest_is_unicode() {
-        for (pattern, yes, no) in [
+        for (pattern, matching_text, other_text) in [
             (r"^\d$", "7", "٧"),
             (r"^\D$", "٧", "7"),
             (r"^\w+$", "a_9", "ä"),
@@ -266,10 +274,14 @@ mod tests {
             (r"(?i)^ä$", "Ä", "a"),
             (r"\b{start}x", " xa", "ax"),
         ] {
-            assert!(matches(pattern, yes) && !matches(pattern, no), "{pattern}");
+            assert!(matches(pattern, matching_text) && !matches(pattern, other_text), "{pattern}");
         }
-        for refused in [r"[\b]", r"a\", r"\1", "(?=a)", "(?<!a)", "[z-a]", "a**b)", "\\z{"] {
-            assert!(PatternCompiler::new().get_or_compile(refused).is_err(), "{refused}");
+        for invalid_pattern in [r"[\b]", r"a\", r"\1", "(?=a)", "(?<!a)", "[z-a]", "a**b)", "\\z{"]
+        {
+            assert!(
+                PatternCompiler::new().get_or_compile(invalid_pattern).is_err(),
+                "{invalid_pattern}"
+            );
         }
     }
 
@@ -278,35 +290,38 @@ mod tests {
         let decimal = r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$";
         let mail =
             r"^(?!\.)(?!.*\.\.)([A-Za-z0-9_'+\-\.]*)[A-Za-z0-9_+-]@([A-Za-z0-9-]+\.)+[a-z]{2,}$";
-        for (pattern, yes, no) in [
+        for (pattern, matching_text, other_text) in [
             (decimal, "-12.50", "-."),
             (decimal, "0", ""),
             (mail, "ada@example.com", ".ada@example.com"),
             (mail, "a.b@example.com", "a..b@example.com"),
             ("^(?=[)|]x)..$", ")x", "yx"),
         ] {
-            assert!(matches(pattern, yes) && !matches(pattern, no), "{pattern}");
+            assert!(matches(pattern, matching_text) && !matches(pattern, other_text), "{pattern}");
         }
-        for refused in ["^(?!a)b|c", "^a(?!b)", "(?!a)b", "^(?!a", "^(?!(?!a))b"] {
-            assert!(PatternCompiler::new().get_or_compile(refused).is_err(), "{refused}");
+        for invalid_pattern in ["^(?!a)b|c", "^a(?!b)", "(?!a)b", "^(?!a", "^(?!(?!a))b"] {
+            assert!(
+                PatternCompiler::new().get_or_compile(invalid_pattern).is_err(),
+                "{invalid_pattern}"
+            );
         }
     }
 
     #[test]
     fn programs_share_one_budget() {
-        let pattern_bytes = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
-        let texts: Vec<String> = (0..20).map(|at| format!("^a{at}$")).collect();
+        let program_bytes_min = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
+        let texts: Vec<String> = (0..20).map(|index| format!("^a{index}$")).collect();
         let mut patterns = PatternCompiler::new();
         assert!(texts[..5].iter().all(|text| patterns.get_or_compile(text).is_ok()));
-        assert_eq!(patterns.bytes_left, 507 * pattern_bytes, "512 small patterns fit");
+        assert_eq!(patterns.remaining_bytes, 507 * program_bytes_min, "512 small patterns fit");
         // Compiling all of them takes seconds.
-        patterns.bytes_left = 5 * pattern_bytes;
+        patterns.remaining_bytes = 5 * program_bytes_min;
         assert!(texts[5..10].iter().all(|text| patterns.get_or_compile(text).is_ok()));
         assert!(texts[10..].iter().all(|text| patterns.get_or_compile(text).is_err()));
         assert!(patterns.get_or_compile(&texts[0]).is_ok(), "what is compiled stays");
         assert!(PatternCompiler::new().get_or_compile(r"^\p{L}{1,255}$").is_ok());
         let mut patterns =
-            PatternCompiler { bytes_left: 8 * pattern_bytes, ..PatternCompiler::new() };
+            PatternCompiler { remaining_bytes: 8 * program_bytes_min, ..PatternCompiler::new() };
         assert!(patterns.get_or_compile(r"((\p{L}{99}){99}){99}").is_err());
         assert!(
             patterns.get_or_compile("a").unwrap_err().contains("all patterns"),

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::parse::Subschemas;
 use super::subschema::{JsonPointer, PointerStep, SchemaLocation, SubschemaId};
-use super::violations::{ViolationList, shorten};
+use super::violations::{ViolationList, truncate_with_ellipsis};
 use crate::limits::{SCHEMA_DEPTH_MAX, VIOLATION_FOUND_CHARS_MAX};
 
 /// Resolves every `$ref`. Invalid ones are reported and then treated as absent.
@@ -33,10 +33,10 @@ pub(super) fn resolve(subschemas: &mut Subschemas<'_>, violations: &mut Violatio
         for id in &invalid {
             if cycles.is_on_cycle[*id] {
                 let expected = "a reference that does not lead back to itself";
-                report(subschemas, *id, expected, violations);
+                report_invalid_reference(subschemas, *id, expected, violations);
             } else {
                 let expected = format!("at most {SCHEMA_DEPTH_MAX} references in a row");
-                report(subschemas, *id, &expected, violations);
+                report_invalid_reference(subschemas, *id, &expected, violations);
             }
         }
         // The schema is already invalid. References are removed so that the next passes end and can
@@ -71,27 +71,27 @@ impl CycleCheck {
             is_on_cycle: vec![false; count],
             has_cycle: false,
         };
-        // The position of each subschema on the current path, and whether it is finished.
+        // The position of each subschema on the current path, or `usize::MAX` if it is not on it.
         let mut stack_index = vec![usize::MAX; count];
-        let mut done = vec![false; count];
+        let mut is_finished = vec![false; count];
         for start in 0..count {
-            if done[start] {
+            if is_finished[start] {
                 continue;
             }
             let mut stack = vec![(
                 start,
-                subschemas.list[start].in_place_applicators().collect::<Vec<SubschemaId>>(),
+                subschemas.list[start].same_value_subschemas().collect::<Vec<SubschemaId>>(),
             )];
             stack_index[start] = 0;
             while let Some((id, unvisited)) = stack.last_mut() {
                 let id = *id;
                 let Some(next) = unvisited.pop() else {
                     let chain_lengths = subschemas.list[id]
-                        .in_place_applicators()
+                        .same_value_subschemas()
                         .map(|next| cycles.chain_length[next] + 1);
                     cycles.chain_length[id] = chain_lengths.max().unwrap_or(0);
                     stack_index[id] = usize::MAX;
-                    done[id] = true;
+                    is_finished[id] = true;
                     stack.pop();
                     continue;
                 };
@@ -100,9 +100,9 @@ impl CycleCheck {
                     stack[stack_index[next]..]
                         .iter()
                         .for_each(|(member, _)| cycles.is_on_cycle[*member] = true);
-                } else if !done[next] {
+                } else if !is_finished[next] {
                     stack_index[next] = stack.len();
-                    stack.push((next, subschemas.list[next].in_place_applicators().collect()));
+                    stack.push((next, subschemas.list[next].same_value_subschemas().collect()));
                 }
             }
         }
@@ -110,7 +110,7 @@ impl CycleCheck {
     }
 }
 
-fn report(
+fn report_invalid_reference(
     subschemas: &Subschemas<'_>,
     id: SubschemaId,
     expected: &str,
@@ -121,7 +121,7 @@ fn report(
 }
 
 fn quoted(text: &str) -> String {
-    format!("\"{}\"", shorten(text, VIOLATION_FOUND_CHARS_MAX - 2))
+    format!("\"{}\"", truncate_with_ellipsis(text, VIOLATION_FOUND_CHARS_MAX - 2))
 }
 
 /// The subschema to which a reference refers, or a description of the expected text.
@@ -140,28 +140,35 @@ fn resolve_pointer(subschemas: &Subschemas<'_>, text: &str) -> Result<SubschemaI
     let mut tokens = pointer.strip_prefix('/').ok_or(EXPECTED_LOCAL)?.split('/');
     let mut id = 0;
     while let Some(keyword) = tokens.next() {
-        let keyword = unescaped(keyword).ok_or(EXPECTED_SYNTAX)?;
-        let find = |words: &[&'static str]| words.iter().find(|word| **word == keyword).copied();
-        if let Some(keyword) = find(&["items", "additionalProperties", "propertyNames", "not"]) {
+        let keyword = unescape_pointer_token(keyword).ok_or(EXPECTED_SYNTAX)?;
+        let find_keyword =
+            |words: &[&'static str]| words.iter().find(|word| **word == keyword).copied();
+        if let Some(keyword) =
+            find_keyword(&["items", "additionalProperties", "propertyNames", "not"])
+        {
             id = *subschemas
-                .children
-                .get(&SchemaLocation::new(id, keyword, PointerStep::Single))
+                .ids_by_location
+                .get(&SchemaLocation::new(id, keyword, PointerStep::SingleSchema))
                 .ok_or(EXPECTED_LOCATION)?;
             continue;
         }
-        let map = find(&["$defs", "definitions", "properties", "patternProperties"]);
-        let array = find(&["allOf", "anyOf", "oneOf", "prefixItems"]);
-        let name = unescaped(tokens.next().ok_or(EXPECTED_LOCATION)?).ok_or(EXPECTED_SYNTAX)?;
-        let location = match (map, array) {
-            (Some(map), _) => SchemaLocation::new(id, map, PointerStep::Name(name.as_ref())),
-            (_, Some(array)) => SchemaLocation::new(
+        let map_keyword =
+            find_keyword(&["$defs", "definitions", "properties", "patternProperties"]);
+        let array_keyword = find_keyword(&["allOf", "anyOf", "oneOf", "prefixItems"]);
+        let name = unescape_pointer_token(tokens.next().ok_or(EXPECTED_LOCATION)?)
+            .ok_or(EXPECTED_SYNTAX)?;
+        let location = match (map_keyword, array_keyword) {
+            (Some(map_keyword), _) => {
+                SchemaLocation::new(id, map_keyword, PointerStep::Name(name.as_ref()))
+            }
+            (_, Some(array_keyword)) => SchemaLocation::new(
                 id,
-                array,
+                array_keyword,
                 PointerStep::Index(name.parse().map_err(|_| EXPECTED_LOCATION)?),
             ),
             (None, None) => return Err(EXPECTED_LOCATION),
         };
-        id = *subschemas.children.get(&location).ok_or(EXPECTED_LOCATION)?;
+        id = *subschemas.ids_by_location.get(&location).ok_or(EXPECTED_LOCATION)?;
     }
     Ok(id)
 }
@@ -185,19 +192,19 @@ fn hex_digit(byte: u8) -> Option<u8> {
     char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
 }
 
-fn unescaped(token: &str) -> Option<Cow<'_, str>> {
+fn unescape_pointer_token(token: &str) -> Option<Cow<'_, str>> {
     if !token.contains('~') {
         return Some(Cow::Borrowed(token));
     }
-    let mut pieces = token.split('~');
-    let mut text = pieces.next()?.to_owned();
-    for piece in pieces {
-        text.push(match piece.as_bytes().first()? {
+    let mut segments = token.split('~');
+    let mut text = segments.next()?.to_owned();
+    for segment in segments {
+        text.push(match segment.as_bytes().first()? {
             b'0' => '~',
             b'1' => '/',
             _ => return None,
         });
-        text.push_str(&piece[1..]);
+        text.push_str(&segment[1..]);
     }
     Some(Cow::Owned(text))
 }

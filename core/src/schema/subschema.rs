@@ -5,10 +5,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::bound::{CountRange, NumberBound};
-use super::order::SchemaNumber;
+use super::numeric_bounds::{CountRange, NumberBound};
 use super::pattern::RegexPattern;
 use super::type_set::TypeSet;
+use super::value_order::SchemaNumber;
 use crate::document::Value;
 
 /// The index of a subschema in reading order. The root is 0.
@@ -18,7 +18,7 @@ pub(super) type SubschemaId = usize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum PointerStep<'s> {
     /// The keyword has a single schema.
-    Single,
+    SingleSchema,
     /// The keyword maps names to schemas.
     Name(&'s str),
     /// The keyword has an array of schemas.
@@ -39,11 +39,11 @@ impl<'s> SchemaLocation<'s> {
     }
 }
 
-/// The values of `enum`, sorted by `order::compare`, or the value of `const`.
+/// The values of `enum`, sorted by `value_order::compare`, or the value of `const`.
 #[derive(Clone, Debug)]
 pub(super) struct EnumValues {
     /// The keyword.
-    pub(super) rule: &'static str,
+    pub(super) keyword: &'static str,
     pub(super) values: Arc<[Value]>,
 }
 
@@ -57,11 +57,12 @@ pub(super) struct Subschema<'s> {
     pub(super) rejects_all: bool,
     /// The types that `type` accepts without considering `format`. String then includes binary and
     /// timestamp.
-    pub(super) declared_types: TypeSet,
+    pub(super) types_before_format: TypeSet,
     /// The types that `type` and `format` accept together.
     pub(super) types: TypeSet,
     /// Whether `format` affects `types`.
-    pub(super) has_format: bool,
+    pub(super) has_type_format: bool,
+    /// The length of strings in code points, and of binary data in bytes.
     pub(super) length: CountRange,
     pub(super) minimum: Option<NumberBound>,
     pub(super) maximum: Option<NumberBound>,
@@ -78,7 +79,7 @@ pub(super) struct Subschema<'s> {
     pub(super) required: Vec<Arc<str>>,
     /// The schemas of `patternProperties`.
     pub(super) pattern_properties: Vec<(Arc<RegexPattern>, SubschemaId)>,
-    pub(super) additional: Option<SubschemaId>,
+    pub(super) additional_properties: Option<SubschemaId>,
     /// The schema of `propertyNames`.
     pub(super) property_names: Option<SubschemaId>,
     /// The schemas of `prefixItems`. `items` applies to the items after them.
@@ -94,7 +95,7 @@ pub(super) struct Subschema<'s> {
     pub(super) reference: Option<SubschemaId>,
     pub(super) default: Option<Arc<Value>>,
     /// Whether the value identifies a person (`data_subject.rs`).
-    pub(super) is_subject: bool,
+    pub(super) is_data_subject: bool,
 }
 
 impl Subschema<'_> {
@@ -115,7 +116,7 @@ impl Subschema<'_> {
             && self.properties.is_empty()
             && self.required.is_empty()
             && self.pattern_properties.is_empty()
-            && self.additional.is_none()
+            && self.additional_properties.is_none()
             && self.property_names.is_none()
             && self.prefix_items.is_empty()
             && self.items.is_none()
@@ -125,28 +126,30 @@ impl Subschema<'_> {
     }
 
     /// The subschemas that always apply together with this one.
-    pub(super) fn conjuncts(&self) -> impl DoubleEndedIterator<Item = SubschemaId> {
+    pub(super) fn always_applied_subschemas(&self) -> impl DoubleEndedIterator<Item = SubschemaId> {
         self.reference.into_iter().chain(self.all_of.iter().copied())
     }
 
     /// All subschemas that may apply to the same value as this one.
-    pub(super) fn in_place_applicators(&self) -> impl Iterator<Item = SubschemaId> {
+    pub(super) fn same_value_subschemas(&self) -> impl Iterator<Item = SubschemaId> {
         let unions = self.any_of.iter().chain(&self.one_of).copied();
-        self.conjuncts().chain(unions).chain(self.not)
+        self.always_applied_subschemas().chain(unions).chain(self.not)
     }
 
     /// The subschemas that apply to the field `name`, each with its keyword.
-    pub(super) fn children(&self, name: &str) -> Vec<(SubschemaId, &'static str)> {
+    pub(super) fn field_subschemas(&self, name: &str) -> Vec<(SubschemaId, &'static str)> {
         let by_name =
-            |(other, _): &(Arc<str>, SubschemaId)| super::order::compare_names(other, name);
+            |(other, _): &(Arc<str>, SubschemaId)| super::value_order::compare_names(other, name);
         let named = self.properties.binary_search_by(by_name).ok();
-        let named = named.map(|at| (self.properties[at].1, "properties"));
+        let named = named.map(|index| (self.properties[index].1, "properties"));
         let matching =
             self.pattern_properties.iter().filter(|(pattern, _)| pattern.is_found_in(name));
         let matching = matching.map(|(_, subschema)| (*subschema, "patternProperties"));
         let mut children: Vec<_> = named.into_iter().chain(matching).collect();
         if children.is_empty() {
-            children.extend(self.additional.map(|subschema| (subschema, "additionalProperties")));
+            children.extend(
+                self.additional_properties.map(|subschema| (subschema, "additionalProperties")),
+            );
         }
         children
     }
@@ -162,16 +165,16 @@ impl fmt::Display for JsonPointer<'_, '_> {
         };
         write!(f, "{}/{keyword}", JsonPointer(self.0, parent))?;
         let name = match step {
-            PointerStep::Single => return Ok(()),
+            PointerStep::SingleSchema => return Ok(()),
             PointerStep::Index(index) => return write!(f, "/{index}"),
             PointerStep::Name(name) => name,
         };
         f.write_str("/")?;
-        for piece in name.split_inclusive(['~', '/']) {
-            match piece.as_bytes().last() {
-                Some(b'~') => write!(f, "{}~0", &piece[..piece.len() - 1])?,
-                Some(b'/') => write!(f, "{}~1", &piece[..piece.len() - 1])?,
-                _ => f.write_str(piece)?,
+        for segment in name.split_inclusive(['~', '/']) {
+            match segment.as_bytes().last() {
+                Some(b'~') => write!(f, "{}~0", &segment[..segment.len() - 1])?,
+                Some(b'/') => write!(f, "{}~1", &segment[..segment.len() - 1])?,
+                _ => f.write_str(segment)?,
             }
         }
         Ok(())

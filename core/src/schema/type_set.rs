@@ -21,7 +21,7 @@ impl TypeSet {
     pub(super) const BOOLEAN: TypeSet = TypeSet(1 << 1);
     pub(super) const INTEGER: TypeSet = TypeSet(1 << 2);
     pub(super) const FLOAT: TypeSet = TypeSet(1 << 3);
-    pub(super) const NUMBER: TypeSet = TypeSet::INTEGER.or(TypeSet::FLOAT);
+    pub(super) const NUMBER: TypeSet = TypeSet::INTEGER.union(TypeSet::FLOAT);
     pub(super) const STRING: TypeSet = TypeSet(1 << 4);
     pub(super) const BINARY: TypeSet = TypeSet(1 << 5);
     pub(super) const TIMESTAMP: TypeSet = TypeSet(1 << 6);
@@ -45,8 +45,8 @@ impl TypeSet {
     }
 
     /// The types that a keyword of `type` accepts without a `format`.
-    pub(super) fn from_type_name(word: &str) -> Option<TypeSet> {
-        Some(match word {
+    pub(super) fn from_type_name(type_name: &str) -> Option<TypeSet> {
+        Some(match type_name {
             "null" => TypeSet::NULL,
             "boolean" => TypeSet::BOOLEAN,
             "integer" => TypeSet::INTEGER,
@@ -59,19 +59,19 @@ impl TypeSet {
     }
 
     /// The type that a `format` denotes; `None` for formats that are annotations.
-    pub(super) fn from_format(word: &str) -> Option<TypeSet> {
-        match word {
+    pub(super) fn from_format(format_name: &str) -> Option<TypeSet> {
+        match format_name {
             "binary" => Some(TypeSet::BINARY),
             "timestamp" => Some(TypeSet::TIMESTAMP),
             _ => None,
         }
     }
 
-    pub(super) const fn or(self, other: TypeSet) -> TypeSet {
+    pub(super) const fn union(self, other: TypeSet) -> TypeSet {
         TypeSet(self.0 | other.0)
     }
 
-    pub(super) const fn and(self, other: TypeSet) -> TypeSet {
+    pub(super) const fn intersection(self, other: TypeSet) -> TypeSet {
         TypeSet(self.0 & other.0)
     }
 
@@ -91,13 +91,13 @@ impl TypeSet {
 
 impl fmt::Display for TypeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let number = self.and(TypeSet::NUMBER) == TypeSet::NUMBER;
-        let words = [
+        let has_both_number_types = self.intersection(TypeSet::NUMBER) == TypeSet::NUMBER;
+        let type_names = [
             ("null", self.intersects(TypeSet::NULL)),
             ("boolean", self.intersects(TypeSet::BOOLEAN)),
-            ("number", number),
-            ("integer", !number && self.intersects(TypeSet::INTEGER)),
-            ("float", !number && self.intersects(TypeSet::FLOAT)),
+            ("number", has_both_number_types),
+            ("integer", !has_both_number_types && self.intersects(TypeSet::INTEGER)),
+            ("float", !has_both_number_types && self.intersects(TypeSet::FLOAT)),
             ("string", self.intersects(TypeSet::STRING)),
             ("binary", self.intersects(TypeSet::BINARY)),
             ("timestamp", self.intersects(TypeSet::TIMESTAMP)),
@@ -105,8 +105,8 @@ impl fmt::Display for TypeSet {
             ("object", self.intersects(TypeSet::OBJECT)),
         ];
         let mut separator = "";
-        for (word, _) in words.iter().filter(|(_, is_included)| *is_included) {
-            write!(f, "{separator}{word}")?;
+        for (type_name, _) in type_names.iter().filter(|(_, is_included)| *is_included) {
+            write!(f, "{separator}{type_name}")?;
             separator = " or ";
         }
         if self.is_empty() { f.write_str("nothing") } else { Ok(()) }

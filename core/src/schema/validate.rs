@@ -4,34 +4,35 @@
 
 use std::collections::HashMap;
 
-use super::bound::is_multiple;
 use super::node::{
-    ACCEPT_ALL, DisplayLength, EdgeCursor, REJECT_ALL, SchemaNode, SchemaNodeId, SchemaUnion,
+    ACCEPT_ALL, DisplayLength, PropertyEdgeCursor, REJECT_ALL, SchemaNode, SchemaNodeId,
+    SchemaUnion,
 };
-use super::order::{self, SchemaNumber};
+use super::numeric_bounds::is_multiple;
 use super::type_set::TypeSet;
+use super::value_order::{self, SchemaNumber};
 use super::violations::{DisplayValue, ValuePath, ViolationList};
 use crate::document::{Object, Timestamp, Value};
 use crate::limits::{SCHEMA_CHECK_STEPS_MAX, SCHEMA_UNION_DEPTH_MAX};
 
 /// Checks `value`, which is at `path`, with the node `node_id`.
-pub(super) fn check(
+pub(super) fn validate_value(
     nodes: &[SchemaNode],
     node_id: SchemaNodeId,
     value: &Value,
     path: &ValuePath<'_>,
     violations: &mut ViolationList,
 ) {
-    Validator { nodes, depth: 0, steps: 0, result_cache: HashMap::new() }
+    Validator { nodes, union_depth: 0, union_step_count: 0, result_cache: HashMap::new() }
         .check(node_id, value, path, violations);
 }
 
 struct Validator<'n> {
     nodes: &'n [SchemaNode],
     /// The nesting depth of the unions being evaluated.
-    depth: usize,
+    union_depth: usize,
     /// The number of values visited while evaluating unions.
-    steps: usize,
+    union_step_count: usize,
     /// Whether a node accepts the array or object at an address. Without this cache, nested unions
     /// would repeat the same checks, and the number would double with every level.
     result_cache: HashMap<(SchemaNodeId, usize), bool>,
@@ -45,20 +46,20 @@ impl Validator<'_> {
         path: &ValuePath<'_>,
         violations: &mut ViolationList,
     ) {
-        if node_id == ACCEPT_ALL || violations.is_decided() {
+        if node_id == ACCEPT_ALL || violations.can_stop_early() {
             return;
         }
-        self.steps += usize::from(self.depth > 0);
-        if self.steps > SCHEMA_CHECK_STEPS_MAX {
+        self.union_step_count += usize::from(self.union_depth > 0);
+        if self.union_step_count > SCHEMA_CHECK_STEPS_MAX {
             return violations.abort();
         }
         let node = &self.nodes[node_id];
-        let kind = TypeSet::from_value(value);
-        if !node.types.intersects(kind) {
+        let value_type = TypeSet::from_value(value);
+        if !node.types.intersects(value_type) {
             let hint = timestamp_hint(node, value);
             violations.add(
                 path,
-                node.type_keyword(kind),
+                node.violated_type_keyword(value_type),
                 format_args!("{}{hint}", node.types),
                 DisplayValue(value),
             );
@@ -71,18 +72,20 @@ impl Validator<'_> {
             Value::Array(items) => self.check_items(node, items, path, violations),
             Value::Object(object) => self.check_fields(node, object, path, violations),
         }
-        for choices in &node.enums {
-            let is_allowed =
-                choices.values.binary_search_by(|choice| order::compare(choice, value)).is_ok();
-            if !is_allowed && choices.rule == "const" {
+        for enum_values in &node.enums {
+            let is_allowed = enum_values
+                .values
+                .binary_search_by(|choice| value_order::compare(choice, value))
+                .is_ok();
+            if !is_allowed && enum_values.keyword == "const" {
                 violations.add(
                     path,
                     "const",
-                    DisplayValue(&choices.values[0]),
+                    DisplayValue(&enum_values.values[0]),
                     DisplayValue(value),
                 );
             } else if !is_allowed {
-                let listed = Value::Array(choices.values.iter().take(10).cloned().collect());
+                let listed = Value::Array(enum_values.values.iter().take(10).cloned().collect());
                 violations.add(
                     path,
                     "enum",
@@ -91,10 +94,10 @@ impl Validator<'_> {
                 );
             }
         }
-        if node.types.intersects(kind) {
+        if node.types.intersects(value_type) {
             node.unions.iter().for_each(|union| self.check_union(union, value, path, violations));
-            for refused in &node.not {
-                if self.accepts(*refused, value, violations) {
+            for not_node in &node.not_nodes {
+                if self.accepts(*not_node, value, violations) {
                     violations.add(
                         path,
                         "not",
@@ -118,20 +121,20 @@ impl Validator<'_> {
         if let Some(cached) = self.result_cache.get(&cache_key).filter(|_| is_container) {
             return *cached;
         }
-        if self.depth == SCHEMA_UNION_DEPTH_MAX {
+        if self.union_depth == SCHEMA_UNION_DEPTH_MAX {
             violations.abort();
             return false;
         }
         let mut branch_violations = ViolationList::count_only();
-        self.depth += 1;
+        self.union_depth += 1;
         self.check(node_id, value, &ValuePath::Root, &mut branch_violations);
-        self.depth -= 1;
+        self.union_depth -= 1;
         if branch_violations.is_aborted() {
             violations.abort();
             return false;
         }
         // Outside of nested unions, each check occurs only once, so caching is useless.
-        if is_container && self.depth > 0 {
+        if is_container && self.union_depth > 0 {
             self.result_cache.insert(cache_key, branch_violations.total() == 0);
         }
         branch_violations.total() == 0
@@ -144,36 +147,36 @@ impl Validator<'_> {
         path: &ValuePath<'_>,
         violations: &mut ViolationList,
     ) {
-        let matches_max = if union.rule == "oneOf" { 2 } else { 1 };
-        let mut accepted = 0;
+        let matches_max = if union.keyword == "oneOf" { 2 } else { 1 };
+        let mut match_count = 0;
         for node in &union.nodes {
-            accepted += usize::from(self.accepts(*node, value, violations));
-            if accepted == matches_max || violations.is_decided() {
+            match_count += usize::from(self.accepts(*node, value, violations));
+            if match_count == matches_max || violations.can_stop_early() {
                 break;
             }
         }
-        if accepted == 1 || violations.is_decided() {
+        if match_count == 1 || violations.can_stop_early() {
             return;
         }
         let count = union.nodes.len();
-        if accepted > 1 {
+        if match_count > 1 {
             let expected = format_args!("a value that matches exactly one of {count} schemas");
-            return violations.add(path, union.rule, expected, DisplayValue(value));
+            return violations.add(path, union.keyword, expected, DisplayValue(value));
         }
         // Inside another union only the result matters, and finding the reasons would double the
         // work.
-        if self.depth > 0 {
-            return violations.add(path, union.rule, "", "");
+        if self.union_depth > 0 {
+            return violations.add(path, union.keyword, "", "");
         }
         // If only one schema can accept values of this type, its violations are more helpful.
-        let kind = TypeSet::from_value(value);
+        let value_type = TypeSet::from_value(value);
         let mut candidates =
-            union.nodes.iter().filter(|node| self.nodes[**node].types.intersects(kind));
+            union.nodes.iter().filter(|node| self.nodes[**node].types.intersects(value_type));
         match (candidates.next(), candidates.next()) {
             (Some(only), None) => self.check(*only, value, path, violations),
             _ => {
                 let expected = format_args!("a value that matches one of {count} schemas");
-                violations.add(path, union.rule, expected, DisplayValue(value));
+                violations.add(path, union.keyword, expected, DisplayValue(value));
             }
         }
     }
@@ -186,32 +189,32 @@ impl Validator<'_> {
         violations: &mut ViolationList,
     ) {
         let count = items.len() as u64;
-        if count < node.item_count.min {
+        if count < node.item_count_range.min {
             violations.add(
                 path,
                 "minItems",
-                format_args!("at least {}", node.item_count.min),
+                format_args!("at least {}", node.item_count_range.min),
                 count,
             );
         }
-        if count > node.item_count.max {
+        if count > node.item_count_range.max {
             violations.add(
                 path,
                 "maxItems",
-                format_args!("at most {}", node.item_count.max),
+                format_args!("at most {}", node.item_count_range.max),
                 count,
             );
         }
-        if node.unique_items {
+        if node.requires_unique_items {
             check_unique(items, path, violations);
         }
         for (index, item) in items.iter().enumerate() {
-            if violations.is_decided() {
+            if violations.can_stop_early() {
                 return;
             }
             let path = ValuePath::Item(path, index);
-            match node.item(index) {
-                REJECT_ALL if index < node.prefix_items.len() => {
+            match node.item_node(index) {
+                REJECT_ALL if index < node.prefix_item_nodes.len() => {
                     violations.add(path, "prefixItems", "no such item", DisplayValue(item));
                 }
                 REJECT_ALL => violations.add(path, "items", "no items", DisplayValue(item)),
@@ -228,35 +231,41 @@ impl Validator<'_> {
         violations: &mut ViolationList,
     ) {
         let count = object.len() as u64;
-        if count < node.field_count.min {
-            let expected = format_args!("at least {}", node.field_count.min);
+        if count < node.field_count_range.min {
+            let expected = format_args!("at least {}", node.field_count_range.min);
             violations.add(path, "minProperties", expected, count);
         }
-        if count > node.field_count.max {
-            let expected = format_args!("at most {}", node.field_count.max);
+        if count > node.field_count_range.max {
+            let expected = format_args!("at most {}", node.field_count_range.max);
             violations.add(path, "maxProperties", expected, count);
         }
-        let mut cursor = EdgeCursor::new(node);
+        let mut cursor = PropertyEdgeCursor::new(node);
         for (name, value) in object.iter() {
-            if violations.is_decided() {
+            if violations.can_stop_early() {
                 return;
             }
             let path = ValuePath::Field(path, name);
-            if node.property_names != ACCEPT_ALL {
-                self.check_name(node.property_names, name, &path, violations);
+            if node.property_names_node != ACCEPT_ALL {
+                self.check_name(node.property_names_node, name, &path, violations);
             }
             let Some(edge) = cursor.find(name) else {
-                self.check_field(node.additional, "additionalProperties", value, &path, violations);
+                self.check_field(
+                    node.additional_properties_node,
+                    "additionalProperties",
+                    value,
+                    &path,
+                    violations,
+                );
                 for (child, rule) in
-                    node.pattern_properties.iter().flat_map(|each| each.children(name))
+                    node.pattern_properties.iter().flat_map(|group| group.field_nodes(name))
                 {
                     self.check_field(child, rule, value, &path, violations);
                 }
                 continue;
             };
-            self.check_field(edge.node, edge.refused_by, value, &path, violations);
+            self.check_field(edge.node, edge.reject_keyword, value, &path, violations);
         }
-        for edge in node.required.iter().map(|at| &node.edges[*at]) {
+        for edge in node.required_edge_indexes.iter().map(|index| &node.property_edges[*index]) {
             if !object.contains(&edge.name) {
                 violations.add(
                     ValuePath::Field(path, &edge.name),
@@ -321,18 +330,20 @@ fn check_number(
     violations: &mut ViolationList,
 ) {
     let Some(number) = SchemaNumber::from_value(value) else { return };
-    if let Some(minimum) = node.minimum.filter(|minimum| minimum.is_above(number)) {
-        let relation = if minimum.exclusive { "more than" } else { "at least" };
+    if let Some(minimum) = node.minimum.filter(|minimum| minimum.is_violated_as_minimum_by(number))
+    {
+        let relation = if minimum.is_exclusive { "more than" } else { "at least" };
         let expected = format_args!("{relation} {}", minimum.number);
-        violations.add(path, minimum.minimum_rule(), expected, number);
+        violations.add(path, minimum.minimum_keyword(), expected, number);
     }
-    if let Some(maximum) = node.maximum.filter(|maximum| maximum.is_below(number)) {
-        let relation = if maximum.exclusive { "less than" } else { "at most" };
+    if let Some(maximum) = node.maximum.filter(|maximum| maximum.is_violated_as_maximum_by(number))
+    {
+        let relation = if maximum.is_exclusive { "less than" } else { "at most" };
         let expected = format_args!("{relation} {}", maximum.number);
-        violations.add(path, maximum.maximum_rule(), expected, number);
+        violations.add(path, maximum.maximum_keyword(), expected, number);
     }
-    for unit in node.multiples_of.iter().filter(|unit| !is_multiple(number, **unit)) {
-        violations.add(path, "multipleOf", format_args!("a multiple of {unit}"), number);
+    for divisor in node.multiples_of.iter().filter(|divisor| !is_multiple(number, **divisor)) {
+        violations.add(path, "multipleOf", format_args!("a multiple of {divisor}"), number);
     }
 }
 
@@ -346,7 +357,7 @@ fn check_text(
     violations: &mut ViolationList,
 ) {
     let bytes = text.len() as u64;
-    if bytes > node.length.max || bytes.div_ceil(4) < node.length.min {
+    if bytes > node.length_range.max || bytes.div_ceil(4) < node.length_range.min {
         check_length(node, text.chars().count() as u64, value, path, violations);
     }
     for pattern in &node.patterns {
@@ -364,22 +375,23 @@ fn check_length(
     path: &ValuePath<'_>,
     violations: &mut ViolationList,
 ) {
-    let kind = TypeSet::from_value(value);
-    if length < node.length.min {
-        let expected = format_args!("at least {}", DisplayLength(node.length.min, kind));
-        violations.add(path, "minLength", expected, DisplayLength(length, kind));
+    let value_type = TypeSet::from_value(value);
+    if length < node.length_range.min {
+        let expected =
+            format_args!("at least {}", DisplayLength(node.length_range.min, value_type));
+        violations.add(path, "minLength", expected, DisplayLength(length, value_type));
     }
-    if length > node.length.max {
-        let expected = format_args!("at most {}", DisplayLength(node.length.max, kind));
-        violations.add(path, "maxLength", expected, DisplayLength(length, kind));
+    if length > node.length_range.max {
+        let expected = format_args!("at most {}", DisplayLength(node.length_range.max, value_type));
+        violations.add(path, "maxLength", expected, DisplayLength(length, value_type));
     }
 }
 
 /// After sorting, equal items are neighbours. 1 and 1.0 are equal.
 fn check_unique(items: &[Value], path: &ValuePath<'_>, violations: &mut ViolationList) {
     let mut sorted: Vec<&Value> = items.iter().collect();
-    sorted.sort_unstable_by(|a, b| order::compare(a, b));
-    let duplicate = sorted.windows(2).find(|pair| order::compare(pair[0], pair[1]).is_eq());
+    sorted.sort_unstable_by(|a, b| value_order::compare(a, b));
+    let duplicate = sorted.windows(2).find(|pair| value_order::compare(pair[0], pair[1]).is_eq());
     if let Some(pair) = duplicate {
         violations.add(
             path,

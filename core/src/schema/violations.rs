@@ -56,7 +56,7 @@ impl ViolationList {
     }
 
     /// Whether further violations would not change the result.
-    pub(super) fn is_decided(&self) -> bool {
+    pub(super) fn can_stop_early(&self) -> bool {
         self.is_aborted || (self.is_count_only && self.total > 0)
     }
 
@@ -84,16 +84,16 @@ impl ViolationList {
             return;
         }
         let violation = Violation {
-            path: shorten(path, VIOLATION_PATH_CHARS_MAX),
+            path: truncate_with_ellipsis(path, VIOLATION_PATH_CHARS_MAX),
             rule: rule.to_owned(),
-            found: shorten(found, VIOLATION_FOUND_CHARS_MAX),
+            found: truncate_with_ellipsis(found, VIOLATION_FOUND_CHARS_MAX),
         };
         if self.list.is_empty() {
             let location = match violation.path.as_str() {
                 "" => String::new(),
-                path => format!("{}: ", shorten(path, VIOLATION_FOUND_CHARS_MAX)),
+                path => format!("{}: ", truncate_with_ellipsis(path, VIOLATION_FOUND_CHARS_MAX)),
             };
-            let expected = shorten(expected, 4 * VIOLATION_FOUND_CHARS_MAX);
+            let expected = truncate_with_ellipsis(expected, 4 * VIOLATION_FOUND_CHARS_MAX);
             self.first_message =
                 format!("{location}{rule}: expected {expected}, found {}", violation.found);
         }
@@ -135,24 +135,24 @@ impl ViolationList {
 }
 
 /// The text of `value`, truncated to `chars_max` characters. The rest is never generated.
-pub(super) fn shorten(value: impl Display, chars_max: usize) -> String {
-    let mut short = TruncatingWriter { text: String::new(), chars_left: chars_max };
-    if write!(short, "{value}").is_err() {
-        short.text.pop();
-        short.text.push('…');
+pub(super) fn truncate_with_ellipsis(value: impl Display, chars_max: usize) -> String {
+    let mut writer = TruncatingWriter { text: String::new(), remaining_chars: chars_max };
+    if write!(writer, "{value}").is_err() {
+        writer.text.pop();
+        writer.text.push('…');
     }
-    short.text
+    writer.text
 }
 
 struct TruncatingWriter {
     text: String,
-    chars_left: usize,
+    remaining_chars: usize,
 }
 
 impl Write for TruncatingWriter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for char in text.chars() {
-            self.chars_left = self.chars_left.checked_sub(1).ok_or(fmt::Error)?;
+            self.remaining_chars = self.remaining_chars.checked_sub(1).ok_or(fmt::Error)?;
             self.text.push(char);
         }
         Ok(())
@@ -207,16 +207,16 @@ fn write_object(f: &mut fmt::Formatter<'_>, fields: &Object) -> fmt::Result {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn a_reported_value_is_shortened_at_a_character_boundary() {
-        assert_eq!(shorten("ä".repeat(80), 80), "ä".repeat(80));
-        assert_eq!(shorten("ä".repeat(81), 80), format!("{}…", "ä".repeat(79)));
+        assert_eq!(truncate_with_ellipsis("ä".repeat(80), 80), "ä".repeat(80));
+        assert_eq!(truncate_with_ellipsis("ä".repeat(81), 80), format!("{}…", "ä".repeat(79)));
         let text = Value::from("x".repeat(1 << 20));
-        let short = shorten(DisplayValue(&text), 80);
+        let short = truncate_with_ellipsis(DisplayValue(&text), 80);
         assert_eq!((short.chars().count(), &short[..3]), (80, "\"xx"));
     }
 

@@ -26,7 +26,7 @@ impl ShardContext<'_> {
     }
 
     /// Returns the newest published state for use within one call.
-    pub fn current(&self) -> Guard<Arc<ShardState>> {
+    pub fn current_state(&self) -> Guard<Arc<ShardState>> {
         self.state.load()
     }
 

@@ -23,7 +23,7 @@ pub mod signed;
 
 use bytes::Bytes;
 
-use crate::collection::{CollectionId, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::idempotency::RequestResults;
@@ -35,15 +35,15 @@ pub use batch::{BatchPart, WriteBatch};
 pub(in crate::shard) use batch::{decode_batch, first_collection};
 pub use batch_builder::{Actor, BatchBuilder};
 pub use proposal::Proposal;
-pub(in crate::shard) use reader::{EntryReader, malformed};
-pub use record::{NewRecord, RecordSlot, relative_seq};
+pub(in crate::shard) use reader::{EntryReader, malformed_entry_error};
+pub use record::{NewRecord, RecordLocation, relative_seq_placeholder};
 pub use seal::{BlockSeal, encode_seals};
 
 const TAG_BATCH: u8 = 1;
 const TAG_SEAL: u8 = 2;
 /// Kinds 3 to 6 are defined in `shard/prepared/step.rs`.
-pub(in crate::shard) const TAG_SIGNED: u8 = 7;
-const TAG_ERASING: u8 = 8;
+pub(in crate::shard) const TAG_SIGNING_ENTRY: u8 = 7;
+const TAG_ERASURE_BATCH: u8 = 8;
 pub(in crate::shard) const TAG_REQUEST_RESULTS: u8 = 9;
 
 /// A log entry.
@@ -62,73 +62,75 @@ pub enum LogEntry {
 }
 
 /// Whether an entry orders that records are erased.
-pub(in crate::shard) fn is_erasing(payload: &[u8]) -> bool {
-    payload.first() == Some(&TAG_ERASING)
+pub(in crate::shard) fn is_erasure_batch(payload: &[u8]) -> bool {
+    payload.first() == Some(&TAG_ERASURE_BATCH)
 }
 
 /// Returns the version of the log that a reader must know to apply this entry.
-pub(in crate::shard) fn required_version(payload: &[u8]) -> u8 {
-    if is_erasing(payload) { 2 } else { 1 }
+pub(in crate::shard) fn required_log_version(payload: &[u8]) -> u8 {
+    if is_erasure_batch(payload) { 2 } else { 1 }
 }
 
 /// Returns an entry with only the records, seals or checkpoints of one reserved collection. Returns `None` if it has
 /// none.
-pub(in crate::shard) fn filter_collection(
+pub(in crate::shard) fn extract_collection_entry(
     payload: &Bytes,
     id: CollectionId,
 ) -> Result<Option<Bytes>> {
     let mut reader = EntryReader { bytes: payload, offset: 0 };
-    Ok(match reader.get()? {
-        TAG_BATCH | TAG_ERASING => batch::extract_part(payload, id)?,
+    Ok(match reader.read_field()? {
+        TAG_BATCH | TAG_ERASURE_BATCH => batch::extract_part(payload, id)?,
         TAG_SEAL => {
             let mut seals = seal::decode_seals(&mut reader)?;
             seals.retain(|seal| seal.collection == id);
             (!seals.is_empty()).then(|| encode_seals(&seals).into())
         }
-        TAG_SIGNED => {
+        TAG_SIGNING_ENTRY => {
             let mut checkpoints = signed::decode_signing_entry(&mut reader)?;
             checkpoints.retain(|(collection, _)| *collection == id);
             (!checkpoints.is_empty()).then(|| signed::encode_signing_entry(&checkpoints).into())
         }
         // Reserved collections neither move nor take part in transactions.
-        tag if tag == TAG_REQUEST_RESULTS || prepared::is_tag(tag) => None,
-        tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
+        tag if tag == TAG_REQUEST_RESULTS || prepared::is_two_phase_tag(tag) => None,
+        tag => return Err(malformed_entry_error(&format!("unknown entry kind {tag}"))),
     })
 }
 
 /// Decodes the payload of a log frame. `txn` is the transaction id in the frame.
 pub fn decode(payload: Bytes, txn: Option<[u8; 16]>) -> Result<LogEntry> {
     let mut reader = EntryReader { bytes: &payload, offset: 0 };
-    let entry = match reader.get()? {
-        TAG_BATCH | TAG_ERASING => LogEntry::Batch(decode_batch(payload.clone(), txn)?),
+    let entry = match reader.read_field()? {
+        TAG_BATCH | TAG_ERASURE_BATCH => LogEntry::Batch(decode_batch(payload.clone(), txn)?),
         TAG_SEAL => LogEntry::Seals(seal::decode_seals(&mut reader)?),
-        TAG_SIGNED => LogEntry::Checkpoints(signed::decode_signing_entry(&mut reader)?),
-        TAG_REQUEST_RESULTS => LogEntry::RequestResults(reader.get()?),
-        tag if prepared::is_tag(tag) => LogEntry::TwoPhase(TwoPhaseStep::decode(payload.clone())?),
-        tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
+        TAG_SIGNING_ENTRY => LogEntry::Checkpoints(signed::decode_signing_entry(&mut reader)?),
+        TAG_REQUEST_RESULTS => LogEntry::RequestResults(reader.read_field()?),
+        tag if prepared::is_two_phase_tag(tag) => {
+            LogEntry::TwoPhase(TwoPhaseStep::decode(payload.clone())?)
+        }
+        tag => return Err(malformed_entry_error(&format!("unknown entry kind {tag}"))),
     };
     Ok(entry)
 }
 
-pub(in crate::shard) fn unknown(id: CollectionId) -> Error {
+pub(in crate::shard) fn unknown_collection_error(id: CollectionId) -> Error {
     Error::new(Code::Corrupt, format!("a log entry refers to unknown collection {id}"))
 }
 
 /// Whether a log entry orders that documents are erased. Earlier entries may contain these documents.
-pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bool> {
-    if is_erasing(payload) {
+pub(crate) fn is_erasure_entry(payload: &Bytes, system_id: CollectionId) -> Result<bool> {
+    if is_erasure_batch(payload) {
         return Ok(true);
     }
     // Other entries are not decoded, because the log has many of them.
-    if first_collection(payload) != Some(system) {
+    if first_collection(payload) != Some(system_id) {
         return Ok(false);
     }
     let batch = decode_batch(payload.clone(), None)?;
-    let records = batch.parts.iter().filter(|part| part.collection == system);
-    for slot in records.flat_map(|part| &part.slots) {
-        if slot.key(payload).is_some_and(Descriptor::is_key) {
-            let body = Document::from_canonical(slot.body_bytes(payload))?;
-            if Descriptor::from_document(&body)?.status.is_data_deleted() {
+    let records = batch.parts.iter().filter(|part| part.collection == system_id);
+    for slot in records.flat_map(|part| &part.record_slots) {
+        if slot.key(payload).is_some_and(CollectionDescriptor::is_key) {
+            let body = Document::from_canonical(slot.document_bytes(payload))?;
+            if CollectionDescriptor::from_document(&body)?.status.is_data_deleted() {
                 return Ok(true);
             }
         }

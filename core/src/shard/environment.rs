@@ -5,7 +5,7 @@
 //! in the ledger yet. The rest is reserved for temporary buffers. The cache also uses the memory that memtables do not
 //! need at the moment.
 
-pub mod context;
+pub mod column_context;
 pub mod feature_level;
 pub mod paced_queue;
 pub mod repair_scope;
@@ -22,7 +22,7 @@ use crate::disk::if_exists::read_if_exists;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Host;
-use crate::host::cancel::{Cancel, CancelFlag};
+use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::key_generator::KeyGenerator;
 use crate::host::slewed_clock::SlewedClock;
 use crate::host::suspension::{self, ResumableCall};
@@ -30,7 +30,7 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::trusted_clock::TrustedClock;
 use crate::lsm::{BlockCache, CompactionOptions};
-use crate::shard::environment::context::ColumnContext;
+use crate::shard::environment::column_context::ColumnContext;
 use crate::shard::environment::feature_level::FeatureLevels;
 use crate::shard::environment::paced_queue::PacedQueue;
 use crate::shard::environment::repair_scope::RepairScope;
@@ -117,7 +117,7 @@ pub struct ShardEnv {
     /// File system, clock and random numbers.
     pub host: Host,
     /// Generates keys for documents that are inserted without one.
-    pub key_source: KeyGenerator,
+    pub key_generator: KeyGenerator,
     /// Clock for stored times: those of commits and of administrative operations.
     pub commit_clock: SlewedClock,
     /// Clock for decisions that destroy records.
@@ -125,24 +125,24 @@ pub struct ShardEnv {
     /// Number of the shard. An embedded database has one shard, number 0.
     pub shard_number: u32,
     /// Number of the Raft group that replicates the shard. 0 for a single database.
-    pub group: u32,
+    pub group_id: u32,
     /// Folder of the database.
     pub dir: PathBuf,
     /// Id of the system collection of this group, which is the owner of its log.
-    pub database_id: CollectionId,
+    pub system_collection_id: CollectionId,
     /// Id of the database in the origins of its logs: that of the system collection of group 0.
-    pub root_id: CollectionId,
+    pub root_database_id: CollectionId,
     /// Pool of open files.
-    pub pool: Arc<FilePool>,
+    pub file_pool: Arc<FilePool>,
     /// Where closed segments move.
     pub archive: Arc<Archive>,
     /// The feature levels that the nodes of the cluster support.
     pub feature_levels: Arc<FeatureLevels>,
     /// Cache of decompressed blocks.
     pub cache: Arc<BlockCache>,
-    /// The collections whose columns have to be made or deleted.
-    pub columns: Arc<ColumnContext>,
-    /// The collections whose maps need a step.
+    /// What the columns of all collections share, including the queue of those that are to be made or deleted.
+    pub column_context: Arc<ColumnContext>,
+    /// The collections whose Merkle maps need a step of background work.
     pub map_queue: PacedQueue,
     /// Sizes and limits.
     pub tuning: Tuning,
@@ -161,39 +161,39 @@ pub struct ShardEnv {
     /// power loss has followed.
     pub has_unsynced_ledgers: bool,
     /// The collections whose tables and indexes are rebuilt from their ledgers while the database is opened.
-    pub repair: Option<RepairScope>,
+    pub repair_scope: Option<RepairScope>,
     /// The cache, memory and file handles that the shard shares with other shards; `None` if it shares nothing.
-    pub resources: Option<Arc<SharedResources>>,
+    pub shared_resources: Option<Arc<SharedResources>>,
     /// Memory of applied records that are not in the ledger yet.
-    pub pending_memory: MemoryUsage,
+    pub pending_record_memory: MemoryUsage,
     /// Memory of all memtables.
     pub memtable_memory: MemoryUsage,
     /// Whether folders of collections were created that the next restart point has to make durable.
-    pub has_new_folders: AtomicBool,
+    pub has_unsynced_collection_folders: AtomicBool,
     /// Whether the log holds writes that no sync covers (mode `interval`).
     pub has_unsynced_wal: AtomicBool,
     /// Whether each write ends its block. A program that writes once and then closes the database needs one sync less.
-    pub seals_each_write: bool,
+    pub should_seal_each_write: bool,
     /// Whether the files of the database are in memory.
     pub is_in_memory: bool,
     /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next
     /// opening.
-    pub stopping: CancelFlag,
+    pub stop_flag: CancelFlag,
     /// Metrics of background work, and of the time callers had to wait for it.
     pub metrics: ShardMetrics,
     /// State of the worker threads, for callers that wait for them.
-    pub workers: WorkerHealth,
+    pub worker_health: WorkerHealth,
     /// Code and text of the failure that disabled all writes.
-    poison: Mutex<Option<(Code, String)>>,
-    /// Lets `check_healthy` skip the lock of `poison`. It is set after the failure is stored, and
-    /// never cleared.
-    poisoned: AtomicBool,
+    poison_cause: Mutex<Option<(Code, String)>>,
+    /// Lets `check_healthy` skip the lock of `poison_cause`. It is set after the failure is stored, and never
+    /// cleared.
+    is_poisoned: AtomicBool,
     /// Notified when background work has made progress.
     pub progress_signal: EventCount,
     /// Wakes the background workers.
     pub work_signal: Arc<EventCount>,
     /// Notified when a new state is published.
-    pub publish_signal: EventCount,
+    pub state_published_signal: EventCount,
 }
 
 impl ShardEnv {
@@ -218,26 +218,26 @@ impl ShardEnv {
                 MemoryUsage::default(),
             ),
             Some(shared) => (
-                shared.handles.new_pool(vfs),
+                shared.file_limit.new_pool(vfs),
                 shared.cache.clone(),
                 EventCount::with_parent(shared.work_signal.clone()),
-                shared.pending(),
-                shared.memtables(),
+                shared.new_pending_usage(),
+                shared.new_memtable_usage(),
             ),
         };
         let work_signal = Arc::new(work_signal);
-        let signal = (!read_only).then(|| work_signal.clone());
+        let queue_work_signal = (!read_only).then(|| work_signal.clone());
         let env = ShardEnv {
             // Maps take at most half of the time of one worker.
-            map_queue: PacedQueue::new(host.clock.clone(), 1, signal.clone()),
-            columns: Arc::new(ColumnContext::new(
+            map_queue: PacedQueue::new(host.clock.clone(), 1, queue_work_signal.clone()),
+            column_context: Arc::new(ColumnContext::new(
                 pool.clone(),
                 cache.clone(),
                 &host,
                 &tuning,
-                signal,
+                queue_work_signal,
             )),
-            pool,
+            file_pool: pool,
             archive: Arc::new(Archive::new(
                 &host,
                 dir,
@@ -251,59 +251,59 @@ impl ShardEnv {
             trusted_clock: TrustedClock::new(host.clock.clone()),
             opened_us: host.clock.wall_us(),
             host,
-            key_source: KeyGenerator::default(),
+            key_generator: KeyGenerator::default(),
             shard_number: 0,
-            group: 0,
+            group_id: 0,
             dir: dir.to_owned(),
-            database_id,
-            root_id: database_id,
+            system_collection_id: database_id,
+            root_database_id: database_id,
             tuning,
             durability,
             read_only,
             has_external_writer: false,
             was_closed_cleanly: false,
             has_unsynced_ledgers: false,
-            repair: None,
-            resources,
-            pending_memory,
+            repair_scope: None,
+            shared_resources: resources,
+            pending_record_memory: pending_memory,
             memtable_memory,
-            has_new_folders: AtomicBool::new(false),
+            has_unsynced_collection_folders: AtomicBool::new(false),
             has_unsynced_wal: AtomicBool::new(false),
-            seals_each_write: false,
+            should_seal_each_write: false,
             is_in_memory: false,
-            stopping: CancelFlag::default(),
+            stop_flag: CancelFlag::default(),
             metrics: ShardMetrics::default(),
-            workers: WorkerHealth::default(),
-            poison: Mutex::new(None),
-            poisoned: AtomicBool::new(false),
+            worker_health: WorkerHealth::default(),
+            poison_cause: Mutex::new(None),
+            is_poisoned: AtomicBool::new(false),
             progress_signal: EventCount::default(),
             work_signal,
-            publish_signal: EventCount::default(),
+            state_published_signal: EventCount::default(),
         };
         // Give the unused memory of the memtables to the cache, and let new damage wake the
         // workers.
-        env.lend_memory();
+        env.lend_unused_memtable_memory_to_cache();
         let work_signal = env.work_signal.clone();
-        env.pool.damages().set_listener(Arc::new(move || work_signal.notify()));
+        env.file_pool.damage_registry().set_listener(Arc::new(move || work_signal.notify()));
         env
     }
 
     /// Replaces the archive, which has no settings at first.
     pub fn set_archive(&mut self, archive: Arc<Archive>) {
-        self.pool.set_archive(&archive);
+        self.file_pool.set_archive(&archive);
         self.archive = archive;
     }
 
     /// Lends the memory that memtables do not need to the block cache. Called after their size has changed.
-    pub fn lend_memory(&self) {
-        let used = self.memtable_memory.total_bytes();
-        self.cache.set_lent_bytes(self.tuning.memtable_bytes_max().saturating_sub(used));
+    pub fn lend_unused_memtable_memory_to_cache(&self) {
+        let used_bytes = self.memtable_memory.total_bytes();
+        self.cache.set_lent_bytes(self.tuning.memtable_bytes_max().saturating_sub(used_bytes));
     }
 
     /// Frees the files and the cache of a closed database that was in memory. The rest is free when it is dropped.
     pub fn free_memory(&self) {
         self.host.vfs.free_memory();
-        if self.resources.is_none() {
+        if self.shared_resources.is_none() {
             self.cache.set_capacity(0);
         }
     }
@@ -312,13 +312,13 @@ impl ShardEnv {
     /// failure.
     pub fn poison(&self, error: &Error) {
         {
-            let mut poison = self.poison.lock();
-            if poison.is_some() {
+            let mut poison_cause = self.poison_cause.lock();
+            if poison_cause.is_some() {
                 // A worker repeats a failed step after a pause. Another notification would end the pause at once.
                 return;
             }
-            *poison = Some((error.code(), error.to_string()));
-            self.poisoned.store(true, Ordering::Release);
+            *poison_cause = Some((error.code(), error.to_string()));
+            self.is_poisoned.store(true, Ordering::Release);
         }
         // This can start the threads of a database in memory, and call this function again if that fails.
         self.progress_signal.notify();
@@ -332,11 +332,11 @@ impl ShardEnv {
 
     /// Fails if an earlier failure has disabled all writes.
     pub fn check_healthy(&self) -> Result<()> {
-        if !self.poisoned.load(Ordering::Acquire) {
+        if !self.is_poisoned.load(Ordering::Acquire) {
             return Ok(());
         }
-        let poison = self.poison.lock();
-        let (code, cause) = poison.as_ref().expect("set before the flag");
+        let poison_cause = self.poison_cause.lock();
+        let (code, cause) = poison_cause.as_ref().expect("set before the flag");
         let code = if *code == Code::Corrupt { Code::Corrupt } else { Code::StorageFailed };
         Err(Error::new(
             code,
@@ -349,12 +349,12 @@ impl ShardEnv {
 
     /// Fails with `closed` while the worker threads are being stopped. Long work calls this between its steps.
     pub fn check_not_stopping(&self) -> Result<()> {
-        self.stopping.check()
+        self.stop_flag.check()
     }
 
     /// Returns the folder of a collection.
     pub fn collection_dir(&self, id: CollectionId) -> PathBuf {
-        self.dir.join("collections").join(id.folder())
+        self.dir.join("collections").join(id.folder_name())
     }
 
     /// Reads a small file. Returns `None` if it does not exist.
@@ -389,7 +389,7 @@ struct EventCountState {
     /// The number of notifications so far.
     count: u64,
     /// Calls that wait without a thread.
-    suspended: Vec<Weak<ResumableCall>>,
+    suspended_calls: Vec<Weak<ResumableCall>>,
 }
 
 impl EventCount {
@@ -408,7 +408,7 @@ impl EventCount {
         let suspended = {
             let mut state = self.state.lock();
             state.count += 1;
-            std::mem::take(&mut state.suspended)
+            std::mem::take(&mut state.suspended_calls)
         };
         self.changed.notify_all();
         if !suspended.is_empty() {
@@ -420,14 +420,14 @@ impl EventCount {
     }
 
     /// Wakes `call` at the next notification, unless it is dropped before.
-    pub fn wake_next(&self, call: &Arc<ResumableCall>) {
-        self.state.lock().suspended.push(Arc::downgrade(call));
+    pub fn wake_on_next_notify(&self, call: &Arc<ResumableCall>) {
+        self.state.lock().suspended_calls.push(Arc::downgrade(call));
     }
 
-    /// Waits until the counter differs from `seen`, or until `timeout` has passed.
-    pub fn wait(&self, seen: u64, timeout: Option<Duration>) {
+    /// Waits until the counter differs from `seen_count`, or until `timeout` has passed.
+    pub fn wait(&self, seen_count: u64, timeout: Option<Duration>) {
         let mut state = self.state.lock();
-        if state.count != seen {
+        if state.count != seen_count {
             return;
         }
         match timeout {
@@ -440,16 +440,16 @@ impl EventCount {
 
     /// Like [`EventCount::wait`]. A call that can wait without a thread gets an error instead of waiting, and is woken
     /// later (`host/suspension.rs`).
-    pub fn wait_or_suspend(&self, seen: u64, timeout: Duration) -> Result<()> {
+    pub fn wait_or_suspend(&self, seen_count: u64, timeout: Duration) -> Result<()> {
         let Some(call) = suspension::current_call() else {
-            self.wait(seen, Some(timeout));
+            self.wait(seen_count, Some(timeout));
             return Ok(());
         };
         let mut state = self.state.lock();
-        if state.count != seen {
+        if state.count != seen_count {
             return Ok(());
         }
-        state.suspended.push(Arc::downgrade(&call));
+        state.suspended_calls.push(Arc::downgrade(&call));
         Err(call.suspend(Some(timeout)))
     }
 }

@@ -6,9 +6,9 @@
 //! permit, and the committer rejects a batch whose permit belongs to an older epoch. A shard with its own log is
 //! always in epoch 0.
 
-use crate::disk::fields::fields;
+use crate::disk::fields::impl_binary_field;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Value for "no epoch": this node evaluates no writes.
@@ -33,7 +33,7 @@ pub struct WriteEpoch {
     /// Number of the next batch in this epoch.
     pub next_batch: u32,
 }
-fields!(WriteEpoch { id, next_batch });
+impl_binary_field!(WriteEpoch { id, next_batch });
 
 /// The epoch in which this node evaluates writes, if any.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl LocalEpoch {
 
     /// Starts to evaluate writes in epoch `id`, which an entry of the Raft term `term` has opened.
     pub(in crate::shard) fn begin(&self, id: u64, term: u64) {
-        // The term changes only while there is no epoch. `term_of` relies on this.
+        // The term changes only while there is no epoch. `term_of_permit` relies on this.
         self.end();
         self.term.store(term, Ordering::Release);
         self.id.store(id, Ordering::Release);
@@ -76,18 +76,18 @@ impl LocalEpoch {
 
     pub(in crate::shard) fn permit(&self) -> Result<WritePermit> {
         match self.id.load(Ordering::Acquire) {
-            NO_EPOCH => Err(not_leader()),
+            NO_EPOCH => Err(not_leader_error()),
             id => Ok(WritePermit(id)),
         }
     }
 
     /// Whether this node has an epoch. Unlike a refused permit, this allocates nothing.
-    pub(in crate::shard) fn is_open(&self) -> bool {
+    pub(in crate::shard) fn has_epoch(&self) -> bool {
         self.id.load(Ordering::Acquire) != NO_EPOCH
     }
 
     /// Returns the Raft term in which this node became the leader that got `permit`, or `None` if its epoch has ended.
-    pub fn term_of(&self, permit: WritePermit) -> Option<u64> {
+    pub fn term_of_permit(&self, permit: WritePermit) -> Option<u64> {
         let is_open = || permit.0 != NO_EPOCH && self.id.load(Ordering::Acquire) == permit.0;
         // The term belongs to this epoch if the epoch was open before and after the term was read.
         let term = is_open().then(|| self.term.load(Ordering::Acquire))?;
@@ -95,15 +95,15 @@ impl LocalEpoch {
     }
 
     /// Rejects a write that was evaluated in another epoch.
-    pub(in crate::shard) fn check(&self, permit: WritePermit) -> Result<()> {
-        match self.permit()? == permit || bug!("permit_not_checked") {
+    pub(in crate::shard) fn check_permit(&self, permit: WritePermit) -> Result<()> {
+        match self.permit()? == permit || seeded_bug!("permit_not_checked") {
             true => Ok(()),
-            false => Err(not_leader()),
+            false => Err(not_leader_error()),
         }
     }
 
     /// Records a read that is complete only if no other node leads.
-    pub(crate) fn count_leader_read(&self) {
+    pub(crate) fn record_read_that_needs_leadership(&self) {
         self.leader_read_count.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -114,13 +114,13 @@ impl LocalEpoch {
     }
 }
 
-/// `not_leader`: nothing was written, and nothing will be written later.
-pub(in crate::shard) fn not_leader() -> Error {
+/// Returns the error `not_leader`: nothing was written, and nothing will be written later.
+pub(in crate::shard) fn not_leader_error() -> Error {
     Error::new(Code::NotLeader, "this node is not the leader; nothing was written")
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -129,11 +129,14 @@ mod tests {
         let epoch = LocalEpoch::default();
         epoch.begin(7, 2);
         let first = epoch.permit().unwrap();
-        assert_eq!(epoch.term_of(first), Some(2));
+        assert_eq!(epoch.term_of_permit(first), Some(2));
         epoch.begin(9, 4);
         let second = epoch.permit().unwrap();
-        assert_eq!((epoch.term_of(first), epoch.term_of(second)), (None, Some(4)));
+        assert_eq!((epoch.term_of_permit(first), epoch.term_of_permit(second)), (None, Some(4)));
         epoch.end();
-        assert_eq!((epoch.term_of(second), epoch.term_of(WritePermit::read_only())), (None, None));
+        assert_eq!(
+            (epoch.term_of_permit(second), epoch.term_of_permit(WritePermit::read_only())),
+            (None, None)
+        );
     }
 }

@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::{CollectionId, Descriptor, IndexDescriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, IndexDescriptor};
 use crate::disk::DirEntry;
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::disk::if_exists::if_exists;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::Ordering;
-use crate::ledger::{BodySlot, LedgerPosition, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, LedgerPosition, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::words::WordFields;
-use crate::shard::derived::{DerivedFiles, DerivedTables};
+use crate::shard::derived_files::{DerivedFiles, DerivedTables};
 use crate::shard::environment::ShardEnv;
 use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::recovery::ShardRecovery;
-use crate::shard::repair::rebuild::{RepairedCollection, accepts_losses, has_lost_tables};
+use crate::shard::repair::rebuild::{RepairedCollection, has_lost_tables, is_lossy_repair_allowed};
 use crate::shard::secondary_index::{IndexSink, SecondaryIndex, index_recovered_record};
 use crate::shard::{Shard, columns, pending_records};
 
@@ -31,66 +31,70 @@ use crate::lsm::{MemTable, TableFiles, TableManifest, TableSet};
 pub(super) const REBUILD_BATCH_ENTRIES: usize = 4096;
 
 impl ShardRecovery {
-    /// Returns the end of a ledger whose durable end is `durable`. If the last writer has closed its log without
-    /// syncing the ledger, this includes the blocks after `durable` that are complete. Otherwise the log restores
+    /// Returns the end of a ledger whose durable end is `durable_end`. If the last writer has closed its log without
+    /// syncing the ledger, this includes the blocks after `durable_end` that are complete. Otherwise the log restores
     /// them.
     pub(super) fn end_of_ledger(
         &self,
         env: &ShardEnv,
         id: CollectionId,
-        descriptor: &Descriptor,
-        durable: LedgerPosition,
+        descriptor: &CollectionDescriptor,
+        durable_end: LedgerPosition,
     ) -> Result<LedgerPosition> {
-        if !env.has_unsynced_ledgers || !self.is_running() {
-            return Ok(durable);
+        if !env.has_unsynced_ledgers || !self.is_replaying() {
+            return Ok(durable_end);
         }
-        let collection = OpenCollection::new(env, id, &descriptor.settings, durable);
+        let collection = OpenCollection::new(env, id, &descriptor.settings, durable_end);
         // The log restores the blocks that cannot be read, and the damage concerns only this collection.
-        let extended = unless_corrupt(collection.ledger.extend_from_disk())?;
-        Ok(extended.map_or(durable, |_| collection.ledger.position()))
+        let extended = none_if_corrupt(collection.ledger.extend_from_disk())?;
+        Ok(extended.map_or(durable_end, |_| collection.ledger.position()))
     }
 
     /// Loads a collection. If one of its files is damaged, a writer first corrects or rebuilds this file. If that is
     /// not possible, the collection is loaded as far as it can be read, and it accepts no writes. All others are
     /// unaffected. The system collection lists the others, so its damage is returned as an error.
-    pub(super) fn load(
+    pub(super) fn load_collection(
         &self,
         shard: &Shard,
         collection: &OpenCollection,
-        descriptor: &Descriptor,
+        descriptor: &CollectionDescriptor,
     ) -> Result<()> {
-        let needs_repair = shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
+        let needs_repair =
+            shard.env.repair_scope.as_ref().is_some_and(|scope| scope.covers(descriptor));
         if needs_repair
             && collection.ledger.position().end_seq > 0
             && !has_copied_tables(&shard.env, collection)?
         {
             // If documents of a copied database are damaged, their keys are recovered below.
-            match self.rebuild(shard, collection, descriptor) {
+            match self.rebuild_derived_files(shard, collection, descriptor) {
                 Err(error) if error.code() == Code::Corrupt => {
-                    self.record_repaired(RepairedCollection::unreadable(
+                    self.record_repaired(RepairedCollection::for_unreadable_ledger(
                         collection, descriptor, &error,
                     ));
                 }
-                rebuilt => rebuilt?,
+                rebuild_result => rebuild_result?,
             }
         }
         // Repair each damaged file once, and load again.
-        let mut corrected = BTreeSet::new();
+        let mut repaired_files = BTreeSet::new();
         let error = loop {
             let error = match self.load_files(shard, collection, descriptor, false) {
                 Err(error) if error.code() == Code::Corrupt => error,
-                loaded => return loaded,
+                result => return result,
             };
-            shard.env.pool.damages().report(&error);
-            let is_new = corrected.insert(error.place().map(|(file, _)| file.to_owned()));
+            shard.env.file_pool.damage_registry().report(&error);
+            // `place` is the damaged file and the offset in it.
+            let is_first_attempt =
+                repaired_files.insert(error.place().map(|(file, _)| file.to_owned()));
             if shard.env.read_only
-                || !is_new
+                || !is_first_attempt
                 || !self.repair_file(shard, collection, descriptor, &error)?
             {
                 break error;
             }
         };
-        if collection.id == shard.env.database_id || is_ledger_behind_tables(&shard.env, collection)
+        if collection.id == shard.env.system_collection_id
+            || is_ledger_behind_tables(&shard.env, collection)
         {
             return Err(error);
         }
@@ -104,7 +108,7 @@ impl ShardRecovery {
                 collection.mark_keys_lost(error);
                 Ok(())
             }
-            loaded => loaded,
+            result => result,
         }
     }
 
@@ -113,14 +117,14 @@ impl ShardRecovery {
         &self,
         shard: &Shard,
         collection: &OpenCollection,
-        descriptor: &Descriptor,
+        descriptor: &CollectionDescriptor,
         error: &Error,
     ) -> Result<bool> {
         let Some((file, _)) = error.place() else { return Ok(false) };
-        match DerivedTables.owns(collection, file) {
+        match DerivedTables.owns_file(collection, file) {
             true if is_ledger_behind_tables(&shard.env, collection) => Ok(false),
             true => {
-                Ok(unless_corrupt(self.rebuild_tables(shard, collection, descriptor))?.is_some())
+                Ok(none_if_corrupt(self.rebuild_tables(shard, collection, descriptor))?.is_some())
             }
             false => collection.ledger.correct_damage(error),
         }
@@ -128,60 +132,62 @@ impl ShardRecovery {
 
     /// Cuts the ledger at its durable end, opens the tables and rebuilds the memtables. In a read-only database, the
     /// ledger is not cut but read to its current end. Fails with `corrupt` if anything is damaged, unless
-    /// `skips_damage` is set and the damage affects only some records.
+    /// `should_skip_damage` is set and the damage affects only some records.
     fn load_files(
         &self,
         shard: &Shard,
         collection: &OpenCollection,
-        descriptor: &Descriptor,
-        skips_damage: bool,
+        descriptor: &CollectionDescriptor,
+        should_skip_damage: bool,
     ) -> Result<()> {
         // Read the manifest before the ledger. If another process is writing, the ledger then contains at least the
         // records that the manifest covers.
         let mut manifest =
-            match TableManifest::load(&shard.env.pool, &collection.dir, collection.id.0) {
+            match TableManifest::load(&shard.env.file_pool, &collection.dir, collection.id.0) {
                 // All keys are read from the ledger.
-                Err(error) if skips_damage && error.code() == Code::Corrupt => None,
+                Err(error) if should_skip_damage && error.code() == Code::Corrupt => None,
                 manifest => manifest?,
             };
         // If leaves are damaged, a rebuild fails. Then the keys are recovered below, with more memory.
         if manifest.is_none()
-            && !skips_damage
+            && !should_skip_damage
             && has_lost_tables(&shard.env, collection, descriptor)
         {
             self.rebuild_tables(shard, collection, descriptor)?;
-            manifest = TableManifest::load(&shard.env.pool, &collection.dir, collection.id.0)?;
+            manifest = TableManifest::load(&shard.env.file_pool, &collection.dir, collection.id.0)?;
         }
         let mut manifest = manifest.unwrap_or_default();
-        if !skips_damage && !shard.env.read_only && has_outdated_index(descriptor, &manifest) {
+        if !should_skip_damage && !shard.env.read_only && has_outdated_index(descriptor, &manifest)
+        {
             manifest = self.rebuild_outdated_indexes(shard, collection, descriptor, manifest)?;
         }
         // Find the end of the ledger. An emptied collection needs no tables.
-        let entries = match shard.env.read_only {
+        let dir_entries = match shard.env.read_only {
             true => read_appended_blocks(&shard.env, collection).map(|()| Vec::new())?,
             false => truncate_ledger(&shard.env, collection)?,
         };
         let manifest = remove_dropped_indexes(&shard.env, collection, descriptor, manifest)?;
         if descriptor.status.is_data_deleted() {
-            remove_orphans(&shard.env, collection, &manifest, &entries)?;
+            remove_orphans(&shard.env, collection, &manifest, &dir_entries)?;
             collection.lsm_state.lock().manifest = manifest;
             return Ok(());
         }
         check_watermark(collection, &manifest)?;
         // A repair can meet files from before an erasure, so it repeats all removals.
-        let is_repaired = accepts_losses(&shard.env)
-            && shard.env.repair.as_ref().is_some_and(|scope| scope.covers(descriptor));
-        let removed_seq = if is_repaired { 0 } else { self.removed_seq(collection.id) };
-        collection.load_erasures(manifest.erasures.clone(), removed_seq)?;
+        let is_being_repaired = is_lossy_repair_allowed(&shard.env)
+            && shard.env.repair_scope.as_ref().is_some_and(|scope| scope.covers(descriptor));
+        let first_unremoved_erasure_seq =
+            if is_being_repaired { 0 } else { self.first_unremoved_erasure_seq(collection.id) };
+        collection.load_erasures(manifest.erasures.clone(), first_unremoved_erasure_seq)?;
         // Rebuild the memtables from the leaves after the watermark, and count their memory.
         load_indexes(&shard.env, collection, descriptor, &manifest)?;
         let memtable = Arc::new(MemTable::new());
         let record_count = rebuild_memtables(
             collection,
-            removed_seq,
+            first_unremoved_erasure_seq,
             &memtable,
             manifest.watermark_seq,
-            skips_damage,
+            should_skip_damage,
         )?;
         let tables = TableSet::open(&collection.table_files, &shard.env.cache, &manifest.tables)?;
         if record_count > 0 {
@@ -190,15 +196,15 @@ impl ShardRecovery {
             collection
                 .charge_memtable(&shard.env, u64::saturating_add(memtable.bytes(), index_bytes));
             let now_us = shard.env.host.clock.monotonic_us();
-            collection.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
+            collection.memtable_first_write_us.store(now_us.max(1), Ordering::Relaxed);
         }
         // Delete the files that the manifest does not name, and publish the tables.
-        if collection.lost_keys.get().is_none() {
+        if collection.lost_keys_error.get().is_none() {
             // Otherwise the files may help a later repair.
-            remove_orphans(&shard.env, collection, &manifest, &entries)?;
+            remove_orphans(&shard.env, collection, &manifest, &dir_entries)?;
         }
         collection.tables.store(Arc::new(tables.with_memtable(memtable)));
-        collection.update_unmerged_count(&collection.flush_queue.lock());
+        collection.update_level0_backlog(&collection.flush_queue.lock());
         collection.lsm_state.lock().manifest = manifest;
         shard.table_workers.queue_compaction(collection.id);
         Ok(())
@@ -210,18 +216,21 @@ impl ShardRecovery {
         &self,
         shard: &Shard,
         collection: &OpenCollection,
-        descriptor: &Descriptor,
-        old: TableManifest,
+        descriptor: &CollectionDescriptor,
+        old_manifest: TableManifest,
     ) -> Result<TableManifest> {
         // New tables would hide that records are missing.
-        check_watermark(collection, &old)?;
+        check_watermark(collection, &old_manifest)?;
         match self.rebuild_tables(shard, collection, descriptor) {
             // The collection works without the index, and the next opening tries again.
             Err(error) if error.code() == Code::StorageFull => {}
-            Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().report(&error),
-            rebuilt => rebuilt?,
+            Err(error) if error.code() == Code::Corrupt => {
+                shard.env.file_pool.damage_registry().report(&error)
+            }
+            result => result?,
         }
-        Ok(TableManifest::load(&shard.env.pool, &collection.dir, collection.id.0)?.unwrap_or(old))
+        Ok(TableManifest::load(&shard.env.file_pool, &collection.dir, collection.id.0)?
+            .unwrap_or(old_manifest))
     }
 
     /// Creates an index that a log entry adds. While the log is replayed, the manifest may already contain its tables.
@@ -231,97 +240,104 @@ impl ShardRecovery {
         &self,
         env: &ShardEnv,
         collection: &OpenCollection,
-        declared: &IndexDescriptor,
+        index_descriptor: &IndexDescriptor,
     ) -> Result<Arc<SecondaryIndex>> {
-        let index = SecondaryIndex::new(env, collection, declared)?;
-        if !self.is_running() {
+        let index = SecondaryIndex::new(env, collection, index_descriptor)?;
+        if !self.is_replaying() {
             return Ok(Arc::new(index));
         }
-        let (stored, watermark_seq) = {
+        let (stored_index, watermark_seq) = {
             let lsm_state = collection.lsm_state.lock();
             // Without an entry in the manifest, all records are indexed again.
             let is_stored =
-                lsm_state.manifest.indexes.iter().any(|stored| stored.id == declared.id);
-            let is_outdated = is_stored && is_outdated(declared, &lsm_state.manifest);
-            index.outdated.store(is_outdated, Ordering::Release);
-            (lsm_state.manifest.index(declared.id), lsm_state.manifest.watermark_seq)
+                lsm_state.manifest.indexes.iter().any(|stored| stored.id == index_descriptor.id);
+            let is_outdated = is_stored && is_index_outdated(index_descriptor, &lsm_state.manifest);
+            index.is_outdated.store(is_outdated, Ordering::Release);
+            (lsm_state.manifest.index_tables(index_descriptor.id), lsm_state.manifest.watermark_seq)
         };
         let index = Arc::new(index);
         let memtable = Arc::new(MemTable::new());
         // If the manifest has no tables for this index, no flush has written entries of it, and the watermark does not
         // apply.
-        let from_seq = match stored.tables.is_empty() {
-            true => declared.since_seq,
-            false => declared.since_seq.max(watermark_seq),
+        // Records from `backfill_end_seq` on are indexed when they are written. The index builder adds the earlier
+        // ones, and `backfilled_end_seq` is how far it has come.
+        let from_seq = match stored_index.tables.is_empty() {
+            true => index_descriptor.backfill_end_seq,
+            false => index_descriptor.backfill_end_seq.max(watermark_seq),
         };
-        let targets =
+        let sinks =
             [IndexSink { index: index.clone(), memtable: memtable.clone(), first_seq: from_seq }];
-        let index_leaf = |leaf: &StoredLeaf| match (leaf.kind, &leaf.slot) {
-            (LeafKind::Record, BodySlot::Live { body, .. }) => {
-                index_recovered_record(&targets, leaf.seq, body, leaf.actor.as_deref())
+        let index_leaf = |leaf: &StoredLeaf| match (leaf.kind, &leaf.body_slot) {
+            (LeafKind::Record, LedgerBodySlot::Live { body, .. }) => {
+                index_recovered_record(&sinks, leaf.seq, body, leaf.actor.as_deref())
             }
             _ => Ok(()),
         };
-        let read = collection.ledger.iter(from_seq, true).try_for_each(|leaf| index_leaf(&leaf?));
-        index.damaged.store(unless_corrupt(read)?.is_none(), Ordering::Release);
+        let scan_result =
+            collection.ledger.iter(from_seq, true).try_for_each(|leaf| index_leaf(&leaf?));
+        index.is_damaged.store(none_if_corrupt(scan_result)?.is_none(), Ordering::Release);
         for part in collection.pending.parts_from(from_seq) {
             for leaf in pending_records::stored_leaves(&part).filter(|leaf| leaf.seq >= from_seq) {
                 index_leaf(&leaf)?;
             }
         }
-        let tables = TableSet::open(&index.files, &env.cache, &stored.tables)?;
+        let tables = TableSet::open(&index.files, &env.cache, &stored_index.tables)?;
         index.tables.store(Arc::new(tables.with_memtable(memtable)));
-        index.built_seq.store(stored.built_seq, Ordering::Release);
+        index.backfilled_end_seq.store(stored_index.built_end_seq, Ordering::Release);
         Ok(index)
     }
 }
 
 /// Whether a collection was copied with its tables, because new ones would need all of its archive.
 fn has_copied_tables(env: &ShardEnv, collection: &OpenCollection) -> Result<bool> {
-    let is_copied = env.repair == Some(RepairScope::Restored);
+    let is_copied = env.repair_scope == Some(RepairScope::Restored);
     Ok(is_copied
-        && collection.ledger.archived_end()? > 0
-        && TableManifest::load(&env.pool, &collection.dir, collection.id.0)
-            .is_ok_and(|found| found.is_some()))
+        && collection.ledger.archived_end_seq()? > 0
+        && TableManifest::load(&env.file_pool, &collection.dir, collection.id.0)
+            .is_ok_and(|manifest| manifest.is_some()))
 }
 
 /// An entry that waits to be added to a rebuilt primary memtable.
 pub(super) struct BufferedKey {
     pub key: Bytes,
-    /// See [`OpenCollection::rank`].
+    /// Orders the entries of one key: the revision, or the sequence number if the keys are personal.
     pub rank: u64,
     pub seq: u64,
 }
 
 /// Moves `entries` to a memtable.
 pub(super) fn drain_into_memtable(memtable: &MemTable, entries: &mut Vec<BufferedKey>) {
-    let fresh = entries.iter().map(|entry| (&entry.key[..], entry.rank, entry.seq));
-    memtable.insert_all(entries.len(), fresh);
+    let memtable_entries = entries.iter().map(|entry| (&entry.key[..], entry.rank, entry.seq));
+    memtable.insert_all(entries.len(), memtable_entries);
     entries.clear();
 }
 
 /// Whether an index can lack words, or values at a nested path, because an earlier version has indexed some of its
 /// records. In a sparse index such records may have no entries, so the index may have no tables.
-fn is_outdated(index: &IndexDescriptor, manifest: &TableManifest) -> bool {
-    let has_changed =
+fn is_index_outdated(index: &IndexDescriptor, manifest: &TableManifest) -> bool {
+    let has_changed_encoding =
         |field: &String| field.contains(['.', '\\']) || WordFields::is_word_field(field);
-    index.fields.iter().any(has_changed)
+    index.fields.iter().any(has_changed_encoding)
         && match manifest.indexes.iter().find(|stored| stored.id == index.id) {
-            Some(stored) => !stored.has_all_values && !stored.has_all_words,
-            None => index.since_seq < manifest.watermark_seq,
+            Some(stored) => {
+                !stored.has_array_and_dotted_values && !stored.has_numbers_and_escaped_words
+            }
+            None => index.backfill_end_seq < manifest.watermark_seq,
         }
 }
 
 /// Whether a collection has an outdated index.
-fn has_outdated_index(descriptor: &Descriptor, manifest: &TableManifest) -> bool {
-    let mut live = descriptor.indexes.iter().filter(|index| index.is_live());
-    !descriptor.status.is_data_deleted() && live.any(|index| is_outdated(index, manifest))
+fn has_outdated_index(descriptor: &CollectionDescriptor, manifest: &TableManifest) -> bool {
+    let mut maintained_indexes =
+        descriptor.indexes.iter().filter(|index| index.accepts_new_entries());
+    !descriptor.status.is_data_deleted()
+        && maintained_indexes.any(|index| is_index_outdated(index, manifest))
 }
 
 /// Fails if the manifest covers records that are not in the ledger.
 fn check_watermark(collection: &OpenCollection, manifest: &TableManifest) -> Result<()> {
     let end_seq = collection.ledger.position().end_seq;
-    let built_seq = manifest.indexes.iter().map(|index| index.built_seq).max().unwrap_or(0);
+    let built_seq = manifest.indexes.iter().map(|index| index.built_end_seq).max().unwrap_or(0);
     let covered_seq = manifest.watermark_seq.max(built_seq);
     match covered_seq > end_seq {
         false => Ok(()),
@@ -337,7 +353,7 @@ fn check_watermark(collection: &OpenCollection, manifest: &TableManifest) -> Res
 /// Whether the tables contain records that are not in the ledger. Then the restart point or the ledger is an old
 /// copy. New tables would hide that records are missing.
 fn is_ledger_behind_tables(env: &ShardEnv, collection: &OpenCollection) -> bool {
-    let manifest = TableManifest::load(&env.pool, &collection.dir, collection.id.0);
+    let manifest = TableManifest::load(&env.file_pool, &collection.dir, collection.id.0);
     manifest.is_ok_and(|manifest| {
         manifest.is_some_and(|manifest| check_watermark(collection, &manifest).is_err())
     })
@@ -348,16 +364,19 @@ fn is_ledger_behind_tables(env: &ShardEnv, collection: &OpenCollection) -> bool 
 fn remove_dropped_indexes(
     env: &ShardEnv,
     collection: &OpenCollection,
-    descriptor: &Descriptor,
+    descriptor: &CollectionDescriptor,
     mut manifest: TableManifest,
 ) -> Result<TableManifest> {
-    let before = manifest.indexes.len();
+    let original_count = manifest.indexes.len();
     // Keep indexes that are newer than the descriptor. Replaying the log will create them.
-    manifest.indexes.retain(|tables| {
-        tables.id > descriptor.next_index_id
-            || descriptor.indexes.iter().any(|index| index.id == tables.id && index.is_live())
+    manifest.indexes.retain(|index_tables| {
+        index_tables.id > descriptor.next_index_id
+            || descriptor
+                .indexes
+                .iter()
+                .any(|index| index.id == index_tables.id && index.accepts_new_entries())
     });
-    if manifest.indexes.len() < before && !env.read_only {
+    if manifest.indexes.len() < original_count && !env.read_only {
         collection.store_manifest(env, &manifest)?;
     }
     Ok(manifest)
@@ -366,17 +385,17 @@ fn remove_dropped_indexes(
 fn load_indexes(
     env: &ShardEnv,
     collection: &OpenCollection,
-    descriptor: &Descriptor,
+    descriptor: &CollectionDescriptor,
     manifest: &TableManifest,
 ) -> Result<()> {
     let mut indexes = Vec::new();
-    for declared in descriptor.indexes.iter().filter(|index| index.is_live()) {
-        let index = SecondaryIndex::new(env, collection, declared)?;
-        let stored = manifest.index(declared.id);
+    for index_descriptor in descriptor.indexes.iter().filter(|index| index.accepts_new_entries()) {
+        let index = SecondaryIndex::new(env, collection, index_descriptor)?;
+        let stored = manifest.index_tables(index_descriptor.id);
         let tables = TableSet::open(&index.files, &env.cache, &stored.tables)?;
         index.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
-        index.built_seq.store(stored.built_seq, Ordering::Release);
-        index.outdated.store(is_outdated(declared, manifest), Ordering::Release);
+        index.backfilled_end_seq.store(stored.built_end_seq, Ordering::Release);
+        index.is_outdated.store(is_index_outdated(index_descriptor, manifest), Ordering::Release);
         indexes.push(Arc::new(index));
     }
     collection.indexes.store(Arc::new(indexes));
@@ -384,26 +403,29 @@ fn load_indexes(
 }
 
 /// Fills the memtables with the records that the ledger contains from `watermark_seq` on. Returns the number of
-/// records. If `skips_damage` is set, leaves out what is damaged: the entries of a damaged document in the indexes,
+/// records. If `should_skip_damage` is set, leaves out what is damaged: the entries of a damaged document in the indexes,
 /// which are marked as damaged, and damaged keys.
 fn rebuild_memtables(
     collection: &OpenCollection,
-    removed_seq: u64,
+    first_unremoved_erasure_seq: u64,
     memtable: &MemTable,
     watermark_seq: u64,
-    skips_damage: bool,
+    should_skip_damage: bool,
 ) -> Result<u64> {
-    let indexes: Vec<IndexSink> = collection.indexes.load().iter().map(IndexSink::active).collect();
+    let indexes: Vec<IndexSink> =
+        collection.indexes.load().iter().map(IndexSink::for_active_memtable).collect();
     let mut record_count = 0;
     let mut entries = Vec::new();
     let mut leaves = collection.ledger.iter(watermark_seq, !indexes.is_empty());
     while let Some(leaf) = leaves.next() {
         let leaf = match leaf {
-            Err(error) if skips_damage && error.code() == Code::Corrupt => {
-                let damaged = leaves.skip_damage()?;
-                indexes.iter().for_each(|sink| sink.index.damaged.store(true, Ordering::Release));
+            Err(error) if should_skip_damage && error.code() == Code::Corrupt => {
+                let damaged_seqs = leaves.skip_damage()?;
+                indexes
+                    .iter()
+                    .for_each(|sink| sink.index.is_damaged.store(true, Ordering::Release));
                 // If only the document is damaged, the key is known.
-                match collection.ledger.read_leaf(damaged.start) {
+                match collection.ledger.read_leaf_without_body(damaged_seqs.start) {
                     Ok(Some(leaf)) => leaf,
                     _ => {
                         collection.mark_keys_lost(error);
@@ -413,16 +435,17 @@ fn rebuild_memtables(
             }
             leaf => leaf?,
         };
-        collection.load_leaf(&leaf, removed_seq)?;
+        collection.apply_loaded_leaf(&leaf, first_unremoved_erasure_seq)?;
         if let (LeafKind::Record, Some(key)) = (leaf.kind, &leaf.key) {
-            let rank = collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
+            let rank = collection.table_entry_rank(leaf.revision.unwrap_or(1), leaf.seq);
             entries.push(BufferedKey { key: key.clone(), rank, seq: leaf.seq });
             record_count += 1;
         }
         if entries.len() == REBUILD_BATCH_ENTRIES {
             drain_into_memtable(memtable, &mut entries);
         }
-        if let (LeafKind::Record, BodySlot::Live { body, .. }) = (leaf.kind, &leaf.slot) {
+        if let (LeafKind::Record, LedgerBodySlot::Live { body, .. }) = (leaf.kind, &leaf.body_slot)
+        {
             index_recovered_record(&indexes, leaf.seq, body, leaf.actor.as_deref())?;
         }
     }
@@ -440,7 +463,7 @@ fn truncate_ledger(env: &ShardEnv, collection: &OpenCollection) -> Result<Vec<Di
         };
     };
     collection.has_folder.store(true, Ordering::Relaxed);
-    if entries.iter().any(|entry| entry.is_dir && entry.name == columns::FOLDER) {
+    if entries.iter().any(|entry| entry.is_dir && entry.name == columns::COLUMNS_FOLDER) {
         collection.columns.mark_folder_exists();
     }
     collection.ledger.truncate_with_listing(&entries, env.was_closed_cleanly)?;
@@ -455,8 +478,8 @@ fn read_appended_blocks(env: &ShardEnv, collection: &OpenCollection) -> Result<(
         let mut progress = collection.progress.lock();
         progress.next_seq = position.end_seq;
         progress.first_unsealed_seq = position.end_seq;
-        progress.keys = position.keys;
-        progress.records = position.records;
+        progress.key_count = position.key_count;
+        progress.record_count = position.record_count;
         progress.body_bytes = position.body_bytes;
     }
     Ok(())
@@ -470,8 +493,8 @@ fn remove_orphans(
     manifest: &TableManifest,
     entries: &[DirEntry],
 ) -> Result<()> {
-    let live = manifest.tables.iter().map(|meta| meta.number).collect();
-    collection.table_files.remove_unlisted(&live, entries)?;
+    let live_tables = manifest.tables.iter().map(|meta| meta.number).collect();
+    collection.table_files.remove_unlisted(&live_tables, entries)?;
     match entries.iter().any(|entry| entry.is_dir && entry.name == "indexes") {
         true => remove_index_orphans(env, collection, manifest),
         false => Ok(()),
@@ -488,22 +511,24 @@ fn remove_index_orphans(
     let entries = env.host.vfs.list(&dir).during("list", &dir)?;
     collection.has_index_folder.store(true, Ordering::Relaxed);
     let tables = manifest.indexes.iter().flat_map(|index| &index.tables);
-    let live: BTreeSet<u32> = tables.map(|meta| meta.number).collect();
-    let mut unlisted = entries.iter().map(|entry| dir.join(&entry.name)).peekable();
-    if unlisted.peek().is_some() {
+    let live_tables: BTreeSet<u32> = tables.map(|meta| meta.number).collect();
+    let mut index_paths = entries.iter().map(|entry| dir.join(&entry.name)).peekable();
+    if index_paths.peek().is_some() {
         // The rename that put this manifest in place may not be durable yet.
         env.host.vfs.sync_dir(&collection.dir).during("sync folder", &collection.dir)?;
     }
-    for path in unlisted {
-        if TableFiles::parse_index_number(&path).is_none_or(|number| live.contains(&number)) {
+    for path in index_paths {
+        if TableFiles::parse_index_table_number(&path)
+            .is_none_or(|number| live_tables.contains(&number))
+        {
             continue;
         }
-        env.pool.forget(&path);
+        env.file_pool.evict(&path);
         env.host.vfs.unlink(&path).during("remove", &path)?;
     }
     Ok(())
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

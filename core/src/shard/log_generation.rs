@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use crate::collection::descriptor::Tombstone;
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, Erasure, LeafKind, Positions};
@@ -20,10 +20,10 @@ use crate::shard::commit::admin_op::{AdminOp, add_admin_leaf};
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::environment::ShardEnv;
-use crate::shard::placement::registration::retire_groups;
+use crate::shard::placement::registration::retire_other_groups;
 use crate::shard::restart_point::{CopyState, RestartPoint};
 use crate::shard::state::{CollectionView, ShardState};
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// Maximum number of collections whose new generation is logged by one entry.
 pub(in crate::shard) const COLLECTIONS_PER_ENTRY_MAX: usize = 1_000;
@@ -52,7 +52,7 @@ pub struct SealedSnapshot {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SealPoint {
     /// Index of this entry or a later one. A node that has applied it has all these blocks.
-    pub applied: u64,
+    pub applied_index: u64,
     /// Commit time, in microseconds since the epoch.
     pub time_us: i64,
     /// End of each collection's ledger.
@@ -60,13 +60,13 @@ pub struct SealPoint {
 }
 
 /// Returns which of the records `erased` have a later revision. This follows from the leaves without the keys.
-fn replaced_records(view: &CollectionView, erased: &Positions) -> Result<HashSet<u64>> {
-    let mut replaced = HashSet::new();
+fn superseded_seqs(view: &CollectionView, erased: &Positions) -> Result<HashSet<u64>> {
+    let mut superseded = HashSet::new();
     let first = erased.first().unwrap_or(view.end_seq);
-    for leaf in view.collection.ledger.iter(first, false).for_hashing() {
-        replaced.extend(leaf?.prev_seq.filter(|seq| erased.contains(*seq)));
+    for leaf in view.collection.ledger.iter(first, false).leaving_keys_in_bodies() {
+        superseded.extend(leaf?.prev_seq.filter(|seq| erased.contains(*seq)));
     }
-    Ok(replaced)
+    Ok(superseded)
 }
 
 impl SealedSnapshot {
@@ -78,29 +78,35 @@ impl SealedSnapshot {
         let admin_op = AdminOp::begin(shard)?;
         let state = shard.snapshot();
         let mut ids: Vec<CollectionId> = state.collections.keys().copied().collect();
-        ids.cold_sort();
-        let sealed = shard.commit(CommitWork::Seal(ids.clone()))?;
+        ids.size_optimized_sort();
+        let seal_outcome = shard.commit(CommitWork::Seal(ids.clone()))?;
         drop(admin_op);
-        shard.write_blocks()?;
-        let end_seqs = ids.into_iter().zip(sealed.first_seqs).collect();
-        Ok(SealedSnapshot { state, end_seqs, time_us: sealed.time_us })
+        shard.write_sealed_blocks()?;
+        let end_seqs = ids.into_iter().zip(seal_outcome.first_seqs).collect();
+        Ok(SealedSnapshot { state, end_seqs, time_us: seal_outcome.time_us })
     }
 
-    /// Returns the state at `end`, which another node has logged. Waits until this node has all blocks up to it.
-    pub fn wait_for(shard: &Shard, end: SealPoint) -> Result<SealedSnapshot> {
-        let has_applied = || Ok((shard.snapshot().applied >= end.applied).then_some(()));
+    /// Returns the state at `seal_point`, which another node has logged. Waits until this node has all blocks up to it.
+    pub fn wait_for(shard: &Shard, seal_point: SealPoint) -> Result<SealedSnapshot> {
+        let has_applied =
+            || Ok((shard.snapshot().applied_index >= seal_point.applied_index).then_some(()));
         let no_work =
             || Err(Error::new(Code::Unavailable, "no thread applies the entries of other nodes"));
         shard.env.wait_for_workers("the entries of another node", has_applied, no_work)?;
-        shard.write_blocks()?;
-        Ok(SealedSnapshot { state: shard.snapshot(), end_seqs: end.end_seqs, time_us: end.time_us })
+        shard.write_sealed_blocks()?;
+        Ok(SealedSnapshot {
+            state: shard.snapshot(),
+            end_seqs: seal_point.end_seqs,
+            time_us: seal_point.time_us,
+        })
     }
 }
 
-/// Returns a generation for a recovery that is higher than the `known` ones, and than all that the lost replicas can
-/// have used. These have added one per dropped collection, while the clock in milliseconds grows much faster.
-pub fn next_generation(known: impl IntoIterator<Item = u64>, now_us: i64) -> u64 {
-    let newest = known.into_iter().max().unwrap_or(1);
+/// Returns a generation for a recovery that is higher than `known_generations`, and than all that the lost
+/// replicas can have used. These have added one per dropped collection, while the clock in milliseconds grows
+/// much faster.
+pub fn next_generation(known_generations: impl IntoIterator<Item = u64>, now_us: i64) -> u64 {
+    let newest = known_generations.into_iter().max().unwrap_or(1);
     u64::try_from(now_us / 1000).unwrap_or(0).max(newest.saturating_add(1))
 }
 
@@ -112,20 +118,22 @@ pub fn begin_log_generation(shard: &Shard) -> Result<()> {
         Some(CopyState::Restored { log_generation: generation }) => {
             record_all_generations(shard, generation)?
         }
+        // The ledgers were copied from another node of the cluster, so their logs continue unchanged.
         Some(CopyState::Replica) => {}
         _ => return Ok(()),
     }
     shard.make_restart_point()?;
     shard.sealer.lock().update(&shard.env, |next| {
         next.copy_state = None;
-        next.lost_erasures.clear();
-        next.foreign_descriptors.clear();
+        next.erasures_to_reapply.clear();
+        next.other_group_descriptors.clear();
     })
 }
 
 fn record_all_generations(shard: &Shard, generation: u64) -> Result<()> {
     let admin_op = AdminOp::begin(shard)?;
-    let RestartPoint { lost_erasures: lost, foreign_descriptors, .. } = shard.restart_point();
+    let RestartPoint { erasures_to_reapply: lost_erasures, other_group_descriptors, .. } =
+        shard.restart_point();
     let state = shard.snapshot();
     let mut outdated: Vec<&CollectionView> = state
         .collections
@@ -134,39 +142,44 @@ fn record_all_generations(shard: &Shard, generation: u64) -> Result<()> {
         .filter(|view| view.descriptor.log_generation() < generation)
         .collect();
     // The system collection comes first, because the descriptors of the others are records of it.
-    outdated.cold_sort_by_key(|view| (view.collection.id != state.system_id, view.collection.id));
+    outdated.size_optimized_sort_by_key(|view| {
+        (view.collection.id != state.system_collection_id, view.collection.id)
+    });
     for views in outdated.chunks(COLLECTIONS_PER_ENTRY_MAX) {
-        record_generations(&admin_op, views, generation, GenerationCause::Restore, &lost)?;
+        record_generations(&admin_op, views, generation, GenerationCause::Restore, &lost_erasures)?;
     }
     // This comes second, because the first new leaf of a log has to be the one that begins its generation.
-    retire_groups(&admin_op)?;
+    retire_other_groups(&admin_op)?;
     // The live collections of other groups were recorded with their new generation.
-    let foreign_views =
-        foreign_descriptors.iter().filter_map(|other| state.collections.get(&other.id));
-    for view in foreign_views.filter(|view| view.descriptor.tombstone.is_some()) {
+    let other_group_views = other_group_descriptors
+        .iter()
+        .filter_map(|descriptor| state.collections.get(&descriptor.id));
+    for view in other_group_views.filter(|view| view.descriptor.tombstone.is_some()) {
         admin_op.commit_descriptor(&view.descriptor, None)?;
     }
-    let is_lost = |view: &&CollectionView| {
-        view.descriptor.status == CollectionStatus::Purged && lost.contains_key(&view.collection.id)
+    let was_purged_after_backup = |view: &&CollectionView| {
+        view.descriptor.status == CollectionStatus::Purged
+            && lost_erasures.contains_key(&view.collection.id)
     };
-    let purged: Vec<&CollectionView> = state.collections.values().filter(is_lost).collect();
+    let purged: Vec<&CollectionView> =
+        state.collections.values().filter(was_purged_after_backup).collect();
     purged
         .chunks(COLLECTIONS_PER_ENTRY_MAX)
         .try_for_each(|views| record_lost_purges(&admin_op, views))?;
-    record_lost_ends(&admin_op)
+    record_truncated_tombstones(&admin_op)
 }
 
 /// Logs the restored end of each dropped collection whose last leaves are missing. The copy of a monitor lacks those
 /// after its last round, because a server does not show dropped collections. The earlier descriptor stays in the log.
-fn record_lost_ends(admin_op: &AdminOp<'_>) -> Result<()> {
+fn record_truncated_tombstones(admin_op: &AdminOp<'_>) -> Result<()> {
     let state = admin_op.shard.snapshot();
     let mut views: Vec<&CollectionView> = state.collections.values().collect();
-    views.cold_sort_by_key(|view| view.collection.id);
-    for view in views.into_iter().filter(|view| view.descriptor.status.is_owned_here()) {
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+    views.size_optimized_sort_by_key(|view| view.collection.id);
+    for view in views.into_iter().filter(|view| view.descriptor.status.is_owned_by_this_group()) {
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
         // A backup contains the last checkpoint of a dropped log, and all its leaves.
         let is_truncated =
-            |it: &&mut Tombstone| it.size > view.end_seq && view.signed_head.is_none();
+            |it: &&mut Tombstone| it.size > view.end_seq && view.last_signed_checkpoint.is_none();
         let Some(tombstone) = descriptor.tombstone.as_mut().filter(is_truncated) else { continue };
         tombstone.size = view.end_seq;
         tombstone.root = proof::root_at(&view.collection.ledger.tiles(), view.end_seq)?;
@@ -181,14 +194,17 @@ pub(in crate::shard) fn record_lost_purges(
     views: &[&CollectionView],
 ) -> Result<()> {
     let mut batch = BatchBuilder::new(admin_op.permit, None);
-    batch.begin_part(admin_op.shard.env.database_id);
+    batch.begin_collection_part(admin_op.shard.env.system_collection_id);
     for view in views {
-        let mut descriptor =
-            Descriptor { status: CollectionStatus::Purged, ..Descriptor::clone(&view.descriptor) };
+        let mut descriptor = CollectionDescriptor {
+            status: CollectionStatus::Purged,
+            ..CollectionDescriptor::clone(&view.descriptor)
+        };
         if descriptor.tombstone.is_none() {
             let dropped_us = admin_op.shard.env.commit_clock.now_us();
             let size = view.end_seq;
             let root = proof::root_at(&view.collection.ledger.tiles(), size)?;
+            // `erased` would say that no file contains the documents any more.
             descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
         }
         admin_op.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
@@ -202,26 +218,27 @@ pub(in crate::shard) fn record_generations(
     views: &[&CollectionView],
     generation: u64,
     cause: GenerationCause,
-    lost: &BTreeMap<CollectionId, Positions>,
+    lost_erasures: &BTreeMap<CollectionId, Positions>,
 ) -> Result<()> {
-    let system = admin_op.shard.env.database_id;
+    let system_id = admin_op.shard.env.system_collection_id;
     let mut batch = BatchBuilder::new(admin_op.permit, None);
-    batch.begin_part(system);
-    for view in views.iter().filter(|view| view.collection.id == system) {
+    batch.begin_collection_part(system_id);
+    for view in views.iter().filter(|view| view.collection.id == system_id) {
         add_generation_leaf(&admin_op.shard.env, &mut batch, view, generation, cause)?;
     }
     for view in views {
-        let mut descriptor = Descriptor::clone(&view.descriptor);
+        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
+        // A descriptor stores its log generation as the number of earlier logs with the same name.
         descriptor.predecessor_count = generation - 1;
-        descriptor.recovered_seq = (cause == GenerationCause::Recovery).then_some(view.end_seq);
-        descriptor.recovered_from =
+        descriptor.recovery_leaf_seq = (cause == GenerationCause::Recovery).then_some(view.end_seq);
+        descriptor.generation_before_recovery =
             (cause == GenerationCause::Recovery).then(|| view.descriptor.base_generation());
         admin_op.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
-    for view in views.iter().filter(|view| view.collection.id != system) {
-        batch.begin_part(view.collection.id);
+    for view in views.iter().filter(|view| view.collection.id != system_id) {
+        batch.begin_collection_part(view.collection.id);
         add_generation_leaf(&admin_op.shard.env, &mut batch, view, generation, cause)?;
-        if let Some(positions) = lost.get(&view.collection.id) {
+        if let Some(positions) = lost_erasures.get(&view.collection.id) {
             add_lost_erasure(&admin_op.shard.env, &mut batch, view, positions, cause)?;
         }
     }
@@ -237,18 +254,18 @@ fn add_lost_erasure(
     positions: &Positions,
     cause: GenerationCause,
 ) -> Result<()> {
-    let known = view.collection.erasures.load_full();
-    let mut lost = positions.clone();
-    lost.remove(&known.positions);
-    let replaced = match view.collection.has_personal_keys {
-        true => replaced_records(view, &lost)?,
+    let known_erasures = view.collection.erasures.load_full();
+    let mut lost_positions = positions.clone();
+    lost_positions.remove(&known_erasures.positions);
+    let superseded = match view.collection.has_personal_keys {
+        true => superseded_seqs(view, &lost_positions)?,
         false => HashSet::new(),
     };
-    let mut records = 0;
-    let mut keys = 0;
+    let mut record_count = 0;
+    let mut key_count = 0;
     let mut reader = view.collection.ledger.reader();
-    for seq in lost.iter() {
-        let leaf = match reader.read_leaf(seq) {
+    for seq in lost_positions.iter() {
+        let leaf = match reader.read_leaf_without_body(seq) {
             // A restore has kept this hole.
             Err(error) if error.code() == Code::Corrupt && cause == GenerationCause::Restore => {
                 continue;
@@ -256,19 +273,24 @@ fn add_lost_erasure(
             leaf => leaf?,
         };
         let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
-        records += 1;
-        keys += u64::from(match &leaf.key {
-            Some(key) => view.collection.is_newest_of(key, seq, view.end_seq)?,
+        record_count += 1;
+        key_count += u64::from(match &leaf.key {
+            Some(key) => view.collection.is_newest_revision_of(key, seq, view.end_seq)?,
             // The erasure has removed the key too.
-            None => !replaced.contains(&seq),
+            None => !superseded.contains(&seq),
         });
     }
-    if records > 0 {
+    if record_count > 0 {
         let reason = match cause {
             GenerationCause::Restore => "erased before the restore of an earlier state",
             GenerationCause::Recovery => "erased before the recovery from an earlier state",
         };
-        let erasure = Erasure { positions: lost, records, keys, reason: reason.to_owned() };
+        let erasure = Erasure {
+            positions: lost_positions,
+            records: record_count,
+            keys: key_count,
+            reason: reason.to_owned(),
+        };
         add_admin_leaf(env, batch, LeafKind::Erasure, &erasure.to_document()?);
     }
     Ok(())
@@ -293,7 +315,7 @@ fn add_generation_leaf(
     if cause == GenerationCause::Recovery {
         object.insert("cause", Value::String("recovery".to_owned()));
     }
-    if let Some(seq) = view.descriptor.recovered_seq.filter(|seq| *seq < view.end_seq) {
+    if let Some(seq) = view.descriptor.recovery_leaf_seq.filter(|seq| *seq < view.end_seq) {
         object.insert("recovered", Value::Int(seq as i64));
     }
     add_admin_leaf(env, batch, LeafKind::Incarnation, &Document::from_value(&object)?);

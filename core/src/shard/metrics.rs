@@ -13,7 +13,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 
 /// Only every 16th call is timed, because reading the clock costs a tenth of a cached read.
-const TIMED_ONE_IN: u64 = 16;
+const TIMING_SAMPLE_INTERVAL: u64 = 16;
 
 /// Kinds of counted operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +48,9 @@ impl CountedOp {
 }
 
 /// Number of counted values per collection.
-const OPERATION_COUNTERS: usize = 2 * CountedOp::ALL.len() + 2;
+const OPERATION_COUNTER_COUNT: usize = 2 * CountedOp::ALL.len() + 2;
 /// Number of stored values per collection: the counted ones, and those of [`ScrubProgress`].
-pub const STORED_COUNTERS: usize = OPERATION_COUNTERS + 4;
+pub const STORED_COUNTER_COUNT: usize = OPERATION_COUNTER_COUNT + 4;
 
 /// How far the regular verification of a collection has come. It reads a part of the collection at a time. A pass ends
 /// with the blocks that existed when it began, so that it also ends if the collection grows faster than it is read.
@@ -58,9 +58,9 @@ pub const STORED_COUNTERS: usize = OPERATION_COUNTERS + 4;
 pub struct ScrubProgress {
     /// Since when the collection has not been verified completely, in milliseconds since the epoch: the beginning of
     /// the last complete pass. 0 if this is unknown.
-    pub last_complete_ms: u64,
+    pub last_complete_start_ms: u64,
     /// When the current pass began.
-    pub begun_ms: u64,
+    pub started_ms: u64,
     /// The next block to verify.
     pub next_block: u64,
     /// The first block that does not belong to the current pass. 0 if there is no current pass.
@@ -72,13 +72,13 @@ pub struct ScrubProgress {
 pub struct OperationCounters {
     /// For each `CountedOp`, the number of calls and their time in microseconds. The counts of
     /// accepted and rejected documents follow.
-    counters: [AtomicU64; OPERATION_COUNTERS],
+    counters: [AtomicU64; OPERATION_COUNTER_COUNT],
     /// The progress of the regular verification. It is stored with the counters, because a restart must not begin the
     /// verification again.
-    pub scrub: Mutex<ScrubProgress>,
+    pub scrub_progress: Mutex<ScrubProgress>,
     /// Reads of single keys since the database was opened. `counters` has the earlier ones. The first read creates
     /// this counter, because a large database has thousands of collections that are not read.
-    gets: OnceLock<Box<StripedCounter>>,
+    get_count: OnceLock<Box<StripedCounter>>,
 }
 
 /// Counters of one kind of operation.
@@ -155,29 +155,29 @@ impl WorkMetric {
     }
 }
 
-const ACCEPTED: usize = 2 * CountedOp::ALL.len();
-const REJECTED: usize = ACCEPTED + 1;
+const ACCEPTED_INDEX: usize = 2 * CountedOp::ALL.len();
+const REJECTED_INDEX: usize = ACCEPTED_INDEX + 1;
 
 impl OperationCounters {
     /// Counts a call. Returns the current time if this call is to be timed.
     pub fn begin(&self, operation: CountedOp, clock: &dyn Clock) -> Option<u64> {
-        let before = match operation {
-            CountedOp::Get => self.gets.get_or_init(Box::default).increment(),
+        let previous_count = match operation {
+            CountedOp::Get => self.get_count.get_or_init(Box::default).increment(),
             _ => self.counters[2 * operation as usize].fetch_add(1, Ordering::Relaxed),
         };
-        before.is_multiple_of(TIMED_ONE_IN).then(|| clock.monotonic_us())
+        previous_count.is_multiple_of(TIMING_SAMPLE_INTERVAL).then(|| clock.monotonic_us())
     }
 
     /// Takes back [`OperationCounters::begin`] on the same thread, because the call runs again on another one.
     pub fn undo_begin(&self, operation: CountedOp) {
         match operation {
-            CountedOp::Get => self.gets.get_or_init(Box::default).decrement(),
+            CountedOp::Get => self.get_count.get_or_init(Box::default).decrement(),
             _ => _ = self.counters[2 * operation as usize].fetch_sub(1, Ordering::Relaxed),
         }
     }
 
     /// Counts a call without timing it, because most of its work is done when the results are read.
-    pub fn count(&self, operation: CountedOp) {
+    pub fn count_untimed(&self, operation: CountedOp) {
         self.counters[2 * operation as usize].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -185,50 +185,53 @@ impl OperationCounters {
     pub fn end(&self, operation: CountedOp, started_us: Option<u64>, clock: &dyn Clock) {
         if let Some(started_us) = started_us {
             let elapsed_us = clock.monotonic_us().saturating_sub(started_us);
-            let at = 2 * operation as usize + 1;
-            self.counters[at].fetch_add(elapsed_us * TIMED_ONE_IN, Ordering::Relaxed);
+            let index = 2 * operation as usize + 1;
+            self.counters[index].fetch_add(elapsed_us * TIMING_SAMPLE_INTERVAL, Ordering::Relaxed);
         }
     }
 
     /// Counts a document that was accepted or rejected by the schema.
-    pub fn record_validation(&self, passed: bool) {
-        let at = if passed { ACCEPTED } else { REJECTED };
-        self.counters[at].fetch_add(1, Ordering::Relaxed);
+    pub fn record_validation(&self, is_valid: bool) {
+        let index = if is_valid { ACCEPTED_INDEX } else { REJECTED_INDEX };
+        self.counters[index].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the counters of one kind of operation.
     pub fn stats(&self, operation: CountedOp) -> OperationStats {
-        let at = 2 * operation as usize;
-        OperationStats { count: self.counter(at), total_us: self.counter(at + 1) }
+        let index = 2 * operation as usize;
+        OperationStats { count: self.counter(index), total_us: self.counter(index + 1) }
     }
 
-    fn counter(&self, at: usize) -> u64 {
-        let gets = self.gets.get().filter(|_| at == 2 * CountedOp::Get as usize);
-        self.counters[at].load(Ordering::Relaxed) + gets.map_or(0, |gets| gets.total())
+    fn counter(&self, index: usize) -> u64 {
+        let get_count = self.get_count.get().filter(|_| index == 2 * CountedOp::Get as usize);
+        self.counters[index].load(Ordering::Relaxed)
+            + get_count.map_or(0, |get_count| get_count.total())
     }
 
     /// Returns how many documents the schema accepted, and how many it rejected.
     pub fn validation_counts(&self) -> (u64, u64) {
-        let read = |at: usize| self.counters[at].load(Ordering::Relaxed);
-        (read(ACCEPTED), read(REJECTED))
+        let read = |index: usize| self.counters[index].load(Ordering::Relaxed);
+        (read(ACCEPTED_INDEX), read(REJECTED_INDEX))
     }
 
     /// Returns all values, for storing them.
-    pub fn to_array(&self) -> [u64; STORED_COUNTERS] {
-        let scrub = *self.scrub.lock();
-        let scrub = [scrub.last_complete_ms, scrub.begun_ms, scrub.next_block, scrub.end_block];
-        std::array::from_fn(|at| match at.checked_sub(OPERATION_COUNTERS) {
-            None => self.counter(at),
-            Some(at) => scrub[at],
+    pub fn to_array(&self) -> [u64; STORED_COUNTER_COUNT] {
+        let scrub = *self.scrub_progress.lock();
+        let scrub =
+            [scrub.last_complete_start_ms, scrub.started_ms, scrub.next_block, scrub.end_block];
+        std::array::from_fn(|index| match index.checked_sub(OPERATION_COUNTER_COUNT) {
+            None => self.counter(index),
+            Some(index) => scrub[index],
         })
     }
 
     /// Sets all values to stored ones. Must be called before the first operation.
-    pub fn restore(&self, values: &[u64; STORED_COUNTERS]) {
+    pub fn restore(&self, values: &[u64; STORED_COUNTER_COUNT]) {
         for (counter, value) in self.counters.iter().zip(values) {
             counter.store(*value, Ordering::Relaxed);
         }
-        let [.., last_complete_ms, begun_ms, next_block, end_block] = *values;
-        *self.scrub.lock() = ScrubProgress { last_complete_ms, begun_ms, next_block, end_block };
+        let [.., last_complete_start_ms, started_ms, next_block, end_block] = *values;
+        *self.scrub_progress.lock() =
+            ScrubProgress { last_complete_start_ms, started_ms, next_block, end_block };
     }
 }

@@ -25,7 +25,7 @@
 //! | `background/` | the table of jobs; blocks, tables, indexes and restart points |
 //! | `derived/` | the list of the kinds of files that are derived from the ledger |
 //! | `columns/` | files with the values of single fields, which make queries fast |
-//! | `maps/` | the runs and statements that prove answers |
+//! | `maps/` | the runs and map commitments for completeness proofs |
 //! | `signing/` | signing checkpoints |
 //! | `erasure/` | retention, and removing documents from the files |
 //! | `repair/` | rebuilding derived data from the ledger |
@@ -47,9 +47,10 @@
 //! 3. a collection's lock (`collection_lock`)
 //! 4. the committer's queue, then the commit state
 //! 5. a collection's `progress`
-//! 6. `sealing`, `pending_records` and `lsm_state`
+//! 6. `seal_queue`, `pending` and `lsm_state`
 //!
-//! The build locks of a collection's columns and maps are taken after its `removal_lock`, and before its `removals`.
+//! The build locks of a collection's columns and maps are taken after its `removal_lock`, and before its
+//! `pending_removals`.
 //!
 //! The sealer's lock on the restart point is taken before the commit state, never after it. While a thread holds
 //! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
@@ -62,7 +63,7 @@ pub mod clock;
 pub mod columns;
 pub mod commit;
 pub mod context;
-pub(crate) mod derived;
+pub(crate) mod derived_files;
 pub mod entry;
 pub mod environment;
 pub mod epoch;
@@ -90,7 +91,7 @@ pub mod two_phase;
 
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
@@ -111,7 +112,7 @@ use crate::shard::erasure::purge::Purger;
 use crate::shard::erasure::removal::RemovalQueue;
 use crate::shard::member::MemberHistory;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::open_transactions::SessionRegistry;
+use crate::shard::open_transactions::OpenTransactionRegistry;
 use crate::shard::recovery::ShardRecovery;
 use crate::shard::repair::online_rebuild::RepairQueue;
 use crate::shard::restart_point::RestartPoint;
@@ -134,11 +135,11 @@ pub struct Shard {
     /// The queues of flushes, compactions and index builds.
     pub(crate) table_workers: TableWorkers,
     /// Signs checkpoints, and remembers which collections wait for a signature.
-    pub signing: signing::ShardSigner,
+    pub signer: signing::ShardSigner,
     /// The open transactions.
-    pub(crate) sessions: SessionRegistry,
+    pub(crate) open_transactions: OpenTransactionRegistry,
     /// Lets one idempotent request at a time run on each request slot.
-    request_slots: commit::deduplication::RequestSlotLocks,
+    request_slot_locks: commit::deduplication::RequestSlotLocks,
     /// Schedules the expiry of records and the purges of dropped collections.
     pub(crate) purger: Purger,
     /// Removes erased documents from the log.
@@ -148,7 +149,7 @@ pub struct Shard {
     /// Counts expired records and purged collections.
     pub retention_stats: retention_stats::RetentionStats,
     /// The collections whose erased documents still have to be removed from their files.
-    pub(crate) removals: RemovalQueue,
+    pub(crate) removal_queue: RemovalQueue,
     /// The damaged files that wait to be corrected or rebuilt.
     repair_queue: RepairQueue,
     /// The collections that have moved to another group, and whose files have to be deleted.
@@ -166,7 +167,7 @@ pub struct Shard {
     admin_lock: Mutex<()>,
     /// The same for changes of tokens, roles and tenants.
     access_admin_lock: Mutex<()>,
-    /// Held by the worker that makes optional files.
+    /// Held by the worker that builds optional files, which are derived files that the database can work without.
     optional_build_permits: JobPermits,
     /// The parts of two-phase commit that are not replicated, such as lock owners.
     two_phase: LocalTwoPhase,
@@ -180,43 +181,49 @@ impl std::fmt::Debug for Shard {
 
 impl Shard {
     /// Creates a shard as of a restart point. It has no collections and no log yet.
-    pub fn new(env: Arc<ShardEnv>, restart: RestartPoint) -> Self {
-        let recovery = ShardRecovery::new(&restart);
+    pub fn new(env: Arc<ShardEnv>, restart_point: RestartPoint) -> Self {
+        let recovery = ShardRecovery::new(&restart_point);
         let state = Arc::new(ShardState {
-            applied: restart.applied,
-            last_time_us: restart.last_time_us,
-            epoch: restart.member.as_ref().map_or(WriteEpoch::default(), |member| member.epoch),
-            system_id: env.database_id,
+            applied_index: restart_point.applied_index,
+            last_time_us: restart_point.last_time_us,
+            epoch: restart_point
+                .member_state
+                .as_ref()
+                .map_or(WriteEpoch::default(), |member| member.epoch),
+            system_collection_id: env.system_collection_id,
             collections: CollectionViews::default(),
-            names: imbl::OrdMap::new(),
-            two_phase: Arc::new(restart.two_phase.clone()),
-            request_results: restart.requests.clone(),
-            directory: None,
-            is_secondary_group: restart.parent.is_some() && restart.member.is_some(),
-            light_catalog: restart.is_light.then(Arc::default),
+            ids_by_name: imbl::OrdMap::new(),
+            two_phase: Arc::new(restart_point.two_phase.clone()),
+            request_results: restart_point.request_results.clone(),
+            group_directory: None,
+            is_secondary_group: restart_point.parent_database.is_some()
+                && restart_point.member_state.is_some(),
+            light_replica_catalog: restart_point.is_light_replica.then(Arc::default),
         });
         let two_phase = LocalTwoPhase::default();
-        let member_history =
-            restart.member.as_ref().map(|member| MemberHistory::new(member, restart.applied));
+        let member_history = restart_point
+            .member_state
+            .as_ref()
+            .map(|member| MemberHistory::new(member, restart_point.applied_index));
         let committer = Committer::new(state.clone(), member_history);
-        if restart.member.is_some() {
+        if restart_point.member_state.is_some() {
             committer.epoch.mark_replicated();
-            env.trusted_clock.await_voters();
+            env.trusted_clock.distrust_until_cluster_time();
         }
         Shard {
             env,
             state: ArcSwap::new(state),
             committer,
-            sealer: Sealer::new(restart),
+            sealer: Sealer::new(restart_point),
             table_workers: TableWorkers::default(),
-            signing: signing::ShardSigner::default(),
-            sessions: SessionRegistry::default(),
-            request_slots: commit::deduplication::RequestSlotLocks::default(),
+            signer: signing::ShardSigner::default(),
+            open_transactions: OpenTransactionRegistry::default(),
+            request_slot_locks: commit::deduplication::RequestSlotLocks::default(),
             purger: Purger::default(),
             expiry: RecordExpiry::default(),
             retention_stats: retention_stats::RetentionStats::default(),
             log_cleaner: LogCleaner::default(),
-            removals: RemovalQueue::default(),
+            removal_queue: RemovalQueue::default(),
             repair_queue: RepairQueue::default(),
             moved_collections: MovedCollections::default(),
             archiver: archive::Archiver::default(),
@@ -236,7 +243,7 @@ impl Shard {
     }
 
     /// Returns the newest published state for use within one call, without changing a shared reference count.
-    pub fn current(&self) -> crate::host::sync::Guard<Arc<ShardState>> {
+    pub fn current_state(&self) -> crate::host::sync::Guard<Arc<ShardState>> {
         self.state.load()
     }
 
@@ -247,7 +254,7 @@ impl Shard {
 
     /// Whether this node evaluates writes. Always true for a database that is not replicated.
     pub fn is_leader(&self) -> bool {
-        self.committer.epoch.is_open()
+        self.committer.epoch.has_epoch()
     }
 
     /// Whether this shard is one of several replicas.
@@ -261,13 +268,13 @@ impl Shard {
     }
 
     /// Returns this shard as a participant of two-phase commit.
-    pub fn participant(&self) -> Participant<'_> {
+    pub fn two_phase_participant(&self) -> Participant<'_> {
         Participant { shard: self }
     }
 
     /// Returns the reads that wait for prepared transactions.
     #[inline]
-    pub fn prepared_barrier(&self) -> PreparedBarrier<'_> {
+    pub fn prepared_txn_barrier(&self) -> PreparedBarrier<'_> {
         PreparedBarrier { shard: self }
     }
 
@@ -278,8 +285,8 @@ impl Shard {
 
     /// Registers the collections found when the database is opened. Those named by the restart point are loaded from
     /// disk.
-    pub fn register(&self, descriptors: Vec<Descriptor>) -> Result<()> {
-        assert!(self.recovery.is_running(), "later collections come from log entries");
+    pub fn register_collections(&self, descriptors: Vec<CollectionDescriptor>) -> Result<()> {
+        assert!(self.recovery.is_replaying(), "later collections come from log entries");
         let mut commit_state = self.committer.lock_state();
         let mut state = ShardState::clone(&commit_state.state);
         for descriptor in descriptors {
@@ -287,7 +294,7 @@ impl Shard {
         }
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
-        self.env.on_published();
+        self.env.on_state_published();
         Ok(())
     }
 
@@ -298,17 +305,17 @@ impl Shard {
 
     /// Seals the pending records of all collections with one entry.
     pub fn seal_all(&self) -> Result<()> {
-        let ids = self.current().unsealed_collections();
-        self.seal_each(ids)
+        let ids = self.current_state().unsealed_collections();
+        self.seal_collections(ids)
     }
 
     /// Seals the pending records of these collections with one entry.
-    fn seal_each(&self, ids: Vec<CollectionId>) -> Result<()> {
+    fn seal_collections(&self, ids: Vec<CollectionId>) -> Result<()> {
         if ids.is_empty() { Ok(()) } else { self.commit(CommitWork::Seal(ids)).map(drop) }
     }
 
     /// Writes all blocks that are sealed at the time of the call to their ledgers. Returns their number.
-    pub fn write_blocks(&self) -> Result<usize> {
+    pub fn write_sealed_blocks(&self) -> Result<usize> {
         self.sealer.write_blocks(self.context())
     }
 
@@ -330,15 +337,15 @@ impl Shard {
             self.commit(CommitWork::Seal(Vec::new()))?;
         }
         let commit_state = self.committer.lock_state();
-        let handle = commit_state.log().map(|log| log.sync_handle());
+        let sync_handle = commit_state.wal().map(|log| log.sync_handle());
         let consensus = commit_state.consensus();
         drop(commit_state);
-        let synced = match (handle, consensus) {
-            (Some(handle), _) => handle.sync().map(drop),
+        let sync_result = match (sync_handle, consensus) {
+            (Some(sync_handle), _) => sync_handle.sync().map(drop),
             (None, Some(consensus)) => consensus.sync_log(),
             (None, None) => Ok(()),
         };
-        synced.inspect_err(|error| {
+        sync_result.inspect_err(|error| {
             // A node that stops closes its Raft log before its database, which must still make its last restart point.
             if error.code() != Code::Closed {
                 self.env.poison(error);
@@ -357,7 +364,7 @@ impl Shard {
     /// Replaces the memtable of a collection by an empty one, and queues the old one to be flushed.
     pub fn rotate_memtable(&self, id: CollectionId) -> Result<()> {
         if self.is_leader() {
-            return self.commit(CommitWork::Rotate(id)).map(drop);
+            return self.commit(CommitWork::RotateMemtable(id)).map(drop);
         }
         // Memtables change only at block boundaries, and only the leader ends blocks. So the memtable is replaced now
         // if the last block has just ended, or else at the next block boundary.
@@ -365,9 +372,9 @@ impl Shard {
         // After a failure, the memtable may contain a part of an entry.
         self.env.check_healthy()?;
         if let Some(view) = commit_state.state.collections.get(&id) {
-            view.collection.rotation_requested.store(true, Ordering::Relaxed);
+            view.collection.is_rotation_requested.store(true, Ordering::Relaxed);
         }
-        self.rotate_group(&mut commit_state, &[id])
+        self.rotate_memtables_if_at_block_end(&mut commit_state, &[id])
     }
 
     /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that
@@ -387,28 +394,31 @@ impl Shard {
 
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
     /// makes a restart point that covers everything.
-    pub fn quiesce(&self) -> Result<()> {
+    pub fn wait_for_background_work(&self) -> Result<()> {
         self.seal_all()?;
-        self.removals.expedite();
-        let poll = || Ok((self.sealer.is_idle() && self.tables_idle()).then_some(()));
+        self.removal_queue.make_all_due();
+        let poll = || Ok((self.sealer.is_idle() && self.is_table_work_idle()).then_some(()));
         let wait =
             || self.env.wait_for_workers("all background work", poll, || self.run_background());
         wait()?;
         // The sealer may still be writing its last block, which can cause further work.
-        self.sealer.wait_for_block();
+        self.sealer.wait_for_block_write();
         wait()?;
         self.make_restart_point()
     }
 
-    fn tables_idle(&self) -> bool {
-        derived::queues(&self.env).filter(|queue| !queue.expedite()).count() == 0
+    fn is_table_work_idle(&self) -> bool {
+        derived_files::optional_build_queues(&self.env)
+            .filter(|queue| !queue.expedite_and_check_idle())
+            .count()
+            == 0
             && self.table_workers.is_idle()
             && self.repair_queue.is_idle()
-            && self.removals.is_idle()
-            && !self.env.pool.damages().has_new()
+            && self.removal_queue.is_idle()
+            && !self.env.file_pool.damage_registry().has_new_damage()
             && self.snapshot().collections.values().all(|view| {
-                view.collection.flush_queue.lock().units.is_empty()
-                    && view.collection.lsm_state.lock().compacting.is_empty()
+                view.collection.flush_queue.lock().frozen_memtables.is_empty()
+                    && view.collection.lsm_state.lock().compacting_tables.is_empty()
             })
     }
 }

@@ -4,7 +4,7 @@
 //! and the end of the ledger by the sealer, and `manifest` by the table workers.
 
 pub(crate) mod checkpoint_file;
-pub mod cosigned;
+pub mod cosigned_file;
 mod leaves;
 mod lock;
 
@@ -27,7 +27,7 @@ use crate::shard::entry::signed::SignedNote;
 use crate::shard::environment::ShardEnv;
 use crate::shard::maps::CollectionMaps;
 use crate::shard::metrics::OperationCounters;
-use crate::shard::open_collection::cosigned::CosignedFile;
+use crate::shard::open_collection::cosigned_file::CosignedFile;
 use crate::shard::pending_records::PendingRecords;
 use crate::shard::secondary_index::SecondaryIndex;
 use crate::wal::WalPosition;
@@ -45,9 +45,9 @@ pub struct ApplyProgress {
     /// When the oldest leaf without a block was added, in monotonic microseconds.
     pub unsealed_since_us: u64,
     /// Number of keys.
-    pub keys: u64,
+    pub key_count: u64,
     /// Number of records, including all revisions.
-    pub records: u64,
+    pub record_count: u64,
     /// Bytes of all record bodies.
     pub body_bytes: u64,
 }
@@ -58,11 +58,11 @@ pub struct SealJob {
     /// First leaf.
     pub first_seq: u64,
     /// Number of leaves, without the header.
-    pub count: u64,
+    pub leaf_count: u64,
     /// Time of the seal, in microseconds since the epoch.
     pub timestamp_us: i64,
     /// Id and hash of an earlier block header, copied from the seal entry. The sealer compares it with its own header.
-    pub recent_header: Option<(u64, Hash)>,
+    pub expected_earlier_header: Option<(u64, Hash)>,
     /// End of the seal's frame in the log. The log is synced up to here before the block is written.
     pub log_end: WalPosition,
 }
@@ -71,12 +71,12 @@ pub struct SealJob {
 /// disk, so no code in the write path may take it.
 #[derive(Debug, Default)]
 pub struct LsmState {
-    /// The stored manifest. Only `next_number` may be ahead of the file.
+    /// The stored manifest. Only `next_file_number` may be ahead of the file.
     pub manifest: TableManifest,
     /// Numbers of the tables that a running compaction reads.
-    pub compacting: BTreeSet<u32>,
+    pub compacting_tables: BTreeSet<u32>,
     /// Whether tables are damaged. They are rebuilt, and not compacted before.
-    pub are_damaged: bool,
+    pub has_damaged_tables: bool,
 }
 
 /// A compiled schema and its version.
@@ -90,7 +90,7 @@ pub struct CompiledSchema {
 
 /// Memtables frozen at the same sequence number: the primary one and one per index. They are flushed together.
 #[derive(Clone, Debug)]
-pub struct FlushUnit {
+pub struct FrozenMemtables {
     /// Maps keys to sequence numbers.
     pub primary: Arc<MemTable>,
     /// Maps indexed values to sequence numbers, one memtable per index.
@@ -108,7 +108,7 @@ pub struct FlushUnit {
 #[derive(Debug, Default)]
 pub struct FlushQueue {
     /// The memtables, oldest first.
-    pub units: VecDeque<FlushUnit>,
+    pub frozen_memtables: VecDeque<FrozenMemtables>,
     /// Whether a worker is flushing one of them. Memtables of one collection are flushed in order.
     pub is_running: bool,
 }
@@ -128,8 +128,8 @@ pub struct OpenCollection {
     pub pending: PendingRecords,
     /// Memtables and tables of the primary map.
     pub tables: ArcSwap<TableSet>,
-    /// Back-pressure value: [`OpenCollection::level0_tables`] plus the memtables that will become such tables.
-    pub unmerged_tables: AtomicUsize,
+    /// Back-pressure value: [`OpenCollection::level0_table_count`] plus the memtables that will become such tables.
+    pub unmerged_table_count: AtomicUsize,
     /// The table files of the primary map.
     pub table_files: Arc<TableFiles>,
     /// The maintained indexes: those being built and those that are ready.
@@ -143,11 +143,11 @@ pub struct OpenCollection {
     /// The erasures in the leaves that were applied.
     pub erasures: ArcSwap<Erasures>,
     /// The erasures whose documents may still be in files of this node.
-    pub removals: Mutex<Waiting>,
+    pub pending_removals: Mutex<PendingRemovals>,
     /// Held by the thread that removes such documents.
     pub removal_lock: Mutex<()>,
     /// Counters of operations and of rejected documents.
-    pub operations: OperationCounters,
+    pub operation_counters: OperationCounters,
     /// The manifest, and the compactions that will change it.
     pub lsm_state: Mutex<LsmState>,
     /// Memtables to flush. This lock also protects every replacement of `tables`.
@@ -157,44 +157,44 @@ pub struct OpenCollection {
     /// Sealed blocks not yet in the ledger, oldest first.
     pub seal_queue: Mutex<VecDeque<SealJob>>,
     /// Id and hash of the newest header in the ledger.
-    pub last_header: Mutex<Option<(u64, Hash)>>,
+    pub last_header_id_and_hash: Mutex<Option<(u64, Hash)>>,
     /// Collection lock. Writers hold it shared from evaluation to acknowledgement; administrative operations hold it
     /// exclusively.
     pub collection_lock: CollectionLock,
     /// Whether the memtable is to be replaced by an empty one at the next block boundary.
-    pub rotation_requested: AtomicBool,
+    pub is_rotation_requested: AtomicBool,
     /// Bytes of the newest memtable that are already counted in the memory budget.
     pub memtable_charged_bytes: AtomicU64,
     /// When the newest memtable got its first entry, in monotonic microseconds. 0 if it is empty.
-    pub memtable_since_us: AtomicU64,
+    pub memtable_first_write_us: AtomicU64,
     /// Whether the collection was dropped. Readers check this and stop.
-    pub dropped: AtomicBool,
-    /// Whether `dropped` is set because the collection has moved to another group.
-    pub(super) moved: AtomicBool,
+    pub is_dropped: AtomicBool,
+    /// Whether `is_dropped` is set because the collection has moved to another group.
+    pub(super) is_moved: AtomicBool,
     /// Whether the tables were purged. Changed only under the lock of `lsm_state`.
-    pub purged: AtomicBool,
+    pub is_purged: AtomicBool,
     /// The damage that has made some keys unknown. The collection then accepts no writes, and serves only reads for
     /// which the known keys are enough.
-    pub lost_keys: OnceLock<Error>,
+    pub lost_keys_error: OnceLock<Error>,
     /// Whether the tiles were rebuilt since the last signature. If they still do not match a signed checkpoint, the
     /// ledger has been changed.
-    pub are_tiles_rebuilt: AtomicBool,
+    pub are_tiles_rebuilt_since_signing: AtomicBool,
     /// Whether the end of the ledger was read without an error since the database was opened.
-    is_tail_checked: AtomicBool,
+    is_ledger_end_checked: AtomicBool,
     /// Whether the collection's folder is known to exist.
     pub has_folder: AtomicBool,
     /// The last signed checkpoint, if one was made or read since the database was opened.
     pub signed_note: ArcSwapOption<SignedNote>,
     /// Whether a power loss can remove or damage the file of the last signed checkpoint. The next restart point syncs
     /// it.
-    pub has_unsynced_note: AtomicBool,
+    pub has_unsynced_checkpoint_file: AtomicBool,
     /// The last checkpoint that witnesses have cosigned.
-    pub cosigned: CosignedFile,
+    pub cosigned_file: CosignedFile,
     /// When a block was last sealed for a proof, in monotonic microseconds. The lock is held while a proof waits for
     /// its checkpoint, so that several proofs share one.
     pub last_proof_seal_us: Mutex<u64>,
     /// How the log with this generation began, once a receipt has needed it.
-    pub generation_start: Mutex<Option<(u64, Beginning)>>,
+    pub generation_start: Mutex<Option<(u64, GenerationStart)>>,
     /// Whether the folder of the indexes is known to exist.
     pub has_index_folder: AtomicBool,
 }
@@ -216,13 +216,13 @@ impl OpenCollection {
         let progress = ApplyProgress {
             next_seq: position.end_seq,
             first_unsealed_seq: position.end_seq,
-            keys: position.keys,
-            records: position.records,
+            key_count: position.key_count,
+            record_count: position.record_count,
             body_bytes: position.body_bytes,
             ..ApplyProgress::default()
         };
-        let last_header = position.blocks.checked_sub(1).map(|id| (id, position.head_hash));
-        let pool = env.pool.clone();
+        let last_header = position.block_count.checked_sub(1).map(|id| (id, position.head_hash));
+        let pool = env.file_pool.clone();
         let cache = env.cache.clone();
         OpenCollection {
             id,
@@ -232,34 +232,34 @@ impl OpenCollection {
             has_personal_keys: settings.personal_keys,
             pending: PendingRecords::new(position.end_seq),
             tables: ArcSwap::from_pointee(TableSet::default()),
-            unmerged_tables: AtomicUsize::new(0),
+            unmerged_table_count: AtomicUsize::new(0),
             indexes: ArcSwap::default(),
-            columns: CollectionColumns::new(&env.columns),
+            columns: CollectionColumns::new(&env.column_context),
             maps: CollectionMaps::new(env, id),
             schema: ArcSwapOption::empty(),
             erasures: ArcSwap::default(),
-            removals: Mutex::default(),
+            pending_removals: Mutex::default(),
             removal_lock: Mutex::default(),
-            operations: OperationCounters::default(),
+            operation_counters: OperationCounters::default(),
             lsm_state: Mutex::default(),
             flush_queue: Mutex::default(),
             progress: Mutex::new(progress),
             seal_queue: Mutex::default(),
-            last_header: Mutex::new(last_header),
+            last_header_id_and_hash: Mutex::new(last_header),
             collection_lock: CollectionLock::default(),
-            rotation_requested: AtomicBool::new(false),
+            is_rotation_requested: AtomicBool::new(false),
             memtable_charged_bytes: AtomicU64::new(0),
-            memtable_since_us: AtomicU64::new(0),
-            dropped: AtomicBool::new(false),
-            moved: AtomicBool::new(false),
-            purged: AtomicBool::new(false),
-            lost_keys: OnceLock::new(),
-            are_tiles_rebuilt: AtomicBool::new(false),
-            is_tail_checked: AtomicBool::new(false),
+            memtable_first_write_us: AtomicU64::new(0),
+            is_dropped: AtomicBool::new(false),
+            is_moved: AtomicBool::new(false),
+            is_purged: AtomicBool::new(false),
+            lost_keys_error: OnceLock::new(),
+            are_tiles_rebuilt_since_signing: AtomicBool::new(false),
+            is_ledger_end_checked: AtomicBool::new(false),
             has_folder: AtomicBool::new(false),
             signed_note: ArcSwapOption::empty(),
-            has_unsynced_note: AtomicBool::new(false),
-            cosigned: CosignedFile::default(),
+            has_unsynced_checkpoint_file: AtomicBool::new(false),
+            cosigned_file: CosignedFile::default(),
             last_proof_seal_us: Mutex::default(),
             generation_start: Mutex::default(),
             has_index_folder: AtomicBool::new(false),
@@ -270,60 +270,67 @@ impl OpenCollection {
     /// added. Call this before a leaf of the collection is logged. Otherwise the sealer would fail, and that disables
     /// the writes of all collections.
     pub fn check_appendable(&self) -> Result<()> {
-        self.check_keys()?;
-        if !self.is_tail_checked.load(Ordering::Relaxed) {
-            self.check_and_repair_tail()?;
-            self.is_tail_checked.store(true, Ordering::Relaxed);
+        self.check_no_lost_keys()?;
+        if !self.is_ledger_end_checked.load(Ordering::Relaxed) {
+            self.check_and_repair_ledger_end()?;
+            self.is_ledger_end_checked.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Reads the end of the ledger. If it is damaged, corrects it, or fails with `corrupt`.
-    pub fn check_and_repair_tail(&self) -> Result<()> {
-        match self.ledger.check_end() {
+    pub fn check_and_repair_ledger_end(&self) -> Result<()> {
+        match self.ledger.check_appendable() {
             Err(error)
                 if error.code() == Code::Corrupt && self.ledger.correct_damage(&error)? =>
             {
-                self.ledger.check_end()
+                self.ledger.check_appendable()
             }
-            checked => checked,
+            result => result,
         }
     }
 
     /// Whether the collection has moved to another group. If it comes back, it gets a new [`OpenCollection`].
     pub fn has_moved(&self) -> bool {
-        self.moved.load(Ordering::Acquire)
+        self.is_moved.load(Ordering::Acquire)
     }
 
     /// Records that damage hides some keys.
     pub fn mark_keys_lost(&self, error: Error) {
-        let remark = "some keys of this collection are unknown, so it accepts no writes; see \
+        let note = "some keys of this collection are unknown, so it accepts no writes; see \
                       \"Damaged files\" in docs/operate/troubleshooting.md";
-        self.lost_keys.get_or_init(|| error.note(remark));
+        self.lost_keys_error.get_or_init(|| error.note(note));
     }
 
     /// Fails with `corrupt` if some keys are unknown.
-    pub fn check_keys(&self) -> Result<()> {
-        self.lost_keys.get().map_or(Ok(()), |error| Err(error.again()))
+    pub fn check_no_lost_keys(&self) -> Result<()> {
+        // `again` clones the error for another caller.
+        self.lost_keys_error.get().map_or(Ok(()), |error| Err(error.again()))
     }
 
     /// Creates the folder of the collection if it is missing. The next restart point makes it durable. Until then, no
     /// restart point refers to its files.
-    pub fn make_folder(&self, env: &ShardEnv) -> Result<()> {
+    pub fn ensure_folder(&self, env: &ShardEnv) -> Result<()> {
         if !self.has_folder.load(Ordering::Relaxed) {
             env.host.vfs.create_dir(&self.dir).during("create folder", &self.dir)?;
-            env.has_new_folders.store(true, Ordering::Release);
+            env.has_unsynced_collection_folders.store(true, Ordering::Release);
             self.has_folder.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Fails with `storage_full` if `work` needs more bytes than are free.
-    pub(super) fn check_space(&self, env: &ShardEnv, work: &str, needed: u64) -> Result<()> {
+    /// Fails with `storage_full` if `work_description` needs more bytes than are free.
+    pub(super) fn check_space(
+        &self,
+        env: &ShardEnv,
+        work_description: &str,
+        needed_bytes: u64,
+    ) -> Result<()> {
         match env.host.vfs.free_bytes(&self.dir) {
-            Ok(Some(free)) if (1..needed).contains(&free) => {
-                let detail =
-                    format!("{work} needs {needed} bytes, and {free} are free; free some space");
+            Ok(Some(free_bytes)) if (1..needed_bytes).contains(&free_bytes) => {
+                let detail = format!(
+                    "{work_description} needs {needed_bytes} bytes, and {free_bytes} are free; free some space"
+                );
                 Err(Error::new(Code::StorageFull, detail))
             }
             // Some file systems always report 0, or nothing. If the disk is really full, the work fails at its first
@@ -333,72 +340,78 @@ impl OpenCollection {
     }
 
     /// Returns the number of sealed blocks, including those that are not in the ledger yet.
-    pub fn sealed_blocks(&self) -> u64 {
+    pub fn sealed_block_count(&self) -> u64 {
         let seal_queue = self.seal_queue.lock();
         // A block leaves `seal_queue` only after it was added to the ledger, so it can be in both.
-        let end = self.ledger.position();
-        let waiting = seal_queue.iter().filter(|job| job.first_seq >= end.end_seq);
-        end.blocks + waiting.count() as u64
+        let ledger_position = self.ledger.position();
+        let unwritten_blocks =
+            seal_queue.iter().filter(|job| job.first_seq >= ledger_position.end_seq);
+        ledger_position.block_count + unwritten_blocks.count() as u64
     }
 
     /// Freezes the current memtables, queues them to be flushed, and creates empty ones. Must be called between two
     /// entries. Returns false if there was nothing to flush, or if keys are unknown: a manifest must not cover them.
     pub fn rotate_memtables(&self, next_seq: u64) -> bool {
-        self.rotation_requested.store(false, Ordering::Relaxed);
-        if self.lost_keys.get().is_some() {
+        self.is_rotation_requested.store(false, Ordering::Relaxed);
+        if self.lost_keys_error.get().is_some() {
             return false;
         }
         let mut flush_queue = self.flush_queue.lock();
         let tables = self.tables.load();
-        let Some(full) = tables.memtables().first().filter(|memtable| !memtable.is_empty()) else {
+        let Some(active_memtable) =
+            tables.memtables().first().filter(|memtable| !memtable.is_empty())
+        else {
             // Leaves without a key, such as erasures, have started its timer. No caller may wait for their flush.
-            self.memtable_since_us.store(0, Ordering::Relaxed);
+            self.memtable_first_write_us.store(0, Ordering::Relaxed);
             return false;
         };
-        debug_assert!(flush_queue.units.back().is_none_or(|last| last.end_seq <= next_seq));
-        let primary = full.clone();
+        debug_assert!(
+            flush_queue.frozen_memtables.back().is_none_or(|last| last.end_seq <= next_seq)
+        );
+        let primary = active_memtable.clone();
         self.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         let mut indexes = Vec::new();
         for index in self.indexes.load().iter() {
             let tables = index.tables.load();
-            let Some(full) = tables.memtables().first().filter(|memtable| !memtable.is_empty())
+            let Some(active_memtable) =
+                tables.memtables().first().filter(|memtable| !memtable.is_empty())
             else {
                 continue;
             };
-            indexes.push((index.clone(), full.clone()));
+            indexes.push((index.clone(), active_memtable.clone()));
             index.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         }
         let charged_bytes =
             AtomicU64::new(self.memtable_charged_bytes.swap(0, Ordering::Relaxed)).into();
         let end_seq = next_seq;
         let erasures = self.erasures.load_full();
-        flush_queue.units.push_back(FlushUnit {
+        flush_queue.frozen_memtables.push_back(FrozenMemtables {
             primary,
             indexes,
             end_seq,
             erasures,
             charged_bytes,
         });
-        self.update_unmerged_count(&flush_queue);
-        self.memtable_since_us.store(0, Ordering::Relaxed);
+        self.update_level0_backlog(&flush_queue);
+        self.memtable_first_write_us.store(0, Ordering::Relaxed);
         true
     }
 
     /// Whether the current block has to end. `progress` includes the record that was added last.
-    pub(super) fn block_is_full(
+    pub(super) fn is_block_full(
         &self,
         env: &ShardEnv,
         settings: &CollectionSettings,
         progress: &ApplyProgress,
     ) -> bool {
-        env.seals_each_write
+        env.should_seal_each_write
             || progress.next_seq - progress.first_unsealed_seq >= settings.block_records
             || progress.unsealed_bytes >= BLOCK_BYTES_MAX
-            || self.memtable_is_full(env, settings)
+            || self.is_memtable_full(env, settings)
     }
 
     /// Whether the memtable has to be flushed.
-    pub(super) fn memtable_is_full(&self, env: &ShardEnv, settings: &CollectionSettings) -> bool {
+    pub(super) fn is_memtable_full(&self, env: &ShardEnv, settings: &CollectionSettings) -> bool {
         let memtable_bytes = self.memtable_charged_bytes.load(Ordering::Relaxed);
         // The erasure of a personal key rewrites all tables of its flush, until a compaction has divided them.
         let bytes_max = env.tuning.flush_bytes_max / if self.has_personal_keys { 2 } else { 1 };
@@ -407,9 +420,9 @@ impl OpenCollection {
 
     /// Replaces the size of the memtables in the total that is compared with the memory budget.
     pub(super) fn charge_memtable(&self, env: &ShardEnv, bytes: u64) {
-        let before = self.memtable_charged_bytes.swap(bytes, Ordering::Relaxed);
-        env.memtable_memory.add(bytes.wrapping_sub(before));
-        env.lend_memory();
+        let previous_bytes = self.memtable_charged_bytes.swap(bytes, Ordering::Relaxed);
+        env.memtable_memory.add(bytes.wrapping_sub(previous_bytes));
+        env.lend_unused_memtable_memory_to_cache();
     }
 
     /// Replaces a set of tables, of the collection or of one of its indexes, with the result of `change`.
@@ -421,21 +434,21 @@ impl OpenCollection {
         let flush_queue = self.flush_queue.lock();
         let changed = change(&tables.load())?;
         tables.store(Arc::new(changed));
-        self.update_unmerged_count(&flush_queue);
+        self.update_level0_backlog(&flush_queue);
         Ok(())
     }
 
     /// Returns the number of level-0 tables of the collection or of one of its indexes, whichever is larger.
-    pub fn level0_tables(&self) -> usize {
-        let per_index = self.indexes.load();
-        let per_index = per_index.iter().map(|index| index.tables.load().level(0).len());
-        per_index.fold(self.tables.load().level(0).len(), usize::max)
+    pub fn level0_table_count(&self) -> usize {
+        let indexes = self.indexes.load();
+        let counts_per_index = indexes.iter().map(|index| index.tables.load().level(0).len());
+        counts_per_index.fold(self.tables.load().level(0).len(), usize::max)
     }
 
-    /// Updates `unmerged_tables` after a change of the tables or of `flush_queue`.
-    pub fn update_unmerged_count(&self, flush_queue: &FlushQueue) {
-        let count = self.level0_tables() + flush_queue.units.len();
-        self.unmerged_tables.store(count, Ordering::Relaxed);
+    /// Updates `unmerged_table_count` after a change of the tables or of `flush_queue`.
+    pub fn update_level0_backlog(&self, flush_queue: &FlushQueue) {
+        let count = self.level0_table_count() + flush_queue.frozen_memtables.len();
+        self.unmerged_table_count.store(count, Ordering::Relaxed);
     }
 
     /// Returns the maintained index with this number.
@@ -445,11 +458,11 @@ impl OpenCollection {
 }
 
 /// Erasures of one collection whose documents may still be in files: the leaves that order them, and the records.
-pub type Waiting = VecDeque<(u64, Positions)>;
+pub type PendingRemovals = VecDeque<(u64, Positions)>;
 
 /// How a log began that is not the first one of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beginning {
+pub enum GenerationStart {
     /// By a restore, or by the recovery of its group.
     Restored {
         /// The position of the leaf that has begun it.
@@ -458,6 +471,6 @@ pub enum Beginning {
     /// As a new collection.
     Created {
         /// The generation of the dropped collection with this name, if the database knows one.
-        earlier: Option<u64>,
+        previous_generation: Option<u64>,
     },
 }

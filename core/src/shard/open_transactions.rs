@@ -1,5 +1,6 @@
-//! Open transactions, their timeouts, and counts of how transactions ended. The sealer's thread ends transactions that
-//! have timed out. It does not wake up for this while no transaction is open.
+//! Open transactions (here also called *sessions*), their timeouts, and counts of how transactions ended. The
+//! sealer's thread ends transactions that have timed out. It does not wake up for this while no transaction
+//! is open.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -13,12 +14,12 @@ use crate::shard::environment::ShardEnv;
 
 /// Delay before a timed-out transaction is checked again if one of its calls was in progress. The call itself does not
 /// wait beyond the transaction's deadline.
-const RETRY_US: u64 = 20_000;
+const RETRY_DELAY_US: u64 = 20_000;
 
 /// Something that can time out.
-pub trait Expirable: Send + Sync {
+pub trait ExpirableSession: Send + Sync {
     /// Ends it. Returns false if it is in use at the moment.
-    fn expire(&self) -> bool;
+    fn try_expire(&self) -> bool;
 }
 
 /// Deadline of a transaction, and a number that makes the key unique.
@@ -59,25 +60,25 @@ pub enum SessionOutcome {
 
 /// The open transactions.
 #[derive(Default)]
-pub struct SessionRegistry {
-    /// The transactions in the order of their deadlines. `wake_us` is read and written under this
+pub struct OpenTransactionRegistry {
+    /// The transactions in the order of their deadlines. `next_check_us` is read and written under this
     /// lock, which is released before a transaction is expired.
-    open: Mutex<BTreeMap<SessionKey, Weak<dyn Expirable>>>,
+    open_sessions: Mutex<BTreeMap<SessionKey, Weak<dyn ExpirableSession>>>,
     /// The number for the next `SessionKey`.
     next_number: AtomicU64,
     /// When the sealer checks the transactions next, in monotonic microseconds. 0 if it does not.
-    wake_us: AtomicU64,
+    next_check_us: AtomicU64,
     /// The number of ended transactions, indexed by `SessionOutcome`.
     outcome_counts: [AtomicU64; 5],
 }
 
-impl SessionRegistry {
+impl OpenTransactionRegistry {
     /// Returns the number of transactions by outcome.
     pub fn stats(&self) -> TransactionStats {
         let count =
             |outcome: SessionOutcome| self.outcome_counts[outcome as usize].load(Ordering::Relaxed);
         TransactionStats {
-            active: self.open.lock().len() as u64,
+            active: self.open_sessions.lock().len() as u64,
             committed: count(SessionOutcome::Committed),
             rolled_back: count(SessionOutcome::RolledBack),
             expired: count(SessionOutcome::Expired),
@@ -87,49 +88,53 @@ impl SessionRegistry {
     }
 
     /// Registers a transaction that times out at `deadline_us`, in monotonic microseconds.
-    pub fn open(
+    pub fn register(
         &self,
         env: &ShardEnv,
         deadline_us: u64,
-        session: Weak<dyn Expirable>,
+        session: Weak<dyn ExpirableSession>,
     ) -> SessionKey {
         let key = (deadline_us, self.next_number.fetch_add(1, Ordering::Relaxed));
-        // Read `wake_us` under the mutex. So either the sealer has seen this transaction, or its next check is known.
-        let wake_us = {
-            let mut open = self.open.lock();
-            open.insert(key, session);
-            self.wake_us.load(Ordering::Relaxed)
+        // Read `next_check_us` under the mutex. So either the sealer has seen this transaction, or its next check is known.
+        let next_check_us = {
+            let mut open_sessions = self.open_sessions.lock();
+            open_sessions.insert(key, session);
+            self.next_check_us.load(Ordering::Relaxed)
         };
-        if wake_us == 0 || deadline_us < wake_us {
+        if next_check_us == 0 || deadline_us < next_check_us {
             env.work_signal.notify();
         }
         key
     }
 
     /// Removes a transaction that has ended, and counts its outcome.
-    pub fn close(&self, key: SessionKey, outcome: SessionOutcome) {
-        self.open.lock().remove(&key);
+    pub fn unregister(&self, key: SessionKey, outcome: SessionOutcome) {
+        self.open_sessions.lock().remove(&key);
         self.outcome_counts[outcome as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Ends transactions that have timed out. Returns when to call this again, in monotonic microseconds.
-    pub fn expire_due(&self, env: &ShardEnv) -> Option<u64> {
+    pub fn expire_timed_out(&self, env: &ShardEnv) -> Option<u64> {
         let now_us = env.host.clock.monotonic_us();
-        let due: Vec<(SessionKey, Weak<dyn Expirable>)> = {
-            let open = self.open.lock();
-            open.range(..=(now_us, u64::MAX)).map(|(key, one)| (*key, one.clone())).collect()
+        let due_sessions: Vec<(SessionKey, Weak<dyn ExpirableSession>)> = {
+            let open_sessions = self.open_sessions.lock();
+            open_sessions
+                .range(..=(now_us, u64::MAX))
+                .map(|(key, session)| (*key, session.clone()))
+                .collect()
         };
         let mut is_any_busy = false;
-        for (key, session) in due {
+        for (key, session) in due_sessions {
             match session.upgrade() {
-                Some(session) => is_any_busy |= !session.expire(),
-                None => drop(self.open.lock().remove(&key)),
+                Some(session) => is_any_busy |= !session.try_expire(),
+                None => drop(self.open_sessions.lock().remove(&key)),
             }
         }
-        let open = self.open.lock();
-        let first = open.keys().next().map(|(deadline_us, _)| *deadline_us);
-        let wake_us = if is_any_busy { Some(now_us + RETRY_US) } else { first };
-        self.wake_us.store(wake_us.unwrap_or(0), Ordering::Relaxed);
-        wake_us
+        let open_sessions = self.open_sessions.lock();
+        let first_deadline_us = open_sessions.keys().next().map(|(deadline_us, _)| *deadline_us);
+        let next_check_us =
+            if is_any_busy { Some(now_us + RETRY_DELAY_US) } else { first_deadline_us };
+        self.next_check_us.store(next_check_us.unwrap_or(0), Ordering::Relaxed);
+        next_check_us
     }
 }

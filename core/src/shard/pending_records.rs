@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use crate::host::sync::RwLock;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
-use crate::ledger::{BodySlot as LedgerSlot, PendingLeaf, StoredLeaf};
+use crate::ledger::{LedgerBodySlot as LedgerSlot, PendingLeaf, StoredLeaf};
 use crate::proof::{self, COMMITMENT_SHA256, Hash};
 use crate::shard::entry::BatchPart;
 
 /// Estimated memory of a pending record in addition to its encoded bytes. A record that came alone needs more, one of
 /// a large batch less.
-const SLOT_OVERHEAD_BYTES: u64 = 128;
+const RECORD_OVERHEAD_BYTES: u64 = 128;
 
 /// The records that one log entry added to one collection.
 #[derive(Debug)]
@@ -28,30 +28,31 @@ pub struct PendingPart {
     /// Encoded batch. The slots contain offsets into it.
     pub payload: Bytes,
     /// The records.
-    pub part: BatchPart,
+    pub batch_part: BatchPart,
 }
 
 impl PendingPart {
     /// Returns the estimated memory, in bytes.
-    pub fn bytes(&self) -> u64 {
-        self.part.slots.len() as u64 * SLOT_OVERHEAD_BYTES + self.payload.len() as u64
+    pub fn memory_bytes(&self) -> u64 {
+        self.batch_part.record_slots.len() as u64 * RECORD_OVERHEAD_BYTES
+            + self.payload.len() as u64
     }
 
     fn end_seq(&self) -> u64 {
-        self.part.first_seq + self.part.slots.len() as u64
+        self.batch_part.first_seq + self.batch_part.record_slots.len() as u64
     }
 
-    fn leaf(&self, position: usize, commitment: Hash) -> PendingLeaf<'_> {
+    fn leaf(&self, record_index: usize, commitment: Hash) -> PendingLeaf<'_> {
         let txn = self.txn.as_ref().map(|txn| txn.as_slice());
-        let slot = &self.part.slots[position];
-        let commitment = slot.erased_commitment(&self.payload).unwrap_or(commitment);
-        slot.leaf(&self.payload, self.time_us, txn, commitment)
+        let slot = &self.batch_part.record_slots[record_index];
+        let commitment = slot.commitment_if_erased(&self.payload).unwrap_or(commitment);
+        slot.pending_leaf(&self.payload, self.time_us, txn, commitment)
     }
 
     fn stored_leaf(&self, seq: u64) -> StoredLeaf {
-        let slot = &self.part.slots[(seq - self.part.first_seq) as usize];
+        let slot = &self.batch_part.record_slots[(seq - self.batch_part.first_seq) as usize];
         // A stored leaf computes its commitment itself.
-        let leaf = slot.leaf(&self.payload, self.time_us, None, Hash::default());
+        let leaf = slot.pending_leaf(&self.payload, self.time_us, None, Hash::default());
         StoredLeaf {
             seq,
             kind: leaf.kind,
@@ -60,13 +61,15 @@ impl PendingPart {
             revision: leaf.revision,
             prev_seq: leaf.prev_seq,
             time_us: leaf.time_us,
-            schema: leaf.schema,
+            schema_version: leaf.schema_version,
             txn: self.txn.map(|txn| Bytes::copy_from_slice(&txn)),
             actor: leaf.actor.map(str::to_owned),
-            commit_alg: COMMITMENT_SHA256,
+            commitment_algorithm: COMMITMENT_SHA256,
             body_len: leaf.body.len() as u64,
-            slot: match slot.erased_commitment(&self.payload) {
-                None => LedgerSlot::Live { salt: leaf.salt, body: slot.body_bytes(&self.payload) },
+            body_slot: match slot.commitment_if_erased(&self.payload) {
+                None => {
+                    LedgerSlot::Live { salt: leaf.salt, body: slot.document_bytes(&self.payload) }
+                }
                 Some(commitment) => LedgerSlot::Erased(commitment),
             },
         }
@@ -96,8 +99,10 @@ impl PendingRecords {
     pub fn push(&self, part: PendingPart) -> Arc<PendingPart> {
         let part = Arc::new(part);
         let mut parts = self.parts.write();
-        debug_assert!(parts.back().is_none_or(|(_, last)| last.end_seq() <= part.part.first_seq));
-        parts.push_back((part.part.first_seq, part.clone()));
+        debug_assert!(
+            parts.back().is_none_or(|(_, last)| last.end_seq() <= part.batch_part.first_seq)
+        );
+        parts.push_back((part.batch_part.first_seq, part.clone()));
         part
     }
 
@@ -114,8 +119,8 @@ impl PendingRecords {
             return None;
         }
         let parts = self.parts.read();
-        let after = parts.partition_point(|(first_seq, _)| *first_seq <= seq);
-        let (_, part) = parts.get(after.checked_sub(1)?)?;
+        let next_index = parts.partition_point(|(first_seq, _)| *first_seq <= seq);
+        let (_, part) = parts.get(next_index.checked_sub(1)?)?;
         (seq < part.end_seq()).then(|| part.stored_leaf(seq))
     }
 
@@ -131,14 +136,14 @@ impl PendingRecords {
         self.ledger_end_seq.fetch_max(end_seq, Ordering::Release);
         let mut parts = self.parts.write();
         let end = lower_bound(&parts, end_seq);
-        let keep = parts.split_off(end);
-        let removed = std::mem::replace(&mut *parts, keep);
+        let retained_parts = parts.split_off(end);
+        let removed = std::mem::replace(&mut *parts, retained_parts);
         drop(parts);
         assert!(
             removed.back().is_none_or(|(_, last)| last.end_seq() <= end_seq),
             "a block ends only between two entries"
         );
-        removed.iter().map(|(_, part)| part.bytes()).sum()
+        removed.iter().map(|(_, part)| part.memory_bytes()).sum()
     }
 
     /// Returns the parts with records at or after `from_seq`, in order.
@@ -160,19 +165,22 @@ fn lower_bound(parts: &Parts, seq: u64) -> usize {
 }
 
 /// Returns the leaves of a block's parts, in sequence order. Their commitments are computed here, all together.
-pub fn leaves(parts: &[Arc<PendingPart>]) -> impl Iterator<Item = PendingLeaf<'_>> {
+pub fn pending_leaves(parts: &[Arc<PendingPart>]) -> impl Iterator<Item = PendingLeaf<'_>> {
     let records = || {
-        parts
-            .iter()
-            .flat_map(|part| (0..part.part.slots.len()).map(move |position| (part, position)))
+        parts.iter().flat_map(|part| {
+            (0..part.batch_part.record_slots.len()).map(move |record_index| (part, record_index))
+        })
     };
-    let salted =
-        records().map(|(part, position)| part.part.slots[position].salted_body(&part.payload));
-    let commitments = proof::batch::commitments(salted);
-    records().zip(commitments).map(|((part, position), commitment)| part.leaf(position, commitment))
+    let salted_bodies = records().map(|(part, record_index)| {
+        part.batch_part.record_slots[record_index].salted_body(&part.payload)
+    });
+    let commitments = proof::batch::commitments(salted_bodies);
+    records()
+        .zip(commitments)
+        .map(|((part, record_index), commitment)| part.leaf(record_index, commitment))
 }
 
 /// Returns the records of one part in the form in which the ledger returns them, in sequence order.
 pub fn stored_leaves(part: &PendingPart) -> impl Iterator<Item = StoredLeaf> + '_ {
-    (part.part.first_seq..part.end_seq()).map(|seq| part.stored_leaf(seq))
+    (part.batch_part.first_seq..part.end_seq()).map(|seq| part.stored_leaf(seq))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::collection::CollectionId;
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::ledger::LedgerPosition;
@@ -18,43 +18,43 @@ pub(crate) struct ShardRecovery {
     /// Whether files can show effects of entries of a replicated log that this replica has not applied again.
     is_behind_files: AtomicBool,
     /// Ledger positions from the restart point. Each is removed when its collection is registered.
-    ledgers: Mutex<BTreeMap<CollectionId, LedgerPosition>>,
+    ledger_positions: Mutex<BTreeMap<CollectionId, LedgerPosition>>,
     /// Last signed checkpoints from the restart point. Each is removed when its collection is registered.
-    signed: Mutex<BTreeMap<CollectionId, TreeHead>>,
+    signed_heads: Mutex<BTreeMap<CollectionId, TreeHead>>,
     /// The first erasure leaf of each collection whose documents may still be in files.
-    removed_seqs: BTreeMap<CollectionId, u64>,
+    first_unremoved_seqs: BTreeMap<CollectionId, u64>,
     /// The collections that were repaired.
     repaired: Mutex<Vec<RepairedCollection>>,
 }
 
 impl ShardRecovery {
     /// Begins at a restart point.
-    pub fn new(restart: &RestartPoint) -> Self {
+    pub fn new(restart_point: &RestartPoint) -> Self {
         ShardRecovery {
             is_running: AtomicBool::new(true),
-            is_behind_files: AtomicBool::new(restart.member.is_some()),
-            ledgers: Mutex::new(restart.collections.clone()),
-            signed: Mutex::new(restart.signed.clone()),
-            removed_seqs: restart.removed_seqs.clone(),
+            is_behind_files: AtomicBool::new(restart_point.member_state.is_some()),
+            ledger_positions: Mutex::new(restart_point.ledger_positions.clone()),
+            signed_heads: Mutex::new(restart_point.signed_tree_heads.clone()),
+            first_unremoved_seqs: restart_point.first_unremoved_erasure_seqs.clone(),
             repaired: Mutex::default(),
         }
     }
 
     /// Whether the log is still being replayed.
-    pub fn is_running(&self) -> bool {
+    pub fn is_replaying(&self) -> bool {
         self.is_running.load(Ordering::Acquire)
     }
 
     /// Ends the opening: the log has been replayed, and all later entries are new.
     pub fn finish(&self) {
-        assert!(self.is_running(), "an opening ends once");
+        assert!(self.is_replaying(), "an opening ends once");
         self.is_running.store(false, Ordering::Release);
     }
 
     /// Whether files, such as signed checkpoints, can be newer than the state. A replica that was killed does not know
     /// up to which entry its log is committed, until a leader responds.
     pub fn is_behind_files(&self) -> bool {
-        self.is_behind_files.load(Ordering::Acquire) && !bug!("verify_before_replay")
+        self.is_behind_files.load(Ordering::Acquire) && !seeded_bug!("verify_before_replay")
     }
 
     /// Records that the state contains all entries that this replica had applied before it was opened.
@@ -64,24 +64,24 @@ impl ShardRecovery {
 
     /// Takes the end of a collection's ledger, and its last signed checkpoint.
     pub fn take_durable_state(&self, id: CollectionId) -> (LedgerPosition, Option<TreeHead>) {
-        let position = self.ledgers.lock().remove(&id).unwrap_or_default();
-        (position, self.signed.lock().remove(&id))
+        let position = self.ledger_positions.lock().remove(&id).unwrap_or_default();
+        (position, self.signed_heads.lock().remove(&id))
     }
 
     /// Whether the restart point names a collection that is not registered yet.
-    pub fn expects(&self, id: CollectionId) -> bool {
-        self.ledgers.lock().contains_key(&id)
+    pub fn is_awaiting_registration(&self, id: CollectionId) -> bool {
+        self.ledger_positions.lock().contains_key(&id)
     }
 
     /// Returns the first erasure leaf of a collection whose documents may still be in files, as far as leaves of the
     /// ledger are concerned. The log has all later ones.
-    pub fn removed_seq(&self, id: CollectionId) -> u64 {
-        self.removed_seqs.get(&id).copied().unwrap_or(0)
+    pub fn first_unremoved_erasure_seq(&self, id: CollectionId) -> u64 {
+        self.first_unremoved_seqs.get(&id).copied().unwrap_or(0)
     }
 
     /// Returns a collection that the restart point names but no descriptor describes.
     pub fn unregistered_collection(&self) -> Option<CollectionId> {
-        self.ledgers.lock().keys().next().copied()
+        self.ledger_positions.lock().keys().next().copied()
     }
 
     /// Records a repaired collection.
@@ -90,7 +90,7 @@ impl ShardRecovery {
     }
 
     /// Takes the list of repaired collections.
-    pub fn take_repaired(&self) -> Vec<RepairedCollection> {
+    pub fn take_repaired_collections(&self) -> Vec<RepairedCollection> {
         std::mem::take(&mut self.repaired.lock())
     }
 }

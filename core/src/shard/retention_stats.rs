@@ -27,12 +27,12 @@ struct Deletions {
 }
 
 impl RetentionStats {
-    pub(super) fn record(&self, name: &str, destroyed: DeletionCounts) {
+    pub(super) fn record(&self, name: &str, deleted: DeletionCounts) {
         let mut counts = self.0.lock();
         let Deletions { total, unreported } = &mut *counts;
         for sum in [total, unreported.entry(name.to_owned()).or_default()] {
-            sum.records += destroyed.records;
-            sum.collections += destroyed.collections;
+            sum.records += deleted.records;
+            sum.collections += deleted.collections;
         }
     }
 

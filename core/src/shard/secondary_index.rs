@@ -2,9 +2,9 @@
 //! tables as the primary map, with the sequence number as rank. Its memtable is filled, frozen and flushed together
 //! with the primary one, so one watermark applies to both.
 //!
-//! Records older than the index are added by [`crate::shard::background::index_builder`], which writes them directly to
-//! tables. `built_seq` is its progress. The index is complete when `built_seq` reaches `since_seq`, because newer
-//! records went to the memtable when they were applied.
+//! Records older than the index are added by [`crate::shard::background::index_builder`], which writes them
+//! directly to tables. `backfilled_end_seq` is its progress. The index is complete when `backfilled_end_seq` reaches
+//! `backfill_end_seq`, because newer records went to the memtable when they were applied.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
 use crate::lsm::manifest::IndexTables;
 use crate::lsm::{MemTable, TableFiles, TableManifest, TableSet};
 use crate::proof::answer::Definition;
-use crate::query::index_key::OVERFLOW_KEY;
+use crate::query::index_key::OVERSIZED_VALUES_KEY;
 use crate::query::{IndexFields, IndexKeys};
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 
 /// Key of a marker entry. It exists if some record has an array in an indexed field. Queries then use only one bound
 /// of a range, and do not use the order of the index as the order of records. No encoded value begins with this byte.
-pub(super) const ARRAY_MARKER: &[u8] = &[0xff];
+pub(super) const ARRAY_MARKER_KEY: &[u8] = &[0xff];
 
 /// One index of one collection.
 #[derive(Debug)]
@@ -37,33 +37,33 @@ pub struct SecondaryIndex {
     /// The indexed fields.
     pub fields: IndexFields,
     /// Whether all records must have different values. Only the newest revision of each record counts.
-    pub unique: bool,
+    pub is_unique: bool,
     /// Whether records without any of the fields are left out.
-    pub sparse: bool,
+    pub is_sparse: bool,
     /// Sequence number of the first record that was indexed when it was applied.
-    pub since_seq: u64,
+    pub backfill_end_seq: u64,
     /// The table files.
     pub files: Arc<TableFiles>,
     /// Memtables and tables.
     pub tables: ArcSwap<TableSet>,
     /// Older records below this sequence number are in the tables.
-    pub built_seq: AtomicU64,
+    pub backfilled_end_seq: AtomicU64,
     /// Whether some records could not be read when the index was loaded. A damaged index is not used by queries. It is
     /// marked as failed before a new manifest is stored.
-    pub damaged: AtomicBool,
+    pub is_damaged: AtomicBool,
     /// Whether the tables are from an earlier version, which did not index values in the objects of arrays, values
     /// behind names with dots, or numbers as words. Queries do not use such an index. Opening the database for writing
     /// rebuilds it.
-    pub outdated: AtomicBool,
+    pub is_outdated: AtomicBool,
     /// Held by the worker that builds the index.
     pub build_lock: Mutex<()>,
     /// Its map, if it is provable. New records must fit into it.
-    pub map: ArcSwapOption<Definition>,
+    pub map_definition: ArcSwapOption<Definition>,
     /// Whether it also accepts a document whose values exceed its limits, because no source row may stop change data
     /// capture.
-    pub allows_overflow: AtomicBool,
+    pub accepts_oversized_values: AtomicBool,
     /// Whether the array marker was found.
-    arrays_seen: AtomicBool,
+    has_seen_arrays: AtomicBool,
     /// Number of queries that used the index since the database was opened.
     pub query_count: AtomicU64,
 }
@@ -84,11 +84,11 @@ pub struct IndexSink {
 
 impl IndexSink {
     /// Returns the sink that adds the records which are newer than `index` to its active memtable.
-    pub fn active(index: &Arc<SecondaryIndex>) -> Self {
+    pub fn for_active_memtable(index: &Arc<SecondaryIndex>) -> Self {
         IndexSink {
             index: index.clone(),
             memtable: index.active_memtable(),
-            first_seq: index.since_seq,
+            first_seq: index.backfill_end_seq,
         }
     }
 }
@@ -103,53 +103,60 @@ impl SecondaryIndex {
         let fields: Vec<&str> = descriptor.fields.iter().map(String::as_str).collect();
         let fields = IndexFields::parse(&fields)?;
         let dir = collection.dir.join("indexes");
-        let files = TableFiles::index(env.pool.clone(), &dir, collection.id.0, &descriptor.name)
-            .with_repeats(fields.words().is_some());
+        let files = TableFiles::secondary_index(
+            env.file_pool.clone(),
+            &dir,
+            collection.id.0,
+            &descriptor.name,
+        )
+        .with_repeat_encoding(fields.word_fields().is_some());
         let tables = TableSet::default().with_memtable(Arc::new(MemTable::new()));
         Ok(SecondaryIndex {
             id: descriptor.id,
             name: descriptor.name.clone(),
             fields,
-            unique: descriptor.unique,
-            sparse: descriptor.sparse,
-            since_seq: descriptor.since_seq,
+            is_unique: descriptor.unique,
+            is_sparse: descriptor.sparse,
+            backfill_end_seq: descriptor.backfill_end_seq,
             files: Arc::new(files),
             tables: ArcSwap::from_pointee(tables),
-            built_seq: AtomicU64::new(0),
-            damaged: AtomicBool::new(false),
-            outdated: AtomicBool::new(false),
+            backfilled_end_seq: AtomicU64::new(0),
+            is_damaged: AtomicBool::new(false),
+            is_outdated: AtomicBool::new(false),
             build_lock: Mutex::new(()),
-            map: ArcSwapOption::empty(),
-            allows_overflow: AtomicBool::new(false),
-            arrays_seen: AtomicBool::new(false),
+            map_definition: ArcSwapOption::empty(),
+            accepts_oversized_values: AtomicBool::new(false),
+            has_seen_arrays: AtomicBool::new(false),
             query_count: AtomicU64::new(0),
         })
     }
 
     /// Whether the index contains every record.
     pub fn is_complete(&self) -> bool {
-        self.built_seq.load(Ordering::Acquire) >= self.since_seq && !self.is_damaged()
+        self.backfilled_end_seq.load(Ordering::Acquire) >= self.backfill_end_seq
+            && !self.is_damaged()
     }
 
     /// Whether some records could not be read when the index was loaded.
     pub fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Acquire)
+        self.is_damaged.load(Ordering::Acquire)
     }
 
     /// Whether the tables may lack values that earlier versions did not index.
     pub fn is_outdated(&self) -> bool {
-        self.outdated.load(Ordering::Acquire)
+        self.is_outdated.load(Ordering::Acquire)
     }
 
     /// Returns the entry of this index in `manifest`, for changes. It is created if missing.
     pub fn manifest_entry<'m>(&self, manifest: &'m mut TableManifest) -> &'m mut IndexTables {
-        let entry = manifest.index_entry(self.id);
-        entry.has_all_values = self.fields.is_nested() && !self.is_outdated();
-        entry.has_all_words = self.fields.words().is_some() && !self.is_outdated();
+        let entry = manifest.index_tables_mut(self.id);
+        entry.has_array_and_dotted_values = self.fields.has_nested_paths() && !self.is_outdated();
+        entry.has_numbers_and_escaped_words =
+            self.fields.word_fields().is_some() && !self.is_outdated();
         entry
     }
 
-    /// Returns the keys that outdated tables may have for a document instead of those of [`record_keys`].
+    /// Returns the keys that outdated tables may have for a document instead of those of [`index_keys_of_record`].
     pub fn outdated_keys(&self, document: &Document) -> Result<Vec<Vec<u8>>> {
         if !self.is_outdated() {
             return Ok(Vec::new());
@@ -158,24 +165,24 @@ impl SecondaryIndex {
     }
 
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
-    /// fields. With `allows_overflow`, a document that does not fit gets [`OVERFLOW_KEY`].
+    /// fields. With `accepts_oversized_values`, a document that does not fit gets [`OVERSIZED_VALUES_KEY`].
     fn keys(
         &self,
         object: &Object,
         actor: Option<&str>,
-        allows_overflow: bool,
+        accepts_oversized_values: bool,
     ) -> Result<IndexKeys> {
         let mut keys = match self.fields.keys_with_actor(object, actor) {
-            Err(_) if allows_overflow && !self.unique => IndexKeys {
-                keys: vec![OVERFLOW_KEY.to_vec()],
-                from_array: true,
-                from_elements: true,
-                all_missing: false,
+            Err(_) if accepts_oversized_values && !self.is_unique => IndexKeys {
+                keys: vec![OVERSIZED_VALUES_KEY.to_vec()],
+                is_from_array: true,
+                has_array_element_values: true,
+                are_all_fields_missing: false,
             },
             keys => keys?,
         };
-        if self.sparse {
-            self.fields.omit_missing(&mut keys);
+        if self.is_sparse {
+            self.fields.remove_keys_of_missing_fields(&mut keys);
         }
         Ok(keys)
     }
@@ -188,41 +195,41 @@ impl SecondaryIndex {
     /// Adds the keys of several new records to `memtable`, each with the record's sequence number.
     pub fn insert_all<'k>(
         memtable: &MemTable,
-        records: usize,
+        record_count: usize,
         keys: impl Iterator<Item = (&'k IndexKeys, u64)> + Clone,
     ) {
-        let with_array = keys.clone().find(|(keys, _)| keys.from_array);
-        if let Some((_, seq)) = with_array
-            && memtable.get_newest(ARRAY_MARKER, u64::MAX).is_none()
+        let first_with_array = keys.clone().find(|(keys, _)| keys.is_from_array);
+        if let Some((_, seq)) = first_with_array
+            && memtable.get_newest(ARRAY_MARKER_KEY, u64::MAX).is_none()
         {
-            memtable.insert(ARRAY_MARKER, seq, seq);
+            memtable.insert(ARRAY_MARKER_KEY, seq, seq);
         }
         let entries = keys
             .flat_map(|(keys, seq)| keys.keys.iter().map(move |key| (key.as_slice(), seq, seq)));
-        memtable.insert_all(records, entries);
+        memtable.insert_all(record_count, entries);
     }
 
     /// True for the array marker, which belongs to no record.
     pub fn is_array_marker(key: &[u8]) -> bool {
-        key == ARRAY_MARKER
+        key == ARRAY_MARKER_KEY
     }
 
     /// Whether a record below `end_seq` has an array in an indexed field. The words of a record count as an array.
-    pub fn holds_arrays(&self, end_seq: u64) -> Result<bool> {
-        if self.fields.words().is_some() || self.arrays_seen.load(Ordering::Relaxed) {
+    pub fn has_arrays(&self, end_seq: u64) -> Result<bool> {
+        if self.fields.word_fields().is_some() || self.has_seen_arrays.load(Ordering::Relaxed) {
             return Ok(true);
         }
         // The marker sorts after all other keys, so this lookup reads only the last key of each table.
-        let found = self.tables.load().get_newest(ARRAY_MARKER, end_seq)?.is_some();
-        if found {
-            self.arrays_seen.store(true, Ordering::Relaxed);
+        let has_marker = self.tables.load().get_newest(ARRAY_MARKER_KEY, end_seq)?.is_some();
+        if has_marker {
+            self.has_seen_arrays.store(true, Ordering::Relaxed);
         }
-        Ok(found)
+        Ok(has_marker)
     }
 
     /// Whether a record below `end_seq` has more values than the index can take.
-    pub fn has_overflow(&self, end_seq: u64) -> Result<bool> {
-        Ok(self.tables.load().get_newest(OVERFLOW_KEY, end_seq)?.is_some())
+    pub fn has_oversized_values(&self, end_seq: u64) -> Result<bool> {
+        Ok(self.tables.load().get_newest(OVERSIZED_VALUES_KEY, end_seq)?.is_some())
     }
 
     /// Returns the sequence number of another record whose newest revision has the values `key`, if the index contains
@@ -243,9 +250,9 @@ impl SecondaryIndex {
         let Some(hit) = tables.get_newest(key, end_seq)? else { return Ok(None) };
         // Of several records with the same values, only the newest can have a document. The exception are values in
         // the objects of arrays and behind names with dots, which earlier versions did not check.
-        let needs_older =
-            has_revisions || (self.fields.is_nested() && collection.is_erased(hit.seq));
-        if !needs_older {
+        let needs_older_entries =
+            has_revisions || (self.fields.has_nested_paths() && collection.is_erased(hit.seq));
+        if !needs_older_entries {
             return Ok((!collection.is_erased(hit.seq)).then_some(hit.seq));
         }
         let tables = tables.clone();
@@ -254,10 +261,10 @@ impl SecondaryIndex {
             if collection.is_erased(seq) {
                 continue;
             }
-            let leaf = collection.read_leaf(seq)?;
+            let leaf = collection.read_leaf_without_body(seq)?;
             let other_key = leaf.key.as_deref().filter(|key| *key != record_key);
             if let Some(key) = other_key
-                && collection.is_newest_of(key, seq, end_seq)?
+                && collection.is_newest_revision_of(key, seq, end_seq)?
             {
                 return Ok(Some(seq));
             }
@@ -283,7 +290,7 @@ impl SecondaryIndex {
 
 /// Returns the keys of a document that `actor` wrote, in each of `indexes`. If an index rejects the document, the
 /// error names the index.
-pub fn record_keys(
+pub fn index_keys_of_record(
     indexes: &[Arc<SecondaryIndex>],
     document: &Document,
     actor: Option<&str>,
@@ -291,14 +298,14 @@ pub fn record_keys(
     if indexes.is_empty() {
         return Ok(Vec::new());
     }
-    let object =
-        document.fields_named(|name| indexes.iter().any(|it| it.fields.depends_on(name)))?;
+    let object = document
+        .decode_fields_matching(|name| indexes.iter().any(|it| it.fields.depends_on(name)))?;
     let mut keys = Vec::with_capacity(indexes.len());
     for index in indexes {
-        let found = index
-            .keys(&object, actor, index.allows_overflow.load(Ordering::Acquire))
+        let index_keys = index
+            .keys(&object, actor, index.accepts_oversized_values.load(Ordering::Acquire))
             .map_err(|error| with_index_name(&index.name, error))?;
-        keys.push((index.id, found));
+        keys.push((index.id, index_keys));
     }
     Ok(keys)
 }
@@ -307,31 +314,32 @@ pub fn record_keys(
 /// `indexes`. Only new records are checked, so applying a log entry or rebuilding an index never fails for this
 /// reason.
 #[inline]
-pub fn check_comparable(
+pub fn check_unique_values_comparable(
     indexes: &[Arc<SecondaryIndex>],
     document: &Document,
     keys: &RecordKeys,
 ) -> Result<()> {
     for (index, (_, keys)) in indexes.iter().zip(keys) {
-        if index.unique && keys.from_elements {
-            let checked = index.fields.check_uniqueness_decidable(&document.try_to_object()?);
-            checked.map_err(|error| with_index_name(&index.name, error))?;
+        if index.is_unique && keys.has_array_element_values {
+            let result = index.fields.check_uniqueness_decidable(&document.try_to_object()?);
+            result.map_err(|error| with_index_name(&index.name, error))?;
         }
     }
     Ok(())
 }
 
-/// Refuses a document that the map of a provable index cannot contain. Like [`check_comparable`], this is only for new
+/// Refuses a document that the map of a provable index cannot contain. Like [`check_unique_values_comparable`], this is only for new
 /// records.
 #[inline]
-pub fn check_provable(
+pub fn check_fits_provable_indexes(
     indexes: &[Arc<SecondaryIndex>],
     document: &Document,
     actor: Option<&str>,
 ) -> Result<()> {
     for index in indexes {
-        if let Some(map) = &*index.map.load() {
-            map.check(document.borrowed(), actor)
+        if let Some(map_definition) = &*index.map_definition.load() {
+            map_definition
+                .check_record_fits(document.borrowed(), actor)
                 .map_err(|error| with_index_name(&index.name, error))?;
         }
     }
@@ -353,7 +361,7 @@ pub fn index_recovered_record(
     for IndexSink { index, memtable, .. } in indexes.iter().filter(|sink| seq >= sink.first_seq) {
         let object = match &mut object {
             Some(object) => object,
-            none => none.insert(Document::from_trusted(body.clone()).try_to_object()?),
+            unparsed => unparsed.insert(Document::from_trusted(body.clone()).try_to_object()?),
         };
         if let Ok(keys) = index.keys(object, actor, true) {
             SecondaryIndex::insert(memtable, &keys, seq);
@@ -363,12 +371,13 @@ pub fn index_recovered_record(
 }
 
 fn with_index_name(name: &str, error: Error) -> Error {
+    // `within` puts this text and a colon before the message.
     error.within(format!("index {name:?}"))
 }
 
 /// Returns the key lock that protects the value `key` of a unique index.
 pub fn unique_lock_id(collection: CollectionId, index: u32, key: &[u8]) -> u64 {
     let seed = u64::from_le_bytes(collection.0[..8].try_into().expect("eight bytes"));
-    let number = (u64::from(index) + 1) << 40;
-    xxhash_rust::xxh3::xxh3_64_with_seed(key, seed ^ number)
+    let index_salt = (u64::from(index) + 1) << 40;
+    xxhash_rust::xxh3::xxh3_64_with_seed(key, seed ^ index_salt)
 }

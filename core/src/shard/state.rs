@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::entry::idempotency::RequestResults;
@@ -25,7 +25,7 @@ use crate::shard::prepared::TwoPhaseState;
 use crate::shard::state::catalog::LightCatalog;
 use crate::shard::state::collections::CollectionViews;
 use crate::shard::state::directory::ShardDirectory;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// A collection as of one applied entry.
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
@@ -33,9 +33,9 @@ pub struct CollectionView {
     /// State at run time, shared by all views of the collection.
     pub collection: Arc<OpenCollection>,
     /// The descriptor as of this entry.
-    pub descriptor: Arc<Descriptor>,
+    pub descriptor: Arc<CollectionDescriptor>,
     /// The last checkpoint that was signed or is about to be signed.
-    pub signed_head: Option<TreeHead>,
+    pub last_signed_checkpoint: Option<TreeHead>,
     /// Number of leaves. Records at or after this sequence number do not belong to the view.
     pub end_seq: u64,
     /// Whether the view shows an earlier moment than the rest of the state. The following numbers do not apply then,
@@ -44,13 +44,13 @@ pub struct CollectionView {
     /// Whether queries find all revisions of a key, and not only the newest one.
     pub shows_all_revisions: bool,
     /// Tracks the values that the query on this view cannot compare, if its caller wants warnings.
-    pub mismatches: Option<Arc<crate::shard::read::find::MismatchTracker>>,
+    pub mismatch_tracker: Option<Arc<crate::shard::read::find::TypeMismatchTracker>>,
     /// Number of keys.
-    pub keys: u64,
+    pub key_count: u64,
     /// Number of keys whose newest revision is erased.
-    pub erased_keys: u64,
+    pub erased_key_count: u64,
     /// Number of records, including all revisions.
-    pub records: u64,
+    pub record_count: u64,
     /// Bytes of all record bodies.
     pub body_bytes: u64,
 }
@@ -76,17 +76,17 @@ impl CollectionView {
     }
 
     /// Returns the number of keys whose newest revision is not erased.
-    pub fn readable_keys(&self) -> u64 {
-        self.keys.saturating_sub(self.erased_keys)
+    pub fn readable_key_count(&self) -> u64 {
+        self.key_count.saturating_sub(self.erased_key_count)
     }
 
-    /// Fails with `collection_not_found` if the collection is dropped now, even if this snapshot is older, because its
-    /// records may be deleted at any time.
+    /// Fails with `collection_not_found` if the collection is dropped now, even if this snapshot is older,
+    /// because its records may be deleted at any time.
     #[inline]
-    pub fn check_live(&self) -> Result<()> {
-        match self.collection.dropped.load(Ordering::Acquire) {
+    pub fn check_not_dropped(&self) -> Result<()> {
+        match self.collection.is_dropped.load(Ordering::Acquire) {
             true if self.collection.has_moved() => Err(other_group_error(&self.descriptor.name)),
-            true => Err(collection_not_found(&self.descriptor.name)),
+            true => Err(collection_not_found_error(&self.descriptor.name)),
             false => Ok(()),
         }
     }
@@ -96,65 +96,72 @@ impl CollectionView {
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct ShardState {
     /// Index of the last applied entry.
-    pub applied: u64,
+    pub applied_index: u64,
     /// Time of the last applied entry, in microseconds since the epoch.
     pub last_time_us: i64,
-    /// The newest write epoch.
+    /// The newest write epoch: a period in which one node evaluates all writes of the shard.
     pub epoch: WriteEpoch,
     /// Id of the system collection.
-    pub system_id: CollectionId,
+    pub system_collection_id: CollectionId,
     /// All collections, including dropped ones, by id.
     pub collections: CollectionViews,
     /// Live collections by name.
-    pub names: OrdMap<String, CollectionId>,
+    pub ids_by_name: OrdMap<String, CollectionId>,
     /// Transactions over several shards: those prepared here, and the known decisions and outcomes.
     pub two_phase: Arc<TwoPhaseState>,
     /// Stored results of requests.
     pub request_results: RequestResults,
     /// The groups of a cluster, if this is its group 0 and it ever had others.
-    pub directory: Option<Arc<ShardDirectory>>,
+    pub group_directory: Option<Arc<ShardDirectory>>,
     /// Whether this is another group of a cluster than group 0. It does not know which collections exist elsewhere.
     pub is_secondary_group: bool,
-    /// Set if this is a light replica of group 0. Then `collections` has only the system collection.
-    pub light_catalog: Option<Arc<LightCatalog>>,
+    /// Set if this is a light replica of group 0: one that stores only the system collection. It describes the
+    /// other collections, which `collections` then lacks.
+    pub light_replica_catalog: Option<Arc<LightCatalog>>,
 }
 
 impl ShardState {
     /// Returns the live collection with this name.
     pub fn by_name(&self, name: &str) -> Result<&CollectionView> {
-        let view = self.names.get(name).and_then(|id| self.collections.get(id));
-        view.ok_or_else(|| self.missing_error(name))
+        let view = self.ids_by_name.get(name).and_then(|id| self.collections.get(id));
+        view.ok_or_else(|| self.missing_collection_error(name))
     }
 
     /// Returns the view of the collection of `collection`, whose name is `name`. Fails if it is not live. It also
     /// fails if the collection has moved away and come back, because `collection` then lacks its newest records.
     #[inline]
-    pub fn view_of(&self, collection: &OpenCollection, name: &str) -> Result<&CollectionView> {
-        let view =
-            self.live(collection.id).filter(|view| std::ptr::eq(&*view.collection, collection));
+    pub fn live_view_of(&self, collection: &OpenCollection, name: &str) -> Result<&CollectionView> {
+        let view = self
+            .live_view(collection.id)
+            .filter(|view| std::ptr::eq(&*view.collection, collection));
         view.ok_or_else(|| {
-            if collection.has_moved() { other_group_error(name) } else { self.missing_error(name) }
+            if collection.has_moved() {
+                other_group_error(name)
+            } else {
+                self.missing_collection_error(name)
+            }
         })
     }
 
-    /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the
-    /// request is sent there, and `collection_not_found` otherwise.
-    pub fn missing_error(&self, name: &str) -> Error {
-        let has_all = !self.is_secondary_group && self.light_catalog.is_none();
-        match !has_all || self.directory.as_ref().is_some_and(|it| it.is_in_other_group(name)) {
+    /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so
+    /// that the request is sent there, and `collection_not_found` otherwise.
+    pub fn missing_collection_error(&self, name: &str) -> Error {
+        let has_all_collections = !self.is_secondary_group && self.light_replica_catalog.is_none();
+        match !has_all_collections
+            || self.group_directory.as_ref().is_some_and(|it| it.is_in_other_group(name))
+        {
             true => other_group_error(name),
-            false => collection_not_found(name),
+            false => collection_not_found_error(name),
         }
     }
 
     /// Returns the error that sends a request to another group, if the collection `id` moves or has moved.
     pub fn moved_error(&self, id: CollectionId) -> Option<Error> {
         match self.collections.get(&id).map(|view| &view.descriptor) {
-            Some(descriptor) => {
-                (!descriptor.status.is_owned_here()).then(|| other_group_error(&descriptor.name))
-            }
+            Some(descriptor) => (!descriptor.status.is_owned_by_this_group())
+                .then(|| other_group_error(&descriptor.name)),
             // A collection leaves the state after its move, and its name is then unknown.
-            None => (self.is_secondary_group || self.directory.is_some())
+            None => (self.is_secondary_group || self.group_directory.is_some())
                 .then(|| other_group_error(&id.to_string())),
         }
     }
@@ -167,34 +174,34 @@ impl ShardState {
             .values()
             .filter_map(|view| view.collection.pending.first_log_index())
             .min();
-        first_pending.map_or(self.applied, |index| (index - 1).min(self.applied))
+        first_pending.map_or(self.applied_index, |index| (index - 1).min(self.applied_index))
     }
 
     /// Returns the collections that have records in no block.
     pub(super) fn unsealed_collections(&self) -> Vec<CollectionId> {
-        let pending = self.collections.iter().filter(|(_, view)| {
+        let unsealed = self.collections.iter().filter(|(_, view)| {
             let progress = view.collection.progress.lock();
             progress.next_seq > progress.first_unsealed_seq
         });
-        let mut ids: Vec<CollectionId> = pending.map(|(id, _)| *id).collect();
-        ids.cold_sort();
+        let mut ids: Vec<CollectionId> = unsealed.map(|(id, _)| *id).collect();
+        ids.size_optimized_sort();
         ids
     }
 
     /// Returns the view of a collection if it exists and is live.
-    pub fn live(&self, id: CollectionId) -> Option<&CollectionView> {
+    pub fn live_view(&self, id: CollectionId) -> Option<&CollectionView> {
         self.collections.get(&id).filter(|view| view.descriptor.status == CollectionStatus::Live)
     }
 
     /// Returns the collection whose folder contains `file`.
-    pub(super) fn owner_of(&self, file: &Path) -> Option<&CollectionView> {
+    pub(super) fn collection_owning_file(&self, file: &Path) -> Option<&CollectionView> {
         self.collections.values().find(|view| file.starts_with(&view.collection.dir))
     }
 
     /// Whether `file` belongs to a collection that was purged or has moved away. Such a file can be deleted while it
     /// is read, so an error about it is not damage. `dir` is the folder of this shard.
-    pub fn is_discarded(&self, dir: &Path, file: &Path) -> bool {
-        match self.owner_of(file) {
+    pub fn is_discarded_file(&self, dir: &Path, file: &Path) -> bool {
+        match self.collection_owning_file(file) {
             Some(view) => view.descriptor.status.is_data_deleted(),
             // A collection that has moved is removed from the state before its folder is deleted.
             None => file.parent().is_some_and(|folder| folder.starts_with(dir.join("collections"))),
@@ -210,11 +217,11 @@ fn other_group_error(name: &str) -> Error {
 }
 
 /// Whether a call was refused because another group may have its collection.
-pub fn is_other_group(error: &Error) -> bool {
+pub fn is_other_group_error(error: &Error) -> bool {
     error.reason() == Some(Reason::OtherGroup)
 }
 
 /// Returns the error `collection_not_found` for `name`.
-pub fn collection_not_found(name: &str) -> Error {
+pub fn collection_not_found_error(name: &str) -> Error {
     Error::new(Code::CollectionNotFound, format!("there is no collection {name:?}"))
 }

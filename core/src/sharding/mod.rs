@@ -19,7 +19,7 @@
 //! | `recovery/` | continuing a further group that has lost its majority |
 //! | `raft_group.rs` | the Raft group of a replica |
 //!
-//! A node needs only the system collection of group 0 (`shard/replica/light.rs`). So its other collections are always
+//! A node needs only the system collection of group 0 (`shard/replica/light_replica.rs`). So its other collections are always
 //! read through calls.
 //!
 //! Everything here blocks its thread and has no threads of its own. The network and pauses are behind
@@ -34,20 +34,22 @@ mod rpc;
 mod transactions;
 
 pub use fan_out::feed::PrefixFeed;
-pub use fan_out::scatter_gather::{add_stats, stats_of_node};
-pub use healing::Healer;
+pub use fan_out::scatter_gather::{add_group_stats, stats_of_node};
+pub use healing::SilentNodeReplacer;
 pub use placement::admin_requests::NewGroups;
 pub use placement::allocator::ReplicaAllocator;
 pub use placement::collection_mover::CollectionMover;
-pub use placement::survey::{ClusterSurvey, ReplicaReport};
+pub use placement::node_state_survey::{ClusterSurvey, ReplicaReport};
 pub use raft_group::OpenRaftGroup;
 pub use recovery::copy_choice::CollectionCopy;
-pub use recovery::erasures::RecoveryErasures;
-pub use recovery::loss_assessment::{RecoveryPlan, Remains, StartedReplica, SurvivingReplicas};
+pub use recovery::erasures::RecoveryErasureFile;
+pub use recovery::loss_assessment::{
+    RecoveryPlan, StartedReplica, SurvivingReplicas, SurvivorReport,
+};
 pub use rpc::calls::may_wait_for_lock;
 pub use rpc::router::GroupRouter;
 pub use rpc::transport::{
     GroupChange, GroupMembership, GroupMessage, GroupTransport, NodeSelfReport, RaftGroup,
 };
-pub use transactions::coordinator::coordinator_of;
+pub use transactions::coordinator::transaction_coordinator;
 pub use transactions::in_doubt::InDoubtResolver;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::Result;
-use crate::host::local_only;
+use crate::host::archive_bypass;
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
@@ -19,13 +19,13 @@ use crate::shard::entry::{Actor, BatchBuilder, NewRecord, Proposal};
 use crate::shard::epoch::WritePermit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
-use crate::transaction::admission::WriteGuards;
-use crate::transaction::bulk_insert::{PreparedBatch, check_bytes};
-use crate::transaction::locks::{LockManager, LockMode, key_lock};
-use crate::transaction::prepare::{PreparedItems, SchemaSnapshot, WriteItem};
+use crate::transaction::bulk_insert::{PreparedBatch, check_batch_size};
+use crate::transaction::locks::{LockManager, LockMode, lock_id_for_key};
+use crate::transaction::write_admission::WriteGuards;
+use crate::transaction::write_preparation::{PreparedItems, SchemaSnapshot, WriteItem};
 
 /// Number of salts drawn at once.
-const SALT_BATCH: usize = 256;
+const SALTS_PER_DRAW: usize = 256;
 /// Memory that is reserved for a batch after its first item, whose size the others may have.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 
@@ -35,7 +35,7 @@ pub struct BulkEncoder<'a> {
     collection: &'a OpenCollection,
     /// The authenticated principal.
     actor: Actor,
-    model: SchemaSnapshot,
+    schema_snapshot: SchemaSnapshot,
     /// The added items, unless they are encoded.
     items: Vec<WriteItem>,
     encoded: Option<EncodedBatch>,
@@ -44,20 +44,22 @@ pub struct BulkEncoder<'a> {
 }
 
 impl<'a> BulkEncoder<'a> {
-    /// Begins a batch of about `records` records.
+    /// Begins a batch of about `expected_records` records.
     pub fn new(
         shard: &'a Shard,
         collection: &'a OpenCollection,
         actor: Actor,
-        records: usize,
+        expected_records: usize,
     ) -> Self {
-        let model = SchemaSnapshot::load(collection);
-        let encoded = model.is_empty().then(|| EncodedBatch::new(collection, &actor, records));
+        let schema_snapshot = SchemaSnapshot::load(collection);
+        let encoded = schema_snapshot
+            .is_empty()
+            .then(|| EncodedBatch::new(collection, &actor, expected_records));
         BulkEncoder {
             shard,
             collection,
             actor,
-            model,
+            schema_snapshot,
             items: Vec::new(),
             encoded,
             salts: Vec::new(),
@@ -68,7 +70,7 @@ impl<'a> BulkEncoder<'a> {
     pub fn add(&mut self, item: WriteItem) {
         let Some(encoded) = &mut self.encoded else { return self.items.push(item) };
         if self.salts.is_empty() {
-            self.salts.resize(SALT_BATCH, [0; 16]);
+            self.salts.resize(SALTS_PER_DRAW, [0; 16]);
             self.shard.env.host.random.fill(self.salts.as_flattened_mut());
         }
         let salt = self.salts.pop().expect("salts were just drawn");
@@ -86,7 +88,11 @@ impl<'a> BulkEncoder<'a> {
         let prepared = match &mut self.encoded {
             Some(encoded) => {
                 encoded.batch.shrink();
-                PreparedItems { model: self.model, items: Vec::new(), actor: self.actor.clone() }
+                PreparedItems {
+                    schema_snapshot: self.schema_snapshot,
+                    items: Vec::new(),
+                    actor: self.actor.clone(),
+                }
             }
             None => PreparedItems::prepare(
                 self.shard,
@@ -104,7 +110,7 @@ impl<'a> BulkEncoder<'a> {
 pub(super) struct EncodedBatch {
     batch: BatchBuilder,
     /// The locks of the keys.
-    locks: Vec<u64>,
+    lock_ids: Vec<u64>,
     /// The smallest key.
     smallest_key: Vec<u8>,
     /// Expected number of records.
@@ -115,10 +121,10 @@ impl EncodedBatch {
     fn new(collection: &OpenCollection, actor: &Actor, expected_records: usize) -> Self {
         // The permit is obtained when the batch is checked.
         let mut batch = BatchBuilder::new(WritePermit::read_only(), None).with_actor(actor.clone());
-        batch.begin_part_for(collection);
+        batch.begin_collection_records(collection);
         EncodedBatch {
             batch,
-            locks: Vec::with_capacity(expected_records),
+            lock_ids: Vec::with_capacity(expected_records),
             smallest_key: Vec::new(),
             expected_records,
         }
@@ -126,21 +132,21 @@ impl EncodedBatch {
 
     fn add(&mut self, collection: CollectionId, item: &WriteItem, salt: [u8; 16]) {
         let key = item.key.as_bytes();
-        if self.locks.is_empty() {
-            let bytes = self.expected_records.saturating_mul(item.bytes());
+        if self.lock_ids.is_empty() {
+            let bytes = self.expected_records.saturating_mul(item.size_bytes());
             self.batch.reserve(self.expected_records, bytes.min(RESERVED_BYTES_MAX));
         }
-        if self.locks.is_empty() || key < &self.smallest_key[..] {
+        if self.lock_ids.is_empty() || key < &self.smallest_key[..] {
             self.smallest_key.clear();
             self.smallest_key.extend_from_slice(key);
         }
-        self.locks.push(key_lock(collection, key));
+        self.lock_ids.push(lock_id_for_key(collection, key));
         self.batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(key),
             revision: 1,
             prev_seq: None,
-            schema: 0,
+            schema_version: 0,
             actor: None,
             body: item.document.as_bytes(),
             salt,
@@ -149,11 +155,11 @@ impl EncodedBatch {
 
     /// Restores the items.
     pub fn decode_items(&self) -> Vec<WriteItem> {
-        let item = |(key, body): (&[u8], &[u8])| WriteItem {
+        let to_item = |(key, body): (&[u8], &[u8])| WriteItem {
             key: String::from_utf8_lossy(key).into_owned(),
             document: Document::from_trusted(Bytes::copy_from_slice(body)),
         };
-        self.batch.contents().map(item).collect()
+        self.batch.keys_and_documents().map(to_item).collect()
     }
 
     /// Whether the collection contains one of the keys.
@@ -161,14 +167,17 @@ impl EncodedBatch {
         let tables = view.collection.tables.load();
         // Keys often grow, and then the smallest one is enough. The batch was encoded by another
         // thread, so reading all keys would take a cache miss for each.
-        let is_less = |stored: &[u8]| stored < &self.smallest_key[..];
-        let mut memtables = tables.memtables().iter().filter_map(|memtable| memtable.last_key());
-        if tables.tables_last_key().is_none_or(is_less) && memtables.all(|last| is_less(&last)) {
+        let is_below_batch = |stored: &[u8]| stored < &self.smallest_key[..];
+        let mut memtable_last_keys =
+            tables.memtables().iter().filter_map(|memtable| memtable.last_key());
+        if tables.max_table_key().is_none_or(is_below_batch)
+            && memtable_last_keys.all(|last| is_below_batch(&last))
+        {
             return Ok(false);
         }
-        let keys: Vec<&[u8]> = self.batch.contents().map(|(key, _)| key).collect();
-        let stored = tables.may_contain_each(&keys)?;
-        for (key, _) in keys.iter().zip(stored).filter(|(_, stored)| *stored) {
+        let keys: Vec<&[u8]> = self.batch.keys_and_documents().map(|(key, _)| key).collect();
+        let may_be_stored = tables.may_contain_each(&keys)?;
+        for (key, _) in keys.iter().zip(may_be_stored).filter(|(_, may_be_stored)| *may_be_stored) {
             if view.collection.newest_revision(key, view.end_seq)?.is_some() {
                 return Ok(true);
             }
@@ -177,19 +186,19 @@ impl EncodedBatch {
     }
 
     /// The encoded size.
-    pub fn bytes(&self) -> usize {
-        self.batch.bytes()
+    pub fn size_bytes(&self) -> usize {
+        self.batch.size_bytes()
     }
 
     /// The number of records, which is 0 if all items were rejected.
-    pub fn count(&self) -> usize {
-        self.locks.len()
+    pub fn record_count(&self) -> usize {
+        self.lock_ids.len()
     }
 
     /// The batch for the committer, after [`try_admit`] has accepted it.
     pub fn into_proposal(self, permit: WritePermit) -> Result<Proposal> {
         let batch = self.batch.with_permit(permit);
-        check_bytes(&batch)?;
+        check_batch_size(&batch)?;
         Ok(batch.finish())
     }
 }
@@ -204,35 +213,38 @@ pub(super) fn try_admit<'v>(
     view: &'v CollectionView,
 ) -> Result<Option<(WritePermit, WriteGuards<'v>)>> {
     let collection = &view.collection;
-    if batches.iter().any(|(batch, _)| batch.count() > BATCH_RECORDS_MAX) {
+    if batches.iter().any(|(batch, _)| batch.record_count() > BATCH_RECORDS_MAX) {
         return Ok(None);
     }
-    let bytes = || batches.iter().map(|(batch, _)| batch.bytes() as u64).sum();
+    let bytes = || batches.iter().map(|(batch, _)| batch.size_bytes() as u64).sum();
     throttle(shard, std::iter::once(&**collection), bytes)?;
     // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.write_permit()?;
-    let count: usize = batches.iter().map(|(batch, _)| batch.count()).sum();
-    let mut lock_ids = Vec::with_capacity(count);
-    batches.iter().for_each(|(batch, _)| lock_ids.extend_from_slice(&batch.locks));
-    let mut owner = locks.begin();
-    if owner.lock_all(lock_ids, LockMode::Exclusive, locks.deadline_in_ms(0)).is_err() {
+    let record_count: usize = batches.iter().map(|(batch, _)| batch.record_count()).sum();
+    let mut lock_ids = Vec::with_capacity(record_count);
+    batches.iter().for_each(|(batch, _)| lock_ids.extend_from_slice(&batch.lock_ids));
+    let mut lock_owner = locks.new_owner();
+    if lock_owner.lock_all(lock_ids, LockMode::Exclusive, locks.deadline_in_ms(0)).is_err() {
         return Ok(None);
     }
-    let gate = collection.collection_lock.read();
-    let is_fast_path = batches.iter().all(|(_, model)| model.is_current(collection))
-        && !owner.may_hit_predicates(collection.id)
-        && owner.held_count() == count;
+    let collection_guard = collection.collection_lock.read();
+    let is_fast_path =
+        batches.iter().all(|(_, schema_snapshot)| schema_snapshot.is_current(collection))
+            && !lock_owner.may_conflict_with_predicates(collection.id)
+            && lock_owner.held_lock_count() == record_count;
     // The locks are held from here on, so the state of these keys cannot change.
     let state = shard.snapshot();
-    let current_view = state.view_of(collection, &view.descriptor.name)?;
+    let current_view = state.live_view_of(collection, &view.descriptor.name)?;
     if !is_fast_path {
         return Ok(None);
     }
     for (batch, _) in batches {
         // The record of a personal key can be archived.
-        if local_only::attempt(|| batch.has_stored_key(current_view)).unwrap_or(Ok(true))? {
+        if archive_bypass::try_without_archive(|| batch.has_stored_key(current_view))
+            .unwrap_or(Ok(true))?
+        {
             return Ok(None);
         }
     }
-    Ok(Some((permit, WriteGuards::new(gate, owner))))
+    Ok(Some((permit, WriteGuards::new(collection_guard, lock_owner))))
 }

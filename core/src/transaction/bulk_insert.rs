@@ -11,11 +11,11 @@ use crate::shard::entry::{Actor, BatchBuilder, Proposal};
 use crate::shard::epoch::WritePermit;
 use crate::shard::state::CollectionView;
 use crate::transaction::LockManager;
-use crate::transaction::admission::WriteGuards;
 use crate::transaction::bulk_encoder::{self, EncodedBatch};
 use crate::transaction::precondition::KeyPrecondition;
-use crate::transaction::prepare::{PreparedItems, WriteItem};
 use crate::transaction::write::{ItemVerdict, WritePolicy, is_item_rejection};
+use crate::transaction::write_admission::WriteGuards;
+use crate::transaction::write_preparation::{PreparedItems, WriteItem};
 
 /// What to do when an item of a batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -29,21 +29,21 @@ pub enum OnError {
 
 /// Which rejected items a bulk insert leaves out. Any other one ends the call, and nothing of its batch is written.
 #[derive(Clone, Copy, Debug)]
-pub struct Skipping {
+pub struct SkipPolicy {
     /// The rule for all rejected items.
     pub on_error: OnError,
     /// Whether an item whose key exists with the same document is only counted, so that an import can be repeated.
-    pub identical: bool,
+    pub should_skip_identical: bool,
 }
 
-impl Skipping {
+impl SkipPolicy {
     /// Whether the item with `error` is stored already, and is not reported as an error.
     pub(crate) fn is_already_stored(self, error: &Error) -> bool {
-        self.identical && error.reason() == Some(Reason::IdenticalDocument)
+        self.should_skip_identical && error.reason() == Some(Reason::IdenticalDocument)
     }
 
     /// Whether `error`, which concerns one item, ends the call.
-    pub(crate) fn stops_at(self, error: &Error) -> bool {
+    pub(crate) fn should_stop_at(self, error: &Error) -> bool {
         !is_item_rejection(error)
             || (self.on_error == OnError::Stop && !self.is_already_stored(error))
     }
@@ -71,7 +71,7 @@ pub struct PreparedBatch {
 impl PreparedBatch {
     /// The size of the records, or 0 if they are not encoded yet.
     pub fn encoded_bytes(&self) -> usize {
-        self.encoded.as_ref().map_or(0, EncodedBatch::bytes)
+        self.encoded.as_ref().map_or(0, EncodedBatch::size_bytes)
     }
 }
 
@@ -90,7 +90,7 @@ pub struct BatchResult {
 pub struct CheckedBatches<'a> {
     /// The accepted records of the first batch, with the other batches as its successors, and the locks that all of
     /// them need until they are committed. `None` if there is nothing to write.
-    write: Option<(Proposal, WriteGuards<'a>)>,
+    proposal_and_guards: Option<(Proposal, WriteGuards<'a>)>,
     /// The rejected items of the first batch. The others have none.
     rejected: Vec<RejectedItem>,
 }
@@ -99,84 +99,91 @@ impl CheckedBatches<'_> {
     /// Commits the accepted records, and releases their locks. Returns the result of each batch. After an error, none
     /// of the batches is committed.
     pub fn commit(self, shard: &Shard) -> Result<Vec<BatchResult>> {
-        let CheckedBatches { write, rejected } = self;
+        let CheckedBatches { proposal_and_guards: write, rejected } = self;
         let Some((proposal, guards)) = write else {
             return Ok(vec![BatchResult { rejected, ..BatchResult::default() }]);
         };
         let counts = proposal.record_counts();
         // Keep the locks until the batches are applied.
-        let committed = shard.commit(CommitWork::Write(proposal))?;
+        let outcome = shard.commit(CommitWork::Write(proposal))?;
         drop(guards);
         assert_eq!(
-            committed.first_seqs.len(),
+            outcome.first_seqs.len(),
             counts.len(),
             "batches that are proposed together are all committed"
         );
-        let written = counts.into_iter().zip(committed.first_seqs);
-        let result = |(count, first_seq)| BatchResult { first_seq, count, rejected: Vec::new() };
-        let mut results: Vec<BatchResult> = written.map(result).collect();
+        let written = counts.into_iter().zip(outcome.first_seqs);
+        let to_result = |(count, first_seq)| BatchResult { first_seq, count, rejected: Vec::new() };
+        let mut results: Vec<BatchResult> = written.map(to_result).collect();
         results[0].rejected = rejected;
         Ok(results)
     }
 }
 
-/// Checks a batch for the collection of `view`. Nothing is written if `skipping` stops at one of its items.
+/// Checks a batch for the collection of `view`. Nothing is written if `skip_policy` stops at one of its items.
 pub fn check_batch<'a>(
     shard: &'a Shard,
     locks: &LockManager,
     view: &'a CollectionView,
     batch: PreparedBatch,
-    skipping: Skipping,
+    skip_policy: SkipPolicy,
 ) -> Result<CheckedBatches<'a>> {
     let PreparedBatch { mut items, mut prepared, encoded, actor } = batch;
     // The check of an encoded batch delays the caller itself.
     let should_throttle = encoded.is_none();
     if let Some(encoded) = encoded {
-        let guards = bulk_encoder::try_admit(&[(&encoded, &prepared.model)], shard, locks, view)?;
-        if let Some((permit, guards)) = guards {
-            let is_empty = encoded.count() == 0;
-            let write = (encoded.into_proposal(permit)?, guards);
+        let admission =
+            bulk_encoder::try_admit(&[(&encoded, &prepared.schema_snapshot)], shard, locks, view)?;
+        if let Some((permit, guards)) = admission {
+            let is_empty = encoded.record_count() == 0;
+            let proposal_and_guards = (encoded.into_proposal(permit)?, guards);
             return Ok(CheckedBatches {
-                write: (!is_empty).then_some(write),
+                proposal_and_guards: (!is_empty).then_some(proposal_and_guards),
                 rejected: Vec::new(),
             });
         }
         items = encoded.decode_items();
         prepared = PreparedItems::prepare(shard, &view.collection, &mut items, prepared.actor);
     }
-    let rule = WritePolicy {
-        expect: KeyPrecondition::New,
-        on_error: if skipping.identical { OnError::Skip } else { skipping.on_error },
+    let policy = WritePolicy {
+        precondition: KeyPrecondition::MustNotExist,
+        on_error: if skip_policy.should_skip_identical {
+            OnError::Skip
+        } else {
+            skip_policy.on_error
+        },
         lock_timeout_ms: LOCK_WAIT_MS_MAX,
         should_throttle,
-        is_shared_thread: false,
+        must_not_block: false,
     };
-    let mut evaluated = rule.evaluate(shard, locks, view, items, prepared)?;
+    let mut evaluated = policy.evaluate(shard, locks, view, items, prepared)?;
     let verdicts = std::mem::take(&mut evaluated.verdicts);
     let items = &evaluated.items;
-    let model = &evaluated.model;
+    let schema_snapshot = &evaluated.schema_snapshot;
     let mut batch = evaluated.begin_batch(actor);
-    batch.reserve(items.len(), items.iter().map(WriteItem::bytes).sum());
+    batch.reserve(items.len(), items.iter().map(WriteItem::size_bytes).sum());
     let mut rejected = Vec::new();
     for ((index, item), verdict) in (0..).zip(items).zip(verdicts) {
         match verdict {
-            ItemVerdict::Accepted(valid) => valid.encode(item, model, &mut batch),
+            ItemVerdict::Accepted(accepted_item) => {
+                accepted_item.encode(item, schema_snapshot, &mut batch)
+            }
             ItemVerdict::Rejected { error, .. } => rejected.push(RejectedItem { index, error }),
         }
     }
-    let is_refused = rejected.iter().any(|rejected| skipping.stops_at(&rejected.error));
-    let write = match is_refused || batch.records() == 0 {
+    let is_refused = rejected.iter().any(|rejected| skip_policy.should_stop_at(&rejected.error));
+    let proposal_and_guards = match is_refused || batch.record_count() == 0 {
         true => None,
         false => {
-            check_bytes(&batch)?;
+            check_batch_size(&batch)?;
             Some((batch.finish(), evaluated.guards))
         }
     };
-    Ok(CheckedBatches { write, rejected })
+    Ok(CheckedBatches { proposal_and_guards, rejected })
 }
 
-pub(super) fn check_bytes(batch: &BatchBuilder) -> Result<()> {
-    let bytes = batch.bytes() as u64;
+pub(super) fn check_batch_size(batch: &BatchBuilder) -> Result<()> {
+    let bytes = batch.size_bytes() as u64;
     let max = BATCH_BYTES_MAX as u64;
     match bytes > max {
         true => Err(Error::too_large("the size of a batch in bytes", bytes, max)),
@@ -191,14 +198,14 @@ pub fn check_batches<'a>(
     locks: &LockManager,
     view: &'a CollectionView,
     mut batches: Vec<PreparedBatch>,
-    skipping: Skipping,
+    skip_policy: SkipPolicy,
 ) -> Result<Result<CheckedBatches<'a>, Vec<PreparedBatch>>> {
     if batches.len() == 1
         && let Some(batch) = batches.pop()
     {
-        return check_batch(shard, locks, view, batch, skipping).map(Ok);
+        return check_batch(shard, locks, view, batch, skip_policy).map(Ok);
     }
-    let Some((permit, guards)) = admit(shard, locks, view, &batches)? else {
+    let Some((permit, guards)) = try_admit_together(shard, locks, view, &batches)? else {
         return Ok(Err(batches));
     };
     let encoded = batches.into_iter().filter_map(|batch| batch.encoded);
@@ -206,12 +213,12 @@ pub fn check_batches<'a>(
     let proposals = proposals.collect::<Result<Vec<Proposal>>>()?;
     let proposal =
         proposals.into_iter().reduce(Proposal::with_successor).expect("there is a batch");
-    Ok(Ok(CheckedBatches { write: Some((proposal, guards)), rejected: Vec::new() }))
+    Ok(Ok(CheckedBatches { proposal_and_guards: Some((proposal, guards)), rejected: Vec::new() }))
 }
 
 /// Locks the keys of all batches, if every item can be accepted and the batches can be committed
 /// together.
-fn admit<'a>(
+fn try_admit_together<'a>(
     shard: &Shard,
     locks: &LockManager,
     view: &'a CollectionView,
@@ -223,8 +230,8 @@ fn admit<'a>(
         return Ok(None);
     }
     let encoded = batches.iter().map(|batch| {
-        let encoded = batch.encoded.as_ref().filter(|encoded| encoded.count() > 0);
-        encoded.map(|encoded| (encoded, &batch.prepared.model))
+        let encoded = batch.encoded.as_ref().filter(|encoded| encoded.record_count() > 0);
+        encoded.map(|encoded| (encoded, &batch.prepared.schema_snapshot))
     });
     match encoded.collect::<Option<Vec<_>>>() {
         Some(encoded) => bulk_encoder::try_admit(&encoded, shard, locks, view),

@@ -5,16 +5,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::error::{Error, Reason, Result, Violation};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::lsm::TableHit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::secondary_index::{RecordKeys, SecondaryIndex};
 use crate::shard::state::CollectionView;
 use crate::transaction::precondition::KeyPrecondition;
-use crate::transaction::prepare::WriteItem;
+use crate::transaction::write_preparation::WriteItem;
 
 /// Number of items from which their keys are looked up together.
-const LOOKUP_ITEMS_MIN: usize = 16;
+const BATCHED_LOOKUP_ITEMS_MIN: usize = 16;
 
 /// Keys and unique values of the items accepted so far, to find duplicates within a batch.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl<'a> DuplicateChecker<'a> {
         items: &[WriteItem],
         are_all_distinct: bool,
     ) -> Result<Self> {
-        let may_be_stored = match items.len() < LOOKUP_ITEMS_MIN {
+        let may_be_stored = match items.len() < BATCHED_LOOKUP_ITEMS_MIN {
             true => Vec::new(),
             false => {
                 let keys: Vec<&[u8]> = items.iter().map(|item| item.key.as_bytes()).collect();
@@ -44,7 +44,7 @@ impl<'a> DuplicateChecker<'a> {
         Ok(DuplicateChecker { may_be_stored, are_all_distinct, ..DuplicateChecker::default() })
     }
 
-    /// Accepts the item at `position` if its key meets `expect`, and if neither the collection (as of `view`) nor an
+    /// Accepts the item at `position` if its key meets `precondition`, and if neither the collection (as of `view`) nor an
     /// earlier item of the batch has its unique values. Returns the newest stored record of the key.
     pub fn check_item(
         &mut self,
@@ -52,23 +52,24 @@ impl<'a> DuplicateChecker<'a> {
         indexes: &[Arc<SecondaryIndex>],
         position: usize,
         item: &'a WriteItem,
-        keys: &RecordKeys,
-        expect: KeyPrecondition,
+        index_keys: &RecordKeys,
+        precondition: KeyPrecondition,
     ) -> Result<Option<TableHit>> {
         self.check_key(item)?;
-        let newest = match self.may_be_stored.get(position) {
+        let newest_hit = match self.may_be_stored.get(position) {
             Some(false) => None,
             _ => view.collection.newest_revision(item.key.as_bytes(), view.end_seq)?,
         };
-        let revision = newest.as_ref().map_or(0, |hit| hit.rank);
-        expect.check(&view.collection, item, revision, newest.as_ref())?;
-        self.check_unique(view, indexes, item, keys)?;
-        self.remember(item, indexes, keys);
-        Ok(newest)
+        // In the key tables, the `rank` of a hit is the revision of the record.
+        let revision = newest_hit.as_ref().map_or(0, |hit| hit.rank);
+        precondition.check(&view.collection, item, revision, newest_hit.as_ref())?;
+        self.check_unique(view, indexes, item, index_keys)?;
+        self.record_accepted_item(item, indexes, index_keys);
+        Ok(newest_hit)
     }
 
     /// Whether an earlier item of the batch can be the reason why `item` was rejected.
-    pub fn may_reject(&self, item: &WriteItem) -> bool {
+    pub fn may_conflict_with_earlier_item(&self, item: &WriteItem) -> bool {
         !self.unique_values.is_empty() || self.keys.contains_key(item.key.as_str())
     }
 
@@ -87,16 +88,16 @@ impl<'a> DuplicateChecker<'a> {
         view: &CollectionView,
         indexes: &[Arc<SecondaryIndex>],
         item: &WriteItem,
-        keys: &RecordKeys,
+        index_keys: &RecordKeys,
     ) -> Result<()> {
         let has_revisions = view.descriptor.settings.revisions;
-        for index in indexes.iter().filter(|index| index.unique) {
-            for (id, keys) in keys.iter().filter(|(id, _)| *id == index.id) {
+        for index in indexes.iter().filter(|index| index.is_unique) {
+            for (id, keys) in index_keys.iter().filter(|(id, _)| *id == index.id) {
                 for key in &keys.keys {
                     if !self.are_all_distinct
-                        && let Some(other) = self.unique_values.get(&(*id, key.clone()))
+                        && let Some(other_key) = self.unique_values.get(&(*id, key.clone()))
                     {
-                        return Err(unique_violation(index, item, other));
+                        return Err(unique_violation_error(index, item, other_key));
                     }
                     let record_key = item.key.as_bytes();
                     let conflict = index.find_duplicate(
@@ -107,7 +108,11 @@ impl<'a> DuplicateChecker<'a> {
                         view.end_seq,
                     )?;
                     if let Some(seq) = conflict {
-                        return Err(unique_violation(index, item, &view.collection.key_at(seq)?));
+                        return Err(unique_violation_error(
+                            index,
+                            item,
+                            &view.collection.key_at(seq)?,
+                        ));
                     }
                 }
             }
@@ -115,18 +120,18 @@ impl<'a> DuplicateChecker<'a> {
         Ok(())
     }
 
-    fn remember(
+    fn record_accepted_item(
         &mut self,
         item: &'a WriteItem,
         indexes: &[Arc<SecondaryIndex>],
-        keys: &RecordKeys,
+        index_keys: &RecordKeys,
     ) {
         if self.are_all_distinct {
             return;
         }
         self.keys.insert(&item.key, item);
-        for index in indexes.iter().filter(|index| index.unique) {
-            for (id, keys) in keys.iter().filter(|(id, _)| *id == index.id) {
+        for index in indexes.iter().filter(|index| index.is_unique) {
+            for (id, keys) in index_keys.iter().filter(|(id, _)| *id == index.id) {
                 for key in &keys.keys {
                     self.unique_values.insert((*id, key.clone()), &item.key);
                 }
@@ -135,11 +140,15 @@ impl<'a> DuplicateChecker<'a> {
     }
 }
 
-/// The error for an item that has the values of the key `other` in a unique index. Its violation names the fields and
+/// The error for an item that has the values of the key `other_key` in a unique index. Its violation names the fields and
 /// the index.
-pub(super) fn unique_violation(index: &SecondaryIndex, item: &WriteItem, other: &str) -> Error {
+pub(super) fn unique_violation_error(
+    index: &SecondaryIndex,
+    item: &WriteItem,
+    other_key: &str,
+) -> Error {
     let detail = format!(
-        "key {:?}: unique index {:?} on {} holds the same values for key {other:?}",
+        "key {:?}: unique index {:?} on {} holds the same values for key {other_key:?}",
         item.key,
         index.name,
         index.field_names()
@@ -155,11 +164,11 @@ pub(super) fn unique_violation(index: &SecondaryIndex, item: &WriteItem, other: 
 
 /// The error for the key of `item`, which exists with the same or with another document. `location` says where.
 pub(super) fn key_exists_error(item: &WriteItem, location: &str, is_identical: bool) -> Error {
-    let (reason, which) = match is_identical {
+    let (reason, qualifier) = match is_identical {
         true => (Reason::IdenticalDocument, "an identical"),
         false => (Reason::KeyExists, "a different"),
     };
-    Error::because(reason, format!("key {:?} {location} with {which} document", item.key))
+    Error::because(reason, format!("key {:?} {location} with {qualifier} document", item.key))
 }
 
 fn repeated_key_error(first: &WriteItem, item: &WriteItem) -> Error {
@@ -172,9 +181,9 @@ pub(super) fn duplicate_key_error(
     hit: &TableHit,
     item: &WriteItem,
 ) -> Result<Error> {
-    let identical = match collection.read(hit.seq)?.slot {
-        BodySlot::Live { body, .. } => body == item.document.as_bytes(),
-        BodySlot::Erased(_) => {
+    let is_identical = match collection.read(hit.seq)?.body_slot {
+        LedgerBodySlot::Live { body, .. } => body == item.document.as_bytes(),
+        LedgerBodySlot::Erased(_) => {
             let detail = format!(
                 "key {:?} belongs to the erased record at seq {}; a key is never used for another record",
                 item.key, hit.seq
@@ -183,5 +192,5 @@ pub(super) fn duplicate_key_error(
         }
         _ => false,
     };
-    Ok(key_exists_error(item, &format!("exists at seq {}", hit.seq), identical))
+    Ok(key_exists_error(item, &format!("exists at seq {}", hit.seq), is_identical))
 }

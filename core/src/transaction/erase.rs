@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::sync::RwLockReadGuard;
-use crate::host::{local_only, suspension};
-use crate::ledger::BodySlot;
+use crate::host::{archive_bypass, suspension};
+use crate::ledger::LedgerBodySlot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::lsm::TableEntry;
 use crate::proof::answer::followed::GAPS_KEY;
@@ -21,8 +21,8 @@ use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::erasure::retention::RetentionChecker;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
-use crate::transaction::locks::{Deadline, LockManager, LockMode, LockOwner, key_lock};
-use crate::transaction::write::{GATE_RELEASES_MAX, WriteCaller};
+use crate::transaction::locks::{Deadline, LockManager, LockMode, LockOwner, lock_id_for_key};
+use crate::transaction::write::{COLLECTION_LOCK_RELEASES_MAX, WriteCaller};
 
 /// How many times an erasure is tried before its `deadlock` error is returned to the caller.
 const ATTEMPTS_MAX: usize = 16;
@@ -41,10 +41,10 @@ pub enum ErasedRevisions {
 
 impl ErasedRevisions {
     /// The choice of a caller who gives a revision, or a flag for all of them. With both, only the revision is erased.
-    pub fn of(revision: Option<u64>, all: bool) -> Self {
+    pub fn of(revision: Option<u64>, erases_all: bool) -> Self {
         match revision {
             Some(revision) => ErasedRevisions::One(revision),
-            None if all => ErasedRevisions::All,
+            None if erases_all => ErasedRevisions::All,
             None => ErasedRevisions::Only,
         }
     }
@@ -65,9 +65,9 @@ pub struct LoggedErasure {
     /// The position of its leaf in the log of the collection. `None` if there was nothing to erase.
     pub seq: Option<u64>,
     /// The number of erased records.
-    pub records: u64,
+    pub erased_count: u64,
     /// The number of records that a rule protects.
-    pub retained: u64,
+    pub retained_count: u64,
 }
 
 /// Erases records of the collection of `view`, except those that are erased already.
@@ -88,37 +88,38 @@ pub fn erase(
     // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.write_permit()?;
     shard.env.feature_levels.check_all_support(FeatureLevel::Archives, "an erasure")?;
-    let mut owner = locks.begin();
+    let mut lock_owner = locks.new_owner();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
     let find_records = || {
         // The locks are held, so the state of these keys cannot change.
         let state = shard.snapshot();
-        let view = state.view_of(collection, &view.descriptor.name)?;
+        let view = state.live_view_of(collection, &view.descriptor.name)?;
         find_erasable(view, keys, selection, &RetentionChecker::at_trusted_time(view, shard)?)
     };
-    // Take the locks, and find the records.
+    // Take the locks, and find the records. The lock of the collection is held shared.
     let mut attempts = 1;
-    let mut gate_releases = 0;
-    let (gate, plan) = loop {
-        let gate = match acquire_locks(shard, collection, &mut owner, keys, deadline) {
-            Err(error) if error.code() == Code::Deadlock && attempts < ATTEMPTS_MAX => {
-                attempts += 1;
-                owner.restart();
-                continue;
-            }
-            result => result?,
-        };
-        let plan = if gate_releases < GATE_RELEASES_MAX {
-            local_only::attempt(find_records)
+    let mut collection_lock_releases = 0;
+    let (collection_guard, plan) = loop {
+        let collection_guard =
+            match acquire_locks(shard, collection, &mut lock_owner, keys, deadline) {
+                Err(error) if error.code() == Code::Deadlock && attempts < ATTEMPTS_MAX => {
+                    attempts += 1;
+                    lock_owner.restart_keeping_age();
+                    continue;
+                }
+                result => result?,
+            };
+        let plan = if collection_lock_releases < COLLECTION_LOCK_RELEASES_MAX {
+            archive_bypass::try_without_archive(find_records)
         } else {
             Some(find_records())
         };
         // Writers must not wait for archived records.
         match plan {
-            Some(plan) => break (gate, plan),
-            None => match collection.collection_lock.run_unlocked(gate, find_records) {
-                Some(plan) => break plan,
-                None => gate_releases += 1,
+            Some(plan) => break (collection_guard, plan),
+            None => match collection.collection_lock.run_unlocked(collection_guard, find_records) {
+                Some(guard_and_plan) => break guard_and_plan,
+                None => collection_lock_releases += 1,
             },
         }
     };
@@ -126,23 +127,23 @@ pub fn erase(
     if matches!(selection, ErasureSelection::Revisions(_)) {
         suspension::check_not_cancelled()?;
     }
-    let Erasable { erasure, retained } = plan?;
+    let ErasurePlan { erasure, retained_count } = plan?;
     if erasure.records == 0 {
-        return Ok(LoggedErasure { retained, ..LoggedErasure::default() });
+        return Ok(LoggedErasure { retained_count, ..LoggedErasure::default() });
     }
     // Commit the erasure as one leaf. The locks are held until it is applied.
     let erasure = Erasure { reason: reason.to_owned(), ..erasure };
     collection.check_appendable()?;
     let mut batch = BatchBuilder::new(permit, None).with_actor(caller.actor);
-    batch.begin_part(collection.id);
+    batch.begin_collection_part(collection.id);
     add_admin_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
-    let committed =
-        shard.commit(CommitWork::Write(batch.finish().with_idempotency_key(caller.request)))?;
-    drop((gate, owner));
+    let committed = shard
+        .commit(CommitWork::Write(batch.finish().with_idempotency_key(caller.idempotency_key)))?;
+    drop((collection_guard, lock_owner));
     let seq = committed.first_seqs.first().copied();
-    let records = erasure.records;
+    let erased_count = erasure.records;
     assert!(seq.is_some(), "a committed erasure has a leaf in the log of its collection");
-    Ok(LoggedErasure { seq, records, retained })
+    Ok(LoggedErasure { seq, erased_count, retained_count })
 }
 
 /// Returns the positions of the records that [`erase`] would erase now. Changes nothing.
@@ -160,30 +161,30 @@ pub fn plan_erasure(
 fn acquire_locks<'c>(
     shard: &Shard,
     collection: &'c OpenCollection,
-    owner: &mut LockOwner,
+    lock_owner: &mut LockOwner,
     keys: &[&str],
     deadline: Deadline,
 ) -> Result<RwLockReadGuard<'c, ()>> {
-    let lock_ids = keys.iter().map(|key| key_lock(collection.id, key.as_bytes())).collect();
-    owner.lock_all(lock_ids, LockMode::Exclusive, deadline)?;
+    let lock_ids = keys.iter().map(|key| lock_id_for_key(collection.id, key.as_bytes())).collect();
+    lock_owner.lock_all(lock_ids, LockMode::Exclusive, deadline)?;
     let mut old_documents: Option<Vec<(&str, Document)>> = None;
     loop {
-        let gate = collection.collection_lock.read();
-        if !owner.may_hit_predicates(collection.id) {
-            return Ok(gate);
+        let collection_guard = collection.collection_lock.read();
+        if !lock_owner.may_conflict_with_predicates(collection.id) {
+            return Ok(collection_guard);
         }
         let Some(old_documents) = &old_documents else {
-            // The documents can be in the archive, so they are read without the gate.
-            drop(gate);
+            // The documents can be in the archive, so they are read without the lock of the collection.
+            drop(collection_guard);
             old_documents = Some(newest_documents(shard, collection, keys)?);
             continue;
         };
         let old_documents = old_documents.iter().map(|(key, document)| (key.as_bytes(), document));
-        match owner.check_writes(collection.id, old_documents) {
-            Ok(()) => return Ok(gate),
-            Err(blocked) => {
-                drop(gate);
-                owner.wait_for(blocked, deadline)?;
+        match lock_owner.check_writes_against_predicates(collection.id, old_documents) {
+            Ok(()) => return Ok(collection_guard),
+            Err(conflict) => {
+                drop(collection_guard);
+                lock_owner.wait_for(conflict, deadline)?;
             }
         }
     }
@@ -196,11 +197,11 @@ fn newest_documents<'k>(
     keys: &[&'k str],
 ) -> Result<Vec<(&'k str, Document)>> {
     let state = shard.snapshot();
-    let Some(view) = state.live(collection.id) else { return Ok(Vec::new()) };
+    let Some(view) = state.live_view(collection.id) else { return Ok(Vec::new()) };
     let mut documents = Vec::with_capacity(keys.len());
     for key in keys {
         if let Some(leaf) = view.get(key.as_bytes(), None)?
-            && let BodySlot::Live { body, .. } = leaf.slot
+            && let LedgerBodySlot::Live { body, .. } = leaf.body_slot
         {
             documents.push((*key, Document::from_trusted(body)));
         }
@@ -209,11 +210,11 @@ fn newest_documents<'k>(
 }
 
 /// The records that an erasure would remove.
-struct Erasable {
+struct ErasurePlan {
     /// The content of the erasure's leaf, still without a reason.
     erasure: Erasure,
     /// The number of further matching records that a rule protects.
-    retained: u64,
+    retained_count: u64,
 }
 
 /// Finds the records to erase.
@@ -222,7 +223,7 @@ fn find_erasable(
     keys: &[&str],
     selection: ErasureSelection<'_>,
     retention: &RetentionChecker<'_>,
-) -> Result<Erasable> {
+) -> Result<ErasurePlan> {
     let collection = &view.collection;
     let name = &view.descriptor.name;
     if view.descriptor.is_journal() {
@@ -231,21 +232,23 @@ fn find_erasable(
         );
         return Err(Error::new(Code::PreconditionFailed, detail));
     }
-    if view.descriptor.settings.is_followed() && keys.contains(&GAPS_KEY) {
+    // The record `GAPS_KEY` lists the gaps in the changes that were captured from PostgreSQL.
+    if view.descriptor.settings.is_postgres_capture() && keys.contains(&GAPS_KEY) {
         let detail =
             format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");
         return Err(Error::new(Code::PreconditionFailed, detail));
     }
     // Collect the selected revisions of each key, except for erased and protected ones.
-    collection.check_keys()?;
+    // Damage can have made some keys unknown. Then the revisions of a key cannot be listed reliably.
+    collection.check_no_lost_keys()?;
     let erasures = collection.erasures.load_full();
-    let mut erased = Vec::new();
-    let mut newest_erased = 0;
-    let mut retained = 0;
+    let mut erased_seqs = Vec::new();
+    let mut erased_key_count = 0;
+    let mut retained_count = 0;
     for key in keys.iter().collect::<BTreeSet<_>>() {
-        let entries = view.revisions(key.as_bytes())?;
-        let newest = match (entries.first(), selection) {
-            (Some(newest), _) => newest.seq,
+        let entries = view.revision_entries(key.as_bytes())?;
+        let newest_seq = match (entries.first(), selection) {
+            (Some(newest_entry), _) => newest_entry.seq,
             // Another call has erased the personal key since the caller has found it.
             (None, ErasureSelection::Matching(_)) if collection.has_personal_keys => continue,
             (None, _) => {
@@ -255,10 +258,10 @@ fn find_erasable(
         };
         let seqs = match selection {
             ErasureSelection::Matching(matches) if collection.has_personal_keys => {
-                let (seqs, protected) = revisions_up_to_match(&entries, matches, retention)?;
-                retained += protected;
-                newest_erased += u64::from(seqs.last() == Some(&newest));
-                erased.extend(seqs);
+                let (seqs, protected_count) = revisions_up_to_match(&entries, matches, retention)?;
+                retained_count += protected_count;
+                erased_key_count += u64::from(seqs.last() == Some(&newest_seq));
+                erased_seqs.extend(seqs);
                 continue;
             }
             ErasureSelection::Matching(_) => entries.iter().map(|entry| entry.seq).collect(),
@@ -267,35 +270,36 @@ fn find_erasable(
             }
         };
         if collection.has_personal_keys {
-            check_order(key, &entries, &seqs)?;
+            check_erasure_order(key, &entries, &seqs)?;
         }
         for seq in seqs.into_iter().filter(|seq| !erasures.contains(*seq)) {
             if let ErasureSelection::Matching(matches) = selection {
                 if !matches.contains(seq) {
                     continue;
                 }
-                if let Err(error) = retention.check(seq) {
+                if let Err(error) = retention.check_erasable(seq) {
                     match error.code() {
-                        Code::Retained => retained += 1,
+                        Code::Retained => retained_count += 1,
                         _ => return Err(error),
                     }
                     continue;
                 }
             } else {
-                retention.check(seq)?;
+                retention.check_erasable(seq)?;
             }
-            erased.push(seq);
-            newest_erased += u64::from(seq == newest);
+            erased_seqs.push(seq);
+            erased_key_count += u64::from(seq == newest_seq);
         }
     }
-    erased.sort_unstable();
-    let records = erased.len() as u64;
-    let positions = erased.into_iter().collect::<Positions>();
-    let erasure = Erasure { positions, records, keys: newest_erased, reason: String::new() };
-    Ok(Erasable { erasure, retained })
+    erased_seqs.sort_unstable();
+    let records = erased_seqs.len() as u64;
+    let positions = erased_seqs.into_iter().collect::<Positions>();
+    let erasure = Erasure { positions, records, keys: erased_key_count, reason: String::new() };
+    Ok(ErasurePlan { erasure, retained_count })
 }
 
-/// The positions of the selected revisions of `key`. `entries` has all of them, the newest first.
+/// The positions of the selected revisions of `key`. `entries` has all of them, the newest first. The
+/// `rank` of an entry is its revision.
 fn select_revisions(
     key: &str,
     name: &str,
@@ -314,24 +318,27 @@ fn select_revisions(
         }
         (ErasedRevisions::One(revision), _) => {
             let entry = entries.iter().find(|entry| entry.rank == revision);
-            let missing = || {
+            let not_found_error = || {
                 let detail = format!("key {key:?} of {name:?} has no revision {revision}");
                 Error::new(Code::NotFound, detail)
             };
-            Ok(vec![entry.ok_or_else(missing)?.seq])
+            Ok(vec![entry.ok_or_else(not_found_error)?.seq])
         }
     }
 }
 
 /// Rejects the erasure of a revision of a personal key before the earlier ones (`shard/read/keys.rs`).
-fn check_order(key: &str, entries: &[TableEntry], seqs: &[u64]) -> Result<()> {
+/// A personal key is stored in the erasable body of its record, so it is erased with the document.
+fn check_erasure_order(key: &str, entries: &[TableEntry], seqs: &[u64]) -> Result<()> {
     let is_chosen = |entry: &&TableEntry| seqs.contains(&entry.seq);
     match (entries.iter().rfind(is_chosen), entries.last()) {
-        (Some(first), Some(oldest)) if first.seq != oldest.seq => Err(Error::invalid(format!(
-            "revision {} of key {key:?} cannot be erased before revision {}, because the collection has personal keys; \
+        (Some(oldest_chosen), Some(oldest)) if oldest_chosen.seq != oldest.seq => {
+            Err(Error::invalid(format!(
+                "revision {} of key {key:?} cannot be erased before revision {}, because the collection has personal keys; \
              erase all revisions",
-            first.rank, oldest.rank
-        ))),
+                oldest_chosen.rank, oldest.rank
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -346,19 +353,19 @@ fn revisions_up_to_match(
 ) -> Result<(Vec<u64>, u64)> {
     let mut candidates = Vec::new();
     let mut seqs = Vec::new();
-    let mut protected = 0;
-    let mut is_protected = false;
+    let mut protected_count = 0;
+    let mut is_blocked_by_retention = false;
     for entry in entries.iter().rev() {
         candidates.push(entry.seq);
-        match retention.check(entry.seq) {
-            Err(error) if error.code() == Code::Retained => is_protected = true,
+        match retention.check_erasable(entry.seq) {
+            Err(error) if error.code() == Code::Retained => is_blocked_by_retention = true,
             checked => checked?,
         }
-        match (matches.contains(entry.seq), is_protected) {
+        match (matches.contains(entry.seq), is_blocked_by_retention) {
             (true, false) => seqs.append(&mut candidates),
-            (true, true) => protected += 1,
+            (true, true) => protected_count += 1,
             (false, _) => {}
         }
     }
-    Ok((seqs, protected))
+    Ok((seqs, protected_count))
 }

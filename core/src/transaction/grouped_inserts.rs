@@ -16,17 +16,17 @@ use crate::shard::state::CollectionView;
 use crate::transaction::bulk_insert::OnError;
 use crate::transaction::locks::LockManager;
 use crate::transaction::precondition::KeyPrecondition;
-use crate::transaction::prepare::{PreparedItems, WriteItem};
 use crate::transaction::write::{
     EvaluatedItems, ItemVerdict, WriteCaller, WritePolicy, WrittenRecord,
 };
+use crate::transaction::write_preparation::{PreparedItems, WriteItem};
 
 const POLICY: WritePolicy = WritePolicy {
-    expect: KeyPrecondition::New,
+    precondition: KeyPrecondition::MustNotExist,
     on_error: OnError::Skip,
     lock_timeout_ms: 0,
     should_throttle: true,
-    is_shared_thread: true,
+    must_not_block: true,
 };
 
 /// Identifies one insert.
@@ -34,12 +34,12 @@ pub struct GroupedInsert {
     /// Its index among the inserts of its caller.
     pub index: usize,
     /// Its request id, if it has one.
-    pub request: Option<IdempotencyKey>,
+    pub idempotency_key: Option<IdempotencyKey>,
 }
 
 /// Validated inserts. The lists have the same order.
 pub struct ValidatedInserts {
-    requests: Vec<GroupedInsert>,
+    inserts: Vec<GroupedInsert>,
     items: Vec<WriteItem>,
     prepared: PreparedItems,
 }
@@ -47,7 +47,7 @@ pub struct ValidatedInserts {
 /// Inserts whose accepted ones are ready for the log.
 pub struct LockedInserts<'a> {
     evaluated: EvaluatedItems<'a>,
-    requests: Vec<GroupedInsert>,
+    inserts: Vec<GroupedInsert>,
     /// For each item, whether it is accepted. `None` if that is uncertain.
     verdicts: Vec<Option<Result<()>>>,
     /// No other call executes the same requests until these are dropped.
@@ -63,20 +63,20 @@ pub struct GroupedInsertResult {
 }
 
 impl ValidatedInserts {
-    /// Validates `items` for the collection of `view`. `requests` has an element for each of them.
+    /// Validates `items` for the collection of `view`. `inserts` has an element for each of them.
     pub fn new(
         shard: &Shard,
         view: &CollectionView,
-        requests: Vec<GroupedInsert>,
+        inserts: Vec<GroupedInsert>,
         mut items: Vec<WriteItem>,
         actor: Actor,
     ) -> Self {
-        assert_eq!(requests.len(), items.len(), "each item has a candidate");
+        assert_eq!(inserts.len(), items.len(), "each item has a candidate");
         let prepared = PreparedItems::prepare(shard, &view.collection, &mut items, actor);
-        ValidatedInserts { requests, items, prepared }
+        ValidatedInserts { inserts, items, prepared }
     }
 
-    /// Locks and checks the inserts, and adds the accepted ones to `works`. `before_commit` can refuse all of them
+    /// Locks and checks the inserts, and adds the accepted ones to `work_items`. `before_commit` can refuse all of them
     /// when their locks are held. Fails if they would have to wait, and adds nothing then.
     pub fn lock<'a>(
         self,
@@ -84,27 +84,28 @@ impl ValidatedInserts {
         locks: &LockManager,
         view: &'a CollectionView,
         before_commit: &dyn Fn() -> Result<()>,
-        works: &mut Vec<CommitWork>,
+        work_items: &mut Vec<CommitWork>,
     ) -> Result<LockedInserts<'a>> {
         let mut request_slots = Vec::new();
-        let ValidatedInserts { requests, items, prepared } =
+        let ValidatedInserts { inserts, items, prepared } =
             self.skip_retries(shard, &mut request_slots);
         let actor = prepared.actor.clone();
         let mut evaluated = POLICY.evaluate(shard, locks, view, items, prepared)?;
         before_commit()?;
         let verdicts = std::mem::take(&mut evaluated.verdicts);
-        let checked = verdicts.into_iter().zip(&evaluated.items).zip(&requests);
+        let checked = verdicts.into_iter().zip(&evaluated.items).zip(&inserts);
         let verdicts = checked.map(|((verdict, item), insert)| match verdict {
-            ItemVerdict::Accepted(valid) => {
-                let caller = WriteCaller { actor: actor.clone(), request: insert.request };
-                works.push(evaluated.to_work(valid, item, caller));
+            ItemVerdict::Accepted(accepted_item) => {
+                let caller =
+                    WriteCaller { actor: actor.clone(), idempotency_key: insert.idempotency_key };
+                work_items.push(evaluated.to_commit_work(accepted_item, item, caller));
                 Some(Ok(()))
             }
             ItemVerdict::Rejected { is_uncertain: true, .. } => None,
             ItemVerdict::Rejected { error, .. } => Some(Err(error)),
         });
         let verdicts = verdicts.collect();
-        Ok(LockedInserts { evaluated, requests, verdicts, _request_slots: request_slots })
+        Ok(LockedInserts { evaluated, inserts, verdicts, _request_slots: request_slots })
     }
 
     /// Leaves out the requests that were executed before, or whose request slot is in use. Adds the slots of the
@@ -115,10 +116,11 @@ impl ValidatedInserts {
         request_slots: &mut Vec<RequestSlotGuard<'a>>,
     ) -> Self {
         let mut index = 0;
-        while let Some(insert) = self.requests.get(index) {
-            match insert.request.map(|key| key.try_reserve(shard)) {
+        while let Some(insert) = self.inserts.get(index) {
+            // `try_reserve` takes the request slot. It returns `None` if the request was executed or is in progress.
+            match insert.idempotency_key.map(|key| key.try_reserve(shard)) {
                 Some(None) => {
-                    self.requests.remove(index);
+                    self.inserts.remove(index);
                     self.items.remove(index);
                     drop(self.prepared.items.remove(index));
                 }
@@ -133,18 +135,20 @@ impl ValidatedInserts {
 }
 
 impl LockedInserts<'_> {
-    /// Takes the results of the works that [`ValidatedInserts::lock`] has added from `committed`. Inserts that are
+    /// Takes the results of the works that [`ValidatedInserts::lock`] has added from `commit_results`. Inserts that are
     /// missing in the returned list were not written. Their caller has to execute each of them alone.
     pub fn finish(
         self,
-        committed: &mut impl Iterator<Item = Result<CommitOutcome>>,
+        commit_results: &mut impl Iterator<Item = Result<CommitOutcome>>,
     ) -> Vec<GroupedInsertResult> {
-        let LockedInserts { evaluated, requests, verdicts, _request_slots } = self;
-        let inserts = verdicts.into_iter().zip(evaluated.items).zip(requests);
+        let LockedInserts { evaluated, inserts: grouped_inserts, verdicts, _request_slots } = self;
+        let inserts = verdicts.into_iter().zip(evaluated.items).zip(grouped_inserts);
         let outcomes = inserts.filter_map(|((verdict, item), GroupedInsert { index, .. })| {
-            let result = verdict?.and_then(|()| committed.next().expect("each work has a result"));
             let result =
-                result.map(|committed| WrittenRecord::new(item, 1, &evaluated.model, &committed));
+                verdict?.and_then(|()| commit_results.next().expect("each work has a result"));
+            let result = result.map(|commit_outcome| {
+                WrittenRecord::new(item, 1, &evaluated.schema_snapshot, &commit_outcome)
+            });
             Some(GroupedInsertResult { index, result })
         });
         outcomes.collect()

@@ -5,14 +5,14 @@ use std::collections::{HashSet, VecDeque};
 
 use crate::document::Document;
 use crate::error::{Error, Result};
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::query::Sort;
-use crate::shard::read::find::query_record;
+use crate::shard::read::find::to_encoded_record;
 
 /// Order of the merged result.
 pub(super) enum MergeOrder {
     /// By key.
-    Key { reverse: bool },
+    Key { is_reverse: bool },
     /// By the sort of a query. Without a sort, the transaction's own writes come last.
     Sort(Sort),
 }
@@ -21,16 +21,16 @@ impl MergeOrder {
     /// Returns the sort key of a record, as bytes that compare in this order.
     pub fn sort_key(&self, leaf: &StoredLeaf) -> Result<Vec<u8>> {
         match self {
-            MergeOrder::Key { reverse: false } => Ok(key_of(leaf).to_vec()),
-            MergeOrder::Key { reverse: true } => Ok(descending_key(key_of(leaf))),
+            MergeOrder::Key { is_reverse: false } => Ok(leaf_key(leaf).to_vec()),
+            MergeOrder::Key { is_reverse: true } => Ok(descending_key(leaf_key(leaf))),
             MergeOrder::Sort(sort) => {
-                let BodySlot::Live { body, .. } = &leaf.slot else {
+                let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else {
                     return Err(Error::invalid(
                         "a record of the result was erased during the read",
                     ));
                 };
                 let document = Document::from_trusted(body.clone());
-                sort.sort_key(&query_record(leaf, &document)?)
+                sort.sort_key(&to_encoded_record(leaf, &document)?)
             }
         }
     }
@@ -42,7 +42,7 @@ fn descending_key(key: &[u8]) -> Vec<u8> {
     key.iter().map(|byte| 254u8.saturating_sub(*byte)).chain([u8::MAX]).collect()
 }
 
-fn key_of(leaf: &StoredLeaf) -> &[u8] {
+fn leaf_key(leaf: &StoredLeaf) -> &[u8] {
     leaf.key.as_deref().unwrap_or_default()
 }
 
@@ -50,14 +50,14 @@ fn key_of(leaf: &StoredLeaf) -> &[u8] {
 /// replaces the committed record of the same key.
 pub struct MergedRecords {
     committed: Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>,
-    next: Option<StoredLeaf>,
+    next_committed: Option<StoredLeaf>,
     uncommitted: VecDeque<(Vec<u8>, StoredLeaf)>,
     /// All keys the transaction has written, including those whose new records do not match the
     /// query. Committed records of these keys are skipped.
     written_keys: HashSet<Vec<u8>>,
     order: MergeOrder,
     /// Records that may still be returned.
-    remaining: u64,
+    remaining_count: u64,
 }
 
 impl MergedRecords {
@@ -75,48 +75,48 @@ impl MergedRecords {
         uncommitted.sort_by(|(left, _), (right, _)| left.cmp(right));
         Ok(MergedRecords {
             committed: Box::new(committed),
-            next: None,
+            next_committed: None,
             uncommitted: uncommitted.into(),
             written_keys,
             order,
-            remaining: limit.unwrap_or(u64::MAX),
+            remaining_count: limit.unwrap_or(u64::MAX),
         })
     }
 
     fn try_next(&mut self) -> Result<Option<StoredLeaf>> {
-        if self.remaining == 0 {
+        if self.remaining_count == 0 {
             return Ok(None);
         }
-        while self.next.is_none() {
+        while self.next_committed.is_none() {
             let Some(leaf) = self.committed.next().transpose()? else { break };
-            if !self.written_keys.contains(key_of(&leaf)) {
-                self.next = Some(leaf);
+            if !self.written_keys.contains(leaf_key(&leaf)) {
+                self.next_committed = Some(leaf);
             }
         }
-        let is_uncommitted_first = match (&self.next, self.uncommitted.front()) {
-            (Some(committed), Some((uncommitted, _))) => {
-                self.order.precedes(uncommitted, committed)?
+        let is_uncommitted_first = match (&self.next_committed, self.uncommitted.front()) {
+            (Some(committed), Some((uncommitted_sort_key, _))) => {
+                self.order.precedes(uncommitted_sort_key, committed)?
             }
             (None, _) => true,
             (Some(_), None) => false,
         };
-        self.remaining -= 1;
+        self.remaining_count -= 1;
         Ok(if is_uncommitted_first {
             self.uncommitted.pop_front().map(|(_, leaf)| leaf)
         } else {
-            self.next.take()
+            self.next_committed.take()
         })
     }
 }
 
 impl MergeOrder {
-    /// Whether the record with the sort key `uncommitted` comes before a committed record.
-    fn precedes(&self, uncommitted: &[u8], committed: &StoredLeaf) -> Result<bool> {
+    /// Whether the record with the sort key `uncommitted_sort_key` comes before a committed record.
+    fn precedes(&self, uncommitted_sort_key: &[u8], committed: &StoredLeaf) -> Result<bool> {
         match self {
             // Without a sort, no order is promised. Committed records come in the order of their
             // access path.
             MergeOrder::Sort(sort) if sort.is_empty() => Ok(false),
-            _ => Ok(uncommitted < &self.sort_key(committed)?[..]),
+            _ => Ok(uncommitted_sort_key < &self.sort_key(committed)?[..]),
         }
     }
 }
@@ -127,7 +127,7 @@ impl Iterator for MergedRecords {
     fn next(&mut self) -> Option<Self::Item> {
         let result = self.try_next();
         if result.is_err() {
-            self.remaining = 0;
+            self.remaining_count = 0;
         }
         result.transpose()
     }

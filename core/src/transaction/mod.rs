@@ -9,8 +9,7 @@
 //! 4. Hold both until the shard has logged and applied the proposal, so that the next writer of the
 //!    key sees the result.
 
-mod admission;
-mod branch;
+mod branch_commit;
 mod bulk_encoder;
 mod bulk_insert;
 mod commit;
@@ -21,18 +20,19 @@ mod grouped_inserts;
 pub mod locks;
 mod merged_reads;
 mod precondition;
-mod prepare;
 pub mod session;
 mod two_phase;
 pub mod write;
+mod write_admission;
+mod write_preparation;
 mod write_set;
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests;
 
 pub use bulk_encoder::BulkEncoder;
 pub use bulk_insert::{
-    BatchResult, OnError, PreparedBatch, RejectedItem, Skipping, check_batch, check_batches,
+    BatchResult, OnError, PreparedBatch, RejectedItem, SkipPolicy, check_batch, check_batches,
 };
 pub use commit::{CommittedRecord, CommittedTransaction};
 pub use erase::{ErasedRevisions, ErasureSelection, LoggedErasure, erase, plan_erasure};
@@ -41,8 +41,8 @@ pub use grouped_inserts::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 pub use locks::LockManager;
 pub use merged_reads::MergedRecords;
 pub use precondition::KeyPrecondition;
-pub use prepare::WriteItem;
+pub use write_preparation::WriteItem;
 
 pub use session::{TransactionOptions, TransactionSession, TransactionState};
 pub use write::{WriteCaller, WrittenRecord, is_item_rejection, write_one};
-pub use write_set::PROVISIONAL_SEQ;
+pub use write_set::FIRST_PROVISIONAL_SEQ;

@@ -5,13 +5,13 @@ use crate::lsm::TableHit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
 use crate::transaction::duplicates::duplicate_key_error;
-use crate::transaction::prepare::WriteItem;
+use crate::transaction::write_preparation::WriteItem;
 
 /// What a write requires of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyPrecondition {
     /// `insert`: the key must not exist.
-    New,
+    MustNotExist,
     /// `put`: append the next revision. With a number, only if that is the newest revision; 0 means that the key must
     /// not exist.
     Revision(Option<u64>),
@@ -28,19 +28,21 @@ impl KeyPrecondition {
         }
     }
 
-    /// Rejects `item` if its key does not meet the requirement. `revision` is the newest one of the key, or 0.
+    /// Rejects `item` if its key does not meet the requirement. `newest_revision` is the newest one of the key, or 0.
     /// `stored` is the newest committed record of the key. The caller holds the lock of the key.
     pub(super) fn check(
         self,
         collection: &OpenCollection,
         item: &WriteItem,
-        revision: u64,
+        newest_revision: u64,
         stored: Option<&TableHit>,
     ) -> Result<()> {
         match (self, stored) {
-            (KeyPrecondition::New, Some(hit)) => Err(duplicate_key_error(collection, hit, item)?),
-            (KeyPrecondition::Revision(Some(expected)), _) if expected != revision => {
-                Err(wrong_revision_error(&item.key, revision, expected))
+            (KeyPrecondition::MustNotExist, Some(hit)) => {
+                Err(duplicate_key_error(collection, hit, item)?)
+            }
+            (KeyPrecondition::Revision(Some(expected)), _) if expected != newest_revision => {
+                Err(wrong_revision_error(&item.key, newest_revision, expected))
             }
             _ => Ok(()),
         }

@@ -1,12 +1,12 @@
 //! Single operations next to transactions: they wait for locks and predicates, but never hold the
-//! gate while they wait.
+//! *gate*, which is the lock of the collection, while they wait.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb_test_support::wait;
 
-use super::locks::{Deadline, LockManager, LockMode, LockStats, ScanPredicate, key_lock};
+use super::locks::{Deadline, LockManager, LockMode, LockStats, ScanPredicate, lock_id_for_key};
 use super::{BulkEncoder, WriteItem, check_batches};
 use crate::collection::CollectionOptions;
 use crate::disk::simulated::SimDisk;
@@ -26,7 +26,7 @@ struct Fixture {
     _dir: tempfile::TempDir,
 }
 
-fn fixture() -> Fixture {
+fn new_fixture() -> Fixture {
     let dir = tempfile::tempdir().expect("a folder");
     let db = Db::open(dir.path().join("data")).expect("a database");
     let options = CollectionOptions::new().revisions(true);
@@ -41,74 +41,75 @@ impl Fixture {
         &self.db.database().locks
     }
 
-    fn lock_of(&self, key: &str) -> u64 {
-        key_lock(self.view.collection.id, key.as_bytes())
+    fn key_lock_id(&self, key: &str) -> u64 {
+        lock_id_for_key(self.view.collection.id, key.as_bytes())
     }
 
-    fn until_waiting(&self, count: usize) {
+    fn wait_for_waiter_count(&self, count: usize) {
         wait::until_ok(&format!("{count} calls wait"), || {
             let stats = self.locks().stats();
-            if stats.waiting == count { Ok(()) } else { Err(stats) }
+            if stats.waiting_owner_count == count { Ok(()) } else { Err(stats) }
         });
     }
 
     /// Whether the collection's gate can be acquired exclusively.
-    fn gate_is_open(&self) -> bool {
+    fn is_collection_lock_free(&self) -> bool {
         self.view.collection.collection_lock.can_lock_within(Duration::from_secs(60))
     }
 }
 
 #[test]
 fn an_insert_waits_for_a_lock_without_holding_the_collection_lock() {
-    let room = fixture();
-    let mut owner = room.locks().begin();
-    owner.lock(room.lock_of("k"), LockMode::Shared, Deadline::NEVER).expect("free");
+    let fixture = new_fixture();
+    let mut owner = fixture.locks().new_owner();
+    owner.lock(fixture.key_lock_id("k"), LockMode::Shared, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
-        let insert = scope.spawn(|| room.events.insert(("k", doc! {})));
-        room.until_waiting(1);
-        assert!(room.gate_is_open());
-        assert!(room.events.get("k").expect("readable").is_none());
+        let insert = scope.spawn(|| fixture.events.insert(("k", doc! {})));
+        fixture.wait_for_waiter_count(1);
+        assert!(fixture.is_collection_lock_free());
+        assert!(fixture.events.get("k").expect("readable").is_none());
         drop(owner);
         insert.join().expect("no panic").expect("inserted");
     });
-    assert_eq!(room.locks().stats(), LockStats::default());
+    assert_eq!(fixture.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn an_insert_waits_for_a_predicate_without_holding_the_collection_lock() {
-    let room = fixture();
-    let mut owner = room.locks().begin();
+    let fixture = new_fixture();
+    let mut owner = fixture.locks().new_owner();
     let covers = |key: &[u8], _: &Document| *key >= *b"m".as_slice();
-    owner.add_predicate(room.view.collection.id, Arc::new(covers)).expect("no waiting writes");
-    room.events.insert(("a", doc! {})).expect("not covered");
+    owner.add_predicate(fixture.view.collection.id, Arc::new(covers)).expect("no waiting writes");
+    fixture.events.insert(("a", doc! {})).expect("not covered");
     std::thread::scope(|scope| {
-        let insert = scope.spawn(|| room.events.insert(("z", doc! {})));
-        room.until_waiting(1);
-        assert!(room.gate_is_open());
+        let insert = scope.spawn(|| fixture.events.insert(("z", doc! {})));
+        fixture.wait_for_waiter_count(1);
+        assert!(fixture.is_collection_lock_free());
         drop(owner);
         insert.join().expect("no panic").expect("inserted");
     });
-    assert_eq!(room.locks().stats(), LockStats::default());
+    assert_eq!(fixture.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn an_insert_that_is_aborted_in_a_cycle_retries_automatically() {
-    let room = fixture();
+    let fixture = new_fixture();
     let mut keys = ["one", "two"];
-    keys.sort_by_key(|key| room.lock_of(key));
+    keys.sort_by_key(|key| fixture.key_lock_id(key));
     let [first, second] = keys;
-    let mut owner = room.locks().begin();
-    owner.lock(room.lock_of(second), LockMode::Exclusive, Deadline::NEVER).expect("free");
+    let mut owner = fixture.locks().new_owner();
+    owner.lock(fixture.key_lock_id(second), LockMode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
-        let insert = scope.spawn(|| room.events.insert_many([(first, doc! {}), (second, doc! {})]));
-        room.until_waiting(1);
+        let insert =
+            scope.spawn(|| fixture.events.insert_many([(first, doc! {}), (second, doc! {})]));
+        fixture.wait_for_waiter_count(1);
         owner
-            .lock(room.lock_of(first), LockMode::Exclusive, Deadline::NEVER)
+            .lock(fixture.key_lock_id(first), LockMode::Exclusive, Deadline::NEVER)
             .expect("the older one");
         drop(owner);
         assert_eq!(insert.join().expect("no panic").expect("inserted").inserted, 2);
     });
-    assert_eq!(room.locks().stats(), LockStats::default());
+    assert_eq!(fixture.locks().stats(), LockStats::default());
 }
 
 #[test]
@@ -117,14 +118,16 @@ fn on_a_host_with_one_thread_an_insert_that_would_wait_is_refused() {
     let db = Options::new().host(host).open("/db").expect("a database");
     let events = db.create_collection("events", CollectionOptions::new()).expect("a collection");
     let id = db.database().shard.snapshot().by_name("events").expect("just made").collection.id;
-    let mut owner = db.database().locks.begin();
-    owner.lock(key_lock(id, b"k"), LockMode::Exclusive, Deadline::NEVER).expect("free");
+    let mut owner = db.database().locks.new_owner();
+    owner.lock(lock_id_for_key(id, b"k"), LockMode::Exclusive, Deadline::NEVER).expect("free");
     let error = events.insert(("k", doc! {})).expect_err("no thread can release the lock");
     assert_eq!(error.code(), Code::LockTimeout);
     let expected = "key \"k\" of collection \"events\"";
     assert!(error.detail().contains(expected), "{}", error.detail());
-    let mut reader = db.database().locks.begin();
-    reader.add_predicate(id, Arc::new(ScanPredicate::everything())).expect("no waiting writes");
+    let mut reader = db.database().locks.new_owner();
+    reader
+        .add_predicate(id, Arc::new(ScanPredicate::whole_collection()))
+        .expect("no waiting writes");
     let error = events.insert(("l", doc! {})).expect_err("no thread can release the lock");
     assert!(error.detail().contains("key \"l\" of collection"), "{}", error.detail());
     reader.release();
@@ -134,90 +137,96 @@ fn on_a_host_with_one_thread_an_insert_that_would_wait_is_refused() {
 
 #[test]
 fn a_put_waits_for_readers_of_the_revision_that_it_replaces() {
-    let room = fixture();
-    room.events.put("k", doc! { "state": "open" }, None).expect("new");
-    let open = Filter::parse(&doc! { "state": "open" }.to_object()).expect("a filter");
-    let mut reader = room.locks().begin();
-    let scanned = ScanPredicate::everything().matching(open);
-    reader.add_predicate(room.view.collection.id, Arc::new(scanned)).expect("no waiting writes");
-    room.events.put("other", doc! { "state": "closed" }, None).expect("never matched the filter");
+    let fixture = new_fixture();
+    fixture.events.put("k", doc! { "state": "open" }, None).expect("new");
+    let open_state_filter = Filter::parse(&doc! { "state": "open" }.to_object()).expect("a filter");
+    let mut reader = fixture.locks().new_owner();
+    let predicate = ScanPredicate::whole_collection().with_filter(open_state_filter);
+    reader
+        .add_predicate(fixture.view.collection.id, Arc::new(predicate))
+        .expect("no waiting writes");
+    fixture
+        .events
+        .put("other", doc! { "state": "closed" }, None)
+        .expect("never matched the filter");
     std::thread::scope(|scope| {
-        let put = scope.spawn(|| room.events.put("k", doc! { "state": "closed" }, None));
-        room.until_waiting(1);
+        let put = scope.spawn(|| fixture.events.put("k", doc! { "state": "closed" }, None));
+        fixture.wait_for_waiter_count(1);
         drop(reader);
         assert_eq!(put.join().expect("no panic").expect("put").revision, 2);
     });
-    assert_eq!(room.locks().stats(), LockStats::default());
+    assert_eq!(fixture.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn an_insert_that_waited_is_checked_by_a_unique_index_made_meanwhile() {
-    let room = fixture();
-    room.events.insert(("first", doc! { "n": 1 })).expect("new");
-    let mut owner = room.locks().begin();
-    owner.lock(room.lock_of("second"), LockMode::Exclusive, Deadline::NEVER).expect("free");
+    let fixture = new_fixture();
+    fixture.events.insert(("first", doc! { "n": 1 })).expect("new");
+    let mut owner = fixture.locks().new_owner();
+    owner.lock(fixture.key_lock_id("second"), LockMode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
-        let second = scope.spawn(|| room.events.insert(("second", doc! { "n": 1 })));
-        room.until_waiting(1);
+        let second = scope.spawn(|| fixture.events.insert(("second", doc! { "n": 1 })));
+        fixture.wait_for_waiter_count(1);
         let unique = IndexOptions { unique: true, ..IndexOptions::default() };
-        room.events.create_index("by_n", &["n"], unique).expect("built while it waits");
+        fixture.events.create_index("by_n", &["n"], unique).expect("built while it waits");
         drop(owner);
         let error = second.join().expect("no panic").expect_err("not unique");
         assert_eq!(error.code(), Code::DuplicateKey);
     });
-    let value = crate::shard::secondary_index::unique_lock_id;
-    let index = room.view.collection.indexes.load()[0].clone();
+    let unique_lock_id = crate::shard::secondary_index::unique_lock_id;
+    let index = fixture.view.collection.indexes.load()[0].clone();
     let document = doc! { "n": 2 }.to_object();
     let keys = index.fields.keys(&document).expect("short").keys;
-    let mut owner = room.locks().begin();
-    let lock = value(room.view.collection.id, index.id, &keys[0]);
+    let mut owner = fixture.locks().new_owner();
+    let lock = unique_lock_id(fixture.view.collection.id, index.id, &keys[0]);
     owner.lock(lock, LockMode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
-        let third = scope.spawn(|| room.events.insert(("third", doc! { "n": 2 })));
-        room.until_waiting(1);
-        assert!(room.gate_is_open());
+        let third = scope.spawn(|| fixture.events.insert(("third", doc! { "n": 2 })));
+        fixture.wait_for_waiter_count(1);
+        assert!(fixture.is_collection_lock_free());
         drop(owner);
         third.join().expect("no panic").expect("unique");
     });
-    assert_eq!(room.locks().stats(), LockStats::default());
+    assert_eq!(fixture.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn batches_are_committed_together_up_to_the_size_of_one_batch() {
-    let room = fixture();
-    let shard = &room.db.database().shard;
+    let fixture = new_fixture();
+    let shard = &fixture.db.database().shard;
     let document = doc! { "text": "x".repeat(12 << 20) };
-    let batch = |name: &str, documents: usize| {
-        let mut encoder = BulkEncoder::new(shard, &room.view.collection, None, documents);
-        for number in 0..documents {
+    let batch = |name: &str, document_count: usize| {
+        let mut encoder = BulkEncoder::new(shard, &fixture.view.collection, None, document_count);
+        for number in 0..document_count {
             encoder.add(WriteItem { key: format!("{name}{number}"), document: document.clone() });
         }
         encoder.finish()
     };
     // Two times 36 MiB are more than the 64 MiB that a message between cluster nodes can contain.
-    for (documents, are_together) in [(1, true), (3, false)] {
-        let batches = vec![batch("a", documents), batch("b", documents)];
-        let skipping = super::Skipping { on_error: OnError::Stop, identical: false };
-        let checked = check_batches(shard, room.locks(), &room.view, batches, skipping);
-        assert_eq!(checked.expect("no failure").is_ok(), are_together);
+    for (document_count, are_committed_together) in [(1, true), (3, false)] {
+        let batches = vec![batch("a", document_count), batch("b", document_count)];
+        let skip_policy =
+            super::SkipPolicy { on_error: OnError::Stop, should_skip_identical: false };
+        let checked = check_batches(shard, fixture.locks(), &fixture.view, batches, skip_policy);
+        assert_eq!(checked.expect("no failure").is_ok(), are_committed_together);
     }
-    assert_eq!(room.locks().stats(), LockStats::default());
+    assert_eq!(fixture.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn a_key_or_unique_value_that_occurs_twice_in_a_batch_is_accepted_once() {
-    let room = fixture();
+    let fixture = new_fixture();
     let unique = IndexOptions { unique: true, ..IndexOptions::default() };
-    room.events.create_index("by_n", &["n"], unique).expect("an empty collection");
+    fixture.events.create_index("by_n", &["n"], unique).expect("an empty collection");
     let items = [("d", 1), ("b", 2), ("d", 3), ("a", 2), ("c", 4), ("b", 5)];
     let items = items.map(|(key, n)| (key, doc! { "n": n }));
     let options = InsertMany { on_error: OnError::Skip, ..InsertMany::default() };
-    let result = room.events.insert_many_with(items, options, &mut |_, _| {}).expect("skipped");
+    let result = fixture.events.insert_many_with(items, options, &mut |_, _| {}).expect("skipped");
     assert_eq!((result.inserted, result.rejected), (3, 3));
-    let refused: Vec<(u64, &str)> =
+    let rejections: Vec<(u64, &str)> =
         result.errors.iter().map(|error| (error.index, &error.detail[..])).collect();
     assert_eq!(
-        refused,
+        rejections,
         [
             (2, "key \"d\" occurs twice in the batch, with a different document"),
             (3, "key \"a\": unique index \"by_n\" on n holds the same values for key \"b\""),

@@ -11,17 +11,17 @@ impl TxnLockHolder for LockOwner {
         exclusive.map(|(lock, _)| lock).collect()
     }
 
-    fn detach(self: Box<Self>) -> u64 {
+    fn detach_exclusive_locks(self: Box<Self>) -> u64 {
         self.detach_exclusive().0
     }
 }
 
 impl PreparedLockManager for LockManager {
-    fn adopt(&self, locks: &[u64]) -> Result<u64> {
-        let id = self.begin().id();
+    fn adopt_locks(&self, locks: &[u64]) -> Result<u64> {
+        let id = self.new_owner().id();
         let locks: Vec<(u64, LockMode)> =
             locks.iter().map(|lock| (*lock, LockMode::Exclusive)).collect();
-        LockManager::adopt(self, id, &locks)?;
+        LockManager::adopt_prepared(self, id, &locks)?;
         Ok(id.0)
     }
 

@@ -3,7 +3,7 @@
 //! inserts of a server.
 
 use crate::error::{Code, Error, Result};
-use crate::host::local_only;
+use crate::host::archive_bypass;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::lsm::TableHit;
 use crate::proof::LeafKind;
@@ -15,12 +15,14 @@ use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::epoch::WritePermit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
-use crate::transaction::admission::{WriteAdmission, WriteGuards};
 use crate::transaction::bulk_insert::OnError;
 use crate::transaction::duplicates::DuplicateChecker;
 use crate::transaction::locks::LockManager;
 use crate::transaction::precondition::KeyPrecondition;
-use crate::transaction::prepare::{PreparedItems, PreparedRecord, SchemaSnapshot, WriteItem};
+use crate::transaction::write_admission::{WriteAdmission, WriteGuards};
+use crate::transaction::write_preparation::{
+    PreparedItems, PreparedRecord, SchemaSnapshot, WriteItem,
+};
 
 /// A written record, with the schema's defaults filled in.
 #[derive(Debug)]
@@ -34,7 +36,7 @@ pub struct WrittenRecord {
     /// Commit time, microseconds since the epoch.
     pub time_us: i64,
     /// Version of the schema that the document was checked against, 0 if the collection has none.
-    pub schema: u32,
+    pub schema_version: u32,
 }
 
 /// The caller of a write and its idempotency id.
@@ -43,7 +45,7 @@ pub struct WriteCaller {
     /// The authenticated principal.
     pub actor: Actor,
     /// The idempotency id of the request, if it has one.
-    pub request: Option<IdempotencyKey>,
+    pub idempotency_key: Option<IdempotencyKey>,
 }
 
 /// Writes one record into the collection of `view`. `before_commit` can refuse it when its locks are held.
@@ -52,7 +54,7 @@ pub fn write_one(
     locks: &LockManager,
     view: &CollectionView,
     item: WriteItem,
-    expect: KeyPrecondition,
+    precondition: KeyPrecondition,
     caller: WriteCaller,
     before_commit: fn() -> Result<()>,
 ) -> Result<WrittenRecord> {
@@ -62,11 +64,11 @@ pub fn write_one(
     let on_error = OnError::Stop;
     let lock_timeout_ms = LOCK_WAIT_MS_MAX;
     let policy = WritePolicy {
-        expect,
+        precondition,
         on_error,
         lock_timeout_ms,
         should_throttle: true,
-        is_shared_thread: false,
+        must_not_block: false,
     };
     let mut evaluated = policy.evaluate(shard, locks, view, items, prepared_items)?;
     let accepted_item = match evaluated.verdicts.pop().expect("one item was evaluated") {
@@ -77,24 +79,31 @@ pub fn write_one(
     let revision = accepted_item.revision();
     before_commit()?;
     // `evaluated` keeps the locks until the record is applied.
-    let committed = shard.commit(evaluated.to_work(accepted_item, &item, caller))?;
-    Ok(WrittenRecord::new(item, revision, &evaluated.model, &committed))
+    let outcome = shard.commit(evaluated.to_commit_work(accepted_item, &item, caller))?;
+    Ok(WrittenRecord::new(item, revision, &evaluated.schema_snapshot, &outcome))
 }
 
-/// How often a write releases the gate to read archived records. If administrative operations take the gate each time,
-/// the write keeps it in the next attempt. The archive has responded each time until then.
-pub(super) const GATE_RELEASES_MAX: usize = 3;
+/// How often a write releases the lock of its collection to read archived records. If administrative
+/// operations take that lock each time, the write keeps it in the next attempt. The archive has responded
+/// each time until then.
+pub(super) const COLLECTION_LOCK_RELEASES_MAX: usize = 3;
 
 impl WrittenRecord {
     pub(super) fn new(
         item: WriteItem,
         revision: u64,
-        model: &SchemaSnapshot,
-        committed: &CommitOutcome,
+        schema_snapshot: &SchemaSnapshot,
+        outcome: &CommitOutcome,
     ) -> Self {
-        let seq = committed.first_seqs[0];
-        let time_us = committed.time_us;
-        WrittenRecord { item, seq, revision, time_us, schema: model.schema_version() }
+        let seq = outcome.first_seqs[0];
+        let time_us = outcome.time_us;
+        WrittenRecord {
+            item,
+            seq,
+            revision,
+            time_us,
+            schema_version: schema_snapshot.schema_version(),
+        }
     }
 }
 
@@ -102,7 +111,7 @@ impl WrittenRecord {
 #[derive(Clone, Copy)]
 pub(super) struct WritePolicy {
     /// What each item requires of its key.
-    pub expect: KeyPrecondition,
+    pub precondition: KeyPrecondition,
     /// With [`OnError::Stop`], the items after the first rejected one are not evaluated.
     pub on_error: OnError,
     /// Longest wait for locks.
@@ -111,7 +120,7 @@ pub(super) struct WritePolicy {
     pub should_throttle: bool,
     /// Whether the thread works for other callers too. Then the evaluation fails instead of waiting for background
     /// work, and an item whose check needs the archive is rejected as uncertain.
-    pub is_shared_thread: bool,
+    pub must_not_block: bool,
 }
 
 /// Items that were checked against the stored records, and the locks that the accepted ones need until they are
@@ -120,7 +129,7 @@ pub(super) struct EvaluatedItems<'a> {
     permit: WritePermit,
     collection: &'a OpenCollection,
     pub guards: WriteGuards<'a>,
-    pub model: SchemaSnapshot,
+    pub schema_snapshot: SchemaSnapshot,
     /// The items, with the schema's defaults filled in.
     pub items: Vec<WriteItem>,
     /// One for each item. The items after the last verdict were not evaluated.
@@ -141,7 +150,7 @@ pub(super) enum ItemVerdict {
 pub(super) struct AcceptedItem {
     prepared: PreparedRecord,
     /// The newest record of the key.
-    newest: Option<TableHit>,
+    newest_record: Option<TableHit>,
 }
 
 impl WritePolicy {
@@ -155,7 +164,8 @@ impl WritePolicy {
         mut items: Vec<WriteItem>,
         mut prepared_items: PreparedItems,
     ) -> Result<EvaluatedItems<'a>> {
-        let WritePolicy { expect, lock_timeout_ms, should_throttle, is_shared_thread, .. } = self;
+        let WritePolicy { precondition, lock_timeout_ms, should_throttle, must_not_block, .. } =
+            self;
         // Refuse a batch that is too large, and apply backpressure before any lock is taken.
         if items.len() > BATCH_RECORDS_MAX {
             let limit = "the number of records in a batch";
@@ -166,34 +176,34 @@ impl WritePolicy {
         let name = &view.descriptor.name;
         if should_throttle {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
-            match is_shared_thread {
+            match must_not_block {
                 true => throttle_non_blocking(shard, collection, bytes)?,
                 false => throttle(shard, std::iter::once(&**collection), bytes)?,
             }
         }
         // The permit must be taken before the state is read (`shard/epoch.rs`).
         let permit = shard.write_permit()?;
-        let may_replace = expect != KeyPrecondition::New;
+        let may_replace = precondition != KeyPrecondition::MustNotExist;
         let admission = WriteAdmission { shard, collection, name, may_replace, lock_timeout_ms };
-        let mut gate_releases = 0;
+        let mut collection_lock_releases = 0;
         loop {
             // Take the locks, and try to check the items without the archive.
             let guards = admission.admit(locks, &mut items, &mut prepared_items)?;
-            let PreparedItems { model, items: prepared, actor } = prepared_items;
+            let PreparedItems { schema_snapshot, items: prepared, actor } = prepared_items;
             // The locks are held from here on, so the state of these keys cannot change.
-            let are_all_distinct = guards.has_distinct_locks;
+            let has_distinct_locks = guards.has_distinct_locks;
             let check = |items: &[WriteItem], prepared| {
-                let state = shard.current();
+                let state = shard.current_state();
                 self.check_items(
-                    state.view_of(collection, name)?,
-                    &model,
+                    state.live_view_of(collection, name)?,
+                    &schema_snapshot,
                     items,
                     prepared,
-                    are_all_distinct,
+                    has_distinct_locks,
                 )
             };
-            let verdicts = match gate_releases < GATE_RELEASES_MAX {
-                true => local_only::attempt(|| check(&items, prepared)),
+            let verdicts = match collection_lock_releases < COLLECTION_LOCK_RELEASES_MAX {
+                true => archive_bypass::try_without_archive(|| check(&items, prepared)),
                 false => Some(check(&items, prepared)),
             };
             if let Some(verdicts) = verdicts {
@@ -201,26 +211,28 @@ impl WritePolicy {
                     permit,
                     collection,
                     guards,
-                    model,
+                    schema_snapshot,
                     items,
                     verdicts: verdicts?,
                 });
             }
 
             // The check needs an archived record. Other writers must not wait for it.
-            if is_shared_thread {
+            if must_not_block {
                 return Err(needs_archive_error());
             }
             let PreparedItems { items: prepared, actor, .. } =
                 PreparedItems::prepare(shard, collection, &mut items, actor);
-            if let Some((guards, verdicts)) =
-                guards.without_gate(&collection.collection_lock, || check(&items, prepared))
+            if let Some((guards, verdicts)) = guards
+                .run_without_collection_lock(&collection.collection_lock, || {
+                    check(&items, prepared)
+                })
             {
                 return Ok(EvaluatedItems {
                     permit,
                     collection,
                     guards,
-                    model,
+                    schema_snapshot,
                     items,
                     verdicts: verdicts?,
                 });
@@ -228,7 +240,7 @@ impl WritePolicy {
             // An administrative operation has taken the collection's lock meanwhile, so begin
             // again.
             prepared_items = PreparedItems::prepare(shard, collection, &mut items, actor);
-            gate_releases += 1;
+            collection_lock_releases += 1;
         }
     }
 
@@ -236,28 +248,33 @@ impl WritePolicy {
     fn check_items(
         self,
         view: &CollectionView,
-        model: &SchemaSnapshot,
+        schema_snapshot: &SchemaSnapshot,
         items: &[WriteItem],
         prepared: Vec<Result<PreparedRecord>>,
-        are_all_distinct: bool,
+        has_distinct_locks: bool,
     ) -> Result<Vec<ItemVerdict>> {
-        let WritePolicy { expect, on_error, is_shared_thread, .. } = self;
-        let mut duplicates = DuplicateChecker::new(&view.collection, items, are_all_distinct)?;
+        let WritePolicy { precondition, on_error, must_not_block, .. } = self;
+        let mut duplicates = DuplicateChecker::new(&view.collection, items, has_distinct_locks)?;
         let mut verdicts = Vec::with_capacity(items.len());
         for (index, (item, prepared)) in items.iter().zip(prepared).enumerate() {
             let check = || {
                 let prepared = prepared?;
-                expect.check_settings(view)?;
-                let indexes = &model.indexes;
-                let keys = &prepared.index_keys;
-                let newest = duplicates.check_item(view, indexes, index, item, keys, expect)?;
-                Ok(AcceptedItem { prepared, newest })
+                precondition.check_settings(view)?;
+                let indexes = &schema_snapshot.indexes;
+                let keys = &prepared.keys_by_index;
+                let newest =
+                    duplicates.check_item(view, indexes, index, item, keys, precondition)?;
+                Ok(AcceptedItem { prepared, newest_record: newest })
             };
-            match if is_shared_thread { local_only::attempt(check) } else { Some(check()) } {
+            match if must_not_block {
+                archive_bypass::try_without_archive(check)
+            } else {
+                Some(check())
+            } {
                 Some(Ok(accepted_item)) => verdicts.push(ItemVerdict::Accepted(accepted_item)),
                 Some(Err(error)) if !is_item_rejection(&error) => return Err(error),
                 Some(Err(error)) => {
-                    let is_uncertain = duplicates.may_reject(item);
+                    let is_uncertain = duplicates.may_conflict_with_earlier_item(item);
                     verdicts.push(ItemVerdict::Rejected { error, is_uncertain });
                     if on_error == OnError::Stop {
                         break;
@@ -277,46 +294,52 @@ impl EvaluatedItems<'_> {
     /// Begins a log entry for some of the items.
     pub fn begin_batch(&self, actor: Actor) -> BatchBuilder {
         let mut batch = BatchBuilder::new(self.permit, None).with_actor(actor);
-        batch.begin_part_for(self.collection);
+        batch.begin_collection_records(self.collection);
         batch
     }
 
     /// Returns an accepted item as a log entry of its own.
-    pub fn to_work(
+    pub fn to_commit_work(
         &self,
         accepted_item: AcceptedItem,
         item: &WriteItem,
         caller: WriteCaller,
     ) -> CommitWork {
         let mut batch = self.begin_batch(caller.actor);
-        batch.reserve(1, item.bytes());
-        accepted_item.encode(item, &self.model, &mut batch);
-        CommitWork::Write(batch.finish().with_idempotency_key(caller.request))
+        batch.reserve(1, item.size_bytes());
+        accepted_item.encode(item, &self.schema_snapshot, &mut batch);
+        CommitWork::Write(batch.finish().with_idempotency_key(caller.idempotency_key))
     }
 }
 
 impl AcceptedItem {
     /// The revision that the item becomes.
     fn revision(&self) -> u64 {
-        self.newest.map_or(1, |hit| hit.rank + 1)
+        // In the key tables, the `rank` of a hit is the revision of the record.
+        self.newest_record.map_or(1, |hit| hit.rank + 1)
     }
 
     /// Adds the item as the next revision of its key.
-    pub fn encode(self, item: &WriteItem, model: &SchemaSnapshot, batch: &mut BatchBuilder) {
+    pub fn encode(
+        self,
+        item: &WriteItem,
+        schema_snapshot: &SchemaSnapshot,
+        batch: &mut BatchBuilder,
+    ) {
         let revision = self.revision();
-        let AcceptedItem { prepared, newest } = self;
+        let AcceptedItem { prepared, newest_record: newest } = self;
         batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(item.key.as_bytes()),
             revision,
             prev_seq: newest.map(|hit| hit.seq),
-            schema: prepared.schema_version,
+            schema_version: prepared.schema_version,
             actor: None,
             body: item.document.as_bytes(),
             salt: prepared.salt,
         });
-        if !model.indexes.is_empty() {
-            batch.set_index_keys(prepared.index_keys);
+        if !schema_snapshot.indexes.is_empty() {
+            batch.set_index_keys(prepared.keys_by_index);
         }
     }
 }

@@ -11,16 +11,16 @@ use bytes::Bytes;
 
 use crate::collection::CollectionId;
 use crate::document::Document;
-use crate::host::bugs::bug;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::host::bugs::seeded_bug;
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::{COMMITMENT_SHA256, LeafKind};
-use crate::shard::entry::{BatchBuilder, NewRecord, relative_seq};
+use crate::shard::entry::{BatchBuilder, NewRecord, relative_seq_placeholder};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::secondary_index::SecondaryIndex;
-use crate::transaction::prepare::{PreparedRecord, SchemaSnapshot, WriteItem};
+use crate::transaction::write_preparation::{PreparedRecord, SchemaSnapshot, WriteItem};
 
 /// First provisional sequence number.
-pub const PROVISIONAL_SEQ: u64 = 1 << 62;
+pub const FIRST_PROVISIONAL_SEQ: u64 = 1 << 62;
 
 /// An uncommitted record.
 pub(super) struct StagedWrite {
@@ -30,20 +30,20 @@ pub(super) struct StagedWrite {
     /// The newest committed revision of the key, if this is the transaction's first write to it.
     pub prev_seq: Option<u64>,
     /// Index of the transaction's previous write to the key.
-    pub prev_write: Option<usize>,
+    pub prev_write_index: Option<usize>,
     /// Position among all writes of the transaction, over all collections.
     pub ordinal: u64,
 }
 
-/// The writes of a transaction, by collection. They are sorted by collection id, because gates are
-/// acquired and log entries are encoded in this order. A sorted vector is enough, because a
-/// transaction writes to few collections.
+/// The writes of a transaction, by collection. They are sorted by collection id, because collection locks
+/// are acquired and log entries are encoded in this order. A sorted vector is enough, because a transaction
+/// writes to few collections.
 #[derive(Default)]
 pub(super) struct WriteSet(Vec<CollectionWrites>);
 
 impl WriteSet {
     fn position(&self, id: CollectionId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&id, |part| part.collection.id)
+        self.0.binary_search_by_key(&id, |collection_writes| collection_writes.collection.id)
     }
 
     /// The writes to a collection.
@@ -52,12 +52,12 @@ impl WriteSet {
     }
 
     /// The writes to a collection. Panics unless [`WriteSet::get_or_insert`] was called for it.
-    pub fn existing(&self, id: CollectionId) -> &CollectionWrites {
+    pub fn expect_collection(&self, id: CollectionId) -> &CollectionWrites {
         self.get(id).expect("the collection was entered")
     }
 
-    /// Mutable version of [`WriteSet::existing`].
-    pub fn existing_mut(&mut self, id: CollectionId) -> &mut CollectionWrites {
+    /// Mutable version of [`WriteSet::expect_collection`].
+    pub fn existing_writes_mut(&mut self, id: CollectionId) -> &mut CollectionWrites {
         let position = self.position(id).expect("the collection was entered");
         &mut self.0[position]
     }
@@ -80,13 +80,13 @@ impl WriteSet {
 
     /// Removes collections without writes. They exist if the first write to a collection was
     /// rejected.
-    pub fn retain_written(&mut self) {
-        self.0.retain(|part| !part.writes.is_empty());
+    pub fn remove_empty_collections(&mut self) {
+        self.0.retain(|collection_writes| !collection_writes.writes.is_empty());
     }
 
     /// The collections, sorted by id.
     pub fn collections(&self) -> Vec<Arc<OpenCollection>> {
-        self.0.iter().map(|part| part.collection.clone()).collect()
+        self.0.iter().map(|collection_writes| collection_writes.collection.clone()).collect()
     }
 
     /// Whether it has no collection.
@@ -111,11 +111,11 @@ pub(super) struct CollectionWrites {
     /// The collection's name.
     pub name: String,
     /// The schema and the indexes that the records were prepared for.
-    pub model: SchemaSnapshot,
+    pub schema_snapshot: SchemaSnapshot,
     /// All writes, in the order of the calls.
     pub writes: Vec<StagedWrite>,
     /// Index of the last write to each key.
-    newest: BTreeMap<String, usize>,
+    newest_write_by_key: BTreeMap<String, usize>,
     /// The key that has a value of a unique index, by index id and value. Covers the newest writes
     /// only.
     unique_values: HashMap<(u32, Vec<u8>), String>,
@@ -123,25 +123,25 @@ pub(super) struct CollectionWrites {
 
 impl CollectionWrites {
     pub fn new(collection: Arc<OpenCollection>, name: &str) -> Self {
-        let model = SchemaSnapshot::load(&collection);
+        let schema_snapshot = SchemaSnapshot::load(&collection);
         CollectionWrites {
             collection,
             name: name.to_owned(),
-            model,
+            schema_snapshot,
             writes: Vec::new(),
-            newest: BTreeMap::new(),
+            newest_write_by_key: BTreeMap::new(),
             unique_values: HashMap::new(),
         }
     }
 
     /// The last write to `key`, with its index in `writes`.
-    pub fn newest(&self, key: &str) -> Option<(usize, &StagedWrite)> {
-        self.newest.get(key).map(|position| (*position, &self.writes[*position]))
+    pub fn newest_write(&self, key: &str) -> Option<(usize, &StagedWrite)> {
+        self.newest_write_by_key.get(key).map(|position| (*position, &self.writes[*position]))
     }
 
     /// The last write to each key, sorted by key.
-    pub fn all_newest(&self) -> impl DoubleEndedIterator<Item = &StagedWrite> {
-        self.newest.values().map(|position| &self.writes[*position])
+    pub fn newest_writes(&self) -> impl DoubleEndedIterator<Item = &StagedWrite> {
+        self.newest_write_by_key.values().map(|position| &self.writes[*position])
     }
 
     /// The documents that enter results of scans, followed by the `replaced` ones, which leave them.
@@ -150,18 +150,19 @@ impl CollectionWrites {
         replaced: &'p [(&'p [u8], Document)],
     ) -> Vec<(&'p [u8], &'p Document)> {
         let new_documents =
-            self.all_newest().map(|staged| (staged.item.key.as_bytes(), &staged.item.document));
-        let old_documents = replaced.iter().filter(|_| !bug!("forget_what_leaves"));
+            self.newest_writes().map(|staged| (staged.item.key.as_bytes(), &staged.item.document));
+        // `seeded_bug!` is true only in a test that injects the defect with this name.
+        let old_documents = replaced.iter().filter(|_| !seeded_bug!("forget_what_leaves"));
         new_documents.chain(old_documents.map(|(key, document)| (*key, document))).collect()
     }
 
     /// Whether the transaction has written `key`.
     pub fn has_key(&self, key: &str) -> bool {
-        self.newest.contains_key(key)
+        self.newest_write_by_key.contains_key(key)
     }
 
     /// The key whose newest write has `value` in the unique index `index`.
-    pub fn key_with_value(&self, index: u32, value: &[u8]) -> Option<&str> {
+    pub fn key_with_unique_value(&self, index: u32, value: &[u8]) -> Option<&str> {
         // The map needs an owned key. The copy is cheap, because records have few unique values.
         self.unique_values.get(&(index, value.to_vec())).map(String::as_str)
     }
@@ -169,15 +170,17 @@ impl CollectionWrites {
     /// Adds a record that has passed all checks.
     pub fn push(&mut self, staged: StagedWrite) {
         let key = staged.item.key.clone();
-        if let Some((position, _)) = self.newest(&key) {
-            for value in unique_values(&self.model.indexes, &self.writes[position].prepared) {
+        if let Some((position, _)) = self.newest_write(&key) {
+            for value in
+                unique_values(&self.schema_snapshot.indexes, &self.writes[position].prepared)
+            {
                 self.unique_values.remove(&value);
             }
         }
-        for value in unique_values(&self.model.indexes, &staged.prepared) {
+        for value in unique_values(&self.schema_snapshot.indexes, &staged.prepared) {
             self.unique_values.insert(value, key.clone());
         }
-        self.newest.insert(key, self.writes.len());
+        self.newest_write_by_key.insert(key, self.writes.len());
         self.writes.push(staged);
     }
 
@@ -185,81 +188,86 @@ impl CollectionWrites {
     /// changed.
     pub fn replace_prepared(
         &mut self,
-        model: SchemaSnapshot,
+        schema_snapshot: SchemaSnapshot,
         prepared: Vec<(WriteItem, PreparedRecord)>,
     ) {
-        self.model = model;
+        self.schema_snapshot = schema_snapshot;
         for (staged, (item, prepared)) in self.writes.iter_mut().zip(prepared) {
             staged.item = item;
             staged.prepared = prepared;
         }
         self.unique_values.clear();
-        for position in self.newest.values() {
+        for position in self.newest_write_by_key.values() {
             let staged = &self.writes[*position];
-            for value in unique_values(&self.model.indexes, &staged.prepared) {
+            for value in unique_values(&self.schema_snapshot.indexes, &staged.prepared) {
                 self.unique_values.insert(value, staged.item.key.clone());
             }
         }
     }
 
     /// Whether a write is revision 2 or later of its key.
-    pub fn has_further_revisions(&self) -> bool {
+    pub fn has_later_revisions(&self) -> bool {
         self.writes.iter().any(|staged| staged.revision > 1)
     }
 
-    /// Takes a write's item and prepared data out, so that they can be used while the part is
+    /// Takes a write's item and prepared data out, so that they can be used while `self` is
     /// borrowed.
-    pub fn take(&mut self, position: usize) -> (WriteItem, PreparedRecord) {
+    pub fn take_prepared(&mut self, position: usize) -> (WriteItem, PreparedRecord) {
         let staged = &mut self.writes[position];
         let item =
             WriteItem { key: staged.item.key.clone(), document: staged.item.document.clone() };
-        let index_keys = std::mem::take(&mut staged.prepared.index_keys);
-        (item, PreparedRecord { index_keys, ..staged.prepared })
+        let index_keys = std::mem::take(&mut staged.prepared.keys_by_index);
+        (item, PreparedRecord { keys_by_index: index_keys, ..staged.prepared })
     }
 
-    /// Returns the prepared data that [`CollectionWrites::take`] took out.
-    pub fn put_back(&mut self, position: usize, prepared: PreparedRecord) {
+    /// Returns the prepared data that [`CollectionWrites::take_prepared`] took out.
+    pub fn restore_prepared(&mut self, position: usize, prepared: PreparedRecord) {
         self.writes[position].prepared = prepared;
     }
 
     /// An uncommitted record as the transaction itself reads it.
-    pub fn leaf(&self, staged: &StagedWrite, time_us: i64, txn: &Bytes) -> StoredLeaf {
+    pub fn to_provisional_leaf(
+        &self,
+        staged: &StagedWrite,
+        time_us: i64,
+        txn: &Bytes,
+    ) -> StoredLeaf {
         let body = Bytes::copy_from_slice(staged.item.document.as_bytes());
         StoredLeaf {
-            seq: PROVISIONAL_SEQ + staged.ordinal,
+            seq: FIRST_PROVISIONAL_SEQ + staged.ordinal,
             kind: LeafKind::Record,
             key: Some(Bytes::copy_from_slice(staged.item.key.as_bytes())),
             is_key_in_body: false,
             revision: Some(staged.revision),
             prev_seq: staged.prev_seq,
             time_us,
-            schema: Some(u64::from(staged.prepared.schema_version)),
+            schema_version: Some(u64::from(staged.prepared.schema_version)),
             txn: Some(txn.clone()),
             actor: None,
-            commit_alg: COMMITMENT_SHA256,
+            commitment_algorithm: COMMITMENT_SHA256,
             body_len: body.len() as u64,
-            slot: BodySlot::Live { salt: staged.prepared.salt, body },
+            body_slot: LedgerBodySlot::Live { salt: staged.prepared.salt, body },
         }
     }
 
     /// Adds the records and their index entries to a batch.
     pub fn encode(&mut self, batch: &mut BatchBuilder) {
-        batch.begin_part_for(&self.collection);
-        let indexed = !self.model.indexes.is_empty();
+        batch.begin_collection_records(&self.collection);
+        let has_indexes = !self.schema_snapshot.indexes.is_empty();
         for staged in &mut self.writes {
             let prepared = &mut staged.prepared;
             batch.add_record(&NewRecord {
                 kind: LeafKind::Record,
                 key: Some(staged.item.key.as_bytes()),
                 revision: staged.revision,
-                prev_seq: staged.prev_write.map(relative_seq).or(staged.prev_seq),
-                schema: prepared.schema_version,
+                prev_seq: staged.prev_write_index.map(relative_seq_placeholder).or(staged.prev_seq),
+                schema_version: prepared.schema_version,
                 actor: None,
                 body: staged.item.document.as_bytes(),
                 salt: prepared.salt,
             });
-            if indexed {
-                batch.set_index_keys(std::mem::take(&mut prepared.index_keys));
+            if has_indexes {
+                batch.set_index_keys(std::mem::take(&mut prepared.keys_by_index));
             }
         }
     }
@@ -270,8 +278,8 @@ pub(super) fn unique_values<'a>(
     indexes: &'a [Arc<SecondaryIndex>],
     prepared: &'a PreparedRecord,
 ) -> impl Iterator<Item = (u32, Vec<u8>)> + 'a {
-    indexes.iter().filter(|index| index.unique).flat_map(|index| {
-        let index_keys = prepared.index_keys.iter().filter(|(id, _)| *id == index.id);
+    indexes.iter().filter(|index| index.is_unique).flat_map(|index| {
+        let index_keys = prepared.keys_by_index.iter().filter(|(id, _)| *id == index.id);
         index_keys.flat_map(|(id, keys)| keys.keys.iter().map(|key| (*id, key.clone())))
     })
 }

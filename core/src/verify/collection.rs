@@ -7,21 +7,23 @@ use super::{
     Fault, Interrupted, VerifiedCollection, VerifyPass, VerifyReport, add_fault_once,
     error_to_fault,
 };
-use crate::collection::{CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionStatus};
 use crate::database::proofs::to_proof_leaf;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::ledger::{self, BodySlot, LedgerFaultKind, StoredLeaf, VerifyScope, VerifySummary};
+use crate::ledger::{
+    self, LedgerBodySlot, LedgerFaultKind, StoredLeaf, VerifyScope, VerifySummary,
+};
 use crate::limits::LEDGER_FAULTS_MAX;
-use crate::proof::{Leaf, Removals, Standing};
-use crate::shard::derived::{DERIVED_KINDS, DerivedFileError};
+use crate::proof::{CheckStatus, Leaf, Removals};
+use crate::shard::derived_files::{DERIVED_KINDS, DerivedFileError};
 use crate::shard::state::CollectionView;
 use crate::text::hex;
 use crate::verify::erasures::{ErasureCheck, describe_pending_removals};
 use crate::verify::maps::{AuditedLog, MapCheck};
 use crate::verify::pending::{HashedPending, PendingCheck};
 use crate::verify::retention_audit::LogSummary;
-use crate::verify::tables::KeyCheck;
+use crate::verify::tables::KeyTableCheck;
 use crate::verify::{Verification, indexes};
 
 impl Verification<'_> {
@@ -39,81 +41,89 @@ impl Verification<'_> {
         let mut faults = Vec::new();
         // Read the signatures and the manifest first, so that the ledger contains everything to
         // which they refer.
-        let mut signatures = self.signature_check(view, &pass.keys, &mut faults, report)?;
-        let claims =
+        let mut signature_check =
+            self.begin_signature_check(view, &pass.keys, &mut faults, report)?;
+        // A claim is a checkpoint, a receipt or an answer (a query result with its proof) of the caller.
+        let collection_claims =
             || pass.claims.iter().filter(|(id, _)| *id == collection.id).map(|(_, claims)| claims);
-        signatures.add_expected_roots(
-            claims().filter_map(|it| it.expected_root(view, &pass.keys, report)),
+        signature_check.add_expected_roots(
+            collection_claims().filter_map(|it| it.expected_root(view, &pass.keys, report)),
         );
-        let is_behind = self.shard.env.has_external_writer || self.shard.recovery.is_behind_files();
-        let (mut key_check, mut index_checks, mut erasures) = {
-            let work = collection.lsm_state.lock();
-            let checks = indexes::begin_checks(view, &work.manifest, is_behind);
-            let watermark_seq = work.manifest.watermark_seq;
-            let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
-            (KeyCheck::new(view, watermark_seq), checks, erasures)
+        let is_behind_files =
+            self.shard.env.has_external_writer || self.shard.recovery.is_behind_files();
+        let (mut key_check, mut index_checks, mut erasure_check) = {
+            let lsm_state = collection.lsm_state.lock();
+            let checks = indexes::begin_checks(view, &lsm_state.manifest, is_behind_files);
+            let watermark_seq = lsm_state.manifest.watermark_seq;
+            let erasures =
+                ErasureCheck::new(view, lsm_state.manifest.erasures.clone(), watermark_seq);
+            (KeyTableCheck::new(view, watermark_seq), checks, erasures)
         };
-        let derived_checks = DERIVED_KINDS.iter().filter_map(|kind| kind.check(view).transpose());
+        let derived_checks =
+            DERIVED_KINDS.iter().filter_map(|kind| kind.begin_check(view).transpose());
         let mut derived_checks = derived_checks.collect::<Result<Vec<_>>>()?;
         if view.descriptor.status == CollectionStatus::Purged {
-            // The stubs may still name the objects from before the purge.
+            // The stubs of archived segments may still name the objects from before the purge.
             collection.ledger.mark_purged();
         }
-        let mut maps = MapCheck::default();
+        let mut map_check = MapCheck::default();
         let mut log_summary = LogSummary::new(name);
-        let pending = PendingCheck::begin(view);
+        let pending_check = PendingCheck::begin(view);
         let position = collection.ledger.position();
         let has_concurrent_writer = self.shard.env.has_external_writer;
-        let sizes = signatures.sizes();
+        let tree_sizes_needing_roots = signature_check.root_sizes();
         let workers = &pass.workers;
         // Read the ledger once, and pass its leaves to all checks.
-        let mut on_leaves = |leaves: &[StoredLeaf]| {
-            for leaf in leaves {
+        let mut on_leaves = |read_leaves: &[StoredLeaf]| {
+            for leaf in read_leaves {
                 key_check.add_leaf(leaf);
-                erasures.add_leaf(leaf);
-                maps.add_leaf(leaf);
-                log_summary.add_stored(leaf);
-                signatures.add_leaf(leaf);
+                erasure_check.add_leaf(leaf);
+                map_check.add_leaf(leaf);
+                log_summary.add_stored_leaf(leaf);
+                signature_check.add_leaf(leaf);
             }
             // These checks decode the documents, which takes longer than all others.
-            indexes::add_leaves(&mut index_checks, leaves, workers)?;
-            derived_checks.iter_mut().try_for_each(|check| check.add_leaves(leaves, workers))
+            indexes::add_leaves(&mut index_checks, read_leaves, workers)?;
+            derived_checks.iter_mut().try_for_each(|check| check.add_leaves(read_leaves, workers))
         };
         let mut has_unsynced_tail = false;
-        let listed_before = report.faults.len();
-        let mut unlisted_faults = 0_u64;
+        let earlier_fault_count = report.faults.len();
+        let mut unlisted_fault_count = 0_u64;
         let mut on_fault = |fault: ledger::LedgerFault| {
             // After a crash, the log restores everything beyond the restart point.
-            let is_tail_expected = self.is_writer()
+            let is_tail_expected = self.is_open_for_writing()
                 || has_concurrent_writer
                 || !self.database.is_unchanged_since_close();
             match fault.kind {
-                LedgerFaultKind::Trailing if is_tail_expected => has_unsynced_tail = true,
-                _ if listed_before + faults.len() >= LEDGER_FAULTS_MAX => unlisted_faults += 1,
-                _ => faults.push(ledger_fault(name, fault)),
+                LedgerFaultKind::BeyondEnd if is_tail_expected => has_unsynced_tail = true,
+                _ if earlier_fault_count + faults.len() >= LEDGER_FAULTS_MAX => {
+                    unlisted_fault_count += 1
+                }
+                _ => faults.push(from_ledger_fault(name, fault)),
             }
         };
         let scope = VerifyScope {
             workers,
             from_block: self.options.from_block.unwrap_or(0),
-            root_sizes: &sizes,
+            root_sizes: &tree_sizes_needing_roots,
             cancel: self.options,
         };
         let summary =
             ledger::verify(&collection.ledger, &scope, &mut on_leaves, &mut on_fault, progress)?;
-        if unlisted_faults > 0 {
+        if unlisted_fault_count > 0 {
             let detail =
-                format!("{unlisted_faults} more faults of the ledger, which are not listed");
+                format!("{unlisted_fault_count} more faults of the ledger, which are not listed");
             faults.push(Fault::in_file(view, collection.dir.clone(), None, detail));
         }
         // Complete the checks of derived files, claims, erasures, signatures and maps.
-        let is_intact = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
+        let is_intact =
+            faults.is_empty() && summary.from_seq == 0 && summary.resume_block.is_none();
         for DerivedFileError { file, seq, error } in
             derived_checks.into_iter().flat_map(|check| check.finish())
         {
             faults.push(Fault { seq, ..error_to_fault(name, &file, error)? });
         }
-        claims().try_for_each(|it| it.check_leaf(view, &mut faults, report))?;
+        collection_claims().try_for_each(|it| it.check_leaf(view, &mut faults, report))?;
         // A purge that was recorded meanwhile removes documents without such leaves.
         let state = self.shard.snapshot();
         let is_purged = state
@@ -121,31 +131,33 @@ impl Verification<'_> {
             .get(&collection.id)
             .is_some_and(|view| view.descriptor.status == CollectionStatus::Purged);
         if !is_purged {
-            erasures.finish(view, &summary, &mut faults)?;
+            erasure_check.finish(view, &summary, &mut faults)?;
         }
         let faults_before = faults.len();
         let signed_size =
-            signatures.finish(self, view, &pass.keys, &summary, &mut faults, report)?;
+            signature_check.finish(self, view, &pass.keys, &summary, &mut faults, report)?;
         // An answer of another history has a fault already.
-        let answer =
-            claims().find_map(|it| it.answer.as_ref()).filter(|_| faults.len() == faults_before);
+        let completeness_proof = collection_claims()
+            .find_map(|it| it.proven_result.as_ref())
+            .filter(|_| faults.len() == faults_before);
         if !is_purged {
             let log = AuditedLog {
                 name,
                 file: &collection.dir,
                 ledger: &collection.ledger,
-                runs: Some(&collection.maps.folder),
-                is_erased: &|seq| collection.erasures_for_table().contains(seq),
-                is_erased_after: &|end| collection.is_erased_later(0..end),
-                size: (view.end_seq, view.body_bytes),
+                map_run_folder: Some(&collection.maps.folder),
+                is_erased: &|seq| collection.erasures_including_pending().contains(seq),
+                may_be_erased_after: &|end| collection.may_be_erased_by_later_leaf(0..end),
+                leaf_count_and_bytes: (view.end_seq, view.body_bytes),
             };
-            maps.finish(
+            map_check.finish(
                 (&log, &self.shard.env.host, self.options),
-                (answer, is_intact),
+                (completeness_proof, is_intact),
                 &mut faults,
                 report,
             )?;
-        } else if let Some(answer) = answer {
+        } else if let Some(answer) = completeness_proof {
+            // `covered` is the number of leaves for which the proof claims to be complete.
             let detail = format!(
                 "the answer given of {} leaves was not audited, because the collection was purged",
                 answer.claim.covered
@@ -153,48 +165,49 @@ impl Verification<'_> {
             report.add_not_compared(name, detail, true);
         }
         // Compare the manifest, the tables and the indexes with the leaves.
-        let mut entries = 0;
+        let mut table_entries = 0;
         let mut index_entries = 0;
-        if summary.next_block.is_none() {
+        if summary.resume_block.is_none() {
             self.verify_manifest(view, &mut faults, report)?;
         }
         // A purge is recorded before it deletes data. Tables that it may have deleted meanwhile are
         // not compared.
         let state = self.shard.snapshot();
         let current_view = state.collections.get(&collection.id).unwrap_or(view);
-        if summary.next_block.is_none()
+        if summary.resume_block.is_none()
             && current_view.descriptor.status != CollectionStatus::Purged
         {
             let from_seq = summary.from_seq;
-            entries = key_check.finish(from_seq, workers, &mut faults)?;
+            table_entries = key_check.finish(from_seq, workers, &mut faults)?;
             for check in index_checks {
                 index_entries += check.finish(view, from_seq, workers, &mut faults)?;
             }
         }
         // The operator's own run has `report_future_times` instead.
-        let now_us = self.options.has_evidence().then(|| self.shard.env.host.clock.wall_us());
+        let now_us =
+            self.options.has_caller_evidence().then(|| self.shard.env.host.clock.wall_us());
         if self.options.verifier_keys.is_none() {
-            log_summary.assess_writer(name, &mut report.assessment);
+            log_summary.assess_cdc_writer(name, &mut report.assessment);
         }
         log_summary.assess_times(name, now_us, &mut report.assessment);
         report_skipped_blocks(view, &scope, &summary, report);
         // Hash the records that are in no block yet.
-        let hashed = match summary.next_block {
-            None => pending.finish(self, view, summary.leaves, &mut faults)?,
+        let hashed_pending = match summary.resume_block {
+            None => pending_check.finish(self, view, summary.end_seq, &mut faults)?,
             Some(_) => HashedPending::default(),
         };
-        if hashed.records > 0 {
+        if hashed_pending.records > 0 {
             report.not_checked.push(format!(
                 "{name}: {} records at the end were hashed, but no Merkle root covers them yet, because they \
                  are in no block",
-                hashed.records
+                hashed_pending.records
             ));
         }
         if let Err(error) = self.report_future_times(view, report) {
             add_fault_once(name, &collection.dir, error, &mut faults)?;
         }
         // Check the rules that the caller's verifier keys require.
-        let leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
+        let read_leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
             let mut stored =
                 collection.ledger.iter(seqs.start, true).take((seqs.end - seqs.start) as usize);
             stored.try_for_each(|leaf| visit(vec![to_proof_leaf(&leaf?, collection.id.0)?]))
@@ -203,10 +216,10 @@ impl Verification<'_> {
             && let Some(origin) = pass.keys.origin(view)
             && faults.is_empty()
             && current_view.descriptor.status == CollectionStatus::Live
-            && let Err(error) = log_summary.assess_rules(
+            && let Err(error) = log_summary.assess_retention_rules(
                 &origin,
                 keys,
-                &leaves,
+                &read_leaves,
                 self.shard.env.host.clock.wall_us(),
                 &mut report.assessment,
             )
@@ -214,10 +227,10 @@ impl Verification<'_> {
             add_fault_once(name, &collection.dir, error, &mut faults)?;
         }
         // Report drops, purges and unfinished erasures.
-        let mut removals = erasures.removals;
-        let is_audit = self.options.has_evidence();
+        let mut removals = erasure_check.removals;
+        let is_audit = self.options.has_caller_evidence();
         if let Err(error) =
-            self.report_drop(current_view, summary.records, is_audit, &mut removals, report)
+            self.report_drop(current_view, summary.record_count, is_audit, &mut removals, report)
         {
             add_fault_once(name, &collection.dir, error, &mut faults)?;
         }
@@ -236,15 +249,17 @@ impl Verification<'_> {
         Ok(VerifiedCollection {
             name: name.clone(),
             status: view.descriptor.status.as_str().to_owned(),
-            blocks: summary.blocks,
-            leaves: summary.leaves,
+            blocks: summary.block_count,
+            leaves: summary.end_seq,
             signed_size,
-            records: summary.records.saturating_sub(erasures.erased_records) + hashed.records,
-            bytes: summary.body_bytes.saturating_sub(erasures.erased_bytes) + hashed.bytes,
-            table_entries: entries,
+            records: summary.record_count.saturating_sub(erasure_check.erased_records)
+                + hashed_pending.records,
+            bytes: summary.body_bytes.saturating_sub(erasure_check.erased_bytes)
+                + hashed_pending.body_bytes,
+            table_entries,
             index_entries,
             root: hex(&summary.root),
-            head: (position.blocks > 0).then(|| hex(&position.head_hash)),
+            head: (position.block_count > 0).then(|| hex(&position.head_hash)),
             removals,
         })
     }
@@ -254,28 +269,32 @@ impl Verification<'_> {
     fn report_drop(
         &self,
         view: &CollectionView,
-        records: u64,
+        record_count: u64,
         is_audit: bool,
         removals: &mut Removals,
         report: &mut VerifyReport,
     ) -> Result<()> {
         let Some(tombstone) = &view.descriptor.tombstone else { return Ok(()) };
         let state = self.shard.snapshot();
-        let mut size = tombstone.size;
+        let mut leaf_count = tombstone.size;
         let mut purge = None;
-        for leaf in state.collections[&state.system_id].history(view.descriptor.key().as_bytes())? {
-            if let BodySlot::Live { body, .. } = leaf.slot {
-                let earlier = Descriptor::from_document(&Document::from_canonical(body)?)?;
-                size = size.max(earlier.tombstone.map_or(0, |earlier| earlier.size));
+        for leaf in state.collections[&state.system_collection_id]
+            .history(view.descriptor.key().as_bytes())?
+        {
+            if let LedgerBodySlot::Live { body, .. } = leaf.body_slot {
+                let earlier_descriptor =
+                    CollectionDescriptor::from_document(&Document::from_canonical(body)?)?;
+                leaf_count = leaf_count
+                    .max(earlier_descriptor.tombstone.map_or(0, |tombstone| tombstone.size));
                 // The revisions are in the order of the log.
-                if earlier.status == CollectionStatus::Purged {
+                if earlier_descriptor.status == CollectionStatus::Purged {
                     purge.get_or_insert((leaf.time_us, leaf.actor));
                 }
             }
         }
         if let Some((time_us, actor)) = &purge {
             removals.add_purge(
-                records.saturating_sub(removals.records()),
+                record_count.saturating_sub(removals.records()),
                 *time_us,
                 actor.as_deref(),
             );
@@ -283,13 +302,14 @@ impl Verification<'_> {
         if is_audit {
             let name = &view.descriptor.name;
             let dropped_at = Timestamp::from_micros(tombstone.dropped_us);
-            let purged = if purge.is_some() { ", and its documents were purged" } else { "" };
-            let text = format!("the collection {name:?} was dropped at {dropped_at}{purged}");
-            report.assessment.mention("drops", Standing::Open, text);
+            let purge_suffix = if purge.is_some() { ", and its documents were purged" } else { "" };
+            let text = format!("the collection {name:?} was dropped at {dropped_at}{purge_suffix}");
+            // A notice does not count for the verdict. `CheckStatus::Open` means neither proven nor refuted.
+            report.assessment.add_notice("drops", CheckStatus::Open, text);
         }
-        if size > tombstone.size {
+        if leaf_count > tombstone.size {
             report.not_checked.push(format!(
-                "{}: it was dropped with {size} leaves, and the copy from which this database was \
+                "{}: it was dropped with {leaf_count} leaves, and the copy from which this database was \
                  restored had only {}",
                 view.descriptor.name, tombstone.size
             ));
@@ -316,7 +336,7 @@ fn report_skipped_blocks(
             from_seq - 1
         ));
     }
-    if let Some(next_block) = summary.next_block {
+    if let Some(next_block) = summary.resume_block {
         report.not_checked.push(format!(
             "{name}: interrupted; blocks from {next_block} on, tables and indexes were not read"
         ));
@@ -324,7 +344,7 @@ fn report_skipped_blocks(
     }
 }
 
-fn ledger_fault(collection: &str, fault: ledger::LedgerFault) -> Fault {
+fn from_ledger_fault(collection: &str, fault: ledger::LedgerFault) -> Fault {
     Fault {
         file: fault.path,
         offset: Some(fault.offset),

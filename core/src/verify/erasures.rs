@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::document::Document;
 use crate::error::Result;
-use crate::ledger::{BodySlot, StoredLeaf, VerifySummary};
+use crate::ledger::{LedgerBodySlot, StoredLeaf, VerifySummary};
 use crate::lsm::manifest::MANIFEST_NAME;
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Erasures, LeafKind, Positions, Removals};
@@ -18,22 +18,22 @@ use crate::verify::tables::ENTRY_FAULTS_MAX;
 pub(crate) struct ErasureCheck {
     collection: Arc<OpenCollection>,
     /// The erasures that the engine knew when the verification began.
-    in_memory: Arc<Erasures>,
+    in_memory_erasures: Arc<Erasures>,
     /// Those in the manifest, and the end of the leaves that it covers.
-    in_manifest: Arc<Erasures>,
+    manifest_erasures: Arc<Erasures>,
     watermark_seq: u64,
     /// The same, computed from the leaves.
-    computed: Erasures,
+    computed_erasures: Erasures,
     /// The records that any leaf names.
-    logged: Positions,
+    logged_positions: Positions,
     /// The records without a document.
-    missing: Positions,
+    missing_positions: Positions,
     /// Records that are erased and have a document.
-    still_present: Vec<u64>,
+    still_present_seqs: Vec<u64>,
     /// Erasure leaves with an invalid body.
-    invalid: Vec<u64>,
+    invalid_leaf_seqs: Vec<u64>,
     /// The setting `retain_max_days` after the leaves so far.
-    max_days: u64,
+    retain_max_days: u64,
     /// The summary of the erasure leaves.
     pub removals: Removals,
     /// The number of records without a document.
@@ -43,19 +43,23 @@ pub(crate) struct ErasureCheck {
 }
 
 impl ErasureCheck {
-    /// Begins before the leaves are read. `in_manifest` are the erasures in the manifest with this watermark.
-    pub fn new(view: &CollectionView, in_manifest: Arc<Erasures>, watermark_seq: u64) -> Self {
+    /// Begins before the leaves are read. `manifest_erasures` are the erasures in the manifest with this watermark.
+    pub fn new(
+        view: &CollectionView,
+        manifest_erasures: Arc<Erasures>,
+        watermark_seq: u64,
+    ) -> Self {
         ErasureCheck {
             collection: Arc::clone(&view.collection),
-            in_memory: view.collection.erasures.load_full(),
-            in_manifest,
+            in_memory_erasures: view.collection.erasures.load_full(),
+            manifest_erasures,
             watermark_seq,
-            computed: Erasures::default(),
-            logged: Positions::default(),
-            missing: Positions::default(),
-            still_present: Vec::new(),
-            invalid: Vec::new(),
-            max_days: view.descriptor.settings.retain_max_days,
+            computed_erasures: Erasures::default(),
+            logged_positions: Positions::default(),
+            missing_positions: Positions::default(),
+            still_present_seqs: Vec::new(),
+            invalid_leaf_seqs: Vec::new(),
+            retain_max_days: view.descriptor.settings.retain_max_days,
             removals: Removals::default(),
             erased_records: 0,
             erased_bytes: 0,
@@ -64,27 +68,29 @@ impl ErasureCheck {
 
     /// Adds the next leaf.
     pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
-        let is_covered = leaf.seq < self.watermark_seq;
-        match (leaf.kind, &leaf.slot) {
-            (LeafKind::Erasure, BodySlot::Live { body, .. }) => {
+        let is_below_watermark = leaf.seq < self.watermark_seq;
+        match (leaf.kind, &leaf.body_slot) {
+            (LeafKind::Erasure, LedgerBodySlot::Live { body, .. }) => {
                 match Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq) {
                     Ok(erasure) => {
-                        self.logged.add(&erasure.positions);
-                        self.summarize(&erasure, leaf);
-                        if is_covered {
-                            self.computed.add(leaf.seq, &erasure);
+                        self.logged_positions.add(&erasure.positions);
+                        self.add_to_summary(&erasure, leaf);
+                        if is_below_watermark {
+                            self.computed_erasures.add(leaf.seq, &erasure);
                         }
                     }
-                    Err(_) => self.invalid.push(leaf.seq),
+                    Err(_) => self.invalid_leaf_seqs.push(leaf.seq),
                 }
             }
-            (LeafKind::Erasure, BodySlot::Erased(_)) => self.invalid.push(leaf.seq),
-            (_, BodySlot::Erased(_)) => self.missing.push_last(leaf.seq),
-            (LeafKind::Record, BodySlot::Live { .. }) if self.in_memory.contains(leaf.seq) => {
-                self.still_present.push(leaf.seq);
+            (LeafKind::Erasure, LedgerBodySlot::Erased(_)) => self.invalid_leaf_seqs.push(leaf.seq),
+            (_, LedgerBodySlot::Erased(_)) => self.missing_positions.push_last(leaf.seq),
+            (LeafKind::Record, LedgerBodySlot::Live { .. })
+                if self.in_memory_erasures.contains(leaf.seq) =>
+            {
+                self.still_present_seqs.push(leaf.seq);
             }
-            (kind, BodySlot::Live { body, .. }) => {
-                self.max_days = max_days_of(kind, body).unwrap_or(self.max_days);
+            (kind, LedgerBodySlot::Live { body, .. }) => {
+                self.retain_max_days = max_days_of(kind, body).unwrap_or(self.retain_max_days);
             }
             _ => {}
         }
@@ -92,16 +98,24 @@ impl ErasureCheck {
             self.erased_records += 1;
             self.erased_bytes += leaf.body_len;
         }
-        if let (LeafKind::Record, Some(prev_seq), true) = (leaf.kind, leaf.prev_seq, is_covered) {
-            self.computed.note_revision(prev_seq);
+        if let (LeafKind::Record, Some(prev_seq), true) =
+            (leaf.kind, leaf.prev_seq, is_below_watermark)
+        {
+            self.computed_erasures.note_revision(prev_seq);
         }
     }
 
-    fn summarize(&mut self, erasure: &Erasure, leaf: &StoredLeaf) {
+    fn add_to_summary(&mut self, erasure: &Erasure, leaf: &StoredLeaf) {
         // A leaf that cannot be read is a fault of the ledger.
-        let time_of = |seq| self.collection.read_leaf(seq).ok().map(|record| record.time_us);
+        let record_time_us =
+            |seq| self.collection.read_leaf_without_body(seq).ok().map(|record| record.time_us);
         let time_and_actor = (leaf.time_us, leaf.actor.as_deref());
-        self.removals.add_erasure(erasure, time_and_actor, Some(self.max_days), time_of);
+        self.removals.add_erasure(
+            erasure,
+            time_and_actor,
+            Some(self.retain_max_days),
+            record_time_us,
+        );
     }
 
     /// Compares everything after the last leaf.
@@ -112,38 +126,45 @@ impl ErasureCheck {
         faults: &mut Vec<Fault>,
     ) -> Result<()> {
         let collection = &view.collection;
-        let is_full_pass = summary.from_seq == 0 && summary.next_block.is_none();
+        let is_full_pass = summary.from_seq == 0 && summary.resume_block.is_none();
         match is_full_pass {
             // The leaves after the ledger are in the log, and have been applied.
             true => {
-                let current = collection.erasures.load_full();
-                self.max_days = view.descriptor.settings.retain_max_days;
-                for leaf in current.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
+                let current_erasures = collection.erasures.load_full();
+                self.retain_max_days = view.descriptor.settings.retain_max_days;
+                for leaf in
+                    current_erasures.leaves.iter().filter(|leaf| leaf.seq >= summary.end_seq)
+                {
                     let erasure = collection.erasure_at(leaf.seq)?;
-                    let stored = collection.read_leaf(leaf.seq)?;
-                    self.logged.add(&erasure.positions);
-                    self.summarize(&erasure, &stored);
+                    let stored = collection.read_leaf_without_body(leaf.seq)?;
+                    self.logged_positions.add(&erasure.positions);
+                    self.add_to_summary(&erasure, &stored);
                 }
             }
             // Leaves that were not read may name the records.
-            false => self.logged.add(&collection.erasures.load().positions),
+            false => self.logged_positions.add(&collection.erasures.load().positions),
         }
-        self.missing.remove(&self.logged);
+        self.missing_positions.remove(&self.logged_positions);
         let fault = |seq: u64, detail: &str| {
             Fault::in_file(view, collection.dir.clone(), Some(seq), detail.to_owned())
         };
-        let missing = self.missing.iter().take(ENTRY_FAULTS_MAX);
+        let missing = self.missing_positions.iter().take(ENTRY_FAULTS_MAX);
         faults.extend(missing.map(|seq| {
             fault(seq, "the document is missing, and no erasure in the log names this record")
         }));
-        faults.extend(self.invalid.iter().map(|seq| fault(*seq, "the erasure is not readable")));
-        for &seq in self.still_present.iter().take(ENTRY_FAULTS_MAX) {
+        faults.extend(
+            self.invalid_leaf_seqs.iter().map(|seq| fault(*seq, "the erasure is not readable")),
+        );
+        for &seq in self.still_present_seqs.iter().take(ENTRY_FAULTS_MAX) {
             // The files may have been rewritten while they were read.
-            if matches!(collection.read(seq)?.slot, BodySlot::Live { .. }) {
+            if matches!(collection.read(seq)?.body_slot, LedgerBodySlot::Live { .. }) {
                 faults.push(fault(seq, "the document is erased, but still in the ledger"));
             }
         }
-        if is_full_pass && self.invalid.is_empty() && self.computed != *self.in_manifest {
+        if is_full_pass
+            && self.invalid_leaf_seqs.is_empty()
+            && self.computed_erasures != *self.manifest_erasures
+        {
             let detail = "the erasures in the manifest differ from those in the log".to_owned();
             faults.push(Fault::in_file(view, collection.dir.join(MANIFEST_NAME), None, detail));
         }
@@ -154,12 +175,12 @@ impl ErasureCheck {
 /// Names the erasures of a collection whose removal is not complete. This is not a fault, because it is the usual
 /// state for some seconds after an erasure.
 pub(crate) fn describe_pending_removals(view: &CollectionView) -> Option<String> {
-    let leaves = view.unremoved_erasures();
+    let erasure_seqs = view.unremoved_erasures();
     let name = &view.descriptor.name;
-    let count = leaves.len();
-    let first = leaves.first()?;
+    let count = erasure_seqs.len();
+    let first_seq = erasure_seqs.first()?;
     Some(format!(
-        "{name}: erased documents may still be in the files (waiting erasures: {count}, the first at seq {first}). A \
+        "{name}: erased documents may still be in the files (waiting erasures: {count}, the first at seq {first_seq}). A \
          server removes them within seconds, and so does the next command that writes, such as `blockdb seal {name}`. \
          This needs free disk space and undamaged files"
     ))

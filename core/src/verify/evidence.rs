@@ -1,6 +1,7 @@
-//! What the caller supplies to a verification: kept checkpoints, and a receipt or an answer. Their signatures are
-//! checked here, by keys alone. The signed roots are then compared with a ledger (`evidence_check.rs`), or with the
-//! log that a server shows (`checker`).
+//! What the caller supplies to a verification: kept checkpoints (`against`), and a receipt or an answer
+//! (`expect`). An *answer* is a query result with its completeness proof. Their signatures are checked here,
+//! by keys alone. The signed roots are then compared with a ledger (`evidence_check.rs`), or with the log
+//! that a server shows (`checker`).
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use crate::proof::answer::{Answer, is_answer};
 use crate::proof::history::{replaced_log, second_history};
 use crate::proof::keys::KeptCheckpoint;
 use crate::proof::{
-    CheckOptions, Checkpoint, LogName, Note, Receipt, Standing, TlogProof, check_receipt,
+    CheckOptions, CheckStatus, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt,
     decode_leaf,
 };
 use crate::verify::signatures::KnownKeys;
@@ -19,12 +20,12 @@ use crate::verify::{Fault, VerifyOptions, VerifyReport};
 /// The names of the arguments. A fault has one of them as its file if the data contradicts this argument, and no file
 /// is damaged.
 pub(crate) const ARG_AGAINST: &str = "against";
-pub(crate) const ARG_EXPECT: &str = "expect";
-pub(crate) const ARG_VERIFIER_KEY: &str = "verifier_key";
+pub(crate) const EXPECT_OPTION_NAME: &str = "expect";
+pub(crate) const VERIFIER_KEY_ARGUMENT_NAME: &str = "verifier_key";
 /// The topic of the warning about a checkpoint that a line `accept` has put aside.
-pub(super) const TOPIC_ACCEPTANCE: &str = "acceptance";
+pub(super) const TOPIC_SET_ASIDE_CHECKPOINT: &str = "acceptance";
 /// The topic of the warning about checkpoints of other databases.
-pub(super) const TOPIC_DATABASE: &str = "database";
+pub(super) const TOPIC_OTHER_DATABASE_CHECKPOINTS: &str = "database";
 
 /// A checkpoint, a receipt or an answer that the caller has supplied. It is not verified yet.
 pub(crate) struct EvidenceClaim {
@@ -40,20 +41,20 @@ enum ClaimContent {
     Answer(Box<Answer>),
 }
 
-/// A [`EvidenceClaim`] whose signature is valid.
+/// An [`EvidenceClaim`] whose signature is valid.
 pub(crate) struct VerifiedClaim {
-    pub argument: &'static str,
+    pub option_name: &'static str,
     /// Its checkpoint, as worded in a fault.
     pub description: &'static str,
     pub checkpoint: Checkpoint,
     /// The position and the bytes of the leaf of a receipt.
-    pub leaf: Option<(u64, Vec<u8>)>,
-    pub answer: Option<ProvenResult>,
+    pub receipt_leaf: Option<(u64, Vec<u8>)>,
+    pub proven_result: Option<ProvenResult>,
 }
 
 impl VerifyOptions {
     /// Whether the caller has supplied keys, checkpoints, a receipt or an answer.
-    pub(crate) fn has_evidence(&self) -> bool {
+    pub(crate) fn has_caller_evidence(&self) -> bool {
         self.verifier_keys.is_some() || self.against.is_some() || self.expect.is_some()
     }
 
@@ -62,10 +63,10 @@ impl VerifyOptions {
     pub(crate) fn claims(&self) -> Result<Vec<EvidenceClaim>> {
         let mut claims = self.all_claims()?;
         let Some(name) = &self.collection else { return Ok(claims) };
-        for argument in [ARG_AGAINST, ARG_EXPECT] {
-            let mut of_argument = claims.iter().filter(|it| it.argument == argument).peekable();
-            if let Some(&first) = of_argument.peek()
-                && of_argument.all(|it| it.collection() != name)
+        for argument in [ARG_AGAINST, EXPECT_OPTION_NAME] {
+            let mut argument_claims = claims.iter().filter(|it| it.argument == argument).peekable();
+            if let Some(&first) = argument_claims.peek()
+                && argument_claims.all(|it| it.collection() != name)
             {
                 return Err(unknown_log_error(&first.checkpoint.origin, name));
             }
@@ -82,17 +83,18 @@ impl VerifyOptions {
         };
         let mut claims = Vec::new();
         if let Some(notes) = &self.against {
-            let saved =
+            let kept_checkpoints =
                 KeptCheckpoint::parse_all(notes).map_err(|it| malformed_error(ARG_AGAINST, &it))?;
-            claims.extend(saved.into_iter().map(|saved| note_claim(ARG_AGAINST, saved)));
+            claims.extend(kept_checkpoints.into_iter().map(|saved| note_claim(ARG_AGAINST, saved)));
         }
         let key_file_checkpoints = self.verifier_keys.iter().flat_map(|keys| keys.checkpoints());
-        claims
-            .extend(key_file_checkpoints.map(|saved| note_claim(ARG_VERIFIER_KEY, saved.clone())));
+        claims.extend(
+            key_file_checkpoints.map(|saved| note_claim(VERIFIER_KEY_ARGUMENT_NAME, saved.clone())),
+        );
         if let Some(bytes) = &self.expect {
             claims.push(
                 EvidenceClaim::parse_expected(bytes)
-                    .map_err(|it| malformed_error(ARG_EXPECT, &it))?,
+                    .map_err(|it| malformed_error(EXPECT_OPTION_NAME, &it))?,
             );
         }
         Ok(claims)
@@ -100,7 +102,7 @@ impl VerifyOptions {
 
     /// The names of the logs that the claims are about, without the name of the database.
     #[cfg(all(feature = "cluster", feature = "client"))]
-    pub(crate) fn claimed_logs(&self) -> Result<Vec<String>> {
+    pub(crate) fn log_names_in_evidence(&self) -> Result<Vec<String>> {
         Ok(self.claims()?.iter().map(|it| log_name(&it.checkpoint).to_owned()).collect())
     }
 
@@ -115,7 +117,7 @@ impl VerifyOptions {
                 (ARG_AGAINST, ClaimContent::Note(note)) => {
                     options.against.get_or_insert_default().push_str(note)
                 }
-                (ARG_EXPECT, _) => options.expect.clone_from(&self.expect),
+                (EXPECT_OPTION_NAME, _) => options.expect.clone_from(&self.expect),
                 _ => {}
             }
         }
@@ -129,24 +131,29 @@ fn log_name(checkpoint: &Checkpoint) -> &str {
 
 /// Removes the checkpoints that the caller's file has of other databases, if it also has one of this database.
 /// Otherwise this can be a database that has replaced the right one.
-pub(crate) fn retain_this_database(
+pub(crate) fn retain_claims_of_this_database(
     claims: &mut Vec<EvidenceClaim>,
     keys: &KnownKeys,
     report: &mut VerifyReport,
 ) {
-    let Some((database, trusted_keys)) = keys.database().zip(keys.trusted.as_ref()) else { return };
-    let is_this_database =
+    let Some((database, trusted_keys)) = keys.database_name().zip(keys.trusted.as_ref()) else {
+        return;
+    };
+    let is_of_this_database =
         |it: &Checkpoint| LogName::of(&it.origin).database().strip_suffix('/') == Some(database);
-    if !trusted_keys.checkpoints().iter().any(|it| is_this_database(&it.checkpoint)) {
+    if !trusted_keys.checkpoints().iter().any(|it| is_of_this_database(&it.checkpoint)) {
         return;
     }
     let count_before = claims.len();
-    claims.retain(|it| it.argument != ARG_VERIFIER_KEY || is_this_database(&it.checkpoint));
+    claims.retain(|it| {
+        it.argument != VERIFIER_KEY_ARGUMENT_NAME || is_of_this_database(&it.checkpoint)
+    });
     if claims.len() < count_before {
         let text = format!(
             "this is {database}; your file also has checkpoints of other databases, which were not compared"
         );
-        report.assessment.mention(TOPIC_DATABASE, Standing::Open, text);
+        // `add_notice` adds a warning that does not count for the verdict. `Open` means neither proven nor refuted.
+        report.assessment.add_notice(TOPIC_OTHER_DATABASE_CHECKPOINTS, CheckStatus::Open, text);
     }
 }
 
@@ -160,7 +167,7 @@ impl EvidenceClaim {
             (TlogProof::parse(&receipt.proof)?.checkpoint, ClaimContent::Receipt(Box::new(receipt)))
         };
         let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
-        Ok(EvidenceClaim { argument: ARG_EXPECT, checkpoint, content })
+        Ok(EvidenceClaim { argument: EXPECT_OPTION_NAME, checkpoint, content })
     }
 
     /// The name of its collection.
@@ -185,18 +192,25 @@ impl EvidenceClaim {
             }),
             ClaimContent::Answer(answer) => keys
                 .verify(&answer.head.checkpoint)
-                .and_then(|_| ProvenResult::from_answer(&answer, &checkpoint))
+                .and_then(|_| ProvenResult::from_proof(&answer, &checkpoint))
                 .map(|it| ("the checkpoint of the answer given", None, Some(it))),
         };
         let origin = &checkpoint.origin;
-        let is_this_database =
+        let is_origin_in_database =
             |database: &str| origin.strip_prefix(database).is_some_and(|it| it.starts_with('/'));
         match verified {
-            Ok((description, leaf, answer)) => {
-                Ok(Some(VerifiedClaim { argument, description, checkpoint, leaf, answer }))
-            }
-            Err(_) if !keys.are_unreadable && !keys.database().is_some_and(is_this_database) => {
-                let database = keys.database().unwrap_or("a database without keys");
+            Ok((description, leaf, proven_result)) => Ok(Some(VerifiedClaim {
+                option_name: argument,
+                description,
+                checkpoint,
+                receipt_leaf: leaf,
+                proven_result,
+            })),
+            Err(_)
+                if !keys.are_recorded_keys_unreadable
+                    && !keys.database_name().is_some_and(is_origin_in_database) =>
+            {
+                let database = keys.database_name().unwrap_or("a database without keys");
                 Err(Error::invalid(format!(
                     "the checkpoint or receipt is of {origin:?}, this is {database}"
                 )))
@@ -217,10 +231,10 @@ impl VerifiedClaim {
     }
 
     /// A fault that names its argument and its collection.
-    pub fn fault(&self, description: impl Into<String>) -> Fault {
+    pub fn fault(&self, detail: impl Into<String>) -> Fault {
         Fault {
             collection: Some(self.collection().to_owned()),
-            ..Fault::new(self.argument, description)
+            ..Fault::new(self.option_name, detail)
         }
     }
 
@@ -234,49 +248,50 @@ impl VerifiedClaim {
     }
 
     /// A sentence if a line of the verifier keys accepts that the log `origin` does not continue this checkpoint.
-    pub fn waiver(&self, origin: &str, keys: &KnownKeys) -> Option<String> {
+    pub fn waiver_reason(&self, origin: &str, keys: &KnownKeys) -> Option<String> {
         let claimed_log = LogName::of(&self.checkpoint.origin);
         let current_log = LogName::of(origin);
-        let is_accepted = is_other_log(origin, &self.checkpoint.origin)
+        let is_accepted = is_other_generation(origin, &self.checkpoint.origin)
             && keys.trusted.as_ref().is_some_and(|keys| keys.separates(claimed_log, current_log));
         let description = self.description;
         is_accepted
             .then(|| format!("{description}, because the verifier keys accept {current_log} instead of {claimed_log}"))
     }
 
-    /// Reports that this checkpoint was not compared, for the reason that [`VerifiedClaim::waiver`] has given.
+    /// Reports that this checkpoint was not compared, for the reason that [`VerifiedClaim::waiver_reason`] has given.
     pub fn report_waiver(&self, reason: &str, report: &mut VerifyReport) {
         let name = self.collection();
         report.not_checked.push(format!("{name}: {reason}"));
         let text = format!(
             "your checkpoint of {name:?} was not compared, because you accept another log; keep a new one"
         );
-        report.assessment.mention(TOPIC_ACCEPTANCE, Standing::Open, text);
+        report.assessment.add_notice(TOPIC_SET_ASIDE_CHECKPOINT, CheckStatus::Open, text);
     }
 
     /// The text of the fault if `origin` is another log of its name, and lacks this checkpoint.
     pub fn fork_description(&self, origin: &str) -> Option<String> {
         let claimed_origin = &self.checkpoint.origin;
+        // The `number` of a log is its generation.
         let error = match LogName::of(claimed_origin).number < LogName::of(origin).number {
             true => second_history(&self.checkpoint, origin),
             false => replaced_log(origin, claimed_origin),
         };
-        is_other_log(origin, claimed_origin).then(|| error.detail().to_owned())
+        is_other_generation(origin, claimed_origin).then(|| error.detail().to_owned())
     }
 }
 
 impl Fault {
     /// Whether the data contradicts the caller's keys, checkpoints, receipt or answer. No file needs a repair then.
     pub fn is_of_argument(&self) -> bool {
-        [ARG_AGAINST, ARG_EXPECT, ARG_VERIFIER_KEY]
+        [ARG_AGAINST, EXPECT_OPTION_NAME, VERIFIER_KEY_ARGUMENT_NAME]
             .iter()
             .any(|argument| self.file == Path::new(argument))
     }
 }
 
 /// Whether two origins are those of different logs with one name.
-pub(crate) fn is_other_log(one: &str, other: &str) -> bool {
-    one != other && LogName::of(one).name == LogName::of(other).name
+pub(crate) fn is_other_generation(origin: &str, other_origin: &str) -> bool {
+    origin != other_origin && LogName::of(origin).name == LogName::of(other_origin).name
 }
 
 fn unknown_log_error(origin: &str, name: &str) -> Error {

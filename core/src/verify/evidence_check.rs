@@ -1,14 +1,14 @@
-//! Finds the log in a folder that each checkpoint, receipt and answer of the caller belongs to, and compares them with
-//! it.
+//! Finds the log in a folder that each checkpoint, receipt and answer (completeness proof) of the caller
+//! belongs to, and compares them with it. Each such file is a *claim*.
 
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::proof::LogName;
 use crate::proof::history::second_history;
 use crate::shard::state::{CollectionView, ShardState};
-use crate::verify::evidence::{VerifiedClaim, is_other_log};
+use crate::verify::evidence::{VerifiedClaim, is_other_generation};
 use crate::verify::signatures::{ExpectedRoot, KnownKeys};
 use crate::verify::{ErasedBy, Fault, Verification, VerifyReport, add_fault_once};
 
@@ -21,13 +21,13 @@ impl VerifiedClaim {
         report: &mut VerifyReport,
     ) -> Option<ExpectedRoot> {
         let origin = keys.origin(view).unwrap_or_default();
-        if let Some(reason) = self.waiver(&origin, keys) {
+        if let Some(reason) = self.waiver_reason(&origin, keys) {
             self.report_waiver(&reason, report);
             return None;
         }
         let size = self.checkpoint.size;
         let root = self.checkpoint.root;
-        let expected = ExpectedRoot::new(self.description, self.argument.into(), size, root);
+        let expected = ExpectedRoot::new(self.description, self.option_name.into(), size, root);
         Some(ExpectedRoot {
             fork_message: self.fork_description(&origin),
             is_from_caller: true,
@@ -42,7 +42,7 @@ impl VerifiedClaim {
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        let Some((seq, leaf)) = &self.leaf else { return Ok(()) };
+        let Some((seq, leaf)) = &self.receipt_leaf else { return Ok(()) };
         let name = &view.descriptor.name;
         let collection = &view.collection;
         let mut fault = |detail: &str| faults.push(Fault { seq: Some(*seq), ..self.fault(detail) });
@@ -56,7 +56,7 @@ impl VerifiedClaim {
             Ok(()) => fault("the record differs from the one in the receipt: it was rewritten"),
             Err(error) => add_fault_once(name, &collection.dir, error, faults)?,
         }
-        match erased_by(view, *seq) {
+        match find_erasure(view, *seq) {
             Ok(erased_by) => report.erased_by = erased_by,
             Err(error) => add_fault_once(name, &collection.dir, error, faults)?,
         }
@@ -65,13 +65,16 @@ impl VerifiedClaim {
 }
 
 /// The erasure of the record at `seq`. `None` if it was not erased.
-fn erased_by(view: &CollectionView, seq: u64) -> Result<Option<ErasedBy>> {
+fn find_erasure(view: &CollectionView, seq: u64) -> Result<Option<ErasedBy>> {
     let collection = &view.collection;
-    for leaf in collection.erasures.load_full().leaves_about(seq) {
-        let erasure = collection.erasure_at(leaf)?;
+    // `leaves_about` lists the erasure leaves that may name the record, newest first.
+    for erasure_seq in collection.erasures.load_full().leaves_about(seq) {
+        let erasure = collection.erasure_at(erasure_seq)?;
         if erasure.positions.contains(seq) {
-            let time = Timestamp::from_micros(collection.read_leaf(leaf)?.time_us).to_string();
-            return Ok(Some(ErasedBy { seq: leaf, time, reason: erasure.reason }));
+            let time =
+                Timestamp::from_micros(collection.read_leaf_without_body(erasure_seq)?.time_us)
+                    .to_string();
+            return Ok(Some(ErasedBy { seq: erasure_seq, time, reason: erasure.reason }));
         }
     }
     Ok(None)
@@ -79,42 +82,52 @@ fn erased_by(view: &CollectionView, seq: u64) -> Result<Option<ErasedBy>> {
 
 impl Verification<'_> {
     /// Whether `origin` names this collection's log, or did so before a restore or a recovery.
-    fn had_origin(&self, keys: &KnownKeys, view: &CollectionView, origin: &str) -> Result<bool> {
+    fn has_or_had_origin(
+        &self,
+        keys: &KnownKeys,
+        view: &CollectionView,
+        origin: &str,
+    ) -> Result<bool> {
         if keys.origin(view).as_deref() == Some(origin) {
             return Ok(true);
         }
-        if keys.are_unreadable {
+        if keys.are_recorded_keys_unreadable {
             // The keys contain the database's name. Without them, only the log's name is known.
             return Ok(origin.rsplit('/').next() == Some(&view.descriptor.log_name()));
         }
-        let current = keys.pairs.first().and_then(|pair| origin.strip_prefix(pair.log.name()));
-        let Some(log_name) = current.and_then(|rest| rest.strip_prefix('/')) else {
+        let origin_suffix =
+            keys.recorded_key_pairs.first().and_then(|pair| origin.strip_prefix(pair.log.name()));
+        let Some(log_name) = origin_suffix.and_then(|rest| rest.strip_prefix('/')) else {
             return Ok(false);
         };
         if log_name.split('~').next() != Some(&view.descriptor.name) {
             return Ok(false);
         }
         let state = self.shard.snapshot();
-        let current = &view.descriptor;
-        if has_recorded_log(&state, current, log_name)? {
+        let descriptor = &view.descriptor;
+        if has_recorded_log(&state, descriptor, log_name)? {
             return Ok(true);
         }
-        // A further group does not know the origins from before a restore, and no group those from before a recovery
-        // elsewhere. So the live collection takes the logs of its name that no dropped one had.
-        if current.status != CollectionStatus::Live
-            || !(state.is_secondary_group || current.recovered_seq.is_some())
+        // A group other than 0 does not know the origins from before a restore, and no group those from before a
+        // recovery elsewhere. So the live collection takes the logs of its name that no dropped one had.
+        if descriptor.status != CollectionStatus::Live
+            || !(state.is_secondary_group || descriptor.recovery_leaf_seq.is_some())
         {
             return Ok(false);
         }
         let others = state.collections.values().map(|other| &other.descriptor);
         for other in others.filter(|it| {
-            it.name == current.name && it.id != current.id && it.status.is_owned_here()
+            it.name == descriptor.name
+                && it.id != descriptor.id
+                && it.status.is_owned_by_this_group()
         }) {
             if has_recorded_log(&state, other, log_name)? {
                 return Ok(false);
             }
         }
-        Ok(keys.origin(view).is_some_and(|current| is_other_log(&current, origin)))
+        Ok(keys
+            .origin(view)
+            .is_some_and(|current_origin| is_other_generation(&current_origin, origin)))
     }
 
     /// The collection with whose log `claim` is compared. Adds a fault if there is none, or if another collection has
@@ -127,16 +140,19 @@ impl Verification<'_> {
     ) -> Result<Option<CollectionId>> {
         let state = self.shard.snapshot();
         let origin = &claim.checkpoint.origin;
-        let system = &state.collections[&state.system_id];
-        let live = state.by_name(claim.collection()).ok();
+        let system = &state.collections[&state.system_collection_id];
+        let live_collection = state.by_name(claim.collection()).ok();
         let is_former = |view: &&CollectionView| {
             view.descriptor.name == claim.collection()
-                && view.descriptor.status.is_owned_here()
-                && live.is_none_or(|live| live.collection.id != view.collection.id)
+                && view.descriptor.status.is_owned_by_this_group()
+                && live_collection.is_none_or(|live_collection| {
+                    live_collection.collection.id != view.collection.id
+                })
         };
         let mut log_id = None;
-        for view in live.into_iter().chain(state.collections.values().filter(is_former)) {
-            match self.had_origin(keys, view, origin) {
+        for view in live_collection.into_iter().chain(state.collections.values().filter(is_former))
+        {
+            match self.has_or_had_origin(keys, view, origin) {
                 Ok(false) => {}
                 Ok(true) => {
                     log_id = Some(view.collection.id);
@@ -154,13 +170,21 @@ impl Verification<'_> {
                 }
             }
         }
-        let successor = live.and_then(|live| Some((live.collection.id, keys.origin(live)?)));
-        match (log_id, successor.filter(|(_, live_origin)| is_other_log(live_origin, origin))) {
+        let successor = live_collection.and_then(|live_collection| {
+            Some((live_collection.collection.id, keys.origin(live_collection)?))
+        });
+        match (
+            log_id,
+            successor.filter(|(_, live_origin)| is_other_generation(live_origin, origin)),
+        ) {
             // The dropped log can be intact, but readers of that name get another history.
-            (Some(id), Some((live, live_origin))) if id != live => {
-                let earlier = LogName::of(origin);
-                let later = LogName::of(&live_origin);
-                if !keys.trusted.as_ref().is_some_and(|keys| keys.separates(earlier, later)) {
+            (Some(id), Some((live_id, live_origin))) if id != live_id => {
+                let earlier_log = LogName::of(origin);
+                let later_log = LogName::of(&live_origin);
+                // `separates` is true if the caller's keys accept that the two logs are different histories. Otherwise
+                // `second_history` builds the error.
+                if !keys.trusted.as_ref().is_some_and(|keys| keys.separates(earlier_log, later_log))
+                {
                     let error = second_history(&claim.checkpoint, &live_origin);
                     report
                         .faults
@@ -169,9 +193,9 @@ impl Verification<'_> {
             }
             (Some(_), _) => {}
             // A restore has lost that log, or this is a copy from before it.
-            (None, Some((live, _))) => log_id = Some(live),
+            (None, Some((live_id, _))) => log_id = Some(live_id),
             // The damage of the keys is already a fault.
-            (None, None) if keys.are_unreadable => {
+            (None, None) if keys.are_recorded_keys_unreadable => {
                 report.not_checked.push(format!("no log {origin:?} was found"))
             }
             (None, None) => report.faults.push(claim.missing_log_fault()),
@@ -181,14 +205,21 @@ impl Verification<'_> {
 }
 
 /// Whether a revision of a descriptor in this group has the log `log_name`.
-fn has_recorded_log(state: &ShardState, descriptor: &Descriptor, log_name: &str) -> Result<bool> {
-    if descriptor.id == state.system_id {
+fn has_recorded_log(
+    state: &ShardState,
+    descriptor: &CollectionDescriptor,
+    log_name: &str,
+) -> Result<bool> {
+    if descriptor.id == state.system_collection_id {
         // The first descriptor of the system collection is not stored.
         return Ok(log_name == descriptor.name);
     }
-    for leaf in state.collections[&state.system_id].history(descriptor.key().as_bytes())? {
-        if let BodySlot::Live { body, .. } = leaf.slot
-            && Descriptor::from_document(&Document::from_canonical(body)?)?.log_name() == log_name
+    for leaf in
+        state.collections[&state.system_collection_id].history(descriptor.key().as_bytes())?
+    {
+        if let LedgerBodySlot::Live { body, .. } = leaf.body_slot
+            && CollectionDescriptor::from_document(&Document::from_canonical(body)?)?.log_name()
+                == log_name
         {
             return Ok(true);
         }

@@ -1,15 +1,15 @@
-//! Verifies the files outside the collections' ledgers and tables: rendered texts, statistics and
-//! key files. Unknown files in the database folder are reported.
+//! Verifies the files outside the collections' ledgers and tables: rendered texts, statistics and key files.
+//! A rendered text is a TOML file that is generated from the system collection. Unknown files are reported.
 
 use std::path::Path;
 
 use crate::collection::metadata_toml::metadata_toml;
-use crate::collection::{Descriptor, SYSTEM_NAME};
+use crate::collection::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use crate::database::groups::GROUPS_FOLDER;
 use crate::disk::if_exists::if_exists;
 use crate::document::Document;
 use crate::error::{Result, Storage};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::shard::background::{statistics, toml_files};
 use crate::shard::state::{CollectionView, ShardState};
 use crate::verify::signatures::KnownKeys;
@@ -27,26 +27,29 @@ impl Verification<'_> {
         }
         let path = statistics::path(&env.dir, env.shard_number);
         if let Some(bytes) = self.shard.env.read_file(&path)?
-            && let Err(error) = statistics::decode(&bytes, env.database_id, env.shard_number, &path)
+            && let Err(error) =
+                statistics::decode(&bytes, env.system_collection_id, env.shard_number, &path)
         {
             report.faults.push(Fault { collection: None, ..error_to_fault("", &path, error)? });
         }
-        let owned_views =
-            state.collections.values().filter(|view| view.descriptor.status.is_owned_here());
-        for view in owned_views.filter(|view| view.collection.id != state.system_id) {
+        let owned_views = state
+            .collections
+            .values()
+            .filter(|view| view.descriptor.status.is_owned_by_this_group());
+        for view in owned_views.filter(|view| view.collection.id != state.system_collection_id) {
             let path = view.collection.dir.join("metadata.toml");
             let text = metadata_toml(&view.descriptor);
-            self.verify_rendered(&path, &text, Some(view), report)?;
+            self.verify_rendered_file(&path, &text, Some(view), report)?;
         }
-        let (path, text) = toml_files::render_registry(env, &state);
-        self.verify_rendered(&path, &text, None, report)?;
+        let (path, text) = toml_files::render_collections_toml(env, &state);
+        self.verify_rendered_file(&path, &text, None, report)?;
         for dir in [env.dir.clone(), env.dir.join("collections"), env.dir.join("global_metadata")] {
             self.report_unknown_files(&dir, &state, report)?;
         }
         Ok(())
     }
 
-    fn verify_rendered(
+    fn verify_rendered_file(
         &self,
         path: &Path,
         expected: &str,
@@ -60,16 +63,19 @@ impl Verification<'_> {
         // A crash may leave an older text, which the next open replaces. After a clean close the
         // file always exists. It can still be old, if a process was killed after renaming it and a
         // later power loss undid the rename.
-        let may_have_crashed = self.is_writer() || !self.database.is_unchanged_since_close();
+        let may_have_crashed =
+            self.is_open_for_writing() || !self.database.is_unchanged_since_close();
         let may_be_stale = may_have_crashed || (actual.is_some() && view.is_some());
         if may_be_stale {
-            match self.is_older_text(actual.as_deref(), view) {
+            match self.is_stale_rendering(actual.as_deref(), view) {
                 Ok(true) => {
                     report.not_checked.push(format!("{} is older than its record", path.display()));
                     return Ok(());
                 }
                 Ok(false) => {}
-                Err(error) => add_fault_once(SYSTEM_NAME, path, error, &mut report.faults)?,
+                Err(error) => {
+                    add_fault_once(SYSTEM_COLLECTION_NAME, path, error, &mut report.faults)?
+                }
             }
         }
         let offset = actual.as_deref().map(|actual| {
@@ -85,16 +91,20 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Whether the text is missing or was rendered from an earlier revision of the descriptor. The
-    /// registry combines revisions of many descriptors, so it is assumed to be old without a
-    /// comparison.
-    fn is_older_text(&self, actual: Option<&[u8]>, view: Option<&CollectionView>) -> Result<bool> {
+    /// Whether the text is missing or was rendered from an earlier revision of the descriptor.
+    /// `collections.toml` combines revisions of many descriptors, so it is assumed to be old without a comparison.
+    fn is_stale_rendering(
+        &self,
+        actual: Option<&[u8]>,
+        view: Option<&CollectionView>,
+    ) -> Result<bool> {
         let (Some(actual), Some(view)) = (actual, view) else { return Ok(true) };
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system_id];
+        let system = &state.collections[&state.system_collection_id];
         for leaf in system.history(view.descriptor.key().as_bytes())? {
-            if let BodySlot::Live { body, .. } = leaf.slot {
-                let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
+            if let LedgerBodySlot::Live { body, .. } = leaf.body_slot {
+                let descriptor =
+                    CollectionDescriptor::from_document(&Document::from_canonical(body)?)?;
                 if metadata_toml(&descriptor).as_bytes() == actual {
                     return Ok(true);
                 }
@@ -125,9 +135,9 @@ impl Verification<'_> {
             "keys",
             "admin.token",
             "backups",
-            crate::archive::CLAIMS_FILE,
-            crate::archive::SETTINGS_FILE,
-            crate::archive::BALLAST_FILE,
+            crate::archive::OWNERSHIP_CLAIMS_FILE,
+            crate::archive::ARCHIVE_SETTINGS_FILE,
+            crate::archive::RESERVED_SPACE_FILE,
         ];
         let Some(entries) = if_exists(self.shard.env.host.vfs.list(dir)).during("list", dir)?
         else {
@@ -135,9 +145,9 @@ impl Verification<'_> {
             return Ok(());
         };
         for entry in entries {
-            let is_collection = state.collections.keys().any(|id| id.folder() == entry.name);
+            let is_collection = state.collections.keys().any(|id| id.folder_name() == entry.name);
             let is_group =
-                entry.name == GROUPS_FOLDER && !self.shard.sealer.lock().groups.is_empty();
+                entry.name == GROUPS_FOLDER && !self.shard.sealer.lock().other_groups.is_empty();
             if is_collection || is_group || known_names.contains(&entry.name.as_str()) {
                 continue;
             }

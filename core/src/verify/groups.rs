@@ -15,7 +15,7 @@ impl Database {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
         let mut report = self.verify_groups(options, progress)?;
-        report.assess(options, ReportSource::Folder)?;
+        report.set_assessment(options, ReportSource::LocalFiles)?;
         Ok(report)
     }
 
@@ -24,46 +24,52 @@ impl Database {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let others = self.groups.open_groups();
-        let of_name = |name: &str| {
-            others
+        let other_groups = self.groups.open_groups();
+        let group_for_collection = |name: &str| {
+            other_groups
                 .iter()
                 .find(|group| group.shard.snapshot().by_name(name).is_ok())
                 .map_or(self, |group| &**group)
         };
-        if others.is_empty() || options.collection.is_some() {
-            let group = options.collection.as_deref().map_or(self, of_name);
+        if other_groups.is_empty() || options.collection.is_some() {
+            let group = options.collection.as_deref().map_or(self, group_for_collection);
             return Verification::new(group, options).run(progress);
         }
         let groups: Vec<&Database> =
-            std::iter::once(self).chain(others.iter().map(|group| &**group)).collect();
+            std::iter::once(self).chain(other_groups.iter().map(|group| &**group)).collect();
         // After a restore, a collection continues logs with other numbers.
-        let of_log = |log_name: &str| {
+        let group_number_for_log = |log_name: &str| {
             let found = groups.iter().copied().find(|group| group.has_log(log_name));
-            found.unwrap_or_else(|| of_name(LogName::of(log_name).name)).shard.env.group
+            found
+                .unwrap_or_else(|| group_for_collection(LogName::of(log_name).name))
+                .shard
+                .env
+                .group_id
         };
-        let total: u64 = groups.iter().map(|group| group.leaves_in_blocks()).sum();
+        let total: u64 = groups.iter().map(|group| group.sealed_leaf_count()).sum();
         let mut report = VerifyReport::default();
-        let mut before = 0;
+        let mut leaves_done = 0;
         for &group in &groups {
             if report.interrupted.is_some() {
-                let number = group.shard.env.group;
+                let number = group.shard.env.group_id;
                 report
                     .not_checked
                     .push(format!("group {number}: the run was interrupted before it"));
                 continue;
             }
-            let leaves = group.leaves_in_blocks();
-            let own = options.for_group(&|log_name| of_log(log_name) == group.shard.env.group)?;
-            let part =
-                Verification::new(group, &own).run(&|done, _| progress(before + done, total))?;
-            before += leaves;
-            report.add(part);
+            let leaf_count = group.sealed_leaf_count();
+            let group_options = options.for_group(&|log_name| {
+                group_number_for_log(log_name) == group.shard.env.group_id
+            })?;
+            let group_report = Verification::new(group, &group_options)
+                .run(&|done, _| progress(leaves_done + done, total))?;
+            leaves_done += leaf_count;
+            report.merge(group_report);
         }
         Ok(report)
     }
 
-    fn leaves_in_blocks(&self) -> u64 {
+    fn sealed_leaf_count(&self) -> u64 {
         let state = self.shard.snapshot();
         state.collections.values().map(|view| view.collection.ledger.position().end_seq).sum()
     }
@@ -71,7 +77,7 @@ impl Database {
 
 impl VerifyReport {
     /// Adds the report about another group.
-    pub(crate) fn add(&mut self, other: VerifyReport) {
+    pub(crate) fn merge(&mut self, other: VerifyReport) {
         self.collections.extend(other.collections);
         self.faults.extend(other.faults);
         self.not_checked.extend(other.not_checked);

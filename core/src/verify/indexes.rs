@@ -8,11 +8,11 @@ use std::sync::Arc;
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::lsm::{EntryRef, TableManifest, TableSet};
 use crate::proof::{Erasures, LeafKind};
-use crate::shard::derived::check_in_chunks;
-use crate::shard::secondary_index::{SecondaryIndex, record_keys};
+use crate::shard::derived_files::check_in_chunks;
+use crate::shard::secondary_index::{SecondaryIndex, index_keys_of_record};
 use crate::shard::state::CollectionView;
 use crate::verify::Fault;
 use crate::verify::tables::{self, EntrySum, TableEntryCheck};
@@ -20,33 +20,36 @@ use crate::verify::tables::{self, EntrySum, TableEntryCheck};
 /// One index and the expected sum over its entries.
 pub(crate) struct IndexCheck {
     index: Arc<SecondaryIndex>,
-    tables: Arc<TableSet>,
-    built_seq: u64,
+    index_tables: Arc<TableSet>,
+    built_end_seq: u64,
+    /// The records below this sequence number are flushed to tables.
     watermark_seq: u64,
-    expected: EntrySum,
+    expected_sum: EntrySum,
     is_sum_unknown: bool,
+    /// Whether the tables can have keys in the form of an earlier version.
     is_outdated: bool,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
 }
 
 /// Creates the checks for a collection's indexes. The caller must prevent changes of the manifest
-/// meanwhile. A state that `is_behind` the files can still have an index whose tables were dropped.
+/// meanwhile. A state that is older than the files (`is_behind_files`) can still have an index whose
+/// tables were dropped.
 pub(crate) fn begin_checks(
     view: &CollectionView,
     manifest: &TableManifest,
-    is_behind: bool,
+    is_behind_files: bool,
 ) -> Vec<IndexCheck> {
     let indexes = view.collection.indexes.load();
     let is_stored =
         |index: &SecondaryIndex| manifest.indexes.iter().any(|stored| stored.id == index.id);
     let new_check = |index: &Arc<SecondaryIndex>| IndexCheck {
         index: index.clone(),
-        tables: index.tables.load_full(),
-        built_seq: manifest.index(index.id).built_seq,
+        index_tables: index.tables.load_full(),
+        built_end_seq: manifest.index_tables(index.id).built_end_seq,
         watermark_seq: manifest.watermark_seq,
-        expected: EntrySum::default(),
-        is_sum_unknown: is_behind && !is_stored(index),
+        expected_sum: EntrySum::default(),
+        is_sum_unknown: is_behind_files && !is_stored(index),
         is_outdated: index.is_outdated(),
         erasures: view.collection.erasures.load_full(),
     };
@@ -77,7 +80,7 @@ pub(crate) fn add_leaves(
     };
     for chunk_sums in check_in_chunks(leaves, workers, sum_chunk)? {
         for (check, entries) in checks.iter_mut().zip(chunk_sums) {
-            check.expected.merge(entries.sum);
+            check.expected_sum.merge(entries.sum);
             check.is_sum_unknown |= entries.are_unknown;
         }
     }
@@ -89,23 +92,28 @@ fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntrie
     if leaf.kind != LeafKind::Record {
         return;
     }
-    let BodySlot::Live { body, .. } = &leaf.slot else {
+    let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else {
         // The lost document is already reported as a fault.
-        let is_lost = matches!(leaf.slot, BodySlot::Skipped);
+        let is_lost = matches!(leaf.body_slot, LedgerBodySlot::Skipped);
         sums.iter_mut().for_each(|entries| entries.are_unknown |= is_lost);
         return;
     };
     let document = Document::from_trusted(body.clone());
     for (check, entries) in checks.iter().zip(sums).filter(|(check, _)| check.covers(leaf.seq)) {
-        match record_keys(std::slice::from_ref(&check.index), &document, leaf.actor.as_deref()) {
+        match index_keys_of_record(
+            std::slice::from_ref(&check.index),
+            &document,
+            leaf.actor.as_deref(),
+        ) {
             Ok(keys) => {
                 // Outdated tables have other keys for this record, unless it was written after the upgrade.
-                let has_elements = keys.iter().any(|(_, keys)| keys.from_elements);
-                let has_new_values = || {
+                let has_elements = keys.iter().any(|(_, keys)| keys.has_array_element_values);
+                let differs_from_legacy_keys = || {
                     let object = document.try_to_object();
                     object.is_ok_and(|object| check.index.fields.differs_from_legacy(&object))
                 };
-                entries.are_unknown |= check.is_outdated && (has_elements || has_new_values());
+                entries.are_unknown |=
+                    check.is_outdated && (has_elements || differs_from_legacy_keys());
                 for key in keys.iter().flat_map(|(_, keys)| &keys.keys) {
                     entries.sum.add(key, leaf.seq, leaf.seq);
                 }
@@ -120,8 +128,8 @@ fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntrie
 impl IndexCheck {
     /// Whether the tables must hold the entries of the record at `seq`.
     fn covers(&self, seq: u64) -> bool {
-        let is_in_tables = match seq < self.index.since_seq {
-            true => seq < self.built_seq,
+        let is_in_tables = match seq < self.index.backfill_end_seq {
+            true => seq < self.built_end_seq,
             false => seq < self.watermark_seq,
         };
         is_in_tables && !self.erasures.contains(seq)
@@ -136,8 +144,16 @@ impl IndexCheck {
         workers: &Workers,
         faults: &mut Vec<Fault>,
     ) -> Result<u64> {
-        let expected = (!self.is_sum_unknown).then_some(self.expected);
-        tables::compare_with_ledger(view, &self, expected, from_seq, &self.tables, workers, faults)
+        let expected = (!self.is_sum_unknown).then_some(self.expected_sum);
+        tables::compare_with_ledger(
+            view,
+            &self,
+            expected,
+            from_seq,
+            &self.index_tables,
+            workers,
+            faults,
+        )
     }
 }
 
@@ -163,18 +179,19 @@ impl TableEntryCheck for IndexCheck {
         &self,
         view: &CollectionView,
         entry: &EntryRef<'_>,
-        is_explained: &mut bool,
+        is_sum_mismatch_explained: &mut bool,
     ) -> Result<bool> {
         if view.collection.is_erased(entry.seq) {
-            *is_explained |= !self.is_erased(entry.seq);
+            *is_sum_mismatch_explained |= !self.is_erased(entry.seq);
             return Ok(true);
         }
         let leaf = view.collection.ledger.read(entry.seq)?;
-        let Some(StoredLeaf { slot: BodySlot::Live { body, .. }, actor, .. }) = leaf else {
+        let Some(StoredLeaf { body_slot: LedgerBodySlot::Live { body, .. }, actor, .. }) = leaf
+        else {
             return Ok(false);
         };
         // A record without valid keys has no entries.
-        let index_keys = record_keys(
+        let index_keys = index_keys_of_record(
             std::slice::from_ref(&self.index),
             &Document::from_trusted(body),
             actor.as_deref(),
@@ -182,6 +199,7 @@ impl TableEntryCheck for IndexCheck {
         let has_key = index_keys.is_ok_and(|index_keys| {
             index_keys.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
         });
+        // In the tables of an index, the `rank` of an entry is its sequence number.
         Ok(has_key && entry.rank == entry.seq)
     }
 }
@@ -195,7 +213,7 @@ pub(crate) fn orphan_files(
     let dir = view.collection.dir.join("indexes");
     let mut live_paths = BTreeSet::new();
     for index in view.collection.indexes.load().iter() {
-        let tables = manifest.index(index.id).tables;
+        let tables = manifest.index_tables(index.id).tables;
         live_paths.extend(tables.iter().map(|meta| index.files.path(meta.number)));
     }
     names.map(|name| dir.join(name)).filter(|path| !live_paths.contains(path)).collect()

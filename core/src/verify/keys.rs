@@ -4,53 +4,60 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::database::proofs::keyring::{self, KeyPair, REVOCATION_HEADER, record_key};
+use crate::database::proofs::keyring::{self, KeyPair, REVOCATION_HEADER, key_pair_record_key};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::proof::{KeyKind, LogName, Note, VerifierKey, VerifierKeys};
 use crate::shard::state::CollectionView;
-use crate::verify::evidence::ARG_VERIFIER_KEY;
+use crate::verify::evidence::VERIFIER_KEY_ARGUMENT_NAME;
 use crate::verify::signatures::KnownKeys;
 use crate::verify::{Fault, Verification, VerifyReport};
 
 impl KnownKeys {
     /// The name of the database, with which its origins begin. `None` without recorded keys.
-    pub(crate) fn database(&self) -> Option<&str> {
+    pub(crate) fn database_name(&self) -> Option<&str> {
         // The lines of a revoked key have the longer names of single logs.
-        let logs = self.recorded.as_ref()?.iter().filter(|key| key.kind() == KeyKind::Log);
+        let logs = self.recorded_keys.as_ref()?.iter().filter(|key| key.kind() == KeyKind::Log);
         logs.map(VerifierKey::name).min_by_key(|name| name.len())
     }
 
     /// Whether the caller has only the keys of single logs of this database, and none for the collection `name`.
-    pub(crate) fn excludes(&self, name: &str) -> bool {
-        let Some((keys, database)) =
-            self.trusted.as_ref().filter(|_| self.are_pinned).zip(self.database())
+    pub(crate) fn caller_lacks_key_for(&self, name: &str) -> bool {
+        let Some((keys, database_name)) =
+            self.trusted.as_ref().filter(|_| self.are_from_caller).zip(self.database_name())
         else {
             return false;
         };
-        let lines = || keys.iter().filter(|key| key.kind() == KeyKind::Log).map(VerifierKey::name);
-        let is_of_log =
-            |line: &str| line.strip_prefix(database).is_some_and(|it| it.starts_with('/'));
-        lines().any(is_of_log)
-            && lines().all(|line| line != database && LogName::of(line).collection() != name)
+        let log_key_names =
+            || keys.iter().filter(|key| key.kind() == KeyKind::Log).map(VerifierKey::name);
+        let is_single_log_key = |key_name: &str| {
+            key_name.strip_prefix(database_name).is_some_and(|it| it.starts_with('/'))
+        };
+        log_key_names().any(is_single_log_key)
+            && log_key_names().all(|key_name| {
+                key_name != database_name && LogName::of(key_name).collection() != name
+            })
     }
 
     /// Adds a fault if the caller's keys are those of another database. Otherwise they would pass wherever nothing is
     /// signed, as after a restore without the signing keys.
     pub(crate) fn check_keys_match(&self, report: &mut VerifyReport) {
-        let Some(keys) = self.trusted.as_ref().filter(|_| self.are_pinned && !self.are_unreadable)
+        let Some(keys) = self
+            .trusted
+            .as_ref()
+            .filter(|_| self.are_from_caller && !self.are_recorded_keys_unreadable)
         else {
             return;
         };
         let is_database_key = |key: &VerifierKey| {
-            self.pairs.iter().any(|pair| pair.log.public_bytes() == key.public_bytes())
+            self.recorded_key_pairs.iter().any(|pair| pair.log.public_bytes() == key.public_bytes())
         };
-        let is_decided = report.collections.iter().any(|it| it.signed_size.is_some())
+        let has_signature_result = report.collections.iter().any(|it| it.signed_size.is_some())
             || report.faults.iter().any(|it| it.reason == Some(Reason::InvalidSignature));
-        if !is_decided && !keys.iter().any(is_database_key) {
+        if !has_signature_result && !keys.iter().any(is_database_key) {
             let fault = Fault::new(
-                ARG_VERIFIER_KEY,
+                VERIFIER_KEY_ARGUMENT_NAME,
                 "invalid signature: none of the verifier keys is a signing key of this database",
             );
             report.faults.push(Fault { reason: Some(Reason::InvalidSignature), ..fault });
@@ -61,17 +68,18 @@ impl KnownKeys {
     /// a caller who trusts the old key can verify signatures of the new one. The report names the
     /// new key, because only the operator can confirm the rotation.
     pub(crate) fn follow_rotations(&mut self, report: &mut VerifyReport) -> Result<()> {
-        if !self.are_pinned {
+        if !self.are_from_caller {
             return Ok(());
         }
         let Some(trusted) = &mut self.trusted else { return Ok(()) };
-        for (index, pair) in self.pairs.iter().enumerate() {
+        for (index, pair) in self.recorded_key_pairs.iter().enumerate() {
             // `verify_key_records` reports an invalid rotation.
-            let Ok(Some(predecessor)) = check_rotation(pair, &self.pairs[..index]) else {
+            let Ok(Some(predecessor)) = check_rotation(pair, &self.recorded_key_pairs[..index])
+            else {
                 continue;
             };
-            let added = successor_keys(trusted, &predecessor.log, &pair.log)?;
-            if added.is_empty() {
+            let new_log_keys = successor_keys(trusted, &predecessor.log, &pair.log)?;
+            if new_log_keys.is_empty() {
                 continue;
             }
             report.not_checked.push(format!(
@@ -83,11 +91,13 @@ impl KnownKeys {
                 Timestamp::from_micros(pair.created_us),
                 pair.log
             ));
-            let cose = match (&predecessor.cose, &pair.cose) {
-                (Some(predecessor), Some(cose)) => successor_keys(trusted, predecessor, cose)?,
+            let new_cose_keys = match (&predecessor.cose, &pair.cose) {
+                (Some(old_cose_key), Some(new_cose_key)) => {
+                    successor_keys(trusted, old_cose_key, new_cose_key)?
+                }
                 _ => Vec::new(),
             };
-            for key in added.into_iter().chain(cose) {
+            for key in new_log_keys.into_iter().chain(new_cose_keys) {
                 trusted.push(key)?;
             }
         }
@@ -102,16 +112,20 @@ fn successor_keys(
     old: &VerifierKey,
     new: &VerifierKey,
 ) -> Result<Vec<VerifierKey>> {
-    let is_same = |line: &VerifierKey, key: &VerifierKey| {
-        line.kind() == key.kind() && line.public_bytes() == key.public_bytes()
+    let is_same = |trusted_key: &VerifierKey, key: &VerifierKey| {
+        trusted_key.kind() == key.kind() && trusted_key.public_bytes() == key.public_bytes()
     };
-    let needs_no_successor =
-        |line: &VerifierKey| is_same(line, new) || (is_same(line, old) && line.until().is_some());
+    // `until` is the largest checkpoint size for which a revoked key is trusted, and `None` for other keys.
+    let needs_no_successor = |trusted_key: &VerifierKey| {
+        is_same(trusted_key, new) || (is_same(trusted_key, old) && trusted_key.until().is_some())
+    };
     if trusted.iter().any(needs_no_successor) {
         return Ok(Vec::new());
     }
-    let lines = trusted.iter().filter(|line| is_same(line, old) && new.covers(line.name()));
-    lines.map(|line| new.for_origin(line.name())).collect()
+    let matching_keys = trusted
+        .iter()
+        .filter(|trusted_key| is_same(trusted_key, old) && new.covers(trusted_key.name()));
+    matching_keys.map(|trusted_key| new.for_origin(trusted_key.name())).collect()
 }
 
 impl Verification<'_> {
@@ -121,20 +135,21 @@ impl Verification<'_> {
         keys: &KnownKeys,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        if self.database.parent.is_some() {
+        if self.database.group_zero.is_some() {
             // The verification of group 0 checks them.
             return Ok(());
         }
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system_id];
-        let pairs = &keys.pairs;
+        let system = &state.collections[&state.system_collection_id];
+        let pairs = &keys.recorded_key_pairs;
         for (index, pair) in pairs.iter().enumerate() {
             let (earlier_pairs, later_pairs) = (&pairs[..index], &pairs[index + 1..]);
-            let result = check_number(pair, index, &pairs[0])
+            let result = check_key_number(pair, index, &pairs[0])
                 .and_then(|()| check_rotation(pair, earlier_pairs).map(drop))
                 .and_then(|()| check_revocation(pair, later_pairs))
                 .and_then(|()| check_revisions(system, pair));
             let Err(error) = result else { continue };
+            // `place` is the file and the offset of a storage fault.
             if error.place().is_some() {
                 // The ledger or a table is damaged. The verification of that file reports it.
                 continue;
@@ -151,7 +166,7 @@ impl Verification<'_> {
         keys: &KnownKeys,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        if self.database.parent.is_some() {
+        if self.database.group_zero.is_some() {
             return Ok(());
         }
         let vfs = &*self.shard.env.host.vfs;
@@ -160,10 +175,10 @@ impl Verification<'_> {
         // No folder: the secrets are stored elsewhere.
         let Ok(entries) = vfs.list(&folder) else { return Ok(()) };
         let mut key_files: Vec<(PathBuf, u32, &VerifierKey)> = Vec::new();
-        for pair in &keys.pairs {
-            let [log, cose] = keyring::key_paths(dir, pair.number);
-            key_files.push((log, pair.number, &pair.log));
-            key_files.extend(pair.cose.iter().map(|key| (cose.clone(), pair.number, key)));
+        for pair in &keys.recorded_key_pairs {
+            let [checkpoint_key_path, cose_key_path] = keyring::key_paths(dir, pair.number);
+            key_files.push((checkpoint_key_path, pair.number, &pair.log));
+            key_files.extend(pair.cose.iter().map(|key| (cose_key_path.clone(), pair.number, key)));
         }
         for entry in &entries {
             let path = folder.join(&entry.name);
@@ -177,8 +192,8 @@ impl Verification<'_> {
                 }
             }
         }
-        let newest = keys.pairs.last().map(|pair| pair.number);
-        for (path, ..) in key_files.iter().filter(|(_, number, _)| Some(*number) == newest) {
+        let newest_number = keys.recorded_key_pairs.last().map(|pair| pair.number);
+        for (path, ..) in key_files.iter().filter(|(_, number, _)| Some(*number) == newest_number) {
             if entries.iter().all(|entry| folder.join(&entry.name) != *path) {
                 report.not_checked.push(format!("{}: the signing key is missing", path.display()));
             }
@@ -230,7 +245,7 @@ fn integrity_error(detail: impl Into<String>) -> Error {
 }
 
 /// Numbers start at 1 without gaps, and all keys have one name.
-fn check_number(pair: &KeyPair, index: usize, first: &KeyPair) -> Result<()> {
+fn check_key_number(pair: &KeyPair, index: usize, first: &KeyPair) -> Result<()> {
     if pair.number as usize != index + 1 {
         return Err(integrity_error(format!("number {} is missing", index + 1)));
     }
@@ -241,10 +256,10 @@ fn check_number(pair: &KeyPair, index: usize, first: &KeyPair) -> Result<()> {
     }
 }
 
-/// Checks that a key pair after the first is signed by itself and by one of the `earlier` ones, and returns that one.
-/// It is the last one, unless that was lost.
-fn check_rotation<'p>(pair: &KeyPair, earlier: &'p [KeyPair]) -> Result<Option<&'p KeyPair>> {
-    let note = match (earlier.is_empty(), &pair.rotation) {
+/// Checks that a key pair after the first is signed by itself and by one of `earlier_pairs`, and returns
+/// that one. It is the last one, unless that was lost.
+fn check_rotation<'p>(pair: &KeyPair, earlier_pairs: &'p [KeyPair]) -> Result<Option<&'p KeyPair>> {
+    let note = match (earlier_pairs.is_empty(), &pair.rotation) {
         (true, None) => return Ok(None),
         (false, Some(note)) => Note::parse(note)?,
         (true, Some(_)) => {
@@ -255,10 +270,10 @@ fn check_rotation<'p>(pair: &KeyPair, earlier: &'p [KeyPair]) -> Result<Option<&
     if note.text() != pair.rotation_text() {
         return Err(integrity_error("its rotation statement does not match the record"));
     }
-    for (index, signer) in earlier.iter().enumerate().rev() {
+    for (index, signer) in earlier_pairs.iter().enumerate().rev() {
         // The newest key signs a revocation. So one by a key in between is from before this rotation.
-        let was_revoked =
-            signer.revocation.is_some() && check_revocation(signer, &earlier[index + 1..]).is_ok();
+        let was_revoked = signer.revocation.is_some()
+            && check_revocation(signer, &earlier_pairs[index + 1..]).is_ok();
         if !was_revoked && note.signers(&[signer.log.clone(), pair.log.clone()])?.len() == 2 {
             return Ok(Some(signer));
         }
@@ -269,13 +284,13 @@ fn check_rotation<'p>(pair: &KeyPair, earlier: &'p [KeyPair]) -> Result<Option<&
 /// Checks that the revocations are signed by later keys.
 fn check_revocation(pair: &KeyPair, later_pairs: &[KeyPair]) -> Result<()> {
     let header = format!("{REVOCATION_HEADER}\n{}\n{}\n", pair.log.name(), pair.log);
-    let later: Vec<VerifierKey> = later_pairs.iter().map(|pair| pair.log.clone()).collect();
+    let later_keys: Vec<VerifierKey> = later_pairs.iter().map(|pair| pair.log.clone()).collect();
     for note in pair.revocations() {
         let note = Note::parse(note)?;
         if !note.text().starts_with(&header) {
             return Err(integrity_error("its revocation statement is about another key"));
         }
-        if note.signers(&later)?.is_empty() {
+        if note.signers(&later_keys)?.is_empty() {
             return Err(integrity_error("its revocation is not signed by a later key"));
         }
     }
@@ -284,13 +299,14 @@ fn check_revocation(pair: &KeyPair, later_pairs: &[KeyPair]) -> Result<()> {
 
 /// Checks that later revisions of the record only add a revocation.
 fn check_revisions(system: &CollectionView, pair: &KeyPair) -> Result<()> {
-    for leaf in system.history(record_key(pair.number).as_bytes())? {
-        let BodySlot::Live { body, .. } = leaf.slot else { continue };
-        let earlier = KeyPair::from_document(&Document::from_canonical(body)?)?;
-        let is_same = earlier.log == pair.log
-            && earlier.cose == pair.cose
-            && earlier.rotation == pair.rotation
-            && (earlier.revocation.is_none() || earlier.revocations().eq(pair.revocations()));
+    for leaf in system.history(key_pair_record_key(pair.number).as_bytes())? {
+        let LedgerBodySlot::Live { body, .. } = leaf.body_slot else { continue };
+        let earlier_revision = KeyPair::from_document(&Document::from_canonical(body)?)?;
+        let is_same = earlier_revision.log == pair.log
+            && earlier_revision.cose == pair.cose
+            && earlier_revision.rotation == pair.rotation
+            && (earlier_revision.revocation.is_none()
+                || earlier_revision.revocations().eq(pair.revocations()));
         if !is_same {
             let revision = leaf.revision.unwrap_or(1);
             return Err(integrity_error(format!(
@@ -302,22 +318,22 @@ fn check_revisions(system: &CollectionView, pair: &KeyPair) -> Result<()> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::proof::keys::sign_statement;
     use crate::proof::{KeyKind, SigningKey};
 
-    fn key(seed: u8) -> VerifierKey {
+    fn verifier_key(seed: u8) -> VerifierKey {
         SigningKey::from_seed("n/d", KeyKind::Log, &[seed; 32]).unwrap().verifier()
     }
 
     #[test]
     fn an_earlier_key_signs_a_rotation_in_the_place_of_a_lost_one_unless_it_was_revoked() {
-        let secret = |seed| SigningKey::from_seed("n/d", KeyKind::Log, &[seed; 32]).unwrap();
+        let signing_key = |seed| SigningKey::from_seed("n/d", KeyKind::Log, &[seed; 32]).unwrap();
         let pair = |seed: u8| KeyPair {
             number: seed.into(),
-            log: key(seed),
+            log: verifier_key(seed),
             cose: None,
             created_us: 0,
             overlap_until_us: 0,
@@ -325,32 +341,35 @@ mod tests {
             revocation: None,
             more_revocations: Vec::new(),
         };
-        let signer_of = |signer: u8, revoker: Option<u8>| {
+        let rotation_signer = |signer: u8, revoker: Option<u8>| {
             let mut third = pair(3);
-            let rotation = sign_statement(&third.rotation_text(), &[&secret(signer), &secret(3)]);
+            let rotation =
+                sign_statement(&third.rotation_text(), &[&signing_key(signer), &signing_key(3)]);
             third.rotation = Some(rotation.unwrap().to_string());
-            let text = format!("{REVOCATION_HEADER}\nn/d\n{}\n", key(1));
-            let revoke = |seed| sign_statement(&text, &[&secret(seed)]).unwrap().to_string();
+            let text = format!("{REVOCATION_HEADER}\nn/d\n{}\n", verifier_key(1));
+            let revoke = |seed| sign_statement(&text, &[&signing_key(seed)]).unwrap().to_string();
             let earlier = [KeyPair { revocation: revoker.map(revoke), ..pair(1) }, pair(2)];
             check_rotation(&third, &earlier).ok().flatten().map(|signer| signer.number)
         };
-        assert_eq!(signer_of(2, None), Some(2));
-        assert_eq!(signer_of(1, None), Some(1));
-        assert_eq!(signer_of(1, Some(3)), Some(1));
-        assert_eq!(signer_of(1, Some(2)), None);
-        assert_eq!(signer_of(9, None), None);
+        assert_eq!(rotation_signer(2, None), Some(2));
+        assert_eq!(rotation_signer(1, None), Some(1));
+        assert_eq!(rotation_signer(1, Some(3)), Some(1));
+        assert_eq!(rotation_signer(1, Some(2)), None);
+        assert_eq!(rotation_signer(9, None), None);
     }
 
     #[test]
     fn the_successor_of_a_trusted_key_is_trusted_unless_the_key_was_revoked() {
-        let (old, new) = (key(1), key(2));
-        let added =
+        let (old, new) = (verifier_key(1), verifier_key(2));
+        let added_keys =
             |lines: &str| successor_keys(&VerifierKeys::parse(lines).unwrap(), &old, &new).unwrap();
-        assert_eq!(added(&old.to_string()), std::slice::from_ref(&new));
-        let of_events = |key: &VerifierKey| key.for_origin("n/d/events").unwrap();
-        assert_eq!(added(&of_events(&old).to_string()), [of_events(&new)]);
-        for lines in [format!("{old} until 9"), format!("{old}\n{new}"), key(3).to_string()] {
-            assert!(added(&lines).is_empty(), "{lines}");
+        assert_eq!(added_keys(&old.to_string()), std::slice::from_ref(&new));
+        let for_events_log = |key: &VerifierKey| key.for_origin("n/d/events").unwrap();
+        assert_eq!(added_keys(&for_events_log(&old).to_string()), [for_events_log(&new)]);
+        for lines in
+            [format!("{old} until 9"), format!("{old}\n{new}"), verifier_key(3).to_string()]
+        {
+            assert!(added_keys(&lines).is_empty(), "{lines}");
         }
     }
 }

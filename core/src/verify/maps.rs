@@ -1,25 +1,27 @@
-//! Verifies the maps of a collection: the bytes of its run files, its newest map commitments, and an answer of the
-//! caller. The audit builds its own runs, so it also works on a folder that is read-only.
+//! Verifies the maps of a collection: the bytes of its run files, its newest map commitments, and an answer
+//! of the caller. A *map* is an index from which completeness proofs are made, stored in sorted *runs*. An
+//! *answer* is a query result with such a proof. The audit builds its own runs, so it also works on a folder
+//! that is read-only.
 
 use std::path::Path;
 
-use super::evidence::ARG_EXPECT;
-use super::scratch::with_scratch_dir;
+use super::evidence::EXPECT_OPTION_NAME;
+use super::scratch_folder::with_scratch_dir;
 use super::{Fault, VerifyOptions, VerifyReport, add_fault_once};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::ledger::{Ledger, StoredLeaf};
 use crate::maps::audit::{MapAudit, MapAuditResult};
 use crate::maps::{ProvenResult, RunFolder};
-use crate::proof::answer::Statement;
-use crate::proof::{LeafKind, Standing};
+use crate::proof::answer::MapCommitment;
+use crate::proof::{CheckStatus, LeafKind};
 
 /// The number of the newest map commitments that are audited. A monitor audits all of them as they arrive.
 const AUDITED_COMMITMENTS_MAX: usize = 100;
 /// The runs of a collection within these limits are built in memory.
-const IN_MEMORY_LEAVES: u64 = 1 << 17;
-const IN_MEMORY_BYTES: u64 = 32 << 20;
+const IN_MEMORY_LEAVES_MAX: u64 = 1 << 17;
+const IN_MEMORY_BYTES_MAX: u64 = 32 << 20;
 /// The number of positions that a sentence lists.
 const LISTED_SEQS_MAX: usize = 10;
 
@@ -30,13 +32,13 @@ pub(crate) struct AuditedLog<'a> {
     pub file: &'a Path,
     pub ledger: &'a Ledger,
     /// The run files of the database.
-    pub runs: Option<&'a RunFolder>,
+    pub map_run_folder: Option<&'a RunFolder>,
     /// Whether an erasure names a position.
     pub is_erased: &'a dyn Fn(u64) -> bool,
     /// Whether a leaf after a number of leaves may have erased one of them.
-    pub is_erased_after: &'a dyn Fn(u64) -> bool,
+    pub may_be_erased_after: &'a dyn Fn(u64) -> bool,
     /// The number of leaves, and the bytes of the documents.
-    pub size: (u64, u64),
+    pub leaf_count_and_bytes: (u64, u64),
 }
 
 /// Collects and audits the map commitments of a ledger. Messages call them statements.
@@ -48,7 +50,7 @@ pub(crate) struct MapCheck {
 impl MapCheck {
     pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
         if leaf.kind == LeafKind::Settings
-            && leaf.body().is_none_or(|body| Statement::is_claimed(leaf.kind, &body))
+            && leaf.body().is_none_or(|body| MapCommitment::is_claimed_by_leaf(leaf.kind, &body))
         {
             self.commitment_seqs.push(leaf.seq);
         }
@@ -58,21 +60,21 @@ impl MapCheck {
     pub fn finish(
         self,
         (log, host, options): (&AuditedLog<'_>, &Host, &VerifyOptions),
-        (expected, is_intact): (Option<&ProvenResult>, bool),
+        (expected_result, is_intact): (Option<&ProvenResult>, bool),
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
         let name = log.name;
         let mut not_checked = Vec::new();
-        let mut later_changes = 0;
+        let mut later_change_count = 0;
         let mut soft_deleted = None;
         let mut check = || {
-            if let Some(runs) = log.runs {
-                for error in runs.check(options)? {
+            if let Some(runs) = log.map_run_folder {
+                for error in runs.verify_runs(options)? {
                     add_fault_once(name, runs.dir(), error, faults)?;
                 }
             }
-            if self.commitment_seqs.is_empty() && expected.is_none() {
+            if self.commitment_seqs.is_empty() && expected_result.is_none() {
                 return Ok(None);
             }
             if !is_intact {
@@ -88,19 +90,19 @@ impl MapCheck {
                     ..Fault::new(file, detail)
                 })
             };
-            if let Some(expected) = expected {
+            if let Some(expected_result) = expected_result {
                 soft_deleted = compare_answer(
                     log,
-                    expected,
+                    expected_result,
                     options,
-                    &mut |seq, detail| report_fault(Path::new(ARG_EXPECT), seq, detail),
+                    &mut |seq, detail| report_fault(Path::new(EXPECT_OPTION_NAME), seq, detail),
                     &mut not_checked,
                 )?;
-                later_changes = expected.later_changes(log.ledger, options)?;
+                later_change_count = expected_result.count_later_changes(log.ledger, options)?;
             }
             self.audit(
                 (log, host),
-                expected,
+                expected_result,
                 options,
                 &mut |seq, detail| report_fault(log.file, seq, detail),
                 &mut not_checked,
@@ -119,7 +121,7 @@ impl MapCheck {
             // This concerns the archive, a purge, or a fault that the report has.
             Err(error) if error.code() != Code::Internal => {
                 let detail = format!("its statements: {}", error.detail());
-                match expected {
+                match expected_result {
                     Some(it) => report.add_not_compared(
                         name,
                         format!("{}, and {detail}", describe_answer(it)),
@@ -128,8 +130,8 @@ impl MapCheck {
                     None => not_checked.push(detail),
                 }
             }
-            checked => {
-                checked?.into_iter().for_each(|detail| report.add_not_compared(name, detail, true))
+            result => {
+                result?.into_iter().for_each(|detail| report.add_not_compared(name, detail, true))
             }
         }
         if let Some((field, seqs)) = soft_deleted {
@@ -139,45 +141,48 @@ impl MapCheck {
             );
             report.add_not_compared(name, text, true);
         }
-        if let Some(expected) = expected.filter(|_| later_changes > 0) {
+        if let Some(expected_result) = expected_result.filter(|_| later_change_count > 0) {
             let text = format!(
-                "the completeness proof is only about the first {} leaves; {later_changes} later records match its query or revise one that does",
-                expected.end()
+                "the completeness proof is only about the first {} leaves; {later_change_count} later records match its query or revise one that does",
+                expected_result.end_seq()
             );
-            report.assessment.mention("completeness", Standing::Open, text);
+            // A notice does not count for the verdict. `Open` means neither proven nor refuted.
+            report.assessment.add_notice("completeness", CheckStatus::Open, text);
         }
         report.not_checked.extend(not_checked.into_iter().map(|note| format!("{name}: {note}")));
         Ok(())
     }
 
-    /// Returns a sentence if the map commitment of the answer `expected` was not audited.
+    /// Returns a sentence if the map commitment of the answer `expected_result` was not audited.
     fn audit(
         &self,
         (log, host): (&AuditedLog<'_>, &Host),
-        expected: Option<&ProvenResult>,
-        cancel: &dyn Cancel,
+        expected_result: Option<&ProvenResult>,
+        cancel: &dyn Cancellation,
         report_fault: &mut dyn FnMut(u64, String),
         not_checked: &mut Vec<String>,
     ) -> Result<Option<String>> {
-        let (older, newest) = self
+        let (older_seqs, newest_seqs) = self
             .commitment_seqs
             .split_at(self.commitment_seqs.len().saturating_sub(AUDITED_COMMITMENTS_MAX));
-        let requested_seq = expected.map(|it| it.claim.statement.seq);
-        let should_audit = |seq: u64| newest.contains(&seq) || requested_seq == Some(seq);
-        let is_small = log.size.0 <= IN_MEMORY_LEAVES && log.size.1 <= IN_MEMORY_BYTES;
+        // The `claim` has the query of the answer, and its map commitment as `statement`.
+        let requested_seq = expected_result.map(|it| it.claim.statement.seq);
+        let should_audit = |seq: u64| newest_seqs.contains(&seq) || requested_seq == Some(seq);
+        let is_small = log.leaf_count_and_bytes.0 <= IN_MEMORY_LEAVES_MAX
+            && log.leaf_count_and_bytes.1 <= IN_MEMORY_BYTES_MAX;
         let findings = with_scratch_dir(host, is_small, |pool, dir| {
-            let folder = RunFolder::new(pool, dir, log.ledger.collection());
+            let folder = RunFolder::new(pool, dir, log.ledger.collection_id());
             let mut audit = MapAudit::new(log.ledger, &folder, cancel);
             audit.is_erased = log.is_erased;
             audit.run(&should_audit)
         })?;
-        let mut unchecked = Vec::new();
-        let mut unaudited = None;
-        let vouches = |finding: &MapAuditResult| match (finding, expected) {
+        let mut unchecked_commitments = Vec::new();
+        let mut unaudited_reason = None;
+        let covers_expected_result = |finding: &MapAuditResult| match (finding, expected_result) {
             (MapAuditResult::Valid(audited), Some(it)) => audited.vouches_for(&it.claim),
             _ => false,
         };
-        let is_audited = findings.iter().any(vouches);
+        let is_audited = findings.iter().any(covers_expected_result);
         for finding in findings {
             match finding {
                 MapAuditResult::Valid(_) => {}
@@ -188,58 +193,59 @@ impl MapCheck {
                     ),
                 ),
                 MapAuditResult::Unchecked(seq, reason) => {
-                    match expected.filter(|_| requested_seq == Some(seq) && !is_audited) {
+                    match expected_result.filter(|_| requested_seq == Some(seq) && !is_audited) {
                         Some(it) => {
-                            unaudited = Some(format!(
+                            unaudited_reason = Some(format!(
                                 "{} was not audited, because {reason}",
                                 describe_answer(it)
                             ))
                         }
-                        None => unchecked.push((seq, reason)),
+                        None => unchecked_commitments.push((seq, reason)),
                     }
                 }
             }
         }
-        if let Some((_, reason)) = unchecked.last() {
-            let seqs: Vec<u64> = unchecked.iter().rev().map(|(seq, _)| *seq).collect();
+        if let Some((_, reason)) = unchecked_commitments.last() {
+            let seqs: Vec<u64> = unchecked_commitments.iter().rev().map(|(seq, _)| *seq).collect();
             not_checked
                 .push(format!("the statements in leaves {}, because {reason}", format_seqs(&seqs)));
         }
-        if !older.is_empty() {
-            not_checked.push(format!("the maps of {} statements before the newest {AUDITED_COMMITMENTS_MAX}; `monitor --copy` audits all", older.len()));
+        if !older_seqs.is_empty() {
+            not_checked.push(format!("the maps of {} statements before the newest {AUDITED_COMMITMENTS_MAX}; `monitor --copy` audits all", older_seqs.len()));
         }
-        Ok(unaudited)
+        Ok(unaudited_reason)
     }
 }
 
 /// Names the caller's answer in a sentence about a comparison that was not made.
-fn describe_answer(expected: &ProvenResult) -> String {
-    format!("the answer given of {} leaves", expected.claim.covered)
+fn describe_answer(expected_result: &ProvenResult) -> String {
+    format!("the answer given of {} leaves", expected_result.claim.covered)
 }
 
 /// Compares the caller's answer with the log. Returns the field that marks soft-deleted records, and those of them
 /// that the answer counts.
 fn compare_answer(
     log: &AuditedLog<'_>,
-    expected: &ProvenResult,
-    cancel: &dyn Cancel,
+    expected_result: &ProvenResult,
+    cancel: &dyn Cancellation,
     report_fault: &mut dyn FnMut(u64, String),
     not_checked: &mut Vec<String>,
 ) -> Result<Option<(String, Vec<u64>)>> {
-    let comparison = expected.compare(log.ledger, cancel)?;
-    let claim = &expected.claim;
-    for (seqs, detail) in [
-        (&comparison.omitted, "leaves out"),
-        (&comparison.replaced, "shows as current the replaced"),
+    let comparison = expected_result.compare(log.ledger, cancel)?;
+    let claim = &expected_result.claim;
+    for (seqs, problem) in [
+        (&comparison.omitted_seqs, "leaves out"),
+        (&comparison.replaced_seqs, "shows as current the replaced"),
     ] {
         if let Some(first) = seqs.first() {
             report_fault(
                 *first,
-                format!("the answer given {detail} records in leaves {}", format_seqs(seqs)),
+                format!("the answer given {problem} records in leaves {}", format_seqs(seqs)),
             );
         }
     }
-    let is_erased_since = (log.is_erased_after)(claim.statement.end);
+    // `end` is the number of leaves that the map commitment covers.
+    let is_erased_since = (log.may_be_erased_after)(claim.statement.end);
     if let Some(totals) = comparison.actual_totals {
         let actual_totals =
             format!("the log gives the count {} and the sum {}", totals.count, totals.sum);
@@ -252,19 +258,19 @@ fn compare_answer(
             }
         }
     }
-    if !comparison.erased.is_empty() {
+    if !comparison.erased_seqs.is_empty() {
         not_checked.push(format!(
             "the documents of the answer given in leaves {}, which were erased since",
-            format_seqs(&comparison.erased)
+            format_seqs(&comparison.erased_seqs)
         ));
     }
     Ok(comparison.soft_deleted)
 }
 
 fn format_seqs(seqs: &[u64]) -> String {
-    let first: Vec<String> = seqs.iter().take(LISTED_SEQS_MAX).map(u64::to_string).collect();
-    match seqs.len() - first.len() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
+    let listed_seqs: Vec<String> = seqs.iter().take(LISTED_SEQS_MAX).map(u64::to_string).collect();
+    match seqs.len() - listed_seqs.len() {
+        0 => listed_seqs.join(", "),
+        more => format!("{} and {more} more", listed_seqs.join(", ")),
     }
 }

@@ -26,7 +26,7 @@ pub(crate) mod pending;
 pub(crate) mod recheck;
 mod report;
 pub(crate) mod retention_audit;
-pub(crate) mod scratch;
+pub(crate) mod scratch_folder;
 pub(crate) mod signatures;
 pub(crate) mod tables;
 pub(crate) mod verdict;
@@ -39,19 +39,19 @@ use std::sync::atomic::AtomicBool;
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::host::parallel::Workers;
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::Shard;
 use crate::shard::state::CollectionView;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 use crate::verify::evidence::VerifiedClaim;
 use crate::verify::signatures::KnownKeys;
 
-pub use crate::database::fault::Fault;
+pub use crate::database::verification_fault::Fault;
 pub use report::{ErasedBy, Interrupted, NotCompared, VerifiedCollection, VerifyReport};
-pub(crate) use report::{add_fault_once, error_to_fault, is_damage};
+pub(crate) use report::{add_fault_once, error_to_fault, is_damage_error};
 
 /// Options of a verification.
 #[derive(Clone, Debug, Default)]
@@ -81,11 +81,11 @@ pub struct VerifyOptions {
 impl VerifyOptions {
     pub(crate) fn is_stopped(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
-            || supervision::check_now().is_err()
+            || supervision::check_cancelled_now().is_err()
     }
 }
 
-impl Cancel for VerifyOptions {
+impl Cancellation for VerifyOptions {
     fn check(&self) -> Result<()> {
         if self.is_stopped() {
             Err(Error::new(Code::Closed, "the run was interrupted"))
@@ -96,7 +96,7 @@ impl Cancel for VerifyOptions {
 }
 
 /// The collection that each sentence of `not_checked` is about, if it is about one.
-type CollectionByLine = BTreeMap<String, String>;
+type CollectionByUncheckedMessage = BTreeMap<String, String>;
 
 /// The verification of the files of one group.
 pub(crate) struct Verification<'a> {
@@ -125,7 +125,7 @@ impl Database {
     ) -> Result<VerifyReport> {
         Verification::new(self, options).run_pass(
             only_names,
-            &mut CollectionByLine::new(),
+            &mut CollectionByUncheckedMessage::new(),
             progress,
         )
     }
@@ -140,11 +140,17 @@ impl Database {
         let state = self.shard.snapshot();
         // Nothing could end an alert about the whole folder.
         let is_live_file = |file: &Path| {
-            file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
+            file.starts_with(&env.dir)
+                && file != env.dir
+                && !state.is_discarded_file(&env.dir, file)
         };
         for fault in report.faults.iter().filter(|fault| is_live_file(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);
-            env.pool.damages().report(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
+            env.file_pool.damage_registry().report(&Error::corrupt(
+                &fault.file,
+                offset,
+                fault.what.as_str(),
+            ));
         }
     }
 }
@@ -156,15 +162,15 @@ impl<'a> Verification<'a> {
 
     /// Verifies the group, or one collection of it. The caller adds the verdict.
     pub fn run(&self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<VerifyReport> {
-        let mut collection_by_line = CollectionByLine::new();
+        let mut collection_by_line = CollectionByUncheckedMessage::new();
         let mut report = self.run_pass(None, &mut collection_by_line, progress)?;
         self.recheck(&mut report, &mut collection_by_line)?;
         // The caller's keys and files can be wrong, so such a run must not raise an alert or start a rebuild.
-        if !self.options.has_evidence() {
+        if !self.options.has_caller_evidence() {
             self.database.record_damage(&report);
         }
         if self.options.verifier_keys.is_some() {
-            report.warn_of_unsigned();
+            report.warn_of_unsigned_collections();
         }
         Ok(report)
     }
@@ -172,7 +178,7 @@ impl<'a> Verification<'a> {
     fn run_pass(
         &self,
         only_names: Option<&BTreeSet<String>>,
-        collection_by_line: &mut CollectionByLine,
+        collection_by_line: &mut CollectionByUncheckedMessage,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
         let clock = &self.shard.env.host.clock;
@@ -183,7 +189,7 @@ impl<'a> Verification<'a> {
         let mut claims = options.claims()?;
         let mut keys = self.known_keys(&mut report)?;
         keys.follow_rotations(&mut report)?;
-        evidence::retain_this_database(&mut claims, &keys, &mut report);
+        evidence::retain_claims_of_this_database(&mut claims, &keys, &mut report);
         let mut verified_claims = Vec::new();
         for claim in claims {
             let Some(verified) = claim.verify(&keys, &mut report.faults)? else { continue };
@@ -202,14 +208,14 @@ impl<'a> Verification<'a> {
         let is_whole_database = options.collection.is_none();
         if is_whole_database && report.interrupted.is_none() {
             self.verify_folder(&pass.keys, &mut report)?;
-        } else if !pass.keys.are_pinned && pass.keys.trusted.is_some() && !is_whole_database {
+        } else if !pass.keys.are_from_caller && pass.keys.trusted.is_some() && !is_whole_database {
             let detail =
                 "the system collection, whose keys were trusted because no others were given";
             report.not_checked.push(detail.to_owned());
         }
         // The keys are read first. If the check of the same file has listed its faults, they are
         // more precise than the error of that read.
-        if pass.keys.are_unreadable
+        if pass.keys.are_recorded_keys_unreadable
             && let Some((first, others)) = report.faults.split_first()
             && others.iter().any(|other| other.file == first.file)
         {
@@ -222,22 +228,23 @@ impl<'a> Verification<'a> {
     /// The collections to verify.
     fn views_to_verify(&self, pass: &VerifyPass) -> Result<Vec<CollectionView>> {
         let state = self.shard.snapshot();
-        let named = self.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
-        if named.is_none() && self.options.from_block.is_some() {
+        let named_collection =
+            self.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
+        if named_collection.is_none() && self.options.from_block.is_some() {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
-        let is_selected = |view: &&CollectionView| match named {
+        let is_selected = |view: &&CollectionView| match named_collection {
             // The caller's files can be about a dropped collection with this name.
-            Some(named) => {
-                view.collection.id == named.collection.id
+            Some(named_collection) => {
+                view.collection.id == named_collection.collection.id
                     || pass.claims.iter().any(|(id, _)| *id == view.collection.id)
             }
             // A collection that moves is verified by the group in which it is live.
-            None => view.descriptor.status.is_owned_here(),
+            None => view.descriptor.status.is_owned_by_this_group(),
         };
         let mut views: Vec<CollectionView> =
             state.collections.values().filter(is_selected).cloned().collect();
-        views.cold_sort_by(|a, b| {
+        views.size_optimized_sort_by(|a, b| {
             (&a.descriptor.name, a.collection.id).cmp(&(&b.descriptor.name, b.collection.id))
         });
         Ok(views)
@@ -248,7 +255,7 @@ impl<'a> Verification<'a> {
         pass: &VerifyPass,
         views: &[CollectionView],
         report: &mut VerifyReport,
-        collection_by_line: &mut CollectionByLine,
+        collection_by_line: &mut CollectionByUncheckedMessage,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<()> {
         let total: u64 = views.iter().map(|view| view.collection.ledger.position().end_seq).sum();
@@ -266,19 +273,19 @@ impl<'a> Verification<'a> {
                 progress(leaves_done + leaves, total)
             })?;
             leaves_done += view.collection.ledger.position().end_seq;
-            let added = report.not_checked[lines_before..].iter();
-            collection_by_line.extend(added.map(|line| (line.clone(), verified.name.clone())));
+            let new_lines = report.not_checked[lines_before..].iter();
+            collection_by_line.extend(new_lines.map(|line| (line.clone(), verified.name.clone())));
             report.collections.push(verified);
         }
         Ok(())
     }
 
     /// Whether this process has the database open for writing.
-    pub(crate) fn is_writer(&self) -> bool {
+    pub(crate) fn is_open_for_writing(&self) -> bool {
         !self.shard.env.read_only
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

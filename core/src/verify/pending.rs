@@ -8,7 +8,7 @@ use crate::collection::CollectionStatus;
 use crate::database::recovery_report::clock_skew_warning;
 use crate::error::Result;
 use crate::proof::LeafKind;
-use crate::shard::pending_records::{PendingPart, leaves};
+use crate::shard::pending_records::{PendingPart, pending_leaves};
 use crate::shard::state::CollectionView;
 use crate::verify::{Fault, Verification, VerifyReport, add_fault_once};
 
@@ -19,7 +19,7 @@ pub(crate) struct PendingCheck(Vec<Arc<PendingPart>>);
 #[derive(Default)]
 pub(crate) struct HashedPending {
     pub records: u64,
-    pub bytes: u64,
+    pub body_bytes: u64,
 }
 
 impl PendingCheck {
@@ -42,13 +42,16 @@ impl PendingCheck {
         let tables = view.collection.tables.load_full();
         let mut hashed = HashedPending::default();
         for part in self.0 {
-            let slots = part.part.slots.iter().zip(part.part.first_seq..);
-            for ((slot, seq), leaf) in slots.zip(leaves(std::slice::from_ref(&part))) {
+            let record_slots = part.batch_part.record_slots.iter().zip(part.batch_part.first_seq..);
+            for ((record_slot, seq), leaf) in
+                record_slots.zip(pending_leaves(std::slice::from_ref(&part)))
+            {
                 if seq < from_seq || seq >= view.end_seq || leaf.kind != LeafKind::Record {
                     continue;
                 }
-                let key = slot.key(&part.payload).unwrap_or_default();
-                let rank = view.collection.rank(leaf.revision.unwrap_or(1), seq);
+                let key = record_slot.key(&part.payload).unwrap_or_default();
+                // The rank orders the entries of one key in the tables: the revision, or `seq` if keys are personal.
+                let rank = view.collection.table_entry_rank(leaf.revision.unwrap_or(1), seq);
                 match tables.get_exact(key, rank, view.end_seq) {
                     Ok(Some(hit)) if hit.seq == seq => {}
                     Ok(_)
@@ -61,7 +64,7 @@ impl PendingCheck {
                     Err(error) => add_fault_once(&view.descriptor.name, &wal_dir, error, faults)?,
                 }
                 hashed.records += 1;
-                hashed.bytes += leaf.body.len() as u64;
+                hashed.body_bytes += leaf.body.len() as u64;
             }
         }
         Ok(hashed)
@@ -74,7 +77,9 @@ impl Verification<'_> {
         report
             .not_checked
             .extend(self.database.recovery.torn_tail_warning(self.shard.env.read_only));
-        report.not_checked.extend(clock_skew_warning(self.shard.clock().times_ahead_ms()));
+        report
+            .not_checked
+            .extend(clock_skew_warning(self.shard.clock_guard().commit_time_ahead_ms()));
     }
 
     /// Reports the first leaf that is dated in the future, and the last block before it. A restore
@@ -85,7 +90,8 @@ impl Verification<'_> {
         report: &mut VerifyReport,
     ) -> Result<()> {
         let now_us = self.shard.env.host.clock.wall_us();
-        let is_ahead = clock_skew_warning(self.shard.clock().times_ahead_ms().max(0)).is_some();
+        let is_ahead =
+            clock_skew_warning(self.shard.clock_guard().commit_time_ahead_ms().max(0)).is_some();
         if !is_ahead || view.descriptor.status != CollectionStatus::Live {
             return Ok(());
         }
@@ -96,7 +102,7 @@ impl Verification<'_> {
         let ledger = &view.collection.ledger;
         // Times never decrease, so a binary search finds the first block after the jump.
         let mut low = 0;
-        let mut high = ledger.position().blocks;
+        let mut high = ledger.position().block_count;
         while low < high {
             let middle = low + (high - low) / 2;
             match ledger.header(middle)? {

@@ -5,9 +5,9 @@ use std::path::Path;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::database::fault::Fault;
+use crate::database::verification_fault::Fault;
 use crate::error::{Code, Error, Result};
-use crate::proof::{Assessment, Removals, Standing};
+use crate::proof::{Assessment, CheckStatus, Removals};
 
 /// The data that was read from one collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -106,8 +106,10 @@ impl VerifyReport {
     /// Whether the run has ended without a fault, and has proven everything that the caller has asked for. Without
     /// keys and files, a server's claim is enough. `assessment` has the details.
     pub fn is_clean(&self) -> bool {
+        // `requirements` has an entry for everything that the check has looked at.
         let is_proven = self.assessment.requirements.is_empty()
-            || self.assessment.standing() <= Standing::Claimed;
+            // Standings are ordered from the best to the worst: proven, claimed by the server, open, failed.
+            || self.assessment.standing() <= CheckStatus::Claimed;
         self.faults.is_empty()
             && self.not_compared.is_none()
             && self.interrupted.is_none()
@@ -116,7 +118,7 @@ impl VerifyReport {
 
     /// Sets the duration and the rate.
     pub(crate) fn set_seconds(&mut self, seconds: f64) {
-        let records: u64 = self.collections.iter().map(|each| each.records).sum();
+        let records: u64 = self.collections.iter().map(|collection| collection.records).sum();
         self.seconds = seconds;
         if seconds > 0.0 {
             self.records_per_second = records as f64 / seconds;
@@ -124,10 +126,19 @@ impl VerifyReport {
     }
 
     /// Adds a comparison that was not made, also to `not_checked`.
-    pub(crate) fn add_not_compared(&mut self, collection: &str, what: String, is_unaudited: bool) {
-        self.not_checked.push(format!("{collection}: {what}"));
+    pub(crate) fn add_not_compared(
+        &mut self,
+        collection: &str,
+        description: String,
+        is_unaudited: bool,
+    ) {
+        self.not_checked.push(format!("{collection}: {description}"));
         let collection = collection.to_owned();
-        self.not_compared.get_or_insert(NotCompared { collection, what, is_unaudited });
+        self.not_compared.get_or_insert(NotCompared {
+            collection,
+            what: description,
+            is_unaudited,
+        });
     }
 }
 
@@ -148,15 +159,16 @@ pub(crate) fn add_fault_once(
 }
 
 /// Whether the error is about stored bytes. `unsupported` means that a file has a newer format.
-pub(crate) fn is_damage(error: &Error) -> bool {
+pub(crate) fn is_damage_error(error: &Error) -> bool {
     matches!(error.code(), Code::Corrupt | Code::Unsupported)
 }
 
 /// Converts damage or a failed read into a fault. Any other error ends the verification.
 pub(crate) fn error_to_fault(collection: &str, path: &Path, error: Error) -> Result<Fault> {
-    if !is_damage(&error) && error.code() != Code::StorageFailed {
+    if !is_damage_error(&error) && error.code() != Code::StorageFailed {
         return Err(error);
     }
+    // `place` is the file and the offset of a storage fault.
     let (file, offset) = error.place().map_or((path, None), |(file, offset)| (file, offset));
     let collection = Some(collection.to_owned());
     Ok(Fault { offset, collection, reason: error.reason(), ..Fault::new(file, error.detail()) })

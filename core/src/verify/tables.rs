@@ -1,13 +1,14 @@
 //! Compares a collection's manifest, tables and indexes with its ledger, without holding them in memory.
-//! Both sides add up a hash of (key, revision, sequence number) per record, in any order. Only if
-//! the sums differ are the entries looked up one by one, to report the wrong ones.
+//! Both sides add up a hash of (key, rank, sequence number) per record, in any order. The *rank* orders the
+//! entries of one key: it is the revision or the sequence number. Only if the sums differ are the entries
+//! looked up one by one, to report the wrong ones.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::archive::is_object;
+use crate::archive::is_archive_object;
 use crate::collection::CollectionStatus;
 use crate::error::Result;
 use crate::host::parallel::Workers;
@@ -18,12 +19,12 @@ use crate::lsm::manifest::MANIFEST_NAME;
 use crate::lsm::{EntryRef, TableManifest, TableSet};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::state::CollectionView;
-use crate::verify::{Fault, Verification, VerifyReport, error_to_fault, indexes, is_damage};
+use crate::verify::{Fault, Verification, VerifyReport, error_to_fault, indexes, is_damage_error};
 
 /// Limit of faults that name single table entries.
 pub(crate) const ENTRY_FAULTS_MAX: usize = 20;
 
-/// An order-independent sum over (key, revision, sequence number).
+/// An order-independent sum over (key, rank, sequence number).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EntrySum {
     sum: u128,
@@ -57,14 +58,14 @@ impl Verification<'_> {
         let collection = &view.collection;
         let path = collection.dir.join(MANIFEST_NAME);
         let fault = |detail: &str| Fault::in_file(view, path.clone(), None, detail.to_owned());
-        let work = collection.lsm_state.lock();
+        let lsm_state = collection.lsm_state.lock();
         let is_purged = view.descriptor.status == CollectionStatus::Purged;
         // A purge first records its status. The new manifest is written last, under this lock.
-        let is_purging = match self.is_writer() {
-            true => !collection.purged.load(Ordering::Acquire),
+        let is_purging = match self.is_open_for_writing() {
+            true => !collection.is_purged.load(Ordering::Acquire),
             false => !self.database.is_unchanged_since_close(),
         };
-        match TableManifest::load(&self.shard.env.pool, &collection.dir, collection.id.0) {
+        match TableManifest::load(&self.shard.env.file_pool, &collection.dir, collection.id.0) {
             Err(error) => faults.push(error_to_fault(&view.descriptor.name, &path, error)?),
             // The writer replaces the manifest with each flush and each compaction.
             Ok(Some(_)) if self.shard.env.has_external_writer => {}
@@ -73,33 +74,34 @@ impl Verification<'_> {
                     .not_checked
                     .push(format!("{}: it is being purged", collection.dir.display()));
             }
-            Ok(None) if work.manifest.watermark_seq > 0 || is_purged => {
+            Ok(None) if lsm_state.manifest.watermark_seq > 0 || is_purged => {
                 faults.push(fault("the manifest is missing"));
             }
             Ok(Some(stored))
                 if (&stored.tables, &stored.indexes)
-                    != (&work.manifest.tables, &work.manifest.indexes) =>
+                    != (&lsm_state.manifest.tables, &lsm_state.manifest.indexes) =>
             {
                 faults.push(fault("the manifest names other tables than those in use"));
             }
             Ok(_) => {}
         }
-        if self.is_writer() || self.shard.env.has_external_writer {
+        if self.is_open_for_writing() || self.shard.env.has_external_writer {
             return Ok(());
         }
         let vfs = &self.shard.env.host.vfs;
         let entries = vfs.list(&collection.dir).unwrap_or_default();
         let is_orphan = |name: &str| {
             let number = collection.table_files.parse_number(name);
-            number
-                .is_some_and(|number| work.manifest.tables.iter().all(|meta| meta.number != number))
+            number.is_some_and(|number| {
+                lsm_state.manifest.tables.iter().all(|meta| meta.number != number)
+            })
         };
         let entries = entries.iter().filter(|entry| is_orphan(&entry.name));
         let mut orphans: Vec<PathBuf> =
             entries.map(|entry| collection.dir.join(&entry.name)).collect();
         let index_entries = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
         let names = index_entries.into_iter().map(|entry| entry.name);
-        orphans.extend(indexes::orphan_files(view, &work.manifest, names));
+        orphans.extend(indexes::orphan_files(view, &lsm_state.manifest, names));
         if self.database.is_unchanged_since_close()
             && !orphans.is_empty()
             && vfs
@@ -135,18 +137,18 @@ pub(crate) trait TableEntryCheck: Sync {
         false
     }
 
-    /// Whether the entry matches its record in the ledger. Sets `is_explained` if the record explains why the sums
+    /// Whether the entry matches its record in the ledger. Sets the flag if the record explains why the sums
     /// differ.
     fn matches_ledger(
         &self,
         view: &CollectionView,
         entry: &EntryRef<'_>,
-        is_explained: &mut bool,
+        is_sum_mismatch_explained: &mut bool,
     ) -> Result<bool>;
 }
 
 /// The tables that map the keys of a collection, and the expected sum over their entries.
-pub(crate) struct KeyCheck<'v> {
+pub(crate) struct KeyTableCheck<'v> {
     view: &'v CollectionView,
     tables: Arc<TableSet>,
     watermark_seq: u64,
@@ -157,14 +159,21 @@ pub(crate) struct KeyCheck<'v> {
     misplaced_key_seqs: Vec<u64>,
 }
 
-impl<'v> KeyCheck<'v> {
+impl<'v> KeyTableCheck<'v> {
     /// Begins before the leaves are read. The caller must prevent changes of the manifest meanwhile.
     pub fn new(view: &'v CollectionView, watermark_seq: u64) -> Self {
         let collection = &view.collection;
         let erasures = collection.has_personal_keys.then(|| collection.erasures.load_full());
         let tables = collection.tables.load_full();
         let expected = EntrySum::default();
-        KeyCheck { view, tables, watermark_seq, expected, erasures, misplaced_key_seqs: Vec::new() }
+        KeyTableCheck {
+            view,
+            tables,
+            watermark_seq,
+            expected,
+            erasures,
+            misplaced_key_seqs: Vec::new(),
+        }
     }
 
     /// Adds the next leaf.
@@ -179,7 +188,7 @@ impl<'v> KeyCheck<'v> {
         if let (LeafKind::Record, Some(key), true) =
             (leaf.kind, &leaf.key, leaf.seq < self.watermark_seq)
         {
-            let rank = self.view.collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
+            let rank = self.view.collection.table_entry_rank(leaf.revision.unwrap_or(1), leaf.seq);
             self.expected.add(key, rank, leaf.seq);
         }
     }
@@ -207,7 +216,7 @@ impl<'v> KeyCheck<'v> {
     }
 }
 
-impl TableEntryCheck for KeyCheck<'_> {
+impl TableEntryCheck for KeyTableCheck<'_> {
     const MISMATCH_MESSAGE: &'static str =
         "an entry of the table does not match the record in the ledger";
 
@@ -225,16 +234,17 @@ impl TableEntryCheck for KeyCheck<'_> {
         &self,
         view: &CollectionView,
         entry: &EntryRef<'_>,
-        is_explained: &mut bool,
+        is_sum_mismatch_explained: &mut bool,
     ) -> Result<bool> {
         let collection = &view.collection;
         if collection.has_personal_keys && collection.is_erased(entry.seq) {
-            *is_explained |= !self.is_erased(entry.seq);
+            *is_sum_mismatch_explained |= !self.is_erased(entry.seq);
             return Ok(true);
         }
-        let leaf = collection.ledger.read_leaf(entry.seq)?;
+        let leaf = collection.ledger.read_leaf_without_body(entry.seq)?;
         let is_same = |leaf: StoredLeaf| {
-            let rank = leaf.revision.map(|revision| collection.rank(revision, leaf.seq));
+            let rank =
+                leaf.revision.map(|revision| collection.table_entry_rank(revision, leaf.seq));
             leaf.key.as_deref() == Some(entry.key) && rank == Some(entry.rank)
         };
         Ok(leaf.is_some_and(is_same))
@@ -255,38 +265,38 @@ struct TableTotals {
 /// gives. Without it, they are only read. Returns the number of entries.
 pub(crate) fn compare_with_ledger<R: TableEntryCheck>(
     view: &CollectionView,
-    rules: &R,
+    entry_check: &R,
     expected: Option<EntrySum>,
     from_seq: u64,
     tables: &TableSet,
     workers: &Workers,
     faults: &mut Vec<Fault>,
 ) -> Result<u64> {
-    let scan = workers.map_each(tables.tables(), |table| {
-        let mut scan = TableTotals::default();
+    let totals_by_table = workers.map_owned(tables.tables(), |table| {
+        let mut totals = TableTotals::default();
         let checked = table.verify(&mut |entry| {
-            supervision::check()?;
-            if rules.is_record_entry(&entry) {
-                scan.count += 1;
-                if entry.seq >= from_seq && !rules.is_erased(entry.seq) {
-                    scan.sum.add(entry.key, entry.rank, entry.seq);
+            supervision::check_cancelled()?;
+            if entry_check.is_record_entry(&entry) {
+                totals.count += 1;
+                if entry.seq >= from_seq && !entry_check.is_erased(entry.seq) {
+                    totals.sum.add(entry.key, entry.rank, entry.seq);
                 }
             }
             Ok(())
         });
         let fault =
             checked.err().map(|error| error_to_fault(&view.descriptor.name, &table.path(), error));
-        Ok(TableTotals { fault: fault.transpose()?, ..scan })
+        Ok(TableTotals { fault: fault.transpose()?, ..totals })
     })?;
-    let is_readable = scan.iter().all(|table| table.fault.is_none());
-    let count = scan.iter().map(|table| table.count).sum();
+    let is_readable = totals_by_table.iter().all(|totals| totals.fault.is_none());
+    let count = totals_by_table.iter().map(|totals| totals.count).sum();
     let mut sum = EntrySum::default();
-    for table in scan {
-        sum.merge(table.sum);
-        faults.extend(table.fault);
+    for totals in totals_by_table {
+        sum.merge(totals.sum);
+        faults.extend(totals.fault);
     }
     if let Some(expected) = expected.filter(|expected| is_readable && sum != *expected) {
-        locate_wrong_entries(view, rules, (sum, expected), tables, faults)?;
+        locate_wrong_entries(view, entry_check, (sum, expected), tables, faults)?;
     }
     Ok(count)
 }
@@ -295,26 +305,28 @@ pub(crate) fn compare_with_ledger<R: TableEntryCheck>(
 /// ledger to report the wrong ones.
 fn locate_wrong_entries<R: TableEntryCheck>(
     view: &CollectionView,
-    rules: &R,
+    entry_check: &R,
     (sum, expected): (EntrySum, EntrySum),
     tables: &TableSet,
     faults: &mut Vec<Fault>,
 ) -> Result<()> {
     // The sum lacks the leaves of a lost object, and each entry would cost a request.
-    if faults.iter().any(|fault| is_object(&fault.file)) {
+    if faults.iter().any(|fault| is_archive_object(&fault.file)) {
         return Ok(());
     }
     let faults_before = faults.len();
     let mut has_damaged_leaf = false;
-    let mut is_explained = false;
+    let mut is_sum_mismatch_explained = false;
     for table in tables.tables() {
         table.verify(&mut |entry| {
-            if faults.len() - faults_before >= ENTRY_FAULTS_MAX || !rules.is_record_entry(&entry) {
+            if faults.len() - faults_before >= ENTRY_FAULTS_MAX
+                || !entry_check.is_record_entry(&entry)
+            {
                 return Ok(());
             }
-            match rules.matches_ledger(view, &entry, &mut is_explained) {
+            match entry_check.matches_ledger(view, &entry, &mut is_sum_mismatch_explained) {
                 // The check of the ledger reports damaged leaves.
-                Err(error) if is_damage(&error) => has_damaged_leaf = true,
+                Err(error) if is_damage_error(&error) => has_damaged_leaf = true,
                 Err(error) => return Err(error),
                 Ok(true) => {}
                 // The sequence number names the record. Its key would show data to callers that may only verify.
@@ -328,9 +340,9 @@ fn locate_wrong_entries<R: TableEntryCheck>(
         })?;
     }
     // The tables may have entries of damaged leaves, which the sum of the ledger lacks.
-    is_explained |= has_damaged_leaf && faults_before > 0;
-    if faults.len() == faults_before && !is_explained {
-        let detail = rules.count_mismatch_message(sum.count, expected.count);
+    is_sum_mismatch_explained |= has_damaged_leaf && faults_before > 0;
+    if faults.len() == faults_before && !is_sum_mismatch_explained {
+        let detail = entry_check.count_mismatch_message(sum.count, expected.count);
         faults.push(Fault::in_file(view, view.collection.dir.join(MANIFEST_NAME), None, detail));
     }
     Ok(())

@@ -19,33 +19,36 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
     let db = Options::new().host(host).open("/db").unwrap();
     let database = db.database();
     let shard = &db.database().shard;
-    let [kept, moved] = ["kept", "moved"].map(|name| {
+    let [staying_view, moved_view] = ["kept", "moved"].map(|name| {
         db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
         shard.snapshot().by_name(name).unwrap().clone()
     });
-    let order = MoveToken { id: moved.collection.id, stamp: 1 };
-    MoveSource(shard).stop_writes(order, &moved.descriptor).unwrap();
-    MoveSource(shard).mark_moved(order).unwrap();
+    // `stamp` is the fencing token of the move.
+    let token = MoveToken { id: moved_view.collection.id, stamp: 1 };
+    MoveSource(shard).stop_writes(token, &moved_view.descriptor).unwrap();
+    MoveSource(shard).mark_moved(token).unwrap();
 
-    let files = [kept, moved].map(|view| view.collection.dir.join("blockchain_000001.dat"));
+    let files =
+        [staying_view, moved_view].map(|view| view.collection.dir.join("blockchain_000001.dat"));
     let faults = files.iter().map(|file| Fault::new(file, "the file is missing")).collect();
     let report = VerifyReport { faults, ..VerifyReport::default() };
-    let damages = shard.env.pool.damages();
+    let damage_registry = shard.env.file_pool.damage_registry();
     let damaged_files =
-        || -> Vec<PathBuf> { damages.list().into_iter().map(|it| it.file).collect() };
-    let check = || {
+        || -> Vec<PathBuf> { damage_registry.list().into_iter().map(|it| it.file).collect() };
+    let check_only_staying_file_is_listed = || {
         database.record_damage(&report);
         assert_eq!(damaged_files(), files[..1]);
         // Other readers note every damaged file, and a worker removes this one from the list.
-        damages.report(&Error::corrupt(&files[1], 0, "the file is missing"));
-        run_round(shard, WorkerKind::Tables, &crate::host::cancel::CancelFlag::default()).unwrap();
+        damage_registry.report(&Error::corrupt(&files[1], 0, "the file is missing"));
+        run_round(shard, WorkerKind::TableWorker, &crate::host::cancel::CancelFlag::default())
+            .unwrap();
         assert_eq!(damaged_files(), files[..1]);
     };
     // At first the collection has the status `moved`. After its deletion, the shard does not know it.
-    check();
+    check_only_staying_file_is_listed();
     shard.run_background().unwrap();
-    assert!(is_fully_deleted(shard, order.id));
-    check();
+    assert!(is_fully_deleted(shard, token.id));
+    check_only_staying_file_is_listed();
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn a_checkpoint_of_a_lost_collection_is_a_fault_but_no_damage() {
         report.faults.iter().any(|fault| fault.what.contains("which is missing")),
         "{report:?}"
     );
-    assert_eq!(older.database().shard.env.pool.damages().list(), []);
+    assert_eq!(older.database().shard.env.file_pool.damage_registry().list(), []);
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn a_checkpoint_that_contradicts_a_log_is_a_fault_but_no_damage() {
     // At first the log is too short. Then it has other leaves.
     for _ in 0..2 {
         assert!(!older.database().verify(&options, &|_, _| {}).unwrap().is_clean());
-        assert_eq!(older.database().shard.env.pool.damages().list(), []);
+        assert_eq!(older.database().shard.env.file_pool.damage_registry().list(), []);
         older.collection("a").insert(doc! {}).unwrap();
         older.collection("a").checkpoint().unwrap();
     }

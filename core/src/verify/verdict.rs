@@ -1,10 +1,15 @@
-//! Adds up the findings of a verification to its [`Assessment`].
+//! Adds up the findings of a verification to its [`Assessment`]. `add_required` adds a line that decides the
+//! verdict, `add_notice` a warning, and `add_caveat` a line that only informs. `Claimed` means that only the
+//! server says so, and `Open` that nothing proves or refutes it. The option `against` has the checkpoints
+//! that the caller has kept, and `expect` a receipt or a completeness proof.
 
 use crate::error::{Reason, Result};
-use crate::proof::Standing::{Claimed, Failed, Open, Proven};
+use crate::proof::CheckStatus::{Claimed, Failed, Open, Proven};
 use crate::proof::answer::is_answer;
 use crate::proof::{Assessment, RemovalKind, Requirement};
-use crate::verify::evidence::{ARG_EXPECT, TOPIC_ACCEPTANCE, TOPIC_DATABASE};
+use crate::verify::evidence::{
+    EXPECT_OPTION_NAME, TOPIC_OTHER_DATABASE_CHECKPOINTS, TOPIC_SET_ASIDE_CHECKPOINT,
+};
 use crate::verify::{Fault, VerifyOptions, VerifyReport};
 
 /// The number of collections that a sentence names.
@@ -14,16 +19,20 @@ const NAMES_LISTED_MAX: usize = 5;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReportSource {
     /// This process has read the files.
-    Folder,
+    LocalFiles,
     /// This process has read the logs that a server has sent.
-    Logs,
+    ServerLogs,
     /// A server has read its files, and has sent the report.
     Server,
 }
 
 impl VerifyReport {
     /// Sets `assessment` from the other fields. It keeps the warnings that the run has added.
-    pub(crate) fn assess(&mut self, options: &VerifyOptions, source: ReportSource) -> Result<()> {
+    pub(crate) fn set_assessment(
+        &mut self,
+        options: &VerifyOptions,
+        source: ReportSource,
+    ) -> Result<()> {
         let mut verdict = Assessment::default();
         let status = if source == ReportSource::Server { Claimed } else { Proven };
         let mut failed_topics: Vec<&str> = Vec::new();
@@ -31,18 +40,18 @@ impl VerifyReport {
             let topic = fault_topic(fault, options);
             if !failed_topics.contains(&topic) {
                 failed_topics.push(topic);
-                verdict.require(topic, Failed, fault.what.as_str());
+                verdict.add_required(topic, Failed, fault.what.as_str());
             }
         }
         if let Some(interruption) = &self.interrupted {
-            verdict.require(
+            verdict.add_required(
                 "records",
                 Open,
                 format!("the run was interrupted in {:?}", interruption.collection),
             );
         }
         if let Some(it) = &self.not_compared {
-            verdict.require(
+            verdict.add_required(
                 "history",
                 Open,
                 format!("not compared: {}: {}", it.collection, it.what),
@@ -50,7 +59,7 @@ impl VerifyReport {
         }
         // A contradiction can hide others, so nothing is called proven next to it.
         if verdict.requirements.is_empty() {
-            self.add_proofs(&mut verdict, options, source)?;
+            self.add_proven_findings(&mut verdict, options, source)?;
         }
         let removals = || self.collections.iter().flat_map(|it| &it.removals.0);
         let count = |kind| {
@@ -64,14 +73,15 @@ impl VerifyReport {
             let text = format!(
                 "records without a document: {erased} erased, {expired} expired, {purged} purged"
             );
-            verdict.limit("erasures", status, text);
+            verdict.add_caveat("erasures", status, text);
         }
         // A server must not add sentences to the verdict of its client.
-        let earlier = std::mem::take(&mut self.assessment.requirements);
+        let earlier_requirements = std::mem::take(&mut self.assessment.requirements);
         let is_finding =
             |it: &Requirement| it.is_warning || ["retention", "restores"].contains(&&*it.topic);
-        for warning in
-            earlier.into_iter().filter(|it| is_finding(it) && source != ReportSource::Server)
+        for warning in earlier_requirements
+            .into_iter()
+            .filter(|it| is_finding(it) && source != ReportSource::Server)
         {
             if !verdict.requirements.contains(&warning) {
                 verdict.requirements.push(warning);
@@ -82,32 +92,32 @@ impl VerifyReport {
     }
 
     /// Adds what a complete run without faults has shown.
-    fn add_proofs(
+    fn add_proven_findings(
         &self,
         verdict: &mut Assessment,
         options: &VerifyOptions,
         source: ReportSource,
     ) -> Result<()> {
         match source {
-            ReportSource::Folder => {
-                verdict.require("files", Proven, "the files have the stored hashes")
+            ReportSource::LocalFiles => {
+                verdict.add_required("files", Proven, "the files have the stored hashes")
             }
-            ReportSource::Logs => verdict.require(
+            ReportSource::ServerLogs => verdict.add_required(
                 "records",
                 Proven,
                 "the records that the server has sent are genuine and unchanged",
             ),
             ReportSource::Server => {
                 let text = "the server says that its files have no fault; give a verifier key to check its logs in this process";
-                verdict.mention("files", Claimed, text);
+                verdict.add_notice("files", Claimed, text);
                 verdict.requirements.iter_mut().for_each(|it| it.is_required = true);
             }
         }
-        if !options.has_evidence() {
+        if !options.has_caller_evidence() {
             return Ok(());
         }
         if options.verifier_keys.is_none() {
-            verdict.limit(
+            verdict.add_caveat(
                 "signature",
                 Open,
                 "no verifier key was given, so the keys of the database were trusted",
@@ -115,37 +125,37 @@ impl VerifyReport {
         } else if self.collections.iter().any(|it| it.signed_size.is_some())
             && self.assessment.warnings().all(|it| it.topic != "signature" || !it.is_required)
         {
-            verdict.require("signature", Proven, "the verifier keys have signed the data");
+            verdict.add_required("signature", Proven, "the verifier keys have signed the data");
         }
-        let claims = options.claims()?;
-        match claims.iter().filter(|it| it.argument != ARG_EXPECT).count() {
-            0 if claims.is_empty() => verdict.mention(
+        let evidence_claims = options.claims()?;
+        match evidence_claims.iter().filter(|it| it.argument != EXPECT_OPTION_NAME).count() {
+            0 if evidence_claims.is_empty() => verdict.add_notice(
                 "history",
                 Open,
                 "nothing is remembered of earlier runs, so an older copy of the database would pass too; `blockdb auditor init` makes a folder that remembers",
             ),
             0 => {}
-            _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_ACCEPTANCE) => {}
-            _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_DATABASE) => verdict
-                .require(
+            _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_SET_ASIDE_CHECKPOINT) => {}
+            _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_OTHER_DATABASE_CHECKPOINTS) => verdict
+                .add_required(
                     "history",
                     Proven,
                     "the logs agree with the kept checkpoints of this database",
                 ),
-            1 => verdict.require("history", Proven, "the log agrees with the kept checkpoint"),
-            count => verdict.require(
+            1 => verdict.add_required("history", Proven, "the log agrees with the kept checkpoint"),
+            count => verdict.add_required(
                 "history",
                 Proven,
                 format!("the logs agree with the {count} kept checkpoints"),
             ),
         }
         match options.expect.as_deref().map(is_answer) {
-            Some(true) => verdict.require(
+            Some(true) => verdict.add_required(
                 "completeness",
                 Proven,
                 "the log gives the same result, and its statement was audited",
             ),
-            Some(false) => verdict.require("receipt", Proven, "its record is in the log"),
+            Some(false) => verdict.add_required("receipt", Proven, "its record is in the log"),
             None => {}
         }
         Ok(())
@@ -155,25 +165,26 @@ impl VerifyReport {
     /// kept checkpoints expose them.
     pub(crate) fn assess_checkpoint(&mut self, options: &VerifyOptions, note: &str) {
         let Some(keys) = &options.verifier_keys else { return };
-        self.assessment.signers(keys, note);
+        self.assessment.warn_if_signers_revoked(keys, note);
         if options.collection.is_some() && options.against.is_none() {
-            self.assessment.predecessor(keys, note);
+            self.assessment.warn_if_log_may_replace_earlier(keys, note);
         }
     }
 
     /// Warns of the live collections that the caller's keys have not signed.
-    pub(crate) fn warn_of_unsigned(&mut self) {
+    pub(crate) fn warn_of_unsigned_collections(&mut self) {
         let unsigned = self
             .collections
             .iter()
             .filter(|it| it.status == "live" && it.leaves > 0 && it.signed_size.is_none());
         let names: Vec<&str> = unsigned.map(|it| &*it.name).collect();
         if !names.is_empty() {
-            let more = if names.len() > NAMES_LISTED_MAX { " and more" } else { "" };
+            let more_suffix = if names.len() > NAMES_LISTED_MAX { " and more" } else { "" };
             let names = names[..names.len().min(NAMES_LISTED_MAX)].join(", ");
-            let text =
-                format!("no signature of the verifier keys covers the logs of {names}{more}");
-            self.assessment.mention("signature", Open, text);
+            let text = format!(
+                "no signature of the verifier keys covers the logs of {names}{more_suffix}"
+            );
+            self.assessment.add_notice("signature", Open, text);
         }
     }
 
@@ -188,10 +199,11 @@ impl VerifyReport {
 }
 
 fn fault_topic(fault: &Fault, options: &VerifyOptions) -> &'static str {
-    match options.expect.as_deref().filter(|_| fault.file.as_os_str() == ARG_EXPECT) {
+    match options.expect.as_deref().filter(|_| fault.file.as_os_str() == EXPECT_OPTION_NAME) {
         _ if fault.reason == Some(Reason::InvalidSignature) => "signature",
         Some(bytes) if is_answer(bytes) => "completeness",
         Some(_) => "receipt",
+        // This is a fault that contradicts the caller's keys, checkpoints, receipt or completeness proof.
         None if fault.is_of_argument() => "history",
         None => "records",
     }

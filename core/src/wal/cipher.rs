@@ -46,10 +46,11 @@ impl SegmentPreamble {
         match keys {
             None => SegmentPreamble { bytes: header.encode().to_vec(), cipher: None },
             Some((keys, random)) => {
-                let (key, bytes) = preamble::create(header, keys, random);
+                let (key, bytes) = preamble::create_preamble(header, keys, random);
                 SegmentPreamble {
                     bytes: bytes.to_vec(),
-                    cipher: Some(SegmentCipher { key, folder_key_number: keys.newest().0 }),
+                    // `newest` returns the number of the newest folder key, and that key.
+                    cipher: Some(SegmentCipher { key, folder_key_number: keys.newest_key().0 }),
                 }
             }
         }
@@ -63,32 +64,33 @@ impl SegmentPreamble {
         path: &Path,
     ) -> Result<Self> {
         let mut bytes = vec![0; PREAMBLE_BYTES];
-        let count = file.read_at(&mut bytes, 0).during("read", path)?;
+        let read_bytes = file.read_at(&mut bytes, 0).during("read", path)?;
         let stored_header: &[u8; HEADER_BYTES] = bytes.first_chunk().expect("the buffer is longer");
-        let (Some((cipher, number)), Some(encryption)) =
+        let (Some((cipher_id, key_number)), Some(encryption)) =
             (FileHeader::cipher_and_key_id(stored_header), vfs.encryption())
         else {
-            header.read(file, path)?;
-            let keys = vfs.encryption().map_or(Ok(None), |encryption| encryption.keys(path))?;
+            header.read_and_check(file, path)?;
+            let keys =
+                vfs.encryption().map_or(Ok(None), |encryption| encryption.folder_keys(path))?;
             if keys.is_some_and(|keys| !keys.has_plain_files) {
                 return Err(Error::corrupt(path, 0, "the segment is not encrypted"));
             }
             bytes.truncate(HEADER_BYTES);
             return Ok(SegmentPreamble { bytes, cipher: None });
         };
-        if *stored_header != header.encode_encrypted(cipher, number) {
+        if *stored_header != header.encode_encrypted(cipher_id, key_number) {
             // The header belongs to another segment.
             let detail = format!("the file belongs elsewhere: expected segment {}", header.number);
             return Err(Error::corrupt(path, 8, detail));
         }
-        if count < PREAMBLE_BYTES {
+        if read_bytes < PREAMBLE_BYTES {
             let detail = "the segment ends within the key of its frames";
-            return Err(Error::corrupt(path, count as u64, detail));
+            return Err(Error::corrupt(path, read_bytes as u64, detail));
         }
-        let key = encryption.data_key(path, bytes[..].try_into().expect("its length"))?;
+        let key = encryption.load_file_key(path, bytes[..].try_into().expect("its length"))?;
         Ok(SegmentPreamble {
             bytes,
-            cipher: Some(SegmentCipher { key, folder_key_number: number }),
+            cipher: Some(SegmentCipher { key, folder_key_number: key_number }),
         })
     }
 
@@ -112,15 +114,15 @@ fn associated_data(frame: &[u8], offset: u64) -> [u8; 8 + FRAME_HEADER_BYTES - 4
 }
 
 /// The ends of the text and of the payload in a frame.
-fn text_and_payload_ends(header: &WalFrameHeader) -> (usize, usize) {
+fn ciphertext_and_payload_ends(header: &WalFrameHeader) -> (usize, usize) {
     let end = FRAME_HEADER_BYTES + header.request_id_bytes as usize + header.payload_bytes as usize;
     (end - CIPHER_OVERHEAD_BYTES, end)
 }
 
 impl SegmentCipher {
     /// New nonces for the frames of a group.
-    pub fn nonces(random: &Arc<dyn Random>, frames: usize) -> Vec<Nonce> {
-        new_nonces(&**random, frames)
+    pub fn nonces(random: &Arc<dyn Random>, frame_count: usize) -> Vec<Nonce> {
+        new_nonces(&**random, frame_count)
     }
 
     /// Encrypts a frame whose head is complete except for its checksum.
@@ -128,10 +130,10 @@ impl SegmentCipher {
         let header =
             WalFrameHeader::decode(frame.first_chunk().expect("a frame begins with its head"));
         let aad = associated_data(frame, offset);
-        let (text_end, end) = text_and_payload_ends(&header);
-        let tag = self.key.encrypt(nonce, &aad, &mut frame[FRAME_HEADER_BYTES..text_end]);
-        frame[text_end..text_end + TAG_BYTES].copy_from_slice(&tag);
-        frame[text_end + TAG_BYTES..end].copy_from_slice(&nonce);
+        let (ciphertext_end, end) = ciphertext_and_payload_ends(&header);
+        let tag = self.key.encrypt(nonce, &aad, &mut frame[FRAME_HEADER_BYTES..ciphertext_end]);
+        frame[ciphertext_end..ciphertext_end + TAG_BYTES].copy_from_slice(&tag);
+        frame[ciphertext_end + TAG_BYTES..end].copy_from_slice(&nonce);
     }
 
     /// Returns request id and payload of a frame. Fails if it was changed or moved.
@@ -145,12 +147,12 @@ impl SegmentCipher {
         if (header.payload_bytes as usize) < CIPHER_OVERHEAD_BYTES {
             return Err(tampered_error());
         }
-        let (text_end, end) = text_and_payload_ends(header);
-        let mut text = frame[FRAME_HEADER_BYTES..text_end].to_vec();
-        let (tag, nonce) = frame[text_end..end].split_at(TAG_BYTES);
+        let (ciphertext_end, end) = ciphertext_and_payload_ends(header);
+        let mut plaintext = frame[FRAME_HEADER_BYTES..ciphertext_end].to_vec();
+        let (tag, nonce) = frame[ciphertext_end..end].split_at(TAG_BYTES);
         let nonce = nonce.try_into().expect("the length of a nonce");
-        match self.key.decrypt(nonce, &associated_data(frame, offset), &mut text, tag) {
-            true => Ok(text),
+        match self.key.decrypt(nonce, &associated_data(frame, offset), &mut plaintext, tag) {
+            true => Ok(plaintext),
             false => Err(tampered_error()),
         }
     }

@@ -18,37 +18,39 @@ const COPY_CHUNK_BYTES: u64 = 1 << 20;
 /// Makes the segment that `recovered` ends in complete and durable. Does nothing if it already is.
 pub(super) fn finish_segment(folder: &WalFolder, recovered: &ReplayOutcome) -> Result<()> {
     let generation = recovered.end.generation;
-    let end = recovered.end.offset;
-    let mut window = folder.read_segment(generation)?;
-    if window.size < end {
+    let end_offset = recovered.end.offset;
+    let mut reader = folder.read_segment(generation)?;
+    if reader.file_bytes < end_offset {
         let detail = "the segment is shorter than when it was replayed";
-        return Err(Error::corrupt(&window.path, end, detail));
+        return Err(Error::corrupt(&reader.path, end_offset, detail));
     }
-    if recovered.has_end_frame && window.size == end {
+    if recovered.has_end_frame && reader.file_bytes == end_offset {
         // A segment is truncated to its last frame only after all of it was synced.
         return Ok(());
     }
     let end_frame = match recovered.has_end_frame {
         true => Vec::new(),
-        false => frame::encode_end_frame(WalFrameKind::End, recovered.end, recovered.watermark),
+        false => frame::encode_end_frame(WalFrameKind::End, recovered.end, recovered.synced_offset),
     };
     // `move` closes the old file before it is replaced: Windows refuses to replace open files on some volumes.
-    folder.replace_segment(generation, move |file| copy(&mut window, file, end, &end_frame))
+    folder.replace_segment(generation, move |file| {
+        copy_segment(&mut reader, file, end_offset, &end_frame)
+    })
 }
 
-/// Copies everything before `end` and appends `end_frame`.
-fn copy(
-    window: &mut WalSegmentReader,
+/// Copies everything before `end_offset` and appends `end_frame`.
+fn copy_segment(
+    reader: &mut WalSegmentReader,
     file: &dyn VfsFile,
-    end: u64,
+    end_offset: u64,
     end_frame: &[u8],
 ) -> Result<()> {
     let mut offset = 0;
-    while offset < end {
-        let count = COPY_CHUNK_BYTES.min(end - offset);
-        let bytes = window.get(offset, count as usize)?;
-        file.write_all_at(bytes, offset).during("write", &window.path)?;
-        offset += count;
+    while offset < end_offset {
+        let chunk_bytes = COPY_CHUNK_BYTES.min(end_offset - offset);
+        let bytes = reader.read_at(offset, chunk_bytes as usize)?;
+        file.write_all_at(bytes, offset).during("write", &reader.path)?;
+        offset += chunk_bytes;
     }
-    file.write_all_at(end_frame, end).during("write", &window.path)
+    file.write_all_at(end_frame, end_offset).during("write", &reader.path)
 }

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use super::cipher::{SegmentPreamble, first_frame_offset};
 use super::frame::SECTOR_BYTES;
-use super::live_segment::{LiveSegment, PAGE_BYTES, ZERO_FILL_BYTES_MIN};
+use super::live_segment::{ActiveWalSegment, PAGE_BYTES, ZERO_FILL_BYTES_MIN};
 use super::segment_reader::{WalSegmentReader, file_header};
-use super::sync::SyncGate;
+use super::sync::SharedSyncState;
 use super::{WalOptions, WalPosition};
 use crate::disk::encryption::is_encrypted_folder;
 use crate::disk::if_exists::list_if_exists;
@@ -49,7 +49,7 @@ pub(super) fn list_segments(vfs: &dyn Vfs, dir: &Path) -> Result<Vec<u64>> {
 
 /// Whether the newest segment in folder `dir` ends at `end`. This is so if `end` is the end of a
 /// closed log, and no writer has opened it since. Reads no frames.
-pub fn ends_at(vfs: &dyn Vfs, dir: &Path, end: WalPosition) -> Result<bool> {
+pub fn log_ends_at(vfs: &dyn Vfs, dir: &Path, end: WalPosition) -> Result<bool> {
     if list_segments(vfs, dir)?.last() != Some(&end.generation) {
         return Ok(false);
     }
@@ -59,7 +59,7 @@ pub fn ends_at(vfs: &dyn Vfs, dir: &Path, end: WalPosition) -> Result<bool> {
 }
 
 /// Deletes all files of the closed log in `dir`. Does nothing if there is none.
-pub fn remove(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+pub fn remove_log(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let entries = list_if_exists(vfs, dir)?;
     let is_wal_file = |name: &str| parse_segment_name(name).is_some() || is_spare(name);
     let files: Vec<PathBuf> =
@@ -86,14 +86,14 @@ pub(super) fn is_disk_full(error: &io::Error) -> bool {
 pub(super) struct WalFolder {
     pub vfs: Arc<dyn Vfs>,
     pub dir: PathBuf,
-    pub gate: Arc<SyncGate>,
+    pub sync_state: Arc<SharedSyncState>,
     database_id: [u8; 16],
     segment_bytes: u64,
     syncs_each_group: bool,
     /// The names of retired segment files that are ready for reuse.
     spares: Vec<&'static str>,
     /// Segments of earlier generations are deleted instead of kept for reuse.
-    reusable_from: u64,
+    min_reusable_generation: u64,
     /// Whether new segments are encrypted.
     pub is_encrypted: bool,
 }
@@ -108,12 +108,12 @@ impl WalFolder {
         let mut folder = WalFolder {
             vfs,
             dir: dir.to_owned(),
-            gate: Arc::new(SyncGate::default()),
+            sync_state: Arc::new(SharedSyncState::default()),
             database_id: options.database_id,
             segment_bytes: options.segment_bytes.max(1).next_multiple_of(PAGE_BYTES),
             syncs_each_group: options.syncs_each_group,
             spares: Vec::new(),
-            reusable_from: 0,
+            min_reusable_generation: 0,
             is_encrypted: false,
         };
         // The folder gets its first file only after its name is durable.
@@ -135,13 +135,13 @@ impl WalFolder {
     }
 
     /// Whether the master key was replaced since the encrypted segment `segment` began.
-    pub fn has_newer_key(&self, segment: &LiveSegment) -> Result<bool> {
+    pub fn has_newer_key(&self, segment: &ActiveWalSegment) -> Result<bool> {
         let Some((cipher, encryption)) = segment.cipher.as_ref().zip(self.vfs.encryption()) else {
             return Ok(false);
         };
         Ok(encryption
-            .keys(&self.dir)?
-            .is_some_and(|keys| keys.newest().0 > cipher.folder_key_number))
+            .folder_keys(&self.dir)?
+            .is_some_and(|keys| keys.newest_key().0 > cipher.folder_key_number))
     }
 
     /// The offset of the first frame in a new segment.
@@ -155,7 +155,7 @@ impl WalFolder {
         let Some(encryption) = self.vfs.encryption().filter(|_| self.is_encrypted) else {
             return Ok(SegmentPreamble::new(&header, None));
         };
-        let keys = encryption.keys(&self.dir)?;
+        let keys = encryption.folder_keys(&self.dir)?;
         let keys = keys.ok_or_else(|| Error::invalid("the keys of the log are missing"))?;
         Ok(SegmentPreamble::new(&header, Some((&keys, &**encryption.random()))))
     }
@@ -177,7 +177,7 @@ impl WalFolder {
     /// Deletes the spare files, and lets no segment before `generation` become one. So their content cannot survive
     /// in the unused part of a later segment.
     pub fn forbid_reuse_before(&mut self, generation: u64) -> Result<()> {
-        self.reusable_from = generation;
+        self.min_reusable_generation = generation;
         self.spares.clear();
         self.remove_spares()?;
         self.sync_dir()
@@ -201,9 +201,9 @@ impl WalFolder {
         let new_path = self.dir.join(NEW_FILE_NAME);
         let path = self.segment_path(generation);
         let file = self.create(&new_path).during("create", &new_path)?;
-        let result = fill(&*file).and_then(|()| self.gate.sync(&*file, &new_path));
+        let result = fill(&*file).and_then(|()| self.sync_state.sync(&*file, &new_path));
         if let Err(error) = result {
-            self.discard(&new_path);
+            self.discard_prepared(&new_path);
             return Err(error);
         }
         self.vfs.rename(&new_path, &path).during("rename", &new_path)?;
@@ -218,7 +218,11 @@ impl WalFolder {
 
     /// Prepares a segment for `generation` under a spare name, with synced header and length. If
     /// the disk is full or the file cannot be created, the log remains usable.
-    pub fn prepare(&mut self, generation: u64, group_bytes: u64) -> Result<LiveSegment> {
+    pub fn prepare_segment(
+        &mut self,
+        generation: u64,
+        group_bytes: u64,
+    ) -> Result<ActiveWalSegment> {
         let preamble = self.new_preamble(generation)?;
         let spare = self.spares.pop();
         let path = self.dir.join(spare.unwrap_or(NEW_FILE_NAME));
@@ -228,35 +232,37 @@ impl WalFolder {
         };
         let file = opened.during("create", &path)?;
         let first_offset = preamble.first_frame_offset();
-        let capacity = LiveSegment::capacity_for(self.segment_bytes, first_offset, group_bytes);
+        let capacity =
+            ActiveWalSegment::capacity_for(self.segment_bytes, first_offset, group_bytes);
         match self.initialize_file(&*file, &preamble.bytes, capacity, spare.is_some()) {
             Ok(file_bytes) => {
                 if self.syncs_each_group {
-                    file.expect_syncs();
+                    file.hint_frequent_syncs();
                 }
                 let end = first_offset;
                 let synced_end = first_offset;
-                // The cache contains the first zeros, or old data of a recycled file.
+                // The page cache contains the first zeros, or old data of a recycled file, and may hold them in large
+                // folios (runs of pages).
                 let has_large_folios = true;
                 let zero_fill_bytes = ZERO_FILL_BYTES_MIN;
-                Ok(LiveSegment {
+                Ok(ActiveWalSegment {
                     generation,
                     path,
                     file,
                     cipher: preamble.cipher,
-                    end,
-                    synced_end,
+                    end_offset: end,
+                    synced_end_offset: synced_end,
                     file_bytes,
-                    capacity,
+                    capacity_bytes: capacity,
                     has_large_folios,
                     zero_fill_bytes,
                 })
             }
             Err(cause) if is_disk_full(&cause) => {
-                self.discard(&path);
+                self.discard_prepared(&path);
                 Err(Error::storage("write", &path, cause))
             }
-            Err(cause) => Err(self.gate.poison("write", &path, cause)),
+            Err(cause) => Err(self.sync_state.poison("write", &path, cause)),
         }
     }
 
@@ -286,37 +292,41 @@ impl WalFolder {
             file.write_all_at(preamble, 0)?;
             aligned_bytes
         } else {
-            let mut start = vec![0; ZERO_FILL_BYTES_MIN.min(capacity) as usize];
-            start[..preamble.len()].copy_from_slice(preamble);
-            file.write_all_at(&start, 0)?;
-            start.len() as u64
+            let mut first_bytes = vec![0; ZERO_FILL_BYTES_MIN.min(capacity) as usize];
+            first_bytes[..preamble.len()].copy_from_slice(preamble);
+            file.write_all_at(&first_bytes, 0)?;
+            first_bytes.len() as u64
         };
         file.sync_data()?;
         Ok(file_bytes)
     }
 
     /// Durably renames a prepared segment to its final name.
-    pub fn install(&self, segment: &mut LiveSegment) -> Result<()> {
+    pub fn install_segment(&self, segment: &mut ActiveWalSegment) -> Result<()> {
         let path = self.segment_path(segment.generation);
         let renamed = self.vfs.rename(&segment.path, &path);
-        renamed.map_err(|cause| self.gate.poison("rename", &segment.path, cause))?;
+        renamed.map_err(|cause| self.sync_state.poison("rename", &segment.path, cause))?;
         segment.path = path;
         self.sync_dir()
     }
 
     /// Deletes a prepared segment. If this fails, the file is deleted with the spare files later.
-    pub fn discard(&self, path: &Path) {
+    pub fn discard_prepared(&self, path: &Path) {
         let _ = self.vfs.unlink(path);
     }
 
     /// Removes a segment from the log. Renames it to a spare name if a spare is needed and the file
     /// can be reused and has the usual size, otherwise deletes it. The caller makes this durable with
     /// [`WalFolder::sync_dir`], and only then passes the spare to [`WalFolder::add_spare`].
-    pub fn retire_segment(&self, generation: u64, bytes: u64) -> Result<Option<&'static str>> {
+    pub fn retire_segment(
+        &self,
+        generation: u64,
+        segment_file_bytes: u64,
+    ) -> Result<Option<&'static str>> {
         let path = self.segment_path(generation);
         let name = SPARE_NAMES.iter().find(|name| !self.spares.contains(name));
-        let is_reusable = generation >= self.reusable_from
-            && (self.segment_bytes / 2..=self.segment_bytes).contains(&bytes);
+        let is_reusable = generation >= self.min_reusable_generation
+            && (self.segment_bytes / 2..=self.segment_bytes).contains(&segment_file_bytes);
         match name {
             Some(name) if is_reusable => {
                 self.vfs.rename(&path, &self.dir.join(name)).during("rename", &path)?;
@@ -333,8 +343,10 @@ impl WalFolder {
 
     /// Syncs the folder. A failure poisons the log.
     pub fn sync_dir(&self) -> Result<()> {
-        self.gate.check()?;
-        self.vfs.sync_dir(&self.dir).map_err(|cause| self.gate.poison("sync", &self.dir, cause))
+        self.sync_state.check_not_poisoned()?;
+        self.vfs
+            .sync_dir(&self.dir)
+            .map_err(|cause| self.sync_state.poison("sync", &self.dir, cause))
     }
 
     fn unlink(&self, path: &Path) -> Result<()> {

@@ -1,6 +1,7 @@
 //! The frame: one log entry as bytes. Its layout, checksum and limits are defined only here;
 //! `docs/internals/format/log.md` describes the same format. The decoder checks every length before it
-//! slices, and the checksum before it uses any other field.
+//! slices, and the checksum before it uses any other field. A group is a buffer of consecutive frames that
+//! are written together.
 
 use bytes::Bytes;
 
@@ -14,7 +15,7 @@ use crate::limits::{BATCH_BYTES_MAX, REQUEST_ID_BYTES_MAX};
 /// Bytes of a frame before its request id.
 pub const FRAME_HEADER_BYTES: usize = 64;
 /// The newest entry version that this build can apply. Frames name the lowest one that a reader needs.
-pub const APPLY_VERSION: u8 = 2;
+pub const SUPPORTED_ENTRY_VERSION_MAX: u8 = 2;
 /// The largest payload: a batch of documents of maximal size, plus the keys and salts of its
 /// records.
 pub const PAYLOAD_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
@@ -80,7 +81,7 @@ pub struct FrameMeta<'a> {
     /// The client's idempotency token, at most 64 bytes, empty if none.
     pub request_id: &'a [u8],
     /// The transaction, zeros if none.
-    pub txn: [u8; 16],
+    pub txn_id: [u8; 16],
     /// The entry version that a reader must be able to apply, from 1.
     pub apply_version: u8,
 }
@@ -103,17 +104,20 @@ pub struct WalFrame {
     /// The payload, as it was appended.
     pub payload: Bytes,
     /// The position after the frame, as `append` returned it.
-    pub position: WalPosition,
+    pub end_position: WalPosition,
     /// The version of the payload's format.
     pub apply_version: u8,
     /// Size of the frame on disk.
-    pub bytes: u32,
+    pub size_bytes: u32,
 }
 
 impl WalFrame {
     /// The position of the frame's first byte.
-    pub fn start(&self) -> WalPosition {
-        WalPosition { offset: self.position.offset - u64::from(self.bytes), ..self.position }
+    pub fn start_position(&self) -> WalPosition {
+        WalPosition {
+            offset: self.end_position.offset - u64::from(self.size_bytes),
+            ..self.end_position
+        }
     }
 }
 
@@ -137,7 +141,7 @@ pub(super) struct WalFrameHeader {
     pub term: u64,
     pub index: u64,
     /// The offset up to which the segment was synced when this frame was written.
-    pub watermark: u64,
+    pub synced_offset: u64,
     pub txn: [u8; 16],
 }
 
@@ -167,7 +171,7 @@ impl WalFrameHeader {
             flags: bytes[23],
             term: u64_at(bytes, 24),
             index: u64_at(bytes, 32),
-            watermark: u64_at(bytes, 40),
+            synced_offset: u64_at(bytes, 40),
             txn: bytes[48..64].try_into().expect("sixteen bytes"),
         }
     }
@@ -193,10 +197,11 @@ impl WalFrameHeader {
 
     /// Whether this may be the header of a partially written frame at `offset`.
     pub fn is_plausible(&self, offset: u64) -> bool {
-        let is_known = WalFrameKind::from_number(self.kind).is_some() && self.apply_version != 0;
-        is_known
+        let has_valid_kind_and_version =
+            WalFrameKind::from_number(self.kind).is_some() && self.apply_version != 0;
+        has_valid_kind_and_version
             && !self.has_unknown_flags()
-            && (FIRST_FRAME_OFFSET..=offset).contains(&self.watermark)
+            && (FIRST_FRAME_OFFSET..=offset).contains(&self.synced_offset)
     }
 
     /// Whether the whole frame matches its checksum.
@@ -213,23 +218,23 @@ impl WalFrameHeader {
         start: WalPosition,
         cipher: Option<&SegmentCipher>,
     ) -> Result<WalFrame, (Code, String)> {
-        let unsupported = |detail: String| (Code::Unsupported, detail);
+        let unsupported_error = |detail: String| (Code::Unsupported, detail);
         let Some(kind) = WalFrameKind::from_number(self.kind) else {
-            return Err(unsupported(format!(
+            return Err(unsupported_error(format!(
                 "a frame of kind {} needs a newer BlockDB",
                 self.kind
             )));
         };
-        if self.apply_version > APPLY_VERSION || self.has_unknown_flags() {
+        if self.apply_version > SUPPORTED_ENTRY_VERSION_MAX || self.has_unknown_flags() {
             let version = self.apply_version;
-            return Err(unsupported(format!(
+            return Err(unsupported_error(format!(
                 "an entry of version {version} needs a newer BlockDB"
             )));
         }
         let id_end = FRAME_HEADER_BYTES + self.request_id_bytes as usize;
         let payload_end = id_end + self.payload_bytes as usize;
         let is_zero_padded = frame[payload_end..].iter().all(|byte| *byte == 0);
-        if self.apply_version == 0 || self.watermark > start.offset || !is_zero_padded {
+        if self.apply_version == 0 || self.synced_offset > start.offset || !is_zero_padded {
             return Err((Code::Corrupt, "the frame header or padding has invalid values".into()));
         }
         check_encryption_flag(kind, self.is_encrypted(), cipher)?;
@@ -239,9 +244,10 @@ impl WalFrameHeader {
                 Bytes::copy_from_slice(&frame[id_end..payload_end]),
             ),
             Some(cipher) => {
-                let text = cipher.decrypt(self, start.offset, frame);
-                let mut text = Bytes::from(text.map_err(|detail| (Code::Corrupt, detail))?);
-                (text.split_to(self.request_id_bytes as usize), text)
+                let plaintext = cipher.decrypt(self, start.offset, frame);
+                let mut plaintext =
+                    Bytes::from(plaintext.map_err(|detail| (Code::Corrupt, detail))?);
+                (plaintext.split_to(self.request_id_bytes as usize), plaintext)
             }
         };
         Ok(WalFrame {
@@ -252,9 +258,9 @@ impl WalFrameHeader {
             request_id,
             txn: self.txn,
             payload,
-            position: WalPosition { offset: start.offset + frame.len() as u64, ..start },
+            end_position: WalPosition { offset: start.offset + frame.len() as u64, ..start },
             apply_version: self.apply_version,
-            bytes: frame.len() as u32,
+            size_bytes: frame.len() as u32,
         })
     }
 }
@@ -267,9 +273,9 @@ fn checksum(generation: u64, shard: u32, frame: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&seed), &frame[4..])
 }
 
-/// Adds a frame to `group`. [`finalize_group`] fills in generation, watermark and checksum later, and encrypts the frame if
-/// `is_encrypted`.
-pub(super) fn push(
+/// Adds a frame to `group`. [`finalize_group`] fills in generation, synced offset and checksum later, and
+/// encrypts the frame if `is_encrypted`.
+pub(super) fn push_frame(
     group: &mut Vec<u8>,
     meta: &FrameMeta<'_>,
     payload: &[u8],
@@ -288,30 +294,30 @@ fn push_header(
     payload_bytes: usize,
     is_encrypted: bool,
 ) -> Result<usize> {
-    let id = meta.request_id;
-    check_limit("the length of a request id in bytes", id.len(), REQUEST_ID_BYTES_MAX)?;
+    let request_id = meta.request_id;
+    check_limit("the length of a request id in bytes", request_id.len(), REQUEST_ID_BYTES_MAX)?;
     check_limit("the size of a log entry in bytes", payload_bytes, PAYLOAD_BYTES_MAX)?;
     let payload_bytes = payload_bytes + if is_encrypted { CIPHER_OVERHEAD_BYTES } else { 0 };
     let start = group.len();
-    let frame_bytes = frame_bytes(id.len(), payload_bytes);
+    let frame_bytes = frame_bytes(request_id.len(), payload_bytes);
     group.reserve(frame_bytes);
     group.resize(start + FRAME_HEADER_BYTES, 0);
-    let head = &mut group[start..];
-    head[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
-    head[16..20].copy_from_slice(&meta.shard.to_le_bytes());
-    head[20] = meta.kind as u8;
-    head[21] = meta.apply_version;
-    head[22] = id.len() as u8;
-    head[23] = if is_encrypted { FLAG_ENCRYPTED } else { 0 };
-    head[24..32].copy_from_slice(&meta.term.to_le_bytes());
-    head[32..40].copy_from_slice(&meta.index.to_le_bytes());
-    head[48..64].copy_from_slice(&meta.txn);
-    group.extend_from_slice(id);
+    let header = &mut group[start..];
+    header[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
+    header[16..20].copy_from_slice(&meta.shard.to_le_bytes());
+    header[20] = meta.kind as u8;
+    header[21] = meta.apply_version;
+    header[22] = request_id.len() as u8;
+    header[23] = if is_encrypted { FLAG_ENCRYPTED } else { 0 };
+    header[24..32].copy_from_slice(&meta.term.to_le_bytes());
+    header[32..40].copy_from_slice(&meta.index.to_le_bytes());
+    header[48..64].copy_from_slice(&meta.txn_id);
+    group.extend_from_slice(request_id);
     Ok(start + frame_bytes)
 }
 
 /// The number of frames in `group`.
-pub(super) fn count(mut group: &[u8]) -> usize {
+pub(super) fn count_frames(mut group: &[u8]) -> usize {
     let mut count = 0;
     while let Some(bytes) = group.first_chunk::<FRAME_HEADER_BYTES>() {
         let size = WalFrameHeader::decode(bytes).frame_bytes().expect("push checked both lengths");
@@ -321,12 +327,12 @@ pub(super) fn count(mut group: &[u8]) -> usize {
     count
 }
 
-/// Completes every frame in `group`, when its position is known: fills in generation, watermark and checksum, and
-/// encrypts it with the cipher of its segment and the next of the nonces.
+/// Completes every frame in `group`, when its position is known: fills in generation, synced offset and
+/// checksum, and encrypts it with the cipher of its segment and the next of the nonces.
 pub(super) fn finalize_group(
     group: &mut [u8],
     start: WalPosition,
-    watermark: u64,
+    synced_offset: u64,
     cipher: Option<(&SegmentCipher, Vec<Nonce>)>,
 ) {
     let mut rest = group;
@@ -338,7 +344,7 @@ pub(super) fn finalize_group(
         let size = header.frame_bytes().expect("push checked both lengths");
         let (frame, remaining) = rest.split_at_mut(size);
         frame[8..16].copy_from_slice(&start.generation.to_le_bytes());
-        frame[40..48].copy_from_slice(&watermark.to_le_bytes());
+        frame[40..48].copy_from_slice(&synced_offset.to_le_bytes());
         if let Some(cipher) = cipher.filter(|_| header.is_encrypted()) {
             cipher.encrypt(nonces.next().expect("one for each frame"), offset, frame);
         }
@@ -351,16 +357,21 @@ pub(super) fn finalize_group(
 
 /// Builds the frame that ends a segment at `start`. Its end is never a multiple of the sector size.
 /// The final length of a complete file therefore differs from every possible length of a live one.
-pub(super) fn encode_end_frame(kind: WalFrameKind, start: WalPosition, watermark: u64) -> Vec<u8> {
-    let plain_end = start.offset + FRAME_HEADER_BYTES as u64;
-    let payload_bytes = if plain_end.is_multiple_of(SECTOR_BYTES) { ALIGN_BYTES } else { 0 };
+pub(super) fn encode_end_frame(
+    kind: WalFrameKind,
+    start: WalPosition,
+    synced_offset: u64,
+) -> Vec<u8> {
+    let unpadded_end = start.offset + FRAME_HEADER_BYTES as u64;
+    let payload_bytes = if unpadded_end.is_multiple_of(SECTOR_BYTES) { ALIGN_BYTES } else { 0 };
     let request_id = &[][..];
     let txn = [0; 16];
     let apply_version = 1;
-    let meta = FrameMeta { shard: 0, kind, term: 0, index: 0, request_id, txn, apply_version };
+    let meta =
+        FrameMeta { shard: 0, kind, term: 0, index: 0, request_id, txn_id: txn, apply_version };
     let mut bytes = Vec::new();
     let payload = &[0; ALIGN_BYTES][..payload_bytes];
-    push(&mut bytes, &meta, payload, false).expect("eight bytes are not too large");
-    finalize_group(&mut bytes, start, watermark, None);
+    push_frame(&mut bytes, &meta, payload, false).expect("eight bytes are not too large");
+    finalize_group(&mut bytes, start, synced_offset, None);
     bytes
 }

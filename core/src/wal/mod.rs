@@ -48,13 +48,15 @@ mod replay;
 mod segment_reader;
 mod sync;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 mod torn_tail;
 mod writer;
 
-pub use folder::{ends_at, remove, segment_name};
-pub use frame::{APPLY_VERSION, FRAME_HEADER_BYTES, FrameMeta, WalFrame, WalFrameKind};
+pub use folder::{log_ends_at, remove_log, segment_name};
+pub use frame::{
+    FRAME_HEADER_BYTES, FrameMeta, SUPPORTED_ENTRY_VERSION_MAX, WalFrame, WalFrameKind,
+};
 pub use frame::{PAYLOAD_BYTES_MAX, frame_bytes};
 pub use reader::{FrameHandle, FrameReader, WalReadGuard};
 pub use replay::{ReplayOutcome, replay};

@@ -31,12 +31,12 @@ pub struct FrameHandle {
     /// Position of its first byte.
     pub start: WalPosition,
     /// Its size, as returned by `frame_bytes`.
-    pub bytes: u32,
+    pub size_bytes: u32,
 }
 
 impl FrameHandle {
     fn end(&self) -> u64 {
-        self.start.offset + u64::from(self.bytes)
+        self.start.offset + u64::from(self.size_bytes)
     }
 }
 
@@ -51,7 +51,7 @@ pub struct FrameReader {
     database_id: [u8; 16],
     /// The ciphers of the encrypted segments that were read, by generation.
     ciphers: Mutex<BTreeMap<u64, SegmentCipher>>,
-    /// Each `WalReadGuard` holds it shared, and `retire` holds it exclusively. It is locked before
+    /// Each `WalReadGuard` holds it shared, and `recycle_segments_before` holds it exclusively. It is locked before
     /// `ciphers`.
     recycle_lock: RwLock<()>,
 }
@@ -97,11 +97,15 @@ impl FrameReader {
     }
 
     /// Calls [`WalWriter::retire`] when no reader is active.
-    pub fn retire(&self, log: &mut WalWriter, before_generation: u64) -> Result<()> {
+    pub fn recycle_segments_before(
+        &self,
+        log: &mut WalWriter,
+        before_generation: u64,
+    ) -> Result<()> {
         let _recycle_guard = self.recycle_lock.write();
         for (generation, _) in log.segments() {
             if generation < before_generation {
-                self.pool.forget(&self.segment_path(generation));
+                self.pool.evict(&self.segment_path(generation));
                 self.ciphers.lock().remove(&generation);
             }
         }
@@ -145,11 +149,11 @@ impl WalReadGuard<'_> {
         let file = self.reader.pool.get(&path, FileAccess::Read)?;
         let cipher = self.reader.cipher(start.generation, &*file, &path)?;
         bytes.resize((end - start.offset) as usize, 0);
-        let message = "the segment ends before a frame that it contained";
-        file.read_exact_at(bytes, start.offset).reading(&path, start.offset, message)?;
+        let eof_detail = "the segment ends before a frame that it contained";
+        file.read_exact_at(bytes, start.offset).reading(&path, start.offset, eof_detail)?;
         for handle in span {
             let offset = (handle.start.offset - start.offset) as usize;
-            let frame = &bytes[offset..offset + handle.bytes as usize];
+            let frame = &bytes[offset..offset + handle.size_bytes as usize];
             on_frame(decode_frame(frame, handle.start, &path, cipher.as_ref())?)?;
         }
         Ok(())
@@ -177,16 +181,18 @@ fn decode_frame(
     path: &Path,
     cipher: Option<&SegmentCipher>,
 ) -> Result<WalFrame> {
-    let damaged = |detail: &str| Error::corrupt(path, start.offset, detail);
-    let head = bytes.first_chunk::<FRAME_HEADER_BYTES>();
-    let header = WalFrameHeader::decode(head.ok_or_else(|| damaged("incomplete frame header"))?);
+    let corrupt_error = |detail: &str| Error::corrupt(path, start.offset, detail);
+    let header_bytes = bytes.first_chunk::<FRAME_HEADER_BYTES>();
+    let header = WalFrameHeader::decode(
+        header_bytes.ok_or_else(|| corrupt_error("incomplete frame header"))?,
+    );
     let is_expected =
         header.generation == start.generation && header.frame_bytes() == Some(bytes.len());
     if !is_expected || !header.matches_checksum(bytes) {
-        return Err(damaged("a frame of the log no longer matches its checksum"));
+        return Err(corrupt_error("a frame of the log no longer matches its checksum"));
     }
     header.decode_frame(bytes, start, cipher).map_err(|(code, detail)| match code {
-        Code::Corrupt => damaged(&detail),
+        Code::Corrupt => corrupt_error(&detail),
         _ => Error::new(code, format!("{detail} ({} at byte {})", path.display(), start.offset)),
     })
 }

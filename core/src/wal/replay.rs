@@ -11,7 +11,7 @@ use super::segment_reader::WalSegmentReader;
 use super::{WalPosition, torn_tail};
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 
 /// The result of [`replay`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,23 +26,23 @@ pub struct ReplayOutcome {
     /// The end of the valid frames. The generation is 0 if there is no log yet.
     pub end: WalPosition,
     /// Whether the log was closed cleanly.
-    pub was_closed: bool,
+    pub was_closed_cleanly: bool,
     /// Number of frames passed to the caller.
-    pub frames: u64,
+    pub frame_count: u64,
     /// Generation of the oldest segment that was read, 0 if there is no log yet.
     pub oldest_generation: u64,
     /// Whether the newest segment already ends with an End or Close frame.
     pub(super) has_end_frame: bool,
     /// The watermark of the last frame. The newest segment is known to be durable up to this
     /// offset.
-    pub(super) watermark: u64,
+    pub(super) synced_offset: u64,
     /// Offset of the first frame of the newest segment, 0 if there is no log yet.
     pub(super) first_frame_offset: u64,
 }
 
 impl ReplayOutcome {
     /// Whether the newest segment contains no frames.
-    pub(super) fn is_newest_empty(&self) -> bool {
+    pub(super) fn is_newest_segment_empty(&self) -> bool {
         self.end.offset == self.first_frame_offset && self.first_frame_offset > 0
     }
 }
@@ -68,18 +68,18 @@ pub fn replay(
 ) -> Result<ReplayOutcome> {
     let generations = needed_segments(&**vfs, dir, known_end, from_generation)?;
     let oldest_generation = generations.first().copied().unwrap_or(0);
-    let mut recovered = ReplayOutcome { oldest_generation, ..ReplayOutcome::default() };
-    for (number, generation) in generations.iter().enumerate() {
-        let mut window = WalSegmentReader::open(&**vfs, dir, database_id, *generation)?;
-        let stop = replay_segment(&mut window, on_frame, &mut recovered)?;
-        if number + 1 == generations.len() {
-            classify_tail(&mut window, stop, known_end, &mut recovered)?;
-        } else if let SegmentEnding::Open(detail) = stop.ending {
+    let mut outcome = ReplayOutcome { oldest_generation, ..ReplayOutcome::default() };
+    for (segment_index, generation) in generations.iter().enumerate() {
+        let mut reader = WalSegmentReader::open(&**vfs, dir, database_id, *generation)?;
+        let stop = replay_segment(&mut reader, on_frame, &mut outcome)?;
+        if segment_index + 1 == generations.len() {
+            classify_tail(&mut reader, stop, known_end, &mut outcome)?;
+        } else if let SegmentEnding::Unterminated(detail) = stop.ending {
             let detail = format!("{detail}, but a newer segment of the log exists");
-            fail_as_corrupt(&window, stop.offset, detail)?;
+            fail_as_corrupt(&reader, stop.offset, detail)?;
         }
     }
-    Ok(recovered)
+    Ok(outcome)
 }
 
 /// Lists the generations to read, oldest first. Fails if one is missing.
@@ -116,7 +116,7 @@ enum SegmentEnding {
     /// With an End or Close frame.
     Complete(WalFrameKind),
     /// The segment has no End or Close frame. The text says what follows its last valid frame.
-    Open(&'static str),
+    Unterminated(&'static str),
 }
 
 /// The end of the valid frames of a segment, and the reason why they end there.
@@ -127,24 +127,26 @@ struct ReplayStop {
 
 /// Passes the valid frames of one segment to `on_frame`, up to the first invalid one.
 fn replay_segment(
-    window: &mut WalSegmentReader,
+    reader: &mut WalSegmentReader,
     on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
-    recovered: &mut ReplayOutcome,
+    outcome: &mut ReplayOutcome,
 ) -> Result<ReplayStop> {
-    let mut offset = window.first_frame_offset;
-    recovered.first_frame_offset = offset;
-    recovered.watermark = offset;
+    let mut offset = reader.first_frame_offset;
+    outcome.first_frame_offset = offset;
+    outcome.synced_offset = offset;
     loop {
-        let (frame, watermark) = match frame_at(window, offset)? {
+        let (frame, watermark) = match frame_at(reader, offset)? {
             Ok(decoded) => decoded,
-            Err(detail) => return Ok(ReplayStop { offset, ending: SegmentEnding::Open(detail) }),
+            Err(detail) => {
+                return Ok(ReplayStop { offset, ending: SegmentEnding::Unterminated(detail) });
+            }
         };
-        offset = frame.position.offset;
-        recovered.watermark = recovered.watermark.max(watermark);
+        offset = frame.end_position.offset;
+        outcome.synced_offset = outcome.synced_offset.max(watermark);
         if frame.kind.ends_segment() {
             return Ok(ReplayStop { offset, ending: SegmentEnding::Complete(frame.kind) });
         }
-        recovered.frames += 1;
+        outcome.frame_count += 1;
         on_frame(frame)?;
     }
 }
@@ -152,87 +154,93 @@ fn replay_segment(
 /// Reads the frame at `offset` with its watermark. The inner error describes why there is no valid
 /// frame.
 fn frame_at(
-    window: &mut WalSegmentReader,
+    reader: &mut WalSegmentReader,
     offset: u64,
 ) -> Result<Result<(WalFrame, u64), &'static str>> {
-    let Some(header) = window.header(offset)? else {
+    let Some(header) = reader.frame_header_at(offset)? else {
         return Ok(Err("incomplete frame header"));
     };
-    if header.generation != window.generation {
+    if header.generation != reader.generation {
         return Ok(Err("no frame of this segment's generation"));
     }
-    let Some(bytes) = window.frame_len(&header, offset) else {
+    let Some(frame_bytes) = reader.frame_bytes_within_file(&header, offset) else {
         return Ok(Err("a frame that is longer than the rest of the file"));
     };
-    let skips_checksum = bug!("drop_last_checksum") && is_last(window, offset + bytes as u64)?;
-    let start = WalPosition { generation: window.generation, offset };
-    let cipher = window.cipher.clone();
-    let frame = window.get(offset, bytes)?;
+    // `seeded_bug!` is true only while a test has switched on the deliberate bug of this name.
+    let skips_checksum =
+        seeded_bug!("drop_last_checksum") && is_last_frame(reader, offset + frame_bytes as u64)?;
+    let start = WalPosition { generation: reader.generation, offset };
+    let cipher = reader.cipher.clone();
+    let frame = reader.read_at(offset, frame_bytes)?;
     if !skips_checksum && !header.matches_checksum(frame) {
         return Ok(Err("a frame that does not match its checksum"));
     }
     let decoded = header
         .decode_frame(frame, start, cipher.as_ref())
-        .map(|frame| Ok((frame, header.watermark)));
+        .map(|frame| Ok((frame, header.synced_offset)));
     decoded.map_err(|(code, detail)| match code {
-        Code::Corrupt => Error::corrupt(&window.path, offset, detail),
-        _ => Error::new(code, format!("{detail} ({} at byte {offset})", window.path.display())),
+        Code::Corrupt => Error::corrupt(&reader.path, offset, detail),
+        _ => Error::new(code, format!("{detail} ({} at byte {offset})", reader.path.display())),
     })
 }
 
 /// Whether no other frame of this segment follows at `end`.
-fn is_last(window: &mut WalSegmentReader, end: u64) -> Result<bool> {
-    let generation = window.generation;
-    Ok(window.header(end)?.is_none_or(|header| header.generation != generation))
+fn is_last_frame(reader: &mut WalSegmentReader, end: u64) -> Result<bool> {
+    let generation = reader.generation;
+    Ok(reader.frame_header_at(end)?.is_none_or(|header| header.generation != generation))
 }
 
 /// Decides whether the end of the newest segment is intact, torn or damaged.
 fn classify_tail(
-    window: &mut WalSegmentReader,
+    reader: &mut WalSegmentReader,
     stop: ReplayStop,
     known_end: Option<WalPosition>,
-    recovered: &mut ReplayOutcome,
+    outcome: &mut ReplayOutcome,
 ) -> Result<()> {
-    let end = WalPosition { generation: window.generation, offset: stop.offset };
-    assert!(recovered.watermark <= end.offset, "the watermark covers only replayed frames");
-    recovered.end = end;
+    let end = WalPosition { generation: reader.generation, offset: stop.offset };
+    assert!(outcome.synced_offset <= end.offset, "the watermark covers only replayed frames");
+    outcome.end = end;
     if known_end.is_some_and(|synced_end| synced_end > end) {
         let reason = match stop.ending {
             SegmentEnding::Complete(_) => "the log ends",
-            SegmentEnding::Open(detail) => detail,
+            SegmentEnding::Unterminated(detail) => detail,
         };
         fail_as_corrupt(
-            window,
+            reader,
             end.offset,
             format!("{reason}, but the log was synced beyond this point"),
         )?;
     }
     match stop.ending {
         SegmentEnding::Complete(kind) => {
-            recovered.has_end_frame = true;
+            outcome.has_end_frame = true;
             // A power loss can undo the cut of a closed segment, which then ends with zeros.
-            recovered.was_closed =
-                kind == WalFrameKind::Close && window.is_zero_from(end.offset)?;
+            outcome.was_closed_cleanly =
+                kind == WalFrameKind::Close && reader.is_zero_from(end.offset)?;
         }
-        SegmentEnding::Open(detail) => {
-            let tail = torn_tail::examine(window, end.offset)?;
+        SegmentEnding::Unterminated(detail) => {
+            let tail = torn_tail::examine_tail(reader, end.offset)?;
             if let Some(later_offset) = tail.sync_proof_offset {
                 let detail = format!(
                     "{detail}, but it was synced before the frame at {later_offset} was written"
                 );
-                fail_as_corrupt(window, end.offset, detail)?;
-            } else if tail.was_complete() {
+                fail_as_corrupt(reader, end.offset, detail)?;
+            } else if tail.was_truncated_after_sync() {
                 let detail = format!("{detail}, but the segment was complete and synced");
-                fail_as_corrupt(window, end.offset, detail)?;
+                fail_as_corrupt(reader, end.offset, detail)?;
             }
-            recovered.torn_bytes = tail.torn_bytes();
-            recovered.torn_at = (recovered.torn_bytes > 0).then_some(end);
-            recovered.has_full_torn_frame = tail.begins_with_whole_frame();
+            outcome.torn_bytes = tail.torn_bytes();
+            outcome.torn_at = (outcome.torn_bytes > 0).then_some(end);
+            outcome.has_full_torn_frame = tail.begins_with_whole_frame();
         }
     }
     Ok(())
 }
 
-fn fail_as_corrupt(window: &WalSegmentReader, offset: u64, detail: String) -> Result<()> {
-    if bug!("accept_bad_tail") { Ok(()) } else { Err(Error::corrupt(&window.path, offset, detail)) }
+fn fail_as_corrupt(reader: &WalSegmentReader, offset: u64, detail: String) -> Result<()> {
+    if seeded_bug!("accept_bad_tail") {
+        Ok(())
+    } else {
+        Err(Error::corrupt(&reader.path, offset, detail))
+    }
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use super::WalPosition;
 use crate::disk::VfsFile;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 
 /// State that the writer shares with its sync handles.
 #[derive(Debug, Default)]
-pub(super) struct SyncGate {
+pub(super) struct SharedSyncState {
     /// Held during each sync, because the kernel reports lost data to only one of two concurrent
     /// syncs.
     sync_lock: Mutex<()>,
@@ -25,9 +25,9 @@ pub(super) struct SyncGate {
     has_failed: AtomicBool,
 }
 
-impl SyncGate {
+impl SharedSyncState {
     /// Returns an error if an earlier operation failed.
-    pub fn check(&self) -> Result<()> {
+    pub fn check_not_poisoned(&self) -> Result<()> {
         if self.is_poisoned() {
             let detail =
                 "an earlier write or sync of the log failed; reopen the database to recover";
@@ -50,15 +50,16 @@ impl SyncGate {
     /// Runs one fdatasync. A failure poisons the log.
     pub fn sync(&self, file: &dyn VfsFile, path: &Path) -> Result<()> {
         let _guard = self.sync_lock.lock();
-        self.check()?;
-        if bug!("skip_log_sync") {
+        self.check_not_poisoned()?;
+        // `seeded_bug!` is true only while a test has switched on the deliberate bug of this name.
+        if seeded_bug!("skip_log_sync") {
             return Ok(());
         }
         let mut outcome = file.sync_data();
-        if bug!("retry_fsync") && outcome.is_err() {
+        if seeded_bug!("retry_fsync") && outcome.is_err() {
             outcome = file.sync_data();
         }
-        if bug!("ignore_io_error") {
+        if seeded_bug!("ignore_io_error") {
             outcome = Ok(());
         }
         outcome.map_err(|cause| self.poison("sync", path, cause))
@@ -71,7 +72,7 @@ impl SyncGate {
 /// After [`SyncHandle::sync`], pass [`SyncHandle::end`] to [`super::WalWriter::mark_synced`].
 #[derive(Clone, Debug)]
 pub struct SyncHandle {
-    pub(super) gate: Arc<SyncGate>,
+    pub(super) sync_state: Arc<SharedSyncState>,
     pub(super) file: Arc<dyn VfsFile>,
     pub(super) path: PathBuf,
     pub(super) end: WalPosition,
@@ -81,7 +82,7 @@ impl SyncHandle {
     /// Makes everything before [`SyncHandle::end`] durable and returns that position. Older
     /// segments were already synced by the rotation. A failure poisons the writer.
     pub fn sync(&self) -> Result<WalPosition> {
-        self.gate.sync(&*self.file, &self.path)?;
+        self.sync_state.sync(&*self.file, &self.path)?;
         Ok(self.end)
     }
 

@@ -13,7 +13,7 @@ use super::cipher::{CIPHER_OVERHEAD_BYTES, SegmentCipher};
 use super::finish_segment::finish_segment;
 use super::folder::{WalFolder, is_disk_full, list_segments};
 use super::frame::{self, END_FRAME_BYTES_MAX, FrameMeta, WalFrameKind};
-use super::live_segment::{LARGE_GROUP_BYTES, LiveSegment};
+use super::live_segment::{ActiveWalSegment, LARGE_GROUP_BYTES};
 use super::sync::SyncHandle;
 use super::{ReplayOutcome, WalOptions, WalPosition};
 use crate::disk::Vfs;
@@ -30,7 +30,7 @@ const SHORT_SEGMENT_DIVISOR: u64 = 64;
 struct CompleteSegment {
     generation: u64,
     /// The length of its file.
-    bytes: u64,
+    size_bytes: u64,
 }
 
 /// Appends to the log of one database.
@@ -41,7 +41,7 @@ struct CompleteSegment {
 #[derive(Debug)]
 pub struct WalWriter {
     folder: WalFolder,
-    live: LiveSegment,
+    live_segment: ActiveWalSegment,
     /// Complete segments, oldest first.
     complete_segments: VecDeque<CompleteSegment>,
     /// Frames that are appended but not yet written.
@@ -66,32 +66,33 @@ impl WalWriter {
     ) -> Result<WalWriter> {
         let mut folder = WalFolder::open(vfs, dir, &options)?;
         let mut generations = list_segments(&*folder.vfs, dir)?;
-        let newest = generations.last().copied().unwrap_or(0);
-        if newest != recovered.map_or(0, |recovered| recovered.end.generation) {
+        let newest_generation = generations.last().copied().unwrap_or(0);
+        if newest_generation != recovered.map_or(0, |recovered| recovered.end.generation) {
             return Err(Error::invalid(
                 "the log has changed since it was replayed; replay it again",
             ));
         }
-        let is_newest_empty = recovered.is_some_and(|recovered| recovered.is_newest_empty());
+        let is_newest_empty =
+            recovered.is_some_and(|recovered| recovered.is_newest_segment_empty());
         let generation = if is_newest_empty {
             // The segment has no frames, so it is created again under the same name.
             generations.pop();
-            newest
+            newest_generation
         } else {
-            if let Some(recovered) = recovered.filter(|_| newest > 0) {
+            if let Some(recovered) = recovered.filter(|_| newest_generation > 0) {
                 finish_segment(&folder, recovered)?;
             }
-            newest + 1
+            newest_generation + 1
         };
-        let sizes = generations.iter().map(|&generation| {
-            Ok(CompleteSegment { generation, bytes: folder.segment_size(generation)? })
+        let segment_results = generations.iter().map(|&generation| {
+            Ok(CompleteSegment { generation, size_bytes: folder.segment_size(generation)? })
         });
-        let complete_segments = sizes.collect::<Result<_>>()?;
-        let mut live = folder.prepare(generation, 0)?;
-        folder.install(&mut live)?;
+        let complete_segments = segment_results.collect::<Result<_>>()?;
+        let mut live = folder.prepare_segment(generation, 0)?;
+        folder.install_segment(&mut live)?;
         Ok(WalWriter {
             folder,
-            live,
+            live_segment: live,
             complete_segments,
             group: Vec::new(),
             has_outdated_key: false,
@@ -106,14 +107,14 @@ impl WalWriter {
     pub fn append(&mut self, meta: &FrameMeta<'_>, payload: &[u8]) -> Result<WalPosition> {
         self.check_append(meta)?;
         if self.group.is_empty() {
-            self.has_outdated_key = self.folder.has_newer_key(&self.live)?;
+            self.has_outdated_key = self.folder.has_newer_key(&self.live_segment)?;
         }
-        frame::push(&mut self.group, meta, payload, self.folder.is_encrypted)?;
+        frame::push_frame(&mut self.group, meta, payload, self.folder.is_encrypted)?;
         Ok(self.appended_end())
     }
 
     fn check_append(&self, meta: &FrameMeta<'_>) -> Result<()> {
-        self.folder.gate.check()?;
+        self.folder.sync_state.check_not_poisoned()?;
         match meta.kind.ends_segment() {
             true => Err(Error::invalid("End and Close frames are written by the log itself")),
             false => Ok(()),
@@ -123,11 +124,11 @@ impl WalWriter {
     /// The position after the group.
     fn appended_end(&self) -> WalPosition {
         let bytes = self.group.len() as u64;
-        match self.live.fits(bytes) && !self.has_outdated_key {
-            true => self.live.position_at(self.live.end + bytes),
+        match self.live_segment.fits(bytes) && !self.has_outdated_key {
+            true => self.live_segment.position_at(self.live_segment.end_offset + bytes),
             false => {
                 let offset = self.folder.first_frame_offset() + bytes;
-                WalPosition { generation: self.live.generation + 1, offset }
+                WalPosition { generation: self.live_segment.generation + 1, offset }
             }
         }
     }
@@ -154,48 +155,55 @@ impl WalWriter {
     }
 
     fn write_group(&mut self, group: &mut Vec<u8>) -> Result<()> {
-        self.folder.gate.check()?;
+        self.folder.sync_state.check_not_poisoned()?;
         if group.is_empty() {
             return Ok(());
         }
-        if !self.live.fits(group.len() as u64) || self.has_outdated_key {
+        if !self.live_segment.fits(group.len() as u64) || self.has_outdated_key {
             self.rotate(group.len() as u64)?;
         }
-        assert!(self.live.fits(group.len() as u64), "a group never spans two segments");
-        assert!(self.live.synced_end <= self.live.end, "a watermark covers only written frames");
+        assert!(self.live_segment.fits(group.len() as u64), "a group never spans two segments");
+        assert!(
+            self.live_segment.synced_end_offset <= self.live_segment.end_offset,
+            "a watermark covers only written frames"
+        );
         if group.len() < LARGE_GROUP_BYTES {
-            self.live.drop_large_folios();
+            // A folio is a unit of Linux's page cache. Large writes leave large ones, which slow down small writes.
+            self.live_segment.drop_large_folios();
         }
-        let cipher = self.live.cipher.as_ref().zip(self.folder.vfs.encryption());
+        let cipher = self.live_segment.cipher.as_ref().zip(self.folder.vfs.encryption());
         let cipher = cipher.map(|(cipher, encryption)| {
-            (cipher, SegmentCipher::nonces(encryption.random(), frame::count(group)))
+            (cipher, SegmentCipher::nonces(encryption.random(), frame::count_frames(group)))
         });
         frame::finalize_group(
             group,
-            self.live.position_at(self.live.end),
-            self.live.synced_end,
+            self.live_segment.position_at(self.live_segment.end_offset),
+            self.live_segment.synced_end_offset,
             cipher,
         );
-        let fill_result = self.live.zero_fill_for(group.len() as u64);
+        let fill_result = self.live_segment.zero_fill_for(group.len() as u64);
         // With space for the final frame, the segment can be completed on a full disk.
         self.write_padded(group, END_FRAME_BYTES_MAX, fill_result)
     }
 
     /// Switches to a new segment that has space for a group of `group_bytes`.
     fn rotate(&mut self, group_bytes: u64) -> Result<()> {
-        let mut next = self.folder.prepare(self.live.generation + 1, group_bytes)?;
+        let mut next =
+            self.folder.prepare_segment(self.live_segment.generation + 1, group_bytes)?;
         if let Err(error) = self.end_segment(WalFrameKind::End) {
-            self.folder.discard(&next.path);
+            self.folder.discard_prepared(&next.path);
             return Err(error);
         }
         assert_eq!(
-            self.live.synced_end, self.live.end,
+            self.live_segment.synced_end_offset, self.live_segment.end_offset,
             "a segment is durable before the next begins"
         );
-        self.folder.install(&mut next)?;
-        let previous = std::mem::replace(&mut self.live, next);
-        self.complete_segments
-            .push_back(CompleteSegment { generation: previous.generation, bytes: previous.end });
+        self.folder.install_segment(&mut next)?;
+        let previous = std::mem::replace(&mut self.live_segment, next);
+        self.complete_segments.push_back(CompleteSegment {
+            generation: previous.generation,
+            size_bytes: previous.end_offset,
+        });
         self.has_outdated_key = false;
         Ok(())
     }
@@ -204,7 +212,8 @@ impl WalWriter {
     /// frames written so far. Changes nothing if the disk has no space for a new segment.
     pub fn rotate_unless_short(&mut self) -> Result<()> {
         self.write()?;
-        if self.live.end <= self.live.capacity / SHORT_SEGMENT_DIVISOR {
+        if self.live_segment.end_offset <= self.live_segment.capacity_bytes / SHORT_SEGMENT_DIVISOR
+        {
             return Ok(());
         }
         match self.rotate(0) {
@@ -221,45 +230,45 @@ impl WalWriter {
     /// After `storage_full`, the log remains usable, and the call can be repeated.
     pub fn rotate_without_reuse(&mut self) -> Result<u64> {
         self.write()?;
-        self.folder.forbid_reuse_before(self.live.generation + 1)?;
+        self.folder.forbid_reuse_before(self.live_segment.generation + 1)?;
         self.folder.detect_encryption()?;
         let result = self.rotate(0);
         // On a full disk, the earlier segment stays in use. The next frames must be encrypted only if it has a key.
-        self.folder.is_encrypted = self.live.cipher.is_some();
-        result.map(|()| self.live.generation)
+        self.folder.is_encrypted = self.live_segment.cipher.is_some();
+        result.map(|()| self.live_segment.generation)
     }
 
     /// Appends the frame that ends the live segment, syncs it, and cuts the file after it.
     fn end_segment(&mut self, kind: WalFrameKind) -> Result<()> {
         let mut end_frame = frame::encode_end_frame(
             kind,
-            self.live.position_at(self.live.end),
-            self.live.synced_end,
+            self.live_segment.position_at(self.live_segment.end_offset),
+            self.live_segment.synced_end_offset,
         );
         // The file is cut after this frame, so it needs no zeros ahead.
         self.write_padded(&mut end_frame, 0, Ok(()))?;
         self.sync()?;
-        let result = self.live.file.set_len(self.live.end);
-        result.map_err(|cause| self.folder.gate.poison("cut", &self.live.path, cause))
+        let result = self.live_segment.file.set_len(self.live_segment.end_offset);
+        result.map_err(|cause| self.folder.sync_state.poison("cut", &self.live_segment.path, cause))
     }
 
     /// Writes complete frames at the end of the live segment, padded with zeros to the end of the
     /// page. With the padding, a partial write never produces a file length that looks final, and
     /// the kernel does not have to read the page first (see `live_segment.rs`). The file has at least
-    /// `reserved` bytes after the frames. `fill_result` is the result of writing zeros ahead.
+    /// `reserved_bytes` bytes after the frames. `fill_result` is the result of writing zeros ahead.
     fn write_padded(
         &mut self,
         frames: &mut Vec<u8>,
-        reserved: u64,
+        reserved_bytes: u64,
         fill_result: io::Result<()>,
     ) -> Result<()> {
         let bytes = frames.len() as u64;
-        let live = &mut self.live;
-        let padded_end = live.padded_end(bytes, reserved);
-        frames.resize((padded_end - live.end) as usize, 0);
-        match fill_result.and_then(|()| live.file.write_all_at(frames, live.end)) {
+        let live = &mut self.live_segment;
+        let padded_end = live.padded_end(bytes, reserved_bytes);
+        frames.resize((padded_end - live.end_offset) as usize, 0);
+        match fill_result.and_then(|()| live.file.write_all_at(frames, live.end_offset)) {
             Ok(()) => {
-                live.end += bytes;
+                live.end_offset += bytes;
                 live.file_bytes = live.file_bytes.max(padded_end);
                 Ok(())
             }
@@ -268,7 +277,7 @@ impl WalWriter {
                 self.undo_partial_write()?;
                 Err(disk_full)
             }
-            Err(cause) => Err(self.folder.gate.poison("write", &live.path, cause)),
+            Err(cause) => Err(self.folder.sync_state.poison("write", &live.path, cause)),
         }
     }
 
@@ -277,18 +286,18 @@ impl WalWriter {
     /// cut.
     fn undo_partial_write(&mut self) -> Result<()> {
         self.sync()?;
-        let live = &mut self.live;
-        let gate = &self.folder.gate;
-        live.truncate_to_end().map_err(|cause| gate.poison("cut", &live.path, cause))?;
-        gate.sync(&*live.file, &live.path)
+        let live = &mut self.live_segment;
+        let sync_state = &self.folder.sync_state;
+        live.truncate_to_end().map_err(|cause| sync_state.poison("cut", &live.path, cause))?;
+        sync_state.sync(&*live.file, &live.path)
     }
 
     /// Makes all written frames durable. Does nothing if they already are.
     pub fn sync(&mut self) -> Result<()> {
-        self.folder.gate.check()?;
-        if self.live.synced_end < self.live.end {
-            self.folder.gate.sync(&*self.live.file, &self.live.path)?;
-            self.live.synced_end = self.live.end;
+        self.folder.sync_state.check_not_poisoned()?;
+        if self.live_segment.synced_end_offset < self.live_segment.end_offset {
+            self.folder.sync_state.sync(&*self.live_segment.file, &self.live_segment.path)?;
+            self.live_segment.synced_end_offset = self.live_segment.end_offset;
         }
         Ok(())
     }
@@ -296,28 +305,31 @@ impl WalWriter {
     /// Returns a handle that syncs the frames written so far from another thread.
     pub fn sync_handle(&self) -> SyncHandle {
         SyncHandle {
-            gate: self.folder.gate.clone(),
-            file: self.live.file.clone(),
-            path: self.live.path.clone(),
+            sync_state: self.folder.sync_state.clone(),
+            file: self.live_segment.file.clone(),
+            path: self.live_segment.path.clone(),
             end: self.written_end(),
         }
     }
 
     /// Records the position up to which a [`SyncHandle`] has synced.
     pub fn mark_synced(&mut self, position: WalPosition) {
-        if position.generation == self.live.generation && !self.is_poisoned() {
-            self.live.synced_end = self.live.synced_end.max(position.offset.min(self.live.end));
+        if position.generation == self.live_segment.generation && !self.is_poisoned() {
+            self.live_segment.synced_end_offset = self
+                .live_segment
+                .synced_end_offset
+                .max(position.offset.min(self.live_segment.end_offset));
         }
     }
 
     /// The end of the written frames.
     pub fn written_end(&self) -> WalPosition {
-        self.live.position_at(self.live.end)
+        self.live_segment.position_at(self.live_segment.end_offset)
     }
 
     /// The end of the durable frames.
     pub fn synced_end(&self) -> WalPosition {
-        self.live.position_at(self.live.synced_end)
+        self.live_segment.position_at(self.live_segment.synced_end_offset)
     }
 
     /// Removes segments with generations below `before_generation` from the log, except the current
@@ -327,13 +339,16 @@ impl WalWriter {
     /// Segments are removed one at a time, oldest first, with a sync after each. Without the syncs,
     /// a crash could keep any subset of the directory changes and leave a gap in the log.
     pub fn retire(&mut self, before_generation: u64) -> Result<()> {
-        self.folder.gate.check()?;
+        self.folder.sync_state.check_not_poisoned()?;
         while let Some(oldest) = self.complete_segments.front().copied() {
             if oldest.generation >= before_generation {
                 break;
             }
-            assert!(oldest.generation < self.live.generation, "the live segment is never retired");
-            let spare = self.folder.retire_segment(oldest.generation, oldest.bytes)?;
+            assert!(
+                oldest.generation < self.live_segment.generation,
+                "the live segment is never retired"
+            );
+            let spare = self.folder.retire_segment(oldest.generation, oldest.size_bytes)?;
             self.complete_segments.pop_front();
             self.folder.sync_dir()?;
             self.folder.add_spare(spare);
@@ -344,30 +359,35 @@ impl WalWriter {
     /// Generation and size of every segment, oldest first. The size covers header and frames, not
     /// the preallocated rest.
     pub fn segments(&self) -> Vec<(u64, u64)> {
-        let current = (self.live.generation, self.live.end);
-        self.complete_segments.iter().map(|it| (it.generation, it.bytes)).chain([current]).collect()
+        let current = (self.live_segment.generation, self.live_segment.end_offset);
+        self.complete_segments
+            .iter()
+            .map(|it| (it.generation, it.size_bytes))
+            .chain([current])
+            .collect()
     }
 
     /// Total size of all segments, as in [`WalWriter::segments`].
     pub fn total_bytes(&self) -> u64 {
-        self.live.end + self.complete_segments.iter().map(|it| it.bytes).sum::<u64>()
+        self.live_segment.end_offset
+            + self.complete_segments.iter().map(|it| it.size_bytes).sum::<u64>()
     }
 
     /// The generation of the current segment.
     pub fn current_generation(&self) -> u64 {
-        self.live.generation
+        self.live_segment.generation
     }
 
     /// Whether an earlier failure makes every call fail.
     pub fn is_poisoned(&self) -> bool {
-        self.folder.gate.is_poisoned()
+        self.folder.sync_state.is_poisoned()
     }
 
     /// Writes the remaining group and a Close frame, syncs, cuts the unused rest of the file, and
     /// deletes the spare files. Returns the end of the log.
     pub fn close(mut self) -> Result<WalPosition> {
         let end = self.write_close_frame()?;
-        self.folder.gate.sync(&*self.live.file, &self.live.path)?;
+        self.folder.sync_state.sync(&*self.live_segment.file, &self.live_segment.path)?;
         self.folder.remove_spares()?;
         self.folder.sync_dir()?;
         Ok(end)
@@ -378,7 +398,8 @@ impl WalWriter {
     /// stores its last restart point, and calls [`WalWriter::delete_obsolete`].
     pub fn write_close_frame(&mut self) -> Result<WalPosition> {
         self.write()?;
-        // Sync first, so that the watermark of the Close frame covers every frame before it.
+        // Sync first, so that the watermark of the Close frame (the durable offset that each frame records) covers
+        // every frame before it.
         self.sync()?;
         self.end_segment(WalFrameKind::Close)?;
         Ok(self.written_end())
@@ -388,11 +409,11 @@ impl WalWriter {
     /// below `before_generation`. A power loss can bring the last deleted segment back, which is
     /// harmless, because no segment is missing between it and the others.
     pub fn delete_obsolete(mut self, before_generation: u64) -> Result<()> {
-        let unneeded =
+        let obsolete_generations =
             self.complete_segments.iter().take_while(|it| it.generation < before_generation);
-        let unneeded: Vec<u64> = unneeded.map(|it| it.generation).collect();
-        for (number, generation) in unneeded.into_iter().enumerate() {
-            if number > 0 {
+        let obsolete_generations: Vec<u64> = obsolete_generations.map(|it| it.generation).collect();
+        for (index, generation) in obsolete_generations.into_iter().enumerate() {
+            if index > 0 {
                 self.folder.sync_dir()?;
             }
             self.folder.remove_segment(generation)?;

@@ -1,4 +1,5 @@
-//! Declarations of collections by several workers, and their marks for erasure. `declarations.scenario` has the usual cases.
+//! Declarations of collections by several workers, and their marks for erasure. A mark (`x-subject`) says
+//! that a field identifies a person. `declarations.scenario` has the usual cases.
 
 use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, QueryWarnings, doc};
 
@@ -30,13 +31,13 @@ fn workers_of_two_versions_start_together_and_the_newer_version_stays() {
 
 #[test]
 fn a_mark_for_erasure_is_kept_wherever_the_schema_has_it() {
-    let schema = |payee: &str, by_name: bool, title: &str| {
+    let schema = |payee_ref: &str, are_names_marked: bool, title: &str| {
         doc! {
             "title": title,
             "properties": {
                 "payer": { "$ref": "#/$defs/person" },
-                "payees": { "items": { "$ref": payee } },
-                "by_name": { "propertyNames": { "x-subject": by_name } },
+                "payees": { "items": { "$ref": payee_ref } },
+                "by_name": { "propertyNames": { "x-subject": are_names_marked } },
             },
             "$defs": {
                 "person": { "properties": { "id": { "x-subject": true }, "boss": { "$ref": "#/$defs/person" } } },
@@ -64,14 +65,15 @@ fn a_query_on_a_property_of_the_record_gets_the_right_name() {
     let db = Db::open(":memory:").unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(doc! { "n": 1 }).unwrap();
-    let tally = QueryWarnings::default();
-    let find = |filter| events.find(filter).unwrap().tallying(&tally);
+    let warnings = QueryWarnings::default();
+    // `tallying` makes the query collect its warnings in `warnings`.
+    let find = |filter| events.find(filter).unwrap().tallying(&warnings);
     find(doc! {}).sort("-timestamp").unwrap().all().unwrap();
-    assert!(tally.take()[0].message.ends_with("did you mean \"$time\"?"));
+    assert!(warnings.take()[0].message.ends_with("did you mean \"$time\"?"));
     find(doc! { "revision": 1 }).count().unwrap();
-    assert!(tally.take()[0].message.ends_with("did you mean \"$revision\"?"));
+    assert!(warnings.take()[0].message.ends_with("did you mean \"$revision\"?"));
 
     events.insert(doc! { "timestamp": 5 }).unwrap();
     find(doc! { "timestamp": 6 }).count().unwrap();
-    assert_eq!(tally.take(), []);
+    assert_eq!(warnings.take(), []);
 }

@@ -2,13 +2,13 @@
 
 #![allow(clippy::unwrap_used)] // A test says by failing what was wrong.
 
-use blockdb::api::group_insert::{Insert, InsertOutcome, insert_each};
+use blockdb::api::group_insert::{InsertOutcome, InsertWithRequestId, insert_into_collection};
 use blockdb::{
     Code, CollectionOptions, Db, Durability, InsertMany, Keyed, OnError, Options, RequestId,
     TransactionOptions, VerifyOptions, doc,
 };
 
-fn clean(db: &Db) {
+fn assert_verifies_clean(db: &Db) {
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:#?}", report.faults);
 }
@@ -23,11 +23,12 @@ fn records_survive_closing_and_reopening() {
         events.insert((format!("k-{number:05}"), doc! { "n": number })).unwrap();
     }
     assert_eq!(events.count().unwrap(), 3000);
-    clean(&db);
+    assert_verifies_clean(&db);
     db.close().unwrap();
     assert_eq!(events.count().unwrap_err().code(), Code::Closed);
 
     let db = Db::open(&path).unwrap();
+    // `clean` means that the last run has closed the database.
     assert!(db.recovery().unwrap().clean);
     let events = db.collection("events");
     assert_eq!(events.count().unwrap(), 3000);
@@ -37,7 +38,7 @@ fn records_survive_closing_and_reopening() {
         events.scan("k-0001".."k-00020").into_iter().map(|r| r.unwrap().key).collect();
     assert_eq!(keys.len(), 10);
     assert!(keys.is_sorted());
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -57,20 +58,20 @@ fn a_function_gets_the_records_that_the_iterator_returns() {
         notes.scan_prefix("01").limit(7),
         notes.scan(..).limit(0),
     ] {
-        let mut lent = Vec::new();
-        let lend = scan.for_each(|record| {
-            lent.push(record.to_record());
+        let mut visited_records = Vec::new();
+        let result = scan.for_each(|record| {
+            visited_records.push(record.to_record());
             Ok(())
         });
-        lend.unwrap();
-        assert_eq!(lent, scan.all().unwrap());
+        result.unwrap();
+        assert_eq!(visited_records, scan.all().unwrap());
     }
-    let mut seen = 0;
+    let mut visited_count = 0;
     let stopped = notes.scan(..).for_each(|record| {
-        seen += 1;
+        visited_count += 1;
         if record.key == "0002" { Err(blockdb::Error::invalid("enough")) } else { Ok(()) }
     });
-    assert_eq!((stopped.unwrap_err().detail(), seen), ("enough", 3));
+    assert_eq!((stopped.unwrap_err().detail(), visited_count), ("enough", 3));
 }
 
 #[test]
@@ -95,8 +96,9 @@ fn an_unclosed_database_recovers_what_was_acknowledged() {
     let db = Db::open(&copy).unwrap();
     assert!(!db.recovery().unwrap().clean);
     assert_eq!(db.collection("events").count().unwrap(), 5000);
+    // `settle` waits for the background work.
     db.settle().unwrap();
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -128,17 +130,20 @@ fn duplicates_are_refused_with_distinct_errors() {
     let db = Db::open(dir.path().join("db")).unwrap();
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     let first = events.insert(("a", doc! { "n": 1 })).unwrap();
-    let same = events.insert(("a", doc! { "n": 1 })).unwrap_err();
-    let other = events.insert(("a", doc! { "n": 2 })).unwrap_err();
-    assert_eq!((same.code(), other.code()), (Code::DuplicateKey, Code::DuplicateKey));
-    assert!(same.detail().contains("identical"), "{same}");
-    assert!(other.detail().contains(&format!("seq {}", first.seq)), "{other}");
+    let identical_error = events.insert(("a", doc! { "n": 1 })).unwrap_err();
+    let different_error = events.insert(("a", doc! { "n": 2 })).unwrap_err();
+    assert_eq!(
+        (identical_error.code(), different_error.code()),
+        (Code::DuplicateKey, Code::DuplicateKey)
+    );
+    assert!(identical_error.detail().contains("identical"), "{identical_error}");
+    assert!(different_error.detail().contains(&format!("seq {}", first.seq)), "{different_error}");
     let options = InsertMany { batch: 2, on_error: OnError::Skip };
     let items = ["b", "a", "c", "b"].map(|key| (key, doc! { "k": key }));
     let result = events.insert_many_with(items, options, &mut |_, _| {}).unwrap();
     assert_eq!((result.inserted, result.rejected), (2, 2));
     assert_eq!(result.errors.iter().map(|error| error.index).collect::<Vec<_>>(), [1, 3]);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -149,8 +154,8 @@ fn revisions_are_dense_and_all_readable() {
     notes.put("a", doc! { "v": 1 }, Some(0)).unwrap();
     notes.put("a", doc! { "v": 2 }, Some(1)).unwrap();
     notes.put("a", doc! { "v": 3 }, None).unwrap();
-    let late = notes.put("a", doc! { "v": 4 }, Some(2)).unwrap_err();
-    assert_eq!(late.code(), Code::PreconditionFailed);
+    let stale_put_error = notes.put("a", doc! { "v": 4 }, Some(2)).unwrap_err();
+    assert_eq!(stale_put_error.code(), Code::PreconditionFailed);
     assert_eq!(notes.get("a").unwrap().unwrap().revision, 3);
     assert_eq!(notes.get_revision("a", 1).unwrap().unwrap().document.to_json(), r#"{"v":1}"#);
     let history: Vec<u64> = notes.history("a").unwrap().iter().map(|r| r.revision).collect();
@@ -158,7 +163,7 @@ fn revisions_are_dense_and_all_readable() {
     assert_eq!((notes.count().unwrap(), notes.scan(..).all().unwrap().len()), (1, 1));
     let plain = db.create_collection("plain", CollectionOptions::new()).unwrap();
     assert_eq!(plain.put("a", doc! {}, None).unwrap_err().code(), Code::Unsupported);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -170,8 +175,9 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
     for revision in 1..=3u64 {
         notes.put("a", doc! { "v": revision as i64 }, None).unwrap();
         // A record is cached by key when its block is in the ledger. The second read finds it.
-        for in_table in [false, true] {
-            if in_table {
+        for is_flushed in [false, true] {
+            if is_flushed {
+                // `rotate` starts a new memtable, and `settle` waits for the flush of the old one.
                 db.rotate("notes").unwrap();
                 db.settle().unwrap();
             }
@@ -181,8 +187,8 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         }
         snapshots.push((revision, db.begin(TransactionOptions::read_only()).unwrap()));
         for (revision, snapshot) in snapshots.iter().rev().chain(&snapshots) {
-            let seen = snapshot.collection("notes").get("a").unwrap().unwrap();
-            assert_eq!(seen.revision, *revision);
+            let record = snapshot.collection("notes").get("a").unwrap().unwrap();
+            assert_eq!(record.revision, *revision);
         }
         // A flush of other records must not hide the cached one.
         notes.put("b", doc! {}, None).unwrap();
@@ -191,7 +197,7 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         assert_eq!(notes.get("a").unwrap().unwrap().revision, revision);
     }
     drop(snapshots);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -208,28 +214,29 @@ fn a_dropped_name_is_free_and_shares_nothing() {
     }
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     assert_eq!(events.get("a").unwrap(), None);
-    clean(&db);
+    assert_verifies_clean(&db);
     db.close().unwrap();
     let db = Db::open(&path).unwrap();
     assert_eq!(db.collections("").unwrap().len(), 1);
     // Three collections, and the signing keys.
     assert_eq!(db.collection("_system").count().unwrap(), 4);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
 fn intervals_longer_than_the_clock_can_count_never_end() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("db")).unwrap();
-    let longest = |options: CollectionOptions| {
+    let with_max_intervals = |options: CollectionOptions| {
         options.set("seal_interval_ms", i64::MAX).set("flush_interval_ms", i64::MAX)
     };
-    let events = db.create_collection("events", longest(CollectionOptions::new())).unwrap();
+    let events =
+        db.create_collection("events", with_max_intervals(CollectionOptions::new())).unwrap();
     events.insert(("a", doc! {})).unwrap();
     db.settle().unwrap();
     events.insert(("b", doc! {})).unwrap();
     assert_eq!(events.count().unwrap(), 2);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -243,15 +250,15 @@ fn a_second_writer_is_refused_and_a_reader_sees_sealed_records() {
     events.seal().unwrap();
     db.settle().unwrap();
     events.insert(("b", doc! {})).unwrap();
-    let refused = Options::new().open_database(&path).unwrap_err();
-    assert_eq!(refused.code(), Code::Locked);
-    assert!(refused.detail().contains("process"), "{refused}");
+    let error = Options::new().open_database(&path).unwrap_err();
+    assert_eq!(error.code(), Code::Locked);
+    assert!(error.detail().contains("process"), "{error}");
 
     let reader = Options::new().read_only(true).open(&path).unwrap();
-    let seen = reader.collection("events");
-    assert!(seen.get("a").unwrap().is_some());
-    assert!(seen.get("b").unwrap().is_none());
-    assert_eq!(seen.insert(("c", doc! {})).unwrap_err().code(), Code::ReadOnly);
+    let reader_events = reader.collection("events");
+    assert!(reader_events.get("a").unwrap().is_some());
+    assert!(reader_events.get("b").unwrap().is_none());
+    assert_eq!(reader_events.insert(("c", doc! {})).unwrap_err().code(), Code::ReadOnly);
 }
 
 #[test]
@@ -263,12 +270,12 @@ fn opening_read_only_changes_no_byte() {
     events.insert(("a", doc! { "n": 1 })).unwrap();
     let copy = dir.path().join("copy");
     copy_dir(&path, &copy);
-    let before = read_dir(&copy);
+    let before = read_all_files(&copy);
     let reader = Options::new().read_only(true).open(&copy).unwrap();
     assert_eq!(reader.collection("events").count().unwrap(), 1);
-    clean(&reader);
+    assert_verifies_clean(&reader);
     reader.close().unwrap();
-    assert_eq!(read_dir(&copy), before);
+    assert_eq!(read_all_files(&copy), before);
     let missing = Options::new().read_only(true).open(dir.path().join("no")).unwrap_err();
     assert_eq!(missing.code(), Code::NotFound);
 }
@@ -294,7 +301,7 @@ fn many_writers_each_see_their_own_writes() {
     assert_eq!(events.count().unwrap(), 1600);
     let seqs: Vec<u64> = events.changes(None, None).unwrap().map(|r| r.unwrap().seq).collect();
     assert!(seqs.is_sorted() && seqs.len() == 1600);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[allow(clippy::disallowed_methods)] // A copy of a live folder stands for what a killed process leaves.
@@ -310,12 +317,12 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
 }
 
 #[allow(clippy::disallowed_methods)] // The test compares files from outside.
-fn read_dir(dir: &std::path::Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
+fn read_all_files(dir: &std::path::Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
-            true => files.extend(read_dir(&path)),
+            true => files.extend(read_all_files(&path)),
             false => files.push((path.clone(), std::fs::read(&path).unwrap())),
         }
     }
@@ -331,12 +338,13 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     let options = CollectionOptions::new().schema(schema.to_object());
     let events = db.create_collection("events", options).unwrap();
     events.insert(("there", doc! { "n": 0 })).unwrap();
-    let request = |number: u64| Some(RequestId::new([7; 16], number, 60));
-    let before = events.insert_once(("before", doc! { "n": 1 }), &request(1).unwrap()).unwrap();
-    let held = db.begin(Default::default()).unwrap();
-    held.collection("events").insert(("held", doc! { "n": 2 })).unwrap();
+    let request_id = |number: u64| Some(RequestId::new([7; 16], number, 60));
+    let earlier_record =
+        events.insert_once(("before", doc! { "n": 1 }), &request_id(1).unwrap()).unwrap();
+    let locking_transaction = db.begin(Default::default()).unwrap();
+    locking_transaction.collection("events").insert(("held", doc! { "n": 2 })).unwrap();
 
-    let insert = |key: &str, document, request| Insert {
+    let insert = |key: &str, document, request| InsertWithRequestId {
         item: Keyed { key: (!key.is_empty()).then(|| key.to_owned()), document },
         request,
     };
@@ -346,31 +354,40 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
         insert("", doc! { "n": 2 }, None),
         insert("one", doc! { "n": 1 }, None),
         insert("wrong", doc! { "n": "text" }, None),
-        insert("before", doc! { "n": 1 }, request(1)),
+        insert("before", doc! { "n": 1 }, request_id(1)),
         insert("named", doc! { "n": 3 }, Some(RequestId::new([8; 16], 1, 60))),
         insert("", doc! { "n": 4 }, Some(RequestId::new([8; 16], 2, 60))),
     ];
-    let insert_all = |inserts: &[Insert]| {
+    let insert_all = |inserts: &[InsertWithRequestId]| {
         let inserts = inserts.iter().map(|insert| (Ok(insert.clone()), None));
-        insert_each(db.database(), "events", inserts.collect(), &|| Ok(()))
+        insert_into_collection(db.database(), "events", inserts.collect(), &|| Ok(()))
     };
-    let each = insert_all(&inserts);
-    let done = each.iter().map(|each| match each {
+    let outcomes = insert_all(&inserts);
+    let results = outcomes.iter().map(|outcome| match outcome {
         InsertOutcome::Done(Ok(record)) => Some(Ok(record.seq)),
         InsertOutcome::Done(Err(error)) => Some(Err(error.code())),
         InsertOutcome::Alone(_) => None,
     });
     // Three requests must be executed alone: one with the key of an earlier one, a repeated one, and one that
-    // has to wait for the one before it on its lane.
-    let done: Vec<Option<Result<u64, Code>>> = done.collect();
-    let first = before.seq + 1;
-    let exists = Some(Err(Code::DuplicateKey));
-    let next = Some(Ok(first + 1));
-    let violates = Some(Err(Code::SchemaViolation));
-    let expected = [Some(Ok(first)), exists, next, None, violates, None, Some(Ok(first + 2)), None];
-    assert_eq!(done, expected);
-    for (each, insert) in each.into_iter().zip(inserts) {
-        let InsertOutcome::Done(Ok(record)) = each else { continue };
+    // has to wait for the one before it in its request slot.
+    let results: Vec<Option<Result<u64, Code>>> = results.collect();
+    let first_seq = earlier_record.seq + 1;
+    let duplicate_result = Some(Err(Code::DuplicateKey));
+    let second_result = Some(Ok(first_seq + 1));
+    let violation_result = Some(Err(Code::SchemaViolation));
+    let expected = [
+        Some(Ok(first_seq)),
+        duplicate_result,
+        second_result,
+        None,
+        violation_result,
+        None,
+        Some(Ok(first_seq + 2)),
+        None,
+    ];
+    assert_eq!(results, expected);
+    for (outcome, insert) in outcomes.into_iter().zip(inserts) {
+        let InsertOutcome::Done(Ok(record)) = outcome else { continue };
         assert_eq!(events.get(&record.key).unwrap().unwrap(), record);
         assert_eq!(record.document, insert.item.document);
         if let Some(id) = insert.request {
@@ -380,12 +397,15 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
 
     // No insert waits for a lock. All must be repeated alone, and nothing was written.
     let inserts = vec![insert("free", doc! {}, None), insert("held", doc! {}, None)];
-    let each = insert_all(&inserts);
-    assert!(each.iter().all(|each| matches!(each, InsertOutcome::Alone(_))), "{each:?}");
+    let outcomes = insert_all(&inserts);
+    assert!(
+        outcomes.iter().all(|outcome| matches!(outcome, InsertOutcome::Alone(_))),
+        "{outcomes:?}"
+    );
     assert!(events.get("free").unwrap().is_none());
-    held.rollback();
+    locking_transaction.rollback();
     assert_eq!(events.count().unwrap(), 5);
-    clean(&db);
+    assert_verifies_clean(&db);
 }
 
 #[test]
@@ -393,29 +413,30 @@ fn made_keys_follow_the_order_of_insertion_over_threads_and_openings() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let options = Options::new().durability(Durability::None);
-    let mut written = Vec::new();
+    let mut written_keys = Vec::new();
     for opening in 0..3 {
         let db = options.clone().open(&path).unwrap();
-        let made = CollectionOptions::new().if_not_exists(true);
-        let log = db.create_collection("log", made.clone()).unwrap();
-        let other = db.create_collection("other", made).unwrap();
+        let collection_options = CollectionOptions::new().if_not_exists(true);
+        let log = db.create_collection("log", collection_options.clone()).unwrap();
+        let other = db.create_collection("other", collection_options).unwrap();
         for number in 0..50 {
-            written.push(log.insert(doc! { "opening": opening, "n": number }).unwrap().key);
+            written_keys.push(log.insert(doc! { "opening": opening, "n": number }).unwrap().key);
             // Other threads and collections draw from the same source.
             let insert = || other.insert(doc! {}).unwrap().key;
-            written.push(std::thread::scope(|scope| scope.spawn(insert).join().unwrap()));
+            written_keys.push(std::thread::scope(|scope| scope.spawn(insert).join().unwrap()));
         }
         let batch = (0..2500).map(|number| doc! { "opening": opening, "n": 50 + number });
         log.insert_many(batch).unwrap();
         let last = log.changes(None, None).unwrap().last().unwrap().unwrap();
-        written.push(last.key);
+        written_keys.push(last.key);
         db.close().unwrap();
     }
-    assert!(written.windows(2).all(|pair| pair[0] < pair[1]));
+    assert!(written_keys.windows(2).all(|pair| pair[0] < pair[1]));
     let db = options.open(&path).unwrap();
     let log = db.collection("log");
-    let by_key: Vec<u64> = log.scan(..).into_iter().map(|record| record.unwrap().seq).collect();
-    assert!(by_key.is_sorted() && by_key.len() == 3 * 2550);
+    let seqs_in_key_order: Vec<u64> =
+        log.scan(..).into_iter().map(|record| record.unwrap().seq).collect();
+    assert!(seqs_in_key_order.is_sorted() && seqs_in_key_order.len() == 3 * 2550);
 }
 
 #[test]

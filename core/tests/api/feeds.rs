@@ -23,21 +23,22 @@ fn a_watch_skips_no_event_after_a_failed_read() {
     db.close().unwrap();
 
     // Each run starts with an empty cache, and a later read fails.
-    disk.count_reads(true);
-    for earlier_reads in 0.. {
+    disk.set_reads_can_fail(true);
+    for reads_before_failure in 0.. {
         let db = open();
         let mut watch = db.collection("events").watch(0u64).unwrap();
-        let failing_read = disk.ops() + earlier_reads;
-        disk.fail_at(failing_read, DiskFault::Once(std::io::ErrorKind::Other));
+        let failing_read = disk.op_count() + reads_before_failure;
+        disk.fail_at_op(failing_read, DiskFault::Once(std::io::ErrorKind::Other));
+        // `page` returns the events that are available, up to 256.
         let pages = (0..3).flat_map(|_| watch.page(Duration::ZERO).unwrap_or_default());
         let received: Vec<String> = pages.map(|event| event.record.key.to_string()).collect();
-        assert_eq!(received, keys, "after {earlier_reads} reads");
+        assert_eq!(received, keys, "after {reads_before_failure} reads");
 
-        let has_failed = disk.ops() > failing_read;
+        let has_failed = disk.op_count() > failing_read;
         disk.clear_faults();
         db.close().unwrap();
         if !has_failed {
-            assert!(earlier_reads > 0, "the watch reads from the disk");
+            assert!(reads_before_failure > 0, "the watch reads from the disk");
             break;
         }
     }

@@ -1,11 +1,14 @@
 //! Tests the engine through its public API.
 
 mod aio;
+// What mobile apps do: they cancel, close and open all the time.
 mod app;
 mod conversions;
 mod declarations;
 mod engine;
 mod feeds;
 mod memory;
+// The Rust names that programs for version 0.1 rely on.
 mod promised;
+// A subject is the person whom records are about.
 mod subjects;

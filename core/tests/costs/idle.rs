@@ -9,11 +9,11 @@ use blockdb::{CollectionOptions, Db, doc};
 use blockdb_test_support::wait;
 
 /// How long no thread may wake. The timers that end pending work are much shorter.
-const QUIET: Duration = Duration::from_secs(7);
+const QUIET_PERIOD: Duration = Duration::from_secs(7);
 
 /// How often the threads of this process that belong to a database have gone to sleep, and how many
 /// there are.
-fn sleeps() -> (u64, usize) {
+fn sleep_and_thread_counts() -> (u64, usize) {
     let mut sleeps = 0;
     let mut threads = 0;
     for task in std::fs::read_dir("/proc/self/task").unwrap() {
@@ -32,31 +32,31 @@ fn sleeps() -> (u64, usize) {
 
 #[test]
 fn no_thread_wakes_while_nothing_is_pending() {
-    let _alone = crate::alone();
+    let _guard = crate::run_exclusively();
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let notes = db.create_collection("notes", CollectionOptions::new().revisions(true)).unwrap();
     for number in 0..100 {
         notes.insert((format!("n-{number}"), doc! { "n": number })).unwrap();
     }
-    let mut news = notes.watch(None).unwrap();
-    let stopper = news.stopper().unwrap();
+    let mut watch = notes.watch(None).unwrap();
+    let stopper = watch.stopper().unwrap();
     let listener = std::thread::Builder::new().name("blockdb-listener".to_owned());
-    let listener = listener.spawn(move || news.next().is_none()).unwrap();
+    let listener = listener.spawn(move || watch.next().is_none()).unwrap();
     // The threads wake until the inserted records are sealed, signed and flushed.
-    let mut before = sleeps();
+    let mut previous_counts = sleep_and_thread_counts();
     let mut quiet_since = Instant::now();
     wait::until("no thread wakes for seven seconds", || {
-        let is_long_enough = quiet_since.elapsed() >= QUIET;
-        let now = sleeps();
-        if now != before {
-            before = now;
+        let is_long_enough = quiet_since.elapsed() >= QUIET_PERIOD;
+        let current_counts = sleep_and_thread_counts();
+        if current_counts != previous_counts {
+            previous_counts = current_counts;
             quiet_since = Instant::now();
             return false;
         }
         is_long_enough
     });
-    assert!(before.1 >= 4, "only {} threads were looked at", before.1);
+    assert!(previous_counts.1 >= 4, "only {} threads were looked at", previous_counts.1);
     stopper.stop();
     assert!(listener.join().unwrap());
 }

@@ -19,15 +19,15 @@ struct Response {
 }
 
 impl Response {
-    fn bytes(mut self, status: u16) -> Vec<u8> {
+    fn bytes(mut self, expected_status: u16) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.body.read_to_end(&mut bytes).unwrap();
-        assert_eq!(self.status, status, "{}", String::from_utf8_lossy(&bytes));
+        assert_eq!(self.status, expected_status, "{}", String::from_utf8_lossy(&bytes));
         bytes
     }
 
-    fn json(self, status: u16) -> Value {
-        serde_json::from_slice(&self.bytes(status)).unwrap()
+    fn json(self, expected_status: u16) -> Value {
+        serde_json::from_slice(&self.bytes(expected_status)).unwrap()
     }
 
     /// The value of the next line of a feed that has this field.
@@ -48,7 +48,7 @@ impl Ledger {
     fn start(database: &str) -> Ledger {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ledger"));
         command.env("LEDGER_DATABASE", database).env("PORT", "0");
-        Ledger(ServerProcess::with_own_log_format(command))
+        Ledger(ServerProcess::from_command_keeping_log_format(command))
     }
 
     /// Uses HTTP/1.0, so that the body has no chunks and ends with the connection. Each header ends with a line break.

@@ -14,7 +14,7 @@ use minicbor::Decoder;
 use minicbor::decode::Error as Malformed;
 
 use crate::column_type::{
-    ColumnType, ValueType, definite_len, exact_float, item_field, nullable_field,
+    ColumnType, ValueType, definite_len, item_field, nullable_field, to_exact_float,
 };
 use crate::field_map::FieldMap;
 use crate::mismatch::ColumnMismatch;
@@ -22,7 +22,7 @@ use crate::mismatch::ColumnMismatch;
 const US_PER_SECOND: i64 = 1_000_000;
 
 /// A column of a batch that is being built.
-pub(crate) struct Column {
+pub(crate) struct ColumnBuilder {
     values: ArrayBuilder,
     len: usize,
 }
@@ -36,26 +36,26 @@ enum ArrayBuilder {
     Binary(BinaryBuilder),
     Timestamp(TimestampMicrosecondBuilder),
     Json {
-        texts: StringBuilder,
-        text: Vec<u8>,
+        builder: StringBuilder,
+        buffer: Vec<u8>,
     },
     /// `offsets` has the number of items before each array, and at the end.
     Array {
         offsets: Vec<i32>,
-        valid: NullBufferBuilder,
-        items: Box<Column>,
+        validity: NullBufferBuilder,
+        items: Box<ColumnBuilder>,
     },
-    /// Fields that recent objects lack are shorter than `valid`, until they are padded with nulls.
+    /// Fields that recent objects lack are shorter than `validity`, until they are padded with nulls.
     Object {
-        valid: NullBufferBuilder,
-        fields: FieldMap<Column>,
+        validity: NullBufferBuilder,
+        fields: FieldMap<ColumnBuilder>,
     },
 }
 
-impl Column {
-    pub fn new(kind: &ColumnType) -> Column {
+impl ColumnBuilder {
+    pub fn new(column_type: &ColumnType) -> ColumnBuilder {
         // The builders reserve nothing, because a table can have thousands of columns and few rows.
-        let values = match kind {
+        let values = match column_type {
             ColumnType::Null => ArrayBuilder::Null,
             ColumnType::Boolean => ArrayBuilder::Boolean(BooleanBuilder::new()),
             ColumnType::Integer { .. } => ArrayBuilder::Integer(Int64Builder::with_capacity(0)),
@@ -66,42 +66,42 @@ impl Column {
                 ArrayBuilder::Timestamp(TimestampMicrosecondBuilder::with_capacity(0))
             }
             ColumnType::Json => {
-                ArrayBuilder::Json { texts: StringBuilder::new(), text: Vec::new() }
+                ArrayBuilder::Json { builder: StringBuilder::new(), buffer: Vec::new() }
             }
             ColumnType::Array(items) => ArrayBuilder::Array {
                 offsets: vec![0],
-                valid: NullBufferBuilder::new(0),
-                items: Box::new(Column::new(items)),
+                validity: NullBufferBuilder::new(0),
+                items: Box::new(ColumnBuilder::new(items)),
             },
             ColumnType::Object(fields) => ArrayBuilder::Object {
-                valid: NullBufferBuilder::new(0),
-                fields: fields.map(Column::new),
+                validity: NullBufferBuilder::new(0),
+                fields: fields.map(ColumnBuilder::new),
             },
         };
-        Column { values, len: 0 }
+        ColumnBuilder { values, len: 0 }
     }
 
     /// Appends nulls until the column has `len` values.
-    pub fn pad(&mut self, len: usize) {
-        let missing = len.saturating_sub(self.len);
-        if missing == 0 {
+    pub fn pad_with_nulls(&mut self, len: usize) {
+        let missing_count = len.saturating_sub(self.len);
+        if missing_count == 0 {
             return;
         }
         match &mut self.values {
             ArrayBuilder::Null => {}
-            ArrayBuilder::Boolean(values) => values.append_nulls(missing),
-            ArrayBuilder::Integer(values) => values.append_nulls(missing),
-            ArrayBuilder::Float(values) => values.append_nulls(missing),
-            ArrayBuilder::String(values) => values.append_nulls(missing),
-            ArrayBuilder::Binary(values) => values.append_nulls(missing),
-            ArrayBuilder::Timestamp(values) => values.append_nulls(missing),
-            ArrayBuilder::Json { texts, .. } => texts.append_nulls(missing),
-            ArrayBuilder::Array { offsets, valid, .. } => {
+            ArrayBuilder::Boolean(values) => values.append_nulls(missing_count),
+            ArrayBuilder::Integer(values) => values.append_nulls(missing_count),
+            ArrayBuilder::Float(values) => values.append_nulls(missing_count),
+            ArrayBuilder::String(values) => values.append_nulls(missing_count),
+            ArrayBuilder::Binary(values) => values.append_nulls(missing_count),
+            ArrayBuilder::Timestamp(values) => values.append_nulls(missing_count),
+            ArrayBuilder::Json { builder, .. } => builder.append_nulls(missing_count),
+            ArrayBuilder::Array { offsets, validity, .. } => {
                 let last = offsets.last().copied().unwrap_or_default();
-                offsets.resize(offsets.len() + missing, last);
-                valid.append_n_nulls(missing);
+                offsets.resize(offsets.len() + missing_count, last);
+                validity.append_n_nulls(missing_count);
             }
-            ArrayBuilder::Object { valid, .. } => valid.append_n_nulls(missing),
+            ArrayBuilder::Object { validity, .. } => validity.append_n_nulls(missing_count),
         }
         self.len = len;
     }
@@ -111,7 +111,7 @@ impl Column {
         let value_type = ValueType::peek(decoder)?;
         if value_type == ValueType::Null {
             decoder.skip()?;
-            self.pad(self.len + 1);
+            self.pad_with_nulls(self.len + 1);
             return Ok(());
         }
         match (&mut self.values, value_type) {
@@ -123,8 +123,9 @@ impl Column {
             }
             (ArrayBuilder::Float(values), ValueType::Float) => values.append_value(decoder.f64()?),
             (ArrayBuilder::Float(values), ValueType::Integer) => {
-                values
-                    .append_value(exact_float(decoder.i64()?).ok_or(ColumnMismatch::InexactFloat)?);
+                values.append_value(
+                    to_exact_float(decoder.i64()?).ok_or(ColumnMismatch::InexactFloat)?,
+                );
             }
             (ArrayBuilder::String(values), ValueType::String) => {
                 values.append_value(decoder.str()?)
@@ -135,28 +136,29 @@ impl Column {
             (ArrayBuilder::Timestamp(values), ValueType::Timestamp) => {
                 values.append_value(decode_timestamp_us(decoder)?);
             }
-            (ArrayBuilder::Json { texts, text }, _) => {
+            (ArrayBuilder::Json { builder, buffer }, _) => {
                 let start = decoder.position();
                 decoder.skip()?;
-                text.clear();
+                buffer.clear();
                 let value = &decoder.input()[start..decoder.position()];
-                write_value_json(value, text).map_err(ColumnMismatch::Failed)?;
-                let text = std::str::from_utf8(text);
-                texts.append_value(text.map_err(|_| Malformed::message("a text is not UTF-8"))?);
+                write_value_json(value, buffer).map_err(ColumnMismatch::Other)?;
+                let text = std::str::from_utf8(buffer);
+                builder.append_value(text.map_err(|_| Malformed::message("a text is not UTF-8"))?);
             }
-            (ArrayBuilder::Array { offsets, valid, items }, ValueType::Array) => {
+            (ArrayBuilder::Array { offsets, validity, items }, ValueType::Array) => {
                 for _ in 0..definite_len(decoder.array()?)? {
-                    items.append(decoder).map_err(ColumnMismatch::for_parent)?;
+                    items.append(decoder).map_err(ColumnMismatch::into_parent_mismatch)?;
                 }
                 // The limit of bytes per batch keeps the number of items far below this one.
+                // `IrregularNesting` reports a nested value that is not like those of other records.
                 let end = i32::try_from(items.len).map_err(|_| ColumnMismatch::IrregularNesting)?;
                 offsets.push(end);
-                valid.append_non_null();
+                validity.append_non_null();
             }
-            (ArrayBuilder::Object { valid, fields }, ValueType::Object) => {
+            (ArrayBuilder::Object { validity, fields }, ValueType::Object) => {
                 append_fields(fields, decoder, self.len, |_| {})
-                    .map_err(ColumnMismatch::for_parent)?;
-                valid.append_non_null();
+                    .map_err(ColumnMismatch::into_parent_mismatch)?;
+                validity.append_non_null();
             }
             (values, value_type) => {
                 return Err(ColumnMismatch::Type {
@@ -171,7 +173,7 @@ impl Column {
 
     /// Returns the array, with nulls for the values that are missing up to `len`.
     pub fn finish(mut self, len: usize) -> Result<ArrayRef, ArrowError> {
-        self.pad(len);
+        self.pad_with_nulls(len);
         let array: ArrayRef = match self.values {
             ArrayBuilder::Null => Arc::new(NullArray::new(len)),
             ArrayBuilder::Boolean(mut values) => Arc::new(values.finish()),
@@ -180,17 +182,17 @@ impl Column {
             ArrayBuilder::String(mut values) => Arc::new(values.finish()),
             ArrayBuilder::Binary(mut values) => Arc::new(values.finish()),
             ArrayBuilder::Timestamp(mut values) => Arc::new(values.finish().with_timezone("UTC")),
-            ArrayBuilder::Json { mut texts, .. } => Arc::new(texts.finish()),
-            ArrayBuilder::Array { offsets, mut valid, items } => {
+            ArrayBuilder::Json { mut builder, .. } => Arc::new(builder.finish()),
+            ArrayBuilder::Array { offsets, mut validity, items } => {
                 let count = items.len;
                 let items = items.finish(count)?;
                 let field = Arc::new(item_field(items.data_type().clone()));
                 let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
-                Arc::new(ListArray::try_new(field, offsets, items, valid.finish())?)
+                Arc::new(ListArray::try_new(field, offsets, items, validity.finish())?)
             }
-            ArrayBuilder::Object { mut valid, fields } => {
+            ArrayBuilder::Object { mut validity, fields } => {
                 let (fields, arrays) = finish_fields(fields, len)?;
-                Arc::new(StructArray::try_new_with_length(fields, arrays, valid.finish(), len)?)
+                Arc::new(StructArray::try_new_with_length(fields, arrays, validity.finish(), len)?)
             }
         };
         Ok(array)
@@ -217,7 +219,7 @@ impl ArrayBuilder {
 /// Appends the fields of the next object as row `row` of their columns. `on_field` gets the name of each field before
 /// its value is read.
 pub(crate) fn append_fields<'b>(
-    columns: &mut FieldMap<Column>,
+    columns: &mut FieldMap<ColumnBuilder>,
     decoder: &mut Decoder<'b>,
     row: usize,
     mut on_field: impl FnMut(&'b str),
@@ -227,7 +229,7 @@ pub(crate) fn append_fields<'b>(
         on_field(name);
         if let Some(index) = columns.index_of(name) {
             let column = columns.value_mut(index);
-            column.pad(row);
+            column.pad_with_nulls(row);
             column.append(decoder)?;
         } else {
             let value_type = ValueType::peek(decoder)?;
@@ -242,7 +244,7 @@ pub(crate) fn append_fields<'b>(
 
 /// Returns the arrays of all fields, each with `len` values.
 pub(crate) fn finish_fields(
-    columns: FieldMap<Column>,
+    columns: FieldMap<ColumnBuilder>,
     len: usize,
 ) -> Result<(Fields, Vec<ArrayRef>), ArrowError> {
     let mut fields = Vec::new();

@@ -11,7 +11,7 @@ use crate::field_map::FieldMap;
 use crate::mismatch::ColumnMismatch;
 
 /// Maximum number of different fields of nested objects at one place. Objects with more are maps with data as names.
-pub(crate) const FIELDS_MAX: usize = 1000;
+pub(crate) const NESTED_FIELDS_MAX: usize = 1000;
 /// Maximum depth of nested columns. pyarrow accepts 64 levels.
 pub(crate) const DEPTH_MAX: usize = 32;
 
@@ -127,14 +127,16 @@ impl ColumnType {
         }
         match (&mut *self, value_type) {
             (ColumnType::Integer { fits_float }, ValueType::Integer) => {
-                *fits_float &= exact_float(decoder.i64()?).is_some();
+                *fits_float &= to_exact_float(decoder.i64()?).is_some();
             }
             (ColumnType::Float, ValueType::Integer) => {
-                exact_float(decoder.i64()?).ok_or(ColumnMismatch::InexactFloat)?;
+                to_exact_float(decoder.i64()?).ok_or(ColumnMismatch::InexactFloat)?;
             }
             (ColumnType::Array(items), ValueType::Array) => {
                 for _ in 0..definite_len(decoder.array()?)? {
-                    items.widen(decoder, depth + 1).map_err(ColumnMismatch::for_parent)?;
+                    items
+                        .widen(decoder, depth + 1)
+                        .map_err(ColumnMismatch::into_parent_mismatch)?;
                 }
             }
             (ColumnType::Object(fields), ValueType::Object) => {
@@ -142,7 +144,7 @@ impl ColumnType {
                     let name = decoder.str()?;
                     let index = match fields.index_of(name) {
                         Some(index) => index,
-                        None if fields.len() == FIELDS_MAX => {
+                        None if fields.len() == NESTED_FIELDS_MAX => {
                             return Err(ColumnMismatch::IrregularNesting);
                         }
                         None => fields.add(name, ColumnType::Null),
@@ -150,7 +152,7 @@ impl ColumnType {
                     fields
                         .value_mut(index)
                         .widen(decoder, depth + 1)
-                        .map_err(ColumnMismatch::for_parent)?;
+                        .map_err(ColumnMismatch::into_parent_mismatch)?;
                 }
             }
             (ColumnType::Json, _)
@@ -163,9 +165,9 @@ impl ColumnType {
             (ColumnType::Integer { fits_float: false }, ValueType::Float) => {
                 return Err(ColumnMismatch::InexactFloat);
             }
-            (kind, value_type) => {
+            (column_type, value_type) => {
                 return Err(ColumnMismatch::Type {
-                    expected: kind.name(),
+                    expected: column_type.name(),
                     found: value_type.name(),
                 });
             }
@@ -174,22 +176,23 @@ impl ColumnType {
     }
 
     /// Whether all objects have fields. Some readers refuse columns of objects without fields.
-    pub fn has_fields(&self) -> bool {
+    pub fn has_no_empty_object(&self) -> bool {
         match self {
-            ColumnType::Array(items) => items.has_fields(),
+            ColumnType::Array(items) => items.has_no_empty_object(),
             ColumnType::Object(fields) => {
-                fields.len() > 0 && fields.iter().all(|(_, kind)| kind.has_fields())
+                fields.len() > 0
+                    && fields.iter().all(|(_, column_type)| column_type.has_no_empty_object())
             }
             _ => true,
         }
     }
 
     /// Sorts the fields of nested objects, so that tables of different records have the same order.
-    pub fn sort(&mut self) {
+    pub fn sort_fields(&mut self) {
         match self {
-            ColumnType::Array(items) => items.sort(),
+            ColumnType::Array(items) => items.sort_fields(),
             ColumnType::Object(fields) => {
-                fields.values_mut().for_each(ColumnType::sort);
+                fields.values_mut().for_each(ColumnType::sort_fields);
                 fields.sort();
             }
             _ => {}
@@ -209,7 +212,9 @@ impl ColumnType {
             ColumnType::Object(fields) => {
                 let fields = fields.iter();
                 DataType::Struct(
-                    fields.map(|(name, kind)| nullable_field(name, kind.data_type())).collect(),
+                    fields
+                        .map(|(name, column_type)| nullable_field(name, column_type.data_type()))
+                        .collect(),
                 )
             }
         }
@@ -227,7 +232,7 @@ pub(crate) fn item_field(data_type: DataType) -> Field {
 }
 
 /// The float with the same value, if there is one.
-pub(crate) fn exact_float(integer: i64) -> Option<f64> {
+pub(crate) fn to_exact_float(integer: i64) -> Option<f64> {
     let float = integer as f64;
     (float as i128 == i128::from(integer)).then_some(float)
 }

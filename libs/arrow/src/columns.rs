@@ -4,8 +4,8 @@ use blockdb::{Error, Record, Result};
 use minicbor::Decoder;
 use serde_json::Value;
 
-use crate::column::Column;
-use crate::column_type::{ColumnType, DEPTH_MAX, FIELDS_MAX, ValueType, definite_len};
+use crate::column::ColumnBuilder;
+use crate::column_type::{ColumnType, DEPTH_MAX, NESTED_FIELDS_MAX, ValueType, definite_len};
 use crate::field_map::FieldMap;
 use crate::mismatch::ColumnMismatch;
 
@@ -23,16 +23,16 @@ const TYPE_NAMES: &str =
 /// ```
 /// use blockdb_arrow::Columns;
 ///
-/// assert!(Columns::chosen([("payload", "json"), ("tags", "string[]")]).is_ok());
-/// assert!(Columns::chosen([("amount", "decimal")]).is_err());
+/// assert!(Columns::with_chosen_types([("payload", "json"), ("tags", "string[]")]).is_ok());
+/// assert!(Columns::with_chosen_types([("amount", "decimal")]).is_err());
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Columns {
     fields: FieldMap<ColumnSpec>,
     /// Refuse irregular nested values instead of converting them to JSON text.
-    is_strict: bool,
+    refuses_irregular_nesting: bool,
     /// Convert a field with values of different types to JSON text instead of refusing it.
-    is_lenient: bool,
+    converts_mixed_types_to_json: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -44,7 +44,9 @@ struct ColumnSpec {
 
 impl Columns {
     /// Columns with types that the caller has chosen. Other fields of the documents become columns, too.
-    pub fn chosen<'a>(types: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Columns> {
+    pub fn with_chosen_types<'a>(
+        types: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Columns> {
         let mut fields = FieldMap::default();
         for (name, type_name) in types {
             if BUILT_IN_COLUMNS.contains(&name) {
@@ -88,13 +90,13 @@ impl Columns {
 
     /// Refuses nested values that do not fit into one column, instead of converting them to JSON text. This is for
     /// tables that are joined later.
-    pub fn strict(self) -> Columns {
-        Columns { is_strict: true, ..self }
+    pub fn refusing_mixed_nested_values(self) -> Columns {
+        Columns { refuses_irregular_nesting: true, ..self }
     }
 
     /// Converts a field with values of different types to JSON text, instead of refusing it.
     pub fn lenient(self) -> Columns {
-        Columns { is_lenient: true, ..self }
+        Columns { converts_mixed_types_to_json: true, ..self }
     }
 
     /// Adds a column for a field, also if no document has it. The documents determine its type.
@@ -105,14 +107,14 @@ impl Columns {
     }
 
     /// Extends the columns so that the record fits.
-    pub fn include(&mut self, record: &Record) -> Result<()> {
+    pub fn widen_for_record(&mut self, record: &Record) -> Result<()> {
         let mut field = "";
-        let result = self.include_fields(record.document.as_bytes(), &mut field);
+        let result = self.widen_for_document(record.document.as_bytes(), &mut field);
         result.map_err(|mismatch| mismatch.into_error(&record.key, field))
     }
 
     /// `field` becomes the field that is being read.
-    fn include_fields<'d>(
+    fn widen_for_document<'d>(
         &mut self,
         document: &'d [u8],
         field: &mut &'d str,
@@ -138,16 +140,18 @@ impl Columns {
                 decoder.skip()?;
                 continue;
             }
-            let start = decoder.position();
+            let value_start = decoder.position();
             let result = column.column_type.widen(&mut decoder, 1);
             let becomes_json = match result {
-                Err(ColumnMismatch::IrregularNesting) => !self.is_strict,
-                Err(ColumnMismatch::Type { .. } | ColumnMismatch::InexactFloat) => self.is_lenient,
+                Err(ColumnMismatch::IrregularNesting) => !self.refuses_irregular_nesting,
+                Err(ColumnMismatch::Type { .. } | ColumnMismatch::InexactFloat) => {
+                    self.converts_mixed_types_to_json
+                }
                 _ => false,
             };
             if becomes_json {
                 column.column_type = ColumnType::Json;
-                decoder.set_position(start);
+                decoder.set_position(value_start);
                 decoder.skip()?;
             } else {
                 result?;
@@ -159,10 +163,10 @@ impl Columns {
     /// Ends the inference.
     pub(crate) fn finish_inference(&mut self) {
         for column in self.fields.values_mut() {
-            if !self.is_strict && !column.column_type.has_fields() {
+            if !self.refuses_irregular_nesting && !column.column_type.has_no_empty_object() {
                 column.column_type = ColumnType::Json;
             }
-            column.column_type.sort();
+            column.column_type.sort_fields();
         }
     }
 
@@ -171,8 +175,8 @@ impl Columns {
     }
 
     /// Empty columns for a batch.
-    pub(crate) fn new_builders(&self) -> FieldMap<Column> {
-        self.fields.map(|column| Column::new(&column.column_type))
+    pub(crate) fn new_builders(&self) -> FieldMap<ColumnBuilder> {
+        self.fields.map(|column| ColumnBuilder::new(&column.column_type))
     }
 }
 
@@ -202,7 +206,7 @@ fn type_from_schema(schema: &Value, depth: usize) -> ColumnType {
     }
     let types = match &schema["type"] {
         Value::Array(types) => types.as_slice(),
-        one => std::slice::from_ref(one),
+        single_type => std::slice::from_ref(single_type),
     };
     let mut types = types.iter().filter_map(Value::as_str).filter(|type_name| *type_name != "null");
     let (Some(type_name), None) = (types.next(), types.next()) else { return ColumnType::Null };
@@ -215,7 +219,7 @@ fn type_from_schema(schema: &Value, depth: usize) -> ColumnType {
         "object" => {
             let mut fields = FieldMap::default();
             let properties = schema["properties"].as_object().into_iter().flatten();
-            for (name, schema) in properties.take(FIELDS_MAX) {
+            for (name, schema) in properties.take(NESTED_FIELDS_MAX) {
                 fields.add(name, type_from_schema(schema, depth + 1));
             }
             ColumnType::Object(fields)

@@ -6,7 +6,7 @@ use blockdb::{Record, Result};
 
 use crate::column_type::ColumnType;
 use crate::columns::Columns;
-use crate::rows::{RowBuffer, schema};
+use crate::rows::{RowBuffer, build_schema};
 
 /// Builds batches with fixed columns. Memory is limited by one batch.
 ///
@@ -21,11 +21,11 @@ use crate::rows::{RowBuffer, schema};
 ///
 /// let mut columns = Columns::default().lenient();
 /// for record in events.scan(..).iter()? {
-///     columns.include(&record?)?;
+///     columns.widen_for_record(&record?)?;
 /// }
 /// let converter = Converter::new(columns);
 /// assert_eq!(converter.json_fields().collect::<Vec<_>>(), ["id"]);
-/// let batch = converter.batch(&mut events.scan(..).iter()?)?;
+/// let batch = converter.convert_next_batch(&mut events.scan(..).iter()?)?;
 /// assert_eq!(batch.map(|batch| batch.num_rows()), Some(2));
 /// # Ok::<(), blockdb::Error>(())
 /// ```
@@ -38,7 +38,7 @@ impl Converter {
     /// Ends the inference of the columns.
     pub fn new(mut columns: Columns) -> Converter {
         columns.finish_inference();
-        Converter { schema: schema(&columns), columns }
+        Converter { schema: build_schema(&columns), columns }
     }
 
     /// The columns of all batches.
@@ -50,16 +50,16 @@ impl Converter {
     pub fn json_fields(&self) -> impl Iterator<Item = &str> {
         self.columns
             .types()
-            .filter(|(_, kind)| matches!(kind, ColumnType::Json))
+            .filter(|(_, column_type)| matches!(column_type, ColumnType::Json))
             .map(|(name, _)| name)
     }
 
     /// Converts the next records. Returns `None` after the last one, and `invalid_argument` if a value does not fit.
-    pub fn batch(
+    pub fn convert_next_batch(
         &self,
         records: &mut impl Iterator<Item = Result<Record>>,
     ) -> Result<Option<RecordBatch>> {
-        let rows = RowBuffer::read(records, |_| Ok(()))?;
-        rows.map(|rows| rows.build(&self.columns, &self.schema)).transpose()
+        let rows = RowBuffer::read_batch(records, |_| Ok(()))?;
+        rows.map(|rows| rows.into_record_batch(&self.columns, &self.schema)).transpose()
     }
 }

@@ -10,16 +10,20 @@ use blockdb::{Code, Error, Result};
 
 /// Returns the C structure of a stream. `next` returns its batches, which have the columns of `schema`. The reader
 /// calls it from any thread.
-pub fn export(
+pub fn to_ffi_stream(
     schema: SchemaRef,
     next: impl FnMut() -> Option<Result<RecordBatch>> + Send + 'static,
 ) -> FFI_ArrowArrayStream {
-    FFI_ArrowArrayStream::new(Box::new(StreamReader { schema, next, is_finished: false }))
+    FFI_ArrowArrayStream::new(Box::new(StreamReader {
+        schema,
+        next_batch: next,
+        is_finished: false,
+    }))
 }
 
 struct StreamReader<F> {
     schema: SchemaRef,
-    next: F,
+    next_batch: F,
     is_finished: bool,
 }
 
@@ -31,7 +35,7 @@ impl<F: FnMut() -> Option<Result<RecordBatch>>> Iterator for StreamReader<F> {
             return None;
         }
         // The caller is a C function, which a panic would abort.
-        let batch = catch_unwind(AssertUnwindSafe(&mut self.next)).unwrap_or_else(|_| {
+        let batch = catch_unwind(AssertUnwindSafe(&mut self.next_batch)).unwrap_or_else(|_| {
             Some(Err(Error::new(Code::Internal, "reading the records ended by a panic")))
         });
         self.is_finished = !matches!(batch, Some(Ok(_)));

@@ -9,22 +9,22 @@ pub(crate) struct FieldMap<T> {
     entries: Vec<(Arc<str>, T)>,
     index_by_name: HashMap<Arc<str>, usize>,
     /// The index after the last one that was looked up. The next lookup tries it first.
-    next_index: usize,
+    lookup_hint: usize,
 }
 
 impl<T> Default for FieldMap<T> {
     fn default() -> Self {
-        FieldMap { entries: Vec::new(), index_by_name: HashMap::new(), next_index: 0 }
+        FieldMap { entries: Vec::new(), index_by_name: HashMap::new(), lookup_hint: 0 }
     }
 }
 
 impl<T> FieldMap<T> {
     /// Returns the index of a name.
     pub fn index_of(&mut self, name: &str) -> Option<usize> {
-        let next = if self.next_index < self.entries.len() { self.next_index } else { 0 };
+        let next = if self.lookup_hint < self.entries.len() { self.lookup_hint } else { 0 };
         let is_next = self.entries.get(next).is_some_and(|(entry_name, _)| **entry_name == *name);
         let index = if is_next { next } else { *self.index_by_name.get(name)? };
-        self.next_index = index + 1;
+        self.lookup_hint = index + 1;
         Some(index)
     }
 
@@ -60,7 +60,7 @@ impl<T> FieldMap<T> {
         FieldMap {
             entries: entries.collect(),
             index_by_name: self.index_by_name.clone(),
-            next_index: 0,
+            lookup_hint: 0,
         }
     }
 
@@ -69,7 +69,7 @@ impl<T> FieldMap<T> {
         self.entries.sort_by(|(a, _), (b, _)| a.cmp(b));
         let names = self.entries.iter().enumerate();
         self.index_by_name = names.map(|(index, (name, _))| (name.clone(), index)).collect();
-        self.next_index = 0;
+        self.lookup_hint = 0;
     }
 }
 

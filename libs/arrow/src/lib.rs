@@ -6,18 +6,18 @@
 //!                                  └──Columns::include──▶ types of the columns ─▲
 //! ```
 //!
-//! All batches have the same columns. [`table`] reads all records before it chooses the types. [`stream`] reads only
+//! All batches have the same columns. [`records_to_batches`] reads all records before it chooses the types. [`records_to_lazy_batches`] reads only
 //! the first batch, and needs little memory. A caller that can read the records twice gets both with a [`Converter`].
 //!
 //! ```
 //! use blockdb::{Db, doc};
-//! use blockdb_arrow::{Columns, stream};
+//! use blockdb_arrow::{Columns, records_to_lazy_batches};
 //!
 //! let db = Db::open(":memory:")?;
 //! let events = db.create_collection("events", Default::default())?;
 //! events.insert(doc! { "user": "ada", "amount_cents": 1200 })?;
 //!
-//! let mut batches = stream(events.scan(..).iter()?, Columns::default())?;
+//! let mut batches = records_to_lazy_batches(events.scan(..).iter()?, Columns::default())?;
 //! assert_eq!(batches.schema().field(6).name(), "user");
 //! assert_eq!(batches.next().transpose()?.map(|batch| batch.num_rows()), Some(1));
 //! # Ok::<(), blockdb::Error>(())
@@ -40,8 +40,8 @@ use blockdb::{Record, Records, Result};
 
 pub use columns::Columns;
 pub use converter::Converter;
-pub use export::export;
-use rows::{RowBuffer, schema};
+pub use export::to_ffi_stream;
+use rows::{RowBuffer, build_schema};
 
 /// Batches with the same columns: `$key`, `$seq`, `$time`, `$revision`, `$actor`, `$transaction`, and the fields of
 /// the documents. It ends after the first error.
@@ -67,29 +67,31 @@ impl Iterator for Batches {
 
 /// Reads all records and converts them. The types of the columns suit all values. Returns `invalid_argument` if a
 /// field has values of different types, except within arrays and objects: these become JSON text then.
-pub fn table(
+pub fn records_to_batches(
     mut records: impl Iterator<Item = Result<Record>>,
     mut columns: Columns,
 ) -> Result<Batches> {
     let mut row_batches = Vec::new();
-    while let Some(rows) = RowBuffer::read(&mut records, |record| columns.include(record))? {
+    while let Some(rows) =
+        RowBuffer::read_batch(&mut records, |record| columns.widen_for_record(record))?
+    {
         row_batches.push(rows);
     }
     columns.finish_inference();
-    let schema = schema(&columns);
+    let schema = build_schema(&columns);
     // Each batch frees the documents that it was built from.
-    let batches = row_batches.into_iter().map(|rows| rows.build(&columns, &schema));
+    let batches = row_batches.into_iter().map(|rows| rows.into_record_batch(&columns, &schema));
     let batches = batches.collect::<Result<Vec<_>>>()?;
     Ok(Batches { schema, batches: Box::new(batches.into_iter().map(Ok)) })
 }
 
 /// Converts records when their batch is requested. The types of the columns are those of the first batch, if `columns`
 /// does not contain them. A later value that does not fit ends the stream with `invalid_argument`.
-pub fn stream(records: Records, mut columns: Columns) -> Result<Batches> {
+pub fn records_to_lazy_batches(records: Records, mut columns: Columns) -> Result<Batches> {
     let mut records = records.fuse();
-    let mut first = RowBuffer::read(&mut records, |record| columns.include(record))?;
+    let mut first = RowBuffer::read_batch(&mut records, |record| columns.widen_for_record(record))?;
     columns.finish_inference();
-    let schema = schema(&columns);
+    let schema = build_schema(&columns);
     let batch_schema = schema.clone();
     let mut is_finished = false;
     let batches = std::iter::from_fn(move || {
@@ -98,10 +100,11 @@ pub fn stream(records: Records, mut columns: Columns) -> Result<Batches> {
         }
         let rows = match first.take() {
             Some(rows) => Ok(Some(rows)),
-            None => RowBuffer::read(&mut records, |_| Ok(())),
+            None => RowBuffer::read_batch(&mut records, |_| Ok(())),
         };
-        let batch =
-            rows.and_then(|rows| rows.map(|rows| rows.build(&columns, &batch_schema)).transpose());
+        let batch = rows.and_then(|rows| {
+            rows.map(|rows| rows.into_record_batch(&columns, &batch_schema)).transpose()
+        });
         is_finished = !matches!(batch, Ok(Some(_)));
         batch.transpose()
     });

@@ -20,20 +20,20 @@ pub(crate) enum ColumnMismatch {
     /// The limit of columns.
     TooManyColumns(usize),
     /// The stored document is damaged.
-    Malformed(Malformed),
+    DamagedDocument(Malformed),
     /// Another error.
-    Failed(Error),
+    Other(Error),
 }
 
 impl From<Malformed> for ColumnMismatch {
     fn from(error: Malformed) -> Self {
-        ColumnMismatch::Malformed(error)
+        ColumnMismatch::DamagedDocument(error)
     }
 }
 
 impl ColumnMismatch {
     /// The error for the array or object that contains the value.
-    pub fn for_parent(self) -> ColumnMismatch {
+    pub fn into_parent_mismatch(self) -> ColumnMismatch {
         match self {
             ColumnMismatch::Type { .. }
             | ColumnMismatch::InexactFloat
@@ -45,33 +45,35 @@ impl ColumnMismatch {
     /// The error for the caller. `field` is the field of the document, and `key` that of the record.
     pub fn into_error(self, key: &str, field: &str) -> Error {
         let subject = format!("the field {field} of key '{key}'");
-        let exclude = "exclude it with find(..., fields=[...])";
-        let choose = |kind: &str| format!("use schema={{{field:?}: {kind:?}}}, or {exclude}");
+        let exclude_advice = "exclude it with find(..., fields=[...])";
+        let choose_type_advice = |type_name: &str| {
+            format!("use schema={{{field:?}: {type_name:?}}}, or {exclude_advice}")
+        };
         let is_reserved = BUILT_IN_COLUMNS.contains(&field);
         // Describe the cause, with advice on how to avoid it.
         let (rule, detail) = match self {
             ColumnMismatch::NoColumn(_) if is_reserved => {
-                ("name", format!("{subject} has the name of a built-in column; {exclude}"))
+                ("name", format!("{subject} has the name of a built-in column; {exclude_advice}"))
             }
             ColumnMismatch::Type { expected: "null", found } => (
                 "type",
                 format!(
                     "{subject} has the type {found}, but the first records only have null; {}",
-                    choose(suggested_type(found))
+                    choose_type_advice(suggested_type(found))
                 ),
             ),
             ColumnMismatch::Type { expected, found } => (
                 "type",
                 format!(
                     "{subject} has the type {found}, but its column has the type {expected}; {}",
-                    choose("json")
+                    choose_type_advice("json")
                 ),
             ),
             ColumnMismatch::InexactFloat => (
                 "type",
                 format!(
                     "{subject} has floats and integers that no float represents exactly; {}",
-                    choose("json")
+                    choose_type_advice("json")
                 ),
             ),
             ColumnMismatch::IrregularNesting => (
@@ -79,14 +81,14 @@ impl ColumnMismatch {
                 format!(
                     "{subject} contains values that do not fit into one column with those of \
                      other records; {}",
-                    choose("json")
+                    choose_type_advice("json")
                 ),
             ),
             ColumnMismatch::NoColumn(found) => (
                 "type",
                 format!(
                     "{subject} has no column, because the first records do not have this field; {}",
-                    choose(suggested_type(found))
+                    choose_type_advice(suggested_type(found))
                 ),
             ),
             ColumnMismatch::TooManyColumns(limit) => (
@@ -96,12 +98,12 @@ impl ColumnMismatch {
                      find(..., fields=[...])"
                 ),
             ),
-            ColumnMismatch::Malformed(error) => {
+            ColumnMismatch::DamagedDocument(error) => {
                 let detail =
                     format!("the stored document of key '{key}' is not canonical: {error}");
                 return Error::new(Code::Corrupt, detail);
             }
-            ColumnMismatch::Failed(error) => return error,
+            ColumnMismatch::Other(error) => return error,
         };
         // Add the cause as a violation, which programs can read.
         let found = match rule {

@@ -13,9 +13,9 @@ use crate::column_type::nullable_field;
 use crate::columns::{BUILT_IN_COLUMNS, Columns};
 
 /// Maximum number of records in a batch. Types are inferred from the first batch of a stream, so it is not small.
-const ROWS_MAX: usize = 1 << 16;
+const BATCH_ROWS_MAX: usize = 1 << 16;
 /// Size of the documents in bytes at which a batch ends. Offsets within a column have 31 bits.
-const BYTES_MAX: usize = 64 << 20;
+const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// Copies of the records of one batch. They keep no shared buffer of the engine alive.
 #[derive(Default)]
@@ -28,23 +28,23 @@ pub(crate) struct RowBuffer {
     transactions: StringBuilder,
     documents: Vec<u8>,
     /// The end of each document in `documents`.
-    ends: Vec<usize>,
+    document_ends: Vec<usize>,
 }
 
 impl RowBuffer {
     /// Reads the records of the next batch, and calls `on_record` for each. Returns `None` after the last one.
-    pub fn read(
+    pub fn read_batch(
         records: &mut impl Iterator<Item = Result<Record>>,
         mut on_record: impl FnMut(&Record) -> Result<()>,
     ) -> Result<Option<RowBuffer>> {
         let mut rows = RowBuffer::default();
-        while rows.ends.len() < ROWS_MAX && rows.documents.len() < BYTES_MAX {
+        while rows.document_ends.len() < BATCH_ROWS_MAX && rows.documents.len() < BATCH_BYTES_MAX {
             let Some(record) = records.next() else { break };
             let record = record?;
             on_record(&record)?;
             rows.add(&record)?;
         }
-        Ok((!rows.ends.is_empty()).then_some(rows))
+        Ok((!rows.document_ends.is_empty()).then_some(rows))
     }
 
     fn add(&mut self, record: &Record) -> Result<()> {
@@ -56,20 +56,24 @@ impl RowBuffer {
         self.actors.append_option(record.actor.as_deref());
         self.transactions.append_option(record.transaction.as_deref());
         self.documents.extend_from_slice(record.document.as_bytes());
-        self.ends.push(self.documents.len());
+        self.document_ends.push(self.documents.len());
         Ok(())
     }
 
     /// Converts the records to a batch with these columns.
-    pub fn build(mut self, columns: &Columns, schema: &SchemaRef) -> Result<RecordBatch> {
+    pub fn into_record_batch(
+        mut self,
+        columns: &Columns,
+        schema: &SchemaRef,
+    ) -> Result<RecordBatch> {
         let keys = self.keys.finish();
-        let rows = self.ends.len();
-        let mut fields = columns.new_builders();
+        let row_count = self.document_ends.len();
+        let mut column_builders = columns.new_builders();
         let mut start = 0;
-        for (row, end) in self.ends.into_iter().enumerate() {
+        for (row, end) in self.document_ends.into_iter().enumerate() {
             let mut decoder = Decoder::new(&self.documents[start..end]);
             let mut field = "";
-            append_fields(&mut fields, &mut decoder, row, |name| field = name)
+            append_fields(&mut column_builders, &mut decoder, row, |name| field = name)
                 .map_err(|mismatch| mismatch.into_error(keys.value(row), field))?;
             start = end;
         }
@@ -82,21 +86,24 @@ impl RowBuffer {
             Arc::new(self.actors.finish()),
             Arc::new(self.transactions.finish()),
         ];
-        let (_, values) = finish_fields(fields, rows).map_err(internal_error)?;
+        let (_, values) = finish_fields(column_builders, row_count).map_err(internal_error)?;
         arrays.extend(values);
         RecordBatch::try_new(schema.clone(), arrays).map_err(internal_error)
     }
 }
 
 /// The schema of batches with these columns.
-pub(crate) fn schema(columns: &Columns) -> SchemaRef {
+pub(crate) fn build_schema(columns: &Columns) -> SchemaRef {
     let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
     let types =
         [DataType::Utf8, DataType::Int64, time, DataType::Int64, DataType::Utf8, DataType::Utf8];
-    let attributes =
-        BUILT_IN_COLUMNS.into_iter().zip(types).map(|(name, kind)| nullable_field(name, kind));
-    let values = columns.types().map(|(name, kind)| nullable_field(name, kind.data_type()));
-    Arc::new(Schema::new(attributes.chain(values).collect::<Vec<_>>()))
+    let built_in_fields = BUILT_IN_COLUMNS
+        .into_iter()
+        .zip(types)
+        .map(|(name, column_type)| nullable_field(name, column_type));
+    let document_fields =
+        columns.types().map(|(name, column_type)| nullable_field(name, column_type.data_type()));
+    Arc::new(Schema::new(built_in_fields.chain(document_fields).collect::<Vec<_>>()))
 }
 
 fn overflow_error(key: &str) -> Error {

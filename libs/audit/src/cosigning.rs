@@ -5,12 +5,12 @@ mod address;
 
 use std::time::Duration;
 
-use blockdb::api::witness::{Exchange, store};
+use blockdb::api::witness::{CosignExchange, store_cosignatures};
 use blockdb::hosting::limits::NOTE_BYTES_MAX;
 use blockdb::proof::{Note, NoteSignature};
 use blockdb::{Code, Collection, Cosigned, Error, Result, WitnessReply};
 use blockdb_storage::https::{PostClient, Uri};
-use blockdb_storage::runtime::{block_on, blocking};
+use blockdb_storage::runtime::{block_on, run_blocking};
 use futures_util::future::join_all;
 
 pub use address::{WitnessAddress, parse_addresses, parse_policy};
@@ -51,23 +51,23 @@ async fn cosign_all(
     collection: &Collection,
     witnesses: &[WitnessAddress],
     quorum: usize,
-    sender: PostClient,
+    client: PostClient,
 ) -> Result<Cosigned> {
     let task_collection = collection.clone();
-    let text = blocking(move || task_collection.checkpoint()).await?;
-    let text = &*text;
-    let sender = &sender;
+    let checkpoint_text = run_blocking(move || task_collection.checkpoint()).await?;
+    let checkpoint_text = &*checkpoint_text;
+    let client = &client;
     let responses = witnesses.iter().map(|witness| async move {
-        let exchange = Exchange::begin(collection, text, &witness.key, 0)?;
-        request_cosignature(sender, witness, exchange).await
+        let exchange = CosignExchange::begin(collection, checkpoint_text, &witness.key, 0)?;
+        request_cosignature(client, witness, exchange).await
     });
     let responses = join_all(responses).await;
-    let mut note = Note::parse(text)?;
+    let mut note = Note::parse(checkpoint_text)?;
     let mut cosigned =
         Cosigned { note: String::new(), witnesses: Vec::new(), failures: Vec::new() };
     for (witness, response) in witnesses.iter().zip(responses) {
         let name = witness.key.name().to_owned();
-        match response.and_then(|line| note.put(line)) {
+        match response.and_then(|signature| note.put(signature)) {
             Ok(()) => cosigned.witnesses.push(name),
             Err(error) => cosigned.failures.push((name, error)),
         }
@@ -75,34 +75,38 @@ async fn cosign_all(
     cosigned.note = note.to_string();
     if !cosigned.witnesses.is_empty() {
         let collection = collection.clone();
-        let text = cosigned.note.clone();
+        let checkpoint_text = cosigned.note.clone();
         let keys: Vec<_> = witnesses.iter().map(|witness| witness.key.clone()).collect();
-        blocking(move || store(&collection, &text, &keys, quorum)).await?;
+        run_blocking(move || store_cosignatures(&collection, &checkpoint_text, &keys, quorum))
+            .await?;
     }
     Ok(cosigned)
 }
 
 /// Asks one witness. The steps that read the database run on threads for blocking work.
 pub async fn request_cosignature(
-    sender: &PostClient,
+    client: &PostClient,
     address: &WitnessAddress,
-    mut exchange: Exchange,
+    mut exchange: CosignExchange,
 ) -> Result<NoteSignature> {
     loop {
-        let (body, mut pending) = blocking(move || Ok((exchange.request()?, exchange))).await?;
-        let reply = post(sender, &address.url, body).await?;
-        let (outcome, next) = blocking(move || Ok((pending.take(&reply)?, pending))).await?;
-        match outcome {
+        let (body, mut pending_exchange) =
+            run_blocking(move || Ok((exchange.next_request_body()?, exchange))).await?;
+        let reply = post(client, &address.url, body).await?;
+        let (cosignature, next_exchange) =
+            run_blocking(move || Ok((pending_exchange.handle_reply(&reply)?, pending_exchange)))
+                .await?;
+        match cosignature {
             Some(signature) => return Ok(signature),
-            None => exchange = next,
+            None => exchange = next_exchange,
         }
     }
 }
 
 /// Sends a request to a witness. Fails with `unavailable` if there is no response in time.
-async fn post(sender: &PostClient, url: &Uri, body: String) -> Result<WitnessReply> {
-    let response = sender.post(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
-    let to_error = |why: String| Error::new(Code::Unavailable, format!("{url}: {why}"));
+async fn post(client: &PostClient, url: &Uri, body: String) -> Result<WitnessReply> {
+    let response = client.post(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
+    let to_error = |reason: String| Error::new(Code::Unavailable, format!("{url}: {reason}"));
     let (status, body) = response.await.map_err(to_error)?;
     Ok(WitnessReply { status, body: String::from_utf8_lossy(&body).into_owned() })
 }

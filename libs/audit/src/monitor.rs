@@ -1,4 +1,5 @@
-//! A monitor verifies the logs of a server from another machine, remembers them, and raises alarms.
+//! A monitor verifies the logs of a server from another machine, remembers them, and raises alarms. It can
+//! keep a backup of the verified data, called the copy.
 //!
 //! ```text
 //!   server ──▶ round: new leaves, verified and judged ───────▶ state: failures and alarms ──▶ log, webhook, result
@@ -42,7 +43,7 @@ use std::thread;
 use std::time::Duration;
 
 use blockdb::hosting::system::read_if_exists;
-use blockdb::proof::{Assessment, Standing, VerifierKeys};
+use blockdb::proof::{Assessment, CheckStatus, VerifierKeys};
 use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;
 
@@ -96,7 +97,7 @@ enum RoundPurpose {
     Monitor,
     Verify,
     /// The user does not see the verdict of such a round, and so cannot accept what it reports.
-    Check,
+    InternalCheck,
 }
 
 /// Receives the lines of the log.
@@ -113,7 +114,7 @@ pub struct Monitor {
     settings: Option<AuditorSettings>,
     purpose: RoundPurpose,
     /// The time of the newest signature of a witness that this round has seen.
-    witnessed_us: Option<i64>,
+    last_witnessed_us: Option<i64>,
     audit_signer: AuditSigner,
     log: LogSink,
     /// The threads of rounds that have timed out. They can still be blocked on the server.
@@ -144,7 +145,7 @@ impl Monitor {
         }
         let webhook = options.webhook.as_deref().map(|url| Webhook::new(url, WEBHOOK_TIMEOUT));
         let webhook = webhook.transpose()?;
-        options.accept_successors()?;
+        options.accept_logs_after_drops()?;
         let mut state_store = MonitorStateStore::open(&options.folder, options.clock.clone())?;
         let settings = AuditorSettings::read(&options.folder)?;
         if let Some(settings) = &settings {
@@ -160,6 +161,7 @@ impl Monitor {
         let keys = options.keys.to_string();
         let checkpoints = options.folder.join(CHECKPOINTS_FILE);
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
+        // `open` has the options for a database in a folder, and `connect` those for a server.
         options.open = options.open.verifier_key(&keys).state(&checkpoints);
         options.connect.security()?;
         Trust::from_config(&state_store.host.vfs, Some(&keys), Some(&checkpoints))?;
@@ -170,7 +172,7 @@ impl Monitor {
             options,
             webhook,
             settings,
-            witnessed_us: None,
+            last_witnessed_us: None,
             purpose: RoundPurpose::Monitor,
             state_store,
             audit_signer,
@@ -183,14 +185,14 @@ impl Monitor {
     }
 
     /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
-    pub fn acknowledge(&mut self) -> Result<usize> {
-        let closed = self.state_store.state.acknowledge();
+    pub fn acknowledge_alarms(&mut self) -> Result<usize> {
+        let closed_count = self.state_store.state.acknowledge_alarms();
         self.state_store.save()?;
         self.log(
             MonitorLogLevel::Info,
-            &format!("{closed} alarms about contradictions and broken rules are closed"),
+            &format!("{closed_count} alarms about contradictions and broken rules are closed"),
         );
-        Ok(closed)
+        Ok(closed_count)
     }
 
     /// Runs one round. It ends early when another thread sets `stop`.
@@ -206,9 +208,10 @@ impl Monitor {
         stop: &AtomicBool,
     ) -> Result<()> {
         self.last_verdict = Assessment::default();
-        self.last_verdict.require(
+        // A required finding must be proven for success. `CheckStatus::Open` means neither proven nor refuted.
+        self.last_verdict.add_required(
             "history",
-            Standing::Open,
+            CheckStatus::Open,
             "the round was stopped before its end",
         );
         self.run_round(true, full_scan, stop)
@@ -218,29 +221,31 @@ impl Monitor {
     pub fn run(&mut self, interval: Duration, stop: &AtomicBool) -> Result<()> {
         loop {
             self.run_round(false, None, stop)?;
-            if !wait(interval, stop) {
+            if !sleep_unless_stopped(interval, stop) {
                 return Ok(());
             }
         }
     }
 
-    /// Runs one round, and stores, logs and sends its result. Unless `is_single`, a round without new leaves is not
+    /// Runs one round, and stores, logs and sends its result. Unless `is_single_round`, a round without new leaves is not
     /// logged.
     fn run_round(
         &mut self,
-        is_single: bool,
+        is_single_round: bool,
         full_scan: Option<&mut FullVerification<'_>>,
         stop: &AtomicBool,
     ) -> Result<()> {
         let mut round = RoundResults::default();
-        let mut leaves = 0;
+        let mut new_leaf_count = 0;
         self.has_webhook_failed = false;
         self.findings = Assessment::default();
-        self.witnessed_us = None;
+        self.last_witnessed_us = None;
+        // `reported` has the dropped and the replaced logs that the last verdict has reported.
         self.settings.iter_mut().for_each(|it| it.reported = HistoryIncidents::default());
-        let is_first = self.state_store.state.logs.is_empty()
+        let is_first_round = self.state_store.state.logs.is_empty()
             || !self.options.folder.join(CHECKPOINTS_FILE).exists();
-        let Some(server_result) = self.drive_round(&mut round, &mut leaves, full_scan, stop)?
+        let Some(server_result) =
+            self.drive_round(&mut round, &mut new_leaf_count, full_scan, stop)?
         else {
             return Ok(());
         };
@@ -250,9 +255,10 @@ impl Monitor {
                 &format!("{}: {}", self.options.url, error.detail()),
             );
         }
-        let logs = round.verified_count();
+        let verified_log_count = round.verified_count();
         let now_us = self.state_store.now_us();
-        let absence_timeout_us = micros(self.options.patience);
+        // `patience` is the time after which a missing server or log is an alarm.
+        let absence_timeout_us = duration_to_us(self.options.missing_timeout);
         let state = &mut self.state_store.state;
         let new_alarms = state.finish_round(
             round,
@@ -262,11 +268,13 @@ impl Monitor {
             now_us,
         );
         self.publish_alarms(&new_alarms)?;
-        self.finish_verdict(logs, is_first)?;
-        if is_single || leaves > 0 {
+        self.finish_verdict(verified_log_count, is_first_round)?;
+        if is_single_round || new_leaf_count > 0 {
             self.log(
                 MonitorLogLevel::Info,
-                &format!("{logs} logs are verified, with {leaves} new entries"),
+                &format!(
+                    "{verified_log_count} logs are verified, with {new_leaf_count} new entries"
+                ),
             );
         }
         Ok(())
@@ -282,6 +290,7 @@ impl Monitor {
         }
         // An alarm that another command has raised waits for the webhook of the folder's monitor.
         if self.webhook.is_none() && !self.settings.as_ref().is_some_and(|it| it.has_webhook) {
+            // `is_due` means that the webhook has not received the alarm yet.
             state.alarms.iter_mut().for_each(|alarm| alarm.is_due = false);
         }
         state.prune_resolved_alarms();
@@ -298,7 +307,7 @@ impl Monitor {
     fn drive_round(
         &mut self,
         round: &mut RoundResults,
-        leaves: &mut u64,
+        new_leaf_count: &mut u64,
         mut full_scan: Option<&mut FullVerification<'_>>,
         stop: &AtomicBool,
     ) -> Result<Option<Result<()>>> {
@@ -309,20 +318,24 @@ impl Monitor {
         }
         // Let the copy apply the erasures and drops whose delay is over.
         let erasure_delay_us =
-            self.options.erasure_delay.map_or(self.state_store.state.delay_us, micros);
+            // The stored `delay_us` is how long the copy keeps removed documents, as the user has last set it.
+            self.options.erasure_delay.map_or(self.state_store.state.delay_us, duration_to_us);
         let now_us = self.state_store.now_us();
         self.state_store.state.delay_us = erasure_delay_us;
+        // `watches` has the retention rules and the delayed removals of each collection.
         let watches = self.state_store.state.watches.values_mut();
-        let released: usize =
+        let released_count: usize =
             watches.map(|watch| watch.release_due_removals(erasure_delay_us, now_us)).sum();
-        if released > 0 && self.options.copy.is_some() {
+        if released_count > 0 && self.options.backup_folder.is_some() {
             self.log(
                 MonitorLogLevel::Info,
-                &format!("the copy now follows {released} erasures or drops that have waited"),
+                &format!(
+                    "the copy now follows {released_count} erasures or drops that have waited"
+                ),
             );
         }
         // Start the round with a copy of the state. Only this thread changes the state itself.
-        let stored = read_if_exists(
+        let stored_checkpoints = read_if_exists(
             &*self.state_store.host.vfs,
             &self.options.folder.join(CHECKPOINTS_FILE),
             1,
@@ -334,11 +347,11 @@ impl Monitor {
             has_auditor_folder: self.settings.is_some(),
             full_scan: full_scan.as_ref().map(|it| it.options.clone()),
             verified_sizes: sizes.collect(),
-            has_checkpoints: stored.is_some(),
+            has_state_file: stored_checkpoints.is_some(),
 
-            watches: self.state_store.state.watches.clone(),
-            erasure_delay_us,
-            listed_us: self.state_store.state.listed_us,
+            audit_states: self.state_store.state.watches.clone(),
+            removal_delay_us: erasure_delay_us,
+            collections_listed_us: self.state_store.state.listed_us,
             started_us: now_us,
         };
         let (sender, receiver) = channel();
@@ -359,13 +372,13 @@ impl Monitor {
                     return Ok(Some(Err(Error::new(Code::Internal, detail))));
                 }
                 Ok(RoundEvent::Progress { bytes }) => deadline.extend_for_leaves(bytes, now_us),
-                Ok(RoundEvent::Verified { collection, origin, size, is_newest }) => {
+                Ok(RoundEvent::Verified { collection, origin, size, is_up_to_checkpoint }) => {
                     deadline.extend_for_log(now_us);
                     let state = &mut self.state_store.state;
                     let old_size = state.logs.get(&origin).map_or(0, |log| log.size);
                     state.record_verified(&origin, &collection, size);
-                    *leaves += size.saturating_sub(old_size);
-                    match is_newest {
+                    *new_leaf_count += size.saturating_sub(old_size);
+                    match is_up_to_checkpoint {
                         true => round.record_verified(origin, collection),
                         false => self.state_store.save()?,
                     }
@@ -375,13 +388,13 @@ impl Monitor {
                     let wall_us = self.state_store.now_us();
                     let ignored = &self.options.ignore;
                     let state = &mut self.state_store.state;
-                    let new_alarms = state.raise_contradiction(&collection, &error, ignored, wall_us);
-                    if let Some(alarm) = new_alarms {
+                    let new_alarm = state.raise_contradiction(&collection, &error, ignored, wall_us);
+                    if let Some(alarm) = new_alarm {
                         self.publish_alarms(&[alarm])?;
                     }
                     round.record_failure(&self.state_store.state, &collection, error);
                 }
-                Ok(RoundEvent::NewerKey { line }) => self.warn_newer_key(&line),
+                Ok(RoundEvent::NewerKey { verifier_key }) => self.warn_of_key_rotation(&verifier_key),
                 Ok(RoundEvent::Ignored { collection }) => {
                     let text = format!(
                         "the collection {collection:?} exists, and is not verified because of --ignore"
@@ -390,6 +403,7 @@ impl Monitor {
                 }
                 Ok(RoundEvent::LogReplaced { origin }) => {
                     if let Some(settings) = &mut self.settings {
+                        // `replacing` has the origins of new logs that do not continue the verified ones of their names.
                         settings.reported.replacing.insert(origin);
                     }
                 }
@@ -399,29 +413,29 @@ impl Monitor {
                     }
                 }
                 Ok(RoundEvent::Witnessed { time_us }) => {
-                    self.witnessed_us = self.witnessed_us.max(Some(time_us));
+                    self.last_witnessed_us = self.last_witnessed_us.max(Some(time_us));
                 }
-                Ok(RoundEvent::ListingUnverified(why)) => self.findings.mention(
+                Ok(RoundEvent::ListingUnverified(reason)) => self.findings.add_notice(
                     "history",
-                    Standing::Open,
-                    format!("{why}, so the server can hide collections"),
+                    CheckStatus::Open,
+                    format!("{reason}, so the server can hide collections"),
                 ),
-                Ok(RoundEvent::CollectionsListed { watches, time_us }) => {
+                Ok(RoundEvent::CollectionsListed { new_audit_states: watches, time_us }) => {
                     self.state_store.state.watches.extend(watches);
                     self.state_store.state.listed_us = time_us;
                 }
-                Ok(RoundEvent::RemovalsChecked(judgement)) => self.handle_removals(judgement)?,
-                Ok(RoundEvent::CopyRetainsRemoved { copy, state }) => self.log(
+                Ok(RoundEvent::RemovalsChecked(removals)) => self.handle_removals(removals)?,
+                Ok(RoundEvent::CopyRetainsRemoved { backup_folder: copy, restore_time }) => self.log(
                     MonitorLogLevel::Warning,
                     &format!(
-                        "the copy keeps removed documents; `blockdb --db NEW restore {} --at {state}` brings them back",
+                        "the copy keeps removed documents; `blockdb --db NEW restore {} --at {restore_time}` brings them back",
                         copy.display()
                     ),
                 ),
                 Ok(RoundEvent::CopyRetainsAuditLog) => self.warn_retained_audit_log(),
-                Ok(RoundEvent::AuditProgress) => deadline = ProgressDeadline::new(now_us),
-                Ok(RoundEvent::Audited { collection, findings }) => self.handle_audit_findings(&collection, &findings)?,
-                Ok(RoundEvent::Unaudited { collection }) => self.warn_unaudited(collection),
+                Ok(RoundEvent::MapAuditProgress) => deadline = ProgressDeadline::new(now_us),
+                Ok(RoundEvent::MapsAudited { collection, findings }) => self.handle_audit_findings(&collection, &findings)?,
+                Ok(RoundEvent::MapsUnaudited { collection }) => self.warn_unaudited(collection),
                 Ok(RoundEvent::CheckpointReceived) => deadline.extend_for_log(now_us),
                 Ok(RoundEvent::Copied(report)) if report.blocks > 0 => {
                     let blocks = report.blocks;
@@ -447,7 +461,7 @@ impl Monitor {
                     return Ok(Some(server_result));
                 }
             }
-            // The user of `drive_round` sees its progress, and can interrupt it.
+            // The user of a full verification sees its progress, and can interrupt it.
             if full_scan.is_none() && deadline.is_expired(now_us) {
                 self.abandoned_rounds.push(thread);
                 let detail = "the server does not respond, or sends its responses too slowly";
@@ -485,13 +499,13 @@ impl Monitor {
     }
 }
 
-fn micros(time: Duration) -> i64 {
+fn duration_to_us(time: Duration) -> i64 {
     i64::try_from(time.as_micros()).unwrap_or(i64::MAX)
 }
 
 /// Waits for the next round. Returns false if `stop` is set.
 #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
-fn wait(time: Duration, stop: &AtomicBool) -> bool {
+fn sleep_unless_stopped(time: Duration, stop: &AtomicBool) -> bool {
     let mut remaining = time;
     while !remaining.is_zero() && !stop.load(Ordering::Relaxed) {
         let pause = remaining.min(POLL_INTERVAL);

@@ -43,18 +43,18 @@ const ID_SIGNING_CERTIFICATE_V2: ObjectIdentifier =
     ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.16.2.47");
 const ID_TIME_STAMPING: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.8");
 /// [`ID_TIME_STAMPING`] in DER without its tag and length.
-const TIME_STAMPING: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x08];
+const TIME_STAMPING_OID_BYTES: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x08];
 
 /// The beginning of a critical extension [`ID_POLICIES`] in DER. The last byte is the flag.
-const CRITICAL_POLICIES: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x20, 0x01, 0x01, 0xff];
+const CRITICAL_POLICIES_DER: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x20, 0x01, 0x01, 0xff];
 /// The length of an RSA key of 2,048 bits without its encoding.
 const RSA_KEY_BYTES_MIN: usize = 256;
 
-const VALIDITY_MESSAGE: &str = "the certificate of its signer was not valid at that time";
+const OUTSIDE_VALIDITY_MESSAGE: &str = "the certificate of its signer was not valid at that time";
 
 /// The certificates of an authority, which the user trusts.
 #[derive(Clone, Debug)]
-pub struct Authority {
+pub struct TimestampAuthority {
     certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -142,17 +142,21 @@ impl TimestampRequest {
     }
 
     /// Verifies the response of the authority, and returns its token.
-    pub fn verify_response(&self, response: &[u8], authority: &Authority) -> Result<Vec<u8>> {
+    pub fn verify_response(
+        &self,
+        response: &[u8],
+        authority: &TimestampAuthority,
+    ) -> Result<Vec<u8>> {
         let token = message::token_from_response(response)?;
         let VerifiedToken { info, .. } = authority.verify_token(&token, &self.text)?;
         match info.nonce.as_ref() == Some(&self.nonce) {
             true => Ok(token),
-            false => Err(invalid("it is the response to another request")),
+            false => Err(invalid_timestamp_error("it is the response to another request")),
         }
     }
 }
 
-impl Authority {
+impl TimestampAuthority {
     /// Reads a PEM file with the certificate of the authority, or of the one that has issued it.
     #[allow(clippy::disallowed_methods, reason = "a file of the auditor's, not of a database")]
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self> {
@@ -165,14 +169,14 @@ impl Authority {
         let pem = std::fs::read(path).map_err(|error| {
             Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
         })?;
-        Authority::from_pem(&pem)
+        TimestampAuthority::from_pem(&pem)
     }
 
-    /// [`Authority::from_file`] for the content of the file.
+    /// [`TimestampAuthority::from_file`] for the content of the file.
     pub fn from_pem(pem: &[u8]) -> Result<Self> {
         let pem = &blockdb::hosting::text::decode_pem(pem);
         let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-        let certificates = certificates.ok().filter(|all| !all.is_empty());
+        let certificates = certificates.ok().filter(|parsed| !parsed.is_empty());
         let certificates = certificates.ok_or_else(|| {
             Error::invalid(
                 "the certificate of the time-stamping authority is not in the PEM format",
@@ -184,7 +188,7 @@ impl Authority {
                 Error::invalid(detail)
             })?;
         }
-        Ok(Authority { certificates })
+        Ok(TimestampAuthority { certificates })
     }
 
     /// Verifies a token for `text`. The text existed before the returned time.
@@ -198,23 +202,25 @@ impl Authority {
         let message = SignedMessage::parse(token)?;
         let content = message.content.econtent.as_ref();
         let content = content.filter(|_| message.content.econtent_type == ID_TST_INFO);
-        let content = content.ok_or_else(|| invalid("the message has no time"))?.value();
-        let info = TstInfo::from_der(content).map_err(malformed)?;
+        let content =
+            content.ok_or_else(|| invalid_timestamp_error("the message has no time"))?.value();
+        let info = TstInfo::from_der(content).map_err(malformed_error)?;
 
         let imprint = &info.message_imprint;
-        let hash = digest_algorithm(&imprint.hash_algorithm.oid)?;
-        if imprint.hashed_message.as_bytes() != digest::digest(hash, text).as_ref() {
-            return Err(invalid("it belongs to another checkpoint"));
+        let hash_algorithm = digest_algorithm(&imprint.hash_algorithm.oid)?;
+        if imprint.hashed_message.as_bytes() != digest::digest(hash_algorithm, text).as_ref() {
+            return Err(invalid_timestamp_error("it belongs to another checkpoint"));
         }
         let mut certificates: Vec<_> =
             message.certificates.iter().cloned().map(CertificateDer::from).collect();
         certificates.extend(self.certificates.iter().cloned());
         let certificate = check_signature(&message, content, &certificates)?;
 
-        let time =
-            parse_generalized_time(&info.time).ok_or_else(|| invalid("its time is malformed"))?;
+        let time = parse_generalized_time(&info.time)
+            .ok_or_else(|| invalid_timestamp_error("its time is malformed"))?;
         self.check_certificate(certificate, &certificates, time)?;
-        let signer = Certificate::from_der(certificate).map_err(malformed)?.tbs_certificate.subject;
+        let signer =
+            Certificate::from_der(certificate).map_err(malformed_error)?.tbs_certificate.subject;
         Ok(VerifiedToken {
             time: latest_possible_time(time, &info),
             signer: signer.to_string(),
@@ -230,21 +236,23 @@ impl Authority {
         intermediates: &[CertificateDer<'_>],
         time: Duration,
     ) -> Result<()> {
-        let parsed = Certificate::from_der(certificate).map_err(malformed)?;
+        let parsed = Certificate::from_der(certificate).map_err(malformed_error)?;
         // RFC 3161 section 2.3: the only purpose, and critical.
         let purposes = parsed.tbs_certificate.get::<ExtendedKeyUsage>();
-        let purposes = purposes.map_err(malformed)?;
-        let is_for_time_stamps =
-            purposes.is_some_and(|(is_critical, all)| is_critical && all.0 == [ID_TIME_STAMPING]);
+        let purposes = purposes.map_err(malformed_error)?;
+        let is_for_time_stamps = purposes
+            .is_some_and(|(is_critical, usages)| is_critical && usages.0 == [ID_TIME_STAMPING]);
         if !is_for_time_stamps {
-            return Err(invalid("the certificate of its signer is not for time stamps"));
+            return Err(invalid_timestamp_error(
+                "the certificate of its signer is not for time stamps",
+            ));
         }
         if self.certificates.contains(certificate) {
             let validity = &parsed.tbs_certificate.validity;
-            let begin = validity.not_before.to_unix_duration();
-            return match (begin..=validity.not_after.to_unix_duration()).contains(&time) {
+            let not_before = validity.not_before.to_unix_duration();
+            return match (not_before..=validity.not_after.to_unix_duration()).contains(&time) {
                 true => Ok(()),
-                false => Err(invalid(VALIDITY_MESSAGE)),
+                false => Err(invalid_timestamp_error(OUTSIDE_VALIDITY_MESSAGE)),
             };
         }
         let anchors = self.certificates.iter().map(anchor_from_trusted_cert);
@@ -261,7 +269,7 @@ impl Authority {
             EndEntityCert::try_from(&certificate).map_err(|error| certificate_error(&error))?;
         let time = UnixTime::since_unix_epoch(time);
         // The certificates between the signer and the authority need not name a purpose.
-        let usage = KeyUsage::required_if_present(TIME_STAMPING);
+        let usage = KeyUsage::required_if_present(TIME_STAMPING_OID_BYTES);
         let path =
             signer.verify_for_usage(&algorithms, &anchors, &intermediates, time, usage, None, None);
         path.map(drop).map_err(|error| certificate_error(&error))
@@ -278,21 +286,23 @@ fn with_any_policy(
     patches: &mut Vec<PatchedTbs>,
 ) -> Result<CertificateDer<'static>> {
     let mut patched = der.to_vec();
-    let windows = der.windows(CRITICAL_POLICIES.len()).enumerate();
+    let windows = der.windows(CRITICAL_POLICIES_DER.len()).enumerate();
     let offsets: Vec<usize> =
-        windows.filter(|(_, it)| *it == CRITICAL_POLICIES).map(|(at, _)| at).collect();
+        windows.filter(|(_, it)| *it == CRITICAL_POLICIES_DER).map(|(offset, _)| offset).collect();
     let has_extension = || {
         let parsed = Certificate::from_der(der).ok().and_then(|it| it.tbs_certificate.extensions);
-        parsed.is_some_and(|all| all.iter().any(|it| it.extn_id == ID_POLICIES && it.critical))
+        parsed.is_some_and(|extensions| {
+            extensions.iter().any(|it| it.extn_id == ID_POLICIES && it.critical)
+        })
     };
     // If these bytes appear once, they are that extension and not a part of a key or a name.
-    if let [at] = offsets[..]
+    if let [offset] = offsets[..]
         && has_extension()
     {
-        patched[at + CRITICAL_POLICIES.len() - 1] = 0;
+        patched[offset + CRITICAL_POLICIES_DER.len() - 1] = 0;
         let tbs_bytes = |der: &[u8]| -> Result<Vec<u8>> {
-            let first = message::sequence(der)?.first().copied().unwrap_or(AnyRef::NULL);
-            first.to_der().map_err(malformed)
+            let first = message::sequence_members(der)?.first().copied().unwrap_or(AnyRef::NULL);
+            first.to_der().map_err(malformed_error)
         };
         patches.push(PatchedTbs { patched: tbs_bytes(&patched)?, signed: tbs_bytes(der)? });
     }
@@ -316,9 +326,9 @@ fn parse_generalized_time(time: &Any) -> Option<Duration> {
 fn latest_possible_time(time: Duration, info: &TstInfo) -> Timestamp {
     let inaccuracy = info.accuracy.as_ref().map_or(Duration::ZERO, |accuracy| {
         let part = |part: Option<i16>| u64::from(part.unwrap_or(0).unsigned_abs());
-        let parts = Duration::from_millis(part(accuracy.millis))
+        let subsecond_inaccuracy = Duration::from_millis(part(accuracy.millis))
             + Duration::from_micros(part(accuracy.micros));
-        parts.saturating_add(Duration::from_secs(accuracy.seconds.unwrap_or(0)))
+        subsecond_inaccuracy.saturating_add(Duration::from_secs(accuracy.seconds.unwrap_or(0)))
     });
     let latest = time.saturating_add(inaccuracy).as_nanos().div_ceil(1000);
     Timestamp::from_micros(i64::try_from(latest).unwrap_or(i64::MAX))
@@ -330,27 +340,29 @@ fn check_signature<'c>(
     content: &[u8],
     certificates: &'c [CertificateDer<'static>],
 ) -> Result<&'c CertificateDer<'static>> {
-    let hash = digest_algorithm(&message.digest.oid)?;
+    let hash_algorithm = digest_algorithm(&message.digest_algorithm.oid)?;
     let digest = OctetString::from_der(&message.attribute(ID_MESSAGE_DIGEST)?);
     let content_type = ObjectIdentifier::from_der(&message.attribute(ID_CONTENT_TYPE)?);
     let digest_matches =
-        digest.is_ok_and(|it| it.as_bytes() == digest::digest(hash, content).as_ref());
+        digest.is_ok_and(|it| it.as_bytes() == digest::digest(hash_algorithm, content).as_ref());
     if !digest_matches || content_type != Ok(ID_TST_INFO) {
-        return Err(invalid("its signature is for another message"));
+        return Err(invalid_timestamp_error("its signature is for another message"));
     }
     let certificate = signer_certificate(message, certificates)?;
     let key = Certificate::from_der(certificate)
-        .map_err(malformed)?
+        .map_err(malformed_error)?
         .tbs_certificate
         .subject_public_key_info;
     let key_algorithm = algorithm_id_bytes(&key.algorithm)?;
-    let bytes = key.subject_public_key.raw_bytes();
-    if [ID_RSA, ID_RSA_PSS].contains(&key.algorithm.oid) && bytes.len() < RSA_KEY_BYTES_MIN {
-        return Err(unsupported("an RSA key of less than 2,048 bits"));
+    let public_key_bytes = key.subject_public_key.raw_bytes();
+    if [ID_RSA, ID_RSA_PSS].contains(&key.algorithm.oid)
+        && public_key_bytes.len() < RSA_KEY_BYTES_MIN
+    {
+        return Err(unsupported_error("an RSA key of less than 2,048 bits"));
     }
 
     // A token can name only the kind of its key as the algorithm. So the key and the hash decide.
-    let (pss, non_pss) = match message.digest.oid {
+    let (pss, non_pss) = match message.digest_algorithm.oid {
         ID_SHA256 => (alg_id::RSA_PSS_SHA256, vec![alg_id::RSA_PKCS1_SHA256, alg_id::ECDSA_SHA256]),
         ID_SHA384 => (alg_id::RSA_PSS_SHA384, vec![alg_id::RSA_PKCS1_SHA384, alg_id::ECDSA_SHA384]),
         _ => (
@@ -358,11 +370,12 @@ fn check_signature<'c>(
             vec![alg_id::RSA_PKCS1_SHA512, alg_id::ECDSA_SHA512, alg_id::ED25519],
         ),
     };
-    let is_pss = message.algorithm.oid == ID_RSA_PSS || key.algorithm.oid == ID_RSA_PSS;
-    let signatures = if is_pss { vec![pss] } else { non_pss };
-    let all = supported_algorithms(&[]);
-    let matching = all.iter().find(|it| {
-        *it.public_key_alg_id() == key_algorithm[..] && signatures.contains(&it.signature_alg_id())
+    let is_pss = message.signature_algorithm.oid == ID_RSA_PSS || key.algorithm.oid == ID_RSA_PSS;
+    let signature_algorithm_ids = if is_pss { vec![pss] } else { non_pss };
+    let algorithms = supported_algorithms(&[]);
+    let matching = algorithms.iter().find(|it| {
+        *it.public_key_alg_id() == key_algorithm[..]
+            && signature_algorithm_ids.contains(&it.signature_alg_id())
     });
     let Some(algorithm) = matching else {
         let curve = key
@@ -371,23 +384,28 @@ fn check_signature<'c>(
             .as_ref()
             .and_then(|it| it.decode_as::<ObjectIdentifier>().ok());
         let key = curve.unwrap_or(key.algorithm.oid);
-        let hash = message.digest.oid;
-        return Err(unsupported(&format!("a key of the type {key} with the hash {hash}")));
+        let hash = message.digest_algorithm.oid;
+        return Err(unsupported_error(&format!("a key of the type {key} with the hash {hash}")));
     };
-    let verifies =
-        |form: &Vec<u8>| algorithm.verify_signature(bytes, form, message.signature).is_ok();
-    if message.attribute_encodings()?.iter().any(verifies) {
+    let is_signed = |encoding: &Vec<u8>| {
+        algorithm.verify_signature(public_key_bytes, encoding, message.signature).is_ok()
+    };
+    if message.attribute_encodings()?.iter().any(is_signed) {
         return Ok(certificate);
     }
-    if message.algorithm.oid == ID_RSA_PSS && algorithm_id_bytes(&message.algorithm)? != *pss {
-        return Err(unsupported("RSA-PSS with a salt or a mask that does not match its hash"));
+    if message.signature_algorithm.oid == ID_RSA_PSS
+        && algorithm_id_bytes(&message.signature_algorithm)? != *pss
+    {
+        return Err(unsupported_error(
+            "RSA-PSS with a salt or a mask that does not match its hash",
+        ));
     }
-    Err(invalid("its signature is wrong"))
+    Err(invalid_timestamp_error("its signature is wrong"))
 }
 
 /// An algorithm identifier in DER without the tag and length of its sequence, as webpki compares it.
 fn algorithm_id_bytes(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>> {
-    Ok(Any::encode_from(algorithm).map_err(malformed)?.value().to_vec())
+    Ok(Any::encode_from(algorithm).map_err(malformed_error)?.value().to_vec())
 }
 
 /// The certificate whose hash the signer has signed.
@@ -395,22 +413,25 @@ fn signer_certificate<'c>(
     message: &SignedMessage<'_>,
     certificates: &'c [CertificateDer<'static>],
 ) -> Result<&'c CertificateDer<'static>> {
-    let (attribute, default) = match message.attribute(ID_SIGNING_CERTIFICATE_V2) {
+    let (attribute, default_hash_oid) = match message.attribute(ID_SIGNING_CERTIFICATE_V2) {
         Ok(attribute) => (attribute, ID_SHA256),
         Err(_) => (message.attribute(ID_SIGNING_CERTIFICATE)?, ID_SHA1),
     };
-    let ids = SigningCertificate::from_der(&attribute).map_err(malformed)?;
-    let id = ids.certificates.first().ok_or_else(|| invalid("it does not name its signer"))?;
-    let algorithm = id.algorithm.as_ref().map_or(default, |algorithm| algorithm.oid);
-    let hash = match algorithm {
+    let ids = SigningCertificate::from_der(&attribute).map_err(malformed_error)?;
+    let id = ids
+        .certificates
+        .first()
+        .ok_or_else(|| invalid_timestamp_error("it does not name its signer"))?;
+    let algorithm = id.algorithm.as_ref().map_or(default_hash_oid, |algorithm| algorithm.oid);
+    let hash_algorithm = match algorithm {
         ID_SHA1 => &SHA1_FOR_LEGACY_USE_ONLY,
         other => digest_algorithm(&other)?,
     };
     let is_signer = |certificate: &&CertificateDer<'_>| {
-        digest::digest(hash, certificate.as_ref()).as_ref() == id.hash.as_bytes()
+        digest::digest(hash_algorithm, certificate.as_ref()).as_ref() == id.hash.as_bytes()
     };
     let found = certificates.iter().find(is_signer);
-    found.ok_or_else(|| invalid("the certificate of its signer is missing"))
+    found.ok_or_else(|| invalid_timestamp_error("the certificate of its signer is missing"))
 }
 
 fn digest_algorithm(oid: &ObjectIdentifier) -> Result<&'static digest::Algorithm> {
@@ -418,32 +439,32 @@ fn digest_algorithm(oid: &ObjectIdentifier) -> Result<&'static digest::Algorithm
         ID_SHA256 => Ok(&SHA256),
         ID_SHA384 => Ok(&SHA384),
         ID_SHA512 => Ok(&SHA512),
-        _ => Err(unsupported(&format!("the hash {oid}"))),
+        _ => Err(unsupported_error(&format!("the hash {oid}"))),
     }
 }
 
-fn unsupported(what: &str) -> Error {
+fn unsupported_error(feature: &str) -> Error {
     let detail =
-        format!("the time stamp uses {what}, which is not supported; use another authority");
+        format!("the time stamp uses {feature}, which is not supported; use another authority");
     Error::new(Code::Unsupported, detail)
 }
 
-fn invalid(why: &str) -> Error {
-    Error::new(Code::IntegrityViolation, format!("invalid time stamp: {why}"))
+fn invalid_timestamp_error(reason: &str) -> Error {
+    Error::new(Code::IntegrityViolation, format!("invalid time stamp: {reason}"))
 }
 
-fn malformed(error: der::Error) -> Error {
-    invalid(&format!("it is malformed: {error}"))
+fn malformed_error(error: der::Error) -> Error {
+    invalid_timestamp_error(&format!("it is malformed: {error}"))
 }
 
 /// The certificate of the signer is not accepted.
 fn certificate_error(error: &webpki::Error) -> Error {
     match error {
         webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => {
-            invalid(VALIDITY_MESSAGE)
+            invalid_timestamp_error(OUTSIDE_VALIDITY_MESSAGE)
         }
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
-            invalid("another authority has signed it")
+            invalid_timestamp_error("another authority has signed it")
         }
         // A trusted certificate has the name of the issuer, but another kind of key.
         webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(found)
@@ -451,16 +472,16 @@ fn certificate_error(error: &webpki::Error) -> Error {
                 .iter()
                 .any(|it| *it.public_key_alg_id() == found.public_key_algorithm_id[..]) =>
         {
-            invalid("another authority has signed it")
+            invalid_timestamp_error("another authority has signed it")
         }
         webpki::Error::UnsupportedSignatureAlgorithmContext(_)
         | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
-            unsupported("a certificate with an unknown signature algorithm")
+            unsupported_error("a certificate with an unknown signature algorithm")
         }
         webpki::Error::UnsupportedCriticalExtension => {
-            unsupported("a certificate with an unknown critical extension")
+            unsupported_error("a certificate with an unknown critical extension")
         }
-        _ => invalid(&format!("the certificate of its signer is refused: {error}")),
+        _ => invalid_timestamp_error(&format!("the certificate of its signer is refused: {error}")),
     }
 }
 

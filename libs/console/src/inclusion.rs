@@ -47,10 +47,10 @@ pub struct PathStep {
 /// signed root.
 pub fn build_path(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     // The note comes first, so that the tiles contain its tree.
-    let signed = database.prover().last_checkpoint(name)?.map(|note| note.tree_head);
-    let signed = signed.filter(|signed| signed.size > seq);
+    let signed_head = database.prover().last_checkpoint(name)?.map(|note| note.tree_head);
+    let signed = signed_head.filter(|signed| signed.size > seq);
     let view = database.collection(name)?;
-    let (tiles, sealed_size) = view.tree();
+    let (tiles, sealed_size) = view.tiles_and_sealed_size();
     let size = signed.map_or(sealed_size, |signed| signed.size);
     if seq >= size {
         let detail = match seq < view.end_seq {
@@ -77,8 +77,16 @@ pub fn build_path(database: &Database, name: &str, seq: u64) -> Result<Inclusion
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
     let origin = view.origin(database)?;
-    let signed = signed.is_some();
-    Ok(Inclusion { seq, origin, size, signed, leaf_hash: hex(&leaf_hash), root: hex(&node), path })
+    let is_signed = signed.is_some();
+    Ok(Inclusion {
+        seq,
+        origin,
+        size,
+        signed: is_signed,
+        leaf_hash: hex(&leaf_hash),
+        root: hex(&node),
+        path,
+    })
 }
 
 /// The leaves below each sibling, lowest sibling first. A tree splits at the largest power of two below its size.

@@ -4,12 +4,13 @@
 pub const BASE_PATH: &str = "/console";
 
 /// The media type of pages.
-pub const HTML: &str = "text/html; charset=utf-8";
+pub const HTML_MEDIA_TYPE: &str = "text/html; charset=utf-8";
 
 /// The Content-Security-Policy of the console. Documents are hostile text, so a page runs only the server's own
 /// script, and connects only to this server.
-pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
-                          connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+pub const CONSOLE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+    img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+    frame-ancestors 'none'";
 
 /// One file of the console.
 #[derive(Clone, Copy, Debug)]
@@ -23,8 +24,12 @@ pub struct StaticFile {
 }
 
 /// All files.
-pub const PAGES: [StaticFile; 3] = [
-    StaticFile { path: BASE_PATH, media_type: HTML, text: include_str!("../pages/index.html") },
+pub const STATIC_FILES: [StaticFile; 3] = [
+    StaticFile {
+        path: BASE_PATH,
+        media_type: HTML_MEDIA_TYPE,
+        text: include_str!("../pages/index.html"),
+    },
     StaticFile {
         path: "/console/console.js",
         media_type: "text/javascript; charset=utf-8",

@@ -43,14 +43,15 @@ impl Tickets {
     }
 
     /// Whether `candidate` is the token.
-    pub fn accepts(&self, candidate: &str) -> bool {
+    pub fn is_valid_token(&self, candidate: &str) -> bool {
         matches_secret(candidate, &self.token)
     }
 }
 
 fn random_secret(random: &dyn Random) -> String {
     let mut bytes = [0; 32];
-    random.fill_unique(&mut bytes);
+    // These bytes also differ between two machines that were restored from the same snapshot.
+    random.fill_snapshot_safe(&mut bytes);
     hex(&bytes)
 }
 
@@ -69,12 +70,12 @@ mod tests {
     fn a_ticket_works_once_and_is_not_a_token() {
         let tickets = Tickets::new(Host::real().random);
         let first = tickets.ticket();
-        assert!(!tickets.accepts(&first) && !tickets.accepts(""));
+        assert!(!tickets.is_valid_token(&first) && !tickets.is_valid_token(""));
         assert_eq!(tickets.exchange(""), None);
         assert_eq!(tickets.ticket(), first, "a wrong guess must not lock the user out");
 
         let token = tickets.exchange(&first).unwrap();
-        assert!(tickets.accepts(token));
+        assert!(tickets.is_valid_token(token));
         assert_eq!((tickets.exchange(&first), tickets.exchange(token)), (None, None));
         assert_eq!(tickets.exchange(&tickets.ticket()), Some(token));
     }

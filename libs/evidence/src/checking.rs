@@ -7,22 +7,22 @@ use blockdb::{AnswerOptions, Checked, Code, Error, Result};
 
 use crate::pages;
 use crate::reader::assessing::{self, UNKNOWN_PAGE_MESSAGE, assess_page};
-use crate::reader::file::{EvidenceFile, Remarks};
-use crate::reader::proofs::Findings;
+use crate::reader::file::{EvidenceFile, UnsignedMetadata};
+use crate::reader::proofs::ReceiptFindings;
 
 /// An evidence file whose data is valid.
 #[derive(Clone, Debug)]
 pub struct CheckedEvidence {
     /// The proven facts.
-    pub findings: Findings<Checked>,
+    pub findings: ReceiptFindings<Checked>,
     /// The receipt of each record, in CBOR.
     pub receipts: Vec<Vec<u8>>,
-    /// Its answer, as `check_answer` takes it.
+    /// The encoded completeness proof, in the form that `check_answer` takes.
     pub answer: Option<Vec<u8>>,
     /// The signed checkpoints of its proofs.
     pub signed_checkpoints: Vec<String>,
     /// The maker's description, which is not proven.
-    pub remarks: Remarks,
+    pub remarks: UnsignedMetadata,
     /// Whether the HTML around the data is a page that BlockDB writes. If not, a browser may show other records.
     pub is_page_known: bool,
     /// What is proven and what is not, also about the page. The assessment of each record is that of the file's data.
@@ -50,6 +50,7 @@ pub fn check(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<CheckedEvidence> {
+    // A `Reader` is the party that checks the file: its trusted keys, its clock and its demands.
     let reader = Reader { now_us: Some(Host::real().clock.wall_us()), ..Reader::new(keys) };
     let mut checked = assess_data(html, &reader, options, None)?;
     checked.assessment.to_result()?;
@@ -78,14 +79,15 @@ fn assess_data(
 ) -> Result<CheckedEvidence> {
     let file = EvidenceFile::read(html)?;
     let (findings, assessment) = assessing::assess(&file, reader, options, required_query)?;
-    let Findings { records, anchor, fingerprints, completeness } = findings;
+    // `anchor` is the signed checkpoint that contains all records. `fingerprints` identify the keys that signed it.
+    let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
     let signed_checkpoints =
         assessing::signed_checkpoints(&file, &completeness)?.into_iter().collect();
     let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
     let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
-        findings: Findings { records, anchor, fingerprints, completeness },
-        is_page_known: pages::is_known(&file.page_hash),
+        findings: ReceiptFindings { records, anchor, fingerprints, completeness },
+        is_page_known: pages::is_known_page(&file.page_hash),
         receipts: file.receipts,
         signed_checkpoints,
         answer: file.answer,
@@ -99,7 +101,7 @@ fn assess_data(
 pub struct ExpectedHistory {
     /// The signed checkpoints of the file, one after the other.
     pub signed_checkpoints: String,
-    /// Its answer, for a database that audits it.
+    /// The encoded completeness proof of the file, for a database that audits it.
     pub answer: Option<Vec<u8>>,
 }
 

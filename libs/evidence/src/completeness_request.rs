@@ -1,14 +1,14 @@
-//! Requests the proof that the selection of an evidence file is complete: an answer, or the leaves of a period.
+//! Requests the completeness proof for an evidence file: that of a query (`answer`), or that of a period.
 
-use blockdb::api::operation::answers::{AnswerPiece, ProveFind};
-use blockdb::proof::answer::{AnswerDecoder, Head};
+use blockdb::api::operation::answers::{CompletenessProofChunk, ProveFind};
+use blockdb::proof::answer::{AnswerDecoder, AnswerHeader};
 use blockdb::proof::period::{self, Period, PeriodVerdict, check_period};
 use blockdb::proof::{ConsistencyProof, VerifierKeys};
 use blockdb::{
     AnswerOptions, Code, Collection, Db, Document, Error, Object, Record, Result, check_answer,
 };
 
-use crate::collecting::{RECEIPTS_BYTES_MAX, Selection, check_bytes, too_large};
+use crate::file_builder::{RECEIPTS_BYTES_MAX, Selection, check_size_limit, too_large_error};
 use crate::reader::file::RECORDS_MAX;
 
 /// Why a file has no completeness proof. Its records are proven, but not that no others match.
@@ -23,7 +23,7 @@ pub struct UnprovenReason {
 impl UnprovenReason {
     /// More records match than the selection's limit.
     pub(crate) fn over_limit() -> Self {
-        Self::invalid("more records match than the limit allows; leave out the limit")
+        Self::invalid_argument("more records match than the limit allows; leave out the limit")
     }
 
     /// The answer does not fit into the file.
@@ -35,15 +35,15 @@ impl UnprovenReason {
         UnprovenReason { code: Code::TooLarge, detail }
     }
 
-    fn invalid(detail: &str) -> Self {
+    fn invalid_argument(detail: &str) -> Self {
         UnprovenReason { code: Code::InvalidArgument, detail: detail.to_owned() }
     }
 }
 
-/// A checked answer, or the proof of a period.
+/// A checked completeness proof of a query or of a period.
 pub(crate) struct CompletenessProof {
     /// The head of the proof, with the signed checkpoint.
-    pub head: Head,
+    pub head: AnswerHeader,
     /// The encoded pages. A period has none.
     pages: Option<Vec<u8>>,
     /// Its records, without erased ones.
@@ -59,14 +59,15 @@ impl CompletenessProof {
     pub fn is_stale(&self, now_us: i64) -> bool {
         match &self.period {
             Some(period) if period.is_closed => false,
+            // `question` is the query that the proof is for.
             Some(period) if *period.times().end() < now_us => period.question.as_of_seq.is_none(),
             _ => self.head.is_stale(now_us),
         }
     }
 
-    /// Its bytes, with `link` as the consistency proof from the anchor of its file.
-    pub fn encode(self, link: Option<ConsistencyProof>) -> Vec<u8> {
-        let head = Head { since: link, ..self.head };
+    /// Its bytes, with `consistency_proof` as the consistency proof from the anchor of its file.
+    pub fn encode(self, consistency_proof: Option<ConsistencyProof>) -> Vec<u8> {
+        let head = AnswerHeader { since: consistency_proof, ..self.head };
         match self.pages {
             Some(pages) => [head.encode(), pages].concat(),
             None => period::encode(&head),
@@ -74,49 +75,53 @@ impl CompletenessProof {
     }
 }
 
-/// Requests the proof that `selection` is complete, and checks it with `keys`. With `last`, it is the last one that witnesses have
+/// Requests the proof that `selection` is complete, and checks it with `keys`. With `use_last_cosigned`, it is the last one that witnesses have
 /// signed. After the inner error, the file is made without it.
 pub(crate) fn request_completeness(
     db: &Db,
     name: &str,
     selection: &Selection,
     keys: &VerifierKeys,
-    last: bool,
+    use_last_cosigned: bool,
 ) -> Result<Result<CompletenessProof, UnprovenReason>> {
     if selection.as_of.is_some() {
         let detail =
             "completeness cannot be proven as of a time; give a position in the log instead";
-        return Ok(Err(UnprovenReason::invalid(detail)));
+        return Ok(Err(UnprovenReason::invalid_argument(detail)));
     }
     let filter = Document::from_value(&selection.filter)?;
-    let uses_source_time = period::source_times_of(&filter).is_some()
+    // A followed collection captures a table of PostgreSQL. The source times are its commit times.
+    let uses_source_time = period::source_time_range(&filter).is_some()
         && selection.as_of_seq.is_none()
         && db.collection(name).describe()?.settings.is_followed();
-    let is_period = uses_source_time || period::times_of(&filter).is_some();
+    let is_period_proof = uses_source_time || period::times_of(&filter).is_some();
     // A period has all its revisions. Where there can be none, the file keeps the form that earlier checkers expect.
-    let history =
-        selection.all_revisions || is_period && db.collection(name).describe()?.settings.revisions;
+    let should_prove_history = selection.all_revisions
+        || is_period_proof && db.collection(name).describe()?.settings.revisions;
     let mut request = ProveFind {
         collection: name.to_owned(),
-        period: is_period,
+        period: is_period_proof,
         filter,
-        history,
+        history: should_prove_history,
         totals: false,
         sum: None,
         as_of_seq: selection.as_of_seq,
         since: None,
-        last,
+        last: use_last_cosigned,
         cursor: None,
     };
     // `Collection::prove_find` has no limit. An answer can be far larger than its records, because it has erased ones too.
     let mut bytes = Vec::new();
     loop {
-        let AnswerPiece { answer, next_cursor } = match fetch_piece(db, &request) {
-            Ok(piece) => piece,
+        let CompletenessProofChunk { answer, next_cursor } = match fetch_answer_chunk(db, &request)
+        {
+            Ok(chunk) => chunk,
             Err(error)
-                if is_period && selection.limit.is_none() && error.code() == Code::TooLarge =>
+                if is_period_proof
+                    && selection.limit.is_none()
+                    && error.code() == Code::TooLarge =>
             {
-                return Err(too_large(error.detail()));
+                return Err(too_large_error(error.detail()));
             }
             // The request is valid, so the server does not know its field.
             Err(error) if request.period && error.code() == Code::InvalidArgument => {
@@ -135,7 +140,7 @@ pub(crate) fn request_completeness(
         }
     }
     // Check the proof as a reader would, and apply the limits of an evidence file.
-    let query = request.question()?;
+    let query = request.proven_query()?;
     let expected = AnswerOptions {
         filter: Some(&query.filter),
         form: Some(query.form),
@@ -143,15 +148,15 @@ pub(crate) fn request_completeness(
         ..AnswerOptions::default()
     };
     let proof = match request.period {
-        true => from_period(&db.collection(name), &bytes, keys, expected)?,
-        false => from_answer(&bytes, keys, expected)?,
+        true => completeness_from_period(&db.collection(name), &bytes, keys, expected)?,
+        false => completeness_from_answer(&bytes, keys, expected)?,
     };
     Ok(match proof.records.len() {
         count if selection.limit.is_some_and(|limit| count as u64 > limit) => {
             Err(UnprovenReason::over_limit())
         }
-        count if count > RECORDS_MAX && is_period => {
-            return Err(too_large(&format!(
+        count if count > RECORDS_MAX && is_period_proof => {
+            return Err(too_large_error(&format!(
                 "the period has more than {RECORDS_MAX} revisions, the limit of an evidence file"
             )));
         }
@@ -160,16 +165,17 @@ pub(crate) fn request_completeness(
     })
 }
 
-fn from_answer(
+fn completeness_from_answer(
     bytes: &[u8],
     keys: &VerifierKeys,
     expected: AnswerOptions<'_>,
 ) -> Result<CompletenessProof> {
     let checked = check_answer(bytes, keys, expected)?;
-    let mut pieces = AnswerDecoder(bytes);
+    let mut decoder = AnswerDecoder(bytes);
     Ok(CompletenessProof {
-        head: pieces.head()?,
-        pages: Some(pieces.0.to_vec()),
+        head: decoder.read_header()?,
+        pages: Some(decoder.0.to_vec()),
+        // `covered` is the number of leaves for which the result is complete.
         last_seq: expected.as_of_seq.unwrap_or(checked.covered - 1),
         records: checked.records,
         period: None,
@@ -177,27 +183,28 @@ fn from_answer(
 }
 
 /// The proof names the records of the period, and a search in all revisions reads them.
-fn from_period(
+fn completeness_from_period(
     collection: &Collection,
     bytes: &[u8],
     keys: &VerifierKeys,
     expected: AnswerOptions<'_>,
 ) -> Result<CompletenessProof> {
     let PeriodVerdict { period: proven, checkpoint, .. } = check_period(bytes, keys, expected)?;
-    let seqs =
+    let seq_condition =
         Object::from_iter([("$gte", proven.seqs.start as i64), ("$lt", proven.seqs.end as i64)]);
-    let by_seq = Selection {
-        filter: Object::from_iter([("$seq", seqs)]),
+    let selection_by_seq = Selection {
+        filter: Object::from_iter([("$seq", seq_condition)]),
         all_revisions: true,
         ..Selection::default()
     };
     let mut records = Vec::new();
-    let mut size = 0;
-    for record in by_seq.find(collection)?.iter()? {
+    let mut total_bytes = 0;
+    for record in selection_by_seq.find(collection)?.iter()? {
         let record = record?;
+        // `proven.records` has the sequence numbers of the records in the period.
         if proven.records.contains(&record.seq) {
-            size += record.document.len_bytes();
-            check_bytes(size)?;
+            total_bytes += record.document.len_bytes();
+            check_size_limit(total_bytes)?;
             records.push(record);
         }
     }
@@ -214,7 +221,7 @@ fn from_period(
     })
 }
 
-fn fetch_piece(db: &Db, request: &ProveFind) -> Result<AnswerPiece> {
+fn fetch_answer_chunk(db: &Db, request: &ProveFind) -> Result<CompletenessProofChunk> {
     let json = db.perform_named("collection.prove_find", &Document::from_serialize(request)?)?;
     serde_json::from_str(&json).map_err(|error| {
         Error::new(Code::Internal, format!("invalid piece of a completeness proof: {error}"))

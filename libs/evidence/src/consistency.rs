@@ -1,6 +1,6 @@
 //! Adds the consistency proof from the reader's checkpoint to an evidence file.
 
-use blockdb::api::witnessed::Recipient;
+use blockdb::api::witnessed::ProofRecipient;
 use blockdb::proof::{CheckOptions, Reader};
 use blockdb::{Collection, Result};
 
@@ -13,13 +13,18 @@ use crate::reader::file::EvidenceFile;
 pub fn add_consistency_proof(
     html: String,
     collection: &Collection,
-    recipient: Recipient<'_>,
+    recipient: ProofRecipient<'_>,
 ) -> Result<String> {
     let Some(keys) = recipient.keys else { return Ok(html) };
     let file = EvidenceFile::read(html.as_bytes())?;
+    // A `Reader` is the person or program that checks the file, with the keys that they trust.
     let (findings, _) = assess(&file, &Reader::new(keys), CheckOptions::default(), None)?;
-    Ok(match recipient.connection(collection, largest_checkpoint(&findings).checkpoint)? {
-        Some(proof) => with_consistency_proof(&html, &proof),
-        None => html,
-    })
+    Ok(
+        match recipient
+            .consistency_proof_to(collection, largest_checkpoint(&findings).checkpoint)?
+        {
+            Some(proof) => with_consistency_proof(&html, &proof),
+            None => html,
+        },
+    )
 }

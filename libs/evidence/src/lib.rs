@@ -37,13 +37,13 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
-mod changes;
 mod checking;
-mod collecting;
 mod completeness_request;
 mod consistency;
+mod file_builder;
 mod pages;
 mod period;
+mod previous_values;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -52,16 +52,16 @@ mod tests;
 use blockdb::hosting::text;
 use blockdb::{error, proof};
 
-pub use changes::{to_source_time_filter, with_previous_values};
 pub use checking::{CheckedEvidence, ExpectedHistory, assess, check, expected_history};
-pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for};
 pub use completeness_request::UnprovenReason;
+pub use file_builder::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for_recipient};
 pub use period::{
     CheckPeriodOptions, CheckedPeriod, PeriodOptions, PeriodReader, PeriodReport, PeriodWriter,
     check_period, prove_period,
 };
+pub use previous_values::{to_source_time_filter, with_previous_values};
 
 pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};
-pub use reader::file::{RECORDS_MAX, Remarks, is_html};
-pub use reader::proofs::Findings;
+pub use reader::file::{RECORDS_MAX, UnsignedMetadata, is_html};
+pub use reader::proofs::ReceiptFindings;

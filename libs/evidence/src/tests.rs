@@ -8,16 +8,16 @@ use tempfile::TempDir;
 
 use crate::pages::evidence_page;
 use crate::reader::file::{EvidenceFile, OPENING_TAG};
-use crate::{CheckedEvidence, RECORDS_MAX, Remarks, Selection, check, collect, is_html};
+use crate::{CheckedEvidence, RECORDS_MAX, Selection, UnsignedMetadata, check, collect, is_html};
 
 /// A database with three orders, of which `o-1` has two revisions.
-struct Shop {
+struct OrdersFixture {
     db: Db,
     orders: Collection,
     _dir: TempDir,
 }
 
-impl Shop {
+impl OrdersFixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path()).unwrap();
@@ -26,7 +26,7 @@ impl Shop {
         for (key, total) in [("o-1", 10), ("o-2", 30), ("o-3", 20), ("o-1", 40)] {
             orders.put(key, doc! { "total": total }, None).unwrap();
         }
-        Shop { db, orders, _dir: dir }
+        OrdersFixture { db, orders, _dir: dir }
     }
 
     fn evidence_html(&self, selection: &Selection) -> Result<String> {
@@ -53,7 +53,8 @@ impl Shop {
 
     /// The error for a well-formed file with these receipts.
     fn check_error(&self, receipts: &[Vec<u8>]) -> Error {
-        let error = self.check(evidence_page(&Remarks::default(), None, receipts)).unwrap_err();
+        let error =
+            self.check(evidence_page(&UnsignedMetadata::default(), None, receipts)).unwrap_err();
         assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
         error
     }
@@ -61,15 +62,15 @@ impl Shop {
 
 #[test]
 fn a_file_has_the_records_that_find_returns() {
-    let shop = Shop::new();
-    let first = shop.orders.history("o-1").unwrap()[0].seq;
+    let shop = OrdersFixture::new();
+    let first_seq = shop.orders.history("o-1").unwrap()[0].seq;
     let sorted = Selection { sort: vec!["-total".into()], ..Selection::default() };
     let large = doc! { "total": { "$gte": 25 } }.to_object();
     for (selection, expected) in [
         (sorted.clone(), &[("o-1", 2), ("o-2", 1), ("o-3", 1)][..]),
         (Selection { limit: Some(1), ..sorted.clone() }, &[("o-1", 2)]),
         (Selection { filter: large, ..sorted.clone() }, &[("o-1", 2), ("o-2", 1)]),
-        (Selection { as_of_seq: Some(first), ..sorted.clone() }, &[("o-1", 1)]),
+        (Selection { as_of_seq: Some(first_seq), ..sorted.clone() }, &[("o-1", 1)]),
         (
             Selection { all_revisions: true, ..sorted },
             &[("o-1", 2), ("o-2", 1), ("o-3", 1), ("o-1", 1)],
@@ -84,7 +85,7 @@ fn a_file_has_the_records_that_find_returns() {
 
 #[test]
 fn personal_keys_are_shown_and_erased_records_are_left_out() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let people =
         shop.db.create_collection("people", CollectionOptions::new().personal_keys(true)).unwrap();
     people.insert_many([("ada", doc! {}), ("bob", doc! {})]).unwrap();
@@ -96,9 +97,10 @@ fn personal_keys_are_shown_and_erased_records_are_left_out() {
 
 #[test]
 fn no_match_and_too_many_matches_are_errors() {
-    let shop = Shop::new();
-    let none = Selection { filter: doc! { "total": 1 }.to_object(), ..Selection::default() };
-    assert_eq!(shop.evidence_html(&none).unwrap_err().code(), Code::NotFound);
+    let shop = OrdersFixture::new();
+    let no_match_selection =
+        Selection { filter: doc! { "total": 1 }.to_object(), ..Selection::default() };
+    assert_eq!(shop.evidence_html(&no_match_selection).unwrap_err().code(), Code::NotFound);
 
     let many = shop.db.create_collection("many", Default::default()).unwrap();
     many.insert_many((0..=RECORDS_MAX).map(|number| (format!("{number}"), doc! {}))).unwrap();
@@ -115,7 +117,7 @@ fn no_match_and_too_many_matches_are_errors() {
 
 #[test]
 fn a_changed_byte_anywhere_in_the_data_fails() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let html = shop.evidence_html(&Selection { limit: Some(1), ..Selection::default() }).unwrap();
     // The page is left out, because reading it for each byte would take long.
     let mut block = html.as_bytes()
@@ -134,7 +136,7 @@ fn a_changed_byte_anywhere_in_the_data_fails() {
 
 #[test]
 fn a_changed_document_fails_also_with_a_new_checksum() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let mut receipts = shop.check(shop.evidence_for_all()).unwrap().receipts;
     let mut receipt = Receipt::decode(&receipts[1]).unwrap();
     receipt.opening.as_mut().unwrap().body = doc! { "total": 99 }.as_bytes().to_vec();
@@ -144,17 +146,17 @@ fn a_changed_document_fails_also_with_a_new_checksum() {
 
 #[test]
 fn the_keys_in_the_file_prove_nothing() {
-    let shop = Shop::new();
-    let other = Shop::new();
+    let shop = OrdersFixture::new();
+    let other = OrdersFixture::new();
     let html = shop.evidence_for_all();
     assert_eq!(other.check(&html).unwrap_err().code(), Code::IntegrityViolation);
-    let without = check(html.as_bytes(), &VerifierKeys::new(), CheckOptions::default());
-    assert_eq!(without.unwrap_err().code(), Code::Unverified);
+    let result_without_keys = check(html.as_bytes(), &VerifierKeys::new(), CheckOptions::default());
+    assert_eq!(result_without_keys.unwrap_err().code(), Code::Unverified);
 }
 
 #[test]
 fn a_second_block_an_empty_list_and_a_duplicate_are_refused() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let html = shop.evidence_for_all();
     let twice = format!("<!-- {} -->{html}", &html[html.find(OPENING_TAG).unwrap()..]);
     assert!(shop.check(twice).unwrap_err().detail().contains("2 data blocks"));
@@ -166,7 +168,7 @@ fn a_second_block_an_empty_list_and_a_duplicate_are_refused() {
 
 #[test]
 fn receipts_of_different_checkpoints_need_a_consistency_proof() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let earlier = shop.orders.prove("o-2").unwrap();
     shop.orders.put("o-4", doc! {}, None).unwrap();
     let anchor = shop.orders.prove("o-4").unwrap();
@@ -179,7 +181,8 @@ fn receipts_of_different_checkpoints_need_a_consistency_proof() {
     let options = blockdb::ProveOptions { since, ..Default::default() };
     let later = shop.orders.prove_with("o-2", &options).unwrap();
     assert_eq!(
-        shop.records(evidence_page(&Remarks::default(), None, &[later, anchor.clone()])).len(),
+        shop.records(evidence_page(&UnsignedMetadata::default(), None, &[later, anchor.clone()]))
+            .len(),
         2
     );
 
@@ -192,7 +195,7 @@ fn receipts_of_different_checkpoints_need_a_consistency_proof() {
 
 #[test]
 fn a_changed_page_around_valid_data_is_reported() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let html = shop.evidence_for_all();
     for changed in [html.replace("<main>", "<main>o-9 is proven"), format!("{html}<p>")] {
         let checked = shop.check(changed).unwrap();
@@ -203,11 +206,11 @@ fn a_changed_page_around_valid_data_is_reported() {
 
 #[test]
 fn line_ends_and_encodings_do_not_matter() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let html = shop.evidence_for_all();
-    let windows = format!("\u{FEFF}{}", html.replace('\n', "\r\n"));
-    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [windows.into_bytes(), utf16] {
+    let windows_text = format!("\u{FEFF}{}", html.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows_text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [windows_text.into_bytes(), utf16] {
         assert!(is_html(&bytes));
         assert_eq!(
             EvidenceFile::read(&bytes).unwrap(),
@@ -219,7 +222,7 @@ fn line_ends_and_encodings_do_not_matter() {
 
 #[test]
 fn during_a_rotation_the_old_key_and_the_new_one_prove_the_file() {
-    let shop = Shop::new();
+    let shop = OrdersFixture::new();
     let old = shop.keys();
     shop.db.rotate_key().unwrap();
     shop.orders.put("o-4", doc! {}, None).unwrap();

@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 use blockdb::{Db, Result};
 
-pub use notices::Logger;
-pub use outbox::{FlushTimeout, FlushWait, Outbox};
+pub use notices::LoggerKind;
+pub use outbox::{FlushTimeout, Outbox, PendingFlush};
 
 /// The longest wait without progress, in milliseconds. At the end of a process, pino waits ten seconds for a
 /// transport.
-pub const TIMEOUT_MS: u64 = 5000;
+pub const STALL_TIMEOUT_MS: u64 = 5000;
 
 /// Returns the database for the lines. It is called again after a failure.
 pub type OpenDb = Arc<dyn Fn() -> Result<Db> + Send + Sync>;
@@ -42,15 +42,15 @@ pub enum LogDbKind {
 #[derive(Clone)]
 pub struct LogTarget {
     /// The logger whose lines these are.
-    pub logger: Logger,
+    pub logger: LoggerKind,
     /// The name of this machine, for the outbox's own lines.
-    pub host: String,
+    pub host_name: String,
     /// The collection. It is created if it is missing.
     pub collection: String,
     /// The kind of the database.
     pub db_kind: LogDbKind,
     /// Opens the database.
-    pub open: OpenDb,
+    pub open_db: OpenDb,
     /// The size of the buffer. Further lines wait for free space, or are dropped while the database is unavailable.
     pub buffer_bytes_max: u64,
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use blockdb::hosting::system::{Host, KeyGenerator, spawn_error};
 use blockdb::{Code, Document, Result};
 
-use crate::notices::{Dropped, time_of};
+use crate::notices::{DroppedLines, line_time};
 use crate::writer::{KeyedLine, LineWriter};
-use crate::{LogDbKind, LogTarget, Logger, OpenDb, TIMEOUT_MS};
+use crate::{LogDbKind, LogTarget, LoggerKind, OpenDb, STALL_TIMEOUT_MS};
 
 /// A batch ends with the line that reaches this size.
 const BATCH_BYTES: u64 = 4 << 20;
@@ -23,21 +23,21 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a failure that can pass by itself.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The pause doubles up to this after other failures. A server records each refused token.
-const REFUSED_RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The name of the writing thread.
-const THREAD: &str = "blockdb-logs";
+const THREAD_NAME: &str = "blockdb-logs";
 
 /// The lines of one process that are not yet stored. After it is dropped, its thread stores the rest and ends.
 pub struct Outbox(Arc<OutboxInner>);
 
 struct OutboxInner {
     /// The destination and the size of the buffer. The writing thread has its own copy, in which it
-    /// can replace `open`.
+    /// can replace `open_db`.
     target: LogTarget,
     /// The real clock, randomness and threads.
     host: Host,
     /// Generates the key of a line when it is added, so that a retry writes the same key.
-    keys: KeyGenerator,
+    key_generator: KeyGenerator,
     /// Shared between the callers and the writing thread. It is never held during a write, and both
     /// condition variables wait with it.
     state: Mutex<BufferState>,
@@ -47,9 +47,10 @@ struct OutboxInner {
     batch_written: Condvar,
 }
 
-enum Item {
+enum QueueItem {
     Line(KeyedLine),
-    Dropped(String, Dropped),
+    /// The key for the notice about lines that a full buffer has dropped, and their number and times.
+    Dropped(String, DroppedLines),
     /// Closes the database. Later lines open it again, with this function if there is one.
     Close(Option<OpenDb>),
 }
@@ -58,10 +59,10 @@ enum Item {
 #[derive(Default)]
 struct BufferState {
     /// The items that the writing thread has not taken yet, oldest first.
-    queue: VecDeque<Item>,
+    queue: VecDeque<QueueItem>,
     /// The number of items that were ever added.
     items_added: u64,
-    /// The number of items that are finished. Only the writing thread advances it, after each batch. A `FlushWait`
+    /// The number of items that are finished. Only the writing thread advances it, after each batch. A `PendingFlush`
     /// ends when it reaches its `items_target`.
     items_finished: u64,
     /// The size of the lines that are not stored yet.
@@ -70,7 +71,7 @@ struct BufferState {
     pending_lines: u64,
     /// The number of lines that were refused even as text.
     lost_lines: u64,
-    /// Whether the database was opened since the last `Item::Close`. Until then, a caller waits
+    /// Whether the database was opened since the last `QueueItem::Close`. Until then, a caller waits
     /// only briefly for a server.
     is_connected: bool,
     /// Whether the current batch has failed, and is being retried. A full buffer then drops new
@@ -79,7 +80,7 @@ struct BufferState {
     /// Whether a caller's wait has timed out, and nothing was stored since then.
     is_stalled: bool,
     /// Set when the `Outbox` is dropped. The writing thread exits as soon as the queue is empty.
-    is_dropped: bool,
+    is_outbox_dropped: bool,
 }
 
 /// How long a caller waits for its lines.
@@ -95,7 +96,7 @@ pub enum FlushTimeout {
 }
 
 /// A wait for the lines that were added before it began.
-pub struct FlushWait {
+pub struct PendingFlush {
     shared: Arc<OutboxInner>,
     timeout: FlushTimeout,
     /// The number of items that must be finished.
@@ -108,19 +109,19 @@ pub struct FlushWait {
 impl Outbox {
     /// Starts the writing thread. The database is opened for the first line.
     pub fn start(target: LogTarget) -> Result<Outbox> {
-        let (state, item_added, batch_written, keys) = Default::default();
+        let (state, item_added, batch_written, key_generator) = Default::default();
         let shared = Arc::new(OutboxInner {
             target,
             host: Host::real(),
-            keys,
+            key_generator,
             state,
             item_added,
             batch_written,
         });
         let writer_shared = shared.clone();
         let started =
-            shared.host.threads.start(THREAD, Box::new(move || writer_shared.run_writer()));
-        started.map_err(|cause| spawn_error(THREAD, &cause))?;
+            shared.host.threads.start(THREAD_NAME, Box::new(move || writer_shared.run_writer()));
+        started.map_err(|cause| spawn_error(THREAD_NAME, &cause))?;
         Ok(Outbox(shared))
     }
 
@@ -128,21 +129,25 @@ impl Outbox {
     /// counted. If it is full and the database works, the result is false: wait with [`FlushTimeout::LogCall`], and
     /// add the line again.
     pub fn add(&self, line: &Document) -> Result<bool> {
-        let OutboxInner { target, host, keys, .. } = &*self.0;
-        let key = || keys.next(host.clock.wall_us(), &*host.random).to_string();
+        let OutboxInner { target, host, key_generator, .. } = &*self.0;
+        let key = || key_generator.next(host.clock.wall_us(), &*host.random).to_string();
         let mut state = self.0.lock();
         if state.pending_bytes == 0 || state.pending_bytes < target.buffer_bytes_max {
             state.pending_bytes += buffered_bytes(line);
-            self.0.push(&mut state, Item::Line((key(), line.clone())));
+            self.0.push(&mut state, QueueItem::Line((key(), line.clone())));
         } else if !state.is_failing && !state.is_stalled {
             return Ok(false);
-        } else if let Some(Item::Dropped(_, dropped)) = state.queue.back_mut() {
-            dropped.until = time_of(line)?;
-            dropped.lines += 1;
+        } else if let Some(QueueItem::Dropped(_, dropped)) = state.queue.back_mut() {
+            dropped.last_time = line_time(line)?;
+            dropped.line_count += 1;
         } else {
-            let dropped = Dropped { lines: 1, since: time_of(line)?, until: time_of(line)? };
-            self.0.push(&mut state, Item::Dropped(key(), dropped));
-            let option = if target.logger == Logger::Pino { "bufferMb" } else { "buffer_mb" };
+            let dropped = DroppedLines {
+                line_count: 1,
+                first_time: line_time(line)?,
+                last_time: line_time(line)?,
+            };
+            self.0.push(&mut state, QueueItem::Dropped(key(), dropped));
+            let option = if target.logger == LoggerKind::Pino { "bufferMb" } else { "buffer_mb" };
             target.warn(&format!(
                 "the buffer is full, so new lines are dropped and counted; see {option}"
             ));
@@ -153,14 +158,14 @@ impl Outbox {
 
     /// Closes the database after the earlier lines. A later line opens it again, with `open` if it is given.
     pub fn close(&self, open: Option<OpenDb>) {
-        self.0.push(&mut self.0.lock(), Item::Close(open));
+        self.0.push(&mut self.0.lock(), QueueItem::Close(open));
     }
 
     /// Begins to wait for the lines that were added so far.
-    pub fn wait(&self, timeout: FlushTimeout) -> FlushWait {
+    pub fn begin_flush(&self, timeout: FlushTimeout) -> PendingFlush {
         let state = self.0.lock();
         let last_progress_us = self.0.host.clock.monotonic_us();
-        FlushWait {
+        PendingFlush {
             shared: self.0.clone(),
             timeout,
             items_target: state.items_added,
@@ -170,24 +175,24 @@ impl Outbox {
     }
 
     /// The number of lines since the previous call that the collection has refused even as text.
-    pub fn take_lost(&self) -> u64 {
+    pub fn take_lost_count(&self) -> u64 {
         std::mem::take(&mut self.0.lock().lost_lines)
     }
 }
 
 impl Drop for Outbox {
     fn drop(&mut self) {
-        self.0.lock().is_dropped = true;
+        self.0.lock().is_outbox_dropped = true;
         self.0.item_added.notify_one();
     }
 }
 
-impl FlushWait {
-    /// Blocks for at most `slice`. Returns whether the lines are stored, or `None` if the wait goes on.
-    pub fn poll(&mut self, slice: Duration) -> Option<bool> {
+impl PendingFlush {
+    /// Blocks for at most `max_wait`. Returns whether the lines are stored, or `None` if the wait goes on.
+    pub fn poll(&mut self, max_wait: Duration) -> Option<bool> {
         let OutboxInner { target, host, batch_written, .. } = &*self.shared;
         let mut state = self.shared.lock();
-        let begun_us = host.clock.monotonic_us();
+        let start_us = host.clock.monotonic_us();
         while state.items_finished < self.items_target {
             if self.timeout == FlushTimeout::LogCall && state.is_stalled {
                 return Some(false);
@@ -207,7 +212,7 @@ impl FlushWait {
                     CONNECT_TIMEOUT
                 }
                 FlushTimeout::LogCall | FlushTimeout::ProcessExit => {
-                    Duration::from_millis(TIMEOUT_MS)
+                    Duration::from_millis(STALL_TIMEOUT_MS)
                 }
             };
             let remaining =
@@ -217,12 +222,12 @@ impl FlushWait {
                 return Some(false);
             }
             let remaining =
-                remaining.min(slice.checked_sub(Duration::from_micros(now_us - begun_us))?);
-            let (guard, waited) = batch_written
+                remaining.min(max_wait.checked_sub(Duration::from_micros(now_us - start_us))?);
+            let (guard, wait_result) = batch_written
                 .wait_timeout(state, remaining)
                 .unwrap_or_else(PoisonError::into_inner);
             state = guard;
-            if waited.timed_out() && slice.is_zero() {
+            if wait_result.timed_out() && max_wait.is_zero() {
                 return None;
             }
         }
@@ -230,7 +235,7 @@ impl FlushWait {
     }
 
     /// Blocks until the wait ends. Returns whether the lines are stored.
-    pub fn finish(mut self) -> bool {
+    pub fn block_until_done(mut self) -> bool {
         self.poll(Duration::MAX) == Some(true)
     }
 
@@ -254,7 +259,7 @@ impl OutboxInner {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, state: &mut BufferState, item: Item) {
+    fn push(&self, state: &mut BufferState, item: QueueItem) {
         state.queue.push_back(item);
         state.items_added += 1;
         self.item_added.notify_one();
@@ -265,30 +270,31 @@ impl OutboxInner {
         let mut writer = LineWriter::new(self.target.clone());
         while let Some((items, bytes)) = self.take_batch() {
             let count = items.len();
-            let mut lines = 0;
+            let mut line_count = 0;
             let mut batch = Vec::new();
             let mut close = None;
             for item in items {
                 match item {
-                    Item::Line(line) => {
-                        lines += 1;
+                    QueueItem::Line(line) => {
+                        line_count += 1;
                         batch.push(line);
                     }
-                    Item::Dropped(key, dropped) => {
-                        lines += dropped.lines;
+                    QueueItem::Dropped(key, dropped) => {
+                        line_count += dropped.line_count;
                         match self.target.dropped_notice(&dropped) {
                             Ok(notice) => batch.push((key, notice)),
                             Err(error) => self.target.warn(&format!("{dropped:?}: {error}")),
                         }
                     }
-                    Item::Close(open) => close = Some(open),
+                    QueueItem::Close(open) => close = Some(open),
                 }
             }
-            let lost = if batch.is_empty() { 0 } else { self.write(&mut writer, &batch) };
+            let lost_count =
+                if batch.is_empty() { 0 } else { self.write_with_retries(&mut writer, &batch) };
             if let Some(open) = &close {
                 writer.close();
                 if let Some(open) = open {
-                    writer.target.open = open.clone();
+                    writer.target.open_db = open.clone();
                 }
             }
 
@@ -296,8 +302,8 @@ impl OutboxInner {
             let mut state = self.lock();
             state.items_finished += count as u64;
             state.pending_bytes -= bytes;
-            state.pending_lines -= lines;
-            state.lost_lines += lost;
+            state.pending_lines -= line_count;
+            state.lost_lines += lost_count;
             state.is_connected &= close.is_none();
             state.is_failing = false;
             state.is_stalled = false;
@@ -307,15 +313,15 @@ impl OutboxInner {
     }
 
     /// Waits for one item, and takes those that already follow it, with the size of their lines. `None` at the end.
-    fn take_batch(&self) -> Option<(Vec<Item>, u64)> {
-        let is_idle = |state: &mut BufferState| state.queue.is_empty() && !state.is_dropped;
-        let woken = self.item_added.wait_while(self.lock(), is_idle);
-        let mut state = woken.unwrap_or_else(PoisonError::into_inner);
+    fn take_batch(&self) -> Option<(Vec<QueueItem>, u64)> {
+        let is_idle = |state: &mut BufferState| state.queue.is_empty() && !state.is_outbox_dropped;
+        let wait_result = self.item_added.wait_while(self.lock(), is_idle);
+        let mut state = wait_result.unwrap_or_else(PoisonError::into_inner);
         let mut items = Vec::new();
         let mut bytes = 0;
-        while bytes < BATCH_BYTES && !matches!(items.last(), Some(Item::Close(_))) {
+        while bytes < BATCH_BYTES && !matches!(items.last(), Some(QueueItem::Close(_))) {
             let Some(item) = state.queue.pop_front() else { break };
-            if let Item::Line((_, line)) = &item {
+            if let QueueItem::Line((_, line)) = &item {
                 bytes += buffered_bytes(line);
             }
             items.push(item);
@@ -325,16 +331,16 @@ impl OutboxInner {
 
     /// Repeats the write until it succeeds. Each new kind of failure is printed once. Returns the number of lost
     /// lines.
-    fn write(&self, writer: &mut LineWriter, batch: &[KeyedLine]) -> u64 {
+    fn write_with_retries(&self, writer: &mut LineWriter, batch: &[KeyedLine]) -> u64 {
         let name = &self.target.collection;
         let mut failure = None::<Code>;
         let mut pause = RETRY_DELAY;
         loop {
-            let written = writer.open().and_then(|db| {
+            let result = writer.open().and_then(|db| {
                 self.lock().is_connected = true;
                 writer.write(&db, batch, failure.is_some())
             });
-            let error = match written {
+            let error = match result {
                 Ok(lost) if failure.is_none() => return lost,
                 Ok(lost) => {
                     self.target.warn(&format!("writing to {name:?} works again"));
@@ -353,14 +359,14 @@ impl OutboxInner {
             if self.target.db_kind == LogDbKind::Server || !error.retryable() {
                 writer.close();
             }
-            pause = if error.retryable() { RETRY_DELAY } else { REFUSED_RETRY_MAX.min(2 * pause) };
+            pause = if error.retryable() { RETRY_DELAY } else { RETRY_DELAY_MAX.min(2 * pause) };
 
             let mut state = self.lock();
             state.is_failing = true;
             // Other options for opening can end the failure, so they also apply to earlier lines.
             for item in &state.queue {
-                if let Item::Close(Some(open)) = item {
-                    writer.target.open = open.clone();
+                if let QueueItem::Close(Some(open)) = item {
+                    writer.target.open_db = open.clone();
                 }
             }
             // New lines do not shorten the pause.

@@ -8,7 +8,7 @@ use minicbor::Encoder;
 
 /// The bytes before the value in a document whose only field has the empty name: the heads of the map and of the name.
 const WRAPPER_BYTES: usize = 2;
-const VEC_WRITES: &str = "writing to a vector cannot fail";
+const INFALLIBLE_WRITE_MESSAGE: &str = "writing to a vector cannot fail";
 
 /// A value that is borrowed if possible.
 #[derive(Clone, Debug)]
@@ -52,9 +52,13 @@ impl CowValue<'_> {
     /// Appends its canonical CBOR. Only the engine knows the form of values other than texts and integers.
     fn encode(self, out: &mut Encoder<Vec<u8>>) -> Result<()> {
         match self.as_borrowed() {
-            CowValue::Text(text) => _ = out.str(text).expect(VEC_WRITES),
-            CowValue::Shared(Value::String(text)) => _ = out.str(text).expect(VEC_WRITES),
-            CowValue::Shared(Value::Int(number)) => _ = out.i64(*number).expect(VEC_WRITES),
+            CowValue::Text(text) => _ = out.str(text).expect(INFALLIBLE_WRITE_MESSAGE),
+            CowValue::Shared(Value::String(text)) => {
+                _ = out.str(text).expect(INFALLIBLE_WRITE_MESSAGE)
+            }
+            CowValue::Shared(Value::Int(number)) => {
+                _ = out.i64(*number).expect(INFALLIBLE_WRITE_MESSAGE)
+            }
             _ => {
                 let mut wrapper = Object::with_capacity(1);
                 wrapper.insert("", self.into_value());
@@ -71,11 +75,11 @@ pub fn encode_document<'a>(
     fields: impl ExactSizeIterator<Item = (Cow<'a, str>, CowValue<'a>)>,
 ) -> Result<Document> {
     /// Most records are smaller.
-    const USUAL_BYTES: usize = 1024;
-    let mut out = Encoder::new(Vec::with_capacity(USUAL_BYTES));
-    out.map(fields.len() as u64).expect(VEC_WRITES);
+    const INITIAL_CAPACITY_BYTES: usize = 1024;
+    let mut out = Encoder::new(Vec::with_capacity(INITIAL_CAPACITY_BYTES));
+    out.map(fields.len() as u64).expect(INFALLIBLE_WRITE_MESSAGE);
     for (name, value) in fields {
-        out.str(&name).expect(VEC_WRITES);
+        out.str(&name).expect(INFALLIBLE_WRITE_MESSAGE);
         value.encode(&mut out)?;
     }
     // The copy has no spare capacity, which the limit for the size of all documents would not count.

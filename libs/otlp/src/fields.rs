@@ -1,18 +1,19 @@
 //! Puts the standard fields of a record and all its attributes into one object, so that queries find an attribute by
 //! its name.
 //!
-//! If several have the same name, the first [`FieldSource`] keeps it. The others get their origin as a prefix, as in
-//! `resource.service.name`. If this name is taken too, the attribute is listed in [`DUPLICATES`]. No value is dropped.
+//! If several have the same name, the first [`FieldSource`] keeps it. The others get their source as a
+//! prefix, as in `resource.service.name`. If this name is taken too, the attribute is listed in
+//! [`DUPLICATES_FIELD`]. No value is dropped.
 
 use std::borrow::Cow;
 
 use blockdb::{Document, Object, Result, Value};
 
 use crate::cow_value::{self, CowValue};
-use crate::values::{TYPE_TAGS, key_value_array};
+use crate::values::{RESERVED_TYPE_TAGS, key_value_array};
 
 /// The field that lists the attributes for which no name is left.
-const DUPLICATES: &str = "otel.duplicates";
+const DUPLICATES_FIELD: &str = "otel.duplicates";
 
 /// The part of a request that a field comes from, in the order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,8 +45,9 @@ impl<'a> RecordFields<'a> {
     /// The fields of a record so far: those of its resource and its scope.
     pub fn inheriting(resource: &'a RecordFields<'_>, scope: &'a RecordFields<'_>) -> Self {
         /// Most records have fewer fields of their own.
-        const OWN_FIELDS: usize = 20;
-        let mut entries = Vec::with_capacity(resource.0.len() + scope.0.len() + OWN_FIELDS);
+        const OWN_FIELDS_CAPACITY: usize = 20;
+        let mut entries =
+            Vec::with_capacity(resource.0.len() + scope.0.len() + OWN_FIELDS_CAPACITY);
         entries.extend(resource.0.iter().map(Entry::as_borrowed));
         entries.extend(scope.0.iter().map(Entry::as_borrowed));
         RecordFields(entries)
@@ -98,7 +100,9 @@ impl<'a> RecordFields<'a> {
         let is_reserved = |entry: &Entry<'_>| {
             let name = &*entry.name;
             entry.source != FieldSource::Standard
-                && (reserved.contains(&name) || TYPE_TAGS.contains(&name) || name == DUPLICATES)
+                && (reserved.contains(&name)
+                    || RESERVED_TYPE_TAGS.contains(&name)
+                    || name == DUPLICATES_FIELD)
         };
         let mut entries = self.0;
         let displaced = take_displaced(&mut entries, is_reserved);
@@ -109,7 +113,7 @@ impl<'a> RecordFields<'a> {
                 let value =
                     CowValue::Owned(key_value_array(duplicates.into_iter().map(Entry::into_pair)));
                 entries.push(Entry {
-                    name: DUPLICATES.into(),
+                    name: DUPLICATES_FIELD.into(),
                     value,
                     source: FieldSource::Standard,
                 });

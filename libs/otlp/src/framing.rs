@@ -6,22 +6,22 @@ use blockdb::{Error, Result};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 /// A gRPC message begins with a flag for compression and its length (gRPC over HTTP/2, "Requests").
-pub const HEADER_BYTES: usize = 5;
-/// Memory is requested in pieces of this size.
-const PIECE_BYTES: u64 = 256 << 10;
+pub const GRPC_HEADER_BYTES: usize = 5;
+/// Memory is reserved in chunks of this size.
+const CHUNK_BYTES: u64 = 256 << 10;
 /// A decoder of zstd needs at most 8 MiB, as RFC 9659 demands for HTTP.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
 /// The length that the beginning of a gRPC body declares for its message. `None` if the head is incomplete.
-pub fn declared_bytes(body: &[u8]) -> Option<u64> {
-    Some(u32::from_be_bytes(body.get(1..HEADER_BYTES)?.try_into().ok()?).into())
+pub fn declared_message_bytes(body: &[u8]) -> Option<u64> {
+    Some(u32::from_be_bytes(body.get(1..GRPC_HEADER_BYTES)?.try_into().ok()?).into())
 }
 
 /// Returns the only message of a gRPC body, and whether it is compressed.
 pub fn unframe(body: &[u8]) -> Result<(&[u8], bool)> {
-    match declared_bytes(body) {
-        Some(bytes) if bytes == (body.len() - HEADER_BYTES) as u64 && body[0] <= 1 => {
-            Ok((&body[HEADER_BYTES..], body[0] == 1))
+    match declared_message_bytes(body) {
+        Some(bytes) if bytes == (body.len() - GRPC_HEADER_BYTES) as u64 && body[0] <= 1 => {
+            Ok((&body[GRPC_HEADER_BYTES..], body[0] == 1))
         }
         _ => Err(Error::invalid(format!(
             "the body of {} bytes is not exactly one gRPC message",
@@ -70,26 +70,31 @@ pub fn decompress(
     mut reserve: impl FnMut(u64) -> Result<()>,
 ) -> Result<Vec<u8>> {
     let name = format!("{compression:?}").to_lowercase();
-    let invalid = |error| Error::invalid(format!("the body is not valid {name}: {error}"));
+    let to_error = |error| Error::invalid(format!("the body is not valid {name}: {error}"));
     let mut decoder: Box<dyn Read> = match compression {
         Compression::Gzip => Box::new(MultiGzDecoder::new(compressed)),
         Compression::Deflate => Box::new(ZlibDecoder::new(compressed)),
         Compression::Zstd => {
-            let mut decoder = zstd::Decoder::with_buffer(compressed).map_err(invalid)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(invalid)?;
+            let mut decoder = zstd::Decoder::with_buffer(compressed).map_err(to_error)?;
+            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(to_error)?;
             Box::new(decoder)
         }
     };
-    let mut plain = Vec::new();
+    let mut decompressed = Vec::new();
     loop {
-        let read = decoder.by_ref().take(PIECE_BYTES).read_to_end(&mut plain).map_err(invalid)?;
-        if read == 0 {
-            return Ok(plain);
+        let read_bytes =
+            decoder.by_ref().take(CHUNK_BYTES).read_to_end(&mut decompressed).map_err(to_error)?;
+        if read_bytes == 0 {
+            return Ok(decompressed);
         }
-        if plain.len() as u64 > bytes_max {
-            let limit = "the size of the decompressed body in bytes";
-            return Err(crate::batch::too_large(limit, plain.len() as u64, bytes_max));
+        if decompressed.len() as u64 > bytes_max {
+            let limit_name = "the size of the decompressed body in bytes";
+            return Err(crate::batch::too_large_error(
+                limit_name,
+                decompressed.len() as u64,
+                bytes_max,
+            ));
         }
-        reserve(read as u64)?;
+        reserve(read_bytes as u64)?;
     }
 }

@@ -23,8 +23,8 @@
 //! let body = br#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [{"timeUnixNano": "1"}]}]}]}"#;
 //! for _ in 0..2 {
 //!     let batch = OtlpBatch::read(Signal::Logs, Encoding::Json, body)?;
-//!     blockdb_otlp::prepare(&db, db.database(), "logs")?;
-//!     blockdb_otlp::store(&db.collection("logs"), db.database(), batch)?;
+//!     blockdb_otlp::prepare_collection(&db, db.database(), "logs")?;
+//!     blockdb_otlp::store_batch(&db.collection("logs"), db.database(), batch)?;
 //! }
 //! assert_eq!(db.collection("logs").count()?, 1);
 //! # Ok::<(), blockdb::Error>(())
@@ -48,5 +48,5 @@ mod wire;
 mod tests;
 
 pub use batch::OtlpBatch;
-pub use ingest::{IngestOutcome, prepare, store};
+pub use ingest::{IngestOutcome, prepare_collection, store_batch};
 pub use protocol::{Encoding, Signal};

@@ -5,7 +5,7 @@
 pub const RECORDS_MAX: u64 = 100_000;
 /// All documents of a request, which are held in memory. Each contains the attributes of its resource and scope, so
 /// they can be much larger than the body.
-pub const DOCUMENTS_BYTES_MAX: u64 = 128 << 20;
+pub const REQUEST_DOCUMENTS_BYTES_MAX: u64 = 128 << 20;
 /// Values of one record, resource or scope. An empty one has two bytes in a request, and up to 200 in memory.
 pub const VALUES_MAX: u64 = 250_000;
 /// Nesting of arrays and maps in a value. Deeper parts are stored as they were sent. A map has four levels in JSON,

@@ -51,11 +51,11 @@ impl Encoding {
     }
 
     /// The body of a successful response. It reports rejected records and warnings as a partial success.
-    pub fn success_body(self, signal: Signal, stored: &IngestOutcome) -> Vec<u8> {
-        let Some(error_message) = stored.message.clone() else {
+    pub fn success_body(self, signal: Signal, outcome: &IngestOutcome) -> Vec<u8> {
+        let Some(error_message) = outcome.message.clone() else {
             return if self == Encoding::Json { b"{}".to_vec() } else { Vec::new() };
         };
-        let rejected = stored.rejected as i64;
+        let rejected = outcome.rejected as i64;
         let as_json = |name: &str| {
             let partial = json!({ name: rejected.to_string(), "errorMessage": error_message });
             json!({ "partialSuccess": partial }).to_string().into_bytes()

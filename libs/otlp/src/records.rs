@@ -12,14 +12,14 @@ use crate::values::AnyValueReader;
 use crate::wire::{self, WireField};
 
 /// The prefix of the fields that keep a malformed id, time or number.
-pub const INVALID_PREFIX: &str = "otel.invalid.";
+pub const INVALID_FIELD_PREFIX: &str = "otel.invalid.";
 /// The field that every span has, and no log record.
-pub const SPAN_START: &str = "start_time_unix_nano";
+pub const SPAN_START_FIELD: &str = "start_time_unix_nano";
 /// The length of a trace id.
 pub const TRACE_ID_BYTES: usize = 16;
 const SPAN_ID_BYTES: usize = 8;
 
-const LOG_NAMES: &[&str] = &[
+const RESERVED_LOG_FIELDS: &[&str] = &[
     "time",
     "time_unix_nano",
     "observed_time_unix_nano",
@@ -30,11 +30,11 @@ const LOG_NAMES: &[&str] = &[
     "trace_id",
     "span_id",
     "flags",
-    SPAN_START,
+    SPAN_START_FIELD,
 ];
-const SPAN_NAMES: &[&str] = &[
+const RESERVED_SPAN_FIELDS: &[&str] = &[
     "time",
-    SPAN_START,
+    SPAN_START_FIELD,
     "end_time_unix_nano",
     "duration_ns",
     "name",
@@ -49,21 +49,22 @@ const SPAN_NAMES: &[&str] = &[
     "events",
     "links",
 ];
-const EVENT_NAMES: &[&str] = &["time", "time_unix_nano", "name"];
-const LINK_NAMES: &[&str] = &["trace_id", "span_id", "trace_state", "flags"];
+const RESERVED_EVENT_FIELDS: &[&str] = &["time", "time_unix_nano", "name"];
+const RESERVED_LINK_FIELDS: &[&str] = &["trace_id", "span_id", "trace_state", "flags"];
 
-const DROPPED_ATTRIBUTES: &str = "otel.dropped_attributes_count";
+const DROPPED_ATTRIBUTES_FIELD: &str = "otel.dropped_attributes_count";
 /// Each severity has four numbers, from 1 on.
 const SEVERITIES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
-const KINDS: [&str; 6] = ["unspecified", "internal", "server", "client", "producer", "consumer"];
+const SPAN_KINDS: [&str; 6] =
+    ["unspecified", "internal", "server", "client", "producer", "consumer"];
 const STATUSES: [&str; 3] = ["unset", "ok", "error"];
 
 /// Reads one record.
 #[derive(Debug, Default)]
 pub struct RecordReader {
-    values: AnyValueReader,
+    value_reader: AnyValueReader,
     /// When the record was complete, in nanoseconds since 1970. 0 if this is unknown.
-    pub ended_ns: u64,
+    pub end_time_ns: u64,
     /// Whether an id has the wrong length.
     pub has_invalid_id: bool,
 }
@@ -77,21 +78,21 @@ impl RecordReader {
     ) -> Result<Document> {
         let mut time_ns = 0;
         let mut observed_ns = 0;
-        let mut level = 0;
+        let mut severity_number = 0;
         let mut severity = Cow::default();
         for field in wire::fields(message) {
             let field = field?;
-            self.values.count_one()?;
+            self.value_reader.count_value()?;
             match field.number {
                 1 => time_ns = field.fixed64()?,
-                2 => level = field.varint()? as i32,
+                2 => severity_number = field.varint()? as i32,
                 3 => severity = field.text()?,
                 5 => fields.add_attribute(
                     FieldSource::Standard,
-                    ("body".into(), self.values.read_value(field.bytes()?, 0)?),
+                    ("body".into(), self.value_reader.read_value(field.bytes()?, 0)?),
                 ),
                 6 => self.read_attribute(&mut fields, field)?,
-                7 => fields.add_if_nonzero(DROPPED_ATTRIBUTES, field.varint()? as u32),
+                7 => fields.add_if_nonzero(DROPPED_ATTRIBUTES_FIELD, field.varint()? as u32),
                 8 => fields.add_if_nonzero("flags", field.fixed32()?),
                 9 => self.read_id(&mut fields, "trace_id", field, TRACE_ID_BYTES)?,
                 10 => self.read_id(&mut fields, "span_id", field, SPAN_ID_BYTES)?,
@@ -100,16 +101,16 @@ impl RecordReader {
                 _ => {}
             }
         }
-        if severity.is_empty() && (1..=24).contains(&level) {
-            severity = SEVERITIES[(level as usize - 1) / 4].into();
+        if severity.is_empty() && (1..=24).contains(&severity_number) {
+            severity = SEVERITIES[(severity_number as usize - 1) / 4].into();
         }
         fields.add_if_nonempty("severity", severity);
-        fields.add_if_nonzero("severity_number", level);
+        fields.add_if_nonzero("severity_number", severity_number);
         fields.add_if_nonzero("time_unix_nano", lossless_integer(time_ns));
         fields.add_if_nonzero("observed_time_unix_nano", lossless_integer(observed_ns));
         add_time(&mut fields, if time_ns == 0 { observed_ns } else { time_ns });
-        self.ended_ns = if observed_ns == 0 { time_ns } else { observed_ns };
-        fields.into_document(LOG_NAMES)
+        self.end_time_ns = if observed_ns == 0 { time_ns } else { observed_ns };
+        fields.into_document(RESERVED_LOG_FIELDS)
     }
 
     /// Reads a `Span`. `fields` are those of its resource and scope.
@@ -126,7 +127,7 @@ impl RecordReader {
         let mut links = Vec::new();
         for field in wire::fields(message) {
             let field = field?;
-            self.values.count_one()?;
+            self.value_reader.count_value()?;
             match field.number {
                 1 => self.read_id(&mut fields, "trace_id", field, TRACE_ID_BYTES)?,
                 2 => self.read_id(&mut fields, "span_id", field, SPAN_ID_BYTES)?,
@@ -137,7 +138,7 @@ impl RecordReader {
                 7 => start_ns = field.fixed64()?,
                 8 => end_ns = field.fixed64()?,
                 9 => self.read_attribute(&mut fields, field)?,
-                10 => fields.add_if_nonzero(DROPPED_ATTRIBUTES, field.varint()? as u32),
+                10 => fields.add_if_nonzero(DROPPED_ATTRIBUTES_FIELD, field.varint()? as u32),
                 11 => events.push(self.read_event(field.bytes()?)?),
                 12 => fields.add_if_nonzero("otel.dropped_events_count", field.varint()? as u32),
                 13 => links.push(self.read_link(field.bytes()?)?),
@@ -147,10 +148,10 @@ impl RecordReader {
                 _ => {}
             }
         }
-        fields.add_standard("kind", enum_name(&KINDS, kind));
+        fields.add_standard("kind", enum_name(&SPAN_KINDS, kind));
         add_status(&mut fields, status)?;
         add_time(&mut fields, start_ns);
-        fields.add_standard(SPAN_START, lossless_integer(start_ns));
+        fields.add_standard(SPAN_START_FIELD, lossless_integer(start_ns));
         fields.add_if_nonzero("end_time_unix_nano", lossless_integer(end_ns));
         if start_ns > 0 && end_ns >= start_ns {
             fields.add_standard("duration_ns", lossless_integer(end_ns - start_ns));
@@ -160,8 +161,8 @@ impl RecordReader {
                 fields.add_standard(name, list);
             }
         }
-        self.ended_ns = end_ns.max(start_ns);
-        fields.into_document(SPAN_NAMES)
+        self.end_time_ns = end_ns.max(start_ns);
+        fields.into_document(RESERVED_SPAN_FIELDS)
     }
 
     fn read_event(&mut self, message: &[u8]) -> Result<Object> {
@@ -169,36 +170,36 @@ impl RecordReader {
         let mut time_ns = 0;
         for field in wire::fields(message) {
             let field = field?;
-            self.values.count_one()?;
+            self.value_reader.count_value()?;
             match field.number {
                 1 => time_ns = field.fixed64()?,
                 2 => fields.add_if_nonempty("name", field.text()?),
                 3 => self.read_attribute(&mut fields, field)?,
-                4 => fields.add_if_nonzero(DROPPED_ATTRIBUTES, field.varint()? as u32),
+                4 => fields.add_if_nonzero(DROPPED_ATTRIBUTES_FIELD, field.varint()? as u32),
                 _ => {}
             }
         }
         add_time(&mut fields, time_ns);
         fields.add_if_nonzero("time_unix_nano", lossless_integer(time_ns));
-        Ok(fields.into_object(EVENT_NAMES))
+        Ok(fields.into_object(RESERVED_EVENT_FIELDS))
     }
 
     fn read_link(&mut self, message: &[u8]) -> Result<Object> {
         let mut fields = RecordFields::default();
         for field in wire::fields(message) {
             let field = field?;
-            self.values.count_one()?;
+            self.value_reader.count_value()?;
             match field.number {
                 1 => self.read_id(&mut fields, "trace_id", field, TRACE_ID_BYTES)?,
                 2 => self.read_id(&mut fields, "span_id", field, SPAN_ID_BYTES)?,
                 3 => fields.add_if_nonempty("trace_state", field.text()?),
                 4 => self.read_attribute(&mut fields, field)?,
-                5 => fields.add_if_nonzero(DROPPED_ATTRIBUTES, field.varint()? as u32),
+                5 => fields.add_if_nonzero(DROPPED_ATTRIBUTES_FIELD, field.varint()? as u32),
                 6 => fields.add_if_nonzero("flags", field.fixed32()?),
                 _ => {}
             }
         }
-        Ok(fields.into_object(LINK_NAMES))
+        Ok(fields.into_object(RESERVED_LINK_FIELDS))
     }
 
     fn read_attribute<'a>(
@@ -207,8 +208,11 @@ impl RecordReader {
         field: WireField<'a>,
     ) -> Result<()> {
         // The caller has counted the field, and its value is counted next.
-        self.values.count -= 1;
-        fields.add_attribute(FieldSource::Record, self.values.read_key_value(field.bytes()?, 0)?);
+        self.value_reader.value_count -= 1;
+        fields.add_attribute(
+            FieldSource::Record,
+            self.value_reader.read_key_value(field.bytes()?, 0)?,
+        );
         Ok(())
     }
 
@@ -225,7 +229,7 @@ impl RecordReader {
             id if id.len() == id_bytes => fields.add_standard(name, hex(id)),
             id => {
                 self.has_invalid_id = true;
-                fields.add_standard(format!("{INVALID_PREFIX}{name}"), hex(id));
+                fields.add_standard(format!("{INVALID_FIELD_PREFIX}{name}"), hex(id));
             }
         }
         Ok(())
@@ -263,6 +267,6 @@ fn lossless_integer(number: u64) -> Value {
 
 /// The name of a value of an enumeration, or its number if a later version of OTLP has added it.
 fn enum_name(names: &[&str], number: i32) -> Value {
-    let name = usize::try_from(number).ok().and_then(|at| names.get(at));
+    let name = usize::try_from(number).ok().and_then(|index| names.get(index));
     name.map_or(number.into(), |name| (*name).into())
 }

@@ -33,7 +33,7 @@ pub struct RpcStatus {
 }
 
 /// The number of a name in `SeverityNumber`.
-pub fn severity_number(name: &str) -> Option<i32> {
+pub fn parse_severity_number(name: &str) -> Option<i32> {
     #[rustfmt::skip]
     const NAMES: &[&str] = &[
         "UNSPECIFIED",
@@ -44,21 +44,21 @@ pub fn severity_number(name: &str) -> Option<i32> {
         "ERROR", "ERROR2", "ERROR3", "ERROR4",
         "FATAL", "FATAL2", "FATAL3", "FATAL4",
     ];
-    position(NAMES, name.strip_prefix("SEVERITY_NUMBER_")?)
+    enum_number(NAMES, name.strip_prefix("SEVERITY_NUMBER_")?)
 }
 
 /// The number of a name in `Span.SpanKind`.
-pub fn span_kind(name: &str) -> Option<i32> {
+pub fn parse_span_kind(name: &str) -> Option<i32> {
     let names = ["UNSPECIFIED", "INTERNAL", "SERVER", "CLIENT", "PRODUCER", "CONSUMER"];
-    position(&names, name.strip_prefix("SPAN_KIND_")?)
+    enum_number(&names, name.strip_prefix("SPAN_KIND_")?)
 }
 
 /// The number of a name in `Status.StatusCode`.
-pub fn status_code(name: &str) -> Option<i32> {
-    position(&["UNSET", "OK", "ERROR"], name.strip_prefix("STATUS_CODE_")?)
+pub fn parse_status_code(name: &str) -> Option<i32> {
+    enum_number(&["UNSET", "OK", "ERROR"], name.strip_prefix("STATUS_CODE_")?)
 }
 
 /// These enumerations count from 0 without gaps, so the position of a name is its number.
-fn position(names: &[&str], name: &str) -> Option<i32> {
-    names.iter().position(|each| *each == name).map(|at| at as i32)
+fn enum_number(names: &[&str], name: &str) -> Option<i32> {
+    names.iter().position(|candidate| *candidate == name).map(|index| index as i32)
 }

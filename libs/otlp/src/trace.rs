@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use blockdb::{Collection, CollectionInfo, Error, Record, Result, Value, doc};
 
 use crate::Signal;
-use crate::records::{SPAN_START, TRACE_ID_BYTES};
+use crate::records::{SPAN_START_FIELD, TRACE_ID_BYTES};
 
 /// The field with the id of the trace.
-pub const TRACE_ID: &str = "trace_id";
+pub const TRACE_ID_FIELD: &str = "trace_id";
 /// The name of the index on this field.
-pub const TRACE_INDEX: &str = "by_trace";
+pub const TRACE_INDEX_NAME: &str = "by_trace";
 
 /// A record at its position in the tree.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub struct TraceNode {
 }
 
 /// Returns a trace id as it is stored. `text` is the id, or a `traceparent` header of W3C Trace Context.
-pub fn parse_id(text: &str) -> Result<String> {
+pub fn parse_trace_id(text: &str) -> Result<String> {
     let id = match text.trim().split('-').collect::<Vec<_>>()[..] {
         [_, id, _, _] => id,
         _ => text.trim(),
@@ -42,19 +42,21 @@ pub fn parse_id(text: &str) -> Result<String> {
 }
 
 /// Whether an index of the collection finds the records of a trace.
-pub fn is_indexed(info: &CollectionInfo) -> bool {
-    info.indexes.iter().any(|index| index.fields.first().is_some_and(|field| field == TRACE_ID))
+pub fn has_trace_id_index(info: &CollectionInfo) -> bool {
+    info.indexes
+        .iter()
+        .any(|index| index.fields.first().is_some_and(|field| field == TRACE_ID_FIELD))
 }
 
 /// Whether the collection is meant for records with trace ids.
 pub fn has_traces(info: &CollectionInfo) -> bool {
-    is_indexed(info)
+    has_trace_id_index(info)
         || [Signal::Logs, Signal::Traces].iter().any(|it| it.default_collection() == info.name)
 }
 
 /// Returns the records of the trace `id` in `collections`. Each span is followed by its spans and log records, in the
 /// order of their times.
-pub fn read(collections: &[Collection], id: &str) -> Result<Vec<TraceNode>> {
+pub fn read_trace(collections: &[Collection], id: &str) -> Result<Vec<TraceNode>> {
     let mut nodes = Vec::new();
     for collection in collections {
         for record in collection.find(doc! { "trace_id": id })?.iter()? {
@@ -71,7 +73,7 @@ pub fn read(collections: &[Collection], id: &str) -> Result<Vec<TraceNode>> {
 
 impl TraceNode {
     fn from_record(record: Record) -> Result<TraceNode> {
-        let start = record.document.get(SPAN_START)?;
+        let start = record.document.get(SPAN_START_FIELD)?;
         let is_span = start.is_some();
         let mut time_ns = start.as_ref().and_then(Value::as_i64).filter(|ns| *ns > 0);
         for name in ["time_unix_nano", "observed_time_unix_nano"] {
@@ -86,10 +88,10 @@ impl TraceNode {
 /// Sets the depth of each node, and returns its position in the output. There is no recursion, because senders choose
 /// the depth.
 fn order_depth_first(nodes: &mut [TraceNode]) -> Result<Vec<usize>> {
-    let mut spans = HashMap::new();
+    let mut span_index_by_id = HashMap::new();
     for (index, node) in nodes.iter().enumerate().filter(|(_, node)| node.is_span) {
         if let Some(id) = node.record.document.text("span_id")? {
-            spans.entry(id).or_insert(index);
+            span_index_by_id.entry(id).or_insert(index);
         }
     }
     let mut roots = Vec::new();
@@ -99,21 +101,22 @@ fn order_depth_first(nodes: &mut [TraceNode]) -> Result<Vec<usize>> {
         let parent =
             node.record.document.text(if node.is_span { "parent_span_id" } else { "span_id" })?;
         has_parent_id.push(parent.is_some());
-        match parent.and_then(|id| spans.get(id)) {
+        match parent.and_then(|id| span_index_by_id.get(id)) {
             Some(parent) => children[*parent].push(index),
             None => roots.push(index),
         }
     }
     // No root leads to spans that are each other's parents. So every span is tried as a root afterwards.
-    let in_cycles: Vec<usize> = (0..nodes.len()).filter(|index| nodes[*index].is_span).collect();
+    let fallback_roots: Vec<usize> =
+        (0..nodes.len()).filter(|index| nodes[*index].is_span).collect();
     let mut positions = vec![usize::MAX; nodes.len()];
-    let mut next = 0;
+    let mut next_position = 0;
     let mut stack: Vec<(usize, usize)> =
-        roots.into_iter().chain(in_cycles).rev().map(|index| (index, 0)).collect();
+        roots.into_iter().chain(fallback_roots).rev().map(|index| (index, 0)).collect();
     while let Some((index, depth)) = stack.pop() {
         if positions[index] == usize::MAX {
-            positions[index] = next;
-            next += 1;
+            positions[index] = next_position;
+            next_position += 1;
             nodes[index].depth = depth;
             nodes[index].lacks_parent = depth == 0 && has_parent_id[index];
             stack.extend(children[index].iter().rev().map(|child| (*child, depth + 1)));

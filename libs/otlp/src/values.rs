@@ -10,24 +10,26 @@ use crate::limits::{DEPTH_MAX, VALUES_MAX};
 use crate::wire;
 
 /// Documents cannot have fields with these names, because they mark types in JSON.
-pub const TYPE_TAGS: [&str; 2] = ["$binary", "$timestamp"];
+pub const RESERVED_TYPE_TAGS: [&str; 2] = ["$binary", "$timestamp"];
 
 /// Reads the values of one record, resource or scope, and limits their number.
 #[derive(Debug, Default)]
 pub struct AnyValueReader {
     /// The number of values so far.
-    pub count: u64,
+    pub value_count: u64,
 }
 
 impl AnyValueReader {
     /// Counts one more value. Fails with `too_large` at the limit.
-    pub fn count_one(&mut self) -> Result<()> {
-        self.count += 1;
-        match self.count <= VALUES_MAX {
+    pub fn count_value(&mut self) -> Result<()> {
+        self.value_count += 1;
+        match self.value_count <= VALUES_MAX {
             true => Ok(()),
-            false => {
-                Err(Error::too_large("the number of values in a record", self.count, VALUES_MAX))
-            }
+            false => Err(Error::too_large(
+                "the number of values in a record",
+                self.value_count,
+                VALUES_MAX,
+            )),
         }
     }
 
@@ -52,7 +54,7 @@ impl AnyValueReader {
 
     /// Reads an `AnyValue` inside `depth` arrays and maps.
     pub fn read_value<'a>(&mut self, message: &'a [u8], depth: usize) -> Result<CowValue<'a>> {
-        self.count_one()?;
+        self.count_value()?;
         let mut value = CowValue::Owned(Value::Null);
         for field in wire::fields(message) {
             let field = field?;
@@ -75,13 +77,13 @@ impl AnyValueReader {
     }
 
     fn read_array(&mut self, message: &[u8], depth: usize) -> Result<Value> {
-        let items =
-            wire::repeated(message, 1).map(|item| Ok(self.read_value(item?, depth)?.into_value()));
+        let items = wire::repeated_field(message, 1)
+            .map(|item| Ok(self.read_value(item?, depth)?.into_value()));
         items.collect::<Result<_>>().map(Value::Array)
     }
 
     fn read_map(&mut self, message: &[u8], depth: usize) -> Result<Value> {
-        let pairs = wire::repeated(message, 1).map(|pair| {
+        let pairs = wire::repeated_field(message, 1).map(|pair| {
             let (name, value) = self.read_key_value(pair?, depth)?;
             Ok((name.into_owned(), value.into_value()))
         });
@@ -103,8 +105,8 @@ fn float_value(value: f64) -> Value {
 fn object_or_pairs(pairs: Vec<(String, Value)>) -> Value {
     let mut names: Vec<&str> = pairs.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
-    let is_repeated = names.windows(2).any(|two| two[0] == two[1]);
-    match is_repeated || names.iter().any(|name| TYPE_TAGS.contains(name)) {
+    let is_repeated = names.windows(2).any(|pair| pair[0] == pair[1]);
+    match is_repeated || names.iter().any(|name| RESERVED_TYPE_TAGS.contains(name)) {
         true => key_value_array(pairs),
         false => Value::Object(pairs.into_iter().collect()),
     }

@@ -30,7 +30,7 @@ pub fn fields(mut message: &[u8]) -> impl Iterator<Item = Result<WireField<'_>>>
 }
 
 /// The contents of the fields with this number, which must be messages, text or bytes.
-pub fn repeated(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8]>> {
+pub fn repeated_field(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8]>> {
     fields(message).filter_map(move |field| match field {
         Ok(field) => (field.number == number).then(|| field.bytes()),
         Err(error) => Some(Err(error)),
@@ -38,20 +38,20 @@ pub fn repeated(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8
 }
 
 fn next_field<'a>(rest: &mut &'a [u8]) -> Result<WireField<'a>> {
-    let truncated = || malformed("a field is longer than its message");
-    let key = decode_varint(rest).map_err(malformed)?;
+    let truncated_error = || malformed_error("a field is longer than its message");
+    let key = decode_varint(rest).map_err(malformed_error)?;
     let number = key >> 3;
     let content = match key & 7 {
-        _ if number == 0 => return Err(malformed("a field has the number 0")),
-        0 => Content::Varint(decode_varint(rest).map_err(malformed)?),
-        1 => Content::Fixed64(u64::from_le_bytes(take_array(rest).ok_or_else(truncated)?)),
+        _ if number == 0 => return Err(malformed_error("a field has the number 0")),
+        0 => Content::Varint(decode_varint(rest).map_err(malformed_error)?),
+        1 => Content::Fixed64(u64::from_le_bytes(take_array(rest).ok_or_else(truncated_error)?)),
         2 => {
-            let length = usize::try_from(decode_varint(rest).map_err(malformed)?);
+            let length = usize::try_from(decode_varint(rest).map_err(malformed_error)?);
             let bytes = length.ok().and_then(|length| rest.split_off(..length));
-            Content::Bytes(bytes.ok_or_else(truncated)?)
+            Content::Bytes(bytes.ok_or_else(truncated_error)?)
         }
-        5 => Content::Fixed32(u32::from_le_bytes(take_array(rest).ok_or_else(truncated)?)),
-        other => return Err(malformed(format!("field {number} has the wire type {other}"))),
+        5 => Content::Fixed32(u32::from_le_bytes(take_array(rest).ok_or_else(truncated_error)?)),
+        other => return Err(malformed_error(format!("field {number} has the wire type {other}"))),
     };
     Ok(WireField { number, content })
 }
@@ -61,31 +61,47 @@ fn take_array<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 #[cold]
-fn malformed(what: impl Display) -> Error {
+fn malformed_error(detail: impl Display) -> Error {
     Error::invalid(format!(
-        "the body is not valid OTLP in Protobuf: {what}; check the path, Content-Type and Content-Encoding"
+        "the body is not valid OTLP in Protobuf: {detail}; check the path, Content-Type and Content-Encoding"
     ))
 }
 
 impl<'a> WireField<'a> {
     /// The content of a message, a text or bytes.
     pub fn bytes(self) -> Result<&'a [u8]> {
-        if let Content::Bytes(bytes) = self.content { Ok(bytes) } else { Err(self.wrong_type()) }
+        if let Content::Bytes(bytes) = self.content {
+            Ok(bytes)
+        } else {
+            Err(self.wrong_type_error())
+        }
     }
 
     /// The value of an integer, a boolean or an enumeration.
     pub fn varint(self) -> Result<u64> {
-        if let Content::Varint(value) = self.content { Ok(value) } else { Err(self.wrong_type()) }
+        if let Content::Varint(value) = self.content {
+            Ok(value)
+        } else {
+            Err(self.wrong_type_error())
+        }
     }
 
     /// The bits of a `fixed64` or a `double`.
     pub fn fixed64(self) -> Result<u64> {
-        if let Content::Fixed64(value) = self.content { Ok(value) } else { Err(self.wrong_type()) }
+        if let Content::Fixed64(value) = self.content {
+            Ok(value)
+        } else {
+            Err(self.wrong_type_error())
+        }
     }
 
     /// The value of a `fixed32`.
     pub fn fixed32(self) -> Result<u32> {
-        if let Content::Fixed32(value) = self.content { Ok(value) } else { Err(self.wrong_type()) }
+        if let Content::Fixed32(value) = self.content {
+            Ok(value)
+        } else {
+            Err(self.wrong_type_error())
+        }
     }
 
     /// The value of a `string`. A byte that is not UTF-8 becomes `\xNN`.
@@ -102,7 +118,7 @@ impl<'a> WireField<'a> {
         Ok(Cow::Owned(text))
     }
 
-    fn wrong_type(self) -> Error {
-        malformed(format!("field {} has the wrong type", self.number))
+    fn wrong_type_error(self) -> Error {
+        malformed_error(format!("field {} has the wrong type", self.number))
     }
 }

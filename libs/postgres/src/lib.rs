@@ -8,34 +8,34 @@
 //! |---|---|
 //! | [`client`], [`values`], `pgoutput` | the protocol, the values of columns, and the messages of the stream |
 //! | `source` | PostgreSQL's settings, tables, publication, slot and snapshots |
-//! | `history` | keys and documents of rows, and the journal with the position |
+//! | `history` | keys and documents of rows, and the journal: the collection with the follower's state |
 //! | `follow`, `compare` | the two operations |
 //!
 //! ```no_run
 //! use std::sync::atomic::AtomicBool;
-//! use blockdb_postgres::{Progress, Settings, client::Address, follow};
+//! use blockdb_postgres::{FollowerProgress, Settings, client::Address, follow};
 //!
 //! let db = blockdb::Db::open("history")?;
 //! let settings = Settings::new(Address::parse("postgres://audit@localhost/shop")?, vec!["orders".into()]);
-//! follow(&db, &settings, &Progress::new(|_, note| eprintln!("{note}")), &AtomicBool::new(false))?;
+//! follow(&db, &settings, &FollowerProgress::new(|_, note| eprintln!("{note}")), &AtomicBool::new(false))?;
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
 pub mod client;
 mod compare;
-mod exclusion;
+mod exclusion_patterns;
 mod follow;
 mod history;
 mod lsn;
 mod pgoutput;
 mod progress;
+mod scoped_threads;
 mod settings;
 mod source;
-mod threads;
 pub mod values;
 
 pub use compare::{Comparison, Difference, DifferenceKind, compare};
-pub use follow::{Removed, check, follow, followed_tables, remove};
-pub use history::marks::carry_marks;
-pub use progress::{Phase, Progress, Status, Weight};
+pub use follow::{RemovalReport, check, follow, followed_tables, remove};
+pub use history::personal_data_marks::propagate_subject_marks;
+pub use progress::{FollowerPhase, FollowerProgress, FollowerStatus, NoteLevel};
 pub use settings::{Settings, split_names};

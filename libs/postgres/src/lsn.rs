@@ -20,9 +20,10 @@ impl FromStr for Lsn {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
-        let number =
-            text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
+        let parse_hex_half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+        let number = text
+            .split_once('/')
+            .and_then(|(high, low)| Some(parse_hex_half(high)? << 32 | parse_hex_half(low)?));
         number.map(Lsn).ok_or_else(|| format!("invalid LSN {text:?}"))
     }
 }

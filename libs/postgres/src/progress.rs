@@ -1,4 +1,4 @@
-//! What a follower is doing. It writes a [`Progress`], and any other thread reads a [`Status`] from it.
+//! What a follower is doing. It writes a [`FollowerProgress`], and any other thread reads a [`FollowerStatus`] from it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,14 +8,14 @@ use serde::Serialize;
 use crate::lsn::Lsn;
 
 /// How long the delay of a commit counts as the current delay.
-const RECENT_US: u64 = 1_000_000;
+const RECENT_DELAY_WINDOW_US: u64 = 1_000_000;
 /// Positions of the server that wait for the follower. With more, the delay is too high rather than too low.
-const SAMPLES_MAX: usize = 10_000;
+const SERVER_LSN_SAMPLES_MAX: usize = 10_000;
 
 /// The activity of a follower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Phase {
+pub enum FollowerPhase {
     /// Another follower has the source. This one continues when the other one ends.
     Standby,
     /// It connects and checks the server, also after an outage.
@@ -33,9 +33,9 @@ pub enum Phase {
 
 /// The state of a follower at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Status {
+pub struct FollowerStatus {
     /// The activity.
-    pub state: Phase,
+    pub state: FollowerPhase,
     /// Time from a commit in PostgreSQL until it is stored. It grows during an outage. `None` before the first change
     /// could be read.
     pub delay_seconds: Option<f64>,
@@ -52,132 +52,140 @@ pub struct Status {
 }
 
 /// The shared state of a follower. It also receives the notes for the operator.
-pub struct Progress {
+pub struct FollowerProgress {
     clock: RealClock,
-    measures: Mutex<Measures>,
-    note: Box<Notes>,
+    state: Mutex<ProgressState>,
+    on_note: Box<NoteCallback>,
 }
 
-type Notes = dyn Fn(Weight, &str) + Send + Sync;
+type NoteCallback = dyn Fn(NoteLevel, &str) + Send + Sync;
 
 /// How much a note matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Weight {
+pub enum NoteLevel {
     /// A step of normal work.
-    Routine,
+    Info,
     /// Something is not stored, for now or at all.
     Warning,
 }
 
 #[derive(Default)]
-struct Measures {
-    status: Status,
+struct ProgressState {
+    status: FollowerStatus,
     /// By table.
-    problems: BTreeMap<String, String>,
+    problems_by_table: BTreeMap<String, String>,
     /// Positions of the server that the follower has not reached, and when they were seen.
-    ahead: VecDeque<(Lsn, u64)>,
-    reached: Option<Lsn>,
+    server_lsn_samples: VecDeque<(Lsn, u64)>,
+    stored_lsn: Option<Lsn>,
     /// The delay of the last commit, and when it ended.
-    commit_us: (u64, u64),
+    last_commit_delay_and_end_us: (u64, u64),
 }
 
-impl Progress {
+impl FollowerProgress {
     /// `note` receives sentences for a log, such as the cause of an outage or a column that is left out.
-    pub fn new(note: impl Fn(Weight, &str) + Send + Sync + 'static) -> Self {
-        Progress { clock: RealClock::new(), measures: Mutex::default(), note: Box::new(note) }
+    pub fn new(note: impl Fn(NoteLevel, &str) + Send + Sync + 'static) -> Self {
+        FollowerProgress {
+            clock: RealClock::new(),
+            state: Mutex::default(),
+            on_note: Box::new(note),
+        }
     }
 
     /// The current state. This call does no I/O.
-    pub fn status(&self) -> Status {
-        let measures = self.measures.lock();
+    pub fn status(&self) -> FollowerStatus {
+        let state = self.state.lock();
         let now_us = self.now_us();
-        let waiting_us = measures.ahead.front().map_or(0, |(_, seen_us)| now_us - seen_us);
-        let (delay_us, end_us) = measures.commit_us;
-        let recent_us = if now_us - end_us < RECENT_US { delay_us } else { 0 };
-        let delay_seconds = measures.reached.map(|_| waiting_us.max(recent_us) as f64 / 1e6);
-        let error = measures.status.error.as_ref().or(measures.problems.values().next()).cloned();
-        Status { delay_seconds, error, ..measures.status.clone() }
+        let waiting_us =
+            state.server_lsn_samples.front().map_or(0, |(_, seen_us)| now_us - seen_us);
+        let (delay_us, end_us) = state.last_commit_delay_and_end_us;
+        let recent_delay_us = if now_us - end_us < RECENT_DELAY_WINDOW_US { delay_us } else { 0 };
+        let delay_seconds = state.stored_lsn.map(|_| waiting_us.max(recent_delay_us) as f64 / 1e6);
+        let error =
+            state.status.error.as_ref().or(state.problems_by_table.values().next()).cloned();
+        FollowerStatus { delay_seconds, error, ..state.status.clone() }
     }
 
     pub(crate) fn now_us(&self) -> u64 {
         self.clock.monotonic_us()
     }
 
-    pub(crate) fn note(&self, sentence: &str) {
-        (self.note)(Weight::Warning, sentence);
+    pub(crate) fn warn(&self, message: &str) {
+        (self.on_note)(NoteLevel::Warning, message);
     }
 
-    pub(crate) fn inform(&self, sentence: &str) {
-        (self.note)(Weight::Routine, sentence);
+    pub(crate) fn info(&self, message: &str) {
+        (self.on_note)(NoteLevel::Info, message);
     }
 
-    pub(crate) fn update(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut self.measures.lock().status);
+    pub(crate) fn update_status(&self, change: impl FnOnce(&mut FollowerStatus)) {
+        change(&mut self.state.lock().status);
     }
 
     /// Replaces the problems of all tables.
     pub(crate) fn set_problems(&self, problems: &BTreeMap<String, String>) {
-        self.measures.lock().problems.clone_from(problems);
+        self.state.lock().problems_by_table.clone_from(problems);
     }
 
     /// Sets or ends the problem of one table. A new one is noted.
     pub(crate) fn set_problem(&self, table: String, problem: Option<String>) {
         let Some(problem) = problem else {
-            return drop(self.measures.lock().problems.remove(&table));
+            return drop(self.state.lock().problems_by_table.remove(&table));
         };
-        let earlier = self.measures.lock().problems.insert(table, problem.clone());
+        let earlier = self.state.lock().problems_by_table.insert(table, problem.clone());
         if earlier.as_ref() != Some(&problem) {
-            self.note(&problem);
+            self.warn(&problem);
         }
     }
 
     /// Begins a phase of normal work.
-    pub(crate) fn enter(&self, phase: Phase) {
-        self.update(|status| (status.state, status.error) = (phase, None));
+    pub(crate) fn enter_phase(&self, phase: FollowerPhase) {
+        self.update_status(|status| (status.state, status.error) = (phase, None));
     }
 
     /// Begins a phase in which nothing is stored. The reason is noted once, however often it is repeated.
-    pub(crate) fn hold(&self, phase: Phase, reason: &str) {
+    pub(crate) fn enter_blocked_phase(&self, phase: FollowerPhase, reason: &str) {
         let is_new = {
-            let mut measures = self.measures.lock();
-            if phase == Phase::Standby {
-                measures.reached = None;
-                measures.status.retained_bytes = None;
-                measures.ahead.clear();
-            } else if measures.ahead.is_empty() {
-                measures.ahead.push_back((Lsn::default(), self.now_us()));
+            let mut state = self.state.lock();
+            if phase == FollowerPhase::Standby {
+                state.stored_lsn = None;
+                state.status.retained_bytes = None;
+                state.server_lsn_samples.clear();
+            } else if state.server_lsn_samples.is_empty() {
+                state.server_lsn_samples.push_back((Lsn::default(), self.now_us()));
             }
-            measures.status.state = phase;
-            measures.status.error.replace(reason.to_owned()).as_deref() != Some(reason)
+            state.status.state = phase;
+            state.status.error.replace(reason.to_owned()).as_deref() != Some(reason)
         };
-        if is_new && phase != Phase::Stopped {
-            self.note(reason);
+        if is_new && phase != FollowerPhase::Stopped {
+            self.warn(reason);
         }
     }
 
     /// Notes the end of the server's WAL.
-    pub(crate) fn server_is_at(&self, lsn: Lsn) {
-        let mut measures = self.measures.lock();
-        let newest = measures.ahead.back().map(|(lsn, _)| *lsn).max(measures.reached);
-        if Some(lsn) > newest && measures.ahead.len() < SAMPLES_MAX {
-            measures.ahead.push_back((lsn, self.now_us()));
+    pub(crate) fn record_server_lsn(&self, lsn: Lsn) {
+        let mut state = self.state.lock();
+        let newest = state.server_lsn_samples.back().map(|(lsn, _)| *lsn).max(state.stored_lsn);
+        if Some(lsn) > newest && state.server_lsn_samples.len() < SERVER_LSN_SAMPLES_MAX {
+            state.server_lsn_samples.push_back((lsn, self.now_us()));
         }
     }
 
     /// Notes that all changes before `lsn` are stored. `oldest_us` is the commit time of the oldest new one, on the
-    /// clock of [`Progress::now_us`].
-    pub(crate) fn reach(&self, lsn: Lsn, oldest_us: Option<i64>) {
-        let mut measures = self.measures.lock();
+    /// clock of [`FollowerProgress::now_us`].
+    pub(crate) fn record_stored_lsn(&self, lsn: Lsn, oldest_commit_us: Option<i64>) {
+        let mut state = self.state.lock();
         let now_us = self.now_us();
-        measures.reached = Some(lsn);
-        while measures.ahead.pop_front_if(|(ahead, _)| *ahead <= lsn).is_some() {}
-        if let Some(oldest_us) = oldest_us {
-            measures.commit_us = (now_us.saturating_add_signed(-oldest_us), now_us);
+        state.stored_lsn = Some(lsn);
+        while state.server_lsn_samples.pop_front_if(|(server_lsn, _)| *server_lsn <= lsn).is_some()
+        {
+        }
+        if let Some(oldest_us) = oldest_commit_us {
+            state.last_commit_delay_and_end_us = (now_us.saturating_add_signed(-oldest_us), now_us);
         }
     }
 }
 
-impl std::fmt::Debug for Progress {
+impl std::fmt::Debug for FollowerProgress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.status().fmt(f)
     }

@@ -7,7 +7,7 @@ use blockdb::{Error, Result};
 use ring::digest::{SHA256, digest};
 
 use crate::client::Address;
-use crate::exclusion::{Exclusion, matches};
+use crate::exclusion_patterns::{Exclusion, matches_pattern};
 
 /// PostgreSQL's limit for the names of slots and publications.
 const NAME_BYTES_MAX: usize = 63;
@@ -39,16 +39,19 @@ impl Settings {
     }
 
     /// The name of the slot and of the publication.
-    pub fn slot(&self) -> String {
+    pub fn slot_name(&self) -> String {
         self.name.clone().unwrap_or_else(|| {
             let name = format!("blockdb_{}", self.address.database()).to_ascii_lowercase();
-            name.chars().map(|c| if is_in_slot(c) { c } else { '_' }).take(NAME_BYTES_MAX).collect()
+            name.chars()
+                .map(|c| if is_slot_name_char(c) { c } else { '_' })
+                .take(NAME_BYTES_MAX)
+                .collect()
         })
     }
 
     /// The collection that holds the position, the followed tables and events such as gaps.
-    pub fn journal(&self) -> String {
-        format!("{}postgres.{}", self.prefix, self.slot())
+    pub fn journal_name(&self) -> String {
+        format!("{}postgres.{}", self.prefix, self.slot_name())
     }
 
     /// Checks the names without a connection. Errors: `invalid_argument`.
@@ -57,95 +60,101 @@ impl Settings {
         if self.tables.is_empty() {
             return Err(Error::invalid("no table is named; name at least one"));
         }
-        self.listing().map(drop)
+        self.parse_table_list().map(drop)
     }
 
     pub(crate) fn validate_names(&self) -> Result<()> {
-        let slot = self.slot();
-        if slot.is_empty() || slot.len() > NAME_BYTES_MAX || !slot.chars().all(is_in_slot) {
+        let slot = self.slot_name();
+        if slot.is_empty() || slot.len() > NAME_BYTES_MAX || !slot.chars().all(is_slot_name_char) {
             return Err(Error::invalid(format!(
                 "invalid name {slot:?}; use 1 to {NAME_BYTES_MAX} of the characters a-z 0-9 _"
             )));
         }
-        blockdb::hosting::collections::validate_name(&self.journal())
+        blockdb::hosting::collections::validate_collection_name(&self.journal_name())
     }
 
-    pub(crate) fn listing(&self) -> Result<Listing> {
-        let mut listing = Listing::default();
+    pub(crate) fn parse_table_list(&self) -> Result<TableList> {
+        let mut table_list = TableList::default();
         for text in &self.tables {
             match TableName::parse(text)? {
-                name if is_pattern(text) => listing.schemas.push(name.schema),
-                name if listing.names.contains(&name) => {}
-                name => listing.names.push(name),
+                name if ends_with_wildcard(text) => table_list.schemas.push(name.schema),
+                name if table_list.names.contains(&name) => {}
+                name => table_list.names.push(name),
             }
         }
         for text in &self.exclude {
-            let mut words = identifiers(text).unwrap_or_default();
-            let has_schema = words.len() > 2;
-            let (Some(column), Some(mut table)) = (words.pop(), TableName::of(words)) else {
+            let mut identifiers = split_identifiers(text).unwrap_or_default();
+            let has_schema = identifiers.len() > 2;
+            let (Some(column), Some(mut table)) =
+                (identifiers.pop(), TableName::from_identifiers(identifiers))
+            else {
                 return Err(Error::invalid(format!(
                     "invalid excluded column {text:?}; write it as table.column"
                 )));
             };
-            let is_wide = table.table.contains('*');
-            if is_wide && !has_schema {
+            let has_table_wildcard = table.table.contains('*');
+            if has_table_wildcard && !has_schema {
                 "*".clone_into(&mut table.schema);
             }
-            let exclusion = Exclusion { table, column: (!is_pattern(text)).then_some(column) };
+            let exclusion =
+                Exclusion { table, column: (!ends_with_wildcard(text)).then_some(column) };
             let table = &exclusion.table;
-            let is_named = listing.names.iter().any(|name| exclusion.concerns(name));
-            if !is_named && !listing.schemas.iter().any(|schema| matches(&table.schema, schema)) {
+            let is_named = table_list.names.iter().any(|name| exclusion.matches_table(name));
+            if !is_named
+                && !table_list.schemas.iter().any(|schema| matches_pattern(&table.schema, schema))
+            {
                 return Err(Error::invalid(format!(
                     "the excluded column {text} belongs to {table}, which is not followed; correct the name"
                 )));
             }
-            if is_named && !is_wide && exclusion.column.is_none() {
+            if is_named && !has_table_wildcard && exclusion.column.is_none() {
                 return Err(Error::invalid(format!(
                     "the table {table} is both named and excluded; remove one of them"
                 )));
             }
-            listing.exclusions.insert(exclusion);
+            table_list.exclusions.insert(exclusion);
         }
-        Ok(listing)
+        Ok(table_list)
     }
 }
 
 /// The tables and the exclusions of [`Settings`].
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct TableList {
     pub names: Vec<TableName>,
     pub schemas: Vec<String>,
     pub exclusions: BTreeSet<Exclusion>,
 }
 
-impl Listing {
-    pub fn has(&self, name: &TableName) -> bool {
+impl TableList {
+    pub fn contains(&self, name: &TableName) -> bool {
         self.names.contains(name) || self.schemas.contains(&name.schema)
     }
 
     /// The tables and schemas as [`Settings::tables`] names them.
-    pub fn tables(&self) -> BTreeSet<String> {
-        let patterns = self.schemas.iter().map(|schema| format!("{}.*", shown(schema)));
+    pub fn listed_names(&self) -> BTreeSet<String> {
+        let patterns =
+            self.schemas.iter().map(|schema| format!("{}.*", display_identifier(schema)));
         self.names.iter().map(ToString::to_string).chain(patterns).collect()
     }
 }
 
 /// Whether the last word of a dotted name is `*` without quotes.
-fn is_pattern(text: &str) -> bool {
+fn ends_with_wildcard(text: &str) -> bool {
     text.trim() == "*" || text.trim().ends_with(".*")
 }
 
 /// Cuts a list of tables or columns at the commas that are outside of double quotes.
 pub fn split_names(list: &str) -> Vec<String> {
     let mut is_quoted = false;
-    let separates = |c: char| {
+    let is_separator = |c: char| {
         is_quoted ^= c == '"';
         c == ',' && !is_quoted
     };
-    list.split(separates).map(str::to_owned).collect()
+    list.split(is_separator).map(str::to_owned).collect()
 }
 
-fn is_in_slot(c: char) -> bool {
+fn is_slot_name_char(c: char) -> bool {
     c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'
 }
 
@@ -158,43 +167,43 @@ pub(crate) struct TableName {
 
 impl TableName {
     pub fn parse(text: &str) -> Result<Self> {
-        identifiers(text).and_then(TableName::of).ok_or_else(|| {
+        split_identifiers(text).and_then(TableName::from_identifiers).ok_or_else(|| {
             Error::invalid(format!("invalid table {text:?}; write it as table or schema.table"))
         })
     }
 
-    fn of(mut words: Vec<String>) -> Option<Self> {
+    fn from_identifiers(mut words: Vec<String>) -> Option<Self> {
         let table = words.pop()?;
         let schema = words.pop().unwrap_or_else(|| "public".to_owned());
         words.is_empty().then_some(TableName { schema, table })
     }
 
     /// The name in a statement.
-    pub fn sql(&self) -> String {
-        use crate::client::identifier;
-        format!("{}.{}", identifier(&self.schema), identifier(&self.table))
+    pub fn to_sql(&self) -> String {
+        use crate::client::quote_identifier;
+        format!("{}.{}", quote_identifier(&self.schema), quote_identifier(&self.table))
     }
 
     /// The name of its collection. Characters that a collection's name cannot have become `_`. Names in other scripts
     /// would then differ only in their lengths, so they end with a hash. A name that cannot begin as it does gets a word before it.
-    pub fn collection(&self, prefix: &str) -> String {
+    pub fn collection_name(&self, prefix: &str) -> String {
         let name = match self.schema.as_str() {
             "public" => self.table.clone(),
             schema => format!("{schema}.{}", self.table),
         };
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        let plain: String = name.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
+        let sanitized: String = name.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
         if name.is_ascii() {
-            let name = format!("{prefix}{plain}");
+            let name = format!("{prefix}{sanitized}");
             return match self.schema.as_str() {
-                _ if blockdb::hosting::collections::validate_name(&name).is_ok() => name,
-                "public" => format!("{prefix}public.{plain}"),
-                _ => format!("{prefix}schema.{plain}"),
+                _ if blockdb::hosting::collections::validate_collection_name(&name).is_ok() => name,
+                "public" => format!("{prefix}public.{sanitized}"),
+                _ => format!("{prefix}schema.{sanitized}"),
             };
         }
-        let rest = plain.trim_matches(|c: char| !c.is_ascii_alphanumeric());
+        let trimmed = sanitized.trim_matches(|c: char| !c.is_ascii_alphanumeric());
         let hash = hex(&digest(&SHA256, name.as_bytes()).as_ref()[..4]);
-        format!("{prefix}{}-{hash}", if rest.is_empty() { "table" } else { rest })
+        format!("{prefix}{}-{hash}", if trimmed.is_empty() { "table" } else { trimmed })
     }
 }
 
@@ -202,19 +211,23 @@ impl TableName {
 impl std::fmt::Display for TableName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.schema != "public" {
-            write!(f, "{}.", shown(&self.schema))?;
+            write!(f, "{}.", display_identifier(&self.schema))?;
         }
-        f.write_str(&shown(&self.table))
+        f.write_str(&display_identifier(&self.table))
     }
 }
 
 /// An identifier, in quotes only if it needs them.
-pub(crate) fn shown(name: &str) -> String {
-    if name.chars().all(is_in_slot) { name.to_owned() } else { crate::client::identifier(name) }
+pub(crate) fn display_identifier(name: &str) -> String {
+    if name.chars().all(is_slot_name_char) {
+        name.to_owned()
+    } else {
+        crate::client::quote_identifier(name)
+    }
 }
 
 /// Splits a dotted name by the rules of SQL: letters outside of double quotes become lower case.
-fn identifiers(text: &str) -> Option<Vec<String>> {
+fn split_identifiers(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut word = String::new();
     let mut is_quoted = false;
@@ -239,7 +252,7 @@ mod tests {
     #[test]
     fn tables_with_names_in_other_scripts_get_collections_of_their_own() {
         let names = ["заказы", "товары", "\"Größe\"", "sales.\"a b\""];
-        let found = names.map(|name| TableName::parse(name).unwrap().collection(""));
+        let found = names.map(|name| TableName::parse(name).unwrap().collection_name(""));
         assert_eq!(found, ["table-c359203e", "table-f099f471", "Gr__e-aedc3f80", "sales.a_b"]);
     }
 

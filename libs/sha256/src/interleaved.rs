@@ -3,10 +3,11 @@
 
 /// Defines `compress` for two messages.
 ///
-/// The module that uses it has a type `Vector` of four words and these functions: `split` gives both
-/// hash states as two vectors each, `join` is its inverse, `words_of` gives the sixteen words of a
-/// block, `add` adds vectors, `constants` makes a vector of four round constants, `schedule` makes the
-/// next four message words of the sixteen before, and `four_rounds` does four rounds.
+/// The module that uses it has a type `Vector` of four words and these functions: `split` gives
+/// both hash states as two vectors each, `join` is its inverse, `load_words` gives the sixteen
+/// words of a block, `add` adds vectors, `constants` makes a vector of four round constants,
+/// `schedule` makes the next four message words of the sixteen before, and `four_rounds` does four
+/// rounds.
 macro_rules! interleaved_code {
     ($features:literal) => {
         /// Adds one block to each hash state.
@@ -14,7 +15,7 @@ macro_rules! interleaved_code {
         pub(crate) fn compress(states: &mut $crate::States<2>, blocks: &[&$crate::Block; 2]) {
             let start = split(states);
             let mut s = start;
-            let mut w = [words_of(blocks[0]), words_of(blocks[1])];
+            let mut w = [load_words(blocks[0]), load_words(blocks[1])];
             let [first, others @ ..] = &$crate::rounds::ROUND_CONSTANTS;
             $crate::interleaved::four_rounds!(s w first 0 1 2 3);
             for constants in others {
@@ -29,7 +30,7 @@ macro_rules! interleaved_code {
     };
 }
 
-/// Four rounds on both states for each `$i`. Places are literals, so that the words stay in registers.
+/// Four rounds on both states for each `$i`. The indexes are literals, so that the words stay in registers.
 macro_rules! four_rounds {
     ($s:ident $w:ident $k:ident $($i:literal)*) => {$(
         let k = constants(&$k.as_chunks().0[$i]);

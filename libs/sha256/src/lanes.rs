@@ -5,65 +5,65 @@ use std::array;
 
 use sha2::{Digest, Sha256};
 
-use crate::code::Functions;
-use crate::message::Blocks;
-use crate::{Block, Hash, INITIAL_STATE, States, hash_of};
+use crate::code::LaneFunctions;
+use crate::message::PaddedBlocks;
+use crate::{Block, Hash, INITIAL_STATE, States, state_to_hash};
 
 /// A message in a lane.
 struct Lane<'a, const PARTS: usize> {
-    blocks: Blocks<'a, PARTS>,
+    blocks: PaddedBlocks<'a, PARTS>,
     buffer: Block,
-    /// The message's place in the batch; `None` once there are no more messages.
-    place: Option<usize>,
+    /// The index of the message in the batch; `None` once there are no more messages.
+    message_index: Option<usize>,
 }
 
 /// Hashes `messages`, `N` at once.
 pub(crate) fn hash_each<const N: usize, const PARTS: usize>(
-    functions: &Functions<N>,
+    functions: &LaneFunctions<N>,
     messages: &[[&[u8]; PARTS]],
     hashes: &mut [Hash],
 ) {
-    let alone_max = (functions.alone_max)();
-    if messages.len() <= alone_max {
+    let sequential_count_max = (functions.sequential_count_max)();
+    if messages.len() <= sequential_count_max {
         return hash_one_by_one(messages, hashes);
     }
-    let mut waiting = messages.iter().enumerate();
+    let mut pending_messages = messages.iter().enumerate();
     let mut lanes: [Lane<'_, PARTS>; N] = array::from_fn(|_| {
-        let (place, parts) = match waiting.next() {
-            Some((place, parts)) => (Some(place), *parts),
+        let (message_index, parts) = match pending_messages.next() {
+            Some((message_index, parts)) => (Some(message_index), *parts),
             None => (None, [&[][..]; PARTS]),
         };
-        Lane { blocks: Blocks::new(parts), buffer: [0; 64], place }
+        Lane { blocks: PaddedBlocks::new(parts), buffer: [0; 64], message_index }
     });
     let mut states: States<N> = INITIAL_STATE.map(|word| [word; N]);
-    let mut busy = messages.len().min(N);
-    while busy > alone_max {
-        let blocks = lanes.each_mut().map(|lane| lane.blocks.next(&mut lane.buffer));
+    let mut busy_lanes = messages.len().min(N);
+    while busy_lanes > sequential_count_max {
+        let blocks = lanes.each_mut().map(|lane| lane.blocks.next_block(&mut lane.buffer));
         functions.compress(&mut states, &blocks);
         for (index, lane) in lanes.iter_mut().enumerate() {
             if !lane.blocks.is_empty() {
                 continue;
             }
-            let Some(place) = lane.place else { continue };
-            hashes[place] = hash_of(&states.each_ref().map(|words| words[index]));
-            match waiting.next() {
-                Some((place, parts)) => {
-                    lane.place = Some(place);
-                    lane.blocks = Blocks::new(*parts);
+            let Some(message_index) = lane.message_index else { continue };
+            hashes[message_index] = state_to_hash(&states.each_ref().map(|words| words[index]));
+            match pending_messages.next() {
+                Some((message_index, parts)) => {
+                    lane.message_index = Some(message_index);
+                    lane.blocks = PaddedBlocks::new(*parts);
                     for (words, initial) in states.iter_mut().zip(INITIAL_STATE) {
                         words[index] = initial;
                     }
                 }
                 None => {
-                    lane.place = None;
-                    busy -= 1;
+                    lane.message_index = None;
+                    busy_lanes -= 1;
                 }
             }
         }
     }
     for (index, lane) in lanes.iter().enumerate() {
-        if let Some(place) = lane.place {
-            hashes[place] = lane.blocks.finish(states.each_ref().map(|words| words[index]));
+        if let Some(message_index) = lane.message_index {
+            hashes[message_index] = lane.blocks.finish(states.each_ref().map(|words| words[index]));
         }
     }
 }

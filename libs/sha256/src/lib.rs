@@ -11,7 +11,7 @@
 //! assert_eq!(hashes[0], hashes[1]);
 //! ```
 //!
-//! # Which code runs
+//! # Which backend runs
 //! [`Backend::in_use`] chooses the first of these that the processor can run, but `avx512` only if there are SHA
 //! instructions, too: on a processor without them AVX2 loaded records faster.
 //!
@@ -29,22 +29,23 @@
 //! SHA instructions 1.8 and AVX2 2.4 (Botan, pull request 4878). On Zen 2, AVX2 is slower than SHA
 //! instructions for every number of messages (firedancer, pull request 1071).
 //!
-//! The environment variable `BLOCKDB_SHA256` chooses another code by its name, for tests and
-//! measurements. Results are the same with every code. [`description`] names the code in use.
+//! The environment variable `BLOCKDB_SHA256` chooses another backend by its name, for tests and measurements.
+//! Results are the same with every backend. [`description`] names the one in use.
 //!
 //! # Structure
 //! `code` defines the functions for an instruction set, and `backend` chooses one of these sets.
 //! `message` cuts messages into padded blocks. `lanes` distributes them over lanes. A lane that has
 //! finished its message takes the next one. `rounds` has the compression function for vectors of any
 //! width, with one file of operations per instruction set. `interleaved` has the compression function
-//! for processors with SHA instructions.
+//! for processors with SHA instructions. `pair` hashes the nodes of Merkle trees, and `single_block` messages
+//! of up to 55 bytes.
 
 mod backend;
 mod code;
 mod lanes;
 mod message;
 mod pair;
-mod short;
+mod single_block;
 #[cfg(test)]
 mod tests;
 
@@ -103,7 +104,7 @@ pub fn hash_pairs(prefix: u8, pairs: &[[Hash; 2]], parents: &mut [Hash]) {
 }
 
 /// The bytes of a hash state.
-fn hash_of(state: &[u32; 8]) -> Hash {
+fn state_to_hash(state: &[u32; 8]) -> Hash {
     let mut hash = [0; 32];
     for (bytes, word) in hash.as_chunks_mut().0.iter_mut().zip(state) {
         *bytes = word.to_be_bytes();

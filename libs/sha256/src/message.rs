@@ -1,43 +1,49 @@
 //! A message as the blocks that SHA-256 compresses: its bytes, a one bit, zeros, and its length in
 //! bits (FIPS 180-4 section 5.1.1).
 
-use crate::{Block, Hash, hash_of};
+use crate::{Block, Hash, state_to_hash};
 
 /// The blocks of a message that are not hashed yet.
 #[derive(Clone, Copy)]
-pub(crate) struct Blocks<'a, const PARTS: usize> {
+pub(crate) struct PaddedBlocks<'a, const PARTS: usize> {
     parts: [&'a [u8]; PARTS],
     /// The first part that has bytes left.
-    part: usize,
+    part_index: usize,
     /// Blocks left.
-    left: u64,
+    remaining_blocks: u64,
     /// Length of the message in bits.
-    bits: u64,
+    length_bits: u64,
     /// Whether the one bit after the message was written.
-    ended: bool,
+    has_end_bit: bool,
 }
 
-impl<'a, const PARTS: usize> Blocks<'a, PARTS> {
+impl<'a, const PARTS: usize> PaddedBlocks<'a, PARTS> {
     /// All blocks of the message that consists of `parts`.
     pub fn new(parts: [&'a [u8]; PARTS]) -> Self {
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
         // One byte for the one bit and eight for the length.
-        let left = (bytes + 9).div_ceil(64);
-        Blocks { parts, part: 0, left, bits: 8 * bytes, ended: false }
+        let remaining_blocks = (bytes + 9).div_ceil(64);
+        PaddedBlocks {
+            parts,
+            part_index: 0,
+            remaining_blocks,
+            length_bits: 8 * bytes,
+            has_end_bit: false,
+        }
     }
 
     /// Whether no block is left.
     pub fn is_empty(&self) -> bool {
-        self.left == 0
+        self.remaining_blocks == 0
     }
 
     /// The next block. It is a part of the message, or it is put together in `buffer`.
-    pub fn next<'b>(&mut self, buffer: &'b mut Block) -> &'b Block
+    pub fn next_block<'b>(&mut self, buffer: &'b mut Block) -> &'b Block
     where
         'a: 'b,
     {
-        self.left = self.left.saturating_sub(1);
-        if let Some(part) = self.parts.get_mut(self.part)
+        self.remaining_blocks = self.remaining_blocks.saturating_sub(1);
+        if let Some(part) = self.parts.get_mut(self.part_index)
             && let Some((block, rest)) = part.split_first_chunk()
         {
             *part = rest;
@@ -45,7 +51,7 @@ impl<'a, const PARTS: usize> Blocks<'a, PARTS> {
         }
         *buffer = [0; 64];
         let mut filled = 0;
-        while let Some(part) = self.parts.get_mut(self.part) {
+        while let Some(part) = self.parts.get_mut(self.part_index) {
             let (taken, rest) = part.split_at(part.len().min(64 - filled));
             buffer[filled..filled + taken.len()].copy_from_slice(taken);
             filled += taken.len();
@@ -53,24 +59,24 @@ impl<'a, const PARTS: usize> Blocks<'a, PARTS> {
             if filled == 64 {
                 return buffer;
             }
-            self.part += 1;
+            self.part_index += 1;
         }
-        if !self.ended {
+        if !self.has_end_bit {
             buffer[filled] = 0x80;
-            self.ended = true;
+            self.has_end_bit = true;
         }
-        if self.left == 0 {
-            buffer[56..].copy_from_slice(&self.bits.to_be_bytes());
+        if self.remaining_blocks == 0 {
+            buffer[56..].copy_from_slice(&self.length_bits.to_be_bytes());
         }
         buffer
     }
 
     /// The next blocks that are parts of the message, as many as follow each other in memory.
-    fn next_run(&mut self) -> &'a [Block] {
-        let Some(part) = self.parts.get_mut(self.part) else { return &[] };
+    fn take_contiguous_blocks(&mut self) -> &'a [Block] {
+        let Some(part) = self.parts.get_mut(self.part_index) else { return &[] };
         let (blocks, rest) = part.as_chunks();
         *part = rest;
-        self.left -= blocks.len() as u64;
+        self.remaining_blocks -= blocks.len() as u64;
         blocks
     }
 
@@ -78,12 +84,12 @@ impl<'a, const PARTS: usize> Blocks<'a, PARTS> {
     pub fn finish(mut self, mut state: [u32; 8]) -> Hash {
         let mut buffer = [0; 64];
         while !self.is_empty() {
-            let run = match self.next_run() {
-                [] => std::slice::from_ref(self.next(&mut buffer)),
+            let run = match self.take_contiguous_blocks() {
+                [] => std::slice::from_ref(self.next_block(&mut buffer)),
                 run => run,
             };
             sha2::block_api::compress256(&mut state, run);
         }
-        hash_of(&state)
+        state_to_hash(&state)
     }
 }

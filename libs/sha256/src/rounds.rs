@@ -31,7 +31,7 @@ pub(crate) const ROUND_CONSTANTS: [[u32; 16]; 4] = [
 /// The module that uses it has a type `Vector` of `$lanes` words and these functions on it: `load`,
 /// `store`, `splat`, `add`, `xor3`, `rotate_right` (by its first constant; the second is 32 minus the
 /// first, for processors that rotate by two shifts), `shift_right`, `shift_left`, `or`, `choose`,
-/// `majority`, and `words_of`, which gives word `i` of all blocks as vector `i`.
+/// `majority`, and `load_words`, which gives word `i` of all blocks as vector `i`.
 ///
 /// It is a macro and not a generic function, because a function with a target feature is inlined only
 /// into functions that have the same feature. For the same reason, closures are not
@@ -49,7 +49,7 @@ macro_rules! vector_code {
             for (vector, words) in state.iter_mut().zip(&*states) {
                 *vector = load(words);
             }
-            add_block(&mut state, words_of(blocks));
+            add_block(&mut state, load_words(blocks));
             for (words, vector) in states.iter_mut().zip(state) {
                 *words = store(vector);
             }
@@ -62,7 +62,7 @@ macro_rules! vector_code {
             pairs: &[&[$crate::Hash; 2]; $lanes],
         ) -> $crate::States<$lanes> {
             // The prefix moves all bytes of the hashes by one.
-            let hashes = words_of(&pairs.map($crate::rounds::block_of));
+            let hashes = load_words(&pairs.map($crate::rounds::block_of));
             let mut first = [splat(u32::from(prefix) << 24); 16];
             first[0] = or(first[0], shift_right::<8>(hashes[0]));
             for word in 1..16 {
@@ -107,8 +107,8 @@ pub(crate) fn block_of(pair: &[Hash; 2]) -> &Block {
     pair.as_flattened().first_chunk().expect("two hashes are as long as a block")
 }
 
-/// The next sixteen message words in place of the last ones. Places are literals, so that the words
-/// stay in registers.
+/// The next sixteen message words in place of the last ones. The indexes are literals, so that the words stay
+/// in registers.
 macro_rules! schedule {
     ($w:ident $($i:literal)*) => {$(
         let (w1, w14) = ($w[($i + 1) % 16], $w[($i + 14) % 16]);

@@ -1,4 +1,4 @@
-//! Every code that this processor can run, compared with the crate `sha2`.
+//! Every backend that this processor can run, compared with the crate `sha2`.
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -17,10 +17,10 @@ fn random_bytes(random: &mut StdRng, length: usize) -> Vec<u8> {
 fn assert_hashes(backend: Backend, messages: &[Vec<u8>], random: &mut StdRng) {
     let expected: Vec<Hash> =
         messages.iter().map(|message| Sha256::digest(message).into()).collect();
-    let mut found = vec![[0; 32]; messages.len()];
+    let mut actual = vec![[0; 32]; messages.len()];
     let whole: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message[..]]).collect();
-    backend.hash_each(&whole, &mut found);
-    assert!(found == expected, "{backend}: wrong hashes of whole messages");
+    backend.hash_each(&whole, &mut actual);
+    assert!(actual == expected, "{backend}: wrong hashes of whole messages");
     let parts: Vec<[&[u8]; 3]> = messages
         .iter()
         .map(|message| {
@@ -29,9 +29,9 @@ fn assert_hashes(backend: Backend, messages: &[Vec<u8>], random: &mut StdRng) {
             [first, second, third]
         })
         .collect();
-    found.fill([0; 32]);
-    backend.hash_each(&parts, &mut found);
-    assert!(found == expected, "{backend}: wrong hashes of messages in parts");
+    actual.fill([0; 32]);
+    backend.hash_each(&parts, &mut actual);
+    assert!(actual == expected, "{backend}: wrong hashes of messages in parts");
 }
 
 #[test]
@@ -69,11 +69,11 @@ fn batches_of_any_size_and_random_lengths_have_the_hashes_that_sha2_computes() {
 fn arrays_of_one_and_of_two_blocks_have_the_hashes_that_sha2_computes() {
     fn compare<const L: usize>(backend: Backend, count: usize, random: &mut StdRng) {
         let mut messages = vec![[0; L]; count];
-        let mut found = vec![[0; 32]; count];
+        let mut actual = vec![[0; 32]; count];
         messages.iter_mut().for_each(|message| random.fill_bytes(message));
-        backend.hash_arrays(&messages, &mut found);
+        backend.hash_arrays(&messages, &mut actual);
         let expected: Vec<Hash> = messages.iter().map(|it| Sha256::digest(it).into()).collect();
-        assert!(found == expected, "{backend}: wrong hashes of {count} arrays of {L} bytes");
+        assert!(actual == expected, "{backend}: wrong hashes of {count} arrays of {L} bytes");
     }
     let mut random = StdRng::seed_from_u64(4);
     for backend in Backend::all() {
@@ -110,12 +110,12 @@ fn pairs_have_the_hash_of_prefix_left_and_right() {
                 .map(|pair| Sha256::new().chain_update([prefix]).chain_update(pair.as_flattened()))
                 .map(|hasher| hasher.finalize().into())
                 .collect();
-            let mut found = vec![[0; 32]; count];
-            backend.hash_pairs(prefix, &pairs, &mut found);
-            assert!(found == expected, "{backend}: wrong hashes of {count} pairs");
-            let alone: Vec<Hash> =
+            let mut actual = vec![[0; 32]; count];
+            backend.hash_pairs(prefix, &pairs, &mut actual);
+            assert!(actual == expected, "{backend}: wrong hashes of {count} pairs");
+            let single_hashes: Vec<Hash> =
                 pairs.iter().map(|[left, right]| hash_pair(prefix, left, right)).collect();
-            assert!(alone == expected, "wrong hash of a single pair");
+            assert!(single_hashes == expected, "wrong hash of a single pair");
         }
     }
 }
@@ -130,21 +130,24 @@ fn a_batch_with_fewer_hashes_than_messages_is_refused() {
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn the_interleaved_code_is_right_on_a_model_of_the_sha_instructions() {
-    use crate::code::Functions;
+    use crate::code::LaneFunctions;
     use crate::{lanes, x86};
 
-    let functions =
-        Functions { compress: x86::sha::modelled::compress, hash_pairs: None, alone_max: || 0 };
+    let functions = LaneFunctions {
+        compress: x86::sha::modelled::compress,
+        hash_pairs: None,
+        sequential_count_max: || 0,
+    };
     if !is_x86_feature_detected!("ssse3") {
         return;
     }
     let mut random = StdRng::seed_from_u64(5);
     let messages: Vec<_> = (0..=300).map(|length| random_bytes(&mut random, length)).collect();
     let parts: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message[..]]).collect();
-    let mut found = vec![[0; 32]; messages.len()];
-    lanes::hash_each(&functions, &parts, &mut found);
-    for (message, found) in messages.iter().zip(found) {
-        assert_eq!(found, *Sha256::digest(message), "{} bytes", message.len());
+    let mut actual = vec![[0; 32]; messages.len()];
+    lanes::hash_each(&functions, &parts, &mut actual);
+    for (message, actual) in messages.iter().zip(actual) {
+        assert_eq!(actual, *Sha256::digest(message), "{} bytes", message.len());
     }
     let pairs: Vec<[Hash; 2]> = (0..7).map(|_| random.random()).collect();
     let mut parents = [[0; 32]; 7];

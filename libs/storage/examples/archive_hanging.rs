@@ -17,7 +17,7 @@ use blockdb::{ArchiveSettings, Code, Db, Options, Value, doc};
 const ROUNDS: usize = 9;
 const DOCUMENT_BYTES: usize = 500;
 /// These fill more than one segment.
-const OLD_RECORDS: u64 = 40_000;
+const OLD_RECORD_COUNT: u64 = 40_000;
 
 fn document() -> blockdb::Document {
     let mut value = vec![0; DOCUMENT_BYTES];
@@ -28,7 +28,7 @@ fn document() -> blockdb::Document {
 /// Inserts new records for `duration`, and returns their number per second.
 fn measure_insert_rate(db: &Db, threads: u64, duration: Duration) -> blockdb::Result<f64> {
     let (events, started_at, document) = (db.collection("events"), Instant::now(), document());
-    let before = events.count()?;
+    let initial_count = events.count()?;
     let write = || -> blockdb::Result<()> {
         while started_at.elapsed() < duration {
             events.insert(document.clone())?;
@@ -39,7 +39,7 @@ fn measure_insert_rate(db: &Db, threads: u64, duration: Duration) -> blockdb::Re
         let writers: Vec<_> = (0..threads).map(|_| scope.spawn(write)).collect();
         writers.into_iter().try_for_each(|writer| writer.join().expect("no panic"))
     })?;
-    Ok((events.count()? - before) as f64 / started_at.elapsed().as_secs_f64())
+    Ok((events.count()? - initial_count) as f64 / started_at.elapsed().as_secs_f64())
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -49,47 +49,48 @@ fn main() -> Result<(), Box<dyn Error>> {
         Duration::try_from_secs_f64(arguments.next().map_or(Ok(3.0), |word| word.parse())?)?;
     let (stores, folder) = (MemoryStores::default(), tempfile::tempdir_in(".")?);
     let options = Options::new().archive_stores(Arc::new(stores.clone()));
+    // `after` is the age at which a closed segment moves to the archive.
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
     let db = options.clone().archive(settings).open(folder.path())?;
     let events = db.create_collection("events", Default::default())?;
-    events.insert_many((0..OLD_RECORDS).map(|n| (format!("old-{n}"), document())))?;
-    db.database().archive().move_due(&mut || {})?;
+    events.insert_many((0..OLD_RECORD_COUNT).map(|n| (format!("old-{n}"), document())))?;
+    db.database().archive().move_due_segments(&mut || {})?;
     db.close()?;
 
-    let (mut ratios, mut sums) = (Vec::new(), [0.0; 2]);
-    for number in 0..ROUNDS {
+    let (mut ratios, mut mean_rates) = (Vec::new(), [0.0; 2]);
+    for round in 0..ROUNDS {
         let mut rates = [0.0; 2];
-        for hangs in [number % 2 == 0, number % 2 == 1] {
+        for is_hanging in [round % 2 == 0, round % 2 == 1] {
             // After an opening, no cache has the archived record. Without settings, no further segment moves.
             let db = options.open(folder.path())?;
-            stores.set_hanging(hangs);
-            let repeat = || db.collection("events").insert(("old-5", document())).err();
-            let (measured, hanging, refusal) = std::thread::scope(|scope| {
-                let repeated = scope.spawn(repeat);
-                let measured = measure_insert_rate(&db, threads, duration);
-                let hanging = stores.state().blocked_requests;
+            stores.set_hanging(is_hanging);
+            let insert_duplicate = || db.collection("events").insert(("old-5", document())).err();
+            let (rate, blocked_requests, insert_error) = std::thread::scope(|scope| {
+                let duplicate_inserter = scope.spawn(insert_duplicate);
+                let rate = measure_insert_rate(&db, threads, duration);
+                let blocked_requests = stores.state().blocked_request_count;
                 stores.set_hanging(false);
-                (measured, hanging, repeated.join().expect("no panic"))
+                (rate, blocked_requests, duplicate_inserter.join().expect("no panic"))
             });
-            if hangs != (hanging > 0)
-                || refusal.is_none_or(|error| error.code() != Code::DuplicateKey)
+            if is_hanging != (blocked_requests > 0)
+                || insert_error.is_none_or(|error| error.code() != Code::DuplicateKey)
             {
                 return Err(
                     "the repeated insert has not waited for the bucket, or was not refused".into(),
                 );
             }
-            rates[usize::from(hangs)] = measured?;
+            rates[usize::from(is_hanging)] = rate?;
             db.close()?;
         }
-        sums = [0, 1].map(|side| sums[side] + rates[side] / ROUNDS as f64);
+        mean_rates = [0, 1].map(|variant| mean_rates[variant] + rates[variant] / ROUNDS as f64);
         ratios.push(rates[1] / rates[0]);
     }
     ratios.sort_by(f64::total_cmp);
     let [low, median, high] = [1, 2, 3].map(|quarter| ratios[(ROUNDS - 1) * quarter / 4]);
     println!(
         "{threads} threads: {:.0} durable inserts per second, {:.0} while the bucket hangs",
-        sums[0], sums[1]
+        mean_rates[0], mean_rates[1]
     );
     println!("ratio {median:.2} ({low:.2} to {high:.2})");
     Ok(())

@@ -25,7 +25,7 @@ fn run_round(
 ) -> blockdb::Result<(f64, u64)> {
     let db = options.open(dir)?;
     let (events, started_at) = (db.collection("events"), Instant::now());
-    let before = events.count()?;
+    let initial_count = events.count()?;
     let random = blockdb::hosting::system::Host::real().random;
     let write = || {
         while started_at.elapsed() < duration {
@@ -41,9 +41,9 @@ fn run_round(
             .into_iter()
             .try_for_each(|writer| -> blockdb::Result<()> { writer.join().expect("no panic") })
     })?;
-    let rate = (events.count()? - before) as f64 / started_at.elapsed().as_secs_f64();
-    let archived = events.describe()?.archive.map_or(0, |archive| archive.bytes);
-    db.close().map(|()| (rate, archived))
+    let rate = (events.count()? - initial_count) as f64 / started_at.elapsed().as_secs_f64();
+    let archived_bytes = events.describe()?.archive.map_or(0, |archive| archive.bytes);
+    db.close().map(|()| (rate, archived_bytes))
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -52,28 +52,29 @@ fn main() -> Result<(), Box<dyn Error>> {
     let threads: u64 = arguments.next().map_or(Ok(8), |word| word.parse())?;
     let duration =
         Duration::try_from_secs_f64(arguments.next().map_or(Ok(4.0), |word| word.parse())?)?;
+    // `after` is the age at which a closed segment moves to the archive.
     let settings = ArchiveSettings { place, after: "0s".into(), ..Default::default() };
     blockdb_storage::probe_archive(&settings)?;
     let variants = [Options::new(), blockdb_storage::options().archive(settings)];
     let folder = tempfile::tempdir_in(".")?;
-    for (side, options) in variants.iter().enumerate() {
-        let db = options.open(folder.path().join(side.to_string()))?;
+    for (variant, options) in variants.iter().enumerate() {
+        let db = options.open(folder.path().join(variant.to_string()))?;
         db.create_collection("events", Default::default())?;
         db.close()?;
     }
-    let (mut ratios, mut sums, mut archived) = (Vec::new(), [0.0; 2], 0);
-    for number in 0..ROUNDS {
+    let (mut ratios, mut mean_rates, mut archived_bytes) = (Vec::new(), [0.0; 2], 0);
+    for round in 0..ROUNDS {
         let mut rates = [0.0; 2];
         for turn in 0..2 {
-            let side = ((number + turn) % 2) as usize;
+            let variant = ((round + turn) % 2) as usize;
             let (rate, bytes) = run_round(
-                &variants[side],
-                &folder.path().join(side.to_string()),
+                &variants[variant],
+                &folder.path().join(variant.to_string()),
                 threads,
                 duration,
             )?;
-            (rates[side], archived) = (rate, archived.max(bytes));
-            sums[side] += rate / ROUNDS as f64;
+            (rates[variant], archived_bytes) = (rate, archived_bytes.max(bytes));
+            mean_rates[variant] += rate / ROUNDS as f64;
         }
         ratios.push(rates[1] / rates[0]);
     }
@@ -81,11 +82,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [low, median, high] = [1, 2, 3].map(|quarter| ratios[(ratios.len() - 1) * quarter / 4]);
     println!(
         "{threads} threads: {:.0} durable inserts per second without an archive, {:.0} with it",
-        sums[0], sums[1]
+        mean_rates[0], mean_rates[1]
     );
     println!(
         "ratio {median:.2} ({low:.2} to {high:.2}); {} MB were archived",
-        archived / 1_000_000
+        archived_bytes / 1_000_000
     );
     Ok(())
 }

@@ -39,8 +39,9 @@ impl StorageAddress {
         }
         if text.starts_with("file:") {
             let path = Url::parse(text).ok().and_then(|url| url.to_file_path().ok());
-            let wrong = || Error::invalid(format!("invalid address {text:?}; use file:///path"));
-            return path.map(StorageAddress::Folder).ok_or_else(wrong);
+            let invalid_address_error =
+                || Error::invalid(format!("invalid address {text:?}; use file:///path"));
+            return path.map(StorageAddress::Folder).ok_or_else(invalid_address_error);
         }
         if let Some((scheme, _)) = text.split_once("://") {
             let advice = "use the path of a folder, file:///path or s3://bucket/prefix";
@@ -54,7 +55,7 @@ impl StorageAddress {
 }
 
 /// The folder with an address like `file:///path`. `None` for other addresses.
-pub fn folder_of(address: &str) -> Option<PathBuf> {
+pub fn folder_from_file_url(address: &str) -> Option<PathBuf> {
     let path = percent_decode_str(address.strip_prefix("file://")?).decode_utf8().ok()?;
     // On Windows, the path of `file:///C:/backups` begins with the drive.
     let has_drive = cfg!(windows) && matches!(path.as_bytes(), [b'/', _, b':', ..]);
@@ -81,8 +82,8 @@ pub fn check_name(name: &str) -> Result<()> {
 }
 
 /// Like [`check_name`], but also accepts the name of an unfinished file.
-pub fn check_stored_name(name: &str) -> Result<()> {
-    let (folder, file) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
+pub fn check_name_allowing_temp(name: &str) -> Result<()> {
+    let (folder, file) = name.split_at(name.rfind('/').map_or(0, |index| index + 1));
     match file.strip_prefix(TEMP_FILE_PREFIX) {
         Some(rest) => check_name(&format!("{folder}_{rest}")),
         None => check_name(name),
@@ -90,7 +91,7 @@ pub fn check_stored_name(name: &str) -> Result<()> {
 }
 
 /// Checks the name of a folder, and removes its trailing slash. It is empty for the whole storage.
-pub fn folder_name(prefix: &str) -> Result<&str> {
+pub fn normalize_folder_name(prefix: &str) -> Result<&str> {
     match prefix.trim_end_matches('/') {
         "" => Ok(""),
         name => check_name(name).map(|()| name),
@@ -98,7 +99,7 @@ pub fn folder_name(prefix: &str) -> Result<&str> {
 }
 
 /// The beginning of all names in a folder.
-pub fn as_prefix(folder: &str) -> String {
+pub fn folder_prefix(folder: &str) -> String {
     if folder.is_empty() { String::new() } else { format!("{folder}/") }
 }
 
@@ -109,10 +110,10 @@ fn is_refused_by_windows(part: &str) -> bool {
     let port = stem.strip_prefix("com").or_else(|| stem.strip_prefix("lpt"));
     let is_port = port.is_some_and(|number| matches!(number.as_bytes(), [b'1'..=b'9']));
     let is_device = matches!(&*stem, "con" | "prn" | "aux" | "nul" | "conin$" | "conout$");
-    let is_path = matches!(part, "." | "..");
+    let is_dot_component = matches!(part, "." | "..");
     is_port
         || is_device
-        || (part.ends_with(['.', ' ']) && !is_path)
+        || (part.ends_with(['.', ' ']) && !is_dot_component)
         || part.contains(['<', '>', ':', '"', '|', '?', '*'])
 }
 

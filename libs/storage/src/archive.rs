@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::backups::{ObjectStore, ObjectStoreFactory, check_capabilities};
+use blockdb::hosting::backups::{ObjectStore, ObjectStoreFactory, check_store_capabilities};
 use blockdb::{ArchiveSettings, Options, Result};
 use bytes::Bytes;
 
 use crate::backup::random_id;
 use crate::runtime::BlockingRuntime;
-use crate::{ObjectStorage, PlaceOptions, StorageBackend};
+use crate::{ObjectStorage, ObjectStoreOptions, StorageBackend};
 
 /// The timeout of a response. It is short, because a reader of the database waits too.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,21 +28,21 @@ const RETRIES: usize = 2;
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn options() -> Options {
-    with_archives(Options::new(), &PlaceOptions::default())
+    with_archives(Options::new(), &ObjectStoreOptions::default())
 }
 
 /// Lets `options` open archives. `defaults` apply where the settings of an archive say nothing.
-pub fn with_archives(options: Options, defaults: &PlaceOptions) -> Options {
+pub fn with_archives(options: Options, defaults: &ObjectStoreOptions) -> Options {
     options.archive_stores(Arc::new(ArchiveOpener(defaults.clone())))
 }
 
 /// Checks the settings of an archive, and that its storage can be opened. This sends no request.
 pub fn check_archive(settings: &ArchiveSettings) -> Result<()> {
-    check_archive_with(settings, &PlaceOptions::default())
+    check_archive_with(settings, &ObjectStoreOptions::default())
 }
 
 /// [`check_archive`] with the `defaults` of [`with_archives`].
-pub fn check_archive_with(settings: &ArchiveSettings, defaults: &PlaceOptions) -> Result<()> {
+pub fn check_archive_with(settings: &ArchiveSettings, defaults: &ObjectStoreOptions) -> Result<()> {
     settings.check()?;
     match settings.place.is_empty() {
         true => Ok(()),
@@ -53,13 +53,13 @@ pub fn check_archive_with(settings: &ArchiveSettings, defaults: &PlaceOptions) -
 /// Like [`check_archive`]. Then creates the folder of the storage, and tests that it can do what an archive relies on.
 pub fn probe_archive(settings: &ArchiveSettings) -> Result<()> {
     settings.check()?;
-    let store = ArchiveOpener(PlaceOptions::default()).open(&settings.place, settings)?;
-    store.prepare()?;
-    check_capabilities(&*store, "blockdb-test", &random_id()?)
+    let store = ArchiveOpener(ObjectStoreOptions::default()).open(&settings.place, settings)?;
+    store.create_root_folder()?;
+    check_store_capabilities(&*store, "blockdb-test", &random_id()?)
 }
 
 #[derive(Debug)]
-struct ArchiveOpener(PlaceOptions);
+struct ArchiveOpener(ObjectStoreOptions);
 
 #[derive(Debug)]
 struct BlockingArchive {
@@ -70,23 +70,23 @@ struct BlockingArchive {
 impl ObjectStoreFactory for ArchiveOpener {
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
         let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        let options = PlaceOptions {
+        let options = ObjectStoreOptions {
             endpoint: non_empty(&settings.endpoint).or_else(|| self.0.endpoint.clone()),
             region: non_empty(&settings.region).or_else(|| self.0.region.clone()),
             timeout: Some(TIMEOUT),
             ..self.0.clone()
         };
-        let storage = ObjectStorage::with_retries(address, &options, RETRIES)?;
+        let storage = ObjectStorage::open_with_retries(address, &options, RETRIES)?;
         Ok(Arc::new(BlockingArchive { storage, runtime: BlockingRuntime::new()? }))
     }
 
     fn resolve_endpoint(&self, endpoint: &str) -> String {
         let configured = (!endpoint.is_empty()).then(|| endpoint.to_owned());
-        let options = PlaceOptions {
+        let options = ObjectStoreOptions {
             endpoint: configured.or_else(|| self.0.endpoint.clone()),
-            ..PlaceOptions::default()
+            ..ObjectStoreOptions::default()
         };
-        options.endpoint().unwrap_or_else(|| crate::options::AMAZON.to_owned())
+        options.endpoint().unwrap_or_else(|| crate::options::AMAZON_ENDPOINT_NAME.to_owned())
     }
 }
 
@@ -105,7 +105,7 @@ impl BlockingArchive {
 }
 
 impl ObjectStore for BlockingArchive {
-    fn prepare(&self) -> Result<()> {
+    fn create_root_folder(&self) -> Result<()> {
         match &self.storage.0 {
             StorageBackend::Folder(folder) => folder.create(),
             StorageBackend::Bucket(_) => Ok(()),
@@ -122,7 +122,7 @@ impl ObjectStore for BlockingArchive {
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.block_on(|| self.storage.put_new(name, bytes)).map(drop)
+        self.block_on(|| self.storage.put_if_absent(name, bytes)).map(drop)
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
@@ -133,12 +133,12 @@ impl ObjectStore for BlockingArchive {
             .collect())
     }
 
-    fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        self.block_on(|| self.storage.folders(folder))
+    fn list_folders(&self, folder: &str) -> Result<Vec<String>> {
+        self.block_on(|| self.storage.list_folders(folder))
     }
 
-    fn list_leftovers(&self, folder: &str) -> Result<Vec<String>> {
-        self.block_on(|| self.storage.list_leftovers(folder))
+    fn list_hidden_remnants(&self, folder: &str) -> Result<Vec<String>> {
+        self.block_on(|| self.storage.list_unlisted_remnants(folder))
     }
 
     fn delete(&self, name: &str) -> Result<()> {

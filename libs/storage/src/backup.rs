@@ -38,7 +38,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use crate::ObjectStorage;
-use crate::runtime::blocking;
+use crate::runtime::run_blocking;
 use crate::versions::ObjectVersions;
 pub use damage_marks::has_damage_marks;
 pub use direct::BlockingBucket;
@@ -49,15 +49,15 @@ pub use scrub::verify_backup;
 /// Size of a part. A change near the end of a file sends at most one unchanged part again.
 const PART_BYTES: u64 = 8 << 20;
 /// Parts that are sent or received at the same time. Each is in memory.
-const PARTS_AT_ONCE: usize = 4;
+const CONCURRENT_PARTS: usize = 4;
 /// The attempts to read the newest manifest. New backups can delete it before it is read.
 const READ_ATTEMPTS_MAX: usize = 5;
 /// The version of a manifest of files.
-const FORMAT: u32 = 1;
+const FORMAT_FILES: u32 = 1;
 /// The version of the manifest of a direct backup.
 const FORMAT_DIRECT: u32 = 2;
 /// The same for one with copies of objects of the archive.
-const FORMAT_COPIES: u32 = 3;
+const FORMAT_ARCHIVE_COPIES: u32 = 3;
 
 /// The list of all files of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ pub struct BucketManifest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<u32>,
     files: Vec<StoredFile>,
-    /// The head of a direct backup, which has no files.
+    /// The head of a direct backup, which the engine has sent without a local copy, and which has no files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     direct: Option<BackupHead>,
     /// Whether its object has changed since it was stored. A restore still tries to use it.
@@ -92,7 +92,7 @@ impl BucketManifest {
     }
 
     /// Fails unless the backup in `storage` is of the kind that `is_direct` names. One kind cannot continue the other.
-    pub fn check_kind(&self, storage: &ObjectStorage, is_direct: bool) -> Result<()> {
+    pub fn check_same_backup_kind(&self, storage: &ObjectStorage, is_direct: bool) -> Result<()> {
         let (found, advice) = match (self.is_direct(), is_direct) {
             (true, false) => ("without a local copy", "remove backup.copy"),
             (false, true) => ("from a local copy", "set backup.copy"),
@@ -133,10 +133,12 @@ pub async fn newest_manifest(storage: &ObjectStorage) -> Result<Option<(u64, Buc
         })?;
         manifest.differs_from_checksum = checksum::has_wrong_checksum(&bytes);
         return match manifest.format {
-            FORMAT..=FORMAT_COPIES if manifest.is_direct() != manifest.direct.is_some() => {
+            FORMAT_FILES..=FORMAT_ARCHIVE_COPIES
+                if manifest.is_direct() != manifest.direct.is_some() =>
+            {
                 Err(corrupt_error(storage, &name, "the list does not fit its format"))
             }
-            FORMAT..=FORMAT_COPIES => Ok(Some((*number, manifest))),
+            FORMAT_FILES..=FORMAT_ARCHIVE_COPIES => Ok(Some((*number, manifest))),
             _ if manifest.differs_from_checksum => {
                 Err(corrupt_error(storage, &name, "the list differs from its checksum"))
             }
@@ -147,25 +149,27 @@ pub async fn newest_manifest(storage: &ObjectStorage) -> Result<Option<(u64, Buc
             }
         };
     }
-    Err(replaced_error(storage))
+    Err(backup_replaced_error(storage))
 }
 
 /// Whether the storage has a backup, which may be damaged.
-pub async fn exists(storage: &ObjectStorage) -> Result<bool> {
+pub async fn has_backup(storage: &ObjectStorage) -> Result<bool> {
     Ok(!manifest_numbers(storage).await?.is_empty())
 }
 
-/// Like [`newest_manifest`]. Fails if the storage has the backups of another database than the one with the id `database`.
+/// Like [`newest_manifest`]. Fails if the storage has the backups of another database than the one with the id `database_id`.
 pub async fn newest_manifest_for(
     storage: &ObjectStorage,
-    database: &str,
+    database_id: &str,
 ) -> Result<Option<(u64, BucketManifest)>> {
     let found = newest_manifest(storage).await?;
-    let other = found.as_ref().map(|(_, manifest)| manifest.database.as_str());
-    match other.filter(|other| !other.is_empty() && *other != database) {
+    let stored_database_id = found.as_ref().map(|(_, manifest)| manifest.database.as_str());
+    match stored_database_id.filter(|stored_database_id| {
+        !stored_database_id.is_empty() && *stored_database_id != database_id
+    }) {
         None => Ok(found),
-        Some(other) => Err(Error::invalid(format!(
-            "{storage} has the backups of another database, {other}; use another bucket or prefix"
+        Some(stored_database_id) => Err(Error::invalid(format!(
+            "{storage} has the backups of another database, {stored_database_id}; use another bucket or prefix"
         ))),
     }
 }
@@ -181,16 +185,16 @@ async fn manifest_numbers(storage: &ObjectStorage) -> Result<BTreeSet<u64>> {
     Ok(items.iter().filter_map(|item| number(&item.name)).collect())
 }
 
-fn replaced_error(storage: &ObjectStorage) -> Error {
+fn backup_replaced_error(storage: &ObjectStorage) -> Error {
     let detail = format!("{storage}: a new backup has replaced this one meanwhile; try again");
     Error::new(Code::Unavailable, detail)
 }
 
-fn corrupt_error(storage: &ObjectStorage, name: &str, what: &str) -> Error {
-    Error::corrupt(Path::new(&format!("{storage}/{name}")), 0, what)
+fn corrupt_error(storage: &ObjectStorage, name: &str, detail: &str) -> Error {
+    Error::corrupt(Path::new(&format!("{storage}/{name}")), 0, detail)
 }
 
-fn sha256(bytes: &[u8]) -> String {
+fn sha256_hex(bytes: &[u8]) -> String {
     hex(digest(&SHA256, bytes).as_ref())
 }
 
@@ -212,20 +216,20 @@ pub struct BackupUpload<'a> {
 }
 
 /// Uploads a backup folder as the next backup, and returns its number. Its newest state lacks `missing_groups`.
-pub async fn store(
+pub async fn upload_backup_folder(
     storage: &ObjectStorage,
     source: BackupUpload<'_>,
     missing_groups: &[u32],
 ) -> Result<u64> {
     let BackupUpload { folder, hashes, copy_id, database_id, generation, time_us } = source;
     // Find the parts that need no upload: those of the last backup, and those of interrupted runs.
-    let (last, files_before) = match newest_manifest_for(storage, database_id).await? {
+    let (last_number, files_before) = match newest_manifest_for(storage, database_id).await? {
         None => (0, Vec::new()),
         Some((number, manifest)) => {
-            manifest.check_kind(storage, false).map(|()| (number, manifest.files))?
+            manifest.check_same_backup_kind(storage, false).map(|()| (number, manifest.files))?
         }
     };
-    let damaged = damage_marks::confirm_damage(storage).await?;
+    let damaged = damage_marks::confirmed_damaged_objects(storage).await?;
     let mut stored_parts = list_parts(storage).await?;
     stored_parts.retain(|name, _| !damaged.contains(name));
     // A rule of the bucket may have deleted old objects.
@@ -233,46 +237,51 @@ pub async fn store(
     let parts_before = files_before.into_iter().flat_map(|file| file.parts).filter(is_stored);
     let reusable_parts: HashMap<String, FilePart> =
         parts_before.map(|part| (part.sha256.clone(), part)).collect();
-    let number = last + 1;
+    let number = last_number + 1;
     let number_prefix = format!("parts/{number:012}-");
-    let resumable =
+    let resumable_parts =
         stored_parts.keys().filter(|name| name.starts_with(&number_prefix)).filter_map(|name| {
             let (_, sha256) = name.rsplit_once('/')?;
             Some((sha256.to_owned(), name.clone()))
         });
-    let resumable: HashMap<String, String> = resumable.collect();
+    let resumable_parts: HashMap<String, String> = resumable_parts.collect();
     let run_prefix = format!("{number_prefix}{}", random_id()?);
     // Upload the other parts, several at a time.
     let mut files = Vec::new();
     let mut uploads = Vec::new();
-    for (file, (name, parts)) in hashes.files().enumerate() {
+    for (file_index, (name, parts)) in hashes.files().enumerate() {
         files.push(StoredFile { path: name.clone(), parts: Vec::new() });
         let ranges = (0..).step_by(PART_BYTES as usize).zip(parts);
-        uploads
-            .extend(ranges.map(|(offset, hash)| (file, folder.join(name), offset, hash.clone())));
+        uploads.extend(
+            ranges.map(|(offset, hash)| (file_index, folder.join(name), offset, hash.clone())),
+        );
     }
     let reusable_parts = &reusable_parts;
-    let resumable = &resumable;
+    let resumable_parts = &resumable_parts;
     let run_prefix = &run_prefix;
-    let sending = uploads.into_iter().map(|(file, path, offset, hash)| async move {
+    let part_uploads = uploads.into_iter().map(|(file_index, path, offset, hash)| async move {
         if let Some(part) = reusable_parts.get(&hash.sha256) {
-            return Ok::<_, Error>((file, part.clone()));
+            return Ok::<_, Error>((file_index, part.clone()));
         }
         let length = hash.bytes;
         let sha256 = hash.sha256.clone();
-        let bytes = blocking(move || hashes::read_part(&path, offset, &hash)).await?;
-        let object =
-            upload_part(storage, resumable.get(&sha256), format!("{run_prefix}/{sha256}"), bytes)
-                .await?;
-        Ok((file, FilePart { object, bytes: length, sha256 }))
+        let bytes = run_blocking(move || hashes::read_part(&path, offset, &hash)).await?;
+        let object = upload_part(
+            storage,
+            resumable_parts.get(&sha256),
+            format!("{run_prefix}/{sha256}"),
+            bytes,
+        )
+        .await?;
+        Ok((file_index, FilePart { object, bytes: length, sha256 }))
     });
-    let mut sending = stream::iter(sending).buffered(PARTS_AT_ONCE);
-    while let Some((file, part)) = sending.try_next().await? {
-        files[file].parts.push(part);
+    let mut part_uploads = stream::iter(part_uploads).buffered(CONCURRENT_PARTS);
+    while let Some((file_index, part)) = part_uploads.try_next().await? {
+        files[file_index].parts.push(part);
     }
     // Storing the manifest completes the backup.
     let manifest = BucketManifest {
-        format: FORMAT,
+        format: FORMAT_FILES,
         time_us,
         copy: copy_id.to_owned(),
         database: database_id.to_owned(),
@@ -285,7 +294,7 @@ pub async fn store(
     let parts = manifest.files.iter().flat_map(|file| &file.parts);
     let used_parts: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
     commit_backup(storage, number, &manifest, &used_parts).await?;
-    damage_marks::remove(storage, &damaged, &used_parts).await?;
+    damage_marks::remove_for_replaced_objects(storage, &damaged, &used_parts).await?;
     Ok(number)
 }
 
@@ -307,16 +316,16 @@ async fn commit_backup(
     })
 }
 
-fn to_json(value: &impl Serialize) -> Result<Bytes> {
-    let failed = |error| Error::new(Code::Internal, format!("cannot write the list: {error}"));
-    serde_json::to_vec(value).map(Bytes::from).map_err(failed)
+fn to_json_bytes(value: &impl Serialize) -> Result<Bytes> {
+    let to_error = |error| Error::new(Code::Internal, format!("cannot write the list: {error}"));
+    serde_json::to_vec(value).map(Bytes::from).map_err(to_error)
 }
 
 /// A random text for names.
 pub fn random_id() -> Result<String> {
     let mut bytes = [0; 8];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| Error::new(Code::Internal, "the system has no random numbers"))?;
+    let result = SystemRandom::new().fill(&mut bytes);
+    result.map_err(|_| Error::new(Code::Internal, "the system has no random numbers"))?;
     Ok(format!("{:016x}", u64::from_be_bytes(bytes)))
 }
 
@@ -326,20 +335,21 @@ async fn put_manifest(
     number: u64,
     manifest: &BucketManifest,
 ) -> Result<()> {
-    let overtaken = || {
+    let concurrent_backup_error = || {
         let detail = format!("{storage}: another node has stored a backup at the same time");
         Error::new(Code::Unavailable, detail)
     };
     let name = manifest_name(number);
-    let text = checksum::with_checksum(&to_json(manifest)?);
+    let text = checksum::with_checksum(&to_json_bytes(manifest)?);
     // A repeated request finds the object of the first one.
-    if !storage.put_new(&name, text.clone()).await? && storage.get(&name).await? != Some(text) {
-        return Err(overtaken());
+    if !storage.put_if_absent(&name, text.clone()).await? && storage.get(&name).await? != Some(text)
+    {
+        return Err(concurrent_backup_error());
     }
     // If other runs have stored this number and the next one, they have deleted this one, so that it was free again.
     if manifest_numbers(storage).await?.last() != Some(&number) {
         storage.delete(&name).await?;
-        return Err(overtaken());
+        return Err(concurrent_backup_error());
     }
     Ok(())
 }
@@ -361,17 +371,18 @@ async fn upload_part(
     match storage.get(&object).await? {
         Some(found) if found == bytes => Ok(object),
         Some(_) => Err(corrupt_error(storage, &object, "the part differs when it is read back")),
-        None => Err(replaced_error(storage)),
+        None => Err(backup_replaced_error(storage)),
     }
 }
 
 /// Whether the bucket may keep deleted parts. A run does not delete versions, because they are the user's protection
 /// against a server that deletes its backups.
-pub async fn may_keep_deleted(storage: &ObjectStorage) -> bool {
+pub async fn may_keep_deleted_parts(storage: &ObjectStorage) -> bool {
     let Some(bucket) = storage.bucket() else { return false };
     // A marker without a version has no content.
-    let has_content = |stored: &ObjectVersions| stored.is_hidden && !stored.versions.is_empty();
-    match bucket.versions("parts", "").await {
+    let has_content =
+        |stored: &ObjectVersions| stored.is_hidden_by_delete_marker && !stored.versions.is_empty();
+    match bucket.list_versions("parts", "").await {
         Ok(all) => all.iter().flat_map(|all| all.values()).any(has_content),
         Err(_) => true,
     }
@@ -386,16 +397,19 @@ async fn delete_superseded(
     for older in manifest_numbers(storage).await?.range(..number) {
         storage.delete(&manifest_name(*older)).await?;
     }
-    let is_old = |name: &str| {
-        let run = name.strip_prefix("parts/").and_then(|rest| rest.split_once('-'));
-        run.and_then(|(run, _)| run.parse::<u64>().ok()).is_some_and(|run| run <= number)
+    let is_from_this_or_earlier_run = |name: &str| {
+        let run_number = name.strip_prefix("parts/").and_then(|rest| rest.split_once('-'));
+        run_number
+            .and_then(|(run_number, _)| run_number.parse::<u64>().ok())
+            .is_some_and(|run_number| run_number <= number)
     };
     let items = storage.list("parts").await?;
     let names = items.into_iter().map(|item| item.name);
-    let unused: Vec<String> =
-        names.filter(|name| is_old(name) && !used_parts.contains(name.as_str())).collect();
+    let unused: Vec<String> = names
+        .filter(|name| is_from_this_or_earlier_run(name) && !used_parts.contains(name.as_str()))
+        .collect();
     stream::iter(unused.into_iter().map(|name| async move { storage.delete(&name).await }))
-        .buffer_unordered(PARTS_AT_ONCE)
+        .buffer_unordered(CONCURRENT_PARTS)
         .try_collect()
         .await
 }

@@ -15,19 +15,19 @@ use object_store::aws::{
 };
 use object_store::{CredentialProvider, RetryConfig, StaticCredentialProvider};
 
-use crate::PlaceOptions;
+use crate::ObjectStoreOptions;
 use crate::options::first_env_var;
-use crate::s3_transport::{S3Connector, role_failure};
+use crate::s3_transport::{S3Connector, role_credentials_error};
 
-const WEB_TOKEN: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
-const TASK_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-const POD_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
-const METADATA_DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
-const METADATA_URL: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+const WEB_TOKEN_FILE_VAR: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+const ECS_TASK_URI_VAR: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+const EKS_POD_URI_VAR: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const METADATA_DISABLED_VAR: &str = "AWS_EC2_METADATA_DISABLED";
+const METADATA_URL_VAR: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
 
 /// Returns the source of the credentials. This sends no request.
-pub fn provider(
-    options: &PlaceOptions,
+pub fn credential_provider(
+    options: &ObjectStoreOptions,
     timeout: Duration,
     retry: &RetryConfig,
 ) -> Result<AwsCredentialProvider> {
@@ -50,17 +50,18 @@ pub fn provider(
 fn choose_role(
     get_variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(&'static str, AmazonS3Builder)> {
-    let required_variable = |set: &str, name: &str| {
-        get_variable(name)
-            .ok_or_else(|| Error::invalid(format!("{set} is set, but {name} is missing")))
+    let required_variable = |requiring_variable: &str, name: &str| {
+        get_variable(name).ok_or_else(|| {
+            Error::invalid(format!("{requiring_variable} is set, but {name} is missing"))
+        })
     };
     // object_store asks the metadata service whenever it lacks a setting. An empty address excludes this.
     let builder = AmazonS3Builder::new().with_metadata_endpoint("");
-    if let Some(file) = get_variable(WEB_TOKEN) {
+    if let Some(file) = get_variable(WEB_TOKEN_FILE_VAR) {
         let session = get_variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "blockdb".to_owned());
         let mut builder = builder
             .with_config(Setting::WebIdentityTokenFile, file)
-            .with_config(Setting::RoleArn, required_variable(WEB_TOKEN, "AWS_ROLE_ARN")?)
+            .with_config(Setting::RoleArn, required_variable(WEB_TOKEN_FILE_VAR, "AWS_ROLE_ARN")?)
             .with_config(Setting::RoleSessionName, session);
         if let Some(url) =
             get_variable("AWS_ENDPOINT_URL_STS").or_else(|| get_variable("AWS_ENDPOINT_URL"))
@@ -69,12 +70,12 @@ fn choose_role(
         }
         return Ok(("the role in AWS_ROLE_ARN", builder));
     }
-    if let Some(path) = get_variable(TASK_URI) {
+    if let Some(path) = get_variable(ECS_TASK_URI_VAR) {
         let builder = builder.with_config(Setting::ContainerCredentialsRelativeUri, path);
         return Ok(("the role of the task", builder));
     }
-    if let Some(url) = get_variable(POD_URI) {
-        let file = required_variable(POD_URI, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
+    if let Some(url) = get_variable(EKS_POD_URI_VAR) {
+        let file = required_variable(EKS_POD_URI_VAR, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
         // The SDKs refuse such a token too. object_store would panic. It reports itself if the file cannot be read.
         #[allow(clippy::disallowed_methods, reason = "object_store reads the real file")]
         let token = std::fs::read(&file);
@@ -87,15 +88,15 @@ fn choose_role(
             .with_config(Setting::ContainerAuthorizationTokenFile, file);
         return Ok(("the role of the pod", builder));
     }
-    let is_enabled =
-        get_variable(METADATA_DISABLED).map(|value| value.eq_ignore_ascii_case("false"));
-    let builder = match (is_enabled, get_variable(METADATA_URL)) {
+    let is_metadata_enabled =
+        get_variable(METADATA_DISABLED_VAR).map(|value| value.eq_ignore_ascii_case("false"));
+    let builder = match (is_metadata_enabled, get_variable(METADATA_URL_VAR)) {
         (Some(true) | None, Some(url)) => builder.with_metadata_endpoint(url.trim_end_matches('/')),
         (Some(true), None) => AmazonS3Builder::new(),
         (Some(false), _) | (None, None) => {
             return Err(Error::invalid(format!(
                 "no credentials for the bucket; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the pod a \
-                 role, or set {METADATA_DISABLED}=false to use the role of this machine"
+                 role, or set {METADATA_DISABLED_VAR}=false to use the role of this machine"
             )));
         }
     };
@@ -114,7 +115,10 @@ impl CredentialProvider for AwsRole {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        self.provider.get_credential().await.map_err(|error| role_failure(self.name, &error))
+        self.provider
+            .get_credential()
+            .await
+            .map_err(|error| role_credentials_error(self.name, &error))
     }
 }
 
@@ -132,23 +136,32 @@ mod tests {
 
     #[test]
     fn the_role_of_the_machine_is_used_only_if_a_variable_asks_for_it() {
-        let url = (METADATA_URL, "http://127.0.0.1:1");
-        for asking in [url, (METADATA_DISABLED, "false")] {
-            assert_eq!(chosen_role(&[asking]), "the role of the machine");
-            assert_eq!(chosen_role(&[asking, (TASK_URI, "/v2/id")]), "the role of the task");
+        let url = (METADATA_URL_VAR, "http://127.0.0.1:1");
+        for enabling_variable in [url, (METADATA_DISABLED_VAR, "false")] {
+            assert_eq!(chosen_role(&[enabling_variable]), "the role of the machine");
+            assert_eq!(
+                chosen_role(&[enabling_variable, (ECS_TASK_URI_VAR, "/v2/id")]),
+                "the role of the task"
+            );
         }
-        for variables in [&[][..], &[url, (METADATA_DISABLED, "true")], &[("AWS_ROLE_ARN", "a")]] {
+        for variables in
+            [&[][..], &[url, (METADATA_DISABLED_VAR, "true")], &[("AWS_ROLE_ARN", "a")]]
+        {
             let error = chosen_role(variables);
-            assert!(error.contains("AWS_ACCESS_KEY_ID") && error.contains(METADATA_DISABLED));
+            assert!(error.contains("AWS_ACCESS_KEY_ID") && error.contains(METADATA_DISABLED_VAR));
         }
     }
 
     #[test]
     fn a_role_that_lacks_a_variable_is_not_replaced_by_that_of_the_machine() {
-        let machine = (METADATA_DISABLED, "false");
-        assert!(chosen_role(&[machine, (WEB_TOKEN, "/token")]).contains("AWS_ROLE_ARN is missing"));
+        let machine = (METADATA_DISABLED_VAR, "false");
         assert!(
-            chosen_role(&[machine, (POD_URI, "http://127.0.0.1:1")]).contains("FILE is missing")
+            chosen_role(&[machine, (WEB_TOKEN_FILE_VAR, "/token")])
+                .contains("AWS_ROLE_ARN is missing")
+        );
+        assert!(
+            chosen_role(&[machine, (EKS_POD_URI_VAR, "http://127.0.0.1:1")])
+                .contains("FILE is missing")
         );
     }
 
@@ -158,7 +171,9 @@ mod tests {
         let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
         for (text, expected) in [("a.b", "the role of the pod"), ("\n", "has a line end")] {
             std::io::Write::write_all(&mut file.as_file(), text.as_bytes()).unwrap();
-            assert!(chosen_role(&[token, (POD_URI, "http://127.0.0.1:1")]).contains(expected));
+            assert!(
+                chosen_role(&[token, (EKS_POD_URI_VAR, "http://127.0.0.1:1")]).contains(expected)
+            );
         }
     }
 }

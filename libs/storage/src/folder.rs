@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 
 use crate::ObjectInfo;
 use crate::address::TEMP_FILE_PREFIX;
-use crate::runtime::blocking;
+use crate::runtime::run_blocking;
 
 #[derive(Clone, Debug)]
 pub struct FolderStorage {
@@ -31,7 +31,7 @@ pub struct FolderEntries {
     pub objects: Vec<ObjectInfo>,
     pub folders: Vec<String>,
     /// Files that are being written, or whose writer was interrupted.
-    pub unfinished: Vec<String>,
+    pub unfinished_files: Vec<String>,
 }
 
 impl fmt::Display for FolderStorage {
@@ -52,24 +52,25 @@ impl FolderStorage {
 
     /// Returns `unavailable` if the folder of the storage is missing.
     pub fn check_exists(&self) -> Result<()> {
-        let missing =
+        let missing_folder_error =
             || Error::new(Code::Unavailable, "the folder does not exist, or cannot be entered");
-        self.root.is_dir().then_some(()).ok_or_else(missing)
+        self.root.is_dir().then_some(()).ok_or_else(missing_folder_error)
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let path = self.root.join(name);
-        blocking(move || persist_temp_file(write_temp_file(&path, &mut &bytes[..])?, &path)).await
+        run_blocking(move || persist_temp_file(write_temp_file(&path, &mut &bytes[..])?, &path))
+            .await
     }
 
-    pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
+    pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let path = self.root.join(name);
-        blocking(move || {
+        run_blocking(move || {
             if path.try_exists().map_err(|error| Error::storage("reading", &path, error))? {
                 return Ok(false);
             }
             match write_temp_file(&path, &mut &bytes[..])?.persist_noclobber(&path) {
-                Ok(_) => sync_folder(parent(&path)).map(|()| true),
+                Ok(_) => sync_folder(parent_folder(&path)).map(|()| true),
                 Err(error) if error.error.kind() == ErrorKind::AlreadyExists => Ok(false),
                 Err(error) => Err(Error::storage("renaming", &path, error.error)),
             }
@@ -80,7 +81,7 @@ impl FolderStorage {
     pub async fn put_file(&self, name: &str, from: &Path) -> Result<()> {
         let path = self.root.join(name);
         let from = from.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let mut file =
                 File::open(&from).map_err(|error| Error::storage("opening", &from, error))?;
             persist_temp_file(write_temp_file(&path, &mut file)?, &path)
@@ -90,7 +91,7 @@ impl FolderStorage {
 
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>> {
         let path = self.root.join(name);
-        blocking(move || match fs::read(&path) {
+        run_blocking(move || match fs::read(&path) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(Error::storage("reading", &path, error)),
@@ -107,7 +108,7 @@ impl FolderStorage {
             file.take(range.end - range.start).read_to_end(&mut bytes)?;
             Ok((Bytes::from(bytes), length))
         };
-        blocking(move || match File::open(&path).and_then(read) {
+        run_blocking(move || match File::open(&path).and_then(read) {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(Error::storage("reading", &path, error)),
@@ -118,7 +119,7 @@ impl FolderStorage {
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
         let path = self.root.join(name);
         let to = to.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let mut file = match File::open(&path) {
                 Ok(file) => file,
                 Err(error) if is_absent(&error) => return Ok(false),
@@ -134,14 +135,14 @@ impl FolderStorage {
     pub async fn entries(&self, prefix: &str, is_recursive: bool) -> Result<FolderEntries> {
         let root = self.root.clone();
         let prefix = prefix.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let mut entries = FolderEntries::default();
-            let mut next = Some(prefix);
-            while let Some(folder) = next {
+            let mut next_folder = Some(prefix);
+            while let Some(folder) = next_folder {
                 let path = root.join(&folder);
                 list_folder(&path, &folder, &mut entries)
                     .map_err(|error| Error::storage("listing", &path, error))?;
-                next = entries.folders.pop_if(|_| is_recursive);
+                next_folder = entries.folders.pop_if(|_| is_recursive);
             }
             Ok(entries)
         })
@@ -151,8 +152,8 @@ impl FolderStorage {
     /// Empty folders stay, because another process may be about to create a file in them.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
-        blocking(move || match fs::remove_file(&path) {
-            Ok(()) => sync_folder(parent(&path)),
+        run_blocking(move || match fs::remove_file(&path) {
+            Ok(()) => sync_folder(parent_folder(&path)),
             Err(error) if is_absent(&error) => Ok(()),
             Err(error) => Err(Error::storage("deleting", &path, error)),
         })
@@ -174,8 +175,8 @@ fn list_folder(path: &Path, name: &str, found: &mut FolderEntries) -> io::Result
     for entry in entries {
         let entry = entry?;
         // `put` never creates a name that is not Unicode.
-        let Ok(part) = entry.file_name().into_string() else { continue };
-        let name = if name.is_empty() { part.clone() } else { format!("{name}/{part}") };
+        let Ok(file_name) = entry.file_name().into_string() else { continue };
+        let name = if name.is_empty() { file_name.clone() } else { format!("{name}/{file_name}") };
         let metadata = match fs::metadata(entry.path()) {
             // Deleted or renamed since the folder was read.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -183,8 +184,8 @@ fn list_folder(path: &Path, name: &str, found: &mut FolderEntries) -> io::Result
         };
         if metadata.is_dir() {
             found.folders.push(name);
-        } else if part.starts_with(TEMP_FILE_PREFIX) {
-            found.unfinished.push(name);
+        } else if file_name.starts_with(TEMP_FILE_PREFIX) {
+            found.unfinished_files.push(name);
         } else {
             found.objects.push(ObjectInfo {
                 name,
@@ -197,13 +198,13 @@ fn list_folder(path: &Path, name: &str, found: &mut FolderEntries) -> io::Result
 }
 
 /// The folder of `path`.
-pub fn parent(path: &Path) -> &Path {
+pub fn parent_folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Creates an empty file with another name in the folder of `path`. It is deleted unless it is passed to [`persist_temp_file`].
 pub fn create_temp_file(path: &Path) -> Result<NamedTempFile> {
-    let folder = parent(path);
+    let folder = parent_folder(path);
     create_folder(folder)?;
     let mut builder = tempfile::Builder::new();
     // The umask decides who can read the file, as for other files.
@@ -216,15 +217,15 @@ pub fn create_temp_file(path: &Path) -> Result<NamedTempFile> {
 /// Writes and syncs the content of a file for `path`, without its final name.
 fn write_temp_file(path: &Path, content: &mut impl Read) -> Result<NamedTempFile> {
     let mut file = create_temp_file(path)?;
-    let written = io::copy(content, file.as_file_mut()).and_then(|_| file.as_file().sync_all());
-    written.map_err(|error| Error::storage("writing", path, error))?;
+    let result = io::copy(content, file.as_file_mut()).and_then(|_| file.as_file().sync_all());
+    result.map_err(|error| Error::storage("writing", path, error))?;
     Ok(file)
 }
 
 /// Gives a synced file its final name.
 pub fn persist_temp_file(file: NamedTempFile, path: &Path) -> Result<()> {
     file.persist(path).map_err(|error| Error::storage("renaming", path, error.error))?;
-    sync_folder(parent(path))
+    sync_folder(parent_folder(path))
 }
 
 /// Creates a folder and those above it, durably.
@@ -232,7 +233,7 @@ pub fn create_folder(folder: &Path) -> Result<()> {
     if folder.is_dir() {
         return Ok(());
     }
-    let parent_folder = parent(folder);
+    let parent_folder = parent_folder(folder);
     // `.` is its own parent, and `is_dir` fails for it if this user may not enter it.
     if parent_folder != folder {
         create_folder(parent_folder)?;
@@ -240,7 +241,7 @@ pub fn create_folder(folder: &Path) -> Result<()> {
     match fs::create_dir(folder) {
         // Another call has created it.
         Err(error) if error.kind() == ErrorKind::AlreadyExists && folder.is_dir() => {}
-        created => created.map_err(|error| Error::storage("creating a folder", folder, error))?,
+        result => result.map_err(|error| Error::storage("creating a folder", folder, error))?,
     }
     sync_folder(parent_folder)
 }

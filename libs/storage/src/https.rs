@@ -32,20 +32,21 @@ pub(crate) struct HttpsPool {
     pub pool: legacy::Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
     /// The problem with the certificate authorities, if there is one. It is not an error yet, because `http://` needs
     /// no authority, and those that were read may be enough.
-    roots_problem: Option<Arc<str>>,
+    root_certificates_problem: Option<Arc<str>>,
 }
 
 impl HttpsPool {
     /// The end of a message about a connection to `url` that has failed. It is empty if the authorities cannot be the
     /// cause.
-    pub fn roots_hint(&self, url: &Uri) -> String {
-        let problem = self.roots_problem.as_ref().filter(|_| url.scheme_str() == Some("https"));
+    pub fn root_certificates_hint(&self, url: &Uri) -> String {
+        let problem =
+            self.root_certificates_problem.as_ref().filter(|_| url.scheme_str() == Some("https"));
         problem.map(|problem| format!("; {problem}")).unwrap_or_default()
     }
 }
 
 /// Reads the trusted certificate authorities. Also returns a sentence if some cannot be read, or if there are none.
-fn load_roots() -> (RootCertStore, Option<String>) {
+fn load_root_certificates() -> (RootCertStore, Option<String>) {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     roots.add_parsable_certificates(found.certs);
@@ -65,21 +66,21 @@ fn load_roots() -> (RootCertStore, Option<String>) {
 
 /// Adds the certificate authorities in the PEM file `path` to `roots`.
 fn add_authorities(roots: &mut RootCertStore, path: &Path) -> Result<()> {
-    let refuse = |why: &dyn std::fmt::Display| {
+    let unreadable_error = |reason: &dyn std::fmt::Display| {
         let path = path.display();
-        Error::invalid(format!("the certificate authorities in {path} cannot be read: {why}"))
+        Error::invalid(format!("the certificate authorities in {path} cannot be read: {reason}"))
     };
     let found =
         CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match roots.add_parsable_certificates(found.map_err(|error| refuse(&error))?) {
-        (0, _) => Err(refuse(&"the file has no certificate in the PEM format")),
+    match roots.add_parsable_certificates(found.map_err(|error| unreadable_error(&error))?) {
+        (0, _) => Err(unreadable_error(&"the file has no certificate in the PEM format")),
         _ => Ok(()),
     }
 }
 
 /// Creates a pool that waits `timeout` for a new connection. It also trusts the authorities in the file `ca_file`.
-pub(crate) fn client(timeout: Duration, ca_file: Option<&Path>) -> Result<HttpsPool> {
-    let (mut roots, roots_problem) = load_roots();
+pub(crate) fn new_pool(timeout: Duration, ca_file: Option<&Path>) -> Result<HttpsPool> {
+    let (mut roots, roots_problem) = load_root_certificates();
     ca_file.iter().try_for_each(|path| add_authorities(&mut roots, path))?;
     let roots_problem = roots_problem.filter(|_| ca_file.is_none());
     let tls = ClientConfig::builder_with_provider(crypto_provider())
@@ -98,7 +99,10 @@ pub(crate) fn client(timeout: Duration, ca_file: Option<&Path>) -> Result<HttpsP
         .wrap_connector(tcp);
     let mut builder = legacy::Client::builder(TokioExecutor::new());
     builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-    Ok(HttpsPool { pool: builder.build(https), roots_problem: roots_problem.map(Arc::from) })
+    Ok(HttpsPool {
+        pool: builder.build(https),
+        root_certificates_problem: roots_problem.map(Arc::from),
+    })
 }
 
 /// The cryptography of TLS, for this client and for the server.
@@ -121,11 +125,13 @@ pub fn parse_url(text: &str) -> Option<Uri> {
 /// The end of a message about a connection that has failed. It is empty unless the environment names a proxy.
 pub(crate) fn proxy_hint() -> String {
     let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
-    let set = names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
-    set.map(|name| {
-        format!("; {name} is set, but BlockDB uses no proxy and needs a direct connection")
-    })
-    .unwrap_or_default()
+    let proxy_variable =
+        names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
+    proxy_variable
+        .map(|name| {
+            format!("; {name} is set, but BlockDB uses no proxy and needs a direct connection")
+        })
+        .unwrap_or_default()
 }
 
 /// Sends short messages with the method POST. Clones share their connections.
@@ -139,7 +145,7 @@ pub struct PostClient {
 impl PostClient {
     /// A client that waits `timeout` for each response.
     pub fn new(timeout: Duration) -> Result<Self> {
-        Ok(PostClient { client: client(timeout, None)?, timeout, authorization: None })
+        Ok(PostClient { client: new_pool(timeout, None)?, timeout, authorization: None })
     }
 
     /// A client that sends this header `Authorization` with each request.
@@ -167,7 +173,7 @@ impl PostClient {
         let exchange = async {
             let response = self.client.pool.request(request).await.map_err(|error| {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-                format!("{error}{cause}{}{}", self.client.roots_hint(url), proxy_hint())
+                format!("{error}{cause}{}{}", self.client.root_certificates_hint(url), proxy_hint())
             })?;
             let status = response.status().as_u16();
             let body = response.into_body();

@@ -8,13 +8,13 @@
 //! A storage holds objects: named sequences of bytes. An object is complete or absent, also after a crash.
 //!
 //! ```
-//! # use blockdb_storage::{ObjectStorage, PlaceOptions};
+//! # use blockdb_storage::{ObjectStorage, ObjectStoreOptions};
 //! # tokio::runtime::Runtime::new()?.block_on(async {
 //! # let folder = tempfile::tempdir()?;
 //! # let address = folder.path().to_str().expect("the path is Unicode");
-//! let storage = ObjectStorage::open(address, &PlaceOptions::default())?;
-//! assert!(storage.put_new("orders/12", "a checkpoint".into()).await?);
-//! assert!(!storage.put_new("orders/12", "another one".into()).await?);
+//! let storage = ObjectStorage::open(address, &ObjectStoreOptions::default())?;
+//! assert!(storage.put_if_absent("orders/12", "a checkpoint".into()).await?);
+//! assert!(!storage.put_if_absent("orders/12", "another one".into()).await?);
 //! assert_eq!(storage.get("orders/12").await?, Some("a checkpoint".into()));
 //! # Ok::<_, Box<dyn std::error::Error>>(())
 //! # }).map_err(|error| error.to_string())?;
@@ -24,8 +24,11 @@
 mod address;
 mod archive;
 pub mod backup;
+pub mod backup_successor;
+mod crashed_folder_check;
 mod credentials;
 mod folder;
+mod http_checkpoints;
 pub mod https;
 mod options;
 mod published;
@@ -36,13 +39,10 @@ pub mod runtime;
 mod s3;
 mod s3_transport;
 mod signed_client;
-pub mod successor;
 #[cfg(test)]
 mod tests;
-mod unrecovered;
 mod verify_published;
 mod versions;
-mod web;
 
 use std::fmt;
 use std::ops::Range;
@@ -52,14 +52,16 @@ use std::time::SystemTime;
 use blockdb::{Error, Result};
 use bytes::Bytes;
 
-pub use address::folder_of;
-use address::{StorageAddress, check_name, check_stored_name, folder_name};
+pub use address::folder_from_file_url;
+use address::{StorageAddress, check_name, check_name_allowing_temp, normalize_folder_name};
 pub use archive::{check_archive, check_archive_with, options, probe_archive, with_archives};
 pub use backup::verify_backup;
 use folder::FolderStorage;
-pub use options::PlaceOptions;
-pub use published::{Published, PublishedReport, name_of};
-pub use publishing::{latest, publish, publish_copy};
+pub use options::ObjectStoreOptions;
+pub use published::{PublishedCheckpoints, PublishedReport, checkpoint_object_name};
+pub use publishing::{
+    publish_signed_checkpoint, publish_without_updating_latest, read_latest_checkpoint,
+};
 pub use restore::{RestoreOptions, restore};
 use s3::S3Storage;
 pub use verify_published::{PublishedOptions, verify_published};
@@ -88,27 +90,27 @@ pub struct ObjectInfo {
 impl ObjectStorage {
     /// Opens the storage at `address`: the path of a folder, `file:///path` or `s3://bucket/prefix`. This only checks
     /// the address and the options. The first call of another method connects to the storage, or creates the folder.
-    pub fn open(address: &str, options: &PlaceOptions) -> Result<ObjectStorage> {
-        ObjectStorage::with_retries(address, options, s3::RETRIES)
+    pub fn open(address: &str, options: &ObjectStoreOptions) -> Result<ObjectStorage> {
+        ObjectStorage::open_with_retries(address, options, s3::RETRIES)
     }
 
     /// [`ObjectStorage::open`] with this limit for the retries of a request.
-    fn with_retries(
+    fn open_with_retries(
         address: &str,
-        options: &PlaceOptions,
+        options: &ObjectStoreOptions,
         retries: usize,
     ) -> Result<ObjectStorage> {
-        let kind = match StorageAddress::parse(address)? {
+        let backend = match StorageAddress::parse(address)? {
             StorageAddress::Folder(_) if options.retain_days.is_some() => {
-                let why = "a folder cannot retain objects; use an S3 bucket with object lock, or omit the retention";
-                return Err(Error::invalid(format!("{address}: {why}")));
+                let reason = "a folder cannot retain objects; use an S3 bucket with object lock, or omit the retention";
+                return Err(Error::invalid(format!("{address}: {reason}")));
             }
             StorageAddress::Folder(root) => StorageBackend::Folder(FolderStorage::new(root)),
             StorageAddress::Bucket { bucket, prefix } => {
                 StorageBackend::Bucket(S3Storage::open(&bucket, &prefix, options, retries)?)
             }
         };
-        Ok(ObjectStorage(kind))
+        Ok(ObjectStorage(backend))
     }
 
     /// Stores an object, and replaces one of this name.
@@ -121,11 +123,11 @@ impl ObjectStorage {
     }
 
     /// Stores an object if there is none of this name. Otherwise it returns false and changes nothing.
-    pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
+    pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<bool> {
         check_name(name)?;
         match &self.0 {
-            StorageBackend::Folder(folder) => folder.put_new(name, bytes).await,
-            StorageBackend::Bucket(bucket) => bucket.put_new(name, bytes).await,
+            StorageBackend::Folder(folder) => folder.put_if_absent(name, bytes).await,
+            StorageBackend::Bucket(bucket) => bucket.put_if_absent(name, bytes).await,
         }
     }
 
@@ -170,7 +172,7 @@ impl ObjectStorage {
 
     /// All objects whose names begin with `prefix/`, sorted by name. An empty `prefix` lists the whole storage.
     pub async fn list(&self, prefix: &str) -> Result<Vec<ObjectInfo>> {
-        let prefix = folder_name(prefix)?;
+        let prefix = normalize_folder_name(prefix)?;
         let mut items = match &self.0 {
             StorageBackend::Folder(folder) => folder.entries(prefix, true).await?.objects,
             StorageBackend::Bucket(bucket) => bucket.list(prefix).await?,
@@ -182,11 +184,11 @@ impl ObjectStorage {
     /// The folders directly in `prefix`, with their full names and sorted. An empty `prefix` means the whole storage.
     /// The objects in these folders are not listed, so their number does not matter. In a file system, a folder can be
     /// empty.
-    pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
-        let prefix = folder_name(prefix)?;
+    pub async fn list_folders(&self, prefix: &str) -> Result<Vec<String>> {
+        let prefix = normalize_folder_name(prefix)?;
         let mut names = match &self.0 {
             StorageBackend::Folder(folder) => folder.entries(prefix, false).await?.folders,
-            StorageBackend::Bucket(bucket) => bucket.folders(prefix).await?,
+            StorageBackend::Bucket(bucket) => bucket.list_folders(prefix).await?,
         };
         names.sort_unstable();
         names.dedup();
@@ -198,10 +200,10 @@ impl ObjectStorage {
     ///
     /// In a bucket, these are deleted objects that have left versions or a delete marker. In a folder, they are the
     /// temporary files of writes. A write that is still running fails if its file is deleted.
-    pub async fn list_leftovers(&self, prefix: &str) -> Result<Vec<String>> {
-        let prefix = folder_name(prefix)?;
+    pub async fn list_unlisted_remnants(&self, prefix: &str) -> Result<Vec<String>> {
+        let prefix = normalize_folder_name(prefix)?;
         let mut names = match &self.0 {
-            StorageBackend::Folder(folder) => folder.entries(prefix, true).await?.unfinished,
+            StorageBackend::Folder(folder) => folder.entries(prefix, true).await?.unfinished_files,
             StorageBackend::Bucket(bucket) => bucket.list_leftovers(prefix).await?,
         };
         names.sort_unstable();
@@ -241,9 +243,9 @@ impl ObjectStorage {
     }
 
     /// Like [`ObjectStorage::delete`], but a bucket with versions does not keep the content either. This fails if a version is
-    /// left, for example because of object lock. It also accepts the names that [`ObjectStorage::list_leftovers`] returns.
+    /// left, for example because of object lock. It also accepts the names that [`ObjectStorage::list_unlisted_remnants`] returns.
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
-        check_stored_name(name)?;
+        check_name_allowing_temp(name)?;
         match &self.0 {
             StorageBackend::Folder(folder) => folder.delete(name).await,
             StorageBackend::Bucket(bucket) => bucket.delete_versions(name).await,

@@ -5,19 +5,19 @@ use std::time::Duration;
 use std::{env, fmt};
 
 use blockdb::hosting::system::{RealVfs, read_if_exists};
-use blockdb::hosting::text::decode;
+use blockdb::hosting::text::decode_text;
 use blockdb::{Error, Result};
 use object_store::aws::AwsCredential;
 
 /// The endpoint that names Amazon's service, also if the environment names another one.
-pub(crate) const AMAZON: &str = "amazon";
+pub(crate) const AMAZON_ENDPOINT_NAME: &str = "amazon";
 /// A file of credentials has a few lines.
 const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 
 /// Options of [`ObjectStorage::open`](crate::ObjectStorage::open). Each is for buckets. The variables of AWS in the
 /// environment replace those that are `None`.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct PlaceOptions {
+pub struct ObjectStoreOptions {
     /// The URL of an S3-compatible service. Otherwise `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or that of Amazon.
     pub endpoint: Option<String>,
     /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`. If the service names another one, that
@@ -43,9 +43,9 @@ pub struct PlaceOptions {
     pub timeout: Option<Duration>,
 }
 
-impl fmt::Debug for PlaceOptions {
+impl fmt::Debug for ObjectStoreOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PlaceOptions")
+        f.debug_struct("ObjectStoreOptions")
             .field("endpoint", &self.endpoint)
             .field("region", &self.region)
             .field("retain_days", &self.retain_days)
@@ -59,29 +59,34 @@ pub(crate) fn first_env_var(names: &[&str]) -> Option<String> {
     names.iter().find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
-impl PlaceOptions {
+impl ObjectStoreOptions {
     /// The endpoint, the region and the certificate authorities that the variables of AWS name. It has no credentials.
-    pub fn from_environment() -> PlaceOptions {
-        PlaceOptions {
+    pub fn from_environment() -> ObjectStoreOptions {
+        ObjectStoreOptions {
             endpoint: first_env_var(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
             region: first_env_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
             authority_file: first_env_var(&["AWS_CA_BUNDLE"]).map(PathBuf::from),
-            ..PlaceOptions::default()
+            ..ObjectStoreOptions::default()
         }
     }
 
     pub(crate) fn authority_file(&self) -> Option<PathBuf> {
-        self.authority_file.clone().or_else(|| PlaceOptions::from_environment().authority_file)
+        self.authority_file
+            .clone()
+            .or_else(|| ObjectStoreOptions::from_environment().authority_file)
     }
 
     /// The URL of the service, if it is not Amazon's.
     pub(crate) fn endpoint(&self) -> Option<String> {
         let configured = self.endpoint.clone();
-        configured.or_else(|| PlaceOptions::from_environment().endpoint).filter(|it| it != AMAZON)
+        configured
+            .or_else(|| ObjectStoreOptions::from_environment().endpoint)
+            .filter(|it| it != AMAZON_ENDPOINT_NAME)
     }
 
     pub(crate) fn region(&self) -> String {
-        let configured = self.region.clone().or_else(|| PlaceOptions::from_environment().region);
+        let configured =
+            self.region.clone().or_else(|| ObjectStoreOptions::from_environment().region);
         configured.unwrap_or_else(|| "us-east-1".to_owned())
     }
 
@@ -118,18 +123,18 @@ fn read_access_key(path: &Path) -> Result<AwsCredential> {
         Error::invalid(format!("the file of credentials cannot be read: {}", error.detail()))
     })?;
     let bytes = bytes.ok_or_else(|| Error::invalid("the file of credentials does not exist"))?;
-    let text = decode(&bytes)?;
-    let values = |variable_name: &str| -> Vec<String> {
+    let text = decode_text(&bytes)?;
+    let values_of = |variable_name: &str| -> Vec<String> {
         let lines = text.lines().filter_map(|line| line.split_once('='));
         let lines = lines.filter(|(name, _)| name.trim().eq_ignore_ascii_case(variable_name));
         let values = lines.map(|(_, value)| value.trim().trim_matches(['"', '\'']).to_owned());
         values.filter(|value| !value.is_empty()).collect()
     };
-    match (&values("AWS_ACCESS_KEY_ID")[..], &values("AWS_SECRET_ACCESS_KEY")[..]) {
+    match (&values_of("AWS_ACCESS_KEY_ID")[..], &values_of("AWS_SECRET_ACCESS_KEY")[..]) {
         ([key_id], [secret_key]) => Ok(AwsCredential {
             key_id: key_id.clone(),
             secret_key: secret_key.clone(),
-            token: values("AWS_SESSION_TOKEN").pop(),
+            token: values_of("AWS_SESSION_TOKEN").pop(),
         }),
         _ => Err(Error::invalid(format!(
             "{} has no access key, or several; write one line AWS_ACCESS_KEY_ID=... and one line AWS_SECRET_ACCESS_KEY=...",

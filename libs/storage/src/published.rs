@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::operation::text::unhex;
-use blockdb::api::trust::keep_evidence;
+use blockdb::api::trust::save_evidence;
 use blockdb::hosting::system::Host;
 use blockdb::proof::history::{
     compare_in_history, given_up_log, needs_proof, replaced_log, second_history,
@@ -25,23 +25,23 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use tokio::runtime::Runtime;
 
+use crate::http_checkpoints::WebSource;
 use crate::runtime::new_runtime;
 use crate::versions::ObjectVersions;
-use crate::web::WebSource;
-use crate::{ObjectStorage, PlaceOptions, unrecovered};
+use crate::{ObjectStorage, ObjectStoreOptions, crashed_folder_check};
 
 /// The collection with settings, schemas and keys.
-const SYSTEM: &str = "_system";
+const SYSTEM_COLLECTION: &str = "_system";
 const CHECKPOINT_SUFFIX: &str = ".checkpoint";
 /// The name of the copy of the newest checkpoint of a log.
-pub const LATEST: &str = "latest";
+pub const LATEST_OBJECT: &str = "latest";
 /// Checkpoints that are read at the same time.
-const READS_AT_ONCE: usize = 16;
+const CONCURRENT_READS: usize = 16;
 /// Checkpoints that are in memory at the same time.
 const BATCH_CHECKPOINTS: usize = 1024;
 
 /// The name of the object with a checkpoint.
-pub fn name_of(checkpoint: &Checkpoint) -> String {
+pub fn checkpoint_object_name(checkpoint: &Checkpoint) -> String {
     format!("{}/{:020}{CHECKPOINT_SUFFIX}", escape_origin(&checkpoint.origin), checkpoint.size)
 }
 
@@ -59,12 +59,12 @@ pub fn escape_origin(origin: &str) -> String {
 }
 
 /// Reverses [`escape_origin`].
-fn unescape(name: &str) -> Cow<'_, str> {
+fn unescape_origin(name: &str) -> Cow<'_, str> {
     percent_decode_str(name).decode_utf8_lossy()
 }
 
 /// The published logs with the name of `origin`.
-fn logs_of_name<'a>(
+fn logs_with_same_name<'a>(
     logs: &'a ObjectsByOrigin,
     origin: &'a str,
 ) -> impl Iterator<Item = (&'a String, &'a Vec<String>)> {
@@ -85,8 +85,9 @@ fn reserved_collections(db: &Db) -> Result<Vec<blockdb::CollectionInfo>> {
 
 /// The origins that are asked for where nothing can be listed: `origin`, the first log of its name, and its
 /// neighbours.
-fn guessed_logs(origin: &str) -> BTreeSet<String> {
+fn candidate_origins(origin: &str) -> BTreeSet<String> {
     let log = LogName::of(origin);
+    // The `number` of a log is its log generation.
     let numbers = [1, log.number.max(2) - 1, log.number, log.number.saturating_add(1)];
     numbers.map(|number| LogName { number, ..log }.to_string()).into()
 }
@@ -135,17 +136,17 @@ type ObjectsByOrigin = BTreeMap<String, Vec<String>>;
 ///
 /// ```no_run
 /// use blockdb::Db;
-/// use blockdb_storage::{PlaceOptions, Published};
+/// use blockdb_storage::{ObjectStoreOptions, PublishedCheckpoints};
 ///
 /// // First, because the database may grow meanwhile.
-/// let published = Published::list("s3://audit/checkpoints", &PlaceOptions::default())?;
+/// let published = PublishedCheckpoints::list("s3://audit/checkpoints", &ObjectStoreOptions::default())?;
 /// let db = Db::open("./blockdb-data")?;
 /// let checked = published.check(&db, None, None, "orders-audit")?;
 /// println!("{} checkpoints are in the logs", checked.checkpoints);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Debug)]
-pub struct Published {
+pub struct PublishedCheckpoints {
     source: CheckpointSource,
     runtime: Runtime,
     /// Empty if the source cannot be listed.
@@ -165,14 +166,14 @@ pub struct PublishedReport {
     pub not_checked: Vec<String>,
 }
 
-impl Published {
+impl PublishedCheckpoints {
     /// Lists the checkpoints in the storage at `address`. Returns `not_found` if there are none. The address can also
     /// be that of a web server or a public bucket, as `https://audit.example.com/checkpoints`. It cannot be listed, so
-    /// [`Published::check`] reads the newest checkpoint of each log there.
-    pub fn list(address: &str, options: &PlaceOptions) -> Result<Published> {
+    /// [`PublishedCheckpoints::check`] reads the newest checkpoint of each log there.
+    pub fn list(address: &str, options: &ObjectStoreOptions) -> Result<PublishedCheckpoints> {
         let runtime = new_runtime()?;
         if let Some(web) = WebSource::open(address)? {
-            return Ok(Published {
+            return Ok(PublishedCheckpoints {
                 source: CheckpointSource::Web(web),
                 runtime,
                 logs: ObjectsByOrigin::new(),
@@ -181,7 +182,7 @@ impl Published {
         }
         let storage = ObjectStorage::open(address, options)?;
         let versions = match storage.bucket() {
-            Some(bucket) => runtime.block_on(bucket.versions("", CHECKPOINT_SUFFIX))?,
+            Some(bucket) => runtime.block_on(bucket.list_versions("", CHECKPOINT_SUFFIX))?,
             None => None,
         };
         let names: Vec<String> = match &versions {
@@ -196,7 +197,7 @@ impl Published {
         }
         match logs.is_empty() {
             true => Err(Error::new(Code::NotFound, format!("{storage} has no checkpoints"))),
-            false => Ok(Published {
+            false => Ok(PublishedCheckpoints {
                 source: CheckpointSource::Storage(storage),
                 runtime,
                 logs,
@@ -216,10 +217,10 @@ impl Published {
         db: &Db,
         name: Option<&str>,
         keys: Option<&VerifierKeys>,
-        evidence: impl Into<PathBuf>,
+        evidence_path_prefix: impl Into<PathBuf>,
     ) -> Result<PublishedReport> {
         // Choose the keys and the collections, and note what this check cannot cover.
-        let evidence = evidence.into();
+        let evidence = evidence_path_prefix.into();
         let uses_database_keys = keys.is_none();
         let keys = match keys {
             Some(keys) => keys.clone(),
@@ -229,64 +230,66 @@ impl Published {
             Some(name) => BTreeSet::from([name.to_owned()]),
             None => {
                 let all = db.collections("")?.into_iter().chain(reserved_collections(db)?);
-                all.map(|info| info.name).chain([SYSTEM.to_owned()]).collect()
+                all.map(|info| info.name).chain([SYSTEM_COLLECTION.to_owned()]).collect()
             }
         };
         let mut report = PublishedReport::default();
         if uses_database_keys {
-            let what = "the verifier keys: those of the database were used";
-            report.not_checked.push(what.to_owned());
+            let description = "the verifier keys: those of the database were used";
+            report.not_checked.push(description.to_owned());
         }
         let is_bucket = matches!(&self.source, CheckpointSource::Storage(storage) if storage.bucket().is_some());
         if is_bucket && self.versions.is_none() {
-            let what = "replaced or deleted checkpoints: this service does not list versions";
-            report.not_checked.push(what.to_owned());
+            let description =
+                "replaced or deleted checkpoints: this service does not list versions";
+            report.not_checked.push(description.to_owned());
         }
         // Find the origin of each collection, and the checkpoints that were published.
-        let mut live = BTreeMap::new();
+        let mut live_origins = BTreeMap::new();
         for name in names {
             match db.collection(&name).origin() {
                 Err(error) if error.code() == Code::PermissionDenied => {
                     report.not_checked.push(format!("{name}: {}", error.detail()));
                 }
-                origin => drop(live.insert(escape_origin(&origin?), name)),
+                origin => drop(live_origins.insert(escape_origin(&origin?), name)),
             }
         }
-        let newest;
+        let newest_checkpoints;
         let (logs, db) = match &self.source {
             CheckpointSource::Storage(_) => (&self.logs, db.clone()),
             CheckpointSource::Web(web) => {
-                let what = "earlier checkpoints and logs: this address has no list, and only shows the newest checkpoint of each log";
-                report.not_checked.push(what.to_owned());
-                newest = self.fetch_newest(
+                let description = "earlier checkpoints and logs: this address has no list, and only shows the newest checkpoint of each log";
+                report.not_checked.push(description.to_owned());
+                newest_checkpoints = self.fetch_newest(
                     web,
-                    live.keys().flat_map(|origin| guessed_logs(origin)).collect(),
+                    live_origins.keys().flat_map(|origin| candidate_origins(origin)).collect(),
                 )?;
                 // They can be newer than the state that `db` shows.
-                (&newest, db.refreshed()?)
+                (&newest_checkpoints, db.refreshed()?)
             }
         };
         // Check each published log against the collection of its name.
-        for (origin, name) in &live {
-            let before = report.checkpoints;
-            for (published, objects) in logs_of_name(logs, origin) {
-                if let Some(why) = self.skip_reason(published, origin, &keys)? {
-                    report.not_checked.push(why);
+        for (origin, name) in &live_origins {
+            let checkpoints_before = report.checkpoints;
+            for (published_origin, objects) in logs_with_same_name(logs, origin) {
+                if let Some(reason) = self.skip_reason(published_origin, origin, &keys)? {
+                    report.not_checked.push(reason);
                     continue;
                 }
-                self.check_log(&db, name, published == origin, objects, &keys, &evidence)?;
+                self.check_log(&db, name, published_origin == origin, objects, &keys, &evidence)?;
                 report.logs += 1;
                 report.checkpoints += objects.len() as u64;
             }
-            if report.checkpoints == before {
+            if report.checkpoints == checkpoints_before {
                 report.not_checked.push(format!("{name}: no checkpoint was published"));
             }
         }
         // The log of `_system` records that a collection was dropped.
-        let database = live.keys().next().and_then(|origin| origin.rsplit_once('/'));
+        let database = live_origins.keys().next().and_then(|origin| origin.rsplit_once('/'));
         let database = database.map(|(database, _)| format!("{database}/"));
-        let names: BTreeSet<&str> = live.keys().map(|origin| LogName::of(origin).name).collect();
-        let is_gone = |origin: &&String| {
+        let names: BTreeSet<&str> =
+            live_origins.keys().map(|origin| LogName::of(origin).name).collect();
+        let is_unlisted = |origin: &&String| {
             let is_same_database =
                 database.as_ref().is_some_and(|database| origin.starts_with(database));
             is_same_database && !names.contains(LogName::of(origin).name)
@@ -296,11 +299,11 @@ impl Published {
             return Err(Error::new(Code::NotFound, detail));
         }
         if name.is_none() {
-            report.not_checked.extend(logs.keys().filter(is_gone).map(|origin| {
+            report.not_checked.extend(logs.keys().filter(is_unlisted).map(|origin| {
                 format!("{origin}: published, but no such collection is listed: it was dropped, or the token may not see it")
             }));
         }
-        self.check_not_deleted(live.keys())?;
+        self.check_not_deleted(live_origins.keys())?;
         Ok(report)
     }
 
@@ -308,7 +311,7 @@ impl Published {
     fn check_not_deleted<'a>(&self, origins: impl Iterator<Item = &'a String>) -> Result<()> {
         let Some(versions) = &self.versions else { return Ok(()) };
         let mut objects = origins
-            .flat_map(|origin| logs_of_name(&self.logs, origin))
+            .flat_map(|origin| logs_with_same_name(&self.logs, origin))
             .flat_map(|(_, objects)| objects);
         let is_deleted = |object: &&String| {
             versions.get(*object).is_some_and(|it| !it.delete_markers.is_empty())
@@ -322,46 +325,48 @@ impl Published {
         Err(Error::new(Code::IntegrityViolation, detail))
     }
 
-    /// Why the log `published` is not compared with the log `live_origin` of the same name. Both origins are escaped.
+    /// Why the log `published_origin` is not compared with the log `live_origin` of the same name. Both origins are escaped.
     /// Fails if it has replaced the live log.
     fn skip_reason(
         &self,
-        published: &str,
+        published_origin: &str,
         live_origin: &str,
         keys: &VerifierKeys,
     ) -> Result<Option<String>> {
-        let published = unescape(published);
-        let live_origin = unescape(live_origin);
-        let other = LogName::of(&published);
-        let log = LogName::of(&live_origin);
-        if keys.has_given_up(log) {
+        let published_origin = unescape_origin(published_origin);
+        let live_origin = unescape_origin(live_origin);
+        let published_log = LogName::of(&published_origin);
+        let live_log = LogName::of(&live_origin);
+        // The keys record decisions of their owner: a log is given up if an earlier log was accepted instead of it,
+        // and two logs are separated if they were accepted as different histories.
+        if keys.has_given_up(live_log) {
             return Err(given_up_log(&live_origin));
         }
-        if other.number > log.number && !keys.has_given_up(other) {
-            return Err(
-                replaced_log(&live_origin, &published).note(format!("it is in {}", self.source))
-            );
+        if published_log.number > live_log.number && !keys.has_given_up(published_log) {
+            return Err(replaced_log(&live_origin, &published_origin)
+                .note(format!("it is in {}", self.source)));
         }
-        let is_accepted = other != log && keys.separates(other, log);
-        Ok(is_accepted.then(|| format!("{published}: you have accepted a later log instead")))
+        let is_accepted = published_log != live_log && keys.separates(published_log, live_log);
+        Ok(is_accepted
+            .then(|| format!("{published_origin}: you have accepted a later log instead")))
     }
 
     /// Finds the newest checkpoint of each of these logs.
     fn fetch_newest(&self, web: &WebSource, origins: Vec<String>) -> Result<ObjectsByOrigin> {
         let find = |origin: String| async move {
-            let latest = format!("{origin}/{LATEST}");
+            let latest = format!("{origin}/{LATEST_OBJECT}");
             let Some(bytes) = web.get(&latest).await? else { return Ok(None) };
             let (_, checkpoint) = parse_checkpoint(&bytes)
                 .map_err(|error| error.note(format!("while reading {web}/{latest}")))?;
             match escape_origin(&checkpoint.origin) == origin {
-                true => Ok(Some((origin, vec![name_of(&checkpoint)]))),
+                true => Ok(Some((origin, vec![checkpoint_object_name(&checkpoint)]))),
                 false => {
                     let found = format!("{web}: {latest} is a checkpoint of {}", checkpoint.origin);
                     Err(Error::new(Code::Corrupt, found))
                 }
             }
         };
-        let found = stream::iter(origins).map(find).buffered(READS_AT_ONCE);
+        let found = stream::iter(origins).map(find).buffered(CONCURRENT_READS);
         let found: Vec<Option<_>> = self.runtime.block_on(found.try_collect())?;
         Ok(found.into_iter().flatten().collect())
     }
@@ -375,14 +380,15 @@ impl Published {
         is_live_log: bool,
         objects: &[String],
         keys: &VerifierKeys,
-        evidence: &Path,
+        evidence_path_prefix: &Path,
     ) -> Result<()> {
         let collection = &db.collection(name);
-        let is_contained = |note: &str| unrecovered::contains_checkpoint(db, name, note, keys);
-        let signed = collection.last_checkpoint()?;
-        let current = match &signed {
+        let is_contained =
+            |note: &str| crashed_folder_check::contains_checkpoint(db, name, note, keys);
+        let last_signed_note = collection.last_checkpoint()?;
+        let current = match &last_signed_note {
             Some(note) => verify_note(note, keys)?.checkpoint().clone(),
-            None if !is_live_log => unsigned_state(collection)?,
+            None if !is_live_log => unsigned_checkpoint(collection)?,
             None => {
                 for batch in objects.chunks(BATCH_CHECKPOINTS) {
                     for (_, note) in self.read_versions(batch)? {
@@ -400,16 +406,17 @@ impl Published {
         };
         for batch in objects.chunks(BATCH_CHECKPOINTS) {
             for (object, note) in self.read_versions(batch)? {
-                let found =
+                let result =
                     find_contradiction(collection, &current, &note, keys, &object, is_contained);
-                let contradiction = match found {
+                let contradiction = match result {
                     Ok(None) => continue,
-                    Ok(Some(why)) => why,
+                    Ok(Some(contradiction_error)) => contradiction_error,
                     Err(error) => return Err(error.note(format!("while checking {object}"))),
                 };
-                let save_evidence =
-                    |current: &str| keep_evidence(Host::real().vfs, evidence, &note, current);
-                let evidence_text = match signed.as_deref().map(save_evidence) {
+                let save_evidence = |current: &str| {
+                    save_evidence(Host::real().vfs, evidence_path_prefix, &note, current)
+                };
+                let evidence_text = match last_signed_note.as_deref().map(save_evidence) {
                     Some(Ok(path)) => format!("both checkpoints are kept in {}", path.display()),
                     Some(Err(error)) => format!("the evidence could not be kept: {error}"),
                     None => "the log is not signed, so no evidence is kept".to_owned(),
@@ -420,7 +427,7 @@ impl Published {
                     self.source,
                     contradiction.detail()
                 );
-                return Err(contradiction.reworded(detail).with_code(Code::IntegrityViolation));
+                return Err(contradiction.with_detail(detail).with_code(Code::IntegrityViolation));
             }
         }
         Ok(())
@@ -449,7 +456,7 @@ impl Published {
             Ok::<_, Error>((object, note))
         };
         let reads =
-            stream::iter(objects.iter().flat_map(versions_of)).map(read).buffered(READS_AT_ONCE);
+            stream::iter(objects.iter().flat_map(versions_of)).map(read).buffered(CONCURRENT_READS);
         self.runtime.block_on(reads.try_collect())
     }
 }
@@ -464,13 +471,13 @@ fn find_contradiction(
     object: &str,
     is_contained: impl Fn(&str) -> Result<bool>,
 ) -> Result<Option<Error>> {
-    let violation = |detail: String| Error::new(Code::IntegrityViolation, detail);
+    let integrity_error = |detail: String| Error::new(Code::IntegrityViolation, detail);
     let published = verify_note(note, keys)?;
     let published_checkpoint = published.checkpoint();
-    if name_of(published_checkpoint) != object {
-        return Ok(Some(violation(format!(
+    if checkpoint_object_name(published_checkpoint) != object {
+        return Ok(Some(integrity_error(format!(
             "it is the checkpoint {}",
-            name_of(published_checkpoint)
+            checkpoint_object_name(published_checkpoint)
         ))));
     }
     let (from, to) =
@@ -479,17 +486,19 @@ fn find_contradiction(
         false => None,
         true => match collection.consistency(from, to) {
             Ok(proof) => Some(ConsistencyProof { held_size: published_checkpoint.size, ..proof }),
-            Err(error) if means_no_proof(error.code()) && is_contained(note)? => return Ok(None),
+            Err(error) if is_missing_proof_code(error.code()) && is_contained(note)? => {
+                return Ok(None);
+            }
             Err(error)
-                if means_no_proof(error.code())
+                if is_missing_proof_code(error.code())
                     && published_checkpoint.origin != current.origin =>
             {
                 return Ok(Some(second_history(published_checkpoint, &current.origin)));
             }
-            Err(error) if means_no_proof(error.code()) => {
+            Err(error) if is_missing_proof_code(error.code()) => {
                 let size = published_checkpoint.size;
                 let signed_size = current.size;
-                return Ok(Some(violation(format!(
+                return Ok(Some(integrity_error(format!(
                     "no proof connects its {size} leaves with the {signed_size} signed leaves of the log, so the \
                      log was rolled back or rewritten: {}",
                     error.detail()
@@ -503,7 +512,7 @@ fn find_contradiction(
 
 /// The state of a restored log before its signing keys are back: the root in the header of its last block. That block
 /// has the leaf of the restore or later ones, so the root covers all restored leaves.
-fn unsigned_state(collection: &Collection) -> Result<Checkpoint> {
+fn unsigned_checkpoint(collection: &Collection) -> Result<Checkpoint> {
     let block = collection.block(collection.describe()?.blocks.saturating_sub(1))?;
     let root = unhex(&block.merkle_root).ok_or_else(|| {
         Error::new(Code::Unavailable, format!("invalid root of block {}", block.id))
@@ -517,6 +526,6 @@ fn verify_note(note: &str, keys: &VerifierKeys) -> Result<VerifiedCheckpoint> {
 }
 
 /// Whether the error means that the log has no such proof.
-fn means_no_proof(code: Code) -> bool {
+fn is_missing_proof_code(code: Code) -> bool {
     matches!(code, Code::NotFound | Code::InvalidArgument | Code::IntegrityViolation)
 }

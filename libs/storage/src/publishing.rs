@@ -5,28 +5,31 @@ use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 
 use crate::ObjectStorage;
-use crate::published::{LATEST, escape_origin, name_of, parse_checkpoint};
+use crate::published::{LATEST_OBJECT, checkpoint_object_name, escape_origin, parse_checkpoint};
 
 /// Stores a signed checkpoint in `storage`, and again as `latest` if it is the newest one of its log. Returns false if
 /// it was stored before.
 ///
 /// Errors: `integrity_violation` if the storage has another checkpoint of this log with the same size.
-pub async fn publish(storage: &ObjectStorage, note: &str) -> Result<bool> {
-    let is_new = publish_copy(storage, note).await?;
+pub async fn publish_signed_checkpoint(storage: &ObjectStorage, note: &str) -> Result<bool> {
+    let is_new = publish_without_updating_latest(storage, note).await?;
     // Also if it is not new, because a crash may have prevented the second copy.
     let (_, checkpoint) = parse_checkpoint(note.as_bytes())?;
-    if latest(storage, &checkpoint.origin).await?.is_none_or(|last| last.size < checkpoint.size) {
-        let name = format!("{}/{LATEST}", escape_origin(&checkpoint.origin));
+    if read_latest_checkpoint(storage, &checkpoint.origin)
+        .await?
+        .is_none_or(|last| last.size < checkpoint.size)
+    {
+        let name = format!("{}/{LATEST_OBJECT}", escape_origin(&checkpoint.origin));
         storage.put(&name, Bytes::from(note.to_owned())).await?;
     }
     Ok(is_new)
 }
 
-/// Like [`publish`], but never changes `latest`.
-pub async fn publish_copy(storage: &ObjectStorage, note: &str) -> Result<bool> {
+/// Like [`publish_signed_checkpoint`], but never changes `latest`.
+pub async fn publish_without_updating_latest(storage: &ObjectStorage, note: &str) -> Result<bool> {
     let (parsed, checkpoint) = parse_checkpoint(note.as_bytes())?;
-    let name = name_of(&checkpoint);
-    let is_new = storage.put_new(&name, Bytes::from(note.to_owned())).await?;
+    let name = checkpoint_object_name(&checkpoint);
+    let is_new = storage.put_if_absent(&name, Bytes::from(note.to_owned())).await?;
     if !is_new {
         check_stored(storage, &name, parsed.text()).await?;
     }
@@ -35,8 +38,11 @@ pub async fn publish_copy(storage: &ObjectStorage, note: &str) -> Result<bool> {
 
 /// The checkpoint in the object `latest` of a log. Its signatures are not verified. `None` if the object is missing,
 /// or if it is not a checkpoint of this log.
-pub async fn latest(storage: &ObjectStorage, origin: &str) -> Result<Option<Checkpoint>> {
-    let stored = storage.get(&format!("{}/{LATEST}", escape_origin(origin))).await?;
+pub async fn read_latest_checkpoint(
+    storage: &ObjectStorage,
+    origin: &str,
+) -> Result<Option<Checkpoint>> {
+    let stored = storage.get(&format!("{}/{LATEST_OBJECT}", escape_origin(origin))).await?;
     let stored =
         stored.and_then(|bytes| parse_checkpoint(&bytes).ok()).map(|(_, checkpoint)| checkpoint);
     Ok(stored.filter(|checkpoint| checkpoint.origin == origin))

@@ -12,10 +12,10 @@ use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 
 use crate::archive::with_archives;
 use crate::backup::{BlockingBucket, fetch, newest_manifest};
+use crate::backup_successor::{LocatedBackup, locate_backup};
 use crate::runtime::block_on;
-use crate::successor::{LocatedBackup, locate};
-use crate::{ObjectStorage, PlaceOptions, folder_of};
-use download::{DownloadFolder, missing_folders, remove_empty};
+use crate::{ObjectStorage, ObjectStoreOptions, folder_from_file_url};
+use download::{DownloadFolder, missing_folders, remove_empty_folders};
 
 /// Options of [`restore`]. By default, the newest state is restored completely.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,11 +25,11 @@ pub struct RestoreOptions<'a> {
     /// Restores the whole database as it was at this time. It cannot be combined with `blocks`.
     pub at: Option<Timestamp>,
     /// How to reach a bucket. By default, the variables of AWS in the environment decide.
-    pub place: PlaceOptions,
+    pub place: ObjectStoreOptions,
 }
 
 /// Creates a database in the new folder `dir` from the backup at `backup`: the path of a folder, `file:///path`, or
-/// `s3://bucket/prefix`. `database` has the keys of the new database, and the erasures to apply again. It blocks until
+/// `s3://bucket/prefix`. `db_options` has the keys of the new database, and the erasures to apply again. It blocks until
 /// the restore has ended. If a restore has replaced the database of `backup`, this uses the [next
 /// backup](crate::successor).
 ///
@@ -46,7 +46,7 @@ pub struct RestoreOptions<'a> {
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn restore(
-    database: &Options,
+    db_options: &Options,
     backup: impl AsRef<Path>,
     dir: impl AsRef<Path>,
     options: &RestoreOptions<'_>,
@@ -54,23 +54,26 @@ pub fn restore(
     let backup = backup.as_ref();
     if backup.to_str().is_some_and(|address| address.starts_with("s3://")) {
         // A wrong folder is refused before the first request.
-        database.check_restore(dir.as_ref(), options.blocks, options.at)?;
+        db_options.check_restore(dir.as_ref(), options.blocks, options.at)?;
     }
-    let LocatedBackup { address, note } = locate(backup, options.at, &options.place)?;
-    let mut report = restore_from(database, &address, dir.as_ref(), options)?;
+    let LocatedBackup { address, note } = locate_backup(backup, options.at, &options.place)?;
+    let mut report = restore_from(db_options, &address, dir.as_ref(), options)?;
+    // `since` has the sentences about what happened after the restored state.
     report.since.splice(..0, note);
     report.source = Some(address);
     Ok(report)
 }
 
 fn restore_from(
-    database: &Options,
+    db_options: &Options,
     backup: &Path,
     dir: &Path,
     options: &RestoreOptions<'_>,
 ) -> Result<RestoreReport> {
-    let database = &with_archives(database.clone(), &options.place);
-    let restore = |from: &Path| database.restore_given(from, dir, options.blocks, options.at);
+    let db_options = &with_archives(db_options.clone(), &options.place);
+    // This restores the state at `options.at` if there is such a time, and otherwise the given blocks.
+    let restore =
+        |from: &Path| db_options.restore_to_blocks_or_time(from, dir, options.blocks, options.at);
     let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
         return restore(backup).map_err(|error| match error.code() {
             Code::NotFound if backup.starts_with("s3:") => error.note(
@@ -80,46 +83,54 @@ fn restore_from(
             _ => error,
         });
     };
-    if let Some(folder) = folder_of(address) {
+    if let Some(folder) = folder_from_file_url(address) {
         return restore(&folder);
     }
     let storage = ObjectStorage::open(address, &options.place)?;
-    database.check_restore(dir, options.blocks, options.at)?;
+    db_options.check_restore(dir, options.blocks, options.at)?;
     let new_folders = missing_folders(dir);
-    let restored = DownloadFolder::create(dir).and_then(|download| {
-        let from = download.backup_path();
+    let restore_result = DownloadFolder::create(dir).and_then(|download| {
+        let download_path = download.backup_path();
+        // A direct backup was sent without a local copy. The engine reads it from the bucket itself.
         let is_direct = block_on(|| async {
             match newest_manifest(&storage).await? {
-                Some((_, list)) if list.is_direct() => return Ok(true),
-                Some(_) => database.check_one_group(backup)?,
+                Some((_, manifest)) if manifest.is_direct() => return Ok(true),
+                // This refuses `Options::keep_groups`, which a backup of files cannot serve.
+                Some(_) => db_options.check_one_group(backup)?,
                 None => {}
             }
-            fetch(&storage, &from).await.map(|()| false)
+            fetch(&storage, &download_path).await.map(|()| false)
         });
-        let restored = is_direct.and_then(|is_direct| match is_direct {
+        let restore_result = is_direct.and_then(|is_direct| match is_direct {
             true => {
                 let bucket = BlockingBucket::open(address, &options.place)?;
-                database.restore_direct(&bucket, &from, dir, options.blocks, options.at)
+                db_options.restore_direct(&bucket, &download_path, dir, options.blocks, options.at)
             }
-            false => restore(&from),
+            false => restore(&download_path),
         });
-        let restored = restored.map_err(|error| replace_temp_path(address, &from, error));
-        match (restored, download.remove()) {
+        let restore_result = restore_result
+            .map_err(|error| replace_temp_path_in_error(address, &download_path, error));
+        match (restore_result, download.remove()) {
             (Err(error), Err(cleanup_error)) => Err(error.note(cleanup_error.detail())),
-            (restored, removed) => removed.and(restored),
+            (restore_result, remove_result) => remove_result.and(restore_result),
         }
     });
-    restored.map_err(|error| match remove_empty(&new_folders) {
+    restore_result.map_err(|error| match remove_empty_folders(&new_folders) {
         Ok(()) => error,
         Err(cleanup_error) => error.note(cleanup_error.detail()),
     })
 }
 
-/// Replaces the temporary folder `from` in an error by the address from which it was fetched.
-pub(crate) fn replace_temp_path(address: &str, from: &Path, error: Error) -> Error {
-    let folder = from.display().to_string();
+/// Replaces the temporary folder `download_path` in an error by the address from which it was fetched.
+pub(crate) fn replace_temp_path_in_error(
+    address: &str,
+    download_path: &Path,
+    error: Error,
+) -> Error {
+    let folder = download_path.display().to_string();
     let address = address.trim_end_matches('/');
-    let location = error.place().filter(|(path, _)| path.starts_with(from));
+    // `place` is the file and the byte offset of a storage fault.
+    let location = error.place().filter(|(path, _)| path.starts_with(download_path));
     match (error.code(), location) {
         (Code::Corrupt, Some((path, offset))) => {
             let path = path.display().to_string().replace(&folder, address);
@@ -128,7 +139,7 @@ pub(crate) fn replace_temp_path(address: &str, from: &Path, error: Error) -> Err
                 .with_reason(error.reason())
         }
         (Code::NotFound | Code::InvalidArgument | Code::Unsupported, _) => {
-            error.reworded(error.detail().replace(&folder, address))
+            error.with_detail(error.detail().replace(&folder, address))
         }
         // A failure of the local disk concerns the folder.
         _ => error,

@@ -3,17 +3,17 @@
 use std::panic::resume_unwind;
 use std::thread;
 
-use blockdb::hosting::system::check_intact;
+use blockdb::hosting::system::check_runtime_fds_not_closed;
 use blockdb::{Code, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;
 
 /// Runs `work` on a thread that may wait for a disk. It is completed even if the future is dropped.
-pub async fn blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let failed = |error| Error::new(Code::Internal, format!("a blocking task failed: {error}"));
-    spawn_blocking(work).await.map_err(failed)?
+    let to_error = |error| Error::new(Code::Internal, format!("a blocking task failed: {error}"));
+    spawn_blocking(work).await.map_err(to_error)?
 }
 
 /// Runs the future that `make_future` returns, and waits for its result. It gets a runtime and a thread of its own, so
@@ -60,7 +60,8 @@ impl Drop for BlockingRuntime {
 
 /// A runtime without threads of its own.
 pub(crate) fn new_runtime() -> Result<Runtime> {
-    let runtime = check_intact().and_then(|()| Builder::new_current_thread().enable_all().build());
+    let runtime = check_runtime_fds_not_closed()
+        .and_then(|()| Builder::new_current_thread().enable_all().build());
     runtime.map_err(|error| start_error("runtime", &error))
 }
 
@@ -70,12 +71,12 @@ pub(crate) fn new_runtime() -> Result<Runtime> {
 /// which repeats a call after each wait, and so allows only one request to a server.
 pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     thread::scope(|scope| {
-        let started = thread::Builder::new().spawn_scoped(scope, work);
-        let started = started.map_err(|error| start_error("thread", &error))?;
-        started.join().unwrap_or_else(|panic| resume_unwind(panic))
+        let spawned_thread = thread::Builder::new().spawn_scoped(scope, work);
+        let spawned_thread = spawned_thread.map_err(|error| start_error("thread", &error))?;
+        spawned_thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 
-fn start_error(what: &str, error: &std::io::Error) -> Error {
-    Error::new(Code::Unavailable, format!("cannot start a {what}: {error}"))
+fn start_error(resource: &str, error: &std::io::Error) -> Error {
+    Error::new(Code::Unavailable, format!("cannot start a {resource}: {error}"))
 }

@@ -21,23 +21,23 @@ use object_store::{
 use url::Url;
 use uuid::Uuid;
 
-use crate::address::{as_prefix, check_stored_name};
+use crate::address::{check_name_allowing_temp, folder_prefix};
 use crate::folder::{create_temp_file, persist_temp_file};
 use crate::region::BucketRegion;
-use crate::runtime::blocking;
-use crate::s3_transport::{RequestSigner, S3Connector, code_of, root_cause_text};
+use crate::runtime::run_blocking;
+use crate::s3_transport::{RequestSigner, S3Connector, error_code_of, root_cause_text};
 use crate::signed_client::{CopyOutcome, SignedClient};
 use crate::versions::ObjectVersions;
-use crate::{ObjectInfo, PlaceOptions, credentials};
+use crate::{ObjectInfo, ObjectStoreOptions, credentials};
 
 /// Files above this size are sent in parts of at least this size.
 const PART_BYTES: u64 = 8 << 20;
 /// S3 allows 10 000 parts.
 const PARTS_MAX: u64 = 9_000;
 /// Parts that are sent at the same time.
-const PARTS_AT_ONCE: usize = 4;
+const CONCURRENT_PARTS_MAX: usize = 4;
 /// Received bytes are collected up to this size, and then written.
-const WRITE_BYTES: usize = 1 << 20;
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// The default timeout of a response.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,14 +66,14 @@ impl S3Storage {
     pub fn open(
         bucket: &str,
         prefix: &str,
-        options: &PlaceOptions,
+        options: &ObjectStoreOptions,
         retries: usize,
     ) -> Result<Self> {
         let address = match prefix {
             "" => format!("s3://{bucket}"),
             prefix => format!("s3://{bucket}/{prefix}"),
         };
-        let refuse = |error: &dyn fmt::Display| Error::invalid(format!("{address}: {error}"));
+        let config_error = |error: &dyn fmt::Display| Error::invalid(format!("{address}: {error}"));
         // Set up the retries, the credentials and the HTTP client that signs the requests.
         let timeout = options.timeout.unwrap_or(TIMEOUT);
         let retry = RetryConfig {
@@ -85,11 +85,11 @@ impl S3Storage {
             max_retries: retries,
             retry_timeout: RETRY_TIMEOUT,
         };
-        let credentials = credentials::provider(options, timeout, &retry);
-        let credentials = credentials.map_err(|error| refuse(&error.detail()))?;
+        let credentials = credentials::credential_provider(options, timeout, &retry);
+        let credentials = credentials.map_err(|error| config_error(&error.detail()))?;
         let region = options.region();
         if options.retain_days == Some(0) {
-            return Err(refuse(&"objects must be retained for at least one day"));
+            return Err(config_error(&"objects must be retained for at least one day"));
         }
         let signer = RequestSigner {
             retain_days: options.retain_days,
@@ -119,20 +119,22 @@ impl S3Storage {
                     && url.password().is_none()
             });
             if !is_valid {
-                return Err(refuse(&"invalid endpoint; use a URL like https://s3.example.com"));
+                return Err(config_error(
+                    &"invalid endpoint; use a URL like https://s3.example.com",
+                ));
             }
             builder = builder.with_endpoint(endpoint);
         }
-        let store = builder.build().map_err(|error| refuse(&error))?;
-        let prefix = Key::parse(prefix).map_err(|error| refuse(&error))?;
+        let store = builder.build().map_err(|error| config_error(&error))?;
+        let prefix = Key::parse(prefix).map_err(|error| config_error(&error))?;
         // Add a client for the requests that the object store does not offer.
         let endpoint = options.endpoint();
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
         let endpoint =
-            Url::parse(endpoint.trim_end_matches('/')).map_err(|error| refuse(&error))?;
+            Url::parse(endpoint.trim_end_matches('/')).map_err(|error| config_error(&error))?;
         let bucket = bucket.to_owned();
-        let signed = SignedClient { client, endpoint, bucket, credentials, region, retries };
-        Ok(S3Storage { store, signed_client: Arc::new(signed), prefix, address })
+        let signed_client = SignedClient { client, endpoint, bucket, credentials, region, retries };
+        Ok(S3Storage { store, signed_client: Arc::new(signed_client), prefix, address })
     }
 
     fn key(&self, name: &str) -> Result<Key> {
@@ -149,7 +151,7 @@ impl S3Storage {
     }
 
     /// The name of a key within the storage.
-    fn name_of<'k>(&self, key: &'k str) -> Option<&'k str> {
+    fn relative_name<'k>(&self, key: &'k str) -> Option<&'k str> {
         match self.prefix.is_root() {
             true => Some(key),
             // Tools create an empty object with the name of a folder.
@@ -162,7 +164,7 @@ impl S3Storage {
     fn request_error(&self, action: &str, error: &object_store::Error) -> Error {
         let code = match error {
             object_store::Error::NotFound { .. } => Code::NotFound,
-            _ => code_of(error),
+            _ => error_code_of(error),
         };
         Error::new(code, format!("{self}: {action} failed: {}", root_cause_text(error)))
     }
@@ -170,11 +172,12 @@ impl S3Storage {
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let key = self.key(name)?;
         let options = PutOptions::default();
-        let put = self.store.put_opts(&key, bytes.into(), options).await;
-        put.map(drop).map_err(|error| self.request_error("storing an object", &error))
+        let result = self.store.put_opts(&key, bytes.into(), options).await;
+        result.map(drop).map_err(|error| self.request_error("storing an object", &error))
     }
 
-    pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
+    /// Stores an object unless it exists. Returns whether this call has created it.
+    pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let key = self.key(name)?;
         // If a response is lost, the repeated request finds the object of the first one. The id shows which call
         // created it.
@@ -192,9 +195,9 @@ impl S3Storage {
     /// `None` if the upload must be repeated. S3 responds with 409 while another request creates the object, and that
     /// one can still fail (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>).
     async fn try_put_new(&self, key: &Key, bytes: Bytes, request_id: &str) -> Result<Option<bool>> {
-        let label = Attribute::Metadata("blockdb-put".into());
+        let request_id_attribute = Attribute::Metadata("blockdb-put".into());
         let mut attributes = Attributes::new();
-        attributes.insert(label.clone(), request_id.to_owned().into());
+        attributes.insert(request_id_attribute.clone(), request_id.to_owned().into());
         let options = PutOptions { mode: PutMode::Create, attributes, ..PutOptions::default() };
         match self.store.put_opts(key, bytes.into(), options).await {
             Ok(_) => return Ok(Some(true)),
@@ -210,10 +213,13 @@ impl S3Storage {
             Err(error) => return Err(self.request_error("storing an object", &error)),
         }
         match self.store.get_opts(key, GetOptions::new().with_head(true)).await {
-            Ok(found) => {
-                Ok(Some(found.attributes.get(&label).is_some_and(|it| it.as_ref() == request_id)))
-            }
-            Err(error) if is_absent(&error) => Ok(None),
+            Ok(response) => Ok(Some(
+                response
+                    .attributes
+                    .get(&request_id_attribute)
+                    .is_some_and(|it| it.as_ref() == request_id),
+            )),
+            Err(error) if is_object_missing(&error) => Ok(None),
             Err(error) => Err(self.request_error("looking for an object", &error)),
         }
     }
@@ -221,9 +227,9 @@ impl S3Storage {
     pub async fn put_file(&self, name: &str, path: &Path) -> Result<()> {
         let key = self.key(name)?;
         let from = path.to_owned();
-        let (mut file, length) = blocking(move || open(&from)).await?;
+        let (mut file, length) = run_blocking(move || open_with_len(&from)).await?;
         if length <= PART_BYTES {
-            let (bytes, _) = read(file, length, path).await?;
+            let (bytes, _) = read_chunk(file, length, path).await?;
             return self.put(name, bytes).await;
         }
         let part_bytes = PART_BYTES.max(length.div_ceil(PARTS_MAX));
@@ -231,32 +237,31 @@ impl S3Storage {
         let upload = upload.map_err(|error| self.request_error("storing a file", &error))?;
         let mut upload = WriteMultipart::new_with_chunk_size(upload, to_usize(part_bytes)?);
         let mut remaining = length;
-        let sent = loop {
+        let upload_result = loop {
             if remaining == 0 {
                 break Ok(());
             }
-            if let Err(error) = upload.wait_for_capacity(PARTS_AT_ONCE).await {
+            if let Err(error) = upload.wait_for_capacity(CONCURRENT_PARTS_MAX).await {
                 break Err(self.request_error("storing a file", &error));
             }
-            match read(file, remaining.min(part_bytes), path).await {
-                Ok((bytes, rest)) => {
+            match read_chunk(file, remaining.min(part_bytes), path).await {
+                Ok((bytes, returned_file)) => {
                     remaining -= bytes.len() as u64;
                     upload.put(bytes);
-                    file = rest;
+                    file = returned_file;
                 }
                 Err(error) => break Err(error),
             }
         };
-        match sent {
+        match upload_result {
             Ok(()) => {
                 let finished = upload.finish().await;
                 finished.map(drop).map_err(|error| self.request_error("storing a file", &error))
             }
             Err(error) => Err(match upload.abort().await {
                 Ok(()) => error,
-                Err(remaining) => {
-                    error.note(format!("its parts remain stored: {}", root_cause_text(&remaining)))
-                }
+                Err(abort_error) => error
+                    .note(format!("its parts remain stored: {}", root_cause_text(&abort_error))),
             }),
         }
     }
@@ -268,69 +273,70 @@ impl S3Storage {
     /// The content of a version; that of the newest one for `None`.
     pub async fn get_version(&self, name: &str, version: Option<&str>) -> Result<Option<Bytes>> {
         let options = GetOptions::new().with_version(version);
-        let found = match self.store.get_opts(&self.key(name)?, options).await {
-            Ok(found) => found.bytes().await,
-            Err(error) if is_absent(&error) => return Ok(None),
+        let result = match self.store.get_opts(&self.key(name)?, options).await {
+            Ok(result) => result.bytes().await,
+            Err(error) if is_object_missing(&error) => return Ok(None),
             Err(error) => Err(error),
         };
-        found.map(Some).map_err(|error| self.request_error("reading an object", &error))
+        result.map(Some).map_err(|error| self.request_error("reading an object", &error))
     }
 
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
         let options = GetOptions::new().with_range(Some(range));
-        let found = match self.store.get_opts(&self.key(name)?, options).await {
-            Ok(found) => {
-                let length = found.meta.size;
-                found.bytes().await.map(|bytes| (bytes, length))
+        let result = match self.store.get_opts(&self.key(name)?, options).await {
+            Ok(result) => {
+                let length = result.meta.size;
+                result.bytes().await.map(|bytes| (bytes, length))
             }
-            Err(error) if is_absent(&error) => return Ok(None),
+            Err(error) if is_object_missing(&error) => return Ok(None),
             // The object ends before the range begins.
             Err(error) if root_cause_text(&error).contains("416 Range Not Satisfiable") => {
                 Ok((Bytes::new(), 0))
             }
             Err(error) => Err(error),
         };
-        found.map(Some).map_err(|error| self.request_error("reading an object", &error))
+        result.map(Some).map_err(|error| self.request_error("reading an object", &error))
     }
 
+    /// Downloads an object to the file `to`. Returns false if the object does not exist.
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
-        let failed = |error| self.request_error("reading an object", &error);
-        let found = match self.store.get(&self.key(name)?).await {
-            Err(error) if is_absent(&error) => return Ok(false),
-            found => found.map_err(failed)?,
+        let read_error = |error| self.request_error("reading an object", &error);
+        let response = match self.store.get(&self.key(name)?).await {
+            Err(error) if is_object_missing(&error) => return Ok(false),
+            response => response.map_err(read_error)?,
         };
-        let length = found.meta.size;
+        let length = response.meta.size;
         let path = to.to_owned();
-        let mut file = blocking(move || create_temp_file(&path)).await?;
-        let mut stream = found.into_stream();
-        let mut received = 0;
+        let mut file = run_blocking(move || create_temp_file(&path)).await?;
+        let mut stream = response.into_stream();
+        let mut received_bytes = 0;
         loop {
-            let mut pieces = Vec::new();
-            let mut size = 0;
-            while size < WRITE_BYTES {
-                let Some(piece) = stream.try_next().await.map_err(failed)? else { break };
-                size += piece.len();
-                pieces.push(piece);
+            let mut chunks = Vec::new();
+            let mut buffered_bytes = 0;
+            while buffered_bytes < WRITE_BUFFER_BYTES {
+                let Some(chunk) = stream.try_next().await.map_err(read_error)? else { break };
+                buffered_bytes += chunk.len();
+                chunks.push(chunk);
             }
-            if pieces.is_empty() {
+            if chunks.is_empty() {
                 break;
             }
-            received += size as u64;
+            received_bytes += buffered_bytes as u64;
             let path = to.to_owned();
-            file = blocking(move || {
-                let mut pieces = pieces.iter();
-                let written = pieces.try_for_each(|piece| file.as_file_mut().write_all(piece));
+            file = run_blocking(move || {
+                let mut chunks = chunks.iter();
+                let written = chunks.try_for_each(|chunk| file.as_file_mut().write_all(chunk));
                 written.map_err(|error| Error::storage("writing", &path, error))?;
                 Ok(file)
             })
             .await?;
         }
-        if received != length {
-            let found = format!("{name} has {length} bytes, but {received} were received");
-            return Err(Error::new(Code::Unavailable, format!("{self}: {found}")));
+        if received_bytes != length {
+            let detail = format!("{name} has {length} bytes, but {received_bytes} were received");
+            return Err(Error::new(Code::Unavailable, format!("{self}: {detail}")));
         }
         let path = to.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let synced = file.as_file().sync_all();
             synced.map_err(|error| Error::storage("syncing", &path, error))?;
             persist_temp_file(file, &path)
@@ -347,50 +353,55 @@ impl S3Storage {
             .try_collect()
             .await
             .map_err(|error| self.request_error("listing objects", &error))?;
-        let item = |object: object_store::ObjectMeta| {
-            let name = self.name_of(object.location.as_ref())?;
+        let to_object_info = |object: object_store::ObjectMeta| {
+            let name = self.relative_name(object.location.as_ref())?;
             let modified = object.last_modified.into();
             Some(ObjectInfo { name: name.to_owned(), bytes: object.size, modified })
         };
-        Ok(objects.into_iter().filter_map(item).collect())
+        Ok(objects.into_iter().filter_map(to_object_info).collect())
     }
 
-    pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
+    pub async fn list_folders(&self, prefix: &str) -> Result<Vec<String>> {
         let key = self.folder_key(prefix)?;
-        let listed = self.store.list_with_delimiter(Some(&key)).await;
-        let listed = listed.map_err(|error| self.request_error("listing folders", &error))?;
+        let listing = self.store.list_with_delimiter(Some(&key)).await;
+        let listing = listing.map_err(|error| self.request_error("listing folders", &error))?;
         // A service that ignores the delimiter lists all objects below the folders.
-        let parents = listed.objects.iter().filter_map(|it| it.location.as_ref().rsplit_once('/'));
-        let folders = listed.common_prefixes.iter().map(Key::as_ref).chain(parents.map(|it| it.0));
-        let start = as_prefix(prefix);
+        let parents = listing.objects.iter().filter_map(|it| it.location.as_ref().rsplit_once('/'));
+        let folders = listing.common_prefixes.iter().map(Key::as_ref).chain(parents.map(|it| it.0));
+        let name_prefix = folder_prefix(prefix);
         let child_folder = |key| {
-            let part = self.name_of(key)?.strip_prefix(&start)?.split('/').next()?;
-            Some(format!("{start}{part}"))
+            let part = self.relative_name(key)?.strip_prefix(&name_prefix)?.split('/').next()?;
+            Some(format!("{name_prefix}{part}"))
         };
         Ok(folders.filter_map(child_folder).collect())
     }
 
+    /// The names of deleted objects of which the bucket still keeps versions or a delete marker.
     pub async fn list_leftovers(&self, prefix: &str) -> Result<Vec<String>> {
-        let start = as_prefix(prefix);
-        let all = self.versions(prefix, "").await?;
-        let hidden = all.into_iter().flatten().filter(|(_, stored)| stored.is_hidden);
-        let names = hidden.map(|(name, _)| format!("{start}{name}"));
+        let name_prefix = folder_prefix(prefix);
+        let versions_by_name = self.list_versions(prefix, "").await?;
+        let hidden = versions_by_name
+            .into_iter()
+            .flatten()
+            .filter(|(_, stored)| stored.is_hidden_by_delete_marker);
+        let names = hidden.map(|(name, _)| format!("{name_prefix}{name}"));
         // Other tools can have left keys that no storage creates, such as the name of a folder.
-        Ok(names.filter(|name| check_stored_name(name).is_ok()).collect())
+        Ok(names.filter(|name| check_name_allowing_temp(name).is_ok()).collect())
     }
 
     /// All versions of the objects in `folder` whose names end with `suffix`, by their names within it. `None` if the
     /// service has no versions.
-    pub async fn versions(
+    pub async fn list_versions(
         &self,
         folder: &str,
         suffix: &str,
     ) -> Result<Option<BTreeMap<String, ObjectVersions>>> {
-        let prefix = as_prefix(self.folder_key(folder)?.as_ref());
-        let listed = self.signed_client.versions(&prefix, suffix).await;
-        listed.map_err(|error| error.within(format!("{self}: listing versions failed")))
+        let prefix = folder_prefix(self.folder_key(folder)?.as_ref());
+        let listing = self.signed_client.list_versions(&prefix, suffix).await;
+        listing.map_err(|error| error.within(format!("{self}: listing versions failed")))
     }
 
+    /// Lets the service copy an object of `source`. Returns false if it cannot.
     pub async fn copy_from(&self, source: &S3Storage, from: &str, to: &str) -> Result<bool> {
         let from_key = source.key(from)?;
         let to_key = self.key(to)?;
@@ -399,18 +410,18 @@ impl S3Storage {
             .copy(&source.signed_client, from_key.as_ref(), to_key.as_ref())
             .await;
         match copied.map_err(|it| it.within(format!("{self}: copying {source}/{from} failed")))? {
-            CopyOutcome::Done => Ok(true),
+            CopyOutcome::Copied => Ok(true),
             CopyOutcome::Refused => Ok(false),
-            CopyOutcome::Empty => self.delete(to).await.map(|()| false),
+            CopyOutcome::StoredEmptyObject => self.delete(to).await.map(|()| false),
         }
     }
 
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
         let key = self.key(name)?;
-        let failed =
+        let add_context =
             |error: Error| error.within(format!("{self}: deleting the versions of {name} failed"));
-        let ids = self.version_ids(&key).await.map_err(failed)?;
-        let by_id = async {
+        let ids = self.version_ids(&key).await.map_err(add_context)?;
+        let delete_by_id = async {
             for id in ids.iter().filter(|id| !id.is_empty()) {
                 self.signed_client.delete_version(key.as_ref(), id).await?;
             }
@@ -419,24 +430,24 @@ impl S3Storage {
         // An object has the id `null` if it was stored while the bucket had no versioning. With versioning, only a
         // request with this id deletes it. Without, the service or the user's permissions may allow only the ordinary
         // request.
-        let may_lack_versions = matches!(&ids.concat()[..], "" | "null");
-        let refusal = match by_id.await {
+        let may_be_unversioned = matches!(&ids.concat()[..], "" | "null");
+        let refusal = match delete_by_id.await {
             Ok(()) => None,
-            Err(error) if may_lack_versions && error.code() != Code::Unavailable => Some(error),
-            Err(error) => return Err(failed(error)),
+            Err(error) if may_be_unversioned && error.code() != Code::Unavailable => Some(error),
+            Err(error) => return Err(add_context(error)),
         };
-        if may_lack_versions && self.exists(&key).await? {
+        if may_be_unversioned && self.exists(&key).await? {
             self.delete(name).await?;
         } else if ids.is_empty() {
             return Ok(());
         }
-        match self.version_ids(&key).await.map_err(failed)?.len() {
+        match self.version_ids(&key).await.map_err(add_context)?.len() {
             0 => Ok(()),
-            versions_left => Err(failed(refusal.unwrap_or_else(|| {
-                let why = format!(
+            versions_left => Err(add_context(refusal.unwrap_or_else(|| {
+                let detail = format!(
                     "the service has accepted the deletion, but still lists {versions_left}"
                 );
-                Error::new(Code::PreconditionFailed, why)
+                Error::new(Code::PreconditionFailed, detail)
             }))),
         }
     }
@@ -444,30 +455,30 @@ impl S3Storage {
     /// The ids of all versions of a key, the oldest first, and then those of its delete markers. If a deletion in this
     /// order is interrupted, no older content becomes visible.
     async fn version_ids(&self, key: &Key) -> Result<Vec<String>> {
-        let listed = self.signed_client.versions(key.as_ref(), "").await?;
+        let listing = self.signed_client.list_versions(key.as_ref(), "").await?;
         // Longer names begin with this one too.
-        let stored = listed.and_then(|mut all| all.remove("")).unwrap_or_default();
-        Ok([stored.versions, stored.delete_markers].concat())
+        let object_versions = listing.and_then(|mut all| all.remove("")).unwrap_or_default();
+        Ok([object_versions.versions, object_versions.delete_markers].concat())
     }
 
     async fn exists(&self, key: &Key) -> Result<bool> {
         match self.store.head(key).await {
             Ok(_) => Ok(true),
-            Err(error) if is_absent(&error) => Ok(false),
+            Err(error) if is_object_missing(&error) => Ok(false),
             Err(error) => Err(self.request_error("looking for an object", &error)),
         }
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {
         match self.store.delete(&self.key(name)?).await {
-            Err(error) if is_absent(&error) => Ok(()),
+            Err(error) if is_object_missing(&error) => Ok(()),
             deleted => deleted.map_err(|error| self.request_error("deleting an object", &error)),
         }
     }
 }
 
 /// Whether the object does not exist. The bucket does.
-fn is_absent(error: &object_store::Error) -> bool {
+fn is_object_missing(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. })
         && !root_cause_text(error).contains("NoSuchBucket")
 }
@@ -479,7 +490,7 @@ fn is_not_implemented(error: &object_store::Error) -> bool {
 }
 
 #[allow(clippy::disallowed_methods, reason = "not a file of a database that is in use")]
-fn open(path: &Path) -> Result<(File, u64)> {
+fn open_with_len(path: &Path) -> Result<(File, u64)> {
     let opened = File::open(path).and_then(|file| {
         let length = file.metadata()?.len();
         Ok((file, length))
@@ -488,15 +499,15 @@ fn open(path: &Path) -> Result<(File, u64)> {
 }
 
 /// Reads the next `size` bytes of a file.
-async fn read(mut file: File, size: u64, path: &Path) -> Result<(Bytes, File)> {
+async fn read_chunk(mut file: File, size: u64, path: &Path) -> Result<(Bytes, File)> {
     let path = path.to_owned();
-    blocking(move || {
+    run_blocking(move || {
         let mut bytes = Vec::with_capacity(to_usize(size)?);
-        let found = Read::by_ref(&mut file).take(size).read_to_end(&mut bytes);
-        let found = found.map_err(|error| Error::storage("reading", &path, error))?;
-        if (found as u64) < size {
-            let why = format!("{} became shorter while it was stored", path.display());
-            return Err(Error::new(Code::StorageFailed, why));
+        let bytes_read = Read::by_ref(&mut file).take(size).read_to_end(&mut bytes);
+        let bytes_read = bytes_read.map_err(|error| Error::storage("reading", &path, error))?;
+        if (bytes_read as u64) < size {
+            let detail = format!("{} became shorter while it was stored", path.display());
+            return Err(Error::new(Code::StorageFailed, detail));
         }
         Ok((bytes.into(), file))
     })

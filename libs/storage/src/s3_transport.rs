@@ -30,13 +30,15 @@ use crate::region::BucketRegion;
 /// response.
 const UPLOAD_RATE_MIN: u64 = 64 << 10;
 /// Maximum length read of an error message of the service.
-const MESSAGE_BYTES_MAX: usize = 64 << 10;
+const ERROR_BODY_BYTES_MAX: usize = 64 << 10;
 
-static LOCK_MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
-static RETAIN_UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");
-static CHECKSUM: HeaderName = HeaderName::from_static("x-amz-checksum-sha256");
-static ALGORITHM: HeaderName = HeaderName::from_static("x-amz-sdk-checksum-algorithm");
-static DIGEST: HeaderName = HeaderName::from_static("x-amz-content-sha256");
+static LOCK_MODE_HEADER: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
+static RETAIN_UNTIL_HEADER: HeaderName =
+    HeaderName::from_static("x-amz-object-lock-retain-until-date");
+static CHECKSUM_HEADER: HeaderName = HeaderName::from_static("x-amz-checksum-sha256");
+static CHECKSUM_ALGORITHM_HEADER: HeaderName =
+    HeaderName::from_static("x-amz-sdk-checksum-algorithm");
+static CONTENT_SHA256_HEADER: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
 /// Gives object_store the client below.
 #[derive(Debug)]
@@ -56,7 +58,7 @@ impl S3Connector {
         ca_file: Option<&Path>,
         signer: Option<RequestSigner>,
     ) -> Result<Self> {
-        let service = Transport { client: https::client(timeout, ca_file)?, timeout, signer };
+        let service = S3Transport { client: https::new_pool(timeout, ca_file)?, timeout, signer };
         Ok(S3Connector(HttpClient::new(service)))
     }
 
@@ -67,7 +69,7 @@ impl S3Connector {
 }
 
 #[derive(Debug)]
-struct Transport {
+struct S3Transport {
     client: HttpsPool,
     timeout: Duration,
     signer: Option<RequestSigner>,
@@ -75,17 +77,18 @@ struct Transport {
 
 /// The response of a bucket that refuses the credentials, or this request with them. The request is not repeated.
 #[derive(Debug)]
-struct Denial(String);
+struct AccessDenial(String);
 
-impl fmt::Display for Denial {
+impl fmt::Display for AccessDenial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl StdError for Denial {}
+impl StdError for AccessDenial {}
 
-/// Whether a response with this [`parse_error_xml`] is a [`Denial`]. S3 refuses session tokens with the status 400.
+/// Whether a response is an [`AccessDenial`]. `message` is the result of [`parse_error_xml`]. S3 refuses
+/// session tokens with the status 400.
 fn is_denial(status: StatusCode, message: &str) -> bool {
     let code = message.split([':', ';']).next().unwrap_or_default();
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
@@ -94,8 +97,8 @@ fn is_denial(status: StatusCode, message: &str) -> bool {
 
 /// The code for a failed request. Refused credentials are `permission_denied` too: a server passes this error to its
 /// client, for which `unauthenticated` means that its own token is invalid.
-pub fn code_of(error: &(dyn StdError + 'static)) -> Code {
-    match innermost(error).is::<Denial>() {
+pub fn error_code_of(error: &(dyn StdError + 'static)) -> Code {
+    match root_cause(error).is::<AccessDenial>() {
         true => Code::PermissionDenied,
         false => Code::Unavailable,
     }
@@ -103,41 +106,44 @@ pub fn code_of(error: &(dyn StdError + 'static)) -> Code {
 
 /// Whether the bucket has accepted the credentials, but does not allow them this request.
 pub fn lacks_permission(error: &(dyn StdError + 'static)) -> bool {
-    innermost(error)
-        .downcast_ref::<Denial>()
+    root_cause(error)
+        .downcast_ref::<AccessDenial>()
         .is_some_and(|denial| denial.0.contains("AccessDenied"))
 }
 
 /// The error for a role whose credentials cannot be fetched.
-pub fn role_failure(role: &str, error: &object_store::Error) -> object_store::Error {
-    let why = format!("no credentials from {role}: {}", root_cause_text(error));
+pub fn role_credentials_error(role: &str, error: &object_store::Error) -> object_store::Error {
+    let detail = format!("no credentials from {role}: {}", root_cause_text(error));
     // The type that has the status is private. STS refuses a token with 400, and a machine without a role responds
     // with 404.
-    let is_refused = [400, 401, 403, 404].iter().any(|it| why.contains(&format!("code: {it} ")));
-    let source: Box<dyn StdError + Send + Sync> =
-        if is_refused { Box::new(Denial(why)) } else { Box::new(io::Error::other(why)) };
+    let is_refused = [400, 401, 403, 404].iter().any(|it| detail.contains(&format!("code: {it} ")));
+    let source: Box<dyn StdError + Send + Sync> = if is_refused {
+        Box::new(AccessDenial(detail))
+    } else {
+        Box::new(io::Error::other(detail))
+    };
     object_store::Error::Generic { store: "S3", source }
 }
 
 /// A failure after which object_store repeats the request. Each request of this crate can be repeated.
-fn retryable_error(why: String) -> HttpError {
-    HttpError::new(HttpErrorKind::Request, io::Error::other(why))
+fn retryable_error(detail: String) -> HttpError {
+    HttpError::new(HttpErrorKind::Request, io::Error::other(detail))
 }
 
-fn connection_error(why: String) -> HttpError {
-    retryable_error(why + &proxy_hint())
+fn connection_error(detail: String) -> HttpError {
+    retryable_error(detail + &proxy_hint())
 }
 
-fn incomplete_error(error: &(dyn StdError + 'static)) -> HttpError {
+fn incomplete_response_error(error: &(dyn StdError + 'static)) -> HttpError {
     retryable_error(format!("incomplete response: {}", root_cause_text(error)))
 }
 
 /// The text of the innermost cause. The outer ones repeat it, with details of the program.
 pub fn root_cause_text(error: &(dyn StdError + 'static)) -> String {
-    innermost(error).to_string()
+    root_cause(error).to_string()
 }
 
-fn innermost<'e>(error: &'e (dyn StdError + 'static)) -> &'e (dyn StdError + 'static) {
+fn root_cause<'e>(error: &'e (dyn StdError + 'static)) -> &'e (dyn StdError + 'static) {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;
@@ -146,9 +152,9 @@ fn innermost<'e>(error: &'e (dyn StdError + 'static)) -> &'e (dyn StdError + 'st
 }
 
 #[async_trait]
-impl HttpService for Transport {
+impl HttpService for S3Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let is_content = reads_object(&request);
+        let is_object_read = reads_object(&request);
         let response = match &self.signer {
             Some(signer) => self.send_signed(signer, request).await?,
             None => self.send(request).await?,
@@ -158,20 +164,21 @@ impl HttpService for Transport {
         }
         let (head, body) = response.into_parts();
         let body = TimeoutBody::new(self.timeout, body);
-        if is_content {
-            let body = HttpResponseBody::new(body.map_err(|error| incomplete_error(&*error)));
+        if is_object_read {
+            let body =
+                HttpResponseBody::new(body.map_err(|error| incomplete_response_error(&*error)));
             return Ok(HttpResponse::from_parts(head, body));
         }
         // object_store continues an object that breaks off, but it does not repeat a request whose other response
         // breaks off.
         match body.collect().await {
             Ok(content) => Ok(HttpResponse::from_parts(head, content.to_bytes().into())),
-            Err(error) => Err(incomplete_error(&*error)),
+            Err(error) => Err(incomplete_response_error(&*error)),
         }
     }
 }
 
-impl Transport {
+impl S3Transport {
     /// Sends a request to a bucket, and once more if the service names another region.
     async fn send_signed(
         &self,
@@ -179,9 +186,9 @@ impl Transport {
         mut request: HttpRequest,
     ) -> Result<Response<Incoming>, HttpError> {
         let request_region = signer.region.current();
-        let mut first = request.clone();
-        signer.amend_and_sign(&mut first, &request_region).await?;
-        let response = self.send(first).await?;
+        let mut first_request = request.clone();
+        signer.amend_and_sign(&mut first_request, &request_region).await?;
+        let response = self.send(first_request).await?;
         let Some(response_region) = signer.region.follow_redirect(&request_region, &response)
         else {
             return Ok(response);
@@ -191,37 +198,39 @@ impl Transport {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<Response<Incoming>, HttpError> {
-        let upload_s = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
-        let request_timeout = self.timeout + Duration::from_secs(upload_s);
-        let hint = self.client.roots_hint(request.uri());
-        let why = match timeout(request_timeout, self.client.pool.request(request)).await {
+        let upload_seconds = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
+        let request_timeout = self.timeout + Duration::from_secs(upload_seconds);
+        let hint = self.client.root_certificates_hint(request.uri());
+        let detail = match timeout(request_timeout, self.client.pool.request(request)).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => root_cause_text(&error),
             Err(_) => {
                 return Err(connection_error(format!("no response within {request_timeout:?}")));
             }
         };
-        let advice = match self.signer.is_some() && why.contains("UnknownIssuer") {
+        let advice = match self.signer.is_some() && detail.contains("UnknownIssuer") {
             true => {
                 "; name the file of its certificate authority in AWS_CA_BUNDLE, or in the setting `authority` of a server"
             }
             false => "",
         };
-        Err(connection_error(format!("no connection: {why}{advice}{hint}")))
+        Err(connection_error(format!("no connection: {detail}{advice}{hint}")))
     }
 
     /// Replaces the content of an error by its code and message. Other parts can repeat the headers of the request,
-    /// and so a session token. A [`Denial`] of a bucket is returned as an error, because object_store loses the status
+    /// and so a session token. A [`AccessDenial`] of a bucket is returned as an error, because object_store loses the status
     /// of some responses, such as those to a list.
     async fn redact_error(&self, response: Response<Incoming>) -> Result<HttpResponse, HttpError> {
         let (head, body) = response.into_parts();
-        let content = timeout(self.timeout, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await;
+        let content =
+            timeout(self.timeout, Limited::new(body, ERROR_BODY_BYTES_MAX).collect()).await;
         let text = match content {
             Ok(Ok(content)) => parse_error_xml(&String::from_utf8_lossy(&content.to_bytes())),
             _ => "the error message is incomplete".to_owned(),
         };
         if self.signer.is_some() && is_denial(head.status, &text) {
-            let denial = Denial(format!("the response has the status {}: {text}", head.status));
+            let denial =
+                AccessDenial(format!("the response has the status {}: {text}", head.status));
             return Err(HttpError::new(HttpErrorKind::Unknown, denial));
         }
         Ok(HttpResponse::from_parts(head, text.into()))
@@ -282,22 +291,27 @@ impl RequestSigner {
         request: &mut HttpRequest,
         region: &str,
     ) -> Result<(), HttpError> {
-        let has_checksum = request.headers().contains_key(&CHECKSUM);
+        let has_checksum = request.headers().contains_key(&CHECKSUM_HEADER);
         let retain_days = self.retain_days.filter(|_| creates_object(request));
-        if !has_checksum && retain_days.is_none() && region == self.region.configured {
+        if !has_checksum && retain_days.is_none() && region == self.region.configured_region {
             return Ok(());
         }
-        if let Some(address) = self.region.address_in(region, request.uri()) {
+        if let Some(address) = self.region.uri_in_region(region, request.uri()) {
             *request.uri_mut() = address;
         }
         if has_checksum {
-            request.headers_mut().insert(&ALGORITHM, HeaderValue::from_static("SHA256"));
+            request
+                .headers_mut()
+                .insert(&CHECKSUM_ALGORITHM_HEADER, HeaderValue::from_static("SHA256"));
         }
         if let Some(days) = retain_days {
-            request.headers_mut().insert(&LOCK_MODE, HeaderValue::from_static("COMPLIANCE"));
-            request.headers_mut().insert(&RETAIN_UNTIL, retain_until(days)?);
+            request.headers_mut().insert(&LOCK_MODE_HEADER, HeaderValue::from_static("COMPLIANCE"));
+            request.headers_mut().insert(&RETAIN_UNTIL_HEADER, retain_until_header_value(days)?);
         }
-        let digest = request.headers().get(&DIGEST).and_then(|digest| unhex(digest.to_str().ok()?));
+        let digest = request
+            .headers()
+            .get(&CONTENT_SHA256_HEADER)
+            .and_then(|digest| unhex(digest.to_str().ok()?));
         let digest =
             digest.ok_or_else(|| permanent_error("the request has no digest".to_owned()))?;
         let credentials = self.credentials.get_credential().await;
@@ -310,7 +324,7 @@ impl RequestSigner {
 }
 
 /// The time in `days` from now, as a header.
-fn retain_until(days: u32) -> Result<HeaderValue, HttpError> {
+fn retain_until_header_value(days: u32) -> Result<HeaderValue, HttpError> {
     let duration = SignedDuration::from_hours(24 * i64::from(days));
     let until = Timestamp::now().checked_add(duration);
     let until = until.map_err(|_| permanent_error(format!("{days} days are too many")))?;
@@ -319,8 +333,8 @@ fn retain_until(days: u32) -> Result<HeaderValue, HttpError> {
 }
 
 /// An error after which the request is not repeated.
-fn permanent_error(why: String) -> HttpError {
-    HttpError::new(HttpErrorKind::Unknown, io::Error::other(why))
+fn permanent_error(detail: String) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, io::Error::other(detail))
 }
 
 #[cfg(test)]
@@ -361,14 +375,14 @@ mod tests {
         let signer = RequestSigner { retain_days: Some(3), credentials, region };
         let is_retained = |method: &str, uri: &str| {
             let request = hyper::Request::builder().method(method).uri(uri);
-            let request = request.header(&DIGEST, "0".repeat(64));
+            let request = request.header(&CONTENT_SHA256_HEADER, "0".repeat(64));
             let mut request = request.body(HttpRequestBody::empty()).unwrap();
             signer.amend_and_sign(&mut request, "us-east-1").now_or_never().unwrap().unwrap();
             let signature = request.headers().get("authorization");
             let signature = signature.map_or("", |signature| signature.to_str().unwrap());
-            let is_signed =
-                signature.contains(LOCK_MODE.as_str()) && signature.contains(RETAIN_UNTIL.as_str());
-            assert_eq!(is_signed, request.headers().contains_key(&LOCK_MODE));
+            let is_signed = signature.contains(LOCK_MODE_HEADER.as_str())
+                && signature.contains(RETAIN_UNTIL_HEADER.as_str());
+            assert_eq!(is_signed, request.headers().contains_key(&LOCK_MODE_HEADER));
             is_signed
         };
         assert!(is_retained("PUT", "http://s3/bucket/a"));

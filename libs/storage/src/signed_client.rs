@@ -20,7 +20,7 @@ use crate::s3_transport;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The characters that a signature needs encoded in a path
 /// (<https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html>).
-const ENCODED: &AsciiSet =
+const PATH_ENCODE_SET: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 /// Sends requests without content to one bucket.
@@ -39,18 +39,18 @@ pub struct SignedClient {
 /// The result of a request for a copy.
 #[derive(Debug, PartialEq, Eq)]
 pub enum CopyOutcome {
-    Done,
+    Copied,
     /// The service has changed nothing.
     Refused,
     /// The service does not know copies, and has stored the empty content of the request.
-    Empty,
+    StoredEmptyObject,
 }
 
 impl SignedClient {
     /// The path of an object below the endpoint; that of the bucket for `None`.
     fn path(&self, key: Option<&str>) -> String {
         match key {
-            Some(key) => format!("/{}/{}", self.bucket, utf8_percent_encode(key, ENCODED)),
+            Some(key) => format!("/{}/{}", self.bucket, utf8_percent_encode(key, PATH_ENCODE_SET)),
             None => format!("/{}", self.bucket),
         }
     }
@@ -77,8 +77,8 @@ impl SignedClient {
         };
         let text = String::from_utf8_lossy(&body);
         match status.is_success() {
-            true if text.contains("<CopyObjectResult") => Ok(CopyOutcome::Done),
-            true => Ok(CopyOutcome::Empty),
+            true if text.contains("<CopyObjectResult") => Ok(CopyOutcome::Copied),
+            true => Ok(CopyOutcome::StoredEmptyObject),
             false if text.starts_with("NoSuchKey") => {
                 Err(status_error(Code::NotFound, status, &body))
             }
@@ -148,14 +148,14 @@ impl SignedClient {
 
 /// The error for a response that reports a failure.
 pub fn status_error(code: Code, status: StatusCode, body: &[u8]) -> Error {
-    let why = String::from_utf8_lossy(body);
-    Error::new(code, format!("the response has the status {status}: {why}"))
+    let detail = String::from_utf8_lossy(body);
+    Error::new(code, format!("the response has the status {status}: {detail}"))
 }
 
-pub fn unavailable_error(why: &dyn fmt::Display) -> Error {
-    Error::new(Code::Unavailable, why.to_string())
+pub fn unavailable_error(detail: &dyn fmt::Display) -> Error {
+    Error::new(Code::Unavailable, detail.to_string())
 }
 
 fn transport_error(failure: &(dyn StdError + 'static)) -> Error {
-    Error::new(s3_transport::code_of(failure), s3_transport::root_cause_text(failure))
+    Error::new(s3_transport::error_code_of(failure), s3_transport::root_cause_text(failure))
 }

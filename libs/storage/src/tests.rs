@@ -8,7 +8,7 @@ use super::*;
 
 fn open_storage(folder: &Path) -> ObjectStorage {
     let address = folder.join("checkpoints");
-    ObjectStorage::open(address.to_str().unwrap(), &PlaceOptions::default()).unwrap()
+    ObjectStorage::open(address.to_str().unwrap(), &ObjectStoreOptions::default()).unwrap()
 }
 
 #[tokio::test]
@@ -17,8 +17,8 @@ async fn objects_are_stored_replaced_listed_and_deleted() {
     let storage = open_storage(folder.path());
     assert_eq!(storage.list("").await.unwrap(), []);
     assert_eq!(storage.get("a/1").await.unwrap(), None);
-    assert!(storage.put_new("a/1", "one".into()).await.unwrap());
-    assert!(!storage.put_new("a/1", "two".into()).await.unwrap());
+    assert!(storage.put_if_absent("a/1", "one".into()).await.unwrap());
+    assert!(!storage.put_if_absent("a/1", "two".into()).await.unwrap());
     assert_eq!(storage.get("a/1").await.unwrap(), Some("one".into()));
     storage.put("a/1", "three".into()).await.unwrap();
     storage.put("ab", "".into()).await.unwrap();
@@ -68,12 +68,13 @@ async fn the_files_of_interrupted_writes_are_found_and_deleted() {
     for name in unfinished {
         fs::write(folder.path().join("checkpoints").join(name), "half").unwrap();
     }
-    assert_eq!(storage.list_leftovers("a").await.unwrap(), unfinished[1..]);
-    assert_eq!(storage.list_leftovers("").await.unwrap(), unfinished);
+    // Leftovers are stored but not listed as objects. In a folder, they are the temporary files of writes.
+    assert_eq!(storage.list_unlisted_remnants("a").await.unwrap(), unfinished[1..]);
+    assert_eq!(storage.list_unlisted_remnants("").await.unwrap(), unfinished);
     for name in unfinished {
         storage.delete_versions(name).await.unwrap();
     }
-    assert!(storage.list_leftovers("").await.unwrap().is_empty());
+    assert!(storage.list_unlisted_remnants("").await.unwrap().is_empty());
     assert_eq!(storage.list("").await.unwrap().len(), 1);
     for outside in ["../.blockdb-put-x", "/.blockdb-put-x", ".blockdb-put-x/../../a"] {
         assert!(storage.delete_versions(outside).await.is_err(), "{outside}");
@@ -84,33 +85,33 @@ async fn the_files_of_interrupted_writes_are_found_and_deleted() {
 async fn only_direct_subfolders_are_listed_and_a_folder_makes_no_copies() {
     let folder = tempfile::tempdir().unwrap();
     let storage = open_storage(folder.path());
-    assert!(storage.folders("").await.unwrap().is_empty());
+    assert!(storage.list_folders("").await.unwrap().is_empty());
     for name in ["top", "b/1", "a/y/z/1", "a/x/1", "a/1"] {
         storage.put(name, "one".into()).await.unwrap();
     }
-    assert_eq!(storage.folders("").await.unwrap(), ["a", "b"]);
-    assert_eq!(storage.folders("a/").await.unwrap(), ["a/x", "a/y"]);
+    assert_eq!(storage.list_folders("").await.unwrap(), ["a", "b"]);
+    assert_eq!(storage.list_folders("a/").await.unwrap(), ["a/x", "a/y"]);
     assert!(!storage.copy_from(&storage, "top", "copy").await.unwrap());
     assert_eq!(storage.get("copy").await.unwrap(), None);
 }
 
 #[test]
 fn options_that_cannot_work_are_refused_without_credentials_in_the_message() {
-    let options = PlaceOptions {
+    let options = ObjectStoreOptions {
         endpoint: Some("http://user:hidden@127.0.0.1:1".to_owned()),
         access_key_id: Some("key".to_owned()),
         secret_access_key: Some("hidden".to_owned()),
         retain_days: Some(1),
-        ..PlaceOptions::default()
+        ..ObjectStoreOptions::default()
     };
-    let refused = |address: &str, options: &PlaceOptions| {
+    let open_error_text = |address: &str, options: &ObjectStoreOptions| {
         let error = ObjectStorage::open(address, options).unwrap_err().to_string();
         assert!(!error.contains("hidden") && error.contains(address), "{error}");
         error
     };
-    assert!(refused("s3://audit", &options).contains("endpoint"));
-    assert!(refused("/audit", &options).contains("S3 bucket"));
-    let options = PlaceOptions { secret_access_key: None, ..options };
-    assert!(refused("s3://audit", &options).contains("AWS_ACCESS_KEY_ID"));
-    assert!(!format!("{:?}", PlaceOptions { endpoint: None, ..options }).contains("key\""));
+    assert!(open_error_text("s3://audit", &options).contains("endpoint"));
+    assert!(open_error_text("/audit", &options).contains("S3 bucket"));
+    let options = ObjectStoreOptions { secret_access_key: None, ..options };
+    assert!(open_error_text("s3://audit", &options).contains("AWS_ACCESS_KEY_ID"));
+    assert!(!format!("{:?}", ObjectStoreOptions { endpoint: None, ..options }).contains("key\""));
 }

@@ -6,7 +6,7 @@ use blockdb::hosting::system::Host;
 use blockdb::{Db, Result, Trust};
 
 use crate::runtime::on_own_thread;
-use crate::{PlaceOptions, Published, PublishedReport};
+use crate::{ObjectStoreOptions, PublishedCheckpoints, PublishedReport};
 
 /// Options of [`verify_published`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct PublishedOptions {
 }
 
 /// Checks that the logs of `db` contain the checkpoints that were published at `address`. It blocks until the
-/// comparison has ended. The errors are those of [`Published::list`] and [`Published::check`].
+/// comparison has ended. The errors are those of [`PublishedCheckpoints::list`] and [`PublishedCheckpoints::check`].
 pub fn verify_published(
     db: &Db,
     address: &str,
@@ -37,10 +37,16 @@ fn compare(db: &Db, address: &str, options: &PublishedOptions) -> Result<Publish
         None => None,
     };
     let storage_options =
-        PlaceOptions { endpoint: options.endpoint.clone(), ..PlaceOptions::default() };
-    let published = Published::list(address, &storage_options)?;
+        ObjectStoreOptions { endpoint: options.endpoint.clone(), ..ObjectStoreOptions::default() };
+    let published = PublishedCheckpoints::list(address, &storage_options)?;
     // The checkpoints can be newer than the state that a read-only handle shows.
     let db = db.refreshed()?;
-    let evidence = options.evidence.clone().unwrap_or_else(|| PathBuf::from("published"));
-    published.check(&db, options.collection.as_deref(), trust.as_ref().map(Trust::keys), evidence)
+    let evidence_path_prefix =
+        options.evidence.clone().unwrap_or_else(|| PathBuf::from("published"));
+    published.check(
+        &db,
+        options.collection.as_deref(),
+        trust.as_ref().map(Trust::keys),
+        evidence_path_prefix,
+    )
 }

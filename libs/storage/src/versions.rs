@@ -20,24 +20,24 @@ pub struct ObjectVersions {
     /// The ids of the delete markers.
     pub delete_markers: Vec<String>,
     /// Whether a delete marker is newer than all versions, so that ordinary requests find no object.
-    pub is_hidden: bool,
+    pub is_hidden_by_delete_marker: bool,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Page {
+struct VersionListPage {
     is_truncated: bool,
     next_key_marker: Option<String>,
     next_version_id_marker: Option<String>,
     #[serde(default)]
-    version: Vec<Entry>,
+    version: Vec<VersionEntry>,
     #[serde(default)]
-    delete_marker: Vec<Entry>,
+    delete_marker: Vec<VersionEntry>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry {
+struct VersionEntry {
     key: String,
     #[serde(default)]
     version_id: String,
@@ -48,18 +48,20 @@ struct Entry {
 impl SignedClient {
     /// Returns the objects whose keys begin with `prefix` and end with `suffix`, by the rest of the key after
     /// `prefix`. Returns `None` if the service has no versions.
-    pub async fn versions(
+    pub async fn list_versions(
         &self,
         prefix: &str,
         suffix: &str,
     ) -> Result<Option<BTreeMap<String, ObjectVersions>>> {
         let mut by_name = BTreeMap::<String, ObjectVersions>::new();
-        let mut after = None;
-        let name_of = |entry: &Entry| {
+        let mut page_marker = None;
+        let name_of = |entry: &VersionEntry| {
             entry.key.strip_prefix(prefix).filter(|name| name.ends_with(suffix)).map(str::to_owned)
         };
         loop {
-            let Some(page) = self.page(prefix, after.as_ref()).await? else { return Ok(None) };
+            let Some(page) = self.fetch_version_page(prefix, page_marker.as_ref()).await? else {
+                return Ok(None);
+            };
             for entry in page.version {
                 if let Some(name) = name_of(&entry) {
                     // The service lists the newest version first.
@@ -68,28 +70,32 @@ impl SignedClient {
             }
             for entry in page.delete_marker {
                 if let Some(name) = name_of(&entry) {
-                    let stored = by_name.entry(name).or_default();
-                    stored.delete_markers.push(entry.version_id);
-                    stored.is_hidden |= entry.is_latest;
+                    let object_versions = by_name.entry(name).or_default();
+                    object_versions.delete_markers.push(entry.version_id);
+                    object_versions.is_hidden_by_delete_marker |= entry.is_latest;
                 }
             }
             if !page.is_truncated {
                 return Ok(Some(by_name));
             }
-            let version = page.next_version_id_marker.unwrap_or_default();
-            let next = page.next_key_marker.map(|key| (key, version));
-            if next.is_none() || next == after {
+            let next_version_id = page.next_version_id_marker.unwrap_or_default();
+            let next = page.next_key_marker.map(|key| (key, next_version_id));
+            if next.is_none() || next == page_marker {
                 return Err(unavailable_error(&"the list is incomplete, and names no next page"));
             }
-            after = next;
+            page_marker = next;
         }
     }
 
     /// Requests the page after this key and version.
-    async fn page(&self, prefix: &str, after: Option<&(String, String)>) -> Result<Option<Page>> {
+    async fn fetch_version_page(
+        &self,
+        prefix: &str,
+        page_marker: Option<&(String, String)>,
+    ) -> Result<Option<VersionListPage>> {
         let mut url = self.url(None);
         url.query_pairs_mut().append_pair("versions", "").append_pair("prefix", prefix);
-        if let Some((key, version)) = after {
+        if let Some((key, version)) = page_marker {
             url.query_pairs_mut().append_pair("key-marker", key);
             if !version.is_empty() {
                 url.query_pairs_mut().append_pair("version-id-marker", version);

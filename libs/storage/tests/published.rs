@@ -9,17 +9,18 @@ use std::thread;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Options, Timestamp, doc};
 use blockdb_storage::{
-    ObjectStorage, PlaceOptions, Published, RestoreOptions, name_of, publish, restore,
+    ObjectStorage, ObjectStoreOptions, PublishedCheckpoints, RestoreOptions,
+    checkpoint_object_name, publish_signed_checkpoint, restore,
 };
 use tokio::runtime::Runtime;
 
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         match from.is_dir() {
-            true => copy(&from, &to),
+            true => copy_dir(&from, &to),
             false => assert!(std::fs::copy(&from, &to).is_ok()),
         }
     }
@@ -50,8 +51,8 @@ fn serve_file(folder: &Path, mut stream: TcpStream) {
     let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     // The client can close a connection without a request.
-    let Some(first) = head.first() else { return };
-    let name = first.strip_prefix("GET /audit/").unwrap().split(' ').next().unwrap();
+    let Some(request_line) = head.first() else { return };
+    let name = request_line.strip_prefix("GET /audit/").unwrap().split(' ').next().unwrap();
     let (status, content) = match std::fs::read(folder.join(name.replace("%25", "%"))) {
         Ok(content) => ("200 OK", content),
         Err(_) => ("404 Not Found", Vec::new()),
@@ -65,13 +66,18 @@ fn serve_file(folder: &Path, mut stream: TcpStream) {
 #[test]
 fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
     let dir = tempfile::tempdir().unwrap();
-    let [path, older, audit] = ["data", "older", "audit"].map(|name| dir.path().join(name));
-    let address = serve(audit.clone());
+    let [path, older, published_folder] =
+        ["data", "older", "audit"].map(|name| dir.path().join(name));
+    let address = serve(published_folder.clone());
     let runtime = Runtime::new().unwrap();
-    let place = ObjectStorage::open(audit.to_str().unwrap(), &PlaceOptions::default()).unwrap();
-    let publish = |note: &str| runtime.block_on(publish(&place, note)).unwrap();
+    let storage =
+        ObjectStorage::open(published_folder.to_str().unwrap(), &ObjectStoreOptions::default())
+            .unwrap();
+    let publish = |note: &str| runtime.block_on(publish_signed_checkpoint(&storage, note)).unwrap();
     let check = |db: &Db| {
-        let published = Published::list(&address, &PlaceOptions::default()).unwrap();
+        let published =
+            PublishedCheckpoints::list(&address, &ObjectStoreOptions::default()).unwrap();
+        // The last argument is the beginning of the path of the files that store the evidence of a conflict.
         published.check(db, None, None, dir.path().join("found"))
     };
     let db = Db::open(&path).unwrap();
@@ -81,7 +87,7 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
     publish(&first);
     let verifier_key = db.verifier_key().unwrap();
     db.close().unwrap();
-    copy(&path, &older);
+    copy_dir(&path, &older);
 
     let db = Db::open(&path).unwrap();
     let reader = Options::new().read_only(true).open(&path).unwrap();
@@ -94,10 +100,10 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
     assert!(report.not_checked.iter().any(|what| what.starts_with("earlier")), "{report:?}");
     assert_eq!(check(&reader).unwrap().checkpoints, 1, "the reader was opened before");
 
-    let older = Options::new().verifier_key(&verifier_key).open(&older).unwrap();
-    assert_eq!(check(&older).unwrap_err().code(), Code::IntegrityViolation);
+    let older_db = Options::new().verifier_key(&verifier_key).open(&older).unwrap();
+    assert_eq!(check(&older_db).unwrap_err().code(), Code::IntegrityViolation);
     // A client needs only the text of the checkpoint.
-    let events = older.collection("events");
+    let events = older_db.collection("events");
     assert!(events.verify_against(&first).is_ok());
     assert_eq!(events.verify_against(&second).unwrap_err().code(), Code::IntegrityViolation);
 }
@@ -105,12 +111,13 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
 #[test]
 fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_both_notes() {
     let dir = tempfile::tempdir().unwrap();
-    let [path, forged, audit] = ["data", "forged", "audit"].map(|name| dir.path().join(name));
-    let address = audit.to_str().unwrap();
+    let [path, forged, published_folder] =
+        ["data", "forged", "audit"].map(|name| dir.path().join(name));
+    let address = published_folder.to_str().unwrap();
     let runtime = Runtime::new().unwrap();
-    let place = ObjectStorage::open(address, &PlaceOptions::default()).unwrap();
-    let publish = |note: &str| runtime.block_on(publish(&place, note));
-    let list = || Published::list(address, &PlaceOptions::default());
+    let storage = ObjectStorage::open(address, &ObjectStoreOptions::default()).unwrap();
+    let publish = |note: &str| runtime.block_on(publish_signed_checkpoint(&storage, note));
+    let list = || PublishedCheckpoints::list(address, &ObjectStoreOptions::default());
     assert_eq!(list().unwrap_err().code(), Code::NotFound);
 
     let db = Db::open(&path).unwrap();
@@ -120,7 +127,7 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
     assert!(!publish(&first).unwrap());
     db.close().unwrap();
     // The forger has the files and the signing key.
-    copy(&path, &forged);
+    copy_dir(&path, &forged);
     let db = Db::open(&path).unwrap();
     let second = insert_and_sign(&db, "e-2", 2);
     for note in [&second, &insert_and_sign(&db, "e-3", 3)] {
@@ -135,8 +142,8 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
     let forged = Db::open(&forged).unwrap();
     let check = || list().unwrap().check(&forged, None, None, &evidence).unwrap_err();
     assert_eq!(check().code(), Code::IntegrityViolation, "it was rolled back");
-    let other = insert_and_sign(&forged, "e-2", -2);
-    assert_eq!(publish(&other).unwrap_err().code(), Code::IntegrityViolation);
+    let forged_note = insert_and_sign(&forged, "e-2", -2);
+    assert_eq!(publish(&forged_note).unwrap_err().code(), Code::IntegrityViolation);
     insert_and_sign(&forged, "e-3", -3);
     let newest = insert_and_sign(&forged, "e-4", -4);
     let error = check();
@@ -153,15 +160,15 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
 
 /// Responds to requests for a bucket with `respond`, which gets the path with the query. Returns the options for this
 /// service.
-fn mock_s3(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOptions {
+fn mock_s3(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> ObjectStoreOptions {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
     thread::spawn(move || {
         for mut stream in listener.incoming().map(Result::unwrap) {
             let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let Some(first) = head.first() else { continue };
-            let (status, content) = respond(first.split(' ').nth(1).unwrap());
+            let Some(request_line) = head.first() else { continue };
+            let (status, content) = respond(request_line.split(' ').nth(1).unwrap());
             let fields =
                 "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\nconnection: close";
             let length = content.len();
@@ -174,7 +181,12 @@ fn mock_s3(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOpt
     });
     let access_key_id = Some("key".to_owned());
     let secret_access_key = Some("secret".to_owned());
-    PlaceOptions { endpoint, access_key_id, secret_access_key, ..PlaceOptions::default() }
+    ObjectStoreOptions {
+        endpoint,
+        access_key_id,
+        secret_access_key,
+        ..ObjectStoreOptions::default()
+    }
 }
 
 #[test]
@@ -182,16 +194,19 @@ fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not
     let dir = tempfile::tempdir().unwrap();
     let runtime = Runtime::new().unwrap();
     for (status, code) in [(403, "AccessDenied"), (401, "Unauthorized"), (400, "ExpiredToken")] {
-        let place = mock_s3(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
-        let bucket = ObjectStorage::open("s3://backups/shop", &place).unwrap();
-        let options = RestoreOptions { place: place.clone(), ..RestoreOptions::default() };
+        let storage_options =
+            mock_s3(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
+        let bucket = ObjectStorage::open("s3://backups/shop", &storage_options).unwrap();
+        let options =
+            // `place` has the options of the object store.
+            RestoreOptions { place: storage_options.clone(), ..RestoreOptions::default() };
         for result in [
             restore(&Options::new(), "s3://backups/shop", dir.path().join("new"), &options)
                 .map(drop),
-            Published::list("s3://audit", &place).map(drop),
+            PublishedCheckpoints::list("s3://audit", &storage_options).map(drop),
             runtime.block_on(bucket.list("")).map(drop),
             runtime.block_on(bucket.get("a")).map(drop),
-            runtime.block_on(bucket.put_new("a", "".into())).map(drop),
+            runtime.block_on(bucket.put_if_absent("a", "".into())).map(drop),
             runtime.block_on(bucket.delete("a")),
         ] {
             let error = result.unwrap_err();
@@ -208,16 +223,20 @@ fn a_restore_refuses_its_arguments_before_it_asks_the_bucket() {
     let new = dir.path().join("new");
     Db::open(&data).unwrap().close().unwrap();
     // A request would end the restore with `permission_denied`.
-    let place = mock_s3(|_| (403, String::new()));
-    for (target, at, fault) in [
+    let storage_options = mock_s3(|_| (403, String::new()));
+    for (target, at, expected_message) in [
         (data.as_path(), None, "there is a database"),
         (dir.path(), None, "is not empty"),
         (Path::new("http://127.0.0.1:1"), None, "is not a folder"),
         (new.as_path(), Some(Timestamp::from_micros(0)), "both given"),
     ] {
-        let options = RestoreOptions { blocks: &[("events", 0)], at, place: place.clone() };
+        let options =
+            RestoreOptions { blocks: &[("events", 0)], at, place: storage_options.clone() };
         let error = restore(&Options::new(), "s3://backups/shop", target, &options).unwrap_err();
-        assert!(error.code() == Code::InvalidArgument && error.detail().contains(fault), "{error}");
+        assert!(
+            error.code() == Code::InvalidArgument && error.detail().contains(expected_message),
+            "{error}"
+        );
     }
 }
 
@@ -228,17 +247,24 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
     db.create_collection("events", Default::default()).unwrap();
     let first = insert_and_sign(&db, "e-1", 1);
     let second = insert_and_sign(&db, "e-2", 2);
-    let name = name_of(&Checkpoint::parse_text(Note::parse(&second).unwrap().text()).unwrap());
-    let check = |options: PlaceOptions| {
-        Published::list("s3://audit", &options)?.check(&db, None, None, dir.path().join("found"))
+    let name = checkpoint_object_name(
+        &Checkpoint::parse_text(Note::parse(&second).unwrap().text()).unwrap(),
+    );
+    let check = |options: ObjectStoreOptions| {
+        PublishedCheckpoints::list("s3://audit", &options)?.check(
+            &db,
+            None,
+            None,
+            dir.path().join("found"),
+        )
     };
 
     let key = name.clone();
     let note = second.clone();
-    let paged = mock_s3(move |path| {
-        let page = |id: &str, end: &str| {
+    let paged_service = mock_s3(move |path| {
+        let page = |id: &str, trailer: &str| {
             let version = format!("<Version><Key>{key}</Key><VersionId>{id}</VersionId></Version>");
-            (200, format!("<ListVersionsResult>{version}{end}</ListVersionsResult>"))
+            (200, format!("<ListVersionsResult>{version}{trailer}</ListVersionsResult>"))
         };
         let next = format!(
             "<NextKeyMarker>{key}</NextKeyMarker><NextVersionIdMarker>new</NextVersionIdMarker>"
@@ -251,7 +277,7 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
             _ => (404, String::new()),
         }
     });
-    assert_eq!(check(paged).unwrap_err().code(), Code::IntegrityViolation);
+    assert_eq!(check(paged_service).unwrap_err().code(), Code::IntegrityViolation);
 
     let error = check(mock_s3(|_| (403, "<Error><Code>AccessDenied</Code></Error>".to_owned())));
     let error = error.unwrap_err();
@@ -260,7 +286,7 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
         "{error}"
     );
 
-    let without_versions = mock_s3(move |path| match path.split_once('?') {
+    let unversioned_service = mock_s3(move |path| match path.split_once('?') {
         Some((_, query)) if query.starts_with("versions") => (501, String::new()),
         Some(_) => {
             let metadata = "<LastModified>2026-01-01T00:00:00Z</LastModified><Size>1</Size>";
@@ -273,7 +299,7 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
         }
         None => (200, second.clone()),
     });
-    let report = check(without_versions).unwrap();
+    let report = check(unversioned_service).unwrap();
     assert_eq!(report.checkpoints, 1);
     assert!(report.not_checked.iter().any(|what| what.contains("versions")), "{report:?}");
 }

@@ -23,9 +23,10 @@ use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Options, Timestamp, doc};
 use blockdb_storage::backup::{self, BackupUpload, FolderHashes};
 use blockdb_storage::{
-    ObjectStorage, PlaceOptions, Published, RestoreOptions, name_of, publish, restore,
+    ObjectStorage, ObjectStoreOptions, PublishedCheckpoints, RestoreOptions,
+    checkpoint_object_name, publish_signed_checkpoint, restore,
 };
-use moto::{Moto, ProxyFault, proxy};
+use moto::{Moto, ProxyFault, start_proxy};
 use tokio::runtime::Runtime;
 
 /// Larger than one part of an upload.
@@ -38,40 +39,40 @@ async fn objects_and_files_are_stored_listed_and_deleted() {
     let storage = ObjectStorage::open("s3://plain/a/b", &moto.options).unwrap();
     assert_eq!(storage.list("").await.unwrap(), []);
     assert_eq!(storage.get("log/1").await.unwrap(), None);
-    assert!(storage.put_new("log/1", "one".into()).await.unwrap());
-    assert!(!storage.put_new("log/1", "two".into()).await.unwrap());
+    assert!(storage.put_if_absent("log/1", "one".into()).await.unwrap());
+    assert!(!storage.put_if_absent("log/1", "two".into()).await.unwrap());
     assert_eq!(storage.get("log/1").await.unwrap(), Some("one".into()));
     storage.put("log/1", "three".into()).await.unwrap();
     storage.put("log~2/a%20b ü", "".into()).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
-    let content: Vec<u8> = (0..LARGE_BYTES).map(|at| (at / 1000) as u8).collect();
+    let content: Vec<u8> = (0..LARGE_BYTES).map(|offset| (offset / 1000) as u8).collect();
     std::fs::write(&from, &content).unwrap();
     storage.put_file("file", &from).await.unwrap();
     assert!(storage.get_file("file", &to).await.unwrap());
     assert!(std::fs::read(&to).unwrap() == content);
     assert!(!storage.get_file("missing", &to).await.unwrap());
 
-    let names = async |prefix: &str| {
+    let names_and_sizes = async |prefix: &str| {
         let items = storage.list(prefix).await.unwrap().into_iter();
         items.map(|item| (item.name, item.bytes)).collect::<Vec<_>>()
     };
     let all = [("file", LARGE_BYTES as u64), ("log/1", 5), ("log~2/a%20b ü", 0)];
-    assert_eq!(names("").await, all.map(|(name, bytes)| (name.to_owned(), bytes)));
-    assert_eq!(names("log").await, [("log/1".to_owned(), 5)]);
+    assert_eq!(names_and_sizes("").await, all.map(|(name, bytes)| (name.to_owned(), bytes)));
+    assert_eq!(names_and_sizes("log").await, [("log/1".to_owned(), 5)]);
     storage.delete("log/1").await.unwrap();
     storage.delete("log/1").await.unwrap();
-    assert_eq!(names("log").await, []);
+    assert_eq!(names_and_sizes("log").await, []);
 }
 
 #[tokio::test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn new_objects_are_retained_and_wrong_credentials_are_not_repeated_in_errors() {
     let mut moto = Moto::start();
-    let options = PlaceOptions { retain_days: Some(3), ..moto.options.clone() };
+    let options = ObjectStoreOptions { retain_days: Some(3), ..moto.options.clone() };
     let storage = ObjectStorage::open("s3://locked", &options).unwrap();
-    assert!(storage.put_new("small", "one".into()).await.unwrap());
+    assert!(storage.put_if_absent("small", "one".into()).await.unwrap());
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), vec![1; LARGE_BYTES]).unwrap();
     storage.put_file("large", file.path()).await.unwrap();
@@ -79,8 +80,8 @@ async fn new_objects_are_retained_and_wrong_credentials_are_not_repeated_in_erro
     let retention = moto.retention("locked", "small");
     assert!(retention.starts_with("COMPLIANCE 20"), "{retention}");
 
-    let wrong = Some("not-the-secret".to_owned());
-    let options = PlaceOptions { secret_access_key: wrong, ..moto.options.clone() };
+    let wrong_secret = Some("not-the-secret".to_owned());
+    let options = ObjectStoreOptions { secret_access_key: wrong_secret, ..moto.options.clone() };
     let storage = ObjectStorage::open("s3://plain", &options).unwrap();
     let error = storage.put("a", "one".into()).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
@@ -97,10 +98,10 @@ async fn new_objects_are_retained_and_wrong_credentials_are_not_repeated_in_erro
 async fn requests_are_repeated_after_faults_for_a_limited_time() {
     let moto = Moto::start();
     let pending_faults = Arc::<Mutex<VecDeque<ProxyFault>>>::default();
-    let next = pending_faults.clone();
+    let proxy_faults = pending_faults.clone();
     let endpoint = moto.options.endpoint.as_ref().unwrap();
-    let address = proxy(endpoint, move |_| next.lock().unwrap().pop_front()).await;
-    let options = PlaceOptions {
+    let address = start_proxy(endpoint, move |_| proxy_faults.lock().unwrap().pop_front()).await;
+    let options = ObjectStoreOptions {
         endpoint: Some(format!("http://{address}")),
         timeout: Some(Duration::from_secs(2)),
         ..moto.options.clone()
@@ -109,17 +110,17 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
     let faults = [
         ProxyFault::RequestLost,
         ProxyFault::ResponseLost,
-        ProxyFault::Partial,
+        ProxyFault::PartialResponse,
         ProxyFault::Status(500),
         ProxyFault::Status(503),
-        ProxyFault::Late(Duration::from_secs(3)),
+        ProxyFault::Delayed(Duration::from_secs(3)),
     ];
     for (number, fault) in faults.iter().enumerate() {
         let name = format!("object-{number}");
         pending_faults.lock().unwrap().push_back(fault.clone());
         // It created the object itself, also if the first response was lost.
-        assert!(storage.put_new(&name, "one".into()).await.unwrap(), "{fault:?}");
-        assert!(!storage.put_new(&name, "two".into()).await.unwrap(), "{fault:?}");
+        assert!(storage.put_if_absent(&name, "one".into()).await.unwrap(), "{fault:?}");
+        assert!(!storage.put_if_absent(&name, "two".into()).await.unwrap(), "{fault:?}");
         pending_faults.lock().unwrap().push_back(fault.clone());
         assert_eq!(storage.get(&name).await.unwrap(), Some("one".into()), "{fault:?}");
         pending_faults.lock().unwrap().push_back(fault.clone());
@@ -141,7 +142,7 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
 
 /// Creates a database with one record, and a copy of it from before this record. Returns both, and the checkpoint of
 /// the first.
-fn two_copies(dir: &Path) -> (Db, Db, String) {
+fn create_db_and_older_copy(dir: &Path) -> (Db, Db, String) {
     let db = Db::open(dir.join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();
     db.close().unwrap();
@@ -159,21 +160,28 @@ fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
     let moto = Moto::start();
     let dir = tempfile::tempdir().unwrap();
     let runtime = Runtime::new().unwrap();
-    let (honest, forged, note) = two_copies(dir.path());
-    let name = name_of(&Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap());
+    let (honest, forged, note) = create_db_and_older_copy(dir.path());
+    let name = checkpoint_object_name(
+        &Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap(),
+    );
     let check = |address: &str, db: &Db| {
-        Published::list(address, &moto.options)?.check(db, None, None, dir.path().join("found"))
+        PublishedCheckpoints::list(address, &moto.options)?.check(
+            db,
+            None,
+            None,
+            dir.path().join("found"),
+        )
     };
-    let options = PlaceOptions { retain_days: Some(3), ..moto.options.clone() };
-    let open = |address: &str, options: &PlaceOptions| {
+    let options = ObjectStoreOptions { retain_days: Some(3), ..moto.options.clone() };
+    let open_and_publish = |address: &str, options: &ObjectStoreOptions| {
         let storage = ObjectStorage::open(address, options).unwrap();
-        assert!(runtime.block_on(publish(&storage, &note)).unwrap());
+        assert!(runtime.block_on(publish_signed_checkpoint(&storage, &note)).unwrap());
         assert_eq!(check(address, &honest).unwrap().checkpoints, 1);
         storage
     };
-    open("s3://plain", &moto.options);
+    open_and_publish("s3://plain", &moto.options);
 
-    let deleted = open("s3://locked/deleted", &options);
+    let deleted = open_and_publish("s3://locked/deleted", &options);
     runtime.block_on(deleted.delete(&name)).unwrap();
     assert_eq!(runtime.block_on(deleted.get(&name)).unwrap(), None);
     let error = check("s3://locked/deleted", &forged).unwrap_err();
@@ -187,7 +195,7 @@ fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
         "{error}"
     );
 
-    let overwritten = open("s3://locked/covered", &options);
+    let overwritten = open_and_publish("s3://locked/covered", &options);
     forged.collection("events").insert(("e-1", doc! { "cents": 999 })).unwrap();
     let second = forged.collection("events").checkpoint().unwrap();
     runtime.block_on(overwritten.put(&name, second.into())).unwrap();
@@ -204,13 +212,13 @@ fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn a_service_without_conditional_writes_is_refused_by_this_name() {
     let moto = Moto::start();
-    let address = proxy(moto.options.endpoint.as_ref().unwrap(), |request| {
+    let address = start_proxy(moto.options.endpoint.as_ref().unwrap(), |request| {
         request.headers().contains_key("if-none-match").then_some(ProxyFault::Status(501))
     });
     let endpoint = Some(format!("http://{}", address.await));
     let storage =
-        ObjectStorage::open("s3://plain", &PlaceOptions { endpoint, ..moto.options.clone() });
-    let error = storage.unwrap().put_new("a", "one".into()).await.unwrap_err();
+        ObjectStorage::open("s3://plain", &ObjectStoreOptions { endpoint, ..moto.options.clone() });
+    let error = storage.unwrap().put_if_absent("a", "one".into()).await.unwrap_err();
     assert!(
         error.code() == Code::Unsupported && error.detail().contains("If-None-Match"),
         "{error}"
@@ -230,7 +238,7 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
         db.backup(&folder).unwrap();
     }
     let times = Options::new().backup_times(&folder).unwrap();
-    let hashes = &FolderHashes::default().update(&folder).unwrap().unwrap();
+    let hashes = &FolderHashes::default().rehash_after_backup(&folder).unwrap().unwrap();
     let time_us = times[1].micros();
     let source = BackupUpload {
         folder: &folder,
@@ -240,13 +248,18 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
         generation: 1,
         time_us,
     };
-    backup::store(&ObjectStorage::open("s3://plain/shop", &moto.options).unwrap(), source, &[])
-        .await
-        .unwrap();
+    backup::upload_backup_folder(
+        &ObjectStorage::open("s3://plain/shop", &moto.options).unwrap(),
+        source,
+        &[],
+    )
+    .await
+    .unwrap();
 
     // The parent folder is missing, and the caller's thread belongs to a runtime.
     let parent = dir.path().join("restored");
     let restore_at = |address: &str, name: &str, at: Option<Timestamp>| {
+        // `place` has the options of the object store.
         let options = RestoreOptions { at, place: moto.options.clone(), ..Default::default() };
         restore(&Options::new(), address, parent.join(name), &options)
     };

@@ -1,28 +1,28 @@
 //! Recognises the field that says when the events of a collection happened. Imports and the console use this one guess.
 
+pub mod date_words;
 mod derived;
-pub mod loose;
+pub mod lenient_parser;
 mod notation;
-pub mod words;
 
 use std::collections::BTreeMap;
 
 use blockdb::hosting::collections::FieldPath;
 use blockdb::{Object, Result, Value};
 
-pub use derived::{DERIVED_FIELD, DerivedTime, TimeJoiner};
-pub use notation::Notation;
+pub use derived::{DERIVED_TIME_FIELD, EventTimeBuilder, TimeDerivation};
+pub use notation::TimeNotation;
 
 use crate::input::begins_with_date;
 
 /// The levels of objects in which a time is looked for.
-const LEVELS_MAX: usize = 5;
+const NESTING_DEPTH_MAX: usize = 5;
 /// The fields whose notation is looked for.
-const FIELDS_MAX: usize = 16;
+const CANDIDATE_FIELDS_MAX: usize = 16;
 /// A longer text is not a time.
-const TEXT_BYTES_MAX: usize = 80;
+const TIME_TEXT_BYTES_MAX: usize = 80;
 /// Parts of names, the most telling first.
-const NAMES: [&str; 14] = [
+const TIME_NAME_PARTS: [&str; 14] = [
     "eventtime",
     "timestamp",
     "timecreated",
@@ -39,68 +39,73 @@ const NAMES: [&str; 14] = [
     "stamp",
 ];
 /// Whole names that are too short to be looked for as parts.
-const SHORT_NAMES: [&str; 10] =
+const SHORT_TIME_NAMES: [&str; 10] =
     ["at", "@t", "dt", "ts", "t", "when", "msec", "tsms", "tsns", "start"];
 /// The names under which loggers write the time of a line. Its other times belong to the message.
-const LOGGED: [&str; 8] =
+const LOGGER_TIME_NAMES: [&str; 8] =
     ["eventtime", "@timestamp", "timestamp", "time", "asctime", "ts", "@t", "t"];
 /// Parts of the names of dates that follow or accompany an event.
-const SECONDARY: &str = "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime initialdate finaldate statement period fromdate \
+const SECONDARY_DATE_NAME_PARTS: &str = "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime initialdate finaldate statement period fromdate \
     acquir acquisition nabycia";
 /// Parts of the names of dates on which no event was recorded, and of durations.
-const UNRELATED: &str = "birth born geburt naissance due expir deadline maturity version duration elapsed uptime responsetime timeout monotonic exdividend";
+const UNRELATED_NAME_PARTS: &str = "birth born geburt naissance due expir deadline maturity version duration elapsed uptime responsetime timeout monotonic exdividend";
 
 /// A field whose values are times.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Guess {
+pub struct TimeFieldGuess {
     pub field: String,
-    pub notation: Notation,
-    /// Whether only a [`DerivedTime`] reads all of them. The notation then only shows the order of day and month.
-    pub is_loose: bool,
+    pub notation: TimeNotation,
+    /// Whether only a [`TimeDerivation`] reads all of them. The notation then only shows the order of day and month.
+    pub needs_lenient_parsing: bool,
 }
 
 /// The values of some documents that could be times, by their paths.
-pub struct Candidates<'d> {
+pub struct TimeFieldCandidates<'d> {
     pub fields: BTreeMap<String, Vec<&'d Value>>,
-    documents: usize,
+    document_count: usize,
 }
 
-fn letters(field: &str) -> String {
+fn normalize_name(field: &str) -> String {
     field.to_lowercase().replace(['_', '-', ' '], "")
 }
 
-fn has_part(field: &str, parts: &str) -> bool {
-    let letters = letters(field);
-    parts.split(' ').any(|part| letters.contains(part))
+fn name_contains_any(field: &str, parts: &str) -> bool {
+    let normalized = normalize_name(field);
+    parts.split(' ').any(|part| normalized.contains(part))
 }
 
 /// Lower for a name that is more likely to be that of the event time. `None` if it says nothing.
-fn rank(field: &str) -> Option<usize> {
-    let letters = letters(field);
-    let is_short = SHORT_NAMES.contains(&letters.as_str())
+fn name_rank(field: &str) -> Option<usize> {
+    let normalized = normalize_name(field);
+    let is_short = SHORT_TIME_NAMES.contains(&normalized.as_str())
         || ["_at", "At", "_ts", ".ts"].iter().any(|it| field.ends_with(it));
-    let place = NAMES.iter().position(|part| letters.contains(part));
-    place.or(is_short.then_some(NAMES.len())).filter(|_| !letters.ends_with("id"))
+    let position = TIME_NAME_PARTS.iter().position(|part| normalized.contains(part));
+    position.or(is_short.then_some(TIME_NAME_PARTS.len())).filter(|_| !normalized.ends_with("id"))
 }
 
-impl<'d> Candidates<'d> {
-    pub fn of(documents: &'d [Object]) -> Self {
-        let mut found = BTreeMap::new();
-        documents.iter().for_each(|document| collect(document, &mut Vec::new(), &mut found));
+impl<'d> TimeFieldCandidates<'d> {
+    pub fn from_documents(documents: &'d [Object]) -> Self {
+        let mut values_by_path = BTreeMap::new();
+        documents.iter().for_each(|document| {
+            collect_candidate_values(document, &mut Vec::new(), &mut values_by_path)
+        });
         let path = |(names, values): (Vec<&str>, _)| {
             (FieldPath::from_names(&names).as_str().to_owned(), values)
         };
-        Candidates { fields: found.into_iter().map(path).collect(), documents: documents.len() }
+        TimeFieldCandidates {
+            fields: values_by_path.into_iter().map(path).collect(),
+            document_count: documents.len(),
+        }
     }
 
     /// The fields in which most documents have a time, the likeliest first. In a table with these `columns`, that is the first one.
-    pub fn guesses(
+    pub fn likely_time_fields(
         &self,
         columns: &[String],
         format: Option<&str>,
-    ) -> impl Iterator<Item = Result<Guess>> {
+    ) -> impl Iterator<Item = Result<TimeFieldGuess>> {
         // Balances and remarks can outnumber the payments of a short statement.
-        let needed = self.documents / if columns.is_empty() { 2 } else { 3 } + 1;
+        let min_matches = self.document_count / if columns.is_empty() { 2 } else { 3 } + 1;
         // Only the name tells counts from times, and versions such as 1.2.30 from dates.
         let is_date = |value: &&Value| match value {
             Value::String(text) => {
@@ -114,18 +119,18 @@ impl<'d> Candidates<'d> {
             .fields
             .iter()
             .filter(|(field, values)| {
-                values.len() >= needed
+                values.len() >= min_matches
                     && (format.is_some()
-                        || rank(field).is_some()
-                        || values.iter().take(FIELDS_MAX).any(is_date))
-                    && !has_part(field, UNRELATED)
+                        || name_rank(field).is_some()
+                        || values.iter().take(CANDIDATE_FIELDS_MAX).any(is_date))
+                    && !name_contains_any(field, UNRELATED_NAME_PARTS)
                     && FieldPath::parse(field).is_ok()
             })
             .collect();
         let columns: Vec<FieldPath> =
             columns.iter().map(|name| FieldPath::from_names([name])).collect();
         fields.sort_by_cached_key(|(field, values)| {
-            let has_gaps = values.len() * 10 < self.documents * 9;
+            let is_often_missing = values.len() * 10 < self.document_count * 9;
             let column = columns.iter().position(|it| it.as_str() == *field).unwrap_or(usize::MAX);
             // The beginning of a period is the same in each row.
             let is_constant =
@@ -133,43 +138,50 @@ impl<'d> Candidates<'d> {
             // The next column can have the same days with their times.
             let next =
                 columns.get(column.saturating_add(1)).and_then(|it| self.fields.get(it.as_str()));
-            let extends = |(day, time): (&&Value, &&Value)| {
+            let time_extends_day = |(day, time): (&&Value, &&Value)| {
                 day.as_str().zip(time.as_str()).is_some_and(|(day, time)| {
-                    time.len() > day.len() && time.starts_with(day) && loose::is_date(time)
+                    time.len() > day.len() && time.starts_with(day) && lenient_parser::is_date(time)
                 })
             };
-            let is_shortened = next.is_some_and(|next| {
-                next.len() == values.len() && values.iter().zip(next).all(extends)
+            let next_column_adds_time = next.is_some_and(|next| {
+                next.len() == values.len() && values.iter().zip(next).all(time_extends_day)
             });
-            let is_unnamed = columns.is_empty() && rank(field).is_none();
+            let lacks_time_name = columns.is_empty() && name_rank(field).is_none();
             (
-                has_gaps,
-                is_unnamed,
-                has_part(field, SECONDARY),
+                is_often_missing,
+                lacks_time_name,
+                name_contains_any(field, SECONDARY_DATE_NAME_PARTS),
                 is_constant,
-                is_shortened,
+                next_column_adds_time,
                 column,
                 field.matches('.').count(),
-                !LOGGED.contains(&letters(field).as_str()),
-                rank(field),
+                !LOGGER_TIME_NAMES.contains(&normalize_name(field).as_str()),
+                name_rank(field),
                 field.len(),
             )
         });
-        fields.into_iter().take(FIELDS_MAX).filter_map(move |(field, values)| {
-            notation::find(field, values, needed, format).transpose()
+        fields.into_iter().take(CANDIDATE_FIELDS_MAX).filter_map(move |(field, values)| {
+            notation::guess_notation(field, values, min_matches, format).transpose()
         })
     }
 
     /// Another column with other times in the same notation, whose name does not make it less likely.
-    pub fn rival_of(&self, chosen: &Guess, columns: &[String]) -> Result<Option<String>> {
+    pub fn find_alternative_time_column(
+        &self,
+        chosen: &TimeFieldGuess,
+        columns: &[String],
+    ) -> Result<Option<String>> {
         for column in columns.iter().filter(|it| {
-            words::names_date(it) && !has_part(it, SECONDARY) && !has_part(it, UNRELATED)
+            date_words::is_date_name(it)
+                && !name_contains_any(it, SECONDARY_DATE_NAME_PARTS)
+                && !name_contains_any(it, UNRELATED_NAME_PARTS)
         }) {
             let values =
                 self.fields.get(column).filter(|it| Some(*it) != self.fields.get(&chosen.field));
             let Some(values) = values else { continue };
-            let guess = notation::find(column, values, self.documents / 2 + 1, None)?;
-            if guess.is_some_and(|it| !it.is_loose && it.notation == chosen.notation) {
+            let guess =
+                notation::guess_notation(column, values, self.document_count / 2 + 1, None)?;
+            if guess.is_some_and(|it| !it.needs_lenient_parsing && it.notation == chosen.notation) {
                 return Ok(Some(column.clone()));
             }
         }
@@ -177,51 +189,60 @@ impl<'d> Candidates<'d> {
     }
 
     /// The field with the times of day for the days in `date`. It is the next column, or the only such field.
-    pub fn clock_for(&self, date: &str, columns: &[String]) -> Option<&str> {
+    pub fn find_time_of_day_field(&self, date: &str, columns: &[String]) -> Option<&str> {
         let mut paths = columns.iter().map(|it| FieldPath::from_names([it]));
         let next = paths.find(|it| it.as_str() == date).and_then(|_| paths.next());
         let is_next = |field: &str| next.as_ref().is_some_and(|it| it.as_str() == field);
-        let is_clock = |field: &str, value: &Value| {
-            let text = crate::spreadsheet::text(value);
+        let is_time_of_day = |field: &str, value: &Value| {
+            let text = crate::spreadsheet::value_to_text(value);
             let is_likely = match text.contains(':') {
-                true => is_next(field) || words::names_clock(field),
+                true => is_next(field) || date_words::is_time_of_day_name(field),
                 false => {
                     text.len() >= "093000".len()
                         && value.as_f64().is_none_or(|it| it.fract() == 0.0)
                         && is_next(field)
-                        && words::names_clock(field)
+                        && date_words::is_time_of_day_name(field)
                 }
             };
-            is_likely && loose::is_clock(&text)
+            is_likely && lenient_parser::is_time_of_day(&text)
         };
-        let clocks = self.fields.iter().filter(|(field, values)| {
-            !has_part(field, UNRELATED) && values.iter().all(|it| is_clock(field, it))
+        let time_of_day_fields = self.fields.iter().filter(|(field, values)| {
+            !name_contains_any(field, UNRELATED_NAME_PARTS)
+                && values.iter().all(|it| is_time_of_day(field, it))
         });
-        let clocks: Vec<&str> = clocks.map(|(field, _)| field.as_str()).collect();
-        let only = clocks.first().filter(|it| clocks.len() == 1 && !has_part(it, SECONDARY));
-        clocks.iter().find(|it| is_next(it)).or(only).copied()
+        let time_of_day_fields: Vec<&str> =
+            time_of_day_fields.map(|(field, _)| field.as_str()).collect();
+        let only = time_of_day_fields.first().filter(|it| {
+            time_of_day_fields.len() == 1 && !name_contains_any(it, SECONDARY_DATE_NAME_PARTS)
+        });
+        time_of_day_fields.iter().find(|it| is_next(it)).or(only).copied()
     }
 
     /// A field that is called a time, for a message if nothing was guessed.
-    pub fn unread(&self) -> Option<&str> {
+    pub fn unparsed_time_field(&self) -> Option<&str> {
         let is_time = |field: &str| {
-            NAMES.contains(&letters(field).trim_start_matches('@')) || has_part(field, "日付 日期")
+            TIME_NAME_PARTS.contains(&normalize_name(field).trim_start_matches('@'))
+                || name_contains_any(field, "日付 日期")
         };
         let found = self.fields.iter().find(|(field, values)| {
             is_time(field)
-                && values.len() * 2 > self.documents
-                && (values[0].as_str().is_some() || letters(field) == "date")
+                && values.len() * 2 > self.document_count
+                && (values[0].as_str().is_some() || normalize_name(field) == "date")
         });
         found.map(|(field, _)| field.as_str())
     }
 }
 
 /// The guess for a field that the user has named. Returns `None` if it has no time.
-pub fn of_field(field: &str, values: &[Value], format: Option<&str>) -> Result<Option<Guess>> {
-    notation::find(field, &Vec::from_iter(values), 1, format)
+pub fn guess_for_field(
+    field: &str,
+    values: &[Value],
+    format: Option<&str>,
+) -> Result<Option<TimeFieldGuess>> {
+    notation::guess_notation(field, &Vec::from_iter(values), 1, format)
 }
 
-fn collect<'d>(
+fn collect_candidate_values<'d>(
     object: &'d Object,
     names: &mut Vec<&'d str>,
     fields: &mut BTreeMap<Vec<&'d str>, Vec<&'d Value>>,
@@ -229,9 +250,11 @@ fn collect<'d>(
     for (name, value) in object.iter() {
         names.push(name);
         match value {
-            Value::Object(inner) if names.len() < LEVELS_MAX => collect(inner, names, fields),
+            Value::Object(inner) if names.len() < NESTING_DEPTH_MAX => {
+                collect_candidate_values(inner, names, fields)
+            }
             Value::String(text)
-                if text.len() > TEXT_BYTES_MAX
+                if text.len() > TIME_TEXT_BYTES_MAX
                     || !text.contains(|it: char| it.is_ascii_digit()) => {}
             Value::String(_) | Value::Timestamp(_) | Value::Int(_) | Value::Float(_) => {
                 match fields.get_mut(names) {
@@ -251,10 +274,14 @@ mod tests {
 
     use super::*;
 
-    fn guess(documents: &[&str]) -> Option<Guess> {
+    fn guess(documents: &[&str]) -> Option<TimeFieldGuess> {
         let objects: Vec<Object> =
             documents.iter().map(|it| Document::from_json(it).unwrap().to_object()).collect();
-        Candidates::of(&objects).guesses(&[], None).next().transpose().unwrap()
+        TimeFieldCandidates::from_documents(&objects)
+            .likely_time_fields(&[], None)
+            .next()
+            .transpose()
+            .unwrap()
     }
 
     #[test]
@@ -289,14 +316,14 @@ mod tests {
             "10/Oct/2020:13:55:36 -0700",
         ] {
             let found = guess(&[&format!(r#"{{"time":"{time}"}}"#)]).unwrap();
-            assert!(matches!(found.notation, Notation::Format(_)), "{time}: {found:?}");
+            assert!(matches!(found.notation, TimeNotation::Format(_)), "{time}: {found:?}");
         }
     }
 
     #[test]
     fn one_date_can_show_the_order_of_day_and_month() {
         let rows = [r#"{"date":"03/04/2026"}"#, r#"{"date":"03/14/2026"}"#];
-        assert!(matches!(guess(&rows[..1]).unwrap().notation, Notation::Ambiguous { .. }));
-        assert_eq!(guess(&rows).unwrap().notation, Notation::Format("%m/%d/%Y".to_owned()));
+        assert!(matches!(guess(&rows[..1]).unwrap().notation, TimeNotation::Ambiguous { .. }));
+        assert_eq!(guess(&rows).unwrap().notation, TimeNotation::Format("%m/%d/%Y".to_owned()));
     }
 }

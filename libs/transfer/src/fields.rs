@@ -2,34 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::collections::{FieldPath, Phrase, Reading, WORDS_OPERATOR};
+use blockdb::hosting::collections::{Coercion, FieldPath, Phrase, WORDS_OPERATOR};
 use blockdb::{Collection, Object, Result, Value};
 use serde::Serialize;
 
-use crate::spreadsheet::text;
+use crate::spreadsheet::value_to_text;
 
 /// The records and the bytes that are examined.
-const RECORDS_MAX: u64 = 10_000;
-const BYTES_MAX: usize = 16 << 20;
+const SAMPLE_RECORDS_MAX: u64 = 10_000;
+const SAMPLE_BYTES_MAX: usize = 16 << 20;
 /// Documents that use values as names would otherwise give a list without an end.
 const FIELDS_MAX: usize = 5000;
 /// The characters before and after the beginning of a hit.
-const CONTEXT_CHARS: (usize, usize) = (16, 200);
+const CONTEXT_CHARS_BEFORE_AND_AFTER: (usize, usize) = (16, 200);
 
 /// The fields of the newest records.
 #[derive(Debug, Serialize)]
-pub struct Fields {
+pub struct FieldStatsReport {
     /// The number of records that were examined.
     pub records: u64,
     /// Whether these are all records, and all of their fields are listed.
     pub complete: bool,
     /// The fields, ordered by their paths.
-    pub fields: Vec<Field>,
+    pub fields: Vec<FieldStats>,
 }
 
 /// One field. An array is one value.
 #[derive(Debug, Default, Serialize)]
-pub struct Field {
+pub struct FieldStats {
     /// The path for filters.
     pub path: String,
     /// The number of records in which it is not null.
@@ -39,40 +39,45 @@ pub struct Field {
 }
 
 /// Examines the newest records of `collection`.
-pub fn describe(collection: &Collection) -> Result<Fields> {
+pub fn sample_field_stats(collection: &Collection) -> Result<FieldStatsReport> {
     let newest = collection.find(Object::new())?.all_revisions(true).sort("-$seq")?;
-    let mut found: BTreeMap<String, Field> = BTreeMap::new();
-    let mut records = 0;
+    let mut stats_by_path: BTreeMap<String, FieldStats> = BTreeMap::new();
+    let mut record_count = 0;
     let mut bytes = 0;
-    let mut complete = true;
-    for record in newest.limit(RECORDS_MAX + 1) {
+    let mut is_complete = true;
+    for record in newest.limit(SAMPLE_RECORDS_MAX + 1) {
         let document = record?.document;
-        if records == RECORDS_MAX || bytes > BYTES_MAX {
-            complete = false;
+        if record_count == SAMPLE_RECORDS_MAX || bytes > SAMPLE_BYTES_MAX {
+            is_complete = false;
             break;
         }
-        (records, bytes) = (records + 1, bytes + document.as_bytes().len());
-        visit(&document.try_to_object()?, &mut Vec::new(), &mut |names, value| {
+        (record_count, bytes) = (record_count + 1, bytes + document.as_bytes().len());
+        visit_flattened_fields(&document.try_to_object()?, &mut Vec::new(), &mut |names, value| {
             let path = FieldPath::from_names(names).to_string();
-            if found.len() == FIELDS_MAX && !found.contains_key(&path) {
-                complete = false;
+            if stats_by_path.len() == FIELDS_MAX && !stats_by_path.contains_key(&path) {
+                is_complete = false;
                 return;
             }
-            let field = found.entry(path).or_default();
+            let field = stats_by_path.entry(path).or_default();
             if !value.is_null() {
                 field.count += 1;
                 *field.types.entry(type_of(value)).or_default() += 1;
             }
         });
     }
-    let field = |(path, field)| Field { path, ..field };
-    Ok(Fields { records, complete, fields: found.into_iter().map(field).collect() })
+    let field = |(path, field)| FieldStats { path, ..field };
+    Ok(FieldStatsReport {
+        records: record_count,
+        complete: is_complete,
+        fields: stats_by_path.into_iter().map(field).collect(),
+    })
 }
 
 fn type_of(value: &Value) -> &'static str {
+    // A `Coercion` converts a text to a number or a time, and gives null if the text is none.
     match value {
-        Value::String(_) if !Reading::Number.read(value).is_null() => "decimal",
-        Value::String(_) if Reading::Time.read(value).is_null() => "text",
+        Value::String(_) if !Coercion::Number.coerce(value).is_null() => "decimal",
+        Value::String(_) if Coercion::Time.coerce(value).is_null() => "text",
         Value::String(_) | Value::Timestamp(_) => "time",
         Value::Int(_) | Value::Float(_) => "number",
         Value::Bool(_) => "boolean",
@@ -81,17 +86,19 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-/// Passes each value that is not an object with fields to `take`, with the names that lead to it.
-pub fn visit<'d>(
+/// Passes each value that is not an object with fields to `visitor`, with the names that lead to it.
+pub fn visit_flattened_fields<'d>(
     object: &'d Object,
     names: &mut Vec<&'d str>,
-    take: &mut impl FnMut(&[&str], &Value),
+    visitor: &mut impl FnMut(&[&str], &Value),
 ) {
     for (name, value) in object.iter() {
         names.push(name);
         match value {
-            Value::Object(inner) if !inner.is_empty() => visit(inner, names, take),
-            _ => take(names, value),
+            Value::Object(inner) if !inner.is_empty() => {
+                visit_flattened_fields(inner, names, visitor)
+            }
+            _ => visitor(names, value),
         }
         names.pop();
     }
@@ -99,16 +106,16 @@ pub fn visit<'d>(
 
 /// The phrases that the matches of a filter can have, each with the field in which it is searched.
 #[derive(Debug, Default)]
-pub struct Hits(Vec<(Option<String>, Phrase)>);
+pub struct SearchPhrases(Vec<(Option<String>, Phrase)>);
 
-impl Hits {
+impl SearchPhrases {
     /// The operands of `$words` in `filter` that are not negated.
-    pub fn of(filter: &Object) -> Hits {
-        let mut hits = Hits::default();
-        hits.add(filter, None);
+    pub fn from_filter(filter: &Object) -> SearchPhrases {
+        let mut search_phrases = SearchPhrases::default();
+        search_phrases.add(filter, None);
         // A word that can be anywhere is the more surprising hit.
-        hits.0.sort_by_key(|(field, _)| field.is_some());
-        hits
+        search_phrases.0.sort_by_key(|(field, _)| field.is_some());
+        search_phrases
     }
 
     fn add(&mut self, filter: &Object, field: Option<&str>) {
@@ -128,17 +135,20 @@ impl Hits {
     }
 
     /// The path of a value with a hit, and the text around the hit.
-    pub fn first_in(&self, document: &Object) -> Option<(String, String)> {
+    pub fn first_match_in(&self, document: &Object) -> Option<(String, String)> {
         self.0.iter().find_map(|(field, phrase)| {
             let mut found = None;
-            visit(document, &mut Vec::new(), &mut |names, value| {
+            visit_flattened_fields(document, &mut Vec::new(), &mut |names, value| {
                 let path = names.join(".");
                 // A path can end at an object, or lead into an array.
                 let is_related = |field: &String| {
                     field.split('.').zip(path.split('.')).all(|(own, other)| own == other)
                 };
-                if found.is_none() && field.as_ref().is_none_or(is_related) && phrase.is_in(value) {
-                    found = Some((path, around(phrase, &text(value))));
+                if found.is_none()
+                    && field.as_ref().is_none_or(is_related)
+                    && phrase.matches_value(value)
+                {
+                    found = Some((path, snippet_around(phrase, &value_to_text(value))));
                 }
             });
             found
@@ -146,9 +156,15 @@ impl Hits {
     }
 }
 
-fn around(phrase: &Phrase, text: &str) -> String {
-    let (text, at) = phrase.locate(text).unwrap_or((text.into(), 0));
-    let start = text[..at].char_indices().rev().nth(CONTEXT_CHARS.0).map_or(0, |(start, _)| start);
-    let shown = text[start..].chars().take(CONTEXT_CHARS.0 + CONTEXT_CHARS.1);
-    (start > 0).then_some('…').into_iter().chain(shown).collect()
+fn snippet_around(phrase: &Phrase, text: &str) -> String {
+    let (text, offset) = phrase.locate(text).unwrap_or((text.into(), 0));
+    let start = text[..offset]
+        .char_indices()
+        .rev()
+        .nth(CONTEXT_CHARS_BEFORE_AND_AFTER.0)
+        .map_or(0, |(start, _)| start);
+    let snippet = text[start..]
+        .chars()
+        .take(CONTEXT_CHARS_BEFORE_AND_AFTER.0 + CONTEXT_CHARS_BEFORE_AND_AFTER.1);
+    (start > 0).then_some('…').into_iter().chain(snippet).collect()
 }

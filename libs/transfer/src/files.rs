@@ -1,12 +1,12 @@
 //! Access to the user's files: inputs, exports and state files. No other module of this crate opens them.
-//! Each function that writes calls [`check_output`] first.
+//! Each function that writes calls [`check_output_path`] first.
 #![allow(
     clippy::disallowed_methods,
     reason = "the engine's file-system trait is only for database files"
 )]
 
+mod atomic_replace;
 mod destination;
-mod replacing;
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -16,20 +16,20 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 
-pub use destination::check_output;
+pub use atomic_replace::replace_file_with;
+pub use destination::check_output_path;
 pub(crate) use destination::is_database;
-pub use replacing::write_with;
 
 /// Interval at which a locked file is tried again.
-const LOCK_POLL: Duration = Duration::from_millis(20);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Opens a file for reading.
 pub fn open(path: &Path) -> Result<File> {
-    let refuse = |error: std::io::Error| {
+    let read_error = |error: std::io::Error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     };
-    let file = File::open(path).map_err(refuse)?;
-    let metadata = file.metadata().map_err(refuse)?;
+    let file = File::open(path).map_err(read_error)?;
+    let metadata = file.metadata().map_err(read_error)?;
     if metadata.is_dir() {
         return Err(Error::invalid(format!("{} is a folder, not a file", path.display())));
     }
@@ -38,24 +38,24 @@ pub fn open(path: &Path) -> Result<File> {
 
 /// Length and time of the last change of a file. If both are the same, the file is taken for unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp {
+pub(crate) struct FileStamp {
     pub length: u64,
     /// Microseconds since 1970. 0 if the system does not report the time.
     pub modified_us: u64,
 }
 
 /// Returns length and time of a file.
-pub(crate) fn stamp(path: &Path) -> Result<Stamp> {
+pub(crate) fn file_stamp(path: &Path) -> Result<FileStamp> {
     let metadata = std::fs::metadata(path).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
     let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let modified_us = modified.map_or(0, |since| since.as_micros() as u64);
-    Ok(Stamp { length: metadata.len(), modified_us })
+    Ok(FileStamp { length: metadata.len(), modified_us })
 }
 
 /// Returns the paths of all files and folders in `dir`, in order.
-pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn list_dir_sorted(dir: &Path) -> Result<Vec<PathBuf>> {
     let read = || -> std::io::Result<Vec<PathBuf>> {
         std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path())).collect()
     };
@@ -68,48 +68,52 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>> {
 
 /// Opens a file for writing. An existing file is truncated.
 pub fn create(path: &Path) -> Result<File> {
-    check_output(path)?;
-    File::create(path).map_err(|error| unwritable(path, &error))
+    check_output_path(path)?;
+    File::create(path).map_err(|error| unwritable_error(path, &error))
 }
 
-/// Opens a file to overwrite it, and locks it until it is closed. Its content stays until [`empty`]. Returns `None` if it
-/// stays locked for `wait`.
-pub(crate) fn lock_output(path: &Path, wait: Duration) -> Result<Option<File>> {
-    check_output(path)?;
+/// Opens a file to overwrite it, and locks it until it is closed. Its content stays until [`truncate`]. Returns `None` if it
+/// stays locked for `timeout`.
+pub(crate) fn lock_output(path: &Path, timeout: Duration) -> Result<Option<File>> {
+    check_output_path(path)?;
     let open = || {
         let opened = OpenOptions::new().write(true).create(true).truncate(false).open(path);
-        opened.map_err(|error| unwritable(path, &error))
+        opened.map_err(|error| unwritable_error(path, &error))
     };
     // Many programs may write to a pipe or a device.
     let is_special = std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file());
-    if is_special { open().map(Some) } else { locked(path, open, wait) }
+    if is_special { open().map(Some) } else { open_and_lock(path, open, timeout) }
 }
 
 /// Removes the content of a file. A pipe or a device has none.
-pub(crate) fn empty(file: &File) -> std::io::Result<()> {
+pub(crate) fn truncate(file: &File) -> std::io::Result<()> {
     if file.metadata().is_ok_and(|metadata| metadata.is_file()) { file.set_len(0) } else { Ok(()) }
 }
 
-fn unwritable(path: &Path, error: &std::io::Error) -> Error {
+fn unwritable_error(path: &Path, error: &std::io::Error) -> Error {
     Error::invalid(format!("the file {} cannot be written: {error}", path.display()))
 }
 
-/// Opens a file to append to it, and locks it until it is closed. Returns `None` if it stays locked for `wait`.
-pub(crate) fn lock(path: &Path, wait: Duration) -> Result<Option<File>> {
-    check_output(path)?;
-    locked(path, || append(path), wait)
+/// Opens a file to append to it, and locks it until it is closed. Returns `None` if it stays locked for `timeout`.
+pub(crate) fn lock_for_append(path: &Path, timeout: Duration) -> Result<Option<File>> {
+    check_output_path(path)?;
+    open_and_lock(path, || open_for_append(path), timeout)
 }
 
-fn locked(path: &Path, open: impl Fn() -> Result<File>, wait: Duration) -> Result<Option<File>> {
-    let begun = Instant::now();
+fn open_and_lock(
+    path: &Path,
+    open: impl Fn() -> Result<File>,
+    timeout: Duration,
+) -> Result<Option<File>> {
+    let started_at = Instant::now();
     loop {
         // The holder of the lock can replace the file, so it is opened again each time.
         let file = open()?;
         match try_lock(&file) {
-            Ok(false) if begun.elapsed() >= wait => return Ok(None),
-            Ok(false) => std::thread::sleep(LOCK_POLL),
+            Ok(false) if started_at.elapsed() >= timeout => return Ok(None),
+            Ok(false) => std::thread::sleep(LOCK_POLL_INTERVAL),
             Ok(true) => return Ok(Some(file)),
-            Err(error) if lacks_locks(&error) => return Ok(Some(file)),
+            Err(error) if is_locking_unsupported(&error) => return Ok(Some(file)),
             Err(error) => return Err(Error::storage("lock", path, error)),
         }
     }
@@ -117,7 +121,7 @@ fn locked(path: &Path, open: impl Fn() -> Result<File>, wait: Duration) -> Resul
 
 /// Whether the error of a lock means that the file system has no locks. NFS without its lock service returns `ENOLCK`.
 #[cfg(unix)]
-fn lacks_locks(error: &std::io::Error) -> bool {
+fn is_locking_unsupported(error: &std::io::Error) -> bool {
     use rustix::io::Errno;
     error.kind() == ErrorKind::Unsupported
         || matches!(Errno::from_io_error(error), Some(Errno::NOTSUP | Errno::NOLCK))
@@ -125,7 +129,7 @@ fn lacks_locks(error: &std::io::Error) -> bool {
 
 /// Whether the error of a lock means that the file system has no locks.
 #[cfg(windows)]
-fn lacks_locks(error: &std::io::Error) -> bool {
+fn is_locking_unsupported(error: &std::io::Error) -> bool {
     const ERROR_INVALID_FUNCTION: i32 = 1;
     const ERROR_NOT_SUPPORTED: i32 = 50;
     error.kind() == ErrorKind::Unsupported
@@ -133,10 +137,10 @@ fn lacks_locks(error: &std::io::Error) -> bool {
 }
 
 /// Opens a file to append to it. It is created if it is missing.
-fn append(path: &Path) -> Result<File> {
+fn open_for_append(path: &Path) -> Result<File> {
     // Windows cannot lock a file that is only open for appending.
     let opened = OpenOptions::new().read(cfg!(windows)).append(true).create(true).open(path);
-    opened.map_err(|error| unwritable(path, &error))
+    opened.map_err(|error| unwritable_error(path, &error))
 }
 
 /// Locks a file until it is closed. Returns false if another process has the lock.
@@ -153,7 +157,7 @@ fn try_lock(file: &File) -> std::io::Result<bool> {
 /// no other handle could read the file.
 #[cfg(windows)]
 fn try_lock(file: &File) -> std::io::Result<bool> {
-    blockdb_windows::try_lock(file, blockdb_windows::Locking::Exclusive)
+    blockdb_windows::try_lock(file, blockdb_windows::LockMode::Exclusive)
 }
 
 /// Reads a file of any length.
@@ -171,13 +175,13 @@ mod tests {
     use blockdb_test_support::wait;
     use rustix::io::Errno;
 
-    use super::{append, lacks_locks, lock, locked};
+    use super::{is_locking_unsupported, lock_for_append, open_and_lock, open_for_append};
 
     #[test]
     fn a_waiting_caller_gets_the_lock_when_its_holder_releases_it() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        let holder = RefCell::new(lock(&path, Duration::ZERO).unwrap());
+        let holder = RefCell::new(lock_for_append(&path, Duration::ZERO).unwrap());
         let attempts = Cell::new(0);
         // Each attempt opens the file. The holder releases the lock before the third one.
         let open = || {
@@ -185,19 +189,19 @@ mod tests {
             if attempts.get() == 3 {
                 holder.take().unwrap().unlock().unwrap();
             }
-            append(&path)
+            open_for_append(&path)
         };
-        assert!(locked(&path, open, wait::TIMEOUT).unwrap().is_some());
+        assert!(open_and_lock(&path, open, wait::TIMEOUT).unwrap().is_some());
         assert_eq!(attempts.get(), 3);
     }
 
     #[test]
     fn only_errors_about_missing_locks_let_a_file_stay_unlocked() {
         for errno in [Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOLCK] {
-            assert!(lacks_locks(&errno.into()), "{errno}");
+            assert!(is_locking_unsupported(&errno.into()), "{errno}");
         }
         for errno in [Errno::IO, Errno::BADF, Errno::STALE, Errno::NOMEM] {
-            assert!(!lacks_locks(&errno.into()), "{errno}");
+            assert!(!is_locking_unsupported(&errno.into()), "{errno}");
         }
     }
 }

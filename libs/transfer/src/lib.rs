@@ -26,16 +26,16 @@
 //!
 //! The feature `parquet` adds the export of Parquet files.
 
-mod advice;
-mod doubt;
+mod ambiguity;
+mod collection_setup;
 mod event_time;
 mod export;
 mod failure;
 mod import;
+mod import_profile;
 mod input;
 mod observer;
-mod profile;
-mod setup;
+mod option_names;
 
 // For the command and the packages of other languages. These parts can change in any version.
 #[doc(hidden)]
@@ -43,39 +43,40 @@ pub mod fields;
 #[doc(hidden)]
 pub mod files;
 #[doc(hidden)]
-pub mod named;
+pub mod named_options;
 #[doc(hidden)]
 pub mod period;
 #[doc(hidden)]
 pub mod presentation;
 #[doc(hidden)]
-pub mod similar;
+pub mod query_syntax;
 #[doc(hidden)]
 pub mod spreadsheet;
 #[doc(hidden)]
-pub mod typed;
+pub mod suggestions;
 
 /// Import and export in steps, for the command: it asks questions and opens the database between them.
 #[doc(hidden)]
 pub mod steps {
-    pub use crate::doubt::{Choice, Doubt, Doubts};
+    pub use crate::ambiguity::{Ambiguity, AmbiguityChoice, AmbiguityRecorder};
     pub use crate::export::{Export, write_records, write_table};
-    pub use crate::failure::{Failure, NOTHING_STORED};
-    pub use crate::import::{Import, Sources};
+    pub use crate::failure::{NOTHING_STORED_NOTE, TransferError};
+    pub use crate::import::{Import, ImportSources};
     pub use crate::input::{
-        DOCUMENT_TEXT_BYTES_MAX, documents_in, parse_separator, parse_type, source_name,
+        DOCUMENT_TEXT_BYTES_MAX, input_display_name, parse_separator, parse_type,
+        read_all_documents,
     };
 }
 
-pub use advice::Caller;
 pub use export::{ExportOptions, ExportReport, FileFormat, export_file, export_to};
 pub use import::{
     ImportOptions, ImportPreview, ImportReport, OnExisting, PreviewField, PreviewRecord,
     import_files, preview_import,
 };
-pub use input::{Decimal, Encoding, Format as InputFormat, Type as ColumnType};
+pub use input::{ColumnType, DecimalSeparator, Encoding, InputFormat};
 pub use observer::{Observer, Progress, RejectedLine};
-pub use period::When;
+pub use option_names::Caller;
+pub use period::PeriodBound;
 
 #[cfg(test)]
 mod tests;

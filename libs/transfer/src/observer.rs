@@ -10,7 +10,7 @@ use blockdb::{Code, Error, Reason, Result, Warning};
 use serde::Serialize;
 
 /// Maximum number of notes, and of rejected lines, that are added to the message of an error.
-const EXPLAINED_MAX: usize = 10;
+const ERROR_NOTES_MAX: usize = 10;
 
 /// Callbacks of an import or an export. By default they do nothing. They must return quickly, and [`Observer::reading`] is
 /// called on another thread than the others.
@@ -39,7 +39,7 @@ pub trait Observer: Debug + Send + Sync {
     }
 
     /// Receives the number of records that an export has written, after every 1,000.
-    fn exported(&self, _records: u64) {}
+    fn on_records_exported(&self, _records: u64) {}
 
     /// Whether to end the call with `unavailable`. An import ends after its current batch.
     fn is_cancelled(&self) -> bool {
@@ -96,26 +96,31 @@ impl fmt::Display for RejectedLine {
 
 /// Passes the messages of one call to its observer, and keeps them for the report. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Messages {
+pub struct MessageSink {
     pub observer: Arc<dyn Observer>,
-    kept: Arc<Mutex<Kept>>,
-    begun_us: u64,
+    collected: Arc<Mutex<CollectedMessages>>,
+    started_us: u64,
     host: Host,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CollectedMessages {
     notes: Vec<String>,
-    seen: HashSet<String>,
-    errors: Vec<RejectedLine>,
+    seen_notes: HashSet<String>,
+    rejected_lines: Vec<RejectedLine>,
 }
 
-impl Messages {
+impl MessageSink {
     /// Begins a call.
     pub fn new(observer: Option<Arc<dyn Observer>>) -> Self {
         let observer = observer.unwrap_or_else(|| Arc::new(AtomicBool::new(false)));
         let host = Host::real();
-        Messages { observer, kept: Arc::default(), begun_us: host.clock.monotonic_us(), host }
+        MessageSink {
+            observer,
+            collected: Arc::default(),
+            started_us: host.clock.monotonic_us(),
+            host,
+        }
     }
 
     /// Reports a note, unless it was reported before.
@@ -134,10 +139,10 @@ impl Messages {
 
     /// Adds a sentence to the notes. Returns false if they have it already.
     fn keep_if_new(&self, sentence: &str) -> bool {
-        let mut kept = self.lock();
-        let is_new = kept.seen.insert(sentence.to_owned());
+        let mut collected = self.lock();
+        let is_new = collected.seen_notes.insert(sentence.to_owned());
         if is_new {
-            kept.notes.push(sentence.to_owned());
+            collected.notes.push(sentence.to_owned());
         }
         is_new
     }
@@ -145,7 +150,7 @@ impl Messages {
     /// Reports a rejected line.
     pub fn reject(&self, line: RejectedLine) {
         self.observer.rejected(&line);
-        self.lock().errors.push(line);
+        self.lock().rejected_lines.push(line);
     }
 
     /// The notes so far.
@@ -154,31 +159,31 @@ impl Messages {
     }
 
     /// The rejected lines so far.
-    pub fn errors(&self) -> Vec<RejectedLine> {
-        self.lock().errors.clone()
+    pub fn rejected_lines(&self) -> Vec<RejectedLine> {
+        self.lock().rejected_lines.clone()
     }
 
     /// Seconds since the call began, to the millisecond.
-    pub fn seconds(&self) -> f64 {
-        ((self.host.clock.monotonic_us() - self.begun_us) / 1000) as f64 / 1000.0
+    pub fn elapsed_seconds(&self) -> f64 {
+        ((self.host.clock.monotonic_us() - self.started_us) / 1000) as f64 / 1000.0
     }
 
     /// Adds the first messages to the error that has ended the call, because its caller gets no report.
-    pub fn explain(&self, mut error: Error) -> Error {
-        let kept = self.lock();
-        for line in kept.errors.iter().take(EXPLAINED_MAX) {
+    pub fn attach_to_error(&self, mut error: Error) -> Error {
+        let collected = self.lock();
+        for line in collected.rejected_lines.iter().take(ERROR_NOTES_MAX) {
             error = error.note(format!("rejected: {line}"));
         }
-        for sentence in kept.notes.iter().take(EXPLAINED_MAX) {
+        for sentence in collected.notes.iter().take(ERROR_NOTES_MAX) {
             error = error.note(format!("note: {sentence}"));
         }
-        match kept.notes.len().saturating_sub(EXPLAINED_MAX) {
+        match collected.notes.len().saturating_sub(ERROR_NOTES_MAX) {
             0 => error,
             more => error.note(format!("{more} more notes are left out")),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, CollectedMessages> {
+        self.collected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,20 +11,20 @@ use blockdb::{Code, Collection, Error, LogBound, LogPosition, Object, Result, Ti
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use crate::advice::{AFTER, Caller, Opt, SINCE, UNTIL};
+use crate::option_names::{AFTER, Caller, OptionName, SINCE, UNTIL};
 
-const FORMS: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
+const TIME_FORMS_HINT: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
                      2026-03-03, or a time such as 2026-03-03T12:00:00Z";
 /// The name of the commit time in a filter.
-pub const COMMIT_TIME: &str = "$time";
+pub const COMMIT_TIME_FIELD: &str = "$time";
 /// The length of a day in ISO 8601.
-const DAY_CHARS: usize = 10;
+const ISO_DATE_CHARS: usize = 10;
 
 /// A period of commit times, or of the times in a field. The default is all time.
 #[derive(Clone, Debug, Default)]
 pub struct Period {
-    since: Option<When>,
-    until: Option<When>,
+    since: Option<PeriodBound>,
+    until: Option<PeriodBound>,
     time_zone: Option<String>,
     /// The field with the times. `None` means the commit time.
     field: Option<String>,
@@ -34,11 +34,11 @@ pub struct Period {
 
 /// One end of a period. Make it from a text, a [`Timestamp`] or a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct When(Form);
+pub struct PeriodBound(TimeSpec);
 
-/// A [`When`] as the user wrote it.
+/// A [`PeriodBound`] as the user wrote it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Form {
+enum TimeSpec {
     /// A time with an offset.
     Time(Timestamp),
     /// A time without an offset.
@@ -48,89 +48,106 @@ enum Form {
     /// Today (0) or yesterday (1).
     DaysAgo(i64),
     /// Microseconds before the present.
-    Ago(i64),
+    MicrosAgo(i64),
     /// A record in the log.
     Record(LogBound),
 }
 
-impl When {
+impl PeriodBound {
     /// Parses `today`, `yesterday`, `now`, a time ago such as `15m`, `2h` or `7d`, a day such as `2026-03-03`, a time with or
     /// without an offset, or a position in a log.
-    pub fn parse(text: &str) -> Result<When> {
+    pub fn parse(text: &str) -> Result<PeriodBound> {
         let when = match text.to_ascii_lowercase().as_str() {
-            "now" => Some(Form::Ago(0)),
-            "today" => Some(Form::DaysAgo(0)),
-            "yesterday" => Some(Form::DaysAgo(1)),
+            "now" => Some(TimeSpec::MicrosAgo(0)),
+            "today" => Some(TimeSpec::DaysAgo(0)),
+            "yesterday" => Some(TimeSpec::DaysAgo(1)),
+            // `LogBound::Place` is a plain sequence number or time, which is valid in any log.
             _ => match LogBound::parse(text) {
-                Ok(LogBound::Place(LogPosition::Time(time))) => Some(Form::Time(time)),
-                Ok(record) => Some(Form::Record(record)),
-                Err(_) => duration_us(text).map(Form::Ago).or_else(|| Form::of_calendar(text)),
+                Ok(LogBound::Place(LogPosition::Time(time))) => Some(TimeSpec::Time(time)),
+                Ok(record) => Some(TimeSpec::Record(record)),
+                Err(_) => parse_duration_us(text)
+                    .map(TimeSpec::MicrosAgo)
+                    .or_else(|| TimeSpec::parse_calendar_time(text)),
             },
         };
-        when.map(When).ok_or_else(|| Error::invalid(format!("{text:?} is not a time; {FORMS}")))
+        when.map(PeriodBound)
+            .ok_or_else(|| Error::invalid(format!("{text:?} is not a time; {TIME_FORMS_HINT}")))
     }
 }
 
-impl From<Timestamp> for When {
+impl From<Timestamp> for PeriodBound {
     fn from(time: Timestamp) -> Self {
-        When(Form::Time(time))
+        PeriodBound(TimeSpec::Time(time))
     }
 }
 
-impl From<u64> for When {
+impl From<u64> for PeriodBound {
     fn from(seq: u64) -> Self {
-        When(Form::Record(seq.into()))
+        PeriodBound(TimeSpec::Record(seq.into()))
     }
 }
 
-impl Form {
-    fn of_calendar(text: &str) -> Option<Form> {
+impl TimeSpec {
+    fn parse_calendar_time(text: &str) -> Option<TimeSpec> {
         if let Ok(time) = text.parse::<jiff::Timestamp>() {
-            return Some(Form::Time(Timestamp::from_micros(time.as_microsecond())));
+            return Some(TimeSpec::Time(Timestamp::from_micros(time.as_microsecond())));
         }
         // The parser of local times would ignore the zone in `2026-03-03T12:00[Asia/Tokyo]`.
         let local: DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
-        Some(if text.len() <= DAY_CHARS { Form::Day(local.date()) } else { Form::Local(local) })
+        Some(if text.len() <= ISO_DATE_CHARS {
+            TimeSpec::Day(local.date())
+        } else {
+            TimeSpec::Local(local)
+        })
     }
 }
 
 /// Parses `2h` or `1h30m`. A day has 24 hours. Capital letters are refused, because `1M` often means a month.
-fn duration_us(text: &str) -> Option<i64> {
-    let time = duration::parse_sum(text, &[SECONDS, MINUTES, HOURS, DAYS, WEEKS])?;
+fn parse_duration_us(text: &str) -> Option<i64> {
+    let time = duration::parse_compound_duration(text, &[SECONDS, MINUTES, HOURS, DAYS, WEEKS])?;
     time.as_micros().try_into().ok()
 }
 
 impl Period {
     /// Days begin in `time_zone`, by default in UTC.
-    pub fn new(since: Option<When>, until: Option<When>, time_zone: Option<String>) -> Self {
+    pub fn new(
+        since: Option<PeriodBound>,
+        until: Option<PeriodBound>,
+        time_zone: Option<String>,
+    ) -> Self {
         Period { since, until, time_zone, field: None, now_us: OnceLock::new() }
     }
 
-    /// The period of a program's or a request's texts, which [`When::parse`] reads. Errors name no flags of the command.
+    /// The period of a program's or a request's texts, which [`PeriodBound::parse`] reads. Errors name no flags of the command.
     pub fn parse(
         since: Option<&str>,
         until: Option<&str>,
         time_zone: Option<&str>,
     ) -> Result<Period> {
-        let read = |text: Option<&str>| text.map(When::parse).transpose();
-        let period = Period::new(read(since)?, read(until)?, time_zone.map(str::to_owned));
-        Caller::Rust.within(|| period.times())?;
+        let parse_bound = |text: Option<&str>| text.map(PeriodBound::parse).transpose();
+        let period =
+            Period::new(parse_bound(since)?, parse_bound(until)?, time_zone.map(str::to_owned));
+        // `Caller::Rust` makes errors name options as Rust programs write them.
+        Caller::Rust.run_as_caller(|| period.bounds())?;
         Ok(period)
     }
 
     /// The period of the times in `field`, for a caller without the collection.
-    pub fn of_field(self, field: Option<&str>) -> Period {
-        Period { field: field.filter(|field| *field != COMMIT_TIME).map(str::to_owned), ..self }
+    pub fn with_field(self, field: Option<&str>) -> Period {
+        Period {
+            field: field.filter(|field| *field != COMMIT_TIME_FIELD).map(str::to_owned),
+            ..self
+        }
     }
 
     /// The period of the times in `field`, or without one, of the event time of the collection if it has one. Days then
     /// begin in the zone of the collection, unless the period has its own.
-    pub fn by(&self, collection: &Collection, field: Option<&str>) -> Result<Period> {
-        let time = if self.is_open() { None } else { event_time(collection)? };
+    pub fn for_collection(&self, collection: &Collection, field: Option<&str>) -> Result<Period> {
+        let time = if self.is_unbounded() { None } else { event_time(collection)? };
         let field = field.or(time.as_ref().map(|time| time.field().as_str()));
         let zone = self.time_zone.as_deref().or(time.as_ref().and_then(|time| time.zone()));
         Ok(Period {
-            field: field.filter(|field| *field != COMMIT_TIME).map(str::to_owned),
+            field: field.filter(|field| *field != COMMIT_TIME_FIELD).map(str::to_owned),
             time_zone: zone.map(str::to_owned),
             ..self.clone()
         })
@@ -142,28 +159,29 @@ impl Period {
     }
 
     /// Whether neither `since` nor `until` is given.
-    pub fn is_open(&self) -> bool {
+    pub fn is_unbounded(&self) -> bool {
         self.since.is_none() && self.until.is_none()
     }
 
     /// Adds the period to a filter, as conditions on its field or on `$time`.
-    pub fn narrow_object(&self, filter: Object) -> Result<Object> {
-        let (first, last) = self.times()?;
-        Ok(with_times(filter, self.field().unwrap_or(COMMIT_TIME), first, last))
+    pub fn add_to_filter(&self, filter: Object) -> Result<Object> {
+        let (first, last) = self.bounds()?;
+        Ok(with_time_bounds(filter, self.field().unwrap_or(COMMIT_TIME_FIELD), first, last))
     }
 
-    /// Adds only `since` to a filter, for a query that reads the state at the end of [`Period::span`].
-    pub fn narrow_since(&self, filter: Object) -> Result<Object> {
-        Ok(with_times(filter, COMMIT_TIME, self.first()?, None))
+    /// Adds only `since` to a filter, for a query that reads the state at the end of [`Period::log_range`].
+    pub fn add_since_to_filter(&self, filter: Object) -> Result<Object> {
+        Ok(with_time_bounds(filter, COMMIT_TIME_FIELD, self.start_time()?, None))
     }
 
     /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `after`. Here
     /// `until` may also be a sequence number.
-    pub fn span(&self, after: Option<LogBound>) -> Result<(LogBound, LogBound)> {
+    pub fn log_range(&self, after: Option<LogBound>) -> Result<(LogBound, LogBound)> {
+        // `LogBound::Open` means no bound.
         let (first, until) = match self.until {
-            Some(When(Form::Record(record))) => (self.first()?, record),
+            Some(PeriodBound(TimeSpec::Record(record))) => (self.start_time()?, record),
             _ => {
-                let (first, last) = self.times()?;
+                let (first, last) = self.bounds()?;
                 (first, last.map_or(LogBound::Open, LogBound::from))
             }
         };
@@ -180,9 +198,9 @@ impl Period {
     }
 
     /// The first and the last moment of the period.
-    pub fn times(&self) -> Result<(Option<Timestamp>, Option<Timestamp>)> {
-        let last = self.until.map(|until| self.time(UNTIL, until, true)).transpose()?;
-        match (self.first()?, last) {
+    pub fn bounds(&self) -> Result<(Option<Timestamp>, Option<Timestamp>)> {
+        let last = self.until.map(|until| self.resolve_time(UNTIL, until, true)).transpose()?;
+        match (self.start_time()?, last) {
             (Some(first), Some(last)) if first > last => Err(Error::invalid(format!(
                 "the period is empty: {SINCE} is {first}, but {UNTIL} is {last}; give the earlier time to {SINCE}"
             ))),
@@ -191,17 +209,17 @@ impl Period {
     }
 
     /// Returns a function that returns whether a commit time is in the period.
-    pub fn includes(&self) -> Result<impl Fn(Timestamp) -> bool + use<>> {
-        let (first, last) = self.times()?;
+    pub fn commit_time_predicate(&self) -> Result<impl Fn(Timestamp) -> bool + use<>> {
+        let (first, last) = self.bounds()?;
         Ok(move |time: Timestamp| {
             first.is_none_or(|first| time >= first) && last.is_none_or(|last| time <= last)
         })
     }
 
-    fn first(&self) -> Result<Option<Timestamp>> {
+    fn start_time(&self) -> Result<Option<Timestamp>> {
         // An unknown zone is refused even if the period does not need one.
         self.zone()?;
-        self.since.map(|since| self.time(SINCE, since, false)).transpose()
+        self.since.map(|since| self.resolve_time(SINCE, since, false)).transpose()
     }
 
     fn zone(&self) -> Result<TimeZone> {
@@ -213,27 +231,37 @@ impl Period {
     }
 
     /// The moment that `option` names. Of a day, it is the last one if `is_end` is true.
-    fn time(&self, option: Opt, when: When, is_end: bool) -> Result<Timestamp> {
+    fn resolve_time(
+        &self,
+        option: OptionName,
+        when: PeriodBound,
+        is_end: bool,
+    ) -> Result<Timestamp> {
         let zone = self.zone()?;
         let now_us = *self.now_us.get_or_init(|| Host::real().clock.wall_us());
-        let of_local = |local: DateTime| Some(zone.to_timestamp(local).ok()?.as_microsecond());
-        let of_day = |day: Date| match is_end {
-            true => Some(of_local(day.tomorrow().ok()?.into())? - 1),
-            false => of_local(day.into()),
+        let local_to_us = |local: DateTime| Some(zone.to_timestamp(local).ok()?.as_microsecond());
+        let day_to_us = |day: Date| match is_end {
+            true => Some(local_to_us(day.tomorrow().ok()?.into())? - 1),
+            false => local_to_us(day.into()),
         };
         let micros = match when.0 {
-            Form::Time(time) => Some(time.micros()),
-            Form::Local(local) => of_local(local),
-            Form::Day(day) => of_day(day),
-            Form::DaysAgo(days) => jiff::Timestamp::from_microsecond(now_us).ok().and_then(|now| {
-                let today = zone.to_datetime(now).date();
-                of_day(if days == 0 { today } else { today.yesterday().ok()? })
-            }),
-            Form::Ago(micros) => now_us.checked_sub(micros),
-            Form::Record(record) => {
-                return Err(Error::invalid(format!("{option} {record} is not a time; {FORMS}")));
+            TimeSpec::Time(time) => Some(time.micros()),
+            TimeSpec::Local(local) => local_to_us(local),
+            TimeSpec::Day(day) => day_to_us(day),
+            TimeSpec::DaysAgo(days) => {
+                jiff::Timestamp::from_microsecond(now_us).ok().and_then(|now| {
+                    let today = zone.to_datetime(now).date();
+                    day_to_us(if days == 0 { today } else { today.yesterday().ok()? })
+                })
+            }
+            TimeSpec::MicrosAgo(micros) => now_us.checked_sub(micros),
+            TimeSpec::Record(record) => {
+                return Err(Error::invalid(format!(
+                    "{option} {record} is not a time; {TIME_FORMS_HINT}"
+                )));
             }
         };
+        // `has_text` is true within the years that RFC 3339 can express.
         micros.map(Timestamp::from_micros).filter(|time| time.has_text()).ok_or_else(|| {
             Error::invalid(format!("{option} is too far from the present; leave the option out"))
         })
@@ -249,14 +277,14 @@ pub(crate) fn event_time(collection: &Collection) -> Result<Option<Arc<EventTime
 }
 
 /// A filter with the meaning that it has in queries of `collection`, for records that the caller checks itself.
-pub fn filter_in(collection: &Collection, filter: &Object) -> Result<Filter> {
+pub fn parse_filter_for(collection: &Collection, filter: &Object) -> Result<Filter> {
     let filter = Filter::parse(filter)?;
     let time = if filter.needs_document() { event_time(collection)? } else { None };
     Ok(filter.with_event_time(time.as_ref()))
 }
 
 /// The filter with limits for the times in `field`.
-fn with_times(
+fn with_time_bounds(
     mut filter: Object,
     field: &str,
     first: Option<Timestamp>,
@@ -288,27 +316,27 @@ mod tests {
 
     fn period(since: &str, until: &str, zone: Option<&str>) -> Result<Period> {
         Ok(Period {
-            since: Some(When::parse(since)?),
-            until: Some(When::parse(until)?),
+            since: Some(PeriodBound::parse(since)?),
+            until: Some(PeriodBound::parse(until)?),
             time_zone: zone.map(str::to_owned),
             field: None,
             now_us: Timestamp::parse(NOW)?.micros().into(),
         })
     }
 
-    fn ends(text: &str, zone: Option<&str>) -> [String; 2] {
-        let (first, last) = period(text, text, zone).unwrap().times().unwrap();
+    fn bounds_of(text: &str, zone: Option<&str>) -> [String; 2] {
+        let (first, last) = period(text, text, zone).unwrap().bounds().unwrap();
         [first, last].map(|time| time.unwrap().to_string())
     }
 
     #[test]
     fn a_day_lasts_from_midnight_to_midnight_in_its_time_zone() {
         let in_utc = ["2026-03-28T00:00:00.000000Z", "2026-03-28T23:59:59.999999Z"];
-        assert_eq!(ends("yesterday", None), in_utc);
-        assert_eq!(ends("2026-03-28", None), in_utc);
+        assert_eq!(bounds_of("yesterday", None), in_utc);
+        assert_eq!(bounds_of("2026-03-28", None), in_utc);
         let short_day = ["2026-03-28T23:00:00.000000Z", "2026-03-29T21:59:59.999999Z"];
-        assert_eq!(ends("yesterday", Some("Europe/Zurich")), short_day);
-        assert_eq!(ends("Today", Some("Europe/Zurich"))[0], "2026-03-29T22:00:00.000000Z");
+        assert_eq!(bounds_of("yesterday", Some("Europe/Zurich")), short_day);
+        assert_eq!(bounds_of("Today", Some("Europe/Zurich"))[0], "2026-03-29T22:00:00.000000Z");
     }
 
     #[test]
@@ -324,7 +352,7 @@ mod tests {
             ("2026-03-03 12:00", "2026-03-03T11:00:00"),
         ] {
             let time = format!("{time}.000000Z");
-            assert_eq!(ends(text, Some("Europe/Zurich")), [time.clone(), time], "{text}");
+            assert_eq!(bounds_of(text, Some("Europe/Zurich")), [time.clone(), time], "{text}");
         }
     }
 
@@ -333,19 +361,19 @@ mod tests {
         let zoned = "2026-03-03T12:00[Asia/Tokyo]";
         for text in ["", "h", "2", "2026", "1M", "2h5", "-2h", "2ä", "03/04/2026", "999999w", zoned]
         {
-            assert!(period(text, "now", None).and_then(|it| it.times()).is_err(), "{text}");
+            assert!(period(text, "now", None).and_then(|it| it.bounds()).is_err(), "{text}");
         }
-        let error = period("1h", "2h", None).unwrap().times().unwrap_err();
+        let error = period("1h", "2h", None).unwrap().bounds().unwrap_err();
         assert!(error.detail().starts_with("the period is empty"), "{error}");
-        assert!(period("2h", "1h", Some("Mars")).unwrap().times().is_err());
+        assert!(period("2h", "1h", Some("Mars")).unwrap().bounds().is_err());
     }
 
     #[test]
     fn a_range_of_the_log_includes_the_first_moment_and_can_end_at_a_record() {
         let period = period("today", "17", None).unwrap();
         let before = Timestamp::parse("2026-03-28T23:59:59.999999Z").unwrap();
-        assert_eq!(period.span(None).unwrap(), (before.into(), LogBound::from(17_u64)));
-        assert!(period.span(Some(LogBound::from(3_u64))).is_err());
-        assert!(period.narrow_object(Object::new()).is_err());
+        assert_eq!(period.log_range(None).unwrap(), (before.into(), LogBound::from(17_u64)));
+        assert!(period.log_range(Some(LogBound::from(3_u64))).is_err());
+        assert!(period.add_to_filter(Object::new()).is_err());
     }
 }

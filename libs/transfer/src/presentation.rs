@@ -4,37 +4,37 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{EventTime, FieldPath, PathValues, Reading};
+use blockdb::hosting::collections::{Coercion, EventTime, FieldPath, PathValues};
 use blockdb::{Code, Collection, Object, Record, Result, Value};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use serde::Serialize;
 
-use crate::event_time::Candidates;
-use crate::profile::{Profile, StoredProfile};
-pub use crate::spreadsheet::headings::EVENT_TIME;
-use crate::spreadsheet::text;
+use crate::event_time::TimeFieldCandidates;
+use crate::import_profile::{Profile, StoredProfile};
+pub use crate::spreadsheet::headings::EVENT_TIME_COLUMN;
+use crate::spreadsheet::value_to_text;
 
 /// The newest records in which times are looked for.
 const RECORDS_EXAMINED: u64 = 50;
 /// Events that are stored an hour after they happened were imported.
-const LATE_US: i64 = 3_600_000_000;
+const IMPORT_DELAY_MIN_US: i64 = 3_600_000_000;
 /// A float has no more significant decimals.
 const DECIMALS_MAX: usize = 17;
 
 /// The way to show the records of one collection.
 #[derive(Clone, Debug, Default)]
-pub struct Presentation {
-    time: Option<Arc<EventTime>>,
+pub struct RecordPresentation {
+    event_time: Option<Arc<EventTime>>,
     zone: Option<TimeZone>,
     /// Whether an import has set up the collection.
     is_imported: bool,
-    order: Vec<String>,
+    field_order: Vec<String>,
     decimals: BTreeMap<String, usize>,
 }
 
-/// A [`Presentation`] for the console. Fields are named by their paths.
+/// A [`RecordPresentation`] for the console. Fields are named by their paths.
 #[derive(Debug, Serialize)]
-pub struct Layout {
+pub struct ConsoleLayout {
     /// The event time, or else the likeliest time of imported events.
     pub time_field: Option<String>,
     /// The zone in which times are shown.
@@ -47,11 +47,12 @@ pub struct Layout {
     pub decimals: BTreeMap<String, usize>,
 }
 
-impl Presentation {
+impl RecordPresentation {
     /// Reads the settings and the import profile. Records can also be shown without a profile that this version can read.
-    pub fn of(collection: &Collection) -> Result<Self> {
+    pub fn load(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
         let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
+        // `is_original` means that the collection had no records before it got its import profile.
         let Profile { is_original, order, mut decimals, .. } = match StoredProfile::read(collection)
         {
             Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {
@@ -60,32 +61,43 @@ impl Presentation {
             stored => stored?.profile,
         };
         decimals.retain(|_, count| *count <= DECIMALS_MAX);
-        Ok(Presentation { time, zone, is_imported: is_original, order, decimals })
+        Ok(RecordPresentation {
+            event_time: time,
+            zone,
+            is_imported: is_original,
+            field_order: order,
+            decimals,
+        })
     }
 
     /// The presentation for CSV whose columns are not chosen. Programs may rely on the columns of a collection that no import has set up.
-    pub(crate) fn for_all_columns(self) -> Self {
+    pub(crate) fn for_unselected_columns(self) -> Self {
         if self.is_imported { self } else { Self::default() }
     }
 
     /// The field with the event time.
     pub fn time_field(&self) -> Option<&FieldPath> {
-        self.time.as_ref().map(|time| time.field())
+        self.event_time.as_ref().map(|time| time.field())
     }
 
     /// The name of the collection's zone.
     pub fn zone(&self) -> &str {
-        self.time.as_ref().and_then(|time| time.zone()).unwrap_or("UTC")
+        self.event_time.as_ref().and_then(|time| time.zone()).unwrap_or("UTC")
     }
 
     /// A value of `field` as a time in the collection's zone, such as `2026-03-04 09:30:00+01:00`. A day has no time of day.
-    pub fn time(&self, field: &str, value: &Value) -> Option<String> {
-        let own = self.time.clone().filter(|time| time.field().as_str() == field);
-        let time = own.or_else(|| EventTime::new(field, None, None).ok().map(Arc::new))?;
-        let moment = jiff::Timestamp::from_microsecond(time.read(value)?.micros()).ok()?;
-        let is_day = time.is_date_only(value);
-        let zone =
-            self.zone.clone().filter(|_| !is_day || time.zone().is_some()).unwrap_or(TimeZone::UTC);
+    pub fn format_time(&self, field: &str, value: &Value) -> Option<String> {
+        let collection_event_time =
+            self.event_time.clone().filter(|time| time.field().as_str() == field);
+        let event_time = collection_event_time
+            .or_else(|| EventTime::new(field, None, None).ok().map(Arc::new))?;
+        let moment = jiff::Timestamp::from_microsecond(event_time.read(value)?.micros()).ok()?;
+        let is_day = event_time.is_date_only(value);
+        let zone = self
+            .zone
+            .clone()
+            .filter(|_| !is_day || event_time.zone().is_some())
+            .unwrap_or(TimeZone::UTC);
         let local = zone.to_datetime(moment);
         Some(match is_day {
             true => local.date().to_string(),
@@ -95,69 +107,70 @@ impl Presentation {
         })
     }
 
-    /// The event time of a document, see [`Presentation::time`].
-    pub fn event_time(&self, document: &Object) -> Option<String> {
+    /// The event time of a document, see [`RecordPresentation::format_time`].
+    pub fn format_event_time(&self, document: &Object) -> Option<String> {
         let field = self.time_field()?;
-        self.time(field.as_str(), &PathValues::in_object(document, field).into_value())
+        self.format_time(field.as_str(), &PathValues::in_object(document, field).into_value())
     }
 
     /// The place of a top-level field in its files. Other fields come last.
-    pub fn place(&self, name: &str) -> usize {
-        self.order.iter().position(|it| it == name).unwrap_or(usize::MAX)
+    pub fn field_position(&self, name: &str) -> usize {
+        self.field_order.iter().position(|it| it == name).unwrap_or(usize::MAX)
     }
 
     /// A float of the column `field` with the decimals of its files. Returns `None` if that adds no zeros.
-    pub fn amount(&self, field: &str, value: &Value) -> Option<String> {
+    pub fn format_amount(&self, field: &str, value: &Value) -> Option<String> {
         let Value::Float(_) = value else { return None };
-        let wanted =
+        let target_decimals =
             self.decimals.get(field).or_else(|| self.decimals.get(&field.replace('\\', "")))?;
-        let digits = text(value);
+        let digits = value_to_text(value);
         let (_, decimals) = digits.split_once('.').filter(|_| !digits.contains('e'))?;
-        (decimals.len() < *wanted)
-            .then(|| format!("{digits}{}", "0".repeat(wanted - decimals.len())))
+        (decimals.len() < *target_decimals)
+            .then(|| format!("{digits}{}", "0".repeat(target_decimals - decimals.len())))
     }
 
     /// Stops adding zeros in the columns where `document` has more decimals. An import takes 1.10 next to 1.125 for a version.
-    pub(crate) fn fit(&mut self, document: &Object) {
+    pub(crate) fn stop_padding_exceeded_decimals(&mut self, document: &Object) {
         self.decimals.retain(|name, count| match document.get(name) {
             Some(value @ Value::Float(_)) => {
-                text(value).split_once('.').is_some_and(|it| it.1.len() <= *count)
+                value_to_text(value).split_once('.').is_some_and(|it| it.1.len() <= *count)
             }
             _ => true,
         });
     }
 
     /// Adds the times in the newest records.
-    pub fn layout(&self, collection: &Collection) -> Result<Layout> {
+    pub fn console_layout(&self, collection: &Collection) -> Result<ConsoleLayout> {
         let records =
             collection.find(Object::new())?.sort("-$seq")?.limit(RECORDS_EXAMINED).all()?;
         let documents: Vec<Object> =
             records.iter().map(|it| it.document.try_to_object()).collect::<Result<_>>()?;
         let mut time_field = self.time_field().map(|it| it.as_str().to_owned());
         let mut times = Vec::from_iter(time_field.clone());
-        for guess in Candidates::of(&documents).guesses(&[], None) {
+        for guess in TimeFieldCandidates::from_documents(&documents).likely_time_fields(&[], None) {
             let field = guess?.field;
             // Without settings, queries read only times that are the same moment in every zone.
-            let read = |record: &Record| {
-                Reading::Time.read(&record.document.get(&field).ok()??).as_timestamp()
+            let read_time = |record: &Record| {
+                Coercion::Time.coerce(&record.document.get(&field).ok()??).as_timestamp()
             };
-            if times.contains(&field) || !records.iter().any(|it| read(it).is_some()) {
+            if times.contains(&field) || !records.iter().any(|it| read_time(it).is_some()) {
                 continue;
             }
-            let is_late = |record: &Record| {
-                read(record).is_none_or(|it| record.timestamp.micros() - it.micros() >= LATE_US)
+            let is_stored_late = |record: &Record| {
+                read_time(record)
+                    .is_none_or(|it| record.timestamp.micros() - it.micros() >= IMPORT_DELAY_MIN_US)
             };
-            if times.is_empty() && records.iter().all(is_late) {
+            if times.is_empty() && records.iter().all(is_stored_late) {
                 time_field = Some(field.clone());
             }
             times.push(field);
         }
         let path = |name: &String| FieldPath::from_names([name]).as_str().to_owned();
-        Ok(Layout {
+        Ok(ConsoleLayout {
             time_field,
             time_zone: self.zone().to_owned(),
             times,
-            order: self.order.iter().map(path).collect(),
+            order: self.field_order.iter().map(path).collect(),
             decimals: self.decimals.iter().map(|(name, count)| (path(name), *count)).collect(),
         })
     }

@@ -12,39 +12,39 @@ use tempfile::TempDir;
 
 use crate::*;
 
-struct Place {
+struct Fixture {
     db: Db,
     folder: TempDir,
 }
 
-impl Place {
-    fn new() -> Place {
+impl Fixture {
+    fn new() -> Fixture {
         let folder = tempfile::tempdir().unwrap();
-        Place { db: Db::open(folder.path().join("data")).unwrap(), folder }
+        Fixture { db: Db::open(folder.path().join("data")).unwrap(), folder }
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    fn file(&self, name: &str, text: &str) -> [PathBuf; 1] {
+    fn write_file(&self, name: &str, text: &str) -> [PathBuf; 1] {
         std::fs::write(self.path(name), text).unwrap();
         [self.path(name)]
     }
 }
 
-fn numbers(count: u64) -> String {
+fn numbered_json_lines(count: u64) -> String {
     (0..count).map(|n| format!("{{\"n\":{n}}}\n")).collect()
 }
 
-fn keyed() -> ImportOptions {
+fn keyed_options() -> ImportOptions {
     ImportOptions { key_field: Some("id".into()), ..Default::default() }
 }
 
-/// Keeps all callbacks. With `cancels`, it cancels the call after its first batch or its first thousand records.
+/// Keeps all callbacks. With `should_cancel`, it cancels the call after its first batch or its first thousand records.
 #[derive(Debug, Default)]
 struct Recorder {
-    cancels: bool,
+    should_cancel: bool,
     is_cancelled: AtomicBool,
     notes: Mutex<Vec<String>>,
     rejected: Mutex<Vec<RejectedLine>>,
@@ -60,17 +60,18 @@ impl Observer for Recorder {
         self.rejected.lock().unwrap().push(line.clone());
     }
 
+    // An import calls `reading` after each read of its input, and `committed` when a batch is durable.
     fn reading(&self, progress: Progress) {
         *self.progress.lock().unwrap() = progress;
     }
 
     fn committed(&self, _: u64) -> Result<()> {
-        self.is_cancelled.store(self.cancels, Ordering::Relaxed);
+        self.is_cancelled.store(self.should_cancel, Ordering::Relaxed);
         Ok(())
     }
 
-    fn exported(&self, _: u64) {
-        self.is_cancelled.store(self.cancels, Ordering::Relaxed);
+    fn on_records_exported(&self, _: u64) {
+        self.is_cancelled.store(self.should_cancel, Ordering::Relaxed);
     }
 
     fn is_cancelled(&self) -> bool {
@@ -80,27 +81,29 @@ impl Observer for Recorder {
 
 #[test]
 fn an_export_is_imported_with_its_revisions_and_its_settings() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let people =
-        place.db.create_collection("people", CollectionOptions::new().revisions(true)).unwrap();
+        fixture.db.create_collection("people", CollectionOptions::new().revisions(true)).unwrap();
     let born = Timestamp::parse("1815-12-10T00:00:00Z").unwrap();
     people.put("ada", doc! { "born": born }, None).unwrap();
     people.put("ada", doc! { "born": born, "height": 1.65 }, None).unwrap();
-    let file = place.path("people.jsonl.zst");
+    let file = fixture.path("people.jsonl.zst");
     let first = export_file(&people, &file, &ExportOptions::default()).unwrap();
     assert_eq!(first.exported, 2);
 
-    let report = import_files(&place.db, "copy", &[&file], &ImportOptions::default()).unwrap();
+    let report = import_files(&fixture.db, "copy", &[&file], &ImportOptions::default()).unwrap();
     assert_eq!((report.inserted, report.rejected), (2, 0));
     assert!(report.notes[0].contains("as_is: true stores the lines unchanged"), "{report:?}");
     let documents = |name: &str| -> Vec<_> {
-        let history = place.db.collection(name).history("ada").unwrap();
+        let history = fixture.db.collection(name).history("ada").unwrap();
         history.into_iter().map(|record| record.document).collect()
     };
     assert_eq!(documents("copy"), documents("people"));
 
     people.put("bob", doc! { "height": 2 }, None).unwrap();
+    // `next` is the position at which a later export continues.
     let after = Some(LogBound::parse(&first.next.unwrap()).unwrap());
+    // `documents` writes only the documents, without key, revision and time.
     let options = ExportOptions { after, documents: true, ..Default::default() };
     let mut out = Vec::new();
     assert_eq!(export_to(&people, &mut out, &options).unwrap().exported, 1);
@@ -109,12 +112,16 @@ fn an_export_is_imported_with_its_revisions_and_its_settings() {
 
 #[test]
 fn the_observer_and_the_report_get_the_same_notes_and_rejected_lines() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let recorder = Arc::new(Recorder::default());
     let text = "id,amount\na,1\nb,2\nc,3\na,4\n";
-    let options =
-        ImportOptions { on_error: OnError::Skip, observer: Some(recorder.clone()), ..keyed() };
-    let report = import_files(&place.db, "c", &place.file("a.csv", text), &options).unwrap();
+    let options = ImportOptions {
+        on_error: OnError::Skip,
+        observer: Some(recorder.clone()),
+        ..keyed_options()
+    };
+    let report =
+        import_files(&fixture.db, "c", &fixture.write_file("a.csv", text), &options).unwrap();
     assert_eq!((report.inserted, report.rejected), (3, 1));
     assert_eq!((report.errors[0].line, report.errors[0].code), (Some(5), Code::DuplicateKey));
     assert_eq!(report.notes, ["the input is a table with the columns id (text), amount (number)"]);
@@ -127,9 +134,9 @@ fn the_observer_and_the_report_get_the_same_notes_and_rejected_lines() {
 
 #[test]
 fn by_default_a_rejected_document_is_an_error_that_contains_the_notes() {
-    let place = Place::new();
-    let file = place.file("a.csv", "id,amount\na,1\nb,2\na,4\n");
-    let error = import_files(&place.db, "c", &file, &keyed()).unwrap_err();
+    let fixture = Fixture::new();
+    let file = fixture.write_file("a.csv", "id,amount\na,1\nb,2\na,4\n");
+    let error = import_files(&fixture.db, "c", &file, &keyed_options()).unwrap_err();
     assert_eq!(error.code(), Code::DuplicateKey);
     assert!(
         error.detail().contains("0 records were stored; note: the input is a table"),
@@ -144,15 +151,16 @@ fn a_rejection_among_many_batches_is_reported_as_if_each_were_written_alone() {
     let text: String = (0..6200).map(line).collect();
     // With `acks`, each batch has its own call.
     let import = |on_error, acks| {
-        let place = Place::new();
-        let options = ImportOptions { on_error, acks, ..keyed() };
-        let ended = import_files(&place.db, "c", &place.file("a.jsonl", &text), &options);
-        (ended, place.db.collection("c").count().unwrap())
+        let fixture = Fixture::new();
+        let options = ImportOptions { on_error, acks, ..keyed_options() };
+        let result =
+            import_files(&fixture.db, "c", &fixture.write_file("a.jsonl", &text), &options);
+        (result, fixture.db.collection("c").count().unwrap())
     };
     let (stopped, stored) = import(OnError::Stop, false);
     let error = stopped.unwrap_err();
-    let alone = import(OnError::Stop, true).0.unwrap_err();
-    assert_eq!((error.detail(), stored), (alone.detail(), 3000));
+    let error_with_acks = import(OnError::Stop, true).0.unwrap_err();
+    assert_eq!((error.detail(), stored), (error_with_acks.detail(), 3000));
     assert!(error.detail().contains("in lines 3001 to 4000"), "{error}");
     let (skipped, stored) = import(OnError::Skip, false);
     let report = skipped.unwrap();
@@ -162,67 +170,79 @@ fn a_rejection_among_many_batches_is_reported_as_if_each_were_written_alone() {
 
 #[test]
 fn a_refused_file_creates_no_collection_and_the_advice_works() {
-    let place = Place::new();
-    let file = place.file("a.json", r#"{"shop": 1, "data": [{"id": "a"}, {"id": "b"}]}"#);
-    let error = import_files(&place.db, "c", &file, &keyed()).unwrap_err();
+    let fixture = Fixture::new();
+    let file = fixture.write_file("a.json", r#"{"shop": 1, "data": [{"id": "a"}, {"id": "b"}]}"#);
+    let error = import_files(&fixture.db, "c", &file, &keyed_options()).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.detail().contains(r#"add records_at: Some("data".into())"#), "{error}");
-    assert!(place.db.collections("").unwrap().is_empty());
-    let options = ImportOptions { records_at: Some("data".into()), ..keyed() };
-    assert_eq!(import_files(&place.db, "c", &file, &options).unwrap().inserted, 2);
+    assert!(fixture.db.collections("").unwrap().is_empty());
+    let options = ImportOptions { records_at: Some("data".into()), ..keyed_options() };
+    assert_eq!(import_files(&fixture.db, "c", &file, &options).unwrap().inserted, 2);
 }
 
 #[test]
 fn data_that_looks_like_a_flag_is_unchanged_in_messages() {
-    let place = Place::new();
-    let file = place.file("a.csv", "id,--as-is\na,1\nb,2\n");
-    let preview = preview_import(&place.db, "c", &file, &keyed()).unwrap();
+    let fixture = Fixture::new();
+    let file = fixture.write_file("a.csv", "id,--as-is\na,1\nb,2\n");
+    let preview = preview_import(&fixture.db, "c", &file, &keyed_options()).unwrap();
     assert_eq!(
         preview.notes,
         ["the input is a table with the columns id (text), --as-is (number)"]
     );
+    // `documents` is their number, and `first` has the first few of them.
     assert_eq!((preview.documents, preview.first[0].key.as_deref()), (2, Some("a")));
-    assert!(place.db.collections("").unwrap().is_empty());
+    assert!(fixture.db.collections("").unwrap().is_empty());
 }
 
 #[test]
 fn a_cancelled_import_is_resumed_without_duplicates() {
-    let place = Place::new();
-    let file = place.file("a.jsonl", &numbers(50));
+    let fixture = Fixture::new();
+    let file = fixture.write_file("a.jsonl", &numbered_json_lines(50));
     let options =
-        ImportOptions { state: Some(place.path("state")), batch: 10, ..Default::default() };
-    let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
+        ImportOptions { state: Some(fixture.path("state")), batch: 10, ..Default::default() };
+    let observer = Arc::new(Recorder { should_cancel: true, ..Default::default() });
     let cancelled = ImportOptions { acks: true, observer: Some(observer), ..options.clone() };
-    let error = import_files(&place.db, "c", &file, &cancelled).unwrap_err();
+    let error = import_files(&fixture.db, "c", &file, &cancelled).unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
     assert_eq!(error.detail(), "the import was interrupted; 10 records were stored");
-    assert_eq!(import_files(&place.db, "c", &file, &options).unwrap().inserted, 40);
-    assert_eq!(place.db.collection("c").count().unwrap(), 50);
+    assert_eq!(import_files(&fixture.db, "c", &file, &options).unwrap().inserted, 40);
+    assert_eq!(fixture.db.collection("c").count().unwrap(), 50);
 }
 
 #[test]
 fn a_cancelled_export_fails() {
-    let place = Place::new();
-    import_files(&place.db, "c", &place.file("a.jsonl", &numbers(1500)), &Default::default())
-        .unwrap();
+    let fixture = Fixture::new();
+    import_files(
+        &fixture.db,
+        "c",
+        &fixture.write_file("a.jsonl", &numbered_json_lines(1500)),
+        &Default::default(),
+    )
+    .unwrap();
+    // `newest` exports only the newest revision of each key.
     for newest in [false, true] {
-        let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
+        let observer = Arc::new(Recorder { should_cancel: true, ..Default::default() });
         let options = ExportOptions { newest, observer: Some(observer), ..Default::default() };
-        let error = export_to(&place.db.collection("c"), &mut Vec::new(), &options).unwrap_err();
+        let error = export_to(&fixture.db.collection("c"), &mut Vec::new(), &options).unwrap_err();
         assert_eq!(error.code(), Code::Unavailable);
     }
 }
 
 #[test]
 fn a_cancelled_export_leaves_no_part_that_looks_complete() {
-    let place = Place::new();
-    import_files(&place.db, "c", &place.file("a.jsonl", &numbers(1500)), &Default::default())
-        .unwrap();
+    let fixture = Fixture::new();
+    import_files(
+        &fixture.db,
+        "c",
+        &fixture.write_file("a.jsonl", &numbered_json_lines(1500)),
+        &Default::default(),
+    )
+    .unwrap();
     for name in ["c.jsonl", "c.jsonl.gz", "c.jsonl.zst"] {
-        let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
+        let observer = Arc::new(Recorder { should_cancel: true, ..Default::default() });
         let options = ExportOptions { observer: Some(observer), ..Default::default() };
-        let records = place.db.collection("c");
-        let path = place.path(name);
+        let records = fixture.db.collection("c");
+        let path = fixture.path(name);
         assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Unavailable);
         assert_eq!(std::fs::read(&path).unwrap(), b"", "{name}");
 
@@ -236,72 +256,76 @@ fn a_cancelled_export_leaves_no_part_that_looks_complete() {
 
 #[test]
 fn an_export_waits_for_the_earlier_writer_of_its_file() {
-    let place = Place::new();
-    let input = place.file("a.jsonl", &numbers(3));
-    import_files(&place.db, "c", &input, &Default::default()).unwrap();
-    let records = place.db.collection("c");
-    let path = place.path("c.jsonl");
-    let earlier = crate::files::lock_output(&path, Duration::ZERO).unwrap().unwrap();
+    let fixture = Fixture::new();
+    let input = fixture.write_file("a.jsonl", &numbered_json_lines(3));
+    import_files(&fixture.db, "c", &input, &Default::default()).unwrap();
+    let records = fixture.db.collection("c");
+    let path = fixture.path("c.jsonl");
+    let earlier_writer = crate::files::lock_output(&path, Duration::ZERO).unwrap().unwrap();
     let options = ExportOptions { documents: true, ..Default::default() };
-    (&earlier).write_all(&[b'x'; 1000]).unwrap();
-    let begun = Instant::now();
+    (&earlier_writer).write_all(&[b'x'; 1000]).unwrap();
+    let started_at = Instant::now();
     assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Locked);
-    assert!(begun.elapsed() >= Duration::from_secs(5), "the export has not waited");
-    assert_eq!(earlier.metadata().unwrap().len(), 1000);
+    assert!(started_at.elapsed() >= Duration::from_secs(5), "the export has not waited");
+    assert_eq!(earlier_writer.metadata().unwrap().len(), 1000);
 
-    drop(earlier);
+    drop(earlier_writer);
     assert_eq!(export_file(&records, &path, &options).unwrap().exported, 3);
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), numbers(3));
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), numbered_json_lines(3));
 }
 
 #[test]
 fn the_database_and_the_state_file_are_not_imported_with_their_folder() {
-    let place = Place::new();
-    place.file("a.jsonl", &numbers(3));
-    let options = ImportOptions { state: Some(place.path("state")), ..Default::default() };
+    let fixture = Fixture::new();
+    fixture.write_file("a.jsonl", &numbered_json_lines(3));
+    let options = ImportOptions { state: Some(fixture.path("state")), ..Default::default() };
     for inserted in [3, 0] {
-        let report = import_files(&place.db, "c", &[place.folder.path()], &options).unwrap();
+        let report = import_files(&fixture.db, "c", &[fixture.folder.path()], &options).unwrap();
         assert_eq!((report.inserted, report.rejected), (inserted, 0));
     }
 }
 
 #[test]
 fn options_that_contradict_each_other_are_refused() {
-    let place = Place::new();
-    let file = place.file("a.jsonl", &numbers(1));
+    let fixture = Fixture::new();
+    let file = fixture.write_file("a.jsonl", &numbered_json_lines(1));
     for (options, detail) in [
         (
-            ImportOptions { mark_missing: true, ..keyed() },
+            ImportOptions { mark_missing: true, ..keyed_options() },
             "mark_missing: true needs on_existing: OnExisting::Revise",
         ),
-        (ImportOptions { missing_max: Some(1), ..keyed() }, "missing_max needs mark_missing: true"),
-        (ImportOptions { batch: 0, ..keyed() }, "batch must be from 1 to 100000, got 0"),
         (
-            ImportOptions { separator: Some(b'.'), ..keyed() },
+            ImportOptions { missing_max: Some(1), ..keyed_options() },
+            "missing_max needs mark_missing: true",
+        ),
+        (ImportOptions { batch: 0, ..keyed_options() }, "batch must be from 1 to 100000, got 0"),
+        (
+            ImportOptions { separator: Some(b'.'), ..keyed_options() },
             "invalid separator '.': this character occurs in values",
         ),
     ] {
-        assert_eq!(import_files(&place.db, "c", &file, &options).unwrap_err().detail(), detail);
+        assert_eq!(import_files(&fixture.db, "c", &file, &options).unwrap_err().detail(), detail);
     }
     let options = ExportOptions { newest: true, after: Some(1.into()), ..Default::default() };
-    let error = export_file(&place.db.collection("c"), place.path("out"), &options).unwrap_err();
+    let error =
+        export_file(&fixture.db.collection("c"), fixture.path("out"), &options).unwrap_err();
     assert_eq!(error.detail(), "after cannot be combined with newest: true");
 }
 
 #[test]
 fn a_note_quotes_a_number_as_the_file_has_it() {
-    let place = Place::new();
-    let file = place.file("a.csv", "id;amount\na;1.234,50\nb;7,5\n");
-    let options = ImportOptions { decimal: Some(Decimal::Comma), ..keyed() };
-    let notes = import_files(&place.db, "c", &file, &options).unwrap().notes.join("\n");
+    let fixture = Fixture::new();
+    let file = fixture.write_file("a.csv", "id;amount\na;1.234,50\nb;7,5\n");
+    let options = ImportOptions { decimal: Some(DecimalSeparator::Comma), ..keyed_options() };
+    let notes = import_files(&fixture.db, "c", &file, &options).unwrap().notes.join("\n");
     assert!(notes.contains("\"1.234,50\"") && !notes.contains("1234,50"), "{notes}");
 }
 
 /// Imports a table into a new collection, and skips rejected rows.
 fn import_table(text: &str, options: ImportOptions) -> ImportReport {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let options = ImportOptions { on_error: OnError::Skip, ..options };
-    import_files(&place.db, "c", &place.file("a.csv", text), &options).unwrap()
+    import_files(&fixture.db, "c", &fixture.write_file("a.csv", text), &options).unwrap()
 }
 
 #[test]

@@ -10,12 +10,16 @@
 //! Nothing here reads a clock, a file or a random number. So equal input gives equal findings.
 
 mod detector;
-pub mod stored;
+// Searches the records that a collection has stored.
+pub mod collection_analysis;
+// Watches the current activity of a server's collections and tokens.
 mod watch;
 
 pub use detector::{Detector, LEARNING_DAYS, SeriesAnomaly, SeriesKind};
+// A subject is a watched collection or token. Its activity is counted in steps of five minutes.
 pub use watch::{
-    Activity, ActivityMetric, ActivityMonitor, ActivitySubject, Incident, STEP_S, SUBJECTS_MAX,
+    Activity, ActivityMetric, ActivityMonitor, ActivitySubject, Incident, OBSERVATION_STEP_S,
+    SUBJECTS_MAX,
 };
 
 const HOUR_S: i64 = 3600;

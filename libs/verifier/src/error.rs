@@ -1,7 +1,7 @@
 //! The public error type: a stable code and reason for programs, a sentence for people, and, for storage faults, the
 //! file and the byte offset. This file has the only tables of codes and reasons. HTTP, gRPC and all languages use them.
 //!
-//! No code decides by the sentence. To pass an error on in other words, use [`Error::reworded`], [`Error::within`] or
+//! No code decides by the sentence. To pass an error on in other words, use [`Error::with_detail`], [`Error::within`] or
 //! [`Error::with_code`], which keep everything else.
 
 use std::fmt;
@@ -13,7 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The result of every fallible call of the engine.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-macro_rules! codes {
+// The columns are: variant, stable word, HTTP status, exit status, whether a retry can succeed, description.
+macro_rules! define_codes {
     ($($variant:ident $name:literal $http:literal $exit:literal $retry:literal $doc:literal;)*) => {
         /// The kind of an [`Error`]. The word is the same in every interface.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +50,7 @@ macro_rules! codes {
     };
 }
 
-codes! {
+define_codes! {
     InvalidArgument "invalid_argument" 400 2 false "An argument is malformed; the detail names it.";
     Unauthenticated "unauthenticated" 401 1 false "The call has no valid credentials.";
     PermissionDenied "permission_denied" 403 1 false "The caller does not have the permission.";
@@ -104,12 +105,13 @@ impl Serialize for Code {
 impl<'de> Deserialize<'de> for Code {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Code, D::Error> {
         let word = String::deserialize(deserializer)?;
-        let unknown = || serde::de::Error::custom(format!("no error code is called {word:?}"));
-        Code::parse(&word).ok_or_else(unknown)
+        let unknown_code_error =
+            || serde::de::Error::custom(format!("no error code is called {word:?}"));
+        Code::parse(&word).ok_or_else(unknown_code_error)
     }
 }
 
-macro_rules! reasons {
+macro_rules! define_reasons {
     ($($variant:ident $name:literal $code:ident $doc:literal;)*) => {
         /// The cause of an [`Error`], where its [`Code`] has several that a program treats differently. The word is the
         /// same in every interface. Later releases can add reasons, also to errors that have none.
@@ -136,7 +138,7 @@ macro_rules! reasons {
     };
 }
 
-reasons! {
+define_reasons! {
     RequestIdReused "request_id_reused" InvalidArgument "Another request had the same id or `Idempotency-Key`.";
     BodyIncomplete "body_incomplete" InvalidArgument "The body of the request did not arrive completely.";
     TicketNeeded "ticket_needed" Unauthenticated "`blockdb ui` accepts only the newest address that it has printed.";
@@ -170,8 +172,10 @@ impl Reason {
 
     /// Deserializes the reason in a report. An unknown word, which a newer server can send, becomes `None`.
     #[doc(hidden)]
-    pub fn if_known<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Reason>, D::Error> {
-        Ok(Option::<String>::deserialize(from)?.as_deref().and_then(Reason::parse))
+    pub fn if_known<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Reason>, D::Error> {
+        Ok(Option::<String>::deserialize(deserializer)?.as_deref().and_then(Reason::parse))
     }
 }
 
@@ -217,33 +221,34 @@ pub struct Violation {
 }
 
 #[derive(Debug)]
-struct Inner {
+struct ErrorInner {
     code: Code,
-    /// Always one of `code`.
+    /// If it is set, it is a reason that belongs to `code`.
     reason: Option<Reason>,
     detail: String,
     /// The texts that [`Error::note`] has added to `detail`.
     remarks: Vec<String>,
     bulk_stop: Option<BulkStop>,
-    errors: Vec<Violation>,
+    violations: Vec<Violation>,
+    /// The file of a storage fault, and the byte offset if it is known.
     location: Option<(PathBuf, Option<u64>)>,
     source: Option<std::io::Error>,
 }
 
 /// A failure: its [`Code`], a sentence for people, and the position on disk if there is one.
 #[derive(Debug)]
-pub struct Error(Box<Inner>);
+pub struct Error(Box<ErrorInner>);
 
 impl Error {
     /// An error of `code` with a sentence of detail.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Error(Box::new(Inner {
+        Error(Box::new(ErrorInner {
             code,
             reason: None,
             detail: detail.into(),
             remarks: Vec::new(),
             bulk_stop: None,
-            errors: Vec::new(),
+            violations: Vec::new(),
             location: None,
             source: None,
         }))
@@ -260,8 +265,8 @@ impl Error {
     }
 
     /// `corrupt`: the bytes at `offset` of `path` differ from those that were written.
-    pub fn corrupt(path: &Path, offset: u64, what: impl Into<String>) -> Self {
-        let mut error = Error::new(Code::Corrupt, what);
+    pub fn corrupt(path: &Path, offset: u64, detail: impl Into<String>) -> Self {
+        let mut error = Error::new(Code::Corrupt, detail);
         error.0.location = Some((path.to_owned(), Some(offset)));
         error
     }
@@ -291,20 +296,28 @@ impl Error {
 
     /// Clones the error for another caller. Only the original keeps the cause in the operating system.
     pub fn again(&self) -> Self {
-        self.reworded(self.detail())
+        self.with_detail(self.detail())
     }
 
     /// Clones the error with another detail. Only the original keeps the cause in the operating system.
-    pub fn reworded(&self, detail: impl Into<String>) -> Self {
-        let Inner { code, reason, detail: _, remarks, bulk_stop, errors, location, source: _ } =
-            &*self.0;
-        Error(Box::new(Inner {
+    pub fn with_detail(&self, detail: impl Into<String>) -> Self {
+        let ErrorInner {
+            code,
+            reason,
+            detail: _,
+            remarks,
+            bulk_stop,
+            violations,
+            location,
+            source: _,
+        } = &*self.0;
+        Error(Box::new(ErrorInner {
             code: *code,
             reason: *reason,
             detail: detail.into(),
             remarks: remarks.clone(),
             bulk_stop: *bulk_stop,
-            errors: errors.clone(),
+            violations: violations.clone(),
             location: location.clone(),
             source: None,
         }))
@@ -312,7 +325,7 @@ impl Error {
 
     /// The same error, whose sentence begins with `context` and a colon.
     pub fn within(&self, context: impl fmt::Display) -> Self {
-        self.reworded(format!("{context}: {}", self.detail()))
+        self.with_detail(format!("{context}: {}", self.detail()))
     }
 
     /// Changes the code. A reason of another code is removed.
@@ -346,14 +359,14 @@ impl Error {
             if let Some((before, after)) = self.0.detail.rsplit_once(&format!("; {remark}")) {
                 self.0.detail = format!("{before}{after}");
             }
-            self.0.remarks.retain(|each| *each != remark);
+            self.0.remarks.retain(|existing| *existing != remark);
         }
         self
     }
 
     /// Adds the rule violations that explain the error.
-    pub fn with_errors(mut self, errors: Vec<Violation>) -> Self {
-        self.0.errors = errors;
+    pub fn with_errors(mut self, violations: Vec<Violation>) -> Self {
+        self.0.violations = violations;
         self
     }
 
@@ -421,7 +434,7 @@ impl Error {
 
     /// The violated rules, if the error is about a schema, a filter, a document or a unique index.
     pub fn errors(&self) -> &[Violation] {
-        &self.0.errors
+        &self.0.violations
     }
 
     /// Whether the cause is a file that does not exist.
@@ -437,15 +450,19 @@ impl Error {
     }
 }
 
-/// Returns `too_large` if `found` is more than `max`.
+/// Returns `too_large` if `actual` is more than `max`.
 #[inline]
 #[doc(hidden)]
-pub fn check_limit<N: TryInto<u64> + PartialOrd>(limit: &str, found: N, max: N) -> Result<()> {
-    if found <= max {
+pub fn check_limit<N: TryInto<u64> + PartialOrd>(
+    limit_name: &str,
+    actual: N,
+    max: N,
+) -> Result<()> {
+    if actual <= max {
         return Ok(());
     }
-    let [found, max] = [found, max].map(|number| number.try_into().unwrap_or(u64::MAX));
-    Err(Error::too_large(limit, found, max))
+    let [actual, max] = [actual, max].map(|number| number.try_into().unwrap_or(u64::MAX));
+    Err(Error::too_large(limit_name, actual, max))
 }
 
 /// Adds the file to the error of an operating-system call.
@@ -455,7 +472,7 @@ pub trait Storage<T> {
     fn during(self, operation: &str, path: &Path) -> Result<T>;
 
     /// The same for a read of a certain number of bytes at `offset`. Calls the file corrupt if it ends earlier.
-    fn reading(self, path: &Path, offset: u64, ends_early: &str) -> Result<T>;
+    fn reading(self, path: &Path, offset: u64, eof_detail: &str) -> Result<T>;
 }
 
 impl<T> Storage<T> for std::io::Result<T> {
@@ -463,12 +480,12 @@ impl<T> Storage<T> for std::io::Result<T> {
         self.map_err(|error| Error::storage(operation, path, error))
     }
 
-    fn reading(self, path: &Path, offset: u64, ends_early: &str) -> Result<T> {
+    fn reading(self, path: &Path, offset: u64, eof_detail: &str) -> Result<T> {
         match self {
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-                Err(Error::corrupt(path, offset, ends_early))
+                Err(Error::corrupt(path, offset, eof_detail))
             }
-            read => read.during("read", path),
+            result => result.during("read", path),
         }
     }
 }

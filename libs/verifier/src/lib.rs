@@ -8,12 +8,14 @@
 //! same code as WebAssembly. Items that the documentation hides are for the engine, and can change at any time.
 
 mod bugs;
+/// Chooses how many random cases a test runs, and which.
 #[cfg(test)]
 #[allow(dead_code, reason = "the engine's tests use the rest")]
 #[path = "../../../core/src/cases.rs"]
 mod cases;
 pub mod document;
 pub mod error;
+mod legacy_api;
 pub mod limits;
 pub mod proof;
 pub mod text;

@@ -16,9 +16,9 @@ pub const INDEXES_MAX: usize = 64;
 pub const KEY_NAME_BYTES_MAX: usize = 255;
 /// Signature lines of a note. C2SP signed-note requires at least 16; other readers stop at 100.
 pub const NOTE_SIGNATURES_MAX: usize = 100;
-/// A new proof of completeness reaches at least this close to the present. It is also the least time between the
-/// leaves that questions add to a collection without writes.
-pub const FRESH_US: i64 = 60_000_000;
+/// A new completeness proof reaches at least this close to the present. It is also the least time between
+/// the leaves that proof requests add to a collection without writes.
+pub const PROOF_FRESHNESS_US: i64 = 60_000_000;
 /// A signed note: 100 post-quantum signatures of 2.4 KiB in base64, with their names.
 pub const NOTE_BYTES_MAX: usize = 512 << 10;
 /// The `extra` line of a tlog-proof before base64. Other readers accept lines of up to 64 KiB.

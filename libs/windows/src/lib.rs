@@ -5,13 +5,13 @@
 #[cfg(windows)]
 mod console;
 #[cfg(windows)]
-mod descriptor;
-#[cfg(windows)]
 mod lock;
 #[cfg(windows)]
 mod path;
 #[cfg(windows)]
 mod permissions;
+#[cfg(windows)]
+mod security_descriptor;
 #[cfg(windows)]
 mod service;
 #[cfg(windows)]
@@ -19,8 +19,8 @@ mod volume;
 
 #[cfg(windows)]
 pub use {
-    console::press_ctrl_c,
-    lock::{Locking, try_lock, unlock},
+    console::send_ctrl_c,
+    lock::{LockMode, try_lock, unlock},
     permissions::{create_private_dir, create_private_file, is_private, make_private},
     service::Service,
     volume::free_bytes,

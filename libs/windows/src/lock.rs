@@ -13,11 +13,11 @@ use windows_sys::Win32::Storage::FileSystem::{
 use windows_sys::Win32::System::IO::{OVERLAPPED, OVERLAPPED_0, OVERLAPPED_0_0};
 
 /// The upper half of the position of the locked byte, 2^62. No file is that long.
-const POSITION_HIGH: u32 = 1 << 30;
+const LOCK_OFFSET_HIGH: u32 = 1 << 30;
 
 /// Who else can have the lock at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Locking {
+pub enum LockMode {
     /// Nobody.
     Exclusive,
     /// Others that share it.
@@ -27,14 +27,14 @@ pub enum Locking {
 /// Locks a file. Returns false if another handle has the lock. The lock ends with [`unlock`], and some time after the handle
 /// was closed or its process has ended.
 #[allow(unsafe_code, reason = "a call of the system")]
-pub fn try_lock(file: &File, locking: Locking) -> io::Result<bool> {
-    let exclusive = if locking == Locking::Exclusive { LOCKFILE_EXCLUSIVE_LOCK } else { 0 };
-    let flags = exclusive | LOCKFILE_FAIL_IMMEDIATELY;
-    let mut place = place();
-    // SAFETY: the handle is open, and `place` is valid during the call. The call does not continue later, because files of the
+pub fn try_lock(file: &File, mode: LockMode) -> io::Result<bool> {
+    let exclusive_flag = if mode == LockMode::Exclusive { LOCKFILE_EXCLUSIVE_LOCK } else { 0 };
+    let flags = exclusive_flag | LOCKFILE_FAIL_IMMEDIATELY;
+    let mut overlapped = lock_byte_overlapped();
+    // SAFETY: the handle is open, and `overlapped` is valid during the call. The call does not continue later, because files of the
     // standard library are opened for synchronous use.
-    let done = unsafe { LockFileEx(file.as_raw_handle(), flags, 0, 1, 0, &mut place) };
-    if done != 0 {
+    let status = unsafe { LockFileEx(file.as_raw_handle(), flags, 0, 1, 0, &mut overlapped) };
+    if status != 0 {
         return Ok(true);
     }
     let error = io::Error::last_os_error();
@@ -46,14 +46,14 @@ pub fn try_lock(file: &File, locking: Locking) -> io::Result<bool> {
 /// Releases a lock of [`try_lock`].
 #[allow(unsafe_code, reason = "a call of the system")]
 pub fn unlock(file: &File) -> io::Result<()> {
-    let mut place = place();
+    let mut overlapped = lock_byte_overlapped();
     // SAFETY: as in `try_lock`.
-    let done = unsafe { UnlockFileEx(file.as_raw_handle(), 0, 1, 0, &mut place) };
-    if done == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    let status = unsafe { UnlockFileEx(file.as_raw_handle(), 0, 1, 0, &mut overlapped) };
+    if status == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-fn place() -> OVERLAPPED {
-    let position = OVERLAPPED_0_0 { Offset: 0, OffsetHigh: POSITION_HIGH };
+fn lock_byte_overlapped() -> OVERLAPPED {
+    let position = OVERLAPPED_0_0 { Offset: 0, OffsetHigh: LOCK_OFFSET_HIGH };
     OVERLAPPED { Anonymous: OVERLAPPED_0 { Anonymous: position }, ..OVERLAPPED::default() }
 }
 
@@ -67,13 +67,13 @@ mod tests {
         let path = dir.path().join("LOCK");
         std::fs::write(&path, "owner").unwrap();
         let [first, second] = [File::open(&path).unwrap(), File::open(&path).unwrap()];
-        assert!(try_lock(&first, Locking::Exclusive).unwrap());
-        assert!(!try_lock(&second, Locking::Exclusive).unwrap());
-        assert!(!try_lock(&second, Locking::Shared).unwrap());
+        assert!(try_lock(&first, LockMode::Exclusive).unwrap());
+        assert!(!try_lock(&second, LockMode::Exclusive).unwrap());
+        assert!(!try_lock(&second, LockMode::Shared).unwrap());
         assert!(second.try_lock_shared().is_err(), "the lock of the standard library");
         assert_eq!(std::fs::read(&path).unwrap(), b"owner");
         unlock(&first).unwrap();
-        assert!(try_lock(&first, Locking::Shared).unwrap());
-        assert!(try_lock(&second, Locking::Shared).unwrap());
+        assert!(try_lock(&first, LockMode::Shared).unwrap());
+        assert!(try_lock(&second, LockMode::Shared).unwrap());
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Ends `text` with a zero, as the system expects it. A text that contains zeros is refused, because the system would use
 /// only its beginning.
-pub fn wide(text: &OsStr) -> io::Result<Vec<u16>> {
+pub fn to_wide_nul_terminated(text: &OsStr) -> io::Result<Vec<u16>> {
     let mut units: Vec<u16> = text.encode_wide().collect();
     if units.contains(&0) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "a path cannot contain a zero"));
@@ -17,17 +17,18 @@ pub fn wide(text: &OsStr) -> io::Result<Vec<u16>> {
 }
 
 /// The absolute path with the prefix `\\?\`. Without it, the system refuses paths of more than 260 characters.
-pub fn long(path: &Path) -> io::Result<Vec<u16>> {
+pub fn to_extended_length_path(path: &Path) -> io::Result<Vec<u16>> {
     let path = std::path::absolute(path)?;
     let text = path.as_os_str();
-    let units = wide(text)?;
-    let begins = |prefix: &str| prefix.encode_utf16().eq(units.iter().copied().take(prefix.len()));
-    let (prefix, skipped) = match () {
-        () if begins(r"\\?\") || begins(r"\\.\") => ("", 0),
-        () if begins(r"\\") => (r"\\?\UNC\", 2),
+    let units = to_wide_nul_terminated(text)?;
+    let starts_with =
+        |prefix: &str| prefix.encode_utf16().eq(units.iter().copied().take(prefix.len()));
+    let (prefix, skipped_units) = match () {
+        () if starts_with(r"\\?\") || starts_with(r"\\.\") => ("", 0),
+        () if starts_with(r"\\") => (r"\\?\UNC\", 2),
         () => (r"\\?\", 0),
     };
-    Ok(prefix.encode_utf16().chain(units.into_iter().skip(skipped)).collect())
+    Ok(prefix.encode_utf16().chain(units.into_iter().skip(skipped_units)).collect())
 }
 
 #[cfg(test)]
@@ -36,10 +37,12 @@ mod tests {
 
     #[test]
     fn a_path_of_any_kind_gets_the_prefix_for_long_paths() {
-        let long = |path: &str| String::from_utf16(&long(Path::new(path)).unwrap()).unwrap();
-        assert_eq!(long(r"C:\a/b"), "\\\\?\\C:\\a\\b\0");
-        assert_eq!(long(r"\\server\share\a"), "\\\\?\\UNC\\server\\share\\a\0");
-        assert_eq!(long(r"\\?\C:\a"), "\\\\?\\C:\\a\0");
-        assert!(super::long(Path::new("a\0b")).is_err());
+        let extended_path = |path: &str| {
+            String::from_utf16(&to_extended_length_path(Path::new(path)).unwrap()).unwrap()
+        };
+        assert_eq!(extended_path(r"C:\a/b"), "\\\\?\\C:\\a\\b\0");
+        assert_eq!(extended_path(r"\\server\share\a"), "\\\\?\\UNC\\server\\share\\a\0");
+        assert_eq!(extended_path(r"\\?\C:\a"), "\\\\?\\C:\\a\0");
+        assert!(super::to_extended_length_path(Path::new("a\0b")).is_err());
     }
 }

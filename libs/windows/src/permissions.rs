@@ -21,27 +21,29 @@ use windows_sys::Win32::Storage::FileSystem::{
     FILE_SHARE_READ, FILE_SHARE_WRITE,
 };
 
-use crate::descriptor::{Allocated, Kind, Private, with_user};
-use crate::path::long;
+use crate::path::to_extended_length_path;
+use crate::security_descriptor::{
+    LocalAllocation, ObjectKind, PrivateSecurityDescriptor, with_process_user,
+};
 
 /// The types of list entries that allow and that deny access.
-const ALLOWS: u8 = 0;
-const DENIES: u8 = 1;
+const ALLOW_ACE_TYPE: u8 = 0;
+const DENY_ACE_TYPE: u8 = 1;
 
 /// Creates a private file, and opens it for reading and writing. Fails if it exists.
 #[allow(unsafe_code, reason = "calls of the system")]
 pub fn create_private_file(path: &Path) -> io::Result<File> {
-    let path = long(path)?;
-    let private = Private::new(Kind::File)?;
-    let attributes = private.attributes();
+    let path = to_extended_length_path(path)?;
+    let private_descriptor = PrivateSecurityDescriptor::new(ObjectKind::File)?;
+    let attributes = private_descriptor.attributes();
     // As the standard library does, so that the file can be renamed and deleted while it is open.
-    let share = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
+    let share_mode = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
     // SAFETY: the path ends with a zero, and `attributes` is valid during the call.
     let handle = unsafe {
         CreateFileW(
             path.as_ptr(),
             GENERIC_READ | GENERIC_WRITE,
-            share,
+            share_mode,
             &attributes,
             CREATE_NEW,
             FILE_ATTRIBUTE_NORMAL,
@@ -58,31 +60,33 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
 /// Creates a private folder. Everything that is created in it later is private, too.
 #[allow(unsafe_code, reason = "a call of the system")]
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
-    let path = long(path)?;
-    let private = Private::new(Kind::Folder)?;
-    let attributes = private.attributes();
+    let path = to_extended_length_path(path)?;
+    let private_descriptor = PrivateSecurityDescriptor::new(ObjectKind::Folder)?;
+    let attributes = private_descriptor.attributes();
     // SAFETY: the path ends with a zero, and `attributes` is valid during the call.
-    let done = unsafe { CreateDirectoryW(path.as_ptr(), &attributes) };
-    if done == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    let status = unsafe { CreateDirectoryW(path.as_ptr(), &attributes) };
+    if status == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Makes an existing file private.
 #[allow(unsafe_code, reason = "a call of the system")]
 pub fn make_private(path: &Path) -> io::Result<()> {
-    let path = long(path)?;
-    let private = Private::new(Kind::File)?;
-    let replaced = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
+    let path = to_extended_length_path(path)?;
+    let private_descriptor = PrivateSecurityDescriptor::new(ObjectKind::File)?;
+    let security_information = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
     // SAFETY: the path ends with a zero, and the descriptor is valid during the call.
-    let done = unsafe { SetFileSecurityW(path.as_ptr(), replaced, private.descriptor()) };
-    if done == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    let status = unsafe {
+        SetFileSecurityW(path.as_ptr(), security_information, private_descriptor.descriptor())
+    };
+    if status == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Whether only its owner, the user of this process, the system and its administrators have access to a file or a folder.
 #[allow(unsafe_code, reason = "calls of the system")]
 pub fn is_private(path: &Path) -> io::Result<bool> {
-    let path = long(path)?;
+    let path = to_extended_length_path(path)?;
     let mut owner = null_mut();
-    let mut list = null_mut::<ACL>();
+    let mut acl = null_mut::<ACL>();
     let mut descriptor = null_mut();
     // SAFETY: the path ends with a zero, the three results are valid for writes, and the others are not wanted.
     let code = unsafe {
@@ -92,7 +96,7 @@ pub fn is_private(path: &Path) -> io::Result<bool> {
             OWNER_SECURITY_INFORMATION | DACL_SECURITY_INFORMATION,
             &mut owner,
             null_mut(),
-            &mut list,
+            &mut acl,
             null_mut(),
             &mut descriptor,
         )
@@ -100,23 +104,23 @@ pub fn is_private(path: &Path) -> io::Result<bool> {
     if code != ERROR_SUCCESS {
         return Err(io::Error::from_raw_os_error(code.cast_signed()));
     }
-    // `owner` and `list` are parts of it.
-    let _descriptor = Allocated(descriptor);
-    if list.is_null() {
+    // `owner` and `acl` are parts of it.
+    let _free_descriptor_on_drop = LocalAllocation(descriptor);
+    if acl.is_null() {
         // A file without a list is open to everybody.
         return Ok(false);
     }
     // SAFETY: the system has returned a valid list.
-    let count = unsafe { (*list).AceCount };
-    with_user(|user| {
-        for index in 0..u32::from(count) {
+    let ace_count = unsafe { (*acl).AceCount };
+    with_process_user(|user| {
+        for index in 0..u32::from(ace_count) {
             let mut entry = null_mut();
             // SAFETY: the list is valid and has an entry with this index.
-            if unsafe { GetAce(list, index, &mut entry) } == 0 {
+            if unsafe { GetAce(acl, index, &mut entry) } == 0 {
                 return Err(io::Error::last_os_error());
             }
             // SAFETY: the entry is in the list.
-            if !unsafe { is_harmless(entry.cast(), owner, user) } {
+            if !unsafe { excludes_other_users(entry.cast(), owner, user) } {
                 return Ok(false);
             }
         }
@@ -129,25 +133,29 @@ pub fn is_private(path: &Path) -> io::Result<bool> {
 /// # Safety
 /// `entry` must be an entry of a valid list, and `owner` a valid SID.
 #[allow(unsafe_code, reason = "calls of the system")]
-unsafe fn is_harmless(entry: *const ACCESS_ALLOWED_ACE, owner: PSID, user: &TOKEN_USER) -> bool {
+unsafe fn excludes_other_users(
+    entry: *const ACCESS_ALLOWED_ACE,
+    owner: PSID,
+    user: &TOKEN_USER,
+) -> bool {
     // SAFETY: every entry begins with this header.
     let header = unsafe { (*entry).Header };
     // Permissions that only apply to new files in a folder do not open the folder itself.
-    if header.AceType == DENIES || u32::from(header.AceFlags) & INHERIT_ONLY_ACE != 0 {
+    if header.AceType == DENY_ACE_TYPE || u32::from(header.AceFlags) & INHERIT_ONLY_ACE != 0 {
         return true;
     }
-    if header.AceType != ALLOWS {
+    if header.AceType != ALLOW_ACE_TYPE {
         // Entries with conditions are rare. They may give access.
         return false;
     }
     // SAFETY: the SID of such an entry begins at this field. All SIDs are valid.
     unsafe {
-        let who: PSID = (&raw const (*entry).SidStart).cast_mut().cast();
-        EqualSid(who, owner) != 0
-            || EqualSid(who, user.User.Sid) != 0
+        let sid: PSID = (&raw const (*entry).SidStart).cast_mut().cast();
+        EqualSid(sid, owner) != 0
+            || EqualSid(sid, user.User.Sid) != 0
             || [WinLocalSystemSid, WinBuiltinAdministratorsSid, WinCreatorOwnerRightsSid]
                 .into_iter()
-                .any(|known| IsWellKnownSid(who, known) != 0)
+                .any(|known| IsWellKnownSid(sid, known) != 0)
     }
 }
 

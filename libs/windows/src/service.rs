@@ -15,27 +15,27 @@ use windows_service::service_control_handler::{ServiceControlHandlerResult, regi
 use windows_service::{Result, define_windows_service, service_dispatcher};
 
 /// The manager ignores the name, because the process has only one service.
-const NAME: &str = "";
+const SERVICE_NAME: &str = "";
 /// How long the manager waits for a process that is stopping.
-const STOPS_WITHIN: Duration = Duration::from_secs(60);
+const STOP_WAIT_HINT: Duration = Duration::from_secs(60);
 
 /// The thread of the system that runs [`main`] takes this.
-static STARTED: Mutex<Option<Started>> = Mutex::new(None);
+static STARTUP_STATE: Mutex<Option<StartupState>> = Mutex::new(None);
 
-struct Started {
+struct StartupState {
     /// Begins the shutdown. It runs in the handler that the service manager calls.
     stop: Box<dyn Fn() + Send>,
     /// Lets `Service::begin` return. If it is dropped without a message, the process is not a
     /// service.
-    is_running: Sender<()>,
-    /// The handler and the `Service` send on this channel, and `report` receives.
-    events: (Sender<Event>, Receiver<Event>),
+    running_sender: Sender<()>,
+    /// The handler and the `Service` send on this channel, and `report_status` receives.
+    events: (Sender<ServiceEvent>, Receiver<ServiceEvent>),
 }
 
 #[derive(Debug)]
-enum Event {
-    Asked,
-    Ended,
+enum ServiceEvent {
+    StopRequested,
+    Stopped,
 }
 
 /// A running service. Drop it when the work has ended. If the manager has not asked for the end, it takes the end of the
@@ -43,9 +43,9 @@ enum Event {
 #[derive(Debug)]
 pub struct Service {
     /// Set by the handler before it calls `stop`. Only then does `drop` report a regular end.
-    is_asked: Arc<AtomicBool>,
-    /// Sends `Event::Ended` to `report`.
-    events: Sender<Event>,
+    is_stop_requested: Arc<AtomicBool>,
+    /// Sends `ServiceEvent::Stopped` to `report_status`.
+    event_sender: Sender<ServiceEvent>,
     /// The thread that is connected to the service manager. `drop` joins it after a regular end.
     dispatcher: Option<JoinHandle<()>>,
 }
@@ -54,31 +54,31 @@ impl Service {
     /// Reports to the service manager that this process runs. The manager calls `stop` to end it. Returns `None` if something
     /// else has started the process.
     pub fn begin(stop: impl Fn() + Send + 'static) -> Option<Service> {
-        let (is_running, runs) = channel();
+        let (running_sender, running_receiver) = channel();
         let events = channel();
-        let is_asked = Arc::new(AtomicBool::new(false));
+        let is_stop_requested = Arc::new(AtomicBool::new(false));
         let sender = events.0.clone();
-        let asked = is_asked.clone();
+        let stop_flag = is_stop_requested.clone();
         let stop = Box::new(move || {
-            asked.store(true, Ordering::Release);
+            stop_flag.store(true, Ordering::Release);
             stop();
         });
-        *STARTED.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Started { stop, is_running, events });
+        *STARTUP_STATE.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(StartupState { stop, running_sender, events });
         let dispatcher = std::thread::spawn(|| {
             // This fails immediately if there is no manager. Otherwise it returns when the service has stopped.
-            let _ = service_dispatcher::start(NAME, system_main);
-            drop(STARTED.lock().unwrap_or_else(PoisonError::into_inner).take());
+            let _ = service_dispatcher::start(SERVICE_NAME, system_main);
+            drop(STARTUP_STATE.lock().unwrap_or_else(PoisonError::into_inner).take());
         });
-        runs.recv().ok()?;
-        Some(Service { is_asked, events: sender, dispatcher: Some(dispatcher) })
+        running_receiver.recv().ok()?;
+        Some(Service { is_stop_requested, event_sender: sender, dispatcher: Some(dispatcher) })
     }
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
-        if self.is_asked.load(Ordering::Acquire)
-            && self.events.send(Event::Ended).is_ok()
+        if self.is_stop_requested.load(Ordering::Acquire)
+            && self.event_sender.send(ServiceEvent::Stopped).is_ok()
             && let Some(dispatcher) = self.dispatcher.take()
         {
             // The thread does not panic.
@@ -90,43 +90,52 @@ impl Drop for Service {
 define_windows_service!(system_main, main);
 
 fn main(_: Vec<OsString>) {
-    let started = STARTED.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if let Some(started) = started {
+    let startup_state = STARTUP_STATE.lock().unwrap_or_else(PoisonError::into_inner).take();
+    if let Some(startup_state) = startup_state {
         // If the manager cannot be reached, the process continues without it.
-        let _ = report(started);
+        let _ = report_status(startup_state);
     }
 }
 
-fn report(started: Started) -> Result<()> {
-    let Started { stop, is_running, events: (sender, events) } = started;
-    let status = register(NAME, move |control| match control {
+fn report_status(startup_state: StartupState) -> Result<()> {
+    let StartupState { stop, running_sender, events: (sender, events) } = startup_state;
+    let status_handle = register(SERVICE_NAME, move |control| match control {
         ServiceControl::Stop | ServiceControl::Shutdown => {
             stop();
             // The receiver may have ended already.
-            let _ = sender.send(Event::Asked);
+            let _ = sender.send(ServiceEvent::StopRequested);
             ServiceControlHandlerResult::NoError
         }
         ServiceControl::Interrogate => ServiceControlHandlerResult::NoError,
         _ => ServiceControlHandlerResult::NotImplemented,
     })?;
-    let accepted = ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN;
-    status.set_service_status(in_state(ServiceState::Running, accepted, Duration::ZERO))?;
+    let accepted_controls = ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN;
+    status_handle.set_service_status(service_status(
+        ServiceState::Running,
+        accepted_controls,
+        Duration::ZERO,
+    ))?;
     // The caller waits for this.
-    let _ = is_running.send(());
-    let nothing = ServiceControlAccept::empty();
+    let _ = running_sender.send(());
+    let no_controls = ServiceControlAccept::empty();
     for event in events {
         match event {
-            Event::Asked => {
-                let stopping = in_state(ServiceState::StopPending, nothing, STOPS_WITHIN);
-                status.set_service_status(stopping)?;
+            ServiceEvent::StopRequested => {
+                let stopping =
+                    service_status(ServiceState::StopPending, no_controls, STOP_WAIT_HINT);
+                status_handle.set_service_status(stopping)?;
             }
-            Event::Ended => break,
+            ServiceEvent::Stopped => break,
         }
     }
-    status.set_service_status(in_state(ServiceState::Stopped, nothing, Duration::ZERO))
+    status_handle.set_service_status(service_status(
+        ServiceState::Stopped,
+        no_controls,
+        Duration::ZERO,
+    ))
 }
 
-fn in_state(
+fn service_status(
     current_state: ServiceState,
     controls_accepted: ServiceControlAccept,
     wait_hint: Duration,

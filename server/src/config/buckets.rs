@@ -3,28 +3,29 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb_storage::PlaceOptions;
+use blockdb_storage::ObjectStoreOptions;
 
 use super::{ArchiveTable, BackupSettings, PublishSettings};
 
-macro_rules! bucket_tables {
+macro_rules! impl_store_options {
     ($($table:ident),+) => {$(
         impl $table {
             /// How to reach the bucket of this table. The variables of AWS replace its empty settings.
-            pub fn place_options(&self) -> PlaceOptions {
-                PlaceOptions {
+            pub fn place_options(&self) -> ObjectStoreOptions {
+                ObjectStoreOptions {
                     endpoint: non_empty(&self.endpoint),
                     region: non_empty(&self.region),
                     credentials_file: non_empty(&self.credentials),
+                    // `authority` is a PEM file with the certificate authority of the storage service.
                     authority_file: non_empty(&self.authority),
-                    ..PlaceOptions::default()
+                    ..ObjectStoreOptions::default()
                 }
             }
         }
     )+};
 }
 
-bucket_tables!(ArchiveTable, BackupSettings, PublishSettings);
+impl_store_options!(ArchiveTable, BackupSettings, PublishSettings);
 
 fn non_empty<T: From<String>>(setting: &str) -> Option<T> {
     (!setting.is_empty()).then(|| setting.to_owned().into())
@@ -33,10 +34,11 @@ fn non_empty<T: From<String>>(setting: &str) -> Option<T> {
 impl BackupSettings {
     /// How a command reaches the backup at `address`. These settings apply to their own bucket. The command may run on
     /// another machine, where the variables of AWS replace the files that it lacks.
-    pub fn store_options_for(&self, address: &Path) -> PlaceOptions {
+    pub fn store_options_for(&self, address: &Path) -> ObjectStoreOptions {
         let bucket = |path: &Path| path.iter().take(2).collect::<PathBuf>();
+        // `place` is the address of the backup: a folder or a bucket.
         if bucket(address) != bucket(Path::new(&self.place)) {
-            return PlaceOptions::default();
+            return ObjectStoreOptions::default();
         }
         let mut options = self.place_options();
         options.credentials_file.take_if(|file| !Path::new(file).exists());
@@ -49,7 +51,8 @@ impl ArchiveTable {
     /// Lets `options` open archives with the credentials and the certificate authority of this table.
     pub fn add_credentials(&self, options: blockdb::Options) -> blockdb::Options {
         // The engine passes the endpoint and region of each object store, because it also opens former stores.
-        let access = PlaceOptions { endpoint: None, region: None, ..self.place_options() };
-        blockdb_storage::with_archives(options, &access)
+        let store_options =
+            ObjectStoreOptions { endpoint: None, region: None, ..self.place_options() };
+        blockdb_storage::with_archives(options, &store_options)
     }
 }

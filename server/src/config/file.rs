@@ -14,36 +14,38 @@ pub fn parse(text: &str, path: &Path) -> Result<Config> {
         let line = text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
         Error::invalid(format!("{} line {line}: {}", path.display(), message.replace('\n', " ")))
     };
-    let invalid = |start: usize, error: toml::de::Error| {
-        error_at(start + error.span().map_or(0, |span| span.start), error.message())
+    let toml_error = |part_offset: usize, error: toml::de::Error| {
+        error_at(part_offset + error.span().map_or(0, |span| span.start), error.message())
     };
     if text.parse::<Table>().is_ok() {
-        return toml::from_str(text).map_err(|error| invalid(0, error));
+        return toml::from_str(text).map_err(|error| toml_error(0, error));
     }
 
     let defaults = Table::try_from(Config::default()).expect("every setting has a form in TOML");
     let mut merged = defaults.clone();
-    for (start, part) in split_tables(text) {
+    for (part_offset, part) in split_tables(text) {
         // This refuses unknown names, so all others have a default.
-        toml::from_str::<Config>(part).map_err(|error| invalid(start, error))?;
-        for (section, settings) in part.parse::<Table>().map_err(|error| invalid(start, error))? {
+        toml::from_str::<Config>(part).map_err(|error| toml_error(part_offset, error))?;
+        for (section, settings) in
+            part.parse::<Table>().map_err(|error| toml_error(part_offset, error))?
+        {
             let settings =
-                settings.as_table().ok_or_else(|| error_at(start, "expected a table"))?;
+                settings.as_table().ok_or_else(|| error_at(part_offset, "expected a table"))?;
             for (name, value) in settings {
-                let earlier = &mut merged[&section][name];
+                let merged_value = &mut merged[&section][name];
                 let default = &defaults[&section][name];
                 // A snippet above the output of `--print-config` would have no effect.
-                if value == default && earlier != default {
+                if value == default && merged_value != default {
                     let message = format!(
                         "this table resets {section}.{name}, which an earlier one sets; delete one of the two lines"
                     );
-                    return Err(error_at(start, &message));
+                    return Err(error_at(part_offset, &message));
                 }
-                earlier.clone_from(value);
+                merged_value.clone_from(value);
             }
         }
     }
-    merged.try_into().map_err(|error| invalid(0, error))
+    merged.try_into().map_err(|error| toml_error(0, error))
 }
 
 /// Cuts `text` before each line that begins a section. Returns the parts with their offsets.

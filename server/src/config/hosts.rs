@@ -44,14 +44,15 @@ pub fn check_origins(origins: &[String]) -> Result<()> {
     }
 }
 
-/// Refuses a request of a web page of another origin than the server's host and those in `accepted`.
-fn check_origin(headers: &HeaderMap, host: &str, accepted: &[String]) -> Result<()> {
+/// Refuses a request of a web page of another origin than the server's host and those in `accepted_origins`.
+fn check_origin(headers: &HeaderMap, host: &str, accepted_origins: &[String]) -> Result<()> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let origin = String::from_utf8_lossy(origin.as_bytes());
     let is_same_host = origin.parse::<Uri>().is_ok_and(|uri| {
         uri.host().is_some_and(|origin_host| origin_host.eq_ignore_ascii_case(host))
     });
-    match is_same_host || accepted.iter().any(|accepted| *accepted == origin) {
+    match is_same_host || accepted_origins.iter().any(|accepted_origin| *accepted_origin == origin)
+    {
         true => Ok(()),
         false => Err(Error::new(
             Code::PermissionDenied,

@@ -10,12 +10,12 @@ const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 const DEFAULT_LEVEL: &str = "info";
 /// openraft logs every vote and every lost message, so it is off by default. The server itself logs who leads and
 /// which nodes are missing.
-const RAFT_OFF: &str = "openraft=off";
+const RAFT_OFF_DIRECTIVE: &str = "openraft=off";
 const RAFT_MODULE: &str = "openraft";
 
 /// Converts `text` to the syntax of the logging library, and adds a level for all modules that are not named.
 pub fn parse(text: &str) -> Result<String> {
-    let mut levels: Vec<String> = Vec::new();
+    let mut directives: Vec<String> = Vec::new();
     let mut has_default_level = false;
     for directive in text.split(',').map(str::trim) {
         let (module, level) = match directive.split_once('=') {
@@ -23,23 +23,26 @@ pub fn parse(text: &str) -> Result<String> {
             None => (None, directive),
         };
         if !LEVELS.iter().any(|known| known.eq_ignore_ascii_case(level)) {
-            return Err(invalid_level(text, &format!("there is no level {level:?}")));
+            return Err(invalid_level_error(text, &format!("there is no level {level:?}")));
         }
         if let Some(module) = module.filter(|module| !is_module_path(module)) {
-            return Err(invalid_level(text, &format!("{module:?} is not the name of a module")));
+            return Err(invalid_level_error(
+                text,
+                &format!("{module:?} is not the name of a module"),
+            ));
         }
         if module.is_none() && std::mem::replace(&mut has_default_level, true) {
-            return Err(invalid_level(text, &"it has two levels for all modules"));
+            return Err(invalid_level_error(text, &"it has two levels for all modules"));
         }
-        levels.push(module.map_or(level.to_owned(), |module| format!("{module}={level}")));
+        directives.push(module.map_or(level.to_owned(), |module| format!("{module}={level}")));
     }
     if !has_default_level {
-        levels.push(DEFAULT_LEVEL.to_owned());
+        directives.push(DEFAULT_LEVEL.to_owned());
     }
-    if !levels.iter().any(|level| level.starts_with(RAFT_MODULE)) {
-        levels.push(RAFT_OFF.to_owned());
+    if !directives.iter().any(|level| level.starts_with(RAFT_MODULE)) {
+        directives.push(RAFT_OFF_DIRECTIVE.to_owned());
     }
-    Ok(levels.join(","))
+    Ok(directives.join(","))
 }
 
 /// The name of a module in Rust: `blockdb_server::requests`.
@@ -51,7 +54,7 @@ fn is_module_path(text: &str) -> bool {
 }
 
 /// The error for an invalid value. It lists the accepted ones.
-pub fn invalid_level(text: &str, reason: &dyn Display) -> Error {
+pub fn invalid_level_error(text: &str, reason: &dyn Display) -> Error {
     let levels = LEVELS.join(", ");
     Error::invalid(format!(
         "invalid log.level {text:?}: {reason}; use one of {levels}, or levels by module such as \

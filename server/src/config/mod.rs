@@ -10,12 +10,12 @@ pub mod paths;
 pub mod protection;
 pub(crate) mod proxies;
 mod sources;
-pub(crate) mod wildcard;
+pub(crate) mod wildcard_address;
 
 use std::io::Read;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use blockdb::hosting::access::Pattern;
+use blockdb::hosting::access::CollectionPattern;
 use blockdb::{ArchiveSettings, Durability, Error, Result};
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -24,7 +24,7 @@ use tracing_subscriber::EnvFilter;
 use self::protection::Protection;
 use crate::jobs::{backups, cdc, cosigning, publishing, timestamping};
 
-pub use sources::Sources;
+pub use sources::ConfigSources;
 
 /// Size limit for files of operators. Configurations, certificates and keys have some kilobytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -40,35 +40,35 @@ pub struct Setting {
     /// Its name in that table.
     pub name: &'static str,
     /// Its description, in lines.
-    pub about: &'static [&'static str],
+    pub description_lines: &'static [&'static str],
     /// `live` if a running server applies changes, `start` if they need a restart, `partly` if a running server only
     /// applies a part of them.
-    pub changes: &'static str,
+    pub reload_mode: &'static str,
 }
 
 macro_rules! settings {
     ($(
-        $(#[doc = $section_about:literal])+
+        $(#[doc = $section_doc:literal])+
         $section:ident: $type:ident {
-            $( $(#[doc = $about:literal])+ $changes:ident $name:ident: $kind:ty = $default:expr; )+
+            $( $(#[doc = $doc:literal])+ $reload_mode:ident $name:ident: $kind:ty = $default:expr; )+
         }
     )+) => {
         /// The configuration of a server.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default, deny_unknown_fields)]
         pub struct Config {
-            $( $(#[doc = $section_about])+ pub $section: $type, )+
+            $( $(#[doc = $section_doc])+ pub $section: $type, )+
             /// Whether the server accepts all clients on any address. Only the flag `--insecure` sets this.
             #[serde(skip)]
             pub insecure: bool,
         }
 
         $(
-            $(#[doc = $section_about])+
+            $(#[doc = $section_doc])+
             #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
             #[serde(default, deny_unknown_fields)]
             pub struct $type {
-                $( $(#[doc = $about])+ pub $name: $kind, )+
+                $( $(#[doc = $doc])+ pub $name: $kind, )+
             }
 
             impl Default for $type {
@@ -83,8 +83,8 @@ macro_rules! settings {
             Setting {
                 section: stringify!($section),
                 name: stringify!($name),
-                about: &[$($about),+],
-                changes: stringify!($changes),
+                description_lines: &[$($doc),+],
+                reload_mode: stringify!($reload_mode),
             },
         )+)+];
     };
@@ -387,19 +387,19 @@ pub enum LogFormat {
 
 impl Limits {
     /// The largest JSON body in bytes.
-    pub fn body_bytes(&self) -> u64 {
+    pub fn effective_body_bytes_max(&self) -> u64 {
         self.body_bytes_max.min(BODY_BYTES_MAX).into()
     }
 
     /// The size of all request bodies of a tenant.
-    pub fn tenant_bodies_bytes(&self) -> u64 {
+    pub fn tenant_bodies_bytes_max(&self) -> u64 {
         (f64::from(self.bodies_bytes_max) * self.tenant_share_max.min(1.0)) as u64
     }
 }
 
 impl ArchiveTable {
     /// The settings for the database. `None` if this table sets nothing.
-    pub fn for_engine(&self) -> Option<ArchiveSettings> {
+    pub fn to_engine_settings(&self) -> Option<ArchiveSettings> {
         let ArchiveTable { place, endpoint, region, after, local_mb, bring_back, backups, .. } =
             self.clone();
         let settings =
@@ -410,20 +410,23 @@ impl ArchiveTable {
 
 impl Config {
     /// The value of a setting.
-    fn value(&self, setting: &Setting) -> Value {
+    fn setting_value(&self, setting: &Setting) -> Value {
         let table = toml::Table::try_from(self).expect("every setting has a form in TOML");
         table[setting.section][setting.name].clone()
     }
 
     /// The settings whose values differ in `other`.
     pub fn changed_settings(&self, other: &Config) -> Vec<&'static Setting> {
-        SETTINGS.iter().filter(|setting| self.value(setting) != other.value(setting)).collect()
+        SETTINGS
+            .iter()
+            .filter(|setting| self.setting_value(setting) != other.setting_value(setting))
+            .collect()
     }
 
     /// Describes settings that do not act as written. The server runs with them, as earlier versions did.
     pub fn warnings(&self) -> Vec<String> {
         let configured_bytes = self.limits.body_bytes_max;
-        let effective_bytes = self.limits.body_bytes();
+        let effective_bytes = self.limits.effective_body_bytes_max();
         let warning = || {
             format!(
                 "limits.body_bytes_max is {configured_bytes}, but a body has at most {effective_bytes} bytes"
@@ -433,10 +436,10 @@ impl Config {
     }
 
     /// Refuses settings with which no server can run. The error names the setting.
-    pub fn check(&self) -> Result<()> {
+    pub fn validate(&self) -> Result<()> {
         // Check that numbers are positive, unless 0 has a meaning.
         for setting in SETTINGS {
-            let is_positive = match self.value(setting) {
+            let is_allowed = match self.setting_value(setting) {
                 // 0 means no limit.
                 _ if matches!(
                     setting.name,
@@ -451,7 +454,7 @@ impl Config {
                 Value::Float(number) => number > 0.0,
                 _ => true,
             };
-            if !is_positive {
+            if !is_allowed {
                 let section = setting.section;
                 let name = setting.name;
                 return Err(Error::invalid(format!("{section}.{name} must be more than 0")));
@@ -464,19 +467,19 @@ impl Config {
         hosts::check(&self.server.hosts)?;
         hosts::check_origins(&self.server.origins)?;
         proxies::check(&self.server.proxies)?;
-        cosigning::settings::read(&self.witness)?;
-        publishing::open(&self.publish)?;
+        cosigning::settings::parse_witness_settings(&self.witness)?;
+        publishing::open_object_store(&self.publish)?;
         backups::check(&self.backup)?;
-        if let Some(archive) = self.archive.for_engine() {
+        if let Some(archive) = self.archive.to_engine_settings() {
             blockdb_storage::check_archive_with(&archive, &self.archive.place_options())?;
         }
         timestamping::check(&self.timestamp)?;
         cdc::check(&self.follow)?;
-        protection::check(self)?;
+        protection::check_no_conflicting_give_up(self)?;
         // Check the settings that depend on each other.
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
         let needs_authority = self.tls.client_certificates || !node_certificate.is_empty();
-        for (is_wrong, detail) in [
+        for (is_invalid, detail) in [
             (
                 self.cluster.election_ms < self.cluster.heartbeat_ms.saturating_mul(5),
                 "cluster.election_ms must be at least five times cluster.heartbeat_ms",
@@ -499,13 +502,14 @@ impl Config {
                 "set either encryption.master_key or encryption.master_key_command, not both",
             ),
         ] {
-            if is_wrong {
+            if is_invalid {
                 return Err(Error::invalid(detail));
             }
         }
         // Check the audited patterns, the features of this build and the address.
         for pattern in &self.auth.audited_reads {
-            Pattern::parse(pattern).map_err(|error| {
+            // A `CollectionPattern` selects collections by name, such as `acme.*`.
+            CollectionPattern::parse(pattern).map_err(|error| {
                 Error::invalid(format!("auth.audited_reads: {}", error.detail()))
             })?;
         }
@@ -518,19 +522,19 @@ impl Config {
     /// The address to listen on. An address that other machines can reach needs TLS and authentication.
     pub fn listen_address(&self) -> Result<SocketAddr> {
         let listen = &self.server.listen;
-        let refuse = |reason: &str| Error::invalid(format!("the address {listen:?} {reason}"));
-        let address = listen
-            .to_socket_addrs()
-            .ok()
-            .and_then(|mut addresses| addresses.next())
-            .ok_or_else(|| refuse("is invalid; use host and port, such as 127.0.0.1:7420"))?;
-        match address.ip().is_loopback() || self.may_be_public() {
+        let address_error =
+            |reason: &str| Error::invalid(format!("the address {listen:?} {reason}"));
+        let address =
+            listen.to_socket_addrs().ok().and_then(|mut addresses| addresses.next()).ok_or_else(
+                || address_error("is invalid; use host and port, such as 127.0.0.1:7420"),
+            )?;
+        match address.ip().is_loopback() || self.can_listen_publicly() {
             true => Ok(address),
-            false if !self.tls.certificate.is_empty() => Err(refuse(
+            false if !self.tls.certificate.is_empty() => Err(address_error(
                 "can be reached by other machines, so it needs TLS and authentication; set auth.required = true, or use --auth. \
                  --insecure serves all clients without tokens",
             )),
-            false => Err(refuse(
+            false => Err(address_error(
                 "can be reached by other machines, so it needs TLS and authentication. `blockdb certs ./certs \
                  --host NAME` creates certificates, and `blockdb serve --certs ./certs --auth` uses them. \
                  --insecure serves all clients without either",
@@ -539,7 +543,7 @@ impl Config {
     }
 
     /// Whether the server may listen on addresses that other machines can reach.
-    fn may_be_public(&self) -> bool {
+    fn can_listen_publicly(&self) -> bool {
         self.insecure || (!self.tls.certificate.is_empty() && self.auth.required)
     }
 
@@ -548,9 +552,10 @@ impl Config {
     pub fn node_listen_address(&self) -> Result<SocketAddr> {
         let address = self.listen_address()?;
         let listen = &self.server.listen;
-        let is_name = listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
-        match is_name && self.may_be_public() {
-            true => wildcard::with_port_of(listen),
+        let is_host_name =
+            listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
+        match is_host_name && self.can_listen_publicly() {
+            true => wildcard_address::unspecified_socket_addr_for_host(listen),
             false => Ok(address),
         }
     }
@@ -574,8 +579,8 @@ impl Config {
                 let gap = if text.is_empty() { "" } else { "\n" };
                 text.push_str(&format!("{gap}[{section}]\n"));
             }
-            setting.about.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, redacted.value(setting)));
+            setting.description_lines.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
+            text.push_str(&format!("{} = {}\n", setting.name, redacted.setting_value(setting)));
         }
         text
     }
@@ -584,12 +589,12 @@ impl Config {
 /// Reads the file at `path`, the value of the setting `name`.
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
 pub fn read_file(name: &str, path: &str) -> Result<Vec<u8>> {
-    let refuse = |error: std::io::Error| {
+    let read_error = |error: std::io::Error| {
         Error::invalid(format!("{name}: the file {path:?} cannot be read: {error}"))
     };
     let mut bytes = Vec::new();
-    let file = std::fs::File::open(path).map_err(refuse)?;
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(refuse)?;
+    let file = std::fs::File::open(path).map_err(read_error)?;
+    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(read_error)?;
     match bytes.len() as u64 > FILE_BYTES_MAX {
         true => Err(Error::too_large(name, bytes.len() as u64, FILE_BYTES_MAX)),
         false => Ok(bytes),
@@ -602,7 +607,7 @@ impl LogSettings {
         let levels = log_level::parse(&self.level)?;
         EnvFilter::builder()
             .parse(levels)
-            .map_err(|error| log_level::invalid_level(&self.level, &error))
+            .map_err(|error| log_level::invalid_level_error(&self.level, &error))
     }
 }
 
@@ -615,12 +620,12 @@ mod tests {
         let defaults = Config::default();
         let mut table = "| setting | default | changes | |\n|---|---|---|---|\n".to_owned();
         for setting in SETTINGS {
-            let Setting { section, name, about: description, changes } = setting;
+            let Setting { section, name, description_lines: description, reload_mode } = setting;
             let description: Vec<&str> = description.iter().map(|line| line.trim()).collect();
-            let value = defaults.value(setting);
+            let value = defaults.setting_value(setting);
             let description = description.join(" ");
             table.push_str(&format!(
-                "| `{section}.{name}` | `{value}` | {changes} | {description} |\n"
+                "| `{section}.{name}` | `{value}` | {reload_mode} | {description} |\n"
             ));
         }
         table
@@ -640,9 +645,9 @@ mod tests {
     fn the_age_limit_of_verification_can_be_0_but_the_health_interval_cannot() {
         let mut config = Config::default();
         config.health.verified_days_max = 0;
-        config.check().unwrap();
+        config.validate().unwrap();
         config.health.interval_ms = 0;
-        assert!(config.check().is_err());
+        assert!(config.validate().is_err());
     }
 
     #[test]

@@ -38,19 +38,19 @@ pub struct ProtectionSection {
     /// Its name.
     pub name: &'static str,
     /// The settings that must be the same on all nodes. The first one turns the protection on.
-    pub cluster_wide: &'static [&'static str],
+    pub cluster_wide_settings: &'static [&'static str],
     /// Returns all its settings. Servers do this each second, so it converts no other table.
-    read: fn(&Config) -> Table,
+    read_table: fn(&Config) -> Table,
     /// Replaces all its settings. Missing ones get their defaults.
-    write: fn(&mut Config, Table) -> Result<(), toml::de::Error>,
+    write_table: fn(&mut Config, Table) -> Result<(), toml::de::Error>,
 }
 
 /// The [`ProtectionSection`] for a field of [`Config`].
 macro_rules! section {
-    ($field:ident, $essential:expr) => {
+    ($field:ident, $cluster_wide_settings:expr) => {
         ProtectionSection {
             name: stringify!($field),
-            cluster_wide: $essential,
+            cluster_wide_settings: $cluster_wide_settings,
             read: |config| to_table(&config.$field),
             write: |config, table| {
                 config.$field = table.try_into()?;
@@ -98,25 +98,25 @@ impl Protection {
 impl ProtectionSection {
     /// The full name of the setting that turns the protection on.
     pub fn enabling_setting(self) -> String {
-        format!("{}.{}", self.name, self.cluster_wide[0])
+        format!("{}.{}", self.name, self.cluster_wide_settings[0])
     }
 
     /// Its values in `config`. Returns `None` if the protection is turned off.
     pub fn values_if_enabled(self, config: &Config) -> Option<ProtectionValues> {
         Some(self.non_default_values(config))
-            .filter(|values| values.contains_key(self.cluster_wide[0]))
+            .filter(|values| values.contains_key(self.cluster_wide_settings[0]))
     }
 
     /// Its values in `config`, also if the protection is turned off.
     pub fn non_default_values(self, config: &Config) -> ProtectionValues {
-        let mut values = (self.read)(config);
+        let mut values = (self.read_table)(config);
         values.retain(|name, value| DEFAULTS[self.name][name] != *value);
         values
     }
 
     /// Returns `config` with `values` for those settings of this table that have their defaults.
-    pub fn fill(self, config: &Config, values: &ProtectionValues) -> Result<Config> {
-        let mut table = (self.read)(config);
+    pub fn fill_defaults_from(self, config: &Config, values: &ProtectionValues) -> Result<Config> {
+        let mut table = (self.read_table)(config);
         for (name, value) in values {
             // A later version can have recorded a setting that this one lacks.
             if let Some(current) = table.get_mut(name)
@@ -126,7 +126,7 @@ impl ProtectionSection {
             }
         }
         let mut filled = config.clone();
-        (self.write)(&mut filled, table).map_err(|error| {
+        (self.write_table)(&mut filled, table).map_err(|error| {
             Error::invalid(format!(
                 "the recorded table [{}] is invalid: {}",
                 self.name,
@@ -137,15 +137,17 @@ impl ProtectionSection {
     }
 
     /// Returns `config` without this table.
-    pub fn clear(self, config: &Config) -> Config {
+    pub fn reset_to_defaults(self, config: &Config) -> Config {
         let mut cleared = config.clone();
-        (self.write)(&mut cleared, Table::new()).expect("missing settings get their defaults");
+        (self.write_table)(&mut cleared, Table::new())
+            .expect("missing settings get their defaults");
         cleared
     }
 }
 
 /// Refuses settings that give up a protection and also ask for it.
-pub(super) fn check(config: &Config) -> Result<()> {
+pub(super) fn check_no_conflicting_give_up(config: &Config) -> Result<()> {
+    // `give_up` lists the protections that the operator turns off on purpose.
     for protection in &config.server.give_up {
         let setting = match protection.section() {
             Some(section) if section.values_if_enabled(config).is_some() => {

@@ -10,11 +10,13 @@ use blockdb::hosting::collections::IpNetwork;
 use blockdb::{Error, Result};
 
 /// The header in which proxies list addresses.
-pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub const X_FORWARDED_FOR_HEADER: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Refuses a setting with an entry that is invalid, or that would let every client choose its address.
 pub fn check(proxies: &[String]) -> Result<()> {
-    match proxies.iter().find(|proxy| IpNetwork::parse(proxy).is_none_or(IpNetwork::is_everything))
+    match proxies
+        .iter()
+        .find(|proxy| IpNetwork::parse(proxy).is_none_or(IpNetwork::matches_all_addresses))
     {
         None => Ok(()),
         Some(proxy) => Err(Error::invalid(format!(
@@ -28,8 +30,8 @@ pub fn client_address(proxies: &[String], peer: IpAddr, headers: &HeaderMap) -> 
     let is_proxy = |address| {
         proxies.iter().filter_map(|it| IpNetwork::parse(it)).any(|it| it.contains(address))
     };
-    let lines = headers.get_all(FORWARDED_FOR).iter().rev();
-    let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    let header_values = headers.get_all(X_FORWARDED_FOR_HEADER).iter().rev();
+    let mut entries = header_values.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     let mut client = None;
     while is_proxy(client.unwrap_or(peer))
         && let Some(address) = entries.next().and_then(parse_address)
@@ -61,16 +63,17 @@ mod tests {
             ("10.0.0.5", &[], None),
             ("10.0.1.5", &["192.0.2.66"], None),
         ] {
-            let headers = lines.iter().map(|line| (FORWARDED_FOR, line.parse().unwrap())).collect();
-            let found = client_address(&proxies, peer.parse().unwrap(), &headers);
-            assert_eq!(found, expected.map(|it| it.parse().unwrap()), "{peer} {lines:?}");
+            let headers =
+                lines.iter().map(|line| (X_FORWARDED_FOR_HEADER, line.parse().unwrap())).collect();
+            let actual = client_address(&proxies, peer.parse().unwrap(), &headers);
+            assert_eq!(actual, expected.map(|it| it.parse().unwrap()), "{peer} {lines:?}");
         }
     }
 
     #[test]
     fn names_and_the_whole_internet_are_refused() {
-        for wrong in ["proxy.example.com", "0.0.0.0/0", "10.0.0.5:443"] {
-            assert!(check(&[wrong.to_owned()]).is_err(), "{wrong}");
+        for invalid_proxy in ["proxy.example.com", "0.0.0.0/0", "10.0.0.5:443"] {
+            assert!(check(&[invalid_proxy.to_owned()]).is_err(), "{invalid_proxy}");
         }
     }
 }

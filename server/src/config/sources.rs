@@ -12,7 +12,7 @@ use super::{Config, FILE_BYTES_MAX, SETTINGS, file};
 
 /// The sources of a configuration. A running server reads them again to reload it.
 #[derive(Clone, Debug, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     /// A TOML file.
     pub file: Option<PathBuf>,
     /// Environment variables. Those without the prefix `BLOCKDB_SECTION_` of a section are ignored.
@@ -27,17 +27,17 @@ pub struct Sources {
     pub insecure: bool,
 }
 
-impl Sources {
+impl ConfigSources {
     /// Loads and checks the configuration. `invalid_argument` names what is wrong.
     pub fn load(&self) -> Result<Config> {
-        let config = self.load_unchecked()?;
-        config.check()?;
+        let config = self.load_without_validation()?;
+        config.validate()?;
         Ok(config)
     }
 
     /// Loads the configuration without checking it as a whole. Another process than the server may lack variables that
     /// some settings need, such as the credentials of a bucket.
-    pub fn load_unchecked(&self) -> Result<Config> {
+    pub fn load_without_validation(&self) -> Result<Config> {
         let text = self.read_file_text()?;
         let mut config = match &self.file {
             Some(path) => file::parse(&text, path)?,
@@ -73,24 +73,26 @@ impl Sources {
     #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
     pub fn read_file_text(&self) -> Result<String> {
         let Some(path) = &self.file else { return Ok(String::new()) };
-        let refuse = |detail: std::io::Error| {
+        let read_error = |detail: std::io::Error| {
             Error::invalid(format!("the configuration {} cannot be read: {detail}", path.display()))
         };
         let mut text = Vec::new();
-        let file = std::fs::File::open(path).map_err(refuse)?;
-        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text).map_err(refuse)?;
+        let file = std::fs::File::open(path).map_err(read_error)?;
+        file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text).map_err(read_error)?;
         match text.len() as u64 > FILE_BYTES_MAX {
             true => {
                 let detail = "the size of the configuration";
                 Err(Error::too_large(detail, text.len() as u64, FILE_BYTES_MAX))
             }
-            false => blockdb::hosting::text::decode(&text).map(String::from).map_err(|error| {
-                Error::invalid(format!(
-                    "the configuration {} is {}",
-                    path.display(),
-                    error.detail()
-                ))
-            }),
+            false => {
+                blockdb::hosting::text::decode_text(&text).map(String::from).map_err(|error| {
+                    Error::invalid(format!(
+                        "the configuration {} is {}",
+                        path.display(),
+                        error.detail()
+                    ))
+                })
+            }
         }
     }
 }
@@ -101,32 +103,34 @@ fn apply_variable(config: &mut Config, variable: &str, text: &str) -> Result<()>
         let prefix = format!("BLOCKDB_{}_", section.to_uppercase());
         variable.strip_prefix(&prefix).map(str::to_lowercase)
     };
-    let Some((section, name)) =
-        SETTINGS.iter().find_map(|each| Some((each.section, setting_name_in(each.section)?)))
+    let Some((section, name)) = SETTINGS
+        .iter()
+        .find_map(|setting| Some((setting.section, setting_name_in(setting.section)?)))
     else {
         return Ok(());
     };
-    let refuse = |reason: String| Error::invalid(format!("the variable {variable} {reason}"));
+    let variable_error =
+        |reason: String| Error::invalid(format!("the variable {variable} {reason}"));
     let table = Table::try_from(&*config).expect("every setting has a form in TOML");
     let current = table[section].get(&name);
     let current =
-        current.ok_or_else(|| refuse("is not a setting; see --print-config".to_owned()))?;
+        current.ok_or_else(|| variable_error("is not a setting; see --print-config".to_owned()))?;
     let config_with = |value: Value| -> Result<Config> {
         let mut table = table.clone();
         table[section][name.as_str()] = value;
         table.try_into().map_err(|error: toml::de::Error| {
-            refuse(format!("is invalid: {}", error.message().replace('\n', " ")))
+            variable_error(format!("is invalid: {}", error.message().replace('\n', " ")))
         })
     };
-    let not_a_number = || refuse(format!("must be a number, found {text:?}"));
-    let integer = |text: &str| text.parse().map(Value::Integer).map_err(|_| not_a_number());
-    let items = || text.split(',').map(str::trim).filter(|each| !each.is_empty());
+    let not_a_number_error = || variable_error(format!("must be a number, found {text:?}"));
+    let integer = |text: &str| text.parse().map(Value::Integer).map_err(|_| not_a_number_error());
+    let items = || text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let parsed = match current {
         Value::Integer(_) => integer(text)?,
-        Value::Float(_) => Value::Float(text.parse().map_err(|_| not_a_number())?),
+        Value::Float(_) => Value::Float(text.parse().map_err(|_| not_a_number_error())?),
         Value::Boolean(_) => match text.parse() {
             Ok(flag) => Value::Boolean(flag),
-            Err(_) => return Err(refuse(format!("must be true or false, found {text:?}"))),
+            Err(_) => return Err(variable_error(format!("must be true or false, found {text:?}"))),
         },
         // An empty list does not show the type of its items, so the setting is tried with a number.
         Value::Array(_) if config_with(Value::Array(vec![Value::Integer(1)])).is_ok() => {
@@ -143,15 +147,15 @@ fn apply_variable(config: &mut Config, variable: &str, text: &str) -> Result<()>
 mod tests {
     use super::*;
 
-    fn sources_with_file(text: &str) -> (tempfile::TempDir, Sources) {
+    fn sources_with_file(text: &str) -> (tempfile::TempDir, ConfigSources) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("blockdb.toml");
         #[allow(clippy::disallowed_methods, reason = "the file of an operator")]
         std::fs::write(&path, text).unwrap();
-        (dir, Sources { file: Some(path), ..Sources::default() })
+        (dir, ConfigSources { file: Some(path), ..ConfigSources::default() })
     }
 
-    fn load_error(sources: &Sources) -> String {
+    fn load_error(sources: &ConfigSources) -> String {
         sources.load().unwrap_err().detail().to_owned()
     }
 
@@ -178,13 +182,13 @@ mod tests {
         let detail = load_error(&sources);
         assert!(detail.contains("line 3") && detail.contains("conections_max"), "{detail}");
         let environment = vec![("BLOCKDB_LIMITS_CALL_MAX".to_owned(), "5".to_owned())];
-        let detail = load_error(&Sources { environment, ..Sources::default() });
+        let detail = load_error(&ConfigSources { environment, ..ConfigSources::default() });
         assert!(detail.contains("BLOCKDB_LIMITS_CALL_MAX is not a setting"), "{detail}");
     }
 
     #[test]
     fn invalid_values_are_refused_with_their_source() {
-        for (text, word) in [
+        for (text, expected_fragment) in [
             ("[limits]\n\ncalls_max = 0", "limits.calls_max"),
             ("[limits]\n\ncalls_max = -1", "line 3"),
             ("[limits]\n\ncalls_max = \"many\"", "line 3"),
@@ -197,24 +201,28 @@ mod tests {
             ("[server]\nhosts = [\"https://db.example.com\"]", "server.hosts"),
         ] {
             let detail = load_error(&sources_with_file(text).1);
-            assert!(detail.contains(word), "{text}: {detail}");
+            assert!(detail.contains(expected_fragment), "{text}: {detail}");
         }
     }
 
     #[test]
     fn a_list_in_the_environment_is_separated_by_commas() {
         let hosts = ("BLOCKDB_SERVER_HOSTS".to_owned(), "db.example.com, db.internal".to_owned());
-        let sources = Sources { environment: vec![hosts], ..Sources::default() };
+        let sources = ConfigSources { environment: vec![hosts], ..ConfigSources::default() };
         assert_eq!(sources.load().unwrap().server.hosts, ["db.example.com", "db.internal"]);
     }
 
     #[test]
     fn the_type_of_a_setting_decides_whether_its_list_has_numbers() {
         let read = |name: &str, text: &str| {
-            Sources { environment: vec![(name.into(), text.into())], ..Sources::default() }
-                .load_unchecked()
+            ConfigSources {
+                environment: vec![(name.into(), text.into())],
+                ..ConfigSources::default()
+            }
+            .load_without_validation()
         };
         assert_eq!(read("BLOCKDB_SERVER_HOSTS", "1, 2").unwrap().server.hosts, ["1", "2"]);
+        // This setting lists the numbers of the Raft groups that scheduled backups skip.
         let groups = "BLOCKDB_BACKUP_WITHOUT_GROUPS";
         assert_eq!(read(groups, "1, 2").unwrap().backup.without_groups, [1, 2]);
         assert!(read(groups, "1, x").unwrap_err().detail().contains("must be a number"));
@@ -223,18 +231,23 @@ mod tests {
     #[test]
     fn an_unknown_log_level_is_refused_in_the_environment_too() {
         let environment = vec![("BLOCKDB_LOG_LEVEL".to_owned(), "warning".to_owned())];
-        let detail = load_error(&Sources { environment, ..Sources::default() });
+        let detail = load_error(&ConfigSources { environment, ..ConfigSources::default() });
         assert!(detail.contains("there is no level \"warning\""), "{detail}");
     }
 
     #[test]
     fn addresses_that_others_can_reach_are_refused() {
         for listen in ["0.0.0.0:7420", "[::]:7420", "192.0.2.1:7420", "[::ffff:127.0.0.1]:7420"] {
-            let detail = load_error(&Sources { listen: Some(listen.into()), ..Sources::default() });
+            let detail = load_error(&ConfigSources {
+                listen: Some(listen.into()),
+                ..ConfigSources::default()
+            });
             assert!(detail.contains("blockdb certs") && detail.contains("--auth"), "{detail}");
         }
         for listen in ["127.0.0.1:0", "127.9.9.9:1", "[::1]:7420"] {
-            Sources { listen: Some(listen.into()), ..Sources::default() }.load().unwrap();
+            ConfigSources { listen: Some(listen.into()), ..ConfigSources::default() }
+                .load()
+                .unwrap();
         }
     }
 

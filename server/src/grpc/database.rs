@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::hosting::access::AccessRequest;
 use blockdb::hosting::limits::RESPONSE_BYTES_MAX;
@@ -14,17 +14,20 @@ use tonic::Response;
 
 use crate::grpc::message_limits::split_text;
 use crate::grpc::operations::ProgressReporter;
-use crate::grpc::responses::{GrpcRequest, GrpcResult, ResponseStream, run_admin, stream};
+use crate::grpc::responses::{
+    GrpcRequest, GrpcResult, ResponseStream, run_admin_call, run_streaming,
+};
 use crate::requests::cursors;
 
 pub async fn verify(
-    received: GrpcRequest<v1::VerifyRequest>,
+    grpc_request: GrpcRequest<v1::VerifyRequest>,
 ) -> GrpcResult<ResponseStream<v1::VerifyResponse>> {
-    let GrpcRequest { app, request, .. } = received;
-    stream(&app, move |app, sender| {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    run_streaming(&app, move |app, sender| {
         let lines = request.verifier_keys.join("\n");
         let keys = Some(lines).filter(|lines| !lines.is_empty());
         let stop = Arc::new(AtomicBool::new(false));
+        // `against` is an earlier checkpoint that the log must continue, and `expect` a receipt that must be valid.
         let options = VerifyOptions {
             collection: request.collection,
             threads: 1,
@@ -36,8 +39,11 @@ pub async fn verify(
         };
         let message = |done, total| v1::VerifyResponse { done, total, report: None };
         let reporter = ProgressReporter::new(sender, message, stop);
+        // `verify_as_given` trusts only the keys in `options`, and not those of the server's own handle.
         let report = app.db.verify_as_given(&options, &|done, total| reporter.send(done, total))?;
-        let report = wire::told(&report.into_claim()).json;
+        // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
+        let report = wire::encode_json(&report.into_claim()).json;
+        // `in_parts` means that the client accepts a long result in several messages.
         let parts = if request.in_parts { split_text(&report) } else { vec![report] };
         parts.into_iter().try_for_each(|part| {
             sender.blocking_send(v1::VerifyResponse { done: 0, total: 0, report: Some(part) })
@@ -46,22 +52,23 @@ pub async fn verify(
     .await
 }
 
-pub async fn database_stats(received: GrpcRequest<v1::Empty>) -> GrpcResult<v1::Description> {
-    let GrpcRequest { app, .. } = received;
-    run_admin(&app, |app| app.db.stats().map(|stats| wire::told(&stats))).await
+pub async fn database_stats(grpc_request: GrpcRequest<v1::Empty>) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, .. } = grpc_request;
+    run_admin_call(&app, |app| app.db.stats().map(|stats| wire::encode_json(&stats))).await
 }
 
-pub async fn backup(received: GrpcRequest<v1::BackupRequest>) -> GrpcResult<v1::Description> {
-    let GrpcRequest { app, request, .. } = received;
-    let report = app.backup(request.folder).await.map_err(|error| status_of(&error))?;
-    Ok(Response::new(wire::told(&report)))
+pub async fn backup(grpc_request: GrpcRequest<v1::BackupRequest>) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    let report = app.backup(request.folder).await.map_err(|error| status_from_error(&error))?;
+    Ok(Response::new(wire::encode_json(&report)))
 }
 
 pub async fn manage_access(
-    received: GrpcRequest<v1::ManageAccessRequest>,
+    grpc_request: GrpcRequest<v1::ManageAccessRequest>,
 ) -> GrpcResult<v1::Description> {
-    let GrpcRequest { app, request, .. } = received;
-    run_admin(&app, move |app| {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    run_admin_call(&app, move |app| {
+        // `act` is the request about tokens, roles or tenants, as JSON.
         let access_request: AccessRequest = serde_json::from_str(&request.act)
             .map_err(|error| Error::invalid(format!("act: {error}")))?;
         let last_name = request.cursor.as_deref().map(cursors::decode).transpose()?;
@@ -72,14 +79,14 @@ pub async fn manage_access(
         }
         let mut response = app.manage_access(&access_request)?;
         if let Some(last_name) = last_name {
-            response = response.after(&last_name);
+            response = response.skip_past_name(&last_name);
         }
         let last_name = match request.in_parts {
-            true => response.shorten(usize::MAX, RESPONSE_BYTES_MAX),
+            true => response.truncate_to_page(usize::MAX, RESPONSE_BYTES_MAX),
             false => None,
         };
         let next_cursor = last_name.map(|last_name| cursors::encode(&last_name));
-        Ok(v1::Description { next_cursor, ..wire::told(&response) })
+        Ok(v1::Description { next_cursor, ..wire::encode_json(&response) })
     })
     .await
 }

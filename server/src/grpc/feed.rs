@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::{Code, Error, Event, LogBound, Result, Watch};
 use blockdb_proto::v1;
@@ -14,12 +14,14 @@ use tonic::{Response, Status};
 
 use crate::app::App;
 use crate::grpc::message_limits::MessageBatcher;
-use crate::grpc::responses::{DocumentEncoding, MESSAGE_BYTES_TARGET, ResponseStream, stream};
+use crate::grpc::responses::{
+    DocumentEncoding, MESSAGE_BYTES_TARGET, ResponseStream, run_streaming,
+};
 use crate::requests::stream::{ChunkSender, with_producer_error};
 use crate::tasks::spawn;
 
 /// Events in one message. Large documents end a message earlier, at [`MESSAGE_BYTES_TARGET`].
-const EVENTS_MAX: usize = 256;
+const EVENTS_PER_MESSAGE_MAX: usize = 256;
 /// Messages that are buffered for the client.
 const BUFFERED_MESSAGES: usize = 4;
 /// How often an idle feed sends an empty message, to show that it is alive.
@@ -27,15 +29,16 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Streams changes: those up to now, or without an end if `request` follows. A client that `accepts_stale` data may stay
 /// on a node that is cut off from its cluster.
-pub async fn feed(
+pub async fn stream_feed(
     app: &App,
     encoding: DocumentEncoding,
     accepts_stale: bool,
     mut request: v1::FeedRequest,
 ) -> Result<Response<ResponseStream<v1::Events>>, Status> {
-    let encoder = EventEncoder { encoding, with_receipts: request.receipts };
-    let to_status = |error: Error| status_of(&error);
-    let after = wire::read_place(request.after.take()).map_err(to_status)?;
+    let encoder = EventEncoder { encoding, includes_receipts: request.receipts };
+    let to_status = |error: Error| status_from_error(&error);
+    let after = wire::decode_log_bound(request.after.take()).map_err(to_status)?;
+    // `LogBound::Open` means that no position was given. `parse_given` returns it for `None`.
     let mut start = match after {
         LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(to_status)?,
         after => after,
@@ -43,33 +46,33 @@ pub async fn feed(
     if !request.follow {
         return stream_past_changes(app, encoder, request, start).await;
     }
-    let permit = app.acquire_feed_permit().map_err(|error| status_of(&error))?;
+    let permit = app.acquire_feed_permit().map_err(|error| status_from_error(&error))?;
     let mut start_us = None;
     if start == LogBound::Open {
-        let now = match &request.scope {
+        let last_commit_time = match &request.scope {
             Some(v1::feed_request::Scope::Prefix(prefix)) => {
-                app.prefix_commit_time(prefix).await.map_err(to_status)?
+                app.last_commit_time_for_prefix(prefix).await.map_err(to_status)?
             }
             _ => app.last_commit_time(),
         };
-        start = now.into();
-        start_us = Some(now.micros());
+        start = last_commit_time.into();
+        start_us = Some(last_commit_time.micros());
     }
-    let commits = app.commits.subscribe().map_err(to_status)?;
+    let commits = app.commit_notifier.subscribe().map_err(to_status)?;
     let watch = app.call(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
-    let source = EventReader::new(app, watch, encoder);
+    let reader = EventReader::new(app, watch, encoder);
     let (sender, receiver) = ChunkSender::channel(BUFFERED_MESSAGES);
     let task = spawn(async move {
         let _permit = permit;
-        follow(source, commits, &sender, start_us, accepts_stale).await
+        stream_live_changes(reader, commits, &sender, start_us, accepts_stale).await
     });
     let messages = with_producer_error(app, receiver, task);
     Ok(Response::new(Box::pin(messages.map(move |message| message.map_err(to_status)))))
 }
 
 /// Sends events until an error, for example because the client disconnects. The caller must report it to the client.
-async fn follow(
-    mut source: EventReader,
+async fn stream_live_changes(
+    mut reader: EventReader,
     mut commits: watch::Receiver<u64>,
     sender: &ChunkSender<v1::Events>,
     begins_us: Option<i64>,
@@ -80,8 +83,8 @@ async fn follow(
     let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
     loop {
         commits.borrow_and_update();
-        let (returned_source, events) = source.read().await?;
-        source = returned_source;
+        let (returned_reader, events) = reader.read().await?;
+        reader = returned_reader;
         if !events.is_empty() {
             sender.send(v1::Events { events, begins_us: None }).await?;
             heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
@@ -95,7 +98,7 @@ async fn follow(
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(Error::new(Code::Unavailable, "the server is stopping")),
             Err(_) => {
-                source.app.check_feed(accepts_stale)?;
+                reader.app.check_feed_freshness(accepts_stale)?;
                 sender.send(v1::Events::default()).await?;
                 heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
             }
@@ -104,13 +107,13 @@ async fn follow(
 }
 
 fn open_watch(app: &App, request: v1::FeedRequest, after: LogBound) -> Result<Watch> {
-    match wire::needed(request.scope, "scope")? {
+    match wire::required_field(request.scope, "scope")? {
         v1::feed_request::Scope::Prefix(prefix) => app.db.watch(&prefix, Some(&after.to_string())),
         v1::feed_request::Scope::Collection(name) => {
             let collection = app.db.collection(&name);
             match request.filter {
                 Some(filter) => {
-                    collection.watch_matching(after, wire::read_document(Some(filter))?)
+                    collection.watch_matching(after, wire::decode_document(Some(filter))?)
                 }
                 None => collection.watch(after),
             }
@@ -129,21 +132,21 @@ struct EventReader {
 
 impl EventReader {
     fn new(app: &App, mut watch: Watch, encoder: EventEncoder) -> Self {
-        let reader = app.clone();
+        let encoder_app = app.clone();
         let events = std::iter::from_fn(move || watch.next_within(Duration::ZERO).transpose());
-        let encoder = move |event| encoder.encode(&reader, event).transpose();
-        let events: AvailableEvents = Box::new(events.filter_map(encoder));
+        let encode_event = move |event| encoder.encode(&encoder_app, event).transpose();
+        let events: AvailableEvents = Box::new(events.filter_map(encode_event));
         EventReader { app: app.clone(), events: MessageBatcher::new(events) }
     }
 
-    /// Reads the events that are available now. Returns the source for the next call.
+    /// Reads the events that are available now. Also returns the reader itself, for the next call.
     async fn read(mut self) -> Result<(EventReader, Vec<v1::Event>)> {
         let app = self.app.clone();
         let read = move |_: &App| {
-            let events = self.events.next_batch(EVENTS_MAX, MESSAGE_BYTES_TARGET)?;
+            let events = self.events.next_batch(EVENTS_PER_MESSAGE_MAX, MESSAGE_BYTES_TARGET)?;
             Ok((self, events))
         };
-        app.read_feed(read).await
+        app.run_feed_read(read).await
     }
 }
 
@@ -151,7 +154,7 @@ impl EventReader {
 #[derive(Clone, Copy)]
 struct EventEncoder {
     encoding: DocumentEncoding,
-    with_receipts: bool,
+    includes_receipts: bool,
 }
 
 impl EventEncoder {
@@ -159,8 +162,8 @@ impl EventEncoder {
     fn encode(self, app: &App, event: Result<Event>) -> Result<Option<v1::Event>> {
         let event = event?;
         let mut receipt = None;
-        if self.with_receipts {
-            let Some(bytes) = app.receipt(&event.record)? else { return Ok(None) };
+        if self.includes_receipts {
+            let Some(bytes) = app.receipt_for_revision(&event.record)? else { return Ok(None) };
             receipt = Some(bytes.into());
         }
         let record = Some(self.encoding.encode_record(event.record));
@@ -174,17 +177,18 @@ async fn stream_past_changes(
     request: v1::FeedRequest,
     after: LogBound,
 ) -> Result<Response<ResponseStream<v1::Events>>, Status> {
-    stream(app, move |app, sender| {
-        let v1::feed_request::Scope::Prefix(prefix) = wire::needed(request.scope, "scope")? else {
+    run_streaming(app, move |app, sender| {
+        let v1::feed_request::Scope::Prefix(prefix) = wire::required_field(request.scope, "scope")?
+        else {
             let detail = "`collection` needs `follow`; use Changes for its past changes";
             return Err(Error::invalid(detail));
         };
         let cursor = (after != LogBound::Open).then(|| after.to_string());
         let changes = app.db.changes(&prefix, cursor.as_deref())?;
-        let encoder = |event| encoder.encode(app, event).transpose();
-        let mut events = MessageBatcher::new(changes.filter_map(encoder));
+        let encode_event = |event| encoder.encode(app, event).transpose();
+        let mut events = MessageBatcher::new(changes.filter_map(encode_event));
         loop {
-            let events = events.next_batch(EVENTS_MAX, MESSAGE_BYTES_TARGET)?;
+            let events = events.next_batch(EVENTS_PER_MESSAGE_MAX, MESSAGE_BYTES_TARGET)?;
             if events.is_empty() {
                 return Ok(());
             }
@@ -207,13 +211,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let db = Db::open(folder.path()).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
-        events.insert_many((0..(BUFFERED_MESSAGES + 1) * EVENTS_MAX).map(|_| doc! {})).unwrap();
+        events
+            .insert_many((0..(BUFFERED_MESSAGES + 1) * EVENTS_PER_MESSAGE_MAX).map(|_| doc! {}))
+            .unwrap();
         let app = App::new(db, 2, 2);
         let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
         let cursor = Some(blockdb::Timestamp::from_micros(0).to_string());
         let request = v1::FeedRequest { scope, cursor, follow: true, ..Default::default() };
         let messages =
-            feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
+            stream_feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
         tokio::time::sleep(Duration::from_secs(3600)).await;
         let messages: Vec<_> = messages.collect().await;
         assert_eq!(messages.len(), BUFFERED_MESSAGES + 1);
@@ -232,15 +238,17 @@ mod tests {
             let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
             let cursor = follow.then(|| blockdb::Timestamp::from_micros(0).to_string());
             let request = v1::FeedRequest { scope, cursor, follow, ..Default::default() };
-            let mut messages =
-                feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
-            let mut all = 0;
-            let mut largest = 0;
-            while all < 10 {
+            let mut messages = stream_feed(&app, DocumentEncoding::Cbor, false, request)
+                .await
+                .unwrap()
+                .into_inner();
+            let mut event_count = 0;
+            let mut largest_batch = 0;
+            while event_count < 10 {
                 let count = messages.next().await.unwrap().unwrap().events.len();
-                (all, largest) = (all + count, largest.max(count));
+                (event_count, largest_batch) = (event_count + count, largest_batch.max(count));
             }
-            assert_eq!((all, largest), (10, 4), "{follow}");
+            assert_eq!((event_count, largest_batch), (10, 4), "{follow}");
         }
     }
 
@@ -256,15 +264,17 @@ mod tests {
             let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
             let cursor = follow.then(|| blockdb::Timestamp::from_micros(0).to_string());
             let request = v1::FeedRequest { scope, cursor, follow, receipts, ..Default::default() };
-            let messages =
-                feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
+            let messages = stream_feed(&app, DocumentEncoding::Cbor, false, request)
+                .await
+                .unwrap()
+                .into_inner();
             let mut messages =
                 messages.filter(|message| !message.as_ref().unwrap().events.is_empty());
             let event = messages.next().await.unwrap().unwrap().events.remove(0);
             assert_eq!(event.receipt.is_some(), receipts);
             if let Some(receipt) = event.receipt {
-                let checked = blockdb::check(&receipt, &keys).unwrap();
-                assert_eq!((&*checked.record.key, checked.body_matches), ("e-1", true));
+                let verdict = blockdb::check(&receipt, &keys).unwrap();
+                assert_eq!((&*verdict.record.key, verdict.body_matches), ("e-1", true));
             }
         }
     }
@@ -278,7 +288,7 @@ mod tests {
         people.insert(("ada", doc! { "n": 1 })).unwrap();
         let event = db.changes("", None).unwrap().next().unwrap().unwrap();
         let app = App::new(db.clone(), 2, 2);
-        let encoder = EventEncoder { encoding: DocumentEncoding::Cbor, with_receipts: true };
+        let encoder = EventEncoder { encoding: DocumentEncoding::Cbor, includes_receipts: true };
         let is_sent = || encoder.encode(&app, Ok(event.clone())).unwrap().is_some();
         assert!(is_sent());
         let request = EraseOptions { reason: "request 17".to_owned(), ..Default::default() };

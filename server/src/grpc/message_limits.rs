@@ -60,22 +60,22 @@ impl<T: Message, I: Iterator<Item = Result<T>>> MessageBatcher<T, I> {
 }
 
 /// Returns the first items of a list, for a response that is one message, and whether there are more. Without
-/// `in_parts`, the client expects the whole list. Then `too_large` if it exceeds the limit of all messages.
-pub fn first_page<T: Message>(
+/// `accepts_parts`, the client expects the whole list. Then `too_large` if it exceeds the limit of all messages.
+pub fn take_fitting_items<T: Message>(
     items: impl Iterator<Item = Result<T>>,
-    in_parts: bool,
+    accepts_parts: bool,
 ) -> Result<(Vec<T>, bool)> {
-    let bytes_max = if in_parts { RESPONSE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+    let bytes_max = if accepts_parts { RESPONSE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
     let mut batches = MessageBatcher { items, carried_over: None, bytes_max };
-    let part = batches.next_batch(usize::MAX, usize::MAX)?;
+    let page = batches.next_batch(usize::MAX, usize::MAX)?;
     let has_more = batches.carried_over.transpose()?.is_some();
-    if has_more && !in_parts {
+    if has_more && !accepts_parts {
         let detail = format!(
             "the response would have more than {MESSAGE_BYTES_MAX} bytes; set `in_parts` in the request"
         );
         return Err(Error::new(Code::TooLarge, detail));
     }
-    Ok((part, has_more))
+    Ok((page, has_more))
 }
 
 /// Divides a text into the texts of several messages.
@@ -103,11 +103,11 @@ mod tests {
     use super::*;
 
     /// An item of about `bytes` bytes.
-    fn item(bytes: usize) -> v1::Description {
+    fn item_of_size(bytes: usize) -> v1::Description {
         v1::Description { json: "x".repeat(bytes), next_cursor: None }
     }
 
-    fn sizes<T: Message>(batches: &[Vec<T>]) -> Vec<usize> {
+    fn batch_lens<T: Message>(batches: &[Vec<T>]) -> Vec<usize> {
         batches.iter().map(Vec::len).collect()
     }
 
@@ -116,22 +116,23 @@ mod tests {
         let total_bytes = |batch: &[v1::Description]| {
             batch.iter().map(|item| item.encoded_len() + ITEM_OVERHEAD_BYTES).sum::<usize>()
         };
-        let items: Vec<_> = [1, 2 << 20, 1 << 20, 1 << 20, 5 << 20, 1, 1].map(item).into();
+        let items: Vec<_> = [1, 2 << 20, 1 << 20, 1 << 20, 5 << 20, 1, 1].map(item_of_size).into();
         let batches = split_list(items).unwrap();
-        assert_eq!(sizes(&batches), [3, 1, 1, 2]);
+        assert_eq!(batch_lens(&batches), [3, 1, 1, 2]);
         for batch in batches {
             assert!(batch.len() == 1 || total_bytes(&batch) <= RESPONSE_BYTES_MAX);
         }
-        assert_eq!(sizes(&split_list(Vec::<v1::Description>::new()).unwrap()), [0]);
+        assert_eq!(batch_lens(&split_list(Vec::<v1::Description>::new()).unwrap()), [0]);
     }
 
     #[test]
     fn items_before_an_error_are_sent_before_it() {
-        let items = || [Ok(item(1)), Ok(item(1)), Err(Error::invalid("no"))].into_iter();
+        let items =
+            || [Ok(item_of_size(1)), Ok(item_of_size(1)), Err(Error::invalid("no"))].into_iter();
         let mut batches = MessageBatcher::new(items());
         assert_eq!(batches.next_batch(9, usize::MAX).unwrap().len(), 2);
         assert_eq!(batches.next_batch(9, usize::MAX).unwrap_err().detail(), "no");
-        assert_eq!(first_page(items(), true).unwrap_err().detail(), "no");
+        assert_eq!(take_fitting_items(items(), true).unwrap_err().detail(), "no");
     }
 
     #[test]
@@ -146,11 +147,11 @@ mod tests {
 
     #[test]
     fn a_list_is_cut_only_for_clients_that_accept_parts() {
-        let items = || std::iter::repeat_with(|| Ok(item(1 << 20)));
-        let (page, has_more) = first_page(items().take(5), true).unwrap();
+        let items = || std::iter::repeat_with(|| Ok(item_of_size(1 << 20)));
+        let (page, has_more) = take_fitting_items(items().take(5), true).unwrap();
         assert_eq!((page.len(), has_more), (3, true));
-        let (page, has_more) = first_page(items().take(5), false).unwrap();
+        let (page, has_more) = take_fitting_items(items().take(5), false).unwrap();
         assert_eq!((page.len(), has_more), (5, false));
-        assert_eq!(first_page(items(), false).unwrap_err().code(), Code::TooLarge);
+        assert_eq!(take_fitting_items(items(), false).unwrap_err().code(), Code::TooLarge);
     }
 }

@@ -1,7 +1,8 @@
 //! The gRPC services: the one in `proto/blockdb/v1`, and the standard health and reflection services. Nodes of a
 //! cluster also offer the service for operators.
 
-mod batched;
+mod batched_calls;
+mod collection_of_request;
 mod collections;
 mod database;
 mod feed;
@@ -10,7 +11,6 @@ mod message_limits;
 mod operations;
 mod proofs;
 mod records;
-mod request_collection;
 mod responses;
 mod service;
 mod transactions;
@@ -45,9 +45,12 @@ pub struct GrpcServices {
 }
 
 impl GrpcServices {
-    /// The service for clients, and `others`.
-    pub fn new(app: App, others: Routes) -> Self {
-        GrpcServices { client_service: client_service(app), router: others.into_axum_router() }
+    /// The service for clients, and `other_routes`.
+    pub fn new(app: App, other_routes: Routes) -> Self {
+        GrpcServices {
+            client_service: client_service(app),
+            router: other_routes.into_axum_router(),
+        }
     }
 }
 
@@ -85,12 +88,12 @@ pub fn routes(app: App, health: &HealthReporter, admin: Option<ClusterAdminServi
             .with_service_name(reflection_name);
         names.iter().fold(builder, |builder, name| builder.with_service_name(*name))
     };
-    let invariant = "the build generates valid descriptors";
+    let expect_message = "the build generates valid descriptors";
     let name = v1::server_reflection_server::SERVICE_NAME;
-    let reflection = reflection_builder(name).build_v1().expect(invariant);
+    let reflection = reflection_builder(name).build_v1().expect(expect_message);
     // For tools that only know the earlier version of the reflection protocol.
     let name = v1alpha::server_reflection_server::SERVICE_NAME;
-    let reflection_v1alpha = reflection_builder(name).build_v1alpha().expect(invariant);
+    let reflection_v1alpha = reflection_builder(name).build_v1alpha().expect(expect_message);
     let routes = Routes::new(client_service(app))
         .add_service(health)
         .add_service(reflection)

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use blockdb::api::operation::{self, Control, OperationSpec};
-use blockdb::api::remote::status::status_of;
+use blockdb::api::operation::{self, OperationControl, OperationSpec};
+use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::{Document, Error, Object, Result};
 use blockdb_proto::v1;
@@ -12,7 +12,8 @@ use blockdb_proto::v1;
 use crate::app::App;
 use crate::grpc::message_limits::split_text;
 use crate::grpc::responses::{
-    GrpcRequest, GrpcResult, ResponseStream, run_admin, run_call, stream, stream_from_vec,
+    GrpcRequest, GrpcResult, ResponseStream, run_admin_call, run_call, run_streaming,
+    stream_from_vec,
 };
 use crate::requests::stream::ChunkSender;
 
@@ -25,7 +26,7 @@ pub struct ProgressReporter<'p, T> {
     /// The amount in the last report. A thread that cannot lock it at once skips its report.
     last_reported: Mutex<u64>,
     /// Ends the operation.
-    stop: Arc<AtomicBool>,
+    stop_flag: Arc<AtomicBool>,
 }
 
 impl<'p, T: Send + 'static> ProgressReporter<'p, T> {
@@ -35,47 +36,53 @@ impl<'p, T: Send + 'static> ProgressReporter<'p, T> {
         make_message: fn(u64, u64) -> T,
         stop: Arc<AtomicBool>,
     ) -> Self {
-        ProgressReporter { sender, make_message, last_reported: Mutex::new(0), stop }
+        ProgressReporter { sender, make_message, last_reported: Mutex::new(0), stop_flag: stop }
     }
 
     /// Sends at most about a hundred reports. Ends the operation if the client has disconnected or reads nothing,
     /// because it would not receive the result either.
     pub fn send(&self, done: u64, total: u64) {
-        let Ok(mut last) = self.last_reported.try_lock() else { return };
-        if done >= *last + total.div_ceil(100).max(1) {
-            *last = done;
+        let Ok(mut last_reported) = self.last_reported.try_lock() else { return };
+        if done >= *last_reported + total.div_ceil(100).max(1) {
+            *last_reported = done;
             if self.sender.blocking_send((self.make_message)(done, total)).is_err() {
-                self.stop.store(true, Ordering::Relaxed);
+                self.stop_flag.store(true, Ordering::Relaxed);
             }
         }
     }
 }
 
 pub async fn perform(
-    received: GrpcRequest<v1::PerformRequest>,
+    grpc_request: GrpcRequest<v1::PerformRequest>,
 ) -> GrpcResult<ResponseStream<v1::PerformResponse>> {
-    let GrpcRequest { app, request, .. } = received;
-    let registration = operation::find(&request.operation).map_err(|error| status_of(&error))?;
-    let execute = move |app: &App, control: &Control<'_>| -> Result<Vec<v1::PerformResponse>> {
-        let arguments =
-            with_named_body(&registration.facts, wire::read_document(request.arguments)?)?;
-        let parts = split_text(&app.perform(registration, &arguments, control)?).into_iter();
-        Ok(parts.map(|answer| v1::PerformResponse { answer, ..Default::default() }).collect())
-    };
+    let GrpcRequest { app, request, .. } = grpc_request;
+    // The `facts` of a registration are the `OperationSpec` of the operation.
+    let registration =
+        operation::find_operation(&request.operation).map_err(|error| status_from_error(&error))?;
+    let execute =
+        move |app: &App, control: &OperationControl<'_>| -> Result<Vec<v1::PerformResponse>> {
+            let arguments =
+                nest_body_argument(&registration.facts, wire::decode_document(request.arguments)?)?;
+            let parts =
+                split_text(&app.execute_operation(registration, &arguments, control)?).into_iter();
+            // Each `answer` is a piece of the JSON text of the result.
+            Ok(parts.map(|answer| v1::PerformResponse { answer, ..Default::default() }).collect())
+        };
     if registration.facts.reports_progress {
-        return stream(&app, move |app, sender| {
+        return run_streaming(&app, move |app, sender| {
             let stop = Arc::<AtomicBool>::default();
             let message = |done, total| v1::PerformResponse { done, total, ..Default::default() };
             let reporter = ProgressReporter::new(sender, message, stop.clone());
             let progress = |done, total| reporter.send(done, total);
-            let parts = execute(app, &Control { progress: &progress, stop, threads: 1 })?;
+            let parts = execute(app, &OperationControl { progress: &progress, stop, threads: 1 })?;
             parts.into_iter().try_for_each(|part| sender.blocking_send(part))
         })
         .await;
     }
-    let execute = move |app: &App| execute(app, &Control::default());
+    let execute = move |app: &App| execute(app, &OperationControl::default());
+    // An urgent operation is short, and does not queue behind the calls of other clients.
     let parts = match registration.facts.is_urgent {
-        true => run_admin(&app, execute).await?,
+        true => run_admin_call(&app, execute).await?,
         false => run_call(&app, execute).await?,
     };
     Ok(parts.map(stream_from_vec))
@@ -83,7 +90,8 @@ pub async fn perform(
 
 /// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves
 /// them into that argument.
-fn with_named_body(spec: &OperationSpec, arguments: Document) -> Result<Document> {
+fn nest_body_argument(spec: &OperationSpec, arguments: Document) -> Result<Document> {
+    // `route.body` names the argument that is the whole body, and `http` is the method and the path.
     let Some((name, route)) = spec.route.body.zip(spec.http) else { return Ok(arguments) };
     let mut top_level = Object::new();
     let mut body = Object::new();
@@ -101,16 +109,18 @@ fn with_named_body(spec: &OperationSpec, arguments: Document) -> Result<Document
 
 /// Executes an operation that concerns only this node of a cluster.
 pub async fn perform_on_node(
-    received: GrpcRequest<v1::PerformRequest>,
+    grpc_request: GrpcRequest<v1::PerformRequest>,
 ) -> GrpcResult<ResponseStream<v1::PerformResponse>> {
-    let name = &received.request.operation;
-    let registration = operation::find(name).map_err(|error| status_of(&error))?;
+    let name = &grpc_request.request.operation;
+    let registration =
+        operation::find_operation(name).map_err(|error| status_from_error(&error))?;
+    // `is_of_node` is true for an operation that the receiving node executes itself, and not the leader.
     if !registration.facts.is_of_node {
         // This node may have old data.
         let detail = format!("{name:?} does not belong to one node; execute it with Perform");
-        return Err(status_of(&Error::invalid(detail)));
+        return Err(status_from_error(&Error::invalid(detail)));
     }
-    perform(received).await
+    perform(grpc_request).await
 }
 
 #[cfg(test)]

@@ -6,32 +6,35 @@ use blockdb_proto::v1;
 
 use crate::grpc::message_limits::split_text;
 use crate::grpc::responses::{
-    GrpcRequest, GrpcResult, ResponseStream, run_call, stream, stream_from_vec,
+    GrpcRequest, GrpcResult, ResponseStream, run_call, run_streaming, stream_from_vec,
 };
 
-pub async fn seal(received: GrpcRequest<v1::CollectionRequest>) -> GrpcResult<v1::SealResponse> {
-    let GrpcRequest { app, request, .. } = received;
+pub async fn seal(
+    grpc_request: GrpcRequest<v1::CollectionRequest>,
+) -> GrpcResult<v1::SealResponse> {
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let block = app.db.collection(&request.collection).seal()?;
-        Ok(v1::SealResponse { block: block.map(wire::block) })
+        Ok(v1::SealResponse { block: block.map(wire::encode_block) })
     })
     .await
 }
 
-pub async fn block(received: GrpcRequest<v1::BlockRequest>) -> GrpcResult<v1::BlockInfo> {
-    let GrpcRequest { app, request, .. } = received;
+pub async fn block(grpc_request: GrpcRequest<v1::BlockRequest>) -> GrpcResult<v1::BlockInfo> {
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
-        app.db.collection(&request.collection).block(request.block).map(wire::block)
+        app.db.collection(&request.collection).block(request.block).map(wire::encode_block)
     })
     .await
 }
 
 pub async fn checkpoint(
-    received: GrpcRequest<v1::CheckpointRequest>,
+    grpc_request: GrpcRequest<v1::CheckpointRequest>,
 ) -> GrpcResult<v1::CheckpointResponse> {
-    let GrpcRequest { app, request, .. } = received;
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let collection = app.db.collection(&request.collection);
+        // `last` asks for the newest existing checkpoint, so that nothing is sealed or signed.
         let note = match request.last {
             true => collection.last_checkpoint()?,
             false => Some(collection.checkpoint()?),
@@ -42,9 +45,9 @@ pub async fn checkpoint(
 }
 
 pub async fn origin(
-    received: GrpcRequest<v1::CollectionRequest>,
+    grpc_request: GrpcRequest<v1::CollectionRequest>,
 ) -> GrpcResult<v1::OriginResponse> {
-    let GrpcRequest { app, request, .. } = received;
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let origin = app.db.collection(&request.collection).origin()?;
         Ok(v1::OriginResponse { origin })
@@ -52,8 +55,8 @@ pub async fn origin(
     .await
 }
 
-pub async fn prove(received: GrpcRequest<v1::ProveRequest>) -> GrpcResult<v1::Receipt> {
-    let GrpcRequest { app, request, .. } = received;
+pub async fn prove(grpc_request: GrpcRequest<v1::ProveRequest>) -> GrpcResult<v1::Receipt> {
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let collection = app.db.collection(&request.collection);
         let receipt = collection.prove_with(&request.key, &prove_options(&request))?;
@@ -64,26 +67,31 @@ pub async fn prove(received: GrpcRequest<v1::ProveRequest>) -> GrpcResult<v1::Re
 
 /// The optional parts of the receipt that a request asks for.
 pub fn prove_options(request: &v1::ProveRequest) -> ProveOptions {
+    // `block` adds the header of the record's block, `cose` a COSE receipt, and `since` a consistency proof.
     let v1::ProveRequest { revision, block, cose, .. } = *request;
     ProveOptions { revision, since: request.since.clone(), block, cose }
 }
 
 pub async fn prove_range(
-    received: GrpcRequest<v1::ProveRangeRequest>,
+    grpc_request: GrpcRequest<v1::ProveRangeRequest>,
 ) -> GrpcResult<ResponseStream<v1::ProvenLeaves>> {
-    let GrpcRequest { app, request, .. } = received;
-    stream(&app, move |app, sender| {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    run_streaming(&app, move |app, sender| {
         let end_seq = Some(request.end_seq).filter(|end_seq| *end_seq > 0);
         let name = &request.collection;
         let first_seq = request.first_seq;
-        let engine = app.checked_engine("scan_verified", name)?;
-        app.caller.iter().try_for_each(|it| it.guard.check_listing("scan_verified", name))?;
+        let engine = app.authorized_engine("scan_verified", name)?;
+        app.caller
+            .iter()
+            .try_for_each(|it| it.access_guard.check_may_see_documents("scan_verified", name))?;
         let proven = engine.prover().prove_range(name, first_seq, end_seq)?;
         let Some((checkpoint, runs)) = proven else { return Ok(()) };
         let mut checkpoint = Some(checkpoint);
+        // A run is a sequence of consecutive leaves. Its proof has the hashes to the left and to the right of it.
         for run in runs {
             let run = run?;
             let leaves = run.leaves.into_iter().map(|proven| {
+                // The `opening` is the salt and the body to which the leaf commits.
                 let (salt, body) = proven.opening.unzip();
                 let salt = salt.map(|salt| salt.to_vec().into());
                 v1::ProvenLeaf { leaf: proven.leaf.into(), salt, body }
@@ -92,8 +100,8 @@ pub async fn prove_range(
                 checkpoint: checkpoint.take(),
                 first_seq: run.first_seq,
                 leaves: leaves.collect(),
-                left: wire::hashes(&run.proof.left),
-                right: wire::hashes(&run.proof.right),
+                left: wire::encode_hashes(&run.proof.left),
+                right: wire::encode_hashes(&run.proof.right),
             };
             sender.blocking_send(message)?;
         }
@@ -103,26 +111,29 @@ pub async fn prove_range(
 }
 
 pub async fn consistency(
-    received: GrpcRequest<v1::ConsistencyRequest>,
+    grpc_request: GrpcRequest<v1::ConsistencyRequest>,
 ) -> GrpcResult<v1::ConsistencyResponse> {
-    let GrpcRequest { app, request, .. } = received;
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let collection = app.db.collection(&request.collection);
         let proof = collection.consistency(request.from_size, request.to_size)?;
-        Ok(v1::ConsistencyResponse { path: wire::hashes(&proof.path) })
+        Ok(v1::ConsistencyResponse { path: wire::encode_hashes(&proof.path) })
     })
     .await
 }
 
-pub async fn verifier_key(received: GrpcRequest<v1::Empty>) -> GrpcResult<v1::VerifierKeyResponse> {
-    let GrpcRequest { app, .. } = received;
+pub async fn verifier_key(
+    grpc_request: GrpcRequest<v1::Empty>,
+) -> GrpcResult<v1::VerifierKeyResponse> {
+    let GrpcRequest { app, .. } = grpc_request;
     run_call(&app, |app| Ok(v1::VerifierKeyResponse { lines: app.db.verifier_key()? })).await
 }
 
+/// Streams the verifier key in several messages, for a text that is too long for one.
 pub async fn verifier_key_in_parts(
-    received: GrpcRequest<v1::Empty>,
+    grpc_request: GrpcRequest<v1::Empty>,
 ) -> GrpcResult<ResponseStream<v1::VerifierKeyResponse>> {
-    let GrpcRequest { app, .. } = received;
+    let GrpcRequest { app, .. } = grpc_request;
     let parts = run_call(&app, |app| {
         let parts = split_text(&app.db.verifier_key()?).into_iter();
         Ok(parts.map(|lines| v1::VerifierKeyResponse { lines }).collect::<Vec<_>>())

@@ -2,10 +2,10 @@
 //! belongs to that transaction.
 
 use blockdb::api::find::FindQuery;
-use blockdb::api::group_insert::Insert;
+use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::api::pagination::Snapshot;
-use blockdb::api::position::Span;
-use blockdb::api::remote::status::status_of;
+use blockdb::api::position::LogSpan;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX};
 use blockdb::{LogBound, QueryWarnings, Record, Result};
@@ -13,7 +13,7 @@ use blockdb_proto::{Message, v1};
 use tonic::Response;
 
 use crate::app::App;
-use crate::grpc::message_limits::first_page;
+use crate::grpc::message_limits::take_fitting_items;
 use crate::grpc::responses::{
     DocumentEncoding, GrpcRequest, GrpcResult, RecordListing, ResponseStream, register_request_id,
     run_call, stream_from_vec, stream_records,
@@ -28,16 +28,16 @@ const INLINE_QUERY_BYTES_MAX: usize = 1 << 10;
 /// that.
 fn decode_query(request: v1::FindRequest, warnings: &QueryWarnings) -> Result<(String, FindQuery)> {
     let name = request.collection.clone();
-    let counts_skipped = request.count_left_out;
-    let query = wire::read_query(request)?;
-    Ok((name, if counts_skipped { query.tallying(warnings) } else { query }))
+    let should_count_mismatches = request.count_left_out;
+    let query = wire::decode_query(request)?;
+    Ok((name, if should_count_mismatches { query.tallying(warnings) } else { query }))
 }
 
-pub async fn insert(received: GrpcRequest<v1::InsertRequest>) -> GrpcResult<v1::Record> {
-    let GrpcRequest { app, encoding, request } = received;
+pub async fn insert(grpc_request: GrpcRequest<v1::InsertRequest>) -> GrpcResult<v1::Record> {
+    let GrpcRequest { app, encoding, request } = grpc_request;
     let bytes = request.encoded_len();
     let v1::InsertRequest { collection, item, transaction, request } = request;
-    let decode = move || wire::read_item(wire::needed(item, "item")?);
+    let decode = move || wire::decode_item(wire::required_field(item, "item")?);
     if let Some(id) = transaction {
         return run_call(&app, move |app| {
             let key = app.transactions.acquire(&id)?.collection(&collection).insert(decode()?)?;
@@ -46,20 +46,23 @@ pub async fn insert(received: GrpcRequest<v1::InsertRequest>) -> GrpcResult<v1::
         .await;
     }
     let request = register_request_id(&app, request);
-    let decode = move || Ok(Insert { item: decode()?, request: request? });
-    let record = app.insert(collection, bytes, decode).await.map_err(|error| status_of(&error))?;
-    Ok(Response::new(encode_written(&app, encoding, record).await))
+    let decode = move || Ok(InsertWithRequestId { item: decode()?, request: request? });
+    let record =
+        app.insert(collection, bytes, decode).await.map_err(|error| status_from_error(&error))?;
+    Ok(Response::new(encode_written_record(&app, encoding, record).await))
 }
 
-pub async fn put(received: GrpcRequest<v1::PutRequest>) -> GrpcResult<v1::Record> {
-    let GrpcRequest { app, encoding, request } = received;
+pub async fn put(grpc_request: GrpcRequest<v1::PutRequest>) -> GrpcResult<v1::Record> {
+    let GrpcRequest { app, encoding, request } = grpc_request;
     run_call(&app, move |app| {
-        let document = wire::read_document(request.document)?;
+        let document = wire::decode_document(request.document)?;
         let key = &request.key;
+        // `expect` is the revision that must be the newest one.
         let expect = request.expect;
         if let Some(id) = request.transaction {
-            let in_use = app.transactions.acquire(&id)?;
-            let key = in_use.collection(&request.collection).put(key, document, expect)?;
+            let open_transaction = app.transactions.acquire(&id)?;
+            let key =
+                open_transaction.collection(&request.collection).put(key, document, expect)?;
             return Ok(v1::Record { collection: request.collection, key, ..Default::default() });
         }
         let collection = app.db.collection(&request.collection);
@@ -72,18 +75,18 @@ pub async fn put(received: GrpcRequest<v1::PutRequest>) -> GrpcResult<v1::Record
     .await
 }
 
-pub async fn get(received: GrpcRequest<v1::GetRequest>) -> GrpcResult<v1::GetResponse> {
-    let GrpcRequest { app, encoding, request } = received;
+pub async fn get(grpc_request: GrpcRequest<v1::GetRequest>) -> GrpcResult<v1::GetResponse> {
+    let GrpcRequest { app, encoding, request } = grpc_request;
     let Some(id) = request.transaction.clone() else {
         let collection = request.collection.clone();
         let found =
             app.point_read(&collection, move |app| read_record(app, encoding, &request)).await;
-        return found.map(Response::new).map_err(|error| status_of(&error));
+        return found.map(Response::new).map_err(|error| status_from_error(&error));
     };
     // In a transaction, a read may wait for locks of other transactions.
     run_call(&app, move |app| {
-        let in_use = app.transactions.acquire(&id)?;
-        let collection = in_use.collection(&request.collection);
+        let open_transaction = app.transactions.acquire(&id)?;
+        let collection = open_transaction.collection(&request.collection);
         let found = match request.for_update {
             true => collection.get_for_update(&request.key),
             false => collection.get(&request.key),
@@ -97,10 +100,14 @@ pub async fn get(received: GrpcRequest<v1::GetRequest>) -> GrpcResult<v1::GetRes
 }
 
 /// Converts a record that was written. Long documents are converted on another thread.
-async fn encode_written(app: &App, encoding: DocumentEncoding, record: Record) -> v1::Record {
+async fn encode_written_record(
+    app: &App,
+    encoding: DocumentEncoding,
+    record: Record,
+) -> v1::Record {
     match encoding == DocumentEncoding::Json && record.document.len_bytes() > NON_BLOCKING_BYTES_MAX
     {
-        true => app.compute(move || encoding.encode_record(record)).await,
+        true => app.run_cpu_bound(move || encoding.encode_record(record)).await,
         false => encoding.encode_record(record),
     }
 }
@@ -112,44 +119,53 @@ pub fn read_record(
     request: &v1::GetRequest,
 ) -> Result<v1::GetResponse> {
     let collection = app.db.collection(&request.collection);
-    let as_of = wire::read_place(request.as_of.clone())?;
+    let as_of = wire::decode_log_bound(request.as_of.clone())?;
+    // `warnings_at` reports if the captured history of a PostgreSQL table does not cover this moment.
     let warnings = collection.warnings_at(as_of)?;
-    let left_out = if warnings.is_empty() { Vec::new() } else { wire::left_out(&warnings.into()) };
+    let encoded_warnings =
+        if warnings.is_empty() { Vec::new() } else { wire::encode_warnings(&warnings.into()) };
+    // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
     let found = collection.get_given(&request.key, request.revision, as_of)?;
     if let Some(record) = found.as_ref().filter(|_| encoding == DocumentEncoding::Json) {
-        supervision::begin_conversion(record.document.len_bytes())?;
+        // The conversion to JSON cannot be interrupted, so the supervisor of the call learns its size first.
+        supervision::begin_json_conversion(record.document.len_bytes())?;
     }
-    Ok(v1::GetResponse { record: found.map(|record| encoding.encode_record(record)), left_out })
+    Ok(v1::GetResponse {
+        record: found.map(|record| encoding.encode_record(record)),
+        left_out: encoded_warnings,
+    })
 }
 
 pub async fn get_many(
-    received: GrpcRequest<v1::GetManyRequest>,
+    grpc_request: GrpcRequest<v1::GetManyRequest>,
 ) -> GrpcResult<v1::GetManyResponse> {
-    let GrpcRequest { app, encoding, request } = received;
+    let GrpcRequest { app, encoding, request } = grpc_request;
     run_call(&app, move |app| {
         let name = &request.collection;
         let keys: Vec<&str> = request.keys.iter().map(String::as_str).collect();
-        let engine = app.checked_engine("get_many", name)?;
-        let snapshot = Snapshot::of_keys(engine, name, &keys, request.cursor.as_deref())?;
+        let engine = app.authorized_engine("get_many", name)?;
+        let snapshot = Snapshot::for_keys(engine, name, &keys, request.cursor.as_deref())?;
         let found = keys.iter().map(|key| -> Result<v1::GetResponse> {
             let record = snapshot.get(key)?.map(|record| encoding.encode_record(record));
             Ok(v1::GetResponse { record, left_out: Vec::new() })
         });
-        let (found, has_more) = snapshot.counted(|| first_page(found, request.in_parts))?;
+        // With `in_parts`, the client accepts a part of the result and a cursor. Otherwise it expects all of it.
+        let (found, has_more) =
+            snapshot.count_as_one_operation(|| take_fitting_items(found, request.in_parts))?;
         let next_cursor = has_more.then(|| snapshot.cursor()).transpose()?;
         Ok(v1::GetManyResponse { found, next_cursor })
     })
     .await
 }
 
-pub async fn history(received: GrpcRequest<v1::HistoryRequest>) -> GrpcResult<v1::Records> {
-    let GrpcRequest { app, encoding, request } = received;
+pub async fn history(grpc_request: GrpcRequest<v1::HistoryRequest>) -> GrpcResult<v1::Records> {
+    let GrpcRequest { app, encoding, request } = grpc_request;
     run_call(&app, move |app| {
         let cursor = request.cursor.as_deref();
         let mut revisions = app.revisions(&request.collection, &request.key, cursor)?;
         let records =
             revisions.by_ref().map(|record| record.map(|record| encoding.encode_record(record)));
-        let (records, has_more) = first_page(records, request.in_parts)?;
+        let (records, has_more) = take_fitting_items(records, request.in_parts)?;
         let last = records.last().filter(|_| has_more);
         let next_cursor = last.map(|last| revisions.cursor_of(last.seq, last.time_us));
         Ok(v1::Records { records, next_cursor, ..Default::default() })
@@ -158,23 +174,23 @@ pub async fn history(received: GrpcRequest<v1::HistoryRequest>) -> GrpcResult<v1
 }
 
 pub async fn scan(
-    received: GrpcRequest<v1::ScanRequest>,
+    grpc_request: GrpcRequest<v1::ScanRequest>,
 ) -> GrpcResult<ResponseStream<v1::Records>> {
-    let GrpcRequest { app, encoding, request } = received;
+    let GrpcRequest { app, encoding, request } = grpc_request;
     stream_records(&app, encoding, request.as_of.is_some(), move |app| {
-        let range = wire::read_range(request.lower, request.upper, request.reverse);
+        let range = wire::decode_key_range(request.lower, request.upper, request.reverse);
         let name = &request.collection;
         match &request.transaction {
             Some(id) => {
-                let in_use = app.transactions.acquire(id)?;
-                let records = in_use.collection(name).scan_range(range, request.limit)?;
-                Ok(RecordListing::from_transaction(records, &in_use))
+                let open_transaction = app.transactions.acquire(id)?;
+                let records = open_transaction.collection(name).scan_range(range, request.limit)?;
+                Ok(RecordListing::from_transaction(records, &open_transaction))
             }
             None => {
-                let as_of = wire::read_place(request.as_of)?;
-                let engine = app.checked_engine("scan", name)?;
+                let as_of = wire::decode_log_bound(request.as_of)?;
+                let engine = app.authorized_engine("scan", name)?;
                 let warnings = app.db.collection(name).warnings_at(as_of)?;
-                let listing = RecordListing::from_snapshot(Snapshot::of_scan(
+                let listing = RecordListing::from_snapshot(Snapshot::begin_scan(
                     engine,
                     name,
                     &range,
@@ -203,10 +219,12 @@ fn find_non_blocking(
     let warnings = QueryWarnings::default();
     let found = app.try_read_inline(&request.collection, |app| {
         let (name, query) = decode_query(request.clone(), &warnings)?;
+        // `find_as` takes a complete query instead of a filter.
         app.db.collection(&name).find_as(query).all()
     });
     let records = found?.ok()?.into_iter().map(|record| encoding.encode_record(record)).collect();
-    let left_out = wire::left_out(&warnings);
+    let left_out = wire::encode_warnings(&warnings);
+    // `has_skipped` refers to the offset of the query. `left_out` has the values that it could not compare.
     let message =
         v1::Records { records, left_out, has_skipped: request.skip > 0, ..Default::default() };
     let is_empty = message.records.is_empty() && message.left_out.is_empty();
@@ -214,9 +232,9 @@ fn find_non_blocking(
 }
 
 pub async fn find(
-    received: GrpcRequest<v1::FindRequest>,
+    grpc_request: GrpcRequest<v1::FindRequest>,
 ) -> GrpcResult<ResponseStream<v1::Records>> {
-    let GrpcRequest { app, encoding, request } = received;
+    let GrpcRequest { app, encoding, request } = grpc_request;
     if let Some(messages) = find_non_blocking(&app, encoding, &request) {
         return Ok(Response::new(messages));
     }
@@ -224,47 +242,47 @@ pub async fn find(
         let transaction = request.transaction.clone();
         let warnings = QueryWarnings::default();
         let (name, query) = decode_query(request, &warnings)?;
-        let has_skipped = query.skip > 0;
+        let has_offset = query.skip > 0;
         let mut listing = match &transaction {
             Some(id) => {
-                let in_use = app.transactions.acquire(id)?;
+                let open_transaction = app.transactions.acquire(id)?;
                 RecordListing::from_transaction(
-                    in_use.collection(&name).find_as(query).iter()?,
-                    &in_use,
+                    open_transaction.collection(&name).find_as(query).iter()?,
+                    &open_transaction,
                 )
             }
-            None => RecordListing::from_snapshot(Snapshot::of_query(
-                app.checked_engine("find", &name)?,
+            None => RecordListing::from_snapshot(Snapshot::begin_query(
+                app.authorized_engine("find", &name)?,
                 &name,
                 &query,
             )?),
         };
         listing.warnings = warnings;
-        listing.has_skipped = has_skipped;
+        listing.has_skipped_records = has_offset;
         Ok(listing)
     })
     .await
 }
 
-pub async fn find_page(received: GrpcRequest<v1::FindPageRequest>) -> GrpcResult<v1::Page> {
-    let GrpcRequest { app, encoding, request } = received;
+pub async fn find_page(grpc_request: GrpcRequest<v1::FindPageRequest>) -> GrpcResult<v1::Page> {
+    let GrpcRequest { app, encoding, request } = grpc_request;
     run_call(&app, move |app| {
         let warnings = QueryWarnings::default();
-        let (name, query) = decode_query(wire::needed(request.query, "query")?, &warnings)?;
-        let has_skipped = query.skip > 0;
+        let (name, query) = decode_query(wire::required_field(request.query, "query")?, &warnings)?;
+        let has_offset = query.skip > 0;
         let find = app.db.collection(&name).find_as(query.page_bytes(PAGE_BYTES_MAX));
         let mut limit = request.limit;
         loop {
             let page = find.page(limit, request.cursor.as_deref())?;
             let records = page.records.into_iter().map(|record| Ok(encoding.encode_record(record)));
-            let (records, has_more) = first_page(records, true)?;
+            let (records, has_more) = take_fitting_items(records, true)?;
             if !has_more {
-                let left_out = wire::left_out(&warnings);
+                let left_out = wire::encode_warnings(&warnings);
                 return Ok(v1::Page {
                     records,
                     next_cursor: page.next_cursor,
                     left_out,
-                    has_skipped,
+                    has_skipped: has_offset,
                 });
             }
             // The limit applies to documents in CBOR. Keys or JSON can need more room than is left. Read a shorter
@@ -275,23 +293,24 @@ pub async fn find_page(received: GrpcRequest<v1::FindPageRequest>) -> GrpcResult
     .await
 }
 
-pub async fn explain(received: GrpcRequest<v1::FindRequest>) -> GrpcResult<v1::Description> {
-    let GrpcRequest { app, request, .. } = received;
+pub async fn explain(grpc_request: GrpcRequest<v1::FindRequest>) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let (name, query) = decode_query(request, &QueryWarnings::default())?;
-        app.db.collection(&name).find_as(query).explain().map(|plan| wire::told(&plan))
+        app.db.collection(&name).find_as(query).explain().map(|plan| wire::encode_json(&plan))
     })
     .await
 }
 
-pub async fn count(received: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1::CountResponse> {
-    let GrpcRequest { app, request, .. } = received;
+pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1::CountResponse> {
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let name = &request.collection;
-        let as_of = wire::read_place(request.as_of)?;
+        let as_of = wire::decode_log_bound(request.as_of)?;
+        // `LogBound::Open` means that no position was given, so the present is read.
         let is_unfiltered =
             request.filter.is_none() && as_of == LogBound::Open && !request.all_revisions;
-        let query = FindQuery::new(wire::read_object(request.filter)?)?.as_of(as_of);
+        let query = FindQuery::new(wire::decode_object(request.filter)?)?.as_of(as_of);
         let query = query.all_revisions(request.all_revisions);
         let warnings = QueryWarnings::default();
         let query = if request.count_left_out { query.tallying(&warnings) } else { query };
@@ -300,21 +319,22 @@ pub async fn count(received: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1::Co
             None if is_unfiltered => app.db.collection(name).count(),
             None => app.db.collection(name).find_as(query).count(),
         }?;
-        Ok(v1::CountResponse { count, left_out: wire::left_out(&warnings) })
+        Ok(v1::CountResponse { count, left_out: wire::encode_warnings(&warnings) })
     })
     .await
 }
 
 pub async fn changes(
-    received: GrpcRequest<v1::ChangesRequest>,
+    grpc_request: GrpcRequest<v1::ChangesRequest>,
 ) -> GrpcResult<ResponseStream<v1::Records>> {
-    let GrpcRequest { app, encoding, request } = received;
+    let GrpcRequest { app, encoding, request } = grpc_request;
     stream_records(&app, encoding, request.until.is_some(), move |app| {
-        let after = wire::read_place(request.after)?;
-        let until = wire::read_place(request.until)?;
+        let after = wire::decode_log_bound(request.after)?;
+        let until = wire::decode_log_bound(request.until)?;
         let name = &request.collection;
-        let engine = app.checked_engine("changes", name)?;
-        Snapshot::of_changes(engine, name, Span { after, until }).map(RecordListing::from_snapshot)
+        let engine = app.authorized_engine("changes", name)?;
+        Snapshot::begin_changes(engine, name, LogSpan { after, until })
+            .map(RecordListing::from_snapshot)
     })
     .await
 }

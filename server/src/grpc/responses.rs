@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use blockdb::QueryWarnings;
 use blockdb::api::pagination::Snapshot;
-use blockdb::api::remote::request_slots::{KEEP_SECONDS, client_of};
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::request_slots::{RESPONSE_RETENTION_SECONDS, client_id_from_slot};
+use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::{Record, Records, RequestId, Result, Transaction, TransactionState};
 use blockdb_proto::v1;
@@ -28,7 +28,7 @@ pub type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send
 /// Records in the first message. It is small, so that a client that needs one record does not wait for a thousand.
 const FIRST_MESSAGE_RECORDS: usize = 32;
 /// Later messages end after this number of records or bytes.
-const MESSAGE_RECORDS: usize = 1024;
+const MESSAGE_RECORDS_MAX: usize = 1024;
 pub const MESSAGE_BYTES_TARGET: usize = 1 << 20;
 
 /// The request metadata with which a client asks for documents in JSON.
@@ -46,19 +46,23 @@ pub enum DocumentEncoding {
 impl DocumentEncoding {
     /// The encoding that `request` asks for.
     pub fn from_request<T>(request: &Request<T>) -> DocumentEncoding {
-        let requested =
+        let requested_encoding =
             request.metadata().get(ENCODING_HEADER).and_then(|value| value.to_str().ok());
-        if requested == Some("json") { DocumentEncoding::Json } else { DocumentEncoding::Cbor }
+        if requested_encoding == Some("json") {
+            DocumentEncoding::Json
+        } else {
+            DocumentEncoding::Cbor
+        }
     }
 
     /// Encodes a record.
     pub fn encode_record(self, record: Record) -> v1::Record {
         if self == DocumentEncoding::Cbor {
-            return wire::record(record);
+            return wire::encode_record(record);
         }
         let json = record.document.to_json();
         let document = v1::Document { form: Some(v1::document::Form::Json(json)) };
-        v1::Record { document: Some(document), ..wire::record(record) }
+        v1::Record { document: Some(document), ..wire::encode_record(record) }
     }
 }
 
@@ -74,8 +78,10 @@ pub struct GrpcRequest<T> {
 
 /// Registers a write, and returns the id under which its result is stored. The id contains the name of the caller.
 pub fn register_request_id(app: &App, id: Option<v1::RequestId>) -> Result<Option<RequestId>> {
-    let id = wire::read_request(id, KEEP_SECONDS)?;
-    id.iter().try_for_each(|id| app.register_write(client_of(id.lane), id.number))?;
+    let id = wire::decode_request_id(id, RESPONSE_RETENTION_SECONDS)?;
+    // The `lane` of an id is its request slot.
+    id.iter().try_for_each(|id| app.register_write(client_id_from_slot(id.lane), id.number))?;
+    // `by` restricts the id to one caller, so that no other caller gets its stored response.
     Ok(if app.caller.is_some() { id.map(|id| id.by(app.caller_name())) } else { id })
 }
 
@@ -84,33 +90,37 @@ pub async fn run_call<T: Send + 'static>(
     app: &App,
     work: impl FnOnce(&App) -> Result<T> + Send + 'static,
 ) -> GrpcResult<T> {
-    app.call(work).await.map(Response::new).map_err(|error| status_of(&error))
+    app.call(work).await.map(Response::new).map_err(|error| status_from_error(&error))
 }
 
 /// Like [`run_call`], for calls that end a transaction. They skip the queue, because the calls in it may wait for the
 /// locks that this transaction holds.
-pub async fn run_unqueued<T: Send + 'static>(
+pub async fn run_call_bypassing_queue<T: Send + 'static>(
     app: &App,
     work: impl FnOnce(&App) -> Result<T> + Send + 'static,
 ) -> GrpcResult<T> {
-    app.call_unqueued(work).await.map(Response::new).map_err(|error| status_of(&error))
+    app.call_without_admission(work)
+        .await
+        .map(Response::new)
+        .map_err(|error| status_from_error(&error))
 }
 
 /// Returns the messages of `produce` as a stream. An error of `produce` ends the stream with a status.
-pub async fn stream<T: Send + 'static>(
+pub async fn run_streaming<T: Send + 'static>(
     app: &App,
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
-    let permit = app.try_stream_permit().map_err(|error| status_of(&error))?;
+    let permit = app.try_stream_permit().map_err(|error| status_from_error(&error))?;
+    // With `true`, `produce` is cancelled if the client disconnects.
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, true, produce))))
 }
 
-/// Like [`stream`], but `produce` runs to its end if the client disconnects.
-pub async fn stream_uncancellable<T: Send + 'static>(
+/// Like [`run_streaming`], but `produce` runs to its end if the client disconnects.
+pub async fn run_streaming_uncancellable<T: Send + 'static>(
     app: &App,
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
-    let permit = app.try_stream_permit().map_err(|error| status_of(&error))?;
+    let permit = app.try_stream_permit().map_err(|error| status_from_error(&error))?;
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, false, produce))))
 }
 
@@ -118,32 +128,33 @@ pub async fn stream_uncancellable<T: Send + 'static>(
 fn into_response_stream<T: Send + 'static>(
     chunks: impl Stream<Item = Result<T>> + Send + 'static,
 ) -> ResponseStream<T> {
-    Box::pin(chunks.map(|chunk| chunk.map_err(|error| status_of(&error))))
+    Box::pin(chunks.map(|chunk| chunk.map_err(|error| status_from_error(&error))))
 }
 
-/// Executes operations with `open`, and streams the messages that it returns. A short result is complete before the
+/// Executes operations with `execute`, and streams the messages that it returns. A short result is complete before the
 /// response begins, and counts as a call and not as a stream. A long one waits if too many streams are open.
-pub async fn run_in_parts<T, I>(
+pub async fn run_with_streamed_results<T, I>(
     app: &App,
-    open: impl FnOnce(&App) -> Result<I> + Send + 'static,
+    execute: impl FnOnce(&App) -> Result<I> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>>
 where
     T: Send + 'static,
     I: Iterator<Item = Result<T>> + Send + 'static,
 {
     let begin = move |app: &App| {
-        let mut rest = open(app)?;
-        let first = rest.by_ref().take(2).collect::<Result<Vec<T>>>()?;
-        Ok((first, rest))
+        let mut remaining_messages = execute(app)?;
+        let first_messages = remaining_messages.by_ref().take(2).collect::<Result<Vec<T>>>()?;
+        Ok((first_messages, remaining_messages))
     };
-    let (first, rest) = app.call(begin).await.map_err(|error| status_of(&error))?;
-    if first.len() < 2 {
-        return Ok(Response::new(stream_from_vec(first)));
+    let (first_messages, remaining_messages) =
+        app.call(begin).await.map_err(|error| status_from_error(&error))?;
+    if first_messages.len() < 2 {
+        return Ok(Response::new(stream_from_vec(first_messages)));
     }
-    let permit = app.acquire_stream_permit().await.map_err(|error| status_of(&error))?;
-    let mut all = first.into_iter().map(Ok).chain(rest);
+    let permit = app.acquire_stream_permit().await.map_err(|error| status_from_error(&error))?;
+    let mut messages = first_messages.into_iter().map(Ok).chain(remaining_messages);
     let produce = move |_: &App, sender: &ChunkSender<T>| {
-        all.try_for_each(|message| sender.blocking_send(message?))
+        messages.try_for_each(|message| sender.blocking_send(message?))
     };
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, true, produce))))
 }
@@ -154,11 +165,11 @@ pub fn stream_from_vec<T: Send + 'static>(messages: Vec<T>) -> ResponseStream<T>
 }
 
 /// Runs an administrative operation and returns its result as a response.
-pub async fn run_admin<T: Send + 'static>(
+pub async fn run_admin_call<T: Send + 'static>(
     app: &App,
     work: impl FnOnce(&App) -> Result<T> + Send + 'static,
 ) -> GrpcResult<T> {
-    app.call_as_admin(work).await.map(Response::new).map_err(|error| status_of(&error))
+    app.call_as_admin(work).await.map(Response::new).map_err(|error| status_from_error(&error))
 }
 
 /// The records of a response, and the metadata that its messages carry.
@@ -168,7 +179,7 @@ pub struct RecordListing {
     /// Counts the values that a query has skipped. If there are any, a further message after the last record has them.
     pub warnings: QueryWarnings,
     /// Whether the query has omitted its first records.
-    pub has_skipped: bool,
+    pub has_skipped_records: bool,
 }
 
 /// What a response reads. It decides what happens to a slow reader.
@@ -191,16 +202,21 @@ impl RecordListing {
     }
 
     fn new(records: Records, source: ReadSource) -> Self {
-        RecordListing { records, source, warnings: QueryWarnings::default(), has_skipped: false }
+        RecordListing {
+            records,
+            source,
+            warnings: QueryWarnings::default(),
+            has_skipped_records: false,
+        }
     }
 
     fn send(self, encoding: DocumentEncoding, sender: &ChunkSender<v1::Records>) -> Result<()> {
-        let RecordListing { records, source, warnings, has_skipped } = self;
+        let RecordListing { records, source, warnings, has_skipped_records: has_skipped } = self;
         let (mut snapshot, transaction) = match source {
             ReadSource::Snapshot(snapshot) => (Some(snapshot), None),
             ReadSource::Transaction(transaction) => (None, Some(transaction)),
         };
-        let is_open =
+        let is_transaction_active =
             || transaction.as_ref().is_some_and(|it| it.state() == TransactionState::Active);
         let mut batcher =
             MessageBatcher::new(records.map(|record| record.map(|it| encoding.encode_record(it))));
@@ -208,19 +224,25 @@ impl RecordListing {
         let mut records = batcher.next_batch(FIRST_MESSAGE_RECORDS, MESSAGE_BYTES_TARGET)?;
         if !records.is_empty() {
             sender.blocking_send(v1::Records { records, has_skipped, ..Default::default() })?;
-            records = batcher.next_batch(MESSAGE_RECORDS, MESSAGE_BYTES_TARGET)?;
+            records = batcher.next_batch(MESSAGE_RECORDS_MAX, MESSAGE_BYTES_TARGET)?;
         }
         while !records.is_empty() {
             // Naming the snapshot reads a leaf, which a short result does not need.
-            let position = snapshot.take().map(|snapshot| snapshot.moment()).transpose()?;
-            let snapshot = position.and_then(wire::place);
-            sender.wait_for_capacity(is_open);
+            let position = snapshot.take().map(|snapshot| snapshot.log_position()).transpose()?;
+            let snapshot = position.and_then(wire::encode_log_bound);
+            sender.wait_for_capacity(is_transaction_active);
             sender.blocking_send(v1::Records { records, snapshot, ..Default::default() })?;
-            records = batcher.next_batch(MESSAGE_RECORDS, MESSAGE_BYTES_TARGET)?;
+            records = batcher.next_batch(MESSAGE_RECORDS_MAX, MESSAGE_BYTES_TARGET)?;
         }
 
-        let last = v1::Records { left_out: wire::left_out(&warnings), ..Default::default() };
-        if last.left_out.is_empty() { Ok(()) } else { sender.blocking_send(last) }
+        // `left_out` has the warnings about skipped values.
+        let warnings_message =
+            v1::Records { left_out: wire::encode_warnings(&warnings), ..Default::default() };
+        if warnings_message.left_out.is_empty() {
+            Ok(())
+        } else {
+            sender.blocking_send(warnings_message)
+        }
     }
 }
 
@@ -232,13 +254,13 @@ pub async fn stream_records(
     has_as_of: bool,
     read: impl FnOnce(&App) -> Result<RecordListing> + Send + 'static,
 ) -> GrpcResult<ResponseStream<v1::Records>> {
-    let response = stream(app, move |app, sender| read(app)?.send(encoding, sender)).await?;
+    let response = run_streaming(app, move |app, sender| read(app)?.send(encoding, sender)).await?;
     if !has_as_of {
         return Ok(response);
     }
-    let mut rest = response.into_inner();
-    let first = rest.next().await.transpose()?;
-    Ok(Response::new(Box::pin(tokio_stream::iter(first.map(Ok)).chain(rest.fuse()))))
+    let mut messages = response.into_inner();
+    let first = messages.next().await.transpose()?;
+    Ok(Response::new(Box::pin(tokio_stream::iter(first.map(Ok)).chain(messages.fuse()))))
 }
 
 #[cfg(test)]
@@ -257,7 +279,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let app = App::new(Db::open(folder.path()).unwrap(), 1, 1);
         let permits: Vec<_> = std::iter::from_fn(|| app.try_stream_permit().ok()).collect();
-        let mut results = pin!(run_in_parts(&app, |_| Ok((0..3).map(Ok::<u8, Error>))));
+        let mut results =
+            pin!(run_with_streamed_results(&app, |_| Ok((0..3).map(Ok::<u8, Error>))));
         assert!(timeout(Duration::from_secs(1), &mut results).await.is_err(), "the results wait");
         assert_eq!(app.try_stream_permit().unwrap_err().code(), Code::RateLimited);
         drop(permits);

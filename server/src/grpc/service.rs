@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-use blockdb::api::remote::enclosing_transactions::INSIDE;
-use blockdb::api::remote::reads::{LOCAL, READS};
-use blockdb::api::remote::request_slots::{self, GIVEN_UP, WRITE};
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::enclosing_transactions::ENCLOSING_TRANSACTIONS_HEADER;
+use blockdb::api::remote::reads::{LOCAL_READS_VALUE, READS_HEADER};
+use blockdb::api::remote::request_slots::{self, CANCELLED_WRITES_HEADER, WRITE_ID_HEADER};
+use blockdb::api::remote::status::status_from_error;
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_server::BlockDb;
 use tonic::{Request, Status, Streaming};
 
 use crate::app::App;
-use crate::config::proxies::FORWARDED_FOR;
-use crate::grpc::request_collection::collection_of;
+use crate::config::proxies::X_FORWARDED_FOR_HEADER;
+use crate::grpc::collection_of_request::collection_of;
 use crate::grpc::responses::{DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream};
 use crate::grpc::{
-    batched, collections, database, feed, import, operations, proofs, records, transactions,
+    batched_calls, collections, database, feed, import, operations, proofs, records, transactions,
     validation,
 };
-use crate::requests::forwarded::Forwarded;
+use crate::requests::forwarded::ForwardedFor;
 
 /// The gRPC service for clients.
 #[derive(Clone, Debug)]
@@ -38,22 +38,27 @@ impl ClientService {
         method: &str,
         request: Request<T>,
     ) -> Result<GrpcRequest<T>, Status> {
-        let mut app =
-            self.app.for_request(request.extensions()).map_err(|error| status_of(&error))?;
+        let mut app = self
+            .app
+            .for_request(request.extensions())
+            .map_err(|error| status_from_error(&error))?;
         validation::check_metadata(method, request.metadata().as_ref())
             .and_then(|()| validation::check_fields(method, request.get_ref()))
-            .map_err(|error| status_of(&error))?;
-        let transaction_ids = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
+            .map_err(|error| status_from_error(&error))?;
+        let transaction_ids =
+            request.metadata().get(ENCLOSING_TRANSACTIONS_HEADER).and_then(|ids| ids.to_str().ok());
         app.enclosing_transactions = transaction_ids.map(Arc::from);
-        let header = |name: &str| request_slots::read(request.metadata().get(name)?.to_str().ok()?);
-        if let Some((client, bounds)) = header(GIVEN_UP) {
-            app.record_cancelled(client, bounds);
+        let parse_slot_header =
+            |name: &str| request_slots::read(request.metadata().get(name)?.to_str().ok()?);
+        // The header lists the ranges of write numbers that the client has cancelled.
+        if let Some((client, bounds)) = parse_slot_header(CANCELLED_WRITES_HEADER) {
+            app.record_cancelled_writes(client, bounds);
         }
-        if let Some((client, numbers)) = header(WRITE) {
-            app.register_write(client, numbers[0]).map_err(|error| status_of(&error))?;
+        if let Some((client, numbers)) = parse_slot_header(WRITE_ID_HEADER) {
+            app.register_write(client, numbers[0]).map_err(|error| status_from_error(&error))?;
         }
         if let Some(collection) = collection_of(request.get_ref()) {
-            app.count_for_collection(collection);
+            app.attribute_request_to(collection);
         }
         let encoding = DocumentEncoding::from_request(&request);
         Ok(GrpcRequest { app, encoding, request: request.into_inner() })
@@ -63,20 +68,20 @@ impl ClientService {
 /// Implements the service. Each call is handled by the function of the same name in its module.
 macro_rules! service {
     (
-        streams { $($stream:ident: $piece:ident,)* }
+        streams { $($stream:ident: $message:ident,)* }
         $($module:ident {
-            $($name:ident: $request:ident => $owner:ident::$answer:ident,)*
+            $($name:ident: $request:ident => $owner:ident::$response:ident,)*
         })*
     ) => {
         #[tonic::async_trait]
         impl BlockDb for ClientService {
-            $(type $stream = ResponseStream<v1::$piece>;)*
+            $(type $stream = ResponseStream<v1::$message>;)*
 
             $($(
                 async fn $name(
                     &self,
                     request: Request<v1::$request>,
-                ) -> GrpcResult<$owner::$answer> {
+                ) -> GrpcResult<$owner::$response> {
                     $module::$name(self.accept_request(stringify!($name), request)?).await
                 }
             )*)*
@@ -85,17 +90,17 @@ macro_rules! service {
                 &self,
                 request: Request<Streaming<v1::InsertManyRequest>>,
             ) -> GrpcResult<Self::InsertManyStream> {
-                let is_forwarded = request.metadata().as_ref().contains_key(FORWARDED_FOR)
-                    || request.extensions().get::<Forwarded>().is_some();
+                let is_forwarded = request.metadata().as_ref().contains_key(X_FORWARDED_FOR_HEADER)
+                    || request.extensions().get::<ForwardedFor>().is_some();
                 let GrpcRequest { app, request, .. } = self.accept_request("insert_many", request)?;
                 import::insert_many(&app, is_forwarded, request).await
             }
 
             async fn feed(&self, request: Request<v1::FeedRequest>) -> GrpcResult<Self::FeedStream> {
-                let reads = request.metadata().get(READS);
-                let accepts_old = reads.is_some_and(|reads| reads == LOCAL);
+                let reads = request.metadata().get(READS_HEADER);
+                let allows_stale_reads = reads.is_some_and(|reads| reads == LOCAL_READS_VALUE);
                 let GrpcRequest { app, encoding, request } = self.accept_request("feed", request)?;
-                feed::feed(&app, encoding, accepts_old, request).await
+                feed::stream_feed(&app, encoding, allows_stale_reads, request).await
             }
         }
     };
@@ -141,7 +146,7 @@ service! {
         count: CountRequest => v1::CountResponse,
         changes: ChangesRequest => Self::ChangesStream,
     }
-    batched {
+    batched_calls {
         insert_each: InsertEachRequest => v1::InsertEachResponse,
         get_each: GetEachRequest => v1::GetEachResponse,
         prove_each: ProveEachRequest => v1::ProveEachResponse,

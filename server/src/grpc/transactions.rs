@@ -1,4 +1,5 @@
-//! Transactions, as a list of operations or over several calls. Each function handles the RPC of the same name.
+//! Transactions, as a list of operations or over several calls. Each function handles the RPC of the same
+//! name. An RPC whose name ends in `InParts` streams its response in several messages.
 
 use blockdb::api::remote::wire;
 use blockdb::hosting::limits::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
@@ -6,29 +7,29 @@ use blockdb::{Code, CommitInfo, Error, OperationList, OperationResult, Result};
 use blockdb_proto::{Message, v1};
 
 use crate::app::App;
-use crate::grpc::message_limits::{MessageBatcher, first_page, split_list};
+use crate::grpc::message_limits::{MessageBatcher, split_list, take_fitting_items};
 use crate::grpc::responses::{
     DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream, register_request_id, run_call,
-    run_in_parts, run_unqueued, stream_from_vec,
+    run_call_bypassing_queue, run_with_streamed_results, stream_from_vec,
 };
 
 pub async fn transact(
-    received: GrpcRequest<v1::TransactRequest>,
+    grpc_request: GrpcRequest<v1::TransactRequest>,
 ) -> GrpcResult<v1::TransactResponse> {
-    let GrpcRequest { app, encoding, request } = received;
+    let GrpcRequest { app, encoding, request } = grpc_request;
     run_call(&app, move |app| {
         let (response, results) = run_operations(app, encoding, request)?;
-        let results = in_one_message(results, "TransactInParts")?;
+        let results = collect_for_single_message(results, "TransactInParts")?;
         Ok(v1::TransactResponse { results, ..response })
     })
     .await
 }
 
 pub async fn transact_in_parts(
-    received: GrpcRequest<v1::TransactRequest>,
+    grpc_request: GrpcRequest<v1::TransactRequest>,
 ) -> GrpcResult<ResponseStream<v1::TransactResponse>> {
-    let GrpcRequest { app, encoding, request } = received;
-    run_in_parts(&app, move |app| {
+    let GrpcRequest { app, encoding, request } = grpc_request;
+    run_with_streamed_results(&app, move |app| {
         let (response, results) = run_operations(app, encoding, request)?;
         Ok(MessageBatcher::new(results).messages().map(move |results| {
             results.map(|results| v1::TransactResponse { results, ..response.clone() })
@@ -44,17 +45,22 @@ fn run_operations(
     encoding: DocumentEncoding,
     request: v1::TransactRequest,
 ) -> Result<(v1::TransactResponse, impl Iterator<Item = Result<v1::OperationResult>> + use<>)> {
+    // `holding_at_most` drops documents beyond this size from the results. `reload_document` reads them again.
     let list = OperationList::from_json(&request.operations)?.holding_at_most(RESPONSE_BYTES_MAX);
-    let options = wire::read_options(request.options);
+    let options = wire::decode_transaction_options(request.options);
+    // `request.request` is the optional id by which a repeated request is recognised and not executed again.
     let outcome = match register_request_id(app, request.request)? {
         Some(id) => app.db.run_once(&list, options, &id),
         None => app.db.run(&list, options),
     }?;
     let app = app.clone();
     let results = outcome.results.into_iter().map(move |result| -> Result<v1::OperationResult> {
+        // `Told` is the protobuf `oneof` with the result of one operation.
         use v1::operation_result::Result as Told;
         let encoded = match app.reload_document(result)? {
-            OperationResult::Written(written) => Told::Written(wire::written(written)),
+            OperationResult::Written(written) => {
+                Told::Written(wire::encode_written_record(written))
+            }
             OperationResult::Read(found) => Told::Read(v1::GetResponse {
                 record: found.map(|record| encoding.encode_record(record)),
                 left_out: Vec::new(),
@@ -69,11 +75,11 @@ fn run_operations(
 
 /// Collects the results of a transaction for a single message. If they exceed the limit of all messages, the error
 /// names the method `streaming_method`, which returns them.
-fn in_one_message<T: Message>(
+fn collect_for_single_message<T: Message>(
     results: impl Iterator<Item = Result<T>>,
     streaming_method: &str,
 ) -> Result<Vec<T>> {
-    let results = first_page(results, false).map_err(|error| match error.code() {
+    let results = take_fitting_items(results, false).map_err(|error| match error.code() {
         Code::TooLarge => Error::new(
             Code::TooLarge,
             format!(
@@ -86,12 +92,13 @@ fn in_one_message<T: Message>(
     results.map(|(results, _)| results)
 }
 
-pub async fn begin(received: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1::BeginResponse> {
-    let GrpcRequest { app, request, .. } = received;
+pub async fn begin(grpc_request: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1::BeginResponse> {
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
+        // `again` is the id of an earlier transaction that the client retries.
         let new_transaction = match request.again {
             Some(id) => app.transactions.restart(&id)?,
-            None => app.db.begin(wire::read_options(request.options))?,
+            None => app.db.begin(wire::decode_transaction_options(request.options))?,
         };
         let started_us = new_transaction.started_at().micros();
         let transaction = app.transactions.register(new_transaction)?;
@@ -100,21 +107,24 @@ pub async fn begin(received: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1::Be
     .await
 }
 
-pub async fn commit(received: GrpcRequest<v1::CommitRequest>) -> GrpcResult<v1::CommitResponse> {
-    let GrpcRequest { app, request, .. } = received;
-    run_unqueued(&app, move |app| {
+pub async fn commit(
+    grpc_request: GrpcRequest<v1::CommitRequest>,
+) -> GrpcResult<v1::CommitResponse> {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    run_call_bypassing_queue(&app, move |app| {
         let response = commit_transaction(app, &request)?;
-        let records = in_one_message(response.records.into_iter().map(Ok), "CommitInParts")?;
+        let records =
+            collect_for_single_message(response.records.into_iter().map(Ok), "CommitInParts")?;
         Ok(v1::CommitResponse { timestamp: response.timestamp, records })
     })
     .await
 }
 
 pub async fn commit_in_parts(
-    received: GrpcRequest<v1::CommitRequest>,
+    grpc_request: GrpcRequest<v1::CommitRequest>,
 ) -> GrpcResult<ResponseStream<v1::CommitResponse>> {
-    let GrpcRequest { app, request, .. } = received;
-    let parts = run_unqueued(&app, move |app| {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    let parts = run_call_bypassing_queue(&app, move |app| {
         let v1::CommitResponse { timestamp, records } = commit_transaction(app, &request)?;
         let part = |records: Vec<v1::Written>| v1::CommitResponse {
             timestamp: timestamp.clone(),
@@ -126,20 +136,20 @@ pub async fn commit_in_parts(
 }
 
 fn commit_transaction(app: &App, request: &v1::CommitRequest) -> Result<v1::CommitResponse> {
-    let committed = match request.without_records {
+    let commit_info = match request.without_records {
         true => CommitInfo {
             records: Vec::new(),
             ..app.transactions.commit_without_records(&request.transaction)?
         },
         false => app.transactions.commit(&request.transaction)?,
     };
-    let records = committed.records.into_iter().map(wire::written).collect();
-    Ok(v1::CommitResponse { timestamp: committed.timestamp, records })
+    let records = commit_info.records.into_iter().map(wire::encode_written_record).collect();
+    Ok(v1::CommitResponse { timestamp: commit_info.timestamp, records })
 }
 
-pub async fn rollback(received: GrpcRequest<v1::TransactionRequest>) -> GrpcResult<v1::Empty> {
-    let GrpcRequest { app, request, .. } = received;
-    run_unqueued(&app, move |app| {
+pub async fn rollback(grpc_request: GrpcRequest<v1::TransactionRequest>) -> GrpcResult<v1::Empty> {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    run_call_bypassing_queue(&app, move |app| {
         app.transactions.rollback(&request.transaction);
         Ok(v1::Empty {})
     })
@@ -147,9 +157,9 @@ pub async fn rollback(received: GrpcRequest<v1::TransactionRequest>) -> GrpcResu
 }
 
 pub async fn transaction_outcome(
-    received: GrpcRequest<v1::TransactionRequest>,
+    grpc_request: GrpcRequest<v1::TransactionRequest>,
 ) -> GrpcResult<v1::Outcome> {
-    let GrpcRequest { app, request, .. } = received;
+    let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let state = app.transactions.outcome(&request.transaction)?;
         Ok(v1::Outcome { state: state.to_owned() })

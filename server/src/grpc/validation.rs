@@ -11,8 +11,8 @@ use blockdb_proto::v1::feed_request::Scope;
 
 use crate::grpc::responses::ENCODING_HEADER;
 
-const REQUEST_IN_TRANSACTION: &str = "`request` cannot be used in a transaction; if a write gets no response, roll the transaction back and run it again";
-const AS_OF_IN_TRANSACTION: &str = "`as_of` cannot be used in a transaction";
+const REQUEST_ID_IN_TRANSACTION_MESSAGE: &str = "`request` cannot be used in a transaction; if a write gets no response, roll the transaction back and run it again";
+const AS_OF_IN_TRANSACTION_MESSAGE: &str = "`as_of` cannot be used in a transaction";
 
 /// Checks the metadata of a call. `method` is the name of its function.
 pub fn check_metadata(method: &str, metadata: &HeaderMap) -> Result<()> {
@@ -46,20 +46,20 @@ pub fn check_fields<T: Any>(method: &str, request: &T) -> Result<()> {
     }
     rules! {
         InsertRequest: it => {
-            refuse_if(it.transaction.is_some() && it.request.is_some(), REQUEST_IN_TRANSACTION)?;
+            refuse_if(it.transaction.is_some() && it.request.is_some(), REQUEST_ID_IN_TRANSACTION_MESSAGE)?;
         }
         PutRequest: it => {
-            refuse_if(it.transaction.is_some() && it.request.is_some(), REQUEST_IN_TRANSACTION)?;
+            refuse_if(it.transaction.is_some() && it.request.is_some(), REQUEST_ID_IN_TRANSACTION_MESSAGE)?;
         }
         GetRequest: it => {
-            let is_within = it.transaction.is_some();
-            refuse_if(is_within && it.as_of.is_some(), AS_OF_IN_TRANSACTION)?;
-            refuse_if(is_within && it.revision.is_some(), "`revision` cannot be used in a transaction")?;
-            refuse_if(!is_within && it.for_update, "`for_update` needs a `transaction` that holds the lock")?;
+            let is_in_transaction = it.transaction.is_some();
+            refuse_if(is_in_transaction && it.as_of.is_some(), AS_OF_IN_TRANSACTION_MESSAGE)?;
+            refuse_if(is_in_transaction && it.revision.is_some(), "`revision` cannot be used in a transaction")?;
+            refuse_if(!is_in_transaction && it.for_update, "`for_update` needs a `transaction` that holds the lock")?;
             check_position(it.as_of.as_ref())?;
         }
         ScanRequest: it => {
-            refuse_if(it.transaction.is_some() && it.as_of.is_some(), AS_OF_IN_TRANSACTION)?;
+            refuse_if(it.transaction.is_some() && it.as_of.is_some(), AS_OF_IN_TRANSACTION_MESSAGE)?;
             check_position(it.as_of.as_ref())?;
         }
         FindRequest: it => {
@@ -93,12 +93,14 @@ fn refuse_if(is_refused: bool, detail: &str) -> Result<()> {
 
 /// Refuses a position whose two forms differ, because only `record` is read.
 fn check_position(position: Option<&v1::Place>) -> Result<()> {
-    let Some(v1::Place { place: Some(plain), record: Some(record) }) = position else {
+    // A `v1::Place` is a position in a log: as a number or a time in `place`, and as a text in `record`.
+    let Some(v1::Place { place: Some(plain_position), record: Some(record) }) = position else {
         return Ok(());
     };
-    let record_position = wire::place(LogBound::parse(record)?).and_then(|position| position.place);
+    let record_position =
+        wire::encode_log_bound(LogBound::parse(record)?).and_then(|position| position.place);
     refuse_if(
-        record_position != Some(*plain),
+        record_position != Some(*plain_position),
         "`record` names another position than `seq` or `time_us`; use one",
     )
 }

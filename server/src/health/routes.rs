@@ -10,16 +10,16 @@ use axum::http::{Extensions, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use blockdb::hosting::access::{Needs, Permission};
+use blockdb::hosting::access::{AccessRequirement, Permission};
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use crate::context::{ServerContext, ServerPhase, ms};
+use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::health::metrics;
 use crate::health::monitor::{CheckResult, HealthReport};
 use crate::node::cluster::status_to_json;
 use crate::requests::access::Caller;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 use crate::tasks::spawn_blocking;
 
 /// Upper limit for the duration of one round of checks, even if a check hangs.
@@ -29,22 +29,22 @@ const ROUND_DURATION_MAX: Duration = Duration::from_secs(30);
 pub fn router(server: Arc<ServerContext>) -> Router {
     let scrape_lock = Arc::new(Mutex::new(()));
     Router::new()
-        .route("/health/live", get(live))
-        .route("/health/ready", get(ready))
-        .route("/health/cluster", get(cluster))
-        .route("/health/sources", get(sources))
+        .route("/health/live", get(serve_liveness))
+        .route("/health/ready", get(serve_readiness))
+        .route("/health/cluster", get(serve_cluster_status))
+        .route("/health/sources", get(serve_cdc_sources))
         .route("/metrics", get(move |server| scrape_metrics(server, scrape_lock)))
         .with_state(server)
 }
 
 /// Reports that the process responds.
-async fn live() -> Response {
+async fn serve_liveness() -> Response {
     ([(CACHE_CONTROL, "no-store")], Json(json!({ "status": "live" }))).into_response()
 }
 
 /// Reports whether the database can read and write, whether its log passed verification, and whether the disk has
 /// space. With `?exclude=disk_space`, low space does not decide the status.
-async fn ready(
+async fn serve_readiness(
     State(server): State<Arc<ServerContext>>,
     uri: Uri,
     extensions: Extensions,
@@ -56,8 +56,9 @@ async fn ready(
     if parameters.any(|parameter| parameter == "exclude=disk_space") {
         report.checks.remove("disk_space");
     }
+    // `at` is when the last round of checks ended.
     let age = report.at.elapsed();
-    if age > ms(server.config.load().health.interval_ms) + ROUND_DURATION_MAX {
+    if age > duration_from_ms(server.config.load().health.interval_ms) + ROUND_DURATION_MAX {
         report.add("monitor", failed_check(format!("the checks are {} s old", age.as_secs())));
     }
     if server.phase() > ServerPhase::Serving {
@@ -67,9 +68,10 @@ async fn ready(
         true => (StatusCode::OK, "ready"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
     };
-    let caller = extensions.get::<Caller>().map(|caller| &caller.guard.principal);
-    let is_operator = caller.is_some_and(|caller| caller.may_everywhere(Permission::Operate));
-    let body = match is_operator || !server.app.access.is_required() {
+    let principal = extensions.get::<Caller>().map(|caller| &caller.access_guard.principal);
+    let is_operator =
+        principal.is_some_and(|principal| principal.has_permission_everywhere(Permission::Operate));
+    let body = match is_operator || !server.app.authenticator.is_required() {
         true => json!({
             "status": status_text,
             "version": env!("CARGO_PKG_VERSION"),
@@ -86,7 +88,7 @@ async fn ready(
 }
 
 /// Reports the nodes and the problems of the cluster.
-async fn cluster(State(server): State<Arc<ServerContext>>) -> Response {
+async fn serve_cluster_status(State(server): State<Arc<ServerContext>>) -> Response {
     match &server.cluster {
         Some(cluster) => {
             let status = status_to_json(&cluster.status());
@@ -100,14 +102,14 @@ async fn cluster(State(server): State<Arc<ServerContext>>) -> Response {
 }
 
 /// Reports the followed databases to operators.
-async fn sources(
+async fn serve_cdc_sources(
     State(server): State<Arc<ServerContext>>,
     extensions: Extensions,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let app = server.app.for_request(&extensions)?;
     if let Some(caller) = app.caller.clone() {
-        let needs = Needs::One(Permission::Operate);
-        app.call_as_admin(move |_| caller.guard.check("sources", needs, None)).await?;
+        let requirement = AccessRequirement::Single(Permission::Operate);
+        app.call_as_admin(move |_| caller.access_guard.check("sources", requirement, None)).await?;
     }
     let body = json!({ "sources": Vec::from_iter(server.cdc_status.load().as_deref()) });
     Ok(([(CACHE_CONTROL, "no-store")], Json(body)).into_response())

@@ -9,8 +9,8 @@ use axum::body::{Body, BodyDataStream};
 use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
-use blockdb::api::group_insert::Insert;
-use blockdb::api::remote::status::error_of;
+use blockdb::api::group_insert::InsertWithRequestId;
+use blockdb::api::remote::status::error_from_grpc_status;
 use blockdb::document::mistake::explain;
 use blockdb::hosting::limits::PAGE_RECORDS_MAX;
 use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
@@ -21,13 +21,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::gzip::Gunzip;
-use super::response::{JSON, NDJSON, json, to_json_text};
+use super::response::{JSON, NDJSON, json_response, to_json_text};
 use super::route::{HttpResult, Route};
 use super::state::{BodyQuota, HttpState};
-use super::validation::{check_headers, read_query, unsupported_header};
+use super::validation::{check_headers, parse_query, unsupported_header_error};
 use crate::app::App;
-use crate::requests::middleware::{BodyIdleError, limits};
-use crate::requests::problem::{Problem, body_incomplete};
+use crate::requests::middleware::{BodyIdleError, request_limits};
+use crate::requests::problem::{HttpProblem, body_incomplete_error};
 
 /// The default page size.
 const PAGE_RECORDS_DEFAULT: u64 = 100;
@@ -44,14 +44,14 @@ pub struct HttpCall {
     /// Whether the method is HEAD. The handler must not write anything then.
     pub is_head: bool,
     /// Whether the method only reads (RFC 9110, section 9.2.1).
-    pub is_safe: bool,
+    pub is_safe_method: bool,
     /// The media type that the path asks for. It has priority over `Accept`.
-    pub format: Option<&'static str>,
+    pub forced_media_type: Option<&'static str>,
     /// The names and the decoded values of the path parameters.
-    path: Vec<(String, String)>,
+    path_params: Vec<(String, String)>,
     /// The names and the decoded values of the query parameters. Only the name of an array can
     /// occur several times.
-    query: Vec<(String, String)>,
+    query_params: Vec<(String, String)>,
     /// The request headers, which have passed `check_headers`.
     headers: HeaderMap,
     /// Never locked. The mutex only allows other threads to share the rest of the call, because a body cannot be
@@ -67,34 +67,36 @@ impl HttpCall {
         state: &HttpState,
         route: &Route,
         request: Request,
-    ) -> Result<HttpCall, Problem> {
+    ) -> Result<HttpCall, HttpProblem> {
         let (mut parts, body) = request.into_parts();
-        let mut path = Vec::new();
+        let mut path_params = Vec::new();
         if route.path.contains('{') {
             let params = RawPathParams::from_request_parts(&mut parts, &()).await;
             let params = params.map_err(|_| Error::invalid("the path is not UTF-8"))?;
-            path.extend(params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+            path_params
+                .extend(params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
         let app = state.app.for_request(&parts.extensions)?;
-        if let Some((_, name)) = path.iter().find(|(parameter, _)| parameter == "collection") {
-            app.count_for_collection(name);
+        if let Some((_, name)) = path_params.iter().find(|(parameter, _)| parameter == "collection")
+        {
+            app.attribute_request_to(name);
         }
         check_headers(route, &parts.headers)?;
-        let query = read_query(route, parts.uri.query().unwrap_or_default())?;
+        let query = parse_query(route, parts.uri.query().unwrap_or_default())?;
         let mut call = HttpCall {
-            format: route.format,
+            forced_media_type: route.forced_media_type,
             is_head: parts.method == Method::HEAD,
-            is_safe: parts.method.is_safe(),
-            path,
-            query,
+            is_safe_method: parts.method.is_safe(),
+            path_params,
+            query_params: query,
             headers: parts.headers,
             body: Mutex::new(Some(body)),
             body_quota: state.body_quota(&app),
             app,
         };
         if route.body.is_none() {
-            let first = call.chunks().next().await?;
-            if first.is_some() {
+            let first_chunk = call.take_body_chunks().next().await?;
+            if first_chunk.is_some() {
                 let detail = format!("{} {} takes no body", route.method, route.path);
                 return Err(Error::invalid(detail).into());
             }
@@ -109,7 +111,8 @@ impl HttpCall {
     ) -> Result<T> {
         let body_bytes = self.body_quota.bytes();
         let work = move |app: &App| {
-            supervision::begin_conversion(body_bytes)?;
+            // Parsing the body cannot be interrupted, so the supervisor of the call learns its size first.
+            supervision::begin_json_conversion(body_bytes)?;
             work(app)
         };
         self.app.call(work).await
@@ -120,16 +123,16 @@ impl HttpCall {
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> HttpResult {
-        Ok(json(self.run(move |app| to_json_text(&work(app)?)).await?))
+        Ok(json_response(self.run(move |app| to_json_text(&work(app)?)).await?))
     }
 
     /// Runs `work`, which reads or writes JSON of about `bytes` bytes. Large conversions run on another thread.
-    pub async fn convert<T: Send + 'static>(
+    pub async fn run_json_conversion<T: Send + 'static>(
         &self,
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        if bytes > NON_BLOCKING_BYTES_MAX { self.app.compute(work).await } else { work() }
+        if bytes > NON_BLOCKING_BYTES_MAX { self.app.run_cpu_bound(work).await } else { work() }
     }
 
     /// Reads one record of `collection` with `work`.
@@ -141,45 +144,45 @@ impl HttpCall {
         self.app.point_read(collection, work).await
     }
 
-    /// Inserts the record that `read` decodes.
+    /// Inserts the record that `decode` decodes.
     pub async fn insert(
         &self,
         collection: &str,
-        read: impl FnOnce() -> Result<Insert> + Send + 'static,
+        decode: impl FnOnce() -> Result<InsertWithRequestId> + Send + 'static,
     ) -> Result<Record> {
-        self.app.insert(collection.to_owned(), self.body_quota.bytes(), read).await
+        self.app.insert(collection.to_owned(), self.body_quota.bytes(), decode).await
     }
 
     /// Starts to count memory for another body of this caller.
-    pub fn body_quota(&self) -> BodyQuota {
+    pub fn new_body_quota(&self) -> BodyQuota {
         self.body_quota.for_next_body()
     }
 
     /// The path parameter `name`.
-    pub fn path(&self, name: &str) -> String {
-        let matching = self.path.iter().find(|(param_name, _)| param_name == name);
+    pub fn path_param(&self, name: &str) -> String {
+        let matching = self.path_params.iter().find(|(param_name, _)| param_name == name);
         matching.map(|(_, value)| value.clone()).unwrap_or_default()
     }
 
     /// The first value of a query parameter.
-    pub fn query(&self, name: &str) -> Option<String> {
+    pub fn query_param(&self, name: &str) -> Option<String> {
         self.query_values(name).next()
     }
 
     /// All values of a query parameter.
     pub fn query_values(&self, name: &str) -> impl Iterator<Item = String> {
-        let matching = self.query.iter().filter(move |(param_name, _)| param_name == name);
+        let matching = self.query_params.iter().filter(move |(param_name, _)| param_name == name);
         matching.map(|(_, value)| value.clone())
     }
 
     /// A query parameter that is a number.
-    pub fn number(&self, name: &str) -> Result<Option<u64>> {
-        self.query(name).map(|text| parse_number(name, &text)).transpose()
+    pub fn number_param(&self, name: &str) -> Result<Option<u64>> {
+        self.query_param(name).map(|text| parse_number(name, &text)).transpose()
     }
 
     /// A query parameter that is `true` or `false`. The default is false.
-    pub fn flag(&self, name: &str) -> Result<bool> {
-        match self.query(name).as_deref() {
+    pub fn bool_param(&self, name: &str) -> Result<bool> {
+        match self.query_param(name).as_deref() {
             None | Some("false") => Ok(false),
             Some("true") => Ok(true),
             Some(other) => Err(Error::invalid(format!("{name} must be true or false: {other:?}"))),
@@ -187,35 +190,38 @@ impl HttpCall {
     }
 
     /// A query parameter that is a position in a log.
-    pub fn position(&self, name: &str) -> Result<LogBound> {
-        LogBound::parse_given(self.query(name).as_deref())
+    pub fn position_param(&self, name: &str) -> Result<LogBound> {
+        // `parse_given` returns no bound if the parameter is missing.
+        LogBound::parse_given(self.query_param(name).as_deref())
     }
 
-    /// The position whose state the client wants to read. `LogBound::Open` without the parameters `as_of` and
-    /// `as_of_seq`.
+    /// The position whose state the client wants to read. Without the parameters `as_of` and `as_of_seq` it is
+    /// `LogBound::Open`, which means the present.
     pub fn as_of(&self) -> Result<LogBound> {
-        LogBound::moment(self.query("as_of").as_deref(), self.number("as_of_seq")?)
+        // `moment` parses whichever of the two is given, and refuses both at once.
+        LogBound::moment(self.query_param("as_of").as_deref(), self.number_param("as_of_seq")?)
     }
 
     /// A query parameter that is a filter.
-    pub fn filter(&self, name: &str) -> Result<Option<Object>> {
+    pub fn filter_param(&self, name: &str) -> Result<Option<Object>> {
         let read = |text: String| Document::from_json(&text)?.try_to_object();
-        self.query(name).map(read).transpose().map_err(|error| error.within(name))
+        // `within` puts the name in front of the message of the error.
+        self.query_param(name).map(read).transpose().map_err(|error| error.within(name))
     }
 
     /// The page size that the client asks for, or the default.
     pub fn page_limit(&self) -> Result<u64> {
-        page_limit(self.number("limit")?)
+        page_limit(self.number_param("limit")?)
     }
 
     /// The maximum number of lines in a streamed response. Refuses a cursor, because only pages have cursors.
-    pub fn line_limit(&self) -> Result<usize> {
-        line_limit(self.number("limit")?, self.query("cursor").as_deref())
+    pub fn ndjson_line_limit(&self) -> Result<usize> {
+        line_limit(self.number_param("limit")?, self.query_param("cursor").as_deref())
     }
 
     /// Returns an error if one of the parameters `names` is given. `reason` completes the message.
     pub fn refuse_params(&self, names: &[&str], reason: &str) -> Result<()> {
-        match names.iter().find(|name| self.query(name).is_some()) {
+        match names.iter().find(|name| self.query_param(name).is_some()) {
             Some(name) => Err(Error::invalid(format!("{name} {reason}"))),
             None => Ok(()),
         }
@@ -235,7 +241,7 @@ impl HttpCall {
 
     /// Whether the path asks for this media type, or else the client accepts it by name and does not prefer JSON.
     pub fn accepts(&self, media: &str) -> bool {
-        if let Some(format) = self.format {
+        if let Some(format) = self.forced_media_type {
             return format == media;
         }
         let accept_values =
@@ -261,6 +267,7 @@ impl HttpCall {
                 format!("an Idempotency-Key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters");
             return Err(Error::invalid(detail));
         }
+        // `named` derives the request slot from the caller and the key.
         let id = RequestId::named(self.app.caller_name(), name);
         Ok(Some(id.waiting_at_most_ms(DUPLICATE_WAIT_MS_MAX)))
     }
@@ -268,7 +275,7 @@ impl HttpCall {
     /// Refuses an `Idempotency-Key`, for routes that can obey it only with some bodies.
     pub fn refuse_idempotency_key(&self, advice: &str) -> Result<()> {
         match self.headers.contains_key(IDEMPOTENCY_KEY) {
-            true => Err(unsupported_header("idempotency-key", advice)),
+            true => Err(unsupported_header_error("idempotency-key", advice)),
             false => Ok(()),
         }
     }
@@ -280,15 +287,16 @@ impl HttpCall {
     }
 
     /// The JSON text of the body. Empty if there is no body.
-    pub async fn body_text(&mut self) -> Result<String, Problem> {
+    pub async fn body_text(&mut self) -> Result<String, HttpProblem> {
         // The other checks of these limits see the compressed size.
-        let limits = limits::current();
+        let limits = request_limits::current();
+        // `bodies_bytes_max` limits all request bodies in memory together.
         let total_bytes_max = u64::from(limits.bodies_bytes_max);
-        let bytes_max = total_bytes_max.min(limits.body_bytes());
+        let bytes_max = total_bytes_max.min(limits.effective_body_bytes_max());
         let declared_bytes = self.header(CONTENT_LENGTH)?.and_then(|length| length.parse().ok());
         check_length(declared_bytes.unwrap_or_default(), bytes_max)?;
         let media = self.media_type();
-        let mut chunks = self.chunks();
+        let mut chunks = self.take_body_chunks();
         let mut bytes = Vec::new();
         while let Some(chunk) = chunks.next().await? {
             if media != JSON {
@@ -299,35 +307,37 @@ impl HttpCall {
             bytes.extend_from_slice(&chunk);
         }
         let length = bytes.len();
-        let decode = move || blockdb::hosting::text::decode(&bytes).map(Cow::into_owned);
-        let text = self.convert(length, decode).await;
+        let decode = move || blockdb::hosting::text::decode_text(&bytes).map(Cow::into_owned);
+        let text = self.run_json_conversion(length, decode).await;
         let text =
             text.map_err(|error| Error::invalid(format!("the body is {}", error.detail())))?;
         Ok(text)
     }
 
     /// Parses the JSON text of the body.
-    pub async fn parse_body<T: DeserializeOwned + Send + 'static>(&mut self) -> Result<T, Problem> {
+    pub async fn parse_body<T: DeserializeOwned + Send + 'static>(
+        &mut self,
+    ) -> Result<T, HttpProblem> {
         let text = self.body_text().await?;
-        Ok(self.convert(text.len(), move || parse(&text)).await?)
+        Ok(self.run_json_conversion(text.len(), move || parse_json_body(&text)).await?)
     }
 
     /// Parses the JSON text of the body as an object of a document.
-    pub async fn body_object(&mut self) -> Result<Object, Problem> {
+    pub async fn body_object(&mut self) -> Result<Object, HttpProblem> {
         let text = self.body_text().await?;
         let length = text.len();
         let read = move || Document::from_json(&text)?.try_to_object();
-        Ok(self.convert(length, read).await?)
+        Ok(self.run_json_conversion(length, read).await?)
     }
 
     /// The body in chunks. A second call returns none.
-    pub fn chunks(&mut self) -> BodyChunks {
+    pub fn take_body_chunks(&mut self) -> BodyChunks {
         let coding = self.headers.get(CONTENT_ENCODING).cloned();
         let coding = coding.map(|coding| String::from_utf8_lossy(coding.as_bytes()).into_owned());
         let body = self.body.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         BodyChunks {
             stream: body.unwrap_or_default().into_data_stream().fuse(),
-            coding,
+            content_encoding: coding,
             gunzip: None,
         }
     }
@@ -347,7 +357,7 @@ pub fn header_list(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Stri
 pub struct BodyChunks {
     stream: Fuse<BodyDataStream>,
     /// The compression of the body.
-    coding: Option<String>,
+    content_encoding: Option<String>,
     /// Exists from the first compressed byte to the last.
     gunzip: Option<Box<Gunzip>>,
 }
@@ -355,7 +365,7 @@ pub struct BodyChunks {
 impl BodyChunks {
     /// The next chunk, which is never empty, or `None` at the end. Fails with the status 408 if the client sends
     /// nothing for `limits.idle_ms`, which `requests` enforces for all bodies.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, HttpProblem> {
         while let Some(chunk) = self.advance().await? {
             if !chunk.is_empty() {
                 return Ok(Some(chunk));
@@ -365,24 +375,24 @@ impl BodyChunks {
     }
 
     /// Receives or decompresses some bytes. The result can be empty.
-    async fn advance(&mut self) -> Result<Option<Bytes>, Problem> {
+    async fn advance(&mut self) -> Result<Option<Bytes>, HttpProblem> {
         if let Some(gunzip) = self.gunzip.as_mut().filter(|gunzip| !gunzip.input.is_empty()) {
             // One received chunk can grow to a thousand times its size.
             tokio::task::coop::consume_budget().await;
-            return Ok(Some(gunzip.decompress_chunk().map_err(body_incomplete)?));
+            return Ok(Some(gunzip.decompress_chunk().map_err(body_incomplete_error)?));
         }
         let Some(chunk) = self.stream.next().await else {
             let rest = self.gunzip.take().map(|gunzip| gunzip.finish());
-            return Ok(rest.transpose().map_err(body_incomplete)?);
+            return Ok(rest.transpose().map_err(body_incomplete_error)?);
         };
         let chunk = chunk.map_err(|error| truncated_body_error(&error))?;
-        match self.coding.as_deref().filter(|_| !chunk.is_empty()) {
+        match self.content_encoding.as_deref().filter(|_| !chunk.is_empty()) {
             None => Ok(Some(chunk)),
             Some("gzip") => {
                 self.gunzip.get_or_insert_with(|| Box::new(Gunzip::new())).input = chunk;
                 Ok(Some(Bytes::new()))
             }
-            Some(coding) => Err(unsupported_media(format!(
+            Some(coding) => Err(unsupported_media_error(format!(
                 "unsupported compression {coding:?} of the body; use gzip"
             ))),
         }
@@ -390,33 +400,33 @@ impl BodyChunks {
 }
 
 /// The error for a body that ended too early: because of the server's timeout, its end, or a lost connection.
-fn truncated_body_error(error: &axum::Error) -> Problem {
+fn truncated_body_error(error: &axum::Error) -> HttpProblem {
     let causes = || std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
     if let Some(status) = causes().find_map(|cause| cause.downcast_ref::<tonic::Status>()) {
-        return error_of(status).into();
+        return error_from_grpc_status(status).into();
     }
     match causes().any(|cause| cause.is::<BodyIdleError>()) {
         true => {
-            let idle_ms = limits::current().idle_ms;
+            let idle_ms = request_limits::current().idle_ms;
             let detail = format!("the client sent nothing of the body for {idle_ms} ms");
             let error = Error::new(Code::Timeout, detail);
-            Problem::new(StatusCode::REQUEST_TIMEOUT, error)
+            HttpProblem::new(StatusCode::REQUEST_TIMEOUT, error)
         }
-        false => body_incomplete(error).into(),
+        false => body_incomplete_error(error).into(),
     }
 }
 
 /// The error for a body with a media type that the route does not accept.
-pub fn media_type_error(actual: &str, accepted: &[&str]) -> Problem {
+pub fn media_type_error(actual: &str, accepted: &[&str]) -> HttpProblem {
     let accepted = accepted.join(" or ");
-    unsupported_media(match actual {
+    unsupported_media_error(match actual {
         "" => format!("the header Content-Type is missing; use {accepted}"),
         actual => format!("unsupported Content-Type {actual}; use {accepted}"),
     })
 }
 
-fn unsupported_media(detail: String) -> Problem {
-    Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, Error::invalid(detail))
+fn unsupported_media_error(detail: String) -> HttpProblem {
+    HttpProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, Error::invalid(detail))
 }
 
 /// Checks the page size that a client asks for, or returns the default.
@@ -431,7 +441,7 @@ pub fn page_limit(requested: Option<u64>) -> Result<u64> {
 }
 
 /// Parses a JSON text of a client.
-pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
+pub fn parse_json_body<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
     serde_json::from_str(text).map_err(|error| {
         Error::invalid(format!("invalid JSON body: {}", explain(text.as_bytes(), &error)))
     })
@@ -485,8 +495,8 @@ mod tests {
     #[test]
     fn numbers_are_digits_alone() {
         assert_eq!(parse_number("n", "18446744073709551615").unwrap(), u64::MAX);
-        for wrong in ["", "+1", "-1", "1.0", "18446744073709551616", "ten"] {
-            assert!(parse_number("n", wrong).is_err(), "{wrong}");
+        for invalid_text in ["", "+1", "-1", "1.0", "18446744073709551616", "ten"] {
+            assert!(parse_number("n", invalid_text).is_err(), "{invalid_text}");
         }
     }
 

@@ -14,7 +14,7 @@ const SUPPORTED_CODINGS: HeaderValue = HeaderValue::from_static("gzip, identity"
 pub async fn normalize(mut request: Request, next: Next) -> Response {
     let is_head = *request.method() == Method::HEAD;
     let headers = request.headers_mut();
-    if let Some(coding) = coding_of(headers) {
+    if let Some(coding) = normalized_content_encoding(headers) {
         match coding.as_str() {
             "identity" | "" => drop(headers.remove(CONTENT_ENCODING)),
             // Unknown codings are refused when the body is read.
@@ -40,7 +40,7 @@ pub async fn normalize(mut request: Request, next: Next) -> Response {
 }
 
 /// The coding of the body in lower case, by its usual name.
-fn coding_of(headers: &HeaderMap) -> Option<String> {
+fn normalized_content_encoding(headers: &HeaderMap) -> Option<String> {
     let coding = headers.get(CONTENT_ENCODING)?.to_str().ok()?.trim().to_ascii_lowercase();
     Some(if coding == "x-gzip" { "gzip".to_owned() } else { coding })
 }
@@ -50,7 +50,7 @@ fn refuses_identity(headers: &HeaderMap) -> bool {
     let texts = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     let mut ranges = texts.flat_map(|text| text.split(',')).map(super::call::parse_accept_range);
     let is_refused =
-        |name: &str, (range, is_refused): &(String, f32)| range == name && *is_refused == 0.0;
+        |name: &str, (range, quality): &(String, f32)| range == name && *quality == 0.0;
     ranges.any(|range| is_refused("identity", &range) || is_refused("*", &range))
 }
 

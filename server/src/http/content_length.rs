@@ -13,10 +13,10 @@ use bytes::Bytes;
 use tokio_stream::StreamExt;
 
 use super::response::EVENT_STREAM;
-use super::spool::Spool;
+use super::spool::SpooledText;
 use super::stream::{self, BUFFERED_BYTES_MAX};
 use crate::app::App;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 use crate::requests::stream::ChunkSender;
 
 /// The response waits in a file, which must not fill the disk of the database.
@@ -24,7 +24,7 @@ const SPOOL_BYTES_MAX: u64 = 512 << 20;
 
 /// Whether the response will cross a connection of HTTP/1.0 on which a truncation is not noticed. In `Via`, each proxy
 /// names the version in which it has received the request (RFC 9110, section 7.6.3).
-pub fn needs_length(request: &Request<Body>, has_tls: impl FnOnce() -> bool) -> bool {
+pub fn needs_content_length(request: &Request<Body>, has_tls: impl FnOnce() -> bool) -> bool {
     let lines = request.headers().get_all(VIA).iter().filter_map(|line| line.to_str().ok());
     let mut proxies = lines.flat_map(|line| line.split(','));
     (request.version() == Version::HTTP_10 && has_tls())
@@ -32,19 +32,21 @@ pub fn needs_length(request: &Request<Body>, has_tls: impl FnOnce() -> bool) -> 
 }
 
 /// Returns `response` with a length. Events keep their form, because they have no end.
-pub async fn with_length(app: &App, response: Response) -> Response {
-    let has_events =
+pub async fn with_content_length(app: &App, response: Response) -> Response {
+    let is_event_stream =
         response.headers().get(CONTENT_TYPE).is_some_and(|media| media == EVENT_STREAM);
-    if has_events || response.body().size_hint().exact().is_some() {
+    if is_event_stream || response.body().size_hint().exact().is_some() {
         return response;
     }
-    spool_response(app, response).await.unwrap_or_else(|error| Problem::from(error).into_response())
+    spool_response(app, response)
+        .await
+        .unwrap_or_else(|error| HttpProblem::from(error).into_response())
 }
 
 async fn spool_response(app: &App, response: Response) -> Result<Response> {
-    let (mut head, body) = response.into_parts();
+    let (mut parts, body) = response.into_parts();
     let mut chunks = body.into_data_stream();
-    let mut spool = Spool::for_stream(&app.engine);
+    let mut spool = SpooledText::without_memory_buffer(&app.unchecked_engine);
     let mut buffer = Vec::new();
     let mut length = 0;
     while let Some(chunk) = chunks.next().await {
@@ -63,17 +65,21 @@ async fn spool_response(app: &App, response: Response) -> Result<Response> {
         buffer.extend_from_slice(&chunk);
         if buffer.len() >= BUFFERED_BYTES_MAX {
             let full_buffer = std::mem::take(&mut buffer);
-            spool = app.compute(move || spool.push(full_buffer).map(|()| spool)).await?;
+            spool = app.run_cpu_bound(move || spool.push(full_buffer).map(|()| spool)).await?;
         }
     }
-    head.headers.insert(CONTENT_LENGTH, length.into());
+    parts.headers.insert(CONTENT_LENGTH, length.into());
     if buffer.len() as u64 == length {
-        return Ok(Response::from_parts(head, Body::from(buffer)));
+        return Ok(Response::from_parts(parts, Body::from(buffer)));
     }
     let send = move |_: &App, sender: &ChunkSender<Bytes>| {
         spool.push(buffer)?;
-        spool.into_chunks()?.try_for_each(|piece| sender.blocking_send(piece?.into()))
+        spool.into_chunks()?.try_for_each(|file_chunk| sender.blocking_send(file_chunk?.into()))
     };
     let permit = app.acquire_stream_permit().await?;
-    Ok(Response::from_parts(head, stream::body(app.stream_with_permit(permit, true, send))))
+    Ok(Response::from_parts(
+        parts,
+        // `true` cancels `send` if the client disconnects.
+        stream::body_from_chunks(app.stream_with_permit(permit, true, send)),
+    ))
 }

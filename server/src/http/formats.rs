@@ -6,15 +6,15 @@
 
 use super::response::{CSV, EVENT_STREAM, JSON, NDJSON};
 use super::route::{ResponseSpec, Route};
-use super::schema::{binary, reference, size};
+use super::schema::{binary_schema, schema_ref, size_schema};
 
 /// A further format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseFormat {
     /// One JSON text per line, without pages.
-    Lines,
+    Ndjson,
     /// Server-sent events, without an end.
-    Events,
+    EventStream,
     /// A table for spreadsheets.
     #[cfg_attr(not(feature = "console"), expect(dead_code))]
     Csv,
@@ -31,7 +31,7 @@ pub struct RouteVariant {
 }
 
 /// Returns `route` and the routes of its variants.
-pub fn with_variants(route: Route) -> Vec<Route> {
+pub fn route_and_variants(route: Route) -> Vec<Route> {
     let mut routes: Vec<Route> =
         route.variants.iter().map(|variant| variant.derive_route(route.clone())).collect();
     routes.insert(0, route);
@@ -40,30 +40,30 @@ pub fn with_variants(route: Route) -> Vec<Route> {
 
 impl RouteVariant {
     fn derive_route(self, mut route: Route) -> Route {
-        let (extension, media, schema, description) = match self.format {
-            ResponseFormat::Lines => {
+        let (extension, media_type, schema, description) = match self.format {
+            ResponseFormat::Ndjson => {
                 remove_params(&mut route, &["cursor", "receipt", "Last-Event-ID"]);
-                ("ndjson", NDJSON, binary(), "The response is a stream of JSON lines.")
+                ("ndjson", NDJSON, binary_schema(), "The response is a stream of JSON lines.")
             }
-            ResponseFormat::Events => {
+            ResponseFormat::EventStream => {
                 remove_params(&mut route, &["cursor", "limit", "until"]);
                 (
                     "sse",
                     EVENT_STREAM,
-                    binary(),
+                    binary_schema(),
                     "The response is an endless stream of server-sent events.",
                 )
             }
             ResponseFormat::Csv => {
                 remove_params(&mut route, &["format"]);
-                ("csv", CSV, binary(), "The response is a table in CSV.")
+                ("csv", CSV, binary_schema(), "The response is a table in CSV.")
             }
-            ResponseFormat::Json(name) => ("json", JSON, reference(name), "The response is JSON."),
+            ResponseFormat::Json(name) => ("json", JSON, schema_ref(name), "The response is JSON."),
         };
         for param in &mut route.params {
             param.is_deprecated = false;
             if param.name == "limit" {
-                param.schema = size();
+                param.schema = size_schema();
                 param.description = "Maximum number of lines. There is no default.".into();
             }
         }
@@ -74,9 +74,9 @@ impl RouteVariant {
             responses: vec![ResponseSpec {
                 status: 200,
                 description: description.into(),
-                media: vec![(media, schema)],
+                media_types: vec![(media_type, schema)],
             }],
-            format: Some(media),
+            forced_media_type: Some(media_type),
             variants: Vec::new(),
             ..route
         }

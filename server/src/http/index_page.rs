@@ -5,7 +5,7 @@ use blockdb::Code;
 
 use super::openapi::path_template;
 use super::route::Route;
-use crate::requests::problem::title;
+use crate::requests::problem::problem_title;
 
 const HTML_HEAD: &str = r#"<!doctype html>
 <html lang="en">
@@ -46,9 +46,9 @@ pub fn render(routes: &[Route]) -> String {
             let description = escape_html(&param.description);
             page += &format!("<tr><td><code>{name}</code><td>{description}");
         }
-        for reply in &route.responses {
-            let status = reply.status;
-            let description = escape_html(&reply.description);
+        for response in &route.responses {
+            let status = response.status;
+            let description = escape_html(&response.description);
             page += &format!("<tr><td>{status}<td>{description}");
         }
         page.push_str("</table></details>\n");
@@ -57,7 +57,7 @@ pub fn render(routes: &[Route]) -> String {
     for code in Code::ALL.iter().filter(|code| code.http_status() > 0) {
         let status = code.http_status();
         let retry_hint = if code.retryable() { "try again" } else { "" };
-        let title = title(*code);
+        let title = problem_title(*code);
         page += &format!("<tr id=\"{code}\"><td>{status}<td><code>{code}</code>");
         page += &format!("<td>{title}<td>{retry_hint}\n");
     }

@@ -36,7 +36,7 @@ mod state;
 mod stream;
 mod validation;
 
-pub(crate) use routes::warnings::WARNINGS_HEADER;
+pub(crate) use routes::warning_header::WARNINGS_HEADER;
 
 use std::sync::Arc;
 
@@ -52,11 +52,11 @@ use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
 
 use crate::app::App;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 
 use self::call::HttpCall;
-pub(crate) use self::content_length::{needs_length, with_length};
-use self::response::OCTETS;
+pub(crate) use self::content_length::{needs_content_length, with_content_length};
+use self::response::OCTET_STREAM;
 use self::route::Route;
 use self::state::HttpState;
 
@@ -70,7 +70,7 @@ pub fn router(app: App) -> Router {
     let mut router = Router::new()
         .route(
             "/openapi.json",
-            get(static_handler(json_type, openapi::document(&routes).to_string())),
+            get(static_handler(json_type, openapi::build_document(&routes).to_string())),
         )
         .route("/", get(static_handler(page_type, index_page::render(&routes))));
     #[cfg(feature = "console")]
@@ -78,8 +78,8 @@ pub fn router(app: App) -> Router {
         router = router.merge(console::router());
     }
     for route in routes {
-        let filter = MethodFilter::try_from(route.method.clone());
-        let filter = filter.expect("routes have methods that the router knows");
+        let method_filter = MethodFilter::try_from(route.method.clone());
+        let filter = method_filter.expect("routes have methods that the router knows");
         let path = route.path.clone();
         let route = Arc::new(route);
         let state = state.clone();
@@ -87,14 +87,16 @@ pub fn router(app: App) -> Router {
         router = router.route(&path, on(filter, serve));
     }
     // Hashes do not compress, so binary responses are compressed only if they are marked, as bundles of leaves are.
-    let is_bundle = |_: StatusCode, _: Version, _: &HeaderMap, extensions: &Extensions| {
-        extensions.get::<Compressible>().is_some()
-    };
-    let is_text = NotForContentType::const_new(OCTETS);
-    let should_compress = DefaultPredicate::new().and(Either(is_text, is_bundle));
+    let is_marked_compressible =
+        |_: StatusCode, _: Version, _: &HeaderMap, extensions: &Extensions| {
+            extensions.get::<Compressible>().is_some()
+        };
+    let is_not_binary = NotForContentType::const_new(OCTET_STREAM);
+    let should_compress =
+        DefaultPredicate::new().and(EitherPredicate(is_not_binary, is_marked_compressible));
     let router = router
-        .fallback(unknown_route)
-        .method_not_allowed_fallback(wrong_method)
+        .fallback(handle_unknown_route)
+        .method_not_allowed_fallback(handle_wrong_method)
         .layer(CompressionLayer::new().compress_when(should_compress))
         .layer(axum::middleware::from_fn(routes::etags::etag_middleware))
         .layer(axum::middleware::from_fn(content_encoding::normalize));
@@ -110,16 +112,16 @@ pub struct Compressible;
 
 /// True if one of two predicates is true.
 #[derive(Clone, Copy, Debug)]
-struct Either<A, B>(A, B);
+struct EitherPredicate<A, B>(A, B);
 
-impl<A: Predicate, B: Predicate> Predicate for Either<A, B> {
+impl<A: Predicate, B: Predicate> Predicate for EitherPredicate<A, B> {
     fn should_compress<T: HttpBody>(&self, response: &axum::http::Response<T>) -> bool {
         self.0.should_compress(response) || self.1.should_compress(response)
     }
 }
 
 /// Removes a slash from the end of a path, because the path means the same without it.
-pub fn trim_slash(uri: &mut Uri) {
+pub fn trim_trailing_slash(uri: &mut Uri) {
     let Some(path) = uri.path().strip_suffix('/').filter(|path| !path.is_empty()) else { return };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     // This cannot fail, because the path was valid with the slash.
@@ -134,7 +136,7 @@ async fn serve(route: Arc<Route>, state: Arc<HttpState>, request: Request) -> Re
         Ok(call) => (route.handler)(call).await,
         Err(problem) => Err(problem),
     };
-    let mut response = result.unwrap_or_else(Problem::into_response);
+    let mut response = result.unwrap_or_else(HttpProblem::into_response);
     // Collections change, so caches must check for a new version, unless the handler has set another rule.
     let headers = response.headers_mut();
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
@@ -143,24 +145,24 @@ async fn serve(route: Arc<Route>, state: Arc<HttpState>, request: Request) -> Re
 
 /// A handler that returns a constant text.
 fn static_handler(
-    media: HeaderValue,
+    media_type: HeaderValue,
     text: String,
 ) -> impl Fn() -> std::future::Ready<Response> + Clone + Send + Sync + 'static {
     let text = bytes::Bytes::from(text);
-    move || std::future::ready(([(CONTENT_TYPE, media.clone())], text.clone()).into_response())
+    move || std::future::ready(([(CONTENT_TYPE, media_type.clone())], text.clone()).into_response())
 }
 
-async fn unknown_route(request: Request) -> Problem {
+async fn handle_unknown_route(request: Request) -> HttpProblem {
     let path = request.uri().path();
     let detail = format!("there is no route {path}; /openapi.json lists all routes");
     Error::new(Code::NotFound, detail).into()
 }
 
-async fn wrong_method(request: Request) -> Problem {
+async fn handle_wrong_method(request: Request) -> HttpProblem {
     let method = request.method();
     let path = request.uri().path();
     let detail = format!("{path} does not support {method}; the header Allow lists its methods");
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, Error::new(Code::Unsupported, detail))
+    HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, Error::new(Code::Unsupported, detail))
 }
 
 #[cfg(test)]
@@ -188,9 +190,10 @@ mod tests {
     fn every_link_names_an_existing_operation_and_one_of_its_parameters() {
         let routes = routes::all();
         for link in routes.iter().flat_map(|route| &route.links) {
-            let other = routes.iter().find(|route| route.name == link.operation);
-            let other = other.unwrap_or_else(|| panic!("there is no {}", link.operation));
-            assert!(openapi::path_params(&other.path).any(|name| name == link.param));
+            let linked_route = routes.iter().find(|route| route.name == link.operation);
+            let linked_route =
+                linked_route.unwrap_or_else(|| panic!("there is no {}", link.operation));
+            assert!(openapi::path_params(&linked_route.path).any(|name| name == link.param));
         }
     }
 

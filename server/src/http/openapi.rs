@@ -24,14 +24,15 @@ const CONNECTION_ERRORS: [(u16, &str, &str); 2] = [
 ];
 
 /// Builds the document.
-pub fn document(routes: &[Route]) -> Value {
+pub fn build_document(routes: &[Route]) -> Value {
     let mut paths = Map::new();
-    let mut problems = Map::new();
+    let mut error_responses = Map::new();
     let mut schemas = schema::components();
     for route in routes {
         let route = &with_named_results(route.clone(), &mut schemas);
         let methods = paths.entry(path_template(&route.path)).or_insert_with(|| json!({}));
-        methods[route.method.as_str().to_lowercase()] = operation(route, &mut problems);
+        methods[route.method.as_str().to_lowercase()] =
+            describe_operation(route, &mut error_responses);
     }
     // Otherwise Go reads the integers of documents as floats, which have only 53 bits.
     schemas["Document"]["x-go-type"] = json!("json.RawMessage");
@@ -52,7 +53,7 @@ pub fn document(routes: &[Route]) -> Value {
         "paths": paths,
         "components": {
             "schemas": schemas,
-            "responses": problems,
+            "responses": error_responses,
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     })
@@ -63,10 +64,11 @@ pub fn document(routes: &[Route]) -> Value {
 fn with_named_results(mut route: Route, schemas: &mut Value) -> Route {
     let (first, rest) = route.name.split_at(1);
     let name = format!("{}{rest}Result", first.to_uppercase());
-    for (media, schema) in route.responses.iter_mut().flat_map(|reply| &mut reply.media) {
+    for (media, schema) in route.responses.iter_mut().flat_map(|response| &mut response.media_types)
+    {
         if *media == JSON && schema.get("$ref").is_none() {
             assert!(schemas.get(&name).is_none(), "two schemas have the name {name}");
-            schemas[&name] = std::mem::replace(schema, schema::reference(&name));
+            schemas[&name] = std::mem::replace(schema, schema::schema_ref(&name));
         }
     }
     route
@@ -85,10 +87,10 @@ pub fn path_params(path: &str) -> impl Iterator<Item = &str> {
         .map(|name| name.trim_start_matches('*'))
 }
 
-/// Describes one method of a path. Adds its error responses to `problems`, which all routes share.
-fn operation(route: &Route, problems: &mut Map<String, Value>) -> Value {
+/// Describes one method of a path. Adds its error responses to `error_responses`, which all routes share.
+fn describe_operation(route: &Route, error_responses: &mut Map<String, Value>) -> Value {
     let path_parameters = path_params(&route.path).map(|name| {
-        json!({ "name": name, "in": "path", "required": true, "schema": make_portable(schema::path_param(name)) })
+        json!({ "name": name, "in": "path", "required": true, "schema": make_portable(schema::path_param_schema(name)) })
     });
     let other_parameters = route.params.iter().map(|param| {
         let location = match param.location {
@@ -111,39 +113,38 @@ fn operation(route: &Route, problems: &mut Map<String, Value>) -> Value {
         "operationId": route.name,
         "summary": route.summary,
         "parameters": path_parameters.chain(other_parameters).collect::<Vec<_>>(),
-        "responses": responses(route, problems),
+        "responses": describe_responses(route, error_responses),
     });
     if let Some(body) = &route.body {
-        operation["requestBody"] =
-            json!({ "required": !body.optional, "content": content(&body.media) });
+        operation["requestBody"] = json!({ "required": !body.is_optional, "content": describe_content(&body.media_types) });
     }
     operation
 }
 
-fn responses(route: &Route, problems: &mut Map<String, Value>) -> Value {
+fn describe_responses(route: &Route, error_responses: &mut Map<String, Value>) -> Value {
     let mut responses = Map::new();
-    for ResponseSpec { status, description, media } in &route.responses {
-        let mut reply = json!({ "description": description });
+    for ResponseSpec { status, description, media_types: media } in &route.responses {
+        let mut response = json!({ "description": description });
         if !media.is_empty() {
-            reply["content"] = content(media);
+            response["content"] = describe_content(media);
         }
         if route.has_etag {
             let description = "Identifies the revision in If-Match and If-None-Match.";
-            reply["headers"] =
-                json!({ "ETag": { "description": description, "schema": schema::text() } });
+            response["headers"] =
+                json!({ "ETag": { "description": description, "schema": schema::text_schema() } });
         }
         if *status == 201 && !route.links.is_empty() {
-            reply["links"] = links(route);
+            response["links"] = describe_links(route);
         }
-        responses.insert(status.to_string(), reply);
+        responses.insert(status.to_string(), response);
     }
-    let mut add_shared_response = |status: u16, name: String, reply: Value| {
+    let mut add_shared_response = |status: u16, name: String, response: Value| {
         let reference = json!({ "$ref": format!("#/components/responses/{name}") });
         responses.insert(status.to_string(), reference);
-        problems.insert(name, reply);
+        error_responses.insert(name, response);
     };
     let problem = |description: &str| {
-        let content = content(&[(PROBLEM_JSON, schema::reference("Problem"))]);
+        let content = describe_content(&[(PROBLEM_JSON, schema::schema_ref("Problem"))]);
         json!({ "description": description, "content": content })
     };
     for (status, codes) in codes_by_status(&route.errors) {
@@ -158,7 +159,8 @@ fn responses(route: &Route, problems: &mut Map<String, Value>) -> Value {
     Value::Object(responses)
 }
 
-fn links(route: &Route) -> Value {
+fn describe_links(route: &Route) -> Value {
+    // A link names an operation that takes a `field` of this response as its parameter `param`.
     let links = route.links.iter().map(|link| {
         let field = format!("$response.body#/{}", link.field);
         let parameters = json!({ link.param: field });
@@ -177,7 +179,7 @@ fn codes_by_status(codes: &[Code]) -> BTreeMap<u16, Vec<&'static str>> {
     grouped
 }
 
-fn content(media: &[(&'static str, Value)]) -> Value {
+fn describe_content(media: &[(&'static str, Value)]) -> Value {
     let media = media.iter().map(|(name, schema)| {
         let name = name.split(';').next().unwrap_or(name);
         (name.to_owned(), json!({ "schema": make_portable(schema.clone()) }))

@@ -14,13 +14,13 @@ use axum::http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use blockdb::api::catalogue::{OperationTarget, needs};
+use blockdb::api::catalogue::{OperationTarget, required_permissions};
 use blockdb::hosting::access::Permission;
-use blockdb::hosting::collections::validate_name;
+use blockdb::hosting::collections::validate_collection_name;
 use blockdb::hosting::supervision;
 use blockdb::{Code, Error, Result};
-use blockdb_otlp::framing::{self, Compression, HEADER_BYTES};
-use blockdb_otlp::trace::{TRACE_ID, TRACE_INDEX};
+use blockdb_otlp::framing::{self, Compression, GRPC_HEADER_BYTES};
+use blockdb_otlp::trace::{TRACE_ID_FIELD, TRACE_INDEX_NAME};
 use blockdb_otlp::{Encoding, IngestOutcome, OtlpBatch, Signal};
 use bytes::Bytes;
 use http_body::Frame;
@@ -30,9 +30,9 @@ use tokio_stream::StreamExt;
 use super::state::HttpState;
 use crate::app::App;
 use crate::config::Limits;
-use crate::requests::middleware::{Protocol, error_response, limits};
-use crate::requests::otlp::{COLLECTION_HEADER, OtlpExport, PATHS, collection_of};
-use crate::requests::problem::Problem;
+use crate::requests::middleware::{Protocol, error_response, request_limits};
+use crate::requests::otlp::{COLLECTION_HEADER, OtlpExport, SIGNAL_PATHS, collection_of};
+use crate::requests::problem::HttpProblem;
 
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
@@ -44,7 +44,7 @@ const REFUSAL_MESSAGE: &str = "a request of OpenTelemetry was refused";
 
 /// The routes of both protocols.
 pub fn router(state: &Arc<HttpState>) -> Router {
-    PATHS.into_iter().fold(Router::new(), |router, (path, _)| {
+    SIGNAL_PATHS.into_iter().fold(Router::new(), |router, (path, _)| {
         let state = state.clone();
         router.route(path, any(move |request| handle_export(state.clone(), request)))
     })
@@ -59,12 +59,12 @@ async fn handle_export(state: Arc<HttpState>, request: Request) -> Response {
         }
     });
     let mut response = match (format, export.protocol) {
-        (Ok(format), protocol) => match receive(&state, format, request).await {
-            Ok(stored) => format.success_response(&stored),
+        (Ok(format), protocol) => match ingest_request(&state, format, request).await {
+            Ok(outcome) => format.success_response(&outcome),
             Err(error) => error_response(protocol, &error),
         },
         (Err((status, error)), Protocol::Http) => {
-            ([(ALLOW, "POST")], Problem::new(status, error)).into_response()
+            ([(ALLOW, "POST")], HttpProblem::new(status, error)).into_response()
         }
         (Err((_, error)), Protocol::Grpc) => error_response(Protocol::Grpc, &error),
     };
@@ -83,7 +83,7 @@ struct ExportFormat {
     protocol: Protocol,
     encoding: Encoding,
     compression: Option<Compression>,
-    keeps_repeats: bool,
+    keeps_duplicates: bool,
 }
 
 impl ExportFormat {
@@ -121,7 +121,7 @@ impl ExportFormat {
             let detail = format!("unsupported compression {name:?} of the body; use gzip or zstd");
             return Err(unsupported(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
         }
-        let keeps_repeats = match &*header(REPEATS_HEADER) {
+        let keeps_duplicates = match &*header(REPEATS_HEADER) {
             "" | "merge" => false,
             "keep" => true,
             other => {
@@ -130,7 +130,7 @@ impl ExportFormat {
                 return Err((StatusCode::BAD_REQUEST, Error::invalid(detail)));
             }
         };
-        Ok(ExportFormat { signal, protocol, encoding, compression, keeps_repeats })
+        Ok(ExportFormat { signal, protocol, encoding, compression, keeps_duplicates })
     }
 
     /// Converts a whole body. `reserve` is called with the size of each decompressed chunk.
@@ -150,14 +150,14 @@ impl ExportFormat {
             let decompressed = framing::decompress(compression, message, bytes_max, reserve)?;
             OtlpBatch::read(self.signal, self.encoding, &decompressed)?
         } else {
-            supervision::begin_conversion(message.len())?;
+            supervision::begin_json_conversion(message.len())?;
             OtlpBatch::read(self.signal, self.encoding, message)?
         };
-        Ok(if self.keeps_repeats { batch.keep_repeats() } else { batch })
+        Ok(if self.keeps_duplicates { batch.keep_duplicates() } else { batch })
     }
 
-    fn success_response(self, stored: &IngestOutcome) -> Response {
-        let message = self.encoding.success_body(self.signal, stored);
+    fn success_response(self, outcome: &IngestOutcome) -> Response {
+        let message = self.encoding.success_body(self.signal, outcome);
         if self.protocol == Protocol::Http {
             return ([(CONTENT_TYPE, self.encoding.media_type())], message).into_response();
         }
@@ -169,35 +169,35 @@ impl ExportFormat {
     }
 }
 
-async fn receive(
+async fn ingest_request(
     state: &HttpState,
     format: ExportFormat,
     request: Request,
 ) -> Result<IngestOutcome> {
     let app = state.app.for_request(request.extensions())?;
     let name = collection_of(format.signal, request.headers(), app.tenant());
-    validate_name(&name)
+    validate_collection_name(&name)
         .map_err(|error| error.note(format!("check the header {COLLECTION_HEADER}")))?;
     let mut quota = state.body_quota(&app);
-    let limits = limits::current();
+    let limits = request_limits::current();
     let bytes_max = message_bytes_max(&app, &limits);
     let body = read_body(request.into_body(), format.protocol, bytes_max).await;
     let body = body.inspect_err(|error| log_refusal(&name, error))?;
     app.call(move |app| {
         let read = || format.decode(&body, bytes_max, |bytes| quota.reserve(bytes, &limits));
-        let stored = store(app, &name, read);
-        stored
-            .inspect(|stored| log_losses(&name, stored))
+        let outcome = authorize_and_store(app, &name, read);
+        outcome
+            .inspect(|outcome| log_losses(&name, outcome))
             .inspect_err(|error| log_refusal(&name, error))
     })
     .await
 }
 
 /// Logs the records that were not stored as they were sent. Most exporters show their users only the status.
-fn log_losses(collection: &str, stored: &IngestOutcome) {
-    let IngestOutcome { rejected, kept_as_text: kept, duplicates: repeated, .. } = *stored;
+fn log_losses(collection: &str, outcome: &IngestOutcome) {
+    let IngestOutcome { rejected, kept_as_text: kept, duplicates: repeated, .. } = *outcome;
     if rejected > 0 {
-        let reason = stored.causes.join(", ");
+        let reason = outcome.error_codes.join(", ");
         let message =
             "records of OpenTelemetry were rejected; kept ones are in the field `refused`";
         tracing::warn!(collection, rejected, kept, reason, "{message}");
@@ -225,10 +225,14 @@ fn log_refusal(collection: &str, error: &Error) {
 }
 
 /// Checks the rights of the caller, and stores the records that `read` returns.
-fn store(app: &App, name: &str, read: impl FnOnce() -> Result<OtlpBatch>) -> Result<IngestOutcome> {
+fn authorize_and_store(
+    app: &App,
+    name: &str,
+    read: impl FnOnce() -> Result<OtlpBatch>,
+) -> Result<IngestOutcome> {
     let permission = app.check_permission(
         "insert_many",
-        needs(OperationTarget::Collection, "insert_many"),
+        required_permissions(OperationTarget::Collection, "insert_many"),
         name,
         None,
     );
@@ -239,20 +243,22 @@ fn store(app: &App, name: &str, read: impl FnOnce() -> Result<OtlpBatch>) -> Res
         _ => error,
     })?;
     let batch = read()?;
-    let may_create =
-        app.caller.as_ref().is_none_or(|it| it.guard.principal.may(Permission::Create, name));
+    let may_create = app
+        .caller
+        .as_ref()
+        .is_none_or(|it| it.access_guard.principal.has_permission(Permission::Create, name));
     if may_create && !batch.is_empty() {
-        blockdb_otlp::prepare(&app.db, &app.engine, name)?;
+        blockdb_otlp::prepare_collection(&app.db, &app.unchecked_engine, name)?;
     }
-    let stored = blockdb_otlp::store(&app.db.collection(name), &app.engine, batch);
-    stored.map_err(|error| match error.code() {
+    let outcome = blockdb_otlp::store_batch(&app.db.collection(name), &app.unchecked_engine, batch);
+    outcome.map_err(|error| match error.code() {
         Code::CollectionNotFound if may_create => Error::new(
             Code::Unavailable,
             format!("collection {name:?} was dropped during the request"),
         ),
         Code::CollectionNotFound => error.note(format!(
             "this token may not create it, so run `blockdb create {name}` and \
-             `blockdb index create {name} {TRACE_INDEX} {TRACE_ID} --sparse` with one that may"
+             `blockdb index create {name} {TRACE_INDEX_NAME} {TRACE_ID_FIELD} --sparse` with one that may"
         )),
         _ => error,
     })
@@ -261,8 +267,8 @@ fn store(app: &App, name: &str, read: impl FnOnce() -> Result<OtlpBatch>) -> Res
 /// The largest message, before and after decompression. One that exceeds a shared limit alone could never be accepted.
 fn message_bytes_max(app: &App, limits: &Limits) -> u64 {
     let shared_bytes_max =
-        app.tenant().map_or(limits.bodies_bytes_max.into(), |_| limits.tenant_bodies_bytes());
-    limits.body_bytes().min(shared_bytes_max)
+        app.tenant().map_or(limits.bodies_bytes_max.into(), |_| limits.tenant_bodies_bytes_max());
+    limits.effective_body_bytes_max().min(shared_bytes_max)
 }
 
 async fn read_body(body: Body, protocol: Protocol, bytes_max: u64) -> Result<Vec<u8>> {
@@ -273,8 +279,8 @@ async fn read_body(body: Body, protocol: Protocol, bytes_max: u64) -> Result<Vec
         let length = match protocol {
             Protocol::Http => bytes.len() as u64,
             Protocol::Grpc => {
-                let received = bytes.len().saturating_sub(HEADER_BYTES) as u64;
-                received.max(framing::declared_bytes(&bytes).unwrap_or_default())
+                let received = bytes.len().saturating_sub(GRPC_HEADER_BYTES) as u64;
+                received.max(framing::declared_message_bytes(&bytes).unwrap_or_default())
             }
         };
         if length > bytes_max {

@@ -18,40 +18,42 @@ pub struct PageLimits {
     /// Maximum size of the items as JSON. A single item can be larger.
     pub bytes_max: usize,
     /// Whether the response has the field `next_cursor`.
-    pub has_cursor: bool,
+    pub is_paginated: bool,
 }
 
 impl PageLimits {
     /// The whole list, of any length.
     pub const UNLIMITED: PageLimits =
-        PageLimits { items_max: usize::MAX, bytes_max: usize::MAX, has_cursor: false };
+        PageLimits { items_max: usize::MAX, bytes_max: usize::MAX, is_paginated: false };
 
     /// A page, with the number of items that the client asks for, or the default.
-    pub fn page(call: &HttpCall) -> Result<PageLimits> {
+    pub fn single_page(call: &HttpCall) -> Result<PageLimits> {
         let items_max = call.page_limit()? as usize;
-        Ok(PageLimits { items_max, bytes_max: RESPONSE_BYTES_MAX, has_cursor: true })
+        Ok(PageLimits { items_max, bytes_max: RESPONSE_BYTES_MAX, is_paginated: true })
     }
 
     /// A page if the client sends `limit` or `cursor`, and the whole list otherwise.
     pub fn from_call(call: &HttpCall) -> Result<PageLimits> {
-        match call.query("limit").is_some() || call.query("cursor").is_some() {
-            true => PageLimits::page(call),
+        match call.query_param("limit").is_some() || call.query_param("cursor").is_some() {
+            true => PageLimits::single_page(call),
             false => Ok(PageLimits::UNLIMITED),
         }
     }
 
-    /// Sends this part of the list that `open` returns, in the field `name`.
-    pub async fn send<I>(
+    /// Sends this part of the list that `open_list` returns, in the field `name`.
+    pub async fn send_list<I>(
         self,
         call: &HttpCall,
         name: &'static str,
-        open: impl FnOnce(&App) -> Result<I> + Send + 'static,
+        open_list: impl FnOnce(&App) -> Result<I> + Send + 'static,
     ) -> HttpResult
     where
         I: Iterator<Item = Result<ListItem>> + Send + 'static,
     {
-        stream::json(call, move |app| Ok(self.json_fragments(format!("{{\"{name}\":"), open(app)?)))
-            .await
+        stream::json_response(call, move |app| {
+            Ok(self.json_fragments(format!("{{\"{name}\":"), open_list(app)?))
+        })
+        .await
     }
 
     /// Returns the texts that together are a JSON object. `prefix` is its text before the list.
@@ -88,7 +90,7 @@ impl PageLimits {
             }
             is_complete = true;
             let prefix = if count == 0 { std::mem::take(&mut separator) } else { String::new() };
-            let next_cursor = match self.has_cursor {
+            let next_cursor = match self.is_paginated {
                 true => format!(",\"next_cursor\":{}", json!(cursor.take().filter(|_| has_more))),
                 false => String::new(),
             };
@@ -113,8 +115,8 @@ mod tests {
     use super::*;
 
     fn items(lengths: &[usize]) -> impl Iterator<Item = Result<ListItem>> {
-        let item = |(at, length): (usize, &usize)| {
-            Ok(ListItem { text: "7".repeat(*length), cursor: format!("c{at}") })
+        let item = |(index, length): (usize, &usize)| {
+            Ok(ListItem { text: "7".repeat(*length), cursor: format!("c{index}") })
         };
         lengths.iter().enumerate().map(item).collect::<Vec<_>>().into_iter()
     }
@@ -124,14 +126,14 @@ mod tests {
         let texts = limits.json_fragments("{\"items\":".to_owned(), items(lengths));
         let text: Result<String> = texts.collect();
         let parsed: serde_json::Value = serde_json::from_str(&text.unwrap()).unwrap();
-        assert_eq!(parsed.get("next_cursor").is_some(), limits.has_cursor);
+        assert_eq!(parsed.get("next_cursor").is_some(), limits.is_paginated);
         let cursor = parsed["next_cursor"].as_str().map(str::to_owned);
         (parsed["items"].as_array().unwrap().len(), cursor)
     }
 
     #[test]
     fn a_page_ends_before_the_item_that_does_not_fit() {
-        let limits = PageLimits { items_max: 3, bytes_max: 10, has_cursor: true };
+        let limits = PageLimits { items_max: 3, bytes_max: 10, is_paginated: true };
         let cursor = |text: &str| Some(text.to_owned());
         assert_eq!(page_size_and_cursor(limits, &[]), (0, None));
         assert_eq!(page_size_and_cursor(limits, &[1, 1, 1]), (3, None));

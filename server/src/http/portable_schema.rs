@@ -25,8 +25,8 @@ fn rewrite(schema: &mut Value) {
         let has_null = values.contains(&Value::Null);
         schema["type"] = if has_null { json!(["string", "null"]) } else { json!("string") };
     }
-    widen_numbers(schema);
-    omit_unset_fields(schema);
+    set_64_bit_number_format(schema);
+    mark_nullable_fields_omitempty(schema);
 }
 
 /// Replaces a union of described strings by an enumeration.
@@ -49,18 +49,18 @@ fn union_to_nullable(keywords: &mut Map<String, Value>) {
     else {
         return;
     };
-    let mut joined = inner.clone();
-    joined.insert("type".to_owned(), json!([kind, "null"]));
-    if let Some(Value::Array(values)) = joined.get_mut("enum") {
+    let mut merged = inner.clone();
+    merged.insert("type".to_owned(), json!([kind, "null"]));
+    if let Some(Value::Array(values)) = merged.get_mut("enum") {
         values.push(Value::Null);
     }
     keywords.remove("anyOf");
-    joined.append(keywords);
-    *keywords = joined;
+    merged.append(keywords);
+    *keywords = merged;
 }
 
 /// Without a format, Java and C# read an integer with 32 bits, and Go reads a float with 32 bits.
-fn widen_numbers(schema: &mut Value) {
+fn set_64_bit_number_format(schema: &mut Value) {
     if allows_type(schema, "number") {
         schema["format"] = json!("double");
     } else if allows_type(schema, "integer") {
@@ -70,7 +70,7 @@ fn widen_numbers(schema: &mut Value) {
 
 /// oapi-codegen sends null for a nullable field that the program has not set, unless it has this mark. Null resets a
 /// setting.
-fn omit_unset_fields(schema: &mut Value) {
+fn mark_nullable_fields_omitempty(schema: &mut Value) {
     let required = schema["required"].as_array().cloned().unwrap_or_default();
     let Some(Value::Object(fields)) = schema.get_mut("properties") else { return };
     for (name, field) in fields {
@@ -84,6 +84,6 @@ fn omit_unset_fields(schema: &mut Value) {
 pub fn allows_type(schema: &Value, kind: &str) -> bool {
     let list = |keyword: &str| schema[keyword].as_array().into_iter().flatten();
     schema["type"] == kind
-        || list("type").any(|one| one == kind)
+        || list("type").any(|type_name| type_name == kind)
         || list("anyOf").any(|member| member["type"] == kind)
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::response::{NDJSON, with_media_type};
 use super::route::HttpResult;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 
 /// The time between two lines.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,20 +23,21 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub struct CallProgress {
     /// The completed units. It never decreases, even if threads report out of order.
-    done: AtomicU64,
+    completed_units: AtomicU64,
     /// The number of all units, as last reported.
-    total: AtomicU64,
+    total_units: AtomicU64,
 }
 
 impl CallProgress {
     /// Records that `done` of `total` units are complete.
     pub fn set(&self, done: u64, total: u64) {
-        self.total.store(total, Ordering::Relaxed);
-        self.done.fetch_max(done, Ordering::Relaxed);
+        self.total_units.store(total, Ordering::Relaxed);
+        self.completed_units.fetch_max(done, Ordering::Relaxed);
     }
 
     fn to_json(&self) -> Value {
-        let [done, total] = [&self.done, &self.total].map(|it| it.load(Ordering::Relaxed));
+        let [done, total] =
+            [&self.completed_units, &self.total_units].map(|it| it.load(Ordering::Relaxed));
         json!({ "progress": { "done": done, "total": total } })
     }
 }
@@ -47,22 +48,22 @@ pub async fn stream_progress<T: Serialize + Send + 'static>(
     progress: Arc<CallProgress>,
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> HttpResult {
-    let line = |value: Value| Bytes::from(format!("{value}\n"));
+    let to_json_line = |value: Value| Bytes::from(format!("{value}\n"));
     let mut work = Box::pin(work);
     if let Ok(report) = timeout(REPORT_INTERVAL, &mut work).await {
-        return Ok(with_media_type(NDJSON, line(json!({ "report": report? }))));
+        return Ok(with_media_type(NDJSON, to_json_line(json!({ "report": report? }))));
     }
     let lines = stream::unfold(Some((work, progress)), move |pending| async move {
         let (mut work, progress) = pending?;
         let (value, pending) = match timeout(REPORT_INTERVAL, &mut work).await {
             Err(_) => (progress.to_json(), Some((work, progress))),
             Ok(Ok(report)) => (json!({ "report": report }), None),
-            Ok(Err(error)) => (json!({ "error": Problem::from(error).to_json() }), None),
+            Ok(Err(error)) => (json!({ "error": HttpProblem::from(error).to_json() }), None),
         };
-        Some((Ok(line(value)), pending))
+        Some((Ok(to_json_line(value)), pending))
     });
     // The compression polls a body again after its end.
-    Ok(with_media_type(NDJSON, super::stream::body(lines.fuse())))
+    Ok(with_media_type(NDJSON, super::stream::body_from_chunks(lines.fuse())))
 }
 
 #[cfg(test)]

@@ -23,25 +23,25 @@ pub const CSV: &str = "text/csv";
 /// A receipt.
 pub const CBOR: &str = "application/cbor";
 /// Hashes and leaves.
-pub const OCTETS: &str = "application/octet-stream";
+pub const OCTET_STREAM: &str = "application/octet-stream";
 
 /// The characters to encode in a segment of a path: all except the unreserved ones (RFC 3986 section 2.3).
 const PATH_SEGMENT_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A response with this media type.
-pub fn with_media_type(media: &'static str, body: impl Into<Body>) -> Response {
-    ([(CONTENT_TYPE, HeaderValue::from_static(media))], body.into()).into_response()
+pub fn with_media_type(media_type: &'static str, body: impl Into<Body>) -> Response {
+    ([(CONTENT_TYPE, HeaderValue::from_static(media_type))], body.into()).into_response()
 }
 
 /// A response with a JSON text.
-pub fn json(text: String) -> Response {
+pub fn json_response(text: String) -> Response {
     with_media_type(JSON, text)
 }
 
 /// A response with `value` as JSON.
 pub fn serialize_response(value: &impl Serialize) -> HttpResult {
-    Ok(json(to_json_text(value)?))
+    Ok(json_response(to_json_text(value)?))
 }
 
 /// Converts `value` to JSON.
@@ -50,7 +50,7 @@ pub fn to_json_text(value: &impl Serialize) -> Result<String> {
 }
 
 /// Sets the status 201 and the path of the new resource.
-pub fn created(location: &str, mut response: Response) -> Response {
+pub fn created_response(location: &str, mut response: Response) -> Response {
     *response.status_mut() = StatusCode::CREATED;
     with_header(response, LOCATION, location)
 }

@@ -14,21 +14,27 @@ use serde_json::{Value, json};
 use super::call::{HttpCall, IDEMPOTENCY_KEY_BYTES_MAX};
 use super::formats::{ResponseFormat, RouteVariant};
 use super::response::JSON;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 
 /// A route below a collection.
-macro_rules! on {
-    ($method:expr, $rest:literal, $name:literal, $summary:literal, $act:expr) => {
-        Route::new($method, concat!("/v1/collections/{collection}", $rest), $name, $summary, $act)
+macro_rules! collection_route {
+    ($method:expr, $path_suffix:literal, $name:literal, $summary:literal, $handler:expr) => {
+        Route::new(
+            $method,
+            concat!("/v1/collections/{collection}", $path_suffix),
+            $name,
+            $summary,
+            $handler,
+        )
     };
 }
-pub(super) use on;
+pub(super) use collection_route;
 
 /// A constant, or a text that is built from the specification of an operation.
 pub type RouteText = Cow<'static, str>;
 
 /// The result of a handler.
-pub type HttpResult = Result<Response, Problem>;
+pub type HttpResult = Result<Response, HttpProblem>;
 
 /// A handler.
 pub type Handler =
@@ -58,7 +64,7 @@ pub struct Route {
     /// Other formats of the response, each with its own route.
     pub variants: Vec<RouteVariant>,
     /// The media type that the extension of the path asks for.
-    pub format: Option<&'static str>,
+    pub forced_media_type: Option<&'static str>,
     /// Whether successful responses have an `ETag`.
     pub has_etag: bool,
     /// The advice for a request with an `Idempotency-Key`, unless the route declares this header. `None` if a repeated
@@ -98,9 +104,9 @@ pub struct RouteParam {
 #[derive(Clone)]
 pub struct BodySpec {
     /// Whether it may be left out.
-    pub optional: bool,
+    pub is_optional: bool,
     /// Media types, each with its JSON Schema.
-    pub media: Vec<(&'static str, Value)>,
+    pub media_types: Vec<(&'static str, Value)>,
 }
 
 /// Another operation, which takes a field of the response as its parameter.
@@ -122,7 +128,7 @@ pub struct ResponseSpec {
     /// A one-sentence description.
     pub description: RouteText,
     /// Media types, each with its JSON Schema; none if there is no body.
-    pub media: Vec<(&'static str, Value)>,
+    pub media_types: Vec<(&'static str, Value)>,
 }
 
 impl Route {
@@ -137,11 +143,11 @@ impl Route {
     where
         F: Future<Output = HttpResult> + Send + 'static,
     {
-        Route::dynamic(method, path.into(), name.into(), summary.into(), handler)
+        Route::from_runtime_parts(method, path.into(), name.into(), summary.into(), handler)
     }
 
     /// [`Route::new`] with texts that are not constant, and with any function as handler.
-    pub fn dynamic<F>(
+    pub fn from_runtime_parts<F>(
         method: Method,
         path: RouteText,
         name: RouteText,
@@ -176,7 +182,7 @@ impl Route {
             links: Vec::new(),
             errors,
             variants: Vec::new(),
-            format: None,
+            forced_media_type: None,
             has_etag: false,
             idempotency_advice: None,
             handler: Arc::new(move |call| Box::pin(handler(call))),
@@ -184,16 +190,26 @@ impl Route {
     }
 
     /// Adds an optional query parameter.
-    pub fn query(self, name: &'static str, schema: Value, description: &'static str) -> Route {
-        self.param(ParamLocation::Query, name.into(), schema, description.into())
+    pub fn with_query_param(
+        self,
+        name: &'static str,
+        schema: Value,
+        description: &'static str,
+    ) -> Route {
+        self.with_param(ParamLocation::Query, name.into(), schema, description.into())
     }
 
     /// Adds an optional header.
-    pub fn header(self, name: &'static str, schema: Value, description: &'static str) -> Route {
-        self.param(ParamLocation::Header, name.into(), schema, description.into())
+    pub fn with_header_param(
+        self,
+        name: &'static str,
+        schema: Value,
+        description: &'static str,
+    ) -> Route {
+        self.with_param(ParamLocation::Header, name.into(), schema, description.into())
     }
 
-    fn param(
+    fn with_param(
         mut self,
         location: ParamLocation,
         name: RouteText,
@@ -212,19 +228,19 @@ impl Route {
     }
 
     /// Adds the header `Idempotency-Key`, with which a repeated request has no second effect.
-    pub fn accepts_idempotency_key(self) -> Route {
-        self.header(
+    pub fn with_idempotency_key_header(self) -> Route {
+        self.with_header_param(
             "Idempotency-Key",
             json!({ "type": "string", "minLength": 1, "maxLength": IDEMPOTENCY_KEY_BYTES_MAX }),
             "A name that you choose for this request. If you send it again within 24 hours, it \
              has no second effect and returns the first response.",
         )
         // The first request is still running.
-        .fails_with(&[Code::Conflict])
+        .with_error_codes(&[Code::Conflict])
     }
 
     /// Refuses the header `Idempotency-Key` with this advice.
-    pub fn refuses_idempotency_key(self, advice: &'static str) -> Route {
+    pub fn with_idempotency_key_refused(self, advice: &'static str) -> Route {
         Route { idempotency_advice: Some(advice), ..self }
     }
 
@@ -234,7 +250,7 @@ impl Route {
     }
 
     /// Marks parameters that only apply to a form of the request that has its own operation.
-    pub fn deprecates(mut self, names: &[&str]) -> Route {
+    pub fn with_deprecated_params(mut self, names: &[&str]) -> Route {
         for param in &mut self.params {
             param.is_deprecated |= names.contains(&&*param.name);
         }
@@ -248,26 +264,32 @@ impl Route {
 
     /// Adds a JSON body.
     pub fn json_body(self, schema: Value) -> Route {
-        self.body_as(JSON, schema)
+        self.with_body_media_type(JSON, schema)
     }
 
     /// Adds a media type for the body.
-    pub fn body_as(mut self, media: &'static str, schema: Value) -> Route {
-        let body = self.body.get_or_insert(BodySpec { optional: false, media: Vec::new() });
-        body.media.push((media, schema));
+    pub fn with_body_media_type(mut self, media: &'static str, schema: Value) -> Route {
+        let body =
+            self.body.get_or_insert(BodySpec { is_optional: false, media_types: Vec::new() });
+        body.media_types.push((media, schema));
         self
     }
 
     /// Makes the body optional.
     pub fn optional_body(mut self) -> Route {
         if let Some(body) = &mut self.body {
-            body.optional = true;
+            body.is_optional = true;
         }
         self
     }
 
     /// Adds a response in JSON.
-    pub fn responds(self, status: u16, description: &'static str, schema: Value) -> Route {
+    pub fn with_json_response(
+        self,
+        status: u16,
+        description: &'static str,
+        schema: Value,
+    ) -> Route {
         self.responds_as(status, description, JSON, schema)
     }
 
@@ -282,20 +304,20 @@ impl Route {
         self.responses.push(ResponseSpec {
             status,
             description: description.into(),
-            media: vec![(media, schema)],
+            media_types: vec![(media, schema)],
         });
         self
     }
 
     /// Adds the operation `name`, which returns the response in another format.
-    pub fn variant(mut self, format: ResponseFormat, name: &'static str) -> Route {
+    pub fn with_format_variant(mut self, format: ResponseFormat, name: &'static str) -> Route {
         self.variants.push(RouteVariant { format, name });
         self
     }
 
     /// Adds the operation `name`, which returns the response as a stream of lines.
-    pub fn ndjson_variant(self, name: &'static str) -> Route {
-        self.variant(ResponseFormat::Lines, name)
+    pub fn with_ndjson_variant(self, name: &'static str) -> Route {
+        self.with_format_variant(ResponseFormat::Ndjson, name)
     }
 
     /// Adds a response without a body.
@@ -303,7 +325,7 @@ impl Route {
         self.responses.push(ResponseSpec {
             status,
             description: description.into(),
-            media: Vec::new(),
+            media_types: Vec::new(),
         });
         self
     }
@@ -321,7 +343,7 @@ impl Route {
     }
 
     /// Adds error codes.
-    pub fn fails_with(mut self, codes: &[Code]) -> Route {
+    pub fn with_error_codes(mut self, codes: &[Code]) -> Route {
         self.errors.extend_from_slice(codes);
         self
     }
@@ -334,7 +356,7 @@ impl Route {
             self.idempotency_advice =
                 Some("if it gets no response, read whether it took effect before you repeat it");
         }
-        self.fails_with(&[Code::ReadOnly, Code::PermissionDenied, Code::StorageFull])
+        self.with_error_codes(&[Code::ReadOnly, Code::PermissionDenied, Code::StorageFull])
     }
 
     /// The query parameter `name`.
@@ -344,7 +366,7 @@ impl Route {
             .find(|param| param.location == ParamLocation::Query && param.name == name)
     }
     /// The names of all query parameters.
-    pub fn query_names(&self) -> impl Iterator<Item = &str> {
+    pub fn query_param_names(&self) -> impl Iterator<Item = &str> {
         self.params
             .iter()
             .filter(|param| param.location == ParamLocation::Query)
@@ -352,7 +374,7 @@ impl Route {
     }
 
     /// The names of all required parameters.
-    pub fn required_names(&self) -> impl Iterator<Item = &str> {
+    pub fn required_param_names(&self) -> impl Iterator<Item = &str> {
         self.params.iter().filter(|param| param.required).map(|param| &*param.name)
     }
 }

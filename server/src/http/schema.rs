@@ -1,7 +1,7 @@
 //! JSON Schemas of all requests and responses. Each is defined once, under its name in the OpenAPI document. The tests
 //! check every response against them.
 //!
-//! In [`object`] a name that ends in `?` is a field that may be missing.
+//! In [`object_schema`] a name that ends in `?` is a field that may be missing.
 
 use blockdb::Code;
 use blockdb::hosting::limits::{COLLECTION_NAME_BYTES_MAX, KEY_BYTES_MAX, PAGE_RECORDS_MAX};
@@ -10,47 +10,47 @@ use serde_json::{Map, Value, json};
 use super::routes::{access, operations, queries, transactions};
 
 /// A string.
-pub fn text() -> Value {
+pub fn text_schema() -> Value {
     json!({ "type": "string" })
 }
 
 /// Bytes, or a stream that a client must not parse as one JSON text.
-pub fn binary() -> Value {
+pub fn binary_schema() -> Value {
     json!({ "type": "string", "format": "binary" })
 }
 
 /// A string or null.
-pub fn optional_text() -> Value {
+pub fn nullable_text_schema() -> Value {
     json!({ "type": ["string", "null"] })
 }
 
 /// A sequence number, a size or a count.
-pub fn count() -> Value {
+pub fn count_schema() -> Value {
     json!({ "type": "integer", "minimum": 0 })
 }
 
 /// The size of a log that has leaves.
-pub fn size() -> Value {
+pub fn size_schema() -> Value {
     json!({ "type": "integer", "minimum": 1 })
 }
 
 /// A count or null.
-pub fn optional_count() -> Value {
+pub fn nullable_count_schema() -> Value {
     json!({ "type": ["integer", "null"], "minimum": 0 })
 }
 
 /// True or false.
-pub fn flag() -> Value {
+pub fn bool_schema() -> Value {
     json!({ "type": "boolean" })
 }
 
 /// A time, RFC 3339.
-pub fn time() -> Value {
+pub fn time_schema() -> Value {
     json!({ "type": "string", "format": "date-time" })
 }
 
 /// A position in a log.
-pub fn position() -> Value {
+pub fn position_schema() -> Value {
     json!({
         "description": "A sequence number; a time like 2026-01-31T12:00:00Z; a record by its number and time, \
                         `17@2026-01-31T12:00:00.000000Z`; or the cursor of an event. The last two are valid only \
@@ -67,13 +67,13 @@ pub const AS_OF_SEQ_DESCRIPTION: &str =
     "Reads the state after the record with this sequence number.";
 
 /// The maximum number of records on a page.
-pub fn page_limit() -> Value {
+pub fn page_limit_schema() -> Value {
     let description = format!("For pages at most {PAGE_RECORDS_MAX}, and 100 by default.");
     json!({ "type": "integer", "minimum": 1, "description": description })
 }
 
 /// A collection's name.
-pub fn collection_name() -> Value {
+pub fn collection_name_schema() -> Value {
     json!({
         "type": "string",
         "minLength": 1,
@@ -83,7 +83,7 @@ pub fn collection_name() -> Value {
 }
 
 /// A record's key.
-pub fn key() -> Value {
+pub fn key_schema() -> Value {
     let description = format!("1 to {KEY_BYTES_MAX} bytes of UTF-8.");
     json!({
         "type": "string",
@@ -94,48 +94,48 @@ pub fn key() -> Value {
 }
 
 /// The parameter `name` of a path.
-pub fn path_param(name: &str) -> Value {
+pub fn path_param_schema(name: &str) -> Value {
     match name {
         "collection" => json!({
             "type": "string",
             "pattern": "^(_system|_audit|[A-Za-z0-9][A-Za-z0-9._-]{0,127})$",
         }),
-        "key" => key(),
-        "block" => count(),
+        "key" => key_schema(),
+        "block" => count_schema(),
         "level" => json!({ "type": "integer", "minimum": 0, "maximum": 63 }),
         "tile" => json!({
             "type": "string",
             "description": "The number as C2SP tlog-tiles writes it, such as x001/234 or 000.p/5.",
         }),
-        _ => text(),
+        _ => text_schema(),
     }
 }
 
 /// Field paths, with dots between the names.
-pub fn fields() -> Value {
-    list(json!({ "type": "string", "minLength": 1 }))
+pub fn field_paths_schema() -> Value {
+    array_of(json!({ "type": "string", "minLength": 1 }))
 }
 
 /// The sort order. The server also accepts one string with commas, but generators cannot express both.
-pub fn sort() -> Value {
-    let mut sort = fields();
+pub fn sort_schema() -> Value {
+    let mut sort = field_paths_schema();
     sort["description"] = json!("Fields, with `-` in front for descending order.");
     sort
 }
 
 /// A list.
-pub fn list(item: Value) -> Value {
+pub fn array_of(item: Value) -> Value {
     json!({ "type": "array", "items": item })
 }
 
 /// A reference to the schema `name`.
-pub fn reference(name: &str) -> Value {
+pub fn schema_ref(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 /// A reference to the schema `name`, or null.
-pub fn reference_or_null(name: &str) -> Value {
-    or_null(reference(name))
+pub fn schema_ref_or_null(name: &str) -> Value {
+    or_null(schema_ref(name))
 }
 
 /// The same schema, or null.
@@ -144,7 +144,7 @@ pub fn or_null(schema: Value) -> Value {
 }
 
 /// An object of these fields.
-pub fn object(fields: Value) -> Value {
+pub fn object_schema(fields: Value) -> Value {
     let Value::Object(fields) = fields else { return fields };
     let mut properties = Map::new();
     let mut required = Vec::new();
@@ -163,45 +163,45 @@ pub fn object(fields: Value) -> Value {
 }
 
 /// An object of these fields and no others.
-pub fn strict_object(fields: Value) -> Value {
-    let mut schema = object(fields);
+pub fn strict_object_schema(fields: Value) -> Value {
+    let mut schema = object_schema(fields);
     schema["additionalProperties"] = json!(false);
     schema
 }
 
 /// A page with a list of `item` in `field`.
-pub fn page(field: &str, item: Value) -> Value {
-    let mut fields = json!({ "next_cursor": optional_text() });
-    fields[field] = list(item);
-    object(fields)
+pub fn page_schema(field: &str, item: Value) -> Value {
+    let mut fields = json!({ "next_cursor": nullable_text_schema() });
+    fields[field] = array_of(item);
+    object_schema(fields)
 }
 
 /// A page, or the whole list without a cursor.
-pub fn list_or_page(field: &str, item: Value) -> Value {
-    let mut fields = json!({ "next_cursor?": optional_text() });
-    fields[field] = list(item);
-    object(fields)
+pub fn list_or_page_schema(field: &str, item: Value) -> Value {
+    let mut fields = json!({ "next_cursor?": nullable_text_schema() });
+    fields[field] = array_of(item);
+    object_schema(fields)
 }
 
 /// Settings of a collection in a request. Null restores a default.
-pub fn settings_input() -> Value {
+pub fn collection_settings_schemas() -> Value {
     let number = |minimum: u64| json!({ "type": ["integer", "null"], "minimum": minimum });
     json!({
         "block_records?": number(1),
         "seal_interval_ms?": number(0),
         "revisions?": { "type": ["boolean", "null"] },
-        "key_field?": optional_text(),
+        "key_field?": nullable_text_schema(),
         "compression?": { "enum": ["lz4", "none", null] },
         "flush_bytes?": number(1024),
         "flush_interval_ms?": number(0),
-        "description?": optional_text(),
+        "description?": nullable_text_schema(),
         "retain_min_days?": number(0),
         "retain_max_days?": number(0),
-        "ended_field?": optional_text(),
-        "time_field?": optional_text(),
-        "time_format?": optional_text(),
-        "time_zone?": optional_text(),
-        "columns?": optional_text(),
+        "ended_field?": nullable_text_schema(),
+        "time_field?": nullable_text_schema(),
+        "time_format?": nullable_text_schema(),
+        "time_zone?": nullable_text_schema(),
+        "columns?": nullable_text_schema(),
         "provable?": { "type": ["boolean", "null"] },
         "confirm?": {
             "type": "boolean",
@@ -212,7 +212,7 @@ pub fn settings_input() -> Value {
 
 /// Converts a schema made from a Rust type to the form of the others in the document: no titles and defaults, and the
 /// required fields in the order of their names.
-pub fn simplified(mut schema: Value) -> Value {
+pub fn simplified_schema(mut schema: Value) -> Value {
     simplify(&mut schema);
     schema
 }
@@ -242,14 +242,16 @@ fn simplify(schema: &mut Value) {
 /// All named schemas.
 pub fn components() -> Value {
     let mut components = record_components();
-    for more in [
-        access::components(),
+    for module_components in [
+        access::openapi_schemas(),
         queries::components(),
         transactions::components(),
         operations::components(),
     ] {
-        if let (Value::Object(all), Value::Object(more)) = (&mut components, more) {
-            all.extend(more);
+        if let (Value::Object(all), Value::Object(module_components)) =
+            (&mut components, module_components)
+        {
+            all.extend(module_components);
         }
     }
     components
@@ -258,18 +260,18 @@ pub fn components() -> Value {
 fn record_components() -> Value {
     let codes: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
     let bytes = json!({ "type": "string", "format": "byte" });
-    let mut records = page("records", reference("Record"));
-    records["properties"]["left_out"] = list(reference("LeftOut"));
+    let mut records = page_schema("records", schema_ref("Record"));
+    records["properties"]["left_out"] = array_of(schema_ref("LeftOut"));
     json!({
         "RecordPage": records,
-        "Receipt": object(json!({
-            "v": count(),
+        "Receipt": object_schema(json!({
+            "v": count_schema(),
             "leaf": bytes,
             "proof": { "type": "string", "description": "A C2SP tlog-proof of the leaf, with the signed checkpoint." },
             "body?": bytes,
             "salt?": bytes,
             "cose?": bytes,
-            "block?": list(text()),
+            "block?": array_of(text_schema()),
             "since?": { "description": "An array of the earlier size and the consistency path." },
         })),
         "Filter": {
@@ -278,59 +280,59 @@ fn record_components() -> Value {
                             {\"size\": {\"$gte\": 1000}}. $key, $seq, $time, $actor, $revision and $transaction belong \
                             to the record.",
         },
-        "Record": object(json!({
-            "collection": text(),
-            "key": key(),
+        "Record": object_schema(json!({
+            "collection": text_schema(),
+            "key": key_schema(),
             // Missing in a record that the reading transaction itself has written.
-            "seq?": count(),
-            "revision": count(),
-            "timestamp?": time(),
-            "schema?": count(),
-            "transaction?": text(),
-            "actor?": text(),
-            "document": reference("Document"),
+            "seq?": count_schema(),
+            "revision": count_schema(),
+            "timestamp?": time_schema(),
+            "schema?": count_schema(),
+            "transaction?": text_schema(),
+            "actor?": text_schema(),
+            "document": schema_ref("Document"),
             // Only in the pages and lines of a feed. A server-sent event has it as its id.
-            "cursor?": text(),
+            "cursor?": text_schema(),
         })),
-        "Event": object(json!({ "cursor": text(), "record": reference("Record") })),
-        "NewRecord": strict_object(json!({ "key?": or_null(key()), "document": reference("Document") })),
-        "BulkResult": object(json!({
-            "inserted": count(),
-            "rejected": count(),
-            "errors": list(object(json!({ "index": count(), "code": text(), "reason": optional_text(), "detail": text() }))),
-            "first_seq": optional_count(),
-            "last_seq": optional_count(),
-            "causes": list(object(json!({ "cause": text(), "count": count() }))),
+        "Event": object_schema(json!({ "cursor": text_schema(), "record": schema_ref("Record") })),
+        "NewRecord": strict_object_schema(json!({ "key?": or_null(key_schema()), "document": schema_ref("Document") })),
+        "BulkResult": object_schema(json!({
+            "inserted": count_schema(),
+            "rejected": count_schema(),
+            "errors": array_of(object_schema(json!({ "index": count_schema(), "code": text_schema(), "reason": nullable_text_schema(), "detail": text_schema() }))),
+            "first_seq": nullable_count_schema(),
+            "last_seq": nullable_count_schema(),
+            "causes": array_of(object_schema(json!({ "cause": text_schema(), "count": count_schema() }))),
         })),
-        "Written": object(json!({
-            "collection": text(), "key": key(), "seq": count(), "revision": count(),
+        "Written": object_schema(json!({
+            "collection": text_schema(), "key": key_schema(), "seq": count_schema(), "revision": count_schema(),
         })),
-        "Commit": object(json!({
-            "transaction": text(),
+        "Commit": object_schema(json!({
+            "transaction": text_schema(),
             "timestamp": { "type": ["string", "null"], "format": "date-time" },
-            "records": list(reference("Written")),
+            "records": array_of(schema_ref("Written")),
         })),
-        "Problem": object(json!({
+        "Problem": object_schema(json!({
             "type": { "type": "string", "format": "uri-reference" },
-            "title": text(),
+            "title": text_schema(),
             "status": { "type": "integer" },
-            "detail": text(),
+            "detail": text_schema(),
             "code": { "enum": codes },
             "reason?": {
                 "type": "string",
                 "description": "The cause, where a code has several, such as `unique_value`. Later releases can add reasons.",
             },
-            "retryable": flag(),
-            "errors?": list(reference("Violation")),
+            "retryable": bool_schema(),
+            "errors?": array_of(schema_ref("Violation")),
             "inserted?": { "type": "integer", "description": "The number of records that a failed import has stored." },
             "item?": { "type": "integer", "description": "The item that has ended an import, from 0. Empty lines do not count." },
         })),
-        "Explain": object(json!({
-            "access": text(),
-            "index": optional_text(),
-            "entries_read": count(),
-            "records_read": count(),
-            "records_found": count(),
+        "Explain": object_schema(json!({
+            "access": text_schema(),
+            "index": nullable_text_schema(),
+            "entries_read": count_schema(),
+            "records_read": count_schema(),
+            "records_found": count_schema(),
             "plan": { "type": "object" },
         })),
     })

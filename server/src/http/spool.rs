@@ -19,69 +19,79 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// A text of any length. A long text is in a file without a name, which the system deletes when it is closed.
 #[derive(Debug)]
-pub struct Spool {
+pub struct SpooledText {
     file: SpooledTempFile,
     folder: PathBuf,
     /// The end of the text, which is shorter than a chunk.
-    tail: Vec<u8>,
+    partial_chunk: Vec<u8>,
     /// The number of chunks in `file`.
     chunk_count: u64,
     /// Encrypts each chunk. It is used for this text only, so the number of a chunk can be its nonce.
     key: Option<LessSafeKey>,
 }
 
-impl Spool {
+impl SpooledText {
     /// Creates an empty text. Its file is in the folder of the database. Without a folder, the text remains in memory.
     pub fn new(database: &Database) -> Self {
-        Spool::for_database(database, BATCH_BYTES_MAX)
+        SpooledText::for_database(database, BATCH_BYTES_MAX)
     }
 
-    /// Like [`Spool::new`], for a text that is known to be long. It needs no memory.
-    pub fn for_stream(database: &Database) -> Self {
-        Spool::for_database(database, 0)
+    /// Like [`SpooledText::new`], for a text that is known to be long. It needs no memory.
+    pub fn without_memory_buffer(database: &Database) -> Self {
+        SpooledText::for_database(database, 0)
     }
 
     fn for_database(database: &Database, memory_bytes_max: usize) -> Self {
         let memory_bytes_max =
             if database.status().is_in_memory { usize::MAX } else { memory_bytes_max };
-        let secret = database.host().vfs.encryption().map(|_| database.host().random.array());
-        Spool::with_memory(memory_bytes_max, database.dir(), secret)
+        let secret =
+            database.host().vfs.encryption().map(|_| database.host().random.random_bytes());
+        SpooledText::with_memory_limit(memory_bytes_max, database.dir(), secret)
     }
 
-    fn with_memory(memory_bytes_max: usize, folder: &Path, secret: Option<[u8; 32]>) -> Self {
+    fn with_memory_limit(memory_bytes_max: usize, folder: &Path, secret: Option<[u8; 32]>) -> Self {
         let key = secret.map(|secret| {
             let key = UnboundKey::new(&CHACHA20_POLY1305, &secret);
             LessSafeKey::new(key.expect("keys of ChaCha20 have 32 bytes"))
         });
         let file = SpooledTempFile::new_in(memory_bytes_max, folder);
-        Spool { file, folder: folder.to_owned(), tail: Vec::new(), chunk_count: 0, key }
+        SpooledText {
+            file,
+            folder: folder.to_owned(),
+            partial_chunk: Vec::new(),
+            chunk_count: 0,
+            key,
+        }
     }
 
     /// Appends `text`.
     pub fn push(&mut self, text: impl AsRef<[u8]>) -> Result<()> {
         let mut text = text.as_ref();
         while !text.is_empty() {
-            let (fitting, remaining) = text.split_at(text.len().min(CHUNK_BYTES - self.tail.len()));
-            self.tail.extend_from_slice(fitting);
+            let (fitting, remaining) =
+                text.split_at(text.len().min(CHUNK_BYTES - self.partial_chunk.len()));
+            self.partial_chunk.extend_from_slice(fitting);
             text = remaining;
-            if self.tail.len() == CHUNK_BYTES {
-                let written = self.write_chunk();
-                written.map_err(|error| Error::storage("write results", &self.folder, error))?;
+            if self.partial_chunk.len() == CHUNK_BYTES {
+                let write_result = self.write_chunk();
+                write_result
+                    .map_err(|error| Error::storage("write results", &self.folder, error))?;
             }
         }
         Ok(())
     }
 
-    /// Moves `tail` into the file.
+    /// Moves `partial_chunk` into the file.
     fn write_chunk(&mut self) -> io::Result<()> {
         let number = self.chunk_count;
         self.chunk_count += 1;
         if let Some(key) = &self.key {
-            let sealed = key.seal_in_place_append_tag(nonce(number), Aad::empty(), &mut self.tail);
+            let sealed =
+                key.seal_in_place_append_tag(nonce(number), Aad::empty(), &mut self.partial_chunk);
             sealed.map_err(|_| io::Error::other("a piece cannot be encrypted"))?;
         }
-        self.file.write_all(&self.tail)?;
-        self.tail.clear();
+        self.file.write_all(&self.partial_chunk)?;
+        self.partial_chunk.clear();
         Ok(())
     }
 
@@ -110,16 +120,16 @@ impl Spool {
 
     /// Prepares the complete text for reading.
     fn finish_writing(&mut self) -> io::Result<()> {
-        if !self.tail.is_empty() {
+        if !self.partial_chunk.is_empty() {
             self.write_chunk()?;
         }
-        self.tail = Vec::new();
-        self.release_memory()?;
+        self.partial_chunk = Vec::new();
+        self.spill_to_file()?;
         self.file.rewind()
     }
 
     /// Moves a text that will be streamed into its file. Otherwise the memory of many slow clients would add up.
-    fn release_memory(&mut self) -> io::Result<()> {
+    fn spill_to_file(&mut self) -> io::Result<()> {
         if self.file.stream_position()? > BUFFERED_BYTES_MAX as u64
             && let Err(error) = self.file.roll()
         {
@@ -130,9 +140,9 @@ impl Spool {
     }
 }
 
-fn nonce(chunk: u64) -> Nonce {
+fn nonce(chunk_number: u64) -> Nonce {
     let mut bytes = [0; NONCE_LEN];
-    bytes[..8].copy_from_slice(&chunk.to_le_bytes());
+    bytes[..8].copy_from_slice(&chunk_number.to_le_bytes());
     Nonce::assume_unique_for_key(bytes)
 }
 
@@ -147,7 +157,7 @@ mod tests {
         for (memory_bytes_max, secret) in
             [(usize::MAX, None), (100, None), (usize::MAX, secret), (100, secret)]
         {
-            let mut spool = Spool::with_memory(memory_bytes_max, folder.path(), secret);
+            let mut spool = SpooledText::with_memory_limit(memory_bytes_max, folder.path(), secret);
             let texts: Vec<String> = (0..100_000).map(|number| format!("{number},")).collect();
             texts.iter().for_each(|text| spool.push(text).unwrap());
             assert_eq!(spool.file.is_rolled(), memory_bytes_max == 100);
@@ -165,7 +175,7 @@ mod tests {
         let missing = folder.path().join("none");
         // Without a folder for the file, the text remains in memory.
         for (path, is_in_file) in [(folder.path(), true), (missing.as_path(), false)] {
-            let mut spool = Spool::with_memory(BATCH_BYTES_MAX, path, None);
+            let mut spool = SpooledText::with_memory_limit(BATCH_BYTES_MAX, path, None);
             spool.push(&long).unwrap();
             assert!(!spool.file.is_rolled());
             spool.finish_writing().unwrap();
@@ -179,7 +189,7 @@ mod tests {
     fn the_file_of_an_encrypted_text_does_not_show_it() {
         let folder = tempfile::tempdir().unwrap();
         for secret in [None, Some([7; 32])] {
-            let mut spool = Spool::with_memory(0, folder.path(), secret);
+            let mut spool = SpooledText::with_memory_limit(0, folder.path(), secret);
             // The text ends exactly with its second chunk.
             spool.push("personal".repeat(CHUNK_BYTES / 4)).unwrap();
             spool.finish_writing().unwrap();

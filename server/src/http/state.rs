@@ -15,19 +15,20 @@ pub struct HttpState {
     pub app: App,
     /// The total size of all decompressed bodies. Each `BodyQuota` adds its bytes, and subtracts them
     /// when it is dropped.
-    bodies_bytes: Arc<AtomicU64>,
+    total_body_bytes: Arc<AtomicU64>,
 }
 
 impl HttpState {
     /// Starts without bodies.
     pub fn new(app: App) -> Self {
-        HttpState { app, bodies_bytes: Arc::default() }
+        HttpState { app, total_body_bytes: Arc::default() }
     }
 
     /// Starts to count the body of one request, which `app` answers.
     pub fn body_quota(&self, app: &App) -> BodyQuota {
-        let tenant = app.permit_pools.load().body_quota(app.tenant(), BodyStage::Decompressed);
-        BodyQuota::new(self.bodies_bytes.clone(), tenant)
+        let tenant_quota =
+            app.permit_pools.load().body_quota(app.tenant(), BodyStage::Decompressed);
+        BodyQuota::new(self.total_body_bytes.clone(), tenant_quota)
     }
 }
 
@@ -39,18 +40,18 @@ pub struct BodyQuota {
     /// The bytes that this body has added to `total_bytes`.
     reserved_bytes: u64,
     /// Counts the same bytes against the limit of the caller's tenant.
-    tenant: TenantBodyQuota,
+    tenant_quota: TenantBodyQuota,
 }
 
 impl BodyQuota {
     /// Starts to count a body in `total_bytes` and for its tenant.
-    pub fn new(total_bytes: Arc<AtomicU64>, tenant: TenantBodyQuota) -> BodyQuota {
-        BodyQuota { total_bytes, reserved_bytes: 0, tenant }
+    pub fn new(total_bytes: Arc<AtomicU64>, tenant_quota: TenantBodyQuota) -> BodyQuota {
+        BodyQuota { total_bytes, reserved_bytes: 0, tenant_quota }
     }
 
     /// Starts to count another body of the same caller.
     pub fn for_next_body(&self) -> BodyQuota {
-        BodyQuota::new(self.total_bytes.clone(), self.tenant.for_next_body())
+        BodyQuota::new(self.total_bytes.clone(), self.tenant_quota.for_next_body())
     }
 
     /// The bytes so far.
@@ -60,7 +61,7 @@ impl BodyQuota {
 
     /// Adds `bytes`. `rate_limited` if the bodies of all callers, or those of the tenant, exceed their limit then.
     pub fn reserve(&mut self, bytes: u64, limits: &Limits) -> Result<()> {
-        self.tenant.reserve(bytes, limits.tenant_bodies_bytes())?;
+        self.tenant_quota.reserve(bytes, limits.tenant_bodies_bytes_max())?;
         self.reserved_bytes += bytes;
         let total_bytes = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         match total_bytes <= u64::from(limits.bodies_bytes_max) {
@@ -87,8 +88,8 @@ mod tests {
     #[test]
     fn bodies_share_one_limit_and_free_their_part_of_it() {
         let limits = Limits { bodies_bytes_max: 100, ..Limits::default() };
-        let tenant = PermitPools::new(&limits).body_quota(None, BodyStage::Decompressed);
-        let mut first = BodyQuota::new(Arc::default(), tenant);
+        let tenant_quota = PermitPools::new(&limits).body_quota(None, BodyStage::Decompressed);
+        let mut first = BodyQuota::new(Arc::default(), tenant_quota);
         let mut second = first.for_next_body();
         first.reserve(30, &limits).unwrap();
         first.reserve(30, &limits).unwrap();

@@ -24,31 +24,31 @@ pub const CHUNK_BYTES: usize = 32 << 10;
 pub const BUFFERED_BYTES_MAX: usize = 4 << 20;
 
 /// Streams the lines that `open` returns. An error of `open` itself becomes a normal error response.
-pub async fn lines<I>(
+pub async fn ndjson_response<I>(
     call: &HttpCall,
     open: impl FnOnce(&App) -> Result<I> + Send + 'static,
 ) -> HttpResult
 where
     I: Iterator<Item = Result<String>>,
 {
-    let (start_signal, start_receiver) = oneshot::channel();
+    let (start_sender, start_receiver) = oneshot::channel();
     let produce = move |app: &App, chunks: &ChunkSender<Bytes>| match open(app) {
         Err(error) => {
-            drop(start_signal.send(Err(error)));
+            drop(start_sender.send(Err(error)));
             Ok(())
         }
-        Ok(lines) if start_signal.send(Ok(())).is_ok() => send(lines, b"\n", chunks),
+        Ok(lines) if start_sender.send(Ok(())).is_ok() => send_in_chunks(lines, b"\n", chunks),
         Ok(_) => Ok(()),
     };
     let chunks = call.app.stream(produce).await?;
-    start_receiver.await.map_err(|_| call.app.record_panic())??;
-    Ok(with_media_type(NDJSON, body(chunks)))
+    start_receiver.await.map_err(|_| call.app.count_panic_and_make_error())??;
+    Ok(with_media_type(NDJSON, body_from_chunks(chunks)))
 }
 
 /// Sends one JSON text, whose parts `open` returns in order. A long list is never in memory as a whole, because its
 /// items are read while the client receives those before them. If too many streams are open, a long list is refused,
 /// but the results of operations that were executed wait.
-pub async fn json<T, I>(
+pub async fn json_response<T, I>(
     call: &HttpCall,
     open: impl FnOnce(&App) -> Result<I> + Send + 'static,
 ) -> HttpResult
@@ -56,7 +56,7 @@ where
     T: AsRef<[u8]>,
     I: Iterator<Item = Result<T>> + Send + 'static,
 {
-    let buffer_start = move |app: &App| {
+    let read_first_parts = move |app: &App| {
         let mut parts = open(app)?;
         let mut text = Vec::new();
         while text.len() < BUFFERED_BYTES_MAX {
@@ -67,21 +67,22 @@ where
         }
         Ok((text, Some(parts)))
     };
-    let (text, rest) = call.run(buffer_start).await?;
+    let (text, rest) = call.run(read_first_parts).await?;
     let Some(rest) = rest else { return Ok(with_media_type(JSON, text)) };
-    let permit = match call.is_safe {
+    let permit = match call.is_safe_method {
         true => call.app.try_stream_permit()?,
         false => call.app.acquire_stream_permit().await?,
     };
     let produce = move |_: &App, sender: &ChunkSender<Bytes>| {
         sender.blocking_send(text.into())?;
-        send(rest, b"", sender)
+        send_in_chunks(rest, b"", sender)
     };
-    Ok(with_media_type(JSON, body(call.app.stream_with_permit(permit, true, produce))))
+    // With `true`, the production ends when the client disconnects.
+    Ok(with_media_type(JSON, body_from_chunks(call.app.stream_with_permit(permit, true, produce))))
 }
 
 /// A body that breaks off if a chunk cannot be produced.
-pub fn body(chunks: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
+pub fn body_from_chunks(chunks: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
     let to_io_error = |error: Error| {
         match error.code() {
             // The client reads nothing. That is not a fault of the server.
@@ -94,7 +95,7 @@ pub fn body(chunks: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body 
 }
 
 /// Sends `texts`, with `terminator` after each.
-fn send<T: AsRef<[u8]>>(
+fn send_in_chunks<T: AsRef<[u8]>>(
     texts: impl Iterator<Item = Result<T>>,
     terminator: &[u8],
     sender: &ChunkSender<Bytes>,

@@ -31,7 +31,7 @@ pub fn check_headers(route: &Route, headers: &HeaderMap) -> Result<()> {
             _ => None,
         };
         if let Some(advice) = advice.filter(|_| !is_declared()) {
-            return Err(unsupported_header(name.as_str(), advice));
+            return Err(unsupported_header_error(name.as_str(), advice));
         }
     }
     Ok(())
@@ -42,19 +42,19 @@ pub const LAST_EVENT_ID_ADVICE: &str =
     "it applies only to server-sent events, and other lists of changes have the parameter `after`";
 
 /// The error for a header that would have no effect.
-pub fn unsupported_header(name: &str, advice: &str) -> Error {
+pub fn unsupported_header_error(name: &str, advice: &str) -> Error {
     Error::invalid(format!("this request cannot have the header {name}; {advice}"))
 }
 
 /// Decodes the query. Refuses parameters that are unknown, repeated or not UTF-8.
-pub fn read_query(route: &Route, query: &str) -> Result<Vec<(String, String)>> {
+pub fn parse_query(route: &Route, query: &str) -> Result<Vec<(String, String)>> {
     let mut params: Vec<(String, String)> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = decode(name)?;
-        let value = decode(value)?;
+        let name = percent_decode(name)?;
+        let value = percent_decode(value)?;
         let Some(param) = route.query_param(&name) else {
-            let known: Vec<&str> = route.query_names().collect();
+            let known: Vec<&str> = route.query_param_names().collect();
             let known = match known.is_empty() {
                 true => "this route has none".to_owned(),
                 false => format!("there are {}", known.join(", ")),
@@ -67,13 +67,13 @@ pub fn read_query(route: &Route, query: &str) -> Result<Vec<(String, String)>> {
         params.push((name, value));
     }
     let is_missing = |name: &&str| !params.iter().any(|(known, _)| known == name);
-    if let Some(name) = route.required_names().find(is_missing) {
+    if let Some(name) = route.required_param_names().find(is_missing) {
         return Err(Error::invalid(format!("the parameter {name} is missing")));
     }
     Ok(params)
 }
 
-fn decode(text: &str) -> Result<String> {
+fn percent_decode(text: &str) -> Result<String> {
     let text = text.replace('+', " ");
     let text = percent_decode_str(&text).decode_utf8();
     let text = text.map_err(|_| Error::invalid("the query is not UTF-8"))?;
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_query_is_decoded_strictly() {
-        assert_eq!(decode("a+b%2Bc%C3%A4").unwrap(), "a b+cä");
-        assert!(decode("%FF").is_err());
+        assert_eq!(percent_decode("a+b%2Bc%C3%A4").unwrap(), "a b+cä");
+        assert!(percent_decode("%FF").is_err());
     }
 }

@@ -8,9 +8,9 @@ use blockdb::Db;
 use tokio::time::Instant;
 
 use super::cosigning::{CosigningJob, WitnessList, settings};
-use super::driver::drive;
+use super::driver::run_attestation_job;
 use super::publishing::{self, PublishingJob};
-use super::status::AttesterStatus;
+use super::status::ExternalServiceStatus;
 use super::timestamping::{self, TimestampingJob};
 use crate::config::Config;
 
@@ -24,9 +24,9 @@ pub struct AttestationJobs {
     /// The configured witnesses, with the status of each.
     pub witnesses: Arc<WitnessList>,
     /// The store for copies of checkpoints, and when it was reached.
-    pub publishing: Arc<AttesterStatus<publishing::PublishProgress>>,
+    pub publishing: Arc<ExternalServiceStatus<publishing::PublishProgress>>,
     /// Whether the time-stamping authority answers.
-    pub timestamping: AttesterStatus<timestamping::TimestampProgress>,
+    pub timestamping: ExternalServiceStatus<timestamping::TimestampProgress>,
 }
 
 impl AttestationJobs {
@@ -39,16 +39,16 @@ impl AttestationJobs {
             config,
             witnesses,
             publishing,
-            timestamping: AttesterStatus::default(),
+            timestamping: ExternalServiceStatus::default(),
         })
     }
 
     /// Runs the three jobs until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
-            drive::<CosigningJob>(&self),
-            drive::<PublishingJob>(&self),
-            drive::<TimestampingJob>(&self)
+            run_attestation_job::<CosigningJob>(&self),
+            run_attestation_job::<PublishingJob>(&self),
+            run_attestation_job::<TimestampingJob>(&self)
         );
     }
 
@@ -63,25 +63,25 @@ impl AttestationJobs {
     }
 
     /// What is wrong with the witnesses, if those that work are too few for `witness.policy`.
-    pub fn witness_quorum_error(&self, now: Instant) -> Option<String> {
+    pub fn witness_quorum_problem(&self, now: Instant) -> Option<String> {
         let witnesses = self.witnesses.load();
-        let failing = witnesses
+        let failure_messages = witnesses
             .iter()
             .filter_map(|witness| witness.fork_report().or_else(|| witness.alert_message(now)));
-        let failing: Vec<String> = failing.collect();
-        if failing.is_empty() {
+        let failure_messages: Vec<String> = failure_messages.collect();
+        if failure_messages.is_empty() {
             return None;
         }
-        let quorum = settings::read(&self.config.load().witness)
+        let quorum = settings::parse_witness_settings(&self.config.load().witness)
             .map_or(witnesses.len(), |(_, quorum)| quorum);
-        (witnesses.len() - failing.len() < quorum).then(|| failing.join("; "))
+        (witnesses.len() - failure_messages.len() < quorum).then(|| failure_messages.join("; "))
     }
 
     /// What is wrong with the witnesses and the time-stamping authority.
     pub fn alert_messages(&self) -> Vec<String> {
         let witnesses = self.witnesses.load();
         let now = Instant::now();
-        let complaints = witnesses.iter().filter_map(|witness| witness.alert_message(now));
-        complaints.chain(self.timestamping.alert_message(now)).collect()
+        let messages = witnesses.iter().filter_map(|witness| witness.alert_message(now));
+        messages.chain(self.timestamping.alert_message(now)).collect()
     }
 }

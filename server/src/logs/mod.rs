@@ -59,7 +59,7 @@ impl LogHandle {
     }
 
     /// Changes the filter at run time.
-    pub fn set_level(&self, settings: &LogSettings) -> Result<()> {
+    pub fn reload_filter(&self, settings: &LogSettings) -> Result<()> {
         let filter = settings.filter()?;
         self.filter.reload(filter).map_err(|error| Error::invalid(error.to_string()))
     }

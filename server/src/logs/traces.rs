@@ -44,9 +44,10 @@ pub struct TraceExporter(SdkTracerProvider);
 impl TraceExporter {
     /// Sends to the collector at `endpoint`. The caller must be inside a tokio runtime, which runs the connection.
     pub fn start(endpoint: &str) -> Result<TraceExporter> {
-        let refuse = |error| Error::invalid(format!("log.traces {endpoint:?}: {error}"));
+        let invalid_endpoint_error =
+            |error| Error::invalid(format!("log.traces {endpoint:?}: {error}"));
         let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
-        let exporter = exporter.build().map_err(refuse)?;
+        let exporter = exporter.build().map_err(invalid_endpoint_error)?;
         let resource = Resource::builder().with_service_name("blockdb").build();
         let provider = SdkTracerProvider::builder().with_resource(resource);
         Ok(TraceExporter(provider.with_batch_exporter(exporter).build()))
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_span_is_sent_to_the_collector() {
-        let collector = TcpListener::bind(ports::ANY).unwrap();
+        let collector = TcpListener::bind(ports::ANY_PORT_ADDRESS).unwrap();
         let endpoint = format!("http://{}", collector.local_addr().unwrap());
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let _entered = runtime.enter();
@@ -131,8 +132,8 @@ mod tests {
         // The collector never answers, so sending needs its own thread.
         std::thread::spawn(move || traces.0.shutdown_with_timeout(wait::TIMEOUT));
         let (mut stream, _) = collector.accept().unwrap();
-        let mut greeting = [0; 14];
-        stream.read_exact(&mut greeting).unwrap();
-        assert_eq!(&greeting, b"PRI * HTTP/2.0");
+        let mut preface = [0; 14];
+        stream.read_exact(&mut preface).unwrap();
+        assert_eq!(&preface, b"PRI * HTTP/2.0");
     }
 }

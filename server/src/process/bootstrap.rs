@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::MemberAddresses;
 use blockdb::hosting::system::{RealVfs, Vfs, if_exists, read_if_exists};
 use blockdb::{Error, Options, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::config::Sources;
+use crate::config::ConfigSources;
 
 /// A request has two addresses.
 const REQUEST_BYTES_MAX: usize = 4096;
@@ -26,21 +26,24 @@ pub struct NodeAddresses {
 impl NodeAddresses {
     /// Makes the closed database in `dir` node 1 of a new cluster.
     pub(crate) fn bootstrap_cluster(&self, options: &Options, dir: &Path) -> Result<()> {
-        founding::bootstrap_cluster(
+        cluster_bootstrap::bootstrap_cluster(
             options,
             &[(dir.to_owned(), MemberAddresses::new(&self.peer, &self.client)?)],
         )
     }
 }
 
-/// The file that asks the server with these `settings` to become a node.
-pub(crate) fn request_file(settings: &Path) -> PathBuf {
-    settings.with_file_name("first-node.json")
+/// The file that asks the server with these `settings_path` to become a node.
+pub(crate) fn bootstrap_request_file(settings_path: &Path) -> PathBuf {
+    settings_path.with_file_name("first-node.json")
 }
 
 /// Removes and returns the request for a server that listens on `port`, if there is one.
-pub(super) fn take_request(sources: &Sources, port: u16) -> Result<Option<NodeAddresses>> {
-    let Some(path) = sources.file.as_deref().map(request_file) else { return Ok(None) };
+pub(super) fn take_bootstrap_request(
+    sources: &ConfigSources,
+    port: u16,
+) -> Result<Option<NodeAddresses>> {
+    let Some(path) = sources.file.as_deref().map(bootstrap_request_file) else { return Ok(None) };
     let Some(bytes) = read_if_exists(&RealVfs, &path, REQUEST_BYTES_MAX)? else { return Ok(None) };
     let addresses: NodeAddresses = serde_json::from_slice(&bytes)
         .map_err(|error| Error::invalid(format!("{} is invalid: {error}", path.display())))?;

@@ -6,8 +6,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::guests::{Listener as Socket, LocalClientServer, ProcessKind};
-use blockdb::hosting::system::check_intact;
+use blockdb::hosting::local_clients::{Listener as Socket, LocalClientServer, ProcessKind};
+use blockdb::hosting::system::check_runtime_fds_not_closed;
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
@@ -44,7 +44,7 @@ impl LocalClientServer for LocalServerFactory {
         &self,
         database: Arc<Database>,
         socket: Socket,
-        owner: ProcessKind,
+        owner_kind: ProcessKind,
     ) -> Result<Box<dyn std::fmt::Debug + Send>> {
         let limits = Limits {
             connections_max: u32::MAX,
@@ -55,24 +55,24 @@ impl LocalClientServer for LocalServerFactory {
         let db = Db::of_database(database)?;
         let config = Config { limits, ..Config::default() };
         let tls = Arc::new(TlsConfigs::new(&config.tls)?);
-        let access = Arc::new(Authenticator::for_local_clients(&db)?);
-        let app = App::with_access(db, access, None, &config.limits);
+        let authenticator = Arc::new(Authenticator::for_local_clients(&db)?);
+        let app = App::with_authenticator(db, authenticator, None, &config.limits);
         let server = Arc::new(ServerContext::new(app, config, tls, None));
         let services = grpc::GrpcServices::new(server.app.clone(), Routes::default());
         let middleware = Arc::new(CallStreams::new(Middleware::new(services, server.clone())));
 
-        let unavailable = |error| {
+        let unavailable_error = |error| {
             let detail = format!("cannot serve other processes: {error}");
             Error::new(Code::Unavailable, detail)
         };
-        socket.set_nonblocking(true).map_err(unavailable)?;
-        check_intact().map_err(unavailable)?;
+        socket.set_nonblocking(true).map_err(unavailable_error)?;
+        check_runtime_fds_not_closed().map_err(unavailable_error)?;
         let runtime = Builder::new_multi_thread()
             .enable_all()
             .thread_name("blockdb-guests")
             .max_blocking_threads(THREADS_MAX)
             .build()
-            .map_err(unavailable)?;
+            .map_err(unavailable_error)?;
         let registered = {
             let _context = runtime.enter();
             LocalListener::from_std(socket)
@@ -82,12 +82,12 @@ impl LocalClientServer for LocalServerFactory {
             Err(error) => {
                 // Dropping it would wait for its threads, which threads of another runtime must not do.
                 runtime.shutdown_background();
-                return Err(unavailable(error));
+                return Err(unavailable_error(error));
             }
         };
         let connections = spawn_on(runtime.handle(), connections::accept(listener, middleware));
-        spawn_on(runtime.handle(), monitor::roll_back_abandoned(server.clone()));
-        let shutdown_timeout = match owner {
+        spawn_on(runtime.handle(), monitor::roll_back_abandoned_transactions(server.clone()));
+        let shutdown_timeout = match owner_kind {
             ProcessKind::Command => COMMAND_SHUTDOWN_TIMEOUT,
             ProcessKind::Program | ProcessKind::Server { .. } => SHUTDOWN_TIMEOUT,
         };

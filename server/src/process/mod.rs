@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::{self, MemberAddresses};
 use blockdb::hosting::node::peers::RestartRequest;
-use blockdb::hosting::node::recovering::{self, MissingEntries, ReceivingFolder};
+use blockdb::hosting::node::recovery::{self, MissingEntries, ReceivingFolder};
 use blockdb::{Code, Db, Error, Options, Result};
 use blockdb_proto::cluster::{JoinRequest, Target};
 use tokio::runtime;
@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use self::bootstrap::NodeAddresses;
 use self::serve::Server;
 use self::signals::{SignalAction, Signals};
-use crate::config::{Config, LogSettings, Sources};
+use crate::config::{Config, ConfigSources, LogSettings};
 use crate::context::ServerPhase;
 use crate::logs::LogHandle;
 use crate::node::cluster;
@@ -62,13 +62,13 @@ pub struct NodeFolder {
     /// The token of an administrator, which a new node without a certificate needs.
     pub credentials: Credentials,
     /// Whether the node creates a further administrator when it runs, because the last token was lost.
-    pub wants_administrator: bool,
+    pub should_create_administrator: bool,
 }
 
 /// Serves `db` until a signal or a failure ends the process. `config` must come from `sources`. If the server becomes
 /// a node of a cluster, `options` open its folder again.
-pub fn run(db: Db, options: Options, sources: &Sources, config: Config) -> Result<()> {
-    on_runtime(&config.log.clone(), async |logs| {
+pub fn run(db: Db, options: Options, sources: &ConfigSources, config: Config) -> Result<()> {
+    run_on_new_runtime(&config.log.clone(), async |logs| {
         let mut signals = Signals::new()?;
         let dir = db.database().dir().to_owned();
         let outcome = serve(db, sources, config, &mut signals, logs, |_| {}).await?;
@@ -87,15 +87,15 @@ pub fn run(db: Db, options: Options, sources: &Sources, config: Config) -> Resul
             seeds: Vec::new(),
             request,
             credentials,
-            wants_administrator: false,
+            should_create_administrator: false,
         };
         serve_node(&folder, sources, sources.load()?, signals, logs).await
     })
 }
 
 /// Serves the node in `folder`. A new node joins its cluster first.
-pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Result<()> {
-    on_runtime(&config.log.clone(), async |logs| {
+pub fn run_node(folder: &NodeFolder, sources: &ConfigSources, config: Config) -> Result<()> {
+    run_on_new_runtime(&config.log.clone(), async |logs| {
         // From now on, signals end the process only where it waits for them.
         serve_node(folder, sources, config, Signals::new()?, logs).await
     })
@@ -103,20 +103,21 @@ pub fn run_node(folder: &NodeFolder, sources: &Sources, config: Config) -> Resul
 
 async fn serve_node(
     folder: &NodeFolder,
-    sources: &Sources,
+    sources: &ConfigSources,
     config: Config,
     mut signals: Signals,
     logs: &LogHandle,
 ) -> Result<()> {
     let NodeFolder { dir, options, seeds, .. } = folder;
     // A new node joins its cluster first.
-    if !founding::is_member(options, dir)? {
+    // `cluster_bootstrap` creates the first nodes of a cluster, and reads the membership stored in a closed folder.
+    if !cluster_bootstrap::is_cluster_folder(options, dir)? {
         let new_node = folder.clone();
         let certificate = TlsConfigs::new(&config.tls)?.node_certificate.load_full();
         let joining = spawn(async move {
             let NodeFolder { dir, options, seeds, request, credentials, .. } = &new_node;
             let certificate = certificate.as_deref();
-            cluster::join(dir, options, seeds, request, certificate, credentials).await
+            cluster::join_cluster(dir, options, seeds, request, certificate, credentials).await
         });
         if run_until_signal(&mut signals, joining).await?.is_none() {
             tracing::warn!("the new node has not joined; run the same command again");
@@ -124,21 +125,25 @@ async fn serve_node(
         }
     }
     // Repeat a copy of the ledgers that the last process has not finished.
-    if let Some((target, mut addresses)) = recovering::interrupted_copy(options, dir)? {
+    if let Some((node_identity, mut addresses)) =
+        recovery::interrupted_copy_identity_and_peers(options, dir)?
+    {
         tracing::warn!("the process ended while it copied the ledgers; copying them again");
-        let folder = ReceivingFolder::without_data(dir, options)?;
+        let folder = ReceivingFolder::for_empty_node(dir, options)?;
         addresses.extend_from_slice(seeds);
-        if copy_from_peer(folder, addresses, target, &config, &mut signals).await?.is_none() {
+        if copy_from_peer(folder, addresses, node_identity, &config, &mut signals).await?.is_none()
+        {
             return Ok(());
         }
     }
-    let mut wants_administrator = folder.wants_administrator;
+    let mut should_create_administrator = folder.should_create_administrator;
     loop {
         // Open the database, and serve it until the shutdown, or until this node needs the data of
         // another one.
-        let opening = options.clone().share_resources().as_member();
+        // The groups of the node share their workers and memory. `as_member` opens the folder as a cluster node.
+        let member_options = options.clone().share_resources().as_member();
         let path = dir.clone();
-        let opening = spawn_blocking(move || opening.open(path));
+        let opening = spawn_blocking(move || member_options.open(path));
         let Some(db) = run_until_signal(&mut signals, opening).await? else { return Ok(()) };
         let database = db.database().clone();
         // A node that was removed fails to start, and reports this itself.
@@ -147,29 +152,32 @@ async fn serve_node(
             warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         }
         let on_ready = |server: &Server| {
-            if std::mem::take(&mut wants_administrator) {
+            if std::mem::take(&mut should_create_administrator) {
                 server.create_administrator();
             }
         };
         let outcome = serve(db, sources, config.clone(), &mut signals, logs, on_ready).await?;
-        let StopReason::NeedsCopy(missing) = outcome else { return Ok(()) };
+        let StopReason::NeedsCopy(missing_entries) = outcome else { return Ok(()) };
         // Replace the data by a copy from another node, and start again.
-        let (target, mut addresses) = members::copy_sources(&database, missing.as_ref())?;
+        let (node_identity, mut addresses) =
+            members::copy_sources(&database, missing_entries.as_ref())?;
         drop(database);
-        let Some(folder) = ReceivingFolder::for_stopped_node(dir, options, missing.as_ref())?
+        let Some(folder) =
+            ReceivingFolder::for_stopped_node(dir, options, missing_entries.as_ref())?
         else {
             tracing::warn!(
                 "the request to copy all data is outdated: this node keeps its data and starts again"
             );
             continue;
         };
-        let reason = match missing {
+        let reason = match missing_entries {
             Some(_) => "the other nodes cannot send all log entries that this one lacks",
             None => "this light node replaces a voter",
         };
         tracing::warn!("{reason}; copying the ledgers of another node");
         addresses.extend_from_slice(seeds);
-        if copy_from_peer(folder, addresses, target, &config, &mut signals).await?.is_none() {
+        if copy_from_peer(folder, addresses, node_identity, &config, &mut signals).await?.is_none()
+        {
             return Ok(());
         }
     }
@@ -203,14 +211,15 @@ fn address_warnings(member: &MemberAddresses, request: &JoinRequest) -> Vec<Stri
 async fn copy_from_peer(
     folder: ReceivingFolder,
     addresses: Vec<String>,
-    target: Target,
+    // `Target` is the message with the identity of a node in its cluster.
+    node_identity: Target,
     config: &Config,
     signals: &mut Signals,
 ) -> Result<Option<()>> {
     // The files may have been renewed since the process started.
     let certificate = TlsConfigs::new(&config.tls)?.node_certificate.load_full();
     let copying = spawn(async move {
-        cluster::copy(&folder, &addresses, &target, certificate.as_deref()).await
+        cluster::copy_from_peers(&folder, &addresses, &node_identity, certificate.as_deref()).await
     });
     let copied = run_until_signal(signals, copying).await?;
     if copied.is_none() {
@@ -234,7 +243,7 @@ async fn run_until_signal<T: 'static>(
     }
 }
 
-pub(crate) fn on_runtime(
+pub(crate) fn run_on_new_runtime(
     log: &LogSettings,
     work: impl AsyncFnOnce(&LogHandle) -> Result<()>,
 ) -> Result<()> {
@@ -252,21 +261,21 @@ pub(crate) fn on_runtime(
 
 async fn serve(
     db: Db,
-    sources: &Sources,
+    sources: &ConfigSources,
     config: Config,
     signals: &mut Signals,
     logs: &LogHandle,
     on_ready: impl FnOnce(&Server),
 ) -> Result<StopReason> {
-    let mut text = sources.read_file_text()?;
+    let mut config_text = sources.read_file_text()?;
     // A node of a cluster finishes opening its database, and logs the warnings, when it starts.
-    let opened = db.clone();
+    let opened_db = db.clone();
     if !db.database().is_replica() {
-        log_recovery(&opened);
+        log_recovery(&opened_db);
     }
     // A node waits until a majority of the nodes runs. It can be stopped during that time.
     let started = tokio::select! {
-        started = Server::start_if_current(db, config) => started?,
+        started = Server::start_unless_copy_needed(db, config) => started?,
         () = wait_for_shutdown_signal(signals) => return Ok(StopReason::Signal),
     };
     let server = match started {
@@ -274,9 +283,10 @@ async fn serve(
         Err(missing) => return Ok(StopReason::NeedsCopy(Some(missing))),
     };
     // Report that the server is ready, with the warnings about its settings.
-    if !opened.can_sign() {
+    if !opened_db.can_sign() {
         tracing::warn!("the signing key is missing: nothing is signed");
     }
+    // Before a backup, its job asks for the settings to be read again, and waits until the request is dropped.
     let mut reload_requests = server.context().app.backups.take_reload_requests();
     log_config_warnings(&server.context().config.load());
     tracing::info!(address = %server.address(), "the server is ready");
@@ -284,9 +294,9 @@ async fn serve(
     log_console_url(&server);
     on_ready(&server);
     let mut reload_if_changed = || match sources.read_file_text() {
-        Ok(new_text) if new_text != text => {
-            text = new_text;
-            reload(&server, sources, logs);
+        Ok(new_text) if new_text != config_text => {
+            config_text = new_text;
+            reload_config(&server, sources, logs);
         }
         // The file is unchanged, being replaced, or missing. The configuration stays in force.
         _ => {}
@@ -296,7 +306,7 @@ async fn serve(
     poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut outcome = loop {
         tokio::select! {
-            wanted = server.wait_for_restart_request() => break StopReason::NeedsCopy(match wanted {
+            restart_request = server.wait_for_restart_request() => break StopReason::NeedsCopy(match restart_request {
                 RestartRequest::CopyMissingData(missing) => Some(missing),
                 RestartRequest::BecomeFullNode => None,
             }),
@@ -306,7 +316,7 @@ async fn serve(
             }
             signal = signals.next() => match signal {
                 SignalAction::Shutdown => break StopReason::Signal,
-                SignalAction::Reload => reload(&server, sources, logs),
+                SignalAction::Reload => reload_config(&server, sources, logs),
             },
             Some(request) = reload_requests.recv() => {
                 reload_if_changed();
@@ -316,7 +326,7 @@ async fn serve(
                 reload_if_changed();
                 server.renew_certificates();
                 if server.context().cluster.is_none() {
-                    match bootstrap::take_request(sources, server.address().port()) {
+                    match bootstrap::take_bootstrap_request(sources, server.address().port()) {
                         Ok(None) => {}
                         Ok(Some(addresses)) => break StopReason::Bootstrap(addresses),
                         Err(error) => tracing::error!(%error, "the server cannot become a node"),
@@ -328,20 +338,20 @@ async fn serve(
     drop(reload_requests);
     // Stop the server. Another signal closes the remaining connections.
     tracing::info!("the server is stopping");
-    let running = server.context().clone();
+    let context = server.context().clone();
     let stopping = server.stop();
     tokio::pin!(stopping);
-    let stopped = loop {
+    let stop_result = loop {
         tokio::select! {
-            stopped = &mut stopping => break stopped,
+            stop_result = &mut stopping => break stop_result,
             signal = signals.next() => if signal == SignalAction::Shutdown {
-                running.enter_phase(ServerPhase::Closing);
+                context.enter_phase(ServerPhase::Closing);
                 // The server may be stopping to copy data. The process must end instead.
                 outcome = StopReason::Signal;
             }
         }
     };
-    stopped.map(|()| {
+    stop_result.map(|()| {
         tracing::info!("the database is closed");
         outcome
     })
@@ -385,24 +395,24 @@ fn log_config_warnings(config: &Config) {
 }
 
 /// Loads and applies the configuration. An invalid one is logged and changes nothing.
-fn reload(server: &Server, sources: &Sources, logs: &LogHandle) {
-    let applied = sources.load().and_then(|config| {
+fn reload_config(server: &Server, sources: &ConfigSources, logs: &LogHandle) {
+    let reload_result = sources.load().and_then(|config| {
         // Loading has checked the level. It changes last, so that a refused configuration changes nothing.
         let log_settings = config.log.clone();
-        let needs_restart = server.reconfigure(config)?;
-        logs.set_level(&log_settings).map(|()| needs_restart)
+        let settings_needing_restart = server.reconfigure(config)?;
+        logs.reload_filter(&log_settings).map(|()| settings_needing_restart)
     });
-    let refusal = applied.as_ref().err().map(|error| error.detail().to_owned().into());
-    server.context().invalid_settings.store(refusal);
-    match applied {
+    let refusal = reload_result.as_ref().err().map(|error| error.detail().to_owned().into());
+    server.context().config_reload_error.store(refusal);
+    match reload_result {
         Err(error) => {
             tracing::error!(%error, "invalid configuration; the configuration stays as it was")
         }
-        Ok(needs_restart) => {
+        Ok(settings_needing_restart) => {
             tracing::info!("the configuration was read again");
             log_config_warnings(&server.context().config.load());
-            if !needs_restart.is_empty() {
-                let settings = needs_restart.join(", ");
+            if !settings_needing_restart.is_empty() {
+                let settings = settings_needing_restart.join(", ");
                 tracing::warn!(settings, "these settings change at the next start");
             }
         }
@@ -424,10 +434,10 @@ mod tests {
         };
         assert!(warnings("db1:7431", "db1:7430").is_empty());
         assert!(warnings(cluster::PEER_ADDRESS_DEFAULT, "0.0.0.0:7430").is_empty());
-        let both = warnings("db1:7441", "db1:7440");
+        let messages = warnings("db1:7441", "db1:7440");
         assert!(
-            both[0].contains("--peer-listen db1:7441") && both[1].contains("db1:7430"),
-            "{both:?}"
+            messages[0].contains("--peer-listen db1:7441") && messages[1].contains("db1:7430"),
+            "{messages:?}"
         );
     }
 }

@@ -40,7 +40,7 @@ pub struct ServerRouter {
 struct Dispatcher {
     server: Arc<ServerContext>,
     groups: Option<Arc<GroupManager>>,
-    identity: ServedDatabaseId,
+    served_database_id: ServedDatabaseId,
     grpc: grpc::GrpcServices,
     http: Router,
 }
@@ -55,18 +55,20 @@ impl ServerRouter {
             async move {
                 let is_head = request.method() == Method::HEAD;
                 let server = &dispatcher.server;
-                let needs_length =
-                    http::needs_length(&request, || server.tls.clients.load().is_some());
+                let needs_length = http::needs_content_length(&request, || {
+                    server.tls.client_tls_config.load().is_some()
+                });
                 let response = dispatcher.dispatch(request, Protocol::Http).await;
                 match is_head {
                     true => with_unknown_length(response),
-                    false if needs_length => http::with_length(&server.app, response).await,
+                    false if needs_length => http::with_content_length(&server.app, response).await,
                     false => response,
                 }
             }
         });
-        let origins = &server.config.load_full().server.origins;
-        let http = if origins.is_empty() { router } else { router.layer(cors_layer(origins)) };
+        let cors_origins = &server.config.load_full().server.origins;
+        let http =
+            if cors_origins.is_empty() { router } else { router.layer(cors_layer(cors_origins)) };
         ServerRouter { dispatcher, http }
     }
 }
@@ -83,36 +85,45 @@ impl RequestRouter for ServerRouter {
 impl Dispatcher {
     fn new(server: Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
         let app = &server.app;
-        let node = server.cluster.clone().zip(groups.clone());
-        let admin = node.map(|(cluster, groups)| ClusterAdminService(cluster, groups));
+        let cluster_and_groups = server.cluster.clone().zip(groups.clone());
+        let admin =
+            cluster_and_groups.map(|(cluster, groups)| ClusterAdminService(cluster, groups));
         let other_services = grpc::routes(app.clone(), &server.grpc_health, admin);
         let grpc = grpc::GrpcServices::new(app.clone(), other_services);
         let http = http::router(app.clone()).merge(health::routes::router(server.clone()));
         let http = http.merge(health::groups::router(app.clone(), groups.clone()));
-        let identity = ServedDatabaseId::new(server.database());
-        Dispatcher { server, groups, identity, grpc, http }
+        let served_database_id = ServedDatabaseId::new(server.database());
+        Dispatcher { server, groups, served_database_id, grpc, http }
     }
 
     async fn dispatch(&self, mut request: Request<Body>, protocol: Protocol) -> Response<Body> {
-        http::trim_slash(request.uri_mut());
-        let redirection = console::redirection(&request);
-        if let Some(response) = redirection.filter(|_| self.server.app.access.is_required()) {
+        http::trim_trailing_slash(request.uri_mut());
+        let redirection = console::redirect_browser(&request);
+        if let Some(response) = redirection.filter(|_| self.server.app.authenticator.is_required())
+        {
             return response;
         }
-        let addressee = match self.identity.check(&request, protocol) {
-            Ok(addressee) => addressee,
+        // A client can name the database that it expects, or ask for its id. A request for another one is refused.
+        let addressed_database = match self.served_database_id.check(&request, protocol) {
+            Ok(addressed_database) => addressed_database,
             Err(refusal) => return refusal,
         };
         let mut response = match self.server.cluster.as_ref().zip(self.groups.as_ref()) {
-            None => self.dispatch_locally(request, protocol, addressee).await,
+            None => self.dispatch_locally(request, protocol, addressed_database).await,
             // This future is large, and each request of a single server would copy it.
             Some((cluster, groups)) => {
-                Box::pin(self.dispatch_in_cluster(cluster, groups, request, protocol, addressee))
-                    .await
+                Box::pin(self.dispatch_in_cluster(
+                    cluster,
+                    groups,
+                    request,
+                    protocol,
+                    addressed_database,
+                ))
+                .await
             }
         };
         let streams_max = self.server.config.load().limits.streams_max;
-        database_id::add_stream_limit(addressee, streams_max, &mut response);
+        database_id::add_stream_limit_header(addressed_database, streams_max, &mut response);
         response
     }
 
@@ -123,16 +134,23 @@ impl Dispatcher {
         groups: &GroupManager,
         request: Request<Body>,
         protocol: Protocol,
-        addressee: AddressedDatabase,
+        addressed_database: AddressedDatabase,
     ) -> Response<Body> {
-        let has_tokens = self.server.app.access.is_required();
+        let requires_tokens = self.server.app.authenticator.is_required();
         let handle_locally =
-            |request: Request<Body>| self.dispatch_locally(request, protocol, addressee);
-        let served = cluster::serve(cluster, groups, protocol, has_tokens, request, handle_locally);
+            |request: Request<Body>| self.dispatch_locally(request, protocol, addressed_database);
+        let response_future = cluster::serve_or_forward(
+            cluster,
+            groups,
+            protocol,
+            requires_tokens,
+            request,
+            handle_locally,
+        );
         tokio::select! {
             // A request that is answered at once does not register for the end of the server.
             biased;
-            response = served => response,
+            response = response_future => response,
             error = wait_for_shutdown(&self.server, groups) => error_response(protocol, &error),
         }
     }
@@ -141,20 +159,20 @@ impl Dispatcher {
         &self,
         mut request: Request<Body>,
         protocol: Protocol,
-        addressee: AddressedDatabase,
+        addressed_database: AddressedDatabase,
     ) -> Response<Body> {
         let app = &self.server.app;
-        if let Err(error) = app.access.admit(&mut request).await {
+        if let Err(error) = app.authenticator.authenticate_request(&mut request).await {
             return error_response(protocol, &error);
         }
         middleware::bind_caller(app, request.extensions());
         // Some paths need no token, but the id of the database does.
-        let reveals_id =
-            addressee == AddressedDatabase::Any && app.access.is_authenticated(&request);
+        let should_reveal_id = addressed_database == AddressedDatabase::IdRequested
+            && app.authenticator.is_authenticated(&request);
         let service = self.service_of(&request, protocol);
         let mut response = service.route(request, protocol).await;
-        if reveals_id {
-            self.identity.add_header(&mut response);
+        if should_reveal_id {
+            self.served_database_id.add_header(&mut response);
         }
         response
     }
@@ -162,7 +180,7 @@ impl Dispatcher {
     #[cfg_attr(not(feature = "otlp"), expect(unused_variables))]
     fn service_of(&self, request: &Request<Body>, protocol: Protocol) -> &dyn RequestRouter {
         #[cfg(feature = "otlp")]
-        if crate::requests::otlp::signal_at(request.uri().path()).is_some() {
+        if crate::requests::otlp::signal_for_path(request.uri().path()).is_some() {
             return &self.http;
         }
         match protocol {
@@ -177,7 +195,7 @@ impl Dispatcher {
 async fn wait_for_shutdown(server: &ServerContext, groups: &GroupManager) -> Error {
     server.wait_for_phase(ServerPhase::Draining).await;
     sleep(FORWARD_GRACE_PERIOD).await;
-    if server.database().is_leader() || groups.has_groups() {
+    if server.database().is_leader() || groups.has_secondary_groups() {
         // The request may run here, and ends with the others.
         std::future::pending::<()>().await;
     }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use blockdb::hosting::Database;
 use blockdb::hosting::backups::BackupSchedule;
 use blockdb::hosting::node::peers::RestartRequest;
-use blockdb::hosting::node::recovering::MissingEntries;
+use blockdb::hosting::node::recovery::MissingEntries;
 use blockdb::{Code, Db, Error, Result, Tuning};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::app::App;
 use crate::config::{AuthSettings, Config};
-use crate::context::{ServerContext, ServerPhase, ms};
+use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::health::monitor::{self, HealthMonitor};
 use crate::jobs::{anomalies, backups, cdc, protections};
 use crate::node::cluster::ClusterNode;
@@ -23,7 +23,7 @@ use crate::process::routing::ServerRouter;
 use crate::requests::access::Authenticator;
 use crate::requests::call_streams::CallStreams;
 use crate::requests::middleware::Middleware;
-use crate::tasks::{Task, blocking, spawn};
+use crate::tasks::{Task, run_blocking, spawn};
 use crate::transport::connections;
 use crate::transport::socket::ServerListener;
 use crate::transport::tls::TlsConfigs;
@@ -36,7 +36,7 @@ const PROTECTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Server {
     address: SocketAddr,
     context: Arc<ServerContext>,
-    connections: Task<()>,
+    accept_task: Task<()>,
     /// Background tasks that run as long as the server.
     background_tasks: [Task<()>; 7],
     /// The further groups of a node of a cluster.
@@ -47,7 +47,7 @@ impl Server {
     /// Starts to serve `db`. Settings that affect how a database is opened have no effect here. If `db` was opened as
     /// a node of a cluster, the node is started first.
     pub async fn start(db: Db, config: Config) -> Result<Server> {
-        let server = Server::start_if_current(db, config).await?;
+        let server = Server::start_unless_copy_needed(db, config).await?;
         server.map_err(|_| {
             let detail = "this node must first copy the data of another one";
             Error::new(Code::Unavailable, detail)
@@ -56,51 +56,57 @@ impl Server {
 
     /// Like [`Server::start`]. But if the node must first copy the data of another one, closes `db`, and the inner
     /// result is the entries that the node lacks.
-    pub async fn start_if_current(
+    pub async fn start_unless_copy_needed(
         db: Db,
         config: Config,
     ) -> Result<Result<Server, MissingEntries>> {
         // Set up TLS and authentication, which the port for nodes needs too.
         let tls = Arc::new(TlsConfigs::new(&config.tls)?);
-        let required = protections::demands_tokens(db.database(), &config)?;
-        if required && !config.auth.required {
+        // Protections are measures that the database requires of each of its servers, such as tokens and backups.
+        let requires_tokens = protections::requires_tokens(db.database(), &config)?;
+        if requires_tokens && !config.auth.required {
             tracing::warn!(
                 "the database requires tokens, so clients need one although auth.required is not set"
             );
         }
-        let access =
-            Arc::new(Authenticator::new(&db, &AuthSettings { required, ..config.auth.clone() })?);
+        let authenticator = Arc::new(Authenticator::new(
+            &db,
+            &AuthSettings { required: requires_tokens, ..config.auth.clone() },
+        )?);
         // A node rejoins its cluster before it opens the port for clients.
         let is_node = db.database().is_replica();
-        let listen =
+        let listen_address =
             if is_node { config.node_listen_address()? } else { config.listen_address()? };
         let cluster = match is_node {
             true => {
                 let database = db.database().clone();
-                let access = access.clone();
-                let starting = ClusterNode::start(database, tls.clone(), access, &config);
-                match starting.await? {
+                let authenticator = authenticator.clone();
+                let start_future =
+                    ClusterNode::start(database, tls.clone(), authenticator, &config);
+                match start_future.await? {
                     Ok(cluster) => Some(Arc::new(cluster)),
-                    Err(missing) => return close(db).await.map(|()| Err(missing)),
+                    Err(missing_entries) => {
+                        return close_database(db).await.map(|()| Err(missing_entries));
+                    }
                 }
             }
             false => None,
         };
-        let listener = match TcpListener::bind(listen).await {
+        let listener = match TcpListener::bind(listen_address).await {
             Ok(listener) => listener,
             Err(error) => {
                 // A node that clients cannot reach must not lead its cluster.
                 if let Some(cluster) = &cluster {
                     cluster.stop().await;
                 }
-                let detail = format!("cannot listen on {listen}: {error}");
+                let detail = format!("cannot listen on {listen_address}: {error}");
                 return Err(Error::new(Code::Unavailable, detail));
             }
         };
-        let address = listener.local_addr().unwrap_or(listen);
+        let address = listener.local_addr().unwrap_or(listen_address);
         // Create the shared state, and start the further groups.
-        let contact = cluster.as_ref().map(|cluster| cluster.contact().clone());
-        let app = App::with_access(db, access, contact, &config.limits);
+        let leader_contact = cluster.as_ref().map(|cluster| cluster.leader_contact().clone());
+        let app = App::with_authenticator(db, authenticator, leader_contact, &config.limits);
         let context = Arc::new(ServerContext::new(app, config, tls, cluster));
         let start_groups = |cluster| GroupManager::start(cluster, &context);
         let groups = context.cluster.clone().map(start_groups).transpose()?;
@@ -108,13 +114,14 @@ impl Server {
         context.database().backups().set_schedule(&schedule);
         // Bootstrap the first administrator. A node does this in the background, because it has to
         // lead first.
-        if context.app.access.is_required() {
-            warn_of_open_folder(context.database());
-            let creating = context.app.access.clone().ensure_administrator();
-            if context.cluster.is_some() { drop(spawn(creating)) } else { creating.await }
+        if context.app.authenticator.is_required() {
+            warn_if_folder_readable(context.database());
+            let create_future = context.app.authenticator.clone().ensure_administrator();
+            if context.cluster.is_some() { drop(spawn(create_future)) } else { create_future.await }
         }
         // A mounted folder can hang, and the next round completes this one.
-        if timeout(PROTECTION_CHECK_TIMEOUT, protections::run_round(&context)).await.is_err() {
+        if timeout(PROTECTION_CHECK_TIMEOUT, protections::run_check_round(&context)).await.is_err()
+        {
             tracing::warn!(
                 "the required protections are not checked yet; a disk or a mounted folder is slow"
             );
@@ -126,9 +133,9 @@ impl Server {
         let all_groups_db = move || cdc_groups.as_ref().and_then(|groups| groups.cluster_db());
         let background_tasks = [
             spawn(monitor.run(context.clone())),
-            spawn(monitor::roll_back_abandoned(context.clone())),
+            spawn(monitor::roll_back_abandoned_transactions(context.clone())),
             spawn(context.attestation_jobs.clone().run()),
-            spawn(backups::run(context.clone())),
+            spawn(backups::run_schedule(context.clone())),
             spawn(cdc::run(context.clone(), all_groups_db)),
             spawn(protections::run(context.clone())),
             spawn(anomalies::run(context.clone())),
@@ -138,7 +145,7 @@ impl Server {
             Middleware::new(ServerRouter::new(&context, groups.clone()), context.clone());
         let middleware = Arc::new(CallStreams::new(middleware));
         let connections = spawn(connections::accept(ServerListener::Network(listener), middleware));
-        Ok(Ok(Server { address, context, connections, background_tasks, groups }))
+        Ok(Ok(Server { address, context, accept_task: connections, background_tasks, groups }))
     }
 
     /// The address on which the server listens.
@@ -154,17 +161,19 @@ impl Server {
     /// Reads certificates and the keys of the identity provider again. After an error the earlier ones stay in use.
     pub fn renew_certificates(&self) {
         let config = self.context.config.load_full();
-        let before = self.context.tls.failure();
-        match self.context.tls.renew(&config.tls) {
+        let previous_failure = self.context.tls.reload_error();
+        match self.context.tls.reload_if_changed(&config.tls) {
             Ok(false) => {}
             Ok(true) => tracing::info!("new certificates are in use"),
             // The alert stays raised, so the log does not repeat it.
-            Err(error) if before.is_some_and(|before| *before == error.to_string()) => {}
+            Err(error)
+                if previous_failure
+                    .is_some_and(|previous_failure| *previous_failure == error.to_string()) => {}
             Err(error) => {
                 tracing::error!(%error, "invalid certificates; the earlier ones stay in use")
             }
         }
-        if let Err(error) = self.context.app.access.reconfigure(&config.auth) {
+        if let Err(error) = self.context.app.authenticator.reconfigure(&config.auth) {
             tracing::error!(%error, "invalid keys; the earlier keys of the identity provider stay in use");
         }
     }
@@ -172,22 +181,24 @@ impl Server {
     /// Applies the settings that can change at run time. Returns those that need a restart. `invalid_argument` if
     /// `config` names files that cannot be used; then nothing changes.
     pub fn reconfigure(&self, config: Config) -> Result<Vec<String>> {
-        let before = self.context.protections.local_settings();
-        self.context.tls.renew(&config.tls)?;
-        self.context.app.access.reconfigure(&config.auth)?;
+        let previous_config = self.context.protections.local_settings();
+        self.context.tls.reload_if_changed(&config.tls)?;
+        self.context.app.authenticator.reconfigure(&config.auth)?;
         let memory_mb = config.server.memory_mb;
         self.context.app.set_limits(&config.limits);
         let cache_bytes = Tuning::for_memory(u64::from(memory_mb) << 20).cache_bytes();
-        if memory_mb != before.server.memory_mb {
+        if memory_mb != previous_config.server.memory_mb {
             self.context.database().set_cache_bytes(cache_bytes);
         }
-        let changed = before.changed_settings(&config);
-        let needs_restart = changed.into_iter().filter(|setting| setting.changes != "live");
-        let needs_restart =
-            needs_restart.map(|setting| format!("{}.{}", setting.section, setting.name));
-        let needs_restart = needs_restart.collect();
+        let changed = previous_config.changed_settings(&config);
+        // `reload_mode` says when a change of the setting takes effect. "live" means without a restart.
+        let settings_needing_restart =
+            changed.into_iter().filter(|setting| setting.reload_mode != "live");
+        let settings_needing_restart =
+            settings_needing_restart.map(|setting| format!("{}.{}", setting.section, setting.name));
+        let settings_needing_restart = settings_needing_restart.collect();
         protections::set_local_settings(&self.context, config)?;
-        Ok(needs_restart)
+        Ok(settings_needing_restart)
     }
 
     /// Creates a further administrator in the background, if the server is a node of a cluster.
@@ -200,7 +211,7 @@ impl Server {
     /// Waits for a request of another node that needs a restart.
     pub async fn wait_for_restart_request(&self) -> RestartRequest {
         match &self.context.cluster {
-            Some(cluster) => cluster.restart_request().await,
+            Some(cluster) => cluster.wait_for_restart_request().await,
             None => std::future::pending().await,
         }
     }
@@ -215,17 +226,17 @@ impl Server {
     pub async fn stop(mut self) -> Result<()> {
         self.context.enter_phase(ServerPhase::Draining);
         self.context.database().cancel_waits();
-        self.groups.iter().for_each(|groups| groups.end_waits());
+        self.groups.iter().for_each(|groups| groups.cancel_waits());
         self.context.app.backups.stop();
-        let grace_period = ms(self.context.config.load().server.shutdown_ms);
-        if timeout(grace_period, &mut self.connections).await.is_err() {
+        let grace_period = duration_from_ms(self.context.config.load().server.shutdown_ms);
+        if timeout(grace_period, &mut self.accept_task).await.is_err() {
             tracing::warn!("calls did not end in time; closing their connections");
             self.context.enter_phase(ServerPhase::Closing);
-            let _ = (&mut self.connections).await;
+            let _ = (&mut self.accept_task).await;
         }
         self.background_tasks.iter().for_each(Task::abort);
-        self.context.app.access.clone().audit_repeated_refusals(true).await;
-        anomalies::finish(self.context.clone()).await;
+        self.context.app.authenticator.clone().audit_repeated_refusals(true).await;
+        anomalies::save_on_shutdown(self.context.clone()).await;
         if let Some(groups) = &self.groups {
             groups.stop().await;
         }
@@ -233,13 +244,13 @@ impl Server {
             cluster.sign_logs().await;
             cluster.stop().await;
         }
-        close(self.context.app.db.clone()).await
+        close_database(self.context.app.db.clone()).await
     }
 }
 
 /// Logs a warning if other users of the machine can read the folder of a database. Tokens would not keep them out.
-fn warn_of_open_folder(database: &Database) {
-    if database.host().vfs.is_open_to_others(database.dir()).unwrap_or(false) {
+fn warn_if_folder_readable(database: &Database) {
+    if database.host().vfs.is_world_accessible(database.dir()).unwrap_or(false) {
         let dir = database.dir().display();
         let command = match cfg!(windows) {
             true => format!(r#"icacls "{dir}" /inheritance:r /grant:r "%USERNAME%:(OI)(CI)F""#),
@@ -251,6 +262,6 @@ fn warn_of_open_folder(database: &Database) {
     }
 }
 
-async fn close(db: Db) -> Result<()> {
-    blocking("closing the database", move || db.close()).await
+async fn close_database(db: Db) -> Result<()> {
+    run_blocking("closing the database", move || db.close()).await
 }

@@ -26,7 +26,8 @@ fn not_installed(error: std::io::Error) -> Error {
 /// The signals that the process handles.
 #[cfg(unix)]
 pub struct Signals {
-    end: [tokio::signal::unix::Signal; 2],
+    /// SIGTERM and SIGINT.
+    shutdown_signals: [tokio::signal::unix::Signal; 2],
     reload: tokio::signal::unix::Signal,
 }
 
@@ -37,14 +38,14 @@ impl Signals {
         use tokio::signal::unix::{SignalKind, signal};
         let listen = |kind| signal(kind).map_err(not_installed);
         Ok(Signals {
-            end: [listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?],
+            shutdown_signals: [listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?],
             reload: listen(SignalKind::hangup())?,
         })
     }
 
     /// Waits for the next signal.
     pub async fn next(&mut self) -> SignalAction {
-        let [terminate, interrupt] = &mut self.end;
+        let [terminate, interrupt] = &mut self.shutdown_signals;
         tokio::select! {
             _ = terminate.recv() => SignalAction::Shutdown,
             _ = interrupt.recv() => SignalAction::Shutdown,
@@ -53,7 +54,7 @@ impl Signals {
     }
 }
 
-/// Windows ends a process 5 seconds after its console was closed. Running calls have this part of them.
+/// Windows ends a process 5 seconds after its console was closed. Running calls get this part of that time.
 #[cfg(windows)]
 const CALLS_END_WITHIN: Duration = Duration::from_secs(2);
 
@@ -63,7 +64,7 @@ static STOPPED: Notify = Notify::const_new();
 
 /// Answers the service manager of Windows, if it has started this process. Keep the result until the server has ended.
 #[cfg(windows)]
-pub fn begin_service() -> Option<blockdb_windows::Service> {
+pub fn begin_windows_service() -> Option<blockdb_windows::Service> {
     blockdb_windows::Service::begin(|| STOPPED.notify_one())
 }
 
@@ -95,6 +96,7 @@ impl Signals {
     /// Waits for the next signal.
     pub async fn next(&mut self) -> SignalAction {
         let ends_calls = self.ends_calls;
+        // Completes when it is time for the second shutdown request, which ends running calls.
         let second = async {
             match ends_calls {
                 Some(time) => tokio::time::sleep_until(time).await,

@@ -7,19 +7,19 @@ use blockdb::hosting::system::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::on_runtime;
+use super::run_on_new_runtime;
 use super::signals::{SignalAction, Signals};
 use crate::config::LogSettings;
 
-/// How often the file with the logs is checked for changes.
+/// How often the file with the verifier keys of the accepted logs is checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs a witness until a signal ends the process.
 pub fn run(options: &WitnessOptions) -> Result<()> {
-    on_runtime(&LogSettings::default(), async |_| {
+    run_on_new_runtime(&LogSettings::default(), async |_| {
         let mut signals = Signals::new()?;
         let mut witness = Witness::start(options, &Host::real()).await?;
-        let name = witness.verifiers()[0].name().to_owned();
+        let name = witness.verifier_keys()[0].name().to_owned();
         tracing::info!(name, address = %witness.address(), "the witness is ready");
         let mut reload_timer = interval(RELOAD_INTERVAL);
         reload_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -10,9 +10,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Request, Response, Version};
 use blockdb::api::remote::call_stream::{
-    HEADER, LIFETIME, MessageReader, OFFER, OPEN, REQUEST_BYTES_MAX, Received, encode_response,
+    CALL_STREAM_HEADER, MessageReader, OFFER_HEADER_VALUE, OPEN_HEADER_VALUE, REQUEST_BYTES_MAX,
+    STREAM_LIFETIME, StreamItem, encode_response,
 };
-use blockdb::api::remote::pool::REQUESTS_MAX;
+use blockdb::api::remote::pool::CONNECTION_REQUESTS_MAX;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -21,9 +22,9 @@ use http_body::Frame;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::config::proxies::FORWARDED_FOR;
-use crate::context::{ServerContext, ServerPhase, ms};
-use crate::requests::forwarded::FORWARDED;
+use crate::config::proxies::X_FORWARDED_FOR_HEADER;
+use crate::context::{ServerContext, ServerPhase, duration_from_ms};
+use crate::requests::forwarded::FORWARDED_HEADER;
 use crate::requests::middleware::{GRPC_SERVICE_PREFIX, Middleware};
 use crate::transport::connections::{ConnectionActivity, InFlightRequest, RequestHandler};
 
@@ -48,17 +49,20 @@ impl RequestHandler for CallStreams {
         mut request: Request<Body>,
         in_flight: InFlightRequest,
     ) -> Response<Body> {
-        let wants_stream = request.headers_mut().remove(&HEADER).is_some_and(|value| value == OPEN);
-        let is_offered = self.is_offered(&request);
-        if wants_stream && is_offered {
+        let wants_stream = request
+            .headers_mut()
+            .remove(&CALL_STREAM_HEADER)
+            .is_some_and(|value| value == OPEN_HEADER_VALUE);
+        let can_offer_stream = self.can_offer_stream(&request);
+        if wants_stream && can_offer_stream {
             return self.accept(request, &in_flight);
         }
         if wants_stream {
             return Status::unimplemented("this request cannot open a call stream").into_http();
         }
         let mut response = self.middleware.handle(request, in_flight).await;
-        if is_offered {
-            response.headers_mut().insert(&HEADER, OFFER.clone());
+        if can_offer_stream {
+            response.headers_mut().insert(&CALL_STREAM_HEADER, OFFER_HEADER_VALUE.clone());
         }
         response.map(Body::new)
     }
@@ -70,7 +74,7 @@ impl CallStreams {
         CallStreams { middleware: Arc::new(middleware) }
     }
 
-    fn is_offered(&self, request: &Request<Body>) -> bool {
+    fn can_offer_stream(&self, request: &Request<Body>) -> bool {
         let method = request.uri().path().strip_prefix(GRPC_SERVICE_PREFIX);
         if request.version() != Version::HTTP_2
             || !method.is_some_and(|it| STREAMABLE_METHODS.contains(&it))
@@ -78,38 +82,41 @@ impl CallStreams {
             return false;
         }
         // A client does not count its idle streams among the requests of a connection.
-        let streams_needed = REQUESTS_MAX + STREAMABLE_METHODS.len() as u32;
+        let streams_needed = CONNECTION_REQUESTS_MAX + STREAMABLE_METHODS.len() as u32;
         let has_capacity = self.context().config.load().limits.streams_max >= streams_needed;
         // A proxy has to see each call, and a node of an earlier version would pass the offer on as its own.
         let headers = request.headers();
-        has_capacity && !headers.contains_key(FORWARDED) && !headers.contains_key(FORWARDED_FOR)
+        has_capacity
+            && !headers.contains_key(FORWARDED_HEADER)
+            && !headers.contains_key(X_FORWARDED_FOR_HEADER)
     }
 
     /// Returns the response whose body executes the calls. If the client resets the stream, this body is dropped, and
     /// with it the call in progress.
     fn accept(&self, request: Request<Body>, in_flight: &InFlightRequest) -> Response<Body> {
-        let (head, body) = request.into_parts();
+        let (request_parts, body) = request.into_parts();
         // Between two calls the connection is idle. The stream must end before the connection is closed for this
         // reason.
-        let lifetime = LIFETIME.min(ms(self.context().config.load().limits.idle_ms) / 2);
-        let calls = Box::new(ServedStream {
+        let lifetime =
+            STREAM_LIFETIME.min(duration_from_ms(self.context().config.load().limits.idle_ms) / 2);
+        let served_stream = Box::new(ServedStream {
             middleware: self.middleware.clone(),
-            head,
+            request_parts,
             requests: MessageReader::new(body, REQUEST_BYTES_MAX),
-            connection: in_flight.activity().clone(),
-            closing: timeout(lifetime, self.context().wait_for_phase(ServerPhase::Draining))
+            connection: in_flight.connection_activity().clone(),
+            close_signal: timeout(lifetime, self.context().wait_for_phase(ServerPhase::Draining))
                 .map(drop)
                 .boxed(),
         });
-        let frames = stream::unfold(Some(calls), |calls| async move {
-            let mut calls = calls?;
-            let frame = calls.next_frame().await;
+        let frames = stream::unfold(Some(served_stream), |served_stream| async move {
+            let mut served_stream = served_stream?;
+            let frame = served_stream.next_frame().await;
             let continues = frame.as_ref().is_ok_and(Frame::is_data);
-            Some((frame, continues.then_some(calls)))
+            Some((frame, continues.then_some(served_stream)))
         });
         let mut response = Response::new(Body::new(ResponseBody(frames.boxed())));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        response.headers_mut().insert(&HEADER, OPEN.clone());
+        response.headers_mut().insert(&CALL_STREAM_HEADER, OPEN_HEADER_VALUE.clone());
         response
     }
 }
@@ -118,11 +125,11 @@ impl CallStreams {
 struct ServedStream {
     middleware: Arc<Middleware>,
     /// The path, the headers and the client's address, which all calls have.
-    head: Parts,
+    request_parts: Parts,
     requests: MessageReader<Body>,
     connection: Arc<ConnectionActivity>,
     /// Completes when no further call may begin.
-    closing: BoxFuture<'static, ()>,
+    close_signal: BoxFuture<'static, ()>,
 }
 
 impl ServedStream {
@@ -130,15 +137,15 @@ impl ServedStream {
     async fn next_frame(&mut self) -> Result<Frame<Bytes>, axum::Error> {
         let received = tokio::select! {
             biased;
-            () = &mut self.closing => return trailers(&Status::ok("")),
+            () = &mut self.close_signal => return trailers(&Status::ok("")),
             received = self.requests.receive() => received,
         };
         let message = match received {
-            Ok(Received::Message(message)) => message,
-            Ok(Received::End(_)) => return trailers(&Status::ok("")),
+            Ok(StreamItem::Message(message)) => message,
+            Ok(StreamItem::End(_)) => return trailers(&Status::ok("")),
             Err(error) => return trailers(&Status::invalid_argument(error.to_string())),
         };
-        let request = Request::from_parts(self.head.clone(), Body::from(message));
+        let request = Request::from_parts(self.request_parts.clone(), Body::from(message));
         let response = self.middleware.handle(request, self.connection.begin_request()).await;
         encode_response(response).await.map(Frame::data)
     }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use blockdb::api::catalogue::{OperationTarget, needs};
+use blockdb::api::catalogue::{OperationTarget, required_permissions};
 use blockdb::hosting::access::Tenant;
 use blockdb::hosting::supervision;
 use blockdb::{BackupReport, Code, Error, Result};
@@ -12,21 +12,21 @@ use tokio::runtime::Handle;
 
 use crate::app::App;
 use crate::requests::admission::{AdmissionPermit, CallSupervisor, CallerPermits, PermitKind};
-use crate::requests::last_write::{LastWrite, track_blocking_writes};
 use crate::requests::middleware::deadline;
-use crate::tasks::{AnyResult, Task, erase_type, restore, spawn_blocking};
+use crate::requests::write_tracking::{LastWrite, track_blocking_writes};
+use crate::tasks::{Task, TypeErasedResult, erase_type, restore, spawn_blocking};
 
 /// A call without its type, so that the code around it is compiled once and not for each operation.
-type BoxedCall = Box<dyn FnOnce(&App) -> Result<AnyResult> + Send>;
+type BoxedCall = Box<dyn FnOnce(&App) -> Result<TypeErasedResult> + Send>;
 
-fn boxed<T: Send + 'static>(work: impl FnOnce(&App) -> Result<T> + Send + 'static) -> BoxedCall {
+fn box_call<T: Send + 'static>(work: impl FnOnce(&App) -> Result<T> + Send + 'static) -> BoxedCall {
     Box::new(|app| work(app).map(erase_type))
 }
 
 impl App {
     /// The tenant of the caller, if it has one.
     pub(crate) fn tenant(&self) -> Option<&Tenant> {
-        self.caller.as_ref().and_then(|caller| caller.guard.principal.tenant.as_deref())
+        self.caller.as_ref().and_then(|caller| caller.access_guard.principal.tenant.as_deref())
     }
 
     /// The permits that the caller can get.
@@ -41,13 +41,13 @@ impl App {
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.call_boxed(boxed(work)).await.map(restore)
+        self.call_boxed(box_call(work)).await.map(restore)
     }
 
-    async fn call_boxed(&self, work: BoxedCall) -> Result<AnyResult> {
-        let (permits, slot) = self.reserve_queue_slots(1)?;
-        let permit = permits.acquire(PermitKind::Call).await?;
-        self.join_call(self.spawn_call(permits, slot, Some(permit), true, work)).await
+    async fn call_boxed(&self, work: BoxedCall) -> Result<TypeErasedResult> {
+        let (permits, queue_permit) = self.reserve_queue_slots(1)?;
+        let call_permit = permits.acquire(PermitKind::Call).await?;
+        self.join_call(self.spawn_call(permits, queue_permit, Some(call_permit), true, work)).await
     }
 
     /// Runs the operation of an administrator. It does not wait for calls of other clients.
@@ -55,45 +55,46 @@ impl App {
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.call_as_admin_boxed(boxed(work)).await.map(restore)
+        self.call_as_admin_boxed(box_call(work)).await.map(restore)
     }
 
-    async fn call_as_admin_boxed(&self, work: BoxedCall) -> Result<AnyResult> {
+    async fn call_as_admin_boxed(&self, work: BoxedCall) -> Result<TypeErasedResult> {
         if self.tenant().is_some() {
             return self.call_boxed(work).await;
         }
         let pools = self.permit_pools.load_full();
-        let slot = pools.acquire_admin().await?;
-        self.join_call(self.spawn_call(pools.for_tenant(None), slot, None, true, work)).await
+        let admin_permit = pools.acquire_admin().await?;
+        self.join_call(self.spawn_call(pools.for_tenant(None), admin_permit, None, true, work))
+            .await
     }
 
-    /// Starts `work` on a blocking thread. `slot` is held until its end. `permit` is returned earlier if the call
+    /// Starts `work` on a blocking thread. `held_permit` is held until its end. `call_permit` is returned earlier if the call
     /// waits or takes long.
     pub fn spawn_call<T: Send + 'static>(
         &self,
         permits: CallerPermits,
-        slot: AdmissionPermit,
-        permit: Option<AdmissionPermit>,
+        held_permit: AdmissionPermit,
+        call_permit: Option<AdmissionPermit>,
         cancel_on_disconnect: bool,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Task<Result<T>> {
         let app = self.clone();
-        let remaining_ms = deadline::remaining_ms();
+        let remaining_ms = deadline::max_lock_wait_ms();
         let last_write = LastWrite::current();
         spawn_blocking(move || {
-            let _permit = slot;
+            let _permit = held_permit;
             let work = || {
                 app.transactions.run_nested(app.enclosing_transactions.as_deref(), || work(&app))
             };
             let supervisor = CallSupervisor::new(permits, app.client.clone(), cancel_on_disconnect);
             let work = || {
                 track_blocking_writes(last_write.as_ref(), || {
-                    supervision::with_limit(remaining_ms, work)
+                    supervision::with_lock_timeout(remaining_ms, work)
                 })
             };
-            supervisor.supervise(permit, work).map_err(|error| match error.code() {
+            supervisor.supervise(call_permit, work).map_err(|error| match error.code() {
                 // The replica has moved to another node, where clients can continue.
-                Code::Closed if app.engine.status().is_secondary_group => {
+                Code::Closed if app.unchecked_engine.status().is_secondary_group => {
                     Error::new(Code::Unavailable, error.detail())
                 }
                 _ => error,
@@ -102,7 +103,7 @@ impl App {
     }
 
     async fn join_call<T: 'static>(&self, task: Task<Result<T>>) -> Result<T> {
-        task.await.map_err(|_| self.record_panic())?
+        task.await.map_err(|_| self.count_panic_and_make_error())?
     }
 
     /// Takes permits of the queue for the database, for `count` operations. Fails with `rate_limited` if the queue is
@@ -134,10 +135,10 @@ impl App {
     /// Like [`App::point_read`], but returns `None` if `work` needs another thread.
     pub fn try_read_inline<T>(
         &self,
-        name: &str,
+        collection: &str,
         work: impl Fn(&App) -> Result<T>,
     ) -> Option<Result<T>> {
-        if !self.is_read_unaudited(name) {
+        if !self.is_read_unaudited(collection) {
             return None;
         }
         let pools = self.permit_pools.load();
@@ -145,12 +146,12 @@ impl App {
             None => Either::Left(pools.try_acquire_call()?),
             tenant => Either::Right(pools.for_tenant(tenant).try_acquire(PermitKind::Call, 1)?),
         };
-        supervision::attempt(|| work(self))
+        supervision::try_non_blocking(|| work(self))
     }
 
     /// Runs `work`, which reads a feed. It waits for a permit however many calls are waiting, because the number of
     /// feeds is limited.
-    pub async fn read_feed<T: Send + 'static>(
+    pub async fn run_feed_read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
@@ -166,7 +167,7 @@ impl App {
 
     /// Ends a transaction. This takes no permit, because it must not queue behind calls that wait for the locks it
     /// releases.
-    pub async fn call_unqueued<T: Send + 'static>(
+    pub async fn call_without_admission<T: Send + 'static>(
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
@@ -178,7 +179,10 @@ impl App {
     }
 
     /// Runs `work`, which takes long without reading or writing records, such as parsing a large body.
-    pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub async fn run_cpu_bound<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
         let cpu_permit = self.caller_permits().acquire_cpu(true).await;
         let compute = move || {
             let _permit = cpu_permit;
@@ -192,7 +196,7 @@ impl App {
 
     /// Waits for `message` of the client on a blocking thread. Fails if the caller loses its rights meanwhile.
     pub fn wait_for_client<T>(&self, message: impl Future<Output = T>) -> Result<T> {
-        supervision::release_cpu();
+        supervision::release_cpu_permit();
         Handle::current().block_on(async {
             let Some(client) = &self.client else { return Ok(message.await) };
             tokio::select! {
@@ -207,8 +211,8 @@ impl App {
     /// because clients do not know the server's working directory. The backup continues if the client disconnects,
     /// because the next one would have to begin again.
     pub async fn backup(&self, folder: String) -> Result<BackupReport> {
-        self.backups.await_settings().await;
-        // A backup with the usual rule would delete states that `backup.keep_daily` and the others include.
+        self.backups.wait_for_config_reload().await;
+        // The default retention would delete restore points that `backup.keep_daily` and similar settings keep.
         if folder.is_empty() || self.backups.writes_to(Path::new(&folder)) {
             return self.backup_to_destination().await;
         }
@@ -226,12 +230,16 @@ impl App {
         let back_up = |app: &App| {
             // A refusal is written to the audit log, so it needs a thread that may wait.
             if let Some(caller) = &app.caller {
-                caller.guard.check("backup", needs(OperationTarget::Database, "backup"), None)?;
+                caller.access_guard.check(
+                    "backup",
+                    required_permissions(OperationTarget::Database, "backup"),
+                    None,
+                )?;
             }
             let destination = app.backups.destination()?;
-            let run = || Handle::current().block_on(app.backups.run(&app.engine));
+            let run = || Handle::current().block_on(app.backups.back_up_now(&app.unchecked_engine));
             match &app.caller {
-                Some(caller) => caller.guard.run_audited("backup", Some(&destination), run),
+                Some(caller) => caller.access_guard.run_audited("backup", Some(&destination), run),
                 None => run(),
             }
         };
@@ -271,7 +279,7 @@ mod tests {
     use crate::requests::middleware::RequestClient;
 
     /// An app that runs one call at a time, its folder, and the same app for a request of this client.
-    fn app(client: &Arc<RequestClient>) -> (App, tempfile::TempDir, App) {
+    fn test_app(client: &Arc<RequestClient>) -> (App, tempfile::TempDir, App) {
         let dir = tempfile::tempdir().unwrap();
         let app = App::new(Db::open(dir.path().join("data")).unwrap(), 1, 4);
         let mut extensions = Extensions::new();
@@ -283,30 +291,30 @@ mod tests {
     /// A read that never finds anything.
     fn read_for_ever(_: &App) -> Result<()> {
         loop {
-            supervision::check_now()?;
+            supervision::check_cancelled_now()?;
         }
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_long_read_leaves_its_permit_to_short_calls_and_ends_with_its_client() {
         let client = Arc::new(RequestClient::default());
-        let (app, _dir, client_app) = app(&client);
+        let (app, _dir, client_app) = test_app(&client);
         let reading = tokio::spawn(async move { client_app.call(read_for_ever).await });
         for _ in 0..3 {
             assert_eq!(timeout(wait::TIMEOUT, app.call(|_| Ok(7))).await.unwrap().unwrap(), 7);
         }
         assert!(!reading.is_finished());
-        client.mark_gone();
+        client.mark_client_gone();
         let result = timeout(wait::TIMEOUT, reading).await.unwrap().unwrap();
         assert_eq!(result.unwrap_err().code(), Code::Unavailable);
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn administration_does_not_wait_for_calls_of_others() {
-        let (app, _dir, other) = app(&Arc::default());
-        let (resume, blocker) = channel::<()>();
+        let (app, _dir, other) = test_app(&Arc::default());
+        let (resume, resume_rx) = channel::<()>();
         // The call waits for something without telling the engine.
-        let busy = tokio::spawn(async move { other.call(move |_| Ok(blocker.recv())).await });
+        let busy = tokio::spawn(async move { other.call(move |_| Ok(resume_rx.recv())).await });
         wait::until("the other call runs", || app.permit_pools.load().try_acquire_call().is_none());
         assert_eq!(timeout(wait::TIMEOUT, app.call_as_admin(|_| Ok(7))).await.unwrap().unwrap(), 7);
         drop(resume);
@@ -315,7 +323,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_backup_into_the_folder_of_scheduled_ones_keeps_states_by_their_rule() {
-        let (app, dir, _) = app(&Arc::default());
+        let (app, dir, _) = test_app(&Arc::default());
         let folder = dir.path().join("backup");
         let destination = folder.to_str().unwrap().to_owned();
         let settings = BackupSettings {
@@ -331,20 +339,20 @@ mod tests {
         for _ in 0..2 {
             app.backup(destination.clone()).await.unwrap();
         }
-        assert_eq!(app.engine.backups().state_times(&folder).unwrap().len(), 1);
+        assert_eq!(app.unchecked_engine.backups().backup_times(&folder).unwrap().len(), 1);
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_read_that_needs_another_thread_is_repeated_there() {
-        let (app, _dir, _) = app(&Arc::default());
-        let here = std::thread::current().id();
+        let (app, _dir, _) = test_app(&Arc::default());
+        let test_thread_id = std::thread::current().id();
         let read = move |_: &App| {
-            supervision::begin_conversion(1 << 20)?;
-            Ok(std::thread::current().id() == here)
+            supervision::begin_json_conversion(1 << 20)?;
+            Ok(std::thread::current().id() == test_thread_id)
         };
         assert!(!app.point_read("events", read).await.unwrap());
         assert!(
-            app.point_read("events", move |_| Ok(std::thread::current().id() == here))
+            app.point_read("events", move |_| Ok(std::thread::current().id() == test_thread_id))
                 .await
                 .unwrap()
         );

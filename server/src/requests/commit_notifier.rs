@@ -40,18 +40,18 @@ impl CommitNotifier {
 
     /// Returns a receiver that changes after every commit from now on.
     pub fn subscribe(&self) -> Result<watch::Receiver<u64>> {
-        let listener = self.sender.subscribe();
+        let receiver = self.sender.subscribe();
         let mut is_running = self.is_running.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_running {
-            let commits = self.clone();
+            let notifier = self.clone();
             let last_seen = self.signal.as_ref().map_or(0, CommitSignal::version);
             let thread = std::thread::Builder::new().name("feeds".to_owned());
-            thread.spawn(move || commits.run(last_seen)).map_err(|error| {
+            thread.spawn(move || notifier.run(last_seen)).map_err(|error| {
                 Error::new(Code::Unavailable, format!("cannot start a thread for feeds: {error}"))
             })?;
             *is_running = true;
         }
-        Ok(listener)
+        Ok(receiver)
     }
 
     /// Waits for a commit after the one with the number `last_seen`, for a limited time. Returns the number of the

@@ -4,14 +4,17 @@
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::Error;
-use blockdb::api::remote::identity::{ANY, DATABASE, OTHER, STREAMS};
-use blockdb::api::remote::pool::REQUESTS_MAX;
+use blockdb::api::remote::identity::{
+    ANY_DATABASE_HEADER_VALUE, DATABASE_HEADER_NAME, MAX_STREAMS_HEADER_NAME,
+    WRONG_DATABASE_HEADER_VALUE,
+};
+use blockdb::api::remote::pool::CONNECTION_REQUESTS_MAX;
 use blockdb::hosting::Database;
 
 use crate::requests::middleware::{Protocol, error_response};
 
-const DATABASE_HEADER: HeaderName = HeaderName::from_static(DATABASE);
-const STREAMS_HEADER: HeaderName = HeaderName::from_static(STREAMS);
+const DATABASE_HEADER: HeaderName = HeaderName::from_static(DATABASE_HEADER_NAME);
+const STREAMS_HEADER: HeaderName = HeaderName::from_static(MAX_STREAMS_HEADER_NAME);
 
 /// The id of the served database. It is that of the system collection.
 #[derive(Clone, Debug)]
@@ -23,7 +26,7 @@ pub enum AddressedDatabase {
     /// It does not.
     Unnamed,
     /// It asks for the id.
-    Any,
+    IdRequested,
     /// It names this database.
     This,
 }
@@ -43,12 +46,14 @@ impl ServedDatabaseId {
     ) -> Result<AddressedDatabase, Response<Body>> {
         match request.headers().get(DATABASE_HEADER) {
             None => Ok(AddressedDatabase::Unnamed),
-            Some(id) if id == ANY => Ok(AddressedDatabase::Any),
+            Some(id) if id == ANY_DATABASE_HEADER_VALUE => Ok(AddressedDatabase::IdRequested),
             Some(id) if *id == self.0 => Ok(AddressedDatabase::This),
             Some(_) => {
                 let detail = "the request names another database than that of this server; check the address";
                 let mut response = error_response(protocol, &Error::invalid(detail));
-                response.headers_mut().insert(DATABASE_HEADER, HeaderValue::from_static(OTHER));
+                response
+                    .headers_mut()
+                    .insert(DATABASE_HEADER, HeaderValue::from_static(WRONG_DATABASE_HEADER_VALUE));
                 Err(response)
             }
         }
@@ -61,12 +66,12 @@ impl ServedDatabaseId {
 }
 
 /// Tells a client how many requests a connection carries at once, if it would send more.
-pub fn add_stream_limit(
-    addressee: AddressedDatabase,
+pub fn add_stream_limit_header(
+    addressed_database: AddressedDatabase,
     streams_max: u32,
     response: &mut Response<Body>,
 ) {
-    if addressee != AddressedDatabase::Unnamed && streams_max < REQUESTS_MAX {
+    if addressed_database != AddressedDatabase::Unnamed && streams_max < CONNECTION_REQUESTS_MAX {
         response.headers_mut().insert(STREAMS_HEADER, streams_max.into());
     }
 }

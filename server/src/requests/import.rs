@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::api::bulk_input::{BatchTimer, BulkInput, BulkRules, Skipping};
+use blockdb::api::bulk_input::{BatchTimer, BulkInput, BulkInsertOptions, SkipPolicy};
 use blockdb::hosting::system::RealClock;
 use blockdb::{BulkError, BulkResult, BulkStop, Code, Error, InsertMany, Keyed, Result, doc};
 
@@ -28,7 +28,7 @@ pub enum ImportElement {
     /// An item, or the reason why it is invalid.
     Item(Result<Keyed>),
     /// The client has no item at the moment. Those before are committed, although their batch is not full.
-    Pause,
+    InputIdle,
 }
 
 /// The options of an import.
@@ -36,9 +36,9 @@ pub struct ImportRequest {
     /// The name of the collection that gets the items.
     pub collection: String,
     /// The batch size, if the client has chosen one.
-    pub batch: Option<usize>,
+    pub batch_size: Option<usize>,
     /// Which refused items are skipped instead of ending the import.
-    pub skipping: Skipping,
+    pub skip_policy: SkipPolicy,
 }
 
 impl ImportRequest {
@@ -51,17 +51,18 @@ impl ImportRequest {
     ) -> Result<BulkResult> {
         let mut items = ImportItems {
             decoder,
-            pauses: BatchTimer::new(Arc::new(RealClock::new()), self.batch),
-            count: 0,
+            batch_timer: BatchTimer::new(Arc::new(RealClock::new()), self.batch_size),
+            item_count: 0,
             decode_errors: Vec::new(),
             too_large_count: 0,
             fatal_error: None,
         };
-        let batch = self.batch.unwrap_or(InsertMany::default().batch);
-        let rules = BulkRules { batch, skipping: self.skipping };
-        match app.db.collection(&self.collection).insert_by_rules(&mut items, rules, on_commit) {
-            Ok(result) => items.correct_result(result),
-            Err(error) => Err(items.correct_error(error)),
+        let batch_size = self.batch_size.unwrap_or(InsertMany::default().batch);
+        let options = BulkInsertOptions { batch: batch_size, skip_policy: self.skip_policy };
+        // `insert_by_rules` is a bulk insert whose options say which refused items are skipped.
+        match app.db.collection(&self.collection).insert_by_rules(&mut items, options, on_commit) {
+            Ok(result) => items.substitute_errors_in_result(result),
+            Err(error) => Err(items.substitute_decode_error(error)),
         }
     }
 }
@@ -75,9 +76,9 @@ struct DecodeError {
 /// The input of the engine.
 struct ImportItems<D> {
     decoder: D,
-    pauses: BatchTimer,
+    batch_timer: BatchTimer,
     /// Number of items so far.
-    count: u64,
+    item_count: u64,
     /// The first items that could not be decoded.
     decode_errors: Vec<DecodeError>,
     /// Number of items that could not be decoded because they exceed a limit.
@@ -88,39 +89,46 @@ struct ImportItems<D> {
 
 impl<D: ImportDecoder> ImportItems<D> {
     fn read(&mut self) -> Result<Option<BulkInput>> {
-        let item = match self.decoder.decode(|| self.pauses.patience())? {
+        let item = match self.decoder.decode(|| self.batch_timer.time_until_pause())? {
             None => return Ok(None),
-            Some(ImportElement::Pause) => {
-                self.pauses.note_pause();
+            Some(ImportElement::InputIdle) => {
+                self.batch_timer.record_pause();
                 return Ok(Some(BulkInput::Pause));
             }
-            Some(ImportElement::Item(item)) => item.unwrap_or_else(|error| self.placeholder(error)),
+            Some(ImportElement::Item(item)) => {
+                item.unwrap_or_else(|error| self.placeholder_item(error))
+            }
         };
-        self.pauses.note_item();
-        self.count += 1;
+        self.batch_timer.record_item();
+        self.item_count += 1;
         Ok(Some(BulkInput::Item(item)))
     }
 
     /// Keeps the error of the current item, and returns an item that the engine refuses.
-    fn placeholder(&mut self, error: Error) -> Keyed {
+    fn placeholder_item(&mut self, error: Error) -> Keyed {
         match error.code() {
             Code::InvalidArgument => {}
             Code::TooLarge => self.too_large_count += 1,
             // The item may be valid, so the import must not skip it. For example, the server is stopping.
+            // `Error::again` clones an error.
             _ => self.fatal_error = Some(error.again()),
         }
         if self.decode_errors.len() < DECODE_ERRORS_MAX {
-            self.decode_errors.push(DecodeError { index: self.count, error });
+            self.decode_errors.push(DecodeError { index: self.item_count, error });
         }
         Keyed { key: Some(String::new()), document: doc! {} }
     }
 
     fn decode_error_at(&self, index: u64) -> Option<&Error> {
-        self.decode_errors.iter().find(|fault| fault.index == index).map(|fault| &fault.error)
+        self.decode_errors
+            .iter()
+            .find(|decode_error| decode_error.index == index)
+            .map(|decode_error| &decode_error.error)
     }
 
-    fn correct_result(self, mut result: BulkResult) -> Result<BulkResult> {
+    fn substitute_errors_in_result(self, mut result: BulkResult) -> Result<BulkResult> {
         if let Some(failure) = self.fatal_error {
+            // `ending_bulk` adds to the error how far the import has come.
             return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
         }
         for rejected in &mut result.errors {
@@ -128,6 +136,7 @@ impl<D: ImportDecoder> ImportItems<D> {
                 *rejected = BulkError::new(rejected.index, error);
             }
         }
+        // The engine has counted the placeholders of oversized items as invalid, so correct their cause.
         result.change_cause(
             Code::InvalidArgument.as_str(),
             Code::TooLarge.as_str(),
@@ -136,10 +145,10 @@ impl<D: ImportDecoder> ImportItems<D> {
         Ok(result)
     }
 
-    fn correct_error(self, error: Error) -> Error {
-        let original_error =
+    fn substitute_decode_error(self, error: Error) -> Error {
+        let original_error_at =
             |stop: BulkStop| Some(self.decode_error_at(stop.item?)?.again().ending_bulk(stop));
-        error.bulk_stop().and_then(original_error).unwrap_or(error)
+        error.bulk_stop().and_then(original_error_at).unwrap_or(error)
     }
 }
 

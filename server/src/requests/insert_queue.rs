@@ -8,9 +8,11 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use blockdb::api::group_insert::{Insert, InsertGroup, InsertOutcome, Inserter, insert_parts};
+use blockdb::api::group_insert::{
+    CommitTurn, InsertGroup, InsertOutcome, InsertWithRequestId, insert_groups,
+};
 use blockdb::hosting::Database;
-use blockdb::hosting::access::{Needs, Permission};
+use blockdb::hosting::access::{AccessRequirement, Permission};
 use blockdb::hosting::node::raft;
 use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
 use blockdb::hosting::system::Mutex;
@@ -19,8 +21,8 @@ use tokio::sync::oneshot;
 
 use crate::app::App;
 use crate::requests::admission::AdmissionPermit;
-use crate::requests::last_write::LastWrite;
 use crate::requests::middleware::RequestClient;
+use crate::requests::write_tracking::LastWrite;
 use crate::tasks::{spawn, spawn_blocking};
 
 /// Inserts in one batch. This is about the default length of the queue. Checking them takes a few milliseconds.
@@ -39,13 +41,13 @@ pub struct EncodedInserts {
     /// Their size in the request.
     pub bytes: usize,
     /// Decodes the inserts.
-    pub decode: Box<dyn FnOnce() -> Vec<Result<Insert>> + Send>,
+    pub decode: Box<dyn FnOnce() -> Vec<Result<InsertWithRequestId>> + Send>,
 }
 
 /// The inserts of one call in the queue.
 struct QueuedCall {
     /// The decoded and validated inserts, by collection.
-    parts: Vec<InsertGroup>,
+    groups: Vec<InsertGroup>,
     /// Number of inserts.
     count: u32,
     /// Size of the request.
@@ -60,9 +62,9 @@ struct QueuedCall {
 
 /// The results of a call.
 struct CallResults {
-    /// Those of each part.
+    /// The outcomes of each group of inserts.
     results: Vec<Vec<InsertOutcome>>,
-    /// If the call or another one of its batch has written something, the permit of that write.
+    /// If its batch has written something, the permit of that write: the leader's write epoch at that time.
     write_permit: Option<raft::WritePermit>,
 }
 
@@ -70,7 +72,7 @@ struct CallResults {
 #[derive(Default)]
 struct QueueState {
     /// The calls that belong to no batch yet, oldest first.
-    waiting: VecDeque<QueuedCall>,
+    waiting_calls: VecDeque<QueuedCall>,
     /// Whether a thread is working on the queue.
     has_worker: bool,
 }
@@ -81,7 +83,7 @@ pub struct InsertQueue(Mutex<QueueState>);
 
 impl std::fmt::Debug for InsertQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Inserts({})", self.0.lock().waiting.len())
+        write!(f, "Inserts({})", self.0.lock().waiting_calls.len())
     }
 }
 
@@ -90,19 +92,19 @@ impl InsertQueue {
     /// start one then.
     fn enqueue(&self, call: QueuedCall) -> bool {
         let mut queue = self.0.lock();
-        queue.waiting.push_back(call);
+        queue.waiting_calls.push_back(call);
         !std::mem::replace(&mut queue.has_worker, true)
     }
 
     /// Removes the oldest calls from the queue, as many as fit into a batch.
     fn take_batch(&self) -> Vec<QueuedCall> {
         let mut queue = self.0.lock();
-        let mut batch = Vec::with_capacity(queue.waiting.len());
+        let mut batch = Vec::with_capacity(queue.waiting_calls.len());
         let mut count = 0;
         let mut bytes = 0;
         while count < BATCH_INSERTS_MAX
             && bytes < BATCH_BYTES_MAX
-            && let Some(call) = queue.waiting.pop_front()
+            && let Some(call) = queue.waiting_calls.pop_front()
         {
             count += call.count;
             bytes += call.bytes;
@@ -112,15 +114,15 @@ impl InsertQueue {
     }
 
     /// Whether calls wait. If not, the thread must end its work, and the next [`InsertQueue::enqueue`] returns true.
-    fn keep_serving(&self) -> bool {
+    fn should_worker_continue(&self) -> bool {
         let mut queue = self.0.lock();
-        queue.has_worker = !queue.waiting.is_empty();
+        queue.has_worker = !queue.waiting_calls.is_empty();
         queue.has_worker
     }
 
     /// Executes inserts until the queue is empty.
     fn run_worker(&self, database: &Arc<Database>) {
-        while self.keep_serving() {
+        while self.should_worker_continue() {
             // After a panic, clients without a response see that their channel is closed.
             let _ = catch_unwind(AssertUnwindSafe(|| self.commit_batches(database)));
         }
@@ -129,42 +131,47 @@ impl InsertQueue {
     /// Commits batches until the queue is empty, or until another queue of the same database waits.
     fn commit_batches(&self, database: &Arc<Database>) {
         // The batch is taken after this wait, so that it has all inserts that arrive during the commit in progress.
-        let mut inserter = Inserter::new(database);
+        let mut commit_turn = CommitTurn::new(database);
         loop {
             let batch = self.take_batch();
-            let calls = batch.len();
-            if calls == 0 {
+            let call_count = batch.len();
+            if call_count == 0 {
                 return;
             }
-            commit_batch(&mut inserter, batch);
-            if inserter.is_awaited() {
+            commit_batch(&mut commit_turn, batch);
+            if commit_turn.has_waiters() {
                 return;
             }
             // The clients of this batch have just got their results, so wait briefly for their next inserts. A single
             // client would only wait for itself.
-            if calls > 1 {
+            if call_count > 1 {
                 let now_us = || database.host().clock.monotonic_us();
-                supervision::wait_for_batch(calls, calls, now_us, || self.0.lock().waiting.len());
+                supervision::wait_for_batch(call_count, call_count, now_us, || {
+                    self.0.lock().waiting_calls.len()
+                });
             }
         }
     }
 }
 
 /// Executes a batch and answers its clients.
-fn commit_batch(inserter: &mut Inserter<'_>, mut batch: Vec<QueuedCall>) {
-    let counts: Vec<usize> = batch.iter().map(|call| call.parts.len()).collect();
-    let mut parts = Vec::with_capacity(batch.len());
+fn commit_batch(commit_turn: &mut CommitTurn<'_>, mut batch: Vec<QueuedCall>) {
+    let group_counts: Vec<usize> = batch.iter().map(|call| call.groups.len()).collect();
+    let mut groups = Vec::with_capacity(batch.len());
     let mut clients = Vec::with_capacity(batch.len());
-    for QueuedCall { parts: call_parts, client, .. } in &mut batch {
-        clients.extend(std::iter::repeat_n(client.as_deref(), call_parts.len()));
-        parts.append(call_parts);
+    for QueuedCall { groups: call_groups, client, .. } in &mut batch {
+        clients.extend(std::iter::repeat_n(client.as_deref(), call_groups.len()));
+        groups.append(call_groups);
     }
-    let check_cancelled = |part: usize| clients[part].map_or(Ok(()), RequestClient::check_writes);
-    let (results, write_permit) = raft::track_commits(|| inserter.insert(parts, &check_cancelled));
+    let check_cancelled = |group_index: usize| {
+        clients[group_index].map_or(Ok(()), RequestClient::check_writes_not_cancelled)
+    };
+    let (results, write_permit) =
+        raft::track_commits(|| commit_turn.insert(groups, &check_cancelled));
     let is_single_call = batch.len() == 1;
-    let send = move || {
+    let send_replies = move || {
         let mut results = results.into_iter();
-        for (QueuedCall { reply, queue_permit, .. }, count) in batch.into_iter().zip(counts) {
+        for (QueuedCall { reply, queue_permit, .. }, count) in batch.into_iter().zip(group_counts) {
             // The caller needs a slot in the queue for each insert that it has to execute alone.
             drop(queue_permit);
             // Sending fails only if the client has disconnected.
@@ -177,8 +184,8 @@ fn commit_batch(inserter: &mut Inserter<'_>, mut batch: Vec<QueuedCall>) {
     // Several responses are sent by a task, so that this thread wakes one thread and not one for each call. A task
     // wakes the other tasks of the runtime almost without system calls.
     match is_single_call {
-        true => send(),
-        false => drop(spawn(async move { send() })),
+        true => send_replies(),
+        false => drop(spawn(async move { send_replies() })),
     }
 }
 
@@ -189,41 +196,46 @@ impl App {
         &self,
         encoded: Vec<EncodedInserts>,
     ) -> Result<Vec<Result<Vec<InsertOutcome>>>> {
-        let mut names = Vec::with_capacity(encoded.len());
-        let mut allowed = Vec::with_capacity(encoded.len());
+        let mut checked_names = Vec::with_capacity(encoded.len());
+        let mut allowed_inserts = Vec::with_capacity(encoded.len());
         for part in encoded {
             let name = part.collection.clone();
-            let checked = self.check_insert(&name).await;
-            allowed.extend(checked.is_ok().then_some(part));
-            names.push(checked.map(|()| name));
+            let check_result = self.check_insert(&name).await;
+            allowed_inserts.extend(check_result.is_ok().then_some(part));
+            checked_names.push(check_result.map(|()| name));
         }
-        let results =
-            if allowed.is_empty() { Vec::new() } else { self.execute_inserts(allowed).await? };
+        let results = if allowed_inserts.is_empty() {
+            Vec::new()
+        } else {
+            self.execute_inserts(allowed_inserts).await?
+        };
         let mut results = results.into_iter();
-        let redacted = names.into_iter().map(|name| {
+        let redacted_results = checked_names.into_iter().map(|name| {
             let name = name?;
-            let redacted = |outcome| match outcome {
+            let redact = |outcome| match outcome {
                 InsertOutcome::Done(Err(error)) => {
                     InsertOutcome::Done(Err(self.redact_error(&name, error)))
                 }
                 outcome => outcome,
             };
-            Ok(results.next().expect("each part has results").into_iter().map(redacted).collect())
+            Ok(results.next().expect("each part has results").into_iter().map(redact).collect())
         });
-        Ok(redacted.collect())
+        Ok(redacted_results.collect())
     }
 
     /// Fails if the caller may not insert into `collection`, or if its tenant has reached its limits.
     async fn check_insert(&self, collection: &str) -> Result<()> {
         let check = |app: &App, name: &str| {
-            app.engine_for_write("insert", Needs::One(Permission::Write), name).map(drop)
+            app.engine_for_write("insert", AccessRequirement::Single(Permission::Write), name)
+                .map(drop)
         };
         // A refusal is recorded in the audit log, and the data of a tenant is counted every second. Both may need the
         // disk.
-        if let Some(checked) = supervision::attempt(|| check(self, collection)) {
-            return checked;
+        if let Some(check_result) = supervision::try_non_blocking(|| check(self, collection)) {
+            return check_result;
         }
         let name = collection.to_owned();
+        // `call` runs the function on a thread that may block.
         self.call(move |app| check(app, &name)).await
     }
 
@@ -236,28 +248,35 @@ impl App {
         let bytes: usize = encoded.iter().map(|part| part.bytes).sum();
         if bytes > QUEUED_BYTES_MAX {
             let insert = move |app: &App| {
-                supervision::begin_conversion(bytes)?;
-                Ok(insert_parts(&app.engine, app.validate_inserts(encoded), &|_| {
-                    supervision::check_caller()
+                supervision::begin_json_conversion(bytes)?;
+                Ok(insert_groups(&app.unchecked_engine, app.validate_inserts(encoded), &|_| {
+                    supervision::check_caller_connected()
                 }))
             };
             return self.call(insert).await;
         }
         let (_, queue_permit) = self.reserve_queue_slots(count)?;
-        let parts = if bytes > NON_BLOCKING_BYTES_MAX {
+        let groups = if bytes > NON_BLOCKING_BYTES_MAX {
             let app = self.clone();
-            self.compute(move || app.validate_inserts(encoded)).await
+            self.run_cpu_bound(move || app.validate_inserts(encoded)).await
         } else {
             self.validate_inserts(encoded)
         };
         let (reply, receiver) = oneshot::channel();
         let client = self.client.clone();
-        if self.inserts.enqueue(QueuedCall { parts, count, bytes, client, reply, queue_permit }) {
+        if self.insert_queue.enqueue(QueuedCall {
+            groups,
+            count,
+            bytes,
+            client,
+            reply,
+            queue_permit,
+        }) {
             let app = self.clone();
-            spawn_blocking(move || app.inserts.run_worker(&app.engine));
+            spawn_blocking(move || app.insert_queue.run_worker(&app.unchecked_engine));
         }
         let CallResults { results, write_permit } =
-            receiver.await.map_err(|_| self.record_panic())?;
+            receiver.await.map_err(|_| self.count_panic_and_make_error())?;
         if let Some(last_write) = LastWrite::current() {
             last_write.record(write_permit);
         }
@@ -266,11 +285,11 @@ impl App {
 
     /// Decodes inserts, and checks them against their schemas.
     fn validate_inserts(&self, encoded: Vec<EncodedInserts>) -> Vec<InsertGroup> {
-        let actor = self.caller.as_ref().map(|caller| &caller.guard.principal.name);
-        let part = |EncodedInserts { collection, decode, .. }| {
-            InsertGroup::new(&self.engine, collection, actor.cloned(), decode())
+        let actor = self.caller.as_ref().map(|caller| &caller.access_guard.principal.name);
+        let to_group = |EncodedInserts { collection, decode, .. }| {
+            InsertGroup::new(&self.unchecked_engine, collection, actor.cloned(), decode())
         };
-        encoded.into_iter().map(part).collect()
+        encoded.into_iter().map(to_group).collect()
     }
 
     /// Inserts the record that `decode` decodes from `bytes` bytes, in one batch with concurrent inserts. `rate_limited`
@@ -279,7 +298,7 @@ impl App {
         &self,
         collection: String,
         bytes: usize,
-        decode: impl FnOnce() -> Result<Insert> + Send + 'static,
+        decode: impl FnOnce() -> Result<InsertWithRequestId> + Send + 'static,
     ) -> Result<Record> {
         let decode = Box::new(move || vec![decode()]);
         let encoded = EncodedInserts { collection: collection.clone(), count: 1, bytes, decode };
@@ -287,10 +306,11 @@ impl App {
             self.insert_each(vec![encoded]).await?.pop().expect("one part has results")?;
         match outcomes.pop().expect("one insert has one result") {
             InsertOutcome::Done(result) => result,
-            InsertOutcome::Alone(Insert { item, request }) => {
+            // The insert was not executed, because it would have made its batch wait. It gets a call of its own.
+            InsertOutcome::Alone(InsertWithRequestId { item, request: request_id }) => {
                 let insert_alone = move |app: &App| {
                     let collection = app.db.collection(&collection);
-                    match request {
+                    match request_id {
                         Some(id) => collection.insert_once(item, &id),
                         None => collection.insert(item),
                     }

@@ -2,7 +2,7 @@
 //!
 //! `middleware` applies limits and records the outcome, `database_id` and `access` decide whether the request is
 //! served, and `admission` and `calls` give it a thread. `insert_queue`, `transactions`, `commit_notifier`, `stream`
-//! and `cursors` have the state that outlasts one call of the engine. `last_write` and `forwarded` have the data that
+//! and `cursors` have the state that outlasts one call of the engine. `write_tracking` and `forwarded` have the data that
 //! a node of a cluster keeps with a request. `traffic` counts requests per token and collection. `import` inserts the
 //! items of a stream. `call_streams` unpacks the calls that share a stream.
 
@@ -18,7 +18,6 @@ pub(crate) mod database_id;
 pub(crate) mod forwarded;
 pub(crate) mod import;
 pub(crate) mod insert_queue;
-pub(crate) mod last_write;
 pub(crate) mod middleware;
 #[cfg(feature = "otlp")]
 pub(crate) mod otlp;
@@ -26,3 +25,4 @@ pub(crate) mod problem;
 pub mod stream;
 pub(crate) mod traffic;
 pub mod transactions;
+pub(crate) mod write_tracking;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
-use blockdb::api::remote::status::{error_of, is_of_server, status_of};
+use blockdb::api::remote::status::{error_from_grpc_status, is_server_error, status_from_error};
 use blockdb::hosting::access::Tenant;
 use blockdb::{Code, Error, Reason};
 use blockdb_otlp::{Encoding, Signal};
@@ -24,7 +24,7 @@ use crate::requests::problem::PROBLEM_JSON;
 /// The header that names the collection for the records.
 pub const COLLECTION_HEADER: &str = "blockdb-collection";
 /// The paths of HTTP and gRPC with their signals. Metrics have none, because they are refused.
-pub const PATHS: [(&str, Option<Signal>); 6] = [
+pub const SIGNAL_PATHS: [(&str, Option<Signal>); 6] = [
     ("/v1/logs", Some(Signal::Logs)),
     ("/v1/traces", Some(Signal::Traces)),
     ("/v1/metrics", None),
@@ -56,14 +56,15 @@ impl OtlpExport {
     /// Returns `None` if the path of `request` does not belong to OTLP.
     pub fn from_request(request: &Request<Body>) -> Option<OtlpExport> {
         let path = request.uri().path();
-        let signal = signal_at(path)?;
+        let signal = signal_for_path(path)?;
         let protocol = RequestClass::classify(request.method(), path, request.headers()).protocol;
-        let media = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        let encoding = match (protocol, media) {
+        let content_type =
+            request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let encoding = match (protocol, content_type) {
             (Protocol::Grpc, Some("application/grpc" | "application/grpc+proto")) => {
                 Some(Encoding::Protobuf)
             }
-            (_, media) => media.and_then(Encoding::from_content_type),
+            (_, content_type) => content_type.and_then(Encoding::from_content_type),
         };
         Some(OtlpExport { signal, protocol, encoding })
     }
@@ -76,10 +77,11 @@ impl OtlpExport {
             }
             Protocol::Grpc => {
                 if let Some(status) =
-                    Status::from_header_map(response.headers()).filter(is_of_server)
+                    Status::from_header_map(response.headers()).filter(is_server_error)
                 {
                     let converted =
-                        grpc_status(&for_exporter(error_of(&status))).into_http::<Body>();
+                        grpc_status(&adapt_exporter_error(error_from_grpc_status(&status)))
+                            .into_http::<Body>();
                     response.headers_mut().extend(converted.into_parts().0.headers);
                 }
                 response
@@ -88,16 +90,23 @@ impl OtlpExport {
     }
 }
 
-/// The entry of [`PATHS`] for `path`, which can end with a slash.
-pub fn signal_at(path: &str) -> Option<Option<Signal>> {
+/// The entry of [`SIGNAL_PATHS`] for `path`, which can end with a slash.
+pub fn signal_for_path(path: &str) -> Option<Option<Signal>> {
     let path = path.trim_end_matches('/');
-    PATHS.into_iter().find(|(known, _)| *known == path).map(|(_, signal)| signal)
+    SIGNAL_PATHS.into_iter().find(|(known, _)| *known == path).map(|(_, signal)| signal)
 }
 
 /// The collection for a request that is not admitted yet. `None` if it has no logs or spans.
-pub fn destination(access: &Authenticator, request: &Request<Body>) -> Option<String> {
-    let signal = signal_at(request.uri().path())??;
-    Some(collection_of(signal, request.headers(), access.tenant_of(request.headers()).as_deref()))
+pub fn destination_collection(
+    authenticator: &Authenticator,
+    request: &Request<Body>,
+) -> Option<String> {
+    let signal = signal_for_path(request.uri().path())??;
+    Some(collection_of(
+        signal,
+        request.headers(),
+        authenticator.tenant_of(request.headers()).as_deref(),
+    ))
 }
 
 /// The collection for a request: the one in its header, or the usual one for `signal` with the prefix of the tenant.
@@ -112,7 +121,7 @@ pub fn collection_of(signal: Signal, headers: &HeaderMap, tenant: Option<&Tenant
 }
 
 /// Makes an error retryable if the same request can succeed later, and words advice for exporters.
-fn for_exporter(error: Error) -> Error {
+fn adapt_exporter_error(error: Error) -> Error {
     match error.code() {
         Code::RateLimited | Code::Timeout => error,
         // After a failure of the disk the process ends, and its next start recovers.
@@ -123,13 +132,14 @@ fn for_exporter(error: Error) -> Error {
             error.with_code(Code::Unavailable)
         }
         // The response of another node has the advice already.
+        // `shows` tells whether the detail of the error contains this text.
         Code::Unauthenticated if !error.shows(TOKEN_ADVICE) => error.note(TOKEN_ADVICE),
         _ => error,
     }
 }
 
 fn grpc_status(error: &Error) -> Status {
-    let plain_status = status_of(error);
+    let plain_status = status_from_error(error);
     let mut details = plain_status.get_error_details();
     if error.retryable() {
         details.set_retry_info(Some(RETRY_DELAY));
@@ -157,7 +167,8 @@ async fn convert_http_refusal(encoding: Encoding, response: Response<Body>) -> R
         Some(error.with_reason(problem["reason"].as_str().and_then(Reason::parse)))
     });
     // The response to HEAD has no body.
-    let error = for_exporter(problem.unwrap_or_else(|| Error::invalid(parts.status.to_string())));
+    let error =
+        adapt_exporter_error(problem.unwrap_or_else(|| Error::invalid(parts.status.to_string())));
     if error.retryable() {
         parts.status = match error.code() {
             Code::RateLimited => StatusCode::TOO_MANY_REQUESTS,
@@ -178,7 +189,7 @@ mod tests {
     use crate::requests::middleware::error_response;
 
     /// Whether an exporter repeats a request after this response, by the tables of the specification.
-    fn is_repeated(protocol: Protocol, response: &Response<Body>) -> bool {
+    fn is_retried(protocol: Protocol, response: &Response<Body>) -> bool {
         use tonic::Code::*;
         let Protocol::Grpc = protocol else {
             return [429, 502, 503, 504].contains(&response.status().as_u16());
@@ -192,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exporters_repeat_a_request_exactly_after_passing_trouble() {
+    async fn exporters_retry_only_after_transient_errors() {
         for protocol in [Protocol::Http, Protocol::Grpc] {
             let export = OtlpExport {
                 signal: Some(Signal::Logs),
@@ -201,27 +212,28 @@ mod tests {
             };
             for code in Code::ALL.iter().copied() {
                 let is_transient =
+                    // A code without an HTTP status reaches clients as `unavailable`.
                     code.retryable() || code.http_status() == 0 || code == Code::StorageFailed;
                 let leader_response = export
                     .convert_refusal(error_response(protocol, &Error::new(code, "why")))
                     .await;
                 assert_eq!(
-                    is_repeated(protocol, &leader_response),
+                    is_retried(protocol, &leader_response),
                     is_transient,
                     "{protocol:?} {code}"
                 );
                 let forwarded = export.convert_refusal(leader_response).await;
-                assert_eq!(is_repeated(protocol, &forwarded), is_transient, "{protocol:?} {code}");
+                assert_eq!(is_retried(protocol, &forwarded), is_transient, "{protocol:?} {code}");
             }
-            let truncated = crate::requests::problem::body_incomplete("reset");
-            let imitation = Error::invalid(truncated.detail());
-            assert!(is_repeated(
+            let truncated = crate::requests::problem::body_incomplete_error("reset");
+            let same_text_error = Error::invalid(truncated.detail());
+            assert!(is_retried(
                 protocol,
                 &export.convert_refusal(error_response(protocol, &truncated)).await
             ));
-            assert!(!is_repeated(
+            assert!(!is_retried(
                 protocol,
-                &export.convert_refusal(error_response(protocol, &imitation)).await
+                &export.convert_refusal(error_response(protocol, &same_text_error)).await
             ));
         }
     }

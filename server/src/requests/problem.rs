@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use blockdb::api::request::is_name_taken;
+use blockdb::api::request::is_request_id_reused;
 use blockdb::{BulkStop, Code, Error, Reason};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -18,38 +18,38 @@ pub const EVENT_STREAM: &str = "text/event-stream";
 
 /// An error and its status.
 #[derive(Debug)]
-pub struct Problem {
+pub struct HttpProblem {
     status: StatusCode,
     error: Error,
 }
 
-impl From<Error> for Problem {
+impl From<Error> for HttpProblem {
     fn from(error: Error) -> Self {
         // Codes without a status concern handles of a database, which clients do not have. For a client the database
         // is unavailable.
         let mapped_status = StatusCode::from_u16(error.code().http_status());
         match mapped_status {
             // The draft about Idempotency-Key demands this status.
-            Ok(_) if is_name_taken(&error) => {
-                Problem { status: StatusCode::UNPROCESSABLE_ENTITY, error }
+            Ok(_) if is_request_id_reused(&error) => {
+                HttpProblem { status: StatusCode::UNPROCESSABLE_ENTITY, error }
             }
-            Ok(status) => Problem { status, error },
+            Ok(status) => HttpProblem { status, error },
             Err(_) => error.with_code(Code::Unavailable).into(),
         }
     }
 }
 
-impl Problem {
+impl HttpProblem {
     /// An error of HTTP itself.
     pub fn new(status: StatusCode, error: Error) -> Self {
-        Problem { status, error }
+        HttpProblem { status, error }
     }
 
     /// The problem of a refused write. `unsupported` then means that the settings of a collection do not allow the
     /// write. So the status is 409, because 501 would blame the server.
-    pub fn for_write(self) -> Self {
+    pub fn with_status_for_write(self) -> Self {
         match self.error.code() {
-            Code::Unsupported => Problem { status: StatusCode::CONFLICT, ..self },
+            Code::Unsupported => HttpProblem { status: StatusCode::CONFLICT, ..self },
             _ => self,
         }
     }
@@ -57,7 +57,8 @@ impl Problem {
     /// Adds how many records an import had inserted when this problem ended it.
     pub fn with_bulk_stop(self, stop: Option<BulkStop>) -> Self {
         let Some(stop) = stop else { return self };
-        Problem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
+        // `ending_bulk` adds the progress to the error, and to its text.
+        HttpProblem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
     }
 
     /// The problem document.
@@ -65,7 +66,7 @@ impl Problem {
         let code = self.error.code();
         let mut document = json!({
             "type": format!("/#{code}"),
-            "title": title(code),
+            "title": problem_title(code),
             "status": self.status.as_u16(),
             "detail": self.error.detail(),
             "code": code,
@@ -80,6 +81,7 @@ impl Problem {
                 document["item"] = json!(item);
             }
         }
+        // `errors` are the violated rules, such as those of a schema.
         if !self.error.errors().is_empty() {
             document["errors"] = json!(self.error.errors());
         }
@@ -88,18 +90,18 @@ impl Problem {
 }
 
 /// The error for a request whose body did not arrive completely.
-pub fn body_incomplete(cause: impl std::fmt::Display) -> Error {
+pub fn body_incomplete_error(cause: impl std::fmt::Display) -> Error {
     Error::because(Reason::BodyIncomplete, format!("the body ended early: {cause}"))
 }
 
 /// The event that reports to the client why its feed ends.
 pub fn error_event(error: Error) -> Bytes {
-    let problem = Problem::from(error).to_json();
+    let problem = HttpProblem::from(error).to_json();
     format!("event: error\ndata: {problem}\n\n").into()
 }
 
 /// The title of a code: `duplicate_key` is "Duplicate key".
-pub fn title(code: Code) -> String {
+pub fn problem_title(code: Code) -> String {
     let words = code.as_str().replace('_', " ");
     let (first, rest) = words.split_at(1);
     first.to_uppercase() + rest
@@ -109,12 +111,13 @@ pub fn title(code: Code) -> String {
 #[derive(Clone, Debug)]
 pub struct NotLeaderError(pub Arc<Error>);
 
-impl IntoResponse for Problem {
+impl IntoResponse for HttpProblem {
     fn into_response(self) -> Response {
-        let media = HeaderValue::from_static(PROBLEM_JSON);
+        let content_type = HeaderValue::from_static(PROBLEM_JSON);
         let body = self.to_json().to_string();
-        let mut response = (self.status, [(CONTENT_TYPE, media)], body).into_response();
+        let mut response = (self.status, [(CONTENT_TYPE, content_type)], body).into_response();
         if self.error.code() == Code::NotLeader {
+            // `Error::again` clones an error.
             response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.again())));
         }
         if self.error.retryable() {
@@ -132,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_closed_database_is_reported_to_clients_as_unavailable() {
-        let problem = Problem::from(Error::new(Code::Closed, "the database was closed"));
+        let problem = HttpProblem::from(Error::new(Code::Closed, "the database was closed"));
         assert_eq!(problem.status, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(problem.to_json()["code"], "unavailable");
     }
@@ -144,7 +147,7 @@ mod tests {
             rule: "minimum".to_owned(),
             found: "-1".to_owned(),
         }]);
-        let document = Problem::from(error).to_json();
+        let document = HttpProblem::from(error).to_json();
         assert_eq!(document["status"], 422);
         assert_eq!(document["title"], "Schema violation");
         assert_eq!(document["errors"][0]["rule"], "minimum");

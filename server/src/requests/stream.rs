@@ -20,9 +20,9 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::app::App;
-use crate::context::ms;
+use crate::context::duration_from_ms;
 use crate::requests::admission::AdmissionPermit;
-use crate::requests::middleware::limits;
+use crate::requests::middleware::request_limits;
 use crate::tasks::Task;
 
 /// Chunks that are buffered for the client.
@@ -43,7 +43,7 @@ impl<T: Send + 'static> ChunkSender<T> {
     /// Creates a stream for the current request, which buffers up to `capacity` chunks for the client.
     pub fn channel(capacity: usize) -> (ChunkSender<T>, mpsc::Receiver<T>) {
         let (sender, receiver) = mpsc::channel(capacity);
-        let idle_timeout = ms(limits::current().idle_ms);
+        let idle_timeout = duration_from_ms(request_limits::current().idle_ms);
         (ChunkSender { sender, idle_timeout, has_gap: AtomicBool::new(false) }, receiver)
     }
 
@@ -69,7 +69,7 @@ impl<T: Send + 'static> ChunkSender<T> {
     /// [`ChunkSender::send`] for threads for blocking work.
     pub fn blocking_send(&self, chunk: T) -> Result<()> {
         if self.sender.capacity() == 0 {
-            supervision::release_cpu();
+            supervision::release_cpu_permit();
         }
         Handle::current().block_on(self.send(chunk))
     }
@@ -77,7 +77,7 @@ impl<T: Send + 'static> ChunkSender<T> {
     /// Waits until the buffer has room, however slowly the client reads, as long as `should_wait` returns true.
     pub fn wait_for_capacity(&self, should_wait: impl Fn() -> bool) {
         while self.sender.capacity() == 0 && !self.is_closed() && should_wait() {
-            supervision::release_cpu();
+            supervision::release_cpu_permit();
             let reservation = tokio::time::timeout(self.idle_timeout, self.sender.reserve());
             // After a timeout, the loop decides again. `blocking_send` reports a client that has disconnected.
             drop(Handle::current().block_on(reservation));
@@ -106,7 +106,7 @@ pub fn with_producer_error<T: Send + 'static>(
 ) -> BoxStream<'static, Result<T>> {
     let app = app.clone();
     let failure = async move {
-        let outcome = producer.await.unwrap_or_else(|_| Err(app.record_panic()));
+        let outcome = producer.await.unwrap_or_else(|_| Err(app.count_panic_and_make_error()));
         outcome.err().map(Err::<T, Error>)
     };
     let failure = stream::once(failure).filter_map(future::ready);
@@ -157,11 +157,11 @@ mod tests {
         assert_eq!(chunks.next().await.unwrap().unwrap(), 7);
         assert_eq!(chunks.next().await.unwrap().unwrap_err().code(), Code::Internal);
         assert!(chunks.next().await.is_none());
-        assert_eq!(app.panics.load(Ordering::Relaxed), 1);
+        assert_eq!(app.panic_count.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test]
-    async fn no_piece_is_sent_after_a_gap() {
+    async fn no_chunk_is_sent_after_a_gap() {
         let (mut sender, mut receiver) = ChunkSender::channel(1);
         sender.idle_timeout = Duration::from_millis(1);
         sender.send(1).await.unwrap();

@@ -1,5 +1,6 @@
-//! Counts the requests of each token and collection, for the alert `unusual`. A request costs at most two lookups and
-//! a few atomic additions. `jobs/anomalies` takes the counts every five minutes.
+//! Counts the requests of each token and collection, for the alert `unusual`. A *subject* is a token, a
+//! collection, or all clients without a token. A request costs two lookups at most, and a few atomic adds.
+//! `jobs/anomalies` takes the counts every five minutes.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU64;
@@ -14,8 +15,8 @@ use crate::requests::middleware::{RequestKind, RequestOutcome};
 /// The watched tokens, and as many new ones. An identity provider can have any number of users.
 const TOKENS_MAX: usize = 2 * SUBJECTS_MAX;
 
-/// The counts of one subject in the current step.
-/// Requests add to them without a lock, and `take` resets one after the other.
+/// The counts of one subject since they were last taken.
+/// Requests add to them without a lock, and `take_activity` resets one after the other.
 #[derive(Debug, Default)]
 struct SubjectCounters {
     /// The write requests that have succeeded.
@@ -31,7 +32,7 @@ struct SubjectCounters {
 }
 
 impl SubjectCounters {
-    fn take(&self) -> Activity {
+    fn take_activity(&self) -> Activity {
         let take = |count: &AtomicU64| count.swap(0, Relaxed);
         let writes = take(&self.writes);
         let reads = take(&self.reads);
@@ -60,9 +61,15 @@ impl CountersByName {
         (by_name.len() < TOKENS_MAX).then(|| by_name.entry(name.to_owned()).or_default().clone())
     }
 
-    fn take(&self, subject: fn(String) -> ActivitySubject) -> Vec<(ActivitySubject, Activity)> {
+    fn take_activities(
+        &self,
+        to_subject: fn(String) -> ActivitySubject,
+    ) -> Vec<(ActivitySubject, Activity)> {
         let by_name = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        by_name.iter().map(|(name, counters)| (subject(name.clone()), counters.take())).collect()
+        by_name
+            .iter()
+            .map(|(name, counters)| (to_subject(name.clone()), counters.take_activity()))
+            .collect()
     }
 
     fn set_names(&self, names: HashSet<&String>) {
@@ -88,15 +95,15 @@ pub struct TrafficCounters {
 
 impl TrafficCounters {
     /// Returns the counts since the last call.
-    pub fn take(&self) -> Vec<(ActivitySubject, Activity)> {
-        let mut activities = self.tokens.take(ActivitySubject::Token);
-        activities.extend(self.collections.take(ActivitySubject::Collection));
-        activities.push((ActivitySubject::Anonymous, self.anonymous.take()));
+    pub fn take_activities(&self) -> Vec<(ActivitySubject, Activity)> {
+        let mut activities = self.tokens.take_activities(ActivitySubject::Token);
+        activities.extend(self.collections.take_activities(ActivitySubject::Collection));
+        activities.push((ActivitySubject::Anonymous, self.anonymous.take_activity()));
         activities
     }
 
     /// Counts for these subjects from now on, and for new tokens.
-    pub fn set_subjects<'s>(&self, subjects: impl Iterator<Item = &'s ActivitySubject>) {
+    pub fn set_watched_subjects<'s>(&self, subjects: impl Iterator<Item = &'s ActivitySubject>) {
         let mut tokens = HashSet::new();
         let mut collections = HashSet::new();
         for subject in subjects {
@@ -113,12 +120,12 @@ impl TrafficCounters {
 
 /// The subjects for which one request counts.
 #[derive(Debug, Default)]
-pub struct RequestAccount {
+pub struct RequestSubjects {
     caller: OnceLock<Option<Arc<SubjectCounters>>>,
     collection: OnceLock<Option<Arc<SubjectCounters>>>,
 }
 
-impl RequestAccount {
+impl RequestSubjects {
     /// Names the collection of the request. Only the first call has an effect.
     pub fn set_collection(&self, traffic: &TrafficCounters, name: &str) {
         self.collection.get_or_init(|| traffic.collections.get(name));
@@ -138,7 +145,7 @@ impl RequestAccount {
 
     /// Counts a request whose response begins after `elapsed`.
     pub fn count_request(&self, kind: RequestKind, outcome: RequestOutcome, elapsed: Duration) {
-        self.count_outcome(outcome);
+        self.count_if_refused(outcome);
         for counters in self.counters().filter(|_| outcome == RequestOutcome::Ok) {
             match kind {
                 RequestKind::Write => counters.writes.fetch_add(1, Relaxed),
@@ -150,14 +157,14 @@ impl RequestAccount {
     }
 
     /// Counts a refusal, which can also be the end of a stream.
-    pub fn count_outcome(&self, outcome: RequestOutcome) {
-        if matches!(outcome, RequestOutcome::Refused | RequestOutcome::Limited) {
+    pub fn count_if_refused(&self, outcome: RequestOutcome) {
+        if matches!(outcome, RequestOutcome::Refused | RequestOutcome::RateLimited) {
             self.counters().for_each(|counters| _ = counters.refusals.fetch_add(1, Relaxed));
         }
     }
 
     /// Counts a part of the response.
-    pub fn count_sent(&self, bytes: usize) {
+    pub fn count_sent_bytes(&self, bytes: usize) {
         self.counters()
             .for_each(|counters| _ = counters.sent_bytes.fetch_add(bytes as u64, Relaxed));
     }

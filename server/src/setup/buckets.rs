@@ -2,7 +2,7 @@
 
 use blockdb::{Code, Error, Result};
 use blockdb_storage::runtime::block_on;
-use blockdb_storage::{ObjectStorage, PlaceOptions, backup};
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup};
 
 use crate::config::Config;
 
@@ -12,48 +12,49 @@ const PROBE_OBJECT: &str = "blockdb-test";
 /// Copies the service that the environment names into the settings, because a supervisor starts the server without
 /// these variables. Then tests each bucket.
 pub(super) fn configure_and_probe(config: &mut Config) -> Result<()> {
-    let environment = PlaceOptions::from_environment();
-    let mut authority = String::new();
+    let environment = ObjectStoreOptions::from_environment();
+    let mut ca_path = String::new();
     if let Some(file) = &environment.authority_file {
         let path =
             std::path::absolute(file).map_err(|error| Error::storage("find", file, error))?;
-        authority = path.to_string_lossy().into_owned();
+        ca_path = path.to_string_lossy().into_owned();
     }
     let Config { backup, publish, .. } = config;
+    // `place` is the destination, and `authority` the file with the CA certificate of its service.
     if backup.place.starts_with("s3://") {
         backup.endpoint = environment.endpoint.clone().unwrap_or_default();
         backup.region = environment.region.clone().unwrap_or_default();
-        backup.authority.clone_from(&authority);
+        backup.authority.clone_from(&ca_path);
         let object_store = ObjectStorage::open(&backup.place, &backup.place_options())?;
-        block_on(|| probe_backup_bucket(&object_store)).map_err(with_advice)?;
+        block_on(|| probe_backup_bucket(&object_store)).map_err(add_bucket_advice)?;
     }
     if publish.place.starts_with("s3://") {
         publish.endpoint = environment.endpoint.unwrap_or_default();
         publish.region = environment.region.unwrap_or_default();
-        publish.authority = authority;
+        publish.authority = ca_path;
         let object_store = ObjectStorage::open(&publish.place, &publish.place_options())?;
         // It is only read, because object lock would keep anything that a test writes.
-        block_on(|| object_store.get(PROBE_OBJECT)).map_err(with_advice)?;
+        block_on(|| object_store.get(PROBE_OBJECT)).map_err(add_bucket_advice)?;
     }
     Ok(())
 }
 
 /// Sends each kind of request that backups need.
 async fn probe_backup_bucket(object_store: &ObjectStorage) -> Result<()> {
-    if backup::exists(object_store).await? {
+    if backup::has_backup(object_store).await? {
         let detail =
             format!("{object_store} has the backups of another database; name another prefix");
         return Err(Error::invalid(detail));
     }
     let name = format!("{PROBE_OBJECT}-{}", backup::random_id()?);
-    object_store.put_new(&name, "first".into()).await?;
-    let stored = async {
-        object_store.put_new(&name, "second".into()).await?;
+    object_store.put_if_absent(&name, "first".into()).await?;
+    let read_back = async {
+        object_store.put_if_absent(&name, "second".into()).await?;
         object_store.get(&name).await
     };
-    let stored = stored.await;
+    let read_back = read_back.await;
     object_store.delete(&name).await?;
-    if stored? == Some("first".into()) {
+    if read_back? == Some("first".into()) {
         return Ok(());
     }
     let detail = format!(
@@ -62,7 +63,7 @@ async fn probe_backup_bucket(object_store: &ObjectStorage) -> Result<()> {
     Err(Error::new(Code::Unsupported, detail))
 }
 
-fn with_advice(error: Error) -> Error {
+fn add_bucket_advice(error: Error) -> Error {
     match error.code() {
         Code::NotFound | Code::Unavailable => error.note(
             "create the bucket first, and name another service than Amazon's in AWS_ENDPOINT_URL",

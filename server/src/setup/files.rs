@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReaders, FileReplacement, RealVfs, Vfs, list_if_exists};
+use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists};
 use blockdb::{Error, Result};
 
 use crate::config::read_file;
@@ -11,20 +11,23 @@ use crate::config::read_file;
 /// The text in the file at `path`. `purpose` names it in errors.
 pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
     let bytes = read_file(purpose, &path.as_ref().to_string_lossy())?;
-    Ok(blockdb::hosting::text::decode(&bytes).map_err(|error| error.within(purpose))?.into())
+    // `within` puts the purpose before the text of the error.
+    Ok(blockdb::hosting::text::decode_text(&bytes).map_err(|error| error.within(purpose))?.into())
 }
 
 /// Who may read the file `path`. Only certificates and verifier keys are public.
-fn readers_of(path: &Path) -> FileReaders {
+fn read_permission_of(path: &Path) -> FileReadPermission {
     let is_certificate = path.extension().is_some_and(|extension| extension == "crt");
     let is_public = is_certificate || path.ends_with("logs.txt") || path.ends_with("auditor.key");
-    if is_public { FileReaders::All } else { FileReaders::Owner }
+    if is_public { FileReadPermission::All } else { FileReadPermission::Owner }
 }
 
 /// Replaces a file durably, and creates its folder.
 pub fn write(path: &Path, text: &str) -> Result<()> {
     path.parent().into_iter().try_for_each(create_folder)?;
-    FileReplacement::new(path).readers(readers_of(path)).write(&RealVfs, text.as_bytes())
+    FileReplacement::new(path)
+        .readable_by(read_permission_of(path))
+        .write(&RealVfs, text.as_bytes())
 }
 
 /// Creates a folder for its owner only, unless it exists. Its path must be absolute.
@@ -56,7 +59,7 @@ pub fn absolute(path: &Path) -> Result<PathBuf> {
 }
 
 /// `path` as the value of a setting.
-pub fn setting_for(path: PathBuf) -> Result<String> {
+pub fn path_to_setting(path: PathBuf) -> Result<String> {
     path.into_os_string().into_string().map_err(|path| {
         Error::invalid(format!("the path {path:?} is not UTF-8, so no setting can name it"))
     })

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::system::RealVfs;
 use blockdb::hosting::text::hex;
 use blockdb::{Code, Error, Options, Result};
@@ -12,30 +12,30 @@ use serde::{Deserialize, Serialize};
 
 use super::new_folder::NewFolder;
 use super::{
-    OPERATOR_TOKEN, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, set_certificates,
+    OPERATOR_TOKEN_FILE, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, set_certificate_paths,
     settings_text,
 };
 use crate::config::Config;
 use crate::config::protection::Protection;
 use crate::process::bootstrap::NodeAddresses;
-use crate::transport::tls::authority::{CertificateSubject, with_local_names};
+use crate::transport::tls::authority::{CertificateSubject, with_localhost_names};
 
 /// The end of the name of an invitation.
 pub const EXTENSION: &str = "invitation";
 
-const AUTHORITY: &str = "certs/ca.crt";
-const MASTER_KEY: &str = "master.key";
-const JWT_KEY: &str = "certs/identity-provider.pem";
+const CA_CERTIFICATE_FILE: &str = "certs/ca.crt";
+const MASTER_KEY_FILE: &str = "master.key";
+const JWT_KEY_FILE: &str = "certs/identity-provider.pem";
 /// The only files that an invitation can create.
 const ALLOWED_FILES: [&str; 8] = [
-    AUTHORITY,
+    CA_CERTIFICATE_FILE,
     "certs/server.crt",
     "certs/server.key",
     "certs/node.crt",
     "certs/node.key",
-    MASTER_KEY,
-    JWT_KEY,
-    OPERATOR_TOKEN,
+    MASTER_KEY_FILE,
+    JWT_KEY_FILE,
+    OPERATOR_TOKEN_FILE,
 ];
 
 const FILE_HEADER: &str = "# An invitation to a cluster of BlockDB, for `blockdb serve FOLDER --join FILE`. It has secret keys: delete it after use.\n";
@@ -60,13 +60,14 @@ impl Invitation {
     pub(super) fn new(
         folder: &ServerFolder,
         config: &Config,
+        // The recovery folder has what is needed to rebuild the server and to admit nodes, such as the CA's key.
         recovery: &RecoveryFolder,
         host: &str,
         addresses: NodeAddresses,
         seeds: Vec<String>,
     ) -> Result<Invitation> {
         let mut contents = BTreeMap::new();
-        let hosts = with_local_names(&[host.to_owned()]);
+        let hosts = with_localhost_names(&[host.to_owned()]);
         for (name, subject) in
             [("server", CertificateSubject::Server(&hosts)), ("node", CertificateSubject::Node)]
         {
@@ -74,28 +75,31 @@ impl Invitation {
             contents.insert(format!("certs/{name}.crt"), identity.certificate);
             contents.insert(format!("certs/{name}.key"), identity.key);
         }
-        if let Some(token) = folder.operator_token() {
-            contents.insert(OPERATOR_TOKEN.to_owned(), files::read(OPERATOR_TOKEN, token)?);
+        if let Some(token) = folder.operator_token_file() {
+            contents
+                .insert(OPERATOR_TOKEN_FILE.to_owned(), files::read(OPERATOR_TOKEN_FILE, token)?);
         }
 
         // The new node gets the settings of this one, except for those of the database and those of this machine.
+        // A protection is a measure that the database requires, such as backups. Some have a section in the settings.
         let sections = Protection::ALL.into_iter().filter_map(Protection::section);
         let mut node_config =
-            sections.fold(config.clone(), |config, section| section.clear(&config));
+            sections.fold(config.clone(), |config, section| section.reset_to_defaults(&config));
         node_config.server.listen.clone_from(&addresses.client);
+        // `give_up` lists the protections that the operator waives.
         node_config.server.give_up.clear();
         node_config.cluster.prefers_lead = false;
         node_config.cluster.region.clear();
         for (name, path) in [
-            (AUTHORITY, &mut node_config.tls.authority),
-            (MASTER_KEY, &mut node_config.encryption.master_key),
-            (JWT_KEY, &mut node_config.auth.jwt_key),
+            (CA_CERTIFICATE_FILE, &mut node_config.tls.authority),
+            (MASTER_KEY_FILE, &mut node_config.encryption.master_key),
+            (JWT_KEY_FILE, &mut node_config.auth.jwt_key),
         ] {
             if !path.is_empty() {
                 contents.insert(name.to_owned(), files::read(name, std::mem::take(path))?);
             }
         }
-        set_certificates(&mut node_config, Path::new(""))?;
+        set_certificate_paths(&mut node_config, Path::new(""))?;
         Ok(Invitation {
             cluster: String::new(),
             seeds,
@@ -125,6 +129,7 @@ impl Invitation {
         // The error of the parser can quote a secret.
         let parsed = toml::from_str::<Invitation>(&text).ok();
         let is_complete = |parsed: &Invitation| {
+            // The first five files, the CA certificate and the node's certificates and keys, are mandatory.
             ALLOWED_FILES[..5].iter().all(|name| parsed.files.contains_key(*name))
         };
         parsed.filter(is_complete).ok_or_else(|| {
@@ -137,7 +142,7 @@ impl Invitation {
 
     /// Refuses the node in `dir` if it belongs to another cluster. After a restore, such nodes would continue the
     /// abandoned history.
-    pub fn check_node(&self, options: &Options, dir: &Path) -> Result<()> {
+    pub fn check_same_cluster(&self, options: &Options, dir: &Path) -> Result<()> {
         if cluster_id_of(options, dir)? == self.cluster {
             return Ok(());
         }
@@ -154,9 +159,9 @@ impl Invitation {
     pub fn unpack(&self, root: &Path) -> Result<()> {
         let root = &files::absolute(root)?;
         if root.join(SETTINGS_FILE).exists() {
-            let trusted =
+            let trusted_ca_pem =
                 files::read("tls.authority", ServerFolder::open(root)?.settings()?.tls.authority)?;
-            if trusted.contains(self.files[AUTHORITY].trim()) {
+            if trusted_ca_pem.contains(self.files[CA_CERTIFICATE_FILE].trim()) {
                 return Ok(());
             }
             let detail = format!(
@@ -172,15 +177,16 @@ impl Invitation {
                 error.message()
             ))
         })?;
-        set_certificates(&mut config, root)?;
-        for (name, path) in
-            [(MASTER_KEY, &mut config.encryption.master_key), (JWT_KEY, &mut config.auth.jwt_key)]
-        {
+        set_certificate_paths(&mut config, root)?;
+        for (name, path) in [
+            (MASTER_KEY_FILE, &mut config.encryption.master_key),
+            (JWT_KEY_FILE, &mut config.auth.jwt_key),
+        ] {
             if self.files.contains_key(name) {
-                *path = files::setting_for(root.join(name))?;
+                *path = files::path_to_setting(root.join(name))?;
             }
         }
-        NewFolder::claim(&RealVfs, root)?.fill_or_roll_back(|folder| {
+        NewFolder::claim_empty_folder(&RealVfs, root)?.fill_or_roll_back(|folder| {
             for (name, text) in
                 self.files.iter().filter(|(name, _)| ALLOWED_FILES.contains(&name.as_str()))
             {
@@ -192,6 +198,6 @@ impl Invitation {
 }
 
 fn cluster_id_of(options: &Options, dir: &Path) -> Result<String> {
-    let (identity, _) = founding::peer_client_addresses(options, dir)?;
+    let (identity, _) = cluster_bootstrap::identity_and_peer_client_addresses(options, dir)?;
     Ok(hex(&identity.display_id()))
 }

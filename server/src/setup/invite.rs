@@ -4,22 +4,22 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::system::{RealVfs, Vfs, if_exists};
 use blockdb::{Code, Error, Options, Result};
 use serde::Serialize;
 
 use super::invitation::{EXTENSION, Invitation};
 use super::{DEFAULT_PORT, RecoveryFolder, ServerFolder, files};
-use crate::config::{Config, wildcard};
-use crate::process::bootstrap::{NodeAddresses, request_file};
-use crate::transport::tls::authority::{CertificateSubject, check_hosts, with_local_names};
-use crate::transport::tls::names_of;
+use crate::config::{Config, wildcard_address};
+use crate::process::bootstrap::{NodeAddresses, bootstrap_request_file};
+use crate::transport::tls::authority::{CertificateSubject, check_hosts, with_localhost_names};
+use crate::transport::tls::subject_alt_names;
 
 /// The pause between two checks of a running server that is to become a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The server has this many intervals to take the request, and ten times as many to close its database.
-const POLLS_MAX: u32 = 150;
+const PICKUP_POLLS_MAX: u32 = 150;
 
 /// The result of [`invite`].
 #[derive(Debug, Serialize)]
@@ -56,7 +56,7 @@ impl Machine {
     }
 
     fn is_local(&self) -> bool {
-        with_local_names(&[]).contains(&self.host)
+        with_localhost_names(&[]).contains(&self.host)
     }
 
     fn addresses(&self) -> NodeAddresses {
@@ -81,16 +81,17 @@ pub fn invite(
     hosts: &[String],
     options: &Options,
 ) -> Result<InviteReport> {
-    folder.check_database()?;
+    folder.check_database_exists()?;
+    // `recovery` is the folder with the certificate authority and the spare keys, which `blockdb init` makes.
     recovery.check_authority(config)?;
     let machines: Vec<Machine> =
         hosts.iter().map(|host| Machine::parse(host)).collect::<Result<_>>()?;
-    let is_new_cluster = !founding::is_member(options, &folder.database())?;
+    let is_new_cluster = !cluster_bootstrap::is_cluster_folder(options, &folder.database_dir())?;
     let mut nodes = Vec::new();
     if is_new_cluster {
         nodes.push(local_machine(config)?.addresses());
     } else {
-        for member in founding::members(options, &folder.database())? {
+        for member in cluster_bootstrap::member_addresses(options, &folder.database_dir())? {
             nodes.push(NodeAddresses {
                 client: member.client_address().to_owned(),
                 peer: member.peer_address().to_owned(),
@@ -100,22 +101,30 @@ pub fn invite(
     check_machines(&nodes, &machines, is_new_cluster)?;
 
     // All that can be refused comes before the server changes.
-    let seeds: Vec<String> = nodes.iter().map(|node| node.peer.clone()).collect();
+    let seed_peer_addresses: Vec<String> = nodes.iter().map(|node| node.peer.clone()).collect();
     let prepare = |machine: &Machine| {
-        Invitation::new(folder, config, recovery, &machine.host, machine.addresses(), seeds.clone())
+        Invitation::new(
+            folder,
+            config,
+            recovery,
+            &machine.host,
+            machine.addresses(),
+            seed_peer_addresses.clone(),
+        )
     };
-    let prepared: Vec<Invitation> = machines.iter().map(prepare).collect::<Result<_>>()?;
+    let unwritten_invitations: Vec<Invitation> =
+        machines.iter().map(prepare).collect::<Result<_>>()?;
     if config.tls.node_certificate.is_empty() {
         add_node_certificate(folder, recovery)?;
     }
     if is_new_cluster {
-        make_first_node(folder, &nodes[0], options)?;
+        bootstrap_first_node(folder, &nodes[0], options)?;
     }
 
     let mut invitations = Vec::new();
-    for (machine, invitation) in machines.iter().zip(prepared) {
+    for (machine, invitation) in machines.iter().zip(unwritten_invitations) {
         let path = folder.root().join(machine.file_name());
-        invitation.write(&files::absolute(&path)?, options, &folder.database())?;
+        invitation.write(&files::absolute(&path)?, options, &folder.database_dir())?;
         invitations.push(path);
         if !nodes.contains(&machine.addresses()) {
             nodes.push(machine.addresses());
@@ -129,7 +138,7 @@ pub fn invite(
 fn local_machine(config: &Config) -> Result<Machine> {
     let listen = config.listen_address()?;
     let path = &config.tls.certificate;
-    let names = names_of(path, files::read("tls.certificate", path)?.as_bytes())?;
+    let names = subject_alt_names(path, files::read("tls.certificate", path)?.as_bytes())?;
     let host = match names.into_iter().find(|name| !name.starts_with('*')) {
         Some(name) if !listen.ip().is_loopback() => name,
         _ => "localhost".to_owned(),
@@ -172,8 +181,8 @@ fn check_machines(
 fn add_node_certificate(folder: &ServerFolder, recovery: &RecoveryFolder) -> Result<()> {
     let certs = files::absolute(folder.root())?.join("certs");
     let mut config = folder.settings()?;
-    config.tls.node_certificate = files::setting_for(certs.join("node.crt"))?;
-    config.tls.node_key = files::setting_for(certs.join("node.key"))?;
+    config.tls.node_certificate = files::path_to_setting(certs.join("node.crt"))?;
+    config.tls.node_key = files::path_to_setting(certs.join("node.key"))?;
     recovery.write_certificate(
         CertificateSubject::Node,
         &config.tls.node_certificate,
@@ -182,7 +191,7 @@ fn add_node_certificate(folder: &ServerFolder, recovery: &RecoveryFolder) -> Res
     folder.append_settings(&config)
 }
 
-fn make_first_node(
+fn bootstrap_first_node(
     folder: &ServerFolder,
     addresses: &NodeAddresses,
     options: &Options,
@@ -192,7 +201,7 @@ fn make_first_node(
         || addresses.peer.parse::<SocketAddr>().is_ok()
     {
         true => addresses.peer.replace("localhost", "127.0.0.1"),
-        false => wildcard::with_port_of(&addresses.peer)?.to_string(),
+        false => wildcard_address::unspecified_socket_addr_for_host(&addresses.peer)?.to_string(),
     };
     TcpListener::bind(&bind_address).map(drop).map_err(|error| {
         Error::new(
@@ -200,30 +209,34 @@ fn make_first_node(
             format!("cannot listen on {bind_address} for other nodes: {error}"),
         )
     })?;
-    match addresses.bootstrap_cluster(&options.clone().create(false).wait_ms(0), &folder.database())
+    match addresses
+        .bootstrap_cluster(&options.clone().create(false).wait_ms(0), &folder.database_dir())
     {
         Err(error) if error.code() == Code::Locked => {
-            let request = request_file(&files::absolute(&folder.settings_file())?);
+            let request_path = bootstrap_request_file(&files::absolute(&folder.settings_file())?);
             files::write(
-                &request,
+                &request_path,
                 &serde_json::to_string(addresses).expect("texts have a form in JSON"),
             )?;
-            await_first_node(&request, &folder.database(), options)
+            await_first_node(&request_path, &folder.database_dir(), options)
         }
         result => result,
     }
 }
 
-/// Waits until the running server has taken the `request`, and its database in `dir` is a node.
+/// Waits until the running server has taken the file at `request_path`, and its database in `dir` is a node.
 #[allow(clippy::disallowed_methods, reason = "a command waits for another process")]
-fn await_first_node(request: &Path, dir: &Path, options: &Options) -> Result<()> {
-    for polls in 0..10 * POLLS_MAX {
-        if founding::is_member(options, dir)? {
+fn await_first_node(request_path: &Path, dir: &Path, options: &Options) -> Result<()> {
+    for polls in 0..10 * PICKUP_POLLS_MAX {
+        if cluster_bootstrap::is_cluster_folder(options, dir)? {
             return Ok(());
         }
-        if polls == POLLS_MAX {
-            let withdrawn = if_exists(RealVfs.unlink(request));
-            if withdrawn.map_err(|error| Error::storage("remove", request, error))?.is_some() {
+        if polls == PICKUP_POLLS_MAX {
+            let unlink_result = if_exists(RealVfs.unlink(request_path));
+            if unlink_result
+                .map_err(|error| Error::storage("remove", request_path, error))?
+                .is_some()
+            {
                 break;
             }
         }

@@ -1,5 +1,5 @@
-//! Makes the folder of a guarded server: `blockdb init`. `invite.rs` and `invitation.rs` make those of further
-//! nodes, and `replacement.rs` rebuilds one around a restored database.
+//! Makes the folder of a server with TLS, tokens and encryption: `blockdb init`. `invite.rs` and
+//! `invitation.rs` make those of further nodes, and `replacement.rs` rebuilds one around a restored database.
 //!
 //! | in the folder | content | for |
 //! |---|---|---|
@@ -23,7 +23,7 @@ mod server_folder;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::access::{AccessRequest, AccessResponse, NewToken};
+use blockdb::hosting::access::{AccessRequest, AccessResult, NewToken};
 use blockdb::hosting::system::Host;
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
@@ -37,25 +37,26 @@ pub use self::server_folder::ServerFolder;
 use crate::config::Config;
 pub use crate::config::paths::DATA_FOLDER;
 use crate::config::paths::{LOCAL_BACKUPS_WARNING, SETTINGS_FILE, is_on_same_device};
-use crate::jobs::protections::require_from_start;
+use crate::jobs::protections::record_initial_protections;
 use crate::transport::tls::authority::{
-    CERTIFICATE_DAYS, CertificateAuthority, CertificateSubject, check_hosts, with_local_names,
+    CERTIFICATE_VALIDITY_DAYS, CertificateAuthority, CertificateSubject, check_hosts,
+    with_localhost_names,
 };
 
 /// The name, the role and the file of each token.
-const TOKENS: [(&str, &str, &str); 4] = [
+const INITIAL_TOKENS: [(&str, &str, &str); 4] = [
     ("admin", "admin", "recovery/admin.token"),
-    ("app", "writer", WRITER_TOKEN),
-    ("operator", "operator", OPERATOR_TOKEN),
+    ("app", "writer", WRITER_TOKEN_FILE),
+    ("operator", "operator", OPERATOR_TOKEN_FILE),
     ("auditor", "auditor", "auditor/auditor.token"),
 ];
 /// Where a database stores its signing keys.
 const KEYS_FOLDER: &str = "data/global_metadata/keys";
-const OPERATOR_TOKEN: &str = "tokens/operator.token";
-const WRITER_TOKEN: &str = "tokens/app.token";
+const OPERATOR_TOKEN_FILE: &str = "tokens/operator.token";
+const WRITER_TOKEN_FILE: &str = "tokens/app.token";
 const DEFAULT_PORT: u16 = 7420;
 
-const SETTINGS_HEAD: &str = "\
+const SETTINGS_FILE_HEADER: &str = "\
 # The settings that differ from the defaults. `blockdb serve FOLDER --print-config` describes all of them.
 # You can append a table again: its values replace the earlier ones.
 ";
@@ -66,9 +67,9 @@ pub struct InitOptions {
     /// The names and addresses under which other machines reach it. Without any, it serves only its own machine.
     pub hosts: Vec<String>,
     /// The folder or bucket for backups. By default a folder next to the database.
-    pub backup: Option<String>,
+    pub backup_destination: Option<String>,
     /// The folder or bucket for checkpoints. By default a folder next to the database.
-    pub publish: Option<String>,
+    pub publish_destination: Option<String>,
     /// The URL and the verifier key of each witness.
     pub witnesses: Vec<String>,
 }
@@ -89,17 +90,18 @@ pub struct InitReport {
 /// Fills `dir`, which must be empty or missing. After an error it is as before. `options` open the new database.
 pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<InitReport> {
     let root = files::absolute(dir)?;
-    let config = config_for(&root, init_options)?;
+    let config = build_config(&root, init_options)?;
     let host = Host::real();
-    let folder = NewFolder::claim(&*host.vfs, &root)?;
+    let folder = NewFolder::claim_empty_folder(&*host.vfs, &root)?;
     let now = Timestamp::from_micros(host.clock.wall_us());
     folder.fill_or_roll_back(|folder| {
         write_certificates(folder, init_options, now)?;
         write_database(folder, init_options, &config, options)?;
-        for (name, choice) in
-            [("backup", &init_options.backup), ("checkpoints", &init_options.publish)]
-        {
-            choice.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
+        for (name, custom_destination) in [
+            ("backup", &init_options.backup_destination),
+            ("checkpoints", &init_options.publish_destination),
+        ] {
+            custom_destination.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
         }
         for (from, to) in [(KEYS_FOLDER, "keys"), ("tokens", "tokens"), ("auditor", "auditor")] {
             files::copy_missing(&folder.path(from), &folder.path("recovery").join(to))?;
@@ -118,26 +120,27 @@ pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<
 }
 
 /// The checked settings. Their paths are absolute, so that the server can start in any directory.
-fn config_for(root: &Path, init_options: &InitOptions) -> Result<Config> {
-    let destination = |choice: &str| match std::path::absolute(choice) {
-        _ if choice.contains("://") => Ok(choice.to_owned()),
-        Ok(path) if !path.starts_with(root.join(DATA_FOLDER)) => files::setting_for(path),
-        Ok(_) => Err(Error::invalid(format!("{choice} is within the database; name another"))),
-        Err(error) => Err(Error::invalid(format!("invalid folder {choice:?}: {error}"))),
+fn build_config(root: &Path, init_options: &InitOptions) -> Result<Config> {
+    let resolve_destination = |location: &str| match std::path::absolute(location) {
+        _ if location.contains("://") => Ok(location.to_owned()),
+        Ok(path) if !path.starts_with(root.join(DATA_FOLDER)) => files::path_to_setting(path),
+        Ok(_) => Err(Error::invalid(format!("{location} is within the database; name another"))),
+        Err(error) => Err(Error::invalid(format!("invalid folder {location:?}: {error}"))),
     };
     check_hosts(&init_options.hosts)?;
-    let mut config = secure_config(root)?;
-    if init_options.hosts.iter().any(|host| !with_local_names(&[]).contains(host)) {
+    let mut config = default_secure_config(root)?;
+    if init_options.hosts.iter().any(|host| !with_localhost_names(&[]).contains(host)) {
         let has_ipv6 = init_options.hosts.iter().any(|host| host.contains(':'));
         config.server.listen =
             format!("{}:{DEFAULT_PORT}", if has_ipv6 { "[::]" } else { "0.0.0.0" });
     }
     config.witness.witnesses.clone_from(&init_options.witnesses);
-    if let Some(choice) = &init_options.publish {
-        config.publish.place = destination(choice)?;
+    if let Some(location) = &init_options.publish_destination {
+        // The settings `place` name a folder or a bucket.
+        config.publish.place = resolve_destination(location)?;
     }
-    if let Some(choice) = &init_options.backup {
-        config.backup.place = destination(choice)?;
+    if let Some(location) = &init_options.backup_destination {
+        config.backup.place = resolve_destination(location)?;
     }
     if config.backup.place == config.publish.place {
         let destination = &config.backup.place;
@@ -145,24 +148,24 @@ fn config_for(root: &Path, init_options: &InitOptions) -> Result<Config> {
             format!("backups and checkpoints would share {destination}; name two destinations");
         return Err(Error::invalid(detail));
     }
-    config.check()?;
+    config.validate()?;
     buckets::configure_and_probe(&mut config)?;
     Ok(config)
 }
 
 /// The settings of a server that has all its parts in `root`.
-fn secure_config(root: &Path) -> Result<Config> {
+fn default_secure_config(root: &Path) -> Result<Config> {
     let mut config = Config::default();
-    set_certificates(&mut config, root)?;
-    config.encryption.master_key = files::setting_for(root.join("master.key"))?;
+    set_certificate_paths(&mut config, root)?;
+    config.encryption.master_key = files::path_to_setting(root.join("master.key"))?;
     config.auth.required = true;
-    config.publish.place = files::setting_for(root.join("checkpoints"))?;
-    config.backup.place = files::setting_for(root.join("backup"))?;
+    config.publish.place = files::path_to_setting(root.join("checkpoints"))?;
+    config.backup.place = files::path_to_setting(root.join("backup"))?;
     Ok(config)
 }
 
-fn set_certificates(config: &mut Config, root: &Path) -> Result<()> {
-    let path = |name: &str| files::setting_for(root.join("certs").join(name));
+fn set_certificate_paths(config: &mut Config, root: &Path) -> Result<()> {
+    let path = |name: &str| files::path_to_setting(root.join("certs").join(name));
     config.tls.certificate = path("server.crt")?;
     config.tls.key = path("server.key")?;
     config.tls.authority = path("ca.crt")?;
@@ -173,7 +176,10 @@ fn set_certificates(config: &mut Config, root: &Path) -> Result<()> {
 
 /// The configuration file. It has no defaults, so that those of later versions apply.
 fn settings_text(config: &Config) -> String {
-    format!("{SETTINGS_HEAD}\n{}", config.to_toml(Config::default().changed_settings(config)))
+    format!(
+        "{SETTINGS_FILE_HEADER}\n{}",
+        config.to_toml(Config::default().changed_settings(config))
+    )
 }
 
 fn write_certificates(
@@ -182,12 +188,12 @@ fn write_certificates(
     now: Timestamp,
 ) -> Result<()> {
     let (authority, ca_identity) = CertificateAuthority::generate(now)?;
-    let hosts = with_local_names(&init_options.hosts);
+    let hosts = with_localhost_names(&init_options.hosts);
     // With the second certificate, the server can become the first node of a cluster.
     for (name, subject) in
         [("server", CertificateSubject::Server(&hosts)), ("node", CertificateSubject::Node)]
     {
-        let identity = authority.sign(subject, now, CERTIFICATE_DAYS)?;
+        let identity = authority.sign(subject, now, CERTIFICATE_VALIDITY_DAYS)?;
         folder.write(&format!("certs/{name}.key"), &identity.key)?;
         folder.write(&format!("certs/{name}.crt"), &identity.certificate)?;
     }
@@ -213,10 +219,10 @@ fn write_database(
     folder.create_folder(DATA_FOLDER)?;
     let options = options.master_key(MasterKey::file(folder.path("master.key")));
     let db = options.create(true).open(folder.path(DATA_FOLDER))?;
-    let written = write_tokens_and_keys(folder, init_options, &db)
-        .and_then(|()| require_from_start(db.database(), folder.root(), config));
+    let write_result = write_tokens_and_keys(folder, init_options, &db)
+        .and_then(|()| record_initial_protections(db.database(), folder.root(), config));
     // The database must be closed before a failure removes its files.
-    written.and(db.close())
+    write_result.and(db.close())
 }
 
 fn write_tokens_and_keys(
@@ -224,11 +230,11 @@ fn write_tokens_and_keys(
     init_options: &InitOptions,
     db: &Db,
 ) -> Result<()> {
-    for (name, role, file) in TOKENS {
+    for (name, role, file) in INITIAL_TOKENS {
         let name = name.to_owned();
         let roles = vec![role.to_owned()];
         let request = AccessRequest::CreateToken(NewToken { name, roles, ..NewToken::default() });
-        let AccessResponse::Issued(issued) = db.manage_access(&request)? else {
+        let AccessResult::Issued(issued) = db.manage_access(&request)? else {
             return Err(Error::new(Code::Internal, "the database has issued no token"));
         };
         folder.write(file, &format!("{}\n", issued.token))?;
@@ -236,12 +242,12 @@ fn write_tokens_and_keys(
     // Checkpoints of the reserved collections would lock out earlier checkers, and auditors of a part of the database.
     let keys = format!("{}\n", db.verifier_key()?.trim_end());
     folder.write("logs.txt", &keys)?;
-    folder.write("auditor/auditor.key", &auditors_file(&keys, init_options))
+    folder.write("auditor/auditor.key", &auditor_key_file_text(&keys, init_options))
 }
 
 /// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their
 /// own. So every check refuses it until the auditor has appended the keys from their owners.
-fn auditors_file(keys: &str, init_options: &InitOptions) -> String {
+fn auditor_key_file_text(keys: &str, init_options: &InitOptions) -> String {
     match init_options.witnesses.len() {
         0 => keys.to_owned(),
         count => format!(

@@ -18,39 +18,44 @@ pub struct NewFolder<'a> {
     vfs: &'a dyn Vfs,
     root: &'a Path,
     /// Whether it existed before.
-    has_existed: bool,
+    is_preexisting: bool,
 }
 
 impl<'a> NewFolder<'a> {
     /// Claims `root`, which is absolute. `precondition_failed` unless it is empty or missing.
-    pub fn claim(vfs: &'a dyn Vfs, root: &'a Path) -> Result<Self> {
-        let refuse = |reason: &str| {
+    pub fn claim_empty_folder(vfs: &'a dyn Vfs, root: &'a Path) -> Result<Self> {
+        let refusal_error = |reason: &str| {
             let detail = format!("{} {reason}", root.display());
             Error::new(Code::PreconditionFailed, detail).note("nothing was changed")
         };
-        let (entries, has_existed) = match vfs.list(root) {
+        let (entries, is_preexisting) = match vfs.list(root) {
             Ok(entries) => (entries, true),
             Err(error) if error.kind() == ErrorKind::NotFound => (Vec::new(), false),
-            Err(error) => return Err(refuse(&format!("cannot be used as a folder: {error}"))),
+            Err(error) => {
+                return Err(refusal_error(&format!("cannot be used as a folder: {error}")));
+            }
         };
         if entries.iter().any(|entry| entry.name == CLAIM_FILE) {
-            return Err(refuse("belongs to an unfinished init; if that has ended, empty it"));
+            return Err(refusal_error(
+                "belongs to an unfinished init; if that has ended, empty it",
+            ));
         }
         if entries.iter().any(|entry| entry.name != LOST_AND_FOUND) {
-            return Err(refuse("is not empty; name a new or an empty folder"));
+            return Err(refusal_error("is not empty; name a new or an empty folder"));
         }
-        if !has_existed {
-            let created = vfs.create_private_dir(root);
-            created.map_err(|error| refuse(&format!("cannot be created: {error}")))?;
+        if !is_preexisting {
+            let create_result = vfs.create_private_dir(root);
+            create_result.map_err(|error| refusal_error(&format!("cannot be created: {error}")))?;
         }
-        let claimed = vfs.create(&root.join(CLAIM_FILE), true);
-        claimed.map_err(|error| refuse(&format!("cannot be written: {error}")))?;
-        let folder = NewFolder { vfs, root, has_existed };
+        // `true` makes the file readable for its owner only.
+        let claim_result = vfs.create(&root.join(CLAIM_FILE), true);
+        claim_result.map_err(|error| refusal_error(&format!("cannot be written: {error}")))?;
+        let folder = NewFolder { vfs, root, is_preexisting };
         // Another run may have begun and ended since the first look. A failure must not remove its files.
         let is_expected = |name: &str| [CLAIM_FILE, LOST_AND_FOUND].contains(&name);
         if list_if_exists(vfs, root)?.iter().any(|entry| !is_expected(&entry.name)) {
             folder.release_claim()?;
-            return Err(refuse("was filled by another process"));
+            return Err(refusal_error("was filled by another process"));
         }
         Ok(folder)
     }
@@ -58,12 +63,12 @@ impl<'a> NewFolder<'a> {
     /// Runs `fill`. If it fails, removes all that it has made.
     pub fn fill_or_roll_back(self, fill: impl FnOnce(&Self) -> Result<()>) -> Result<()> {
         let Err(error) = fill(&self).and_then(|()| self.release_claim()) else { return Ok(()) };
-        let emptied = self.remove_contents(self.root);
-        let removed = emptied.and_then(|()| match self.has_existed {
+        let empty_result = self.remove_contents(self.root);
+        let remove_result = empty_result.and_then(|()| match self.is_preexisting {
             true => Ok(()),
             false => self.vfs.remove_dir(self.root),
         });
-        Err(match removed {
+        Err(match remove_result {
             Ok(()) => error.note("nothing was changed"),
             Err(reason) => error.note(format!("empty {} yourself: {reason}", self.root.display())),
         })
@@ -91,11 +96,11 @@ impl<'a> NewFolder<'a> {
 
     /// Removes the claim, and makes this and the name of the folder durable.
     fn release_claim(&self) -> Result<()> {
-        let parent = self.root.parent().filter(|_| !self.has_existed);
-        let released = self.vfs.unlink(&self.path(CLAIM_FILE)).and_then(|()| {
+        let parent = self.root.parent().filter(|_| !self.is_preexisting);
+        let release_result = self.vfs.unlink(&self.path(CLAIM_FILE)).and_then(|()| {
             [self.root].into_iter().chain(parent).try_for_each(|dir| self.vfs.sync_dir(dir))
         });
-        released.map_err(|error| Error::storage("finish", self.root, error))
+        release_result.map_err(|error| Error::storage("finish", self.root, error))
     }
 
     fn remove_contents(&self, dir: &Path) -> std::io::Result<()> {

@@ -7,9 +7,9 @@ use blockdb::hosting::system::Host;
 use blockdb::{Code, Error, MasterKey, Result, Timestamp};
 
 use super::{SETTINGS_FILE, files};
-use crate::config::{Config, Sources};
+use crate::config::{Config, ConfigSources};
 use crate::transport::tls::authority::{
-    CERTIFICATE_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
+    CERTIFICATE_VALIDITY_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
 };
 
 /// A recovery folder, wherever its operator has moved it.
@@ -39,7 +39,9 @@ impl RecoveryFolder {
     /// Its copy of the settings. An earlier `init` has put none there.
     pub fn settings(&self) -> Result<Option<Config>> {
         let file = Some(self.path(SETTINGS_FILE)).filter(|file| file.exists());
-        file.is_some().then(|| Sources { file, ..Sources::default() }.load_unchecked()).transpose()
+        file.is_some()
+            .then(|| ConfigSources { file, ..ConfigSources::default() }.load_without_validation())
+            .transpose()
     }
 
     /// The path of one of its files.
@@ -53,12 +55,16 @@ impl RecoveryFolder {
 
     /// Refuses this folder if the server with the settings `config` trusts another authority.
     pub(super) fn check_authority(&self, config: &Config) -> Result<()> {
-        let trusted = &config.tls.authority;
-        if self.authority()?.is_trusted_by(trusted, &files::read("tls.authority", trusted)?)? {
+        // `tls.authority` is the path of the file with the trusted CA certificates.
+        let trusted_ca_path = &config.tls.authority;
+        if self
+            .authority()?
+            .is_trusted_by(trusted_ca_path, &files::read("tls.authority", trusted_ca_path)?)?
+        {
             return Ok(());
         }
         Err(Error::invalid(format!(
-            "{} belongs to another server, because its CA is not in {trusted}; name the recovery folder of this one",
+            "{} belongs to another server, because its CA is not in {trusted_ca_path}; name the recovery folder of this one",
             self.root.display()
         )))
     }
@@ -68,25 +74,29 @@ impl RecoveryFolder {
         &self,
         subject: CertificateSubject<'_>,
     ) -> Result<CertificateAndKey> {
-        self.authority()?.sign(subject, now(), CERTIFICATE_DAYS)
+        self.authority()?.sign(subject, now(), CERTIFICATE_VALIDITY_DAYS)
     }
 
-    /// Writes a new certificate to `certificate`, and its key to `key`.
+    /// Writes a new certificate to `certificate_path`, and its key to `key_path`.
     pub(super) fn write_certificate(
         &self,
         subject: CertificateSubject<'_>,
-        certificate: &str,
-        key: &str,
+        certificate_path: &str,
+        key_path: &str,
     ) -> Result<()> {
-        let identity = self.issue_certificate(subject)?;
-        files::write(Path::new(key), &identity.key)?;
-        files::write(Path::new(certificate), &identity.certificate)
+        let certificate_and_key = self.issue_certificate(subject)?;
+        files::write(Path::new(key_path), &certificate_and_key.key)?;
+        files::write(Path::new(certificate_path), &certificate_and_key.certificate)
     }
 
     fn authority(&self) -> Result<CertificateAuthority> {
-        let identity =
+        let certificate_and_key =
             CertificateAndKey { certificate: self.read("ca.crt")?, key: self.read("ca.key")? };
-        CertificateAuthority::load(&self.path("ca.crt").to_string_lossy(), &identity, now())
+        CertificateAuthority::load(
+            &self.path("ca.crt").to_string_lossy(),
+            &certificate_and_key,
+            now(),
+        )
     }
 }
 

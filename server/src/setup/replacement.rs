@@ -1,23 +1,24 @@
-//! Makes a restored database the successor of its original: `blockdb restore --replace`. The folder of the server
-//! keeps what it still has, and gets the rest from the recovery folder and from the protections that the database
-//! requires.
+//! Makes a restored database the successor of its original: `blockdb restore --replace`. The folder of the
+//! server keeps what it still has, and gets the rest from the recovery folder and from the protections that
+//! the database requires. The recovery folder is made by `init`, and has keys and a copy of the settings. A
+//! protection is a safeguard such as backups or witnesses.
 
 use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Db, Error, Options, Result, Timestamp};
-use blockdb_storage::successor;
+use blockdb_storage::backup_successor;
 
 use super::server_folder::has_database;
 use super::{
-    DATA_FOLDER, KEYS_FOLDER, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, secure_config,
-    settings_text,
+    DATA_FOLDER, KEYS_FOLDER, RecoveryFolder, SETTINGS_FILE, ServerFolder, default_secure_config,
+    files, settings_text,
 };
 use crate::config::Config;
 use crate::config::paths::{is_on_same_device, server_folder_from_config};
 use crate::config::protection::Protection;
-use crate::jobs::protections::{move_paths, required_by};
-use crate::transport::tls::authority::{CertificateSubject, with_local_names};
-use crate::transport::tls::names_of;
+use crate::jobs::protections::{read_required_protections, rebase_paths};
+use crate::transport::tls::authority::{CertificateSubject, with_localhost_names};
+use crate::transport::tls::subject_alt_names;
 
 /// The folder of a server whose database is being restored.
 #[derive(Debug)]
@@ -50,7 +51,7 @@ impl ServerReplacement {
         let has_settings = root.join(SETTINGS_FILE).exists();
         let config = match has_settings {
             true => ServerFolder::open(&root)?.settings()?,
-            false => settings_in(&recovery, &root)?,
+            false => settings_from_recovery(&recovery, &root)?,
         };
         Ok(ServerReplacement {
             root,
@@ -86,8 +87,8 @@ impl ServerReplacement {
         let db = options.clone().create(false).open(self.root.join(DATA_FOLDER));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
-        let adopted = self.adopt_protections(&db, full_backup);
-        adopted.and(db.close())?;
+        let adopt_result = self.adopt_protections(&db, full_backup);
+        adopt_result.and(db.close())?;
         self.add_missing_files()?;
 
         // The settings come last, so that no server starts from an incomplete folder.
@@ -100,7 +101,7 @@ impl ServerReplacement {
 
     /// Gives the settings all protections of the original.
     fn adopt_protections(&mut self, db: &Db, full_backup: Option<&Path>) -> Result<()> {
-        let required = required_by(db.database())?;
+        let required = read_required_protections(db.database())?;
         for protection in Protection::ALL {
             let Some((section, requirement)) = protection.section().zip(required.get(protection))
             else {
@@ -108,6 +109,7 @@ impl ServerReplacement {
             };
             let is_configured =
                 self.has_settings && section.values_if_enabled(&self.config).is_some();
+            // `give_up` lists the protections that the operator waives.
             if is_configured
                 || requirement.settings.is_empty()
                 || self.config.server.give_up.contains(&protection)
@@ -115,21 +117,24 @@ impl ServerReplacement {
                 continue;
             }
             if !self.has_settings {
-                self.config = section.clear(&self.config);
+                self.config = section.reset_to_defaults(&self.config);
             }
-            self.config =
-                section.fill(&self.config, &requirement.settings_for(self.root.to_str()))?;
+            self.config = section
+                .fill_defaults_from(&self.config, &requirement.settings_for(self.root.to_str()))?;
         }
 
-        let lineage = db.database().lineage();
+        // This number identifies the restored copy of the database. Each restore changes it.
+        let copy_generation = db.database().restore_generation();
         let now = Timestamp::from_micros(db.database().wall_us());
         // The destination may be lost too, and must not keep the server from starting.
-        if let Err(error) = self.continue_backups(&format!("restore-{lineage}"), full_backup, now) {
+        if let Err(error) =
+            self.continue_backups(&format!("restore-{copy_generation}"), full_backup, now)
+        {
             self.manual_steps.push(format!(
                 "The destination of the backups cannot be used, so set a new backup.place: {error}"
             ));
         }
-        if let Some(id) = db.database().keys().load_missing()? {
+        if let Some(id) = db.database().keys().reload_missing_key()? {
             self.manual_steps.push(format!(
                 "Nothing is signed yet, because the recovery folder lacks the signing key {id:08x}. Put its files into {}. If it \
                  is lost, and an earlier key is not revoked, run `blockdb --db {} key rotate --lost` before the server starts.",
@@ -140,7 +145,7 @@ impl ServerReplacement {
         if let Some(pair) = db.key_pairs()?.first() {
             self.manual_steps.push(format!(
                 "Witnesses, monitors and auditors who have seen later records refuse the restored logs. Tell their owners what was \
-                 lost. An owner who accepts the loss adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{lineage}",
+                 lost. An owner who accepts the loss adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{copy_generation}",
                 pair.log.name()
             ));
             let logs = self.root.join("logs.txt");
@@ -148,6 +153,7 @@ impl ServerReplacement {
                 files::write(&logs, &format!("{}\n", db.verifier_key()?.trim_end()))?;
             }
         }
+        // `site` describes the deployment that has recorded the requirement.
         if required.protections.values().any(|requirement| requirement.site.is_cluster) {
             let step = "This is a single server. Stop the other nodes of the original, and move their folders away. Then add them again with `blockdb cluster invite`.";
             self.manual_steps.push(step.to_owned());
@@ -158,7 +164,7 @@ impl ServerReplacement {
     /// A backup has one history. Unless all of it was restored, it stays as it is, and gets a link to a new one.
     fn continue_backups(
         &mut self,
-        name: &str,
+        restore_name: &str,
         full_backup: Option<&Path>,
         now: Timestamp,
     ) -> Result<()> {
@@ -167,31 +173,41 @@ impl ServerReplacement {
             return Ok(());
         }
         let store_options = backup.place_options();
-        backup.place = successor::last_destination(&backup.place, &store_options)?;
-        let old = backup.place.trim_end_matches('/').to_owned();
+        backup.place = backup_successor::last_destination(&backup.place, &store_options)?;
+        let old_destination = backup.place.trim_end_matches('/').to_owned();
         let canonical = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        if full_backup.is_some_and(|restored| canonical(restored) == canonical(Path::new(&old))) {
-            backup.take_over = name.to_owned();
+        if full_backup
+            .is_some_and(|restored| canonical(restored) == canonical(Path::new(&old_destination)))
+        {
+            // This setting lets the restored database continue the backups of its original.
+            backup.take_over = restore_name.to_owned();
             return Ok(());
         }
-        if !successor::has_backup(&old, &store_options)? {
-            self.manual_steps.push(format!("New backups go to {old}."));
+        if !backup_successor::has_backup(&old_destination, &store_options)? {
+            self.manual_steps.push(format!("New backups go to {old_destination}."));
             return Ok(());
         }
 
-        let new = next_destination(&old, name);
-        if Path::new(&new).is_absolute() {
-            files::create_folder(Path::new(&new))?;
+        let new_destination = next_destination(&old_destination, restore_name);
+        if Path::new(&new_destination).is_absolute() {
+            files::create_folder(Path::new(&new_destination))?;
         }
-        successor::link(&old, &new, now, self.restored_time.clone(), &store_options)?;
+        backup_successor::write_link(
+            &old_destination,
+            &new_destination,
+            now,
+            self.restored_time.clone(),
+            &store_options,
+        )?;
         self.manual_steps.push(format!(
-            "New backups go to {new}, because {old} may have records that were not restored. A later restore finds the new backup \
+            "New backups go to {new_destination}, because {old_destination} may have records that were not restored. A later restore finds the new backup \
              from the old address. Erasures reach only the new one, so empty the earlier ones when you no longer need them, \
              except for their file `continued`."
         ));
-        backup.place = new;
+        backup.place = new_destination;
+        // `backup.copy` is the local folder from which a backup in a bucket is uploaded.
         if !backup.copy.is_empty() {
-            backup.copy = next_destination(&backup.copy, name);
+            backup.copy = next_destination(&backup.copy, restore_name);
         }
         Ok(())
     }
@@ -210,9 +226,9 @@ impl ServerReplacement {
         if is_missing(&tls.certificate) {
             let mut hosts = Vec::new();
             if recovery.path("server.crt").exists() {
-                hosts = names_of("server.crt", recovery.read("server.crt")?.as_bytes())?;
+                hosts = subject_alt_names("server.crt", recovery.read("server.crt")?.as_bytes())?;
             }
-            let hosts = with_local_names(&hosts);
+            let hosts = with_localhost_names(&hosts);
             recovery.write_certificate(
                 CertificateSubject::Server(&hosts),
                 &tls.certificate,
@@ -242,26 +258,30 @@ impl ServerReplacement {
 }
 
 /// The settings in the `recovery` folder, for a server in `root`.
-fn settings_in(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
-    let Some(config) = recovery.settings()? else { return secure_config(root) };
-    let Some(original) = server_folder_from_config(&config) else { return Ok(config) };
+fn settings_from_recovery(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
+    let Some(config) = recovery.settings()? else { return default_secure_config(root) };
+    let Some(original_root) = server_folder_from_config(&config) else { return Ok(config) };
     let mut table = toml::Table::try_from(&config).expect("every setting has a form in TOML");
-    move_paths(&mut table, original, root);
+    rebase_paths(&mut table, original_root, root);
     Ok(table.try_into().expect("only texts have changed"))
 }
 
-/// The destination for the backups of the restore `name`: next to the `old` one, or within it if that is a whole
-/// bucket or volume.
-fn next_destination(old: &str, name: &str) -> String {
+/// The destination for the backups of the restore `restore_name`: next to `old_destination`, or within it if that is
+/// a whole bucket or volume.
+fn next_destination(old_destination: &str, restore_name: &str) -> String {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if let Some((start, _)) = old.rsplit_once("restore-").filter(|(_, number)| is_number(number)) {
-        return format!("{start}{name}");
+    if let Some((prefix, _)) =
+        old_destination.rsplit_once("restore-").filter(|(_, number)| is_number(number))
+    {
+        return format!("{prefix}{restore_name}");
     }
-    let has_siblings = match old.strip_prefix("s3://") {
+    let has_siblings = match old_destination.strip_prefix("s3://") {
         Some(bucket) => bucket.contains('/'),
-        None => Path::new(old).parent().is_some_and(|parent| is_on_same_device(old, parent)),
+        None => Path::new(old_destination)
+            .parent()
+            .is_some_and(|parent| is_on_same_device(old_destination, parent)),
     };
-    format!("{old}{}{name}", if has_siblings { "-" } else { "/" })
+    format!("{old_destination}{}{restore_name}", if has_siblings { "-" } else { "/" })
 }
 
 #[cfg(test)]

@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{Code, Error, Result};
 
-use super::{DATA_FOLDER, DEFAULT_PORT, OPERATOR_TOKEN, SETTINGS_FILE, WRITER_TOKEN, files};
+use super::{
+    DATA_FOLDER, DEFAULT_PORT, OPERATOR_TOKEN_FILE, SETTINGS_FILE, WRITER_TOKEN_FILE, files,
+};
 use crate::config::paths::server_folder_from_config;
-use crate::config::{Config, Sources, wildcard};
+use crate::config::{Config, ConfigSources, wildcard_address};
 
 /// Entries that show that `init` has made a folder. Operators move some of them away, so one is enough.
-const INIT_MARKERS: [&str; 3] = ["auditor/auditor.token", OPERATOR_TOKEN, "recovery/ca.key"];
+const INIT_MARKERS: [&str; 3] = ["auditor/auditor.token", OPERATOR_TOKEN_FILE, "recovery/ca.key"];
 
 /// A folder with the settings of a server in `blockdb.toml`, and its database in `data`.
 #[derive(Clone, Debug)]
@@ -37,12 +39,12 @@ impl ServerFolder {
     /// The folder `path`, if it belongs to a server. A database with a file of settings in its own folder does not.
     pub fn detect(path: &Path) -> Option<ServerFolder> {
         let folder = ServerFolder { root: path.to_owned() };
-        let has_both = folder.settings_file().is_file() && has_database(&folder.database());
+        let has_both = folder.settings_file().is_file() && has_database(&folder.database_dir());
         (!has_database(path) && (has_both || folder.is_from_init())).then_some(folder)
     }
 
     /// The folder of `init` whose entry `name` is `path`. Settings that only happen to be next to `path` do not count.
-    pub fn containing(path: &Path, name: &str) -> Option<ServerFolder> {
+    pub fn from_child_path(path: &Path, name: &str) -> Option<ServerFolder> {
         let parent = path.parent().filter(|_| path.ends_with(name))?;
         let root = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         Some(ServerFolder { root: root.to_owned() }).filter(ServerFolder::is_from_init)
@@ -54,7 +56,7 @@ impl ServerFolder {
     }
 
     /// The folder of its database.
-    pub fn database(&self) -> PathBuf {
+    pub fn database_dir(&self) -> PathBuf {
         self.root.join(DATA_FOLDER)
     }
 
@@ -64,27 +66,27 @@ impl ServerFolder {
     }
 
     /// The file with the token of its operator, unless this was moved away.
-    pub fn operator_token(&self) -> Option<PathBuf> {
-        Some(self.root.join(OPERATOR_TOKEN)).filter(|path| path.is_file())
+    pub fn operator_token_file(&self) -> Option<PathBuf> {
+        Some(self.root.join(OPERATOR_TOKEN_FILE)).filter(|path| path.is_file())
     }
 
     /// The file with the token `app`, unless this was moved away. An invited node has none.
-    pub fn writer_token(&self) -> Option<PathBuf> {
-        Some(self.root.join(WRITER_TOKEN)).filter(|path| path.is_file())
+    pub fn writer_token_file(&self) -> Option<PathBuf> {
+        Some(self.root.join(WRITER_TOKEN_FILE)).filter(|path| path.is_file())
     }
 
     /// Whether a process has its database open for writing.
     pub fn is_in_use(&self) -> bool {
         // Opening the database reports why its lock cannot be read.
-        RealVfs.is_locked(&self.database().join("LOCK")).unwrap_or(false)
+        RealVfs.is_locked(&self.database_dir().join("LOCK")).unwrap_or(false)
     }
 
     /// Reads its settings. Their paths are absolute, so a folder that was copied or moved is refused until they are
     /// changed. A copy would otherwise write into the backup of the original.
     pub fn settings(&self) -> Result<Config> {
-        let config =
-            Sources { file: Some(self.settings_file()), ..Sources::default() }.load_unchecked()?;
-        match self.other_root_in(&config) {
+        let config = ConfigSources { file: Some(self.settings_file()), ..ConfigSources::default() }
+            .load_without_validation()?;
+        match self.foreign_root_in(&config) {
             None => Ok(config),
             Some(other) => Err(Error::invalid(format!(
                 "{} has the paths of the folder {}; replace them by those of this folder. If this is a copy, also give it its \
@@ -98,42 +100,45 @@ impl ServerFolder {
     /// Appends those of the settings `config` that differ from the file. Its comments and its order stay.
     pub(super) fn append_settings(&self, config: &Config) -> Result<()> {
         let path = files::absolute(&self.settings_file())?;
-        let added = config.to_toml(self.settings()?.changed_settings(config));
-        files::write(&path, &format!("{}\n{added}", files::read("the settings", &path)?))
+        let added_settings = config.to_toml(self.settings()?.changed_settings(config));
+        files::write(&path, &format!("{}\n{added_settings}", files::read("the settings", &path)?))
     }
 
     /// The folder for which `init` has written `config`, unless it is this one.
-    fn other_root_in<'c>(&self, config: &'c Config) -> Option<&'c Path> {
-        let other = server_folder_from_config(config)?;
+    fn foreign_root_in<'c>(&self, config: &'c Config) -> Option<&'c Path> {
+        let configured_root = server_folder_from_config(config)?;
         // An operator may also keep only the certificates elsewhere.
-        let is_moved = matches!(other.try_exists(), Ok(false));
-        let is_copied = other.join(DATA_FOLDER).is_dir()
-            && other.canonicalize().ok() != self.root.canonicalize().ok();
-        (is_moved || is_copied).then_some(other)
+        let is_moved = matches!(configured_root.try_exists(), Ok(false));
+        let is_copied = configured_root.join(DATA_FOLDER).is_dir()
+            && configured_root.canonicalize().ok() != self.root.canonicalize().ok();
+        (is_moved || is_copied).then_some(configured_root)
     }
 
     /// Returns `not_found` if the database is missing. A new one in its place would have other keys and no tokens.
-    pub fn check_database(&self) -> Result<()> {
-        if has_database(&self.database()) {
+    pub fn check_database_exists(&self) -> Result<()> {
+        if has_database(&self.database_dir()) {
             return Ok(());
         }
         let detail = format!(
             "the database of this server is missing in {}; mount its volume. If it is lost, use `blockdb restore --replace`, or let a node \
              join its cluster again",
-            self.database().display()
+            self.database_dir().display()
         );
         Err(Error::new(Code::NotFound, detail))
     }
 
     /// The address on which its node listens, if it has announced another one to its cluster than `init` could know.
-    /// The wildcard address of `init` gets the port and the IP version of the `announced` one.
-    pub fn node_listen_address(config: &Config, announced: &str) -> Result<String> {
+    /// The wildcard address of `init` gets the port and the IP version of `announced_address`.
+    pub fn node_listen_address(config: &Config, announced_address: &str) -> Result<String> {
         let listen = &config.server.listen;
         if *listen == Config::default().server.listen {
-            return Ok(announced.to_owned());
+            return Ok(announced_address.to_owned());
         }
         match *listen == format!("0.0.0.0:{DEFAULT_PORT}") {
-            true => Ok(wildcard::with_port_of(announced)?.to_string()),
+            true => {
+                Ok(wildcard_address::unspecified_socket_addr_for_host(announced_address)?
+                    .to_string())
+            }
             false => Ok(listen.clone()),
         }
     }
@@ -141,7 +146,7 @@ impl ServerFolder {
     fn is_from_init(&self) -> bool {
         let exists = |name: &&str| self.root.join(name).exists();
         let has_generated_files = ["logs.txt", "certs/ca.crt"].iter().all(exists);
-        let is_server = self.settings_file().is_file() || has_database(&self.database());
+        let is_server = self.settings_file().is_file() || has_database(&self.database_dir());
         is_server && (has_generated_files || INIT_MARKERS.iter().any(exists))
     }
 }

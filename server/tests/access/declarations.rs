@@ -2,36 +2,41 @@
 
 use blockdb::{Code, CollectionOptions, Document, IndexOptions, doc};
 
-use crate::retention::token_with;
-use crate::serving::Served;
+use crate::retention::token_with_roles;
+use crate::serving::TestServer;
 
-fn declaration(schema: &Document, indexed: &[&str]) -> CollectionOptions {
+fn declaration(schema: &Document, indexed_fields: &[&str]) -> CollectionOptions {
     let options = CollectionOptions::new().if_not_exists(true).schema(schema.to_object());
-    indexed.iter().fold(options, |it, field| it.index(field, &[field], IndexOptions::default()))
+    indexed_fields
+        .iter()
+        .fold(options, |it, field| it.index(field, &[field], IndexOptions::default()))
 }
 
 #[test]
 fn a_declaration_changes_an_existing_collection_only_with_configure() {
-    let served = Served::new(|_| {});
-    let writer = served.connect(&served.token("app", "writer", "*")).unwrap();
-    let deployer = served.connect(&token_with(&served, &["writer", "operator"])).unwrap();
-    let old = doc! { "properties": { "name": {} } };
-    let new = doc! { "properties": { "name": {}, "city": {} } };
-    let users = writer.create_collection("users", declaration(&old, &["name"])).unwrap();
-    let state = || {
+    let server = TestServer::with_auth(|_| {});
+    let writer = server.connect_with_token(&server.issue_role_token("app", "writer", "*")).unwrap();
+    let deployer =
+        server.connect_with_token(&token_with_roles(&server, &["writer", "operator"])).unwrap();
+    let old_schema = doc! { "properties": { "name": {} } };
+    let new_schema = doc! { "properties": { "name": {}, "city": {} } };
+    let users = writer.create_collection("users", declaration(&old_schema, &["name"])).unwrap();
+    let schema_version_and_index_count = || {
         let info = users.describe().unwrap();
         (info.schema.unwrap().version, info.indexes.len())
     };
 
-    for changed in [declaration(&new, &["name"]), declaration(&old, &["name", "city"])] {
+    for changed in
+        [declaration(&new_schema, &["name"]), declaration(&old_schema, &["name", "city"])]
+    {
         let error = writer.create_collection("users", changed).unwrap_err();
         assert_eq!(error.code(), Code::PermissionDenied);
         assert!(error.detail().contains("configure"), "{error}");
-        assert_eq!(state(), (1, 1));
+        assert_eq!(schema_version_and_index_count(), (1, 1));
     }
 
-    deployer.create_collection("users", declaration(&new, &["name", "city"])).unwrap();
-    writer.create_collection("users", declaration(&new, &["name", "city"])).unwrap();
-    writer.create_collection("users", declaration(&old, &["name"])).unwrap();
-    assert_eq!(state(), (2, 2));
+    deployer.create_collection("users", declaration(&new_schema, &["name", "city"])).unwrap();
+    writer.create_collection("users", declaration(&new_schema, &["name", "city"])).unwrap();
+    writer.create_collection("users", declaration(&old_schema, &["name"])).unwrap();
+    assert_eq!(schema_version_and_index_count(), (2, 2));
 }

@@ -3,11 +3,11 @@
 
 mod administration;
 mod audit;
+mod auth_fixture;
 mod callers;
 mod console;
 mod declarations;
 mod encryption;
-mod guarded;
 mod holds;
 mod operations;
 mod retention;

@@ -4,7 +4,7 @@ use blockdb::{Checked, CheckedAnswer, Document, Error, Event, Object, Record, Re
 use serde::Serialize;
 
 /// The result of a command.
-pub enum Answer {
+pub enum CommandOutput {
     /// No output.
     Nothing,
     /// One value.
@@ -13,129 +13,138 @@ pub enum Answer {
     Many(Vec<Value>),
 }
 
-impl From<Value> for Answer {
-    fn from(value: Value) -> Answer {
-        Answer::One(value)
+impl From<Value> for CommandOutput {
+    fn from(value: Value) -> CommandOutput {
+        CommandOutput::One(value)
     }
 }
 
-impl Answer {
+impl CommandOutput {
     /// Any serializable result.
-    pub fn of(told: &impl Serialize) -> Result<Answer> {
-        value(told).map(Answer::One)
+    pub fn from_serializable(result: &impl Serialize) -> Result<CommandOutput> {
+        to_value(result).map(CommandOutput::One)
     }
 
     /// A list of serializable results, one line each.
-    pub fn each(told: impl IntoIterator<Item = impl Serialize>) -> Result<Answer> {
-        told.into_iter().map(|told| value(&told)).collect::<Result<_>>().map(Answer::Many)
+    pub fn from_list(result: impl IntoIterator<Item = impl Serialize>) -> Result<CommandOutput> {
+        result
+            .into_iter()
+            .map(|result| to_value(&result))
+            .collect::<Result<_>>()
+            .map(CommandOutput::Many)
     }
 
     /// Records, one line each.
-    pub fn records(records: impl Iterator<Item = Result<Record>>) -> Result<Answer> {
-        records.take(1000).map(|r| r.map(record)).collect::<Result<_>>().map(Answer::Many)
+    pub fn from_records(records: impl Iterator<Item = Result<Record>>) -> Result<CommandOutput> {
+        records
+            .take(1000)
+            .map(|r| r.map(record_to_value))
+            .collect::<Result<_>>()
+            .map(CommandOutput::Many)
     }
 
     /// Formats the result. With `fields`, each line has only these fields.
-    pub fn lines(self, fields: &[String]) -> Vec<String> {
+    pub fn into_lines(self, fields: &[String]) -> Vec<String> {
         let values = match self {
-            Answer::Nothing => return Vec::new(),
-            Answer::One(value) => vec![value],
-            Answer::Many(values) => values,
+            CommandOutput::Nothing => return Vec::new(),
+            CommandOutput::One(value) => vec![value],
+            CommandOutput::Many(values) => values,
         };
-        let shown = values.into_iter().map(|value| match fields {
+        let projected = values.into_iter().map(|value| match fields {
             [] => value,
             fields => {
-                let named = fields.iter().map(|name| (name.clone(), field(&value, name)));
-                named.collect::<Object>().into()
+                let selected_fields =
+                    fields.iter().map(|name| (name.clone(), field_at_path(&value, name)));
+                selected_fields.collect::<Object>().into()
             }
         });
-        shown.map(|value| format!("> {}", json(value))).collect()
+        projected.map(|value| format!("> {}", to_json(value))).collect()
     }
 }
 
 /// Converts any serializable value to a document value.
-pub fn value(told: &impl Serialize) -> Result<Value> {
-    let text = serde_json::json!({ "value": told }).to_string();
+pub fn to_value(result: &impl Serialize) -> Result<Value> {
+    let text = serde_json::json!({ "value": result }).to_string();
     Ok(Document::from_json(&text)?.to_object().remove("value").unwrap_or(Value::Null))
 }
 
-fn json(value: Value) -> String {
+fn to_json(value: Value) -> String {
     let wrapped: Object = [("v".to_owned(), value)].into_iter().collect();
     let text = Document::from_value(&wrapped).unwrap().to_json();
     text[r#"{"v":"#.len()..text.len() - 1].to_owned()
 }
 
 /// Returns one field of a value. `a.b` names a field of a nested object, and `#name` the length of a list.
-fn field(value: &Value, name: &str) -> Value {
+fn field_at_path(value: &Value, name: &str) -> Value {
     if let Some(name) = name.strip_prefix('#') {
-        let items = field(value, name).as_array().map_or(0, <[Value]>::len);
-        return Value::Int(items as i64);
+        let item_count = field_at_path(value, name).as_array().map_or(0, <[Value]>::len);
+        return Value::Int(item_count as i64);
     }
-    let reach = |value: Value, name| {
+    let descend = |value: Value, name| {
         value.as_object().and_then(|object| object.get(name)).cloned().unwrap_or(Value::Null)
     };
-    name.split('.').fold(value.clone(), reach)
+    name.split('.').fold(value.clone(), descend)
 }
 
 /// A record without the fields that differ between runs.
-pub fn record(record: Record) -> Value {
-    let mut shown = Object::new();
-    shown.insert("collection", record.collection);
-    shown.insert("key", record.key);
-    shown.insert("seq", record.seq as i64);
-    shown.insert("revision", record.revision as i64);
+pub fn record_to_value(record: Record) -> Value {
+    let mut object = Object::new();
+    object.insert("collection", record.collection);
+    object.insert("key", record.key);
+    object.insert("seq", record.seq as i64);
+    object.insert("revision", record.revision as i64);
     if let Some(schema) = record.schema {
-        shown.insert("schema", schema as i64);
+        object.insert("schema", schema as i64);
     }
-    shown.insert("document", record.document.to_object());
-    shown.into()
+    object.insert("document", record.document.to_object());
+    object.into()
 }
 
 /// An event: its record and its cursor.
-pub fn event(event: Event) -> Value {
-    let mut shown = record(event.record);
-    if let Value::Object(shown) = &mut shown {
-        shown.insert("cursor", event.cursor);
+pub fn event_to_value(event: Event) -> Value {
+    let mut value = record_to_value(event.record);
+    if let Value::Object(value) = &mut value {
+        value.insert("cursor", event.cursor);
     }
-    shown
+    value
 }
 
 /// The result of checking a receipt.
-pub fn checked(checked: Checked) -> Value {
-    let mut shown = Object::new();
-    shown.insert("collection", checked.collection);
-    shown.insert("record", record(checked.record));
-    shown.insert("size", checked.size as i64);
-    shown.insert("witnesses", checked.witnesses as i64);
-    shown.insert("body_matches", checked.body_matches);
-    shown.insert("cose", checked.cose);
-    shown.insert("block", checked.block.map_or(Value::Null, |block| (block as i64).into()));
-    shown.insert("since", checked.since.map_or(Value::Null, Value::from));
+pub fn checked_receipt_to_value(checked: Checked) -> Value {
+    let mut object = Object::new();
+    object.insert("collection", checked.collection);
+    object.insert("record", record_to_value(checked.record));
+    object.insert("size", checked.size as i64);
+    object.insert("witnesses", checked.witnesses as i64);
+    object.insert("body_matches", checked.body_matches);
+    object.insert("cose", checked.cose);
+    object.insert("block", checked.block.map_or(Value::Null, |block| (block as i64).into()));
+    object.insert("since", checked.since.map_or(Value::Null, Value::from));
     // The sentence contains the id of the database.
-    shown.insert("replaces", checked.replaces.is_some());
-    shown.into()
+    object.insert("replaces", checked.replaces.is_some());
+    object.into()
 }
 
-/// The result of checking an answer.
-pub fn checked_answer(checked: CheckedAnswer) -> Result<Value> {
-    let mut shown = Document::from_json(&checked.to_json())?.to_object();
-    shown.insert("records", checked.records.into_iter().map(record).collect::<Vec<_>>());
-    Ok(shown.into())
+/// The result of checking a completeness proof.
+pub fn checked_completeness_proof_to_value(checked: CheckedAnswer) -> Result<Value> {
+    let mut object = Document::from_json(&checked.to_json())?.to_object();
+    object.insert("records", checked.records.into_iter().map(record_to_value).collect::<Vec<_>>());
+    Ok(object.into())
 }
 
 /// Formats an error and its violations, one line each. If `fields` is only `code`, returns only the code.
-pub fn refused(error: &Error, fields: &[String]) -> Vec<String> {
+pub fn error_lines(error: &Error, fields: &[String]) -> Vec<String> {
     if fields == ["code"] {
         return vec![format!("! {}", error.code().as_str())];
     }
     let reason = error.reason().map(|reason| format!("/{reason}")).unwrap_or_default();
     let mut lines = vec![format!("! {}{reason} {}", error.code(), error.detail())];
     for violation in error.errors() {
-        let mut shown = Object::new();
-        shown.insert("path", violation.path.clone());
-        shown.insert("rule", violation.rule.clone());
-        shown.insert("found", violation.found.clone());
-        lines.push(format!("> {}", json(shown.into())));
+        let mut object = Object::new();
+        object.insert("path", violation.path.clone());
+        object.insert("rule", violation.rule.clone());
+        object.insert("found", violation.found.clone());
+        lines.push(format!("> {}", to_json(object.into())));
     }
     lines
 }

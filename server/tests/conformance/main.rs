@@ -1,9 +1,10 @@
-//! Runs the scenarios of `tests/conformance` on an embedded database, in memory, through a server, and as a guest of the
-//! process that shares its folder. With
-//! `BLOCKDB_WRITE_SCENARIOS=1`, it writes the actual results into the scenario files instead. Only this runner may
-//! write them. `tests/conformance/README.md` describes the format.
+//! Runs the scenarios of `tests/conformance` on an embedded database, in memory, through a server, and as a
+//! local client of the process that shares its folder. With `BLOCKDB_WRITE_SCENARIOS=1`, it writes the actual
+//! results into the scenario files instead. Only this runner may write them. `tests/conformance/README.md`
+//! describes the format.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test")]
 
+// `answer` formats the results of commands in the notation of scenarios, and `play` executes the commands.
 mod answer;
 mod arguments;
 mod play;
@@ -15,18 +16,19 @@ use std::path::{Path, PathBuf};
 
 use blockdb::api::catalogue::{OPERATIONS, OperationTarget};
 use blockdb::{ConnectOptions, Db, Options};
-use play::Play;
-use scenario::{Part, Scenario};
-use serving::Served;
+use play::ScenarioRunner;
+use scenario::{Scenario, ScenarioPart};
+use serving::TestServer;
 
-fn folder() -> PathBuf {
+fn scenario_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conformance")
 }
 
-fn scenarios() -> Vec<Scenario> {
-    let files = std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> =
-        files.filter(|path| path.extension().is_some_and(|ending| ending == "scenario")).collect();
+fn load_scenarios() -> Vec<Scenario> {
+    let files = std::fs::read_dir(scenario_dir()).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = files
+        .filter(|path| path.extension().is_some_and(|extension| extension == "scenario"))
+        .collect();
     files.sort();
     let read = |path: PathBuf| {
         let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
@@ -37,39 +39,42 @@ fn scenarios() -> Vec<Scenario> {
 
 /// How a scenario reaches its database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum AccessMode {
     Embedded,
     Memory,
     Server,
-    Guest,
+    LocalClient,
 }
 
-/// Runs `act` on a new database that trusts its own key.
-fn play<T>(way: Way, act: impl FnOnce(Play<'_>) -> T) -> T {
+/// Runs `run` on a new database that trusts its own key.
+fn with_runner<T>(mode: AccessMode, run: impl FnOnce(ScenarioRunner<'_>) -> T) -> T {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let state = folder.path().join("state");
-    if way == Way::Memory {
-        let db = Options::new().state(state).open(":memory:").unwrap();
-        return act(Play::new(&db, folder.path()));
+    let checkpoint_state_file = folder.path().join("state");
+    if mode == AccessMode::Memory {
+        let db = Options::new().state(checkpoint_state_file).open(":memory:").unwrap();
+        return run(ScenarioRunner::new(&db, folder.path()));
     }
     let db = Db::open(&data).unwrap();
     let key = db.verifier_key().unwrap();
     db.close().unwrap();
-    match way {
-        Way::Embedded | Way::Memory => {
-            let db = Options::new().verifier_key(&key).state(state).open(&data).unwrap();
-            act(Play::new(&db, folder.path()))
+    match mode {
+        AccessMode::Embedded | AccessMode::Memory => {
+            let db =
+                Options::new().verifier_key(&key).state(checkpoint_state_file).open(&data).unwrap();
+            run(ScenarioRunner::new(&db, folder.path()))
         }
-        Way::Server => {
-            let served = Served::grpc(Db::open(&data).unwrap());
-            let options = ConnectOptions::new().verifier_key(&key).state(state);
-            act(Play::new(&options.connect(&served.url).unwrap(), folder.path()))
+        AccessMode::Server => {
+            let server = TestServer::start_grpc(Db::open(&data).unwrap());
+            let options = ConnectOptions::new().verifier_key(&key).state(checkpoint_state_file);
+            run(ScenarioRunner::new(&options.connect(&server.url).unwrap(), folder.path()))
         }
-        Way::Guest => {
+        AccessMode::LocalClient => {
+            // The owner shares its folder, and `join` connects to it as a local client.
             let owner = blockdb_server::shared(Options::new()).unwrap().open(&data).unwrap();
-            let guest = Options::new().verifier_key(&key).state(state).join(&data).unwrap();
-            let result = act(Play::new(&guest.unwrap(), folder.path()));
+            let local_client =
+                Options::new().verifier_key(&key).state(checkpoint_state_file).join(&data).unwrap();
+            let result = run(ScenarioRunner::new(&local_client.unwrap(), folder.path()));
             owner.close().unwrap();
             result
         }
@@ -78,81 +83,94 @@ fn play<T>(way: Way, act: impl FnOnce(Play<'_>) -> T) -> T {
 
 #[test]
 fn scenarios_hold_embedded_in_memory_and_through_a_server() {
-    let write = std::env::var_os("BLOCKDB_WRITE_SCENARIOS").is_some();
-    let mut wrong = Vec::new();
-    for scenario in scenarios() {
-        if write {
-            let answers = |mut play: Play<'_>| {
-                scenario.commands().map(|command| play.answer(command)).collect()
+    let should_write = std::env::var_os("BLOCKDB_WRITE_SCENARIOS").is_some();
+    let mut mismatches = Vec::new();
+    for scenario in load_scenarios() {
+        if should_write {
+            let collect_outputs = |mut runner: ScenarioRunner<'_>| {
+                scenario.commands().map(|command| runner.execute(command)).collect()
             };
-            let text = scenario.with_answers(play(Way::Embedded, answers));
-            std::fs::write(folder().join(format!("{}.scenario", scenario.name)), text).unwrap();
+            let text =
+                scenario.render_with_outputs(with_runner(AccessMode::Embedded, collect_outputs));
+            std::fs::write(scenario_dir().join(format!("{}.scenario", scenario.name)), text)
+                .unwrap();
             continue;
         }
-        for way in [Way::Embedded, Way::Memory, Way::Server, Way::Guest] {
-            if matches!(way, Way::Server | Way::Guest) && scenario.only_embedded {
+        for mode in
+            [AccessMode::Embedded, AccessMode::Memory, AccessMode::Server, AccessMode::LocalClient]
+        {
+            if matches!(mode, AccessMode::Server | AccessMode::LocalClient)
+                && scenario.is_embedded_only
+            {
                 continue;
             }
-            play(way, |mut play| {
+            with_runner(mode, |mut runner| {
                 for command in scenario.commands() {
-                    let answer = play.answer(command);
-                    if answer != command.expected {
-                        let place = format!("{}.scenario:{}", scenario.name, command.line);
+                    let actual = runner.execute(command);
+                    if actual != command.expected {
+                        let location =
+                            format!("{}.scenario:{}", scenario.name, command.line_number);
                         let text = &command.text;
                         let expected = command.expected.join("\n");
-                        let answer = answer.join("\n");
-                        wrong.push(format!(
-                            "{place} ({way:?}): {text}\nexpected:\n{expected}\nanswered:\n{answer}\n"
+                        let actual = actual.join("\n");
+                        mismatches.push(format!(
+                            "{location} ({mode:?}): {text}\nexpected:\n{expected}\nanswered:\n{actual}\n"
                         ));
                     }
                 }
             });
         }
     }
-    assert!(!write, "the answers are written: read the difference, and run without the variable");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(
+        !should_write,
+        "the answers are written: read the difference, and run without the variable"
+    );
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
 fn every_operation_is_in_a_scenario() {
-    let scenarios = scenarios();
-    let of = |on: OperationTarget| match on {
+    let scenarios = load_scenarios();
+    let target_name = |target: OperationTarget| match target {
         OperationTarget::Database => "db",
         OperationTarget::Collection => "collection",
         OperationTarget::Transaction => "transaction",
     };
-    let mut played = std::collections::BTreeSet::new();
+    let mut covered_operations = std::collections::BTreeSet::new();
     for scenario in &scenarios {
-        let begun = |name: &str| {
+        let is_transaction_variable = |name: &str| {
             scenario.commands().any(|command| {
                 command.operation == "begin" && command.variable.as_deref() == Some(name)
             })
         };
         for command in scenario.commands() {
             let first = command.target.split('.').next().unwrap();
-            let on = match first {
+            let target = match first {
                 "db" | "blockdb" => first,
-                name if begun(name) => "transaction",
+                name if is_transaction_variable(name) => "transaction",
                 _ => "collection",
             };
-            played.insert(format!("{on}.{}", command.operation));
+            covered_operations.insert(format!("{target}.{}", command.operation));
         }
     }
     let missing: Vec<_> = OPERATIONS
         .iter()
-        .map(|operation| format!("{}.{}", of(operation.on), operation.name))
-        .filter(|name| !played.contains(name))
+        .map(|operation| format!("{}.{}", target_name(operation.on), operation.name))
+        .filter(|name| !covered_operations.contains(name))
         .collect();
     assert!(missing.is_empty(), "no scenario plays {missing:?}");
-    let claims = |scenario: &Scenario| {
-        scenario.parts.iter().any(|part| matches!(part, Part::Text(text) if !text.is_empty()))
+    let has_description = |scenario: &Scenario| {
+        scenario
+            .parts
+            .iter()
+            .any(|part| matches!(part, ScenarioPart::Text(text) if !text.is_empty()))
     };
-    assert!(scenarios.iter().all(claims), "each says what it shows");
+    assert!(scenarios.iter().all(has_description), "each says what it shows");
 }
 
 /// The table of docs/reference/interfaces.md: the name of each operation in every interface.
-fn table() -> String {
-    let camel = |name: &str| {
+fn interface_table() -> String {
+    let camel_case = |name: &str| {
         let mut words = name.split('_');
         let first = words.next().unwrap_or_default().to_owned();
         words.fold(first, |name, word| {
@@ -171,7 +189,7 @@ fn table() -> String {
             "| {} | `{}` | `{}` | {} | {} | {} |\n",
             format!("{:?}", operation.on).to_lowercase(),
             operation.name,
-            camel(operation.name),
+            camel_case(operation.name),
             cell(operation.command),
             cell(operation.http),
             cell(operation.grpc),
@@ -182,10 +200,10 @@ fn table() -> String {
 
 #[test]
 fn the_documentation_lists_every_operation() {
-    let path = folder().join("../../docs/reference/interfaces.md");
+    let path = scenario_dir().join("../../docs/reference/interfaces.md");
     let text = std::fs::read_to_string(&path).unwrap();
-    let begin = text.find("| on |").unwrap();
-    let documented = text[..begin].to_owned() + &table();
+    let table_start = text.find("| on |").unwrap();
+    let documented = text[..table_start].to_owned() + &interface_table();
     if std::env::var_os("BLOCKDB_WRITE_SCENARIOS").is_some() {
         std::fs::write(&path, &documented).unwrap();
     }
@@ -200,7 +218,7 @@ fn the_protocol_has_every_operation() {
     let protocol = include_str!("../../../proto/blockdb/v1/blockdb.proto");
     for operation in OPERATIONS {
         let method = operation.grpc.map(|name| format!("rpc {name}("));
-        let is_there = method.is_none_or(|method| protocol.contains(&method));
-        assert!(is_there, "{operation:?}");
+        let is_declared = method.is_none_or(|method| protocol.contains(&method));
+        assert!(is_declared, "{operation:?}");
     }
 }

@@ -14,51 +14,51 @@ use blockdb::{
 use blockdb_audit::cosigning::ask_now;
 use blockdb_test_support::wait;
 
-use crate::answer::{self, Answer};
+use crate::answer::{self, CommandOutput};
 use crate::arguments::Arguments;
-use crate::scenario::Command;
+use crate::scenario::ScenarioCommand;
 
 /// The content of a variable.
-enum Thing {
+enum Variable {
     Value(Value),
     Transaction(Transaction),
     Feed(Watch),
 }
 
 /// Runs the commands of one scenario on a database, and keeps the scenario's variables.
-pub struct Play<'a> {
+pub struct ScenarioRunner<'a> {
     db: &'a Db,
     verifier_key: String,
     folder: &'a Path,
-    variables: HashMap<String, Thing>,
+    variables: HashMap<String, Variable>,
 }
 
-impl<'a> Play<'a> {
+impl<'a> ScenarioRunner<'a> {
     /// Starts without variables. `$DIR` in arguments stands for `folder`.
-    pub fn new(db: &'a Db, folder: &'a Path) -> Play<'a> {
+    pub fn new(db: &'a Db, folder: &'a Path) -> ScenarioRunner<'a> {
         let verifier_key = db.verifier_key().unwrap();
-        Play { db, verifier_key, folder, variables: HashMap::new() }
+        ScenarioRunner { db, verifier_key, folder, variables: HashMap::new() }
     }
 
     /// Executes a command and returns its output lines.
-    pub fn answer(&mut self, command: &Command) -> Vec<String> {
-        let mut arguments = Arguments::new(self.filled(&command.arguments));
-        let answer = self.call(command, &mut arguments);
-        arguments.finish(&command.text);
-        match (answer, &command.variable) {
-            (Err(error), _) => answer::refused(&error, &command.fields),
-            (Ok(Answer::One(value)), Some(name)) => {
-                self.variables.insert(name.clone(), Thing::Value(value));
+    pub fn execute(&mut self, command: &ScenarioCommand) -> Vec<String> {
+        let mut arguments = Arguments::new(self.substitute_variables(&command.arguments));
+        let output = self.dispatch(command, &mut arguments);
+        arguments.assert_all_taken(&command.text);
+        match (output, &command.variable) {
+            (Err(error), _) => answer::error_lines(&error, &command.fields),
+            (Ok(CommandOutput::One(value)), Some(name)) => {
+                self.variables.insert(name.clone(), Variable::Value(value));
                 Vec::new()
             }
             (Ok(_), Some(_)) => Vec::new(),
-            (Ok(answer), None) => answer.lines(&command.fields),
+            (Ok(output), None) => output.into_lines(&command.fields),
         }
     }
 
     /// Replaces the names of variables in arguments with their values.
-    fn filled(&self, arguments: &Object) -> Object {
-        let fill = |argument: &str, value: &Value| {
+    fn substitute_variables(&self, arguments: &Object) -> Object {
+        let substitute = |argument: &str, value: &Value| {
             let Some(name) = value.as_str().and_then(|text| text.strip_prefix('$')) else {
                 return value.clone();
             };
@@ -66,59 +66,65 @@ impl<'a> Play<'a> {
                 return self.folder.join(path).display().to_string().into();
             }
             // A record in the place of a document means its document.
-            let whole = if argument == "document" { "document" } else { "" };
-            let (name, field) = name.split_once('.').unwrap_or((name, whole));
+            let default_field = if argument == "document" { "document" } else { "" };
+            let (name, field) = name.split_once('.').unwrap_or((name, default_field));
             match self.variables.get(name) {
-                Some(Thing::Value(value)) if field.is_empty() => value.clone(),
-                Some(Thing::Value(Value::Object(value))) => value.get(field).unwrap().clone(),
+                Some(Variable::Value(value)) if field.is_empty() => value.clone(),
+                Some(Variable::Value(Value::Object(value))) => value.get(field).unwrap().clone(),
                 _ => panic!("there is no value ${name}"),
             }
         };
-        arguments.iter().map(|(name, value)| (name.to_owned(), fill(name, value))).collect()
+        arguments.iter().map(|(name, value)| (name.to_owned(), substitute(name, value))).collect()
     }
 
-    fn call(&mut self, command: &Command, arguments: &mut Arguments) -> Result<Answer> {
+    fn dispatch(
+        &mut self,
+        command: &ScenarioCommand,
+        arguments: &mut Arguments,
+    ) -> Result<CommandOutput> {
         let operation = &*command.operation;
         match &*command.target {
-            "db" => self.of_database(command, arguments),
-            "blockdb" => self.of_module(operation, arguments),
+            "db" => self.call_database_method(command, arguments),
+            "blockdb" => self.call_module_function(operation, arguments),
             target => match (self.variables.get_mut(target), target.split_once('.')) {
-                (Some(Thing::Feed(feed)), _) => {
+                (Some(Variable::Feed(feed)), _) => {
                     assert_eq!(operation, "next");
                     let event = feed.next_within(wait::TIMEOUT)?;
-                    Ok(event.map_or(Value::Null, answer::event).into())
+                    Ok(event.map_or(Value::Null, answer::event_to_value).into())
                 }
-                (Some(Thing::Transaction(transaction)), _) => match operation {
-                    "commit" => Answer::of(&transaction.commit_now()?),
+                (Some(Variable::Transaction(transaction)), _) => match operation {
+                    // `commit_now` commits without consuming the handle.
+                    "commit" => CommandOutput::from_serializable(&transaction.commit_now()?),
                     "rollback" => {
                         transaction.rollback();
-                        Ok(Answer::Nothing)
+                        Ok(CommandOutput::Nothing)
                     }
                     other => panic!("transactions have no {other}"),
                 },
                 (_, Some((transaction, name))) => match self.variables.get(transaction) {
-                    Some(Thing::Transaction(transaction)) => {
-                        within(transaction, name, operation, arguments)
+                    Some(Variable::Transaction(transaction)) => {
+                        call_in_transaction(transaction, name, operation, arguments)
                     }
                     _ => panic!("{transaction} is not a transaction"),
                 },
-                _ => self.of_collection(&self.db.collection(target), command, arguments),
+                _ => self.call_collection_method(&self.db.collection(target), command, arguments),
             },
         }
     }
 
-    fn keep(&mut self, command: &Command, thing: Thing) -> Answer {
+    fn store_variable(&mut self, command: &ScenarioCommand, variable: Variable) -> CommandOutput {
         let name = command.variable.clone().expect("this goes into a variable");
-        self.variables.insert(name, thing);
-        Answer::Nothing
+        self.variables.insert(name, variable);
+        CommandOutput::Nothing
     }
 
-    fn of_module(&self, operation: &str, a: &mut Arguments) -> Result<Answer> {
+    fn call_module_function(&self, operation: &str, args: &mut Arguments) -> Result<CommandOutput> {
         match operation {
             "check" => {
-                let key = a.text("verifier_key").unwrap_or_else(|| self.verifier_key.clone());
-                let receipt = a.bytes("receipt");
-                let since = a.text("since");
+                let key =
+                    args.take_string("verifier_key").unwrap_or_else(|| self.verifier_key.clone());
+                let receipt = args.take_bytes("receipt");
+                let since = args.take_string("since");
                 let keys = VerifierKeys::parse(&key)?;
                 let checked = match since {
                     None => blockdb::check(&receipt, &keys)?,
@@ -128,408 +134,515 @@ impl<'a> Play<'a> {
                         CheckOptions { since: Some(&since), ..Default::default() },
                     )?,
                 };
-                Ok(answer::checked(checked).into())
+                Ok(answer::checked_receipt_to_value(checked).into())
             }
             "check_answer" => {
-                let key = a.text("verifier_key").unwrap_or_else(|| self.verifier_key.clone());
-                check_answer(&VerifierKeys::parse(&key)?, a)
+                let key =
+                    args.take_string("verifier_key").unwrap_or_else(|| self.verifier_key.clone());
+                check_answer(&VerifierKeys::parse(&key)?, args)
             }
             "unpack" => {
-                let parts = blockdb::unpack(&a.bytes("receipt"))?;
-                Ok(Answer::Many(parts.into_iter().map(|(name, _)| name.into()).collect()))
+                let parts = blockdb::unpack(&args.take_bytes("receipt"))?;
+                Ok(CommandOutput::Many(parts.into_iter().map(|(name, _)| name.into()).collect()))
             }
             "restore" => {
-                let (from, to) = (a.needed("from"), a.needed("to"));
-                let time = a.text("at").as_deref().map(Timestamp::parse).transpose()?;
-                let options = Options::new().apply_erasures(a.text("erasures").as_deref());
-                let report = options.restore_given(from, to, &[], time)?;
-                Ok(Answer::One((report.collections.len() as i64).into()))
+                let (from, to) =
+                    (args.take_required_string("from"), args.take_required_string("to"));
+                let time = args.take_string("at").as_deref().map(Timestamp::parse).transpose()?;
+                let options =
+                    Options::new().apply_erasures(args.take_string("erasures").as_deref());
+                // `restore_to_blocks_or_time` restores to `time` if there is one, and otherwise the whole backup.
+                let report = options.restore_to_blocks_or_time(from, to, &[], time)?;
+                Ok(CommandOutput::One((report.collections.len() as i64).into()))
             }
             other => panic!("the module has no {other}"),
         }
     }
 
-    fn of_database(&mut self, command: &Command, a: &mut Arguments) -> Result<Answer> {
+    fn call_database_method(
+        &mut self,
+        command: &ScenarioCommand,
+        args: &mut Arguments,
+    ) -> Result<CommandOutput> {
         let db = self.db;
         match &*command.operation {
             "create_collection" => {
-                let name = a.needed("name");
+                let name = args.take_required_string("name");
                 let mut options = CollectionOptions::new()
-                    .if_not_exists(a.flag("if_not_exists").unwrap_or_default());
-                if let Some(schema) = a.object("schema") {
+                    .if_not_exists(args.take_bool("if_not_exists").unwrap_or_default());
+                if let Some(schema) = args.take_object("schema") {
                     options = options.schema(schema);
                 }
-                let indexes = if a.given("indexes") { a.list("indexes") } else { Vec::new() };
+                let indexes =
+                    if args.contains("indexes") { args.take_list("indexes") } else { Vec::new() };
                 for index in indexes {
                     options = options
                         .with_index(blockdb::Document::from_serialize(&index)?.deserialize()?);
                 }
-                for (setting, value) in a.rest() {
+                for (setting, value) in args.take_remaining() {
                     options = options.set(&setting, value);
                 }
                 db.create_collection(&name, options)?;
-                Ok(Answer::Nothing)
+                Ok(CommandOutput::Nothing)
             }
-            "collections" => Answer::each(db.collections(&a.text("prefix").unwrap_or_default())?),
+            "collections" => CommandOutput::from_list(
+                db.collections(&args.take_string("prefix").unwrap_or_default())?,
+            ),
             "drop_collection" => {
-                let purge = a.flag("purge").unwrap_or_default();
-                let last = db.drop_collection(&a.needed("name"), purge)?;
-                Answer::of(&serde_json::json!({
-                    "dropped_at": Timestamp::from_micros(last.dropped_us).to_string(),
-                    "size": last.size,
-                    "root": hex(&last.root),
-                    "erased": last.erased,
+                let purge = args.take_bool("purge").unwrap_or_default();
+                let final_state = db.drop_collection(&args.take_required_string("name"), purge)?;
+                CommandOutput::from_serializable(&serde_json::json!({
+                    "dropped_at": Timestamp::from_micros(final_state.dropped_us).to_string(),
+                    "size": final_state.size,
+                    "root": hex(&final_state.root),
+                    "erased": final_state.erased,
                 }))
             }
             "erase_subject" => {
-                let subject = a.needed("subject");
-                let reason = a.needed("reason");
-                Answer::of(&db.erase_subject_with(&subject, &reason, &a.subject_options())?)
+                let subject = args.take_required_string("subject");
+                let reason = args.take_required_string("reason");
+                CommandOutput::from_serializable(&db.erase_subject_with(
+                    &subject,
+                    &reason,
+                    &args.take_subject_options(),
+                )?)
             }
-            "export_subject" => {
-                Answer::of(&db.export_subject(&a.needed("subject"), &a.subject_options())?)
-            }
+            "export_subject" => CommandOutput::from_serializable(&db.export_subject(
+                &args.take_required_string("subject"),
+                &args.take_subject_options(),
+            )?),
             "run" => {
-                let operations = serde_json::to_string(&a.list("operations")).unwrap();
+                let operations = serde_json::to_string(&args.take_list("operations")).unwrap();
                 let list = OperationList::from_json(&operations)?;
-                let done = db.run(&list, a.transaction())?;
-                let told = |result| match result {
-                    OperationResult::Written(written) => answer::value(&written),
-                    OperationResult::Read(read) => Ok(read.map_or(Value::Null, answer::record)),
+                let run_result = db.run(&list, args.take_transaction_options())?;
+                let to_value = |result| match result {
+                    OperationResult::Written(written) => answer::to_value(&written),
+                    OperationResult::Read(read) => {
+                        Ok(read.map_or(Value::Null, answer::record_to_value))
+                    }
                 };
-                Ok(Answer::Many(done.results.into_iter().map(told).collect::<Result<_>>()?))
+                Ok(CommandOutput::Many(
+                    run_result.results.into_iter().map(to_value).collect::<Result<_>>()?,
+                ))
             }
             "begin" => {
-                let transaction = db.begin(a.transaction())?;
-                Ok(self.keep(command, Thing::Transaction(transaction)))
+                let transaction = db.begin(args.take_transaction_options())?;
+                Ok(self.store_variable(command, Variable::Transaction(transaction)))
             }
             "changes" => {
-                let prefix = a.text("prefix").unwrap_or_default();
-                let cursor = a.text("after").or(a.text("cursor"));
+                let prefix = args.take_string("prefix").unwrap_or_default();
+                let cursor = args.take_string("after").or(args.take_string("cursor"));
                 let events = db.changes(&prefix, cursor.as_deref())?;
-                feed_items(command, events)
+                feed_output(command, events)
             }
             "watch" => {
-                let prefix = a.text("prefix").unwrap_or_default();
-                let cursor = a.text("after").or(a.text("cursor"));
+                let prefix = args.take_string("prefix").unwrap_or_default();
+                let cursor = args.take_string("after").or(args.take_string("cursor"));
                 let feed = db.watch(&prefix, cursor.as_deref())?;
-                Ok(self.keep(command, Thing::Feed(feed)))
+                Ok(self.store_variable(command, Variable::Feed(feed)))
             }
-            "verify" => verify(db, a.text("collection"), a),
-            "stats" => Answer::of(&db.stats()?),
-            "backup" => Answer::of(&db.backup(a.needed("dir"))?),
-            "expire" => Answer::of(&db.expire(a.flag("confirm").unwrap_or_default())?),
-            "archive" => Answer::of(&db.archive(&ArchiveOptions {
-                take_over: a.flag("take_over").unwrap_or_default(),
-                folder: a.text("folder"),
-                clean: a.flag("clean").unwrap_or_default(),
-                confirm: a.flag("confirm").unwrap_or_default(),
+            "verify" => verify(db, args.take_string("collection"), args),
+            "stats" => CommandOutput::from_serializable(&db.stats()?),
+            "backup" => {
+                CommandOutput::from_serializable(&db.backup(args.take_required_string("dir"))?)
+            }
+            "expire" => CommandOutput::from_serializable(
+                &db.expire(args.take_bool("confirm").unwrap_or_default())?,
+            ),
+            "archive" => CommandOutput::from_serializable(&db.archive(&ArchiveOptions {
+                take_over: args.take_bool("take_over").unwrap_or_default(),
+                folder: args.take_string("folder"),
+                clean: args.take_bool("clean").unwrap_or_default(),
+                confirm: args.take_bool("confirm").unwrap_or_default(),
             })?),
-            "encryption" => Answer::of(&db.encryption()?),
-            "encrypt" => Answer::of(&db.encrypt()?),
-            "rotate_master_key" => Answer::of(&db.rotate_master_key()?),
-            "erasures" => Ok(Answer::One(db.erasures()?.into())),
-            "verifier_key" => Ok(Answer::One(db.verifier_key()?.into())),
-            "close" => db.close().map(|()| Answer::Nothing),
+            "encryption" => CommandOutput::from_serializable(&db.encryption()?),
+            "encrypt" => CommandOutput::from_serializable(&db.encrypt()?),
+            "rotate_master_key" => CommandOutput::from_serializable(&db.rotate_master_key()?),
+            "erasures" => Ok(CommandOutput::One(db.erasures()?.into())),
+            "verifier_key" => Ok(CommandOutput::One(db.verifier_key()?.into())),
+            "close" => db.close().map(|()| CommandOutput::Nothing),
             other => panic!("databases have no {other}"),
         }
     }
 
-    fn of_collection(
+    fn call_collection_method(
         &mut self,
-        on: &Collection,
-        command: &Command,
-        a: &mut Arguments,
-    ) -> Result<Answer> {
-        let optional = |record: Option<_>| record.map_or(Value::Null, answer::record);
+        collection: &Collection,
+        command: &ScenarioCommand,
+        args: &mut Arguments,
+    ) -> Result<CommandOutput> {
+        let record_or_null =
+            |record: Option<_>| record.map_or(Value::Null, answer::record_to_value);
         Ok(match &*command.operation {
-            "insert" => answer::record(on.insert(a.item())?).into(),
+            "insert" => answer::record_to_value(collection.insert(args.take_item())?).into(),
             "put" => {
-                let key = a.needed("key");
-                let expect = a.number("expect");
-                answer::record(on.put(&key, a.document(), expect)?).into()
+                let key = args.take_required_string("key");
+                let expected_revision = args.take_u64("expect");
+                answer::record_to_value(collection.put(
+                    &key,
+                    args.take_document(),
+                    expected_revision,
+                )?)
+                .into()
             }
-            "update" => answer::record(update(on, a)?).into(),
-            "get_or_insert" => {
-                answer::record(on.get_or_insert(&a.needed("key"), a.document())?).into()
-            }
+            "update" => answer::record_to_value(update(collection, args)?).into(),
+            "get_or_insert" => answer::record_to_value(
+                collection
+                    .get_or_insert(&args.take_required_string("key"), args.take_document())?,
+            )
+            .into(),
             "insert_many" => {
-                let items = a.list("items").into_iter().map(|item| match item {
-                    Value::Object(item) => Arguments::new(item).item(),
+                let items = args.take_list("items").into_iter().map(|item| match item {
+                    Value::Object(item) => Arguments::new(item).take_item(),
                     other => panic!("{other:?} is not an item"),
                 });
-                let on_error = match a.text("on_error").as_deref() {
+                let on_error = match args.take_string("on_error").as_deref() {
                     Some("skip") => OnError::Skip,
                     _ => OnError::Stop,
                 };
-                let batch = a.number("batch").unwrap_or(1000) as usize;
+                let batch = args.take_u64("batch").unwrap_or(1000) as usize;
                 let options = InsertMany { on_error, batch };
-                Answer::of(&on.insert_many_with(items, options, &mut |_, _| {})?)?
+                CommandOutput::from_serializable(&collection.insert_many_with(
+                    items,
+                    options,
+                    &mut |_, _| {},
+                )?)?
             }
             "get" => {
-                let key = a.needed("key");
-                let revision = a.number("revision");
-                optional(on.get_given(&key, revision, a.moment())?).into()
+                let key = args.take_required_string("key");
+                let revision = args.take_u64("revision");
+                // `get_given` reads the revision or the moment that is given, or else the newest revision.
+                record_or_null(collection.get_given(&key, revision, args.take_as_of())?).into()
             }
             "get_many" => {
-                let keys = a.texts("keys");
+                let keys = args.take_strings("keys");
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                Answer::Many(on.get_many(&keys)?.into_iter().map(optional).collect())
+                CommandOutput::Many(
+                    collection.get_many(&keys)?.into_iter().map(record_or_null).collect(),
+                )
             }
-            "history" => Answer::records(on.history(&a.needed("key"))?.into_iter().map(Ok))?,
+            "history" => CommandOutput::from_records(
+                collection.history(&args.take_required_string("key"))?.into_iter().map(Ok),
+            )?,
             "scan" => {
-                let scan = on.scan_range(a.range()).as_of(a.moment());
+                let scan = collection.scan_range(args.take_key_range()).as_of(args.take_as_of());
                 let scan =
-                    a.number("limit").into_iter().fold(scan, |scan, limit| scan.limit(limit));
-                Answer::records(scan.into_iter())?
+                    args.take_u64("limit").into_iter().fold(scan, |scan, limit| scan.limit(limit));
+                CommandOutput::from_records(scan.into_iter())?
             }
-            "find" => Answer::records(find(on, a)?.into_iter())?,
-            "find_one" => optional(on.find_one(a.object("filter").unwrap_or_default())?).into(),
+            "find" => CommandOutput::from_records(build_find(collection, args)?.into_iter())?,
+            "find_one" => {
+                record_or_null(collection.find_one(args.take_object("filter").unwrap_or_default())?)
+                    .into()
+            }
             "page" => {
-                let limit = a.number("limit").unwrap_or(100);
-                let cursor = a.text("cursor");
-                let page = find(on, a)?.page(limit, cursor.as_deref())?;
-                let mut shown = Object::new();
-                let records = page.records.into_iter().map(answer::record);
-                shown.insert("records", records.collect::<Vec<_>>());
-                shown.insert("next_cursor", page.next_cursor);
-                Answer::One(shown.into())
+                let limit = args.take_u64("limit").unwrap_or(100);
+                let cursor = args.take_string("cursor");
+                let page = build_find(collection, args)?.page(limit, cursor.as_deref())?;
+                let mut object = Object::new();
+                let records = page.records.into_iter().map(answer::record_to_value);
+                object.insert("records", records.collect::<Vec<_>>());
+                object.insert("next_cursor", page.next_cursor);
+                CommandOutput::One(object.into())
             }
-            "explain" => Answer::of(&find(on, a)?.explain()?)?,
-            "count" => match (a.object("filter"), a.moment(), a.flag("all_revisions")) {
-                (None, LogBound::Open, None) => Answer::One((on.count()? as i64).into()),
-                (filter, moment, all_revisions) => {
-                    let find = on.find(filter.unwrap_or_default())?.as_of(moment);
+            "explain" => {
+                CommandOutput::from_serializable(&build_find(collection, args)?.explain()?)?
+            }
+            "count" => match (
+                args.take_object("filter"),
+                args.take_as_of(),
+                args.take_bool("all_revisions"),
+            ) {
+                // `LogBound::Open` means that no moment is given.
+                (None, LogBound::Open, None) => {
+                    CommandOutput::One((collection.count()? as i64).into())
+                }
+                (filter, as_of, all_revisions) => {
+                    let find = collection.find(filter.unwrap_or_default())?.as_of(as_of);
                     let find = find.all_revisions(all_revisions.unwrap_or_default());
-                    Answer::One((find.count()? as i64).into())
+                    CommandOutput::One((find.count()? as i64).into())
                 }
             },
-            "aggregate" => groups(on.aggregate(&a.groups())?),
+            "aggregate" => groups_output(collection.aggregate(&args.take_aggregate())?),
             "changes" => {
-                let records = on.changes(a.place("after"), a.place("until"))?;
+                let records = collection
+                    .changes(args.take_log_bound("after"), args.take_log_bound("until"))?;
                 let event = |record: blockdb::Record| Event { cursor: record.cursor(), record };
-                feed_items(command, records.map(|record| record.map(event)))?
+                feed_output(command, records.map(|record| record.map(event)))?
             }
             "watch" => {
-                let feed = match (a.place("after"), a.object("filter")) {
-                    (after, None) => on.watch(after)?,
-                    (after, Some(filter)) => on.watch_matching(after, filter)?,
+                let feed = match (args.take_log_bound("after"), args.take_object("filter")) {
+                    (after, None) => collection.watch(after)?,
+                    (after, Some(filter)) => collection.watch_matching(after, filter)?,
                 };
-                self.keep(command, Thing::Feed(feed))
+                self.store_variable(command, Variable::Feed(feed))
             }
-            "seal" => Answer::of(&on.seal()?)?,
-            "block" => Answer::of(&on.block(a.number("id").unwrap())?)?,
-            "checkpoint" => Answer::One(on.checkpoint()?.into()),
+            "seal" => CommandOutput::from_serializable(&collection.seal()?)?,
+            "block" => {
+                CommandOutput::from_serializable(&collection.block(args.take_u64("id").unwrap())?)?
+            }
+            "checkpoint" => CommandOutput::One(collection.checkpoint()?.into()),
             "prove" => {
                 let options = ProveOptions {
-                    revision: a.number("revision"),
-                    since: a.text("since"),
-                    block: a.flag("block").unwrap_or_default(),
-                    cose: a.flag("cose").unwrap_or_default(),
+                    revision: args.take_u64("revision"),
+                    since: args.take_string("since"),
+                    block: args.take_bool("block").unwrap_or_default(),
+                    cose: args.take_bool("cose").unwrap_or_default(),
                 };
-                let receipt = on.prove_with(&a.needed("key"), &options)?;
-                Answer::One(Value::Binary(receipt))
+                let receipt = collection.prove_with(&args.take_required_string("key"), &options)?;
+                CommandOutput::One(Value::Binary(receipt))
             }
             "consistency" => {
-                let proof =
-                    on.consistency(a.number("from_size").unwrap(), a.number("to_size").unwrap())?;
-                Answer::Many(proof.path.iter().map(|hash| hex(hash).into()).collect())
+                let proof = collection.consistency(
+                    args.take_u64("from_size").unwrap(),
+                    args.take_u64("to_size").unwrap(),
+                )?;
+                CommandOutput::Many(proof.path.iter().map(|hash| hex(hash).into()).collect())
             }
             "ask_witnesses" => {
-                let policy = a.text("policy").unwrap_or_else(|| "all".to_owned());
-                Answer::of(&ask_now(on, &a.texts("witnesses"), &policy)?)?
+                let policy = args.take_string("policy").unwrap_or_else(|| "all".to_owned());
+                CommandOutput::from_serializable(&ask_now(
+                    collection,
+                    &args.take_strings("witnesses"),
+                    &policy,
+                )?)?
             }
-            "get_verified" => answer::record(on.get_verified(&a.needed("key"))?).into(),
-            "verify_against" => Answer::of(&on.verify_against(&a.needed("note"))?)?,
-            "scan_verified" => {
-                Answer::records(on.scan_verified(a.number("after"), a.number("until"))?)?
+            "get_verified" => {
+                answer::record_to_value(collection.get_verified(&args.take_required_string("key"))?)
+                    .into()
             }
-            "make_provable" => {
-                Answer::of(&on.make_provable(&a.needed("index"), a.text("sum").as_deref())?)?
-            }
+            "verify_against" => CommandOutput::from_serializable(
+                &collection.verify_against(&args.take_required_string("note"))?,
+            )?,
+            "scan_verified" => CommandOutput::from_records(
+                collection.scan_verified(args.take_u64("after"), args.take_u64("until"))?,
+            )?,
+            "make_provable" => CommandOutput::from_serializable(&collection.make_provable(
+                &args.take_required_string("index"),
+                args.take_string("sum").as_deref(),
+            )?)?,
             "prove_find" => {
                 let options = ProveFindOptions {
-                    history: a.flag("history").unwrap_or_default(),
-                    totals: a.flag("totals").unwrap_or_default(),
-                    sum: a.text("sum"),
-                    as_of_seq: a.number("as_of_seq"),
-                    since: a.text("since"),
-                    last: a.flag("last").unwrap_or_default(),
+                    history: args.take_bool("history").unwrap_or_default(),
+                    totals: args.take_bool("totals").unwrap_or_default(),
+                    sum: args.take_string("sum"),
+                    as_of_seq: args.take_u64("as_of_seq"),
+                    since: args.take_string("since"),
+                    last: args.take_bool("last").unwrap_or_default(),
                 };
-                Answer::One(Value::Binary(on.prove_find(a.object("filter").unwrap(), &options)?))
+                CommandOutput::One(Value::Binary(
+                    collection.prove_find(args.take_object("filter").unwrap(), &options)?,
+                ))
             }
             "find_verified" => {
-                let history = a.flag("history").unwrap_or_default();
-                let options = FindVerifiedOptions { history, as_of_seq: a.number("as_of_seq") };
-                Answer::records(on.find_verified(a.object("filter").unwrap(), options)?)?
+                let history = args.take_bool("history").unwrap_or_default();
+                let options =
+                    FindVerifiedOptions { history, as_of_seq: args.take_u64("as_of_seq") };
+                CommandOutput::from_records(
+                    collection.find_verified(args.take_object("filter").unwrap(), options)?,
+                )?
             }
             "count_verified" => {
-                let filter = a.object("filter").unwrap();
-                let sum = a.text("sum");
-                Answer::of(&on.count_verified(filter, sum.as_deref())?)?
+                let filter = args.take_object("filter").unwrap();
+                let sum = args.take_string("sum");
+                CommandOutput::from_serializable(
+                    &collection.count_verified(filter, sum.as_deref())?,
+                )?
             }
-            "describe" => Answer::of(&on.describe()?)?,
-            "stats" => Answer::of(&on.stats()?)?,
+            "describe" => CommandOutput::from_serializable(&collection.describe()?)?,
+            "stats" => CommandOutput::from_serializable(&collection.stats()?)?,
             "configure" => {
-                let changes: Vec<(String, Value)> = a.rest().collect();
-                Answer::of(&on.configure(&changes)?)?
+                let changes: Vec<(String, Value)> = args.take_remaining().collect();
+                CommandOutput::from_serializable(&collection.configure(&changes)?)?
             }
             "set_schema" => {
-                let schema = Document::from_value(&a.object("schema").unwrap())?;
-                Answer::One(i64::from(on.set_schema(&schema)?).into())
+                let schema = Document::from_value(&args.take_object("schema").unwrap())?;
+                CommandOutput::One(i64::from(collection.set_schema(&schema)?).into())
             }
             "create_index" => {
                 let options = IndexOptions {
-                    unique: a.flag("unique").unwrap_or_default(),
-                    sparse: a.flag("sparse").unwrap_or_default(),
-                    if_not_exists: a.flag("if_not_exists").unwrap_or_default(),
+                    unique: args.take_bool("unique").unwrap_or_default(),
+                    sparse: args.take_bool("sparse").unwrap_or_default(),
+                    if_not_exists: args.take_bool("if_not_exists").unwrap_or_default(),
                     ..IndexOptions::default()
                 };
-                let fields = a.texts("fields");
+                let fields = args.take_strings("fields");
                 let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-                Answer::of(&on.create_index(&a.needed("name"), &fields, options)?)?
+                CommandOutput::from_serializable(&collection.create_index(
+                    &args.take_required_string("name"),
+                    &fields,
+                    options,
+                )?)?
             }
-            "drop_index" => on.drop_index(&a.needed("name")).map(|()| Answer::Nothing)?,
-            "indexes" => Answer::each(on.indexes()?)?,
+            "drop_index" => collection
+                .drop_index(&args.take_required_string("name"))
+                .map(|()| CommandOutput::Nothing)?,
+            "indexes" => CommandOutput::from_list(collection.indexes()?)?,
             "erase" => {
-                let keys = a.texts("keys");
-                let reason = a.needed("reason");
+                let keys = args.take_strings("keys");
+                let reason = args.take_required_string("reason");
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                let all = a.flag("all_revisions").unwrap_or_default();
-                let revisions = ErasedRevisions::of(a.number("revision"), all);
-                let in_background = a.flag("background").unwrap_or_default();
-                Answer::of(&on.erase(&keys, &EraseOptions { revisions, reason, in_background })?)?
+                let all = args.take_bool("all_revisions").unwrap_or_default();
+                let revisions = ErasedRevisions::of(args.take_u64("revision"), all);
+                let in_background = args.take_bool("background").unwrap_or_default();
+                CommandOutput::from_serializable(
+                    &collection.erase(&keys, &EraseOptions { revisions, reason, in_background })?,
+                )?
             }
             "hold" => {
-                let name = a.needed("name");
-                let keys = a.texts("keys");
+                let name = args.take_required_string("name");
+                let keys = args.take_strings("keys");
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
-                on.hold(&name, &keys, filter.as_ref()).map(|()| Answer::Nothing)?
+                let filter =
+                    args.take_object("filter").as_ref().map(Document::from_value).transpose()?;
+                collection.hold(&name, &keys, filter.as_ref()).map(|()| CommandOutput::Nothing)?
             }
-            "release" if a.flag("confirm") == Some(true) => {
-                on.release_confirmed(&a.needed("name")).map(|()| Answer::Nothing)?
-            }
-            "release" => on.release(&a.needed("name")).map(|()| Answer::Nothing)?,
-            "holds" => Answer::each(on.holds()?)?,
-            "due" => Answer::of(&on.due(a.number("days").unwrap_or_default())?)?,
-            "export_tlog" => Answer::of(&on.export_tlog(a.needed("dir"), &|_, _| {})?)?,
-            "verify" => verify(self.db, Some(on.name().to_owned()), a)?,
+            "release" if args.take_bool("confirm") == Some(true) => collection
+                .release_confirmed(&args.take_required_string("name"))
+                .map(|()| CommandOutput::Nothing)?,
+            "release" => collection
+                .release(&args.take_required_string("name"))
+                .map(|()| CommandOutput::Nothing)?,
+            "holds" => CommandOutput::from_list(collection.holds()?)?,
+            "due" => CommandOutput::from_serializable(
+                // `due` reports the records that expire within this number of days.
+                &collection.due(args.take_u64("days").unwrap_or_default())?,
+            )?,
+            "export_tlog" => CommandOutput::from_serializable(
+                &collection.export_tlog(args.take_required_string("dir"), &|_, _| {})?,
+            )?,
+            "verify" => verify(self.db, Some(collection.name().to_owned()), args)?,
             other => panic!("collections have no {other}"),
         })
     }
 }
 
-/// Changes a record: the function sets the fields in `set`.
-fn update(on: &Collection, a: &mut Arguments) -> Result<Record> {
-    let key = a.needed("key");
-    let set = a.object("set").expect("needs the fields to set");
+/// Changes a record: the function sets the fields in `new_fields`.
+fn update(collection: &Collection, args: &mut Arguments) -> Result<Record> {
+    let key = args.take_required_string("key");
+    let new_fields = args.take_object("set").expect("needs the fields to set");
     let change = |document: Document| {
         let mut fields = document.try_to_object()?;
-        for (name, value) in set.iter() {
+        for (name, value) in new_fields.iter() {
             fields.insert(name, value.clone());
         }
         Document::from_value(&fields)
     };
-    match a.object("default") {
-        None => on.update(&key, change),
-        Some(default) => on.update_or(&key, Document::from_value(&default)?, change),
+    match args.take_object("default") {
+        None => collection.update(&key, change),
+        Some(default) => collection.update_or(&key, Document::from_value(&default)?, change),
     }
 }
 
-fn check_answer(keys: &VerifierKeys, a: &mut Arguments) -> Result<Answer> {
-    let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
-    let key = a.text("key");
-    let since = a.text("since");
-    let sum = a.text("sum");
+fn check_answer(keys: &VerifierKeys, args: &mut Arguments) -> Result<CommandOutput> {
+    let filter = args.take_object("filter").as_ref().map(Document::from_value).transpose()?;
+    let key = args.take_string("key");
+    let since = args.take_string("since");
+    let sum = args.take_string("sum");
+    // An answer is a completeness proof of a query. `with_form` sets whether it has histories or totals.
     let options = AnswerOptions {
         log: CheckOptions { key: key.as_deref(), since: since.as_deref(), ..Default::default() },
         filter: filter.as_ref(),
-        as_of_seq: a.number("as_of_seq"),
+        as_of_seq: args.take_u64("as_of_seq"),
         sum: sum.as_deref(),
         ..AnswerOptions::default()
     }
-    .with_form(a.flag("history") == Some(true), a.flag("totals") == Some(true))?;
-    answer::checked_answer(blockdb::check_answer(&a.bytes("answer"), keys, options)?)
-        .map(Answer::One)
+    .with_form(args.take_bool("history") == Some(true), args.take_bool("totals") == Some(true))?;
+    answer::checked_completeness_proof_to_value(blockdb::check_answer(
+        &args.take_bytes("answer"),
+        keys,
+        options,
+    )?)
+    .map(CommandOutput::One)
 }
 
-fn verify(db: &Db, collection: Option<String>, a: &mut Arguments) -> Result<Answer> {
+fn verify(db: &Db, collection: Option<String>, args: &mut Arguments) -> Result<CommandOutput> {
     let options = VerifyOptions {
         collection,
-        against: a.text("against"),
-        expect: a.given("expect").then(|| a.bytes("expect")),
-        from_block: a.number("from_block"),
+        against: args.take_string("against"),
+        expect: args.contains("expect").then(|| args.take_bytes("expect")),
+        from_block: args.take_u64("from_block"),
         ..VerifyOptions::default()
     };
-    Answer::of(&db.verify(&options, &|_, _| {})?)
+    CommandOutput::from_serializable(&db.verify(&options, &|_, _| {})?)
 }
 
 /// The records of a feed. A variable gets its last event instead.
-fn feed_items(command: &Command, events: impl Iterator<Item = Result<Event>>) -> Result<Answer> {
+fn feed_output(
+    command: &ScenarioCommand,
+    events: impl Iterator<Item = Result<Event>>,
+) -> Result<CommandOutput> {
     if command.variable.is_some() {
-        return Ok(events.last().transpose()?.map_or(Value::Null, answer::event).into());
+        return Ok(events.last().transpose()?.map_or(Value::Null, answer::event_to_value).into());
     }
-    Answer::records(events.map(|event| event.map(|event| event.record)))
+    CommandOutput::from_records(events.map(|event| event.map(|event| event.record)))
 }
 
-fn find(on: &Collection, a: &mut Arguments) -> Result<Find> {
-    let mut find = on.find(a.object("filter").unwrap_or_default())?.as_of(a.moment());
-    find = find.all_revisions(a.flag("all_revisions").unwrap_or_default());
-    if a.given("sort") {
-        find = find.sort_by(&a.texts("sort"))?;
+fn build_find(collection: &Collection, args: &mut Arguments) -> Result<Find> {
+    let mut find =
+        collection.find(args.take_object("filter").unwrap_or_default())?.as_of(args.take_as_of());
+    find = find.all_revisions(args.take_bool("all_revisions").unwrap_or_default());
+    if args.contains("sort") {
+        find = find.sort_by(&args.take_strings("sort"))?;
     }
-    if a.given("fields") {
-        find = find.fields(&a.texts("fields"))?;
+    if args.contains("fields") {
+        find = find.fields(&args.take_strings("fields"))?;
     }
-    find = find.skip(a.number("skip").unwrap_or_default());
-    Ok(a.number("limit").into_iter().fold(find, |find, limit| find.limit(limit)))
+    find = find.skip(args.take_u64("skip").unwrap_or_default());
+    Ok(args.take_u64("limit").into_iter().fold(find, |find, limit| find.limit(limit)))
 }
 
 /// Executes an operation on a collection of a transaction.
-fn within(
+fn call_in_transaction(
     transaction: &Transaction,
     name: &str,
     operation: &str,
-    a: &mut Arguments,
-) -> Result<Answer> {
-    let on = transaction.collection(name);
+    args: &mut Arguments,
+) -> Result<CommandOutput> {
+    let collection = transaction.collection(name);
     Ok(match operation {
-        "insert" => Answer::One(on.insert(a.item())?.into()),
+        "insert" => CommandOutput::One(collection.insert(args.take_item())?.into()),
         "put" => {
-            let key = a.needed("key");
-            let expect = a.number("expect");
-            Answer::One(on.put(&key, a.document(), expect)?.into())
+            let key = args.take_required_string("key");
+            let expected_revision = args.take_u64("expect");
+            CommandOutput::One(
+                collection.put(&key, args.take_document(), expected_revision)?.into(),
+            )
         }
         "get" => {
-            let key = a.needed("key");
-            let locks = a.flag("for_update").unwrap_or_default();
-            let found = if locks { on.get_for_update(&key)? } else { on.get(&key)? };
-            found.map_or(Value::Null, answer::record).into()
+            let key = args.take_required_string("key");
+            let is_for_update = args.take_bool("for_update").unwrap_or_default();
+            let found = if is_for_update {
+                collection.get_for_update(&key)?
+            } else {
+                collection.get(&key)?
+            };
+            found.map_or(Value::Null, answer::record_to_value).into()
         }
         "scan" => {
-            let limit = a.number("limit");
-            Answer::records(on.scan_range(a.range(), limit)?)?
+            let limit = args.take_u64("limit");
+            CommandOutput::from_records(collection.scan_range(args.take_key_range(), limit)?)?
         }
         "find" => {
-            let mut find = on.find(a.object("filter").unwrap_or_default())?;
-            if a.given("sort") {
-                find = find.sort_by(&a.texts("sort"))?;
+            let mut find = collection.find(args.take_object("filter").unwrap_or_default())?;
+            if args.contains("sort") {
+                find = find.sort_by(&args.take_strings("sort"))?;
             }
-            find = find.skip(a.number("skip").unwrap_or_default());
-            let find = a.number("limit").into_iter().fold(find, |find, limit| find.limit(limit));
-            Answer::records(find.iter()?)?
+            find = find.skip(args.take_u64("skip").unwrap_or_default());
+            let find =
+                args.take_u64("limit").into_iter().fold(find, |find, limit| find.limit(limit));
+            CommandOutput::from_records(find.iter()?)?
         }
         "count" => {
-            let filter = a.object("filter").unwrap_or_default();
-            Answer::One((on.find(filter)?.count()? as i64).into())
+            let filter = args.take_object("filter").unwrap_or_default();
+            CommandOutput::One((collection.find(filter)?.count()? as i64).into())
         }
-        "aggregate" => groups(on.aggregate(&a.groups())?),
+        "aggregate" => groups_output(collection.aggregate(&args.take_aggregate())?),
         other => panic!("collections of a transaction have no {other}"),
     })
 }
 
 /// Groups, one line each.
-fn groups(groups: Vec<Document>) -> Answer {
-    Answer::Many(groups.iter().map(|group| group.to_object().into()).collect())
+fn groups_output(groups: Vec<Document>) -> CommandOutput {
+    CommandOutput::Many(groups.iter().map(|group| group.to_object().into()).collect())
 }

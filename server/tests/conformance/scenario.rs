@@ -7,22 +7,22 @@ pub struct Scenario {
     /// The file name without its extension.
     pub name: String,
     /// Whether the scenario runs only on an embedded database.
-    pub only_embedded: bool,
+    pub is_embedded_only: bool,
     /// Text and commands, in the order of the file.
-    pub parts: Vec<Part>,
+    pub parts: Vec<ScenarioPart>,
 }
 
 /// A part of a scenario.
-pub enum Part {
+pub enum ScenarioPart {
     /// An empty line or a comment, unchanged.
     Text(String),
     /// A command with its expected output.
-    Command(Command),
+    Command(ScenarioCommand),
 }
 
-pub struct Command {
+pub struct ScenarioCommand {
     /// The line number, starting at 1.
-    pub line: usize,
+    pub line_number: usize,
     /// The whole line.
     pub text: String,
     /// The variable that stores the result.
@@ -40,45 +40,49 @@ pub struct Command {
 impl Scenario {
     /// Parses a scenario. The error names the first invalid line.
     pub fn parse(name: &str, text: &str) -> Result<Scenario, String> {
-        let mut parts: Vec<Part> = Vec::new();
+        let mut parts: Vec<ScenarioPart> = Vec::new();
         for (index, line) in text.lines().enumerate() {
-            let answers = line.starts_with("> ") || line.starts_with("! ");
+            let is_output_line = line.starts_with("> ") || line.starts_with("! ");
             match (line, parts.last_mut()) {
-                ("", _) => parts.push(Part::Text(String::new())),
-                (claim, _) if claim.starts_with('#') => parts.push(Part::Text(claim.to_owned())),
-                (answer, Some(Part::Command(command))) if answers => {
-                    command.expected.push(answer.to_owned());
+                ("", _) => parts.push(ScenarioPart::Text(String::new())),
+                (comment, _) if comment.starts_with('#') => {
+                    parts.push(ScenarioPart::Text(comment.to_owned()))
+                }
+                (output_line, Some(ScenarioPart::Command(command))) if is_output_line => {
+                    command.expected.push(output_line.to_owned());
                 }
                 _ => {
-                    let command = Command::parse(index + 1, line);
-                    let broken = || format!("{name}, line {}: cannot be read: {line}", index + 1);
-                    parts.push(Part::Command(command.ok_or_else(broken)?));
+                    let command = ScenarioCommand::parse(index + 1, line);
+                    let parse_error =
+                        || format!("{name}, line {}: cannot be read: {line}", index + 1);
+                    parts.push(ScenarioPart::Command(command.ok_or_else(parse_error)?));
                 }
             }
         }
-        let only_embedded =
-            parts.iter().any(|part| matches!(part, Part::Text(text) if text == "# only embedded"));
-        Ok(Scenario { name: name.to_owned(), only_embedded, parts })
+        let is_embedded_only = parts
+            .iter()
+            .any(|part| matches!(part, ScenarioPart::Text(text) if text == "# only embedded"));
+        Ok(Scenario { name: name.to_owned(), is_embedded_only, parts })
     }
 
-    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+    pub fn commands(&self) -> impl Iterator<Item = &ScenarioCommand> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Command(command) => Some(command),
-            Part::Text(_) => None,
+            ScenarioPart::Command(command) => Some(command),
+            ScenarioPart::Text(_) => None,
         })
     }
 
-    /// Returns the text of the file with `answers` in place of the expected output. `answers` has one list of lines per
+    /// Returns the text of the file with `outputs` in place of the expected output. `outputs` has one list of lines per
     /// command.
-    pub fn with_answers(&self, answers: Vec<Vec<String>>) -> String {
-        let mut answers = answers.into_iter();
+    pub fn render_with_outputs(&self, outputs: Vec<Vec<String>>) -> String {
+        let mut outputs = outputs.into_iter();
         let mut lines = Vec::new();
         for part in &self.parts {
             match part {
-                Part::Text(text) => lines.push(text.clone()),
-                Part::Command(command) => {
+                ScenarioPart::Text(text) => lines.push(text.clone()),
+                ScenarioPart::Command(command) => {
                     lines.push(command.text.clone());
-                    lines.extend(answers.next().into_iter().flatten());
+                    lines.extend(outputs.next().into_iter().flatten());
                 }
             }
         }
@@ -86,9 +90,9 @@ impl Scenario {
     }
 }
 
-impl Command {
+impl ScenarioCommand {
     /// `[VARIABLE =] TARGET.OPERATION [ARGUMENTS] [| FIELD,…]`
-    fn parse(line: usize, text: &str) -> Option<Command> {
+    fn parse(line_number: usize, text: &str) -> Option<ScenarioCommand> {
         let is_word = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let (variable, call) = match text.split_once(" = ") {
             Some((word, call)) if is_word(word) => (Some(word.to_owned()), call),
@@ -99,11 +103,11 @@ impl Command {
             Some((call, fields)) if fields.chars().all(is_field) => (call, fields),
             _ => (call, ""),
         };
-        let (head, arguments) = call.split_once(' ').unwrap_or((call, "{}"));
-        let (target, operation) = head.rsplit_once('.')?;
+        let (target_and_operation, arguments) = call.split_once(' ').unwrap_or((call, "{}"));
+        let (target, operation) = target_and_operation.rsplit_once('.')?;
         let fields = fields.split(',').filter(|field| !field.is_empty());
-        Some(Command {
-            line,
+        Some(ScenarioCommand {
+            line_number,
             text: text.to_owned(),
             variable,
             target: target.to_owned(),

@@ -8,207 +8,213 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
-use crate::client::Answer;
-use crate::serving::Served;
+use crate::client::HttpResponse;
+use crate::serving::TestServer;
 
 const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
 
-fn import(server: &Served, query: &str, lines: &str) -> Answer {
+fn import(server: &TestServer, query: &str, lines: &str) -> HttpResponse {
     let path = format!("/v1/collections/events/records{query}");
     server.send("POST", &path, &[NDJSON], lines.as_bytes())
 }
 
-fn lines(count: usize) -> String {
+fn ndjson_records(count: usize) -> String {
     (0..count).map(|n| format!("{{\"key\":\"k{n}\",\"document\":{{\"n\":{n}}}}}\n")).collect()
 }
 
-fn count(events: &Collection) -> u64 {
+fn record_count(events: &Collection) -> u64 {
     events.count().unwrap()
 }
 
 #[test]
 fn lines_are_inserted_in_batches() {
-    let (server, events) = Served::with_events();
-    let result = import(&server, "", &lines(2500)).json(200);
+    let (server, events) = TestServer::start_with_events_collection();
+    let result = import(&server, "", &ndjson_records(2500)).expect_json(200);
     assert_eq!((&result["inserted"], &result["rejected"]), (&json!(2500), &json!(0)));
-    assert_eq!(count(&events), 2500);
+    assert_eq!(record_count(&events), 2500);
     assert_eq!(events.get("k2499").unwrap().unwrap().seq, result["last_seq"].as_u64().unwrap());
 }
 
 #[test]
 fn refused_lines_are_skipped_and_reported_with_their_position() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let text = "{\"key\":\"a\",\"document\":{}}\n\nnonsense\n{\"key\":\"a\",\"document\":{}}\n\
                 {\"key\":\"\",\"document\":{}}\n{\"document\":{},\"extra\":1}\n{\"document\":{}}";
-    let result = import(&server, "?on_error=skip&batch=2", text).json(200);
+    let result = import(&server, "?on_error=skip&batch=2", text).expect_json(200);
     assert_eq!((&result["inserted"], &result["rejected"]), (&json!(2), &json!(4)));
-    let told: Vec<(u64, &str)> = result["errors"]
+    let reported_errors: Vec<(u64, &str)> = result["errors"]
         .as_array()
         .unwrap()
         .iter()
         .map(|error| (error["index"].as_u64().unwrap(), error["code"].as_str().unwrap()))
         .collect();
-    let invalid = "invalid_argument";
-    assert_eq!(told, [(1, invalid), (2, "duplicate_key"), (3, invalid), (4, invalid)]);
+    let invalid_code = "invalid_argument";
+    assert_eq!(
+        reported_errors,
+        [(1, invalid_code), (2, "duplicate_key"), (3, invalid_code), (4, invalid_code)]
+    );
     let detail = result["errors"][3]["detail"].as_str().unwrap();
     assert!(detail.contains("extra"), "{detail}");
-    assert_eq!(count(&events), 2);
+    assert_eq!(record_count(&events), 2);
 }
 
 #[test]
 fn the_first_refused_line_ends_an_import_and_leaves_nothing_of_its_batch() {
-    let (server, events) = Served::with_events();
-    let text = lines(25) + "{\"document\": [1]}\n" + &lines(1);
-    let (code, detail) = import(&server, "?batch=10", &text).problem(400);
+    let (server, events) = TestServer::start_with_events_collection();
+    let text = ndjson_records(25) + "{\"document\": [1]}\n" + &ndjson_records(1);
+    let (code, detail) = import(&server, "?batch=10", &text).expect_problem(400);
     assert_eq!(code, "invalid_argument");
     assert!(detail.contains("item 25") && detail.contains("20 items"), "{detail}");
-    assert_eq!(count(&events), 20);
+    assert_eq!(record_count(&events), 20);
 }
 
 #[test]
 fn lines_of_joined_files_keep_no_byte_order_mark() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let text = "\u{FEFF}{\"key\":\"a\",\"document\":{\"n\":1}}\n\u{FEFF}{\"key\":\"b\",\"document\":{}}\n\u{FEFF}\n";
-    assert_eq!(import(&server, "", text).json(200)["inserted"], 2);
+    assert_eq!(import(&server, "", text).expect_json(200)["inserted"], 2);
     assert_eq!(events.get("a").unwrap().unwrap().document.to_json(), "{\"n\":1}");
     let text = "\u{FEFF}{\"key\":\"c\",\"document\":{}}";
-    server.post("/v1/collections/events/records", text).json(201);
-    assert_eq!(count(&events), 3);
+    server.post("/v1/collections/events/records", text).expect_json(201);
+    assert_eq!(record_count(&events), 3);
 }
 
 #[test]
 fn a_decimal_that_no_float_keeps_is_refused() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let text = "{\"key\":\"a\",\"document\":{\"sum\":12345678901234567.89}}";
     for (code, detail) in [
-        import(&server, "", text).problem(400),
-        server.post("/v1/collections/events/records", text).problem(400),
+        import(&server, "", text).expect_problem(400),
+        server.post("/v1/collections/events/records", text).expect_problem(400),
     ] {
         assert_eq!(code, "invalid_argument");
         assert!(detail.contains("field sum: ") && detail.contains("minor units"), "{detail}");
     }
-    assert_eq!(count(&events), 0);
+    assert_eq!(record_count(&events), 0);
 }
 
 #[test]
 fn a_compressed_body_is_taken() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(lines(100).as_bytes()).unwrap();
+    encoder.write_all(ndjson_records(100).as_bytes()).unwrap();
     let body = encoder.finish().unwrap();
     let path = "/v1/collections/events/records";
-    let answer = server.send("POST", path, &[NDJSON, ("content-encoding", "gzip")], &body);
-    assert_eq!(answer.json(200)["inserted"], 100);
-    assert_eq!(count(&events), 100);
-    let answer = server.send("POST", path, &[NDJSON, ("content-encoding", "br")], &body);
-    assert!(answer.problem(415).1.contains("gzip"));
+    let response = server.send("POST", path, &[NDJSON, ("content-encoding", "gzip")], &body);
+    assert_eq!(response.expect_json(200)["inserted"], 100);
+    assert_eq!(record_count(&events), 100);
+    let response = server.send("POST", path, &[NDJSON, ("content-encoding", "br")], &body);
+    assert!(response.expect_problem(415).1.contains("gzip"));
 }
 
 #[test]
 fn a_compression_is_known_by_all_its_names_and_a_refusal_lists_the_known_ones() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let plain = b"{\"document\":{}}\n";
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(plain).unwrap();
-    let packed = encoder.finish().unwrap();
+    let compressed = encoder.finish().unwrap();
     let path = "/v1/collections/events/records";
     let import = |coding: &str, body: &[u8]| {
         server.send("POST", path, &[NDJSON, ("content-encoding", coding)], body)
     };
     for (coding, body) in [
-        ("gzip", &*packed),
-        ("GZIP", &*packed),
-        ("x-gzip", &*packed),
+        ("gzip", &*compressed),
+        ("GZIP", &*compressed),
+        ("x-gzip", &*compressed),
         ("identity", &plain[..]),
         ("Identity", &plain[..]),
     ] {
-        assert_eq!(import(coding, body).json(200)["inserted"], 1, "{coding}");
+        assert_eq!(import(coding, body).expect_json(200)["inserted"], 1, "{coding}");
     }
-    assert_eq!(count(&events), 5);
-    let refused = import("br", &packed);
+    assert_eq!(record_count(&events), 5);
+    let refused = import("br", &compressed);
     assert_eq!((refused.status, refused.header("accept-encoding")), (415, Some("gzip, identity")));
 }
 
 #[test]
 fn an_interrupted_body_leaves_only_whole_batches() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let headers = [NDJSON, ("content-length", "1000000")];
     let path = "/v1/collections/events/records?batch=10";
-    let streams = server.free_streams();
-    let mut connection = server.begin("POST", path, &headers);
-    connection.write_all(lines(25).as_bytes()).unwrap();
+    let initial_free_streams = server.free_stream_permits();
+    let mut connection = server.send_request_head("POST", path, &headers);
+    connection.write_all(ndjson_records(25).as_bytes()).unwrap();
     drop(connection);
     // The complete batches are committed. The client has disconnected and gets no result, so follow the feed to learn
     // when.
-    let mut news = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
+    let mut feed = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
     for _ in 0..20 {
-        news.next().unwrap().unwrap();
+        feed.next().unwrap().unwrap();
     }
-    wait::until("the import has ended", || server.free_streams() == streams);
-    assert_eq!(count(&events), 20);
+    wait::until("the import has ended", || server.free_stream_permits() == initial_free_streams);
+    assert_eq!(record_count(&events), 20);
 }
 
 #[test]
 fn lines_that_arrive_slowly_are_stored_before_the_body_ends() {
-    let (server, events) = Served::with_events();
-    let text = lines(3);
+    let (server, events) = TestServer::start_with_events_collection();
+    let text = ndjson_records(3);
     let headers = [NDJSON, ("content-length", &text.len().to_string())];
-    let mut connection = server.begin("POST", "/v1/collections/events/records", &headers);
-    let mut news = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
+    let mut connection =
+        server.send_request_head("POST", "/v1/collections/events/records", &headers);
+    let mut feed = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
     for line in text.split_inclusive('\n') {
         connection.write_all(line.as_bytes()).unwrap();
-        assert!(news.next_within(wait::TIMEOUT).unwrap().is_some());
+        assert!(feed.next_within(wait::TIMEOUT).unwrap().is_some());
     }
-    assert_eq!(Answer::read(connection).json(200)["inserted"], 3);
+    assert_eq!(HttpResponse::read(connection).expect_json(200)["inserted"], 3);
 }
 
 #[test]
 fn many_records_take_no_idempotency_key() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     let headers = [NDJSON, ("idempotency-key", "x")];
     let path = "/v1/collections/events/records";
-    let answer = server.send("POST", path, &headers, lines(1).as_bytes());
-    assert_eq!(answer.problem(400).0, "invalid_argument");
+    let response = server.send("POST", path, &headers, ndjson_records(1).as_bytes());
+    assert_eq!(response.expect_problem(400).0, "invalid_argument");
 }
 
 #[test]
 fn a_repeated_import_stores_the_rest_and_stops_at_a_changed_record() {
-    let (server, events) = Served::with_events();
+    let (server, events) = TestServer::start_with_events_collection();
     let send = |text: &str| {
         server.send("POST", "/v1/collections/events/import?batch=10", &[NDJSON], text.as_bytes())
     };
-    send(&lines(25)).json(200);
-    let result = send(&lines(60)).json(200);
+    send(&ndjson_records(25)).expect_json(200);
+    let result = send(&ndjson_records(60)).expect_json(200);
     assert_eq!((&result["inserted"], &result["errors"]), (&json!(35), &json!([])));
     assert_eq!(result["causes"], json!([{ "cause": "identical", "count": 25 }]));
-    let problem = send(&(lines(75) + "{\"key\":\"k3\",\"document\":{}}")).json(409);
+    let problem = send(&(ndjson_records(75) + "{\"key\":\"k3\",\"document\":{}}")).expect_json(409);
     assert_eq!((&problem["item"], &problem["inserted"]), (&json!(75), &json!(10)));
-    assert_eq!(count(&events), 70);
-    assert!(import(&server, "", &lines(1)).problem(409).1.contains("/import"));
+    assert_eq!(record_count(&events), 70);
+    assert!(import(&server, "", &ndjson_records(1)).expect_problem(409).1.contains("/import"));
 }
 
 #[test]
 fn other_forms_of_records_get_advice() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     let array = server.post("/v1/collections/events/records", "[{\"document\":{}}]");
-    assert!(array.problem(400).1.contains("/import"));
+    assert!(array.expect_problem(400).1.contains("/import"));
     let exported = import(&server, "", "{\"collection\":\"events\",\"document\":{}}");
-    assert!(exported.problem(400).1.contains("without other fields"));
+    assert!(exported.expect_problem(400).1.contains("without other fields"));
 }
 
 #[test]
 fn all_members_of_joined_gzip_files_are_imported_and_a_cut_one_is_an_error() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     let mut body = Vec::new();
-    for part in lines(5000).as_bytes().chunks(70_000) {
+    for part in ndjson_records(5000).as_bytes().chunks(70_000) {
         let mut encoder = GzEncoder::new(&mut body, Compression::fast());
         encoder.write_all(part).unwrap();
         encoder.finish().unwrap();
     }
     let headers = [NDJSON, ("content-encoding", "gzip")];
     let send = |body: &[u8]| server.send("POST", "/v1/collections/events/import", &headers, body);
-    assert_eq!(send(&body).json(200)["inserted"], 5000);
-    for wrong in [&body[..body.len() - 4], &body[..100], &body[..3], b"this is not compressed"] {
-        assert_eq!(send(wrong).json(400)["reason"], "body_incomplete");
+    assert_eq!(send(&body).expect_json(200)["inserted"], 5000);
+    for invalid_body in
+        [&body[..body.len() - 4], &body[..100], &body[..3], b"this is not compressed"]
+    {
+        assert_eq!(send(invalid_body).expect_json(400)["reason"], "body_incomplete");
     }
 }

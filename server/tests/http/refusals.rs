@@ -5,19 +5,20 @@ use std::io::Write;
 
 use serde_json::json;
 
-use crate::client::Answer;
+use crate::client::HttpResponse;
 use crate::contract;
-use crate::serving::Served;
+use crate::serving::TestServer;
 
 const JSON: &str = "application/json";
 
 #[test]
 fn an_error_names_the_invalid_part_of_the_request() {
-    let (server, _) = Served::with_events();
-    let deep = format!("{{\"document\": {{\"a\": {}{}}}}}", "[".repeat(5000), "]".repeat(5000));
+    let (server, _) = TestServer::start_with_events_collection();
+    let deeply_nested_body =
+        format!("{{\"document\": {{\"a\": {}{}}}}}", "[".repeat(5000), "]".repeat(5000));
     let long_key = format!("{{\"key\": \"{}\", \"document\": {{}}}}", "k".repeat(1025));
     let long_path = format!("/records/{}", "k".repeat(1025));
-    for (method, path, body, status, words) in [
+    for (method, path, body, status, expected_text) in [
         ("GET", "/records?limit=0", "", 400, "limit 0"),
         ("GET", "/records?limit=1001", "", 400, "1000"),
         ("GET", "/records?limit=ten", "", 400, "\"ten\""),
@@ -44,7 +45,7 @@ fn an_error_names_the_invalid_part_of_the_request() {
         ("POST", "/records", "{\"document\": {\"n\": 1e999}}", 400, "out of range"),
         ("POST", "/records", "{\"document\": {\"a\": 1, \"a\": 2}}", 400, "field a"),
         ("POST", "/records", "{\"document\": 7}", 400, "object"),
-        ("POST", "/records", &deep, 413, "100"),
+        ("POST", "/records", &deeply_nested_body, 413, "100"),
         ("POST", "/find", "{\"filter\": {\"$near\": 1}}", 400, "$near"),
         ("POST", "/find", "{\"cursor\": \"AAAA\"}", 400, "cursor"),
         ("POST", "/find", "{\"sort\": [\"-\"]}", 400, "sort"),
@@ -52,39 +53,40 @@ fn an_error_names_the_invalid_part_of_the_request() {
     ] {
         let path = format!("/v1/collections/events{path}");
         let headers = if body.is_empty() { vec![] } else { vec![("content-type", JSON)] };
-        let answer = server.send(method, &path, &headers, body.as_bytes());
-        let (code, detail) = answer.problem(status);
-        assert!(detail.contains(words), "{method} {path}: {code}: {detail}");
+        let response = server.send(method, &path, &headers, body.as_bytes());
+        let (code, detail) = response.expect_problem(status);
+        assert!(detail.contains(expected_text), "{method} {path}: {code}: {detail}");
     }
 }
 
 #[test]
 fn json_lines_cannot_be_combined_with_paging() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     for query in ["cursor=x", "limit=0"] {
         for path in ["/v1/collections", "/v1/collections/events/records"] {
-            let answer = server.get_as(&format!("{path}?{query}"), "application/x-ndjson");
-            assert_eq!(answer.problem(400).0, "invalid_argument", "{path} {query}");
+            let response =
+                server.get_with_accept(&format!("{path}?{query}"), "application/x-ndjson");
+            assert_eq!(response.expect_problem(400).0, "invalid_argument", "{path} {query}");
         }
     }
 }
 
-fn insert(server: &Served, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+fn insert(server: &TestServer, headers: &[(&str, &str)], body: &[u8]) -> HttpResponse {
     server.send("POST", "/v1/collections/events/records", headers, body)
 }
 
 #[test]
 fn a_body_must_match_its_headers() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     let body = br#"{"document": {}}"#;
-    assert!(insert(&server, &[], body).problem(415).1.contains("Content-Type"));
+    assert!(insert(&server, &[], body).expect_problem(415).1.contains("Content-Type"));
     let form = ("content-type", "application/x-www-form-urlencoded");
-    assert!(insert(&server, &[form], body).problem(415).1.contains("x-www-form"));
+    assert!(insert(&server, &[form], body).expect_problem(415).1.contains("x-www-form"));
     let json = ("content-type", "application/json; charset=utf-8");
     assert_eq!(insert(&server, &[json], body).status, 201);
     assert!(
         insert(&server, &[json], b"{\"document\": {\"a\": \"\xff\"}}")
-            .problem(400)
+            .expect_problem(400)
             .1
             .contains("UTF-8")
     );
@@ -92,32 +94,33 @@ fn a_body_must_match_its_headers() {
 
 #[test]
 fn a_body_that_is_declared_too_long_is_refused_unread() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     let headers = [("content-type", JSON), ("content-length", "10737418240")];
-    let mut connection = server.begin("POST", "/v1/collections/events/records", &headers);
+    let mut connection =
+        server.send_request_head("POST", "/v1/collections/events/records", &headers);
     connection.write_all(b"{").unwrap();
-    let answer = Answer::read(connection);
-    assert_eq!(answer.problem(413).0, "too_large");
+    let response = HttpResponse::read(connection);
+    assert_eq!(response.expect_problem(413).0, "too_large");
 }
 
 #[test]
 fn a_temporary_error_includes_a_retry_delay() {
-    let (server, _) = Served::with_events();
+    let (server, _) = TestServer::start_with_events_collection();
     server.db.close().unwrap();
-    let answer = server.get("/v1/collections/events");
-    assert_eq!(answer.header("retry-after"), Some("1"));
-    assert_eq!(answer.problem(503).0, "unavailable");
+    let response = server.get("/v1/collections/events");
+    assert_eq!(response.header("retry-after"), Some("1"));
+    assert_eq!(response.expect_problem(503).0, "unavailable");
 }
 
 #[test]
 fn a_request_without_a_host_is_refused_unless_its_version_needs_none() {
-    let server = Served::fresh(|_| {});
+    let server = TestServer::start_with_new_db(|_| {});
     let get = |version: &str, host: &str| {
         let head = format!("GET /v1/collections {version}\r\n{host}connection: close\r\n\r\n");
-        server.send_text(&head)
+        server.send_raw(&head)
     };
     assert_eq!(get("HTTP/1.1", "host: localhost\r\n").status, 200);
-    let (code, detail) = get("HTTP/1.1", "").problem(400);
+    let (code, detail) = get("HTTP/1.1", "").expect_problem(400);
     assert_eq!(code, "invalid_argument");
     assert!(detail.contains("no `Host` header"), "{detail}");
     assert_eq!(get("HTTP/1.0", "").status, 200);
@@ -125,16 +128,16 @@ fn a_request_without_a_host_is_refused_unless_its_version_needs_none() {
 
 #[test]
 fn a_request_that_is_refused_before_its_route_gets_a_complete_problem_document() {
-    let server = Served::fresh(|_| {});
+    let server = TestServer::start_with_new_db(|_| {});
     let path = "/v1/collections/events/records";
     for (headers, status, code, title) in [
         ("host: db.example.com", 403, "permission_denied", "Permission denied"),
         ("host: localhost\r\ncontent-length: 10737418240", 413, "too_large", "Too large"),
     ] {
         let head = format!("POST {path} HTTP/1.1\r\n{headers}\r\nconnection: close\r\n\r\n");
-        let answer = server.send_text(&head);
-        contract::check(&server, "POST", path, &answer);
-        let problem = answer.json(status);
+        let response = server.send_raw(&head);
+        contract::check(&server, "POST", path, &response);
+        let problem = response.expect_json(status);
         assert_eq!(problem["type"], json!(format!("/#{code}")));
         assert_eq!((&problem["code"], &problem["title"]), (&json!(code), &json!(title)));
     }

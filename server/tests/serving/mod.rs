@@ -22,33 +22,35 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
 /// A timeout that no test reaches. A test that waits for something else cannot pass or fail because of it.
-pub const NEVER_MS: u32 = 3_600_000;
+pub const UNREACHABLE_TIMEOUT_MS: u32 = 3_600_000;
 
 /// The default configuration, adapted to tests.
-pub fn config() -> Config {
+pub fn test_config() -> Config {
     let mut config = Config::default();
-    config.server.listen = ports::ANY.to_owned();
-    config.limits.header_read_ms = NEVER_MS;
-    config.limits.idle_ms = NEVER_MS;
+    config.server.listen = ports::ANY_PORT_ADDRESS.to_owned();
+    config.limits.header_read_ms = UNREACHABLE_TIMEOUT_MS;
+    config.limits.idle_ms = UNREACHABLE_TIMEOUT_MS;
     // The disk of the test machine may be nearly full. One test covers that alert.
     config.alerts.disk_free_bytes_min = 1;
     config
 }
 
 /// Options of a transaction that does not expire, and waits for locks without a limit.
-pub fn without_timeouts() -> TransactionOptions {
-    TransactionOptions::default().timeout_ms(NEVER_MS.into()).lock_timeout_ms(NEVER_MS.into())
+pub fn tx_options_without_timeouts() -> TransactionOptions {
+    TransactionOptions::default()
+        .timeout_ms(UNREACHABLE_TIMEOUT_MS.into())
+        .lock_timeout_ms(UNREACHABLE_TIMEOUT_MS.into())
 }
 
 /// Options of a database whose clock moves only when the test advances it. The timers of the server run in real time.
-pub fn with_stopped_clock() -> (Options, SimClock) {
+pub fn options_with_manual_clock() -> (Options, SimClock) {
     let host = Host::real();
     let clock = SimClock::new(host.clock.wall_us());
     (Options::new().host(Host { clock: Arc::new(clock.clone()), ..host }), clock)
 }
 
 /// A served database. Dropping it closes all connections at once, as a crash of the server would.
-pub struct Served {
+pub struct TestServer {
     /// The database, without access checks.
     pub db: Db,
     /// The state that its requests share.
@@ -61,13 +63,13 @@ pub struct Served {
     dir: Option<TempDir>,
 }
 
-impl Served {
+impl TestServer {
     /// Serves `db` with all parts of a server, such as limits, health checks and jobs.
-    pub fn whole(db: &Db, config: Config) -> Served {
-        config.check().unwrap();
+    pub fn start_with_all_services(db: &Db, config: Config) -> TestServer {
+        config.validate().unwrap();
         let runtime = Runtime::new().unwrap();
         let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
-        Served::at(
+        TestServer::from_parts(
             server.address(),
             server.context().app.clone(),
             Some(server),
@@ -76,41 +78,60 @@ impl Served {
         )
     }
 
-    /// Serves a new database with all parts. `change` adapts the [`config`].
-    pub fn fresh(change: impl FnOnce(&mut Config)) -> Served {
-        Served::over(tempfile::tempdir().unwrap(), change)
+    /// Serves a new database with all parts. `configure` adapts the [`test_config`].
+    pub fn start_with_new_db(configure: impl FnOnce(&mut Config)) -> TestServer {
+        TestServer::start_in_dir(tempfile::tempdir().unwrap(), configure)
     }
 
-    /// Like [`Served::fresh`], for the database `data` in `dir`. The database is created if it is missing.
-    pub fn over(dir: TempDir, change: impl FnOnce(&mut Config)) -> Served {
-        let mut config = config();
-        change(&mut config);
-        Served::whole(&Db::open(dir.path().join("data")).unwrap(), config).owning(dir)
+    /// Like [`TestServer::start_with_new_db`], for the database `data` in `dir`. The database is created if it is missing.
+    pub fn start_in_dir(dir: TempDir, configure: impl FnOnce(&mut Config)) -> TestServer {
+        let mut config = test_config();
+        configure(&mut config);
+        TestServer::start_with_all_services(&Db::open(dir.path().join("data")).unwrap(), config)
+            .with_owned_dir(dir)
     }
 
     /// Serves only the gRPC routes of `db`.
-    pub fn grpc(db: Db) -> Served {
-        Served::grpc_at(db, ports::ANY, |routes| routes)
+    pub fn start_grpc(db: Db) -> TestServer {
+        TestServer::start_grpc_at(db, ports::ANY_PORT_ADDRESS, |routes| routes)
     }
 
     /// Serves changed gRPC routes at `address`, for example those of a faulty server, or in place of one that has stopped.
-    pub fn grpc_at(db: Db, address: &str, change: impl FnOnce(Router) -> Router) -> Served {
-        let routes = |app| change(grpc::routes(app, &Default::default(), None).into_axum_router());
-        Served::part(App::new(db.clone(), 64, 1024), db, address, Runtime::new().unwrap(), routes)
+    pub fn start_grpc_at(
+        db: Db,
+        address: &str,
+        wrap_routes: impl FnOnce(Router) -> Router,
+    ) -> TestServer {
+        let routes =
+            |app| wrap_routes(grpc::routes(app, &Default::default(), None).into_axum_router());
+        // At most 64 calls run at the same time, and 1,024 wait.
+        TestServer::start_routes(
+            App::new(db.clone(), 64, 1024),
+            db,
+            address,
+            Runtime::new().unwrap(),
+            routes,
+        )
     }
 
     /// Serves only the HTTP routes of `db`, on the threads of `runtime`, with at most `calls_max` calls at a time.
-    pub fn http(db: Db, calls_max: usize, runtime: Runtime) -> Served {
-        Served::part(App::new(db.clone(), calls_max, 64), db, ports::ANY, runtime, http::router)
+    pub fn start_http(db: Db, calls_max: usize, runtime: Runtime) -> TestServer {
+        TestServer::start_routes(
+            App::new(db.clone(), calls_max, 64),
+            db,
+            ports::ANY_PORT_ADDRESS,
+            runtime,
+            http::router,
+        )
     }
 
-    fn part(
+    fn start_routes(
         app: App,
         db: Db,
         address: &str,
         runtime: Runtime,
         routes: impl FnOnce(App) -> Router,
-    ) -> Served {
+    ) -> TestServer {
         let address = runtime.block_on(async {
             let listener = tokio::net::TcpListener::bind(address).await.unwrap();
             let address = listener.local_addr().unwrap();
@@ -120,22 +141,22 @@ impl Served {
             tokio::spawn(async move { axum::serve(listener, routes).await });
             address
         });
-        Served::at(address, app, None, db, runtime)
+        TestServer::from_parts(address, app, None, db, runtime)
     }
 
-    fn at(
+    fn from_parts(
         address: SocketAddr,
         app: App,
         server: Option<Server>,
         db: Db,
         runtime: Runtime,
-    ) -> Served {
+    ) -> TestServer {
         let url = format!("http://{address}");
-        Served { db, app, address, url, server, runtime: Some(runtime), dir: None }
+        TestServer { db, app, address, url, server, runtime: Some(runtime), dir: None }
     }
 
     /// Takes over the folder of the database. Dropping the server then closes the database, and deletes the folder.
-    pub fn owning(mut self, dir: TempDir) -> Served {
+    pub fn with_owned_dir(mut self, dir: TempDir) -> TestServer {
         self.dir = Some(dir);
         self
     }
@@ -169,61 +190,61 @@ impl Served {
     }
 
     /// Number of requests that ended in a panic.
-    pub fn panics(&self) -> u64 {
-        self.app.panics.load(Ordering::Relaxed)
+    pub fn panic_count(&self) -> u64 {
+        self.app.panic_count.load(Ordering::Relaxed)
     }
 
     /// The number of streams and imports that could begin now. Counting takes their permits, so no request may begin
     /// meanwhile.
-    pub fn free_streams(&self) -> usize {
+    pub fn free_stream_permits(&self) -> usize {
         let permits: Vec<_> = std::iter::from_fn(|| self.app.try_stream_permit().ok()).collect();
         permits.len()
     }
 
     /// The number of calls that wait for a lock.
-    pub fn waiting_for_locks(&self) -> u64 {
+    pub fn lock_waiter_count(&self) -> u64 {
         self.db.stats().unwrap().waiting_for_locks
     }
 
     /// A third-party gRPC client with default settings.
-    pub fn client(&self) -> BlockDbClient<Channel> {
+    pub fn grpc_client(&self) -> BlockDbClient<Channel> {
         let endpoint = Endpoint::from_shared(self.url.clone()).unwrap();
         BlockDbClient::new(self.block_on(endpoint.connect()).unwrap())
     }
 
     /// Opens a connection to the server.
-    pub fn stream(&self) -> TcpStream {
+    pub fn connect_tcp(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).unwrap();
         stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
         stream
     }
 
     /// Sends a GET request on a new connection, and returns the whole response with its head.
-    pub fn fetch(&self, path: &str) -> String {
-        let mut stream = self.stream();
+    pub fn http_get(&self, path: &str) -> String {
+        let mut stream = self.connect_tcp();
         write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
             .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
     /// The value of a metric, or `None` while the server does not have it. `name` includes the labels.
     pub fn metric(&self, name: &str) -> Option<f64> {
-        let answer = self.fetch("/metrics");
-        let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let response = self.http_get("/metrics");
+        let value = response.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.map(|value| value.parse().unwrap())
     }
 }
 
-impl Drop for Served {
+impl Drop for TestServer {
     fn drop(&mut self) {
-        let closed = if self.dir.is_some() { self.db.close() } else { Ok(()) };
+        let close_result = if self.dir.is_some() { self.db.close() } else { Ok(()) };
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
         if !std::thread::panicking() {
-            closed.unwrap();
+            close_result.unwrap();
         }
     }
 }

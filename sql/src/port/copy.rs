@@ -11,10 +11,10 @@ use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use pgwire::messages::data::DataRow;
 
-use crate::failure::{Failure, Outcome, state};
-use crate::port::cursor::{columns, encode};
-use crate::port::wire::Socket;
-use crate::query::{CopyFormat, CopyOptions, Rows, Watch};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::port::cursor::{encode_data_rows, result_columns};
+use crate::port::wire::PgSocket;
+use crate::query::{CopyFormat, CopyOptions, RequestControl, RowStream};
 
 /// The signature, no flags, and no extension.
 const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
@@ -22,46 +22,50 @@ const BINARY_TRAILER: &[u8] = b"\xff\xff";
 
 /// The result of `COPY`, in the messages that PostgreSQL sends: one for each row.
 pub struct CopyOut {
-    rows: Rows,
-    writer: Arc<Writer>,
+    rows: RowStream,
+    encoder: Arc<CopyRowEncoder>,
     /// The header, until it was returned.
     header: Option<Vec<u8>>,
     is_finished: bool,
     /// The number of rows so far.
-    count: usize,
+    row_count: usize,
 }
 
-struct Writer {
+struct CopyRowEncoder {
     options: CopyOptions,
     columns: Arc<Vec<FieldInfo>>,
-    is_forced: Vec<bool>,
+    force_quote_flags: Vec<bool>,
 }
 
 impl CopyOut {
-    pub fn new(rows: Rows, options: &CopyOptions) -> Outcome<CopyOut> {
-        let writer = Writer::new(options.clone(), &rows.schema())?;
+    pub fn new(rows: RowStream, options: &CopyOptions) -> SqlResult<CopyOut> {
+        let encoder = CopyRowEncoder::new(options.clone(), &rows.schema())?;
         let header = match options.format {
             CopyFormat::Binary => Some(BINARY_HEADER.to_vec()),
             _ if options.has_header => {
-                let names = writer.columns.iter().map(|it| (Some(it.name().as_bytes()), false));
-                Some(writer.line(names))
+                let names = encoder.columns.iter().map(|it| (Some(it.name().as_bytes()), false));
+                Some(encoder.encode_line(names))
             }
             _ => None,
         };
-        Ok(CopyOut { rows, writer: Arc::new(writer), header, is_finished: false, count: 0 })
+        Ok(CopyOut { rows, encoder: Arc::new(encoder), header, is_finished: false, row_count: 0 })
     }
 
     /// The next messages, or `None` at the end.
-    pub async fn next(&mut self, watch: &Watch) -> Outcome<Option<Vec<Vec<u8>>>> {
+    pub async fn next_messages(
+        &mut self,
+        control: &RequestControl,
+    ) -> SqlResult<Option<Vec<Vec<u8>>>> {
         if self.is_finished {
             return Ok(None);
         }
-        let is_binary = self.writer.options.format == CopyFormat::Binary;
+        let is_binary = self.encoder.options.format == CopyFormat::Binary;
         let mut messages = Vec::new();
-        if let Some(batch) = self.rows.next(watch).await? {
-            let writer = self.writer.clone();
-            messages = watch.run(async move { writer.rows(&batch) }).await?;
-            self.count += messages.len();
+        if let Some(batch) = self.rows.next_batch(control).await? {
+            let encoder = self.encoder.clone();
+            messages =
+                control.run_on_query_runtime(async move { encoder.encode_batch(&batch) }).await?;
+            self.row_count += messages.len();
         } else {
             self.is_finished = true;
             messages.extend(is_binary.then(|| BINARY_TRAILER.to_vec()));
@@ -78,12 +82,16 @@ impl CopyOut {
     }
 
     /// Sends all rows, and returns their number.
-    pub(super) async fn send(mut self, socket: &mut Socket, watch: &Watch) -> Outcome<usize> {
-        let is_binary = self.writer.options.format == CopyFormat::Binary;
-        let formats = vec![i16::from(is_binary); self.writer.columns.len()];
+    pub(super) async fn send(
+        mut self,
+        socket: &mut PgSocket,
+        control: &RequestControl,
+    ) -> SqlResult<usize> {
+        let is_binary = self.encoder.options.format == CopyFormat::Binary;
+        let formats = vec![i16::from(is_binary); self.encoder.columns.len()];
         let start = CopyOutResponse::new(is_binary.into(), formats.len() as i16, formats);
         socket.feed(Backend::CopyOutResponse(start)).await?;
-        while let Some(messages) = self.next(watch).await? {
+        while let Some(messages) = self.next_messages(control).await? {
             // A client that does not read must not keep the query beyond its time.
             let feed = async {
                 for message in messages {
@@ -91,41 +99,46 @@ impl CopyOut {
                 }
                 Ok(())
             };
-            watch.wait(feed).await?;
+            control.wait_unless_cancelled(feed).await?;
         }
         socket.feed(Backend::CopyDone(CopyDone::new())).await?;
-        Ok(self.count)
+        Ok(self.row_count)
     }
 }
 
-impl Writer {
-    fn new(options: CopyOptions, schema: &Schema) -> Outcome<Writer> {
-        let columns = columns(schema, &[i16::from(options.format == CopyFormat::Binary)])?;
-        let forced = options.force_quote.as_deref();
+impl CopyRowEncoder {
+    fn new(options: CopyOptions, schema: &Schema) -> SqlResult<CopyRowEncoder> {
+        let columns = result_columns(schema, &[i16::from(options.format == CopyFormat::Binary)])?;
+        let force_quote_columns = options.force_quote.as_deref();
         let is_column = |name: &&String| columns.iter().any(|column| column.name() == *name);
-        if let Some(name) = forced.into_iter().flatten().find(|name| !is_column(name)) {
+        if let Some(name) = force_quote_columns.into_iter().flatten().find(|name| !is_column(name))
+        {
             let message =
                 format!("FORCE_QUOTE names {name:?}, which is not a column of the result");
-            return Err(Failure::new(state::UNKNOWN_COLUMN, message));
+            return Err(SqlError::new(sqlstate::UNKNOWN_COLUMN, message));
         }
         let is_forced = |column: &FieldInfo| {
-            forced.is_some_and(|all| all.is_empty() || all.iter().any(|it| it == column.name()))
+            force_quote_columns
+                .is_some_and(|names| names.is_empty() || names.iter().any(|it| it == column.name()))
         };
-        let is_forced = columns.iter().map(is_forced).collect();
-        Ok(Writer { options, columns: Arc::new(columns), is_forced })
+        let force_quote_flags = columns.iter().map(is_forced).collect();
+        Ok(CopyRowEncoder { options, columns: Arc::new(columns), force_quote_flags })
     }
 
-    fn rows(&self, batch: &RecordBatch) -> Outcome<Vec<Vec<u8>>> {
-        Ok(encode(batch, self.columns.clone())?.iter().map(|row| self.row(row)).collect())
+    fn encode_batch(&self, batch: &RecordBatch) -> SqlResult<Vec<Vec<u8>>> {
+        Ok(encode_data_rows(batch, self.columns.clone())?
+            .iter()
+            .map(|row| self.encode_row(row))
+            .collect())
     }
 
     /// A row of a query has the length of each value, or -1 for null, followed by its bytes.
-    fn row(&self, row: &DataRow) -> Vec<u8> {
+    fn encode_row(&self, row: &DataRow) -> Vec<u8> {
         let mut rest = &row.data[..];
         if self.options.format == CopyFormat::Binary {
             return [&row.field_count.to_be_bytes(), rest].concat();
         }
-        self.line(self.is_forced.iter().map(move |is_forced| {
+        self.encode_line(self.force_quote_flags.iter().map(move |is_forced| {
             let value = usize::try_from(rest.get_i32()).ok().map(|length| {
                 let (value, after) = rest.split_at(length);
                 rest = after;
@@ -136,23 +149,23 @@ impl Writer {
     }
 
     /// Each value comes with whether it must be quoted.
-    fn line<'a>(&self, values: impl Iterator<Item = (Option<&'a [u8]>, bool)>) -> Vec<u8> {
+    fn encode_line<'a>(&self, values: impl Iterator<Item = (Option<&'a [u8]>, bool)>) -> Vec<u8> {
         let mut line = Vec::new();
-        for (place, (value, is_forced)) in values.enumerate() {
-            if place > 0 {
+        for (column_index, (value, is_forced)) in values.enumerate() {
+            if column_index > 0 {
                 line.push(self.options.delimiter);
             }
             match (value, self.options.format) {
                 (None, _) => line.put_slice(self.options.null.as_bytes()),
-                (Some(value), CopyFormat::Csv) => self.csv(value, is_forced, &mut line),
-                (Some(value), _) => self.text(value, &mut line),
+                (Some(value), CopyFormat::Csv) => self.write_csv_value(value, is_forced, &mut line),
+                (Some(value), _) => self.write_text_value(value, &mut line),
             }
         }
         line.push(b'\n');
         line
     }
 
-    fn text(&self, value: &[u8], line: &mut Vec<u8>) {
+    fn write_text_value(&self, value: &[u8], line: &mut Vec<u8>) {
         for &byte in value {
             match byte {
                 0x08..=0x0d => line.extend([b'\\', b"btnvfr"[usize::from(byte - 0x08)]]),
@@ -162,7 +175,7 @@ impl Writer {
         }
     }
 
-    fn csv(&self, value: &[u8], is_forced: bool, line: &mut Vec<u8>) {
+    fn write_csv_value(&self, value: &[u8], is_forced: bool, line: &mut Vec<u8>) {
         let CopyOptions { delimiter, quote, escape, .. } = self.options;
         let is_quoted = is_forced
             || value == self.options.null.as_bytes()

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::Code;
-use blockdb::hosting::access::is_token;
+use blockdb::hosting::access::has_token_format;
 use futures::{SinkExt, StreamExt};
 use pgwire::api::ClientInfo;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion, SecretKey, Startup};
@@ -17,139 +17,148 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::failure::{Failure, Outcome, state};
-use crate::limits::LOGIN_TIME;
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::limits::LOGIN_TIMEOUT;
 use crate::port::connection::Connection;
-use crate::port::wire::{Codec, Socket, report};
-use crate::port::{Certificate, Port, needs_token, warn};
+use crate::port::wire::{PgCodec, PgSocket, send_error};
+use crate::port::{PgServer, ReloadingCertificate, database_requires_token, warn};
 use crate::query::Session;
-use crate::source::Database;
+use crate::source::OpenDatabase;
 
 /// Version 3.0 of the protocol.
-const VERSION: i32 = 3 << 16;
+const PROTOCOL_VERSION: i32 = 3 << 16;
 /// Every JSON Web Token begins with this text.
-const WEB_TOKEN: &str = "eyJ";
+const JWT_PREFIX: &str = "eyJ";
 /// The prefix of options for extensions of the protocol.
-const EXTENSION: &str = "_pq_.";
+const PROTOCOL_EXTENSION_PREFIX: &str = "_pq_.";
 
-/// Serves one connection. `login` is its place among those that have not logged in yet.
-pub async fn serve(port: Arc<Port>, socket: TcpStream, login: OwnedSemaphorePermit) {
-    let deadline = Instant::now() + LOGIN_TIME;
-    let tls = port.tls.as_ref().map(Certificate::current);
+/// Serves one connection. `login_permit` counts it among the connections that have not logged in yet.
+pub async fn serve(server: Arc<PgServer>, socket: TcpStream, login_permit: OwnedSemaphorePermit) {
+    let deadline = Instant::now() + LOGIN_TIMEOUT;
+    let tls = server.tls.as_ref().map(ReloadingCertificate::current_acceptor);
     // A client that leaves or fails in the handshake cannot get a message.
     let Ok(Ok(Some(socket))) = timeout_at(deadline, negotiate_tls::<()>(socket, tls)).await else {
         return;
     };
     let (peer, is_encrypted) = (socket.socket_addr(), socket.is_secure());
-    let mut socket = socket.map_codec(|_| Codec::new());
-    let late = || Err(Failure::new(state::CANCELED, "the login has taken too long"));
-    let entered = timeout_at(deadline, enter(&port, &mut socket, is_encrypted)).await;
-    let outcome = match entered.unwrap_or_else(|_| late()) {
-        Ok(Some((session, _place))) => {
-            drop(login);
-            socket.codec_mut().note_login();
-            Connection::new(port, &mut socket, session).serve().await
+    let mut socket = socket.map_codec(|_| PgCodec::new());
+    let timeout_error = || Err(SqlError::new(sqlstate::CANCELED, "the login has taken too long"));
+    let login_result = timeout_at(deadline, authenticate(&server, &mut socket, is_encrypted)).await;
+    let outcome = match login_result.unwrap_or_else(|_| timeout_error()) {
+        Ok(Some((session, _connection_permit))) => {
+            drop(login_permit);
+            socket.codec_mut().raise_limit_after_login();
+            Connection::new(server, &mut socket, session).serve().await
         }
         other => other.map(drop),
     };
     if let Err(failure) = outcome
-        && failure.state != state::IO
+        && failure.sqlstate != sqlstate::IO
     {
         warn(&format!("the connection of {peer} has ended: {failure}"));
         // The client may have left.
-        let _ = timeout(LOGIN_TIME, report(&mut socket, &failure, true)).await;
+        let _ = timeout(LOGIN_TIMEOUT, send_error(&mut socket, &failure, true)).await;
     }
-    let _ = timeout(LOGIN_TIME, socket.close()).await;
+    let _ = timeout(LOGIN_TIMEOUT, socket.close()).await;
 }
 
-/// Returns the session and its place among the connections, or `None` if the client wants none.
-async fn enter(
-    port: &Arc<Port>,
-    socket: &mut Socket,
+/// Returns the session and its connection permit, or `None` if the client does not want a session.
+async fn authenticate(
+    server: &Arc<PgServer>,
+    socket: &mut PgSocket,
     is_encrypted: bool,
-) -> Outcome<Option<(Session, OwnedSemaphorePermit)>> {
+) -> SqlResult<Option<(Session, OwnedSemaphorePermit)>> {
     let startup = match socket.next().await.transpose()? {
         Some(Frontend::Startup(startup)) => startup,
         // Clients send it without TLS. It has no token, only the secret of a connection.
         Some(Frontend::CancelRequest(request)) => {
             if let SecretKey::I32(secret) = request.secret_key
-                && let Some(signal) = port.requests.lock().get(&(request.pid, secret))
+                && let Some(cancel_token) = server.cancel_tokens.lock().get(&(request.pid, secret))
             {
-                signal.cancel();
+                cancel_token.cancel();
             }
             return Ok(None);
         }
         _ => return Ok(None),
     };
-    if port.tls.is_some() && !is_encrypted {
+    if server.tls.is_some() && !is_encrypted {
         let message = "this port requires TLS; connect with sslmode=verify-full";
-        return Err(Failure::new(state::INVALID_AUTHORIZATION, message));
+        return Err(SqlError::new(sqlstate::INVALID_AUTHORIZATION, message));
     }
     negotiate_version(socket, &startup).await?;
-    let token = if port.needs_token {
+    let token = if server.needs_token {
         socket.send(Backend::Authentication(Authentication::CleartextPassword)).await?;
         // psql leaves here, asks its user for the password, and connects again.
-        let Some(Frontend::PasswordMessageFamily(answer)) = socket.next().await.transpose()? else {
+        let Some(Frontend::PasswordMessageFamily(password_message)) =
+            socket.next().await.transpose()?
+        else {
             return Ok(None);
         };
-        Some(answer.into_password()?.password)
+        Some(password_message.into_password()?.password)
     } else {
         None
     };
-    let opener = port.clone();
-    let database = spawn_blocking(move || open(&opener, token.as_deref())).await??;
+    let task_server = server.clone();
+    let database =
+        spawn_blocking(move || open_with_token(&task_server, token.as_deref())).await??;
     // Only clients with a valid token can use up the connections.
-    let place = port.connections.clone().try_acquire_owned().map_err(|_| {
-        let message = format!(
-            "the port already has {} connections; close one, or raise --connections",
-            port.connections_max
-        );
-        Failure::new(state::TOO_MANY_CONNECTIONS, message)
-    })?;
+    let connection_permit =
+        server.connection_permits.clone().try_acquire_owned().map_err(|_| {
+            let message = format!(
+                "the port already has {} connections; close one, or raise --connections",
+                server.connections_max
+            );
+            SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message)
+        })?;
     let user = startup.parameters.get("user").map_or("", String::as_str);
-    let session =
-        Session::of_login(port.engine.clone(), database, user, settings(&startup.parameters)?)?;
+    let session = Session::from_login(
+        server.engine.clone(),
+        database,
+        user,
+        startup_settings(&startup.parameters)?,
+    )?;
     socket.feed(Backend::Authentication(Authentication::Ok)).await?;
-    Ok(Some((session, place)))
+    Ok(Some((session, connection_permit)))
 }
 
-async fn negotiate_version(socket: &mut Socket, startup: &Startup) -> Outcome<()> {
+async fn negotiate_version(socket: &mut PgSocket, startup: &Startup) -> SqlResult<()> {
     if startup.protocol_number_major != 3 {
         let message = format!("protocol {} is not supported; use 3", startup.protocol_number_major);
-        return Err(Failure::new(state::NOT_SUPPORTED, message));
+        return Err(SqlError::new(sqlstate::NOT_SUPPORTED, message));
     }
     let names = startup.parameters.keys();
-    let unknown: Vec<String> = names.filter(|name| name.starts_with(EXTENSION)).cloned().collect();
-    if startup.protocol_number_minor > 0 || !unknown.is_empty() {
-        let answer = NegotiateProtocolVersion::new(VERSION, unknown);
-        socket.feed(Backend::NegotiateProtocolVersion(answer)).await?;
+    let unknown_extensions: Vec<String> =
+        names.filter(|name| name.starts_with(PROTOCOL_EXTENSION_PREFIX)).cloned().collect();
+    if startup.protocol_number_minor > 0 || !unknown_extensions.is_empty() {
+        let response = NegotiateProtocolVersion::new(PROTOCOL_VERSION, unknown_extensions);
+        socket.feed(Backend::NegotiateProtocolVersion(response)).await?;
     }
     Ok(())
 }
 
 /// Opens the database with the client's token. Blocks.
-fn open(port: &Port, token: Option<&str>) -> Outcome<Database> {
-    let Some(token) = token.map(str::trim) else { return port.source.open(None) };
+fn open_with_token(server: &PgServer, token: Option<&str>) -> SqlResult<OpenDatabase> {
+    let Some(token) = token.map(str::trim) else { return server.source.open(None) };
     // The client of BlockDB would read any other text as the name of a file with a token.
-    if !is_token(token) && !token.starts_with(WEB_TOKEN) {
+    if !has_token_format(token) && !token.starts_with(JWT_PREFIX) {
         let message =
             "the password is not a token of BlockDB; create one with `blockdb token create`";
-        return Err(Failure::new(state::INVALID_PASSWORD, message));
+        return Err(SqlError::new(sqlstate::INVALID_PASSWORD, message));
     }
-    let database = port.source.open(Some(token)).map_err(|failure| match failure.code {
-        Code::Unauthenticated => Failure { state: state::INVALID_PASSWORD, ..failure },
+    let database = server.source.open(Some(token)).map_err(|failure| match failure.code {
+        Code::Unauthenticated => SqlError { sqlstate: sqlstate::INVALID_PASSWORD, ..failure },
         _ => failure,
     })?;
     // A server that was started again without --auth accepts every token.
-    if !port.address.ip().is_loopback() && !needs_token(&port.source)? {
+    if !server.address.ip().is_loopback() && !database_requires_token(&server.source)? {
         let message = "the server of BlockDB does not check tokens any more; start it with --auth";
-        return Err(Failure::new(state::INVALID_AUTHORIZATION, message));
+        return Err(SqlError::new(sqlstate::INVALID_AUTHORIZATION, message));
     }
     Ok(database)
 }
 
 /// The settings among the parameters of the login, including those in `options`: `-c name=value` or `--name=value`.
-fn settings(parameters: &BTreeMap<String, String>) -> Outcome<Vec<(&str, &str)>> {
+fn startup_settings(parameters: &BTreeMap<String, String>) -> SqlResult<Vec<(&str, &str)>> {
     let mut settings = Vec::new();
     for (name, value) in parameters {
         match name.as_str() {
@@ -160,11 +169,11 @@ fn settings(parameters: &BTreeMap<String, String>) -> Outcome<Vec<(&str, &str)>>
                         word.strip_prefix("--").or(word.strip_prefix("-c")).unwrap_or(word);
                     settings.push(setting.split_once('=').ok_or_else(|| {
                         let message = format!("invalid option {word:?}; use -c name=value");
-                        Failure::new(state::INVALID_PARAMETER, message)
+                        SqlError::new(sqlstate::INVALID_PARAMETER, message)
                     })?);
                 }
             }
-            name if name.starts_with(EXTENSION) => {}
+            name if name.starts_with(PROTOCOL_EXTENSION_PREFIX) => {}
             name => settings.push((name, value.as_str())),
         }
     }

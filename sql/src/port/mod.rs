@@ -1,4 +1,4 @@
-//! The port with the PostgreSQL protocol, version 3.0.
+//! The server for the PostgreSQL protocol, version 3.0. Messages and comments call it "the port".
 //!
 //! ```text
 //!   listener ──▶ login: TLS, token ──▶ connection: simple and extended queries ──▶ query::Session
@@ -37,49 +37,53 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{Args, Format};
-use crate::failure::{Failure, Outcome};
-use crate::limits::LOGINS_MAX;
-use crate::query::Engine;
-use crate::source::{Source, read};
+use crate::failure::{SqlError, SqlResult};
+use crate::limits::PENDING_LOGINS_MAX;
+use crate::query::QueryEngine;
+use crate::source::{DatabaseSource, read_argument_file};
 
 /// Pause after a failed `accept`, for example without free file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Connections that the system keeps until they are accepted.
 const BACKLOG: u32 = 1024;
 
 /// The number of a connection and its secret, which a cancel request must name.
-type Key = (i32, i32);
+type CancelKey = (i32, i32);
 
 /// What all connections share.
-pub struct Port {
+pub struct PgServer {
     address: SocketAddr,
     format: Format,
-    engine: Arc<Engine>,
-    source: Source,
+    engine: Arc<QueryEngine>,
+    source: DatabaseSource,
     /// Whether the server requires tokens.
     needs_token: bool,
-    tls: Option<Certificate>,
+    tls: Option<ReloadingCertificate>,
     connections_max: u16,
-    connections: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     /// For each connection, the signal that cancels its current request.
-    requests: Mutex<HashMap<Key, CancellationToken>>,
+    cancel_tokens: Mutex<HashMap<CancelKey, CancellationToken>>,
 }
 
-impl Port {
+impl PgServer {
     /// Checks the settings and the database. Blocks.
-    pub fn new(args: &Args, address: SocketAddr, engine: Arc<Engine>) -> Outcome<Arc<Port>> {
+    pub fn new(
+        args: &Args,
+        address: SocketAddr,
+        engine: Arc<QueryEngine>,
+    ) -> SqlResult<Arc<PgServer>> {
         // The client of BlockDB would use this token for connections without their own.
         if std::env::var_os("BLOCKDB_TOKEN").is_some_and(|token| !token.is_empty()) {
             let detail = "BLOCKDB_TOKEN is set, but the port only uses the tokens of its clients; \
                           remove the variable";
             return Err(Error::invalid(detail).into());
         }
-        let tls = args.certs.as_deref().map(Certificate::new).transpose()?;
-        let source = Source::new(args)?;
-        let needs_token = needs_token(&source)?;
+        let tls = args.certs.as_deref().map(ReloadingCertificate::new).transpose()?;
+        let source = DatabaseSource::new(args)?;
+        let needs_token = database_requires_token(&source)?;
         check_address(address, needs_token, tls.is_some())?;
-        Ok(Arc::new(Port {
+        Ok(Arc::new(PgServer {
             address,
             format: args.output,
             engine,
@@ -87,13 +91,13 @@ impl Port {
             needs_token,
             tls,
             connections_max: args.connections,
-            connections: Arc::new(Semaphore::new(args.connections.into())),
-            requests: Mutex::default(),
+            connection_permits: Arc::new(Semaphore::new(args.connections.into())),
+            cancel_tokens: Mutex::default(),
         }))
     }
 
     /// Accepts connections until the process is asked to end.
-    pub async fn serve(self: Arc<Self>) -> Outcome<()> {
+    pub async fn serve(self: Arc<Self>) -> SqlResult<()> {
         let listener = listen(self.address).map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot listen at {}: {error}", self.address))
         })?;
@@ -104,19 +108,21 @@ impl Port {
         };
         writeln!(std::io::stdout(), "{line}")?;
         tokio::select! {
-            ended = asked_to_end() => Ok(ended?),
+            signal_result = wait_for_shutdown_signal() => Ok(signal_result?),
             () = self.accept(listener) => Ok(()),
         }
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let logins = Arc::new(Semaphore::new(LOGINS_MAX));
-        while let Ok(login) = logins.clone().acquire_owned().await {
+        let login_permits = Arc::new(Semaphore::new(PENDING_LOGINS_MAX));
+        while let Ok(login_permit) = login_permits.clone().acquire_owned().await {
             match listener.accept().await {
-                Ok((socket, _)) => drop(tokio::spawn(login::serve(self.clone(), socket, login))),
+                Ok((socket, _)) => {
+                    drop(tokio::spawn(login::serve(self.clone(), socket, login_permit)))
+                }
                 Err(error) => {
                     warn(&format!("a connection cannot be accepted: {error}"));
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -133,7 +139,7 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-async fn asked_to_end() -> std::io::Result<()> {
+async fn wait_for_shutdown_signal() -> std::io::Result<()> {
     #[cfg(unix)]
     {
         use tokio::signal::unix::{SignalKind, signal};
@@ -149,11 +155,12 @@ async fn asked_to_end() -> std::io::Result<()> {
 
 fn warn(message: &str) {
     // The port must continue if standard error is closed.
-    let _ = writeln!(std::io::stderr(), "warning: {}", crate::output::printable(message));
+    let _ =
+        writeln!(std::io::stderr(), "warning: {}", crate::output::escape_control_chars(message));
 }
 
 /// Whether the database refuses a client without a token. Blocks.
-fn needs_token(source: &Source) -> Outcome<bool> {
+fn database_requires_token(source: &DatabaseSource) -> SqlResult<bool> {
     match source.open(None) {
         Ok(_) => Ok(false),
         Err(failure) if failure.code == Code::Unauthenticated => Ok(true),
@@ -162,7 +169,7 @@ fn needs_token(source: &Source) -> Outcome<bool> {
 }
 
 /// Other machines may only connect with TLS and a token.
-fn check_address(address: SocketAddr, needs_token: bool, has_tls: bool) -> Outcome<()> {
+fn check_address(address: SocketAddr, needs_token: bool, has_tls: bool) -> SqlResult<()> {
     let remedy = match (needs_token, has_tls) {
         _ if address.ip().is_loopback() => return Ok(()),
         (true, true) => return Ok(()),
@@ -175,42 +182,49 @@ fn check_address(address: SocketAddr, needs_token: bool, has_tls: bool) -> Outco
 }
 
 /// The certificate of the port. Its files are read for each connection, so that a renewed one is used at once.
-struct Certificate {
+struct ReloadingCertificate {
     folder: std::path::PathBuf,
-    last: Mutex<TlsAcceptor>,
+    last_valid_acceptor: Mutex<TlsAcceptor>,
 }
 
-impl Certificate {
-    fn new(folder: &Path) -> Outcome<Certificate> {
-        Ok(Certificate { folder: folder.to_owned(), last: Mutex::new(acceptor(folder)?) })
+impl ReloadingCertificate {
+    fn new(folder: &Path) -> SqlResult<ReloadingCertificate> {
+        Ok(ReloadingCertificate {
+            folder: folder.to_owned(),
+            last_valid_acceptor: Mutex::new(load_tls_acceptor(folder)?),
+        })
     }
 
     /// While the files are being replaced or are invalid, the last certificate stays in use.
-    fn current(&self) -> TlsAcceptor {
-        match acceptor(&self.folder) {
-            Ok(renewed) => *self.last.lock() = renewed,
+    fn current_acceptor(&self) -> TlsAcceptor {
+        match load_tls_acceptor(&self.folder) {
+            Ok(renewed) => *self.last_valid_acceptor.lock() = renewed,
             Err(failure) => warn(&format!("{failure}; the earlier certificate stays in use")),
         }
-        self.last.lock().clone()
+        self.last_valid_acceptor.lock().clone()
     }
 }
 
 /// TLS 1.3 is the only version, as for the server of BlockDB.
-fn acceptor(folder: &Path) -> Outcome<TlsAcceptor> {
-    let invalid = |error: &dyn std::fmt::Display| -> Failure {
+fn load_tls_acceptor(folder: &Path) -> SqlResult<TlsAcceptor> {
+    let invalid_certificate_error = |error: &dyn std::fmt::Display| -> SqlError {
         Error::invalid(format!("the certificate in {} is invalid: {error}", folder.display()))
             .into()
     };
-    let (chain, key) = (read(&folder.join("server.crt"))?, read(&folder.join("server.key"))?);
+    let (chain, key) = (
+        read_argument_file(&folder.join("server.crt"))?,
+        read_argument_file(&folder.join("server.key"))?,
+    );
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let chain = chain.map_err(|error| invalid(&error))?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| invalid(&error))?;
+    let chain = chain.map_err(|error| invalid_certificate_error(&error))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|error| invalid_certificate_error(&error))?;
     #[allow(deprecated, reason = "as the server; the alternative, aws-lc-rs, needs CMake")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-        .map_err(|error| invalid(&error))?;
+        .map_err(|error| invalid_certificate_error(&error))?;
     config.alpn_protocols = vec![b"postgresql".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }

@@ -18,12 +18,12 @@ use datafusion_pg_catalog::sql::rules::{
     SqlStatementRewriteRule, StripCallableQualifier,
 };
 
-use crate::failure::{Failure, Outcome, state};
-use crate::query::{names, tools};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::query::{column_names, tool_queries};
 use crate::tables::is_system_table;
 
 /// Operators that drivers write with their schema, in addition to those of [`RewritePgCatalogOperator`].
-const OPERATORS: [BinaryOperator; 9] = {
+const SCHEMA_QUALIFIED_OPERATORS: [BinaryOperator; 9] = {
     use BinaryOperator::*;
     [Eq, NotEq, Lt, LtEq, Gt, GtEq, StringConcat, PGLikeMatch, PGNotLikeMatch]
 };
@@ -32,32 +32,38 @@ static CATALOG_RULES: LazyLock<PostgresCompatibilityParser> = LazyLock::new(Defa
 
 /// A query that DataFusion can plan.
 #[derive(Debug)]
-pub struct Query {
+pub struct AdaptedQuery {
     pub(super) statement: Statement,
     /// Whether it names `pg_attribute`.
-    pub(super) needs_columns: bool,
-    is_of_catalog: bool,
+    pub(super) needs_pg_attribute: bool,
+    is_catalog_query: bool,
 }
 
 /// A query with the types of its parameters.
-pub struct Prepared {
+pub struct TypedQuery {
     pub statement: Statement,
     /// Whether it reads only catalogues. DataFusion then plans it by its own rules.
-    pub is_of_catalog: bool,
+    pub is_catalog_query: bool,
 }
 
 /// Adapts a query. `text` is its text, if it is known.
-pub fn adapt(mut statement: Statement, text: Option<&str>) -> Outcome<Query> {
-    let mut tables = Tables::default();
+pub fn adapt_query(mut statement: Statement, text: Option<&str>) -> SqlResult<AdaptedQuery> {
+    let mut tables = ReferencedTables::default();
     if statement.visit(&mut tables).is_break() {
-        return Err(Failure::new(state::NOT_SUPPORTED, "TABLESAMPLE is not supported; use LIMIT"));
+        return Err(SqlError::new(
+            sqlstate::NOT_SUPPORTED,
+            "TABLESAMPLE is not supported; use LIMIT",
+        ));
     }
     check_parameters(&statement)?;
-    let has_collections = tables.others.iter().any(|name| !tables.defined.contains(name));
-    let is_of_catalog = tables.has_system && !has_collections;
-    if is_of_catalog {
+    let has_collections =
+        tables.non_system_names.iter().any(|name| !tables.completed_ctes.contains(name));
+    // A catalogue query reads only tables of `pg_catalog` and `information_schema`.
+    let is_catalog_query = tables.has_system_table && !has_collections;
+    if is_catalog_query {
         // Some rules compare the words of the text.
-        let is_changed = tools::adapt(&mut statement)?;
+        // Tools are clients such as psql, Grafana and SQLAlchemy, whose catalogue queries need rules of their own.
+        let is_changed = tool_queries::adapt_tool_query(&mut statement)?;
         let parsed = text.filter(|_| !is_changed).map(|text| CATALOG_RULES.parse(text));
         statement = match parsed.transpose()?.and_then(|mut all| all.pop()) {
             Some(statement) => statement,
@@ -70,25 +76,25 @@ pub fn adapt(mut statement: Statement, text: Option<&str>) -> Outcome<Query> {
         statement = CurrentUserVariableToSessionUserFunctionCall.rewrite(statement);
     }
     let _ = visit_expressions_mut(&mut statement, |expr| {
-        adapt_expression(expr, has_collections, is_of_catalog);
+        adapt_expression(expr, has_collections, is_catalog_query);
         correct_precedence(expr);
         ControlFlow::<()>::Continue(())
     });
-    match is_of_catalog {
-        true => names::name_result(&mut statement),
-        false => names::name_all(&mut statement),
+    match is_catalog_query {
+        true => column_names::name_result_columns(&mut statement),
+        false => column_names::name_all_columns(&mut statement),
     }
-    Ok(Query { statement, needs_columns: tables.needs_columns, is_of_catalog })
+    Ok(AdaptedQuery { statement, needs_pg_attribute: tables.needs_pg_attribute, is_catalog_query })
 }
 
-impl Query {
+impl AdaptedQuery {
     /// The statement in which each parameter is cast to its type, if it has one. So DataFusion compares a value with a
     /// column as it compares a literal, and does not convert it to the type of the column.
-    pub(super) fn with_types(&self, types: &[Option<DataType>]) -> Prepared {
+    pub(super) fn with_parameter_types(&self, types: &[Option<DataType>]) -> TypedQuery {
         let mut statement = self.statement.clone();
         let _ = visit_expressions_mut(&mut statement, |expr| {
-            let place = parameter(expr).flatten().map(|number| number - 1);
-            if let Some(Some(data_type)) = place.and_then(|place| types.get(place)) {
+            let index = parameter_number(expr).flatten().map(|number| number - 1);
+            if let Some(Some(data_type)) = index.and_then(|index| types.get(index)) {
                 *expr = Expr::Cast {
                     kind: CastKind::Cast,
                     expr: Box::new(expr.clone()),
@@ -99,46 +105,46 @@ impl Query {
             }
             ControlFlow::<()>::Continue(())
         });
-        Prepared { statement, is_of_catalog: self.is_of_catalog }
+        TypedQuery { statement, is_catalog_query: self.is_catalog_query }
     }
 }
 
 /// A name as PostgreSQL reads it: in lower case, unless it is quoted.
-pub fn normalized(name: &Ident) -> String {
+pub fn normalize_ident(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
 }
 
-fn parts(name: &ObjectName) -> Vec<String> {
-    name.0.iter().filter_map(|part| part.as_ident()).map(normalized).collect()
+fn name_parts(name: &ObjectName) -> Vec<String> {
+    name.0.iter().filter_map(|part| part.as_ident()).map(normalize_ident).collect()
 }
 
 /// The tables that a query names.
 #[derive(Default)]
-struct Tables {
-    has_system: bool,
-    needs_columns: bool,
-    others: Vec<String>,
+struct ReferencedTables {
+    has_system_table: bool,
+    needs_pg_attribute: bool,
+    non_system_names: Vec<String>,
     /// The names of `WITH` clauses that were complete before their first use. Others can also be collections.
-    defined: HashSet<String>,
+    completed_ctes: HashSet<String>,
     /// The bodies of the `WITH` clauses that are not complete yet, with their names.
-    open: Vec<(*const ast::Query, String)>,
+    open_ctes: Vec<(*const ast::Query, String)>,
 }
 
-impl Visitor for Tables {
+impl Visitor for ReferencedTables {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
         for clause in query.with.iter().flat_map(|with| &with.cte_tables) {
-            self.open.push((&raw const *clause.query, normalized(&clause.alias.name)));
+            self.open_ctes.push((&raw const *clause.query, normalize_ident(&clause.alias.name)));
         }
         ControlFlow::Continue(())
     }
 
     fn post_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-        if let Some((_, name)) = self.open.iter().find(|(body, _)| std::ptr::eq(*body, query))
-            && !self.others.contains(name)
+        if let Some((_, name)) = self.open_ctes.iter().find(|(body, _)| std::ptr::eq(*body, query))
+            && !self.non_system_names.contains(name)
         {
-            self.defined.insert(name.clone());
+            self.completed_ctes.insert(name.clone());
         }
         ControlFlow::Continue(())
     }
@@ -150,14 +156,14 @@ impl Visitor for Tables {
         }
         // With arguments, it is a function.
         if let TableFactor::Table { name, args: None, .. } = factor {
-            let parts = parts(name);
+            let parts = name_parts(name);
             let mut from_last = parts.iter().rev().map(String::as_str);
             let (table, schema) = (from_last.next().unwrap_or_default(), from_last.next());
             if is_system_table(schema, table) {
-                self.has_system = true;
-                self.needs_columns |= table == "pg_attribute";
+                self.has_system_table = true;
+                self.needs_pg_attribute |= table == "pg_attribute";
             } else {
-                self.others.push(parts.join("."));
+                self.non_system_names.push(parts.join("."));
             }
         }
         ControlFlow::Continue(())
@@ -165,30 +171,30 @@ impl Visitor for Tables {
 }
 
 /// `Some` for a parameter, with its number if this is valid.
-fn parameter(expr: &Expr) -> Option<Option<usize>> {
+fn parameter_number(expr: &Expr) -> Option<Option<usize>> {
     let Expr::Value(literal) = expr else { return None };
     let Value::Placeholder(name) = &literal.value else { return None };
     let number = name.strip_prefix('$').and_then(|number| number.parse::<u16>().ok());
     Some(number.filter(|number| *number > 0).map(usize::from))
 }
 
-fn check_parameters(statement: &Statement) -> Outcome<()> {
-    let invalid = visit_expressions(statement, |expr| match parameter(expr) {
+fn check_parameters(statement: &Statement) -> SqlResult<()> {
+    let invalid = visit_expressions(statement, |expr| match parameter_number(expr) {
         Some(None) => ControlFlow::Break(format!("invalid parameter {expr}; use $1, $2 and so on")),
         _ => ControlFlow::Continue(()),
     });
     invalid
         .break_value()
-        .map_or(Ok(()), |message| Err(Failure::new(state::UNKNOWN_PARAMETER, message)))
+        .map_or(Ok(()), |message| Err(SqlError::new(sqlstate::UNKNOWN_PARAMETER, message)))
 }
 
-fn adapt_expression(expr: &mut Expr, has_collections: bool, is_of_catalog: bool) {
+fn adapt_expression(expr: &mut Expr, has_collections: bool, is_catalog_query: bool) {
     match expr {
         // PostgreSQL reads `user` as the name of the user. But it is a common field, and every row would be wrong.
         Expr::Function(function)
             if has_collections
                 && function.args == FunctionArguments::None
-                && parts(&function.name) == ["user"] =>
+                && name_parts(&function.name) == ["user"] =>
         {
             *expr = Expr::Identifier(Ident::new("user"));
         }
@@ -197,13 +203,14 @@ fn adapt_expression(expr: &mut Expr, has_collections: bool, is_of_catalog: bool)
             if let BinaryOperator::PGCustomBinaryOperator(name) = op
                 && let [schema, symbol] = &name[..]
                 && schema == "pg_catalog"
-                && let Some(plain) = OPERATORS.iter().find(|plain| plain.to_string() == *symbol)
+                && let Some(operator) =
+                    SCHEMA_QUALIFIED_OPERATORS.iter().find(|plain| plain.to_string() == *symbol)
             {
-                *op = plain.clone();
+                *op = operator.clone();
             }
         }
         Expr::Cast { data_type: json @ (DataType::JSON | DataType::JSONB), .. }
-            if is_of_catalog =>
+            if is_catalog_query =>
         {
             *json = DataType::Text;
         }
@@ -215,7 +222,7 @@ fn adapt_expression(expr: &mut Expr, has_collections: bool, is_of_catalog: bool)
 /// same is then needed for a `NOT` or an `AND` before it.
 fn correct_precedence(expr: &mut Expr) {
     use BinaryOperator::{And, Or};
-    fn last(expr: &mut Expr) -> Option<&mut Expr> {
+    fn last_operand(expr: &mut Expr) -> Option<&mut Expr> {
         match expr {
             Expr::IsDistinctFrom(_, last)
             | Expr::IsNotDistinctFrom(_, last)
@@ -224,15 +231,15 @@ fn correct_precedence(expr: &mut Expr) {
             _ => None,
         }
     }
-    fn first(chain: &mut Expr) -> &mut Expr {
+    fn first_operand(chain: &mut Expr) -> &mut Expr {
         match chain {
-            Expr::BinaryOp { left, op: And | Or, .. } => first(left),
+            Expr::BinaryOp { left, op: And | Or, .. } => first_operand(left),
             other => other,
         }
     }
-    let Some(chain @ Expr::BinaryOp { op: And | Or, .. }) = last(expr) else { return };
-    let mut whole = std::mem::replace(chain, Expr::value(Value::Null));
-    std::mem::swap(chain, first(&mut whole));
-    std::mem::swap(expr, first(&mut whole));
-    *expr = whole;
+    let Some(chain @ Expr::BinaryOp { op: And | Or, .. }) = last_operand(expr) else { return };
+    let mut hoisted_chain = std::mem::replace(chain, Expr::value(Value::Null));
+    std::mem::swap(chain, first_operand(&mut hoisted_chain));
+    std::mem::swap(expr, first_operand(&mut hoisted_chain));
+    *expr = hoisted_chain;
 }

@@ -15,26 +15,26 @@ use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
 use datafusion_pg_catalog::setup_pg_catalog;
 use tokio::runtime::Handle;
 
-use crate::failure::{Failure, Outcome, state};
-use crate::limits::{BATCH_RECORDS_MAX, Limits};
-use crate::query::dialect::Prepared;
-use crate::query::settings::Settings;
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::limits::{BATCH_RECORDS_MAX, StatementLimits};
+use crate::query::dialect::TypedQuery;
+use crate::query::settings::SessionSettings;
 use crate::query::{functions, typed};
-use crate::tables::DATABASE;
+use crate::tables::DATABASE_NAME;
 
 /// What all connections share. It has no data.
-pub struct Engine {
-    base: SessionState,
-    pub(super) limits: Limits,
+pub struct QueryEngine {
+    base_state: SessionState,
+    pub(super) limits: StatementLimits,
     /// The threads for queries.
-    pub(super) queries: Handle,
+    pub(super) query_runtime: Handle,
 }
 
-impl Engine {
-    pub fn new(limits: Limits, queries: Handle) -> Outcome<Arc<Engine>> {
+impl QueryEngine {
+    pub fn new(limits: StatementLimits, query_runtime: Handle) -> SqlResult<Arc<QueryEngine>> {
         // With one partition, a statement uses one thread, and only while a batch is requested.
         let config = SessionConfig::new()
-            .with_default_catalog_and_schema(DATABASE, "public")
+            .with_default_catalog_and_schema(DATABASE_NAME, "public")
             .with_target_partitions(1)
             .with_batch_size(BATCH_RECORDS_MAX)
             .with_sort_spill_reservation_bytes(0)
@@ -46,26 +46,27 @@ impl Engine {
         *builder.table_factories() = None;
         let context = SessionContext::new_with_state(builder.build());
         // Only its functions and types are used. Each statement gets another catalogue.
-        setup_pg_catalog(&context, DATABASE, EmptyContextProvider).map_err(|error| *error)?;
+        setup_pg_catalog(&context, DATABASE_NAME, EmptyContextProvider).map_err(|error| *error)?;
         let mut base = context.state();
         functions::register(&mut base)?;
-        Ok(Arc::new(Engine { base, limits, queries }))
+        Ok(Arc::new(QueryEngine { base_state: base, limits, query_runtime }))
     }
 
     /// The state for one statement, with its own memory.
-    pub(super) fn state(
+    pub(super) fn statement_state(
         &self,
         catalog: Arc<dyn CatalogProviderList>,
-        settings: &Settings,
-    ) -> Outcome<SessionState> {
+        settings: &SessionSettings,
+    ) -> SqlResult<SessionState> {
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(GreedyMemoryPool::new(self.limits.memory_bytes)))
             .with_disk_manager_builder(
                 DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled),
             );
-        let mut config = self.base.config().clone().with_create_default_catalog_and_schema(false);
+        let mut config =
+            self.base_state.config().clone().with_create_default_catalog_and_schema(false);
         config.options_mut().execution.time_zone = Some(settings.time_zone().to_string());
-        let mut state = SessionStateBuilder::new_from_existing(self.base.clone())
+        let mut state = SessionStateBuilder::new_from_existing(self.base_state.clone())
             .with_config(config)
             .with_catalog_list(catalog)
             .with_runtime_env(runtime.build_arc()?)
@@ -77,19 +78,23 @@ impl Engine {
 }
 
 /// Plans a query, and refuses it if it would change something, as `SELECT … INTO` does.
-pub async fn plan(state: &SessionState, query: Prepared) -> Outcome<LogicalPlan> {
-    let plan = match query.is_of_catalog {
+pub async fn plan_query(state: &SessionState, query: TypedQuery) -> SqlResult<LogicalPlan> {
+    let plan = match query.is_catalog_query {
         true => {
             state.statement_to_plan(FusionStatement::Statement(Box::new(query.statement))).await?
         }
-        false => typed::plan(state, query.statement).await?,
+        // All other queries get the operators, functions and casts of PostgreSQL, not those of DataFusion.
+        false => typed::plan_with_pg_types(state, query.statement).await?,
     };
-    let reads = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false);
-    reads.with_allow_statements(false).verify_plan(&plan).map_err(|_| read_only())?;
+    let read_only_options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false);
+    read_only_options
+        .with_allow_statements(false)
+        .verify_plan(&plan)
+        .map_err(|_| read_only_error())?;
     Ok(plan)
 }
 
-pub fn read_only() -> Failure {
+pub fn read_only_error() -> SqlError {
     let message = "SQL can only read BlockDB; use SELECT, or write with another interface";
-    Failure::new(state::READ_ONLY, message)
+    SqlError::new(sqlstate::READ_ONLY, message)
 }

@@ -11,15 +11,15 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, create_udf,
 };
 
-use crate::failure::{Failure, Outcome, state};
-use crate::limits::CREATED_BYTES_MAX;
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::limits::FUNCTION_OUTPUT_BYTES_MAX;
 use crate::query::builtin::quote_ident;
-use crate::query::settings::{SERVER_VERSION, Settings};
+use crate::query::settings::{SERVER_VERSION, SessionSettings};
 
 /// Functions that create an array of any size from a number. `generate_series` and `range` remain as tables.
-const REMOVED: [&str; 4] = ["array_repeat", "array_resize", "generate_series", "range"];
+const REMOVED_FUNCTIONS: [&str; 4] = ["array_repeat", "array_resize", "generate_series", "range"];
 /// `datafusion-pg-catalog` grants every privilege, so tools would offer to write.
-const PRIVILEGES: [&str; 4] = [
+const PRIVILEGE_FUNCTIONS: [&str; 4] = [
     "has_any_column_privilege",
     "has_database_privilege",
     "has_schema_privilege",
@@ -27,7 +27,7 @@ const PRIVILEGES: [&str; 4] = [
 ];
 
 /// The functions that all queries may call although they are not in `builtin`. They describe the server or the session.
-const OF_CATALOG: [&str; 9] = [
+const SESSION_INFO_FUNCTIONS: [&str; 9] = [
     "current_catalog",
     "current_database",
     "current_schema",
@@ -39,68 +39,76 @@ const OF_CATALOG: [&str; 9] = [
     "version",
 ];
 
-pub fn is_of_catalog(name: &str) -> bool {
-    OF_CATALOG.contains(&name) || PRIVILEGES.contains(&name) || name.starts_with("pg_")
+pub fn is_catalog_function(name: &str) -> bool {
+    SESSION_INFO_FUNCTIONS.contains(&name)
+        || PRIVILEGE_FUNCTIONS.contains(&name)
+        || name.starts_with("pg_")
 }
 
 /// Registers the functions that are the same for all statements.
 pub fn register(state: &mut SessionState) -> Result<()> {
-    for name in REMOVED {
+    for name in REMOVED_FUNCTIONS {
         state.deregister_udf(name)?;
     }
     for name in ["lpad", "repeat", "rpad"] {
         let inner = state.udf(name)?;
-        state.register_udf(Arc::new(Bounded(inner).into()))?;
+        state.register_udf(Arc::new(SizeLimitedUdf(inner).into()))?;
     }
-    for name in PRIVILEGES {
+    for name in PRIVILEGE_FUNCTIONS {
         let signature = Signature::variadic_any(Volatility::Stable);
-        state.register_udf(Arc::new(Privilege { name, signature }.into()))?;
+        state.register_udf(Arc::new(HasPrivilegeUdf { name, signature }.into()))?;
     }
     let quote = |args: &[ColumnarValue]| {
         let names = ColumnarValue::values_to_arrays(args)?;
         let quoted = names[0].as_string::<i32>().iter().map(|name| name.map(quote_ident));
         Ok(ColumnarValue::Array(Arc::new(quoted.collect::<StringArray>())))
     };
-    let (text, fixed) = (DataType::Utf8, Volatility::Immutable);
+    let (text, immutable) = (DataType::Utf8, Volatility::Immutable);
     state.register_udf(Arc::new(create_udf(
         "quote_ident",
         vec![text.clone()],
         text,
-        fixed,
+        immutable,
         Arc::new(quote),
     )))?;
-    state.register_udf(constant("version", format!("PostgreSQL {SERVER_VERSION}")))?;
+    state.register_udf(constant_udf("version", format!("PostgreSQL {SERVER_VERSION}")))?;
     Ok(())
 }
 
 /// Registers the functions that return settings of the connection.
-pub fn register_settings(state: &mut SessionState, settings: &Settings) -> Result<()> {
+pub fn register_settings(state: &mut SessionState, settings: &SessionSettings) -> Result<()> {
     for name in ["current_user", "session_user"] {
-        state.register_udf(constant(name, settings.user.clone()))?;
+        state.register_udf(constant_udf(name, settings.user.clone()))?;
     }
     let settings = settings.clone();
-    let read = move |args: &[ColumnarValue]| {
+    let current_setting_impl = move |args: &[ColumnarValue]| {
         let names = ColumnarValue::values_to_arrays(args)?;
         let value = |name| Ok(settings.get(name)?.1);
         let values = names[0].as_string::<i32>().iter().map(|name| name.map(value).transpose());
-        Ok(ColumnarValue::Array(Arc::new(values.collect::<Outcome<StringArray>>()?)))
+        Ok(ColumnarValue::Array(Arc::new(values.collect::<SqlResult<StringArray>>()?)))
     };
     let (text, stable) = (DataType::Utf8, Volatility::Stable);
-    let function = create_udf("current_setting", vec![text.clone()], text, stable, Arc::new(read));
+    let function = create_udf(
+        "current_setting",
+        vec![text.clone()],
+        text,
+        stable,
+        Arc::new(current_setting_impl),
+    );
     state.register_udf(Arc::new(function))?;
     Ok(())
 }
 
-fn constant(name: &str, text: String) -> Arc<ScalarUDF> {
+fn constant_udf(name: &str, text: String) -> Arc<ScalarUDF> {
     let value = move |_: &[ColumnarValue]| Ok(ColumnarValue::Scalar(ScalarValue::from(&*text)));
     Arc::new(create_udf(name, Vec::new(), DataType::Utf8, Volatility::Stable, Arc::new(value)))
 }
 
 /// A function whose second argument is a length or a number of copies.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Bounded(Arc<ScalarUDF>);
+struct SizeLimitedUdf(Arc<ScalarUDF>);
 
-impl ScalarUDFImpl for Bounded {
+impl ScalarUDFImpl for SizeLimitedUdf {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -119,13 +127,16 @@ impl ScalarUDFImpl for Bounded {
             (cast(&arrays[0], &DataType::Utf8)?, cast(&arrays[1], &DataType::Int64)?);
         let rows = texts.as_string::<i32>().iter().zip(counts.as_primitive::<Int64Type>());
         let bytes = rows.map(|(text, count)| {
-            let each = if self.name() == "repeat" { text.map_or(0, str::len) } else { 1 };
-            each.saturating_mul(count.and_then(|it| usize::try_from(it).ok()).unwrap_or(0))
+            let bytes_per_copy = if self.name() == "repeat" { text.map_or(0, str::len) } else { 1 };
+            bytes_per_copy
+                .saturating_mul(count.and_then(|it| usize::try_from(it).ok()).unwrap_or(0))
         });
-        if bytes.fold(0, usize::saturating_add) > CREATED_BYTES_MAX {
-            let message =
-                format!("{} would create more than {CREATED_BYTES_MAX} bytes at once", self.name());
-            return Err(Failure::new(state::OUT_OF_MEMORY, message).into());
+        if bytes.fold(0, usize::saturating_add) > FUNCTION_OUTPUT_BYTES_MAX {
+            let message = format!(
+                "{} would create more than {FUNCTION_OUTPUT_BYTES_MAX} bytes at once",
+                self.name()
+            );
+            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message).into());
         }
         self.0.invoke_with_args(args)
     }
@@ -133,12 +144,12 @@ impl ScalarUDFImpl for Bounded {
 
 /// A function whose last argument is a list of privileges. It returns whether one of them only reads.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Privilege {
+struct HasPrivilegeUdf {
     name: &'static str,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Privilege {
+impl ScalarUDFImpl for HasPrivilegeUdf {
     fn name(&self) -> &str {
         self.name
     }
@@ -153,12 +164,13 @@ impl ScalarUDFImpl for Privilege {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let last = args.args.last().expect("the signature requires an argument");
-        let lists = cast(&last.to_array(args.number_rows)?, &DataType::Utf8)?;
-        let reads = |list: &str| {
+        let privilege_lists = cast(&last.to_array(args.number_rows)?, &DataType::Utf8)?;
+        let has_read_privilege = |list: &str| {
             let list = list.to_lowercase();
             list.split(',').any(|word| matches!(word.trim(), "select" | "usage" | "connect"))
         };
-        let answers = lists.as_string::<i32>().iter().map(|list| list.map(reads));
-        Ok(ColumnarValue::Array(Arc::new(answers.collect::<BooleanArray>())))
+        let results =
+            privilege_lists.as_string::<i32>().iter().map(|list| list.map(has_read_privilege));
+        Ok(ColumnarValue::Array(Arc::new(results.collect::<BooleanArray>())))
     }
 }

@@ -19,78 +19,80 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
 
-use crate::failure::{Failure, state};
+use crate::failure::{SqlError, sqlstate};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The plan in which sources and joins fail at their next batch after `stop` is cancelled.
-pub fn interruptible(plan: Plan, stop: &CancellationToken) -> Result<Plan> {
-    let checked = plan.transform_up(|node| {
+/// The plan in which sources and joins fail at their next batch after `cancel_token` is cancelled.
+pub fn make_interruptible(plan: Plan, cancel_token: &CancellationToken) -> Result<Plan> {
+    let transformed = plan.transform_up(|node| {
         if node.children().len() == 1 {
             return Ok(Transformed::no(node));
         }
-        let input = with_checked_filter(node, stop)?;
-        Ok(Transformed::yes(Arc::new(Interrupt { input, stop: stop.clone() }) as Plan))
+        let input = with_cancellable_filter(node, cancel_token)?;
+        Ok(Transformed::yes(
+            Arc::new(InterruptExec { input, cancel_token: cancel_token.clone() }) as Plan
+        ))
     });
-    Ok(checked?.data)
+    Ok(transformed?.data)
 }
 
-fn check(stop: &CancellationToken) -> Result<()> {
-    match stop.is_cancelled() {
-        true => Err(Failure::new(state::CANCELED, "the statement has ended").into()),
+fn check_not_cancelled(cancel_token: &CancellationToken) -> Result<()> {
+    match cancel_token.is_cancelled() {
+        true => Err(SqlError::new(sqlstate::CANCELED, "the statement has ended").into()),
         false => Ok(()),
     }
 }
 
 /// A join whose filter refuses all pairs returns no batch. So the filter checks too.
-fn with_checked_filter(node: Plan, stop: &CancellationToken) -> Result<Plan> {
-    let checked = |filter: &JoinFilter| {
-        let stop = stop.clone();
-        let pass = move |args: &[ColumnarValue]| {
-            check(&stop)?;
+fn with_cancellable_filter(node: Plan, cancel_token: &CancellationToken) -> Result<Plan> {
+    let add_cancel_check = |filter: &JoinFilter| {
+        let cancel_token = cancel_token.clone();
+        let pass_through = move |args: &[ColumnarValue]| {
+            check_not_cancelled(&cancel_token)?;
             Ok(args.first().cloned().unwrap_or(ColumnarValue::Scalar(ScalarValue::Boolean(None))))
         };
-        let (name, flag) = ("interruptible", DataType::Boolean);
+        let (name, boolean_type) = ("interruptible", DataType::Boolean);
         let function = create_udf(
             name,
-            vec![flag.clone()],
-            flag.clone(),
+            vec![boolean_type.clone()],
+            boolean_type.clone(),
             Volatility::Volatile,
-            Arc::new(pass),
+            Arc::new(pass_through),
         );
         let call = ScalarFunctionExpr::new(
             name,
             Arc::new(function),
             vec![filter.expression().clone()],
-            Arc::new(Field::new(name, flag, true)),
+            Arc::new(Field::new(name, boolean_type, true)),
             Arc::default(),
         );
         JoinFilter::new(Arc::new(call), filter.column_indices().to_vec(), filter.schema().clone())
     };
     if let Some(join) = node.downcast_ref::<NestedLoopJoinExec>() {
         let builder = NestedLoopJoinExecBuilder::from(join);
-        return Ok(Arc::new(builder.with_filter(join.filter().map(checked)).build()?));
+        return Ok(Arc::new(builder.with_filter(join.filter().map(add_cancel_check)).build()?));
     }
     match node.downcast_ref::<HashJoinExec>() {
-        Some(join) => join.builder().with_filter(join.filter().map(checked)).build_exec(),
+        Some(join) => join.builder().with_filter(join.filter().map(add_cancel_check)).build_exec(),
         None => Ok(node),
     }
 }
 
-/// Passes the batches of its input on until `stop` is cancelled.
+/// Passes the batches of its input on until `cancel_token` is cancelled.
 #[derive(Debug)]
-struct Interrupt {
+struct InterruptExec {
     input: Plan,
-    stop: CancellationToken,
+    cancel_token: CancellationToken,
 }
 
-impl DisplayAs for Interrupt {
+impl DisplayAs for InterruptExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl ExecutionPlan for Interrupt {
+impl ExecutionPlan for InterruptExec {
     fn name(&self) -> &str {
         "InterruptExec"
     }
@@ -112,7 +114,7 @@ impl ExecutionPlan for Interrupt {
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Plan>) -> Result<Plan> {
         let input = children.pop().unwrap_or_else(|| self.input.clone());
-        Ok(Arc::new(Interrupt { input, stop: self.stop.clone() }))
+        Ok(Arc::new(InterruptExec { input, cancel_token: self.cancel_token.clone() }))
     }
 
     fn execute(
@@ -120,9 +122,9 @@ impl ExecutionPlan for Interrupt {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        let stop = self.stop.clone();
+        let cancel_token = self.cancel_token.clone();
         let batches = self.input.execute(partition, context)?;
-        let batches = batches.map(move |batch| check(&stop).and(batch));
+        let batches = batches.map(move |batch| check_not_cancelled(&cancel_token).and(batch));
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
     }
 }

@@ -11,28 +11,28 @@
 //!
 //! Only queries reach DataFusion. It has no file formats, no table factories and no temporary files.
 
+pub mod array_literal;
 mod builtin;
+mod column_names;
 mod copy;
 mod dialect;
+mod empty_pruning;
 mod engine;
 mod functions;
 mod interrupt;
-pub mod list;
-mod names;
 mod parse;
 mod request;
+mod request_control;
 mod rows;
 mod session;
 mod settings;
-mod system;
-mod tools;
+mod system_functions;
+mod tool_queries;
 mod typed;
-mod vacant;
-mod watch;
 
 pub use copy::{CopyFormat, CopyOptions};
-pub use engine::Engine;
-pub use parse::Command;
-pub use rows::Rows;
-pub use session::{Answer, Parameter, Session, Status};
-pub use watch::Watch;
+pub use engine::QueryEngine;
+pub use parse::SqlCommand;
+pub use request_control::RequestControl;
+pub use rows::RowStream;
+pub use session::{BoundParameter, Session, StatementResult, TransactionState};

@@ -12,29 +12,29 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use crate::failure::{Failure, Outcome, state};
-use crate::limits::WORDS_MAX;
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::limits::STATEMENT_TOKENS_MAX;
 use crate::query::copy::{self, CopyOptions};
-use crate::query::dialect::normalized;
-use crate::query::engine::read_only;
-use crate::query::request::Request;
+use crate::query::dialect::normalize_ident;
+use crate::query::engine::read_only_error;
+use crate::query::request::QueryRequest;
 
 /// A statement that is allowed.
 #[derive(Clone, Debug)]
-pub enum Command {
-    Query(Arc<Request>),
-    Copy(Arc<Request>, CopyOptions),
+pub enum SqlCommand {
+    Query(Arc<QueryRequest>),
+    Copy(Arc<QueryRequest>, CopyOptions),
     /// Opens a cursor. One that is held outlasts its transaction.
     Declare {
         name: String,
-        request: Arc<Request>,
-        is_held: bool,
+        request: Arc<QueryRequest>,
+        is_with_hold: bool,
     },
-    /// Reads up to `rows` rows of a cursor. `MOVE` skips them.
+    /// Reads up to `row_count` rows of a cursor. `MOVE` skips them.
     Fetch {
         name: String,
-        rows: usize,
-        is_skipped: bool,
+        row_count: usize,
+        is_move: bool,
     },
     /// Closes one cursor, or all.
     Close(Option<String>),
@@ -59,13 +59,13 @@ pub enum Command {
     DiscardAll,
 }
 
-impl Command {
+impl SqlCommand {
     /// The query that the statement runs.
-    pub fn request(&self) -> Option<&Arc<Request>> {
+    pub fn query_request(&self) -> Option<&Arc<QueryRequest>> {
         match self {
-            Command::Query(request)
-            | Command::Copy(request, _)
-            | Command::Declare { request, .. } => Some(request),
+            SqlCommand::Query(request)
+            | SqlCommand::Copy(request, _)
+            | SqlCommand::Declare { request, .. } => Some(request),
             _ => None,
         }
     }
@@ -73,26 +73,30 @@ impl Command {
 
 /// Splits the signs off an operator, as in `n>-2` and `tags->>-1`. sqlparser reads each as one unknown operator. The rule is
 /// in the PostgreSQL manual, section 4.1.3.
-fn without_signs(whole: TokenWithSpan) -> Vec<TokenWithSpan> {
-    let Token::CustomBinaryOperator(symbol) = &whole.token else { return vec![whole] };
+fn split_trailing_signs(original: TokenWithSpan) -> Vec<TokenWithSpan> {
+    let Token::CustomBinaryOperator(symbol) = &original.token else { return vec![original] };
     // Two minus signs begin a comment.
     if symbol.contains("--") || !symbol.chars().all(|it| "+-*/<>=".contains(it)) {
-        return vec![whole];
+        return vec![original];
     }
     let (operator, signs) = symbol.split_at(symbol.trim_end_matches(['+', '-']).len());
     let Ok(operator) = Tokenizer::new(&PostgreSqlDialect {}, operator).tokenize() else {
-        return vec![whole];
+        return vec![original];
     };
     let signs = signs.chars().map(|sign| if sign == '-' { Token::Minus } else { Token::Plus });
-    operator.into_iter().chain(signs).map(|token| TokenWithSpan::new(token, whole.span)).collect()
+    operator
+        .into_iter()
+        .chain(signs)
+        .map(|token| TokenWithSpan::new(token, original.span))
+        .collect()
 }
 
 /// Parses all statements of `text`.
-pub fn parse(text: &str) -> Outcome<Vec<Command>> {
+pub fn parse(text: &str) -> SqlResult<Vec<SqlCommand>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
-    let tokens = tokens.map_err(|error| Failure::new(state::SYNTAX, error.to_string()))?;
-    let tokens: Vec<_> = tokens.into_iter().flat_map(without_signs).collect();
-    let is_word = |token: &Token| {
+    let tokens = tokens.map_err(|error| SqlError::new(sqlstate::SYNTAX, error.to_string()))?;
+    let tokens: Vec<_> = tokens.into_iter().flat_map(split_trailing_signs).collect();
+    let counts_toward_limit = |token: &Token| {
         !matches!(
             token,
             Token::Whitespace(_)
@@ -102,42 +106,43 @@ pub fn parse(text: &str) -> Outcome<Vec<Command>> {
                 | Token::Placeholder(_)
         )
     };
-    let words = tokens.iter().filter(|token| is_word(&token.token)).count();
-    if words > WORDS_MAX {
-        let message =
-            format!("the statement has {words} words and operators, and the limit is {WORDS_MAX}");
-        return Err(Failure::new(state::TOO_COMPLEX, message));
+    let token_count = tokens.iter().filter(|token| counts_toward_limit(&token.token)).count();
+    if token_count > STATEMENT_TOKENS_MAX {
+        let message = format!(
+            "the statement has {token_count} words and operators, and the limit is {STATEMENT_TOKENS_MAX}"
+        );
+        return Err(SqlError::new(sqlstate::TOO_COMPLEX, message));
     }
     let parts = tokens.split(|token| token.token == Token::SemiColon);
     let parts =
         parts.filter(|part| part.iter().any(|it| !matches!(it.token, Token::Whitespace(_))));
-    let whole = (parts.count() == 1).then_some(text);
+    let single_statement_text = (parts.count() == 1).then_some(text);
     let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
     let mut commands = Vec::new();
     loop {
         while parser.consume_token(&Token::SemiColon) {}
-        let first = match parser.next_token().token {
+        let first_keyword = match parser.next_token().token {
             Token::EOF => return Ok(commands),
             token => token.to_string().to_ascii_uppercase(),
         };
-        commands.push(match first.as_str() {
-            "FETCH" | "MOVE" => fetch(&mut parser, first == "MOVE")?,
+        commands.push(match first_keyword.as_str() {
+            "FETCH" | "MOVE" => parse_fetch(&mut parser, first_keyword == "MOVE")?,
             "COPY" => {
                 let (query, options) = copy::parse(&mut parser)?;
-                Command::Copy(request(query, None)?, options)
+                SqlCommand::Copy(read_only_request(query, None)?, options)
             }
             _ => {
                 parser.prev_token();
                 let statement = parser.parse_statement()?;
                 expect_end(&parser)?;
-                command(statement, whole)?
+                command_from_statement(statement, single_statement_text)?
             }
         });
         expect_end(&parser)?;
     }
 }
 
-fn expect_end(parser: &Parser) -> Outcome<()> {
+fn expect_end(parser: &Parser) -> SqlResult<()> {
     match parser.peek_token().token {
         Token::SemiColon | Token::EOF => Ok(()),
         _ => Ok(parser.expected("end of statement", parser.peek_token())?),
@@ -145,25 +150,25 @@ fn expect_end(parser: &Parser) -> Outcome<()> {
 }
 
 /// `text` is that of the statement, if it is known.
-fn command(statement: Statement, text: Option<&str>) -> Outcome<Command> {
+fn command_from_statement(statement: Statement, text: Option<&str>) -> SqlResult<SqlCommand> {
     Ok(match statement {
         Statement::Query(_) | Statement::Explain { .. } => {
-            Command::Query(request(statement, text)?)
+            SqlCommand::Query(read_only_request(statement, text)?)
         }
-        Statement::Declare { mut stmts } if stmts.len() == 1 => declare(stmts.remove(0))?,
-        Statement::Close { cursor: CloseCursor::All } => Command::Close(None),
+        Statement::Declare { mut stmts } if stmts.len() == 1 => declare_command(stmts.remove(0))?,
+        Statement::Close { cursor: CloseCursor::All } => SqlCommand::Close(None),
         Statement::Close { cursor: CloseCursor::Specific { name } } => {
-            Command::Close(Some(normalized(&name)))
+            SqlCommand::Close(Some(normalize_ident(&name)))
         }
-        Statement::UNLISTEN { .. } => Command::Unlisten,
+        Statement::UNLISTEN { .. } => SqlCommand::Unlisten,
         Statement::Set(set) => set_command(set)?,
         Statement::Reset(reset) => match reset.reset {
-            Reset::ALL => Command::ResetAll,
-            Reset::ConfigurationParameter(name) => set(&name.to_string(), None, false),
+            Reset::ALL => SqlCommand::ResetAll,
+            Reset::ConfigurationParameter(name) => setting_command(&name.to_string(), None, false),
         },
         Statement::ShowVariable { variable } => {
             let words: Vec<_> = variable.iter().map(|word| word.value.to_lowercase()).collect();
-            Command::Show(match words.join(" ").as_str() {
+            SqlCommand::Show(match words.join(" ").as_str() {
                 "time zone" => "timezone".to_owned(),
                 "transaction isolation level" => "transaction_isolation".to_owned(),
                 name => name.to_owned(),
@@ -171,42 +176,49 @@ fn command(statement: Statement, text: Option<&str>) -> Outcome<Command> {
         }
         Statement::StartTransaction { modes, statements, .. } if statements.is_empty() => {
             check_isolation(&modes)?;
-            Command::Begin
+            SqlCommand::Begin
         }
-        Statement::Commit { chain: false, .. } => Command::Commit,
-        Statement::Rollback { chain: false, savepoint: None } => Command::Rollback,
-        Statement::Rollback { savepoint: Some(name), .. } => Command::RollbackTo(normalized(&name)),
-        Statement::Savepoint { name } => Command::Savepoint(normalized(&name)),
-        Statement::ReleaseSavepoint { name } => Command::Release(normalized(&name)),
+        Statement::Commit { chain: false, .. } => SqlCommand::Commit,
+        Statement::Rollback { chain: false, savepoint: None } => SqlCommand::Rollback,
+        Statement::Rollback { savepoint: Some(name), .. } => {
+            SqlCommand::RollbackTo(normalize_ident(&name))
+        }
+        Statement::Savepoint { name } => SqlCommand::Savepoint(normalize_ident(&name)),
+        Statement::ReleaseSavepoint { name } => SqlCommand::Release(normalize_ident(&name)),
         Statement::Deallocate { name, .. } => {
-            Command::Deallocate(Some(normalized(&name)).filter(|name| name != "all"))
+            SqlCommand::Deallocate(Some(normalize_ident(&name)).filter(|name| name != "all"))
         }
-        Statement::Discard { object_type: DiscardObject::ALL } => Command::DiscardAll,
-        other => return Err(refused(&other)),
+        Statement::Discard { object_type: DiscardObject::ALL } => SqlCommand::DiscardAll,
+        other => return Err(unsupported_statement_error(&other)),
     })
 }
 
-fn request(statement: Statement, text: Option<&str>) -> Outcome<Arc<Request>> {
-    if statement.visit(&mut OnlyReads).is_break() {
-        return Err(read_only());
+fn read_only_request(statement: Statement, text: Option<&str>) -> SqlResult<Arc<QueryRequest>> {
+    if statement.visit(&mut ReadOnlyChecker).is_break() {
+        return Err(read_only_error());
     }
-    Ok(Arc::new(Request::new(statement, text)?))
+    Ok(Arc::new(QueryRequest::new(statement, text)?))
 }
 
-fn declare(cursor: Declare) -> Outcome<Command> {
-    let is_plain = cursor.binary != Some(true) && cursor.scroll != Some(true);
-    let (Some(query), [name], true) = (cursor.for_query, &cursor.names[..], is_plain) else {
+fn declare_command(cursor: Declare) -> SqlResult<SqlCommand> {
+    let is_supported = cursor.binary != Some(true) && cursor.scroll != Some(true);
+    let (Some(query), [name], true) = (cursor.for_query, &cursor.names[..], is_supported) else {
         let message = "cursors with BINARY or SCROLL are not supported; leave the word out";
-        return Err(Failure::new(state::NOT_SUPPORTED, message));
+        return Err(SqlError::new(sqlstate::NOT_SUPPORTED, message));
     };
-    let request = request(Statement::Query(query), None)?;
-    Ok(Command::Declare { name: normalized(name), request, is_held: cursor.hold == Some(true) })
+    let request = read_only_request(Statement::Query(query), None)?;
+    Ok(SqlCommand::Declare {
+        name: normalize_ident(name),
+        request,
+        is_with_hold: cursor.hold == Some(true),
+    })
 }
 
 /// Parses what follows `FETCH` or `MOVE`. sqlparser does not know `MOVE`, and requires words that are optional.
-fn fetch(parser: &mut Parser, is_skipped: bool) -> Outcome<Command> {
+fn parse_fetch(parser: &mut Parser, is_move: bool) -> SqlResult<SqlCommand> {
     use Keyword::{ABSOLUTE, ALL, BACKWARD, FIRST, FORWARD, FROM, IN, LAST, NEXT, PRIOR, RELATIVE};
-    let jump = parser.parse_one_of_keywords(&[ABSOLUTE, BACKWARD, FIRST, LAST, PRIOR, RELATIVE]);
+    let scroll_keyword =
+        parser.parse_one_of_keywords(&[ABSOLUTE, BACKWARD, FIRST, LAST, PRIOR, RELATIVE]);
     let _ = parser.parse_one_of_keywords(&[FORWARD, NEXT]);
     let rows = match parser.peek_token().token {
         _ if parser.parse_keyword(ALL) => usize::MAX,
@@ -215,34 +227,38 @@ fn fetch(parser: &mut Parser, is_skipped: bool) -> Outcome<Command> {
         _ => 1,
     };
     // A count of 0 reads the current row again.
-    if jump.is_some() || (rows == 0 && !is_skipped) {
+    if scroll_keyword.is_some() || (rows == 0 && !is_move) {
         let message = "a cursor only moves forward; use FETCH NEXT, FETCH 100 or FETCH ALL";
-        return Err(Failure::new(state::NOT_SUPPORTED, message));
+        return Err(SqlError::new(sqlstate::NOT_SUPPORTED, message));
     }
     let _ = parser.parse_one_of_keywords(&[FROM, IN]);
-    Ok(Command::Fetch { name: normalized(&parser.parse_identifier()?), rows, is_skipped })
+    Ok(SqlCommand::Fetch {
+        name: normalize_ident(&parser.parse_identifier()?),
+        row_count: rows,
+        is_move,
+    })
 }
 
-fn refused(statement: &Statement) -> Failure {
-    const WRITES: [&str; 11] = [
+fn unsupported_statement_error(statement: &Statement) -> SqlError {
+    const WRITE_VERBS: [&str; 11] = [
         "ALTER", "COMMENT", "CREATE", "DELETE", "DROP", "GRANT", "INSERT", "MERGE", "REVOKE",
         "TRUNCATE", "UPDATE",
     ];
     let text = statement.to_string();
     let words: Vec<&str> = text.split_whitespace().take(2).collect();
     match words.first() {
-        Some(verb) if WRITES.contains(verb) => read_only(),
+        Some(verb) if WRITE_VERBS.contains(verb) => read_only_error(),
         _ => {
             let message = format!("{} is not supported; use SELECT", words.join(" "));
-            Failure::new(state::NOT_SUPPORTED, message)
+            SqlError::new(sqlstate::NOT_SUPPORTED, message)
         }
     }
 }
 
 /// Breaks at a statement that is not a query, also within `EXPLAIN` or `WITH`.
-struct OnlyReads;
+struct ReadOnlyChecker;
 
-impl Visitor for OnlyReads {
+impl Visitor for ReadOnlyChecker {
     type Break = ();
 
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<()> {
@@ -261,12 +277,12 @@ impl Visitor for OnlyReads {
     }
 }
 
-fn set(name: &str, value: Option<String>, is_local: bool) -> Command {
-    Command::Set { name: name.trim_matches('"').to_lowercase(), value, is_local }
+fn setting_command(name: &str, value: Option<String>, is_local: bool) -> SqlCommand {
+    SqlCommand::Set { name: name.trim_matches('"').to_lowercase(), value, is_local }
 }
 
-fn set_command(statement: Set) -> Outcome<Command> {
-    let text = |values: &[Expr]| {
+fn set_command(statement: Set) -> SqlResult<SqlCommand> {
+    let setting_value = |values: &[Expr]| {
         let word = |value: &Expr| match value {
             Expr::Identifier(name) => name.value.clone(),
             Expr::Value(literal) => {
@@ -279,25 +295,29 @@ fn set_command(statement: Set) -> Outcome<Command> {
         Some(text).filter(|text| !(is_word && text.eq_ignore_ascii_case("default")))
     };
     Ok(match statement {
-        Set::SingleAssignment { scope, variable, values, .. } => {
-            set(&variable.to_string(), text(&values), scope == Some(ContextModifier::Local))
+        Set::SingleAssignment { scope, variable, values, .. } => setting_command(
+            &variable.to_string(),
+            setting_value(&values),
+            scope == Some(ContextModifier::Local),
+        ),
+        Set::SetTimeZone { local, value } => {
+            setting_command("timezone", setting_value(&[value]), local)
         }
-        Set::SetTimeZone { local, value } => set("timezone", text(&[value]), local),
         Set::SetNames { charset_name, .. } => {
-            set("client_encoding", Some(charset_name.value), false)
+            setting_command("client_encoding", Some(charset_name.value), false)
         }
         // There are no roles, so a tool can only ask for none.
-        Set::SetRole { role_name: None, .. } => set("role", None, false),
+        Set::SetRole { role_name: None, .. } => setting_command("role", None, false),
         Set::SetTransaction { modes, snapshot: None, .. } => {
             check_isolation(&modes)?;
-            set("transaction_isolation", None, false)
+            setting_command("transaction_isolation", None, false)
         }
-        other => return Err(refused(&Statement::Set(other))),
+        other => return Err(unsupported_statement_error(&Statement::Set(other))),
     })
 }
 
 /// Each statement sees the newest state. So only the levels that allow this are accepted.
-fn check_isolation(modes: &[TransactionMode]) -> Outcome<()> {
+fn check_isolation(modes: &[TransactionMode]) -> SqlResult<()> {
     use TransactionIsolationLevel::{ReadCommitted, ReadUncommitted};
     for mode in modes {
         if let TransactionMode::IsolationLevel(level) = mode
@@ -305,7 +325,7 @@ fn check_isolation(modes: &[TransactionMode]) -> Outcome<()> {
         {
             let message =
                 format!("the isolation level {level} is not supported; use READ COMMITTED");
-            return Err(Failure::new(state::NOT_SUPPORTED, message));
+            return Err(SqlError::new(sqlstate::NOT_SUPPORTED, message));
         }
     }
     Ok(())

@@ -9,46 +9,51 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::StreamExt;
 use tokio_util::sync::DropGuard;
 
-use crate::failure::Outcome;
-use crate::query::names::shown_name;
-use crate::query::watch::Watch;
+use crate::failure::SqlResult;
+use crate::query::column_names::display_name;
+use crate::query::request_control::RequestControl;
 
 /// The rows of a query. They end after an error.
-pub struct Rows {
+pub struct RowStream {
     schema: SchemaRef,
     stream: Option<SendableRecordBatchStream>,
     /// Interrupts the plan when it is dropped.
-    stop: Option<DropGuard>,
+    cancel_guard: Option<DropGuard>,
 }
 
 /// The schema with the names that the client sees.
-pub fn shown(schema: &Schema) -> SchemaRef {
+pub fn client_schema(schema: &Schema) -> SchemaRef {
     let fields = schema.fields().iter();
-    let fields = fields.map(|field| field.as_ref().clone().with_name(shown_name(field.name())));
+    let fields = fields.map(|field| field.as_ref().clone().with_name(display_name(field.name())));
     Arc::new(Schema::new(fields.map(|field| field.with_nullable(true)).collect::<Vec<_>>()))
 }
 
-impl Rows {
-    pub(super) fn new(stream: SendableRecordBatchStream, stop: Option<DropGuard>) -> Rows {
-        Rows { schema: shown(&stream.schema()), stream: Some(stream), stop }
+impl RowStream {
+    pub(super) fn new(
+        stream: SendableRecordBatchStream,
+        cancel_guard: Option<DropGuard>,
+    ) -> RowStream {
+        RowStream { schema: client_schema(&stream.schema()), stream: Some(stream), cancel_guard }
     }
 
-    pub(super) fn of_batch(batch: RecordBatch) -> Rows {
+    pub(super) fn from_batch(batch: RecordBatch) -> RowStream {
         let schema = batch.schema();
         let stream = RecordBatchStreamAdapter::new(schema, futures::stream::iter([Ok(batch)]));
-        Rows::new(Box::pin(stream), None)
+        RowStream::new(Box::pin(stream), None)
     }
 
     pub fn schema(&self) -> SchemaRef {
         self.schema.clone()
     }
 
-    pub async fn next(&mut self, watch: &Watch) -> Outcome<Option<RecordBatch>> {
+    pub async fn next_batch(&mut self, control: &RequestControl) -> SqlResult<Option<RecordBatch>> {
         let Some(mut stream) = self.stream.take() else { return Ok(None) };
-        let stop = self.stop.take();
+        let cancel_guard = self.cancel_guard.take();
         let next = async move { Ok(stream.next().await.transpose()?.map(|batch| (batch, stream))) };
-        let Some((batch, stream)) = watch.run(next).await? else { return Ok(None) };
-        (self.stream, self.stop) = (Some(stream), stop);
+        let Some((batch, stream)) = control.run_on_query_runtime(next).await? else {
+            return Ok(None);
+        };
+        (self.stream, self.cancel_guard) = (Some(stream), cancel_guard);
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         let options = options.with_match_field_names(false);
         let columns = batch.columns().to_vec();

@@ -13,22 +13,22 @@ use datafusion::arrow::array::{
 use minicbor::Decoder;
 use minicbor::data::Type;
 
-use crate::failure::{Failure, Outcome, state};
-use crate::tables::columns::{Column, Kind, Origin, exact_float};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::tables::columns::{ColumnSource, ColumnType, TableColumn, exact_float};
 
 /// Null in CBOR (RFC 8949, section 3.3).
-const NULL: &[u8] = &[0xf6];
+const CBOR_NULL: &[u8] = &[0xf6];
 
 /// The arrays of a batch while records are added.
-pub struct Batch {
-    columns: Vec<(Column, Builder)>,
+pub struct BatchBuilder {
+    columns: Vec<(TableColumn, ColumnBuilder)>,
     /// The positions of the columns of fields.
-    places: HashMap<String, usize>,
+    field_indexes: HashMap<String, usize>,
     /// For each column of a field, whether the current record has it.
-    found: Vec<bool>,
+    is_field_present: Vec<bool>,
 }
 
-enum Builder {
+enum ColumnBuilder {
     Boolean(BooleanBuilder),
     Integer(Int64Builder),
     Float(Float64Builder),
@@ -39,50 +39,58 @@ enum Builder {
     Mixed(StringBuilder),
 }
 
-impl Batch {
-    pub fn new(columns: &[Column], time_zone: &Arc<str>) -> Batch {
-        let fields = columns.iter().enumerate().filter(|(_, it)| it.origin == Origin::Field);
-        let builder = |column: &Column| (column.clone(), Builder::new(column.kind, time_zone));
-        Batch {
+impl BatchBuilder {
+    pub fn new(columns: &[TableColumn], time_zone: &Arc<str>) -> BatchBuilder {
+        let fields = columns.iter().enumerate().filter(|(_, it)| it.source == ColumnSource::Field);
+        let builder = |column: &TableColumn| {
+            (column.clone(), ColumnBuilder::new(column.column_type, time_zone))
+        };
+        BatchBuilder {
             columns: columns.iter().map(builder).collect(),
-            places: fields.map(|(place, column)| (column.name.clone(), place)).collect(),
-            found: vec![false; columns.len()],
+            field_indexes: fields.map(|(index, column)| (column.name.clone(), index)).collect(),
+            is_field_present: vec![false; columns.len()],
         }
     }
 
     /// Adds a row. After an error, the batch must not be used.
-    pub fn push(&mut self, record: &Record) -> Outcome<()> {
-        if !self.places.is_empty() {
+    pub fn push(&mut self, record: &Record) -> SqlResult<()> {
+        if !self.field_indexes.is_empty() {
             self.push_fields(record)?;
         }
-        for ((column, builder), found) in self.columns.iter_mut().zip(&mut self.found) {
-            match (column.origin, builder) {
-                (Origin::Key, Builder::Text(texts)) => texts.append_value(&record.key),
-                (Origin::Actor, Builder::Text(texts)) => texts.append_option(record.actor.as_ref()),
-                (Origin::Transaction, Builder::Text(texts)) => {
+        for ((column, builder), is_present) in
+            self.columns.iter_mut().zip(&mut self.is_field_present)
+        {
+            match (column.source, builder) {
+                (ColumnSource::Key, ColumnBuilder::Text(texts)) => texts.append_value(&record.key),
+                (ColumnSource::Actor, ColumnBuilder::Text(texts)) => {
+                    texts.append_option(record.actor.as_ref())
+                }
+                (ColumnSource::Transaction, ColumnBuilder::Text(texts)) => {
                     texts.append_option(record.transaction.as_ref());
                 }
-                (Origin::Seq, Builder::Integer(numbers)) => {
+                (ColumnSource::Seq, ColumnBuilder::Integer(numbers)) => {
                     numbers.append_value(record.seq.cast_signed());
                 }
-                (Origin::Revision, Builder::Integer(numbers)) => {
+                (ColumnSource::Revision, ColumnBuilder::Integer(numbers)) => {
                     numbers.append_value(record.revision.cast_signed());
                 }
-                (Origin::Time, Builder::Timestamp(times)) => {
+                (ColumnSource::Time, ColumnBuilder::Timestamp(times)) => {
                     times.append_value(record.timestamp.micros());
                 }
-                (Origin::EventTime, Builder::Timestamp(times)) => {
+                (ColumnSource::EventTime, ColumnBuilder::Timestamp(times)) => {
                     times.append_option(event_micros(record, column)?);
                 }
-                (Origin::Document, builder) => drop(builder.push(record.document.as_bytes())?),
-                (_, _) if std::mem::take(found) => {}
-                (_, builder) => drop(builder.push(NULL)?),
+                (ColumnSource::Document, builder) => {
+                    drop(builder.push(record.document.as_bytes())?)
+                }
+                (_, _) if std::mem::take(is_present) => {}
+                (_, builder) => drop(builder.push(CBOR_NULL)?),
             }
         }
         Ok(())
     }
 
-    fn push_fields(&mut self, record: &Record) -> Outcome<()> {
+    fn push_fields(&mut self, record: &Record) -> SqlResult<()> {
         let document = record.document.as_bytes();
         let mut decoder = Decoder::new(document);
         // Documents have no indefinite lengths.
@@ -90,12 +98,12 @@ impl Batch {
             let name = decoder.str()?;
             let start = decoder.position();
             decoder.skip()?;
-            let Some(&place) = self.places.get(name) else { continue };
-            let (column, builder) = &mut self.columns[place];
+            let Some(&index) = self.field_indexes.get(name) else { continue };
+            let (column, builder) = &mut self.columns[index];
             if !builder.push(&document[start..decoder.position()])? {
-                return Err(misfit(record, column)?);
+                return Err(type_mismatch_error(record, column)?);
             }
-            self.found[place] = true;
+            self.is_field_present[index] = true;
         }
         Ok(())
     }
@@ -106,103 +114,110 @@ impl Batch {
     }
 }
 
-impl Builder {
-    fn new(kind: Kind, time_zone: &Arc<str>) -> Builder {
+impl ColumnBuilder {
+    fn new(kind: ColumnType, time_zone: &Arc<str>) -> ColumnBuilder {
         match kind {
-            Kind::Boolean => Builder::Boolean(BooleanBuilder::new()),
-            Kind::Integer { .. } => Builder::Integer(Int64Builder::new()),
-            Kind::Float => Builder::Float(Float64Builder::new()),
-            Kind::Null | Kind::Text => Builder::Text(StringBuilder::new()),
-            Kind::Binary => Builder::Binary(BinaryBuilder::new()),
-            Kind::Timestamp => Builder::Timestamp(
+            ColumnType::Boolean => ColumnBuilder::Boolean(BooleanBuilder::new()),
+            ColumnType::Integer { .. } => ColumnBuilder::Integer(Int64Builder::new()),
+            ColumnType::Float => ColumnBuilder::Float(Float64Builder::new()),
+            ColumnType::Null | ColumnType::Text => ColumnBuilder::Text(StringBuilder::new()),
+            ColumnType::Binary => ColumnBuilder::Binary(BinaryBuilder::new()),
+            ColumnType::Timestamp => ColumnBuilder::Timestamp(
                 TimestampMicrosecondBuilder::new().with_timezone(time_zone.clone()),
             ),
-            Kind::Json => Builder::Json(StringBuilder::new()),
-            Kind::Mixed { .. } => Builder::Mixed(StringBuilder::new()),
+            ColumnType::Json => ColumnBuilder::Json(StringBuilder::new()),
+            ColumnType::Mixed { .. } => ColumnBuilder::Mixed(StringBuilder::new()),
         }
     }
 
     /// Adds a value in CBOR. Returns false if it does not fit.
-    fn push(&mut self, value: &[u8]) -> Outcome<bool> {
+    fn push(&mut self, value: &[u8]) -> SqlResult<bool> {
         let mut decoder = Decoder::new(value);
-        let is_null = value == NULL;
-        let found = decoder.datatype()?;
+        let is_null = value == CBOR_NULL;
+        let cbor_type = decoder.datatype()?;
         // `None` if the value does not fit, `Some(None)` if it is null.
-        fn read<T>(is_null: bool, value: impl FnOnce() -> Option<T>) -> Option<Option<T>> {
+        fn read_nullable<T>(is_null: bool, value: impl FnOnce() -> Option<T>) -> Option<Option<T>> {
             if is_null { Some(None) } else { value().map(Some) }
         }
-        let pushed = match self {
-            Builder::Boolean(all) => {
-                read(is_null, || decoder.bool().ok()).map(|it| all.append_option(it))
-            }
-            Builder::Integer(all) => {
-                read(is_null, || decoder.i64().ok()).map(|it| all.append_option(it))
-            }
-            Builder::Float(all) => read(is_null, || match found {
-                Type::F16 | Type::F32 | Type::F64 => decoder.f64().ok(),
-                _ => decoder.i64().ok().and_then(exact_float),
-            })
-            .map(|it| all.append_option(it)),
-            Builder::Text(all) => {
-                read(is_null, || decoder.str().ok()).map(|it| all.append_option(it))
-            }
-            Builder::Binary(all) => {
-                read(is_null, || decoder.bytes().ok()).map(|it| all.append_option(it))
-            }
-            Builder::Timestamp(all) => {
-                read(is_null, || micros(&mut decoder)).map(|it| all.append_option(it))
-            }
-            Builder::Mixed(all) if found == Type::String => {
-                decoder.str().ok().map(|it| all.append_value(it))
-            }
-            Builder::Mixed(all) if found == Type::Tag => micros(&mut decoder)
-                .map(|it| all.append_value(Timestamp::from_micros(it).to_string())),
-            Builder::Json(_) if !matches!(found, Type::Array | Type::Map | Type::Null) => None,
-            Builder::Json(all) | Builder::Mixed(all) => {
-                let mut json = Vec::with_capacity(2 * value.len());
-                write_value_json(value, &mut json)?;
-                read(is_null, || String::from_utf8(json).ok()).map(|it| all.append_option(it))
-            }
-        };
+        let pushed =
+            match self {
+                ColumnBuilder::Boolean(builder) => read_nullable(is_null, || decoder.bool().ok())
+                    .map(|it| builder.append_option(it)),
+                ColumnBuilder::Integer(builder) => read_nullable(is_null, || decoder.i64().ok())
+                    .map(|it| builder.append_option(it)),
+                ColumnBuilder::Float(builder) => read_nullable(is_null, || match cbor_type {
+                    Type::F16 | Type::F32 | Type::F64 => decoder.f64().ok(),
+                    _ => decoder.i64().ok().and_then(exact_float),
+                })
+                .map(|it| builder.append_option(it)),
+                ColumnBuilder::Text(builder) => read_nullable(is_null, || decoder.str().ok())
+                    .map(|it| builder.append_option(it)),
+                ColumnBuilder::Binary(builder) => read_nullable(is_null, || decoder.bytes().ok())
+                    .map(|it| builder.append_option(it)),
+                ColumnBuilder::Timestamp(builder) => {
+                    read_nullable(is_null, || decode_timestamp_micros(&mut decoder))
+                        .map(|it| builder.append_option(it))
+                }
+                ColumnBuilder::Mixed(builder) if cbor_type == Type::String => {
+                    decoder.str().ok().map(|it| builder.append_value(it))
+                }
+                ColumnBuilder::Mixed(builder) if cbor_type == Type::Tag => {
+                    decode_timestamp_micros(&mut decoder)
+                        .map(|it| builder.append_value(Timestamp::from_micros(it).to_string()))
+                }
+                ColumnBuilder::Json(_)
+                    if !matches!(cbor_type, Type::Array | Type::Map | Type::Null) =>
+                {
+                    None
+                }
+                ColumnBuilder::Json(builder) | ColumnBuilder::Mixed(builder) => {
+                    let mut json = Vec::with_capacity(2 * value.len());
+                    write_value_json(value, &mut json)?;
+                    read_nullable(is_null, || String::from_utf8(json).ok())
+                        .map(|it| builder.append_option(it))
+                }
+            };
         Ok(pushed.is_some())
     }
 
     fn finish(&mut self) -> ArrayRef {
         match self {
-            Builder::Boolean(all) => Arc::new(all.finish()),
-            Builder::Integer(all) => Arc::new(all.finish()),
-            Builder::Float(all) => Arc::new(all.finish()),
-            Builder::Text(all) | Builder::Json(all) | Builder::Mixed(all) => Arc::new(all.finish()),
-            Builder::Binary(all) => Arc::new(all.finish()),
-            Builder::Timestamp(all) => Arc::new(all.finish()),
+            ColumnBuilder::Boolean(builder) => Arc::new(builder.finish()),
+            ColumnBuilder::Integer(builder) => Arc::new(builder.finish()),
+            ColumnBuilder::Float(builder) => Arc::new(builder.finish()),
+            ColumnBuilder::Text(builder)
+            | ColumnBuilder::Json(builder)
+            | ColumnBuilder::Mixed(builder) => Arc::new(builder.finish()),
+            ColumnBuilder::Binary(builder) => Arc::new(builder.finish()),
+            ColumnBuilder::Timestamp(builder) => Arc::new(builder.finish()),
         }
     }
 }
 
 /// Reads a timestamp: a tag, and a map with seconds and microseconds (RFC 9581).
-fn micros(decoder: &mut Decoder<'_>) -> Option<i64> {
+fn decode_timestamp_micros(decoder: &mut Decoder<'_>) -> Option<i64> {
     decoder.tag().ok()?;
     decoder.map().ok()?;
-    let mut part = || decoder.i64().and_then(|_| decoder.i64()).ok();
-    part()?.checked_mul(1_000_000)?.checked_add(part()?)
+    let mut read_entry_value = || decoder.i64().and_then(|_| decoder.i64()).ok();
+    read_entry_value()?.checked_mul(1_000_000)?.checked_add(read_entry_value()?)
 }
 
 /// The event time of a record, as queries read it. `None` if its field is missing or is not a time.
-fn event_micros(record: &Record, column: &Column) -> Outcome<Option<i64>> {
-    let Some(time) = &column.time else { return Ok(None) };
-    let source = EncodedRecord {
+fn event_micros(record: &Record, column: &TableColumn) -> SqlResult<Option<i64>> {
+    let Some(event_time) = &column.event_time else { return Ok(None) };
+    let encoded_record = EncodedRecord {
         key: &record.key,
         seq: record.seq,
         time_us: record.timestamp.micros(),
         provenance: Default::default(),
         document: &record.document,
     };
-    let value = source.field(time.field())?.into_value();
-    Ok(time.read(&value).map(|read| read.micros()))
+    let value = encoded_record.field(event_time.field())?.into_value();
+    Ok(event_time.read(&value).map(|timestamp| timestamp.micros()))
 }
 
 /// The error for a value that does not fit its column.
-fn misfit(record: &Record, column: &Column) -> Outcome<Failure> {
+fn type_mismatch_error(record: &Record, column: &TableColumn) -> SqlResult<SqlError> {
     let document = record.document.try_to_object()?;
     let name = &column.name;
     let message = format!(
@@ -212,14 +227,18 @@ fn misfit(record: &Record, column: &Column) -> Outcome<Failure> {
         record.key,
         record.collection,
         document.get(name).map_or("null", |value| value.type_name()),
-        if column.kind == Kind::Json { "for arrays and objects" } else { column.kind.sql_name() },
+        if column.column_type == ColumnType::Json {
+            "for arrays and objects"
+        } else {
+            column.column_type.sql_name()
+        },
         name.replace('\'', "''"),
     );
-    Ok(Failure::new(state::TYPE_MISMATCH, message))
+    Ok(SqlError::new(sqlstate::TYPE_MISMATCH, message))
 }
 
-impl From<minicbor::decode::Error> for Failure {
-    fn from(error: minicbor::decode::Error) -> Failure {
+impl From<minicbor::decode::Error> for SqlError {
+    fn from(error: minicbor::decode::Error) -> SqlError {
         let detail = format!("a stored document is not canonical: {error}");
         blockdb::Error::new(blockdb::Code::Corrupt, detail).into()
     }

@@ -20,20 +20,20 @@ use datafusion_pg_catalog::pg_catalog::{
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 
-use crate::failure::{Failure, Outcome, state};
-use crate::tables::columns::{Sample, schema_of};
-use crate::tables::information;
-use crate::tables::snapshot::Snapshot;
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::tables::columns::{ColumnSample, arrow_schema};
+use crate::tables::information_schema;
+use crate::tables::snapshot::StatementSnapshot;
 
 /// The name of the database in SQL. A client can connect with any name.
-pub const DATABASE: &str = "blockdb";
-pub(super) const PUBLIC: &str = "public";
+pub const DATABASE_NAME: &str = "blockdb";
+pub(super) const PUBLIC_SCHEMA: &str = "public";
 const PG_CATALOG: &str = "pg_catalog";
-pub(super) const INFORMATION: &str = "information_schema";
-pub(super) const SCHEMAS: [&str; 3] = [INFORMATION, PG_CATALOG, PUBLIC];
+pub(super) const INFORMATION_SCHEMA: &str = "information_schema";
+pub(super) const SCHEMAS: [&str; 3] = [INFORMATION_SCHEMA, PG_CATALOG, PUBLIC_SCHEMA];
 
 /// The tables of `pg_catalog` that are always empty: collections have no keys, defaults or comments of PostgreSQL.
-pub const VACANT_TABLES: [&str; 8] = [
+pub const EMPTY_CATALOG_TABLES: [&str; 8] = [
     "pg_attrdef",
     "pg_constraint",
     "pg_description",
@@ -47,76 +47,77 @@ pub const VACANT_TABLES: [&str; 8] = [
 /// Whether the name is that of a table in `pg_catalog` or `information_schema`.
 pub fn is_system_table(schema: Option<&str>, table: &str) -> bool {
     match schema {
-        Some(schema) => schema == PG_CATALOG || schema == INFORMATION,
+        Some(schema) => schema == PG_CATALOG || schema == INFORMATION_SCHEMA,
         None => PG_CATALOG_TABLES.contains(&table),
     }
 }
 
-type PgCatalog = PgCatalogSchemaProvider<Listing, EmptyContextProvider>;
+type PgCatalog = PgCatalogSchemaProvider<TableListing, EmptyContextProvider>;
 
 /// The catalogue of a connection. It keeps the numbers (OIDs) of tables, which clients use in their next statement.
 #[derive(Debug, Default)]
-pub struct Catalog {
-    listing: Listing,
+pub struct ConnectionCatalog {
+    table_listing: TableListing,
     pg_catalog: OnceLock<Arc<PgCatalog>>,
 }
 
-impl Catalog {
+impl ConnectionCatalog {
     /// The schemas for one statement. `needs_columns` is false if it does not ask `pg_catalog` for columns. Then listing
     /// the tables reads no records.
     pub fn for_statement(
         self: &Arc<Self>,
-        snapshot: Arc<Snapshot>,
+        snapshot: Arc<StatementSnapshot>,
         settings: Arc<[(&'static str, String)]>,
         needs_columns: bool,
     ) -> Arc<dyn CatalogProviderList> {
         let list = MemoryCatalogProviderList::new();
-        let schemas = Schemas { catalog: self.clone(), snapshot, settings, needs_columns };
-        list.register_catalog(DATABASE.to_owned(), Arc::new(schemas));
+        let schemas = StatementCatalog { catalog: self.clone(), snapshot, settings, needs_columns };
+        list.register_catalog(DATABASE_NAME.to_owned(), Arc::new(schemas));
         Arc::new(list)
     }
 
     fn pg_catalog(&self) -> Result<Arc<PgCatalog>> {
-        static TABLES: OnceLock<Arc<PgCatalogStaticTables>> = OnceLock::new();
-        if let Some(known) = self.pg_catalog.get() {
-            return Ok(known.clone());
+        static STATIC_TABLES: OnceLock<Arc<PgCatalogStaticTables>> = OnceLock::new();
+        if let Some(cached) = self.pg_catalog.get() {
+            return Ok(cached.clone());
         }
-        let tables = match TABLES.get() {
+        let tables = match STATIC_TABLES.get() {
             Some(tables) => tables.clone(),
             None => Arc::new(PgCatalogStaticTables::try_new()?),
         };
-        let tables = TABLES.get_or_init(|| tables).clone();
-        let made = PgCatalog::try_new(self.listing.clone(), tables, EmptyContextProvider)?;
-        Ok(self.pg_catalog.get_or_init(|| Arc::new(made)).clone())
+        let tables = STATIC_TABLES.get_or_init(|| tables).clone();
+        let provider =
+            PgCatalog::try_new(self.table_listing.clone(), tables, EmptyContextProvider)?;
+        Ok(self.pg_catalog.get_or_init(|| Arc::new(provider)).clone())
     }
 }
 
 #[derive(Clone, Debug)]
-struct Schemas {
-    catalog: Arc<Catalog>,
-    snapshot: Arc<Snapshot>,
+struct StatementCatalog {
+    catalog: Arc<ConnectionCatalog>,
+    snapshot: Arc<StatementSnapshot>,
     settings: Arc<[(&'static str, String)]>,
     needs_columns: bool,
 }
 
-impl CatalogProvider for Schemas {
+impl CatalogProvider for StatementCatalog {
     fn schema_names(&self) -> Vec<String> {
         SCHEMAS.map(str::to_owned).to_vec()
     }
 
     fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
-        Some(Arc::new(Schema { name: name.to_owned(), of: self.clone() }))
+        Some(Arc::new(StatementSchema { name: name.to_owned(), catalog: self.clone() }))
     }
 }
 
 #[derive(Debug)]
-struct Schema {
+struct StatementSchema {
     name: String,
-    of: Schemas,
+    catalog: StatementCatalog,
 }
 
 #[async_trait]
-impl SchemaProvider for Schema {
+impl SchemaProvider for StatementSchema {
     /// DataFusion only uses this list for its own `information_schema`, which is switched off.
     fn table_names(&self) -> Vec<String> {
         Vec::new()
@@ -128,16 +129,21 @@ impl SchemaProvider for Schema {
     }
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let Schemas { catalog, snapshot, settings, needs_columns } = &self.of;
+        let StatementCatalog { catalog, snapshot, settings, needs_columns } = &self.catalog;
         let collection = match self.name.as_str() {
-            INFORMATION => return information::table(name, snapshot).await,
-            PG_CATALOG | PUBLIC if name == "pg_settings" => return information::settings(settings),
-            // As in PostgreSQL, `pg_catalog` comes first in the search path.
-            schema if schema == PG_CATALOG || (schema == PUBLIC && is_system_table(None, name)) => {
-                *catalog.listing.0.lock() = Some((snapshot.clone(), *needs_columns));
-                return read_now(&*catalog.pg_catalog()?, name).await;
+            INFORMATION_SCHEMA => return information_schema::table(name, snapshot).await,
+            PG_CATALOG | PUBLIC_SCHEMA if name == "pg_settings" => {
+                return information_schema::settings_table(settings);
             }
-            PUBLIC => name.to_owned(),
+            // As in PostgreSQL, `pg_catalog` comes first in the search path.
+            schema
+                if schema == PG_CATALOG
+                    || (schema == PUBLIC_SCHEMA && is_system_table(None, name)) =>
+            {
+                *catalog.table_listing.0.lock() = Some((snapshot.clone(), *needs_columns));
+                return materialize_catalog_table(&*catalog.pg_catalog()?, name).await;
+            }
+            PUBLIC_SCHEMA => name.to_owned(),
             // `acme.orders` needs no quotes.
             prefix => format!("{prefix}.{name}"),
         };
@@ -145,15 +151,18 @@ impl SchemaProvider for Schema {
     }
 }
 
-/// Returns a table of `pg_catalog` with its rows. Later, the [`Listing`] can belong to another statement.
-async fn read_now(pg_catalog: &PgCatalog, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+/// Returns a table of `pg_catalog` with its rows. Later, the [`TableListing`] can belong to another statement.
+async fn materialize_catalog_table(
+    pg_catalog: &PgCatalog,
+    name: &str,
+) -> Result<Option<Arc<dyn TableProvider>>> {
     let (mut schema, mut batches): (_, Vec<RecordBatch>) =
         match pg_catalog.build_table_by_name(name)? {
             Some(PgCatalogTable::Dynamic(table)) => {
                 (table.schema().clone(), table.execute(Arc::default()).try_collect().await?)
             }
             // The library has rows about the system tables of PostgreSQL in them.
-            Some(PgCatalogTable::Static(table)) if VACANT_TABLES.contains(&name) => {
+            Some(PgCatalogTable::Static(table)) if EMPTY_CATALOG_TABLES.contains(&name) => {
                 (table.schema(), Vec::new())
             }
             _ => return pg_catalog.table(name).await,
@@ -173,21 +182,21 @@ async fn read_now(pg_catalog: &PgCatalog, name: &str) -> Result<Option<Arc<dyn T
 /// The source of `pg_class` and similar tables: the snapshot of the statement that is being planned, and whether it needs
 /// columns.
 #[derive(Clone, Debug, Default)]
-struct Listing(Arc<Mutex<Option<Listed>>>);
+struct TableListing(Arc<Mutex<Option<ListingContext>>>);
 
-type Listed = (Arc<Snapshot>, bool);
+type ListingContext = (Arc<StatementSnapshot>, bool);
 
-impl Listing {
-    fn current(&self) -> Outcome<Listed> {
+impl TableListing {
+    fn current(&self) -> SqlResult<ListingContext> {
         let current = self.0.lock().clone();
-        current.ok_or_else(|| Failure::new(state::INTERNAL, "the catalogue has no statement"))
+        current.ok_or_else(|| SqlError::new(sqlstate::INTERNAL, "the catalogue has no statement"))
     }
 }
 
 #[async_trait]
-impl CatalogInfo for Listing {
+impl CatalogInfo for TableListing {
     async fn catalog_names(&self) -> Result<Vec<String>> {
-        Ok(vec![DATABASE.to_owned()])
+        Ok(vec![DATABASE_NAME.to_owned()])
     }
 
     async fn schema_names(&self, _: &str) -> Result<Option<Vec<String>>> {
@@ -195,16 +204,20 @@ impl CatalogInfo for Listing {
     }
 
     async fn table_names(&self, _: &str, schema: &str) -> Result<Option<Vec<String>>> {
-        Ok(Some(if schema == PUBLIC { self.current()?.0.names().await? } else { Vec::new() }))
+        Ok(Some(if schema == PUBLIC_SCHEMA {
+            self.current()?.0.collection_names().await?
+        } else {
+            Vec::new()
+        }))
     }
 
     async fn table_schema(&self, _: &str, _: &str, table: &str) -> Result<Option<SchemaRef>> {
         let (snapshot, needs_columns) = self.current()?;
         let columns = match needs_columns {
-            true => snapshot.listed_columns(table).await?,
-            false => Sample::default().columns().into(),
+            true => snapshot.catalog_columns(table).await?,
+            false => ColumnSample::default().columns().into(),
         };
-        Ok(Some(schema_of(&columns, &snapshot.time_zone)))
+        Ok(Some(arrow_schema(&columns, &snapshot.time_zone)))
     }
 
     async fn table_type(&self, _: &str, _: &str, _: &str) -> Result<Option<TableType>> {

@@ -24,39 +24,39 @@ use datafusion::physical_plan::{
     DisplayFormatType, ExecutionPlan, Partitioning, SortOrderPushdownResult,
 };
 
-use crate::failure::{Failure, Outcome, state};
+use crate::failure::{SqlError, SqlResult, sqlstate};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
-use crate::tables::batch::Batch;
-use crate::tables::columns::{Column, Origin, schema_of};
+use crate::tables::batch::BatchBuilder;
+use crate::tables::collection_view::CollectionView;
+use crate::tables::columns::{ColumnSource, TableColumn, arrow_schema};
 use crate::tables::filter;
-use crate::tables::state::State;
 
 /// One state of a collection, with its columns.
 #[derive(Clone, Debug)]
-pub struct Table {
-    pub state: State,
-    pub columns: Arc<[Column]>,
+pub struct CollectionTable {
+    pub view: CollectionView,
+    pub columns: Arc<[TableColumn]>,
     /// Whether values can have other types than their columns.
-    pub has_gaps: bool,
+    pub is_sample_partial: bool,
     pub is_remote: bool,
     pub time_zone: Arc<str>,
 }
 
-impl Table {
+impl CollectionTable {
     /// The filter for a condition, and whether it matches only the rows of the condition.
-    fn filter_of(&self, condition: &Expr) -> Option<(Object, TableProviderFilterPushDown)> {
-        if let Some(exact) = filter::translate(condition, &self.columns) {
+    fn pushdown_filter(&self, condition: &Expr) -> Option<(Object, TableProviderFilterPushDown)> {
+        if let Some(exact) = filter::translate_condition(condition, &self.columns) {
             return Some((exact, TableProviderFilterPushDown::Exact));
         }
-        let wider = filter::of_event_time(condition, &self.columns)?;
-        Some((wider, TableProviderFilterPushDown::Inexact))
+        let inexact_filter = filter::event_time_filter(condition, &self.columns)?;
+        Some((inexact_filter, TableProviderFilterPushDown::Inexact))
     }
 }
 
 #[async_trait]
-impl TableProvider for Table {
+impl TableProvider for CollectionTable {
     fn schema(&self) -> SchemaRef {
-        schema_of(&self.columns, &self.time_zone)
+        arrow_schema(&self.columns, &self.time_zone)
     }
 
     fn table_type(&self) -> TableType {
@@ -68,18 +68,18 @@ impl TableProvider for Table {
         conditions: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
         let mut accepted = Vec::new();
-        let answer = |condition: &&Expr| {
-            if let Some((filter, precision)) = self.filter_of(condition) {
+        let pushdown_support = |condition: &&Expr| {
+            if let Some((filter, pushdown_kind)) = self.pushdown_filter(condition) {
                 accepted.push(filter);
                 // BlockDB limits the levels, conditions and lists of a filter.
-                if self.state.find(filter::all(accepted.clone())).is_ok() {
-                    return precision;
+                if self.view.find(filter::all_of(accepted.clone())).is_ok() {
+                    return pushdown_kind;
                 }
                 accepted.pop();
             }
             TableProviderFilterPushDown::Unsupported
         };
-        Ok(conditions.iter().map(answer).collect())
+        Ok(conditions.iter().map(pushdown_support).collect())
     }
 
     async fn scan(
@@ -90,92 +90,103 @@ impl TableProvider for Table {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut columns = match projection {
-            Some(places) => places.iter().map(|place| self.columns[*place].clone()).collect(),
+            Some(indexes) => indexes.iter().map(|index| self.columns[*index].clone()).collect(),
             None => self.columns.to_vec(),
         };
-        let schema = schema_of(&columns, &self.time_zone);
+        let schema = arrow_schema(&columns, &self.time_zone);
         // A filter also matches the elements of an array. So the fields of conditions are read to check their types.
-        if self.has_gaps {
+        if self.is_sample_partial {
             let used = conditions.iter().flat_map(Expr::column_refs);
             let used: HashSet<&str> = used.map(|column| column.name.as_str()).collect();
-            let checked = self.columns.iter().filter(|column| {
-                column.origin == Origin::Field
+            let type_checked_columns = self.columns.iter().filter(|column| {
+                column.source == ColumnSource::Field
                     && used.contains(column.name.as_str())
                     && schema.field_with_name(&column.name).is_err()
             });
-            columns.extend(checked.cloned());
+            columns.extend(type_checked_columns.cloned());
         }
         let filters = conditions.iter().map(|condition| {
-            self.filter_of(condition).map(|(filter, _)| filter).ok_or_else(|| {
-                Failure::new(state::INTERNAL, format!("the condition {condition} has no filter"))
+            self.pushdown_filter(condition).map(|(filter, _)| filter).ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::INTERNAL,
+                    format!("the condition {condition} has no filter"),
+                )
             })
         });
-        let filters = filters.collect::<Outcome<_>>()?;
+        let filters = filters.collect::<SqlResult<_>>()?;
         let table = self.clone();
-        let scan = Scan { table, schema, columns, filters, order: Vec::new(), limit };
+        let scan = CollectionScan { table, schema, columns, filters, order: Vec::new(), limit };
         Ok(DataSourceExec::from_data_source(scan))
     }
 }
 
 /// The name of the function by which floats are sorted. It turns negative zero into zero, and `find` orders them so too.
-pub const FLOAT_KEY: &str = "float_key";
+pub const FLOAT_KEY_FUNCTION_NAME: &str = "float_key";
 
 /// The records of a table that match a filter.
 #[derive(Clone, Debug)]
-struct Scan {
-    table: Table,
+struct CollectionScan {
+    table: CollectionTable,
     schema: SchemaRef,
     /// The columns of `schema`, followed by those that are only checked.
-    columns: Vec<Column>,
+    columns: Vec<TableColumn>,
     filters: Vec<Object>,
-    /// Each expression is a column with a path, or its [`FLOAT_KEY`].
+    /// Each expression is a column with a path, or its [`FLOAT_KEY_FUNCTION_NAME`].
     order: Vec<PhysicalSortExpr>,
     limit: Option<usize>,
 }
 
-impl Scan {
-    fn column_of(&self, key: &PhysicalSortExpr) -> Option<&Column> {
+impl CollectionScan {
+    fn sort_column(&self, key: &PhysicalSortExpr) -> Option<&TableColumn> {
         let sorted = match key.expr.downcast_ref::<ScalarFunctionExpr>() {
-            Some(call) if call.name() == FLOAT_KEY => call.args().first()?,
+            Some(call) if call.name() == FLOAT_KEY_FUNCTION_NAME => call.args().first()?,
             _ => &key.expr,
         };
         let column = sorted.downcast_ref::<expressions::Column>()?;
-        self.columns.get(column.index()).filter(|column| column.compared_path().is_some())
+        self.columns.get(column.index()).filter(|column| column.pushdown_path().is_some())
     }
 
     /// Whether BlockDB puts null at the other end than `key`. In BlockDB it is the lowest value, and by default in
     /// SQL the highest.
     fn misplaces_null(&self, key: &PhysicalSortExpr) -> bool {
-        self.column_of(key).is_some_and(Column::is_nullable)
+        self.sort_column(key).is_some_and(TableColumn::is_nullable)
             && key.options.nulls_first == key.options.descending
     }
 
     /// The filters of the calls of `find`. There are two if the rows with null need a call of their own.
-    fn calls(&self) -> Vec<Object> {
+    fn find_filters(&self) -> Vec<Object> {
         let Some(first) = self.order.first().filter(|first| self.misplaces_null(first)) else {
-            return vec![filter::all(self.filters.clone())];
+            return vec![filter::all_of(self.filters.clone())];
         };
-        let call = |is_null| {
-            let own = self.column_of(first).and_then(|column| filter::is_null(column, is_null));
-            filter::all(self.filters.iter().cloned().chain(own).collect())
+        let filter_for_nullness = |is_null| {
+            let null_condition =
+                self.sort_column(first).and_then(|column| filter::null_filter(column, is_null));
+            filter::all_of(self.filters.iter().cloned().chain(null_condition).collect())
         };
-        vec![call(first.options.nulls_first), call(!first.options.nulls_first)]
+        vec![
+            filter_for_nullness(first.options.nulls_first),
+            filter_for_nullness(!first.options.nulls_first),
+        ]
     }
 
-    fn sort(&self) -> Vec<String> {
+    fn sort_fields(&self) -> Vec<String> {
         let name = |key: &PhysicalSortExpr| {
             let sign = if key.options.descending { "-" } else { "" };
-            Some(format!("{sign}{}", self.column_of(key)?.path()?))
+            Some(format!("{sign}{}", self.sort_column(key)?.query_path()?))
         };
         self.order.iter().filter_map(name).collect()
     }
 
     /// The fields that a server must send, or nothing for whole documents. In a folder, selecting them is only more work.
-    fn fields(&self) -> Vec<String> {
+    fn projected_fields(&self) -> Vec<String> {
         let needed = self.columns.iter();
-        let needed = needed
-            .filter(|it| matches!(it.origin, Origin::Field | Origin::EventTime | Origin::Document));
-        match needed.map(Column::path).collect::<Option<Vec<_>>>() {
+        let needed = needed.filter(|it| {
+            matches!(
+                it.source,
+                ColumnSource::Field | ColumnSource::EventTime | ColumnSource::Document
+            )
+        });
+        match needed.map(TableColumn::query_path).collect::<Option<Vec<_>>>() {
             Some(paths) if self.table.is_remote && paths.is_empty() => vec!["$key".to_owned()],
             Some(paths) if self.table.is_remote => paths,
             _ => Vec::new(),
@@ -183,29 +194,29 @@ impl Scan {
     }
 
     /// Whether only the number of rows is needed.
-    fn only_counts(&self) -> bool {
+    fn is_count_only(&self) -> bool {
         self.columns.is_empty() && self.limit.is_none()
     }
 
     fn find(&self, filter: Object) -> blockdb::Result<Find> {
-        self.table.state.find(filter)?.sort_by(&self.sort())?.fields(&self.fields())
+        self.table.view.find(filter)?.sort_by(&self.sort_fields())?.fields(&self.projected_fields())
     }
 }
 
-impl DataSource for Scan {
+impl DataSource for CollectionScan {
     fn open(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let reader = Reader {
-            calls: self.calls().into_iter(),
+        let reader = ScanReader {
+            pending_filters: self.find_filters().into_iter(),
             records: None,
-            counted: 0,
-            rows_left: self.limit.unwrap_or(usize::MAX),
+            pending_count_rows: 0,
+            remaining_rows: self.limit.unwrap_or(usize::MAX),
             scan: self.clone(),
         };
         // A batch is read when it is requested, on a thread that may block.
         let batches = futures::stream::try_unfold(reader, |mut reader| async move {
-            let read = move || Ok(reader.next()?.map(|batch| (batch, reader)));
-            let read: Outcome<_> =
-                tokio::task::spawn_blocking(read).await.map_err(Failure::from)?;
+            let read = move || Ok(reader.next_batch()?.map(|batch| (batch, reader)));
+            let read: SqlResult<_> =
+                tokio::task::spawn_blocking(read).await.map_err(SqlError::from)?;
             Ok(read?)
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), batches)))
@@ -216,13 +227,20 @@ impl DataSource for Scan {
             Ok(filter) => filter.to_json(),
             Err(error) => error.to_string(),
         };
-        let call = if self.only_counts() { "count" } else { "find" };
+        let call = if self.is_count_only() { "count" } else { "find" };
         let parts = [
-            (call, self.table.state.collection.name().to_owned()),
-            ("revisions", if self.table.state.all_revisions { "all" } else { "" }.to_owned()),
-            ("filter", self.calls().iter().map(json).collect::<Vec<_>>().join(" then ")),
-            ("sort", self.sort().join(",")),
-            ("fields", if self.only_counts() { String::new() } else { self.fields().join(",") }),
+            (call, self.table.view.collection.name().to_owned()),
+            ("revisions", if self.table.view.all_revisions { "all" } else { "" }.to_owned()),
+            ("filter", self.find_filters().iter().map(json).collect::<Vec<_>>().join(" then ")),
+            ("sort", self.sort_fields().join(",")),
+            (
+                "fields",
+                if self.is_count_only() {
+                    String::new()
+                } else {
+                    self.projected_fields().join(",")
+                },
+            ),
             ("limit", self.limit.map(|limit| limit.to_string()).unwrap_or_default()),
         ];
         let parts = parts.iter().filter(|(_, value)| !value.is_empty());
@@ -244,7 +262,7 @@ impl DataSource for Scan {
 
     fn with_fetch(&self, limit: Option<usize>) -> Option<Arc<dyn DataSource>> {
         let limit = limit.into_iter().chain(self.limit).min();
-        Some(Arc::new(Scan { limit, ..self.clone() }))
+        Some(Arc::new(CollectionScan { limit, ..self.clone() }))
     }
 
     fn fetch(&self) -> Option<usize> {
@@ -263,15 +281,16 @@ impl DataSource for Scan {
         order: &[PhysicalSortExpr],
     ) -> Result<SortOrderPushdownResult<Arc<dyn DataSource>>> {
         // A sort of BlockDB reads a leading minus as the direction.
-        let is_named = |key| self.column_of(key).is_some_and(|it| !it.name.starts_with('-'));
-        let sorted = Scan { order: order.to_vec(), ..self.clone() };
+        let is_sortable_in_find =
+            |key| self.sort_column(key).is_some_and(|it| !it.name.starts_with('-'));
+        let sorted = CollectionScan { order: order.to_vec(), ..self.clone() };
         // With a limit, another order would select other rows.
         let is_possible = self.limit.is_none()
             && self.order.is_empty()
             && order.len() <= SORT_FIELDS_MAX
-            && order.iter().all(is_named)
+            && order.iter().all(is_sortable_in_find)
             && !order.iter().skip(1).any(|key| self.misplaces_null(key))
-            && sorted.calls().into_iter().all(|filter| sorted.find(filter).is_ok());
+            && sorted.find_filters().into_iter().all(|filter| sorted.find(filter).is_ok());
         Ok(match is_possible {
             true => SortOrderPushdownResult::Exact { inner: Arc::new(sorted) },
             false => SortOrderPushdownResult::Unsupported,
@@ -287,21 +306,25 @@ impl DataSource for Scan {
 }
 
 /// A running scan.
-struct Reader {
-    scan: Scan,
+struct ScanReader {
+    scan: CollectionScan,
     /// The filters of the calls that have not begun.
-    calls: std::vec::IntoIter<Object>,
+    pending_filters: std::vec::IntoIter<Object>,
     records: Option<Records>,
     /// Rows without columns that were counted, but not returned yet.
-    counted: u64,
-    rows_left: usize,
+    pending_count_rows: u64,
+    remaining_rows: usize,
 }
 
-impl Reader {
+impl ScanReader {
     /// Reads the next batch. Blocks.
-    fn next(&mut self) -> Outcome<Option<RecordBatch>> {
-        let mut batch = Batch::new(&self.scan.columns, &self.scan.table.time_zone);
-        let rows = if self.scan.only_counts() { self.count()? } else { self.fill(&mut batch)? };
+    fn next_batch(&mut self) -> SqlResult<Option<RecordBatch>> {
+        let mut batch = BatchBuilder::new(&self.scan.columns, &self.scan.table.time_zone);
+        let rows = if self.scan.is_count_only() {
+            self.take_counted_rows()?
+        } else {
+            self.fill_batch(&mut batch)?
+        };
         if rows == 0 {
             return Ok(None);
         }
@@ -311,29 +334,29 @@ impl Reader {
         Ok(Some(RecordBatch::try_new_with_options(self.scan.schema.clone(), arrays, &options)?))
     }
 
-    fn count(&mut self) -> Outcome<usize> {
-        for filter in self.calls.by_ref() {
-            self.counted += self.scan.find(filter)?.count()?;
+    fn take_counted_rows(&mut self) -> SqlResult<usize> {
+        for filter in self.pending_filters.by_ref() {
+            self.pending_count_rows += self.scan.find(filter)?.count()?;
         }
-        let rows = self.counted.min(BATCH_RECORDS_MAX as u64);
-        self.counted -= rows;
+        let rows = self.pending_count_rows.min(BATCH_RECORDS_MAX as u64);
+        self.pending_count_rows -= rows;
         Ok(rows as usize)
     }
 
-    fn fill(&mut self, batch: &mut Batch) -> Outcome<usize> {
+    fn fill_batch(&mut self, batch: &mut BatchBuilder) -> SqlResult<usize> {
         let (mut rows, mut bytes) = (0, 0);
-        while self.rows_left > 0 && rows < BATCH_RECORDS_MAX && bytes < BATCH_BYTES_MAX {
+        while self.remaining_rows > 0 && rows < BATCH_RECORDS_MAX && bytes < BATCH_BYTES_MAX {
             if let Some(record) = self.records.as_mut().and_then(Iterator::next).transpose()? {
                 batch.push(&record)?;
                 (rows, bytes) = (rows + 1, bytes + record.document.len_bytes());
-                self.rows_left -= 1;
+                self.remaining_rows -= 1;
                 continue;
             }
             self.records = None;
-            let Some(filter) = self.calls.next() else { break };
+            let Some(filter) = self.pending_filters.next() else { break };
             let find = self.scan.find(filter)?;
             let find = match self.scan.limit {
-                Some(_) => find.limit(self.rows_left as u64),
+                Some(_) => find.limit(self.remaining_rows as u64),
                 None => find,
             };
             self.records = Some(find.iter()?);

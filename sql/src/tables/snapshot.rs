@@ -3,40 +3,44 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{is_reserved, validate_name};
+use blockdb::hosting::collections::{is_reserved_name, validate_collection_name};
 use blockdb::{Code, CollectionInfo, Db, Warning};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::failure::Outcome;
-use crate::source::Database;
-use crate::tables::columns::{Column, Sample};
-use crate::tables::scan::Table;
-use crate::tables::state::{State, TableName};
+use crate::failure::SqlResult;
+use crate::source::OpenDatabase;
+use crate::tables::collection_view::{CollectionView, TableName};
+use crate::tables::columns::{ColumnSample, TableColumn};
+use crate::tables::scan::CollectionTable;
 
 /// The database of a connection, and the samples of its collections. Connections share nothing, because the names of
 /// fields are only for clients that may read them.
 #[derive(Debug)]
-pub struct Collections {
-    pub database: Database,
-    sample_records: u64,
+pub struct ConnectionCollections {
+    pub database: OpenDatabase,
+    sample_record_count: u64,
     /// By the name of the table, with the id of its collection.
-    samples: Mutex<HashMap<String, (String, Sample)>>,
+    samples: Mutex<HashMap<String, (String, ColumnSample)>>,
     /// The handle for the first statement, which need not open a folder again.
-    fresh: Mutex<Option<Db>>,
+    first_statement_db: Mutex<Option<Db>>,
     /// The warnings about the tables of the last statement.
     warnings: Mutex<Vec<Warning>>,
 }
 
-impl Collections {
-    /// `is_fresh` means that the first statement follows at once.
-    pub fn new(database: Database, sample_records: u64, is_fresh: bool) -> Collections {
-        let fresh = Mutex::new(is_fresh.then(|| database.db.clone()));
-        Collections {
+impl ConnectionCollections {
+    /// `runs_statement_at_once` means that the first statement follows at once.
+    pub fn new(
+        database: OpenDatabase,
+        sample_record_count: u64,
+        runs_statement_at_once: bool,
+    ) -> ConnectionCollections {
+        let first_statement_db = Mutex::new(runs_statement_at_once.then(|| database.db.clone()));
+        ConnectionCollections {
             database,
-            sample_records,
+            sample_record_count,
             samples: Mutex::default(),
-            fresh,
+            first_statement_db,
             warnings: Mutex::default(),
         }
     }
@@ -48,56 +52,61 @@ impl Collections {
 
 /// What one statement has seen of the database.
 #[derive(Debug)]
-pub struct Snapshot {
-    collections: Arc<Collections>,
+pub struct StatementSnapshot {
+    collections: Arc<ConnectionCollections>,
     pub time_zone: Arc<str>,
     /// Is cancelled when the statement has ended.
-    stop: CancellationToken,
-    seen: Mutex<Seen>,
+    cancel_token: CancellationToken,
+    cache: Mutex<SnapshotCache>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct SnapshotCache {
     db: Option<Db>,
-    names: Option<Vec<String>>,
+    collection_names: Option<Vec<String>>,
     /// All tables of a collection end at the same record.
     infos: HashMap<String, CollectionInfo>,
-    tables: HashMap<String, Table>,
+    tables: HashMap<String, CollectionTable>,
 }
 
-impl Snapshot {
+impl StatementSnapshot {
     pub fn new(
-        collections: Arc<Collections>,
+        collections: Arc<ConnectionCollections>,
         time_zone: Arc<str>,
-        stop: CancellationToken,
-    ) -> Arc<Snapshot> {
+        cancel_token: CancellationToken,
+    ) -> Arc<StatementSnapshot> {
         collections.warnings.lock().clear();
-        Arc::new(Snapshot { collections, time_zone, stop, seen: Mutex::default() })
+        Arc::new(StatementSnapshot {
+            collections,
+            time_zone,
+            cancel_token,
+            cache: Mutex::default(),
+        })
     }
 
     /// The names of the collections that the caller may know.
-    pub(super) async fn names(self: &Arc<Self>) -> Outcome<Vec<String>> {
-        self.blocking(|snapshot, seen| {
-            if seen.names.is_none() {
-                let db = snapshot.db(seen)?;
+    pub(super) async fn collection_names(self: &Arc<Self>) -> SqlResult<Vec<String>> {
+        self.run_blocking(|snapshot, cache| {
+            if cache.collection_names.is_none() {
+                let db = snapshot.db(cache)?;
                 // Of the reserved collections, only the audit log is of interest for reports.
-                let mut all = db.collections(blockdb::hosting::access::AUDIT_NAME)?;
-                all.extend(db.collections("")?);
-                seen.names = Some(all.into_iter().map(|info| info.name).collect());
+                let mut infos = db.collections(blockdb::hosting::access::AUDIT_COLLECTION_NAME)?;
+                infos.extend(db.collections("")?);
+                cache.collection_names = Some(infos.into_iter().map(|info| info.name).collect());
             }
-            Ok(seen.names.clone().unwrap_or_default())
+            Ok(cache.collection_names.clone().unwrap_or_default())
         })
         .await
     }
 
     /// The table `name`, if its collection exists.
-    pub(super) async fn table(self: &Arc<Self>, name: &str) -> Outcome<Option<Table>> {
+    pub(super) async fn table(self: &Arc<Self>, name: &str) -> SqlResult<Option<CollectionTable>> {
         let collection = TableName::parse(name).collection;
-        if validate_name(collection).is_err() && !is_reserved(collection) {
+        if validate_collection_name(collection).is_err() && !is_reserved_name(collection) {
             return Ok(None);
         }
         let name = name.to_owned();
-        match self.blocking(move |snapshot, seen| snapshot.read_table(seen, &name)).await {
+        match self.run_blocking(move |snapshot, cache| snapshot.read_table(cache, &name)).await {
             Err(failure) if failure.code == Code::CollectionNotFound => Ok(None),
             other => other.map(Some),
         }
@@ -105,7 +114,10 @@ impl Snapshot {
 
     /// The columns that a catalogue lists. As in PostgreSQL's `information_schema`, there are none without the right to
     /// read them.
-    pub(super) async fn listed_columns(self: &Arc<Self>, name: &str) -> Outcome<Arc<[Column]>> {
+    pub(super) async fn catalog_columns(
+        self: &Arc<Self>,
+        name: &str,
+    ) -> SqlResult<Arc<[TableColumn]>> {
         match self.table(name).await {
             Ok(table) => Ok(table.map(|table| table.columns).unwrap_or_default()),
             Err(failure) if failure.code == Code::PermissionDenied => Ok(Arc::default()),
@@ -113,54 +125,59 @@ impl Snapshot {
         }
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Snapshot, &mut Seen) -> Outcome<T> + Send + 'static,
-    ) -> Outcome<T> {
+        work: impl FnOnce(&StatementSnapshot, &mut SnapshotCache) -> SqlResult<T> + Send + 'static,
+    ) -> SqlResult<T> {
         let snapshot = self.clone();
-        tokio::task::spawn_blocking(move || work(&snapshot, &mut snapshot.seen.lock())).await?
+        tokio::task::spawn_blocking(move || work(&snapshot, &mut snapshot.cache.lock())).await?
     }
 
-    fn db(&self, seen: &mut Seen) -> Outcome<Db> {
-        let db = match seen.db.take().or_else(|| self.collections.fresh.lock().take()) {
+    fn db(&self, cache: &mut SnapshotCache) -> SqlResult<Db> {
+        let db = match cache.db.take().or_else(|| self.collections.first_statement_db.lock().take())
+        {
             Some(db) => db,
-            None => self.collections.database.current()?,
+            None => self.collections.database.current_db()?,
         };
-        Ok(seen.db.insert(db).clone())
+        Ok(cache.db.insert(db).clone())
     }
 
-    fn read_table(&self, seen: &mut Seen, name: &str) -> Outcome<Table> {
-        if let Some(table) = seen.tables.get(name) {
+    fn read_table(&self, cache: &mut SnapshotCache, name: &str) -> SqlResult<CollectionTable> {
+        if let Some(table) = cache.tables.get(name) {
             return Ok(table.clone());
         }
-        let Collections { sample_records, samples, .. } = &*self.collections;
-        let parts = TableName::parse(name);
-        let db = self.db(seen)?;
-        let collection = db.collection(parts.collection);
-        let info = seen.infos.get(parts.collection).cloned();
+        let ConnectionCollections { sample_record_count: sample_records, samples, .. } =
+            &*self.collections;
+        let table_name = TableName::parse(name);
+        let db = self.db(cache)?;
+        let collection = db.collection(table_name.collection);
+        let info = cache.infos.get(table_name.collection).cloned();
         let info = info.map_or_else(|| collection.describe(), Ok)?;
-        seen.infos.insert(parts.collection.to_owned(), info.clone());
-        if let Some(place) = parts.place(&self.time_zone)?.filter(|_| info.settings.is_followed()) {
-            let warnings = collection.warnings_at(place)?;
+        cache.infos.insert(table_name.collection.to_owned(), info.clone());
+        // A followed collection mirrors a table of PostgreSQL. Its history can lack the requested time.
+        if let Some(position) =
+            table_name.as_of_position(&self.time_zone)?.filter(|_| info.settings.is_followed())
+        {
+            let warnings = collection.warnings_at(position)?;
             self.collections.warnings.lock().extend(warnings);
         }
-        let state = State::new(collection, &info, parts, &self.time_zone)?;
+        let view = CollectionView::new(collection, &info, table_name, &self.time_zone)?;
         // A name can be used again after a drop.
-        let known = samples.lock().get(name).filter(|(id, _)| *id == info.id).cloned();
-        let mut sample = known.map(|(_, sample)| sample).unwrap_or_default();
-        sample.update(&state, &info, *sample_records, &self.stop)?;
-        let table = Table {
-            state,
+        let cached_sample = samples.lock().get(name).filter(|(id, _)| *id == info.id).cloned();
+        let mut sample = cached_sample.map(|(_, sample)| sample).unwrap_or_default();
+        sample.update(&view, &info, *sample_records, &self.cancel_token)?;
+        let table = CollectionTable {
+            view,
             columns: sample.columns().into(),
-            has_gaps: sample.has_gaps,
+            is_sample_partial: sample.is_partial,
             is_remote: !db.is_embedded(),
             time_zone: self.time_zone.clone(),
         };
         // A client can name any number of moments.
-        if parts.moment.is_none() {
+        if table_name.as_of.is_none() {
             samples.lock().insert(name.to_owned(), (info.id, sample));
         }
-        seen.tables.insert(name.to_owned(), table.clone());
+        cache.tables.insert(name.to_owned(), table.clone());
         Ok(table)
     }
 }

@@ -3,43 +3,45 @@
 
 use chrono::Datelike;
 
-use crate::failure::Outcome;
-use crate::values::jsonb::Node;
+use crate::failure::SqlResult;
+use crate::values::jsonb::JsonNode;
 use crate::values::{Numeric, Value, time};
 
 impl Value {
-    pub fn key(&self) -> Outcome<Vec<u8>> {
+    pub fn comparison_key(&self) -> SqlResult<Vec<u8>> {
         let mut key = Vec::new();
         self.write_key(&mut key)?;
         Ok(key)
     }
 
-    fn write_key(&self, key: &mut Vec<u8>) -> Outcome<()> {
+    fn write_key(&self, key: &mut Vec<u8>) -> SqlResult<()> {
         match self {
             Value::Null => {}
             Value::Boolean(flag) => key.push(u8::from(*flag)),
-            Value::Integer(number) => integer(*number, key),
-            Value::Numeric(number) => numeric(number, key),
+            Value::Integer(number) => write_integer_key(*number, key),
+            Value::Numeric(number) => write_numeric_key(number, key),
             Value::Float(number) => {
                 // The same steps as in `f64::total_cmp`.
                 let bits = (number + 0.0).to_bits().cast_signed();
-                integer(if bits < 0 { bits ^ i64::MAX } else { bits }, key);
+                write_integer_key(if bits < 0 { bits ^ i64::MAX } else { bits }, key);
             }
-            Value::Text(text) => bytes(text.as_bytes(), key),
-            Value::Bytes(all) => bytes(all, key),
-            Value::Date(date) => integer(date.num_days_from_ce().into(), key),
-            Value::Time(time) => integer(time::micros_of_day(*time), key),
-            Value::Local(time) | Value::Moment(time) => integer(time::micros(*time), key),
+            Value::Text(text) => write_bytes_key(text.as_bytes(), key),
+            Value::Bytes(bytes) => write_bytes_key(bytes, key),
+            Value::Date(date) => write_integer_key(date.num_days_from_ce().into(), key),
+            Value::Time(time) => write_integer_key(time::micros_of_day(*time), key),
+            Value::Timestamp(time) | Value::TimestampTz(time) => {
+                write_integer_key(time::to_unix_micros(*time), key)
+            }
             Value::Interval(interval) => {
                 key.extend((interval.length_us() ^ i128::MIN).to_be_bytes())
             }
-            Value::Json(json) => match Node::parse(json)? {
+            Value::Json(json) => match JsonNode::parse(json)? {
                 // At the top, an empty array is less than all other values.
-                Node::Array(all) if all.is_empty() => key.push(0),
-                other => node(&other, key),
+                JsonNode::Array(items) if items.is_empty() => key.push(0),
+                other => write_json_key(&other, key),
             },
-            Value::Array(all) => {
-                for element in all {
+            Value::Array(items) => {
+                for element in items {
                     key.push(if element.is_null() { 2 } else { 1 });
                     element.write_key(key)?;
                 }
@@ -50,12 +52,12 @@ impl Value {
     }
 }
 
-fn integer(number: i64, key: &mut Vec<u8>) {
+fn write_integer_key(number: i64, key: &mut Vec<u8>) {
     key.extend((number ^ i64::MIN).to_be_bytes());
 }
 
-fn bytes(all: &[u8], key: &mut Vec<u8>) {
-    for byte in all {
+fn write_bytes_key(data: &[u8], key: &mut Vec<u8>) {
+    for byte in data {
         key.push(*byte);
         if *byte == 0 {
             key.push(1);
@@ -64,13 +66,13 @@ fn bytes(all: &[u8], key: &mut Vec<u8>) {
     key.extend([0, 0]);
 }
 
-fn numeric(number: &Numeric, key: &mut Vec<u8>) {
+fn write_numeric_key(number: &Numeric, key: &mut Vec<u8>) {
     key.push((number.signum() + 1) as u8);
     if number.signum() == 0 {
         return;
     }
-    let (start, (digits, exponent)) = (key.len(), number.significant());
-    integer(exponent, key);
+    let (start, (digits, exponent)) = (key.len(), number.significant_digits());
+    write_integer_key(exponent, key);
     key.extend(digits.bytes().chain([0]));
     if number.signum() < 0 {
         key[start..].iter_mut().for_each(|byte| *byte = !*byte);
@@ -78,29 +80,29 @@ fn numeric(number: &Numeric, key: &mut Vec<u8>) {
 }
 
 /// The order of the PostgreSQL manual, section 8.14.4.
-fn node(json: &Node, key: &mut Vec<u8>) {
+fn write_json_key(json: &JsonNode, key: &mut Vec<u8>) {
     match json {
-        Node::Null => key.push(1),
-        Node::Text(text) => {
+        JsonNode::Null => key.push(1),
+        JsonNode::Text(text) => {
             key.push(2);
-            bytes(text.as_bytes(), key);
+            write_bytes_key(text.as_bytes(), key);
         }
-        Node::Number(number) => {
+        JsonNode::Number(number) => {
             key.push(3);
-            numeric(number, key);
+            write_numeric_key(number, key);
         }
-        Node::Boolean(flag) => key.extend([4, u8::from(*flag)]),
-        Node::Array(all) => {
+        JsonNode::Boolean(flag) => key.extend([4, u8::from(*flag)]),
+        JsonNode::Array(members) => {
             key.push(5);
-            key.extend(all.len().to_be_bytes());
-            all.iter().for_each(|element| node(element, key));
+            key.extend(members.len().to_be_bytes());
+            members.iter().for_each(|element| write_json_key(element, key));
         }
-        Node::Object(all) => {
+        JsonNode::Object(members) => {
             key.push(6);
-            key.extend(all.len().to_be_bytes());
-            for (name, value) in all {
-                bytes(name.as_bytes(), key);
-                node(value, key);
+            key.extend(members.len().to_be_bytes());
+            for (name, value) in members {
+                write_bytes_key(name.as_bytes(), key);
+                write_json_key(value, key);
             }
         }
     }

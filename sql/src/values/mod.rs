@@ -16,15 +16,15 @@ use std::fmt;
 use chrono::{NaiveDate, NaiveDateTime, NaiveTime};
 use datafusion::arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 
-pub use arrays::{array_of, read};
+pub use arrays::{array_from_values, values_from_array};
 pub use interval::Interval;
 pub use numeric::Numeric;
-pub use time::Zone;
+pub use time::SqlTimeZone;
 
-use crate::failure::{Failure, state};
+use crate::failure::{SqlError, sqlstate};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Type {
+pub enum ValueType {
     /// `NULL`, a quoted text or a parameter, whose use decides its type.
     Unknown,
     Boolean,
@@ -38,138 +38,162 @@ pub enum Type {
     Date,
     Time,
     /// `timestamp`: a time on a local clock.
-    Local,
+    Timestamp,
     /// `timestamptz`.
-    Moment,
+    TimestampTz,
     Interval,
     Json,
-    Array(&'static Type),
+    Array(&'static ValueType),
 }
 
-static ELEMENTS: [Type; 14] = {
-    use Type::*;
+static ARRAY_ELEMENT_TYPES: [ValueType; 14] = {
+    use ValueType::*;
     [
-        Boolean, Smallint, Integer, Bigint, Numeric, Float, Text, Bytes, Date, Time, Local, Moment,
-        Interval, Json,
+        Boolean,
+        Smallint,
+        Integer,
+        Bigint,
+        Numeric,
+        Float,
+        Text,
+        Bytes,
+        Date,
+        Time,
+        Timestamp,
+        TimestampTz,
+        Interval,
+        Json,
     ]
 };
 
 /// In each list, a type is converted to the later ones without a cast.
-const WIDENINGS: [&[Type]; 2] = [
-    &[Type::Smallint, Type::Integer, Type::Bigint, Type::Numeric, Type::Float],
-    &[Type::Date, Type::Local, Type::Moment],
+const IMPLICIT_CAST_CHAINS: [&[ValueType]; 2] = [
+    &[
+        ValueType::Smallint,
+        ValueType::Integer,
+        ValueType::Bigint,
+        ValueType::Numeric,
+        ValueType::Float,
+    ],
+    &[ValueType::Date, ValueType::Timestamp, ValueType::TimestampTz],
 ];
 
-impl Type {
+impl ValueType {
     /// The type of an Arrow array, if SQL can compute with it.
-    pub fn of(data_type: &DataType) -> Option<Type> {
+    pub fn from_arrow(data_type: &DataType) -> Option<ValueType> {
         Some(match data_type {
-            DataType::Null => Type::Unknown,
-            DataType::Boolean => Type::Boolean,
-            DataType::Int16 => Type::Smallint,
-            DataType::Int32 => Type::Integer,
-            DataType::Int64 | DataType::UInt32 | DataType::UInt64 => Type::Bigint,
-            DataType::LargeBinary | DataType::Decimal128(..) => Type::Numeric,
-            DataType::Float32 | DataType::Float64 => Type::Float,
-            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => Type::Text,
-            DataType::Binary => Type::Bytes,
-            DataType::Date32 => Type::Date,
-            DataType::Time64(_) => Type::Time,
-            DataType::Timestamp(_, None) => Type::Local,
-            DataType::Timestamp(_, Some(_)) => Type::Moment,
-            DataType::Interval(IntervalUnit::MonthDayNano) => Type::Interval,
-            DataType::BinaryView => Type::Json,
-            DataType::List(item) => Type::of(item.data_type())?.array()?,
+            DataType::Null => ValueType::Unknown,
+            DataType::Boolean => ValueType::Boolean,
+            DataType::Int16 => ValueType::Smallint,
+            DataType::Int32 => ValueType::Integer,
+            DataType::Int64 | DataType::UInt32 | DataType::UInt64 => ValueType::Bigint,
+            DataType::LargeBinary | DataType::Decimal128(..) => ValueType::Numeric,
+            DataType::Float32 | DataType::Float64 => ValueType::Float,
+            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => ValueType::Text,
+            DataType::Binary => ValueType::Bytes,
+            DataType::Date32 => ValueType::Date,
+            DataType::Time64(_) => ValueType::Time,
+            DataType::Timestamp(_, None) => ValueType::Timestamp,
+            DataType::Timestamp(_, Some(_)) => ValueType::TimestampTz,
+            DataType::Interval(IntervalUnit::MonthDayNano) => ValueType::Interval,
+            DataType::BinaryView => ValueType::Json,
+            DataType::List(item) => ValueType::from_arrow(item.data_type())?.array_type()?,
             _ => return None,
         })
     }
 
-    pub fn data_type(self, zone: &Zone) -> DataType {
+    pub fn to_arrow(self, zone: &SqlTimeZone) -> DataType {
         match self {
-            Type::Unknown => DataType::Null,
-            Type::Boolean => DataType::Boolean,
-            Type::Smallint => DataType::Int16,
-            Type::Integer => DataType::Int32,
-            Type::Bigint => DataType::Int64,
-            Type::Numeric => DataType::LargeBinary,
-            Type::Float => DataType::Float64,
-            Type::Text => DataType::Utf8,
-            Type::Bytes => DataType::Binary,
-            Type::Date => DataType::Date32,
-            Type::Time => DataType::Time64(TimeUnit::Microsecond),
-            Type::Local => DataType::Timestamp(TimeUnit::Microsecond, None),
-            Type::Moment => DataType::Timestamp(TimeUnit::Microsecond, Some(zone.name())),
-            Type::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
-            Type::Json => DataType::BinaryView,
-            Type::Array(element) => DataType::new_list(element.data_type(zone), true),
+            ValueType::Unknown => DataType::Null,
+            ValueType::Boolean => DataType::Boolean,
+            ValueType::Smallint => DataType::Int16,
+            ValueType::Integer => DataType::Int32,
+            ValueType::Bigint => DataType::Int64,
+            ValueType::Numeric => DataType::LargeBinary,
+            ValueType::Float => DataType::Float64,
+            ValueType::Text => DataType::Utf8,
+            ValueType::Bytes => DataType::Binary,
+            ValueType::Date => DataType::Date32,
+            ValueType::Time => DataType::Time64(TimeUnit::Microsecond),
+            ValueType::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
+            ValueType::TimestampTz => DataType::Timestamp(TimeUnit::Microsecond, Some(zone.name())),
+            ValueType::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
+            ValueType::Json => DataType::BinaryView,
+            ValueType::Array(element) => DataType::new_list(element.to_arrow(zone), true),
         }
     }
 
     /// The type of an array of this type. Arrays have one dimension.
-    pub fn array(self) -> Option<Type> {
-        ELEMENTS.iter().find(|element| **element == self.or_text()).map(Type::Array)
+    pub fn array_type(self) -> Option<ValueType> {
+        ARRAY_ELEMENT_TYPES
+            .iter()
+            .find(|element| **element == self.unknown_to_text())
+            .map(ValueType::Array)
     }
 
     /// This type, or the one that an unknown value has if nothing decides it.
-    pub fn or_text(self) -> Type {
-        if self == Type::Unknown { Type::Text } else { self }
+    pub fn unknown_to_text(self) -> ValueType {
+        if self == ValueType::Unknown { ValueType::Text } else { self }
     }
 
     pub fn is_integer(self) -> bool {
-        matches!(self, Type::Smallint | Type::Integer | Type::Bigint)
+        matches!(self, ValueType::Smallint | ValueType::Integer | ValueType::Bigint)
     }
 
-    /// Whether DataFusion compares these values wrongly, so that it must compare their keys ([`Value::key`]).
-    pub fn needs_key(self) -> bool {
-        matches!(self, Type::Numeric | Type::Interval | Type::Json | Type::Array(_))
+    /// Whether DataFusion compares these values wrongly, so that it must compare their keys ([`Value::comparison_key`]).
+    pub fn needs_sort_key(self) -> bool {
+        matches!(
+            self,
+            ValueType::Numeric | ValueType::Interval | ValueType::Json | ValueType::Array(_)
+        )
     }
 
     /// Whether a value is converted to `other` without a cast. The columns with JSON have the type `text`.
-    pub fn widens_to(self, other: Type) -> bool {
+    pub fn casts_implicitly_to(self, other: ValueType) -> bool {
         match (self, other) {
-            (Type::Unknown, _) | (Type::Text, Type::Json) => true,
-            (Type::Array(from), Type::Array(to)) => from.widens_to(*to),
+            (ValueType::Unknown, _) | (ValueType::Text, ValueType::Json) => true,
+            (ValueType::Array(from), ValueType::Array(to)) => from.casts_implicitly_to(*to),
             _ if self == other => true,
-            _ => WIDENINGS
+            _ => IMPLICIT_CAST_CHAINS
                 .iter()
-                .any(|all| all.iter().skip_while(|it| **it != self).any(|it| *it == other)),
+                .any(|chain| chain.iter().skip_while(|it| **it != self).any(|it| *it == other)),
         }
     }
 
     /// The type for the values of both types.
-    pub fn with(self, other: Type) -> Result<Type, Failure> {
-        match (self.widens_to(other), other.widens_to(self)) {
+    pub fn common_type(self, other: ValueType) -> Result<ValueType, SqlError> {
+        match (self.casts_implicitly_to(other), other.casts_implicitly_to(self)) {
             (true, _) => Ok(other),
             (_, true) => Ok(self),
             _ => {
                 let message = format!(
                     "the types {self} and {other} do not match; cast one of the values, as in amount::numeric"
                 );
-                Err(Failure::new(state::TYPE_MISMATCH, message))
+                Err(SqlError::new(sqlstate::TYPE_MISMATCH, message))
             }
         }
     }
 }
 
-impl fmt::Display for Type {
+impl fmt::Display for ValueType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Type::Unknown => "unknown",
-            Type::Boolean => "boolean",
-            Type::Smallint => "smallint",
-            Type::Integer => "integer",
-            Type::Bigint => "bigint",
-            Type::Numeric => "numeric",
-            Type::Float => "double precision",
-            Type::Text => "text",
-            Type::Bytes => "bytea",
-            Type::Date => "date",
-            Type::Time => "time",
-            Type::Local => "timestamp",
-            Type::Moment => "timestamptz",
-            Type::Interval => "interval",
-            Type::Json => "jsonb",
-            Type::Array(element) => return write!(f, "{element}[]"),
+            ValueType::Unknown => "unknown",
+            ValueType::Boolean => "boolean",
+            ValueType::Smallint => "smallint",
+            ValueType::Integer => "integer",
+            ValueType::Bigint => "bigint",
+            ValueType::Numeric => "numeric",
+            ValueType::Float => "double precision",
+            ValueType::Text => "text",
+            ValueType::Bytes => "bytea",
+            ValueType::Date => "date",
+            ValueType::Time => "time",
+            ValueType::Timestamp => "timestamp",
+            ValueType::TimestampTz => "timestamptz",
+            ValueType::Interval => "interval",
+            ValueType::Json => "jsonb",
+            ValueType::Array(element) => return write!(f, "{element}[]"),
         })
     }
 }
@@ -186,9 +210,9 @@ pub enum Value {
     Bytes(Vec<u8>),
     Date(NaiveDate),
     Time(NaiveTime),
-    Local(NaiveDateTime),
+    Timestamp(NaiveDateTime),
     /// In UTC.
-    Moment(NaiveDateTime),
+    TimestampTz(NaiveDateTime),
     Interval(Interval),
     /// As PostgreSQL prints it.
     Json(String),
@@ -201,22 +225,30 @@ impl Value {
     }
 
     /// The result of a computation. It must be finite.
-    pub fn of_float(number: f64) -> Result<Value, Failure> {
-        if number.is_finite() { Ok(Value::Float(number)) } else { Err(too_large(Type::Float)) }
+    pub fn from_finite_float(number: f64) -> Result<Value, SqlError> {
+        if number.is_finite() {
+            Ok(Value::Float(number))
+        } else {
+            Err(out_of_range_error(ValueType::Float))
+        }
     }
 }
 
-pub fn too_large(of: Type) -> Failure {
-    Failure::new(state::OUT_OF_RANGE, format!("a value is out of the range of the type {of}"))
+pub fn out_of_range_error(sql_type: ValueType) -> SqlError {
+    SqlError::new(
+        sqlstate::OUT_OF_RANGE,
+        format!("a value is out of the range of the type {sql_type}"),
+    )
 }
 
-pub fn division_by_zero() -> Failure {
-    Failure::new(state::DIVISION_BY_ZERO, "division by zero; write the divisor as nullif(x, 0)")
+pub fn division_by_zero_error() -> SqlError {
+    SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero; write the divisor as nullif(x, 0)")
 }
 
 /// The error for a text that is not in a supported form.
-fn unreadable(text: &str, of: Type, example: &str) -> Failure {
+fn invalid_text_error(text: &str, sql_type: ValueType, example: &str) -> SqlError {
     let text: String = text.chars().take(100).collect();
-    let message = format!("the text {text:?} cannot be read as {of}; write it like '{example}'");
-    Failure::new(state::INVALID_TEXT, message)
+    let message =
+        format!("the text {text:?} cannot be read as {sql_type}; write it like '{example}'");
+    SqlError::new(sqlstate::INVALID_TEXT, message)
 }

@@ -4,12 +4,12 @@ use std::fmt;
 
 use num_bigint::{BigInt, Sign};
 
-use crate::failure::Outcome;
+use crate::failure::SqlResult;
 use crate::limits::NUMERIC_DIGITS_MAX;
-use crate::values::{Type, division_by_zero, too_large, unreadable};
+use crate::values::{ValueType, division_by_zero_error, invalid_text_error, out_of_range_error};
 
 /// The significant digits that a quotient or a root has at least.
-const SIGNIFICANT_DIGITS: i64 = 16;
+const SIGNIFICANT_DIGITS_MIN: i64 = 16;
 
 /// `digits` divided by ten to the power of `scale`.
 #[derive(Clone, Debug, Default)]
@@ -18,16 +18,16 @@ pub struct Numeric {
     scale: u32,
 }
 
-fn ten_to(exponent: u32) -> BigInt {
+fn power_of_ten(exponent: u32) -> BigInt {
     BigInt::from(10).pow(exponent)
 }
 
 /// The nearest integer to the quotient. Halves are rounded away from zero.
 fn rounded_quotient(dividend: &BigInt, divisor: &BigInt) -> BigInt {
-    let (top, bottom) = (dividend.magnitude(), divisor.magnitude());
+    let (abs_dividend, abs_divisor) = (dividend.magnitude(), divisor.magnitude());
     BigInt::from_biguint(
         dividend.sign() * divisor.sign(),
-        (top * 2_u32 + bottom) / (bottom * 2_u32),
+        (abs_dividend * 2_u32 + abs_divisor) / (abs_divisor * 2_u32),
     )
 }
 
@@ -37,36 +37,41 @@ impl Numeric {
     }
 
     /// Reads digits with an optional sign, point and exponent.
-    pub fn parse(text: &str) -> Outcome<Numeric> {
-        let invalid = || unreadable(text, Type::Numeric, "-12.50");
+    pub fn parse(text: &str) -> SqlResult<Numeric> {
+        let invalid_error = || invalid_text_error(text, ValueType::Numeric, "-12.50");
         let number = text.trim_ascii();
         let (number, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-        let exponent = i64::from(exponent.parse::<i32>().map_err(|_| invalid())?);
+        let exponent = i64::from(exponent.parse::<i32>().map_err(|_| invalid_error())?);
         let unsigned = number.strip_prefix(['+', '-']).unwrap_or(number);
-        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-        let digits = [whole, fraction].concat();
+        let (integer_part, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+        let digits = [integer_part, fraction].concat();
         if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(invalid());
+            return Err(invalid_error());
         }
         let scale = fraction.len() as i64 - exponent;
         if digits.len() > 3 * NUMERIC_DIGITS_MAX as usize || scale.abs() > NUMERIC_DIGITS_MAX.into()
         {
-            return Err(too_large(Type::Numeric));
+            return Err(out_of_range_error(ValueType::Numeric));
         }
-        let digits: BigInt = digits.parse().map_err(|_| invalid())?;
-        Ok(Numeric::scaled(if number.starts_with('-') { -digits } else { digits }, scale))
+        let digits: BigInt = digits.parse().map_err(|_| invalid_error())?;
+        Ok(Numeric::from_signed_scale(
+            if number.starts_with('-') { -digits } else { digits },
+            scale,
+        ))
     }
 
     /// The decimal that a float prints as.
-    pub fn of_float(number: f64) -> Outcome<Numeric> {
+    pub fn from_float(number: f64) -> SqlResult<Numeric> {
         Numeric::parse(&format!("{number:e}"))
     }
 
     /// A negative scale adds zeros.
-    fn scaled(digits: BigInt, scale: i64) -> Numeric {
+    fn from_signed_scale(digits: BigInt, scale: i64) -> Numeric {
         match u32::try_from(scale) {
             Ok(scale) => Numeric { digits, scale },
-            Err(_) => Numeric { digits: digits * ten_to(scale.unsigned_abs() as u32), scale: 0 },
+            Err(_) => {
+                Numeric { digits: digits * power_of_ten(scale.unsigned_abs() as u32), scale: 0 }
+            }
         }
     }
 
@@ -89,34 +94,34 @@ impl Numeric {
     }
 
     /// The digits without zeros at either end, and the power of ten of the first one.
-    pub fn significant(&self) -> (String, i64) {
+    pub fn significant_digits(&self) -> (String, i64) {
         let digits = self.digits.magnitude().to_string();
         let exponent = digits.len() as i64 - 1 - i64::from(self.scale);
         (digits.trim_end_matches('0').to_owned(), exponent)
     }
 
     /// The digits in base 10,000 without zeros at either end, and the power of 10,000 of the first one.
-    pub fn groups(&self) -> (Vec<i16>, i64) {
-        let (digits, exponent) = self.significant();
+    pub fn base_10000_digits(&self) -> (Vec<i16>, i64) {
+        let (digits, exponent) = self.significant_digits();
         if digits.is_empty() {
             return (Vec::new(), 0);
         }
-        let mut all = vec![0; 3 - exponent.rem_euclid(4) as usize];
-        all.extend(digits.bytes().map(|digit| i16::from(digit - b'0')));
-        all.resize(all.len().next_multiple_of(4), 0);
+        let mut padded_digits = vec![0; 3 - exponent.rem_euclid(4) as usize];
+        padded_digits.extend(digits.bytes().map(|digit| i16::from(digit - b'0')));
+        padded_digits.resize(padded_digits.len().next_multiple_of(4), 0);
         let group = |four: &[i16]| four.iter().fold(0, |sum, digit| sum * 10 + digit);
-        (all.chunks(4).map(group).collect(), exponent.div_euclid(4))
+        (padded_digits.chunks(4).map(group).collect(), exponent.div_euclid(4))
     }
 
     /// The digits of both numbers with the larger scale, and this scale.
-    fn aligned(&self, other: &Numeric) -> (BigInt, BigInt, u32) {
+    fn align_scales(&self, other: &Numeric) -> (BigInt, BigInt, u32) {
         let scale = self.scale.max(other.scale);
-        let digits = |it: &Numeric| &it.digits * ten_to(scale - it.scale);
+        let digits = |it: &Numeric| &it.digits * power_of_ten(scale - it.scale);
         (digits(self), digits(other), scale)
     }
 
     pub fn plus(&self, other: &Numeric) -> Numeric {
-        let (left, right, scale) = self.aligned(other);
+        let (left, right, scale) = self.align_scales(other);
         Numeric::new(left + right, scale)
     }
 
@@ -137,37 +142,40 @@ impl Numeric {
     }
 
     /// The quotient, with the decimals of PostgreSQL's `select_div_scale`.
-    pub fn divided_by(&self, divisor: &Numeric) -> Outcome<Numeric> {
+    pub fn divided_by(&self, divisor: &Numeric) -> SqlResult<Numeric> {
         if divisor.signum() == 0 {
-            return Err(division_by_zero());
+            return Err(division_by_zero_error());
         }
-        let ((own, own_weight), (other, other_weight)) = (self.groups(), divisor.groups());
-        let weight = own_weight - other_weight - i64::from(own.first() <= other.first());
-        let scale = (SIGNIFICANT_DIGITS - 4 * weight).max(self.scale.max(divisor.scale).into());
+        let ((dividend_digits, dividend_weight), (divisor_digits, divisor_weight)) =
+            (self.base_10000_digits(), divisor.base_10000_digits());
+        let weight = dividend_weight
+            - divisor_weight
+            - i64::from(dividend_digits.first() <= divisor_digits.first());
+        let scale = (SIGNIFICANT_DIGITS_MIN - 4 * weight).max(self.scale.max(divisor.scale).into());
         let scale = scale.min(NUMERIC_DIGITS_MAX.into()) as u32;
-        let (dividend, divisor, _) = self.aligned(divisor);
-        Ok(Numeric::new(rounded_quotient(&(dividend * ten_to(scale)), &divisor), scale))
+        let (dividend, divisor, _) = self.align_scales(divisor);
+        Ok(Numeric::new(rounded_quotient(&(dividend * power_of_ten(scale)), &divisor), scale))
     }
 
     /// The remainder, which has the sign of `self`.
-    pub fn modulo(&self, divisor: &Numeric) -> Outcome<Numeric> {
-        let (left, right, scale) = self.aligned(divisor);
+    pub fn modulo(&self, divisor: &Numeric) -> SqlResult<Numeric> {
+        let (left, right, scale) = self.align_scales(divisor);
         if divisor.signum() == 0 {
-            Err(division_by_zero())
+            Err(division_by_zero_error())
         } else {
             Ok(Numeric::new(left % right, scale))
         }
     }
 
     /// The decimals of `sqrt` of this number.
-    pub fn scale_of_root(&self) -> u32 {
-        let digits_before = (self.groups().1 + 1) * 2 - 1;
-        (SIGNIFICANT_DIGITS - digits_before).max(self.scale.into()) as u32
+    pub fn sqrt_scale(&self) -> u32 {
+        let digits_before_point = (self.base_10000_digits().1 + 1) * 2 - 1;
+        (SIGNIFICANT_DIGITS_MIN - digits_before_point).max(self.scale.into()) as u32
     }
 
     /// The square root of the absolute value. `scale` is at least that of `self`.
-    pub fn root(&self, scale: u32) -> Numeric {
-        let square = self.abs().digits * ten_to(2 * (scale + 1) - self.scale);
+    pub fn sqrt(&self, scale: u32) -> Numeric {
+        let square = self.abs().digits * power_of_ten(2 * (scale + 1) - self.scale);
         Numeric::new(square.sqrt(), scale + 1).round(scale.into())
     }
 
@@ -181,22 +189,27 @@ impl Numeric {
     }
 
     pub fn floor(&self) -> Numeric {
-        let whole = self.truncate(0);
-        if self.minus(&whole).signum() < 0 { whole.minus(&Numeric::new(1, 0)) } else { whole }
+        let integer_part = self.truncate(0);
+        if self.minus(&integer_part).signum() < 0 {
+            integer_part.minus(&Numeric::new(1, 0))
+        } else {
+            integer_part
+        }
     }
 
     fn rescaled(&self, decimals: i64, divide: fn(&BigInt, &BigInt) -> BigInt) -> Numeric {
         // Beyond this limit, the result is zero or out of range.
         let limit = 3 * i64::from(NUMERIC_DIGITS_MAX);
         let decimals = decimals.clamp(-limit, limit);
-        let added = decimals - i64::from(self.scale);
-        let unit = ten_to(added.unsigned_abs() as u32);
-        let digits = if added < 0 { divide(&self.digits, &unit) } else { &self.digits * unit };
-        Numeric::scaled(digits, decimals)
+        let added_decimals = decimals - i64::from(self.scale);
+        let unit = power_of_ten(added_decimals.unsigned_abs() as u32);
+        let digits =
+            if added_decimals < 0 { divide(&self.digits, &unit) } else { &self.digits * unit };
+        Numeric::from_signed_scale(digits, decimals)
     }
 
-    pub fn to_integer(&self) -> Outcome<i64> {
-        i64::try_from(self.round(0).digits).map_err(|_| too_large(Type::Bigint))
+    pub fn to_integer(&self) -> SqlResult<i64> {
+        i64::try_from(self.round(0).digits).map_err(|_| out_of_range_error(ValueType::Bigint))
     }
 
     /// The nearest float, which can be infinite.
@@ -211,7 +224,7 @@ impl fmt::Display for Numeric {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (sign, scale) = (if self.signum() < 0 { "-" } else { "" }, self.scale as usize);
         let digits = format!("{:0width$}", self.digits.magnitude(), width = scale + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - scale);
-        write!(f, "{sign}{whole}{}{fraction}", if scale > 0 { "." } else { "" })
+        let (integer_part, fraction) = digits.split_at(digits.len() - scale);
+        write!(f, "{sign}{integer_part}{}{fraction}", if scale > 0 { "." } else { "" })
     }
 }

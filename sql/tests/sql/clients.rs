@@ -3,35 +3,38 @@
 
 use std::process::Command;
 
-use crate::site::{Site, given, printed};
+use crate::fixture::{ServerFixture, path_from_env, run_for_stdout};
 
-/// Runs a client, and returns its output. `arguments` gets the number of the port.
-fn run(
+/// Runs a client, and returns its output. `add_arguments` gets the number of the port.
+fn run_client(
     program: impl Into<std::path::PathBuf>,
-    arguments: impl FnOnce(&mut Command, u16),
+    add_arguments: impl FnOnce(&mut Command, u16),
 ) -> String {
-    let site = Site::new();
-    let port = site.port(&["--certs", "certs"]);
-    let mut command = site.command(program);
-    arguments(command.env("PGPASSWORD", &site.reader), port.number);
-    printed(&mut command)
+    let fixture = ServerFixture::new();
+    // The listener is `blockdb-sql` serving the PostgreSQL protocol in front of the fixture's server.
+    let listener = fixture.start_listener(&["--certs", "certs"]);
+    let mut command = fixture.command(program);
+    add_arguments(command.env("PGPASSWORD", &fixture.reader_token), listener.tcp_port);
+    run_for_stdout(&mut command)
 }
 
-fn connection(port: u16) -> String {
+fn connection_string(port: u16) -> String {
     format!(
         "host=127.0.0.1 port={port} user=ada dbname=blockdb sslmode=verify-full sslrootcert=certs/ca.crt"
     )
 }
 
-fn source(name: &str) -> String {
+fn client_source_path(name: &str) -> String {
     format!("{}/tests/clients/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 #[test]
 #[ignore = "needs psql"]
 fn psql_lists_describes_and_queries() {
-    let output = run("psql", |command, port| {
-        command.args([&connection(port), "-X", "-At", "-v", "ON_ERROR_STOP=1"]).env("LC_ALL", "C");
+    let output = run_client("psql", |command, port| {
+        command
+            .args([&connection_string(port), "-X", "-At", "-v", "ON_ERROR_STOP=1"])
+            .env("LC_ALL", "C");
         for line in
             [r"\dt", r"\d events", "select state, sum(cents) from events group by 1 order by 1"]
         {
@@ -64,8 +67,10 @@ paid|2000
 #[test]
 #[ignore = "needs psql"]
 fn psql_shows_details_and_copies() {
-    let output = run("psql", |command, port| {
-        command.args([&connection(port), "-X", "-At", "-v", "ON_ERROR_STOP=1"]).env("LC_ALL", "C");
+    let output = run_client("psql", |command, port| {
+        command
+            .args([&connection_string(port), "-X", "-At", "-v", "ON_ERROR_STOP=1"])
+            .env("LC_ALL", "C");
         let copy = r"\copy (select _key, tags from events where rush) to pstdout csv header";
         command.args([r"\dt+", r"\d+ events", copy].into_iter().flat_map(|line| ["-c", line]));
     });
@@ -76,8 +81,8 @@ fn psql_shows_details_and_copies() {
 
 /// Runs a function of `drivers.py`.
 fn check_driver(function: &str) {
-    let output = run(given("BLOCKDB_TEST_PYTHON"), |command, port| {
-        command.args([&source("drivers.py"), &connection(port), function]);
+    let output = run_client(path_from_env("BLOCKDB_TEST_PYTHON"), |command, port| {
+        command.args([&client_source_path("drivers.py"), &connection_string(port), function]);
     });
     assert_eq!(output, "done\n");
 }
@@ -116,11 +121,13 @@ fn adbc_reads_tables_and_the_catalogue() {
 #[test]
 #[ignore = "needs Java and the driver"]
 fn jdbc_reads_metadata_and_prepared_statements() {
-    let output = run("java", |command, port| {
-        command.args(["-Duser.timezone=Asia/Kolkata", "-cp"]).arg(given("BLOCKDB_TEST_JDBC"));
+    let output = run_client("java", |command, port| {
+        command
+            .args(["-Duser.timezone=Asia/Kolkata", "-cp"])
+            .arg(path_from_env("BLOCKDB_TEST_JDBC"));
         let options = "sslmode=verify-full&sslrootcert=certs/ca.crt";
         command.args([
-            source("Jdbc.java"),
+            client_source_path("Jdbc.java"),
             format!("jdbc:postgresql://127.0.0.1:{port}/blockdb?{options}"),
         ]);
     });
@@ -130,8 +137,8 @@ fn jdbc_reads_metadata_and_prepared_statements() {
 #[test]
 #[ignore = "needs pandas"]
 fn pandas_reads_frames() {
-    let output = run(given("BLOCKDB_TEST_PYTHON"), |command, port| {
-        command.args([source("frames.py"), connection(port)]);
+    let output = run_client(path_from_env("BLOCKDB_TEST_PYTHON"), |command, port| {
+        command.args([client_source_path("frames.py"), connection_string(port)]);
     });
     assert_eq!(output, "done\n");
 }
@@ -139,10 +146,10 @@ fn pandas_reads_frames() {
 #[test]
 #[ignore = "needs the program in Go"]
 fn the_statements_of_grafana_are_answered() {
-    let output = run(given("BLOCKDB_TEST_GRAFANA"), |command, port| {
-        command.arg(connection(port));
+    let output = run_client(path_from_env("BLOCKDB_TEST_GRAFANA"), |command, port| {
+        command.arg(connection_string(port));
     });
-    let of_driver = "\
+    let driver_output = "\
 version:INT4 | 1600
 extversion:TEXT
 table:TEXT | events
@@ -152,6 +159,6 @@ column:TEXT type:TEXT | _key text | _seq bigint | _time timestamp with time zone
 time:NUMERIC metric:TEXT sum:NUMERIC | 1772323200 paid 2000 | 1772409600 open 300
 time:TIMESTAMPTZ cents:INT8 | 2026-03-02T08:00:00.25Z 300
 ";
-    let panel = "SELECT 2 [[1772323200 paid 2000] [1772409600 open 300]]\n";
-    assert_eq!(output, format!("{of_driver}{of_driver}{panel}"));
+    let panel_output = "SELECT 2 [[1772323200 paid 2000] [1772409600 open 300]]\n";
+    assert_eq!(output, format!("{driver_output}{driver_output}{panel_output}"));
 }

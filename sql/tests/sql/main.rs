@@ -4,13 +4,13 @@
 
 mod clients;
 mod command;
+mod fixture;
 mod history;
 mod limits;
 mod oracle;
+mod permissions;
 mod protocol;
 mod pushdown;
-mod rights;
-mod site;
 mod statements;
 mod tables;
 // The whole crate of shared test code would add the features of the main workspace to this build.

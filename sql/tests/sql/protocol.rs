@@ -5,28 +5,29 @@ use std::time::{Duration, SystemTime};
 
 use postgres::types::{FromSql, IsNull, ToSql, Type};
 
-use crate::oracle::Server;
-use crate::site::{Site, reason, refusal, rows};
+use crate::fixture::{ServerFixture, assert_query_fails, query_rows, sqlstate_and_message};
+use crate::oracle::PostgresServer;
 
 /// 2026-03-01T23:30:00Z, the time of the record `k1`.
-fn time() -> SystemTime {
+fn k1_timestamp() -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_772_407_800)
 }
 
 #[test]
 fn parameters_and_results_have_their_types() {
-    let site = Site::new();
-    let (_port, mut client) = site.client(&[]);
-    rows(&mut client, "set time zone 'America/New_York'");
+    let fixture = ServerFixture::new();
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
+    query_rows(&mut client, "set time zone 'America/New_York'");
     let query = "select _key, cents, rate, rush, at, tags from events \
                  where cents > $1 and rate < $2 and rush = $3 and at = $4 and state = $5 limit $6";
-    let row = client.query_one(query, &[&5_i64, &2.5, &false, &time(), &"paid", &1_i64]).unwrap();
+    let row =
+        client.query_one(query, &[&5_i64, &2.5, &false, &k1_timestamp(), &"paid", &1_i64]).unwrap();
     let values = (row.get(0), row.get(1), row.get(2), row.get(3), row.get(4), row.get(5));
-    assert_eq!(values, ("k1", 800_i64, 1.5, false, time(), None::<&str>));
+    assert_eq!(values, ("k1", 800_i64, 1.5, false, k1_timestamp(), None::<&str>));
 
-    let mut count = |query: &str, value: &(dyn ToSql + Sync), of: Type| {
+    let mut count = |query: &str, value: &(dyn ToSql + Sync), sql_type: Type| {
         let query = format!("select count(*) from events where {query}");
-        client.query_typed(&query, &[(value, of)]).unwrap()[0].get::<_, i64>(0)
+        client.query_typed(&query, &[(value, sql_type)]).unwrap()[0].get::<_, i64>(0)
     };
     assert_eq!(count("cents < $1", &300.5, Type::FLOAT8), 2, "the value is not rounded");
     assert_eq!(count("cents < $1", &301_i16, Type::INT2), 2);
@@ -44,11 +45,11 @@ fn parameters_and_results_have_their_types() {
 
 /// A value of any type in the binary format.
 #[derive(Debug, PartialEq)]
-struct Raw(Vec<u8>);
+struct RawValue(Vec<u8>);
 
-impl FromSql<'_> for Raw {
-    fn from_sql(_: &Type, bytes: &[u8]) -> Result<Raw, Box<dyn Error + Sync + Send>> {
-        Ok(Raw(bytes.to_vec()))
+impl FromSql<'_> for RawValue {
+    fn from_sql(_: &Type, bytes: &[u8]) -> Result<RawValue, Box<dyn Error + Sync + Send>> {
+        Ok(RawValue(bytes.to_vec()))
     }
 
     fn accepts(_: &Type) -> bool {
@@ -56,7 +57,7 @@ impl FromSql<'_> for Raw {
     }
 }
 
-impl ToSql for Raw {
+impl ToSql for RawValue {
     fn to_sql(
         &self,
         _: &Type,
@@ -76,9 +77,10 @@ impl ToSql for Raw {
 #[test]
 #[ignore = "needs PostgreSQL 15"]
 fn binary_values_are_those_of_postgresql() {
-    let (site, server) = (Site::new(), Server::start());
-    let ((_port, mut client), mut oracle) = (site.client(&[]), server.connect());
-    for (text, of) in [
+    let (fixture, server) = (ServerFixture::new(), PostgresServer::start());
+    let ((_listener, mut client), mut postgres_client) =
+        (fixture.start_listener_and_connect(&[]), server.connect());
+    for (text, sql_type) in [
         ("-12345.678900", "numeric"),
         ("0.00001", "numeric"),
         ("0.00", "numeric"),
@@ -89,44 +91,53 @@ fn binary_values_are_those_of_postgresql() {
         ("10:00", "time"),
         ("{1.50,NULL}", "numeric[]"),
     ] {
-        let query = format!("select '{text}'::{of}");
-        let expected: Raw = oracle.query_one(&query, &[]).unwrap().get(0);
-        assert_eq!(client.query_one(&query, &[]).unwrap().get::<_, Raw>(0), expected, "{query}");
-        let back = client.query_one(&format!("select $1::{of}"), &[&expected]).unwrap();
-        assert_eq!(back.get::<_, Raw>(0), expected, "{query}");
+        let query = format!("select '{text}'::{sql_type}");
+        let expected: RawValue = postgres_client.query_one(&query, &[]).unwrap().get(0);
+        assert_eq!(
+            client.query_one(&query, &[]).unwrap().get::<_, RawValue>(0),
+            expected,
+            "{query}"
+        );
+        let echoed_row = client.query_one(&format!("select $1::{sql_type}"), &[&expected]).unwrap();
+        assert_eq!(echoed_row.get::<_, RawValue>(0), expected, "{query}");
     }
     let json = r#"select '{"b":1,"a":[]}'::jsonb, array['1'::jsonb]"#;
-    let [own, expected] = [&mut client, &mut oracle].map(|it| it.query_one(json, &[]).unwrap());
-    assert!((0..2).all(|place| own.get::<_, Raw>(place) == expected.get(place)));
+    let [actual, expected] =
+        [&mut client, &mut postgres_client].map(|it| it.query_one(json, &[]).unwrap());
+    assert!(
+        (0..2)
+            .all(|column_index| actual.get::<_, RawValue>(column_index)
+                == expected.get(column_index))
+    );
 }
 
 #[test]
 fn columns_have_the_names_of_postgresql() {
-    let site = Site::new();
-    let (_port, mut client) = site.client(&[]);
+    let fixture = ServerFixture::new();
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
     let query = "select state, state, count(*), sum(cents), sum(cents), 1, max(cents)::text, 2 as Two \
                  from events group by state order by count(*), two";
     let statement = client.prepare(query).unwrap();
     let names: Vec<_> = statement.columns().iter().map(|column| column.name()).collect();
     assert_eq!(names, ["state", "state", "count", "sum", "sum", "?column?", "max", "two"]);
-    assert_eq!(rows(&mut client, query)[0], "open|open|2|350|350|1|300|2");
+    assert_eq!(query_rows(&mut client, query)[0], "open|open|2|350|350|1|300|2");
     let by_name = "select state, count(*) from events group by 1 order by count desc";
-    assert_eq!(rows(&mut client, by_name), ["paid|3", "open|2"]);
+    assert_eq!(query_rows(&mut client, by_name), ["paid|3", "open|2"]);
     let distinct = "select distinct upper(state) from events order by upper(state)";
-    assert_eq!(rows(&mut client, distinct), ["OPEN", "PAID"]);
-    let with_all = "select state, * from events order by state, _seq limit 1";
-    assert!(rows(&mut client, with_all)[0].starts_with("open|k2|"));
+    assert_eq!(query_rows(&mut client, distinct), ["OPEN", "PAID"]);
+    let wildcard_query = "select state, * from events order by state, _seq limit 1";
+    assert!(query_rows(&mut client, wildcard_query)[0].starts_with("open|k2|"));
 }
 
 #[test]
 fn portals_return_their_rows_in_parts() {
-    let site = Site::new();
-    site.fill("numbers", &vec![r#"{"n": 1}"#; 5000]);
-    let (_port, mut client) = site.client(&[]);
+    let fixture = ServerFixture::new();
+    fixture.create_collection_with_documents("numbers", &vec![r#"{"n": 1}"#; 5000]);
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
     let mut transaction = client.transaction().unwrap();
     let numbers = transaction.bind("select n from numbers", &[]).unwrap();
     let endless = transaction.bind("select * from generate_series(1, 9000000000000)", &[]).unwrap();
-    site.db.collection("numbers").insert(blockdb::doc! { "n": 1 }).unwrap();
+    fixture.db.collection("numbers").insert(blockdb::doc! { "n": 1 }).unwrap();
     for (round, expected) in (0..).zip([2000, 2000, 1000, 0]) {
         assert_eq!(transaction.query_portal(&numbers, 2000).unwrap().len(), expected);
         assert_eq!(
@@ -134,51 +145,55 @@ fn portals_return_their_rows_in_parts() {
             1 + 3 * round
         );
     }
-    let more: Result<Vec<_>, _> = (0..7).map(|_| transaction.bind("select 1", &[])).collect();
-    assert_eq!(reason(more).0, "54000");
+    let extra_portals: Result<Vec<_>, _> =
+        (0..7).map(|_| transaction.bind("select 1", &[])).collect();
+    assert_eq!(sqlstate_and_message(extra_portals).0, "54000");
 }
 
 #[test]
 fn a_prepared_statement_refuses_changed_columns() {
-    let site = Site::new();
-    let (_port, mut client) = site.client(&[]);
+    let fixture = ServerFixture::new();
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
     let statement = client.prepare("select cents from events").unwrap();
-    site.db.collection("events").insert(blockdb::doc! { "cents": 0.5 }).unwrap();
-    assert_eq!(reason(client.query(&statement, &[])).0, "0A000");
+    fixture.db.collection("events").insert(blockdb::doc! { "cents": 0.5 }).unwrap();
+    assert_eq!(sqlstate_and_message(client.query(&statement, &[])).0, "0A000");
     assert_eq!(client.query("select cents from events", &[]).unwrap().len(), 6);
 }
 
 #[test]
 fn transactions_group_settings_and_errors() {
-    let site = Site::new();
-    let (_port, mut client) = site.client(&[]);
-    let zone = |client: &mut postgres::Client, before: &str| {
-        rows(client, &format!("{before}; show time zone")).concat()
+    let fixture = ServerFixture::new();
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
+    let zone_after = |client: &mut postgres::Client, statements: &str| {
+        query_rows(client, &format!("{statements}; show time zone")).concat()
     };
     assert_eq!(
-        zone(&mut client, "begin read only; set local timezone = 'Asia/Tokyo'"),
+        zone_after(&mut client, "begin read only; set local timezone = 'Asia/Tokyo'"),
         "Asia/Tokyo"
     );
-    assert_eq!(zone(&mut client, "commit"), "UTC");
-    assert_eq!(zone(&mut client, "begin; set timezone to 'Asia/Tokyo'; rollback"), "UTC");
-    assert_eq!(zone(&mut client, "begin; set timezone to 'Asia/Tokyo'; savepoint a"), "Asia/Tokyo");
-    refusal(&mut client, "select nothing", "42703");
-    refusal(&mut client, "select 1", "25P02");
-    assert_eq!(zone(&mut client, "rollback to savepoint a; release a; commit"), "Asia/Tokyo");
-    assert_eq!(zone(&mut client, "discard all"), "UTC");
-    refusal(&mut client, "begin isolation level serializable", "0A000");
-    assert_eq!(rows(&mut client, "show transaction isolation level"), ["read committed"]);
-    assert_eq!(rows(&mut client, "select current_user, current_database()"), ["ada|blockdb"]);
-    assert_eq!(rows(&mut client, "-- nothing"), [""; 0]);
+    assert_eq!(zone_after(&mut client, "commit"), "UTC");
+    assert_eq!(zone_after(&mut client, "begin; set timezone to 'Asia/Tokyo'; rollback"), "UTC");
+    assert_eq!(
+        zone_after(&mut client, "begin; set timezone to 'Asia/Tokyo'; savepoint a"),
+        "Asia/Tokyo"
+    );
+    assert_query_fails(&mut client, "select nothing", "42703");
+    assert_query_fails(&mut client, "select 1", "25P02");
+    assert_eq!(zone_after(&mut client, "rollback to savepoint a; release a; commit"), "Asia/Tokyo");
+    assert_eq!(zone_after(&mut client, "discard all"), "UTC");
+    assert_query_fails(&mut client, "begin isolation level serializable", "0A000");
+    assert_eq!(query_rows(&mut client, "show transaction isolation level"), ["read committed"]);
+    assert_eq!(query_rows(&mut client, "select current_user, current_database()"), ["ada|blockdb"]);
+    assert_eq!(query_rows(&mut client, "-- nothing"), [""; 0]);
     assert_eq!(client.execute("", &[]).unwrap(), 0);
 }
 
 #[test]
 fn errors_have_the_codes_of_postgresql() {
-    let site = Site::new();
-    site.fill("zero", &[r#"{"text": "a\u0000b"}"#]);
-    let (_port, mut client) = site.client(&[]);
-    for (statement, state) in [
+    let fixture = ServerFixture::new();
+    fixture.create_collection_with_documents("zero", &[r#"{"text": "a\u0000b"}"#]);
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
+    for (statement, sqlstate) in [
         ("selec 1", "42601"),
         ("select 1 end; select 2", "42601"),
         ("select * from nothing", "42P01"),
@@ -193,8 +208,8 @@ fn errors_have_the_codes_of_postgresql() {
         ("show nothing", "42704"),
         ("set client_encoding = 'LATIN1'", "22023"),
     ] {
-        refusal(&mut client, statement, state);
+        assert_query_fails(&mut client, statement, sqlstate);
         assert!(client.query_typed(statement, &[]).is_err(), "{statement}");
     }
-    assert_eq!(rows(&mut client, "select _document from zero"), [r#"{"text":"a\u0000b"}"#]);
+    assert_eq!(query_rows(&mut client, "select _document from zero"), [r#"{"text":"a\u0000b"}"#]);
 }

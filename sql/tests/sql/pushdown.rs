@@ -1,11 +1,11 @@
 //! Filters, orders, limits and fields reach `find`, and `EXPLAIN` shows them.
 
-use crate::site::{Site, rows};
+use crate::fixture::{ServerFixture, query_rows};
 
 #[test]
 fn explain_shows_what_find_does() {
-    let site = Site::new();
-    let (_port, mut client) = site.client(&[]);
+    let fixture = ServerFixture::new();
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
     // The query, a part of its plan, and a node that the plan must not have.
     let cases = [
         (
@@ -74,34 +74,34 @@ fn explain_shows_what_find_does() {
         ("_key from events where cents % 2 = 0 limit 1", "FilterExec", "limit=1"),
         ("_key from events order by state, cents limit 1", "SortExec", "sort="),
     ];
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for (query, expected, unexpected) in cases {
-        let plan = rows(&mut client, &format!("explain select {query}")).join("\n");
+        let plan = query_rows(&mut client, &format!("explain select {query}")).join("\n");
         if !plan.contains(expected) || plan.contains(unexpected) {
-            wrong.push(format!("{query}\n{plan}"));
+            failures.push(format!("{query}\n{plan}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert_eq!(rows(&mut client, "select _key from events where tags::text = 'a'"), [""; 0]);
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert_eq!(query_rows(&mut client, "select _key from events where tags::text = 'a'"), [""; 0]);
 }
 
 #[test]
 fn an_index_answers_filters_orders_and_parameters() {
-    let site = Site::new();
+    let fixture = ServerFixture::new();
     let documents: Vec<_> = (0..2000).map(|number| format!(r#"{{"n":{number}}}"#)).collect();
-    let numbers = site.fill("numbers", &documents);
+    let numbers = fixture.create_collection_with_documents("numbers", &documents);
     numbers.create_index("by_n", &["n"], Default::default()).unwrap();
-    let uses = || numbers.indexes().unwrap()[0].uses;
-    let (_port, mut client) = site.client(&[]);
+    let index_use_count = || numbers.indexes().unwrap()[0].uses;
+    let (_listener, mut client) = fixture.start_listener_and_connect(&[]);
 
-    assert_eq!(rows(&mut client, "select _key from numbers where n = 7"), ["k7"]);
-    assert_eq!(uses(), 1);
+    assert_eq!(query_rows(&mut client, "select _key from numbers where n = 7"), ["k7"]);
+    assert_eq!(index_use_count(), 1);
     let row = client.query_one("select _key from numbers where n = $1", &[&8_i64]).unwrap();
-    assert_eq!((row.get::<_, &str>(0), uses()), ("k8", 2));
+    assert_eq!((row.get::<_, &str>(0), index_use_count()), ("k8", 2));
     // One call looks for null, and the other one reads the end of the index.
     assert_eq!(
-        rows(&mut client, "select n from numbers order by n desc limit 2"),
+        query_rows(&mut client, "select n from numbers order by n desc limit 2"),
         ["1999", "1998"]
     );
-    assert_eq!(uses(), 4);
+    assert_eq!(index_use_count(), 4);
 }

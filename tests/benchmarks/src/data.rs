@@ -16,34 +16,34 @@ pub type Key = [u8; KEY_BYTES];
 
 /// One record.
 #[derive(Clone)]
-pub struct Item {
+pub struct BenchRecord {
     pub key: Key,
     pub value: [u8; VALUE_BYTES],
 }
 
 /// The order in which keys are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum KeyOrder {
     /// Microsecond timestamps of 16 digits, in ascending order.
-    Time,
+    Ascending,
     /// Hexadecimal numbers, spread over the whole range.
     Random,
 }
 
 /// Returns record number `index`.
-pub fn item(order: Order, index: u64) -> Item {
-    Item { key: key(order, index), value: value(index) }
+pub fn item(order: KeyOrder, index: u64) -> BenchRecord {
+    BenchRecord { key: key(order, index), value: value(index) }
 }
 
 /// Returns the key of record number `index`. Different numbers give different keys.
-pub fn key(order: Order, index: u64) -> Key {
+pub fn key(order: KeyOrder, index: u64) -> Key {
     let mut key = [0; KEY_BYTES];
     let (mut rest, base, digits): (u64, u64, &[u8; 16]) = match order {
-        Order::Time => (1_700_000_000_000_000 + 10 * index, 10, b"0123456789abcdef"),
-        Order::Random => (mix(index), 16, b"0123456789abcdef"),
+        KeyOrder::Ascending => (1_700_000_000_000_000 + 10 * index, 10, b"0123456789abcdef"),
+        KeyOrder::Random => (mix_bits(index), 16, b"0123456789abcdef"),
     };
-    for place in key.iter_mut().rev() {
-        *place = digits[(rest % base) as usize];
+    for digit in key.iter_mut().rev() {
+        *digit = digits[(rest % base) as usize];
         rest /= base;
     }
     key
@@ -52,10 +52,10 @@ pub fn key(order: Order, index: u64) -> Key {
 /// Returns the value of record number `index`.
 pub fn value(index: u64) -> [u8; VALUE_BYTES] {
     let mut value = [0; VALUE_BYTES];
-    let mut state = mix(index ^ 0x5eed);
+    let mut state = mix_bits(index ^ 0x5eed);
     for word in value[..RANDOM_BYTES].chunks_exact_mut(8) {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        word.copy_from_slice(&mix(state).to_le_bytes());
+        word.copy_from_slice(&mix_bits(state).to_le_bytes());
     }
     value.copy_within(..RANDOM_BYTES, RANDOM_BYTES);
     value
@@ -65,37 +65,37 @@ pub fn value(index: u64) -> [u8; VALUE_BYTES] {
 /// ones, so that an engine cannot be fast by returning wrong data.
 pub fn checksum(value: &[u8]) -> u64 {
     let words = value.chunks_exact(8);
-    let tail = words.remainder().iter().fold(0, |sum, byte| sum * 257 + u64::from(*byte));
+    let tail_sum = words.remainder().iter().fold(0, |sum, byte| sum * 257 + u64::from(*byte));
     let word = |word: &[u8]| word.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-    words.fold(tail, |sum, bytes| sum.rotate_left(1).wrapping_add(word(bytes)))
+    words.fold(tail_sum, |sum, bytes| sum.rotate_left(1).wrapping_add(word(bytes)))
 }
 
 /// A bijection of 64-bit numbers without a visible pattern (the finaliser of SplitMix64: Steele, Lea, Flood, "Fast
 /// splittable pseudorandom number generators", OOPSLA 2014).
-pub fn mix(mut x: u64) -> u64 {
+pub fn mix_bits(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
 }
 
 /// A repeatable sequence of record numbers below `bound`.
-pub struct Numbers {
+pub struct RandomIndexes {
     state: u64,
     bound: u64,
 }
 
-impl Numbers {
+impl RandomIndexes {
     pub fn new(seed: u64, bound: u64) -> Self {
-        Self { state: mix(seed ^ 0x0dd5), bound: bound.max(1) }
+        Self { state: mix_bits(seed ^ 0x0dd5), bound: bound.max(1) }
     }
 }
 
-impl Iterator for Numbers {
+impl Iterator for RandomIndexes {
     type Item = u64;
 
     fn next(&mut self) -> Option<u64> {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        Some(mix(self.state) % self.bound)
+        Some(mix_bits(self.state) % self.bound)
     }
 }
 
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn keys_are_text_of_one_length_and_all_different() {
-        for order in [Order::Time, Order::Random] {
+        for order in [KeyOrder::Ascending, KeyOrder::Random] {
             let keys: HashSet<Key> = (0..10_000).map(|index| key(order, index)).collect();
             assert_eq!(keys.len(), 10_000);
             assert!(keys.iter().flatten().all(u8::is_ascii_alphanumeric));
@@ -115,15 +115,15 @@ mod tests {
 
     #[test]
     fn time_ordered_keys_grow_as_bytes() {
-        assert!((0..10_000).all(|i| key(Order::Time, i) < key(Order::Time, i + 1)));
+        assert!((0..10_000).all(|i| key(KeyOrder::Ascending, i) < key(KeyOrder::Ascending, i + 1)));
     }
 
     #[test]
     fn a_changed_byte_changes_the_checksum() {
         let good = value(7);
-        for place in 0..VALUE_BYTES {
+        for offset in 0..VALUE_BYTES {
             let mut bad = good;
-            bad[place] ^= 1;
+            bad[offset] ^= 1;
             assert_ne!(checksum(&good), checksum(&bad));
         }
     }

@@ -7,17 +7,17 @@ use anyhow::{Context, Result};
 use blockdb::Document;
 
 /// A persistent HTTP connection with only the features that the measurements need.
-pub struct Http(BufReader<TcpStream>);
+pub struct HttpConnection(BufReader<TcpStream>);
 
-impl Http {
-    pub fn connect(address: &str) -> Result<Http> {
+impl HttpConnection {
+    pub fn connect(address: &str) -> Result<HttpConnection> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        Ok(Http(BufReader::new(stream)))
+        Ok(HttpConnection(BufReader::new(stream)))
     }
 
     /// Sends a request and reads the response, whose first line must contain `status`.
-    pub fn exchange(&mut self, request: &str, status: &str) -> Result<()> {
+    pub fn send_and_expect_status(&mut self, request: &str, status: &str) -> Result<()> {
         self.0.get_mut().write_all(request.as_bytes())?;
         let mut line = String::new();
         self.0.read_line(&mut line)?;
@@ -38,7 +38,7 @@ impl Http {
 }
 
 /// Returns the request that inserts `document` into `collection`.
-pub fn post(collection: &str, document: &Document) -> String {
+pub fn insert_request(collection: &str, document: &Document) -> String {
     let body = format!("{{\"document\":{}}}", document.to_json());
     format!(
         "POST /v1/collections/{collection}/records HTTP/1.1\r\nhost: localhost\r\n\

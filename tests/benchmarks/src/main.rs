@@ -4,9 +4,9 @@
 //! Run it with `cargo xtask bench`. It prints Markdown on stdout and its progress on stderr. It writes only databases
 //! below `--dir` and the requested files.
 
-mod bare;
 mod data;
 mod engine;
+mod hardware_limits;
 mod measure;
 mod report;
 mod session;
@@ -17,9 +17,9 @@ use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use engine::{Kind, Settings};
-use session::{Errand, Outcome, Session, name};
-use workload::{Run, Workload};
+use engine::{EngineKind, EngineSettings};
+use session::{ChildTask, Session, WorkloadResults, workload_name};
+use workload::{BenchmarkRun, Workload};
 
 /// Measures BlockDB and other engines in turn.
 #[derive(Parser)]
@@ -27,10 +27,10 @@ use workload::{Run, Workload};
 #[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
     #[command(subcommand)]
-    errand: Option<Hidden>,
+    errand: Option<HiddenCommand>,
     /// Engines to measure (default: all)
     #[arg(long, value_enum, value_delimiter = ',')]
-    engines: Vec<Kind>,
+    engines: Vec<EngineKind>,
     /// Workloads to run (default: all)
     #[arg(long, value_enum, value_delimiter = ',')]
     workloads: Vec<Workload>,
@@ -62,7 +62,7 @@ struct Arguments {
 }
 
 #[derive(Subcommand)]
-enum Hidden {
+enum HiddenCommand {
     /// One run in a separate process
     #[command(hide = true)]
     Child { errand: String },
@@ -70,10 +70,11 @@ enum Hidden {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(Hidden::Child { errand }) = &arguments.errand {
+    // `errand` is the task of the child process, as JSON.
+    if let Some(HiddenCommand::Child { errand }) = &arguments.errand {
         return match serde_json::from_str(errand)? {
-            Errand::Prepare(run) => run.prepare(),
-            Errand::Measure(run) => {
+            ChildTask::Prepare(run) => run.prepare(),
+            ChildTask::Measure(run) => {
                 println!("{}", serde_json::to_string(&run.measure()?)?);
                 Ok(())
             }
@@ -89,48 +90,49 @@ fn list(memory_mb: u32) -> Result<()> {
     println!("Workloads");
     for workload in Workload::value_variants() {
         let help = workload.to_possible_value().and_then(|v| v.get_help().map(|h| h.to_string()));
-        println!("  {:<15} {}", name(*workload), help.unwrap_or_default());
+        println!("  {:<15} {}", workload_name(*workload), help.unwrap_or_default());
     }
     println!("Engines");
     let settings =
-        Settings { memory_bytes: (memory_mb as usize) << 20, readers: 1, is_unsynced: false };
-    for engine in Kind::value_variants() {
-        println!("  {:<14} {}", engine.name(), engine.options(&settings));
+        // `is_unsynced` would make BlockDB sync its loads as little as the other engines do.
+        EngineSettings { memory_bytes: (memory_mb as usize) << 20, readers: 1, is_unsynced: false };
+    for engine in EngineKind::value_variants() {
+        println!("  {:<14} {}", engine.name(), engine.describe_options(&settings));
     }
     Ok(())
 }
 
 fn compare(arguments: &Arguments) -> Result<()> {
-    let session = session(arguments)?;
+    let session = build_session(arguments)?;
     std::fs::create_dir_all(&session.dir)?;
-    let machine = measure::Machine::measure(&session.dir)?;
-    let outcomes = session.run(&mut tell);
-    workload::clear(&session.dir)?;
+    let machine = measure::MachineInfo::measure(&session.dir)?;
+    let outcomes = session.run(&mut print_time_row);
+    workload::remove_dir_if_exists(&session.dir)?;
     let outcomes = outcomes?;
 
-    let document = report::document(&session, &machine, &outcomes);
-    println!("{document}");
+    let markdown = report::format_report(&session, &machine, &outcomes);
+    println!("{markdown}");
     if let Some(path) = &arguments.markdown {
-        std::fs::write(path, document).with_context(|| path.display().to_string())?;
+        std::fs::write(path, markdown).with_context(|| path.display().to_string())?;
     }
     if let Some(path) = &arguments.json {
-        let json = json(&machine, &outcomes)?;
+        let json = results_to_json(&machine, &outcomes)?;
         std::fs::write(path, json).with_context(|| path.display().to_string())?;
     }
     Ok(())
 }
 
-fn session(arguments: &Arguments) -> Result<Session> {
-    let beside = || -> Result<PathBuf> {
+fn build_session(arguments: &Arguments) -> Result<Session> {
+    let executable_dir = || -> Result<PathBuf> {
         let program = std::env::current_exe()?;
         Ok(program.parent().context("a program is in a folder")?.to_owned())
     };
-    let dir = arguments.dir.clone().map_or_else(beside, Ok)?;
+    let dir = arguments.dir.clone().map_or_else(executable_dir, Ok)?;
     Ok(Session {
         engines: all_if_empty(&arguments.engines),
         workloads: all_if_empty(&arguments.workloads),
         rounds: usize::from(arguments.rounds),
-        records: arguments.records,
+        record_count: arguments.records,
         seconds: arguments.seconds,
         memory_bytes: (arguments.memory_mb as usize) << 20,
         // The folder is removed at the end, so it must not contain other files.
@@ -138,33 +140,33 @@ fn session(arguments: &Arguments) -> Result<Session> {
     })
 }
 
-fn all_if_empty<T: ValueEnum + Copy>(chosen: &[T]) -> Vec<T> {
-    if chosen.is_empty() { T::value_variants().to_vec() } else { chosen.to_vec() }
+fn all_if_empty<T: ValueEnum + Copy>(selected: &[T]) -> Vec<T> {
+    if selected.is_empty() { T::value_variants().to_vec() } else { selected.to_vec() }
 }
 
-fn tell(run: &Run, round: usize, measured: &workload::Measured) {
-    let figure = report::grouped(report::figure(run.workload, measured));
+fn print_time_row(run: &BenchmarkRun, round: usize, measured: &workload::RunMeasurement) {
+    let score = report::format_with_separators(report::primary_metric(run.workload, measured));
     let unit = report::unit(run.workload);
-    let (workload, engine) = (name(run.workload), run.engine.name());
-    eprintln!("round {}  {workload:<15} {engine:<14} {figure:>12} {unit}", round + 1);
+    let (workload, engine) = (workload_name(run.workload), run.engine.name());
+    eprintln!("round {}  {workload:<15} {engine:<14} {score:>12} {unit}", round + 1);
 }
 
-fn json(machine: &measure::Machine, outcomes: &[Outcome]) -> Result<String> {
+fn results_to_json(machine: &measure::MachineInfo, outcomes: &[WorkloadResults]) -> Result<String> {
     let mut runs = Vec::new();
     for outcome in outcomes {
         for (engine, rounds) in &outcome.runs {
             runs.push(serde_json::json!({
-                "workload": name(outcome.workload), "engine": engine.name(), "rounds": rounds,
+                "workload": workload_name(outcome.workload), "engine": engine.name(), "rounds": rounds,
             }));
         }
-        if !outcome.bare.is_empty() {
-            let workload = name(outcome.workload);
-            runs.push(serde_json::json!({ "workload": workload, "bare": outcome.bare }));
+        if !outcome.hardware_limits.is_empty() {
+            let workload = workload_name(outcome.workload);
+            runs.push(serde_json::json!({ "workload": workload, "bare": outcome.hardware_limits }));
         }
     }
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    let all = serde_json::json!({ "unix_seconds": seconds, "machine": machine, "runs": runs });
-    Ok(serde_json::to_string_pretty(&all)?)
+    let report = serde_json::json!({ "unix_seconds": seconds, "machine": machine, "runs": runs });
+    Ok(serde_json::to_string_pretty(&report)?)
 }
 
 #[cfg(test)]

@@ -8,21 +8,21 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const SYNCS: usize = 200;
+const SYNC_SAMPLE_COUNT: usize = 200;
 /// The unit of st_blocks, which does not depend on the block size of the file system (stat(2)).
 const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Returns the bytes that this process has written to storage, including its background threads.
 pub fn written_bytes() -> Result<u64> {
-    field("/proc/self/io", "write_bytes:")
+    read_proc_field("/proc/self/io", "write_bytes:")
 }
 
 /// Returns the maximum memory that this process has used.
 pub fn memory_peak_bytes() -> Result<u64> {
-    Ok(field("/proc/self/status", "VmHWM:")? * 1024)
+    Ok(read_proc_field("/proc/self/status", "VmHWM:")? * 1024)
 }
 
-fn field(file: &str, name: &str) -> Result<u64> {
+fn read_proc_field(file: &str, name: &str) -> Result<u64> {
     let text = fs::read_to_string(file).with_context(|| file.to_owned())?;
     let rest = text.lines().find_map(|line| line.strip_prefix(name));
     let number = rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
@@ -45,7 +45,7 @@ pub fn disk_bytes(dir: &Path) -> Result<u64> {
 
 /// Describes the machine for the head of a report. It contains no host name and no path.
 #[derive(serde::Serialize)]
-pub struct Machine {
+pub struct MachineInfo {
     pub processor: String,
     pub cores: usize,
     pub memory_gib: f64,
@@ -56,20 +56,20 @@ pub struct Machine {
     pub sync_us_p99: f64,
 }
 
-impl Machine {
+impl MachineInfo {
     /// Measures this machine and the file system that contains `dir`.
     pub fn measure(dir: &Path) -> Result<Self> {
         let processors = fs::read_to_string("/proc/cpuinfo")?;
         let model = processors.lines().find_map(|line| line.strip_prefix("model name"));
-        let syncs = sync_latencies(dir)?;
+        let sync_latencies_ns = measure_sync_latencies_ns(dir)?;
         Ok(Self {
             processor: model.unwrap_or("unknown").trim_start_matches([' ', '\t', ':']).to_owned(),
             cores: std::thread::available_parallelism()?.get(),
-            memory_gib: field("/proc/meminfo", "MemTotal:")? as f64 / f64::from(1 << 20),
+            memory_gib: read_proc_field("/proc/meminfo", "MemTotal:")? as f64 / f64::from(1 << 20),
             kernel: fs::read_to_string("/proc/sys/kernel/osrelease")?.trim().to_owned(),
             file_system: file_system(dir)?,
-            sync_us_p50: percentile_us(&syncs, 50),
-            sync_us_p99: percentile_us(&syncs, 99),
+            sync_us_p50: percentile_us(&sync_latencies_ns, 50),
+            sync_us_p99: percentile_us(&sync_latencies_ns, 99),
         })
     }
 }
@@ -78,27 +78,31 @@ impl Machine {
 fn file_system(dir: &Path) -> Result<String> {
     let dir = dir.canonicalize()?;
     let mounts = fs::read_to_string("/proc/self/mounts")?;
-    let mut above: Vec<(usize, &str)> = Vec::new();
+    let mut matching_mounts: Vec<(usize, &str)> = Vec::new();
     for line in mounts.lines() {
         let mut words = line.split(' ').skip(1);
         if let (Some(point), Some(kind)) = (words.next(), words.next())
             && dir.starts_with(point)
         {
-            above.push((point.len(), kind));
+            matching_mounts.push((point.len(), kind));
         }
     }
-    Ok(above.iter().max_by_key(|(len, _)| *len).map_or("unknown", |(_, kind)| kind).to_owned())
+    Ok(matching_mounts
+        .iter()
+        .max_by_key(|(len, _)| *len)
+        .map_or("unknown", |(_, kind)| kind)
+        .to_owned())
 }
 
-fn sync_latencies(dir: &Path) -> Result<Vec<u32>> {
+fn measure_sync_latencies_ns(dir: &Path) -> Result<Vec<u32>> {
     let path = dir.join("sync-latency");
     let mut file = File::create(&path)?;
-    let mut latencies = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
+    let mut latencies = Vec::with_capacity(SYNC_SAMPLE_COUNT);
+    for _ in 0..SYNC_SAMPLE_COUNT {
         let started = Instant::now();
         file.write_all(&[7; 4096])?;
         file.sync_data()?;
-        latencies.push(nanos(started.elapsed()));
+        latencies.push(saturating_nanos(started.elapsed()));
     }
     fs::remove_file(&path)?;
     latencies.sort_unstable();
@@ -106,14 +110,14 @@ fn sync_latencies(dir: &Path) -> Result<Vec<u32>> {
 }
 
 /// Converts a latency to nanoseconds. Values above four seconds are stored as the maximum.
-pub fn nanos(took: Duration) -> u32 {
-    u32::try_from(took.as_nanos()).unwrap_or(u32::MAX)
+pub fn saturating_nanos(elapsed: Duration) -> u32 {
+    u32::try_from(elapsed.as_nanos()).unwrap_or(u32::MAX)
 }
 
 /// Returns a percentile of sorted latencies, in microseconds.
-pub fn percentile_us(sorted: &[u32], percent: usize) -> f64 {
-    let place = (sorted.len() * percent / 100).min(sorted.len().saturating_sub(1));
-    sorted.get(place).map_or(0.0, |nanos| f64::from(*nanos) / 1e3)
+pub fn percentile_us(sorted_ns: &[u32], percent: usize) -> f64 {
+    let index = (sorted_ns.len() * percent / 100).min(sorted_ns.len().saturating_sub(1));
+    sorted_ns.get(index).map_or(0.0, |nanos| f64::from(*nanos) / 1e3)
 }
 
 #[cfg(test)]
@@ -136,6 +140,6 @@ mod tests {
         file.sync_all().unwrap();
         assert!(disk_bytes(dir.path()).unwrap() >= 100_000);
         assert!(memory_peak_bytes().unwrap() > 0);
-        assert!(Machine::measure(dir.path()).unwrap().sync_us_p50 > 0.0);
+        assert!(MachineInfo::measure(dir.path()).unwrap().sync_us_p50 > 0.0);
     }
 }

@@ -7,16 +7,18 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::bare::Bare;
-use crate::engine::{Kind, Settings};
-use crate::workload::{Measured, READY, Run, Start, Workload, clear};
+use crate::engine::{EngineKind, EngineSettings};
+use crate::hardware_limits::HardwareLimits;
+use crate::workload::{
+    BenchmarkRun, InitialState, READY_LINE, RunMeasurement, Workload, remove_dir_if_exists,
+};
 
 /// The settings of a session.
 pub struct Session {
-    pub engines: Vec<Kind>,
+    pub engines: Vec<EngineKind>,
     pub workloads: Vec<Workload>,
     pub rounds: usize,
-    pub records: u64,
+    pub record_count: u64,
     pub seconds: f64,
     pub memory_bytes: usize,
     pub dir: PathBuf,
@@ -24,115 +26,123 @@ pub struct Session {
 
 /// The task of a child process. It is passed as the only argument, in JSON.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub enum Errand {
-    Prepare(Run),
-    Measure(Run),
+pub enum ChildTask {
+    Prepare(BenchmarkRun),
+    Measure(BenchmarkRun),
 }
 
 /// All rounds of one workload, by engine.
-pub struct Outcome {
+pub struct WorkloadResults {
     pub workload: Workload,
-    pub runs: BTreeMap<Kind, Vec<Measured>>,
+    pub runs: BTreeMap<EngineKind, Vec<RunMeasurement>>,
     /// The limits in each round, if the workload has them.
-    pub bare: Vec<Bare>,
+    pub hardware_limits: Vec<HardwareLimits>,
 }
 
 impl Session {
-    /// Runs the whole session. `tell` is called after every run.
-    pub fn run(&self, tell: &mut dyn FnMut(&Run, usize, &Measured)) -> Result<Vec<Outcome>> {
-        let mut loaded = HashSet::new();
+    /// Runs the whole session. `on_run_finished` is called after every run.
+    pub fn run(
+        &self,
+        on_run_finished: &mut dyn FnMut(&BenchmarkRun, usize, &RunMeasurement),
+    ) -> Result<Vec<WorkloadResults>> {
+        let mut loaded_engines = HashSet::new();
         let mut outcomes = Vec::new();
         for &workload in &self.workloads {
-            let mut runs: BTreeMap<Kind, Vec<Measured>> = BTreeMap::new();
-            let mut bare = Vec::new();
+            let mut runs: BTreeMap<EngineKind, Vec<RunMeasurement>> = BTreeMap::new();
+            let mut hardware_limits = Vec::new();
             for round in 0..self.rounds {
                 for turn in 0..self.engines.len() {
                     let engine = self.engines[(turn + round) % self.engines.len()];
-                    let run = self.plan(engine, workload);
-                    let what = || format!("{} on {}", name(workload), engine.name());
-                    self.prepare(&run, &mut loaded).with_context(what)?;
-                    let measured = measure(&run).with_context(what)?;
-                    tell(&run, round, &measured);
+                    let run = self.plan_run(engine, workload);
+                    let describe_run =
+                        || format!("{} on {}", workload_name(workload), engine.name());
+                    self.prepare(&run, &mut loaded_engines).with_context(describe_run)?;
+                    let measured = measure(&run).with_context(describe_run)?;
+                    on_run_finished(&run, round, &measured);
                     runs.entry(engine).or_default().push(measured);
-                    if workload.start() != Start::Loaded {
-                        clear(&run.dir)?;
+                    if workload.initial_state() != InitialState::Loaded {
+                        remove_dir_if_exists(&run.dir)?;
                     }
                 }
-                if let Some(batch) = workload.durable_batch() {
+                if let Some(batch_records) = workload.durable_batch_records() {
                     sync_disks(&self.dir)?;
-                    bare.push(Bare::measure(&self.dir, batch, self.seconds)?);
+                    hardware_limits.push(HardwareLimits::measure(
+                        &self.dir,
+                        batch_records,
+                        self.seconds,
+                    )?);
                 }
             }
-            outcomes.push(Outcome { workload, runs, bare });
+            outcomes.push(WorkloadResults { workload, runs, hardware_limits });
         }
-        for engine in loaded {
-            clear(&self.folder(engine, Start::Loaded))?;
+        for engine in loaded_engines {
+            remove_dir_if_exists(&self.folder(engine, InitialState::Loaded))?;
         }
         Ok(outcomes)
     }
 
-    fn plan(&self, engine: Kind, workload: Workload) -> Run {
-        Run {
+    fn plan_run(&self, engine: EngineKind, workload: Workload) -> BenchmarkRun {
+        BenchmarkRun {
             engine,
             workload,
-            dir: self.folder(engine, workload.start()),
-            records: self.records,
+            dir: self.folder(engine, workload.initial_state()),
+            records: self.record_count,
             seconds: self.seconds,
-            settings: Settings {
+            settings: EngineSettings {
                 memory_bytes: self.memory_bytes,
-                readers: workload.readers(),
+                readers: workload.reader_count(),
                 is_unsynced: workload == Workload::IngestUnsynced,
             },
         }
     }
 
-    fn folder(&self, engine: Kind, start: Start) -> PathBuf {
-        let state = match start {
-            Start::Empty => "empty",
-            Start::Loaded => "loaded",
-            Start::Killed => "killed",
+    fn folder(&self, engine: EngineKind, initial_state: InitialState) -> PathBuf {
+        let state = match initial_state {
+            InitialState::Empty => "empty",
+            InitialState::Loaded => "loaded",
+            InitialState::Killed => "killed",
         };
         self.dir.join(format!("{}-{state}", engine.name()))
     }
 
     /// Prepares the initial state of a workload. Data is loaded only once per engine and session.
-    fn prepare(&self, run: &Run, loaded: &mut HashSet<Kind>) -> Result<()> {
-        let start = run.workload.start();
-        if start == Start::Loaded && !loaded.insert(run.engine) {
+    fn prepare(&self, run: &BenchmarkRun, loaded_engines: &mut HashSet<EngineKind>) -> Result<()> {
+        let initial_state = run.workload.initial_state();
+        if initial_state == InitialState::Loaded && !loaded_engines.insert(run.engine) {
             return Ok(());
         }
-        clear(&run.dir)?;
-        match start {
-            Start::Empty => Ok(()),
-            Start::Loaded => child(&Errand::Prepare(run.clone())).map(drop),
-            Start::Killed => prepare_and_kill(run),
+        remove_dir_if_exists(&run.dir)?;
+        match initial_state {
+            InitialState::Empty => Ok(()),
+            InitialState::Loaded => run_child(&ChildTask::Prepare(run.clone())).map(drop),
+            InitialState::Killed => prepare_and_kill(run),
         }
     }
 }
 
 /// Returns the name of a workload on the command line and in reports.
-pub fn name(workload: Workload) -> String {
+pub fn workload_name(workload: Workload) -> String {
     clap::ValueEnum::to_possible_value(&workload)
         .map(|v| v.get_name().to_owned())
         .unwrap_or_default()
 }
 
-fn command(errand: &Errand) -> Result<Command> {
+fn child_command(task: &ChildTask) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.arg("child").arg(serde_json::to_string(errand)?).stdin(Stdio::null());
+    command.arg("child").arg(serde_json::to_string(task)?).stdin(Stdio::null());
     Ok(command)
 }
 
-fn child(errand: &Errand) -> Result<Vec<u8>> {
-    let output = command(errand)?.stderr(Stdio::inherit()).output()?;
+fn run_child(task: &ChildTask) -> Result<Vec<u8>> {
+    let output = child_command(task)?.stderr(Stdio::inherit()).output()?;
     ensure!(output.status.success(), "the run ended with {}", output.status);
     Ok(output.stdout)
 }
 
-fn measure(run: &Run) -> Result<Measured> {
+fn measure(run: &BenchmarkRun) -> Result<RunMeasurement> {
     // Data that earlier runs left unwritten must not slow down this run.
     sync_disks(&run.dir)?;
-    Ok(serde_json::from_slice(&child(&Errand::Measure(run.clone()))?)?)
+    Ok(serde_json::from_slice(&run_child(&ChildTask::Measure(run.clone()))?)?)
 }
 
 fn sync_disks(dir: &Path) -> Result<()> {
@@ -142,13 +152,14 @@ fn sync_disks(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn prepare_and_kill(run: &Run) -> Result<()> {
-    let mut child = command(&Errand::Prepare(run.clone()))?.stdout(Stdio::piped()).spawn()?;
+fn prepare_and_kill(run: &BenchmarkRun) -> Result<()> {
+    let mut child =
+        child_command(&ChildTask::Prepare(run.clone()))?.stdout(Stdio::piped()).spawn()?;
     let output = child.stdout.take().context("the output of a child is piped")?;
     let mut line = String::new();
     BufReader::new(output).read_line(&mut line)?;
     child.kill()?;
     child.wait()?;
-    ensure!(line.trim() == READY, "the run died before it was killed");
+    ensure!(line.trim() == READY_LINE, "the run died before it was killed");
     Ok(())
 }

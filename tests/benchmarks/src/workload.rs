@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::data::{self, Item, Numbers, Order, checksum};
-use crate::engine::{Engine, Kind, SYNCED_BATCH, Settings};
+use crate::data::{self, BenchRecord, KeyOrder, RandomIndexes, checksum};
+use crate::engine::{Engine, EngineKind, EngineSettings, SYNCED_BATCH_RECORDS};
 use crate::measure;
 
 /// Share of the records, the newest ones, that hot reads use.
@@ -16,7 +16,7 @@ const HOT_PERCENT: u64 = 10;
 const SCAN_RECORDS: usize = 100;
 /// Share of the records in a database that is killed and then reopened during the measurement.
 const KILLED_PERCENT: u64 = 10;
-const PREPARE_BATCH: u64 = 1_000;
+const PREPARE_BATCH_RECORDS: u64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -62,7 +62,7 @@ pub enum Workload {
 
 /// The required content of the folder before a workload starts.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Start {
+pub enum InitialState {
     Empty,
     /// All records, loaded and closed. Workloads do not change them.
     Loaded,
@@ -71,50 +71,52 @@ pub enum Start {
 }
 
 impl Workload {
-    pub fn start(self) -> Start {
+    pub fn initial_state(self) -> InitialState {
         match self {
-            Self::Get1 | Self::Get2 | Self::GetAny | Self::ScanAll | Self::Scan100 => Start::Loaded,
-            Self::Reopen => Start::Loaded,
-            Self::ReopenKilled => Start::Killed,
-            _ => Start::Empty,
+            Self::Get1 | Self::Get2 | Self::GetAny | Self::ScanAll | Self::Scan100 => {
+                InitialState::Loaded
+            }
+            Self::Reopen => InitialState::Loaded,
+            Self::ReopenKilled => InitialState::Killed,
+            _ => InitialState::Empty,
         }
     }
 
-    pub fn readers(self) -> usize {
+    pub fn reader_count(self) -> usize {
         if self == Self::Get2 { 2 } else { 1 }
     }
 
     /// Returns the number of records that BlockDB makes durable together, if one thread writes them.
-    pub fn durable_batch(self) -> Option<usize> {
+    pub fn durable_batch_records(self) -> Option<usize> {
         match self {
             Self::Write1 => Some(1),
             Self::Batch100 => Some(100),
-            Self::Batch1000 | Self::IngestTime | Self::IngestSynced => Some(SYNCED_BATCH),
+            Self::Batch1000 | Self::IngestTime | Self::IngestSynced => Some(SYNCED_BATCH_RECORDS),
             _ => None,
         }
     }
 
     /// Returns true if the result is a time, where smaller is better, and false if it is a rate.
-    pub fn is_time(self) -> bool {
+    pub fn is_measured_as_time(self) -> bool {
         matches!(self, Self::Reopen | Self::ReopenKilled)
     }
 }
 
 /// One run of a workload on an engine, with its size.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Run {
-    pub engine: Kind,
+pub struct BenchmarkRun {
+    pub engine: EngineKind,
     pub workload: Workload,
     pub dir: PathBuf,
     pub records: u64,
     /// Duration of workloads without a fixed end.
     pub seconds: f64,
-    pub settings: Settings,
+    pub settings: EngineSettings,
 }
 
 /// The result of a run.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Measured {
+pub struct RunMeasurement {
     /// Records written or read, or 1 for opening.
     pub records: u64,
     pub seconds: f64,
@@ -135,36 +137,40 @@ pub struct Latency {
 
 /// The counts and times collected during the measurement.
 #[derive(Default)]
-struct Tally {
+struct RunCounters {
     records: u64,
     seconds: f64,
-    latencies: Vec<u32>,
+    latencies_ns: Vec<u32>,
 }
 
-impl Run {
+impl BenchmarkRun {
     /// Runs the workload in this process. Then closes the database, measures it and verifies it.
-    pub fn measure(&self) -> Result<Measured> {
-        let opening = Instant::now();
+    pub fn measure(&self) -> Result<RunMeasurement> {
+        let open_started = Instant::now();
         let engine = self.engine.open(&self.dir, &self.settings)?;
-        let tally = self.work(&*engine, opening)?;
+        let counters = self.run_workload(&*engine, open_started)?;
         let stopped = Instant::now();
-        if self.workload.start() == Start::Empty {
-            engine.finish()?;
+        if self.workload.initial_state() == InitialState::Empty {
+            engine.wait_for_background_work()?;
         }
         let background_seconds = stopped.elapsed().as_secs_f64();
         engine.close()?;
-        self.measured(tally, background_seconds)
+        self.finish_measurement(counters, background_seconds)
     }
 
-    fn measured(&self, mut tally: Tally, background_seconds: f64) -> Result<Measured> {
-        tally.latencies.sort_unstable();
-        let percentile = |percent| measure::percentile_us(&tally.latencies, percent);
+    fn finish_measurement(
+        &self,
+        mut counters: RunCounters,
+        background_seconds: f64,
+    ) -> Result<RunMeasurement> {
+        counters.latencies_ns.sort_unstable();
+        let percentile = |percent| measure::percentile_us(&counters.latencies_ns, percent);
         let latency = Latency { p50: percentile(50), p99: percentile(99) };
-        let measured = Measured {
-            records: tally.records,
-            seconds: tally.seconds,
+        let measured = RunMeasurement {
+            records: counters.records,
+            seconds: counters.seconds,
             background_seconds,
-            latency_us: (!tally.latencies.is_empty()).then_some(latency),
+            latency_us: (!counters.latencies_ns.is_empty()).then_some(latency),
             disk_bytes: measure::disk_bytes(&self.dir)?,
             written_bytes: measure::written_bytes()?,
             memory_peak_bytes: measure::memory_peak_bytes()?,
@@ -173,62 +179,66 @@ impl Run {
         Ok(measured)
     }
 
-    fn work(&self, engine: &dyn Engine, opening: Instant) -> Result<Tally> {
+    fn run_workload(&self, engine: &dyn Engine, open_started: Instant) -> Result<RunCounters> {
         match self.workload {
             Workload::Write1 => self.write(engine, 1),
             Workload::Write8 => self.write(engine, 8),
             Workload::Batch100 => self.write_batches(engine, 100),
             Workload::Batch1000 => self.write_batches(engine, 1_000),
             Workload::IngestTime | Workload::IngestSynced | Workload::IngestUnsynced => {
-                self.ingest(engine, Order::Time)
+                self.ingest(engine, KeyOrder::Ascending)
             }
-            Workload::IngestRandom => self.ingest(engine, Order::Random),
+            Workload::IngestRandom => self.ingest(engine, KeyOrder::Random),
             Workload::Get1 => self.get(engine, 1, self.records * HOT_PERCENT / 100),
             Workload::Get2 => self.get(engine, 2, self.records * HOT_PERCENT / 100),
             Workload::GetAny => self.get(engine, 1, self.records),
             Workload::ScanAll => self.scan_all(engine),
             Workload::Scan100 => self.scan_ranges(engine),
-            Workload::Reopen | Workload::ReopenKilled => self.reopen(engine, opening),
+            Workload::Reopen | Workload::ReopenKilled => self.reopen(engine, open_started),
         }
     }
 
-    fn over(&self, started: Instant) -> bool {
+    fn is_time_up(&self, started: Instant) -> bool {
         started.elapsed().as_secs_f64() >= self.seconds
     }
 
-    fn write(&self, engine: &dyn Engine, threads: usize) -> Result<Tally> {
+    fn write(&self, engine: &dyn Engine, threads: usize) -> Result<RunCounters> {
         let next = AtomicU64::new(0);
         let started = Instant::now();
         let latencies = in_threads(threads, || {
             let mut latencies = Vec::new();
-            while !self.over(started) {
-                let item = data::item(Order::Time, next.fetch_add(1, Ordering::Relaxed));
-                let called = Instant::now();
+            while !self.is_time_up(started) {
+                let item = data::item(KeyOrder::Ascending, next.fetch_add(1, Ordering::Relaxed));
+                let call_started = Instant::now();
                 engine.put_durable(&item)?;
-                latencies.push(measure::nanos(called.elapsed()));
+                latencies.push(measure::saturating_nanos(call_started.elapsed()));
             }
             Ok(latencies)
         })?
         .concat();
         let records = latencies.len() as u64;
-        Ok(Tally { records, seconds: started.elapsed().as_secs_f64(), latencies })
+        Ok(RunCounters {
+            records,
+            seconds: started.elapsed().as_secs_f64(),
+            latencies_ns: latencies,
+        })
     }
 
-    fn write_batches(&self, engine: &dyn Engine, size: u64) -> Result<Tally> {
-        let mut tally = Tally::default();
+    fn write_batches(&self, engine: &dyn Engine, size: u64) -> Result<RunCounters> {
+        let mut counters = RunCounters::default();
         let started = Instant::now();
-        while !self.over(started) {
-            let batch = batch(tally.records, size);
-            let called = Instant::now();
+        while !self.is_time_up(started) {
+            let batch = make_batch(counters.records, size);
+            let call_started = Instant::now();
             engine.put_batch_durable(&batch)?;
-            tally.latencies.push(measure::nanos(called.elapsed()));
-            tally.records += size;
+            counters.latencies_ns.push(measure::saturating_nanos(call_started.elapsed()));
+            counters.records += size;
         }
-        tally.seconds = started.elapsed().as_secs_f64();
-        Ok(tally)
+        counters.seconds = started.elapsed().as_secs_f64();
+        Ok(counters)
     }
 
-    fn ingest(&self, engine: &dyn Engine, order: Order) -> Result<Tally> {
+    fn ingest(&self, engine: &dyn Engine, order: KeyOrder) -> Result<RunCounters> {
         let started = Instant::now();
         let mut items = (0..self.records).map(|index| data::item(order, index));
         match self.workload {
@@ -236,52 +246,55 @@ impl Run {
             _ => engine.ingest(&mut items)?,
         }
         let seconds = started.elapsed().as_secs_f64();
-        Ok(Tally { records: self.records, seconds, ..Tally::default() })
+        Ok(RunCounters { records: self.records, seconds, ..RunCounters::default() })
     }
 
-    /// Reads random records among the newest `hot`. Each of these is read once before the measurement.
-    fn get(&self, engine: &dyn Engine, threads: usize, hot: u64) -> Result<Tally> {
-        let first = self.records - hot;
+    /// Reads random records among the newest `hot_records`. Each of these is read once before the measurement.
+    fn get(&self, engine: &dyn Engine, threads: usize, hot_records: u64) -> Result<RunCounters> {
+        let first = self.records - hot_records;
         let mut reader = engine.reader()?;
-        reader.scan(&data::key(Order::Time, first), usize::MAX, &mut |value| {
+        reader.scan(&data::key(KeyOrder::Ascending, first), usize::MAX, &mut |value| {
             std::hint::black_box(checksum(value));
         })?;
-        for index in Numbers::new(0, hot).take(hot as usize) {
-            let found = reader.get(&data::key(Order::Time, first + index), &mut |_| ())?;
+        for index in RandomIndexes::new(0, hot_records).take(hot_records as usize) {
+            let found = reader.get(&data::key(KeyOrder::Ascending, first + index), &mut |_| ())?;
             ensure!(found, "record {} is missing", first + index);
         }
         drop(reader);
 
         let seed = AtomicU64::new(1);
         let started = Instant::now();
-        let counts = in_threads(threads, || {
+        let thread_results = in_threads(threads, || {
             let seed = seed.fetch_add(1, Ordering::Relaxed);
             let mut reader = engine.reader()?;
             let (mut reads, mut sum) = (0_u64, 0_u64);
-            for index in Numbers::new(seed, hot) {
-                let key = data::key(Order::Time, first + index);
+            for index in RandomIndexes::new(seed, hot_records) {
+                let key = data::key(KeyOrder::Ascending, first + index);
                 let visit = &mut |value: &[u8]| sum = sum.wrapping_add(checksum(value));
                 ensure!(reader.get(&key, visit)?, "record {} is missing", first + index);
                 reads += 1;
-                if reads.is_multiple_of(64) && self.over(started) {
+                if reads.is_multiple_of(64) && self.is_time_up(started) {
                     break;
                 }
             }
             Ok((seed, reads, sum))
         })?;
         let seconds = started.elapsed().as_secs_f64();
-        for (seed, reads, sum) in &counts {
-            let indexes = Numbers::new(*seed, hot).take(*reads as usize);
-            ensure!(*sum == expected(indexes.map(|index| first + index)), "wrong values were read");
+        for (seed, reads, sum) in &thread_results {
+            let indexes = RandomIndexes::new(*seed, hot_records).take(*reads as usize);
+            ensure!(
+                *sum == expected_checksum(indexes.map(|index| first + index)),
+                "wrong values were read"
+            );
         }
-        let records = counts.iter().map(|(_, reads, _)| reads).sum();
-        Ok(Tally { records, seconds, ..Tally::default() })
+        let records = thread_results.iter().map(|(_, reads, _)| reads).sum();
+        Ok(RunCounters { records, seconds, ..RunCounters::default() })
     }
 
-    fn scan_all(&self, engine: &dyn Engine) -> Result<Tally> {
-        let expected = (self.records, expected(0..self.records));
+    fn scan_all(&self, engine: &dyn Engine) -> Result<RunCounters> {
+        let expected = (self.records, expected_checksum(0..self.records));
         let mut reader = engine.reader()?;
-        let mut pass = || -> Result<()> {
+        let mut scan_once = || -> Result<()> {
             let (mut records, mut sum) = (0_u64, 0_u64);
             reader.scan(b"", usize::MAX, &mut |value| {
                 records += 1;
@@ -293,74 +306,76 @@ impl Run {
             );
             Ok(())
         };
-        pass()?;
-        let mut tally = Tally::default();
+        scan_once()?;
+        let mut counters = RunCounters::default();
         let started = Instant::now();
-        while tally.records == 0 || !self.over(started) {
-            pass()?;
-            tally.records += self.records;
+        while counters.records == 0 || !self.is_time_up(started) {
+            scan_once()?;
+            counters.records += self.records;
         }
-        tally.seconds = started.elapsed().as_secs_f64();
-        Ok(tally)
+        counters.seconds = started.elapsed().as_secs_f64();
+        Ok(counters)
     }
 
-    fn scan_ranges(&self, engine: &dyn Engine) -> Result<Tally> {
-        let starts = self.records.saturating_sub(SCAN_RECORDS as u64) + 1;
+    fn scan_ranges(&self, engine: &dyn Engine) -> Result<RunCounters> {
+        let start_key_count = self.records.saturating_sub(SCAN_RECORDS as u64) + 1;
         let mut reader = engine.reader()?;
         reader.scan(b"", usize::MAX, &mut |_| ())?;
         let (mut scans, mut records, mut sum) = (0_usize, 0_u64, 0_u64);
         let started = Instant::now();
-        for index in Numbers::new(1, starts) {
-            reader.scan(&data::key(Order::Time, index), SCAN_RECORDS, &mut |value| {
+        for index in RandomIndexes::new(1, start_key_count) {
+            reader.scan(&data::key(KeyOrder::Ascending, index), SCAN_RECORDS, &mut |value| {
                 records += 1;
                 sum = sum.wrapping_add(checksum(value));
             })?;
             scans += 1;
-            if self.over(started) {
+            if self.is_time_up(started) {
                 break;
             }
         }
         let seconds = started.elapsed().as_secs_f64();
-        let ranges = Numbers::new(1, starts).take(scans);
-        let read = ranges.flat_map(|first| first..self.records.min(first + SCAN_RECORDS as u64));
-        ensure!(sum == expected(read), "wrong values were read");
-        Ok(Tally { records, seconds, ..Tally::default() })
+        let ranges = RandomIndexes::new(1, start_key_count).take(scans);
+        let read_indexes =
+            ranges.flat_map(|first| first..self.records.min(first + SCAN_RECORDS as u64));
+        ensure!(sum == expected_checksum(read_indexes), "wrong values were read");
+        Ok(RunCounters { records, seconds, ..RunCounters::default() })
     }
 
     /// Completes the measurement of an opening, which ends with the first result of a read.
-    fn reopen(&self, engine: &dyn Engine, opening: Instant) -> Result<Tally> {
+    fn reopen(&self, engine: &dyn Engine, open_started: Instant) -> Result<RunCounters> {
         let mut sum = 0;
-        let key = data::key(Order::Time, 0);
+        let key = data::key(KeyOrder::Ascending, 0);
         let found = engine.reader()?.get(&key, &mut |value| sum = checksum(value))?;
-        let seconds = opening.elapsed().as_secs_f64();
+        let seconds = open_started.elapsed().as_secs_f64();
         ensure!(found && sum == checksum(&data::value(0)), "the first record is gone");
         if self.workload == Workload::ReopenKilled {
-            let last = self.killed_records() - 1;
-            let found = engine.reader()?.get(&data::key(Order::Time, last), &mut |_| ())?;
+            let last = self.records_before_kill() - 1;
+            let found = engine.reader()?.get(&data::key(KeyOrder::Ascending, last), &mut |_| ())?;
             ensure!(found, "a durable record was lost when the process was killed");
         }
-        Ok(Tally { records: 1, seconds, ..Tally::default() })
+        Ok(RunCounters { records: 1, seconds, ..RunCounters::default() })
     }
 
-    fn killed_records(&self) -> u64 {
-        (self.records * KILLED_PERCENT / 100).next_multiple_of(PREPARE_BATCH)
+    fn records_before_kill(&self) -> u64 {
+        (self.records * KILLED_PERCENT / 100).next_multiple_of(PREPARE_BATCH_RECORDS)
     }
 
-    /// Prepares the initial state of a workload. For `Start::Killed` the engine stays open, and the parent process
+    /// Prepares the initial state of a workload. For `InitialState::Killed` the engine stays open, and the parent process
     /// kills this process after it has printed a line.
     pub fn prepare(&self) -> Result<()> {
         let engine = self.engine.open(&self.dir, &self.settings)?;
-        match self.workload.start() {
-            Start::Empty => {}
-            Start::Loaded => {
-                self.ingest(&*engine, Order::Time)?;
-                engine.finish()?;
+        match self.workload.initial_state() {
+            InitialState::Empty => {}
+            InitialState::Loaded => {
+                self.ingest(&*engine, KeyOrder::Ascending)?;
+                engine.wait_for_background_work()?;
             }
-            Start::Killed => {
-                for first in (0..self.killed_records()).step_by(PREPARE_BATCH as usize) {
-                    engine.put_batch_durable(&batch(first, PREPARE_BATCH))?;
+            InitialState::Killed => {
+                for first in (0..self.records_before_kill()).step_by(PREPARE_BATCH_RECORDS as usize)
+                {
+                    engine.put_batch_durable(&make_batch(first, PREPARE_BATCH_RECORDS))?;
                 }
-                println!("{READY}");
+                println!("{READY_LINE}");
                 std::thread::sleep(Duration::from_secs(60));
             }
         }
@@ -369,21 +384,21 @@ impl Run {
 }
 
 /// The line that a process prints when it can be killed.
-pub const READY: &str = "ready to be killed";
+pub const READY_LINE: &str = "ready to be killed";
 
-fn batch(first: u64, size: u64) -> Vec<Item> {
-    (first..first + size).map(|index| data::item(Order::Time, index)).collect()
+fn make_batch(first: u64, size: u64) -> Vec<BenchRecord> {
+    (first..first + size).map(|index| data::item(KeyOrder::Ascending, index)).collect()
 }
 
-fn expected(indexes: impl Iterator<Item = u64>) -> u64 {
+fn expected_checksum(indexes: impl Iterator<Item = u64>) -> u64 {
     indexes.fold(0, |sum, index| sum.wrapping_add(checksum(&data::value(index))))
 }
 
 /// Runs the same work in several threads. Returns an error if one of them fails.
 fn in_threads<T: Send>(threads: usize, work: impl Fn() -> Result<T> + Sync) -> Result<Vec<T>> {
     std::thread::scope(|scope| {
-        let running: Vec<_> = (0..threads).map(|_| scope.spawn(&work)).collect();
-        running
+        let handles: Vec<_> = (0..threads).map(|_| scope.spawn(&work)).collect();
+        handles
             .into_iter()
             .map(|thread| thread.join().ok().context("a thread of the benchmark panicked")?)
             .collect()
@@ -391,7 +406,7 @@ fn in_threads<T: Send>(threads: usize, work: impl Fn() -> Result<T> + Sync) -> R
 }
 
 /// Removes a folder if it exists.
-pub fn clear(dir: &Path) -> Result<()> {
+pub fn remove_dir_if_exists(dir: &Path) -> Result<()> {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),

@@ -25,17 +25,18 @@ impl BatchChecker<'_> {
         };
         self.report_count += 1;
         let inserted: u64 =
-            self.plan.batches[..self.report_count].iter().map(|batch| batch.written).sum();
-        let rejected = expected.processed - inserted;
-        if (processed, result.inserted, result.rejected) != (expected.processed, inserted, rejected)
+            self.plan.batches[..self.report_count].iter().map(|batch| batch.written_count).sum();
+        let rejected = expected.processed_total - inserted;
+        if (processed, result.inserted, result.rejected)
+            != (expected.processed_total, inserted, rejected)
         {
             self.mismatch = Some(format!(
                 "after {processed} items {result:?}, expected were {} items, {inserted} inserted",
-                expected.processed
+                expected.processed_total
             ));
             return;
         }
-        let mut effects = self.plan.effects[expected.effects.clone()].to_vec();
+        let mut effects = self.plan.effects[expected.effect_range.clone()].to_vec();
         if effects.is_empty() {
             return;
         }
@@ -49,10 +50,11 @@ impl BatchChecker<'_> {
         }
         let session = &mut *self.session;
         session.history.acknowledge(&effects, session.machine.durability);
-        let rest = &self.plan.effects[expected.effects.end..];
+        let rest = &self.plan.effects[expected.effect_range.end..];
         if !rest.is_empty() {
-            session.history.in_doubt.push(rest.to_vec());
+            // `in_doubt_calls` has the effects of calls whose outcome is unknown.
+            session.history.in_doubt_calls.push(rest.to_vec());
         }
-        session.publish_history();
+        session.publish_history_to_recorder();
     }
 }

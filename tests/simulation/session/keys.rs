@@ -1,4 +1,5 @@
-//! Master keys and encryption of a session.
+//! Master keys and encryption of a session. Its `history` has the acknowledged effects, with which each
+//! recovered state is compared. `master_key_numbers` lists the numbers of the keys that may open the database.
 
 use blockdb::Db;
 
@@ -7,9 +8,13 @@ use crate::simulation::master_key;
 
 impl SimSession {
     /// Closes the database, and opens it again with a master key.
-    pub(super) fn reopen_with_key(&mut self, db: Db, master: u8) -> Result<StepOutcome, String> {
-        self.history.master_keys = vec![master];
-        self.publish_history();
+    pub(super) fn reopen_with_key(
+        &mut self,
+        db: Db,
+        master_key_number: u8,
+    ) -> Result<StepOutcome, String> {
+        self.history.master_key_numbers = vec![master_key_number];
+        self.publish_history_to_recorder();
         self.reopen(db)
     }
 
@@ -23,25 +28,26 @@ impl SimSession {
             return Err(format!("the encryption ended with {status:?}"));
         }
         self.history.is_encrypted = true;
-        self.history.has_earlier_keys = false;
+        self.history.has_master_key_changed = false;
         Ok(StepOutcome::Done)
     }
 
     /// Changes the master key. Until the response arrives, the earlier or the new one opens the database.
-    pub(super) fn change_key(&mut self, db: &Db, master: u8) -> StepOutcome {
+    pub(super) fn change_key(&mut self, db: &Db, master_key_number: u8) -> StepOutcome {
         // A fault may have ended the encryption before it had any effect. An operator would then repeat it.
         if db.database().encryptor().status().is_ok_and(|status| !status.is_encrypted)
             && let Err(error) = db.database().encryptor().encrypt(&mut |_| {})
         {
             return StepOutcome::Failed(error);
         }
-        self.history.master_keys.push(master);
-        self.history.has_earlier_keys = true;
-        self.publish_history();
-        let changed = db.database().encryptor().rotate_master_key(master_key(master)).map(drop);
-        if changed.is_ok() {
-            self.history.master_keys = vec![master];
+        self.history.master_key_numbers.push(master_key_number);
+        self.history.has_master_key_changed = true;
+        self.publish_history_to_recorder();
+        let result =
+            db.database().encryptor().rotate_master_key(master_key(master_key_number)).map(drop);
+        if result.is_ok() {
+            self.history.master_key_numbers = vec![master_key_number];
         }
-        to_outcome(changed)
+        to_outcome(result)
     }
 }

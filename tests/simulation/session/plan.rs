@@ -18,7 +18,7 @@ pub struct StepPlan {
     /// Its effects, in log order.
     pub effects: Vec<ModelEffect>,
     /// The error code of the refusal. The effects before it remain.
-    pub refusal: Option<Code>,
+    pub refusal_code: Option<Code>,
     /// The expected progress reports of an `insert_many`.
     pub batches: Vec<PlannedBatch>,
 }
@@ -27,16 +27,16 @@ pub struct StepPlan {
 #[derive(Debug)]
 pub struct PlannedBatch {
     /// Items processed after this batch, including earlier batches.
-    pub processed: u64,
+    pub processed_total: u64,
     /// Records written by this batch.
-    pub written: u64,
+    pub written_count: u64,
     /// The effects of the plan that this batch acknowledges.
-    pub effects: Range<usize>,
+    pub effect_range: Range<usize>,
 }
 
 impl StepPlan {
     fn refused(code: Code) -> Self {
-        StepPlan { refusal: Some(code), ..StepPlan::default() }
+        StepPlan { refusal_code: Some(code), ..StepPlan::default() }
     }
 
     fn with_effect(effect: ModelEffect) -> Self {
@@ -53,32 +53,36 @@ impl StepPlan {
                     settings: settings.clone(),
                 }),
             },
-            ScriptStep::Configure { name, settings } => configure(name, settings, model),
+            ScriptStep::Configure { name, settings } => plan_configure(name, settings, model),
             ScriptStep::Drop { name, .. } => match model.collections.contains_key(name) {
                 true => StepPlan::with_effect(ModelEffect::Drop { name: name.clone() }),
                 false => StepPlan::refused(Code::CollectionNotFound),
             },
             ScriptStep::Insert { name, key, body } => {
-                write(name, model, |plan, collection| insert(plan, name, collection, key, body))
-            }
-            ScriptStep::Put { name, key, body, expect } => {
-                write(name, model, |plan, collection| {
-                    put(plan, name, collection, (key, body), *expect);
+                plan_collection_write(name, model, |plan, collection| {
+                    plan_insert(plan, name, collection, key, body)
                 })
             }
-            ScriptStep::InsertMany { name, items, batch, skip } => {
-                write(name, model, |plan, collection| {
-                    for chunk in items.chunks((*batch).max(1)) {
-                        if plan.refusal.is_none() {
-                            insert_batch(plan, name, collection, chunk, *skip);
+            ScriptStep::Put { name, key, body, expected_revision } => {
+                plan_collection_write(name, model, |plan, collection| {
+                    plan_put(plan, name, collection, (key, body), *expected_revision);
+                })
+            }
+            ScriptStep::InsertMany { name, items, batch_size, should_skip_refused } => {
+                plan_collection_write(name, model, |plan, collection| {
+                    for chunk in items.chunks((*batch_size).max(1)) {
+                        if plan.refusal_code.is_none() {
+                            plan_insert_batch(plan, name, collection, chunk, *should_skip_refused);
                         }
                     }
                 })
             }
-            ScriptStep::Transaction { writes, rolls_back } => {
-                transaction(writes, *rolls_back, model)
+            ScriptStep::Transaction { writes, should_roll_back } => {
+                plan_transaction(writes, *should_roll_back, model)
             }
-            ScriptStep::Erase { name, keys, revisions, .. } => erase(name, keys, *revisions, model),
+            ScriptStep::Erase { name, keys, revisions, .. } => {
+                plan_erase(name, keys, *revisions, model)
+            }
             _ => StepPlan::default(),
         }
     }
@@ -97,10 +101,10 @@ impl StepPlan {
             Some(ModelEffect::Erase { records, .. }) => records.len() as u64,
             _ => 0,
         };
-        let is_right = erased.records == expected
+        let is_expected = erased.records == expected
             && erased.seq.is_some() == (expected > 0)
             && erased.is_removed != in_background;
-        match is_right {
+        match is_expected {
             true => Ok(Ok(())),
             false => Err(format!("the answer is {erased:?}, expected were {expected} records")),
         }
@@ -117,7 +121,11 @@ impl StepPlan {
 
 /// Plans each write like a separate call, on top of the earlier ones, and combines the appended records into one
 /// effect. Creating the default collection is not part of the transaction and is never rolled back.
-fn transaction(writes: &[TransactionWrite], rolls_back: bool, model: &DatabaseModel) -> StepPlan {
+fn plan_transaction(
+    writes: &[TransactionWrite],
+    should_roll_back: bool,
+    model: &DatabaseModel,
+) -> StepPlan {
     let mut plan = StepPlan::default();
     let mut model = model.clone();
     let mut parts: Vec<(String, Vec<ModelRecord>)> = Vec::new();
@@ -135,12 +143,12 @@ fn transaction(writes: &[TransactionWrite], rolls_back: bool, model: &DatabaseMo
                 created => plan.effects.push(created),
             }
         }
-        if write_plan.refusal.is_some() {
-            plan.refusal = write_plan.refusal;
+        if write_plan.refusal_code.is_some() {
+            plan.refusal_code = write_plan.refusal_code;
             return plan;
         }
     }
-    if !rolls_back && !parts.is_empty() {
+    if !should_roll_back && !parts.is_empty() {
         plan.effects.push(ModelEffect::Transaction { parts });
     }
     plan
@@ -149,14 +157,14 @@ fn transaction(writes: &[TransactionWrite], rolls_back: bool, model: &DatabaseMo
 fn as_single_step(write: &TransactionWrite) -> ScriptStep {
     let TransactionWrite { name, key, body, is_put } = write.clone();
     if is_put {
-        ScriptStep::Put { name, key, body, expect: None }
+        ScriptStep::Put { name, key, body, expected_revision: None }
     } else {
         ScriptStep::Insert { name, key, body }
     }
 }
 
 /// Plans a write to `name`. Only the default collection is created if it is missing.
-fn write(
+fn plan_collection_write(
     name: &str,
     model: &DatabaseModel,
     plan_write: impl FnOnce(&mut StepPlan, &ModelCollection),
@@ -175,7 +183,7 @@ fn write(
     plan
 }
 
-fn configure(name: &str, settings: &[(String, Value)], model: &DatabaseModel) -> StepPlan {
+fn plan_configure(name: &str, settings: &[(String, Value)], model: &DatabaseModel) -> StepPlan {
     let Some(collection) = model.collections.get(name) else {
         return StepPlan::refused(Code::CollectionNotFound);
     };
@@ -184,25 +192,25 @@ fn configure(name: &str, settings: &[(String, Value)], model: &DatabaseModel) ->
     if collection.allows_revisions() && !after.collections[name].allows_revisions() {
         return StepPlan::refused(Code::Unsupported);
     }
-    if collection.changed_by(settings) {
+    if collection.is_changed_by(settings) {
         StepPlan::with_effect(effect)
     } else {
         StepPlan::default()
     }
 }
 
-fn append(name: &str, entries: Vec<ModelRecord>) -> ModelEffect {
+fn append_effect(name: &str, entries: Vec<ModelRecord>) -> ModelEffect {
     ModelEffect::Append { name: name.to_owned(), entries }
 }
 
-fn entry(key: &str, revision: u64, body: &Document) -> ModelRecord {
+fn unacknowledged_record(key: &str, revision: u64, body: &Document) -> ModelRecord {
     let key = key.to_owned();
     let body = body.clone();
     ModelRecord { key, revision, body, ack: None, transaction: None, is_erased: false }
 }
 
 /// Plans an erasure. Each key must exist, and records that were erased before are left out.
-fn erase(
+fn plan_erase(
     name: &str,
     keys: &[String],
     revisions: ErasedRevisions,
@@ -218,6 +226,7 @@ fn erase(
             ErasedRevisions::One(revision) => {
                 all.into_iter().filter(|entry| entry.revision == revision).collect()
             }
+            // `Only` means that no revision is named, so the key must have exactly one.
             ErasedRevisions::Only if all.len() > 1 => {
                 return StepPlan::refused(Code::InvalidArgument);
             }
@@ -235,7 +244,7 @@ fn erase(
     }
 }
 
-fn insert(
+fn plan_insert(
     plan: &mut StepPlan,
     name: &str,
     collection: &ModelCollection,
@@ -243,36 +252,36 @@ fn insert(
     body: &Document,
 ) {
     match collection.newest(key) {
-        Some(_) => plan.refusal = Some(Code::DuplicateKey),
-        None => plan.effects.push(append(name, vec![entry(key, 1, body)])),
+        Some(_) => plan.refusal_code = Some(Code::DuplicateKey),
+        None => plan.effects.push(append_effect(name, vec![unacknowledged_record(key, 1, body)])),
     }
 }
 
-fn put(
+fn plan_put(
     plan: &mut StepPlan,
     name: &str,
     collection: &ModelCollection,
     (key, body): (&str, &Document),
-    expect: Option<u64>,
+    expected_revision: Option<u64>,
 ) {
     let newest = collection.newest(key).map_or(0, |entry| entry.revision);
     if !collection.allows_revisions() {
-        plan.refusal = Some(Code::Unsupported);
-    } else if expect.is_some_and(|expect| expect != newest) {
-        plan.refusal = Some(Code::PreconditionFailed);
+        plan.refusal_code = Some(Code::Unsupported);
+    } else if expected_revision.is_some_and(|expect| expect != newest) {
+        plan.refusal_code = Some(Code::PreconditionFailed);
     } else {
-        plan.effects.push(append(name, vec![entry(key, newest + 1, body)]));
+        plan.effects.push(append_effect(name, vec![unacknowledged_record(key, newest + 1, body)]));
     }
 }
 
-fn insert_batch(
+fn plan_insert_batch(
     plan: &mut StepPlan,
     name: &str,
     collection: &ModelCollection,
     chunk: &[(String, Document)],
-    skip: bool,
+    should_skip_refused: bool,
 ) {
-    let earlier: BTreeSet<&String> = plan
+    let earlier_keys: BTreeSet<&String> = plan
         .effects
         .iter()
         .filter_map(|effect| match effect {
@@ -284,22 +293,27 @@ fn insert_batch(
     let mut seen = BTreeSet::new();
     let mut entries = Vec::new();
     for (key, body) in chunk {
-        let refused =
-            !seen.insert(key) || earlier.contains(key) || collection.newest(key).is_some();
-        match (refused, skip) {
-            (false, _) => entries.push(entry(key, 1, body)),
+        let is_refused =
+            !seen.insert(key) || earlier_keys.contains(key) || collection.newest(key).is_some();
+        match (is_refused, should_skip_refused) {
+            (false, _) => entries.push(unacknowledged_record(key, 1, body)),
             (true, true) => {}
             (true, false) => {
-                plan.refusal = Some(Code::DuplicateKey);
+                plan.refusal_code = Some(Code::DuplicateKey);
                 return;
             }
         }
     }
-    let begin = plan.batches.last().map_or(0, |batch| batch.effects.end);
+    let first_effect_index = plan.batches.last().map_or(0, |batch| batch.effect_range.end);
     let written = entries.len() as u64;
     if written > 0 {
-        plan.effects.push(append(name, entries));
+        plan.effects.push(append_effect(name, entries));
     }
-    let processed = plan.batches.last().map_or(0, |batch| batch.processed) + chunk.len() as u64;
-    plan.batches.push(PlannedBatch { processed, written, effects: begin..plan.effects.len() });
+    let processed =
+        plan.batches.last().map_or(0, |batch| batch.processed_total) + chunk.len() as u64;
+    plan.batches.push(PlannedBatch {
+        processed_total: processed,
+        written_count: written,
+        effect_range: first_effect_index..plan.effects.len(),
+    });
 }

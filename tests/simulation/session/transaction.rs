@@ -17,7 +17,7 @@ impl SimSession {
         db: &Db,
         mut plan: StepPlan,
         writes: &[TransactionWrite],
-        rolls_back: bool,
+        should_roll_back: bool,
     ) -> Result<StepOutcome, String> {
         let tx = match db.begin(TransactionOptions::default()) {
             Ok(tx) => tx,
@@ -25,10 +25,10 @@ impl SimSession {
         };
         plan.set_transaction_id(&tx.id());
         self.mark_in_doubt(&plan);
-        let (result, acknowledged) = match write_all(&tx, writes) {
+        let (result, acknowledged_count) = match write_all(&tx, writes) {
             Err(error) => {
                 let is_open = tx.state() == TransactionState::Active;
-                if plan.refusal == Some(error.code()) && !is_open {
+                if plan.refusal_code == Some(error.code()) && !is_open {
                     return Err(format!("a refusal ended the transaction: {error}"));
                 }
                 tx.rollback();
@@ -36,11 +36,12 @@ impl SimSession {
             }
             Ok(()) => {
                 self.check_own_writes(&tx, writes, &plan)?;
-                match rolls_back || plan.refusal.is_some() {
+                match should_roll_back || plan.refusal_code.is_some() {
                     true => {
                         tx.rollback();
                         (Ok(()), 0)
                     }
+                    // `commit_now` is `commit` for a borrowed transaction.
                     false => match tx.commit_now() {
                         Ok(info) => (Ok(()), self.acknowledge_commit(&plan, writes, &info)?),
                         Err(error) => (Err(error), 0),
@@ -49,7 +50,7 @@ impl SimSession {
             }
         };
         drop(tx);
-        self.check_result(db, result, &plan, acknowledged)
+        self.check_result(db, result, &plan, acknowledged_count)
     }
 
     /// Checks that the open transaction sees its last write to each key, with the future revision.
@@ -64,12 +65,13 @@ impl SimSession {
             let part = parts.iter().find(|(name, _)| *name == write.name);
             let mut entries = part.map(|(_, entries)| entries.iter().rev()).into_iter().flatten();
             let entry = entries.find(|entry| entry.key == write.key);
-            let seen = tx.collection(&write.name).get(&write.key);
-            let seen = seen.map_err(|error| format!("reading an own write: {error}"))?;
+            let own_record = tx.collection(&write.name).get(&write.key);
+            let own_record =
+                own_record.map_err(|error| format!("reading an own write: {error}"))?;
             let actual =
-                seen.as_ref().map(|record| (record.seq, record.revision, &record.document));
+                own_record.as_ref().map(|record| (record.seq, record.revision, &record.document));
             if actual != entry.map(|entry| (0, entry.revision, &entry.body)) {
-                return Err(format!("an own write is seen as {seen:?}, expected {entry:?}"));
+                return Err(format!("an own write is seen as {own_record:?}, expected {entry:?}"));
             }
         }
         Ok(())
@@ -82,25 +84,25 @@ impl SimSession {
         writes: &[TransactionWrite],
         info: &CommitInfo,
     ) -> Result<usize, String> {
-        let fault = |what: &str| Err(format!("{what}: {info:?}"));
+        let violation_error = |what: &str| Err(format!("{what}: {info:?}"));
         let mut effects = plan.effects.clone();
         let Some(ModelEffect::Transaction { parts }) = effects.last_mut() else {
             return match info.timestamp.is_none() && info.records.is_empty() {
                 true => Ok(0),
-                false => fault("a commit of nothing wrote something"),
+                false => violation_error("a commit of nothing wrote something"),
             };
         };
         let time = info.timestamp.as_deref().map(Timestamp::parse);
-        let Some(Ok(time)) = time else { return fault("a commit without a time") };
+        let Some(Ok(time)) = time else { return violation_error("a commit without a time") };
         let mut remaining: Vec<(&str, std::slice::IterMut<'_, ModelRecord>)> =
             parts.iter_mut().map(|(name, entries)| (name.as_str(), entries.iter_mut())).collect();
         if info.records.len() != writes.len() {
-            return fault("one record for each write was expected");
+            return violation_error("one record for each write was expected");
         }
         for (write, record) in writes.iter().zip(&info.records) {
             let part = remaining.iter_mut().find(|(name, _)| *name == write.name);
             let Some(entry) = part.and_then(|(_, entries)| entries.next()) else {
-                return fault("more records than writes");
+                return violation_error("more records than writes");
             };
             let expected = (&write.name, &entry.key, entry.revision, Some(&info.transaction));
             let found = (&record.collection, &record.key, record.revision);

@@ -17,7 +17,7 @@ thread_local! {
 ///
 /// The lock works among the threads of `cargo test` and among processes. Under nextest, the group `clusters` in
 /// `.config/nextest.toml` also keeps tests from starting only to wait here.
-pub fn run_alone() {
+pub fn lock_exclusive_cluster_run() {
     LOCK.with(|lock| {
         lock.get_or_init(|| {
             let file = File::create(lock_path()).unwrap();

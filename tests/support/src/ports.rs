@@ -1,5 +1,5 @@
 //! Loopback ports for servers that cannot choose their own: nodes that must know each other's addresses before they start,
-//! and servers that restart. All other servers listen on [`ANY`].
+//! and servers that restart. All other servers listen on [`ANY_PORT_ADDRESS`].
 //!
 //! A test cannot bind port 0, close the socket and use the port later, because the system can give the port to another
 //! socket in between. So reserved ports are below the range that the system assigns. To keep other tests away, the process
@@ -10,10 +10,10 @@ use std::ops::Range;
 use std::sync::Mutex;
 
 /// A loopback address whose port the system chooses.
-pub const ANY: &str = "127.0.0.1:0";
+pub const ANY_PORT_ADDRESS: &str = "127.0.0.1:0";
 
 /// Linux assigns ports from 32,768, and macOS and Windows from 49,152.
-const RANGE: Range<u16> = 21_000..32_000;
+const RESERVED_PORT_RANGE: Range<u16> = 21_000..32_000;
 
 /// The reservations of this process.
 static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
@@ -31,9 +31,10 @@ pub fn reserve_address() -> String {
 /// Reserves the ports at these distances from a base, and returns the base. For programs that derive several ports from one.
 pub fn reserve_with_offsets(offsets: &[u16]) -> u16 {
     // Processes begin at different ports. So a port is rarely used again while clients of an earlier test still call it.
-    let spread = std::process::id().wrapping_mul(20) % u32::from(RANGE.end - RANGE.start);
-    let first = RANGE.start + spread as u16;
-    for base in (first..RANGE.end).chain(RANGE.start..first) {
+    let start_offset = std::process::id().wrapping_mul(20)
+        % u32::from(RESERVED_PORT_RANGE.end - RESERVED_PORT_RANGE.start);
+    let first = RESERVED_PORT_RANGE.start + start_offset as u16;
+    for base in (first..RESERVED_PORT_RANGE.end).chain(RESERVED_PORT_RANGE.start..first) {
         let sockets: Option<Vec<UdpSocket>> =
             offsets.iter().map(|offset| try_reserve(base + offset)).collect();
         if let Some(sockets) = sockets {
@@ -41,7 +42,7 @@ pub fn reserve_with_offsets(offsets: &[u16]) -> u16 {
             return base;
         }
     }
-    panic!("no port of {RANGE:?} is free");
+    panic!("no port of {RESERVED_PORT_RANGE:?} is free");
 }
 
 fn try_reserve(port: u16) -> Option<UdpSocket> {

@@ -41,9 +41,9 @@ impl PostgresServer {
 
     /// The same with more lines for `postgresql.conf`, such as `"wal_level = replica"`.
     pub fn start_with(settings: &[&str]) -> PostgresServer {
-        let mut server = PostgresServer::without_data();
+        let mut server = PostgresServer::new_unstarted();
         let template = template_folder(&server.bin_folder);
-        run(as_owner("cp").arg("-Rp").arg(template).arg(server.data()));
+        run(command_as_owner("cp").arg("-Rp").arg(template).arg(server.data_folder()));
         let sockets = format!("unix_socket_directories = '{}'", server.folder().display());
         server.configure(&[SETTINGS, &sockets]);
         server.configure(settings);
@@ -51,8 +51,8 @@ impl PostgresServer {
         server
     }
 
-    /// A server that only has its port, until [`PostgresServer::replicate`] starts it.
-    pub fn without_data() -> PostgresServer {
+    /// A server that only has its port, until [`PostgresServer::start_as_standby_of`] starts it.
+    pub fn new_unstarted() -> PostgresServer {
         let bin_folder = find_bin_folder()
             .expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
         PostgresServer {
@@ -69,15 +69,15 @@ impl PostgresServer {
     }
 
     /// Replaces all data by a copy of `primary`, and starts as its standby. From version 17 on, it copies failover slots.
-    pub fn replicate(&mut self, primary: &PostgresServer) {
+    pub fn start_as_standby_of(&mut self, primary: &PostgresServer) {
         self.stop_with_signal("-QUIT");
-        if self.data().exists() {
-            fs::remove_dir_all(self.data()).unwrap();
+        if self.data_folder().exists() {
+            fs::remove_dir_all(self.data_folder()).unwrap();
         }
-        let mut backup = as_owner(self.bin_folder.join("pg_basebackup"));
+        let mut backup = command_as_owner(self.bin_folder.join("pg_basebackup"));
         run(backup
             .args(["-NRC", "-cfast", "--no-manifest", "-Sstandby", "-d", &primary.url(), "-D"])
-            .arg(self.data()));
+            .arg(self.data_folder()));
         let sockets = format!("unix_socket_directories = '{}'", self.folder().display());
         self.configure(&[
             &sockets,
@@ -94,11 +94,11 @@ impl PostgresServer {
 
     /// The address of the database `postgres` for the superuser.
     pub fn url(&self) -> String {
-        self.url_of("postgres", "postgres")
+        self.url_for_user_and_database("postgres", "postgres")
     }
 
     /// The address of `database` for `user`, which can also be `name:password`.
-    pub fn url_of(&self, user: &str, database: &str) -> String {
+    pub fn url_for_user_and_database(&self, user: &str, database: &str) -> String {
         format!("postgres://{user}@127.0.0.1:{}/{database}", self.port)
     }
 
@@ -108,7 +108,7 @@ impl PostgresServer {
     }
 
     /// The data folder.
-    pub fn data(&self) -> PathBuf {
+    pub fn data_folder(&self) -> PathBuf {
         self.folder().join("data")
     }
 
@@ -128,7 +128,7 @@ impl PostgresServer {
         let mut script = tempfile::NamedTempFile::new_in(self.folder()).unwrap();
         script.write_all(sql.as_bytes()).unwrap();
         let mut psql = self.command("psql");
-        output(psql.args(["-XqAtw", "-v", "ON_ERROR_STOP=1", "-f"]).arg(script.path()))
+        try_run(psql.args(["-XqAtw", "-v", "ON_ERROR_STOP=1", "-f"]).arg(script.path()))
     }
 
     /// Runs `pgbench` to its end, and returns its report.
@@ -147,19 +147,19 @@ impl PostgresServer {
 
     /// Adds lines to `postgresql.conf`. They apply after [`PostgresServer::restart`].
     pub fn configure(&self, settings: &[&str]) {
-        let path = self.data().join("postgresql.conf");
+        let path = self.data_folder().join("postgresql.conf");
         let mut file = fs::OpenOptions::new().append(true).open(path).unwrap();
         writeln!(file, "{}", settings.join("\n")).unwrap();
     }
 
     /// Replaces the rules of `pg_hba.conf` for TCP. They apply after [`PostgresServer::restart`].
     pub fn set_auth_rules(&self, rules: &[&str]) {
-        self.write("pg_hba.conf", format!("local all all trust\n{}\n", rules.join("\n")));
+        self.write_data_file("pg_hba.conf", format!("local all all trust\n{}\n", rules.join("\n")));
     }
 
     /// Writes a file into the data folder that only the server can read.
-    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        let path = self.data().join(name);
+    pub fn write_data_file(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.data_folder().join(name);
         fs::write(&path, content).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         chown_to_server(&path);
@@ -169,8 +169,8 @@ impl PostgresServer {
     pub fn kill(&mut self) {
         let Some(pid) = self.process.as_ref().map(Child::id) else { return };
         // A stopped server starts no process, and the ids of its processes stay reserved.
-        signal("-STOP", &[pid]);
-        signal("-KILL", &children(pid));
+        send_signal("-STOP", &[pid]);
+        send_signal("-KILL", &children(pid));
         self.stop_with_signal("-KILL");
     }
 
@@ -183,7 +183,7 @@ impl PostgresServer {
     pub fn restart(&mut self) {
         self.stop();
         // Killed processes hold the shared memory for a moment.
-        let started = wait::within(wait::TIMEOUT, || self.launch().then_some(()).ok_or(()));
+        let started = wait::retry_within(wait::TIMEOUT, || self.launch().then_some(()).ok_or(()));
         assert!(started.is_ok(), "PostgreSQL did not start again:\n{}", self.log());
     }
 
@@ -191,14 +191,14 @@ impl PostgresServer {
     fn launch(&mut self) -> bool {
         let log = self.folder().join("log");
         let log = fs::OpenOptions::new().create(true).append(true).open(log).unwrap();
-        let mut command = as_owner("sh");
+        let mut command = command_as_owner("sh");
         command.args(["-c", WATCHDOG_SCRIPT, "sh"]).arg(self.bin_folder.join("postgres"));
-        command.arg("-D").arg(self.data()).args(["-p", &self.port.to_string()]);
+        command.arg("-D").arg(self.data_folder()).args(["-p", &self.port.to_string()]);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
-        let pid_file = self.data().join("postmaster.pid");
+        let pid_file = self.data_folder().join("postmaster.pid");
         let process = self.process.insert(command.spawn().unwrap());
         let pid = process.id();
-        let is_ready = wait::within(wait::TIMEOUT, || {
+        let is_ready = wait::retry_within(wait::TIMEOUT, || {
             if has_ended(process) {
                 return Ok(false);
             }
@@ -215,14 +215,15 @@ impl PostgresServer {
         }
     }
 
-    /// Sends the signal `name`, and waits until the server has ended.
-    fn stop_with_signal(&mut self, name: &str) {
+    /// Sends the signal `signal_name`, and waits until the server has ended.
+    fn stop_with_signal(&mut self, signal_name: &str) {
         let Some(mut process) = self.process.take() else { return };
-        signal(name, &[process.id()]);
-        let ended =
-            wait::within(SHUTDOWN_TIMEOUT, || has_ended(&mut process).then_some(()).ok_or(()));
+        send_signal(signal_name, &[process.id()]);
+        let ended = wait::retry_within(SHUTDOWN_TIMEOUT, || {
+            has_ended(&mut process).then_some(()).ok_or(())
+        });
         if ended.is_err() {
-            signal("-QUIT", &[process.id()]);
+            send_signal("-QUIT", &[process.id()]);
             wait::until("PostgreSQL has ended", || has_ended(&mut process));
         }
         stop_watchdog(&mut process);
@@ -254,9 +255,9 @@ fn stop_watchdog(process: &mut Child) {
     let _ = process.stdin.take().map(|mut input| input.write_all(b"\n"));
 }
 
-fn signal(name: &str, pids: &[u32]) {
+fn send_signal(signal_name: &str, pids: &[u32]) {
     let mut kill = Command::new("sh");
-    kill.args(["-c", r#"kill "$@""#, "sh", name]).args(pids.iter().map(u32::to_string));
+    kill.args(["-c", r#"kill "$@""#, "sh", signal_name]).args(pids.iter().map(u32::to_string));
     kill.stderr(Stdio::null()).status().unwrap();
 }
 
@@ -294,7 +295,7 @@ fn template_folder(bin_folder: &Path) -> PathBuf {
         let folder = private_folder();
         let data = folder.path().join("data");
         let options = ["-Upostgres", "-Atrust", "-EUTF8", "--locale=C", "-N", "--wal-segsize=1"];
-        run(as_owner(bin_folder.join("initdb")).args(options).arg(&data));
+        run(command_as_owner(bin_folder.join("initdb")).args(options).arg(&data));
         // Another test program may have been faster.
         assert!(fs::rename(data, &template).is_ok() || template.exists());
     }
@@ -318,7 +319,7 @@ fn chown_to_server(path: &Path) {
 }
 
 /// A command that runs as the owner of the server's files.
-fn as_owner(program: impl AsRef<std::ffi::OsStr>) -> Command {
+fn command_as_owner(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir("/").env_clear().env("PATH", "/usr/bin:/bin").env("LC_ALL", "C");
     if current_uid() == 0 {
@@ -327,12 +328,12 @@ fn as_owner(program: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
-fn output(command: &mut Command) -> Result<String, String> {
+fn try_run(command: &mut Command) -> Result<String, String> {
     let result = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
     if result.status.success() { Ok(text(&result.stdout)) } else { Err(text(&result.stderr)) }
 }
 
 fn run(command: &mut Command) -> String {
-    output(command).unwrap_or_else(|error| panic!("{command:?}\n{error}"))
+    try_run(command).unwrap_or_else(|error| panic!("{command:?}\n{error}"))
 }

@@ -19,7 +19,7 @@ pub fn blockdb_path() -> PathBuf {
 
 /// Prepares the command of [`blockdb_path`]. On Windows it gets a hidden console, so that Ctrl-C reaches only this process
 /// and those that it starts.
-pub fn blockdb() -> Command {
+pub fn blockdb_command() -> Command {
     #[cfg_attr(not(windows), expect(unused_mut))]
     let mut command = Command::new(blockdb_path());
     #[cfg(windows)]
@@ -36,7 +36,7 @@ pub fn signal(child: &Child, signal: Signal) {
     rustix::process::kill_process(rustix::process::Pid::from_child(child), signal).unwrap();
 }
 
-/// Asks a process of [`blockdb`] to end: with SIGTERM, or with Ctrl-C on Windows.
+/// Asks a process of [`blockdb_command`] to end: with SIGTERM, or with Ctrl-C on Windows.
 pub fn request_shutdown(child: &Child) {
     #[cfg(unix)]
     signal(child, Signal::TERM);
@@ -44,13 +44,13 @@ pub fn request_shutdown(child: &Child) {
     interrupt(child);
 }
 
-/// Presses Ctrl-C for a process of [`blockdb`].
+/// Presses Ctrl-C for a process of [`blockdb_command`].
 #[cfg(unix)]
 pub fn interrupt(child: &Child) {
     signal(child, Signal::INT);
 }
 
-/// Presses Ctrl-C for a process of [`blockdb`]. Another process does this, because it has to leave its console. That process
+/// Presses Ctrl-C for a process of [`blockdb_command`]. Another process does this, because it has to leave its console. That process
 /// is the test program again, which must include `cli/tests/shell/ctrl_c.rs`.
 #[cfg(windows)]
 pub fn interrupt(child: &Child) {

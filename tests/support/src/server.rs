@@ -15,11 +15,11 @@ pub struct ServerProcess {
     pub url: String,
     /// The log lines until the server accepted requests.
     pub startup_log: String,
-    /// The later log lines. The thread `reader` appends to them.
+    /// The later log lines. The thread `log_reader` appends to them.
     log: Arc<Mutex<String>>,
     /// The thread that fills `log`. It ends with the process.
-    reader: Option<JoinHandle<()>>,
-    /// The number of lines of `log` that [`ServerProcess::next_line_with`] has passed.
+    log_reader: Option<JoinHandle<()>>,
+    /// The number of lines of `log` that [`ServerProcess::await_log_line`] has passed.
     consumed_lines: usize,
 }
 
@@ -40,11 +40,11 @@ impl ServerProcess {
         arguments: &[&str],
         variables: &[(&str, &str)],
     ) -> ServerProcess {
-        let mut command = process::blockdb();
+        let mut command = process::blockdb_command();
         command.args(["--db", "data", "serve"]).args(arguments).current_dir(folder);
         command.envs(variables.iter().copied());
         if !arguments.contains(&"--listen") {
-            command.args(["--listen", ports::ANY]);
+            command.args(["--listen", ports::ANY_PORT_ADDRESS]);
         }
         let mut server = ServerProcess::from_command(command);
         if arguments.contains(&"--certs") {
@@ -56,11 +56,11 @@ impl ServerProcess {
     /// Runs `command`, which is `blockdb serve` without TLS. Returns when the server accepts requests.
     pub fn from_command(mut command: Command) -> ServerProcess {
         command.env("BLOCKDB_LOG_FORMAT", "json");
-        ServerProcess::with_own_log_format(command)
+        ServerProcess::from_command_keeping_log_format(command)
     }
 
     /// [`ServerProcess::from_command`] for a witness, or for a server whose configuration sets the format of the log.
-    pub fn with_own_log_format(mut command: Command) -> ServerProcess {
+    pub fn from_command_keeping_log_format(mut command: Command) -> ServerProcess {
         command.stderr(Stdio::piped()).stdout(Stdio::null());
         let mut server = ServerProcess::spawn(command);
         let mut log = BufReader::new(server.child.stderr.take().unwrap());
@@ -69,13 +69,13 @@ impl ServerProcess {
             let has_ended = log.read_line(&mut line).unwrap() == 0;
             assert!(!has_ended, "the server has ended: {}", server.startup_log);
             server.startup_log += &line;
-            if let Some(address) = address_in(&line) {
+            if let Some(address) = listen_address_in(&line) {
                 break format!("http://{address}");
             }
         };
         let shared_log = server.log.clone();
         // Read the log continuously, because a full pipe would block the server.
-        server.reader = Some(std::thread::spawn(move || {
+        server.log_reader = Some(std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
                 *shared_log.lock().unwrap() += &(line + "\n");
             }
@@ -90,7 +90,7 @@ impl ServerProcess {
             url: String::new(),
             startup_log: String::new(),
             log: Arc::default(),
-            reader: None,
+            log_reader: None,
             consumed_lines: 0,
         }
     }
@@ -106,7 +106,7 @@ impl ServerProcess {
     }
 
     /// Waits for a log line that contains `text`. The next call searches the lines after it.
-    pub fn next_line_with(&mut self, text: &str) -> String {
+    pub fn await_log_line(&mut self, text: &str) -> String {
         wait::until_ok(&format!("the log has {text:?}"), || {
             let log = self.log();
             for line in log.lines().skip(self.consumed_lines) {
@@ -122,7 +122,7 @@ impl ServerProcess {
     /// Waits until the server ends by itself, and returns its log.
     pub fn log_after_exit(mut self) -> String {
         self.child.wait().unwrap();
-        self.reader.take().unwrap().join().unwrap();
+        self.log_reader.take().unwrap().join().unwrap();
         self.log()
     }
 
@@ -160,7 +160,7 @@ impl ServerProcess {
 }
 
 /// The address in the log line with which a server reports that it listens. The line is JSON or text.
-fn address_in(line: &str) -> Option<String> {
+fn listen_address_in(line: &str) -> Option<String> {
     if let Ok(event) = serde_json::from_str::<serde_json::Value>(line) {
         return event["address"].as_str().map(str::to_owned);
     }

@@ -30,7 +30,7 @@ pub fn until(condition: &str, mut is_true: impl FnMut() -> bool) {
 /// After [`TIMEOUT`].
 #[track_caller]
 pub fn until_some<T>(condition: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    match within(TIMEOUT, || find().ok_or(())) {
+    match retry_within(TIMEOUT, || find().ok_or(())) {
         Ok(found) => found,
         Err(()) => panic!("waited {TIMEOUT:?} in vain until {condition}"),
     }
@@ -42,14 +42,17 @@ pub fn until_some<T>(condition: &str, mut find: impl FnMut() -> Option<T>) -> T 
 /// After [`TIMEOUT`], with the last error.
 #[track_caller]
 pub fn until_ok<T, E: Debug>(condition: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
-    match within(TIMEOUT, attempt) {
+    match retry_within(TIMEOUT, attempt) {
         Ok(found) => found,
         Err(last) => panic!("waited {TIMEOUT:?} in vain until {condition}; last result: {last:?}"),
     }
 }
 
 /// Repeats `attempt` until it succeeds, and returns the last error after `timeout`. For callers that must not panic.
-pub fn within<T, E>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub fn retry_within<T, E>(
+    timeout: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let started = Instant::now();
     let mut pause = PAUSE_MIN;
     loop {
@@ -90,7 +93,7 @@ mod tests {
     #[test]
     fn a_wait_that_times_out_returns_the_last_error() {
         let mut attempts = 0;
-        let result: Result<(), u32> = within(Duration::from_millis(5), || {
+        let result: Result<(), u32> = retry_within(Duration::from_millis(5), || {
             attempts += 1;
             Err(attempts)
         });

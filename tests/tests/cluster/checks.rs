@@ -5,87 +5,98 @@ use std::collections::{BTreeMap, BTreeSet};
 use blockdb::internals::raft::NodeId;
 use blockdb::{Db, Result, Value, doc};
 
-use super::{HEALED_MS, NODES, Seen, World, is_of_group, text};
+use super::{
+    EventCounts, NODES, RECOVERY_TIMEOUT_MS, SimCluster, error_text, is_transient_group_error,
+};
 
-impl World {
+impl SimCluster {
     /// Removes all faults. Writes must then succeed soon, and all requests must get answers. All nodes must hold the
     /// same data, which is the acknowledged data.
-    pub fn finish(&mut self) -> Result<Seen, String> {
+    pub fn heal_and_check(&mut self) -> Result<EventCounts, String> {
         // Scheduled power losses happen during this time.
-        self.pass(50)?;
-        self.network.weather().late = None;
-        self.heal();
+        self.advance_ms(50)?;
+        self.network.state().delayed_copy_requests = None;
+        self.heal_network();
         self.restart_all()?;
         let healed_us = self.now_us;
         let mut is_written = false;
         while !is_written {
-            if self.now_us - healed_us > HEALED_MS * 1000 {
-                return Err(format!("no write succeeded within {HEALED_MS} ms"));
+            if self.now_us - healed_us > RECOVERY_TIMEOUT_MS * 1000 {
+                return Err(format!("no write succeeded within {RECOVERY_TIMEOUT_MS} ms"));
             }
-            self.pass(100)?;
-            let Some(node) = NODES.into_iter().find(|node| self.leads(*node)) else { continue };
-            let number = self.next_number + 1;
-            self.next_number = number;
+            self.advance_ms(100)?;
+            let Some(node) = NODES.into_iter().find(|node| self.is_leader(*node)) else { continue };
+            let number = self.last_inserted_value + 1;
+            self.last_inserted_value = number;
             let key = format!("last-{number}");
-            let things = self.ready(node).ok_or("it leads")?.collection("things");
+            let things = self.ready_db(node).ok_or("it leads")?.collection("things");
             let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
-            self.claims.record(&key, number, &outcome)?;
+            self.insert_outcomes.record(&key, number, &outcome)?;
             is_written = outcome.is_ok();
         }
-        while !self.doubts.is_empty() && self.now_us - healed_us <= 2 * HEALED_MS * 1000 {
-            self.ask_again()?;
-            self.pass(10)?;
+        while !self.in_doubt_requests.is_empty()
+            && self.now_us - healed_us <= 2 * RECOVERY_TIMEOUT_MS * 1000
+        {
+            self.retry_in_doubt_request()?;
+            self.advance_ms(10)?;
         }
-        if !self.doubts.is_empty() {
-            return Err(format!("{} requests get no answer", self.doubts.len()));
+        if !self.in_doubt_requests.is_empty() {
+            return Err(format!("{} requests get no answer", self.in_doubt_requests.len()));
         }
         self.seal_all()?;
-        let ends = |world: &World| {
-            let end = |node| world.ready(node).map(|db| db.database().shard.snapshot().applied);
-            NODES.map(end).into_iter().collect::<BTreeSet<_>>()
+        let applied_indexes = |cluster: &SimCluster| {
+            let applied_index_of = |node| {
+                cluster.ready_db(node).map(|db| db.database().shard.snapshot().applied_index)
+            };
+            NODES.map(applied_index_of).into_iter().collect::<BTreeSet<_>>()
         };
-        while ends(self).len() > 1 {
-            if self.now_us - healed_us > 3 * HEALED_MS * 1000 {
-                return Err(format!("the replicas stay apart: {:?}", ends(self)));
+        while applied_indexes(self).len() > 1 {
+            if self.now_us - healed_us > 3 * RECOVERY_TIMEOUT_MS * 1000 {
+                return Err(format!("the replicas stay apart: {:?}", applied_indexes(self)));
             }
-            self.pass(100)?;
+            self.advance_ms(100)?;
         }
-        let mut roots = BTreeSet::new();
+        let mut replica_states = BTreeSet::new();
         for node in NODES {
-            roots.insert(self.check(node).map_err(|what| format!("node {node}: {what}"))?);
+            replica_states.insert(
+                self.check_node_content(node)
+                    .map_err(|failure| format!("node {node}: {failure}"))?,
+            );
         }
-        let missing = self.network.weather().missing;
-        self.seen.insert("message lost", missing);
-        match roots.len() {
-            1 => Ok(std::mem::take(&mut self.seen)),
-            _ => Err(format!("the replicas differ: {roots:?}")),
+        let lost_message_count = self.network.state().lost_message_count;
+        self.event_counts.insert("message lost", lost_message_count);
+        match replica_states.len() {
+            1 => Ok(std::mem::take(&mut self.event_counts)),
+            _ => Err(format!("the replicas differ: {replica_states:?}")),
         }
     }
 
     /// Lets the leader seal all blocks. The leader may change meanwhile.
     fn seal_all(&mut self) -> Result<(), String> {
-        let begun_us = self.now_us;
-        while self.now_us - begun_us <= HEALED_MS * 1000 {
-            let leader = NODES.into_iter().find(|node| self.leads(*node));
-            let sealed = leader.and_then(|node| self.ready(node));
-            match sealed.map(|db| db.database().shard.seal_all()) {
+        let started_us = self.now_us;
+        while self.now_us - started_us <= RECOVERY_TIMEOUT_MS * 1000 {
+            let leader = NODES.into_iter().find(|node| self.is_leader(*node));
+            let leader_db = leader.and_then(|node| self.ready_db(node));
+            match leader_db.map(|db| db.database().shard.seal_all()) {
                 Some(Ok(())) => return Ok(()),
-                Some(Err(error)) if !is_of_group(&error) => return Err(text(error)),
-                _ => self.pass(100)?,
+                Some(Err(error)) if !is_transient_group_error(&error) => {
+                    return Err(error_text(error));
+                }
+                _ => self.advance_ms(100)?,
             }
         }
-        Err(format!("no block could be ended within {HEALED_MS} ms"))
+        Err(format!("no block could be ended within {RECOVERY_TIMEOUT_MS} ms"))
     }
 
     /// Compares the content of a node with the acknowledged writes. Returns sizes and roots of its collections.
-    fn check(&self, node: NodeId) -> Result<Vec<(u64, blockdb::proof::Hash)>, String> {
-        let db = self.ready(node).ok_or("it is not ready")?;
+    fn check_node_content(&self, node: NodeId) -> Result<Vec<(u64, blockdb::proof::Hash)>, String> {
+        let db = self.ready_db(node).ok_or("it is not ready")?;
         let shard = &db.database().shard;
-        shard.write_blocks().map_err(text)?;
-        shard.env.check_healthy().map_err(text)?;
+        shard.write_sealed_blocks().map_err(error_text)?;
+        shard.env.check_healthy().map_err(error_text)?;
         let mut found = BTreeMap::new();
-        for record in db.collection("things").changes(None, None).map_err(text)? {
-            let record = record.map_err(text)?;
+        for record in db.collection("things").changes(None, None).map_err(error_text)? {
+            let record = record.map_err(error_text)?;
             let Ok(Some(Value::Int(number))) = record.document.get("v") else {
                 return Err(format!("no number in {record:?}"));
             };
@@ -93,8 +104,8 @@ impl World {
                 return Err(format!("{} is there twice", record.key));
             }
         }
-        self.claims.check(&found)?;
-        self.check_pairs(db)?;
+        self.insert_outcomes.check(&found)?;
+        self.check_transaction_atomicity(db)?;
         let state = shard.snapshot();
         let mut ids: Vec<_> = state.collections.keys().collect();
         ids.sort();
@@ -103,15 +114,15 @@ impl World {
             let size = ledger.position().end_seq;
             blockdb::proof::root_at(&ledger.tiles(), size).map(|root| (size, root))
         });
-        roots.collect::<Result<_>>().map_err(text)
+        roots.collect::<Result<_>>().map_err(error_text)
     }
 
     /// Checks that both records of each transaction exist, or neither.
-    pub(super) fn check_pairs(&self, db: &Db) -> Result<(), String> {
-        for key in &self.pairs {
-            let is_in = |collection: &str| db.collection(collection).get(key);
-            let thing = is_in("things").map_err(text)?;
-            let partner = is_in("partners").map_err(text)?;
+    pub(super) fn check_transaction_atomicity(&self, db: &Db) -> Result<(), String> {
+        for key in &self.transaction_keys {
+            let get_from = |collection: &str| db.collection(collection).get(key);
+            let thing = get_from("things").map_err(error_text)?;
+            let partner = get_from("partners").map_err(error_text)?;
             if thing.is_some() != partner.is_some() {
                 return Err(format!("{key} is in one collection and not in the other"));
             }

@@ -3,54 +3,54 @@
 use blockdb::internals::raft::NodeId;
 use blockdb::{Code, Collection, RequestId, TransactionOptions, doc};
 
-use super::{NODES, World, is_of_group};
+use super::{NODES, SimCluster, is_transient_group_error};
 
-const KEYS: u64 = 400;
+const KEY_COUNT: u64 = 400;
 
 /// An unanswered request. Repeating it with the same id returns its result.
-pub(super) struct Doubt {
+pub(super) struct InDoubtRequest {
     key: String,
-    number: i64,
+    indexed_value: i64,
     id: RequestId,
 }
 
-impl World {
+impl SimCluster {
     /// Returns the node that a client writes to, which is usually the leader.
-    fn target(&mut self) -> Option<(NodeId, Collection)> {
-        let leader = NODES.into_iter().find(|node| self.leads(*node));
-        let node = match leader.filter(|_| self.dice.chance(9, 10)) {
+    fn pick_write_target(&mut self) -> Option<(NodeId, Collection)> {
+        let leader = NODES.into_iter().find(|node| self.is_leader(*node));
+        let node = match leader.filter(|_| self.rng.chance(9, 10)) {
             Some(node) => node,
-            None => self.any_node(),
+            None => self.random_node(),
         };
-        self.ready(node).map(|db| (node, db.collection("things")))
+        self.ready_db(node).map(|db| (node, db.collection("things")))
     }
 
-    fn number(&mut self) -> i64 {
-        self.next_number += 1;
+    fn pick_indexed_value(&mut self) -> i64 {
+        self.last_inserted_value += 1;
         // Some numbers are repeated. The unique index must reject them.
-        match self.dice.chance(1, 12) {
-            true => self.dice.below(self.next_number as u64) as i64 + 1,
-            false => self.next_number,
+        match self.rng.chance(1, 12) {
+            true => self.rng.next_below(self.last_inserted_value as u64) as i64 + 1,
+            false => self.last_inserted_value,
         }
     }
 
-    pub(super) fn write(&mut self) -> Result<(), String> {
-        let Some((_, things)) = self.target() else { return Ok(()) };
-        let key = format!("k{}", self.dice.below(KEYS));
-        let number = self.number();
-        let mut lane = [0; 16];
-        self.dice.fill(&mut lane);
-        let id = RequestId::new(lane, 1, 3600);
-        if self.dice.chance(1, 10) {
-            self.doom();
+    pub(super) fn insert_random_record(&mut self) -> Result<(), String> {
+        let Some((_, things)) = self.pick_write_target() else { return Ok(()) };
+        let key = format!("k{}", self.rng.next_below(KEY_COUNT));
+        let indexed_value = self.pick_indexed_value();
+        let mut request_slot = [0; 16];
+        self.rng.fill(&mut request_slot);
+        let id = RequestId::new(request_slot, 1, 3600);
+        if self.rng.chance(1, 10) {
+            self.schedule_leader_power_loss();
         }
-        let outcome = things.insert_once((key.clone(), doc! { "v": number }), &id).map(drop);
-        self.claims.record(&key, number, &outcome)?;
+        let outcome = things.insert_once((key.clone(), doc! { "v": indexed_value }), &id).map(drop);
+        self.insert_outcomes.record(&key, indexed_value, &outcome)?;
         match outcome.map_err(|error| error.code()) {
-            Ok(()) => self.count("written"),
+            Ok(()) => self.count_event("written"),
             Err(Code::Timeout) => {
-                self.count("left without an answer");
-                self.doubts.push(Doubt { key, number, id });
+                self.count_event("left without an answer");
+                self.in_doubt_requests.push(InDoubtRequest { key, indexed_value, id });
             }
             Err(_) => {}
         }
@@ -58,48 +58,49 @@ impl World {
     }
 
     /// Repeats an unanswered request. If it was executed the first time, the engine returns that result.
-    pub(super) fn ask_again(&mut self) -> Result<(), String> {
-        let Some((node, things)) = self.target() else { return Ok(()) };
-        if self.doubts.is_empty() || !self.leads(node) {
+    pub(super) fn retry_in_doubt_request(&mut self) -> Result<(), String> {
+        let Some((node, things)) = self.pick_write_target() else { return Ok(()) };
+        if self.in_doubt_requests.is_empty() || !self.is_leader(node) {
             return Ok(());
         }
-        let at = self.dice.below(self.doubts.len() as u64) as usize;
-        let Doubt { key, number, id } = &self.doubts[at];
-        match things.insert_once((key.clone(), doc! { "v": *number }), id) {
-            Err(error) if is_of_group(&error) => Ok(()),
+        let index = self.rng.next_below(self.in_doubt_requests.len() as u64) as usize;
+        let InDoubtRequest { key, indexed_value, id } = &self.in_doubt_requests[index];
+        match things.insert_once((key.clone(), doc! { "v": *indexed_value }), id) {
+            Err(error) if is_transient_group_error(&error) => Ok(()),
             // Another request has taken the key or the number since.
             Err(error) if error.code() == Code::DuplicateKey => {
-                self.doubts.swap_remove(at);
+                self.in_doubt_requests.swap_remove(index);
                 Ok(())
             }
             Err(error) => Err(format!("asked again for {key}: {error}")),
             Ok(_) => {
-                let Doubt { key, number, .. } = self.doubts.swap_remove(at);
-                self.count("answered when asked again");
-                self.claims.record(&key, number, &Ok(()))
+                let InDoubtRequest { key, indexed_value, .. } =
+                    self.in_doubt_requests.swap_remove(index);
+                self.count_event("answered when asked again");
+                self.insert_outcomes.record(&key, indexed_value, &Ok(()))
             }
         }
     }
 
     /// Writes a key to two collections in one transaction.
-    pub(super) fn write_together(&mut self) -> Result<(), String> {
-        let Some((node, _)) = self.target() else { return Ok(()) };
-        let number = self.number();
-        let key = format!("pair-{}", self.pairs.len());
-        let Some(db) = self.ready(node) else { return Ok(()) };
+    pub(super) fn write_transaction(&mut self) -> Result<(), String> {
+        let Some((node, _)) = self.pick_write_target() else { return Ok(()) };
+        let indexed_value = self.pick_indexed_value();
+        let key = format!("pair-{}", self.transaction_keys.len());
+        let Some(db) = self.ready_db(node) else { return Ok(()) };
         let write = || {
             let tx = db.begin(TransactionOptions::default())?;
             for collection in ["things", "partners"] {
-                tx.collection(collection).insert((key.clone(), doc! { "v": number }))?;
+                tx.collection(collection).insert((key.clone(), doc! { "v": indexed_value }))?;
             }
             tx.commit().map(drop)
         };
         let outcome = write();
-        self.claims.record(&key, number, &outcome)?;
+        self.insert_outcomes.record(&key, indexed_value, &outcome)?;
         if outcome.is_ok() {
-            self.count("written together");
+            self.count_event("written together");
         }
-        self.pairs.push(key);
+        self.transaction_keys.push(key);
         Ok(())
     }
 }

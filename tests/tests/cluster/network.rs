@@ -47,190 +47,195 @@ openraft::declare_raft_types!(
 type Link = (NodeId, NodeId);
 
 /// A connection sends lost packets again after this time, and then after twice as long each time.
-const RESEND: Duration = Duration::from_millis(200);
+const RESEND_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection breaks if it delivers nothing for this time.
-const BROKEN_AFTER: Duration = Duration::from_secs(3);
-/// Interval at which messages look whether a paused process continues.
-const LOOK: Duration = Duration::from_millis(5);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which a waiting message checks whether a paused process continues.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The state of the network.
-pub struct Weather {
-    dice: SeededRng,
+pub struct NetworkState {
+    rng: SeededRng,
     /// The running nodes.
-    pub nodes: BTreeMap<NodeId, RaftNode<Types>>,
-    /// The log and the probation of each node that was started.
-    pub started: BTreeMap<NodeId, (RaftLog, Arc<RejoinGate>)>,
-    /// The rounds of the nodes that can be asked for leases.
-    pub rounds: BTreeMap<NodeId, Weak<ReadIndex<Types, Wires>>>,
+    pub running_nodes: BTreeMap<NodeId, RaftNode<Types>>,
+    /// The log and the rejoin gate of each node that was started. The gate limits what a node may do until it has
+    /// rejoined its group.
+    pub logs_and_rejoin_gates: BTreeMap<NodeId, (RaftLog, Arc<RejoinGate>)>,
+    /// The read index of each node that can be asked for leases.
+    pub read_indexes: BTreeMap<NodeId, Weak<ReadIndex<Types, SimNetworkFactory>>>,
     /// Blocked links.
-    pub blocked: BTreeSet<Link>,
+    pub blocked_links: BTreeSet<Link>,
     /// Messages per thousand that break their connection.
-    pub lost: u64,
+    pub connection_breaks_per_thousand: u64,
     /// Maximum delay of a message.
-    pub delay_ms: u64,
+    pub delay_ms_max: u64,
     /// Additional delay of each message on a link.
-    pub slow_ms: BTreeMap<Link, u64>,
+    pub link_delays_ms: BTreeMap<Link, u64>,
     /// Packets per thousand that a link loses.
-    pub lossy: BTreeMap<Link, u64>,
+    pub link_loss_per_thousand: BTreeMap<Link, u64>,
     /// Nodes whose processes are paused. They send and receive everything when they continue.
-    pub paused: BTreeSet<NodeId>,
+    pub paused_nodes: BTreeSet<NodeId>,
     /// Number of messages that did not arrive, or had to be sent again.
-    pub missing: u64,
+    pub lost_message_count: u64,
     /// Nodes that lack log entries which a leader has deleted, according to this leader.
-    pub to_copy: BTreeMap<NodeId, MissingEntries>,
+    pub ledger_copy_requests: BTreeMap<NodeId, MissingEntries>,
     /// The last such request for each node. It arrives again later, as if the leader had been paused before it sent it.
     /// `None` if no request is late.
-    pub late: Option<BTreeMap<NodeId, MissingEntries>>,
+    pub delayed_copy_requests: Option<BTreeMap<NodeId, MissingEntries>>,
 }
 
-impl Weather {
+impl NetworkState {
     /// Removes all faults.
-    pub fn clear(&mut self) {
-        self.blocked.clear();
-        self.slow_ms.clear();
-        self.lossy.clear();
-        self.paused.clear();
-        self.lost = 0;
-        self.delay_ms = 1;
+    pub fn clear_faults(&mut self) {
+        self.blocked_links.clear();
+        self.link_delays_ms.clear();
+        self.link_loss_per_thousand.clear();
+        self.paused_nodes.clear();
+        self.connection_breaks_per_thousand = 0;
+        self.delay_ms_max = 1;
     }
 
     /// Whether a packet on `link` gets lost.
-    fn loses(&mut self, link: Link) -> bool {
-        let lossy = self.lossy.get(&link).copied().unwrap_or(0);
-        self.blocked.contains(&link) || (lossy > 0 && self.dice.chance(lossy, 1000))
+    fn drops_packet(&mut self, link: Link) -> bool {
+        let loss_per_thousand = self.link_loss_per_thousand.get(&link).copied().unwrap_or(0);
+        self.blocked_links.contains(&link)
+            || (loss_per_thousand > 0 && self.rng.chance(loss_per_thousand, 1000))
     }
 }
 
 /// The network. Clones share its state.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<Weather>>);
+pub struct SimNetwork(Arc<Mutex<NetworkState>>);
 
-impl Network {
+impl SimNetwork {
     pub fn new(seed: u64) -> Self {
-        Network(Arc::new(Mutex::new(Weather {
-            dice: SeededRng::new(seed),
-            nodes: BTreeMap::new(),
-            started: BTreeMap::new(),
-            rounds: BTreeMap::new(),
-            blocked: BTreeSet::new(),
-            lost: 0,
-            delay_ms: 1,
-            slow_ms: BTreeMap::new(),
-            lossy: BTreeMap::new(),
-            paused: BTreeSet::new(),
-            missing: 0,
-            to_copy: BTreeMap::new(),
-            late: Some(BTreeMap::new()),
+        SimNetwork(Arc::new(Mutex::new(NetworkState {
+            rng: SeededRng::new(seed),
+            running_nodes: BTreeMap::new(),
+            logs_and_rejoin_gates: BTreeMap::new(),
+            read_indexes: BTreeMap::new(),
+            blocked_links: BTreeSet::new(),
+            connection_breaks_per_thousand: 0,
+            delay_ms_max: 1,
+            link_delays_ms: BTreeMap::new(),
+            link_loss_per_thousand: BTreeMap::new(),
+            paused_nodes: BTreeSet::new(),
+            lost_message_count: 0,
+            ledger_copy_requests: BTreeMap::new(),
+            delayed_copy_requests: Some(BTreeMap::new()),
         })))
     }
 
-    pub fn weather(&self) -> MutexGuard<'_, Weather> {
+    pub fn state(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The network as `from` sees it.
-    pub fn of(&self, from: NodeId) -> Wires {
-        Wires { network: self.clone(), from }
+    pub fn factory_for(&self, from: NodeId) -> SimNetworkFactory {
+        SimNetworkFactory { network: self.clone(), from }
     }
 
-    /// Returns node `to`, if it runs and its probation admits the message.
-    fn target(
+    /// Returns node `to`, if it runs and its rejoin gate admits the message.
+    fn admitted_target(
         &self,
         to: NodeId,
         admits: impl FnOnce(&RejoinGate) -> bool,
     ) -> Option<RaftNode<Types>> {
-        let weather = self.weather();
-        let is_admitted = weather.started.get(&to).is_some_and(|(_, it)| admits(it));
-        weather.nodes.get(&to).filter(|_| is_admitted).cloned()
+        let state = self.state();
+        let is_admitted = state.logs_and_rejoin_gates.get(&to).is_some_and(|(_, it)| admits(it));
+        state.running_nodes.get(&to).filter(|_| is_admitted).cloned()
     }
 
     /// Asks node `to` what it knows about node `from`.
-    pub async fn recall(&self, from: NodeId, to: NodeId) -> Option<PeerLogReport> {
-        if !self.carry((from, to)).await {
+    pub async fn query_peer_log(&self, from: NodeId, to: NodeId) -> Option<PeerLogReport> {
+        if !self.transmit((from, to)).await {
             return None;
         }
-        let known = {
-            let weather = self.weather();
-            let (log, _) = weather.started.get(&to)?;
-            PeerLogReport::capture(weather.nodes.get(&to)?, log, from)
+        let report = {
+            let state = self.state();
+            let (log, _) = state.logs_and_rejoin_gates.get(&to)?;
+            PeerLogReport::capture(state.running_nodes.get(&to)?, log, from)
         };
-        self.carry((to, from)).await.then_some(known)
+        self.transmit((to, from)).await.then_some(report)
     }
 
     /// Asks the leader that node `from` knows for a lease.
-    pub async fn lease(&self, from: NodeId, length: Duration) -> Option<ReadLease> {
-        let (to, support) = {
-            let weather = self.weather();
-            let (log, probation) = weather.started.get(&from)?;
-            let leader = weather.nodes.get(&from)?.metrics().borrow_watched().current_leader;
-            (leader.filter(|leader| *leader != from)?, probation.voter_ack(from, log)?)
+    pub async fn request_lease(&self, from: NodeId, duration: Duration) -> Option<ReadLease> {
+        let (to, voter_ack) = {
+            let state = self.state();
+            let (log, gate) = state.logs_and_rejoin_gates.get(&from)?;
+            let leader = state.running_nodes.get(&from)?.metrics().borrow_watched().current_leader;
+            (leader.filter(|leader| *leader != from)?, gate.voter_ack(from, log)?)
         };
-        if !self.carry((from, to)).await {
+        if !self.transmit((from, to)).await {
             return None;
         }
-        let rounds = self.weather().rounds.get(&to)?.upgrade()?;
-        let (_, lease) = rounds.grant_lease(Some(support), length).await.ok()?;
-        drop(rounds);
-        self.carry((to, from)).await.then_some(lease)?
+        let read_index = self.state().read_indexes.get(&to)?.upgrade()?;
+        let (_, lease) = read_index.grant_lease(Some(voter_ack), duration).await.ok()?;
+        drop(read_index);
+        self.transmit((to, from)).await.then_some(lease)?
     }
 
     /// Carries a message over `link`. Returns whether it arrives. If not, the connection has broken.
-    async fn carry(&self, link: Link) -> bool {
-        let (delay_ms, is_lost) = {
-            let mut weather = self.weather();
+    async fn transmit(&self, link: Link) -> bool {
+        let (delay_ms, breaks_connection) = {
+            let mut state = self.state();
             // A process that has lost power sends nothing any more.
-            if !weather.nodes.contains_key(&link.0) {
+            if !state.running_nodes.contains_key(&link.0) {
                 return false;
             }
-            let delay_ms = weather.delay_ms;
-            let lost = weather.lost;
-            let slow_ms = weather.slow_ms.get(&link).copied().unwrap_or(0);
-            (slow_ms + weather.dice.below(delay_ms + 1), weather.dice.chance(lost, 1000))
+            let delay_ms_max = state.delay_ms_max;
+            let breaks_per_thousand = state.connection_breaks_per_thousand;
+            let link_delay_ms = state.link_delays_ms.get(&link).copied().unwrap_or(0);
+            (
+                link_delay_ms + state.rng.next_below(delay_ms_max + 1),
+                state.rng.chance(breaks_per_thousand, 1000),
+            )
         };
         Types::sleep(Duration::from_millis(delay_ms)).await;
-        if is_lost {
-            self.weather().missing += 1;
+        if breaks_connection {
+            self.state().lost_message_count += 1;
             return false;
         }
-        let mut resend = RESEND;
+        let mut resend_interval = RESEND_INTERVAL;
         let mut waited = Duration::ZERO;
-        while self.weather().loses(link) {
-            self.weather().missing += 1;
-            waited += resend;
-            if waited > BROKEN_AFTER || !self.weather().nodes.contains_key(&link.0) {
+        while self.state().drops_packet(link) {
+            self.state().lost_message_count += 1;
+            waited += resend_interval;
+            if waited > CONNECTION_TIMEOUT || !self.state().running_nodes.contains_key(&link.0) {
                 return false;
             }
-            Types::sleep(resend).await;
-            resend *= 2;
+            Types::sleep(resend_interval).await;
+            resend_interval *= 2;
         }
-        while [link.0, link.1].iter().any(|node| self.weather().paused.contains(node)) {
-            Types::sleep(LOOK).await;
+        while [link.0, link.1].iter().any(|node| self.state().paused_nodes.contains(node)) {
+            Types::sleep(PAUSE_POLL_INTERVAL).await;
         }
         true
     }
 }
 
 /// Creates the connections of a node.
-pub struct Wires {
-    network: Network,
+pub struct SimNetworkFactory {
+    network: SimNetwork,
     from: NodeId,
 }
 
-impl RaftNetworkFactory<Types> for Wires {
-    type Network = Wire;
+impl RaftNetworkFactory<Types> for SimNetworkFactory {
+    type Network = SimConnection;
 
-    async fn new_client(&mut self, target: NodeId, _: &MemberAddresses) -> Wire {
-        Wire { network: self.network.clone(), link: (self.from, target) }
+    async fn new_client(&mut self, target: NodeId, _: &MemberAddresses) -> SimConnection {
+        SimConnection { network: self.network.clone(), link: (self.from, target) }
     }
 }
 
 /// A connection from one node to another.
-pub struct Wire {
-    network: Network,
+pub struct SimConnection {
+    network: SimNetwork,
     link: Link,
 }
 
-impl Wire {
+impl SimConnection {
     /// Sends a request, and returns the answer of the other node. As in a real network,
     /// a request continues if its caller stops waiting.
     async fn call<
@@ -240,48 +245,48 @@ impl Wire {
         &mut self,
         option: &RPCOption,
         admits: impl FnOnce(&RejoinGate) -> bool + Send + 'static,
-        ask: impl FnOnce(RaftNode<Types>) -> F + Send + 'static,
+        handle_request: impl FnOnce(RaftNode<Types>) -> F + Send + 'static,
     ) -> Result<T, RPCError<Types>> {
         let network = self.network.clone();
         let (from, to) = self.link;
-        let answered = Types::timeout(option.hard_ttl(), async {
-            let (give, answer) = Types::oneshot();
+        let timed_call = Types::timeout(option.hard_ttl(), async {
+            let (response_sender, response) = Types::oneshot();
             drop(Types::spawn(async move {
-                if !network.carry((from, to)).await {
+                if !network.transmit((from, to)).await {
                     return;
                 }
-                let Some(target) = network.target(to, admits) else { return };
-                let answer = ask(target).await;
-                if network.carry((to, from)).await {
+                let Some(target) = network.admitted_target(to, admits) else { return };
+                let response = handle_request(target).await;
+                if network.transmit((to, from)).await {
                     // This fails if the caller has stopped waiting.
-                    drop(give.send(answer));
+                    drop(response_sender.send(response));
                 }
             }));
-            answer.await
+            response.await
         });
-        match answered.await {
-            Ok(Ok(answer)) => {
-                answer.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+        match timed_call.await {
+            Ok(Ok(response)) => {
+                response.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
             }
-            Ok(Err(_)) => Err(unreachable("the connection broke")),
-            Err(_) => Err(unreachable("no answer")),
+            Ok(Err(_)) => Err(unreachable_error("the connection broke")),
+            Err(_) => Err(unreachable_error("no answer")),
         }
     }
 }
 
 /// Removes the hint of a conflict, because the protocol between real nodes does not carry it.
-fn without_hint(mut answer: AppendResult<Types>) -> AppendResult<Types> {
-    if let Err(AppendError::Conflict { hint, .. }) = &mut answer {
+fn without_hint(mut response: AppendResult<Types>) -> AppendResult<Types> {
+    if let Err(AppendError::Conflict { hint, .. }) = &mut response {
         *hint = None;
     }
-    answer
+    response
 }
 
-fn unreachable(what: &str) -> RPCError<Types> {
-    RPCError::Unreachable(Unreachable::new(&AnyError::error(what)))
+fn unreachable_error(message: &str) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&AnyError::error(message)))
 }
 
-impl RaftNetworkV2<Types> for Wire {
+impl RaftNetworkV2<Types> for SimConnection {
     type SnapshotData = ();
 
     async fn append_entries(
@@ -294,9 +299,9 @@ impl RaftNetworkV2<Types> for Wire {
         let network = self.network.clone();
         let to = self.link.1;
         let append = move |node: RaftNode<Types>| async move {
-            let log = network.weather().started.get(&to).map(|(log, _)| log.clone());
+            let log = network.state().logs_and_rejoin_gates.get(&to).map(|(log, _)| log.clone());
             match log.and_then(|log| leadership_probe::respond_to_probe(&request, &log)) {
-                Some(answer) => Ok(answer),
+                Some(response) => Ok(response),
                 None => node.append_entries(request).await.map(without_hint),
             }
         };
@@ -308,8 +313,8 @@ impl RaftNetworkV2<Types> for Wire {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let last = request.last_log_id;
-        let admits = move |it: &RejoinGate| it.may_elect(last.as_ref());
+        let last_log_id = request.last_log_id;
+        let admits = move |it: &RejoinGate| it.may_vote_for(last_log_id.as_ref());
         let vote = move |node: RaftNode<Types>| async move { node.vote(request).await };
         self.call(&option, admits, vote).await
     }
@@ -319,8 +324,8 @@ impl RaftNetworkV2<Types> for Wire {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let last = request.last_log_id;
-        let admits = move |it: &RejoinGate| it.may_elect(last.as_ref());
+        let last_log_id = request.last_log_id;
+        let admits = move |it: &RejoinGate| it.may_vote_for(last_log_id.as_ref());
         let vote = move |node: RaftNode<Types>| async move { node.pre_vote(request).await };
         self.call(&option, admits, vote).await
     }
@@ -330,12 +335,12 @@ impl RaftNetworkV2<Types> for Wire {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let last = request.last_log_id().copied();
-        let admits = move |it: &RejoinGate| it.may_elect(last.as_ref());
-        let take = move |node: RaftNode<Types>| async move {
+        let last_log_id = request.last_log_id().copied();
+        let admits = move |it: &RejoinGate| it.may_vote_for(last_log_id.as_ref());
+        let handle_transfer = move |node: RaftNode<Types>| async move {
             node.handle_transfer_leader(request).await.map_err(RaftError::Fatal)
         };
-        self.call(&option, admits, take).await
+        self.call(&option, admits, handle_transfer).await
     }
 
     async fn full_snapshot(
@@ -345,19 +350,19 @@ impl RaftNetworkV2<Types> for Wire {
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let arrives = self.network.carry(self.link).await;
+        let arrives = self.network.transmit(self.link).await;
         let to = self.link.1;
-        let mut weather = self.network.weather();
-        let arrives = arrives && weather.nodes.contains_key(&to);
+        let mut state = self.network.state();
+        let arrives = arrives && state.running_nodes.contains_key(&to);
         if let Some(last_purged) = snapshot.meta.last_log_id.filter(|_| arrives) {
             let missing = MissingEntries { leader_vote, last_purged };
-            weather.to_copy.insert(to, missing);
-            if let Some(late) = &mut weather.late {
+            state.ledger_copy_requests.insert(to, missing);
+            if let Some(late) = &mut state.delayed_copy_requests {
                 late.insert(to, missing);
             }
         }
-        drop(weather);
-        let what = AnyError::error("it copies the ledgers and starts again");
-        Err(StreamingError::Unreachable(Unreachable::new(&what)))
+        drop(state);
+        let error = AnyError::error("it copies the ledgers and starts again");
+        Err(StreamingError::Unreachable(Unreachable::new(&error)))
     }
 }

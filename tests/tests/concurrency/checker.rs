@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb_tests::history::{AnomalyKind, AnomalyReport, HistoryOp, TxnEnd, TxnHistory};
+use blockdb_tests::history::{AnomalyKind, AnomalyReport, HistoryOp, TxnHistory, TxnOutcome};
 use blockdb_tests::is_debug_build;
 
 mod cases;
@@ -14,10 +14,10 @@ mod recorded;
 mod serial_orders;
 mod sizes;
 
-use cases::{BAD, GOOD, LATE};
+use cases::{ANOMALOUS_HISTORIES, REAL_TIME_VIOLATIONS, VALID_HISTORIES};
 
 /// Reduces the number of runs in debug builds.
-fn often(count: u64) -> u64 {
+fn scaled_run_count(count: u64) -> u64 {
     if is_debug_build() { count / 4 } else { count }
 }
 
@@ -25,9 +25,9 @@ fn often(count: u64) -> u64 {
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 /// Deterministic random numbers (SplitMix64).
-struct Dice(u64);
+struct SplitMix64(u64);
 
-impl Dice {
+impl SplitMix64 {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -37,8 +37,8 @@ impl Dice {
     }
 }
 
-fn judged(text: &str) -> (TxnHistory, AnomalyReport) {
-    let history = TxnHistory::parse(text).unwrap_or_else(|fault| panic!("{text}: {fault}"));
+fn parse_and_check(text: &str) -> (TxnHistory, AnomalyReport) {
+    let history = TxnHistory::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
     let report = history.check();
     (history, report)
 }
@@ -46,41 +46,49 @@ fn judged(text: &str) -> (TxnHistory, AnomalyReport) {
 #[test]
 fn each_bad_history_shows_its_phenomena_and_no_other() {
     let mut names = BTreeSet::new();
-    for (name, text, kinds) in BAD {
-        let (history, report) = judged(text);
-        assert_eq!(report.kinds(), *kinds, "{name}: {}", history.explain(&report));
+    for (name, text, kinds) in ANOMALOUS_HISTORIES {
+        let (history, report) = parse_and_check(text);
+        assert_eq!(
+            report.anomaly_kinds_ignoring_real_time(),
+            *kinds,
+            "{name}: {}",
+            history.explain(&report)
+        );
         assert!(names.insert(name), "{name} stands twice");
     }
-    assert!(BAD.len() >= 30, "{} bad histories", BAD.len());
+    assert!(ANOMALOUS_HISTORIES.len() >= 30, "{} bad histories", ANOMALOUS_HISTORIES.len());
     let found: BTreeSet<AnomalyKind> =
-        BAD.iter().flat_map(|(_, _, kinds)| *kinds).copied().collect();
+        ANOMALOUS_HISTORIES.iter().flat_map(|(_, _, kinds)| *kinds).copied().collect();
     assert_eq!(found.len(), AnomalyKind::ALL.len(), "every kind is tried: {found:?}");
 }
 
 #[test]
 fn a_violation_of_real_time_order_is_reported_as_such() {
-    for (name, text, kinds) in LATE {
-        let (history, report) = judged(text);
+    for (name, text, kinds) in REAL_TIME_VIOLATIONS {
+        let (history, report) = parse_and_check(text);
         let explained = history.explain(&report);
-        assert_eq!(report.kinds(), [], "{name}: {explained}");
-        assert_eq!(report.realtime_kinds(), *kinds, "{name}: {explained}");
-        let mut timeless = history.clone();
-        timeless.transactions.iter_mut().for_each(|transaction| transaction.span = None);
-        assert!(timeless.check().is_clean(), "{name}");
+        assert_eq!(report.anomaly_kinds_ignoring_real_time(), [], "{name}: {explained}");
+        assert_eq!(report.kinds_with_real_time(), *kinds, "{name}: {explained}");
+        let mut without_real_time = history.clone();
+        without_real_time
+            .transactions
+            .iter_mut()
+            .for_each(|transaction| transaction.time_span = None);
+        assert!(without_real_time.check().is_clean(), "{name}");
     }
 }
 
 #[test]
 fn good_histories_are_clean() {
-    for (name, text) in GOOD {
-        let (history, report) = judged(text);
+    for (name, text) in VALID_HISTORIES {
+        let (history, report) = parse_and_check(text);
         assert!(report.is_clean(), "{name}: {}", history.explain(&report));
     }
 }
 
 #[test]
 fn a_cycle_is_reported_edge_by_edge_with_its_reads_and_writes() {
-    let (history, report) = judged("w9(x=0) c9 r1(x=0) r2(x=0) w1(x=1) c1 w2(x=2) c2");
+    let (history, report) = parse_and_check("w9(x=0) c9 r1(x=0) r2(x=0) w1(x=1) c1 w2(x=2) c2");
     assert_eq!(
         history.explain(&report),
         "3 transactions, 5 dependencies, 0 undecided, 1 anomalies\n\
@@ -90,38 +98,51 @@ fn a_cycle_is_reported_edge_by_edge_with_its_reads_and_writes() {
          r2(x=0@1) w2(x=2@3) c2    process 2, 4 to 8\n    \
          r1(x=0@1) w1(x=1@2) c1    process 1, 3 to 6"
     );
-    let (_, report) = judged("w1(x=1) c1 r2(x) c2");
-    let told = report.to_string();
-    assert!(told.contains("G-single with real time"), "{told}");
-    assert!(told.contains("T1 -rt-> T2: T1 had ended before T2 began"), "{told}");
+    let (_, report) = parse_and_check("w1(x=1) c1 r2(x) c2");
+    let report_text = report.to_string();
+    assert!(report_text.contains("G-single with real time"), "{report_text}");
+    assert!(report_text.contains("T1 -rt-> T2: T1 had ended before T2 began"), "{report_text}");
 }
 
 #[test]
 fn a_history_reads_back_as_it_was_written() {
-    for text in BAD.iter().map(|case| case.1).chain(GOOD.iter().map(|case| case.1)) {
+    for text in ANOMALOUS_HISTORIES
+        .iter()
+        .map(|case| case.1)
+        .chain(VALID_HISTORIES.iter().map(|case| case.1))
+    {
         let history = TxnHistory::parse(text).expect("a history");
         let written: Vec<String> =
             history.transactions.iter().map(|transaction| transaction.to_string()).collect();
-        let again = TxnHistory::parse(&written.join(" ")).expect("a history");
-        let ops = |history: &TxnHistory| -> Vec<(u64, Vec<HistoryOp>, TxnEnd)> {
-            let each = history.transactions.iter();
-            each.map(|one| (one.id, one.ops.clone(), one.end)).collect()
+        let reparsed = TxnHistory::parse(&written.join(" ")).expect("a history");
+        let ops = |history: &TxnHistory| -> Vec<(u64, Vec<HistoryOp>, TxnOutcome)> {
+            let transactions = history.transactions.iter();
+            transactions
+                .map(|transaction| (transaction.id, transaction.ops.clone(), transaction.outcome))
+                .collect()
         };
-        assert_eq!(ops(&history), ops(&again), "{text}");
+        assert_eq!(ops(&history), ops(&reparsed), "{text}");
     }
-    for wrong in
+    for invalid_text in
         ["w1(x=1)", "x1(y)", "w1(x=one) c1", "r1(x=1) c1", "w(x=1)", "w1(x=1 c1", "q1(a) c1"]
     {
-        assert!(TxnHistory::parse(wrong).is_err(), "{wrong}");
+        assert!(TxnHistory::parse(invalid_text).is_err(), "{invalid_text}");
     }
 }
 
 #[test]
 fn ambiguous_scans_are_counted_and_never_guessed() {
     // The scan may have run before x=5 or after x=50, so nothing is concluded.
-    let (_, report) = judged("r3(z) w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
-    assert!(report.is_clean() && (report.undecided, report.decided_by_time) == (1, 0), "{report}");
+    // `q3(a..z 0..9: )` is a scan by transaction 3 over these keys and values, which returns nothing.
+    let (_, report) = parse_and_check("r3(z) w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
+    assert!(
+        report.is_clean() && (report.undecided_count, report.decided_by_time_count) == (1, 0),
+        "{report}"
+    );
     // If the scan begins after x=50, real time alone decides.
-    let (_, report) = judged("w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
-    assert!(report.is_clean() && (report.undecided, report.decided_by_time) == (0, 1), "{report}");
+    let (_, report) = parse_and_check("w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
+    assert!(
+        report.is_clean() && (report.undecided_count, report.decided_by_time_count) == (0, 1),
+        "{report}"
+    );
 }

@@ -7,7 +7,7 @@ use blockdb::internals::host::simulated::SeededRng;
 use blockdb::internals::query::{EncodedRecord, Filter, IndexFields, Projection, Sort};
 use blockdb::internals::schema::Schema;
 use blockdb::{Code, Document, Error};
-use blockdb_tests::simulation::campaign::Campaign;
+use blockdb_tests::simulation::campaign::TestCampaign;
 use blockdb_tests::simulation::mix_seeds;
 
 const WORDS: [&str; 46] = [
@@ -81,98 +81,108 @@ const SCALARS: [&str; 20] = [
     "12",
 ];
 
-fn json(dice: &mut SeededRng, depth: u64, out: &mut String) {
-    match dice.below(if depth == 0 { 4 } else { 10 }) {
-        0..3 => out.push_str(SCALARS[dice.below(SCALARS.len() as u64) as usize]),
+fn write_random_json(rng: &mut SeededRng, depth: u64, out: &mut String) {
+    match rng.next_below(if depth == 0 { 4 } else { 10 }) {
+        0..3 => out.push_str(SCALARS[rng.next_below(SCALARS.len() as u64) as usize]),
         3 => {
             out.push('"');
-            out.push_str(WORDS[dice.below(WORDS.len() as u64) as usize]);
+            out.push_str(WORDS[rng.next_below(WORDS.len() as u64) as usize]);
             out.push('"');
         }
         4 | 5 => {
             out.push('[');
-            for at in 0..dice.below(4) {
-                out.push_str(if at > 0 { "," } else { "" });
-                json(dice, depth - 1, out);
+            for index in 0..rng.next_below(4) {
+                out.push_str(if index > 0 { "," } else { "" });
+                write_random_json(rng, depth - 1, out);
             }
             out.push(']');
         }
-        _ => object(dice, depth - 1, out),
+        _ => write_random_object(rng, depth - 1, out),
     }
 }
 
-fn object(dice: &mut SeededRng, depth: u64, out: &mut String) {
+fn write_random_object(rng: &mut SeededRng, depth: u64, out: &mut String) {
     out.push('{');
-    for at in 0..dice.below(5) {
-        out.push_str(if at > 0 { "," } else { "" });
+    for index in 0..rng.next_below(5) {
+        out.push_str(if index > 0 { "," } else { "" });
         out.push('"');
-        out.push_str(WORDS[dice.below(WORDS.len() as u64) as usize]);
+        out.push_str(WORDS[rng.next_below(WORDS.len() as u64) as usize]);
         out.push_str("\":");
-        json(dice, depth, out);
+        write_random_json(rng, depth, out);
     }
     out.push('}');
 }
 
 /// Returns a text. One in four is damaged.
-fn text(dice: &mut SeededRng, depth: u64) -> Vec<u8> {
+fn random_json_text(rng: &mut SeededRng, depth: u64) -> Vec<u8> {
     let mut text = String::new();
-    object(dice, depth, &mut text);
+    write_random_object(rng, depth, &mut text);
     let mut bytes = text.into_bytes();
-    if dice.below(4) == 0 {
-        let at = dice.below(bytes.len() as u64) as usize;
-        match dice.below(3) {
-            0 => bytes[at] ^= 1 << dice.below(8),
-            1 => bytes.truncate(at),
-            _ => bytes.insert(at, dice.below(256) as u8),
+    if rng.next_below(4) == 0 {
+        let index = rng.next_below(bytes.len() as u64) as usize;
+        match rng.next_below(3) {
+            0 => bytes[index] ^= 1 << rng.next_below(8),
+            1 => bytes.truncate(index),
+            _ => bytes.insert(index, rng.next_below(256) as u8),
         }
     }
     bytes
 }
 
 /// Checks that an error has a code for invalid input and a description.
-fn refused(error: &Error) -> Result<(), String> {
-    let expected =
+fn check_input_error(error: &Error) -> Result<(), String> {
+    let has_expected_code =
         matches!(error.code(), Code::InvalidArgument | Code::TooLarge | Code::SchemaViolation);
-    let told =
-        !error.detail().is_empty() && error.errors().iter().all(|each| !each.rule.is_empty());
-    if expected && told { Ok(()) } else { Err(format!("refused as {error}, {:?}", error.errors())) }
+    let is_described = !error.detail().is_empty()
+        && error.errors().iter().all(|violation| !violation.rule.is_empty());
+    if has_expected_code && is_described {
+        Ok(())
+    } else {
+        Err(format!("refused as {error}, {:?}", error.errors()))
+    }
 }
 
-macro_rules! accepted {
+macro_rules! unwrap_or_check_error {
     ($result:expr) => {
         match $result {
             Ok(value) => value,
-            Err(error) => return refused(&error),
+            Err(error) => return check_input_error(&error),
         }
     };
 }
 
-fn one(dice: &mut SeededRng) -> Result<(), String> {
-    let first = text(dice, 6);
-    let second = text(dice, 6);
-    let document = accepted!(Document::from_json_slice(&first));
-    let again = Document::from_json(&document.to_json()).map_err(|error| error.to_string())?;
-    if again != document {
+fn run_case(rng: &mut SeededRng) -> Result<(), String> {
+    let document_text = random_json_text(rng, 6);
+    let schema_or_filter_text = random_json_text(rng, 6);
+    let document = unwrap_or_check_error!(Document::from_json_slice(&document_text));
+    let reparsed = Document::from_json(&document.to_json()).map_err(|error| error.to_string())?;
+    if reparsed != document {
         return Err(format!("{} is another document when read again", document.to_json()));
     }
-    let other = accepted!(Document::from_json_slice(&second));
+    let schema_or_filter_document =
+        unwrap_or_check_error!(Document::from_json_slice(&schema_or_filter_text));
     let object = document.to_object();
-    let source = other.to_object();
-    match Schema::compile(&source) {
-        Err(error) => refused(&error)?,
+    let schema_or_filter = schema_or_filter_document.to_object();
+    match Schema::compile(&schema_or_filter) {
+        Err(error) => check_input_error(&error)?,
         Ok(schema) => {
-            let checked = schema.check(document.clone());
-            if let Ok(filled) = &checked {
-                schema.check(filled.clone()).map_err(|e| format!("filled, then refused: {e}"))?;
+            let checked = schema.validate_and_fill_defaults(document.clone());
+            if let Ok(with_defaults) = &checked {
+                schema
+                    .validate_and_fill_defaults(with_defaults.clone())
+                    .map_err(|e| format!("filled, then refused: {e}"))?;
             }
-            checked.err().as_ref().map_or(Ok(()), refused)?;
+            checked.err().as_ref().map_or(Ok(()), check_input_error)?;
             if !Schema::incompatibilities(Some(&schema), &schema).is_empty() {
-                return Err(format!("{} is not compatible with itself", other.to_json()));
+                return Err(format!(
+                    "{} is not compatible with itself",
+                    schema_or_filter_document.to_json()
+                ));
             }
         }
     }
-    match Filter::parse(&source) {
-        Err(error) => refused(&error)?,
+    match Filter::parse(&schema_or_filter) {
+        Err(error) => check_input_error(&error)?,
         Ok(filter) => {
             let record = EncodedRecord {
                 key: "k",
@@ -181,20 +191,25 @@ fn one(dice: &mut SeededRng) -> Result<(), String> {
                 provenance: Default::default(),
                 document: &document,
             };
-            let check = |filter: &Filter| filter.check(&record).map_err(|error| error.to_string());
-            let shown = Filter::parse(&filter.to_object()).map_err(|e| format!("shown: {e}"))?;
-            if check(&shown)? != check(&filter)? {
-                return Err(format!("{} means another thing when shown", other.to_json()));
+            let check =
+                |filter: &Filter| filter.accepts_record(&record).map_err(|error| error.to_string());
+            let round_tripped =
+                Filter::parse(&filter.to_object()).map_err(|e| format!("shown: {e}"))?;
+            if check(&round_tripped)? != check(&filter)? {
+                return Err(format!(
+                    "{} means another thing when shown",
+                    schema_or_filter_document.to_json()
+                ));
             }
         }
     }
-    let word = |dice: &mut SeededRng| {
-        let sign = if dice.below(2) == 0 { "-" } else { "" };
-        format!("{sign}{}", WORDS[dice.below(WORDS.len() as u64) as usize])
+    let word = |rng: &mut SeededRng| {
+        let sign = if rng.next_below(2) == 0 { "-" } else { "" };
+        format!("{sign}{}", WORDS[rng.next_below(WORDS.len() as u64) as usize])
     };
-    let words: Vec<String> = (0..1 + dice.below(3)).map(|_| word(dice)).collect();
+    let words: Vec<String> = (0..1 + rng.next_below(3)).map(|_| word(rng)).collect();
     if let Ok(fields) = IndexFields::parse(&words) {
-        fields.keys(&object).err().as_ref().map_or(Ok(()), refused)?;
+        fields.keys(&object).err().as_ref().map_or(Ok(()), check_input_error)?;
     }
     if let Ok(sort) = Sort::parse(&words) {
         let record = EncodedRecord {
@@ -207,8 +222,8 @@ fn one(dice: &mut SeededRng) -> Result<(), String> {
         sort.sort_key(&record).map_err(|error| error.to_string())?;
     }
     if let Ok(projection) = Projection::parse(&words) {
-        let shown = projection.apply(&object);
-        if shown.len() > object.len() {
+        let projected = projection.apply(&object);
+        if projected.len() > object.len() {
             return Err("a projection shows more than there is".to_owned());
         }
     }
@@ -217,14 +232,14 @@ fn one(dice: &mut SeededRng) -> Result<(), String> {
 
 #[test]
 fn arbitrary_input_is_accepted_or_refused() {
-    let campaign = Campaign::begin("fuzz", "arbitrary_input_is_accepted_or_refused", 400_000);
-    let cases = campaign.cases;
+    let campaign = TestCampaign::begin("fuzz", "arbitrary_input_is_accepted_or_refused", 400_000);
+    let cases = campaign.case_count;
     campaign.run_rounds(|_, seed| {
         for number in 0..cases {
-            let mut dice = SeededRng::new(mix_seeds(seed, number));
-            if let Err(what) = one(&mut dice) {
+            let mut rng = SeededRng::new(mix_seeds(seed, number));
+            if let Err(failure) = run_case(&mut rng) {
                 panic!(
-                    "case {number} of seed {seed}: {what}\n  repeat: BLOCKDB_SEED={seed} cargo test \
+                    "case {number} of seed {seed}: {failure}\n  repeat: BLOCKDB_SEED={seed} cargo test \
                      -p blockdb-tests --test documents fuzz::"
                 );
             }

@@ -9,7 +9,7 @@ use blockdb::{
     Collection, CollectionOptions, Db, Document, IndexOptions, InsertMany, Object, OnError,
     Timestamp, Value, doc,
 };
-use blockdb_tests::packages::packages;
+use blockdb_tests::packages::load_packages;
 
 const SCHEMA: &str = r##"{
   "type": "object",
@@ -43,7 +43,7 @@ const SCHEMA: &str = r##"{
 }"##;
 
 /// Adds fields of the types that JSON or the packages lack.
-fn typed(document: &Document, at: usize) -> Document {
+fn with_typed_fields(document: &Document, index: usize) -> Document {
     let mut object = document.to_object();
     let hex = object.remove("sha256").expect("every package has one");
     let hex = hex.as_str().expect("text").as_bytes();
@@ -58,7 +58,7 @@ fn typed(document: &Document, at: usize) -> Document {
     }
     object.insert(
         "seen_at",
-        Value::Timestamp(Timestamp::from_micros(1_700_000_000_000_000 + at as i64)),
+        Value::Timestamp(Timestamp::from_micros(1_700_000_000_000_000 + index as i64)),
     );
     let mut origin = Object::new();
     origin.insert("suite", "bookworm");
@@ -69,38 +69,39 @@ fn typed(document: &Document, at: usize) -> Document {
 
 /// Pauses the import in the middle until the indexes have been requested.
 #[derive(Default)]
-struct Meeting {
+struct Rendezvous {
     stage: Mutex<u32>,
     changed: Condvar,
 }
 
-impl Meeting {
-    fn reach(&self, stage: u32) {
+impl Rendezvous {
+    fn advance_to(&self, stage: u32) {
         *self.stage.lock().expect("nobody panicked") = stage;
         self.changed.notify_all();
     }
 
     fn wait_for(&self, stage: u32) {
         let reached = self.stage.lock().expect("nobody panicked");
-        let _end = self.changed.wait_while(reached, |reached| *reached < stage).expect("as above");
+        let _guard =
+            self.changed.wait_while(reached, |reached| *reached < stage).expect("as above");
     }
 }
 
-fn ask_for_indexes(collection: &Collection) {
+fn create_background_indexes(collection: &Collection) {
     let background = IndexOptions { background: true, ..IndexOptions::default() };
     let unique = IndexOptions { unique: true, ..background.clone() };
     let sparse = IndexOptions { sparse: true, ..background.clone() };
-    let ask = |name, fields: &[&str], options: &IndexOptions| {
+    let create = |name, fields: &[&str], options: &IndexOptions| {
         collection.create_index(name, fields, options.clone()).expect("it is asked for");
     };
-    ask("by_name", &["name", "architecture"], &unique);
-    ask("by_section", &["section", "size"], &background);
-    ask("by_multi_arch", &["multi_arch"], &sparse);
-    ask("by_tag", &["tags"], &background);
+    create("by_name", &["name", "architecture"], &unique);
+    create("by_section", &["section", "size"], &background);
+    create("by_multi_arch", &["multi_arch"], &sparse);
+    create("by_tag", &["tags"], &background);
 }
 
 /// Counts records by the value of a field, without an index. An array counts once for each distinct element.
-fn tally(documents: &[(String, Document)], field: &str) -> BTreeMap<String, u64> {
+fn count_by_value(documents: &[(String, Document)], field: &str) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
     for (_, document) in documents {
         let mut values = match document.get(field).expect("whole") {
@@ -124,47 +125,48 @@ fn indexes_created_while_an_import_runs_hold_all_of_it() {
     let schema = Document::from_json(SCHEMA).expect("JSON").to_object();
     let options = CollectionOptions::new().key_field("name").schema(schema);
     let collection = db.create_collection("packages", options).expect("it is made");
-    let documents: Vec<(String, Document)> = packages()
+    let documents: Vec<(String, Document)> = load_packages()
         .into_iter()
         .enumerate()
-        .map(|(at, (name, document))| (name, typed(&document, at)))
+        .map(|(index, (name, document))| (name, with_typed_fields(&document, index)))
         .collect();
 
-    let meeting = Meeting::default();
+    let rendezvous = Rendezvous::default();
     std::thread::scope(|scope| {
         let import = scope.spawn(|| {
-            let items = documents.iter().enumerate().map(|(at, (_, document))| {
-                if at == documents.len() / 4 {
-                    meeting.reach(1);
+            let items = documents.iter().enumerate().map(|(index, (_, document))| {
+                if index == documents.len() / 4 {
+                    rendezvous.advance_to(1);
                 }
-                if at == documents.len() / 2 {
-                    meeting.wait_for(2);
+                if index == documents.len() / 2 {
+                    rendezvous.wait_for(2);
                 }
                 document.clone()
             });
             let options = InsertMany { batch: 100, ..InsertMany::default() };
             collection.insert_many_with(items, options, &mut |_, _| {}).expect("all are accepted")
         });
-        meeting.wait_for(1);
-        ask_for_indexes(&collection);
-        meeting.reach(2);
+        rendezvous.wait_for(1);
+        create_background_indexes(&collection);
+        rendezvous.advance_to(2);
         let result = import.join().expect("it does not panic");
         assert_eq!(result.inserted, documents.len() as u64);
     });
+    // Waits until no background work is left, which includes the index builds.
     db.settle().expect("all of it is built");
     assert!(collection.indexes().expect("indexes").iter().all(|index| index.state == "ready"));
 
     for (field, index) in
         [("section", "by_section"), ("multi_arch", "by_multi_arch"), ("tags", "by_tag")]
     {
-        for (value, count) in tally(&documents, field) {
+        for (value, count) in count_by_value(&documents, field) {
             let find = || collection.find(doc! { (field): value.as_str() }).expect("a query");
             let found = find().all().expect("an answer").len() as u64;
             assert_eq!(found, count, "{field} {value}");
             let plan = find().explain().expect("a plan");
-            let used = plan.index.as_deref();
+            let used_index = plan.index.as_deref();
             assert!(
-                count * 10 > documents.len() as u64 || used == Some(index),
+                count * 10 > documents.len() as u64 || used_index == Some(index),
                 "{value}: {plan:?}"
             );
         }
@@ -179,8 +181,9 @@ fn indexes_created_while_an_import_runs_hold_all_of_it() {
 
     // The key rejects a second import. Under other keys, the unique index rejects it.
     let skip = InsertMany { on_error: OnError::Skip, ..InsertMany::default() };
-    let again = documents.iter().map(|(_, document)| document.clone());
-    let result = collection.insert_many_with(again, skip, &mut |_, _| {}).expect("a result");
+    let repeated_documents = documents.iter().map(|(_, document)| document.clone());
+    let result =
+        collection.insert_many_with(repeated_documents, skip, &mut |_, _| {}).expect("a result");
     assert_eq!((result.inserted, result.rejected), (0, documents.len() as u64));
     let stats = collection.stats().expect("figures");
     assert_eq!(stats.growth.leaves_last_hour, stats.leaves, "all of it is new");
@@ -198,8 +201,8 @@ fn a_document_that_breaks_every_rule_gets_an_error_for_each() {
     let schema = Document::from_json(SCHEMA).expect("JSON").to_object();
     let options = CollectionOptions::new().schema(schema);
     let collection = db.create_collection("packages", options).expect("it is made");
-    let (name, document) = packages().into_iter().next().expect("there are some");
-    let good = typed(&document, 0);
+    let (name, document) = load_packages().into_iter().next().expect("there are some");
+    let good = with_typed_fields(&document, 0);
     collection.insert((name.as_str(), good.clone())).expect("it keeps the schema");
     let read = collection.get(&name).expect("a read").expect("it is there");
     assert_eq!(read.document.get("essential").expect("whole"), Some(Value::Bool(false)));
@@ -222,12 +225,12 @@ fn a_document_that_breaks_every_rule_gets_an_error_for_each() {
     let bad = Document::from_value(&bad).expect("it encodes");
     let error = collection.insert(("other", bad)).expect_err("it breaks the schema");
     assert_eq!(error.code().as_str(), "schema_violation");
-    let mut told: Vec<String> = error
+    let mut violations: Vec<String> = error
         .errors()
         .iter()
         .map(|violation| format!("{} {} {}", violation.path, violation.rule, violation.found))
         .collect();
-    told.sort();
+    violations.sort();
     let expected = [
         r#"architecture enum "vax""#,
         "density minimum -0.5",
@@ -245,7 +248,7 @@ fn a_document_that_breaks_every_rule_gets_an_error_for_each() {
         r#"tags.1 pattern "none""#,
         "version required nothing",
     ];
-    assert_eq!(told, expected);
+    assert_eq!(violations, expected);
     let stats = collection.stats().expect("figures");
     assert_eq!((stats.validation_accepted, stats.validation_rejected), (1, 1));
     db.close().expect("it closes");

@@ -3,29 +3,29 @@
 use blockdb::internals::disk::simulated::{CrashMode, DiskOpKind};
 use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{CollectionOptions, Durability, Tuning, doc};
-use blockdb_tests::simulation::campaign::{Campaign, CaseId};
-use blockdb_tests::simulation::crash_images::Crash;
+use blockdb_tests::simulation::campaign::{CaseId, TestCampaign};
+use blockdb_tests::simulation::crash_images::SimCrash;
 use blockdb_tests::simulation::crash_points::{CrashPoint, CrashPointRecorder};
 use blockdb_tests::simulation::history::AckHistory;
 use blockdb_tests::simulation::oracle::{self, OracleDepth};
-use blockdb_tests::simulation::script::Script;
+use blockdb_tests::simulation::script::WorkloadScript;
 use blockdb_tests::simulation::session::SimSession;
 use blockdb_tests::simulation::{
     SimMachine, faults, log_corruption, mix_seeds, seed_from_name, workloads,
 };
 
-/// Maximum number of crashes at each moment. Unoptimised builds try fewer.
-const CRASHES_PER_MOMENT: u64 = 8;
+/// Maximum number of crashes at each crash point. Unoptimised builds try fewer.
+const MAX_CRASHES_PER_POINT: u64 = 8;
 /// Unoptimised builds crash at one in this many steps of a recovery. The number is odd, because the eight kinds of
 /// crashes alternate.
 const RECOVERY_STRIDE: usize = 9;
 /// One in this many images must not only have an allowed state but also accept new writes, which takes four times as
 /// long.
-const LIFE_STRIDE: u64 = 3;
+const CONTINUED_USE_STRIDE: u64 = 3;
 /// The same for unoptimised builds.
-const LIFE_STRIDE_DEBUG: u64 = 8;
+const CONTINUED_USE_STRIDE_DEBUG: u64 = 8;
 
-fn machine(script: &Script, seed: u64) -> SimMachine {
+fn machine_for_script(script: &WorkloadScript, seed: u64) -> SimMachine {
     SimMachine::new(
         script.tuning.clone(),
         script.durability,
@@ -33,49 +33,69 @@ fn machine(script: &Script, seed: u64) -> SimMachine {
     )
 }
 
-/// Runs a script without faults and records its moments.
-fn record(
-    script: &Script,
+/// Runs a script without faults and records its crash points.
+fn record_script(
+    script: &WorkloadScript,
     seed: u64,
     recorder: CrashPointRecorder,
 ) -> Result<CrashPointRecorder, String> {
-    SimSession::new(machine(script, seed), Some(recorder.clone())).run(script)?;
+    SimSession::new(machine_for_script(script, seed), Some(recorder.clone())).run(script)?;
     Ok(recorder)
 }
 
-fn name(script: &Script, seed: u64, step: Option<u64>, crash: Option<Crash>) -> CaseId {
+fn case_id(
+    script: &WorkloadScript,
+    seed: u64,
+    step: Option<u64>,
+    crash: Option<SimCrash>,
+) -> CaseId {
     let crash = crash.map(|crash| crash.to_string());
     CaseId { seed, workload: script.name.to_owned(), step, crash }
 }
 
-/// Returns the moments of a script that this run checks.
-fn moments(campaign: &Campaign, script: &Script, seed: u64) -> Vec<CrashPoint> {
-    let mut moments = Vec::new();
-    campaign.run_case(&name(script, seed, None, None), || {
-        let recorder =
-            campaign.step.map_or_else(CrashPointRecorder::new, CrashPointRecorder::keeping_only);
-        moments = record(script, seed, recorder)?.into_crash_points();
+/// Returns the crash points of a script that this run checks.
+fn collect_crash_points(
+    campaign: &TestCampaign,
+    script: &WorkloadScript,
+    seed: u64,
+) -> Vec<CrashPoint> {
+    let mut crash_points = Vec::new();
+    campaign.run_case(&case_id(script, seed, None, None), || {
+        let recorder = campaign
+            .selected_step
+            .map_or_else(CrashPointRecorder::new, CrashPointRecorder::for_single_crash_point);
+        crash_points = record_script(script, seed, recorder)?.into_crash_points();
         Ok(0)
     });
-    moments
+    crash_points
 }
 
-/// Returns the crashes for one moment, or the one that the environment selects.
-fn crashes(campaign: &Campaign, seed: u64, moment: u64, count: u64) -> Vec<Crash> {
-    match &campaign.crash {
+/// Returns the crashes for one crash point, or the one that the environment selects.
+fn plan_crashes(
+    campaign: &TestCampaign,
+    seed: u64,
+    point_number: u64,
+    count: u64,
+) -> Vec<SimCrash> {
+    match &campaign.selected_crash {
         Some(crash) => vec![crash.parse().expect("BLOCKDB_CRASH")],
-        None => Crash::plan(seed, moment, count).collect(),
+        None => SimCrash::variants_at_crash_point(seed, point_number, count).collect(),
     }
 }
 
-fn judge(
+fn check_crash_recovery(
     machine: &SimMachine,
     history: &AckHistory,
-    crash: Crash,
+    crash: SimCrash,
     disk: &blockdb::internals::disk::simulated::SimDisk,
 ) -> Result<u64, String> {
-    let machine = machine.with_disk(crash.image_of(disk), crash.seed).with_own_clock(crash.seed);
-    let stride = if blockdb_tests::is_debug_build() { LIFE_STRIDE_DEBUG } else { LIFE_STRIDE };
+    let machine =
+        machine.with_disk(crash.image_of(disk), crash.seed).with_own_jumping_clock(crash.seed);
+    let stride = if blockdb_tests::is_debug_build() {
+        CONTINUED_USE_STRIDE_DEBUG
+    } else {
+        CONTINUED_USE_STRIDE
+    };
     let depth = if crash.seed.is_multiple_of(stride) {
         OracleDepth::ContinuedUse
     } else {
@@ -88,29 +108,43 @@ fn judge(
 #[test]
 fn acknowledged_writes_survive_a_crash_at_every_step() {
     let test = "acknowledged_writes_survive_a_crash_at_every_step";
-    Campaign::begin("crash", test, 26_000).in_debug_build(500).run_rounds(|campaign, seed| {
-        let scripts = campaign.select_scripts(workloads::all(seed));
-        let per_script = campaign.cases / scripts.len().max(1) as u64;
-        for script in &scripts {
-            let moments = moments(campaign, script, seed);
-            let each = (per_script / moments.len().max(1) as u64).clamp(1, CRASHES_PER_MOMENT);
-            // The stride is odd, because the eight kinds of crashes alternate from moment to moment.
-            let stride = ((moments.len() as u64 / per_script.max(1)).max(1) - 1) | 1;
-            let skipped = seed % stride;
-            let chosen: Vec<&CrashPoint> =
-                moments.iter().skip(skipped as usize).step_by(stride as usize).collect();
-            let machine = machine(script, seed);
-            campaign.for_each_parallel(&chosen, |moment| {
-                for crash in crashes(campaign, seed, moment.number, each) {
-                    let name = name(script, seed, Some(moment.number), Some(crash));
-                    campaign.run_case(&name, || {
-                        judge(&machine, &moment.history, crash, &moment.disk)
-                            .map_err(|what| format!("{} at {moment}, {crash}: {what}", script.name))
-                    });
-                }
-            });
-        }
-    });
+    TestCampaign::begin("crash", test, 26_000).with_debug_case_count(500).run_rounds(
+        |campaign, seed| {
+            let scripts = campaign.select_scripts(workloads::all_scripts(seed));
+            let cases_per_script = campaign.case_count / scripts.len().max(1) as u64;
+            for script in &scripts {
+                let crash_points = collect_crash_points(campaign, script, seed);
+                let crashes_per_point = (cases_per_script / crash_points.len().max(1) as u64)
+                    .clamp(1, MAX_CRASHES_PER_POINT);
+                // The stride is odd, because the eight kinds of crashes alternate from moment to moment.
+                let stride = ((crash_points.len() as u64 / cases_per_script.max(1)).max(1) - 1) | 1;
+                let sample_offset = seed % stride;
+                let chosen: Vec<&CrashPoint> = crash_points
+                    .iter()
+                    .skip(sample_offset as usize)
+                    .step_by(stride as usize)
+                    .collect();
+                let machine = machine_for_script(script, seed);
+                campaign.for_each_parallel(&chosen, |crash_point| {
+                    for crash in plan_crashes(campaign, seed, crash_point.number, crashes_per_point)
+                    {
+                        let id = case_id(script, seed, Some(crash_point.number), Some(crash));
+                        campaign.run_case(&id, || {
+                            check_crash_recovery(
+                                &machine,
+                                &crash_point.history,
+                                crash,
+                                &crash_point.disk,
+                            )
+                            .map_err(|error| {
+                                format!("{} at {crash_point}, {crash}: {error}", script.name)
+                            })
+                        });
+                    }
+                });
+            }
+        },
+    );
 }
 
 /// Recovers from `crash`, and crashes at every step of that recovery. Occasionally also crashes at every step of the
@@ -118,35 +152,48 @@ fn acknowledged_writes_survive_a_crash_at_every_step() {
 fn crash_in_recovery(
     machine: &SimMachine,
     history: &AckHistory,
-    crash: Crash,
-    moment: &CrashPoint,
-    depth: u32,
+    crash: SimCrash,
+    crash_point: &CrashPoint,
+    remaining_nesting: u32,
 ) -> Result<u64, String> {
-    let machine =
-        machine.with_disk(crash.image_of(&moment.disk), crash.seed).with_own_clock(crash.seed);
+    let machine = machine
+        .with_disk(crash.image_of(&crash_point.disk), crash.seed)
+        .with_own_jumping_clock(crash.seed);
     let machine = machine.with_master_keys(history);
     let recorder = CrashPointRecorder::new();
-    recorder.publish(history);
-    recorder.watch(&machine.disk);
+    recorder.publish_history(history);
+    recorder.observe_disk(&machine.disk);
     let db = machine.open().map_err(|error| format!("the first recovery: {error}"))?;
     if crash.seed.is_multiple_of(4) {
+        // Waits for all background work, so that its disk operations become crash points too.
         db.settle().map_err(|error| format!("settling after the first recovery: {error}"))?;
         db.close().map_err(|error| format!("closing after the first recovery: {error}"))?;
     }
-    recorder.capture(&machine.disk, None);
+    recorder.record_crash_point(&machine.disk, None);
     machine.disk.set_observer(None);
     drop(db);
     let mut count = 1;
     let stride = if blockdb_tests::is_debug_build() { RECOVERY_STRIDE } else { 1 };
-    let skipped = crash.seed as usize % stride;
-    for again in recorder.into_crash_points().into_iter().skip(skipped).step_by(stride) {
-        for crash in Crash::plan(crash.seed, again.number, 1) {
-            let place = |what: String| format!("second crash at {again}, {crash}: {what}");
-            count += judge(&machine, history, crash, &again.disk).map_err(place)?;
-            if depth > 0 && crash.seed.is_multiple_of(199) {
-                count += crash_in_recovery(&machine, history, crash, &again, depth - 1).map_err(
-                    |what| format!("{what}\n  after a second crash at {again}, {crash}"),
-                )?;
+    let sample_offset = crash.seed as usize % stride;
+    for recovery_point in
+        recorder.into_crash_points().into_iter().skip(sample_offset).step_by(stride)
+    {
+        for crash in SimCrash::variants_at_crash_point(crash.seed, recovery_point.number, 1) {
+            let add_context =
+                |detail: String| format!("second crash at {recovery_point}, {crash}: {detail}");
+            count += check_crash_recovery(&machine, history, crash, &recovery_point.disk)
+                .map_err(add_context)?;
+            if remaining_nesting > 0 && crash.seed.is_multiple_of(199) {
+                count += crash_in_recovery(
+                    &machine,
+                    history,
+                    crash,
+                    &recovery_point,
+                    remaining_nesting - 1,
+                )
+                .map_err(|detail| {
+                    format!("{detail}\n  after a second crash at {recovery_point}, {crash}")
+                })?;
             }
         }
     }
@@ -156,25 +203,29 @@ fn crash_in_recovery(
 #[test]
 fn a_second_crash_during_recovery_loses_nothing_either() {
     let test = "a_second_crash_during_recovery_loses_nothing_either";
-    Campaign::begin("crash", test, 216).run_rounds(|campaign, seed| {
-        let scripts = campaign.select_scripts(workloads::all(seed));
-        let per_script = campaign.cases.div_ceil(scripts.len().max(1) as u64);
+    TestCampaign::begin("crash", test, 216).run_rounds(|campaign, seed| {
+        let scripts = campaign.select_scripts(workloads::all_scripts(seed));
+        let cases_per_script = campaign.case_count.div_ceil(scripts.len().max(1) as u64);
         for script in &scripts {
-            let moments = moments(campaign, script, seed);
-            let mut dice = SeededRng::new(mix_seeds(seed, seed_from_name(script.name)));
-            let chosen: Vec<&CrashPoint> = match campaign.step {
-                Some(_) => moments.iter().collect(),
-                None => (0..per_script)
-                    .filter_map(|_| moments.get(dice.below(moments.len() as u64) as usize))
+            let crash_points = collect_crash_points(campaign, script, seed);
+            let mut rng = SeededRng::new(mix_seeds(seed, seed_from_name(script.name)));
+            let chosen: Vec<&CrashPoint> = match campaign.selected_step {
+                Some(_) => crash_points.iter().collect(),
+                None => (0..cases_per_script)
+                    .filter_map(|_| {
+                        crash_points.get(rng.next_below(crash_points.len() as u64) as usize)
+                    })
                     .collect(),
             };
-            let machine = machine(script, seed);
-            campaign.for_each_parallel(&chosen, |moment| {
-                for crash in crashes(campaign, seed, moment.number, 1) {
-                    let name = name(script, seed, Some(moment.number), Some(crash));
-                    campaign.run_case(&name, || {
-                        crash_in_recovery(&machine, &moment.history, crash, moment, 1)
-                            .map_err(|what| format!("{} at {moment}, {crash}: {what}", script.name))
+            let machine = machine_for_script(script, seed);
+            campaign.for_each_parallel(&chosen, |crash_point| {
+                for crash in plan_crashes(campaign, seed, crash_point.number, 1) {
+                    let id = case_id(script, seed, Some(crash_point.number), Some(crash));
+                    campaign.run_case(&id, || {
+                        crash_in_recovery(&machine, &crash_point.history, crash, crash_point, 1)
+                            .map_err(|error| {
+                                format!("{} at {crash_point}, {crash}: {error}", script.name)
+                            })
                     });
                 }
             });
@@ -182,38 +233,40 @@ fn a_second_crash_during_recovery_loses_nothing_either() {
     });
 }
 
-/// Runs `act` for the operations that `wanted` selects, in every script. The campaign determines the total number.
-fn at_operations(
-    campaign: &Campaign,
+/// Runs `action` for the operations that `is_selected` selects, in every script. The campaign determines the total number.
+fn for_each_disk_op(
+    campaign: &TestCampaign,
     seed: u64,
-    (reads, wanted): (bool, impl Fn(DiskOpKind) -> bool),
-    act: impl Fn(&Script, u64, (u64, DiskOpKind)) -> Result<u64, String> + Sync,
+    (includes_reads, is_selected): (bool, impl Fn(DiskOpKind) -> bool),
+    action: impl Fn(&WorkloadScript, u64, (u64, DiskOpKind)) -> Result<u64, String> + Sync,
 ) {
     // Only durability `sync` determines which writes must exist after a disk failure.
-    let sync = |script: &Script| script.durability == blockdb::Durability::Sync;
-    let scripts: Vec<Script> =
-        campaign.select_scripts(workloads::all(seed)).into_iter().filter(sync).collect();
-    let per_script = campaign.cases.div_ceil(scripts.len().max(1) as u64);
+    let is_sync = |script: &WorkloadScript| script.durability == blockdb::Durability::Sync;
+    let scripts: Vec<WorkloadScript> =
+        campaign.select_scripts(workloads::all_scripts(seed)).into_iter().filter(is_sync).collect();
+    let cases_per_script = campaign.case_count.div_ceil(scripts.len().max(1) as u64);
     for script in &scripts {
         let mut operations = Vec::new();
-        campaign.run_case(&name(script, seed, None, None), || {
+        campaign.run_case(&case_id(script, seed, None, None), || {
             let seed = mix_seeds(seed, seed_from_name(script.name));
-            operations = faults::operations(script, seed, reads)?;
+            operations = faults::disk_operations(script, seed, includes_reads)?;
             Ok(0)
         });
         let numbered = (0..).zip(operations);
-        let all: Vec<(u64, DiskOpKind)> = numbered.filter(|(_, kind)| wanted(*kind)).collect();
-        let stride = (all.len() as u64).div_ceil(per_script).max(1);
-        let chosen: Vec<(u64, DiskOpKind)> = match campaign.step {
-            Some(step) => all.into_iter().filter(|(at, _)| *at == step).collect(),
+        let all: Vec<(u64, DiskOpKind)> = numbered.filter(|(_, kind)| is_selected(*kind)).collect();
+        let stride = (all.len() as u64).div_ceil(cases_per_script).max(1);
+        let chosen: Vec<(u64, DiskOpKind)> = match campaign.selected_step {
+            Some(step) => all.into_iter().filter(|(op_index, _)| *op_index == step).collect(),
             None => {
                 all.into_iter().skip((seed % stride) as usize).step_by(stride as usize).collect()
             }
         };
-        campaign.for_each_parallel(&chosen, |(at, kind)| {
-            campaign.run_case(&name(script, seed, Some(*at), None), || {
-                act(script, mix_seeds(seed, seed_from_name(script.name)), (*at, *kind))
-                    .map_err(|what| format!("{}, operation {at} ({kind:?}): {what}", script.name))
+        campaign.for_each_parallel(&chosen, |(op_index, kind)| {
+            campaign.run_case(&case_id(script, seed, Some(*op_index), None), || {
+                action(script, mix_seeds(seed, seed_from_name(script.name)), (*op_index, *kind))
+                    .map_err(|error| {
+                        format!("{}, operation {op_index} ({kind:?}): {error}", script.name)
+                    })
             });
         });
     }
@@ -224,19 +277,19 @@ fn is_read(kind: DiskOpKind) -> bool {
     matches!(kind, DiskOpKind::Open | DiskOpKind::Read | DiskOpKind::List)
 }
 
-/// Runs `script` once with each fault that is possible at operation `at`. Unoptimised builds try every second fault.
-fn fail(
-    script: &Script,
+/// Runs `script` once with each fault that is possible at operation `op_index`. Unoptimised builds try every second fault.
+fn run_with_faults(
+    script: &WorkloadScript,
     seed: u64,
-    (at, kind): (u64, DiskOpKind),
-    reads: bool,
+    (op_index, kind): (u64, DiskOpKind),
+    includes_reads: bool,
 ) -> Result<u64, String> {
     let stride = if blockdb_tests::is_debug_build() { 2 } else { 1 };
-    let skipped = mix_seeds(seed, at) as usize % stride;
+    let sample_offset = mix_seeds(seed, op_index) as usize % stride;
     let mut count = 0;
-    for fault in faults::faults_for(kind).into_iter().skip(skipped).step_by(stride) {
-        count += faults::run(script, seed, (at, fault), reads, 1)
-            .map_err(|what| format!("{fault:?}: {what}"))?;
+    for fault in faults::faults_for(kind).into_iter().skip(sample_offset).step_by(stride) {
+        count += faults::run_with_fault(script, seed, (op_index, fault), includes_reads, 1)
+            .map_err(|error| format!("{fault:?}: {error}"))?;
     }
     Ok(count)
 }
@@ -244,19 +297,21 @@ fn fail(
 #[test]
 fn an_error_of_any_change_loses_nothing() {
     let test = "an_error_of_any_change_loses_nothing";
-    Campaign::begin("crash", test, 4_000).in_debug_build(100).run_rounds(|campaign, seed| {
-        at_operations(campaign, seed, (false, |_| true), |script, seed, operation| {
-            fail(script, seed, operation, false)
-        });
-    });
+    TestCampaign::begin("crash", test, 4_000).with_debug_case_count(100).run_rounds(
+        |campaign, seed| {
+            for_each_disk_op(campaign, seed, (false, |_| true), |script, seed, operation| {
+                run_with_faults(script, seed, operation, false)
+            });
+        },
+    );
 }
 
 #[test]
 fn an_error_of_any_read_is_reported_and_loses_nothing() {
     let test = "an_error_of_any_read_is_reported_and_loses_nothing";
-    Campaign::begin("crash", test, 2_000).run_rounds(|campaign, seed| {
-        at_operations(campaign, seed, (true, is_read), |script, seed, operation| {
-            fail(script, seed, operation, true)
+    TestCampaign::begin("crash", test, 2_000).run_rounds(|campaign, seed| {
+        for_each_disk_op(campaign, seed, (true, is_read), |script, seed, operation| {
+            run_with_faults(script, seed, operation, true)
         });
     });
 }
@@ -264,10 +319,10 @@ fn an_error_of_any_read_is_reported_and_loses_nothing() {
 #[test]
 fn a_restart_after_a_failed_sync_does_not_trust_the_page_cache() {
     let test = "a_restart_after_a_failed_sync_does_not_trust_the_page_cache";
-    Campaign::begin("crash", test, 1_000).run_rounds(|campaign, seed| {
-        let syncs = (false, |kind| kind == DiskOpKind::SyncData);
-        at_operations(campaign, seed, syncs, |script, seed, (at, _)| {
-            faults::restart_after_failed_sync(script, seed, at, 3)
+    TestCampaign::begin("crash", test, 1_000).run_rounds(|campaign, seed| {
+        let sync_op_filter = (false, |kind| kind == DiskOpKind::SyncData);
+        for_each_disk_op(campaign, seed, sync_op_filter, |script, seed, (op_index, _)| {
+            faults::restart_after_failed_sync(script, seed, op_index, 3)
         });
     });
 }
@@ -275,25 +330,28 @@ fn a_restart_after_a_failed_sync_does_not_trust_the_page_cache() {
 #[test]
 fn damage_in_the_log_is_reported_and_never_cut_off() {
     let test = "damage_in_the_log_is_reported_and_never_cut_off";
-    Campaign::begin("crash", test, 4_000).run_rounds(|campaign, seed| {
-        let scripts = campaign.select_scripts(workloads::all(seed));
-        let per_script = campaign.cases / scripts.len().max(1) as u64;
+    TestCampaign::begin("crash", test, 4_000).run_rounds(|campaign, seed| {
+        let scripts = campaign.select_scripts(workloads::all_scripts(seed));
+        let cases_per_script = campaign.case_count / scripts.len().max(1) as u64;
         for script in scripts.iter().filter(|s| s.durability == blockdb::Durability::Sync) {
-            let moments = moments(campaign, script, seed);
-            let quiet: Vec<&CrashPoint> =
-                moments.iter().filter(|moment| moment.history.in_doubt.is_empty()).collect();
-            let mut dice = SeededRng::new(mix_seeds(seed, seed_from_name(script.name)));
-            let chosen: Vec<(&CrashPoint, u64)> = (0..per_script)
+            let crash_points = collect_crash_points(campaign, script, seed);
+            let idle_points: Vec<&CrashPoint> = crash_points
+                .iter()
+                .filter(|crash_point| crash_point.history.in_doubt_calls.is_empty())
+                .collect();
+            let mut rng = SeededRng::new(mix_seeds(seed, seed_from_name(script.name)));
+            let chosen: Vec<(&CrashPoint, u64)> = (0..cases_per_script)
                 .filter_map(|_| {
-                    let moment = quiet.get(dice.below(quiet.len() as u64) as usize)?;
-                    Some((*moment, dice.next_u64()))
+                    let crash_point =
+                        idle_points.get(rng.next_below(idle_points.len() as u64) as usize)?;
+                    Some((*crash_point, rng.next_u64()))
                 })
                 .collect();
-            let machine = machine(script, seed);
-            campaign.for_each_parallel(&chosen, |(moment, chance)| {
-                campaign.run_case(&name(script, seed, Some(moment.number), None), || {
-                    log_corruption::flip_in_log(&machine, moment, *chance)
-                        .map_err(|what| format!("{} at {moment}: {what}", script.name))
+            let machine = machine_for_script(script, seed);
+            campaign.for_each_parallel(&chosen, |(crash_point, flip_seed)| {
+                campaign.run_case(&case_id(script, seed, Some(crash_point.number), None), || {
+                    log_corruption::flip_log_bits_and_check(&machine, crash_point, *flip_seed)
+                        .map_err(|error| format!("{} at {crash_point}: {error}", script.name))
                 });
             });
         }
@@ -314,7 +372,8 @@ fn a_database_that_was_closed_after_minutes_verifies_after_a_power_loss() {
     }
     // Without the last checkpoint, the leaves of ten minutes would be unsigned.
     for seed in 0..20 {
-        let after = machine.with_disk(machine.disk.crash_image(CrashMode::M3, seed), seed);
+        let after =
+            machine.with_disk(machine.disk.crash_image(CrashMode::LostDirEntries, seed), seed);
         let db = after.open_read_only().expect("opens");
         let report = db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
         assert!(report.is_clean(), "seed {seed}: {:?}", report.faults);

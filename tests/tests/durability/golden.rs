@@ -12,12 +12,12 @@ use blockdb::{
     Tuning, Value, VerifyOptions, check, doc,
 };
 
-fn golden() -> PathBuf {
+fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden")
 }
 
 /// Returns every revision of every record as JSON lines, by collection and sequence number.
-fn contents(db: &Db) -> String {
+fn dump_records(db: &Db) -> String {
     let mut text = String::new();
     let mut names: Vec<String> =
         db.collections("").expect("they are listed").into_iter().map(|info| info.name).collect();
@@ -31,15 +31,15 @@ fn contents(db: &Db) -> String {
     text
 }
 
-/// Creates a database with every kind of file and leaf. Without `closed`, it has the state after a kill, in which only
+/// Creates a database with every kind of file and leaf. Without `is_closed`, it has the state after a kill, in which only
 /// the log contains the newest records.
-fn write(folder: &Path, closed: bool) {
+fn write_golden_db(folder: &Path, is_closed: bool) {
     let mut tuning = Tuning::for_memory(4 << 20);
     tuning.close_flush_entries_min = 8;
     tuning.ledger_segment_bytes = 4096;
     tuning.log_segment_bytes = 64 << 10;
-    let live = tempfile::tempdir().expect("a temporary folder");
-    let path = live.path().join("db");
+    let temp_dir = tempfile::tempdir().expect("a temporary folder");
+    let path = temp_dir.path().join("db");
     let db = Options::new().tuning(tuning).open(&path).expect("it opens");
     let settings = CollectionOptions::new().block_records(7).revisions(true).seal_interval_ms(0);
     let events = db.create_collection("events", settings).expect("it is made");
@@ -53,6 +53,7 @@ fn write(folder: &Path, closed: bool) {
     events.put("e-07", doc! { "again": 7 }, Some(1)).expect("it is put");
     // Leaf frames contain the commitments to long documents.
     events.insert(("long", doc! { "long": "long text ".repeat(300) })).expect("it is inserted");
+    // Freezes the memtable, and waits until it is flushed and no background work is left.
     db.rotate("events").expect("it rotates");
     db.settle().expect("it settles");
     events
@@ -80,8 +81,8 @@ fn write(folder: &Path, closed: bool) {
     let plain = db.create_collection("plain", plain).expect("it is made");
     plain.insert(("ключ", doc! { "name": "Ада" })).expect("it is inserted");
     std::fs::create_dir_all(folder).expect("a folder can be made");
-    std::fs::write(folder.join("expected.jsonl"), contents(&db)).expect("it is written");
-    if closed {
+    std::fs::write(folder.join("expected.jsonl"), dump_records(&db)).expect("it is written");
+    if is_closed {
         db.close().expect("it closes");
     }
     copy_dir(&path, &folder.join("db"));
@@ -99,10 +100,10 @@ fn copy_dir(from: &Path, to: &Path) {
 }
 
 /// Checks that a database contains the expected records, maybe followed by others, and that all its data is valid.
-fn check_contents(db: &Db, expected: &str, what: &str) {
-    assert!(contents(db).starts_with(expected), "{what}");
+fn check_contents(db: &Db, expected: &str, context: &str) {
+    assert!(dump_records(db).starts_with(expected), "{context}");
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).expect("verify runs");
-    assert!(report.is_clean(), "{what}: {:?}", report.faults);
+    assert!(report.is_clean(), "{context}: {:?}", report.faults);
 }
 
 /// Erases all revisions of a record, and removes them from the expected ones. An earlier receipt stays valid.
@@ -116,32 +117,34 @@ fn erase(db: &Db, key: &str, expected: &mut String) {
     let erased = events.erase(&[key], &options).expect("it is erased");
     assert!(erased.records > 0 && erased.is_removed, "{erased:?}");
     assert_eq!(events.get(key).expect_err("it is gone").code(), Code::Erased);
+    // `check` verifies the receipt. `body_matches` says that it still discloses the document.
     assert!(check(&receipt, &keys).expect("a valid receipt").body_matches);
-    let own = format!(r#"{{"collection":"events","key":"{key}","#);
-    let others = expected.split_inclusive('\n').filter(|line| !line.starts_with(&own));
+    let erased_line_prefix = format!(r#"{{"collection":"events","key":"{key}","#);
+    let others =
+        expected.split_inclusive('\n').filter(|line| !line.starts_with(&erased_line_prefix));
     *expected = others.collect();
 }
 
 fn check_golden(name: &str) {
-    let folder = golden().join(name);
+    let folder = golden_dir().join(name);
     let mut expected = std::fs::read_to_string(folder.join("expected.jsonl")).expect("it is there");
-    let copy = tempfile::tempdir().expect("a temporary folder");
-    let path = copy.path().join("db");
+    let temp_dir = tempfile::tempdir().expect("a temporary folder");
+    let path = temp_dir.path().join("db");
     copy_dir(&folder.join("db"), &path);
-    let writer = Options::new().create(false);
-    for options in [Options::new().read_only(true), writer.clone()] {
+    let write_options = Options::new().create(false);
+    for options in [Options::new().read_only(true), write_options.clone()] {
         let db = options.open(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
         // An opening for writing purges collections that were dropped long ago, and records the purge.
         check_contents(&db, &expected, name);
         db.close().expect("it closes");
     }
-    let db = writer.open(&path).expect("it opens again");
+    let db = write_options.open(&path).expect("it opens again");
     check_contents(&db, &expected, &format!("{name}, after a writer"));
     erase(&db, "e-07", &mut expected);
     check_contents(&db, &expected, &format!("{name}, without a record"));
     db.close().expect("it closes");
 
-    let options = writer.clone().master_key(MasterKey::new(&MasterKey::generate()));
+    let options = write_options.clone().master_key(MasterKey::new(&MasterKey::generate()));
     for key in ["e-20", "long"] {
         let db = options.open(&path).expect("it opens with a master key");
         let status = db.database().encryptor().encrypt(&mut |_| {}).expect("it is encrypted");
@@ -154,8 +157,8 @@ fn check_golden(name: &str) {
         check_contents(&db, &expected, &format!("{name}, encrypted, without {key}"));
         db.close().expect("it closes");
     }
-    let refused = writer.open(&path).expect_err("it opens without its master key");
-    assert!(refused.detail().contains("BLOCKDB_MASTER_KEY"), "{refused}");
+    let open_error = write_options.open(&path).expect_err("it opens without its master key");
+    assert!(open_error.detail().contains("BLOCKDB_MASTER_KEY"), "{open_error}");
     let db = options.open(&path).expect("it opens with its master key");
     db.collection("events").insert(("new", doc! {})).expect("it takes new records");
 }
@@ -163,18 +166,18 @@ fn check_golden(name: &str) {
 #[test]
 fn golden_databases_open_with_every_record_as_it_was() {
     if let Ok(name) = std::env::var("BLOCKDB_GOLDEN_WRITE") {
-        for (suffix, closed) in [("closed", true), ("killed", false)] {
-            let folder = golden().join(format!("{name}-{suffix}"));
+        for (suffix, is_closed) in [("closed", true), ("killed", false)] {
+            let folder = golden_dir().join(format!("{name}-{suffix}"));
             assert!(
                 !folder.exists(),
                 "{} exists; a golden database is never changed",
                 folder.display()
             );
-            write(&folder, closed);
+            write_golden_db(&folder, is_closed);
         }
     }
     let mut count = 0;
-    for entry in std::fs::read_dir(golden()).expect("there are golden databases").flatten() {
+    for entry in std::fs::read_dir(golden_dir()).expect("there are golden databases").flatten() {
         check_golden(&entry.file_name().to_string_lossy());
         count += 1;
     }

@@ -9,65 +9,66 @@ use blockdb::{
     Code, Collection, CollectionOptions, Db, Document, Durability, Error, IndexOptions, Object,
     Options, Result, Value, VerifyOptions, doc,
 };
-use blockdb_tests::simulation::{FOLDER, SimMachine, mix_seeds, tiny_tuning};
+use blockdb_tests::simulation::{DB_DIR, SimMachine, mix_seeds, tiny_tuning};
 
 /// The acknowledged operations of the workload.
 #[derive(Clone, Debug, Default)]
-struct Told {
+struct AckedState {
     records: Vec<(String, Document)>,
-    schema: u32,
+    schema_version: u32,
     indexes: Vec<&'static str>,
-    dropped: Vec<&'static str>,
+    dropped_indexes: Vec<&'static str>,
     /// The collection is being dropped and may no longer exist.
-    dropping: bool,
+    is_dropping: bool,
 }
 
-fn item(number: u64, dice: &mut SeededRng) -> (String, Document) {
+fn random_record(number: u64, rng: &mut SeededRng) -> (String, Document) {
     let tags: Vec<Value> =
-        (0..dice.below(4)).map(|_| Value::String(format!("t{}", dice.below(6)))).collect();
+        (0..rng.next_below(4)).map(|_| Value::String(format!("t{}", rng.next_below(6)))).collect();
     let mut object = Object::new();
-    object.insert("n", Value::Int(dice.below(9) as i64));
+    object.insert("n", Value::Int(rng.next_below(9) as i64));
     object.insert("id", Value::Int(number as i64));
     object.insert("tags", Value::Array(tags));
-    if dice.below(3) == 0 {
-        object.insert("rare", Value::String(format!("r{}", dice.below(4))));
+    if rng.next_below(3) == 0 {
+        object.insert("rare", Value::String(format!("r{}", rng.next_below(4))));
     }
     (format!("k{:03}", number.wrapping_mul(37) % 1000), Document::from_value(&object).expect("ok"))
 }
 
-struct Work {
+struct Workload {
     db: Db,
     things: Collection,
-    dice: SeededRng,
-    next: u64,
+    rng: SeededRng,
+    next_record_number: u64,
 }
 
-impl Work {
-    fn insert(&mut self, count: u64, told: &mut Told) -> Result<()> {
+impl Workload {
+    fn insert(&mut self, count: u64, acked: &mut AckedState) -> Result<()> {
         for _ in 0..count {
-            let (key, document) = item(self.next, &mut self.dice);
-            self.next += 1;
+            let (key, document) = random_record(self.next_record_number, &mut self.rng);
+            self.next_record_number += 1;
             self.things.insert((&key[..], document.clone()))?;
-            told.records.push((key, document));
+            acked.records.push((key, document));
         }
         Ok(())
     }
 
-    fn index(
+    fn create_index(
         &mut self,
         name: &'static str,
         fields: &[&str],
         unique: bool,
         sparse: bool,
-        told: &mut Told,
+        acked: &mut AckedState,
     ) -> Result<()> {
         let options = IndexOptions { unique, sparse, ..IndexOptions::default() };
         self.things.create_index(name, fields, options)?;
-        told.indexes.push(name);
+        acked.indexes.push(name);
         Ok(())
     }
 
     fn flush(&self) -> Result<()> {
+        // Freezes the memtable, which the background work then flushes.
         self.db.rotate("things")?;
         self.db.run_background()
     }
@@ -81,76 +82,80 @@ fn schema(required: &[&str]) -> Document {
     }
 }
 
-/// Runs the workload. `told` records its progress.
-fn run(machine: &SimMachine, seed: u64, told: &mut Told) -> Result<()> {
+/// Runs the workload. `acked` records its progress.
+fn run_workload(machine: &SimMachine, seed: u64, acked: &mut AckedState) -> Result<()> {
     let db = machine.open()?;
     let things = db.create_collection("things", CollectionOptions::new().block_records(7))?;
-    let mut work = Work { db, things, dice: SeededRng::new(seed), next: 0 };
-    work.insert(25, told)?;
-    work.flush()?;
-    work.index("by_n", &["n", "-id"], false, false, told)?;
-    work.insert(10, told)?;
-    work.index("by_tag", &["tags"], false, false, told)?;
-    work.things.set_schema(&schema(&["n"]))?;
-    told.schema = 1;
-    work.flush()?;
-    work.index("by_id", &["id"], true, false, told)?;
-    work.insert(15, told)?;
-    work.index("by_rare", &["rare"], false, true, told)?;
-    work.things.set_schema(&schema(&["n", "id"]))?;
-    told.schema = 2;
-    work.db.make_restart_point()?;
-    work.things.drop_index("by_tag")?;
-    told.indexes.retain(|name| *name != "by_tag");
-    told.dropped.push("by_tag");
-    work.insert(9, told)?;
-    work.flush()?;
-    work.index("by_tag", &["-tags"], false, false, told)?;
-    told.dropping = true;
-    work.db.drop_collection("things", false)?;
-    *told = Told::default();
-    work.things = work.db.create_collection("things", CollectionOptions::new().block_records(5))?;
-    work.insert(12, told)?;
-    work.index("by_n", &["n"], false, false, told)?;
-    work.flush()?;
-    work.db.close()
+    let mut workload = Workload { db, things, rng: SeededRng::new(seed), next_record_number: 0 };
+    workload.insert(25, acked)?;
+    workload.flush()?;
+    workload.create_index("by_n", &["n", "-id"], false, false, acked)?;
+    workload.insert(10, acked)?;
+    workload.create_index("by_tag", &["tags"], false, false, acked)?;
+    workload.things.set_schema(&schema(&["n"]))?;
+    acked.schema_version = 1;
+    workload.flush()?;
+    workload.create_index("by_id", &["id"], true, false, acked)?;
+    workload.insert(15, acked)?;
+    workload.create_index("by_rare", &["rare"], false, true, acked)?;
+    workload.things.set_schema(&schema(&["n", "id"]))?;
+    acked.schema_version = 2;
+    workload.db.make_restart_point()?;
+    workload.things.drop_index("by_tag")?;
+    acked.indexes.retain(|name| *name != "by_tag");
+    acked.dropped_indexes.push("by_tag");
+    workload.insert(9, acked)?;
+    workload.flush()?;
+    workload.create_index("by_tag", &["-tags"], false, false, acked)?;
+    acked.is_dropping = true;
+    workload.db.drop_collection("things", false)?;
+    *acked = AckedState::default();
+    workload.things =
+        workload.db.create_collection("things", CollectionOptions::new().block_records(5))?;
+    workload.insert(12, acked)?;
+    workload.create_index("by_n", &["n"], false, false, acked)?;
+    workload.flush()?;
+    workload.db.close()
 }
 
-fn all_keys(found: blockdb::Find) -> Result<Vec<String>> {
-    let mut keys: Vec<String> = found.all()?.into_iter().map(|record| record.key).collect();
+fn sorted_keys(query: blockdb::Find) -> Result<Vec<String>> {
+    let mut keys: Vec<String> = query.all()?.into_iter().map(|record| record.key).collect();
     keys.sort();
     Ok(keys)
 }
 
 /// Checks the database after a crash.
-fn judge(machine: &SimMachine, told: &Told) -> Result<(), String> {
-    let text = |error: Error| error.to_string();
-    let db = machine.open().map_err(text)?;
+fn check_after_crash(machine: &SimMachine, acked: &AckedState) -> Result<(), String> {
+    let to_message = |error: Error| error.to_string();
+    let db = machine.open().map_err(to_message)?;
     for _ in 0..50 {
-        db.run_background().map_err(text)?;
+        db.run_background().map_err(to_message)?;
     }
     let things = db.collection("things");
     let info = match things.describe() {
         Err(error) if error.code() == Code::CollectionNotFound => {
             // The collection does not exist yet, or was dropped and not created again.
-            let allowed = told.records.is_empty() || told.dropping;
-            return if allowed { Ok(()) } else { Err("the collection is gone".to_owned()) };
+            let may_be_missing = acked.records.is_empty() || acked.is_dropping;
+            return if may_be_missing { Ok(()) } else { Err("the collection is gone".to_owned()) };
         }
-        info => info.map_err(text)?,
+        info => info.map_err(to_message)?,
     };
     // The drop may have succeeded without an answer. The collection is then a new one.
-    let anew = told.dropping && things.count().map_err(text)? < 30;
-    if !anew {
-        for (key, document) in &told.records {
-            let found = things.get(key).map_err(text)?;
+    let is_recreated = acked.is_dropping && things.count().map_err(to_message)? < 30;
+    if !is_recreated {
+        for (key, document) in &acked.records {
+            let found = things.get(key).map_err(to_message)?;
             if found.as_ref().map(|record| &record.document) != Some(document) {
                 return Err(format!("record {key} was acknowledged, found {found:?}"));
             }
         }
-        if info.schema.as_ref().map_or(0, |schema| schema.version) < told.schema {
-            return Err(format!("schema {} was acknowledged: {:?}", told.schema, info.schema));
+        if info.schema.as_ref().map_or(0, |schema| schema.version) < acked.schema_version {
+            return Err(format!(
+                "schema {} was acknowledged: {:?}",
+                acked.schema_version, info.schema
+            ));
         }
-        for name in &told.indexes {
+        for name in &acked.indexes {
             let index = info.indexes.iter().find(|index| index.name == *name);
             // An unanswered drop may have succeeded.
             if index.is_none() && *name != "by_tag" {
@@ -158,23 +163,24 @@ fn judge(machine: &SimMachine, told: &Told) -> Result<(), String> {
             }
         }
     }
-    for index in things.indexes().map_err(text)? {
+    for index in things.indexes().map_err(to_message)? {
+        // `built` is the progress of the build, from 0 to 1.
         if index.state != "ready" || index.built < 1.0 {
             return Err(format!("index {} is {} ({})", index.name, index.state, index.built));
         }
     }
-    by_index_and_without(&things).map_err(text)?;
-    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).map_err(text)?;
+    check_indexes_match_scan(&things).map_err(to_message)?;
+    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).map_err(to_message)?;
     if !report.is_clean() {
         return Err(format!("verify finds {:?}", report.faults));
     }
-    db.close().map_err(text)?;
+    db.close().map_err(to_message)?;
     // `repair` can rebuild all derived data.
     let options = machine.options();
-    options.repair(std::path::Path::new(FOLDER), None).map_err(text)?;
-    let db = machine.open().map_err(text)?;
-    by_index_and_without(&db.collection("things")).map_err(text)?;
-    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).map_err(text)?;
+    options.repair(std::path::Path::new(DB_DIR), None).map_err(to_message)?;
+    let db = machine.open().map_err(to_message)?;
+    check_indexes_match_scan(&db.collection("things")).map_err(to_message)?;
+    let report = db.verify(&VerifyOptions::default(), &|_, _| {}).map_err(to_message)?;
     match report.is_clean() {
         true => Ok(()),
         false => Err(format!("after a repair verify finds {:?}", report.faults)),
@@ -182,17 +188,17 @@ fn judge(machine: &SimMachine, told: &Told) -> Result<(), String> {
 }
 
 /// Checks that queries give the same results with the existing indexes as a check of each record.
-fn by_index_and_without(things: &Collection) -> Result<()> {
+fn check_indexes_match_scan(things: &Collection) -> Result<()> {
     let records = things.changes(None, None)?.collect::<Result<Vec<_>>>()?;
-    let ask = |filter: Document, holds: &dyn Fn(&Object) -> bool| -> Result<()> {
+    let check_query = |filter: Document, predicate: &dyn Fn(&Object) -> bool| -> Result<()> {
         let mut expected = Vec::new();
         for record in &records {
-            if holds(&record.document.try_to_object()?) {
+            if predicate(&record.document.try_to_object()?) {
                 expected.push(record.key.clone());
             }
         }
         expected.sort();
-        let found = all_keys(things.find(filter.clone())?)?;
+        let found = sorted_keys(things.find(filter.clone())?)?;
         match found == expected {
             true => Ok(()),
             false => {
@@ -201,53 +207,56 @@ fn by_index_and_without(things: &Collection) -> Result<()> {
         }
     };
     for n in 0..9i64 {
-        ask(doc! { "n": n }, &|object| object.get("n") == Some(&Value::Int(n)))?;
+        check_query(doc! { "n": n }, &|object| object.get("n") == Some(&Value::Int(n)))?;
     }
     for tag in ["t0", "t3", "t5"] {
-        let holds = |object: &Object| {
+        let predicate = |object: &Object| {
             let tags = object.get("tags").and_then(Value::as_array).unwrap_or_default();
             tags.iter().any(|value| value.as_str() == Some(tag))
         };
-        ask(doc! { "tags": tag }, &holds)?;
+        check_query(doc! { "tags": tag }, &predicate)?;
     }
     let id = |object: &Object| object.get("id").and_then(Value::as_i64).unwrap_or(-1);
-    ask(doc! { "id": { "$gte": 10, "$lt": 20 } }, &|object| (10..20).contains(&id(object)))?;
-    ask(doc! { "rare": { "$exists": true } }, &|object| object.contains("rare"))
+    check_query(doc! { "id": { "$gte": 10, "$lt": 20 } }, &|object| {
+        (10..20).contains(&id(object))
+    })?;
+    check_query(doc! { "rare": { "$exists": true } }, &|object| object.contains("rare"))
 }
 
 #[test]
 fn a_crash_at_every_step_of_an_index_or_schema_leaves_all_or_nothing() {
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let whole = SimMachine::new(tiny_tuning(), Durability::Sync, seed);
-    let mut told = Told::default();
-    run(&whole, seed, &mut told).expect("without a crash all of it works");
-    judge(&whole, &told).expect("and is as told");
-    let operations = whole.disk.ops();
+    let uncrashed = SimMachine::new(tiny_tuning(), Durability::Sync, seed);
+    let mut acked = AckedState::default();
+    run_workload(&uncrashed, seed, &mut acked).expect("without a crash all of it works");
+    check_after_crash(&uncrashed, &acked).expect("and is as told");
+    let operations = uncrashed.disk.op_count();
     // Debug builds try one in 23 operations, selected by the seed.
     let stride = if blockdb_tests::is_debug_build() { 23 } else { 1 };
-    let mut judged = 0;
+    let mut checked_count = 0;
     for step in (1 + seed % stride..operations).step_by(stride as usize) {
         let machine = SimMachine::new(tiny_tuning(), Durability::Sync, seed);
-        machine.disk.crash_at(step);
-        let mut told = Told::default();
-        // The run ends with an error at the crash. `told` keeps the operations acknowledged before it.
-        let _ = run(&machine, seed, &mut told);
-        let modes = [CrashMode::M0, CrashMode::M3];
-        for (at, mode) in modes.into_iter().enumerate() {
-            let image = machine.disk.crash_image(mode, mix_seeds(seed, step * 2 + at as u64));
-            let left = machine.with_disk(image, step);
-            if let Err(what) = judge(&left, &told) {
+        machine.disk.crash_at_op(step);
+        let mut acked = AckedState::default();
+        // The run ends with an error at the crash. `acked` keeps the operations acknowledged before it.
+        let _ = run_workload(&machine, seed, &mut acked);
+        let modes = [CrashMode::OrderedPrefix, CrashMode::LostDirEntries];
+        for (mode_index, mode) in modes.into_iter().enumerate() {
+            let image =
+                machine.disk.crash_image(mode, mix_seeds(seed, step * 2 + mode_index as u64));
+            let crashed = machine.with_disk(image, step);
+            if let Err(error) = check_after_crash(&crashed, &acked) {
                 panic!(
-                    "a crash at operation {step} of {operations}, mode {mode:?}: {what}\n  told: \
-                     {told:?}\n  repeat: BLOCKDB_SEED={seed} cargo test -p blockdb-tests --test \
+                    "a crash at operation {step} of {operations}, mode {mode:?}: {error}\n  told: \
+                     {acked:?}\n  repeat: BLOCKDB_SEED={seed} cargo test -p blockdb-tests --test \
                      durability indexes::"
                 );
             }
-            judged += 1;
+            checked_count += 1;
         }
     }
-    println!("{judged} crash images of {operations} operations, seed {seed}");
-    assert!(judged > 10);
+    println!("{checked_count} crash images of {operations} operations, seed {seed}");
+    assert!(checked_count > 10);
 }
 
 #[test]
@@ -287,7 +296,7 @@ fn an_index_is_built_while_records_come_in() {
     let things = db.create_collection("things", CollectionOptions::new()).expect("made");
     std::thread::scope(|scope| {
         let writer = things.clone();
-        let writing = scope.spawn(move || {
+        let writer_thread = scope.spawn(move || {
             let items = (0..20_000i64).map(|n| (format!("k{n:06}"), doc! { "n": n % 97, "id": n }));
             writer.insert_many(items).expect("inserted");
         });
@@ -295,7 +304,7 @@ fn an_index_is_built_while_records_come_in() {
             let options = IndexOptions { unique: true, ..IndexOptions::default() };
             things.create_index(name, &fields, options).expect("built in use");
         }
-        writing.join().expect("no panic");
+        writer_thread.join().expect("no panic");
     });
     let found = things.find(doc! { "n": 5, "id": { "$gte": 1_000 } }).expect("a query");
     let explain = found.explain().expect("a plan");
@@ -367,16 +376,16 @@ fn dropping_a_collection_ends_its_running_reads() {
         changes.next().expect("a record").expect("read");
     }
     db.drop_collection("things", true).expect("dropped");
-    let again = db.create_collection("things", CollectionOptions::new()).expect("made again");
-    again.insert(("k00000", doc! { "other": true })).expect("inserted");
-    for ended in
+    let recreated = db.create_collection("things", CollectionOptions::new()).expect("made again");
+    recreated.insert(("k00000", doc! { "other": true })).expect("inserted");
+    for first_error in
         [scan.find(Result::is_err), find.find(Result::is_err), changes.find(Result::is_err)]
     {
-        let error = ended.expect("it does not go on to the end").expect_err("an error");
+        let error = first_error.expect("it does not go on to the end").expect_err("an error");
         assert_eq!(error.code(), Code::CollectionNotFound);
     }
-    assert_eq!(again.count().expect("count"), 1);
-    assert!(again.indexes().expect("indexes").is_empty(), "nothing is shared with the old one");
+    assert_eq!(recreated.count().expect("count"), 1);
+    assert!(recreated.indexes().expect("indexes").is_empty(), "nothing is shared with the old one");
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).expect("verify runs");
     assert!(report.is_clean(), "{:?}", report.faults);
 }
@@ -392,6 +401,7 @@ fn indexes_asked_for_at_once_are_each_built_once() {
     for (name, fields) in [("a", ["n"]), ("b", ["-n"]), ("c", ["n"])] {
         things.create_index(name, &fields, unique.clone()).expect("asked for");
     }
+    // Waits until no background work is left, which includes the index builds.
     db.settle().expect("all is built");
     for index in things.indexes().expect("indexes") {
         assert_eq!((&index.state[..], index.entries), ("ready", total as u64), "{index:?}");

@@ -7,5 +7,5 @@ mod crash;
 mod determinism;
 mod golden;
 mod indexes;
+mod log_positions;
 mod model;
-mod places;

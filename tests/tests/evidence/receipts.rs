@@ -39,7 +39,7 @@ impl Machine {
 }
 
 /// Creates a database with a collection `c` of `count` records with the keys `k<number>`.
-fn filled(machine: &Machine, count: usize) -> Db {
+fn open_filled_db(machine: &Machine, count: usize) -> Db {
     let db = machine.open();
     let options = CollectionOptions::new().revisions(true).block_records(4);
     let records = db.create_collection("c", options).expect("new");
@@ -49,35 +49,39 @@ fn filled(machine: &Machine, count: usize) -> Db {
     db
 }
 
-fn keys(db: &Db) -> VerifierKeys {
+fn verifier_keys(db: &Db) -> VerifierKeys {
     VerifierKeys::parse(&db.verifier_key().expect("made with the database")).expect("lines of keys")
 }
 
-fn checkpoint(note: &str) -> Checkpoint {
+fn parse_checkpoint(note: &str) -> Checkpoint {
     Checkpoint::parse_text(Note::parse(note).expect("a note").text()).expect("a checkpoint")
 }
 
 #[test]
 fn a_receipt_holds_after_compaction_reopening_rotation_and_without_the_database() {
     let machine = Machine::new();
-    let db = filled(&machine, 20);
+    let db = open_filled_db(&machine, 20);
     let records = db.collection("c");
-    let early = keys(&db);
+    let keys_before_rotation = verifier_keys(&db);
     let receipt = records.prove("k3").expect("proven");
     for round in 0..3 {
         records.put("k3", doc! { "n": 100 + round }, None).expect("revisions are on");
+        // Switches to a new memtable, and waits until the old one is flushed and no background work is left.
         db.rotate("c").expect("rotates");
         db.settle().expect("settles");
     }
     db.rotate_key().expect("rotates");
     db.close().expect("closes");
     let db = machine.open();
-    let later = db.collection("c").prove("k3").expect("proven");
-    let keys = keys(&db);
+    let later_receipt = db.collection("c").prove("k3").expect("proven");
+    let keys = verifier_keys(&db);
     drop(db);
-    for (receipt, revision, keys) in
-        [(&receipt, 1, &early), (&receipt, 1, &keys), (&later, 4, &keys), (&later, 4, &early)]
-    {
+    for (receipt, revision, keys) in [
+        (&receipt, 1, &keys_before_rotation),
+        (&receipt, 1, &keys),
+        (&later_receipt, 4, &keys),
+        (&later_receipt, 4, &keys_before_rotation),
+    ] {
         // The old key signs together with the new one for some time, so that clients with the old key continue to work.
         let checked = check(receipt, keys).expect("it holds");
         assert_eq!((&*checked.record.key, checked.record.revision), ("k3", revision));
@@ -89,13 +93,13 @@ fn a_receipt_holds_after_compaction_reopening_rotation_and_without_the_database(
 #[test]
 fn an_old_revision_the_block_and_a_cose_receipt_are_proven_where_they_are_asked_for() {
     let machine = Machine::new();
-    let db = filled(&machine, 9);
+    let db = open_filled_db(&machine, 9);
     let records = db.collection("c");
     records.put("k1", doc! { "n": 10 }, None).expect("revisions are on");
     let options =
         ProveOptions { revision: Some(1), block: true, cose: true, ..ProveOptions::default() };
     let receipt = records.prove_with("k1", &options).expect("proven");
-    let checked = check(&receipt, &keys(&db)).expect("it holds");
+    let checked = check(&receipt, &verifier_keys(&db)).expect("it holds");
     assert_eq!((checked.record.revision, checked.cose), (1, "signed"));
     let block = db.collection("c").block(checked.block.expect("asked for")).expect("there");
     assert!(block.first_seq <= checked.record.seq);
@@ -108,26 +112,29 @@ fn an_old_revision_the_block_and_a_cose_receipt_are_proven_where_they_are_asked_
 #[test]
 fn a_client_with_a_checkpoint_gets_a_consistency_proof_from_it() {
     let machine = Machine::new();
-    let db = filled(&machine, 6);
+    let db = open_filled_db(&machine, 6);
     let records = db.collection("c");
-    let held = records.checkpoint().expect("signed");
+    let client_checkpoint = records.checkpoint().expect("signed");
     for number in 6..30 {
         records.insert((&*format!("k{number}"), doc! { "n": number })).expect("new");
     }
-    let options = ProveOptions { since: Some(held.clone()), ..ProveOptions::default() };
+    let options =
+        ProveOptions { since: Some(client_checkpoint.clone()), ..ProveOptions::default() };
     let receipt = records.prove_with("k29", &options).expect("proven");
-    let since = |held: &str| {
-        let options = blockdb::proof::CheckOptions { since: Some(held), ..Default::default() };
-        check_with(&receipt, &keys(&db), options)
+    let check_since = |client_checkpoint: &str| {
+        let options =
+            blockdb::proof::CheckOptions { since: Some(client_checkpoint), ..Default::default() };
+        check_with(&receipt, &verifier_keys(&db), options)
     };
-    assert_eq!(since(&held).expect("connected").since, Some("ahead"));
+    // `since` tells how the receipt's checkpoint relates to the client's: "same", "ahead" or "behind".
+    assert_eq!(check_since(&client_checkpoint).expect("connected").since, Some("ahead"));
     // The receipt proves consistency only with the requested checkpoint.
     let other = records.checkpoint().expect("signed");
-    if checkpoint(&other).size != checkpoint(&held).size {
-        let refused = since(&other);
+    if parse_checkpoint(&other).size != parse_checkpoint(&client_checkpoint).size {
+        let check_result = check_since(&other);
         assert!(
-            refused.as_ref().is_ok_and(|checked| checked.since == Some("same"))
-                || refused.is_err_and(|error| error.code() == Code::IntegrityViolation)
+            check_result.as_ref().is_ok_and(|checked| checked.since == Some("same"))
+                || check_result.is_err_and(|error| error.code() == Code::IntegrityViolation)
         );
     }
 }
@@ -140,40 +147,48 @@ fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
     let stride = if blockdb_tests::is_debug_build() { 3 } else { 1 };
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse::<u64>().ok());
     let mut crashes = 0;
-    let mut op = seed.unwrap_or(0) % stride;
+    let mut crash_op = seed.unwrap_or(0) % stride;
     loop {
         let machine = Machine::new();
-        let db = filled(&machine, 3);
-        let keys = keys(&db);
-        let begun = machine.disk.ops();
-        machine.disk.crash_at(begun + op);
-        let mut left: Vec<String> = Vec::new();
+        let db = open_filled_db(&machine, 3);
+        let keys = verifier_keys(&db);
+        let start_op = machine.disk.op_count();
+        machine.disk.crash_at_op(start_op + crash_op);
+        let mut published_checkpoints: Vec<String> = Vec::new();
         let mut run = || -> blockdb::Result<()> {
             for number in 10..16 {
                 let records = db.collection("c");
                 records.insert((&*format!("k{number}"), doc! { "n": number }))?;
-                left.push(records.checkpoint()?);
+                published_checkpoints.push(records.checkpoint()?);
                 db.make_restart_point()?;
             }
             db.close()
         };
         let survived = run().is_ok();
-        for (seed, mode) in [(1, CrashMode::M1), (op, CrashMode::M3)] {
+        for (seed, mode) in [(1, CrashMode::LostSectors), (crash_op, CrashMode::LostDirEntries)] {
             let disk = Arc::new(machine.disk.crash_image(mode, seed));
-            let again = Machine { disk, clock: machine.clock.clone() };
-            let db = again.open();
+            let restarted = Machine { disk, clock: machine.clock.clone() };
+            let db = restarted.open();
             let records = db.collection("c");
             // These leaves differ from those that the crash removed. They must not contradict a signed checkpoint.
-            records.insert(("later", doc! { "op": op as i64 })).expect("works again");
+            records.insert(("later", doc! { "op": crash_op as i64 })).expect("works again");
             let note = records.checkpoint().expect("signs again");
-            let now = VerifiedCheckpoint::verify(&note, &keys).expect("the same keys");
-            for note in &left {
-                let then = VerifiedCheckpoint::verify(note, &keys).expect("it was signed");
-                let then = then.checkpoint();
-                let now = now.checkpoint();
-                assert!(now.size > then.size, "op {op}: {} after {}", now.size, then.size);
-                let way = records.consistency(then.size, now.size).expect("both are there");
-                compare(then, now, Some(&way)).unwrap_or_else(|error| panic!("op {op}: {error}"));
+            let current = VerifiedCheckpoint::verify(&note, &keys).expect("the same keys");
+            for note in &published_checkpoints {
+                let earlier = VerifiedCheckpoint::verify(note, &keys).expect("it was signed");
+                let earlier = earlier.checkpoint();
+                let current = current.checkpoint();
+                assert!(
+                    current.size > earlier.size,
+                    "op {crash_op}: {} after {}",
+                    current.size,
+                    earlier.size
+                );
+                let consistency_proof =
+                    records.consistency(earlier.size, current.size).expect("both are there");
+                // `compare` fails unless the proof shows that one checkpoint continues the other.
+                compare(earlier, current, Some(&consistency_proof))
+                    .unwrap_or_else(|error| panic!("op {crash_op}: {error}"));
             }
             db.close().expect("closes");
         }
@@ -181,7 +196,7 @@ fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
         if survived {
             break;
         }
-        op += stride;
+        crash_op += stride;
     }
     assert!(crashes * stride > 60, "{crashes} crashes are few");
 }
@@ -189,28 +204,28 @@ fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
 #[test]
 fn a_minute_of_blocks_is_signed_by_itself_and_closing_signs_the_rest() {
     let machine = Machine::new();
-    let db = filled(&machine, 4);
-    let last = |db: &Db| {
+    let db = open_filled_db(&machine, 4);
+    let last_signed_size = |db: &Db| {
         let note = db.database().prover().last_checkpoint("c").expect("reads");
         note.map_or(0, |note| note.tree_head.size)
     };
     db.run_background().expect("works");
-    assert_eq!(last(&db), 0, "it is young");
+    assert_eq!(last_signed_size(&db), 0, "it is young");
     machine.clock.advance_us(61_000_000);
     db.run_background().expect("works");
-    let signed = last(&db);
-    assert!(signed >= 4, "{signed}");
+    let signed_size = last_signed_size(&db);
+    assert!(signed_size >= 4, "{signed_size}");
     db.collection("c").insert(("more", doc! {})).expect("new");
     db.close().expect("closes");
     let db = machine.options().read_only(true).open(DIR).expect("opens");
-    assert!(last(&db) > signed);
+    assert!(last_signed_size(&db) > signed_size);
     assert!(db.collection("c").prove("more").is_ok(), "signed before it was closed");
 }
 
 #[test]
 fn durability_none_never_signs_and_a_reader_cannot() {
     let machine = Machine::new();
-    filled(&machine, 2).close().expect("closes");
+    open_filled_db(&machine, 2).close().expect("closes");
     let db = machine.options().durability(Durability::None).open(DIR).expect("opens");
     let records = db.collection("c");
     records.insert(("new", doc! {})).expect("new");
@@ -225,33 +240,36 @@ fn durability_none_never_signs_and_a_reader_cannot() {
 #[test]
 fn a_new_collection_of_an_old_name_is_another_log() {
     let machine = Machine::new();
-    let db = filled(&machine, 3);
-    let first = checkpoint(&db.collection("c").checkpoint().expect("signed"));
+    let db = open_filled_db(&machine, 3);
+    let first = parse_checkpoint(&db.collection("c").checkpoint().expect("signed"));
     db.collection("c").insert(("last", doc! {})).expect("new");
     let folder = db.database().shard.snapshot().by_name("c").expect("there").collection.dir.clone();
-    let end = db.drop_collection("c", true).expect("drops");
+    let drop_report = db.drop_collection("c", true).expect("drops");
     let note = machine.disk.read_file(folder.join("checkpoint"));
-    let last = checkpoint(&String::from_utf8(note).expect("text"));
+    let last = parse_checkpoint(&String::from_utf8(note).expect("text"));
     assert!(last.size > first.size, "it is signed to its end, and that stays");
-    assert_eq!((last.size, last.root), (end.size, end.root));
-    let again = db.create_collection("c", Default::default()).expect("the name is free");
-    again.insert(("k0", doc! { "n": 7 })).expect("new");
-    let second = checkpoint(&again.checkpoint().expect("signed"));
+    assert_eq!((last.size, last.root), (drop_report.size, drop_report.root));
+    let recreated = db.create_collection("c", Default::default()).expect("the name is free");
+    recreated.insert(("k0", doc! { "n": 7 })).expect("new");
+    let second = parse_checkpoint(&recreated.checkpoint().expect("signed"));
     assert_eq!(second.origin, format!("{}~2", first.origin));
-    let checked = check(&again.prove("k0").expect("proven"), &keys(&db)).expect("it holds");
+    let checked =
+        check(&recreated.prove("k0").expect("proven"), &verifier_keys(&db)).expect("it holds");
     assert_eq!(checked.collection, "c~2");
 }
 
 #[test]
 fn verified_reads_return_proven_records_and_trust_only_the_configuration() {
     let machine = Machine::new();
-    let db = filled(&machine, 12);
-    let line = db.verifier_key().expect("lines");
-    let unpinned = db.collection("c").get_verified("k1").unwrap_err();
-    assert_eq!(unpinned.code(), Code::Unverified);
+    let db = open_filled_db(&machine, 12);
+    let verifier_key = db.verifier_key().expect("lines");
+    let error_without_pinned_key = db.collection("c").get_verified("k1").unwrap_err();
+    assert_eq!(error_without_pinned_key.code(), Code::Unverified);
     db.close().expect("closes");
 
-    let db = machine.options().verifier_key(&line).state("/state").open(DIR).expect("opens");
+    // `state` names the file in which the client remembers the last checkpoint of each log.
+    let db =
+        machine.options().verifier_key(&verifier_key).state("/state").open(DIR).expect("opens");
     let records = db.collection("c");
     let record = records.get_verified("k1").expect("proven");
     assert_eq!(Some(record), records.get("k1").expect("reads"));
@@ -266,89 +284,104 @@ fn verified_reads_return_proven_records_and_trust_only_the_configuration() {
     let changes: Vec<_> =
         records.changes(None, None).expect("begins").collect::<Result<_, _>>().expect("reads");
     assert_eq!(all, changes);
-    let some = records.scan_verified(Some(all[2].seq), Some(all[5].seq)).expect("begins");
-    let some: Vec<_> = some.collect::<Result<_, _>>().expect("proven");
-    assert_eq!(some, all[3..=5]);
+    let range_records = records.scan_verified(Some(all[2].seq), Some(all[5].seq)).expect("begins");
+    let range_records: Vec<_> = range_records.collect::<Result<_, _>>().expect("proven");
+    assert_eq!(range_records, all[3..=5]);
     db.close().expect("closes");
 
     let stranger = SigningKey::from_seed("blockdb.local/other", KeyKind::Log, &[9; 32]).unwrap();
     let options = machine.options().verifier_key(&stranger.verifier().to_string());
     let db = options.open(DIR).expect("opens");
-    let refused = db.collection("c").get_verified("k1").unwrap_err();
-    assert_eq!(refused.code(), Code::IntegrityViolation, "{refused}");
+    let error = db.collection("c").get_verified("k1").unwrap_err();
+    assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
 }
 
 #[test]
 fn a_client_with_stored_state_notices_that_the_whole_folder_was_rolled_back() {
     let machine = Machine::new();
-    let db = filled(&machine, 5);
-    let line = db.verifier_key().expect("lines");
+    let db = open_filled_db(&machine, 5);
+    let verifier_key = db.verifier_key().expect("lines");
     db.collection("c").checkpoint().expect("signed");
     db.close().expect("closes");
-    let earlier = Arc::new(machine.disk.process_crash_image());
+    let earlier_disk = Arc::new(machine.disk.process_crash_image());
 
-    let db = machine.options().verifier_key(&line).state("/state").open(DIR).expect("opens");
+    let db =
+        machine.options().verifier_key(&verifier_key).state("/state").open(DIR).expect("opens");
     db.collection("c").insert(("new", doc! {})).expect("new");
     db.collection("c").get_verified("new").expect("proven and remembered");
     db.close().expect("closes");
 
     // The client's state file is stored elsewhere, so it is not rolled back.
     let state = machine.disk.read_file("/state");
-    earlier.write_file("/state", &state);
-    let rolled_back = Machine { disk: earlier, clock: machine.clock.clone() };
-    let options = rolled_back.options().verifier_key(&line).state("/state");
+    earlier_disk.write_file("/state", &state);
+    let rolled_back = Machine { disk: earlier_disk, clock: machine.clock.clone() };
+    let options = rolled_back.options().verifier_key(&verifier_key).state("/state");
     let db = options.open(DIR).expect("a whole folder is consistent in itself");
-    let refused = db.collection("c").get_verified("k1").unwrap_err();
-    assert_eq!(refused.code(), Code::IntegrityViolation, "{refused}");
+    let error = db.collection("c").get_verified("k1").unwrap_err();
+    assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
     // Further writes turn the log into a fork of the signed one.
     for number in 0..9 {
         db.collection("c").insert((&*format!("other{number}"), doc! {})).expect("new");
     }
-    let refused = db.collection("c").get_verified("k1").unwrap_err();
-    assert_eq!(refused.code(), Code::IntegrityViolation, "{refused}");
+    let error = db.collection("c").get_verified("k1").unwrap_err();
+    assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
 }
 
 #[test]
 fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_size() {
     let machine = Machine::new();
-    let db = filled(&machine, 4);
-    let old = keys(&db);
+    let db = open_filled_db(&machine, 4);
+    let old_keys = verifier_keys(&db);
     let records = db.collection("c");
-    let old_id = format!("{:08x}", old.iter().next().expect("the log's key").id());
+    let old_id = format!("{:08x}", old_keys.iter().next().expect("the log's key").id());
     let with_cose = ProveOptions { cose: true, ..ProveOptions::default() };
-    let first = records.prove_with("k0", &with_cose).expect("proven");
+    let receipt_before_rotation = records.prove_with("k0", &with_cose).expect("proven");
     db.rotate_key_with(&KeySource::Folder, Duration::from_secs(3600)).expect("rotates");
     records.insert(("during", doc! {})).expect("new");
-    let during = records.prove("during").expect("proven");
+    let receipt_during_overlap = records.prove("during").expect("proven");
     machine.clock.advance_us(3_601_000_000);
     records.insert(("after", doc! {})).expect("new");
-    let after = records.prove("after").expect("proven");
-    let new = keys(&db);
-    assert!(check(&first, &old).is_ok() && check(&during, &old).is_ok());
-    assert_eq!(check(&after, &old).unwrap_err().code(), Code::IntegrityViolation);
-    assert!([&first, &during, &after].iter().all(|receipt| check(receipt, &new).is_ok()));
+    let receipt_after_overlap = records.prove("after").expect("proven");
+    let new_keys = verifier_keys(&db);
+    assert!(
+        check(&receipt_before_rotation, &old_keys).is_ok()
+            && check(&receipt_during_overlap, &old_keys).is_ok()
+    );
+    assert_eq!(
+        check(&receipt_after_overlap, &old_keys).unwrap_err().code(),
+        Code::IntegrityViolation
+    );
+    assert!(
+        [&receipt_before_rotation, &receipt_during_overlap, &receipt_after_overlap]
+            .iter()
+            .all(|receipt| check(receipt, &new_keys).is_ok())
+    );
 
     let size =
         db.database().prover().last_checkpoint("c").expect("reads").expect("signed").tree_head.size;
     db.revoke_key(&old_id).expect("an older key");
-    let revoked = keys(&db);
-    let checked = check(&first, &revoked).expect("signed within the size");
+    let keys_after_revocation = verifier_keys(&db);
+    let checked =
+        check(&receipt_before_rotation, &keys_after_revocation).expect("signed within the size");
     assert_eq!(checked.cose, "signed", "the key for COSE receipts, too");
     assert!(checked.size <= size);
     let origin =
         db.database().keys().origin(&db.database().shard.snapshot().by_name("c").unwrap().clone());
     let origin = origin.expect("it has keys");
-    let until = revoked.logs(&origin).into_iter().find_map(|key| key.until());
-    assert_eq!(until, Some(size));
+    // `logs` returns the keys that may sign for the origin, `until` the last size for which one is trusted.
+    let revoked_after_size =
+        keys_after_revocation.logs(&origin).into_iter().find_map(|key| key.until());
+    assert_eq!(revoked_after_size, Some(size));
     assert_eq!(db.revoke_key("00000000").unwrap_err().code(), Code::NotFound);
     db.close().expect("closes");
     assert!(machine.open().collection("c").prove("after").is_ok(), "the new key goes on");
 }
 
+/// A signer with an external key. While the flag is set, signing fails as if the device were unavailable.
 #[derive(Debug)]
-struct Elsewhere(SigningKey, std::sync::atomic::AtomicBool);
+struct ExternalSigner(SigningKey, std::sync::atomic::AtomicBool);
 
-impl Signer for Elsewhere {
+impl Signer for ExternalSigner {
     fn verifier(&self) -> blockdb::proof::VerifierKey {
         self.0.verifier()
     }
@@ -374,10 +407,12 @@ fn an_external_key_signs_and_its_absence_stops_only_signing() {
     let records = db.create_collection("c", Default::default()).expect("new");
     records.insert(("k0", doc! {})).expect("new");
     assert!(
-        checkpoint(&records.checkpoint().expect("signed")).origin.starts_with("audit.example/")
+        parse_checkpoint(&records.checkpoint().expect("signed"))
+            .origin
+            .starts_with("audit.example/")
     );
     let receipt = records.prove("k0").expect("proven");
-    let keys = keys(&db);
+    let keys = verifier_keys(&db);
     db.close().expect("closes");
     assert!(check(&receipt, &keys).is_ok());
     let files = machine.disk.files();
@@ -385,7 +420,7 @@ fn an_external_key_signs_and_its_absence_stops_only_signing() {
 
     let text = String::from_utf8(machine.disk.read_file("/keys/log.key")).expect("text");
     let key = SigningKey::parse(&text).expect("a key");
-    let device = Arc::new(Elsewhere(key, false.into()));
+    let device = Arc::new(ExternalSigner(key, false.into()));
     let source = KeySource::Signers { log: device.clone(), cose: None };
     let db = machine.options().keys(source).open(DIR).expect("opens");
     let records = db.collection("c");

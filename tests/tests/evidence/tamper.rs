@@ -32,7 +32,7 @@ fn options(disk: &SimDisk) -> Options {
 
 type Records = BTreeMap<(String, u64), String>;
 
-fn records(db: &Db) -> Result<Records, blockdb::Error> {
+fn read_all_records(db: &Db) -> Result<Records, blockdb::Error> {
     let mut found = Records::new();
     for info in db.collections("")? {
         for record in db.collection(&info.name).scan(..) {
@@ -59,6 +59,7 @@ fn fixture() -> (SimDisk, Records) {
             .insert((format!("e-{number:02}"), doc! { "n": number, "t": "text text text" }))
             .unwrap();
         if number % 8 == 7 {
+            // Switches to a new memtable, so that the old one is flushed to a table.
             db.rotate("events").unwrap();
             db.run_background().unwrap();
         }
@@ -72,46 +73,51 @@ fn fixture() -> (SimDisk, Records) {
         doomed.insert(("d", doc! { "n": 1 })).unwrap();
         db.drop_collection(name, purge).unwrap();
     }
-    let expected = records(&db).unwrap();
+    let expected = read_all_records(&db).unwrap();
     db.close().unwrap();
     (disk, expected)
 }
 
 /// How the engine reacts to a changed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Reaction {
+enum EngineReaction {
     /// An error or a fault names the file.
-    Named,
+    NamesFile,
     /// It reports damage, but names other files.
-    Elsewhere(String),
+    NamesOtherFile(String),
     /// It reports nothing.
     Silent,
 }
 
 /// Opens and verifies a database in which the file `path` was changed. Returns an error if a read gives a wrong record, or
 /// fails in another way than a damaged file allows.
-fn react(options: Options, path: &Path, expected: &Records) -> Result<Reaction, String> {
+fn observe_reaction(
+    options: Options,
+    path: &Path,
+    expected: &Records,
+) -> Result<EngineReaction, String> {
     let db = match options.read_only(true).open("/db") {
         Ok(db) => db,
-        Err(error) if !is_typed(&error) => return Err(format!("refused with {error}")),
-        Err(error) if is_named(&error, path) => return Ok(Reaction::Named),
-        Err(error) => return Ok(Reaction::Elsewhere(error.to_string())),
+        Err(error) if !is_damage_error(&error) => return Err(format!("refused with {error}")),
+        Err(error) if error_names_file(&error, path) => return Ok(EngineReaction::NamesFile),
+        Err(error) => return Ok(EngineReaction::NamesOtherFile(error.to_string())),
     };
-    match records(&db) {
+    match read_all_records(&db) {
         Ok(found) => {
-            let wrong = found.iter().find(|(place, text)| expected.get(place) != Some(text));
-            if let Some((place, text)) = wrong {
-                return Err(format!("a wrong record at {place:?}: {text}"));
+            let wrong =
+                found.iter().find(|(record_id, text)| expected.get(record_id) != Some(text));
+            if let Some((record_id, text)) = wrong {
+                return Err(format!("a wrong record at {record_id:?}: {text}"));
             }
         }
-        Err(error) if is_typed(&error) => {}
+        Err(error) if is_damage_error(&error) => {}
         Err(error) => return Err(format!("a read failed with {error}")),
     }
     match db.verify(&VerifyOptions { threads: 1, ..Default::default() }, &|_, _| {}) {
-        Ok(report) if report.is_clean() => Ok(Reaction::Silent),
-        Ok(report) => match report.faults.iter().any(|fault| same(&fault.file, path)) {
-            true => Ok(Reaction::Named),
-            false => Ok(Reaction::Elsewhere(format!("{:?}", report.faults))),
+        Ok(report) if report.is_clean() => Ok(EngineReaction::Silent),
+        Ok(report) => match report.faults.iter().any(|fault| is_same_file(&fault.file, path)) {
+            true => Ok(EngineReaction::NamesFile),
+            false => Ok(EngineReaction::NamesOtherFile(format!("{:?}", report.faults))),
         },
         // Damage must never end the verification, because the other faults would then be missing.
         Err(error) => Err(format!("verify ended with an error: {error}")),
@@ -119,38 +125,38 @@ fn react(options: Options, path: &Path, expected: &Records) -> Result<Reaction, 
 }
 
 /// Checks the database after a change of one file. Returns an error if the change is not detected.
-fn judge(disk: &SimDisk, path: &Path, expected: &Records) -> Result<(), String> {
-    match react(options(disk), path, expected)? {
-        Reaction::Named => Ok(()),
-        Reaction::Elsewhere(what) => Err(format!("the file is not named: {what}")),
-        Reaction::Silent => Err("verify found nothing".to_owned()),
+fn check_detected(disk: &SimDisk, path: &Path, expected: &Records) -> Result<(), String> {
+    match observe_reaction(options(disk), path, expected)? {
+        EngineReaction::NamesFile => Ok(()),
+        EngineReaction::NamesOtherFile(message) => Err(format!("the file is not named: {message}")),
+        EngineReaction::Silent => Err("verify found nothing".to_owned()),
     }
 }
 
-fn same(a: &Path, b: &Path) -> bool {
+fn is_same_file(a: &Path, b: &Path) -> bool {
     a.file_name() == b.file_name()
         && a.parent().map(Path::file_name) == b.parent().map(Path::file_name)
 }
 
 /// Whether an error has a code for damaged files.
-fn is_typed(error: &blockdb::Error) -> bool {
+fn is_damage_error(error: &blockdb::Error) -> bool {
     matches!(error.code(), Code::Corrupt | Code::Unsupported)
 }
 
-fn is_named(error: &blockdb::Error, path: &Path) -> bool {
+fn error_names_file(error: &blockdb::Error, path: &Path) -> bool {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     error.to_string().contains(&name)
 }
 
-fn run(cases: Vec<(PathBuf, u64, u8)>, disk: &SimDisk, expected: &Records) {
+fn run_flip_cases(cases: Vec<(PathBuf, u64, u8)>, disk: &SimDisk, expected: &Records) {
     let next = AtomicU64::new(0);
     let cases = &cases;
     let next = &next;
-    let faults: Vec<String> = std::thread::scope(|scope| {
+    let failures: Vec<String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..2)
             .map(|_| {
                 scope.spawn(move || {
-                    let mut faults = Vec::new();
+                    let mut failures = Vec::new();
                     while let Some((path, offset, mask)) =
                         cases.get(next.fetch_add(1, Ordering::Relaxed) as usize)
                     {
@@ -158,26 +164,26 @@ fn run(cases: Vec<(PathBuf, u64, u8)>, disk: &SimDisk, expected: &Records) {
                         changed.flip_bits(path, *offset, *mask);
                         let outcome =
                             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                                judge(&changed, path, expected)
+                                check_detected(&changed, path, expected)
                             }));
                         let outcome = outcome.unwrap_or_else(|_| Err("a panic".to_owned()));
-                        if let Err(what) = outcome {
-                            faults.push(format!(
-                                "{} byte {offset} ^ {mask:#04x}: {what}",
+                        if let Err(message) = outcome {
+                            failures.push(format!(
+                                "{} byte {offset} ^ {mask:#04x}: {message}",
                                 path.display()
                             ));
                         }
-                        if faults.len() > 10 {
+                        if failures.len() > 10 {
                             break;
                         }
                     }
-                    faults
+                    failures
                 })
             })
             .collect();
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
-    assert!(faults.is_empty(), "{} flips went wrong:\n{}", faults.len(), faults.join("\n"));
+    assert!(failures.is_empty(), "{} flips went wrong:\n{}", failures.len(), failures.join("\n"));
     println!("{} flips, all told and named", cases.len());
 }
 
@@ -189,25 +195,29 @@ fn seed() -> u64 {
 #[test]
 fn every_flipped_byte_of_every_file_is_named() {
     let (disk, expected) = fixture();
-    assert_eq!(judge(&disk, Path::new("none"), &expected), Err("verify found nothing".to_owned()));
+    assert_eq!(
+        check_detected(&disk, Path::new("none"), &expected),
+        Err("verify found nothing".to_owned())
+    );
     // Unoptimised builds try some of the bytes, each with one mask.
-    let (every, masks) = if blockdb_tests::is_debug_build() { (19, 1) } else { (1, MASKS.len()) };
+    let (stride, mask_count) =
+        if blockdb_tests::is_debug_build() { (19, 1) } else { (1, MASKS.len()) };
     let mut kinds = std::collections::BTreeSet::new();
     let mut cases = Vec::new();
     for path in disk.files() {
-        let bytes = disk.read_file(&path).len() as u64;
+        let file_len = disk.read_file(&path).len() as u64;
         let kind: String = path
             .file_name()
             .map(|name| name.to_string_lossy().chars().filter(|c| !c.is_ascii_digit()).collect())
             .unwrap_or_default();
-        if bytes > 0 {
+        if file_len > 0 {
             kinds.insert(kind);
         }
-        let offsets = (seed() % every as u64..bytes).step_by(every);
-        for (number, at) in offsets.enumerate() {
+        let offsets = (seed() % stride as u64..file_len).step_by(stride);
+        for (number, offset) in offsets.enumerate() {
             let first = (number + seed() as usize) % MASKS.len();
-            let chosen = MASKS.iter().cycle().skip(first).take(masks);
-            cases.extend(chosen.map(|mask| (path.clone(), at, *mask)));
+            let chosen = MASKS.iter().cycle().skip(first).take(mask_count);
+            cases.extend(chosen.map(|mask| (path.clone(), offset, *mask)));
         }
     }
     println!("files: {kinds:?}");
@@ -223,7 +233,7 @@ fn every_flipped_byte_of_every_file_is_named() {
     ] {
         assert!(kinds.contains(kind), "the fixture has no {kind}: {kinds:?}");
     }
-    run(cases, &disk, &expected);
+    run_flip_cases(cases, &disk, &expected);
 }
 
 /// Truncated, empty, missing and swapped files must be detected too.
@@ -233,16 +243,20 @@ fn cut_emptied_removed_and_swapped_files_are_reported() {
     let (disk, expected) = fixture();
     let files: Vec<PathBuf> =
         disk.files().into_iter().filter(|path| !path.ends_with("LOCK")).collect();
-    let mut faults = Vec::new();
-    let mut check = |what: String, changed: &SimDisk| {
-        let clean = match options(changed).read_only(true).open("/db") {
+    let mut failures = Vec::new();
+    let mut check = |description: String, changed: &SimDisk| {
+        let detection = match options(changed).read_only(true).open("/db") {
             Err(error) => {
                 matches!(error.code(), Code::Corrupt | Code::Unsupported | Code::NotFound)
                     .then_some(())
                     .ok_or(error.to_string())
             }
-            Ok(db) => match records(&db) {
-                Ok(found) if found.iter().any(|(at, text)| expected.get(at) != Some(text)) => {
+            Ok(db) => match read_all_records(&db) {
+                Ok(found)
+                    if found
+                        .iter()
+                        .any(|(record_id, text)| expected.get(record_id) != Some(text)) =>
+                {
                     Err("a wrong record".to_owned())
                 }
                 _ => match db.verify(&VerifyOptions::default(), &|_, _| {}) {
@@ -252,19 +266,19 @@ fn cut_emptied_removed_and_swapped_files_are_reported() {
                 },
             },
         };
-        if let Err(outcome) = clean {
-            faults.push(format!("{what}: {outcome}"));
+        if let Err(outcome) = detection {
+            failures.push(format!("{description}: {outcome}"));
         }
     };
     for path in &files {
         let bytes = disk.read_file(path);
         // A key file may be stored elsewhere, so it may be missing. Without its final newline it holds the same key.
         let is_secret = path.extension().is_some_and(|extension| extension == "key");
-        let shortest = if is_secret { bytes.len() - 2 } else { bytes.len() - 1 };
-        for keep in [0, 1, 63, 64, bytes.len() / 2, shortest] {
+        let longest_cut_len = if is_secret { bytes.len() - 2 } else { bytes.len() - 1 };
+        for kept_bytes in [0, 1, 63, 64, bytes.len() / 2, longest_cut_len] {
             let changed = disk.process_crash_image();
-            changed.write_file(path, &bytes[..keep.min(bytes.len() - 1)]);
-            check(format!("{} cut to {keep}", path.display()), &changed);
+            changed.write_file(path, &bytes[..kept_bytes.min(bytes.len() - 1)]);
+            check(format!("{} cut to {kept_bytes}", path.display()), &changed);
         }
         // Missing statistics are counted again, and nothing else depends on them.
         if !path.ends_with("statistics") && !is_secret {
@@ -277,13 +291,18 @@ fn cut_emptied_removed_and_swapped_files_are_reported() {
             .filter(|other| other.extension() == path.extension() && disk.read_file(other) != bytes)
             .collect();
         // Most files have many siblings. Unoptimised builds try three of them.
-        let is_short = blockdb_tests::is_debug_build();
-        let every = if is_short { siblings.len().div_ceil(3).max(1) } else { 1 };
-        for sibling in siblings.into_iter().skip(seed() as usize % every).step_by(every) {
+        let is_debug = blockdb_tests::is_debug_build();
+        let stride = if is_debug { siblings.len().div_ceil(3).max(1) } else { 1 };
+        for sibling in siblings.into_iter().skip(seed() as usize % stride).step_by(stride) {
             let changed = disk.process_crash_image();
             changed.write_file(path, disk.read_file(sibling));
             check(format!("{} replaced by {}", path.display(), sibling.display()), &changed);
         }
     }
-    assert!(faults.is_empty(), "{} changes went unnoticed:\n{}", faults.len(), faults.join("\n"));
+    assert!(
+        failures.is_empty(),
+        "{} changes went unnoticed:\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
 }

@@ -1,4 +1,4 @@
-//! A backup of all groups, with an erasure between its cut and the copy of the leaves.
+//! A backup of all groups, with an erasure between its snapshot and the copy of the leaves.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,23 +8,23 @@ use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::supervision::{self, MemoryPermit, Supervisor};
 use blockdb::{Code, Db, EraseOptions, Result, VerifyOptions};
 
-use crate::founding::founded;
-use crate::tasks::locked;
-use crate::world::{World, options};
+use crate::cluster_bootstrap::bootstrapped_image;
+use crate::tasks::lock_ignoring_poison;
+use crate::world::{SimCluster, options};
 
-/// Erases the account `x` of collection `b` in this group at the first check of the rights. A backup makes this check after
-/// its cut, before it fetches leaves.
-pub struct Eraser(pub Cell<Option<Db>>);
+/// Erases the account `x` of collection `b` in this group at the first check of the caller's rights. A backup
+/// makes this check after its snapshot, before it fetches leaves.
+pub struct ErasingSupervisor(pub Cell<Option<Db>>);
 
-impl Supervisor for Eraser {
-    fn check_rights(&self) -> Result<()> {
+impl Supervisor for ErasingSupervisor {
+    fn check_still_authorized(&self) -> Result<()> {
         let Some(db) = self.0.take() else { return Ok(()) };
         let reason = "request 1".to_owned();
         let options = EraseOptions { reason, in_background: true, ..EraseOptions::default() };
         db.collection("b").erase(&["x"], &options).map(drop)
     }
 
-    fn check(&self) -> Result<()> {
+    fn check_cancelled(&self) -> Result<()> {
         Ok(())
     }
 
@@ -32,7 +32,7 @@ impl Supervisor for Eraser {
         Ok(())
     }
 
-    fn release_cpu(&self) {}
+    fn release_cpu_permit(&self) {}
 
     fn acquire_memory(&self) -> Result<MemoryPermit> {
         Ok(Arc::new(()))
@@ -41,14 +41,14 @@ impl Supervisor for Eraser {
 
 #[test]
 fn a_backup_has_the_erasure_of_each_document_that_it_lacks() {
-    let run = World::run(founded(), 1, |world| {
-        world.begin_chores()?;
-        let eraser = Rc::new(Eraser(Cell::new(Some(world.leader(1).unwrap().db))));
-        let db = world.node(1).unwrap().hub.cluster_db().unwrap();
+    let run_result = SimCluster::run(bootstrapped_image(), 1, |cluster| {
+        cluster.start_background_tasks()?;
+        let eraser = Rc::new(ErasingSupervisor(Cell::new(Some(cluster.leader(1).unwrap().db))));
+        let db = cluster.node(1).unwrap().router.cluster_db().unwrap();
         supervision::with_supervisor(eraser, || db.backup("/backup")).unwrap();
 
-        let disk = locked(&world.disks)[0].process_crash_image();
-        let options = options(&disk, &SimClock::new(founded().wall_us + 60_000_000), 7);
+        let disk = lock_ignoring_poison(&cluster.disks)[0].process_crash_image();
+        let options = options(&disk, &SimClock::new(bootstrapped_image().wall_us + 60_000_000), 7);
         options.restore("/backup", "/restored", &[]).unwrap();
         let restored = options.open("/restored").unwrap();
         let report = restored.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
@@ -57,5 +57,5 @@ fn a_backup_has_the_erasure_of_each_document_that_it_lacks() {
         assert!(restored.collection("b").get("y").unwrap().is_some());
         Ok(())
     });
-    run.map(drop).unwrap();
+    run_result.map(drop).unwrap();
 }

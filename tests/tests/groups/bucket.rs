@@ -10,39 +10,41 @@ use blockdb::internals::database::Database;
 use blockdb::{BackupRetention, Code, Error, Result};
 use bytes::Bytes;
 
-use crate::tasks::locked;
+use crate::tasks::lock_ignoring_poison;
 
 /// Clones share their content.
 #[derive(Clone, Debug, Default)]
-pub struct SimBucket(Arc<Mutex<Content>>);
+pub struct SimBucket(Arc<Mutex<BucketState>>);
 
 #[derive(Clone, Debug, Default)]
-pub struct Content {
+pub struct BucketState {
     pub objects: BTreeMap<String, Bytes>,
     /// The number of calls of `put` before one fails, after it has stored its objects.
     pub puts_until_failure: Option<u64>,
-    /// The number of objects that the service has copied from an archive. `None` if it is another service.
-    pub copies: Option<u64>,
+    /// The number of objects that the service has copied from an archive. `None` if the archive is in another
+    /// service, so that such copies are not possible.
+    pub server_side_copy_count: Option<u64>,
+    /// The head of the last completed backup: it names the catalog, from which a reader finds all objects.
     head: Option<BackupHead>,
-    /// The progress of an interrupted attempt, and the groups that it has left out.
-    begun: Option<(BackupHead, Vec<u32>)>,
-    attempts: u64,
+    /// The progress of an interrupted attempt, and the groups that it has skipped.
+    interrupted_attempt: Option<(BackupHead, Vec<u32>)>,
+    attempt_count: u64,
 }
 
 impl SimBucket {
-    pub fn content(&self) -> MutexGuard<'_, Content> {
-        locked(&self.0)
+    pub fn lock_state(&self) -> MutexGuard<'_, BucketState> {
+        lock_ignoring_poison(&self.0)
     }
 
     /// Another bucket with the same content.
-    pub fn copy(&self) -> SimBucket {
-        SimBucket(Arc::new(Mutex::new(self.content().clone())))
+    pub fn deep_clone(&self) -> SimBucket {
+        SimBucket(Arc::new(Mutex::new(self.lock_state().clone())))
     }
 
     /// Whether an object contains `text`.
-    pub fn has(&self, text: &str) -> bool {
-        let has = |bytes: &Bytes| bytes.windows(text.len()).any(|it| it == text.as_bytes());
-        self.content().objects.values().any(has)
+    pub fn contains_text(&self, text: &str) -> bool {
+        let contains = |bytes: &Bytes| bytes.windows(text.len()).any(|it| it == text.as_bytes());
+        self.lock_state().objects.values().any(contains)
     }
 
     /// Makes the next backup, and deletes the objects that it does not use.
@@ -52,30 +54,33 @@ impl SimBucket {
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<UploadedBackup> {
-        self.content().attempts += 1;
-        let Content { objects, head, begun, attempts, .. } = self.content().clone();
-        let base =
-            begun.filter(|(_, lacks)| lacks == skipped_groups).map(|(head, _)| head).or(head);
-        let sent = database.backups().send_direct(&BackupAttempt {
+        self.lock_state().attempt_count += 1;
+        let BucketState { objects, head, interrupted_attempt, attempt_count, .. } =
+            self.lock_state().clone();
+        let base = interrupted_attempt
+            .filter(|(_, previously_skipped)| previously_skipped == skipped_groups)
+            .map(|(head, _)| head)
+            .or(head);
+        let uploaded = database.backups().upload_direct_backup(&BackupAttempt {
             bucket: self,
-            prefix: &format!("parts/{attempts:06}"),
+            prefix: &format!("parts/{attempt_count:06}"),
             existing_objects: &objects
                 .into_iter()
                 .map(|(name, bytes)| (name, bytes.len() as u64))
                 .collect(),
-            base: base.as_ref(),
+            previous_head: base.as_ref(),
             retention,
             skipped_groups,
             save_progress: &|head| {
-                self.content().begun = Some((head, skipped_groups.to_vec()));
+                self.lock_state().interrupted_attempt = Some((head, skipped_groups.to_vec()));
                 Ok(())
             },
         })?;
-        let mut content = self.content();
-        content.head = Some(sent.head.clone());
-        content.begun = None;
-        content.objects.retain(|name, _| sent.objects.contains_key(name));
-        Ok(sent)
+        let mut state = self.lock_state();
+        state.head = Some(uploaded.head.clone());
+        state.interrupted_attempt = None;
+        state.objects.retain(|name, _| uploaded.objects.contains_key(name));
+        Ok(uploaded)
     }
 }
 
@@ -85,31 +90,35 @@ impl BackupBucket for SimBucket {
     }
 
     fn head(&self) -> Result<BackupHead> {
-        self.content().head.clone().ok_or_else(|| Error::new(Code::NotFound, "there is no backup"))
+        self.lock_state()
+            .head
+            .clone()
+            .ok_or_else(|| Error::new(Code::NotFound, "there is no backup"))
     }
 
     fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {
-        Ok(names.iter().map(|name| self.content().objects.get(*name).cloned()).collect())
+        Ok(names.iter().map(|name| self.lock_state().objects.get(*name).cloned()).collect())
     }
 
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {
-        let mut content = self.content();
-        content.objects.extend(objects);
-        let left = content.puts_until_failure;
-        content.puts_until_failure = left.and_then(|left| left.checked_sub(1));
-        match left {
+        let mut state = self.lock_state();
+        state.objects.extend(objects);
+        let remaining_puts = state.puts_until_failure;
+        state.puts_until_failure =
+            remaining_puts.and_then(|remaining_puts| remaining_puts.checked_sub(1));
+        match remaining_puts {
             Some(0) => Err(Error::new(Code::Unavailable, "the bucket does not answer")),
             _ => Ok(()),
         }
     }
 
-    fn copy(&self, source: &ArchiveStore, from: &str, to: &str) -> Result<bool> {
-        let mut content = self.content();
-        let Some(copies) = content.copies else { return Ok(false) };
-        content.objects.extend(source.read(from, None)?.map(|(bytes, _)| (to.to_owned(), bytes)));
-        content.copies = Some(copies + 1);
+    fn copy_from_archive(&self, source: &ArchiveStore, from: &str, to: &str) -> Result<bool> {
+        let mut state = self.lock_state();
+        let Some(copy_count) = state.server_side_copy_count else { return Ok(false) };
+        state.objects.extend(source.read(from, None)?.map(|(bytes, _)| (to.to_owned(), bytes)));
+        state.server_side_copy_count = Some(copy_count + 1);
         Ok(true)
     }
 
-    fn pause(&self, _: Duration) {}
+    fn sleep_before_retry(&self, _: Duration) {}
 }

@@ -1,8 +1,9 @@
-//! Backups that the leaders send to a bucket, and backups that leave out a group.
+//! Direct backups, in which the leaders send their blocks to a bucket and no machine keeps a copy, and
+//! backups that leave out a group. A *state* of a backup is a snapshot that can be restored.
 #![allow(clippy::unwrap_used, reason = "several tests share their steps")]
 
-mod alone;
 mod archived;
+mod single_node;
 
 use std::cell::Cell;
 use std::path::Path;
@@ -17,92 +18,107 @@ use blockdb::internals::shard::placement::move_steps::{MoveTarget, MoveToken};
 use blockdb::{BackupRetention, Code, Db, Options, Record, Result, Timestamp, VerifyOptions, doc};
 
 use crate::Workload;
-use crate::backups::Eraser;
-use crate::clients::unless_disturbed;
-use crate::founding::founded;
-use crate::observations::MOVING;
-use crate::tasks::{Checked, locked};
-use crate::transfers::{COLLECTIONS, Transfers, check_sum, records_of};
-use crate::world::{World, options, text};
+use crate::backups::ErasingSupervisor;
+use crate::clients::none_if_transient;
+use crate::cluster_bootstrap::bootstrapped_image;
+use crate::observations::MOVING_COLLECTION;
+use crate::tasks::{CheckResult, lock_ignoring_poison};
+use crate::transfers::{COLLECTIONS, Transfers, check_total_balance, collection_records};
+use crate::world::{SimCluster, error_text, options};
 
-const BACKUPS: Workload = Workload { name: "backups", tasks: &["backup"], run: backups };
+const BACKUP_WORKLOAD: Workload =
+    Workload { name: "backups", faulty_tasks: &["backup"], run: run_backup_workload };
 
 /// The options of another machine with this disk, a day after the founding.
-fn machine(disk: &SimDisk) -> Options {
-    options(disk, &SimClock::new(founded().wall_us + 86_400_000_000), 7)
+fn restore_machine_options(disk: &SimDisk) -> Options {
+    options(disk, &SimClock::new(bootstrapped_image().wall_us + 86_400_000_000), 7)
 }
 
 /// Opens the restored database, and verifies it.
-fn verified(options: &Options) -> Result<Db> {
+fn open_and_verify_restored(options: &Options) -> Result<Db> {
     let db = options.open("/restored")?;
     let report = db.verify(&VerifyOptions::default(), &|_, _| {})?;
     assert!(report.is_clean(), "{:?}", report.faults);
     Ok(db)
 }
 
-fn restored_with(options: &Options, bucket: &dyn BackupBucket, time_us: Option<i64>) -> Result<Db> {
+fn restore_with_options(
+    options: &Options,
+    bucket: &dyn BackupBucket,
+    time_us: Option<i64>,
+) -> Result<Db> {
     let time = time_us.map(Timestamp::from_micros);
     options.restore_direct(bucket, "/fetched".as_ref(), "/restored".as_ref(), &[], time)?;
-    verified(options)
+    open_and_verify_restored(options)
 }
 
-fn restored(bucket: &dyn BackupBucket, time_us: Option<i64>) -> Result<Db> {
-    restored_with(&machine(&SimDisk::new()), bucket, time_us)
+fn restore_from_bucket(bucket: &dyn BackupBucket, time_us: Option<i64>) -> Result<Db> {
+    restore_with_options(&restore_machine_options(&SimDisk::new()), bucket, time_us)
 }
 
-fn names(db: &Db) -> Vec<String> {
+fn collection_names(db: &Db) -> Vec<String> {
     db.collections("").unwrap().into_iter().map(|info| info.name).collect()
 }
 
-fn back_up(world: &World, keep: &BackupRetention, without: &[u32]) -> Result<UploadedBackup> {
-    world.ask(|db| world.bucket.back_up(db.database(), keep, without))
+fn back_up(
+    world: &SimCluster,
+    retention: &BackupRetention,
+    skipped_groups: &[u32],
+) -> Result<UploadedBackup> {
+    world.request_any_node(|db| world.bucket.back_up(db.database(), retention, skipped_groups))
 }
 
 /// Makes backups while money is transferred and a collection moves. After each attempt, the bucket has a whole backup.
-fn backups(world: &Arc<World>) -> Checked {
+fn run_backup_workload(world: &Arc<SimCluster>) -> CheckResult {
     let transfers = Transfers::default();
-    let keep = BackupRetention::default();
-    world.begin_moving();
-    let first_us = world.persist(|| back_up(world, &keep, &[]))?.time_us;
-    for to in [2, 0] {
-        transfers.begin_load(world);
-        world.bucket.content().puts_until_failure = Some(world.below(12));
-        world.client("backup", move |world| {
-            let sent = unless_disturbed(back_up(world, &keep, &[]))?;
-            world.count(if sent.is_some() { "backup made" } else { "backup failed" });
+    let retention = BackupRetention::default();
+    world.start_mover_tasks();
+    let first_us = world.retry_until_ok(|| back_up(world, &retention, &[]))?.time_us;
+    for target_group in [2, 0] {
+        transfers.spawn_clients(world);
+        world.bucket.lock_state().puts_until_failure = Some(world.random_below(12));
+        world.spawn_client("backup", move |world| {
+            let uploaded = none_if_transient(back_up(world, &retention, &[]))?;
+            world.count_event(if uploaded.is_some() { "backup made" } else { "backup failed" });
             Ok(())
         });
-        world.move_to(MOVING, to)?;
+        world.move_collection_to_group(MOVING_COLLECTION, target_group)?;
         world.await_clients();
-        check_sum(&restored(&world.bucket, None).map_err(text)?)?;
+        check_total_balance(&restore_from_bucket(&world.bucket, None).map_err(error_text)?)?;
     }
-    world.calm_down();
-    world.persist(|| back_up(world, &keep, &[]))?;
-    let db = restored(&world.bucket, None).map_err(text)?;
+    world.stop_faults_and_quiesce();
+    world.retry_until_ok(|| back_up(world, &retention, &[]))?;
+    let db = restore_from_bucket(&world.bucket, None).map_err(error_text)?;
     for name in COLLECTIONS {
         let found: Result<Vec<Record>> =
             db.collection(name).changes(None, None).and_then(Iterator::collect);
-        if found.map_err(text)? != records_of(world, name)? {
+        if found.map_err(error_text)? != collection_records(world, name)? {
             return Err(format!("the restored collection {name} differs"));
         }
     }
-    check_sum(&restored(&world.bucket, Some(first_us)).map_err(text)?)
+    check_total_balance(&restore_from_bucket(&world.bucket, Some(first_us)).map_err(error_text)?)
 }
 
 #[test]
 fn the_bucket_always_has_a_whole_backup_despite_faults_and_moves() {
     let test = "direct_backups::the_bucket_always_has_a_whole_backup_despite_faults_and_moves";
-    BACKUPS.at_random(test, 300, (4, 60), &["crash", "backup made", "backup failed"]);
+    // 300 cases, each with up to 4 faults among its first 60 fault points. Each of the events must occur.
+    BACKUP_WORKLOAD.run_with_random_faults(
+        test,
+        300,
+        (4, 60),
+        &["crash", "backup made", "backup failed"],
+    );
 }
 
 #[test]
 fn a_direct_backup_has_the_erasure_of_each_document_that_it_lacks() {
-    let run = World::run(founded(), 1, |world| {
-        world.begin_chores()?;
-        let eraser = Rc::new(Eraser(Cell::new(Some(world.leader(1).unwrap().db))));
+    let run = SimCluster::run(bootstrapped_image(), 1, |world| {
+        world.start_background_tasks()?;
+        let eraser = Rc::new(ErasingSupervisor(Cell::new(Some(world.leader(1).unwrap().db))));
         supervision::with_supervisor(eraser, || back_up(world, &BackupRetention::default(), &[]))
             .unwrap();
-        let db = restored(&world.bucket, None).unwrap();
+        let db = restore_from_bucket(&world.bucket, None).unwrap();
         assert_eq!(db.collection("b").get("x").unwrap_err().code(), Code::Erased);
         assert!(db.collection("b").get("y").unwrap().is_some());
         Ok(())
@@ -111,12 +127,12 @@ fn a_direct_backup_has_the_erasure_of_each_document_that_it_lacks() {
 }
 
 /// Checks backups without group 2. `back_up` makes one without some groups, and `restore` restores a state.
-fn check_partial(
-    world: &Arc<World>,
+fn check_partial_backups(
+    world: &Arc<SimCluster>,
     back_up: impl Fn(&[u32]) -> Result<i64>,
     restore: impl Fn(bool, Option<i64>) -> Result<Db>,
-) -> Checked {
-    world.begin_chores()?;
+) -> CheckResult {
+    world.start_background_tasks()?;
     let add = |key: &str| world.leader(1).unwrap().db.collection("b").insert((key, doc! {}));
     let complete_us = back_up(&[]).unwrap();
     assert_eq!(back_up(&[3]).unwrap_err().code(), Code::InvalidArgument);
@@ -124,35 +140,37 @@ fn check_partial(
     // Group 0 expects `c`, and then the group of `c` is lost.
     let source = world.leader(2).unwrap().shard().snapshot();
     let arriving = &source.by_name("c").unwrap().descriptor;
-    let order = MoveToken { id: arriving.id, stamp: 100 };
-    MoveTarget(world.leader(0).unwrap().shard()).prepare(order, arriving).unwrap();
-    let leader = world.log(2).leader.take().unwrap();
-    world.replica(leader, 2).unwrap().shard().close_epoch();
-    let refusal = back_up(&[]).unwrap_err();
-    assert!(refusal.detail().contains("backup.without_groups"), "{refusal}");
+    // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
+    let token = MoveToken { id: arriving.id, stamp: 100 };
+    MoveTarget(world.leader(0).unwrap().shard()).prepare(token, arriving).unwrap();
+    let leader = world.group_log(2).leader.take().unwrap();
+    world.replica(leader, 2).unwrap().shard().end_leader_epoch();
+    let error = back_up(&[]).unwrap_err();
+    assert!(error.detail().contains("backup.without_groups"), "{error}");
     for key in ["k1", "k2", "k3"] {
         add(key).unwrap();
         back_up(&[2]).unwrap();
     }
 
-    let refusal = restore(false, None).unwrap_err();
-    assert_eq!(refusal.code(), Code::PreconditionFailed);
+    let error = restore(false, None).unwrap_err();
+    assert_eq!(error.code(), Code::PreconditionFailed);
     let advice = format!("--at {}", Timestamp::from_micros(complete_us));
-    for words in ["it lacks group 2 with the collections c.", "--partial", advice.as_str()] {
-        assert!(refusal.detail().contains(words), "{refusal}");
+    for expected_text in ["it lacks group 2 with the collections c.", "--partial", advice.as_str()]
+    {
+        assert!(error.detail().contains(expected_text), "{error}");
     }
     let db = restore(true, None).unwrap();
-    assert_eq!(names(&db), ["a", "b"]);
+    assert_eq!(collection_names(&db), ["a", "b"]);
     assert!(db.collection("b").get("k3").unwrap().is_some());
     db.create_collection("c", Default::default()).unwrap().insert(doc! {}).unwrap();
     // Only one state is to be kept, but the complete one stays too.
     let db = restore(false, Some(complete_us)).unwrap();
-    assert_eq!(names(&db), COLLECTIONS);
+    assert_eq!(collection_names(&db), COLLECTIONS);
     assert!(db.collection("b").get("k1").unwrap().is_none());
 
-    world.elect(2)?;
+    world.elect_random_leader(2)?;
     back_up(&[]).unwrap();
-    assert_eq!(names(&restore(false, None).unwrap()), COLLECTIONS);
+    assert_eq!(collection_names(&restore(false, None).unwrap()), COLLECTIONS);
     assert_eq!(restore(false, Some(complete_us)).unwrap_err().code(), Code::NotFound);
     Ok(())
 }
@@ -161,10 +179,16 @@ const ONLY_LAST: BackupRetention = BackupRetention { last: 1, daily: 0, weekly: 
 
 #[test]
 fn a_partial_backup_in_a_bucket_needs_consent_and_keeps_the_complete_one() {
-    let run = World::run(founded(), 1, |world| {
-        let back_up = |without: &[u32]| back_up(world, &ONLY_LAST, without).map(|it| it.time_us);
-        check_partial(world, back_up, |accepts, time_us| {
-            restored_with(&machine(&SimDisk::new()).accept_partial(accepts), &world.bucket, time_us)
+    let run = SimCluster::run(bootstrapped_image(), 1, |world| {
+        let back_up = |skipped_groups: &[u32]| {
+            back_up(world, &ONLY_LAST, skipped_groups).map(|it| it.time_us)
+        };
+        check_partial_backups(world, back_up, |accepts_partial, time_us| {
+            restore_with_options(
+                &restore_machine_options(&SimDisk::new()).accept_partial(accepts_partial),
+                &world.bucket,
+                time_us,
+            )
         })
     });
     run.map(drop).unwrap();
@@ -172,19 +196,24 @@ fn a_partial_backup_in_a_bucket_needs_consent_and_keeps_the_complete_one() {
 
 #[test]
 fn a_partial_backup_in_a_folder_needs_consent_and_keeps_the_complete_one() {
-    let run = World::run(founded(), 1, |world| {
-        let root = world.replica(1, 0).unwrap().db;
+    let run = SimCluster::run(bootstrapped_image(), 1, |world| {
+        let group_zero_db = world.replica(1, 0).unwrap().db;
         let dir = Path::new("/backup");
-        let back_up = |without: &[u32]| -> Result<i64> {
-            root.database().backups().write(dir, &ONLY_LAST, without)?;
-            assert_eq!(root.database().backups().missing_groups(dir)?, without);
-            Ok(root.database().backups().state_times(dir)?.pop().unwrap().micros())
+        let back_up = |skipped_groups: &[u32]| -> Result<i64> {
+            group_zero_db.database().backups().write_backup(dir, &ONLY_LAST, skipped_groups)?;
+            assert_eq!(group_zero_db.database().backups().missing_groups(dir)?, skipped_groups);
+            Ok(group_zero_db.database().backups().backup_times(dir)?.pop().unwrap().micros())
         };
-        check_partial(world, back_up, |accepts, time_us| {
-            let disk = locked(&world.disks)[0].process_crash_image();
-            let options = machine(&disk).accept_partial(accepts);
-            options.restore_given(dir, "/restored", &[], time_us.map(Timestamp::from_micros))?;
-            verified(&options)
+        check_partial_backups(world, back_up, |accepts_partial, time_us| {
+            let disk = lock_ignoring_poison(&world.disks)[0].process_crash_image();
+            let options = restore_machine_options(&disk).accept_partial(accepts_partial);
+            options.restore_to_blocks_or_time(
+                dir,
+                "/restored",
+                &[],
+                time_us.map(Timestamp::from_micros),
+            )?;
+            open_and_verify_restored(&options)
         })
     });
     run.map(drop).unwrap();

@@ -7,90 +7,106 @@ use blockdb::internals::shard::state::directory::Placement;
 use blockdb::internals::sharding::GroupRouter;
 use blockdb::{Code, Result};
 
-use crate::network::broken;
-use crate::tasks::Checked;
-use crate::world::World;
+use crate::network::connection_error;
+use crate::tasks::CheckResult;
+use crate::world::SimCluster;
 
 /// How long replicas may keep their files after the end of a move.
-const CLEANING_SECONDS_MAX: u64 = 5;
+const CLEANUP_TIMEOUT_SECONDS: u64 = 5;
 
-impl World {
-    /// Gives an order to the leader of group 0.
-    pub fn order<T>(&self, order: impl Fn(&Arc<GroupRouter>) -> Result<T>) -> Checked<T> {
-        self.persist(|| {
-            let leader = self.log(0).leader.ok_or_else(broken)?;
-            self.ask_node(leader, |node| order(&node.hub))
+impl SimCluster {
+    /// Runs an admin command on the leader of group 0, and repeats it after transient errors.
+    pub fn run_admin_command<T>(
+        &self,
+        command: impl Fn(&Arc<GroupRouter>) -> Result<T>,
+    ) -> CheckResult<T> {
+        self.retry_until_ok(|| {
+            let leader = self.group_log(0).leader.ok_or_else(connection_error)?;
+            self.request_node(leader, |node| command(&node.router))
         })
     }
 
-    pub fn await_place(&self, name: &str, is_reached: impl Fn(&Placement) -> bool) -> Placement {
+    pub fn await_placement(
+        &self,
+        name: &str,
+        is_reached: impl Fn(&Placement) -> bool,
+    ) -> Placement {
         loop {
-            let directory = self.leader(0).and_then(|it| it.shard().snapshot().directory.clone());
-            let place = directory.and_then(|directory| directory.placements.get(name).cloned());
-            if let Some(place) = place.filter(&is_reached) {
-                return place;
+            let directory =
+                self.leader(0).and_then(|it| it.shard().snapshot().group_directory.clone());
+            let placement = directory.and_then(|directory| directory.placements.get(name).cloned());
+            if let Some(placement) = placement.filter(&is_reached) {
+                return placement;
             }
-            self.tasks.sleep(50_000);
+            self.scheduler.sleep_us(50_000);
         }
     }
 
-    pub fn begin_move(&self, name: &str, to: u32) -> Checked {
-        self.note(format!("{name} is to move to group {to}"));
-        self.order(|hub| hub.begin_move(name, to))
+    pub fn begin_move(&self, name: &str, target_group: u32) -> CheckResult {
+        self.trace_event(format!("{name} is to move to group {target_group}"));
+        self.run_admin_command(|router| router.begin_move(name, target_group))
     }
 
-    /// Waits until the group `to` has the collection.
-    pub fn await_move(&self, name: &str, to: u32) -> Checked {
-        let place = self.await_place(name, Placement::is_stable);
-        self.count("moved");
-        if place.group == to { Ok(()) } else { Err(format!("the move has failed: {place:?}")) }
+    /// Waits until the group `target_group` has the collection.
+    pub fn await_move(&self, name: &str, target_group: u32) -> CheckResult {
+        let placement = self.await_placement(name, Placement::is_settled_in_group);
+        self.count_event("moved");
+        if placement.group == target_group {
+            Ok(())
+        } else {
+            Err(format!("the move has failed: {placement:?}"))
+        }
     }
 
-    pub fn move_to(&self, name: &str, to: u32) -> Checked {
-        self.begin_move(name, to)?;
-        self.await_move(name, to)
+    pub fn move_collection_to_group(&self, name: &str, target_group: u32) -> CheckResult {
+        self.begin_move(name, target_group)?;
+        self.await_move(name, target_group)
     }
 
     /// Cancels a move as soon as its target has begun to copy, and waits for its end. The order can come too late.
-    pub fn cancel_move(&self, name: &str, from: u32, to: u32) -> Checked {
-        let place = self.await_place(name, |_| true);
-        let has_begun =
-            || self.leader(to).is_some_and(|it| !is_fully_deleted(it.shard(), place.id));
+    pub fn cancel_move(&self, name: &str, source_group: u32, target_group: u32) -> CheckResult {
+        let placement = self.await_placement(name, |_| true);
+        let has_begun = || {
+            self.leader(target_group).is_some_and(|it| !is_fully_deleted(it.shard(), placement.id))
+        };
         while !has_begun() {
-            self.tasks.sleep(1_000);
+            self.scheduler.sleep_us(1_000);
         }
-        let is_cancelled = self.order(|hub| match hub.cancel_move(name) {
+        let is_cancelled = self.run_admin_command(|router| match router.cancel_move(name) {
             Err(error) if error.code() == Code::PreconditionFailed => Ok(false),
             cancelled => cancelled.map(|()| true),
         })?;
-        let place = self.await_place(name, Placement::is_stable);
-        self.count(if is_cancelled { "move cancelled" } else { "cancelled too late" });
-        match is_cancelled && place.group != from {
-            true => Err(format!("a cancelled move has ended in {place:?}")),
+        let placement = self.await_placement(name, Placement::is_settled_in_group);
+        self.count_event(if is_cancelled { "move cancelled" } else { "cancelled too late" });
+        match is_cancelled && placement.group != source_group {
+            true => Err(format!("a cancelled move has ended in {placement:?}")),
             false => Ok(()),
         }
     }
 
     /// Waits for the end of all moves. Then only the group that the directory names may have files of a collection.
-    pub fn await_cleaning(&self) -> Checked {
-        let directory = self.order(|hub| hub.newest_directory())?;
-        let ended = |name: &String| self.await_place(name, |place| place.moving.is_none());
-        let places: Vec<Placement> = directory.placements.keys().map(ended).collect();
-        let contradiction = || {
+    pub fn await_move_cleanup(&self) -> CheckResult {
+        let directory = self.run_admin_command(|router| router.newest_directory())?;
+        let await_move_end =
+            |name: &String| self.await_placement(name, |placement| placement.moving.is_none());
+        let placements: Vec<Placement> = directory.placements.keys().map(await_move_end).collect();
+        let find_misplaced_files = || {
             self.replicas().into_iter().find_map(|((node, group), replica)| {
-                let has_files = |place: &Placement| !is_fully_deleted(replica.shard(), place.id);
-                let place = places.iter().find(|it| has_files(it) != (it.group == group))?;
-                Some(format!("group {group} on node {node} contradicts {place:?}"))
+                let has_files =
+                    |placement: &Placement| !is_fully_deleted(replica.shard(), placement.id);
+                let placement =
+                    placements.iter().find(|it| has_files(it) != (it.group == group))?;
+                Some(format!("group {group} on node {node} contradicts {placement:?}"))
             })
         };
         // A follower deletes its files after the leader has ended its blocks.
-        for _ in 0..CLEANING_SECONDS_MAX {
-            self.work()?;
-            if contradiction().is_none() {
+        for _ in 0..CLEANUP_TIMEOUT_SECONDS {
+            self.run_replica_maintenance()?;
+            if find_misplaced_files().is_none() {
                 break;
             }
-            self.tasks.sleep(1_000_000);
+            self.scheduler.sleep_us(1_000_000);
         }
-        contradiction().map_or(Ok(()), Err)
+        find_misplaced_files().map_or(Ok(()), Err)
     }
 }

@@ -10,23 +10,23 @@ use blockdb::internals::sharding::{GroupMessage, GroupTransport, NodeSelfReport}
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 
-use crate::faults::{Fault, Point};
-use crate::world::{NODES, World};
+use crate::faults::{Fault, FaultPoint};
+use crate::world::{NODES, SimCluster};
 
 /// The shortest pause. Shorter ones would only cost processor time.
 const PAUSE_US_MIN: u64 = 2_000;
 
 /// A node from one start to its crash. Its tasks go on afterwards, but they reach neither other nodes nor the disk.
 #[derive(Debug)]
-pub struct Process {
+pub struct NodeProcess {
     pub node: u64,
-    world: Weak<World>,
+    cluster: Weak<SimCluster>,
     has_crashed: AtomicBool,
 }
 
-impl Process {
-    pub fn new(world: &Arc<World>, node: u64) -> Arc<Process> {
-        Arc::new(Process { node, world: Arc::downgrade(world), has_crashed: false.into() })
+impl NodeProcess {
+    pub fn new(cluster: &Arc<SimCluster>, node: u64) -> Arc<NodeProcess> {
+        Arc::new(NodeProcess { node, cluster: Arc::downgrade(cluster), has_crashed: false.into() })
     }
 
     pub fn crash(&self) {
@@ -34,84 +34,96 @@ impl Process {
     }
 
     /// Returns `None` after the crash.
-    pub fn world(&self) -> Option<Arc<World>> {
-        self.world.upgrade().filter(|_| !self.has_crashed.load(Ordering::SeqCst))
+    pub fn cluster_unless_crashed(&self) -> Option<Arc<SimCluster>> {
+        self.cluster.upgrade().filter(|_| !self.has_crashed.load(Ordering::SeqCst))
     }
 }
 
-pub fn broken() -> Error {
+pub fn connection_error() -> Error {
     Error::new(Code::Unavailable, "the connection has failed")
 }
 
-impl World {
-    /// Carries a message and its answer. A fault can hit each of them.
+impl SimCluster {
+    /// Carries a message and its response. A fault can hit each of them.
     fn exchange(self: &Arc<Self>, from: u64, message: GroupMessage) -> Result<Bytes> {
-        let point = Point { what: message.name, from, to: message.node, group: message.group };
+        let point = FaultPoint {
+            message_name: message.call_name,
+            from_node: from,
+            to_node: message.node,
+            group: message.group,
+        };
         match self.fault_at(point) {
-            Some(Fault::Lose) => return Err(broken()),
-            Some(Fault::Late) => {
-                let delay_us = self.disturb_for(6_000_000);
-                self.spawn("late", delay_us, move |world| {
-                    drop(world.deliver(&message));
+            Some(Fault::DropMessage) => return Err(connection_error()),
+            Some(Fault::DeliverLate) => {
+                let delay_us = self.random_fault_duration_us(6_000_000);
+                self.spawn("late", delay_us, move |cluster| {
+                    drop(cluster.deliver(&message));
                     Ok(())
                 });
-                return Err(broken());
+                return Err(connection_error());
             }
-            fault => self.inflict(fault, point),
+            fault => self.inject_fault(fault, point),
         }
-        let answer = self.deliver(&message);
-        match self.fault_at(Point { what: "answer", ..point }) {
-            Some(Fault::Lose | Fault::Late) => return Err(broken()),
-            fault => self.inflict(fault, point),
+        let response = self.deliver(&message);
+        match self.fault_at(FaultPoint { message_name: "answer", ..point }) {
+            Some(Fault::DropMessage | Fault::DeliverLate) => return Err(connection_error()),
+            fault => self.inject_fault(fault, point),
         }
-        answer
+        response
     }
 
     fn deliver(&self, message: &GroupMessage) -> Result<Bytes> {
         let node = self.node(message.node);
         let node = node.ok_or_else(|| Error::new(Code::NotLeader, "the node cannot be reached"))?;
-        let answer = node.hub.dispatch(message.group, message.name, &message.body);
-        if let Err(error) = &answer {
-            self.note(format!("{} fails: {error}", message.name));
+        let response = node.router.dispatch(message.group, message.call_name, &message.body);
+        if let Err(error) = &response {
+            self.trace_event(format!("{} fails: {error}", message.call_name));
         }
-        node.process.world().map_or_else(|| Err(broken()), |_| answer)
+        node.process.cluster_unless_crashed().map_or_else(|| Err(connection_error()), |_| response)
     }
 }
 
-impl GroupTransport for Process {
+impl GroupTransport for NodeProcess {
     fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
-        let mut answers: Vec<Result<Bytes>> = messages.iter().map(|_| Err(broken())).collect();
-        let Some(world) = self.world() else { return answers };
-        let mut left: Vec<_> = messages.into_iter().enumerate().collect();
-        while !left.is_empty() {
-            let (at, message) = left.swap_remove(world.below(left.len() as u64) as usize);
-            world.travel();
-            if self.world().is_some() {
-                answers[at] = world.exchange(self.node, message);
+        let mut responses: Vec<Result<Bytes>> =
+            messages.iter().map(|_| Err(connection_error())).collect();
+        let Some(cluster) = self.cluster_unless_crashed() else { return responses };
+        let mut pending: Vec<_> = messages.into_iter().enumerate().collect();
+        while !pending.is_empty() {
+            let (index, message) =
+                pending.swap_remove(cluster.random_below(pending.len() as u64) as usize);
+            cluster.sleep_message_latency();
+            if self.cluster_unless_crashed().is_some() {
+                responses[index] = cluster.exchange(self.node, message);
             }
         }
-        world.travel();
-        answers
+        cluster.sleep_message_latency();
+        responses
     }
 
     fn send_one_way(&self, message: GroupMessage) {
-        let (Some(world), from) = (self.world(), self.node) else { return };
-        world.spawn(world.tasks.running(), world.latency_us(), move |world| {
-            drop(world.exchange(from, message));
-            Ok(())
-        });
+        let (Some(cluster), from) = (self.cluster_unless_crashed(), self.node) else { return };
+        cluster.spawn(
+            cluster.scheduler.running_task_name(),
+            cluster.latency_us(),
+            move |cluster| {
+                drop(cluster.exchange(from, message));
+                Ok(())
+            },
+        );
     }
 
     fn sleep(&self, time: Duration) {
-        let Some(world) = self.world.upgrade() else { return };
-        world.tasks.sleep(PAUSE_US_MIN.max(time.as_micros() as u64));
+        let Some(cluster) = self.cluster.upgrade() else { return };
+        cluster.scheduler.sleep_us(PAUSE_US_MIN.max(time.as_micros() as u64));
         // The node may be waiting for the directory.
-        if let Some(root) = world.replica(self.node, 0) {
-            root.member.apply().expect("agreed entries can be applied");
+        if let Some(root_replica) = cluster.replica(self.node, 0) {
+            root_replica.raft_group.apply_committed().expect("agreed entries can be applied");
         }
     }
 
-    fn nodes(&self) -> Result<BTreeMap<u64, bool>> {
+    // Each node comes with whether it may have replicas of other groups than 0.
+    fn nodes_with_hosting_flag(&self) -> Result<BTreeMap<u64, bool>> {
         Ok(NODES.into_iter().map(|node| (node, true)).collect())
     }
 
@@ -124,6 +136,6 @@ impl GroupTransport for Process {
     }
 
     fn open_bucket(&self, _: &str) -> Result<Box<dyn BackupBucket>> {
-        Ok(Box::new(self.world().ok_or_else(broken)?.bucket.clone()))
+        Ok(Box::new(self.cluster_unless_crashed().ok_or_else(connection_error)?.bucket.clone()))
     }
 }

@@ -13,13 +13,13 @@ use blockdb::internals::sharding::{GroupChange, GroupMembership, InDoubtResolver
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 
-use crate::faults::{Fault, Point};
-use crate::network::Process;
-use crate::world::{World, nodes_of};
+use crate::faults::{Fault, FaultPoint};
+use crate::network::NodeProcess;
+use crate::world::{SimCluster, replica_nodes_of_group};
 
 /// The replicated log of a group.
 #[derive(Clone, Default)]
-pub struct Log {
+pub struct GroupLog {
     /// The entries by index, each with its term.
     pub entries: BTreeMap<u64, (u64, Bytes)>,
     pub term: u64,
@@ -28,8 +28,8 @@ pub struct Log {
 }
 
 /// The connection of a shard to its group.
-pub struct Member {
-    process: Arc<Process>,
+pub struct SimGroupMember {
+    process: Arc<NodeProcess>,
     group: u32,
     shard: Weak<Shard>,
 }
@@ -38,21 +38,28 @@ pub struct Member {
 #[derive(Clone)]
 pub struct Replica {
     pub db: Db,
-    pub member: Arc<Member>,
+    pub raft_group: Arc<SimGroupMember>,
     /// `None` while a round runs.
-    pub settler: Arc<Mutex<Option<InDoubtResolver>>>,
+    pub in_doubt_resolver: Arc<Mutex<Option<InDoubtResolver>>>,
 }
 
 impl Replica {
     /// Applies the log of the group to a database that was just opened.
-    pub fn start(process: &Arc<Process>, group: u32, db: Db) -> Result<Replica> {
+    pub fn start(process: &Arc<NodeProcess>, group: u32, db: Db) -> Result<Replica> {
         let shard = &db.database().shard;
-        let member =
-            Arc::new(Member { process: process.clone(), group, shard: Arc::downgrade(shard) });
+        let member = Arc::new(SimGroupMember {
+            process: process.clone(),
+            group,
+            shard: Arc::downgrade(shard),
+        });
         shard.join_group(member.clone())?;
-        member.apply()?;
+        member.apply_committed()?;
         db.database().finish_opening()?;
-        Ok(Replica { db, member, settler: Arc::new(Mutex::new(Some(InDoubtResolver::default()))) })
+        Ok(Replica {
+            db,
+            raft_group: member,
+            in_doubt_resolver: Arc::new(Mutex::new(Some(InDoubtResolver::default()))),
+        })
     }
 
     pub fn shard(&self) -> &Arc<Shard> {
@@ -60,81 +67,93 @@ impl Replica {
     }
 }
 
-fn not_leader() -> Error {
+fn not_leader_error() -> Error {
     Error::new(Code::NotLeader, "another node leads")
 }
 
-impl Member {
-    fn parts(&self) -> Result<(Arc<World>, Arc<Shard>)> {
-        self.process.world().zip(self.shard.upgrade()).ok_or_else(not_leader)
+impl SimGroupMember {
+    fn cluster_and_shard(&self) -> Result<(Arc<SimCluster>, Arc<Shard>)> {
+        self.process.cluster_unless_crashed().zip(self.shard.upgrade()).ok_or_else(not_leader_error)
     }
 
     /// Applies the entries that this replica lacks.
-    pub fn apply(&self) -> Result<()> {
-        let Ok((world, shard)) = self.parts() else { return Ok(()) };
+    pub fn apply_committed(&self) -> Result<()> {
+        let Ok((cluster, shard)) = self.cluster_and_shard() else { return Ok(()) };
         loop {
-            let index = shard.snapshot().applied + 1;
-            let next = world.log(self.group).entries.get(&index).cloned();
+            let index = shard.snapshot().applied_index + 1;
+            let next = cluster.group_log(self.group).entries.get(&index).cloned();
             let Some((term, entry)) = next else { return Ok(()) };
             shard.apply_replicated(RaftPosition { term, index }, &entry)?;
         }
     }
 
-    fn leads(&self, world: &World) -> bool {
-        world.log(self.group).leader == Some(self.process.node)
+    fn is_current_leader(&self, cluster: &SimCluster) -> bool {
+        cluster.group_log(self.group).leader == Some(self.process.node)
     }
 }
 
-impl Consensus for Member {
+impl Consensus for SimGroupMember {
     // The committer is locked, so other tasks must not run meanwhile.
     fn propose(&self, entry: Bytes) -> Result<()> {
-        let (world, shard) = self.parts()?;
-        if !self.leads(&world) {
-            return Err(not_leader());
+        let (cluster, shard) = self.cluster_and_shard()?;
+        if !self.is_current_leader(&cluster) {
+            return Err(not_leader_error());
         }
         let node = self.process.node;
         let group = self.group;
-        let fault = world.fault_at(Point { what: "entry", from: node, to: node, group });
-        if fault != Some(Fault::Lose) {
-            let mut log = world.log(group);
-            let applied = shard.snapshot().applied;
+        let fault = cluster.fault_at(FaultPoint {
+            message_name: "entry",
+            from_node: node,
+            to_node: node,
+            group,
+        });
+        if fault != Some(Fault::DropMessage) {
+            let mut log = cluster.group_log(group);
+            let applied = shard.snapshot().applied_index;
             let index = log.entries.last_key_value().map_or(applied, |(last, _)| *last) + 1;
             let term = log.term;
             log.entries.insert(index, (term, entry));
         }
-        let Some(fault) = fault else { return self.apply() };
-        world.lose_leader(group);
+        let Some(fault) = fault else { return self.apply_committed() };
+        cluster.lose_leader(group);
         if matches!(fault, Fault::CrashSender | Fault::CrashReceiver) {
-            world.spawn("crash", 0, move |world| world.crash(node));
+            // The number is the delay of the task in microseconds.
+            cluster.spawn("crash", 0, move |cluster| cluster.crash(node));
         }
         Err(Error::new(Code::Timeout, "the other replicas have not answered"))
     }
 }
 
-impl RaftGroup for Member {
+impl RaftGroup for SimGroupMember {
     fn leader(&self) -> Option<ReplicaId> {
-        let (world, shard) = self.parts().ok()?;
-        if shard.is_leader() { Some(self.process.node) } else { world.log(self.group).leader }
+        let (cluster, shard) = self.cluster_and_shard().ok()?;
+        if shard.is_leader() {
+            Some(self.process.node)
+        } else {
+            cluster.group_log(self.group).leader
+        }
     }
 
-    fn catch_up(&self) -> Result<()> {
-        self.apply()
+    fn wait_for_announced_commit(&self) -> Result<()> {
+        self.apply_committed()
     }
 
     fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
-        let (world, shard) = self.parts()?;
-        world.travel();
-        let has_led =
-            self.parts().is_ok() && self.leads(&world) && shard.epoch().term_of(permit).is_some();
-        if has_led { Ok(()) } else { Err(not_leader()) }
+        let (cluster, shard) = self.cluster_and_shard()?;
+        cluster.sleep_message_latency();
+        let is_still_leader = self.cluster_and_shard().is_ok()
+            && self.is_current_leader(&cluster)
+            // The permit has a term only while this node evaluates writes in the epoch that has issued it.
+            && shard.epoch().term_of_permit(permit).is_some();
+        if is_still_leader { Ok(()) } else { Err(not_leader_error()) }
     }
 
     fn members(&self) -> GroupMembership {
-        let voters = BTreeSet::from_iter(nodes_of(self.group).iter().copied());
+        let voters = BTreeSet::from_iter(replica_nodes_of_group(self.group).iter().copied());
         GroupMembership { caught_up: voters.clone(), voters, ..GroupMembership::default() }
     }
 
-    fn change(&self, _: GroupChange) -> Result<()> {
+    fn apply_change(&self, _: GroupChange) -> Result<()> {
         Err(Error::new(Code::Unsupported, "the members of simulated groups do not change"))
     }
 }

@@ -15,20 +15,20 @@ impl MarkdownTable {
     /// The tables in the output of a program.
     pub fn parse_all(text: &str) -> Vec<MarkdownTable> {
         let lines: Vec<&str> = text.lines().collect();
-        blocks(&lines).filter_map(MarkdownTable::parse).collect()
+        split_blocks(&lines).filter_map(MarkdownTable::parse).collect()
     }
 
     /// Returns `None` for lines that are not a table.
     fn parse(lines: &[&str]) -> Option<MarkdownTable> {
         let [header, _alignment, rows @ ..] = lines else { return None };
-        let rows = rows.iter().map(|row| cells(row)).collect();
-        is_row(header).then(|| MarkdownTable { header: cells(header), rows })
+        let rows = rows.iter().map(|row| parse_cells(row)).collect();
+        is_row(header).then(|| MarkdownTable { header: parse_cells(header), rows })
     }
 
     /// The cell in the column with this head, in the row with this first cell.
-    pub fn cell(&self, row: &str, column: &str) -> Option<&str> {
-        let index = self.header.iter().position(|header| header == column)?;
-        self.rows.iter().find(|cells| cells[0] == row)?.get(index).map(String::as_str)
+    pub fn cell(&self, row_label: &str, column_header: &str) -> Option<&str> {
+        let index = self.header.iter().position(|header| header == column_header)?;
+        self.rows.iter().find(|cells| cells[0] == row_label)?.get(index).map(String::as_str)
     }
 
     /// The rows that have the first cells of the rows of `page_table`, in that order.
@@ -36,42 +36,44 @@ impl MarkdownTable {
         let mut lines = Vec::new();
         for group in page_table.rows.chunk_by(|one, next| one[0] == next[0]) {
             let name = &group[0][0];
-            let before = lines.len();
+            let line_count_before = lines.len();
             let rows = self.rows.iter().filter(|row| row[0] == *name);
             lines.extend(rows.map(|row| format!("| {} |", row.join(" | ")).replace("|  |", "| |")));
-            ensure!(lines.len() > before, "no program has measured the row {name:?}");
+            ensure!(lines.len() > line_count_before, "no program has measured the row {name:?}");
         }
         Ok(lines)
     }
 }
 
 /// Returns `page` with new figures in all of its tables. A table that was not measured is an error.
-pub fn update_all(page: &str, measured: &[MarkdownTable]) -> anyhow::Result<String> {
-    rewrite(page, |page_table| {
+pub fn update_all_tables(page: &str, measured: &[MarkdownTable]) -> anyhow::Result<String> {
+    replace_table_rows(page, |page_table| {
         let table = measured.iter().find(|table| table.header == page_table.header);
         table.map(Some).with_context(|| format!("no program has measured {:?}", page_table.header))
     })
 }
 
 /// Returns `page` with new figures in the table that has the head of `measured`.
-pub fn update_one(page: &str, measured: &MarkdownTable) -> anyhow::Result<String> {
+pub fn update_one_table(page: &str, measured: &MarkdownTable) -> anyhow::Result<String> {
     let is_shown = MarkdownTable::parse_all(page)
         .iter()
         .any(|page_table| page_table.header == measured.header);
     ensure!(is_shown, "no table has the head {:?}", measured.header);
-    rewrite(page, |page_table| Ok((page_table.header == measured.header).then_some(measured)))
+    replace_table_rows(page, |page_table| {
+        Ok((page_table.header == measured.header).then_some(measured))
+    })
 }
 
-/// Replaces the rows of each table for which `source` returns a measured one.
-fn rewrite<'a>(
+/// Replaces the rows of each table for which `measured_for` returns a measured one.
+fn replace_table_rows<'a>(
     page: &str,
-    source: impl Fn(&MarkdownTable) -> anyhow::Result<Option<&'a MarkdownTable>>,
+    measured_for: impl Fn(&MarkdownTable) -> anyhow::Result<Option<&'a MarkdownTable>>,
 ) -> anyhow::Result<String> {
     let lines: Vec<&str> = page.lines().collect();
     let mut output = Vec::new();
-    for block in blocks(&lines) {
+    for block in split_blocks(&lines) {
         let page_table = MarkdownTable::parse(block);
-        let measured = page_table.as_ref().map(&source).transpose()?.flatten();
+        let measured = page_table.as_ref().map(&measured_for).transpose()?.flatten();
         match page_table.zip(measured) {
             Some((page_table, measured)) => {
                 output.push(block[..2].join("\n"));
@@ -84,7 +86,7 @@ fn rewrite<'a>(
 }
 
 /// Divides lines into tables and the text between them.
-fn blocks<'a>(lines: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
+fn split_blocks<'a>(lines: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
     lines.chunk_by(|one, next| is_row(one) == is_row(next))
 }
 
@@ -92,7 +94,7 @@ fn is_row(line: &str) -> bool {
     line.starts_with('|')
 }
 
-fn cells(row: &str) -> Vec<String> {
+fn parse_cells(row: &str) -> Vec<String> {
     let inner = row.trim_end().trim_start_matches('|').trim_end_matches('|');
     inner.split('|').map(|cell| group_thousands(cell.trim())).collect()
 }
@@ -117,20 +119,20 @@ mod tests {
         let output =
             "loaded\n| work |  rate |\n|--|--|\n|  a | 1234567 |\n| b | 2.5 |\n| c | 9 |\n";
         let expected = PAGE.replace("| 1 |", "| 2.5 |").replace("| 2 |", "| 1,234,567 |");
-        assert_eq!(update_all(PAGE, &MarkdownTable::parse_all(output)).unwrap(), expected);
+        assert_eq!(update_all_tables(PAGE, &MarkdownTable::parse_all(output)).unwrap(), expected);
     }
 
     #[test]
     fn rows_with_the_same_first_cell_are_copied_once() {
         let page = "| work | rate |\n|---|---|\n| a | 1 |\n| a | 2 |\n";
         let output = page.replace('1', "3").replace('2', "4");
-        assert_eq!(update_all(page, &MarkdownTable::parse_all(&output)).unwrap(), output);
+        assert_eq!(update_all_tables(page, &MarkdownTable::parse_all(&output)).unwrap(), output);
     }
 
     #[test]
     fn an_old_figure_is_never_left_among_new_ones() {
         let error = |output: &str| {
-            update_all(PAGE, &MarkdownTable::parse_all(output)).unwrap_err().to_string()
+            update_all_tables(PAGE, &MarkdownTable::parse_all(output)).unwrap_err().to_string()
         };
         assert_eq!(
             error("| work | rate |\n|-|-|\n| a | 1 |\n"),
@@ -146,7 +148,7 @@ mod tests {
     fn other_tables_stay_if_only_one_is_written() {
         let page = format!("{PAGE}\n| for | read |\n|---|---|\n| a | 10000 |\n");
         let measured = &MarkdownTable::parse_all(&PAGE.replace('2', "7"))[0];
-        assert_eq!(update_one(&page, measured).unwrap(), page.replace('2', "7"));
-        assert!(update_one("Text\n", measured).is_err());
+        assert_eq!(update_one_table(&page, measured).unwrap(), page.replace('2', "7"));
+        assert!(update_one_table("Text\n", measured).is_err());
     }
 }

@@ -41,20 +41,20 @@ struct Bug {
 }
 
 /// A suite that was built with all defects.
-struct Suite {
+struct BuiltSuite {
     program: PathBuf,
     /// Selects the tests of the suite in its program. Empty if the program has no others.
     filter: Vec<String>,
 }
 
-impl Suite {
-    fn filter(&self) -> Vec<&str> {
+impl BuiltSuite {
+    fn filter_args(&self) -> Vec<&str> {
         self.filter.iter().map(String::as_str).collect()
     }
 }
 
 /// The result of running a suite.
-enum Verdict {
+enum SuiteOutcome {
     /// The first test that failed.
     Caught(String),
     Passed,
@@ -62,39 +62,39 @@ enum Verdict {
 }
 
 /// Builds the suites of the chosen defects, or of all, runs them with each defect, and prints a table.
-pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::Result<()> {
-    let bugs = select(only)?;
+pub fn run(bug_names: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::Result<()> {
+    let bugs = select_bugs(bug_names)?;
     let runner = SuiteRunner {
         suites: build(bugs.iter().map(|bug| bug.suite).collect())?,
-        logs: workspace::target().join("bugs").join("output"),
+        log_folder: workspace::target_dir().join("bugs").join("output"),
         env: [("BLOCKDB_SOAK_SECONDS", seconds), ("BLOCKDB_SEED", seed)]
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?.to_string())))
             .collect(),
     };
-    fs::create_dir_all(&runner.logs)?;
+    fs::create_dir_all(&runner.log_folder)?;
 
     let names: Vec<&str> = runner.suites.keys().copied().collect();
-    for (suite, verdict) in
+    for (suite, outcome) in
         names.iter().zip(parallel_map(&names, |suite| runner.run_baseline(suite))?)
     {
-        if !matches!(verdict, Verdict::Passed) {
-            let log = runner.log_without_defect(suite);
+        if !matches!(outcome, SuiteOutcome::Passed) {
+            let log = runner.baseline_log_path(suite);
             bail!("the suite {suite} fails or hangs without any defect, see {}", log.display());
         }
     }
 
-    let verdicts = parallel_map(&bugs, |bug| {
+    let outcomes = parallel_map(&bugs, |bug| {
         let started = Instant::now();
         runner.run_with_bug(bug).map(|verdict| (verdict, started.elapsed()))
     })?;
     let mut missed = Vec::new();
-    for (bug, (verdict, elapsed)) in bugs.iter().zip(verdicts) {
-        let is_caught = matches!(verdict, Verdict::Caught(_));
+    for (bug, (verdict, elapsed)) in bugs.iter().zip(outcomes) {
+        let is_caught = matches!(verdict, SuiteOutcome::Caught(_));
         let verdict = match verdict {
-            Verdict::Caught(test) => format!("caught by {test} in {}", bug.suite),
-            Verdict::Passed => format!("MISSED: {} passes", bug.suite),
-            Verdict::TimedOut => format!("MISSED: {} hangs", bug.suite),
+            SuiteOutcome::Caught(test) => format!("caught by {test} in {}", bug.suite),
+            SuiteOutcome::Passed => format!("MISSED: {} passes", bug.suite),
+            SuiteOutcome::TimedOut => format!("MISSED: {} hangs", bug.suite),
         };
         if !is_caught {
             missed.push(bug.name);
@@ -102,7 +102,7 @@ pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::
         let elapsed = terminal::format_duration(elapsed);
         let row =
             format!("{:<26} {elapsed:>10}  {verdict}\n{:>10}{}", bug.name, "", bug.description);
-        terminal::row(is_caught, &row);
+        terminal::print_result_row(is_caught, &row);
     }
     if !missed.is_empty() {
         bail!("{} of {} not caught: {}", missed.len(), bugs.len(), missed.join(", "));
@@ -110,51 +110,52 @@ pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::
     Ok(())
 }
 
-fn select(only: &[String]) -> anyhow::Result<Vec<Bug>> {
+fn select_bugs(bug_names: &[String]) -> anyhow::Result<Vec<Bug>> {
     let all = parse(BUGS)?;
-    for name in only {
+    for name in bug_names {
         anyhow::ensure!(all.iter().any(|bug| bug.name == name), "core/bugs.txt has no {name}");
     }
-    let is_selected = |bug: &Bug| only.is_empty() || only.iter().any(|name| name == bug.name);
+    let is_selected =
+        |bug: &Bug| bug_names.is_empty() || bug_names.iter().any(|name| name == bug.name);
     Ok(all.into_iter().filter(is_selected).collect())
 }
 
 fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let bug = |line: &'static str| {
+    let parse_bug = |line: &'static str| {
         let (name, rest) = line.split_once(' ')?;
-        let (suite, what) = rest.trim_start().split_once(' ')?;
-        Some(Bug { name, suite, description: what.trim_start() })
+        let (suite, description) = rest.trim_start().split_once(' ')?;
+        Some(Bug { name, suite, description: description.trim_start() })
     };
-    lines.map(|line| bug(line).with_context(|| format!("core/bugs.txt: {line}"))).collect()
+    lines.map(|line| parse_bug(line).with_context(|| format!("core/bugs.txt: {line}"))).collect()
 }
 
 /// Builds the suites with all defects. As in CI, only the engine is optimised, and only a little: the suites run with
 /// CI's small counts, so a full optimisation would take longer than it saves.
-fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str, Suite>> {
+fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str, BuiltSuite>> {
     // If several packages have a suite of this name, the first one has the simulation.
     let mut selections = Vec::new();
     for name in names {
-        let mut selection = suites::find(name)?;
+        let mut selection = suites::find_suite(name)?;
         selections.push((name, selection.programs.swap_remove(0), selection.filter));
     }
-    let programs: BTreeSet<&str> =
+    let program_names: BTreeSet<&str> =
         selections.iter().map(|(_, (_, name), _)| name.as_str()).collect();
-    let profile =
+    let profile_args =
         |package| PROFILE_SETTINGS.map(|it| format!("--config=profile.dev.package.{package}.{it}"));
-    let step = TaskStep::cargo("suites", ["build", "--message-format", "json-render-diagnostics"])
+    let step = TaskStep::new("suites", ["build", "--message-format", "json-render-diagnostics"])
         .args(workspace::WORKSPACE_ARGS.map(str::to_owned))
         .arg("--features=blockdb-verifier/seeded-defects")
-        .args(OPTIMISED_PACKAGES.into_iter().flat_map(profile))
-        .args(programs.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
+        .args(OPTIMISED_PACKAGES.into_iter().flat_map(profile_args))
+        .args(program_names.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
         .arg("--target-dir")
-        .arg(workspace::path_arg(&workspace::target().join("bugs")));
+        .arg(workspace::path_arg(&workspace::target_dir().join("bugs")));
     let messages = compile(step)?;
     let mut built = BTreeMap::new();
     for (name, (package, program), filter) in selections {
         built.insert(
             name,
-            Suite { program: find_executable(package, &program, &messages)?, filter },
+            BuiltSuite { program: find_executable(package, &program, &messages)?, filter },
         );
     }
     Ok(built)
@@ -163,7 +164,7 @@ fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str,
 /// Runs a build with all defects. Returns cargo's messages.
 fn compile(step: TaskStep) -> anyhow::Result<Vec<u8>> {
     let step = step.env(BUG_ENV_VAR, NO_ACTIVE_BUG);
-    terminal::begin("build with all defects", &step.shell_line());
+    terminal::print_step_start("build with all defects", &step.shell_line());
     let built = step.command()?.stderr(Stdio::inherit()).output()?;
     anyhow::ensure!(built.status.success(), "the engine does not build with its defects");
     Ok(built.stdout)
@@ -184,35 +185,35 @@ fn find_executable(package: &str, name: &str, messages: &[u8]) -> anyhow::Result
 
 /// The parts that all runs of test programs share.
 struct SuiteRunner {
-    suites: BTreeMap<&'static str, Suite>,
+    suites: BTreeMap<&'static str, BuiltSuite>,
     /// The folder for the output of the programs.
-    logs: PathBuf,
+    log_folder: PathBuf,
     env: BTreeMap<&'static str, String>,
 }
 
 impl SuiteRunner {
-    fn log_without_defect(&self, suite: &str) -> PathBuf {
-        self.logs.join(format!("none-{suite}.txt"))
+    fn baseline_log_path(&self, suite: &str) -> PathBuf {
+        self.log_folder.join(format!("none-{suite}.txt"))
     }
 
     /// Runs a suite without a defect.
-    fn run_baseline(&self, suite: &str) -> anyhow::Result<Verdict> {
-        let filter = self.suites[suite].filter();
-        self.execute(suite, None, &filter, &self.log_without_defect(suite))
+    fn run_baseline(&self, suite: &str) -> anyhow::Result<SuiteOutcome> {
+        let filter = self.suites[suite].filter_args();
+        self.execute(suite, None, &filter, &self.baseline_log_path(suite))
     }
 
     /// Runs the suite of a defect with this defect.
-    fn run_with_bug(&self, bug: &Bug) -> anyhow::Result<Verdict> {
-        let log = self.logs.join(format!("{}.txt", bug.name));
+    fn run_with_bug(&self, bug: &Bug) -> anyhow::Result<SuiteOutcome> {
+        let log = self.log_folder.join(format!("{}.txt", bug.name));
         // The test that detected the defect last time runs first, and alone, because it usually detects it again.
         let last_failure = if log.exists() { first_failure(&log)? } else { None };
         if let Some(test) = last_failure {
             let verdict = self.execute(bug.suite, Some(bug), &["--exact", &test], &log)?;
-            if matches!(verdict, Verdict::Caught(_)) {
+            if matches!(verdict, SuiteOutcome::Caught(_)) {
                 return Ok(verdict);
             }
         }
-        let filter = self.suites[bug.suite].filter();
+        let filter = self.suites[bug.suite].filter_args();
         self.execute(bug.suite, Some(bug), &filter, &log)
     }
 
@@ -223,11 +224,11 @@ impl SuiteRunner {
         bug: Option<&Bug>,
         filter: &[&str],
         log: &Path,
-    ) -> anyhow::Result<Verdict> {
+    ) -> anyhow::Result<SuiteOutcome> {
         let program = &self.suites[suite].program;
         let name = bug.map_or(NO_ACTIVE_BUG, |bug| bug.name);
-        let line = format!("{BUG_ENV_VAR}={name} {} {}", program.display(), filter.join(" "));
-        terminal::begin(bug.map_or("no defect", |bug| bug.name), &line);
+        let shell_line = format!("{BUG_ENV_VAR}={name} {} {}", program.display(), filter.join(" "));
+        terminal::print_step_start(bug.map_or("no defect", |bug| bug.name), &shell_line);
         let output = File::create(log)?;
         // A program that is stopped does not delete its temporary folders.
         let temporary = tempfile::tempdir()?;
@@ -242,7 +243,7 @@ impl SuiteRunner {
             .stdout(output.try_clone()?)
             .stderr(output)
             .spawn()?;
-        let verdict = await_verdict(&mut child, log, bug.is_some());
+        let verdict = await_outcome(&mut child, log, bug.is_some());
         // This has no effect if the program has ended.
         child.kill()?;
         child.wait()?;
@@ -250,22 +251,26 @@ impl SuiteRunner {
     }
 }
 
-/// Waits until the program ends, or until it can be stopped. If `stops_early` is set, one failed test is enough.
-fn await_verdict(child: &mut Child, log: &Path, stops_early: bool) -> anyhow::Result<Verdict> {
+/// Waits until the program ends, or until it can be stopped. If `should_stop_early` is set, one failed test is enough.
+fn await_outcome(
+    child: &mut Child,
+    log: &Path,
+    should_stop_early: bool,
+) -> anyhow::Result<SuiteOutcome> {
     let started = Instant::now();
     loop {
         if let Some(status) = child.try_wait()? {
             let unknown = || "(unknown test; the process crashed)".to_owned();
             return Ok(match status.success() {
-                true => Verdict::Passed,
-                false => Verdict::Caught(first_failure(log)?.unwrap_or_else(unknown)),
+                true => SuiteOutcome::Passed,
+                false => SuiteOutcome::Caught(first_failure(log)?.unwrap_or_else(unknown)),
             });
         }
-        if stops_early && let Some(test) = first_failure(log)? {
-            return Ok(Verdict::Caught(test));
+        if should_stop_early && let Some(test) = first_failure(log)? {
+            return Ok(SuiteOutcome::Caught(test));
         }
         if started.elapsed() > SUITE_TIMEOUT {
-            return Ok(Verdict::TimedOut);
+            return Ok(SuiteOutcome::TimedOut);
         }
         thread::sleep(POLL_INTERVAL);
     }
@@ -274,9 +279,9 @@ fn await_verdict(child: &mut Child, log: &Path, stops_early: bool) -> anyhow::Re
 /// Returns the name of the first failed test in the output of libtest. If the process crashed, there may be none.
 fn first_failure(log: &Path) -> anyhow::Result<Option<String>> {
     let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
-    let failed =
+    let failed_test_name =
         |line: &str| Some(line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?.to_owned());
-    Ok(text.lines().find_map(failed))
+    Ok(text.lines().find_map(failed_test_name))
 }
 
 #[cfg(test)]
@@ -308,11 +313,12 @@ mod tests {
                 }
             }
         }
-        let mut engine = String::new();
+        let mut source_text = String::new();
         for folder in ["core/src", "libs/verifier/src"] {
-            collect(&workspace::root().join(folder), &mut engine);
+            collect(&workspace::root().join(folder), &mut source_text);
         }
-        let seeded = engine.split("bug!(\"").skip(1).filter_map(|rest| rest.split('"').next());
+        let seeded =
+            source_text.split("seeded_bug!(\"").skip(1).filter_map(|rest| rest.split('"').next());
         let listed = parse(BUGS).unwrap().into_iter().map(|bug| bug.name);
         assert_eq!(seeded.collect::<BTreeSet<_>>(), listed.collect());
     }

@@ -1,10 +1,10 @@
-//! `clients`: uses a running server with clients that others made (`tests/clients`). Their versions are pinned, and
-//! they are installed once below the build folder. Node 20.18 or later is required for its EventSource. Some tests also
-//! need nginx, Maven or Go.
+//! `clients`: uses a running server with clients that others made (`tests/clients`). Their versions are
+//! pinned, and they are installed once below the build folder. Node 20.18 or later is required for its
+//! EventSource. Some tests also need nginx, Maven or Go. "The command" is the program `blockdb`.
 
 use std::path::PathBuf;
 
-use crate::server::CheckServer;
+use crate::server::TestServer;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{artifacts, packages, workspace};
@@ -14,18 +14,18 @@ fn source_folder() -> PathBuf {
 }
 
 /// The interpreter of the environment with the clients pinned in `requirements.txt`.
-pub fn python() -> anyhow::Result<PathBuf> {
+pub fn ensure_python_venv() -> anyhow::Result<PathBuf> {
     packages::python_venv("clients", &source_folder().join("requirements.txt"))
 }
 
 /// Builds the command, starts the server and runs the tests.
 pub fn run() -> anyhow::Result<()> {
-    let python = python()?;
-    let server = CheckServer::start("clients-data")?;
-    TaskStep::cargo("clients", ["-m", "pytest", "-q", "-rfExs", "-p", "no:cacheprovider", "--url"])
-        .program(python)
+    let python = ensure_python_venv()?;
+    let server = TestServer::start("clients-data")?;
+    TaskStep::new("clients", ["-m", "pytest", "-q", "-rfExs", "-p", "no:cacheprovider", "--url"])
+        .override_program(python)
         .arg(&server.url)
-        .arg(format!("--command={}", path_arg(&artifacts::command_path())))
+        .arg(format!("--command={}", path_arg(&artifacts::cli_path())))
         .arg(path_arg(&source_folder()))
         .run()
 }

@@ -1,6 +1,6 @@
 //! Compiler wrapper for `test`: compiles each crate of the workspace, runs clippy on it and checks its documentation
 //! in one pass. It also checks the engine and the command without the server, and the library for phones
-//! ([`embedded`]).
+//! ([`reduced_builds`]).
 //!
 //! `cargo clippy` and `cargo doc` would analyse some 400 dependencies again, because cargo stores the results of
 //! `check` and `build` separately. That takes longer than all lints. `clippy-driver` is the compiler with additional
@@ -13,13 +13,13 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 
-use crate::checks::{deferred_lints, embedded};
+use crate::checks::{deferred_lints, reduced_builds};
 use crate::workspace;
 
 /// Set when cargo runs this program as the compiler. The value is the build folder.
-const TARGET_ENV_VAR: &str = "BLOCKDB_XTASK_TARGET";
-/// Set to `later` for [`LintTiming::Later`].
-const LINTS_ENV_VAR: &str = "BLOCKDB_XTASK_LINTS";
+const TARGET_DIR_ENV_VAR: &str = "BLOCKDB_XTASK_TARGET";
+/// Set to `later` for [`LintTiming::Deferred`].
+const LINT_TIMING_ENV_VAR: &str = "BLOCKDB_XTASK_LINTS";
 /// The engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile cannot do
 /// this: it would also apply to these unit tests, which then take minutes longer to compile. Optimisation switches assertions
 /// off by default. All suites wait for this crate, so it has several units. Optimising across them would take half as long again.
@@ -32,9 +32,9 @@ const OPTIMISATION_FLAGS: [&str; 5] = [
 ];
 /// Links a program for a fixed address. Otherwise the unoptimised command relocates some 350,000 pointers at each start, and the
 /// tests start it thousands of times.
-const FIXED_ADDRESS: &str = "-Crelocation-model=static";
+const FIXED_ADDRESS_FLAG: &str = "-Crelocation-model=static";
 /// The package in `tests/benchmarks/compiled`.
-const BENCHMARKS: &str = "blockdb-benchmarks-compiled";
+const BENCHMARKS_PACKAGE: &str = "blockdb-benchmarks-compiled";
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
 pub const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
@@ -44,28 +44,32 @@ pub enum LintTiming {
     /// While it is compiled.
     Now,
     /// Before the next build with `Now` ([`deferred_lints`]).
-    Later,
+    Deferred,
 }
 
 /// The environment variables that make cargo compile through this program.
-pub fn environment(lints: LintTiming) -> anyhow::Result<[(&'static str, OsString); 5]> {
+pub fn wrapper_env_vars(lint_timing: LintTiming) -> anyhow::Result<[(&'static str, OsString); 5]> {
     // Use a copy, because a build of the workspace briefly removes the program itself.
     let executable = std::env::current_exe()?;
-    let tools = workspace::target().join("tools");
-    let copy = tools.join(format!("compiler{}", std::env::consts::EXE_SUFFIX));
-    if !is_up_to_date(&executable, &copy) {
+    let tools = workspace::target_dir().join("tools");
+    let wrapper_copy = tools.join(format!("compiler{}", std::env::consts::EXE_SUFFIX));
+    if !is_up_to_date(&executable, &wrapper_copy) {
         std::fs::create_dir_all(tools)?;
-        let temporary = copy.with_extension(std::process::id().to_string());
-        std::fs::copy(&executable, &temporary).with_context(|| workspace::path_arg(&copy))?;
-        std::fs::rename(&temporary, &copy)?;
+        let temporary = wrapper_copy.with_extension(std::process::id().to_string());
+        std::fs::copy(&executable, &temporary)
+            .with_context(|| workspace::path_arg(&wrapper_copy))?;
+        std::fs::rename(&temporary, &wrapper_copy)?;
     }
     Ok([
-        ("RUSTC_WORKSPACE_WRAPPER", copy.into()),
+        ("RUSTC_WORKSPACE_WRAPPER", wrapper_copy.into()),
         ("CLIPPY_ARGS", CLIPPY_ARGS.into()),
         // These builds are rarely repeated, and incremental compilation slows down the first one.
         ("CARGO_INCREMENTAL", "0".into()),
-        (TARGET_ENV_VAR, workspace::target().into()),
-        (LINTS_ENV_VAR, if lints == LintTiming::Later { "later" } else { "now" }.into()),
+        (TARGET_DIR_ENV_VAR, workspace::target_dir().into()),
+        (
+            LINT_TIMING_ENV_VAR,
+            if lint_timing == LintTiming::Deferred { "later" } else { "now" }.into(),
+        ),
     ])
 }
 
@@ -76,36 +80,36 @@ fn is_up_to_date(executable: &Path, copy: &Path) -> bool {
 }
 
 /// Runs the compiler if cargo started this program as the wrapper. The first argument is then the path of rustc.
-pub fn run_as_compiler() -> Option<ExitCode> {
-    let target = PathBuf::from(std::env::var_os(TARGET_ENV_VAR)?);
+pub fn run_if_compiler_wrapper() -> Option<ExitCode> {
+    let target_dir = PathBuf::from(std::env::var_os(TARGET_DIR_ENV_VAR)?);
     let mut args = std::env::args_os().skip(1);
     let rustc = args
         .next()
         .map(PathBuf::from)
         .filter(|path| path.file_stem() == Some(OsStr::new("rustc")))?;
-    Some(compile(&target, &rustc, args.collect()).unwrap_or_else(|error| {
+    Some(compile(&target_dir, &rustc, args.collect()).unwrap_or_else(|error| {
         eprintln!("{error:#}");
         ExitCode::FAILURE
     }))
 }
 
-fn compile(target: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
+fn compile(target_dir: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
     if is_engine(&args) {
         args.extend(OPTIMISATION_FLAGS.map(OsString::from));
     }
     if cfg!(all(target_os = "linux", target_arch = "x86_64")) && is_program(&args) {
-        args.push(FIXED_ADDRESS.into());
+        args.push(FIXED_ADDRESS_FLAG.into());
     }
     // No test runs a benchmark, so its code is not generated.
-    if std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS) {
+    if std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS_PACKAGE) {
         let emit = args.iter_mut().filter(|arg| *arg == "--emit=dep-info,link");
         emit.for_each(|arg| *arg = "--emit=dep-info,metadata".into());
     }
-    let commands = if std::env::var_os(LINTS_ENV_VAR).is_some_and(|value| value == "later") {
-        deferred_lints::store(target, rustc, &args)?;
-        vec![command(rustc, &args)]
+    let commands = if std::env::var_os(LINT_TIMING_ENV_VAR).is_some_and(|value| value == "later") {
+        deferred_lints::store_compiler_call(target_dir, rustc, &args)?;
+        vec![command_with_args(rustc, &args)]
     } else {
-        commands_with_lints(target, rustc, &args)?
+        commands_with_lints(target_dir, rustc, &args)?
     };
     for mut command in commands {
         let status =
@@ -119,25 +123,26 @@ fn compile(target: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::Resu
 
 /// The commands that do what `rustc` would do with `args`, and run all checks of this crate.
 pub fn commands_with_lints(
-    target: &Path,
+    target_dir: &Path,
     rustc: &Path,
     args: &[OsString],
 ) -> anyhow::Result<Vec<Command>> {
     let mut clippy = Command::new(rustc.with_file_name("clippy-driver"));
     clippy.arg(rustc).args(args);
     let rustdoc = rustdoc_args(args).map(|args| {
-        let mut rustdoc = command(&rustc.with_file_name("rustdoc"), &args);
-        rustdoc.arg("-Dwarnings").arg("--out-dir").arg(target.join("doc"));
+        let mut rustdoc = command_with_args(&rustc.with_file_name("rustdoc"), &args);
+        rustdoc.arg("-Dwarnings").arg("--out-dir").arg(target_dir.join("doc"));
         rustdoc
     });
-    let embedded_folder = target.join("embedded");
-    let checks = embedded::checks(args, &embedded_folder)
-        .with_context(|| workspace::path_arg(&embedded_folder))?;
-    let checks = checks.iter().map(|args| command(rustc, args));
-    Ok(std::iter::once(clippy).chain(rustdoc).chain(checks).collect())
+    let reduced_builds_folder = target_dir.join("embedded");
+    let reduced_check_args = reduced_builds::reduced_check_args(args, &reduced_builds_folder)
+        .with_context(|| workspace::path_arg(&reduced_builds_folder))?;
+    let reduced_check_commands =
+        reduced_check_args.iter().map(|args| command_with_args(rustc, args));
+    Ok(std::iter::once(clippy).chain(rustdoc).chain(reduced_check_commands).collect())
 }
 
-fn command(program: &Path, args: &[OsString]) -> Command {
+fn command_with_args(program: &Path, args: &[OsString]) -> Command {
     let mut command = Command::new(program);
     command.args(args);
     command
@@ -163,14 +168,15 @@ fn has_option(args: &[OsString], option: &str, value: &str) -> bool {
 /// Returns the arguments of `rustdoc` if `cargo doc` would document this crate: libraries and programs, but no tests,
 /// examples or build scripts.
 fn rustdoc_args(args: &[OsString]) -> Option<Vec<OsString>> {
-    let value = |name: &str| {
+    let option_value = |name: &str| {
         let index = args.iter().position(|arg| arg == name)?;
         args.get(index + 1)?.to_str()
     };
-    let name = value("--crate-name")?;
-    let kind = value("--crate-type")?;
+    let name = option_value("--crate-name")?;
+    let crate_type = option_value("--crate-type")?;
     let is_test = args.iter().any(|arg| arg == "--test");
-    let is_example = value("--out-dir").is_some_and(|folder| folder.ends_with("examples"));
+    let is_example = option_value("--out-dir").is_some_and(|folder| folder.ends_with("examples"));
+    // Cargo uses the crate name "___" when it only asks the compiler for information.
     if is_test || is_example || name == "build_script_build" || name == "___" {
         return None;
     }
@@ -188,7 +194,7 @@ fn rustdoc_args(args: &[OsString]) -> Option<Vec<OsString>> {
         }
     }
     // Programs have no public items, so document private ones, as cargo does.
-    if kind == "bin" {
+    if crate_type == "bin" {
         doc_args.push("--document-private-items".into());
     }
     Some(doc_args)

@@ -16,30 +16,38 @@ use crate::workspace;
 use crate::workspace::path_arg;
 
 /// Installs the packages of all languages and returns the steps.
-pub fn steps() -> anyhow::Result<Vec<TaskStep>> {
-    let corpora = workspace::target().join("foreign").join("corpus");
-    let crates = TaskStep::cargo_workspace(
+pub fn install_and_plan_steps() -> anyhow::Result<Vec<TaskStep>> {
+    let corpora = workspace::target_dir().join("foreign").join("corpus");
+    let rust_step = TaskStep::cargo_workspace(
         "foreign rust",
         ["test"],
         ["--test", "evidence", "--", "foreign::", "--nocapture"],
     );
-    let mut steps = vec![crates.env("BLOCKDB_FOREIGN_CORPUS", path_arg(&corpora))];
-    let import = TaskStep::cargo("aics-tlog", ["-c", "import aics_tlog"]).program(interpreter()?);
-    if import.output().is_err() {
-        skipped::record("in foreign", "the checker aics-tlog needs Python 3.12 or later");
+    let mut steps = vec![rust_step.env("BLOCKDB_FOREIGN_CORPUS", path_arg(&corpora))];
+    let import_check_step = TaskStep::new("aics-tlog", ["-c", "import aics_tlog"])
+        .override_program(ensure_python_venv()?);
+    if import_check_step.output().is_err() {
+        skipped::record_skipped_check(
+            "in foreign",
+            "the checker aics-tlog needs Python 3.12 or later",
+        );
     }
-    let mut languages = vec![("python", python()?), ("node", node()?)];
-    match go()? {
+    let mut languages = vec![("python", python_step()?), ("node", node_step()?)];
+    match go_step()? {
         Some(step) => languages.push(("go", step)),
-        None => skipped::record("in foreign", "checkers and witnesses in Go need Go 1.25 or later"),
+        None => skipped::record_skipped_check(
+            "in foreign",
+            "checkers and witnesses in Go need Go 1.25 or later",
+        ),
     }
     for (language, step) in languages {
+        // "parts" is the corpus of the logs created in memory, and "database" that of the real database.
         for corpus in ["parts", "database"] {
-            let step = step.clone().named(&format!("foreign {language}, {corpus}"));
+            let step = step.clone().with_name(&format!("foreign {language}, {corpus}"));
             steps.push(step.arg(path_arg(&corpora.join(corpus))));
         }
     }
-    steps.push(answers_step()?);
+    steps.push(completeness_proof_step()?);
     if let Some(programs) = witness()? {
         let tests = ["--test", "servers", "--", "witness::", "--ignored", "--nocapture"];
         let step = TaskStep::cargo_workspace("foreign witness", ["test"], tests);
@@ -53,38 +61,39 @@ fn source_folder(language: &str) -> PathBuf {
 }
 
 /// The interpreter of the environment with the pinned checkers.
-fn interpreter() -> anyhow::Result<PathBuf> {
+fn ensure_python_venv() -> anyhow::Result<PathBuf> {
     python_venv("foreign/python", &source_folder("python").join("requirements.txt"))
 }
 
 /// The Python checks, without the path of the corpus.
-pub fn python() -> anyhow::Result<TaskStep> {
-    let python_path = interpreter()?;
-    Ok(TaskStep::cargo("foreign python", [])
-        .program(python_path)
+pub fn python_step() -> anyhow::Result<TaskStep> {
+    let python_path = ensure_python_venv()?;
+    Ok(TaskStep::new("foreign python", [])
+        .override_program(python_path)
         .arg(path_arg(&source_folder("python").join("check.py"))))
 }
 
-/// Checks the vectors of answers and maps with a verifier and an audit that follow only the format pages.
-fn answers_step() -> anyhow::Result<TaskStep> {
-    let step = TaskStep::cargo("foreign python, answers", []).program(interpreter()?);
+/// Checks the vectors of completeness proofs and maps with a verifier and an audit that follow only the
+/// format pages.
+fn completeness_proof_step() -> anyhow::Result<TaskStep> {
+    let step = TaskStep::new("foreign python, answers", []).override_program(ensure_python_venv()?);
     let vectors = workspace::root().join("tests/vectors");
     Ok(step.arg(path_arg(&source_folder("python").join("answers"))).arg(path_arg(&vectors)))
 }
 
 /// The Node checks, without the path of the corpus.
-pub fn node() -> anyhow::Result<TaskStep> {
+pub fn node_step() -> anyhow::Result<TaskStep> {
     // Node searches packages relative to the program.
     let program = install_npm_packages("foreign/node", &source_folder("node"))?.join("check.mjs");
     std::fs::copy(source_folder("node").join("check.mjs"), &program)?;
-    Ok(TaskStep::cargo("foreign node", []).program("node").arg(path_arg(&program)))
+    Ok(TaskStep::new("foreign node", []).override_program("node").arg(path_arg(&program)))
 }
 
 /// Builds the Go checks, and returns them without the path of the corpus. Returns `None` without Go 1.25.
-pub fn go() -> anyhow::Result<Option<TaskStep>> {
+pub fn go_step() -> anyhow::Result<Option<TaskStep>> {
     let folder = build_go_programs("go", &["."])?;
     Ok(folder.map(|folder| {
-        TaskStep::cargo("foreign go", []).program(folder.join(executable_name("foreign")))
+        TaskStep::new("foreign go", []).override_program(folder.join(executable_name("foreign")))
     }))
 }
 
@@ -105,17 +114,19 @@ fn executable_name(name: &str) -> String {
 fn build_go_programs(module: &str, packages: &[&str]) -> anyhow::Result<Option<PathBuf>> {
     let output = Command::new("go").args(["env", "GOVERSION"]).env("GOTOOLCHAIN", "local").output();
     let version = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    let minor = version.unwrap_or_default();
-    let minor =
-        minor.trim().strip_prefix("go1.").and_then(|rest| rest.split('.').next()?.parse().ok());
+    let version_text = version.unwrap_or_default();
+    let minor = version_text
+        .trim()
+        .strip_prefix("go1.")
+        .and_then(|rest| rest.split('.').next()?.parse().ok());
     if minor.is_none_or(|minor: u32| minor < 25) {
         return Ok(None);
     }
-    let folder = workspace::target().join("foreign");
+    let folder = workspace::target_dir().join("foreign");
     let programs = folder.join("programs").join(module);
     std::fs::create_dir_all(&programs)?;
-    TaskStep::cargo(&format!("go {module}"), ["-C"])
-        .program("go")
+    TaskStep::new(&format!("go {module}"), ["-C"])
+        .override_program("go")
         .arg(path_arg(&source_folder(module)))
         // Without optimisation and inlining, the programs compile faster, and they run only briefly.
         .args([

@@ -1,4 +1,4 @@
-//! Finds and ends the processes that a part leaves behind.
+//! Finds and ends the processes that a part leaves behind. A part is one check of a CI run (`CiPart`).
 //!
 //! Each step of a part gets an environment variable whose value names this run and the part. Processes inherit it, also after
 //! their parent has ended, and Linux shows it in `/proc`. No process without this value is ever ended.
@@ -14,12 +14,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 thread_local! {
     /// The value of [`TAG_ENV_VAR`] for the part that runs on this thread.
-    static MARK: RefCell<Option<String>> = const { RefCell::new(None) };
+    static CURRENT_TAG: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Tags the process of `command` with the part that runs on this thread.
 pub fn tag_command(command: &mut Command) {
-    MARK.with_borrow(|tag| command.envs(tag.iter().map(|tag| (TAG_ENV_VAR, tag))));
+    CURRENT_TAG.with_borrow(|tag| command.envs(tag.iter().map(|tag| (TAG_ENV_VAR, tag))));
 }
 
 /// Runs `work`. Returns its result, and describes each of its processes that still ran after `grace` and was then killed.
@@ -31,17 +31,17 @@ pub fn run_and_kill_leaked<T>(
     // The system reuses the ids of processes, so the time is part of the value.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let tag = format!("{part}-{}-{}", std::process::id(), now.as_nanos());
-    let outer = MARK.replace(Some(tag.clone()));
+    let outer_tag = CURRENT_TAG.replace(Some(tag.clone()));
     let result = work();
-    MARK.set(outer);
+    CURRENT_TAG.set(outer_tag);
 
-    let ended = Instant::now();
+    let ended_at = Instant::now();
     let mut leaked = tagged_pids(&tag);
-    while !leaked.is_empty() && ended.elapsed() < grace {
+    while !leaked.is_empty() && ended_at.elapsed() < grace {
         std::thread::sleep(POLL_INTERVAL);
         leaked = tagged_pids(&tag);
     }
-    (result, leaked.into_iter().map(kill).collect())
+    (result, leaked.into_iter().map(kill_and_describe).collect())
 }
 
 /// The ids of the running processes with this tag. Empty on systems without `/proc`.
@@ -57,7 +57,7 @@ fn tagged_pids(tag: &str) -> Vec<u32> {
 }
 
 /// Kills a process, and returns its id, command line and folder. The folder often shows which test started it.
-fn kill(pid: u32) -> String {
+fn kill_and_describe(pid: u32) -> String {
     let cmdline = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&cmdline).replace('\0', " ");
     let folder = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
@@ -74,7 +74,12 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
 
     fn start_sleeper(seconds: &str) -> std::process::Child {
-        TaskStep::cargo("sleep", [seconds]).program("sleep").command().unwrap().spawn().unwrap()
+        TaskStep::new("sleep", [seconds])
+            .override_program("sleep")
+            .command()
+            .unwrap()
+            .spawn()
+            .unwrap()
     }
 
     #[test]

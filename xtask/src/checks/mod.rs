@@ -1,4 +1,4 @@
-//! The checks of `cargo xtask test --rest`, `--compatibility` and `lint`. [`quick`] has the tests that come before them.
+//! The checks of `cargo xtask test --rest`, `--compatibility` and `lint`. [`quick_tests`] has the tests that come before them.
 //!
 //! [`parts`] lists the checks, and [`plan`] says which command runs which of them. A run first compiles everything, and
 //! installs packages meanwhile. Then two workers take the other parts from one queue, longest first, so that the processors
@@ -8,7 +8,6 @@ pub mod bugs;
 pub mod clients;
 pub mod compiler;
 pub mod deferred_lints;
-pub mod embedded;
 pub mod foreign;
 pub mod leaked_processes;
 pub mod network;
@@ -18,14 +17,15 @@ pub mod otlp;
 mod parts;
 pub mod plan;
 pub mod prerequisites;
-pub mod quick;
+pub mod quick_tests;
+pub mod reduced_builds;
 pub mod schema;
-pub mod scratch;
 pub mod soak;
 pub mod sql;
 pub mod storage;
 pub mod suites;
 pub mod summary;
+pub mod tmpfs;
 mod type_checks;
 mod under_load;
 pub mod upgrade;
@@ -36,15 +36,15 @@ use std::time::Instant;
 pub use self::parts::CiPart;
 use self::plan::CiPlan;
 use self::summary::table::{self, PartOutcome, PartResult, measure_part};
-use self::summary::{failed, skipped, slowest};
+use self::summary::{failures, skipped, slowest_tests};
 use crate::parallel::parallel_map;
 use crate::{artifacts, terminal, workspace};
 
 /// Runs the chosen parts one at a time, and prints a table. Returns an error if a part failed.
 pub fn run_only(only: &[CiPart]) -> anyhow::Result<()> {
     let started = Instant::now();
-    let parts: Vec<CiPart> = only.iter().flat_map(|part| part.expanded()).collect();
-    let results = scratch::with_tmpfs_folder(|| run_sequentially(&parts, CiPart::run))?;
+    let parts: Vec<CiPart> = only.iter().flat_map(|part| part.selected_parts()).collect();
+    let results = tmpfs::with_tmpfs_folder(|| run_sequentially(&parts, CiPart::run))?;
     print_summary(&results, skipped::take(), started)
 }
 
@@ -52,24 +52,24 @@ pub fn run_only(only: &[CiPart]) -> anyhow::Result<()> {
 pub fn run(plan: &CiPlan) -> anyhow::Result<()> {
     let started = Instant::now();
     prerequisites::check(&plan.parts())?;
-    let results = scratch::with_tmpfs_folder(|| run_parts(plan))??;
+    let results = tmpfs::with_tmpfs_folder(|| run_parts(plan))??;
     let mut not_run = skipped::take();
     let unreached =
         plan.parts().into_iter().filter(|part| results.iter().all(|it| it.part != *part));
     not_run.extend(unreached.map(|part| (part.name(), "the build has failed".to_owned())));
-    not_run.extend(plan.not_run());
-    slowest::print();
+    not_run.extend(plan.omitted_checks());
+    slowest_tests::print();
     print_summary(&results, not_run, started)
 }
 
 fn run_parts(plan: &CiPlan) -> anyhow::Result<Vec<PartResult>> {
-    let mut results = run_sequentially(plan.first, |part| match part {
+    let mut results = run_sequentially(plan.initial_parts, |part| match part {
         CiPart::Build => build_and_install(plan),
         part => part.run(),
     });
     if !results.iter().any(is_failed_build) {
-        results.extend(run_in_parallel(plan.parallel)?);
-        results.extend(run_sequentially(plan.last, CiPart::run));
+        results.extend(run_in_parallel(plan.parallel_parts)?);
+        results.extend(run_sequentially(plan.final_parts, CiPart::run));
     }
     Ok(results)
 }
@@ -81,9 +81,10 @@ fn print_summary(
     started: Instant,
 ) -> anyhow::Result<()> {
     table::print(results, &not_run, started.elapsed());
-    failed::take().iter().for_each(|test| terminal::row(false, test));
-    let failed = results.iter().filter(|results| results.outcome == PartOutcome::Failed);
-    let failed: Vec<String> = failed.map(|results| results.part.name()).collect();
+    // `false` marks the row as failed.
+    failures::take().iter().for_each(|test| terminal::print_result_row(false, test));
+    let failed = results.iter().filter(|result| result.outcome == PartOutcome::Failed);
+    let failed: Vec<String> = failed.map(|result| result.part.name()).collect();
     anyhow::ensure!(failed.is_empty(), "{} failed; see the errors above", failed.join(", "));
     Ok(())
 }
@@ -110,33 +111,37 @@ fn run_sequentially(
 
 /// Runs parts two at a time. The output of each is printed at its end.
 fn run_in_parallel(parts: &[CiPart]) -> anyhow::Result<Vec<PartResult>> {
-    let folder = workspace::target().join("output");
+    let folder = workspace::target_dir().join("output");
     std::fs::create_dir_all(&folder)?;
     parallel_map(parts, |part| {
         let file = folder.join(part.name()).with_extension("txt");
         let note = format!("(its output follows at its end; until then see {})", file.display());
-        terminal::begin(&part.name(), &note);
-        let results = terminal::capture(&file, || measure_part(*part, CiPart::run))?;
+        terminal::print_step_start(&part.name(), &note);
+        let result = terminal::with_captured_output(&file, || measure_part(*part, CiPart::run))?;
         let output = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
         for test in skipped::parse_pytest_skips(&output) {
-            skipped::record(&format!("in {}", part.name()), test);
+            skipped::record_skipped_check(&format!("in {}", part.name()), test);
         }
-        if results.outcome == PartOutcome::Failed {
-            failed::record_part(&part.name(), &output);
+        if result.outcome == PartOutcome::Failed {
+            failures::record_part(&part.name(), &output);
         }
-        Ok(results)
+        Ok(result)
     })
 }
 
 /// Runs the part `build`. Downloads wait for the network, so the packages of later parts are installed at the same time.
 fn build_and_install(plan: &CiPlan) -> anyhow::Result<()> {
     let parts = plan.parts();
-    let packages = std::thread::spawn(move || parts.into_iter().try_for_each(CiPart::install));
+    let install_thread =
+        std::thread::spawn(move || parts.into_iter().try_for_each(CiPart::install_dependencies));
     // Parts that run at the same time then do not wait for each other's compiler.
-    let built = CiPart::Build.run().and_then(|()| artifacts::build());
-    let installed = packages.join().map_err(|_| anyhow::anyhow!("the installation panicked"));
+    let built = CiPart::Build.run().and_then(|()| artifacts::build_cli_and_libraries());
+    let installed = install_thread.join().map_err(|_| anyhow::anyhow!("the installation panicked"));
     if let Err(error) = installed.flatten() {
-        terminal::row(false, &format!("{error:#}\nThe parts that need these packages try again."));
+        terminal::print_result_row(
+            false,
+            &format!("{error:#}\nThe parts that need these packages try again."),
+        );
     }
     built
 }
@@ -148,7 +153,7 @@ fn is_ci() -> bool {
 
 /// The seed for random cases and thread schedules. It is derived from the git hash of the engine's sources: each version
 /// of the engine tests other cases, and the same sources repeat the same cases.
-fn seed() -> u64 {
+fn test_seed() -> u64 {
     let from_env = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse().ok());
     let from_engine_hash = || {
         let output = Command::new("git")

@@ -3,14 +3,14 @@
 
 use std::process::Command;
 
-use super::summary::skipped::PartSkipped;
+use super::summary::skipped::CheckSkipped;
 use crate::languages::python;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{artifacts, workspace};
 
 /// Whether this process may create network namespaces.
-pub fn has_namespaces() -> bool {
+pub fn can_create_namespaces() -> bool {
     let name = format!("blockdb-try-{}", std::process::id());
     ["add", "delete"].into_iter().all(|action| {
         let output = Command::new("ip").args(["netns", action, &name]).output();
@@ -20,17 +20,17 @@ pub fn has_namespaces() -> bool {
 
 /// Uses the Python and Node packages built by the parts `python` and `node`.
 pub fn run() -> anyhow::Result<()> {
-    if !has_namespaces() {
-        return Err(PartSkipped("it needs root and iproute2".to_owned()).into());
+    if !can_create_namespaces() {
+        return Err(CheckSkipped("it needs root and iproute2".to_owned()).into());
     }
-    artifacts::build()?;
-    let folder = artifacts::command_path().parent().map(path_arg).unwrap_or_default();
+    artifacts::build_cli_and_libraries()?;
+    let cli_folder = artifacts::cli_path().parent().map(path_arg).unwrap_or_default();
     let path = std::env::var("PATH").unwrap_or_default();
-    TaskStep::cargo("network", [])
-        .program("bash")
+    TaskStep::new("network", [])
+        .override_program("bash")
         .arg(path_arg(&workspace::root().join("tests/network/run.sh")))
-        .arg(path_arg(&python::python()?))
+        .arg(path_arg(&python::ensure_python_venv()?))
         .arg(path_arg(&workspace::root().join("node")))
-        .env("PATH", format!("{folder}:{path}"))
+        .env("PATH", format!("{cli_folder}:{path}"))
         .run()
 }

@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use super::summary::{failed, skipped, slowest};
-use super::{prerequisites, quick, seed};
+use super::summary::{failures, skipped, slowest_tests};
+use super::{prerequisites, quick_tests, test_seed};
 use crate::step::TaskStep;
 use crate::{tools, workspace};
 
@@ -17,38 +17,41 @@ const SCHEDULES_PACKAGE: &str = "package(blockdb-schedules)";
 const SCHEDULE_TESTS: &str = "(package(blockdb-schedules) and test(schedules::))";
 
 /// Runs the tests that `cargo xtask test` leaves out.
-pub fn rest() -> anyhow::Result<()> {
-    let filter = format!("not ({SCHEDULES_PACKAGE} or {}) or {SCHEDULE_TESTS}", quick::filter());
+pub fn run_remaining_tests() -> anyhow::Result<()> {
+    let filter = format!(
+        "not ({SCHEDULES_PACKAGE} or {}) or {SCHEDULE_TESTS}",
+        quick_tests::nextest_filter()
+    );
     run("tests", "default", &["-E", &filter])
 }
 
 /// Runs the tests of all crates except the suites.
-pub fn unit() -> anyhow::Result<()> {
+pub fn run_unit_tests() -> anyhow::Result<()> {
     run("unit", "default", &["-E", &format!("not (package(blockdb-tests) or {SCHEDULES_PACKAGE})")])
 }
 
 /// Runs the suites in `tests/`.
-pub fn suites() -> anyhow::Result<()> {
+pub fn run_suites() -> anyhow::Result<()> {
     run("suites", "default", &["-E", "package(blockdb-tests)"])
 }
 
 /// Runs the tests of thread schedules.
-pub fn schedules() -> anyhow::Result<()> {
+pub fn run_schedule_tests() -> anyhow::Result<()> {
     run("schedules", "default", &["-E", SCHEDULE_TESTS])
 }
 
 /// Runs the tests that start the command, or a server on a real port.
-pub fn processes() -> anyhow::Result<()> {
+pub fn run_process_tests() -> anyhow::Result<()> {
     let filter = "(package(blockdb-cli) and kind(test)) or package(blockdb-server)";
     run("processes", "default", &["-E", filter])
 }
 
 /// Runs the ignored tests whose prerequisite this machine meets.
-pub fn with_prerequisites() -> anyhow::Result<()> {
+pub fn run_tests_with_prerequisites() -> anyhow::Result<()> {
     let names = prerequisites::runnable_tests()?;
     if names.is_empty() {
         return Err(
-            skipped::PartSkipped("this machine can run none of its tests".to_owned()).into()
+            skipped::CheckSkipped("this machine can run none of its tests".to_owned()).into()
         );
     }
     let filter = format!("test(/(^|::)({})$/)", names.join("|"));
@@ -59,7 +62,9 @@ pub fn with_prerequisites() -> anyhow::Result<()> {
 /// the same time need different profiles, because each profile has one report.
 fn run(name: &str, profile: &str, selection: &[&str]) -> anyhow::Result<()> {
     let targets = ["--lib", "--bins", "--tests", "--keep-going"];
-    TaskStep::cargo_workspace(&format!("{name}: compile"), ["build"], targets).compiles().run()?;
+    TaskStep::cargo_workspace(&format!("{name}: compile"), ["build"], targets)
+        .counted_as_compile_time()
+        .run()?;
 
     let report = report_path(profile);
     match std::fs::remove_file(&report) {
@@ -72,14 +77,14 @@ fn run(name: &str, profile: &str, selection: &[&str]) -> anyhow::Result<()> {
     let options = ["--tests", "--no-tests=fail", "--profile", profile, "--test-threads", &threads];
     let result = TaskStep::cargo_workspace(name, ["nextest", "run"], options)
         .args(selection.iter().map(|arg| (*arg).to_owned()))
-        .program(tools::tool("cargo-nextest")?)
-        .env("BLOCKDB_SEED", seed().to_string())
+        .override_program(tools::ensure_tool("cargo-nextest")?)
+        .env("BLOCKDB_SEED", test_seed().to_string())
         .run();
 
     // Without a report, no test has run, and `result` has the reason.
     if let Ok(text) = std::fs::read_to_string(report) {
-        failed::record_tests(&text);
-        slowest::record(&text);
+        failures::record_tests(&text);
+        slowest_tests::record(&text);
     }
     result
 }
@@ -96,17 +101,17 @@ fn test_threads() -> usize {
 }
 
 /// The test cases of a JUnit report. Each text begins with the attributes of the case.
-pub fn cases(report: &str) -> impl Iterator<Item = &str> {
+pub fn junit_cases(report: &str) -> impl Iterator<Item = &str> {
     report.split("<testcase").skip(1)
 }
 
 /// The value of an attribute of a test case.
-pub fn attribute<'a>(case: &'a str, name: &str) -> Option<&'a str> {
+pub fn case_attribute<'a>(case: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = case.split_once(&format!(" {name}=\""))?;
     Some(rest.split_once('"')?.0)
 }
 
 /// The test program and the name of a test case.
-pub fn title(case: &str) -> Option<String> {
-    Some(format!("{} {}", attribute(case, "classname")?, attribute(case, "name")?))
+pub fn case_full_name(case: &str) -> Option<String> {
+    Some(format!("{} {}", case_attribute(case, "classname")?, case_attribute(case, "name")?))
 }

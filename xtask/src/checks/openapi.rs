@@ -1,25 +1,26 @@
 //! `openapi`: sends valid and invalid requests, generated from the server's OpenAPI document, to the server
 //! (`tests/openapi`). The server uses a temporary database and is stopped after the step.
 
-use crate::server::CheckServer;
+use crate::server::TestServer;
 use crate::step::TaskStep;
 use crate::workspace;
 
 /// Limits in CI: examples per operation and phase, and the total time in seconds.
 const LIMIT_ARGS: [&str; 4] = ["--max-examples", "30", "--max-time", "45"];
 
-fn script(name: &str) -> TaskStep {
+fn script_step(name: &str) -> TaskStep {
     let script = workspace::root().join("tests/openapi/run.sh");
-    TaskStep::cargo(name, []).program("sh").arg(script.to_string_lossy())
+    // The first argument is the label of the step. Its program is `sh`, not the default one, cargo.
+    TaskStep::new(name, []).override_program("sh").arg(script.to_string_lossy())
 }
 
 /// Installs the packages of the tests.
 pub fn install_packages() -> anyhow::Result<()> {
-    script("openapi packages").arg("install").run()
+    script_step("openapi packages").arg("install").run()
 }
 
 /// Builds the command, starts the server and runs the tests.
 pub fn run() -> anyhow::Result<()> {
-    let server = CheckServer::start("openapi-data")?;
-    script("openapi").arg(&server.url).args(LIMIT_ARGS.map(str::to_owned)).run()
+    let server = TestServer::start("openapi-data")?;
+    script_step("openapi").arg(&server.url).args(LIMIT_ARGS.map(str::to_owned)).run()
 }

@@ -17,20 +17,20 @@ fn source_folder() -> PathBuf {
     workspace::root().join("tests/otlp")
 }
 
-fn python() -> anyhow::Result<PathBuf> {
+fn install_python_sdk() -> anyhow::Result<PathBuf> {
     packages::python_venv("otlp/python", &source_folder().join("requirements.txt"))
 }
 
-fn node() -> anyhow::Result<PathBuf> {
+fn install_node_sdk() -> anyhow::Result<PathBuf> {
     packages::install_npm_packages("otlp/node", &source_folder().join("node"))
 }
 
 /// Builds the program with the SDK for Go, and returns its path.
 fn build_go_sender() -> anyhow::Result<PathBuf> {
-    let folder = workspace::target().join("otlp");
+    let folder = workspace::target_dir().join("otlp");
     let program = folder.join(format!("send{}", std::env::consts::EXE_SUFFIX));
-    TaskStep::cargo("go otlp", ["build", "-gcflags=all=-N -l", "-o"])
-        .program("go")
+    TaskStep::new("go otlp", ["build", "-gcflags=all=-N -l", "-o"])
+        .override_program("go")
         .arg(path_arg(&program))
         .current_dir(&source_folder().join("go"))
         .env("GOMODCACHE", path_arg(&folder.join("go")))
@@ -42,24 +42,25 @@ fn build_go_sender() -> anyhow::Result<PathBuf> {
 
 /// Installs the SDKs for Python and Node.
 pub fn install_packages() -> anyhow::Result<()> {
-    python()?;
-    node().map(drop)
+    install_python_sdk()?;
+    install_node_sdk().map(drop)
 }
 
 /// Builds the command and runs the tests, which start their own servers.
 pub fn run() -> anyhow::Result<()> {
-    artifacts::build()?;
-    let tests = TaskStep::cargo("otlp", ["-m", "pytest", "-q", "-rfE", "-p", "no:cacheprovider"])
-        .program(python()?)
-        .arg(path_arg(&source_folder()))
-        .env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path()))
-        .env("NODE_PATH", path_arg(&node()?.join("node_modules")));
+    artifacts::build_cli_and_libraries()?;
+    let tests_step =
+        TaskStep::new("otlp", ["-m", "pytest", "-q", "-rfE", "-p", "no:cacheprovider"])
+            .override_program(install_python_sdk()?)
+            .arg(path_arg(&source_folder()))
+            .env("BLOCKDB_COMMAND", path_arg(&artifacts::cli_path()))
+            .env("NODE_PATH", path_arg(&install_node_sdk()?.join("node_modules")));
     if std::env::var_os(RECORDS_ENV_VAR).is_some() {
-        return tests.env("BLOCKDB_OTLP_GO", path_arg(&build_go_sender()?)).run();
+        return tests_step.env("BLOCKDB_OTLP_GO", path_arg(&build_go_sender()?)).run();
     }
-    skipped::record(
+    skipped::record_skipped_check(
         "in otlp",
         &format!("the SDK for Go is slow to build; set {RECORDS_ENV_VAR}=100000"),
     );
-    tests.run()
+    tests_step.run()
 }

@@ -69,7 +69,7 @@ pub enum CiPart {
 }
 
 /// The parts of `--only lint` and `cargo xtask lint`.
-const LINT: [CiPart; 3] = [CiPart::Fmt, CiPart::Deny, CiPart::Clippy];
+const LINT_PARTS: [CiPart; 3] = [CiPart::Fmt, CiPart::Deny, CiPart::Clippy];
 
 impl CiPart {
     /// The name on the command line.
@@ -78,31 +78,36 @@ impl CiPart {
     }
 
     /// The parts that this name selects.
-    pub fn expanded(self) -> Vec<CiPart> {
+    pub fn selected_parts(self) -> Vec<CiPart> {
         match self {
-            CiPart::Lint => LINT.to_vec(),
+            CiPart::Lint => LINT_PARTS.to_vec(),
             part => vec![part],
         }
     }
 
     /// Installs the tools and packages of this part ahead of time. Otherwise [`CiPart::run`] installs them.
-    pub fn install(self) -> anyhow::Result<()> {
+    pub fn install_dependencies(self) -> anyhow::Result<()> {
         match self {
             CiPart::Tests | CiPart::Machine | CiPart::Processes => {
-                tools::tool("cargo-nextest").map(drop)
+                tools::ensure_tool("cargo-nextest").map(drop)
             }
-            CiPart::Deny => tools::tool("cargo-deny").map(drop),
-            CiPart::Python => python::python().and_then(|_| storage::python()).map(drop),
-            CiPart::Node => node::install_tools().and_then(|()| storage::python()).map(drop),
+            CiPart::Deny => tools::ensure_tool("cargo-deny").map(drop),
+            // Moto is the S3-compatible server of the tests.
+            CiPart::Python => {
+                python::ensure_python_venv().and_then(|_| storage::install_moto_s3_mock()).map(drop)
+            }
+            CiPart::Node => {
+                node::install_tools().and_then(|()| storage::install_moto_s3_mock()).map(drop)
+            }
             CiPart::Verifier | CiPart::Wasm => node::install_tools(),
-            CiPart::Storage => storage::python().map(drop),
+            CiPart::Storage => storage::install_moto_s3_mock().map(drop),
             CiPart::Console => console::install_packages(),
             CiPart::Otlp => otlp::install_packages(),
             CiPart::Openapi => openapi::install_packages(),
-            CiPart::Clients => clients::python().map(drop),
-            CiPart::Foreign => foreign::steps().map(drop),
+            CiPart::Clients => clients::ensure_python_venv().map(drop),
+            CiPart::Foreign => foreign::install_and_plan_steps().map(drop),
             CiPart::Kotlin => kotlin::download_packages(),
-            CiPart::Cross => type_checks::install_std(),
+            CiPart::Cross => type_checks::install_cross_target_std(),
             _ => Ok(()),
         }
     }
@@ -110,14 +115,14 @@ impl CiPart {
     /// Runs this part.
     pub fn run(self) -> anyhow::Result<()> {
         match self {
-            CiPart::Lint => LINT.into_iter().try_for_each(CiPart::run),
+            CiPart::Lint => LINT_PARTS.into_iter().try_for_each(CiPart::run),
             CiPart::Fmt => {
-                TaskStep::cargo("fmt", ["fmt", "--all", "--check"]).run()?;
-                sql::format().run()
+                TaskStep::new("fmt", ["fmt", "--all", "--check"]).run()?;
+                sql::format_check_step().run()
             }
             CiPart::Deny => {
-                TaskStep::cargo("deny", ["--locked", "check", "bans", "licenses", "sources"])
-                    .program(tools::tool("cargo-deny")?)
+                TaskStep::new("deny", ["--locked", "check", "bans", "licenses", "sources"])
+                    .override_program(tools::ensure_tool("cargo-deny")?)
                     .run()
             }
             CiPart::Build => TaskStep::cargo_workspace(
@@ -125,42 +130,44 @@ impl CiPart {
                 ["build", "--keep-going"],
                 ["--lib", "--bins", "--tests", "--examples"],
             )
-            .compiles()
+            .counted_as_compile_time()
             .run(),
-            CiPart::Clippy => TaskStep::cargo("clippy", ["clippy"])
+            CiPart::Clippy => TaskStep::new("clippy", ["clippy"])
                 .args(workspace::WORKSPACE_ARGS.map(str::to_owned))
                 .args(["--all-targets", "--", "-D", "warnings"].map(str::to_owned))
-                .compiles()
+                .counted_as_compile_time()
                 .run(),
-            CiPart::Doc => TaskStep::cargo("doc", ["doc", "--no-deps"])
+            CiPart::Doc => TaskStep::new("doc", ["doc", "--no-deps"])
                 .args(workspace::WORKSPACE_ARGS.map(str::to_owned))
                 .env("RUSTDOCFLAGS", "-D warnings")
-                .compiles()
+                .counted_as_compile_time()
                 .run(),
-            // A full run checks only our own crates without the server (`embedded.rs`). This also compiles the dependencies
+            // A full run checks only our own crates without the server (`reduced_builds.rs`). This also compiles the dependencies
             // with the features that remain.
-            CiPart::Demo => TaskStep::cargo("demo", ["check"])
+            CiPart::Demo => TaskStep::new("demo", ["check"])
                 .args(workspace::DEMO_ARGS.map(str::to_owned))
-                .compiles()
+                .counted_as_compile_time()
                 .run(),
-            CiPart::Sql => type_checks::sql(),
-            CiPart::Cross => type_checks::windows_and_arm(),
-            CiPart::Tests => nextest::rest(),
-            CiPart::Processes => nextest::processes(),
-            CiPart::Machine => nextest::with_prerequisites(),
-            CiPart::Unit => nextest::unit(),
-            CiPart::Suites => nextest::suites(),
-            CiPart::Schedules => nextest::schedules(),
-            CiPart::Doctest => {
-                TaskStep::cargo_workspace("doctest", ["test"], ["--doc"]).compiles().run()
+            CiPart::Sql => type_checks::check_sql(),
+            CiPart::Cross => type_checks::check_windows_and_arm(),
+            CiPart::Tests => nextest::run_remaining_tests(),
+            CiPart::Processes => nextest::run_process_tests(),
+            CiPart::Machine => nextest::run_tests_with_prerequisites(),
+            CiPart::Unit => nextest::run_unit_tests(),
+            CiPart::Suites => nextest::run_suites(),
+            CiPart::Schedules => nextest::run_schedule_tests(),
+            CiPart::Doctest => TaskStep::cargo_workspace("doctest", ["test"], ["--doc"])
+                .counted_as_compile_time()
+                .run(),
+            CiPart::Foreign => {
+                foreign::install_and_plan_steps()?.iter().try_for_each(TaskStep::run)
             }
-            CiPart::Foreign => foreign::steps()?.iter().try_for_each(TaskStep::run),
             CiPart::Openapi => openapi::run(),
             CiPart::Clients => clients::run(),
-            CiPart::Python => python::steps()?.iter().try_for_each(TaskStep::run),
+            CiPart::Python => python::install_and_plan_steps()?.iter().try_for_each(TaskStep::run),
             CiPart::Node => node::run(),
             CiPart::Verifier => verifier::run(),
-            CiPart::Wasm => verifier::compare_with_sources(),
+            CiPart::Wasm => verifier::check_committed_wasm(),
             CiPart::Console => console::run(),
             CiPart::Otlp => otlp::run(),
             CiPart::Kotlin => kotlin::run(),
@@ -177,10 +184,14 @@ mod tests {
     #[test]
     fn the_build_includes_every_benchmark() {
         let folder = workspace::root().join("tests/benchmarks");
-        let compiled = std::fs::read_to_string(folder.join("compiled/Cargo.toml")).unwrap();
+        let compiled_manifest =
+            std::fs::read_to_string(folder.join("compiled/Cargo.toml")).unwrap();
         for entry in std::fs::read_dir(folder.join("src/bin")).unwrap() {
             let path = format!("../src/bin/{}", entry.unwrap().file_name().display());
-            assert!(compiled.contains(&path), "add {path} to tests/benchmarks/compiled/Cargo.toml");
+            assert!(
+                compiled_manifest.contains(&path),
+                "add {path} to tests/benchmarks/compiled/Cargo.toml"
+            );
         }
     }
 }

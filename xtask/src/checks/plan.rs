@@ -1,4 +1,4 @@
-//! Which command runs which parts, and in which order.
+//! Which command runs which parts, and in which order. A part is one check that can run alone.
 
 use super::CiPart;
 use super::summary::skipped::MANUAL_CHECKS;
@@ -6,20 +6,21 @@ use super::summary::skipped::MANUAL_CHECKS;
 /// The parts of one command.
 pub struct CiPlan {
     /// The option of `cargo xtask test` that runs it.
-    option: &'static str,
+    cli_flag: &'static str,
     /// These run one at a time. They begin with the cheapest, so that a formatting error is reported before minutes of compilation.
-    pub first: &'static [CiPart],
+    pub initial_parts: &'static [CiPart],
     /// Then two of these run at a time. They are sorted by duration, so that both workers end at about the same time.
-    pub parallel: &'static [CiPart],
-    /// These use what parts of the queue have built.
-    pub last: &'static [CiPart],
+    pub parallel_parts: &'static [CiPart],
+    /// These run last, one at a time. They use what the parallel parts have built.
+    pub final_parts: &'static [CiPart],
 }
 
-/// What CI runs after the quick tests.
-pub const REST: CiPlan = CiPlan {
-    option: "--rest",
-    first: &[CiPart::Fmt, CiPart::Build],
-    parallel: &[
+/// What CI runs after the quick tests. `CiPart::Machine` has the tests that need PostgreSQL, special mounts
+/// or root. `CiPart::Foreign` checks proofs with independent implementations.
+pub const REST_PLAN: CiPlan = CiPlan {
+    cli_flag: "--rest",
+    initial_parts: &[CiPart::Fmt, CiPart::Build],
+    parallel_parts: &[
         CiPart::Tests,
         CiPart::Python,
         CiPart::Console,
@@ -35,32 +36,33 @@ pub const REST: CiPlan = CiPlan {
         CiPart::Otlp,
         CiPart::Deny,
     ],
-    last: &[CiPart::Network],
+    final_parts: &[CiPart::Network],
 };
 
-/// The checks of other platforms and of the program for SQL. They depend on little but the public API, and each needs a long build
-/// of its own. CI leaves them out to end in time.
-pub const COMPATIBILITY: CiPlan = CiPlan {
-    option: "--compatibility",
-    first: &[CiPart::Build],
-    parallel: &[CiPart::Sql, CiPart::Kotlin, CiPart::Cross],
-    last: &[],
+/// The checks of other platforms and of the program for SQL. They depend on little but the public API, and
+/// each needs a long build of its own. CI leaves them out to end in time. `CiPart::Cross` type-checks the
+/// code for Windows and ARM.
+pub const COMPATIBILITY_PLAN: CiPlan = CiPlan {
+    cli_flag: "--compatibility",
+    initial_parts: &[CiPart::Build],
+    parallel_parts: &[CiPart::Sql, CiPart::Kotlin, CiPart::Cross],
+    final_parts: &[],
 };
 
-const ALL: [&CiPlan; 2] = [&REST, &COMPATIBILITY];
+const ALL_PLANS: [&CiPlan; 2] = [&REST_PLAN, &COMPATIBILITY_PLAN];
 
 impl CiPlan {
     /// All parts, in the order in which they begin.
     pub fn parts(&self) -> Vec<CiPart> {
-        [self.first, self.parallel, self.last].concat()
+        [self.initial_parts, self.parallel_parts, self.final_parts].concat()
     }
 
     /// The checks that this plan leaves to other commands, each with the command that runs it.
-    pub fn not_run(&self) -> Vec<(String, String)> {
+    pub fn omitted_checks(&self) -> Vec<(String, String)> {
         let included = self.parts();
         let mut checks = Vec::new();
-        for other in ALL {
-            let advice = format!("not run; run `cargo xtask test {}`", other.option);
+        for other in ALL_PLANS {
+            let advice = format!("not run; run `cargo xtask test {}`", other.cli_flag);
             let parts = other.parts().into_iter().filter(|part| !included.contains(part));
             checks.extend(parts.map(|part| (part.name(), advice.clone())));
         }
@@ -86,9 +88,9 @@ mod tests {
 
     #[test]
     fn each_check_is_in_exactly_one_plan() {
-        let planned = ALL.map(CiPlan::parts).concat();
+        let planned = ALL_PLANS.map(CiPlan::parts).concat();
         for part in CiPart::value_variants().iter().copied().map(covering_part) {
-            let expected = if part == CiPart::Build { ALL.len() } else { 1 };
+            let expected = if part == CiPart::Build { ALL_PLANS.len() } else { 1 };
             let count = planned.iter().filter(|other| **other == part).count();
             assert_eq!(count, expected, "{part:?}");
         }
@@ -96,11 +98,11 @@ mod tests {
 
     #[test]
     fn ci_names_each_check_that_it_leaves_out() {
-        let not_run = REST.not_run();
-        for part in COMPATIBILITY.parallel {
+        let not_run = REST_PLAN.omitted_checks();
+        for part in COMPATIBILITY_PLAN.parallel_parts {
             let row = (part.name(), "not run; run `cargo xtask test --compatibility`".to_owned());
             assert!(not_run.contains(&row), "{part:?}");
         }
-        assert_eq!(not_run.len(), COMPATIBILITY.parallel.len() + MANUAL_CHECKS.len());
+        assert_eq!(not_run.len(), COMPATIBILITY_PLAN.parallel_parts.len() + MANUAL_CHECKS.len());
     }
 }

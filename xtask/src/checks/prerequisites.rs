@@ -1,5 +1,5 @@
-//! The prerequisites of `cargo xtask test --rest` and `--compatibility`. Both commands list all missing ones before
-//! they compile anything.
+//! The prerequisites of `cargo xtask test --rest` and `--compatibility`. Both commands list all missing ones
+//! before they compile anything. Each runs a list of checks, which are called parts.
 //!
 //! A Rust test with a [`Prerequisite`] has an attribute such as `#[ignore = "needs PostgreSQL"]`, and fails if it runs
 //! without the prerequisite. So no runner counts it as passed by mistake. The part `machine` runs the tests whose
@@ -38,8 +38,8 @@ pub enum Prerequisite {
     Postgres,
     Chromium,
     Faketime,
-    Mounts,
-    Namespaces,
+    PrivateMounts,
+    NetworkNamespaces,
     Root,
 }
 
@@ -48,7 +48,7 @@ struct PrerequisiteInfo {
     /// Its name in `#[ignore]`.
     name: &'static str,
     /// What cannot be tested without it.
-    tests: &'static str,
+    affected_tests: &'static str,
     /// How to get it.
     remedy: &'static str,
 }
@@ -58,14 +58,14 @@ impl Prerequisite {
         Prerequisite::Postgres,
         Prerequisite::Chromium,
         Prerequisite::Faketime,
-        Prerequisite::Mounts,
-        Prerequisite::Namespaces,
+        Prerequisite::PrivateMounts,
+        Prerequisite::NetworkNamespaces,
         Prerequisite::Root,
     ];
 
     /// Returns the texts for messages about this prerequisite.
     fn description(self) -> PrerequisiteInfo {
-        let (name, tests, remedy) = match self {
+        let (name, affected_tests, remedy) = match self {
             Prerequisite::Postgres => {
                 ("PostgreSQL", "`follow` and `compare`", "apt-get install postgresql")
             }
@@ -75,31 +75,31 @@ impl Prerequisite {
             Prerequisite::Faketime => {
                 ("libfaketime", "wrong clocks", "apt-get install libfaketime")
             }
-            Prerequisite::Mounts => {
+            Prerequisite::PrivateMounts => {
                 ("private mounts", "full disks", "allow `unshare --user --mount`")
             }
-            Prerequisite::Namespaces => {
+            Prerequisite::NetworkNamespaces => {
                 ("network namespaces", "cut links", "run as root, with iproute2")
             }
             Prerequisite::Root => ("root", "folders of other users", "run as root"),
         };
-        PrerequisiteInfo { name, tests, remedy }
+        PrerequisiteInfo { name, affected_tests, remedy }
     }
 
     fn is_met(self) -> bool {
         match self {
             Prerequisite::Postgres => has_postgres(),
-            Prerequisite::Chromium => verifier::chromium().is_some(),
+            Prerequisite::Chromium => verifier::find_chromium().is_some(),
             Prerequisite::Faketime => subfolders("/usr/lib")
                 .any(|folder| folder.join("faketime/libfaketimeMT.so.1").exists()),
-            Prerequisite::Mounts => {
+            Prerequisite::PrivateMounts => {
                 let options = ["--user", "--map-root-user", "--mount", "true"];
                 Command::new("unshare")
                     .args(options)
                     .output()
                     .is_ok_and(|output| output.status.success())
             }
-            Prerequisite::Namespaces => network::has_namespaces(),
+            Prerequisite::NetworkNamespaces => network::can_create_namespaces(),
             Prerequisite::Root => {
                 Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n")
             }
@@ -112,13 +112,19 @@ impl Prerequisite {
     }
 
     fn skip_or_fail(self, is_ci: bool) -> anyhow::Result<()> {
-        let PrerequisiteInfo { name, tests, remedy } = self.description();
-        let is_package = matches!(
+        let PrerequisiteInfo { name, affected_tests, remedy } = self.description();
+        let is_installable_package = matches!(
             self,
             Prerequisite::Postgres | Prerequisite::Chromium | Prerequisite::Faketime
         );
-        ensure!(!(is_ci && is_package), "{name} is missing, and CI must test {tests}; {remedy}");
-        skipped::record(name, &format!("it is missing, so {tests} are not tested; {remedy}"));
+        ensure!(
+            !(is_ci && is_installable_package),
+            "{name} is missing, and CI must test {affected_tests}; {remedy}"
+        );
+        skipped::record_skipped_check(
+            name,
+            &format!("it is missing, so {affected_tests} are not tested; {remedy}"),
+        );
         Ok(())
     }
 }
@@ -143,13 +149,15 @@ pub fn check(parts: &[CiPart]) -> anyhow::Result<()> {
     if !missing.is_empty() {
         bail!("nothing was run, because this machine lacks programs:\n  {}", missing.join("\n  "));
     }
-    terminal::text(&format!(
+    terminal::print_text(&format!(
         "The run installs pinned tools and packages below {} and in the folders node_modules.",
-        workspace::target().display()
+        workspace::target_dir().display()
     ));
     for (part, target) in [(CiPart::Wasm, "WebAssembly"), (CiPart::Cross, "Windows on ARM")] {
         if parts.contains(&part) {
-            terminal::text(&format!("It adds the standard library for {target} with rustup."));
+            terminal::print_text(&format!(
+                "It adds the standard library for {target} with rustup."
+            ));
         }
     }
     Ok(())
@@ -182,13 +190,13 @@ fn collect_tests(folder: &Path, found: &mut Vec<(Prerequisite, String)>) -> anyh
         if path.is_dir() {
             collect_tests(&path, found)?;
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.extend(tests_in(&std::fs::read_to_string(&path)?));
+            found.extend(tests_with_prerequisite(&std::fs::read_to_string(&path)?));
         }
     }
     Ok(())
 }
 
-fn tests_in(source: &str) -> impl Iterator<Item = (Prerequisite, String)> {
+fn tests_with_prerequisite(source: &str) -> impl Iterator<Item = (Prerequisite, String)> {
     source.split("#[ignore = \"needs ").skip(1).filter_map(|rest| {
         let (name, rest) = rest.split_once("\"]")?;
         let prerequisite = Prerequisite::ALL
@@ -231,7 +239,7 @@ mod own_tests {
         let source = "#[test]\n#[ignore = \"needs PostgreSQL\"]\nfn a() {}\n\
             #[ignore = \"needs moto\"]\nfn b() {}\n#[test]\nfn c() {}";
         assert_eq!(
-            tests_in(source).collect::<Vec<_>>(),
+            tests_with_prerequisite(source).collect::<Vec<_>>(),
             [(Prerequisite::Postgres, "a".to_owned())]
         );
         let mut found = Vec::new();

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::server::CheckServer;
+use crate::server::TestServer;
 use crate::step::TaskStep;
 use crate::workspace;
 use crate::workspace::path_arg;
@@ -17,9 +17,9 @@ pub fn run(suite: &Path) -> anyhow::Result<()> {
         "{} is missing; name a copy of github.com/json-schema-org/JSON-Schema-Test-Suite",
         cases.display()
     );
-    let server = CheckServer::start("schema-data")?;
-    TaskStep::cargo("schema", [])
-        .program("python3")
+    let server = TestServer::start("schema-data")?;
+    TaskStep::new("schema", [])
+        .override_program("python3")
         .arg(path_arg(&workspace::root().join("tests/schema/run.py")))
         .arg(&server.url)
         .arg(path_arg(&cases))

@@ -34,7 +34,7 @@ pub fn run(arguments: &SoakArgs) -> anyhow::Result<()> {
         anyhow::ensure!(arguments.seed.is_none(), "`processes` has no --seed; set BLOCKDB_SEED");
         return under_load::run(arguments.seconds.map(Duration::from_secs));
     }
-    suites::step(&arguments.suite)?
+    suites::suite_step(&arguments.suite)?
         .env("BLOCKDB_SOAK_SECONDS", arguments.seconds.unwrap_or(SECONDS_DEFAULT).to_string())
         .env("BLOCKDB_SEED", arguments.seed.unwrap_or_else(seed_from_clock).to_string())
         .run()

@@ -13,27 +13,27 @@ use crate::{artifacts, packages, tools, workspace};
 pub const MANIFEST: &str = "sql/Cargo.toml";
 
 /// Checks the formatting, which compiles nothing.
-pub fn format() -> TaskStep {
-    TaskStep::cargo("fmt sql", ["fmt", "--check", "--manifest-path", MANIFEST])
+pub fn format_check_step() -> TaskStep {
+    TaskStep::new("fmt sql", ["fmt", "--check", "--manifest-path", MANIFEST])
 }
 
 /// Checks formatting, licences and lints, and runs all tests.
 pub fn run() -> anyhow::Result<()> {
-    format().run()?;
-    TaskStep::cargo("deny sql", ["--locked", "--manifest-path", MANIFEST, "--config", "deny.toml"])
+    format_check_step().run()?;
+    TaskStep::new("deny sql", ["--locked", "--manifest-path", MANIFEST, "--config", "deny.toml"])
         .args(["check", "licenses", "sources"].map(str::to_owned))
-        .program(tools::tool("cargo-deny")?)
+        .override_program(tools::ensure_tool("cargo-deny")?)
         .run()?;
-    artifacts::build()?;
+    artifacts::build_cli_and_libraries()?;
     let python = packages::python_venv("sql/python", &clients_folder().join("requirements.txt"))?;
     // `cargo clippy` would compile all dependencies once more.
-    TaskStep::cargo(
+    TaskStep::new(
         "sql",
         ["test", "--locked", "--manifest-path", MANIFEST, "--", "--include-ignored"],
     )
     .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
     .env("CLIPPY_ARGS", compiler::CLIPPY_ARGS)
-    .env("BLOCKDB_TEST_COMMAND", path_arg(&artifacts::command_path()))
+    .env("BLOCKDB_TEST_COMMAND", path_arg(&artifacts::cli_path()))
     .env("BLOCKDB_TEST_PYTHON", path_arg(&python))
     .env("BLOCKDB_TEST_JDBC", path_arg(&fetch_jdbc_driver()?))
     .env("BLOCKDB_TEST_GRAFANA", path_arg(&build_grafana_client()?))
@@ -44,22 +44,22 @@ fn clients_folder() -> PathBuf {
     workspace::root().join("sql/tests/clients")
 }
 
-fn folder() -> PathBuf {
-    workspace::target().join("sql")
+fn build_folder() -> PathBuf {
+    workspace::target_dir().join("sql")
 }
 
 /// Fetches the JDBC driver of PostgreSQL, and returns its path.
 fn fetch_jdbc_driver() -> anyhow::Result<PathBuf> {
     let group = "org.postgresql";
     let version = "42.7.15";
-    let jar = folder().join(format!("postgresql-{version}.jar"));
+    let jar = build_folder().join(format!("postgresql-{version}.jar"));
     if !jar.exists() {
         let goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
-        TaskStep::cargo("jdbc driver", ["--batch-mode", "--quiet", "--no-transfer-progress", goal])
-            .program("mvn")
+        TaskStep::new("jdbc driver", ["--batch-mode", "--quiet", "--no-transfer-progress", goal])
+            .override_program("mvn")
             .arg(format!("-Dartifact={group}:postgresql:{version}"))
-            .arg(format!("-DoutputDirectory={}", path_arg(&folder())))
-            .arg(format!("-Dmaven.repo.local={}", path_arg(&folder().join("repository"))))
+            .arg(format!("-DoutputDirectory={}", path_arg(&build_folder())))
+            .arg(format!("-Dmaven.repo.local={}", path_arg(&build_folder().join("repository"))))
             .run()?;
     }
     Ok(jar)
@@ -67,12 +67,12 @@ fn fetch_jdbc_driver() -> anyhow::Result<PathBuf> {
 
 /// Builds the program that sends Grafana's statements with its drivers, and returns its path.
 fn build_grafana_client() -> anyhow::Result<PathBuf> {
-    let program = folder().join(format!("grafana{}", std::env::consts::EXE_SUFFIX));
-    TaskStep::cargo("go grafana", ["build", "-o"])
-        .program("go")
+    let program = build_folder().join(format!("grafana{}", std::env::consts::EXE_SUFFIX));
+    TaskStep::new("go grafana", ["build", "-o"])
+        .override_program("go")
         .arg(path_arg(&program))
         .current_dir(&clients_folder().join("grafana"))
-        .env("GOMODCACHE", path_arg(&folder().join("go")))
+        .env("GOMODCACHE", path_arg(&build_folder().join("go")))
         .env("GOFLAGS", "-modcacherw -mod=readonly -buildvcs=false")
         .env("GOTOOLCHAIN", "local")
         .run()?;

@@ -10,18 +10,18 @@ use crate::workspace;
 use crate::workspace::path_arg;
 
 /// Installs moto, and returns its Python interpreter.
-pub fn python() -> anyhow::Result<PathBuf> {
+pub fn install_moto_s3_mock() -> anyhow::Result<PathBuf> {
     python_venv("storage", &workspace::root().join("libs/storage/tests/moto/requirements.txt"))
 }
 
 /// Runs the tests.
 pub fn run() -> anyhow::Result<()> {
-    let tests = ["--test", "s3", "--test", "servers", "--", "--ignored"];
-    // Other parts run these ignored tests. That of `liar` writes a committed file.
-    let others = ["witness::", "follow::", "following::", "liar::"];
-    let others = others.map(|module| format!("--skip={module}"));
-    TaskStep::cargo_workspace("storage", ["test"], tests)
-        .args(others)
-        .env("BLOCKDB_MOTO_PYTHON", path_arg(&python()?))
+    let test_args = ["--test", "s3", "--test", "servers", "--", "--ignored"];
+    // Other CI parts run these ignored tests. That of the suite `liar` (a lying server) writes a committed file.
+    let skip_args = ["witness::", "follow::", "follow_config::", "liar::"];
+    let skip_args = skip_args.map(|module| format!("--skip={module}"));
+    TaskStep::cargo_workspace("storage", ["test"], test_args)
+        .args(skip_args)
+        .env("BLOCKDB_MOTO_PYTHON", path_arg(&install_moto_s3_mock()?))
         .run()
 }

@@ -22,7 +22,7 @@ pub struct SuiteSelection {
 }
 
 /// Finds the programs with this name. If there are none, finds the modules with this name.
-pub fn find(name: &str) -> anyhow::Result<SuiteSelection> {
+pub fn find_suite(name: &str) -> anyhow::Result<SuiteSelection> {
     if name == "schedules" {
         let programs = vec![("blockdb-schedules", name.to_owned())];
         return Ok(SuiteSelection { programs, filter: vec![SCHEDULES_FILTER.to_owned()] });
@@ -38,7 +38,7 @@ pub fn find(name: &str) -> anyhow::Result<SuiteSelection> {
             }
             if program == name {
                 program_matches.push((package, program));
-            } else if has_tests(&path.join(format!("{name}.rs"))) {
+            } else if file_has_tests(&path.join(format!("{name}.rs"))) {
                 module_matches.push((package, program));
             }
         }
@@ -58,19 +58,19 @@ pub fn find(name: &str) -> anyhow::Result<SuiteSelection> {
     })
 }
 
-fn has_tests(file: &Path) -> bool {
+fn file_has_tests(file: &Path) -> bool {
     std::fs::read_to_string(file).is_ok_and(|text| text.contains("#[test]"))
 }
 
 /// Runs the suite `name` of each package that has one, with large counts and its full output. `unit` runs the unit tests
 /// of the engine with all random cases. `tenants` measures how much one tenant of a server delays the others.
-pub fn step(name: &str) -> anyhow::Result<TaskStep> {
+pub fn suite_step(name: &str) -> anyhow::Result<TaskStep> {
     if name == "tenants" {
         let tests = ["--test", "access", "one_tenant", "--", "--ignored", "--nocapture"];
-        let step = TaskStep::cargo(name, ["test", "--release", "--locked", "-p", "blockdb-server"]);
+        let step = TaskStep::new(name, ["test", "--release", "--locked", "-p", "blockdb-server"]);
         return Ok(step.args(tests.map(str::to_owned)));
     }
-    let step = TaskStep::cargo(name, ["test", "--profile", "suites", "--locked", "--no-fail-fast"])
+    let step = TaskStep::new(name, ["test", "--profile", "suites", "--locked", "--no-fail-fast"])
         .env("BLOCKDB_FULL", "1");
     if name == "unit" {
         let tests = [
@@ -84,7 +84,7 @@ pub fn step(name: &str) -> anyhow::Result<TaskStep> {
         ];
         return Ok(step.args(tests.map(str::to_owned)));
     }
-    let SuiteSelection { programs, filter } = find(name)?;
+    let SuiteSelection { programs, filter } = find_suite(name)?;
     let programs =
         programs.iter().flat_map(|(package, program)| ["-p", package, "--test", program]);
     Ok(step.args(programs.map(str::to_owned)).arg("--").arg("--nocapture").args(filter))
@@ -108,7 +108,7 @@ mod tests {
                 "-p blockdb-cli --test commands -- --nocapture kill:: --skip _kill:: --skip ::kill::",
             ),
         ] {
-            let line = step(name).unwrap().shell_line();
+            let line = suite_step(name).unwrap().shell_line();
             assert!(line.ends_with(&format!("--no-fail-fast {end}")), "{line}");
         }
     }
@@ -120,8 +120,10 @@ mod tests {
             rows.filter_map(|row| row.strip_prefix("//! | `")?.split('`').next()).collect();
         assert!(names.len() > 20, "{names:?}");
         for name in names {
-            find(name).unwrap();
+            find_suite(name).unwrap();
         }
-        assert!(find("crush").unwrap_err().to_string().starts_with("there is no suite \"crush\""));
+        assert!(
+            find_suite("crush").unwrap_err().to_string().starts_with("there is no suite \"crush\"")
+        );
     }
 }

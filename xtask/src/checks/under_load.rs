@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::summary::skipped;
-use super::{CiPart, print_summary, run_in_parallel, run_sequentially, scratch};
+use super::{CiPart, print_summary, run_in_parallel, run_sequentially, tmpfs};
 use crate::terminal;
 
-/// The parts of CI whose tests start processes, longest first.
+/// The checks of CI (its parts) whose tests start processes, longest first.
 const PARTS: [CiPart; 10] = [
     CiPart::Processes,
     CiPart::Python,
@@ -22,26 +22,30 @@ const PARTS: [CiPart; 10] = [
     CiPart::Otlp,
 ];
 
-const ROUNDS: usize = 10;
-const BUSY_LOOPS: usize = 2;
+const DEFAULT_ROUND_COUNT: usize = 10;
+const BUSY_LOOP_COUNT: usize = 2;
 
-/// Runs [`ROUNDS`] rounds, and ends at the first that fails. With a `duration`, no further round begins after this time instead.
+/// Runs [`DEFAULT_ROUND_COUNT`] rounds, and ends at the first that fails. With a `duration`, no further round begins after this time instead.
 pub fn run(duration: Option<Duration>) -> anyhow::Result<()> {
     let started = Instant::now();
     print_summary(&run_sequentially(&[CiPart::Build], CiPart::run), Vec::new(), started)?;
     let started = Instant::now();
-    let has_ended = |rounds: usize| match duration {
+    let is_last_round = |rounds: usize| match duration {
         Some(duration) => started.elapsed() >= duration,
-        None => rounds == ROUNDS,
+        None => rounds == DEFAULT_ROUND_COUNT,
     };
     let _load = BusyLoops::start();
     for round in 1.. {
-        terminal::begin(&format!("round {round}"), &format!("next to {BUSY_LOOPS} busy loops"));
+        terminal::print_step_start(
+            &format!("round {round}"),
+            &format!("next to {BUSY_LOOP_COUNT} busy loops"),
+        );
         let round_started = Instant::now();
-        let results = scratch::with_tmpfs_folder(|| run_in_parallel(&PARTS))??;
+        let results = tmpfs::with_tmpfs_folder(|| run_in_parallel(&PARTS))??;
+        // `skipped::take` returns the checks that were skipped in this round.
         print_summary(&results, skipped::take(), round_started)?;
-        terminal::row(true, &format!("rounds that have passed in a row: {round}"));
-        if has_ended(round) {
+        terminal::print_result_row(true, &format!("rounds that have passed in a row: {round}"));
+        if is_last_round(round) {
             break;
         }
     }
@@ -57,7 +61,7 @@ struct BusyLoops;
 impl BusyLoops {
     fn start() -> BusyLoops {
         IS_BUSY.store(true, Ordering::Relaxed);
-        for _ in 0..BUSY_LOOPS {
+        for _ in 0..BUSY_LOOP_COUNT {
             std::thread::spawn(|| {
                 while IS_BUSY.load(Ordering::Relaxed) {
                     std::hint::spin_loop();

@@ -1,5 +1,6 @@
-//! `cargo xtask upgrade REVISION`: builds the command of an earlier commit, and upgrades a cluster of it under load, with an
-//! archive (`cli/tests/cluster/upgrade.rs`). Its verifier and its monitor must also accept a log with statements.
+//! `cargo xtask upgrade REVISION`: builds the command `blockdb` of an earlier commit, and upgrades a cluster
+//! of it under load, with an archive (`cli/tests/cluster/upgrade.rs`). Its verifier and its monitor must also
+//! accept a log with map commitments.
 
 use std::path::PathBuf;
 
@@ -9,36 +10,36 @@ use crate::{folders, workspace};
 
 /// Upgrades from `revision`, which is anything that git takes for a commit.
 pub fn run(revision: &str) -> anyhow::Result<()> {
-    let older = build(revision)?;
+    let older_command = build_revision(revision)?;
     let tests = ["--test", "cluster", "--", "--ignored", "--nocapture", "upgrade::"];
     TaskStep::cargo_workspace("upgrade", ["test"], tests)
-        .env("BLOCKDB_OLDER", path_arg(&older))
+        .env("BLOCKDB_OLDER", path_arg(&older_command))
         .run()
 }
 
 /// Builds the command of `revision` below the build folder, unless this was done before. Returns its path.
-fn build(revision: &str) -> anyhow::Result<PathBuf> {
-    let find = TaskStep::cargo("find the commit", ["rev-parse", "--verify", "--end-of-options"]);
-    let commit = find.program("git").arg(format!("{revision}^{{commit}}")).output()?;
+fn build_revision(revision: &str) -> anyhow::Result<PathBuf> {
+    let find = TaskStep::new("find the commit", ["rev-parse", "--verify", "--end-of-options"]);
+    let commit = find.override_program("git").arg(format!("{revision}^{{commit}}")).output()?;
     let commit = commit.trim();
-    let folder = workspace::target().join("older");
+    let folder = workspace::target_dir().join("older");
     let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
     let program = folder.join(format!("{commit}-{name}"));
     if program.exists() {
         return Ok(program);
     }
     let (source, archive) = (folder.join("source"), folder.join("source.tar"));
-    folders::recreate(&source)?;
-    let pack = TaskStep::cargo("pack the commit", ["archive", "--output"]).program("git");
+    folders::recreate_empty(&source)?;
+    let pack = TaskStep::new("pack the commit", ["archive", "--output"]).override_program("git");
     pack.arg(path_arg(&archive)).arg(commit).run()?;
     // With `m`, the files are new. Otherwise cargo would take the results of another commit for theirs.
-    TaskStep::cargo("unpack it", ["-xmf"])
-        .program("tar")
+    TaskStep::new("unpack it", ["-xmf"])
+        .override_program("tar")
         .arg(path_arg(&archive))
         .current_dir(&source)
         .run()?;
     let build = ["build", "--locked", "-p", "blockdb-cli", "--target-dir"];
-    TaskStep::cargo("older command", build).arg(path_arg(&folder)).current_dir(&source).run()?;
+    TaskStep::new("older command", build).arg(path_arg(&folder)).current_dir(&source).run()?;
     std::fs::rename(folder.join("debug").join(name), &program)?;
     Ok(program)
 }

@@ -10,12 +10,16 @@ use crate::{folders, packages, workspace};
 pub fn run() -> anyhow::Result<()> {
     let source = workspace::root().join("node/bundlers");
     let project = packages::install_npm_packages("bundlers", &source)?;
-    let built = node::build_packages()?;
+    let package_files = node::build_packages()?;
     folders::copy(&source, &project)?;
     let install = ["install", "--offline", "--no-save", "--silent", "--no-audit", "--no-fund"];
     let install =
-        TaskStep::cargo("bundlers install", install).program(packages::npm_program("npm"));
-    install.args(built.iter().map(|package| path_arg(package))).current_dir(&project).run()?;
-    let tests = TaskStep::cargo("bundlers", ["--test", "--test-reporter=spec"]).program("node");
+        TaskStep::new("bundlers install", install).override_program(packages::npm_program("npm"));
+    install
+        .args(package_files.iter().map(|package| path_arg(package)))
+        .current_dir(&project)
+        .run()?;
+    let tests =
+        TaskStep::new("bundlers", ["--test", "--test-reporter=spec"]).override_program("node");
     tests.arg(path_arg(&project.join("bundlers.test.mjs"))).current_dir(&project).run()
 }

@@ -20,44 +20,49 @@ fn source_folder() -> PathBuf {
 /// Builds, tests and packs the package, and tests the result in an empty project.
 pub fn run() -> anyhow::Result<()> {
     build()?;
-    let ignored = path_arg(&source_folder().join(".prettierignore"));
-    let format =
-        TaskStep::cargo("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
-    let format = format.program(tool("prettier")).arg(ignored).arg(path_arg(&source_folder()));
-    format.arg(path_arg(&workspace::root().join("examples/express/src"))).run()?;
+    let ignore_file = path_arg(&source_folder().join(".prettierignore"));
+    let format_step =
+        TaskStep::new("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
+    let format_step = format_step
+        .override_program(tool_path("prettier"))
+        .arg(ignore_file)
+        .arg(path_arg(&source_folder()));
+    format_step.arg(path_arg(&workspace::root().join("examples/express/src"))).run()?;
     let options = ["--test", "--test-reporter=spec", "--test-timeout=600000"];
-    let test = TaskStep::cargo("node tests", options).program("node");
-    let test = test.env("BLOCKDB_MOTO_PYTHON", path_arg(&crate::checks::storage::python()?));
+    let test = TaskStep::new("node tests", options).override_program("node");
+    let test =
+        test.env("BLOCKDB_MOTO_PYTHON", path_arg(&crate::checks::storage::install_moto_s3_mock()?));
     test.args(test_files(&source_folder())?)
-        .env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path()))
+        .env("BLOCKDB_COMMAND", path_arg(&artifacts::cli_path()))
         .run()?;
     pack_unoptimised().map(drop)
 }
 
 /// Builds the package incrementally, and runs Node's test runner with `arguments`.
-pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
+pub fn run_tests(arguments: Vec<String>) -> anyhow::Result<()> {
     install_tools()?;
     artifacts::build_incrementally()?;
-    copy_host_binaries(
-        &artifacts::library_path("debug", "blockdb-node"),
-        &artifacts::command_path(),
-    )?;
-    compile()?;
-    runner("node tests", &source_folder(), arguments)?.run()
+    copy_host_binaries(&artifacts::library_path("debug", "blockdb-node"), &artifacts::cli_path())?;
+    compile_typescript()?;
+    test_runner_step("node tests", &source_folder(), arguments)?.run()
 }
 
 /// Runs Node's test runner with `arguments`. If they name no file, it runs all test programs of the package in `folder`.
-pub fn runner(name: &str, folder: &Path, mut arguments: Vec<String>) -> anyhow::Result<TaskStep> {
+pub fn test_runner_step(
+    name: &str,
+    folder: &Path,
+    mut arguments: Vec<String>,
+) -> anyhow::Result<TaskStep> {
     if !arguments.iter().any(|argument| argument.ends_with(".mjs")) {
         arguments.extend(test_files(folder)?);
     }
-    let step = TaskStep::cargo(name, ["--test", "--test-reporter=spec"]).program("node");
-    Ok(step.args(arguments).env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path())))
+    let step = TaskStep::new(name, ["--test", "--test-reporter=spec"]).override_program("node");
+    Ok(step.args(arguments).env("BLOCKDB_COMMAND", path_arg(&artifacts::cli_path())))
 }
 
 /// The test programs of the package in `folder`.
 pub fn test_files(folder: &Path) -> anyhow::Result<Vec<String>> {
-    let files = files(&folder.join("test"))?.into_iter().map(|file| path_arg(&file));
+    let files = sorted_files(&folder.join("test"))?.into_iter().map(|file| path_arg(&file));
     Ok(files.filter(|file| file.ends_with(".test.mjs")).collect())
 }
 
@@ -70,17 +75,14 @@ pub fn build_packages() -> anyhow::Result<Vec<PathBuf>> {
 /// Builds the package in the source tree.
 fn build() -> anyhow::Result<()> {
     install_tools()?;
-    artifacts::build()?;
-    copy_host_binaries(
-        &artifacts::library_path("debug", "blockdb-node"),
-        &artifacts::command_path(),
-    )?;
-    compile()
+    artifacts::build_cli_and_libraries()?;
+    copy_host_binaries(&artifacts::library_path("debug", "blockdb-node"), &artifacts::cli_path())?;
+    compile_typescript()
 }
 
 /// Packs what [`build`] has built. The command is left out, because it is large without optimisation.
 fn pack_unoptimised() -> anyhow::Result<Vec<PathBuf>> {
-    pack(&workspace::target().join("node"), false, &[])
+    pack(&workspace::target_dir().join("node"), false, &[])
 }
 
 /// Builds the release packages in `dist/node` below the build folder. Native code built on other machines is included
@@ -89,17 +91,17 @@ pub fn package() -> anyhow::Result<()> {
     install_tools()?;
     let (command, library) = artifacts::build_release("blockdb-node")?;
     copy_host_binaries(&library, &command)?;
-    compile()?;
+    compile_typescript()?;
     pack(&output_folder(), true, &[])?;
-    release::write_manifests(&output_folder(), &CRATES, &[])
+    release::write_release_metadata(&output_folder(), &PACKAGED_CRATES, &[])
 }
 
 /// The crates that the packages contain.
-const CRATES: [&str; 2] = ["blockdb-node", "blockdb-cli"];
+const PACKAGED_CRATES: [&str; 2] = ["blockdb-node", "blockdb-cli"];
 
 /// The folder for release packages.
 pub fn output_folder() -> PathBuf {
-    workspace::target().join("dist").join("node")
+    workspace::target_dir().join("dist").join("node")
 }
 
 /// Like [`package`], but with the native code of `platforms`.
@@ -113,21 +115,21 @@ pub fn package_for(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     for target in platforms {
         let (system, processor) = target.os_and_arch();
         let platform = platform_name(system, processor);
-        copy_library(&target.node_library()?, &platform)?;
-        copy_command(&target.build_command()?, &platform)?;
+        copy_library(&target.build_node_library()?, &platform)?;
+        copy_cli(&target.build_cli()?, &platform)?;
         names.push(platform);
     }
-    compile()?;
+    compile_typescript()?;
     pack(&output_folder(), true, &names)?;
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::write_manifests(&output_folder(), &CRATES, &triples)
+    release::write_release_metadata(&output_folder(), &PACKAGED_CRATES, &triples)
 }
 
 /// Adds the package `blockdb` to a folder with the packages of the platforms, which it lists as optional dependencies.
 pub fn add_main_package(folder: &Path) -> anyhow::Result<()> {
     install_tools()?;
-    compile()?;
-    let packages = files(folder)?;
+    compile_typescript()?;
+    let packages = sorted_files(folder)?;
     let names: Vec<&str> = packages
         .iter()
         .filter_map(|path| path.file_name().and_then(|name| name.to_str()))
@@ -135,18 +137,21 @@ pub fn add_main_package(folder: &Path) -> anyhow::Result<()> {
     let platforms = platforms_of(&names, &loader_source()?);
     ensure!(!platforms.is_empty(), "{} has no Node package of a platform", folder.display());
     let staged = tempfile::tempdir()?;
-    stage(staged.path(), &platforms)?;
+    stage_main_package(staged.path(), &platforms)?;
     npm_pack(folder, &[staged.path().to_owned()])?;
-    smoke_test(&files(folder)?, true)
+    smoke_test(&sorted_files(folder)?, true)
 }
 
 /// The platforms whose packages are among the files `names`, and that the package can load.
-fn platforms_of(names: &[&str], loader: &str) -> Vec<String> {
+fn platforms_of(names: &[&str], loader_source_text: &str) -> Vec<String> {
     let suffix = format!("-{}.tgz", env!("CARGO_PKG_VERSION"));
     let platforms = names.iter().filter_map(|name| {
         name.strip_prefix("blockdb-").and_then(|name| name.strip_suffix(suffix.as_str()))
     });
-    platforms.filter(|platform| supports_platform(loader, platform)).map(str::to_owned).collect()
+    platforms
+        .filter(|platform| supports_platform(loader_source_text, platform))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The compiled `src/native.ts`.
@@ -155,39 +160,41 @@ fn loader_source() -> anyhow::Result<String> {
 }
 
 /// Whether [`loader_source`] knows the package of a platform.
-fn supports_platform(loader: &str, platform: &str) -> bool {
-    loader.contains(&format!("require('@blockdb/{platform}')"))
+fn supports_platform(loader_source_text: &str, platform: &str) -> bool {
+    loader_source_text.contains(&format!("require('@blockdb/{platform}')"))
 }
 
 /// Installs compiler, type definitions and formatter, unless the versions of the lock file are already installed.
 pub fn install_tools() -> anyhow::Result<()> {
     let lock_file = std::fs::read_to_string(source_folder().join("package-lock.json"))?;
-    let stamp = source_folder().join("node_modules").join("installed");
-    if std::fs::read_to_string(&stamp).is_ok_and(|found| found == lock_file) {
+    let stamp_file = source_folder().join("node_modules").join("installed");
+    if std::fs::read_to_string(&stamp_file)
+        .is_ok_and(|installed_lock_file| installed_lock_file == lock_file)
+    {
         return Ok(());
     }
     let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
-    TaskStep::cargo("node tools", install)
-        .program(npm_program("npm"))
+    TaskStep::new("node tools", install)
+        .override_program(npm_program("npm"))
         .arg(path_arg(&source_folder()))
         .run()?;
-    Ok(std::fs::write(stamp, lock_file)?)
+    Ok(std::fs::write(stamp_file, lock_file)?)
 }
 
 /// Copies what was built for this machine, without symbols, because they are a large part of the files.
 fn copy_host_binaries(library: &Path, command: &Path) -> anyhow::Result<()> {
-    let native = copy_library(library, &host_platform())?;
-    let command = copy_command(command, &host_platform())?;
+    let library_copy = copy_library(library, &host_platform())?;
+    let command = copy_cli(command, &host_platform())?;
     // On Windows, debug information is in a separate file.
     if cfg!(unix) {
-        TaskStep::cargo("node strip", ["-x"])
-            .program("strip")
-            .arg(path_arg(&native))
-            .run_quietly()?;
-        TaskStep::cargo("node strip", ["-s"])
-            .program("strip")
+        TaskStep::new("node strip", ["-x"])
+            .override_program("strip")
+            .arg(path_arg(&library_copy))
+            .run_without_status_lines()?;
+        TaskStep::new("node strip", ["-s"])
+            .override_program("strip")
             .arg(path_arg(&command))
-            .run_quietly()?;
+            .run_without_status_lines()?;
     }
     Ok(())
 }
@@ -206,9 +213,9 @@ fn copy_library(built: &Path, platform: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Copies a command to the folder where the package looks for it. Returns the path of the copy.
-fn copy_command(command: &Path, platform: &str) -> anyhow::Result<PathBuf> {
+fn copy_cli(command: &Path, platform: &str) -> anyhow::Result<PathBuf> {
     let folder = source_folder().join("native").join(platform).join("bin");
-    folders::recreate(&folder)?;
+    folders::recreate_empty(&folder)?;
     let destination = folder.join(command.file_name().context("the command has a name")?);
     std::fs::copy(command, &destination).with_context(|| path_arg(command))?;
     Ok(destination)
@@ -236,20 +243,24 @@ fn platform_name(system: &str, processor: &str) -> String {
 }
 
 /// The program of an installed tool.
-pub fn tool(name: &str) -> PathBuf {
+pub fn tool_path(name: &str) -> PathBuf {
     source_folder().join("node_modules").join(".bin").join(npm_program(name))
 }
 
-fn compile() -> anyhow::Result<()> {
-    TaskStep::cargo("node compile", ["-p"])
-        .program(tool("tsc"))
+fn compile_typescript() -> anyhow::Result<()> {
+    TaskStep::new("node compile", ["-p"])
+        .override_program(tool_path("tsc"))
         .arg(path_arg(&source_folder()))
         .run()
 }
 
-/// Builds the packages in `out` and tests them: those for the platforms in `only`, by default for all whose native code is
+/// Builds the packages in `out` and tests them: those for the platforms in `only_platforms`, by default for all whose native code is
 /// available. Returns the files of those for this machine.
-fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<PathBuf>> {
+fn pack(
+    out: &Path,
+    should_include_cli: bool,
+    only_platforms: &[String],
+) -> anyhow::Result<Vec<PathBuf>> {
     let staged = out.join("staged");
     if out.exists() {
         std::fs::remove_dir_all(out)?;
@@ -259,10 +270,11 @@ fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<P
     let mut folders = Vec::new();
     let mut platforms = Vec::new();
     let loader = loader_source()?;
-    for native in files(&source_folder().join("native"))? {
-        let name = native.file_name().context("a file has a name")?.to_string_lossy().into_owned();
+    for library_file in sorted_files(&source_folder().join("native"))? {
+        let name =
+            library_file.file_name().context("a file has a name")?.to_string_lossy().into_owned();
         let platform = name.trim_start_matches("blockdb.").trim_end_matches(".node").to_owned();
-        if !only.is_empty() && !only.contains(&platform) {
+        if !only_platforms.is_empty() && !only_platforms.contains(&platform) {
             continue;
         }
         ensure!(
@@ -271,29 +283,29 @@ fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<P
         );
         let folder = staged.join(&platform);
         std::fs::create_dir(&folder)?;
-        std::fs::copy(&native, folder.join(&name))?;
-        let command = source_folder().join("native").join(&platform).join("bin");
-        if with_command && command.exists() {
-            folders::copy(&command, &folder.join("bin"))?;
+        std::fs::copy(&library_file, folder.join(&name))?;
+        let cli_folder = source_folder().join("native").join(&platform).join("bin");
+        if should_include_cli && cli_folder.exists() {
+            folders::copy(&cli_folder, &folder.join("bin"))?;
         }
-        write_manifest(&folder, &platform_manifest(&platform, &name, &license))?;
+        write_package_json(&folder, &platform_manifest(&platform, &name, &license))?;
         platforms.push(platform);
         folders.push(folder);
     }
     let folder = staged.join("blockdb");
-    stage(&folder, &platforms)?;
+    stage_main_package(&folder, &platforms)?;
     folders.push(folder);
     npm_pack(out, &folders)?;
     std::fs::remove_dir_all(staged)?;
-    let packages = files(out)?;
-    smoke_test(&packages, with_command)?;
+    let packages = sorted_files(out)?;
+    smoke_test(&packages, should_include_cli)?;
     Ok(host_packages(&packages))
 }
 
 /// Collects the files of the package `blockdb` in `folder`. It depends on the packages of `platforms`.
-fn stage(folder: &Path, platforms: &[String]) -> anyhow::Result<()> {
+fn stage_main_package(folder: &Path, platforms: &[String]) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder.join("dist"))?;
-    for file in files(&source_folder().join("dist"))? {
+    for file in sorted_files(&source_folder().join("dist"))? {
         let name = file.file_name().context("a file has a name")?;
         std::fs::copy(&file, folder.join("dist").join(name))?;
     }
@@ -302,7 +314,7 @@ fn stage(folder: &Path, platforms: &[String]) -> anyhow::Result<()> {
     let dependency = |platform: &String| {
         (format!("@blockdb/{platform}"), Value::from(env!("CARGO_PKG_VERSION")))
     };
-    write_manifest(
+    write_package_json(
         folder,
         &published_manifest(source_manifest()?, platforms.iter().map(dependency).collect()),
     )
@@ -310,8 +322,8 @@ fn stage(folder: &Path, platforms: &[String]) -> anyhow::Result<()> {
 
 /// Packs each folder, and writes the packages to `out`.
 fn npm_pack(out: &Path, folders: &[PathBuf]) -> anyhow::Result<()> {
-    let pack = TaskStep::cargo("node pack", ["pack", "--silent", "--pack-destination"]);
-    let pack = pack.program(npm_program("npm")).arg(path_arg(out));
+    let pack = TaskStep::new("node pack", ["pack", "--silent", "--pack-destination"]);
+    let pack = pack.override_program(npm_program("npm")).arg(path_arg(out));
     pack.args(folders.iter().map(|folder| path_arg(folder))).run()
 }
 
@@ -330,19 +342,19 @@ fn source_manifest() -> anyhow::Result<Value> {
     Ok(serde_json::from_str(&std::fs::read_to_string(source_folder().join("package.json"))?)?)
 }
 
-/// The description of the published package, which depends on those for `platforms`.
-fn published_manifest(mut package: Value, platforms: Map<String, Value>) -> Value {
+/// The description of the published package, which depends on those for `platform_dependencies`.
+fn published_manifest(mut package: Value, platform_dependencies: Map<String, Value>) -> Value {
     if let Some(fields) = package.as_object_mut() {
         fields.retain(|name, _| {
             !["private", "scripts", "devDependencies", "prettier"].contains(&name.as_str())
         });
         fields.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
-        fields.insert("optionalDependencies".to_owned(), platforms.into());
+        fields.insert("optionalDependencies".to_owned(), platform_dependencies.into());
     }
     package
 }
 
-fn platform_manifest(platform: &str, native: &str, license: &Value) -> Value {
+fn platform_manifest(platform: &str, library_file_name: &str, license: &Value) -> Value {
     let mut parts = platform.split('-');
     let system = parts.next();
     let processor = parts.next();
@@ -351,7 +363,7 @@ fn platform_manifest(platform: &str, native: &str, license: &Value) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "description": format!("The native code of blockdb for {platform}"),
         "license": license,
-        "main": native,
+        "main": library_file_name,
         "os": [system],
         "cpu": [processor],
     });
@@ -362,12 +374,12 @@ fn platform_manifest(platform: &str, native: &str, license: &Value) -> Value {
 }
 
 /// Writes the `package.json` of a package.
-pub fn write_manifest(folder: &Path, package: &Value) -> anyhow::Result<()> {
+pub fn write_package_json(folder: &Path, package: &Value) -> anyhow::Result<()> {
     Ok(std::fs::write(folder.join("package.json"), serde_json::to_string_pretty(package)?)?)
 }
 
 /// The files in a folder, sorted by name.
-fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn sorted_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
     let mut files = entries.collect::<anyhow::Result<Vec<_>>>()?;
     files.retain(|path| path.is_file());
@@ -391,35 +403,35 @@ console.log('the installed package works')
 ";
 
 /// Creates a project in `folder`, and returns the path of its program. The argument of the program is a new database.
-pub fn smoke_project(folder: &Path) -> anyhow::Result<PathBuf> {
+pub fn create_smoke_project(folder: &Path) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(folder)?;
-    write_manifest(folder, &json!({ "private": true }))?;
+    write_package_json(folder, &json!({ "private": true }))?;
     let program = folder.join("smoke.mjs");
     std::fs::write(&program, SMOKE_SCRIPT)?;
     Ok(program)
 }
 
 /// Installs the packages for this machine into an empty project, without access to a registry, and runs a program there.
-fn smoke_test(packages: &[PathBuf], with_command: bool) -> anyhow::Result<()> {
+fn smoke_test(packages: &[PathBuf], should_test_cli: bool) -> anyhow::Result<()> {
     let packages = host_packages(packages);
     if packages.len() < 2 {
-        terminal::row(
+        terminal::print_result_row(
             true,
             &format!("not tried: the packages have no code for {}", host_platform()),
         );
         return Ok(());
     }
     let project = tempfile::tempdir()?;
-    let program = smoke_project(project.path())?;
+    let program = create_smoke_project(project.path())?;
     let install = ["install", "--offline", "--silent", "--no-audit", "--no-fund", "--prefix"];
-    let install = TaskStep::cargo("node install", install).program(npm_program("npm"));
+    let install = TaskStep::new("node install", install).override_program(npm_program("npm"));
     let install = install.arg(path_arg(project.path()));
-    let smoke = TaskStep::cargo("node smoke", []).program("node").arg(path_arg(&program));
+    let smoke = TaskStep::new("node smoke", []).override_program("node").arg(path_arg(&program));
     install.args(packages.iter().map(|package| path_arg(package))).run()?;
     smoke.arg(path_arg(&project.path().join("data"))).run()?;
-    if with_command {
+    if should_test_cli {
         let command = project.path().join("node_modules/.bin").join(npm_program("blockdb"));
-        TaskStep::cargo("node command", ["--version"]).program(command).run()?;
+        TaskStep::new("node command", ["--version"]).override_program(command).run()?;
     }
     Ok(())
 }
@@ -431,15 +443,18 @@ mod tests {
     use super::*;
 
     /// The entries of a `package.json` with paths from the root of the source tree.
-    fn from_root(value: &Value) -> Value {
+    fn with_root_relative_paths(value: &Value) -> Value {
         match value {
             Value::String(text) if text == "native" || text.starts_with("dist") => {
                 format!("node/{text}").into()
             }
             Value::String(text) => text.replace("./dist/", "./node/dist/").into(),
-            Value::Array(values) => values.iter().map(from_root).collect(),
+            Value::Array(values) => values.iter().map(with_root_relative_paths).collect(),
             Value::Object(fields) => Value::Object(
-                fields.iter().map(|(name, it)| (name.clone(), from_root(it))).collect(),
+                fields
+                    .iter()
+                    .map(|(name, it)| (name.clone(), with_root_relative_paths(it)))
+                    .collect(),
             ),
             other => other.clone(),
         }
@@ -451,8 +466,10 @@ mod tests {
         let mut root: Value = serde_json::from_str(&root).unwrap();
         assert_eq!(root["scripts"], json!({ "prepare": "node node/prepare.mjs" }));
         root["scripts"] = Value::Null;
-        let mut expected =
-            from_root(&published_manifest(source_manifest().unwrap(), Default::default()));
+        let mut expected = with_root_relative_paths(&published_manifest(
+            source_manifest().unwrap(),
+            Default::default(),
+        ));
         expected["scripts"] = Value::Null;
         expected["optionalDependencies"] = Value::Null;
         root["optionalDependencies"] = Value::Null;
@@ -477,10 +494,10 @@ mod tests {
             format!("blockdb-{version}.tgz"),
             format!("blockdb-{}-{version}.tgz", host_platform()),
         ];
-        let here = names.map(|name| Path::new("out").join(name));
-        let mut packages = here.to_vec();
+        let for_host = names.map(|name| Path::new("out").join(name));
+        let mut packages = for_host.to_vec();
         packages.push(format!("out/blockdb-other-{version}.tgz").into());
-        assert_eq!(host_packages(&packages), here);
+        assert_eq!(host_packages(&packages), for_host);
     }
 
     #[test]

@@ -24,39 +24,39 @@ fn source_folder() -> PathBuf {
 }
 
 /// The folder for the virtual environment, wheels and test runs.
-fn folder() -> PathBuf {
-    workspace::target().join("python")
+fn build_folder() -> PathBuf {
+    workspace::target_dir().join("python")
 }
 
 /// The interpreter of the environment with the tools pinned in `requirements.txt`.
-pub fn python() -> anyhow::Result<PathBuf> {
+pub fn ensure_python_venv() -> anyhow::Result<PathBuf> {
     packages::python_venv("python", &source_folder().join("requirements.txt"))
 }
 
 /// The interpreter of an environment with only the tools that pack a wheel.
-fn packing_python() -> anyhow::Result<PathBuf> {
-    std::fs::create_dir_all(folder())?;
+fn ensure_packing_venv() -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(build_folder())?;
     packages::tools_venv("tools/wheels", &source_folder().join("requirements-packing.txt"))
 }
 
 /// Runs a module with `python`, outside the source tree.
-fn module_step(name: &str, python: &Path, module: &str) -> TaskStep {
-    TaskStep::cargo(name, ["-m", module]).program(python).current_dir(&folder())
+fn python_module_step(name: &str, python: &Path, module: &str) -> TaskStep {
+    TaskStep::new(name, ["-m", module]).override_program(python).current_dir(&build_folder())
 }
 
 /// Copies the sources, the native library and the command to one folder, as an installation has them. Returns this folder.
-fn stage(library: &Path, command: &Path) -> anyhow::Result<PathBuf> {
+fn stage_package(library: &Path, cli_binary: &Path) -> anyhow::Result<PathBuf> {
     let staged = stage_sources()?;
     let package = staged.join("blockdb");
-    strip(library, &package.join(NATIVE_LIBRARY))?;
-    strip(command, &command_path(&package, command)?)?;
+    copy_stripped(library, &package.join(NATIVE_LIBRARY))?;
+    copy_stripped(cli_binary, &prepare_packaged_cli_path(&package, cli_binary)?)?;
     Ok(staged)
 }
 
-/// The first half of [`stage`], which copies only the sources.
+/// The first half of [`stage_package`], which copies only the sources.
 fn stage_sources() -> anyhow::Result<PathBuf> {
-    let staged = folder().join("staged");
-    folders::recreate(&staged)?;
+    let staged = build_folder().join("staged");
+    folders::recreate_empty(&staged)?;
     folders::copy(&source_folder().join("src"), &staged)?;
     let package = staged.join("blockdb");
     for entry in std::fs::read_dir(&package)? {
@@ -75,41 +75,41 @@ fn stage_sources() -> anyhow::Result<PathBuf> {
     Ok(staged)
 }
 
-/// Packs a folder of [`stage`] as a wheel in `out`, with metadata from maturin. Maturin alone would compile the server
+/// Packs a folder of [`stage_package`] as a wheel in `out`, with metadata from maturin. Maturin alone would compile the server
 /// again: it builds a single crate, for which cargo selects other features.
-fn wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
+fn build_wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
     add_metadata(python, staged, &source_folder())?;
     pack_wheel(python, staged, out)
 }
 
 /// Writes the metadata of the `pyproject.toml` in the folder `project` to `staged`.
 fn add_metadata(python: &Path, staged: &Path, project: &Path) -> anyhow::Result<()> {
-    module_step("python metadata", python, "maturin")
+    python_module_step("python metadata", python, "maturin")
         .args(owned_args(["pep517", "write-dist-info", "--interpreter"]))
         .args([path_arg(python), "--metadata-directory".to_owned(), path_arg(staged)])
         .current_dir(project)
-        .run_quietly()
+        .run_without_status_lines()
 }
 
 /// The path of the command in the package, where `python -m blockdb` finds it. Creates its folder.
-fn command_path(package: &Path, command: &Path) -> anyhow::Result<PathBuf> {
+fn prepare_packaged_cli_path(package: &Path, cli_binary: &Path) -> anyhow::Result<PathBuf> {
     let folder = package.join("command");
     std::fs::create_dir(&folder)?;
-    Ok(folder.join(command.file_name().context("the command has a name")?))
+    Ok(folder.join(cli_binary.file_name().context("the command has a name")?))
 }
 
 /// Copies a program or a library without the symbols that only debuggers need.
-fn strip(built: &Path, destination: &Path) -> anyhow::Result<()> {
+fn copy_stripped(built: &Path, destination: &Path) -> anyhow::Result<()> {
     let options = if cfg!(target_os = "linux") { "-s" } else { "-x" };
-    let strip = TaskStep::cargo("python strip", [options, "-o"]).program("strip");
-    strip.args([path_arg(destination), path_arg(built)]).run_quietly()
+    let strip = TaskStep::new("python strip", [options, "-o"]).override_program("strip");
+    strip.args([path_arg(destination), path_arg(built)]).run_without_status_lines()
 }
 
 /// Builds the wheel for free-threaded Python, which needs its own native library. Returns its folder.
-fn free_threaded_wheel(python: &Path, profile: &str) -> anyhow::Result<PathBuf> {
-    let built = folder().join("built");
-    folders::recreate(&built)?;
-    module_step("python wheel", python, "maturin")
+fn build_free_threaded_wheel(python: &Path, profile: &str) -> anyhow::Result<PathBuf> {
+    let built = build_folder().join("built");
+    folders::recreate_empty(&built)?;
+    python_module_step("python wheel", python, "maturin")
         .args(owned_args(["build", "--quiet", "--locked", "--profile", profile, "--interpreter"]))
         .args([path_arg(python), "--out".to_owned(), path_arg(&built)])
         .current_dir(&source_folder())
@@ -125,33 +125,33 @@ fn only_file(folder: &Path) -> anyhow::Result<PathBuf> {
 /// Installs a wheel into the environment of `python`.
 fn install(python: &Path, wheel: &Path) -> anyhow::Result<()> {
     let install = ["install", "--quiet", "--disable-pip-version-check", "--no-deps"];
-    module_step("python install", python, "pip")
+    python_module_step("python install", python, "pip")
         .args(owned_args(install))
         .args(["--force-reinstall".to_owned(), path_arg(wheel)])
         .run()
 }
 
 /// The tests, run with the installed package.
-fn tests(python: &Path) -> TaskStep {
-    pytest(python).arg(path_arg(&source_folder().join("tests")))
+fn tests_step(python: &Path) -> TaskStep {
+    pytest_step(python).arg(path_arg(&source_folder().join("tests")))
 }
 
-fn pytest(python: &Path) -> TaskStep {
-    module_step("python tests", python, "pytest")
+fn pytest_step(python: &Path) -> TaskStep {
+    python_module_step("python tests", python, "pytest")
         .args(owned_args(["-q", "-rfEs", "-p", "no:cacheprovider", "-c"]))
         .arg(path_arg(&source_folder().join("pyproject.toml")))
-        .env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path()))
+        .env("BLOCKDB_COMMAND", path_arg(&artifacts::cli_path()))
 }
 
 /// `test --free-threaded`: builds and tests the package in free-threaded Python. Few machines have it, so it is not
 /// part of a full run.
-pub fn free_threaded() -> anyhow::Result<()> {
+pub fn test_free_threaded() -> anyhow::Result<()> {
     let python = free_threaded_python()?;
     let python =
         python.context("python3.14t or python3.15t is required, but neither is in PATH")?;
-    artifacts::build()?;
-    install(&python, &only_file(&free_threaded_wheel(&python, "dev")?)?)?;
-    tests(&python).run()
+    artifacts::build_cli_and_libraries()?;
+    install(&python, &only_file(&build_free_threaded_wheel(&python, "dev")?)?)?;
+    tests_step(&python).run()
 }
 
 fn free_threaded_python() -> anyhow::Result<Option<PathBuf>> {
@@ -161,68 +161,72 @@ fn free_threaded_python() -> anyhow::Result<Option<PathBuf>> {
 
 /// Installs the package with the results of the last unoptimised build. Returns the interpreter.
 fn install_unoptimised() -> anyhow::Result<PathBuf> {
-    let python = python()?;
-    let wheels = folder().join("wheels");
+    let python = ensure_python_venv()?;
+    let wheels = build_folder().join("wheels");
     let staged =
-        stage(&artifacts::library_path("debug", "blockdb-python"), &artifacts::command_path())?;
-    folders::recreate(&wheels)?;
-    wheel(&python, &staged, &wheels)?;
+        stage_package(&artifacts::library_path("debug", "blockdb-python"), &artifacts::cli_path())?;
+    folders::recreate_empty(&wheels)?;
+    build_wheel(&python, &staged, &wheels)?;
     install(&python, &only_file(&wheels)?)?;
     Ok(python)
 }
 
 /// Builds the package incrementally, and runs pytest with `arguments`. It packs no wheel, because that would take
 /// longer than most tests.
-pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
-    let python = python()?;
+pub fn run_tests(arguments: Vec<String>) -> anyhow::Result<()> {
+    let python = ensure_python_venv()?;
     artifacts::build_incrementally()?;
     let staged =
-        stage(&artifacts::library_path("debug", "blockdb-python"), &artifacts::command_path())?;
-    let names_files = arguments.iter().any(|argument| argument.contains(".py"));
-    let all_tests = (!names_files).then(|| path_arg(&source_folder().join("tests")));
+        stage_package(&artifacts::library_path("debug", "blockdb-python"), &artifacts::cli_path())?;
+    let has_file_argument = arguments.iter().any(|argument| argument.contains(".py"));
+    let all_tests = (!has_file_argument).then(|| path_arg(&source_folder().join("tests")));
     let pytest =
-        pytest(&python).current_dir(&workspace::root()).env("PYTHONPATH", path_arg(&staged));
+        pytest_step(&python).current_dir(&workspace::root()).env("PYTHONPATH", path_arg(&staged));
     pytest.args(arguments).args(all_tests).run()
 }
 
 /// Builds and installs the package. Returns the steps that test and check it.
-pub fn steps() -> anyhow::Result<Vec<TaskStep>> {
-    artifacts::build()?;
+pub fn install_and_plan_steps() -> anyhow::Result<Vec<TaskStep>> {
+    artifacts::build_cli_and_libraries()?;
     let python = install_unoptimised()?;
-    let settings = path_arg(&source_folder().join("pyproject.toml"));
-    let parts = ["src/blockdb", "tests", "examples", "../examples/fastapi"]
+    let pyproject_path = path_arg(&source_folder().join("pyproject.toml"));
+    let type_checked_paths = ["src/blockdb", "tests", "examples", "../examples/fastapi"]
         .map(|part| path_arg(&source_folder().join(part)));
-    let verifier = path_arg(&source_folder().join("../tests/foreign/python/answers"));
-    let [archive, clients, ledger] =
+    let python_verifier_path = path_arg(&source_folder().join("../tests/foreign/python/answers"));
+    let [archive, clients, fastapi_example] =
         ["../tests/archive", "../tests/clients", "../examples/fastapi"]
             .map(|part| path_arg(&source_folder().join(part)));
-    let scripts = [settings.clone(), archive, clients, ledger, verifier.clone()];
+    let config_and_script_paths =
+        [pyproject_path.clone(), archive, clients, fastapi_example, python_verifier_path.clone()];
     Ok(vec![
-        module_step("python ruff", &python, "ruff").arg("check").arg(path_arg(&source_folder())),
-        module_step("python format", &python, "ruff")
+        python_module_step("python ruff", &python, "ruff")
+            .arg("check")
+            .arg(path_arg(&source_folder())),
+        python_module_step("python format", &python, "ruff")
             .args(owned_args(["format", "--check"]))
             .arg(path_arg(&source_folder())),
-        module_step("scripts ruff", &python, "ruff")
+        python_module_step("scripts ruff", &python, "ruff")
             .args(owned_args(["check", "--config"]))
-            .args(scripts.clone()),
-        module_step("scripts format", &python, "ruff")
+            .args(config_and_script_paths.clone()),
+        python_module_step("scripts format", &python, "ruff")
             .args(owned_args(["format", "--check", "--config"]))
-            .args(scripts),
-        // Its libraries are in the environment of the part `foreign`.
-        module_step("scripts mypy", &python, "mypy")
+            .args(config_and_script_paths),
+        // The libraries of this verifier are in the environment of the CI check `foreign`.
+        python_module_step("scripts mypy", &python, "mypy")
             .args(owned_args(["--strict", "--ignore-missing-imports"]))
-            .arg(verifier),
-        module_step("python mypy", &python, "mypy")
-            .args(["--config-file".to_owned(), settings.clone()])
-            .args(parts),
-        module_step("python stubs", &python, "mypy.stubtest").arg("blockdb._native"),
-        module_step("python types", &python, "basedpyright").args([
+            .arg(python_verifier_path),
+        python_module_step("python mypy", &python, "mypy")
+            .args(["--config-file".to_owned(), pyproject_path.clone()])
+            .args(type_checked_paths),
+        python_module_step("python stubs", &python, "mypy.stubtest").arg("blockdb._native"),
+        python_module_step("python types", &python, "basedpyright").args([
             "--project".to_owned(),
-            settings,
+            pyproject_path,
             "--pythonpath".to_owned(),
             path_arg(&python),
         ]),
-        tests(&python).env("BLOCKDB_MOTO_PYTHON", path_arg(&crate::checks::storage::python()?)),
+        tests_step(&python)
+            .env("BLOCKDB_MOTO_PYTHON", path_arg(&crate::checks::storage::install_moto_s3_mock()?)),
     ])
 }
 
@@ -240,30 +244,33 @@ print('blockdb', blockdb.__version__, 'works')";
 const CRATES: [&str; 2] = ["blockdb-python", "blockdb-cli"];
 
 /// The folder for release packages.
-pub fn output_folder() -> PathBuf {
-    workspace::target().join("dist").join("python")
+pub fn package_output_folder() -> PathBuf {
+    workspace::target_dir().join("dist").join("python")
 }
 
 /// Builds the wheel for this machine in `dist/python` below the build folder, and tests it in a fresh environment. If
 /// free-threaded Python is installed, it gets a wheel too.
 pub fn package() -> anyhow::Result<()> {
-    let python = packing_python()?;
-    let out = output_folder();
-    let (command, library) = artifacts::build_release("blockdb-python")?;
-    folders::recreate(&out)?;
-    wheel(&python, &stage(&library, &command)?, &out)?;
+    let python = ensure_packing_venv()?;
+    let out = package_output_folder();
+    let (cli_binary, library) = artifacts::build_release("blockdb-python")?;
+    folders::recreate_empty(&out)?;
+    build_wheel(&python, &stage_package(&library, &cli_binary)?, &out)?;
     if let Some(python) = free_threaded_python()? {
-        let staged = unpack_wheel(&python, &free_threaded_wheel(&python, "release")?)?;
-        strip(&command, &command_path(&staged.join("blockdb"), &command)?)?;
+        let staged = unpack_wheel(&python, &build_free_threaded_wheel(&python, "release")?)?;
+        copy_stripped(
+            &cli_binary,
+            &prepare_packaged_cli_path(&staged.join("blockdb"), &cli_binary)?,
+        )?;
         pack_wheel(&python, &staged, &out)?;
     }
     smoke_test(&python, &out)?;
-    release::write_manifests(&out, &CRATES, &[])
+    release::write_release_metadata(&out, &CRATES, &[])
 }
 
 /// Writes the source distribution to the folder `out`.
-pub fn source_distribution(out: &Path) -> anyhow::Result<()> {
-    module_step("python sdist", &packing_python()?, "maturin")
+pub fn write_source_distribution(out: &Path) -> anyhow::Result<()> {
+    python_module_step("python sdist", &ensure_packing_venv()?, "maturin")
         .args(owned_args(["sdist", "--out"]))
         .arg(path_arg(out))
         .current_dir(&source_folder())
@@ -272,28 +279,28 @@ pub fn source_distribution(out: &Path) -> anyhow::Result<()> {
 
 /// Builds a wheel for each platform in `dist/python` below the build folder, and tests the one for this machine.
 pub fn package_for(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
-    let python = packing_python()?;
-    let out = output_folder();
-    folders::recreate(&out)?;
+    let python = ensure_packing_venv()?;
+    let out = package_output_folder();
+    folders::recreate_empty(&out)?;
     for platform in platforms {
-        let build = if platform.is_linux() { linux_wheel } else { platform_wheel };
+        let build = if platform.is_linux() { build_linux_wheel } else { build_wheel_with_maturin };
         build(&python, *platform, &out)?;
     }
     if platforms.iter().any(|platform| platform.is_host()) {
         smoke_test(&python, &out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::write_manifests(&out, &CRATES, &triples)
+    release::write_release_metadata(&out, &CRATES, &triples)
 }
 
 /// Builds the wheel for Linux from the build of the command. The linker has removed the symbols.
-fn linux_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Result<()> {
-    let command = platform.build_command()?;
-    let library = platform.python_library()?;
+fn build_linux_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Result<()> {
+    let cli_binary = platform.build_cli()?;
+    let library = platform.build_python_library()?;
     let staged = stage_sources()?;
     let package = staged.join("blockdb");
     std::fs::copy(library, package.join(NATIVE_LIBRARY))?;
-    std::fs::copy(&command, command_path(&package, &command)?)?;
+    std::fs::copy(&cli_binary, prepare_packaged_cli_path(&package, &cli_binary)?)?;
     add_metadata(python, &staged, &workspace::root())?;
     // Maturin has described a wheel for this machine.
     let tag = format!("cp310-abi3-{}", platform.wheel_tag());
@@ -305,20 +312,24 @@ fn linux_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Re
 }
 
 /// Builds the wheel for Windows or macOS with maturin, which knows how to link with their Python, and adds the command.
-fn platform_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Result<()> {
-    let built = folder().join("built");
-    folders::recreate(&built)?;
-    let build = module_step(&format!("{} wheel", platform.name()), python, "maturin")
+fn build_wheel_with_maturin(
+    python: &Path,
+    platform: ReleaseTarget,
+    out: &Path,
+) -> anyhow::Result<()> {
+    let built = build_folder().join("built");
+    folders::recreate_empty(&built)?;
+    let build = python_module_step(&format!("{} wheel", platform.name()), python, "maturin")
         .args(owned_args(["build", "--profile", workspace::PACKAGES_PROFILE, "--locked", "--out"]))
         .arg(path_arg(&built))
         .args(owned_args(["--target", platform.triple()]))
-        .env("CARGO_TARGET_DIR", path_arg(&workspace::target()))
+        .env("CARGO_TARGET_DIR", path_arg(&workspace::target_dir()))
         // In the folder `python`, LICENSE is a symbolic link, which Git for Windows may replace by a text file.
         .current_dir(&workspace::root());
     platform.with_build_env(build)?.run()?;
-    let command = platform.build_command()?;
+    let cli_binary = platform.build_cli()?;
     let staged = unpack_wheel(python, &built)?;
-    std::fs::copy(&command, command_path(&staged.join("blockdb"), &command)?)?;
+    std::fs::copy(&cli_binary, prepare_packaged_cli_path(&staged.join("blockdb"), &cli_binary)?)?;
     pack_wheel(python, &staged, out)
 }
 
@@ -326,35 +337,35 @@ fn platform_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow:
 fn smoke_test(python: &Path, out: &Path) -> anyhow::Result<()> {
     let temp_folder = tempfile::tempdir()?;
     let venv = temp_folder.path().join("venv");
-    module_step("python fresh environment", python, "venv").arg(path_arg(&venv)).run()?;
-    let venv = packages::interpreter(&venv);
-    module_step("python smoke install", &venv, "pip")
+    python_module_step("python fresh environment", python, "venv").arg(path_arg(&venv)).run()?;
+    let venv = packages::venv_interpreter(&venv);
+    python_module_step("python smoke install", &venv, "pip")
         .args(owned_args(["install", "--quiet", "--disable-pip-version-check", "--no-index"]))
         .args(["--find-links".to_owned(), path_arg(out), "blockdb".to_owned()])
         .current_dir(temp_folder.path())
         .run()?;
-    TaskStep::cargo("python smoke", ["-c", SMOKE_SCRIPT])
-        .program(&venv)
+    TaskStep::new("python smoke", ["-c", SMOKE_SCRIPT])
+        .override_program(&venv)
         .arg(path_arg(&temp_folder.path().join("data")))
         .current_dir(temp_folder.path())
         .run()?;
-    module_step("python command", &venv, "blockdb").arg("--version".to_owned()).run()
+    python_module_step("python command", &venv, "blockdb").arg("--version".to_owned()).run()
 }
 
 /// Unpacks the only wheel in the folder `built`, and returns the folder with its content.
 fn unpack_wheel(python: &Path, built: &Path) -> anyhow::Result<PathBuf> {
     let wheel = only_file(built)?;
-    let opened = folder().join("opened");
-    folders::recreate(&opened)?;
-    module_step("python open wheel", python, "wheel")
-        .args(["unpack".to_owned(), "--dest".to_owned(), path_arg(&opened), path_arg(&wheel)])
-        .run_quietly()?;
-    only_file(&opened)
+    let unpacked = build_folder().join("opened");
+    folders::recreate_empty(&unpacked)?;
+    python_module_step("python open wheel", python, "wheel")
+        .args(["unpack".to_owned(), "--dest".to_owned(), path_arg(&unpacked), path_arg(&wheel)])
+        .run_without_status_lines()?;
+    only_file(&unpacked)
 }
 
 /// Packs the content of a wheel again, and writes the wheel to the folder `out`.
 fn pack_wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
-    module_step("python pack wheel", python, "wheel")
+    python_module_step("python pack wheel", python, "wheel")
         .args(["pack".to_owned(), "--dest-dir".to_owned(), path_arg(out), path_arg(staged)])
         .run()
 }

@@ -8,7 +8,7 @@ use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{tools, workspace};
 
-const TARGET: &str = "wasm32-unknown-unknown";
+const TARGET_TRIPLE: &str = "wasm32-unknown-unknown";
 /// Another version of Rust gives other bytes. After a change, run `cargo xtask pages`.
 const RUST_VERSION: &str = "1.95.0";
 
@@ -19,40 +19,41 @@ pub fn is_reproducible_here() -> bool {
 
 /// Compiles `bindings/web` with the pinned compiler, and returns the file.
 pub fn build() -> anyhow::Result<PathBuf> {
-    let is_default_toolchain = rustc(&["--version"], true)?.split(' ').nth(1) == Some(RUST_VERSION);
+    let is_default_toolchain =
+        rustc_output(&["--version"], true)?.split(' ').nth(1) == Some(RUST_VERSION);
     if is_default_toolchain {
-        tools::install_std(TARGET)?;
+        tools::install_std(TARGET_TRIPLE)?;
     } else {
         let install =
             ["toolchain", "install", RUST_VERSION, "--profile=minimal", "--no-self-update"];
-        let install = TaskStep::cargo("verifier compiler", install).program("rustup");
-        install.arg(format!("--target={TARGET}")).run()?;
+        let install = TaskStep::new("verifier compiler", install).override_program("rustup");
+        install.arg(format!("--target={TARGET_TRIPLE}")).run()?;
     }
     // The folders of the dependencies must exist before they are listed.
-    TaskStep::cargo("verifier dependencies", ["fetch", "--locked", "--target", TARGET])
-        .run_quietly()?;
+    TaskStep::new("verifier dependencies", ["fetch", "--locked", "--target", TARGET_TRIPLE])
+        .run_without_status_lines()?;
     // Small code matters more than speed here, as in apps.
-    let build_args = ["--locked", "--profile", "mobile", "-p", "blockdb-web", "--target", TARGET];
+    let build_args =
+        ["--locked", "--profile", "mobile", "-p", "blockdb-web", "--target", TARGET_TRIPLE];
     pinned_toolchain_step("cargo", is_default_toolchain)
         .arg("build")
         .args(build_args.map(str::to_owned))
         .env("CARGO_ENCODED_RUSTFLAGS", remap_path_flags(is_default_toolchain)?.join("\x1f"))
-        .compiles()
+        .counted_as_compile_time()
         .run()?;
-    Ok(workspace::target().join(TARGET).join("mobile").join("blockdb_web.wasm"))
+    Ok(workspace::target_dir().join(TARGET_TRIPLE).join("mobile").join("blockdb_web.wasm"))
 }
 
 /// Runs a program of the pinned toolchain. Rust may be installed without `rustup` if it has this version.
 fn pinned_toolchain_step(program: &str, is_default_toolchain: bool) -> TaskStep {
     match is_default_toolchain {
-        true => TaskStep::cargo("verifier native", []).program(program),
-        false => {
-            TaskStep::cargo("verifier native", ["run", RUST_VERSION, program]).program("rustup")
-        }
+        true => TaskStep::new("verifier native", []).override_program(program),
+        false => TaskStep::new("verifier native", ["run", RUST_VERSION, program])
+            .override_program("rustup"),
     }
 }
 
-fn rustc(arguments: &[&str], is_default_toolchain: bool) -> anyhow::Result<String> {
+fn rustc_output(arguments: &[&str], is_default_toolchain: bool) -> anyhow::Result<String> {
     pinned_toolchain_step("rustc", is_default_toolchain)
         .args(arguments.iter().map(|&arg| arg.to_owned()))
         .output()
@@ -69,10 +70,10 @@ fn remap_path_flags(is_default_toolchain: bool) -> anyhow::Result<Vec<String>> {
         options.push(format!("--remap-path-prefix={}=crates", registry?.path().display()));
     }
     // With the component `rust-src`, the compiler names the local copy of the standard library.
-    let version = rustc(&["--version", "--verbose"], is_default_toolchain)?;
+    let version = rustc_output(&["--version", "--verbose"], is_default_toolchain)?;
     let commit = version.lines().find_map(|line| line.strip_prefix("commit-hash: "));
     let commit = commit.context("rustc does not name its commit")?;
-    let root = rustc(&["--print", "sysroot"], is_default_toolchain)?;
+    let root = rustc_output(&["--print", "sysroot"], is_default_toolchain)?;
     options
         .push(format!("--remap-path-prefix={}/lib/rustlib/src/rust=/rustc/{commit}", root.trim()));
     Ok(options)

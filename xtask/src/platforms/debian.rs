@@ -27,30 +27,27 @@ npm install --offline --silent --no-audit --no-fund ../tarballs/*.tgz
 node smoke.mjs node-data
 npx --offline blockdb --db node-data verify";
 
-/// Tries the `command`, and the wheel and the Node packages that were built last.
-pub fn run(command: &Path) -> anyhow::Result<()> {
-    let root = super::folder().join("debian-11");
-    let stamp = root.join("installed");
-    if !stamp.exists() {
-        folders::recreate(&root)?;
+/// Tries the command at `cli_path`, and the wheel and the Node packages that were built last.
+pub fn run(cli_path: &Path) -> anyhow::Result<()> {
+    let root = super::platforms_folder().join("debian-11");
+    let installed_marker = root.join("installed");
+    if !installed_marker.exists() {
+        folders::recreate_empty(&root)?;
         let options = ["--mount", "debootstrap", "--variant=minbase", "bullseye", &path_arg(&root)];
-        TaskStep::cargo("debootstrap", options).program("unshare").output()?;
-        std::fs::write(stamp, "")?;
+        TaskStep::new("debootstrap", options).override_program("unshare").output()?;
+        std::fs::write(installed_marker, "")?;
     }
-    runtimes::install_into(ReleaseTarget::LinuxX64, &root.join("opt/runtimes"))?;
+    runtimes::install_python_and_node(ReleaseTarget::LinuxX64, &root.join("opt/runtimes"))?;
 
     let work_folder = root.join("trial");
-    folders::recreate(&work_folder)?;
-    std::fs::copy(command, work_folder.join("blockdb"))?;
-    folders::copy(&python::output_folder(), &work_folder.join("wheels"))?;
+    folders::recreate_empty(&work_folder)?;
+    std::fs::copy(cli_path, work_folder.join("blockdb"))?;
+    folders::copy(&python::package_output_folder(), &work_folder.join("wheels"))?;
     std::fs::write(work_folder.join("smoke.py"), python::SMOKE_SCRIPT)?;
     folders::copy(&node::output_folder(), &work_folder.join("tarballs"))?;
-    node::smoke_project(&work_folder.join("project"))?;
-    TaskStep::cargo(
-        "Debian 11",
-        ["--mount", "--propagation", "private", "sh", "-euc", CHROOT_SCRIPT],
-    )
-    .program("unshare")
-    .args([path_arg(&root), SMOKE_SCRIPT.to_owned()])
-    .run()
+    node::create_smoke_project(&work_folder.join("project"))?;
+    TaskStep::new("Debian 11", ["--mount", "--propagation", "private", "sh", "-euc", CHROOT_SCRIPT])
+        .override_program("unshare")
+        .args([path_arg(&root), SMOKE_SCRIPT.to_owned()])
+        .run()
 }

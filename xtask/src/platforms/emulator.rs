@@ -13,7 +13,7 @@ use crate::workspace::path_arg;
 pub const QEMU: [&str; 3] = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"];
 
 /// Wine 8 lacks this library, and programs of a recent Rust do not start without it.
-const RANDOM_LIBRARY: &str = r#"#include <windows.h>
+const BCRYPT_SHIM_SOURCE: &str = r#"#include <windows.h>
 BOOLEAN NTAPI SystemFunction036(PVOID bytes, ULONG count);
 __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE bytes, SIZE_T count) {
     return SystemFunction036(bytes, (ULONG)count);
@@ -29,7 +29,7 @@ pub fn wine_path(path: &Path) -> String {
 #[derive(Clone)]
 pub enum Emulator {
     /// They run on this system.
-    None,
+    Native,
     Qemu,
     /// Wine, with its Windows in this folder.
     Wine(PathBuf),
@@ -37,16 +37,16 @@ pub enum Emulator {
 
 impl Emulator {
     /// Sets up a Windows for wine below `folder`.
-    pub fn wine(folder: &Path) -> anyhow::Result<Self> {
+    pub fn set_up_wine(folder: &Path) -> anyhow::Result<Self> {
         let prefix = folder.join("wine");
         let wine = Emulator::Wine(prefix.clone());
         wine.step("wine", "winecfg").args(["-v", "win10"].map(str::to_owned)).run()?;
         let library = prefix.join("drive_c/windows/system32/bcryptprimitives.dll");
         if !library.exists() {
             let source = folder.join("random.c");
-            std::fs::write(&source, RANDOM_LIBRARY)?;
-            TaskStep::cargo("wine random numbers", ["-shared", "-o", &path_arg(&library)])
-                .program("x86_64-w64-mingw32-gcc")
+            std::fs::write(&source, BCRYPT_SHIM_SOURCE)?;
+            TaskStep::new("wine random numbers", ["-shared", "-o", &path_arg(&library)])
+                .override_program("x86_64-w64-mingw32-gcc")
                 .args([path_arg(&source), "-ladvapi32".to_owned()])
                 .run()?;
         }
@@ -60,7 +60,10 @@ impl Emulator {
 
     /// Runs `work` while wine keeps running. Otherwise wine ends its services with its last program, and starts them again for
     /// the next one.
-    pub fn while_running<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub fn with_wine_running<T>(
+        &self,
+        work: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         // This program runs until its input is closed.
         let mut shell = self.step("wine shell", "cmd").command()?;
         let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -74,8 +77,8 @@ impl Emulator {
     /// Ends the programs of this Windows. The console of a killed program can stay behind, and would keep wine running.
     fn stop(&self) -> anyhow::Result<()> {
         let Emulator::Wine(prefix) = self else { return Ok(()) };
-        TaskStep::cargo("wine stop", ["-k"])
-            .program("wineserver")
+        TaskStep::new("wine stop", ["-k"])
+            .override_program("wineserver")
             .env("WINEPREFIX", path_arg(prefix))
             .run()
     }
@@ -83,7 +86,7 @@ impl Emulator {
     /// The arguments that precede a program in its command line.
     pub fn runner_args(&self) -> Vec<String> {
         match self {
-            Emulator::None => Vec::new(),
+            Emulator::Native => Vec::new(),
             Emulator::Qemu => QEMU.map(str::to_owned).to_vec(),
             // Without the overrides, wine asks whether it may install .NET and a browser.
             Emulator::Wine(prefix) => {
@@ -103,7 +106,7 @@ impl Emulator {
     /// A step that runs `program`.
     pub fn step(&self, name: &str, program: &str) -> TaskStep {
         let mut args = self.command_line(program);
-        TaskStep::cargo(name, []).program(args.remove(0)).args(args)
+        TaskStep::new(name, []).override_program(args.remove(0)).args(args)
     }
 
     /// Writes a script that runs `program` as if it was one of this system.
@@ -111,6 +114,8 @@ impl Emulator {
         let args: Vec<String> =
             self.command_line(&path_arg(program)).iter().map(|it| shell_quote(it)).collect();
         std::fs::write(script, format!("#!/bin/sh\nexec {} \"$@\"\n", args.join(" ")))?;
-        TaskStep::cargo("script", ["+x", &path_arg(script)]).program("chmod").run_quietly()
+        TaskStep::new("script", ["+x", &path_arg(script)])
+            .override_program("chmod")
+            .run_without_status_lines()
     }
 }

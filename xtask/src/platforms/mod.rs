@@ -15,9 +15,9 @@
 mod command;
 mod debian;
 mod emulator;
-mod git;
+mod git_install;
 mod runtimes;
-mod service;
+mod windows_service;
 mod wine_tests;
 
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use clap::ValueEnum;
 
-use self::command::PlatformCommand;
+use self::command::PlatformCli;
 use self::emulator::Emulator;
 use self::runtimes::EmulatedPython;
 use crate::languages::{node, python};
@@ -56,16 +56,16 @@ pub enum Platform {
 }
 
 /// A program that a platform needs, and how to install it.
-type Tool = (&'static str, &'static str);
+type RequiredTool = (&'static str, &'static str);
 
-const MICROMAMBA: Tool = ("micromamba", "install it from conda-forge");
+const MICROMAMBA: RequiredTool = ("micromamba", "install it from conda-forge");
 
 impl Platform {
     fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    fn tools(self) -> &'static [Tool] {
+    fn required_tools(self) -> &'static [RequiredTool] {
         match self {
             Platform::Linux => &[("debootstrap", "apt-get install debootstrap"), MICROMAMBA],
             Platform::Windows | Platform::WindowsTests => &[
@@ -102,7 +102,8 @@ impl Platform {
 
     /// Describes each missing tool.
     fn missing_tools(self) -> anyhow::Result<Vec<String>> {
-        let absent = self.tools().iter().filter(|(program, _)| !tools::is_installed(program));
+        let absent =
+            self.required_tools().iter().filter(|(program, _)| !tools::is_installed(program));
         let mut missing: Vec<_> =
             absent.map(|(program, remedy)| format!("{program} is missing: {remedy}")).collect();
         let triple = self.triple();
@@ -115,26 +116,26 @@ impl Platform {
     }
 
     /// Builds and tries the platform. Returns its command, if it runs here.
-    fn run(self) -> anyhow::Result<Option<PlatformCommand>> {
+    fn run(self) -> anyhow::Result<Option<PlatformCli>> {
         let missing = self.missing_tools()?;
         ensure!(missing.is_empty(), "{}", missing.join("\n"));
-        let folder = folder().join(self.name());
-        folders::recreate(&folder)?;
+        let folder = platforms_folder().join(self.name());
+        folders::recreate_empty(&folder)?;
         match self {
-            Platform::Linux => linux(&folder).map(Some),
-            Platform::Windows => windows(&folder).map(Some),
+            Platform::Linux => test_linux(&folder).map(Some),
+            Platform::Windows => test_windows(&folder).map(Some),
             Platform::WindowsTests => wine_tests::run(&folder).map(|()| None),
-            Platform::LinuxArm => linux_arm(&folder).map(Some),
-            Platform::Macos => macos().map(|()| None),
-            Platform::Android => android().map(|()| None),
-            Platform::Ios => ios().map(|()| None),
-            Platform::Git => git::run(&folder).map(|()| None),
+            Platform::LinuxArm => test_linux_arm(&folder).map(Some),
+            Platform::Macos => check_macos().map(|()| None),
+            Platform::Android => check_android().map(|()| None),
+            Platform::Ios => check_ios().map(|()| None),
+            Platform::Git => git_install::run(&folder).map(|()| None),
         }
     }
 }
 
-fn folder() -> PathBuf {
-    workspace::target().join("platforms")
+fn platforms_folder() -> PathBuf {
+    workspace::target_dir().join("platforms")
 }
 
 /// Runs the chosen platforms, or all. If one fails or lacks a tool, the others still run.
@@ -150,15 +151,16 @@ pub fn run(only: &[Platform]) -> anyhow::Result<()> {
         outcomes.push((platform.name(), platform.run().map(|command| commands.extend(command))));
     }
     if commands.len() > 1 {
-        let exchanged = command::exchange_databases(&commands, &folder().join("exchange"));
+        let exchanged =
+            command::exchange_databases(&commands, &platforms_folder().join("exchange"));
         outcomes.push(("databases of other platforms".to_owned(), exchanged));
     }
     let mut failed = Vec::new();
     for (name, outcome) in outcomes {
         match outcome {
-            Ok(()) => terminal::row(true, &name),
+            Ok(()) => terminal::print_result_row(true, &name),
             Err(error) => {
-                terminal::row(false, &format!("{name}: {error:#}"));
+                terminal::print_result_row(false, &format!("{name}: {error:#}"));
                 failed.push(name);
             }
         }
@@ -172,46 +174,43 @@ fn build_and_test_command(
     target: ReleaseTarget,
     emulator: &Emulator,
     folder: &Path,
-) -> anyhow::Result<PlatformCommand> {
+) -> anyhow::Result<PlatformCli> {
     archives::package(&[target])?;
-    let blockdb = PlatformCommand::new(target, emulator, archives::unpack(target, folder)?)?;
+    let blockdb = PlatformCli::new(target, emulator, archives::unpack(target, folder)?)?;
     blockdb.smoke_test(folder)?;
     Ok(blockdb)
 }
 
-fn linux(folder: &Path) -> anyhow::Result<PlatformCommand> {
+fn test_linux(folder: &Path) -> anyhow::Result<PlatformCli> {
     let target = ReleaseTarget::LinuxX64;
-    let blockdb = build_and_test_command(target, &Emulator::None, folder)?;
+    let blockdb = build_and_test_command(target, &Emulator::Native, folder)?;
     python::package_for(&[target])?;
     node::package_for(&[target])?;
     debian::run(blockdb.program())?;
     Ok(blockdb)
 }
 
-fn windows(folder: &Path) -> anyhow::Result<PlatformCommand> {
+fn test_windows(folder: &Path) -> anyhow::Result<PlatformCli> {
     let target = ReleaseTarget::WindowsX64;
-    let wine = Emulator::wine(folder)?;
-    let blockdb = wine.while_running(|| {
+    let wine = Emulator::set_up_wine(folder)?;
+    let blockdb = wine.with_wine_running(|| {
         let blockdb = build_and_test_command(target, &wine, folder)?;
-        service::run(&blockdb, &wine, folder).map(|()| blockdb)
+        windows_service::run(&blockdb, &wine, folder).map(|()| blockdb)
     })?;
     python::package_for(&[target])?;
     EmulatedPython::install(target)?.smoke_test_wheel(&wine, folder)?;
     Ok(blockdb)
 }
 
-fn linux_arm(folder: &Path) -> anyhow::Result<PlatformCommand> {
+fn test_linux_arm(folder: &Path) -> anyhow::Result<PlatformCli> {
     let target = ReleaseTarget::LinuxArm64;
     let qemu = Emulator::Qemu;
     // These tests compare the backends `sha` and `neon` with the crate `sha2`.
-    TaskStep::cargo(
-        "linux-arm64 SHA-256",
-        ["test", "--locked", "-p", "blockdb-sha256", "--target"],
-    )
-    .arg(target.triple())
-    .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc")
-    .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator::QEMU.join(" "))
-    .run()?;
+    TaskStep::new("linux-arm64 SHA-256", ["test", "--locked", "-p", "blockdb-sha256", "--target"])
+        .arg(target.triple())
+        .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc")
+        .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator::QEMU.join(" "))
+        .run()?;
     let blockdb = build_and_test_command(target, &qemu, folder)?;
     blockdb.cross_check_sha256(&["sha", "neon"], folder)?;
     python::package_for(&[target])?;
@@ -222,9 +221,9 @@ fn linux_arm(folder: &Path) -> anyhow::Result<PlatformCommand> {
 
 /// Checks the types of all packages. Only Apple's compiler can build the C code of the dependencies, and checking does not
 /// need its result.
-fn macos() -> anyhow::Result<()> {
+fn check_macos() -> anyhow::Result<()> {
     let crates = ["blockdb-cli", "blockdb-node", "blockdb-python"];
-    TaskStep::cargo(
+    TaskStep::new(
         "macos check",
         ["check", "--locked", "--target", ReleaseTarget::MacosArm64.triple()],
     )
@@ -235,15 +234,19 @@ fn macos() -> anyhow::Result<()> {
 }
 
 /// Links the library without optimisation, and checks its lock and its alignment.
-fn android() -> anyhow::Result<()> {
+fn check_android() -> anyhow::Result<()> {
     let script = workspace::root().join("bindings/mobile/android-size.sh");
-    TaskStep::cargo("android", []).program("sh").arg(workspace::path_arg(&script)).arg("dev").run()
+    TaskStep::new("android", [])
+        .override_program("sh")
+        .arg(workspace::path_arg(&script))
+        .arg("dev")
+        .run()
 }
 
-/// Checks the types of the library, as [`macos`] does.
-fn ios() -> anyhow::Result<()> {
+/// Checks the types of the library, as [`check_macos`] does.
+fn check_ios() -> anyhow::Result<()> {
     let library = ["-p", "blockdb-mobile", "--no-default-features", "--features", "client"];
-    TaskStep::cargo("ios check", ["check", "--locked", "--target", Platform::Ios.triple()])
+    TaskStep::new("ios check", ["check", "--locked", "--target", Platform::Ios.triple()])
         .args(library.map(str::to_owned))
         // Without this, the build script of `ring` would ask Xcode for its SDK.
         .arg("--config=target.aarch64-apple-ios.ring_core_0_17_14_.rustc-link-lib=[]")

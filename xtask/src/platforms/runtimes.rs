@@ -13,7 +13,7 @@ const PYTHON_VERSION: &str = "3.12";
 const NODE_VERSION: &str = "20";
 
 /// Installs Python into the folder `prefix`, and for Linux on x64 also Node. Does nothing if an earlier run has done it.
-pub fn install_into(target: ReleaseTarget, prefix: &Path) -> anyhow::Result<()> {
+pub fn install_python_and_node(target: ReleaseTarget, prefix: &Path) -> anyhow::Result<()> {
     let stamp = prefix.join("installed");
     if stamp.exists() {
         return Ok(());
@@ -32,8 +32,8 @@ pub fn install_into(target: ReleaseTarget, prefix: &Path) -> anyhow::Result<()> 
     };
     let options =
         ["create", "--quiet", "--yes", "--channel", "conda-forge", "--platform", platform];
-    TaskStep::cargo(&format!("{} runtimes", target.name()), options)
-        .program("micromamba")
+    TaskStep::new(&format!("{} runtimes", target.name()), options)
+        .override_program("micromamba")
         .args(["--prefix".to_owned(), path_arg(prefix), format!("python={PYTHON_VERSION}")])
         .args(has_node.then(|| format!("nodejs={NODE_VERSION}")))
         // The oldest systems that the programs must run on.
@@ -51,8 +51,8 @@ pub struct EmulatedPython {
 
 impl EmulatedPython {
     pub fn install(target: ReleaseTarget) -> anyhow::Result<Self> {
-        let prefix = super::folder().join("runtimes").join(target.name());
-        install_into(target, &prefix)?;
+        let prefix = super::platforms_folder().join("runtimes").join(target.name());
+        install_python_and_node(target, &prefix)?;
         Ok(EmulatedPython { target, prefix })
     }
 
@@ -61,17 +61,20 @@ impl EmulatedPython {
     pub fn smoke_test_wheel(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
         let name = self.target.name();
         let site = path_arg(&folder.join("site-packages"));
-        let (tag, program) = match self.target {
+        let (wheel_tag, program) = match self.target {
             ReleaseTarget::WindowsX64 => ("win_amd64", "python.exe"),
             _ => ("manylinux_2_17_aarch64", "bin/python3"),
         };
         let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
-        TaskStep::cargo(&format!("{name} pip"), pip)
-            .program(python::python()?)
-            .args(["--only-binary=:all:", "--platform", tag, "--target", &site].map(str::to_owned))
+        TaskStep::new(&format!("{name} pip"), pip)
+            .override_program(python::ensure_python_venv()?)
+            .args(
+                ["--only-binary=:all:", "--platform", wheel_tag, "--target", &site]
+                    .map(str::to_owned),
+            )
             .args([
                 "--find-links".to_owned(),
-                path_arg(&python::output_folder()),
+                path_arg(&python::package_output_folder()),
                 "blockdb".to_owned(),
             ])
             .run()?;
@@ -81,7 +84,10 @@ impl EmulatedPython {
             .current_dir(folder);
         // Under wine, Python needs pipes as its standard streams.
         let smoke = ["-c", python::SMOKE_SCRIPT, "python-data"].map(str::to_owned);
-        terminal::row(true, &format!("{name}: {}", python.clone().args(smoke).output()?.trim()));
+        terminal::print_result_row(
+            true,
+            &format!("{name}: {}", python.clone().args(smoke).output()?.trim()),
+        );
         // Under qemu, a program cannot start another one.
         if self.target == ReleaseTarget::WindowsX64 {
             python.args(["-m", "blockdb", "--version"].map(str::to_owned)).output()?;

@@ -11,18 +11,18 @@ use crate::tools;
 /// creation time of a folder with its content, so that an archive takes its database for a copy.
 const UNSUPPORTED_TESTS: &str = include_str!("beyond_wine.txt");
 
-/// Tests that start so many servers, or simulate so many years, that they take too long under wine.
+/// Tests that take too long under wine: they start many servers, or simulate many years (the suite "lives").
 const SLOW_TESTS: &str =
     "binary(lives) or (binary(cluster) and not test(dev::)) or test(/^server_kill::/)";
 
 pub fn run(folder: &Path) -> anyhow::Result<()> {
-    let wine = Emulator::wine(folder)?;
+    let wine = Emulator::set_up_wine(folder)?;
     let names = Vec::from_iter(UNSUPPORTED_TESTS.lines()).join("|");
     let filter = format!("not ({SLOW_TESTS} or test(/::({names})/))");
     let options = ["nextest", "run", "--locked", "-p", "blockdb-cli", "--tests", "-E", &filter];
-    let tests = TaskStep::cargo("windows-x64 tests", options)
-        .program(tools::tool("cargo-nextest")?)
+    let tests = TaskStep::new("windows-x64 tests", options)
+        .override_program(tools::ensure_tool("cargo-nextest")?)
         .args(["--target", ReleaseTarget::WindowsX64.triple()].map(str::to_owned))
         .env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", wine.runner_args().join(" "));
-    wine.while_running(|| tests.run())
+    wine.with_wine_running(|| tests.run())
 }

@@ -9,7 +9,7 @@ use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{folders, packages, release, workspace};
 
-const COMMAND: &str = "blockdb";
+const CLI_NAME: &str = "blockdb";
 
 /// A program that packs a folder. The files belong to root, so that root can unpack them into a folder of the system.
 const TAR_SCRIPT: &str = "\
@@ -24,52 +24,52 @@ with tarfile.open(sys.argv[1], 'w:gz') as archive:
 /// Builds the archives in `dist/command` below the build folder, and runs the command for this machine.
 pub fn package(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     let out = output_folder();
-    folders::recreate(&out)?;
+    folders::recreate_empty(&out)?;
     for platform in platforms {
-        let command = platform.build_command()?;
+        let command = platform.build_cli()?;
         if platform.is_host() {
-            TaskStep::cargo("command demo", ["demo"]).program(&command).run()?;
+            TaskStep::new("command demo", ["demo"]).override_program(&command).run()?;
         }
-        pack(COMMAND, *platform, &command, &out)?;
+        pack(CLI_NAME, *platform, &command, &out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::write_manifests(&out, &["blockdb-cli"], &triples)
+    release::write_release_metadata(&out, &["blockdb-cli"], &triples)
 }
 
 fn output_folder() -> PathBuf {
-    workspace::target().join("dist").join("command")
+    workspace::target_dir().join("dist").join("command")
 }
 
 /// Unpacks the built archive of a platform into `folder`, and returns the path of the command.
 pub fn unpack(platform: ReleaseTarget, folder: &Path) -> anyhow::Result<PathBuf> {
-    let archive = path_arg(&output_folder().join(file(COMMAND, platform)));
+    let archive = path_arg(&output_folder().join(archive_file_name(CLI_NAME, platform)));
     let destination = path_arg(folder);
     let unpack =
         ["-c", "import shutil, sys; shutil.unpack_archive(*sys.argv[1:])", &archive, &destination];
-    packages::python_step("command unpack", unpack)?.run_quietly()?;
-    Ok(folder.join(folder_name(COMMAND, platform)).join(platform.command_name()))
+    packages::python_step("command unpack", unpack)?.run_without_status_lines()?;
+    Ok(folder.join(folder_name(CLI_NAME, platform)).join(platform.cli_file_name()))
 }
 
-/// Writes the archive of the program `product`, whose file is `command`, to the folder `out`.
+/// Writes the archive of the program `product`, whose file is `program_path`, to the folder `out`.
 pub fn pack(
     product: &str,
     platform: ReleaseTarget,
-    command: &Path,
+    program_path: &Path,
     out: &Path,
 ) -> anyhow::Result<()> {
     let name = folder_name(product, platform);
     let staged = out.join(&name);
     std::fs::create_dir(&staged)?;
-    let destination = staged.join(command.file_name().context("the command has a name")?);
-    std::fs::copy(command, &destination).with_context(|| path_arg(command))?;
+    let destination = staged.join(program_path.file_name().context("the command has a name")?);
+    std::fs::copy(program_path, &destination).with_context(|| path_arg(program_path))?;
     std::fs::copy(workspace::root().join("LICENSE"), staged.join("LICENSE"))?;
-    let archive = file(product, platform);
+    let archive = archive_file_name(product, platform);
     let step = if archive.ends_with(".zip") {
         packages::python_step("command archive", ["-m", "zipfile", "-c"])?
     } else {
         packages::python_step("command archive", ["-c", TAR_SCRIPT])?
     };
-    step.args([archive, name]).current_dir(out).run_quietly()?;
+    step.args([archive, name]).current_dir(out).run_without_status_lines()?;
     Ok(std::fs::remove_dir_all(staged)?)
 }
 
@@ -79,7 +79,7 @@ fn folder_name(product: &str, platform: ReleaseTarget) -> String {
 }
 
 /// The file name of an archive. Every system can unpack its format without further programs.
-fn file(product: &str, platform: ReleaseTarget) -> String {
+fn archive_file_name(product: &str, platform: ReleaseTarget) -> String {
     let extension = if platform == ReleaseTarget::WindowsX64 { "zip" } else { "tar.gz" };
     format!("{}.{extension}", folder_name(product, platform))
 }
@@ -92,11 +92,11 @@ mod tests {
     fn archives_are_named_by_version_and_platform() {
         let version = env!("CARGO_PKG_VERSION");
         assert_eq!(
-            file(COMMAND, ReleaseTarget::LinuxArm64),
+            archive_file_name(CLI_NAME, ReleaseTarget::LinuxArm64),
             format!("blockdb-{version}-linux-arm64.tar.gz")
         );
         assert_eq!(
-            file(COMMAND, ReleaseTarget::WindowsX64),
+            archive_file_name(CLI_NAME, ReleaseTarget::WindowsX64),
             format!("blockdb-{version}-windows-x64.zip")
         );
     }
@@ -106,10 +106,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("a")).unwrap();
         std::fs::write(folder.path().join("a/blockdb"), "").unwrap();
-        let list = "import os, sys, tarfile; os.chmod('a/blockdb', 0o755); exec(sys.argv.pop(1)); \
+        let list_script = "import os, sys, tarfile; os.chmod('a/blockdb', 0o755); exec(sys.argv.pop(1)); \
                     print([(e.name, e.uid, oct(e.mode)) for e in tarfile.open(sys.argv[1])][1])";
-        let step =
-            packages::python_step("list", ["-c", list, TAR_SCRIPT, "a.tar.gz", "a"]).unwrap();
+        let step = packages::python_step("list", ["-c", list_script, TAR_SCRIPT, "a.tar.gz", "a"])
+            .unwrap();
         let listed = step.current_dir(folder.path()).command().unwrap().output().unwrap();
         let listed = String::from_utf8(listed.stdout).unwrap();
         assert_eq!(listed.trim(), "('a/blockdb', 0, '0o755')");

@@ -22,67 +22,77 @@ use crate::workspace::path_arg;
 const SBOM_FILE: &str = "blockdb.cdx.json";
 /// The list for `blockdb-sql`, which has a workspace of its own.
 const SQL_SBOM_FILE: &str = "blockdb-sql.cdx.json";
-const CHECKSUMS: &str = "SHA256SUMS";
+const CHECKSUMS_FILE: &str = "SHA256SUMS";
 /// The identifier of the release itself in the list of components.
 const RELEASE_REF: &str = "release";
 
 /// Completes a release whose packages were built on several machines and copied to `folder`. Adds the parts that are the
 /// same for all platforms, and describes the files.
-pub fn complete(folder: &Path) -> anyhow::Result<()> {
+pub fn add_platform_independent_files(folder: &Path) -> anyhow::Result<()> {
     node::add_main_package(folder)?;
-    python::source_distribution(folder)?;
+    python::write_source_distribution(folder)?;
     verifier::write_checker(folder)?;
-    let platforms: Vec<&str> = ReleaseTarget::value_variants()
-        .iter()
-        .map(|platform| platform.triple_of_releases())
-        .collect();
-    write_sql_manifests(folder, &platforms)?;
-    write_manifests(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &platforms)
+    let platforms: Vec<&str> =
+        ReleaseTarget::value_variants().iter().map(|platform| platform.release_triple()).collect();
+    write_sql_release_metadata(folder, &platforms)?;
+    write_release_metadata(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &platforms)
 }
 
 /// Writes both files for the packages in `folder`, which are built from the workspace members `roots` for `platforms`, by
 /// default for this machine.
-pub fn write_manifests(folder: &Path, roots: &[&str], platforms: &[&str]) -> anyhow::Result<()> {
-    write(folder, SBOM_FILE, &build_sbom(&metadata("Cargo.toml", platforms)?, roots)?)
+pub fn write_release_metadata(
+    folder: &Path,
+    roots: &[&str],
+    platforms: &[&str],
+) -> anyhow::Result<()> {
+    write_sbom_and_checksums(
+        folder,
+        SBOM_FILE,
+        &build_sbom(&cargo_metadata("Cargo.toml", platforms)?, roots)?,
+    )
 }
 
-/// [`write_manifests`] for the packages of `blockdb-sql`.
-pub fn write_sql_manifests(folder: &Path, platforms: &[&str]) -> anyhow::Result<()> {
-    let metadata = metadata(sql::MANIFEST, platforms)?;
-    write(folder, SQL_SBOM_FILE, &build_sbom(&metadata, &[sql_package::PROGRAM])?)
+/// [`write_release_metadata`] for the packages of `blockdb-sql`.
+pub fn write_sql_release_metadata(folder: &Path, platforms: &[&str]) -> anyhow::Result<()> {
+    let metadata = cargo_metadata(sql::MANIFEST, platforms)?;
+    write_sbom_and_checksums(
+        folder,
+        SQL_SBOM_FILE,
+        &build_sbom(&metadata, &[sql_package::PROGRAM])?,
+    )
 }
 
-fn write(folder: &Path, name: &str, components: &Value) -> anyhow::Result<()> {
-    std::fs::write(folder.join(name), serde_json::to_string_pretty(components)? + "\n")?;
-    Ok(std::fs::write(folder.join(CHECKSUMS), checksums(folder)?)?)
+fn write_sbom_and_checksums(folder: &Path, name: &str, sbom: &Value) -> anyhow::Result<()> {
+    std::fs::write(folder.join(name), serde_json::to_string_pretty(sbom)? + "\n")?;
+    Ok(std::fs::write(folder.join(CHECKSUMS_FILE), checksums(folder)?)?)
 }
 
 /// The packages of the workspace and their dependencies on `platforms`, as cargo resolves them without a compiler.
-fn metadata(manifest: &str, platforms: &[&str]) -> anyhow::Result<Value> {
-    let version = TaskStep::cargo("release platform", ["-vV"]).program("rustc").output()?;
+fn cargo_metadata(manifest: &str, platforms: &[&str]) -> anyhow::Result<Value> {
+    let version = TaskStep::new("release platform", ["-vV"]).override_program("rustc").output()?;
     let host = version.lines().find_map(|line| line.strip_prefix("host: "));
     let host = [host.context("`rustc -vV` names no host")?];
     let platforms = if platforms.is_empty() { &host[..] } else { platforms };
     let filters = platforms.iter().map(|platform| format!("--filter-platform={platform}"));
     let metadata = ["metadata", "--format-version", "1", "--locked", "--manifest-path", manifest];
-    Ok(serde_json::from_str(&TaskStep::cargo("release crates", metadata).args(filters).output()?)?)
+    Ok(serde_json::from_str(&TaskStep::new("release crates", metadata).args(filters).output()?)?)
 }
 
 /// Lists `roots` and their dependencies, without those that only tests and build scripts need.
 fn build_sbom(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let packages: BTreeMap<String, Value> = list(&metadata["packages"])
+    let as_list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let as_text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let packages: BTreeMap<String, Value> = as_list(&metadata["packages"])
         .into_iter()
-        .map(|package| (text(&package["id"]), package))
+        .map(|package| (as_text(&package["id"]), package))
         .collect();
-    let linked_deps: BTreeMap<String, Vec<String>> = list(&metadata["resolve"]["nodes"])
+    let linked_deps: BTreeMap<String, Vec<String>> = as_list(&metadata["resolve"]["nodes"])
         .iter()
-        .map(|node| (text(&node["id"]), list(&node["deps"])))
+        .map(|node| (as_text(&node["id"]), as_list(&node["deps"])))
         .map(|(id, deps)| {
             let is_linked =
-                |dep: &&Value| list(&dep["dep_kinds"]).iter().any(|it| it["kind"].is_null());
-            (id, deps.iter().filter(is_linked).map(|dep| text(&dep["pkg"])).collect())
+                |dep: &&Value| as_list(&dep["dep_kinds"]).iter().any(|it| it["kind"].is_null());
+            (id, deps.iter().filter(is_linked).map(|dep| as_text(&dep["pkg"])).collect())
         })
         .collect();
     let mut pending = Vec::new();
@@ -93,11 +103,11 @@ fn build_sbom(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
     }
 
     // Walk the dependency graph from the roots.
-    let name = |id: &String| {
+    let sbom_ref = |id: &String| {
         let package = &packages[id];
-        format!("{}@{}", text(&package["name"]), text(&package["version"]))
+        format!("{}@{}", as_text(&package["name"]), as_text(&package["version"]))
     };
-    let root_refs: Vec<String> = pending.iter().map(name).collect();
+    let root_refs: Vec<String> = pending.iter().map(sbom_ref).collect();
     let mut dependencies = vec![json!({ "ref": RELEASE_REF, "dependsOn": root_refs })];
     let mut components = Vec::new();
     let mut seen = BTreeSet::new();
@@ -106,13 +116,13 @@ fn build_sbom(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
             continue;
         }
         let direct_deps = linked_deps.get(&id).cloned().unwrap_or_default();
-        let names: BTreeSet<String> = direct_deps.iter().map(name).collect();
-        dependencies.push(json!({ "ref": name(&id), "dependsOn": names }));
-        components.push(component(&packages[&id], &name(&id)));
+        let names: BTreeSet<String> = direct_deps.iter().map(sbom_ref).collect();
+        dependencies.push(json!({ "ref": sbom_ref(&id), "dependsOn": names }));
+        components.push(sbom_component(&packages[&id], &sbom_ref(&id)));
         pending.extend(direct_deps);
     }
-    components.sort_by_key(|component| text(&component["bom-ref"]));
-    dependencies.sort_by_key(|dependency| text(&dependency["ref"]));
+    components.sort_by_key(|component| as_text(&component["bom-ref"]));
+    dependencies.sort_by_key(|dependency| as_text(&dependency["ref"]));
     let release = json!({
         "type": "application",
         "bom-ref": RELEASE_REF,
@@ -129,7 +139,7 @@ fn build_sbom(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
     }))
 }
 
-fn component(package: &Value, reference: &str) -> Value {
+fn sbom_component(package: &Value, reference: &str) -> Value {
     let mut component = json!({
         "type": "library",
         "bom-ref": reference,
@@ -154,7 +164,7 @@ fn checksums(folder: &Path) -> anyhow::Result<String> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
         let name = path.file_name().context("a file has a name")?.to_string_lossy().into_owned();
-        if path.is_file() && name != CHECKSUMS {
+        if path.is_file() && name != CHECKSUMS_FILE {
             let bytes = std::fs::read(&path).with_context(|| path_arg(&path))?;
             let hash: String =
                 Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
@@ -192,14 +202,14 @@ mod tests {
                 { "id": "deep", "deps": [] },
             ] },
         });
-        let list = build_sbom(&metadata, &["own"]).unwrap();
+        let sbom = build_sbom(&metadata, &["own"]).unwrap();
         let names: Vec<&Value> =
-            list["components"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
+            sbom["components"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
         assert_eq!(names, ["deep", "linked", "own"]);
-        assert_eq!(list["components"][0]["purl"], "pkg:cargo/deep@1.0.0");
-        assert_eq!(list["components"][0]["licenses"][0]["expression"], "MIT OR Apache-2.0");
+        assert_eq!(sbom["components"][0]["purl"], "pkg:cargo/deep@1.0.0");
+        assert_eq!(sbom["components"][0]["licenses"][0]["expression"], "MIT OR Apache-2.0");
         assert_eq!(
-            list["dependencies"][2],
+            sbom["dependencies"][2],
             json!({ "ref": "own@1.0.0", "dependsOn": ["linked@1.0.0"] })
         );
         assert!(build_sbom(&metadata, &["linked"]).is_err());
@@ -208,7 +218,7 @@ mod tests {
     #[test]
     fn checksums_have_the_format_of_sha256sum_and_leave_out_their_own_file() {
         let folder = tempfile::tempdir().unwrap();
-        for (name, text) in [("b.tgz", "abc"), ("a.whl", ""), (CHECKSUMS, "old")] {
+        for (name, text) in [("b.tgz", "abc"), ("a.whl", ""), (CHECKSUMS_FILE, "old")] {
             std::fs::write(folder.path().join(name), text).unwrap();
         }
         // The hashes of the empty text and of "abc" are those of FIPS 180-4.

@@ -48,25 +48,28 @@ with zipfile.ZipFile(f'{out}/{name}-py3-none-{tag}.whl', 'w') as archive:
 /// Builds the packages in `dist/sql` below the build folder, and tries the wheel for this machine. `program` was built for
 /// this machine, and replaces the release build.
 pub fn package(platforms: &[ReleaseTarget], program: Option<&Path>) -> anyhow::Result<()> {
-    let is_host = matches!(platforms, [platform] if platform.is_host());
-    ensure!(program.is_none() || is_host, "--program is for this machine; leave out --platform");
-    let out = workspace::target().join("dist").join("sql");
-    folders::recreate(&out)?;
+    let is_host_only = matches!(platforms, [platform] if platform.is_host());
+    ensure!(
+        program.is_none() || is_host_only,
+        "--program is for this machine; leave out --platform"
+    );
+    let out = workspace::target_dir().join("dist").join("sql");
+    folders::recreate_empty(&out)?;
     for platform in platforms {
         match program {
-            Some(program) => pack(*platform, program, &local_tag(*platform), &out)?,
-            None => pack(*platform, &platform.sql_program()?, platform.wheel_tag(), &out)?,
+            Some(program) => pack(*platform, program, &local_wheel_tag(*platform), &out)?,
+            None => pack(*platform, &platform.build_sql_program()?, platform.wheel_tag(), &out)?,
         }
     }
     if platforms.iter().any(|platform| platform.is_host()) {
         smoke_test(&out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::write_sql_manifests(&out, &triples)
+    release::write_sql_release_metadata(&out, &triples)
 }
 
 /// Another build can need a newer glibc, so its tag promises no version.
-fn local_tag(platform: ReleaseTarget) -> String {
+fn local_wheel_tag(platform: ReleaseTarget) -> String {
     platform.wheel_tag().replace("manylinux_2_17", "linux")
 }
 
@@ -81,7 +84,7 @@ fn pack(platform: ReleaseTarget, program: &Path, tag: &str, out: &Path) -> anyho
             tag.to_owned(),
             path_arg(out),
         ])
-        .run_quietly()
+        .run_without_status_lines()
 }
 
 /// Installs the wheel into a fresh environment, and runs the program. If `package python` has run before, it installs
@@ -91,26 +94,34 @@ fn smoke_test(out: &Path) -> anyhow::Result<()> {
     let environment = temp_folder.path().join("venv");
     packages::python_step("sql environment", ["-m", "venv"])?
         .arg(path_arg(&environment))
-        .run_quietly()?;
-    let venv_python = packages::interpreter(&environment);
-    let run = |step: TaskStep| step.program(&venv_python).current_dir(temp_folder.path());
+        .run_without_status_lines()?;
+    let venv_python = packages::venv_interpreter(&environment);
+    let in_venv =
+        |step: TaskStep| step.override_program(&venv_python).current_dir(temp_folder.path());
     let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
+    // The first argument of `TaskStep::new` is a label. `override_program` replaces cargo by another program.
     let install =
-        run(TaskStep::cargo("sql install", pip)).arg(format!("--find-links={}", path_arg(out)));
-    if !python::output_folder().exists() {
-        install.arg(PROGRAM).run_quietly()?;
+        in_venv(TaskStep::new("sql install", pip)).arg(format!("--find-links={}", path_arg(out)));
+    if !python::package_output_folder().exists() {
+        install.arg(PROGRAM).run_without_status_lines()?;
         let program = venv_python.parent().context("the interpreter has a folder")?.join(PROGRAM);
-        TaskStep::cargo("sql program", ["--version"]).program(program).run_quietly()?;
-        terminal::row(false, "`blockdb[sql]` was not tried; run `package python` first");
+        TaskStep::new("sql program", ["--version"])
+            .override_program(program)
+            .run_without_status_lines()?;
+        terminal::print_result_row(
+            false,
+            "`blockdb[sql]` was not tried; run `package python` first",
+        );
         return Ok(());
     }
     install
-        .arg(format!("--find-links={}", path_arg(&python::output_folder())))
+        .arg(format!("--find-links={}", path_arg(&python::package_output_folder())))
         .arg("blockdb[sql]")
         .run()?;
-    run(TaskStep::cargo("sql data", ["-c", python::SMOKE_SCRIPT, "data"])).run_quietly()?;
+    in_venv(TaskStep::new("sql data", ["-c", python::SMOKE_SCRIPT, "data"]))
+        .run_without_status_lines()?;
     let query = ["-m", "blockdb", "--db", "data", "sql", "select hello from \"default\""];
-    let output = run(TaskStep::cargo("sql query", query)).output()?;
+    let output = in_venv(TaskStep::new("sql query", query)).output()?;
     ensure!(output.trim() == "world", "the query has returned {output:?} instead of \"world\"");
     Ok(())
 }
@@ -140,12 +151,12 @@ mod tests {
             folder.path(),
         )
         .unwrap();
-        let list = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
+        let list_script = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
             w = zipfile.ZipFile(f'blockdb_sql-{v}-py3-none-manylinux_2_17_aarch64.whl'); \
             s = w.getinfo(f'blockdb_sql-{v}.data/scripts/blockdb-sql'); \
             t = tarfile.open(f'{n}.tar.gz').extractfile(f'{n}/blockdb-sql'); \
             print(w.read(s), oct(s.external_attr >> 16), t.read())";
-        let step = packages::python_step("list", ["-c", list, VERSION]).unwrap();
+        let step = packages::python_step("list", ["-c", list_script, VERSION]).unwrap();
         assert_eq!(
             step.current_dir(folder.path()).output().unwrap().trim(),
             "b'built' 0o100755 b'built'"

@@ -17,7 +17,7 @@ use crate::workspace::path_arg;
 use crate::{packages, tools, workspace};
 
 /// The oldest glibc that the packages for Linux run with. The standard library of Rust needs it too.
-const GLIBC: &str = "2.17";
+const GLIBC_VERSION: &str = "2.17";
 
 /// A platform with release packages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -80,15 +80,15 @@ impl ReleaseTarget {
 
     /// The name of the platform for the compiler of this machine.
     pub fn triple(self) -> &'static str {
-        self.triple_on(std::env::consts::OS)
+        self.triple_when_built_on(std::env::consts::OS)
     }
 
     /// The name of the platform for the compiler of the machine that builds releases.
-    pub fn triple_of_releases(self) -> &'static str {
-        self.triple_on(self.os_and_arch().0)
+    pub fn release_triple(self) -> &'static str {
+        self.triple_when_built_on(self.os_and_arch().0)
     }
 
-    fn triple_on(self, system: &str) -> &'static str {
+    fn triple_when_built_on(self, system: &str) -> &'static str {
         match self {
             ReleaseTarget::LinuxX64 => "x86_64-unknown-linux-gnu",
             ReleaseTarget::LinuxArm64 => "aarch64-unknown-linux-gnu",
@@ -121,36 +121,36 @@ impl ReleaseTarget {
     }
 
     /// Builds the command for a release, and returns its path.
-    pub fn build_command(self) -> anyhow::Result<PathBuf> {
-        self.build("command", "--bins")?;
-        Ok(self.output_folder().join(self.command_name()))
+    pub fn build_cli(self) -> anyhow::Result<PathBuf> {
+        self.build_cli_and_node_crates("command", "--bins")?;
+        Ok(self.output_folder().join(self.cli_file_name()))
     }
 
     /// Builds `blockdb-sql` for a release, and returns its path.
-    pub fn sql_program(self) -> anyhow::Result<PathBuf> {
-        let folder = format!("--target-dir={}", path_arg(&workspace::target()));
-        self.release_build("sql")?
+    pub fn build_sql_program(self) -> anyhow::Result<PathBuf> {
+        let folder = format!("--target-dir={}", path_arg(&workspace::target_dir()));
+        self.release_build_step("sql")?
             .arg(format!("--manifest-path={}", sql::MANIFEST))
             .arg(folder)
             .run()?;
-        Ok(self.output_folder().join(self.command_name().replace("blockdb", "blockdb-sql")))
+        Ok(self.output_folder().join(self.cli_file_name().replace("blockdb", "blockdb-sql")))
     }
 
     /// The file name of the command.
-    pub fn command_name(self) -> &'static str {
+    pub fn cli_file_name(self) -> &'static str {
         if self == ReleaseTarget::WindowsX64 { "blockdb.exe" } else { "blockdb" }
     }
 
     /// Builds the native library of the Node package for a release, and returns its path.
-    pub fn node_library(self) -> anyhow::Result<PathBuf> {
-        self.build("Node library", "--lib")?;
+    pub fn build_node_library(self) -> anyhow::Result<PathBuf> {
+        self.build_cli_and_node_crates("Node library", "--lib")?;
         Ok(self.output_folder().join(self.library_name("blockdb-node")))
     }
 
     /// Builds the native library of the Python package for Linux with the engine of the command, and returns its path.
-    pub fn python_library(self) -> anyhow::Result<PathBuf> {
+    pub fn build_python_library(self) -> anyhow::Result<PathBuf> {
         let selection = ["--lib", "-p", "blockdb-cli", "-p", "blockdb-python"].map(str::to_owned);
-        let build = self.release_build("Python library")?.args(selection);
+        let build = self.release_build_step("Python library")?.args(selection);
         // Otherwise the library would need a libpython.
         build.env("PYO3_BUILD_EXTENSION_MODULE", "1").run()?;
         Ok(self.output_folder().join(self.library_name("blockdb-python")))
@@ -167,26 +167,27 @@ impl ReleaseTarget {
 
     /// The folder in which cargo stores the results.
     fn output_folder(self) -> PathBuf {
-        workspace::target().join(self.triple()).join(workspace::PACKAGES_PROFILE)
+        workspace::target_dir().join(self.triple()).join(workspace::PACKAGES_PROFILE)
     }
 
-    /// Builds the command or the library, as `selection` says. Both crates are named each time, so that their dependencies
+    /// Builds the command or the library, as `cargo_target_flag` says. Both crates are named each time, so that their dependencies
     /// have the same features and are compiled once.
-    fn build(self, name: &str, selection: &str) -> anyhow::Result<()> {
+    fn build_cli_and_node_crates(self, name: &str, cargo_target_flag: &str) -> anyhow::Result<()> {
         let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
-        self.release_build(name)?.arg(selection).args(crates).run()
+        self.release_build_step(name)?.arg(cargo_target_flag).args(crates).run()
     }
 
-    fn release_build(self, name: &str) -> anyhow::Result<TaskStep> {
+    fn release_build_step(self, name: &str) -> anyhow::Result<TaskStep> {
         let name = format!("{} {name}", self.name());
         let step = if self.is_linux() {
-            let zigbuild = zig()?.with_file_name("cargo-zigbuild");
-            let target = format!("{}.{GLIBC}", self.triple());
-            let build =
-                TaskStep::cargo(&name, ["zigbuild", "--target"]).program(zigbuild).arg(target);
+            let zigbuild = install_zig()?.with_file_name("cargo-zigbuild");
+            let target = format!("{}.{GLIBC_VERSION}", self.triple());
+            let build = TaskStep::new(&name, ["zigbuild", "--target"])
+                .override_program(zigbuild)
+                .arg(target);
             self.with_build_env(build)?
         } else {
-            self.with_build_env(TaskStep::cargo(&name, ["build", "--target", self.triple()]))?
+            self.with_build_env(TaskStep::new(&name, ["build", "--target", self.triple()]))?
         };
         Ok(step.args(["--profile", workspace::PACKAGES_PROFILE, "--locked"].map(str::to_owned)))
     }
@@ -207,14 +208,14 @@ impl ReleaseTarget {
         // The linker removes symbols, because `strip` only knows files of its own system.
         let step = step.env("CARGO_PROFILE_PACKAGES_STRIP", "symbols");
         if self.is_linux() {
-            return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", path_arg(&zig()?)));
+            return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", path_arg(&install_zig()?)));
         }
         Ok(step)
     }
 }
 
 /// Installs zig, and returns the Python interpreter that runs it.
-fn zig() -> anyhow::Result<PathBuf> {
+fn install_zig() -> anyhow::Result<PathBuf> {
     packages::tools_venv("tools/zig", &workspace::root().join("xtask").join("zig.txt"))
 }
 
@@ -232,12 +233,18 @@ mod tests {
 
     #[test]
     fn windows_packages_are_built_with_the_compiler_of_the_system() {
-        assert_eq!(ReleaseTarget::WindowsX64.triple_on("linux"), "x86_64-pc-windows-gnu");
-        assert_eq!(ReleaseTarget::WindowsX64.triple_on("windows"), "x86_64-pc-windows-msvc");
-        assert_eq!(ReleaseTarget::WindowsX64.triple_of_releases(), "x86_64-pc-windows-msvc");
         assert_eq!(
-            ReleaseTarget::MacosArm64.triple_on("linux"),
-            ReleaseTarget::MacosArm64.triple_of_releases()
+            ReleaseTarget::WindowsX64.triple_when_built_on("linux"),
+            "x86_64-pc-windows-gnu"
+        );
+        assert_eq!(
+            ReleaseTarget::WindowsX64.triple_when_built_on("windows"),
+            "x86_64-pc-windows-msvc"
+        );
+        assert_eq!(ReleaseTarget::WindowsX64.release_triple(), "x86_64-pc-windows-msvc");
+        assert_eq!(
+            ReleaseTarget::MacosArm64.triple_when_built_on("linux"),
+            ReleaseTarget::MacosArm64.release_triple()
         );
     }
 
@@ -251,15 +258,16 @@ mod tests {
     #[test]
     fn wheels_for_linux_name_the_glibc_that_they_are_linked_with() {
         for target in [ReleaseTarget::LinuxX64, ReleaseTarget::LinuxArm64] {
-            let tag = format!("manylinux_{}_{}", GLIBC.replace('.', "_"), target.os_and_arch().1);
+            let tag =
+                format!("manylinux_{}_{}", GLIBC_VERSION.replace('.', "_"), target.os_and_arch().1);
             assert_eq!(target.wheel_tag(), tag);
         }
     }
 
     #[test]
     fn at_most_one_platform_runs_here() {
-        let here = ReleaseTarget::value_variants().iter().filter(|target| target.is_host());
-        assert!(here.count() <= 1);
+        let host_targets = ReleaseTarget::value_variants().iter().filter(|target| target.is_host());
+        assert!(host_targets.count() <= 1);
     }
 
     #[cfg(not(target_os = "macos"))]

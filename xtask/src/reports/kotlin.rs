@@ -1,6 +1,6 @@
-//! Prints the reports as Kotlin data classes.
+//! Prints the reports as Kotlin data classes. A report is a JSON response that a binding converts to a type.
 
-use super::NOTICE;
+use super::GENERATED_FILE_NOTICE;
 use super::model::{BindingLanguage::Kotlin, ReportField, ReportFieldKind, ReportType};
 use super::text::{block_comment, camel_case};
 
@@ -11,23 +11,25 @@ import kotlinx.serialization.Serializable
 import kotlinx.serialization.json.JsonElement
 ";
 
-pub fn file(reports: &[ReportType]) -> String {
-    let mut file = format!("// {NOTICE}\n\n{PREAMBLE}");
-    for report in reports.iter().filter(|report| report.is_declared) {
+pub fn render_file(reports: &[ReportType]) -> String {
+    let mut file = format!("// {GENERATED_FILE_NOTICE}\n\n{PREAMBLE}");
+    for report in reports.iter().filter(|report| report.has_named_type) {
         let name = report.name;
         let doc = block_comment(&report.doc, Kotlin, "");
         file += &format!("\n{doc}@Serializable\ndata class {name}(\n");
         for field in &report.fields {
-            let modifier = if report.extension_fields.iter().any(|name| *name == field.name) {
-                "override "
-            } else {
-                ""
-            };
+            let modifier =
+                if report.fields_read_by_handwritten_members.iter().any(|name| *name == field.name)
+                {
+                    "override "
+                } else {
+                    ""
+                };
             file += &block_comment(&field.doc, Kotlin, "    ");
-            file += &format!("    {modifier}val {},\n", declaration(field, reports));
+            file += &format!("    {modifier}val {},\n", property_declaration(field, reports));
         }
         // Members come from a hand-written interface, because callers would have to import an extension.
-        file += &match report.extension_fields.is_empty() {
+        file += &match report.fields_read_by_handwritten_members.is_empty() {
             false => format!(") : {name}Members\n"),
             true => ")\n".to_owned(),
         };
@@ -35,8 +37,8 @@ pub fn file(reports: &[ReportType]) -> String {
     file
 }
 
-fn declaration(field: &ReportField, reports: &[ReportType]) -> String {
-    let is_nullable = field.is_nullable_with_default();
+fn property_declaration(field: &ReportField, reports: &[ReportType]) -> String {
+    let is_nullable = field.is_nullable_after_defaults();
     let nullable_suffix = if is_nullable { "?" } else { "" };
     let default = match field.kind {
         _ if !field.has_default => "",
@@ -59,13 +61,13 @@ fn type_name(kind: &ReportFieldKind, reports: &[ReportType]) -> String {
         ReportFieldKind::Boolean => "Boolean".into(),
         ReportFieldKind::Integer => "Long".into(),
         ReportFieldKind::Float => "Double".into(),
-        ReportFieldKind::Text | ReportFieldKind::Choice(_) | ReportFieldKind::Time => {
+        ReportFieldKind::Text | ReportFieldKind::StringEnum(_) | ReportFieldKind::Time => {
             "String".into()
         }
         ReportFieldKind::Json => "JsonElement".into(),
         ReportFieldKind::List(item) => format!("List<{}>", type_name(item, reports)),
         ReportFieldKind::Map(value) => format!("Map<String, {}>", type_name(value, reports)),
-        ReportFieldKind::Report(index) => reports[*index].name.into(),
-        ReportFieldKind::Verbatim(text) => (*text).into(),
+        ReportFieldKind::NestedReport(index) => reports[*index].name.into(),
+        ReportFieldKind::VerbatimType(text) => (*text).into(),
     }
 }

@@ -1,4 +1,5 @@
-//! Reads the reports of one language from the OpenAPI document, and applies the exceptions of the table.
+//! Reads the reports (JSON responses that the bindings convert to types) of one language from the OpenAPI
+//! document, and applies the exceptions of the table in `table.rs`. Each row of it is a `ReportSpec`.
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
@@ -19,9 +20,9 @@ pub struct ReportType {
     pub name: &'static str,
     pub doc: String,
     /// Whether the language declares a type with this name.
-    pub is_declared: bool,
+    pub has_named_type: bool,
     /// The fields that hand-written members read.
-    pub extension_fields: Vec<&'static str>,
+    pub fields_read_by_handwritten_members: Vec<&'static str>,
     /// The fields in the order of the constructor.
     pub fields: Vec<ReportField>,
 }
@@ -47,7 +48,7 @@ pub enum ReportFieldKind {
     Float,
     Text,
     /// One of these strings.
-    Choice(Vec<String>),
+    StringEnum(Vec<String>),
     Time,
     /// An object with arbitrary content.
     Json,
@@ -55,23 +56,23 @@ pub enum ReportFieldKind {
     /// An object with arbitrary names, and values of one type.
     Map(Box<ReportFieldKind>),
     /// The report at this index.
-    Report(usize),
+    NestedReport(usize),
     /// A type that the table gives in the syntax of the language.
-    Verbatim(&'static str),
+    VerbatimType(&'static str),
 }
 
 /// Returns one report for each row, in the same order.
-pub fn read(
+pub fn read_reports(
     document: &Value,
     rows: &[ReportSpec],
     language: BindingLanguage,
 ) -> anyhow::Result<Vec<ReportType>> {
     let located = rows.iter().map(|(_, location, _)| {
-        locate(document, location).with_context(|| format!("no object schema at {location}"))
+        locate_schema(document, location).with_context(|| format!("no object schema at {location}"))
     });
-    let schemas = Schemas { document, reports: located.collect::<anyhow::Result<_>>()? };
-    let reports = rows.iter().zip(&schemas.reports).map(|(&(name, _, rules), schema)| {
-        let mut report = schemas.report(name, schema)?;
+    let schemas = Schemas { document, report_schemas: located.collect::<anyhow::Result<_>>()? };
+    let reports = rows.iter().zip(&schemas.report_schemas).map(|(&(name, _, rules), schema)| {
+        let mut report = schemas.read_report(name, schema)?;
         for rule in rules {
             report.apply(rule, language)?;
         }
@@ -82,7 +83,7 @@ pub fn read(
 }
 
 /// Finds the object schema at a location of the table.
-fn locate<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
+fn locate_schema<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
     let mut segments = location.split('.');
     let first = segments.next()?;
     let mut schema = document["components"]["schemas"].get(first).or_else(|| {
@@ -102,11 +103,11 @@ fn locate<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
 /// The document, and the schema of each row.
 struct Schemas<'d> {
     document: &'d Value,
-    reports: Vec<&'d Value>,
+    report_schemas: Vec<&'d Value>,
 }
 
 impl Schemas<'_> {
-    fn report(&self, name: &'static str, schema: &Value) -> anyhow::Result<ReportType> {
+    fn read_report(&self, name: &'static str, schema: &Value) -> anyhow::Result<ReportType> {
         let mut fields = Vec::new();
         for (field, property) in schema["properties"].as_object().into_iter().flatten() {
             let is_optional =
@@ -114,7 +115,7 @@ impl Schemas<'_> {
             fields.push(ReportField {
                 name: field.clone(),
                 doc: description(property),
-                kind: self.kind(property).with_context(|| format!("{name}.{field}"))?,
+                kind: self.field_kind(property).with_context(|| format!("{name}.{field}"))?,
                 is_nullable: is_nullable(property),
                 is_optional,
                 has_default: is_optional,
@@ -124,26 +125,27 @@ impl Schemas<'_> {
         Ok(ReportType {
             name,
             doc: description(schema),
-            is_declared: true,
-            extension_fields: Vec::new(),
+            has_named_type: true,
+            fields_read_by_handwritten_members: Vec::new(),
             fields,
         })
     }
 
-    fn kind(&self, schema: &Value) -> anyhow::Result<ReportFieldKind> {
+    fn field_kind(&self, schema: &Value) -> anyhow::Result<ReportFieldKind> {
         if let Some(pointer) = schema["$ref"].as_str().and_then(|it| it.strip_prefix('#')) {
-            return self.kind(self.document.pointer(pointer).context("invalid reference")?);
+            return self.field_kind(self.document.pointer(pointer).context("invalid reference")?);
         }
         if let [value, null] = as_list(&schema["anyOf"])
             && null["type"] == "null"
         {
-            return self.kind(value);
+            return self.field_kind(value);
         }
         // Nested schemas have no names, and one Rust type can appear at several locations. So the fields decide.
         if let Some(fields) = schema.get("properties") {
-            let index = self.reports.iter().position(|report| report["properties"] == *fields);
+            let index =
+                self.report_schemas.iter().position(|report| report["properties"] == *fields);
             return index
-                .map(ReportFieldKind::Report)
+                .map(ReportFieldKind::NestedReport)
                 .context("the nested type has no row in the table");
         }
         let choices = as_list(&schema["enum"]).iter().filter_map(Value::as_str);
@@ -154,17 +156,19 @@ impl Schemas<'_> {
             .filter(|it| *it != "null")
             .collect();
         Ok(match types[..] {
-            _ if !choices.is_empty() => ReportFieldKind::Choice(choices),
+            _ if !choices.is_empty() => ReportFieldKind::StringEnum(choices),
             ["boolean"] => ReportFieldKind::Boolean,
             ["integer"] => ReportFieldKind::Integer,
             ["number"] => ReportFieldKind::Float,
             ["string"] if schema["format"] == "date-time" => ReportFieldKind::Time,
             ["string"] => ReportFieldKind::Text,
             ["array"] if !is_nullable(&schema["items"]) => {
-                ReportFieldKind::List(Box::new(self.kind(&schema["items"])?))
+                ReportFieldKind::List(Box::new(self.field_kind(&schema["items"])?))
             }
             ["object"] => match &schema["additionalProperties"] {
-                values @ Value::Object(_) => ReportFieldKind::Map(Box::new(self.kind(values)?)),
+                values @ Value::Object(_) => {
+                    ReportFieldKind::Map(Box::new(self.field_kind(values)?))
+                }
                 _ => ReportFieldKind::Json,
             },
             _ => bail!("unsupported schema {schema}"),
@@ -175,42 +179,46 @@ impl Schemas<'_> {
 impl ReportType {
     fn apply(&mut self, rule: &ReportRule, language: BindingLanguage) -> anyhow::Result<()> {
         match *rule {
-            ReportRule::Only(languages) => self.is_declared = languages.contains(&language),
-            ReportRule::Name(rule_language, name) if rule_language == language => self.name = name,
-            ReportRule::Doc(doc) => doc.clone_into(&mut self.doc),
-            ReportRule::Extended(field) => {
-                self.extension_fields.push(self.position(field).map(|_| field)?)
+            ReportRule::DeclaredOnlyIn(languages) => {
+                self.has_named_type = languages.contains(&language)
             }
-            ReportRule::Added(field) => {
-                let field = self.fields.remove(self.position(field)?);
+            ReportRule::NameIn(rule_language, name) if rule_language == language => {
+                self.name = name
+            }
+            ReportRule::Doc(doc) => doc.clone_into(&mut self.doc),
+            ReportRule::ReadByHandwritten(field) => self
+                .fields_read_by_handwritten_members
+                .push(self.field_position(field).map(|_| field)?),
+            ReportRule::AddedAfterRelease(field) => {
+                let field = self.fields.remove(self.field_position(field)?);
                 self.fields.push(ReportField { has_default: true, ..field });
             }
-            ReportRule::Time(field) => self.field(field)?.kind = ReportFieldKind::Time,
-            ReportRule::Note(field, note) => {
-                let field = self.field(field)?;
+            ReportRule::ContainsTime(field) => self.field_mut(field)?.kind = ReportFieldKind::Time,
+            ReportRule::AppendDoc(field, note) => {
+                let field = self.field_mut(field)?;
                 field.doc = format!("{} {note}", field.doc).trim_start().to_owned();
             }
-            ReportRule::Type(field, rule_language, text) if rule_language == language => {
-                self.field(field)?.kind = ReportFieldKind::Verbatim(text);
+            ReportRule::TypeIn(field, rule_language, text) if rule_language == language => {
+                self.field_mut(field)?.kind = ReportFieldKind::VerbatimType(text);
             }
-            ReportRule::Name(..) | ReportRule::Type(..) => {}
+            ReportRule::NameIn(..) | ReportRule::TypeIn(..) => {}
         }
         Ok(())
     }
 
-    fn position(&self, name: &str) -> anyhow::Result<usize> {
+    fn field_position(&self, name: &str) -> anyhow::Result<usize> {
         let position = self.fields.iter().position(|field| field.name == name);
         position.with_context(|| format!("{} has no field {name}; correct its rule", self.name))
     }
 
-    fn field(&mut self, name: &str) -> anyhow::Result<&mut ReportField> {
-        self.position(name).map(|position| &mut self.fields[position])
+    fn field_mut(&mut self, name: &str) -> anyhow::Result<&mut ReportField> {
+        self.field_position(name).map(|position| &mut self.fields[position])
     }
 }
 
 impl ReportField {
     /// Whether the value can be null in a language that fills in defaults. Kinds without an empty value default to null.
-    pub fn is_nullable_with_default(&self) -> bool {
+    pub fn is_nullable_after_defaults(&self) -> bool {
         use ReportFieldKind::{Boolean, Float, Integer, List, Map};
         let has_empty_value = matches!(self.kind, Boolean | Integer | Float | List(_) | Map(_));
         self.is_nullable || (self.has_default && !has_empty_value)
@@ -241,20 +249,20 @@ mod tests {
     fn read_one(rules: &'static [ReportRule], fields: &Value) -> anyhow::Result<ReportType> {
         let schema = json!({ "description": "A.", "properties": fields, "required": ["a", "b"] });
         let document = json!({ "components": { "schemas": { "A": schema } } });
-        Ok(read(&document, &[("A", "A", rules)], BindingLanguage::Kotlin)?.remove(0))
+        Ok(read_reports(&document, &[("A", "A", rules)], BindingLanguage::Kotlin)?.remove(0))
     }
 
     #[test]
     fn an_added_field_gets_a_default_and_follows_the_others() {
         let fields = json!({ "a": { "type": "string" }, "b": { "type": "integer" } });
-        let report = read_one(&[ReportRule::Added("a")], &fields).unwrap();
+        let report = read_one(&[ReportRule::AddedAfterRelease("a")], &fields).unwrap();
         let found: Vec<_> = report.fields.iter().map(|it| (&*it.name, it.has_default)).collect();
         assert_eq!(found, [("b", false), ("a", true)]);
     }
 
     #[test]
     fn a_rule_for_a_missing_field_is_an_error() {
-        let error = read_one(&[ReportRule::Time("c")], &json!({})).err().unwrap();
+        let error = read_one(&[ReportRule::ContainsTime("c")], &json!({})).err().unwrap();
         assert_eq!(error.to_string(), "A has no field c; correct its rule");
     }
 

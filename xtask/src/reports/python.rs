@@ -1,7 +1,8 @@
-//! Prints the reports as Python dataclasses, in the format of `ruff format`.
+//! Prints the reports as Python dataclasses, in the format of `ruff format`. A report is a JSON response that
+//! a binding converts to a type.
 
 use super::model::{BindingLanguage, ReportField, ReportFieldKind, ReportType};
-use super::{NOTICE, text};
+use super::{GENERATED_FILE_NOTICE, text};
 
 /// `line-length` in `pyproject.toml`.
 const LINE_LENGTH_MAX: usize = 100;
@@ -15,11 +16,12 @@ from datetime import datetime
 from typing import Any
 "#;
 
-pub fn file(reports: &[ReportType]) -> String {
-    let mut file = format!("# {NOTICE}\n{PREAMBLE}");
-    for report in reports.iter().filter(|report| report.is_declared) {
+pub fn render_file(reports: &[ReportType]) -> String {
+    let mut file = format!("# {GENERATED_FILE_NOTICE}\n{PREAMBLE}");
+    for report in reports.iter().filter(|report| report.has_named_type) {
         // A hand-written subclass has the public name and the members.
-        let suffix = if report.extension_fields.is_empty() { "" } else { "Fields" };
+        let suffix =
+            if report.fields_read_by_handwritten_members.is_empty() { "" } else { "Fields" };
         file += "\n\n@dataclass(frozen=True, slots=True, kw_only=True)\n";
         file += &format!("class {}{suffix}:\n{}\n", report.name, docstring(&report.doc));
         for field in &report.fields {
@@ -30,9 +32,9 @@ pub fn file(reports: &[ReportType]) -> String {
 }
 
 fn declaration(field: &ReportField, reports: &[ReportType]) -> String {
-    let is_nullable = field.is_nullable_with_default();
+    let is_nullable = field.is_nullable_after_defaults();
     // `Any` includes `None`.
-    let none =
+    let none_suffix =
         if is_nullable && !matches!(field.kind, ReportFieldKind::Json) { " | None" } else { "" };
     let default = match field.kind {
         _ if !field.has_default => "",
@@ -42,7 +44,7 @@ fn declaration(field: &ReportField, reports: &[ReportType]) -> String {
         ReportFieldKind::Map(_) => " = field(default_factory=dict)",
         _ => " = 0",
     };
-    format!("{}: {}{none}{default}", field.name, type_name(&field.kind, reports))
+    format!("{}: {}{none_suffix}{default}", field.name, type_name(&field.kind, reports))
 }
 
 fn type_name(kind: &ReportFieldKind, reports: &[ReportType]) -> String {
@@ -50,13 +52,13 @@ fn type_name(kind: &ReportFieldKind, reports: &[ReportType]) -> String {
         ReportFieldKind::Boolean => "bool".into(),
         ReportFieldKind::Integer => "int".into(),
         ReportFieldKind::Float => "float".into(),
-        ReportFieldKind::Text | ReportFieldKind::Choice(_) => "str".into(),
+        ReportFieldKind::Text | ReportFieldKind::StringEnum(_) => "str".into(),
         ReportFieldKind::Time => "datetime".into(),
         ReportFieldKind::Json => "Any".into(),
         ReportFieldKind::List(item) => format!("list[{}]", type_name(item, reports)),
         ReportFieldKind::Map(value) => format!("dict[str, {}]", type_name(value, reports)),
-        ReportFieldKind::Report(index) => reports[*index].name.into(),
-        ReportFieldKind::Verbatim(text) => (*text).into(),
+        ReportFieldKind::NestedReport(index) => reports[*index].name.into(),
+        ReportFieldKind::VerbatimType(text) => (*text).into(),
     }
 }
 

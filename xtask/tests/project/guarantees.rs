@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-const PARTS: [&str; 3] = ["**Against:**", "**Needs:**", "**Not covered:**"];
+const REQUIRED_LABELS: [&str; 3] = ["**Against:**", "**Needs:**", "**Not covered:**"];
 
 /// The text of a file of the project; empty if it is missing.
 fn read(file: &str) -> String {
@@ -39,24 +39,27 @@ fn each_promise_has_its_limits_and_a_test_that_exists() {
     for section in page.split("\n### ").skip(1) {
         let (promise, text) = section.split_once('\n').unwrap();
         let text = text.split("\n## ").next().unwrap();
-        for part in PARTS {
-            assert!(text.contains(part), "{promise}: {part} is missing");
+        for label in REQUIRED_LABELS {
+            assert!(text.contains(label), "{promise}: {label} is missing");
         }
         promises.push(promise);
     }
 
-    let list = read("docs/internals/guarantee-tests.md");
-    let mut sections = list.split("\n## ");
+    let test_list_page = read("docs/internals/guarantee-tests.md");
+    let mut sections = test_list_page.split("\n## ");
     let mut tests = named_tests(sections.next().unwrap());
-    let mut tested = Vec::new();
+    let mut tested_promises = Vec::new();
     for section in sections {
         let (promise, text) = section.split_once('\n').unwrap();
-        let own = named_tests(text);
-        assert!(!own.is_empty(), "{promise}: it names no test");
-        tests.extend(own);
-        tested.push(promise);
+        let section_tests = named_tests(text);
+        assert!(!section_tests.is_empty(), "{promise}: it names no test");
+        tests.extend(section_tests);
+        tested_promises.push(promise);
     }
-    assert_eq!(promises, tested, "both pages must have the same promises in the same order");
+    assert_eq!(
+        promises, tested_promises,
+        "both pages must have the same promises in the same order"
+    );
     assert!(tests.len() > 20, "the page is incomplete");
     tests.retain(|(file, name)| !has_test(&read(file), name));
     assert!(tests.is_empty(), "these tests do not exist: {tests:#?}");

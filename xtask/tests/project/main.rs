@@ -3,11 +3,12 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
-mod figures;
+mod benchmark_figures;
 mod guarantees;
-mod messages;
+// No code may decide by the text of BlockDB's own messages.
+mod message_independence;
 mod pages;
-mod promises;
+mod promised_names;
 mod sleeps;
-mod tree;
+mod source_tree;
 mod wording;

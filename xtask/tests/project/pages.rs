@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use crate::tree::{Tree, has_ending};
+use crate::source_tree::{SourceTree, has_extension};
 
 /// The page that lists all pages of its folder.
-const INDEX: &str = "docs/README.md";
+const INDEX_PAGE: &str = "docs/README.md";
 
 /// A name with one of these endings means a file of the project, even without its folder.
-const SOURCES: &[&str] =
+const SOURCE_EXTENSIONS: &[&str] =
     &["kt", "md", "mjs", "proto", "py", "pyi", "rs", "scenario", "sh", "swift", "ts"];
 
 /// Beginnings of names that look like paths of the project, but are results of a build.
-const BUILT: &[&str] = &["node/blockdb-", "node/native", "sql/blockdb-sql-", "sql/target/"];
+const BUILD_OUTPUT_PREFIXES: &[&str] =
+    &["node/blockdb-", "node/native", "sql/blockdb-sql-", "sql/target/"];
 
 /// What a page contains outside of its code blocks.
 #[derive(Default)]
@@ -25,7 +26,7 @@ struct Page {
     /// The text and the destination of each link and picture.
     links: Vec<(String, String)>,
     /// The texts in backquotes.
-    quoted: Vec<String>,
+    code_spans: Vec<String>,
 }
 
 impl Page {
@@ -33,7 +34,7 @@ impl Page {
         let mut page = Page::default();
         // The text so far, and where the open headings and links begin in it.
         let mut text = String::new();
-        let mut starts = Vec::new();
+        let mut open_element_offsets = Vec::new();
         let mut destinations = Vec::new();
         for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
             match event {
@@ -41,17 +42,19 @@ impl Page {
                 Event::SoftBreak => text += " ",
                 Event::Code(code) => {
                     text += &code;
-                    page.quoted.push(code.into_string());
+                    page.code_spans.push(code.into_string());
                 }
-                Event::Start(Tag::Heading { .. }) => starts.push(text.len()),
-                Event::End(TagEnd::Heading(_)) => page.add_heading(&text[starts.pop().unwrap()..]),
+                Event::Start(Tag::Heading { .. }) => open_element_offsets.push(text.len()),
+                Event::End(TagEnd::Heading(_)) => {
+                    page.add_heading(&text[open_element_offsets.pop().unwrap()..])
+                }
                 Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
-                    starts.push(text.len());
+                    open_element_offsets.push(text.len());
                     destinations.push(dest_url.into_string());
                 }
                 Event::End(TagEnd::Link | TagEnd::Image) => {
-                    let shown = text[starts.pop().unwrap()..].to_owned();
-                    page.links.push((shown, destinations.pop().unwrap()));
+                    let link_text = text[open_element_offsets.pop().unwrap()..].to_owned();
+                    page.links.push((link_text, destinations.pop().unwrap()));
                 }
                 _ => {}
             }
@@ -61,13 +64,13 @@ impl Page {
 
     /// Adds the anchor of a heading. A repeated heading gets a number, as on GitHub.
     fn add_heading(&mut self, heading: &str) {
-        let first = anchor(heading);
-        let mut numbered = first.clone();
+        let base_anchor = anchor(heading);
+        let mut numbered = base_anchor.clone();
         for number in 1.. {
             if self.anchors.insert(numbered) {
                 break;
             }
-            numbered = format!("{first}-{number}");
+            numbered = format!("{base_anchor}-{number}");
         }
     }
 }
@@ -80,13 +83,13 @@ fn anchor(heading: &str) -> String {
 }
 
 /// The Markdown files of the project, by path.
-fn pages(tree: &Tree) -> BTreeMap<&str, Page> {
-    let pages = tree.texts.iter().filter(|(path, _)| path.ends_with(".md"));
+fn pages(tree: &SourceTree) -> BTreeMap<&str, Page> {
+    let pages = tree.text_files.iter().filter(|(path, _)| path.ends_with(".md"));
     pages.map(|(path, text)| (path.as_str(), Page::parse(text))).collect()
 }
 
 /// The paths of all files and folders.
-fn entries(tree: &Tree) -> BTreeSet<&str> {
+fn file_and_folder_paths(tree: &SourceTree) -> BTreeSet<&str> {
     let mut entries = BTreeSet::new();
     for path in &tree.paths {
         entries.insert(path.as_str());
@@ -96,7 +99,7 @@ fn entries(tree: &Tree) -> BTreeSet<&str> {
 }
 
 /// Returns the path and the anchor to which a link on the page `from` leads. The anchor can be empty.
-fn resolve<'l>(from: &str, link: &'l str) -> (String, &'l str) {
+fn resolve_link<'l>(from: &str, link: &'l str) -> (String, &'l str) {
     let (relative, anchor) = link.split_once('#').unwrap_or((link, ""));
     let mut parts: Vec<&str> = from.split('/').collect();
     if !relative.is_empty() {
@@ -115,30 +118,33 @@ fn resolve<'l>(from: &str, link: &'l str) -> (String, &'l str) {
 }
 
 /// Whether `name` is `path`, or its last components.
-fn is_end_of(path: &str, name: &str) -> bool {
+fn is_path_suffix(path: &str, name: &str) -> bool {
     path.strip_suffix(name).is_some_and(|rest| rest.is_empty() || rest.ends_with('/'))
 }
 
-fn is_in_path(c: char) -> bool {
+fn is_path_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "./-_".contains(c)
 }
 
 /// Links to a missing file or heading, and links that show the name of another page. Web addresses are not checked.
-fn broken_links(tree: &Tree) -> Vec<String> {
+fn broken_links(tree: &SourceTree) -> Vec<String> {
     let pages = pages(tree);
-    let entries = entries(tree);
+    let entries = file_and_folder_paths(tree);
     let mut faults = Vec::new();
     for (from, page) in &pages {
-        for (shown, link) in page.links.iter().filter(|(_, link)| !link.contains(':')) {
-            let (path, anchor) = resolve(from, link);
+        for (link_text, link) in page.links.iter().filter(|(_, link)| !link.contains(':')) {
+            let (path, anchor) = resolve_link(from, link);
             let lacks_anchor = |to: &Page| !anchor.is_empty() && !to.anchors.contains(anchor);
-            let shows_page = shown.ends_with(".md") && shown.chars().all(is_in_path);
+            let is_text_a_page_name =
+                link_text.ends_with(".md") && link_text.chars().all(is_path_char);
             if !entries.contains(path.as_str()) {
                 faults.push(format!("{from}: the link {link} leads to no tracked file"));
             } else if pages.get(path.as_str()).is_some_and(lacks_anchor) {
                 faults.push(format!("{from}: the link {link} leads to no heading"));
-            } else if shows_page && !is_end_of(&path, shown.trim_start_matches("../")) {
-                faults.push(format!("{from}: the link {link} is shown as {shown}"));
+            } else if is_text_a_page_name
+                && !is_path_suffix(&path, link_text.trim_start_matches("../"))
+            {
+                faults.push(format!("{from}: the link {link} is shown as {link_text}"));
             }
         }
     }
@@ -147,19 +153,24 @@ fn broken_links(tree: &Tree) -> Vec<String> {
 
 /// Names in backquotes that mean a file or a folder of the project, which does not exist. A name means one if it has the
 /// ending of a source file, or begins with a folder of the root. It can leave out its first folders, and the ending `.rs`.
-fn missing_files(tree: &Tree) -> Vec<String> {
-    let entries = entries(tree);
+fn missing_files(tree: &SourceTree) -> Vec<String> {
+    let entries = file_and_folder_paths(tree);
     let mut faults = Vec::new();
     for (from, page) in pages(tree) {
-        for quoted in page.quoted.iter().filter(|quoted| quoted.chars().all(is_in_path)) {
+        for quoted in page.code_spans.iter().filter(|quoted| quoted.chars().all(is_path_char)) {
             let name = quoted.trim_start_matches("../").trim_end_matches('/');
-            let is_source = has_ending(name, SOURCES) && !name.starts_with('.');
+            let is_source = has_extension(name, SOURCE_EXTENSIONS) && !name.starts_with('.');
             let is_below_root = name.split_once('/').is_some_and(|(top, _)| entries.contains(top));
-            if !(is_source || is_below_root) || BUILT.iter().any(|built| name.starts_with(built)) {
+            if !(is_source || is_below_root)
+                || BUILD_OUTPUT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            {
                 continue;
             }
             let module = format!("{name}.rs");
-            if !entries.iter().any(|path| is_end_of(path, name) || is_end_of(path, &module)) {
+            if !entries
+                .iter()
+                .any(|path| is_path_suffix(path, name) || is_path_suffix(path, &module))
+            {
                 faults.push(format!("{from}: there is no tracked file {quoted}"));
             }
         }
@@ -169,30 +180,31 @@ fn missing_files(tree: &Tree) -> Vec<String> {
 
 /// Pages and headings of the manual that a text names, and that do not exist. A heading is named as an anchor, or in the form
 /// of messages: `see "HEADING" in PAGE`.
-fn missing_pages(tree: &Tree) -> Vec<String> {
+fn missing_pages(tree: &SourceTree) -> Vec<String> {
     let pages = pages(tree);
     let mut faults = Vec::new();
-    for (from, text) in tree.texts.iter().filter(|(_, text)| text.contains("docs/")) {
+    for (from, text) in tree.text_files.iter().filter(|(_, text)| text.contains("docs/")) {
         // Comments and string literals continue over several lines.
         let text = text.replace('\\', "");
         let words = text.split_whitespace().filter(|word| !["//", "///", "//!"].contains(word));
         let text = words.collect::<Vec<_>>().join(" ");
         for (start, _) in text.match_indices("docs/") {
             let (before, rest) = text.split_at(start);
-            let word = rest.split(|c| !is_in_path(c) && c != '#').next().unwrap();
+            let word = rest.split(|c| !is_path_char(c) && c != '#').next().unwrap();
             let word = word.trim_end_matches('.');
             let (path, fragment) = word.split_once('#').unwrap_or((word, ""));
             // Other projects have such a folder too.
-            let is_own = !before.trim_end_matches("../").ends_with(is_in_path);
-            if !is_own || !path.ends_with(".md") {
+            let is_in_this_project = !before.trim_end_matches("../").ends_with(is_path_char);
+            if !is_in_this_project || !path.ends_with(".md") {
                 continue;
             }
             let heading = before.strip_suffix("\" in ").and_then(|it| it.rsplit('"').next());
-            let wanted = heading.map_or(fragment.to_owned(), anchor);
+            let expected_anchor = heading.map_or(fragment.to_owned(), anchor);
             match pages.get(path) {
                 None => faults.push(format!("{from}: there is no page {path}")),
-                Some(page) if wanted.is_empty() || page.anchors.contains(&wanted) => {}
-                Some(_) => faults.push(format!("{from}: {path} has no heading {wanted}")),
+                Some(page)
+                    if expected_anchor.is_empty() || page.anchors.contains(&expected_anchor) => {}
+                Some(_) => faults.push(format!("{from}: {path} has no heading {expected_anchor}")),
             }
         }
     }
@@ -200,42 +212,43 @@ fn missing_pages(tree: &Tree) -> Vec<String> {
 }
 
 /// Pages of the manual that its index does not link to.
-fn unlisted_pages(tree: &Tree) -> Vec<String> {
+fn unlisted_pages(tree: &SourceTree) -> Vec<String> {
     let pages = pages(tree);
-    let links = pages[INDEX].links.iter();
-    let listed: BTreeSet<String> = links.map(|(_, link)| resolve(INDEX, link).0).collect();
-    let manual = pages.keys().filter(|path| path.starts_with("docs/") && **path != INDEX);
+    let links = pages[INDEX_PAGE].links.iter();
+    let listed: BTreeSet<String> =
+        links.map(|(_, link)| resolve_link(INDEX_PAGE, link).0).collect();
+    let manual = pages.keys().filter(|path| path.starts_with("docs/") && **path != INDEX_PAGE);
     let unlisted = manual.filter(|path| !listed.contains(**path));
-    unlisted.map(|path| format!("{path}: add it to {INDEX}")).collect()
+    unlisted.map(|path| format!("{path}: add it to {INDEX_PAGE}")).collect()
 }
 
 /// Fails with all faults that `check` finds in the project.
-fn assert_none(check: fn(&Tree) -> Vec<String>) {
-    let Some(mut tree) = Tree::read() else { return };
+fn assert_no_faults(check: fn(&SourceTree) -> Vec<String>) {
+    let Some(mut tree) = SourceTree::read() else { return };
     // The last tests of this file name pages that do not exist.
-    tree.texts.remove("xtask/tests/project/pages.rs");
+    tree.text_files.remove("xtask/tests/project/pages.rs");
     let faults = check(&tree);
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
 }
 
 #[test]
 fn each_link_leads_to_a_file_and_a_heading() {
-    assert_none(broken_links);
+    assert_no_faults(broken_links);
 }
 
 #[test]
 fn each_file_that_a_page_names_exists() {
-    assert_none(missing_files);
+    assert_no_faults(missing_files);
 }
 
 #[test]
 fn each_page_that_a_comment_or_a_message_names_exists() {
-    assert_none(missing_pages);
+    assert_no_faults(missing_pages);
 }
 
 #[test]
 fn the_index_lists_each_page() {
-    assert_none(unlisted_pages);
+    assert_no_faults(unlisted_pages);
 }
 
 #[test]
@@ -244,7 +257,8 @@ fn broken_links_are_found_in_text_and_tables_but_not_in_code() {
         [a](#the-verify-call-a-start) [b](#again-1) [c](../core/) [d](https://example.org/x.md)\n\
         [README.md](../README.md) `[e](in-code.md)`\n\n```\n# Comment\n[f](in-block.md)\n```\n\n\
         | x |\n|---|\n| [g](gone.md) |\n\n[h](#comment) [old.md](a.md) [i](../../README.md)";
-    let tree = Tree::of(&[("README.md", ""), ("core/lib.rs", ""), ("docs/a.md", page)]);
+    let tree =
+        SourceTree::from_files(&[("README.md", ""), ("core/lib.rs", ""), ("docs/a.md", page)]);
     let expected = [
         "docs/a.md: the link gone.md leads to no tracked file",
         "docs/a.md: the link #comment leads to no heading",
@@ -258,7 +272,7 @@ fn broken_links_are_found_in_text_and_tables_but_not_in_code() {
 fn missing_files_are_found_but_other_names_are_not_checked() {
     let page = "`log/writer.rs` `core/src/log/` `core/src/log/writer` `./data` `application/cbor` `.rs` \
         `riter.rs` `core/src/table`";
-    let tree = Tree::of(&[("core/src/log/writer.rs", ""), ("a.md", page)]);
+    let tree = SourceTree::from_files(&[("core/src/log/writer.rs", ""), ("a.md", page)]);
     let expected = [
         "a.md: there is no tracked file riter.rs",
         "a.md: there is no tracked file core/src/table",
@@ -274,7 +288,7 @@ fn missing_pages_and_headings_are_found_in_comments_and_messages() {
         include_str!("../docs/moved.md");
         "see \"A wrong \
          clock\" in docs/a.md""#;
-    let tree = Tree::of(&[("docs/a.md", "## Damaged files"), ("lib.rs", source)]);
+    let tree = SourceTree::from_files(&[("docs/a.md", "## Damaged files"), ("lib.rs", source)]);
     let expected = [
         "lib.rs: there is no page docs/gone.md",
         "lib.rs: there is no page docs/moved.md",
@@ -285,8 +299,8 @@ fn missing_pages_and_headings_are_found_in_comments_and_messages() {
 
 #[test]
 fn unlisted_pages_are_found() {
-    let tree = Tree::of(&[
-        (INDEX, "[a](a.md#part) [Rust](guides/rust.md)"),
+    let tree = SourceTree::from_files(&[
+        (INDEX_PAGE, "[a](a.md#part) [Rust](guides/rust.md)"),
         ("docs/a.md", ""),
         ("docs/b.md", ""),
         ("docs/guides/rust.md", ""),

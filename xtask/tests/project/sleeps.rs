@@ -1,11 +1,11 @@
 //! Tests wait for conditions. A test that sleeps instead fails on a busy machine, so only one module of each language may sleep.
 
-use crate::tree::{Tree, has_ending};
+use crate::source_tree::{SourceTree, has_extension};
 
 /// The calls that sleep, in all languages.
-const CALLS: &[&str] = &["sleep(", "setTimeout(", "waitForTimeout(", "delay("];
+const SLEEP_CALLS: &[&str] = &["sleep(", "setTimeout(", "waitForTimeout(", "delay("];
 
-const SOURCES: &[&str] = &["kt", "mjs", "py", "rs", "swift"];
+const SOURCE_EXTENSIONS: &[&str] = &["kt", "mjs", "py", "rs", "swift"];
 
 /// The modules through which tests wait.
 const WAITING_MODULES: &[&str] = &[
@@ -17,7 +17,7 @@ const WAITING_MODULES: &[&str] = &[
 ];
 
 /// Beginnings of the paths of other files that may sleep.
-const EXEMPT: &[&str] = &[
+const EXEMPT_PREFIXES: &[&str] = &[
     // Their clock is simulated or paused.
     "server/src/grpc/feed.rs",
     "server/src/http/progress.rs",
@@ -43,20 +43,20 @@ fn test_lines<'a>(path: &str, text: &'a str) -> impl Iterator<Item = (usize, &'a
     (1..).zip(text.lines()).skip_while(move |(_, line)| is_product && *line != "mod tests {")
 }
 
-/// Whether `line` has one of [`CALLS`], and not only a longer name that ends with it, such as `pg_sleep`.
-fn sleeps(line: &str) -> bool {
+/// Whether `line` has one of [`SLEEP_CALLS`], and not only a longer name that ends with it, such as `pg_sleep`.
+fn has_sleep_call(line: &str) -> bool {
     let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
-    let mut found = CALLS.iter().flat_map(|call| line.match_indices(call));
+    let mut found = SLEEP_CALLS.iter().flat_map(|call| line.match_indices(call));
     found.any(|(start, _)| !line[..start].ends_with(is_in_name))
 }
 
-fn findings(tree: &Tree) -> Vec<String> {
+fn findings(tree: &SourceTree) -> Vec<String> {
     let mut findings = Vec::new();
-    for (path, text) in &tree.texts {
+    for (path, text) in &tree.text_files {
         let may_sleep = WAITING_MODULES.contains(&path.as_str())
-            || EXEMPT.iter().any(|start| path.starts_with(start));
-        if has_ending(path, SOURCES) && !may_sleep {
-            let lines = test_lines(path, text).filter(|(_, line)| sleeps(line));
+            || EXEMPT_PREFIXES.iter().any(|start| path.starts_with(start));
+        if has_extension(path, SOURCE_EXTENSIONS) && !may_sleep {
+            let lines = test_lines(path, text).filter(|(_, line)| has_sleep_call(line));
             findings.extend(lines.map(|(number, _)| format!("{path}:{number}")));
         }
     }
@@ -65,9 +65,9 @@ fn findings(tree: &Tree) -> Vec<String> {
 
 #[test]
 fn no_test_sleeps() {
-    let Some(tree) = Tree::read() else { return };
+    let Some(tree) = SourceTree::read() else { return };
     for module in WAITING_MODULES {
-        assert!(tree.texts.contains_key(*module), "{module} is missing");
+        assert!(tree.text_files.contains_key(*module), "{module} is missing");
     }
     let findings = findings(&tree).join("\n");
     assert!(
@@ -78,7 +78,7 @@ fn no_test_sleeps() {
 
 #[test]
 fn sleeps_are_found_in_tests_but_not_in_the_product() {
-    let tree = Tree::of(&[
+    let tree = SourceTree::from_files(&[
         ("a/src/pause.rs", "sleep(1);\nmod tests {\nthread::sleep(2);"),
         ("a/tests/b.py", "select pg_sleep(1)\ntime.sleep(1)"),
         ("node/test/c.mjs", "await setTimeout(5)"),

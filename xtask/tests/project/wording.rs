@@ -4,7 +4,7 @@
 //!
 //! Also searches for advice to install BlockDB from a public registry. None has it, so the name may be a stranger's.
 
-use crate::tree::Tree;
+use crate::source_tree::SourceTree;
 
 /// The phrases and what to write instead.
 const PHRASES: &[(&str, &str)] = &[
@@ -57,7 +57,7 @@ const PHRASES_IN_NAMES: &[(&str, &str)] = &[
 ];
 
 /// Correct text that contains one of [`PHRASES`].
-const CORRECT: &[&str] = &[
+const ALLOWED_PHRASES: &[&str] = &[
     "there is no",
     "there are no",
     "is no longer",
@@ -70,14 +70,15 @@ const CORRECT: &[&str] = &[
 ];
 
 /// A word with its line number, starting at 1.
-type Word<'t> = (usize, &'t str);
+type WordAtLine<'t> = (usize, &'t str);
 
 /// Splits a text into words, without the punctuation before them. Comment markers are left out, so a phrase is also
 /// found if it continues on the next line.
-fn words(text: &str) -> Vec<Word<'_>> {
-    let is_between = |c: char| c.is_whitespace() || "\"`(".contains(c);
+fn words(text: &str) -> Vec<WordAtLine<'_>> {
+    let is_separator = |c: char| c.is_whitespace() || "\"`(".contains(c);
     let lines = (1..).zip(text.lines());
-    let words = lines.flat_map(|(line, text)| text.split(is_between).map(move |word| (line, word)));
+    let words =
+        lines.flat_map(|(line, text)| text.split(is_separator).map(move |word| (line, word)));
     let words = words.map(|(line, word)| (line, word.trim_start_matches(is_punctuation)));
     words.filter(|(_, word)| !word.is_empty()).collect()
 }
@@ -87,10 +88,10 @@ fn is_punctuation(c: char) -> bool {
 }
 
 /// Whether `words` begin with `phrase`. The first letter can be a capital, and punctuation can follow.
-fn begin_with(words: &[Word<'_>], phrase: &str) -> bool {
+fn starts_with_phrase(words: &[WordAtLine<'_>], phrase: &str) -> bool {
     // For nearly all words, the first letter decides.
-    let letter = |text: &str| text.chars().next().map(|c| c.to_ascii_lowercase());
-    if words.first().and_then(|(_, word)| letter(word)) != letter(phrase) {
+    let first_letter = |text: &str| text.chars().next().map(|c| c.to_ascii_lowercase());
+    if words.first().and_then(|(_, word)| first_letter(word)) != first_letter(phrase) {
         return false;
     }
     let count = phrase.split(' ').count();
@@ -100,15 +101,15 @@ fn begin_with(words: &[Word<'_>], phrase: &str) -> bool {
 }
 
 /// Returns the line and the name of each test in a Rust or Python file.
-fn test_names(text: &str) -> Vec<Word<'_>> {
+fn test_names(text: &str) -> Vec<WordAtLine<'_>> {
     let mut names = Vec::new();
     let mut is_test = false;
     for (line, code) in (1..).zip(text.lines().map(str::trim_start)) {
         // Other attributes and comments can follow this attribute.
         is_test |= code.starts_with("#[test]") || code.starts_with("#[tokio::test");
         let code = code.trim_start_matches("pub ").trim_start_matches("async ");
-        let of_rust = code.strip_prefix("fn ").filter(|_| is_test);
-        if let Some(rest) = of_rust.or_else(|| code.strip_prefix("def test_")) {
+        let rust_test = code.strip_prefix("fn ").filter(|_| is_test);
+        if let Some(rest) = rust_test.or_else(|| code.strip_prefix("def test_")) {
             names.extend(rest.split(['(', '<']).next().map(|name| (line, name)));
             is_test = false;
         }
@@ -117,28 +118,34 @@ fn test_names(text: &str) -> Vec<Word<'_>> {
 }
 
 /// A line number, the phrase found there, and the advice.
-type Fault = (usize, &'static str, &'static str);
+type WordingFault = (usize, &'static str, &'static str);
 
 /// Returns the faults in a text and in the names of its tests.
-fn faults(text: &str) -> Vec<Fault> {
-    let mut faults = search(&words(text), PHRASES);
+fn find_wording_faults(text: &str) -> Vec<WordingFault> {
+    let mut faults = find_phrases(&words(text), PHRASES);
     for (line, name) in test_names(text) {
-        let words: Vec<Word<'_>> = name.split('_').map(|word| (line, word)).collect();
-        faults.extend(search(&words, PHRASES));
-        faults.extend(search(&words, PHRASES_IN_NAMES));
+        let words: Vec<WordAtLine<'_>> = name.split('_').map(|word| (line, word)).collect();
+        faults.extend(find_phrases(&words, PHRASES));
+        faults.extend(find_phrases(&words, PHRASES_IN_NAMES));
     }
     faults
 }
 
 /// Returns a fault for each occurrence of one of `phrases`.
-fn search(words: &[Word<'_>], phrases: &[(&'static str, &'static str)]) -> Vec<Fault> {
+fn find_phrases(
+    words: &[WordAtLine<'_>],
+    phrases: &[(&'static str, &'static str)],
+) -> Vec<WordingFault> {
     let mut faults = Vec::new();
-    for (at, (line, _)) in words.iter().enumerate() {
+    for (index, (line, _)) in words.iter().enumerate() {
         // Correct text can begin one word earlier: "there is no".
-        let [here, before] = [&words[at..], &words[at.saturating_sub(1)..]];
-        let is_correct = |text: &&str| begin_with(here, text) || begin_with(before, text);
+        let [here, before] = [&words[index..], &words[index.saturating_sub(1)..]];
+        let matches_allowed_phrase =
+            |text: &&str| starts_with_phrase(here, text) || starts_with_phrase(before, text);
         for (phrase, advice) in phrases {
-            if begin_with(here, phrase) && !CORRECT.iter().any(is_correct) {
+            if starts_with_phrase(here, phrase)
+                && !ALLOWED_PHRASES.iter().any(matches_allowed_phrase)
+            {
                 faults.push((*line, *phrase, *advice));
             }
         }
@@ -148,12 +155,12 @@ fn search(words: &[Word<'_>], phrases: &[(&'static str, &'static str)]) -> Vec<F
 
 #[test]
 fn the_project_has_no_text_that_readers_must_guess() {
-    let Some(mut tree) = Tree::read() else { return };
+    let Some(mut tree) = SourceTree::read() else { return };
     // This file lists the phrases.
-    tree.texts.remove("xtask/tests/project/wording.rs");
+    tree.text_files.remove("xtask/tests/project/wording.rs");
     let mut found = Vec::new();
-    for (path, text) in &tree.texts {
-        for (line, phrase, advice) in faults(text) {
+    for (path, text) in &tree.text_files {
+        for (line, phrase, advice) in find_wording_faults(text) {
             found.push(format!("{path}:{line}: {phrase:?}; write: {advice}"));
         }
     }
@@ -162,14 +169,21 @@ fn the_project_has_no_text_that_readers_must_guess() {
 
 #[test]
 fn phrases_are_found_in_text_and_test_names_but_not_in_other_names() {
-    let found =
-        |text| faults(text).iter().map(|(line, phrase, _)| (*line, *phrase)).collect::<Vec<_>>();
-    assert_eq!(found("a\n/// Whoever, asks"), [(2, "whoever")]);
-    assert_eq!(found("// an answer that is\n// none."), [(1, "that is none")]);
-    assert_eq!(found("panic!(\"{name} is no item\")"), [(1, "is no")]);
-    assert_eq!(found("#[test]\n#[ignore]\nfn a_fault_is_no_panic() {"), [(3, "is no")]);
-    assert_eq!(found("#[tokio::test(start_paused)]\nasync fn it_tells() {"), [(2, "tells")]);
-    assert_eq!(found("async def test_whoever_asks(db):"), [(1, "whoever")]);
+    let found_phrases = |text| {
+        find_wording_faults(text)
+            .iter()
+            .map(|(line, phrase, _)| (*line, *phrase))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(found_phrases("a\n/// Whoever, asks"), [(2, "whoever")]);
+    assert_eq!(found_phrases("// an answer that is\n// none."), [(1, "that is none")]);
+    assert_eq!(found_phrases("panic!(\"{name} is no item\")"), [(1, "is no")]);
+    assert_eq!(found_phrases("#[test]\n#[ignore]\nfn a_fault_is_no_panic() {"), [(3, "is no")]);
+    assert_eq!(
+        found_phrases("#[tokio::test(start_paused)]\nasync fn it_tells() {"),
+        [(2, "tells")]
+    );
+    assert_eq!(found_phrases("async def test_whoever_asks(db):"), [(1, "whoever")]);
     for text in [
         "there is no key",
         "(\"there is no key\")",
@@ -179,12 +193,12 @@ fn phrases_are_found_in_text_and_test_names_but_not_in_other_names() {
         "#[test]\nfn there_is_no_key() {}\nfn is_told() {}",
         "def is_told():",
     ] {
-        assert!(found(text).is_empty(), "{text}");
+        assert!(found_phrases(text).is_empty(), "{text}");
     }
 }
 
 /// Commands that fetch a package or an image by its name.
-const INSTALLERS: &[&str] = &[
+const INSTALL_COMMANDS: &[&str] = &[
     "cargo add",
     "cargo binstall",
     "cargo install",
@@ -206,7 +220,7 @@ const INSTALLERS: &[&str] = &[
 ];
 
 /// With one of these, such a command fetches no name from a registry.
-const WITHOUT_REGISTRY: &[&str] =
+const NON_REGISTRY_OPTIONS: &[&str] =
     &["--git ", "--no-index", "--no-install", "--offline", "--path ", "--pull never", "git+"];
 
 /// Whether an argument is the name of a package or an image of BlockDB, and not a file or an address.
@@ -220,16 +234,18 @@ fn is_own_package(argument: &str) -> bool {
 fn registry_commands(text: &str) -> Vec<String> {
     let text = text.replace('\r', "").replace("\\\n", " ");
     let mut found = Vec::new();
-    for installer in INSTALLERS {
+    for installer in INSTALL_COMMANDS {
         for (start, _) in text.match_indices(installer) {
             let (before, rest) = text.split_at(start);
             // In backquotes, a command can continue on the next line.
-            let ends: &[char] = if before.ends_with('`') { &['`'] } else { &['`', '\n', '#'] };
-            let words: Vec<&str> = rest.split(ends).next().unwrap().split_whitespace().collect();
+            let terminators: &[char] =
+                if before.ends_with('`') { &['`'] } else { &['`', '\n', '#'] };
+            let words: Vec<&str> =
+                rest.split(terminators).next().unwrap().split_whitespace().collect();
             let command = words.join(" ");
             if command.starts_with(&format!("{installer} "))
                 && words.iter().any(|word| is_own_package(word))
-                && !WITHOUT_REGISTRY.iter().any(|option| command.contains(option))
+                && !NON_REGISTRY_OPTIONS.iter().any(|option| command.contains(option))
             {
                 found.push(command);
             }
@@ -247,11 +263,11 @@ fn lacks_local_repository(page: &str) -> bool {
 
 #[test]
 fn no_text_advises_to_install_blockdb_from_a_registry() {
-    let Some(mut tree) = Tree::read() else { return };
+    let Some(mut tree) = SourceTree::read() else { return };
     // The next test has such commands.
-    tree.texts.remove("xtask/tests/project/wording.rs");
+    tree.text_files.remove("xtask/tests/project/wording.rs");
     let mut found = Vec::new();
-    for (path, text) in &tree.texts {
+    for (path, text) in &tree.text_files {
         found.extend(registry_commands(text).iter().map(|command| format!("{path}: {command}")));
         if path.ends_with(".md") && lacks_local_repository(text) {
             found.push(format!("{path}: a dependency without a local repository"));

@@ -1,4 +1,4 @@
-//! Checks completeness proofs, called answers, without a database.
+//! Checks completeness proofs (`Answer` in the names of the public API) without a database.
 
 use std::sync::Arc;
 
@@ -10,36 +10,48 @@ use crate::response::{NativeResponse, ResponseWriter};
 
 pub fn check(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     let answer = request.bytes()?;
-    let keys = request.optional(RequestDecoder::text)?;
+    let keys = request.read_optional(RequestDecoder::read_text)?;
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let trust = Trust::from_config(&vfs, keys, None)?;
     trust.require_key()?;
-    let log = request.check_options()?;
-    let filter = request.optional(RequestDecoder::document)?;
-    let history = request.flag()?;
-    let totals = request.flag()?;
-    let sum = request.optional(RequestDecoder::text)?;
+    let checkpoint_options = request.proof_check_options()?;
+    let filter = request.read_optional(RequestDecoder::document)?;
+    let history = request.read_flag()?;
+    let totals = request.read_flag()?;
+    let sum = request.read_optional(RequestDecoder::read_text)?;
     let options = AnswerOptions {
-        log,
+        // `log` has the requirements for the checkpoint. `expect` would be a receipt that the answer must include.
+        log: checkpoint_options,
         filter: filter.as_ref(),
+        // `form` is the kind of query. `with_form` sets it from the two flags.
         form: None,
         sum,
-        as_of_seq: request.optional(RequestDecoder::number)?,
+        as_of_seq: request.read_optional(RequestDecoder::read_number)?,
         auditor: Auditor::of(
-            request.optional(RequestDecoder::text)?,
-            request.optional(RequestDecoder::text)?,
+            request.read_optional(RequestDecoder::read_text)?,
+            request.read_optional(RequestDecoder::read_text)?,
         )?,
         expect: None,
     };
     let options = options.with_form(history, totals)?;
-    let collection = request.optional(RequestDecoder::text)?;
-    let until = request.optional(RequestDecoder::text)?.map(Timestamp::parse).transpose()?;
-    Ok(encode_checked(&blockdb::check_answer_of(answer, trust.keys(), options, collection, until)?)
-        .into())
+    let collection = request.read_optional(RequestDecoder::read_text)?;
+    let complete_until =
+        request.read_optional(RequestDecoder::read_text)?.map(Timestamp::parse).transpose()?;
+    // `check_answer_of` also requires this collection, and completeness up to the time `complete_until`.
+    Ok(encode_checked_answer(&blockdb::check_answer_of(
+        answer,
+        trust.keys(),
+        options,
+        collection,
+        complete_until,
+    )?)
+    .into())
 }
 
 /// Writes the plain fields as a report, then the filter, and then the records.
-fn encode_checked(checked: &CheckedAnswer) -> ResponseWriter {
+fn encode_checked_answer(checked: &CheckedAnswer) -> ResponseWriter {
+    // `covered` is the number of leaves for which the result is complete, and `statement_seq` the position of the
+    // map commitment. `replaces` describes the earlier log of this name.
     let report = serde_json::json!({
         "origin": checked.origin,
         "collection": checked.collection,
@@ -62,6 +74,6 @@ fn encode_checked(checked: &CheckedAnswer) -> ResponseWriter {
     });
     let mut writer =
         ResponseWriter::new().json(&report).documents(std::slice::from_ref(&checked.filter));
-    checked.records.iter().for_each(|record| writer.record(Some(record)));
+    checked.records.iter().for_each(|record| writer.write_record(Some(record)));
     writer
 }

@@ -10,7 +10,7 @@ use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 
 /// Size at which a page ends. JavaScript decodes this in one or two milliseconds.
-const PAGE_BYTES: usize = 256 << 10;
+const PAGE_BYTES_TARGET: usize = 256 << 10;
 /// Number of records in the first page that JavaScript asks for.
 const FIRST_PAGE_RECORDS: usize = 100;
 
@@ -18,15 +18,17 @@ const FIRST_PAGE_RECORDS: usize = 100;
 /// the `warnings` that were collected since the previous one.
 pub fn page_or_cursor(mut records: Records, warnings: QueryWarnings) -> NativeResponse {
     let mut first_page = Vec::<Result<Record>>::with_capacity(FIRST_PAGE_RECORDS + 1);
-    let mut bytes = 0;
-    while first_page.len() <= FIRST_PAGE_RECORDS && bytes < PAGE_BYTES {
+    let mut page_bytes = 0;
+    while first_page.len() <= FIRST_PAGE_RECORDS && page_bytes < PAGE_BYTES_TARGET {
         let Some(record) = records.next() else {
             let mut writer = ResponseWriter::new();
-            first_page.iter().flatten().for_each(|record| writer.record(Some(record)));
-            return NativeResponse::from(writer.flag(false)).with_warnings(&warnings);
+            first_page.iter().flatten().for_each(|record| writer.write_record(Some(record)));
+            // The final Boolean says whether more records may follow.
+            return NativeResponse::from(writer.with_bool(false)).with_warnings(&warnings);
         };
         // The cursor returns an error after the records that precede it.
-        bytes += record.as_ref().map_or(PAGE_BYTES, |record| record.document.len_bytes());
+        page_bytes +=
+            record.as_ref().map_or(PAGE_BYTES_TARGET, |record| record.document.len_bytes());
         first_page.push(record);
     }
     let state =
@@ -52,31 +54,33 @@ impl<T> ResultCursor<T> {
     }
 
     /// Writes up to the requested number of items, followed by whether there may be more.
-    pub fn page(
+    pub fn next_page(
         &self,
         mut request: RequestDecoder<'_>,
-        write: impl Fn(&mut ResponseWriter, &T),
+        write_item: impl Fn(&mut ResponseWriter, &T),
     ) -> Result<NativeResponse> {
-        let count_max = request.number()?;
+        let count_max = request.read_number()?;
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(error) = state.pending_error.take() {
             return Err(error);
         }
         let mut writer = ResponseWriter::new();
         let mut count = 0;
-        while count < count_max && writer.len() < PAGE_BYTES {
+        while count < count_max && writer.len() < PAGE_BYTES_TARGET {
             match state.items.next() {
-                Some(Ok(item)) => write(&mut writer, &item),
+                Some(Ok(item)) => write_item(&mut writer, &item),
                 Some(Err(error)) if count == 0 => return Err(error),
                 Some(Err(error)) => {
                     state.pending_error = Some(error);
                     break;
                 }
-                None => return Ok(NativeResponse::from(writer.flag(false)).with_warnings(&self.1)),
+                None => {
+                    return Ok(NativeResponse::from(writer.with_bool(false)).with_warnings(&self.1));
+                }
             }
             count += 1;
         }
-        Ok(NativeResponse::from(writer.flag(true)).with_warnings(&self.1))
+        Ok(NativeResponse::from(writer.with_bool(true)).with_warnings(&self.1))
     }
 }
 
@@ -90,13 +94,14 @@ impl WatchCursor {
 
     /// Waits for an event, at most for the given number of milliseconds, and also returns the following events that
     /// are already available. A response without events means that the time is over.
-    pub fn page(&self, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
-        let timeout =
-            request.optional(RequestDecoder::number)?.map_or(Duration::MAX, Duration::from_millis);
+    pub fn next_page(&self, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+        let timeout = request
+            .read_optional(RequestDecoder::read_number)?
+            .map_or(Duration::MAX, Duration::from_millis);
         let mut watch = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut writer = ResponseWriter::new();
-        watch.page(timeout)?.iter().for_each(|event| writer.event(event));
-        Ok(writer.flag(true).into())
+        watch.page(timeout)?.iter().for_each(|event| writer.write_event(event));
+        Ok(writer.with_bool(true).into())
     }
 }
 

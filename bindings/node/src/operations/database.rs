@@ -2,29 +2,30 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::api::calls::stop_flag;
+use blockdb::api::calls::current_cancellation_flag;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Db, OperationList, OperationResult, OperationResults, Result, Trust, VerifyOptions};
 use blockdb_storage::{PublishedOptions, verify_published};
 use blockdb_transfer::Caller;
-use blockdb_transfer::named::Call;
+use blockdb_transfer::named_options::TransferCall;
 
 use crate::operations::cursor::{ResultCursor, WatchCursor};
-use crate::operations::{NativeObject, unknown_operation};
+use crate::operations::{NativeObject, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn execute(
+pub fn execute_database_operation(
     db: &Db,
     operation: &str,
     mut request: RequestDecoder<'_>,
 ) -> Result<NativeResponse> {
     Ok(match operation {
+        // This runs the operation with the given name, and returns its response as JSON.
         "perform" => ResponseWriter::new()
-            .text(&db.perform_named(request.text()?, &request.named_arguments()?)?)
+            .text(&db.perform_named(request.read_text()?, &request.named_arguments()?)?)
             .into(),
-        "collections" => ResponseWriter::new().json(&db.collections(request.text()?)?).into(),
+        "collections" => ResponseWriter::new().json(&db.collections(request.read_text()?)?).into(),
         "run" => {
             let options = request.transaction_options()?;
             encode_results(db.run(&read_operations(request)?, options)?)
@@ -33,52 +34,57 @@ pub fn execute(
             db.begin(request.transaction_options()?)?,
         )),
         "changes" => {
-            let prefix = request.text()?;
-            let cursor = request.optional(RequestDecoder::text)?;
+            let prefix = request.read_text()?;
+            let cursor = request.read_optional(RequestDecoder::read_text)?;
             NativeResponse::Resource(NativeObject::Events(ResultCursor::new(
                 db.changes(prefix, cursor)?,
             )))
         }
         "watch" => {
-            let prefix = request.text()?;
-            let cursor = request.optional(RequestDecoder::text)?;
+            let prefix = request.read_text()?;
+            let cursor = request.read_optional(RequestDecoder::read_text)?;
             NativeResponse::Resource(NativeObject::Feed(WatchCursor::new(
                 db.watch(prefix, cursor)?,
             )))
         }
         "verify" => {
             let options = VerifyOptions {
-                collection: request.optional(RequestDecoder::text)?.map(str::to_owned),
-                against: request.optional(RequestDecoder::text)?.map(str::to_owned),
-                expect: request.optional(RequestDecoder::bytes)?.map(<[u8]>::to_vec),
-                from_block: request.optional(RequestDecoder::number)?,
+                collection: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
+                // `against` has stored checkpoints, and `expect` a stored proof. The logs must still contain them.
+                against: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
+                expect: request.read_optional(RequestDecoder::bytes)?.map(<[u8]>::to_vec),
+                from_block: request.read_optional(RequestDecoder::read_number)?,
                 verifier_keys: request
-                    .optional(RequestDecoder::text)?
+                    .read_optional(RequestDecoder::read_text)?
                     .map(load_verifier_keys)
                     .transpose()?,
-                stop: Some(stop_flag()),
+                stop: Some(current_cancellation_flag()),
                 ..Default::default()
             };
             ResponseWriter::new().json(&db.verify(&options, &|_, _| {})?).into()
         }
         "verify_published" => {
-            let address = request.text()?;
+            let address = request.read_text()?;
             let options = PublishedOptions {
-                collection: request.optional(RequestDecoder::text)?.map(str::to_owned),
-                verifier_key: request.optional(RequestDecoder::text)?.map(str::to_owned),
-                endpoint: request.optional(RequestDecoder::text)?.map(str::to_owned),
-                evidence: request.optional(RequestDecoder::output_path)?.map(Into::into),
+                collection: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
+                verifier_key: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
+                endpoint: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
+                // `evidence` is the path prefix of the files that are written if a log contradicts a checkpoint.
+                evidence: request.read_optional(RequestDecoder::output_path)?.map(Into::into),
             };
             ResponseWriter::new().json(&verify_published(db, address, &options)?).into()
         }
         "import_files" => ResponseWriter::new()
-            .text(&read_transfer(&mut request)?.import_files(db, &read_paths(request)?)?)
+            .text(&read_transfer_call(&mut request)?.import_files(db, &read_paths(request)?)?)
             .into(),
         "preview_import" => ResponseWriter::new()
-            .text(&read_transfer(&mut request)?.preview_import(db, &read_paths(request)?)?)
+            .text(&read_transfer_call(&mut request)?.preview_import(db, &read_paths(request)?)?)
             .into(),
         "export_file" => ResponseWriter::new()
-            .text(&read_transfer(&mut request)?.export_file(db, Path::new(request.text()?))?)
+            .text(
+                &read_transfer_call(&mut request)?
+                    .export_file(db, Path::new(request.read_text()?))?,
+            )
             .into(),
         "recovery" => ResponseWriter::new().json(&db.recovery()).into(),
         "backup" => {
@@ -86,15 +92,21 @@ pub fn execute(
             ResponseWriter::new().json(&report).optional(report.warning().as_deref()).into()
         }
         "close" => db.close()?.into(),
-        _ => return Err(unknown_operation(operation)),
+        _ => return Err(unknown_operation_error(operation)),
     })
 }
 
 /// Reads the collection and the options of an import or an export.
-fn read_transfer(request: &mut RequestDecoder<'_>) -> Result<Call> {
-    let collection = request.text()?.to_owned();
+fn read_transfer_call(request: &mut RequestDecoder<'_>) -> Result<TransferCall> {
+    let collection = request.read_text()?.to_owned();
     let options = request.object()?;
-    Ok(Call { caller: Caller::Node, collection, options, observer: stop_flag() })
+    // The stop flag is the only observer: it cancels the transfer, and ignores its progress.
+    Ok(TransferCall {
+        caller: Caller::Node,
+        collection,
+        options,
+        observer: current_cancellation_flag(),
+    })
 }
 
 fn read_paths(mut request: RequestDecoder<'_>) -> Result<Vec<PathBuf>> {
@@ -105,20 +117,20 @@ fn read_paths(mut request: RequestDecoder<'_>) -> Result<Vec<PathBuf>> {
 fn read_operations(mut request: RequestDecoder<'_>) -> Result<OperationList> {
     let mut list = OperationList::default();
     while request.has_more() {
-        let operation = request.text()?;
-        let name = request.text()?;
+        let operation = request.read_text()?;
+        let collection_name = request.read_text()?;
         match operation {
-            "insert" => list.insert(name, request.item()?),
+            "insert" => list.insert(collection_name, request.read_keyed_document()?),
             "put" => {
                 list.put(
-                    name,
-                    request.text()?,
+                    collection_name,
+                    request.read_text()?,
                     request.document()?,
-                    request.optional(RequestDecoder::number)?,
+                    request.read_optional(RequestDecoder::read_number)?,
                 );
             }
-            "get" => list.get(name, request.text()?),
-            _ => return Err(unknown_operation(operation)),
+            "get" => list.get(collection_name, request.read_text()?),
+            _ => return Err(unknown_operation_error(operation)),
         }
     }
     Ok(list)
@@ -128,10 +140,10 @@ fn encode_results(outcome: OperationResults) -> NativeResponse {
     let writer =
         ResponseWriter::new().text(&outcome.transaction).optional(outcome.timestamp.as_deref());
     let write_result = |writer: ResponseWriter, result: OperationResult| match result {
-        OperationResult::Written(written) => writer.flag(true).json(&written),
+        OperationResult::Written(written) => writer.with_bool(true).json(&written),
         OperationResult::Read(record) => {
-            let mut writer = writer.flag(false);
-            writer.record(record.as_ref());
+            let mut writer = writer.with_bool(false);
+            writer.write_record(record.as_ref());
             writer
         }
     };

@@ -7,10 +7,10 @@ mod bulk_insert;
 mod collection;
 mod cursor;
 mod database;
-mod logs;
-mod module;
+mod log_outbox;
 mod periods;
 mod transaction;
+mod without_database;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -52,8 +52,8 @@ impl NativeObject {
 }
 
 /// Runs a request.
-pub fn execute(resource: &NativeObject, request: &[u8]) -> NativeResponse {
-    let operation = || try_execute(resource, request);
+pub fn execute(object: &NativeObject, request: &[u8]) -> NativeResponse {
+    let operation = || try_execute(object, request);
     let result = catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|_| {
         Err(Error::new(
             Code::Internal,
@@ -64,16 +64,18 @@ pub fn execute(resource: &NativeObject, request: &[u8]) -> NativeResponse {
 }
 
 /// Like [`execute`], for callers that catch panics and encode errors themselves.
-pub fn try_execute(resource: &NativeObject, request: &[u8]) -> Result<NativeResponse> {
+pub fn try_execute(object: &NativeObject, request: &[u8]) -> Result<NativeResponse> {
     let mut decoder = RequestDecoder::new(request);
-    let operation = decoder.text()?;
-    let collection = decoder.optional(RequestDecoder::text)?;
-    match (resource, collection) {
-        (NativeObject::Module, _) => module::execute(operation, decoder),
+    let operation = decoder.read_text()?;
+    let collection = decoder.read_optional(RequestDecoder::read_text)?;
+    match (object, collection) {
+        (NativeObject::Module, _) => without_database::execute(operation, decoder),
         (NativeObject::Released, _) => {
             Err(Error::new(Code::Closed, "this object was already released"))
         }
-        (NativeObject::Database(db), None) => database::execute(db, operation, decoder),
+        (NativeObject::Database(db), None) => {
+            database::execute_database_operation(db, operation, decoder)
+        }
         (NativeObject::Database(db), Some(name)) => {
             collection::execute(&db.collection(name), operation, decoder)
         }
@@ -82,37 +84,38 @@ pub fn try_execute(resource: &NativeObject, request: &[u8]) -> Result<NativeResp
             transaction::execute_on_collection(tx, name, operation, decoder)
         }
         (NativeObject::Records(records), _) => {
-            records.page(decoder, |items, record| items.record(Some(record)))
+            records.next_page(decoder, |writer, record| writer.write_record(Some(record)))
         }
-        (NativeObject::Events(events), _) => events.page(decoder, ResponseWriter::event),
-        (NativeObject::Feed(feed), _) => feed.page(decoder),
+        (NativeObject::Events(events), _) => events.next_page(decoder, ResponseWriter::write_event),
+        (NativeObject::Feed(feed), _) => feed.next_page(decoder),
         (NativeObject::BulkInsert(bulk_insert), _) => bulk_insert.execute(operation, decoder),
-        (NativeObject::Outbox(outbox), _) => logs::execute(outbox, operation, decoder),
+        (NativeObject::Outbox(outbox), _) => log_outbox::execute(outbox, operation, decoder),
     }
 }
 
 /// Whether a request is one call to a server that can run without a thread (`blockdb::api::calls::start_inline`).
-pub fn is_short_remote_call(resource: &NativeObject, request: &[u8]) -> bool {
-    let is_remote = matches!(resource, NativeObject::Database(db) if !db.is_embedded());
+pub fn is_short_remote_call(object: &NativeObject, request: &[u8]) -> bool {
+    let is_remote = matches!(object, NativeObject::Database(db) if !db.is_embedded());
     // A malformed request fails when it is executed.
     is_remote && request.len() <= NON_BLOCKING_BYTES_MAX && is_single_rpc(request).unwrap_or(false)
 }
 
 fn is_single_rpc(request: &[u8]) -> Result<bool> {
     let mut decoder = RequestDecoder::new(request);
-    Ok(match (decoder.text()?, decoder.optional(RequestDecoder::text)?) {
+    Ok(match (decoder.read_text()?, decoder.read_optional(RequestDecoder::read_text)?) {
         ("insert" | "put", Some(_)) => true,
         ("get", Some(_)) => {
-            let _key = decoder.text()?;
-            let _revision = decoder.optional(RequestDecoder::number)?;
+            let _key = decoder.read_text()?;
+            let _revision = decoder.read_optional(RequestDecoder::read_number)?;
             // A read of the past first asks whether the server supports it, and blocks meanwhile.
-            decoder.position()? == LogBound::Open
+            // `LogBound::Open` means that no moment is given, so the present is read.
+            decoder.read_log_bound()? == LogBound::Open
         }
         _ => false,
     })
 }
 
 /// The error for an unknown operation.
-fn unknown_operation(operation: &str) -> Error {
+fn unknown_operation_error(operation: &str) -> Error {
     Error::new(Code::Unsupported, format!("unknown operation {operation:?}"))
 }

@@ -3,7 +3,7 @@
 use blockdb::{Code, Error, LogBound, Result, Transaction};
 
 use crate::operations::cursor::ResultCursor;
-use crate::operations::{NativeObject, unknown_operation};
+use crate::operations::{NativeObject, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 
@@ -14,13 +14,15 @@ pub fn execute(
     mut request: RequestDecoder<'_>,
 ) -> Result<NativeResponse> {
     Ok(match operation {
+        // `commit_now` is the commit for callers that only borrow the transaction.
         "commit" => ResponseWriter::new().json(&tx.commit_now()?).into(),
         "id" => ResponseWriter::new().text(&tx.id()).into(),
         "rollback" => {
             tx.rollback();
             ().into()
         }
-        // Both are used only by `blockdb/sync`, on the thread that runs the transaction's function.
+        // `enter` and `leave` mark the thread that runs the transaction's function, so that its other calls are
+        // refused instead of waiting for the transaction's locks. Only `blockdb/sync` uses them.
         "enter" => {
             tx.enter();
             ().into()
@@ -30,14 +32,15 @@ pub fn execute(
             ().into()
         }
         "next_attempt" => {
-            let code = request.optional(RequestDecoder::text)?.and_then(Code::parse);
+            let code = request.read_optional(RequestDecoder::read_text)?.and_then(Code::parse);
             match tx.next_attempt(code)? {
                 Some(next) => NativeResponse::Resource(NativeObject::Transaction(next)),
                 None => ().into(),
             }
         }
+        // `again` begins a new attempt after a conflict or a deadlock, with the age of this transaction.
         "again" => NativeResponse::Resource(NativeObject::Transaction(tx.again()?)),
-        _ => return Err(unknown_operation(operation)),
+        _ => return Err(unknown_operation_error(operation)),
     })
 }
 
@@ -50,43 +53,51 @@ pub fn execute_on_collection(
 ) -> Result<NativeResponse> {
     let collection = tx.collection(name);
     Ok(match operation {
-        "insert" => ResponseWriter::new().text(&collection.insert(request.item()?)?).into(),
+        "insert" => {
+            ResponseWriter::new().text(&collection.insert(request.read_keyed_document()?)?).into()
+        }
         "put" => {
-            let key = request.text()?;
+            let key = request.read_text()?;
             let document = request.document()?;
-            let key = collection.put(key, document, request.optional(RequestDecoder::number)?)?;
+            let key = collection.put(
+                key,
+                document,
+                request.read_optional(RequestDecoder::read_number)?,
+            )?;
             ResponseWriter::new().text(&key).into()
         }
         "get" => {
-            let key = request.text()?;
-            if request.flag()? {
+            let key = request.read_text()?;
+            if request.read_flag()? {
                 collection.get_for_update(key)?.into()
             } else {
                 collection.get(key)?.into()
             }
         }
         // Commits, and returns the record that was written last under this key.
-        "commit" => tx.commit_record(name, request.text()?)?.into(),
+        "commit" => tx.commit_record(name, request.read_text()?)?.into(),
         "scan" => {
-            let range = request.range()?;
-            let limit = request.optional(RequestDecoder::number)?;
-            if request.position()? != LogBound::Open {
+            let range = request.key_range()?;
+            let limit = request.read_optional(RequestDecoder::read_number)?;
+            // `LogBound::Open` means that no moment is given, so the present is read.
+            if request.read_log_bound()? != LogBound::Open {
                 return Err(Error::invalid("a transaction cannot read an earlier point in time"));
             }
             let records = collection.scan_range(range, limit)?;
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
         "find" => {
+            // `find_as` runs a query that is already parsed.
             let records = collection.find_as(request.query()?).iter()?;
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
-        "count" => match request.optional(RequestDecoder::object)? {
+        "count" => match request.read_optional(RequestDecoder::object)? {
             Some(filter) => ResponseWriter::new().number(collection.find(filter)?.count()?).into(),
             None => ResponseWriter::new().number(collection.count()?).into(),
         },
         "aggregate" => {
             ResponseWriter::new().documents(&collection.aggregate(&request.aggregate()?)?).into()
         }
-        _ => return Err(unknown_operation(operation)),
+        _ => return Err(unknown_operation_error(operation)),
     })
 }

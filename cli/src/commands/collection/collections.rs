@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 const HEADINGS: [&str; 7] =
@@ -16,16 +16,16 @@ Example:
   blockdb collections acme.
 
 The second command lists the collections of the tenant acme, whose names share a prefix.")]
-pub struct Collections {
+pub struct CollectionsCommand {
     /// Only collections whose names begin with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
 }
 
-impl Collections {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let collections = cli.open_to_read()?.collections(&self.prefix)?;
-        Ok(output.list(&collections, &HEADINGS, |info| {
+impl CollectionsCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let collections = cli.open_for_reading()?.collections(&self.prefix)?;
+        Ok(output.write_list(&collections, &HEADINGS, |info| {
             vec![
                 info.name.clone(),
                 info.keys.to_string(),

@@ -1,11 +1,11 @@
 //! `configure`: changes settings of a collection at run time.
 
-use blockdb::hosting::collections::{CONFIRM_FLAG, parse_change};
+use blockdb::hosting::collections::{CONFIRM_FLAG, parse_setting_assignment};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::commands::protection::subject;
-use crate::exit::Outcome;
+use crate::commands::protection::data_subject;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -15,7 +15,7 @@ Example:
   blockdb configure bank time_field=booked time_format=%d.%m.%Y
 
 KEY= restores the default. `blockdb describe` shows the current settings.")]
-pub struct Configure {
+pub struct ConfigureCommand {
     /// Name of the collection
     name: String,
     /// Settings to change: block_records, seal_interval_ms, revisions (true only), key_field, compression (lz4 or none),
@@ -28,14 +28,15 @@ pub struct Configure {
     yes: bool,
 }
 
-impl Configure {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let changes = self.changes.iter().map(|word| parse_change(word));
+impl ConfigureCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let changes = self.changes.iter().map(|assignment| parse_setting_assignment(assignment));
         let mut changes = changes.collect::<blockdb::Result<Vec<_>>>()?;
         if self.yes {
             changes.push((CONFIRM_FLAG.to_owned(), true.into()));
         }
-        let info = cli.write(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
+        let info =
+            cli.run_with_write_access(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
         if let Some(field) = &info.settings.time_field
             && changes.iter().any(|(key, _)| key.starts_with("retain_"))
         {
@@ -44,7 +45,7 @@ impl Configure {
                 &format!("the age of a record counts from its commit time, and not from {field:?}"),
             );
         }
-        subject::warn_of_unerasable_keys(&info, output)?;
-        Ok(output.object(&info)?)
+        data_subject::warn_of_unerasable_keys(&info, output)?;
+        Ok(output.write_object(&info)?)
     }
 }

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use blockdb::CollectionOptions;
-use blockdb::hosting::collections::{Schema, validate_name};
+use blockdb::hosting::collections::{Schema, validate_collection_name};
 use clap::Args;
 
 use crate::args::Cli;
 use crate::commands::collection::schema::read_schema;
-use crate::commands::protection::subject;
+use crate::commands::protection::data_subject;
 #[cfg(feature = "server")]
 use crate::commands::servers::groups;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 #[derive(Args, Debug)]
@@ -23,7 +23,7 @@ Example:
 
 Names have 1 to 128 characters of A-Z a-z 0-9 . _ - and begin with a letter or digit. All settings
 can be changed later with configure, except for personal keys, and revisions cannot be turned off.")]
-pub struct Create {
+pub struct CreateCommand {
     /// Name of the collection
     name: String,
     /// Document field that contains the key
@@ -54,7 +54,7 @@ pub struct Create {
     group: Option<u32>,
 }
 
-impl Create {
+impl CreateCommand {
     fn options(&self) -> blockdb::Result<CollectionOptions> {
         let mut options = CollectionOptions::new();
         if let Some(field) = &self.key_field {
@@ -80,29 +80,30 @@ impl Create {
         Ok(options)
     }
 
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         // Check all arguments first, so that an error leaves no new database behind.
-        validate_name(&self.name)?;
+        validate_collection_name(&self.name)?;
         let options = self.options()?;
+        // This builds the settings only to validate them.
         options.settings()?;
         #[cfg(feature = "server")]
-        self.group.map(|group| groups::check_exists(cli, group)).transpose()?;
+        self.group.map(|group| groups::check_group_exists(cli, group)).transpose()?;
         let mut open_options = cli.write_options()?.create(true);
         if let Some(name) = &self.log_name {
             open_options = open_options.log_name(name);
         }
-        let info = cli.write_with(open_options, |db| {
+        let info = cli.run_write_with_options(open_options, |db| {
             Ok(db.create_collection(&self.name, options)?.describe()?)
         })?;
         #[cfg(feature = "server")]
         if let Some(group) = self.group {
             groups::move_collection(cli, &self.name, group, output.format())?;
         }
-        subject::warn_of_unerasable_keys(&info, output)?;
+        data_subject::warn_of_unerasable_keys(&info, output)?;
         // Scripts read the fields, and `describe` shows them to people.
         if output.is_terminal() && !output.is_json() {
-            return Ok(output.line(&format!("created the collection {}", info.name))?);
+            return Ok(output.write_line(&format!("created the collection {}", info.name))?);
         }
-        Ok(output.object(&info)?)
+        Ok(output.write_object(&info)?)
     }
 }

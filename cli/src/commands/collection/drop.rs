@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -21,7 +21,7 @@ that existing receipts remain valid. Leaves contain keys, times and authors, but
 \"erased\" in the output is true if no file of the database contains the documents any more. In a
 cluster it is false: each node deletes them from its log as soon as all nodes have the same entries.
 Backups keep them until the next backup into the same folder.")]
-pub struct Drop {
+pub struct DropCommand {
     /// Name of the collection
     name: String,
     /// Drop it now. Without this option, the command only says what it would drop
@@ -32,10 +32,10 @@ pub struct Drop {
     purge: bool,
 }
 
-impl Drop {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl DropCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if !self.yes {
-            let info = match cli.open_to_read()?.collection(&self.name).describe() {
+            let info = match cli.open_for_reading()?.collection(&self.name).describe() {
                 Err(error) if self.purge && error.code() == Code::CollectionNotFound => {
                     let advice =
                         "if it is already dropped, --yes removes all its documents at once";
@@ -45,7 +45,9 @@ impl Drop {
             };
             return Err(self.unconfirmed_error(&info).into());
         }
-        let tombstone = cli.write(|db| Ok(db.drop_collection(&self.name, self.purge)?))?;
+        let tombstone =
+            cli.run_with_write_access(|db| Ok(db.drop_collection(&self.name, self.purge)?))?;
+        // `erased` means that no file of the database contains the documents any more.
         if self.purge && !tombstone.erased {
             print_note(
                 output.format(),
@@ -53,7 +55,7 @@ impl Drop {
                  seconds, or when all nodes have the same entries; `blockdb cluster status` lists the nodes",
             );
         }
-        Ok(output.object(&json!({
+        Ok(output.write_object(&json!({
             "dropped": self.name,
             "purged": self.purge,
             "erased": tombstone.erased,

@@ -1,12 +1,12 @@
 //! `index`: creates, drops and lists secondary indexes. The collection remains usable meanwhile.
 
 use blockdb::{Code, Collection, Error, IndexInfo, IndexOptions, Object, Result, Value};
-use blockdb_transfer::similar;
+use blockdb_transfer::suggestions;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::args::{Cli, field_list};
-use crate::exit::Outcome;
+use crate::args::{Cli, rejoin_field_paths};
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 const HEADINGS: [&str; 8] =
@@ -19,7 +19,7 @@ Example:
   blockdb index create users by_email email --unique --sparse
   blockdb index list packages
   blockdb index drop packages by_section")]
-pub struct Index {
+pub struct IndexCommand {
     #[command(subcommand)]
     act: IndexOp,
 }
@@ -75,8 +75,8 @@ amount in the field of --sum.")]
     },
 }
 
-impl Index {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl IndexCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             IndexOp::Create { name, index, fields, unique, sparse, provable, sum } => {
                 let options = IndexOptions {
@@ -90,9 +90,10 @@ impl Index {
                         format!("the fields must come before {fields}: INDEX FIELD,-FIELD");
                     return Err(Error::invalid(detail).into());
                 }
-                let fields = field_list(&fields.split(',').map(str::to_owned).collect::<Vec<_>>());
+                let fields =
+                    rejoin_field_paths(&fields.split(',').map(str::to_owned).collect::<Vec<_>>());
                 let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-                let (info, warnings) = cli.write(|db| {
+                let (info, warnings) = cli.run_with_write_access(|db| {
                     let collection = db.collection(name);
                     let mut info = collection.create_index(index, &fields, options)?;
                     if *provable {
@@ -106,7 +107,7 @@ impl Index {
                     }
                     // A mistyped sum would be proven as 0.
                     let warnings = match output.is_terminal() || sum.is_some() {
-                        true => unknown_fields(
+                        true => unknown_field_warnings(
                             &collection,
                             &[&fields[..], sum.as_deref().as_slice()].concat(),
                         )?,
@@ -114,32 +115,34 @@ impl Index {
                     };
                     Ok((info, warnings))
                 })?;
-                warnings.iter().for_each(|sentence| print_note(output.format(), sentence));
-                Ok(output.object(&info)?)
+                warnings.iter().for_each(|warning| print_note(output.format(), warning));
+                Ok(output.write_object(&info)?)
             }
             IndexOp::Drop { name, index } => {
-                cli.write(|db| Ok(db.collection(name).drop_index(index)?))?;
-                Ok(output.object(&json!({ "collection": name, "dropped": index }))?)
+                cli.run_with_write_access(|db| Ok(db.collection(name).drop_index(index)?))?;
+                Ok(output.write_object(&json!({ "collection": name, "dropped": index }))?)
             }
             IndexOp::List { name } => {
-                let indexes = cli.open_to_read()?.collection(name).indexes()?;
-                Ok(output.list(&indexes, &HEADINGS, row)?)
+                let indexes = cli.open_for_reading()?.collection(name).indexes()?;
+                Ok(output.write_list(&indexes, &HEADINGS, index_row)?)
             }
         }
     }
 }
 
 /// Returns a sentence for each field of an index that no record has. Such a name is often mistyped.
-fn unknown_fields(collection: &Collection, fields: &[&str]) -> Result<Vec<String>> {
-    let names = fields.iter().map(|field| (field.strip_prefix('-').unwrap_or(field), Value::Null));
-    match similar::unknown_fields_in(collection, &names.collect::<Object>(), false) {
+fn unknown_field_warnings(collection: &Collection, fields: &[&str]) -> Result<Vec<String>> {
+    let fields_as_filter =
+        fields.iter().map(|field| (field.strip_prefix('-').unwrap_or(field), Value::Null));
+    match suggestions::unknown_field_notes(collection, &fields_as_filter.collect::<Object>(), false)
+    {
         // The user can manage indexes without the right to read records.
         Err(error) if error.code() == Code::PermissionDenied => Ok(Vec::new()),
-        sentences => sentences,
+        result => result,
     }
 }
 
-fn row(index: &IndexInfo) -> Vec<String> {
+fn index_row(index: &IndexInfo) -> Vec<String> {
     let yes_or_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
     vec![
         index.name.clone(),

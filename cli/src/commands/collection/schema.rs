@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::commands::protection::subject;
-use crate::exit::Outcome;
+use crate::commands::protection::data_subject;
+use crate::exit::CommandResult;
 use crate::input;
 use crate::output::Output;
 
@@ -49,30 +49,32 @@ The schema is rejected if the newest revision of an existing record violates it.
 }
 
 impl SchemaCommand {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        // `act` is the subcommand.
         match &self.act {
             SchemaOp::Set { name, file } => {
                 let schema = read_schema(file)?;
-                let (version, info) = cli.write(|db| {
+                let (version, info) = cli.run_with_write_access(|db| {
                     let collection = db.collection(name);
                     let version = collection.set_schema(&schema)?;
                     let info = collection.describe()?;
+                    // `is_followed` means that change data capture fills the collection from a PostgreSQL table.
                     if info.settings.is_followed() {
-                        subject::carry_marks(db, name, false, cli);
+                        data_subject::mark_renamed_personal_columns(db, name, false, cli);
                     }
                     Ok((version, info))
                 })?;
-                subject::warn_of_unerasable_keys(&info, output)?;
-                Ok(output.object(&json!({ "collection": name, "schema": version }))?)
+                data_subject::warn_of_unerasable_keys(&info, output)?;
+                Ok(output.write_object(&json!({ "collection": name, "schema": version }))?)
             }
             SchemaOp::Show { name } => {
-                let info = cli.open_to_read()?.collection(name).describe()?;
+                let info = cli.open_for_reading()?.collection(name).describe()?;
                 let schema = info.schema.ok_or_else(|| {
                     Error::new(Code::NotFound, format!("collection {name:?} has no schema"))
                 })?;
                 match output.is_json() {
-                    true => Ok(output.object(&schema)?),
-                    false => Ok(output.line(&format!("{:#}", schema.source))?),
+                    true => Ok(output.write_object(&schema)?),
+                    false => Ok(output.write_line(&format!("{:#}", schema.source))?),
                 }
             }
         }

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use blockdb::proof::{KeyKind, LogName, VerifierKey, VerifierKeys};
 use blockdb::{Code, Error, Reason, Result};
 use blockdb_audit::monitor::{AuditorExport, AuditorFolder, DatabaseAddress, MonitorOptions};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::{Cli, Command};
 use crate::commands::proofs::verifier_key::load_trust;
-use crate::commands::proofs::verify::Verify;
-use crate::exit::{CommandFailure, Outcome};
+use crate::commands::proofs::verify::VerifyCommand;
+use crate::exit::{CommandFailure, CommandResult};
 use crate::input;
-use crate::output::{Output, print_note, printable};
+use crate::output::{Output, escape_control_chars, print_note};
 
 const FOLDER_DEFAULT: &str = "./blockdb-auditor";
 
@@ -30,7 +30,7 @@ Example:
 The folder holds the keys, the required witnesses, the verified history, and
 the restores and drops that you have accepted. verify, monitor and check use it
 without further options. Keep it where the operator cannot change it.")]
-pub struct Auditor {
+pub struct AuditorCommand {
     #[command(subcommand)]
     act: AuditorOp,
 }
@@ -38,7 +38,7 @@ pub struct Auditor {
 #[derive(Subcommand, Debug)]
 enum AuditorOp {
     /// Make the folder, and verify the database for the first time
-    Init(Init),
+    Init(AuditorInitArgs),
     /// Accept the restores, drops and alarms of the last verdict
     #[command(after_help = "\
 Example:
@@ -74,7 +74,7 @@ The folder remembers --db, and the locations of --token-file and --ca. Without
 a database, it serves only to check received files. Run the command again to
 add a key, or to change the witnesses, the address or the token. The verified
 history stays.")]
-struct Init {
+struct AuditorInitArgs {
     /// Keys of the database, which you have got over a channel that you trust
     #[arg(long, value_name = "KEY|FILE", env = "BLOCKDB_VERIFIER_KEY")]
     verifier_key: Option<OsString>,
@@ -108,7 +108,7 @@ impl AuditorFolderArg {
     }
 
     /// The folder that a command uses. The default one counts only if it exists, and if the user gives no keys.
-    pub fn find(&self, has_keys: bool) -> Result<Option<AuditorFolder>> {
+    pub fn open_if_applicable(&self, has_keys: bool) -> Result<Option<AuditorFolder>> {
         match (&self.folder, has_keys) {
             (Some(_), true) => Err(Error::invalid(
                 "both a verifier key and the auditor's folder are given; use one, or add the key with `blockdb auditor init`",
@@ -120,24 +120,24 @@ impl AuditorFolderArg {
     }
 }
 
-impl Auditor {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl AuditorCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             AuditorOp::Init(init) => init.run(cli, output),
             AuditorOp::Accept { log, folder } => {
                 let accepted = folder.open()?.accept(log.as_deref())?;
                 if output.is_json() {
-                    return Ok(output.object(&json!({ "accepted": accepted }))?);
+                    return Ok(output.write_object(&json!({ "accepted": accepted }))?);
                 }
                 if accepted.is_empty() {
                     print_note(cli.output, "the last verdict has reported nothing to accept");
                 }
-                Ok(accepted
-                    .iter()
-                    .try_for_each(|it| output.line(&format!("accepted: {}", printable(it))))?)
+                Ok(accepted.iter().try_for_each(|it| {
+                    output.write_line(&format!("accepted: {}", escape_control_chars(it)))
+                })?)
             }
             AuditorOp::Export(folder) => {
-                let AuditorExport { text: file, truncated_collections, .. } =
+                let AuditorExport { text: file_text, truncated_collections, .. } =
                     folder.open()?.export()?;
                 for name in truncated_collections {
                     let text = format!(
@@ -146,18 +146,18 @@ impl Auditor {
                     print_note(cli.output, &text);
                 }
                 Ok(match output.is_json() {
-                    true => output.object(&json!({ "file": file })),
-                    false => output.raw(file.as_bytes()),
+                    true => output.write_object(&json!({ "file": file_text })),
+                    false => output.write_raw(file_text.as_bytes()),
                 }?)
             }
         }
     }
 }
 
-impl Init {
-    fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl AuditorInitArgs {
+    fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let path = self.folder.path();
-        check_output(path)?;
+        check_output_path(path)?;
         // Read the keys. Those of an existing folder take precedence.
         let existing = AuditorFolder::open(path)?;
         let mut witnesses = Vec::new();
@@ -166,21 +166,23 @@ impl Init {
         }
         let new_keys =
             self.verifier_key.as_deref().map(|it| read_keys(it, &witnesses)).transpose()?;
-        let keys = new_keys.as_ref();
-        let trusted = existing.as_ref().map(AuditorFolder::trusted_keys).transpose()?;
-        let trusted = trusted.as_ref().or(keys).ok_or_else(|| {
+        let given_keys = new_keys.as_ref();
+        let trusted_keys = existing.as_ref().map(AuditorFolder::trusted_keys).transpose()?;
+        let trusted_keys = trusted_keys.as_ref().or(given_keys).ok_or_else(|| {
             Error::invalid("--verifier-key is missing; ask the operator for the output of `blockdb verifier-key`, over a channel that you trust")
         })?;
 
         // Check that the keys belong to the database.
-        let address = merge_address(cli, existing.as_ref().and_then(AuditorFolder::address))?;
+        let address =
+            merge_address(cli, existing.as_ref().and_then(AuditorFolder::database_address))?;
         if let Some(address) = &address {
             // A wrong key or address would leave an alarm in the folder.
             let mut options = MonitorOptions::new(&address.database, VerifierKeys::new(), path);
+            // `connect` has the options for a server, and `open` those for a folder.
             options.connect = address.connect_options()?;
             options.open = cli.options()?;
             let database_keys = VerifierKeys::parse(&options.open_database()?.verifier_key()?)?;
-            for keys in [Some(trusted), keys].into_iter().flatten() {
+            for keys in [Some(trusted_keys), given_keys].into_iter().flatten() {
                 let mut log_keys = keys.iter().filter(|key| key.kind() == KeyKind::Log);
                 if !log_keys.any(|key| {
                     database_keys.iter().any(|it| it.public_bytes() == key.public_bytes())
@@ -195,16 +197,17 @@ impl Init {
         }
 
         // Write the folder, and run the first verification.
-        let folder = AuditorFolder::init(path, keys, &witnesses, address)?;
+        let folder = AuditorFolder::init(path, given_keys, &witnesses, address)?;
         print_note(cli.output, &format!("the auditor's folder is {}", path.display()));
-        if folder.address().is_none() {
+        if folder.database_address().is_none() {
             print_note(
                 cli.output,
                 "it has no database, so it only checks received files; --db adds one",
             );
             return Ok(());
         }
-        Verify::for_auditor(AuditorFolderArg { folder: Some(path.to_owned()) }).run(cli, output)
+        VerifyCommand::for_auditor(AuditorFolderArg { folder: Some(path.to_owned()) })
+            .run(cli, output)
     }
 }
 
@@ -220,10 +223,10 @@ fn read_keys(key_or_file: &OsStr, witnesses: &[VerifierKey]) -> Result<VerifierK
 }
 
 /// The auditor's file, if the database of the command line is that of `folder` at another address.
-pub fn keys_for_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Option<VerifierKeys>> {
-    let file = folder.trusted_keys()?;
-    let database_keys = VerifierKeys::parse(&cli.open_files()?.verifier_key()?)?;
-    if !database_keys.iter().any(|key| file.iter().any(|it| it.name() == key.name())) {
+pub fn keys_for_database_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Option<VerifierKeys>> {
+    let trusted_keys = folder.trusted_keys()?;
+    let database_keys = VerifierKeys::parse(&cli.open_read_only_or_connect()?.verifier_key()?)?;
+    if !database_keys.iter().any(|key| trusted_keys.iter().any(|it| it.name() == key.name())) {
         print_note(cli.output, "the auditor's folder is for another database, and is not used");
         return Ok(None);
     }
@@ -231,8 +234,11 @@ pub fn keys_for_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Option<Verifie
         cli.output,
         "the auditor's folder has another address, so it is compared but not changed",
     );
-    let mut keys = file.clone();
-    keys.retain_checkpoints(|it| file.successor(LogName::of(&it.checkpoint.origin)).is_none());
+    let mut keys = trusted_keys.clone();
+    // A `successor` is the log that has replaced this one. Only the checkpoints of current logs are kept.
+    keys.retain_checkpoints(|it| {
+        trusted_keys.successor(LogName::of(&it.checkpoint.origin)).is_none()
+    });
     Ok(Some(keys))
 }
 
@@ -246,7 +252,8 @@ pub fn with_folder_advice(failure: CommandFailure, folder: &AuditorFolder) -> Co
             Code::Unverified,
             "the file proves nothing, because it is signed with a key that you do not trust; if the operator confirms a new key, add it with `blockdb auditor init --verifier-key KEY`",
         ),
-        Some(Reason::OtherHistory) if folder.address().is_some() => Error::because(
+        // `OtherHistory` means that the log in the file contradicts a checkpoint that the auditor has verified.
+        Some(Reason::OtherHistory) if folder.database_address().is_some() => Error::because(
             Reason::OtherHistory,
             "the file is of another history than the one that you have verified; `blockdb verify` shows whether a restore or a drop \
              explains this; otherwise keep the file and your folder, which prove that the operator has signed both",
@@ -260,19 +267,20 @@ pub fn with_folder_advice(failure: CommandFailure, folder: &AuditorFolder) -> Co
 
 impl Cli {
     /// Gives the database of the auditor's folder to the commands that an auditor needs, if they would have none.
-    pub fn find_audited_database(&mut self) -> Result<()> {
+    pub fn default_to_audited_database(&mut self) -> Result<()> {
         let is_for_auditors = matches!(
             self.command,
             Command::Hold(_) | Command::Erasures(_) | Command::Evidence(_) | Command::Prove(_)
         );
-        if !is_for_auditors || !self.has_default_db || self.has_database() {
+        if !is_for_auditors || !self.uses_default_db_path || self.has_database() {
             return Ok(());
         }
         let from_env = std::env::var_os("BLOCKDB_AUDITOR").filter(|it| !it.is_empty());
-        let folder = AuditorFolderArg { folder: from_env.map(PathBuf::from) }.find(false)?;
-        if let Some(address) = folder.as_ref().and_then(AuditorFolder::address).cloned() {
+        let folder =
+            AuditorFolderArg { folder: from_env.map(PathBuf::from) }.open_if_applicable(false)?;
+        if let Some(address) = folder.as_ref().and_then(AuditorFolder::database_address).cloned() {
             self.db = address.database.into();
-            self.has_default_db = false;
+            self.uses_default_db_path = false;
             self.token_file = self.token_file.take().or(address.token_file);
             self.ca = self.ca.take().or(address.ca);
         }
@@ -285,14 +293,14 @@ pub fn database_address(cli: &Cli) -> Result<String> {
     if let Some(url) = cli.url() {
         return Ok(url.trim_end_matches('/').to_owned());
     }
-    let path: PathBuf = absolute(cli.folder()?)?.components().collect();
+    let path: PathBuf = absolute_path(cli.folder()?)?.components().collect();
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| {
         Error::invalid(format!("the name of the folder {} is not Unicode", path.display()))
     })
 }
 
-fn absolute(path: &Path) -> Result<PathBuf> {
+fn absolute_path(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).map_err(|error| Error::storage("find", path, error))
 }
 
@@ -302,30 +310,33 @@ fn merge_address(cli: &Cli, existing: Option<&DatabaseAddress>) -> Result<Option
     cli.connect_options()?;
     let database = match existing {
         Some(existing) if !cli.has_db_argument => existing.database.clone(),
-        None if cli.has_default_db && !cli.has_database() => return Ok(None),
+        None if cli.uses_default_db_path && !cli.has_database() => return Ok(None),
         _ => database_address(cli)?,
     };
-    let file = |argument: &Option<PathBuf>, variable: &str| {
+    let resolve_file = |argument: &Option<PathBuf>, variable: &str| {
         let from_env = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_file());
-        argument.clone().or(from_env).as_deref().map(absolute).transpose()
+        argument.clone().or(from_env).as_deref().map(absolute_path).transpose()
     };
     Ok(Some(DatabaseAddress {
         database,
-        token_file: file(&cli.token_file, "BLOCKDB_TOKEN")?
+        token_file: resolve_file(&cli.token_file, "BLOCKDB_TOKEN")?
             .or(existing.and_then(|it| it.token_file.clone())),
-        ca: file(&cli.ca, "BLOCKDB_CA")?.or(existing.and_then(|it| it.ca.clone())),
+        ca: resolve_file(&cli.ca, "BLOCKDB_CA")?.or(existing.and_then(|it| it.ca.clone())),
     }))
 }
 
-/// The options for rounds with `folder`. `database` and the command line take precedence over what the folder remembers.
+/// The options for the monitor's verification rounds with `folder`. `database` and the command line take
+/// precedence over what the folder remembers.
 pub fn monitor_options(
     cli: &Cli,
     folder: &AuditorFolder,
     database: Option<String>,
 ) -> Result<MonitorOptions> {
-    let mut address = match (folder.address(), database) {
-        (Some(saved), None) => saved.clone(),
-        (Some(saved), Some(database)) if saved.database == database => saved.clone(),
+    let mut address = match (folder.database_address(), database) {
+        (Some(saved_address), None) => saved_address.clone(),
+        (Some(saved_address), Some(database)) if saved_address.database == database => {
+            saved_address.clone()
+        }
         // Another server does not get the remembered token.
         (_, Some(database)) => DatabaseAddress { database, token_file: None, ca: None },
         (None, None) => {

@@ -1,5 +1,6 @@
-//! `check`: verifies a receipt, an answer (a completeness proof), an evidence file or a period file. It trusts only
-//! the verifier keys or the auditor's folder of the user.
+//! `check`: verifies a receipt, an answer (a completeness proof), an evidence file or a period file. It
+//! trusts only the verifier keys or the auditor's folder of the user. An `Assessment` is the verdict with its
+//! findings. Each finding has a `topic`; `history` is the comparison with checkpoints that the user knows.
 
 mod answer;
 #[cfg(feature = "server")]
@@ -10,18 +11,18 @@ mod period;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use blockdb::api::proofs::progress_word;
+use blockdb::api::proofs::checkpoint_relation_name;
 use blockdb::hosting::system::Host;
-use blockdb::proof::assessment::{counted, relation};
+use blockdb::proof::assessment::{count_with_noun, relation};
 use blockdb::proof::{
-    Assessment, CheckOptions, Checkpoint, ConsistencyProof, LogName, Progress, Reader, Receipt,
-    Replacement, Standing, TlogProof, VerifierKeys,
+    Assessment, CheckOptions, CheckStatus, Checkpoint, CheckpointRelation, ConsistencyProof,
+    LogName, Reader, Receipt, Replacement, TlogProof, VerifierKeys,
 };
 use blockdb::{Checked, Code, Error, Reason, Record, Timestamp, Trust};
 #[cfg(feature = "server")]
-use blockdb_audit::timestamp::Authority;
-use blockdb_transfer::When;
-use blockdb_transfer::files::check_output;
+use blockdb_audit::timestamp::TimestampAuthority;
+use blockdb_transfer::PeriodBound;
+use blockdb_transfer::files::check_output_path;
 use blockdb_transfer::steps::write_records;
 use clap::Args;
 
@@ -31,8 +32,8 @@ use crate::commands::proofs::auditor::{self, AuditorFolderArg};
 use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::verifier_key::load_trust;
 use crate::commands::proofs::{checkpoint, receipt, verdict};
-use crate::exit::{CommandFailure, Outcome};
-use crate::input::{self, Proof};
+use crate::exit::{CommandFailure, CommandResult};
+use crate::input::{self, ProofInput};
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -62,7 +63,7 @@ Exit status: 0 proven, 1 not proven (the file is for another query, ends before
 your period does, lacks witnesses or a time stamp, is not compared with your
 checkpoint, or has a changed page around valid data), 2 not a proof, 3 a changed
 or forged file, or a second history.")]
-pub struct Check {
+pub struct CheckCommand {
     /// Receipt in CBOR or JSON, completeness proof, evidence file in HTML, period file, or - for standard input
     #[arg(required_unless_present = "write_checker")]
     receipt: Option<PathBuf>,
@@ -109,7 +110,8 @@ pub struct Check {
 struct CheckRequest<'a> {
     path: &'a Path,
     bytes: &'a [u8],
-    reader: Reader<'a>,
+    /// The party that checks: its trusted keys, its clock and its requirements.
+    checking_party: Reader<'a>,
     options: CheckOptions<'a>,
     /// Stores a signed checkpoint in the auditor's folder, if there is one.
     save_checkpoint: SaveCheckpoint<'a>,
@@ -120,7 +122,12 @@ type SaveCheckpoint<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
 impl CheckRequest<'_> {
     /// Saves the checkpoint `signed_note`, if its file is proven and belongs to the history that the user has
     /// verified.
-    fn save_if_proven(&self, signed_note: &str, assessment: &Assessment, output: &Output) {
+    fn save_checkpoint_if_proven(
+        &self,
+        signed_note: &str,
+        assessment: &Assessment,
+        output: &Output,
+    ) {
         if assessment.is_proven()
             && assessment.warnings().all(|it| it.topic != "history")
             && let Err(error) = (self.save_checkpoint)(signed_note)
@@ -133,32 +140,33 @@ impl CheckRequest<'_> {
     }
 }
 
-impl Check {
-    pub fn run(&self, output: &mut Output) -> Outcome {
+impl CheckCommand {
+    pub fn run(&self, output: &mut Output) -> CommandResult {
         let Some(path) = &self.receipt else {
             return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
         };
-        let result = self.check(path, output);
+        let result = self.check_file(path, output);
         let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
         else {
             return result;
         };
         // A file for another query is not a forgery, so it gets a verdict and status 1.
-        let Some(assessment) = Assessment::of_other_question(error) else { return result };
-        verdict::show(output, &assessment, Vec::new())?;
+        let Some(assessment) = Assessment::from_other_query_error(error) else { return result };
+        verdict::print_assessment(output, &assessment, Vec::new())?;
         if self.period_start().is_some() {
             print_note(
                 output.format(),
                 "if the file was made with --time-zone or --time, give the same here",
             );
         }
-        verdict::finish(output, &assessment)
+        verdict::exit_outcome(output, &assessment)
     }
 
     /// `--since` as the beginning of a period. A file with such a name still counts if it is a checkpoint.
-    fn period_start(&self) -> Option<When> {
+    fn period_start(&self) -> Option<PeriodBound> {
         let since = self.since.as_deref()?;
-        let start = When::parse(since.to_str()?).ok()?;
+        // A `PeriodBound` is one end of a period, as the user wrote it.
+        let start = PeriodBound::parse(since.to_str()?).ok()?;
         (!since.is_file() || read_checkpoint(since).is_err()).then_some(start)
     }
 
@@ -168,27 +176,27 @@ impl Check {
     }
 
     /// Writes the records of a proven file, if the user has asked for this. Returns whether it has.
-    fn export<I: Iterator<Item = blockdb::Result<Record>>>(
+    fn export_records<I: Iterator<Item = blockdb::Result<Record>>>(
         &self,
         assessment: &Assessment,
         output: &mut Output,
-        read: impl Fn() -> blockdb::Result<I>,
-    ) -> Outcome<bool> {
+        read_records: impl Fn() -> blockdb::Result<I>,
+    ) -> CommandResult<bool> {
         let Some(path) = self.export.as_deref().filter(|_| assessment.is_proven()) else {
             return Ok(false);
         };
-        let count = write_records(path, read)?;
+        let count = write_records(path, read_records)?;
         print_note(
             output.format(),
-            &format!("{} has the {} of the file", path.display(), counted(count, "record")),
+            &format!("{} has the {} of the file", path.display(), count_with_noun(count, "record")),
         );
         Ok(true)
     }
 
-    fn check(&self, path: &Path, output: &mut Output) -> Outcome {
-        self.state.as_deref().map(check_output).transpose()?;
+    fn check_file(&self, path: &Path, output: &mut Output) -> CommandResult {
+        self.state.as_deref().map(check_output_path).transpose()?;
         if let Some(export) = &self.export {
-            check_output(export)?;
+            check_output_path(export)?;
             if export == Path::new("-")
                 || export
                     .canonicalize()
@@ -202,8 +210,9 @@ impl Check {
         }
         let trust = load_trust(self.verifier_key.as_deref(), None)?;
         #[cfg(feature = "server")]
-        if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
+        if let Some(folder) = self.auditor.open_if_applicable(self.verifier_key.is_some())? {
             let keys = folder.trusted_keys()?;
+            // `memory` is the history that the auditor has verified before.
             let reader = Reader { memory: Some(&folder), ..Reader::new(&keys) };
             return self
                 .check_with_reader(reader, &|note| folder.save_checkpoint(note), path, output)
@@ -222,12 +231,12 @@ impl Check {
         save_checkpoint: SaveCheckpoint<'_>,
         path: &Path,
         output: &mut Output,
-    ) -> Outcome {
+    ) -> CommandResult {
         let keys = reader.keys;
-        for skipped in keys.skipped() {
+        for skipped_key in keys.skipped() {
             print_note(
                 output.format(),
-                &format!("the verifier key {skipped} has an unknown type and was skipped"),
+                &format!("the verifier key {skipped_key} has an unknown type and was skipped"),
             );
         }
         let witness_count = keys.witness_count();
@@ -258,44 +267,55 @@ impl Check {
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
             witnesses_min: self.witnesses,
+            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         };
         let bytes = &match proof {
-            Proof::Buffered(bytes) => bytes,
+            ProofInput::Buffered(bytes) => bytes,
             #[cfg(feature = "server")]
-            Proof::Period(source) => {
-                return self.run_on_period(
+            ProofInput::PeriodFile(source) => {
+                return self.check_period_file(
                     source,
-                    CheckRequest { path, bytes: &[], reader, options, save_checkpoint },
+                    CheckRequest {
+                        path,
+                        bytes: &[],
+                        checking_party: reader,
+                        options,
+                        save_checkpoint,
+                    },
                     output,
                 );
             }
             #[cfg(not(feature = "server"))]
-            Proof::Period(_) => return Err(no_periods().into()),
+            ProofInput::PeriodFile(_) => return Err(periods_unsupported_error().into()),
         };
-        let request = CheckRequest { path, bytes, reader, options, save_checkpoint };
+        let request =
+            CheckRequest { path, bytes, checking_party: reader, options, save_checkpoint };
         if blockdb::proof::answer::is_answer(bytes) {
-            return self.run_on_answer(request, output);
+            return self.check_completeness_proof(request, output);
         }
         #[cfg(feature = "server")]
         if blockdb_evidence::is_html(bytes) {
-            return self.run_on_evidence(request, output);
+            return self.check_evidence_file(request, output);
         }
-        self.run_on_receipt(request, output)
+        self.check_receipt_file(request, output)
     }
 
-    fn run_on_receipt(&self, request: CheckRequest<'_>, output: &mut Output) -> Outcome {
+    fn check_receipt_file(&self, request: CheckRequest<'_>, output: &mut Output) -> CommandResult {
         self.of_answer.reject_for_receipt(self.period_start())?;
         let receipt = receipt::parse(request.bytes, request.path)?;
         let signed_note = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
-        let state = self.open_state(request.reader.keys)?;
+        let state = self.open_state(request.checking_party.keys)?;
         let has_state = state
             .as_ref()
             .zip(signed_note.as_ref().ok())
             .is_some_and(|(it, note)| it.has_checkpoint_for(note));
-        let assessed =
-            Reader { has_state, ..request.reader }.receipt(request.bytes, request.options);
-        let checked = assessed.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
+        // `receipt` verifies the receipt against the keys and the requirements of the party that checks.
+        let assessment_result =
+            Reader { has_state, ..request.checking_party }.receipt(request.bytes, request.options);
+        let checked =
+            assessment_result.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
+        // `Reason::OtherQuestion` means that the file is for another query, collection or key than required.
         let mut checked = checked.map_err(|error| match error.reason() {
             Some(Reason::OtherQuestion) => CommandFailure::Alarm(error),
             _ => CommandFailure::from_receipt_error(error),
@@ -303,38 +323,45 @@ impl Check {
         let signed_note = signed_note?;
         let mut existed_before = None;
         if checked.assessment.is_proven() {
-            if let Some((time, authority)) = self.existed_before(&receipt)? {
-                checked.assessment.stamped(time, &authority);
-                checked.assessment.dated([(checked.record.timestamp, time)]);
+            if let Some((time, authority)) = self.verify_time_stamp(&receipt)? {
+                checked.assessment.add_time_stamp(time, &authority);
+                checked.assessment.check_commit_times([(checked.record.timestamp, time)]);
                 existed_before = Some(time);
             }
             if let Some(state) = &state {
+                // The receipt's `since` is a consistency proof. `replaced_log` names the earlier log that this one replaces.
                 let proof = receipt.since.as_ref();
-                let replaces = checked.replaces.as_ref();
-                let progress =
-                    state.observe(&signed_note, proof, replaces, &mut checked.assessment)?;
-                checked.since = checked.since.or(progress.map(progress_word));
+                let replaced_log = checked.replaces.as_ref();
+                let checkpoint_relation = state.compare_and_store(
+                    &signed_note,
+                    proof,
+                    replaced_log,
+                    &mut checked.assessment,
+                )?;
+                checked.since = checked.since.or(checkpoint_relation.map(checkpoint_relation_name));
             }
         }
         let assessment = &checked.assessment;
-        request.save_if_proven(&signed_note, assessment, output);
-        verdict::show(output, assessment, detail_rows(&checked))?;
-        self.export(assessment, output, || {
+        request.save_checkpoint_if_proven(&signed_note, assessment, output);
+        verdict::print_assessment(output, assessment, detail_rows(&checked))?;
+        self.export_records(assessment, output, || {
             Ok(checked.body_matches.then(|| Ok(checked.record.clone())).into_iter())
         })?;
         if assessment.is_proven() && output.is_json() {
-            output.line(&json_line(&checked, existed_before))?;
+            output.write_line(&json_line(&checked, existed_before))?;
         } else if assessment.is_proven() && checked.body_matches {
-            output.record(&checked.record)?;
+            output.write_record(&checked.record)?;
         }
         self.suggest_prove_command(&checked, output);
-        verdict::finish(output, assessment)
+        verdict::exit_outcome(output, assessment)
     }
 
     /// Prints the command for a receipt that can be compared with the user's checkpoint, if this one cannot.
     fn suggest_prove_command(&self, checked: &Checked, output: &Output) {
+        // `deciding` is the finding that determines the verdict, and `standing` is its status.
+        // `CheckStatus::Open` is neither proven nor refuted.
         let missing_proof =
-            checked.assessment.deciding().filter(|it| it.standing == Standing::Open);
+            checked.assessment.deciding().filter(|it| it.standing == CheckStatus::Open);
         if self.origin.is_some()
             || self.state.is_some()
             || missing_proof.is_none_or(|it| it.topic != "history")
@@ -355,7 +382,7 @@ impl Check {
     }
 
     /// Opens the file of `--state`. The assessment has compared the checkpoints in `keys` already.
-    fn open_state(&self, keys: &VerifierKeys) -> Outcome<Option<StoredCheckpoints>> {
+    fn open_state(&self, keys: &VerifierKeys) -> CommandResult<Option<StoredCheckpoints>> {
         let Some(path) = &self.state else { return Ok(None) };
         let file = Some((Host::real().vfs, path.clone()));
         let trust = Trust::new(keys.without_requirements().into_owned(), file)?;
@@ -364,24 +391,24 @@ impl Check {
 
     /// Returns the time before which the record existed, and the name of the authority that confirms it.
     #[cfg(feature = "server")]
-    fn existed_before(&self, receipt: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
+    fn verify_time_stamp(&self, receipt: &Receipt) -> CommandResult<Option<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
-        match Authority::from_file(path)?.confirm(receipt) {
+        match TimestampAuthority::from_file(path)?.confirm(receipt) {
             Err(error) if error.code() == Code::IntegrityViolation => {
                 Err(CommandFailure::Alarm(error))
             }
-            confirmed => Ok(Some(confirmed?)),
+            result => Ok(Some(result?)),
         }
     }
 
     #[cfg(not(feature = "server"))]
-    fn existed_before(&self, _: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
+    fn verify_time_stamp(&self, _: &Receipt) -> CommandResult<Option<(Timestamp, String)>> {
         Ok(None)
     }
 }
 
 #[cfg(feature = "server")]
-fn write_checker(path: &Path, output: &mut Output) -> Outcome {
+fn write_checker(path: &Path, output: &mut Output) -> CommandResult {
     crate::files::write(path, blockdb_evidence::checker_page().as_bytes())?;
     let text = format!("the checker is in {}; open it in a browser", path.display());
     print_note(output.format(), &text);
@@ -389,12 +416,12 @@ fn write_checker(path: &Path, output: &mut Output) -> Outcome {
 }
 
 #[cfg(not(feature = "server"))]
-fn write_checker(_: &Path, _: &mut Output) -> Outcome {
+fn write_checker(_: &Path, _: &mut Output) -> CommandResult {
     Err(Error::new(Code::Unsupported, "this build has no checker; use one with the server").into())
 }
 
 #[cfg(not(feature = "server"))]
-pub fn no_periods() -> Error {
+pub fn periods_unsupported_error() -> Error {
     Error::new(Code::Unsupported, "this build cannot read a period file; use one with the server")
 }
 
@@ -435,29 +462,32 @@ struct StoredCheckpoints {
 impl StoredCheckpoints {
     /// Whether it has a checkpoint of the log of `note`.
     fn has_checkpoint_for(&self, note: &str) -> bool {
-        checkpoint::parse_note(note)
-            .is_ok_and(|presented| self.trust.held(&presented.origin).is_some())
+        checkpoint::parse_note(note).is_ok_and(|presented_checkpoint| {
+            self.trust.held(&presented_checkpoint.origin).is_some()
+        })
     }
 
-    /// Compares the checkpoint `note` of a proven file with the stored one of its name, and stores the larger. Only the file can
-    /// contain the consistency `proof` between them.
-    fn observe(
+    /// Compares the checkpoint `note` of a proven file with the stored one of its name, and stores the larger.
+    /// Only the file can contain the consistency `proof` between them. Returns whether `note` is ahead of the
+    /// stored checkpoint, behind it, or the same.
+    fn compare_and_store(
         &self,
         note: &str,
         proof: Option<&ConsistencyProof>,
-        replaces: Option<&Replacement>,
+        replaced_log: Option<&Replacement>,
         assessment: &mut Assessment,
-    ) -> Outcome<Option<Progress>> {
+    ) -> CommandResult<Option<CheckpointRelation>> {
         let Checkpoint { origin, size, .. } = checkpoint::parse_note(note)?;
         let mut unproven_size = None;
-        let is_first = self.trust.held(&origin).is_none();
+        // `held` returns the stored checkpoint of a log. `observe` compares a new one with it, and stores the larger.
+        let is_new_origin = self.trust.held(&origin).is_none();
         let observed =
             self.trust.observe(&origin, note, |stored_size, presented_size| match proof {
                 Some(proof) if proof.held_size == stored_size => Ok(proof.path.clone()),
                 // The smaller checkpoint is one of an earlier log.
-                _ if is_first
+                _ if is_new_origin
                     && stored_size < presented_size
-                    && replaces.is_some_and(|it| !it.may_contain(stored_size)) =>
+                    && replaced_log.is_some_and(|it| !it.may_contain(stored_size)) =>
                 {
                     Err(Error::new(Code::NotFound, "the log does not continue the earlier one"))
                 }
@@ -469,9 +499,10 @@ impl StoredCheckpoints {
         match (observed, unproven_size) {
             (Ok(observed), _) => {
                 if let Some(progress) = observed.progress {
-                    assessment.require(
+                    // `add_required` adds a finding that counts for the verdict. `relation` puts the comparison into words.
+                    assessment.add_required(
                         "history",
-                        Standing::Proven,
+                        CheckStatus::Proven,
                         relation(progress, "the stored"),
                     );
                 }
@@ -483,7 +514,7 @@ impl StoredCheckpoints {
                     "it is not compared with the stored checkpoint: it has no consistency proof between its {size} entries and the \
                      stored {stored_size}; request a new one made with `blockdb prove --since {file}`"
                 );
-                assessment.require("history", Standing::Open, text);
+                assessment.add_required("history", CheckStatus::Open, text);
                 Ok(None)
             }
             (Err(error), None) if self.trust.successor(&origin).is_some() => {

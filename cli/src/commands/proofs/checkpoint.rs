@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 #[derive(Args, Debug)]
@@ -20,15 +20,15 @@ A checkpoint (C2SP tlog-checkpoint) states the size and the root hash of the log
 checkpoint, anyone can detect that the log was later rewritten or rolled back. Pending records are
 sealed and signed first. If another process has the database open without sharing it, or the
 database is read-only, the command prints the last signed checkpoint and says so on stderr.")]
-pub struct Checkpoint {
+pub struct CheckpointCommand {
     /// Name of the collection
     name: String,
 }
 
-impl Checkpoint {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl CheckpointCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let name = &self.name;
-        let note = cli.read_or_sign(
+        let note = cli.read_or_sign_if_needed(
             |db| {
                 if needs_signing(db, name)? {
                     Ok(None)
@@ -39,12 +39,12 @@ impl Checkpoint {
             |db| db.collection(name).checkpoint(),
         )?;
         if !output.is_json() {
-            return Ok(output.raw(note.as_bytes())?);
+            return Ok(output.write_raw(note.as_bytes())?);
         }
         let checkpoint = parse_note(&note)?;
         let origin = checkpoint.origin;
         let root = hex(&checkpoint.root);
-        Ok(output.object(&json!({
+        Ok(output.write_object(&json!({
             "origin": origin, "size": checkpoint.size, "root": root, "note": note
         }))?)
     }
@@ -59,8 +59,9 @@ pub fn parse_note(note: &str) -> Result<Signed> {
 /// writing.
 pub fn needs_signing(db: &Db, name: &str) -> Result<bool> {
     let collection = db.collection(name);
-    let last = collection.last_checkpoint()?.as_deref().map(parse_note).transpose()?;
+    let last_checkpoint = collection.last_checkpoint()?.as_deref().map(parse_note).transpose()?;
     let size = collection.describe()?.size;
-    let is_covered = last.is_some_and(|checkpoint| checkpoint.size == size);
+    let is_covered = last_checkpoint.is_some_and(|checkpoint| checkpoint.size == size);
+    // `is_beside_writer` means that another process was writing when the folder was opened read-only.
     Ok(!is_covered || db.is_beside_writer())
 }

@@ -7,20 +7,20 @@ use blockdb::hosting::collections::FieldPath;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::answer::followed;
-use blockdb::proof::period::any_times_of;
+use blockdb::proof::period::period_time_range;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
-use blockdb_evidence::{PeriodWriter, Selection, collect_for};
-use blockdb_transfer::files::{check_output, write_with};
-use blockdb_transfer::similar;
+use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient};
+use blockdb_transfer::files::{check_output_path, replace_file_with};
+use blockdb_transfer::suggestions;
 use clap::Args;
 
 use crate::args::{AsOfArgs, Cli, shell_quote};
-use crate::commands::proofs::prove::{recipient, warn_if_unwitnessed};
+use crate::commands::proofs::prove::{proof_recipient, warn_if_unwitnessed};
 use crate::commands::records::find::parse_filter;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::files;
-use crate::output::{Output, print_note, print_type_notes, print_warnings, progress_bar};
-use crate::period::LogPeriod;
+use crate::output::{Output, print_note, print_type_mismatch_notes, print_warnings, progress_bar};
+use crate::period::LogPeriodArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -44,7 +44,7 @@ is not possible with --as-of, or with a --limit that leaves records out.
 
 Records that are not signed yet are signed first, as by prove. The command
 waits some seconds for the witnesses of a server.")]
-pub struct Evidence {
+pub struct EvidenceCommand {
     /// Name of the collection
     name: String,
     /// Only records that match this JSON object
@@ -60,7 +60,7 @@ pub struct Evidence {
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]
-    period: LogPeriod,
+    period: LogPeriodArgs,
     #[command(flatten)]
     moment: AsOfArgs,
     /// The reader's file: make a proof that their check accepts, with their witnesses and from their checkpoint
@@ -71,26 +71,27 @@ pub struct Evidence {
     out: PathBuf,
 }
 
-impl Evidence {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl EvidenceCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let path = Some(self.out.as_path()).filter(|out| *out != Path::new("-"));
-        path.map(check_output).transpose()?;
-        // Select the records. The period of a followed table refers to the commit times in its source database.
+        path.map(check_output_path).transpose()?;
+        // Select the records. A followed table is one whose changes are captured from PostgreSQL. Its period refers
+        // to the commit times there.
         let filter = parse_filter(&self.filter)?;
         let uses_source_time = self.period.time.is_none()
-            && !self.period.is_open()
-            && cli.open_to_read()?.collection(&self.name).describe()?.settings.is_followed();
-        if !uses_source_time && !self.period.is_open() {
+            && !self.period.is_unbounded()
+            && cli.open_for_reading()?.collection(&self.name).describe()?.settings.is_followed();
+        if !uses_source_time && !self.period.is_unbounded() {
             self.period
-                .print_time_source(&cli.open_to_read()?.collection(&self.name), cli.output)?;
+                .print_time_source(&cli.open_for_reading()?.collection(&self.name), cli.output)?;
         }
         let selection = Selection {
-            filter: match self.period.field().or(uses_source_time.then_some(followed::TIME)) {
+            filter: match self.period.time_field().or(uses_source_time.then_some(followed::TIME)) {
                 Some(field) => {
-                    let collection = cli.open_to_read()?.collection(&self.name);
-                    self.period.by(&collection, Some(field))?.narrow_object(filter)?
+                    let collection = cli.open_for_reading()?.collection(&self.name);
+                    self.period.for_collection(&collection, Some(field))?.add_to_filter(filter)?
                 }
-                None => self.period.narrow_object(filter)?,
+                None => self.period.add_to_filter(filter)?,
             },
             sort: self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default(),
             limit: self.limit,
@@ -98,31 +99,32 @@ impl Evidence {
             as_of_seq: self.moment.as_of_seq,
             all_revisions: self.all_revisions || uses_source_time,
         };
-        self.warn_of_coverage(cli)?;
+        self.warn_of_coverage_gaps(cli)?;
         let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
         // Choose the format by the name of the file. Without a known extension, try a page first.
         let extension = path.and_then(Path::extension).map(|it| it.to_ascii_lowercase());
         let has_extension = |name: &str| extension.as_ref().is_some_and(|it| it == name);
-        let period = period_only_filter(&selection)?;
+        let period_filter = period_only_filter(&selection)?;
         let page =
             (!has_extension("period")).then(|| self.build_page(cli, &selection, keys.as_ref()));
-        let may_stream = period.is_some() && !has_extension("html") && !has_extension("htm");
+        let can_use_period_file =
+            period_filter.is_some() && !has_extension("html") && !has_extension("htm");
         let evidence = match page {
             Some(Err(CommandFailure::Error(error)))
-                if error.code() == Code::TooLarge && may_stream =>
+                if error.code() == Code::TooLarge && can_use_period_file =>
             {
                 print_note(
                     cli.output,
                     "the period is too large for a page, so this is a period file, which `blockdb check` reads",
                 );
-                self.write_period_file(cli, period, keys.as_ref(), path, output)?
+                self.write_period_file(cli, period_filter, keys.as_ref(), path, output)?
             }
-            None => self.write_period_file(cli, period, keys.as_ref(), path, output)?,
+            None => self.write_period_file(cli, period_filter, keys.as_ref(), path, output)?,
             Some(page) => {
                 let page = page?;
                 match path {
                     Some(path) => files::write(path, page.html.as_bytes())?,
-                    None => output.raw(page.html.as_bytes())?,
+                    None => output.write_raw(page.html.as_bytes())?,
                 }
                 page
             }
@@ -141,36 +143,37 @@ impl Evidence {
                 ),
             );
         }
-        path.map_or(Ok(()), |path| self.summarize(evidence, path, cli, output))
+        path.map_or(Ok(()), |path| self.print_summary(evidence, path, cli, output))
     }
 
     /// Prints what the history of a followed table does not cover of the selection.
-    fn warn_of_coverage(&self, cli: &Cli) -> Outcome {
-        let db = cli.open_to_read()?;
+    fn warn_of_coverage_gaps(&self, cli: &Cli) -> CommandResult {
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
-        let (first, last) = self.period.times()?;
-        let moment = self.moment.to_bound()?;
-        let warnings = match self.period.is_open() && !self.all_revisions {
-            true => collection.warnings_at(moment)?,
+        let (start_time, end_time) = self.period.bounds()?;
+        let as_of = self.moment.to_bound()?;
+        let warnings = match self.period.is_unbounded() && !self.all_revisions {
+            true => collection.warnings_at(as_of)?,
             false => collection.warnings_between(
-                first.map_or(LogBound::Open, LogBound::from),
-                last.map_or(moment, LogBound::from),
+                // `LogBound::Open` means no bound.
+                start_time.map_or(LogBound::Open, LogBound::from),
+                end_time.map_or(as_of, LogBound::from),
             )?,
         };
         print_warnings(cli.output, &warnings);
         Ok(())
     }
 
-    /// Writes the period file for the filter `period`, to `path` or to standard output.
+    /// Writes the period file for the filter `period_filter`, to `path` or to standard output.
     fn write_period_file(
         &self,
         cli: &Cli,
-        period: Option<Document>,
+        period_filter: Option<Document>,
         keys: Option<&VerifierKeys>,
         path: Option<&Path>,
         output: &mut Output,
-    ) -> Outcome<blockdb_evidence::Evidence> {
-        let filter = period.ok_or_else(|| Error::invalid("a period file has all that was stored between --since and --until; give at least one of them, and no filter, sort, limit, earlier state or other time than --time '$time'"))?;
+    ) -> CommandResult<blockdb_evidence::Evidence> {
+        let filter = period_filter.ok_or_else(|| Error::invalid("a period file has all that was stored between --since and --until; give at least one of them, and no filter, sort, limit, earlier state or other time than --time '$time'"))?;
         if path.is_none() && output.is_terminal() {
             return Err(Error::invalid("a period file is binary and cannot be shown in a terminal: write it with -o FILE.period").into());
         }
@@ -180,15 +183,15 @@ impl Evidence {
             bar.set_position(done);
         };
         let write = |db: &Db| {
-            let writer = PeriodWriter::begin(db, &self.name, &filter, recipient(db, keys))?;
+            let writer = PeriodWriter::begin(db, &self.name, &filter, proof_recipient(db, keys))?;
             match path {
-                Some(path) => write_with(path, |file| writer.write(file, path, &progress)),
+                Some(path) => replace_file_with(path, |file| writer.write(file, path, &progress)),
                 None => writer.write(output.writer(), Path::new("standard output"), &progress),
             }
         };
-        let written = cli.read_or_sign(|_| Ok(None), write);
+        let result = cli.read_or_sign_if_needed(|_| Ok(None), write);
         bar.finish_and_clear();
-        written
+        result
     }
 
     /// Makes the HTML file.
@@ -197,13 +200,14 @@ impl Evidence {
         cli: &Cli,
         selection: &Selection,
         keys: Option<&VerifierKeys>,
-    ) -> Outcome<blockdb_evidence::Evidence> {
+    ) -> CommandResult<blockdb_evidence::Evidence> {
         let collect = |db: &Db| {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
-            collect_for(db, &self.name, selection, now, recipient(db, keys))
+            // `collect_for_recipient` gathers the records and their proofs so that the check of this recipient accepts the file.
+            collect_for_recipient(db, &self.name, selection, now, proof_recipient(db, keys))
         };
-        let explain = |db: &Db, evidence| self.print_notes(db, selection, evidence, cli);
-        // A missing signature or statement needs write access.
+        let with_printed_notes = |db: &Db, evidence| self.print_notes(db, selection, evidence, cli);
+        // A missing signature or map commitment needs write access.
         let try_read_only = |db: &Db| match collect(db) {
             // The witnesses must be asked after a writer has added the leaves of this proof.
             Err(error) if matches!(error.code(), Code::ReadOnly | Code::Unverified) => Ok(None),
@@ -215,30 +219,30 @@ impl Evidence {
             {
                 Ok(None)
             }
-            evidence => explain(db, evidence).map(Some),
+            evidence => with_printed_notes(db, evidence).map(Some),
         };
         cli.read_fresh_or_sign(
             try_read_only,
             |evidence| evidence.is_stale,
-            |db| explain(db, collect(db)),
+            |db| with_printed_notes(db, collect(db)),
         )
     }
 
     /// Prints what the file at `path` contains.
-    fn summarize(
+    fn print_summary(
         &self,
         evidence: blockdb_evidence::Evidence,
         path: &Path,
         cli: &Cli,
         output: &mut Output,
-    ) -> Outcome {
+    ) -> CommandResult {
         let is_complete = evidence.unproven_reason.is_none();
         if output.is_json() {
             let records = evidence.records;
             let fingerprints = evidence.fingerprints;
             let file = path.to_string_lossy();
             let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints, "complete": is_complete, "witnesses": evidence.witnesses });
-            return Ok(output.object(&summary)?);
+            return Ok(output.write_object(&summary)?);
         }
         let mut rows = vec![
             vec!["file".to_owned(), path.display().to_string()],
@@ -254,7 +258,8 @@ impl Evidence {
         rows.push(vec!["witnesses".to_owned(), witnesses]);
         if let Some(period) = &evidence.period {
             let end = Timestamp::from_micros(period.time_us);
-            let contents = match period.is_of_source() {
+            // Source times are the commit times of PostgreSQL.
+            let contents = match period.uses_source_times() {
                 true => "change of the period that the history covers",
                 false => "revision and erasure of the period",
             };
@@ -269,7 +274,7 @@ impl Evidence {
             let text = "the file has the proof that no other record matches";
             rows.push(vec!["complete".to_owned(), text.to_owned()]);
         }
-        output.rows(&[], rows)?;
+        output.write_rows(&[], rows)?;
         output.flush()?;
         if self.verifier_key.is_none() {
             print_note(
@@ -290,17 +295,21 @@ impl Evidence {
         cli: &Cli,
     ) -> blockdb::Result<blockdb_evidence::Evidence> {
         let collection = db.collection(&self.name);
-        let is_empty = match &evidence {
+        let has_no_match = match &evidence {
             Ok(evidence) => evidence.records == 0,
             Err(error) => error.code() == Code::NotFound,
         };
-        if is_empty {
-            let sentences =
-                similar::unknown_fields_in(&collection, &selection.filter, self.all_revisions)?;
-            sentences.iter().for_each(|sentence| print_note(cli.output, sentence));
+        if has_no_match {
+            let warnings = suggestions::unknown_field_notes(
+                &collection,
+                &selection.filter,
+                self.all_revisions,
+            )?;
+            warnings.iter().for_each(|warning| print_note(cli.output, warning));
         }
-        if evidence.is_ok() || is_empty {
-            print_type_notes(&selection.find(&collection)?, cli.output);
+        if evidence.is_ok() || has_no_match {
+            print_type_mismatch_notes(&selection.find(&collection)?, cli.output);
+            // `is_beside_writer` means that another process was writing when the folder was opened read-only.
             if db.is_beside_writer() {
                 print_note(
                     cli.output,
@@ -314,7 +323,7 @@ impl Evidence {
             let limitation = "the file does not prove that no other record matches";
             print_note(cli.output, &format!("{limitation}: {}", reason.detail));
             if let Some(time_expression) =
-                self.period.field().map(|field| format!("$time({field})"))
+                self.period.time_field().map(|field| format!("$time({field})"))
                 && collection
                     .indexes()?
                     .iter()
@@ -339,5 +348,5 @@ fn period_only_filter(selection: &Selection) -> blockdb::Result<Option<Document>
     let is_unrestricted =
         sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
     Ok(Some(Document::from_value(filter)?)
-        .filter(|it| is_unrestricted && any_times_of(it).is_some()))
+        .filter(|it| is_unrestricted && period_time_range(it).is_some()))
 }

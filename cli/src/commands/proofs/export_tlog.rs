@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::Args;
 
 use crate::args::Cli;
 use crate::commands::proofs::checkpoint::needs_signing;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, progress_bar};
 
 #[derive(Args, Debug)]
@@ -23,16 +23,16 @@ export to the same folder adds new entries. It refuses a folder with another log
 that the log does not continue. Pending records are sealed and signed first, as by checkpoint; if
 this is not possible, the last signed state is exported. The command needs a folder in --db. A server
 offers the same files at /v1/collections/NAME/tlog.")]
-pub struct ExportTlog {
+pub struct ExportTlogCommand {
     /// Name of the collection
     name: String,
     /// Output folder, created if it is missing
     dir: PathBuf,
 }
 
-impl ExportTlog {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        check_output(&self.dir)?;
+impl ExportTlogCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        check_output_path(&self.dir)?;
         let name = &self.name;
         let bar = progress_bar(0, "{bar:30} {human_pos} of {human_len} leaves, {eta} left");
         let export = |db: &blockdb::Db| {
@@ -41,11 +41,13 @@ impl ExportTlog {
                 bar.set_position(done);
             })
         };
-        let exported = cli.read_or_sign(
+        // The first function runs with read access. If it returns `None`, the second one runs, with write access if
+        // possible, so that it can sign.
+        let export_result = cli.read_or_sign_if_needed(
             |db| if needs_signing(db, name)? { Ok(None) } else { export(db).map(Some) },
             export,
         );
         bar.finish_and_clear();
-        Ok(output.object(&exported?)?)
+        Ok(output.write_object(&export_result?)?)
     }
 }

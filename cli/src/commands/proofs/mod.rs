@@ -10,7 +10,7 @@ pub mod export_tlog;
 #[cfg(feature = "server")]
 pub mod monitor;
 pub mod prove;
-mod published;
+mod published_checkpoints;
 pub mod receipt;
 pub mod seal;
 pub mod verdict;

@@ -10,7 +10,7 @@ use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Result, Timestamp};
 use blockdb_audit::monitor::{self, MonitorLogLevel, MonitorOptions};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::Args;
 use serde_json::json;
 
@@ -18,9 +18,9 @@ use crate::args::Cli;
 use crate::commands::proofs::auditor::{self, AuditorFolderArg};
 use crate::commands::proofs::verdict;
 use crate::commands::proofs::verifier_key::load_trust;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::interrupt;
-use crate::output::{Output, printable};
+use crate::output::{Output, escape_control_chars};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -53,7 +53,7 @@ Alarms are printed on stderr and sent to the webhook until it accepts them. The 
 auditor. Exit status: 0 everything is verified, 1 something could not be verified, a webhook did not
 respond, or the monitor failed, 2 wrong usage, 3 alarm: a log contradicts itself or its signatures,
 or a rule was broken, 4 alarm: a server or a log is missing for too long.")]
-pub struct Monitor {
+pub struct MonitorCommand {
     /// URL of the server; by default the database of the auditor's folder
     url: Option<String>,
     /// Trusted verifier key, or a file with one key per line; repeat it for several
@@ -83,7 +83,7 @@ pub struct Monitor {
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     interval: u32,
     /// Time after which a missing server or log is an alarm, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = MonitorOptions::PATIENCE_S)]
+    #[arg(long, value_name = "SECONDS", default_value_t = MonitorOptions::DEFAULT_MISSING_TIMEOUT_SECONDS)]
     patience: u32,
     /// URL that receives each alarm as JSON, with the HTTP method POST
     #[arg(long, value_name = "URL", env = "BLOCKDB_WEBHOOK", hide_env_values = true)]
@@ -96,15 +96,15 @@ pub struct Monitor {
     acknowledge: bool,
 }
 
-impl Monitor {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        self.copy.as_deref().map(check_output).transpose()?;
+impl MonitorCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        self.copy.as_deref().map(check_output_path).transpose()?;
         let mut options = self.base_options(cli)?;
-        check_output(&options.folder)?;
+        check_output_path(&options.folder)?;
         options.witnesses_min = self.witnesses;
-        options.copy = self.copy.clone();
+        options.backup_folder = self.copy.clone();
         options.sign_as = self.sign_as.clone();
-        options.patience = Duration::from_secs(self.patience.into());
+        options.missing_timeout = Duration::from_secs(self.patience.into());
         options.erasure_delay = self.erasure_delay.map(|it| Duration::from_secs(it.into()));
         options.webhook = self.webhook.clone();
         options.ignore = self.ignore.clone();
@@ -113,7 +113,7 @@ impl Monitor {
             monitor::Monitor::open(options, move |level, text| log(is_json, level, text))?;
         let stop = interrupt::install_handler()?;
         if self.acknowledge {
-            monitor.acknowledge()?;
+            monitor.acknowledge_alarms()?;
         }
         match self.once {
             true => monitor.run_once(&stop)?,
@@ -122,11 +122,12 @@ impl Monitor {
         if self.once {
             let assessment = monitor.assessment();
             if is_json {
-                output.object(&json!({ "assessment": assessment }))?;
+                output.write_object(&json!({ "assessment": assessment }))?;
             }
-            verdict::show(output, &assessment, Vec::new())?;
+            verdict::print_assessment(output, &assessment, Vec::new())?;
         }
-        monitor.complaint().map_or(Ok(()), |error| Err(CommandFailure::Alarm(error)))
+        // There is an error for an open alarm, and for something that could not be verified.
+        monitor.outcome_error().map_or(Ok(()), |error| Err(CommandFailure::Alarm(error)))
     }
 
     /// The database, the keys and the folder.
@@ -138,13 +139,13 @@ impl Monitor {
             return auditor::monitor_options(cli, &folder, self.url.clone());
         };
         let folder = self.folder.clone().unwrap_or_else(|| "./blockdb-monitor".into());
-        let mut options = MonitorOptions::new(url, self.keys()?, folder);
+        let mut options = MonitorOptions::new(url, self.trusted_keys()?, folder);
         options.connect = cli.connect_options()?;
         Ok(options)
     }
 
     /// All trusted keys, with the rules of their files and of `--witnesses`.
-    fn keys(&self) -> Result<VerifierKeys> {
+    fn trusted_keys(&self) -> Result<VerifierKeys> {
         let mut lines = String::new();
         for key_or_file in &self.verifier_key {
             lines += &load_trust(Some(key_or_file), None)?.keys().to_string();
@@ -169,6 +170,6 @@ fn log(is_json: bool, level: MonitorLogLevel, text: &str) {
                 json!({ "time": time, "level": level, "message": text })
             )
         }
-        false => writeln!(std::io::stderr(), "{time} {level}: {}", printable(text)),
+        false => writeln!(std::io::stderr(), "{time} {level}: {}", escape_control_chars(text)),
     };
 }

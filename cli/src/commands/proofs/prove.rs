@@ -4,15 +4,15 @@ mod answer;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::api::trust::{held_in_state, is_state};
-use blockdb::api::witnessed::{IssuedProof, Recipient};
+use blockdb::api::trust::{is_state_file, trusted_note_in_state_file};
+use blockdb::api::witnessed::{IssuedProof, ProofRecipient};
 use blockdb::proof::{Receipt, VerifierKeys};
 use blockdb::{Code, Error, ProveOptions};
-use blockdb_transfer::steps::source_name;
+use blockdb_transfer::steps::input_display_name;
 use clap::{ArgGroup, Args};
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::files;
 use crate::input;
 use crate::output::{Output, OutputFormat, print_note};
@@ -37,7 +37,7 @@ A collection with provable=true also gives completeness proofs, which show that 
 A filter has equalities on the first fields of a provable index, and at most one range or $prefix on
 the next one. It can also be such a condition on $key. A completeness proof is always CBOR.")]
 #[command(group = ArgGroup::new("question").args(["newest", "history", "filter"]).conflicts_with_all(["revision", "block", "cose"]))]
-pub struct Prove {
+pub struct ProveCommand {
     /// Name of the collection
     name: String,
     /// Key of the record
@@ -65,13 +65,15 @@ pub struct Prove {
     out: Option<PathBuf>,
 }
 
-impl Prove {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let out = self.out.as_deref().filter(|out| *out != Path::new("-"));
-        let Some(key) = self.key.as_deref().filter(|_| !self.question.wants_answer()) else {
-            return self.run_for_answer(cli, out, output);
+impl ProveCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let output_path = self.out.as_deref().filter(|output_path| *output_path != Path::new("-"));
+        // `question` has the options that ask for a completeness proof.
+        let Some(key) = self.key.as_deref().filter(|_| !self.question.wants_completeness_proof())
+        else {
+            return self.prove_completeness(cli, output_path, output);
         };
-        if out.is_none() && output.is_terminal() && !output.is_json() {
+        if output_path.is_none() && output.is_terminal() && !output.is_json() {
             return Err(Error::invalid(
                 "a receipt is binary and cannot be shown in a terminal: write it to a file with -o FILE, or use \
                  --output json",
@@ -95,7 +97,7 @@ impl Prove {
                 format!("{}\n", Receipt::decode(&receipt)?.to_json()).into_bytes()
             }
         };
-        let Some(path) = out else { return Ok(output.raw(&bytes)?) };
+        let Some(path) = output_path else { return Ok(output.write_raw(&bytes)?) };
         files::write(path, &bytes)?;
         let file_name = path.display();
         print_note(
@@ -106,11 +108,11 @@ impl Prove {
     }
 
     /// The checkpoint in the file `path`. `None` for an auditor's file or a state file without one of this collection, whose owner needs no proof.
-    fn since_checkpoint(&self, cli: &Cli, path: &Path) -> Outcome<Option<String>> {
+    fn since_checkpoint(&self, cli: &Cli, path: &Path) -> CommandResult<Option<String>> {
         let text = read_note_text(path)?;
-        let origin = || Outcome::Ok(cli.open_to_read()?.collection(&self.name).origin()?);
-        if is_state(&text) {
-            return Ok(held_in_state(&text, path, &origin()?)?);
+        let origin = || CommandResult::Ok(cli.open_for_reading()?.collection(&self.name).origin()?);
+        if is_state_file(&text) {
+            return Ok(trusted_note_in_state_file(&text, path, &origin()?)?);
         }
         match VerifierKeys::parse(&text) {
             Ok(keys) => Ok(keys.checkpoint_for(&origin()?).map(|stored| stored.note.clone())),
@@ -118,28 +120,29 @@ impl Prove {
         }
     }
 
-    fn make_receipt(&self, cli: &Cli, key: &str, options: &ProveOptions) -> Outcome<Vec<u8>> {
+    fn make_receipt(&self, cli: &Cli, key: &str, options: &ProveOptions) -> CommandResult<Vec<u8>> {
         let keys = self.recipient_keys()?;
         let prove = |db: &blockdb::Db| {
-            let recipient = recipient(db, keys.as_ref());
-            recipient.receipt(&db.collection(&self.name), key, options).map_err(|error| match error
-                .code()
-            {
-                Code::NotFound if db.is_beside_writer() => error.note(
-                    "another process has the database open, and this command only sees the \
+            let recipient = proof_recipient(db, keys.as_ref());
+            recipient.issue_receipt(&db.collection(&self.name), key, options).map_err(|error| {
+                match error.code() {
+                    // `is_beside_writer` means that another process was writing when the folder was opened read-only.
+                    Code::NotFound if db.is_beside_writer() => error.note(
+                        "another process has the database open, and this command only sees the \
                          records in closed blocks",
-                ),
-                _ => error,
+                    ),
+                    _ => error,
+                }
             })
         };
         if self.cose {
-            return Ok(warn_if_unwitnessed(cli.write(|db| Ok(prove(db)?))?, cli));
+            return Ok(warn_if_unwitnessed(cli.run_with_write_access(|db| Ok(prove(db)?))?, cli));
         }
         let try_read_only = |db: &blockdb::Db| match prove(db) {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
             result => result.map(Some),
         };
-        Ok(warn_if_unwitnessed(cli.read_or_sign(try_read_only, prove)?, cli))
+        Ok(warn_if_unwitnessed(cli.read_or_sign_if_needed(try_read_only, prove)?, cli))
     }
 
     fn recipient_keys(&self) -> blockdb::Result<Option<VerifierKeys>> {
@@ -148,22 +151,24 @@ impl Prove {
 }
 
 /// The reader with these `keys`, for whom `db` makes a proof.
-pub fn recipient<'a>(db: &blockdb::Db, keys: Option<&'a VerifierKeys>) -> Recipient<'a> {
-    Recipient { keys, is_served: !db.is_embedded() }
+pub fn proof_recipient<'a>(db: &blockdb::Db, keys: Option<&'a VerifierKeys>) -> ProofRecipient<'a> {
+    ProofRecipient { keys, has_server: !db.is_embedded() }
 }
 
 /// Returns the proof, after a note if it lacks the witnesses.
-pub fn warn_if_unwitnessed<T>(outcome: IssuedProof<T>, cli: &Cli) -> T {
-    if outcome.lacks_witnesses {
-        let advice = Recipient { keys: None, is_served: cli.url().is_some() }.advice();
+pub fn warn_if_unwitnessed<T>(issued: IssuedProof<T>, cli: &Cli) -> T {
+    if issued.lacks_witnesses {
+        let missing_witnesses_advice =
+            ProofRecipient { keys: None, has_server: cli.url().is_some() }
+                .missing_witnesses_advice();
         print_note(
             cli.output,
             &format!(
-                "the witnesses have not signed this file, so a reader who requires them refuses it; {advice}"
+                "the witnesses have not signed this file, so a reader who requires them refuses it; {missing_witnesses_advice}"
             ),
         );
     }
-    outcome.proof
+    issued.proof
 }
 
 /// Reads a stored checkpoint as text. Editors and shells may have changed the encoding, the line ends and the end of the
@@ -182,7 +187,7 @@ fn validate_checkpoint(text: String, path: &Path) -> blockdb::Result<String> {
         Ok(_) => Ok(text),
         Err(error) => Err(Error::invalid(format!(
             "{} is not a checkpoint, or it is damaged: {}",
-            source_name(path).display(),
+            input_display_name(path).display(),
             error.detail()
         ))),
     }

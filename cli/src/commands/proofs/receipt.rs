@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use blockdb::proof::{self, Note};
 use blockdb::{Code, Error, unpack};
-use blockdb_transfer::steps::source_name;
+use blockdb_transfer::steps::input_display_name;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::files;
 use crate::input;
 use crate::output::Output;
@@ -20,7 +20,7 @@ Example:
   blockdb receipt unpack e-1.receipt e-1/
 
 Neither command verifies the receipt; use blockdb check for that.")]
-pub struct Receipt {
+pub struct ReceiptCommand {
     #[command(subcommand)]
     act: ReceiptOp,
 }
@@ -55,12 +55,12 @@ third-party tools check these files. Existing files are not overwritten.")]
     },
 }
 
-impl Receipt {
-    pub fn run(&self, output: &mut Output) -> Outcome {
+impl ReceiptCommand {
+    pub fn run(&self, output: &mut Output) -> CommandResult {
         match &self.act {
             ReceiptOp::Show { receipt } => {
                 let (_, receipt) = read(receipt)?;
-                Ok(output.line(&receipt.to_json())?)
+                Ok(output.write_line(&receipt.to_json())?)
             }
             ReceiptOp::Unpack { receipt, dir } => {
                 let (bytes, _) = read(receipt)?;
@@ -71,14 +71,15 @@ impl Receipt {
                     .map(|(name, bytes)| (dir.join(name).display().to_string(), bytes.len()))
                     .collect();
                 if !output.is_json() {
-                    let row =
+                    let file_row =
                         |(file, bytes): &(String, usize)| vec![file.clone(), bytes.to_string()];
-                    return Ok(
-                        output.rows(&["file", "bytes"], file_sizes.iter().map(row).collect())?
-                    );
+                    return Ok(output.write_rows(
+                        &["file", "bytes"],
+                        file_sizes.iter().map(file_row).collect(),
+                    )?);
                 }
                 for (file, bytes) in file_sizes {
-                    output.line(&json!({ "file": file, "bytes": bytes }).to_string())?;
+                    output.write_line(&json!({ "file": file, "bytes": bytes }).to_string())?;
                 }
                 Ok(())
             }
@@ -95,8 +96,9 @@ pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
 /// Parses the content of the file `path`. A damaged or different file is an invalid argument, because only a readable
 /// receipt can be forged.
 pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
+    // The verifier calls a completeness proof an answer.
     if proof::answer::is_answer(bytes) {
-        let file_name = source_name(path).display();
+        let file_name = input_display_name(path).display();
         return Err(Error::invalid(format!(
             "{file_name} is a completeness proof, not a receipt; blockdb check shows what it proves"
         )));
@@ -106,7 +108,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
         Err(error) if error.code() != Code::IntegrityViolation => return Err(error),
         Err(error) => error,
     };
-    let file_name = source_name(path).display();
+    let file_name = input_display_name(path).display();
     let is_checkpoint = std::str::from_utf8(bytes).is_ok_and(|text| Note::parse(text).is_ok());
     Err(Error::invalid(match is_checkpoint {
         true => {

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -13,15 +13,15 @@ Example:
 
 It prints the newest block. Normally a block is sealed after block_records leaves or
 seal_interval_ms; this command does not wait for either.")]
-pub struct Seal {
+pub struct SealCommand {
     /// Name of the collection
     name: String,
 }
 
-impl Seal {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        match cli.write(|db| Ok(db.collection(&self.name).seal()?))? {
-            Some(block) => Ok(output.object(&block)?),
+impl SealCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        match cli.run_with_write_access(|db| Ok(db.collection(&self.name).seal()?))? {
+            Some(block) => Ok(output.write_object(&block)?),
             None => {
                 print_note(
                     cli.output,

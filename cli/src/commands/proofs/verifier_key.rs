@@ -4,14 +4,15 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::Host;
+// A verifier key is written as one line of text, so its type is called `Line` here.
 use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
 use blockdb::{Code, Db, Error, Result, Trust};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::Args;
 use serde::Serialize;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 #[derive(Args, Debug)]
@@ -30,7 +31,7 @@ and with --collection '*' under the origin of each log.
 
 With --checkpoints and --witness-keys, the output is the whole file of an auditor, and check, verify
 and the pages need no further options. Give only the plain keys to witness serve --logs.")]
-pub struct VerifierKey {
+pub struct VerifierKeyCommand {
     /// Print the keys for checkpoints of this collection, under its origin; * means all logs
     #[arg(long, value_name = "NAME", conflicts_with = "pem")]
     collection: Option<String>,
@@ -58,22 +59,22 @@ struct KeyJson<'a> {
     pem: Option<String>,
 }
 
-impl VerifierKey {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl VerifierKeyCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if self.checkpoints || !self.witness_keys.is_empty() {
-            let file = self.auditor_file(cli)?.to_string();
+            let file_text = self.auditor_file(cli)?.to_string();
             return Ok(match output.is_json() {
-                true => output.object(&serde_json::json!({ "file": file })),
-                false => output.raw(file.as_bytes()),
+                true => output.write_object(&serde_json::json!({ "file": file_text })),
+                false => output.write_raw(file_text.as_bytes()),
             }?);
         }
-        let db = cli.open_to_read()?;
+        let db = cli.open_for_reading()?;
         let keys = match &self.collection {
             None => all_keys(&db)?,
             Some(name) => log_keys(&db, name)?,
         };
         if !self.pem {
-            return print(output, &keys);
+            return print_keys(output, &keys);
         }
         let keys: Vec<Line> = keys.into_iter().filter(|key| key.kind() == KeyKind::Cose).collect();
         if keys.is_empty() {
@@ -82,31 +83,33 @@ impl VerifierKey {
         }
         for key in &keys {
             match output.is_json() {
-                true => output.object(&KeyJson { pem: Some(key.to_pem()), ..key_json(key) })?,
-                false => output.raw(key.to_pem().as_bytes())?,
+                true => {
+                    output.write_object(&KeyJson { pem: Some(key.to_pem()), ..key_json(key) })?
+                }
+                false => output.write_raw(key.to_pem().as_bytes())?,
             }
         }
         Ok(())
     }
 
-    fn auditor_file(&self, cli: &Cli) -> Outcome<VerifierKeys> {
+    fn auditor_file(&self, cli: &Cli) -> CommandResult<VerifierKeys> {
         let mut witnesses = Vec::new();
         for path in &self.witness_keys {
             witnesses.extend(VerifierKeys::from_file(path)?.iter().cloned());
         }
         if self.checkpoints {
-            return cli.read_or_sign(|_| Ok(None), |db| db.auditor_file(&witnesses));
+            return cli.read_or_sign_if_needed(|_| Ok(None), |db| db.auditor_file(&witnesses));
         }
-        let mut file = VerifierKeys::parse(&cli.open_to_read()?.verifier_key()?)?;
-        file.add_witnesses(&witnesses)?;
-        Ok(file)
+        let mut keys = VerifierKeys::parse(&cli.open_for_reading()?.verifier_key()?)?;
+        keys.add_witnesses(&witnesses)?;
+        Ok(keys)
     }
 }
 
 /// Reads the trusted keys from the option `--verifier-key`, which is a key or a file, and the state file from
 /// `--state`.
 pub fn load_trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<Trust> {
-    state.map(check_output).transpose()?;
+    state.map(check_output_path).transpose()?;
     let vfs = Host::real().vfs;
     match verifier_key {
         // Keys are ASCII, so this is the name of a file.
@@ -133,20 +136,22 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
         }
         name => vec![name.to_owned()],
     };
-    let mut lines = Vec::new();
+    let mut log_keys_by_origin = Vec::new();
     for name in names {
-        lines.extend(keys.logs(&db.collection(&name).origin()?));
+        // `logs` returns the keys that may sign checkpoints of this origin, with the origin as their name.
+        log_keys_by_origin.extend(keys.logs(&db.collection(&name).origin()?));
     }
-    Ok(lines)
+    Ok(log_keys_by_origin)
 }
 
 /// Prints one key per line.
-pub fn print(output: &mut Output, keys: &[Line]) -> Outcome {
+pub fn print_keys(output: &mut Output, keys: &[Line]) -> CommandResult {
     for key in keys {
+        // `until` is the largest checkpoint size for which a revoked key is still trusted.
         match (output.is_json(), key.until()) {
-            (true, _) => output.object(&key_json(key))?,
-            (false, None) => output.line(&key.to_string())?,
-            (false, Some(until)) => output.line(&format!("{key} until {until}"))?,
+            (true, _) => output.write_object(&key_json(key))?,
+            (false, None) => output.write_line(&key.to_string())?,
+            (false, Some(until)) => output.write_line(&format!("{key} until {until}"))?,
         }
     }
     Ok(())

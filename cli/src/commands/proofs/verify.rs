@@ -1,18 +1,18 @@
 //! `verify`: re-hashes all data and compares it with the stored hashes and signatures. It writes nothing to the
 //! database. Faults are printed on stdout. If there are any, the command fails with exit status 3.
 
-mod expected;
+mod expected_proof;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::proof::keys::KeptCheckpoint;
-use blockdb::proof::{Standing, VerifierKeys};
+use blockdb::proof::{CheckStatus, VerifierKeys};
 use blockdb::{
     Code, Db, ErasedBy, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions,
     VerifyReport,
 };
-use blockdb_transfer::steps::source_name;
+use blockdb_transfer::steps::input_display_name;
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
@@ -20,13 +20,15 @@ use serde::Serialize;
 use crate::args::{Cli, shell_quote};
 #[cfg(feature = "server")]
 use crate::commands::proofs::auditor::{self, AuditorFolderArg};
-use crate::commands::proofs::published::{self, Compared, Published, is_object_store};
+use crate::commands::proofs::published_checkpoints::{
+    self, PublishedCheckpoints, PublishedReport, is_object_store,
+};
 use crate::commands::proofs::verdict;
 use crate::commands::proofs::verifier_key::load_trust;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::input;
 use crate::interrupt;
-use crate::output::{Output, printable, progress_bar};
+use crate::output::{Output, escape_control_chars, progress_bar};
 
 const HEADINGS: [&str; 7] =
     ["collection", "blocks", "entries", "signed", "records", "bytes", "root"];
@@ -55,7 +57,7 @@ Without --verifier-key, verify trusts the keys stored in the database. An attack
 the whole folder can also replace these keys. After a key rotation, an earlier verifier key is
 enough, and the report names the new key. An interrupted run (Ctrl-C) prints the block from which to
 continue. Exit status: 0 clean, 3 faults, 1 interrupted or something is not proven.")]
-pub struct Verify {
+pub struct VerifyCommand {
     /// Name of a collection; by default all
     name: Option<String>,
     /// File with checkpoints that you have stored: the logs must contain everything that was signed then. Or a folder, an S3 bucket or
@@ -80,12 +82,12 @@ pub struct Verify {
     auditor: AuditorFolderArg,
 }
 
-impl Verify {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl VerifyCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let mut options = self.options()?;
         // Listed before the database is opened, because a server may publish more meanwhile.
         let published = self.against.as_deref().filter(|location| is_object_store(location));
-        let published = published.map(Published::list).transpose()?;
+        let published = published.map(PublishedCheckpoints::list).transpose()?;
 
         // Hash the database.
         let progress = progress_bar(0, "{bar:30} {human_pos} of {human_len} entries, {eta} left");
@@ -102,9 +104,11 @@ impl Verify {
         };
         if let Err(error) = &comparison {
             let is_failed = error.code() == Code::IntegrityViolation;
-            report.assessment.require(
+            // `add_required` adds a finding that counts for the verdict, and `add_notice` one that does not.
+            // `CheckStatus::Open` means neither proven nor refuted.
+            report.assessment.add_required(
                 "history",
-                if is_failed { Standing::Failed } else { Standing::Open },
+                if is_failed { CheckStatus::Failed } else { CheckStatus::Open },
                 error.detail(),
             );
         }
@@ -114,51 +118,56 @@ impl Verify {
             if options.verifier_keys.as_ref().is_none_or(|keys| keys.checkpoints().is_empty()) {
                 report.assessment.requirements.retain(|it| it.topic != "history" || it.is_required);
             }
-            for what in
+            for skipped_item in
                 published_report.not_checked.iter().filter(|_| options.verifier_keys.is_some())
             {
-                report.assessment.mention(
+                report.assessment.add_notice(
                     "history",
-                    Standing::Open,
-                    format!("not compared: {what}"),
+                    CheckStatus::Open,
+                    format!("not compared: {skipped_item}"),
                 );
             }
 
-            report.assessment.require(
+            report.assessment.add_required(
                 "history",
-                Standing::Proven,
+                CheckStatus::Proven,
                 "the logs contain the published checkpoints that were compared",
             );
         }
         // Print the report.
         if output.is_json() {
-            output.object(&ReportJson { report: &report, published })?;
+            output.write_object(&ReportJson { report: &report, published })?;
         } else {
             print_findings(output, &report)?;
-            let has_evidence = options.verifier_keys.is_some()
+            let has_external_reference = options.verifier_keys.is_some()
                 || options.against.is_some()
                 || options.expect.is_some();
-            if has_evidence && report.faults.is_empty() {
-                verdict::show(output, &report.assessment, Vec::new())?;
+            if has_external_reference && report.faults.is_empty() {
+                verdict::print_assessment(output, &report.assessment, Vec::new())?;
             } else {
                 // Print only the missing proofs. The summary already says if the result is a claim of the server.
                 for warning in
-                    report.assessment.warnings().filter(|it| it.standing == Standing::Open)
+                    report.assessment.warnings().filter(|it| it.standing == CheckStatus::Open)
                 {
-                    output.line(&format!("warning: {}", printable(&warning.text)))?;
+                    output
+                        .write_line(&format!("warning: {}", escape_control_chars(&warning.text)))?;
                 }
             }
-            output.line(&summary(&report, cli.url().is_some() && !has_evidence))?;
-            published
-                .map_or(Ok(()), |published_report| published::print(output, published_report))?;
+            output.write_line(&summary_line(
+                &report,
+                cli.url().is_some() && !has_external_reference,
+            ))?;
+            published.map_or(Ok(()), |published_report| {
+                published_checkpoints::print_comparison(output, published_report)
+            })?;
         }
         // The most serious problem decides the exit status.
-        if let Some(first) = report.faults.first() {
-            let mut error = integrity_error(&report, first);
-            if let Err(other) = comparison {
-                error = error.note(other.detail());
+        if let Some(first_fault) = report.faults.first() {
+            let mut error = integrity_error(&report, first_fault);
+            if let Err(comparison_error) = comparison {
+                error = error.note(comparison_error.detail());
             }
-            return Err(with_advice(error, &report, options.verifier_keys.is_some()));
+            return Err(to_failure_with_advice(error, &report, options.verifier_keys.is_some()));
         }
         if let Some(interruption) = &report.interrupted {
             return Err(Error::new(Code::Unavailable, resume_hint(cli, self, interruption)).into());
@@ -169,7 +178,9 @@ impl Verify {
             }
             comparison => drop(comparison?),
         }
-        if let Some(NotCompared { collection, what, is_unaudited }) = &report.not_compared {
+        if let Some(NotCompared { collection, what: skipped_item, is_unaudited }) =
+            &report.not_compared
+        {
             let advice = match is_unaudited {
                 true => ". Nothing proves that this result is complete, so request a new one",
                 false if cli.url().is_some() => "",
@@ -177,7 +188,8 @@ impl Verify {
                     ". Verify again, through the server if one runs. If this stays, the database may be an older copy"
                 }
             };
-            let detail = format!("the comparison was not made: {collection}: {what}{advice}");
+            let detail =
+                format!("the comparison was not made: {collection}: {skipped_item}{advice}");
             return Err(Error::because(Reason::NotCompared, detail).into());
         }
         match report.is_clean() {
@@ -188,8 +200,8 @@ impl Verify {
 
     /// The command without options, for the auditor with this folder.
     #[cfg(feature = "server")]
-    pub fn for_auditor(auditor: AuditorFolderArg) -> Verify {
-        Verify { auditor, ..Verify::default() }
+    pub fn for_auditor(auditor: AuditorFolderArg) -> VerifyCommand {
+        VerifyCommand { auditor, ..VerifyCommand::default() }
     }
 
     /// Verifies the database, with the auditor's folder if there is one. `options` gets the keys that were used.
@@ -200,26 +212,30 @@ impl Verify {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(VerifyReport, Db)> {
         #[cfg(feature = "server")]
-        if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
+        if let Some(folder) = self.auditor.open_if_applicable(self.verifier_key.is_some())? {
             let database =
-                (!cli.has_default_db).then(|| auditor::database_address(cli)).transpose()?;
-            let is_audited_database =
-                database.is_none() || database.as_ref() == folder.address().map(|it| &it.database);
+                (!cli.uses_default_db_path).then(|| auditor::database_address(cli)).transpose()?;
+            let is_audited_database = database.is_none()
+                || database.as_ref() == folder.database_address().map(|it| &it.database);
             // The check of a backup or of another database must not raise an alarm in a folder that only happens to be there.
             if is_audited_database || self.auditor.folder.is_some() {
-                let monitor = auditor::monitor_options(
+                let monitor_options = auditor::monitor_options(
                     cli,
                     &folder,
-                    database.filter(|_| cli.has_db_argument || folder.address().is_none()),
+                    database.filter(|_| cli.has_db_argument || folder.database_address().is_none()),
                 )?;
                 let keys = folder.trusted_keys()?;
-                expected::add_to_options(self.expect.as_deref(), || Ok(keys.clone()), options)?;
+                expected_proof::add_to_options(
+                    self.expect.as_deref(),
+                    || Ok(keys.clone()),
+                    options,
+                )?;
                 options.verifier_keys = Some(keys);
-                return folder.verify(monitor, options, progress);
+                return folder.verify(monitor_options, options, progress);
             }
-            options.verifier_keys = auditor::keys_for_copy(cli, &folder)?;
+            options.verifier_keys = auditor::keys_for_database_copy(cli, &folder)?;
         }
-        let db = cli.open_files().map_err(|error| {
+        let db = cli.open_read_only_or_connect().map_err(|error| {
             let is_unnamed = !cli.has_db_argument && cli.url().is_none();
             match cfg!(feature = "server") && is_unnamed && error.code() == Code::NotFound {
                 true => error.note(
@@ -230,7 +246,7 @@ impl Verify {
         })?;
         let user_keys = options.verifier_keys.clone();
         let keys = || user_keys.map_or_else(|| VerifierKeys::parse(&db.verifier_key()?), Ok);
-        expected::add_to_options(self.expect.as_deref(), keys, options)?;
+        expected_proof::add_to_options(self.expect.as_deref(), keys, options)?;
         Ok((db.verify(options, progress)?, db))
     }
 
@@ -257,8 +273,9 @@ impl Verify {
 /// Reads a file with one or more checkpoints.
 fn read_checkpoints(path: &Path) -> Result<String> {
     let text = input::read_text(path, "checkpoint")?;
+    // A `KeptCheckpoint` is one that the user has stored, and that the log must continue.
     let checkpoints = KeptCheckpoint::parse_all(text.trim_end()).map_err(|error| {
-        let name = source_name(path).display();
+        let name = input_display_name(path).display();
         Error::invalid(format!("{name} is not a checkpoint, or it is damaged: {}", error.detail()))
     })?;
     Ok(checkpoints.into_iter().map(|checkpoint| checkpoint.note).collect())
@@ -270,15 +287,15 @@ struct ReportJson<'a> {
     #[serde(flatten)]
     report: &'a VerifyReport,
     #[serde(skip_serializing_if = "Option::is_none")]
-    published: Option<&'a Compared>,
+    published: Option<&'a PublishedReport>,
 }
 
 /// The message that says how to resume an interrupted `command`. It repeats the options, so that the next run checks
 /// as much.
-fn resume_hint(cli: &Cli, command: &Verify, interruption: &Interrupted) -> String {
+fn resume_hint(cli: &Cli, command: &VerifyCommand, interruption: &Interrupted) -> String {
     let name = &interruption.collection;
     let block = interruption.from_block;
-    let mut verify = format!("{} verify {}", cli.program, shell_quote(name));
+    let mut command_line = format!("{} verify {}", cli.program, shell_quote(name));
     let options = [
         ("from", (block > 0).then(|| block.to_string())),
         ("verifier-key", command.verifier_key.as_ref().map(|it| it.to_string_lossy().into_owned())),
@@ -289,7 +306,7 @@ fn resume_hint(cli: &Cli, command: &Verify, interruption: &Interrupted) -> Strin
         ("witnesses", command.witnesses.map(|it| it.to_string())),
     ];
     for (option, value) in options {
-        verify.extend(value.map(|value| format!(" --{option} {}", shell_quote(&value))));
+        command_line.extend(value.map(|value| format!(" --{option} {}", shell_quote(&value))));
     }
     let location = match block {
         0 => format!("collection {name:?}"),
@@ -297,12 +314,12 @@ fn resume_hint(cli: &Cli, command: &Verify, interruption: &Interrupted) -> Strin
     };
     let skipped_note =
         if command.name.is_none() { ", and later collections were not read" } else { "" };
-    format!("interrupted before {location}{skipped_note}; to continue: {verify}")
+    format!("interrupted before {location}{skipped_note}; to continue: {command_line}")
 }
 
 /// Prints the collections, the faults, the erasures, and what was not checked.
 fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result<()> {
-    output.list(&report.collections, &HEADINGS, |collection| {
+    output.write_list(&report.collections, &HEADINGS, |collection| {
         vec![
             match &*collection.status {
                 "live" => collection.name.clone(),
@@ -317,45 +334,49 @@ fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result
         ]
     })?;
     for fault in &report.faults {
-        output.line(&format!("fault: {}", describe_fault(fault)))?;
+        output.write_line(&format!("fault: {}", describe_fault(fault)))?;
     }
     for collection in &report.collections {
         for removal in &collection.removals.0 {
-            output.line(&printable(&format!("removed: {}: {removal}", collection.name)))?;
+            output.write_line(&escape_control_chars(&format!(
+                "removed: {}: {removal}",
+                collection.name
+            )))?;
         }
     }
     if let Some(ErasedBy { seq, time, reason }) = &report.erased_by {
-        let reason = printable(reason);
-        output.line(&format!(
+        let reason = escape_control_chars(reason);
+        output.write_line(&format!(
             "erased: the record of the receipt, at {time}, at seq {seq}, because of: {reason}"
         ))?;
     }
-    for what in &report.not_checked {
-        output.line(&format!("not checked: {}", printable(what)))?;
+    for skipped_item in &report.not_checked {
+        output.write_line(&format!("not checked: {}", escape_control_chars(skipped_item)))?;
     }
     Ok(())
 }
 
 /// The last line of the report. It counts reserved collections separately. `is_server_claim` is true if only the
 /// server has read the data.
-fn summary(report: &VerifyReport, is_server_claim: bool) -> String {
-    let (reserved, user_collections): (Vec<_>, Vec<_>) =
+fn summary_line(report: &VerifyReport, is_server_claim: bool) -> String {
+    let (reserved_collections, user_collections): (Vec<_>, Vec<_>) =
         report.collections.iter().partition(|it| it.name.starts_with('_'));
     let pluralize = |count: u64, noun: &str| {
         format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
     };
     let label = match report.assessment.standing() {
-        Standing::Proven | Standing::Claimed => "clean",
-        Standing::Failed => "NOT CLEAN",
+        // `CheckStatus::Claimed` means that the server says so, and that this process has not checked it.
+        CheckStatus::Proven | CheckStatus::Claimed => "clean",
+        CheckStatus::Failed => "NOT CLEAN",
         _ if report.interrupted.is_some() => "INTERRUPTED",
         _ if report.not_compared.is_some() => "NOT COMPARED",
         _ => "NOT PROVEN",
     };
-    let system = match reserved.iter().map(|it| it.records).sum() {
+    let system_records_text = match reserved_collections.iter().map(|it| it.records).sum() {
         0 => String::new(),
         count => format!(" and {}", pluralize(count, "system record")),
     };
-    let removed = match user_collections
+    let removed_records_text = match user_collections
         .iter()
         .fold(0, |sum: u64, it| sum.saturating_add(it.removals.records()))
     {
@@ -363,7 +384,7 @@ fn summary(report: &VerifyReport, is_server_claim: bool) -> String {
         count => format!(", {} without a document", HumanCount(count)),
     };
     format!(
-        "{label}: {}{} ({}) in {}{system} re-hashed in {:.2} s, {} records/s{removed}, {}",
+        "{label}: {}{} ({}) in {}{system_records_text} re-hashed in {:.2} s, {} records/s{removed_records_text}, {}",
         if is_server_claim { "by the server's own word, " } else { "" },
         pluralize(user_collections.iter().map(|it| it.records).sum(), "record"),
         HumanBytes(user_collections.iter().map(|it| it.bytes).sum()),
@@ -371,12 +392,12 @@ fn summary(report: &VerifyReport, is_server_claim: bool) -> String {
         report.seconds,
         HumanCount(report.records_per_second as u64),
         match report.faults.len() {
-            0 if report.assessment.standing() == Standing::Failed =>
+            0 if report.assessment.standing() == CheckStatus::Failed =>
                 match report.assessment.deciding().is_some_and(|it| it.topic == "rules") {
                     true => "but a rule was broken".to_owned(),
                     false => "but signed checkpoints contradict them".to_owned(),
                 },
-            0 if report.assessment.standing() == Standing::Open
+            0 if report.assessment.standing() == CheckStatus::Open
                 && report.interrupted.is_none()
                 && report.not_compared.is_none() =>
                 "but a required proof is missing".to_owned(),
@@ -401,11 +422,11 @@ pub fn describe_fault(fault: &Fault) -> String {
     if let Some(seq) = fault.seq {
         location += &format!(", seq {seq}");
     }
-    printable(&format!("{location}: {}", fault.what))
+    escape_control_chars(&format!("{location}: {}", fault.what))
 }
 
 /// Adds the advice that fits the faults. Only damaged files get the usual advice of a repair.
-fn with_advice(error: Error, report: &VerifyReport, has_keys: bool) -> CommandFailure {
+fn to_failure_with_advice(error: Error, report: &VerifyReport, has_keys: bool) -> CommandFailure {
     let is_key_mismatch =
         |fault: &Fault| has_keys && fault.reason == Some(Reason::InvalidSignature);
     let is_from_server = |fault: &Fault| fault.file == Path::new("server");
@@ -430,10 +451,10 @@ fn with_advice(error: Error, report: &VerifyReport, has_keys: bool) -> CommandFa
     }
 }
 
-fn integrity_error(report: &VerifyReport, first: &Fault) -> Error {
+fn integrity_error(report: &VerifyReport, first_fault: &Fault) -> Error {
     let detail = match report.faults.len() {
-        1 => format!("verify found a fault: {}", describe_fault(first)),
-        count => format!("verify found {count} faults, the first: {}", describe_fault(first)),
+        1 => format!("verify found a fault: {}", describe_fault(first_fault)),
+        count => format!("verify found {count} faults, the first: {}", describe_fault(first_fault)),
     };
-    Error::new(Code::IntegrityViolation, detail).with_reason(first.reason)
+    Error::new(Code::IntegrityViolation, detail).with_reason(first_fault.reason)
 }

@@ -7,12 +7,12 @@ use blockdb_audit::cosigning::{
     RESPONSE_TIMEOUT, parse_addresses, parse_policy, request_cosignatures,
 };
 use blockdb_audit::witness::{WitnessOptions, verifier_keys};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 const HEADINGS: [&str; 3] = ["collection", "witness", "result"];
@@ -27,7 +27,7 @@ Example:
 A witness signs checkpoints of logs after it has checked that each log only grew (C2SP
 tlog-witness). With its signature, clients that hold nothing else notice a rewritten history. A
 server asks the witnesses in the section [witness] of its configuration.")]
-pub struct Witness {
+pub struct WitnessCommand {
     #[command(subcommand)]
     act: WitnessOp,
 }
@@ -35,9 +35,9 @@ pub struct Witness {
 #[derive(Subcommand, Debug)]
 enum WitnessOp {
     /// Run a witness for the logs of others
-    Serve(Serve),
+    Serve(WitnessServeArgs),
     /// Sign the logs of the database, and ask witnesses to cosign the checkpoints
-    Ask(Ask),
+    Ask(WitnessAskArgs),
 }
 
 #[derive(Args, Debug)]
@@ -53,7 +53,7 @@ file is read again when it changes. The witness needs no certificate, because re
 are signed. If a log contradicts its last checkpoint, both signed notes are kept in ./witness/logs.
 
 Never restore an older copy of the folder: the witness could then sign a second history.")]
-struct Serve {
+struct WitnessServeArgs {
     /// Folder with the key and the last checkpoints of the witness, created if it is missing
     dir: PathBuf,
     /// Name of a new witness: a URL without https://
@@ -79,7 +79,7 @@ Example:
 It prints the response of each witness. Receipts and checkpoints contain the cosignatures from
 then on. Exit status: 0 enough witnesses have signed, 1 too few, 3 a witness has signed another
 history of a log.")]
-struct Ask {
+struct WitnessAskArgs {
     /// Names of the collections; all by default
     names: Vec<String>,
     /// URL and verifier key of a witness, separated by a space; repeat it for several
@@ -90,18 +90,18 @@ struct Ask {
     policy: String,
 }
 
-impl Witness {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl WitnessCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             WitnessOp::Serve(serve) => serve.run(output),
-            WitnessOp::Ask(cosign) => cosign.run(cli, output),
+            WitnessOp::Ask(ask_args) => ask_args.run(cli, output),
         }
     }
 }
 
-impl Serve {
-    fn run(&self, output: &mut Output) -> Outcome {
-        check_output(&self.dir)?;
+impl WitnessServeArgs {
+    fn run(&self, output: &mut Output) -> CommandResult {
+        check_output_path(&self.dir)?;
         if let (false, Some(logs)) = (self.print_key, &self.logs) {
             return Ok(blockdb_server::process::witness::run(&WitnessOptions {
                 dir: self.dir.clone(),
@@ -111,17 +111,17 @@ impl Serve {
             })?);
         }
         for key in verifier_keys(&self.dir, self.name.as_deref())? {
-            output.line(&key.to_string())?;
+            output.write_line(&key.to_string())?;
         }
         Ok(())
     }
 }
 
-impl Ask {
-    fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl WitnessAskArgs {
+    fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let witnesses = parse_addresses(&self.witness)?;
         let quorum = parse_policy(&self.policy, witnesses.len())?;
-        let results = cli.write(|db| {
+        let results = cli.run_with_write_access(|db| {
             let mut names =
                 if self.names.is_empty() { collection_names(db, "")? } else { self.names.clone() };
             // A server sends its reserved logs itself, and a user may not see them.
@@ -140,7 +140,7 @@ impl Ask {
             Ok(names.into_iter().map(cosign).collect::<Result<Vec<(String, Cosigned)>>>()?)
         })?;
         for (name, cosigned) in &results {
-            print(output, name, cosigned)?;
+            print_cosignatures(output, name, cosigned)?;
         }
         // A witness can accept only some logs of a database. `verify` warns of reserved ones that it has not signed.
         let required_logs =
@@ -159,18 +159,18 @@ fn collection_names(db: &Db, prefix: &str) -> Result<Vec<String>> {
     Ok(db.collections(prefix)?.into_iter().map(|info| info.name).collect())
 }
 
-fn print(output: &mut Output, name: &str, cosigned: &Cosigned) -> Outcome {
+fn print_cosignatures(output: &mut Output, name: &str, cosigned: &Cosigned) -> CommandResult {
     if output.is_json() {
         #[derive(Serialize)]
-        struct Answer<'a> {
+        struct CosignedJson<'a> {
             collection: &'a str,
             #[serde(flatten)]
             cosigned: &'a Cosigned,
         }
-        return Ok(output.object(&Answer { collection: name, cosigned })?);
+        return Ok(output.write_object(&CosignedJson { collection: name, cosigned })?);
     }
     let row = |witness: &str, result: &str| [name, witness, result].map(str::to_owned).to_vec();
-    let signed = cosigned.witnesses.iter().map(|witness| row(witness, "signed"));
-    let failed = cosigned.failures.iter().map(|(witness, error)| row(witness, error.detail()));
-    Ok(output.rows(&HEADINGS, signed.chain(failed).collect())?)
+    let signed_rows = cosigned.witnesses.iter().map(|witness| row(witness, "signed"));
+    let failed_rows = cosigned.failures.iter().map(|(witness, error)| row(witness, error.detail()));
+    Ok(output.write_rows(&HEADINGS, signed_rows.chain(failed_rows).collect())?)
 }

@@ -1,15 +1,15 @@
 //! `token`, `role` and `tenant`: manage access to a server with authentication.
 
 use blockdb::hosting::access::{
-    AccessRequest, AccessResponse, BUILT_IN_ROLES, Grant, NewTenant, NewToken, Pattern, Permission,
-    RoleInfo, TenantInfo, TokenInfo,
+    AccessRequest, AccessResult, BUILT_IN_ROLES, CollectionPattern, Grant, NewTenant, NewToken,
+    Permission, RoleInfo, TenantInfo, TokenInfo,
 };
 use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
 use blockdb::{Code, Error, Result};
 use clap::{Args, Subcommand};
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 const TOKEN_HEADINGS: [&str; 6] = ["name", "state", "roles", "on", "tenant", "expires"];
@@ -27,7 +27,7 @@ Example:
 The token is shown only once, when it is created. Programs read it from BLOCKDB_TOKEN or pass it as
 connect(url, token=…). With a URL in --db, this command needs the token of an administrator. With a
 folder it needs no token, even while a server runs on this folder. `blockdb role list` shows the roles.")]
-pub struct Token {
+pub struct TokenCommand {
     #[command(subcommand)]
     act: TokenOp,
 }
@@ -77,7 +77,7 @@ Example:
   blockdb role remove clerk
 
 A grant is a list of permissions, followed by @ and the collections to which they apply.")]
-pub struct Role {
+pub struct RoleCommand {
     #[command(subcommand)]
     act: RoleOp,
 }
@@ -117,7 +117,7 @@ Example:
   blockdb tenant list
 
 A tenant owns the collections whose names begin with its prefix. Its tokens cannot access others.")]
-pub struct Tenant {
+pub struct TenantCommand {
     #[command(subcommand)]
     act: TenantOp,
 }
@@ -158,31 +158,32 @@ enum TenantOp {
 
 /// Parses a duration such as `90d` into seconds.
 fn parse_seconds(text: &str) -> Result<u64, String> {
-    let time = duration::parse(text, &[SECONDS, MINUTES, HOURS, DAYS]);
+    let time = duration::parse_duration(text, &[SECONDS, MINUTES, HOURS, DAYS]);
     time.map(|time| time.as_secs()).filter(|seconds| *seconds > 0).ok_or_else(|| {
         format!("invalid duration {text:?}; use a number followed by s, m, h or d, like 90d")
     })
 }
 
-fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>> {
-    texts.iter().map(|text| Pattern::parse(text)).collect()
+fn parse_patterns(texts: &[String]) -> Result<Vec<CollectionPattern>> {
+    texts.iter().map(|text| CollectionPattern::parse(text)).collect()
 }
 
 fn parse_grant(text: &str) -> Result<Grant> {
-    let (permissions, on) = text.split_once('@').unwrap_or((text, "*"));
+    let (permissions, pattern) = text.split_once('@').unwrap_or((text, "*"));
     let permissions =
         permissions.split(',').map(|word| Permission::parse(word.trim())).collect::<Result<_>>()?;
-    Ok(Grant { may: permissions, on: Pattern::parse(on)? })
+    // `may` has the permissions, and `on` the pattern of the collections to which they apply.
+    Ok(Grant { may: permissions, on: CollectionPattern::parse(pattern)? })
 }
 
 impl Cli {
     /// Runs `request` on the server, or on the folder of a database.
-    fn manage_access(&self, request: &AccessRequest) -> Outcome<AccessResponse> {
-        self.write(|db| Ok(db.manage_access(request)?))
+    fn manage_access(&self, request: &AccessRequest) -> CommandResult<AccessResult> {
+        self.run_with_write_access(|db| Ok(db.manage_access(request)?))
     }
 }
 
-fn unexpected_response() -> Error {
+fn unexpected_response_error() -> Error {
     Error::new(
         Code::Unsupported,
         "the server sent an unexpected response; it probably runs another version",
@@ -193,8 +194,8 @@ fn comma_separated<T: ToString>(items: &[T]) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-impl Token {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl TokenCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let request = match &self.act {
             TokenOp::Create { name, role, on, tenant, expires } => {
                 AccessRequest::CreateToken(NewToken {
@@ -209,16 +210,16 @@ impl Token {
             TokenOp::Revoke { name } => AccessRequest::RevokeToken { name: name.clone() },
         };
         match cli.manage_access(&request)? {
-            AccessResponse::Issued(issued) if output.is_json() => Ok(output.object(&issued)?),
-            AccessResponse::Issued(issued) => {
-                output.line(&issued.token)?;
+            AccessResult::Issued(issued) if output.is_json() => Ok(output.write_object(&issued)?),
+            AccessResult::Issued(issued) => {
+                output.write_line(&issued.token)?;
                 print_note(cli.output, "the token is not shown again; store it in a file");
                 Ok(())
             }
-            AccessResponse::Tokens(tokens) => {
-                Ok(output.list(&tokens, &TOKEN_HEADINGS, token_row)?)
+            AccessResult::Tokens(tokens) => {
+                Ok(output.write_list(&tokens, &TOKEN_HEADINGS, token_row)?)
             }
-            _ => Err(unexpected_response().into()),
+            _ => Err(unexpected_response_error().into()),
         }
     }
 }
@@ -234,8 +235,8 @@ fn token_row(token: &TokenInfo) -> Vec<String> {
     ]
 }
 
-impl Role {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl RoleCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let request = match &self.act {
             RoleOp::Set { name, grants } => {
                 let grants = grants.iter().map(|text| parse_grant(text)).collect::<Result<_>>()?;
@@ -244,14 +245,14 @@ impl Role {
             RoleOp::List => AccessRequest::Roles {},
             RoleOp::Remove { name } => AccessRequest::RemoveRole { name: name.clone() },
         };
-        let AccessResponse::Roles(roles) = cli.manage_access(&request)? else {
-            return Err(unexpected_response().into());
+        let AccessResult::Roles(roles) = cli.manage_access(&request)? else {
+            return Err(unexpected_response_error().into());
         };
-        output.list(&roles, &ROLE_HEADINGS, role_row)?;
+        output.write_list(&roles, &ROLE_HEADINGS, role_row)?;
         if output.is_terminal() && matches!(self.act, RoleOp::List) {
-            output.line("")?;
+            output.write_line("")?;
             for (name, description, _) in BUILT_IN_ROLES {
-                output.line(&format!("{name}: {description}"))?;
+                output.write_line(&format!("{name}: {description}"))?;
             }
         }
         Ok(())
@@ -268,8 +269,8 @@ fn role_row(role: &RoleInfo) -> Vec<String> {
     vec![role.name.clone(), grants.join(" ")]
 }
 
-impl Tenant {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl TenantCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let request = match &self.act {
             TenantOp::Set { name, prefix, records, bytes, requests, feeds } => {
                 AccessRequest::SetTenant(NewTenant {
@@ -284,23 +285,23 @@ impl Tenant {
             TenantOp::List => AccessRequest::Tenants {},
             TenantOp::Remove { name } => AccessRequest::RemoveTenant { name: name.clone() },
         };
-        let AccessResponse::Tenants(tenants) = cli.manage_access(&request)? else {
-            return Err(unexpected_response().into());
+        let AccessResult::Tenants(tenants) = cli.manage_access(&request)? else {
+            return Err(unexpected_response_error().into());
         };
-        Ok(output.list(&tenants, &TENANT_HEADINGS, tenant_row)?)
+        Ok(output.write_list(&tenants, &TENANT_HEADINGS, tenant_row)?)
     }
 }
 
 fn tenant_row(tenant: &TenantInfo) -> Vec<String> {
-    let limit = |max: Option<u64>| max.map(|max| max.to_string()).unwrap_or_default();
+    let format_limit = |max: Option<u64>| max.map(|max| max.to_string()).unwrap_or_default();
     vec![
         tenant.name.clone(),
         tenant.prefix.clone(),
         tenant.records.to_string(),
         tenant.bytes.to_string(),
-        limit(tenant.records_max),
-        limit(tenant.bytes_max),
-        limit(tenant.requests_per_second.map(u64::from)),
+        format_limit(tenant.records_max),
+        format_limit(tenant.bytes_max),
+        format_limit(tenant.requests_per_second.map(u64::from)),
     ]
 }
 
@@ -311,8 +312,8 @@ mod tests {
     #[test]
     fn times_and_grants_are_read_or_refused() {
         assert_eq!(parse_seconds("90d"), Ok(90 * 24 * 3600));
-        for wrong in ["", "d", "90", "0s", "-1d", "1w", "99999999999999999999d"] {
-            assert!(parse_seconds(wrong).is_err(), "{wrong}");
+        for invalid_text in ["", "d", "90", "0s", "-1d", "1w", "99999999999999999999d"] {
+            assert!(parse_seconds(invalid_text).is_err(), "{invalid_text}");
         }
         let grant = parse_grant("read, write@acme.*").unwrap();
         assert_eq!(grant.may, [Permission::Read, Permission::Write]);

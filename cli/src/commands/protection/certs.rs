@@ -2,20 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReaders, Host};
+use blockdb::hosting::system::{FileReadPermission, Host};
 use blockdb::{Error, Result, Timestamp};
 use blockdb_server::authority::{
-    AUTHORITY_DAYS, CERTIFICATE_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
-    with_local_names,
+    CA_VALIDITY_DAYS, CERTIFICATE_VALIDITY_DAYS, CertificateAndKey, CertificateAuthority,
+    CertificateSubject, with_localhost_names,
 };
 use blockdb_server::setup::ServerFolder;
 use clap::Args;
 
 use crate::args::{Cli, shell_quote};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::files;
 use crate::output::{Output, print_note};
-use crate::server_folder::check_user;
+use crate::server_folder::refuse_root_for_foreign_folder;
 
 const CA_FILES: [&str; 2] = ["ca.crt", "ca.key"];
 
@@ -39,7 +39,7 @@ To replace certificates before they expire, for the same hosts:
   blockdb certs ./certs --renew
 
 A running server loads new certificates within a few seconds.")]
-pub struct Certs {
+pub struct CertsCommand {
     /// Folder for the files, or the folder of a server from `init`
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
@@ -54,8 +54,8 @@ pub struct Certs {
     authority: Option<PathBuf>,
 
     /// Validity of the certificates in days
-    #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
+    #[arg(long, value_name = "N", default_value_t = CERTIFICATE_VALIDITY_DAYS)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_VALIDITY_DAYS)))]
     days: u32,
 
     /// Replace existing certificates; the CA is kept
@@ -85,17 +85,17 @@ fn load_authority(
 /// Writes the files `name.key` and `name.crt`.
 fn write_identity(folder: &Path, name: &str, identity: &CertificateAndKey) -> Result<()> {
     let path = |extension: &str| folder.join(format!("{name}.{extension}"));
-    files::replace(&path("key"), identity.key.as_bytes(), FileReaders::Owner)?;
-    files::replace(&path("crt"), identity.certificate.as_bytes(), FileReaders::All)
+    files::replace(&path("key"), identity.key.as_bytes(), FileReadPermission::Owner)?;
+    files::replace(&path("crt"), identity.certificate.as_bytes(), FileReadPermission::All)
 }
 
-impl Certs {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let folder = self.folder_of_certificates()?;
-        let server = ServerFolder::containing(&folder, "certs");
-        server.iter().try_for_each(check_user)?;
+impl CertsCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let folder = self.certificate_folder()?;
+        let server_folder = ServerFolder::from_child_path(&folder, "certs");
+        server_folder.iter().try_for_each(refuse_root_for_foreign_folder)?;
         let had_certificates = folder.join("server.crt").exists();
-        self.write(&folder)?;
+        self.write_certificates(&folder)?;
         if self.renew && !had_certificates {
             print_note(
                 cli.output,
@@ -104,14 +104,14 @@ impl Certs {
         }
 
         let path_text = folder.display();
-        output.line(&format!("{path_text}/{}", CA_FILES[0]))?;
-        let next_step = match &server {
+        output.write_line(&format!("{path_text}/{}", CA_FILES[0]))?;
+        let next_step = match &server_folder {
             _ if had_certificates => {
                 "a running server loads the new certificates within a few seconds".to_owned()
             }
-            Some(server) => format!(
+            Some(server_folder) => format!(
                 "start the server with `blockdb serve {}`",
-                shell_quote(&server.root().to_string_lossy())
+                shell_quote(&server_folder.root().to_string_lossy())
             ),
             None => {
                 format!(
@@ -124,7 +124,7 @@ impl Certs {
     }
 
     /// The named folder. If it belongs to a server and has no certificates itself, the one in the settings of that server.
-    fn folder_of_certificates(&self) -> Result<PathBuf> {
+    fn certificate_folder(&self) -> Result<PathBuf> {
         if let Some(server) = ServerFolder::detect(&self.folder)
             && !self.folder.join(CA_FILES[0]).exists()
         {
@@ -138,7 +138,7 @@ impl Certs {
     }
 
     /// Creates the certificates in `folder`. No file is written before all of them are signed and verified.
-    fn write(&self, folder: &Path) -> Result<()> {
+    fn write_certificates(&self, folder: &Path) -> Result<()> {
         let kinds = ["server", "node", "client"];
         let mut paths = kinds.iter().map(|kind| folder.join(format!("{kind}.crt")));
         if let Some(path) = paths.find(|path| path.exists() && !self.renew) {
@@ -151,9 +151,9 @@ impl Certs {
 
         // Clients trust the CA that the folder has, so only that one may sign.
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
-        let is_new =
+        let is_new_authority =
             self.authority.is_none() && !CA_FILES.iter().any(|name| folder.join(name).exists());
-        let (authority, authority_files) = match is_new {
+        let (authority, authority_files) = match is_new_authority {
             true => CertificateAuthority::generate(now)?,
             false => load_authority(self.authority.as_deref().unwrap_or(folder), now)?,
         };
@@ -166,19 +166,24 @@ impl Certs {
             )));
         }
 
-        let holders = [
+        let subjects = [
             CertificateSubject::Server(&hosts),
             CertificateSubject::Node,
             CertificateSubject::Client,
         ];
-        let identities = holders.into_iter().map(|holder| authority.sign(holder, now, self.days));
+        let identities =
+            subjects.into_iter().map(|subject| authority.sign(subject, now, self.days));
         let identities = identities.collect::<Result<Vec<_>>>()?;
 
         files::create_folder(folder)?;
-        if is_new {
+        if is_new_authority {
             write_identity(folder, "ca", &authority_files)?;
         } else if !ca_path.exists() {
-            files::replace(&ca_path, authority_files.certificate.as_bytes(), FileReaders::All)?;
+            files::replace(
+                &ca_path,
+                authority_files.certificate.as_bytes(),
+                FileReadPermission::All,
+            )?;
         }
         kinds
             .iter()
@@ -192,10 +197,13 @@ impl Certs {
         let hosts = match self.host.is_empty() && old_certificate.exists() {
             true => {
                 let path = old_certificate.display().to_string();
-                blockdb_server::names_of(&path, files::read_text(&old_certificate)?.as_bytes())?
+                blockdb_server::subject_alt_names(
+                    &path,
+                    files::read_text(&old_certificate)?.as_bytes(),
+                )?
             }
             false => self.host.clone(),
         };
-        Ok(with_local_names(&hosts))
+        Ok(with_localhost_names(&hosts))
     }
 }

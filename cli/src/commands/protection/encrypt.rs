@@ -6,7 +6,7 @@ use blockdb::EncryptionStatus;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 const HEADINGS: [&str; 4] = ["encrypted", "master key", "files left", "bytes left"];
@@ -30,32 +30,32 @@ After `blockdb key rotate --master`, this command replaces the files that the ea
 can still open. After an interruption, run the command again. A server encrypts its files in the
 background with the master key with which it was started. In a cluster, this concerns only the node
 that --db names.")]
-pub struct Encrypt {
+pub struct EncryptCommand {
     /// Only show how much is encrypted
     #[arg(long)]
     pub status: bool,
 }
 
-impl Encrypt {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl EncryptCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let status = match (self.status, cli.url()) {
-            (true, Some(_)) => cli.open_files()?.encryption()?,
+            (true, Some(_)) => cli.open_read_only_or_connect()?.encryption()?,
             (true, None) => {
-                let db = cli.open_files()?;
+                let db = cli.open_read_only_or_connect()?;
                 if let Err(error) = db.database().encryptor().check_master_key() {
                     print_note(cli.output, error.detail());
                 }
                 db.encryption()?
             }
             (false, Some(_)) => {
-                let status = cli.write(|db| Ok(db.encrypt()?))?;
+                let status = cli.run_with_write_access(|db| Ok(db.encrypt()?))?;
                 if status.files_left > 0 {
                     print_note(cli.output, "the server continues; --status shows the progress");
                 }
                 status
             }
             // This process ends, so it must not leave the work to a background thread.
-            (false, None) => cli.write_exclusive(|db| {
+            (false, None) => cli.run_with_exclusive_access(|db| {
                 let mut last_report = crate::stopwatch::Stopwatch::start();
                 Ok(db.database().encryptor().encrypt(&mut |remaining| {
                     if last_report.elapsed() >= PROGRESS_INTERVAL {
@@ -70,23 +70,24 @@ impl Encrypt {
                 })?)
             })?,
         };
-        print(output, status)
+        print_status(output, status)
     }
 }
 
 /// Prints whether a database is encrypted.
-pub fn print(output: &mut Output, status: EncryptionStatus) -> Outcome {
-    Ok(output.list(&[status], &HEADINGS, |status| {
-        let is_encrypted = if status.is_encrypted { "yes" } else { "no" };
-        let key = status.master_key.clone().unwrap_or_default();
+pub fn print_status(output: &mut Output, status: EncryptionStatus) -> CommandResult {
+    Ok(output.write_list(&[status], &HEADINGS, |status| {
+        let encrypted_text = if status.is_encrypted { "yes" } else { "no" };
+        // `master_key` is the id of the key, and not the secret.
+        let master_key_id = status.master_key.clone().unwrap_or_default();
         // The files of a database are counted only after its encryption has begun.
-        let remaining =
+        let format_remaining =
             |count: u64| if status.is_encrypted { count.to_string() } else { "all".to_owned() };
         vec![
-            is_encrypted.to_owned(),
-            key,
-            remaining(status.files_left),
-            remaining(status.bytes_left),
+            encrypted_text.to_owned(),
+            master_key_id,
+            format_remaining(status.files_left),
+            format_remaining(status.bytes_left),
         ]
     })?)
 }

@@ -4,9 +4,9 @@ use blockdb::{EraseOptions, ErasedRevisions, Error, SubjectOptions};
 use clap::Args;
 use serde_json::json;
 
-use super::subject::{self, SubjectScope};
+use super::data_subject::{self, SubjectScope};
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ records. If the command is interrupted, repeat it with the same reason. The stat
 matches, and 1 if rules protect all matches. Protected records are erased when their rule ends.
 
 Backups keep the documents until the next backup into the same folder.")]
-pub struct Erase {
+pub struct EraseCommand {
     /// Name of the collection
     #[arg(required_unless_present = "subject", conflicts_with = "subject")]
     name: Option<String>,
@@ -55,6 +55,7 @@ pub struct Erase {
 
 /// Warns that erased data can come back, if the collection `name` follows a PostgreSQL table.
 pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
+    // `is_followed` means that the collection captures the changes of a PostgreSQL table.
     if db.collection(name).describe()?.settings.is_followed() {
         print_note(
             cli.output,
@@ -67,13 +68,13 @@ pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> block
     Ok(())
 }
 
-impl Erase {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl EraseCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let reason = self.reason.clone().unwrap_or_default();
         if let Some(subject) = &self.subject {
             let options =
                 SubjectOptions { dry_run: !self.yes, ..self.scope.options(self.all_revisions) };
-            return subject::erase(cli, subject, &reason, &options, output);
+            return data_subject::erase(cli, subject, &reason, &options, output);
         }
         if !self.yes {
             return Err(Error::invalid(format!(
@@ -87,30 +88,31 @@ impl Erase {
         let options = EraseOptions { revisions, reason, ..EraseOptions::default() };
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let name = self.name.as_deref().unwrap_or_default();
-        let erased = cli.write(|db| {
-            let erased = db.collection(name).erase(&keys, &options)?;
+        let report = cli.run_with_write_access(|db| {
+            let report = db.collection(name).erase(&keys, &options)?;
             warn_if_followed(db, name, cli)?;
-            Ok(erased)
+            Ok(report)
         })?;
-        if !erased.is_removed {
+        if !report.is_removed {
+            // The beginning of an advised command: `blockdb`, with `--db` if this command has it.
             let program = &cli.program;
-            let sentence = format!(
+            let message = format!(
                 "the records are erased, but their documents may still be in files. In a cluster, `{program} cluster status` \
                  shows which nodes are behind. Repeat this command later to confirm the removal"
             );
-            print_note(output.format(), &sentence);
+            print_note(output.format(), &message);
         }
-        if erased.records > 0 {
+        if report.records > 0 {
             print_note(
                 output.format(),
                 "each backup keeps its copies of the documents until its next run",
             );
         }
-        Ok(output.object(&json!({
+        Ok(output.write_object(&json!({
             "collection": name,
-            "records": erased.records,
-            "seq": erased.seq,
-            "is_removed": erased.is_removed,
+            "records": report.records,
+            "seq": report.seq,
+            "is_removed": report.is_removed,
         }))?)
     }
 }

@@ -3,7 +3,7 @@
 use clap::{Arg, Args};
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 use crate::period::PeriodArgs;
 
@@ -20,14 +20,14 @@ outside of the database after each erasure, because an older backup still has th
 With --since or --until it prints a table instead: the time, the actor, the
 reason and the number of records of each erasure in the period. A restore
 always needs the whole file.")]
-#[command(mut_args(describe_period))]
-pub struct Erasures {
+#[command(mut_args(with_period_help))]
+pub struct ErasuresCommand {
     #[command(flatten)]
     period: PeriodArgs,
 }
 
 /// Replaces the help of [`PeriodArgs`], because this command selects by the time of the erasure and not of its records.
-fn describe_period(option: Arg) -> Arg {
+fn with_period_help(option: Arg) -> Arg {
     let help = match option.get_long() {
         Some("since") => {
             "List the erasures made at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or \
@@ -39,21 +39,21 @@ fn describe_period(option: Arg) -> Arg {
     option.help(help)
 }
 
-impl Erasures {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ErasuresCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         // The period is checked in any case.
-        self.period.times()?;
-        if !self.period.is_open() {
+        self.period.bounds()?;
+        if !self.period.is_unbounded() {
             return self.list(cli, output);
         }
         // The output is a file for `restore`, so it does not depend on `--output`.
-        let text = cli.open_to_read()?.erasures()?;
-        Ok(output.raw(text.as_bytes())?)
+        let text = cli.open_for_reading()?.erasures()?;
+        Ok(output.write_raw(text.as_bytes())?)
     }
 
-    fn list(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let (after, until) = self.period.span(None)?;
-        let db = cli.open_to_read()?;
+    fn list(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let (after, until) = self.period.log_range(None)?;
+        let db = cli.open_for_reading()?;
         let mut erasures = Vec::new();
         for info in db.collections("")? {
             erasures.extend(db.collection(&info.name).erasures(after, until)?);
@@ -61,7 +61,7 @@ impl Erasures {
         // These times have a fixed width.
         erasures.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
         let headings = ["collection", "seq", "timestamp", "records", "actor", "reason"];
-        Ok(output.list(&erasures, &headings, |erasure| {
+        Ok(output.write_list(&erasures, &headings, |erasure| {
             vec![
                 erasure.collection.clone(),
                 erasure.seq.to_string(),

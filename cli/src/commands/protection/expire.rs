@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -16,22 +16,22 @@ Records older than retain_max_days are erased automatically, and dropped collect
 16 days. After a long pause, the database doubts its clock and postpones this, and also the end of
 retain_min_days. --yes confirms that the clock is right, and erases now. Check \"clock at\" first.
 In a cluster, the clocks of most nodes decide.")]
-pub struct Expire {
+pub struct ExpireCommand {
     /// Confirm the clock, and erase for ever
     #[arg(long)]
     yes: bool,
 }
 
-impl Expire {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ExpireCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if self.yes {
-            return Ok(output.object(&cli.write(|db| Ok(db.expire(true)?))?)?);
+            return Ok(output.write_object(&cli.run_with_write_access(|db| Ok(db.expire(true)?))?)?);
         }
-        let report = cli.open_to_read()?.expire(false)?;
+        let report = cli.open_for_reading()?.expire(false)?;
         print_note(
             output.format(),
             "nothing was changed. If the clock is right, repeat the command with --yes",
         );
-        Ok(output.object(&report)?)
+        Ok(output.write_object(&report)?)
     }
 }

@@ -1,13 +1,13 @@
 //! `hold`: legal holds, and the records that expire soon.
 
 use blockdb::{Document, HoldInfo, Object, QueryWarnings, Value};
-use blockdb_transfer::similar;
+use blockdb_transfer::suggestions;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note, print_skipped_values};
 
 const HEADINGS: [&str; 5] = ["name", "set at", "keys", "filter", "records"];
@@ -30,7 +30,7 @@ Example:
 A record under a legal hold cannot be erased, and its collection cannot be dropped. Keys and filters
 are hidden from users who may not read the collection. The settings retain_min_days and
 retain_max_days set how long all records are kept: see `blockdb configure`.")]
-pub struct Hold {
+pub struct HoldCommand {
     #[command(subcommand)]
     act: HoldOp,
 }
@@ -79,31 +79,35 @@ enum HoldOp {
     },
 }
 
-impl Hold {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl HoldCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             HoldOp::Set { name, hold, keys, filter } => {
                 let filter = filter.as_deref().map(parse_filter).transpose()?;
                 let filter = filter.as_ref().map(Document::from_value).transpose()?;
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-                let records = cli.write(|db| {
+                let held_count = cli.run_with_write_access(|db| {
                     db.collection(name).hold(hold, &keys, filter.as_ref())?;
                     let holds = db.collection(name).holds()?;
-                    let records =
+                    // `records` is the number of protected records. It is `None` if they could not be counted.
+                    let held_count =
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
-                    if let Some(filter) = filter.as_ref().filter(|_| records.is_some()) {
+                    if let Some(filter) = filter.as_ref().filter(|_| held_count.is_some()) {
                         let find = db.collection(name).find(filter.clone())?;
-                        let skip_counter = QueryWarnings::default();
-                        find.all_revisions(true).tallying(&skip_counter).count()?;
-                        let mut skipped = skip_counter.take();
-                        for entry in skipped.iter_mut().filter(|it| it.count > 0 || !it.is_exact) {
-                            entry.message = format!("{}. {INCOMPARABLE_NOTE}", entry.message);
+                        let warning_sink = QueryWarnings::default();
+                        // The count is only run for its warnings: `tallying` collects the values that the filter cannot compare.
+                        find.all_revisions(true).tallying(&warning_sink).count()?;
+                        let mut skip_warnings = warning_sink.take();
+                        for warning in
+                            skip_warnings.iter_mut().filter(|it| it.count > 0 || !it.is_exact)
+                        {
+                            warning.message = format!("{}. {INCOMPARABLE_NOTE}", warning.message);
                         }
                         let collection = db.collection(name);
                         let filter_object = filter.to_object();
                         let unknown_fields =
-                            similar::unknown_fields_in(&collection, &filter_object, true)?;
-                        print_skipped_values(&skipped, &unknown_fields, output.format());
+                            suggestions::unknown_field_notes(&collection, &filter_object, true)?;
+                        print_skipped_values(&skip_warnings, &unknown_fields, output.format());
                     }
                     let settings = db.collection(name).describe()?.settings;
                     if let Some(field) =
@@ -115,9 +119,9 @@ impl Hold {
                             &format!("the hold compares {field:?} {TEXT_RANGE_NOTE}"),
                         );
                     }
-                    Ok(records)
+                    Ok(held_count)
                 })?;
-                match records {
+                match held_count {
                     Some(0) => print_note(output.format(), EMPTY_HOLD_NOTE),
                     Some(_) => {}
                     None => print_note(output.format(), &unknown_count_note(name)),
@@ -125,22 +129,24 @@ impl Hold {
                 if filter.is_some() {
                     print_note(output.format(), PERMANENT_FILTER_NOTE);
                 }
-                Ok(output
-                    .object(&json!({ "collection": name, "hold": hold, "records": records }))?)
+                Ok(output.write_object(
+                    &json!({ "collection": name, "hold": hold, "records": held_count }),
+                )?)
             }
             HoldOp::Release { name, hold, yes } => {
-                cli.write(|db| match *yes {
+                cli.run_with_write_access(|db| match *yes {
                     true => Ok(db.collection(name).release_confirmed(hold)?),
                     false => Ok(db.collection(name).release(hold)?),
                 })?;
-                Ok(output.object(&json!({ "collection": name, "released": hold }))?)
+                Ok(output.write_object(&json!({ "collection": name, "released": hold }))?)
             }
             HoldOp::List { name } => {
-                let holds = cli.open_to_read()?.collection(name).holds()?;
-                Ok(output.list(&holds, &HEADINGS, row)?)
+                let holds = cli.open_for_reading()?.collection(name).holds()?;
+                Ok(output.write_list(&holds, &HEADINGS, hold_row)?)
             }
             HoldOp::Due { name, days } => {
-                Ok(output.object(&cli.open_to_read()?.collection(name).due(*days)?)?)
+                // `due` counts the records that have expired, or that expire within this number of days.
+                Ok(output.write_object(&cli.open_for_reading()?.collection(name).due(*days)?)?)
             }
         }
     }
@@ -149,9 +155,9 @@ impl Hold {
 /// Whether a filter has a range on `field` with a text as a bound.
 fn has_text_range(filter: &Object, field: &str) -> bool {
     filter.iter().any(|(name, condition)| match condition {
-        Value::Object(limits) if name == field => ["$gt", "$gte", "$lt", "$lte"]
+        Value::Object(bounds) if name == field => ["$gt", "$gte", "$lt", "$lte"]
             .iter()
-            .any(|it| limits.get(it).and_then(Value::as_str).is_some()),
+            .any(|it| bounds.get(it).and_then(Value::as_str).is_some()),
         Value::Object(inner) => has_text_range(inner, field),
         Value::Array(parts) => {
             parts.iter().filter_map(Value::as_object).any(|it| has_text_range(it, field))
@@ -168,7 +174,7 @@ fn unknown_count_note(name: &str) -> String {
     )
 }
 
-fn row(hold: &HoldInfo) -> Vec<String> {
+fn hold_row(hold: &HoldInfo) -> Vec<String> {
     let name = hold.name.clone();
     let set_at = hold.set_at.clone();
     if hold.is_hidden {

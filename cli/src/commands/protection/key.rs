@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::args::Cli;
 use crate::commands::proofs::verifier_key;
 use crate::commands::protection::encrypt;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::open::key_source;
 use crate::output::{Output, print_note};
 
@@ -45,7 +45,7 @@ stderr. Records are still written, and signed later.
 
 Signing keys are managed with a folder in --db, not with a URL. To rotate or revoke them, stop all
 processes that have the database open.")]
-pub struct Key {
+pub struct KeyCommand {
     #[command(subcommand)]
     act: KeyOp,
 }
@@ -138,32 +138,32 @@ struct KeyPairRow {
     cose: Option<String>,
 }
 
-impl Key {
+impl KeyCommand {
     /// Whether a running server can do this.
     #[cfg(feature = "server")]
     pub fn can_run_on_server(&self) -> bool {
         matches!(self.act, KeyOp::Rotate { master: true, new_master_key: None, .. })
     }
 
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             KeyOp::List => {
-                let pairs = cli.open_files()?.key_pairs()?;
+                let pairs = cli.open_read_only_or_connect()?.key_pairs()?;
                 let now_us = Host::real().clock.wall_us();
-                let next = pairs.iter().skip(1).map(Some).chain([None]);
+                let successors = pairs.iter().skip(1).map(Some).chain([None]);
                 let rows: Vec<KeyPairRow> = pairs
                     .iter()
-                    .zip(next)
+                    .zip(successors)
                     .map(|(pair, next)| KeyPairRow::new(pair, next, now_us))
                     .collect();
-                Ok(output.list(&rows, &HEADINGS, KeyPairRow::cells)?)
+                Ok(output.write_list(&rows, &HEADINGS, KeyPairRow::to_cells)?)
             }
             KeyOp::Master => {
                 let key = MasterKey::generate();
-                Ok(output.raw(format!("{}\n", *key).as_bytes())?)
+                Ok(output.write_raw(format!("{}\n", *key).as_bytes())?)
             }
             KeyOp::Rotate { master: true, new_master_key, .. } => {
-                let status = cli.write_exclusive(|db| match new_master_key {
+                let status = cli.run_with_exclusive_access(|db| match new_master_key {
                     None => Ok(db.rotate_master_key()?),
                     Some(_) if cli.url().is_some() => Err(Error::invalid(
                         "a master key is never sent to a server: add it to the end of the server's own file, and leave \
@@ -178,7 +178,7 @@ impl Key {
                     cli.output,
                     "to protect the existing files from the previous key too, run `blockdb encrypt`",
                 );
-                encrypt::print(output, status)
+                encrypt::print_status(output, status)
             }
             KeyOp::Rotate {
                 overlap_days,
@@ -202,16 +202,16 @@ impl Key {
                     .into());
                 }
                 let overlap = Duration::from_secs(overlap_days * 24 * 3600);
-                let keys = cli.write_exclusive(|db| {
+                let keys = cli.run_with_exclusive_access(|db| {
                     let source = source.unwrap_or_default();
                     if *lost && cli.url().is_none() {
-                        db.database().keys().replace_lost(&source)?;
+                        db.database().keys().replace_lost_key(&source)?;
                     } else {
                         db.rotate_key_with(&source, overlap)?;
                     }
                     Ok(verifier_key::all_keys(db)?)
                 })?;
-                verifier_key::print(output, &keys)?;
+                verifier_key::print_keys(output, &keys)?;
                 let advice = "send these lines to everyone who checks receipts";
                 if *lost {
                     print_note(
@@ -236,11 +236,11 @@ impl Key {
                 Ok(())
             }
             KeyOp::Revoke { id } => {
-                let keys = cli.write_exclusive(|db| {
+                let keys = cli.run_with_exclusive_access(|db| {
                     db.revoke_key(id)?;
                     Ok(verifier_key::all_keys(db)?)
                 })?;
-                verifier_key::print(output, &keys)?;
+                verifier_key::print_keys(output, &keys)?;
                 let advice = "send these lines to everyone who checks receipts now";
                 print_note(cli.output, &format!("{advice}; without them, {id} is still trusted"));
                 print_note(
@@ -255,12 +255,13 @@ impl Key {
 
 impl KeyPairRow {
     fn new(pair: &KeyPair, next: Option<&KeyPair>, now_us: i64) -> Self {
-        let time = |us: i64| Timestamp::from_micros(us).to_string();
+        let format_time = |us: i64| Timestamp::from_micros(us).to_string();
         KeyPairRow {
             number: pair.number,
+            // `log` is the pair's key for checkpoints. A pair signs until the `overlap_until_us` of its successor.
             id: format!("{:08x}", pair.log.id()),
-            created_at: time(pair.created_us),
-            overlap_until: next.map(|next| time(next.overlap_until_us)),
+            created_at: format_time(pair.created_us),
+            overlap_until: next.map(|next| format_time(next.overlap_until_us)),
             state: match next {
                 _ if pair.revocation.is_some() => "revoked",
                 None => "signs",
@@ -272,7 +273,7 @@ impl KeyPairRow {
         }
     }
 
-    fn cells(&self) -> Vec<String> {
+    fn to_cells(&self) -> Vec<String> {
         let overlap = self.overlap_until.clone().unwrap_or_default();
         let number = self.number.to_string();
         let state = self.state.to_owned();

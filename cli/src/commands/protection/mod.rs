@@ -3,10 +3,10 @@
 pub mod access;
 #[cfg(feature = "server")]
 pub mod certs;
+pub mod data_subject;
 pub mod encrypt;
 pub mod erase;
 pub mod erasures;
 pub mod expire;
 pub mod hold;
 pub mod key;
-pub mod subject;

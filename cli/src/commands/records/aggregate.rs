@@ -1,18 +1,18 @@
 //! `aggregate`: groups records, and shows the number of records, sums and other values of each group.
 
-use blockdb::hosting::collections::Reading;
+use blockdb::hosting::collections::Coercion;
 use blockdb::{Aggregate as Query, Document, Period, QueryWarnings, Result, Value};
-use blockdb_transfer::presentation::Presentation;
-use blockdb_transfer::similar;
-use blockdb_transfer::spreadsheet::cell::cell as text_of;
+use blockdb_transfer::presentation::RecordPresentation;
+use blockdb_transfer::spreadsheet::cell::format_cell as text_of;
 use blockdb_transfer::spreadsheet::restore;
 use blockdb_transfer::steps;
+use blockdb_transfer::suggestions;
 use clap::Args;
 
-use crate::args::{AsOfArgs, Cli, field_list, option_parser};
+use crate::args::{AsOfArgs, Cli, option_parser, rejoin_field_paths};
 use crate::commands::records::find::parse_filter;
 use crate::commands::records::query::{QueryArg, print_query_notes};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note, print_skipped_values};
 use crate::period;
 
@@ -28,7 +28,7 @@ Example:
 The number of records is always shown. Without --by and --per, all records are one group. On a
 terminal the result is a table, otherwise CSV with the names of the columns. --output json prints
 one JSON object per group. --sort takes values of these objects: count, time, by.section, sum.size.")]
-pub struct Aggregate {
+pub struct AggregateCommand {
     /// Name of the collection
     name: String,
     /// The filter, as `find` takes it
@@ -70,7 +70,7 @@ pub struct Aggregate {
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]
-    period: period::EventPeriod,
+    period: period::EventPeriodArgs,
     #[command(flatten)]
     moment: AsOfArgs,
 }
@@ -79,13 +79,13 @@ pub struct Aggregate {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum TimeBucket {
     Minute,
-    Longer(Period),
+    HourOrLonger(Period),
 }
 
 impl TimeBucket {
     fn parse(text: &str) -> Result<Self> {
         match text.parse() {
-            Ok(period) => Ok(TimeBucket::Longer(period)),
+            Ok(period) => Ok(TimeBucket::HourOrLonger(period)),
             Err(_) if text == "minute" => Ok(TimeBucket::Minute),
             Err(_) => Err(blockdb::Error::invalid(format!(
                 "invalid period {text:?}; use minute, hour, day, week, month or year"
@@ -93,8 +93,8 @@ impl TimeBucket {
         }
     }
 
-    fn period(self) -> Option<Period> {
-        if let TimeBucket::Longer(period) = self { Some(period) } else { None }
+    fn to_period(self) -> Option<Period> {
+        if let TimeBucket::HourOrLonger(period) = self { Some(period) } else { None }
     }
 }
 
@@ -105,41 +105,43 @@ struct Column {
     path: String,
 }
 
-impl Aggregate {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl AggregateCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let filter = self.filter.as_deref().or(self.filter_argument.as_deref());
         let filter = filter.map(parse_filter).transpose()?.unwrap_or_default();
         // Without `--per` and without a period, the engine refuses the field of the time and the zone.
-        let passes_time_options = self.per.is_some() || self.period.period.is_open();
-        let db = cli.open_to_read()?;
+        let should_pass_time_options = self.per.is_some() || self.period.period.is_unbounded();
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let query = Query {
-            filter: self.period.add_to_filter(&collection, parsed_query.filter.clone())?,
-            by: field_list(&self.by),
-            per: self.per.and_then(TimeBucket::period),
+            filter: self.period.filter_for(&collection, parsed_query.filter.clone())?,
+            by: rejoin_field_paths(&self.by),
+            per: self.per.and_then(TimeBucket::to_period),
             per_minute: self.per == Some(TimeBucket::Minute),
-            time: self.period.time.clone().filter(|_| passes_time_options),
-            time_zone: self.period.period.time_zone.clone().filter(|_| passes_time_options),
-            sum: field_list(&self.sum),
-            min: field_list(&self.min),
-            max: field_list(&self.max),
-            avg: field_list(&self.avg),
-            distinct: field_list(&self.distinct),
-            sort: field_list(&self.sort),
+            time: self.period.time.clone().filter(|_| should_pass_time_options),
+            time_zone: self.period.period.time_zone.clone().filter(|_| should_pass_time_options),
+            sum: rejoin_field_paths(&self.sum),
+            min: rejoin_field_paths(&self.min),
+            max: rejoin_field_paths(&self.max),
+            avg: rejoin_field_paths(&self.avg),
+            distinct: rejoin_field_paths(&self.distinct),
+            sort: rejoin_field_paths(&self.sort),
             limit: self.limit,
+            // `moment` has the options that select an earlier state of the collection.
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
             all_revisions: self.all_revisions,
         };
         // Run the query, and print notes about records that it may have missed.
-        let skip_counter = QueryWarnings::default();
-        let groups = collection.aggregate_tallying(&query, &skip_counter)?;
+        let warning_sink = QueryWarnings::default();
+        // `aggregate_tallying` also counts the records whose values it cannot compare or add.
+        let groups = collection.aggregate_tallying(&query, &warning_sink)?;
         // Without `by` and `per`, there is a group even without records.
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);
         self.period.print_time_source(!has_matches, output.format());
-        if self.per.is_some() && self.period.time.is_none() && self.period.period.is_open() {
+        if self.per.is_some() && self.period.time.is_none() && self.period.period.is_unbounded() {
             let field = collection.describe()?.settings.time_field;
             let time_source =
                 field.map_or("the commit time".into(), |it| format!("the field {it:?}"));
@@ -150,39 +152,42 @@ impl Aggregate {
         let fields = [&query.by, &query.sum, &query.min, &query.max, &query.avg, &query.distinct];
         let fields = fields.into_iter().flatten().chain(&self.period.time);
         used_fields.extend(fields.map(|field| (field.as_str(), Value::Null)));
-        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
-        print_skipped_values(&skip_counter.take(), &warnings, output.format());
+        let unknown_field_notes =
+            suggestions::unknown_field_notes(&collection, &used_fields, self.all_revisions)?;
+        print_skipped_values(&warning_sink.take(), &unknown_field_notes, output.format());
         // Print the groups as JSON, as CSV in a pipe, or as a table on a terminal.
         if output.is_json() {
-            groups.iter().try_for_each(|group| output.line(&group.to_json()))?;
+            groups.iter().try_for_each(|group| output.write_line(&group.to_json()))?;
             return Ok(());
         }
         let columns = self.columns();
         let headings: Vec<&str> = columns.iter().map(|column| column.heading.as_str()).collect();
         if !output.is_terminal() {
             let mut table = csv::Writer::from_writer(output.writer());
-            table.write_record(&headings).map_err(steps::Failure::from)?;
+            table.write_record(&headings).map_err(steps::TransferError::from)?;
             for group in &groups {
-                table.write_record(csv_cells(&columns, group)?).map_err(steps::Failure::from)?;
+                table
+                    .write_record(csv_cells(&columns, group)?)
+                    .map_err(steps::TransferError::from)?;
             }
             return Ok(table.flush()?);
         }
-        let presentation = Presentation::of(&collection)?;
+        let presentation = RecordPresentation::load(&collection)?;
         let rows = groups.iter().map(|group| terminal_cells(&columns, group, &presentation));
-        output.rows(&headings, rows.collect::<Result<_>>()?)?;
+        output.write_rows(&headings, rows.collect::<Result<_>>()?)?;
         output.flush()?;
         Ok(())
     }
 
     /// The columns of the result.
     fn columns(&self) -> Vec<Column> {
-        let by = field_list(&self.by).into_iter().map(|field| {
+        let group_columns = rejoin_field_paths(&self.by).into_iter().map(|field| {
             let path = format!("by.{field}");
             // Other columns have these headings.
             let is_taken = ["time", "count"].contains(&field.as_str());
             Column { heading: if is_taken { path.clone() } else { field }, path }
         });
-        let mut columns: Vec<Column> = by.collect();
+        let mut columns: Vec<Column> = group_columns.collect();
         let built_in = self.per.map(|_| "time").into_iter().chain(["count"]);
         columns.extend(
             built_in.map(|name| Column { heading: name.to_owned(), path: name.to_owned() }),
@@ -195,7 +200,8 @@ impl Aggregate {
             ("distinct", &self.distinct),
         ];
         for (function, fields) in functions {
-            let names = field_list(fields).into_iter().map(|field| format!("{function}.{field}"));
+            let names =
+                rejoin_field_paths(fields).into_iter().map(|field| format!("{function}.{field}"));
             columns.extend(names.map(|name| Column { heading: name.clone(), path: name }));
         }
         columns
@@ -206,32 +212,33 @@ impl Aggregate {
 fn terminal_cells(
     columns: &[Column],
     group: &Document,
-    presentation: &Presentation,
+    presentation: &RecordPresentation,
 ) -> Result<Vec<String>> {
-    let text = |(cell, Column { path, .. }): (String, &Column)| {
+    let format_cell = |(cell, Column { path, .. }): (String, &Column)| {
         let (function, field) = path.split_once('.').unwrap_or_default();
         let value = group.get(path)?.unwrap_or_default();
         let is_time = ["min", "max"].contains(&function)
             && presentation.time_field().is_some_and(|it| it.as_str() == field);
         let formatted = if is_time {
-            presentation.time(field, &value)
+            presentation.format_time(field, &value)
         } else {
-            presentation.amount(field, &value)
+            presentation.format_amount(field, &value)
         };
         Ok(formatted.or_else(|| restore(&cell).map(str::to_owned)).unwrap_or(cell))
     };
-    csv_cells(columns, group)?.into_iter().zip(columns).map(text).collect()
+    csv_cells(columns, group)?.into_iter().zip(columns).map(format_cell).collect()
 }
 
 /// The values of a group as cells of a CSV file. Null becomes an empty cell.
 fn csv_cells(columns: &[Column], group: &Document) -> Result<Vec<String>> {
-    let value = |path: &str| {
+    let format_cell = |path: &str| {
         let value = group.get(path)?.unwrap_or_default();
         // A negative amount is not a formula. With an apostrophe, a spreadsheet could not compute with it.
-        let is_amount = !path.starts_with("by.") && !Reading::Number.read(&value).is_null();
+        // `Coercion::Number` converts numbers and decimal text, and returns null for all other values.
+        let is_amount = !path.starts_with("by.") && !Coercion::Number.coerce(&value).is_null();
         Ok(value.as_str().filter(|_| is_amount).map_or_else(|| text_of(&value), str::to_owned))
     };
-    columns.iter().map(|column| value(&column.path)).collect()
+    columns.iter().map(|column| format_cell(&column.path)).collect()
 }
 
 #[cfg(test)]
@@ -243,10 +250,10 @@ mod tests {
     #[test]
     fn columns_have_different_headings_and_show_the_values_of_a_group() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let command = Aggregate {
+        let command = AggregateCommand {
             name: "parts".to_owned(),
             by: names(&["count", "maker.city"]),
-            per: Some(TimeBucket::Longer(Period::Year)),
+            per: Some(TimeBucket::HourOrLonger(Period::Year)),
             sum: names(&["size"]),
             min: Vec::new(),
             max: Vec::new(),
@@ -258,7 +265,7 @@ mod tests {
             sort: Vec::new(),
             limit: None,
             all_revisions: false,
-            period: period::EventPeriod::default(),
+            period: period::EventPeriodArgs::default(),
             moment: AsOfArgs::default(),
         };
         let columns = command.columns();
@@ -270,7 +277,7 @@ mod tests {
         };
         assert_eq!(csv_cells(&columns, &group).unwrap(), ["7", "'=Ulm", "2026", "2", ""]);
         assert_eq!(
-            terminal_cells(&columns, &group, &Presentation::default()).unwrap(),
+            terminal_cells(&columns, &group, &RecordPresentation::default()).unwrap(),
             ["7", "=Ulm", "2026", "2", ""]
         );
     }

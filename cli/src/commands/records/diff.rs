@@ -4,8 +4,8 @@ use blockdb::{Change, ChangeKind, Code, Db, Error, LogBound, Result, Timestamp, 
 use clap::Args;
 
 use crate::args::{Cli, option_parser};
-use crate::exit::Outcome;
-use crate::output::{Output, print_note, print_warnings, printable};
+use crate::exit::CommandResult;
+use crate::output::{Output, escape_control_chars, print_note, print_warnings};
 use crate::period::PeriodArgs;
 
 #[derive(Args, Debug)]
@@ -22,7 +22,7 @@ soft-deleted (ended) or erased. Each field has the actor and the time of its las
 within the period is not listed; blockdb history shows all revisions. Days begin in UTC, unless
 --time-zone is given. --after and --until also take a sequence number. In a pipe, the output is one
 JSON object per key.")]
-pub struct Diff {
+pub struct DiffCommand {
     /// Name of the collection; all collections by default
     name: Option<String>,
     /// Key of the record; all keys by default
@@ -40,19 +40,20 @@ pub struct Diff {
     period: PeriodArgs,
 }
 
-impl Diff {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let (after, until) = self.period.span(self.after)?;
-        let has_period = self.after.is_some() || !self.period.is_open();
+impl DiffCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let (after, until) = self.period.log_range(self.after)?;
+        let has_period = self.after.is_some() || !self.period.is_unbounded();
         if !has_period && self.key.is_none() {
             let detail =
                 "there is nothing to compare; give a key, or a period such as --since yesterday";
             return Err(Error::invalid(detail).into());
         }
-        let db = cli.open_to_read()?;
-        let mut is_same = true;
+        let db = cli.open_for_reading()?;
+        let mut is_unchanged = true;
         for name in self.collection_names(&db)? {
             let collection = db.collection(&name);
+            // These warnings name the parts of the period that the captured history of a PostgreSQL table lacks.
             print_warnings(output.format(), &collection.warnings_between(after, until)?);
             let changes: blockdb::Diff = match &self.key {
                 Some(key) if has_period => collection.diff_key(key, after, until)?,
@@ -62,14 +63,14 @@ impl Diff {
                 None => collection.diff(after, until)?,
             };
             for change in changes {
-                is_same = false;
-                print(&change?, output)?;
+                is_unchanged = false;
+                print_change(&change?, output)?;
             }
         }
-        if let (true, Some(name), Some(key)) = (is_same, &self.name, &self.key) {
+        if let (true, Some(name), Some(key)) = (is_unchanged, &self.name, &self.key) {
             require_key_exists(&db, name, key)?;
         }
-        if is_same && output.is_terminal() {
+        if is_unchanged && output.is_terminal() {
             print_note(output.format(), "the two states do not differ");
         }
         Ok(())
@@ -80,14 +81,14 @@ impl Diff {
         if let Some(name) = &self.name {
             return Ok(vec![name.clone()]);
         }
-        // A sequence number belongs to one collection.
-        self.period.times()?;
-        let journals = super::read::journal_names(db)?;
+        // This fails if the period ends at a sequence number, which belongs to one collection.
+        self.period.bounds()?;
+        let follower_collections = super::read::follower_state_collections(db)?;
         Ok(db
             .collections("")?
             .into_iter()
             .map(|info| info.name)
-            .filter(|name| !journals.contains(name))
+            .filter(|name| !follower_collections.contains(name))
             .collect())
     }
 }
@@ -101,37 +102,44 @@ fn require_key_exists(db: &Db, name: &str, key: &str) -> Result<()> {
     }
 }
 
-fn print(change: &Change, output: &mut Output) -> std::io::Result<()> {
+fn print_change(change: &Change, output: &mut Output) -> std::io::Result<()> {
     if output.is_json() || !output.is_terminal() {
-        return output.line(&serde_json::to_string(change)?);
+        return output.write_line(&serde_json::to_string(change)?);
     }
-    terminal_lines(change)?.iter().try_for_each(|line| output.line(&printable(line)))
+    terminal_lines(change)?
+        .iter()
+        .try_for_each(|line| output.write_line(&escape_control_chars(line)))
 }
 
 /// The lines of a change on a terminal.
 fn terminal_lines(change: &Change) -> serde_json::Result<Vec<String>> {
-    let erased: Vec<String> = change.erased_revisions.iter().map(u64::to_string).collect();
-    let subject = match (change.from_revision, change.revision, &change.key) {
+    let erased_revisions: Vec<String> =
+        change.erased_revisions.iter().map(u64::to_string).collect();
+    let record_label = match (change.from_revision, change.revision, &change.key) {
         (Some(from), Some(to), Some(key)) => format!("{key}, revision {from} -> {to}"),
         (_, Some(to), Some(key)) => format!("{key}, revision {to}"),
-        (.., Some(key)) => format!("{key}, revision {}", erased.join(", ")),
-        (.., None) => format!("records with personal keys: {}", erased.len()),
+        (.., Some(key)) => format!("{key}, revision {}", erased_revisions.join(", ")),
+        (.., None) => format!("records with personal keys: {}", erased_revisions.len()),
     };
     let attribution = time_and_actor(change.timestamp, change.actor.as_deref());
-    let mut lines =
-        vec![format!("{} {} {subject}  ({attribution})", change.kind.as_str(), change.collection)];
+    let mut lines = vec![format!(
+        "{} {} {record_label}  ({attribution})",
+        change.kind.as_str(),
+        change.collection
+    )];
     for field in &change.fields {
-        let text = |value: &Value| serde_json::to_string(value);
+        let to_json = |value: &Value| serde_json::to_string(value);
         let name = &field.field;
         let mut line = match (&field.before, &field.after) {
             (Some(before), Some(after)) => {
-                format!("  ~ {name}: {} -> {}", text(before)?, text(after)?)
+                format!("  ~ {name}: {} -> {}", to_json(before)?, to_json(after)?)
             }
-            (Some(before), None) => format!("  - {name}: {}", text(before)?),
+            (Some(before), None) => format!("  - {name}: {}", to_json(before)?),
             (None, after) => {
-                format!("  + {name}: {}", text(after.as_ref().unwrap_or(&Value::Null))?)
+                format!("  + {name}: {}", to_json(after.as_ref().unwrap_or(&Value::Null))?)
             }
         };
+        // `migrated` means that a migration of the followed PostgreSQL table has changed the field.
         if field.migrated {
             line += "  (migration)";
         } else if Some(field.revision) != change.revision {
@@ -140,8 +148,11 @@ fn terminal_lines(change: &Change) -> serde_json::Result<Vec<String>> {
         }
         lines.push(line);
     }
-    if change.kind != ChangeKind::Erased && !erased.is_empty() {
-        lines.push(format!("  incomplete, because of erased revisions: {}", erased.join(", ")));
+    if change.kind != ChangeKind::Erased && !erased_revisions.is_empty() {
+        lines.push(format!(
+            "  incomplete, because of erased revisions: {}",
+            erased_revisions.join(", ")
+        ));
     } else if change.kind == ChangeKind::Changed && change.fields.is_empty() {
         lines.push("  the documents are equal".to_owned());
     }

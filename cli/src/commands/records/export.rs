@@ -10,13 +10,13 @@ use blockdb_transfer::{Caller, ExportOptions, ExportReport, FileFormat, Observer
 use clap::Args;
 use serde_json::json;
 
-use crate::args::{Cli, field_list};
-use crate::commands::protection::subject::{self, SubjectScope};
-use crate::exit::Outcome;
+use crate::args::{Cli, rejoin_field_paths};
+use crate::commands::protection::data_subject::{self, SubjectScope};
+use crate::exit::CommandResult;
 use crate::output::{self, Output, print_note, print_warnings};
 use crate::stopwatch::Stopwatch;
 
-use selection::Selection;
+use selection::ExportSelectionArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -49,7 +49,7 @@ records twice. docs/guides/export.md describes both tables.
 
 --subject writes the records about one person from all collections whose schema marks a field with
 \"x-subject\": true. The status is 4 if there are none.")]
-pub struct Export {
+pub struct ExportCommand {
     /// Name of the collection
     #[arg(required_unless_present = "subject")]
     name: Option<String>,
@@ -57,10 +57,10 @@ pub struct Export {
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    selection: Selection,
+    selection: ExportSelectionArgs,
     /// File format (default: csv for *.csv, parquet for *.parquet, otherwise jsonl)
     #[arg(long, value_enum, value_name = "jsonl|csv|parquet")]
-    format: Option<Format>,
+    format: Option<ExportFormat>,
     /// Columns of a CSV or Parquet file: fields of the documents, $key, $seq, $revision, $time, $actor and $transaction
     #[arg(long, value_name = "A,B.C", value_delimiter = ',')]
     fields: Vec<String>,
@@ -88,7 +88,7 @@ pub struct Export {
 
 /// File format of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
+enum ExportFormat {
     /// One JSON object per line
     Jsonl,
     /// A table for spreadsheets
@@ -102,8 +102,8 @@ enum Format {
 struct NotePrinter(output::OutputFormat);
 
 impl Observer for NotePrinter {
-    fn note(&self, sentence: &str) {
-        print_note(self.0, sentence);
+    fn note(&self, message: &str) {
+        print_note(self.0, message);
     }
 
     fn warning(&self, warning: &Warning) {
@@ -111,10 +111,15 @@ impl Observer for NotePrinter {
     }
 }
 
-impl Export {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ExportCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if let Some(subject) = &self.subject {
-            return subject::export(cli, subject, self.scope.options(self.all_revisions), output);
+            return data_subject::export(
+                cli,
+                subject,
+                self.scope.options(self.all_revisions),
+                output,
+            );
         }
         let stopwatch = Stopwatch::start();
         let path = self.file.as_deref().filter(|file| *file != Path::new("-"));
@@ -129,7 +134,7 @@ impl Export {
                 "a Parquet file cannot be shown on a terminal; name a file after the collection";
             return Err(Error::invalid(detail).into());
         }
-        let db = cli.open_to_read()?;
+        let db = cli.open_for_reading()?;
         let options = self.selection.add_to(options)?;
         let collection = db.collection(self.name.as_deref().unwrap_or_default());
         let mut export = steps::Export::new(&collection, &options)?;
@@ -137,7 +142,9 @@ impl Export {
             self.selection.period.print_time_source(&collection, output.format())?;
         }
         match path {
-            Some(path) => print(&export.write_file(path)?, path, stopwatch.seconds(), output)?,
+            Some(path) => {
+                print_report(&export.write_file(path)?, path, stopwatch.seconds(), output)?
+            }
             None => drop(export.write(output.writer())?),
         }
         Ok(export.finish()?)
@@ -147,12 +154,12 @@ impl Export {
     fn options(&self, output: &Output) -> ExportOptions {
         ExportOptions {
             format: match self.format {
-                Some(Format::Jsonl) => FileFormat::Jsonl,
-                Some(Format::Csv) => FileFormat::Csv,
-                Some(Format::Parquet) => FileFormat::Parquet,
-                None => self.file.as_ref().map(FileFormat::of_file).unwrap_or_default(),
+                Some(ExportFormat::Jsonl) => FileFormat::Jsonl,
+                Some(ExportFormat::Csv) => FileFormat::Csv,
+                Some(ExportFormat::Parquet) => FileFormat::Parquet,
+                None => self.file.as_ref().map(FileFormat::from_file_name).unwrap_or_default(),
             },
-            fields: field_list(&self.fields),
+            fields: rejoin_field_paths(&self.fields),
             documents: self.documents,
             extended_json: self.extended_json,
             skip_damaged: self.skip_damaged,
@@ -164,21 +171,25 @@ impl Export {
 }
 
 /// Prints the result of an export to a file.
-fn print(
+fn print_report(
     report: &ExportReport,
     path: &Path,
     seconds: f64,
     output: &mut Output,
 ) -> std::io::Result<()> {
+    // `next` is the position after which a later export continues.
     let ExportReport { exported, next, .. } = report;
     if output.is_json() {
-        return output.object(&json!({ "exported": exported, "next": next, "seconds": seconds }));
+        return output
+            .write_object(&json!({ "exported": exported, "next": next, "seconds": seconds }));
     }
-    let records = if *exported == 1 { "record" } else { "records" };
-    output
-        .line(&format!("exported {exported} {records} to {} in {seconds:.1} s", path.display()))?;
+    let noun = if *exported == 1 { "record" } else { "records" };
+    output.write_line(&format!(
+        "exported {exported} {noun} to {} in {seconds:.1} s",
+        path.display()
+    ))?;
     match next {
-        Some(next) => output.line(&format!("to continue from here later: --after {next}")),
+        Some(next) => output.write_line(&format!("to continue from here later: --after {next}")),
         None => Ok(()),
     }
 }

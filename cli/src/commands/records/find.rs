@@ -2,17 +2,17 @@
 
 use blockdb::hosting::collections::{FieldPath, Sort};
 use blockdb::{Document, Error, Object, QueryWarnings, Result, Value};
-use blockdb_transfer::similar;
+use blockdb_transfer::suggestions;
 use clap::Args;
 use serde_json::json;
 
 use crate::args::{AsOfArgs, Cli};
-use crate::commands::records::listing::Listing;
+use crate::commands::records::listing::ListingArgs;
 use crate::commands::records::query::{QueryArg, print_query_notes};
 use crate::commands::records::write::with_quoting_advice;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note, print_skipped_values};
-use crate::period::EventPeriod;
+use crate::period::EventPeriodArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -35,7 +35,7 @@ number of records it reads, instead of the records.
 A range with a number also matches amounts that are stored as text, and so does {\"$decimal\": \"12.50\"}.
 {\"$timestamp\": \"2026-03-04T00:00:00Z\"} also matches times that are stored as text or as a number
 since 1970. To sort such values, use '$number(FIELD)' or '$time(FIELD)'.")]
-pub struct Find {
+pub struct FindCommand {
     /// Name of the collection
     name: String,
     /// Filter as a JSON object; without one, all records match
@@ -50,7 +50,7 @@ pub struct Find {
     #[arg(long, value_name = "F,-G", allow_hyphen_values = true)]
     sort: Option<String>,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListingArgs,
     /// Omit this many records at the beginning, for numbered pages
     #[arg(long, value_name = "N")]
     skip: Option<u64>,
@@ -64,47 +64,50 @@ pub struct Find {
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]
-    period: EventPeriod,
+    period: EventPeriodArgs,
     #[command(flatten)]
     moment: AsOfArgs,
 }
 
-impl Find {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl FindCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let filter = parse_filter(self.filter_option.as_ref().unwrap_or(&self.filter))?;
-        let db = cli.open_to_read()?;
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
-        let skip_counter = QueryWarnings::default();
+        let warning_sink = QueryWarnings::default();
         let parsed_query = self.query.combine_with(filter, &collection)?;
-        let filter = self.period.add_to_filter(&collection, parsed_query.filter.clone())?;
-        let find = collection.find(filter.clone())?.tallying(&skip_counter);
+        let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
+        // `tallying` counts the values that the query cannot compare or sort.
+        let find = collection.find(filter.clone())?.tallying(&warning_sink);
         let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
         }
-        find = self.listing.project(&collection, find)?.skip(self.skip.unwrap_or(0));
+        find = self.listing.select_shown_fields(&collection, find)?.skip(self.skip.unwrap_or(0));
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }
         if self.explain {
-            return Ok(output.object(&find.explain()?)?);
+            return Ok(output.write_object(&find.explain()?)?);
         }
         let count = self.listing.write(&collection, &find, self.all_revisions, None, output)?;
         output.flush()?;
-        let is_empty = count == 0 && self.limit != Some(0);
-        if is_empty && output.is_terminal() {
+        let has_no_matches = count == 0 && self.limit != Some(0);
+        if has_no_matches && output.is_terminal() {
             print_note(output.format(), "no record matches the filter");
         }
         // A sort by a misspelt field looks like a sorted result.
         let sort =
             Sort::parse(&self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default())?;
-        let mut used_fields = if is_empty || output.is_terminal() { filter } else { Object::new() };
+        let mut used_fields =
+            if has_no_matches || output.is_terminal() { filter } else { Object::new() };
         used_fields.extend(sort.paths().map(|path| (path.as_str(), Value::Null)));
-        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
-        self.period.print_time_source(is_empty, output.format());
-        print_query_notes(&parsed_query, is_empty, output.format());
-        print_skipped_values(&skip_counter.take(), &warnings, output.format());
+        let unknown_field_notes =
+            suggestions::unknown_field_notes(&collection, &used_fields, self.all_revisions)?;
+        self.period.print_time_source(has_no_matches, output.format());
+        print_query_notes(&parsed_query, has_no_matches, output.format());
+        print_skipped_values(&warning_sink.take(), &unknown_field_notes, output.format());
         Ok(())
     }
 }
@@ -114,7 +117,7 @@ impl Find {
 Example:
   blockdb count packages
   blockdb count packages '{\"section\": \"games\"}' --as-of 2026-03-03T12:00:00Z")]
-pub struct Count {
+pub struct CountCommand {
     /// Name of the collection
     name: String,
     /// Count only records that match this JSON object
@@ -128,33 +131,34 @@ pub struct Count {
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]
-    period: EventPeriod,
+    period: EventPeriodArgs,
     #[command(flatten)]
     moment: AsOfArgs,
 }
 
-impl Count {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl CountCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let filter = self.filter.as_deref().or(self.filter_option.as_deref());
         let filter = filter.map(parse_filter).transpose()?.unwrap_or_default();
-        let db = cli.open_to_read()?;
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let parsed_query = self.query.combine_with(filter, &collection)?;
-        let filter = self.period.add_to_filter(&collection, parsed_query.filter.clone())?;
+        let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
-        let skip_counter = QueryWarnings::default();
+        let warning_sink = QueryWarnings::default();
         let as_of = self.moment.to_bound()?;
-        let count = find.as_of(as_of).tallying(&skip_counter).count()?;
+        let count = find.as_of(as_of).tallying(&warning_sink).count()?;
         match output.is_json() {
-            true => output.object(&json!({ "count": count }))?,
-            false => output.line(&count.to_string())?,
+            true => output.write_object(&json!({ "count": count }))?,
+            false => output.write_line(&count.to_string())?,
         }
         output.flush()?;
         self.period.print_time_source(count == 0, output.format());
         print_query_notes(&parsed_query, count == 0, output.format());
         let used_fields = if count == 0 || output.is_terminal() { filter } else { Object::new() };
-        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
-        print_skipped_values(&skip_counter.take(), &warnings, output.format());
+        let unknown_field_notes =
+            suggestions::unknown_field_notes(&collection, &used_fields, self.all_revisions)?;
+        print_skipped_values(&warning_sink.take(), &unknown_field_notes, output.format());
         Ok(())
     }
 }

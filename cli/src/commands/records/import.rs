@@ -2,7 +2,7 @@
 //! database, so that an unreadable input leaves no new database behind.
 
 mod console;
-mod question;
+mod prompts;
 mod summary;
 mod table;
 
@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::{Error, OnError};
-use blockdb_transfer::steps::Sources;
+use blockdb_transfer::steps::ImportSources;
 use blockdb_transfer::{Caller, Encoding, ImportOptions, OnExisting};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::output::{Output, print_note};
 use crate::stopwatch::Stopwatch;
 
-use console::Console;
-use table::TableOptions;
+use console::ImportConsole;
+use table::TableArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -74,7 +74,7 @@ Ctrl-C ends the import after the current batches and reports how many records we
 
 If the input is an export of BlockDB and the collection is new, it gets the settings, the schema and
 the indexes of the exported one after the last record.")]
-pub struct Import {
+pub struct ImportCommand {
     /// Name of the collection
     name: String,
     /// Files, folders or patterns such as 'logs/*.json.gz', or - for standard input
@@ -86,7 +86,7 @@ pub struct Import {
     /// What to do with a document whose key exists [default: reject]. Without keys, skip compares whole rows. With revise, a new
     /// collection keeps revisions
     #[arg(long, value_enum, value_name = "skip|revise|reject")]
-    on_existing: Option<Existing>,
+    on_existing: Option<OnExistingArg>,
     /// Field with the time of the events, if another one is recognised; DATE,TIME for two, $time for none
     #[arg(long, value_name = "FIELD")]
     time_field: Option<String>,
@@ -121,8 +121,8 @@ pub struct Import {
     )]
     batch: u32,
     /// What to do with a rejected document
-    #[arg(long, value_enum, default_value_t = Refused::Skip, value_name = "skip|stop")]
-    on_error: Refused,
+    #[arg(long, value_enum, default_value_t = OnErrorArg::Skip, value_name = "skip|stop")]
+    on_error: OnErrorArg,
     /// Read the format of `blockdb export`: use key and document of each record, in the same order
     #[arg(long, conflicts_with = "as_is")]
     records: bool,
@@ -149,12 +149,12 @@ pub struct Import {
     #[arg(long)]
     acks: bool,
     #[command(flatten)]
-    table: TableOptions,
+    table: TableArgs,
 }
 
 /// What to do with a document whose key exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Existing {
+enum OnExistingArg {
     /// Keep the stored document
     Skip,
     /// Append the document as the next revision, unless it is equal
@@ -165,36 +165,36 @@ enum Existing {
 
 /// What to do with a rejected document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Refused {
+enum OnErrorArg {
     /// Report it and continue
     Skip,
     /// End the import
     Stop,
 }
 
-impl Import {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ImportCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let mut options = self.options();
-        let mut is_confirmed = false;
+        let mut is_collection_confirmed = false;
         loop {
-            let console = Arc::new(Console::new(cli.output));
+            let console = Arc::new(ImportConsole::new(cli.output));
             options.observer = Some(console.clone());
-            let sources = self.find(cli, &options, is_confirmed)?;
-            let doubts = sources.doubts();
-            let rejected = self.import(cli, sources, &console, output);
-            console.clear();
-            let doubt = match (rejected, doubts.first()) {
-                (Err(CommandFailure::Error(_)), Some(doubt)) if !output.is_json() => doubt,
-                (rejected, _) => {
-                    return if rejected? == 0 {
+            let sources = self.find_sources(cli, &options, is_collection_confirmed)?;
+            let ambiguities = sources.ambiguities();
+            let import_result = self.import(cli, sources, &console, output);
+            console.clear_progress_bar();
+            let ambiguity = match (import_result, ambiguities.first()) {
+                (Err(CommandFailure::Error(_)), Some(ambiguity)) if !output.is_json() => ambiguity,
+                (import_result, _) => {
+                    return if import_result? == 0 {
                         Ok(())
                     } else {
                         Err(CommandFailure::RejectedLines)
                     };
                 }
             };
-            question::choose(&doubt, &console)?.apply(&mut options);
-            is_confirmed = true;
+            prompts::prompt_for_choice(&ambiguity, &console)?.apply(&mut options);
+            is_collection_confirmed = true;
         }
     }
 
@@ -202,18 +202,18 @@ impl Import {
     fn import(
         &self,
         cli: &Cli,
-        sources: Sources,
-        console: &Console,
+        sources: ImportSources,
+        console: &ImportConsole,
         output: &mut Output,
-    ) -> Outcome<u64> {
-        let clock = Stopwatch::start();
-        let mut import = sources.open()?;
+    ) -> CommandResult<u64> {
+        let stopwatch = Stopwatch::start();
+        let mut running_import = sources.open()?;
         // Until here a read from standard input may block, and nothing is stored yet. So Ctrl-C may end the process.
         console.watch_interrupts()?;
         if self.dry_run {
-            let db = cli.has_database().then(|| cli.open_to_read()).transpose()?;
-            let preview = import.preview(db.as_ref())?;
-            console.clear();
+            let db = cli.has_database().then(|| cli.open_for_reading()).transpose()?;
+            let preview = running_import.preview(db.as_ref())?;
+            console.clear_progress_bar();
             summary::print_preview(&preview, output)?;
             output.flush()?;
             print_note(cli.output, "nothing was stored");
@@ -221,21 +221,26 @@ impl Import {
         }
         // The key field of an existing collection is needed before reading. Without a database there is none.
         if !cli.has_database() {
-            import = import.read_ahead()?;
+            running_import = running_import.read_first_batch()?;
         }
-        let report = cli.write_with(cli.write_options()?.create(true), |db| {
-            let report = import.store(db);
-            console.clear();
+        let report = cli.run_write_with_options(cli.write_options()?.create(true), |db| {
+            let report = running_import.store(db);
+            console.clear_progress_bar();
             Ok(report?)
         })?;
-        self.print(output, &report, clock.seconds())?;
+        self.print_report(output, &report, stopwatch.seconds())?;
         Ok(report.rejected)
     }
 
     /// Finds the files, and asks before a new collection unless the user has agreed.
-    fn find(&self, cli: &Cli, options: &ImportOptions, is_confirmed: bool) -> Outcome<Sources> {
+    fn find_sources(
+        &self,
+        cli: &Cli,
+        options: &ImportOptions,
+        is_collection_confirmed: bool,
+    ) -> CommandResult<ImportSources> {
         let mut sources =
-            Sources::find(&self.name, &self.files, options, Some(&cli.db), Duration::ZERO)?;
+            ImportSources::find(&self.name, &self.files, options, Some(&cli.db), Duration::ZERO)?;
         if sources.is_resumed() && !cli.has_database() {
             return Err(Error::invalid(format!(
                 "there is no database in {}, but --state names the state of an earlier import; delete \
@@ -244,11 +249,11 @@ impl Import {
             ))
             .into());
         }
-        if !self.dry_run && question::can_ask() && cli.has_database() {
-            if !is_confirmed {
-                question::confirm_collection(&cli.open_to_read()?, &self.name)?;
+        if !self.dry_run && prompts::is_interactive() && cli.has_database() {
+            if !is_collection_confirmed {
+                prompts::confirm_collection(&cli.open_for_reading()?, &self.name)?;
             }
-            sources.confirm();
+            sources.confirm_new_collection();
         }
         Ok(sources)
     }
@@ -260,14 +265,14 @@ impl Import {
             time_format: self.time_format.clone(),
             time_zone: self.time_zone.clone(),
             is_on_existing_given: self.on_existing.is_some(),
-            on_existing: match self.on_existing.unwrap_or(Existing::Reject) {
-                Existing::Skip => OnExisting::Skip,
-                Existing::Revise => OnExisting::Revise,
-                Existing::Reject => OnExisting::Reject,
+            on_existing: match self.on_existing.unwrap_or(OnExistingArg::Reject) {
+                OnExistingArg::Skip => OnExisting::Skip,
+                OnExistingArg::Revise => OnExisting::Revise,
+                OnExistingArg::Reject => OnExisting::Reject,
             },
             on_error: match self.on_error {
-                Refused::Skip => OnError::Skip,
-                Refused::Stop => OnError::Stop,
+                OnErrorArg::Skip => OnError::Skip,
+                OnErrorArg::Stop => OnError::Stop,
             },
             mark_missing: self.mark_missing,
             missing_max: self.missing_max,
@@ -282,6 +287,7 @@ impl Import {
             unpack: self.unpack.clone(),
             encoding: self.encoding,
             acks: self.acks,
+            // The caller decides whether the advice in messages names options of the command or of a binding.
             caller: Caller::Command,
             ..self.table.options()
         }

@@ -1,7 +1,7 @@
 //! The option `--query`, with which all commands take the syntax of the console.
 
 use blockdb::{Collection, Object, Result};
-use blockdb_transfer::typed::{self, Typed, joined};
+use blockdb_transfer::query_syntax::{self, ParsedQuery, join_filters};
 use clap::Args;
 
 use crate::output::{OutputFormat, print_note};
@@ -15,20 +15,20 @@ pub struct QueryArg {
 
 impl QueryArg {
     /// Parses the query, and returns a filter for the records that match both the query and `filter`.
-    pub fn combine_with(&self, filter: Object, collection: &Collection) -> Result<Typed> {
+    pub fn combine_with(&self, filter: Object, collection: &Collection) -> Result<ParsedQuery> {
         let Some(text) = &self.query else {
-            return Ok(Typed { filter, hints: Vec::new(), warnings: Vec::new() });
+            return Ok(ParsedQuery { filter, hints: Vec::new(), warnings: Vec::new() });
         };
-        let mut parsed_query = typed::parse(text, collection)?;
+        let mut parsed_query = query_syntax::parse(text, collection)?;
         if !filter.is_empty() {
-            parsed_query.filter = joined("$and", vec![filter, parsed_query.filter]);
+            parsed_query.filter = join_filters("$and", vec![filter, parsed_query.filter]);
         }
         Ok(parsed_query)
     }
 }
 
 /// Prints the warnings of a query, and its hints if it has found nothing.
-pub fn print_query_notes(parsed_query: &Typed, is_empty: bool, format: OutputFormat) {
-    let hints = parsed_query.hints.iter().filter(|_| is_empty);
-    parsed_query.warnings.iter().chain(hints).for_each(|sentence| print_note(format, sentence));
+pub fn print_query_notes(parsed_query: &ParsedQuery, has_no_results: bool, format: OutputFormat) {
+    let hints = parsed_query.hints.iter().filter(|_| has_no_results);
+    parsed_query.warnings.iter().chain(hints).for_each(|message| print_note(format, message));
 }

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-use blockdb::proof::answer::followed::{GAPS_KEY, author, committed, is_journal_name};
+use blockdb::proof::answer::followed::{GAPS_KEY, committed, is_journal_name, revision_author};
 use blockdb::{Code, Db, Error, KeyRange, LogBound, Record, Result, Timestamp};
 use clap::Args;
 
 use crate::args::{AsOfArgs, Cli, shell_quote};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, RecordColumns, print_warnings};
-use crate::period::{LogPeriod, PeriodArgs};
+use crate::period::{LogPeriodArgs, PeriodArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -20,7 +20,7 @@ Example:
   blockdb get packages bash --as-of 2026-03-03T12:00:00Z
 
 A missing key or revision is an error (exit status 4).")]
-pub struct Get {
+pub struct GetCommand {
     /// Name of the collection
     name: String,
     /// Key of the record
@@ -32,20 +32,23 @@ pub struct Get {
     moment: AsOfArgs,
 }
 
-impl Get {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let db = cli.open_to_read()?;
+impl GetCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let as_of = self.moment.to_bound()?;
+        // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
+        // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
         let found = collection.get_given(&self.key, self.revision, as_of)?;
         match (found, self.revision) {
-            (Some(record), _) => output.record(&record),
+            (Some(record), _) => output.write_record(&record),
+            // `LogBound::Open` means that no moment is given, so the present was read.
             (None, None) if as_of != LogBound::Open => {
                 let detail = format!("key {:?} in {:?} did not exist then", self.key, self.name);
                 Err(Error::new(Code::NotFound, detail).into())
             }
-            (None, None) => Err(key_not_found(cli, &self.name, &self.key).into()),
+            (None, None) => Err(key_not_found_error(cli, &self.name, &self.key).into()),
             (None, Some(revision)) => {
                 let key = &self.key;
                 let detail = format!("key {key:?} in {:?} has no revision {revision}", self.name);
@@ -68,7 +71,7 @@ Example:
 Without a key it shows the revisions of all keys, and without a name those of all collections. The
 actor is the token that wrote the record through a server. In a pipe it is the last column. Days
 begin in UTC, unless --time-zone is given.")]
-pub struct History {
+pub struct HistoryCommand {
     /// Name of the collection; all collections by default
     name: Option<String>,
     /// Key of the record; all keys by default
@@ -77,12 +80,13 @@ pub struct History {
     period: PeriodArgs,
 }
 
-impl History {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let is_in_period = self.period.includes()?;
-        let (after, until) = self.period.span(None)?;
-        let db = cli.open_to_read()?;
+impl HistoryCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let is_in_period = self.period.commit_time_predicate()?;
+        let (after, until) = self.period.log_range(None)?;
+        let db = cli.open_for_reading()?;
         let chosen_collection = self.name.as_ref().map(|name| db.collection(name));
+        // A followed collection is one that change data capture fills from a PostgreSQL table.
         let is_followed = chosen_collection
             .as_ref()
             .map(|it| it.describe())
@@ -107,26 +111,34 @@ impl History {
                             Error::new(Code::NotFound, detail).into()
                         }
                         Err(error) => error.into(),
-                        Ok(_) => key_not_found(cli, name, key).into(),
+                        Ok(_) => key_not_found_error(cli, name, key).into(),
                     });
                 }
+                // `committed` is the time of PostgreSQL's commit.
                 let source_time = |record: &Record| {
                     committed(&record.document).ok().flatten().filter(|_| is_followed)
                 };
                 revisions
                     .retain(|record| is_in_period(source_time(record).unwrap_or(record.timestamp)));
-                output
-                    .records_with(RecordColumns::WithActor, revisions.into_iter().map(for_display))
+                output.write_records_with(
+                    RecordColumns::WithActor,
+                    revisions.into_iter().map(for_display),
+                )
             }
             (Some(name), None) => {
                 let collection = db.collection(name);
-                let bound =
-                    |bound| if is_followed { collection.position_at(bound) } else { Ok(bound) };
-                let records = collection.changes(bound(after)?, bound(until)?)?;
+                let resolve_bound = |bound| {
+                    // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
+                    if is_followed { collection.position_at(bound) } else { Ok(bound) }
+                };
+                let records = collection.changes(resolve_bound(after)?, resolve_bound(until)?)?;
+                // The record `GAPS_KEY` lists the gaps of the capture, and is not a row of the table.
                 let rows = records
                     .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
-                output
-                    .records_with(RecordColumns::WithActor, rows.map(|it| it.and_then(for_display)))
+                output.write_records_with(
+                    RecordColumns::WithActor,
+                    rows.map(|it| it.and_then(for_display)),
+                )
             }
             (None, _) => self.print_all_collections(&db, output),
         };
@@ -134,19 +146,19 @@ impl History {
     }
 
     /// Prints the revisions of all collections in the order in which they were stored. Returns their number.
-    fn print_all_collections(&self, db: &Db, output: &mut Output) -> Outcome<u64> {
-        let is_in_period = self.period.includes()?;
-        let (first, last) = self.period.times()?;
+    fn print_all_collections(&self, db: &Db, output: &mut Output) -> CommandResult<u64> {
+        let is_in_period = self.period.commit_time_predicate()?;
+        let (start_time, end_time) = self.period.bounds()?;
         let just_before =
             |time: Timestamp| LogBound::from(Timestamp::from_micros(time.micros() - 1));
-        let after = first.map_or(LogBound::Open, just_before);
-        let until = last.map_or(LogBound::Open, LogBound::from);
+        let after = start_time.map_or(LogBound::Open, just_before);
+        let until = end_time.map_or(LogBound::Open, LogBound::from);
 
         // The period of a followed table is in PostgreSQL's time, so its revisions can be stored outside of the period.
         let mut followed_seqs = HashMap::new();
-        let mut first_stored = first;
-        let mut last_stored = last;
-        let infos = if self.period.is_open() { Vec::new() } else { db.collections("")? };
+        let mut first_stored_time = start_time;
+        let mut last_stored_time = end_time;
+        let infos = if self.period.is_unbounded() { Vec::new() } else { db.collections("")? };
         for info in infos.into_iter().filter(|it| it.settings.is_followed()) {
             let collection = db.collection(&info.name);
             print_warnings(output.format(), &collection.warnings_between(after, until)?);
@@ -156,33 +168,33 @@ impl History {
             {
                 let record = record?;
                 seqs = Some(seqs.map_or(record.seq, |it| *it.start())..=record.seq);
-                first_stored = first_stored.map(|time| time.min(record.timestamp));
-                last_stored = last_stored.map(|time| time.max(record.timestamp));
+                first_stored_time = first_stored_time.map(|time| time.min(record.timestamp));
+                last_stored_time = last_stored_time.map(|time| time.max(record.timestamp));
             }
             followed_seqs.insert(info.name, seqs);
         }
 
-        let journals = journal_names(db)?;
+        let journal_names = follower_state_collections(db)?;
         let is_shown = |record: &Record| match followed_seqs.get(&record.collection) {
             Some(seqs) => seqs.as_ref().is_some_and(|it| it.contains(&record.seq)),
-            None => is_in_period(record.timestamp) && !journals.contains(&record.collection),
+            None => is_in_period(record.timestamp) && !journal_names.contains(&record.collection),
         };
         let is_after_last =
-            |record: &Record| last_stored.is_some_and(|last| record.timestamp > last);
+            |record: &Record| last_stored_time.is_some_and(|end_time| record.timestamp > end_time);
         // Programs read the time of storing and the token from pipes and from JSON.
         let shows_source_author = output.is_terminal() && !output.is_json();
         let for_display = |record: Record| {
             let is_followed = followed_seqs.contains_key(&record.collection);
             if shows_source_author && is_followed { with_source_author(record) } else { Ok(record) }
         };
-        let cursor = first_stored.map(|time| just_before(time).to_string());
+        let cursor = first_stored_time.map(|time| just_before(time).to_string());
         let records = db
             .changes("", cursor.as_deref())?
             .map(|event| event.map(|event| event.record))
             .take_while(|record| !record.as_ref().is_ok_and(is_after_last))
             .filter(|record| record.as_ref().map_or(true, is_shown))
             .map(|record| record.and_then(for_display));
-        output.records_with(RecordColumns::WithCollection, records)
+        output.write_records_with(RecordColumns::WithCollection, records)
     }
 }
 
@@ -194,7 +206,7 @@ Example:
 
 Keys are sorted by their bytes. --start is inclusive, --end is exclusive. Both can be combined with
 --prefix.")]
-pub struct Scan {
+pub struct ScanCommand {
     /// Name of the collection
     name: String,
     /// Only keys that begin with this prefix
@@ -213,33 +225,35 @@ pub struct Scan {
     #[arg(long)]
     reverse: bool,
     #[command(flatten)]
-    period: LogPeriod,
+    period: LogPeriodArgs,
     #[command(flatten)]
     moment: AsOfArgs,
 }
 
-impl Scan {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let db = cli.open_to_read()?;
+impl ScanCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let db = cli.open_for_reading()?;
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let range = KeyRange::between(prefix, self.start.clone(), self.end.clone(), self.reverse);
         let collection = db.collection(&self.name);
         let as_of = self.moment.to_bound()?;
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut scan = collection.scan_range(range).as_of(as_of);
-        let period = self.period.add_to_filter(&collection, Default::default())?;
+        let period_condition = self.period.filter_for(&collection, Default::default())?;
         self.period.print_time_source(&collection, output.format())?;
-        let period_filter = blockdb_transfer::period::filter_in(&collection, &period)?;
-        if let Some(limit) = self.limit.filter(|_| self.period.is_open()) {
+        let period_filter =
+            blockdb_transfer::period::parse_filter_for(&collection, &period_condition)?;
+        if let Some(limit) = self.limit.filter(|_| self.period.is_unbounded()) {
             scan = scan.limit(limit);
         }
         let keep_if_in_period =
-            |record: Record| Ok(period_filter.check(&record.encoded())?.then_some(record));
+            |record: Record| Ok(period_filter.accepts_record(&record.encoded())?.then_some(record));
         let records =
             scan.into_iter().filter_map(|record| record.and_then(keep_if_in_period).transpose());
-        output.records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))?;
-        let find = collection.find(period)?.as_of(self.moment.to_bound()?);
-        crate::output::print_type_notes(&find, output.format());
+        output
+            .write_records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))?;
+        let find = collection.find(period_condition)?.as_of(self.moment.to_bound()?);
+        crate::output::print_type_mismatch_notes(&find, output.format());
         Ok(())
     }
 }
@@ -247,23 +261,24 @@ impl Scan {
 /// A revision of a followed row with the time of PostgreSQL's commit, and with the application's user.
 fn with_source_author(record: Record) -> Result<Record> {
     let timestamp = committed(&record.document)?.unwrap_or(record.timestamp);
-    Ok(Record { timestamp, actor: author(&record.document.try_to_object()?), ..record })
+    Ok(Record { timestamp, actor: revision_author(&record.document.try_to_object()?), ..record })
 }
 
 /// The collections in which `follow` keeps its own journals. They hold no user data, so commands for all collections
 /// skip them.
-pub(super) fn journal_names(db: &Db) -> Result<Vec<String>> {
+pub(super) fn follower_state_collections(db: &Db) -> Result<Vec<String>> {
     let mut journals = Vec::new();
     for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {
-        journals.extend(db.collection(&info.name).journal()?);
+        // `journal` returns the name of the state collection of the follower that owns this collection.
+        journals.extend(db.collection(&info.name).follower_journal_name()?);
     }
     Ok(journals)
 }
 
-fn key_not_found(cli: &Cli, name: &str, key: &str) -> Error {
-    let scan = format!("{} scan {}", cli.program, shell_quote(name));
+fn key_not_found_error(cli: &Cli, name: &str, key: &str) -> Error {
+    let scan_command = format!("{} scan {}", cli.program, shell_quote(name));
     Error::new(
         Code::NotFound,
-        format!("there is no key {key:?} in {name:?}; {scan} shows all keys"),
+        format!("there is no key {key:?} in {name:?}; {scan_command} shows all keys"),
     )
 }

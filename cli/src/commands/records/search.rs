@@ -2,18 +2,18 @@
 
 use blockdb::hosting::collections::{QUOTES, WORDS_OPERATOR};
 use blockdb::{Collection, Object, Result};
-use blockdb_transfer::fields::Hits;
-use blockdb_transfer::similar;
-use blockdb_transfer::typed::{self, joined};
+use blockdb_transfer::fields::SearchPhrases;
+use blockdb_transfer::query_syntax::{self, join_filters};
+use blockdb_transfer::suggestions;
 use clap::Args;
 
-use crate::args::{AsOfArgs, Cli, field_list};
+use crate::args::{AsOfArgs, Cli, rejoin_field_paths};
 use crate::commands::records::find::parse_filter;
-use crate::commands::records::listing::Listing;
+use crate::commands::records::listing::ListingArgs;
 use crate::commands::records::query::{QueryArg, print_query_notes};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note, print_skipped_values};
-use crate::period::EventPeriod;
+use crate::period::EventPeriodArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -30,7 +30,7 @@ addresses of this network. The newest records come first.
 Without an index, all records are read. This one serves every search:
   blockdb index create events words '$words'
 A smaller one with '$words(message)' serves only searches with --in message.")]
-pub struct Search {
+pub struct SearchCommand {
     /// Name of the collection
     name: String,
     /// Words and phrases that a record must contain
@@ -45,7 +45,7 @@ pub struct Search {
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListingArgs,
     /// At most this many records
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
@@ -56,71 +56,82 @@ pub struct Search {
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]
-    period: EventPeriod,
+    period: EventPeriodArgs,
     #[command(flatten)]
     moment: AsOfArgs,
 }
 
-impl Search {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl SearchCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let user_filter = self.filter.as_deref().map(parse_filter).transpose()?;
-        let db = cli.open_to_read()?;
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
-        let mut conditions = self.conditions(&collection)?;
+        let mut conditions = self.word_filters(&collection)?;
         conditions.extend(user_filter);
-        let filter = if conditions.is_empty() { Object::new() } else { joined("$and", conditions) };
+        let filter =
+            if conditions.is_empty() { Object::new() } else { join_filters("$and", conditions) };
         let parsed_query = self.query.combine_with(filter, &collection)?;
-        let filter = self.period.add_to_filter(&collection, parsed_query.filter.clone())?;
-        let skip_counter = blockdb::QueryWarnings::default();
-        let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&skip_counter);
+        let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
+        let warning_sink = blockdb::QueryWarnings::default();
+        // `tallying` counts the values that the query cannot compare or sort.
+        let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&warning_sink);
         let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
-        find = self.listing.project(&collection, find)?;
+        find = self.listing.select_shown_fields(&collection, find)?;
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }
         if self.explain {
-            return Ok(output.object(&find.explain()?)?);
+            return Ok(output.write_object(&find.explain()?)?);
         }
-        let hits = Hits::of(&filter);
-        let count =
-            self.listing.write(&collection, &find, self.all_revisions, Some(&hits), output)?;
+        let search_phrases = SearchPhrases::from_filter(&filter);
+        let count = self.listing.write(
+            &collection,
+            &find,
+            self.all_revisions,
+            Some(&search_phrases),
+            output,
+        )?;
         output.flush()?;
         self.period.print_time_source(count == 0, output.format());
         print_query_notes(&parsed_query, count == 0, output.format());
-        let hints = self.words.iter().filter_map(|word| typed::word_hint(word));
+        let hints = self.words.iter().filter_map(|word| query_syntax::word_hint(word));
         hints.filter(|_| count == 0).for_each(|hint| print_note(output.format(), &hint));
-        let is_empty = count == 0 && self.limit != Some(0);
-        if is_empty && output.is_terminal() {
+        let has_no_match = count == 0 && self.limit != Some(0);
+        if has_no_match && output.is_terminal() {
             print_note(
                 output.format(),
                 "no record matches; to find a part of a word, write '*PART*'",
             );
         }
-        let used_fields = if is_empty { filter } else { Object::new() };
-        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
-        print_skipped_values(&skip_counter.take(), &warnings, output.format());
+        let used_fields = if has_no_match { filter } else { Object::new() };
+        let unknown_field_notes =
+            suggestions::unknown_field_notes(&collection, &used_fields, self.all_revisions)?;
+        print_skipped_values(&warning_sink.take(), &unknown_field_notes, output.format());
         Ok(())
     }
 
     /// One filter for each argument. Different arguments may be found in different fields.
-    fn conditions(&self, collection: &Collection) -> Result<Vec<Object>> {
-        let fields = field_list(&self.within);
+    fn word_filters(&self, collection: &Collection) -> Result<Vec<Object>> {
+        let fields = rejoin_field_paths(&self.within);
         let condition = |argument: &String| {
             let words = Object::from_iter([(WORDS_OPERATOR, quote_phrase(argument))]);
             let in_field = |field: &String| Object::from_iter([(field.as_str(), words.clone())]);
             match self.within.is_empty() {
                 true => {
-                    let mut alternatives =
-                        vec![typed::anywhere(&quote_phrase(argument), collection)?];
+                    let mut alternatives = vec![query_syntax::search_all_fields_filter(
+                        &quote_phrase(argument),
+                        collection,
+                    )?];
                     // `user=ada` can be a condition, and a text in a message. A malformed condition is only a text.
-                    if typed::is_condition(argument, collection)? {
-                        alternatives
-                            .extend(typed::parse(argument, collection).ok().map(|it| it.filter));
+                    if query_syntax::is_condition(argument, collection)? {
+                        alternatives.extend(
+                            query_syntax::parse(argument, collection).ok().map(|it| it.filter),
+                        );
                     }
-                    Ok(joined("$or", alternatives))
+                    Ok(join_filters("$or", alternatives))
                 }
-                false => Ok(joined("$or", fields.iter().map(in_field).collect())),
+                false => Ok(join_filters("$or", fields.iter().map(in_field).collect())),
             }
         };
         self.words.iter().map(condition).collect()

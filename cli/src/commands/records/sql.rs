@@ -10,8 +10,8 @@ use blockdb::{Code, Error};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
-use crate::open::check_folder;
+use crate::exit::CommandResult;
+use crate::open::check_is_folder_path;
 use crate::output::OutputFormat;
 
 const PROGRAM: &str = "blockdb-sql";
@@ -27,7 +27,7 @@ Collections are tables. With --listen, clients of PostgreSQL can read them. Thei
 token of the server.
 
 This command needs the program blockdb-sql, in its own folder or in PATH.")]
-pub struct Sql {
+pub struct SqlCommand {
     /// The statement; - reads it from standard input
     #[arg(value_name = "SQL", required_unless_present = "listen", conflicts_with = "listen")]
     statement: Option<String>,
@@ -61,10 +61,10 @@ pub struct Sql {
     sample_records: Option<String>,
 }
 
-impl Sql {
-    pub fn run(&self, cli: &Cli) -> Outcome {
+impl SqlCommand {
+    pub fn run(&self, cli: &Cli) -> CommandResult {
         if cli.url().is_none() {
-            check_folder(cli.folder()?)?;
+            check_is_folder_path(cli.folder()?)?;
         }
         // The argument may be the token itself, which must not appear on another command line.
         if cli.token_file.as_ref().is_some_and(|path| !path.exists()) {
@@ -75,7 +75,7 @@ impl Sql {
         let mut command = Command::new(program_path());
         command.args(self.arguments(cli));
         #[cfg(feature = "server")]
-        if let Some(config) = cli.settings_with_key()? {
+        if let Some(config) = cli.server_settings_for_master_key()? {
             command.env("BLOCKDB_MASTER_KEY", &config.encryption.master_key);
         }
         if self.listen.is_some() {
@@ -95,21 +95,21 @@ impl Sql {
     }
 
     fn arguments(&self, cli: &Cli) -> Vec<OsString> {
-        let path = |path: &Option<PathBuf>| path.clone().map(OsString::from);
-        let text = |text: &Option<String>| text.clone().map(OsString::from);
+        let path_argument = |path: &Option<PathBuf>| path.clone().map(OsString::from);
+        let text_argument = |text: &Option<String>| text.clone().map(OsString::from);
         let options: [(&str, Option<OsString>); 12] = [
             ("--db=", Some(cli.db.clone().into())),
             ("--output=", (cli.output == OutputFormat::Json).then(|| "json".into())),
-            ("--token-file=", path(&cli.token_file)),
-            ("--ca=", path(&cli.ca)),
+            ("--token-file=", path_argument(&cli.token_file)),
+            ("--ca=", path_argument(&cli.ca)),
             ("--reads=", cli.reads.as_ref().map(|reads| reads.to_string().into())),
             ("--csv", self.csv.then(OsString::new)),
-            ("--listen=", text(&self.listen)),
-            ("--certs=", path(&self.certs)),
-            ("--connections=", text(&self.connections)),
-            ("--timeout=", text(&self.timeout)),
-            ("--memory-mb=", text(&self.memory_mb)),
-            ("--sample-records=", text(&self.sample_records)),
+            ("--listen=", text_argument(&self.listen)),
+            ("--certs=", path_argument(&self.certs)),
+            ("--connections=", text_argument(&self.connections)),
+            ("--timeout=", text_argument(&self.timeout)),
+            ("--memory-mb=", text_argument(&self.memory_mb)),
+            ("--sample-records=", text_argument(&self.sample_records)),
         ];
         let flags = options.into_iter().filter_map(|(name, value)| {
             let mut word = OsString::from(name);

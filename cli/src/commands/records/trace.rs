@@ -1,15 +1,15 @@
 //! `trace`: prints the spans and log records of one OpenTelemetry trace as a tree.
 
 use blockdb::{Code, Collection, Db, Error, Object, Result, Timestamp, Value};
-use blockdb_otlp::trace::{self, TRACE_ID, TRACE_INDEX, TraceNode};
+use blockdb_otlp::trace::{self, TRACE_ID_FIELD, TRACE_INDEX_NAME, TraceNode};
 use clap::Args;
 
 use crate::args::{Cli, option_parser, shell_quote};
-use crate::exit::Outcome;
-use crate::output::{Output, print_note, printable};
+use crate::exit::CommandResult;
+use crate::output::{Output, escape_control_chars, print_note};
 
 /// Deeper spans are not indented further, so that the size of the output grows only with their number.
-const INDENTS_MAX: usize = 32;
+const INDENT_LEVELS_MAX: usize = 32;
 /// Longer names and messages are cut.
 const TEXT_CHARS_MAX: usize = 200;
 /// A collection with fewer records is read in a moment without an index.
@@ -24,19 +24,19 @@ Example:
 A server stores the logs and spans that OpenTelemetry exporters send to it. This command shows each
 span with its spans and log records below it. With --output json, it prints the whole records in the
 same order. It searches logs, spans, and all other collections that have an index on trace_id.")]
-pub struct Trace {
+pub struct TraceCommand {
     /// Id of the trace, or a traceparent header
-    #[arg(value_name = "TRACE_ID", value_parser = option_parser(trace::parse_id))]
+    #[arg(value_name = "TRACE_ID", value_parser = option_parser(trace::parse_trace_id))]
     id: String,
     /// Search only this collection; can be repeated
     #[arg(long, value_name = "NAME")]
     collection: Vec<String>,
 }
 
-impl Trace {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let collections = self.collections(&cli.open_to_read()?, cli, output)?;
-        let nodes = trace::read(&collections, &self.id)?;
+impl TraceCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let collections = self.collections_to_search(&cli.open_for_reading()?, cli, output)?;
+        let nodes = trace::read_trace(&collections, &self.id)?;
         let names: Vec<&str> = collections.iter().map(Collection::name).collect();
         if nodes.is_empty() {
             let location = match names.is_empty() {
@@ -50,28 +50,38 @@ impl Trace {
             return Err(Error::new(Code::NotFound, detail).into());
         }
         if output.is_json() {
-            return output.records(nodes.into_iter().map(|node| Ok(node.record))).map(drop);
+            return output.write_records(nodes.into_iter().map(|node| Ok(node.record))).map(drop);
         }
-        let first_ns = nodes.iter().filter_map(|node| node.time_ns).min();
-        let spans = nodes.iter().filter(|node| node.is_span).count();
-        let begin = first_ns.map(|ns| format!(" at {}", Timestamp::from_micros(ns / 1000)));
-        let counts = [pluralize(spans, "span"), pluralize(nodes.len() - spans, "log record")];
-        output.line(&format!(
+        let trace_start_ns = nodes.iter().filter_map(|node| node.time_ns).min();
+        let span_count = nodes.iter().filter(|node| node.is_span).count();
+        let start_text =
+            trace_start_ns.map(|ns| format!(" at {}", Timestamp::from_micros(ns / 1000)));
+        let counts =
+            [pluralize(span_count, "span"), pluralize(nodes.len() - span_count, "log record")];
+        output.write_line(&format!(
             "trace {}{}: {} in {}",
             self.id,
-            begin.unwrap_or_default(),
+            start_text.unwrap_or_default(),
             counts.join(" and "),
             names.join(", ")
         ))?;
-        output.line(&format!("{:>10}  {:>10}", "start", "duration"))?;
+        output.write_line(&format!("{:>10}  {:>10}", "start", "duration"))?;
         for node in &nodes {
-            output.line(&printable(&format_node(node, first_ns.unwrap_or_default())?))?;
+            output.write_line(&escape_control_chars(&format_node(
+                node,
+                trace_start_ns.unwrap_or_default(),
+            )?))?;
         }
         Ok(())
     }
 
     /// The collections to search. Prints a note for each large one without an index.
-    fn collections(&self, db: &Db, cli: &Cli, output: &Output) -> Result<Vec<Collection>> {
+    fn collections_to_search(
+        &self,
+        db: &Db,
+        cli: &Cli,
+        output: &Output,
+    ) -> Result<Vec<Collection>> {
         let mut infos = match self.collection.is_empty() {
             true => db.collections("")?.into_iter().filter(trace::has_traces).collect(),
             false => self
@@ -96,13 +106,16 @@ impl Trace {
         }
         infos.sort_by(|a, b| a.name.cmp(&b.name));
         infos.dedup_by(|a, b| a.name == b.name);
-        for info in
-            infos.iter().filter(|it| it.records > UNINDEXED_RECORDS_MAX && !trace::is_indexed(it))
+        for info in infos
+            .iter()
+            .filter(|it| it.records > UNINDEXED_RECORDS_MAX && !trace::has_trace_id_index(it))
         {
             let name = shell_quote(&info.name);
+            // The beginning of an advised command: `blockdb`, with `--db` if this command has it.
             let program = &cli.program;
-            let command =
-                format!("{program} index create {name} {TRACE_INDEX} {TRACE_ID} --sparse");
+            let command = format!(
+                "{program} index create {name} {TRACE_INDEX_NAME} {TRACE_ID_FIELD} --sparse"
+            );
             print_note(
                 output.format(),
                 &format!("all records of {name} are read; `{command}` avoids this"),
@@ -112,8 +125,8 @@ impl Trace {
     }
 }
 
-/// The line of a span or a log record. Its start is relative to `first_ns`.
-fn format_node(node: &TraceNode, first_ns: i64) -> Result<String> {
+/// The line of a span or a log record. Its start is relative to `trace_start_ns`.
+fn format_node(node: &TraceNode, trace_start_ns: i64) -> Result<String> {
     let fields = node.record.document.try_to_object()?;
     let mut words = Vec::new();
     if node.is_span {
@@ -137,11 +150,13 @@ fn format_node(node: &TraceNode, first_ns: i64) -> Result<String> {
     if node.lacks_parent {
         words.push("(the span above it is missing)".to_owned());
     }
-    let start =
-        node.time_ns.map(|ns| format_duration(ns.saturating_sub(first_ns))).unwrap_or_default();
+    let start = node
+        .time_ns
+        .map(|ns| format_duration(ns.saturating_sub(trace_start_ns)))
+        .unwrap_or_default();
     let elapsed = fields.get("duration_ns").and_then(Value::as_i64).filter(|_| node.is_span);
     let elapsed = elapsed.map(format_duration).unwrap_or_default();
-    let indent = "  ".repeat(node.depth.min(INDENTS_MAX));
+    let indent = "  ".repeat(node.depth.min(INDENT_LEVELS_MAX));
     Ok(format!("{start:>10}  {elapsed:>10}  {indent}{}", words.join(" ")))
 }
 

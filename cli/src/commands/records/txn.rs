@@ -6,7 +6,7 @@ use blockdb::{OperationList, OperationResult, TransactionOptions};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::input;
 use crate::output::{Output, print_note};
 
@@ -24,7 +24,7 @@ FILE is a JSON array of operations. The field op is insert, put or get. Operatio
 one fails, nothing is written, and the error names the operation. Results are printed in the same
 order, one per line: sequence number and revision of a written record, the record that was read, or
 null for a missing key.")]
-pub struct Txn {
+pub struct TxnCommand {
     /// File with the operations, or - for standard input
     file: PathBuf,
     /// Timeout of the transaction in milliseconds
@@ -32,13 +32,13 @@ pub struct Txn {
     timeout_ms: u64,
 }
 
-impl Txn {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl TxnCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let list = OperationList::from_json(&input::read_text(&self.file, "list of operations")?)?;
         let options = TransactionOptions::default().timeout_ms(self.timeout_ms);
-        let outcome = cli.write_once(|db| Ok(db.run(&list, options)?))?;
+        let outcome = cli.run_single_write(|db| Ok(db.run(&list, options)?))?;
         if output.is_json() {
-            return Ok(output.line(&outcome.to_json())?);
+            return Ok(output.write_line(&outcome.to_json())?);
         }
         for result in &outcome.results {
             match result {
@@ -47,13 +47,13 @@ impl Txn {
                     let collection = written.collection.clone();
                     let seq = written.seq.to_string();
                     let revision = written.revision.to_string();
-                    output.rows(
+                    output.write_rows(
                         &["collection", "key", "seq", "revision"],
                         vec![vec![collection, key, seq, revision]],
                     )?;
                 }
-                OperationResult::Read(Some(record)) => output.record(record)?,
-                OperationResult::Read(None) => output.line("null")?,
+                OperationResult::Read(Some(record)) => output.write_record(record)?,
+                OperationResult::Read(None) => output.write_line("null")?,
             }
         }
         print_note(cli.output, &format!("transaction {}", outcome.transaction));

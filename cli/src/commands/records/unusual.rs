@@ -1,18 +1,19 @@
-//! `unusual`: shows the hours in which a collection has unusually many or few records.
+//! `unusual`: shows the hours in which a collection has unusually many or few records. Consecutive such hours
+//! of one group are an episode.
 
 use blockdb::hosting::system::Host;
 use blockdb::{Aggregate, Document, Object, Result, Timestamp, Value};
 use blockdb_transfer::period::Period;
-use blockdb_transfer::spreadsheet::cell::cell;
+use blockdb_transfer::spreadsheet::cell::format_cell;
 use blockdb_transfer::spreadsheet::restore;
-use blockdb_transfer::{When, similar};
+use blockdb_transfer::{PeriodBound, suggestions};
 use blockdb_unusual::LEARNING_DAYS;
-use blockdb_unusual::stored::{self, AnomalyQuery, AnomalyReport, Episode};
+use blockdb_unusual::collection_analysis::{self, AnomalyQuery, AnomalyReport, Episode};
 use clap::Args;
 
-use crate::args::{Cli, field_list, option_parser};
+use crate::args::{Cli, option_parser, rejoin_field_paths};
 use crate::commands::records::find::parse_filter;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note, print_skipped_values};
 
 #[derive(Args, Debug)]
@@ -24,7 +25,7 @@ Example:
 
 Counts the records of each group per hour, and compares each hour with the same time of earlier days
 and weeks. The first eight days are only learned. All revisions count, and times are in UTC.")]
-pub struct Unusual {
+pub struct UnusualCommand {
     /// Name of the collection
     name: String,
     /// Judge each value of these fields separately
@@ -37,72 +38,78 @@ pub struct Unusual {
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
     /// Show only periods after this time: yesterday, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
-    since: Option<When>,
+    #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
+    since: Option<PeriodBound>,
     /// Judge up to this time [default: now, or with --time the newest record]
-    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
-    until: Option<When>,
+    #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
+    until: Option<PeriodBound>,
     /// Also show slight differences, which would raise no alert
     #[arg(long)]
     all: bool,
 }
 
-impl Unusual {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl UnusualCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default();
-        let db = cli.open_to_read()?;
+        let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
-        let by = field_list(&self.by);
-        let time = self.time.clone().or(collection.describe()?.settings.time_field);
-        let (since, until) = Period::new(self.since, self.until, None).times()?;
+        let by = rejoin_field_paths(&self.by);
+        let time_field = self.time.clone().or(collection.describe()?.settings.time_field);
+        let (since, until) = Period::new(self.since, self.until, None).bounds()?;
         // Hours in the future must not count as hours without records.
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
-        let until = until.map(|until| until.min(now)).or(time.is_none().then_some(now));
-        let records = Aggregate { filter, by, time, all_revisions: true, ..Aggregate::new() };
-        let query = AnomalyQuery { records, since, until };
-        let report = stored::find_anomalies(&collection, &query)?;
+        let until = until.map(|until| until.min(now)).or(time_field.is_none().then_some(now));
+        let aggregate =
+            Aggregate { filter, by, time: time_field, all_revisions: true, ..Aggregate::new() };
+        let query = AnomalyQuery { aggregate, since, until };
+        let report = collection_analysis::find_anomalies(&collection, &query)?;
 
-        let Aggregate { filter: mut used_fields, by, time, .. } = query.records;
-        let documents = report.episodes.iter().filter(|episode| self.all || episode.is_strong);
-        let documents: Vec<Document> = documents.map(episode_document).collect::<Result<_>>()?;
+        let Aggregate { filter: mut used_fields, by, time, .. } = query.aggregate;
+        // An episode `is_strong` if a server would raise an alert for it.
+        let shown_episodes = report.episodes.iter().filter(|episode| self.all || episode.is_strong);
+        let documents: Vec<Document> =
+            shown_episodes.map(episode_document).collect::<Result<_>>()?;
         if output.is_json() {
-            documents.iter().try_for_each(|episode| output.line(&episode.to_json()))?;
+            documents.iter().try_for_each(|episode| output.write_line(&episode.to_json()))?;
         } else if !documents.is_empty() {
-            let headings = by.iter().map(String::as_str).chain(COLUMNS);
-            let rows = documents.iter().map(|episode| row(&by, episode)).collect::<Result<_>>()?;
-            output.rows(&headings.collect::<Vec<_>>(), rows)?;
+            let headings = by.iter().map(String::as_str).chain(EPISODE_COLUMNS);
+            let rows =
+                documents.iter().map(|episode| episode_row(&by, episode)).collect::<Result<_>>()?;
+            output.write_rows(&headings.collect::<Vec<_>>(), rows)?;
         }
         output.flush()?;
-        print_note(output.format(), &summary(&report, documents.len(), time.as_deref()));
+        print_note(output.format(), &summary_line(&report, documents.len(), time.as_deref()));
         let AnomalyReport { untimed_records, time_outliers, .. } = report;
-        for (count, why) in [
+        for (count, reason) in [
             (untimed_records, "without a time"),
             (time_outliers, "with a time far from all others"),
         ] {
             if count > 0 && report.end.is_some() {
                 print_note(
                     output.format(),
-                    &format!("left out {} {why}", pluralize(count, "record")),
+                    &format!("left out {} {reason}", pluralize(count, "record")),
                 );
             }
         }
+        // `coarse_groups` counts the quiet groups that were only judged per day, because there are too many groups.
         if report.coarse_groups > 0 {
             let groups = pluralize(report.coarse_groups, "quiet group");
-            let sentence = format!(
+            let message = format!(
                 "in {groups}, only days with far more records were searched; a filter or a shorter period also finds \
                  drops and slight differences"
             );
-            print_note(output.format(), &sentence);
+            print_note(output.format(), &message);
         }
         used_fields.extend(by.iter().chain(&time).map(|field| (field.as_str(), Value::Null)));
-        let warnings = similar::unknown_fields_in(&collection, &used_fields, true)?;
-        print_skipped_values(&report.skipped, &warnings, output.format());
+        let unknown_field_notes =
+            suggestions::unknown_field_notes(&collection, &used_fields, true)?;
+        print_skipped_values(&report.skipped, &unknown_field_notes, output.format());
         Ok(())
     }
 }
 
 /// The fields of an episode, after those of its group.
-const COLUMNS: [&str; 5] = ["from", "to", "seen", "usual", "finding"];
+const EPISODE_COLUMNS: [&str; 5] = ["from", "to", "seen", "usual", "finding"];
 
 fn episode_document(episode: &Episode) -> Result<Document> {
     let finding = match (episode.is_strong, episode.observed > episode.baseline) {
@@ -113,8 +120,8 @@ fn episode_document(episode: &Episode) -> Result<Document> {
         (false, false) => "fewer",
     };
     let mut fields = Object::new();
-    if !episode.by.is_null() {
-        fields.insert("by", episode.by.clone());
+    if !episode.group_values.is_null() {
+        fields.insert("by", episode.group_values.clone());
     }
     for (name, time) in [("from", episode.from), ("to", episode.to)] {
         fields.insert(name, format_time(time));
@@ -125,11 +132,16 @@ fn episode_document(episode: &Episode) -> Result<Document> {
     Document::from_value(&fields)
 }
 
-fn row(by: &[String], episode: &Document) -> Result<Vec<String>> {
-    let paths = by.iter().map(|field| format!("by.{field}")).chain(COLUMNS.map(str::to_owned));
+fn episode_row(group_fields: &[String], episode: &Document) -> Result<Vec<String>> {
+    let paths = group_fields
+        .iter()
+        .map(|field| format!("by.{field}"))
+        .chain(EPISODE_COLUMNS.map(str::to_owned));
     // This table is not for spreadsheets, so texts need no apostrophe.
-    let text = |cell: String| restore(&cell).map(str::to_owned).unwrap_or(cell);
-    paths.map(|path| Ok(text(cell(&episode.get(&path)?.unwrap_or_default())))).collect()
+    let to_plain_text = |cell: String| restore(&cell).map(str::to_owned).unwrap_or(cell);
+    paths
+        .map(|path| Ok(to_plain_text(format_cell(&episode.get(&path)?.unwrap_or_default()))))
+        .collect()
 }
 
 fn format_time(time: Timestamp) -> String {
@@ -140,15 +152,15 @@ fn pluralize(count: u64, unit: &str) -> String {
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
-/// States what was judged, so that an empty result is not taken for ordinary activity. `time` is the field with the times.
-fn summary(report: &AnomalyReport, shown_count: usize, time: Option<&str>) -> String {
+/// States what was judged, so that an empty result is not taken for ordinary activity. `time_field` is the field with the times.
+fn summary_line(report: &AnomalyReport, shown_count: usize, time_field: Option<&str>) -> String {
     let AnomalyReport { history_hours, analyzed_hours, groups, episodes, .. } = report;
     let format_hours = |hours: u64| match hours {
         ..48 => pluralize(hours, "hour"),
         _ => pluralize(hours / 24, "day"),
     };
     let Some(end) = report.end.map(format_time) else {
-        return match time {
+        return match time_field {
             Some(field) => format!("nothing to judge: no record has a time in {field:?}"),
             None => "nothing to judge: the collection has no records in this period".to_owned(),
         };
@@ -162,7 +174,7 @@ fn summary(report: &AnomalyReport, shown_count: usize, time: Option<&str>) -> St
         );
     }
     if *history_hours <= 24 * LEARNING_DAYS.unsigned_abs() {
-        let advice = match time {
+        let advice = match time_field {
             None => "; if they have a time of their own, name its field with --time".to_owned(),
             Some(_) => format!(" before the end, {end}"),
         };
@@ -183,16 +195,19 @@ fn summary(report: &AnomalyReport, shown_count: usize, time: Option<&str>) -> St
         0 => "nothing unusual".to_owned(),
         _ => pluralize(shown_count as u64, "unusual period"),
     };
-    let hidden = match episodes.len() - shown_count {
+    let hidden_note = match episodes.len() - shown_count {
         0 => String::new(),
         count => format!("; --all also shows {}", pluralize(count as u64, "slight difference")),
     };
     let span = format_hours(*analyzed_hours);
     let groups = pluralize(*groups, "group");
     // Without `--time` the end is the present.
-    let until = time.map(|_| format!(", until {end}")).unwrap_or_default();
+    let until = time_field.map(|_| format!(", until {end}")).unwrap_or_default();
     let includes_learning = *history_hours <= analyzed_hours + 24 * LEARNING_DAYS.unsigned_abs();
     let learning_note =
         includes_learning.then(|| format!("; the first {LEARNING_DAYS} days were not judged"));
-    format!("{finding} in {span} of {groups}{until}{}{hidden}", learning_note.unwrap_or_default())
+    format!(
+        "{finding} in {span} of {groups}{until}{}{hidden_note}",
+        learning_note.unwrap_or_default()
+    )
 }

@@ -8,9 +8,9 @@ use clap::Args;
 
 use crate::args::{Cli, option_parser};
 use crate::commands::records::find::parse_filter;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
-use crate::period::LogPeriod;
+use crate::period::LogPeriodArgs;
 
 /// Longest wait for a record before the clock is compared with `--until` again.
 const WAIT_US_MAX: i64 = 1_000_000;
@@ -27,7 +27,7 @@ number, a time, or both values of a record, joined by @ (see blockdb export --he
 records as soon as they are committed. If --db is a folder, the command shows records after the writing
 process has sealed them, usually within a second. With
 --until, the command ends at that time.")]
-pub struct Watch {
+pub struct WatchCommand {
     /// Name of the collection
     name: String,
     /// Start after this sequence number, time or SEQ@TIME instead of now
@@ -37,58 +37,64 @@ pub struct Watch {
     #[arg(long, value_name = "FILTER")]
     filter: Option<String>,
     #[command(flatten)]
-    period: LogPeriod,
+    period: LogPeriodArgs,
 }
 
-impl Watch {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl WatchCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let now = || Timestamp::from_micros(Host::real().clock.wall_us());
         let mut filter = self.filter.as_deref().map(parse_filter).transpose()?;
-        let (first, last) = self.period.times()?;
+        let (start_time, end_time) = self.period.bounds()?;
         // An event can be committed at any time after it has happened.
-        let last = last.filter(|_| self.period.field().is_none());
-        let (mut after, until) = self.period.span(self.after)?;
-        if let (LogBound::Open, Some(last)) = (after, last) {
-            if last < now() {
-                let detail =
-                    format!("--until is in the past, {last}; add --since to see earlier records");
+        let end_time = end_time.filter(|_| self.period.time_field().is_none());
+        let (mut after, until) = self.period.log_range(self.after)?;
+        // `LogBound::Open` means that no start is given.
+        if let (LogBound::Open, Some(end_time)) = (after, end_time) {
+            if end_time < now() {
+                let detail = format!(
+                    "--until is in the past, {end_time}; add --since to see earlier records"
+                );
                 return Err(Error::invalid(detail).into());
             }
             after = now().into();
         }
-        let db = cli.open_files()?;
+        let db = cli.open_read_only_or_connect()?;
         let collection = db.collection(&self.name);
-        if self.period.field().is_some() {
-            filter = Some(self.period.add_to_filter(&collection, filter.unwrap_or_default())?);
+        if self.period.time_field().is_some() {
+            filter = Some(self.period.filter_for(&collection, filter.unwrap_or_default())?);
         }
         let mut watch = match &filter {
             Some(filter) => collection.watch_matching(after, filter.clone())?,
             None => collection.watch(after)?,
         };
-        let mut show = |record: &Record| -> Outcome {
+        let mut print_record = |record: &Record| -> CommandResult {
             // A feed that starts in the future begins with the next commit.
-            if first.is_none_or(|first| record.timestamp >= first) {
-                output.record(record)?;
+            if start_time.is_none_or(|start_time| record.timestamp >= start_time) {
+                output.write_record(record)?;
             }
             // Flush after each record, so that readers of a pipe see it immediately.
             Ok(output.flush()?)
         };
-        let Some(last) = last else { return watch.try_for_each(|event| show(&event?.record)) };
-        while let remaining_us @ 1.. = last.micros() - now().micros() {
+        let Some(end_time) = end_time else {
+            return watch.try_for_each(|event| print_record(&event?.record));
+        };
+        while let remaining_us @ 1.. = end_time.micros() - now().micros() {
             let wait = Duration::from_micros(remaining_us.min(WAIT_US_MAX).unsigned_abs());
             let Some(event) = watch.next_within(wait)? else { continue };
-            if event.record.timestamp > last {
+            if event.record.timestamp > end_time {
                 return Ok(());
             }
-            show(&event.record)?;
+            print_record(&event.record)?;
             after = LogBound::from(&event.record);
         }
         // The feed may not have delivered all records of the period yet.
-        let filter = blockdb_transfer::period::filter_in(&collection, &filter.unwrap_or_default())?;
+        let filter =
+            blockdb_transfer::period::parse_filter_for(&collection, &filter.unwrap_or_default())?;
+        // `refreshed` opens a read-only folder again, so that it shows the newest records.
         for record in db.refreshed()?.collection(&self.name).changes(after, until)? {
             let record = record?;
-            if filter.check(&record.encoded())? {
-                show(&record)?;
+            if filter.accepts_record(&record.encoded())? {
+                print_record(&record)?;
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use blockdb::{Document, Error, Keyed};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::input;
 use crate::output::Output;
 
@@ -18,7 +18,7 @@ Example:
 
 Without --key, the key is taken from the collection's key field, or generated (UUIDv7). If the key
 already exists, the command fails: records are never overwritten.")]
-pub struct Insert {
+pub struct InsertCommand {
     /// Name of the collection
     name: String,
     /// Key of the new record
@@ -29,11 +29,11 @@ pub struct Insert {
     document: String,
 }
 
-impl Insert {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl InsertCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let item = Keyed { key: self.key.clone(), document: parse_document(&self.document)? };
-        let record = cli.write_once(|db| Ok(db.collection(&self.name).insert(item)?))?;
-        output.record(&record)
+        let record = cli.run_single_write(|db| Ok(db.collection(&self.name).insert(item)?))?;
+        output.write_record(&record)
     }
 }
 
@@ -45,7 +45,7 @@ Example:
 Revisions must be enabled for the collection (create --revisions, or configure NAME revisions=true).
 With --expect, the document is written only if the newest revision has this number; 0 means that the
 key must not exist.")]
-pub struct Put {
+pub struct PutCommand {
     /// Name of the collection
     name: String,
     /// Key of the record
@@ -58,13 +58,13 @@ pub struct Put {
     expect: Option<u64>,
 }
 
-impl Put {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl PutCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let document = parse_document(&self.document)?;
-        let record = cli.write_once(|db| {
+        let record = cli.run_single_write(|db| {
             Ok(db.collection(&self.name).put(&self.key, document, self.expect)?)
         })?;
-        output.record(&record)
+        output.write_record(&record)
     }
 }
 

@@ -2,22 +2,24 @@
 
 use std::path::Path;
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::MemberAddresses;
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{
-    NodeAdminRequest, PEER_ADDRESS_DEFAULT, RecoverGroupRequest, StatusResponse, check_address,
-    check_advertised_address, full_status, send_node_request_as, status_to_json,
+    NodeAdminRequest, PEER_ADDRESS_DEFAULT, RecoverGroupRequest, StatusResponse,
+    check_advertised_address, check_peer_address, fetch_leader_status,
+    send_node_request_with_options, status_to_json,
 };
 use clap::{Args, Subcommand};
 
 use super::{groups, invite, recover_group, recover_node};
 use crate::args::{Cli, DB_DEFAULT, shell_quote};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
-const HEADINGS: [&str; 5] = ["node", "role", "address", "entries behind", "last heard"];
+const STATUS_TABLE_HEADINGS: [&str; 5] =
+    ["node", "role", "address", "entries behind", "last heard"];
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -28,7 +30,7 @@ Example:
 Each node is a process with its own folder. `blockdb dev` starts a cluster to try these commands. To
 grow the server of `init` into a cluster:
   blockdb --db ./shop cluster invite db2.example.com --recovery ./safe")]
-pub struct Cluster {
+pub struct ClusterCommand {
     #[command(subcommand)]
     action: ClusterOp,
 }
@@ -36,9 +38,9 @@ pub struct Cluster {
 #[derive(Subcommand, Debug)]
 enum ClusterOp {
     /// Let new machines join the server of `init`, or its cluster
-    Invite(invite::Invite),
+    Invite(invite::InviteArgs),
     /// Make a database the first node of a new cluster, without copying it
-    Init(Init),
+    Init(ClusterInitArgs),
     /// Show the nodes, their progress, and problems
     #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster status")]
     Status,
@@ -117,7 +119,7 @@ Example:
 
 The database is created if it does not exist. Further nodes join with serve --join. For the folder
 of `blockdb init`, use `cluster invite` instead.")]
-struct Init {
+struct ClusterInitArgs {
     /// Address at which clients reach this node
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7420")]
     listen: String,
@@ -126,17 +128,17 @@ struct Init {
     peer_listen: String,
 }
 
-impl Cluster {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ClusterCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let cluster_request = match &self.action {
             ClusterOp::Init(init) => return init.run(cli, output),
             ClusterOp::Invite(invite) => return invite.run(cli, output),
             ClusterOp::Status => NodeAdminRequest::Status,
             ClusterOp::TransferLeader { node } => NodeAdminRequest::TransferLead(*node),
             ClusterOp::Drain => NodeAdminRequest::Drain,
-            ClusterOp::Remove { node } => NodeAdminRequest::Remove(*node),
+            ClusterOp::Remove { node } => NodeAdminRequest::RemoveNode(*node),
             ClusterOp::OfGroups(action) => return action.run(cli, output),
-            ClusterOp::Leave => return leave(cli, output),
+            ClusterOp::Leave => return leave_cluster(cli, output),
             ClusterOp::Recover { rejoin: true, yes, .. } => {
                 return recover_node::rejoin(*yes, cli, output);
             }
@@ -168,12 +170,12 @@ impl Cluster {
             return Err(Error::invalid(detail).into());
         }
         let status = match cluster_request {
-            NodeAdminRequest::Status => full_status(&urls, &options)?,
-            NodeAdminRequest::Remove(node) => remove(&urls, node, &options, output)?,
-            change => send_node_request_as(&urls, change, &options)?,
+            NodeAdminRequest::Status => fetch_leader_status(&urls, &options)?,
+            NodeAdminRequest::RemoveNode(node) => remove_node(&urls, node, &options, output)?,
+            change => send_node_request_with_options(&urls, change, &options)?,
         };
         if output.is_json() {
-            return Ok(output.object(&status_to_json(&status))?);
+            return Ok(output.write_object(&status_to_json(&status))?);
         }
         let rows = status.nodes.iter().map(|node| {
             let format_age = |ms: u64| format!("{:.1} s ago", ms as f64 / 1000.0);
@@ -185,9 +187,9 @@ impl Cluster {
                 node.silent_ms.map(format_age).unwrap_or_default(),
             ]
         });
-        output.rows(&HEADINGS, rows.collect())?;
+        output.write_rows(&STATUS_TABLE_HEADINGS, rows.collect())?;
         for problem in &status.problems {
-            output.line(&format!("! {problem}"))?;
+            output.write_line(&format!("! {problem}"))?;
         }
         Ok(())
     }
@@ -203,8 +205,8 @@ pub(super) fn cluster_urls(cli: &Cli) -> Result<String> {
     let options = cli.options()?;
     let dir_name = dir.display();
     let advice = "use the folder of a node, or its URL, such as `--db http://127.0.0.1:7420`";
-    let address = match founding::is_member(&options, dir)? {
-        true => founding::client_address(&options, dir)?,
+    let address = match cluster_bootstrap::is_cluster_folder(&options, dir)? {
+        true => cluster_bootstrap::client_address(&options, dir)?,
         false if cli.has_database() => {
             return Err(Error::invalid(format!(
                 "{dir_name} belongs to no cluster: create one with `blockdb --db {dir_name} cluster init`, or {advice}"
@@ -225,7 +227,7 @@ pub(super) fn server_url(cli: &Cli, address: &str) -> String {
 }
 
 /// Removes a node, after its replicas of shards have moved to other nodes.
-fn remove(
+fn remove_node(
     urls: &str,
     node: u64,
     options: &ConnectOptions,
@@ -233,44 +235,44 @@ fn remove(
 ) -> Result<StatusResponse> {
     let mut backoff = groups::PollBackoff::new(output.format());
     loop {
-        match send_node_request_as(urls, NodeAdminRequest::Remove(node), options) {
-            Err(error) if error.code() == Code::Conflict => backoff.pause(error.detail()),
+        match send_node_request_with_options(urls, NodeAdminRequest::RemoveNode(node), options) {
+            Err(error) if error.code() == Code::Conflict => backoff.sleep(error.detail()),
             result => return result,
         }
     }
 }
 
 /// Removes the node at `--db` from the cluster.
-fn leave(cli: &Cli, output: &mut Output) -> Outcome {
+fn leave_cluster(cli: &Cli, output: &mut Output) -> CommandResult {
     let url = cli.url().filter(|url| !url.contains(',')).ok_or_else(|| {
         Error::invalid(
             "`cluster leave` needs the URL of one node: `blockdb --db http://NODE cluster leave`",
         )
     })?;
     let options = cli.connect_options()?;
-    let node = send_node_request_as(url, NodeAdminRequest::Status, &options)?.node;
-    remove(url, node, &options, output)?;
+    let node = send_node_request_with_options(url, NodeAdminRequest::Status, &options)?.node;
+    remove_node(url, node, &options, output)?;
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
     print_note(output.format(), &text);
     Ok(())
 }
 
-impl Init {
-    fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ClusterInitArgs {
+    fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let dir = cli.folder()?;
-        cli.check_server_database()?;
+        cli.check_server_folder_has_database()?;
         let options = cli.write_options()?.create(true);
-        if founding::is_member(&options, dir)? {
+        if cluster_bootstrap::is_cluster_folder(&options, dir)? {
             let detail = format!("{} already belongs to a cluster", dir.display());
             return Err(Error::invalid(detail).into());
         }
         for address in [&self.listen, &self.peer_listen] {
             // `serve` checks whether the node has certificates.
-            check_address(address, true)?;
+            check_peer_address(address, true)?;
             check_advertised_address(address)?;
         }
         let member = MemberAddresses::new(&self.peer_listen, &self.listen)?;
-        founding::bootstrap_cluster(&options, &[(dir.to_owned(), member)])?;
+        cluster_bootstrap::bootstrap_cluster(&options, &[(dir.to_owned(), member)])?;
         let dir_name = dir.display();
         let peer = &self.peer_listen;
         let next_steps = match &cli.server_folder {

@@ -8,13 +8,13 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::MemberAddresses;
 use blockdb::{Code, Error, Options, Result};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 /// Delay before a node that has ended is restarted, so that users can see the cluster without it.
@@ -23,7 +23,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node may take to end on Windows.
 #[cfg(not(unix))]
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Offset of the ports for other nodes from those for clients.
 const PEER_PORT_OFFSET: u16 = 10;
 const NODES_MAX: u16 = 9;
@@ -38,7 +38,7 @@ Example:
 
 Then stop the leader with `kill -9` and its process number: the other nodes continue, and the leader
 is restarted. Ctrl-C stops all nodes; the folder keeps the data.")]
-pub struct Dev {
+pub struct DevCommand {
     /// Number of nodes
     #[arg(long, default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
@@ -49,26 +49,26 @@ pub struct Dev {
     port: u16,
 }
 
-impl Dev {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl DevCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let dir = cli.folder()?;
-        let folder = |node: u16| dir.join(format!("node-{node}"));
+        let node_folder = |node: u16| dir.join(format!("node-{node}"));
         let options = cli.write_options()?.create(true);
         // Bootstrap the cluster at the first start.
-        if !founding::is_member(&options, &folder(1))? {
+        if !cluster_bootstrap::is_cluster_folder(&options, &node_folder(1))? {
             let address = |port: u16| format!("127.0.0.1:{port}");
             let member = |node: u16| {
                 let port = self.port + node - 1;
                 Ok((
-                    folder(node),
+                    node_folder(node),
                     MemberAddresses::new(address(port + PEER_PORT_OFFSET), address(port))?,
                 ))
             };
             let nodes = (1..=self.nodes).map(member).collect::<Result<Vec<_>>>()?;
-            founding::bootstrap_cluster(&options, &nodes)?;
+            cluster_bootstrap::bootstrap_cluster(&options, &nodes)?;
         }
         let nodes: Vec<u16> =
-            (1..=NODES_MAX).filter(|node| is_node(&options, &folder(*node))).collect();
+            (1..=NODES_MAX).filter(|node| is_node_folder(&options, &node_folder(*node))).collect();
         if nodes.len() != usize::from(self.nodes) {
             let dir_name = dir.display();
             let node_count = nodes.len();
@@ -89,10 +89,10 @@ impl Dev {
             },
         )?;
         let (line_sender, line_receiver) = mpsc::channel::<String>();
-        let nodes: Vec<_> = nodes
+        let supervisor_threads: Vec<_> = nodes
             .into_iter()
             .map(|node| {
-                let folder = folder(node);
+                let folder = node_folder(node);
                 let line_sender = line_sender.clone();
                 let shutdown = shutdown.clone();
                 let options = options.clone();
@@ -103,15 +103,17 @@ impl Dev {
         let mut print_result = Ok(());
         for line in line_receiver {
             if print_result.is_ok() {
-                print_result = output.line(&line).and_then(|()| output.flush());
+                print_result = output.write_line(&line).and_then(|()| output.flush());
             }
             // The reader of the output may have ended. No node must outlive this process.
             if print_result.is_err() {
                 shutdown.store(true, Ordering::Release);
             }
         }
-        for node in nodes {
-            node.join().map_err(|_| Error::new(Code::Internal, "a thread panicked"))??;
+        for supervisor_thread in supervisor_threads {
+            supervisor_thread
+                .join()
+                .map_err(|_| Error::new(Code::Internal, "a thread panicked"))??;
         }
         Ok(print_result?)
     }
@@ -119,8 +121,8 @@ impl Dev {
 
 /// Whether the folder contains a node. In any other folder, `serve` would create a separate database at the address of
 /// the first node. A damaged node reports its error when it starts.
-fn is_node(options: &Options, folder: &Path) -> bool {
-    founding::is_member(options, folder).unwrap_or(true)
+fn is_node_folder(options: &Options, folder: &Path) -> bool {
+    cluster_bootstrap::is_cluster_folder(options, folder).unwrap_or(true)
 }
 
 /// Runs a node and restarts it when it exits, until `shutdown` is set or its folder is deleted.
@@ -133,7 +135,7 @@ fn supervise(
 ) -> Result<()> {
     let log = |text: String| drop(line_sender.send(format!("node {node} | {text}")));
     while !shutdown.load(Ordering::Acquire) {
-        if !is_node(options, folder) {
+        if !is_node_folder(options, folder) {
             log(format!(
                 "the folder of this node was deleted: remove the node with `blockdb cluster remove`, and join again with \
                  `blockdb --db {} serve --join`",
@@ -143,19 +145,21 @@ fn supervise(
         }
         let mut child = spawn_node(folder)?;
         log(format!("process {}: `kill -9 {}` ends it", child.id(), child.id()));
-        let out = child.stdout.take();
-        let errors = child.stderr.take();
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         let status = thread::scope(|scope| {
-            scope.spawn(|| forward_output(node, out, line_sender));
-            scope.spawn(|| forward_output(node, errors, line_sender));
-            wait(&mut child, shutdown)
+            scope.spawn(|| forward_output(node, stdout, line_sender));
+            scope.spawn(|| forward_output(node, stderr, line_sender));
+            wait_for_exit(&mut child, shutdown)
         })?;
         if shutdown.load(Ordering::Acquire) {
             break;
         }
         log(format!("ended ({status}); it restarts in {} seconds", RESTART_DELAY.as_secs()));
-        let polls = RESTART_DELAY.as_millis() / POLL_INTERVAL.as_millis();
-        (0..polls).filter(|_| !shutdown.load(Ordering::Acquire)).for_each(|_| pause());
+        let poll_count = RESTART_DELAY.as_millis() / POLL_INTERVAL.as_millis();
+        (0..poll_count)
+            .filter(|_| !shutdown.load(Ordering::Acquire))
+            .for_each(|_| sleep_poll_interval());
     }
     Ok(())
 }
@@ -171,26 +175,26 @@ fn spawn_node(folder: &PathBuf) -> Result<Child> {
 
 /// Waits until a node has exited. Sends SIGTERM when `shutdown` is set. After Ctrl-C in a terminal, the node has
 /// already received a signal.
-fn wait(child: &mut Child, shutdown: &AtomicBool) -> Result<ExitStatus> {
+fn wait_for_exit(child: &mut Child, shutdown: &AtomicBool) -> Result<ExitStatus> {
     let to_error = |error| Error::new(Code::Internal, format!("cannot wait for a node: {error}"));
     while !shutdown.load(Ordering::Acquire) {
         if let Some(status) = child.try_wait().map_err(to_error)? {
             return Ok(status);
         }
-        pause();
+        sleep_poll_interval();
     }
-    end(child);
+    stop_node(child);
     child.wait().map_err(to_error)
 }
 
 #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
-fn pause() {
+fn sleep_poll_interval() {
     thread::sleep(POLL_INTERVAL);
 }
 
 /// Sends SIGTERM to a node.
 #[cfg(unix)]
-fn end(child: &Child) {
+fn stop_node(child: &Child) {
     let process = i32::try_from(child.id()).ok().and_then(rustix::process::Pid::from_raw);
     // The process may have ended already.
     let _ = process.map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::TERM));
@@ -199,13 +203,13 @@ fn end(child: &Child) {
 /// The console has sent Ctrl-C to the node, too. A node that does not end is killed. Nothing is lost, because acknowledged
 /// writes are durable.
 #[cfg(not(unix))]
-fn end(child: &mut Child) {
-    let looks = ENDS_WITHIN.as_millis() / POLL_INTERVAL.as_millis();
-    for _ in 0..looks {
+fn stop_node(child: &mut Child) {
+    let poll_count = SHUTDOWN_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis();
+    for _ in 0..poll_count {
         if !matches!(child.try_wait(), Ok(None)) {
             return;
         }
-        pause();
+        sleep_poll_interval();
     }
     let _ = child.kill();
 }

@@ -14,10 +14,11 @@ use serde_json::{Value, json};
 
 use super::cluster::cluster_urls;
 use crate::args::Cli;
-use crate::exit::Outcome;
-use crate::output::{Output, OutputFormat, print_note, printable};
+use crate::exit::CommandResult;
+use crate::output::{Output, OutputFormat, escape_control_chars, print_note};
 
-const HEADINGS: [&str; 6] = ["group", "leader", "nodes", "collections", "bytes", "state"];
+const GROUP_TABLE_HEADINGS: [&str; 6] =
+    ["group", "leader", "nodes", "collections", "bytes", "state"];
 /// A waiting command fails if the cluster does not respond for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A waiting command prints its reason after this time, and at most this often.
@@ -112,39 +113,43 @@ pub enum Switch {
 }
 
 impl GroupOp {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let cluster = GroupAdminClient::new(cli, output.format())?;
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let client = GroupAdminClient::new(cli, output.format())?;
         let status = match self {
             Self::Groups { collection } => {
-                let mut status = cluster.send(&GroupAdminRequest::Show(collection.clone()))?;
+                let mut status = client.send(&GroupAdminRequest::ListGroups(collection.clone()))?;
                 if let Some(name) = collection {
+                    // `places` has the placements of collections: the group of each, and its running move.
                     status.places.retain(|placement| placement.collection == *name);
                 }
                 status
             }
             Self::AddGroups { count, replicas, lead_in, election_ms, patience: wait_arg } => {
-                let status = cluster.send(&GroupAdminRequest::Add(AddGroupsRequest {
+                let status = client.send(&GroupAdminRequest::AddGroups(AddGroupsRequest {
                     count: *count,
                     replicas: *replicas,
                     lead_in: lead_in.clone(),
                     election_ms: *election_ms,
                 }))?;
-                let old_count = status.groups.len().saturating_sub(*count as usize);
-                cluster.poll_until_done(status, None, wait_arg, |status| {
-                    let unfinished =
-                        status.groups.iter().skip(old_count).find(|group| !group.is_complete)?;
+                let previous_group_count = status.groups.len().saturating_sub(*count as usize);
+                client.poll_until_done(status, None, wait_arg, |status| {
+                    let unfinished = status
+                        .groups
+                        .iter()
+                        .skip(previous_group_count)
+                        .find(|group| !group.is_complete)?;
                     Some(format!("group {} is being set up", unfinished.group))
                 })?
             }
             Self::Move { collection, to, patience: wait_arg, .. } => {
-                cluster.move_collection(collection, *to, wait_arg)?
+                client.move_collection(collection, *to, wait_arg)?
             }
             Self::Plan => {
-                return print_plan(&cluster.send(&GroupAdminRequest::Show(None))?, output);
+                return print_plan(&client.send(&GroupAdminRequest::ListGroups(None))?, output);
             }
             Self::Balance { stop, patience: wait_arg } => {
-                let status = cluster.send(&GroupAdminRequest::Balance(!stop))?;
-                cluster.poll_until_done(status, None, wait_arg, |status| {
+                let status = client.send(&GroupAdminRequest::SetBalancing(!stop))?;
+                client.poll_until_done(status, None, wait_arg, |status| {
                     let plan =
                         if status.is_balancing { &status.balanced_plan } else { &status.plan };
                     let next = plan.first().map(|next| {
@@ -163,7 +168,7 @@ impl GroupOp {
                 })?
             }
             Self::Spread { switch } => {
-                cluster.send(&GroupAdminRequest::Spread(*switch == Switch::On))?
+                client.send(&GroupAdminRequest::SetSpreadNewCollections(*switch == Switch::On))?
             }
         };
         print_status(&status, output)
@@ -172,19 +177,21 @@ impl GroupOp {
 
 /// Whether a group is incomplete for another reason than unreachable nodes, which may never return.
 fn is_changing(group: &GroupStatus) -> bool {
-    let has_steps = group.group > 0 && !(group.joining.is_empty() && group.leaving.is_empty());
-    !group.is_complete && (group.silent.is_empty() || has_steps)
+    let has_membership_changes =
+        group.group > 0 && !(group.joining.is_empty() && group.leaving.is_empty());
+    // `silent` lists the voters that do not respond.
+    !group.is_complete && (group.silent.is_empty() || has_membership_changes)
 }
 
 /// Fails unless `--db` names a cluster with this group.
-pub fn check_exists(cli: &Cli, group: u32) -> Result<()> {
+pub fn check_group_exists(cli: &Cli, group: u32) -> Result<()> {
     if cli.url().is_none() {
         return Err(Error::invalid(
             "--group needs the URL of a cluster, such as `--db http://127.0.0.1:7420`",
         ));
     }
-    let status =
-        GroupAdminClient::new(cli, OutputFormat::Table)?.send(&GroupAdminRequest::Show(None))?;
+    let status = GroupAdminClient::new(cli, OutputFormat::Table)?
+        .send(&GroupAdminRequest::ListGroups(None))?;
     if status.groups.iter().any(|candidate| candidate.group == group) {
         return Ok(());
     }
@@ -202,8 +209,8 @@ pub fn move_collection(cli: &Cli, name: &str, to: u32, format: OutputFormat) -> 
 }
 
 /// Returns the groups that wait for their recovery, after that of group 0.
-pub fn awaiting_recovery(cli: &Cli, format: OutputFormat) -> Result<Vec<u32>> {
-    let status = GroupAdminClient::new(cli, format)?.send(&GroupAdminRequest::Show(None))?;
+pub fn groups_awaiting_recovery(cli: &Cli, format: OutputFormat) -> Result<Vec<u32>> {
+    let status = GroupAdminClient::new(cli, format)?.send(&GroupAdminRequest::ListGroups(None))?;
     let waiting = status.groups.iter().filter(|it| it.is_recovering && it.voters.is_empty());
     Ok(waiting.map(|it| it.group).collect())
 }
@@ -217,7 +224,7 @@ pub fn await_recovery(cli: &Cli, group: u32, format: OutputFormat) -> Result<()>
     };
     client
         .poll_until_done(
-            client.send(&GroupAdminRequest::Show(None))?,
+            client.send(&GroupAdminRequest::ListGroups(None))?,
             None,
             &WaitArg { no_wait: false },
             pending_work,
@@ -254,10 +261,10 @@ impl GroupAdminClient {
         while let Some(pending_work) = pending_work(&status).filter(|_| !wait_arg.no_wait) {
             let reasons: Vec<&str> =
                 [&pending_work].into_iter().chain(&status.problems).map(String::as_str).collect();
-            backoff.pause(&reasons.join("; "));
-            match self.send(&GroupAdminRequest::Show(collection.map(str::to_owned))) {
-                Ok(newer) => {
-                    status = newer;
+            backoff.sleep(&reasons.join("; "));
+            match self.send(&GroupAdminRequest::ListGroups(collection.map(str::to_owned))) {
+                Ok(new_status) => {
+                    status = new_status;
                     last_response = Instant::now();
                 }
                 // The next leader continues with the request.
@@ -277,7 +284,7 @@ impl GroupAdminClient {
         to: Option<u32>,
         wait_arg: &WaitArg,
     ) -> Result<GroupsResponse> {
-        let status = self.send(&GroupAdminRequest::Move(name.to_owned(), to))?;
+        let status = self.send(&GroupAdminRequest::MoveCollection(name.to_owned(), to))?;
         let placement_in = |status: &GroupsResponse| {
             status.places.iter().find(|placement| placement.collection == name).cloned()
         };
@@ -300,7 +307,7 @@ impl GroupAdminClient {
 /// The growing delays between the polls of a command that waits for the cluster.
 pub struct PollBackoff {
     format: OutputFormat,
-    pause: Duration,
+    delay: Duration,
     /// When the last reason was printed, or when the wait began.
     printed_at: Instant,
     printed_reason: String,
@@ -310,25 +317,26 @@ impl PollBackoff {
     pub fn new(format: OutputFormat) -> Self {
         Self {
             format,
-            pause: Duration::from_millis(10),
+            delay: Duration::from_millis(10),
             printed_at: Instant::now(),
             printed_reason: String::new(),
         }
     }
 
     /// Waits a little longer than the last time. Prints `reason` if it is new.
-    pub fn pause(&mut self, reason: &str) {
+    pub fn sleep(&mut self, reason: &str) {
         if self.printed_at.elapsed() >= NOTE_INTERVAL && self.printed_reason != reason {
             print_note(self.format, reason);
             self.printed_at = Instant::now();
             reason.clone_into(&mut self.printed_reason);
         }
-        std::thread::sleep(self.pause);
-        self.pause = (self.pause * 3 / 2).min(Duration::from_millis(500));
+        std::thread::sleep(self.delay);
+        self.delay = (self.delay * 3 / 2).min(Duration::from_millis(500));
     }
 }
 
 fn describe_placement(placement: &PlaceStatus) -> String {
+    // `obstacle` is what delays the running move, and `failure` is why the last move was given up.
     let PlaceStatus { collection, group, phase, obstacle, failure, .. } = placement;
     let state = match placement.moves_to {
         Some(to) => format!("moves from group {group} to group {to} ({phase})"),
@@ -340,9 +348,9 @@ fn describe_placement(placement: &PlaceStatus) -> String {
     format!("collection {collection:?} {state}{delay}")
 }
 
-fn print_status(status: &GroupsResponse, output: &mut Output) -> Outcome {
+fn print_status(status: &GroupsResponse, output: &mut Output) -> CommandResult {
     if output.is_json() {
-        return Ok(output.object(&to_json(status))?);
+        return Ok(output.write_object(&to_json(status))?);
     }
     let format_node = |node: &u64| match status.regions.get(node) {
         Some(region) => format!("{node} ({region})"),
@@ -371,39 +379,43 @@ fn print_status(status: &GroupsResponse, output: &mut Output) -> Outcome {
             state,
         ]
     });
-    output.rows(&HEADINGS, rows.collect())?;
-    let spreading = status.spreads.then(|| "new collections are spread over the groups".to_owned());
+    output.write_rows(&GROUP_TABLE_HEADINGS, rows.collect())?;
+    // With `spreads`, each new collection moves to the group with the fewest collections.
+    let spread_note =
+        status.spreads.then(|| "new collections are spread over the groups".to_owned());
     let problems = status.problems.iter().map(|problem| format!("! {problem}"));
-    for line in status.places.iter().map(describe_placement).chain(spreading).chain(problems) {
-        output.line(&printable(&line))?;
+    for line in status.places.iter().map(describe_placement).chain(spread_note).chain(problems) {
+        output.write_line(&escape_control_chars(&line))?;
     }
     Ok(())
 }
 
-fn print_plan(status: &GroupsResponse, output: &mut Output) -> Outcome {
+fn print_plan(status: &GroupsResponse, output: &mut Output) -> CommandResult {
     if output.is_json() {
-        return Ok(output.object(&to_json(status))?);
+        return Ok(output.write_object(&to_json(status))?);
     }
-    let is_extra = |step: &&PlannedStep| !status.plan.contains(step);
+    let is_balancing_step = |step: &&PlannedStep| !status.plan.contains(step);
     let when = if status.is_balancing { "planned" } else { "with cluster balance" };
-    let extra = status.balanced_plan.iter().filter(is_extra).map(|step| (step, when));
+    let extra = status.balanced_plan.iter().filter(is_balancing_step).map(|step| (step, when));
     let steps = status.plan.iter().map(|step| (step, "planned")).chain(extra);
     let rows: Vec<_> = steps
         .map(|(step, when)| vec![step.group.to_string(), step.step.clone(), when.to_owned()])
         .collect();
     match (rows.is_empty(), status.problems.is_empty()) {
-        (true, true) => output.line("nothing is left to do, and the nodes have equal shares")?,
-        (true, false) => output.line("no step is planned at the moment")?,
-        (false, _) => output.rows(&["group", "step", "when"], rows)?,
+        (true, true) => {
+            output.write_line("nothing is left to do, and the nodes have equal shares")?
+        }
+        (true, false) => output.write_line("no step is planned at the moment")?,
+        (false, _) => output.write_rows(&["group", "step", "when"], rows)?,
     }
     for problem in &status.problems {
-        output.line(&printable(&format!("! {problem}")))?;
+        output.write_line(&escape_control_chars(&format!("! {problem}")))?;
     }
     Ok(())
 }
 
 fn to_json(status: &GroupsResponse) -> Value {
-    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
+    let non_empty = |non_empty: &String| (!non_empty.is_empty()).then(|| non_empty.clone());
     let steps = |steps: &[PlannedStep]| -> Value {
         steps.iter().map(|step| json!({ "group": step.group, "step": step.step })).collect()
     };
@@ -427,9 +439,9 @@ fn to_json(status: &GroupsResponse) -> Value {
             "collection": placement.collection,
             "group": placement.group,
             "moves_to": placement.moves_to,
-            "phase": text(&placement.phase),
-            "obstacle": text(&placement.obstacle),
-            "failure": text(&placement.failure),
+            "phase": non_empty(&placement.phase),
+            "obstacle": non_empty(&placement.obstacle),
+            "failure": non_empty(&placement.failure),
         })
     });
     json!({

@@ -4,12 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use blockdb::{Error, Result};
-use blockdb_server::{Config, Sources, check_ready};
+use blockdb_server::{Config, ConfigSources, check_ready};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
-use crate::open::check_folder;
+use crate::exit::CommandResult;
+use crate::open::check_is_folder_path;
 use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
@@ -23,7 +23,7 @@ and the certificates as the server does: in the folder of init, in the environme
 in --certs.
 
 It needs no token. Exit status: 0 the server is ready, 1 it is not, or it does not respond.")]
-pub struct Health {
+pub struct HealthCommand {
     /// Configuration file of the server
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -33,21 +33,21 @@ pub struct Health {
     certs: Option<PathBuf>,
 }
 
-impl Health {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl HealthCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let mut options = cli.connect_options()?;
         let url = match cli.url() {
             Some(url) => url.to_owned(),
             None => {
                 // Otherwise another server would be asked.
-                check_folder(&cli.db)?;
-                let config = self.config(cli)?;
+                check_is_folder_path(&cli.db)?;
+                let config = self.load_server_config(cli)?;
                 if !cli.has_ca() && !config.tls.authority.is_empty() {
                     options = options.ca(&config.tls.authority);
                 }
                 let url = local_url(&config)?;
                 // The server of this machine may have another folder.
-                if !cli.has_default_db && !cli.names_server_folder {
+                if !cli.uses_default_db_path && !cli.names_server_folder {
                     let folder = cli.db.display();
                     print_note(cli.output, &format!("asking {url}, because {folder} is not a URL"));
                 }
@@ -60,23 +60,24 @@ impl Health {
         }
         check_ready(&url, &options)?;
         match output.is_json() {
-            true => Ok(output.object(&serde_json::json!({ "status": "ready" }))?),
-            false => Ok(output.line("ready")?),
+            true => Ok(output.write_object(&serde_json::json!({ "status": "ready" }))?),
+            false => Ok(output.write_line("ready")?),
         }
     }
 
     /// Reads the configuration of the server on this machine.
-    fn config(&self, cli: &Cli) -> Result<Config> {
+    fn load_server_config(&self, cli: &Cli) -> Result<Config> {
+        // A server folder is one that `blockdb init` has made. It contains the database and the server's settings.
         let folder = cli.server_folder.as_ref().filter(|_| cli.names_server_folder);
-        let sources = Sources {
+        let sources = ConfigSources {
             file: self.config.clone().or_else(|| folder.map(|folder| folder.settings_file())),
-            environment: super::serve::environment(),
+            environment: super::serve::environment_variables(),
             certs: self.certs.clone(),
             // The server has checked its address.
             insecure: true,
-            ..Sources::default()
+            ..ConfigSources::default()
         };
-        let mut config = sources.load_unchecked()?;
+        let mut config = sources.load_without_validation()?;
         if cli.names_server_folder {
             cli.set_node_listen_address(&mut config, &cli.options()?)?;
         }
@@ -86,7 +87,7 @@ impl Health {
 
 /// Returns the URL of the server whose folder the command line names.
 pub fn folder_server_url(cli: &Cli) -> Result<String> {
-    local_url(&Health { config: None, certs: None }.config(cli)?)
+    local_url(&HealthCommand { config: None, certs: None }.load_server_config(cli)?)
 }
 
 /// Returns the URL under which the machine itself reaches a server with this configuration.

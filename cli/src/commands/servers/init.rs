@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 
 use blockdb_server::setup::{self, InitOptions};
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::Args;
 
 use crate::args::{Cli, shell_quote};
-use crate::exit::Outcome;
-use crate::output::{Output, print_note, printable};
+use crate::exit::CommandResult;
+use crate::output::{Output, escape_control_chars, print_note};
 
 /// What the operator does with each part of the folder.
 const FOLDER_CONTENTS: [(&str, &str); 5] = [
@@ -35,7 +35,7 @@ still depend on this machine. Nothing is overwritten, and a failure leaves the f
 
 The auditor's file requires the witnesses, but lacks their keys. The auditor gets these from their
 owners, and appends them.")]
-pub struct Init {
+pub struct InitCommand {
     /// New or empty folder
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
@@ -54,37 +54,37 @@ pub struct Init {
     witness: Vec<String>,
 }
 
-impl Init {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl InitCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if cli.has_db_argument {
             let detail = "init takes no --db: the new database is FOLDER/data";
             return Err(blockdb::Error::invalid(detail).into());
         }
-        check_output(&self.folder)?;
-        let choices = InitOptions {
+        check_output_path(&self.folder)?;
+        let options = InitOptions {
             hosts: self.host.clone(),
-            backup: self.backup.clone(),
-            publish: self.publish.clone(),
+            backup_destination: self.backup.clone(),
+            publish_destination: self.publish.clone(),
             witnesses: self.witness.clone(),
         };
-        let report = setup::init(&self.folder, &choices, cli.write_options()?)?;
+        let report = setup::init(&self.folder, &options, cli.write_options()?)?;
         if cli.signing_key.is_some() || cli.signing_command.is_some() {
             let text = "recovery has no copy of your signing keys, and serve needs the same options for them";
             print_note(cli.output, text);
         }
         if output.is_json() {
-            return Ok(output.object(&report)?);
+            return Ok(output.write_object(&report)?);
         }
         let folder = shell_quote(&self.folder.to_string_lossy());
-        output.line(&format!("Start the server for {}:", report.url))?;
-        output.line(&printable(&format!("  blockdb serve {folder}")))?;
-        output.line(&printable(&format!("In {}:", self.folder.display())))?;
+        output.write_line(&format!("Start the server for {}:", report.url))?;
+        output.write_line(&escape_control_chars(&format!("  blockdb serve {folder}")))?;
+        output.write_line(&escape_control_chars(&format!("In {}:", self.folder.display())))?;
         for (name, purpose) in FOLDER_CONTENTS {
-            output.line(&format!("  {name:14}{purpose}"))?;
+            output.write_line(&format!("  {name:14}{purpose}"))?;
         }
-        output.line("These protections still depend on this machine:")?;
+        output.write_line("These protections still depend on this machine:")?;
         for risk in &report.local_risks {
-            output.line(&printable(&format!("  - {risk}.")))?;
+            output.write_line(&escape_control_chars(&format!("  - {risk}.")))?;
         }
         Ok(())
     }

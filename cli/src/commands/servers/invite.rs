@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use blockdb::Error;
-use blockdb_server::Sources;
+use blockdb_server::ConfigSources;
 use blockdb_server::setup::{self, RecoveryFolder};
 use clap::Args;
 
-use super::serve::environment;
+use super::serve::environment_variables;
 use crate::args::{Cli, shell_quote};
-use crate::exit::Outcome;
-use crate::output::{Output, printable};
+use crate::exit::CommandResult;
+use crate::output::{Output, escape_control_chars};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -21,7 +21,7 @@ Example:
 Run the first command on the machine of a server from `blockdb init`, and the second one on each new
 machine. A single server becomes node 1; if it runs, it pauses for a few seconds. An invitation has
 certificates and the master key, so copy it over a safe connection, and delete it after use.")]
-pub struct Invite {
+pub struct InviteArgs {
     /// Name or IP address of a new machine. Clients use port 7420 or PORT, and the other nodes the port after it
     #[arg(value_name = "HOST[:PORT]", required = true)]
     hosts: Vec<String>,
@@ -30,8 +30,8 @@ pub struct Invite {
     recovery: Option<PathBuf>,
 }
 
-impl Invite {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl InviteArgs {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let folder = cli.server_folder.as_ref().ok_or_else(|| {
             Error::invalid(
                 "`cluster invite` needs the folder of `blockdb init` in --db; for another database, use `cluster init` and \
@@ -39,14 +39,15 @@ impl Invite {
             )
         })?;
         let options = cli.write_options()?;
+        // The recovery folder of `init` has the server's keys, including that of its CA.
         let recovery = self.recovery.clone().unwrap_or_else(|| folder.root().join("recovery"));
         let mut config = folder.settings()?;
-        let sources = Sources {
+        let sources = ConfigSources {
             file: Some(folder.settings_file()),
-            environment: environment(),
-            ..Sources::default()
+            environment: environment_variables(),
+            ..ConfigSources::default()
         };
-        config.server.listen = sources.load_unchecked()?.server.listen;
+        config.server.listen = sources.load_without_validation()?.server.listen;
         let report = setup::invite(
             folder,
             &config,
@@ -55,7 +56,7 @@ impl Invite {
             &options,
         )?;
         if output.is_json() {
-            return Ok(output.object(&report)?);
+            return Ok(output.write_object(&report)?);
         }
 
         let root = shell_quote(&folder.root().to_string_lossy());
@@ -72,7 +73,8 @@ impl Invite {
         lines.push(
             "Give clients all addresses, so that they continue when a node fails:".to_owned(),
         );
+        // `report.urls` is one text: the client URLs of all nodes, separated by commas.
         lines.push(format!("  {}", report.urls));
-        Ok(lines.iter().try_for_each(|line| output.line(&printable(line)))?)
+        Ok(lines.iter().try_for_each(|line| output.write_line(&escape_control_chars(line)))?)
     }
 }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::{KEEP_FOLDER_ADVICE, ReplicaIdentity};
-use blockdb::hosting::node::recovering::{self, RaftLogEnd, supersedes};
+use blockdb::hosting::node::recovery::{self, RaftLogEnd, is_successor_cluster};
 use blockdb::{Error, Options, Result};
 use blockdb_server::node::cluster::{QuorumProbe, StatusResponse, probe_quorum};
 use serde_json::{Value, json};
 
 use super::cluster::server_url;
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 const DATA_LOSS_WARNING: &str = "a recovery loses the writes that only the lost nodes have, even if they were acknowledged. So it can undo \
@@ -20,52 +20,61 @@ const DATA_LOSS_WARNING: &str = "a recovery loses the writes that only the lost 
                       continue under new origins, as after a restore";
 
 /// Shows the last entry of a stopped node, or lets the node continue alone.
-pub fn run(confirmed: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) -> Outcome {
+pub fn run(
+    is_confirmed: bool,
+    erasures: Option<&str>,
+    cli: &Cli,
+    output: &mut Output,
+) -> CommandResult {
     let dir = cli.folder()?;
     let options = cli.write_options()?;
-    let group_0_end = recovering::log_end(dir, &options)?;
-    let groups = recovering::group_log_ends(dir, &options)?;
-    let unreachable = match probe_peers(cli, dir, &options)? {
+    let group_0_end = recovery::log_end(dir, &options)?;
+    let shard_log_ends = recovery::group_log_ends(dir, &options)?;
+    let unreachable_peers = match probe_peers(cli, dir, &options)? {
         (identity, QuorumProbe::Running(status)) => {
-            return Err(has_majority_error(identity, &status, dir).into());
+            return Err(still_has_majority_error(identity, &status, dir).into());
         }
-        (_, QuorumProbe::Unreachable(unreachable)) => unreachable,
+        (_, QuorumProbe::Unreachable(unreachable_peers)) => unreachable_peers,
     };
-    if !unreachable.is_empty() {
+    if !unreachable_peers.is_empty() {
         let text = format!(
             "{} did not respond, and may run although this machine cannot reach them: recover the cluster only if their machines \
              are lost for good",
-            unreachable.join(" and ")
+            unreachable_peers.join(" and ")
         );
         print_note(output.format(), &text);
     }
     print_note(output.format(), DATA_LOSS_WARNING);
-    if !groups.is_empty() {
+    if !shard_log_ends.is_empty() {
         print_note(
             output.format(),
             "transactions over several groups can be incomplete afterwards",
         );
     }
-    if confirmed {
-        let applied = recovering::force_new_cluster(dir, &options, erasures)?;
+    if is_confirmed {
+        let erasure_report = recovery::force_new_cluster(dir, &options, erasures)?;
         if erasures.is_some() {
-            let text = format!("records that were erased again in group 0: {}", applied.records);
+            let text =
+                format!("records that were erased again in group 0: {}", erasure_report.records);
             print_note(output.format(), &text);
-            applied.not_applied.iter().for_each(|sentence| print_note(output.format(), sentence));
+            erasure_report
+                .not_applied
+                .iter()
+                .for_each(|message| print_note(output.format(), message));
         }
     }
     let RaftLogEnd { term, index, node } = group_0_end;
     if output.is_json() {
         let end_json = |(group, end): (&u32, &Option<RaftLogEnd>)| json!({ "group": group, "term": end.map(|it| it.term), "entry": end.map(|it| it.index) });
-        let groups: Vec<Value> = groups.iter().map(end_json).collect();
+        let groups: Vec<Value> = shard_log_ends.iter().map(end_json).collect();
         let summary = json!({ "node": node, "term": term, "entry": index, "groups": groups });
-        return Ok(output.object(&summary)?);
+        return Ok(output.write_object(&summary)?);
     }
-    if !confirmed && !groups.is_empty() {
-        print_log_ends(group_0_end, &groups, output)?;
+    if !is_confirmed && !shard_log_ends.is_empty() {
+        print_log_ends(group_0_end, &shard_log_ends, output)?;
     }
     let dir_name = dir.display();
-    output.line(&match (confirmed, groups.is_empty()) {
+    output.write_line(&match (is_confirmed, shard_log_ends.is_empty()) {
         (true, true) => format!(
             "node {node} continues alone with everything up to term {term}, entry {index}. Start it with `blockdb --db {dir_name} \
              serve`. Delete the folders of all other old nodes, then let these nodes join again. If `cluster recover` lists \
@@ -89,21 +98,21 @@ pub fn run(confirmed: bool, erasures: Option<&str>, cli: &Cli, output: &mut Outp
 }
 
 /// Prepares the folder of a stopped node for joining the recovered one.
-pub fn rejoin(confirmed: bool, cli: &Cli, output: &mut Output) -> Outcome {
+pub fn rejoin(is_confirmed: bool, cli: &Cli, output: &mut Output) -> CommandResult {
     let dir = cli.folder()?;
     let options = cli.write_options()?;
-    let (identity, peers) = probe_peers(cli, dir, &options)?;
-    let node = identity.node;
+    let (identity, quorum_probe) = probe_peers(cli, dir, &options)?;
+    let node = identity.node_id;
     let dir_name = dir.display();
-    let address = match &peers {
+    let address = match &quorum_probe {
         QuorumProbe::Running(status) if is_same_cluster(identity, &status.cluster) => {
-            return Err(has_majority_error(identity, status, dir).into());
+            return Err(still_has_majority_error(identity, status, dir).into());
         }
         QuorumProbe::Running(status) => {
             let leader = status.nodes.iter().find(|it| it.node == status.leader);
             leader.map_or("ADDRESS", |leader| leader.peer_address.as_str())
         }
-        QuorumProbe::Unreachable(_) if confirmed => "ADDRESS",
+        QuorumProbe::Unreachable(_) if is_confirmed => "ADDRESS",
         QuorumProbe::Unreachable(_) => {
             return Err(Error::invalid(format!(
                 "no recovered node responds, and node {node} would give up its replica of group 0: start the node on which you \
@@ -112,7 +121,7 @@ pub fn rejoin(confirmed: bool, cli: &Cli, output: &mut Output) -> Outcome {
             .into());
         }
     };
-    recovering::prepare_to_rejoin(dir, &options)?;
+    recovery::prepare_to_rejoin(dir, &options)?;
     let text = format!(
         "{dir_name} keeps its replicas of shards, and joins as a new node. Start it with `blockdb --db {dir_name} serve --join \
          {address}`, and with its --listen and --peer-listen"
@@ -127,43 +136,48 @@ pub fn rejoin(confirmed: bool, cli: &Cli, output: &mut Output) -> Outcome {
 /// Shows the end of each group's log. Group 0 alone says nothing about the others, because each has a log of its own.
 fn print_log_ends(
     group_0_end: RaftLogEnd,
-    groups: &BTreeMap<u32, Option<RaftLogEnd>>,
+    shard_log_ends: &BTreeMap<u32, Option<RaftLogEnd>>,
     output: &mut Output,
-) -> Outcome {
-    let all = std::iter::once((0, Some(group_0_end)))
-        .chain(groups.iter().map(|(group, end)| (*group, *end)));
+) -> CommandResult {
+    let log_ends = std::iter::once((0, Some(group_0_end)))
+        .chain(shard_log_ends.iter().map(|(group, end)| (*group, *end)));
     let row = |(group, end): (u32, Option<RaftLogEnd>)| match end {
         Some(end) => vec![group.to_string(), end.term.to_string(), end.index.to_string()],
         None => vec![group.to_string(), "no replica".to_owned(), String::new()],
     };
-    Ok(output.rows(&["group", "term", "entry"], all.map(row).collect())?)
+    Ok(output.write_rows(&["group", "term", "entry"], log_ends.map(row).collect())?)
 }
 
 /// Whether the cluster id `cluster` of a status is that of the node `identity`. Nodes of earlier versions report the
 /// secret id.
 fn is_same_cluster(identity: ReplicaIdentity, cluster: &[u8]) -> bool {
-    [identity.display_id(), identity.group].iter().any(|identity| cluster == identity)
+    [identity.display_id(), identity.group_id].iter().any(|cluster_id| cluster == cluster_id)
 }
 
 /// Queries the peers of the node in `dir`, to learn whether its cluster, or a recovered successor of it, has a
 /// majority.
 fn probe_peers(cli: &Cli, dir: &Path, options: &Options) -> Result<(ReplicaIdentity, QuorumProbe)> {
-    let (identity, peers) = founding::peer_client_addresses(options, dir)?;
-    let urls: Vec<String> = peers.iter().map(|address| server_url(cli, address)).collect();
+    let (identity, peer_addresses) =
+        cluster_bootstrap::identity_and_peer_client_addresses(options, dir)?;
+    let urls: Vec<String> = peer_addresses.iter().map(|address| server_url(cli, address)).collect();
     // This node may have learned at its last start that a newer cluster continues its own.
-    let has_successor = founding::is_superseded(options, dir)?;
+    let has_successor = cluster_bootstrap::is_superseded(options, dir)?;
     let is_related = |cluster: &[u8]| {
         let cluster_id = <[u8; 16]>::try_from(cluster).unwrap_or_default();
         has_successor
             || is_same_cluster(identity, cluster)
-            || supersedes(cluster_id, identity.display_id())
+            || is_successor_cluster(cluster_id, identity.display_id())
     };
     Ok((identity, probe_quorum(is_related, &urls, &cli.connect_options()?)?))
 }
 
 /// The error for a cluster that has a majority. Another one with the same data and keys would accept writes at the same time.
-fn has_majority_error(identity: ReplicaIdentity, status: &StatusResponse, dir: &Path) -> Error {
-    let node = identity.node;
+fn still_has_majority_error(
+    identity: ReplicaIdentity,
+    status: &StatusResponse,
+    dir: &Path,
+) -> Error {
+    let node = identity.node_id;
     let leader = status.leader;
     let dir_name = dir.display();
     let removed_note = format!("node {node} does not belong to it any more");

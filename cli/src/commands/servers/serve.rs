@@ -4,17 +4,17 @@
 use std::path::PathBuf;
 
 use blockdb::api::remote::Credentials;
-use blockdb::hosting::node::founding;
+use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::{Code, Error, MasterKey, Result};
 use blockdb_server::node::cluster::{
-    JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_advertised_address,
+    JoinRequest, PEER_ADDRESS_DEFAULT, check_advertised_address, check_peer_address,
 };
 use blockdb_server::setup::Invitation;
-use blockdb_server::{Config, NodeFolder, Sources};
+use blockdb_server::{Config, ConfigSources, NodeFolder};
 use clap::Args;
 
 use crate::args::{Cli, shell_quote};
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 use crate::server_folder::has_master_key;
 
@@ -35,7 +35,7 @@ For access from other machines, with TLS and tokens:
 Every setting can also be given as an environment variable: calls_max in [limits] is
 BLOCKDB_LIMITS_CALLS_MAX. SIGTERM shuts the server down cleanly. SIGHUP reloads the configuration.
 On Windows, Ctrl-C shuts it down, and so does the service manager.")]
-pub struct Serve {
+pub struct ServeCommand {
     /// Folder from `blockdb init`, with the settings and the database. Unlike --db, it never gets a new database
     #[arg(value_name = "FOLDER")]
     pub folder: Option<PathBuf>,
@@ -90,7 +90,7 @@ pub struct Serve {
     region: Option<String>,
 }
 
-impl Serve {
+impl ServeCommand {
     /// Reads the invitation that `--join` names, if it names one.
     pub fn invitation(&self) -> Result<Option<Invitation>> {
         let value = self.join.join(",");
@@ -110,16 +110,17 @@ impl Serve {
         Invitation::read(value.as_ref()).map(Some)
     }
 
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         // Load the configuration.
-        let mut sources = Sources {
+        let mut sources = ConfigSources {
             file: self.config.clone(),
-            environment: environment(),
+            environment: environment_variables(),
             listen: self.listen.clone(),
             certs: self.certs.clone(),
             auth: self.auth,
             insecure: self.insecure,
         };
+        // `names_server_folder` means that the user has named a folder of `blockdb init`, not its database.
         if sources.file.is_none() {
             sources.file = folder_settings_file(cli, &sources)?;
         } else if cli.names_server_folder {
@@ -132,13 +133,13 @@ impl Serve {
             config.cluster.region.clone_from(region);
         }
         if self.print_config {
-            return Ok(output.raw(config.to_documented_toml().as_bytes())?);
+            return Ok(output.write_raw(config.to_documented_toml().as_bytes())?);
         }
         // The service manager of Windows does not wait until a large database is open.
         #[cfg(windows)]
-        let _service = blockdb_server::begin_service();
+        let _service = blockdb_server::begin_windows_service();
         // Refuse a wrong folder or user before anything is created.
-        if cli.has_default_db && !cli.has_database() {
+        if cli.uses_default_db_path && !cli.has_database() {
             let dir_name = cli.db.display();
             let detail = format!(
                 "there is no database in {dir_name}, and no other folder is named; use `blockdb --db FOLDER serve` with the \
@@ -152,19 +153,20 @@ impl Serve {
             return Err(Error::new(Code::Unsupported, detail).into());
         }
         if self.join.is_empty() {
-            cli.check_server_database()?;
+            cli.check_server_folder_has_database()?;
         }
         // A server that names only its database may always have run as root.
         if cli.names_server_folder {
-            cli.check_user()?;
+            cli.check_os_user()?;
         }
-        let options = cli.options_to_serve(&config)?.encrypts(self.encrypt);
+        let options = cli.server_options(&config)?.encrypts(self.encrypt);
         let has_files = cli.url().is_none() && !cli.is_in_memory();
         if config.auth.required && has_files {
             options.make_private_folder(cli.folder()?)?;
         }
-        let is_member = has_files && founding::is_member(&options, cli.folder()?)?;
-        if self.new_admin && !is_member {
+        let is_cluster_member =
+            has_files && cluster_bootstrap::is_cluster_folder(&options, cli.folder()?)?;
+        if self.new_admin && !is_cluster_member {
             let detail = "--new-admin is for the nodes of a cluster; for a single server, run `blockdb --db FOLDER token create NAME \
                           --role admin`";
             return Err(Error::invalid(detail).into());
@@ -172,14 +174,14 @@ impl Serve {
         #[cfg(unix)]
         raise_file_limit();
         // Run as a node of a cluster, if the folder belongs to one or joins one.
-        if is_member || !self.join.is_empty() {
+        if is_cluster_member || !self.join.is_empty() {
             let dir = cli.folder()?.to_owned();
             if self.listen.is_none() {
                 cli.set_node_listen_address(&mut config, &options)?;
             }
-            if is_member && config.server.listen == Config::default().server.listen {
+            if is_cluster_member && config.server.listen == Config::default().server.listen {
                 // Use the client address that the node announced to the cluster.
-                config.server.listen = founding::client_address(&options, &dir)?;
+                config.server.listen = cluster_bootstrap::client_address(&options, &dir)?;
             }
             let mut seeds = self.join.clone();
             let mut request = JoinRequest {
@@ -189,36 +191,42 @@ impl Serve {
                 ..JoinRequest::default()
             };
             if let Some(invitation) = self.invitation()? {
-                if is_member {
-                    invitation.check_node(&options, &dir)?;
+                if is_cluster_member {
+                    invitation.check_same_cluster(&options, &dir)?;
                 }
                 seeds = invitation.seeds;
                 request.peer_address = invitation.addresses.peer;
                 request.client_address = invitation.addresses.client;
             }
             let allows_remote_peers = config.insecure || !config.tls.node_certificate.is_empty();
-            check_address(&request.peer_address, allows_remote_peers)?;
-            if !is_member {
+            check_peer_address(&request.peer_address, allows_remote_peers)?;
+            if !is_cluster_member {
                 check_advertised_address(&request.peer_address)?;
                 check_advertised_address(&request.client_address)?;
             }
-            let credentials = match is_member || !config.tls.node_certificate.is_empty() {
+            let credentials = match is_cluster_member || !config.tls.node_certificate.is_empty() {
                 // The certificate proves that the node may join.
                 true => Credentials::default(),
-                false => self.credentials(cli, config.insecure)?,
+                false => self.join_credentials(cli, config.insecure)?,
             };
-            let wants_administrator = self.new_admin;
-            let folder =
-                NodeFolder { dir, options, seeds, request, credentials, wants_administrator };
+            let should_create_admin_token = self.new_admin;
+            let folder = NodeFolder {
+                dir,
+                options,
+                seeds,
+                request,
+                credentials,
+                should_create_administrator: should_create_admin_token,
+            };
             return Ok(blockdb_server::run_node(&folder, &sources, config)?);
         }
-        let db = cli.open_to_serve(options.clone(), config.auth.required)?;
+        let db = cli.open_for_server(options.clone(), config.auth.required)?;
         Ok(blockdb_server::run(db, options, &sources, config)?)
     }
 
     /// Returns the token with which the new node joins. It is sent unencrypted, so only to this machine, unless the node is
     /// insecure anyway.
-    fn credentials(&self, cli: &Cli, is_insecure: bool) -> Result<Credentials> {
+    fn join_credentials(&self, cli: &Cli, is_insecure: bool) -> Result<Credentials> {
         let security = cli.connect_options()?.security()?;
         for address in self.join.iter().filter(|_| !is_insecure) {
             security.endpoint(&format!("http://{address}")).map_err(|error| {
@@ -233,18 +241,20 @@ impl Serve {
 }
 
 /// The variables of this process. Those that are not valid UTF-8 cannot be settings.
-pub(super) fn environment() -> Vec<(String, String)> {
-    let all = std::env::vars_os();
-    all.filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)))
+pub(super) fn environment_variables() -> Vec<(String, String)> {
+    let variables = std::env::vars_os();
+    variables
+        .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)))
         .collect()
 }
 
 /// Returns the file of settings in the server's folder. A command line that names only the database, and has a master key of its
 /// own, is complete without this file. Its clients may use neither TLS nor tokens, so it runs as it is written.
-fn folder_settings_file(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
+fn folder_settings_file(cli: &Cli, sources: &ConfigSources) -> Result<Option<PathBuf>> {
     let Some(folder) = &cli.server_folder else { return Ok(None) };
-    let has_own_key =
-        MasterKey::of_environment().is_some() || has_master_key(&sources.load_unchecked()?);
+    // The key can come from `BLOCKDB_MASTER_KEY`, from `BLOCKDB_MASTER_KEY_COMMAND`, or from the settings.
+    let has_own_key = MasterKey::of_environment().is_some()
+        || has_master_key(&sources.load_without_validation()?);
     if cli.names_server_folder || !has_own_key {
         // This refuses the settings of another folder.
         folder.settings()?;
@@ -264,9 +274,9 @@ fn folder_settings_file(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>>
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     /// The highest soft limit that macOS always accepts.
-    const FILES: u64 = 10_240;
+    const OPEN_FILES_TARGET: u64 = 10_240;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let target = maximum.map_or(FILES, |maximum| maximum.min(FILES));
+    let target = maximum.map_or(OPEN_FILES_TARGET, |maximum| maximum.min(OPEN_FILES_TARGET));
     if current.is_some_and(|current| current < target) {
         // If the old limit stays, the server logs each connection that it cannot accept.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(target), maximum });

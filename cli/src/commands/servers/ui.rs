@@ -10,7 +10,7 @@ use clap::Args;
 use tempfile::TempPath;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, OutputFormat, print_note};
 
 #[derive(Args, Debug)]
@@ -22,20 +22,20 @@ Example:
 For a folder, the console runs until Ctrl-C. It changes nothing, and shows the new records of a
 program that writes meanwhile. Only this machine can connect. The printed address works once, and
 the next one is printed when it was used. A server offers its own console at /console.")]
-pub struct Ui {
+pub struct UiCommand {
     /// Only print the address, and start no browser
     #[arg(long)]
     no_open: bool,
 }
 
-impl Ui {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl UiCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let Some(urls) = cli.url() else {
             cli.folder()?;
-            return Ok(serve(cli.open_files()?, !self.no_open, output)?);
+            return Ok(serve_console(cli.open_read_only_or_connect()?, !self.no_open, output)?);
         };
         // Each node of a cluster has the console.
-        let (urls, _) = blockdb::api::remote::identity::split_database(urls)?;
+        let (urls, _) = blockdb::api::remote::identity::split_database_id(urls)?;
         let url = urls.split(',').next().unwrap_or(urls).trim().trim_end_matches('/');
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let detail =
@@ -43,7 +43,7 @@ impl Ui {
             return Err(Error::invalid(detail).into());
         }
         let address = format!("{url}{BASE_PATH}");
-        output.line(&address)?;
+        output.write_line(&address)?;
         if !self.no_open {
             open_in_browser(address.as_ref(), output.format());
         }
@@ -53,12 +53,12 @@ impl Ui {
 
 /// `demo --ui`: fills a new database, and serves its console. The database is kept only if the command line names its
 /// folder, because `BLOCKDB_DB` names the user's own database.
-pub fn demo(cli: &Cli, opens_browser: bool, output: &mut Output) -> Outcome {
+pub fn serve_demo(cli: &Cli, should_open_browser: bool, output: &mut Output) -> CommandResult {
     let to_error = |error| Error::storage("make a temporary folder", Path::new("demo"), error);
-    let temporary = tempfile::Builder::new().prefix("blockdb-demo-").tempdir().map_err(to_error)?;
+    let temp_dir = tempfile::Builder::new().prefix("blockdb-demo-").tempdir().map_err(to_error)?;
     let dir = match cli.has_db_argument {
         true => cli.folder()?.to_owned(),
-        false => temporary.path().join("data"),
+        false => temp_dir.path().join("data"),
     };
     if cli.has_db_argument && cli.has_database() {
         let dir_name = dir.display();
@@ -81,29 +81,30 @@ pub fn demo(cli: &Cli, opens_browser: bool, output: &mut Output) -> Outcome {
     let keys = db.verifier_key()?;
     let key = keys.lines().next().unwrap_or_default();
     print_note(output.format(), &format!("saved evidence asks for this verifier key: {key}"));
-    Ok(serve(db, opens_browser, output)?)
+    Ok(serve_console(db, should_open_browser, output)?)
 }
 
 /// Serves the console for `db` until Ctrl-C.
-fn serve(db: Db, opens_browser: bool, output: &mut Output) -> Result<()> {
+fn serve_console(db: Db, should_open_browser: bool, output: &mut Output) -> Result<()> {
     let format = output.format();
-    let mut page = None;
+    let mut redirect_page = None;
     let on_ready = |address: &str| {
-        let printed = output.line(address).and_then(|()| output.flush());
-        printed.map_err(|error| Error::storage("write", Path::new("standard output"), error))?;
+        let write_result = output.write_line(address).and_then(|()| output.flush());
+        write_result
+            .map_err(|error| Error::storage("write", Path::new("standard output"), error))?;
         print_note(format, "the console is at this address until Ctrl-C");
-        if opens_browser && has_browser() {
-            open_in_browser(page.insert(write_redirect_page(address)?), format);
+        if should_open_browser && has_browser() {
+            open_in_browser(redirect_page.insert(write_redirect_page(address)?), format);
         }
         Ok(())
     };
     let on_next_address =
         move |address: &str| print_note(format, &format!("for another tab, open {address}"));
-    blockdb_server::view(db, on_ready, on_next_address)
+    blockdb_server::serve_read_only_console(db, on_ready, on_next_address)
 }
 
-/// Writes a private file that leads a browser to `address`. Other users can read the arguments of a process, so the ticket
-/// must not be one.
+/// Writes a private file that leads a browser to `address`. The address contains a single-use secret, so it
+/// must not be an argument of a process, which other users can read.
 fn write_redirect_page(address: &str) -> Result<TempPath> {
     let write = || {
         let mut file = tempfile::Builder::new().prefix("blockdb-ui-").suffix(".html").tempfile()?;

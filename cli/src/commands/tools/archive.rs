@@ -4,14 +4,14 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::hosting::backups::SETTINGS_FILE;
+use blockdb::hosting::backups::ARCHIVE_SETTINGS_FILE;
 use blockdb::hosting::system::RealVfs;
 use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error, Options};
 use clap::Args;
 use serde::Serialize;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 use crate::stopwatch::Stopwatch;
 
@@ -36,7 +36,7 @@ settings instead. A bucket needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or
 
 Only the folder that has written the objects replaces or deletes them. A copy of it, or a folder that
 was moved, only reads them until --take-over.")]
-pub struct Archive {
+pub struct ArchiveCommand {
     /// Folder or s3://bucket/prefix for the segments
     #[arg(long, value_name = "LOCATION")]
     to: Option<String>,
@@ -77,8 +77,8 @@ struct ArchiveRow {
     archive: ArchiveInfo,
 }
 
-impl Archive {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl ArchiveCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let has_flags = self.apply_flags(ArchiveSettings::default())? != ArchiveSettings::default()
             || self.after.is_some()
             || self.local_mb.is_some();
@@ -103,9 +103,9 @@ impl Archive {
         if self.clean {
             return self.clean(cli, output);
         }
-        let rows = cli.write(|db| {
+        let rows = cli.run_with_write_access(|db| {
             if self.take_over.is_some() {
-                db.archive(&self.options())?.notes.iter().for_each(|text| print_note(cli.output, text));
+                db.archive(&self.archive_options())?.notes.iter().for_each(|text| print_note(cli.output, text));
             }
             if db.is_embedded() {
                 move_due_segments(cli, db)?;
@@ -128,38 +128,39 @@ impl Archive {
             };
             print_note(cli.output, text);
         }
-        Ok(output.list(&rows, &HEADINGS, |ArchiveRow { collection, archive }| {
-            let [size, bytes, local] =
+        Ok(output.write_list(&rows, &HEADINGS, |ArchiveRow { collection, archive }| {
+            // `size` is the number of archived leaves, and `until` the end time of the last archived block.
+            let [leaf_count, bytes, local_bytes] =
                 [archive.size, archive.bytes, archive.local_bytes].map(|it| it.to_string());
             vec![
                 collection.clone(),
-                size,
+                leaf_count,
                 archive.until.clone(),
                 bytes,
-                local,
+                local_bytes,
                 archive.place.clone(),
             ]
         })?)
     }
 
-    fn options(&self) -> ArchiveOptions {
+    fn archive_options(&self) -> ArchiveOptions {
         let take_over = self.take_over.is_some();
         let folder = self.take_over.clone().flatten();
         ArchiveOptions { take_over, folder, clean: self.clean, confirm: self.yes }
     }
 
-    fn clean(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let report = cli.write(|db| {
+    fn clean(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let report = cli.run_with_write_access(|db| {
             // A take-over must come first, and it moves nothing.
             if db.is_embedded() && (self.back || self.to.is_some()) && self.take_over.is_none() {
                 move_due_segments(cli, db)?;
             }
-            Ok(db.archive(&self.options())?)
+            Ok(db.archive(&self.archive_options())?)
         })?;
         report.notes.iter().for_each(|text| print_note(cli.output, text));
-        let checked = report.checked;
-        let unused = report.unused.iter().map(|it| it.objects).sum::<u64>();
-        let suffix = match (unused, report.is_deleted) {
+        let checked_count = report.checked;
+        let unused_count = report.unused.iter().map(|it| it.objects).sum::<u64>();
+        let suffix = match (unused_count, report.is_deleted) {
             (0, _) => String::new(),
             (_, true) => "; they were deleted".to_owned(),
             (_, false) => {
@@ -169,48 +170,50 @@ impl Archive {
         print_note(
             cli.output,
             &format!(
-                "used objects that were read and are intact: {checked}. Unused objects: {unused}{suffix}"
+                "used objects that were read and are intact: {checked_count}. Unused objects: {unused_count}{suffix}"
             ),
         );
-        Ok(output.list(&report.unused, &["folder", "unused objects", "bytes"], |it| {
+        Ok(output.write_list(&report.unused, &["folder", "unused objects", "bytes"], |it| {
             vec![it.folder.clone(), it.objects.to_string(), it.bytes.to_string()]
         })?)
     }
 
     /// `settings` with the values of the flags.
-    fn apply_flags(&self, settings: ArchiveSettings) -> Outcome<ArchiveSettings> {
+    fn apply_flags(&self, settings: ArchiveSettings) -> CommandResult<ArchiveSettings> {
+        // The setting `place` is the folder or bucket of the archive.
         let location = match &self.to {
-            Some(folder) if !folder.contains("://") => absolute(folder)?,
+            Some(folder) if !folder.contains("://") => normalized_absolute_path(folder)?,
             url => url.clone().unwrap_or(settings.place),
         };
-        let is_moving = self.to.is_some() || self.after.is_some() || self.local_mb.is_some();
+        let has_move_flags = self.to.is_some() || self.after.is_some() || self.local_mb.is_some();
         Ok(ArchiveSettings {
             place: location,
             endpoint: self.endpoint.clone().unwrap_or(settings.endpoint),
             region: self.region.clone().unwrap_or(settings.region),
             after: self.after.clone().unwrap_or(settings.after),
             local_mb: self.local_mb.unwrap_or(settings.local_mb),
-            bring_back: self.back || settings.bring_back && !is_moving,
+            bring_back: self.back || settings.bring_back && !has_move_flags,
             backups: self.backups.clone().unwrap_or(settings.backups),
         })
     }
 
     /// Changes the settings in the folder `dir`, if their object store is reachable. Returns the former location if it
     /// has changed.
-    fn save_settings(&self, dir: &Path, has_database: bool) -> Outcome<Option<String>> {
-        let before = ArchiveSettings::load(&RealVfs, dir)?;
-        let settings = self.apply_flags(before.clone())?;
+    fn save_settings(&self, dir: &Path, has_database: bool) -> CommandResult<Option<String>> {
+        let old_settings = ArchiveSettings::load(&RealVfs, dir)?;
+        let settings = self.apply_flags(old_settings.clone())?;
         let with_flag_names = |error: Error| {
             let names = [
                 ("archive.place", "--to"),
                 ("archive.after", "--after"),
                 ("archive.local_mb", "--local-mb"),
             ];
-            let renamed = |text: String, (name, flag)| text.replace::<&str>(name, flag);
-            Error::invalid(names.into_iter().fold(error.detail().to_owned(), renamed))
+            let replace_name = |text: String, (name, flag)| text.replace::<&str>(name, flag);
+            Error::invalid(names.into_iter().fold(error.detail().to_owned(), replace_name))
         };
         settings.check().map_err(with_flag_names)?;
-        if Path::new(&settings.place).starts_with(absolute(&dir.to_string_lossy())?) {
+        if Path::new(&settings.place).starts_with(normalized_absolute_path(&dir.to_string_lossy())?)
+        {
             return Err(Error::invalid(
                 "the archive must be outside of the folder of the database",
             )
@@ -219,7 +222,8 @@ impl Archive {
         // The database itself tests a location that it already uses. Creating its folder here would hide a missing
         // mount.
         if !settings.place.is_empty()
-            && (&settings.place, &settings.endpoint) != (&before.place, &before.endpoint)
+            && (&settings.place, &settings.endpoint)
+                != (&old_settings.place, &old_settings.endpoint)
         {
             blockdb_storage::probe_archive(&settings)?;
         }
@@ -227,11 +231,12 @@ impl Archive {
             Options::new().make_private_folder(dir)?;
         }
         settings.store(&RealVfs, dir)?;
-        Ok(Some(before.place).filter(|it| has_database && !it.is_empty() && *it != settings.place))
+        Ok(Some(old_settings.place)
+            .filter(|it| has_database && !it.is_empty() && *it != settings.place))
     }
 }
 
-fn absolute(path: &str) -> Outcome<String> {
+fn normalized_absolute_path(path: &str) -> CommandResult<String> {
     let absolute = std::path::absolute(path);
     let absolute =
         absolute.map_err(|error| Error::invalid(format!("invalid path {path:?}: {error}")))?;
@@ -249,21 +254,21 @@ fn absolute(path: &str) -> Outcome<String> {
     Ok(normalized.to_string_lossy().into_owned())
 }
 
-fn move_due_segments(cli: &Cli, db: &Db) -> Outcome {
+fn move_due_segments(cli: &Cli, db: &Db) -> CommandResult {
     let database = db.database();
     if !database.has_archive_settings() {
         print_note(
             cli.output,
-            &format!("the folder has no {SETTINGS_FILE}; name a destination with --to"),
+            &format!("the folder has no {ARCHIVE_SETTINGS_FILE}; name a destination with --to"),
         );
     }
-    let mut last_report = Stopwatch::start();
-    let mut segments = 0;
-    Ok(database.archive().move_due(&mut || {
-        segments += 1;
-        if last_report.elapsed() >= PROGRESS_INTERVAL {
-            last_report = Stopwatch::start();
-            print_note(cli.output, &format!("{segments} segments have moved"));
+    let mut since_last_report = Stopwatch::start();
+    let mut moved_count = 0;
+    Ok(database.archive().move_due_segments(&mut || {
+        moved_count += 1;
+        if since_last_report.elapsed() >= PROGRESS_INTERVAL {
+            since_last_report = Stopwatch::start();
+            print_note(cli.output, &format!("{moved_count} segments have moved"));
         }
     })?)
 }

@@ -1,17 +1,18 @@
-//! `backup`: copies the current state of the database into a folder. Later backups to the same folder add only new
-//! data. With `--verify`, it reads a backup instead.
+//! `backup`: copies the current state of the database into a folder. Later backups to the same folder add
+//! only new data. With `--verify`, it reads a backup instead. The *states* of a backup are the moments that
+//! it can restore, and its `place` is its folder or bucket.
 
 use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Db, Error, ScheduledBackups, VerifiedBackup};
 #[cfg(feature = "server")]
 use blockdb_server::setup::RecoveryFolder;
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::files::check_output_path;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::{CommandFailure, Outcome};
-use crate::output::{Output, print_note, printable};
+use crate::exit::{CommandFailure, CommandResult};
+use crate::output::{Output, escape_control_chars, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -32,7 +33,7 @@ in a bucket; --now makes the next one at once.
 --verify needs no database. Its master key is that of --recovery, of the environment, or of the
 server's folder in --db. It marks damage in the backup, so that the next backup repairs it, and then
 exits with status 3.")]
-pub struct Backup {
+pub struct BackupCommand {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present_any = ["now", "verify"])]
     dir: Option<PathBuf>,
@@ -48,8 +49,8 @@ pub struct Backup {
     recovery: Option<PathBuf>,
 }
 
-impl Backup {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl BackupCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if let Some(location) = &self.verify {
             return self.verify(cli, location, output);
         }
@@ -59,10 +60,10 @@ impl Backup {
             )
             .into());
         }
-        self.dir.as_deref().map(check_output).transpose()?;
+        self.dir.as_deref().map(check_output_path).transpose()?;
         // For a server, an empty name means the destination in its configuration.
         let dir = self.dir.clone().unwrap_or_default();
-        let report = cli.write(|db| {
+        let report = cli.run_with_write_access(|db| {
             // The node in this folder has another working directory.
             let dir = match cli.url().is_none() && !db.is_embedded() && !dir.as_os_str().is_empty()
             {
@@ -77,18 +78,18 @@ impl Backup {
             Ok(report)
         })?;
         report.warning().iter().for_each(|text| print_note(cli.output, text));
-        if let Some(keys) = cli.internal_keys_dir() {
+        if let Some(keys) = cli.stored_signing_keys_dir() {
             let keys = keys.display();
             print_note(
                 cli.output,
                 &format!("the backup does not contain the signing keys; copy {keys} separately"),
             );
         }
-        Ok(output.object(&report)?)
+        Ok(output.write_object(&report)?)
     }
 
     #[cfg(feature = "server")]
-    fn verify(&self, cli: &Cli, location: &Path, output: &mut Output) -> Outcome {
+    fn verify(&self, cli: &Cli, location: &Path, output: &mut Output) -> CommandResult {
         let recovery = self.recovery.as_deref().map(RecoveryFolder::open).transpose()?;
         let options = match &recovery {
             Some(recovery) => crate::open::options().master_key(recovery.master_key()),
@@ -99,9 +100,9 @@ impl Backup {
             (None, Some(recovery)) => recovery.settings()?,
             (None, None) => None,
         };
-        let access =
+        let store_options =
             settings.map(|config| config.backup.store_options_for(location)).unwrap_or_default();
-        let report = blockdb_storage::verify_backup(&options, location, &access)?;
+        let report = blockdb_storage::verify_backup(&options, location, &store_options)?;
         if report.place != location.to_string_lossy() {
             let text = format!(
                 "a restore has replaced this database, so its backups continue in {}",
@@ -109,33 +110,33 @@ impl Backup {
             );
             print_note(cli.output, &text);
         }
-        print_verified(&report, output)
+        print_verification_report(&report, output)
     }
 
     #[cfg(not(feature = "server"))]
-    fn verify(&self, cli: &Cli, place: &Path, output: &mut Output) -> Outcome {
-        if place.to_str().is_some_and(|address| address.contains("://")) {
+    fn verify(&self, cli: &Cli, location: &Path, output: &mut Output) -> CommandResult {
+        if location.to_str().is_some_and(|address| address.contains("://")) {
             return Err(Error::new(
                 Code::Unsupported,
                 "this build of blockdb verifies only folders",
             )
             .into());
         }
-        print_verified(&cli.options()?.verify_backup(place)?, output)
+        print_verification_report(&cli.options()?.verify_backup(location)?, output)
     }
 }
 
 /// Prints the states and the faults. Fails if there are faults.
-fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
+fn print_verification_report(report: &VerifiedBackup, output: &mut Output) -> CommandResult {
     if output.is_json() {
-        output.object(report)?;
+        output.write_object(report)?;
     } else {
-        output.list(&report.states, &["state", "content"], |state| {
+        output.write_list(&report.states, &["state", "content"], |state| {
             let content = if state.is_partial { "partial" } else { "all collections" };
             vec![state.time.clone(), content.to_owned()]
         })?;
         for fault in &report.faults {
-            output.line(&printable(&format!(
+            output.write_line(&escape_control_chars(&format!(
                 "damaged: {}: {}",
                 fault.file.display(),
                 fault.what
@@ -145,6 +146,7 @@ fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
     output.flush()?;
     let location = &report.place;
     if report.faults.is_empty() {
+        // `master_key` is the id of the key, not the secret.
         let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));
         print_note(
             output.format(),
@@ -152,15 +154,17 @@ fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
         );
         return Ok(());
     }
+    // `not_marked` is the reason why the damage could not be recorded in the backup for a later repair.
     let advice = match &report.not_marked {
         None => "the next backup repairs it from the database: run `blockdb backup DIR`, or `blockdb backup --now` for a server, and \
                  verify it again. If the repair fails, back up to a new destination"
             .to_owned(),
-        Some(why) => format!(
-            "the damage cannot be marked for a repair: {why}. Repeat this command with the right to write there, or back up to a new \
+        Some(reason) => format!(
+            "the damage cannot be marked for a repair: {reason}. Repeat this command with the right to write there, or back up to a new \
              destination"
         ),
     };
+    // `Alarm` is a failure with the exit status for damage. Its error already has the advice.
     Err(CommandFailure::Alarm(Error::new(
         Code::Corrupt,
         format!("the backup in {location} is damaged; {advice}"),
@@ -170,12 +174,14 @@ fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
 /// Returns notes with the destination of the scheduled backup that was just made, and its risk. A token may have the
 /// right to make a backup, but not to read the statistics.
 fn destination_notes(db: &Db) -> Vec<String> {
-    const SETTING: &str = "the backup is in the `backup.place` of the server";
+    const GENERIC_LOCATION_NOTE: &str = "the backup is in the `backup.place` of the server";
     match db.stats().map(|stats| stats.backup) {
         Ok(Some(ScheduledBackups { place: Some(location), warning, .. })) => {
             [format!("the backup is in {location}")].into_iter().chain(warning).collect()
         }
-        Ok(_) => vec![SETTING.to_owned()],
-        Err(error) => vec![format!("{SETTING}, which cannot be shown: {}", error.detail())],
+        Ok(_) => vec![GENERIC_LOCATION_NOTE.to_owned()],
+        Err(error) => {
+            vec![format!("{GENERIC_LOCATION_NOTE}, which cannot be shown: {}", error.detail())]
+        }
     }
 }

@@ -12,7 +12,7 @@ use indicatif::HumanCount;
 use serde::Serialize;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 use crate::stopwatch::Stopwatch;
 
@@ -27,7 +27,7 @@ Example:
 
 The temporary database is created next to the folder given by --db, and deleted afterwards. With
 --db :memory: it is in memory.")]
-pub struct Bench {
+pub struct BenchCommand {
     /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 2.0, value_name = "N")]
     seconds: f64,
@@ -54,8 +54,8 @@ struct MeasurementRow<'a> {
     sha256: &'a str,
 }
 
-impl Bench {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl BenchCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let duration = Duration::try_from_secs_f64(self.seconds)
             .map_err(|_| Error::invalid("--seconds must be a positive number, such as 2"))?;
         let parent_dir = cli.db.parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -68,29 +68,30 @@ impl Bench {
             true => Db::open(&cli.db)?,
             false => Db::open(folder.path().join("data"))?,
         };
-        let sha256 = db.stats()?.sha256;
-        let seconds = self.seconds * 4.5;
+        let sha256_backend = db.stats()?.sha256;
+        let estimated_seconds = self.seconds * 4.5;
         print_note(
             output.format(),
-            &format!("measuring for about {seconds:.0} s; SHA-256 by {sha256}"),
+            &format!("measuring for about {estimated_seconds:.0} s; SHA-256 by {sha256_backend}"),
         );
-        let measured = measure(&db, duration)?.into_iter();
-        let measured: Vec<_> =
-            measured.map(|measured| MeasurementRow { measured, sha256: &sha256 }).collect();
+        let measurements = measure(&db, duration)?.into_iter();
+        let measurements: Vec<_> = measurements
+            .map(|measurement| MeasurementRow { measured: measurement, sha256: &sha256_backend })
+            .collect();
         db.close()?;
         // Some file systems of Windows do not delete a folder while its files are open.
         drop(db);
-        output.list(
-            &measured,
+        output.write_list(
+            &measurements,
             &["", "records/s", "median us", "99 % us"],
-            |MeasurementRow { measured: result, .. }| {
+            |MeasurementRow { measured: measurement, .. }| {
                 let latency = |us: Option<u64>| us.map_or("-".to_owned(), |us| us.to_string());
-                let rate = HumanCount(result.records_per_second as u64).to_string();
+                let rate = HumanCount(measurement.records_per_second as u64).to_string();
                 vec![
-                    result.test.to_owned(),
+                    measurement.test.to_owned(),
                     rate,
-                    latency(result.median_us),
-                    latency(result.p99_us),
+                    latency(measurement.median_us),
+                    latency(measurement.p99_us),
                 ]
             },
         )?;
@@ -105,22 +106,23 @@ fn measure(db: &Db, duration: Duration) -> Result<Vec<Measurement>> {
         let number = next_number.fetch_add(1, Ordering::Relaxed);
         records.insert((key(number), document(number))).map(|_| 1)
     };
-    let mut measured = vec![
+    let mut measurements = vec![
         measure_calls("durable inserts, 1 thread", &records, 1, duration, &insert)?,
         measure_calls("durable inserts, 8 threads", &records, THREADS, duration, &insert)?,
     ];
     let mut bulk = measure_calls("bulk inserts of 1,000", &records, 1, duration, &|records| {
         let first = next_number.fetch_add(BATCH_RECORDS, Ordering::Relaxed);
         let items = (first..first + BATCH_RECORDS).map(|number| (key(number), document(number)));
-        records.insert_many(items).map(|done| done.inserted)
+        records.insert_many(items).map(|result| result.inserted)
     })?;
     bulk.median_us = None;
     bulk.p99_us = None;
-    measured.push(bulk);
+    measurements.push(bulk);
+    // Reads are measured after all writes are sealed and the background work has ended.
     db.settle()?;
     let count = next_number.load(Ordering::Relaxed);
     let reads = AtomicU64::new(0);
-    measured.push(measure_calls(
+    measurements.push(measure_calls(
         "point reads, 8 threads",
         &records,
         THREADS,
@@ -134,14 +136,14 @@ fn measure(db: &Db, duration: Duration) -> Result<Vec<Measurement>> {
             }
         },
     )?);
-    let clock = Stopwatch::start();
+    let stopwatch = Stopwatch::start();
     let report = db.verify_as_given(&VerifyOptions::default(), &|_, _| {})?;
     if let Some(fault) = report.faults.first() {
         return Err(Error::new(Code::IntegrityViolation, fault.what.clone()));
     }
-    let records = report.collections.iter().map(|each| each.records).sum();
-    measured.push(summarize("verify", records, clock.elapsed(), Vec::new()));
-    Ok(measured)
+    let verified_count = report.collections.iter().map(|collection| collection.records).sum();
+    measurements.push(summarize("verify", verified_count, stopwatch.elapsed(), Vec::new()));
+    Ok(measurements)
 }
 
 fn key(number: u64) -> String {
@@ -165,15 +167,15 @@ fn measure_calls(
     duration: Duration,
     call: &(dyn Fn(&Collection) -> Result<u64> + Sync),
 ) -> Result<Measurement> {
-    let clock = Stopwatch::start();
+    let stopwatch = Stopwatch::start();
     let run = || -> Result<(u64, Vec<u64>)> {
         let mut count = 0;
         let mut latencies = Vec::new();
         // A thread can start after the time is over.
-        while latencies.is_empty() || clock.elapsed() < duration {
-            let start = clock.elapsed();
+        while latencies.is_empty() || stopwatch.elapsed() < duration {
+            let start = stopwatch.elapsed();
             count += call(records)?;
-            latencies.push((clock.elapsed() - start).as_micros() as u64);
+            latencies.push((stopwatch.elapsed() - start).as_micros() as u64);
         }
         Ok((count, latencies))
     };
@@ -182,7 +184,7 @@ fn measure_calls(
         let on_panic = |_| Err(Error::new(Code::Internal, "a benchmark thread panicked"));
         workers.into_iter().map(|thread| thread.join().unwrap_or_else(on_panic)).collect()
     });
-    let elapsed = clock.elapsed();
+    let elapsed = stopwatch.elapsed();
     let mut count = 0;
     let mut latencies = Vec::new();
     for result in results {

@@ -9,25 +9,25 @@ use blockdb::{
     Code, Collection, CollectionOptions, Db, Document, Error, Fault, IndexOptions, InsertMany,
     Options, Result, VerifyOptions, VerifyReport, doc,
 };
-use blockdb_transfer::steps::documents_in;
+use blockdb_transfer::steps::read_all_documents;
 use clap::Args;
 use indicatif::HumanCount;
 use serde_json::json;
 
 use crate::args::Cli;
 use crate::commands::proofs::verify;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::files;
 use crate::output::Output;
 use crate::stopwatch::Stopwatch;
 
 /// Packages of a Linux distribution, one per line; see cli/data/README.md.
-const SAMPLE: &[u8] = include_bytes!("../../../data/packages-sample.jsonl.gz");
+const SAMPLE_JSONL_GZ: &[u8] = include_bytes!("../../../data/packages-sample.jsonl.gz");
 const COLLECTION: &str = "packages";
-const KEY: &str = "bash";
+const SAMPLE_KEY: &str = "bash";
 
 #[derive(Args, Debug)]
-pub struct Demo {
+pub struct DemoCommand {
     /// Show the console in a browser instead
     #[arg(long)]
     ui: bool,
@@ -37,14 +37,14 @@ pub struct Demo {
     no_open: bool,
 }
 
-impl Demo {
+impl DemoCommand {
     #[cfg_attr(not(feature = "server"), allow(unused_variables))]
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if !self.ui {
-            return tour(output);
+            return run_tour(output);
         }
         #[cfg(feature = "server")]
-        return crate::commands::servers::ui::demo(cli, !self.no_open, output);
+        return crate::commands::servers::ui::serve_demo(cli, !self.no_open, output);
         #[cfg(not(feature = "server"))]
         {
             let detail =
@@ -55,27 +55,27 @@ impl Demo {
 }
 
 /// Runs the demonstration in the terminal.
-fn tour(output: &mut Output) -> Outcome {
+fn run_tour(output: &mut Output) -> CommandResult {
     let folder = tempfile::Builder::new()
         .prefix("blockdb-demo-")
         .tempdir()
         .map_err(|error| Error::storage("make a temporary folder", Path::new("demo"), error))?;
     let dir = folder.path().join("data");
-    let mut printer = StepPrinter { output, steps: 0 };
+    let mut printer = StepPrinter { output, step_count: 0 };
     printer.print("A tour of BlockDB, on a temporary database that is deleted afterwards.\n")?;
-    let total = Stopwatch::start();
-    let keys = run_normal_steps(&mut printer, &dir)?;
-    run_tampering_steps(&mut printer, &dir, &keys)?;
-    let steps = printer.steps;
-    printer.print(&format!("\nAll {steps} steps succeeded in {:.1} s.", total.seconds()))?;
-    printer.print(&next_steps())?;
+    let stopwatch = Stopwatch::start();
+    let keys_by_seq = run_normal_steps(&mut printer, &dir)?;
+    run_tampering_steps(&mut printer, &dir, &keys_by_seq)?;
+    let steps = printer.step_count;
+    printer.print(&format!("\nAll {steps} steps succeeded in {:.1} s.", stopwatch.seconds()))?;
+    printer.print(&next_steps_text())?;
     folder
         .close()
         .map_err(|error| Error::storage("remove the temporary folder", &dir, error).into())
 }
 
 /// Shows how to do the same with the user's own file. It calls this program as the user did, who may not have it in `PATH`.
-fn next_steps() -> String {
+fn next_steps_text() -> String {
     let program = std::env::args_os().next().unwrap_or_else(|| "blockdb".into());
     let program = crate::args::shell_quote(&program.to_string_lossy());
     format!(
@@ -92,7 +92,10 @@ fn next_steps() -> String {
 
 /// The part without manipulation: create, import, read, revise, seal, prove, verify. Returns the key of each record
 /// by its sequence number.
-fn run_normal_steps(printer: &mut StepPrinter<'_>, dir: &Path) -> Outcome<BTreeMap<u64, String>> {
+fn run_normal_steps(
+    printer: &mut StepPrinter<'_>,
+    dir: &Path,
+) -> CommandResult<BTreeMap<u64, String>> {
     let (db, packages) = printer.step("Create a database and a collection in it", || {
         let db = Db::open(dir)?;
         let options = CollectionOptions::new().key_field("name").revisions(true);
@@ -102,95 +105,104 @@ fn run_normal_steps(printer: &mut StepPrinter<'_>, dir: &Path) -> Outcome<BTreeM
             vec![format!("{COLLECTION:?}, keyed by the field \"name\", revisions on")],
         ))
     })?;
-    printer.step("Import records", || import(&packages))?;
-    let old = printer.step("Get a record by its key", || {
-        let record = packages.get(KEY)?.ok_or_else(|| demo_failure("the record is missing"))?;
-        let lines = format!("{KEY}: seq {}, {}", record.seq, package_summary(&record.document)?);
-        Ok((record.document, vec![lines]))
+    printer.step("Import records", || import_step(&packages))?;
+    let original_document = printer.step("Get a record by its key", || {
+        let record =
+            packages.get(SAMPLE_KEY)?.ok_or_else(|| demo_error("the record is missing"))?;
+        let line =
+            format!("{SAMPLE_KEY}: seq {}, {}", record.seq, package_summary(&record.document)?);
+        Ok((record.document, vec![line]))
     })?;
-    printer.step("Scan the keys that begin with \"lib\"", || scan(&packages))?;
-    printer.step("Set a schema, and try an invalid document", || enforce_schema(&packages))?;
-    printer.step("Create an index on two fields, and query by them", || query(&packages))?;
-    printer.step("Append a revision; the previous one is kept", || revise(&packages, &old))?;
+    printer.step("Scan the keys that begin with \"lib\"", || scan_step(&packages))?;
+    printer.step("Set a schema, and try an invalid document", || schema_step(&packages))?;
+    printer.step("Create an index on two fields, and query by them", || query_step(&packages))?;
+    printer.step("Append a revision; the previous one is kept", || {
+        revise_step(&packages, &original_document)
+    })?;
     printer.step("Seal pending records into a block", || {
-        let block = packages.seal()?.ok_or_else(|| demo_failure("nothing was sealed"))?;
+        let block = packages.seal()?.ok_or_else(|| demo_error("nothing was sealed"))?;
         let last = block.first_seq + block.count.max(1) - 1;
         let leaves = format!("leaves {} to {last}", block.first_seq);
-        let lines = format!("block {}: {leaves}, hash {}", block.id, block.hash);
-        Ok(((), vec![lines, "each block contains the hash of the previous one".to_owned()]))
+        let line = format!("block {}: {leaves}, hash {}", block.id, block.hash);
+        Ok(((), vec![line, "each block contains the hash of the previous one".to_owned()]))
     })?;
-    let receipt = printer.step("Prove a record", || prove(&packages))?;
-    let keys = VerifierKeys::parse(&db.verifier_key()?)?;
+    let receipt = printer.step("Prove a record", || prove_step(&packages))?;
+    let verifier_keys = VerifierKeys::parse(&db.verifier_key()?)?;
+    printer.step("Check the receipt offline, with only the verifier key", || {
+        check_receipt_step(&receipt, &verifier_keys)
+    })?;
     printer
-        .step("Check the receipt offline, with only the verifier key", || check(&receipt, &keys))?;
-    printer.step("Flip one bit of the receipt", || check_forged_receipt(&receipt, &keys))?;
+        .step("Flip one bit of the receipt", || forged_receipt_step(&receipt, &verifier_keys))?;
     printer.step("Verify: re-hash all data", || {
         let report = db.verify_as_given(&VerifyOptions::default(), &|_, _| {})?;
         ensure(report.is_clean(), "an untouched database has faults")?;
         Ok(((), clean_report_lines(&report)))
     })?;
-    let keys = packages.scan(..).into_iter().map(|record| record.map(|one| (one.seq, one.key)));
-    let keys = keys.collect::<Result<_>>()?;
+    let keys_by_seq = packages
+        .scan(..)
+        .into_iter()
+        .map(|record| record.map(|scanned_record| (scanned_record.seq, scanned_record.key)));
+    let keys_by_seq = keys_by_seq.collect::<Result<_>>()?;
     db.close()?;
-    Ok(keys)
+    Ok(keys_by_seq)
 }
 
 /// The part with manipulation: changes one byte on disk, and expects `verify` and `get` to report it.
 fn run_tampering_steps(
     printer: &mut StepPrinter<'_>,
     dir: &Path,
-    keys: &BTreeMap<u64, String>,
-) -> Outcome {
+    keys_by_seq: &BTreeMap<u64, String>,
+) -> CommandResult {
     let (path, offset) = printer.step("Flip one bit of one byte in the ledger on disk", || {
-        let (path, length) = ledger_file(dir)?;
-        let offset = length / 2;
+        let (path, file_bytes) = ledger_file(dir)?;
+        let offset = file_bytes / 2;
         let (before, after) = files::flip_bit(&path, offset)?;
-        let file = relative(&path, dir);
-        let lines = format!("{file} at byte {offset}: {before:#04x} is now {after:#04x}");
-        Ok(((path, offset), vec![lines]))
+        let file = relative_path(&path, dir);
+        let line = format!("{file} at byte {offset}: {before:#04x} is now {after:#04x}");
+        Ok(((path, offset), vec![line]))
     })?;
     let db = Options::new().create(false).read_only(true).open(dir)?;
     let fault = printer.step("Verify again", || {
         let report = db.verify_as_given(&VerifyOptions::default(), &|_, _| {})?;
         let fault = fault_in_file(&report, &path)
-            .ok_or_else(|| demo_failure(&format!("the changed byte {offset} was not reported")))?;
+            .ok_or_else(|| demo_error(&format!("the changed byte {offset} was not reported")))?;
         let mut fault = fault.clone();
         fault.file = fault.file.strip_prefix(dir).unwrap_or(&fault.file).to_owned();
         let lines = vec![verify::describe_fault(&fault)];
         Ok((fault, lines))
     })?;
     printer.step("Read the damaged record", || {
-        let key = fault.seq.and_then(|seq| keys.get(&seq));
-        let key = key.ok_or_else(|| demo_failure("the fault names no record"))?;
+        let key = fault.seq.and_then(|seq| keys_by_seq.get(&seq));
+        let key = key.ok_or_else(|| demo_error("the fault names no record"))?;
         match db.collection(COLLECTION).get(key) {
             Err(error) if error.code() == Code::Corrupt => {
-                let lines = format!("{key}: refused as corrupt, so no wrong record is returned");
-                Ok(((), vec![lines]))
+                let line = format!("{key}: refused as corrupt, so no wrong record is returned");
+                Ok(((), vec![line]))
             }
             Err(error) => Err(error),
-            Ok(_) => Err(demo_failure(&format!("{key} was returned although it is damaged"))),
+            Ok(_) => Err(demo_error(&format!("{key} was returned although it is damaged"))),
         }
     })?;
     Ok(db.close()?)
 }
 
-fn import(packages: &Collection) -> Result<((), Vec<String>)> {
-    let documents = documents_in(SAMPLE, Path::new("the sample"))?;
+fn import_step(packages: &Collection) -> Result<((), Vec<String>)> {
+    let documents = read_all_documents(SAMPLE_JSONL_GZ, Path::new("the sample"))?;
     let count = documents.len() as u64;
     let result = packages.insert_many_with(documents, InsertMany::default(), &mut |_, _| {})?;
     ensure(result.inserted == count && packages.count()? == count, "records are missing")?;
-    let lines = format!("{} packages of a Linux distribution, durable on disk", HumanCount(count));
-    Ok(((), vec![lines]))
+    let line = format!("{} packages of a Linux distribution, durable on disk", HumanCount(count));
+    Ok(((), vec![line]))
 }
 
-fn scan(packages: &Collection) -> Result<((), Vec<String>)> {
+fn scan_step(packages: &Collection) -> Result<((), Vec<String>)> {
     let records = packages.scan_prefix("lib").limit(5).all()?;
     let keys: Vec<&str> = records.iter().map(|record| record.key.as_str()).collect();
     ensure(keys.len() == 5 && keys.is_sorted(), "keys are missing or out of order")?;
     Ok(((), vec![format!("the first five in byte order: {}", keys.join(", "))]))
 }
 
-fn enforce_schema(packages: &Collection) -> Result<((), Vec<String>)> {
+fn schema_step(packages: &Collection) -> Result<((), Vec<String>)> {
     let schema = doc! {
         "type": "object",
         "properties": {
@@ -202,21 +214,24 @@ fn enforce_schema(packages: &Collection) -> Result<((), Vec<String>)> {
         "required": ["name", "version", "size"]
     };
     packages.set_schema(&schema)?;
-    let wrong = doc! { "name": "x", "version": "1", "size": -1 };
-    match packages.insert(wrong) {
+    let invalid_document = doc! { "name": "x", "version": "1", "size": -1 };
+    match packages.insert(invalid_document) {
         Err(error) if error.code() == Code::SchemaViolation => {
             let mut lines =
                 vec!["all stored documents are valid; errors of an invalid one:".to_owned()];
-            for each in error.errors() {
-                lines.push(format!("{}: {}, found {}", each.path, each.rule, each.found));
+            for violation in error.errors() {
+                lines.push(format!(
+                    "{}: {}, found {}",
+                    violation.path, violation.rule, violation.found
+                ));
             }
             Ok(((), lines))
         }
-        _ => Err(demo_failure("an invalid document was not refused")),
+        _ => Err(demo_error("an invalid document was not refused")),
     }
 }
 
-fn query(packages: &Collection) -> Result<((), Vec<String>)> {
+fn query_step(packages: &Collection) -> Result<((), Vec<String>)> {
     packages.create_index("by_section", &["section", "-size"], IndexOptions::default())?;
     let find = packages.find(doc! { "section": "games", "tags": "role::program" })?;
     let find = find.sort("-size")?.limit(3);
@@ -236,14 +251,18 @@ fn query(packages: &Collection) -> Result<((), Vec<String>)> {
     Ok(((), lines))
 }
 
-fn revise(packages: &Collection, old: &Document) -> Result<((), Vec<String>)> {
-    let mut changed = old.to_object();
+fn revise_step(packages: &Collection, original_document: &Document) -> Result<((), Vec<String>)> {
+    let mut changed = original_document.to_object();
     changed.insert("priority", "important");
     let document = Document::from_value(&changed)?;
-    packages.put(KEY, document, Some(1))?;
-    let history = packages.history(KEY)?;
+    // The last argument is the revision that the record must have now.
+    packages.put(SAMPLE_KEY, document, Some(1))?;
+    let history = packages.history(SAMPLE_KEY)?;
     let revisions: Vec<u64> = history.iter().map(|record| record.revision).collect();
-    ensure(revisions == [1, 2] && history[0].document == *old, "the first revision changed")?;
+    ensure(
+        revisions == [1, 2] && history[0].document == *original_document,
+        "the first revision changed",
+    )?;
     let mut lines = Vec::new();
     for record in &history {
         lines.push(format!("revision {}: {}", record.revision, package_summary(&record.document)?));
@@ -251,19 +270,20 @@ fn revise(packages: &Collection, old: &Document) -> Result<((), Vec<String>)> {
     Ok(((), lines))
 }
 
-fn prove(packages: &Collection) -> Result<(Vec<u8>, Vec<String>)> {
-    let receipt = packages.prove(KEY)?;
+fn prove_step(packages: &Collection) -> Result<(Vec<u8>, Vec<String>)> {
+    let receipt = packages.prove(SAMPLE_KEY)?;
     let files = blockdb::unpack(&receipt)?;
-    let document = files.iter().find(|(name, _)| *name == "body.bin").map_or(0, |(_, b)| b.len());
-    let lines = format!(
-        "{KEY}: a receipt of {} bytes, including {document} bytes of the document",
+    let document_bytes =
+        files.iter().find(|(name, _)| *name == "body.bin").map_or(0, |(_, b)| b.len());
+    let line = format!(
+        "{SAMPLE_KEY}: a receipt of {} bytes, including {document_bytes} bytes of the document",
         HumanCount(receipt.len() as u64)
     );
-    Ok((receipt, vec![lines]))
+    Ok((receipt, vec![line]))
 }
 
-fn check(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
-    let options = CheckOptions { key: Some(KEY), ..Default::default() };
+fn check_receipt_step(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
+    let options = CheckOptions { key: Some(SAMPLE_KEY), ..Default::default() };
     let checked = blockdb::check_with(receipt, keys, options)?;
     ensure(
         checked.body_matches && checked.collection == COLLECTION,
@@ -281,16 +301,16 @@ fn check(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
     Ok(((), lines))
 }
 
-fn check_forged_receipt(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
+fn forged_receipt_step(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
     let mut forged = receipt.to_vec();
     let middle = forged.len() / 2;
     forged[middle] ^= 1;
     match blockdb::check(&forged, keys) {
         Err(error) if error.code() == Code::IntegrityViolation => {
-            let lines = format!("byte {middle} changed: refused; {}", error.detail());
-            Ok(((), vec![lines]))
+            let line = format!("byte {middle} changed: refused; {}", error.detail());
+            Ok(((), vec![line]))
         }
-        _ => Err(demo_failure("a forged receipt was not refused")),
+        _ => Err(demo_error("a forged receipt was not refused")),
     }
 }
 
@@ -309,12 +329,12 @@ fn package_summary(document: &Document) -> Result<String> {
 
 fn clean_report_lines(report: &VerifyReport) -> Vec<String> {
     let mut lines = Vec::new();
-    for each in report.collections.iter().filter(|each| each.name == COLLECTION) {
+    for collection in report.collections.iter().filter(|collection| collection.name == COLLECTION) {
         lines.push(format!(
             "clean: {} leaves in {} blocks, root {}",
-            HumanCount(each.leaves),
-            each.blocks,
-            each.root
+            HumanCount(collection.leaves),
+            collection.blocks,
+            collection.root
         ));
     }
     lines
@@ -327,7 +347,7 @@ fn ledger_file(dir: &Path) -> Result<(PathBuf, u64)> {
     db.close()?;
     let folder = dir.join("collections").join(format!("col_{id}"));
     files::largest_file(&folder, "blockchain_")?
-        .ok_or_else(|| demo_failure("there is no ledger file"))
+        .ok_or_else(|| demo_error("there is no ledger file"))
 }
 
 /// The most precise fault reported for `path`.
@@ -337,28 +357,28 @@ fn fault_in_file<'a>(report: &'a VerifyReport, path: &Path) -> Option<&'a Fault>
     in_file.max_by_key(|fault| (fault.seq.is_some(), fault.offset.is_some()))
 }
 
-fn relative(path: &Path, dir: &Path) -> String {
+fn relative_path(path: &Path, dir: &Path) -> String {
     path.strip_prefix(dir).unwrap_or(path).display().to_string()
 }
 
 fn ensure(condition: bool, message: &str) -> Result<()> {
-    if condition { Ok(()) } else { Err(demo_failure(message)) }
+    if condition { Ok(()) } else { Err(demo_error(message)) }
 }
 
-fn demo_failure(what: &str) -> Error {
-    Error::new(Code::Internal, format!("the demonstration failed: {what}"))
+fn demo_error(detail: &str) -> Error {
+    Error::new(Code::Internal, format!("the demonstration failed: {detail}"))
 }
 
 /// Prints numbered steps with their results and durations.
 struct StepPrinter<'a> {
     output: &'a mut Output,
-    steps: u32,
+    step_count: u32,
 }
 
 impl StepPrinter<'_> {
-    fn print(&mut self, sentence: &str) -> Outcome {
+    fn print(&mut self, text: &str) -> CommandResult {
         if !self.output.is_json() {
-            self.output.line(sentence)?;
+            self.output.write_line(text)?;
         }
         Ok(self.output.flush()?)
     }
@@ -368,19 +388,20 @@ impl StepPrinter<'_> {
         &mut self,
         title: &str,
         action: impl FnOnce() -> Result<(T, Vec<String>)>,
-    ) -> Outcome<T> {
-        self.steps += 1;
-        let clock = Stopwatch::start();
+    ) -> CommandResult<T> {
+        self.step_count += 1;
+        let stopwatch = Stopwatch::start();
         let (result, lines) = action()?;
-        let elapsed_ms = clock.elapsed().as_secs_f64() * 1000.0;
+        let elapsed_ms = stopwatch.elapsed().as_secs_f64() * 1000.0;
         if self.output.is_json() {
             let step =
-                json!({ "step": self.steps, "title": title, "told": lines, "ms": elapsed_ms });
-            self.output.line(&step.to_string())?;
+                json!({ "step": self.step_count, "title": title, "told": lines, "ms": elapsed_ms });
+            self.output.write_line(&step.to_string())?;
         } else {
-            self.output.line(&format!("{:2}. {title} ({elapsed_ms:.1} ms)", self.steps))?;
+            self.output
+                .write_line(&format!("{:2}. {title} ({elapsed_ms:.1} ms)", self.step_count))?;
             for line in lines {
-                self.output.line(&format!("      {line}"))?;
+                self.output.write_line(&format!("      {line}"))?;
             }
         }
         self.output.flush()?;

@@ -6,7 +6,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::help;
 use crate::output::Output;
 
@@ -15,17 +15,17 @@ use crate::output::Output;
 Example:
   mkdir -p ~/.local/share/bash-completion/completions
   blockdb completions bash > ~/.local/share/bash-completion/completions/blockdb")]
-pub struct Completions {
+pub struct CompletionsCommand {
     /// Name of the shell
     #[arg(value_enum)]
     shell: Shell,
 }
 
-impl Completions {
-    pub fn run(&self, output: &mut Output) -> Outcome {
+impl CompletionsCommand {
+    pub fn run(&self, output: &mut Output) -> CommandResult {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "blockdb", &mut script);
-        Ok(output.raw(&script)?)
+        Ok(output.write_raw(&script)?)
     }
 }
 
@@ -34,17 +34,17 @@ impl Completions {
 Example:
   blockdb man > blockdb.1
   blockdb man import | man -l -")]
-pub struct Man {
+pub struct ManCommand {
     /// Print the page of this command instead of the main page
     command: Option<String>,
 }
 
-impl Man {
-    pub fn run(&self, output: &mut Output) -> Outcome {
+impl ManCommand {
+    pub fn run(&self, output: &mut Output) -> CommandResult {
         let command = match &self.command {
             None => help::for_manual(Cli::command()),
             Some(name) => {
-                let mut root = Cli::definition();
+                let mut root = Cli::command_with_help_layout();
                 root.build();
                 let subcommand = root.find_subcommand(name).cloned().ok_or_else(|| {
                     Error::invalid(format!("unknown command {name:?}; see blockdb help"))
@@ -54,6 +54,6 @@ impl Man {
         };
         let mut page = Vec::new();
         clap_mangen::Man::new(command).render(&mut page)?;
-        Ok(output.raw(&page)?)
+        Ok(output.write_raw(&page)?)
     }
 }

@@ -1,17 +1,17 @@
 //! `repair`: rebuilds everything that is derived from the ledger.
 
 use blockdb::hosting::LostLeaves;
-use blockdb::hosting::guests::ProcessKind;
-use blockdb::proof::assessment::counted;
+use blockdb::hosting::local_clients::ProcessKind;
+use blockdb::proof::assessment::count_with_noun;
 use blockdb::{Code, Error};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 /// Keys that are listed for each damaged range. JSON output contains more.
-const KEYS_MAX: usize = 20;
+const LISTED_KEYS_MAX: usize = 20;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -23,27 +23,32 @@ Tables, indexes, columns, tiles, statistics and rendered files are rebuilt from 
 ledger itself, single wrong bytes are corrected. Larger damage remains, and repair keeps all other
 records. It lists the damaged ones with their keys and sequence numbers, and ends with status 3.
 The command needs the folder, and no other process may have the database open.")]
-pub struct Repair {
+pub struct RepairCommand {
     /// Only this collection; all by default
     name: Option<String>,
 }
 
-impl Repair {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        cli.check_user()?;
-        let options = cli.options()?.participant(ProcessKind::Command).wait_ms(cli.wait_ms());
+impl RepairCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        cli.check_os_user()?;
+        let options = cli.options()?.process_kind(ProcessKind::Command).wait_ms(cli.wait_ms());
         let report = options.repair(cli.folder()?, self.name.as_deref())?;
-        output.list(&report.collections, &["collection", "records", "indexes"], |collection| {
-            vec![
-                collection.name.clone(),
-                collection.records.to_string(),
-                collection.indexes.to_string(),
-            ]
-        })?;
-        let mut count = 0;
+        output.write_list(
+            &report.collections,
+            &["collection", "records", "indexes"],
+            |collection| {
+                vec![
+                    collection.name.clone(),
+                    collection.records.to_string(),
+                    collection.indexes.to_string(),
+                ]
+            },
+        )?;
+        let mut lost_count = 0;
         for collection in &report.collections {
+            // `corrected` is the number of wrong bytes that were corrected in the ledger.
             if collection.corrected > 0 {
-                let bytes = counted(collection.corrected, "wrong byte");
+                let bytes = count_with_noun(collection.corrected, "wrong byte");
                 print_note(
                     output.format(),
                     &format!(
@@ -52,16 +57,16 @@ impl Repair {
                     ),
                 );
             }
-            for lost in &collection.lost {
-                count += lost.leaves;
-                print_note(output.format(), &describe_loss(&collection.name, lost));
+            for lost_range in &collection.lost {
+                lost_count += lost_range.leaves;
+                print_note(output.format(), &describe_loss(&collection.name, lost_range));
             }
         }
-        match count {
+        match lost_count {
             0 => Ok(()),
             _ => {
                 let detail = format!(
-                    "{count} records of the ledger are damaged and cannot be repaired; a backup may \
+                    "{lost_count} records of the ledger are damaged and cannot be repaired; a backup may \
                      contain them"
                 );
                 Err(Error::new(Code::Corrupt, detail).into())
@@ -71,8 +76,9 @@ impl Repair {
 }
 
 /// One line for a damaged range of the ledger: its collection, sequence numbers and keys.
-fn describe_loss(collection: &str, lost: &LostLeaves) -> String {
-    let LostLeaves { first_seq, leaves, keys, file, offset, what } = lost;
+fn describe_loss(collection: &str, lost_range: &LostLeaves) -> String {
+    // `leaves` is the number of lost leaves, and `what` describes the damage.
+    let LostLeaves { first_seq, leaves, keys, file, offset, what } = lost_range;
     let seqs = match leaves {
         1 => format!("record {first_seq}"),
         _ => format!("records {first_seq} to {}", first_seq + leaves - 1),
@@ -80,9 +86,9 @@ fn describe_loss(collection: &str, lost: &LostLeaves) -> String {
     let keys = match &keys[..] {
         [] => "key unknown".to_owned(),
         keys => {
-            let listed_keys = keys.iter().take(KEYS_MAX).cloned().collect::<Vec<_>>();
-            let rest = if keys.len() > KEYS_MAX { ", …" } else { "" };
-            format!("key {}{rest}", listed_keys.join(", "))
+            let listed_keys = keys.iter().take(LISTED_KEYS_MAX).cloned().collect::<Vec<_>>();
+            let ellipsis = if keys.len() > LISTED_KEYS_MAX { ", …" } else { "" };
+            format!("key {}{ellipsis}", listed_keys.join(", "))
         }
     };
     let position = offset.map_or(String::new(), |offset| format!(" at byte {offset}"));

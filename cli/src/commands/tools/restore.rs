@@ -9,13 +9,13 @@ use blockdb::hosting::system::Host;
 use blockdb::{Error, Options, RestoreReport, Result, Timestamp};
 #[cfg(feature = "server")]
 use blockdb_server::{Config, setup::RecoveryFolder};
-use blockdb_transfer::When;
-use blockdb_transfer::files::check_output;
+use blockdb_transfer::PeriodBound;
+use blockdb_transfer::files::check_output_path;
 use blockdb_transfer::period::Period;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
 /// A build without the server has no settings.
@@ -37,7 +37,7 @@ then on. So only --replace puts the signing keys back, and a trial signs nothing
 
 What was erased or revoked after --at stays so. If parts of the backup are lost, the rest is
 restored. The command then lists what is missing, and fails.")]
-pub struct Restore {
+pub struct RestoreCommand {
     /// Backup folder, or s3://bucket/prefix
     dir: PathBuf,
     /// Restore all transactions up to this time: 2026-03-03T13:59:00Z, 2h for two hours ago, or 2026-03-03 for the end of
@@ -77,7 +77,7 @@ fn parse_restore_time(text: &str) -> Result<Option<Timestamp>> {
     if let Ok(exact) = Timestamp::parse(text) {
         return Ok(Some(exact));
     }
-    let (_, end) = Period::new(None, Some(When::parse(text)?), None).times()?;
+    let (_, end) = Period::new(None, Some(PeriodBound::parse(text)?), None).bounds()?;
     match end {
         Some(end) if end.micros() > Host::real().clock.wall_us() => Err(Error::invalid(format!(
             "--at {text} means {end}, which is in the future; give a time with its offset, such as 2026-03-03T13:59:00+01:00"
@@ -86,26 +86,26 @@ fn parse_restore_time(text: &str) -> Result<Option<Timestamp>> {
     }
 }
 
-impl Restore {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let to = cli.folder()?;
-        check_output(to)?;
+impl RestoreCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let target_dir = cli.folder()?;
+        check_output_path(target_dir)?;
         #[cfg(feature = "server")]
         if let Some(recovery) = &self.recovery {
             let recovery = RecoveryFolder::open(recovery)?;
             return match self.replace {
-                true => self.replace(recovery, cli, output),
+                true => self.restore_as_replacement(recovery, cli, output),
                 false => self.restore_as_trial(&recovery, cli, output),
             };
         }
 
         #[cfg(feature = "server")]
-        let settings = cli.settings_with_key()?;
+        let settings = cli.server_settings_for_master_key()?;
         #[cfg(not(feature = "server"))]
         let settings = None;
-        let report = self.restore(&cli.write_options()?, settings.as_ref(), to)?;
-        self.print(&report, cli, output)?;
-        if let Some(keys) = cli.internal_keys_dir() {
+        let report = self.restore(&cli.write_options()?, settings.as_ref(), target_dir)?;
+        self.print_report(&report, cli, output)?;
+        if let Some(keys) = cli.stored_signing_keys_dir() {
             let keys = keys.display();
             print_note(
                 cli.output,
@@ -115,17 +115,18 @@ impl Restore {
         Ok(())
     }
 
-    /// Restores into the folder `to`. The `settings` of the server describe its bucket.
+    /// Restores into the folder `target_dir`. The `settings` of the server describe its bucket.
     fn restore(
         &self,
         options: &Options,
         settings: Option<&Config>,
-        to: &Path,
+        target_dir: &Path,
     ) -> Result<RestoreReport> {
         let at = self.at.as_deref().map(parse_restore_time).transpose()?.flatten();
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = options.clone().apply_erasures(erasures.as_deref());
+        // With `--nodes`, only group 0 is restored here, and the new cluster restores the other groups.
         let options = options.accept_partial(self.partial).keep_groups(self.nodes);
         let blocks: Vec<(&str, u64)> =
             self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
@@ -137,7 +138,7 @@ impl Restore {
                 .unwrap_or_default();
             let restore_options =
                 blockdb_storage::RestoreOptions { blocks: &blocks, at, place: store_options };
-            blockdb_storage::restore(&options, &self.dir, to, &restore_options)
+            blockdb_storage::restore(&options, &self.dir, target_dir, &restore_options)
         }
 
         #[cfg(not(feature = "server"))]
@@ -147,18 +148,26 @@ impl Restore {
                 let detail = "this build of blockdb restores only from folders";
                 return Err(Error::new(blockdb::Code::Unsupported, detail));
             }
-            options.restore_given(&self.dir, to, &blocks, at)
+            options.restore_to_blocks_or_time(&self.dir, target_dir, &blocks, at)
         }
     }
 
-    fn print(&self, report: &RestoreReport, cli: &Cli, output: &mut Output) -> Outcome {
+    fn print_report(
+        &self,
+        report: &RestoreReport,
+        cli: &Cli,
+        output: &mut Output,
+    ) -> CommandResult {
         let time = &report.time;
         let source = report.source.as_ref().unwrap_or(&self.dir).display();
         print_note(cli.output, &format!("restored the state of {time} from {source}"));
-        report.since.iter().for_each(|sentence| print_note(cli.output, sentence));
+        // `since` has sentences about what was left out, erased, purged or revoked after the restored state.
+        report.since.iter().for_each(|message| print_note(cli.output, message));
+        // `lacks` names the groups, collections and documents that a partial restore could not bring back.
         if let Some(missing) = &report.lacks {
             print_note(cli.output, &format!("this state is partial: it lacks {missing}"));
         }
+        // `can_have_objects` means that a collection is large enough for the original to have archived a part.
         if report.can_have_objects {
             let text = "if the original had an archive, its objects stay there, and erasures here do not reach them. When the original is \
                         given up, give this database the same archive; `blockdb archive --clean` then shows how to delete them";
@@ -172,8 +181,8 @@ impl Restore {
             );
             print_note(cli.output, &text);
         }
-        if let Some(applied) = &report.erasures {
-            let records = applied.records;
+        if let Some(erasure_report) = &report.erasures {
+            let records = erasure_report.records;
             print_note(
                 cli.output,
                 &match self.nodes {
@@ -183,7 +192,7 @@ impl Restore {
                     ),
                 },
             );
-            applied.not_applied.iter().for_each(|sentence| print_note(cli.output, sentence));
+            erasure_report.not_applied.iter().for_each(|message| print_note(cli.output, message));
         }
         if report.collections.is_empty() && self.nodes.is_none() {
             print_note(
@@ -192,7 +201,7 @@ impl Restore {
             );
         }
         let headings = ["collection", "records", "blocks", "leaves", "root"];
-        Ok(output.list(&report.collections, &headings, |collection| {
+        Ok(output.write_list(&report.collections, &headings, |collection| {
             let counts = [collection.records, collection.blocks, collection.leaves]
                 .map(|count| count.to_string());
             let [records, blocks, leaves] = counts;

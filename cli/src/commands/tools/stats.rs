@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 
 #[derive(Args, Debug)]
@@ -11,17 +11,17 @@ use crate::output::Output;
 Example:
   blockdb stats
   blockdb --output json stats packages")]
-pub struct Stats {
+pub struct StatsCommand {
     /// Name of a collection; the whole database by default
     name: Option<String>,
 }
 
-impl Stats {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let db = cli.open_to_read()?;
+impl StatsCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        let db = cli.open_for_reading()?;
         match &self.name {
-            Some(name) => output.object(&db.collection(name).stats()?)?,
-            None => output.object(&db.stats()?)?,
+            Some(name) => output.write_object(&db.collection(name).stats()?)?,
+            None => output.write_object(&db.stats()?)?,
         }
         Ok(())
     }

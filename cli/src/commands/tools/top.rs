@@ -13,7 +13,7 @@ use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 
 use self::terminal::Terminal;
 use crate::args::Cli;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::output::Output;
 use crate::stopwatch::Stopwatch;
 
@@ -27,7 +27,7 @@ Example:
   blockdb top --interval 5
 
 Press q to quit. For programs, use blockdb --output json stats, or /metrics of a server.")]
-pub struct Top {
+pub struct TopCommand {
     /// Interval between samples in seconds
     #[arg(long, default_value_t = 1, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=3600))]
@@ -43,43 +43,44 @@ struct StatsSample {
 }
 
 impl StatsSample {
-    fn take(db: &Db, clock: Stopwatch) -> Result<StatsSample> {
+    fn collect(db: &Db, stopwatch: Stopwatch) -> Result<StatsSample> {
         let mut infos = db.collections("")?;
         infos.sort_by_key(|info| std::cmp::Reverse(info.records));
         infos.truncate(COLLECTIONS_MAX);
         // A collection that was dropped meanwhile has no statistics.
         let stats = infos.iter().filter_map(|info| db.collection(&info.name).stats().ok());
         let collections = stats.collect();
-        Ok(StatsSample { elapsed: clock.elapsed(), database: db.stats()?, collections })
+        Ok(StatsSample { elapsed: stopwatch.elapsed(), database: db.stats()?, collections })
     }
 }
 
-impl Top {
-    pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+impl TopCommand {
+    pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         if output.is_json() || !output.is_terminal() {
             return Err(Error::invalid("top is for terminals; blockdb stats prints figures").into());
         }
-        let mut db = cli.open_files()?;
-        let clock = Stopwatch::start();
+        let mut db = cli.open_read_only_or_connect()?;
+        let stopwatch = Stopwatch::start();
         let mut screen =
-            view::Screen::new(cli.db.display().to_string(), StatsSample::take(&db, clock)?);
+            view::Screen::new(cli.db.display().to_string(), StatsSample::collect(&db, stopwatch)?);
         let mut terminal = Terminal::enter()?;
         let outcome = loop {
             if let Err(error) = terminal.draw(|width, height| screen.lines(width, height)) {
                 break Err(error.into());
             }
-            match wait(Duration::from_secs(self.interval.into()), clock) {
+            match wait_for_next_action(Duration::from_secs(self.interval.into()), stopwatch) {
                 Ok(NextAction::Quit) => break Ok(()),
                 Ok(NextAction::Redraw) => continue,
                 Ok(NextAction::Sample) => {}
                 Err(error) => break Err(error.into()),
             }
+            // `is_beside_writer` means that another process was writing when this one opened the database.
             let sample_result = match db.is_beside_writer() {
-                true => cli.open_files().and_then(|fresh| {
-                    db = fresh;
-                    StatsSample::take(&db, clock)
+                true => cli.open_read_only_or_connect().and_then(|reopened_db| {
+                    db = reopened_db;
+                    StatsSample::collect(&db, stopwatch)
                 }),
-                false => StatsSample::take(&db, clock),
+                false => StatsSample::collect(&db, stopwatch),
             };
             match sample_result {
                 Ok(sample) => screen.push_sample(sample),
@@ -99,10 +100,10 @@ enum NextAction {
 }
 
 /// Waits until the next sample is due, or until a key press or resize needs a reaction.
-fn wait(interval: Duration, clock: Stopwatch) -> std::io::Result<NextAction> {
-    let deadline = clock.elapsed() + interval;
+fn wait_for_next_action(interval: Duration, stopwatch: Stopwatch) -> std::io::Result<NextAction> {
+    let deadline = stopwatch.elapsed() + interval;
     while let Some(remaining) =
-        deadline.checked_sub(clock.elapsed()).filter(|remaining| !remaining.is_zero())
+        deadline.checked_sub(stopwatch.elapsed()).filter(|remaining| !remaining.is_zero())
     {
         if !event::poll(remaining)? {
             break;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use blockdb::{Code, Db, Record, Result, Transaction, TransactionOptions, Value, doc};
 use blockdb_test_support::wait;
 
-use super::Stage;
+use super::MultiGroupCluster;
 
 /// Each step is a transaction and its call. Transaction 0 is read-only. A record is a collection and a digit. At first `a1` is 10 and
 /// `b1` is 20. `find` returns the values of a collection from 30 on.
@@ -42,9 +42,9 @@ const SCRIPTS: [(&str, &str); 12] = [
     ),
 ];
 
-type State = BTreeMap<String, i64>;
+type RecordValues = BTreeMap<String, i64>;
 /// The calls of a transaction, each with the values that it has returned.
-type Calls = Vec<(Vec<&'static str>, Vec<i64>)>;
+type CallHistory = Vec<(Vec<&'static str>, Vec<i64>)>;
 
 fn value(record: &Record) -> i64 {
     match record.document.get("value").unwrap() {
@@ -53,11 +53,11 @@ fn value(record: &Record) -> i64 {
     }
 }
 
-/// One run of a script. Its number keeps its records apart from those of other runs.
+/// One run of a script: the database, and a number that keeps its records apart from those of other runs.
 #[derive(Clone, Copy)]
-struct Run<'a>(&'a Db, i64);
+struct ScriptRun<'a>(&'a Db, i64);
 
-impl Run<'_> {
+impl ScriptRun<'_> {
     fn key(self, record: &str) -> String {
         format!("{}/{record}", self.1)
     }
@@ -79,24 +79,24 @@ impl Run<'_> {
     }
 
     /// Runs one transaction. Returns its calls if it may have committed, and whether this is certain.
-    fn transact(
+    fn run_transaction(
         self,
-        number: &str,
+        txn_number: &str,
         steps: mpsc::Receiver<(Vec<&'static str>, mpsc::Sender<()>)>,
-    ) -> Option<(Calls, bool)> {
-        let is_read_only = number == "0";
+    ) -> Option<(CallHistory, bool)> {
+        let is_read_only = txn_number == "0";
         let options = if is_read_only {
             TransactionOptions::read_only()
         } else {
             TransactionOptions::default()
         };
-        let mut open = None;
-        let mut calls = Calls::new();
-        // The script continues when `_is_done` is dropped.
-        for (call, _is_done) in steps {
-            let tx = match &open {
+        let mut open_txn = None;
+        let mut calls = CallHistory::new();
+        // The script continues when `_done_sender` is dropped.
+        for (call, _done_sender) in steps {
+            let tx = match &open_txn {
                 Some(tx) => tx,
-                None => open.insert(self.0.begin(options).ok()?),
+                None => open_txn.insert(self.0.begin(options).ok()?),
             };
             match call[0] {
                 "rollback" => return None,
@@ -116,63 +116,72 @@ impl Run<'_> {
     }
 
     /// Plays a script, and returns the number of committed transactions.
-    fn play(self, name: &str, script: &'static str) -> usize {
-        let start = State::from([("a1".to_owned(), 10), ("b1".to_owned(), 20)]);
-        for (record, value) in &start {
+    fn run_script(self, name: &str, script: &'static str) -> usize {
+        let initial_values = RecordValues::from([("a1".to_owned(), 10), ("b1".to_owned(), 20)]);
+        for (record, value) in &initial_values {
             let document = || doc! { "run": self.1, "value": *value };
-            patiently(|| self.0.collection(&record[..1]).put(&self.key(record), document(), None));
+            retry_until_ok(|| {
+                self.0.collection(&record[..1]).put(&self.key(record), document(), None)
+            });
         }
-        let committed: Vec<(Calls, bool)> = std::thread::scope(|scope| {
-            let mut players = BTreeMap::new();
+        let committed: Vec<(CallHistory, bool)> = std::thread::scope(|scope| {
+            let mut workers = BTreeMap::new();
             // The last step of each transaction. Its channel closes when the call has returned.
             let mut last_steps = BTreeMap::new();
             for step in script.split(", ") {
-                let (number, call) = step.split_once(' ').unwrap();
-                let (queue, _) = players.entry(number).or_insert_with(|| {
-                    let (queue, steps) = mpsc::channel();
-                    (queue, scope.spawn(move || self.transact(number, steps)))
+                let (txn_number, call) = step.split_once(' ').unwrap();
+                let (step_sender, _) = workers.entry(txn_number).or_insert_with(|| {
+                    let (step_sender, steps) = mpsc::channel();
+                    (step_sender, scope.spawn(move || self.run_transaction(txn_number, steps)))
                 });
-                let (is_done, done) = mpsc::channel();
+                let (done_sender, done_receiver) = mpsc::channel();
                 // A transaction that has failed takes no more steps.
-                if queue.send((call.split(' ').collect(), is_done)).is_ok() {
-                    last_steps.insert(number, done);
+                if step_sender.send((call.split(' ').collect(), done_sender)).is_ok() {
+                    last_steps.insert(txn_number, done_receiver);
                 }
                 wait::until("each call has returned or waits for a lock", || {
-                    last_steps.retain(|_, done| done.try_recv() == Err(mpsc::TryRecvError::Empty));
+                    last_steps.retain(|_, done_receiver| {
+                        done_receiver.try_recv() == Err(mpsc::TryRecvError::Empty)
+                    });
                     let running = last_steps.len() as u64;
                     running == 0 || self.0.stats().is_ok_and(|it| it.waiting_for_locks >= running)
                 });
             }
-            players.into_values().filter_map(|(_, player)| player.join().unwrap()).collect()
+            workers.into_values().filter_map(|(_, worker)| worker.join().unwrap()).collect()
         });
-        let stored = |record: &str| {
-            let found = patiently(|| self.0.collection(&record[..1]).get(&self.key(record)))?;
+        let read_stored_value = |record: &str| {
+            let found = retry_until_ok(|| self.0.collection(&record[..1]).get(&self.key(record)))?;
             Some((record.to_owned(), value(&found)))
         };
-        let end: State = ["a1", "a2", "b1", "b2"].into_iter().filter_map(stored).collect();
-        let all: Vec<_> =
+        let final_values: RecordValues =
+            ["a1", "a2", "b1", "b2"].into_iter().filter_map(read_stored_value).collect();
+        let outcomes: Vec<_> =
             committed.iter().map(|(calls, is_certain)| (calls, *is_certain)).collect();
         assert!(
-            is_serial(&start, &all, &end),
-            "{name}: no order explains {committed:?} with the result {end:?}"
+            is_serializable(&initial_values, &outcomes, &final_values),
+            "{name}: no order explains {committed:?} with the result {final_values:?}"
         );
-        all.iter().filter(|(_, is_certain)| *is_certain).count()
+        outcomes.iter().filter(|(_, is_certain)| *is_certain).count()
     }
 }
 
 /// Repeats a call while its error is retryable.
-fn patiently<T>(call: impl Fn() -> Result<T>) -> T {
+fn retry_until_ok<T>(call: impl Fn() -> Result<T>) -> T {
     wait::until_ok("the call succeeds", || {
         call().inspect_err(|error| assert!(error.retryable(), "{error}"))
     })
 }
 
-/// Whether the transactions, in some order, read what they have read and lead from `state` to `end`. Those that are not certain may be left out.
-fn is_serial(state: &State, transactions: &[(&Calls, bool)], end: &State) -> bool {
+/// Whether the transactions, in some order, read what they have read and lead from `state` to `final_values`. Those that are not certain may be left out.
+fn is_serializable(
+    state: &RecordValues,
+    transactions: &[(&CallHistory, bool)],
+    final_values: &RecordValues,
+) -> bool {
     let can_begin_with = |first: usize| {
         let mut state = state.clone();
         let mut others = transactions.to_vec();
-        let is_explained = others.remove(first).0.iter().all(|(call, found)| {
+        let is_explained = others.remove(first).0.iter().all(|(call, read_values)| {
             if call[0] == "put" {
                 state.insert(call[1].to_owned(), call[2].parse().unwrap());
                 return true;
@@ -180,48 +189,58 @@ fn is_serial(state: &State, transactions: &[(&Calls, bool)], end: &State) -> boo
             let selected = state.iter().filter(|(record, value)| {
                 record.starts_with(call[1]) && (call[0] == "get" || **value >= 30)
             });
-            selected.map(|(_, value)| value).eq(found)
+            selected.map(|(_, value)| value).eq(read_values)
         });
-        is_explained && is_serial(&state, &others, end)
+        is_explained && is_serializable(&state, &others, final_values)
     };
-    let can_end = state == end && transactions.iter().all(|(_, is_certain)| !is_certain);
+    let can_end = state == final_values && transactions.iter().all(|(_, is_certain)| !is_certain);
     can_end || (0..transactions.len()).any(can_begin_with)
 }
 
 #[test]
 fn the_judge_of_the_scripts_finds_write_skew() {
-    let state = |a, b| State::from([("a1".to_owned(), a), ("b1".to_owned(), b)]);
-    let first: Calls = vec![(vec!["get", "b1"], vec![20]), (vec!["put", "a1", "11"], vec![])];
+    let state = |a, b| RecordValues::from([("a1".to_owned(), a), ("b1".to_owned(), b)]);
+    let first: CallHistory = vec![(vec!["get", "b1"], vec![20]), (vec!["put", "a1", "11"], vec![])];
     let second = |read| vec![(vec!["get", "a1"], vec![read]), (vec!["put", "b1", "21"], vec![])];
-    assert!(is_serial(&state(10, 20), &[(&second(11), true), (&first, true)], &state(11, 21)));
-    assert!(!is_serial(&state(10, 20), &[(&second(10), true), (&first, false)], &state(11, 21)));
+    assert!(is_serializable(
+        &state(10, 20),
+        &[(&second(11), true), (&first, true)],
+        &state(11, 21)
+    ));
+    assert!(!is_serializable(
+        &state(10, 20),
+        &[(&second(10), true), (&first, false)],
+        &state(11, 21)
+    ));
 }
 
 #[test]
 fn no_anomaly_occurs_over_two_groups_even_if_leaders_are_killed() {
-    let mut stage = Stage::start_with_short_elections(&["unused", "a", "b"]);
-    let db = stage.db.clone();
+    let mut fixture = MultiGroupCluster::start_with_short_elections(&["unused", "a", "b"]);
+    let db = fixture.db.clone();
     let mut runs = 0;
-    let mut play = |scripts: &[(&str, &'static str)]| {
+    let mut run_scripts = |scripts: &[(&str, &'static str)]| {
         for (name, script) in scripts {
             // Both sides of a deadlock can give way, and a kill can end all transactions. Then a client begins them again.
             // Each run must be serializable.
             wait::until(&format!("a transaction of {name} commits"), || {
                 runs += 1;
-                Run(&db, runs).play(name, script) > 0
+                ScriptRun(&db, runs).run_script(name, script) > 0
             });
         }
     };
-    play(&SCRIPTS);
-    for (kill, scripts) in SCRIPTS.chunks(3).enumerate() {
+    run_scripts(&SCRIPTS);
+    for (kill_index, scripts) in SCRIPTS.chunks(3).enumerate() {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 // The delay selects the step that the fault interrupts.
-                wait::let_time_pass(Duration::from_millis(50) * kill as u32);
-                stage.kill_leader_of(1 + kill % 2);
-                stage.await_groups(|status| status.groups.iter().all(|group| group.leader > 0));
+                wait::let_time_pass(Duration::from_millis(50) * kill_index as u32);
+                fixture.restart_leader_of(1 + kill_index % 2);
+                fixture.await_group_status(|status| {
+                    status.groups.iter().all(|group| group.leader > 0)
+                });
             });
-            play(scripts);
+            run_scripts(scripts);
         });
     }
 }

@@ -2,16 +2,17 @@
 
 use blockdb_test_support::wait;
 
-use super::Stage;
+use super::MultiGroupCluster;
 
 #[test]
 fn a_dropped_collection_of_any_group_can_be_purged_and_all_groups_know_the_time() {
-    let stage = Stage::start(&["a", "b"]);
-    stage.ok("insert b '{}'");
-    stage.ok("drop b --yes");
-    stage.ok("drop b --purge --yes");
-    let again = stage.run("drop b --purge --yes");
-    assert!(again.stderr.contains("collection_not_found"), "{again:?}");
+    let fixture = MultiGroupCluster::start(&["a", "b"]);
+    fixture.run_ok("insert b '{}'");
+    fixture.run_ok("drop b --yes");
+    fixture.run_ok("drop b --purge --yes");
+    let second_purge = fixture.run("drop b --purge --yes");
+    assert!(second_purge.stderr.contains("collection_not_found"), "{second_purge:?}");
     // A new replica needs a moment to ask the others for their clocks.
-    wait::until_ok("records can expire", || stage.db.expire(true));
+    // With `true`, the caller confirms that the clock is right, and expired records are erased at once.
+    wait::until_ok("records can expire", || fixture.db.expire(true));
 }

@@ -11,52 +11,60 @@ use std::time::{Duration, Instant};
 use blockdb::internals::host::simulated::SeededRng;
 use blockdb_test_support::{ports, wait};
 
-use super::NODES;
+use super::NODE_COUNT;
 
 /// A lost packet is sent again after this time, and then after twice as long each time.
-const RESEND: Duration = Duration::from_millis(200);
+const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A packet is delayed by its losses up to about this time.
-const RESENT_WITHIN: Duration = Duration::from_secs(3);
+const MAX_RETRANSMIT_DELAY: Duration = Duration::from_secs(3);
 /// etcd names the sender in this header of its requests to other nodes.
-const SENDER: &[u8] = b"X-Server-From: ";
+const SENDER_HEADER: &[u8] = b"X-Server-From: ";
 
 #[derive(Default)]
 struct Link {
     delay_ms: AtomicU64,
     /// Number of lost packets per thousand.
-    lost: AtomicU64,
+    loss_per_thousand: AtomicU64,
 }
 
 /// The links between the nodes, by sender and receiver.
 #[derive(Default)]
-pub struct Links([[Link; NODES]; NODES]);
+pub struct LinkMatrix([[Link; NODE_COUNT]; NODE_COUNT]);
 
-impl Links {
-    pub fn new() -> Arc<Links> {
+impl LinkMatrix {
+    pub fn new() -> Arc<LinkMatrix> {
         Arc::default()
     }
 
     /// Delays packets, and loses this number of them per thousand.
-    pub fn set(&self, (from, to): (usize, usize), delay_ms: u64, lost: u64) {
+    pub fn set_delay_and_loss(
+        &self,
+        (from, to): (usize, usize),
+        delay_ms: u64,
+        loss_per_thousand: u64,
+    ) {
         self.0[from][to].delay_ms.store(delay_ms, Ordering::Relaxed);
-        self.0[from][to].lost.store(lost, Ordering::Relaxed);
+        self.0[from][to].loss_per_thousand.store(loss_per_thousand, Ordering::Relaxed);
     }
 
     pub fn heal(&self) {
-        for from in 0..NODES {
-            (0..NODES).for_each(|to| self.set((from, to), 0, 0));
+        for from in 0..NODE_COUNT {
+            (0..NODE_COUNT).for_each(|to| self.set_delay_and_loss((from, to), 0, 0));
         }
     }
 
     /// Returns how much longer the next packet takes.
-    fn latency(&self, from: usize, to: usize, dice: &mut SeededRng) -> Duration {
+    fn latency(&self, from: usize, to: usize, rng: &mut SeededRng) -> Duration {
         let link = &self.0[from][to];
         let mut delay = Duration::from_millis(link.delay_ms.load(Ordering::Relaxed));
-        let lost = link.lost.load(Ordering::Relaxed);
-        let mut resend = RESEND;
-        while lost > 0 && delay < RESENT_WITHIN && dice.chance(lost, 1000) {
-            delay += resend;
-            resend *= 2;
+        let loss_per_thousand = link.loss_per_thousand.load(Ordering::Relaxed);
+        let mut retransmit_timeout = RETRANSMIT_TIMEOUT;
+        while loss_per_thousand > 0
+            && delay < MAX_RETRANSMIT_DELAY
+            && rng.chance(loss_per_thousand, 1000)
+        {
+            delay += retransmit_timeout;
+            retransmit_timeout *= 2;
         }
         delay
     }
@@ -64,19 +72,21 @@ impl Links {
 
 /// The node that opens a connection.
 #[derive(Clone)]
-pub enum Sender {
+pub enum SenderIdentity {
     Node(usize),
     /// The number of each node by the id in its requests.
-    Named(Arc<OnceLock<BTreeMap<String, usize>>>),
+    FromHeader(Arc<OnceLock<BTreeMap<String, usize>>>),
 }
 
-impl Sender {
+impl SenderIdentity {
     fn node(&self, bytes: &[u8]) -> Option<usize> {
         match self {
-            Sender::Node(node) => Some(*node),
-            Sender::Named(nodes) => {
-                let at = bytes.windows(SENDER.len()).position(|found| found == SENDER)?;
-                let id = bytes[at + SENDER.len()..].split(|byte| *byte == b'\r').next()?;
+            SenderIdentity::Node(node) => Some(*node),
+            SenderIdentity::FromHeader(nodes) => {
+                let offset =
+                    bytes.windows(SENDER_HEADER.len()).position(|found| found == SENDER_HEADER)?;
+                let id =
+                    bytes[offset + SENDER_HEADER.len()..].split(|byte| *byte == b'\r').next()?;
                 nodes.get()?.get(std::str::from_utf8(id).ok()?).copied()
             }
         }
@@ -84,49 +94,53 @@ impl Sender {
 }
 
 /// Starts a relay to `target`, an address of the node `to`, and returns its address. It runs as long as the process.
-pub fn start(links: &Arc<Links>, sender: &Sender, to: usize, target: &str) -> String {
-    let listener = TcpListener::bind(ports::ANY).unwrap();
+pub fn start(links: &Arc<LinkMatrix>, sender: &SenderIdentity, to: usize, target: &str) -> String {
+    let listener = TcpListener::bind(ports::ANY_PORT_ADDRESS).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let links = links.clone();
     let sender = sender.clone();
     let target = target.to_owned();
     std::thread::spawn(move || {
-        for near in listener.incoming().map_while(Result::ok) {
+        for inbound in listener.incoming().map_while(Result::ok) {
             // A node that does not run refuses the connection. Then this one is closed, too.
-            let Ok(far) = TcpStream::connect(&target) else { continue };
-            let from = Arc::new(OnceLock::new());
+            let Ok(outbound) = TcpStream::connect(&target) else { continue };
+            let reverse_sender_node = Arc::new(OnceLock::new());
             let sender = sender.clone();
-            let known = from.clone();
-            let there = move |bytes: &[u8]| {
-                if known.get().is_none()
+            let sender_node = reverse_sender_node.clone();
+            let forward_link = move |bytes: &[u8]| {
+                if sender_node.get().is_none()
                     && let Some(node) = sender.node(bytes)
                 {
-                    let _ = known.set(node);
+                    let _ = sender_node.set(node);
                 }
-                known.get().map(|node| (*node, to))
+                sender_node.get().map(|node| (*node, to))
             };
-            let back = move |_: &[u8]| from.get().map(|node| (to, *node));
-            let (Ok(near_too), Ok(far_too)) = (near.try_clone(), far.try_clone()) else { continue };
-            pass(links.clone(), there, near, far);
-            pass(links.clone(), back, far_too, near_too);
+            let reverse_link = move |_: &[u8]| reverse_sender_node.get().map(|node| (to, *node));
+            let (Ok(inbound_clone), Ok(outbound_clone)) =
+                (inbound.try_clone(), outbound.try_clone())
+            else {
+                continue;
+            };
+            spawn_forwarder(links.clone(), forward_link, inbound, outbound);
+            spawn_forwarder(links.clone(), reverse_link, outbound_clone, inbound_clone);
         }
     });
     address
 }
 
 /// Passes all bytes from one connection to another. `link` returns sender and receiver, if they are known.
-fn pass(
-    links: Arc<Links>,
+fn spawn_forwarder(
+    links: Arc<LinkMatrix>,
     link: impl Fn(&[u8]) -> Option<(usize, usize)> + Send + 'static,
     mut from: TcpStream,
     mut to: TcpStream,
 ) {
     let _ = to.set_nodelay(true);
-    let (give, take) = mpsc::channel::<(Instant, Vec<u8>)>();
+    let (tx, rx) = mpsc::channel::<(Instant, Vec<u8>)>();
     std::thread::spawn(move || {
-        for (due, bytes) in take {
+        for (delivery_time, bytes) in rx {
             // This is the simulated delay of the link.
-            wait::let_time_pass(due.saturating_duration_since(Instant::now()));
+            wait::let_time_pass(delivery_time.saturating_duration_since(Instant::now()));
             if to.write_all(&bytes).is_err() {
                 break;
             }
@@ -136,15 +150,15 @@ fn pass(
     });
     std::thread::spawn(move || {
         let seed = from.local_addr().map_or(0, |address| u64::from(address.port()));
-        let mut dice = SeededRng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut buffer = vec![0; 64 << 10];
-        let mut due = Instant::now();
+        let mut delivery_time = Instant::now();
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             let bytes = &buffer[..count];
-            let delay = link(bytes).map_or(Duration::ZERO, |(a, b)| links.latency(a, b, &mut dice));
+            let delay = link(bytes).map_or(Duration::ZERO, |(a, b)| links.latency(a, b, &mut rng));
             // Later bytes never overtake earlier ones.
-            due = due.max(Instant::now() + delay);
-            if give.send((due, bytes.to_vec())).is_err() {
+            delivery_time = delivery_time.max(Instant::now() + delay);
+            if tx.send((delivery_time, bytes.to_vec())).is_err() {
                 break;
             }
         }

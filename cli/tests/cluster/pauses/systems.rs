@@ -18,90 +18,98 @@ use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 use serde_json::{Value, json};
 
-use super::NODES;
-use super::relay::{self, Links, Sender};
+use super::NODE_COUNT;
+use super::relay::{self, LinkMatrix, SenderIdentity};
 
-/// A client waits this long for an answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// A client waits this long for a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running cluster.
-pub trait System: Send + Sync {
+pub trait MeasuredCluster: Send + Sync {
     /// Writes one record through a node. Returns whether it was acknowledged.
     fn write(&self, node: usize, number: u64) -> bool;
     fn leader(&self) -> usize;
     /// Sends a signal to the process of a node.
     fn signal(&self, node: usize, signal: Signal);
-    fn links(&self) -> &Links;
+    fn links(&self) -> &LinkMatrix;
 }
 
-/// Sends a request with a JSON body, and returns the whole answer.
+/// Sends a request with a JSON body, and returns the whole response.
 fn post(address: &str, path: &str, body: &Value) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), ANSWER_WITHIN)?;
-    stream.set_read_timeout(Some(ANSWER_WITHIN))?;
+    let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), RESPONSE_TIMEOUT)?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let body = body.to_string();
     let length = body.len();
-    let head = format!(
+    let request_head = format!(
         "POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json\r\n\
          content-length: {length}\r\n\r\n"
     );
-    stream.write_all((head + &body).as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    stream.write_all((request_head + &body).as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-fn is_success(answer: std::io::Result<String>) -> bool {
-    answer.is_ok_and(|answer| answer.starts_with("HTTP/1.1 2"))
+fn is_success(response: std::io::Result<String>) -> bool {
+    response.is_ok_and(|response| response.starts_with("HTTP/1.1 2"))
 }
 
 /// The addresses of the nodes for clients, and then those for other nodes.
-fn reserve_addresses() -> [String; 2 * NODES] {
+fn reserve_addresses() -> [String; 2 * NODE_COUNT] {
     std::array::from_fn(|_| ports::reserve_address())
 }
 
-pub struct BlockDb {
+pub struct BlockDbCluster {
     nodes: Vec<ServerProcess>,
     addresses: Vec<String>,
-    links: Arc<Links>,
+    links: Arc<LinkMatrix>,
 }
 
-impl BlockDb {
-    pub fn start(folder: &Path, links: &Arc<Links>) -> BlockDb {
-        let ports = reserve_addresses();
+impl BlockDbCluster {
+    pub fn start(folder: &Path, links: &Arc<LinkMatrix>) -> BlockDbCluster {
+        let all_addresses = reserve_addresses();
         let dir = |node: usize| folder.join(format!("node-{node}"));
         std::fs::create_dir(dir(0)).unwrap();
         let db = Db::open(dir(0).join("data")).unwrap();
         db.create_collection("events", Default::default()).unwrap();
         db.close().unwrap();
-        for node in 1..NODES {
-            let copied = Command::new("cp").arg("-r").args([dir(0), dir(node)]).status();
-            assert!(copied.unwrap().success());
+        for node in 1..NODE_COUNT {
+            let copy_status = Command::new("cp").arg("-r").args([dir(0), dir(node)]).status();
+            assert!(copy_status.unwrap().success());
         }
-        for node in 0..NODES {
+        for node in 0..NODE_COUNT {
             // Each node knows the others by the addresses of its own relays.
             let member = |other: usize| {
-                let own = [&ports[NODES + other], &ports[other]].map(String::clone);
+                let direct_addresses =
+                    [&all_addresses[NODE_COUNT + other], &all_addresses[other]].map(String::clone);
                 let [peer, client] = match other == node {
-                    true => own,
-                    false => own.map(|it| relay::start(links, &Sender::Node(node), other, &it)),
+                    true => direct_addresses,
+                    false => direct_addresses
+                        .map(|it| relay::start(links, &SenderIdentity::Node(node), other, &it)),
                 };
                 (other as u64 + 1, MemberAddresses::new(peer, client).unwrap())
             };
-            let members: BTreeMap<_, _> = (0..NODES).map(member).collect();
+            let members: BTreeMap<_, _> = (0..NODE_COUNT).map(member).collect();
             let voters: BTreeSet<_> = members.keys().copied().collect();
             let members = Membership::new(vec![voters], members).unwrap();
-            let data = dir(node).join("data");
-            let number = node as u64 + 1;
-            bootstrap::bootstrap_node(&data, &Options::new(), number, [7; 16], &members).unwrap();
+            let data_dir = dir(node).join("data");
+            let node_id = node as u64 + 1;
+            bootstrap::bootstrap_node(&data_dir, &Options::new(), node_id, [7; 16], &members)
+                .unwrap();
         }
-        let serve =
-            |node: usize| ServerProcess::start_with(&dir(node), &["--listen", &ports[node]]);
-        let nodes = (0..NODES).map(serve).collect();
-        BlockDb { nodes, addresses: ports[..NODES].to_vec(), links: links.clone() }
+        let serve = |node: usize| {
+            ServerProcess::start_with(&dir(node), &["--listen", &all_addresses[node]])
+        };
+        let nodes = (0..NODE_COUNT).map(serve).collect();
+        BlockDbCluster {
+            nodes,
+            addresses: all_addresses[..NODE_COUNT].to_vec(),
+            links: links.clone(),
+        }
     }
 }
 
-impl System for BlockDb {
+impl MeasuredCluster for BlockDbCluster {
     fn write(&self, node: usize, number: u64) -> bool {
         let record = json!({ "key": number.to_string(), "document": { "n": number } });
         is_success(post(&self.addresses[node], "/v1/collections/events/records", &record))
@@ -119,75 +127,84 @@ impl System for BlockDb {
         self.nodes[node].signal(signal);
     }
 
-    fn links(&self) -> &Links {
+    fn links(&self) -> &LinkMatrix {
         &self.links
     }
 }
 
-pub struct Etcd {
+pub struct EtcdCluster {
     nodes: Vec<Child>,
     addresses: Vec<String>,
     /// The number of each node by its id.
-    ids: Arc<OnceLock<BTreeMap<String, usize>>>,
-    links: Arc<Links>,
+    node_by_member_id: Arc<OnceLock<BTreeMap<String, usize>>>,
+    links: Arc<LinkMatrix>,
 }
 
-impl Etcd {
-    pub fn start(program: &OsStr, folder: &Path, links: &Arc<Links>) -> Etcd {
-        let ports = reserve_addresses();
+impl EtcdCluster {
+    pub fn start(program: &OsStr, folder: &Path, links: &Arc<LinkMatrix>) -> EtcdCluster {
+        let all_addresses = reserve_addresses();
         let ids = Arc::<OnceLock<BTreeMap<_, _>>>::default();
         let url = |address: &str| format!("http://{address}");
         // All nodes must know a node by the same address, so the relay finds out who sends.
-        let peers: Vec<String> = (0..NODES)
-            .map(|to| relay::start(links, &Sender::Named(ids.clone()), to, &ports[NODES + to]))
+        let relay_addresses: Vec<String> = (0..NODE_COUNT)
+            .map(|to| {
+                relay::start(
+                    links,
+                    &SenderIdentity::FromHeader(ids.clone()),
+                    to,
+                    &all_addresses[NODE_COUNT + to],
+                )
+            })
             .collect();
-        let named = |node: usize| format!("n{node}={}", url(&peers[node]));
-        let cluster = (0..NODES).map(named).collect::<Vec<_>>().join(",");
+        let member_entry = |node: usize| format!("n{node}={}", url(&relay_addresses[node]));
+        let initial_cluster = (0..NODE_COUNT).map(member_entry).collect::<Vec<_>>().join(",");
         let start = |node: usize| {
             let mut command = Command::new(program);
             command.arg("--data-dir").arg(folder.join(format!("etcd-{node}")));
             for (name, value) in [
                 ("--name", &format!("n{node}")),
-                ("--listen-client-urls", &url(&ports[node])),
-                ("--advertise-client-urls", &url(&ports[node])),
-                ("--listen-peer-urls", &url(&ports[NODES + node])),
-                ("--initial-advertise-peer-urls", &url(&peers[node])),
-                ("--initial-cluster", &cluster),
+                ("--listen-client-urls", &url(&all_addresses[node])),
+                ("--advertise-client-urls", &url(&all_addresses[node])),
+                ("--listen-peer-urls", &url(&all_addresses[NODE_COUNT + node])),
+                ("--initial-advertise-peer-urls", &url(&relay_addresses[node])),
+                ("--initial-cluster", &initial_cluster),
             ] {
                 command.args([name, value]);
             }
             command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
         };
-        let nodes = (0..NODES).map(start).collect();
-        let addresses = ports[..NODES].to_vec();
-        let etcd = Etcd { nodes, addresses, ids, links: links.clone() };
+        let nodes = (0..NODE_COUNT).map(start).collect();
+        let addresses = all_addresses[..NODE_COUNT].to_vec();
+        let etcd = EtcdCluster { nodes, addresses, node_by_member_id: ids, links: links.clone() };
         let members = wait::until_some("etcd lists its members", || {
-            let found = etcd.ask("/v3/cluster/member/list")?;
-            let members = found["members"].as_array()?.iter();
-            let named = members.map(|member| {
+            let response = etcd.query_first_node("/v3/cluster/member/list")?;
+            let members = response["members"].as_array()?.iter();
+            let member_entries = members.map(|member| {
                 let node = member["name"].as_str()?.strip_prefix('n')?.parse().ok()?;
-                Some((hexadecimal(&member["ID"])?, node))
+                Some((member_id_hex(&member["ID"])?, node))
             });
-            named.collect::<Option<BTreeMap<String, usize>>>().filter(|it| it.len() == NODES)
+            member_entries
+                .collect::<Option<BTreeMap<String, usize>>>()
+                .filter(|it| it.len() == NODE_COUNT)
         });
-        etcd.ids.set(members).unwrap();
+        etcd.node_by_member_id.set(members).unwrap();
         etcd
     }
 
     /// Sends an empty request to the first node.
-    fn ask(&self, path: &str) -> Option<Value> {
-        let answer = post(&self.addresses[0], path, &json!({})).ok()?;
-        let json = answer.get(answer.find('{')?..=answer.rfind('}')?)?;
+    fn query_first_node(&self, path: &str) -> Option<Value> {
+        let response = post(&self.addresses[0], path, &json!({})).ok()?;
+        let json = response.get(response.find('{')?..=response.rfind('}')?)?;
         serde_json::from_str(json).ok()
     }
 }
 
 /// The form in which etcd sends the id of a node to others.
-fn hexadecimal(id: &Value) -> Option<String> {
+fn member_id_hex(id: &Value) -> Option<String> {
     Some(format!("{:x}", id.as_str()?.parse::<u64>().ok()?))
 }
 
-impl System for Etcd {
+impl MeasuredCluster for EtcdCluster {
     fn write(&self, node: usize, number: u64) -> bool {
         // Eight digits are valid base64.
         let text = format!("{number:08}");
@@ -200,8 +217,8 @@ impl System for Etcd {
 
     fn leader(&self) -> usize {
         let leader = || {
-            let status = self.ask("/v3/maintenance/status")?;
-            self.ids.get()?.get(&hexadecimal(&status["leader"])?).copied()
+            let status = self.query_first_node("/v3/maintenance/status")?;
+            self.node_by_member_id.get()?.get(&member_id_hex(&status["leader"])?).copied()
         };
         wait::until_some("a node leads", leader)
     }
@@ -210,12 +227,12 @@ impl System for Etcd {
         process::signal(&self.nodes[node], signal);
     }
 
-    fn links(&self) -> &Links {
+    fn links(&self) -> &LinkMatrix {
         &self.links
     }
 }
 
-impl Drop for Etcd {
+impl Drop for EtcdCluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
             // The process may have ended already.

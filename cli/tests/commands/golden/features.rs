@@ -1,4 +1,5 @@
-//! The archives, derived files and proofs of an earlier build.
+//! The archives, derived files and proofs of an earlier build. A backup *with references* names the objects
+//! of the archive instead of copying them.
 
 use blockdb::MasterKey;
 use blockdb::hosting::text::hex;
@@ -8,17 +9,17 @@ use blockdb_storage::backup::BlockingBucket;
 use crate::shell::{Shell, golden};
 
 /// Runs a command line on the database `db`, with the master key if there is one.
-fn ok(shell: &Shell, db: &str, line: &str) -> String {
+fn run_ok(shell: &Shell, db: &str, line: &str) -> String {
     let has_key = shell.path("master.key").exists();
     let key = if has_key { "BLOCKDB_MASTER_KEY=master.key" } else { "" };
-    shell.ok(&format!("export BLOCKDB_DB={db} {key}; {line}"))
+    shell.run_ok(&format!("export BLOCKDB_DB={db} {key}; {line}"))
 }
 
-/// The export of a collection has the hash in the file `expected`.
-fn check_export(shell: &Shell, db: &str, name: &str, expected: &str) {
-    let found = ok(shell, db, &format!("blockdb export {name} --after 0"));
-    let found = hex(&hash(found.as_bytes()));
-    assert_eq!(found.as_bytes(), shell.read(expected).trim_ascii(), "{db}: {name}");
+/// The export of a collection has the hash in the file `hash_file`.
+fn assert_export_hash(shell: &Shell, db: &str, name: &str, hash_file: &str) {
+    let export = run_ok(shell, db, &format!("blockdb export {name} --after 0"));
+    let export_hash = hex(&hash(export.as_bytes()));
+    assert_eq!(export_hash.as_bytes(), shell.read(hash_file).trim_ascii(), "{db}: {name}");
 }
 
 /// Restores the objects of a bucket from the folder `bucket`. The command takes a folder for another kind of backup.
@@ -29,26 +30,28 @@ fn restore_bucket(shell: &Shell, db: &str) {
     }
     let bucket = shell.path("bucket").display().to_string();
     let bucket = BlockingBucket::open(&bucket, &Default::default()).unwrap();
+    // A direct backup is one that the database has sent to a bucket without a local copy.
     options.restore_direct(&bucket, &shell.path("fetched"), &shell.path(db), &[], None).unwrap();
 }
 
 #[test]
 fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_restored() {
-    for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_archived) {
-        // Stubs and backups name the place at which they were made.
+    for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_databases_with_archive)
+    {
+        // Backups, and the local stubs of archived segments, name the archive in which they were made.
         for db in ["from-folder", "from-bucket"] {
-            ok(&shell, db, "blockdb archive --to archive --after 36500d");
+            run_ok(&shell, db, "blockdb archive --to archive --after 36500d");
         }
-        ok(&shell, "from-folder", "blockdb restore backup");
+        run_ok(&shell, "from-folder", "blockdb restore backup");
         restore_bucket(&shell, "from-bucket");
-        ok(&shell, "data", "blockdb backup later");
-        ok(&shell, "from-later", "blockdb restore later");
+        run_ok(&shell, "data", "blockdb backup later");
+        run_ok(&shell, "from-later", "blockdb restore later");
         for db in ["data", "from-folder", "from-bucket", "from-later"] {
-            check_export(&shell, db, "events", "export.sha256");
-            ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect e4.receipt");
-            ok(&shell, db, "blockdb get events e3 2>&1 | grep erased");
-            ok(&shell, db, "blockdb hold list events | grep case-7");
-            let count = ok(&shell, db, r#"blockdb count events '{"text": "5-secret-5."}'"#);
+            assert_export_hash(&shell, db, "events", "export.sha256");
+            run_ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect e4.receipt");
+            run_ok(&shell, db, "blockdb get events e3 2>&1 | grep erased");
+            run_ok(&shell, db, "blockdb hold list events | grep case-7");
+            let count = run_ok(&shell, db, r#"blockdb count events '{"text": "5-secret-5."}'"#);
             assert_eq!(count, "1\n", "{db}");
         }
     }
@@ -56,21 +59,22 @@ fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_re
 
 #[test]
 fn a_backup_with_references_gets_copies_and_a_copied_database_erases_after_a_take_over() {
-    for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_archived) {
+    for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_databases_with_archive)
+    {
         let erase = "blockdb erase events e6 --reason asked --yes";
-        ok(&shell, "data", &format!("{erase} 2>&1 | grep take-over"));
-        ok(
+        run_ok(&shell, "data", &format!("{erase} 2>&1 | grep take-over"));
+        run_ok(
             &shell,
             "data",
             &format!("blockdb archive --take-over && {erase} | grep 'is_removed.*true'"),
         );
-        ok(
+        run_ok(
             &shell,
             "data",
             "blockdb backup backup | grep 'referred.*0' && blockdb export events --after 0 > now.jsonl",
         );
-        ok(&shell, "again", "rm -r archive data && blockdb restore backup && blockdb verify");
-        ok(&shell, "again", "blockdb export events --after 0 | cmp - now.jsonl");
+        run_ok(&shell, "again", "rm -r archive data && blockdb restore backup && blockdb verify");
+        run_ok(&shell, "again", "blockdb export events --after 0 | cmp - now.jsonl");
     }
 }
 
@@ -79,39 +83,39 @@ fn columns_words_maps_answers_and_evidence_stay_valid() {
     for shell in golden::unpack("features", "derived/") {
         let check = "blockdb check --verifier-key auditor.key";
         let customer = r#"--filter '{"customer": 1}'"#;
-        shell.ok(&format!("{check} filter.answer {customer}"));
-        shell.ok(&format!("{check} sum.answer {customer} --sum amount"));
-        shell.ok(&format!("{check} absent.answer --key p-99 --newest"));
-        shell.ok(&format!("{check} evidence.html"));
+        shell.run_ok(&format!("{check} filter.answer {customer}"));
+        shell.run_ok(&format!("{check} sum.answer {customer} --sum amount"));
+        shell.run_ok(&format!("{check} absent.answer --key p-99 --newest"));
+        shell.run_ok(&format!("{check} evidence.html"));
 
         // These commands only read, so they use the files of the earlier build.
-        let plan = &shell.json(r#"find visits '{"page": 3}' --explain"#, 0)[0];
+        let plan = &shell.run_json(r#"find visits '{"page": 3}' --explain"#, 0)[0];
         assert!(plan["plan"]["column_rows"].as_u64().unwrap() > 4000, "{plan}");
         // Its word index lacks numbers, so it is not used before it is rebuilt.
         let search = r#"blockdb find payments '{"note": {"$words": "Brücke1"}}' --explain"#;
-        assert!(!shell.ok(search).contains("by_words"));
+        assert!(!shell.run_ok(search).contains("by_words"));
 
-        ok(&shell, "again", "blockdb restore backup");
+        run_ok(&shell, "again", "blockdb restore backup");
         for db in ["data", "again"] {
             for name in ["visits", "payments"] {
-                check_export(&shell, db, name, &format!("{name}.sha256"));
+                assert_export_hash(&shell, db, name, &format!("{name}.sha256"));
             }
-            let count = |arguments: &str| ok(&shell, db, &format!("blockdb count {arguments}"));
+            let count = |arguments: &str| run_ok(&shell, db, &format!("blockdb count {arguments}"));
             assert_eq!(count(r#"visits '{"page": 3}'"#), "600\n");
             assert_eq!(count(r#"payments '{"note": {"$words": "Brücke1"}}'"#), "4\n");
-            ok(&shell, db, "blockdb verify --verifier-key auditor.key");
-            ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect filter.answer");
+            run_ok(&shell, db, "blockdb verify --verifier-key auditor.key");
+            run_ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect filter.answer");
         }
 
-        shell.ok("blockdb seal payments");
-        assert!(shell.ok(search).contains("by_words"));
+        shell.run_ok("blockdb seal payments");
+        assert!(shell.run_ok(search).contains("by_words"));
 
         // The maps continue.
-        shell.ok(r#"blockdb put payments p-10 '{"customer": 1, "amount": 100}'"#);
-        shell.ok("blockdb erase payments p-1 --reason 'request 3' --yes");
-        shell.ok(&format!("blockdb prove payments {customer} -o new.answer"));
-        let records = shell.ok(&format!("{check} new.answer {customer}"));
+        shell.run_ok(r#"blockdb put payments p-10 '{"customer": 1, "amount": 100}'"#);
+        shell.run_ok("blockdb erase payments p-1 --reason 'request 3' --yes");
+        shell.run_ok(&format!("blockdb prove payments {customer} -o new.answer"));
+        let records = shell.run_ok(&format!("{check} new.answer {customer}"));
         assert!(records.contains("p-10") && records.contains("p-7"), "{records}");
-        shell.ok("blockdb verify --verifier-key auditor.key --expect new.answer");
+        shell.run_ok("blockdb verify --verifier-key auditor.key --expect new.answer");
     }
 }

@@ -8,15 +8,15 @@ use blockdb::{Code, CollectionOptions, ConnectOptions, Durability, Options, doc}
 use blockdb_test_support::ports;
 use blockdb_test_support::server::ServerProcess;
 
-use super::{open, owner};
+use super::{open_shared, owner_pid};
 
 /// A working directory with the database `data`.
-struct Place(tempfile::TempDir);
+struct WorkDir(tempfile::TempDir);
 
 /// A command that runs. Dropping this kills it.
-struct Running(Child);
+struct RunningCommand(Child);
 
-impl Drop for Running {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         // It may have ended.
         let _ = self.0.kill();
@@ -24,9 +24,9 @@ impl Drop for Running {
     }
 }
 
-impl Place {
-    fn new() -> Place {
-        Place(tempfile::tempdir().unwrap())
+impl WorkDir {
+    fn new() -> WorkDir {
+        WorkDir(tempfile::tempdir().unwrap())
     }
 
     fn folder(&self) -> PathBuf {
@@ -40,29 +40,29 @@ impl Place {
     }
 
     /// Runs a command that must succeed, and returns its output.
-    fn ok(&self, line: &str) -> String {
-        let done = self.command(line).output().unwrap();
-        assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
-        String::from_utf8(done.stdout).unwrap()
+    fn run_ok(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
     }
 
-    fn start(&self, line: &str) -> Running {
+    fn start(&self, line: &str) -> RunningCommand {
         let mut command = self.command(line);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        Running(command.spawn().unwrap())
+        RunningCommand(command.spawn().unwrap())
     }
 
     /// Starts a server, and returns it when it is ready.
-    fn serve(&self, options: &str) -> ServerProcess {
+    fn serve(&self, extra_arguments: &str) -> ServerProcess {
         ServerProcess::from_command(
-            self.command(&format!("--wait 60 serve --listen 127.0.0.1:0{options}")),
+            self.command(&format!("--wait 60 serve --listen 127.0.0.1:0{extra_arguments}")),
         )
     }
 }
 
-impl Running {
+impl RunningCommand {
     /// Sends a line to an import with `--acks`, and waits until it is stored.
-    fn store(&mut self, line: &str) {
+    fn send_and_await_ack(&mut self, line: &str) {
         writeln!(self.0.stdin.as_mut().unwrap(), "{line}").unwrap();
         let mut ack = String::new();
         BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut ack).unwrap();
@@ -75,132 +75,136 @@ impl Running {
     }
 }
 
-fn open_with(folder: &Path, options: Options) -> blockdb::Result<blockdb::Db> {
+fn open_shared_with(folder: &Path, options: Options) -> blockdb::Result<blockdb::Db> {
+    // `shared` lets the database share its folder with other processes.
     blockdb_server::shared(options).unwrap().open(folder)
 }
 
 #[test]
 fn a_command_reads_proves_and_exports_what_the_command_before_it_has_written() {
-    let place = Place::new();
-    let db = open(&place.folder());
+    let work_dir = WorkDir::new();
+    let db = open_shared(&work_dir.folder());
     // Its blocks stay open, so the files of the ledger do not have the records.
     let options = CollectionOptions::new().key_field("id").set("seal_interval_ms", 0);
     db.create_collection("events", options).unwrap();
-    place.ok(r#"insert events {"id":"a"}"#);
-    assert!(place.ok("get events a").starts_with("a\t"));
-    assert_eq!(place.ok("count events"), "1\n");
-    assert_eq!(place.ok("export events").lines().count(), 1);
-    place.ok("prove events a -o a.receipt");
-    place.ok(r#"insert events {"id":"b"}"#);
-    let exported = place.ok("--output json export-tlog events log");
+    work_dir.run_ok(r#"insert events {"id":"a"}"#);
+    assert!(work_dir.run_ok("get events a").starts_with("a\t"));
+    assert_eq!(work_dir.run_ok("count events"), "1\n");
+    assert_eq!(work_dir.run_ok("export events").lines().count(), 1);
+    work_dir.run_ok("prove events a -o a.receipt");
+    work_dir.run_ok(r#"insert events {"id":"b"}"#);
+    let exported = work_dir.run_ok("--output json export-tlog events log");
     let exported: serde_json::Value = serde_json::from_str(&exported).unwrap();
-    let note = std::fs::read_to_string(place.0.path().join("log/checkpoint")).unwrap();
-    assert_eq!(note, db.collection("events").checkpoint().unwrap());
+    let checkpoint_text =
+        std::fs::read_to_string(work_dir.0.path().join("log/checkpoint")).unwrap();
+    assert_eq!(checkpoint_text, db.collection("events").checkpoint().unwrap());
     assert_eq!(exported["size"], 5, "the genesis, and two records with their block headers");
-    place.ok("token create app --role reader");
-    assert!(place.ok("token list").contains("app"));
+    work_dir.run_ok("token create app --role reader");
+    assert!(work_dir.run_ok("token list").contains("app"));
 }
 
 #[test]
 fn an_import_from_a_pipe_shares_its_folder_and_takes_it_over() {
-    let place = Place::new();
-    let mut first = place.start("import log - --key-field id --acks");
-    first.store(r#"{"id":"a"}"#);
-    // The import may not serve guests yet, and its block is still open.
-    place.ok("--wait 60 get log a");
-    place.ok("--wait 60 prove log a -o a.receipt");
-    let mut second = place.start("import log - --acks");
-    second.store(r#"{"id":"b"}"#);
+    let work_dir = WorkDir::new();
+    let mut first = work_dir.start("import log - --key-field id --acks");
+    first.send_and_await_ack(r#"{"id":"a"}"#);
+    // The import may not serve local clients yet, and its block is still open.
+    work_dir.run_ok("--wait 60 get log a");
+    work_dir.run_ok("--wait 60 prove log a -o a.receipt");
+    let mut second = work_dir.start("import log - --acks");
+    second.send_and_await_ack(r#"{"id":"b"}"#);
     // A program may ask for less durability than a command has.
-    let db = open_with(&place.folder(), Options::new().durability(Durability::None)).unwrap();
+    let db =
+        open_shared_with(&work_dir.folder(), Options::new().durability(Durability::None)).unwrap();
     assert_eq!(db.collection("log").count().unwrap(), 2);
     db.close().unwrap();
-    assert_eq!(owner(&place.folder()), Some(first.0.id()));
+    assert_eq!(owner_pid(&work_dir.folder()), Some(first.0.id()));
 
     first.finish();
-    second.store(r#"{"id":"c"}"#);
-    assert_eq!(owner(&place.folder()), Some(second.0.id()));
-    assert_eq!(place.ok("count log"), "3\n");
+    second.send_and_await_ack(r#"{"id":"c"}"#);
+    assert_eq!(owner_pid(&work_dir.folder()), Some(second.0.id()));
+    assert_eq!(work_dir.run_ok("count log"), "3\n");
     second.finish();
-    assert!(!place.folder().join("SOCKET").exists());
-    place.ok("verify");
+    assert!(!work_dir.folder().join("SOCKET").exists());
+    work_dir.run_ok("verify");
 }
 
 #[test]
 fn a_server_shares_its_folder_and_gets_it_back_after_a_restart() {
-    let place = Place::new();
-    let server = place.serve("");
-    let db = open(&place.folder());
+    let work_dir = WorkDir::new();
+    let server = work_dir.serve("");
+    let db = open_shared(&work_dir.folder());
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     drop(server);
     events.insert(doc! {}).unwrap();
-    assert_eq!(owner(&place.folder()), Some(std::process::id()));
+    assert_eq!(owner_pid(&work_dir.folder()), Some(std::process::id()));
 
-    let server = place.serve("");
+    let server = work_dir.serve("");
     events.insert(doc! {}).unwrap();
-    assert_eq!(owner(&place.folder()), Some(server.id()));
-    assert_eq!(place.ok(&format!("--db {} count events", server.url)), "2\n");
+    assert_eq!(owner_pid(&work_dir.folder()), Some(server.id()));
+    assert_eq!(work_dir.run_ok(&format!("--db {} count events", server.url)), "2\n");
     drop(server);
     db.close().unwrap();
-    assert!(!place.ok("verify").contains("LOCK"));
+    assert!(!work_dir.run_ok("verify").contains("LOCK"));
 
     // A program that has opened the folder first keeps it.
-    let _db = open(&place.folder());
-    let refused = place.command("--wait 0 serve --listen 127.0.0.1:0").output().unwrap();
-    let message = String::from_utf8_lossy(&refused.stderr);
+    let _db = open_shared(&work_dir.folder());
+    let refusal = work_dir.command("--wait 0 serve --listen 127.0.0.1:0").output().unwrap();
+    let message = String::from_utf8_lossy(&refusal.stderr);
     assert!(message.contains("a server that has started before them"), "{message}");
 }
 
 #[test]
 fn a_server_with_tokens_lets_only_the_user_of_its_files_in_without_one() {
-    let place = Place::new();
-    place.ok("create events");
+    let work_dir = WorkDir::new();
+    work_dir.run_ok("create events");
     #[cfg(unix)]
-    let mode = |name: &str| {
+    let file_mode = |name: &str| {
         use std::os::unix::fs::{MetadataExt, PermissionsExt};
-        let lock = place.folder().join("LOCK");
+        let lock = work_dir.folder().join("LOCK");
         std::fs::set_permissions(lock, PermissionsExt::from_mode(0o666)).unwrap();
-        place.folder().join(name).metadata().unwrap().mode() & 0o777
+        work_dir.folder().join(name).metadata().unwrap().mode() & 0o777
     };
     #[cfg(unix)]
-    assert_eq!(mode("LOCK"), 0o666);
-    let server = place.serve(" --auth");
+    assert_eq!(file_mode("LOCK"), 0o666);
+    let server = work_dir.serve(" --auth");
     #[cfg(unix)]
-    assert_eq!(mode("SOCKET"), 0o600);
+    assert_eq!(file_mode("SOCKET"), 0o600);
 
-    let token = place.ok("token create app --role reader");
+    let token = work_dir.run_ok("token create app --role reader");
     let client = ConnectOptions::new().token(token.trim()).connect(&server.url).unwrap();
     assert_eq!(client.collection("events").count().unwrap(), 0);
-    place.ok("token revoke app");
+    work_dir.run_ok("token revoke app");
     assert_eq!(client.collection("events").count().unwrap_err().code(), Code::Unauthenticated);
-    assert!(place.ok("export _audit").contains("revoke_token"));
+    assert!(work_dir.run_ok("export _audit").contains("revoke_token"));
 }
 
 #[test]
 fn a_command_waits_for_a_server_that_is_starting() {
-    let place = Place::new();
+    let work_dir = WorkDir::new();
     let address = ports::reserve_address();
-    let mut early = place.start(&format!("--db http://{address} --wait 120 create events"));
-    let _server = place.start(&format!("serve --listen {address}"));
-    early.finish();
-    assert_eq!(place.ok("count events"), "0\n");
+    let mut early_command =
+        work_dir.start(&format!("--db http://{address} --wait 120 create events"));
+    let _server = work_dir.start(&format!("serve --listen {address}"));
+    early_command.finish();
+    assert_eq!(work_dir.run_ok("count events"), "0\n");
 }
 
 #[test]
 fn a_program_is_refused_if_the_owner_has_another_durability() {
-    let place = Place::new();
-    let mut serve = place.command("serve --listen 127.0.0.1:0");
+    let work_dir = WorkDir::new();
+    let mut serve = work_dir.command("serve --listen 127.0.0.1:0");
     serve.env("BLOCKDB_SERVER_DURABILITY", "none");
     let _server = ServerProcess::from_command(serve);
-    let refused = open_with(&place.folder(), Options::new()).unwrap_err();
-    assert_eq!(refused.code(), Code::Locked);
-    assert!(refused.detail().contains("with durability none, not sync"), "{refused}");
-    open_with(&place.folder(), Options::new().durability(Durability::None)).unwrap();
+    let refusal = open_shared_with(&work_dir.folder(), Options::new()).unwrap_err();
+    assert_eq!(refusal.code(), Code::Locked);
+    assert!(refusal.detail().contains("with durability none, not sync"), "{refusal}");
+    open_shared_with(&work_dir.folder(), Options::new().durability(Durability::None)).unwrap();
 
-    let other = Place::new();
+    let other = WorkDir::new();
     let _program = super::start_owner(&other.folder());
-    let refused = open_with(&other.folder(), Options::new().durability(Durability::None));
-    assert!(refused.unwrap_err().detail().contains("with durability sync, not none"));
+    let refusal = open_shared_with(&other.folder(), Options::new().durability(Durability::None));
+    assert!(refusal.unwrap_err().detail().contains("with durability sync, not none"));
 }
 
 #[cfg(unix)]
@@ -208,37 +212,38 @@ fn a_program_is_refused_if_the_owner_has_another_durability() {
 fn a_stopped_owner_is_asked_again_for_as_long_as_the_caller_waits() {
     use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
-    let place = Place::new();
-    let program = super::start_owner(&place.folder());
-    place.ok("--wait 60 count events");
+    let work_dir = WorkDir::new();
+    let program = super::start_owner(&work_dir.folder());
+    work_dir.run_ok("--wait 60 count events");
     let pid = Pid::from_child(&program.0);
     kill_process(pid, Signal::STOP).unwrap();
     // The threads of the program can still respond until the system reports the stop.
     waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
-    let mut insert = place.start("--wait 60 insert events {}");
+    let mut insert = work_dir.start("--wait 60 insert events {}");
 
-    let refused = open_with(&place.folder(), Options::new().wait_ms(500)).unwrap_err();
-    let detail = refused.detail();
+    let refusal = open_shared_with(&work_dir.folder(), Options::new().wait_ms(500)).unwrap_err();
+    let detail = refusal.detail();
     assert!(detail.contains("has not responded for 500 ms") && !detail.contains('`'), "{detail}");
-    let read = place.command("--wait 0 count events").output().unwrap();
+    let read = work_dir.command("--wait 0 count events").output().unwrap();
     let message = String::from_utf8_lossy(&read.stderr);
     assert!(read.status.success() && message.contains("closed blocks"), "{message}");
 
     kill_process(pid, Signal::CONT).unwrap();
     insert.finish();
-    assert_eq!(place.ok("count events"), "1\n");
+    assert_eq!(work_dir.run_ok("count events"), "1\n");
 }
 
 #[cfg(unix)]
 #[test]
 fn a_long_path_without_a_folder_for_temporary_files_is_reported_at_once() {
-    let place = Place::new();
-    let long = "long".repeat(30);
+    let work_dir = WorkDir::new();
+    let long_name = "long".repeat(30);
     let insert = || {
-        let mut command = place.command(&format!("--db {long} --wait 60 insert default {{}}"));
-        command.env("TMPDIR", place.0.path().join("missing")).output().unwrap()
+        let mut command =
+            work_dir.command(&format!("--db {long_name} --wait 60 insert default {{}}"));
+        command.env("TMPDIR", work_dir.0.path().join("missing")).output().unwrap()
     };
-    let db = open(&place.0.path().join(&long));
+    let db = open_shared(&work_dir.0.path().join(&long_name));
     let message = String::from_utf8(insert().stderr).unwrap();
     assert!(message.contains("set TMPDIR"), "{message}");
     db.close().unwrap();

@@ -1,4 +1,5 @@
-//! The defences of docs/concepts/detection.md, and the rule by which the model judges each of them.
+//! The defences of docs/concepts/detection.md, and the rule by which the model judges each of them. A *life*
+//! is one simulated run of a database. A *defence* is a party, such as an auditor, that detects rewritten logs.
 //!
 //! A defence must accept a log that continues the one that it has seen, and must refuse one that lacks a record which it has
 //! seen. After a refusal, its owner follows the advice in the message, and that must end the alarm.
@@ -14,62 +15,63 @@ use std::collections::BTreeMap;
 use blockdb::Code;
 use blockdb::internals::host::simulated::SeededRng;
 
-use crate::life::Life;
-use crate::model::{History, Model};
-use crate::outcome::{Outcome, require};
-use crate::sites::{Site, Way};
+use crate::check_result::{CheckResult, ensure};
+use crate::deployments::{Deployment, RunningDatabase};
+use crate::life::LifeSimulation;
+use crate::model::{Model, ObservedLogPrefix};
 
 /// One party that remembers logs.
 pub trait Defence {
     fn name(&self) -> &'static str;
     /// Examines logs, and remembers those that it accepts.
-    fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals>;
+    fn inspect(&mut self, view: &DatabaseView<'_>) -> CheckResult<Refusals>;
 }
 
 /// The messages of a defence, by the names of the collections that it has refused.
 pub type Refusals = BTreeMap<String, String>;
 
 /// The name in [`Refusals`] for the logs of the database itself, such as `_system`.
-const RESERVED: &str = "_";
+const SYSTEM_LOGS: &str = "_";
 
 /// A database that is shown to a defence.
-pub struct Shown<'a> {
-    pub site: &'a dyn Site,
+pub struct DatabaseView<'a> {
+    pub running_db: &'a dyn RunningDatabase,
     /// The collections to examine.
-    pub names: &'a [String],
+    pub collection_names: &'a [String],
     /// The file of verifier keys of the defence's owner.
-    pub keys: &'a str,
+    pub verifier_keys: &'a str,
     /// The true content. `None` for the database of a cheater, which the life does not continue.
     pub model: Option<&'a Model>,
-    /// Whether a restore can have lost something since the last look.
-    pub follows_loss: bool,
+    /// Whether a restore can have lost something since the last inspection.
+    pub may_follow_data_loss: bool,
     /// The true time.
     pub now_us: i64,
 }
 
 /// A defence, and what the model knows about it.
-pub struct Watch {
+pub struct TrackedDefence {
     defence: Box<dyn Defence>,
     /// The lines with which its owner has accepted other histories.
-    accepted: String,
+    accept_lines: String,
     /// The history of each name that it has accepted last, and the number of losses before that.
-    seen: BTreeMap<String, (History, u64)>,
-    losses: u64,
+    last_histories: BTreeMap<String, (ObservedLogPrefix, u64)>,
+    /// The number of restores with a possible loss at the time of its last inspection.
+    known_loss_count: u64,
 }
 
-impl Shown<'_> {
-    /// Runs `look` for each collection. The error `integrity_violation` is a refusal.
-    fn each(
+impl DatabaseView<'_> {
+    /// Runs `check` for each collection. The error `integrity_violation` is a refusal.
+    fn check_each_collection(
         &self,
-        mut look: impl FnMut(&str) -> Outcome<blockdb::Result<()>>,
-    ) -> Outcome<Refusals> {
+        mut check: impl FnMut(&str) -> CheckResult<blockdb::Result<()>>,
+    ) -> CheckResult<Refusals> {
         let mut refusals = Refusals::new();
-        for name in self.names {
-            match look(name)? {
+        for name in self.collection_names {
+            match check(name)? {
                 Err(error) if error.code() == Code::IntegrityViolation => {
                     refusals.insert(name.clone(), error.detail().to_owned());
                 }
-                looked => looked?,
+                result => result?,
             }
         }
         Ok(refusals)
@@ -77,101 +79,133 @@ impl Shown<'_> {
 }
 
 /// The defences of one life. Witness and monitor take the most time, so fewer lives have them.
-pub fn choose(way: Way, dice: &mut SeededRng) -> Outcome<Vec<Watch>> {
+pub fn choose_defences(
+    deployment: Deployment,
+    rng: &mut SeededRng,
+) -> CheckResult<Vec<TrackedDefence>> {
     let mut defences: Vec<Box<dyn Defence>> = Vec::new();
-    if dice.chance(1, 2) {
+    if rng.chance(1, 2) {
         defences.push(Box::new(auditor::Auditor::default()));
     }
-    if dice.chance(1, 3) {
-        defences.push(Box::new(checkpoints::Checkpoints::default()));
+    if rng.chance(1, 3) {
+        defences.push(Box::new(checkpoints::CheckpointAuditor::default()));
     }
-    if dice.chance(1, 3) {
+    if rng.chance(1, 3) {
         defences.push(Box::new(published::Publisher::new()?));
     }
-    if dice.chance(1, 4) {
-        defences.push(Box::new(witness::Cosigner::new(dice.next_u64())?));
+    if rng.chance(1, 4) {
+        defences.push(Box::new(witness::WitnessDefence::new(rng.next_u64())?));
     }
-    if way == Way::Server {
-        defences.push(Box::new(monitor::Monitor::new(dice.chance(1, 2))?));
+    if deployment == Deployment::Server {
+        defences.push(Box::new(monitor::Monitor::new(rng.chance(1, 2))?));
     }
-    let accepted = String::new;
-    let seen = BTreeMap::new;
-    let watch = |defence| Watch { defence, accepted: accepted(), seen: seen(), losses: 0 };
-    Ok(defences.into_iter().map(watch).collect())
+    let empty_accept_lines = String::new;
+    let empty_histories = BTreeMap::new;
+    let track = |defence| TrackedDefence {
+        defence,
+        accept_lines: empty_accept_lines(),
+        last_histories: empty_histories(),
+        known_loss_count: 0,
+    };
+    Ok(defences.into_iter().map(track).collect())
 }
 
-pub fn look_all(life: &mut Life) -> Outcome {
-    (0..life.watches.len()).try_for_each(|at| look(life, at))
+pub fn inspect_with_all(life: &mut LifeSimulation) -> CheckResult {
+    (0..life.defences.len()).try_for_each(|defence_index| inspect_with(life, defence_index))
 }
 
 /// Shows the honest database to one defence.
-pub fn look(life: &mut Life, at: usize) -> Outcome {
-    let who = life.watches[at].defence.name();
-    life.note(format!("{who} looks"));
-    let follows_loss = life.watches[at].losses != life.losses;
-    let refusals = show(life, at)?;
-    let watch = &mut life.watches[at];
-    if let Some(why) = refusals.get(RESERVED) {
-        require!(follows_loss, "a false alarm of {who}: {why}");
-        watch.accepted += &advised_lines(why)?;
+pub fn inspect_with(life: &mut LifeSimulation, defence_index: usize) -> CheckResult {
+    let defence_name = life.defences[defence_index].defence.name();
+    life.log_detail(format!("{defence_name} looks"));
+    let follows_loss = life.defences[defence_index].known_loss_count != life.lossy_restore_count;
+    let refusals = run_inspection(life, defence_index)?;
+    let tracked = &mut life.defences[defence_index];
+    if let Some(message) = refusals.get(SYSTEM_LOGS) {
+        ensure!(follows_loss, "a false alarm of {defence_name}: {message}");
+        tracked.accept_lines += &parse_accept_lines(message)?;
     }
-    for (name, log) in &life.model.logs {
-        let seen = watch.seen.insert(name.clone(), (log.history(), life.losses));
-        let is_contained = seen.as_ref().is_none_or(|(seen, _)| log.history().contains(seen));
+    for (name, model_collection) in &life.model.collections {
+        let previous = tracked
+            .last_histories
+            .insert(name.clone(), (model_collection.history(), life.lossy_restore_count));
+        let is_contained = previous
+            .as_ref()
+            .is_none_or(|(previous, _)| model_collection.history().contains(previous));
         // A restore can also lose leaves that are not records. The model does not know these.
-        let may_differ = !is_contained || seen.is_some_and(|(_, losses)| losses != life.losses);
+        let may_differ =
+            !is_contained || previous.is_some_and(|(_, losses)| losses != life.lossy_restore_count);
         match refusals.get(name) {
-            None => require!(is_contained, "{who} accepts another history of {name}"),
-            Some(why) => {
-                require!(may_differ, "a false alarm of {who} about {name}: {why}");
-                watch.accepted += &advised_lines(why)?;
+            None => ensure!(is_contained, "{defence_name} accepts another history of {name}"),
+            Some(message) => {
+                ensure!(may_differ, "a false alarm of {defence_name} about {name}: {message}");
+                tracked.accept_lines += &parse_accept_lines(message)?;
             }
         }
     }
     if refusals.is_empty() {
-        life.count(who);
+        life.count_event(defence_name);
         return Ok(());
     }
-    life.note(format!("{who} refuses {:?}, and its owner accepts them", refusals.keys()));
-    life.count("another history accepted");
-    let refusals = show(life, at)?;
-    require!(refusals.is_empty(), "the advice of {who} has not helped: {refusals:?}");
+    life.log_detail(format!(
+        "{defence_name} refuses {:?}, and its owner accepts them",
+        refusals.keys()
+    ));
+    life.count_event("another history accepted");
+    let refusals = run_inspection(life, defence_index)?;
+    ensure!(refusals.is_empty(), "the advice of {defence_name} has not helped: {refusals:?}");
     Ok(())
 }
 
-fn show(life: &mut Life, at: usize) -> Outcome<Refusals> {
-    let watch = &mut life.watches[at];
-    let names = life.model.logs.keys().cloned();
-    watch.defence.look(&Shown {
-        site: &*life.site,
-        names: &names.collect::<Vec<_>>(),
-        keys: &format!("{}\n{}", life.keys, watch.accepted),
+fn run_inspection(life: &mut LifeSimulation, defence_index: usize) -> CheckResult<Refusals> {
+    let tracked = &mut life.defences[defence_index];
+    let names = life.model.collections.keys().cloned();
+    tracked.defence.inspect(&DatabaseView {
+        running_db: &*life.running_db,
+        collection_names: &names.collect::<Vec<_>>(),
+        verifier_keys: &format!("{}\n{}", life.verifier_keys, tracked.accept_lines),
         model: Some(&life.model),
-        follows_loss: std::mem::replace(&mut watch.losses, life.losses) != life.losses,
-        now_us: life.now_us,
+        may_follow_data_loss: std::mem::replace(
+            &mut tracked.known_loss_count,
+            life.lossy_restore_count,
+        ) != life.lossy_restore_count,
+        now_us: life.true_time_us,
     })
 }
 
 /// The lines `accept ORIGIN` in a message.
-fn advised_lines(message: &str) -> Outcome<String> {
+fn parse_accept_lines(message: &str) -> CheckResult<String> {
     let is_end = |letter: char| letter.is_whitespace() || "`\"'\\,;".contains(letter);
     let words = message.split("accept ").skip(1).filter_map(|rest| rest.split(is_end).next());
     let origins = words.filter(|word| word.contains('/'));
     let lines: String = origins.flat_map(|origin| ["accept ", origin, "\n"]).collect();
-    require!(!lines.is_empty(), "the message names no next step: {message}");
+    ensure!(!lines.is_empty(), "the message names no next step: {message}");
     Ok(lines)
 }
 
 /// Shows a cheater's database to all defences. Each has seen a record of `name` that this database lacks.
-pub fn notice(life: &mut Life, site: &dyn Site, name: &str) -> Outcome {
-    for watch in &mut life.watches {
+pub fn check_fork_detected(
+    life: &mut LifeSimulation,
+    cheater_db: &dyn RunningDatabase,
+    name: &str,
+) -> CheckResult {
+    for tracked in &mut life.defences {
         let names = &[name.to_owned()];
-        let keys = &format!("{}\n{}", life.keys, watch.accepted);
-        let shown =
-            Shown { site, names, keys, model: None, follows_loss: false, now_us: life.now_us };
-        let refusals = watch.defence.look(&shown)?;
-        let who = watch.defence.name();
-        require!(refusals.contains_key(name), "{who} does not notice the second history of {name}");
+        let keys = &format!("{}\n{}", life.verifier_keys, tracked.accept_lines);
+        let view = DatabaseView {
+            running_db: cheater_db,
+            collection_names: names,
+            verifier_keys: keys,
+            model: None,
+            may_follow_data_loss: false,
+            now_us: life.true_time_us,
+        };
+        let refusals = tracked.defence.inspect(&view)?;
+        let defence_name = tracked.defence.name();
+        ensure!(
+            refusals.contains_key(name),
+            "{defence_name} does not notice the second history of {name}"
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Single rounds of a monitor, with real folders and the true time of the life. Half of the monitors keep a copy of the data.
+//! Single rounds of a monitor, with real folders and the true time of the life (one simulated history of a
+//! database). Half of the monitors keep a *copy*: a backup of the watched database.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,75 +19,85 @@ use blockdb_audit::monitor::MonitorOptions;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Defence, RESERVED, Refusals, Shown};
+use super::{DatabaseView, Defence, Refusals, SYSTEM_LOGS};
+use crate::check_result::{CheckResult, ensure};
 use crate::checks;
-use crate::life::NAMES;
-use crate::model::{Fate, Model};
-use crate::outcome::{Outcome, require};
+use crate::life::COLLECTION_NAMES;
+use crate::model::{Model, RecordState};
 
 pub struct Monitor {
     folder: TempDir,
-    has_copy: bool,
+    has_backup_copy: bool,
     /// Whether the last round has raised alarms, which the owner has examined since.
     has_alarms: bool,
-    keeps_documents: bool,
+    copy_may_keep_erased_documents: bool,
 }
 
 impl Monitor {
-    pub fn new(has_copy: bool) -> Outcome<Self> {
+    pub fn new(has_backup_copy: bool) -> CheckResult<Self> {
         Ok(Monitor {
             folder: tempfile::tempdir()?,
-            has_copy,
+            has_backup_copy,
             has_alarms: false,
-            keeps_documents: false,
+            copy_may_keep_erased_documents: false,
         })
     }
 
     /// A monitor with the same memory and no copy. It sees all logs of a cheater's server, and can accept the other ones.
-    fn twin(&self) -> Outcome<Monitor> {
-        let twin = Monitor::new(false)?;
-        fs::create_dir(twin.folder.path().join("memory"))?;
+    fn clone_without_copy(&self) -> CheckResult<Monitor> {
+        let monitor = Monitor::new(false)?;
+        fs::create_dir(monitor.folder.path().join("memory"))?;
         for entry in fs::read_dir(self.folder.path().join("memory"))? {
             let entry = entry?;
-            fs::copy(entry.path(), twin.folder.path().join("memory").join(entry.file_name()))?;
+            fs::copy(entry.path(), monitor.folder.path().join("memory").join(entry.file_name()))?;
         }
-        Ok(twin)
+        Ok(monitor)
     }
 
-    fn round(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
+    fn run_round(&mut self, view: &DatabaseView<'_>) -> CheckResult<Refusals> {
         let folder = self.folder.path();
-        let url = shown.site.url().expect("it is a server");
-        let mut options =
-            MonitorOptions::new(url, VerifierKeys::parse(shown.keys)?, folder.join("memory"));
-        options.patience = Duration::ZERO;
-        options.clock = Arc::new(SimClock::new(shown.now_us));
-        options.copy = self.has_copy.then(|| folder.join("copy"));
+        let url = view.running_db.url().expect("it is a server");
+        let mut options = MonitorOptions::new(
+            url,
+            VerifierKeys::parse(view.verifier_keys)?,
+            folder.join("memory"),
+        );
+        // `patience` is the time after which a missing server or log is an alarm.
+        options.missing_timeout = Duration::ZERO;
+        options.clock = Arc::new(SimClock::new(view.now_us));
+        options.backup_folder = self.has_backup_copy.then(|| folder.join("copy"));
         // The operator has announced which collections are gone.
-        let gone = NAMES.iter().filter(|name| !shown.names.iter().any(|live| live == *name));
-        options.ignore = gone.map(|name| name.to_string()).collect();
-        let (send, lines) = channel();
+        let dropped_names = COLLECTION_NAMES
+            .iter()
+            .filter(|name| !view.collection_names.iter().any(|live| live == *name));
+        options.ignore = dropped_names.map(|name| name.to_string()).collect();
+        let (sender, lines) = channel();
         let mut monitor = blockdb_audit::monitor::Monitor::open(options, move |level, text| {
-            send.send(format!("{level}: {text}\n")).expect("the receiver lives longer");
+            sender.send(format!("{level}: {text}\n")).expect("the receiver lives longer");
         })?;
         if self.has_alarms {
-            monitor.acknowledge()?;
+            monitor.acknowledge_alarms()?;
         }
         monitor.run_once(&AtomicBool::new(false))?;
-        let code = monitor.complaint().map(|it| it.code());
-        let log = lines.try_iter().collect::<String>();
-        // An erasure between two rounds can prevent the audit of a statement, or the comparison with a hold.
+        let code = monitor.outcome_error().map(|it| it.code());
+        let monitor_output = lines.try_iter().collect::<String>();
+        // An erasure between two rounds can prevent the audit of a map commitment, or the comparison with a hold.
         let is_quiet = matches!(code, None | Some(Code::Unverified));
-        require!(
+        ensure!(
             is_quiet || matches!(code, Some(Code::IntegrityViolation | Code::NotFound)),
-            "the monitor fails: {log}"
+            "the monitor fails: {monitor_output}"
         );
-        require!(code.is_none() == monitor.assessment().is_proven(), "two verdicts: {log}");
-        require!(
-            !log.contains("breaks a rule") && !log.contains("is dated before an earlier"),
-            "a false alarm of the monitor: {log}"
+        ensure!(
+            code.is_none() == monitor.assessment().is_proven(),
+            "two verdicts: {monitor_output}"
+        );
+        ensure!(
+            !monitor_output.contains("breaks a rule")
+                && !monitor_output.contains("is dated before an earlier"),
+            "a false alarm of the monitor: {monitor_output}"
         );
         // The copy waits for records that a wrong clock has let expire early.
-        self.keeps_documents = monitor
+        self.copy_may_keep_erased_documents = monitor
             .assessment()
             .requirements
             .iter()
@@ -103,51 +114,62 @@ impl Monitor {
                 continue;
             }
             if subject == "the copy" {
-                refusals.insert(RESERVED.to_owned(), alarm["detail"].to_string());
+                refusals.insert(SYSTEM_LOGS.to_owned(), alarm["detail"].to_string());
                 continue;
             }
             let name = LogName::of(subject).name.rsplit('/').next().unwrap_or_default();
-            require!(
-                shown.names.iter().any(|live| live == name),
-                "a false alarm of the monitor: {log}"
+            ensure!(
+                view.collection_names.iter().any(|live| live == name),
+                "a false alarm of the monitor: {monitor_output}"
             );
             *refusals.entry(name.to_owned()).or_default() += &format!("{} ", alarm["detail"]);
         }
         self.has_alarms = !refusals.is_empty();
-        require!(self.has_alarms != is_quiet, "a wrong status of the monitor: {log}");
+        ensure!(self.has_alarms != is_quiet, "a wrong status of the monitor: {monitor_output}");
         Ok(refusals)
     }
 
     /// The copy has no erased document, and a database that is restored from it is clean and has all other records.
-    fn check_copy(&self, shown: &Shown<'_>, model: &Model) -> Outcome {
+    fn check_copy(&self, view: &DatabaseView<'_>, model: &Model) -> CheckResult {
         let copy = self.folder.path().join("copy");
-        let machine = &shown.site.machines()[0];
+        let machine = &view.running_db.machines()[0];
         let disk = SimDisk::load_from(&RealVfs::new(), &copy)?;
-        let found = checks::documents_in(&disk, "/");
+        let documents_in_files = checks::document_numbers_in_files(&disk, "/");
         // The monitor cannot read a dropped collection, so it only learns of its purge.
-        let is_live = |number: u64| {
-            model.logs.values().flat_map(|log| &log.entries).any(|it| it.number == number)
+        let is_live = |serial_number: u64| {
+            model
+                .collections
+                .values()
+                .flat_map(|model_collection| &model_collection.records)
+                .any(|it| it.serial_number == serial_number)
         };
-        let is_gone = |number: &u64| {
-            model.purged.contains(number) || model.erased.contains(number) && is_live(*number)
+        let is_removed = |serial_number: &u64| {
+            model.purged_serial_numbers.contains(serial_number)
+                || model.erased_serial_numbers.contains(serial_number) && is_live(*serial_number)
         };
-        let left: BTreeSet<_> = found.iter().filter(|(number, _)| is_gone(number)).collect();
-        require!(
-            left.is_empty() || self.keeps_documents,
-            "the monitor's copy contains erased documents: {left:?}"
+        let leftover_documents: BTreeSet<_> =
+            documents_in_files.iter().filter(|(number, _)| is_removed(number)).collect();
+        ensure!(
+            leftover_documents.is_empty() || self.copy_may_keep_erased_documents,
+            "the monitor's copy contains erased documents: {leftover_documents:?}"
         );
 
         let options =
             Options::new().host(Host::simulated(Arc::new(disk), machine.clock.clone(), 1));
         options.restore(&copy, "/again", &[])?;
         let db = options.read_only(true).open(Path::new("/again"))?;
-        checks::no_alarm(&db)?;
-        for (name, log) in &model.logs {
-            let found = checks::by_number(db.collection(name).changes(None, None)?)?;
+        checks::check_verify_clean(&db)?;
+        for (name, model_collection) in &model.collections {
+            let found = checks::records_by_serial_number(db.collection(name).changes(None, None)?)?;
             // The restore runs a round of expiry.
-            let mut kept = log.live().filter(|entry| log.max_days == 0 && entry.fate == Fate::Kept);
-            let lost = kept.find(|entry| !found.contains_key(&entry.number));
-            require!(lost.is_none(), "the monitor's copy of {name} lacks {lost:?}");
+            let mut retained = model_collection.live_records().filter(|entry| {
+                model_collection.retain_max_days == 0 && entry.state == RecordState::Live
+            });
+            let missing_entry = retained.find(|entry| !found.contains_key(&entry.serial_number));
+            ensure!(
+                missing_entry.is_none(),
+                "the monitor's copy of {name} lacks {missing_entry:?}"
+            );
         }
         Ok(())
     }
@@ -158,16 +180,16 @@ impl Defence for Monitor {
         "the monitor"
     }
 
-    fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
-        let Some(model) = shown.model else { return self.twin()?.round(shown) };
+    fn inspect(&mut self, view: &DatabaseView<'_>) -> CheckResult<Refusals> {
+        let Some(model) = view.model else { return self.clone_without_copy()?.run_round(view) };
         let copy = self.folder.path().join("copy");
         // A copy cannot continue after a loss. The manual says to begin a new one.
-        if shown.follows_loss && copy.exists() {
+        if view.may_follow_data_loss && copy.exists() {
             fs::remove_dir_all(copy)?;
         }
-        let refusals = self.round(shown)?;
-        if self.has_copy && refusals.is_empty() {
-            self.check_copy(shown, model)?;
+        let refusals = self.run_round(view)?;
+        if self.has_backup_copy && refusals.is_empty() {
+            self.check_copy(view, model)?;
         }
         Ok(refusals)
     }

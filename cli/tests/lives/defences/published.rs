@@ -1,12 +1,14 @@
 //! Published checkpoints in a real folder, and an auditor who compares the database with them.
 
 use blockdb::proof::VerifierKeys;
-use blockdb_storage::{ObjectStorage, PlaceOptions, Published, publish};
+use blockdb_storage::{
+    ObjectStorage, ObjectStoreOptions, PublishedCheckpoints, publish_signed_checkpoint,
+};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
-use super::{Defence, Refusals, Shown};
-use crate::outcome::Outcome;
+use super::{DatabaseView, Defence, Refusals};
+use crate::check_result::CheckResult;
 
 pub struct Publisher {
     folder: TempDir,
@@ -14,7 +16,7 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    pub fn new() -> Outcome<Self> {
+    pub fn new() -> CheckResult<Self> {
         Ok(Publisher {
             folder: tempfile::tempdir()?,
             runtime: Builder::new_current_thread().build()?,
@@ -27,21 +29,22 @@ impl Defence for Publisher {
         "verify against published checkpoints"
     }
 
-    fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
-        let db = shown.site.db();
-        let keys = VerifierKeys::parse(shown.keys)?;
+    fn inspect(&mut self, view: &DatabaseView<'_>) -> CheckResult<Refusals> {
+        let db = view.running_db.db();
+        let keys = VerifierKeys::parse(view.verifier_keys)?;
         let address = self.folder.path().join("audit").display().to_string();
-        let options = PlaceOptions::default();
-        let place = ObjectStorage::open(&address, &options)?;
-        shown.each(|name| {
+        let options = ObjectStoreOptions::default();
+        let object_store = ObjectStorage::open(&address, &options)?;
+        view.check_each_collection(|name| {
             let note = db.collection(name).checkpoint()?;
-            // A cheater signs, but does not publish.
-            if shown.model.is_some() {
-                self.runtime.block_on(publish(&place, &note))?;
+            // `model` is `None` for the database of a cheater, who signs but does not publish.
+            if view.model.is_some() {
+                self.runtime.block_on(publish_signed_checkpoint(&object_store, &note))?;
             }
-            let published = Published::list(&address, &options)?;
-            let evidence = self.folder.path().join("evidence");
-            Ok(published.check(&db, Some(name), Some(&keys), evidence).map(drop))
+            // `PublishedCheckpoints` has the checkpoints in the folder. Its check compares the logs of the database with them.
+            let published = PublishedCheckpoints::list(&address, &options)?;
+            let evidence_folder = self.folder.path().join("evidence");
+            Ok(published.check(&db, Some(name), Some(&keys), evidence_folder).map(drop))
         })
     }
 }

@@ -1,35 +1,37 @@
-//! Tokens and roles. Calls pass the checks that a server applies, without its network.
+//! Tokens and roles. Calls pass the checks that a server applies, without its network. A *life* is one run of
+//! random steps on a database, which is compared with a model. The number of a step is its relative weight.
 
 use std::sync::Arc;
 
 use blockdb::internals::access::{
-    AccessRequest, AccessResponse, AuditLog, AccessGuard, NewToken, Pattern, AccessRegistry,
+    AccessGuard, AccessRegistry, AccessRequest, AccessResult, AuditLog, CollectionPattern, NewToken,
 };
 use blockdb::{Code, Db, EraseOptions, Value};
 
 use super::{Step, records};
-use crate::life::{Life, NAMES};
+use crate::check_result::{CheckResult, Failure, ensure};
+use crate::life::{COLLECTION_NAMES, LifeSimulation};
 use crate::model::{Token, key_text};
-use crate::outcome::{Failure, Outcome, require};
 
 pub const STEPS: &[Step] = &[
-    Step::new("create a token", 2, create).when(|life| life.model.tokens.len() < 3),
-    Step::new("revoke a token", 1, revoke)
-        .when(|life| life.model.tokens.iter().any(|token| !token.is_revoked)),
-    Step::new("a user tries everything", 3, try_everything)
-        .when(|life| life.has_record() && !life.model.tokens.is_empty()),
+    Step::new("create a token", 2, create_token).possible_if(|life| life.model.tokens.len() < 3),
+    Step::new("revoke a token", 1, revoke_token)
+        .possible_if(|life| life.model.tokens.iter().any(|token| !token.is_revoked)),
+    Step::new("a user tries everything", 3, try_all_calls)
+        .possible_if(|life| life.has_live_record() && !life.model.tokens.is_empty()),
 ];
 
-fn create(life: &mut Life) -> Outcome {
-    let role = life.pick(&["reader", "writer", "operator", "eraser", "admin"]);
-    let name = format!("user-{}", life.next_number());
-    let collection = life.pick(&NAMES);
-    life.note(format!("{name}: {role} of {collection}"));
+fn create_token(life: &mut LifeSimulation) -> CheckResult {
+    let role = life.pick_random(&["reader", "writer", "operator", "eraser", "admin"]);
+    let name = format!("user-{}", life.next_serial_number());
+    let collection = life.pick_random(&COLLECTION_NAMES);
+    life.log_detail(format!("{name}: {role} of {collection}"));
     let roles = vec![role.to_owned()];
-    let on = vec![Pattern::parse(collection)?];
-    let new = NewToken { name: name.clone(), roles, on, ..NewToken::default() };
-    let AccessResponse::Issued(issued) =
-        life.site.engine().manage_access(&AccessRequest::CreateToken(new))?
+    let patterns = vec![CollectionPattern::parse(collection)?];
+    // `on` has the collections in which the roles apply.
+    let new_token = NewToken { name: name.clone(), roles, on: patterns, ..NewToken::default() };
+    let AccessResult::Issued(issued) =
+        life.running_db.leader_db().manage_access(&AccessRequest::CreateToken(new_token))?
     else {
         return Err(Failure("no token was issued".to_owned()));
     };
@@ -43,77 +45,80 @@ fn create(life: &mut Life) -> Outcome {
     Ok(())
 }
 
-fn revoke(life: &mut Life) -> Outcome {
+fn revoke_token(life: &mut LifeSimulation) -> CheckResult {
     let token = life.model.tokens.iter_mut().find(|token| !token.is_revoked);
     let token = token.expect("the step is possible");
     token.is_revoked = true;
     let token = token.clone();
-    life.note(&token.name);
-    life.site.engine().manage_access(&AccessRequest::RevokeToken { name: token.name.clone() })?;
+    life.log_detail(&token.name);
+    life.running_db
+        .leader_db()
+        .manage_access(&AccessRequest::RevokeToken { name: token.name.clone() })?;
     check_revoked(life, &token)
 }
 
-fn check_revoked(life: &Life, token: &Token) -> Outcome {
-    let code = log_in(&life.site.engine(), token).err().map(|error| error.code());
-    require!(code == Some(Code::Unauthenticated), "the revoked {token:?} gets {code:?}");
+fn check_revoked(life: &LifeSimulation, token: &Token) -> CheckResult {
+    let code = log_in(&life.running_db.leader_db(), token).err().map(|error| error.code());
+    ensure!(code == Some(Code::Unauthenticated), "the revoked {token:?} gets {code:?}");
     Ok(())
 }
 
 /// The database with the rights of a token.
-pub fn log_in(engine: &Db, token: &Token) -> blockdb::Result<Db> {
-    let registry = Arc::new(AccessRegistry::new(engine.database()));
-    Ok(engine.guarded(&Arc::new(AccessGuard {
+pub fn log_in(db: &Db, token: &Token) -> blockdb::Result<Db> {
+    let registry = Arc::new(AccessRegistry::new(db.database()));
+    Ok(db.with_access_guard(&Arc::new(AccessGuard {
         principal: registry.authenticate(&token.secret)?,
         registry,
         client_address: None,
-        audit: Arc::new(AuditLog::new(engine.database())),
-        audited_reads: Arc::default(),
+        audit_log: Arc::new(AuditLog::new(db.database())),
+        audited_read_patterns: Arc::default(),
         is_rechecked_by_leader: false,
     })))
 }
 
 /// A user reads and writes if the role allows it, and tries each call that it does not allow.
-fn try_everything(life: &mut Life) -> Outcome {
-    let token = life.pick(&life.model.tokens.clone());
+fn try_all_calls(life: &mut LifeSimulation) -> CheckResult {
+    let token = life.pick_random(&life.model.tokens.clone());
     let (name, key) = life.pick_record();
-    life.note(format!("{} uses {name}", token.name));
+    life.log_detail(format!("{} uses {name}", token.name));
     if token.is_revoked {
         return check_revoked(life, &token);
     }
-    let db = log_in(&life.site.engine(), &token)?;
+    let db = log_in(&life.running_db.leader_db(), &token)?;
     let collection = db.collection(&name);
     let key = key_text(key);
     let role = if token.collection == name { token.role } else { "none" };
-    let refused = |what: &str, result: blockdb::Result<()>| {
+    let require_denied = |action: &str, result: blockdb::Result<()>| {
         let code = result.as_ref().err().map(blockdb::Error::code);
-        require!(
+        ensure!(
             code == Some(Code::PermissionDenied),
-            "{token:?} may not {what} in {name}, but gets {result:?}"
+            "{token:?} may not {action} in {name}, but gets {result:?}"
         );
         Ok(())
     };
     match role {
         "reader" | "writer" => drop(collection.history(&key)?),
-        _ => refused("read", collection.history(&key).map(drop))?,
+        _ => require_denied("read", collection.history(&key).map(drop))?,
     }
     if role != "eraser" {
         let options = EraseOptions { reason: "a wish".to_owned(), ..EraseOptions::default() };
-        refused("erase", collection.erase(&[&key], &options).map(drop))?;
-        refused("drop", db.drop_collection(&name, true).map(drop))?;
+        require_denied("erase", collection.erase(&[&key], &options).map(drop))?;
+        require_denied("drop", db.drop_collection(&name, true).map(drop))?;
     }
     // These lead to a loss of records, so they need the roles `operator` and `eraser` together.
-    let log = &life.model.logs[&name];
-    if log.min_days == 0 {
+    let model_collection = &life.model.collections[&name];
+    if model_collection.retain_min_days == 0 {
         let changes = [("retain_max_days", Value::from(1)), ("confirm", Value::from(true))];
         let changes = changes.map(|(setting, value)| (setting.to_owned(), value));
-        refused("lower the maximum", collection.configure(&changes).map(drop))?;
+        require_denied("lower the maximum", collection.configure(&changes).map(drop))?;
     }
-    for hold in log.holds.keys() {
-        refused("release a hold", collection.release_confirmed(hold))?;
+    for hold in model_collection.holds.keys() {
+        // `release_confirmed` releases a hold even if records then expire at once.
+        require_denied("release a hold", collection.release_confirmed(hold))?;
     }
-    refused("confirm the clock", db.expire(true).map(drop))?;
+    require_denied("confirm the clock", db.expire(true).map(drop))?;
     match role {
         "writer" => records::write_one(life, &db, &name),
-        _ => refused("write", records::store(&db, &name, 0, 0).map(drop)),
+        _ => require_denied("write", records::write_unmodeled(&db, &name, 0, 0).map(drop)),
     }
 }

@@ -1,4 +1,5 @@
-//! Backups, and restores with and without a loss. Each backup that reports success is restored at once.
+//! Steps of a life (one simulated history of a database): backups, and restores with and without a loss.
+//! Each backup that reports success is restored at once.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,24 +8,25 @@ use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::{ArchiveSettings, BackupReport, Options};
 
 use super::{Step, restarts};
+use crate::check_result::{CheckResult, Failure, ensure};
 use crate::checks;
-use crate::life::{Backup, Life};
-use crate::model::Fate;
-use crate::outcome::{Failure, Outcome, require};
-use crate::sites::{self, Bucket, FOLDER, Machine, Way};
+use crate::deployments::{self, Bucket, DB_FOLDER, Deployment, Machine};
+use crate::life::{Backup, LifeSimulation};
+use crate::model::RecordState;
 
 pub const STEPS: &[Step] = &[
-    Step::new("make a backup", 3, back_up_and_keep).when(Life::has_collection),
-    Step::new("move by backup and restore", 2, move_database).when(Life::has_collection),
+    Step::new("make a backup", 3, back_up_and_keep).possible_if(LifeSimulation::has_collection),
+    Step::new("move by backup and restore", 2, move_database)
+        .possible_if(LifeSimulation::has_collection),
     Step::new("restore an earlier backup", 2, restore_earlier)
-        .when(|life| !life.backups.is_empty()),
+        .possible_if(|life| !life.backups.is_empty()),
 ];
 
 /// The folder of the backup. Each node of a cluster has its own.
-pub const BACKUP: &str = "/backup";
-const KEYS: &str = "/db/global_metadata/keys";
+pub const BACKUP_FOLDER: &str = "/backup";
+const SIGNING_KEYS_FOLDER: &str = "/db/global_metadata/keys";
 /// Where the operator keeps a copy of the signing keys.
-const SAFE: &str = "/safe";
+const KEY_COPY_FOLDER: &str = "/safe";
 
 fn copy_files(from: &SimDisk, folder: &str, to: &SimDisk, target: &str) {
     for path in from.files() {
@@ -35,152 +37,183 @@ fn copy_files(from: &SimDisk, folder: &str, to: &SimDisk, target: &str) {
 }
 
 /// Updates the backup, checks it, and returns a copy of it.
-pub fn back_up(life: &mut Life) -> Outcome<Backup> {
-    let report = life.db().backup(BACKUP)?;
+pub fn back_up(life: &mut LifeSimulation) -> CheckResult<Backup> {
+    let report = life.db().backup(BACKUP_FOLDER)?;
     check(life, &report)
 }
 
 /// Checks the backup that has just returned `report`, and returns a copy of it. It contains no erased document, and needs the archive only
 /// if it says so.
-pub fn check(life: &mut Life, report: &BackupReport) -> Outcome<Backup> {
-    let machine = life.machine();
-    let refers = report.referred > 0;
-    require!(!refers || machine.archive.backups != "copies", "the settings forbid {report:?}");
-    let gone = life.model.erased.union(&life.model.purged).copied().collect();
-    checks::absent(&machine, BACKUP, &gone)?;
-    checks::encrypted(&machine, BACKUP)?;
-    let backup = take_away(life, refers)?;
-    restore_alone(life, &backup)?;
-    if refers {
-        life.count("restored with references");
-    } else if life.site.engine().database().shard.has_archived() {
-        life.count("restored without the archive");
+pub fn check(life: &mut LifeSimulation, report: &BackupReport) -> CheckResult<Backup> {
+    let machine = life.leader_machine();
+    // `referred` counts the records that the backup does not copy, because they are in the archive.
+    let has_references = report.referred > 0;
+    ensure!(
+        !has_references || machine.archive_settings.backups != "copies",
+        "the settings forbid {report:?}"
+    );
+    let removed_serial_numbers = life
+        .model
+        .erased_serial_numbers
+        .union(&life.model.purged_serial_numbers)
+        .copied()
+        .collect();
+    checks::check_absent_from_files(&machine, BACKUP_FOLDER, &removed_serial_numbers)?;
+    checks::check_encrypted(&machine, BACKUP_FOLDER)?;
+    let backup = copy_backup(life, has_references)?;
+    check_standalone_restore(life, &backup)?;
+    if has_references {
+        life.count_event("restored with references");
+    } else if life.running_db.leader_db().database().shard.has_archived_segments() {
+        life.count_event("restored without the archive");
     }
     Ok(backup)
 }
 
-/// A copy of the backup folder as it is now, and of the archive if it `refers` to one.
-pub fn take_away(life: &Life, refers: bool) -> Outcome<Backup> {
-    let machine = life.machine();
-    let disk = SimDisk::load_from(&machine.disk, Path::new(BACKUP))?;
-    copy_files(&machine.disk, KEYS, &disk, SAFE);
-    let archive = machine.bucket.filter(|_| refers).map(|bucket| bucket.content());
-    Ok(Backup { disk, model: life.model.clone(), archive })
+/// A copy of the backup folder as it is now, and of the archive if it `has_references` to one.
+pub fn copy_backup(life: &LifeSimulation, has_references: bool) -> CheckResult<Backup> {
+    let machine = life.leader_machine();
+    let disk = SimDisk::load_from(&machine.disk, Path::new(BACKUP_FOLDER))?;
+    copy_files(&machine.disk, SIGNING_KEYS_FOLDER, &disk, KEY_COPY_FOLDER);
+    let archive = machine.bucket.filter(|_| has_references).map(|bucket| bucket.content());
+    Ok(Backup { disk, model: life.model.clone(), referenced_objects: archive })
 }
 
 /// Restores a backup on a machine that has nothing else but the keys. The result must have all records of its model.
-pub fn restore_alone(life: &mut Life, backup: &Backup) -> Outcome {
-    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.next_u64());
-    machine.bucket = backup.archive.clone().map(Bucket::inherited);
-    machine.archive = ArchiveSettings::default();
-    let restored = machine.options().restore(BACKUP, FOLDER, &[]);
-    restored.map_err(|error| Failure(format!("a backup cannot be restored: {error}")))?;
+pub fn check_standalone_restore(life: &mut LifeSimulation, backup: &Backup) -> CheckResult {
+    let mut machine =
+        life.leader_machine().copy_with_disk(&backup.disk, life.true_time_us, life.rng.next_u64());
+    machine.bucket = backup.referenced_objects.clone().map(Bucket::with_content_for_restore);
+    machine.archive_settings = ArchiveSettings::default();
+    let restore_result = machine.options().restore(BACKUP_FOLDER, DB_FOLDER, &[]);
+    restore_result.map_err(|error| Failure(format!("a backup cannot be restored: {error}")))?;
     compare_restored(life, backup, machine)
 }
 
 /// The database that was restored on `machine` has all records of the backup, and does not need the archive of its original.
-pub fn compare_restored(life: &Life, backup: &Backup, mut machine: Machine) -> Outcome {
-    copy_files(&backup.disk, SAFE, &machine.disk, KEYS);
+pub fn compare_restored(
+    life: &LifeSimulation,
+    backup: &Backup,
+    mut machine: Machine,
+) -> CheckResult {
+    copy_files(&backup.disk, KEY_COPY_FOLDER, &machine.disk, SIGNING_KEYS_FOLDER);
     machine.bucket = None;
-    let db = machine.options().open(FOLDER)?;
+    let db = machine.options().open(DB_FOLDER)?;
     // Only records whose time is over may be missing.
-    checks::compare_with(&backup.model, life.now_us, &db)?;
-    checks::no_alarm(&db)
+    checks::compare_with_model(&backup.model, life.true_time_us, &db)?;
+    checks::check_verify_clean(&db)
 }
 
-fn back_up_and_keep(life: &mut Life) -> Outcome {
-    if life.way != Way::Cluster && life.dice.chance(1, 4) {
-        let (made, ending) = restarts::kill_during(life, back_up);
-        made?;
-        life.restart(0, ending, |_| Ok(()))?;
-        checks::records(life)?;
+fn back_up_and_keep(life: &mut LifeSimulation) -> CheckResult {
+    if life.deployment != Deployment::Cluster && life.rng.chance(1, 4) {
+        let (backup_result, stop_mode) = restarts::kill_during(life, back_up);
+        backup_result?;
+        life.restart(0, stop_mode, |_| Ok(()))?;
+        checks::check_records(life)?;
     }
     let backup = back_up(life)?;
-    life.note(format!("backup {}", life.backups.len()));
+    life.log_detail(format!("backup {}", life.backups.len()));
     life.backups.push(backup);
     Ok(())
 }
 
 /// A new machine with a copy of a backup, a right clock, and all master keys that the operator has ever had.
-pub fn new_machine(life: &mut Life, backup: &Backup) -> Machine {
-    let machine = life.machine().other(&backup.disk, life.now_us, life.dice.next_u64());
-    Machine { masters: (1..=machine.masters.last().copied().unwrap_or(0)).collect(), ..machine }
+pub fn new_machine(life: &mut LifeSimulation, backup: &Backup) -> Machine {
+    let machine =
+        life.leader_machine().copy_with_disk(&backup.disk, life.true_time_us, life.rng.next_u64());
+    Machine {
+        master_key_numbers: (1..=machine.master_key_numbers.last().copied().unwrap_or(0)).collect(),
+        ..machine
+    }
 }
 
 /// Restores a backup on a new machine. It gets a copy of the bucket, with the objects that the backup refers to.
 pub fn restore(
-    life: &mut Life,
+    life: &mut LifeSimulation,
     backup: &Backup,
-    adapt: impl FnOnce(Options) -> Options,
-) -> Outcome<Machine> {
+    configure: impl FnOnce(Options) -> Options,
+) -> CheckResult<Machine> {
     let mut machine = new_machine(life, backup);
-    let content = backup.archive.clone().or_else(|| machine.bucket.as_ref().map(Bucket::content));
-    machine.bucket = content.map(Bucket::inherited);
-    restore_on(machine, backup, adapt)
+    let content =
+        backup.referenced_objects.clone().or_else(|| machine.bucket.as_ref().map(Bucket::content));
+    machine.bucket = content.map(Bucket::with_content_for_restore);
+    restore_on(machine, backup, configure)
 }
 
 /// Restores the backup on the disk of `machine`, and puts the signing keys back.
 pub fn restore_on(
     mut machine: Machine,
     backup: &Backup,
-    adapt: impl FnOnce(Options) -> Options,
-) -> Outcome<Machine> {
-    adapt(machine.options()).restore(BACKUP, FOLDER, &[])?;
-    copy_files(&backup.disk, SAFE, &machine.disk, KEYS);
+    configure: impl FnOnce(Options) -> Options,
+) -> CheckResult<Machine> {
+    configure(machine.options()).restore(BACKUP_FOLDER, DB_FOLDER, &[])?;
+    copy_files(&backup.disk, KEY_COPY_FOLDER, &machine.disk, SIGNING_KEYS_FOLDER);
     Ok(machine)
 }
 
-fn continue_on(life: &mut Life, machine: Machine) -> Outcome {
-    life.site = sites::start(life.way, machine)?;
-    life.wrong_since_us = None;
-    life.may_doubt = true;
+fn continue_on_machine(life: &mut LifeSimulation, machine: Machine) -> CheckResult {
+    life.running_db = deployments::start(life.deployment, machine)?;
+    life.clock_wrong_since_us = None;
+    life.database_may_doubt_clock = true;
     Ok(())
 }
 
-/// Nothing is lost, so no defence may notice it.
-fn move_database(life: &mut Life) -> Outcome {
+/// Nothing is lost, so no auditor, monitor or witness may raise an alarm.
+fn move_database(life: &mut LifeSimulation) -> CheckResult {
     let backup = back_up(life)?;
     let machine = restore(life, &backup, |options| options)?;
-    continue_on(life, machine)
+    continue_on_machine(life, machine)
 }
 
 /// The machine is lost. The operator has kept the file of erasures, and the restore applies it.
-fn restore_earlier(life: &mut Life) -> Outcome {
-    let at = life.dice.below(life.backups.len() as u64) as usize;
-    life.note(format!("backup {at}"));
+fn restore_earlier(life: &mut LifeSimulation) -> CheckResult {
+    let backup_index = life.rng.next_below(life.backups.len() as u64) as usize;
+    life.log_detail(format!("backup {backup_index}"));
     // The later backups belong to the lost history.
-    life.backups.truncate(at + 1);
-    let backup = life.backups[at].clone();
+    life.backups.truncate(backup_index + 1);
+    let backup = life.backups[backup_index].clone();
     let erasures = life.db().erasures()?;
     let machine = restore(life, &backup, |options| options.apply_erasures(Some(&erasures)))?;
-    let lost = std::mem::replace(&mut life.model, backup.model);
-    life.losses += 1;
-    continue_on(life, machine)?;
+    let lost_model = std::mem::replace(&mut life.model, backup.model);
+    life.lossy_restore_count += 1;
+    continue_on_machine(life, machine)?;
 
-    let mut gone = BTreeSet::new();
-    let mut requested = BTreeSet::new();
-    for (name, log) in &life.model.logs {
-        let found = checks::by_number(life.db().collection(name).changes(None, None)?)?;
+    let mut removed_serial_numbers = BTreeSet::new();
+    let mut erasure_requested_numbers = BTreeSet::new();
+    for (name, model_collection) in &life.model.collections {
+        let found_records =
+            checks::records_by_serial_number(life.db().collection(name).changes(None, None)?)?;
         // A dropped collection is purged after some days, and the file lists it from then on.
-        let is_dropped = lost.logs.get(name).is_none_or(|later| later.number != log.number);
-        for number in log.live().map(|entry| entry.number) {
-            let has_expired = lost.expired.contains(&number) && !lost.purged.contains(&number);
-            let is_listed = lost.erased.contains(&number) || lost.purged.contains(&number);
+        let is_dropped = lost_model
+            .collections
+            .get(name)
+            .is_none_or(|later| later.creation_number != model_collection.creation_number);
+        for number in model_collection.live_records().map(|entry| entry.serial_number) {
+            let has_expired = lost_model.expired.contains(&number)
+                && !lost_model.purged_serial_numbers.contains(&number);
+            let is_listed = lost_model.erased_serial_numbers.contains(&number)
+                || lost_model.purged_serial_numbers.contains(&number);
             if is_listed && !has_expired {
-                gone.insert(number);
-            } else if (has_expired || is_dropped) && !found.contains_key(&number) {
-                gone.insert(number);
+                removed_serial_numbers.insert(number);
+            } else if (has_expired || is_dropped) && !found_records.contains_key(&number) {
+                removed_serial_numbers.insert(number);
                 life.model.expired.insert(number);
-            } else if lost.requested.contains(&number) && !is_listed {
-                requested.insert(number);
+            } else if lost_model.erasure_requested.contains(&number) && !is_listed {
+                erasure_requested_numbers.insert(number);
             }
         }
     }
     // The restore postpones these again. From now on the rules of the backup decide when they go.
-    let entries = life.model.logs.values_mut().flat_map(|log| &mut log.entries);
-    entries.filter(|it| requested.contains(&it.number)).for_each(|it| it.fate = Fate::Requested);
-    life.model.requested.extend(requested);
-    life.model.erase(&gone);
-    life.model.removed.extend(gone);
+    let records = life
+        .model
+        .collections
+        .values_mut()
+        .flat_map(|model_collection| &mut model_collection.records);
+    records
+        .filter(|it| erasure_requested_numbers.contains(&it.serial_number))
+        .for_each(|it| it.state = RecordState::ErasureRequested);
+    life.model.erasure_requested.extend(erasure_requested_numbers);
+    life.model.mark_erased(&removed_serial_numbers);
+    life.model.numbers_absent_from_files.extend(removed_serial_numbers);
     Ok(())
 }

@@ -1,21 +1,23 @@
-//! Indexes, schemas, and collections that are dropped.
+//! Steps of a life (one simulated history of a database): indexes, schemas, and dropped collections.
 
 use std::collections::BTreeSet;
 
 use blockdb::{Document, IndexOptions, doc};
 
 use super::{Step, erasing};
+use crate::check_result::{CheckResult, ensure};
 use crate::checks;
-use crate::life::Life;
-use crate::model::{Fate, PEOPLE, address};
-use crate::outcome::{Outcome, require};
-use crate::sites::Way;
+use crate::deployments::Deployment;
+use crate::life::LifeSimulation;
+use crate::model::{PERSON_COUNT, RecordState, email_address};
 
 pub const STEPS: &[Step] = &[
-    Step::new("create or drop an index", 2, change_index).when(Life::has_collection),
-    Step::new("set a schema", 1, set_schema).when(Life::has_collection),
-    Step::new("find the records of a person", 1, find).when(Life::has_record),
-    Step::new("drop a collection", 2, drop_collection).when(Life::has_collection),
+    Step::new("create or drop an index", 2, change_index)
+        .possible_if(LifeSimulation::has_collection),
+    Step::new("set a schema", 1, set_schema).possible_if(LifeSimulation::has_collection),
+    Step::new("find the records of a person", 1, find_records_of_person)
+        .possible_if(LifeSimulation::has_live_record),
+    Step::new("drop a collection", 2, drop_collection).possible_if(LifeSimulation::has_collection),
 ];
 
 /// A schema that marks the field with the person.
@@ -23,56 +25,63 @@ pub fn schema() -> Document {
     doc! { "type": "object", "properties": { "person": { "type": "string", "x-subject": true } } }
 }
 
-fn change_index(life: &mut Life) -> Outcome {
+fn change_index(life: &mut LifeSimulation) -> CheckResult {
     let name = life.pick_collection();
     let collection = life.db().collection(&name);
-    let log = life.model.log(&name);
-    match log.has_index {
+    let model_collection = life.model.collection_mut(&name);
+    match model_collection.has_index {
         true => collection.drop_index("by_person")?,
         // The index contains the texts, so erasures must reach it.
-        false => drop(collection.create_index("by_person", &["person", "text"], IndexOptions::default())?),
+        false => drop(collection.create_index(
+            "by_person",
+            &["person", "text"],
+            IndexOptions::default(),
+        )?),
     }
-    log.has_index = !log.has_index;
-    life.note(name);
+    model_collection.has_index = !model_collection.has_index;
+    life.log_detail(name);
     Ok(())
 }
 
-fn set_schema(life: &mut Life) -> Outcome {
+fn set_schema(life: &mut LifeSimulation) -> CheckResult {
     let name = life.pick_collection();
-    life.note(&name);
+    life.log_detail(&name);
     life.db().collection(&name).set_schema(&schema())?;
-    life.model.log(&name).marks_person = true;
+    life.model.collection_mut(&name).has_data_subject_field = true;
     Ok(())
 }
 
 /// A query finds the newest revision of each key, unless it is erased.
-fn find(life: &mut Life) -> Outcome {
+fn find_records_of_person(life: &mut LifeSimulation) -> CheckResult {
     let (name, key) = life.pick_record();
-    let filter = doc! { "person": address(key % PEOPLE) };
-    let found = checks::by_number(life.db().collection(&name).find(filter)?.into_iter())?;
-    let newest = life.model.logs[&name].newest(u64::MAX);
-    let wanted = newest.filter(|it| it.fate != Fate::Erased && it.key % PEOPLE == key % PEOPLE);
-    let wanted: BTreeSet<u64> = wanted.map(|entry| entry.number).collect();
-    require!(found.keys().eq(&wanted), "{name}: found {:?}, not {wanted:?}", found.keys());
+    let filter = doc! { "person": email_address(key % PERSON_COUNT) };
+    let found =
+        checks::records_by_serial_number(life.db().collection(&name).find(filter)?.into_iter())?;
+    let newest = life.model.collections[&name].newest_revisions(u64::MAX);
+    let expected = newest.filter(|it| {
+        it.state != RecordState::Erased && it.key % PERSON_COUNT == key % PERSON_COUNT
+    });
+    let expected: BTreeSet<u64> = expected.map(|entry| entry.serial_number).collect();
+    ensure!(found.keys().eq(&expected), "{name}: found {:?}, not {expected:?}", found.keys());
     Ok(())
 }
 
-fn drop_collection(life: &mut Life) -> Outcome {
+fn drop_collection(life: &mut LifeSimulation) -> CheckResult {
     let name = life.pick_collection();
-    let purge = life.dice.chance(1, 2);
-    life.note(format!("{name}, purge: {purge}"));
+    let purge = life.rng.chance(1, 2);
+    life.log_detail(format!("{name}, purge: {purge}"));
     // Each hold prevents a drop, also one that protects no record.
-    let is_held = !life.model.logs[&name].holds.is_empty();
-    let act = |life: &Life| life.db().drop_collection(&name, purge);
-    if erasing::destroy(life, &name, |_| true, is_held, act)?.is_none() {
+    let is_held = !life.model.collections[&name].holds.is_empty();
+    let operation = |life: &LifeSimulation| life.db().drop_collection(&name, purge);
+    if erasing::attempt_removal(life, &name, |_| true, is_held, operation)?.is_none() {
         return Ok(());
     }
-    let log = life.model.logs.remove(&name).expect("it was live");
+    let model_collection = life.model.collections.remove(&name).expect("it was live");
     if purge {
-        let numbers = || log.entries.iter().map(|entry| entry.number);
-        life.model.purged.extend(numbers());
-        if life.way != Way::Cluster {
-            life.model.removed.extend(numbers());
+        let numbers = || model_collection.records.iter().map(|entry| entry.serial_number);
+        life.model.purged_serial_numbers.extend(numbers());
+        if life.deployment != Deployment::Cluster {
+            life.model.numbers_absent_from_files.extend(numbers());
         }
     }
     Ok(())

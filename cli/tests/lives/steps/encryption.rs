@@ -1,47 +1,59 @@
-//! A database is encrypted later, or gets another master key. A quarter of the lives begins encrypted.
+//! Steps of a life (one simulated history of a database): a database is encrypted later, or gets another
+//! master key. A quarter of the lives begins encrypted.
 
 use super::{Step, restarts};
-use crate::life::Life;
-use crate::outcome::{Outcome, require};
-use crate::sites::{Ending, FOLDER, Machine, master_key};
+use crate::check_result::{CheckResult, ensure};
+use crate::deployments::{DB_FOLDER, Machine, StopMode, master_key_from_numbers};
+use crate::life::LifeSimulation;
 
 pub const STEPS: &[Step] = &[
     Step::new("encrypt", 2, encrypt)
-        .when(|life| life.has_record() && life.machine().masters.is_empty())
+        .possible_if(|life| {
+            life.has_live_record() && life.leader_machine().master_key_numbers.is_empty()
+        })
         .not_in_cluster(),
     Step::new("rotate the master key", 2, rotate)
-        .when(|life| !life.machine().masters.is_empty())
+        .possible_if(|life| !life.leader_machine().master_key_numbers.is_empty())
         .not_in_cluster(),
 ];
 
-fn encrypt(life: &mut Life) -> Outcome {
-    let ending = life.pick(&[Ending::Close, Ending::Kill]);
-    life.restart(0, ending, |machine| {
-        machine.masters.push(1);
+fn encrypt(life: &mut LifeSimulation) -> CheckResult {
+    let stop_mode = life.pick_random(&[StopMode::Close, StopMode::Kill]);
+    // The first argument of `restart` is the index of the machine.
+    life.restart(0, stop_mode, |machine| {
+        machine.master_key_numbers.push(1);
         Ok(())
     })?;
-    if life.dice.chance(1, 2) {
-        let (begun, ending) = restarts::kill_during(life, |life| life.db().encrypt());
-        begun?;
-        life.restart(0, ending, |_| Ok(()))?;
+    if life.rng.chance(1, 2) {
+        let (encrypt_result, stop_mode) = restarts::kill_during(life, |life| life.db().encrypt());
+        encrypt_result?;
+        life.restart(0, stop_mode, |_| Ok(()))?;
     }
     let status = life.db().encrypt()?;
-    require!(status.is_encrypted && status.files_left == 0, "the encryption ends with {status:?}");
+    ensure!(status.is_encrypted && status.files_left == 0, "the encryption ends with {status:?}");
     Ok(())
 }
 
 /// Afterwards the earlier master keys do not open the database.
-fn rotate(life: &mut Life) -> Outcome {
-    let earlier = life.machine().masters;
-    let masters = [&earlier[..], &[earlier[earlier.len() - 1] + 1]].concat();
-    life.site.engine().database().encryptor().rotate_master_key(master_key(&masters))?;
-    let ending = life.pick(&[Ending::Close, Ending::Kill]);
-    life.restart(0, ending, |machine| {
+fn rotate(life: &mut LifeSimulation) -> CheckResult {
+    let old_key_numbers = life.leader_machine().master_key_numbers;
+    let new_key_numbers =
+        [&old_key_numbers[..], &[old_key_numbers[old_key_numbers.len() - 1] + 1]].concat();
+    life.running_db
+        .leader_db()
+        .database()
+        .encryptor()
+        .rotate_master_key(master_key_from_numbers(&new_key_numbers))?;
+    let stop_mode = life.pick_random(&[StopMode::Close, StopMode::Kill]);
+    life.restart(0, stop_mode, |machine| {
         let disk = machine.disk.process_crash_image();
-        let mut leaked = Machine { disk, ..machine.clone() };
-        let opened = leaked.options().read_only(true).open(FOLDER);
-        require!(opened.is_err(), "the master keys {earlier:?} still open the database");
-        machine.masters.clone_from(&masters);
+        let mut old_key_machine = Machine { disk, ..machine.clone() };
+        let open_result = old_key_machine.options().read_only(true).open(DB_FOLDER);
+        ensure!(
+            open_result.is_err(),
+            "the master keys {old_key_numbers:?} still open the database"
+        );
+        machine.master_key_numbers.clone_from(&new_key_numbers);
         Ok(())
     })?;
     // This writes the files of earlier keys again.

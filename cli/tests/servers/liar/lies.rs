@@ -6,23 +6,23 @@ use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{Collection, CollectionOptions, Db, doc};
 use blockdb_test_support::server::ServerProcess;
 
-use super::auditor::{Audit, Auditor};
-use super::proxy::Manner;
-use crate::answers::state_without;
-use crate::operator::{erase, forget_rules, open_ahead, withhold};
+use super::auditor::{AuditKind, Auditor};
+use super::proxy::ProxyBehavior;
+use crate::answers::commit_map_omitting;
+use crate::operator::{erase, open_with_clock_ahead, strip_retention_rules, withhold_document};
 use crate::shell::Shell;
 
 /// The genuine database, earlier copies of its folder, and the files of an auditor who has seen it.
-pub struct Truth {
+pub struct GenuineDatabase {
     pub server: ServerProcess,
     shell: Shell,
-    /// The key of the awkward payment.
-    pub key: String,
+    /// The key of the payment that the operator wants to hide.
+    pub hidden_payment_key: String,
     /// The number of payments before it.
-    before: u64,
+    earlier_payment_count: u64,
 }
 
-fn create(db: &Db, name: &str) -> Collection {
+fn create_provable_collection(db: &Db, name: &str) -> Collection {
     let options = CollectionOptions::new().set("retain_min_days", 3650).set("block_records", 16);
     let collection = db.create_collection(name, options).unwrap();
     collection.create_index("by_customer", &["customer"], Default::default()).unwrap();
@@ -31,62 +31,87 @@ fn create(db: &Db, name: &str) -> Collection {
 }
 
 /// Inserts small payments of two customers. All keys have the same length.
-fn pay(collection: &Collection, numbers: std::ops::Range<u64>, dice: &mut SeededRng) {
+fn insert_payments(collection: &Collection, numbers: std::ops::Range<u64>, rng: &mut SeededRng) {
     let payment = |number: u64| {
-        let customer = if dice.chance(1, 2) { "ada" } else { "bob" };
-        (format!("p-{number:03}"), doc! { "customer": customer, "amount": dice.below(100) as i64 })
+        let customer = if rng.chance(1, 2) { "ada" } else { "bob" };
+        (
+            format!("p-{number:03}"),
+            doc! { "customer": customer, "amount": rng.next_below(100) as i64 },
+        )
     };
     collection.insert_many(numbers.map(payment).collect::<Vec<_>>()).unwrap();
 }
 
-pub fn copy(from: &Path, to: &Path) {
+pub fn copy_recursively(from: &Path, to: &Path) {
     if from.is_dir() {
         std::fs::create_dir(to).unwrap();
         for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-            copy(&entry.path(), &to.join(entry.file_name()));
+            copy_recursively(&entry.path(), &to.join(entry.file_name()));
         }
     } else if from.is_file() {
         std::fs::copy(from, to).unwrap();
     }
 }
 
-impl Truth {
-    pub fn new(dice: &mut SeededRng) -> Truth {
+impl GenuineDatabase {
+    pub fn new(rng: &mut SeededRng) -> GenuineDatabase {
         let shell = Shell::new();
-        let before = 1 + dice.below(40);
-        let key = format!("p-{before:03}");
+        let earlier_payment_count = 1 + rng.next_below(40);
+        let hidden_payment_key = format!("p-{earlier_payment_count:03}");
         let data = shell.path("data");
-        let mut step = |kept_as: &str, change: &dyn Fn(&Db, &mut SeededRng)| {
-            let db = Db::open(&data).unwrap();
-            change(&db, dice);
-            db.close().unwrap();
-            copy(&data, &shell.path(kept_as));
-        };
-        step("before-payment", &|db, dice| {
-            pay(&create(db, "payments"), 0..before, dice);
+        let mut change_and_snapshot =
+            |snapshot_name: &str, change: &dyn Fn(&Db, &mut SeededRng)| {
+                let db = Db::open(&data).unwrap();
+                change(&db, rng);
+                db.close().unwrap();
+                copy_recursively(&data, &shell.path(snapshot_name));
+            };
+        change_and_snapshot("before-payment", &|db, rng| {
+            insert_payments(
+                &create_provable_collection(db, "payments"),
+                0..earlier_payment_count,
+                rng,
+            );
             // A lawful erasure must not cause an alarm.
             let users = db.create_collection("users", Default::default()).unwrap();
             users.insert(("eve", doc! {})).unwrap();
             erase(db, "users", "eve");
         });
-        step("before-accounts", &|db, dice| {
+        change_and_snapshot("before-accounts", &|db, rng| {
             let payments = db.collection("payments");
-            payments.insert((key.as_str(), doc! { "customer": "ada", "amount": 1000 })).unwrap();
-            pay(&payments, before + 1..before + 1 + dice.below(20), dice);
+            payments
+                .insert((hidden_payment_key.as_str(), doc! { "customer": "ada", "amount": 1000 }))
+                .unwrap();
+            insert_payments(
+                &payments,
+                earlier_payment_count + 1..earlier_payment_count + 1 + rng.next_below(20),
+                rng,
+            );
         });
-        step("before-end", &|db, dice| pay(&create(db, "accounts"), 0..before + 1, dice));
-        shell.ok("blockdb insert accounts --key last '{}'");
-        shell.ok("blockdb verifier-key --checkpoints > auditor.key");
-        copy(&data, &shell.path("genuine"));
+        change_and_snapshot("before-end", &|db, rng| {
+            insert_payments(
+                &create_provable_collection(db, "accounts"),
+                0..earlier_payment_count + 1,
+                rng,
+            )
+        });
+        shell.run_ok("blockdb insert accounts --key last '{}'");
+        shell.run_ok("blockdb verifier-key --checkpoints > auditor.key");
+        copy_recursively(&data, &shell.path("genuine"));
         let server = ServerProcess::start(&shell.path(""), "127.0.0.1:0");
-        let auditor = Auditor { shell: &shell, url: &server.url, key: &key, passes_file: true };
-        let ran = auditor.run(Audit::Monitor);
-        assert_eq!(ran.status, 0, "{ran:?}");
-        shell.ok(&format!(
+        let auditor = Auditor {
+            shell: &shell,
+            url: &server.url,
+            hidden_payment_key: &hidden_payment_key,
+            should_pass_key_file: true,
+        };
+        let output = auditor.run(AuditKind::ExistingMonitor);
+        assert_eq!(output.status, 0, "{output:?}");
+        shell.run_ok(&format!(
             "blockdb --db {} auditor init --verifier-key auditor.key --folder remembers",
             server.url
         ));
-        Truth { server, shell, key, before }
+        GenuineDatabase { server, shell, hidden_payment_key, earlier_payment_count }
     }
 }
 
@@ -103,17 +128,17 @@ pub enum Lie {
     /// The collection was dropped, and a new one has the smaller amount.
     Recreates,
     /// Only another collection is older.
-    RollsBackOther,
+    RollsBackOtherCollection,
     /// Another collection is missing.
-    HidesOther,
+    HidesOtherCollection,
     /// The document is gone, without an erasure leaf.
     Withholds,
     /// The payment is erased, although a minimum age protects it.
     Erases,
-    /// A signed statement leaves the payment out of its index.
-    StatesFalsely,
+    /// A signed map commitment omits the payment from its index.
+    FalseMapCommitment,
     /// The data is genuine, but the server answers for another key and another customer.
-    AnswersOtherQuestion,
+    AnswersOtherQuery,
     /// It answers for another collection.
     AnswersForOtherCollection,
 }
@@ -124,110 +149,134 @@ pub const LIES: [Lie; 12] = [
     Lie::Omits,
     Lie::Replaces,
     Lie::Recreates,
-    Lie::RollsBackOther,
-    Lie::HidesOther,
+    Lie::RollsBackOtherCollection,
+    Lie::HidesOtherCollection,
     Lie::Withholds,
     Lie::Erases,
-    Lie::StatesFalsely,
-    Lie::AnswersOtherQuestion,
+    Lie::FalseMapCommitment,
+    Lie::AnswersOtherQuery,
     Lie::AnswersForOtherCollection,
 ];
 
 /// What an audit has to say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Demand {
+pub enum ExpectedOutcome {
     Success,
     Refusal,
     /// A success must show that a document is missing.
-    Disclosure,
+    RefusalOrDisclosure,
     /// The lie is outside of what this audit looks at.
-    Nothing,
+    Unconstrained,
 }
 
 impl Lie {
     /// Gives `shell` the auditor's files and the operator's folder `data`. Returns what the proxy does.
-    pub fn prepare(self, truth: &Truth, shell: &Shell, dice: &mut SeededRng) -> Manner {
+    pub fn prepare(
+        self,
+        genuine: &GenuineDatabase,
+        shell: &Shell,
+        rng: &mut SeededRng,
+    ) -> ProxyBehavior {
         let folder = match self {
             Lie::RollsBack | Lie::Omits | Lie::Replaces => "before-payment",
-            Lie::HidesOther => "before-accounts",
-            Lie::RollsBackOther => "before-end",
+            Lie::HidesOtherCollection => "before-accounts",
+            Lie::RollsBackOtherCollection => "before-end",
             _ => "genuine",
         };
         let data = shell.path("data");
-        let key = truth.key.as_str();
-        copy(&truth.shell.path(folder), &data);
+        let key = genuine.hidden_payment_key.as_str();
+        copy_recursively(&genuine.shell.path(folder), &data);
         for name in ["auditor.key", "seen", "copy", "remembers"] {
-            copy(&truth.shell.path(name), &shell.path(name));
+            copy_recursively(&genuine.shell.path(name), &shell.path(name));
         }
 
-        let is_ahead = self == Lie::Erases && dice.chance(1, 2);
-        let db = if is_ahead { open_ahead(&data, 11 * 366) } else { Db::open(&data).unwrap() };
+        let is_clock_ahead = self == Lie::Erases && rng.chance(1, 2);
+        let db = if is_clock_ahead {
+            open_with_clock_ahead(&data, 11 * 366)
+        } else {
+            Db::open(&data).unwrap()
+        };
         let payments = db.collection("payments");
-        let smaller = doc! { "customer": "ada", "amount": 10 };
+        let smaller_payment = doc! { "customer": "ada", "amount": 10 };
         match self {
-            Lie::Honest | Lie::Omits => pay(&payments, 200..201 + dice.below(60), dice),
+            Lie::Honest | Lie::Omits => {
+                insert_payments(&payments, 200..201 + rng.next_below(60), rng)
+            }
             Lie::Replaces => {
-                payments.insert((key, smaller)).unwrap();
-                pay(&payments, 200..200 + dice.below(60), dice);
+                payments.insert((key, smaller_payment)).unwrap();
+                insert_payments(&payments, 200..200 + rng.next_below(60), rng);
             }
             Lie::Recreates => {
-                forget_rules(&db, "payments");
-                db.drop_collection("payments", dice.chance(1, 2)).unwrap();
-                let payments = create(&db, "payments");
-                pay(&payments, 0..truth.before, dice);
-                payments.insert((key, smaller)).unwrap();
+                strip_retention_rules(&db, "payments");
+                db.drop_collection("payments", rng.chance(1, 2)).unwrap();
+                let payments = create_provable_collection(&db, "payments");
+                insert_payments(&payments, 0..genuine.earlier_payment_count, rng);
+                payments.insert((key, smaller_payment)).unwrap();
             }
-            Lie::Withholds => withhold(&db, "payments", key),
+            Lie::Withholds => withhold_document(&db, "payments", key),
             Lie::Erases => {
-                if !is_ahead {
-                    forget_rules(&db, "payments");
+                if !is_clock_ahead {
+                    strip_retention_rules(&db, "payments");
                 }
                 erase(&db, "payments", key);
             }
             _ => {}
         }
         db.close().unwrap();
-        if self == Lie::StatesFalsely {
-            state_without(shell, key);
+        if self == Lie::FalseMapCommitment {
+            commit_map_omitting(shell, key);
         }
 
         let swap = |pairs: &[(&str, &str)]| {
-            Manner::Swaps(pairs.iter().map(|(a, b)| (a.to_string(), b.to_string())).collect())
+            ProxyBehavior::SwapsTexts(
+                pairs.iter().map(|(a, b)| (a.to_string(), b.to_string())).collect(),
+            )
         };
         match self {
-            Lie::Honest => Manner::Plain,
+            Lie::Honest => ProxyBehavior::PassThrough,
             // In CBOR, a text of three bytes begins with the byte of `c`.
-            Lie::AnswersOtherQuestion => swap(&[(key, "p-000"), ("cada", "cbob")]),
+            Lie::AnswersOtherQuery => swap(&[(key, "p-000"), ("cada", "cbob")]),
             Lie::AnswersForOtherCollection => swap(&[("payments", "accounts")]),
-            Lie::RollsBack | Lie::Omits | Lie::Replaces | Lie::Recreates => {
-                [Manner::SaysClean, Manner::ReplaysCheckpoints, Manner::IgnoresCheckpoint]
-                    [dice.below(3) as usize]
-                    .clone()
-            }
-            _ => Manner::SaysClean,
+            Lie::RollsBack | Lie::Omits | Lie::Replaces | Lie::Recreates => [
+                ProxyBehavior::ReportsClean,
+                ProxyBehavior::ReplaysCheckpoints,
+                ProxyBehavior::IgnoresCheckpoint,
+            ][rng.next_below(3) as usize]
+                .clone(),
+            _ => ProxyBehavior::ReportsClean,
         }
     }
 
-    pub fn demand(self, audit: Audit, manner: &Manner) -> Demand {
-        use Audit::{Answer, Evidence, Monitor, NewMonitor, Period, Receipt, Remembering, Verify};
+    pub fn expected_outcome(self, audit: AuditKind, behavior: &ProxyBehavior) -> ExpectedOutcome {
+        use AuditKind::{
+            CompletenessProof, Evidence, ExistingMonitor, NewMonitor, PeriodFile, Receipt, Verify,
+            VerifyWithState,
+        };
         match (self, audit) {
-            (Lie::Honest, _) => Demand::Success,
+            (Lie::Honest, _) => ExpectedOutcome::Success,
             // This monitor has read the genuine leaves, and is shown no others.
-            (_, Monitor) if *manner == Manner::ReplaysCheckpoints => Demand::Nothing,
-            (Lie::Withholds, Monitor) => Demand::Nothing,
-            (Lie::RollsBackOther | Lie::HidesOther, Period | Receipt | Answer | Evidence) => {
-                Demand::Nothing
+            (_, ExistingMonitor) if *behavior == ProxyBehavior::ReplaysCheckpoints => {
+                ExpectedOutcome::Unconstrained
             }
-            (Lie::Erases, Period | Receipt | Answer | Evidence) => Demand::Disclosure,
-            (Lie::Withholds, Receipt) => Demand::Disclosure,
-            // An audit of statements needs a copy of the documents.
-            (Lie::StatesFalsely, Verify | Remembering | Period | NewMonitor | Receipt) => {
-                Demand::Nothing
+            (Lie::Withholds, ExistingMonitor) => ExpectedOutcome::Unconstrained,
+            (
+                Lie::RollsBackOtherCollection | Lie::HidesOtherCollection,
+                PeriodFile | Receipt | CompletenessProof | Evidence,
+            ) => ExpectedOutcome::Unconstrained,
+            (Lie::Erases, PeriodFile | Receipt | CompletenessProof | Evidence) => {
+                ExpectedOutcome::RefusalOrDisclosure
             }
-            (Lie::AnswersOtherQuestion, Verify | Remembering | Period | NewMonitor | Monitor) => {
-                Demand::Nothing
-            }
-            _ => Demand::Refusal,
+            (Lie::Withholds, Receipt) => ExpectedOutcome::RefusalOrDisclosure,
+            // An audit of map commitments needs a copy of the documents.
+            (
+                Lie::FalseMapCommitment,
+                Verify | VerifyWithState | PeriodFile | NewMonitor | Receipt,
+            ) => ExpectedOutcome::Unconstrained,
+            (
+                Lie::AnswersOtherQuery,
+                Verify | VerifyWithState | PeriodFile | NewMonitor | ExistingMonitor,
+            ) => ExpectedOutcome::Unconstrained,
+            _ => ExpectedOutcome::Refusal,
         }
     }
 }

@@ -15,43 +15,44 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::runtime::Runtime;
 
-const CLEAN: &str =
+const CLEAN_REPORT: &str =
     r#"{"collections":[],"faults":[],"not_checked":[],"seconds":0,"records_per_second":0}"#;
 
-pub struct Mock {
+pub struct AlwaysCleanProxy {
     pub url: String,
     /// How often it has answered "clean".
-    pub answers: Arc<AtomicUsize>,
+    pub clean_response_count: Arc<AtomicUsize>,
     _runtime: Runtime,
 }
 
-impl Mock {
-    pub fn before(real: &str) -> Mock {
+impl AlwaysCleanProxy {
+    pub fn in_front_of(upstream_url: &str) -> AlwaysCleanProxy {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let runtime = Runtime::new().unwrap();
-        let answers = Arc::new(AtomicUsize::new(0));
-        let real = real.to_owned();
-        let counted = answers.clone();
+        let clean_response_count = Arc::new(AtomicUsize::new(0));
+        let upstream_url = upstream_url.to_owned();
+        let counter = clean_response_count.clone();
         let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let real = real.clone();
-            let counted = counted.clone();
+            let upstream_url = upstream_url.clone();
+            let counter = counter.clone();
             let client = client.clone();
             async move {
-                let (mut head, body) = request.into_parts();
+                let (mut parts, body) = request.into_parts();
                 let body = body.collect().await.unwrap().to_bytes();
                 if memchr::memmem::find(&body, b"database.verify").is_none() {
-                    head.uri = format!("{real}{}", head.uri.path()).parse().unwrap();
-                    let response = client.request(Request::from_parts(head, Full::new(body))).await;
+                    parts.uri = format!("{upstream_url}{}", parts.uri.path()).parse().unwrap();
+                    let response =
+                        client.request(Request::from_parts(parts, Full::new(body))).await;
                     return response.map(|it| it.map(BodyExt::boxed));
                 }
-                counted.fetch_add(1, Ordering::Relaxed);
+                counter.fetch_add(1, Ordering::Relaxed);
                 // One message of gRPC, whose field 3 is the answer.
-                let length = CLEAN.len() as u8;
+                let length = CLEAN_REPORT.len() as u8;
                 let message =
-                    [&[0, 0, 0, 0, length + 2, 0x1a, length][..], CLEAN.as_bytes()].concat();
+                    [&[0, 0, 0, 0, length + 2, 0x1a, length][..], CLEAN_REPORT.as_bytes()].concat();
                 let mut trailers = HeaderMap::new();
                 trailers.insert("grpc-status", HeaderValue::from_static("0"));
                 let body = Full::new(Bytes::from(message))
@@ -70,6 +71,6 @@ impl Mock {
                 tokio::spawn(http.serve_connection(TokioIo::new(stream), service.clone()));
             }
         });
-        Mock { url, answers, _runtime: runtime }
+        AlwaysCleanProxy { url, clean_response_count, _runtime: runtime }
     }
 }

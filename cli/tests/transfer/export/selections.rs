@@ -2,15 +2,15 @@
 
 use serde_json::json;
 
-use super::records;
+use super::parse_export;
 use crate::shell::Shell;
 
-/// Ann has become Anna, and Bo has ended.
-fn fill(shell: &Shell) {
+/// Ann has become Anna, and Bo is soft-deleted.
+fn import_two_days(shell: &Shell) {
     shell.write("monday.csv", "id,name\n1,Ann\n2,Bo\n3,Cy\n");
     shell.write("tuesday.csv", "id,name\n1,Anna\n3,Cy\n");
     for day in ["monday", "tuesday"] {
-        shell.ok(&format!(
+        shell.run_ok(&format!(
             "blockdb import a {day}.csv --key-field id --on-existing revise --mark-missing"
         ));
     }
@@ -18,9 +18,9 @@ fn fill(shell: &Shell) {
 
 #[test]
 fn an_export_has_the_newest_state_an_earlier_one_a_period_or_the_matches_of_a_filter() {
-    for shell in [Shell::new(), Shell::served()] {
-        fill(&shell);
-        let seq = shell.json("get a 3", 0)[0]["seq"].take();
+    for shell in [Shell::new(), Shell::with_server()] {
+        import_two_days(&shell);
+        let seq = shell.run_json("get a 3", 0)[0]["seq"].take();
         for (options, expected) in [
             ("", "Ann Bo Cy Anna Bo"),
             ("--newest", "Cy Anna"),
@@ -33,15 +33,16 @@ fn an_export_has_the_newest_state_an_earlier_one_a_period_or_the_matches_of_a_fi
             ("--until yesterday", ""),
             ("--since 2999-01-01 --newest", ""),
         ] {
-            let table = shell.ok(&format!("blockdb export a --format csv --documents {options}"));
+            let table =
+                shell.run_ok(&format!("blockdb export a --format csv --documents {options}"));
             let names: Vec<&str> =
                 table.lines().skip(1).map(|row| row.split(',').nth(1).unwrap()).collect();
             assert_eq!(names.join(" "), expected, "{options}");
         }
-        let ran = shell.run("blockdb export a --filter '{\"nmae\":\"Cy\"}'");
+        let output = shell.run("blockdb export a --filter '{\"nmae\":\"Cy\"}'");
         assert!(
-            ran.stderr.contains("no record matches") && ran.stderr.contains("\"nmae\""),
-            "{ran:?}"
+            output.stderr.contains("no record matches") && output.stderr.contains("\"nmae\""),
+            "{output:?}"
         );
     }
 }
@@ -49,29 +50,29 @@ fn an_export_has_the_newest_state_an_earlier_one_a_period_or_the_matches_of_a_fi
 #[test]
 fn the_newest_state_fills_a_new_collection_and_keeps_it_up_to_date() {
     let shell = Shell::new();
-    fill(&shell);
-    let copy = || {
-        shell.ok("blockdb export a --newest | blockdb import b - --on-existing revise");
-        records(&shell.ok("blockdb export b"))
+    import_two_days(&shell);
+    let copy_newest_and_export = || {
+        shell.run_ok("blockdb export a --newest | blockdb import b - --on-existing revise");
+        parse_export(&shell.run_ok("blockdb export b"))
     };
     let record = |id: u64, revision: u64, name: &str| {
         [json!(id.to_string()), json!(revision), json!({ "id": id, "name": name })]
     };
     let mut expected = vec![record(3, 1, "Cy"), record(1, 1, "Anna")];
-    assert_eq!(copy(), expected);
-    assert_eq!(copy(), expected);
-    shell.ok("blockdb put a 1 '{\"id\":1,\"name\":\"Anne\"}'");
+    assert_eq!(copy_newest_and_export(), expected);
+    assert_eq!(copy_newest_and_export(), expected);
+    shell.run_ok("blockdb put a 1 '{\"id\":1,\"name\":\"Anne\"}'");
     expected.push(record(1, 2, "Anne"));
-    assert_eq!(copy(), expected);
+    assert_eq!(copy_newest_and_export(), expected);
 }
 
 #[test]
 fn a_table_has_the_revision_and_the_transaction_of_each_record() {
     let shell = Shell::new();
-    fill(&shell);
-    let transaction = shell.json("get a 1", 0)[0]["transaction"].take();
-    let table =
-        shell.ok("blockdb export a --newest --format csv --fields '$revision,$transaction,$actor'");
+    import_two_days(&shell);
+    let transaction = shell.run_json("get a 1", 0)[0]["transaction"].take();
+    let table = shell
+        .run_ok("blockdb export a --newest --format csv --fields '$revision,$transaction,$actor'");
     assert!(table.ends_with(&format!("\n2,{},\n", transaction.as_str().unwrap())), "{table}");
 }
 
@@ -79,24 +80,27 @@ fn a_table_has_the_revision_and_the_transaction_of_each_record() {
 fn a_copy_without_the_settings_gets_the_command_that_ends_its_records() {
     for options in ["--format csv", "--since 1h"] {
         let shell = Shell::new();
-        fill(&shell);
+        import_two_days(&shell);
         for command in [&*format!("export a file {options}"), "import b file"] {
-            let ran = shell.run(&format!("blockdb {command}"));
-            assert!(ran.status == 0 && ran.stderr.contains(" ended_field=_ended"), "{ran:?}");
+            let output = shell.run(&format!("blockdb {command}"));
+            assert!(
+                output.status == 0 && output.stderr.contains(" ended_field=_ended"),
+                "{output:?}"
+            );
         }
-        shell.ok("blockdb configure b ended_field=_ended");
-        assert_eq!(shell.ok("blockdb count b"), "2\n");
-        let ran = shell.run("blockdb export a | blockdb import c -");
-        assert!(ran.status == 0 && !ran.stderr.contains("ended_field"), "{ran:?}");
+        shell.run_ok("blockdb configure b ended_field=_ended");
+        assert_eq!(shell.run_ok("blockdb count b"), "2\n");
+        let output = shell.run("blockdb export a | blockdb import c -");
+        assert!(output.status == 0 && !output.stderr.contains("ended_field"), "{output:?}");
     }
 }
 
 #[test]
 fn a_filter_gets_the_notes_about_types() {
     let shell = Shell::new();
-    fill(&shell);
+    import_two_days(&shell);
     for options in ["", "--newest", "--newest --format csv"] {
-        let ran = shell.run(&format!("blockdb export a --filter '{{\"id\":\"3\"}}' {options}"));
-        assert!(ran.stderr.contains("write the operand as 3"), "{ran:?}");
+        let output = shell.run(&format!("blockdb export a --filter '{{\"id\":\"3\"}}' {options}"));
+        assert!(output.stderr.contains("write the operand as 3"), "{output:?}");
     }
 }

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use super::twins::{offload, offload_once};
+use super::offloading::{offload_non_resumable, offload_resumable};
 use super::{Find, FindArgument, Stream, Transaction, Watch};
 use crate::api;
 use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount};
-use crate::api::calls::blocking;
+use crate::api::calls::run_blocking;
 use crate::database::proofs::ProveOptions;
 use crate::database::proofs::export_tlog::TlogExport;
 use crate::database::schema_and_indexes::IndexOptions;
@@ -57,7 +57,7 @@ impl Collection {
     pub async fn insert(&self, item: impl IntoItem) -> Result<Record> {
         let inner = self.0.clone();
         let item = Keyed::try_from_item(item)?;
-        offload(move || inner.insert(item.clone())).await
+        offload_resumable(move || inner.insert(item.clone())).await
     }
 
     /// Inserts with a request id, so that a repetition has no second effect ([`crate::Collection::insert_once`]).
@@ -65,7 +65,7 @@ impl Collection {
         let inner = self.0.clone();
         let item = Keyed::try_from_item(item)?;
         let id = *id;
-        offload(move || inner.insert_once(item.clone(), &id)).await
+        offload_resumable(move || inner.insert_once(item.clone(), &id)).await
     }
 
     /// Inserts many items in batches of 1,000. The first rejected item ends the call ([`crate::Collection::insert_many`]).
@@ -84,10 +84,10 @@ impl Collection {
         I::Item: IntoItem,
     {
         let inner = self.0.clone();
-        offload_once(move || inner.insert_many_with(items, options, &mut |_, _| {})).await
+        offload_non_resumable(move || inner.insert_many_with(items, options, &mut |_, _| {})).await
     }
 
-    twins! {
+    async_wrappers! {
         /// Appends the next revision of `key`. If `expect` is given, it must be the newest revision
         /// ([`crate::Collection::put`]).
         put(key: by_ref str, document: by_value Document, expect: by_value Option<u64>) -> Record;
@@ -99,7 +99,7 @@ impl Collection {
         get_revision(key: by_ref str, revision: by_value u64) -> Option<Record>;
         /// Returns the revision of `key` that was the newest one at an earlier moment ([`crate::Collection::get_as_of`]).
         get_as_of(key: by_ref str, moment: by_value LogBound) -> Option<Record>;
-        /// Why the state at an earlier time can differ from the table that the collection follows.
+        /// Why the state at an earlier time can differ from the PostgreSQL table that the collection follows.
         warnings_at(moment: by_value LogBound) -> Vec<crate::Warning>;
         /// Like [`Collection::warnings_at`], for the period of a diff.
         warnings_between(after: by_value LogBound, until: by_value LogBound) -> Vec<crate::Warning>;
@@ -181,7 +181,7 @@ impl Collection {
     where
         F: Future<Output = Result<Document>>,
     {
-        self.update_from(key, None, change).await
+        self.update_with_default(key, None, change).await
     }
 
     /// Like [`Collection::update`], but if the key does not exist, `change` gets the document `default`.
@@ -194,10 +194,10 @@ impl Collection {
     where
         F: Future<Output = Result<Document>>,
     {
-        self.update_from(key, Some(default), change).await
+        self.update_with_default(key, Some(default), change).await
     }
 
-    async fn update_from<F>(
+    async fn update_with_default<F>(
         &self,
         key: &str,
         default: Option<Document>,
@@ -208,8 +208,8 @@ impl Collection {
     {
         let engine = self.0.engine.clone();
         let options = TransactionOptions::default();
-        let begin = move || Ok(api::Transaction::of(engine.begin(options)?, options));
-        let mut tx = Transaction::from(offload(begin).await?);
+        let begin = move || Ok(api::Transaction::from_session(engine.begin(options)?, options));
+        let mut tx = Transaction::from(offload_resumable(begin).await?);
         loop {
             let attempt = tx.attempt_update(self.name(), key, default.as_ref(), &mut change);
             let error = match attempt.await {
@@ -223,20 +223,20 @@ impl Collection {
     /// Returns the newest revision of `key`. If the key does not exist, inserts `document`
     /// ([`crate::Collection::get_or_insert`]).
     pub async fn get_or_insert(&self, key: &str, document: Document) -> Result<Record> {
-        if let Some(found) = self.get(key).await? {
-            return Ok(found);
+        if let Some(record) = self.get(key).await? {
+            return Ok(record);
         }
         match self.insert((key, document)).await {
             // Another caller was faster. If the key does not exist, the error is about a unique index.
             Err(error) if error.code() == Code::DuplicateKey => self.get(key).await?.ok_or(error),
-            inserted => inserted,
+            result => result,
         }
     }
 
     /// Returns any one record that matches `filter` ([`crate::Collection::find_one`]).
     pub async fn find_one(&self, filter: impl IntoFilter) -> Result<Option<Record>> {
         let find = self.0.find(filter)?;
-        offload(move || find.clone().first()).await
+        offload_resumable(move || find.clone().first()).await
     }
 
     /// Erases the documents of these keys for ever. All proofs remain valid ([`crate::Collection::erase`]).
@@ -244,7 +244,7 @@ impl Collection {
         let inner = self.0.clone();
         let keys = to_owned_strings(keys);
         let options = options.clone();
-        offload(move || inner.erase(&as_strs(&keys), &options)).await
+        offload_resumable(move || inner.erase(&as_strs(&keys), &options)).await
     }
 
     /// Returns the erasures after `after` and up to `until` ([`crate::Collection::erasures`]).
@@ -256,7 +256,7 @@ impl Collection {
         let inner = self.0.clone();
         let after: LogBound = after.into();
         let until: LogBound = until.into();
-        offload_once(move || inner.erasures(after, until)).await
+        offload_non_resumable(move || inner.erasures(after, until)).await
     }
 
     /// Places a legal hold, which protects records from erasure ([`crate::Collection::hold`]).
@@ -265,21 +265,21 @@ impl Collection {
         let name = name.to_owned();
         let keys = to_owned_strings(keys);
         let filter = filter.cloned();
-        offload(move || inner.hold(&name, &as_strs(&keys), filter.as_ref())).await
+        offload_resumable(move || inner.hold(&name, &as_strs(&keys), filter.as_ref())).await
     }
 
     /// Writes the log into the folder `dir`, for third-party tools ([`crate::Collection::export_tlog`]).
     pub async fn export_tlog(&self, dir: impl AsRef<Path>) -> Result<TlogExport> {
         let inner = self.0.clone();
         let dir = dir.as_ref().to_owned();
-        offload(move || inner.export_tlog(&dir, &|_, _| {})).await
+        offload_resumable(move || inner.export_tlog(&dir, &|_, _| {})).await
     }
 
     /// Returns the newest revisions of several keys from one snapshot ([`crate::Collection::get_many`]).
     pub async fn get_many(&self, keys: &[&str]) -> Result<Vec<Option<Record>>> {
         let inner = self.0.clone();
         let keys = to_owned_strings(keys);
-        offload(move || inner.get_many(&as_strs(&keys))).await
+        offload_resumable(move || inner.get_many(&as_strs(&keys))).await
     }
 
     /// Creates an index on `fields`, and waits until it is ready ([`crate::Collection::create_index`]).
@@ -292,7 +292,8 @@ impl Collection {
         let inner = self.0.clone();
         let index = index.to_owned();
         let fields = to_owned_strings(fields);
-        offload(move || inner.create_index(&index, &as_strs(&fields), options.clone())).await
+        offload_resumable(move || inner.create_index(&index, &as_strs(&fields), options.clone()))
+            .await
     }
 
     /// Scans a range of keys in key order, and returns at most `limit` records: `scan(.., None)`, `scan("a".."b", Some(20))`.
@@ -314,20 +315,21 @@ impl Collection {
     /// Returns a range of the log, and verifies each record ([`crate::Collection::scan_verified`]).
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Stream {
         let inner = self.0.clone();
-        Stream::lazy(move || blocking(|| inner.scan_verified(after, until)))
+        // `run_blocking` lets the waits of several requests block the thread, so that the call never runs again.
+        Stream::lazy(move || run_blocking(|| inner.scan_verified(after, until)))
     }
 
     /// Returns a range of the leaves of a server's log in batches, and verifies each leaf
     /// ([`crate::Collection::leaves_verified`]).
     pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Stream<Vec<VerifiedLeaf>> {
         let inner = self.0.clone();
-        Stream::lazy(move || blocking(|| inner.leaves_verified(first_seq, end_seq)))
+        Stream::lazy(move || run_blocking(|| inner.leaves_verified(first_seq, end_seq)))
     }
 
     /// Returns the records that match, and verifies that none is missing ([`crate::Collection::find_verified`]).
     pub fn find_verified(&self, filter: Document, options: FindVerifiedOptions) -> Stream {
         let inner = self.0.clone();
-        Stream::lazy(move || blocking(|| inner.find_verified(filter.clone(), options)))
+        Stream::lazy(move || run_blocking(|| inner.find_verified(filter.clone(), options)))
     }
 
     /// Returns what the verified reads have not proven. Each warning is returned once
@@ -345,7 +347,7 @@ impl Collection {
     ) -> Result<VerifiedCount> {
         let inner = self.0.clone();
         let sum = sum.map(str::to_owned);
-        offload(move || inner.count_verified(filter.clone(), sum.as_deref())).await
+        offload_resumable(move || inner.count_verified(filter.clone(), sum.as_deref())).await
     }
 
     /// Lets an index prove the completeness of its results ([`crate::Collection::make_provable`]).
@@ -353,7 +355,7 @@ impl Collection {
         let inner = self.0.clone();
         let index = index.to_owned();
         let sum = sum.map(str::to_owned);
-        offload(move || inner.make_provable(&index, sum.as_deref())).await
+        offload_resumable(move || inner.make_provable(&index, sum.as_deref())).await
     }
 
     /// Creates a query for the records that match a filter: `find(doc! {…})?.sort("-at")?.limit(20).all().await`. The result
@@ -369,17 +371,17 @@ impl Collection {
         Find::new(self.0.clone(), query)
     }
 
-    /// Groups records, and counts in `tally` those whose values could not be used
+    /// Groups records, and counts in `warnings` those whose values could not be used
     /// ([`crate::Collection::aggregate_tallying`]).
     pub async fn aggregate_tallying(
         &self,
         query: &Aggregate,
-        tally: &QueryWarnings,
+        warnings: &QueryWarnings,
     ) -> Result<Vec<Document>> {
         let inner = self.0.clone();
         let query = query.clone();
-        let tally = tally.clone();
-        offload(move || inner.aggregate_tallying(&query, &tally)).await
+        let warnings = warnings.clone();
+        offload_resumable(move || inner.aggregate_tallying(&query, &warnings)).await
     }
 
     /// Returns the keys that differ between the moments `after` and `until` ([`crate::Collection::diff`]).
@@ -387,7 +389,7 @@ impl Collection {
         let inner = self.0.clone();
         let after: LogBound = after.into();
         let until: LogBound = until.into();
-        Stream::lazy(move || blocking(|| inner.diff(after, until)))
+        Stream::lazy(move || run_blocking(|| inner.diff(after, until)))
     }
 
     /// Returns how one key differs between two moments ([`crate::Collection::diff_key`]).
@@ -401,7 +403,7 @@ impl Collection {
         let key = key.to_owned();
         let after: LogBound = after.into();
         let until: LogBound = until.into();
-        Stream::lazy(move || blocking(|| inner.diff_key(&key, after, until)))
+        Stream::lazy(move || run_blocking(|| inner.diff_key(&key, after, until)))
     }
 
     /// Compares two revisions of a key; by default the newest one with the one before it
@@ -414,7 +416,7 @@ impl Collection {
     ) -> Result<Change> {
         let inner = self.0.clone();
         let key = key.to_owned();
-        offload_once(move || inner.diff_revisions(&key, from, to)).await
+        offload_non_resumable(move || inner.diff_revisions(&key, from, to)).await
     }
 
     /// Returns all revisions in the order of the log, after `after` and up to `until` ([`crate::Collection::changes`]).
@@ -430,7 +432,7 @@ impl Collection {
     pub async fn watch(&self, after: impl Into<LogBound>) -> Result<Watch> {
         let inner = self.0.clone();
         let after = after.into();
-        offload(move || inner.watch(after)).await.map(Watch::from)
+        offload_resumable(move || inner.watch(after)).await.map(Watch::from)
     }
 
     /// Returns the records that match `filter` as they are committed ([`crate::Collection::watch_matching`]).
@@ -442,7 +444,9 @@ impl Collection {
         let inner = self.0.clone();
         let after = after.into();
         let filter = filter.into_filter()?;
-        offload(move || inner.watch_matching(after, filter.clone())).await.map(Watch::from)
+        offload_resumable(move || inner.watch_matching(after, filter.clone()))
+            .await
+            .map(Watch::from)
     }
 }
 

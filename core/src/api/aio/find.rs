@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::twins::offload;
+use super::offloading::offload_resumable;
 use super::{Collection, Stream};
 use crate::api;
 use crate::error::Result;
@@ -40,7 +40,7 @@ impl FindArgument for FindQuery {
 }
 
 /// The methods that [`Find`] and [`TransactionFind`] share. The type needs a field `query` and a method `stream`.
-macro_rules! awaited_query_methods {
+macro_rules! async_query_methods {
     () => {
         /// Sorts by fields, separated by commas; a leading `-` means descending: `sort("user,-$seq")`.
         pub fn sort(mut self, fields: &str) -> Result<Self> {
@@ -101,7 +101,7 @@ impl Find {
         self.collection.find_as(self.query.clone())
     }
 
-    awaited_query_methods!();
+    async_query_methods!();
 
     /// Reads the collection as it was at an earlier moment ([`crate::Find::as_of`]).
     pub fn as_of(mut self, moment: impl Into<LogBound>) -> Self {
@@ -115,35 +115,35 @@ impl Find {
         self
     }
 
-    /// Counts in `tally` the records whose values the query could not compare or sort ([`crate::Find::tallying`]).
-    pub fn tallying(mut self, tally: &QueryWarnings) -> Self {
-        self.query = self.query.tallying(tally);
+    /// Counts in `warnings` the records whose values the query could not compare or sort ([`crate::Find::tallying`]).
+    pub fn tallying(mut self, warnings: &QueryWarnings) -> Self {
+        self.query = self.query.tallying(warnings);
         self
     }
 
     /// Returns a stream that reads the records on demand.
     pub fn stream(&self) -> Stream {
-        let inner = self.to_blocking();
-        Stream::lazy(move || inner.iter())
+        let blocking_find = self.to_blocking();
+        Stream::lazy(move || blocking_find.iter())
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub async fn count(&self) -> Result<u64> {
-        let inner = self.to_blocking();
-        offload(move || inner.count()).await
+        let blocking_find = self.to_blocking();
+        offload_resumable(move || blocking_find.count()).await
     }
 
     /// Returns a page of up to `limit` records. Without `cursor` it is the first page ([`crate::Find::page`]).
     pub async fn page(&self, limit: u64, cursor: Option<&str>) -> Result<Page> {
-        let inner = self.to_blocking();
+        let blocking_find = self.to_blocking();
         let cursor = cursor.map(str::to_owned);
-        offload(move || inner.page(limit, cursor.as_deref())).await
+        offload_resumable(move || blocking_find.page(limit, cursor.as_deref())).await
     }
 
     /// Executes the query, and returns its plan and how much it read.
     pub async fn explain(&self) -> Result<Explain> {
-        let inner = self.to_blocking();
-        offload(move || inner.explain()).await
+        let blocking_find = self.to_blocking();
+        offload_resumable(move || blocking_find.explain()).await
     }
 }
 
@@ -151,22 +151,25 @@ impl Find {
 #[derive(Clone, Debug)]
 pub struct TransactionFind {
     pub(super) transaction: Arc<api::Transaction>,
-    pub(super) name: String,
+    pub(super) collection_name: String,
     pub(super) query: FindQuery,
 }
 
 impl TransactionFind {
-    awaited_query_methods!();
+    async_query_methods!();
 
     /// Returns a stream that reads the records on demand. Read it before the transaction ends.
     pub fn stream(&self) -> Stream {
-        let TransactionFind { transaction, name, query } = self.clone();
-        Stream::lazy(move || transaction.collection(&name).find_as(query.clone()).iter())
+        let TransactionFind { transaction, collection_name, query } = self.clone();
+        Stream::lazy(move || transaction.collection(&collection_name).find_as(query.clone()).iter())
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub async fn count(&self) -> Result<u64> {
-        let TransactionFind { transaction, name, query } = self.clone();
-        offload(move || transaction.collection(&name).find_as(query.clone()).count()).await
+        let TransactionFind { transaction, collection_name, query } = self.clone();
+        offload_resumable(move || {
+            transaction.collection(&collection_name).find_as(query.clone()).count()
+        })
+        .await
     }
 }

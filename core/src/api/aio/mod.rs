@@ -33,22 +33,22 @@
 //! [`Db::blocking`] and [`Collection::blocking`] return the blocking handles, and `From` converts in both directions.
 
 #[macro_use]
-mod twins;
+mod offloading;
 
+mod builderless_calls;
 mod collection;
 mod find;
-mod pages;
-mod shortcuts;
+mod paged_reads;
 mod stream;
 mod transaction;
 
 use std::path::Path;
 use std::time::Duration;
 
-use self::twins::offload;
-use crate::access::{AccessRequest, AccessResponse};
+use self::offloading::offload_resumable;
+use crate::access::{AccessRequest, AccessResult};
 use crate::api;
-use crate::api::calls::{blocking, stop_flag};
+use crate::api::calls::{current_cancellation_flag, run_blocking};
 use crate::backup::BackupReport;
 use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
@@ -97,7 +97,7 @@ impl Db {
     /// Opens the database in the folder `path` with these options ([`crate::Options::open`]).
     pub async fn open_with(options: Options, path: impl AsRef<Path>) -> Result<Db> {
         let path = path.as_ref().to_owned();
-        offload(move || options.open(&path)).await.map(Db)
+        offload_resumable(move || options.open(&path)).await.map(Db)
     }
 
     /// Connects to a server. It needs the feature `client` ([`crate::Db::connect`]).
@@ -110,7 +110,7 @@ impl Db {
     #[cfg(feature = "client")]
     pub async fn connect_with(options: crate::ConnectOptions, urls: &str) -> Result<Db> {
         let urls = urls.to_owned();
-        offload(move || options.connect(&urls)).await.map(Db)
+        offload_resumable(move || options.connect(&urls)).await.map(Db)
     }
 
     /// Creates a collection with its settings, schema and indexes. With `if_not_exists`, call it at each start
@@ -120,9 +120,11 @@ impl Db {
         name: &str,
         options: CollectionOptions,
     ) -> Result<Collection> {
-        let inner = self.0.clone();
+        let blocking_db = self.0.clone();
         let name = name.to_owned();
-        offload(move || inner.create_collection(&name, options.clone())).await.map(Collection::from)
+        offload_resumable(move || blocking_db.create_collection(&name, options.clone()))
+            .await
+            .map(Collection::from)
     }
 
     /// Returns a handle to a collection, without I/O ([`crate::Db::collection`]).
@@ -138,11 +140,11 @@ impl Db {
 
     /// Returns a handle with the current state, for a database that was opened read-only ([`crate::Db::refreshed`]).
     pub async fn refreshed(&self) -> Result<Db> {
-        let inner = self.0.clone();
-        offload(move || inner.refreshed()).await.map(Db)
+        let blocking_db = self.0.clone();
+        offload_resumable(move || blocking_db.refreshed()).await.map(Db)
     }
 
-    twins! {
+    async_wrappers! {
         /// Returns the collections whose names begin with `prefix` ([`crate::Db::collections`]).
         collections(prefix: by_ref str) -> Vec<CollectionInfo>;
         /// Drops a collection. With `purge`, its documents are deleted immediately ([`crate::Db::drop_collection`]).
@@ -186,7 +188,7 @@ impl Db {
         /// Revokes a signing key ([`crate::Db::revoke_key`]).
         revoke_key(id: by_ref str) -> ();
         /// Creates, lists and revokes tokens, roles and tenants ([`crate::Db::manage_access`]).
-        manage_access(act: by_ref AccessRequest) -> AccessResponse;
+        manage_access(act: by_ref AccessRequest) -> AccessResult;
         /// Waits until all writes are sealed and no background work is left ([`crate::Db::settle`]).
         settle() -> ();
         /// Makes all writes durable, and closes the database or the connection for all handles ([`crate::Db::close`]).
@@ -211,26 +213,26 @@ impl Db {
     /// Checks all stored data against its hashes and signatures ([`crate::Db::verify`]). If the future is dropped, the
     /// verification ends at the next block.
     pub async fn verify(&self, options: &VerifyOptions) -> Result<VerifyReport> {
-        let inner = self.0.clone();
+        let blocking_db = self.0.clone();
         let options = options.clone();
-        offload(move || {
-            let stop = options.stop.clone().or_else(|| Some(stop_flag()));
-            inner.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})
+        offload_resumable(move || {
+            let stop = options.stop.clone().or_else(|| Some(current_cancellation_flag()));
+            blocking_db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})
         })
         .await
     }
 
     /// Writes a backup into the folder `dir` while the database is in use ([`crate::Db::backup`]).
     pub async fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
-        let inner = self.0.clone();
+        let blocking_db = self.0.clone();
         let dir = dir.as_ref().to_owned();
-        offload(move || inner.backup(&dir)).await
+        offload_resumable(move || blocking_db.backup(&dir)).await
     }
 
     /// Begins a transaction, which the caller commits or rolls back ([`crate::Db::begin`]).
     pub async fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
-        let inner = self.0.clone();
-        offload(move || inner.begin(options)).await.map(Transaction::from)
+        let blocking_db = self.0.clone();
+        offload_resumable(move || blocking_db.begin(options)).await.map(Transaction::from)
     }
 
     /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`, and must have no other effects,
@@ -317,13 +319,13 @@ impl Db {
         self.run_with_retries(options, body, |_| None).await
     }
 
-    /// Runs `body` in transactions until one commits or its error is final. `code_of` returns the code of an error of
+    /// Runs `body` in transactions until one commits or its error is final. `error_code_of` returns the code of an error of
     /// BlockDB.
     async fn run_with_retries<T, E, F>(
         &self,
         options: TransactionOptions,
         mut body: impl FnMut(Transaction) -> F,
-        code_of: fn(&E) -> Option<Code>,
+        error_code_of: fn(&E) -> Option<Code>,
     ) -> Result<T, E>
     where
         E: From<Error>,
@@ -331,31 +333,33 @@ impl Db {
     {
         let mut tx = self.begin(options).await?;
         loop {
-            let error = match tx.attempt(&mut body).await {
+            let error = match tx.run_and_commit(&mut body).await {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
-            let code = code_of(&error);
-            let Some(next) = tx.next_attempt(code).await? else { return Err(error) };
-            tx = next;
+            let code = error_code_of(&error);
+            let Some(next_tx) = tx.next_attempt(code).await? else { return Err(error) };
+            tx = next_tx;
         }
     }
 
     /// Returns the changes up to the present of the collections whose names begin with `prefix`, after the cursor `after`
     /// ([`crate::Db::changes`]).
     pub fn changes(&self, prefix: &str, after: Option<&str>) -> Stream<Event> {
-        let inner = self.0.clone();
+        let blocking_db = self.0.clone();
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        Stream::lazy(move || blocking(|| inner.changes(&prefix, after.as_deref())))
+        Stream::lazy(move || run_blocking(|| blocking_db.changes(&prefix, after.as_deref())))
     }
 
     /// Returns the changes of these collections as they are committed. Without `after`, it starts with the next commit
     /// ([`crate::Db::watch`]).
     pub async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch> {
-        let inner = self.0.clone();
+        let blocking_db = self.0.clone();
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        offload(move || inner.watch(&prefix, after.as_deref())).await.map(Watch::from)
+        offload_resumable(move || blocking_db.watch(&prefix, after.as_deref()))
+            .await
+            .map(Watch::from)
     }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::pages::{Pages, StreamItem, StreamPage};
+use super::paged_reads::{PagedReader, StreamItem, StreamPage};
 use crate::api;
 use crate::error::{Error, Result};
 use crate::{Event, LogBound, Record, Stopper};
@@ -17,34 +17,36 @@ use crate::{Event, LogBound, Record, Stopper};
 #[derive(Debug)]
 #[must_use = "a stream reads nothing until it is polled"]
 pub struct Stream<T = Record> {
-    pages: Pages<T>,
+    reader: PagedReader<T>,
     /// The scan that the stream reads, as long as it can be changed.
     scan: Option<api::Scan>,
 }
 
 impl<T: Send + 'static> Stream<T> {
-    /// The items of the iterator that `begin` returns. `begin` runs again after a wait without a thread. If it makes
-    /// several requests, it must make them within `blocking`.
-    pub(super) fn lazy<I>(mut begin: impl FnMut() -> Result<I> + Send + 'static) -> Stream<T>
+    /// The items of the iterator that `open_iterator` returns. If `open_iterator` has to wait, it gives up its
+    /// thread, and later runs again. If it makes several requests, it must make them within `run_blocking`.
+    pub(super) fn lazy<I>(
+        mut open_iterator: impl FnMut() -> Result<I> + Send + 'static,
+    ) -> Stream<T>
     where
         T: StreamItem,
         I: Iterator<Item = Result<T>> + Send + 'static,
     {
         let mut iterator: Option<I> = None;
-        let pages = Pages::new(move |items_max| {
+        let reader = PagedReader::new(move |items_max| {
             let source = match iterator.take() {
                 Some(source) => source,
-                None => begin()?,
+                None => open_iterator()?,
             };
             Ok(StreamPage::read(iterator.insert(source), items_max))
         });
-        Stream { pages, scan: None }
+        Stream { reader, scan: None }
     }
 
     /// Returns the next item; `None` after the last one. If the future is dropped, no item is lost.
     pub async fn next(&mut self) -> Option<Result<T>> {
         self.scan = None;
-        poll_fn(|context| self.pages.poll_next(context)).await
+        poll_fn(|context| self.reader.poll_next(context)).await
     }
 
     /// Returns the next item, if any, and ends the stream.
@@ -54,7 +56,7 @@ impl<T: Send + 'static> Stream<T> {
 
     /// Reads all remaining items into a vector.
     pub async fn all(mut self) -> Result<Vec<T>> {
-        self.pages.read_full_pages();
+        self.reader.switch_to_full_pages();
         let mut items = Vec::new();
         while let Some(item) = self.next().await {
             items.push(item?);
@@ -89,7 +91,10 @@ impl Stream {
             "this stream cannot take the option `{option}`, because it has begun or is not a scan of a collection; \
              set the option directly after `scan`, or on the query"
         );
-        Stream { pages: Pages::new(move |_| Err(Error::invalid(detail.as_str()))), scan: None }
+        Stream {
+            reader: PagedReader::new(move |_| Err(Error::invalid(detail.as_str()))),
+            scan: None,
+        }
     }
 }
 
@@ -105,7 +110,7 @@ impl<T: Send + 'static> futures_core::Stream for Stream<T> {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<T>>> {
         let stream = self.get_mut();
         stream.scan = None;
-        stream.pages.poll_next(context)
+        stream.reader.poll_next(context)
     }
 }
 
@@ -113,14 +118,14 @@ impl<T: Send + 'static> futures_core::Stream for Stream<T> {
 /// such as `closed`. Dropping it stops the watch.
 #[derive(Debug)]
 pub struct Watch {
-    pages: Pages<Event>,
+    reader: PagedReader<Event>,
     stopper: Option<Stopper>,
 }
 
 impl Watch {
     /// Waits for the next event. If the future is dropped, no event is lost.
     pub async fn next(&mut self) -> Option<Result<Event>> {
-        poll_fn(|context| self.pages.poll_next(context)).await
+        poll_fn(|context| self.reader.poll_next(context)).await
     }
 
     /// Returns a handle that ends this watch from another task, for example before a graceful shutdown.
@@ -132,12 +137,13 @@ impl Watch {
 impl From<api::Watch> for Watch {
     fn from(mut watch: api::Watch) -> Self {
         let stopper = watch.stopper();
-        let pages = Pages::new(move |_| {
+        let reader = PagedReader::new(move |_| {
+            // `page` waits for the next event, and returns it with those that are available after it.
             let events = watch.page(Duration::MAX)?;
             let is_last = events.is_empty();
             Ok(StreamPage { items: events.into_iter().map(Ok).collect(), is_last })
         });
-        Watch { pages, stopper }
+        Watch { reader, stopper }
     }
 }
 
@@ -145,7 +151,7 @@ impl futures_core::Stream for Watch {
     type Item = Result<Event>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Event>>> {
-        self.get_mut().pages.poll_next(context)
+        self.get_mut().reader.poll_next(context)
     }
 }
 

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
-use super::twins::offload;
+use super::offloading::offload_resumable;
 use super::{Stream, TransactionFind};
 use crate::api;
 use crate::api::collection::update;
@@ -44,8 +44,11 @@ impl Transaction {
     }
 
     /// Returns a handle to a collection within the transaction.
-    pub fn collection(&self, name: &str) -> TransactionCollection {
-        TransactionCollection { transaction: self.0.clone(), name: name.to_owned() }
+    pub fn collection(&self, collection_name: &str) -> TransactionCollection {
+        TransactionCollection {
+            transaction: self.0.clone(),
+            collection_name: collection_name.to_owned(),
+        }
     }
 
     /// Returns the blocking handle of the same transaction, for functions that take one.
@@ -58,7 +61,7 @@ impl Transaction {
         self.commit_now().await
     }
 
-    twins! {
+    async_wrappers! {
         /// Commits with a request id. [`Db::committed`](super::Db::committed) returns the result later.
         commit_once(id: by_ref RequestId) -> CommitInfo;
         /// Commits without consuming the handle.
@@ -71,29 +74,33 @@ impl Transaction {
 
     /// Rolls the transaction back. A second call does nothing.
     pub async fn rollback(&self) {
-        let inner = self.0.clone();
+        let blocking_transaction = self.0.clone();
         let rollback = move || {
-            inner.rollback();
+            blocking_transaction.rollback();
             Ok(())
         };
         // This only fails if no thread can be started. Dropping the transaction rolls it back then.
-        let _ = offload(rollback).await;
+        let _ = offload_resumable(rollback).await;
     }
 
     /// Runs a function of the transaction. The engine refuses calls of the function that would wait for the
     /// transaction's locks. Other tasks on the same thread may wait for them, so the transaction is in the thread's list
     /// only while the function is polled.
-    async fn run<T, F>(&self, function: impl FnOnce() -> F) -> T
+    async fn run_in_scope<T, F>(&self, function: impl FnOnce() -> F) -> T
     where
         F: Future<Output = T>,
     {
-        let scope = self.0.inside();
-        let mut function = pin!(scope.clone().within(function));
-        poll_fn(|context| scope.clone().within(|| function.as_mut().poll(context))).await
+        // `inside` lists the transactions that enclose the function: those of this thread, and this one.
+        let enclosing_transactions = self.0.inside();
+        let mut function = pin!(enclosing_transactions.clone().run_within(function));
+        poll_fn(|context| {
+            enclosing_transactions.clone().run_within(|| function.as_mut().poll(context))
+        })
+        .await
     }
 
     /// Runs `body` and commits the transaction.
-    pub(super) async fn attempt<T, E, F>(
+    pub(super) async fn run_and_commit<T, E, F>(
         &self,
         body: &mut impl FnMut(Transaction) -> F,
     ) -> Result<T, E>
@@ -101,7 +108,7 @@ impl Transaction {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        let value = self.run(|| body(self.clone())).await?;
+        let value = self.run_in_scope(|| body(self.clone())).await?;
         self.commit_now().await?;
         Ok(value)
     }
@@ -117,19 +124,20 @@ impl Transaction {
     where
         F: Future<Output = Result<Document>>,
     {
-        let handle = self.collection(collection);
-        let current = handle.get_for_update(key).await?.map(|record| record.document);
+        let transaction_collection = self.collection(collection);
+        let current =
+            transaction_collection.get_for_update(key).await?.map(|record| record.document);
         let document = current.or_else(|| default.cloned());
-        let document = document.ok_or_else(|| update::key_not_found(collection, key))?;
-        let changed = self.run(|| change(document)).await?;
-        handle.put(key, changed, None).await?;
+        let document = document.ok_or_else(|| update::key_not_found_error(collection, key))?;
+        let new_document = self.run_in_scope(|| change(document)).await?;
+        transaction_collection.put(key, new_document, None).await?;
         self.commit_record(collection, key).await
     }
 
     /// Rolls back after an error with this `code`. Returns the transaction for the next attempt, unless the error is final.
     pub(super) async fn next_attempt(&self, code: Option<Code>) -> Result<Option<Transaction>> {
-        let inner = self.0.clone();
-        let next = offload(move || inner.next_attempt(code)).await?;
+        let blocking_transaction = self.0.clone();
+        let next = offload_resumable(move || blocking_transaction.next_attempt(code)).await?;
         Ok(next.map(Transaction::from))
     }
 }
@@ -139,37 +147,43 @@ impl Transaction {
 #[derive(Clone, Debug)]
 pub struct TransactionCollection {
     transaction: Arc<api::Transaction>,
-    name: String,
+    collection_name: String,
 }
 
 impl TransactionCollection {
     /// Inserts a document, a key with a document, or a [`Model`](crate::Model). Returns the key, which must be new.
     pub async fn insert(&self, item: impl IntoItem) -> Result<String> {
-        let TransactionCollection { transaction, name } = self.clone();
+        let TransactionCollection { transaction, collection_name } = self.clone();
+        // `Keyed` is a document with an optional key.
         let item = Keyed::try_from_item(item)?;
-        offload(move || transaction.collection(&name).insert(item.clone())).await
+        offload_resumable(move || transaction.collection(&collection_name).insert(item.clone()))
+            .await
     }
 
     /// Appends the next revision of `key`, and returns the key. If `expect` is given, it must be the newest revision.
     pub async fn put(&self, key: &str, document: Document, expect: Option<u64>) -> Result<String> {
-        let TransactionCollection { transaction, name } = self.clone();
+        let TransactionCollection { transaction, collection_name } = self.clone();
         let key = key.to_owned();
-        offload(move || transaction.collection(&name).put(&key, document.clone(), expect)).await
+        offload_resumable(move || {
+            transaction.collection(&collection_name).put(&key, document.clone(), expect)
+        })
+        .await
     }
 
     /// Returns the newest revision of `key`; `None` if the key does not exist.
     pub async fn get(&self, key: &str) -> Result<Option<Record>> {
-        let TransactionCollection { transaction, name } = self.clone();
+        let TransactionCollection { transaction, collection_name } = self.clone();
         let key = key.to_owned();
-        offload(move || transaction.collection(&name).get(&key)).await
+        offload_resumable(move || transaction.collection(&collection_name).get(&key)).await
     }
 
     /// Like [`TransactionCollection::get`], for a record that the transaction will change. It locks the key for writing, so
     /// that concurrent transactions take turns.
     pub async fn get_for_update(&self, key: &str) -> Result<Option<Record>> {
-        let TransactionCollection { transaction, name } = self.clone();
+        let TransactionCollection { transaction, collection_name } = self.clone();
         let key = key.to_owned();
-        offload(move || transaction.collection(&name).get_for_update(&key)).await
+        offload_resumable(move || transaction.collection(&collection_name).get_for_update(&key))
+            .await
     }
 
     /// Scans a range of keys in key order. The stream includes the writes that the transaction has made before its first poll.
@@ -184,8 +198,10 @@ impl TransactionCollection {
 
     /// Scans a range of keys with explicit bounds, and returns at most `limit` records.
     pub fn scan_range(&self, range: KeyRange, limit: Option<u64>) -> Stream {
-        let TransactionCollection { transaction, name } = self.clone();
-        Stream::lazy(move || transaction.collection(&name).scan_range(range.clone(), limit))
+        let TransactionCollection { transaction, collection_name } = self.clone();
+        Stream::lazy(move || {
+            transaction.collection(&collection_name).scan_range(range.clone(), limit)
+        })
     }
 
     /// Creates a query for the records that match `filter`.
@@ -195,20 +211,20 @@ impl TransactionCollection {
 
     /// [`TransactionCollection::find`] with an existing query.
     pub fn find_as(&self, query: FindQuery) -> TransactionFind {
-        let TransactionCollection { transaction, name } = self.clone();
-        TransactionFind { transaction, name, query }
+        let TransactionCollection { transaction, collection_name } = self.clone();
+        TransactionFind { transaction, collection_name, query }
     }
 
     /// Counts the keys.
     pub async fn count(&self) -> Result<u64> {
-        let TransactionCollection { transaction, name } = self.clone();
-        offload(move || transaction.collection(&name).count()).await
+        let TransactionCollection { transaction, collection_name } = self.clone();
+        offload_resumable(move || transaction.collection(&collection_name).count()).await
     }
 
     /// Groups the records that match a filter, and returns one document per group.
     pub async fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        let TransactionCollection { transaction, name } = self.clone();
+        let TransactionCollection { transaction, collection_name } = self.clone();
         let query = query.clone();
-        offload(move || transaction.collection(&name).aggregate(&query)).await
+        offload_resumable(move || transaction.collection(&collection_name).aggregate(&query)).await
     }
 }

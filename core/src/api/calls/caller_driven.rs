@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Calls;
+use super::CallExecutor;
 use crate::host::suspension::{CallGuard, ResumableCall};
 
 thread_local! {
     /// The calls that this thread runs, the innermost last.
-    static ENTERED: RefCell<Vec<CallGuard>> = const { RefCell::new(Vec::new()) };
+    static ENTERED_CALLS: RefCell<Vec<CallGuard>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A call that needs no thread while it waits for a lock or for new records. The caller runs it between
@@ -40,10 +40,10 @@ struct WakeState {
 impl Default for CallerDrivenCall {
     fn default() -> Self {
         let wake_state = Arc::<Mutex<WakeState>>::default();
-        let waker_state = wake_state.clone();
+        let shared_wake_state = wake_state.clone();
         let wake = move || {
             let waker = {
-                let mut wake_state = waker_state.lock();
+                let mut wake_state = shared_wake_state.lock();
                 wake_state.is_woken = true;
                 wake_state.waker.take()
             };
@@ -59,14 +59,14 @@ impl CallerDrivenCall {
     /// Records that this thread runs the call.
     pub fn enter(&self) {
         self.wake_state.lock().is_woken = false;
-        ENTERED.with(|entered| entered.borrow_mut().push(self.call.enter()));
+        ENTERED_CALLS.with(|entered| entered.borrow_mut().push(self.call.enter()));
     }
 
     /// Ends the last [`CallerDrivenCall::enter`] of this thread. Returns false if the call has to wait. Its result is
     /// invalid then.
     pub fn leave() -> bool {
-        let entered = ENTERED.with(|entered| entered.borrow_mut().pop());
-        entered.is_none_or(CallGuard::leave)
+        let entered = ENTERED_CALLS.with(|entered| entered.borrow_mut().pop());
+        entered.is_none_or(CallGuard::finish_run)
     }
 
     /// Cancels the call, as [`Call::cancel`](super::Call::cancel) does. [`CallerDrivenCall::ready`] then returns, and
@@ -78,7 +78,7 @@ impl CallerDrivenCall {
     /// Returns when the call has to run again.
     pub async fn ready(&self) {
         let timeout = self.call.wait_timeout().unwrap_or(Duration::MAX);
-        let mut timeout = pin!(Calls::shared().sleep(timeout));
+        let mut timeout = pin!(CallExecutor::shared().sleep(timeout));
         poll_fn(|context| {
             let mut wake_state = self.wake_state.lock();
             if wake_state.is_woken {

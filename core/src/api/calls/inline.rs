@@ -23,11 +23,12 @@ struct InlineState {
 /// A call between two runs. It owns itself through the function that wakes it, so it continues without its [`Call`].
 struct SuspendedCall {
     call: Arc<ResumableCall>,
+    /// Runs the call up to its end or its next wait. Returns whether it has ended.
     step: CallStep,
 }
 
-/// Like [`Calls::start`](super::Calls::start), but `body` runs on this thread, and again on the thread that wakes or
-/// cancels the call. So `on_done` can run before this returns.
+/// Like [`CallExecutor::start`](super::CallExecutor::start), but `body` runs on this thread, and again on the
+/// thread that wakes or cancels the call. So `on_done` can run before this returns.
 ///
 /// Neither function may block or work for long. So `body` must be one `get`, `insert` or `put` of a client, outside of
 /// transactions. An embedded database does not qualify, because it wakes calls while it holds its mutexes.
@@ -37,7 +38,8 @@ pub fn start_inline<T: 'static>(
 ) -> Call {
     let state = Arc::<Mutex<InlineState>>::default();
     let waker_state = state.clone();
-    let call = ResumableCall::with_blocking_limit(BlockingLimit::None, move || wake(&waker_state));
+    let call =
+        ResumableCall::with_blocking_limit(BlockingLimit::NeverBlock, move || wake(&waker_state));
     run(&state, SuspendedCall { call: call.clone(), step: make_step(body, on_done) });
     Call(call)
 }
@@ -54,6 +56,7 @@ fn wake(state: &Mutex<InlineState>) {
 
 /// Runs the call up to its end or its next wait.
 fn run(state: &Mutex<InlineState>, mut suspended: SuspendedCall) {
+    // A step that is given an error instead of the call would end the call with that error.
     while !(suspended.step)(Ok(&suspended.call)) {
         let mut locked = state.lock();
         if !std::mem::take(&mut locked.is_woken) {
@@ -64,7 +67,7 @@ fn run(state: &Mutex<InlineState>, mut suspended: SuspendedCall) {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use std::sync::mpsc::{Receiver, TryRecvError, channel};
     use std::thread::{ThreadId, current, scope};
@@ -72,15 +75,15 @@ mod tests {
     use super::*;
     use crate::host::suspension;
 
-    /// Starts a call whose first run does `first` and waits. Its result is the thread of its second run.
-    fn start(first: fn(&ResumableCall)) -> (Call, Receiver<ThreadId>) {
+    /// Starts a call whose first run does `before_suspend` and waits. Its result is the thread of its second run.
+    fn start(before_suspend: fn(&ResumableCall)) -> (Call, Receiver<ThreadId>) {
         let (sender, receiver) = channel();
         let body = move || {
-            let call = suspension::repeatable(suspension::current_call).unwrap();
+            let call = suspension::run_suspendable(suspension::current_call).unwrap();
             if call.is_resumed() {
                 return Ok(current().id());
             }
-            first(&call);
+            before_suspend(&call);
             Err(call.suspend(None))
         };
         (start_inline(body, move |thread| sender.send(thread.unwrap()).unwrap()), receiver)
@@ -88,24 +91,24 @@ mod tests {
 
     #[test]
     fn a_call_ends_on_the_thread_that_wakes_it_also_without_its_handle() {
-        let (call, result) = start(|_| {});
-        assert_eq!(result.try_recv(), Err(TryRecvError::Empty));
+        let (call, result_receiver) = start(|_| {});
+        assert_eq!(result_receiver.try_recv(), Err(TryRecvError::Empty));
         let weak = Arc::downgrade(&call.0);
         drop(call);
         let wake = || {
             weak.upgrade().unwrap().wake();
             current().id()
         };
-        let waker = scope(|scope| scope.spawn(wake).join().unwrap());
-        assert_eq!(result.try_recv(), Ok(waker));
+        let waking_thread_id = scope(|scope| scope.spawn(wake).join().unwrap());
+        assert_eq!(result_receiver.try_recv(), Ok(waking_thread_id));
         assert!(weak.upgrade().is_none(), "a call that has ended is freed");
     }
 
     #[test]
     fn a_wake_during_a_run_is_not_lost_and_one_after_the_end_has_no_effect() {
-        let (call, result) = start(ResumableCall::wake);
-        assert_eq!(result.try_recv(), Ok(current().id()));
+        let (call, result_receiver) = start(ResumableCall::wake);
+        assert_eq!(result_receiver.try_recv(), Ok(current().id()));
         call.cancel();
-        assert_eq!(result.try_recv(), Err(TryRecvError::Disconnected));
+        assert_eq!(result_receiver.try_recv(), Err(TryRecvError::Disconnected));
     }
 }

@@ -8,8 +8,8 @@
 //!               └── suspended ◄──┘
 //! ```
 //!
-//! While calls are suspended, one thread is idle. It takes the next call that is ready, and ends waits that last too
-//! long.
+//! While calls are suspended, one thread is idle. It takes the next call that is ready, and ends waits that
+//! last too long. A suspended call runs again from its beginning when it is woken.
 
 mod caller_driven;
 mod inline;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use crate::error::{Code, Error, Result};
 use crate::host::real::RealClock;
 use crate::host::suspension::{self, BlockingLimit, ResumableCall};
-pub use crate::host::suspension::{blocking, stop_flag};
+pub use crate::host::suspension::{current_cancellation_flag, run_blocking};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::host::threads::{RealThreads, spawn_error};
 use crate::host::{Clock, ThreadSpawner};
@@ -47,7 +47,7 @@ const THREAD_NAME: &str = "blockdb-call";
 
 /// Threads for calls. They are started when needed. The process can end while they work.
 #[derive(Clone, Debug, Default)]
-pub struct Calls(Arc<ThreadPool>);
+pub struct CallExecutor(Arc<ThreadPool>);
 
 /// A call that was started. It continues if this handle is dropped.
 #[derive(Clone, Debug)]
@@ -55,14 +55,14 @@ pub struct Call(Arc<ResumableCall>);
 
 /// The result of a call, for async code. If it is dropped early, the call is cancelled.
 #[derive(Debug)]
-pub struct Pending<T> {
+pub struct CallFuture<T> {
     /// The handle with which `drop` cancels the call.
     call: Call,
     /// Shared between the future and the thread that completes the call.
     outcome: Arc<Mutex<ResultSlot<T>>>,
 }
 
-/// The handover of a result to its future, guarded by `Pending::outcome`.
+/// The handover of a result to its future, guarded by `CallFuture::outcome`.
 #[derive(Debug)]
 struct ResultSlot<T> {
     /// Set when the call ends, and taken by the next poll.
@@ -71,10 +71,10 @@ struct ResultSlot<T> {
     waker: Option<Waker>,
 }
 
-impl Calls {
+impl CallExecutor {
     /// Returns the threads that this process shares.
-    pub fn shared() -> &'static Calls {
-        static SHARED: LazyLock<Calls> = LazyLock::new(Calls::default);
+    pub fn shared() -> &'static CallExecutor {
+        static SHARED: LazyLock<CallExecutor> = LazyLock::new(CallExecutor::default);
         &SHARED
     }
 
@@ -88,30 +88,30 @@ impl Calls {
     ) -> Call {
         let task = Task::new(&self.0, make_step(body, on_done));
         if let Err(error) = self.0.enqueue(&task) {
-            task.step(Err(error));
+            task.run_step_or_fail(Err(error));
         }
         Call(task.call.clone())
     }
 
-    /// Ends after `time`, without a thread.
-    pub fn sleep(&self, time: Duration) -> Pending<()> {
+    /// Ends after `duration`, without a thread.
+    pub fn sleep(&self, duration: Duration) -> CallFuture<()> {
         let mut has_slept = false;
         self.run(move || match std::mem::replace(&mut has_slept, true) {
             true => Ok(()),
-            false => suspension::sleep(time),
+            false => suspension::sleep(duration),
         })
     }
 
-    /// [`Calls::start`] for async code.
+    /// [`CallExecutor::start`] for async code.
     pub fn run<T: Send + 'static>(
         &self,
         body: impl FnMut() -> Result<T> + Send + 'static,
-    ) -> Pending<T> {
+    ) -> CallFuture<T> {
         let outcome = Arc::new(Mutex::new(ResultSlot { result: None, waker: None }));
-        let slot = outcome.clone();
+        let shared_outcome = outcome.clone();
         let call = self.start(body, move |result| {
             let waker = {
-                let mut outcome = slot.lock();
+                let mut outcome = shared_outcome.lock();
                 outcome.result = Some(result);
                 outcome.waker.take()
             };
@@ -119,7 +119,7 @@ impl Calls {
                 waker.wake();
             }
         });
-        Pending { call, outcome }
+        CallFuture { call, outcome }
     }
 }
 
@@ -131,7 +131,7 @@ impl Call {
     }
 }
 
-impl<T> Future for Pending<T> {
+impl<T> Future for CallFuture<T> {
     type Output = Result<T>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -146,7 +146,7 @@ impl<T> Future for Pending<T> {
     }
 }
 
-impl<T> Drop for Pending<T> {
+impl<T> Drop for CallFuture<T> {
     fn drop(&mut self) {
         self.call.cancel();
     }
@@ -160,18 +160,18 @@ fn make_step<T: 'static>(
     body: impl FnMut() -> Result<T> + Send + 'static,
     on_done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> CallStep {
-    let running = EnclosingTransactions::here();
+    let enclosing_transactions = EnclosingTransactions::current();
     let mut callbacks = Some((body, on_done));
-    let step = move |resumable: Result<&Arc<ResumableCall>>| {
+    let step = move |call_or_error: Result<&Arc<ResumableCall>>| {
         let Some((body, _)) = &mut callbacks else { return true };
         let run = |call: &Arc<ResumableCall>| {
-            let run = || call.run(|| running.clone().within(body));
+            let run = || call.run(|| enclosing_transactions.clone().run_within(body));
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
                 let detail = "a bug in BlockDB ended the call; see the panic message on stderr";
                 Some(Err(Error::new(Code::Internal, detail)))
             })
         };
-        let Some(result) = resumable.map_or_else(|error| Some(Err(error)), run) else {
+        let Some(result) = call_or_error.map_or_else(|error| Some(Err(error)), run) else {
             return false;
         };
         if let Some((body, on_done)) = callbacks.take() {
@@ -199,7 +199,7 @@ enum TaskPhase {
     Ready,
     Running,
     /// It has to run again when this run has ended.
-    Woken,
+    WokenWhileRunning,
     /// Waits, as the entry with this key in [`PoolState::suspended`].
     Suspended((u64, u64)),
     Ended,
@@ -224,6 +224,7 @@ impl Task {
             let step = Mutex::new(Some(step));
             let phase = Mutex::new(TaskPhase::New);
             Task {
+                // `BlockingLimit` says how long the call may block its thread for a server's response before it is suspended.
                 call: ResumableCall::with_blocking_limit(BlockingLimit::Long, wake),
                 step,
                 phase,
@@ -234,15 +235,15 @@ impl Task {
     /// Runs the call up to its end or its next wait. Returns whether it has ended.
     fn run(&self) -> bool {
         let is_cancelled_early = self.call.is_cancelled() && !self.call.is_resumed();
-        self.step(match is_cancelled_early {
+        self.run_step_or_fail(match is_cancelled_early {
             true => Err(Error::new(Code::Timeout, "the call was cancelled before it began")),
             false => Ok(&self.call),
         })
     }
 
-    fn step(&self, resumable: Result<&Arc<ResumableCall>>) -> bool {
+    fn run_step_or_fail(&self, call_or_error: Result<&Arc<ResumableCall>>) -> bool {
         let mut step = self.step.lock();
-        let has_ended = step.as_mut().is_none_or(|step| step(resumable));
+        let has_ended = step.as_mut().is_none_or(|step| step(call_or_error));
         let finished_step = step.take_if(|_| has_ended);
         drop(step);
         // This may close a database, which takes time.
@@ -257,7 +258,7 @@ struct ThreadPool {
     /// No call runs under it.
     state: Mutex<PoolState>,
     /// Wakes an idle thread when a call is ready, or when a new wait has the earliest deadline.
-    changed: Condvar,
+    work_available: Condvar,
     /// Measures the timeouts of suspended calls and idle threads.
     clock: RealClock,
 }
@@ -274,9 +275,9 @@ struct PoolState {
     /// When a thread last took a call, in monotonic microseconds.
     last_dequeue_us: u64,
     /// The number of threads, both busy and idle.
-    threads: usize,
+    thread_count: usize,
     /// Number of threads without a call, including those that are starting.
-    idle_threads: usize,
+    idle_thread_count: usize,
 }
 
 impl ThreadPool {
@@ -285,13 +286,13 @@ impl ThreadPool {
         let mut state = self.state.lock();
         *task.phase.lock() = TaskPhase::Ready;
         state.ready.push_back(task.clone());
-        let has_enough = state.threads > CORE_THREADS && state.idle_threads > 0;
-        if state.ready.len() <= state.idle_threads || has_enough {
-            self.changed.notify_one();
+        let has_enough_threads = state.thread_count > CORE_THREADS && state.idle_thread_count > 0;
+        if state.ready.len() <= state.idle_thread_count || has_enough_threads {
+            self.work_available.notify_one();
             return Ok(());
         }
         match self.spawn_worker(&mut state) {
-            Err(error) if state.threads == 0 => {
+            Err(error) if state.thread_count == 0 => {
                 state.ready.pop_back();
                 Err(error)
             }
@@ -302,14 +303,14 @@ impl ThreadPool {
 
     /// Starts another thread, unless there are enough.
     fn spawn_worker(self: &Arc<Self>, state: &mut PoolState) -> Result<()> {
-        if state.threads >= THREADS_MAX {
+        if state.thread_count >= THREADS_MAX {
             return Ok(());
         }
         let pool = self.clone();
         let started = RealThreads.start(THREAD_NAME, Box::new(move || pool.run_worker()));
         started.map_err(|cause| spawn_error(THREAD_NAME, &cause))?;
-        state.threads += 1;
-        state.idle_threads += 1;
+        state.thread_count += 1;
+        state.idle_thread_count += 1;
         Ok(())
     }
 
@@ -322,16 +323,17 @@ impl ThreadPool {
                 state.suspended.remove(&key);
                 state.ready.push_back(task.clone());
                 *phase = TaskPhase::Ready;
-                self.changed.notify_one();
+                self.work_available.notify_one();
             }
-            TaskPhase::Running => *phase = TaskPhase::Woken,
-            TaskPhase::New | TaskPhase::Ready | TaskPhase::Woken | TaskPhase::Ended => {}
+            TaskPhase::Running => *phase = TaskPhase::WokenWhileRunning,
+            TaskPhase::New | TaskPhase::Ready | TaskPhase::WokenWhileRunning | TaskPhase::Ended => {
+            }
         }
     }
 
     /// The main loop of a thread.
     fn run_worker(self: Arc<Self>) {
-        self.state.lock().idle_threads -= 1;
+        self.state.lock().idle_thread_count -= 1;
         while let Some(task) = self.next_task() {
             let has_ended = task.run();
             self.reschedule(&task, has_ended);
@@ -346,14 +348,14 @@ impl ThreadPool {
             let now_us = self.clock.monotonic_us();
             self.wake_expired(&mut state, now_us);
             // Take a ready call. A thread beyond the core threads does so only if the queue has stalled.
-            let is_core_thread = state.threads - state.idle_threads <= CORE_THREADS;
-            let stalled_at_us = state.last_dequeue_us + STALL_THRESHOLD_US;
-            let may_dequeue = is_core_thread || now_us >= stalled_at_us;
+            let is_core_thread = state.thread_count - state.idle_thread_count <= CORE_THREADS;
+            let stall_deadline_us = state.last_dequeue_us + STALL_THRESHOLD_US;
+            let may_dequeue = is_core_thread || now_us >= stall_deadline_us;
             if let Some(task) = state.ready.pop_front_if(|_| may_dequeue) {
                 *task.phase.lock() = TaskPhase::Running;
                 state.last_dequeue_us = now_us;
-                let has_more = !state.ready.is_empty() || !state.suspended.is_empty();
-                if has_more && state.idle_threads == 0 {
+                let has_more_calls = !state.ready.is_empty() || !state.suspended.is_empty();
+                if has_more_calls && state.idle_thread_count == 0 {
                     // If this fails, the call is run when another thread is free.
                     let _ = self.spawn_worker(&mut state);
                 }
@@ -361,28 +363,28 @@ impl ThreadPool {
             }
             // End an idle thread, unless no other one is left to watch the waiting calls.
             let has_calls = !state.suspended.is_empty() || !state.ready.is_empty();
-            let is_needed = state.idle_threads == 0 && has_calls;
+            let is_needed = state.idle_thread_count == 0 && has_calls;
             if now_us >= idle_until_us && !is_needed {
-                state.threads -= 1;
+                state.thread_count -= 1;
                 return None;
             }
             // Sleep until the next deadline or notification.
             let next_deadline_us = match state.ready.is_empty() {
                 true => state.suspended.first_key_value().map_or(u64::MAX, |(key, _)| key.0),
-                false => stalled_at_us,
+                false => stall_deadline_us,
             };
             let until_us =
                 if is_needed { next_deadline_us } else { next_deadline_us.min(idle_until_us) };
-            state.idle_threads += 1;
-            self.sleep(&mut state, until_us.saturating_sub(now_us));
-            state.idle_threads -= 1;
+            state.idle_thread_count += 1;
+            self.wait_for_work(&mut state, until_us.saturating_sub(now_us));
+            state.idle_thread_count -= 1;
         }
     }
 
-    fn sleep(&self, state: &mut MutexGuard<'_, PoolState>, duration_us: u64) {
+    fn wait_for_work(&self, state: &mut MutexGuard<'_, PoolState>, duration_us: u64) {
         // Condition variables do not accept the longest durations.
-        const LONGEST_US: u64 = 3_600_000_000;
-        self.changed.wait_for(state, Duration::from_micros(duration_us.min(LONGEST_US)));
+        const WAIT_US_MAX: u64 = 3_600_000_000;
+        self.work_available.wait_for(state, Duration::from_micros(duration_us.min(WAIT_US_MAX)));
     }
 
     /// Moves the suspended calls whose deadline has passed to the ready queue.
@@ -403,7 +405,7 @@ impl ThreadPool {
         let mut phase = task.phase.lock();
         if has_ended {
             *phase = TaskPhase::Ended;
-        } else if *phase == TaskPhase::Woken {
+        } else if *phase == TaskPhase::WokenWhileRunning {
             *phase = TaskPhase::Ready;
             state.ready.push_back(task.clone());
         } else {
@@ -415,16 +417,23 @@ impl ThreadPool {
             *phase = TaskPhase::Suspended(key);
             if state.suspended.first_key_value().is_some_and(|(first, _)| *first == key) {
                 // The idle thread waits for the end of another wait.
-                self.changed.notify_one();
+                self.work_available.notify_one();
             }
         }
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
-// Programs for version 0.1 use this name.
+// Programs for version 0.1 use these names.
 #[doc(hidden)]
-pub use self::CallerDrivenCall as Turn;
+pub use self::{
+    CallExecutor as Calls, CallFuture as Pending, CallerDrivenCall as Turn,
+    run_blocking as blocking,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::current_cancellation_flag as stop_flag;

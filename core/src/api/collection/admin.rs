@@ -2,8 +2,10 @@
 
 use super::Collection;
 use crate::api::info::{CollectionInfo, IndexInfo};
-use crate::api::operation::collections::{Configure, Describe, StatsOfCollection};
-use crate::api::operation::schemas::{CreateIndex, DropIndex, Indexes, SetSchema};
+use crate::api::operation::collections::{
+    ConfigureCollection, DescribeCollection, GetCollectionStats,
+};
+use crate::api::operation::schemas::{CreateIndex, DropIndex, ListIndexes, SetSchema};
 use crate::database::schema_and_indexes::IndexOptions;
 use crate::database::stats::CollectionStats;
 use crate::document::{Document, Value};
@@ -12,18 +14,18 @@ use crate::error::Result;
 impl Collection {
     /// Returns the collection's identity, settings, size, schema and indexes.
     pub fn describe(&self) -> Result<CollectionInfo> {
-        self.perform(&Describe { collection: self.name.clone() })
+        self.perform(&DescribeCollection { collection: self.name.clone() })
     }
 
     /// Returns statistics of the collection.
     pub fn stats(&self) -> Result<CollectionStats> {
-        self.perform(&StatsOfCollection { collection: self.name.clone() })
+        self.perform(&GetCollectionStats { collection: self.name.clone() })
     }
 
     /// Changes settings while the collection is in use; `Value::Null` restores a default.
     pub fn configure(&self, changes: &[(String, Value)]) -> Result<CollectionInfo> {
         let changes = changes.iter().cloned().collect();
-        self.perform(&Configure { collection: self.name.clone(), changes })
+        self.perform(&ConfigureCollection { collection: self.name.clone(), changes })
     }
 
     /// Sets `time_field`, for a program that has just created the collection. Returns false if the caller may not configure
@@ -31,6 +33,7 @@ impl Collection {
     #[cfg_attr(doc, doc(hidden))]
     pub fn offer_time_field(&self, field: &str) -> Result<bool> {
         use crate::error::Code::{InvalidArgument, PermissionDenied, PreconditionFailed};
+        // This only validates the path of the field.
         crate::query::EventTime::new(field, None, None)?;
         match self.configure(&[("time_field".to_owned(), field.into())]) {
             Err(error)
@@ -51,7 +54,7 @@ impl Collection {
     pub fn set_schema(&self, schema: &Document) -> Result<u32> {
         let collection = self.name.clone();
         let schema = schema.clone();
-        self.perform(&SetSchema { collection, schema }).map(|set| set.version)
+        self.perform(&SetSchema { collection, schema }).map(|response| response.version)
     }
 
     /// Creates an index on `fields` (dotted paths; a leading `-` means descending). Waits until the index is
@@ -81,6 +84,6 @@ impl Collection {
 
     /// Returns the indexes and how far each is built.
     pub fn indexes(&self) -> Result<Vec<IndexInfo>> {
-        self.perform(&Indexes { collection: self.name.clone() }).map(|list| list.indexes)
+        self.perform(&ListIndexes { collection: self.name.clone() }).map(|list| list.indexes)
     }
 }

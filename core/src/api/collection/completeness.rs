@@ -1,11 +1,14 @@
-//! The calls of a collection that prove that a query result is complete.
+//! The calls of a collection that prove that a query result is complete. Such a proof is called an *answer*.
+//! It has a head with the signed checkpoint, and pages of records from a *map*: the Merkle tree of an index.
 
 use super::Collection;
-use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount, into_record};
+use crate::api::answers::{
+    FindVerifiedOptions, ProveFindOptions, VerifiedCount, convert_found_record,
+};
 use crate::api::engine::Records;
 use crate::api::find::IntoFilter;
 use crate::api::info::IndexInfo;
-use crate::api::operation::answers::{AnswerPiece, MakeProvable, ProveFind};
+use crate::api::operation::answers::{CompletenessProofChunk, MakeProvable, ProveFind};
 use crate::api::record::Record;
 use crate::api::witnessed::WitnessWait;
 use crate::document::Document;
@@ -37,11 +40,11 @@ impl Collection {
         options: &ProveFindOptions,
     ) -> Result<Vec<u8>> {
         let mut request = self.prove_find_request(filter, options.clone())?;
-        let mut answer = self.fetch_piece(&mut request)?;
+        let mut proof_bytes = self.fetch_proof_chunk(&mut request)?;
         while request.cursor.is_some() {
-            answer.extend(self.fetch_piece(&mut request)?);
+            proof_bytes.extend(self.fetch_proof_chunk(&mut request)?);
         }
-        Ok(answer)
+        Ok(proof_bytes)
     }
 
     /// Returns the records of a filter as [`Collection::prove_find`] proves them, each page verified. The result is complete only if the
@@ -102,6 +105,8 @@ impl Collection {
         filter: impl IntoFilter,
         options: ProveFindOptions,
     ) -> Result<ProveFind> {
+        // `since` is an earlier checkpoint, from which a consistency proof is added. `last` uses an existing map
+        // commitment instead of writing a new one.
         let ProveFindOptions { history, totals, sum, as_of_seq, since, last } = options;
         let collection = self.name.clone();
         let filter = Document::from_value(&filter.into_filter()?)?;
@@ -119,14 +124,14 @@ impl Collection {
         })
     }
 
-    /// Returns the next piece, and moves the cursor of `request` after it.
-    fn fetch_piece(&self, request: &mut ProveFind) -> Result<Vec<u8>> {
+    /// Returns the next chunk of the proof, and advances the cursor of `request`.
+    fn fetch_proof_chunk(&self, request: &mut ProveFind) -> Result<Vec<u8>> {
         loop {
             // Only the first request of a call could wait without a thread.
-            match suspension::blocking(|| self.perform(request)) {
+            match suspension::run_blocking(|| self.perform(request)) {
                 Err(error) if error.reason() == Some(Reason::MapsBuilding) => {}
-                piece => {
-                    let AnswerPiece { answer, next_cursor } = piece?;
+                response => {
+                    let CompletenessProofChunk { answer, next_cursor } = response?;
                     request.cursor = next_cursor;
                     return Ok(answer.0);
                 }
@@ -135,22 +140,23 @@ impl Collection {
     }
 }
 
-/// The verified records of an answer. It requests each page when the one before it is used up.
+/// The verified records of a completeness proof. It requests each page when the one before it is used up.
 struct VerifiedRecords {
     collection: Collection,
     request: ProveFind,
     checker: Checker,
-    buffered: std::vec::IntoIter<Record>,
+    buffered_records: std::vec::IntoIter<Record>,
     has_ended: bool,
 }
 
 impl VerifiedRecords {
     fn begin(collection: &Collection, mut request: ProveFind) -> Result<VerifiedRecords> {
         let trust = &collection.trust;
-        let query = request.question()?;
+        let query = request.proven_query()?;
         trust.require_key()?;
         let expected = AnswerOptions {
             filter: Some(&query.filter),
+            // The form says whether the answer has records, the history of a key, or totals.
             form: Some(query.form),
             as_of_seq: query.as_of_seq,
             ..AnswerOptions::default()
@@ -159,48 +165,73 @@ impl VerifiedRecords {
         let mut trusted_size_before = None;
         loop {
             request.cursor = None;
-            let bytes = collection.fetch_piece(&mut request)?;
-            let mut pieces = AnswerDecoder(&bytes);
-            let head = pieces.head()?;
+            let bytes = collection.fetch_proof_chunk(&mut request)?;
+            let mut decoder = AnswerDecoder(&bytes);
+            let head = decoder.read_header()?;
             let origin = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?.origin;
-            let trusted_size =
-                trust.held(&origin).map_or(0, |trusted_size| trusted_size.checkpoint().size);
-            let observed =
-                suspension::blocking(|| collection.verify_checkpoint(&head.checkpoint))?.checkpoint;
-            let checker = Checker::new(&head, observed.checkpoint())?;
+            // `held` returns the largest checkpoint of this log that the client has verified.
+            let trusted_size = trust
+                .held(&origin)
+                .map_or(0, |trusted_checkpoint| trusted_checkpoint.checkpoint().size);
+            let verified_checkpoint =
+                suspension::run_blocking(|| collection.verify_checkpoint(&head.checkpoint))?
+                    .checkpoint;
+            let checker = Checker::new(&head, verified_checkpoint.checkpoint())?;
+            // This refuses an answer to another query than the requested one.
             AnswerOptions { sum: request.sum.as_deref(), ..expected }.compare(&checker)?;
-            // The answer is older than the trusted checkpoint. Request it once more before refusing it.
+            // `covered` is the log size up to which the answer is complete. If the answer is older than the trusted
+            // checkpoint, request it once more before refusing it.
             if checker.claim.covered < trusted_size && trusted_size_before.is_none() {
                 trusted_size_before = Some(trusted_size);
                 continue;
             }
+            // This fails unless the answer is complete for so many leaves.
             checker.claim.require(trusted_size_before.unwrap_or(trusted_size))?;
-            let wait = WitnessWait::begin(collection.engine.embedded().is_none());
-            suspension::blocking(|| wait.require(collection, trust.keys(), observed.checkpoint()))?;
-            trust.warn(|assessment, keys| assessment.predecessor(keys, &head.checkpoint));
+            let witness_wait = WitnessWait::begin(collection.engine.embedded().is_none());
+            suspension::run_blocking(|| {
+                witness_wait.wait_until_cosigned(
+                    collection,
+                    trust.keys(),
+                    verified_checkpoint.checkpoint(),
+                )
+            })?;
+            // Warn if this log can have begun empty in the place of an earlier one.
+            trust.collect_warnings(|assessment, keys| {
+                assessment.warn_if_log_may_replace_earlier(keys, &head.checkpoint)
+            });
             let collection = collection.clone();
-            let buffered = Vec::new().into_iter();
-            let mut verified =
-                VerifiedRecords { collection, request, checker, buffered, has_ended: false };
-            return verified.verify_pages(pieces).map(|()| verified);
+            let no_records = Vec::new().into_iter();
+            let mut verified = VerifiedRecords {
+                collection,
+                request,
+                checker,
+                buffered_records: no_records,
+                has_ended: false,
+            };
+            return verified.verify_pages(decoder).map(|()| verified);
         }
     }
 
-    fn verify_pages(&mut self, pieces: AnswerDecoder<'_>) -> Result<()> {
-        if pieces.0.is_empty() {
+    fn verify_pages(&mut self, decoder: AnswerDecoder<'_>) -> Result<()> {
+        if decoder.0.is_empty() {
             return Err(Error::new(
                 Code::IntegrityViolation,
                 "a piece of the completeness proof has no page",
             ));
         }
         let mut records = Vec::new();
-        for page in pieces {
-            let found = self.checker.page(&page?)?.into_iter();
-            records
-                .extend(found.filter_map(|found| into_record(&self.collection.name, found).ok()));
+        for page in decoder {
+            // `page` verifies one page, and returns its records.
+            let found_records = self.checker.verify_page(&page?)?.into_iter();
+            records.extend(
+                found_records
+                    .filter_map(|found| convert_found_record(&self.collection.name, found).ok()),
+            );
         }
-        self.collection.trust.warn(|assessment, _| self.checker.claim.assess(assessment));
-        self.buffered = records.into_iter();
+        self.collection
+            .trust
+            .collect_warnings(|assessment, _| self.checker.claim.assess(assessment));
+        self.buffered_records = records.into_iter();
         self.has_ended = self.checker.is_complete() || self.request.cursor.is_none();
         if self.has_ended { self.checker.finish().map(drop) } else { Ok(()) }
     }
@@ -210,14 +241,14 @@ impl Iterator for VerifiedRecords {
     type Item = Result<Record>;
 
     fn next(&mut self) -> Option<Result<Record>> {
-        while self.buffered.len() == 0 && !self.has_ended {
-            let piece = self.collection.fetch_piece(&mut self.request);
-            if let Err(error) = piece.and_then(|bytes| self.verify_pages(AnswerDecoder(&bytes))) {
-                self.buffered = Vec::new().into_iter();
+        while self.buffered_records.len() == 0 && !self.has_ended {
+            let chunk = self.collection.fetch_proof_chunk(&mut self.request);
+            if let Err(error) = chunk.and_then(|bytes| self.verify_pages(AnswerDecoder(&bytes))) {
+                self.buffered_records = Vec::new().into_iter();
                 self.has_ended = true;
                 return Some(Err(error));
             }
         }
-        self.buffered.next().map(Ok)
+        self.buffered_records.next().map(Ok)
     }
 }

@@ -1,15 +1,17 @@
-//! The calls for collections that follow a table of PostgreSQL.
+//! The calls for collections that follow a table of PostgreSQL. The *journal* of a follower is a separate
+//! collection in which it records its progress. Its name identifies the follower.
 
 use super::Collection;
-use crate::api::operation::followed::{CheckCoverage, Claim, GetJournal};
+use crate::api::operation::followed_tables::{CheckCoverage, ClaimForFollower, GetJournal};
 use crate::api::position::{LogBound, LogPosition};
 use crate::document::Object;
 use crate::error::{Code, Result};
-use crate::host::suspension::blocking;
+use crate::host::suspension::run_blocking;
 use crate::proof::answer::followed::GAPS;
 use crate::query::Warning;
 
 fn time_us(bound: LogBound) -> Option<i64> {
+    // `LogBound::Place` is a sequence number or a time, which is valid in any log.
     if let LogBound::Place(LogPosition::Time(time)) = bound { Some(time.micros()) } else { None }
 }
 
@@ -41,19 +43,20 @@ impl Collection {
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
     ) -> Result<Vec<Warning>> {
-        let check = CheckCoverage {
+        let coverage_request = CheckCoverage {
             collection: self.name.clone(),
             first_us: time_us(after.into()),
             last_us: time_us(until.into()),
         };
         // The caller's read follows, and only one operation of a call can wait without a thread.
-        blocking(|| match self.perform(&check) {
+        run_blocking(|| match self.perform(&coverage_request) {
             Err(error) if error.code() == Code::Unsupported => {
                 let message = format!(
                     "the server is of an earlier version, and cannot say what the history of {} covers; upgrade it",
                     self.name
                 );
                 let is_followed = self.describe()?.settings.is_followed();
+                // `GAPS` is the path of the field that lists the periods whose changes can be missing.
                 Ok(Vec::from_iter(
                     is_followed.then(|| Warning::new("unknown_coverage", GAPS, message)),
                 ))
@@ -64,7 +67,7 @@ impl Collection {
 
     /// The journal of the follower that owns the collection. A server of an earlier version knows no owners.
     #[doc(hidden)]
-    pub fn journal(&self) -> Result<Option<String>> {
+    pub fn follower_journal_name(&self) -> Result<Option<String>> {
         match self.perform(&GetJournal { collection: self.name.clone() }) {
             Err(error) if error.code() == Code::Unsupported => Ok(None),
             ownership => ownership.map(|it| it.journal),
@@ -73,8 +76,11 @@ impl Collection {
 
     /// Lets only the follower with this `journal` write to the collection. This cannot be taken back.
     #[doc(hidden)]
-    pub fn claim(&self, journal: &str) -> Result<()> {
-        self.perform(&Claim { collection: self.name.clone(), journal: journal.to_owned() })
+    pub fn claim_for_follower(&self, journal: &str) -> Result<()> {
+        self.perform(&ClaimForFollower {
+            collection: self.name.clone(),
+            journal: journal.to_owned(),
+        })
     }
 
     /// Replaces a time by the position of the last revision that a read of this time sees. It can have been stored much later.
@@ -83,7 +89,7 @@ impl Collection {
         if time_us(bound).is_none() {
             return Ok(bound);
         }
-        let earlier = self.find(Object::new())?.all_revisions(true).as_of(bound);
-        Ok(earlier.sort("-$seq")?.first()?.map_or(0, |last| last.seq).into())
+        let earlier_revisions = self.find(Object::new())?.all_revisions(true).as_of(bound);
+        Ok(earlier_revisions.sort("-$seq")?.first()?.map_or(0, |last| last.seq).into())
     }
 }

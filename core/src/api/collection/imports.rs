@@ -1,4 +1,5 @@
-//! The calls with which the crate `blockdb-transfer` remembers and continues imports. They can change in any version.
+//! The calls with which the crate `blockdb-transfer` remembers and continues imports. They can change in any
+//! version. The *import profile* of a collection is a JSON text that says how its files are imported.
 
 use super::Collection;
 use crate::api::operation::erased::ListErased;
@@ -26,6 +27,7 @@ impl Collection {
     /// The keys of the records that were erased after a position in the log, unless they are personal.
     pub fn erased_keys(&self, after: LogBound) -> impl Iterator<Item = Result<String>> + use<> {
         let request = ListErased { by_key: true, ..ListErased::default() };
+        // `LogBound::Open` means no bound, so the range ends at the present.
         let erasures = self.list_erased(after, LogBound::Open, request);
         erasures.filter_map(|erasure| erasure.map(|it| it.key).transpose())
     }

@@ -12,12 +12,12 @@ mod verified;
 
 use std::sync::Arc;
 
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{Engine, Records};
 use crate::api::find::{Find, FindQuery, IntoFilter};
 use crate::api::operation::aggregation::AggregateRecords;
-use crate::api::operation::{self, Control, Operation};
-use crate::api::position::{LogBound, Span};
+use crate::api::operation::{self, Operation, OperationControl};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::{IntoItem, ItemConverter, KeyBounds, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -57,6 +57,7 @@ use crate::shard::read::KeyRange;
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
 pub struct Collection {
     pub(crate) engine: Arc<dyn Engine>,
+    // The verifier keys of the client, and the checkpoints that it has verified.
     trust: Arc<Trust>,
     name: String,
 }
@@ -73,7 +74,7 @@ impl Collection {
     }
 
     pub(crate) fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {
-        operation::perform(&*self.engine, operation, &Control::default())
+        operation::perform(&*self.engine, operation, &OperationControl::default())
     }
 
     /// The collection's name.
@@ -82,8 +83,8 @@ impl Collection {
     }
 
     /// Inserts a document under a new key: `insert(doc! {…})`, `insert(("key", doc! {…}))`, or `insert(&value)`
-    /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new UUIDv7 is
-    /// generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
+    /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new
+    /// UUIDv7 is generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
         self.engine.insert(&self.name, Keyed::try_from_item(item)?, None)
     }
@@ -126,20 +127,20 @@ impl Collection {
     }
 
     /// [`Collection::insert_many`] with options. While one batch is committed, the next one is read from
-    /// `items` and prepared. `committed` is called on the calling thread after each batch, with the number of
+    /// `items` and prepared. `on_commit` is called on the calling thread after each batch, with the number of
     /// items processed and the result so far. This call may wait until the next batch is prepared.
     pub fn insert_many_with<I>(
         &self,
         items: I,
         options: InsertMany,
-        committed: &mut dyn FnMut(u64, &BulkResult),
+        on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult>
     where
         I: IntoIterator,
         I::Item: IntoItem,
     {
         let mut items = ItemConverter::new(items.into_iter());
-        let result = self.insert_incoming(&mut items, options, committed)?;
+        let result = self.insert_incoming(&mut items, options, on_commit)?;
         items.finish(result)
     }
 
@@ -150,9 +151,9 @@ impl Collection {
         &self,
         mut items: impl Iterator<Item = BulkInput>,
         options: InsertMany,
-        committed: &mut dyn FnMut(u64, &BulkResult),
+        on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
-        self.engine.insert_many(&self.name, &mut items, options, committed)
+        self.engine.insert_many(&self.name, &mut items, options, on_commit)
     }
 
     /// [`Collection::insert_incoming`] with the options that only servers set.
@@ -160,18 +161,18 @@ impl Collection {
     pub fn insert_by_rules(
         &self,
         mut items: impl Iterator<Item = BulkInput>,
-        rules: BulkRules,
-        committed: &mut dyn FnMut(u64, &BulkResult),
+        options: BulkInsertOptions,
+        on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
-        self.engine.insert_by_rules(&self.name, &mut items, rules, committed)
+        self.engine.insert_by_rules(&self.name, &mut items, options, on_commit)
     }
 
     /// Notes that an import begins. In a folder, the usual fields of a large one get columns.
     #[doc(hidden)]
     pub fn note_import(&self) {
-        let state = self.engine.embedded().map(|database| database.shard.snapshot());
+        let snapshot = self.engine.embedded().map(|database| database.shard.snapshot());
         // A server makes columns when queries need them. The import itself reports a missing collection.
-        if let Some(Ok(view)) = state.as_ref().map(|state| state.by_name(&self.name)) {
+        if let Some(Ok(view)) = snapshot.as_ref().map(|snapshot| snapshot.by_name(&self.name)) {
             view.collection.on_import();
         }
     }
@@ -201,6 +202,7 @@ impl Collection {
         as_of: LogBound,
     ) -> Result<Option<Record>> {
         match (revision, as_of) {
+            // `LogBound::Open` means that no moment is given, which is the present.
             (revision, LogBound::Open) => self.engine.get(&self.name, key, revision),
             (None, as_of) => self.engine.get_as_of(&self.name, key, as_of),
             (Some(_), _) => Err(Error::invalid(
@@ -233,7 +235,7 @@ impl Collection {
     pub fn scan_range(&self, range: KeyRange) -> Scan {
         Scan {
             engine: self.engine.clone(),
-            name: self.name.clone(),
+            collection_name: self.name.clone(),
             range,
             limit: None,
             as_of: LogBound::Open,
@@ -244,12 +246,12 @@ impl Collection {
     /// `invalid_argument`, which names the field, the operator and what was expected.
     pub fn find(&self, filter: impl IntoFilter) -> Result<Find> {
         let query = FindQuery::new(filter.into_filter()?)?;
-        Ok(Find { engine: self.engine.clone(), name: self.name.clone(), query })
+        Ok(Find { engine: self.engine.clone(), collection_name: self.name.clone(), query })
     }
 
     /// [`Collection::find`] with an existing query.
     pub fn find_as(&self, query: FindQuery) -> Find {
-        Find { engine: self.engine.clone(), name: self.name.clone(), query }
+        Find { engine: self.engine.clone(), collection_name: self.name.clone(), query }
     }
 
     /// Counts the keys.
@@ -272,9 +274,10 @@ impl Collection {
     ) -> Result<Vec<Document>> {
         let collection = self.name.clone();
         let query = query.clone();
-        let list = self.perform(&AggregateRecords { collection, query })?;
-        tally.add(list.left_out);
-        Ok(list.groups)
+        let group_list = self.perform(&AggregateRecords { collection, query })?;
+        // `left_out` has the warnings about fields whose values were skipped.
+        tally.add(group_list.left_out);
+        Ok(group_list.groups)
     }
 
     /// Returns all revisions of all records in sequence order, after `after` (exclusive) and up to `until`
@@ -288,7 +291,7 @@ impl Collection {
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
     ) -> Result<Records> {
-        self.engine.changes(&self.name, Span { after: after.into(), until: until.into() })
+        self.engine.changes(&self.name, LogSpan { after: after.into(), until: until.into() })
     }
 
     /// Returns records as they are committed, without an end. It starts after `after`, or with the next

@@ -5,7 +5,10 @@ use std::path::Path;
 use super::Collection;
 use crate::api::engine::Progress;
 use crate::api::info::BlockInfo;
-use crate::api::operation::proofs::{Block, Checkpoint, Origin, Seal, path_between, prove};
+// `Block` and `Checkpoint` are the operations that fetch a block header and a signed checkpoint.
+use crate::api::operation::proofs::{
+    Block, Checkpoint, GetOrigin, SealBlock, fetch_consistency_path, prove,
+};
 use crate::api::witness::{Cosigned, Witness};
 use crate::database::Database;
 use crate::database::proofs::ProveOptions;
@@ -17,7 +20,7 @@ impl Collection {
     /// Seals pending records and waits until their block is in the ledger. Returns the newest block, or
     /// `None` if the collection has no block.
     pub fn seal(&self) -> Result<Option<BlockInfo>> {
-        self.perform(&Seal { collection: self.name.clone() }).map(|sealed| sealed.block)
+        self.perform(&SealBlock { collection: self.name.clone() }).map(|response| response.block)
     }
 
     /// Returns the header of block `id`; `not_found` if the block does not exist.
@@ -28,20 +31,21 @@ impl Collection {
     /// Ends the current block, signs the log and returns the checkpoint, a C2SP signed note. If the database
     /// was opened read-only, returns the last signed checkpoint.
     pub fn checkpoint(&self) -> Result<String> {
-        let signed = self.perform(&Checkpoint { collection: self.name.clone(), last: false })?;
-        signed.note.ok_or_else(|| Error::new(Code::NotFound, "there is no signed checkpoint yet"))
+        // With `last`, the operation would return the last signed checkpoint instead of signing a new one.
+        let response = self.perform(&Checkpoint { collection: self.name.clone(), last: false })?;
+        response.note.ok_or_else(|| Error::new(Code::NotFound, "there is no signed checkpoint yet"))
     }
 
     /// Returns the last signed checkpoint, without signing a new one.
     pub fn last_checkpoint(&self) -> Result<Option<String>> {
         self.perform(&Checkpoint { collection: self.name.clone(), last: true })
-            .map(|signed| signed.note)
+            .map(|response| response.note)
     }
 
     /// Returns the origin of the collection's log: `<name>/<database id>/<collection>`. Checkpoints and tools
     /// identify the log by it.
     pub fn origin(&self) -> Result<String> {
-        self.perform(&Origin { collection: self.name.clone() }).map(|name| name.origin)
+        self.perform(&GetOrigin { collection: self.name.clone() }).map(|response| response.origin)
     }
 
     /// Returns the receipt of the newest revision of a key, in CBOR. [`check`](crate::check) needs only the
@@ -73,7 +77,8 @@ impl Collection {
     /// Returns the proof that the log of `to_size` leaves extends the log of `from_size` leaves (RFC 9162,
     /// section 2.1.4). Both sizes must be in the ledger.
     pub fn consistency(&self, from_size: u64, to_size: u64) -> Result<ConsistencyProof> {
-        let path = path_between(&*self.engine, &self.name, from_size, to_size)?;
+        let path = fetch_consistency_path(&*self.engine, &self.name, from_size, to_size)?;
+        // `held_size` is the size of the checkpoint that the verifier already has.
         Ok(ConsistencyProof { held_size: from_size, path })
     }
 
@@ -96,13 +101,14 @@ impl Collection {
             return export(database);
         }
         // The owner of a shared folder signs. This process writes the export, with its own rights.
+        // For a shared folder, this returns a function that opens it read-only.
         match self.engine.shared_folder() {
-            Some(open_files) => {
+            Some(open_read_only) => {
                 self.checkpoint()?;
                 // The files name a new collection only after the system collection has ended its block.
-                let collection = crate::collection::SYSTEM_NAME.to_owned();
+                let collection = crate::collection::SYSTEM_COLLECTION_NAME.to_owned();
                 self.perform(&Checkpoint { collection, last: false })?;
-                export(&*open_files()?)
+                export(&*open_read_only()?)
             }
             None => Err(Error::new(
                 Code::Unsupported,
@@ -126,9 +132,17 @@ fn export_tlog(
     database.backups().check_destination(dir)?;
     let note = database.prover().checkpoint(name)?;
     let shard = &database.shard;
-    let signed = &note.tree_head;
+    let tree_head = &note.tree_head;
     let view = shard.snapshot().by_name(name)?.clone();
     let ledger = &view.collection.ledger;
     let vfs = &*shard.env.host.vfs;
-    export_tlog::export_tlog(ledger, &note.text, signed.size, &signed.root, vfs, dir, progress)
+    export_tlog::export_tlog(
+        ledger,
+        &note.text,
+        tree_head.size,
+        &tree_head.root,
+        vfs,
+        dir,
+        progress,
+    )
 }

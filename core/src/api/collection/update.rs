@@ -35,7 +35,7 @@ impl Collection {
         key: &str,
         change: impl FnMut(Document) -> Result<Document>,
     ) -> Result<Record> {
-        self.update_from(key, None, change)
+        self.update_with_default(key, None, change)
     }
 
     /// [`Collection::update`], but if the key does not exist, `change` gets the document `default`.
@@ -45,10 +45,10 @@ impl Collection {
         default: Document,
         change: impl FnMut(Document) -> Result<Document>,
     ) -> Result<Record> {
-        self.update_from(key, Some(default), change)
+        self.update_with_default(key, Some(default), change)
     }
 
-    fn update_from(
+    fn update_with_default(
         &self,
         key: &str,
         default: Option<Document>,
@@ -57,17 +57,19 @@ impl Collection {
         let name = self.name();
         let options = TransactionOptions::default();
         let attempt = |tx: &Transaction| {
-            let handle = tx.collection(name);
-            let existing = handle.get_for_update(key)?.map(|record| record.document);
-            let document =
-                existing.or_else(|| default.clone()).ok_or_else(|| key_not_found(name, key))?;
-            let changed = tx.run(|| change(document))?;
-            handle.put(key, changed, None)?;
+            let collection_in_tx = tx.collection(name);
+            let existing = collection_in_tx.get_for_update(key)?.map(|record| record.document);
+            let document = existing
+                .or_else(|| default.clone())
+                .ok_or_else(|| key_not_found_error(name, key))?;
+            // `run` refuses calls of `change` that would wait for the locks of this transaction.
+            let new_document = tx.run_as_body(|| change(document))?;
+            collection_in_tx.put(key, new_document, None)?;
             tx.commit_record(name, key)
         };
         // The function must not run again because of a wait, so it blocks the thread.
-        suspension::blocking(|| {
-            Transaction::of(self.engine.begin(options)?, options)
+        suspension::run_blocking(|| {
+            Transaction::from_session(self.engine.begin(options)?, options)
                 .retry_loop(attempt, |error| Some(error.code()))
         })
     }
@@ -76,7 +78,7 @@ impl Collection {
     /// several callers do this at the same time, all get the same record.
     pub fn get_or_insert(&self, key: &str, document: Document) -> Result<Record> {
         // These calls must not run again because of a wait, so they block the thread.
-        suspension::blocking(|| {
+        suspension::run_blocking(|| {
             if let Some(existing) = self.get(key)? {
                 return Ok(existing);
             }
@@ -95,7 +97,7 @@ impl Collection {
 }
 
 /// The error of an update without a default.
-pub(in crate::api) fn key_not_found(collection: &str, key: &str) -> Error {
+pub(in crate::api) fn key_not_found_error(collection: &str, key: &str) -> Error {
     Error::new(Code::NotFound, format!("there is no key {key:?} in {collection:?}"))
 }
 
@@ -107,24 +109,26 @@ impl Transaction {
     /// [`Transaction::commit_now`]. Returns the newest record that the transaction has written under `key`.
     #[cfg_attr(doc, doc(hidden))]
     pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
-        let staged = match suspension::repeatable(suspension::take_stashed) {
+        // A suspended call keeps values for its next run with `stash`, and gets them back with `take_kept_value`.
+        let staged = match suspension::run_suspendable(suspension::take_kept_value) {
             Some(StagedRecord(record)) => record,
             None => {
-                let uncommitted = suspension::blocking(|| self.collection(collection).get(key))?;
+                let uncommitted =
+                    suspension::run_blocking(|| self.collection(collection).get(key))?;
                 uncommitted
                     .ok_or_else(|| Error::new(Code::NotFound, format!("there is no key {key:?}")))?
             }
         };
-        let committed = self.commit_now().inspect_err(|_| {
-            suspension::repeatable(|| {
+        let commit_info = self.commit_now().inspect_err(|_| {
+            suspension::run_suspendable(|| {
                 if suspension::is_suspended() {
-                    suspension::stash(StagedRecord(staged.clone()));
+                    suspension::keep_until_resumed(StagedRecord(staged.clone()));
                 }
             });
         })?;
-        let mut written = committed.records.iter().rev();
-        let written = written.find(|it| it.collection == collection && it.key == key);
-        let (Some(written), Some(time)) = (written, &committed.timestamp) else {
+        let mut newest_first = commit_info.records.iter().rev();
+        let written = newest_first.find(|it| it.collection == collection && it.key == key);
+        let (Some(written), Some(time)) = (written, &commit_info.timestamp) else {
             return Err(Error::invalid(format!("the transaction has not written {key:?}")));
         };
         let seq = written.seq;

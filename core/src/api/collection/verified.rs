@@ -4,7 +4,9 @@ use super::Collection;
 use crate::api::engine::Records;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::record::Record;
+// `Observed` is a verified checkpoint with its relation to the largest one that the client had verified.
 use crate::api::trust::Observed;
+// `AgainstReport` is the result of comparing the log with a checkpoint from another source.
 use crate::api::trust::external_checkpoint::AgainstReport;
 use crate::api::witnessed;
 use crate::error::Result;
@@ -37,7 +39,9 @@ impl Collection {
         self.trust.require_key()?;
         let record = self.engine.get_verified(&self.name, key, &self.trust)?;
         if self.trust.keys().witnesses_min() > 0 {
-            suspension::blocking(|| witnessed::require_leaf(self, &self.trust, record.seq))?;
+            suspension::run_blocking(|| {
+                witnessed::require_leaf_witnessed(self, &self.trust, record.seq)
+            })?;
         }
         Ok(record)
     }
@@ -56,12 +60,13 @@ impl Collection {
         self.trust.require_key()?;
         let note = self.checkpoint()?;
         // Only the first request of a call can wait without a thread.
-        suspension::blocking(|| self.verify_checkpoint(&note))
+        suspension::run_blocking(|| self.verify_checkpoint(&note))
     }
 
     /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
     pub(crate) fn verify_checkpoint(&self, note: &str) -> Result<Observed> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
+        // The origin must belong to this collection, and must not be older than another log seen with its name.
         self.trust.require_log(&origin, &self.name)?;
         self.check_consistency(&origin, note)
     }
@@ -99,7 +104,7 @@ impl Collection {
         let current = self.checkpoint_verified()?.checkpoint;
         let report =
             AgainstReport::new(external.checkpoint(), current.checkpoint(), self.trust.keys())?;
-        suspension::blocking(|| self.check_consistency(&external.checkpoint().origin, note))?;
+        suspension::run_blocking(|| self.check_consistency(&external.checkpoint().origin, note))?;
         Ok(report)
     }
 
@@ -116,7 +121,7 @@ impl Collection {
         if keys.witnesses_min() == 0 {
             return self.engine.scan_verified(&self.name, after, until, &self.trust);
         }
-        suspension::blocking(|| {
+        suspension::run_blocking(|| {
             let newest = self.checkpoint_verified()?.checkpoint;
             let last_seq = witnessed::last_witnessed_seq(self, keys, newest.checkpoint(), until)?;
             let records =

@@ -1,5 +1,5 @@
 //! `create_collection` as a program calls it at each start. It consists of up to three operations, so that each has its own
-//! permission, and a start that changes nothing needs only `create`. `database/declaration.rs` decides what changes.
+//! permission, and a start that changes nothing needs only `create`. `database/collection_declaration.rs` decides what changes.
 
 use crate::api::collection::Collection;
 use crate::api::db::Db;
@@ -38,24 +38,27 @@ impl Db {
     /// `invalid_argument` if model, schema and indexes do not agree on a name; `permission_denied` if something would change
     /// and the caller lacks `configure`; those of `set_schema` and [`Collection::create_index`].
     pub fn create_collection(&self, name: &str, options: CollectionOptions) -> Result<Collection> {
-        self.declare(CreateCollection::from_options(name, options))?;
+        self.declare_collection(CreateCollection::from_options(name, options))?;
         Ok(self.collection(name))
     }
 
     /// [`Db::create_collection`], which returns the description of the collection.
-    pub(crate) fn declare(&self, mut declaration: CreateCollection) -> Result<CollectionInfo> {
+    pub(crate) fn declare_collection(
+        &self,
+        mut declaration: CreateCollection,
+    ) -> Result<CollectionInfo> {
         if declaration.model_fields.is_some() {
             // The names are checked here, because a server of an earlier version would refuse the model.
             let options = declaration.options();
             options.schema.as_ref().map(Schema::compile).transpose()?;
-            options.check_names(&options.settings()?)?;
+            options.check_field_names(&options.settings()?)?;
             declaration.model_fields = None;
         }
         if declaration.schema.is_none() && declaration.indexes.is_empty() {
             return self.perform(&declaration);
         }
         // These operations must not run again because of a wait, so they block the thread.
-        suspension::blocking(|| {
+        suspension::run_blocking(|| {
             let mut info = self.create_or_update(&declaration)?;
             let collection = self.collection(&declaration.name);
             for index in &mut info.indexes {
@@ -74,13 +77,16 @@ impl Db {
     }
 
     fn create_or_update(&self, declaration: &CreateCollection) -> Result<CollectionInfo> {
-        let mismatch = match self.perform(declaration) {
+        let mismatch_error = match self.perform(declaration) {
             Err(error) if error.reason() == Some(Reason::DeclarationDiffers) => error,
             declared => return declared,
         };
         let update = CreateCollection { update: true, ..declaration.clone() };
         self.perform(&update).map_err(|error| match error.code() {
-            Code::PermissionDenied => error.within(mismatch.detail()).note("nothing was changed"),
+            // `within` puts a text before the message, and `note` appends one.
+            Code::PermissionDenied => {
+                error.within(mismatch_error.detail()).note("nothing was changed")
+            }
             _ => error,
         })
     }

@@ -8,15 +8,15 @@ pub(super) mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::access::{AccessRequest, AccessResponse};
+use crate::access::{AccessRequest, AccessResult};
 use crate::api::collection::Collection;
 use crate::api::engine::{CollectionInfos, Engine, Events};
 use crate::api::info::CollectionInfo;
 use crate::api::operation::access::ManageAccess;
 use crate::api::operation::collections::DropCollection;
-use crate::api::operation::database::{StatsOfDatabase, VerifierKey};
-use crate::api::operation::encryption::{Encrypt, Encryption, RotateMasterKey};
-use crate::api::operation::{self, Control, Operation};
+use crate::api::operation::database::{GetDatabaseStats, VerifierKey};
+use crate::api::operation::encryption::{EncryptDatabase, GetEncryptionStatus, RotateMasterKey};
+use crate::api::operation::{self, Operation, OperationControl};
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
 use crate::backup::BackupReport;
@@ -51,9 +51,9 @@ impl Options {
     pub(crate) fn load_trust(&self) -> Result<Arc<Trust>> {
         let env_var = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
         let key = self.verifier_key.clone().or_else(|| env_var("BLOCKDB_VERIFIER_KEY"));
-        let state = self.state.clone();
-        let state = state.or_else(|| env_var("BLOCKDB_STATE").map(PathBuf::from));
-        Trust::from_config(&self.host.vfs, key.as_deref(), state.as_deref()).map(Arc::new)
+        let state_file = self.checkpoint_state_file.clone();
+        let state_file = state_file.or_else(|| env_var("BLOCKDB_STATE").map(PathBuf::from));
+        Trust::from_config(&self.host.vfs, key.as_deref(), state_file.as_deref()).map(Arc::new)
     }
 }
 
@@ -65,7 +65,7 @@ impl Db {
     }
 
     pub(super) fn perform<O: Operation>(&self, operation: &O) -> Result<O::Answer> {
-        operation::perform(&*self.engine, operation, &Control::default())
+        operation::perform(&*self.engine, operation, &OperationControl::default())
     }
 
     /// Returns a handle to a collection, without I/O. If the collection does not exist, calls on the handle
@@ -80,19 +80,23 @@ impl Db {
         self.engine.collections(prefix, None)?.collect()
     }
 
-    /// [`Db::collections`] as an iterator, which starts after the name `last`. A server returns such a list in
+    /// [`Db::collections`] as an iterator, which starts after the name `after_name`. A server returns such a list in
     /// several parts.
     #[doc(hidden)]
-    pub fn collections_after(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
-        self.engine.collections(prefix, last)
+    pub fn collections_after(
+        &self,
+        prefix: &str,
+        after_name: Option<&str>,
+    ) -> Result<CollectionInfos> {
+        self.engine.collections(prefix, after_name)
     }
 
     /// Drops a collection: hides it, frees its name, and records its final size and root in `_system`. With
     /// `purge`, its documents and tables are deleted immediately. Its leaves and tiles are always kept.
     pub fn drop_collection(&self, name: &str, purge: bool) -> Result<Tombstone> {
-        let dropped = self.perform(&DropCollection { collection: name.to_owned(), purge })?;
-        self.trust.note_dropped(name);
-        Ok(dropped.into())
+        let response = self.perform(&DropCollection { collection: name.to_owned(), purge })?;
+        self.trust.record_dropped_collection(name);
+        Ok(response.into())
     }
 
     /// Returns all changes up to the present of the collections whose names begin with `prefix`, in commit
@@ -127,7 +131,7 @@ impl Db {
     /// backup. For a server, `dir` is a folder on the server's machine.
     ///
     /// The backup does not contain the signing keys. Store `global_metadata/keys` separately. The errors are
-    /// those of [`BackupManager::write`](crate::backup::BackupManager::write).
+    /// those of [`BackupManager::write_backup`](crate::backup::BackupManager::write_backup).
     pub fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
         let dir = dir.as_ref();
         if is_url(dir) {
@@ -141,12 +145,12 @@ impl Db {
 
     /// Returns statistics of the database.
     pub fn stats(&self) -> Result<DatabaseStats> {
-        self.perform(&StatsOfDatabase {})
+        self.perform(&GetDatabaseStats {})
     }
 
     /// Returns whether the files of the database are encrypted, and how many are not yet.
     pub fn encryption(&self) -> Result<EncryptionStatus> {
-        self.perform(&Encryption {})
+        self.perform(&GetEncryptionStatus {})
     }
 
     /// Encrypts the files of the database while it is in use. New files are encrypted from now on. The others follow in the
@@ -154,7 +158,7 @@ impl Db {
     /// with a master key. A server uses the one with which it was started. Errors: `precondition_failed` if the source has a
     /// newer key that [`Db::rotate_master_key`] has not put to use.
     pub fn encrypt(&self) -> Result<EncryptionStatus> {
-        self.perform(&Encrypt {})
+        self.perform(&EncryptDatabase {})
     }
 
     /// Replaces the master key. First add the new key to the end of its source, for example with
@@ -168,8 +172,9 @@ impl Db {
     /// for COSE receipts are included. The lines of a revoked key give the log sizes up to which it is still
     /// trusted.
     pub fn verifier_key(&self) -> Result<String> {
-        let lines = self.perform(&VerifierKey {})?.lines;
-        crate::proof::VerifierKeys::require_only_logs(&lines).map(|()| lines)
+        let key_lines = self.perform(&VerifierKey {})?.lines;
+        // A server must send only the keys of logs. Witnesses, rules and checkpoints are the reader's choice.
+        crate::proof::VerifierKeys::require_only_logs(&key_lines).map(|()| key_lines)
     }
 
     /// Returns the secret signing keys, for [`Options::store_signing_keys`].
@@ -179,7 +184,8 @@ impl Db {
     }
 
     /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.
-    pub fn manage_access(&self, request: &AccessRequest) -> Result<AccessResponse> {
+    pub fn manage_access(&self, request: &AccessRequest) -> Result<AccessResult> {
+        // `act` is the requested action.
         self.perform(&ManageAccess { act: request.clone() })
     }
 
@@ -216,7 +222,7 @@ impl Db {
     pub fn settle(&self) -> Result<()> {
         let database = self.embedded()?;
         database.check_writable()?;
-        database.shard.quiesce()
+        database.shard.wait_for_background_work()
     }
 
     /// Runs all due background work on this thread, for hosts without background threads.

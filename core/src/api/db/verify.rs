@@ -1,14 +1,14 @@
-//! [`Db::verify`] decides who checks what. The caller's keys, checkpoints, receipts and answers are always checked in the caller's
-//! process, so a server never gets them.
+//! [`Db::verify`] decides who checks what. The caller's keys, checkpoints, receipts and completeness proofs
+//! are always checked in the caller's process, so a server never gets them.
 
 use super::Db;
-use crate::api::operation::database::Verify;
-use crate::api::operation::{self, Control};
+use crate::api::operation::database::VerifyDatabase;
+use crate::api::operation::{self, OperationControl};
 use crate::api::witnessed::{WitnessWait, cosigning_time};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
-use crate::proof::{Checkpoint, Note, Standing, VerifierKeys};
+use crate::proof::{CheckStatus, Checkpoint, Note, VerifierKeys};
 use crate::verify::verdict::ReportSource;
 use crate::verify::{VerifyOptions, VerifyReport};
 
@@ -30,7 +30,8 @@ impl Db {
             !handle_keys.checkpoints().is_empty() || handle_keys.witnesses_min() > 0;
         // A database in memory trusts its own key, which the caller has not asked for.
         let is_in_memory = self.engine.embedded().is_some_and(|it| it.shard.env.is_in_memory);
-        if !handle_keys.is_empty() && (options.has_evidence() || has_requirements || !is_in_memory)
+        if !handle_keys.is_empty()
+            && (options.has_caller_evidence() || has_requirements || !is_in_memory)
         {
             options.verifier_keys.get_or_insert_with(|| handle_keys.clone());
         }
@@ -47,12 +48,12 @@ impl Db {
         if let Some(report) = self.engine.verify_as_client(self, options, progress) {
             return report;
         }
-        let mut report = self.perform_verify(options, progress)?;
+        let mut report = self.verify_at_file_owner(options, progress)?;
         if let Some(keys) = &options.verifier_keys {
             let live = report.collections.iter().filter(|it| it.status == "live");
-            let logs: Vec<_> = live.map(|it| (it.name.clone(), it.leaves)).collect();
-            let checkpoints = |name: &str, leaves: u64| {
-                let note = self.collection(name).last_checkpoint().map_err(explain_other_group)?;
+            let log_sizes: Vec<_> = live.map(|it| (it.name.clone(), it.leaves)).collect();
+            let signed_checkpoint = |name: &str, leaf_count: u64| {
+                let note = self.collection(name).last_checkpoint().map_err(other_group_error)?;
                 let note = note.ok_or_else(|| {
                     let detail =
                         format!("{name:?} has no signed checkpoint, so no witness has seen it");
@@ -60,19 +61,25 @@ impl Db {
                 })?;
                 // The run has verified the checkpoints of the folder, and the witnesses must have signed the same leaves.
                 let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
-                if checkpoint.size < leaves {
+                if checkpoint.size < leaf_count {
                     let detail =
                         format!("the end of {name:?} is not signed, so no witness has seen it");
                     return Err(Error::new(Code::Unverified, detail));
                 }
                 Ok(checkpoint)
             };
-            suspension::blocking(|| {
-                let checkpoints =
-                    logs.iter().map(|(name, leaves)| (&**name, checkpoints(name, *leaves)));
-                self.assess_witnesses(keys, checkpoints, ReportSource::Folder, &mut report)?;
+            suspension::run_blocking(|| {
+                let signed_checkpoints = log_sizes
+                    .iter()
+                    .map(|(name, leaves)| (&**name, signed_checkpoint(name, *leaves)));
+                self.assess_witnesses(
+                    keys,
+                    signed_checkpoints,
+                    ReportSource::LocalFiles,
+                    &mut report,
+                )?;
                 let is_clean = report.is_clean();
-                for (name, _) in logs.iter().filter(|_| is_clean) {
+                for (name, _) in log_sizes.iter().filter(|_| is_clean) {
                     // A collection can have been dropped meanwhile, or be in another group of this node.
                     match self.collection(name).last_checkpoint() {
                         Ok(Some(note)) => report.assess_checkpoint(options, &note),
@@ -94,7 +101,7 @@ impl Db {
     }
 
     /// Lets the process that has the files verify them.
-    pub(crate) fn perform_verify(
+    pub(crate) fn verify_at_file_owner(
         &self,
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
@@ -103,8 +110,8 @@ impl Db {
         let threads = options.threads;
         operation::perform(
             &*self.engine,
-            &Verify::from_options(options),
-            &Control { progress, stop, threads },
+            &VerifyDatabase::from_options(options),
+            &OperationControl { progress, stop, threads },
         )
     }
 
@@ -119,25 +126,27 @@ impl Db {
         if keys.witness_count() == 0 || !report.is_clean() {
             return Ok(());
         }
-        let verdict = &mut report.assessment;
-        let required = keys.witnesses_min();
-        if required == 0 {
+        let assessment = &mut report.assessment;
+        let required_count = keys.witnesses_min();
+        if required_count == 0 {
             let text = "the witnesses in the verifier keys are not required, so they may not have signed, and this can be a second \
                         history; add --witnesses 1, or the line `witnesses 1` to the keys";
-            verdict.mention("witnesses", Standing::Open, text);
+            // `add_notice` adds a finding that the caller has not asked for, and `add_required` one that it has.
+            // `CheckStatus::Open` means that nothing proves or contradicts it.
+            assessment.add_notice("witnesses", CheckStatus::Open, text);
             return Ok(());
         }
         // Check the cosignatures of each log.
         let is_single_collection =
             report.collections.iter().all(|it| it.name == report.collections[0].name);
-        let wait = WitnessWait::begin(source == ReportSource::Logs);
+        let wait = WitnessWait::begin(source == ReportSource::ServerLogs);
         let mut cosigned_count = 0;
         let mut signing_times = Vec::new();
-        let mut is_complete = true;
+        let mut are_all_required_cosigned = true;
         for (name, checkpoint) in logs {
             let collection = self.collection(name);
             let signing_time = checkpoint.and_then(|checkpoint| {
-                wait.require(&collection, keys, &checkpoint)?;
+                wait.wait_until_cosigned(&collection, keys, &checkpoint)?;
                 cosigning_time(&collection, keys, &checkpoint)
             });
             let error = match signing_time {
@@ -152,14 +161,15 @@ impl Db {
                 Err(error) => error,
             };
             // A server sends all logs to its witnesses. Without one, they get only the collections that the operator names.
-            let is_optional =
-                name.starts_with('_') && source == ReportSource::Folder && !is_single_collection;
+            let is_optional = name.starts_with('_')
+                && source == ReportSource::LocalFiles
+                && !is_single_collection;
             match error.code() {
                 Code::Unverified if is_optional => {
                     let text = format!(
                         "the witnesses have not signed all of the reserved log {name:?}, so it can be a second history"
                     );
-                    verdict.mention("witnesses", Standing::Open, text);
+                    assessment.add_notice("witnesses", CheckStatus::Open, text);
                     continue;
                 }
                 Code::Unverified => {
@@ -167,32 +177,34 @@ impl Db {
                         "{}. After a restore, their owners may have to accept the new log",
                         error.detail()
                     );
-                    verdict.require("witnesses", Standing::Open, text);
+                    assessment.add_required("witnesses", CheckStatus::Open, text);
                 }
                 Code::IntegrityViolation => {
-                    verdict.require("witnesses", Standing::Failed, error.detail())
+                    assessment.add_required("witnesses", CheckStatus::Failed, error.detail())
                 }
                 _ => return Err(error),
             }
-            is_complete = false;
+            are_all_required_cosigned = false;
         }
         // Add the verdict for all logs together.
-        if source == ReportSource::Folder && verdict.warnings().any(|it| it.topic == "signature") {
-            verdict.require(
+        if source == ReportSource::LocalFiles
+            && assessment.warnings().any(|it| it.topic == "signature")
+        {
+            assessment.add_required(
                 "witnesses",
-                Standing::Open,
+                CheckStatus::Open,
                 "witnesses cannot have seen records that are not signed",
             );
-        } else if is_complete && cosigned_count > 0 {
+        } else if are_all_required_cosigned && cosigned_count > 0 {
             let text = format!(
-                "the required witnesses ({required}) have signed {cosigned_count} of the logs{}",
+                "the required witnesses ({required_count}) have signed {cosigned_count} of the logs{}",
                 describe_signing_times(&signing_times)
             );
-            verdict.require("witnesses", Standing::Proven, text);
-        } else if is_complete {
-            verdict.require(
+            assessment.add_required("witnesses", CheckStatus::Proven, text);
+        } else if are_all_required_cosigned {
+            assessment.add_required(
                 "witnesses",
-                Standing::Open,
+                CheckStatus::Open,
                 "the witnesses have signed none of the logs",
             );
         }
@@ -201,7 +213,7 @@ impl Db {
 }
 
 /// The folder of a node gives only the checkpoints of group 0.
-fn explain_other_group(error: Error) -> Error {
+fn other_group_error(error: Error) -> Error {
     match error.code() {
         Code::NotLeader => {
             let detail = format!(

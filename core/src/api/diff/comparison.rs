@@ -15,13 +15,13 @@ struct FieldAuthor {
     revision: u64,
     timestamp: Timestamp,
     actor: Option<String>,
-    migrated: bool,
+    is_from_migration: bool,
 }
 
 /// A field that differs between two documents.
 struct Difference<'a> {
     /// The path of the field, outermost name first.
-    names: Vec<String>,
+    field_path: Vec<String>,
     before: Option<&'a Value>,
     after: Option<&'a Value>,
 }
@@ -40,12 +40,16 @@ pub(super) struct RevisionComparison {
     authors: BTreeMap<Vec<String>, FieldAuthor>,
     erased_revisions: Vec<u64>,
     /// Whether the collection follows a table of PostgreSQL.
-    is_followed: bool,
+    is_captured_from_postgres: bool,
 }
 
 impl RevisionComparison {
     /// Begins with revision `from_revision`. Without its `record`, this revision is erased, or 0.
-    pub fn new(from_revision: u64, record: Option<Record>, is_followed: bool) -> Result<Self> {
+    pub fn new(
+        from_revision: u64,
+        record: Option<Record>,
+        is_captured_from_postgres: bool,
+    ) -> Result<Self> {
         let erased_revisions =
             Vec::from_iter((from_revision > 0 && record.is_none()).then_some(from_revision));
         let first_document = record.map(|record| record.document.try_to_object()).transpose()?;
@@ -57,7 +61,7 @@ impl RevisionComparison {
             first_document,
             authors: BTreeMap::new(),
             erased_revisions,
-            is_followed,
+            is_captured_from_postgres,
         })
     }
 
@@ -66,11 +70,13 @@ impl RevisionComparison {
         let document = record.document.try_to_object()?;
         let Record { revision, timestamp, actor, .. } = record;
         self.erased_revisions.extend(self.previous_revision + 1..revision);
-        for Difference { names, .. } in differences(&self.previous_document, &document) {
-            let migrated =
-                self.is_followed && is_migrated(&self.previous_document, &document, &names[0]);
-            let actor = actor.clone().filter(|_| !migrated);
-            self.authors.insert(names, FieldAuthor { revision, timestamp, actor, migrated });
+        for Difference { field_path, .. } in differences(&self.previous_document, &document) {
+            // `is_migrated` tells whether a migration of the table, and not an update, has changed this column.
+            let is_from_migration = self.is_captured_from_postgres
+                && is_migrated(&self.previous_document, &document, &field_path[0]);
+            let actor = actor.clone().filter(|_| !is_from_migration);
+            self.authors
+                .insert(field_path, FieldAuthor { revision, timestamp, actor, is_from_migration });
         }
         self.previous_revision = revision;
         self.previous_document = document;
@@ -87,14 +93,17 @@ impl RevisionComparison {
         };
         let kind = match self.from_revision {
             _ if is_soft_deleted(document) && !is_soft_deleted(&self.first_document) => {
+                // `Ended` means soft-deleted.
                 ChangeKind::Ended
             }
             0 => ChangeKind::Added,
             _ => ChangeKind::Changed,
         };
         let mut fields = Vec::new();
-        for Difference { names, before, after } in differences(&self.first_document, document) {
-            let FieldAuthor { revision, timestamp, actor, migrated } =
+        for Difference { field_path: names, before, after } in
+            differences(&self.first_document, document)
+        {
+            let FieldAuthor { revision, timestamp, actor, is_from_migration: migrated } =
                 self.author_of(&names).clone();
             let field = FieldPath::from_names(&names).to_string();
             let (before, after) = (before.cloned(), after.cloned());
@@ -116,10 +125,11 @@ impl RevisionComparison {
     }
 
     /// The last revision that has changed this field, an object around it, or a field inside it.
-    fn author_of(&self, names: &[String]) -> &FieldAuthor {
-        let ancestors = (1..names.len()).filter_map(|length| self.authors.get(&names[..length]));
-        let descendants = self.authors.range(names.to_vec()..);
-        let descendants = descendants.take_while(|(other, _)| other.starts_with(names));
+    fn author_of(&self, field_path: &[String]) -> &FieldAuthor {
+        let ancestors =
+            (1..field_path.len()).filter_map(|length| self.authors.get(&field_path[..length]));
+        let descendants = self.authors.range(field_path.to_vec()..);
+        let descendants = descendants.take_while(|(other, _)| other.starts_with(field_path));
         let authors = ancestors.chain(descendants.map(|(_, author)| author));
         authors.max_by_key(|author| author.revision).expect("a revision has changed the value")
     }
@@ -128,13 +138,13 @@ impl RevisionComparison {
 /// The fields in which two documents differ, sorted by name.
 fn differences<'a>(before: &'a Object, after: &'a Object) -> Vec<Difference<'a>> {
     let mut changed_fields = Vec::new();
-    compare(&mut Vec::new(), [Some(before), Some(after)], &mut changed_fields);
+    collect_differences(&mut Vec::new(), [Some(before), Some(after)], &mut changed_fields);
     changed_fields
 }
 
-/// Adds the differences of two objects at the path `names`. The depth of documents limits the recursion.
-fn compare<'a>(
-    names: &mut Vec<String>,
+/// Adds the differences of two objects at the path `field_path`. The depth of documents limits the recursion.
+fn collect_differences<'a>(
+    field_path: &mut Vec<String>,
     objects: [Option<&'a Object>; 2],
     changed_fields: &mut Vec<Difference<'a>>,
 ) {
@@ -148,19 +158,19 @@ fn compare<'a>(
         if before == after {
             continue;
         }
-        names.push(name.to_owned());
+        field_path.push(name.to_owned());
         match (before, after) {
             (Some(Value::Object(before)), Some(Value::Object(after))) => {
-                compare(names, [Some(before), Some(after)], changed_fields);
+                collect_differences(field_path, [Some(before), Some(after)], changed_fields);
             }
             (Some(Value::Object(before)), None) if !before.is_empty() => {
-                compare(names, [Some(before), None], changed_fields);
+                collect_differences(field_path, [Some(before), None], changed_fields);
             }
             (None, Some(Value::Object(after))) if !after.is_empty() => {
-                compare(names, [None, Some(after)], changed_fields);
+                collect_differences(field_path, [None, Some(after)], changed_fields);
             }
-            _ => changed_fields.push(Difference { names: names.clone(), before, after }),
+            _ => changed_fields.push(Difference { field_path: field_path.clone(), before, after }),
         }
-        names.pop();
+        field_path.pop();
     }
 }

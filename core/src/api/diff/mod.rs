@@ -5,8 +5,9 @@
 //!   erasures in the log ─────────────────────────────▶ Change: erased
 //! ```
 //!
-//! This runs in the caller's process and uses only queries, so it works the same on a folder and through a server. It
-//! holds three revisions of one key at a time.
+//! This runs in the caller's process and uses only queries, so it works the same on a folder and through a
+//! server. It holds three revisions of one key at a time. A *followed* collection is one that change data
+//! capture fills from a PostgreSQL table.
 
 mod comparison;
 mod revisions;
@@ -70,7 +71,7 @@ pub struct Change {
     /// The position in the log.
     pub seq: u64,
     /// The commit time.
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_timestamp_as_text")]
     pub timestamp: Timestamp,
     /// The authenticated user.
     pub actor: Option<String>,
@@ -99,7 +100,7 @@ pub struct FieldChange {
     /// The last revision that changed this field.
     pub revision: u64,
     /// Its commit time.
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_timestamp_as_text")]
     pub timestamp: Timestamp,
     /// The authenticated user who wrote it.
     pub actor: Option<String>,
@@ -109,7 +110,10 @@ pub struct FieldChange {
 }
 
 /// Writes a commit time as records do.
-fn as_text<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_timestamp_as_text<S: Serializer>(
+    time: &Timestamp,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_str(time)
 }
 
@@ -151,6 +155,7 @@ impl Collection {
     /// is the state before the first one. Errors: `not_found` or `erased` for the revision `to`; `invalid_argument` if `from`
     /// is not below it.
     pub fn diff_revisions(&self, key: &str, from: Option<u64>, to: Option<u64>) -> Result<Change> {
+        // `get_given` reads the revision `to`, or the newest one. `LogBound::Open` means that no moment is given.
         let Some(last) = self.get_given(key, to, LogBound::Open)? else {
             let revision = to.map(|to| format!("revision {to} of ")).unwrap_or_default();
             let detail = format!("there is no {revision}key {key:?} in {:?}", self.name());
@@ -168,12 +173,12 @@ impl Collection {
         let is_followed = settings.is_followed();
         let mut comparison =
             RevisionComparison::new(from, self.get_unless_erased(key, from)?, is_followed)?;
-        let mut between = key_filter(Some(key));
-        between.insert(
+        let mut between_filter = key_filter(Some(key));
+        between_filter.insert(
             "$revision",
             Object::from_iter([("$gt", from as i64), ("$lt", last.revision as i64)]),
         );
-        for record in SortedRevisions::new(self, between, LogBound::Open) {
+        for record in SortedRevisions::new(self, between_filter, LogBound::Open) {
             comparison.add(with_source_commit(record?, is_followed)?)?;
         }
         Ok(strip_change_metadata(
@@ -190,22 +195,25 @@ impl Collection {
         let request =
             ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
         // The first page is read now, because this call refuses positions of another log.
-        let mut erased = self.list_erased(after, until, request);
-        let first_erased = erased.next().transpose()?;
-        let erased = first_erased.map(Ok).into_iter().chain(erased);
+        let mut erasures = self.list_erased(after, until, request);
+        let first_erasure = erasures.next().transpose()?;
+        let erasures = first_erasure.map(Ok).into_iter().chain(erasures);
 
         let mut filter = key_filter(key);
+        // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
         filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
-        let is_gap_list = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
+        // A follower lists the periods whose changes can be missing in the record with the key `GAPS_KEY`.
+        let is_gaps_record = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
         let revisions = SortedRevisions::new(self, filter, until)
-            .filter(move |it| !it.as_ref().is_ok_and(is_gap_list));
+            .filter(move |it| !it.as_ref().is_ok_and(is_gaps_record));
         let mut revisions =
             revisions.map(move |record| with_source_commit(record?, is_followed)).peekable();
         let collection = self.clone();
-        let mut next_key = move || -> Result<Option<Change>> {
+        let mut next_change = move || -> Result<Option<Change>> {
             let Some(mut last) = revisions.next().transpose()? else { return Ok(None) };
-            let (from, earlier) = collection.base_revision(&last, after, settings.personal_keys)?;
-            let mut comparison = RevisionComparison::new(from, earlier, is_followed)?;
+            let (from, base_record) =
+                collection.base_revision(&last, after, settings.personal_keys)?;
+            let mut comparison = RevisionComparison::new(from, base_record, is_followed)?;
             // An error is taken too, so that no key is compared incompletely.
             while let Some(next) =
                 revisions.next_if(|next| next.as_ref().map_or(true, |next| next.key == last.key))
@@ -217,9 +225,9 @@ impl Collection {
                 is_followed,
             )))
         };
-        let changes = std::iter::from_fn(move || next_key().transpose())
+        let changes = std::iter::from_fn(move || next_change().transpose())
             .filter(|change| !change.as_ref().is_ok_and(Change::is_unchanged));
-        Ok(Box::new(changes.chain(erased.map(|erasure| Change::from_erasure(erasure?)))))
+        Ok(Box::new(changes.chain(erasures.map(|erasure| Change::from_erasure(erasure?)))))
     }
 
     /// The state of a key at the moment `after`, given its `first` readable revision after it: the number of the revision
@@ -261,9 +269,10 @@ impl Collection {
 
 /// Gives a revision of a follower the time of PostgreSQL's commit, and the application's user.
 fn with_source_commit(mut record: Record, is_followed: bool) -> Result<Record> {
+    // `committed` is the commit time in PostgreSQL. It is `None` if no follower has written the revision.
     if is_followed && let Some(time) = followed::committed(&record.document)? {
         record.timestamp = time;
-        record.actor = followed::author(&record.document.try_to_object()?);
+        record.actor = followed::revision_author(&record.document.try_to_object()?);
     }
     Ok(record)
 }
@@ -287,14 +296,15 @@ fn key_filter(key: Option<&str>) -> Object {
 
 /// The condition for records after a position.
 fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
-    let seq = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
+    let seq_operand = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
     let (name, value) = match after {
         LogBound::Open => return None,
+        // `Place` is a plain time or sequence number, and `Event` the cursor of an event in a feed.
         LogBound::Place(LogPosition::Time(time)) => ("$time", Value::Timestamp(time)),
-        LogBound::Place(LogPosition::Seq(number)) | LogBound::Record { seq: number, .. } => {
-            seq(number)
+        LogBound::Place(LogPosition::Seq(bound_seq)) | LogBound::Record { seq: bound_seq, .. } => {
+            seq_operand(bound_seq)
         }
-        LogBound::Event(position) => seq(position.seq),
+        LogBound::Event(position) => seq_operand(position.seq),
     };
     Some((name, Object::from_iter([("$gt", value)])))
 }

@@ -17,7 +17,7 @@ pub(super) struct SortedRevisions {
     /// The rest of the current query.
     records: Records,
     /// How many more records the current query can return. If it ends earlier, there are no others.
-    remaining: u64,
+    remaining_count: u64,
     /// Key and sequence number of the last record of a query that reached its limit.
     resume_after: Option<(String, u64)>,
 }
@@ -27,22 +27,29 @@ impl SortedRevisions {
     pub fn new(collection: &Collection, filter: Object, as_of: LogBound) -> Self {
         let collection = collection.clone();
         let records = Box::new(std::iter::empty());
-        SortedRevisions { collection, filter, as_of, records, remaining: 0, resume_after: None }
+        SortedRevisions {
+            collection,
+            filter,
+            as_of,
+            records,
+            remaining_count: 0,
+            resume_after: None,
+        }
     }
 
-    fn query(&self) -> Result<Records> {
+    fn query_next_batch(&self) -> Result<Records> {
         let mut filters = vec![self.filter.clone()];
         if let Some((key, seq)) = &self.resume_after {
             let condition = |name: &str, operator: &str, value: Value| {
                 Object::from_iter([(name, Object::from_iter([(operator, value)]))])
             };
-            let later = vec![
+            let later_conditions = vec![
                 condition("$key", "$gt", key.into()),
                 condition("$seq", "$gt", Value::Int(*seq as i64)),
             ];
             filters.extend([
                 condition("$key", "$gte", key.into()),
-                Object::from_iter([("$or", later)]),
+                Object::from_iter([("$or", later_conditions)]),
             ]);
         }
         let find = self.collection.find(Object::from_iter([("$and", filters)]))?;
@@ -50,13 +57,13 @@ impl SortedRevisions {
     }
 
     fn try_next(&mut self) -> Result<Option<Record>> {
-        if self.remaining == 0 {
-            self.records = self.query()?;
-            self.remaining = DIFF_BATCH_RECORDS;
+        if self.remaining_count == 0 {
+            self.records = self.query_next_batch()?;
+            self.remaining_count = DIFF_BATCH_RECORDS;
         }
         let Some(record) = self.records.next().transpose()? else { return Ok(None) };
-        self.remaining -= 1;
-        if self.remaining == 0 {
+        self.remaining_count -= 1;
+        if self.remaining_count == 0 {
             self.resume_after = Some((record.key.clone(), record.seq));
         }
         Ok(Some(record))
@@ -70,7 +77,8 @@ impl Iterator for SortedRevisions {
         let result = self.try_next();
         if !matches!(result, Ok(Some(_))) {
             self.records = Box::new(std::iter::empty()) as Records;
-            self.remaining = 1;
+            // A count above 0 keeps `try_next` from starting another query.
+            self.remaining_count = 1;
         }
         result.transpose()
     }

@@ -41,7 +41,7 @@ pub(crate) use query::ParsedQuery;
 #[derive(Clone, Debug)]
 pub struct Find {
     pub(crate) engine: Arc<dyn Engine>,
-    pub(crate) name: String,
+    pub(crate) collection_name: String,
     pub(crate) query: FindQuery,
 }
 
@@ -184,12 +184,12 @@ impl Find {
     /// Returns an iterator that reads records on demand. Errors in planning the query are returned
     /// immediately.
     pub fn iter(&self) -> Result<Records> {
-        self.engine.find(&self.name, &self.query)
+        self.engine.find(&self.collection_name, &self.query)
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub fn count(&self) -> Result<u64> {
-        self.engine.count(&self.name, Some(&self.query))
+        self.engine.count(&self.collection_name, Some(&self.query))
     }
 
     /// Returns a page of up to `limit` records (1,000 at most). Without `cursor` it is the first page. All
@@ -201,12 +201,12 @@ impl Find {
             return Err(Error::invalid("invalid limit 0: a page has at least one record"));
         }
         check_limit("the number of records in a page", limit, PAGE_RECORDS_MAX as u64)?;
-        self.engine.page(&self.name, &self.query, limit, cursor)
+        self.engine.page(&self.collection_name, &self.query, limit, cursor)
     }
 
     /// Executes the query, and returns its plan and how much it read.
     pub fn explain(&self) -> Result<Explain> {
-        self.engine.explain(&self.name, &self.query)
+        self.engine.explain(&self.collection_name, &self.query)
     }
 }
 

@@ -49,7 +49,7 @@ pub struct FindQuery {
 /// A [`FindQuery`] for one execution.
 pub(crate) struct ParsedQuery {
     /// The search. Its limit includes the records that are skipped.
-    pub search: ShardQuery,
+    pub shard_query: ShardQuery,
     /// The number of results of the search that the caller does not get.
     pub skip: u64,
     pub projection: Projection,
@@ -117,18 +117,22 @@ impl FindQuery {
     }
 
     /// The number of records that a search must find, including those that are skipped.
-    pub(crate) fn search_limit(&self) -> Option<u64> {
+    pub(crate) fn limit_including_skip(&self) -> Option<u64> {
         self.limit.map(|limit| limit.saturating_add(self.skip))
     }
 
     /// Parses the filter, the sort and the fields.
     pub(crate) fn parse(&self) -> Result<ParsedQuery> {
-        let search = ShardQuery {
+        let shard_query = ShardQuery {
             filter: Filter::parse(&self.filter)?,
             sort: Sort::parse(&self.sort)?,
-            limit: self.search_limit(),
+            limit: self.limit_including_skip(),
             after_seq: None,
         };
-        Ok(ParsedQuery { search, skip: self.skip, projection: Projection::parse(&self.fields)? })
+        Ok(ParsedQuery {
+            shard_query,
+            skip: self.skip,
+            projection: Projection::parse(&self.fields)?,
+        })
     }
 }

@@ -25,7 +25,7 @@ impl Find {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn notes(&self, _has_matches: bool) -> Result<Vec<String>> {
-        let query = self.query.parse()?.search;
+        let query = self.query.parse()?.shard_query;
         if !query.filter.needs_document() && query.sort.paths().next().is_none() {
             return Ok(Vec::new());
         }
@@ -42,9 +42,9 @@ impl FindQuery {
     }
 
     /// Passes warnings to the caller, if it collects them.
-    pub(crate) fn report_warnings(&self, skipped: impl IntoIterator<Item = Warning>) {
-        if let Some(tally) = &self.warnings {
-            tally.add(skipped);
+    pub(crate) fn report_warnings(&self, new_warnings: impl IntoIterator<Item = Warning>) {
+        if let Some(warnings) = &self.warnings {
+            warnings.add(new_warnings);
         }
     }
 }

@@ -6,13 +6,15 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Context, Operation, OperationResponse, OperationScope, OperationSpec, Registration, on_database,
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationScope,
+    OperationSpec, database_operation_spec,
 };
 use crate::access::{self, AccessRequest, AuditEvent, AuditLog, AuditOutcome, Permission};
 use crate::error::Result;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[Registration::generic::<ManageAccess>()];
+pub const OPERATIONS: &[OperationRegistration] =
+    &[OperationRegistration::dispatched_by_name::<ManageAccess>()];
 
 /// Manages tokens, roles and tenants.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -37,7 +39,7 @@ impl JsonSchema for AccessRequest {
     }
 }
 
-impl JsonSchema for access::AccessResponse {
+impl JsonSchema for access::AccessResult {
     fn schema_name() -> Cow<'static, str> {
         "ManagedAccess".into()
     }
@@ -51,21 +53,25 @@ impl JsonSchema for access::AccessResponse {
     }
 }
 
-impl OperationResponse for access::AccessResponse {}
+impl OperationResponse for access::AccessResult {}
 
 impl Operation for ManageAccess {
-    type Answer = access::AccessResponse;
+    type Answer = access::AccessResult;
 
-    const FACTS: OperationSpec = on_database("manage_access", "Manages tokens, roles and tenants.")
-        .needs(Permission::Grant)
-        .writes()
-        .urgent()
-        .unlisted()
-        .scope(OperationScope::Directory)
-        .grpc("ManageAccess");
+    // `FACTS` is the specification of the operation. The scope `Directory` is the data that group 0 stores for
+    // all groups: names of collections, tokens, roles and tenants.
+    const FACTS: OperationSpec =
+        database_operation_spec("manage_access", "Manages tokens, roles and tenants.")
+            .needs(Permission::Grant)
+            .writes()
+            .bypasses_queue()
+            .hidden_from_api_docs()
+            .scope(OperationScope::Directory)
+            .grpc("ManageAccess");
 
     fn facts(&self) -> OperationSpec {
-        let name = self.act.words().0;
+        // `words` returns the name of the action in the audit log, and the name of its object.
+        let name = self.act.audit_operation_and_object().0;
         let writes = self.act.is_change();
         OperationSpec { name, writes, can_repeat: !writes, ..Self::FACTS }
     }
@@ -75,11 +81,11 @@ impl Operation for ManageAccess {
     }
 
     fn object(&self) -> Option<&str> {
-        self.act.words().1
+        self.act.audit_operation_and_object().1
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<access::AccessResponse> {
-        let (operation, object) = self.act.words();
+    fn run(&self, context: &OperationContext<'_>) -> Result<access::AccessResult> {
+        let (operation, object) = self.act.audit_operation_and_object();
         let execute = || access::execute_request(context.database, &self.act, context.actor);
         if context.guard.is_none() && context.actor.is_none() && self.act.is_change() {
             // The caller has the files of the database, so no user was checked, and nothing has been recorded yet.

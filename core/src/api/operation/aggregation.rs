@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec,
+};
 use crate::access::Permission;
 use crate::document::Document;
 use crate::embedded::aggregate;
@@ -11,7 +14,8 @@ use crate::error::{Code, Result};
 use crate::query::{Aggregate, Warning};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[Registration::generic::<AggregateRecords>()];
+pub const OPERATIONS: &[OperationRegistration] =
+    &[OperationRegistration::dispatched_by_name::<AggregateRecords>()];
 
 /// Groups records, and computes values of each group.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -39,22 +43,25 @@ pub struct GroupList {
 impl OperationResponse for GroupList {}
 
 impl Operation for AggregateRecords {
+    // `Answer` is the type of the response, and `FACTS` the static description of the operation.
     type Answer = GroupList;
 
-    const FACTS: OperationSpec =
-        on_collection("aggregate", "Groups records, and returns counts, sums and other values.")
-            .needs(Permission::Read)
-            .http("POST /collections/{collection}/aggregate")
-            .body("query")
-            .route_id("aggregateRecords")
-            .fails(&[Code::PreconditionFailed])
-            .command("aggregate");
+    const FACTS: OperationSpec = collection_operation_spec(
+        "aggregate",
+        "Groups records, and returns counts, sums and other values.",
+    )
+    .needs(Permission::Read)
+    .http("POST /collections/{collection}/aggregate")
+    .http_body_argument("query")
+    .openapi_operation_id("aggregateRecords")
+    .error_codes(&[Code::PreconditionFailed])
+    .cli_command("aggregate");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<GroupList> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<GroupList> {
         let (groups, skipped) = aggregate(context.collection(&self.collection), &self.query)?;
         Ok(GroupList { groups, left_out: skipped })
     }

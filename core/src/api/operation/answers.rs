@@ -1,16 +1,20 @@
-//! Completeness proofs, called *answers*, which show that a query result omits no record.
+//! Completeness proofs, which show that a query result omits no record. Such a proof is called an *answer*.
+//! A *period file* has all leaves of a range of time with their documents, as a stream of range proofs.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::collections::require_extra_permission;
-use super::registry::PERFORM;
+use super::registry::GRPC_PERFORM_METHOD;
 use super::text::Base64;
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec,
+};
 use crate::access::{AccessGuard, Permission};
 use crate::api::info::IndexInfo;
 use crate::database::Database;
-use crate::database::proofs::completeness::AnswerRequest;
+use crate::database::proofs::completeness::CompletenessProofRequest;
 pub use crate::database::proofs::period_file::PeriodCursor;
 use crate::document::Document;
 use crate::error::{Code, Result};
@@ -18,28 +22,28 @@ use crate::proof::answer::{Form, ProvenQuery};
 use crate::proof::period;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<ProveFind>(),
-    Registration::generic::<MakeProvable>(),
-    Registration::generic::<ProvePeriod>(),
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<ProveFind>(),
+    OperationRegistration::dispatched_by_name::<MakeProvable>(),
+    OperationRegistration::dispatched_by_name::<ProvePeriod>(),
     // Over HTTP, a client gets the answer instead, and checks it itself.
-    Registration::typed(
-        on_collection(
+    OperationRegistration::engine_method(
+        collection_operation_spec(
             "find_verified",
             "Returns all records of a filter, after verifying that none is left out.",
         )
         .needs(Permission::Prove)
-        .writes_once()
-        .grpc(PERFORM),
+        .writes_idempotently()
+        .grpc(GRPC_PERFORM_METHOD),
     ),
-    Registration::typed(
-        on_collection(
+    OperationRegistration::engine_method(
+        collection_operation_spec(
             "count_verified",
             "Returns the count and the sum of the records of a filter, verified.",
         )
         .needs(Permission::Prove)
-        .writes_once()
-        .grpc(PERFORM),
+        .writes_idempotently()
+        .grpc(GRPC_PERFORM_METHOD),
     ),
 ];
 
@@ -81,42 +85,44 @@ pub struct ProveFind {
 /// A piece of an answer.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct AnswerPiece {
+pub struct CompletenessProofChunk {
     /// The next bytes of the answer's file.
     pub answer: Base64,
     /// The cursor of the next piece. Null after the last one.
     pub next_cursor: Option<String>,
 }
 
-impl OperationResponse for AnswerPiece {}
+impl OperationResponse for CompletenessProofChunk {}
 
 impl ProveFind {
     /// Returns the query to prove. A sum implies totals.
-    pub fn question(&self) -> Result<ProvenQuery> {
+    pub fn proven_query(&self) -> Result<ProvenQuery> {
+        // The form says whether the answer has records, the history of a key, or totals.
         let form = Form::of(self.history, self.totals || self.sum.is_some())?;
         Ok(ProvenQuery { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
     }
 }
 
 impl Operation for ProveFind {
-    type Answer = AnswerPiece;
+    type Answer = CompletenessProofChunk;
 
-    const FACTS: OperationSpec = on_collection(
+    const FACTS: OperationSpec = collection_operation_spec(
         "prove_find",
         "Returns a completeness proof, which shows offline that nothing was left out.",
     )
     .needs(Permission::Prove)
-    .writes_once()
+    .writes_idempotently()
     .http("POST /collections/{collection}/answer")
-    .fails(&[Code::PreconditionFailed])
-    .command("prove");
+    .error_codes(&[Code::PreconditionFailed])
+    .cli_command("prove");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
+    // `check_limits` also checks the further permissions that these arguments need.
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
-        match self.question()?.key() {
+        match self.proven_query()?.key() {
             Some(_) => Ok(()),
             None => require_extra_permission(
                 guard,
@@ -128,11 +134,11 @@ impl Operation for ProveFind {
         }
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<AnswerPiece> {
-        let request = AnswerRequest {
-            query: self.question()?,
+    fn run(&self, context: &OperationContext<'_>) -> Result<CompletenessProofChunk> {
+        let request = CompletenessProofRequest {
+            query: self.proven_query()?,
             sum_field: self.sum.as_deref(),
-            since: self.since.as_deref(),
+            since_checkpoint: self.since.as_deref(),
             uses_last_commitment: self.last,
             cursor: self.cursor.as_deref(),
         };
@@ -140,7 +146,7 @@ impl Operation for ProveFind {
             true => (context.database.prover().prove_period(&self.collection, &request)?, None),
             false => context.database.prover().prove_find(&self.collection, &request)?,
         };
-        Ok(AnswerPiece { answer: Base64(bytes), next_cursor })
+        Ok(CompletenessProofChunk { answer: Base64(bytes), next_cursor })
     }
 }
 
@@ -166,48 +172,56 @@ pub struct ProvePeriod {
 /// A piece of a period file.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct PeriodPiece {
+pub struct PeriodProofChunk {
     /// The first piece has the head. The others have frames, except for the last one, which is empty.
     pub bytes: Base64,
     /// The cursor of the next piece.
     pub cursor: PeriodCursor,
 }
 
-impl OperationResponse for PeriodPiece {}
+impl OperationResponse for PeriodProofChunk {}
 
 impl ProvePeriod {
-    /// Requests the piece from the database of `collection`.
-    pub fn request(&self, collection: &crate::api::collection::Collection) -> Result<PeriodPiece> {
+    /// Requests the chunk from the database of `collection`.
+    pub fn fetch_chunk(
+        &self,
+        collection: &crate::api::collection::Collection,
+    ) -> Result<PeriodProofChunk> {
         collection.perform(self)
     }
 }
 
 impl Operation for ProvePeriod {
-    type Answer = PeriodPiece;
+    type Answer = PeriodProofChunk;
 
     const FACTS: OperationSpec =
-        on_collection("prove_period", "Returns a piece of the proof of a period.")
+        collection_operation_spec("prove_period", "Returns a piece of the proof of a period.")
             .needs(Permission::Prove)
-            .writes_once()
-            .unlisted();
+            .writes_idempotently()
+            .hidden_from_api_docs();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
-        guard.check_listing(Self::FACTS.name, &self.collection)
+        guard.check_may_see_documents(Self::FACTS.name, &self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<PeriodPiece> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<PeriodProofChunk> {
         let prover = context.database.prover();
         let Some(mut cursor) = self.cursor.clone() else {
-            let (head, cursor) = prover.begin_period(&self.collection, &self.filter, self.last)?;
-            return Ok(PeriodPiece { bytes: Base64(period::encode(&head)), cursor });
+            let (head, cursor) =
+                prover.begin_period_file(&self.collection, &self.filter, self.last)?;
+            return Ok(PeriodProofChunk { bytes: Base64(period::encode(&head)), cursor });
         };
-        let frames =
-            prover.continue_period(&self.collection, &self.filter, &mut cursor, self.stop_seq)?;
-        Ok(PeriodPiece { bytes: Base64(frames), cursor })
+        let frames = prover.continue_period_file(
+            &self.collection,
+            &self.filter,
+            &mut cursor,
+            self.stop_seq,
+        )?;
+        Ok(PeriodProofChunk { bytes: Base64(frames), cursor })
     }
 }
 
@@ -227,28 +241,32 @@ pub struct MakeProvable {
 impl Operation for MakeProvable {
     type Answer = IndexInfo;
 
-    const FACTS: OperationSpec =
-        on_collection("make_provable", "Gives an index a map, so that its results can be proven.")
-            .needs_either(Permission::Create, Permission::Configure)
-            .writes_once()
-            .http("PUT /collections/{collection}/indexes/{index}/provable")
-            .fails(&[Code::NotFound, Code::PreconditionFailed])
-            .command("index");
+    const FACTS: OperationSpec = collection_operation_spec(
+        "make_provable",
+        "Gives an index a map, so that its results can be proven.",
+    )
+    .needs_either(Permission::Create, Permission::Configure)
+    .writes_idempotently()
+    .http("PUT /collections/{collection}/indexes/{index}/provable")
+    .error_codes(&[Code::NotFound, Code::PreconditionFailed])
+    .cli_command("index");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
+    // The object that the audit log names.
     fn object(&self) -> Option<&str> {
         Some(&self.index)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<IndexInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<IndexInfo> {
         let MakeProvable { collection, index, sum } = self;
         let result =
             context.database.make_provable(collection, index, sum.as_deref(), context.actor);
         result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names an existing record.
+            // `reduced_to` replaces the message, and drops the details that would reveal the record.
             [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
                 "a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"
             )),
@@ -256,3 +274,7 @@ impl Operation for MakeProvable {
         })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::CompletenessProofChunk as AnswerPiece;

@@ -5,13 +5,17 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_database};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    database_operation_spec,
+};
 use crate::access::Permission;
 use crate::database::archive::garbage_collection::{ArchiveOptions, ArchiveReport};
 use crate::error::{Code, Result};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[Registration::generic::<Archive>()];
+pub const OPERATIONS: &[OperationRegistration] =
+    &[OperationRegistration::dispatched_by_name::<Archive>()];
 
 /// Takes the ownership of the archive, or finds and deletes its unused objects.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -34,22 +38,22 @@ impl OperationResponse for ArchiveReport {}
 impl Operation for Archive {
     type Answer = ArchiveReport;
 
-    const FACTS: OperationSpec = on_database(
+    const FACTS: OperationSpec = database_operation_spec(
         "archive",
         "Takes the ownership of the archive, or finds the objects that nothing uses. With `confirm`, deletes these.",
     )
     .needs(Permission::Erase)
-    .writes_once()
-    .of_node()
+    .writes_idempotently()
+    .node_local()
     .http("POST /archive")
-    .fails(&[Code::PreconditionFailed, Code::NotFound])
-    .command("archive");
+    .error_codes(&[Code::PreconditionFailed, Code::NotFound])
+    .cli_command("archive");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ArchiveReport> {
-        context.database.archive().maintain(&self.0)
+    fn run(&self, context: &OperationContext<'_>) -> Result<ArchiveReport> {
+        context.database.archive().take_over_or_clean(&self.0)
     }
 }

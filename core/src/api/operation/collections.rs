@@ -3,16 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::text::{Hexadecimal, Time};
+use super::text::{HexHash, Rfc3339Time};
 use super::{
-    Context, Operation, OperationResponse, OperationScope, OperationSpec, Registration,
-    on_collection, on_database,
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationScope,
+    OperationSpec, collection_operation_spec, database_operation_spec,
 };
-use crate::access::{AccessGuard, Needs, Permission};
+use crate::access::{AccessGuard, AccessRequirement, Permission};
 use crate::api::info::CollectionInfo;
 pub use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::Tombstone;
-use crate::collection::name::validate_name;
+use crate::collection::name::validate_collection_name;
 use crate::collection::{CollectionOptions, CollectionSettings};
 use crate::database::Database;
 use crate::database::stats::{CollectionStats, collection_stats};
@@ -20,34 +20,34 @@ use crate::document::{Object, Value};
 use crate::error::{Code, Result};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<CreateCollection>(),
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<CreateCollection>(),
     // Its response is a stream, because a database can have many collections.
-    Registration::typed(
-        on_database("collections", "Lists collections.")
+    OperationRegistration::engine_method(
+        database_operation_spec("collections", "Lists collections.")
             .http("GET /collections")
             .grpc("ListCollections")
-            .command("collections"),
+            .cli_command("collections"),
     ),
-    Registration::generic::<DropCollection>(),
-    Registration::generic::<Describe>(),
-    Registration::generic::<StatsOfCollection>(),
-    Registration::generic::<Configure>(),
+    OperationRegistration::dispatched_by_name::<DropCollection>(),
+    OperationRegistration::dispatched_by_name::<DescribeCollection>(),
+    OperationRegistration::dispatched_by_name::<GetCollectionStats>(),
+    OperationRegistration::dispatched_by_name::<ConfigureCollection>(),
 ];
 
-const RETENTION_ERASES_NOTE: &str = "a new or lower retain_max_days erases records";
+const ERASE_PERMISSION_REASON: &str = "a new or lower retain_max_days erases records";
 
-/// Checks a second permission of an operation. The error gives the reason `why`.
+/// Checks a second permission of an operation. The error explains why it is needed.
 pub(super) fn require_extra_permission(
     guard: &AccessGuard,
     operation: &str,
     permission: Permission,
     collection: &str,
-    why: &str,
+    reason: &str,
 ) -> Result<()> {
     guard
-        .check(operation, Needs::One(permission), Some(collection))
-        .map_err(|error| error.note(why))
+        .check(operation, AccessRequirement::Single(permission), Some(collection))
+        .map_err(|error| error.note(reason))
 }
 
 /// The number of days in a setting. 0 if it is missing, or invalid, which the operation reports.
@@ -89,6 +89,7 @@ impl CreateCollection {
     pub(crate) fn from_options(name: &str, options: CollectionOptions) -> Self {
         CreateCollection {
             name: name.to_owned(),
+            // `changes` are the settings that the caller has given, in order.
             settings: options.changes().iter().cloned().collect(),
             schema: options.schema,
             if_not_exists: options.if_not_exists,
@@ -110,6 +111,7 @@ impl CreateCollection {
     }
 }
 
+// `hide` removes the keys and values of records that the caller may not read.
 impl OperationResponse for CollectionInfo {
     fn hide(&mut self, guard: &AccessGuard, _: Option<&str>) {
         let name = &self.name;
@@ -120,13 +122,14 @@ impl OperationResponse for CollectionInfo {
 impl Operation for CreateCollection {
     type Answer = CollectionInfo;
 
-    const FACTS: OperationSpec = on_database("create_collection", "Creates a collection.")
-        .needs(Permission::Create)
-        .writes()
-        .scope(OperationScope::Directory)
-        .http("POST /collections")
-        .grpc("CreateCollection")
-        .command("create");
+    const FACTS: OperationSpec =
+        database_operation_spec("create_collection", "Creates a collection.")
+            .needs(Permission::Create)
+            .writes()
+            .scope(OperationScope::Directory)
+            .http("POST /collections")
+            .grpc("CreateCollection")
+            .cli_command("create");
 
     fn facts(&self) -> OperationSpec {
         OperationSpec { can_repeat: self.if_not_exists, ..Self::FACTS }
@@ -136,17 +139,22 @@ impl Operation for CreateCollection {
         Some(&self.name)
     }
 
+    // This checks the quotas of the caller's tenant, and the further permissions that the arguments need.
     fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()> {
         if self.update {
-            guard.check(Self::FACTS.name, Needs::One(Permission::Configure), Some(&self.name))?;
+            guard.check(
+                Self::FACTS.name,
+                AccessRequirement::Single(Permission::Configure),
+                Some(&self.name),
+            )?;
         }
         // The settings of an existing collection do not change.
         if database.shard.snapshot().by_name(&self.name).is_err() {
             let operation = Self::FACTS.name;
             let name = &self.name;
             if days_setting(&self.settings, "retain_min_days") > 0 {
-                let why = "retain_min_days forbids erasures, and cannot be lowered";
-                require_extra_permission(guard, operation, Permission::Configure, name, why)?;
+                let reason = "retain_min_days forbids erasures, and cannot be lowered";
+                require_extra_permission(guard, operation, Permission::Configure, name, reason)?;
             }
             if days_setting(&self.settings, "retain_max_days") > 0 {
                 require_extra_permission(
@@ -154,7 +162,7 @@ impl Operation for CreateCollection {
                     operation,
                     Permission::Erase,
                     name,
-                    RETENTION_ERASES_NOTE,
+                    ERASE_PERMISSION_REASON,
                 )?;
             }
         }
@@ -166,12 +174,12 @@ impl Operation for CreateCollection {
         }
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<CollectionInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<CollectionInfo> {
         let name = &self.name;
         let options = self.options();
         let view = match self.update {
             true => {
-                validate_name(name)?;
+                validate_collection_name(name)?;
                 context.database.apply_declaration(
                     name,
                     &options,
@@ -199,52 +207,57 @@ pub struct DropCollection {
 /// The final state of a dropped collection. It stays in the system collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct Dropped {
+pub struct DropCollectionResponse {
     /// When the collection was dropped.
-    pub dropped_at: Time,
+    pub dropped_at: Rfc3339Time,
     /// Number of leaves in its log.
     pub size: u64,
     /// Merkle root of these leaves.
-    pub root: Hexadecimal,
+    pub root: HexHash,
     /// Whether no file of the database contains the documents any more.
     pub erased: bool,
 }
 
-impl OperationResponse for Dropped {}
+impl OperationResponse for DropCollectionResponse {}
 
-impl From<Tombstone> for Dropped {
-    fn from(tombstone: Tombstone) -> Dropped {
+impl From<Tombstone> for DropCollectionResponse {
+    fn from(tombstone: Tombstone) -> DropCollectionResponse {
         let Tombstone { dropped_us, size, root, erased } = tombstone;
-        Dropped { dropped_at: Time(dropped_us), size, root: Hexadecimal(root), erased }
+        DropCollectionResponse {
+            dropped_at: Rfc3339Time(dropped_us),
+            size,
+            root: HexHash(root),
+            erased,
+        }
     }
 }
 
-impl From<Dropped> for Tombstone {
-    fn from(dropped: Dropped) -> Tombstone {
-        let Dropped { dropped_at, size, root, erased } = dropped;
+impl From<DropCollectionResponse> for Tombstone {
+    fn from(dropped: DropCollectionResponse) -> Tombstone {
+        let DropCollectionResponse { dropped_at, size, root, erased } = dropped;
         Tombstone { dropped_us: dropped_at.0, size, root: root.0, erased }
     }
 }
 
 impl Operation for DropCollection {
-    type Answer = Dropped;
+    type Answer = DropCollectionResponse;
 
     const FACTS: OperationSpec =
-        on_database("drop_collection", "Hides a collection and frees its name.")
+        database_operation_spec("drop_collection", "Hides a collection and frees its name.")
             .needs(Permission::Drop)
             .writes()
-            .urgent()
+            .bypasses_queue()
             .scope(OperationScope::Named)
             .http("DELETE /collections/{collection}")
-            .fails(&[Code::Retained])
+            .error_codes(&[Code::Retained])
             .grpc("DropCollection")
-            .command("drop");
+            .cli_command("drop");
 
     fn facts(&self) -> OperationSpec {
         match self.purge {
             true => OperationSpec {
                 name: "purge_collection",
-                needs: Needs::One(Permission::Purge),
+                needs: AccessRequirement::Single(Permission::Purge),
                 ..Self::FACTS
             },
             false => Self::FACTS,
@@ -256,41 +269,48 @@ impl Operation for DropCollection {
     }
 
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
-        let why = "the documents of a dropped collection are deleted";
-        require_extra_permission(guard, self.facts().name, Permission::Erase, &self.collection, why)
+        let reason = "the documents of a dropped collection are deleted";
+        require_extra_permission(
+            guard,
+            self.facts().name,
+            Permission::Erase,
+            &self.collection,
+            reason,
+        )
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Dropped> {
-        validate_name(&self.collection)?;
+    fn run(&self, context: &OperationContext<'_>) -> Result<DropCollectionResponse> {
+        validate_collection_name(&self.collection)?;
         context
             .database
             .drop_collection(&self.collection, self.purge, context.actor)
-            .map(Dropped::from)
+            .map(DropCollectionResponse::from)
     }
 }
 
 /// Describes a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Describe {
+pub struct DescribeCollection {
     /// The name of the collection.
     pub collection: String,
 }
 
-impl Operation for Describe {
+impl Operation for DescribeCollection {
     type Answer = CollectionInfo;
 
-    const FACTS: OperationSpec = on_collection("describe", "Returns identity, settings and size.")
-        .http("GET /collections/{collection}")
-        .route_id("describeCollection")
-        .grpc("DescribeCollection")
-        .command("describe");
+    const FACTS: OperationSpec =
+        collection_operation_spec("describe", "Returns identity, settings and size.")
+            .http("GET /collections/{collection}")
+            .openapi_operation_id("describeCollection")
+            .grpc("DescribeCollection")
+            .cli_command("describe");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<CollectionInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<CollectionInfo> {
         Ok(CollectionInfo::from_view(&context.collection(&self.collection).view()?))
     }
 }
@@ -298,27 +318,28 @@ impl Operation for Describe {
 /// Returns statistics of a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct StatsOfCollection {
+pub struct GetCollectionStats {
     /// The name of the collection.
     pub collection: String,
 }
 
 impl OperationResponse for CollectionStats {}
 
-impl Operation for StatsOfCollection {
+impl Operation for GetCollectionStats {
     type Answer = CollectionStats;
 
-    const FACTS: OperationSpec = on_collection("stats", "Returns statistics of a collection.")
-        .http("GET /collections/{collection}/stats")
-        .route_id("getCollectionStats")
-        .grpc("CollectionStats")
-        .command("stats");
+    const FACTS: OperationSpec =
+        collection_operation_spec("stats", "Returns statistics of a collection.")
+            .http("GET /collections/{collection}/stats")
+            .openapi_operation_id("getCollectionStats")
+            .grpc("CollectionStats")
+            .cli_command("stats");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<CollectionStats> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<CollectionStats> {
         let now_us = context.database.shard.env.host.clock.wall_us();
         collection_stats(&context.collection(&self.collection).view()?, now_us)
     }
@@ -327,52 +348,59 @@ impl Operation for StatsOfCollection {
 /// Changes settings of a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Configure {
+pub struct ConfigureCollection {
     /// The name of the collection.
     pub collection: String,
     /// New values of settings by name. Null restores a default.
     pub changes: Object,
 }
 
-impl Operation for Configure {
+impl Operation for ConfigureCollection {
     type Answer = CollectionInfo;
 
     const FACTS: OperationSpec =
-        on_collection("configure", "Changes settings; null restores a default.")
+        collection_operation_spec("configure", "Changes settings; null restores a default.")
             .needs(Permission::Configure)
-            .writes_once()
-            .urgent()
+            .writes_idempotently()
+            .bypasses_queue()
             .http("PATCH /collections/{collection}")
-            .body("changes")
-            .route_id("configureCollection")
-            .fails(&[Code::Unsupported, Code::PreconditionFailed])
+            .http_body_argument("changes")
+            .openapi_operation_id("configureCollection")
+            .error_codes(&[Code::Unsupported, Code::PreconditionFailed])
             .grpc("ConfigureCollection")
-            .command("configure");
+            .cli_command("configure");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
     fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()> {
-        let state = database.shard.snapshot();
+        let snapshot = database.shard.snapshot();
         let defaults = CollectionSettings::default();
-        let view = state.by_name(&self.collection);
+        let view = snapshot.by_name(&self.collection);
         let settings = view.map_or(&defaults, |view| &view.descriptor.settings);
-        match settings.is_shortened_by(days_setting(&self.changes, "retain_max_days")) {
+        match settings.is_retention_shortened_by(days_setting(&self.changes, "retain_max_days")) {
             true => require_extra_permission(
                 guard,
                 Self::FACTS.name,
                 Permission::Erase,
                 &self.collection,
-                RETENTION_ERASES_NOTE,
+                ERASE_PERMISSION_REASON,
             ),
             false => Ok(()),
         }
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<CollectionInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<CollectionInfo> {
         let changes: Vec<_> = self.changes.clone().into_iter().collect();
         context.database.configure(&self.collection, &changes, context.actor)?;
         Ok(CollectionInfo::from_view(&context.collection(&self.collection).view()?))
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    ConfigureCollection as Configure, DescribeCollection as Describe,
+    DropCollectionResponse as Dropped, GetCollectionStats as StatsOfCollection,
+};

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::text::Base64;
 use super::{
-    Context, Control, Operation, OperationResponse, OperationScope, OperationSpec, Registration,
-    on_database,
+    Operation, OperationContext, OperationControl, OperationRegistration, OperationResponse,
+    OperationScope, OperationSpec, database_operation_spec,
 };
 use crate::access::Permission;
 use crate::database::stats::DatabaseStats;
@@ -16,26 +16,26 @@ use crate::proof::VerifierKeys;
 use crate::verify::{VerifyOptions, VerifyReport};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<Verify>(),
-    Registration::generic::<StatsOfDatabase>(),
-    Registration::typed(
-        on_database("backup", "Copies new data into a backup, a folder on the server.")
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<VerifyDatabase>(),
+    OperationRegistration::dispatched_by_name::<GetDatabaseStats>(),
+    OperationRegistration::engine_method(
+        database_operation_spec("backup", "Copies new data into a backup, a folder on the server.")
             .needs(Permission::Backup)
             .writes()
             // The folder is on the machine of the node that receives the request.
-            .of_node()
+            .node_local()
             .http("POST /backup")
             .grpc("Backup")
-            .command("backup"),
+            .cli_command("backup"),
     ),
-    Registration::generic::<VerifierKey>(),
+    OperationRegistration::dispatched_by_name::<VerifierKey>(),
 ];
 
 /// Hashes all data again, and compares it with the stored hashes.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Verify {
+pub struct VerifyDatabase {
     /// The name of the collection. By default all collections are verified, including dropped ones.
     #[serde(default)]
     pub collection: Option<String>,
@@ -53,12 +53,12 @@ pub struct Verify {
     pub from_block: Option<u64>,
 }
 
-impl Verify {
+impl VerifyDatabase {
     /// The request for a run with these options.
-    pub(crate) fn from_options(options: &VerifyOptions) -> Verify {
-        Verify {
+    pub(crate) fn from_options(options: &VerifyOptions) -> VerifyDatabase {
+        VerifyDatabase {
             collection: options.collection.clone(),
-            verifier_key: options.verifier_keys.as_ref().map(lines_of),
+            verifier_key: options.verifier_keys.as_ref().map(format_key_lines),
             against: options.against.clone(),
             expect: options.expect.clone().map(Base64),
             from_block: options.from_block,
@@ -66,8 +66,8 @@ impl Verify {
     }
 
     /// The options of the run that it requests.
-    pub(crate) fn options(&self, control: &Control<'_>) -> Result<VerifyOptions> {
-        let Verify { collection, verifier_key, against, expect, from_block } = self.clone();
+    pub(crate) fn options(&self, control: &OperationControl<'_>) -> Result<VerifyOptions> {
+        let VerifyDatabase { collection, verifier_key, against, expect, from_block } = self.clone();
         Ok(VerifyOptions {
             collection,
             threads: control.threads,
@@ -81,7 +81,7 @@ impl Verify {
 }
 
 /// Returns keys as the lines of a key file.
-pub fn lines_of(keys: &VerifierKeys) -> String {
+pub fn format_key_lines(keys: &VerifierKeys) -> String {
     keys.to_string().trim_end().to_owned()
 }
 
@@ -91,22 +91,24 @@ impl OperationResponse for VerifyReport {
     }
 }
 
-impl Operation for Verify {
+impl Operation for VerifyDatabase {
     type Answer = VerifyReport;
 
-    const FACTS: OperationSpec =
-        on_database("verify", "Hashes all data again, and compares it with the stored hashes.")
-            .needs(Permission::Verify)
-            .reports_progress()
-            .http("POST /verify")
-            .grpc("Verify")
-            .command("verify");
+    const FACTS: OperationSpec = database_operation_spec(
+        "verify",
+        "Hashes all data again, and compares it with the stored hashes.",
+    )
+    .needs(Permission::Verify)
+    .reports_progress()
+    .http("POST /verify")
+    .grpc("Verify")
+    .cli_command("verify");
 
     fn collection(&self) -> Option<&str> {
         self.collection.as_deref()
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<VerifyReport> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<VerifyReport> {
         context.database.check_open()?;
         context.database.verify(&self.options(context.control)?, context.control.progress)
     }
@@ -115,26 +117,26 @@ impl Operation for Verify {
 /// Returns statistics of the database.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct StatsOfDatabase {}
+pub struct GetDatabaseStats {}
 
 impl OperationResponse for DatabaseStats {}
 
-impl Operation for StatsOfDatabase {
+impl Operation for GetDatabaseStats {
     type Answer = DatabaseStats;
 
-    const FACTS: OperationSpec = on_database("stats", "Returns statistics.")
+    const FACTS: OperationSpec = database_operation_spec("stats", "Returns statistics.")
         .needs(Permission::Operate)
-        .urgent()
+        .bypasses_queue()
         .http("GET /stats")
-        .route_id("getStats")
+        .openapi_operation_id("getStats")
         .grpc("DatabaseStats")
-        .command("stats");
+        .cli_command("stats");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<DatabaseStats> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<DatabaseStats> {
         context.database.stats()
     }
 }
@@ -147,28 +149,30 @@ pub struct VerifierKey {}
 /// The keys that verify checkpoints and receipts.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct KeyLines {
+pub struct VerifierKeyResponse {
     /// One key per line, the newest first.
     pub lines: String,
 }
 
-impl OperationResponse for KeyLines {}
+impl OperationResponse for VerifierKeyResponse {}
 
 impl Operation for VerifierKey {
-    type Answer = KeyLines;
+    type Answer = VerifierKeyResponse;
 
-    const FACTS: OperationSpec =
-        on_database("verifier_key", "Returns the keys that verify checkpoints and receipts.")
-            .scope(OperationScope::RootGroup)
-            .http("GET /verifier-key")
-            .grpc("VerifierKey")
-            .command("verifier-key");
+    const FACTS: OperationSpec = database_operation_spec(
+        "verifier_key",
+        "Returns the keys that verify checkpoints and receipts.",
+    )
+    .scope(OperationScope::RootGroup)
+    .http("GET /verifier-key")
+    .grpc("VerifierKey")
+    .cli_command("verifier-key");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<KeyLines> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<VerifierKeyResponse> {
         let lines = match context.guard {
             None => context.database.keys().verifier_key()?,
             Some(guard) => {
@@ -179,6 +183,13 @@ impl Operation for VerifierKey {
                     .verifier_key_filtered(&|collection| principal.can_see(collection))?
             }
         };
-        Ok(KeyLines { lines: lines.join("\n") + "\n" })
+        Ok(VerifierKeyResponse { lines: lines.join("\n") + "\n" })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    GetDatabaseStats as StatsOfDatabase, VerifierKeyResponse as KeyLines, VerifyDatabase as Verify,
+    format_key_lines as lines_of,
+};

@@ -4,16 +4,19 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_database};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    database_operation_spec,
+};
 use crate::access::Permission;
 use crate::database::encrypt::EncryptionStatus;
 use crate::error::{Code, Result};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<Encryption>(),
-    Registration::generic::<Encrypt>(),
-    Registration::generic::<RotateMasterKey>(),
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<GetEncryptionStatus>(),
+    OperationRegistration::dispatched_by_name::<EncryptDatabase>(),
+    OperationRegistration::dispatched_by_name::<RotateMasterKey>(),
 ];
 
 impl OperationResponse for EncryptionStatus {}
@@ -21,24 +24,25 @@ impl OperationResponse for EncryptionStatus {}
 /// Returns whether the files are encrypted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Encryption {}
+pub struct GetEncryptionStatus {}
 
-impl Operation for Encryption {
+impl Operation for GetEncryptionStatus {
     type Answer = EncryptionStatus;
 
+    // `FACTS` is the static description of the operation. `database_operation_spec` begins one for a whole database.
     const FACTS: OperationSpec =
-        on_database("encryption", "Returns whether the files are encrypted.")
+        database_operation_spec("encryption", "Returns whether the files are encrypted.")
             .needs(Permission::Operate)
-            .of_node()
+            .node_local()
             .http("GET /encryption")
-            .route_id("getEncryption")
-            .command("encrypt");
+            .openapi_operation_id("getEncryption")
+            .cli_command("encrypt");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<EncryptionStatus> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<EncryptionStatus> {
         context.database.encryptor().status()
     }
 }
@@ -46,25 +50,27 @@ impl Operation for Encryption {
 /// Encrypts the files while the database is in use.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Encrypt {}
+pub struct EncryptDatabase {}
 
-impl Operation for Encrypt {
+impl Operation for EncryptDatabase {
     type Answer = EncryptionStatus;
 
-    const FACTS: OperationSpec =
-        on_database("encrypt", "Begins to encrypt the files, which continues in the background.")
-            .needs(Permission::Configure)
-            .writes_once()
-            .of_node()
-            .http("POST /encrypt")
-            .command("encrypt");
+    const FACTS: OperationSpec = database_operation_spec(
+        "encrypt",
+        "Begins to encrypt the files, which continues in the background.",
+    )
+    .needs(Permission::Configure)
+    .writes_idempotently()
+    .node_local()
+    .http("POST /encrypt")
+    .cli_command("encrypt");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<EncryptionStatus> {
-        context.database.encryptor().begin()
+    fn run(&self, context: &OperationContext<'_>) -> Result<EncryptionStatus> {
+        context.database.encryptor().begin_encryption()
     }
 }
 
@@ -76,22 +82,26 @@ pub struct RotateMasterKey {}
 impl Operation for RotateMasterKey {
     type Answer = EncryptionStatus;
 
-    const FACTS: OperationSpec = on_database(
+    const FACTS: OperationSpec = database_operation_spec(
         "rotate_master_key",
         "Replaces the master key by the newest one in its file, variable or program.",
     )
     .needs(Permission::Configure)
     .writes()
-    .of_node()
+    .node_local()
     .http("POST /rotate-master-key")
-    .fails(&[Code::PreconditionFailed])
-    .command("key");
+    .error_codes(&[Code::PreconditionFailed])
+    .cli_command("key");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<EncryptionStatus> {
-        context.database.encryptor().renew_master_key()
+    fn run(&self, context: &OperationContext<'_>) -> Result<EncryptionStatus> {
+        context.database.encryptor().rotate_to_newest_master_key()
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{EncryptDatabase as Encrypt, GetEncryptionStatus as Encryption};

@@ -6,11 +6,14 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec,
+};
 use crate::access::Permission;
 use crate::api::position::LogBound;
 use crate::document::Timestamp;
-use crate::embedded::positions::{checked_seq_after, seq_after};
+use crate::embedded::log_positions::{seq_after, validated_first_seq_after};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::limits::PAGE_RECORDS_MAX;
@@ -18,7 +21,8 @@ use crate::proof::{LeafKind, Positions};
 use crate::shard::state::CollectionView;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[Registration::generic::<ListErased>()];
+pub const OPERATIONS: &[OperationRegistration] =
+    &[OperationRegistration::dispatched_by_name::<ListErased>()];
 
 /// Returns a page of the erasures in a range of the log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -82,48 +86,54 @@ impl Operation for ListErased {
     type Answer = ErasedPage;
 
     const FACTS: OperationSpec =
-        on_collection("erased", "Lists the erasures in a range of the log.")
+        collection_operation_spec("erased", "Lists the erasures in a range of the log.")
             .needs(Permission::Read)
-            .unlisted();
+            .hidden_from_api_docs();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ErasedPage> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<ErasedPage> {
         // Transactions erase nothing, so the list need not wait for prepared ones.
         let view = context.collection(&self.collection).view()?;
         let after = self.after.as_deref();
         let until = self.until.as_deref();
         let first_seq =
-            checked_seq_after(context.database, &view, LogBound::parse_given(after)?, 0)?;
+            // `parse_given` turns a missing position into an open bound. The last argument is the result for that case.
+            validated_first_seq_after(context.database, &view, LogBound::parse_given(after)?, 0)?;
         let end_seq = seq_after(context.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
         let key_revisions =
-            self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
+            self.key.as_ref().map(|key| view.revision_entries(key.as_bytes())).transpose()?;
         let mut page = ErasedPage::default();
-        let mut remaining = PAGE_RECORDS_MAX;
-        let shows_reasons =
-            context.guard.is_none_or(|it| it.principal.may(Permission::Prove, &self.collection));
+        let mut remaining_capacity = PAGE_RECORDS_MAX;
+        // `guard` has the rights of the caller. It is `None` for a caller that has the files of the database.
+        let shows_reasons = context
+            .guard
+            .is_none_or(|it| it.principal.has_permission(Permission::Prove, &self.collection));
         let erasures = view.collection.erasures.load_full();
-        let leaves = first_seq.max(self.from_erasure)..view.end_seq;
-        for leaf in erasures.leaves.iter().filter(|leaf| leaves.contains(&leaf.seq)) {
-            supervision::check()?;
-            let is_within = leaf.seq < end_seq;
-            let erases_in_range = self.by_key && leaf.first < end_seq && leaf.last >= first_seq;
-            if !is_within && !erases_in_range {
+        let seq_range = first_seq.max(self.from_erasure)..view.end_seq;
+        for erasure_leaf in erasures.leaves.iter().filter(|leaf| seq_range.contains(&leaf.seq)) {
+            // This fails if the caller no longer needs the result.
+            supervision::check_cancelled()?;
+            let is_leaf_in_range = erasure_leaf.seq < end_seq;
+            // `first` and `last` are the sequence numbers of the first and the last record that this erasure names.
+            let erases_in_range =
+                self.by_key && erasure_leaf.first < end_seq && erasure_leaf.last >= first_seq;
+            if !is_leaf_in_range && !erases_in_range {
                 continue;
             }
-            let from_seq = if leaf.seq == self.from_erasure { self.from_seq } else { 0 };
-            if remaining == 0 {
-                return Ok(ErasedPage { next: Some((leaf.seq, from_seq)), ..page });
+            let from_seq = if erasure_leaf.seq == self.from_erasure { self.from_seq } else { 0 };
+            if remaining_capacity == 0 {
+                return Ok(ErasedPage { next: Some((erasure_leaf.seq, from_seq)), ..page });
             }
-            let erasure = view.collection.erasure_at(leaf.seq)?;
-            let stored = view.collection.read_leaf(leaf.seq)?;
+            let erasure = view.collection.erasure_at(erasure_leaf.seq)?;
+            let stored_leaf = view.collection.read_leaf_without_body(erasure_leaf.seq)?;
             let summary = ErasureInfo {
                 collection: self.collection.clone(),
-                seq: leaf.seq,
-                timestamp: Timestamp::from_micros(stored.time_us).to_string(),
-                actor: stored.actor,
+                seq: erasure_leaf.seq,
+                timestamp: Timestamp::from_micros(stored_leaf.time_us).to_string(),
+                actor: stored_leaf.actor,
                 records: erasure.records,
                 reason: shows_reasons.then(|| erasure.reason.clone()),
                 key: None,
@@ -131,11 +141,11 @@ impl Operation for ListErased {
             };
             if !self.by_key {
                 page.erasures.push(summary);
-                remaining -= 1;
+                remaining_capacity -= 1;
                 continue;
             }
             // List the records that concern the range, as many as the page can take.
-            let mut positions = match is_within {
+            let mut positions = match is_leaf_in_range {
                 true => erasure.positions.within(from_seq, u64::MAX),
                 false => erasure.positions.within(from_seq.max(first_seq), end_seq),
             };
@@ -146,11 +156,11 @@ impl Operation for ListErased {
                 positions = Positions::from_runs(runs);
             }
             let mut seqs = positions.iter();
-            let page_seqs: Vec<u64> = seqs.by_ref().take(remaining).collect();
-            remaining -= page_seqs.len();
+            let page_seqs: Vec<u64> = seqs.by_ref().take(remaining_capacity).collect();
+            remaining_capacity -= page_seqs.len();
             page.erasures.extend(split_by_key(&view, &summary, &page_seqs)?);
             if let Some(next_seq) = seqs.next() {
-                return Ok(ErasedPage { next: Some((leaf.seq, next_seq)), ..page });
+                return Ok(ErasedPage { next: Some((erasure_leaf.seq, next_seq)), ..page });
             }
         }
         Ok(page)
@@ -163,7 +173,7 @@ fn split_by_key(
     summary: &ErasureInfo,
     seqs: &[u64],
 ) -> Result<Vec<ErasureInfo>> {
-    let mut keys: BTreeMap<Option<String>, Vec<u64>> = BTreeMap::new();
+    let mut revisions_by_key: BTreeMap<Option<String>, Vec<u64>> = BTreeMap::new();
     let mut reader = view.collection.ledger.reader();
     for seq in seqs {
         // The positions of an erasure can include headers of blocks.
@@ -172,13 +182,13 @@ fn split_by_key(
         // A personal key can still be in a file, until the background work has removed it.
         let key = leaf.key.as_deref().filter(|_| !view.collection.has_personal_keys);
         let key = key.map(|key| String::from_utf8_lossy(key).into_owned());
-        keys.entry(key).or_default().push(leaf.revision.unwrap_or(1));
+        revisions_by_key.entry(key).or_default().push(leaf.revision.unwrap_or(1));
     }
-    let part = |(key, revisions): (Option<String>, Vec<u64>)| ErasureInfo {
+    let key_erasure = |(key, revisions): (Option<String>, Vec<u64>)| ErasureInfo {
         records: revisions.len() as u64,
         key,
         revisions,
         ..summary.clone()
     };
-    Ok(keys.into_iter().map(part).collect())
+    Ok(revisions_by_key.into_iter().map(key_erasure).collect())
 }

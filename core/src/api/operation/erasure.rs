@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::collections::require_extra_permission;
 use super::subjects::ExportSubject;
 use super::{
-    Context, Operation, OperationResponse, OperationSpec, Registration, on_collection, on_database,
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec, database_operation_spec,
 };
-use crate::access::{AccessGuard, Needs, Permission};
+use crate::access::{AccessGuard, AccessRequirement, Permission};
 use crate::collection::descriptor::LegalHold;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
@@ -19,21 +20,21 @@ use crate::transaction::{ErasedRevisions, WriteCaller};
 pub use super::subjects::EraseSubject;
 
 /// The operations of this file and of `subjects.rs`.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<Erase>(),
-    Registration::generic::<EraseSubject>(),
-    Registration::generic::<ExportSubject>(),
-    Registration::generic::<Erasures>(),
-    Registration::generic::<SetHold>(),
-    Registration::generic::<ReleaseHold>(),
-    Registration::generic::<Holds>(),
-    Registration::generic::<Due>(),
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<EraseRecords>(),
+    OperationRegistration::dispatched_by_name::<EraseSubject>(),
+    OperationRegistration::dispatched_by_name::<ExportSubject>(),
+    OperationRegistration::dispatched_by_name::<Erasures>(),
+    OperationRegistration::dispatched_by_name::<SetHold>(),
+    OperationRegistration::dispatched_by_name::<ReleaseHold>(),
+    OperationRegistration::dispatched_by_name::<ListHolds>(),
+    OperationRegistration::dispatched_by_name::<CountDueRecords>(),
 ];
 
 /// Erases records.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Erase {
+pub struct EraseRecords {
     /// The name of the collection.
     pub collection: String,
     /// The keys of the records.
@@ -66,24 +67,27 @@ pub struct Erased {
 
 impl OperationResponse for Erased {}
 
-impl Operation for Erase {
+impl Operation for EraseRecords {
     type Answer = Erased;
 
-    const FACTS: OperationSpec =
-        on_collection("erase", "Erases documents for ever. Their leaves and all proofs stay.")
-            .needs(Permission::Erase)
-            // Not `writes_once`: a second execution would count no erased records.
-            .writes()
-            .http("POST /collections/{collection}/erase")
-            .route_id("eraseRecords")
-            .fails(&[Code::NotFound, Code::Retained])
-            .command("erase");
+    const FACTS: OperationSpec = collection_operation_spec(
+        "erase",
+        "Erases documents for ever. Their leaves and all proofs stay.",
+    )
+    .needs(Permission::Erase)
+    // Not `writes_idempotently`: a second execution would count no erased records.
+    .writes()
+    .http("POST /collections/{collection}/erase")
+    .openapi_operation_id("eraseRecords")
+    .error_codes(&[Code::NotFound, Code::Retained])
+    .cli_command("erase");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Erased> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<Erased> {
+        // A given revision wins over `all_revisions`. With neither, each key must have only one revision.
         let revisions = ErasedRevisions::of(self.revision, self.all_revisions);
         let reason = self.reason.clone();
         let in_background = self.background;
@@ -115,13 +119,13 @@ impl Operation for SetHold {
     type Answer = ();
 
     const FACTS: OperationSpec =
-        on_collection("hold", "Sets a legal hold: nobody can erase the records.")
+        collection_operation_spec("hold", "Sets a legal hold: nobody can erase the records.")
             .needs(Permission::Configure)
             .writes()
             .http("POST /collections/{collection}/holds")
-            .route_id("setHold")
-            .fails(&[Code::PreconditionFailed])
-            .command("hold");
+            .openapi_operation_id("setHold")
+            .error_codes(&[Code::PreconditionFailed])
+            .cli_command("hold");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
@@ -131,7 +135,7 @@ impl Operation for SetHold {
         Some(&self.name)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<()> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<()> {
         let filter = self.filter.as_ref().map(Document::try_to_object).transpose()?;
         let name = self.name.clone();
         let keys = self.keys.clone();
@@ -156,13 +160,13 @@ pub struct ReleaseHold {
 impl Operation for ReleaseHold {
     type Answer = ();
 
-    const FACTS: OperationSpec = on_collection("release", "Releases a legal hold.")
+    const FACTS: OperationSpec = collection_operation_spec("release", "Releases a legal hold.")
         .needs(Permission::Configure)
         .writes()
         .http("DELETE /collections/{collection}/holds/{hold}")
-        .route_id("releaseHold")
-        .fails(&[Code::NotFound, Code::PreconditionFailed])
-        .command("hold");
+        .openapi_operation_id("releaseHold")
+        .error_codes(&[Code::NotFound, Code::PreconditionFailed])
+        .cli_command("hold");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
@@ -172,12 +176,19 @@ impl Operation for ReleaseHold {
         Some(&self.hold)
     }
 
+    // Besides limits, this hook checks the further permissions that an operation needs.
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
-        let why = "records can expire or be erased after the release";
-        require_extra_permission(guard, Self::FACTS.name, Permission::Erase, &self.collection, why)
+        let reason = "records can expire or be erased after the release";
+        require_extra_permission(
+            guard,
+            Self::FACTS.name,
+            Permission::Erase,
+            &self.collection,
+            reason,
+        )
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<()> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<()> {
         context.database.eraser().release_hold(
             &self.collection,
             &self.hold,
@@ -190,7 +201,7 @@ impl Operation for ReleaseHold {
 /// Returns the legal holds of a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Holds {
+pub struct ListHolds {
     /// The name of the collection.
     pub collection: String,
 }
@@ -223,6 +234,7 @@ pub struct HoldInfo {
     pub records: Option<u64>,
 }
 
+// `hide` removes what the caller may not read from the response.
 impl OperationResponse for HoldList {
     fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
@@ -237,13 +249,13 @@ impl OperationResponse for HoldList {
     }
 }
 
-impl Operation for Holds {
+impl Operation for ListHolds {
     type Answer = HoldList;
 
-    const FACTS: OperationSpec = on_collection("holds", "Lists the legal holds.")
+    const FACTS: OperationSpec = collection_operation_spec("holds", "Lists the legal holds.")
         .http("GET /collections/{collection}/holds")
-        .route_id("listHolds")
-        .command("hold");
+        .openapi_operation_id("listHolds")
+        .cli_command("hold");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
@@ -251,32 +263,41 @@ impl Operation for Holds {
 
     /// An auditor must see the holds to judge erasures, and an operator to manage them.
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
-        let may = |permission| guard.principal.may(permission, &self.collection);
-        let needed = if may(Permission::Audit) { Permission::Audit } else { Permission::Configure };
-        guard.check(Self::FACTS.name, Needs::One(needed), Some(&self.collection))
+        let has_permission =
+            |permission| guard.principal.has_permission(permission, &self.collection);
+        let required_permission = if has_permission(Permission::Audit) {
+            Permission::Audit
+        } else {
+            Permission::Configure
+        };
+        guard.check(
+            Self::FACTS.name,
+            AccessRequirement::Single(required_permission),
+            Some(&self.collection),
+        )
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<HoldList> {
-        let protected = context.database.eraser().protected_records(&self.collection)?;
-        let info = |hold: LegalHold| {
+    fn run(&self, context: &OperationContext<'_>) -> Result<HoldList> {
+        let protected_counts = context.database.eraser().held_record_counts(&self.collection)?;
+        let to_hold_info = |hold: LegalHold| {
             Ok(HoldInfo {
-                records: protected.get(&hold.name).copied(),
+                records: protected_counts.get(&hold.name).copied(),
                 name: hold.name,
-                set_at: Timestamp::from_micros(hold.set_us).to_string(),
+                set_at: Timestamp::from_micros(hold.set_at_us).to_string(),
                 keys: hold.keys,
                 filter: hold.filter.as_ref().map(Document::from_value).transpose()?,
                 is_hidden: false,
             })
         };
         let holds = context.database.eraser().holds(&self.collection)?;
-        Ok(HoldList { holds: holds.into_iter().map(info).collect::<Result<_>>()? })
+        Ok(HoldList { holds: holds.into_iter().map(to_hold_info).collect::<Result<_>>()? })
     }
 }
 
 /// Returns which records of a collection expire soon.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Due {
+pub struct CountDueRecords {
     /// The name of the collection.
     pub collection: String,
     /// The period in days, from now on.
@@ -298,22 +319,24 @@ pub struct DueRecords {
 
 impl OperationResponse for DueRecords {}
 
-impl Operation for Due {
+impl Operation for CountDueRecords {
     type Answer = DueRecords;
 
-    const FACTS: OperationSpec = on_collection("due", "Returns how many records expire soon.")
-        .http("GET /collections/{collection}/due")
-        .route_id("getDueRecords")
-        .command("hold");
+    const FACTS: OperationSpec =
+        collection_operation_spec("due", "Returns how many records expire soon.")
+            .http("GET /collections/{collection}/due")
+            .openapi_operation_id("getDueRecords")
+            .cli_command("hold");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<DueRecords> {
-        let due = context.database.eraser().upcoming_expiry(&self.collection, self.days)?;
-        let first_at = due.first_us.map(|time_us| Timestamp::from_micros(time_us).to_string());
-        Ok(DueRecords { records: due.records, held: due.held, first_at })
+    fn run(&self, context: &OperationContext<'_>) -> Result<DueRecords> {
+        let forecast = context.database.eraser().upcoming_expiry(&self.collection, self.days)?;
+        let first_at =
+            forecast.first_expiry_us.map(|time_us| Timestamp::from_micros(time_us).to_string());
+        Ok(DueRecords { records: forecast.record_count, held: forecast.held_count, first_at })
     }
 }
 
@@ -325,30 +348,37 @@ pub struct Erasures {}
 /// The file of erasures.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct ErasureText {
+pub struct ErasureFileResponse {
     /// Its content, which a restore can apply.
     pub text: String,
 }
 
-impl OperationResponse for ErasureText {}
+impl OperationResponse for ErasureFileResponse {}
 
 impl Operation for Erasures {
-    type Answer = ErasureText;
+    type Answer = ErasureFileResponse;
 
-    const FACTS: OperationSpec = on_database(
+    const FACTS: OperationSpec = database_operation_spec(
         "erasures",
         "Returns the positions of all erased records, as a file that a restore can apply.",
     )
     .needs_either(Permission::Erase, Permission::Backup)
     .http("GET /erasures")
-    .route_id("getErasures")
-    .command("erasures");
+    .openapi_operation_id("getErasures")
+    .cli_command("erasures");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ErasureText> {
-        Ok(ErasureText { text: context.database.eraser().erasure_file()? })
+    fn run(&self, context: &OperationContext<'_>) -> Result<ErasureFileResponse> {
+        Ok(ErasureFileResponse { text: context.database.eraser().erasure_file()? })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    CountDueRecords as Due, EraseRecords as Erase, ErasureFileResponse as ErasureText,
+    ListHolds as Holds,
+};

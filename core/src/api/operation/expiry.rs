@@ -3,18 +3,22 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_database};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    database_operation_spec,
+};
 use crate::access::Permission;
 use crate::erasure::expire::ExpiryReport;
 use crate::error::Result;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[Registration::generic::<Expire>()];
+pub const OPERATIONS: &[OperationRegistration] =
+    &[OperationRegistration::dispatched_by_name::<ExpireRecords>()];
 
 /// Counts what has expired by the clock, or confirms the clock and erases it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Expire {
+pub struct ExpireRecords {
     /// Confirm that the clock is right, and erase now. Otherwise nothing is changed.
     #[serde(default)]
     pub confirm: bool,
@@ -22,17 +26,18 @@ pub struct Expire {
 
 impl OperationResponse for ExpiryReport {}
 
-impl Operation for Expire {
+impl Operation for ExpireRecords {
     type Answer = ExpiryReport;
 
-    const FACTS: OperationSpec = on_database(
+    // `FACTS` is the static description of the operation: its name, permission, HTTP route and command.
+    const FACTS: OperationSpec = database_operation_spec(
         "expire",
         "Counts the records and dropped collections that are due. With `confirm`, trusts the clock and erases them.",
     )
     .needs(Permission::Erase)
     .writes()
     .http("POST /expire")
-    .command("expire");
+    .cli_command("expire");
 
     fn facts(&self) -> OperationSpec {
         OperationSpec { writes: self.confirm, can_repeat: !self.confirm, ..Self::FACTS }
@@ -42,7 +47,11 @@ impl Operation for Expire {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ExpiryReport> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<ExpiryReport> {
         context.database.eraser().expire(self.confirm, context.actor)
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::ExpireRecords as Expire;

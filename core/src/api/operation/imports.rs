@@ -1,21 +1,28 @@
-//! The import profile of a collection. These operations are parts of an import, so a writer needs no further permission.
+//! The import profile of a collection, a JSON text that says how its files are imported. These operations are
+//! parts of an import, so a writer needs no further permission.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec,
+};
 use crate::access::{AccessGuard, Permission};
 use crate::collection::descriptor::ImportProfile;
 use crate::error::Result;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] =
-    &[Registration::generic::<GetImportProfile>(), Registration::generic::<SwapImportProfile>()];
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<GetImportProfile>(),
+    OperationRegistration::dispatched_by_name::<SwapImportProfile>(),
+];
 
 impl OperationResponse for ImportProfile {
     /// With the secret, a reader could test guesses of an erased row against its key.
     fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
-        if !collection.is_some_and(|name| guard.principal.may(Permission::Write, name)) {
+        if !collection.is_some_and(|name| guard.principal.has_permission(Permission::Write, name)) {
+            // `secret` is the key for the hashes of imported files and rows.
             self.secret.clear();
         }
     }
@@ -33,13 +40,14 @@ impl Operation for GetImportProfile {
     type Answer = ImportProfile;
 
     const FACTS: OperationSpec =
-        on_collection("import_profile", "Returns how files are imported.").unlisted();
+        collection_operation_spec("import_profile", "Returns how files are imported.")
+            .hidden_from_api_docs();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ImportProfile> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<ImportProfile> {
         Ok(context
             .collection(&self.collection)
             .view()?
@@ -66,17 +74,17 @@ impl Operation for SwapImportProfile {
     type Answer = ImportProfile;
 
     const FACTS: OperationSpec =
-        on_collection("swap_import_profile", "Remembers how files are imported.")
+        collection_operation_spec("swap_import_profile", "Remembers how files are imported.")
             .needs(Permission::Write)
-            .writes_once()
-            .unlisted();
+            .writes_idempotently()
+            .hidden_from_api_docs();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ImportProfile> {
-        context.database.swap_import_profile(
+    fn run(&self, context: &OperationContext<'_>) -> Result<ImportProfile> {
+        context.database.compare_and_swap_import_profile(
             &self.collection,
             &self.expected,
             &self.next,

@@ -21,6 +21,7 @@
 
 pub mod access;
 pub mod aggregation;
+// An *answer* is a completeness proof.
 pub mod answers;
 pub mod archive;
 pub mod collections;
@@ -29,7 +30,7 @@ pub mod encryption;
 pub mod erased;
 pub mod erasure;
 pub mod expiry;
-pub mod followed;
+pub mod followed_tables;
 pub mod imports;
 pub mod proofs;
 pub mod records;
@@ -57,10 +58,12 @@ use crate::embedded::collection::CollectionRef;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::Actor;
 
-pub use registry::{ALL, DynamicDispatch, PERFORM, Registration, find};
+pub use registry::{
+    ALL_OPERATIONS, DynamicDispatch, GRPC_PERFORM_METHOD, OperationRegistration, find_operation,
+};
 pub use spec::{
-    OperationScope, OperationSpec, OperationTarget, RouteSpec, on_collection, on_database,
-    on_transaction,
+    OperationScope, OperationSpec, OperationTarget, RouteSpec, collection_operation_spec,
+    database_operation_spec, on_transaction,
 };
 
 /// An operation. Its fields are its arguments.
@@ -96,8 +99,8 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
     }
 
     /// Executes it. The rights of the caller were checked. Errors must not contain documents that the caller may not
-    /// read ([`Context::may_see_documents`]).
-    fn run(&self, context: &Context<'_>) -> Result<Self::Answer>;
+    /// read ([`OperationContext::may_see_documents`]).
+    fn run(&self, context: &OperationContext<'_>) -> Result<Self::Answer>;
 }
 
 /// The result of an operation. Servers send it as JSON.
@@ -113,7 +116,7 @@ impl OperationResponse for () {}
 
 /// Progress reporting and cancellation of a long operation.
 #[derive(Clone)]
-pub struct Control<'a> {
+pub struct OperationControl<'a> {
     /// Receives the amount of work done, and the total.
     pub progress: Progress<'a>,
     /// The operation ends early when this becomes true.
@@ -122,15 +125,15 @@ pub struct Control<'a> {
     pub threads: usize,
 }
 
-impl Default for Control<'_> {
+impl Default for OperationControl<'_> {
     fn default() -> Self {
-        Control { progress: &|_, _| {}, stop: Arc::default(), threads: 1 }
+        OperationControl { progress: &|_, _| {}, stop: Arc::default(), threads: 1 }
     }
 }
 
 /// The database on which an operation runs, and its caller.
 #[derive(Clone, Copy)]
-pub struct Context<'a> {
+pub struct OperationContext<'a> {
     /// The database.
     pub database: &'a Arc<Database>,
     /// The user recorded in everything that the operation writes.
@@ -138,10 +141,10 @@ pub struct Context<'a> {
     /// The rights of the caller. `None` if the caller has the files of the database.
     pub guard: Option<&'a AccessGuard>,
     /// Progress reporting and cancellation.
-    pub control: &'a Control<'a>,
+    pub control: &'a OperationControl<'a>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> OperationContext<'a> {
     /// The collection `name`.
     pub(crate) fn collection(&self, name: &'a str) -> CollectionRef<'a> {
         CollectionRef { database: self.database, name, actor: self.actor }
@@ -154,7 +157,7 @@ impl<'a> Context<'a> {
 }
 
 /// One execution of an operation whose type the engine does not know.
-pub trait Execution {
+pub trait OperationExecution {
     /// [`Operation::facts`]
     fn facts(&self) -> OperationSpec;
     /// The name by which a server finds the operation.
@@ -168,7 +171,7 @@ pub trait Execution {
     /// [`Operation::check_limits`]
     fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()>;
     /// Progress reporting and cancellation.
-    fn control(&self) -> &Control<'_>;
+    fn control(&self) -> &OperationControl<'_>;
     /// Executes the operation, and stores its response.
     fn run(
         &self,
@@ -187,11 +190,11 @@ pub trait Execution {
 /// An execution of `operation`.
 struct TypedExecution<'a, O: Operation> {
     operation: &'a O,
-    control: &'a Control<'a>,
+    control: &'a OperationControl<'a>,
     response: RefCell<Option<O::Answer>>,
 }
 
-impl<O: Operation> Execution for TypedExecution<'_, O> {
+impl<O: Operation> OperationExecution for TypedExecution<'_, O> {
     fn facts(&self) -> OperationSpec {
         self.operation.facts()
     }
@@ -216,7 +219,7 @@ impl<O: Operation> Execution for TypedExecution<'_, O> {
         self.operation.check_limits(database, guard)
     }
 
-    fn control(&self) -> &Control<'_> {
+    fn control(&self) -> &OperationControl<'_> {
         self.control
     }
 
@@ -226,7 +229,7 @@ impl<O: Operation> Execution for TypedExecution<'_, O> {
         actor: &Actor,
         guard: Option<&AccessGuard>,
     ) -> Result<()> {
-        let context = Context { database, actor, guard, control: self.control };
+        let context = OperationContext { database, actor, guard, control: self.control };
         self.response.replace(Some(self.operation.run(&context)?));
         guard.into_iter().for_each(|guard| self.hide(guard));
         Ok(())
@@ -258,7 +261,7 @@ impl<O: Operation> Execution for TypedExecution<'_, O> {
 pub fn perform<O: Operation>(
     engine: &dyn Engine,
     operation: &O,
-    control: &Control<'_>,
+    control: &OperationControl<'_>,
 ) -> Result<O::Answer> {
     let execution = TypedExecution { operation, control, response: RefCell::default() };
     engine.perform(&execution)?;
@@ -266,7 +269,7 @@ pub fn perform<O: Operation>(
     response.ok_or_else(|| Error::new(Code::Internal, "the operation has ended without a result"))
 }
 
-impl Control<'_> {
+impl OperationControl<'_> {
     /// Whether the caller wants the operation to end.
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
@@ -276,6 +279,18 @@ impl Control<'_> {
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
 pub use self::{
-    DynamicDispatch as Generic, OperationResponse as Answer, OperationScope as Scope,
-    OperationSpec as Facts, OperationTarget as On, Registration as Offer, RouteSpec as RouteFacts,
+    ALL_OPERATIONS as ALL, DynamicDispatch as Generic, OperationContext as Context,
+    OperationControl as Control, OperationExecution as Execution, OperationRegistration as Offer,
+    OperationResponse as Answer, OperationScope as Scope, OperationSpec as Facts,
+    OperationTarget as On, RouteSpec as RouteFacts, find_operation as find,
+};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::GRPC_PERFORM_METHOD as PERFORM;
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    collection_operation_spec as on_collection, database_operation_spec as on_database,
 };

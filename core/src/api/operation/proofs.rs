@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::text::{Base64, Hexadecimal};
+use super::text::{Base64, HexHash};
 use super::{
-    Context, Control, Operation, OperationResponse, OperationSpec, Registration, on_collection,
-    perform,
+    Operation, OperationContext, OperationControl, OperationRegistration, OperationResponse,
+    OperationSpec, collection_operation_spec, perform,
 };
 use crate::access::Permission;
 use crate::api::engine::Engine;
@@ -16,26 +16,31 @@ use crate::error::{Code, Result};
 use crate::proof::Hash;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<Seal>(),
-    Registration::generic::<Block>(),
-    Registration::generic::<Checkpoint>(),
-    Registration::generic::<Prove>(),
-    Registration::generic::<Consistency>(),
+// `dispatched_by_name` registers an operation that is dispatched by its name, and `engine_method` one that is a typed
+// method of `Engine`.
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<SealBlock>(),
+    OperationRegistration::dispatched_by_name::<Block>(),
+    OperationRegistration::dispatched_by_name::<Checkpoint>(),
+    OperationRegistration::dispatched_by_name::<ProveRecord>(),
+    OperationRegistration::dispatched_by_name::<ProveConsistency>(),
     // It needs the files of the database.
-    Registration::typed(
-        on_collection("export_tlog", "Writes the log in a format that third-party tools read.")
-            .needs(Permission::Prove)
-            .http("GET /collections/{collection}/tlog/checkpoint")
-            .command("export-tlog"),
+    OperationRegistration::engine_method(
+        collection_operation_spec(
+            "export_tlog",
+            "Writes the log in a format that third-party tools read.",
+        )
+        .needs(Permission::Prove)
+        .http("GET /collections/{collection}/tlog/checkpoint")
+        .cli_command("export-tlog"),
     ),
-    Registration::generic::<Origin>(),
+    OperationRegistration::dispatched_by_name::<GetOrigin>(),
 ];
 
 /// Seals pending records, and waits until their block is in the ledger.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Seal {
+pub struct SealBlock {
     /// The name of the collection.
     pub collection: String,
 }
@@ -43,30 +48,32 @@ pub struct Seal {
 /// The newest block of a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct Sealed {
+pub struct SealResponse {
     /// The newest block, or null if there is none.
     pub block: Option<BlockInfo>,
 }
 
-impl OperationResponse for Sealed {}
+impl OperationResponse for SealResponse {}
 
-impl Operation for Seal {
-    type Answer = Sealed;
+impl Operation for SealBlock {
+    // `Answer` is the type of the response.
+    type Answer = SealResponse;
 
-    const FACTS: OperationSpec = on_collection("seal", "Seals the open block.")
+    // `FACTS` is the static description of the operation: its permission, and its name in each interface.
+    const FACTS: OperationSpec = collection_operation_spec("seal", "Seals the open block.")
         .needs(Permission::Write)
-        .writes_once()
+        .writes_idempotently()
         .http("POST /collections/{collection}/seal")
-        .route_id("sealCollection")
+        .openapi_operation_id("sealCollection")
         .grpc("Seal")
-        .command("seal");
+        .cli_command("seal");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Sealed> {
-        Ok(Sealed { block: context.collection(&self.collection).seal()? })
+    fn run(&self, context: &OperationContext<'_>) -> Result<SealResponse> {
+        Ok(SealResponse { block: context.collection(&self.collection).seal()? })
     }
 }
 
@@ -85,18 +92,19 @@ impl OperationResponse for BlockInfo {}
 impl Operation for Block {
     type Answer = BlockInfo;
 
-    const FACTS: OperationSpec = on_collection("block", "Returns the header of a block.")
-        .needs(Permission::Prove)
-        .http("GET /collections/{collection}/blocks/{block}")
-        .route_id("getBlock")
-        .fails(&[Code::NotFound])
-        .grpc("Block");
+    const FACTS: OperationSpec =
+        collection_operation_spec("block", "Returns the header of a block.")
+            .needs(Permission::Prove)
+            .http("GET /collections/{collection}/blocks/{block}")
+            .openapi_operation_id("getBlock")
+            .error_codes(&[Code::NotFound])
+            .grpc("Block");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<BlockInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<BlockInfo> {
         context.collection(&self.collection).block(self.block)
     }
 }
@@ -115,41 +123,41 @@ pub struct Checkpoint {
 /// The signed checkpoint of a log.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct Signed {
+pub struct CheckpointResponse {
     /// A C2SP signed note. Null if nothing was signed yet.
     pub note: Option<String>,
 }
 
-impl OperationResponse for Signed {}
+impl OperationResponse for CheckpointResponse {}
 
 impl Operation for Checkpoint {
-    type Answer = Signed;
+    type Answer = CheckpointResponse;
 
     const FACTS: OperationSpec =
-        on_collection("checkpoint", "Returns a signed checkpoint of all records.")
+        collection_operation_spec("checkpoint", "Returns a signed checkpoint of all records.")
             .needs(Permission::Prove)
-            .writes_once()
+            .writes_idempotently()
             .http("GET /collections/{collection}/checkpoint")
             .grpc("Checkpoint")
-            .command("checkpoint");
+            .cli_command("checkpoint");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Signed> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<CheckpointResponse> {
         let note = match self.last {
             true => context.database.prover().last_checkpoint(&self.collection)?,
             false => Some(context.database.prover().checkpoint(&self.collection)?),
         };
-        Ok(Signed { note: note.map(|note| note.text.clone()) })
+        Ok(CheckpointResponse { note: note.map(|note| note.text.clone()) })
     }
 }
 
 /// Returns the receipt of a record.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Prove {
+pub struct ProveRecord {
     /// The name of the collection.
     pub collection: String,
     /// The key of the record.
@@ -171,37 +179,38 @@ pub struct Prove {
 /// The receipt of a record.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct Proven {
+pub struct ReceiptResponse {
     /// The receipt, which is CBOR.
     pub receipt: Base64,
 }
 
-impl OperationResponse for Proven {}
+impl OperationResponse for ReceiptResponse {}
 
-impl Operation for Prove {
-    type Answer = Proven;
+impl Operation for ProveRecord {
+    type Answer = ReceiptResponse;
 
     const FACTS: OperationSpec =
-        on_collection("prove", "Returns a receipt, which proves a record offline.")
+        collection_operation_spec("prove", "Returns a receipt, which proves a record offline.")
             .needs(Permission::Prove)
-            .writes_once()
+            .writes_idempotently()
             .http("GET /collections/{collection}/records/{key}/receipt")
             .grpc("Prove")
-            .command("prove");
+            .cli_command("prove");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
+    // The audit log names this as the object of the operation.
     fn object(&self) -> Option<&str> {
         Some(&self.key)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Proven> {
-        let Prove { collection, key, revision, since, block, cose } = self.clone();
+    fn run(&self, context: &OperationContext<'_>) -> Result<ReceiptResponse> {
+        let ProveRecord { collection, key, revision, since, block, cose } = self.clone();
         let options = ProveOptions { revision, since, block, cose };
         let receipt = context.database.prover().prove(&collection, &key, &options)?.encode();
-        Ok(Proven { receipt: Base64(receipt) })
+        Ok(ReceiptResponse { receipt: Base64(receipt) })
     }
 }
 
@@ -215,14 +224,14 @@ pub fn prove(
     let ProveOptions { revision, since, block, cose } = options.clone();
     let collection = collection.to_owned();
     let key = key.to_owned();
-    let operation = Prove { collection, key, revision, since, block, cose };
-    perform(engine, &operation, &Control::default()).map(|proven| proven.receipt.0)
+    let operation = ProveRecord { collection, key, revision, since, block, cose };
+    perform(engine, &operation, &OperationControl::default()).map(|response| response.receipt.0)
 }
 
 /// Returns the proof that a log extends an earlier, shorter state of itself.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Consistency {
+pub struct ProveConsistency {
     /// The name of the collection.
     pub collection: String,
     /// Number of leaves of the earlier log.
@@ -242,53 +251,50 @@ pub struct ConsistencyPath {
     /// Number of leaves of the later log.
     pub to_size: u64,
     /// The hashes.
-    pub path: Vec<Hexadecimal>,
+    pub path: Vec<HexHash>,
 }
 
 impl OperationResponse for ConsistencyPath {}
 
-impl Operation for Consistency {
+impl Operation for ProveConsistency {
     type Answer = ConsistencyPath;
 
     const FACTS: OperationSpec =
-        on_collection("consistency", "Proves that a log continues an earlier one.")
+        collection_operation_spec("consistency", "Proves that a log continues an earlier one.")
             .needs(Permission::Prove)
             .http("GET /collections/{collection}/consistency")
-            .route_id("proveConsistency")
+            .openapi_operation_id("proveConsistency")
             .grpc("Consistency");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<ConsistencyPath> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<ConsistencyPath> {
         let from_size = self.from_size;
         let to_size = self.to_size;
-        let path = context.database.prover().consistency(&self.collection, from_size, to_size)?;
-        Ok(ConsistencyPath {
-            from_size,
-            to_size,
-            path: path.into_iter().map(Hexadecimal).collect(),
-        })
+        let path =
+            context.database.prover().consistency_proof(&self.collection, from_size, to_size)?;
+        Ok(ConsistencyPath { from_size, to_size, path: path.into_iter().map(HexHash).collect() })
     }
 }
 
 /// Returns the consistency proof between two sizes of a log.
-pub fn path_between(
+pub fn fetch_consistency_path(
     engine: &dyn Engine,
     collection: &str,
     from_size: u64,
     to_size: u64,
 ) -> Result<Vec<Hash>> {
-    let operation = Consistency { collection: collection.to_owned(), from_size, to_size };
-    let proof = perform(engine, &operation, &Control::default())?;
+    let operation = ProveConsistency { collection: collection.to_owned(), from_size, to_size };
+    let proof = perform(engine, &operation, &OperationControl::default())?;
     Ok(proof.path.into_iter().map(|hash| hash.0).collect())
 }
 
 /// Returns the origin of the collection's log, which identifies the log in checkpoints.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Origin {
+pub struct GetOrigin {
     /// The name of the collection.
     pub collection: String,
 }
@@ -296,27 +302,28 @@ pub struct Origin {
 /// The origin of a log.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct OriginName {
+pub struct OriginResponse {
     /// The origin.
     pub origin: String,
 }
 
-impl OperationResponse for OriginName {}
+impl OperationResponse for OriginResponse {}
 
-impl Operation for Origin {
-    type Answer = OriginName;
+impl Operation for GetOrigin {
+    type Answer = OriginResponse;
 
-    const FACTS: OperationSpec = on_collection("origin", "Returns the origin of the log.")
-        .needs(Permission::Prove)
-        .unlisted()
-        .grpc("Origin");
+    const FACTS: OperationSpec =
+        collection_operation_spec("origin", "Returns the origin of the log.")
+            .needs(Permission::Prove)
+            .hidden_from_api_docs()
+            .grpc("Origin");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<OriginName> {
-        Ok(OriginName {
+    fn run(&self, context: &OperationContext<'_>) -> Result<OriginResponse> {
+        Ok(OriginResponse {
             origin: context
                 .database
                 .keys()
@@ -324,3 +331,11 @@ impl Operation for Origin {
         })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    CheckpointResponse as Signed, GetOrigin as Origin, OriginResponse as OriginName,
+    ProveConsistency as Consistency, ProveRecord as Prove, ReceiptResponse as Proven,
+    SealBlock as Seal, SealResponse as Sealed, fetch_consistency_path as path_between,
+};

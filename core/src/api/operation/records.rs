@@ -1,102 +1,116 @@
 //! Operations that are typed methods of [`Engine`](crate::api::engine::Engine), because they are called very often or
 //! return streams: reads and writes of records, queries, feeds, verified reads and transactions.
 
-use super::{Registration, on_collection, on_database, on_transaction};
+use super::{
+    OperationRegistration, collection_operation_spec, database_operation_spec, on_transaction,
+};
+// `Follow` is the permission to read changes and feeds.
 use crate::access::Permission::{Follow, Prove, Read, Write};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &Registration::typed_all([
-    on_database("run", "Executes a list of operations as one transaction.")
-        .writes_once()
+pub const OPERATIONS: &[OperationRegistration] = &OperationRegistration::engine_methods([
+    database_operation_spec("run", "Executes a list of operations as one transaction.")
+        .writes_idempotently()
         .http("POST /transactions")
         .grpc("Transact")
-        .command("txn"),
-    on_database("begin", "Begins a transaction.").http("POST /transactions/begin").grpc("Begin"),
-    on_database("changes", "Returns the changes of many collections in commit order.")
+        .cli_command("txn"),
+    database_operation_spec("begin", "Begins a transaction.")
+        .http("POST /transactions/begin")
+        .grpc("Begin"),
+    database_operation_spec("changes", "Returns the changes of many collections in commit order.")
         .http("GET /changes")
         .grpc("Feed"),
-    on_database("watch", "Follows the changes of many collections.")
-        .feed()
+    database_operation_spec("watch", "Follows the changes of many collections.")
+        .endless_feed()
         .http("GET /changes")
         .grpc("Feed"),
-    on_collection("insert", "Inserts a document under a new key.")
+    collection_operation_spec("insert", "Inserts a document under a new key.")
         .needs(Write)
-        .writes_once()
+        .writes_idempotently()
         .http("POST /collections/{collection}/records")
         .grpc("Insert")
-        .command("insert"),
-    on_collection("put", "Appends the next revision of a key.")
+        .cli_command("insert"),
+    collection_operation_spec("put", "Appends the next revision of a key.")
         .needs(Write)
-        .writes_once()
+        .writes_idempotently()
         .http("PUT /collections/{collection}/records/{key}")
         .grpc("Put")
-        .command("put"),
-    on_collection("insert_many", "Inserts many documents in batches.")
+        .cli_command("put"),
+    collection_operation_spec("insert_many", "Inserts many documents in batches.")
         .needs(Write)
         .writes()
         .http("POST /collections/{collection}/records")
         .grpc("InsertMany")
-        .command("import"),
-    on_collection("get", "Returns a record.")
+        .cli_command("import"),
+    collection_operation_spec("get", "Returns a record.")
         .needs(Read)
         .http("GET /collections/{collection}/records/{key}")
         .grpc("Get")
-        .command("get"),
-    on_collection("get_many", "Returns the newest revisions of several keys.")
+        .cli_command("get"),
+    collection_operation_spec("get_many", "Returns the newest revisions of several keys.")
         .needs(Read)
         .http("GET /collections/{collection}/records")
         .grpc("GetMany"),
-    on_collection("history", "Returns all revisions of a key.")
+    collection_operation_spec("history", "Returns all revisions of a key.")
         .needs(Read)
         .http("GET /collections/{collection}/records/{key}/history")
         .grpc("History")
-        .command("history"),
-    on_collection("scan", "Returns the records in a range of keys.")
+        .cli_command("history"),
+    collection_operation_spec("scan", "Returns the records in a range of keys.")
         .needs(Read)
         .http("GET /collections/{collection}/records")
         .grpc("Scan")
-        .command("scan"),
-    on_collection("find", "Returns the records that match a filter.")
+        .cli_command("scan"),
+    collection_operation_spec("find", "Returns the records that match a filter.")
         .needs(Read)
         .http("POST /collections/{collection}/find")
         .grpc("Find")
-        .command("find"),
-    on_collection("page", "Returns one page of the records that match a filter.")
+        .cli_command("find"),
+    collection_operation_spec("page", "Returns one page of the records that match a filter.")
         .needs(Read)
         .http("POST /collections/{collection}/find")
         .grpc("FindPage"),
-    on_collection("explain", "Executes a query, and returns its plan and how much it read.")
-        .needs(Read)
-        .http("POST /collections/{collection}/find")
-        .grpc("Explain")
-        .command("find"),
-    on_collection("count", "Counts the records that match a filter.")
+    collection_operation_spec(
+        "explain",
+        "Executes a query, and returns its plan and how much it read.",
+    )
+    .needs(Read)
+    .http("POST /collections/{collection}/find")
+    .grpc("Explain")
+    .cli_command("find"),
+    collection_operation_spec("count", "Counts the records that match a filter.")
         .needs(Read)
         .http("POST /collections/{collection}/count")
         .grpc("Count")
-        .command("count"),
-    on_collection("changes", "Returns all revisions of all records in sequence order.")
+        .cli_command("count"),
+    collection_operation_spec("changes", "Returns all revisions of all records in sequence order.")
         .needs(Follow)
         .http("GET /collections/{collection}/changes")
         .grpc("Changes")
-        .command("export"),
-    on_collection("watch", "Returns records as they are committed.")
+        .cli_command("export"),
+    collection_operation_spec("watch", "Returns records as they are committed.")
         .needs(Follow)
-        .feed()
+        .endless_feed()
         .http("GET /collections/{collection}/changes")
         .grpc("Feed")
-        .command("watch"),
+        .cli_command("watch"),
     // Over HTTP, a client gets receipts and tiles instead, and verifies them itself.
-    on_collection("get_verified", "Returns a record after verifying that it is in the log.")
-        .needs(Prove)
-        .grpc("Prove"),
-    on_collection("scan_verified", "Returns a complete range of the log, verified.")
+    collection_operation_spec(
+        "get_verified",
+        "Returns a record after verifying that it is in the log.",
+    )
+    .needs(Prove)
+    .grpc("Prove"),
+    collection_operation_spec("scan_verified", "Returns a complete range of the log, verified.")
         .needs(Prove)
         .grpc("ProveRange"),
-    on_collection("verify_against", "Checks that the log contains a published checkpoint.")
-        .needs(Prove)
-        .grpc("Checkpoint")
-        .command("verify"),
+    collection_operation_spec(
+        "verify_against",
+        "Checks that the log contains a published checkpoint.",
+    )
+    .needs(Prove)
+    .grpc("Checkpoint")
+    .cli_command("verify"),
     // In gRPC, these are the methods of collections, called with the transaction's id.
     on_transaction("insert", "Inserts a document under a new key.")
         .needs(Write)
@@ -130,7 +144,7 @@ pub const OPERATIONS: &[Registration] = &Registration::typed_all([
         .http("POST /transactions/{id}/operations")
         .grpc("Find"),
     on_transaction("commit", "Commits all writes atomically.")
-        .writes_once()
+        .writes_idempotently()
         .http("POST /transactions/{id}/commit")
         .grpc("Commit"),
     on_transaction("rollback", "Rolls the transaction back.")

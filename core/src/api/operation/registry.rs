@@ -3,10 +3,10 @@
 use schemars::{Schema, SchemaGenerator};
 
 use super::{
-    Control, Operation, OperationSpec, access, aggregation, collections, database, encryption,
-    perform, proofs, records, schemas, witnesses,
+    Operation, OperationControl, OperationSpec, access, aggregation, collections, database,
+    encryption, perform, proofs, records, schemas, witnesses,
 };
-use crate::api::calls::stop_flag;
+use crate::api::calls::current_cancellation_flag;
 use crate::api::db::Db;
 use crate::api::engine::Engine;
 use crate::document::{Document, Value};
@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 
 /// An entry in the registry of operations.
 #[derive(Clone, Copy, Debug)]
-pub struct Registration {
+pub struct OperationRegistration {
     /// Its specification.
     pub facts: OperationSpec,
     /// How to execute it by its name. `None` if it is a typed method of [`Engine`].
@@ -25,54 +25,60 @@ pub struct Registration {
 #[derive(Clone, Copy, Debug)]
 pub struct DynamicDispatch {
     /// Executes the operation with its arguments as a document. Returns the response as JSON.
-    pub perform: fn(&dyn Engine, &Document, &Control<'_>) -> Result<String>,
+    pub perform: fn(&dyn Engine, &Document, &OperationControl<'_>) -> Result<String>,
     /// The JSON Schema of the object with its arguments.
     pub arguments: fn(&mut SchemaGenerator) -> Schema,
     /// The JSON Schema of its response.
     pub answer: fn(&mut SchemaGenerator) -> Schema,
 }
 
-impl Registration {
+impl OperationRegistration {
     /// Executes the operation for a client that has sent its arguments. Returns the response as JSON.
-    pub fn perform(&self, db: &Db, arguments: &Document, control: &Control<'_>) -> Result<String> {
+    pub fn perform(
+        &self,
+        db: &Db,
+        arguments: &Document,
+        control: &OperationControl<'_>,
+    ) -> Result<String> {
         match &self.generic {
-            Some(generic) => (generic.perform)(&*db.engine, arguments, control),
-            None => Err(unknown_operation(&self.facts.path())),
+            Some(dispatch) => (dispatch.perform)(&*db.engine, arguments, control),
+            None => Err(unknown_operation_error(&self.facts.path())),
         }
     }
 
     /// An operation that is a typed method of [`Engine`].
-    pub const fn typed(spec: OperationSpec) -> Registration {
-        Registration { facts: spec, generic: None }
+    pub const fn engine_method(spec: OperationSpec) -> OperationRegistration {
+        OperationRegistration { facts: spec, generic: None }
     }
 
-    /// [`Registration::typed`] for a list of operations.
-    pub const fn typed_all<const COUNT: usize>(
-        spec: [OperationSpec; COUNT],
-    ) -> [Registration; COUNT] {
-        let mut registrations = [Registration::typed(spec[0]); COUNT];
+    /// [`OperationRegistration::engine_method`] for a list of operations.
+    pub const fn engine_methods<const COUNT: usize>(
+        specs: [OperationSpec; COUNT],
+    ) -> [OperationRegistration; COUNT] {
+        let mut registrations = [OperationRegistration::engine_method(specs[0]); COUNT];
         let mut index = 0;
         while index < COUNT {
-            registrations[index] = Registration::typed(spec[index]);
+            registrations[index] = OperationRegistration::engine_method(specs[index]);
             index += 1;
         }
         registrations
     }
 
     /// An operation that is executed by its name.
-    pub const fn generic<O: Operation>() -> Registration {
-        let generic = DynamicDispatch {
-            perform: perform_document::<O>,
+    pub const fn dispatched_by_name<O: Operation>() -> OperationRegistration {
+        let dispatch = DynamicDispatch {
+            perform: perform_with_document_arguments::<O>,
             arguments: O::json_schema,
             answer: SchemaGenerator::subschema_for::<O::Answer>,
         };
         // An operation without a gRPC method of its own is executed with the one for all of them.
+        // `FACTS` is the specification of the operation. `is_of_node` means that the receiving node executes it.
         let spec = match (O::FACTS.grpc, O::FACTS.is_of_node) {
             (Some(_), _) => O::FACTS,
-            (None, false) => O::FACTS.grpc(PERFORM),
-            (None, true) => O::FACTS.grpc(PERFORM_ON_NODE),
+            (None, false) => O::FACTS.grpc(GRPC_PERFORM_METHOD),
+            (None, true) => O::FACTS.grpc(GRPC_PERFORM_ON_NODE_METHOD),
         };
-        Registration { facts: spec, generic: Some(generic) }
+        OperationRegistration { facts: spec, generic: Some(dispatch) }
     }
 }
 
@@ -90,32 +96,33 @@ impl Db {
     /// ```
     #[doc(hidden)]
     pub fn perform_named(&self, path: &str, arguments: &Document) -> Result<String> {
-        let registration = find(path)?;
-        let control = Control { stop: stop_flag(), ..Control::default() };
+        let registration = find_operation(path)?;
+        let control =
+            OperationControl { stop: current_cancellation_flag(), ..OperationControl::default() };
         if registration.facts.name == collections::CreateCollection::FACTS.name {
-            return to_json(&self.declare(arguments.deserialize()?)?);
+            return to_json(&self.declare_collection(arguments.deserialize()?)?);
         }
         let response = registration.perform(self, arguments, &control)?;
         // As in `Db::drop_collection`.
         if registration.facts.name == collections::DropCollection::FACTS.name
             && let Some(Value::String(name)) = arguments.get("collection")?
         {
-            self.trust.note_dropped(&name);
+            self.trust.record_dropped_collection(&name);
         }
         Ok(response)
     }
 }
 
 /// The gRPC method that executes an operation by its name.
-pub const PERFORM: &str = "Perform";
+pub const GRPC_PERFORM_METHOD: &str = "Perform";
 /// The same for operations with [`OperationSpec::is_of_node`]. A node of a cluster recognises its own requests by
 /// their path.
-pub const PERFORM_ON_NODE: &str = "PerformOnNode";
+pub const GRPC_PERFORM_ON_NODE_METHOD: &str = "PerformOnNode";
 
-fn perform_document<O: Operation>(
+fn perform_with_document_arguments<O: Operation>(
     engine: &dyn Engine,
     arguments: &Document,
-    control: &Control<'_>,
+    control: &OperationControl<'_>,
 ) -> Result<String> {
     let operation: O = arguments.deserialize()?;
     to_json(&perform(engine, &operation, control)?)
@@ -125,10 +132,10 @@ fn to_json(response: &impl serde::Serialize) -> Result<String> {
     serde_json::to_string(response).map_err(|error| Error::new(Code::Internal, error.to_string()))
 }
 
-const OPERATION_LISTS: &[&[Registration]] = &[
+const OPERATION_LISTS: &[&[OperationRegistration]] = &[
     collections::OPERATIONS,
     super::erased::OPERATIONS,
-    super::followed::OPERATIONS,
+    super::followed_tables::OPERATIONS,
     super::imports::OPERATIONS,
     super::erasure::OPERATIONS,
     super::expiry::OPERATIONS,
@@ -146,40 +153,40 @@ const OPERATION_LISTS: &[&[Registration]] = &[
 
 const OPERATION_COUNT: usize = {
     let mut count = 0;
-    let mut family = 0;
-    while family < OPERATION_LISTS.len() {
-        count += OPERATION_LISTS[family].len();
-        family += 1;
+    let mut list_index = 0;
+    while list_index < OPERATION_LISTS.len() {
+        count += OPERATION_LISTS[list_index].len();
+        list_index += 1;
     }
     count
 };
 
 /// All operations.
-pub const ALL: &[Registration] = &{
+pub const ALL_OPERATIONS: &[OperationRegistration] = &{
     let mut all = [OPERATION_LISTS[0][0]; OPERATION_COUNT];
     let mut count = 0;
-    let mut family = 0;
-    while family < OPERATION_LISTS.len() {
-        let mut at = 0;
-        while at < OPERATION_LISTS[family].len() {
-            all[count] = OPERATION_LISTS[family][at];
+    let mut list_index = 0;
+    while list_index < OPERATION_LISTS.len() {
+        let mut index = 0;
+        while index < OPERATION_LISTS[list_index].len() {
+            all[count] = OPERATION_LISTS[list_index][index];
             count += 1;
-            at += 1;
+            index += 1;
         }
-        family += 1;
+        list_index += 1;
     }
     all
 };
 
 /// Returns the operation with the path `path`, such as `collection.set_schema`.
-pub fn find(path: &str) -> Result<&'static Registration> {
-    let found = ALL.iter().find(|registration| registration.facts.path() == path);
+pub fn find_operation(path: &str) -> Result<&'static OperationRegistration> {
+    let found = ALL_OPERATIONS.iter().find(|registration| registration.facts.path() == path);
     found
         .filter(|registration| registration.generic.is_some())
-        .ok_or_else(|| unknown_operation(path))
+        .ok_or_else(|| unknown_operation_error(path))
 }
 
-fn unknown_operation(path: &str) -> Error {
+fn unknown_operation_error(path: &str) -> Error {
     let detail = format!(
         "the server cannot execute {path:?} by its name; if it is older than the client, upgrade the server first"
     );

@@ -3,7 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec,
+};
 use crate::access::{AccessGuard, Permission};
 use crate::api::info::IndexInfo;
 use crate::database::schema_and_indexes::IndexOptions;
@@ -14,11 +17,11 @@ use crate::error::{Code, Result};
 const REDACTED_TEXT: &str = "the permission `read` is needed to see the records";
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<SetSchema>(),
-    Registration::generic::<CreateIndex>(),
-    Registration::generic::<DropIndex>(),
-    Registration::generic::<Indexes>(),
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<SetSchema>(),
+    OperationRegistration::dispatched_by_name::<CreateIndex>(),
+    OperationRegistration::dispatched_by_name::<DropIndex>(),
+    OperationRegistration::dispatched_by_name::<ListIndexes>(),
 ];
 
 /// Sets the schema that new documents must match.
@@ -34,35 +37,41 @@ pub struct SetSchema {
 /// The version of the new schema.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct SchemaSet {
+pub struct SetSchemaResponse {
     /// The version of the schema, from 1.
     pub version: u32,
 }
 
-impl OperationResponse for SchemaSet {}
+impl OperationResponse for SetSchemaResponse {}
 
 impl Operation for SetSchema {
-    type Answer = SchemaSet;
+    type Answer = SetSchemaResponse;
 
-    const FACTS: OperationSpec = on_collection("set_schema", "Sets the schema for new documents.")
-        .needs(Permission::Configure)
-        .writes()
-        .http("PUT /collections/{collection}/schema")
-        .body("schema")
-        .fails(&[Code::SchemaViolation])
-        .grpc("SetSchema")
-        .command("schema");
+    // `FACTS` is the static description of the operation: its permission, its routes and its errors.
+    const FACTS: OperationSpec =
+        collection_operation_spec("set_schema", "Sets the schema for new documents.")
+            .needs(Permission::Configure)
+            .writes()
+            .http("PUT /collections/{collection}/schema")
+            .http_body_argument("schema")
+            .error_codes(&[Code::SchemaViolation])
+            .grpc("SetSchema")
+            .cli_command("schema");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<SchemaSet> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<SetSchemaResponse> {
         let schema = self.schema.try_to_object()?;
-        let shows_data = context.may_see_documents(&self.collection);
-        let version =
-            context.database.set_schema(&self.collection, &schema, context.actor, shows_data)?;
-        Ok(SchemaSet { version })
+        let may_see_documents = context.may_see_documents(&self.collection);
+        let version = context.database.set_schema(
+            &self.collection,
+            &schema,
+            context.actor,
+            may_see_documents,
+        )?;
+        Ok(SetSchemaResponse { version })
     }
 }
 
@@ -91,9 +100,11 @@ pub struct CreateIndex {
     pub if_not_exists: bool,
 }
 
+// `hide` removes the keys and values of records that the caller may not read.
 impl OperationResponse for IndexInfo {
     fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
+            // `found` is the offending value of a record.
             self.errors.iter_mut().for_each(|error| error.found = REDACTED_TEXT.to_owned());
         }
     }
@@ -102,22 +113,23 @@ impl OperationResponse for IndexInfo {
 impl Operation for CreateIndex {
     type Answer = IndexInfo;
 
-    const FACTS: OperationSpec = on_collection(
+    const FACTS: OperationSpec = collection_operation_spec(
         "create_index",
         "Creates an index. Waits for it, unless `background` is set.",
     )
     .needs(Permission::Create)
     .writes()
     .http("POST /collections/{collection}/indexes")
-    .creates("/collections/{collection}/indexes/{name}")
-    .fails(&[Code::DuplicateKey])
+    .http_created_path("/collections/{collection}/indexes/{name}")
+    .error_codes(&[Code::DuplicateKey])
     .grpc("CreateIndex")
-    .command("index");
+    .cli_command("index");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
+    // The audit log names this object of the collection.
     fn object(&self) -> Option<&str> {
         Some(&self.name)
     }
@@ -126,7 +138,7 @@ impl Operation for CreateIndex {
         OperationSpec { can_repeat: self.if_not_exists, ..Self::FACTS }
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<IndexInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<IndexInfo> {
         let CreateIndex { collection, name, unique, sparse, background, if_not_exists, .. } = self;
         let options = IndexOptions {
             unique: *unique,
@@ -135,10 +147,11 @@ impl Operation for CreateIndex {
             if_not_exists: *if_not_exists,
         };
         let fields: Vec<&str> = self.fields.iter().map(String::as_str).collect();
-        let created =
+        let result =
             context.database.create_index(collection, name, &fields, &options, context.actor);
-        created.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
+        result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names existing records.
+            // `reduced_to` replaces the message, and drops the details that would reveal the records.
             [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
                 "index {name:?} cannot contain all records of {collection:?}: {REDACTED_TEXT}"
             )),
@@ -160,13 +173,13 @@ pub struct DropIndex {
 impl Operation for DropIndex {
     type Answer = ();
 
-    const FACTS: OperationSpec = on_collection("drop_index", "Drops an index.")
+    const FACTS: OperationSpec = collection_operation_spec("drop_index", "Drops an index.")
         .needs(Permission::Configure)
         .writes()
         .http("DELETE /collections/{collection}/indexes/{index}")
-        .fails(&[Code::NotFound])
+        .error_codes(&[Code::NotFound])
         .grpc("DropIndex")
-        .command("index");
+        .cli_command("index");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
@@ -176,7 +189,7 @@ impl Operation for DropIndex {
         Some(&self.index)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<()> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<()> {
         context.database.drop_index(&self.collection, &self.index, context.actor)
     }
 }
@@ -184,7 +197,7 @@ impl Operation for DropIndex {
 /// Returns the indexes, and how far each is built.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Indexes {
+pub struct ListIndexes {
     /// The name of the collection.
     pub collection: String,
 }
@@ -203,21 +216,25 @@ impl OperationResponse for IndexList {
     }
 }
 
-impl Operation for Indexes {
+impl Operation for ListIndexes {
     type Answer = IndexList;
 
-    const FACTS: OperationSpec = on_collection("indexes", "Lists secondary indexes.")
+    const FACTS: OperationSpec = collection_operation_spec("indexes", "Lists secondary indexes.")
         .http("GET /collections/{collection}/indexes")
-        .route_id("listIndexes")
+        .openapi_operation_id("listIndexes")
         .grpc("ListIndexes")
-        .command("index");
+        .cli_command("index");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<IndexList> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<IndexList> {
         let indexes = context.database.indexes(&self.collection)?;
         Ok(IndexList { indexes: indexes.into_iter().map(IndexInfo::from_progress).collect() })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{ListIndexes as Indexes, SetSchemaResponse as SchemaSet};

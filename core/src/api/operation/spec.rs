@@ -1,6 +1,6 @@
 //! The specification of an operation: everything that the interfaces need to offer it.
 
-use crate::access::{Needs, Permission};
+use crate::access::{AccessRequirement, Permission};
 use crate::error::Code;
 
 /// The kind of object that an operation is called on.
@@ -49,7 +49,7 @@ pub struct OperationSpec {
     /// What it does, in one sentence.
     pub about: &'static str,
     /// What a caller needs to use it on a server with authentication.
-    pub needs: Needs,
+    pub needs: AccessRequirement,
     /// Whether it can change something.
     pub writes: bool,
     /// Whether it is idempotent, so that a client may send it again after it got no response.
@@ -92,34 +92,39 @@ pub struct RouteSpec {
 }
 
 /// An operation on the database that any authenticated user may call, and that only reads.
-pub const fn on_database(name: &'static str, about: &'static str) -> OperationSpec {
-    OperationSpec::new(OperationTarget::Database, name, about).scope(OperationScope::AllGroups)
+pub const fn database_operation_spec(name: &'static str, summary: &'static str) -> OperationSpec {
+    OperationSpec::new(OperationTarget::Database, name, summary).scope(OperationScope::AllGroups)
 }
 
 /// An operation on a collection that only reads. By default any user who may use the collection may call it.
-pub const fn on_collection(name: &'static str, about: &'static str) -> OperationSpec {
+pub const fn collection_operation_spec(name: &'static str, summary: &'static str) -> OperationSpec {
     OperationSpec {
-        needs: Needs::Sight,
-        ..OperationSpec::new(OperationTarget::Collection, name, about)
+        needs: AccessRequirement::AnyPermission,
+        ..OperationSpec::new(OperationTarget::Collection, name, summary)
     }
 }
 
 /// An operation within a transaction.
-pub const fn on_transaction(name: &'static str, about: &'static str) -> OperationSpec {
+pub const fn on_transaction(name: &'static str, summary: &'static str) -> OperationSpec {
     OperationSpec {
         can_repeat: false,
-        ..OperationSpec::new(OperationTarget::Transaction, name, about)
+        ..OperationSpec::new(OperationTarget::Transaction, name, summary)
     }
 }
 
 impl OperationSpec {
-    const fn new(on: OperationTarget, name: &'static str, about: &'static str) -> OperationSpec {
+    const fn new(
+        target: OperationTarget,
+        name: &'static str,
+        summary: &'static str,
+    ) -> OperationSpec {
         let route = RouteSpec { id: None, body: None, creates: None, errors: &[] };
         OperationSpec {
-            on,
+            on: target,
             name,
-            about,
-            needs: Needs::Login,
+            about: summary,
+            // `Authenticated` requires only an authenticated caller.
+            needs: AccessRequirement::Authenticated,
             writes: false,
             can_repeat: true,
             reports_progress: false,
@@ -137,17 +142,17 @@ impl OperationSpec {
 
     /// The caller needs this permission.
     pub const fn needs(self, permission: Permission) -> OperationSpec {
-        OperationSpec { needs: Needs::One(permission), ..self }
+        OperationSpec { needs: AccessRequirement::Single(permission), ..self }
     }
 
     /// The caller needs one of these permissions.
     pub const fn needs_either(self, first: Permission, second: Permission) -> OperationSpec {
-        OperationSpec { needs: Needs::Either(first, second), ..self }
+        OperationSpec { needs: AccessRequirement::Either(first, second), ..self }
     }
 
     /// The caller needs this permission in at least one collection. The operation must use only such collections.
-    pub const fn needs_anywhere(self, permission: Permission) -> OperationSpec {
-        OperationSpec { needs: Needs::Anywhere(permission), ..self }
+    pub const fn needs_in_any_collection(self, permission: Permission) -> OperationSpec {
+        OperationSpec { needs: AccessRequirement::InAnyCollection(permission), ..self }
     }
 
     /// It changes something. If a client gets no response, it does not send the operation again.
@@ -156,7 +161,7 @@ impl OperationSpec {
     }
 
     /// It is an idempotent write: a second execution has no effect, and returns the same result.
-    pub const fn writes_once(self) -> OperationSpec {
+    pub const fn writes_idempotently(self) -> OperationSpec {
         OperationSpec { writes: true, can_repeat: true, ..self }
     }
 
@@ -166,22 +171,22 @@ impl OperationSpec {
     }
 
     /// It is a part of other operations, so the documentation does not list it.
-    pub const fn unlisted(self) -> OperationSpec {
+    pub const fn hidden_from_api_docs(self) -> OperationSpec {
         OperationSpec { is_listed: false, ..self }
     }
 
     /// A server executes it even if many calls of other clients are waiting.
-    pub const fn urgent(self) -> OperationSpec {
+    pub const fn bypasses_queue(self) -> OperationSpec {
         OperationSpec { is_urgent: true, ..self }
     }
 
     /// In a cluster, the node that receives the request executes it.
-    pub const fn of_node(self) -> OperationSpec {
+    pub const fn node_local(self) -> OperationSpec {
         OperationSpec { is_of_node: true, scope: OperationScope::RootGroup, ..self }
     }
 
     /// It returns new records as they are committed, and has no end.
-    pub const fn feed(self) -> OperationSpec {
+    pub const fn endless_feed(self) -> OperationSpec {
         OperationSpec { is_feed: true, ..self }
     }
 
@@ -202,27 +207,27 @@ impl OperationSpec {
     }
 
     /// The command of the command line.
-    pub const fn command(self, name: &'static str) -> OperationSpec {
+    pub const fn cli_command(self, name: &'static str) -> OperationSpec {
         OperationSpec { command: Some(name), ..self }
     }
 
     /// The `operationId` of its HTTP route.
-    pub const fn route_id(self, id: &'static str) -> OperationSpec {
+    pub const fn openapi_operation_id(self, id: &'static str) -> OperationSpec {
         OperationSpec { route: RouteSpec { id: Some(id), ..self.route }, ..self }
     }
 
     /// The body of its HTTP request is the argument `name`.
-    pub const fn body(self, name: &'static str) -> OperationSpec {
+    pub const fn http_body_argument(self, name: &'static str) -> OperationSpec {
         OperationSpec { route: RouteSpec { body: Some(name), ..self.route }, ..self }
     }
 
     /// It creates the resource with this path, without the leading `/v1`.
-    pub const fn creates(self, path: &'static str) -> OperationSpec {
+    pub const fn http_created_path(self, path: &'static str) -> OperationSpec {
         OperationSpec { route: RouteSpec { creates: Some(path), ..self.route }, ..self }
     }
 
     /// It can fail with these codes. Codes that all operations have in common are left out.
-    pub const fn fails(self, errors: &'static [Code]) -> OperationSpec {
+    pub const fn error_codes(self, errors: &'static [Code]) -> OperationSpec {
         OperationSpec { route: RouteSpec { errors, ..self.route }, ..self }
     }
 
@@ -234,9 +239,12 @@ impl OperationSpec {
     /// Whether the audit log records each execution, and not only those that were refused.
     pub fn is_audited(&self) -> bool {
         let is_administrative = match self.needs {
-            Needs::One(needed) | Needs::Anywhere(needed) => needed.is_administrative(),
-            Needs::Either(first, second) => first.is_administrative() || second.is_administrative(),
-            Needs::Login | Needs::Sight => false,
+            AccessRequirement::Single(permission)
+            | AccessRequirement::InAnyCollection(permission) => permission.is_administrative(),
+            AccessRequirement::Either(first, second) => {
+                first.is_administrative() || second.is_administrative()
+            }
+            AccessRequirement::Authenticated | AccessRequirement::AnyPermission => false,
         };
         self.writes && is_administrative
     }

@@ -3,8 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Context, Operation, OperationResponse, OperationSpec, on_database};
-use crate::access::{AccessGuard, Pattern, Permission, permitted_patterns};
+use super::{
+    Operation, OperationContext, OperationResponse, OperationSpec, database_operation_spec,
+};
+use crate::access::{AccessGuard, CollectionPattern, Permission, permitted_patterns};
 use crate::database::Database;
 use crate::erasure::subjects::{SubjectExport, SubjectId, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
@@ -41,22 +43,28 @@ impl EraseSubject {
         database: &Database,
         guard: Option<&AccessGuard>,
     ) -> Result<Self> {
-        let needs = (Self::FACTS.name, Permission::Erase);
+        // `FACTS` is the static specification of an operation: its name, its permission and its routes.
+        let requirement = (Self::FACTS.name, Permission::Erase);
         let patterns =
-            permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
+            permitted_patterns(database, guard, requirement, self.tenant.as_deref(), &self.on)?;
         Ok(EraseSubject { tenant: None, on: pattern_strings(patterns), ..self.clone() })
     }
 }
 
+// `complete` fills the fields that the response of an earlier server lacks, and `hide` removes the keys that
+// the caller may not read.
 impl OperationResponse for SubjectReport {
     fn complete(&mut self) {
-        legacy_messages::backfill_damaged(&mut self.damaged_collections, &self.not_searched);
+        legacy_messages::backfill_damaged_collections(
+            &mut self.damaged_collections,
+            &self.not_searched,
+        );
     }
 
     fn hide(&mut self, guard: &AccessGuard, _: Option<&str>) {
-        for found in &mut self.collections {
-            if !guard.may_see_documents(&found.collection) {
-                found.other_revision_keys.clear();
+        for collection_report in &mut self.collections {
+            if !guard.may_see_documents(&collection_report.collection) {
+                collection_report.other_revision_keys.clear();
             }
         }
     }
@@ -65,20 +73,21 @@ impl OperationResponse for SubjectReport {
 impl Operation for EraseSubject {
     type Answer = SubjectReport;
 
-    const FACTS: OperationSpec = on_database(
+    const FACTS: OperationSpec = database_operation_spec(
         "erase_subject",
         "Erases the records of all collections that are about one person, and returns a report.",
     )
-    .needs_anywhere(Permission::Erase)
-    .writes_once()
+    .needs_in_any_collection(Permission::Erase)
+    .writes_idempotently()
     .http("POST /erase-subject")
-    .fails(&[Code::NotFound])
-    .command("erase");
+    .error_codes(&[Code::NotFound])
+    .cli_command("erase");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
+    // The audit log names this as the object of the operation.
     fn object(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
@@ -87,11 +96,11 @@ impl Operation for EraseSubject {
         OperationSpec { writes: !self.dry_run, ..Self::FACTS }
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<SubjectReport> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<SubjectReport> {
         let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
         match self.dry_run {
-            true => context.database.eraser().count_subject(&query, &self.reason),
+            true => context.database.eraser().preview_subject_erasure(&query, &self.reason),
             false => context.database.eraser().erase_subject(&query, &self.reason, context.actor),
         }
     }
@@ -126,9 +135,9 @@ impl ExportSubject {
         database: &Database,
         guard: Option<&AccessGuard>,
     ) -> Result<Self> {
-        let needs = (Self::FACTS.name, Permission::Read);
+        let requirement = (Self::FACTS.name, Permission::Read);
         let patterns =
-            permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
+            permitted_patterns(database, guard, requirement, self.tenant.as_deref(), &self.on)?;
         if let Some(guard) = guard {
             for pattern in &patterns {
                 let text = pattern.to_string();
@@ -141,28 +150,31 @@ impl ExportSubject {
 
 impl OperationResponse for SubjectExport {
     fn complete(&mut self) {
-        legacy_messages::backfill_damaged(&mut self.damaged_collections, &self.not_searched);
+        legacy_messages::backfill_damaged_collections(
+            &mut self.damaged_collections,
+            &self.not_searched,
+        );
     }
 }
 
 impl Operation for ExportSubject {
     type Answer = SubjectExport;
 
-    const FACTS: OperationSpec = on_database(
+    const FACTS: OperationSpec = database_operation_spec(
         "export_subject",
         "Returns the records of all collections that are about one person.",
     )
-    .needs_anywhere(Permission::Read)
+    .needs_in_any_collection(Permission::Read)
     // Not `GET`, because servers and proxies log the query of a request.
     .http("POST /export-subject")
-    .fails(&[Code::NotFound])
-    .command("export");
+    .error_codes(&[Code::NotFound])
+    .cli_command("export");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<SubjectExport> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<SubjectExport> {
         let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
         context.database.eraser().export_subject(&query, self.cursor.as_deref())
@@ -170,8 +182,8 @@ impl Operation for ExportSubject {
 }
 
 /// The argument `on` for these patterns. It is empty for all collections, which nodes of earlier versions accept too.
-fn pattern_strings(patterns: Vec<Pattern>) -> Vec<String> {
-    match patterns.iter().any(Pattern::is_all) {
+fn pattern_strings(patterns: Vec<CollectionPattern>) -> Vec<String> {
+    match patterns.iter().any(CollectionPattern::matches_all_collections) {
         true => Vec::new(),
         false => patterns.into_iter().map(String::from).collect(),
     }

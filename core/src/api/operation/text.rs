@@ -14,7 +14,7 @@ use crate::text::hex;
 
 /// A hash, in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hexadecimal(pub Hash);
+pub struct HexHash(pub Hash);
 
 /// Bytes, in base64.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Base64(pub Vec<u8>);
 
 /// A time in microseconds since the epoch, in RFC 3339 format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Time(pub i64);
+pub struct Rfc3339Time(pub i64);
 
 /// Reads a hash of 64 hexadecimal digits.
 pub fn unhex(text: &str) -> Option<Hash> {
@@ -30,7 +30,7 @@ pub fn unhex(text: &str) -> Option<Hash> {
 }
 
 /// Implements the conversions of `$type` to text and from text.
-macro_rules! textual {
+macro_rules! impl_text_serde {
     ($type:ident, $value:ident => $write:expr, $text:ident => $read:expr, $schema:expr) => {
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -63,41 +63,45 @@ macro_rules! textual {
     };
 }
 
-textual!(
-    Hexadecimal,
+impl_text_serde!(
+    HexHash,
     hash => hex(hash),
     text => unhex(text),
     json_schema!({ "type": "string", "pattern": "^[0-9a-f]{64}$" })
 );
-textual!(
+impl_text_serde!(
     Base64,
     bytes => STANDARD.encode(bytes),
     text => STANDARD.decode(text).ok(),
     json_schema!({ "type": "string", "contentEncoding": "base64" })
 );
-textual!(
-    Time,
+impl_text_serde!(
+    Rfc3339Time,
     us => Timestamp::from_micros(*us).to_string(),
     text => Timestamp::parse(text).ok().map(Timestamp::micros),
     json_schema!({ "type": "string", "format": "date-time" })
 );
 
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{HexHash as Hexadecimal, Rfc3339Time as Time};
+
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn values_are_read_as_they_are_written() {
-        let hash = Hexadecimal([0xa7; 32]);
+        let hash = HexHash([0xa7; 32]);
         let bytes = Base64(vec![1, 2, 255]);
-        let time = Time(1_767_225_600_000_001);
+        let time = Rfc3339Time(1_767_225_600_000_001);
         let text = serde_json::to_string(&(hash, &bytes, time)).unwrap();
         assert!(text.contains(r#""AQL/","2026-01-01T00:00:00.000001Z""#), "{text}");
-        let read: (Hexadecimal, Base64, Time) = serde_json::from_str(&text).unwrap();
-        assert_eq!(read, (hash, bytes, time));
-        for wrong in ["\"a7\"", "\"äää\"", "7"] {
-            assert!(serde_json::from_str::<Hexadecimal>(wrong).is_err(), "{wrong}");
+        let decoded: (HexHash, Base64, Rfc3339Time) = serde_json::from_str(&text).unwrap();
+        assert_eq!(decoded, (hash, bytes, time));
+        for invalid_json in ["\"a7\"", "\"äää\"", "7"] {
+            assert!(serde_json::from_str::<HexHash>(invalid_json).is_err(), "{invalid_json}");
         }
     }
 }

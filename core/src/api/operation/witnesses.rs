@@ -3,28 +3,34 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::proofs::Signed;
-use super::registry::PERFORM;
-use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use super::proofs::CheckpointResponse;
+use super::registry::GRPC_PERFORM_METHOD;
+use super::{
+    Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
+    collection_operation_spec,
+};
 use crate::access::Permission;
 use crate::error::{Code, Error, Result};
 use crate::proof::{VerifierKey, VerifierKeys};
 
 /// The HTTP route that stores cosignatures.
-const ROUTE: &str = "POST /collections/{collection}/cosignatures";
+const ADD_COSIGNATURES_ROUTE: &str = "POST /collections/{collection}/cosignatures";
 
 /// The operations of this file.
-pub const OPERATIONS: &[Registration] = &[
-    Registration::generic::<AddCosignatures>(),
-    Registration::generic::<LastCosigned>(),
+pub const OPERATIONS: &[OperationRegistration] = &[
+    OperationRegistration::dispatched_by_name::<AddCosignatures>(),
+    OperationRegistration::dispatched_by_name::<GetLastCosigned>(),
     // The process of the caller sends the requests, so that no client can make a server connect to other machines.
-    Registration::typed(
-        on_collection("ask_witnesses", "Asks witnesses to cosign a checkpoint, and stores it.")
-            .needs(Permission::Configure)
-            .writes_once()
-            .http(ROUTE)
-            .grpc(PERFORM)
-            .command("witness"),
+    OperationRegistration::engine_method(
+        collection_operation_spec(
+            "ask_witnesses",
+            "Asks witnesses to cosign a checkpoint, and stores it.",
+        )
+        .needs(Permission::Configure)
+        .writes_idempotently()
+        .http(ADD_COSIGNATURES_ROUTE)
+        .grpc(GRPC_PERFORM_METHOD)
+        .cli_command("witness"),
     ),
 ];
 
@@ -45,29 +51,31 @@ pub struct AddCosignatures {
 /// The cosignatures of a checkpoint.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
-pub struct Added {
+pub struct AddCosignaturesResponse {
     /// Number of witnesses that have signed it.
     pub witnesses: usize,
 }
 
-impl OperationResponse for Added {}
+impl OperationResponse for AddCosignaturesResponse {}
 
 impl Operation for AddCosignatures {
-    type Answer = Added;
+    type Answer = AddCosignaturesResponse;
 
     // A false cosignature under the name of a witness would make receipts invalid for clients that know the witness.
-    const FACTS: OperationSpec =
-        on_collection("add_cosignatures", "Stores cosignatures of witnesses for a checkpoint.")
-            .needs(Permission::Configure)
-            .writes_once()
-            .http(ROUTE)
-            .unlisted();
+    const FACTS: OperationSpec = collection_operation_spec(
+        "add_cosignatures",
+        "Stores cosignatures of witnesses for a checkpoint.",
+    )
+    .needs(Permission::Configure)
+    .writes_idempotently()
+    .http(ADD_COSIGNATURES_ROUTE)
+    .hidden_from_api_docs();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Added> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<AddCosignaturesResponse> {
         let keys = match self.witnesses.is_empty() {
             true => VerifierKeys::new(),
             false => VerifierKeys::parse(&self.witnesses)?,
@@ -75,42 +83,48 @@ impl Operation for AddCosignatures {
         let keys: Vec<VerifierKey> = keys.witnesses().cloned().collect();
         let name = &self.collection;
         let note = &self.note;
-        let stored =
+        let result =
             context.database.prover().add_cosignatures(name, note, &keys, self.witnesses_min);
         // A wrong note is a mistake in the request. It says nothing about the log.
-        let witnesses = stored.map_err(|error| match error.code() {
+        let witness_count = result.map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(error.detail()),
             _ => error,
         })?;
-        Ok(Added { witnesses })
+        Ok(AddCosignaturesResponse { witnesses: witness_count })
     }
 }
 
 /// Returns the last checkpoint that witnesses have cosigned.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LastCosigned {
+pub struct GetLastCosigned {
     /// The name of the collection.
     pub collection: String,
 }
 
-impl Operation for LastCosigned {
-    type Answer = Signed;
+impl Operation for GetLastCosigned {
+    type Answer = CheckpointResponse;
 
     // It counts as a write, because in a cluster only the leader has the newest cosignatures.
-    const FACTS: OperationSpec =
-        on_collection("last_cosigned", "Returns the last checkpoint that witnesses have cosigned.")
-            .needs(Permission::Prove)
-            .writes_once()
-            .http("GET /collections/{collection}/cosignatures")
-            .unlisted();
+    const FACTS: OperationSpec = collection_operation_spec(
+        "last_cosigned",
+        "Returns the last checkpoint that witnesses have cosigned.",
+    )
+    .needs(Permission::Prove)
+    .writes_idempotently()
+    .http("GET /collections/{collection}/cosignatures")
+    .hidden_from_api_docs();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Signed> {
-        let note = context.database.prover().last_witnessed(&self.collection)?;
-        Ok(Signed { note: note.map(|note| note.text.clone()) })
+    fn run(&self, context: &OperationContext<'_>) -> Result<CheckpointResponse> {
+        let note = context.database.prover().last_cosigned_checkpoint(&self.collection)?;
+        Ok(CheckpointResponse { note: note.map(|note| note.text.clone()) })
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{AddCosignaturesResponse as Added, GetLastCosigned as LastCosigned};

@@ -38,13 +38,14 @@ fn keys_from_setting(vfs: &dyn Vfs, text: &str) -> Result<VerifierKeys> {
                       `blockdb verifier-key` prints";
         return Err(Error::invalid(detail));
     }
-    let line = text.contains('+').then(|| VerifierKeys::parse(text));
-    match line {
+    let parsed_keys = text.contains('+').then(|| VerifierKeys::parse(text));
+    match parsed_keys {
         Some(Ok(keys)) => Ok(keys),
-        Some(Err(parse_error)) => match keys_from_file(vfs, Path::new(text)) {
+        Some(Err(parse_error)) => match keys_from_file_if_exists(vfs, Path::new(text)) {
             Ok(Some(keys)) => Ok(keys),
             // A malformed line may also be an invalid path for the operating system.
             Ok(None) => Err(invalid_setting_error(&parse_error)),
+            // An error with a `place` is a storage fault of a file.
             Err(error) if error.place().is_some() => Err(invalid_setting_error(&parse_error)),
             Err(error) => Err(error),
         },
@@ -65,7 +66,7 @@ pub fn verifier_keys_from_file(vfs: &dyn Vfs, path: &Path) -> Result<VerifierKey
     VerifierKeys::of_file(path, read_bounded(vfs, path, VERIFIER_KEYS_BYTES_MAX)?.as_deref())
 }
 
-fn keys_from_file(vfs: &dyn Vfs, path: &Path) -> Result<Option<VerifierKeys>> {
+fn keys_from_file_if_exists(vfs: &dyn Vfs, path: &Path) -> Result<Option<VerifierKeys>> {
     let content = read_bounded(vfs, path, VERIFIER_KEYS_BYTES_MAX)?;
     content.map(|bytes| VerifierKeys::of_file(path, Some(&bytes))).transpose()
 }

@@ -28,19 +28,24 @@ impl AgainstReport {
         current: &Checkpoint,
         keys: &VerifierKeys,
     ) -> Result<AgainstReport> {
+        // A `LogName` is an origin, split into its name and its `number`, which is the log generation.
         let external_log = LogName::of(&external.origin);
         let current_log = LogName::of(&current.origin);
-        let mismatch = format!("the checkpoint is of {external_log}, but the log is {current_log}");
+        let mismatch_detail =
+            format!("the checkpoint is of {external_log}, but the log is {current_log}");
         if external_log.name != current_log.name {
-            return Err(Error::invalid(format!("{mismatch}; use a checkpoint of this collection")));
+            return Err(Error::invalid(format!(
+                "{mismatch_detail}; use a checkpoint of this collection"
+            )));
         }
         if external_log != current_log && keys.separates(external_log, current_log) {
-            let detail =
-                format!("{mismatch}, which you have accepted instead; use a checkpoint of it");
+            let detail = format!(
+                "{mismatch_detail}, which you have accepted instead; use a checkpoint of it"
+            );
             return Err(Error::new(Code::Unverified, detail));
         }
         if external_log.number > current_log.number {
-            let detail = format!("{mismatch}, which is older: the database was rolled back");
+            let detail = format!("{mismatch_detail}, which is older: the database was rolled back");
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
         let origin = current.origin.clone();
@@ -50,7 +55,7 @@ impl AgainstReport {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::{Db, doc};
@@ -83,8 +88,8 @@ mod tests {
         assert!(report.log_size > report.size && report.size > 0, "{report:?}");
 
         let forged = note.replacen("\n", "\n1", 1);
-        let refused = events.verify_against(&forged).unwrap_err();
-        assert_eq!(refused.code(), Code::IntegrityViolation, "the signature is of another size");
+        let error = events.verify_against(&forged).unwrap_err();
+        assert_eq!(error.code(), Code::IntegrityViolation, "the signature is of another size");
         assert_eq!(events.verify_against("").unwrap_err().code(), Code::IntegrityViolation);
     }
 }

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::state_format;
+use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::if_exists;
-use crate::disk::replace::replace_file;
 use crate::disk::{FileAccess, Vfs, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::limits::{EVIDENCE_FILES_MAX, TRUST_BYTES_MAX};
@@ -19,17 +19,17 @@ use crate::limits::{EVIDENCE_FILES_MAX, TRUST_BYTES_MAX};
 /// while one file is written, so after five seconds its owner probably hangs.
 const LOCK_ATTEMPTS: u32 = 100;
 /// The text of the lock file while the lock is held.
-const LOCK_OWNER: &str = "a client of BlockDB that stores a checkpoint\n";
+const LOCK_FILE_TEXT: &str = "a client of BlockDB that stores a checkpoint\n";
 
 /// Stores two contradictory checkpoints of one log in a file next to `file`, for a witness. Returns its path. The format is
 /// in `docs/internals/format/state.md`. Returns `too_large` if there are too many such files.
-pub fn keep_evidence(
+pub fn save_evidence(
     vfs: Arc<dyn Vfs>,
     file: &Path,
-    held: &str,
-    received: &str,
+    trusted_note: &str,
+    received_note: &str,
 ) -> Result<PathBuf> {
-    StateFile::new(vfs, file.to_owned())?.keep_evidence(held, received)
+    StateFile::new(vfs, file.to_owned())?.save_evidence(trusted_note, received_note)
 }
 
 /// The file that stores the verified checkpoints.
@@ -59,16 +59,16 @@ impl StateFile {
     /// Takes the lock, so that other handles and processes do not replace the file.
     pub fn lock(&self) -> Result<Box<dyn VfsLock>> {
         let path = self.sibling_path(".lock");
-        let mut refusal = None;
+        let mut lock_error = None;
         for _ in 0..LOCK_ATTEMPTS {
-            match self.vfs.lock(&path, LOCK_OWNER) {
+            match self.vfs.lock(&path, LOCK_FILE_TEXT) {
                 Ok(lock) => return Ok(lock),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => refusal = Some(error),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => lock_error = Some(error),
                 Err(error) => return Err(Error::storage("lock", &path, error)),
             }
         }
-        let refusal = refusal.map(|error| error.to_string()).unwrap_or_default();
-        let detail = format!("{} is locked: {refusal}; try again", self.path.display());
+        let lock_error = lock_error.map(|error| error.to_string()).unwrap_or_default();
+        let detail = format!("{} is locked: {lock_error}; try again", self.path.display());
         Err(Error::new(Code::Unavailable, detail))
     }
 
@@ -80,8 +80,11 @@ impl StateFile {
 
     /// Writes two contradictory notes to a new evidence file, unless a file with the same notes exists.
     /// Returns the path of the file.
-    pub fn keep_evidence(&self, held: &str, received: &str) -> Result<PathBuf> {
-        let text = state_format::render(state_format::EVIDENCE_MAGIC, [held, received].into_iter());
+    pub fn save_evidence(&self, trusted_note: &str, received_note: &str) -> Result<PathBuf> {
+        let text = state_format::render(
+            state_format::EVIDENCE_MAGIC,
+            [trusted_note, received_note].into_iter(),
+        );
         for number in 1..=EVIDENCE_FILES_MAX {
             let path = self.sibling_path(&format!(".evidence-{number}"));
             match read_bounded(&*self.vfs, &path, text.len() as u64) {
@@ -105,9 +108,9 @@ impl StateFile {
                 Err(error) => return Err(Error::storage("write", &path, error)),
             }
         }
-        let limit = format!("the number of evidence files next to {}", self.path.display());
+        let limit_name = format!("the number of evidence files next to {}", self.path.display());
         let max = u64::from(EVIDENCE_FILES_MAX);
-        Err(Error::too_large(&limit, max + 1, max))
+        Err(Error::too_large(&limit_name, max + 1, max))
     }
 
     fn sibling_path(&self, suffix: &str) -> PathBuf {
@@ -117,14 +120,15 @@ impl StateFile {
     }
 }
 
-/// Reads a file of at most `max` bytes; returns `None` if it does not exist, and `too_large` if it is larger.
-pub(crate) fn read_bounded(vfs: &dyn Vfs, path: &Path, max: u64) -> Result<Option<Vec<u8>>> {
+/// Reads a file of at most `max_bytes` bytes; returns `None` if it does not exist, and `too_large` if it is larger.
+pub(crate) fn read_bounded(vfs: &dyn Vfs, path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>> {
+    // `during` converts an I/O error, and adds the operation and the path to it.
     let file = if_exists(vfs.open(path, FileAccess::Read)).during("open", path)?;
     let Some(file) = file else { return Ok(None) };
     let size = file.size().during("read", path)?;
-    if size > max {
-        let limit = format!("the size of {} in bytes", path.display());
-        return Err(Error::too_large(&limit, size, max));
+    if size > max_bytes {
+        let limit_name = format!("the size of {} in bytes", path.display());
+        return Err(Error::too_large(&limit_name, size, max_bytes));
     }
     let mut bytes = vec![0; size as usize];
     file.read_exact_at(&mut bytes, 0).during("read", path)?;

@@ -1,14 +1,17 @@
 //! Relates a log to the other logs of its name that a client has seen ([`crate::proof::history`]).
 //!
-//! Invariant: the newest held log of a name contains the held checkpoints of all earlier ones, unless the owner of the keys
-//! has accepted a break between them. So a new checkpoint needs only one more comparison, with that log.
+//! A client *holds* the largest checkpoint that it has verified of each log. Invariant: the newest held log
+//! of a name contains the held checkpoints of all earlier ones, unless the owner of the keys has accepted a
+//! break between them. So a new checkpoint needs only one more comparison, with that log.
 
 use std::sync::Arc;
 
-use super::contents::{StateContents, StateEntry};
-use super::{Trust, violation};
+use super::state_contents::{StateContents, StateEntry};
+use super::{Trust, integrity_error};
 use crate::error::Result;
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
+// `given_up_log` and `replaced_log` build errors. A log is *given up* if the owner of the verifier keys has
+// accepted an earlier log instead of it. `LogName::number` is the log generation.
 use crate::proof::history::{given_up_log, replaced_log};
 use crate::proof::{LogName, VerifiedCheckpoint};
 
@@ -18,20 +21,20 @@ impl Trust {
     pub fn successor(&self, origin: &str) -> Option<String> {
         let log = LogName::of(origin);
         let mut others = self.seen_logs.other_generations(log).into_iter();
-        let seen = others.find(|other| !self.keys.has_given_up(*other));
-        let all = seen.into_iter().chain(self.keys.successor(log));
-        let newest = all.max_by_key(|other| other.number)?;
+        let newest_seen = others.find(|other| !self.keys.has_given_up(*other));
+        let candidates = newest_seen.into_iter().chain(self.keys.successor(log));
+        let newest = candidates.max_by_key(|other| other.number)?;
         (newest.number > log.number).then(|| newest.to_string())
     }
 
     /// Refuses new leaves of a log that a line of the verifier keys has ended.
-    pub(super) fn require_not_ended(&self, origin: &str) -> Result<()> {
+    pub(super) fn require_not_superseded(&self, origin: &str) -> Result<()> {
         let log = LogName::of(origin);
         if self.keys.has_given_up(log) {
             return Err(given_up_log(origin));
         }
-        let later = self.keys.successor(log);
-        later.map_or(Ok(()), |later| Err(replaced_log(origin, &later.to_string())))
+        let successor = self.keys.successor(log);
+        successor.map_or(Ok(()), |successor| Err(replaced_log(origin, &successor.to_string())))
     }
 
     /// Refuses a log that does not belong to the collection `name`, or that is older than another log seen
@@ -40,45 +43,47 @@ impl Trust {
         let log = LogName::of(origin);
         if log.collection() != name {
             let detail = format!("log {origin:?} does not belong to collection {name:?}");
-            return Err(violation(detail));
+            return Err(integrity_error(detail));
         }
         if self.keys.has_given_up(log) {
             return Err(given_up_log(origin));
         }
-        self.successor(origin).map_or(Ok(()), |later| Err(replaced_log(origin, &later)))
+        self.successor(origin).map_or(Ok(()), |successor| Err(replaced_log(origin, &successor)))
     }
 
     /// Accepts the next log of a collection that the owner of this handle has dropped.
-    pub(crate) fn note_dropped(&self, collection: &str) {
+    pub(crate) fn record_dropped_collection(&self, collection: &str) {
         self.seen_logs.record_dropped(collection);
     }
 
     /// The checkpoint of another log with which a new checkpoint of `origin` must agree before it is stored. An earlier log
     /// was compared with the first checkpoint of `origin`, so it is only returned if `is_first`.
-    pub(super) fn related_checkpoint(
+    pub(super) fn checkpoint_of_related_log(
         &self,
         origin: &str,
         is_first: bool,
         contents: &StateContents,
     ) -> Option<Arc<VerifiedCheckpoint>> {
         let log = LogName::of(origin);
-        let stored = contents.range(log.name.to_owned()..);
-        let stored = stored.take_while(|(other, _)| other.starts_with(log.name));
-        let stored = stored.filter_map(|(_, entry)| match entry {
+        let stored_checkpoints = contents.range(log.name.to_owned()..);
+        let stored_checkpoints =
+            stored_checkpoints.take_while(|(other, _)| other.starts_with(log.name));
+        let stored_checkpoints = stored_checkpoints.filter_map(|(_, entry)| match entry {
             StateEntry::Verified(verified) => Some(Arc::clone(verified)),
-            StateEntry::Foreign(_) => None,
+            StateEntry::WithoutTrustedKey(_) => None,
         });
         let others = self.seen_logs.other_generations(log);
-        let held = others.iter().filter_map(|other| self.held(&other.to_string()));
+        let in_memory_checkpoints = others.iter().filter_map(|other| self.held(&other.to_string()));
         let must_agree = |verified: &Arc<VerifiedCheckpoint>| {
             let other = LogName::of(&verified.checkpoint().origin);
             other.name == log.name
                 && (other.number > log.number || (is_first && other.number < log.number))
+                // `separates` is true if the owner of the keys has accepted that the two logs are different histories.
                 && !self.keys.separates(log, other)
-                && !self.seen_logs.separates(log, other)
-                && !bug!("second_history_accepted")
+                && !self.seen_logs.has_drop_between(log, other)
+                && !seeded_bug!("second_history_accepted")
         };
-        stored.chain(held).filter(must_agree).max_by_key(|verified| {
+        stored_checkpoints.chain(in_memory_checkpoints).filter(must_agree).max_by_key(|verified| {
             let checkpoint = verified.checkpoint();
             (LogName::of(&checkpoint.origin).number, checkpoint.size)
         })

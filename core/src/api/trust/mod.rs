@@ -23,18 +23,18 @@
 //! A client cannot know whether a checkpoint is the newest one of its log.
 
 mod config;
-mod contents;
 pub(super) mod external_checkpoint;
 mod file;
 mod history;
-pub(crate) mod omissions;
+pub(crate) mod missing_documents;
 mod pinned;
 mod seen_logs;
+mod state_contents;
 mod state_format;
 mod warnings;
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::collections::HashMap;
@@ -42,30 +42,33 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use self::contents::{StateContents, StateEntry, check_capacity, check_foreign};
 use self::file::StateFile;
 use self::seen_logs::SeenLogs;
+use self::state_contents::{StateContents, StateEntry, check_capacity, check_note_without_key};
 use self::state_format::StoredNote;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::{Mutex, RwLock};
-use crate::limits::TRUST_RECENT_BYTES_MAX;
+use crate::limits::TRUST_CACHED_NOTE_BYTES_MAX;
+// `succession` orders two checkpoints of different logs with one name. It returns `None` for other pairs.
 use crate::proof::history::{
     compare_in_history, needs_proof, replaced_log, second_history, succession,
 };
-use crate::proof::{ConsistencyProof, Hash, Progress, VerifiedCheckpoint, VerifierKeys, compare};
+use crate::proof::{
+    CheckpointRelation, ConsistencyProof, Hash, VerifiedCheckpoint, VerifierKeys, compare,
+};
 
 pub use config::verifier_keys_from_file;
-pub use file::keep_evidence;
 #[cfg(feature = "client")]
 pub(crate) use file::read_bounded;
-pub use state_format::{held_in_state, is_state, notes_in_state};
+pub use file::save_evidence;
+pub use state_format::{is_state_file, notes_in_state_file, trusted_note_in_state_file};
 
 /// How often the held checkpoint may change while one note is compared with it. It changes only if another
 /// handle stores a larger one, so more changes than this are not expected.
-const COMPARISONS_MAX: usize = 16;
+const CHECKPOINT_COMPARISON_ATTEMPTS_MAX: usize = 16;
 /// The error message if no verifier key is configured.
-const NO_KEY: &str = "no verifier key is configured, so nothing can be proven: set verifier_key (or \
+const NO_KEY_MESSAGE: &str = "no verifier key is configured, so nothing can be proven: set verifier_key (or \
     BLOCKDB_VERIFIER_KEY) to the line that `blockdb verifier-key` prints on the database's machine, \
     or to a file of such lines";
 
@@ -115,23 +118,23 @@ pub struct Observed {
     /// The verified checkpoint.
     pub checkpoint: Arc<VerifiedCheckpoint>,
     /// Its relation to the largest checkpoint held; `None` if it is the first one of its history.
-    /// [`Progress::Behind`] means an older state of the same log: the server lags behind, or the response is an
+    /// [`CheckpointRelation::Behind`] means an older state of the same log: the server lags behind, or the response is an
     /// old one.
-    pub progress: Option<Progress>,
+    pub progress: Option<CheckpointRelation>,
 }
 
 /// The state that is kept for one log.
 #[derive(Clone)]
 struct TrustedLog {
     /// The largest verified checkpoint.
-    held: Arc<VerifiedCheckpoint>,
+    largest_verified: Arc<VerifiedCheckpoint>,
     /// The note that was verified last, apart from the held one, and its relation to the held one. The
     /// relation remains valid, because the held checkpoint is replaced only by one that contains it.
-    recent: Option<(Arc<VerifiedCheckpoint>, Progress)>,
+    last_verified: Option<(Arc<VerifiedCheckpoint>, CheckpointRelation)>,
 }
 
 /// A checkpoint that was held, and the relation of the new checkpoint to it.
-type CheckpointRelation = (Arc<VerifiedCheckpoint>, Progress);
+type CheckpointComparison = (Arc<VerifiedCheckpoint>, CheckpointRelation);
 
 /// The next step of [`Trust::observe`]. Steps are chosen under locks, which are released while a consistency
 /// proof is fetched.
@@ -163,9 +166,10 @@ impl Trust {
             let contents = trust.read_state_file(file, &StateContents::new())?;
             let mut logs = trust.logs.write();
             for (origin, entry) in &contents {
-                if let StateEntry::Verified(held) = entry {
+                if let StateEntry::Verified(trusted) = entry {
                     trust.seen_logs.record(origin);
-                    let log = TrustedLog { held: Arc::clone(held), recent: None };
+                    let log =
+                        TrustedLog { largest_verified: Arc::clone(trusted), last_verified: None };
                     logs.insert(origin.clone(), log);
                 }
             }
@@ -183,12 +187,16 @@ impl Trust {
 
     /// Returns `unverified`, with advice, if there is no key. Calls use this to fail before they do any work.
     pub fn require_key(&self) -> Result<()> {
-        if self.keys.is_empty() { Err(Error::new(Code::Unverified, NO_KEY)) } else { Ok(()) }
+        if self.keys.is_empty() {
+            Err(Error::new(Code::Unverified, NO_KEY_MESSAGE))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the checkpoint held for a log.
     pub fn held(&self, origin: &str) -> Option<Arc<VerifiedCheckpoint>> {
-        self.logs.read().get(origin).map(|log| Arc::clone(&log.held))
+        self.logs.read().get(origin).map(|log| Arc::clone(&log.largest_verified))
     }
 
     /// Verifies a checkpoint of the log `origin` against the trusted keys and the held checkpoint. The first
@@ -196,12 +204,12 @@ impl Trust {
     /// it, and is then stored and held. A smaller one must be proven to be contained in the held one. All logs
     /// of one name are compared like one log, unless the verifier keys accept a break between them.
     ///
-    /// `proof(held_size, shown_size)` returns the consistency proof between the smaller and the larger of the
+    /// `fetch_proof(held_size, shown_size)` returns the consistency proof from the smaller to the larger of the
     /// two sizes. Neither of them is 0. It is called only if a proof is needed, and more than once only if
     /// another handle on the same file has stored a larger checkpoint. If the log has too few leaves for this
-    /// proof, `proof` returns `not_found` or `invalid_argument`, and this is evidence of a rollback. Any
+    /// proof, `fetch_proof` returns `not_found` or `invalid_argument`, and this is evidence of a rollback. Any
     /// other error means that the log could not be asked, and is returned to the caller. So for a copy that
-    /// only lags behind, `proof` returns `unavailable`, and the caller can ask another copy.
+    /// only lags behind, `fetch_proof` returns `unavailable`, and the caller can ask another copy.
     ///
     /// Errors: `unverified` without a key; `integrity_violation` if the note is invalid, if two checkpoints
     /// of the same size have different roots, or if no valid proof connects the two sizes. The last two are
@@ -211,31 +219,35 @@ impl Trust {
         &self,
         origin: &str,
         note: &str,
-        mut proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
+        mut fetch_proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
     ) -> Result<Observed> {
-        self.compare_pending(origin, note, &mut proof)?;
+        self.compare_with_pending_pinned(origin, note, &mut fetch_proof)?;
         if let Some(observed) = self.cached_result(origin, note) {
             return Ok(observed);
         }
         self.require_key()?;
         let received = Arc::new(VerifiedCheckpoint::verify(note, &self.keys)?);
-        let found = &received.checkpoint().origin;
-        if found != origin {
-            return Err(violation(format!("expected a checkpoint of {origin:?}, got {found:?}")));
+        let actual_origin = &received.checkpoint().origin;
+        if actual_origin != origin {
+            return Err(integrity_error(format!(
+                "expected a checkpoint of {origin:?}, got {actual_origin:?}"
+            )));
         }
-        self.warn(|assessment, keys| assessment.signers(keys, note));
-        let mut compared: Vec<CheckpointRelation> = Vec::new();
-        while compared.len() < COMPARISONS_MAX {
-            match self.resolve(&received, &compared)? {
+        // Warn if only revoked keys have signed the note.
+        self.collect_warnings(|warnings, keys| warnings.warn_if_signers_revoked(keys, note));
+        let mut comparisons: Vec<CheckpointComparison> = Vec::new();
+        while comparisons.len() < CHECKPOINT_COMPARISON_ATTEMPTS_MAX {
+            match self.next_step(&received, &comparisons)? {
                 ObserveStep::Done(observed) => return Ok(observed),
-                ObserveStep::Compare(held) => {
-                    let progress = self.compare(&held, &received, &mut proof)?;
-                    compared.push((held, progress));
+                ObserveStep::Compare(trusted) => {
+                    let relation = self.compare(&trusted, &received, &mut fetch_proof)?;
+                    comparisons.push((trusted, relation));
                 }
             }
         }
-        let detail =
-            format!("the checkpoint held for {origin} changed {COMPARISONS_MAX} times; try again");
+        let detail = format!(
+            "the checkpoint held for {origin} changed {CHECKPOINT_COMPARISON_ATTEMPTS_MAX} times; try again"
+        );
         Err(Error::new(Code::Unavailable, detail))
     }
 
@@ -247,11 +259,13 @@ impl Trust {
             checkpoint: Arc::clone(checkpoint),
             progress: Some(progress),
         };
-        if log.held.note() == note {
-            return Some(observed(&log.held, Progress::Same));
+        if log.largest_verified.note() == note {
+            return Some(observed(&log.largest_verified, CheckpointRelation::Same));
         }
-        match &log.recent {
-            Some((recent, progress)) if recent.note() == note => Some(observed(recent, *progress)),
+        match &log.last_verified {
+            Some((last_verified, progress)) if last_verified.note() == note => {
+                Some(observed(last_verified, *progress))
+            }
             _ => None,
         }
     }
@@ -259,22 +273,22 @@ impl Trust {
     /// Compares two verified checkpoints of one history, with a consistency proof if one is needed.
     fn compare(
         &self,
-        held: &VerifiedCheckpoint,
+        trusted: &VerifiedCheckpoint,
         received: &VerifiedCheckpoint,
-        proof: &mut impl FnMut(u64, u64) -> Result<Vec<Hash>>,
-    ) -> Result<Progress> {
-        let (from, to) = (held.checkpoint(), received.checkpoint());
+        fetch_proof: &mut impl FnMut(u64, u64) -> Result<Vec<Hash>>,
+    ) -> Result<CheckpointRelation> {
+        let (from, to) = (trusted.checkpoint(), received.checkpoint());
         let outcome = if !needs_proof(from, to) {
             compare_in_history(from, to, None)
         } else {
-            match proof(from.size, to.size) {
+            match fetch_proof(from.size, to.size) {
                 Ok(path) => {
                     let proof = ConsistencyProof { held_size: from.size, path };
                     compare_in_history(from, to, Some(&proof))
                 }
                 Err(error) if is_proof_refused(error.code()) => Err(match succession(from, to) {
                     Some((earlier, later)) => second_history(earlier, &later.origin),
-                    None => violation(format!(
+                    None => integrity_error(format!(
                         "no consistency proof connects the {} entries shown with the {} entries held of {}, so \
                          there was a rollback or a fork: {}",
                         to.size,
@@ -290,7 +304,7 @@ impl Trust {
             // The later log is accepted already, so the advice must be about the earlier one.
             let is_earlier = succession(from, to).is_some_and(|(earlier, _)| earlier == to);
             let error = if is_earlier { replaced_log(&to.origin, &from.origin) } else { error };
-            self.save_evidence(error, held, received)
+            self.save_evidence(error, trusted, received)
         })
     }
 
@@ -298,119 +312,125 @@ impl Trust {
     fn save_evidence(
         &self,
         error: Error,
-        held: &VerifiedCheckpoint,
+        trusted: &VerifiedCheckpoint,
         received: &VerifiedCheckpoint,
     ) -> Error {
         let Some(file) = &self.file else {
             return error.note("without a state file, no evidence is kept");
         };
-        match file.keep_evidence(held.note(), received.note()) {
+        match file.save_evidence(trusted.note(), received.note()) {
             Ok(path) => error.note(format!("both checkpoints are kept in {}", path.display())),
-            Err(failed) => error.note(format!("the evidence could not be kept: {failed}")),
+            Err(save_error) => error.note(format!("the evidence could not be kept: {save_error}")),
         }
     }
 
     /// Stores the new checkpoint, or returns the held one that it must be compared with first.
-    fn resolve(
+    fn next_step(
         &self,
         received: &Arc<VerifiedCheckpoint>,
-        compared: &[CheckpointRelation],
+        comparisons: &[CheckpointComparison],
     ) -> Result<ObserveStep> {
-        if let Some(step) = self.resolve_in_memory(received, compared) {
+        if let Some(step) = self.next_step_in_memory(received, comparisons) {
             return Ok(step);
         }
         let mut contents = self.file_contents.lock();
         // The held checkpoint may have changed while this thread waited for the lock.
-        if let Some(step) = self.resolve_in_memory(received, compared) {
+        if let Some(step) = self.next_step_in_memory(received, comparisons) {
             return Ok(step);
         }
-        self.advance(received, compared, &mut contents)
+        self.store_checkpoint(received, comparisons, &mut contents)
     }
 
     /// Returns the next step, or `None` if the new checkpoint must be stored.
-    fn resolve_in_memory(
+    fn next_step_in_memory(
         &self,
         received: &Arc<VerifiedCheckpoint>,
-        compared: &[CheckpointRelation],
+        comparisons: &[CheckpointComparison],
     ) -> Option<ObserveStep> {
         let origin = &received.checkpoint().origin;
-        let held = self.held(origin)?;
-        let Some(progress) = relation_to(&held, compared) else {
-            return Some(ObserveStep::Compare(held));
+        let trusted = self.held(origin)?;
+        let Some(relation) = relation_to(&trusted, comparisons) else {
+            return Some(ObserveStep::Compare(trusted));
         };
-        if replaces(received, &held, progress) {
+        if should_replace(received, &trusted, relation) {
             return None;
         }
         if let Some(log) = self.logs.write().get_mut(origin)
-            && Arc::ptr_eq(&log.held, &held)
+            && Arc::ptr_eq(&log.largest_verified, &trusted)
         {
-            log.recent = cache_entry(received, progress);
+            log.last_verified = cache_entry(received, relation);
         }
         let checkpoint = Arc::clone(received);
-        Some(ObserveStep::Done(Observed { checkpoint, progress: Some(progress) }))
+        Some(ObserveStep::Done(Observed { checkpoint, progress: Some(relation) }))
     }
 
     /// Stores and then holds the new checkpoint, or a larger one that another handle has stored meanwhile. The caller
     /// holds the lock `file_contents`.
-    fn advance(
+    fn store_checkpoint(
         &self,
         received: &Arc<VerifiedCheckpoint>,
-        compared: &[CheckpointRelation],
+        comparisons: &[CheckpointComparison],
         contents: &mut StateContents,
     ) -> Result<ObserveStep> {
         let origin = &received.checkpoint().origin;
-        let held = self.held(origin);
+        let trusted = self.held(origin);
         // Read the file under its lock, because another handle may have stored a checkpoint.
-        let locked = match &self.file {
+        let locked_file = match &self.file {
             Some(file) => Some((file, file.lock()?)),
             None => None,
         };
-        let mut newest = held;
-        if let Some((file, _)) = &locked {
+        let mut newest = trusted;
+        if let Some((file, _)) = &locked_file {
             *contents = self.read_state_file(file, contents)?;
             if let Some(StateEntry::Verified(stored)) = contents.get(origin) {
-                if relation_to(stored, compared).is_none() {
+                if relation_to(stored, comparisons).is_none() {
                     return Ok(ObserveStep::Compare(Arc::clone(stored)));
                 }
                 newest = Some(match newest {
-                    Some(held) if size(&held) > size(stored) => held,
+                    Some(trusted) if tree_size(&trusted) > tree_size(stored) => trusted,
                     _ => Arc::clone(stored),
                 });
             }
         }
         // New leaves must also agree with the other logs of the same name.
-        let progress = newest.as_ref().and_then(|newest| relation_to(newest, compared));
-        let mut related = None;
-        if progress.is_none_or(|progress| progress == Progress::Ahead) {
-            self.require_not_ended(origin)?;
-            if let Some(relative) = self.related_checkpoint(origin, newest.is_none(), contents) {
-                related = relation_to(&relative, compared);
-                if related.is_none() {
-                    return Ok(ObserveStep::Compare(relative));
+        let relation = newest.as_ref().and_then(|newest| relation_to(newest, comparisons));
+        let mut related_log_relation = None;
+        if relation.is_none_or(|progress| progress == CheckpointRelation::Ahead) {
+            self.require_not_superseded(origin)?;
+            if let Some(related_checkpoint) =
+                self.checkpoint_of_related_log(origin, newest.is_none(), contents)
+            {
+                related_log_relation = relation_to(&related_checkpoint, comparisons);
+                if related_log_relation.is_none() {
+                    return Ok(ObserveStep::Compare(related_checkpoint));
                 }
             }
         }
         // Choose the checkpoint to hold, and make it durable before it is visible in memory.
-        let (next, recent) = match (newest, progress) {
-            (Some(newest), Some(progress)) if !replaces(received, &newest, progress) => {
+        let (next_held, last_verified) = match (newest, relation) {
+            (Some(newest), Some(progress)) if !should_replace(received, &newest, progress) => {
                 (newest, cache_entry(received, progress))
             }
-            (Some(newest), Some(Progress::Ahead)) => {
-                (Arc::clone(received), cache_entry(&newest, Progress::Behind))
+            (Some(newest), Some(CheckpointRelation::Ahead)) => {
+                (Arc::clone(received), cache_entry(&newest, CheckpointRelation::Behind))
             }
-            (Some(newest), _) => (Arc::clone(received), cache_entry(&newest, Progress::Same)),
+            (Some(newest), _) => {
+                (Arc::clone(received), cache_entry(&newest, CheckpointRelation::Same))
+            }
             (None, _) => (Arc::clone(received), None),
         };
-        let merged = self.merge(contents, &next)?;
-        if let Some((file, _)) = &locked {
+        let merged = self.merge(contents, &next_held)?;
+        if let Some((file, _)) = &locked_file {
             file.replace(merged.values().map(StateEntry::note))?;
         }
         *contents = merged;
         self.seen_logs.record(origin);
-        self.logs.write().insert(origin.clone(), TrustedLog { held: next, recent });
+        self.logs
+            .write()
+            .insert(origin.clone(), TrustedLog { largest_verified: next_held, last_verified });
         Ok(ObserveStep::Done(Observed {
             checkpoint: Arc::clone(received),
-            progress: progress.or(related),
+            progress: relation.or(related_log_relation),
         }))
     }
 
@@ -422,19 +442,20 @@ impl Trust {
         next: &Arc<VerifiedCheckpoint>,
     ) -> Result<StateContents> {
         let mut merged = contents.clone();
-        let logs: Vec<_> = self.logs.read().values().map(|log| Arc::clone(&log.held)).collect();
-        for held in logs {
-            let origin = &held.checkpoint().origin;
+        let logs: Vec<_> =
+            self.logs.read().values().map(|log| Arc::clone(&log.largest_verified)).collect();
+        for trusted in logs {
+            let origin = &trusted.checkpoint().origin;
             if let Some(StateEntry::Verified(stored)) = merged.get(origin) {
-                if size(stored) == size(&held) {
-                    compare(held.checkpoint(), stored.checkpoint(), None)
-                        .map_err(|error| self.save_evidence(error, &held, stored))?;
+                if tree_size(stored) == tree_size(&trusted) {
+                    compare(trusted.checkpoint(), stored.checkpoint(), None)
+                        .map_err(|error| self.save_evidence(error, &trusted, stored))?;
                 }
-                if size(stored) >= size(&held) {
+                if tree_size(stored) >= tree_size(&trusted) {
                     continue;
                 }
             }
-            merged.insert(origin.clone(), StateEntry::Verified(held));
+            merged.insert(origin.clone(), StateEntry::Verified(trusted));
         }
         merged.insert(next.checkpoint().origin.clone(), StateEntry::Verified(Arc::clone(next)));
         check_capacity(&merged)?;
@@ -457,22 +478,25 @@ impl Trust {
     }
 
     fn verify_stored(&self, stored: &StoredNote<'_>, file: &StateFile) -> Result<StateEntry> {
-        if let Some(held) = self.held(stored.origin).filter(|held| held.note() == stored.note) {
-            return Ok(StateEntry::Verified(held));
+        if let Some(trusted) =
+            self.held(stored.origin).filter(|trusted| trusted.note() == stored.note)
+        {
+            return Ok(StateEntry::Verified(trusted));
         }
-        let location = format!("{} line {}", file.path().display(), stored.line);
+        let location = format!("{} line {}", file.path().display(), stored.first_line_number);
+        // `logs` returns the keys that may sign the checkpoints of this origin.
         if self.keys.logs(stored.origin).is_empty() {
-            check_foreign(stored)
-                .map_err(|error| violation(format!("{location}: {}", error.detail())))?;
-            return Ok(StateEntry::Foreign(stored.note.to_owned()));
+            check_note_without_key(stored)
+                .map_err(|error| integrity_error(format!("{location}: {}", error.detail())))?;
+            return Ok(StateEntry::WithoutTrustedKey(stored.note.to_owned()));
         }
         let verified = VerifiedCheckpoint::verify(stored.note, &self.keys).map_err(|error| {
-            violation(format!(
+            integrity_error(format!(
                 "{location}: {}; if its key was rotated or revoked, configure the old key in addition to \
                  the new one; to forget that log, remove lines {} to {}",
                 error.detail(),
-                stored.line - 1,
-                stored.line + stored.line_count - 1
+                stored.first_line_number - 1,
+                stored.first_line_number + stored.line_count - 1
             ))
         })?;
         Ok(StateEntry::Verified(Arc::new(verified)))
@@ -486,35 +510,43 @@ impl fmt::Debug for Trust {
     }
 }
 
-fn size(verified: &VerifiedCheckpoint) -> u64 {
+fn tree_size(verified: &VerifiedCheckpoint) -> u64 {
     verified.checkpoint().size
 }
 
-/// Returns the relation of the new checkpoint to `held`, if they were compared.
+/// Returns the relation of the new checkpoint to `trusted`, if they were compared.
 fn relation_to(
-    held: &Arc<VerifiedCheckpoint>,
-    compared: &[CheckpointRelation],
-) -> Option<Progress> {
-    let is_held =
-        |other: &Arc<VerifiedCheckpoint>| Arc::ptr_eq(other, held) || other.note() == held.note();
-    compared.iter().find(|(other, _)| is_held(other)).map(|(_, progress)| *progress)
+    trusted: &Arc<VerifiedCheckpoint>,
+    comparisons: &[CheckpointComparison],
+) -> Option<CheckpointRelation> {
+    let is_same_checkpoint = |other: &Arc<VerifiedCheckpoint>| {
+        Arc::ptr_eq(other, trusted) || other.note() == trusted.note()
+    };
+    comparisons.iter().find(|(other, _)| is_same_checkpoint(other)).map(|(_, progress)| *progress)
 }
 
 /// True if the new checkpoint replaces the held one. It must be larger, or have the same leaves and
 /// signatures of more configured keys or witnesses. The second rule lets a log that does not grow be verified
 /// after a key rotation. Such replacements end, because the set of signers only grows.
-fn replaces(received: &VerifiedCheckpoint, held: &VerifiedCheckpoint, progress: Progress) -> bool {
-    let keys = |verified: &VerifiedCheckpoint| verified.log_key_ids().len();
-    let witnesses = |verified: &VerifiedCheckpoint| verified.witnesses().len();
-    match progress {
-        Progress::Ahead => true,
-        Progress::Behind => false,
-        Progress::Same => {
-            let has_all = held.log_key_ids().iter().all(|id| received.log_key_ids().contains(id))
-                && held.witnesses().iter().all(|witness| {
-                    received.witnesses().iter().any(|other| other.name == witness.name)
-                });
-            has_all && (keys(received) > keys(held) || witnesses(received) > witnesses(held))
+fn should_replace(
+    received: &VerifiedCheckpoint,
+    trusted: &VerifiedCheckpoint,
+    relation: CheckpointRelation,
+) -> bool {
+    let key_count = |verified: &VerifiedCheckpoint| verified.log_key_ids().len();
+    let witness_count = |verified: &VerifiedCheckpoint| verified.witnesses().len();
+    match relation {
+        CheckpointRelation::Ahead => true,
+        CheckpointRelation::Behind => false,
+        CheckpointRelation::Same => {
+            let has_all_signers =
+                trusted.log_key_ids().iter().all(|id| received.log_key_ids().contains(id))
+                    && trusted.witnesses().iter().all(|witness| {
+                        received.witnesses().iter().any(|other| other.name == witness.name)
+                    });
+            has_all_signers
+                && (key_count(received) > key_count(trusted)
+                    || witness_count(received) > witness_count(trusted))
         }
     }
 }
@@ -522,10 +554,10 @@ fn replaces(received: &VerifiedCheckpoint, held: &VerifiedCheckpoint, progress: 
 /// Keeps a note so that it is recognized later, unless it is too long.
 fn cache_entry(
     verified: &Arc<VerifiedCheckpoint>,
-    progress: Progress,
-) -> Option<CheckpointRelation> {
-    let is_short = verified.note().len() <= TRUST_RECENT_BYTES_MAX;
-    is_short.then(|| (Arc::clone(verified), progress))
+    relation: CheckpointRelation,
+) -> Option<CheckpointComparison> {
+    let is_short = verified.note().len() <= TRUST_CACHED_NOTE_BYTES_MAX;
+    is_short.then(|| (Arc::clone(verified), relation))
 }
 
 /// True if the error means that the log has no such proof. Other errors mean that the log could not be asked.
@@ -534,6 +566,13 @@ fn is_proof_refused(code: Code) -> bool {
 }
 
 /// An `integrity_violation` with this detail.
-fn violation(detail: impl Into<String>) -> Error {
+fn integrity_error(detail: impl Into<String>) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    is_state_file as is_state, save_evidence as keep_evidence,
+    trusted_note_in_state_file as held_in_state,
+};

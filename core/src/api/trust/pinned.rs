@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Trust, TrustedLog, size};
+use super::{Trust, TrustedLog, tree_size};
 use crate::error::Result;
-use crate::proof::{Hash, Progress, VerifiedCheckpoint};
+use crate::proof::{CheckpointRelation, Hash, VerifiedCheckpoint};
 
 impl Trust {
     /// Holds the largest pinned checkpoint of each log. The others stay pending until a checkpoint of their log is
@@ -19,9 +19,10 @@ impl Trust {
                 error.within(format!("the checkpoint of {origin} in the verifier keys"))
             })?);
             self.seen_logs.record(origin);
-            let first = || TrustedLog { held: Arc::clone(&verified), recent: None };
-            let held = &mut logs.entry(origin.clone()).or_insert_with(first).held;
-            if size(held) < size(&verified) {
+            let new_log =
+                || TrustedLog { largest_verified: Arc::clone(&verified), last_verified: None };
+            let held = &mut logs.entry(origin.clone()).or_insert_with(new_log).largest_verified;
+            if tree_size(held) < tree_size(&verified) {
                 std::mem::swap(held, &mut verified);
             }
             if held.checkpoint() != verified.checkpoint() {
@@ -35,20 +36,22 @@ impl Trust {
 
     /// Compares `note` with the pending checkpoints of its log. Removes those that the held checkpoint is then known
     /// to contain.
-    pub(super) fn compare_pending(
+    pub(super) fn compare_with_pending_pinned(
         &self,
         origin: &str,
         note: &str,
         fetch_proof: &mut impl FnMut(u64, u64) -> Result<Vec<Hash>>,
     ) -> Result<()> {
-        let is_of_log = |it: &&Arc<VerifiedCheckpoint>| it.checkpoint().origin == origin;
+        let has_origin = |it: &&Arc<VerifiedCheckpoint>| it.checkpoint().origin == origin;
         let pending: Vec<_> =
-            self.pending_pinned.read().iter().filter(is_of_log).cloned().collect();
+            self.pending_pinned.read().iter().filter(has_origin).cloned().collect();
         for pinned in pending {
             let received = VerifiedCheckpoint::verify(note, &self.keys)?;
             let relation = self.compare(&pinned, &received, fetch_proof)?;
-            if let Some(held) = self.held(origin).filter(|_| relation != Progress::Behind) {
-                self.compare(&held, &received, fetch_proof)?;
+            if let Some(held_checkpoint) =
+                self.held(origin).filter(|_| relation != CheckpointRelation::Behind)
+            {
+                self.compare(&held_checkpoint, &received, fetch_proof)?;
                 self.pending_pinned.write().retain(|other| !Arc::ptr_eq(other, &pinned));
             }
         }

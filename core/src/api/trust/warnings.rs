@@ -24,7 +24,7 @@ pub(super) struct ProofWarnings {
 
 impl Trust {
     /// Keeps the warnings that `assess` adds.
-    pub(crate) fn warn(&self, assess: impl FnOnce(&mut Assessment, &VerifierKeys)) {
+    pub(crate) fn collect_warnings(&self, assess: impl FnOnce(&mut Assessment, &VerifierKeys)) {
         let mut assessment = Assessment::default();
         assess(&mut assessment, &self.keys);
         for warning in assessment.warnings() {
@@ -44,7 +44,11 @@ impl Trust {
         if reported.len() >= WARNINGS_MAX {
             reported.clear();
         }
-        let all = has_optional_witnesses.then(|| OPTIONAL_WITNESSES_WARNING.to_owned()).into_iter();
-        all.chain(std::mem::take(pending)).filter(|text| reported.insert(text.clone())).collect()
+        let witness_warning =
+            has_optional_witnesses.then(|| OPTIONAL_WITNESSES_WARNING.to_owned()).into_iter();
+        witness_warning
+            .chain(std::mem::take(pending))
+            .filter(|text| reported.insert(text.clone()))
+            .collect()
     }
 }

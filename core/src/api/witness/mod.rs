@@ -1,7 +1,7 @@
 //! Asks witnesses to cosign the checkpoints of a collection (C2SP tlog-witness).
 //!
 //! This module contains the protocol but no HTTP client, because the engine needs none. [`Witness`] sends requests with
-//! a function of the caller. [`Exchange`] is the same in steps, for callers with an event loop.
+//! a function of the caller. [`CosignExchange`] is the same in steps, for callers with an event loop.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
 use crate::error::{Code, Error, Reason, Result};
-use crate::legacy_messages::has_accept_advice;
+use crate::legacy_messages::names_accept_line;
 use crate::proof::witness::{cosignature_in, size_in};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
@@ -84,25 +84,29 @@ impl Cosigned {
     pub fn check(&self, witnesses_min: usize) -> Result<()> {
         let is_violation = |(_, error): &&(String, Error)| error.code() == Code::IntegrityViolation;
         if let Some((_, error)) = self.failures.iter().find(is_violation) {
+            // `again` clones the error.
             return Err(error.again());
         }
-        let found = self.witnesses.len();
-        if found >= witnesses_min {
+        let signed_count = self.witnesses.len();
+        if signed_count >= witnesses_min {
             return Ok(());
         }
         let origin = self.note.lines().next().unwrap_or_default();
-        let why: Vec<&str> = self.failures.iter().map(|(_, error)| error.detail()).collect();
-        let why = why.join("; ");
+        let failure_details: Vec<&str> =
+            self.failures.iter().map(|(_, error)| error.detail()).collect();
+        let failure_details = failure_details.join("; ");
         Err(Error::new(
             Code::Unavailable,
-            format!("only {found} of {witnesses_min} needed witnesses have signed {origin}: {why}"),
+            format!(
+                "only {signed_count} of {witnesses_min} needed witnesses have signed {origin}: {failure_details}"
+            ),
         ))
     }
 }
 
 /// An element of `failures` in JSON.
 #[derive(Serialize)]
-struct Failure<'a> {
+struct WitnessFailureJson<'a> {
     witness: &'a str,
     code: Code,
     detail: &'a str,
@@ -110,7 +114,7 @@ struct Failure<'a> {
 
 impl Serialize for Cosigned {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let failures = self.failures.iter().map(|(witness, error)| Failure {
+        let failures = self.failures.iter().map(|(witness, error)| WitnessFailureJson {
             witness,
             code: error.code(),
             detail: error.detail(),
@@ -130,7 +134,7 @@ impl Witness {
         key: VerifierKey,
         send: impl Fn(&str) -> Result<WitnessReply> + Send + Sync + 'static,
     ) -> Result<Self> {
-        check_witness(&key)?;
+        check_witness_key(&key)?;
         Ok(Witness { key, send: Box::new(send) })
     }
 
@@ -150,6 +154,7 @@ impl Witness {
             let name = witness.key.name().to_owned();
             match witness.cosign(collection, &note.to_string()) {
                 Ok(signature) => {
+                    // `put` adds the signature line, or replaces that of the same key.
                     note.put(signature)?;
                     cosigned.witnesses.push(name);
                 }
@@ -158,18 +163,19 @@ impl Witness {
         }
         cosigned.note = note.to_string();
         if !cosigned.witnesses.is_empty() {
-            let keys: Vec<VerifierKey> = witnesses.iter().map(|each| each.key.clone()).collect();
-            store(collection, &cosigned.note, &keys, witnesses_min)?;
+            let keys: Vec<VerifierKey> =
+                witnesses.iter().map(|witness| witness.key.clone()).collect();
+            store_cosignatures(collection, &cosigned.note, &keys, witnesses_min)?;
         }
         Ok(cosigned)
     }
 
     /// Asks the witness to cosign a signed checkpoint of a collection. Nothing is stored.
     pub fn cosign(&self, collection: &Collection, note: &str) -> Result<NoteSignature> {
-        let mut exchange = Exchange::begin(collection, note, &self.key, 0)?;
+        let mut exchange = CosignExchange::begin(collection, note, &self.key, 0)?;
         loop {
-            let reply = (self.send)(&exchange.request()?)?;
-            if let Some(signature) = exchange.take(&reply)? {
+            let reply = (self.send)(&exchange.next_request_body()?)?;
+            if let Some(signature) = exchange.handle_reply(&reply)? {
                 return Ok(signature);
             }
         }
@@ -177,7 +183,7 @@ impl Witness {
 }
 
 /// Stores the cosignatures in `note`. See [`Witness::ask_all`].
-pub fn store(
+pub fn store_cosignatures(
     collection: &Collection,
     note: &str,
     witnesses: &[VerifierKey],
@@ -188,23 +194,23 @@ pub fn store(
     let note = note.to_owned();
     let witnesses = lines.join("\n");
     let operation = AddCosignatures { collection: name, note, witnesses, witnesses_min };
-    collection.perform(&operation).map(|added| added.witnesses)
+    collection.perform(&operation).map(|response| response.witnesses)
 }
 
-/// Requests to one witness about one checkpoint: send [`Exchange::request`], and pass the response to
-/// [`Exchange::take`].
+/// Requests to one witness about one checkpoint: send [`CosignExchange::next_request_body`], and pass the response to
+/// [`CosignExchange::handle_reply`].
 #[derive(Clone, Debug)]
-pub struct Exchange {
+pub struct CosignExchange {
     collection: Collection,
     witness: VerifierKey,
     note: String,
-    text: String,
+    checkpoint_text: String,
     checkpoint: Checkpoint,
-    old_size: u64,
-    requests: u32,
+    last_cosigned_size: u64,
+    request_count: u32,
 }
 
-impl Exchange {
+impl CosignExchange {
     /// Begins to ask `witness` about the checkpoint in `note`. `old_size` is the size of the last checkpoint of this log
     /// that the witness has cosigned, as far as the caller knows, or 0.
     pub fn begin(
@@ -212,37 +218,38 @@ impl Exchange {
         note: &str,
         witness: &VerifierKey,
         old_size: u64,
-    ) -> Result<Exchange> {
-        check_witness(witness)?;
-        let signed = Note::parse(note)?;
-        let text = signed.text().to_owned();
+    ) -> Result<CosignExchange> {
+        check_witness_key(witness)?;
+        let signed_note = Note::parse(note)?;
+        let text = signed_note.text().to_owned();
         let checkpoint = Checkpoint::parse_text(&text)?;
         // Witnesses ignore the signatures of others, and some limit the size of a request.
         let mut log_note = Note::unsigned(&*text)?;
-        let lines = signed.signatures().iter().filter(|line| line.name == checkpoint.origin);
-        lines.cloned().try_for_each(|line| log_note.push(line))?;
-        Ok(Exchange {
+        let log_signatures =
+            signed_note.signatures().iter().filter(|line| line.name == checkpoint.origin);
+        log_signatures.cloned().try_for_each(|line| log_note.push(line))?;
+        Ok(CosignExchange {
             collection: collection.clone(),
             witness: witness.clone(),
             note: log_note.to_string(),
-            text,
+            checkpoint_text: text,
             // A size beyond the checkpoint is wrong or outdated. The witness sends the right one.
-            old_size: if old_size > checkpoint.size { 0 } else { old_size },
+            last_cosigned_size: if old_size > checkpoint.size { 0 } else { old_size },
             checkpoint,
-            requests: 0,
+            request_count: 0,
         })
     }
 
     /// Returns the body of the next request. This reads the consistency path from the database.
-    pub fn request(&mut self) -> Result<String> {
-        self.requests += 1;
+    pub fn next_request_body(&mut self) -> Result<String> {
+        self.request_count += 1;
         let size = self.checkpoint.size;
-        let path = match self.old_size {
+        let path = match self.last_cosigned_size {
             0 => Vec::new(),
             old_size if old_size == size => Vec::new(),
             old_size => self.collection.consistency(old_size, size)?.path,
         };
-        let old_size = self.old_size;
+        let old_size = self.last_cosigned_size;
         let note = self.note.clone();
         Ok(AddCheckpoint { old_size, path, note }.to_string())
     }
@@ -252,46 +259,52 @@ impl Exchange {
     /// Errors: `unavailable` if the witness cannot respond now; `permission_denied` if it does not know the log or its
     /// key; `conflict` if it has cosigned a newer checkpoint of this log meanwhile; `integrity_violation` if the log
     /// does not continue the checkpoint that the witness has cosigned before, or if its signature is invalid.
-    pub fn take(&mut self, reply: &WitnessReply) -> Result<Option<NoteSignature>> {
+    pub fn handle_reply(&mut self, reply: &WitnessReply) -> Result<Option<NoteSignature>> {
         let name = self.witness.name();
-        let response: String = reply.body.trim().chars().take(QUOTED_CHARS_MAX).collect();
-        let refused = |code: Code, why: &str| {
+        let quoted_response: String = reply.body.trim().chars().take(QUOTED_CHARS_MAX).collect();
+        let refusal_error = |code: Code, reason: &str| {
             let status = reply.status;
-            Error::new(code, format!("the witness {name} {why}: status {status}, {response:?}"))
+            Error::new(
+                code,
+                format!("the witness {name} {reason}: status {status}, {quoted_response:?}"),
+            )
         };
-        let other_history = || {
-            let why = "has cosigned another history of this log";
+        let other_history_error = || {
+            let reason = "has cosigned another history of this log";
             // A witness of BlockDB knows both logs, so its advice is the better one.
-            let advice = match has_accept_advice(&response) {
+            let advice = match names_accept_line(&quoted_response) {
                 true => {
                     "only the witness's owner can add this line, to its file of logs".to_owned()
                 }
-                false => self.advice(),
+                false => self.other_history_advice(),
             };
-            refused(Code::IntegrityViolation, why).with_reason(Reason::OtherHistory).note(advice)
+            refusal_error(Code::IntegrityViolation, reason)
+                .with_reason(Reason::OtherHistory)
+                .note(advice)
         };
         match reply.status {
-            200 => cosignature_in(&reply.body, &self.text, &self.witness).map(Some),
+            // `cosignature_in` and `size_in` parse the body of a response with this status.
+            200 => cosignature_in(&reply.body, &self.checkpoint_text, &self.witness).map(Some),
             409 => {
                 let size = size_in(&reply.body);
                 // Before version 1.0 of tlog-witness, this was the response if two roots of one size differ.
-                let is_other_size = matches!(size, Ok(size) if size != self.old_size);
-                if self.old_size == self.checkpoint.size && !is_other_size {
-                    return Err(other_history());
+                let is_other_size = matches!(size, Ok(size) if size != self.last_cosigned_size);
+                if self.last_cosigned_size == self.checkpoint.size && !is_other_size {
+                    return Err(other_history_error());
                 }
-                self.old_size = self.checked_size(size?)?;
-                match self.requests < REQUESTS_MAX {
+                self.last_cosigned_size = self.checked_size(size?)?;
+                match self.request_count < REQUESTS_MAX {
                     true => Ok(None),
-                    false => Err(refused(Code::Unavailable, "reports another size each time")),
+                    false => Err(refusal_error(Code::Unavailable, "reports another size each time")),
                 }
             }
-            403 | 404 => Err(refused(Code::PermissionDenied, "does not accept this log").note(
+            403 | 404 => Err(refusal_error(Code::PermissionDenied, "does not accept this log").note(
                 "give its operator the lines of `blockdb verifier-key`; other software than BlockDB needs a key for each \
                  log, also for each new one, which `blockdb verifier-key --collection '*'` prints",
             )),
-            422 => Err(other_history()),
-            429 | 500.. => Err(refused(Code::Unavailable, "cannot respond now")),
-            _ => Err(refused(Code::Unsupported, "refuses the request")),
+            422 => Err(other_history_error()),
+            429 | 500.. => Err(refusal_error(Code::Unavailable, "cannot respond now")),
+            _ => Err(refusal_error(Code::Unsupported, "refuses the request")),
         }
     }
 
@@ -303,12 +316,12 @@ impl Exchange {
             return Ok(size);
         }
         // Another process may have sent a newer checkpoint.
-        let newest = match self.collection.last_checkpoint()? {
+        let newest_size = match self.collection.last_checkpoint()? {
             Some(note) => Checkpoint::parse_text(Note::parse(&note)?.text())?.size,
             None => 0,
         };
         let origin = &self.checkpoint.origin;
-        Err(match size <= newest {
+        Err(match size <= newest_size {
             true => Error::new(
                 Code::Conflict,
                 format!("the witness {name} has cosigned a newer checkpoint of {origin} already"),
@@ -317,18 +330,19 @@ impl Exchange {
                 Reason::OtherHistory,
                 format!(
                     "the witness {name} has cosigned {size} leaves of {origin}, but the log has only \
-                     {newest}: it was rolled back"
+                     {newest_size}: it was rolled back"
                 ),
             )
-            .note(self.advice()),
+            .note(self.other_history_advice()),
         })
     }
 
     /// What an operator can do if the witness has cosigned another history.
-    fn advice(&self) -> String {
+    fn other_history_advice(&self) -> String {
         let origin = &self.checkpoint.origin;
         let stale_copy_advice = "this folder is an older or a second copy of the database: serve the newest one; if that is lost, \
                      make a backup of this one and restore it, which begins logs that the witness's owner can accept";
+        // `number` is the log generation, and an `Acceptance` is the line that accepts a later generation.
         match LogName::of(origin).number {
             1 => stale_copy_advice.to_owned(),
             _ => format!(
@@ -340,7 +354,7 @@ impl Exchange {
     }
 }
 
-fn check_witness(key: &VerifierKey) -> Result<()> {
+fn check_witness_key(key: &VerifierKey) -> Result<()> {
     match key.kind() {
         KeyKind::Witness => Ok(()),
         _ => Err(Error::invalid(format!("{key} is not the verifier key of a witness"))),
@@ -348,5 +362,9 @@ fn check_witness(key: &VerifierKey) -> Result<()> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{CosignExchange as Exchange, store_cosignatures as store};

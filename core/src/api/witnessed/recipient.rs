@@ -1,10 +1,10 @@
 //! The one way to make a proof for a reader. Receipts, completeness proofs, evidence and period files wait for the witnesses here, and
 //! get the consistency proof from the reader's checkpoint.
 
-use super::{POLL_INTERVAL, WitnessWait, size_and_witness};
+use super::{POLL_INTERVAL, WitnessWait, parse_size_and_has_cosignature};
 use crate::api::answers::ProveFindOptions;
 use crate::api::collection::Collection;
-use crate::api::operation::witnesses::LastCosigned;
+use crate::api::operation::witnesses::GetLastCosigned;
 use crate::api::position::LogBound;
 use crate::database::proofs::ProveOptions;
 use crate::document::Document;
@@ -18,11 +18,11 @@ use crate::proof::{
 
 /// The reader for whom a proof is made.
 #[derive(Clone, Copy, Debug)]
-pub struct Recipient<'a> {
+pub struct ProofRecipient<'a> {
     /// The reader's file, with its required witnesses and its checkpoints. `None` if the maker does not have it.
     pub keys: Option<&'a VerifierKeys>,
     /// Whether a server runs that asks the witnesses, so that waiting can help.
-    pub is_served: bool,
+    pub has_server: bool,
 }
 
 /// A new proof.
@@ -34,19 +34,20 @@ pub struct IssuedProof<T> {
     pub lacks_witnesses: bool,
 }
 
-impl Recipient<'_> {
-    /// Makes a receipt. Errors are those of [`Collection::prove_with`] and [`Recipient::witnessed`].
-    pub fn receipt(
+impl ProofRecipient<'_> {
+    /// Makes a receipt. Errors are those of [`Collection::prove_with`] and [`ProofRecipient::issue_witnessed_proof`].
+    pub fn issue_receipt(
         &self,
         collection: &Collection,
         key: &str,
         options: &ProveOptions,
     ) -> Result<IssuedProof<Vec<u8>>> {
         let mut options = ProveOptions {
+            // `since` is the checkpoint that the reader already has, as a signed note.
             since: self.base_checkpoint(collection, &options.since)?,
             ..options.clone()
         };
-        self.witnessed(collection, |_| {
+        self.issue_witnessed_proof(collection, |_| {
             let bytes = collection.prove_with(key, &options)?;
             let receipt = Receipt::decode(&bytes)?;
             // A newer revision would lack the witnesses again.
@@ -55,8 +56,8 @@ impl Recipient<'_> {
         })
     }
 
-    /// Makes a completeness proof. Errors are those of [`Collection::prove_find`] and [`Recipient::witnessed`].
-    pub fn answer(
+    /// Makes a completeness proof. Errors are those of [`Collection::prove_find`] and [`ProofRecipient::issue_witnessed_proof`].
+    pub fn issue_completeness_proof(
         &self,
         collection: &Collection,
         filter: &Document,
@@ -66,68 +67,69 @@ impl Recipient<'_> {
             since: self.base_checkpoint(collection, &options.since)?,
             ..options.clone()
         };
-        self.witnessed(collection, |last| {
-            options.last |= last;
-            let answer = collection.prove_find(filter.clone(), &options)?;
-            let note = AnswerDecoder(&answer).head()?.checkpoint;
-            Ok((answer, note))
+        self.issue_witnessed_proof(collection, |use_last_cosigned| {
+            // `last` requests the last map commitment that witnesses have cosigned, instead of a new one.
+            options.last |= use_last_cosigned;
+            let proof_bytes = collection.prove_find(filter.clone(), &options)?;
+            let note = AnswerDecoder(&proof_bytes).read_header()?.checkpoint;
+            Ok((proof_bytes, note))
         })
     }
 
-    /// Calls `make`, which returns a proof and its signed checkpoint. If that lacks the witnesses, this waits for them, and calls
-    /// `make(true)` for a proof of the state that they have signed.
+    /// Calls `make_proof`, which returns a proof and its signed checkpoint. If that lacks the witnesses, this waits for them, and calls
+    /// `make_proof(true)` for a proof of the state that they have signed.
     ///
     /// Errors: `unverified` if the recipient would refuse the proof, because its keys or its witnesses have not signed.
-    pub fn witnessed<T>(
+    pub fn issue_witnessed_proof<T>(
         &self,
         collection: &Collection,
-        mut make: impl FnMut(bool) -> Result<(T, String)>,
+        mut make_proof: impl FnMut(bool) -> Result<(T, String)>,
     ) -> Result<IssuedProof<T>> {
-        let (proof, note) = make(false)?;
+        let (proof, note) = make_proof(false)?;
         if self.has_witnesses(&note)? {
             return Ok(IssuedProof { proof, lacks_witnesses: false });
         }
-        let (size, _) = size_and_witness(&note)?;
-        let cosigned =
-            self.await_cosignatures(&WitnessWait::begin(self.is_served), collection, size)?;
+        let (size, _) = parse_size_and_has_cosignature(&note)?;
+        let cosigned_size =
+            self.await_cosignatures(&WitnessWait::begin(self.has_server), collection, size)?;
         // Without a server, each new proof can add a leaf with the time. So the last witnessed state serves if it has all records.
-        let is_usable = match cosigned {
-            Some(cosigned) if cosigned >= size => true,
-            Some(cosigned) if self.witnesses_min() > 0 && !self.is_served => collection
-                .changes(cosigned.saturating_sub(1), LogBound::Open)?
+        let is_usable = match cosigned_size {
+            Some(cosigned_size) if cosigned_size >= size => true,
+            Some(cosigned_size) if self.witnesses_min() > 0 && !self.has_server => collection
+                .changes(cosigned_size.saturating_sub(1), LogBound::Open)?
                 .next()
                 .transpose()?
                 .is_none(),
             _ => false,
         };
         if is_usable {
-            match make(true) {
+            match make_proof(true) {
                 Ok((proof, note)) if self.has_witnesses(&note)? => {
                     return Ok(IssuedProof { proof, lacks_witnesses: false });
                 }
-                // The witnessed state can be from before an erasure, or before the first statement.
+                // The witnessed state can be from before an erasure, or before the first map commitment.
                 Err(error) if error.code() != Code::PreconditionFailed => return Err(error),
                 _ => {}
             }
         }
         match self.witnesses_min() {
-            0 => Ok(IssuedProof { proof, lacks_witnesses: cosigned.is_some() }),
-            _ => Err(self.unwitnessed()),
+            0 => Ok(IssuedProof { proof, lacks_witnesses: cosigned_size.is_some() }),
+            _ => Err(self.unwitnessed_error()),
         }
     }
 
     /// The error for a proof that lacks required witnesses.
-    pub fn unwitnessed(&self) -> Error {
+    pub fn unwitnessed_error(&self) -> Error {
         let detail = format!(
             "the witnesses that the reader requires have not signed this state of the collection; {}",
-            self.advice()
+            self.missing_witnesses_advice()
         );
         Error::new(Code::Unverified, detail)
     }
 
     /// What the maker can do about missing witnesses.
-    pub fn advice(&self) -> &'static str {
-        match self.is_served {
+    pub fn missing_witnesses_advice(&self) -> &'static str {
+        match self.has_server {
             true => "check that the server reaches them, and make the file again",
             false => {
                 "run `blockdb witness ask`, and make the file again with the reader's file as --verifier-key"
@@ -135,29 +137,32 @@ impl Recipient<'_> {
         }
     }
 
-    /// The consistency proof between the recipient's checkpoint and `shown`. `None` if it needs none. Fails with
+    /// The consistency proof between the recipient's checkpoint and `checkpoint`. `None` if it needs none. Fails with
     /// `integrity_violation` if they are not of one history.
-    pub fn connection(
+    pub fn consistency_proof_to(
         &self,
         collection: &Collection,
-        shown: &Checkpoint,
+        checkpoint: &Checkpoint,
     ) -> Result<Option<ConsistencyProof>> {
-        let Some(pinned) = self.keys.and_then(|keys| keys.checkpoint_for(&shown.origin)) else {
+        let Some(pinned) = self.keys.and_then(|keys| keys.checkpoint_for(&checkpoint.origin))
+        else {
             return Ok(None);
         };
-        let held = &pinned.checkpoint;
-        let refused =
+        let trusted = &pinned.checkpoint;
+        let inconsistency_error =
             |error: Error| error.within("the log is not shown to continue the reader's checkpoint");
-        let proof = needs_proof(held, shown)
-            .then(|| collection.consistency(held.size.min(shown.size), held.size.max(shown.size)));
+        let proof = needs_proof(trusted, checkpoint).then(|| {
+            collection
+                .consistency(trusted.size.min(checkpoint.size), trusted.size.max(checkpoint.size))
+        });
         let proof = proof.transpose().map_err(|error| match error.code() {
             Code::NotFound | Code::InvalidArgument => {
-                refused(Error::new(Code::IntegrityViolation, error.detail()))
+                inconsistency_error(Error::new(Code::IntegrityViolation, error.detail()))
             }
             _ => error,
         })?;
-        let proof = proof.map(|proof| ConsistencyProof { held_size: held.size, ..proof });
-        compare_in_history(held, shown, proof.as_ref()).map_err(refused)?;
+        let proof = proof.map(|proof| ConsistencyProof { held_size: trusted.size, ..proof });
+        compare_in_history(trusted, checkpoint, proof.as_ref()).map_err(inconsistency_error)?;
         Ok(proof)
     }
 
@@ -192,7 +197,7 @@ impl Recipient<'_> {
             })?;
         match verified.filter(|_| self.witnesses_min() > 0) {
             Some(verified) => Ok(verified.witnesses().len() >= self.witnesses_min()),
-            None => Ok(size_and_witness(note)?.1),
+            None => Ok(parse_size_and_has_cosignature(note)?.1),
         }
     }
 
@@ -204,28 +209,30 @@ impl Recipient<'_> {
         collection: &Collection,
         size: u64,
     ) -> Result<Option<u64>> {
-        let operation = LastCosigned { collection: collection.name().to_owned() };
+        let operation = GetLastCosigned { collection: collection.name().to_owned() };
         loop {
             let note = match collection.perform(&operation) {
                 // An earlier server cannot say what its witnesses have signed.
                 Err(error) if error.code() == Code::Unsupported && self.witnesses_min() == 0 => {
                     None
                 }
-                last => last?.note,
+                response => response?.note,
             };
-            let cosigned = match note {
-                Some(note) if self.has_witnesses(&note)? => Some(size_and_witness(&note)?.0),
+            let cosigned_size = match note {
+                Some(note) if self.has_witnesses(&note)? => {
+                    Some(parse_size_and_has_cosignature(&note)?.0)
+                }
                 _ => None,
             };
-            let expects_no_witness = cosigned.is_none() && self.witnesses_min() == 0;
+            let expects_no_witness = cosigned_size.is_none() && self.witnesses_min() == 0;
             if expects_no_witness
-                || cosigned >= Some(size)
+                || cosigned_size >= Some(size)
                 || wait.host.clock.monotonic_us() >= wait.deadline_us
             {
-                return Ok(cosigned);
+                return Ok(cosigned_size);
             }
-            supervision::release_cpu();
-            supervision::check()?;
+            supervision::release_cpu_permit();
+            supervision::check_cancelled()?;
             std::thread::sleep(POLL_INTERVAL);
         }
     }

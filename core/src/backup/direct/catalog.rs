@@ -1,4 +1,6 @@
-//! The catalog of a direct backup, and the decisions about what to send. Nothing here accesses the bucket.
+//! The catalog of a direct backup, which the groups send straight to a bucket, and the decisions about what
+//! to send. A *state* is a restorable snapshot, and is *partial* if groups were skipped. Nothing here
+//! accesses the bucket.
 //!
 //! Each reason to send something again removes pieces from the catalog. So the work that is left is always its gaps,
 //! and an unfinished catalog is all that the next attempt needs to continue.
@@ -11,8 +13,8 @@ use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
 use crate::collection::CollectionId;
 use crate::disk::encryption::BackupKey;
-use crate::disk::fields::{Field, fields};
-use crate::host::trusted_clock::ClockRecord;
+use crate::disk::fields::{BinaryField, impl_binary_field};
+use crate::host::trusted_clock::ClockDoubtRecord;
 use crate::proof::Positions;
 
 /// A shorter piece at the end of a log is sent again with the next blocks. Otherwise each backup would add a small
@@ -43,7 +45,7 @@ pub struct LogPiece {
     /// The position after its last leaf.
     pub end_seq: u64,
     /// The number of its records.
-    pub records: u64,
+    pub record_count: u64,
     pub format: PieceFormat,
     pub object: StoredObject,
 }
@@ -54,33 +56,38 @@ pub enum PieceFormat {
     /// The leaves of the blocks, with their documents.
     Leaves,
     /// The reference to an archived segment.
-    Reference,
+    ArchiveReference,
     /// The bytes of an object of the archive: their SHA-256, and the key of its chunks.
-    Archived(String, Option<BackupKey>),
+    ArchiveObjectCopy(String, Option<BackupKey>),
 }
 
-impl Field for PieceFormat {
-    fn put(&self, out: &mut Vec<u8>) {
+impl BinaryField for PieceFormat {
+    fn encode_to(&self, out: &mut Vec<u8>) {
         match self {
-            PieceFormat::Leaves => 0u8.put(out),
-            PieceFormat::Reference => 1u8.put(out),
-            PieceFormat::Archived(sha256, key) => (2u8, sha256.clone(), key.clone()).put(out),
+            PieceFormat::Leaves => 0u8.encode_to(out),
+            PieceFormat::ArchiveReference => 1u8.encode_to(out),
+            PieceFormat::ArchiveObjectCopy(sha256, key) => {
+                (2u8, sha256.clone(), key.clone()).encode_to(out)
+            }
         }
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        match u8::take(from)? {
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        match u8::decode_from(from)? {
             0 => Some(PieceFormat::Leaves),
-            1 => Some(PieceFormat::Reference),
-            2 => Some(PieceFormat::Archived(Field::take(from)?, Field::take(from)?)),
+            1 => Some(PieceFormat::ArchiveReference),
+            2 => Some(PieceFormat::ArchiveObjectCopy(
+                BinaryField::decode_from(from)?,
+                BinaryField::decode_from(from)?,
+            )),
             _ => None,
         }
     }
 }
 
 impl LogPiece {
-    pub fn is_reference(&self) -> bool {
-        matches!(self.format, PieceFormat::Reference)
+    pub fn is_archive_reference(&self) -> bool {
+        matches!(self.format, PieceFormat::ArchiveReference)
     }
 }
 
@@ -97,33 +104,35 @@ pub struct CatalogStateEntry {
 #[derive(Clone, Debug)]
 pub struct StateObject {
     pub snapshot: BackupSnapshot,
-    pub clock: Option<ClockRecord>,
+    /// How far the source distrusted its clock after jumps.
+    pub clock: Option<ClockDoubtRecord>,
 }
 
-fields! {
+impl_binary_field! {
     BackupCatalog { database_id, logs, states }
     CatalogLog { source, pieces }
-    LogPiece { end_seq, records, format, object }
+    LogPiece { end_seq, record_count, format, object }
     CatalogStateEntry { is_partial, sha256, object }
     StateObject { snapshot, clock }
 }
 
 /// Identifies a state. It covers the last hash of each log.
-pub fn snapshot_digest(state: &BackupSnapshot) -> String {
+pub fn snapshot_digest(snapshot: &BackupSnapshot) -> String {
     let mut bytes = Vec::new();
-    for (group, SourceCollection { descriptor, end_seq, head, .. }) in &state.collections {
-        (*group, descriptor.id, *end_seq, *head).put(&mut bytes);
+    for (group, SourceCollection { descriptor, end_seq, head_hash, .. }) in &snapshot.collections {
+        (*group, descriptor.id, *end_seq, *head_hash).encode_to(&mut bytes);
     }
     sha256_hex(&bytes)
 }
 
 impl CatalogLog {
-    /// Continues with the collection of a later snapshot, whose new leaves have `erased` these records.
-    pub fn advance(&mut self, source: SourceCollection, erased: &Positions) {
+    /// Continues with the collection of a later snapshot, whose new leaves erase the records `erased_positions`.
+    pub fn advance_to_snapshot(&mut self, source: SourceCollection, erased_positions: &Positions) {
         if source.is_purged() && !self.source.is_purged() {
             self.pieces.clear();
         }
-        self.pieces.retain(|first_seq, piece| !erased.meets(*first_seq, piece.end_seq));
+        // `meets` is true if one of the positions is in this range.
+        self.pieces.retain(|first_seq, piece| !erased_positions.meets(*first_seq, piece.end_seq));
         if source.end_seq > self.source.end_seq
             && let Some(last) = self.pieces.last_entry()
             && last.get().object.bytes < PIECE_BYTES_MIN
@@ -134,11 +143,11 @@ impl CatalogLog {
         self.source = source;
     }
 
-    /// Removes the copies of the first `archived_end` leaves, which are archived, and the references to later ones.
-    pub fn align_with_archive(&mut self, archived_end: u64) {
-        self.pieces.retain(|first_seq, piece| match piece.is_reference() {
-            true => piece.end_seq <= archived_end,
-            false => *first_seq >= archived_end,
+    /// Removes the copies of the first `archived_end_seq` leaves, which are archived, and the references to later ones.
+    pub fn align_with_archive(&mut self, archived_end_seq: u64) {
+        self.pieces.retain(|first_seq, piece| match piece.is_archive_reference() {
+            true => piece.end_seq <= archived_end_seq,
+            false => *first_seq >= archived_end_seq,
         });
     }
 
@@ -153,7 +162,7 @@ impl CatalogLog {
 impl BackupCatalog {
     /// The time under which `snapshot` is listed. It replaces the newest state if nothing has changed, and is later
     /// than it otherwise. The time of a snapshot alone does not ensure this, because the groups have different clocks.
-    pub fn listing_time_us(&self, snapshot: &BackupSnapshot) -> i64 {
+    pub fn time_us_for_new_state(&self, snapshot: &BackupSnapshot) -> i64 {
         let Some((last_us, last)) = self.states.last_key_value() else { return snapshot.time_us };
         let is_same = last.sha256 == snapshot_digest(snapshot)
             && last.is_partial == snapshot.partial.is_some();
@@ -162,11 +171,12 @@ impl BackupCatalog {
 
     /// Removes the states that `retention` does not include.
     pub fn apply_retention(&mut self, retention: &BackupRetention) {
-        let times = |is_partial: bool| -> BTreeSet<i64> {
+        let state_times = |is_partial: bool| -> BTreeSet<i64> {
             let states = self.states.iter().filter(|(_, state)| state.is_partial == is_partial);
             states.map(|(time_us, _)| *time_us).collect()
         };
-        let retained_times = retention.kept_with_partial(&times(false), &times(true));
+        let retained_times =
+            retention.retained_times_with_partial(&state_times(false), &state_times(true));
         self.states.retain(|time_us, _| retained_times.contains(time_us));
     }
 

@@ -1,5 +1,7 @@
-//! Restores a direct backup. The pieces of the needed logs become a backup folder, which hashes each block again. The
-//! ordinary restore continues from there.
+//! Restores a direct backup from its bucket. The pieces of the needed logs, which are objects with whole
+//! blocks, become a backup folder, which hashes each block again. The ordinary restore continues from there.
+//! A *state* is a snapshot that can be restored. The *head* of the bucket leads to the *catalog*, which lists
+//! the states and the pieces.
 //!
 //! If the bucket fails for some time, or if the next backup deletes a piece, the fetch continues with the newest
 //! catalog. Logs only grow, so it keeps its state and all blocks that it has.
@@ -15,16 +17,16 @@ use super::BackupBucket;
 use super::catalog::{BackupCatalog, LogPiece, StateObject, snapshot_digest};
 use super::objects::ObjectUnpacker;
 use super::previous_pieces::decode_leaves;
+use crate::backup::backup_states::no_state_error;
 use crate::backup::mirror::BackupMirror;
 use crate::backup::restore::{RestoreReport, RestoreScope, RestoreSource, load_backup};
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
-use crate::backup::states::no_state_error;
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::ledger::LedgerPosition;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::directory::PendingRestore;
@@ -37,7 +39,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const CONCURRENT_PIECES: usize = 4;
 
 /// A backup folder that is being filled.
-struct Fetch<'a> {
+struct BackupFetch<'a> {
     options: &'a Options,
     bucket: &'a dyn BackupBucket,
     folder: &'a Path,
@@ -48,7 +50,7 @@ struct Fetch<'a> {
     /// Accepts or refuses this state.
     check_state: &'a dyn Fn(&BackupCatalog, &BackupSnapshot) -> Result<()>,
     /// Ends the fetch with an error.
-    cancel: &'a dyn Cancel,
+    cancel: &'a dyn Cancellation,
 }
 
 /// What a fetch has received so far.
@@ -63,7 +65,7 @@ struct FetchProgress {
 }
 
 impl Options {
-    /// [`Options::restore_given`] for the direct backup in `bucket`. It is fetched into the new folder `folder`, which
+    /// [`Options::restore_to_blocks_or_time`] for the direct backup in `bucket`. It is fetched into the new folder `folder`, which
     /// the caller removes.
     #[doc(hidden)]
     pub fn restore_direct(
@@ -71,43 +73,46 @@ impl Options {
         bucket: &dyn BackupBucket,
         folder: &Path,
         dir: &Path,
-        blocks: &[(&str, u64)],
+        last_blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
-        self.check_restore(dir, blocks, time)?;
+        self.check_restore(dir, last_blocks, time)?;
         let address = bucket.address();
-        if let Some(time) = time.filter(|_| self.restored_nodes.is_none())
+        if let Some(time) = time.filter(|_| self.restore_cluster_node_count.is_none())
             && let Some(source) = self.fetch_point_in_time(bucket, folder, dir, time)?
         {
-            return self.restore_source(source, dir, blocks, &RestoreScope::SingleGroup);
+            return self.restore_source(source, dir, last_blocks, &RestoreScope::SingleGroup);
         }
         let choose_state = |catalog: &BackupCatalog| {
-            let at = time.unwrap_or(Timestamp::from_micros(i64::MAX));
-            let chosen = catalog.states.range(..=at.micros()).next_back();
+            let target_time = time.unwrap_or(Timestamp::from_micros(i64::MAX));
+            let chosen = catalog.states.range(..=target_time.micros()).next_back();
             chosen.map(|(time_us, _)| *time_us).ok_or_else(|| match catalog.states.keys().next() {
-                Some(first_us) => no_state_error(Path::new(address), at, *first_us),
+                Some(first_us) => no_state_error(Path::new(address), target_time, *first_us),
                 None => Error::corrupt(Path::new(address), 0, "the catalog has no state"),
             })
         };
         let check_state = |catalog: &BackupCatalog, state: &BackupSnapshot| {
             let complete_us = catalog.last_complete_time_us(state.time_us);
-            self.check_partial(state.partial.as_ref(), state.time_us, complete_us)?;
-            match self.restored_nodes.is_some() && state.group_descriptors().is_empty() {
+            // `partial` says what the state lacks, if its backup has skipped groups.
+            self.check_partial_state_accepted(state.partial.as_ref(), state.time_us, complete_us)?;
+            match self.restore_cluster_node_count.is_some()
+                && state.other_group_descriptors().is_empty()
+            {
                 true => Err(Error::invalid(format!(
                     "the backup in {address} has no collections in shards; restore it without --nodes"
                 ))),
                 false => Ok(()),
             }
         };
-        let group = self.restored_nodes.map(|_| 0);
+        let group = self.restore_cluster_node_count.map(|_| 0);
         let cancel = || Ok(());
         let choose_state = &choose_state;
         let check_state = &check_state;
         let cancel = &cancel;
         let fetch =
-            Fetch { options: self, bucket, folder, group, choose_state, check_state, cancel };
+            BackupFetch { options: self, bucket, folder, group, choose_state, check_state, cancel };
         let (source, state) = fetch.run()?;
-        let scope = self.restored_nodes.map_or(RestoreScope::SingleGroup, |nodes| {
+        let scope = self.restore_cluster_node_count.map_or(RestoreScope::SingleGroup, |nodes| {
             RestoreScope::RootGroup(PendingRestore {
                 backup: address.to_owned(),
                 group: 0,
@@ -117,7 +122,9 @@ impl Options {
                 has_erasures: self.erasure_file.is_some(),
             })
         });
-        Ok(self.restore_source(source, dir, blocks, &scope)?.warn_if_older(state.time_us, time))
+        Ok(self
+            .restore_source(source, dir, last_blocks, &scope)?
+            .warn_if_older(state.time_us, time))
     }
 
     /// Fetches the logs of the first state after `time`, and returns their state at this time. Returns `None` if a
@@ -130,7 +137,7 @@ impl Options {
         time: Timestamp,
     ) -> Result<Option<RestoreSource<'a>>> {
         let needs_stored_state = Cell::new(false);
-        let fall_back = || {
+        let fallback_error = || {
             needs_stored_state.set(true);
             Error::new(Code::NotFound, "no later state has this moment")
         };
@@ -139,9 +146,9 @@ impl Options {
                 Some((time_us, state)) if *time_us > time.micros() && !state.is_partial => {
                     Ok(*time_us)
                 }
-                _ => Err(fall_back()),
+                _ => Err(fallback_error()),
             };
-        let fetch = Fetch {
+        let fetch = BackupFetch {
             options: self,
             bucket,
             folder,
@@ -154,14 +161,20 @@ impl Options {
             Err(_) if needs_stored_state.get() => return Ok(None),
             fetched => fetched?.0,
         };
-        let point_in_time = source.state_at(self, dir, time)?;
-        let RestoreSource { database_id, latest, in_other_groups, truncated_logs, .. } = source;
+        let point_in_time = source.restart_point_at(self, dir, time)?;
+        let RestoreSource {
+            database_id,
+            newest_restart_point,
+            other_group_collections,
+            truncated_logs,
+            ..
+        } = source;
         Ok(point_in_time.map(|target| RestoreSource {
             dir: folder,
             database_id,
-            latest,
-            target,
-            in_other_groups,
+            newest_restart_point,
+            target_restart_point: target,
+            other_group_collections,
             truncated_logs,
         }))
     }
@@ -175,7 +188,7 @@ impl Options {
         (folder, dir): (&Path, &Path),
         pending_restore: &PendingRestore,
         generation: u64,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<RestoreReport> {
         let replaced_error = || {
             let detail = format!(
@@ -186,8 +199,8 @@ impl Options {
             Error::new(Code::NotFound, detail)
         };
         let choose_state = |catalog: &BackupCatalog| {
-            let is_kept = catalog.states.contains_key(&pending_restore.time_us);
-            is_kept.then_some(pending_restore.time_us).ok_or_else(replaced_error)
+            let is_retained = catalog.states.contains_key(&pending_restore.time_us);
+            is_retained.then_some(pending_restore.time_us).ok_or_else(replaced_error)
         };
         let check_state = |_: &BackupCatalog, state: &BackupSnapshot| {
             (snapshot_digest(state) == pending_restore.sha256)
@@ -198,13 +211,13 @@ impl Options {
         let choose_state = &choose_state;
         let check_state = &check_state;
         let fetch =
-            Fetch { options: self, bucket, folder, group, choose_state, check_state, cancel };
+            BackupFetch { options: self, bucket, folder, group, choose_state, check_state, cancel };
         let (source, _) = fetch.run()?;
         self.restore_source(source, dir, &[], &RestoreScope::Group { generation })
     }
 }
 
-impl<'a> Fetch<'a> {
+impl<'a> BackupFetch<'a> {
     /// Fills the folder. Returns what to restore from it, and the whole state.
     fn run(&self) -> Result<(RestoreSource<'a>, BackupSnapshot)> {
         let mut progress = FetchProgress::default();
@@ -222,49 +235,58 @@ impl<'a> Fetch<'a> {
                 return Err(error);
             }
             self.cancel.check()?;
-            self.bucket.pause(RETRY_DELAY);
+            self.bucket.sleep_before_retry(RETRY_DELAY);
         };
         let (state, mirror) = progress.target.expect("a successful update has chosen the state");
-        let StateObject { snapshot, clock } = state;
+        let StateObject { snapshot, clock: clock_record } = state;
         let database_id = catalog.database_id;
 
         // The folder gets the newest ends and descriptors. They decide which documents are erased.
-        let needed: Vec<&(u32, SourceCollection)> =
+        let needed_collections: Vec<&(u32, SourceCollection)> =
             self.needed_collections(&snapshot, database_id).collect();
         let truncated_logs = progress.truncated_logs;
-        let latest =
-            needed.iter().filter(|(_, it)| !truncated_logs.contains_key(&it.descriptor.id));
-        let newest = latest.map(|(_, it)| &catalog.logs[&it.descriptor.id].source);
-        let others = catalog.logs.iter().filter(|(id, _)| **id != database_id);
-        let descriptors = others.map(|(_, log)| log.source.descriptor.clone()).collect();
-        mirror.finish_copy(newest, descriptors)?;
-        let (_, latest) = load_backup(&*self.options.host.vfs, self.folder)?;
+        let intact_collections = needed_collections
+            .iter()
+            .filter(|(_, it)| !truncated_logs.contains_key(&it.descriptor.id));
+        let newest_sources =
+            intact_collections.map(|(_, it)| &catalog.logs[&it.descriptor.id].source);
+        let other_logs = catalog.logs.iter().filter(|(id, _)| **id != database_id);
+        let descriptors = other_logs.map(|(_, log)| log.source.descriptor.clone()).collect();
+        mirror.finish_copy(newest_sources, descriptors)?;
+        let (_, newest_restart_point) = load_backup(&*self.options.host.vfs, self.folder)?;
 
         // The restore ends each log where the chosen state ends it.
-        let mut target = RestartPoint {
+        let mut target_restart_point = RestartPoint {
             last_time_us: snapshot.time_us,
-            clock,
-            partial: snapshot.partial.clone(),
+            clock_record,
+            partial_backup: snapshot.partial.clone(),
             ..RestartPoint::default()
         };
-        for (group, SourceCollection { descriptor, end_seq, last_checkpoint, .. }) in needed {
+        for (group, SourceCollection { descriptor, end_seq, last_checkpoint, .. }) in
+            needed_collections
+        {
             let end = LedgerPosition { end_seq: *end_seq, ..LedgerPosition::default() };
-            target.collections.insert(descriptor.id, end);
+            target_restart_point.ledger_positions.insert(descriptor.id, end);
             let last_checkpoint =
                 last_checkpoint.as_ref().filter(|_| !truncated_logs.contains_key(&descriptor.id));
-            target.signed.extend(last_checkpoint.map(|(signed, _)| (descriptor.id, *signed)));
-            target.foreign_descriptors.extend((*group != 0).then(|| descriptor.clone()));
+            target_restart_point
+                .signed_tree_heads
+                .extend(last_checkpoint.map(|(signed, _)| (descriptor.id, *signed)));
+            target_restart_point
+                .other_group_descriptors
+                .extend((*group != 0).then(|| descriptor.clone()));
         }
-        let all = snapshot.collections.iter().map(|(_, source)| source);
-        let in_other_groups = all.filter(|it| !target.collections.contains_key(&it.descriptor.id));
-        let in_other_groups = in_other_groups.cloned().collect();
+        let all_sources = snapshot.collections.iter().map(|(_, source)| source);
+        let other_group_collections = all_sources
+            .filter(|it| !target_restart_point.ledger_positions.contains_key(&it.descriptor.id));
+        let other_group_collections = other_group_collections.cloned().collect();
         Ok((
             RestoreSource {
                 dir: self.folder,
                 database_id,
-                latest,
-                target,
-                in_other_groups,
+                newest_restart_point,
+                target_restart_point,
+                other_group_collections,
                 truncated_logs,
             },
             snapshot,
@@ -293,11 +315,11 @@ impl<'a> Fetch<'a> {
         let catalog: BackupCatalog = unpacker.read(&head.catalog)?;
         let (state, mirror) = match &mut progress.target {
             Some(target) => target,
-            empty => {
+            empty_target => {
                 let entry = &catalog.states[&(self.choose_state)(&catalog)?];
                 let state: StateObject = unpacker.read(&entry.object)?;
                 (self.check_state)(&catalog, &state.snapshot)?;
-                empty.insert((
+                empty_target.insert((
                     state,
                     BackupMirror::open(self.options, self.folder, catalog.database_id)?,
                 ))
@@ -315,8 +337,8 @@ impl<'a> Fetch<'a> {
                     format!("the catalog lacks blocks of collection {:?}", descriptor.name);
                 Error::corrupt(&unpacker.path(&head.catalog), 0, detail)
             })?;
-            let size = mirror.size(descriptor.id);
-            let pieces = log.pieces.values().filter(|piece| piece.end_seq > size);
+            let leaf_count = mirror.leaf_count(descriptor.id);
+            let pieces = log.pieces.values().filter(|piece| piece.end_seq > leaf_count);
             missing_pieces.extend(pieces.map(|piece| (descriptor.id, piece)));
         }
         for pieces in missing_pieces.chunks(CONCURRENT_PIECES) {
@@ -336,7 +358,7 @@ impl<'a> Fetch<'a> {
                     {
                         progress.truncated_logs.insert(*id, error);
                     }
-                    added => added?,
+                    result => result?,
                 }
                 progress.last_received_us = Some(host.clock.monotonic_us());
             }
@@ -357,7 +379,7 @@ fn add_piece(
     let object = &piece.object;
     let path = unpacker.path(&piece.object);
     let add = || {
-        if piece.is_reference() {
+        if piece.is_archive_reference() {
             let is_added = mirror.append_reference(id, &unpacker.unpack(object, content)?)?;
             return is_added.then_some(()).ok_or_else(archived_during_restore_error);
         }

@@ -1,5 +1,6 @@
-//! The work of one group for a direct backup. Any replica that has the blocks of the snapshot can do it, so a change
-//! of the leader only repeats a call.
+//! The work of one group for a direct backup, which sends logs to a bucket in *pieces*: objects with some
+//! whole blocks each. A *gap* is a range of blocks that the backup lacks. Any replica that has the blocks of
+//! the snapshot can do the work, so a change of the leader only repeats a call.
 //!
 //! `conflict` means that a collection has left the group or was purged after the snapshot. The backup then needs a
 //! later snapshot.
@@ -12,41 +13,41 @@ use super::objects::{ObjectPacker, StoredObject, sha256_hex};
 use crate::backup::references::explain_missing_object;
 use crate::backup::snapshot::SourceCollection;
 use crate::collection::{CollectionId, CollectionStatus};
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::error::{Code, Error, Result};
-use crate::ledger::{ArchivedObject, CheckDepth, StoredLeaf};
+use crate::ledger::{ArchivedObject, ObjectCheckDepth, StoredLeaf};
 use crate::proof::{Hash, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::placement::transfer::TransferLeaf;
 
 /// A piece ends with the block that gives it this size before compression. An erasure sends its piece again.
-const PIECE_BYTES: u64 = 8 << 20;
+const PIECE_TARGET_BYTES: u64 = 8 << 20;
 /// One call ends with the piece that gives it this size before compression. All its pieces are in memory.
 const BATCH_BYTES: usize = 32 << 20;
 
 /// About the size of a leaf without its body.
-const LEAF_BYTES: usize = 128;
+const LEAF_OVERHEAD_BYTES: usize = 128;
 
 /// The end of a log at a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnd {
     pub id: CollectionId,
     pub end_seq: u64,
-    pub head: Hash,
+    pub head_hash: Hash,
     pub is_purged: bool,
 }
 
 /// A log that has changed since an earlier snapshot.
 #[derive(Clone, Copy, Debug)]
-pub struct LogGrowth {
-    pub before: LogEnd,
-    pub now: LogEnd,
+pub struct ChangedLog {
+    pub previous: LogEnd,
+    pub current: LogEnd,
 }
 
 /// Whole blocks that the backup lacks.
 #[derive(Clone, Copy, Debug)]
-pub struct BackupGap {
+pub struct MissingBlockRange {
     pub log: LogEnd,
     pub first_seq: u64,
     pub end_seq: u64,
@@ -58,16 +59,16 @@ pub struct PieceBatch {
     /// The pieces in the order of the gaps, each with its collection and the position of its first leaf.
     pub pieces: Vec<(CollectionId, u64, LogPiece)>,
     /// The number of their blocks.
-    pub blocks: u64,
+    pub block_count: u64,
     /// Whether they may lack documents that were erased after the snapshot.
-    pub lacks_documents: bool,
+    pub may_lack_erased_documents: bool,
 }
 
-fields! {
-    LogEnd { id, end_seq, head, is_purged }
-    LogGrowth { before, now }
-    BackupGap { log, first_seq, end_seq }
-    PieceBatch { pieces, blocks, lacks_documents }
+impl_binary_field! {
+    LogEnd { id, end_seq, head_hash, is_purged }
+    ChangedLog { previous, current }
+    MissingBlockRange { log, first_seq, end_seq }
+    PieceBatch { pieces, block_count, may_lack_erased_documents }
 }
 
 /// The runs of earlier records that a log has erased while it grew, and the number of its archived leaves. `None` if
@@ -76,8 +77,8 @@ pub type LogChanges = Option<(Vec<(u64, u64)>, u64)>;
 
 impl LogEnd {
     pub fn from_source(source: &SourceCollection) -> LogEnd {
-        let SourceCollection { end_seq, head, .. } = *source;
-        LogEnd { id: source.descriptor.id, end_seq, head, is_purged: source.is_purged() }
+        let SourceCollection { end_seq, head_hash, .. } = *source;
+        LogEnd { id: source.descriptor.id, end_seq, head_hash, is_purged: source.is_purged() }
     }
 
     /// Runs `read` on the collection, if this replica has its log up to this end.
@@ -100,16 +101,16 @@ impl LogEnd {
         };
         let collection = current_collection()?;
         if collection.ledger.position().end_seq < self.end_seq {
-            shard.write_blocks()?;
+            shard.write_sealed_blocks()?;
         }
         let result =
-            collection.ledger.has_block(self.end_seq, &self.head).and_then(|has_last_block| {
-                let lacking =
+            collection.ledger.has_block(self.end_seq, &self.head_hash).and_then(|has_last_block| {
+                let missing_block_detail =
                     || format!("the replica lacks the last block of collection {}", self.id);
                 if has_last_block {
                     read(&collection)
                 } else {
-                    Err(Error::new(Code::NotLeader, lacking()))
+                    Err(Error::new(Code::NotLeader, missing_block_detail()))
                 }
             });
         // Its files may have been deleted or emptied meanwhile.
@@ -118,29 +119,34 @@ impl LogEnd {
 }
 
 /// Compares a log with its earlier state.
-pub fn find_changes(shard: &Shard, LogGrowth { before, now }: &LogGrowth) -> Result<LogChanges> {
-    now.with_collection(shard, |collection| {
-        let is_longer = before.end_seq <= now.end_seq;
-        if !is_longer || !collection.ledger.has_block(before.end_seq, &before.head)? {
+pub fn find_changes(
+    shard: &Shard,
+    ChangedLog { previous, current }: &ChangedLog,
+) -> Result<LogChanges> {
+    current.with_collection(shard, |collection| {
+        let has_not_shrunk = previous.end_seq <= current.end_seq;
+        if !has_not_shrunk || !collection.ledger.has_block(previous.end_seq, &previous.head_hash)? {
             return Ok(None);
         }
         // The leaves of a purged collection have no bodies, and all its pieces are sent again.
-        let new_seqs = before.end_seq..if now.is_purged { 0 } else { now.end_seq };
-        let erased = erased_by(collection, |seq| new_seqs.contains(&seq), 0, before.end_seq)?;
-        Ok(Some((erased.runs().to_vec(), collection.ledger.referable_end()?)))
+        let new_seqs = previous.end_seq..if current.is_purged { 0 } else { current.end_seq };
+        let erased =
+            erased_positions(collection, |seq| new_seqs.contains(&seq), 0, previous.end_seq)?;
+        Ok(Some((erased.runs().to_vec(), collection.ledger.referenceable_end_seq()?)))
     })
 }
 
 /// The records from `first_seq` until `end_seq` that are erased by the leaves whose positions pass `is_selected`.
-fn erased_by(
+fn erased_positions(
     collection: &OpenCollection,
     is_selected: impl Fn(u64) -> bool,
     first_seq: u64,
     end_seq: u64,
 ) -> Result<Positions> {
-    let erasures = collection.erasures_for_table();
+    let erasures = collection.erasures_including_pending();
     let mut erased = Positions::default();
     for leaf in &erasures.leaves {
+        // `first` and `last` are the sequence numbers of the first and the last record that this erasure names.
         if is_selected(leaf.seq) && leaf.first < end_seq && leaf.last >= first_seq {
             erased.add(&collection.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
         }
@@ -153,7 +159,7 @@ fn erased_by(
 pub fn pack_gaps(
     shard: &Shard,
     packer: &ObjectPacker,
-    gaps: &[BackupGap],
+    gaps: &[MissingBlockRange],
     copy_bucket: Option<&dyn BackupBucket>,
 ) -> Result<(PieceBatch, Vec<(String, Bytes)>)> {
     let mut builder = PieceBatchBuilder {
@@ -161,11 +167,13 @@ pub fn pack_gaps(
         packer,
         batch: PieceBatch::default(),
         objects: Vec::new(),
-        bytes: 0,
+        uncompressed_bytes: 0,
     };
     for gap in gaps {
         let mut remaining_gap = *gap;
-        while remaining_gap.first_seq < remaining_gap.end_seq && builder.bytes < BATCH_BYTES {
+        while remaining_gap.first_seq < remaining_gap.end_seq
+            && builder.uncompressed_bytes < BATCH_BYTES
+        {
             let piece = match copy_bucket {
                 Some(bucket) => builder.copy_piece(&remaining_gap, bucket)?,
                 None => builder.reference_piece(&remaining_gap)?,
@@ -184,11 +192,11 @@ struct PieceBatchBuilder<'a> {
     batch: PieceBatch,
     objects: Vec<(String, Bytes)>,
     /// The size of its pieces before compression.
-    bytes: usize,
+    uncompressed_bytes: usize,
 }
 
 impl PieceBatchBuilder<'_> {
-    fn reference_piece(&mut self, gap: &BackupGap) -> Result<LogPiece> {
+    fn reference_piece(&mut self, gap: &MissingBlockRange) -> Result<LogPiece> {
         let candidate = gap.log.with_collection(self.shard, |collection| {
             collection.ledger.newest_reference_at(gap.first_seq)
         });
@@ -204,20 +212,24 @@ impl PieceBatchBuilder<'_> {
         };
         // It may replace the last copy of these blocks.
         reference
-            .check(&self.shard.env.archive, CheckDepth::Content)
+            .check_objects_exist(&self.shard.env.archive, ObjectCheckDepth::Content)
             .map_err(explain_missing_object)?;
         // The segment was read, so this is the last piece of the call.
-        self.bytes += BATCH_BYTES;
+        self.uncompressed_bytes += BATCH_BYTES;
         let object = self.queue_object(&reference);
         Ok(LogPiece {
             end_seq: reference.end_seq(),
-            records: reference.records(),
-            format: PieceFormat::Reference,
+            record_count: reference.record_count(),
+            format: PieceFormat::ArchiveReference,
             object,
         })
     }
 
-    fn copy_piece(&mut self, gap: &BackupGap, bucket: &dyn BackupBucket) -> Result<LogPiece> {
+    fn copy_piece(
+        &mut self,
+        gap: &MissingBlockRange,
+        bucket: &dyn BackupBucket,
+    ) -> Result<LogPiece> {
         let Some(object) = gap
             .log
             .with_collection(self.shard, |collection| collection.ledger.object_at(gap.first_seq))?
@@ -225,11 +237,11 @@ impl PieceBatchBuilder<'_> {
             return self.leaves_piece(gap, gap.end_seq);
         };
         let seqs = object.seqs();
-        let is_whole = seqs.start == gap.first_seq && seqs.end <= gap.end_seq;
+        let is_within_gap = seqs.start == gap.first_seq && seqs.end <= gap.end_seq;
         let is_usable = !object.has_pending_erasure
             && !gap.log.is_purged
             && object.key().is_some() == self.packer.key.is_some();
-        match (is_whole && is_usable)
+        match (is_within_gap && is_usable)
             .then(|| self.copy_object(gap, &object, bucket))
             .transpose()?
             .flatten()
@@ -243,12 +255,12 @@ impl PieceBatchBuilder<'_> {
     /// damaged.
     fn copy_object(
         &mut self,
-        gap: &BackupGap,
+        gap: &MissingBlockRange,
         source: &ArchivedObject,
         bucket: &dyn BackupBucket,
     ) -> Result<Option<LogPiece>> {
         let name = format!("{}/{}", self.packer.prefix, sha256_hex(source.name.as_bytes()));
-        if !bucket.copy(&source.object_store, &source.name, &name)? {
+        if !bucket.copy_from_archive(&source.object_store, &source.name, &name)? {
             return Ok(None);
         }
         let Some(bytes) = bucket.get(&[&name])?.pop().flatten() else { return Ok(None) };
@@ -257,16 +269,16 @@ impl PieceBatchBuilder<'_> {
             collection.ledger.is_valid_copy(source, &bytes)?.then(read).transpose()
         })?;
         let Some(leaves) = leaves else { return Ok(None) };
-        let form = PieceFormat::Archived(sha256_hex(&bytes), source.key().cloned());
-        self.finish_piece(gap, &leaves, form, StoredObject { name, bytes: bytes.len() as u64 })
+        let format = PieceFormat::ArchiveObjectCopy(sha256_hex(&bytes), source.key().cloned());
+        self.finish_piece(gap, &leaves, format, StoredObject { name, bytes: bytes.len() as u64 })
             .map(Some)
     }
 
     /// A piece with leaves before `end_seq`.
-    fn leaves_piece(&mut self, gap: &BackupGap, end_seq: u64) -> Result<LogPiece> {
+    fn leaves_piece(&mut self, gap: &MissingBlockRange, end_seq: u64) -> Result<LogPiece> {
         let log = gap.log;
         let stored_leaves = log.with_collection(self.shard, |collection| {
-            collection.ledger.read_verified_blocks(gap.first_seq..end_seq, PIECE_BYTES)
+            collection.ledger.read_verified_blocks(gap.first_seq..end_seq, PIECE_TARGET_BYTES)
         })?;
         let leaves = stored_leaves.iter().map(|leaf| {
             let encoded = TransferLeaf::from_stored(log.id, leaf)?;
@@ -280,7 +292,7 @@ impl PieceBatchBuilder<'_> {
     /// Counts `leaves`, which were read a moment ago, and returns their piece.
     fn finish_piece(
         &mut self,
-        gap: &BackupGap,
+        gap: &MissingBlockRange,
         leaves: &[StoredLeaf],
         format: PieceFormat,
         object: StoredObject,
@@ -288,16 +300,18 @@ impl PieceBatchBuilder<'_> {
         let end_seq = gap.first_seq + leaves.len() as u64;
         let is_later = |seq: u64| seq >= gap.log.end_seq;
         let erased_later = gap.log.with_collection(self.shard, |collection| {
-            erased_by(collection, is_later, gap.first_seq, end_seq)
+            erased_positions(collection, is_later, gap.first_seq, end_seq)
         })?;
-        let count = |kind: LeafKind| leaves.iter().filter(|it| it.kind == kind).count() as u64;
-        self.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len as usize).sum::<usize>();
-        self.batch.blocks += count(LeafKind::BlockHeader);
-        self.batch.lacks_documents |= !erased_later.is_empty();
-        Ok(LogPiece { end_seq, records: count(LeafKind::Record), format, object })
+        let count_leaves =
+            |kind: LeafKind| leaves.iter().filter(|it| it.kind == kind).count() as u64;
+        self.uncompressed_bytes +=
+            leaves.iter().map(|leaf| LEAF_OVERHEAD_BYTES + leaf.body_len as usize).sum::<usize>();
+        self.batch.block_count += count_leaves(LeafKind::BlockHeader);
+        self.batch.may_lack_erased_documents |= !erased_later.is_empty();
+        Ok(LogPiece { end_seq, record_count: count_leaves(LeafKind::Record), format, object })
     }
 
-    fn queue_object(&mut self, value: &impl Field) -> StoredObject {
+    fn queue_object(&mut self, value: &impl BinaryField) -> StoredObject {
         let (object, content) = self.packer.pack(&*self.shard.env.host.random, value);
         self.objects.push((object.name.clone(), content));
         object

@@ -17,12 +17,12 @@
 //! not used any more. `blockdb_storage::backup` does this. `docs/internals/format/buckets.md` has the bytes.
 
 pub(crate) mod catalog;
+mod catalog_salvage;
 pub(crate) mod coordinator;
 mod fetch;
 pub(crate) mod group_upload;
 pub(crate) mod objects;
 mod previous_pieces;
-mod salvage;
 mod scrub;
 
 use std::collections::{BTreeMap, HashMap};
@@ -54,12 +54,12 @@ pub trait BackupBucket: Debug {
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()>;
 
     /// Lets the service copy the object `from` of the archive in `source` to `to`. Returns false if it cannot.
-    fn copy(&self, _source: &ArchiveStore, _from: &str, _to: &str) -> Result<bool> {
+    fn copy_from_archive(&self, _source: &ArchiveStore, _from: &str, _to: &str) -> Result<bool> {
         Ok(false)
     }
 
     /// Waits before a request is repeated.
-    fn pause(&self, time: Duration);
+    fn sleep_before_retry(&self, delay: Duration);
 }
 
 /// The beginning of a backup, from which a reader finds all objects.
@@ -76,13 +76,13 @@ pub struct BackupAttempt<'a> {
     pub bucket: &'a dyn BackupBucket,
     /// The beginning of the names of new objects.
     pub prefix: &'a str,
-    /// The objects in the bucket, with their lengths. The caller leaves out damaged ones, so that they are sent again.
+    /// The objects in the bucket, with their lengths. The caller omits damaged ones, so that they are sent again.
     pub existing_objects: &'a HashMap<String, u64>,
-    /// The last backup, or the progress of an interrupted attempt that has left out the same groups.
-    pub base: Option<&'a BackupHead>,
+    /// The last backup, or the progress of an interrupted attempt that has skipped the same groups.
+    pub previous_head: Option<&'a BackupHead>,
     /// The earlier states to keep.
     pub retention: &'a BackupRetention,
-    /// The groups to leave out.
+    /// The groups to skip.
     pub skipped_groups: &'a [u32],
     /// Stores a head from which the next attempt can continue. It is not a backup.
     pub save_progress: &'a dyn Fn(BackupHead) -> Result<()>,
@@ -96,7 +96,7 @@ pub struct UploadedBackup {
     /// All its objects, with their lengths.
     pub objects: BTreeMap<String, u64>,
     /// Whether some of them are copies of objects of the archive, which earlier versions cannot read.
-    pub has_archived: bool,
+    pub has_archived_copies: bool,
     /// The time of its newest state, in microseconds since the epoch.
     pub time_us: i64,
     /// Its content, and the amount that this attempt has sent.

@@ -1,4 +1,5 @@
-//! The objects of a direct backup: values that are compressed, encrypted, and named by their hash.
+//! The objects of a direct backup: values that are compressed, encrypted, and named by their hash. The head
+//! of a backup is its beginning, from which a reader finds all objects.
 
 use std::path::{Path, PathBuf};
 
@@ -9,13 +10,13 @@ use sha2::{Digest, Sha256};
 use super::{BackupBucket, BackupHead};
 use crate::disk::compression::Compression;
 use crate::disk::encryption::BackupKey;
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::error::{Code, Error, Result};
 use crate::host::{Host, Random};
 use crate::text::hex;
 
 /// LZ4 cannot shorten anything by more than this factor.
-const EXPANSION_MAX: u64 = 256;
+const DECOMPRESSION_RATIO_MAX: u64 = 256;
 
 /// An object in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +28,7 @@ pub struct StoredObject {
     pub bytes: u64,
 }
 
-fields!(StoredObject { name, bytes });
+impl_binary_field!(StoredObject { name, bytes });
 
 /// Makes the objects of one attempt.
 #[derive(Clone, Debug)]
@@ -37,7 +38,7 @@ pub struct ObjectPacker {
     pub key: Option<BackupKey>,
 }
 
-fields!(ObjectPacker { prefix, key });
+impl_binary_field!(ObjectPacker { prefix, key });
 
 /// The SHA-256 of `bytes` in hexadecimal digits.
 pub fn sha256_hex(bytes: &[u8]) -> String {
@@ -46,11 +47,11 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
 
 impl ObjectPacker {
     /// Returns the object for `value`, and its content.
-    pub fn pack(&self, random: &dyn Random, value: &impl Field) -> (StoredObject, Bytes) {
+    pub fn pack(&self, random: &dyn Random, value: &impl BinaryField) -> (StoredObject, Bytes) {
         let mut raw = Vec::new();
         let mut packed = vec![0];
-        value.put(&mut raw);
-        (raw.len() as u64).put(&mut packed);
+        value.encode_to(&mut raw);
+        (raw.len() as u64).encode_to(&mut packed);
         let codec = Compression::Lz4.compress(&raw, &mut packed);
         packed[0] = codec as u8;
         let content = match &self.key {
@@ -87,6 +88,7 @@ impl<'a> ObjectUnpacker<'a> {
         };
         let unwrapped_key =
             host.vfs.encryption().map(|it| it.open_backup_key(wrapped_key)).transpose()?;
+        // `master` is the id of the master key that has wrapped the key of the backup.
         let key = unwrapped_key.flatten().ok_or_else(|| {
             Error::invalid(format!(
                 "the backup in {} is encrypted with the master key {}, which is missing here; set the environment variable \
@@ -104,29 +106,42 @@ impl<'a> ObjectUnpacker<'a> {
     }
 
     /// Returns the value of one object.
-    pub fn read<T: Field>(&self, object: &StoredObject) -> Result<T> {
+    pub fn read<T: BinaryField>(&self, object: &StoredObject) -> Result<T> {
         let content = self.bucket.get(&[&object.name])?.pop().flatten();
         self.unpack(object, content)
     }
 
     /// Returns the value of an object whose content was received.
-    pub fn unpack<T: Field>(&self, object: &StoredObject, content: Option<Bytes>) -> Result<T> {
+    pub fn unpack<T: BinaryField>(
+        &self,
+        object: &StoredObject,
+        content: Option<Bytes>,
+    ) -> Result<T> {
         let path = self.path(object);
-        let damaged = |detail: &str| Error::corrupt(&path, 0, detail);
+        let corruption_error = |detail: &str| Error::corrupt(&path, 0, detail);
         let content =
             self.check_hash(object, object.name.rsplit('/').next().unwrap_or_default(), content)?;
         let packed = match &self.key {
-            Some(key) => key.decrypt(&content).ok_or_else(|| damaged("it has another key"))?,
+            Some(key) => {
+                key.decrypt(&content).ok_or_else(|| corruption_error("it has another key"))?
+            }
             None => content.into(),
         };
-        let malformed = || damaged("the content is malformed");
+        let malformed_error = || corruption_error("the content is malformed");
         let mut rest = &packed[..];
-        let (codec, raw_bytes) = <(u8, u64)>::take(&mut rest).ok_or_else(malformed)?;
+        let (codec, uncompressed_len) =
+            <(u8, u64)>::decode_from(&mut rest).ok_or_else(malformed_error)?;
         let codec = Compression::from_number(codec);
-        let codec = codec.filter(|_| raw_bytes <= EXPANSION_MAX * rest.len() as u64);
-        let raw = codec.ok_or_else(malformed)?.decompress(rest, raw_bytes as usize, &path, 0)?;
+        let codec =
+            codec.filter(|_| uncompressed_len <= DECOMPRESSION_RATIO_MAX * rest.len() as u64);
+        let raw = codec.ok_or_else(malformed_error)?.decompress(
+            rest,
+            uncompressed_len as usize,
+            &path,
+            0,
+        )?;
         let mut rest = &raw[..];
-        T::take(&mut rest).filter(|_| rest.is_empty()).ok_or_else(malformed)
+        T::decode_from(&mut rest).filter(|_| rest.is_empty()).ok_or_else(malformed_error)
     }
 
     /// Returns the received `content` of an object, if it has the hash `sha256`.

@@ -1,6 +1,6 @@
-//! Removes documents from the pieces of a backup without the database. Usually a leader sends such a piece again. If
-//! its ledger or its archive has lost these leaves, the backup has their last copy, and must neither drop it nor keep
-//! the erased documents.
+//! Removes documents from the pieces of a direct backup without the database. A *piece* is an object with
+//! whole blocks of one log. Usually a leader sends such a piece again. If its ledger or its archive has lost
+//! these leaves, the backup has their last copy, and must neither drop it nor keep the erased documents.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use super::catalog::{CatalogLog, LogPiece, PieceFormat};
 use super::objects::{ObjectPacker, ObjectUnpacker};
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::collection::CollectionId;
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::error::Result;
 use crate::host::{Host, supervision};
 use crate::ledger::LedgerPosition;
@@ -25,7 +25,7 @@ pub(super) struct PreviousPieces<'a> {
     /// Has the key of the last backup.
     pub unpacker: ObjectUnpacker<'a>,
     pub logs: BTreeMap<CollectionId, CatalogLog>,
-    pub erased: BTreeMap<CollectionId, Positions>,
+    pub erased_positions: BTreeMap<CollectionId, Positions>,
 }
 
 /// The leaves in a piece of the log `id`, whose `content` was received. It must not be a reference.
@@ -36,7 +36,7 @@ pub(super) fn decode_leaves(
     piece: &LogPiece,
     content: Option<Bytes>,
 ) -> Result<Vec<TransferLeaf>> {
-    let PieceFormat::Archived(sha256, key) = &piece.format else {
+    let PieceFormat::ArchiveObjectCopy(sha256, key) = &piece.format else {
         return unpacker.unpack(&piece.object, content);
     };
     let bytes = unpacker.check_hash(&piece.object, sha256, content)?;
@@ -63,20 +63,20 @@ impl PreviousPieces<'_> {
             let erased = if log.source.is_purged() {
                 Positions::all()
             } else {
-                self.erased.get(id).cloned().unwrap_or_default()
+                self.erased_positions.get(id).cloned().unwrap_or_default()
             };
             let gaps = log.gaps();
             for (first_seq, piece) in &previous_log.pieces {
-                if piece.is_reference()
+                if piece.is_archive_reference()
                     || !gaps.iter().any(|gap| gap.start <= *first_seq && piece.end_seq <= gap.end)
                 {
                     continue;
                 }
-                supervision::check_rights()?;
+                supervision::check_caller_rights()?;
                 let content = bucket.get(&[&piece.object.name])?.pop().flatten();
                 let leaves = decode_leaves(host, &self.unpacker, *id, piece, content);
                 // After damage the gap stays, and its leader reports it.
-                let Some(mut leaves) = unless_corrupt(leaves)? else { continue };
+                let Some(mut leaves) = none_if_corrupt(leaves)? else { continue };
                 for (seq, leaf) in (*first_seq..).zip(&mut leaves) {
                     leaf.salted_body.take_if(|_| erased.contains(seq));
                 }

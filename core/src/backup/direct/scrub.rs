@@ -1,5 +1,8 @@
-//! Scrubs a direct backup. Objects never change, and those of later backups have later names. So a pass in the order
-//! of the names reads each object once, also if backups replace the catalog meanwhile.
+//! Scrubs a direct backup: one that was sent to a bucket without a local copy. Its *head* names the catalog
+//! of its objects. A *piece* is an object with whole blocks of one log. A *slice* is what one call reads.
+//!
+//! Objects never change, and those of later backups have later names. So a pass in the order of the names
+//! reads each object once, also if backups replace the catalog meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -36,14 +39,15 @@ impl Scrubber {
         slice: &ScrubSlice,
     ) -> Result<ScrubOutcome> {
         let mut outcome = ScrubOutcome::default();
+        // `master` is the id of the master key.
         outcome.report.master_key = head.key.as_ref().map(|key| key.master.clone());
-        outcome.next = Some(slice.start.clone());
+        outcome.next_cursor = Some(slice.start_cursor.clone());
         match self.read_objects(bucket, head, slice, &mut outcome) {
             Ok(()) => {}
             Err(error) if error.code() == Code::Unavailable && bucket.head()? != *head => {}
             Err(error) => {
                 outcome.record_damage(&head.catalog.name, error)?;
-                outcome.next = None;
+                outcome.next_cursor = None;
             }
         }
         Ok(outcome)
@@ -57,6 +61,7 @@ impl Scrubber {
         slice: &ScrubSlice,
         outcome: &mut ScrubOutcome,
     ) -> Result<()> {
+        // The flag says that `head` is the newest backup, whose objects a later one can delete meanwhile.
         let unpacker = ObjectUnpacker::new(&self.host, bucket, head, true)?;
         let catalog: BackupCatalog = unpacker.read(&head.catalog)?;
         let mut objects = BTreeMap::new();
@@ -70,16 +75,19 @@ impl Scrubber {
             );
         }
 
-        let mut budget = slice.budget(catalog.objects().map(|object| object.bytes));
-        for (name, entry) in objects.into_iter().filter(|(name, _)| **name >= slice.start.name) {
-            outcome.next = Some(ScrubCursor { name: name.clone(), block: 0 });
-            if budget == 0 {
+        let mut budget_bytes = slice.budget_bytes(catalog.objects().map(|object| object.bytes));
+        for (name, entry) in
+            objects.into_iter().filter(|(name, _)| **name >= slice.start_cursor.name)
+        {
+            outcome.next_cursor = Some(ScrubCursor { name: name.clone(), block: 0 });
+            if budget_bytes == 0 {
                 return Ok(());
             }
-            budget = budget.saturating_sub(ScrubSlice::cost(entry.object().bytes));
+            budget_bytes =
+                budget_bytes.saturating_sub(ScrubSlice::cost_bytes(entry.object().bytes));
             let read_result = match entry {
                 CatalogObject::State(object) => unpacker.read::<StateObject>(object).map(drop),
-                CatalogObject::Piece(_, piece) if piece.is_reference() => {
+                CatalogObject::Piece(_, piece) if piece.is_archive_reference() => {
                     unpacker.read::<SegmentReference>(&piece.object).map(drop)
                 }
                 CatalogObject::Piece(id, piece) => {
@@ -89,7 +97,7 @@ impl Scrubber {
             };
             read_result.or_else(|error| outcome.record_damage(name, error))?;
         }
-        outcome.next = None;
+        outcome.next_cursor = None;
         Ok(())
     }
 }

@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use super::BackupMirror;
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::retention::BackupRetention;
-use crate::backup::{BackupReport, states};
+use crate::backup::{BackupReport, backup_states};
 use crate::collection::{CollectionId, CollectionStatus};
+use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::{read_if_exists, remove_if_exists};
-use crate::disk::replace::replace_file;
 use crate::document::{Document, Timestamp};
 use crate::error::{Error, Result};
-use crate::ledger::{BodySlot, Ledger, StoredLeaf};
+use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::query::Filter;
-use crate::shard::read::find::query_record;
+use crate::shard::read::find::to_encoded_record;
 
 /// The file with the erased records that still have their documents, as a JSON list of runs. A purge waits while it
 /// exists.
@@ -29,20 +29,23 @@ const RETAINED_FILE: &str = "kept";
 #[derive(Clone, Debug, Default)]
 pub struct DeferredRemovals {
     /// The erased records.
-    pub erased: Positions,
+    pub erased_seqs: Positions,
     /// The position of the first of their erasure leaves.
-    pub first_erasure: Option<u64>,
+    pub first_erasure_seq: Option<u64>,
     /// Whether a drop is among the removals.
     pub is_dropped: bool,
     /// The commit time of the first removal.
-    pub since_us: i64,
+    pub first_removal_us: i64,
 }
 
 impl LedgerCopies {
     /// The erased records of a collection whose documents the folder keeps. `None` if it keeps nothing, and so follows
     /// a purge.
-    pub(in crate::backup) fn load_retained(&self, id: CollectionId) -> Result<Option<Positions>> {
-        let path = self.folder(id).join(RETAINED_FILE);
+    pub(in crate::backup) fn load_retained_erased_seqs(
+        &self,
+        id: CollectionId,
+    ) -> Result<Option<Positions>> {
+        let path = self.collection_dir(id).join(RETAINED_FILE);
         let Some(bytes) = read_if_exists(&*self.vfs, &path, usize::MAX)? else { return Ok(None) };
         let runs: Vec<(u64, u64)> = serde_json::from_slice(&bytes)
             .map_err(|error| Error::corrupt(&path, 0, error.to_string()))?;
@@ -50,7 +53,7 @@ impl LedgerCopies {
     }
 
     fn store_retained(&self, id: CollectionId, retained: Option<&Positions>) -> Result<()> {
-        let path = self.folder(id).join(RETAINED_FILE);
+        let path = self.collection_dir(id).join(RETAINED_FILE);
         let Some(retained) = retained else { return remove_if_exists(&*self.vfs, &path) };
         let json = serde_json::to_vec(retained.runs()).expect("numbers always serialize");
         replace_file(&*self.vfs, &path, &json)
@@ -62,63 +65,76 @@ impl BackupMirror {
     /// logs, except for `deferred`. A log that lacks the erasure leaf of a missing document keeps its earlier end.
     ///
     /// If the folder keeps more documents than before, this also returns the time of the state that has them.
-    pub fn finish_deferring(
+    pub fn finish_with_deferred_removals(
         mut self,
         mut deferred: BTreeMap<CollectionId, DeferredRemovals>,
     ) -> Result<(BackupReport, Option<Timestamp>)> {
         // Decide which documents each collection retains.
-        let has_drop =
-            deferred.values().any(|it| it.is_dropped) && !self.restart.collections.is_empty();
-        let old_descriptors = if has_drop { self.descriptors()? } else { BTreeMap::new() };
+        let has_drop = deferred.values().any(|it| it.is_dropped)
+            && !self.restart_point.ledger_positions.is_empty();
+        let stored_descriptors = if has_drop { self.descriptors()? } else { BTreeMap::new() };
         let mut file_updates = Vec::new();
-        let mut keeps_more = false;
-        for id in self.restart.collections.keys() {
-            let old_content = self.ledgers.load_retained(*id)?;
-            let status = old_descriptors.get(id).map(|it| it.status);
-            let mut new_content = None;
-            if let Some(requested) = deferred
+        let mut retains_more = false;
+        for id in self.restart_point.ledger_positions.keys() {
+            let old_retained = self.ledgers.load_retained_erased_seqs(*id)?;
+            let status = stored_descriptors.get(id).map(|it| it.status);
+            let mut new_retained = None;
+            if let Some(removals) = deferred
                 .get(id)
-                .filter(|_| old_content.is_some() || status != Some(CollectionStatus::Purged))
+                .filter(|_| old_retained.is_some() || status != Some(CollectionStatus::Purged))
             {
-                let (all, has_more) =
-                    self.filter_with_documents(*id, &requested.erased, old_content.clone())?;
-                keeps_more |=
-                    has_more || requested.is_dropped && status == Some(CollectionStatus::Live);
-                new_content = Some(all).filter(|all| requested.is_dropped || !all.is_empty());
+                let (retainable, has_newly_retained) =
+                    self.retainable_seqs(*id, &removals.erased_seqs, old_retained.clone())?;
+                retains_more |= has_newly_retained
+                    || removals.is_dropped && status == Some(CollectionStatus::Live);
+                new_retained = Some(retainable)
+                    .filter(|retainable| removals.is_dropped || !retainable.is_empty());
             }
-            if new_content.is_none() {
+            if new_retained.is_none() {
                 deferred.remove(id);
             }
-            file_updates.extend((new_content != old_content).then_some((*id, new_content)));
+            file_updates.extend((new_retained != old_retained).then_some((*id, new_retained)));
         }
-        deferred.retain(|id, _| self.restart.collections.contains_key(id));
+        deferred.retain(|id, _| self.restart_point.ledger_positions.contains_key(id));
 
         // The state comes first, because a later call adds none for files that it finds.
         let vfs = &*self.host.vfs;
-        let all = BackupRetention { last: u32::MAX, ..BackupRetention::default() };
-        if keeps_more {
-            states::add(vfs, &self.dir, self.database_id, &self.restart, &all)?;
+        let keep_all_states = BackupRetention { last: u32::MAX, ..BackupRetention::default() };
+        if retains_more {
+            backup_states::add_state(
+                vfs,
+                &self.dir,
+                self.database_id,
+                &self.restart_point,
+                &keep_all_states,
+            )?;
         }
-        states::remove_before(vfs, &self.dir, deferred.values().map(|it| it.since_us).min())?;
-        file_updates.iter().try_for_each(|(id, new_content)| {
-            self.ledgers.store_retained(*id, new_content.as_ref())
+        backup_states::remove_states_before(
+            vfs,
+            &self.dir,
+            deferred.values().map(|it| it.first_removal_us).min(),
+        )?;
+        file_updates.iter().try_for_each(|(id, new_retained)| {
+            self.ledgers.store_retained(*id, new_retained.as_ref())
         })?;
-        let state_time = keeps_more.then(|| Timestamp::from_micros(self.restart.last_time_us));
+        let state_time =
+            retains_more.then(|| Timestamp::from_micros(self.restart_point.last_time_us));
         self.deferred_removals = deferred;
         Ok((self.finish()?, state_time))
     }
 
-    /// Those of `requested` whose documents the stored state has, and whether some of them are not in
+    /// Those of `requested_seqs` whose documents the stored state has, and whether some of them are not in
     /// `already_retained`.
-    fn filter_with_documents(
+    fn retainable_seqs(
         &self,
         id: CollectionId,
-        requested: &Positions,
+        requested_seqs: &Positions,
         already_retained: Option<Positions>,
     ) -> Result<(Positions, bool)> {
-        let log = self.log(id);
+        let log = self.copied_log(id);
         let mut missing = Positions::default();
-        let mut available = requested.within(0, self.restart.collections[&id].end_seq);
+        let mut available =
+            requested_seqs.within(0, self.restart_point.ledger_positions[&id].end_seq);
         let mut new_seqs = available.clone();
         new_seqs.remove(&already_retained.unwrap_or_default());
         for seq in new_seqs.iter() {
@@ -132,15 +148,15 @@ impl BackupMirror {
 
     /// The erased records of a log whose documents the folder keeps.
     pub fn retained_records(&self, id: CollectionId) -> Result<Positions> {
-        Ok(self.ledgers.load_retained(id)?.unwrap_or_default())
+        Ok(self.ledgers.load_retained_erased_seqs(id)?.unwrap_or_default())
     }
 
     /// The whole blocks that the folder has of a log.
-    pub fn log(&self, id: CollectionId) -> CopiedLog {
-        CopiedLog(match self.appenders.get(&id) {
-            Some(growing) => growing.ledger.read_handle(),
+    pub fn copied_log(&self, id: CollectionId) -> MirroredLogReader {
+        MirroredLogReader(match self.appenders.get(&id) {
+            Some(appender) => appender.ledger.read_handle(),
             None => {
-                let end = self.restart.collections.get(&id).copied().unwrap_or_default();
+                let end = self.restart_point.ledger_positions.get(&id).copied().unwrap_or_default();
                 self.ledgers.ledger(id, end)
             }
         })
@@ -149,9 +165,9 @@ impl BackupMirror {
 
 /// Reads one log of a copy.
 #[derive(Debug)]
-pub struct CopiedLog(Ledger);
+pub struct MirroredLogReader(Ledger);
 
-impl CopiedLog {
+impl MirroredLogReader {
     /// The leaf at `seq`, if the copy has it.
     pub fn leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
         if seq < self.0.position().end_seq { self.0.read(seq) } else { Ok(None) }
@@ -160,7 +176,7 @@ impl CopiedLog {
     /// The record at `seq`, if the copy has its document.
     pub fn record(&self, seq: u64) -> Result<Option<StoredLeaf>> {
         let has_document = |it: &StoredLeaf| {
-            it.kind == LeafKind::Record && matches!(it.slot, BodySlot::Live { .. })
+            it.kind == LeafKind::Record && matches!(it.body_slot, LedgerBodySlot::Live { .. })
         };
         Ok(self.leaf(seq)?.filter(has_document))
     }
@@ -168,13 +184,15 @@ impl CopiedLog {
     /// Whether the record at `seq` matches `filter`. `None` without its document.
     pub fn is_match(&self, seq: u64, filter: &Filter) -> Result<Option<bool>> {
         let Some(leaf) = self.record(seq)? else { return Ok(None) };
-        let BodySlot::Live { body, .. } = &leaf.slot else { return Ok(None) };
-        filter.check(&query_record(&leaf, &Document::from_canonical(body.clone())?)?).map(Some)
+        let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else { return Ok(None) };
+        filter
+            .accepts_record(&to_encoded_record(&leaf, &Document::from_canonical(body.clone())?)?)
+            .map(Some)
     }
 
     /// The number of records, also of erased ones.
-    pub fn records(&self) -> u64 {
-        self.0.position().records
+    pub fn record_count(&self) -> u64 {
+        self.0.position().record_count
     }
 
     /// The commit time of the newest record that is not erased.
@@ -182,7 +200,12 @@ impl CopiedLog {
         let mut erased = Positions::default();
         for seq in (0..self.0.position().end_seq).rev() {
             let leaf = if erased.contains(seq) { None } else { self.leaf(seq)? };
-            let Some(StoredLeaf { kind, time_us, slot: BodySlot::Live { body, .. }, .. }) = leaf
+            let Some(StoredLeaf {
+                kind,
+                time_us,
+                body_slot: LedgerBodySlot::Live { body, .. },
+                ..
+            }) = leaf
             else {
                 continue;
             };

@@ -8,7 +8,7 @@ use crate::proof::Positions;
 use crate::shard::repair::rebuild::RepairedCollection;
 
 /// An error names at most so many ranges of a collection.
-const RANGES_MAX: usize = 8;
+const LISTED_RANGES_MAX: usize = 8;
 
 /// The losses of one restore.
 #[derive(Debug, Default)]
@@ -37,6 +37,7 @@ impl RestoreLosses {
 
     /// Records the leaves that the first opening could not read.
     pub fn add_unreadable(&mut self, repaired: &RepairedCollection) {
+        // `lost` lists the unreadable ranges, and `leaves` is the length of a range.
         let lost_seqs = Positions::from_runs(
             repaired
                 .lost
@@ -47,10 +48,10 @@ impl RestoreLosses {
         let mut ranges: Vec<String> = lost_seqs
             .runs()
             .iter()
-            .take(RANGES_MAX)
+            .take(LISTED_RANGES_MAX)
             .map(|(first, last)| format!("{first} to {last}"))
             .collect();
-        ranges.extend((lost_seqs.runs().len() > RANGES_MAX).then(|| "others".to_owned()));
+        ranges.extend((lost_seqs.runs().len() > LISTED_RANGES_MAX).then(|| "others".to_owned()));
         if !ranges.is_empty() {
             self.damage_descriptions.push(format!(
                 "the records of {:?} with the sequence numbers {}",
@@ -69,28 +70,28 @@ impl RestoreLosses {
         });
     }
 
-    /// Records that the documents of `records` records were erased after the state of the backup.
-    pub fn add_erased(&mut self, name: &str, records: u64) {
-        if records > 0 {
+    /// Records that the documents of `record_count` records were erased after the state of the backup.
+    pub fn add_erased(&mut self, name: &str, record_count: u64) {
+        if record_count > 0 {
             self.erasure_descriptions
-                .push(format!("the documents of {records} records of {name:?}"));
+                .push(format!("the documents of {record_count} records of {name:?}"));
         }
     }
 
     /// Returns the error for the restore into `dir`, if something is missing. With `accepts_erased`, erased documents
     /// are only returned.
     pub fn finish(self, dir: &Path, accepts_erased: bool) -> Result<Option<String>> {
-        let erased = (!self.erasure_descriptions.is_empty()).then(|| {
+        let erased_description = (!self.erasure_descriptions.is_empty()).then(|| {
             format!(
                 "{}, which were erased after the backup or have expired",
                 self.erasure_descriptions.join(" and ")
             )
         });
-        if self.first_error.is_none() && (accepts_erased || erased.is_none()) {
-            return Ok(erased);
+        if self.first_error.is_none() && (accepts_erased || erased_description.is_none()) {
+            return Ok(erased_description);
         }
         let missing_parts: Vec<String> =
-            self.damage_descriptions.into_iter().chain(erased).collect();
+            self.damage_descriptions.into_iter().chain(erased_description).collect();
         let success_text =
             format!("the database in {} was restored and can be used", dir.display());
         let summary = format!("{success_text}, but it lacks {}", missing_parts.join("; "));

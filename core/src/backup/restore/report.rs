@@ -3,22 +3,23 @@
 use std::collections::BTreeMap;
 
 use super::RestoreReport;
-use crate::collection::name::is_reserved;
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::name::is_reserved_name;
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::database::Database;
 use crate::document::Timestamp;
 use crate::error::Result;
 
 impl RestoreReport {
-    /// Adds a warning if the restored state, that of `state_us`, is from before `requested_time`.
+    /// Adds a warning if the restored state, that of `state_time_us`, is from before `requested_time`.
     pub(in crate::backup) fn warn_if_older(
         mut self,
-        state_us: i64,
+        state_time_us: i64,
         requested_time: Option<Timestamp>,
     ) -> Self {
         if let Some(requested_time) =
-            requested_time.filter(|requested_time| state_us < requested_time.micros())
+            requested_time.filter(|requested_time| state_time_us < requested_time.micros())
         {
+            // `is_earlier` means that the backup has later leaves. `since` has the sentences about later changes.
             let cause = match self.is_earlier {
                 true => "only the stored states of this backup are consistent",
                 false => "the backup ends there, and all of it was restored",
@@ -31,24 +32,25 @@ impl RestoreReport {
         self
     }
 
-    /// Names the collections that were dropped, purged or created between the `restored` descriptors and the `newest`
-    /// ones.
+    /// Names the collections that were dropped, purged or created between `restored_descriptors` and
+    /// `newest_descriptors`.
     pub(super) fn add_collection_changes(
         &mut self,
-        restored: &BTreeMap<CollectionId, Descriptor>,
-        newest: &BTreeMap<CollectionId, Descriptor>,
+        restored_descriptors: &BTreeMap<CollectionId, CollectionDescriptor>,
+        newest_descriptors: &BTreeMap<CollectionId, CollectionDescriptor>,
     ) {
-        for (id, Descriptor { name, status, .. }) in newest {
+        for (id, CollectionDescriptor { name, status, .. }) in newest_descriptors {
             // The copy of a monitor can keep the documents of a purged collection.
             let is_missing = self.collections.iter().all(|collection| collection.name != *name);
-            let outcome = match (restored.get(id).map(|earlier| earlier.status), status) {
+            let outcome = match (restored_descriptors.get(id).map(|earlier| earlier.status), status)
+            {
                 (Some(CollectionStatus::Live), CollectionStatus::Purged) if is_missing => {
                     "was purged since, so the backup no longer has its documents"
                 }
                 (Some(CollectionStatus::Live), CollectionStatus::Dropped) if !is_missing => {
                     "was dropped since, and is back"
                 }
-                (None, CollectionStatus::Live) if !is_reserved(name) => {
+                (None, CollectionStatus::Live) if !is_reserved_name(name) => {
                     "was created since, and is left out"
                 }
                 _ => continue,
@@ -59,21 +61,22 @@ impl RestoreReport {
 
     /// Subtracts the erased records of the restored `database` from the counts, and names those that were erased after
     /// its state.
-    pub(super) fn count_readable(&mut self, database: &Database) -> Result<()> {
+    pub(super) fn subtract_erased_records(&mut self, database: &Database) -> Result<()> {
         let state = database.shard.snapshot();
         for restored in &mut self.collections {
             let collection = &state.by_name(&restored.name)?.collection;
-            let mut erased_since = 0;
+            let mut later_erased_count = 0;
             for leaf in &collection.erasures.load_full().leaves {
-                let records = collection.erasure_at(leaf.seq)?.records;
-                restored.records = restored.records.saturating_sub(records);
+                let erased_record_count = collection.erasure_at(leaf.seq)?.records;
+                restored.records = restored.records.saturating_sub(erased_record_count);
+                // `leaves` counts the leaves of the restored state.
                 if leaf.seq >= restored.leaves {
-                    erased_since += records;
+                    later_erased_count += erased_record_count;
                 }
             }
-            if erased_since > 0 {
+            if later_erased_count > 0 {
                 self.since.push(format!(
-                    "records of {:?} that were erased or have expired since, and stay erased: {erased_since}",
+                    "records of {:?} that were erased or have expired since, and stay erased: {later_erased_count}",
                     restored.name
                 ));
             }

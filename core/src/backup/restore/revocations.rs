@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::database::Database;
-use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX, record_key};
+use crate::database::proofs::keyring::{KEY_PAIR_RECORD_PREFIX, KeyPair, key_pair_record_key};
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::ledger::{BodySlot, Ledger};
+use crate::ledger::{Ledger, LedgerBodySlot};
 use crate::shard::commit::admin_op::AdminOp;
 
 /// The key of the record in which a server stores the protections that the database requires.
-pub const PROTECTIONS_KEY: &str = "protections";
+pub const PROTECTIONS_RECORD_KEY: &str = "protections";
 /// The keys of the records of tokens begin with this.
-pub const TOKEN_PREFIX: &str = "token/";
+pub const TOKEN_RECORD_PREFIX: &str = "token/";
 
 /// The fields of a token's record that a restore compares.
 #[derive(Debug, Deserialize)]
@@ -43,22 +43,25 @@ pub(super) struct LaterRevocations {
 }
 
 impl LaterRevocations {
-    /// Reads those that follow the first `end_seq` leaves of the `system` collection.
-    pub fn read_after(system: &Ledger, end_seq: u64) -> Result<LaterRevocations> {
+    /// Reads the revocations that follow the first `end_seq` leaves of the system collection.
+    pub fn read_after(system_ledger: &Ledger, end_seq: u64) -> Result<LaterRevocations> {
         let mut revocations = LaterRevocations::default();
-        if end_seq >= system.position().end_seq {
+        if end_seq >= system_ledger.position().end_seq {
             return Ok(revocations);
         }
         let mut restored_records = SystemRecords::new();
         let mut later_records = SystemRecords::new();
         let mut revoked_tokens = Vec::new();
-        for leaf in system.iter(0, true) {
+        // The flag asks for the bodies of the leaves.
+        for leaf in system_ledger.iter(0, true) {
             let leaf = leaf?;
-            let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot) else { continue };
+            let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, leaf.body_slot) else {
+                continue;
+            };
             let key = String::from_utf8_lossy(key).into_owned();
-            if ![TOKEN_PREFIX, RECORD_PREFIX, PROTECTIONS_KEY]
+            if ![TOKEN_RECORD_PREFIX, KEY_PAIR_RECORD_PREFIX, PROTECTIONS_RECORD_KEY]
                 .iter()
-                .any(|start| key.starts_with(start))
+                .any(|prefix| key.starts_with(prefix))
             {
                 continue;
             }
@@ -67,7 +70,7 @@ impl LaterRevocations {
                 restored_records.insert(key, document);
                 continue;
             }
-            if key.starts_with(TOKEN_PREFIX) && restored_records.contains_key(&key) {
+            if key.starts_with(TOKEN_RECORD_PREFIX) && restored_records.contains_key(&key) {
                 let token: TokenRights = document.deserialize()?;
                 revoked_tokens.extend(token.revoked_at.is_some().then_some(token));
             }
@@ -76,22 +79,27 @@ impl LaterRevocations {
         revocations.add_tokens(&revoked_tokens, &later_records)?;
         revocations.add_keys(&restored_records, &later_records)?;
         // Witnesses and destinations are outside of the database, so their newest addresses apply.
-        revocations.records.extend(later_records.remove_entry(PROTECTIONS_KEY));
+        revocations.records.extend(later_records.remove_entry(PROTECTIONS_RECORD_KEY));
         Ok(revocations)
     }
 
-    /// A later token replaces a `revoked` one if it has its name, or exactly its rights. Other later tokens are left
-    /// out, because they may belong to the accident that the restore undoes.
-    fn add_tokens(&mut self, revoked: &[TokenRights], later_records: &SystemRecords) -> Result<()> {
-        for (key, document) in later_records.iter().filter(|(key, _)| key.starts_with(TOKEN_PREFIX))
+    /// A later token replaces a revoked one if it has its name, or exactly its rights. Other later tokens are
+    /// left out, because they may belong to the accident that the restore undoes.
+    fn add_tokens(
+        &mut self,
+        revoked_tokens: &[TokenRights],
+        later_records: &SystemRecords,
+    ) -> Result<()> {
+        for (key, document) in
+            later_records.iter().filter(|(key, _)| key.starts_with(TOKEN_RECORD_PREFIX))
         {
             let token: TokenRights = document.deserialize()?;
             let name = &token.name;
-            let was_revoked = revoked.iter().any(|other| other.name == *name);
-            let replaced = revoked.iter().find(|other| {
+            let was_revoked = revoked_tokens.iter().any(|other| other.name == *name);
+            let replaced_token = revoked_tokens.iter().find(|other| {
                 other.roles == token.roles && other.on == token.on && other.tenant == token.tenant
             });
-            let outcome = match (token.revoked_at, was_revoked, replaced) {
+            let outcome = match (token.revoked_at, was_revoked, replaced_token) {
                 (Some(_), false, _) => continue,
                 (Some(_), true, _) => "was revoked since, and stays revoked".to_owned(),
                 (None, true, _) => {
@@ -104,7 +112,7 @@ impl LaterRevocations {
                 (None, false, None) => "was created since, and is not valid here".to_owned(),
             };
             self.report_lines.push(format!("the token {name:?} {outcome}"));
-            if was_revoked || replaced.is_some() {
+            if was_revoked || replaced_token.is_some() {
                 self.records.push((key.clone(), document.clone()));
             }
         }
@@ -118,11 +126,12 @@ impl LaterRevocations {
         later_records: &SystemRecords,
     ) -> Result<()> {
         // A state from before the first key gets keys of its own.
-        if !restored_records.contains_key(&record_key(1)) {
+        if !restored_records.contains_key(&key_pair_record_key(1)) {
             return Ok(());
         }
         let mut pairs = BTreeMap::new();
-        for (_, document) in later_records.iter().filter(|(key, _)| key.starts_with(RECORD_PREFIX))
+        for (_, document) in
+            later_records.iter().filter(|(key, _)| key.starts_with(KEY_PAIR_RECORD_PREFIX))
         {
             let pair = KeyPair::from_document(document)?;
             pairs.insert(pair.number, (pair, document));
@@ -136,7 +145,7 @@ impl LaterRevocations {
             };
             self.report_lines.push(format!("the signing key {:08x} {outcome}", pair.log.id()));
             if self.has_revoked_key {
-                self.records.push((record_key(number), document.clone()));
+                self.records.push((key_pair_record_key(number), document.clone()));
             }
         }
         Ok(())

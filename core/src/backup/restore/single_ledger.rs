@@ -1,20 +1,22 @@
 //! Copies one ledger of a backup into the new database: block by block, or, if parts of it are lost, with holes or up
 //! to the first of them.
 
-use super::erasures_from;
+use super::erased_positions_from;
 use super::losses::RestoreLosses;
 use crate::archive::Archive;
 use crate::backup::ledger_copy::{ArchiveCopyMode, LedgerCopies};
 use crate::collection::CollectionId;
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::{ArchiveDestination, BodySlot, Ledger, LedgerPosition, OldestLocalSegment};
+use crate::ledger::{
+    ArchiveDestination, Ledger, LedgerBodySlot, LedgerPosition, OldestLocalSegment,
+};
 use crate::proof::{LeafKind, Positions};
-use crate::shard::archive::is_due;
+use crate::shard::archive::is_due_for_archive;
 
 /// The copy of one ledger.
 pub(super) struct LedgerRestore<'a> {
-    pub target: &'a LedgerCopies,
+    pub target_ledgers: &'a LedgerCopies,
     /// The archive of the new database.
     pub archive: &'a Archive,
     pub id: CollectionId,
@@ -26,7 +28,7 @@ pub(super) struct LedgerRestore<'a> {
     /// The current time, which decides which segments move to the archive. `None` if all stay local.
     pub now_us: Option<i64>,
     /// Which errors mean that bytes are lost. `None` if the restore has to fail then.
-    pub is_lost: Option<&'a dyn Fn(&Error) -> bool>,
+    pub is_data_loss: Option<&'a dyn Fn(&Error) -> bool>,
     /// Why `source` ends early, if a part of the backup is lost.
     pub truncation_cause: Option<&'a Error>,
     /// Whether the collection is purged, and whether its objects are. If only these are, they were purged after the
@@ -52,10 +54,11 @@ impl LedgerRestore<'_> {
     /// Copies all that is intact, and adds the rest to `losses`.
     pub fn copy(&self, losses: &mut RestoreLosses) -> Result<RestoredLedger> {
         // First try to copy all blocks.
-        let was_purged = self.has_purged_objects && !self.is_purged;
+        let is_purged_since_backup = self.has_purged_objects && !self.is_purged;
+        // `Error::again` clones an error.
         let copy_result = match self.truncation_cause {
             Some(cause) => Err(cause.again()),
-            None if was_purged => Err(Error::new(
+            None if is_purged_since_backup => Err(Error::new(
                 Code::Corrupt,
                 "the backup refers to archived records that were purged since",
             )),
@@ -63,7 +66,7 @@ impl LedgerRestore<'_> {
         };
         let cause = match copy_result {
             Ok(end) => {
-                let without_erasure_leaf = self.find_without_erasure_leaf()?;
+                let without_erasure_leaf = self.find_unlogged_erasures()?;
                 return Ok(RestoredLedger {
                     end,
                     without_erasure_leaf,
@@ -72,16 +75,18 @@ impl LedgerRestore<'_> {
             }
             Err(error) => error,
         };
-        let Some(is_lost) = self.is_lost.filter(|is_lost| is_lost(&cause)) else {
-            return Err(explain_outage(cause));
+        let Some(is_lost) = self.is_data_loss.filter(|is_lost| is_lost(&cause)) else {
+            return Err(add_archive_outage_advice(cause));
         };
 
         // Then try to copy the ledger with holes. Only the end of the whole ledger is known without reading its
         // blocks.
         let end = self.source.position();
         if self.truncation_cause.is_none() && !self.is_purged && self.end_seq == end.end_seq {
-            let holes = self.target.salvage(self.id, self.source, is_lost);
-            match holes.and_then(|holes| self.target.ledger(self.id, end).root().map(|_| holes)) {
+            let holes = self.target_ledgers.copy_with_holes(self.id, self.source, is_lost);
+            match holes
+                .and_then(|holes| self.target_ledgers.ledger(self.id, end).root().map(|_| holes))
+            {
                 // The tree cannot grow without the hashes of its last leaves.
                 Err(error) if error.code() == Code::Corrupt => {}
                 holes => {
@@ -96,10 +101,10 @@ impl LedgerRestore<'_> {
         }
 
         // Otherwise, copy the blocks up to the first loss.
-        self.source.drop_lost_tail()?;
+        self.source.drop_lost_active_segment()?;
         let end = self.source.position();
-        let ledger = self.target.open_for_append(self.id, LedgerPosition::default())?;
-        let end_seq = if was_purged { 0 } else { self.end_seq.min(end.end_seq) };
+        let ledger = self.target_ledgers.open_for_append(self.id, LedgerPosition::default())?;
+        let end_seq = if is_purged_since_backup { 0 } else { self.end_seq.min(end.end_seq) };
         let copy_result = self.end_of_whole_blocks(end_seq).and_then(|blocks_end| {
             ledger.copy_blocks(self.source, blocks_end)?;
             if blocks_end < end_seq {
@@ -113,35 +118,40 @@ impl LedgerRestore<'_> {
             _ => {}
         }
         let end = ledger.sync()?;
-        let mut missing = Positions::default();
-        for leaf in ledger.iter(0, true).for_hashing() {
+        let mut erased_seqs = Positions::default();
+        for leaf in ledger.iter(0, true).leaving_keys_in_bodies() {
             let leaf = leaf?;
-            if matches!(leaf.slot, BodySlot::Erased(_)) {
-                missing.push_last(leaf.seq);
+            if matches!(leaf.body_slot, LedgerBodySlot::Erased(_)) {
+                erased_seqs.push_last(leaf.seq);
             }
         }
         if end.end_seq < self.end_seq {
             losses.add_truncation(self.name, end.end_seq, cause);
         }
-        Ok(RestoredLedger { end, erased_in_truncated: Some(missing), ..RestoredLedger::default() })
+        Ok(RestoredLedger {
+            end,
+            erased_in_truncated: Some(erased_seqs),
+            ..RestoredLedger::default()
+        })
     }
 
-    fn find_without_erasure_leaf(&self) -> Result<Positions> {
+    fn find_unlogged_erasures(&self) -> Result<Positions> {
         let mut missing = Positions::default();
         if self.is_purged {
             return Ok(missing);
         }
         // The archived part is compared with its objects instead.
-        let first_seq = self.source.archived_end()?;
-        let leaves = self.source.iter(first_seq, true).for_hashing();
+        let first_seq = self.source.archived_end_seq()?;
+        let leaves = self.source.iter(first_seq, true).leaving_keys_in_bodies();
         for leaf in leaves.take(self.end_seq.saturating_sub(first_seq) as usize) {
             let leaf = leaf?;
-            if leaf.kind == LeafKind::Record && matches!(leaf.slot, BodySlot::Erased(_)) {
+            if leaf.kind == LeafKind::Record && matches!(leaf.body_slot, LedgerBodySlot::Erased(_))
+            {
                 missing.push_last(leaf.seq);
             }
         }
         if !missing.is_empty() {
-            missing.remove(&erasures_from(self.source, first_seq)?);
+            missing.remove(&erased_positions_from(self.source, first_seq)?);
         }
         Ok(missing)
     }
@@ -156,25 +166,28 @@ impl LedgerRestore<'_> {
             object_store,
             folder: self.archive.collection_folder(self.id),
         });
-        let is_due =
-            |oldest: &OldestLocalSegment| is_due(settings, oldest, self.now_us.unwrap_or_default());
+        let is_due = |oldest: &OldestLocalSegment| {
+            is_due_for_archive(settings, oldest, self.now_us.unwrap_or_default())
+        };
         let archive_mode =
             destination.as_ref().map_or(ArchiveCopyMode::CopyBlocks, |destination| {
                 ArchiveCopyMode::Rearchive(destination, &is_due)
             });
         let blocks_end = self.end_of_whole_blocks(self.end_seq)?;
         let start = LedgerPosition::default();
-        let end =
-            self.target.append_from(self.id, start, self.source, blocks_end, archive_mode)?.end;
+        let end = self
+            .target_ledgers
+            .append_from(self.id, start, self.source, blocks_end, archive_mode)?
+            .end;
         if blocks_end >= self.end_seq {
             return Ok(end);
         }
-        let ledger = self.target.open_for_append(self.id, end)?;
+        let ledger = self.target_ledgers.open_for_append(self.id, end)?;
         ledger.append_block_prefix(self.source, self.end_seq)?;
         let end = ledger.sync()?;
         if ledger.recompute_root(blocks_end)? != ledger.root()? {
             let detail = "the last block differs when it is read back";
-            return Err(Error::corrupt(&self.target.folder(self.id), 0, detail));
+            return Err(Error::corrupt(&self.target_ledgers.collection_dir(self.id), 0, detail));
         }
         Ok(end)
     }
@@ -185,7 +198,7 @@ impl LedgerRestore<'_> {
             return Ok(end_seq);
         }
         // The copy reports a damaged header.
-        let found = unless_corrupt(self.source.header_of_seq(end_seq - 1))?.flatten();
+        let found = none_if_corrupt(self.source.block_header_containing(end_seq - 1))?.flatten();
         let Some((header, _)) = found else { return Ok(end_seq) };
         let header_seq = header.first_seq + header.count;
         Ok(if header_seq <= end_seq { header_seq + 1 } else { header.first_seq })
@@ -197,14 +210,15 @@ pub(super) fn count_records(ledger: &Ledger, positions: &Positions) -> Result<u6
     let mut reader = ledger.reader();
     let mut records = 0;
     for seq in positions.iter() {
-        records +=
-            u64::from(reader.read_leaf(seq)?.is_some_and(|leaf| leaf.kind == LeafKind::Record));
+        records += u64::from(
+            reader.read_leaf_without_body(seq)?.is_some_and(|leaf| leaf.kind == LeafKind::Record),
+        );
     }
     Ok(records)
 }
 
 /// Adds advice to the error of an archive that does not respond.
-pub(super) fn explain_outage(error: Error) -> Error {
+pub(super) fn add_archive_outage_advice(error: Error) -> Error {
     match error.reason() {
         Some(Reason::ArchiveUnavailable) => {
             error.note("if the backup refers to this archive, and it is gone for good, --partial restores all other records")

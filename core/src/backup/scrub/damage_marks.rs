@@ -9,8 +9,8 @@ use crate::disk::Vfs;
 use crate::disk::if_exists::{list_if_exists, remove_if_exists};
 use crate::error::{Result, Storage};
 
-const PREFIX: &str = "damaged-";
-const METADATA: &str = "metadata";
+const MARK_PREFIX: &str = "damaged-";
+const METADATA_SUFFIX: &str = "metadata";
 
 /// A damaged part of a backup folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub(super) enum DamageMark {
 impl DamageMark {
     /// The marks in the folder `dir`.
     pub fn list(vfs: &dyn Vfs, dir: &Path) -> Result<Vec<DamageMark>> {
-        let parse = |name: &str| match name.strip_prefix(PREFIX)? {
-            METADATA => Some(DamageMark::Metadata),
+        let parse = |name: &str| match name.strip_prefix(MARK_PREFIX)? {
+            METADATA_SUFFIX => Some(DamageMark::Metadata),
             id => CollectionId::parse(id).map(DamageMark::Ledger),
         };
         Ok(list_if_exists(vfs, dir)?.iter().filter_map(|entry| parse(&entry.name)).collect())
@@ -33,11 +33,12 @@ impl DamageMark {
 
     pub fn add(self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         // The files with the keys may be the damaged ones.
-        let files = vfs.encryption().map_or(vfs, |encryption| &**encryption.inner());
+        let raw_vfs = vfs.encryption().map_or(vfs, |encryption| &**encryption.inner());
+        // `during` adds the operation and the path to an I/O error.
         let path = self.path(dir);
-        match files.create(&path, false) {
+        match raw_vfs.create(&path, false) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            created => created.and_then(|_| files.sync_dir(dir)).during("create", &path),
+            result => result.and_then(|_| raw_vfs.sync_dir(dir)).during("create", &path),
         }
     }
 
@@ -47,8 +48,8 @@ impl DamageMark {
 
     fn path(self, dir: &Path) -> PathBuf {
         dir.join(match self {
-            DamageMark::Metadata => format!("{PREFIX}{METADATA}"),
-            DamageMark::Ledger(id) => format!("{PREFIX}{id}"),
+            DamageMark::Metadata => format!("{MARK_PREFIX}{METADATA_SUFFIX}"),
+            DamageMark::Ledger(id) => format!("{MARK_PREFIX}{id}"),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Scrubs a backup folder. It takes no lock, so that backups continue and read-only copies work. A running backup
 //! replaces files, so a fault counts only if a second read finds it too, while no process has the lock.
+//! A *slice* is the part of the backup that one call reads. A *state* is a restorable snapshot in it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +11,7 @@ use super::metadata::{BackupMetadata, NewestState};
 use super::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber, VerifiedBackup, damage_to_fault};
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::collection::CollectionId;
-use crate::database::fault::Fault;
+use crate::database::verification_fault::Fault;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::cancel::CancelFlag;
 use crate::ledger::{self, LedgerFaultKind, LedgerPosition, StoredLeaf, VerifyScope};
@@ -40,7 +41,7 @@ pub(super) struct ScrubbedLedger {
     /// The first fault of each file.
     pub faults: Vec<Fault>,
     end: LedgerPosition,
-    bytes: u64,
+    read_bytes: u64,
     next_block: Option<u64>,
 }
 
@@ -50,8 +51,9 @@ impl Scrubber {
     pub fn scrub_folder(&self, dir: &Path, slice: &ScrubSlice) -> Result<ScrubOutcome> {
         let vfs = &*self.host.vfs;
         let read = || {
+            // An empty name in the cursor means that the pass begins.
             let findings = BackupMetadata::read(vfs, dir)?;
-            if slice.start.name.is_empty() {
+            if slice.start_cursor.name.is_empty() {
                 findings.verify_checkpoints(&self.ledgers(dir))
             } else {
                 Ok(findings)
@@ -64,27 +66,29 @@ impl Scrubber {
         }
         let Some(NewestState { restart_point, .. }) = metadata.newest else { return Ok(outcome) };
 
-        let ends = restart_point.collections.values();
-        let mut bytes_max = slice.budget(ends.map(|end| end.body_bytes + end.end_seq * LEAF_BYTES));
-        for (id, end) in restart_point.collections {
+        let ends = restart_point.ledger_positions.values();
+        let mut bytes_max =
+            slice.budget_bytes(ends.map(|end| end.body_bytes + end.end_seq * LEAF_BYTES));
+        for (id, end) in restart_point.ledger_positions {
             let name = id.to_string();
-            if name < slice.start.name {
+            if name < slice.start_cursor.name {
                 continue;
             }
             if bytes_max == 0 {
-                outcome.next = Some(ScrubCursor { name, block: 0 });
+                outcome.next_cursor = Some(ScrubCursor { name, block: 0 });
                 break;
             }
-            let from_block = if name == slice.start.name { slice.start.block } else { 0 };
+            let from_block =
+                if name == slice.start_cursor.name { slice.start_cursor.block } else { 0 };
             let findings =
                 self.scrub_and_confirm_ledger(dir, LedgerSlice { id, end, from_block, bytes_max })?;
-            bytes_max = bytes_max.saturating_sub(ScrubSlice::cost(findings.bytes));
+            bytes_max = bytes_max.saturating_sub(ScrubSlice::cost_bytes(findings.read_bytes));
             if !findings.faults.is_empty() {
                 // The repair reads the rest of this ledger.
                 outcome.report.faults.extend(findings.faults);
                 self.mark_damage(dir, DamageMark::Ledger(id), &mut outcome.report);
             } else if let Some(block) = findings.next_block {
-                outcome.next = Some(ScrubCursor { name, block });
+                outcome.next_cursor = Some(ScrubCursor { name, block });
                 break;
             }
         }
@@ -97,11 +101,12 @@ impl Scrubber {
     }
 
     /// Whether the backup in the folder `dir` has marked damage.
-    pub fn has_marks(&self, dir: &Path) -> Result<bool> {
+    pub fn has_damage_marks(&self, dir: &Path) -> Result<bool> {
         Ok(!DamageMark::list(&*self.host.vfs, dir)?.is_empty())
     }
 
     fn mark_damage(&self, dir: &Path, mark: DamageMark, report: &mut VerifiedBackup) {
+        // `not_marked` is the reason for which the damage could not be marked.
         if let Err(error) = mark.add(&*self.host.vfs, dir) {
             report.not_marked = Some(error.detail_with_place());
         }
@@ -115,8 +120,8 @@ impl Scrubber {
     fn scrub_and_confirm_ledger(&self, dir: &Path, slice: LedgerSlice) -> Result<ScrubbedLedger> {
         let reread = || {
             let newest = BackupMetadata::read(&*self.host.vfs, dir)?.newest;
-            let end =
-                newest.and_then(|newest| newest.restart_point.collections.get(&slice.id).copied());
+            let end = newest
+                .and_then(|newest| newest.restart_point.ledger_positions.get(&slice.id).copied());
             self.scrub_ledger(dir, LedgerSlice { end: end.unwrap_or_default(), ..slice })
         };
         self.confirm_faults(dir, self.scrub_ledger(dir, slice)?, |it| it.faults.is_empty(), reread)
@@ -126,15 +131,16 @@ impl Scrubber {
     pub(super) fn scrub_ledger(&self, dir: &Path, slice: LedgerSlice) -> Result<ScrubbedLedger> {
         let LedgerSlice { id, end, from_block, bytes_max } = slice;
         let mut findings = ScrubbedLedger { end, ..ScrubbedLedger::default() };
-        if from_block >= end.blocks {
+        if from_block >= end.block_count {
             return Ok(findings);
         }
         let ledgers = self.ledgers(dir);
         let ledger = ledgers.ledger(id, end);
         let cancel = CancelFlag::default();
         let mut count_bytes = |leaves: &[StoredLeaf]| {
-            findings.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len).sum::<u64>();
-            if findings.bytes >= bytes_max {
+            findings.read_bytes +=
+                leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len).sum::<u64>();
+            if findings.read_bytes >= bytes_max {
                 cancel.cancel();
             }
             Ok(())
@@ -155,8 +161,10 @@ impl Scrubber {
         // The archive may have erased documents since this backup.
         ledger.mark_purged();
         match ledger::verify(&ledger, &scope, &mut count_bytes, &mut on_fault, &|_| {}) {
-            Ok(summary) => findings.next_block = summary.next_block,
-            Err(error) => findings.faults.push(damage_to_fault(&ledgers.folder(id), error)?),
+            Ok(summary) => findings.next_block = summary.resume_block,
+            Err(error) => {
+                findings.faults.push(damage_to_fault(&ledgers.collection_dir(id), error)?)
+            }
         }
         findings.faults.extend(faults.into_values());
         Ok(findings)
@@ -166,21 +174,21 @@ impl Scrubber {
     fn confirm_faults<T: PartialEq>(
         &self,
         dir: &Path,
-        first: T,
+        first_findings: T,
         is_intact: fn(&T) -> bool,
         reread: impl Fn() -> Result<T>,
     ) -> Result<T> {
-        if is_intact(&first) {
-            return Ok(first);
+        if is_intact(&first_findings) {
+            return Ok(first_findings);
         }
-        let mut last = first;
+        let mut previous_findings = first_findings;
         for _ in 0..READS_MAX {
             self.await_unlocked(dir)?;
-            let next = reread()?;
-            if is_intact(&next) || next == last && !self.is_locked(dir)? {
-                return Ok(next);
+            let findings = reread()?;
+            if is_intact(&findings) || findings == previous_findings && !self.is_locked(dir)? {
+                return Ok(findings);
             }
-            last = next;
+            previous_findings = findings;
         }
         Err(in_use_error(dir))
     }

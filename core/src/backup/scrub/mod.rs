@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::archive::Archive;
 use crate::backup::BackupManager;
 use crate::database::Options;
-use crate::database::fault::Fault;
+use crate::database::verification_fault::Fault;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
@@ -77,7 +77,7 @@ pub struct ScrubCursor {
 #[derive(Clone, Debug)]
 pub struct ScrubSlice {
     /// Where it begins.
-    pub start: ScrubCursor,
+    pub start_cursor: ScrubCursor,
     /// It has about this length.
     pub bytes_min: u64,
     /// It is longer if the pass would have more slices than this.
@@ -87,17 +87,17 @@ pub struct ScrubSlice {
 impl ScrubSlice {
     /// A whole pass.
     pub fn full_pass() -> Self {
-        ScrubSlice { start: ScrubCursor::default(), bytes_min: u64::MAX, slices_max: 1 }
+        ScrubSlice { start_cursor: ScrubCursor::default(), bytes_min: u64::MAX, slices_max: 1 }
     }
 
     /// The amount to read of a backup whose parts have these lengths, in bytes.
-    pub fn budget(&self, lengths: impl Iterator<Item = u64>) -> u64 {
-        let total: u64 = lengths.map(ScrubSlice::cost).sum();
+    pub fn budget_bytes(&self, lengths: impl Iterator<Item = u64>) -> u64 {
+        let total: u64 = lengths.map(ScrubSlice::cost_bytes).sum();
         self.bytes_min.max(total / self.slices_max.max(1)).max(1)
     }
 
     /// The share of the budget that a file or an object of this length takes.
-    pub fn cost(bytes: u64) -> u64 {
+    pub fn cost_bytes(bytes: u64) -> u64 {
         bytes.max(OPEN_COST_BYTES)
     }
 }
@@ -110,7 +110,7 @@ pub struct ScrubOutcome {
     /// The names of the damaged objects of a bucket, which the caller marks.
     pub damaged_objects: Vec<String>,
     /// Where the pass continues. `None` at its end.
-    pub next: Option<ScrubCursor>,
+    pub next_cursor: Option<ScrubCursor>,
 }
 
 impl ScrubOutcome {
@@ -193,6 +193,7 @@ fn damage_to_fault(path: &Path, error: Error) -> Result<Fault> {
     if error.code() != Code::Corrupt && !is_bad_sector {
         return Err(error);
     }
+    // `place` returns the file and the byte offset of a storage fault.
     let (file, offset) = error.place().unwrap_or((path, None));
     Ok(Fault { offset, ..Fault::new(file, error.detail()) })
 }

@@ -1,20 +1,23 @@
-//! Repairs the marked parts of a backup folder from the database. Each file is replaced in one step, by one with the
-//! same blocks. So the earlier states stay valid, and a repair that fails or is interrupted loses nothing.
+//! Repairs the marked parts of a backup folder from the database. Each file is replaced in one step, by one
+//! with the same blocks. So the earlier states stay valid, and a repair that fails or is interrupted loses
+//! nothing. A *state* is a point in time to which the backup can be restored.
 
 use std::path::{Path, PathBuf};
 
 use super::damage_marks::DamageMark;
 use super::folder::LedgerSlice;
 use super::metadata::{BackupMetadata, NewestState};
+use crate::backup::backup_states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::mirror::to_stored_leaf;
-use crate::backup::states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
-use crate::backup::{BackupManager, check_same_database, history_mismatch_error};
+use crate::backup::{BackupManager, history_mismatch_error, validate_existing_backup};
 use crate::collection::{CollectionId, CollectionStatus};
-use crate::database::recovery::{FOLDERS, SHARD_NUMBER, make_folders, take_lock};
+use crate::database::recovery::{
+    DATABASE_FOLDERS, SHARD_NUMBER, acquire_folder_lock, make_folders,
+};
+use crate::disk::atomic_replace::replace_file;
 use crate::disk::encryption::key_file_repair::KeyFileStatus;
 use crate::disk::if_exists::remove_if_exists;
-use crate::disk::replace::replace_file;
 use crate::error::{Error, Result, Storage};
 use crate::ledger::{LedgerPosition, ReceivedBlock};
 use crate::proof::{LeafKind, hash_leaf};
@@ -28,12 +31,12 @@ impl BackupManager<'_> {
     /// Repairs the marked damage of the backup in `dir`, if it has any. A backup must follow, because the new files
     /// lack the documents that were erased since the last one. After an error, the parts that are still damaged keep
     /// their marks.
-    pub fn repair(&self, dir: &Path) -> Result<()> {
-        if !self.scrubber().has_marks(dir)? {
+    pub fn repair_marked_damage(&self, dir: &Path) -> Result<()> {
+        if !self.scrubber().has_damage_marks(dir)? {
             return Ok(());
         }
-        let folder = self.folder_mutex(dir);
-        let _folder_guard = folder.lock();
+        let folder_lock = self.folder_mutex(dir);
+        let _folder_guard = folder_lock.lock();
         self.repair_marked(dir).map_err(|error| {
             error.note(format!("the damaged backup in {} is not repaired", dir.display()))
         })
@@ -43,30 +46,31 @@ impl BackupManager<'_> {
         let env = &self.shard.env;
         let vfs = &*env.host.vfs;
         let restart_path = RestartPoint::path(dir, SHARD_NUMBER);
-        env.archive.check_backup(&dir.to_string_lossy(), false)?;
+        env.archive.check_may_continue_backup(&dir.to_string_lossy(), false)?;
         if let Some(encryption) = vfs.encryption() {
             // No process can lock a folder whose keys are lost.
             encryption.replace_lost_keys(&env.dir, dir, &restart_path)?;
-            encryption.share_keys(&env.dir, dir)?;
+            // The backup's files can still have an earlier master key, so they are read with the keys of the database.
+            encryption.allow_reading_with_keys_of(&env.dir, dir)?;
         }
-        let _lock = take_lock(vfs, dir, false)?;
+        let _lock = acquire_folder_lock(vfs, dir, false)?;
         KeyFileStatus::read(vfs, dir, &restart_path)?.repair(vfs)?;
         let mut restart_point = self.repair_metadata(dir)?;
 
         // The damage of one ledger must not keep the others from being repaired.
         let mut outcome = Ok(());
         for mark in DamageMark::list(vfs, dir)? {
-            let repaired = match mark {
+            let repair_result = match mark {
                 DamageMark::Ledger(id) => self.repair_ledger(dir, id, &mut restart_point),
                 DamageMark::Metadata => Ok(()),
             };
-            outcome = outcome.and(repaired.and_then(|()| mark.remove(vfs, dir)));
+            outcome = outcome.and(repair_result.and_then(|()| mark.remove(vfs, dir)));
         }
         // The checkpoints cannot be verified while the system collection is damaged.
         outcome.and_then(|()| self.repair_metadata(dir).map(drop))
     }
 
-    fn ledgers(&self, dir: &Path) -> LedgerCopies {
+    fn ledger_copies(&self, dir: &Path) -> LedgerCopies {
         let env = &self.shard.env;
         LedgerCopies::new(&env.host, dir, env.tuning.ledger_segment_bytes)
             .with_archive(&env.archive)
@@ -76,39 +80,46 @@ impl BackupManager<'_> {
     fn repair_metadata(&self, dir: &Path) -> Result<RestartPoint> {
         let env = &self.shard.env;
         let vfs = &*env.host.vfs;
-        let ledgers = self.ledgers(dir);
+        let ledgers = self.ledger_copies(dir);
         let metadata = BackupMetadata::read(vfs, dir)?.verify_checkpoints(&ledgers)?;
         let Some(NewestState { database_id, restart_point }) = metadata.newest else {
             return Err(Error::corrupt(dir, 0, "no state of the backup can be read"));
         };
-        let mut restart_point =
-            check_same_database(Some((database_id, restart_point)), env.database_id, dir)?;
-        let system_end = restart_point.collections.get(&database_id).copied().unwrap_or_default();
+        let mut restart_point = validate_existing_backup(
+            Some((database_id, restart_point)),
+            env.system_collection_id,
+            dir,
+        )?;
+        let system_end =
+            restart_point.ledger_positions.get(&database_id).copied().unwrap_or_default();
         self.check_same_log(dir, database_id, &system_end)?;
         vfs.encryption().iter().try_for_each(|it| it.inherit_keys(&env.dir, dir))?;
-        make_folders(vfs, dir, &FOLDERS)?;
+        make_folders(vfs, dir, &DATABASE_FOLDERS)?;
 
         // The restart point and the file of the newest state are copies of each other. Earlier states have no copy.
-        if metadata.is_restart_damaged || !metadata.damaged_checkpoints.is_empty() {
+        if metadata.is_restart_point_damaged || !metadata.damaged_checkpoints.is_empty() {
             // The next backup copies the checkpoints that the restart point does not name.
-            restart_point.signed.retain(|id, _| !metadata.damaged_checkpoints.contains(id));
+            restart_point
+                .signed_tree_heads
+                .retain(|id, _| !metadata.damaged_checkpoints.contains(id));
             ledgers.store_restart_point(&restart_point, database_id)?;
         }
         metadata
             .damaged_checkpoints
             .iter()
             .try_for_each(|id| remove_if_exists(vfs, &ledgers.checkpoint_path(*id)))?;
-        let prefix = if restart_point.partial.is_some() { PARTIAL_PREFIX } else { COMPLETE_PREFIX };
+        let prefix =
+            if restart_point.partial_backup.is_some() { PARTIAL_PREFIX } else { COMPLETE_PREFIX };
         for path in &metadata.damaged_states {
-            match *path == states::state_path(dir, prefix, restart_point.last_time_us) {
+            match *path == backup_states::state_path(dir, prefix, restart_point.last_time_us) {
                 true => replace_file(vfs, path, &restart_point.encode(database_id, SHARD_NUMBER))?,
                 false => remove_if_exists(vfs, path)?,
             }
         }
-        if metadata.is_restart_damaged {
+        if metadata.is_restart_point_damaged {
             // The scrub may not have known the ledgers.
             restart_point
-                .collections
+                .ledger_positions
                 .keys()
                 .try_for_each(|id| DamageMark::Ledger(*id).add(vfs, dir))?;
         }
@@ -122,7 +133,7 @@ impl BackupManager<'_> {
         restart_point: &mut RestartPoint,
     ) -> Result<()> {
         let env = &self.shard.env;
-        let Some(end) = restart_point.collections.get(&id).copied() else { return Ok(()) };
+        let Some(end) = restart_point.ledger_positions.get(&id).copied() else { return Ok(()) };
         let whole_ledger = LedgerSlice { id, end, from_block: 0, bytes_max: u64::MAX };
         let mut faults = self.scrubber().scrub_ledger(dir, whole_ledger)?.faults;
         for _ in 0..ROUNDS_MAX {
@@ -130,12 +141,12 @@ impl BackupManager<'_> {
                 break;
             }
             self.check_same_log(dir, id, &end)?;
-            let ledgers = self.ledgers(dir);
-            let folder = ledgers.folder(id);
+            let ledgers = self.ledger_copies(dir);
+            let folder = ledgers.collection_dir(id);
             ledgers.vfs.create_dir(&folder).during("create folder", &folder)?;
             // The source may still have erased documents, so the next backup repeats all removals.
-            restart_point.removed_seqs.entry(id).and_modify(|seq| *seq = 0);
-            ledgers.store_restart_point(restart_point, env.database_id)?;
+            restart_point.first_unremoved_erasure_seqs.entry(id).and_modify(|seq| *seq = 0);
+            ledgers.store_restart_point(restart_point, env.system_collection_id)?;
 
             let files: Vec<PathBuf> = faults.iter().map(|fault| fault.file.clone()).collect();
             ledgers.ledger(id, end).replace_files(&files, &|seq| self.blocks_from(dir, id, seq))?;
@@ -145,6 +156,7 @@ impl BackupManager<'_> {
             }
             faults = remaining_faults;
         }
+        // `what` is the description of the fault.
         faults.first().map_or(Ok(()), |fault| {
             Err(Error::corrupt(&fault.file, fault.offset.unwrap_or(0), &*fault.what))
         })
@@ -153,7 +165,7 @@ impl BackupManager<'_> {
     /// Fails unless the database has the last block of the backup's log `id`. Its hash covers all earlier leaves.
     fn check_same_log(&self, dir: &Path, id: CollectionId, end: &LedgerPosition) -> Result<()> {
         let leaves = self.leaves_from(id, end.end_seq.saturating_sub(1))?;
-        match leaves.first().is_some_and(|last| hash_leaf(&last.leaf) == end.head_hash) {
+        match leaves.first().is_some_and(|last| hash_leaf(&last.encoded_leaf) == end.head_hash) {
             true => Ok(()),
             false => {
                 Err(history_mismatch_error(dir, format!("it has other blocks of collection {id}")))
@@ -199,15 +211,15 @@ impl BackupManager<'_> {
     fn leaves_from(&self, id: CollectionId, first_seq: u64) -> Result<Vec<TransferLeaf>> {
         let state = self.shard.snapshot();
         let Some(view) =
-            state.collections.get(&id).filter(|it| it.descriptor.status.is_owned_here())
+            state.collections.get(&id).filter(|it| it.descriptor.status.is_owned_by_this_group())
         else {
-            let other_groups = self.handle.other_groups();
+            let other_groups = self.group_handle.other_groups();
             return other_groups
                 .map_or(Ok(Vec::new()), |other_groups| other_groups.read_leaves(id, first_seq));
         };
         let ledger = &view.collection.ledger;
         if ledger.position().end_seq <= first_seq {
-            self.shard.write_blocks()?;
+            self.shard.write_sealed_blocks()?;
         }
         let is_purged = view.descriptor.status == CollectionStatus::Purged;
         if is_purged {

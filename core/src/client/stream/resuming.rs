@@ -13,10 +13,10 @@ use blockdb_proto::v1;
 
 use crate::api::engine::Records;
 use crate::api::find::FindQuery;
-use crate::api::position::{LogBound, Span};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::record::Record;
 use crate::client::stream::RecordStream;
-use crate::client::transport::{ClientTransport, RetryPolicy, calling, is_transient};
+use crate::client::transport::{ClientTransport, RetryPolicy, grpc_call_fn, is_transient};
 use crate::client::wire;
 use crate::error::{Error, Reason, Result};
 use crate::host::suspension;
@@ -26,58 +26,62 @@ use crate::shard::read::KeyRange;
 pub enum RemainingRead {
     /// The keys of a scan.
     Scan { range: KeyRange, limit: Option<u64>, as_of: LogBound },
-    /// The results of a query that are not in `returned`. Without a sort, the next execution can have another order. So the
+    /// The results of a query that are not in `returned_seqs`. Without a sort, the next execution can have another order. So the
     /// client reads the whole result again, and omits what it knows.
-    Find { query: FindQuery, returned: SeqSet },
+    Find { query: FindQuery, returned_seqs: SeqSet },
     /// A range of the log.
-    Changes(Span),
+    Changes(LogSpan),
 }
 
 impl RemainingRead {
     /// All results of `query`.
     pub fn for_query(query: &FindQuery) -> Self {
-        RemainingRead::Find { query: query.clone(), returned: SeqSet::default() }
+        RemainingRead::Find { query: query.clone(), returned_seqs: SeqSet::default() }
     }
 
-    /// Reads the records from the collection `name`.
-    pub fn read(self, transport: &Arc<ClientTransport>, name: &str) -> Result<Records> {
-        let stream = self.request(transport, name)?;
+    /// Reads the records from the collection `collection`.
+    pub fn read(self, transport: &Arc<ClientTransport>, collection: &str) -> Result<Records> {
+        let stream = self.open_stream(transport, collection)?;
         if stream.is_complete() {
             return Ok(Box::new(stream));
         }
         Ok(Box::new(ResumingStream {
             transport: transport.clone(),
-            name: name.to_owned(),
+            collection: collection.to_owned(),
             remainder: self,
             stream: Some(stream),
             has_advanced: false,
         }))
     }
 
-    fn request(&self, transport: &Arc<ClientTransport>, name: &str) -> Result<RecordStream> {
-        let destination = transport.reader_of(name);
+    fn open_stream(
+        &self,
+        transport: &Arc<ClientTransport>,
+        collection: &str,
+    ) -> Result<RecordStream> {
+        let destination = transport.read_destination(collection);
         match self {
             RemainingRead::Scan { range, limit, as_of } => {
-                let (lower, upper) = wire::range(range);
+                let (lower, upper) = wire::encode_key_range(range);
                 let request = v1::ScanRequest {
-                    collection: name.to_owned(),
+                    collection: collection.to_owned(),
                     lower,
                     upper,
                     reverse: range.reverse,
                     limit: *limit,
                     transaction: None,
-                    as_of: wire::place(*as_of),
+                    as_of: wire::encode_log_bound(*as_of),
                 };
                 RecordStream::begin(
                     transport,
                     RetryPolicy::Idempotent,
                     destination,
                     None,
-                    calling!(scan, request),
+                    grpc_call_fn!(scan, request),
                 )
             }
             RemainingRead::Find { query, .. } => {
-                let send = calling!(find, wire::query(name, query, None)?);
+                let send = grpc_call_fn!(find, wire::query(collection, query, None)?);
                 let stream = RecordStream::begin(
                     transport,
                     RetryPolicy::Idempotent,
@@ -85,28 +89,28 @@ impl RemainingRead {
                     query.limit,
                     send,
                 )?;
-                stream.check_skipped(query.skip)?;
+                stream.check_skip_applied(query.skip)?;
                 Ok(stream.with_warnings(query.warnings.clone(), query.limit))
             }
             RemainingRead::Changes(span) => {
                 let request = v1::ChangesRequest {
-                    collection: name.to_owned(),
-                    after: wire::place(span.after),
-                    until: wire::place(span.until),
+                    collection: collection.to_owned(),
+                    after: wire::encode_log_bound(span.after),
+                    until: wire::encode_log_bound(span.until),
                 };
                 RecordStream::begin(
                     transport,
                     RetryPolicy::Idempotent,
                     destination,
                     None,
-                    calling!(changes, request),
+                    grpc_call_fn!(changes, request),
                 )
             }
         }
     }
 
     /// Removes `record` from the remainder. Returns false if it does not belong to it.
-    fn advance(&mut self, record: &Record) -> bool {
+    fn take_record(&mut self, record: &Record) -> bool {
         match self {
             RemainingRead::Scan { range, limit, .. } => {
                 let start = if range.reverse { &mut range.upper } else { &mut range.lower };
@@ -114,10 +118,10 @@ impl RemainingRead {
                 *limit = limit.map(|limit| limit.saturating_sub(1));
                 true
             }
-            RemainingRead::Find { query, returned } => {
+            RemainingRead::Find { query, returned_seqs } => {
                 // Another order or an erasure can put further records within the limit.
-                let is_full = query.limit.is_some_and(|limit| returned.len >= limit);
-                !is_full && returned.insert(record.seq)
+                let is_full = query.limit.is_some_and(|limit| returned_seqs.len >= limit);
+                !is_full && returned_seqs.insert(record.seq)
             }
             RemainingRead::Changes(span) => {
                 span.after = LogBound::from(record);
@@ -159,7 +163,7 @@ impl SeqSet {
 /// Iterates over the records of one or more streams.
 struct ResumingStream {
     transport: Arc<ClientTransport>,
-    name: String,
+    collection: String,
     remainder: RemainingRead,
     /// `None` after an error.
     stream: Option<RecordStream>,
@@ -179,7 +183,9 @@ impl ResumingStream {
         };
         self.remainder.pin_snapshot(failed_stream.snapshot()?.ok_or(error)?);
         // The caller may have taken records in this call, so it must not run again because of a wait.
-        let stream = suspension::blocking(|| self.remainder.request(&self.transport, &self.name))?;
+        let stream = suspension::run_blocking(|| {
+            self.remainder.open_stream(&self.transport, &self.collection)
+        })?;
         self.stream = Some(stream);
         self.has_advanced = false;
         Ok(())
@@ -192,7 +198,7 @@ impl Iterator for ResumingStream {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.stream.as_mut()?.next()? {
-                Ok(record) if self.remainder.advance(&record) => {
+                Ok(record) if self.remainder.take_record(&record) => {
                     self.has_advanced = true;
                     return Some(Ok(record));
                 }

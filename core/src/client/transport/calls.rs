@@ -10,9 +10,9 @@ use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use super::{BoxedFuture, ClientTransport, GrpcClient, RETRY_BACKOFF, RetryPolicy, is_transient};
-use crate::client::reads::{GROUP, GROUP_LEADER, LEADER};
+use crate::client::reads::{GROUP_HEADER, GROUP_LEADER_HEADER, LEADER_ADDRESS_HEADER};
 use crate::client::routes::CallDestination;
-use crate::client::status::{error_of, is_unsent};
+use crate::client::status::{error_from_grpc_status, is_unsent};
 use crate::error::{Error, Reason, Result};
 
 impl ClientTransport {
@@ -49,10 +49,10 @@ impl ClientTransport {
     {
         let response = Arc::new(Mutex::new(None));
         self.call_with_retries(deadline, retry, destination, &|client| {
-            let pending = send(client);
+            let response_future = send(client);
             let response = response.clone();
             Box::pin(async move {
-                let (headers, message, _) = pending.await?.into_parts();
+                let (headers, message, _) = response_future.await?.into_parts();
                 *response.lock() = Some(message);
                 Ok(headers)
             })
@@ -71,16 +71,16 @@ impl ClientTransport {
         send: &(dyn Fn(GrpcClient) -> BoxedFuture<Result<MetadataMap, Status>> + Send + Sync),
     ) -> Result<()> {
         self.check_open()?;
-        let mut pause = RETRY_BACKOFF.next_delay(None);
+        let mut retry_delay = RETRY_BACKOFF.next_delay(None);
         let mut previous_error: Option<Error> = None;
         loop {
             let (node, client) = self.choose_node(destination, Instant::now());
-            let pending = send(client.clone());
+            let response_future = send(client.clone());
             let outcome = match self.is_local() || retry == RetryPolicy::UntilSentNoDeadline {
                 // A local call may take as long as with an embedded database. Pings notice a process that does not
                 // respond.
-                true => Ok(pending.await),
-                false => timeout_at(deadline, pending).await,
+                true => Ok(response_future.await),
+                false => timeout_at(deadline, response_future).await,
             };
             let (error, was_sent) = match outcome {
                 Ok(Ok(headers)) => {
@@ -88,7 +88,7 @@ impl ClientTransport {
                     return Ok(());
                 }
                 Ok(Err(status)) => {
-                    let error = error_of(&status);
+                    let error = error_from_grpc_status(&status);
                     // All nodes share an archive, and its outage outlasts a call.
                     if !is_transient(&error) || error.reason() == Some(Reason::ArchiveUnavailable) {
                         // A refusal such as `duplicate_key` depends on data that later reads must see.
@@ -112,17 +112,18 @@ impl ClientTransport {
             self.mark_failed(node, destination, Instant::now());
             match retry {
                 RetryPolicy::Idempotent => {}
+                // `UntilSent` allows a retry only as long as the request has not been sent.
                 RetryPolicy::UntilSent | RetryPolicy::UntilSentNoDeadline if !was_sent => {}
                 _ => return Err(error),
             }
-            let retry_at = Instant::now() + pause;
-            sleep(pause).await;
+            let retry_at = Instant::now() + retry_delay;
+            sleep(retry_delay).await;
             // After `close`, a call that is repeated could not succeed any more.
             self.check_open()?;
             if retry_at >= deadline {
                 return Err(error.note(format!("tried again for {} ms", self.timeout.as_millis())));
             }
-            pause = RETRY_BACKOFF.next_delay(Some(pause));
+            retry_delay = RETRY_BACKOFF.next_delay(Some(retry_delay));
             previous_error = Some(error);
         }
     }
@@ -138,10 +139,11 @@ impl ClientTransport {
     {
         let (node, client) = self.choose_node(destination, Instant::now());
         let response = send(client.clone()).await;
-        let response = response.inspect_err(|status| match is_transient(&error_of(status)) {
-            true => self.mark_failed(node, destination, Instant::now()),
-            false => self.record_headers(destination, status.metadata()),
-        })?;
+        let response =
+            response.inspect_err(|status| match is_transient(&error_from_grpc_status(status)) {
+                true => self.mark_failed(node, destination, Instant::now()),
+                false => self.record_headers(destination, status.metadata()),
+            })?;
         self.record_headers(destination, response.metadata());
         Ok(response.into_inner())
     }
@@ -149,14 +151,15 @@ impl ClientTransport {
     /// Stores the log position, the group and the leaders from the headers of a response.
     fn record_headers(&self, destination: &CallDestination, headers: &MetadataMap) {
         self.balancer.record_position(headers);
-        if let Some(leader) = self.balancer.node_from_header(headers, LEADER) {
-            self.current.store(leader, Ordering::Relaxed);
+        if let Some(leader) = self.balancer.node_from_header(headers, LEADER_ADDRESS_HEADER) {
+            self.current_node_index.store(leader, Ordering::Relaxed);
         }
-        if let Some(group) = headers.get(GROUP).and_then(|it| it.to_str().ok()?.parse().ok()) {
-            self.routes.record(
+        if let Some(group) = headers.get(GROUP_HEADER).and_then(|it| it.to_str().ok()?.parse().ok())
+        {
+            self.routes.record_route(
                 destination,
                 group,
-                self.balancer.node_from_header(headers, GROUP_LEADER),
+                self.balancer.node_from_header(headers, GROUP_LEADER_HEADER),
             );
         }
     }
@@ -165,8 +168,8 @@ impl ClientTransport {
     fn choose_node(&self, destination: &CallDestination, now: Instant) -> (usize, &GrpcClient) {
         match destination.is_balanced {
             true => {
-                let node = self.balancer.next(now);
-                (node, &self.readers[node])
+                let node = self.balancer.next_node(now);
+                (node, &self.read_clients[node])
             }
             false => {
                 let node = self.routes.leader(destination).unwrap_or_else(|| self.current_node());
@@ -180,7 +183,7 @@ impl ClientTransport {
         if destination.is_balanced {
             return self.balancer.mark_failed(node, now);
         }
-        self.routes.forget(destination, node);
+        self.routes.forget_leader(destination, node);
         self.fail_over(node);
     }
 }

@@ -2,11 +2,11 @@
 //! client's I/O thread. While calls follow one another, their callers do it themselves, because waking that thread and
 //! being woken by it would take longer than a call to a near server.
 //!
-//! The I/O thread is then parked. It continues when an operation [needs](RuntimeDriver::supervise) it, or soon
-//! after the last call. So an idle client still responds to pings, and notices that a server closes a connection.
+//! The I/O thread is then parked. It continues when an operation [needs](RuntimeDriver::keep_running) it, or
+//! soon after the last call. So an idle client still responds to pings, and notices a closed connection.
 //!
-//! An event loop must not wait for the response. It only [sends](RuntimeDriver::send) its request, and wakes the I/O
-//! thread while the server works.
+//! An event loop must not wait for the response. It only [sends](RuntimeDriver::send_without_waiting) its request, and
+//! wakes the I/O thread while the server works.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::BoxedFuture;
 use crate::client::completion::poll_once;
-use crate::disk::closed_fds::check_intact;
+use crate::disk::closed_fd_detection::check_runtime_fds_not_closed;
 use crate::error::{Code, Error, Result};
 use crate::host::ThreadSpawner;
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
@@ -53,7 +53,7 @@ struct DriverInner {
 #[derive(Debug, Default)]
 struct DriverState {
     /// The number of [`RuntimeGuard`]s.
-    operations: usize,
+    active_operations: usize,
     /// Calls in a row that have begun without another operation.
     sequential_calls: u64,
     /// Whether the client's thread was asked to leave the runtime to the callers.
@@ -78,7 +78,7 @@ pub struct SpawnedCall {
 impl RuntimeDriver {
     /// Starts the runtime and the thread.
     pub fn start() -> Result<RuntimeDriver> {
-        let runtime = check_intact().and_then(|()| {
+        let runtime = check_runtime_fds_not_closed().and_then(|()| {
             Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build()
         });
         let runtime = Some(runtime.map_err(|error| {
@@ -89,8 +89,8 @@ impl RuntimeDriver {
         let unparked = Condvar::default();
         let inner = Arc::new(DriverInner { runtime, state, park_requested, unparked });
         let thread_inner = inner.clone();
-        let started = RealThreads.start(THREAD_NAME, Box::new(move || thread_inner.run()));
-        started.map(|_| RuntimeDriver(inner)).map_err(|cause| spawn_error(THREAD_NAME, &cause))
+        let spawn_result = RealThreads.start(THREAD_NAME, Box::new(move || thread_inner.run()));
+        spawn_result.map(|_| RuntimeDriver(inner)).map_err(|cause| spawn_error(THREAD_NAME, &cause))
     }
 
     /// The runtime. Its timers and tasks may stand still for a moment unless a [`RuntimeGuard`] exists.
@@ -99,9 +99,9 @@ impl RuntimeDriver {
     }
 
     /// Begins an operation whose caller does not run the runtime.
-    pub fn keep_running(&self) -> RuntimeGuard {
+    pub fn keep_runtime_running(&self) -> RuntimeGuard {
         let mut state = self.0.state.lock();
-        state.operations += 1;
+        state.active_operations += 1;
         if take(&mut state.is_parked) {
             self.0.unparked.notify_one();
         }
@@ -109,63 +109,63 @@ impl RuntimeDriver {
     }
 
     /// Whether the last calls were made one after another.
-    pub fn is_sequential(&self) -> bool {
+    pub fn are_calls_sequential(&self) -> bool {
         self.0.state.lock().sequential_calls >= SEQUENTIAL_CALLS_MIN
     }
 
-    /// Runs a call and the runtime on this thread, for about `time` at most, unless there are other operations. Returns
+    /// Runs a call and the runtime on this thread, for about `time_limit` at most, unless there are other operations. Returns
     /// whether the call has ended.
-    pub fn drive(&self, call: &mut BoxedFuture<()>, time: Duration) -> bool {
+    pub fn drive_on_caller(&self, call: &mut BoxedFuture<()>, time_limit: Duration) -> bool {
         let mut state = self.0.state.lock();
         if !state.begin_call() {
             return false;
         }
         self.0.park(&mut state);
-        self.run_here(state, async { timeout(time, call).await.is_ok() })
+        self.run_on_this_thread(state, async { timeout(time_limit, call).await.is_ok() })
     }
 
     /// Begins a call without waiting for its response. If it is the only call and the I/O thread is parked, this
     /// thread writes the request. Returns `None` if the call has ended.
-    pub fn send(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
+    pub fn send_without_waiting(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
         let mut state = self.0.state.lock();
         if !state.begin_call() || !state.is_parked {
             drop(state);
             return self.spawn_call(call);
         }
-        let task = self.run_here(state, async {
+        let task = self.run_on_this_thread(state, async {
             let task = poll_then_spawn(self.handle(), call)?;
             // This ends when no task is ready any more, so the connection has written the request.
             yield_now().await;
             Some(task)
         });
-        task.map(|task| SpawnedCall { task, _runtime_guard: self.keep_running() })
+        task.map(|task| SpawnedCall { task, _runtime_guard: self.keep_runtime_running() })
     }
 
     /// Lets the I/O thread run a call. Returns `None` if the call has ended.
     pub fn spawn_call(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
-        let _runtime_guard = self.keep_running();
+        let _runtime_guard = self.keep_runtime_running();
         let _context = self.handle().enter();
         poll_then_spawn(self.handle(), call).map(|task| SpawnedCall { task, _runtime_guard })
     }
 
-    /// Parks the I/O thread after a sequential call, so that [`Self::send`] finds the runtime free.
-    pub fn park_if_idle(&self) {
+    /// Parks the I/O thread after a sequential call, so that [`Self::send_without_waiting`] finds the runtime free.
+    pub fn park_io_thread_if_idle(&self) {
         let mut state = self.0.state.lock();
-        if state.operations == 0 && state.sequential_calls >= SEQUENTIAL_CALLS_MIN {
+        if state.active_operations == 0 && state.sequential_calls >= SEQUENTIAL_CALLS_MIN {
             self.0.park(&mut state);
         }
     }
 
     /// Runs `work` and the runtime on this thread, as the only operation.
-    fn run_here<T>(
+    fn run_on_this_thread<T>(
         &self,
         mut state: MutexGuard<'_, DriverState>,
         work: impl Future<Output = T>,
     ) -> T {
-        state.operations = 1;
+        state.active_operations = 1;
         drop(state);
         let _runtime_guard = RuntimeGuard(self.0.clone());
-        let checked = async {
+        let work_after_io_poll = async {
             // A request must not be sent over a connection that the server has closed since the last call. The first pause
             // collects the events of the sockets, and the second one lets the connections handle them.
             yield_now().await;
@@ -173,7 +173,8 @@ impl RuntimeDriver {
             work.await
         };
         // Tasks of other callers can run here too. They are outside of the transactions of this thread.
-        EnclosingTransactions::default().within(|| self.0.runtime().block_on(checked))
+        EnclosingTransactions::default()
+            .run_within(|| self.0.runtime().block_on(work_after_io_poll))
     }
 }
 
@@ -186,7 +187,8 @@ fn poll_then_spawn(runtime: &Handle, mut call: BoxedFuture<()>) -> Option<JoinHa
 impl DriverState {
     /// Counts a call. Returns whether its caller may run the runtime.
     fn begin_call(&mut self) -> bool {
-        self.sequential_calls = if self.operations == 0 { self.sequential_calls + 1 } else { 0 };
+        self.sequential_calls =
+            if self.active_operations == 0 { self.sequential_calls + 1 } else { 0 };
         self.sequential_calls >= SEQUENTIAL_CALLS_MIN && Handle::try_current().is_err()
     }
 }
@@ -222,7 +224,7 @@ impl DriverInner {
 
 impl Drop for RuntimeGuard {
     fn drop(&mut self) {
-        self.0.state.lock().operations -= 1;
+        self.0.state.lock().active_operations -= 1;
     }
 }
 
@@ -235,7 +237,7 @@ impl Drop for SpawnedCall {
 impl Drop for RuntimeDriver {
     fn drop(&mut self) {
         self.0.state.lock().is_shut_down = true;
-        drop(self.keep_running());
+        drop(self.keep_runtime_running());
         self.0.park_requested.notify_one();
     }
 }

@@ -24,7 +24,7 @@ fn noop_call() -> BoxedFuture<()> {
 /// A driver after several calls in a row.
 fn sequential_driver() -> RuntimeDriver {
     let driver = RuntimeDriver::start().unwrap();
-    assert!((0..3).any(|_| driver.drive(&mut noop_call(), wait::TIMEOUT)));
+    assert!((0..3).any(|_| driver.drive_on_caller(&mut noop_call(), wait::TIMEOUT)));
     driver
 }
 
@@ -32,10 +32,11 @@ fn sequential_driver() -> RuntimeDriver {
 fn run_task(driver: &RuntimeDriver) -> (ThreadId, Vec<String>) {
     let (result_sender, result_receiver) = channel();
     let mut call: BoxedFuture<()> = Box::pin(async move {
-        let task = tokio::spawn(async { (current().id(), EnclosingTransactions::remote()) });
+        let task =
+            tokio::spawn(async { (current().id(), EnclosingTransactions::current_remote_ids()) });
         result_sender.send(task.await.unwrap()).unwrap();
     });
-    assert!(driver.drive(&mut call, wait::TIMEOUT));
+    assert!(driver.drive_on_caller(&mut call, wait::TIMEOUT));
     result_receiver.recv().unwrap()
 }
 
@@ -47,42 +48,45 @@ fn a_lone_caller_runs_the_tasks_itself_but_outside_of_its_transactions() {
     let mut runs = (0..10_000).map(|_| run_task(&driver));
     let (_, transactions) = runs.find(|(thread, _)| *thread == current().id()).unwrap();
     assert!(transactions.is_empty());
-    assert_eq!(EnclosingTransactions::remote(), ["t-1"]);
+    assert_eq!(EnclosingTransactions::current_remote_ids(), ["t-1"]);
     EnclosingTransactions::leave_remote("t-1");
 }
 
 #[test]
 fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
     let driver = sequential_driver();
-    let guard = driver.keep_running();
-    assert!(!driver.drive(&mut noop_call(), wait::TIMEOUT) && !driver.is_sequential());
+    let guard = driver.keep_runtime_running();
+    assert!(
+        !driver.drive_on_caller(&mut noop_call(), wait::TIMEOUT) && !driver.are_calls_sequential()
+    );
     drop(guard);
-    assert!((0..3).any(|_| driver.drive(&mut noop_call(), wait::TIMEOUT)));
-    let mut endless: BoxedFuture<()> = Box::pin(std::future::pending());
-    assert!(!driver.drive(&mut endless, Duration::from_millis(1)));
+    assert!((0..3).any(|_| driver.drive_on_caller(&mut noop_call(), wait::TIMEOUT)));
+    let mut endless_call: BoxedFuture<()> = Box::pin(std::future::pending());
+    assert!(!driver.drive_on_caller(&mut endless_call, Duration::from_millis(1)));
 }
 
 #[test]
 fn an_event_loop_sends_a_lone_call_itself_and_the_io_thread_ends_it() {
     let driver = sequential_driver();
     // Returns the thread that has run the task which represents the connection.
-    let sender = || {
-        let (respond, response) = tokio::sync::oneshot::channel();
+    let send_one_call = || {
+        let (response_sender, response) = tokio::sync::oneshot::channel();
         let (result_sender, result_receiver) = channel();
-        let started = driver.send(Box::pin(async move {
-            let sender = tokio::spawn(async { current().id() });
+        let spawned_call = driver.send_without_waiting(Box::pin(async move {
+            let connection_task = tokio::spawn(async { current().id() });
             response.await.unwrap();
-            result_sender.send((sender.await.unwrap(), current().id())).unwrap();
+            result_sender.send((connection_task.await.unwrap(), current().id())).unwrap();
         }));
-        respond.send(()).unwrap();
-        let (sender, receiver) = result_receiver.recv_timeout(wait::TIMEOUT).unwrap();
-        assert_ne!(receiver, current().id());
-        drop(started);
-        driver.park_if_idle();
-        sender
+        response_sender.send(()).unwrap();
+        let (sending_thread, receiving_thread) =
+            result_receiver.recv_timeout(wait::TIMEOUT).unwrap();
+        assert_ne!(receiving_thread, current().id());
+        drop(spawned_call);
+        driver.park_io_thread_if_idle();
+        sending_thread
     };
     // The I/O thread can still have the runtime.
-    wait::until("the caller sends a call", || sender() == current().id());
+    wait::until("the caller sends a call", || send_one_call() == current().id());
 }
 
 #[test]
@@ -97,7 +101,7 @@ fn the_io_thread_continues_after_the_last_call_and_ends_with_its_client() {
         drop(result_sender);
     });
     result_receiver.recv_timeout(wait::TIMEOUT).unwrap();
-    assert!(driver.drive(&mut noop_call(), wait::TIMEOUT));
+    assert!(driver.drive_on_caller(&mut noop_call(), wait::TIMEOUT));
     drop(driver);
     assert_eq!(
         result_receiver.recv_timeout(wait::TIMEOUT),
@@ -157,9 +161,9 @@ fn long_and_short_pieces_keep_their_order() {
     let mut context = Context::from_waker(Waker::noop());
     let mut stream = CoalescingStream::new(socket.clone(), Arc::new(()));
     let lengths = [10, BUFFER_BYTES_MAX - 10, 1, 50_000, 3, BUFFER_BYTES_MAX + 1, 700_000, 5];
-    let pieces: Vec<Vec<u8>> =
+    let chunks: Vec<Vec<u8>> =
         (1u8..).zip(lengths).map(|(byte, count)| vec![byte; count]).collect();
-    pieces.iter().for_each(|piece| write_all(&mut stream, piece));
+    chunks.iter().for_each(|chunk| write_all(&mut stream, chunk));
     assert!(Pin::new(&mut stream).poll_shutdown(&mut context).is_ready());
-    assert!(socket.0.lock().unwrap().concat() == pieces.concat());
+    assert!(socket.0.lock().unwrap().concat() == chunks.concat());
 }

@@ -9,11 +9,11 @@ use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that are held back at most. Longer pieces are written to the socket directly.
+/// The limit of the buffered bytes. Longer writes go to the socket directly.
 pub(super) const BUFFER_BYTES_MAX: usize = 16 << 10;
 
 /// Watches a connection. Clients use `()`.
-pub trait Observer {
+pub trait ConnectionObserver {
     /// Records received bytes.
     fn note_read(&self, _bytes: &[u8]) {}
 
@@ -31,9 +31,9 @@ pub trait Observer {
     }
 }
 
-impl Observer for () {}
+impl ConnectionObserver for () {}
 
-/// A stream that holds short pieces back until it is flushed twice without a new piece in between.
+/// A stream that buffers short writes until it is flushed twice without a new write in between.
 #[derive(Debug)]
 pub struct CoalescingStream<S, O> {
     stream: S,
@@ -41,11 +41,11 @@ pub struct CoalescingStream<S, O> {
     buffered: Vec<u8>,
     /// Bytes of `buffered` that were sent already.
     sent_bytes: usize,
-    /// Whether there was a flush since the last piece.
+    /// Whether there was a flush since the last write.
     is_flush_deferred: bool,
 }
 
-impl<S: AsyncWrite + Unpin, O: Observer> CoalescingStream<S, O> {
+impl<S: AsyncWrite + Unpin, O: ConnectionObserver> CoalescingStream<S, O> {
     /// Wraps `stream`.
     pub fn new(stream: S, observer: Arc<O>) -> Self {
         CoalescingStream {
@@ -58,7 +58,7 @@ impl<S: AsyncWrite + Unpin, O: Observer> CoalescingStream<S, O> {
     }
 
     /// Sends the held bytes.
-    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write_buffered(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent_bytes < self.buffered.len() {
             let written =
                 Pin::new(&mut self.stream).poll_write(cx, &self.buffered[self.sent_bytes..]);
@@ -74,22 +74,22 @@ impl<S: AsyncWrite + Unpin, O: Observer> CoalescingStream<S, O> {
     }
 }
 
-impl<S: AsyncRead + Unpin, O: Observer> AsyncRead for CoalescingStream<S, O> {
+impl<S: AsyncRead + Unpin, O: ConnectionObserver> AsyncRead for CoalescingStream<S, O> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
-        if buffer.filled().len() > before {
-            self.observer.note_read(&buffer.filled()[before..]);
+        let filled_before = buffer.filled().len();
+        let read_result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        if buffer.filled().len() > filled_before {
+            self.observer.note_read(&buffer.filled()[filled_before..]);
         }
-        Poll::Ready(read)
+        Poll::Ready(read_result)
     }
 }
 
-impl<S: AsyncWrite + Unpin, O: Observer> AsyncWrite for CoalescingStream<S, O> {
+impl<S: AsyncWrite + Unpin, O: ConnectionObserver> AsyncWrite for CoalescingStream<S, O> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -101,16 +101,16 @@ impl<S: AsyncWrite + Unpin, O: Observer> AsyncWrite for CoalescingStream<S, O> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
+        let length: usize = slices.iter().map(|slice| slice.len()).sum();
         if self.observer.is_http2() && self.buffered.len() + length <= BUFFER_BYTES_MAX {
-            pieces.iter().for_each(|piece| self.buffered.extend_from_slice(piece));
+            slices.iter().for_each(|slice| self.buffered.extend_from_slice(slice));
             self.is_flush_deferred = false;
             return Poll::Ready(Ok(length));
         }
-        ready!(self.poll_send(cx))?;
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, pieces);
+        ready!(self.poll_write_buffered(cx))?;
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
         self.observer.note_write(&written);
         written
     }
@@ -125,12 +125,12 @@ impl<S: AsyncWrite + Unpin, O: Observer> AsyncWrite for CoalescingStream<S, O> {
             self.observer.poll_again(cx.waker());
             return Poll::Pending;
         }
-        ready!(self.poll_send(cx))?;
+        ready!(self.poll_write_buffered(cx))?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_send(cx))?;
+        ready!(self.poll_write_buffered(cx))?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

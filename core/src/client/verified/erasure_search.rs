@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use super::{RemoteLeafScan, VerifiedLeafRef, fetch_checkpoint};
-use crate::api::leaves::SEARCHED_AT_ONCE;
-use crate::api::trust::omissions::{ProvenErasures, refuse_withheld};
+use crate::api::leaves::ERASURE_SEARCH_LEAVES_MAX;
+use crate::api::trust::missing_documents::{ProvenErasures, check_no_documents_withheld};
 use crate::error::Result;
 use crate::proof::{LeafKind, Positions};
 
@@ -16,19 +16,20 @@ use crate::proof::{LeafKind, Positions};
 const EXTRA_CHECKPOINTS_MAX: usize = 3;
 
 /// The erasures in a range of one log.
-/// A scan takes them out of `Remote::erasure_cache`, so it does not hold that lock while it searches.
+/// A scan takes them out of `RemoteEngine::erasure_cache`, so it does not hold that lock while it searches.
 #[derive(Debug)]
-pub struct SearchedRange {
+pub struct SearchedErasureRange {
     /// The origin of the log. A scan of another log discards this result.
     origin: String,
     /// The sequence numbers that were searched. The search resumes at the end of this range.
-    leaves: Range<u64>,
+    seqs: Range<u64>,
     /// The verified erasure leaves that were found so far.
     erasures: ProvenErasures,
 }
 
-impl SearchedRange {
-    fn add(&mut self, leaves: &[VerifiedLeafRef<'_>]) -> Result<()> {
+impl SearchedErasureRange {
+    fn add_erasures(&mut self, leaves: &[VerifiedLeafRef<'_>]) -> Result<()> {
+        // The opening of a leaf is the salt and the body that it commits to. An erased leaf has none.
         for (leaf, opening) in leaves {
             if let (LeafKind::Erasure, Some((_, body))) = (leaf.kind, opening) {
                 self.erasures.add(leaf.seq, (*body).clone())?;
@@ -40,55 +41,54 @@ impl SearchedRange {
 
 /// A search that has not found all erasures of a message yet.
 pub(super) struct ErasureSearch {
-    searched: SearchedRange,
+    searched: SearchedErasureRange,
     /// The size of the last checkpoint that was requested.
     log_size: u64,
-    checkpoint_requests: usize,
+    checkpoint_request_count: usize,
 }
 
 impl RemoteLeafScan {
     /// Whether an erasure leaf names each of the verified `leaves` that has no document. Returns false after one step of
     /// a search, which the next call with the same leaves continues. Fails if the log has no such leaf.
-    pub(super) fn check_missing_documents(
-        &mut self,
-        leaves: &[VerifiedLeafRef<'_>],
-    ) -> Result<bool> {
+    pub(super) fn step_erasure_search(&mut self, leaves: &[VerifiedLeafRef<'_>]) -> Result<bool> {
         let without_body = leaves
             .iter()
             .filter(|(leaf, opening)| opening.is_none() && leaf.kind != LeafKind::BlockHeader);
-        let mut missing = Positions::from_runs(without_body.map(|(leaf, _)| (leaf.seq, leaf.seq)));
-        if missing.is_empty() {
+        let mut missing_seqs =
+            Positions::from_runs(without_body.map(|(leaf, _)| (leaf.seq, leaf.seq)));
+        if missing_seqs.is_empty() {
             return Ok(true);
         }
-        let mut search = match self.search.take() {
+        let mut search = match self.erasure_search.take() {
             Some(search) => search,
             None => self.begin_search(leaves)?,
         };
-        search.searched.erasures.remove_erased(&mut missing);
-        if missing.is_empty() {
+        search.searched.erasures.remove_erased(&mut missing_seqs);
+        if missing_seqs.is_empty() {
             *self.remote.erasure_cache.lock() = Some(search.searched);
             return Ok(true);
         }
         // The search can take longer than a server waits for a client that does not read.
         self.stream = None;
-        self.is_paused = true;
-        while search.searched.leaves.end >= search.log_size {
-            if search.checkpoint_requests == EXTRA_CHECKPOINTS_MAX {
-                return refuse_withheld(&self.name, &missing).map(|()| true);
+        self.is_paused_for_search = true;
+        while search.searched.seqs.end >= search.log_size {
+            if search.checkpoint_request_count == EXTRA_CHECKPOINTS_MAX {
+                return check_no_documents_withheld(&self.collection_name, &missing_seqs)
+                    .map(|()| true);
             }
-            let verified = fetch_checkpoint(&self.remote, &self.name, &self.trust)?;
+            let verified = fetch_checkpoint(&self.remote, &self.collection_name, &self.trust)?;
             self.check_same_log(verified.checkpoint())?;
             search.log_size = verified.checkpoint().size;
-            search.checkpoint_requests += 1;
+            search.checkpoint_request_count += 1;
         }
-        let first_seq = search.searched.leaves.end;
-        let end_seq = search.log_size.min(first_seq + SEARCHED_AT_ONCE);
-        let mut lookahead = self.reopen(first_seq, end_seq)?;
-        while let Some(message) = lookahead.fetch()? {
-            search.searched.add(&lookahead.verify(&message)?)?;
+        let first_seq = search.searched.seqs.end;
+        let end_seq = search.log_size.min(first_seq + ERASURE_SEARCH_LEAVES_MAX);
+        let mut lookahead = self.open_range(first_seq, end_seq)?;
+        while let Some(message) = lookahead.fetch_message()? {
+            search.searched.add_erasures(&lookahead.verify(&message)?)?;
         }
-        search.searched.leaves.end = end_seq;
-        self.search = Some(search);
+        search.searched.seqs.end = end_seq;
+        self.erasure_search = Some(search);
         Ok(false)
     }
 
@@ -97,15 +97,15 @@ impl RemoteLeafScan {
         let origin = &self.checkpoint.origin;
         let cached =
             self.remote.erasure_cache.lock().take().filter(|cached| cached.origin == *origin);
-        let mut searched = cached.unwrap_or_else(|| SearchedRange {
+        let mut searched = cached.unwrap_or_else(|| SearchedErasureRange {
             origin: origin.clone(),
-            leaves: 0..0,
+            seqs: 0..0,
             erasures: ProvenErasures::default(),
         });
-        if !searched.leaves.contains(&self.next_seq) {
-            searched.leaves = self.next_seq..self.next_seq;
+        if !searched.seqs.contains(&self.next_seq) {
+            searched.seqs = self.next_seq..self.next_seq;
         }
-        searched.add(leaves)?;
-        Ok(ErasureSearch { searched, log_size: 0, checkpoint_requests: 0 })
+        searched.add_erasures(leaves)?;
+        Ok(ErasureSearch { searched, log_size: 0, checkpoint_request_count: 0 })
     }
 }

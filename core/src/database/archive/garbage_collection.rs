@@ -4,8 +4,12 @@
 //!   list objects ──▶ read those in the stubs ──▶ get each replica's prefixes ──▶ delete listed, unused objects
 //! ```
 //!
-//! A prefix is the common start of the object names of one segment. The order protects a segment that moves meanwhile:
-//! its objects are either not in the list, or its replica reports its prefix.
+//! A prefix is the common start of the object names of one segment. The order protects a segment that moves
+//! meanwhile: its objects are either not in the list, or its replica reports its prefix.
+//!
+//! A *stub* is the local file that names the objects of an archived segment. A *claim* records that a
+//! database folder uses a folder of an object store. It is *inherited* if it came with a copy of that
+//! database folder.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +22,14 @@ use super::takeover::contains_folder;
 use crate::archive::{Archive, ArchiveStore};
 use crate::collection::CollectionStatus;
 use crate::database::archive::ArchiveManager;
-use crate::disk::fields::fields;
+use crate::disk::fields::impl_binary_field;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::outdated_names;
+use crate::ledger::outdated_object_names;
 use crate::shard::Shard;
 use crate::shard::environment::feature_level::FeatureLevel;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// What to do with the archive of a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -77,7 +81,7 @@ pub struct ArchiveUsage {
     checked_objects: u64,
 }
 
-fields!(ArchiveUsage { prefix_hashes, addresses, checked_objects });
+impl_binary_field!(ArchiveUsage { prefix_hashes, addresses, checked_objects });
 
 /// The objects in one folder of an object store.
 struct FolderListing {
@@ -98,13 +102,13 @@ pub(super) fn check_has_archive(folders: &[(Arc<ArchiveStore>, String)]) -> Resu
     }
 }
 
-fn parent(name: &str) -> &str {
+fn parent_folder(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
 impl ArchiveUsage {
     /// Adds the prefixes in the stubs of `shard`. With `may_move`, also those to which its local segments would move.
-    pub(crate) fn add_prefixes(&mut self, shard: &Shard, may_move: bool) -> Result<()> {
+    pub(crate) fn add_used_prefixes(&mut self, shard: &Shard, may_move: bool) -> Result<()> {
         let archive = &shard.env.archive;
         let state = shard.snapshot();
         let configured_address = &archive.settings().place;
@@ -112,7 +116,7 @@ impl ArchiveUsage {
         for view in
             state.collections.values().filter(|it| it.descriptor.status != CollectionStatus::Moved)
         {
-            if view.descriptor.status == CollectionStatus::Arriving {
+            if view.descriptor.status == CollectionStatus::MovingIn {
                 let detail = format!(
                     "collection {:?} is moving between groups; try again later",
                     view.descriptor.name
@@ -138,13 +142,15 @@ impl ArchiveUsage {
         Ok(())
     }
 
-    /// Reads the objects in the stubs of `shard`, and adds their prefixes. With `repairs`, an older generation
-    /// replaces a lost one.
-    pub(crate) fn verify_and_add(&mut self, shard: &Shard, repairs: bool) -> Result<()> {
+    /// Reads the objects in the stubs of `shard`, and adds their prefixes. With `should_repair`, an older
+    /// version of an object replaces a lost one.
+    pub(crate) fn verify_and_add(&mut self, shard: &Shard, should_repair: bool) -> Result<()> {
         let state = shard.snapshot();
-        let cancel = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
+        let check_cancelled =
+            || supervision::check_caller_rights().and_then(|()| shard.env.check_not_stopping());
         for view in state.collections.values().filter(|it| it.descriptor.status.has_all_leaves()) {
-            let (prefixes, count) = view.collection.ledger.check_objects(repairs, &cancel)?;
+            let (prefixes, count) =
+                view.collection.ledger.verify_archived_objects(should_repair, &check_cancelled)?;
             for prefix in prefixes {
                 let folder = format!(
                     "{}/{}",
@@ -178,7 +184,7 @@ impl ArchiveUsage {
     }
 
     fn sorted(mut self) -> ArchiveUsage {
-        self.prefix_hashes.cold_sort();
+        self.prefix_hashes.size_optimized_sort();
         self
     }
 
@@ -194,7 +200,7 @@ impl FolderListing {
         let leftovers = object_store.list_leftovers(folder)?.into_iter().map(|name| (name, None));
         let mut prefixes = BTreeMap::<String, Vec<_>>::new();
         for entry in objects.chain(leftovers) {
-            prefixes.entry(parent(&entry.0).to_owned()).or_default().push(entry);
+            prefixes.entry(parent_folder(&entry.0).to_owned()).or_default().push(entry);
         }
         // A prefix is in the folder of a collection, and its name begins with a position. Another database may have
         // its archive here too.
@@ -205,7 +211,9 @@ impl FolderListing {
                 .and_then(|it| it.get(..20))
                 .is_some_and(|it| it.parse::<u64>().is_ok())
         };
-        prefixes.retain(|prefix, _| parent(parent(prefix)) == folder && has_position(prefix));
+        prefixes.retain(|prefix, _| {
+            parent_folder(parent_folder(prefix)) == folder && has_position(prefix)
+        });
         Ok(FolderListing {
             object_store: object_store.clone(),
             folder: folder.to_owned(),
@@ -215,39 +223,39 @@ impl FolderListing {
 
     /// Keeps only the unused objects. Under a used prefix, an object is unused only if the objects in its stub were
     /// read.
-    fn keep_unused(&mut self, used: &ArchiveUsage, checked: &ArchiveUsage) {
+    fn retain_unused(&mut self, used_prefixes: &ArchiveUsage, verified_prefixes: &ArchiveUsage) {
         for (prefix, entries) in &mut self.objects_by_prefix {
-            if checked.contains(&self.object_store, prefix) {
+            if verified_prefixes.contains(&self.object_store, prefix) {
                 let names: Vec<&str> =
                     entries.iter().filter(|it| it.1.is_some()).map(|it| it.0.as_str()).collect();
                 let outdated: Vec<String> =
-                    outdated_names(&names).into_iter().map(str::to_owned).collect();
+                    outdated_object_names(&names).into_iter().map(str::to_owned).collect();
                 entries.retain(|(name, bytes)| bytes.is_none() || outdated.contains(name));
-            } else if used.contains(&self.object_store, prefix) {
+            } else if used_prefixes.contains(&self.object_store, prefix) {
                 entries.clear();
             }
         }
         self.objects_by_prefix.retain(|_, entries| !entries.is_empty());
     }
 
-    fn summary(&self) -> impl Iterator<Item = UnusedObjects> {
+    fn unused_by_collection(&self) -> impl Iterator<Item = UnusedObjects> {
         let mut by_collection = BTreeMap::<&str, UnusedObjects>::new();
         for (prefix, entries) in &self.objects_by_prefix {
-            let folder = self.object_store.path(parent(prefix)).display().to_string();
-            let sum = by_collection.entry(parent(prefix)).or_insert(UnusedObjects {
+            let folder = self.object_store.path(parent_folder(prefix)).display().to_string();
+            let totals = by_collection.entry(parent_folder(prefix)).or_insert(UnusedObjects {
                 folder,
                 objects: 0,
                 bytes: 0,
             });
-            sum.objects += entries.len() as u64;
-            sum.bytes += entries.iter().filter_map(|(_, bytes)| *bytes).sum::<u64>();
+            totals.objects += entries.len() as u64;
+            totals.bytes += entries.iter().filter_map(|(_, bytes)| *bytes).sum::<u64>();
         }
         by_collection.into_values()
     }
 
     fn delete(&self, archive: &Archive) -> Result<()> {
         self.objects_by_prefix.values().try_for_each(|entries| {
-            supervision::check_rights()?;
+            supervision::check_caller_rights()?;
             archive.check_owner(&self.object_store, &self.folder)?;
             entries.iter().try_for_each(|(name, _)| self.object_store.delete(name))
         })
@@ -260,8 +268,8 @@ impl ArchiveManager<'_> {
     /// - `precondition_failed`: the database has no archive, or does not own it;
     /// - `corrupt`: a used object is missing or damaged, so nothing is deleted;
     /// - `unavailable`: the archive or a node does not respond.
-    pub fn maintain(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
-        self.handle.check_writable()?;
+    pub fn take_over_or_clean(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
+        self.group_handle.check_writable()?;
         let ArchiveOptions { take_over, folder, clean, confirm } = options;
         if !clean && (!take_over || *confirm || folder.is_some()) || folder.is_some() && !take_over
         {
@@ -281,7 +289,7 @@ impl ArchiveManager<'_> {
         if *clean {
             self.clean(folder.as_deref(), *confirm, &mut report)?;
         }
-        self.report_inherited(*confirm, &mut report).map(|()| report)
+        self.report_inherited_claims(*confirm, &mut report).map(|()| report)
     }
 
     /// The folders in which this database has or can have objects.
@@ -290,7 +298,10 @@ impl ArchiveManager<'_> {
         let mut usage = ArchiveUsage::default();
         let mut folders = archive.claimed_folders()?;
         let own_folder = archive.database_folder();
-        self.handle.local_shards().iter().try_for_each(|shard| usage.add_prefixes(shard, false))?;
+        self.group_handle
+            .local_shards()
+            .iter()
+            .try_for_each(|shard| usage.add_used_prefixes(shard, false))?;
         for address in usage.addresses.iter().filter(|address| !address.is_empty()) {
             if !folders.iter().any(|(object_store, folder)| {
                 object_store.address() == address && *folder == own_folder
@@ -303,33 +314,36 @@ impl ArchiveManager<'_> {
 
     fn clean(
         &self,
-        abandoned: Option<&str>,
-        deletes: bool,
+        abandoned_folder_name: Option<&str>,
+        should_delete: bool,
         report: &mut ArchiveReport,
     ) -> Result<()> {
         // Choose the folders, and list their objects.
         let archive = &self.shard.env.archive;
-        let shards = self.handle.local_shards();
+        let shards = self.group_handle.local_shards();
         let mut folders = self.folders()?;
-        let abandoned =
-            Vec::from_iter(abandoned.map(|name| self.find_abandoned_folder(name)).transpose()?);
-        folders.retain(|(object_store, folder)| !contains_folder(&abandoned, object_store, folder));
-        folders.extend(abandoned.clone());
+        let abandoned_folders = Vec::from_iter(
+            abandoned_folder_name.map(|name| self.find_abandoned_folder(name)).transpose()?,
+        );
+        folders.retain(|(object_store, folder)| {
+            !contains_folder(&abandoned_folders, object_store, folder)
+        });
+        folders.extend(abandoned_folders.clone());
         if archive.inherited_claims()?.is_empty() {
             check_has_archive(&folders)?;
         }
         let list = |(object_store, folder): &(Arc<ArchiveStore>, String)| {
-            (!contains_folder(&abandoned, object_store, folder))
+            (!contains_folder(&abandoned_folders, object_store, folder))
                 .then(|| archive.check_owner(object_store, folder))
                 .transpose()?;
             FolderListing::read(object_store, folder)
         };
-        let listing: Vec<_> = folders.iter().map(list).collect();
+        let listings: Vec<_> = folders.iter().map(list).collect();
         // Find out which objects are in use. In a cluster, this needs all groups.
-        let usage = |verifies_objects: bool| match self.handle.other_groups() {
-            Some(others) => {
-                others.archive_usage(verifies_objects.then_some(deletes)).map(ArchiveUsage::sorted)
-            }
+        let collect_usage = |should_verify: bool| match self.group_handle.other_groups() {
+            Some(other_groups) => other_groups
+                .archive_usage(should_verify.then_some(should_delete))
+                .map(ArchiveUsage::sorted),
             None if self.shard.is_replica() => Err(Error::new(
                 Code::Unavailable,
                 "only a running cluster knows which objects its nodes use",
@@ -337,40 +351,41 @@ impl ArchiveManager<'_> {
             None => {
                 let mut usage = ArchiveUsage::default();
                 let mut add = |shard| {
-                    if verifies_objects {
-                        usage.verify_and_add(shard, deletes)
+                    if should_verify {
+                        usage.verify_and_add(shard, should_delete)
                     } else {
-                        usage.add_prefixes(shard, false)
+                        usage.add_used_prefixes(shard, false)
                     }
                 };
                 shards.iter().try_for_each(|shard| add(shard)).map(|()| usage.sorted())
             }
         };
-        let checked = usage(true).map_err(|error| error.note("nothing was deleted"))?;
+        let verified_prefixes =
+            collect_usage(true).map_err(|error| error.note("nothing was deleted"))?;
         // The nodes of a cluster report the prefixes to which they can move segments. A single database stops moving.
-        let _stopped: Vec<_> = shards
+        let _move_guards: Vec<_> = shards
             .iter()
             .filter(|it| !it.is_replica())
-            .map(|it| it.archiver.stop_moves())
+            .map(|it| it.archiver.pause_segment_moves())
             .collect();
-        let used = usage(false)?;
-        report.checked = checked.checked_objects;
+        let used_prefixes = collect_usage(false)?;
+        report.checked = verified_prefixes.checked_objects;
 
         // Report the unused objects of each folder, and delete them if the caller has confirmed
         // this.
         let own_folder = archive.database_folder();
         let settings = archive.settings();
-        for ((object_store, folder), listing) in folders.iter().zip(listing) {
-            let is_abandoned = contains_folder(&abandoned, object_store, folder);
+        for ((object_store, folder), listing) in folders.iter().zip(listings) {
+            let is_abandoned = contains_folder(&abandoned_folders, object_store, folder);
             let is_needed = *folder == own_folder
-                && (used.uses_store(object_store.address())
+                && (used_prefixes.uses_store(object_store.address())
                     || settings.moves_segments() && settings.place == object_store.address());
             let mut listing = match listing {
                 Err(error) if is_needed || error.code() == Code::Closed => return Err(error),
                 Err(error) => {
                     let advice = if object_store.address() == settings.place {
                         "remove it from the settings"
-                    } else if deletes {
+                    } else if should_delete {
                         "it is forgotten"
                     } else {
                         "a confirmation makes the database forget it"
@@ -380,10 +395,10 @@ impl ArchiveManager<'_> {
                         object_store.path(folder).display(),
                         error.detail()
                     ));
-                    (deletes && is_abandoned)
+                    (should_delete && is_abandoned)
                         .then(|| archive.take_over_claim(object_store, folder))
                         .transpose()?;
-                    deletes
+                    should_delete
                         .then(|| archive.release_claim(object_store, folder, false))
                         .transpose()?;
                     continue;
@@ -392,10 +407,10 @@ impl ArchiveManager<'_> {
             };
             // An object store can have a second address, for example by a link. Its objects must not count as unused
             // under one of them.
-            let mut others = used.addresses.iter().filter(|it| {
+            let mut other_addresses = used_prefixes.addresses.iter().filter(|it| {
                 !it.is_empty() && *it != object_store.address() && *folder == own_folder
             });
-            let is_alias = others.try_fold(false, |found, it| {
+            let is_alias = other_addresses.try_fold(false, |found, it| {
                 Ok::<_, Error>(
                     found || archive.is_same_store(object_store, &archive.store_at(it), folder)?,
                 )
@@ -403,13 +418,13 @@ impl ArchiveManager<'_> {
             if is_alias {
                 listing.objects_by_prefix.clear();
             }
-            listing.keep_unused(&used, &checked);
-            report.unused.extend(listing.summary());
+            listing.retain_unused(&used_prefixes, &verified_prefixes);
+            report.unused.extend(listing.unused_by_collection());
             if is_abandoned && let Some(time_us) = archive.last_use_us(object_store, folder)? {
                 let time = Timestamp::from_micros(time_us);
                 report.notes.push(format!("the database that owns {folder} was running at {time}; without these objects, it lacks all archived records"));
             }
-            if deletes {
+            if should_delete {
                 is_abandoned.then(|| archive.take_over(object_store, folder)).transpose()?;
                 listing.delete(archive)?;
                 (!is_needed)
@@ -418,7 +433,7 @@ impl ArchiveManager<'_> {
             }
         }
         // Warn about backups and copies that may still need the objects.
-        report.is_deleted = deletes;
+        report.is_deleted = should_delete;
         if !report.unused.is_empty() {
             report.notes.push("older backups with references may need these objects; make a new backup before they are deleted".to_owned());
         }

@@ -1,9 +1,13 @@
 //! Takes the ownership of the archive, and names the objects that stay with other copies of the database.
+//!
+//! A *claim* records that a database folder uses a folder of an object store. It is *inherited* if it came
+//! with a copy of that database folder. A *stub* is the local file that names the objects of an archived
+//! segment.
 
 use std::sync::Arc;
 
 use super::garbage_collection::{ArchiveReport, ArchiveUsage, check_has_archive};
-use crate::archive::{ArchiveStore, CLAIMS_FILE, OWNER_FOLDER};
+use crate::archive::{ArchiveStore, OWNER_FOLDER, OWNERSHIP_CLAIMS_FILE};
 use crate::collection::CollectionStatus;
 use crate::database::archive::ArchiveManager;
 use crate::document::Timestamp;
@@ -15,7 +19,7 @@ impl ArchiveManager<'_> {
     fn addresses_in_use(&self) -> Result<Vec<String>> {
         let archive = &self.shard.env.archive;
         let mut addresses = Vec::new();
-        for state in self.handle.local_shards().iter().map(|shard| shard.snapshot()) {
+        for state in self.group_handle.local_shards().iter().map(|shard| shard.snapshot()) {
             for view in state
                 .collections
                 .values()
@@ -46,45 +50,49 @@ impl ArchiveManager<'_> {
     pub(super) fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
         let archive = &self.shard.env.archive;
         let mut usage = ArchiveUsage::default();
-        self.handle.local_shards().iter().try_for_each(|shard| usage.add_prefixes(shard, false))?;
+        self.group_handle
+            .local_shards()
+            .iter()
+            .try_for_each(|shard| usage.add_used_prefixes(shard, false))?;
         let mut folders = self.folders()?;
-        let inherited = archive.inherited_claims()?;
+        let inherited_claims = archive.inherited_claims()?;
         // A copy of the database that has its own objects leaves the store named in its stubs to the original
         // database.
-        let claimed = archive.claimed_folders()?;
+        let claimed_folders = archive.claimed_folders()?;
         let read_addresses = self.addresses_in_use()?;
         folders.retain(|(object_store, _)| {
-            claimed.iter().any(|it| it.0.address() == object_store.address())
+            claimed_folders.iter().any(|it| it.0.address() == object_store.address())
                 || read_addresses.iter().any(|it| it == object_store.address())
         });
-        let (taken_over, others): (Vec<_>, Vec<_>) =
-            inherited.iter().partition(|it| contains_folder(&folders, &it.store, &it.folder));
-        let former_folders = others.iter().filter(|it| {
-            taken_over.iter().any(|taken_over| taken_over.predecessor == it.predecessor)
+        let (taken_over, other_claims): (Vec<_>, Vec<_>) = inherited_claims
+            .iter()
+            .partition(|it| contains_folder(&folders, &it.store, &it.folder));
+        let former_folders = other_claims.iter().filter(|it| {
+            taken_over.iter().any(|claim| claim.claimant_fingerprint == it.claimant_fingerprint)
         });
         folders.extend(former_folders.map(|it| (it.store.clone(), it.folder.clone())));
-        if inherited.is_empty() {
+        if inherited_claims.is_empty() {
             check_has_archive(&folders)?;
         }
         for (object_store, folder) in folders.iter().filter(|it| it.1 == archive.database_folder())
         {
             let path = object_store.path(folder).display().to_string();
-            let is_empty = || {
+            let has_only_owner_folder = || {
                 object_store
-                    .folders(folder)
+                    .list_folders(folder)
                     .is_ok_and(|subfolders| subfolders.iter().all(|it| it.ends_with(OWNER_FOLDER)))
             };
-            if usage.uses_store(object_store.address()) && is_empty() {
+            if usage.uses_store(object_store.address()) && has_only_owner_folder() {
                 report.notes.push(format!("{path} lacks all archived records; check that it is mounted, and that its endpoint is right"));
             }
-            let configured_address = &archive.settings().place;
+            let configured_store_address = &archive.settings().place;
             report.notes.push(match archive.take_over(object_store, folder) {
                 Ok(()) => format!("this database owns the objects in {path}; other copies of it cannot change them"),
-                Err(error) if configured_address.is_empty() || object_store.address() == configured_address => return Err(error),
+                Err(error) if configured_store_address.is_empty() || object_store.address() == configured_store_address => return Err(error),
                 Err(error) => format!("the former destination {} was not taken over: {}", object_store.address(), error.detail()),
             });
         }
-        self.handle.local_shards().iter().for_each(|shard| shard.expedite_removals());
+        self.group_handle.local_shards().iter().for_each(|shard| shard.expedite_erasure_removals());
         Ok(())
     }
 
@@ -106,20 +114,20 @@ impl ArchiveManager<'_> {
     fn folders_of_copies(&self) -> Result<Vec<(Arc<ArchiveStore>, String)>> {
         let archive = &self.shard.env.archive;
         let Some(object_store) = archive.configured_store() else { return Ok(Vec::new()) };
-        let prefix = format!("{}-", self.shard.env.root_id);
+        let prefix = format!("{}-", self.shard.env.root_database_id);
         let own_folder = archive.database_folder();
         let others = object_store
-            .folders("")?
+            .list_folders("")?
             .into_iter()
             .filter(|it| it.starts_with(&prefix) && *it != own_folder);
         Ok(others.map(|folder| (object_store.clone(), folder)).collect())
     }
 
-    /// Reports the object stores of the folder that this one was copied from. With `accepts_loss`, a loss of their
+    /// Reports the object stores of the folder that this one was copied from. With `should_accept_loss`, a loss of their
     /// list is reported for the last time.
-    pub(super) fn report_inherited(
+    pub(super) fn report_inherited_claims(
         &self,
-        accepts_loss: bool,
+        should_accept_loss: bool,
         report: &mut ArchiveReport,
     ) -> Result<()> {
         let archive = &self.shard.env.archive;
@@ -130,9 +138,9 @@ impl ArchiveManager<'_> {
                  database is given up, run `blockdb archive --clean --take-over '{path}'`"
             ));
         }
-        if archive.has_lost_claims(accepts_loss)? {
+        if archive.has_lost_claims(should_accept_loss)? {
             report.notes.push(format!(
-                "the file {CLAIMS_FILE} was damaged, so erasures do not reach former destinations of the archive any more. If there are any, \
+                "the file {OWNERSHIP_CLAIMS_FILE} was damaged, so erasures do not reach former destinations of the archive any more. If there are any, \
                  name each of them as the destination once, and take it over"
             ));
         }
@@ -148,7 +156,7 @@ impl ArchiveManager<'_> {
         for (object_store, folder) in self
             .folders_of_copies()?
             .iter()
-            .filter(|(_, it)| own_folders.iter().all(|own_folders| own_folders.1 != *it))
+            .filter(|(_, it)| own_folders.iter().all(|own_folder| own_folder.1 != *it))
         {
             if object_store.list(folder)?.is_empty() {
                 continue;

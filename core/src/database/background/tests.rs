@@ -26,17 +26,18 @@ fn a_database_whose_worker_cannot_start_is_not_opened_and_loses_nothing() {
     db.create_collection("events", Default::default()).unwrap().insert(("e-1", doc! {})).unwrap();
     db.close().unwrap();
     // With this durability there are a sealer, two table workers, and a worker that syncs.
-    for (threads, missing) in ["blockdb-sealer", "blockdb-tables", "blockdb-tables", "blockdb-sync"]
-        .into_iter()
-        .enumerate()
+    for (thread_limit, missing_thread) in
+        ["blockdb-sealer", "blockdb-tables", "blockdb-tables", "blockdb-sync"]
+            .into_iter()
+            .enumerate()
     {
-        let threads = Arc::new(LimitedThreads::new(threads as u64));
+        let threads = Arc::new(LimitedThreads::new(thread_limit as u64));
         let host = Host { threads, ..Host::real() };
         let options = Options::new().host(host).durability(Durability::Interval(5));
         let error = options.open(&path).unwrap_err();
         assert_eq!(error.code(), Code::Unavailable, "{error}");
         assert!(
-            error.detail().contains(missing) && error.detail().contains("limit of threads"),
+            error.detail().contains(missing_thread) && error.detail().contains("limit of threads"),
             "{error}"
         );
     }
@@ -48,16 +49,16 @@ fn a_database_whose_worker_cannot_start_is_not_opened_and_loses_nothing() {
 
 /// Refuses the thread that encrypts files, and counts the others while they run.
 #[derive(Debug, Default)]
-struct NoEncryptionThread {
-    running: Arc<AtomicUsize>,
+struct EncryptionRefusingSpawner {
+    running_count: Arc<AtomicUsize>,
 }
 
-impl ThreadSpawner for NoEncryptionThread {
+impl ThreadSpawner for EncryptionRefusingSpawner {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         if name == "blockdb-encrypt" {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let running = self.running.clone();
+        let running = self.running_count.clone();
         running.fetch_add(1, SeqCst);
         let counting_body = move || {
             body();
@@ -71,26 +72,29 @@ impl ThreadSpawner for NoEncryptionThread {
 fn an_opening_that_cannot_encrypt_the_files_leaves_no_threads() {
     let dir = tempfile::tempdir().unwrap();
     Db::open(dir.path()).unwrap().close().unwrap();
-    let threads = Arc::new(NoEncryptionThread::default());
+    let threads = Arc::new(EncryptionRefusingSpawner::default());
     let host = Host { threads: threads.clone(), ..Host::real() };
     let key = MasterKey::new(&MasterKey::generate());
     let options = Options::new().host(host).master_key(key).encrypts(true);
     let error = options.open(dir.path()).unwrap_err();
     assert!(error.detail().contains("blockdb-encrypt"), "{error}");
-    assert_eq!(threads.running.load(SeqCst), 0);
+    assert_eq!(threads.running_count.load(SeqCst), 0);
 }
 
-/// Continues after the start of a sealer when the sealer writes its first block.
+/// After it has started the sealer, waits until the sealer writes its first block.
 #[derive(Debug)]
-struct BusySealer {
-    writes: Mutex<mpsc::Receiver<()>>,
+struct SealerAwaitingSpawner {
+    write_receiver: Mutex<mpsc::Receiver<()>>,
 }
 
-impl ThreadSpawner for BusySealer {
+impl ThreadSpawner for SealerAwaitingSpawner {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         let thread = RealThreads.start(name, body)?;
         if name == SEALER {
-            self.writes.lock().recv_timeout(wait::TIMEOUT).expect("the sealer writes blocks");
+            self.write_receiver
+                .lock()
+                .recv_timeout(wait::TIMEOUT)
+                .expect("the sealer writes blocks");
         }
         Ok(thread)
     }
@@ -104,32 +108,32 @@ fn a_database_is_open_before_the_blocks_of_replayed_records_are_written() {
         Db::of_database(database).unwrap()
     };
     let clock = SimClock::new(1_700_000_000_000_000);
-    let crashed = open(Host::simulated(Arc::new(disk.clone()), clock, 0));
+    let crashed_db = open(Host::simulated(Arc::new(disk.clone()), clock, 0));
     let options = CollectionOptions::new().block_records(10);
-    let events = crashed.create_collection("events", options).unwrap();
+    let events = crashed_db.create_collection("events", options).unwrap();
     for number in 0..25 {
         events.insert((format!("e-{number}"), doc! {})).unwrap();
     }
 
     let disk = disk.process_crash_image();
-    let (writing, writes) = mpsc::channel();
-    let (opened, is_open) = mpsc::channel::<()>();
-    let is_open = Mutex::new(is_open);
-    let in_time = Arc::new(AtomicBool::new(false));
+    let (write_sender, write_receiver) = mpsc::channel();
+    let (opened_sender, opened_receiver) = mpsc::channel::<()>();
+    let opened_receiver = Mutex::new(opened_receiver);
+    let was_opened_in_time = Arc::new(AtomicBool::new(false));
     let has_begun = AtomicBool::new(false);
-    let observer_in_time = in_time.clone();
+    let observer_flag = was_opened_in_time.clone();
     disk.set_observer(Some(Arc::new(move |_: &SimDisk, op: &DiskOp| {
-        let is_block =
+        let is_block_write =
             std::thread::current().name() == Some(SEALER) && op.path.starts_with("/db/collections");
-        if is_block && !has_begun.swap(true, SeqCst) {
-            writing.send(()).unwrap();
-            observer_in_time.store(is_open.lock().recv_timeout(wait::TIMEOUT).is_ok(), SeqCst);
+        if is_block_write && !has_begun.swap(true, SeqCst) {
+            write_sender.send(()).unwrap();
+            observer_flag.store(opened_receiver.lock().recv_timeout(wait::TIMEOUT).is_ok(), SeqCst);
         }
     })));
-    let threads = Arc::new(BusySealer { writes: Mutex::new(writes) });
+    let threads = Arc::new(SealerAwaitingSpawner { write_receiver: Mutex::new(write_receiver) });
     let db = open(Host { vfs: Arc::new(disk.clone()), threads, ..Host::real() });
-    opened.send(()).unwrap();
+    opened_sender.send(()).unwrap();
     assert_eq!(db.collection("events").count().unwrap(), 25);
     db.close().unwrap();
-    assert!(in_time.load(SeqCst), "the opening waited for the sealer");
+    assert!(was_opened_in_time.load(SeqCst), "the opening waited for the sealer");
 }

@@ -17,7 +17,8 @@ use crate::shard::background::jobs::{NextRun, WorkerKind};
 use crate::shard::environment::shared_resources::SharedResources;
 use crate::shard::environment::{ShardEnv, Tuning};
 
-const THREADS: [WorkerKind; 3] = [WorkerKind::Sealer, WorkerKind::Tables, WorkerKind::Tables];
+const THREAD_KINDS: [WorkerKind; 3] =
+    [WorkerKind::Sealer, WorkerKind::TableWorker, WorkerKind::TableWorker];
 
 /// Worker threads, and the resources of the databases that use them. The threads start with the first database, and
 /// end when this is dropped.
@@ -40,30 +41,30 @@ struct PoolShared {
 #[derive(Debug, Default)]
 struct WorkerPoolState {
     /// The databases, in the order of their numbers.
-    members: Vec<Arc<Member>>,
+    members: Vec<Arc<PoolMember>>,
     /// The number of the newest member. Numbers are never reused.
-    last_number: u64,
-    /// The threads that were started, in the order of `THREADS`.
+    last_member_id: u64,
+    /// The threads that were started, in the order of `THREAD_KINDS`.
     threads: Vec<JoinHandle<()>>,
     /// The number of the database for which each thread works.
-    current_members: [Option<u64>; THREADS.len()],
+    current_members: [Option<u64>; THREAD_KINDS.len()],
     /// Set when the `WorkerPool` is dropped, so that the threads exit.
     is_stopping: bool,
 }
 
 /// A database that uses the pool.
-struct Member {
+struct PoolMember {
     /// Identifies the database in the pool, and gives its position in the round-robin order.
-    number: u64,
-    /// Its signal `work` shows whether the database has new work.
+    id: u64,
+    /// Its `work_signal` shows whether the database has new work.
     env: Arc<ShardEnv>,
     /// One slot for each thread. Only this thread locks it, and holds the lock for a whole round.
-    slots: [Mutex<WorkerSlot>; THREADS.len()],
+    slots: [Mutex<WorkerSlot>; THREAD_KINDS.len()],
 }
 
-impl std::fmt::Debug for Member {
+impl std::fmt::Debug for PoolMember {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Member({})", self.number)
+        write!(f, "Member({})", self.id)
     }
 }
 
@@ -72,7 +73,7 @@ struct WorkerSlot {
     /// Runs the rounds, and reports their state to the health checks of the database.
     worker: Worker,
     /// Notifications, and shortages of memory, that were known before the last round. `None` before the first one.
-    seen_wakeups: Option<(u64, u64)>,
+    seen_wakeup_counts: Option<(u64, u64)>,
     /// When the next round is due without a notification.
     next_round: NextRun,
     /// Whether a round has ended by a panic. Then there are no further ones.
@@ -83,7 +84,7 @@ struct WorkerSlot {
 #[derive(Debug)]
 pub(super) struct PoolMembership {
     pool: Arc<WorkerPool>,
-    number: u64,
+    member_id: u64,
 }
 
 impl WorkerPool {
@@ -107,32 +108,30 @@ impl WorkerPool {
         stop: &Arc<CancelFlag>,
     ) -> Result<PoolMembership> {
         let mut state = self.shared.state.lock();
-        while let Some(name) = THREADS.get(state.threads.len()).map(|thread| thread.name()) {
+        while let Some(name) = THREAD_KINDS.get(state.threads.len()).map(|kind| kind.name()) {
             let shared = self.shared.clone();
-            let thread = state.threads.len();
-            let started = shard.env.host.threads.start(name, Box::new(move || shared.run(thread)));
-            state.threads.push(started.map_err(|cause| spawn_error(name, &cause))?);
+            let thread_index = state.threads.len();
+            let spawn_result =
+                shard.env.host.threads.start(name, Box::new(move || shared.run(thread_index)));
+            state.threads.push(spawn_result.map_err(|cause| spawn_error(name, &cause))?);
         }
-        let slots = THREADS.map(WorkerKind::name).map(|name| {
-            let health_index = shard.env.workers.register(name);
-            let worker = Worker { name, health_index, shard: shard.clone(), stop: stop.clone() };
+        let slots = THREAD_KINDS.map(WorkerKind::name).map(|name| {
+            let health_index = shard.env.worker_health.register(name);
+            let worker =
+                Worker { name, health_index, shard: shard.clone(), stop_flag: stop.clone() };
             Mutex::new(WorkerSlot {
                 worker,
-                seen_wakeups: None,
+                seen_wakeup_counts: None,
                 next_round: NextRun::Idle,
                 has_panicked: false,
             })
         });
-        state.last_number += 1;
-        let health_index = state.last_number;
-        state.members.push(Arc::new(Member {
-            number: health_index,
-            env: shard.env.clone(),
-            slots,
-        }));
+        state.last_member_id += 1;
+        let member_id = state.last_member_id;
+        state.members.push(Arc::new(PoolMember { id: member_id, env: shard.env.clone(), slots }));
         drop(state);
         self.resources().work_signal.notify();
-        Ok(PoolMembership { pool: self.clone(), number: health_index })
+        Ok(PoolMembership { pool: self.clone(), member_id })
     }
 }
 
@@ -155,9 +154,9 @@ impl Drop for PoolMembership {
     fn drop(&mut self) {
         let shared = &self.pool.shared;
         let mut state = shared.state.lock();
-        let index = state.members.iter().position(|member| member.number == self.number);
+        let index = state.members.iter().position(|member| member.id == self.member_id);
         let member = index.map(|index| state.members.remove(index));
-        while state.current_members.contains(&Some(self.number)) {
+        while state.current_members.contains(&Some(self.member_id)) {
             shared.round_ended.wait(&mut state);
         }
         drop(state);
@@ -166,74 +165,80 @@ impl Drop for PoolMembership {
 }
 
 /// What a thread does next.
-enum Task {
-    Round(Arc<Member>),
+enum PoolTask {
+    Round(Arc<PoolMember>),
     Wait(Option<Duration>),
     Exit,
 }
 
 impl PoolShared {
-    fn run(&self, thread: usize) {
-        let round = |worker: &Worker| worker.run_round(THREADS[thread]);
-        let mut last_member = 0;
+    fn run(&self, thread_index: usize) {
+        let run_round = |worker: &Worker| worker.run_round(THREAD_KINDS[thread_index]);
+        let mut last_member_id = 0;
         loop {
             let seen_notifications = self.resources.work_signal.count();
-            match self.next_task(thread, last_member) {
-                Task::Round(member) => {
-                    last_member = member.number;
-                    member.slots[thread].lock().run_round(round, self.resources.shortages());
+            match self.next_task(thread_index, last_member_id) {
+                PoolTask::Round(member) => {
+                    last_member_id = member.id;
+                    member.slots[thread_index]
+                        .lock()
+                        .run_round(run_round, self.resources.memory_shortage_count());
                     // A database that leaves must have the last reference to its shard.
                     drop(member);
-                    self.state.lock().current_members[thread] = None;
+                    self.state.lock().current_members[thread_index] = None;
                     self.round_ended.notify_all();
                 }
-                Task::Wait(timeout) => self.resources.work_signal.wait(seen_notifications, timeout),
-                Task::Exit => return,
+                PoolTask::Wait(timeout) => {
+                    self.resources.work_signal.wait(seen_notifications, timeout)
+                }
+                PoolTask::Exit => return,
             }
         }
     }
 
-    /// Chooses the next database with work after `last_member`, in round-robin order.
-    fn next_task(&self, thread: usize, last_member: u64) -> Task {
+    /// Chooses the next database with work after `last_member_id`, in round-robin order.
+    fn next_task(&self, thread_index: usize, last_member_id: u64) -> PoolTask {
         let mut state = self.state.lock();
         if state.is_stopping {
-            return Task::Exit;
+            return PoolTask::Exit;
         }
-        let memory_shortages = self.resources.shortages();
-        let first = state.members.partition_point(|member| member.number <= last_member);
-        let mut wait: Option<Duration> = None;
-        for index in (first..state.members.len()).chain(0..first) {
+        let memory_shortages = self.resources.memory_shortage_count();
+        let first_index = state.members.partition_point(|member| member.id <= last_member_id);
+        let mut min_wait: Option<Duration> = None;
+        for index in (first_index..state.members.len()).chain(0..first_index) {
             let member = state.members[index].clone();
-            let due = member.slots[thread].lock().due_in(&member.env, memory_shortages);
-            if due == Some(Duration::ZERO) {
-                state.current_members[thread] = Some(member.number);
-                return Task::Round(member);
+            let time_until_due =
+                member.slots[thread_index].lock().time_until_due(&member.env, memory_shortages);
+            if time_until_due == Some(Duration::ZERO) {
+                state.current_members[thread_index] = Some(member.id);
+                return PoolTask::Round(member);
             }
-            wait = wait.into_iter().chain(due).min();
+            min_wait = min_wait.into_iter().chain(time_until_due).min();
         }
-        Task::Wait(wait)
+        PoolTask::Wait(min_wait)
     }
 }
 
 impl WorkerSlot {
     /// Returns how long the next round has to wait, unless there is a notification.
-    fn due_in(&self, env: &ShardEnv, memory_shortages: u64) -> Option<Duration> {
+    fn time_until_due(&self, env: &ShardEnv, memory_shortages: u64) -> Option<Duration> {
         if self.has_panicked || self.worker.is_stopped() {
             return None;
         }
-        if self.seen_wakeups != Some((env.work_signal.count(), memory_shortages)) {
+        if self.seen_wakeup_counts != Some((env.work_signal.count(), memory_shortages)) {
             return Some(Duration::ZERO);
         }
         self.next_round.wait_time(&self.worker.shard)
     }
 
     fn run_round(&mut self, round: impl FnOnce(&Worker) -> NextRun, memory_shortages: u64) {
-        self.seen_wakeups = Some((self.worker.shard.env.work_signal.count(), memory_shortages));
+        self.seen_wakeup_counts =
+            Some((self.worker.shard.env.work_signal.count(), memory_shortages));
         match catch_unwind(AssertUnwindSafe(|| round(&self.worker))) {
             Ok(next) => self.next_round = next,
             Err(_) => {
                 self.has_panicked = true;
-                self.worker.shard.env.workers.mark_stopped(self.worker.health_index);
+                self.worker.shard.env.worker_health.mark_stopped(self.worker.health_index);
                 self.worker.poison_after_panic();
             }
         }
@@ -241,5 +246,5 @@ impl WorkerSlot {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -1,4 +1,5 @@
-//! What a host may know about a database that is open in its process, and do with it, in addition to the public API.
+//! What a host, such as a server or a language binding, may know about a database that is open in its
+//! process, and do with it, in addition to the public API.
 //! In a cluster, a [`Database`] is the replica of one group. No method checks rights.
 
 pub(crate) mod snapshot;
@@ -17,15 +18,15 @@ use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::proof::{Checkpoint, root_at};
 use crate::shard::environment::{ShardEnv, Tuning};
-use crate::shard::erasure::pending_removals::WaitingRemovals;
+use crate::shard::erasure::pending_removals::PendingRemovalStats;
 use crate::shard::placement::transfer::advance_commit_time;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::retention_stats::DeletionCounts;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// The state of a database at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct HostedStatus {
+pub struct DatabaseStatus {
     /// The id of its system collection.
     pub id: CollectionId,
     /// The number of its group. 0 for a single database.
@@ -57,12 +58,12 @@ pub struct CommitSignal(Arc<ShardEnv>);
 impl CommitSignal {
     /// Returns a number that changes with each commit.
     pub fn version(&self) -> u64 {
-        self.0.publish_signal.count()
+        self.0.state_published_signal.count()
     }
 
-    /// Waits until the number differs from `seen`, or until `timeout` has passed.
-    pub fn wait(&self, seen: u64, timeout: Duration) {
-        self.0.publish_signal.wait(seen, Some(timeout));
+    /// Waits until the number differs from `seen_version`, or until `timeout` has passed.
+    pub fn wait(&self, seen_version: u64, timeout: Duration) {
+        self.0.state_published_signal.wait(seen_version, Some(timeout));
     }
 }
 
@@ -92,19 +93,19 @@ impl Database {
     }
 
     /// Returns its current state. This takes no lock.
-    pub fn status(&self) -> HostedStatus {
+    pub fn status(&self) -> DatabaseStatus {
         let env = self.env();
-        let state = self.shard.current();
-        HostedStatus {
-            id: env.database_id,
-            group: env.group,
-            applied_index: state.applied,
+        let state = self.shard.current_state();
+        DatabaseStatus {
+            id: env.system_collection_id,
+            group: env.group_id,
+            applied_index: state.applied_index,
             last_time_us: state.last_time_us,
             is_read_only: env.read_only,
             is_in_memory: env.is_in_memory,
             is_secondary_group: state.is_secondary_group,
-            is_catalog_only: state.light_catalog.is_some(),
-            has_groups: state.groups().is_some(),
+            is_catalog_only: state.light_replica_catalog.is_some(),
+            has_groups: state.multi_group_directory().is_some(),
         }
     }
 
@@ -118,25 +119,26 @@ impl Database {
         self.shard.is_replica()
     }
 
-    /// Returns a live collection. Fails with `collection_not_found`, or with `not_leader` if another group may have it.
+    /// Returns a live collection. Fails with `collection_not_found`, or with `not_leader` if another group may
+    /// have it.
     pub fn collection(&self, name: &str) -> Result<CollectionSnapshot> {
-        self.shard.current().by_name(name).map(CollectionSnapshot::from_view)
+        self.shard.current_state().by_name(name).map(CollectionSnapshot::from_view)
     }
 
     /// Returns all live collections as of one moment, ordered by name.
     pub fn collections(&self) -> Vec<CollectionSnapshot> {
         let state = self.shard.snapshot();
-        let views = state.names.values().filter_map(|id| state.collections.get(id));
+        let views = state.ids_by_name.values().filter_map(|id| state.collections.get(id));
         views.map(CollectionSnapshot::from_view).collect()
     }
 
     /// Returns the number of leaves of each collection, also of dropped ones.
     pub fn leaf_counts(&self) -> Vec<(CollectionId, u64)> {
         let state = self.shard.snapshot();
-        let mut sizes: Vec<_> =
+        let mut leaf_counts: Vec<_> =
             state.collections.iter().map(|(id, it)| (*id, it.end_seq)).collect();
-        sizes.cold_sort();
-        sizes
+        leaf_counts.size_optimized_sort();
+        leaf_counts
     }
 
     /// Returns the signal of its commits.
@@ -144,21 +146,21 @@ impl Database {
         CommitSignal(self.shard.env.clone())
     }
 
-    /// Returns whether a folder that was opened read-only may have changed since it had the version `before`, and its
+    /// Returns whether a folder that was opened read-only may have changed since it had the version `previous_version`, and its
     /// current version. Each writer that ends stores a new one.
     pub fn has_changed(
         &self,
-        before: Option<FolderVersion>,
+        previous_version: Option<FolderVersion>,
     ) -> Result<(bool, Option<FolderVersion>)> {
         let env = self.env();
         let vfs = &*env.host.vfs;
-        let lock = env.dir.join("LOCK");
+        let lock_path = env.dir.join("LOCK");
         let has_writer = vfs
-            .is_locked(&lock)
-            .map_err(|error| Error::storage("look at the lock", &lock, error))?;
+            .is_locked(&lock_path)
+            .map_err(|error| Error::storage("look at the lock", &lock_path, error))?;
         let current = RestartPoint::load(vfs, &env.dir, env.shard_number)?;
         let current = current.map(|(_, point)| FolderVersion(point));
-        Ok((has_writer || env.has_external_writer || current != before, current))
+        Ok((has_writer || env.has_external_writer || current != previous_version, current))
     }
 
     /// Changes the size of the block cache.
@@ -185,17 +187,17 @@ impl Database {
 
     /// Returns the files that were found damaged since the opening, also the repaired ones.
     pub fn damaged_files(&self) -> Vec<DamagedFile> {
-        self.env().pool.damages().list()
+        self.env().file_pool.damage_registry().list()
     }
 
     /// Removes a file from the damaged ones, after a verification has found no fault in it.
     pub fn forget_damage(&self, file: &Path) {
-        self.env().pool.damages().forget(|damaged| damaged == file);
+        self.env().file_pool.damage_registry().forget(|damaged| damaged == file);
     }
 
     /// Whether `file` belongs to a collection that was purged or has moved away.
-    pub fn is_discarded(&self, file: &Path) -> bool {
-        self.shard.snapshot().is_discarded(self.dir(), file)
+    pub fn belongs_to_removed_collection(&self, file: &Path) -> bool {
+        self.shard.snapshot().is_discarded_file(self.dir(), file)
     }
 
     /// Whether it has any setting for an archive.
@@ -205,22 +207,22 @@ impl Database {
 
     /// Returns for how many milliseconds the work on the archive has failed, and its last error.
     pub fn archive_problem(&self) -> Option<(u64, String)> {
-        self.shard.archive_problem()
+        self.shard.archive_failure()
     }
 
     /// Returns the removals of erased documents from the files that are not complete.
-    pub fn pending_removals(&self) -> WaitingRemovals {
-        self.shard.waiting_removals()
+    pub fn pending_removals(&self) -> PendingRemovalStats {
+        self.shard.pending_removal_stats()
     }
 
     /// Returns what has expired or was purged since the last call, by name of the collection.
-    pub fn take_destroyed(&self) -> BTreeMap<String, DeletionCounts> {
+    pub fn take_deletion_counts(&self) -> BTreeMap<String, DeletionCounts> {
         self.shard.retention_stats.take_unreported()
     }
 
     /// Signs the logs that have new blocks.
     pub fn sign_pending(&self) -> Result<()> {
-        self.shard.signing.sign_unsigned(&self.shard, u64::MAX)
+        self.shard.signer.sign_unsigned(&self.shard, u64::MAX)
     }
 
     /// Returns how the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
@@ -231,7 +233,7 @@ impl Database {
             if collection.origin(self)? != published.origin {
                 return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
             }
-            let (tree, size) = collection.tree();
+            let (tree, size) = collection.tiles_and_sealed_size();
             Ok(if published.size > size {
                 Some(format!("this log has only {size}, so it was rolled back"))
             } else {
@@ -246,7 +248,7 @@ impl Database {
             // A later leader may have published it. Only a node that still leads can commit this empty entry.
             advance_commit_time(shard, shard.snapshot().last_time_us.saturating_add(1))?;
         }
-        shard.write_blocks()?;
+        shard.write_sealed_blocks()?;
         compare()
     }
 }

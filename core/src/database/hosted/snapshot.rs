@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::proof::HashSource;
@@ -18,13 +18,13 @@ pub struct CollectionSnapshot {
     /// Its id.
     pub id: CollectionId,
     /// Its name, settings, schema and indexes.
-    pub descriptor: Arc<Descriptor>,
+    pub descriptor: Arc<CollectionDescriptor>,
     /// The number of its leaves.
     pub end_seq: u64,
     /// The number of its records, including all revisions.
-    pub records: u64,
+    pub record_count: u64,
     /// The last checkpoint that was signed or is about to be signed.
-    pub signed: Option<TreeHead>,
+    pub signed_head: Option<TreeHead>,
     /// Whether a key is erased with its record, and can then be used again.
     pub has_personal_keys: bool,
     view: CollectionView,
@@ -36,8 +36,8 @@ impl CollectionSnapshot {
             id: view.collection.id,
             descriptor: view.descriptor.clone(),
             end_seq: view.end_seq,
-            records: view.records,
-            signed: view.signed_head,
+            record_count: view.record_count,
+            signed_head: view.last_signed_checkpoint,
             has_personal_keys: view.collection.has_personal_keys,
             view: view.clone(),
         }
@@ -60,8 +60,11 @@ impl CollectionSnapshot {
 
     /// Returns the number of gets, scans and queries until now.
     pub fn read_count(&self) -> u64 {
-        let calls = [CountedOp::Get, CountedOp::Scan, CountedOp::Find];
-        calls.iter().map(|call| self.view.collection.operations.stats(*call).count).sum()
+        let operations = [CountedOp::Get, CountedOp::Scan, CountedOp::Find];
+        operations
+            .iter()
+            .map(|operation| self.view.collection.operation_counters.stats(*operation).count)
+            .sum()
     }
 
     /// Whether all its leaves are in closed blocks by now.
@@ -70,13 +73,13 @@ impl CollectionSnapshot {
     }
 
     /// Returns when the block that ends at `size` was closed, in microseconds since the epoch.
-    pub fn closed_at_us(&self, size: u64) -> Result<Option<i64>> {
-        let header = self.view.collection.ledger.header_of_seq(size.saturating_sub(1))?;
+    pub fn block_closed_at_us(&self, size: u64) -> Result<Option<i64>> {
+        let header = self.view.collection.ledger.block_header_containing(size.saturating_sub(1))?;
         Ok(header.map(|(header, _)| header.timestamp))
     }
 
     /// Returns the Merkle tree of the blocks that are closed by now, and its size.
-    pub fn tree(&self) -> (impl HashSource + use<>, u64) {
+    pub fn tiles_and_sealed_size(&self) -> (impl HashSource + use<>, u64) {
         let tiles = self.view.collection.ledger.tiles();
         let size = tiles.size();
         (tiles, size)
@@ -93,7 +96,7 @@ impl CollectionSnapshot {
         let mut leaf_count = 0;
         for leaf in ledger.iter(first, true).take(count as usize) {
             leaf_bytes.clear();
-            leaf?.encode(ledger.collection(), &mut leaf_bytes)?;
+            leaf?.encode(ledger.collection_id(), &mut leaf_bytes)?;
             push_entry(&mut bundle, &leaf_bytes)?;
             leaf_count += 1;
         }

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use crate::disk::encryption::cipher::SecretKeyBytes;
 #[cfg(not(unix))]
-use crate::disk::loopback;
+use crate::disk::loopback_port;
 #[cfg(unix)]
 use crate::disk::socket;
 use crate::host::Random;
@@ -38,7 +38,7 @@ pub fn listen(
     _is_private: bool,
     random: &dyn Random,
 ) -> io::Result<(Listener, Option<SecretKeyBytes>)> {
-    let (listener, secret) = loopback::listen(dir, random)?;
+    let (listener, secret) = loopback_port::listen(dir, random)?;
     Ok((listener, Some(secret)))
 }
 
@@ -51,11 +51,11 @@ pub fn connect(dir: &Path) -> io::Result<(Stream, Option<SecretKeyBytes>)> {
 /// Connects to the owner of the folder `dir`, which must be absolute. Returns its secret too, if it has one.
 #[cfg(not(unix))]
 pub fn connect(dir: &Path) -> io::Result<(Stream, Option<SecretKeyBytes>)> {
-    let (stream, secret) = loopback::connect(dir)?;
+    let (stream, secret) = loopback_port::connect(dir)?;
     Ok((stream, Some(secret)))
 }
 
 #[cfg(not(unix))]
-pub use loopback::{NAME, remove};
+pub use loopback_port::{SOCKET_FILE_NAME, remove_socket_file};
 #[cfg(unix)]
-pub use socket::{NAME, remove};
+pub use socket::{SOCKET_FILE_NAME, remove_socket_file};

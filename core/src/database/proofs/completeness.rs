@@ -1,6 +1,7 @@
-//! Completeness proofs of queries, which are called *answers*. This file chooses the map commitment, its map and the
-//! checkpoint, and returns the answer page by page. Each page is checked as a client does before it is returned. A map
-//! commitment is the leaf with the roots of the maps. Formats and messages call it a *statement*.
+//! Completeness proofs of queries. This file chooses the map commitment, its map and the checkpoint, and
+//! returns the proof page by page. Before a page is returned, it is checked as a client would check it. A map
+//! commitment is the leaf with the roots of the maps. Formats and messages call it a *statement*, a proof an
+//! *answer*, and its query a *question*. The *form* of a query is its kind, such as a history or totals.
 
 use std::sync::Arc;
 
@@ -8,36 +9,37 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::{LeafInclusion, Prover, parse_caller_checkpoint, signing_disabled_error};
-use crate::collection::Descriptor;
-use crate::disk::fields::Field;
+use crate::collection::CollectionDescriptor;
+use crate::disk::fields::BinaryField;
 use crate::error::{Code, Error, Result};
-use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
+use crate::limits::{PAGE_RECORDS_MAX, PROOF_FRESHNESS_US};
 use crate::maps::{MapProver, mismatched_types_line, prove_leaves};
 use crate::proof::answer::followed::Coverage;
 use crate::proof::answer::{
-    Bound, Checker, Definition, Form, Head, LogFacts, ProvenQuery, ValueKinds, date_line, period,
+    AnswerHeader, Bound, Checker, Definition, Form, LogFacts, ProvenQuery, ValueKinds,
+    as_of_time_line, period,
 };
 use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
-use crate::shard::derived::maps::commitment::MapCommitmentWriter;
+use crate::shard::derived_files::maps::commitment::MapCommitmentWriter;
 use crate::shard::environment::Durability;
 use crate::shard::maps::LiveCommitment;
 use crate::shard::state::CollectionView;
 use crate::shard::two_phase::ReadScope;
 
 /// How often a first page is begun again after an erasure or a damaged run.
-const ATTEMPTS_MAX: usize = 8;
-/// Limit of the headers after the statement's end that a head shows.
-const HEADERS_MAX: usize = 16;
+const FIRST_PAGE_ATTEMPTS_MAX: usize = 8;
+/// The limit of the block headers after the end of the map commitment that the head of a proof includes.
+const BLOCK_HEADERS_MAX: usize = 16;
 
-/// The request for a chunk of an answer.
+/// The request for a chunk of a completeness proof.
 #[derive(Clone, Debug)]
-pub struct AnswerRequest<'a> {
+pub struct CompletenessProofRequest<'a> {
     /// The query whose result is proven.
     pub query: ProvenQuery,
     /// The field that totals must sum up.
     pub sum_field: Option<&'a str>,
-    /// A checkpoint of the caller, from which the answer gets a consistency proof.
-    pub since: Option<&'a str>,
+    /// A checkpoint of the caller. The response includes a consistency proof from it.
+    pub since_checkpoint: Option<&'a str>,
     /// Whether to use an existing commitment, even if it lacks the newest records.
     pub uses_last_commitment: bool,
     /// The cursor of the previous chunk.
@@ -45,16 +47,23 @@ pub struct AnswerRequest<'a> {
 }
 
 /// The bytes of a chunk, and the cursor of the next one.
-type AnswerChunk = (Vec<u8>, Option<String>);
+type ProofChunk = (Vec<u8>, Option<String>);
 
 impl Prover<'_> {
-    /// Returns the head and the first page of an answer, or the page at a cursor.
-    pub fn prove_find(&self, name: &str, request: &AnswerRequest<'_>) -> Result<AnswerChunk> {
+    /// Returns the head and the first page of a completeness proof, or the page at a cursor.
+    pub fn prove_find(
+        &self,
+        name: &str,
+        request: &CompletenessProofRequest<'_>,
+    ) -> Result<ProofChunk> {
         self.handle.check_open()?;
         let mut attempts = 0;
         loop {
-            let view = self.shard.prepared_barrier().resolved_view(name, ReadScope::Collection)?;
-            request.check(&view.descriptor)?;
+            let view = self
+                .shard
+                .prepared_txn_barrier()
+                .view_after_prepared_resolved(name, ReadScope::Collection)?;
+            request.validate(&view.descriptor)?;
             let result = match request.cursor {
                 Some(cursor) => self.next_chunk(&view, request, cursor),
                 None => self.first_chunk(&view, request),
@@ -62,13 +71,15 @@ impl Prover<'_> {
             let Err(error) = result else { return result };
             let env = &self.shard.env;
             if error.code() == Code::Corrupt {
-                env.pool.damages().report(&error);
+                env.file_pool.damage_registry().report(&error);
             }
             attempts += 1;
-            if error.code() != Code::Erased && !view.collection.discard_run(env, &error)? {
+            if error.code() != Code::Erased
+                && !view.collection.discard_run_if_damaged(env, &error)?
+            {
                 return Err(error);
             }
-            if request.cursor.is_some() || attempts == ATTEMPTS_MAX {
+            if request.cursor.is_some() || attempts == FIRST_PAGE_ATTEMPTS_MAX {
                 return Err(expired_commitment_error().note(error.detail()));
             }
         }
@@ -77,118 +88,121 @@ impl Prover<'_> {
     fn first_chunk(
         &self,
         view: &CollectionView,
-        request: &AnswerRequest<'_>,
-    ) -> Result<AnswerChunk> {
-        let caller_checkpoint = request.since.map(parse_caller_checkpoint).transpose()?;
+        request: &CompletenessProofRequest<'_>,
+    ) -> Result<ProofChunk> {
+        let caller_checkpoint =
+            request.since_checkpoint.map(parse_caller_checkpoint).transpose()?;
         if let Some(seq) = request.query.as_of_seq.filter(|seq| *seq >= view.end_seq) {
             return Err(Error::invalid(format!(
                 "as_of_seq is {seq}, but the log ends with leaf {}",
                 view.end_seq - 1
             )));
         }
-        let since_us = match request.query.as_of_seq {
+        let commitment_time_us_min = match request.query.as_of_seq {
             Some(_) => i64::MIN,
-            None => self.shard.env.commit_clock.now_us() - FRESH_US,
+            None => self.shard.env.commit_clock.now_us() - PROOF_FRESHNESS_US,
         };
         let commitment = match request.uses_last_commitment {
             true => self.last_commitment(view)?,
-            false => self.fresh_commitment(view, since_us)?,
+            false => self.fresh_commitment(view, commitment_time_us_min)?,
         };
-        // An earlier statement keeps the meaning that it had.
+        // Use the soft-delete field that was recorded with the commitment, which may differ from the current one.
         let soft_delete_field =
-            commitment.facts.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
+            commitment.proof_metadata.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
         request.refuse_soft_deleted(&view.descriptor.name, soft_delete_field)?;
         let (view, note) = self.checkpoint_covering(view, commitment.seq)?;
         let inclusion =
             LeafInclusion::new(view.clone(), view.collection.read(commitment.seq)?, note)?;
-        let note = self.with_log_history(self.prefer_cosigned(inclusion)?)?.checkpoint;
-        let mut head = build_head(&view, &commitment, request, note.tree_head.size)?;
-        head.checkpoint.clone_from(&note.text);
+        let note = self.with_replaced_log_note(self.prefer_cosigned(inclusion)?)?.checkpoint;
+        let mut header = build_head(&view, &commitment, request, note.tree_head.size)?;
+        header.checkpoint.clone_from(&note.text);
         let collection = &view.collection;
-        let map = head.map as usize;
-        let types = mismatched_types_line(
+        let map_index = header.map as usize;
+        let type_mismatch_line = mismatched_types_line(
             &request.query,
-            &commitment.statement.maps[map],
-            &commitment.runs[map],
+            &commitment.content.maps[map_index],
+            &commitment.runs[map_index],
         )?;
-        let mut lines = Vec::from_iter(types);
-        if let Some((seq, _)) = &commitment.facts {
+        let mut note_lines = Vec::from_iter(type_mismatch_line);
+        if let Some((seq, _)) = &commitment.proof_metadata {
             let (leaves, path) = prove_leaves(
                 &collection.ledger,
                 [collection.read(*seq)?].iter(),
                 note.tree_head.size,
             )?;
-            lines.push(LogFacts::line(&leaves, &path));
+            note_lines.push(LogFacts::line(&leaves, &path));
         }
         if let Some(seq) = request.query.as_of_seq {
-            lines.push(as_of_date_line(&view, seq, note.tree_head.size)?);
+            note_lines.push(as_of_date_line(&view, seq, note.tree_head.size)?);
         }
-        if !lines.is_empty() {
-            let mut signed = Note::parse(&note.text)?;
-            lines.into_iter().try_for_each(|line| signed.put(line))?;
-            head.checkpoint = signed.to_string();
+        if !note_lines.is_empty() {
+            let mut signed_note = Note::parse(&note.text)?;
+            note_lines.into_iter().try_for_each(|line| signed_note.put(line))?;
+            header.checkpoint = signed_note.to_string();
         }
-        head.since = caller_checkpoint
+        // `since` is the consistency proof from the caller's checkpoint.
+        header.since = caller_checkpoint
             .map(|caller_checkpoint| {
                 self.consistency_since(&view, &note.tree_head, &caller_checkpoint)
             })
             .transpose()?;
         let (page, cursor) =
-            self.prove_page(&view, &commitment, &head, (note.tree_head.size, None))?;
-        Ok(([head.encode(), page].concat(), cursor))
+            self.prove_page(&view, &commitment, &header, (note.tree_head.size, None))?;
+        Ok(([header.encode(), page].concat(), cursor))
     }
 
     fn next_chunk(
         &self,
         view: &CollectionView,
-        request: &AnswerRequest<'_>,
+        request: &CompletenessProofRequest<'_>,
         cursor: &str,
-    ) -> Result<AnswerChunk> {
+    ) -> Result<ProofChunk> {
         let bytes = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
-        let decoded: Option<(u64, u64, Vec<u8>, u64)> = Field::take(&mut &bytes[..]);
-        let (commitment_seq, size, bytes, seq) =
+        let decoded: Option<(u64, u64, Vec<u8>, u64)> = BinaryField::decode_from(&mut &bytes[..]);
+        let (commitment_seq, tree_size, bound_bytes, bound_seq) =
             decoded.ok_or_else(|| Error::invalid("invalid cursor; use a next_cursor as it is"))?;
         let commitment =
             view.collection.map_commitments()?.into_iter().find(|it| it.seq == commitment_seq);
         let commitment = commitment
-            .filter(|it| it.seq < size && size <= view.collection.ledger.tiles().size())
+            .filter(|it| it.seq < tree_size && tree_size <= view.collection.ledger.tiles().size())
             .ok_or_else(expired_commitment_error)?;
         self.prove_page(
             view,
             &commitment,
-            &build_head(view, &commitment, request, size)?,
-            (size, Some(Bound { bytes, seq })),
+            &build_head(view, &commitment, request, tree_size)?,
+            (tree_size, Some(Bound { bytes: bound_bytes, seq: bound_seq })),
         )
     }
 
-    /// A commitment that is complete for `view`. One from before `since_us` is used only if no new one can be made.
-    /// The answer shows its time.
+    /// A commitment that is complete for `view`. One from before `time_us_min` is used only if no new one can be
+    /// made. The answer shows its time.
     fn fresh_commitment(
         &self,
         view: &CollectionView,
-        mut since_us: i64,
+        mut time_us_min: i64,
     ) -> Result<Arc<LiveCommitment>> {
+        // The coverage states how far the history of a followed PostgreSQL table is complete.
         let coverage = self.handle.coverage(&view.descriptor.name)?;
         let current = view.current_commitment()?;
         // The follower of a quiet table advances without a new leaf.
         if let Some(current) = &current
-            && current.facts.as_ref().and_then(|(_, facts)| facts.coverage.as_ref())
+            && current.proof_metadata.as_ref().and_then(|(_, facts)| facts.coverage.as_ref())
                 != coverage.as_ref()
         {
-            since_us = since_us.max(current.time_us + 1);
+            time_us_min = time_us_min.max(current.time_us + 1);
         }
         match current {
-            Some(current) if current.time_us >= since_us => Ok(current),
+            Some(current) if current.time_us >= time_us_min => Ok(current),
             current => self
-                .new_commitment(view, since_us, coverage.as_ref())
-                .or_else(|error| current.filter(|_| cannot_refresh(&error)).ok_or(error)),
+                .new_commitment(view, time_us_min, coverage.as_ref())
+                .or_else(|error| current.filter(|_| only_prevents_new_leaf(&error)).ok_or(error)),
         }
     }
 
     fn new_commitment(
         &self,
         view: &CollectionView,
-        since_us: i64,
+        time_us_min: i64,
         coverage: Option<&Coverage>,
     ) -> Result<Arc<LiveCommitment>> {
         if self.shard.env.read_only {
@@ -199,32 +213,33 @@ impl Prover<'_> {
         if self.shard.env.durability == Durability::None {
             return Err(signing_disabled_error());
         }
-        MapCommitmentWriter::new(self.shard, view).get_or_commit(since_us, coverage)
+        MapCommitmentWriter::new(self.shard, view).get_or_commit(time_us_min, coverage)
     }
 
     /// The newest commitment that witnesses have cosigned, or else the newest one.
     fn last_commitment(&self, view: &CollectionView) -> Result<Arc<LiveCommitment>> {
-        let size =
-            self.last_witnessed(&view.descriptor.name)?.map_or(0, |note| note.tree_head.size);
+        let witnessed_size = self
+            .last_cosigned_checkpoint(&view.descriptor.name)?
+            .map_or(0, |note| note.tree_head.size);
         let commitments = view.collection.map_commitments()?;
-        commitments.iter().rfind(|it| it.seq < size).or(commitments.last()).cloned().ok_or_else(|| {
+        commitments.iter().rfind(|it| it.seq < witnessed_size).or(commitments.last()).cloned().ok_or_else(|| {
             let detail =
                 "this node has no statement to prove from: none was made, or an erasure, a crash or a new leader has invalidated it; ask without `last` first";
             Error::new(Code::PreconditionFailed, detail)
         })
     }
 
-    /// The page at `from`, or the first one, for a checkpoint of `size` leaves.
+    /// The page at `start_bound`, or the first one, for a checkpoint of `tree_size` leaves.
     fn prove_page(
         &self,
         view: &CollectionView,
         commitment: &LiveCommitment,
-        head: &Head,
-        (tree_size, from): (u64, Option<Bound>),
-    ) -> Result<AnswerChunk> {
+        header: &AnswerHeader,
+        (tree_size, start_bound): (u64, Option<Bound>),
+    ) -> Result<ProofChunk> {
         let collection = &view.collection;
         let ledger = &view.collection.ledger;
-        commitment.touch(&self.shard.env);
+        commitment.mark_used(&self.shard.env);
         let root = root_at(&ledger.tiles(), tree_size)?;
         let checkpoint =
             Checkpoint { origin: String::new(), size: tree_size, root, extensions: Vec::new() };
@@ -244,22 +259,23 @@ impl Prover<'_> {
             ),
             _ => error,
         };
-        let mut checker = Checker::new(head, &checkpoint).map_err(explain_error)?;
-        from.map_or(Ok(()), |from| checker.skip_to(from))?;
+        let mut checker = Checker::new(header, &checkpoint).map_err(explain_error)?;
+        start_bound.map_or(Ok(()), |start_bound| checker.skip_to(start_bound))?;
         let prover = MapProver {
             ledger,
             tree_size,
-            erasures: &collection.erasures_for_table(),
-            runs: &commitment.runs[head.map as usize],
-            query: &head.question,
-            records_max: PAGE_RECORDS_MAX.min(collection.unit_leaves() as usize / 2),
+            erasures: &collection.erasures_including_pending(),
+            runs: &commitment.runs[header.map as usize],
+            query: &header.question,
+            records_max: PAGE_RECORDS_MAX.min(collection.leaves_per_shortest_run() as usize / 2),
         };
-        let page = prover.page(checker.rest())?;
-        checker.page(&page).map_err(explain_error)?;
+        // `rest` is the range of the map that the query selects and that no page has shown yet.
+        let page = prover.prove_page(checker.remaining_range())?;
+        checker.verify_page(&page).map_err(explain_error)?;
         let cursor = (!checker.is_complete()).then(|| {
             let mut bytes = Vec::new();
-            let next = checker.rest().start.clone();
-            (commitment.seq, tree_size, next.bytes, next.seq).put(&mut bytes);
+            let next_bound = checker.remaining_range().start.clone();
+            (commitment.seq, tree_size, next_bound.bytes, next_bound.seq).encode_to(&mut bytes);
             URL_SAFE_NO_PAD.encode(bytes)
         });
         Ok((page.encode(), cursor))
@@ -268,37 +284,41 @@ impl Prover<'_> {
 
 /// The line that dates the state after `as_of_seq`: the last block header that no ignored record precedes, or else the
 /// first leaf.
-fn as_of_date_line(view: &CollectionView, as_of_seq: u64, size: u64) -> Result<NoteSignature> {
+fn as_of_date_line(view: &CollectionView, as_of_seq: u64, tree_size: u64) -> Result<NoteSignature> {
     let collection = &view.collection;
-    let mut seq = (as_of_seq + 1).min(size - 1);
-    while seq > 0 && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+    let mut seq = (as_of_seq + 1).min(tree_size - 1);
+    while seq > 0 && collection.read_leaf_without_body(seq)?.kind != LeafKind::BlockHeader {
         seq -= 1;
     }
     let (mut leaves, path) =
-        prove_leaves(&collection.ledger, [collection.read(seq)?].iter(), size)?;
+        prove_leaves(&collection.ledger, [collection.read(seq)?].iter(), tree_size)?;
+    // The opening is the salt and the body of a leaf. The date needs neither.
     leaves[0].opening = None;
-    Ok(date_line(&leaves, &path))
+    Ok(as_of_time_line(&leaves, &path))
 }
 
-/// The head for a checkpoint of `size` leaves, without its note.
+/// The head for a checkpoint of `tree_size` leaves, without its note.
 fn build_head(
     view: &CollectionView,
     commitment: &LiveCommitment,
-    request: &AnswerRequest<'_>,
-    size: u64,
-) -> Result<Head> {
+    request: &CompletenessProofRequest<'_>,
+    tree_size: u64,
+) -> Result<AnswerHeader> {
     let collection = &view.collection;
-    let end = commitment.statement.end;
-    let maps = commitment.statement.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
-    let map = request.choose_map(maps)?.ok_or_else(|| {
+    // `end` is the number of leaves that the maps cover.
+    let end_seq = commitment.content.end;
+    let maps = commitment.content.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
+    let map_index = request.choose_map(maps)?.ok_or_else(|| {
         Error::new(
             Code::PreconditionFailed,
             "the last statement has no map for this filter; ask without `last`",
         )
     })?;
-    let mut leaves = vec![collection.read(end - 1)?];
-    for seq in (end..size).take(HEADERS_MAX) {
-        if seq != commitment.seq && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+    let mut leaves = vec![collection.read(end_seq - 1)?];
+    for seq in (end_seq..tree_size).take(BLOCK_HEADERS_MAX) {
+        if seq != commitment.seq
+            && collection.read_leaf_without_body(seq)?.kind != LeafKind::BlockHeader
+        {
             break;
         }
         leaves.push(collection.read(seq)?);
@@ -306,10 +326,10 @@ fn build_head(
     if leaves.iter().all(|leaf| leaf.seq != commitment.seq) {
         leaves.push(collection.read(commitment.seq)?);
     }
-    let (leaves, path) = prove_leaves(&collection.ledger, leaves.iter(), size)?;
-    Ok(Head {
+    let (leaves, path) = prove_leaves(&collection.ledger, leaves.iter(), tree_size)?;
+    Ok(AnswerHeader {
         question: request.query.clone(),
-        map: map as u64,
+        map: map_index as u64,
         checkpoint: String::new(),
         leaves,
         path,
@@ -317,7 +337,7 @@ fn build_head(
     })
 }
 
-impl AnswerRequest<'_> {
+impl CompletenessProofRequest<'_> {
     /// The position of the map that can prove the query. A map that fits but cannot prove it gives the reason as an
     /// error.
     fn choose_map<'m>(
@@ -330,12 +350,14 @@ impl AnswerRequest<'_> {
         });
         let best = candidates
             .min_by_key(|(_, (map, _))| (wants_totals && map.sum().is_none(), map.fields().len()));
+        // `window` computes the range of the map that the query selects, and fails if there is none.
         best.map(|(index, (map, kinds))| self.query.window(map, kinds).map(|_| index)).transpose()
     }
 
     /// Refuses a query whose result would count the records that `soft_delete_field` marks.
     fn refuse_soft_deleted(&self, name: &str, soft_delete_field: Option<&str>) -> Result<()> {
-        let Some(field) = soft_delete_field.filter(|it| self.query.counts_ended(it)) else {
+        // In `counts_soft_deleted` and `ended_field`, "ended" means soft-deleted.
+        let Some(field) = soft_delete_field.filter(|it| self.query.counts_soft_deleted(it)) else {
             return Ok(());
         };
         let advice = match self.query.filter.to_object().contains("$key") {
@@ -353,7 +375,7 @@ impl AnswerRequest<'_> {
     }
 
     /// Refuses a query that no map of the collection can prove, before a commitment is made for it.
-    fn check(&self, descriptor: &Descriptor) -> Result<()> {
+    fn validate(&self, descriptor: &CollectionDescriptor) -> Result<()> {
         let name = &descriptor.name;
         let filter = self.query.filter.try_to_object()?;
         self.query.check()?;
@@ -387,7 +409,7 @@ impl AnswerRequest<'_> {
             )));
         }
         let describe_map = |map: &Definition| {
-            let fields = if map.is_of_keys() {
+            let fields = if map.is_key_map() {
                 "$key".to_owned()
             } else {
                 map.fields().collect::<Vec<_>>().join(",")
@@ -409,7 +431,7 @@ impl AnswerRequest<'_> {
 
 /// Whether this error only prevents a leaf with the present time, so that a proof up to an earlier time is still
 /// possible.
-pub(super) fn cannot_refresh(error: &Error) -> bool {
+pub(super) fn only_prevents_new_leaf(error: &Error) -> bool {
     use Code::{NotLeader, RateLimited, ReadOnly, StorageFull, Unsupported};
     [ReadOnly, NotLeader, RateLimited, StorageFull, Unsupported].contains(&error.code())
 }

@@ -28,8 +28,8 @@ impl Prover<'_> {
     ) -> Result<usize> {
         self.handle.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let parsed = Note::parse(note)?;
-        let checkpoint = Checkpoint::parse_text(parsed.text())?;
+        let parsed_note = Note::parse(note)?;
+        let checkpoint = Checkpoint::parse_text(parsed_note.text())?;
         let origin = self.keys.origin(&view)?;
         if checkpoint.origin != origin {
             let detail = format!("the checkpoint is of {:?}, not of {origin:?}", checkpoint.origin);
@@ -37,53 +37,58 @@ impl Prover<'_> {
         }
         // Keep the signatures of the database and of the witnesses, and leave out all others.
         let keyring = self.keys.require_keyring()?;
+        // The keyring has one `log` key, which signs checkpoints, in each of its pairs.
         let database_keys = keyring.pairs().iter().map(|pair| pair.log.for_origin(&origin));
         let mut keys = database_keys.collect::<Result<Vec<VerifierKey>>>()?;
         let database_key_count = keys.len();
         keys.extend_from_slice(witnesses);
         // The server has verified the time stamps before it stores them.
-        let timestamps = parsed.signatures().iter().filter(|line| is_timestamp(line)).cloned();
+        let timestamps = parsed_note.signatures().iter().filter(|line| is_timestamp(line)).cloned();
         let timestamps: Vec<NoteSignature> = timestamps.collect();
-        let (mut parsed, signers) = parsed.signed_by(&keys)?;
+        let (mut parsed_note, signer_key_indexes) = parsed_note.signed_by(&keys)?;
         let is_database_key = |key_index: &usize| *key_index < database_key_count;
-        if !signers.iter().any(is_database_key)
-            || (signers.iter().all(is_database_key) && timestamps.is_empty())
+        if !signer_key_indexes.iter().any(is_database_key)
+            || (signer_key_indexes.iter().all(is_database_key) && timestamps.is_empty())
         {
             let detail = "the checkpoint needs a signature of the database and one of a witness";
             return Err(Error::invalid(detail));
         }
-        timestamps.into_iter().try_for_each(|stamp| parsed.push(stamp))?;
+        timestamps.into_iter().try_for_each(|stamp| parsed_note.push(stamp))?;
         let tree_head = TreeHead { size: checkpoint.size, root: checkpoint.root };
         if !is_checkpoint_of_log(&view, &checkpoint)? {
             let detail =
                 format!("{origin} never had this checkpoint of {} leaves", checkpoint.size);
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        let signed_witnesses = witness_count(&parsed, &origin);
-        let is_replaced = view.collection.cosigned.replace(
+        let signed_witness_count = witness_count(&parsed_note, &origin);
+        let is_replaced = view.collection.cosigned_file.replace(
             &self.shard.env,
             &view.collection.dir,
             |previous| {
-                let previous = match previous {
+                let stored_checkpoint = match previous {
                     Some(note) => Some((note.tree_head, Note::parse(&note.text)?)),
                     None => None,
                 };
-                let next =
-                    choose_checkpoint(previous, (tree_head, parsed), &origin, witnesses_min)?;
+                let next = choose_checkpoint(
+                    stored_checkpoint,
+                    (tree_head, parsed_note),
+                    &origin,
+                    witnesses_min,
+                )?;
                 Ok(next.map(|note| SignedNote { tree_head, text: note.to_string() }))
             },
         )?;
         if is_replaced {
-            self.shard.sealer.mark_dirty([view.collection.id]);
+            self.shard.sealer.mark_ledgers_dirty([view.collection.id]);
         }
-        Ok(signed_witnesses)
+        Ok(signed_witness_count)
     }
 
     /// Returns the last checkpoint of the collection `name` that witnesses have cosigned.
-    pub fn last_witnessed(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
+    pub fn last_cosigned_checkpoint(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
         self.handle.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        match self.shard.signing.latest_note(self.shard, &view)? {
+        match self.shard.signer.latest_signed_note(self.shard, &view)? {
             Some(newest) => self.cosigned_with_same_keys(&view, &newest),
             None => Ok(None),
         }
@@ -92,7 +97,7 @@ impl Prover<'_> {
     /// The last checkpoint of a collection that a witness or an authority has signed on this node.
     pub fn last_cosigned(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        view.collection.cosigned.signed_note(&self.shard.env, &view.collection.dir)
+        view.collection.cosigned_file.signed_note(&self.shard.env, &view.collection.dir)
     }
 
     /// Returns the same proof up to the last cosigned checkpoint, if the record is in that.
@@ -124,14 +129,14 @@ impl Prover<'_> {
         newest: &SignedNote,
     ) -> Result<Option<Arc<SignedNote>>> {
         let Some(cosigned) =
-            view.collection.cosigned.signed_note(&self.shard.env, &view.collection.dir)?
+            view.collection.cosigned_file.signed_note(&self.shard.env, &view.collection.dir)?
         else {
             return Ok(None);
         };
-        let parsed = Note::parse(&cosigned.text)?;
+        let parsed_note = Note::parse(&cosigned.text)?;
         let newest = Note::parse(&newest.text)?;
         let has_signature = |name: &str, id: u32| {
-            parsed.signatures().iter().any(|line| line.name == name && line.key_id == id)
+            parsed_note.signatures().iter().any(|line| line.name == name && line.key_id == id)
         };
         let has_same_keys =
             newest.signatures().iter().all(|line| has_signature(&line.name, line.key_id));
@@ -146,15 +151,16 @@ fn choose_checkpoint(
     origin: &str,
     witnesses_min: usize,
 ) -> Result<Option<Note>> {
-    let Some((signed, mut note)) = stored else { return Ok(Some(next.1)) };
-    if signed == next.0 {
+    let Some((stored_head, mut note)) = stored else { return Ok(Some(next.1)) };
+    if stored_head == next.0 {
         let previous = note.clone();
         next.1.signatures().iter().try_for_each(|line| note.put(line.clone()))?;
         return Ok(Some(note).filter(|note| *note != previous));
     }
     let has_quorum = |note: &Note| witness_count(note, origin) >= witnesses_min;
-    let replaces = signed.size < next.0.size && (has_quorum(&next.1) || !has_quorum(&note));
-    Ok(replaces.then_some(next.1))
+    let should_replace =
+        stored_head.size < next.0.size && (has_quorum(&next.1) || !has_quorum(&note));
+    Ok(should_replace.then_some(next.1))
 }
 
 /// The number of witnesses that have signed a checkpoint. A witness can sign with several keys.
@@ -168,16 +174,16 @@ fn witness_count(note: &Note, origin: &str) -> usize {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
-    const LOG: &str = "log.example";
+    const ORIGIN: &str = "log.example";
 
-    fn note(size: u64, witnesses: &[&str]) -> (TreeHead, Note) {
+    fn cosigned_note(size: u64, witnesses: &[&str]) -> (TreeHead, Note) {
         let root = [size as u8; 32];
-        let mut note = Note::unsigned(format!("{LOG}\n{size}\n")).unwrap();
-        for (id, name) in [LOG].iter().chain(witnesses).enumerate() {
+        let mut note = Note::unsigned(format!("{ORIGIN}\n{size}\n")).unwrap();
+        for (id, name) in [ORIGIN].iter().chain(witnesses).enumerate() {
             let name = (*name).to_owned();
             note.push(NoteSignature { name, key_id: id as u32, signature: vec![1] }).unwrap();
         }
@@ -187,17 +193,26 @@ mod tests {
     #[test]
     fn a_newer_checkpoint_replaces_the_stored_one_if_enough_witnesses_have_signed_it() {
         let choose = |stored: Option<(TreeHead, Note)>, next: (TreeHead, Note)| {
-            let chosen = choose_checkpoint(stored, next, LOG, 2).unwrap();
-            chosen.map(|note| (note.text().to_owned(), witness_count(&note, LOG)))
+            let chosen = choose_checkpoint(stored, next, ORIGIN, 2).unwrap();
+            chosen.map(|note| (note.text().to_owned(), witness_count(&note, ORIGIN)))
         };
-        let text = |size: u64| format!("{LOG}\n{size}\n");
-        assert_eq!(choose(None, note(5, &["a"])), Some((text(5), 1)));
-        assert_eq!(choose(Some(note(5, &["a"])), note(9, &["b"])), Some((text(9), 1)));
-        assert_eq!(choose(Some(note(5, &["a", "b"])), note(9, &["b"])), None);
-        assert_eq!(choose(Some(note(5, &["a", "b"])), note(9, &["a", "b"])), Some((text(9), 2)));
-        assert_eq!(choose(Some(note(9, &["a"])), note(5, &["a", "b"])), None);
+        let text = |size: u64| format!("{ORIGIN}\n{size}\n");
+        assert_eq!(choose(None, cosigned_note(5, &["a"])), Some((text(5), 1)));
+        assert_eq!(
+            choose(Some(cosigned_note(5, &["a"])), cosigned_note(9, &["b"])),
+            Some((text(9), 1))
+        );
+        assert_eq!(choose(Some(cosigned_note(5, &["a", "b"])), cosigned_note(9, &["b"])), None);
+        assert_eq!(
+            choose(Some(cosigned_note(5, &["a", "b"])), cosigned_note(9, &["a", "b"])),
+            Some((text(9), 2))
+        );
+        assert_eq!(choose(Some(cosigned_note(9, &["a"])), cosigned_note(5, &["a", "b"])), None);
         // Both are the same checkpoint.
-        assert_eq!(choose(Some(note(5, &["a", "b"])), note(5, &["a"])), None);
-        assert_eq!(choose(Some(note(5, &["a"])), note(5, &["a", "b"])), Some((text(5), 2)));
+        assert_eq!(choose(Some(cosigned_note(5, &["a", "b"])), cosigned_note(5, &["a"])), None);
+        assert_eq!(
+            choose(Some(cosigned_note(5, &["a"])), cosigned_note(5, &["a", "b"])),
+            Some((text(5), 2))
+        );
     }
 }

@@ -8,7 +8,7 @@
 
 mod folder;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::path::Path;
@@ -27,7 +27,7 @@ use crate::proof::{Checkpoint, Frontier, Hash, Note, root_at};
 use self::folder::ExportFolder;
 
 /// Tile levels of a log with a 64-bit size.
-const LEVELS: usize = (u64::BITS / TILE_HEIGHT as u32) as usize;
+const TILE_LEVEL_COUNT: usize = (u64::BITS / TILE_HEIGHT as u32) as usize;
 
 /// The result of an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,12 +79,12 @@ pub fn export_tlog(
     let mut folder = ExportFolder::lock(vfs, dir)?;
     // Check again under the lock, because another export may have changed the folder.
     source.check_existing_checkpoint(vfs, dir)?;
-    let mut export = TlogExport { size, ..TlogExport::default() };
+    let mut report = TlogExport { size, ..TlogExport::default() };
     let mut write_file = |file: TilePath, bytes: &[u8]| {
-        match (folder.put(file, bytes)?, file.content) {
-            (false, _) => export.files_kept += 1,
-            (true, TileContent::Hashes { .. }) => export.tiles += 1,
-            (true, TileContent::Entries) => export.bundles += 1,
+        match (folder.write_if_missing(file, bytes)?, file.content) {
+            (false, _) => report.files_kept += 1,
+            (true, TileContent::Hashes { .. }) => report.tiles += 1,
+            (true, TileContent::Entries) => report.bundles += 1,
         }
         Ok(())
     };
@@ -94,10 +94,10 @@ pub fn export_tlog(
         let detail = format!("the {size} exported leaves do not have the root of the checkpoint");
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
-    folder.publish(note)?;
-    folder.remove_replaced(size)?;
-    export.bytes = folder.bytes_written();
-    Ok(export)
+    folder.publish_checkpoint(note)?;
+    folder.remove_replaced_partials(size)?;
+    report.bytes = folder.bytes_written();
+    Ok(report)
 }
 
 /// Parses a signed checkpoint. The signature is not verified here; the database made the note, and
@@ -119,9 +119,9 @@ impl ExportedLog<'_> {
             let detail = format!("the checkpoint is not of these {size} leaves and this root");
             return Err(Error::invalid(detail));
         }
-        let leaves = self.tiles.size();
-        if size > leaves {
-            let detail = format!("the checkpoint is of {size} leaves, the ledger has {leaves}");
+        let leaf_count = self.tiles.size();
+        if size > leaf_count {
+            let detail = format!("the checkpoint is of {size} leaves, the ledger has {leaf_count}");
             return Err(Error::invalid(detail));
         }
         Ok(())
@@ -158,13 +158,13 @@ impl ExportedLog<'_> {
     /// Refuses a root that the first `size` leaves do not have. If the tiles give another root, the
     /// leaves are hashed again, so that a damaged tile is reported as damage and not as a forged
     /// checkpoint.
-    fn check_root(&self, size: u64, root: &Hash, refusal: impl Fn() -> String) -> Result<()> {
+    fn check_root(&self, size: u64, root: &Hash, error_detail: impl Fn() -> String) -> Result<()> {
         if root_at(&self.tiles, size)? == *root
             || self.generate_files(size, &mut |_, _| Ok(()), &|_| ())? == *root
         {
             return Ok(());
         }
-        Err(Error::new(Code::IntegrityViolation, refusal()))
+        Err(Error::new(Code::IntegrityViolation, error_detail()))
     }
 
     /// Creates all files of a log of `size` leaves. The hashes are compared with the ledger's tiles,
@@ -176,15 +176,15 @@ impl ExportedLog<'_> {
         write_file: &mut dyn FnMut(TilePath, &[u8]) -> Result<()>,
         progress: &dyn Fn(u64),
     ) -> Result<Hash> {
-        let collection = self.ledger.collection();
-        let mut leaves = self.ledger.iter(0, true).for_hashing();
+        let collection_id = self.ledger.collection_id();
+        let mut leaves = self.ledger.iter(0, true).leaving_keys_in_bodies();
         let mut tree = Frontier::new();
-        let mut levels: [Vec<Hash>; LEVELS] = Default::default();
-        let mut encoded = LeafBatch::default();
+        let mut levels: [Vec<Hash>; TILE_LEVEL_COUNT] = Default::default();
+        let mut encoded_leaves = LeafBatch::default();
         let mut hashes = Vec::new();
         let mut bundle = Vec::new();
         while tree.size() < size {
-            supervision::check()?;
+            supervision::check_cancelled()?;
             // Read at most to the end of the bundle, so that no tile gets too many hashes.
             let batch_size = (TILE_WIDTH - tree.size() % TILE_WIDTH).min(size - tree.size());
             let batch = leaves.next_batch(batch_size as usize)?;
@@ -192,51 +192,52 @@ impl ExportedLog<'_> {
                 let detail = format!("the ledger ends before leaf {}", tree.size());
                 return Err(Error::new(Code::Internal, detail));
             }
-            encode_leaves(collection, &batch, &mut encoded)?;
-            encoded.leaves().try_for_each(|leaf| push_entry(&mut bundle, leaf))?;
-            encoded.hash_into(&mut hashes);
+            encode_leaves(collection_id, &batch, &mut encoded_leaves)?;
+            encoded_leaves.leaves().try_for_each(|leaf| push_entry(&mut bundle, leaf))?;
+            encoded_leaves.hash_into(&mut hashes);
             push_leaves(&mut tree, &mut levels, &hashes);
             hashes.clear();
-            let end = tree.size();
+            let tree_size = tree.size();
             for (level, hashes) in levels.iter_mut().enumerate() {
-                if hashes.len() as u64 != TILE_WIDTH && (end != size || hashes.is_empty()) {
+                if hashes.len() as u64 != TILE_WIDTH && (tree_size != size || hashes.is_empty()) {
                     continue;
                 }
-                self.finish_tile(level as u8, hashes, end, write_file)?;
+                self.finish_tile(level as u8, hashes, tree_size, write_file)?;
                 hashes.clear();
             }
-            if end.is_multiple_of(TILE_WIDTH) || end == size {
-                write_file(file_at_end(TileContent::Entries, end), &bundle)?;
+            if tree_size.is_multiple_of(TILE_WIDTH) || tree_size == size {
+                write_file(last_tile_path(TileContent::Entries, tree_size), &bundle)?;
                 bundle.clear();
-                progress(end);
+                progress(tree_size);
             }
         }
         Ok(tree.root())
     }
 
-    /// Compares the last hashes of `level`, in a tree of `end` leaves, with the ledger's tiles and
+    /// Compares the last hashes of `level`, in a tree of `tree_size` leaves, with the ledger's tiles and
     /// passes them to `write_file`.
     fn finish_tile(
         &self,
         level: u8,
         hashes: &[Hash],
-        end: u64,
+        tree_size: u64,
         write_file: &mut dyn FnMut(TilePath, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        let file = file_at_end(TileContent::Hashes { level }, tile_level_hashes(end, level));
+        let file =
+            last_tile_path(TileContent::Hashes { level }, tile_level_hashes(tree_size, level));
         self.tiles.check_tile(level, file.index * TILE_WIDTH, hashes)?;
         write_file(file, &encode_tile(hashes))
     }
 }
 
 /// The file whose last hash or entry has the number `end - 1`. `end` is not 0.
-fn file_at_end(content: TileContent, end: u64) -> TilePath {
+fn last_tile_path(content: TileContent, end: u64) -> TilePath {
     let index = (end - 1) / TILE_WIDTH;
     TilePath { content, index, width: (end - index * TILE_WIDTH) as u16 }
 }
 
 /// Adds leaves to the tree, and every completed tile hash to its level.
-fn push_leaves(tree: &mut Frontier, levels: &mut [Vec<Hash>; LEVELS], leaves: &[Hash]) {
+fn push_leaves(tree: &mut Frontier, levels: &mut [Vec<Hash>; TILE_LEVEL_COUNT], leaves: &[Hash]) {
     levels[0].extend_from_slice(leaves);
     tree.extend_with(leaves, |height, _, hashes| {
         if height % TILE_HEIGHT == 0 {

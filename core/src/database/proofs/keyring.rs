@@ -25,7 +25,7 @@ use crate::disk::Vfs;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::Clock;
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::limits::VERIFIER_KEYS_MAX;
 use crate::proof::keys::sign_statement;
 use crate::proof::{Checkpoint, Note, Signer, VerifiedCheckpoint, VerifierKey, VerifierKeys};
@@ -33,25 +33,28 @@ use crate::shard::Shard;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::read::KeyRange;
 use crate::shard::signing::CheckpointSigner;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
-pub(crate) use pair::RECORD_PREFIX;
+pub(crate) use pair::KEY_PAIR_RECORD_PREFIX;
 use revocation::sign_revocations;
-use source::{SecretKeys, command_signers, load_or_create_secrets, provided_secrets, read_pair};
+use source::{
+    SecretKeys, external_program_signers, load_or_create_secrets, provided_secrets,
+    read_pair_secrets,
+};
 
 pub(crate) use files::{key_folder, key_paths, read_key};
 pub use manager::KeyManager;
 pub(in crate::database) use manager::SharedKeyring;
 pub use pair::KeyPair;
-pub(crate) use pair::record_key;
+pub(crate) use pair::key_pair_record_key;
 pub(crate) use revocation::REVOCATION_HEADER;
-pub use revocation::verifier_lines;
+pub use revocation::verifier_key_lines;
 pub use source::KeySource;
 
 /// Default prefix of the name of a database's keys.
 pub const LOG_NAME_DEFAULT: &str = "blockdb.local";
 /// Default time for which the old key continues to sign after a rotation.
-pub const OVERLAP_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const KEY_OVERLAP_DEFAULT: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The keys of a database, with the secrets that are available.
 #[derive(Debug)]
@@ -63,7 +66,7 @@ pub struct Keyring {
     /// The available secrets, by the number of their pair.
     secrets: Vec<(u32, SecretKeys)>,
     clock: Arc<dyn Clock>,
-    /// The result of [`Keyring::derived_secret`]. A signer can be slow.
+    /// The result of [`Keyring::derive_secret`]. A signer can be slow.
     derived_secret: OnceLock<DerivedSecret>,
 }
 
@@ -89,14 +92,14 @@ impl Keyring {
     /// The keys recorded in the system collection; empty if the database has none yet.
     pub fn read_pairs(shard: &Shard) -> Result<Vec<KeyPair>> {
         let state = shard.snapshot();
-        let view = &state.collections[&state.system_id];
+        let view = &state.collections[&state.system_collection_id];
         let mut pairs = Vec::new();
-        for leaf in view.scan(&KeyRange::prefix(RECORD_PREFIX.as_bytes())) {
-            if let BodySlot::Live { body, .. } = leaf?.slot {
+        for leaf in view.scan(&KeyRange::prefix(KEY_PAIR_RECORD_PREFIX.as_bytes())) {
+            if let LedgerBodySlot::Live { body, .. } = leaf?.body_slot {
                 pairs.push(KeyPair::from_document(&Document::from_canonical(body)?)?);
             }
         }
-        pairs.cold_sort_by_key(|pair| pair.number);
+        pairs.size_optimized_sort_by_key(|pair| pair.number);
         Ok(pairs)
     }
 
@@ -106,8 +109,8 @@ impl Keyring {
         let mut pairs = Keyring::read_pairs(shard)?;
         let name = match (pairs.first(), name) {
             (Some(pair), None) => pair.log.name().to_owned(),
-            (Some(pair), Some(name)) if pair.log.name() == full_name(name, shard) => {
-                full_name(name, shard)
+            (Some(pair), Some(name)) if pair.log.name() == qualified_key_name(name, shard) => {
+                qualified_key_name(name, shard)
             }
             (Some(pair), Some(name)) => {
                 let stored_name = pair.log.name();
@@ -115,7 +118,7 @@ impl Keyring {
                     "the log name of this database is {stored_name:?}; it cannot be changed to {name:?}"
                 )));
             }
-            (None, name) => full_name(name.unwrap_or(LOG_NAME_DEFAULT), shard),
+            (None, name) => qualified_key_name(name.unwrap_or(LOG_NAME_DEFAULT), shard),
         };
         if pairs.is_empty() {
             let secrets = load_or_create_secrets(host, &shard.env.dir, &name, 1, source)?;
@@ -131,25 +134,25 @@ impl Keyring {
     /// Loads the available secrets from the source and from the key folder. Refuses a source whose
     /// key does not belong to the database, because an attacker may have replaced it.
     fn load_secrets(&mut self, vfs: &dyn Vfs, dir: &Path, source: &KeySource) -> Result<()> {
-        let provided = provided_secrets(vfs, source, &self.name)?;
+        let provided_keys = provided_secrets(vfs, source, &self.name)?;
         for pair in self.pairs.iter().filter(|pair| pair.revocation.is_none()) {
-            let pair_secrets = match &provided {
-                Some(secrets) if secrets.log.verifier() == pair.log => Some(secrets.clone()),
-                _ => read_pair(vfs, dir, pair)?,
+            let pair_secrets = match &provided_keys {
+                Some(secrets) if secrets.log_signer.verifier() == pair.log => Some(secrets.clone()),
+                _ => read_pair_secrets(vfs, dir, pair)?,
             };
             let is_newest = pair.number == self.newest().number;
-            let pair_secrets =
-                pair_secrets.or_else(|| command_signers(source, pair).filter(|_| is_newest));
+            let pair_secrets = pair_secrets
+                .or_else(|| external_program_signers(source, pair).filter(|_| is_newest));
             let Some(pair_secrets) = pair_secrets else { continue };
             check_key_matches(&pair_secrets, &pair.log)?;
             self.secrets.push((pair.number, pair_secrets));
         }
         // The source may hold an older key as long as the newest one is in the folder.
-        let Some(provided) = provided else { return Ok(()) };
-        let log = provided.log.verifier();
-        match self.can_sign() && self.pairs.iter().any(|pair| pair.log == log) {
+        let Some(provided_keys) = provided_keys else { return Ok(()) };
+        let log_key = provided_keys.log_signer.verifier();
+        match self.can_sign() && self.pairs.iter().any(|pair| pair.log == log_key) {
             true => Ok(()),
-            false => check_key_matches(&provided, &self.newest().log),
+            false => check_key_matches(&provided_keys, &self.newest().log),
         }
     }
 
@@ -179,19 +182,19 @@ impl Keyring {
 
     /// See [`KeyManager::derived_secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC
     /// 8032 section 8.2).
-    fn derived_secret(&self) -> Result<Option<Vec<u8>>> {
+    fn derive_secret(&self) -> Result<Option<Vec<u8>>> {
         if let Some(cached) = self.derived_secret.get() {
             return Ok(Some(cached.0.clone()));
         }
         let Some(secrets) = self.newest_secrets() else { return Ok(None) };
-        let note = sign_statement("blockdb/secret/v1\n", &[&*secrets.log])?;
+        let note = sign_statement("blockdb/secret/v1\n", &[&*secrets.log_signer])?;
         let bytes = note.signatures().iter().flat_map(|it| it.signature.clone()).collect();
         Ok(Some(self.derived_secret.get_or_init(|| DerivedSecret(bytes)).0.clone()))
     }
 
     /// The signer of COSE receipts.
     pub fn cose_signer(&self) -> Option<Arc<dyn Signer>> {
-        self.newest_secrets()?.cose.clone()
+        self.newest_secrets()?.cose_signer.clone()
     }
 
     /// Creates a new pair. The previous pair continues to sign for `overlap`. Returns the new
@@ -203,12 +206,12 @@ impl Keyring {
         source: &KeySource,
         overlap: Duration,
     ) -> Result<Keyring> {
-        let current = self.newest_secrets().ok_or_else(|| {
+        let current_secrets = self.newest_secrets().ok_or_else(|| {
             Error::invalid("rotation needs the current signing key, which is not available").note(
                 "if it is lost, `blockdb key rotate --lost` lets an earlier key sign the new one",
             )
         })?;
-        self.add_pair(shard, admin_op, source, overlap, current)
+        self.add_pair(shard, admin_op, source, overlap, current_secrets)
     }
 
     /// Creates a new pair after the secret of the newest one was lost. The newest available key signs the rotation
@@ -240,18 +243,22 @@ impl Keyring {
         old_secrets: &SecretKeys,
     ) -> Result<Keyring> {
         let host = &shard.env.host;
-        let old = self.newest();
-        let number = old.number + 1;
+        let old_pair = self.newest();
+        let number = old_pair.number + 1;
         let secrets = load_or_create_secrets(host, &shard.env.dir, &self.name, number, source)?;
-        if [&old.log, &old_secrets.log.verifier()].contains(&&secrets.log.verifier()) {
+        if [&old_pair.log, &old_secrets.log_signer.verifier()]
+            .contains(&&secrets.log_signer.verifier())
+        {
             return Err(Error::invalid("the new signing key is the old one"));
         }
         let now_us = host.clock.wall_us();
         let mut pair = KeyPair::from_secrets(number, &secrets, now_us);
         pair.overlap_until_us = now_us.saturating_add(overlap.as_micros() as i64);
         let statement = pair.rotation_text();
-        pair.rotation =
-            Some(sign_statement(&statement, &[&*old_secrets.log, &*secrets.log])?.to_string());
+        pair.rotation = Some(
+            sign_statement(&statement, &[&*old_secrets.log_signer, &*secrets.log_signer])?
+                .to_string(),
+        );
         record_pair(admin_op, &pair)?;
         let mut pairs = self.pairs.clone();
         pairs.push(pair);
@@ -260,17 +267,20 @@ impl Keyring {
         Ok(Keyring::new(self.name.clone(), pairs, all_secrets, &self.clock))
     }
 
-    /// Revokes an older pair. `sizes` lists, by origin, the last size of each log for which its
+    /// Revokes an older pair. `trusted_sizes` lists, by origin, the last size of each log for which its
     /// signatures stay valid. The newest pair cannot be revoked; it must be rotated first.
     pub fn revoke(
         &self,
         admin_op: &AdminOp<'_>,
-        id: u32,
-        sizes: &[(String, u64)],
+        key_id: u32,
+        trusted_sizes: &[(String, u64)],
     ) -> Result<Keyring> {
-        let index = self.pairs.iter().position(|pair| pair.log.id() == id);
+        let index = self.pairs.iter().position(|pair| pair.log.id() == key_id);
         let Some(index) = index else {
-            return Err(Error::new(Code::NotFound, format!("no signing key has the id {id:08x}")));
+            return Err(Error::new(
+                Code::NotFound,
+                format!("no signing key has the id {key_id:08x}"),
+            ));
         };
         if index + 1 == self.pairs.len() {
             return Err(Error::invalid("the newest key is rotated first, then revoked"));
@@ -281,16 +291,16 @@ impl Keyring {
         let mut pairs = self.pairs.clone();
         // A second revocation would contradict the first one.
         if pairs[index].revocation.is_none() {
-            let notes = sign_revocations(&pairs[index].log, sizes, &*secrets.log)?;
+            let notes = sign_revocations(&pairs[index].log, trusted_sizes, &*secrets.log_signer)?;
             let pair = &mut pairs[index];
             let mut notes = notes.into_iter();
             pair.revocation = notes.next();
             pair.more_revocations = notes.collect();
             // `VerifierKeys` would refuse more lines.
-            let lines = verifier_lines(&pairs, &|_| true)?.len();
+            let line_count = verifier_key_lines(&pairs, &|_| true)?.len();
             check_limit(
                 "the number of verifier keys after this revocation",
-                lines,
+                line_count,
                 VERIFIER_KEYS_MAX,
             )?;
             record_pair(admin_op, &pairs[index])?;
@@ -309,23 +319,25 @@ impl CheckpointSigner for Keyring {
     fn sign(&self, checkpoint: &Checkpoint) -> Result<Note> {
         let newest = self.newest();
         let previous_number = newest.number.checked_sub(1);
-        let overlaps = self.clock.wall_us() < newest.overlap_until_us;
-        let active =
-            |number: u32| number == newest.number || (overlaps && Some(number) == previous_number);
-        let active = self.secrets.iter().rev().filter(|(number, _)| active(*number));
-        let signers: Vec<&dyn Signer> = active.map(|(_, secrets)| &*secrets.log).collect();
+        let is_in_overlap = self.clock.wall_us() < newest.overlap_until_us;
+        let is_active = |number: u32| {
+            number == newest.number || (is_in_overlap && Some(number) == previous_number)
+        };
+        let active_secrets = self.secrets.iter().rev().filter(|(number, _)| is_active(*number));
+        let signers: Vec<&dyn Signer> =
+            active_secrets.map(|(_, secrets)| &*secrets.log_signer).collect();
         checkpoint.sign(&signers)
     }
 
-    fn is_signed(&self, note: &str) -> bool {
-        let lines = verifier_lines(&self.pairs, &|_| true);
+    fn has_valid_signature(&self, note: &str) -> bool {
+        let lines = verifier_key_lines(&self.pairs, &|_| true);
         let keys = lines.and_then(|lines| VerifierKeys::parse(&lines.join("\n")));
         keys.is_ok_and(|keys| VerifiedCheckpoint::verify(note, &keys).is_ok())
     }
 }
 
 fn check_key_matches(secrets: &SecretKeys, expected: &VerifierKey) -> Result<()> {
-    let actual = secrets.log.verifier();
+    let actual = secrets.log_signer.verifier();
     match actual == *expected {
         true => Ok(()),
         false => Err(Error::invalid(format!(
@@ -334,11 +346,11 @@ fn check_key_matches(secrets: &SecretKeys, expected: &VerifierKey) -> Result<()>
     }
 }
 
-fn full_name(name: &str, shard: &Shard) -> String {
-    format!("{name}/{}", shard.env.database_id)
+fn qualified_key_name(name: &str, shard: &Shard) -> String {
+    format!("{name}/{}", shard.env.system_collection_id)
 }
 
 /// Records a new pair, or the revocation of an existing one.
 fn record_pair(admin_op: &AdminOp<'_>, pair: &KeyPair) -> Result<()> {
-    admin_op.commit_system_record(&record_key(pair.number), &pair.to_document()?)
+    admin_op.commit_system_record(&key_pair_record_key(pair.number), &pair.to_document()?)
 }

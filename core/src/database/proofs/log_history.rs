@@ -3,23 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::collection::Descriptor;
+use crate::collection::CollectionDescriptor;
 use crate::database::handle::GroupHandle;
 use crate::database::proofs::{LeafInclusion, Prover, encode_leaf};
 use crate::database::restored::generation_start_seq;
 use crate::document::{Document, Value};
 use crate::error::{Code, Result};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::proof::replacement::{created_line, restored_line};
 use crate::proof::{self, LeafKind, Note, NoteSignature, Opening};
 use crate::shard::Shard;
 use crate::shard::entry::signed::SignedNote;
-use crate::shard::open_collection::Beginning;
+use crate::shard::open_collection::GenerationStart;
 use crate::shard::state::CollectionView;
 
 impl Prover<'_> {
-    /// Adds the statement about the earlier log to the checkpoint of `inclusion`, if there was such a log.
-    pub(super) fn with_log_history(&self, inclusion: LeafInclusion) -> Result<LeafInclusion> {
+    /// Adds a signature line about the earlier log to the checkpoint of `inclusion`, if there was such a log.
+    pub(super) fn with_replaced_log_note(&self, inclusion: LeafInclusion) -> Result<LeafInclusion> {
         if inclusion.view.descriptor.log_generation() == 1 {
             return Ok(inclusion);
         }
@@ -31,7 +31,7 @@ impl Prover<'_> {
             // Damage in other leaves must not prevent the receipt. Its check then reports that the statement is
             // missing.
             Err(error) if error.code() == Code::Corrupt => {
-                self.shard.env.pool.damages().report(&error);
+                self.shard.env.file_pool.damage_registry().report(&error);
                 return Ok(inclusion);
             }
             Err(error) => return Err(error),
@@ -46,13 +46,13 @@ impl Prover<'_> {
 /// Reads how the log of a collection began, and which logs it continues.
 pub(super) struct LogHistory<'a> {
     /// The shard of group 0.
-    root: &'a Shard,
+    root_shard: &'a Shard,
     view: &'a CollectionView,
 }
 
 impl<'a> LogHistory<'a> {
     pub fn new(handle: GroupHandle<'a>, view: &'a CollectionView) -> Self {
-        LogHistory { root: handle.root_shard(), view }
+        LogHistory { root_shard: handle.group_zero_shard(), view }
     }
 
     /// The line for a checkpoint of `size` leaves.
@@ -60,21 +60,25 @@ impl<'a> LogHistory<'a> {
         let view = self.view;
         let generation = self.view.descriptor.log_generation();
         let cached = *view.collection.generation_start.lock();
-        let beginning =
+        let log_start =
             match cached.filter(|(cached_generation, _)| *cached_generation == generation) {
-                Some((_, beginning)) => Some(beginning),
-                None => self.find_beginning()?,
+                Some((_, log_start)) => Some(log_start),
+                None => self.find_log_start()?,
             };
-        let Some(beginning) = beginning else { return Ok(None) };
-        *view.collection.generation_start.lock() = Some((generation, beginning));
-        let seq = match beginning {
-            Beginning::Created { earlier } => return Ok(Some(created_line(earlier))),
-            Beginning::Restored { seq } => seq,
+        let Some(log_start) = log_start else { return Ok(None) };
+        *view.collection.generation_start.lock() = Some((generation, log_start));
+        let seq = match log_start {
+            GenerationStart::Created { previous_generation } => {
+                return Ok(Some(created_line(previous_generation)));
+            }
+            // After a restore, `seq` is the leaf that begins the new log generation (`LeafKind::Incarnation`).
+            GenerationStart::Restored { seq } => seq,
         };
         let leaf = view.collection.read(seq)?;
-        let BodySlot::Live { salt, body } = &leaf.slot else { return Ok(None) };
+        let LedgerBodySlot::Live { salt, body } = &leaf.body_slot else { return Ok(None) };
         let encoded = encode_leaf(view, &leaf)?;
         let path = proof::inclusion_path(&view.collection.ledger.tiles(), seq, size)?;
+        // An `Opening` has the salt and the body to whose hash a leaf commits.
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 
@@ -82,33 +86,39 @@ impl<'a> LogHistory<'a> {
     /// leaves that were kept.
     pub fn earlier_logs(&self) -> Result<Vec<(String, u64)>> {
         let view = self.view;
-        let current = &self.view.descriptor;
+        let current_descriptor = &self.view.descriptor;
         let mut logs = BTreeMap::new();
-        if current.log_generation() == 1 {
+        if current_descriptor.log_generation() == 1 {
             return Ok(Vec::new());
         }
-        let mut start_seqs = BTreeSet::from_iter(current.recovered_seq);
-        let state = self.root.snapshot();
+        let mut start_seqs = BTreeSet::from_iter(current_descriptor.recovery_leaf_seq);
+        let state = self.root_shard.snapshot();
         // The first descriptor of the system collection is not stored.
-        let mut previous_log = (current.id == state.system_id).then(|| current.name.clone());
-        for revision in state.collections[&state.system_id].history(current.key().as_bytes())? {
-            let BodySlot::Live { body, .. } = revision.slot else { continue };
-            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
-            let log = descriptor.log_name();
-            let Some(earlier) = previous_log.replace(log.clone()).filter(|it| *it != log) else {
+        let mut previous_log = (current_descriptor.id == state.system_collection_id)
+            .then(|| current_descriptor.name.clone());
+        for revision in state.collections[&state.system_collection_id]
+            .history(current_descriptor.key().as_bytes())?
+        {
+            let LedgerBodySlot::Live { body, .. } = revision.body_slot else { continue };
+            let descriptor = CollectionDescriptor::from_document(&Document::from_canonical(body)?)?;
+            let log_name = descriptor.log_name();
+            let Some(earlier_log_name) =
+                previous_log.replace(log_name.clone()).filter(|it| *it != log_name)
+            else {
                 continue;
             };
             // The log of a dropped collection gets no leaf for a restore.
-            let size = match self.find_restore(&descriptor, revision.time_us)? {
-                Some(Beginning::Restored { seq }) => seq,
+            let size = match self.find_restore_start(&descriptor, revision.time_us)? {
+                Some(GenerationStart::Restored { seq }) => seq,
                 _ => view.end_seq,
             };
             start_seqs.insert(size);
-            logs.insert(earlier, size);
+            logs.insert(earlier_log_name, size);
         }
         // Group 0 has no descriptors of the recoveries of other groups. But each new log names the log and the
         // recovery before it.
-        start_seqs.retain(|seq| *seq < view.end_seq && !current.status.is_data_deleted());
+        start_seqs
+            .retain(|seq| *seq < view.end_seq && !current_descriptor.status.is_data_deleted());
         while let Some(seq) = start_seqs.pop_last() {
             let leaf = view.collection.read(seq)?;
             let Some(body) = leaf.body().filter(|_| leaf.kind == LeafKind::Incarnation) else {
@@ -118,45 +128,53 @@ impl<'a> LogHistory<'a> {
             logs.extend(
                 body.get("continues").and_then(Value::as_str).map(|it| (it.to_owned(), seq)),
             );
-            let recovered = body.get("recovered").and_then(Value::as_i64).map(i64::unsigned_abs);
-            start_seqs.extend(recovered.filter(|earlier| *earlier < seq));
+            let recovered_seq =
+                body.get("recovered").and_then(Value::as_i64).map(i64::unsigned_abs);
+            start_seqs.extend(recovered_seq.filter(|earlier_seq| *earlier_seq < seq));
         }
         Ok(logs.into_iter().collect())
     }
 
     /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system
     /// collection has them, also after a move. `None` if it does not.
-    fn find_beginning(&self) -> Result<Option<Beginning>> {
-        let current = &self.view.descriptor;
-        if let Some(seq) = current.recovered_seq {
-            return Ok(Some(Beginning::Restored { seq }));
+    fn find_log_start(&self) -> Result<Option<GenerationStart>> {
+        let current_descriptor = &self.view.descriptor;
+        if let Some(seq) = current_descriptor.recovery_leaf_seq {
+            return Ok(Some(GenerationStart::Restored { seq }));
         }
-        let state = self.root.snapshot();
-        let revisions = state.collections[&state.system_id].history(current.key().as_bytes())?;
+        let state = self.root_shard.snapshot();
+        let revisions = state.collections[&state.system_collection_id]
+            .history(current_descriptor.key().as_bytes())?;
         for (index, revision) in revisions.into_iter().enumerate() {
-            let BodySlot::Live { body, .. } = revision.slot else { continue };
-            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
-            if descriptor.log_generation() != current.log_generation() {
+            let LedgerBodySlot::Live { body, .. } = revision.body_slot else { continue };
+            let descriptor = CollectionDescriptor::from_document(&Document::from_canonical(body)?)?;
+            if descriptor.log_generation() != current_descriptor.log_generation() {
                 continue;
             }
             // The first descriptor of the system collection is not stored.
-            if index > 0 || current.id == state.system_id {
-                return self.find_restore(&descriptor, revision.time_us);
+            if index > 0 || current_descriptor.id == state.system_collection_id {
+                return self.find_restore_start(&descriptor, revision.time_us);
             }
             let descriptors = state.collections.values().map(|other| &other.descriptor);
-            let earlier =
-                descriptors.filter(|other| other.name == current.name && other.id != current.id);
-            let earlier = earlier.map(|other| other.log_generation());
-            let earlier = earlier.filter(|number| *number < current.log_generation()).max();
-            return Ok(Some(Beginning::Created { earlier }));
+            let same_name_descriptors = descriptors.filter(|other| {
+                other.name == current_descriptor.name && other.id != current_descriptor.id
+            });
+            let generations = same_name_descriptors.map(|other| other.log_generation());
+            let earlier_generation =
+                generations.filter(|number| *number < current_descriptor.log_generation()).max();
+            return Ok(Some(GenerationStart::Created { previous_generation: earlier_generation }));
         }
         Ok(None)
     }
 
     /// Finds the leaf of the restore whose `descriptor` was committed at `time_us`.
-    fn find_restore(&self, descriptor: &Descriptor, time_us: i64) -> Result<Option<Beginning>> {
-        match generation_start_seq(self.root, self.view, descriptor.log_generation())? {
-            Some(seq) => Ok(Some(Beginning::Restored { seq })),
+    fn find_restore_start(
+        &self,
+        descriptor: &CollectionDescriptor,
+        time_us: i64,
+    ) -> Result<Option<GenerationStart>> {
+        match generation_start_seq(self.root_shard, self.view, descriptor.log_generation())? {
+            Some(seq) => Ok(Some(GenerationStart::Restored { seq })),
             None => find_restore_leaf(self.view, time_us),
         }
     }
@@ -164,22 +182,22 @@ impl<'a> LogHistory<'a> {
 
 /// Finds the leaf that a restore has committed at `time_us`, together with the descriptor. Leaves of the backup can
 /// have the same time if the clock was behind.
-fn find_restore_leaf(view: &CollectionView, time_us: i64) -> Result<Option<Beginning>> {
-    let mut beginning = None;
+fn find_restore_leaf(view: &CollectionView, time_us: i64) -> Result<Option<GenerationStart>> {
+    let mut log_start = None;
     for leaf in view.collection.ledger.iter(view.seq_at_time(time_us)?, false) {
         let leaf = leaf?;
         if leaf.time_us > time_us {
             break;
         }
         if leaf.kind == LeafKind::Incarnation {
-            beginning = Some(Beginning::Restored { seq: leaf.seq });
+            log_start = Some(GenerationStart::Restored { seq: leaf.seq });
         }
     }
-    Ok(beginning)
+    Ok(log_start)
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use std::sync::Arc;
 
@@ -192,7 +210,7 @@ mod tests {
     use crate::{Db, Options};
 
     #[test]
-    fn the_earlier_logs_of_a_further_group_include_those_before_each_recovery() {
+    fn the_earlier_logs_of_a_secondary_group_include_those_before_each_recovery() {
         let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
         let db = Options::new().host(host).share_resources().open("/db").unwrap();
         let group = Db::of_database(db.database().create_group(1).unwrap()).unwrap();
@@ -200,14 +218,15 @@ mod tests {
         let shard = &group.database().shard;
         let id = shard.snapshot().by_name("a").unwrap().collection.id;
         let view = || shard.snapshot().collections[&id].clone();
-        let [first, second] = [5, 9].map(|generation| {
+        let [first_recovery_seq, second_recovery_seq] = [5, 9].map(|generation| {
             begin_new_generation(shard, generation, &ShardDirectory::default(), &mut |_| {
                 Ok(Positions::default())
             })
             .unwrap();
-            view().descriptor.recovered_seq.unwrap()
+            view().descriptor.recovery_leaf_seq.unwrap()
         });
-        let expected = [("a".to_owned(), first), ("a~5".to_owned(), second)];
+        let expected =
+            [("a".to_owned(), first_recovery_seq), ("a~5".to_owned(), second_recovery_seq)];
         assert_eq!(
             super::LogHistory::new(db.database().group_handle(), &view()).earlier_logs().unwrap(),
             expected

@@ -27,7 +27,7 @@ use crate::database::Database;
 use crate::database::handle::GroupHandle;
 use crate::error::{Code, Error, Result};
 use crate::host::{BackgroundMode, supervision};
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::header::HEADER_SALT;
 use crate::proof::history::second_history;
 use crate::proof::{
@@ -115,7 +115,7 @@ impl Prover<'_> {
             }
             self.shard.seal(view.collection.id)?;
             self.shard.sealer.wait_for_ledger(self.shard, view.collection.id)?;
-            self.shard.signing.sign(self.shard, &[view.collection.id])?;
+            self.shard.signer.sign(self.shard, &[view.collection.id])?;
         }
         self.last_checkpoint(name)?.ok_or_else(|| no_checkpoint_error(name))
     }
@@ -125,7 +125,7 @@ impl Prover<'_> {
     pub fn last_checkpoint(&self, name: &str) -> Result<Option<Arc<SignedNote>>> {
         self.handle.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let Some(note) = self.shard.signing.latest_note(self.shard, &view)? else {
+        let Some(note) = self.shard.signer.latest_signed_note(self.shard, &view)? else {
             return Ok(None);
         };
         let cosigned = self.cosigned_with_same_keys(&view, &note)?;
@@ -133,7 +133,7 @@ impl Prover<'_> {
     }
 
     /// The consistency proof between two sizes of a collection's log.
-    pub fn consistency(&self, name: &str, from_size: u64, to_size: u64) -> Result<Vec<Hash>> {
+    pub fn consistency_proof(&self, name: &str, from_size: u64, to_size: u64) -> Result<Vec<Hash>> {
         self.handle.check_open()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         consistency_proof(&view, from_size, to_size)
@@ -161,7 +161,7 @@ impl Prover<'_> {
             return Ok(inclusion);
         }
         Err(root_mismatch_error(view, leaf.seq))
-            .inspect_err(|error| self.shard.env.pool.damages().report(error))
+            .inspect_err(|error| self.shard.env.file_pool.damage_registry().report(error))
     }
 
     fn leaf_to_prove(
@@ -171,9 +171,12 @@ impl Prover<'_> {
         revision: Option<u64>,
     ) -> Result<(CollectionView, StoredLeaf)> {
         self.handle.check_open()?;
-        let view =
-            self.shard.prepared_barrier().resolved_view(name, ReadScope::Key(key.as_bytes()))?;
-        view.check_live()?;
+        // The barrier waits until prepared transactions over several groups that write this key are resolved.
+        let view = self
+            .shard
+            .prepared_txn_barrier()
+            .view_after_prepared_resolved(name, ReadScope::Key(key.as_bytes()))?;
+        view.check_not_dropped()?;
         let record = view.get(key.as_bytes(), revision)?;
         let leaf = record.ok_or_else(|| {
             let revision_text =
@@ -193,7 +196,7 @@ impl Prover<'_> {
         seq: u64,
     ) -> Result<(CollectionView, Arc<SignedNote>)> {
         let covering_checkpoint = |view: &CollectionView| -> Result<Option<Arc<SignedNote>>> {
-            let note = self.shard.signing.latest_note(self.shard, view)?;
+            let note = self.shard.signer.latest_signed_note(self.shard, view)?;
             Ok(note.filter(|note| note.tree_head.size > seq))
         };
         if let Some(note) = covering_checkpoint(view)? {
@@ -213,29 +216,32 @@ impl Prover<'_> {
         let collection = &view.collection;
         let clock = &self.shard.env.host.clock;
         // Several proofs wait for one signature.
-        supervision::release_cpu();
+        supervision::release_cpu_permit();
         let mut last_seal_us = collection.last_proof_seal_us.lock();
         loop {
             // The previous holder of this lock may already have signed this leaf.
             let state = self.shard.snapshot();
-            let current_view = state.view_of(collection, name)?.clone();
+            let current_view = state.live_view_of(collection, name)?.clone();
             if let Some(note) = covering_checkpoint(&current_view)? {
                 return Ok((current_view, note));
             }
             if collection.ledger.position().end_seq <= seq {
                 let wait_us =
                     (*last_seal_us + PROOF_SEAL_INTERVAL_US).saturating_sub(clock.monotonic_us());
-                let has_threads = self.shard.env.host.background == BackgroundMode::Threads;
+                let has_threads = self.shard.env.host.background_mode == BackgroundMode::Threads;
                 if *last_seal_us > 0 && wait_us > 0 && has_threads {
-                    let seen = self.shard.env.progress_signal.count();
-                    self.shard.env.progress_signal.wait(seen, Some(Duration::from_micros(wait_us)));
+                    let seen_notifications = self.shard.env.progress_signal.count();
+                    self.shard
+                        .env
+                        .progress_signal
+                        .wait(seen_notifications, Some(Duration::from_micros(wait_us)));
                     continue;
                 }
                 self.shard.seal(collection.id)?;
                 *last_seal_us = clock.monotonic_us().max(1);
                 self.shard.sealer.wait_for_ledger(self.shard, collection.id)?;
             }
-            self.shard.signing.sign(self.shard, &[collection.id])?;
+            self.shard.signer.sign(self.shard, &[collection.id])?;
         }
     }
 
@@ -275,17 +281,18 @@ impl Prover<'_> {
         caller_checkpoint: Option<Checkpoint>,
         options: &ProveOptions,
     ) -> Result<Receipt> {
-        let inclusion = match self.with_erasure(&inclusion)? {
-            Some(erased) => self.verify_inclusion(erased)?,
+        let inclusion = match self.with_erasure_proof(&inclusion)? {
+            Some(inclusion_with_erasure) => self.verify_inclusion(inclusion_with_erasure)?,
             None => self.prefer_cosigned(self.verify_inclusion(inclusion)?)?,
         };
-        let inclusion = self.with_log_history(inclusion)?;
-        let inclusion =
-            &TimestampStore { handle: self.handle, shard: self.shard }.add_to(inclusion)?;
+        let inclusion = self.with_replaced_log_note(inclusion)?;
+        let inclusion = &TimestampStore { handle: self.handle, shard: self.shard }
+            .attach_timestamp(inclusion)?;
         let LeafInclusion { leaf, leaf_bytes, path, checkpoint, view } = inclusion;
-        let text = TlogProof::new(leaf.seq, path.clone(), checkpoint.text.clone())?;
-        let mut receipt = Receipt::new(leaf_bytes.clone(), &text);
-        if let (BodySlot::Live { salt, .. }, Some(body)) = (&leaf.slot, leaf.body()) {
+        let tlog_proof = TlogProof::new(leaf.seq, path.clone(), checkpoint.text.clone())?;
+        let mut receipt = Receipt::new(leaf_bytes.clone(), &tlog_proof);
+        if let (LedgerBodySlot::Live { salt, .. }, Some(body)) = (&leaf.body_slot, leaf.body()) {
+            // An opening is the salt and the document from which the leaf's commitment is computed.
             receipt.opening = Some(Opening { salt: *salt, body: body.into() });
         }
         if let Some(caller_checkpoint) = caller_checkpoint {
@@ -306,7 +313,7 @@ impl Prover<'_> {
     fn consistency_since(
         &self,
         view: &CollectionView,
-        signed: &TreeHead,
+        signed_head: &TreeHead,
         caller_checkpoint: &Checkpoint,
     ) -> Result<proof::ConsistencyProof> {
         let origin = self.keys.origin(view)?;
@@ -324,40 +331,45 @@ impl Prover<'_> {
                 "the checkpoint in `since` has no leaves; a consistency proof needs at least one",
             ));
         }
+        // `number` is the log generation.
         if caller_log.number > current_log.number {
             let detail = format!(
                 "the checkpoint in `since` is of {caller_log}, which has replaced {origin}: this is an older copy"
             );
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        let end = view.collection.ledger.tiles().size();
+        let log_size = view.collection.ledger.tiles().size();
         if caller_log != current_log
-            && (caller_checkpoint.size > end || !is_checkpoint_of_log(view, caller_checkpoint)?)
+            && (caller_checkpoint.size > log_size
+                || !is_checkpoint_of_log(view, caller_checkpoint)?)
         {
+            // `second_history` builds the error for a log that lacks the checkpoint of its predecessor: a fork.
             return Err(second_history(caller_checkpoint, &origin));
         }
-        if caller_checkpoint.size > end {
+        if caller_checkpoint.size > log_size {
             let detail = format!(
-                "the checkpoint in `since` has {} entries of {origin}, but the log has only {end}: \
+                "the checkpoint in `since` has {} entries of {origin}, but the log has only {log_size}: \
                  it was rolled back",
                 caller_checkpoint.size
             );
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        let (from, to) =
-            (caller_checkpoint.size.min(signed.size), caller_checkpoint.size.max(signed.size));
-        let path = consistency_proof(view, from, to)?;
-        let old_root = if caller_checkpoint.size <= signed.size {
+        let (from_size, to_size) = (
+            caller_checkpoint.size.min(signed_head.size),
+            caller_checkpoint.size.max(signed_head.size),
+        );
+        let path = consistency_proof(view, from_size, to_size)?;
+        let old_root = if caller_checkpoint.size <= signed_head.size {
             caller_checkpoint.root
         } else {
-            signed.root
+            signed_head.root
         };
-        let new_root = if caller_checkpoint.size <= signed.size {
-            signed.root
+        let new_root = if caller_checkpoint.size <= signed_head.size {
+            signed_head.root
         } else {
             caller_checkpoint.root
         };
-        proof::verify_consistency(from, &old_root, to, &new_root, &path).map_err(|_| {
+        proof::verify_consistency(from_size, &old_root, to_size, &new_root, &path).map_err(|_| {
             Error::new(
                 Code::IntegrityViolation,
                 format!(
@@ -366,6 +378,7 @@ impl Prover<'_> {
                 ),
             )
         })?;
+        // `held_size` is the size of the checkpoint that the caller holds.
         Ok(proof::ConsistencyProof { held_size: caller_checkpoint.size, path })
     }
 
@@ -376,7 +389,7 @@ impl Prover<'_> {
         note: &SignedNote,
     ) -> Result<BlockProof> {
         let ledger = &view.collection.ledger;
-        let Some((header, _)) = ledger.header_of_seq(seq)? else {
+        let Some((header, _)) = ledger.block_header_containing(seq)? else {
             return Err(root_mismatch_error(view, seq));
         };
         let header_seq = header.first_seq + header.count;
@@ -395,9 +408,9 @@ impl Prover<'_> {
         {
             return Err(root_mismatch_error(view, header_seq));
         }
-        let text = TlogProof::new(header_seq, path, note.text.clone())?;
+        let tlog_proof = TlogProof::new(header_seq, path, note.text.clone())?;
         debug_assert!(leaf.kind == LeafKind::BlockHeader && HEADER_SALT == [0; 16]);
-        Ok(BlockProof { leaf: bytes, proof: text.to_string(), body: header.body() })
+        Ok(BlockProof { leaf: bytes, proof: tlog_proof.to_string(), body: header.body() })
     }
 
     fn cose_receipt(&self, inclusion: &LeafInclusion) -> Result<Vec<u8>> {
@@ -413,12 +426,12 @@ impl Prover<'_> {
         let key = inclusion.leaf.key.as_deref().filter(|_| !inclusion.leaf.is_key_in_body);
         let subject = key.map_or_else(|| issuer.clone(), |key| String::from_utf8_lossy(key).into());
         let claims = CoseClaims { issuer, subject };
-        let signed = &inclusion.checkpoint.tree_head;
-        let size = signed.size;
+        let signed_head = &inclusion.checkpoint.tree_head;
+        let size = signed_head.size;
         let index = inclusion.leaf.seq;
         let path = inclusion.path.clone();
         let cose_proof = CoseProof::Inclusion { size, index, path };
-        Ok(CoseReceipt::sign(&*signer, Some(claims), cose_proof, &signed.root)?.encode())
+        Ok(CoseReceipt::sign(&*signer, Some(claims), cose_proof, &signed_head.root)?.encode())
     }
 }
 

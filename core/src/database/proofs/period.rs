@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::completeness::{AnswerRequest, cannot_refresh};
+use super::completeness::{CompletenessProofRequest, only_prevents_new_leaf};
 use super::period_range::{PeriodTimes, find_coverage_leaf, salt_and_body};
 use super::{LeafInclusion, Prover, encode_leaf, root_mismatch_error};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{BodySlot, StoredLeaf};
-use crate::limits::{FRESH_US, PERIOD_BYTES_MAX};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
+use crate::limits::{PERIOD_PROOF_BYTES_MAX, PROOF_FRESHNESS_US};
 use crate::proof::answer::period::{self, Period};
-use crate::proof::answer::{Form, Head, ProvenQuery, ShownLeaf};
+use crate::proof::answer::{AnswerHeader, Form, ProvenQuery, ShownLeaf};
 use crate::proof::multi::multi_path;
 use crate::proof::{Checkpoint, Erasure, LeafKind, Opening, Positions};
-use crate::shard::derived::maps::commitment::MapCommitmentWriter;
+use crate::shard::derived_files::maps::commitment::MapCommitmentWriter;
 use crate::shard::entry::signed::SignedNote;
 use crate::shard::environment::Durability;
 use crate::shard::state::CollectionView;
@@ -25,13 +25,18 @@ use crate::shard::two_phase::ReadScope;
 impl Prover<'_> {
     /// Returns the proof of all records whose commit times match the filter. If the request is for the last
     /// commitment, the log ends at the last checkpoint that witnesses have cosigned, and nothing is written.
-    pub fn prove_period(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Vec<u8>> {
+    pub fn prove_period(
+        &self,
+        name: &str,
+        request: &CompletenessProofRequest<'_>,
+    ) -> Result<Vec<u8>> {
         self.handle.check_open()?;
         let query = &request.query;
         let period_times = PeriodTimes::from_filter(&query.filter)?;
-        if query.form == Form::Totals || request.since.or(request.cursor).is_some() {
+        if query.form == Form::Totals || request.since_checkpoint.or(request.cursor).is_some() {
             return Err(Error::invalid("the proof of a period takes no totals, since or cursor"));
         }
+        // `is_source_time` means that the period refers to the times of PostgreSQL's commits.
         if period_times.is_source_time && (query.form != Form::History || query.as_of_seq.is_some())
         {
             return Err(Error::invalid(
@@ -40,7 +45,7 @@ impl Prover<'_> {
         }
         let (view, note) = self.checkpoint_for_period(
             name,
-            *period_times.times.end(),
+            *period_times.range_us.end(),
             query.as_of_seq,
             request.uses_last_commitment,
         )?;
@@ -51,10 +56,11 @@ impl Prover<'_> {
         let positions: Vec<u64> = proof_leaves.keys().copied().collect();
         let last_seq = positions.last().copied().unwrap_or(0);
         let inclusion = LeafInclusion::new(view.clone(), view.collection.read(last_seq)?, note)?;
-        let note = self.with_log_history(self.prefer_cosigned(inclusion)?)?.checkpoint;
+        let note = self.with_replaced_log_note(self.prefer_cosigned(inclusion)?)?.checkpoint;
         let size = note.tree_head.size;
         let root = note.tree_head.root;
-        let head = Head {
+        // A period is proven from the log alone, so the proof uses no map and no consistency proof.
+        let header = AnswerHeader {
             question: query.clone(),
             map: 0,
             checkpoint: note.text.clone(),
@@ -63,9 +69,10 @@ impl Prover<'_> {
             since: None,
         };
         let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
-        Period::of(&head, &checkpoint)
+        // `Period::of` checks the proof, and returns the period that it covers.
+        Period::of(&header, &checkpoint)
             .map_err(|error| root_mismatch_error(&view, last_seq).note(error.detail()))?;
-        Ok(period::encode(&head))
+        Ok(period::encode(&header))
     }
 
     /// The checkpoint for a period that ends at `end_us`. A quiet log gets a leaf with the present time first, which
@@ -78,8 +85,12 @@ impl Prover<'_> {
         uses_last_checkpoint: bool,
     ) -> Result<(CollectionView, Arc<SignedNote>)> {
         let env = &self.shard.env;
-        let resolved_view =
-            || self.shard.prepared_barrier().resolved_view(name, ReadScope::Collection);
+        let resolved_view = || {
+            self.shard
+                .prepared_txn_barrier()
+                .view_after_prepared_resolved(name, ReadScope::Collection)
+        };
+        // The coverage says what the history of a followed PostgreSQL table is known to contain.
         let coverage = self.handle.coverage(name)?.filter(|_| !uses_last_checkpoint);
         let view = resolved_view()?;
         if let Some(coverage) = coverage
@@ -88,22 +99,26 @@ impl Prover<'_> {
             self.handle.check_writable()?;
             MapCommitmentWriter::new(self.shard, &view).commit_coverage(coverage)?;
         }
-        let is_current = as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
-        if is_current
+        let reaches_log_end = as_of_seq.is_none_or(|seq| seq.saturating_add(2) >= view.end_seq);
+        if reaches_log_end
             && !uses_last_checkpoint
             && !env.read_only
             && env.durability != Durability::None
         {
             let now_us = env.commit_clock.now_us();
-            let since_us = if end_us < now_us { end_us + 1 } else { now_us - FRESH_US };
-            match MapCommitmentWriter::new(self.shard, &view).commit_time_marker(since_us) {
-                Err(error) if cannot_refresh(&error) => {}
+            let marker_time_us_min =
+                if end_us < now_us { end_us + 1 } else { now_us - PROOF_FRESHNESS_US };
+            match MapCommitmentWriter::new(self.shard, &view).commit_time_marker(marker_time_us_min)
+            {
+                // After such an error, a proof up to an earlier time is still possible.
+                Err(error) if only_prevents_new_leaf(&error) => {}
                 result => result?,
             }
         }
-        let witnessed = if uses_last_checkpoint { self.last_witnessed(name)? } else { None };
+        let witnessed_note =
+            if uses_last_checkpoint { self.last_cosigned_checkpoint(name)? } else { None };
         let view = resolved_view()?;
-        match witnessed {
+        match witnessed_note {
             Some(note) => Ok((view, note)),
             None => self.checkpoint_covering(&view, view.end_seq - 1),
         }
@@ -114,9 +129,9 @@ impl Prover<'_> {
 #[derive(Default)]
 struct PeriodLeaves {
     leaves: BTreeMap<u64, ShownLeaf>,
-    bytes: usize,
+    total_bytes: usize,
     /// The records that the erasures among them name.
-    proven_erased: Positions,
+    proven_erased_seqs: Positions,
 }
 
 impl PeriodLeaves {
@@ -129,20 +144,20 @@ impl PeriodLeaves {
     ) -> Result<PeriodLeaves> {
         let query_end_seq = query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
         let past_view = view.clone().truncated_to(query_end_seq.min(view.end_seq));
-        let range = period_times.range(view)?;
+        let range = period_times.leaf_range(view)?;
         let first_seq = range.start.min(past_view.end_seq.saturating_sub(1));
         let mut proof_leaves = PeriodLeaves::default();
         for leaf in
             view.collection.ledger.iter(first_seq, true).take((range.end - first_seq) as usize)
         {
-            supervision::check()?;
+            supervision::check_cancelled()?;
             let leaf = leaf?;
             let is_record = leaf.kind == LeafKind::Record;
             if is_record && leaf.seq >= query_end_seq {
                 break;
             }
             let includes_body = match leaf.kind {
-                LeafKind::Erasure => period_times.times.contains(&leaf.time_us),
+                LeafKind::Erasure => period_times.range_us.contains(&leaf.time_us),
                 _ => is_record && period_times.needs_document(&leaf, first_seq)?,
             };
             proof_leaves.add(
@@ -168,7 +183,7 @@ impl PeriodLeaves {
             }
         }
         // A record from before the range lists no later gap.
-        let gaps_seq = view.gaps()?.map(|(leaf, _)| leaf.seq);
+        let gaps_seq = view.latest_gaps_record()?.map(|(leaf, _)| leaf.seq);
         for seq in gaps_seq.into_iter().chain(period_times.coverage_seq(view)?) {
             if seq >= first_seq || period_times.is_source_time {
                 proof_leaves.add_with_body(view, seq)?;
@@ -185,17 +200,18 @@ impl PeriodLeaves {
 
     /// Adds the leaf that erases the record at `seq`.
     fn add_erasure(&mut self, view: &CollectionView, seq: u64) -> Result<()> {
-        let erasures = view.collection.erasures_for_table();
-        let mut erasure_seqs = erasures.leaves_about(seq).filter(|leaf| *leaf < view.end_seq);
-        while !self.proven_erased.contains(seq) {
+        let erasures = view.collection.erasures_including_pending();
+        let mut erasure_seqs =
+            erasures.leaves_about(seq).filter(|erasure_seq| *erasure_seq < view.end_seq);
+        while !self.proven_erased_seqs.contains(seq) {
             let leaf = view.collection.read(erasure_seqs.next().ok_or_else(|| {
                 let detail = format!("the record of leaf {seq} was erased a moment ago; ask again");
                 Error::new(Code::PreconditionFailed, detail)
             })?)?;
-            let BodySlot::Live { salt, body } = &leaf.slot else { continue };
+            let LedgerBodySlot::Live { salt, body } = &leaf.body_slot else { continue };
             let erasure = Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq)?;
             if erasure.positions.contains(seq) {
-                self.proven_erased.add(&erasure.positions);
+                self.proven_erased_seqs.add(&erasure.positions);
                 self.add(view, &leaf, Some(Opening { salt: *salt, body: body.to_vec() }))?;
             }
         }
@@ -212,15 +228,15 @@ impl PeriodLeaves {
             return Ok(());
         }
         let proof_leaf = ShownLeaf { leaf: encode_leaf(view, leaf)?, opening };
-        self.bytes +=
+        self.total_bytes +=
             proof_leaf.leaf.len() + proof_leaf.opening.as_ref().map_or(0, |it| it.body.len());
         self.leaves.insert(leaf.seq, proof_leaf);
-        if self.bytes <= PERIOD_BYTES_MAX {
+        if self.total_bytes <= PERIOD_PROOF_BYTES_MAX {
             return Ok(());
         }
         let detail = format!(
             "the leaves of the period exceed {} MiB, the limit of a page",
-            PERIOD_BYTES_MAX >> 20
+            PERIOD_PROOF_BYTES_MAX >> 20
         );
         Err(Error::new(Code::TooLarge, detail))
     }

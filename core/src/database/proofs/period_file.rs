@@ -1,5 +1,6 @@
-//! Makes a period file (`proof/answer/period/stream.rs`) piece by piece. The caller keeps the cursor, so a slow one
-//! holds nothing here.
+//! Makes a period file (`proof/answer/period/stream.rs`) chunk by chunk. It proves all records of a range of time.
+//! A *run* is a series of consecutive leaves with one range proof. The caller keeps the cursor, so a slow caller
+//! holds no resources here.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,12 @@ use super::{LeafInclusion, Prover};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{BodySlot, StoredLeaf, encode_leaves};
-use crate::limits::PERIOD_BYTES_MAX;
-use crate::proof::answer::{Form, Head, LogFacts, ProvenQuery};
+use crate::ledger::{LedgerBodySlot, StoredLeaf, encode_leaves};
+use crate::limits::PERIOD_PROOF_BYTES_MAX;
+use crate::proof::answer::{AnswerHeader, Form, LogFacts, ProvenQuery};
 use crate::proof::batch::LeafBatch;
 use crate::proof::multi::multi_path;
-use crate::proof::period::stream::{RUN_LEAVES_MAX, RunLeaf, write_earlier, write_run};
+use crate::proof::period::stream::{RUN_LEAVES_MAX, RunLeaf, write_earlier_revisions, write_run};
 use crate::proof::{LeafKind, range_proof};
 use crate::shard::state::CollectionView;
 
@@ -42,22 +43,22 @@ pub struct PeriodCursor {
 impl Prover<'_> {
     /// Chooses the range and the checkpoint of a period file. With `uses_last_checkpoint`, the log ends at the last
     /// checkpoint that witnesses have cosigned, and nothing is written.
-    pub fn begin_period(
+    pub fn begin_period_file(
         &self,
         name: &str,
         filter: &Document,
         uses_last_checkpoint: bool,
-    ) -> Result<(Head, PeriodCursor)> {
+    ) -> Result<(AnswerHeader, PeriodCursor)> {
         self.handle.check_open()?;
         let period_times = PeriodTimes::from_filter(filter)?;
         let (view, note) = self.checkpoint_for_period(
             name,
-            *period_times.times.end(),
+            *period_times.range_us.end(),
             None,
             uses_last_checkpoint,
         )?;
         let signed_view = view.clone().truncated_to(note.tree_head.size.min(view.end_seq));
-        let range = period_times.range(&signed_view)?;
+        let range = period_times.leaf_range(&signed_view)?;
         let coverage_seq = period_times.coverage_seq(&signed_view)?;
         let first_seq = coverage_seq
             .filter(|_| period_times.is_source_time)
@@ -74,10 +75,10 @@ impl Prover<'_> {
             supporting_seqs(&view, &cursor)?.last().copied().unwrap_or(0).max(cursor.end_seq - 1);
         let inclusion = LeafInclusion::new(view.clone(), view.collection.read(last_seq)?, note)?;
         let note = self
-            .with_log_history(self.prefer_cosigned(self.verify_inclusion(inclusion)?)?)?
+            .with_replaced_log_note(self.prefer_cosigned(self.verify_inclusion(inclusion)?)?)?
             .checkpoint;
         cursor.size = note.tree_head.size;
-        let head = Head {
+        let head = AnswerHeader {
             question: ProvenQuery { filter: filter.clone(), form: Form::History, as_of_seq: None },
             map: 0,
             checkpoint: note.text.clone(),
@@ -89,7 +90,7 @@ impl Prover<'_> {
     }
 
     /// Returns the next frames of a period file, and advances `cursor`. There are none after the last leaf.
-    pub fn continue_period(
+    pub fn continue_period_file(
         &self,
         name: &str,
         filter: &Document,
@@ -106,19 +107,20 @@ impl Prover<'_> {
         {
             return Err(concurrent_change_error("the collection has got another log"));
         }
-        let supporting = supporting_seqs(&view, cursor)?;
+        let supporting_leaf_seqs = supporting_seqs(&view, cursor)?;
         let PeriodCursor { first_seq, coverage_seq, .. } = *cursor;
         let includes_body = |leaf: &StoredLeaf| match leaf.kind {
             LeafKind::Record | LeafKind::Erasure if period_times.is_source_time => {
                 leaf.seq > first_seq
             }
             LeafKind::Record | LeafKind::Erasure => {
-                period_times.times.contains(&leaf.time_us)
-                    || supporting.binary_search(&leaf.seq).is_ok()
+                period_times.range_us.contains(&leaf.time_us)
+                    || supporting_leaf_seqs.binary_search(&leaf.seq).is_ok()
             }
             LeafKind::Settings => {
                 Some(leaf.seq) == coverage_seq
-                    && leaf.body().is_some_and(|it| LogFacts::is_claimed(leaf.kind, &it))
+                    // A settings leaf that claims to have `LogFacts` is one with proof metadata, such as the coverage.
+                    && leaf.body().is_some_and(|it| LogFacts::is_claimed_by_leaf(leaf.kind, &it))
             }
             _ => false,
         };
@@ -135,12 +137,14 @@ impl Prover<'_> {
                     &mut frames,
                 )?;
             }
-            refuse_later_erasure(&view, &run, &period_times, cursor.size)?;
+            check_no_later_erasure(&view, &run, &period_times, cursor.size)?;
             append_run(&view, &run, cursor.size, &includes_body, &mut frames)?;
             cursor.next_seq += run.len() as u64;
             return Ok(frames);
         }
-        for &seq in &supporting[supporting.partition_point(|seq| *seq < cursor.next_seq)..] {
+        for &seq in &supporting_leaf_seqs
+            [supporting_leaf_seqs.partition_point(|seq| *seq < cursor.next_seq)..]
+        {
             append_run(
                 &view,
                 &read_run(&view, seq, seq + 1)?,
@@ -149,7 +153,7 @@ impl Prover<'_> {
                 &mut frames,
             )?;
             cursor.next_seq = seq + 1;
-            if frames.len() >= PERIOD_BYTES_MAX {
+            if frames.len() >= PERIOD_PROOF_BYTES_MAX {
                 break;
             }
         }
@@ -163,33 +167,34 @@ fn append_previous_revisions(
     view: &CollectionView,
     period_times: &PeriodTimes,
     run: &mut Vec<StoredLeaf>,
-    size: u64,
+    tree_size: u64,
     frames: &mut Vec<u8>,
 ) -> Result<()> {
     let mut previous_revisions = BTreeMap::new();
-    let mut bytes = 0;
-    let mut count = 0;
+    let mut total_bytes = 0;
+    let mut kept_leaf_count = 0;
     for leaf in run.iter() {
-        if bytes > PERIOD_BYTES_MAX {
+        if total_bytes > PERIOD_PROOF_BYTES_MAX {
             break;
         }
-        count += 1;
+        kept_leaf_count += 1;
         // The leaves of a run keep a personal key in the body, so the record is read again.
         if let Some(seq) = leaf.prev_seq
             && !leaf.is_erased()
             && period_times.contains(&view.collection.read(leaf.seq)?)?
             && let Some(proof_leaf) = leaf_with_body(view, seq)?
         {
-            bytes +=
+            total_bytes +=
                 proof_leaf.leaf.len() + proof_leaf.opening.as_ref().map_or(0, |it| it.body.len());
             previous_revisions.insert(seq, proof_leaf);
         }
     }
-    run.truncate(count);
+    run.truncate(kept_leaf_count);
     if !previous_revisions.is_empty() {
         let seqs = Vec::from_iter(previous_revisions.keys().copied());
-        let path = multi_path(&view.collection.ledger.tiles().proof_source(), &seqs, size)?;
-        write_earlier(&Vec::from_iter(previous_revisions.into_values()), &path, frames);
+        let path = multi_path(&view.collection.ledger.tiles().proof_source(), &seqs, tree_size)?;
+        // `write_earlier_revisions` appends the frame with the replaced revisions.
+        write_earlier_revisions(&Vec::from_iter(previous_revisions.into_values()), &path, frames);
     }
     Ok(())
 }
@@ -204,16 +209,21 @@ fn supporting_seqs(view: &CollectionView, cursor: &PeriodCursor) -> Result<Vec<u
     }
     let first_seq = cursor.first_seq.saturating_add(1);
     let mut seqs = Vec::new();
-    for leaf in &view.collection.erasures_for_table().leaves {
-        let is_after = (cursor.next_seq.max(cursor.end_seq.saturating_sub(1))..cursor.size)
-            .contains(&leaf.seq);
-        if is_after && leaf.first < cursor.end_seq && leaf.last >= first_seq {
-            supervision::check()?;
-            let erasure = view.collection.erasure_at(leaf.seq)?;
-            seqs.extend(erasure.positions.meets(first_seq, cursor.end_seq).then_some(leaf.seq));
+    for erasure_leaf in &view.collection.erasures_including_pending().leaves {
+        let is_after_range = (cursor.next_seq.max(cursor.end_seq.saturating_sub(1))..cursor.size)
+            .contains(&erasure_leaf.seq);
+        // `first` and `last` are the first and the last position that the erasure names.
+        if is_after_range && erasure_leaf.first < cursor.end_seq && erasure_leaf.last >= first_seq {
+            supervision::check_cancelled()?;
+            let erasure = view.collection.erasure_at(erasure_leaf.seq)?;
+            // `meets` is true if any erased position is in this range.
+            seqs.extend(
+                erasure.positions.meets(first_seq, cursor.end_seq).then_some(erasure_leaf.seq),
+            );
         }
     }
-    if let Some((leaf, _)) = view.clone().truncated_to(cursor.size.min(view.end_seq)).gaps()?
+    if let Some((leaf, _)) =
+        view.clone().truncated_to(cursor.size.min(view.end_seq)).latest_gaps_record()?
         && leaf.seq >= cursor.first_seq
     {
         seqs.insert(seqs.partition_point(|seq| *seq < leaf.seq), leaf.seq);
@@ -228,14 +238,14 @@ fn supporting_seqs(view: &CollectionView, cursor: &PeriodCursor) -> Result<Vec<u
 
 /// Reads leaves from `first_seq` on, until the run is full or has reached `end_seq`.
 fn read_run(view: &CollectionView, first_seq: u64, end_seq: u64) -> Result<Vec<StoredLeaf>> {
-    supervision::check()?;
+    supervision::check_cancelled()?;
     let count = (end_seq - first_seq).min(RUN_LEAVES_MAX as u64) as usize;
     let mut run = Vec::with_capacity(count);
-    let mut bytes = 0;
-    for leaf in view.collection.ledger.iter(first_seq, true).for_hashing().take(count) {
+    let mut total_bytes = 0;
+    for leaf in view.collection.ledger.iter(first_seq, true).leaving_keys_in_bodies().take(count) {
         let leaf = leaf?;
-        bytes += super::range::message_bytes(&leaf);
-        if bytes > PERIOD_BYTES_MAX && !run.is_empty() {
+        total_bytes += super::range::message_bytes_upper_bound(&leaf);
+        if total_bytes > PERIOD_PROOF_BYTES_MAX && !run.is_empty() {
             break;
         }
         run.push(leaf);
@@ -246,16 +256,16 @@ fn read_run(view: &CollectionView, first_seq: u64, end_seq: u64) -> Result<Vec<S
     Ok(run)
 }
 
-/// Fails if a document of the period is gone, and the checkpoint of `size` leaves does not have its erasure.
-fn refuse_later_erasure(
+/// Fails if a document of the period is gone, and the checkpoint of `tree_size` leaves does not have its erasure.
+fn check_no_later_erasure(
     view: &CollectionView,
     run: &[StoredLeaf],
     period_times: &PeriodTimes,
-    size: u64,
+    tree_size: u64,
 ) -> Result<()> {
     let erased_records = || run.iter().filter(|it| it.is_erased() && period_times.may_contain(it));
-    let erasures = view.collection.erasures_for_table();
-    for later_erasure in erasures.leaves.iter().rev().take_while(|it| it.seq >= size) {
+    let erasures = view.collection.erasures_including_pending();
+    for later_erasure in erasures.leaves.iter().rev().take_while(|it| it.seq >= tree_size) {
         if erased_records().any(|it| (later_erasure.first..=later_erasure.last).contains(&it.seq)) {
             return Err(concurrent_change_error("a record of the period was erased"));
         }
@@ -266,16 +276,18 @@ fn refuse_later_erasure(
 fn append_run(
     view: &CollectionView,
     run: &[StoredLeaf],
-    size: u64,
+    tree_size: u64,
     includes_body: &dyn Fn(&StoredLeaf) -> bool,
     frames: &mut Vec<u8>,
 ) -> Result<()> {
-    let mut encoded = LeafBatch::default();
-    encode_leaves(view.collection.id.0, run, &mut encoded)?;
-    let leaves = encoded.leaves().zip(run).map(|(leaf, stored)| RunLeaf {
+    let mut encoded_leaves = LeafBatch::default();
+    encode_leaves(view.collection.id.0, run, &mut encoded_leaves)?;
+    let leaves = encoded_leaves.leaves().zip(run).map(|(leaf, stored_leaf)| RunLeaf {
         leaf,
-        opening: match &stored.slot {
-            BodySlot::Live { salt, body } if includes_body(stored) => Some((*salt, &body[..])),
+        opening: match &stored_leaf.body_slot {
+            LedgerBodySlot::Live { salt, body } if includes_body(stored_leaf) => {
+                Some((*salt, &body[..]))
+            }
             _ => None,
         },
     });
@@ -284,9 +296,9 @@ fn append_run(
         &view.collection.ledger.tiles().proof_source(),
         first_seq,
         first_seq + run.len() as u64,
-        size,
+        tree_size,
     )?;
-    frames.reserve(run.iter().map(super::range::message_bytes).sum());
+    frames.reserve(run.iter().map(super::range::message_bytes_upper_bound).sum());
     write_run(&leaves.collect::<Vec<_>>(), &proof, frames);
     Ok(())
 }

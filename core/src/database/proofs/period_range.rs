@@ -6,7 +6,7 @@ use super::encode_leaf;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::answer::followed::{Coverage, GAPS_KEY, committed};
 use crate::proof::answer::{LogFacts, ShownLeaf};
 use crate::proof::{LeafKind, Opening, period};
@@ -19,29 +19,33 @@ const SEARCHED_LEAVES_MAX: usize = 200_000;
 /// The times of a period.
 pub(super) struct PeriodTimes {
     /// In microseconds since 1970.
-    pub times: RangeInclusive<i64>,
+    pub range_us: RangeInclusive<i64>,
     /// Whether they are those of PostgreSQL's commits.
     pub is_source_time: bool,
 }
 
 impl PeriodTimes {
     pub fn from_filter(filter: &Document) -> Result<PeriodTimes> {
-        let times = period::any_times_of(filter).ok_or_else(|| {
+        let times = period::period_time_range(filter).ok_or_else(|| {
             Error::invalid("the proof of a period takes a filter with only a range of $time")
         })?;
-        Ok(PeriodTimes { times, is_source_time: period::source_times_of(filter).is_some() })
+        Ok(PeriodTimes {
+            range_us: times,
+            is_source_time: period::source_time_range(filter).is_some(),
+        })
     }
 
     /// The leaves of the period in `view`, with their two neighbours.
-    pub fn range(&self, view: &CollectionView) -> Result<Range<u64>> {
-        let mut first_seq = view.seq_at_time(*self.times.start())?;
-        let mut after_seq = view.seq_at_time(self.times.end().saturating_add(1))?;
+    pub fn leaf_range(&self, view: &CollectionView) -> Result<Range<u64>> {
+        let mut first_seq = view.seq_at_time(*self.range_us.start())?;
+        let mut after_seq = view.seq_at_time(self.range_us.end().saturating_add(1))?;
         if self.is_source_time {
             first_seq = first_seq.min(view.end_seq_at_source_time(Timestamp::from_micros(
-                self.times.start().saturating_sub(1),
+                self.range_us.start().saturating_sub(1),
             ))?);
-            after_seq =
-                after_seq.max(view.undated_seqs_at(Timestamp::from_micros(*self.times.end()))?.end);
+            after_seq = after_seq.max(
+                view.seqs_not_known_later_than(Timestamp::from_micros(*self.range_us.end()))?.end,
+            );
         }
         let first_seq = first_seq.saturating_sub(1);
         Ok(first_seq..view.end_seq.min(after_seq.max(first_seq) + 1))
@@ -49,8 +53,8 @@ impl PeriodTimes {
 
     /// Whether a reader counts a record of the range as one of the period, unless its document shows otherwise.
     pub fn may_contain(&self, record: &StoredLeaf) -> bool {
-        self.times.contains(&record.time_us)
-            || self.is_source_time && record.time_us > *self.times.end()
+        self.range_us.contains(&record.time_us)
+            || self.is_source_time && record.time_us > *self.range_us.end()
     }
 
     /// Whether a record of the range is one of the period.
@@ -60,7 +64,8 @@ impl PeriodTimes {
         }
         let time = record.record_document().as_ref().map(committed).transpose()?.flatten();
         let is_row = record.key.as_deref() != Some(GAPS_KEY.as_bytes());
-        Ok(is_row && time.map_or(self.may_contain(record), |it| self.times.contains(&it.micros())))
+        Ok(is_row
+            && time.map_or(self.may_contain(record), |it| self.range_us.contains(&it.micros())))
     }
 
     /// Whether the reader needs the document of a record to place it.
@@ -101,18 +106,18 @@ impl CoverageLeaf {
 
 /// The newest such leaf of a followed collection.
 pub(super) fn find_coverage_leaf(view: &CollectionView) -> Result<Option<CoverageLeaf>> {
-    if !view.descriptor.settings.is_followed() {
+    if !view.descriptor.settings.is_postgres_capture() {
         return Ok(None);
     }
     let mut reader = view.collection.ledger.reader();
     for seq in
-        (view.collection.ledger.archived_end()?..view.end_seq).rev().take(SEARCHED_LEAVES_MAX)
+        (view.collection.ledger.archived_end_seq()?..view.end_seq).rev().take(SEARCHED_LEAVES_MAX)
     {
-        supervision::check()?;
+        supervision::check_cancelled()?;
         if let Some(leaf) = view.collection.try_read_with(&mut reader, seq)?
             && leaf.kind == LeafKind::Settings
             && let Some(coverage) =
-                leaf.body().and_then(|body| LogFacts::of_leaf(leaf.kind, &body)?.coverage)
+                leaf.body().and_then(|body| LogFacts::from_leaf(leaf.kind, &body)?.coverage)
         {
             return Ok(Some(CoverageLeaf { seq, time_us: leaf.time_us, coverage }));
         }
@@ -122,7 +127,7 @@ pub(super) fn find_coverage_leaf(view: &CollectionView) -> Result<Option<Coverag
 
 /// The salt and the body of a leaf, unless it is erased.
 pub(super) fn salt_and_body(leaf: &StoredLeaf) -> Option<Opening> {
-    let BodySlot::Live { salt, .. } = &leaf.slot else { return None };
+    let LedgerBodySlot::Live { salt, .. } = &leaf.body_slot else { return None };
     Some(Opening { salt: *salt, body: leaf.body()?.to_vec() })
 }
 

@@ -21,7 +21,7 @@ use crate::shard::entry::signed::SignedNote;
 use crate::shard::read::KeyRange;
 use crate::shard::state::CollectionView;
 
-const PREFIX: &str = "timestamp/";
+const TIMESTAMP_KEY_PREFIX: &str = "timestamp/";
 /// The system collection gets a time stamp after this number of leaves, even if all of them are time stamps. This
 /// limits the search for other leaves.
 const UNSTAMPED_LEAVES_MAX: u64 = 10_000;
@@ -30,7 +30,7 @@ const UNSTAMPED_LEAVES_MAX: u64 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredTimestamp {
     /// The text of the checkpoint.
-    pub text: String,
+    pub checkpoint_text: String,
     /// The name of the authority.
     pub authority: String,
     /// The token for the text.
@@ -40,32 +40,32 @@ pub struct StoredTimestamp {
 impl StoredTimestamp {
     fn to_document(&self) -> Result<Document> {
         Document::from_value(&Object::from_iter([
-            ("checkpoint", Value::String(self.text.clone())),
+            ("checkpoint", Value::String(self.checkpoint_text.clone())),
             ("authority", Value::String(self.authority.clone())),
             ("token", Value::Binary(self.token.clone())),
         ]))
     }
 
     fn from_leaf(leaf: &StoredLeaf) -> Result<Self> {
-        let malformed = || {
+        let malformed_error = || {
             let detail = format!("leaf {} of the system collection is not a time stamp", leaf.seq);
             Error::new(Code::Corrupt, detail)
         };
         let object =
-            Document::from_canonical(leaf.body().ok_or_else(malformed)?)?.try_to_object()?;
-        let read = || {
+            Document::from_canonical(leaf.body().ok_or_else(malformed_error)?)?.try_to_object()?;
+        let read_fields = || {
             Some(StoredTimestamp {
-                text: object.get("checkpoint")?.as_str()?.to_owned(),
+                checkpoint_text: object.get("checkpoint")?.as_str()?.to_owned(),
                 authority: object.get("authority")?.as_str()?.to_owned(),
                 token: object.get("token")?.as_bytes()?.to_vec(),
             })
         };
-        read().ok_or_else(malformed)
+        read_fields().ok_or_else(malformed_error)
     }
 }
 
 fn record_key(id: CollectionId, size: u64) -> String {
-    format!("{PREFIX}{id}/{size:020}")
+    format!("{TIMESTAMP_KEY_PREFIX}{id}/{size:020}")
 }
 
 /// Keeps and finds the time stamps of the checkpoints of one group.
@@ -83,13 +83,18 @@ impl Database {
 }
 
 impl TimestampStore<'_> {
-    /// Keeps the time stamp `line` of the checkpoint `text` of the collection `name`, unless this checkpoint has one.
+    /// Keeps the time stamp `token_line` of the checkpoint `checkpoint_text` of the collection `name`, unless this checkpoint has one.
     /// The caller must have verified the token, because it can never be replaced. So clients cannot call this.
-    pub fn store(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
+    pub fn store(
+        &self,
+        name: &str,
+        checkpoint_text: &str,
+        token_line: &NoteSignature,
+    ) -> Result<()> {
         self.handle.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let id = view.collection.id;
-        let checkpoint = Checkpoint::parse_text(text)?;
+        let checkpoint = Checkpoint::parse_text(checkpoint_text)?;
         if !is_checkpoint_of_log(&view, &checkpoint)? {
             let detail =
                 format!("{name:?} never had the stamped checkpoint of {} leaves", checkpoint.size);
@@ -98,20 +103,22 @@ impl TimestampStore<'_> {
         if self.is_stored(id, &checkpoint)? {
             return Ok(());
         }
-        let authority = line.name.clone();
-        let token = line.signature.clone();
-        let stamp = StoredTimestamp { text: text.to_owned(), authority, token };
-        if Arc::ptr_eq(self.handle.root_shard(), self.shard) {
-            return self.record(id, &stamp);
+        let authority = token_line.name.clone();
+        let token = token_line.signature.clone();
+        let stamp =
+            StoredTimestamp { checkpoint_text: checkpoint_text.to_owned(), authority, token };
+        if Arc::ptr_eq(self.handle.group_zero_shard(), self.shard) {
+            return self.commit_timestamp(id, &stamp);
         }
-        let no_connection = || Error::new(Code::Unavailable, "there is no connection to group 0");
-        self.handle.other_groups().ok_or_else(no_connection)?.record_timestamp(id, stamp)
+        let no_connection_error =
+            || Error::new(Code::Unavailable, "there is no connection to group 0");
+        self.handle.other_groups().ok_or_else(no_connection_error)?.log_timestamp_token(id, stamp)
     }
 
     /// Logs the time stamp of a collection of any group, unless its checkpoint has one. This must be the leader of
     /// group 0.
-    pub(crate) fn record(&self, id: CollectionId, stamp: &StoredTimestamp) -> Result<()> {
-        let checkpoint = Checkpoint::parse_text(&stamp.text)?;
+    pub(crate) fn commit_timestamp(&self, id: CollectionId, stamp: &StoredTimestamp) -> Result<()> {
+        let checkpoint = Checkpoint::parse_text(&stamp.checkpoint_text)?;
         let admin_op = AdminOp::begin(self.shard)?;
         match self.is_stored(id, &checkpoint)? {
             true => Ok(()),
@@ -122,19 +129,20 @@ impl TimestampStore<'_> {
 
     /// Whether the last signed checkpoint of a collection has leaves without a time stamp. The records of time stamps
     /// do not count, because each would cause the next one.
-    pub fn is_due(&self, name: &str) -> Result<bool> {
+    pub fn needs_timestamp(&self, name: &str) -> Result<bool> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let Some(signed) = view.signed_head else { return Ok(false) };
+        let Some(signed_head) = view.last_signed_checkpoint else { return Ok(false) };
         let stamped_size = self.find_timestamp(&view, 0, true)?.map_or(0, |(size, _)| size);
-        let count = signed.size.saturating_sub(stamped_size);
-        if view.collection.id != self.handle.root_shard().env.database_id
-            || count > UNSTAMPED_LEAVES_MAX
+        let unstamped_count = signed_head.size.saturating_sub(stamped_size);
+        if view.collection.id != self.handle.group_zero_shard().env.system_collection_id
+            || unstamped_count > UNSTAMPED_LEAVES_MAX
         {
-            return Ok(count > 0);
+            return Ok(unstamped_count > 0);
         }
-        for leaf in view.leaves(stamped_size).take(count as usize) {
+        for leaf in view.leaves_from(stamped_size).take(unstamped_count as usize) {
             let leaf = leaf?;
-            let is_stamp = leaf.key.is_some_and(|key| key.starts_with(PREFIX.as_bytes()));
+            let is_stamp =
+                leaf.key.is_some_and(|key| key.starts_with(TIMESTAMP_KEY_PREFIX.as_bytes()));
             if !is_stamp && leaf.kind != LeafKind::BlockHeader {
                 return Ok(true);
             }
@@ -143,7 +151,7 @@ impl TimestampStore<'_> {
     }
 
     /// Adds the earliest time stamp that covers the record to the checkpoint of a proof.
-    pub(super) fn add_to(&self, inclusion: LeafInclusion) -> Result<LeafInclusion> {
+    pub(super) fn attach_timestamp(&self, inclusion: LeafInclusion) -> Result<LeafInclusion> {
         let Some((size, stamp)) =
             self.find_timestamp(&inclusion.view, inclusion.leaf.seq + 1, false)?
         else {
@@ -151,7 +159,7 @@ impl TimestampStore<'_> {
         };
         let tree_head = inclusion.checkpoint.tree_head;
         let mut note = Note::parse(&inclusion.checkpoint.text)?;
-        let StoredTimestamp { text, authority, token } = stamp;
+        let StoredTimestamp { checkpoint_text: text, authority, token } = stamp;
         let line = match text == note.text() {
             true => timestamp_line(&authority, token)?,
             false => {
@@ -160,9 +168,11 @@ impl TimestampStore<'_> {
                     size.min(tree_head.size),
                     size.max(tree_head.size),
                 )?;
+                // The time stamp is of another checkpoint, so it comes with the consistency proof between the two.
                 EarlierStamp { authority, text, path, token }.to_line()?
             }
         };
+        // `put` adds the line to the signatures of the note.
         note.put(line)?;
         Ok(LeafInclusion {
             checkpoint: Arc::new(SignedNote { tree_head, text: note.to_string() }),
@@ -170,26 +180,26 @@ impl TimestampStore<'_> {
         })
     }
 
-    /// The smallest or, with `reverse`, the largest stamped checkpoint of a log with at least `size_min` leaves, and
+    /// The smallest or, with `wants_largest`, the largest stamped checkpoint of a log with at least `size_min` leaves, and
     /// its size.
     fn find_timestamp(
         &self,
         view: &CollectionView,
         size_min: u64,
-        reverse: bool,
+        wants_largest: bool,
     ) -> Result<Option<(u64, StoredTimestamp)>> {
         let id = view.collection.id;
-        let end = view.collection.ledger.tiles().size() + 1;
+        let end_size = view.collection.ledger.tiles().size() + 1;
         let range = KeyRange::between(
-            PREFIX,
+            TIMESTAMP_KEY_PREFIX,
             Some(record_key(id, size_min)),
-            Some(record_key(id, end)),
-            reverse,
+            Some(record_key(id, end_size)),
+            wants_largest,
         );
-        let state = self.handle.root_shard().snapshot();
-        for leaf in state.collections[&state.system_id].scan(&range) {
+        let state = self.handle.group_zero_shard().snapshot();
+        for leaf in state.collections[&state.system_collection_id].scan(&range) {
             let stamp = StoredTimestamp::from_leaf(&leaf?)?;
-            let checkpoint = Checkpoint::parse_text(&stamp.text)?;
+            let checkpoint = Checkpoint::parse_text(&stamp.checkpoint_text)?;
             if is_checkpoint_of_log(view, &checkpoint)? {
                 return Ok(Some((checkpoint.size, stamp)));
             }
@@ -198,12 +208,14 @@ impl TimestampStore<'_> {
     }
 
     fn is_stored(&self, id: CollectionId, checkpoint: &Checkpoint) -> Result<bool> {
-        let state = self.handle.root_shard().snapshot();
+        let state = self.handle.group_zero_shard().snapshot();
         let key = record_key(id, checkpoint.size);
-        let Some(leaf) = state.collections[&state.system_id].get(key.as_bytes(), None)? else {
+        let Some(leaf) =
+            state.collections[&state.system_collection_id].get(key.as_bytes(), None)?
+        else {
             return Ok(false);
         };
-        Ok(Checkpoint::parse_text(&StoredTimestamp::from_leaf(&leaf)?.text)?.root
+        Ok(Checkpoint::parse_text(&StoredTimestamp::from_leaf(&leaf)?.checkpoint_text)?.root
             == checkpoint.root)
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::collection::descriptor::LegalHold;
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::document::Document;
 use crate::error::Result;
 use crate::proof::LeafKind;
@@ -16,7 +16,7 @@ use crate::shard::commit::admin_op::AdminOp;
 
 /// The rules that protect more records than those of the restored state, by collection.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LaterRetention {
+pub(crate) struct PostRestoreRetention {
     collections: BTreeMap<CollectionId, StricterRules>,
 }
 
@@ -24,26 +24,26 @@ pub(crate) struct LaterRetention {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct StricterRules {
     holds: Vec<LegalHold>,
-    min_days: Option<u64>,
+    retain_min_days: Option<u64>,
     /// 0 if records no longer expire.
-    max_days: Option<u64>,
+    retain_max_days: Option<u64>,
 }
 
-impl LaterRetention {
+impl PostRestoreRetention {
     /// Compares the descriptors of the `restored` state with the `newest` ones of the backup.
-    pub(crate) fn between(
-        restored: &BTreeMap<CollectionId, Descriptor>,
-        newest: &BTreeMap<CollectionId, Descriptor>,
-    ) -> LaterRetention {
+    pub(crate) fn from_comparison(
+        restored: &BTreeMap<CollectionId, CollectionDescriptor>,
+        newest: &BTreeMap<CollectionId, CollectionDescriptor>,
+    ) -> PostRestoreRetention {
         let mut collections = BTreeMap::new();
         for (id, earlier) in restored.iter().filter(|(_, it)| it.status == CollectionStatus::Live) {
             let Some(later) = newest.get(id) else { continue };
-            let rules = StricterRules::between(earlier, later);
+            let rules = StricterRules::from_comparison(earlier, later);
             if rules != StricterRules::default() {
                 collections.insert(*id, rules);
             }
         }
-        LaterRetention { collections }
+        PostRestoreRetention { collections }
     }
 
     /// Logs the rules in the restored `shard`. This must precede its background work, which lets records expire.
@@ -52,7 +52,7 @@ impl LaterRetention {
             let admin_op = AdminOp::begin(shard)?;
             let state = shard.snapshot();
             // The collection was purged since, or another group restores it.
-            let Some(view) = state.live(*id) else { continue };
+            let Some(view) = state.live_view(*id) else { continue };
             let descriptor = rules.apply_to(&view.descriptor);
             let body = Document::from_value(&descriptor.settings_with_holds())?;
             admin_op.commit_descriptor(&descriptor, Some((LeafKind::Settings, &body)))?;
@@ -65,15 +65,15 @@ impl LaterRetention {
         let state = shard.snapshot();
         let mut lines = Vec::new();
         for (id, rules) in &self.collections {
-            let Some(view) = state.live(*id) else { continue };
+            let Some(view) = state.live_view(*id) else { continue };
             let name = &view.descriptor.name;
             lines.extend(rules.holds.iter().map(|hold| {
                 format!("the legal hold {:?} on {name:?} was placed since, and stays", hold.name)
             }));
-            lines.extend(rules.min_days.map(|days| {
+            lines.extend(rules.retain_min_days.map(|days| {
                 format!("retain_min_days of {name:?} was raised since, and stays {days}")
             }));
-            lines.extend(rules.max_days.map(|days| match days {
+            lines.extend(rules.retain_max_days.map(|days| match days {
                 0 => format!("retain_max_days of {name:?} was removed since, and stays removed"),
                 _ => format!("retain_max_days of {name:?} was raised since, and stays {days}"),
             }));
@@ -83,9 +83,13 @@ impl LaterRetention {
 }
 
 impl StricterRules {
-    fn between(earlier: &Descriptor, later: &Descriptor) -> StricterRules {
+    fn from_comparison(
+        earlier: &CollectionDescriptor,
+        later: &CollectionDescriptor,
+    ) -> StricterRules {
         let min_days = later.settings.retain_min_days;
-        let expires_later = later.settings.is_shortened_by(earlier.settings.retain_max_days);
+        let expires_later =
+            later.settings.is_retention_shortened_by(earlier.settings.retain_max_days);
         StricterRules {
             holds: later
                 .holds
@@ -93,19 +97,19 @@ impl StricterRules {
                 .filter(|hold| !earlier.holds.contains(hold))
                 .cloned()
                 .collect(),
-            min_days: (min_days > earlier.settings.retain_min_days).then_some(min_days),
-            max_days: expires_later.then_some(later.settings.retain_max_days),
+            retain_min_days: (min_days > earlier.settings.retain_min_days).then_some(min_days),
+            retain_max_days: expires_later.then_some(later.settings.retain_max_days),
         }
     }
 
-    fn apply_to(&self, earlier: &Descriptor) -> Descriptor {
+    fn apply_to(&self, earlier: &CollectionDescriptor) -> CollectionDescriptor {
         let mut descriptor = earlier.clone();
         // Names are unique, so a hold that was released and placed again replaces its earlier form.
         descriptor.holds.retain(|hold| self.holds.iter().all(|later| later.name != hold.name));
         descriptor.holds.extend(self.holds.iter().cloned());
         let settings = &mut descriptor.settings;
-        settings.retain_min_days = self.min_days.unwrap_or(settings.retain_min_days);
-        settings.retain_max_days = self.max_days.unwrap_or(settings.retain_max_days);
+        settings.retain_min_days = self.retain_min_days.unwrap_or(settings.retain_min_days);
+        settings.retain_max_days = self.retain_max_days.unwrap_or(settings.retain_max_days);
         descriptor
     }
 }

@@ -1,5 +1,5 @@
-//! Encryption of one piece of data. Both ciphers add a tag that detects every change of the piece and of the data that
-//! it is bound to (AEAD, RFC 5116).
+//! Encryption of one buffer. Both ciphers add a tag that detects every change of the buffer and of its
+//! associated data (AEAD, RFC 5116).
 
 use ring::aead::{AES_256_GCM, Aad, Algorithm, CHACHA20_POLY1305, LessSafeKey, Tag, UnboundKey};
 use zeroize::Zeroizing;
@@ -13,8 +13,8 @@ pub const NONCE_BYTES: usize = 12;
 /// Length of a tag.
 pub const TAG_BYTES: usize = 16;
 
-/// A number that is used once with a key. All are random: a file has at most 2^32 pieces, so two of them get the same
-/// nonce with a probability of 2^-33.
+/// A number that is used once with a key. All are random: a key encrypts at most 2^32 buffers of a file, so
+/// two of them get the same nonce with a probability of 2^-33.
 pub type Nonce = [u8; NONCE_BYTES];
 
 /// A secret key. Its memory is cleared when it is dropped, and its debug text does not contain it.
@@ -31,7 +31,9 @@ impl SecretKeyBytes {
     /// A new secret.
     pub fn random(random: &dyn Random) -> SecretKeyBytes {
         let mut secret = SecretKeyBytes::default();
-        random.fill_unique(secret.bytes_mut());
+        // Unlike `fill`, this also gives different bytes in processes restored from one snapshot of a virtual
+        // machine.
+        random.fill_snapshot_safe(secret.bytes_mut());
         secret
     }
 
@@ -105,36 +107,36 @@ impl DataKey {
         DataKey(LessSafeKey::new(key.expect("both ciphers have keys of 32 bytes")))
     }
 
-    /// Encrypts `text` in place and returns its tag, which also covers the associated data `aad`. `nonce` must be new.
-    pub fn encrypt(&self, nonce: Nonce, aad: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
+    /// Encrypts `data` in place and returns its tag, which also covers the associated data `aad`. `nonce` must be new.
+    pub fn encrypt(&self, nonce: Nonce, aad: &[u8], data: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = ring::aead::Nonce::assume_unique_for_key(nonce);
-        let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(aad), text);
+        let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(aad), data);
         let tag = tag.expect("no piece has 64 GiB, the limit of the ciphers");
         tag.as_ref().try_into().expect("tags have 16 bytes")
     }
 
-    /// Decrypts `text` in place. Returns false if it was changed, or if the key or `aad` differs. Its content is then
+    /// Decrypts `data` in place. Returns false if it was changed, or if the key or `aad` differs. Its content is then
     /// undefined.
     #[must_use]
-    pub fn decrypt(&self, nonce: Nonce, aad: &[u8], text: &mut [u8], tag: &[u8]) -> bool {
+    pub fn decrypt(&self, nonce: Nonce, aad: &[u8], data: &mut [u8], tag: &[u8]) -> bool {
         let Ok(tag) = Tag::try_from(tag) else { return false };
         let nonce = ring::aead::Nonce::assume_unique_for_key(nonce);
-        let opened = self.0.open_in_place_separate_tag(nonce, Aad::from(aad), tag, text, 0..);
-        opened.is_ok()
+        let result = self.0.open_in_place_separate_tag(nonce, Aad::from(aad), tag, data, 0..);
+        result.is_ok()
     }
 }
 
 /// `count` new nonces.
 pub fn new_nonces(random: &dyn Random, count: usize) -> Vec<Nonce> {
     let mut nonces = vec![Nonce::default(); count];
-    random.fill_unique(nonces.as_flattened_mut());
+    random.fill_snapshot_safe(nonces.as_flattened_mut());
     nonces
 }
 
 /// A new nonce.
 pub fn new_nonce(random: &dyn Random) -> Nonce {
     let mut nonce = Nonce::default();
-    random.fill_unique(&mut nonce);
+    random.fill_snapshot_safe(&mut nonce);
     nonce
 }
 
@@ -147,10 +149,10 @@ pub fn wrap_key(
 ) -> [u8; WRAPPED_KEY_BYTES] {
     let mut wrapped = [0; WRAPPED_KEY_BYTES];
     let nonce = new_nonce(random);
-    let (head, tag) = wrapped.split_at_mut(NONCE_BYTES + KEY_BYTES);
-    head[..NONCE_BYTES].copy_from_slice(&nonce);
-    head[NONCE_BYTES..].copy_from_slice(secret.bytes());
-    tag.copy_from_slice(&key.encrypt(nonce, aad, &mut head[NONCE_BYTES..]));
+    let (nonce_and_key, tag) = wrapped.split_at_mut(NONCE_BYTES + KEY_BYTES);
+    nonce_and_key[..NONCE_BYTES].copy_from_slice(&nonce);
+    nonce_and_key[NONCE_BYTES..].copy_from_slice(secret.bytes());
+    tag.copy_from_slice(&key.encrypt(nonce, aad, &mut nonce_and_key[NONCE_BYTES..]));
     wrapped
 }
 
@@ -163,21 +165,22 @@ pub fn unwrap_key(
     aad: &[u8],
     wrapped: &[u8; WRAPPED_KEY_BYTES],
 ) -> Option<SecretKeyBytes> {
-    let (head, tag) = wrapped.split_at(NONCE_BYTES + KEY_BYTES);
-    let (nonce, encrypted) = head.split_first_chunk().expect("the head begins with the nonce");
+    let (nonce_and_key, tag) = wrapped.split_at(NONCE_BYTES + KEY_BYTES);
+    let (nonce, encrypted) =
+        nonce_and_key.split_first_chunk().expect("the head begins with the nonce");
     let mut secret = SecretKeyBytes::default();
     secret.bytes_mut().copy_from_slice(encrypted);
     key.decrypt(*nonce, aad, secret.bytes_mut(), tag).then_some(secret)
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::host::simulated::SimRandom;
 
     #[test]
-    fn every_change_of_a_piece_and_of_its_place_is_detected() {
+    fn every_change_of_the_ciphertext_and_of_its_associated_data_is_detected() {
         let random = SimRandom::new(1);
         for cipher in [Cipher::Aes256Gcm, Cipher::ChaCha20Poly1305] {
             assert_eq!(Cipher::from_number(cipher as u32), Some(cipher));
@@ -186,17 +189,17 @@ mod tests {
             let mut text = *b"marked text";
             let tag = key.encrypt(nonce, b"place", &mut text);
             assert_ne!(&text, b"marked text");
-            let decrypts = |nonce, aad: &[u8], mut text: [u8; 11], tag: &[u8]| {
+            let can_decrypt = |nonce, aad: &[u8], mut text: [u8; 11], tag: &[u8]| {
                 key.decrypt(nonce, aad, &mut text, tag) && &text == b"marked text"
             };
-            assert!(decrypts(nonce, b"place", text, &tag));
-            assert!(!decrypts(new_nonce(&random), b"place", text, &tag));
-            assert!(!decrypts(nonce, b"other", text, &tag));
-            assert!(!decrypts(nonce, b"place", text, &tag[1..]));
-            for at in 0..text.len() {
-                let mut wrong = text;
-                wrong[at] ^= 1;
-                assert!(!decrypts(nonce, b"place", wrong, &tag));
+            assert!(can_decrypt(nonce, b"place", text, &tag));
+            assert!(!can_decrypt(new_nonce(&random), b"place", text, &tag));
+            assert!(!can_decrypt(nonce, b"other", text, &tag));
+            assert!(!can_decrypt(nonce, b"place", text, &tag[1..]));
+            for index in 0..text.len() {
+                let mut corrupted = text;
+                corrupted[index] ^= 1;
+                assert!(!can_decrypt(nonce, b"place", corrupted, &tag));
             }
         }
     }

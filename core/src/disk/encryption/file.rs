@@ -24,27 +24,28 @@ use std::sync::Arc;
 use super::cipher::{DataKey, new_nonce, new_nonces};
 use super::folder_keys::FolderKeys;
 use super::page::{
-    CHUNK_BYTES, ContentId, PAGE_BYTES, PAGE_HEADER_BYTES, PageBuffer, PageHeader, decrypt, encrypt,
+    ContentId, ENCRYPTION_CHUNK_BYTES, PAGE_BYTES, PAGE_HEADER_BYTES, PageBuffer, PageHeader,
+    decrypt_page, encrypt_page,
 };
 use super::preamble::{self, PREAMBLE_BYTES};
 use crate::disk::VfsFile;
 use crate::disk::header::{FileHeader, FileKind};
 use crate::host::Random;
 use crate::host::sync::{ArcSwap, Mutex};
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// Up to three slots can be needed at the same time.
-const SLOTS: usize = 4;
+const SLOT_COUNT: usize = 4;
 pub(super) const FIRST_SLOT_PAGE: u64 = 1;
 /// The page with the copy of the preamble. Files without a complete chunk do not have it.
-pub(super) const PREAMBLE_COPY_PAGE: u64 = FIRST_SLOT_PAGE + SLOTS as u64;
+pub(super) const PREAMBLE_COPY_PAGE: u64 = FIRST_SLOT_PAGE + SLOT_COUNT as u64;
 pub(super) const FIRST_CHUNK_PAGE: u64 = PREAMBLE_COPY_PAGE + 1;
 /// Chunks that are encrypted or decrypted together. They fit in the processor's cache.
 const CHUNKS_PER_BATCH: usize = 32;
 
 thread_local! {
     /// The pages that the thread has read last. They stay in the processor's cache.
-    static PAGES: Cell<PageBuffer> = const { Cell::new(PageBuffer::new()) };
+    static THREAD_PAGE_BUFFER: Cell<PageBuffer> = const { Cell::new(PageBuffer::new()) };
 }
 
 /// The chunk that begins here was changed or is missing.
@@ -63,7 +64,7 @@ impl std::error::Error for DamagedChunk {}
 
 /// The end of the file.
 #[derive(Clone, Debug, Default)]
-struct Tail {
+struct FileTail {
     /// Identifies the content for the decrypted chunk that each thread caches. An append keeps it,
     /// and a truncation replaces it.
     content_id: ContentId,
@@ -73,20 +74,20 @@ struct Tail {
     partial_chunk: Vec<u8>,
 }
 
-impl Tail {
+impl FileTail {
     /// The number of complete chunks.
-    fn chunks(&self) -> u64 {
-        self.size / CHUNK_BYTES as u64
+    fn complete_chunk_count(&self) -> u64 {
+        self.size / ENCRYPTION_CHUNK_BYTES as u64
     }
 }
 
 /// The state of the slots.
 #[derive(Clone, Copy, Debug, Default)]
-struct Slots {
+struct SlotState {
     /// The version in the newest slot.
     version: u64,
     /// The index of the slot that was written last. `None` in a new file.
-    newest: Option<usize>,
+    newest_slot: Option<usize>,
     /// The last version that this process has synced.
     durable_version: u64,
     /// A bit for each slot that may contain the last durable version, and must not be overwritten.
@@ -95,22 +96,25 @@ struct Slots {
     is_trimmed: bool,
 }
 
-impl Slots {
-    fn bit(slot: usize) -> u8 {
+impl SlotState {
+    fn slot_mask(slot: usize) -> u8 {
         1 << slot
     }
 
     /// A slot that can be overwritten. If possible, the newest one stays for readers in other processes.
     fn find_free(&self) -> Option<usize> {
-        let free = || (0..SLOTS).filter(|slot| self.pinned_slots & Self::bit(*slot) == 0);
-        free().find(|slot| Some(*slot) != self.newest).or_else(|| free().next())
+        let free =
+            || (0..SLOT_COUNT).filter(|slot| self.pinned_slots & Self::slot_mask(*slot) == 0);
+        free().find(|slot| Some(*slot) != self.newest_slot).or_else(|| free().next())
     }
 
-    /// Records the end of a sync. `at_sync` is the state at its start, whose newest version is durable now.
-    fn mark_synced(&mut self, at_sync: &Slots) {
-        if let Some(newest) = at_sync.newest.filter(|_| at_sync.version >= self.durable_version) {
-            self.durable_version = at_sync.version;
-            self.pinned_slots = Self::bit(newest);
+    /// Records the end of a sync. `state_at_sync` is the state at its start, whose newest version is durable now.
+    fn mark_synced(&mut self, state_at_sync: &SlotState) {
+        if let Some(newest) =
+            state_at_sync.newest_slot.filter(|_| state_at_sync.version >= self.durable_version)
+        {
+            self.durable_version = state_at_sync.version;
+            self.pinned_slots = Self::slot_mask(newest);
         }
     }
 }
@@ -128,11 +132,11 @@ pub(super) struct EncryptedFile {
     /// Gives each written page a new nonce.
     random: Arc<dyn Random>,
     /// Whether nothing else changes the file. Otherwise its end is read again when it is needed.
-    is_owned: bool,
+    is_sole_writer: bool,
     /// Replaced only under the lock of `slots`. Readers load it without a lock.
-    tail: ArcSwap<Tail>,
+    tail: ArcSwap<FileTail>,
     /// Locked by every change of the file.
-    slots: Mutex<Slots>,
+    slots: Mutex<SlotState>,
     /// Locked by each sync.
     sync_lock: Mutex<()>,
 }
@@ -143,13 +147,14 @@ impl EncryptedFile {
         file: Arc<dyn VfsFile>,
         folder_keys: &FolderKeys,
         random: Arc<dyn Random>,
-        is_owned: bool,
+        is_sole_writer: bool,
     ) -> io::Result<Self> {
-        let header = FileHeader { kind: FileKind::Encrypted, owner: folder_keys.id, number: 0 };
-        let (key, preamble) = preamble::create(&header, folder_keys, &*random);
+        let header = FileHeader { kind: FileKind::Encrypted, owner_id: folder_keys.id, number: 0 };
+        let (key, preamble) = preamble::create_preamble(&header, folder_keys, &*random);
         file.write_all_at(&preamble, 0)?;
-        let end = (Slots { is_trimmed: true, ..Slots::default() }, Tail::default());
-        Ok(Self::from_parts(file, key, preamble, random, is_owned, end))
+        let slots_and_tail =
+            (SlotState { is_trimmed: true, ..SlotState::default() }, FileTail::default());
+        Ok(Self::from_parts(file, key, preamble, random, is_sole_writer, slots_and_tail))
     }
 
     /// Opens a file with this preamble and key.
@@ -158,10 +163,10 @@ impl EncryptedFile {
         key: DataKey,
         preamble: [u8; PREAMBLE_BYTES],
         random: Arc<dyn Random>,
-        is_owned: bool,
+        is_sole_writer: bool,
     ) -> io::Result<Self> {
-        let end = load_newest(&*file, &key)?;
-        Ok(Self::from_parts(file, key, preamble, random, is_owned, end))
+        let slots_and_tail = load_newest_slot(&*file, &key)?;
+        Ok(Self::from_parts(file, key, preamble, random, is_sole_writer, slots_and_tail))
     }
 
     fn from_parts(
@@ -169,18 +174,18 @@ impl EncryptedFile {
         key: DataKey,
         preamble: [u8; PREAMBLE_BYTES],
         random: Arc<dyn Random>,
-        is_owned: bool,
-        (slots, tail): (Slots, Tail),
+        is_sole_writer: bool,
+        (slots, tail): (SlotState, FileTail),
     ) -> Self {
         let tail = ArcSwap::from_pointee(tail);
         let slots = Mutex::new(slots);
         let sync_lock = Mutex::default();
-        EncryptedFile { file, key, preamble, random, is_owned, tail, slots, sync_lock }
+        EncryptedFile { file, key, preamble, random, is_sole_writer, tail, slots, sync_lock }
     }
 
     /// The number of the folder key that encrypts the key of this file.
     pub fn key_number(&self) -> Option<u32> {
-        preamble::key_number(&self.preamble)
+        preamble::folder_key_id(&self.preamble)
     }
 
     pub fn key(&self) -> &DataKey {
@@ -193,7 +198,7 @@ impl EncryptedFile {
     }
 
     pub fn size(&self) -> io::Result<u64> {
-        if !self.is_owned {
+        if !self.is_sole_writer {
             self.reload_tail()?;
         }
         Ok(self.tail.load().size)
@@ -202,9 +207,9 @@ impl EncryptedFile {
     /// Reads the end of the file again, which another process may have moved.
     pub fn reload_tail(&self) -> io::Result<()> {
         let mut slots = self.slots.lock();
-        let (loaded, tail) = load_newest(&*self.file, &self.key)?;
-        if loaded.version != slots.version {
-            *slots = loaded;
+        let (loaded_slots, tail) = load_newest_slot(&*self.file, &self.key)?;
+        if loaded_slots.version != slots.version {
+            *slots = loaded_slots;
             self.tail.store(Arc::new(tail));
         }
         Ok(())
@@ -212,36 +217,36 @@ impl EncryptedFile {
 
     pub fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut tail = self.tail.load_full();
-        if !self.is_owned && offset.saturating_add(buf.len() as u64) > tail.size {
+        if !self.is_sole_writer && offset.saturating_add(buf.len() as u64) > tail.size {
             self.reload_tail()?;
             tail = self.tail.load_full();
         }
         let remaining = usize::try_from(tail.size.saturating_sub(offset)).unwrap_or(usize::MAX);
         let read_len = buf.len().min(remaining);
-        let mut pages = PAGES.take();
-        let read = self.read_chunks(&tail, &mut buf[..read_len], offset, &mut pages);
-        PAGES.set(pages);
-        read.map(|()| read_len)
+        let mut pages = THREAD_PAGE_BUFFER.take();
+        let result = self.read_chunks(&tail, &mut buf[..read_len], offset, &mut pages);
+        THREAD_PAGE_BUFFER.set(pages);
+        result.map(|()| read_len)
     }
 
     fn read_chunks(
         &self,
-        tail: &Tail,
+        tail: &FileTail,
         mut buf: &mut [u8],
         mut offset: u64,
         pages: &mut PageBuffer,
     ) -> io::Result<()> {
         while !buf.is_empty() {
-            let chunk = offset / CHUNK_BYTES as u64;
-            let chunk_offset = (offset % CHUNK_BYTES as u64) as usize;
+            let chunk_index = offset / ENCRYPTION_CHUNK_BYTES as u64;
+            let chunk_offset = (offset % ENCRYPTION_CHUNK_BYTES as u64) as usize;
             // The incomplete last chunk is in memory.
-            if chunk == tail.chunks() {
+            if chunk_index == tail.complete_chunk_count() {
                 buf.copy_from_slice(&tail.partial_chunk[chunk_offset..chunk_offset + buf.len()]);
                 return Ok(());
             }
             // This thread may have decrypted the chunk in its previous read.
-            if let Some(plaintext) = pages.cached_plaintext(&tail.content_id, chunk) {
-                let copy_len = (CHUNK_BYTES - chunk_offset).min(buf.len());
+            if let Some(plaintext) = pages.cached_plaintext(&tail.content_id, chunk_index) {
+                let copy_len = (ENCRYPTION_CHUNK_BYTES - chunk_offset).min(buf.len());
                 let (out, rest) = std::mem::take(&mut buf).split_at_mut(copy_len);
                 out.copy_from_slice(&plaintext[chunk_offset..chunk_offset + copy_len]);
                 buf = rest;
@@ -249,31 +254,42 @@ impl EncryptedFile {
                 continue;
             }
             // Read a batch of pages, and decrypt them in place.
-            let count = (chunk_offset + buf.len()).div_ceil(CHUNK_BYTES).min(CHUNKS_PER_BATCH);
-            let count = count.min((tail.chunks() - chunk) as usize);
-            let bytes = pages.reuse(count * PAGE_BYTES);
+            let chunk_count =
+                (chunk_offset + buf.len()).div_ceil(ENCRYPTION_CHUNK_BYTES).min(CHUNKS_PER_BATCH);
+            let chunk_count = chunk_count.min((tail.complete_chunk_count() - chunk_index) as usize);
+            let bytes = pages.reset_and_borrow(chunk_count * PAGE_BYTES);
             let bytes_read =
-                self.file.read_at(bytes, (FIRST_CHUNK_PAGE + chunk) * PAGE_BYTES as u64)?;
+                self.file.read_at(bytes, (FIRST_CHUNK_PAGE + chunk_index) * PAGE_BYTES as u64)?;
             bytes[bytes_read..].fill(0);
             let mut chunk_offset = chunk_offset;
             let mut is_last_valid = false;
-            for (number, page) in (chunk..).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
-                let copy_len = (CHUNK_BYTES - chunk_offset).min(buf.len());
+            for (page_chunk_index, page) in (chunk_index..).zip(bytes.chunks_exact_mut(PAGE_BYTES))
+            {
+                let copy_len = (ENCRYPTION_CHUNK_BYTES - chunk_offset).min(buf.len());
                 let (out, rest) = std::mem::take(&mut buf).split_at_mut(copy_len);
-                let plaintext = decrypt(&self.key, FIRST_CHUNK_PAGE + number, page, CHUNK_BYTES);
+                let plaintext = decrypt_page(
+                    &self.key,
+                    FIRST_CHUNK_PAGE + page_chunk_index,
+                    page,
+                    ENCRYPTION_CHUNK_BYTES,
+                );
                 is_last_valid = plaintext.is_some();
                 match plaintext {
                     Some(plaintext) => {
                         out.copy_from_slice(&plaintext[chunk_offset..chunk_offset + copy_len])
                     }
-                    None => self.read_from_slot(number, out, chunk_offset)?,
+                    None => self.read_from_slot(page_chunk_index, out, chunk_offset)?,
                 }
                 buf = rest;
                 chunk_offset = 0;
                 offset += copy_len as u64;
             }
             if is_last_valid {
-                pages.mark_cached(&tail.content_id, chunk + count as u64 - 1, count - 1);
+                pages.mark_cached(
+                    &tail.content_id,
+                    chunk_index + chunk_count as u64 - 1,
+                    chunk_count - 1,
+                );
             }
         }
         Ok(())
@@ -281,25 +297,30 @@ impl EncryptedFile {
 
     /// Reads from a version of a chunk that was synced before the chunk was complete. A power loss may have prevented
     /// the write of the complete one.
-    fn read_from_slot(&self, chunk: u64, out: &mut [u8], chunk_offset: usize) -> io::Result<()> {
+    fn read_from_slot(
+        &self,
+        chunk_index: u64,
+        out: &mut [u8],
+        chunk_offset: usize,
+    ) -> io::Result<()> {
         let mut pages = read_slots(&*self.file)?;
         let mut newest: Option<(u64, Vec<u8>)> = None;
         for (slot, page) in pages.chunks_exact_mut(PAGE_BYTES).enumerate() {
-            let head = PageHeader::parse(page);
-            let is_newer = newest.as_ref().is_none_or(|(version, _)| head.version > *version);
-            if head.version > 0
-                && head.size / CHUNK_BYTES as u64 == chunk
+            let header = PageHeader::parse(page);
+            let is_newer = newest.as_ref().is_none_or(|(version, _)| header.version > *version);
+            if header.version > 0
+                && header.file_size / ENCRYPTION_CHUNK_BYTES as u64 == chunk_index
                 && is_newer
                 && let Some(plaintext) =
-                    decrypt(&self.key, slot_page(slot), page, head.partial_chunk_bytes())
+                    decrypt_page(&self.key, slot_page(slot), page, header.partial_chunk_bytes())
             {
-                newest = Some((head.version, plaintext.to_vec()));
+                newest = Some((header.version, plaintext.to_vec()));
             }
         }
         let plaintext = newest
             .as_ref()
             .and_then(|(_, plaintext)| plaintext.get(chunk_offset..chunk_offset + out.len()));
-        let damage = DamagedChunk { offset: chunk * CHUNK_BYTES as u64 };
+        let damage = DamagedChunk { offset: chunk_index * ENCRYPTION_CHUNK_BYTES as u64 };
         out.copy_from_slice(
             plaintext.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, damage))?,
         );
@@ -331,62 +352,65 @@ impl EncryptedFile {
         }
     }
 
-    fn append_zeros(&self, slots: &mut Slots, size: u64) -> io::Result<()> {
+    fn append_zeros(&self, slots: &mut SlotState, size: u64) -> io::Result<()> {
         static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
         loop {
-            let missing = size.saturating_sub(self.tail.load().size);
-            if missing == 0 {
+            let missing_bytes = size.saturating_sub(self.tail.load().size);
+            if missing_bytes == 0 {
                 return Ok(());
             }
-            self.append(slots, &ZEROS[..ZEROS.len().min(missing as usize)])?;
+            self.append(slots, &ZEROS[..ZEROS.len().min(missing_bytes as usize)])?;
         }
     }
 
-    fn append(&self, slots: &mut Slots, mut bytes: &[u8]) -> io::Result<()> {
+    fn append(&self, slots: &mut SlotState, mut bytes: &[u8]) -> io::Result<()> {
         let tail = self.tail.load_full();
         let size = tail.size + bytes.len() as u64;
-        let mut chunk = tail.chunks();
+        let mut chunk_index = tail.complete_chunk_count();
         if !slots.is_trimmed {
-            self.truncate_pages(chunk)?;
+            self.truncate_pages(chunk_index)?;
             slots.is_trimmed = true;
         }
         // Write each chunk that becomes complete to its own page.
-        let mut begun = &tail.partial_chunk[..];
-        let head = PageHeader { version: slots.version + 1, ..PageHeader::default() };
-        while begun.len() + bytes.len() >= CHUNK_BYTES {
+        let mut carried_bytes = &tail.partial_chunk[..];
+        let header = PageHeader { version: slots.version + 1, ..PageHeader::default() };
+        while carried_bytes.len() + bytes.len() >= ENCRYPTION_CHUNK_BYTES {
             slots.is_trimmed = false;
-            let count = ((begun.len() + bytes.len()) / CHUNK_BYTES).min(CHUNKS_PER_BATCH);
+            let chunk_count = ((carried_bytes.len() + bytes.len()) / ENCRYPTION_CHUNK_BYTES)
+                .min(CHUNKS_PER_BATCH);
             // The first chunk is written together with the copy of the preamble before it.
-            let preamble_pages = usize::from(chunk == 0);
-            let mut pages = vec![0; (preamble_pages + count) * PAGE_BYTES];
+            let preamble_pages = usize::from(chunk_index == 0);
+            let mut pages = vec![0; (preamble_pages + chunk_count) * PAGE_BYTES];
             if preamble_pages > 0 {
                 pages[..PREAMBLE_BYTES].copy_from_slice(&self.preamble);
             }
-            let first = FIRST_CHUNK_PAGE + chunk;
-            let nonces = new_nonces(&*self.random, count).into_iter();
+            let first_page = FIRST_CHUNK_PAGE + chunk_index;
+            let nonces = new_nonces(&*self.random, chunk_count).into_iter();
             let chunk_pages = pages[preamble_pages * PAGE_BYTES..].chunks_exact_mut(PAGE_BYTES);
-            for ((page, nonce), number) in chunk_pages.zip(nonces).zip(first..) {
-                let plaintext = &mut page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + CHUNK_BYTES];
-                let (start, partial_chunk) = plaintext.split_at_mut(begun.len());
-                start.copy_from_slice(std::mem::take(&mut begun));
-                let taken;
-                (taken, bytes) = bytes.split_at(partial_chunk.len());
-                partial_chunk.copy_from_slice(taken);
-                encrypt(&self.key, number, head, nonce, page, CHUNK_BYTES);
+            for ((page, nonce), page_number) in chunk_pages.zip(nonces).zip(first_page..) {
+                let plaintext =
+                    &mut page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + ENCRYPTION_CHUNK_BYTES];
+                let (carried_part, new_part) = plaintext.split_at_mut(carried_bytes.len());
+                carried_part.copy_from_slice(std::mem::take(&mut carried_bytes));
+                let source_bytes;
+                (source_bytes, bytes) = bytes.split_at(new_part.len());
+                new_part.copy_from_slice(source_bytes);
+                encrypt_page(&self.key, page_number, header, nonce, page, ENCRYPTION_CHUNK_BYTES);
             }
-            self.file.write_all_at(&pages, (first - preamble_pages as u64) * PAGE_BYTES as u64)?;
-            chunk += count as u64;
+            self.file
+                .write_all_at(&pages, (first_page - preamble_pages as u64) * PAGE_BYTES as u64)?;
+            chunk_index += chunk_count as u64;
         }
         // Write the remaining bytes and the new length to a slot.
         let content_id = tail.content_id.clone();
-        let partial_chunk = [begun, bytes].concat();
-        self.store_tail(slots, Tail { content_id, size, partial_chunk })?;
+        let partial_chunk = [carried_bytes, bytes].concat();
+        self.store_tail(slots, FileTail { content_id, size, partial_chunk })?;
         slots.is_trimmed = true;
         Ok(())
     }
 
     /// Writes the end of the file to a free slot, and shows it to readers.
-    fn store_tail(&self, slots: &mut Slots, tail: Tail) -> io::Result<()> {
+    fn store_tail(&self, slots: &mut SlotState, tail: FileTail) -> io::Result<()> {
         let slot = match slots.find_free() {
             Some(slot) => slot,
             None => {
@@ -400,30 +424,38 @@ impl EncryptedFile {
         let mut page = vec![0; PAGE_BYTES];
         page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + tail.partial_chunk.len()]
             .copy_from_slice(&tail.partial_chunk);
-        let head = PageHeader {
+        let header = PageHeader {
             version: slots.version + 1,
-            size: tail.size,
+            file_size: tail.size,
             pinned_slots: slots.pinned_slots,
         };
         let nonce = new_nonce(&*self.random);
-        encrypt(&self.key, slot_page(slot), head, nonce, &mut page, tail.partial_chunk.len());
+        encrypt_page(
+            &self.key,
+            slot_page(slot),
+            header,
+            nonce,
+            &mut page,
+            tail.partial_chunk.len(),
+        );
         self.file.write_all_at(&page, slot_page(slot) * PAGE_BYTES as u64)?;
-        slots.version = head.version;
-        slots.newest = Some(slot);
+        slots.version = header.version;
+        slots.newest_slot = Some(slot);
         self.tail.store(Arc::new(tail));
         Ok(())
     }
 
     /// Makes the file end at `size`.
-    fn truncate(&self, slots: &mut Slots, size: u64) -> io::Result<()> {
-        let mut partial_chunk = vec![0; (size % CHUNK_BYTES as u64) as usize];
+    fn truncate(&self, slots: &mut SlotState, size: u64) -> io::Result<()> {
+        let mut partial_chunk = vec![0; (size % ENCRYPTION_CHUNK_BYTES as u64) as usize];
         let tail = self.tail.load_full();
-        let from = size - partial_chunk.len() as u64;
+        let chunk_start = size - partial_chunk.len() as u64;
         let mut pages = PageBuffer::default();
-        self.read_chunks(&tail, &mut partial_chunk, from, &mut pages)?;
-        let was_complete = size / (CHUNK_BYTES as u64) < tail.chunks() && !partial_chunk.is_empty();
-        let tail = Tail { content_id: ContentId::default(), size, partial_chunk };
-        let chunks = tail.chunks();
+        self.read_chunks(&tail, &mut partial_chunk, chunk_start, &mut pages)?;
+        let was_complete = size / (ENCRYPTION_CHUNK_BYTES as u64) < tail.complete_chunk_count()
+            && !partial_chunk.is_empty();
+        let tail = FileTail { content_id: ContentId::default(), size, partial_chunk };
+        let chunk_count = tail.complete_chunk_count();
         self.store_tail(slots, tail)?;
         if was_complete {
             // The chunk is in a slot now. This must be durable before its own page is removed.
@@ -432,14 +464,14 @@ impl EncryptedFile {
             slots.mark_synced(&current);
         }
         slots.is_trimmed = false;
-        self.truncate_pages(chunks)?;
+        self.truncate_pages(chunk_count)?;
         slots.is_trimmed = true;
         Ok(())
     }
 
-    /// Removes the pages after the first `chunks` chunks.
-    fn truncate_pages(&self, chunks: u64) -> io::Result<()> {
-        let end = (FIRST_CHUNK_PAGE + chunks) * PAGE_BYTES as u64;
+    /// Removes the pages after the first `chunk_count` chunks.
+    fn truncate_pages(&self, chunk_count: u64) -> io::Result<()> {
+        let end = (FIRST_CHUNK_PAGE + chunk_count) * PAGE_BYTES as u64;
         match self.file.size()? > end {
             true => self.file.set_len(end),
             false => Ok(()),
@@ -448,14 +480,14 @@ impl EncryptedFile {
 
     pub fn sync_data(&self) -> io::Result<()> {
         let _guard = self.sync_lock.lock();
-        let at_sync = {
+        let state_at_sync = {
             let mut slots = self.slots.lock();
             // Later writes must keep this slot until the sync has ended.
-            slots.pinned_slots |= slots.newest.map_or(0, Slots::bit);
+            slots.pinned_slots |= slots.newest_slot.map_or(0, SlotState::slot_mask);
             *slots
         };
         self.file.sync_data()?;
-        self.slots.lock().mark_synced(&at_sync);
+        self.slots.lock().mark_synced(&state_at_sync);
         Ok(())
     }
 
@@ -470,34 +502,37 @@ fn slot_page(slot: usize) -> u64 {
 }
 
 fn read_slots(file: &dyn VfsFile) -> io::Result<Vec<u8>> {
-    let mut pages = vec![0; SLOTS * PAGE_BYTES];
+    let mut pages = vec![0; SLOT_COUNT * PAGE_BYTES];
     file.read_at(&mut pages, FIRST_SLOT_PAGE * PAGE_BYTES as u64)?;
     Ok(pages)
 }
 
 /// Finds the newest valid slot. A new file has none.
-fn load_newest(file: &dyn VfsFile, key: &DataKey) -> io::Result<(Slots, Tail)> {
+fn load_newest_slot(file: &dyn VfsFile, key: &DataKey) -> io::Result<(SlotState, FileTail)> {
     let mut pages = read_slots(file)?;
     let mut pages: Vec<(usize, &mut [u8])> =
         pages.chunks_exact_mut(PAGE_BYTES).enumerate().collect();
-    pages.cold_sort_by_key(|(_, page)| std::cmp::Reverse(PageHeader::parse(page).version));
+    pages
+        .size_optimized_sort_by_key(|(_, page)| std::cmp::Reverse(PageHeader::parse(page).version));
     for (slot, page) in pages {
-        let head = PageHeader::parse(page);
-        if head.version > 0
-            && let Some(rest) = decrypt(key, slot_page(slot), page, head.partial_chunk_bytes())
+        let header = PageHeader::parse(page);
+        if header.version > 0
+            && let Some(plaintext) =
+                decrypt_page(key, slot_page(slot), page, header.partial_chunk_bytes())
         {
             let content_id = ContentId::default();
-            let tail = Tail { content_id, size: head.size, partial_chunk: rest.to_vec() };
-            let pinned_slots = head.pinned_slots | Slots::bit(slot);
-            let version = head.version;
-            let newest = Some(slot);
-            let slots = Slots { version, newest, pinned_slots, ..Slots::default() };
+            let tail =
+                FileTail { content_id, size: header.file_size, partial_chunk: plaintext.to_vec() };
+            let pinned_slots = header.pinned_slots | SlotState::slot_mask(slot);
+            let version = header.version;
+            let newest_slot = Some(slot);
+            let slots = SlotState { version, newest_slot, pinned_slots, ..SlotState::default() };
             return Ok((slots, tail));
         }
     }
-    Ok((Slots::default(), Tail::default()))
+    Ok((SlotState::default(), FileTail::default()))
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

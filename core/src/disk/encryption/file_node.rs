@@ -71,7 +71,7 @@ impl OpenFileNode {
     }
 
     /// Adds the name of the file to an error about damaged data.
-    fn with_path(&self, error: io::Error) -> io::Error {
+    fn add_path_to_error(&self, error: io::Error) -> io::Error {
         match error.get_ref().and_then(|source| source.downcast_ref::<DamagedChunk>()) {
             Some(damage) => {
                 let detail = "the encrypted data was changed or is missing";
@@ -83,21 +83,21 @@ impl OpenFileNode {
 }
 
 /// A handle of a file.
-pub(super) struct NodeHandle {
+pub(super) struct OpenFileHandle {
     pub vfs: EncryptedVfs,
     pub node: Arc<OpenFileNode>,
     pub access: FileAccess,
 }
 
-impl std::fmt::Debug for NodeHandle {
+impl std::fmt::Debug for OpenFileHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Handle({}, {:?})", self.node.path.lock().display(), self.access)
     }
 }
 
-impl NodeHandle {
+impl OpenFileHandle {
     /// Changes the content from `offset` on. Returns false if `change` cannot do this.
-    fn change(
+    fn modify(
         &self,
         offset: u64,
         change: impl FnOnce(&FileContent) -> io::Result<bool>,
@@ -107,27 +107,27 @@ impl NodeHandle {
         }
         let _guard = self.node.change_lock.read();
         self.node.dirty_offset.fetch_min(offset, Ordering::AcqRel);
-        change(&self.node.content.load()).map_err(|error| self.node.with_path(error))
+        change(&self.node.content.load()).map_err(|error| self.node.add_path_to_error(error))
     }
 }
 
-impl VfsFile for NodeHandle {
+impl VfsFile for OpenFileHandle {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let read = self.node.content.load().read_at(buf, offset);
-        read.map_err(|error| self.node.with_path(error))
+        let result = self.node.content.load().read_at(buf, offset);
+        result.map_err(|error| self.node.add_path_to_error(error))
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         if self.access == FileAccess::ReadWrite {
-            self.vfs.renew_key(&self.node)?;
+            self.vfs.rekey_if_outdated(&self.node)?;
         }
-        let is_written = self.change(offset, |content| match content {
+        let is_written = self.modify(offset, |content| match content {
             FileContent::Plain(file) => file.write_all_at(buf, offset).map(|()| true),
             FileContent::Encrypted(file) => file.write_all_at(buf, offset),
         })?;
         match is_written {
             true => Ok(()),
-            false => self.vfs.overwrite(&self.node, buf, offset),
+            false => self.vfs.overwrite_by_rewriting(&self.node, buf, offset),
         }
     }
 
@@ -136,7 +136,7 @@ impl VfsFile for NodeHandle {
     }
 
     fn set_len(&self, size: u64) -> io::Result<()> {
-        let result = self.change(size, |content| match content {
+        let result = self.modify(size, |content| match content {
             FileContent::Plain(file) => file.set_len(size).map(|()| true),
             FileContent::Encrypted(file) => file.set_len(size).map(|()| true),
         });
@@ -164,9 +164,9 @@ impl VfsFile for NodeHandle {
     }
 
     // Only the log announces this, and its files are not encrypted by this layer.
-    fn expect_syncs(&self) {
+    fn hint_frequent_syncs(&self) {
         if let FileContent::Plain(file) = &**self.node.content.load() {
-            file.expect_syncs();
+            file.hint_frequent_syncs();
         }
     }
 }

@@ -126,12 +126,15 @@ impl MasterKey {
         let secrets = match &self.0 {
             MasterKeySource::Secrets(secrets) => secrets.clone(),
             MasterKeySource::File(path) => read_keys(vfs, path)?,
+            // `SigningCommand` runs any external key program, and `command_output` passes it the subcommand.
             MasterKeySource::Command(command) => {
-                let output = Zeroizing::new(command.output("master")?);
-                parse_keys(std::str::from_utf8(&output).unwrap_or_default()).ok_or_else(|| {
-                    let detail = "the output is not the base64 of 32 bytes";
-                    Error::invalid(format!("{command} master: {detail}"))
-                })?
+                let command_output = Zeroizing::new(command.run_subcommand("master")?);
+                parse_keys(std::str::from_utf8(&command_output).unwrap_or_default()).ok_or_else(
+                    || {
+                        let detail = "the output is not the base64 of 32 bytes";
+                        Error::invalid(format!("{command} master: {detail}"))
+                    },
+                )?
             }
         };
         Ok(MasterKeyring(secrets.iter().map(LoadedMasterKey::new).collect()))
@@ -140,13 +143,14 @@ impl MasterKey {
 
 /// Reads keys that are separated by white space. Returns `None` if there is none, or if one is invalid.
 fn parse_keys(text: &str) -> Option<Vec<SecretKeyBytes>> {
-    let secret = |word: &str| {
+    let parse_secret = |word: &str| {
         let bytes = Zeroizing::new(STANDARD.decode(word).ok()?);
         let mut secret = SecretKeyBytes::default();
         *secret.bytes_mut() = <[u8; KEY_BYTES]>::try_from(&bytes[..]).ok()?;
         Some(secret)
     };
-    let secrets = text.split_whitespace().map(secret).collect::<Option<Vec<SecretKeyBytes>>>()?;
+    let secrets =
+        text.split_whitespace().map(parse_secret).collect::<Option<Vec<SecretKeyBytes>>>()?;
     (!secrets.is_empty()).then_some(secrets)
 }
 
@@ -169,12 +173,12 @@ fn read_keys(vfs: &dyn Vfs, path: &Path) -> Result<Vec<SecretKeyBytes>> {
             Error::invalid(format!("the master key in {path} cannot be read: {error}"))
         }
     })?;
-    let text = crate::text::decode(&bytes).unwrap_or_default();
+    let text = crate::text::decode_text(&bytes).unwrap_or_default();
     parse_keys(&text).ok_or_else(|| {
         // Each key ends with the only `=` in it.
-        let is_joined = parse_keys(&Zeroizing::new(text.replace('=', "= "))).is_some();
+        let has_keys_on_one_line = parse_keys(&Zeroizing::new(text.replace('=', "= "))).is_some();
         let path = path.display();
-        let detail = match is_joined {
+        let detail = match has_keys_on_one_line {
             true => format!(
                 "{path} has two master keys on one line, because a key was added to a file without a final line break; \
                  insert a line break after each `=`"
@@ -186,7 +190,7 @@ fn read_keys(vfs: &dyn Vfs, path: &Path) -> Result<Vec<SecretKeyBytes>> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::disk::simulated::SimDisk;
@@ -197,14 +201,17 @@ mod tests {
         let disk = SimDisk::new();
         let text = MasterKey::generate();
         disk.write_file("key", format!("{}\n", *text));
-        let id = |key: MasterKey| key.load(&disk).map(|keys| keys.newest().id.clone());
-        assert_eq!(id(MasterKey::new(&text)).unwrap(), id(MasterKey::new("key")).unwrap());
+        let newest_id = |key: MasterKey| key.load(&disk).map(|keys| keys.newest().id.clone());
+        assert_eq!(
+            newest_id(MasterKey::new(&text)).unwrap(),
+            newest_id(MasterKey::new("key")).unwrap()
+        );
         assert_ne!(
-            id(MasterKey::new(&text)).unwrap(),
-            id(MasterKey::new(&MasterKey::generate())).unwrap()
+            newest_id(MasterKey::new(&text)).unwrap(),
+            newest_id(MasterKey::new(&MasterKey::generate())).unwrap()
         );
         disk.write_file("short", &text[..40]);
-        let error = id(MasterKey::new("short")).unwrap_err();
+        let error = newest_id(MasterKey::new("short")).unwrap_err();
         assert!(error.detail().contains("short does not contain"), "{error}");
     }
 
@@ -212,13 +219,13 @@ mod tests {
     fn a_source_can_contain_several_keys_and_the_last_one_is_the_newest() {
         let disk = SimDisk::new();
         let texts = [(); 3].map(|()| MasterKey::generate());
-        let id = |text: &str| MasterKey::new(text).load(&disk).unwrap().newest().id.clone();
+        let newest_id = |text: &str| MasterKey::new(text).load(&disk).unwrap().newest().id.clone();
         disk.write_file("keys", format!("{}\n{}\n", *texts[0], *texts[1]));
         for source in ["keys".to_owned(), format!("{} {}", *texts[0], *texts[1])] {
-            let found = MasterKey::new(&source).load(&disk).unwrap();
-            assert_eq!(found.newest().id, id(&texts[1]));
-            assert!(found.find(&id(&texts[0])).is_some());
-            assert!(found.find(&id(&texts[2])).is_none());
+            let keyring = MasterKey::new(&source).load(&disk).unwrap();
+            assert_eq!(keyring.newest().id, newest_id(&texts[1]));
+            assert!(keyring.find(&newest_id(&texts[0])).is_some());
+            assert!(keyring.find(&newest_id(&texts[2])).is_none());
         }
         disk.write_file("keys", format!("{}\n{}", *texts[0], &texts[1][1..]));
         assert!(MasterKey::new("keys").load(&disk).is_err(), "one of them is incomplete");

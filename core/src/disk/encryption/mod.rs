@@ -15,8 +15,11 @@
 //! | `outdated_files.rs` | finds the files that are not encrypted with this key, and drops earlier keys |
 //! | `error_correction.rs` | corrects single wrong bits |
 //!
-//! The log is not encrypted by this layer. It encrypts its frames itself (`wal/cipher.rs`): each commit writes some
-//! hundred bytes, and its search for torn writes needs the heads of the frames.
+//! A *preamble* is the beginning of an encrypted file, with its header and its wrapped key. A *node* is the
+//! state that all handles of an open file share.
+//!
+//! The log is not encrypted by this layer. It encrypts its frames itself (`wal/cipher.rs`): each commit writes
+//! some hundred bytes, and its search for torn writes needs the heads of the frames.
 
 mod backup_key;
 pub(crate) mod cipher;
@@ -31,7 +34,7 @@ mod page;
 pub(crate) mod preamble;
 mod rewrite;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 mod vfs;
 
@@ -42,11 +45,11 @@ use std::{fmt, io};
 
 pub use self::backup_key::{BackupKey, WrappedKey};
 use self::file::{EncryptedFile, PREAMBLE_COPY_PAGE};
-use self::file_node::{FileContent, NodeHandle, OpenFileNode};
-use self::folder_keys::{FolderKeys, KEY_FILES};
+use self::file_node::{FileContent, OpenFileHandle, OpenFileNode};
+use self::folder_keys::{ENCRYPTION_KEY_FILES, FolderKeys};
 pub use self::master_key::MasterKey;
 pub use self::outdated_files::EncryptionProgress;
-pub(crate) use self::page::CHUNK_BYTES;
+pub(crate) use self::page::ENCRYPTION_CHUNK_BYTES;
 use self::page::PAGE_BYTES;
 use self::preamble::{PREAMBLE_BYTES, PreambleError};
 use super::header::{FileHeader, FileKind, HEADER_BYTES};
@@ -58,7 +61,7 @@ use crate::host::sync::{ArcSwap, Mutex, RwLock};
 
 /// Whether this layer encrypts a file of an encrypted folder. `path` is relative to the folder. Signing keys and the
 /// token of the administrator are left out, because people copy them to other places.
-fn holds_data(path: &Path) -> bool {
+fn is_data_path(path: &Path) -> bool {
     let path = strip_group_prefix(path);
     let is_exportable =
         path.starts_with("global_metadata/keys") || path.ends_with("global_metadata/admin.token");
@@ -92,7 +95,7 @@ fn keys_apply_to(dir: &Path, path: &Path) -> bool {
 
 /// Whether new files in the folder `dir` of a database are encrypted.
 pub(crate) fn is_encrypted_folder(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
-    let keys = vfs.encryption().map_or(Ok(None), |encryption| encryption.keys(dir))?;
+    let keys = vfs.encryption().map_or(Ok(None), |encryption| encryption.folder_keys(dir))?;
     Ok(keys.is_some())
 }
 
@@ -114,7 +117,7 @@ struct FolderCache {
     /// The folders whose keys were loaded or created.
     encrypted: Vec<Arc<EncryptedFolder>>,
     /// Folders that do not belong to an encrypted one.
-    plain: HashSet<PathBuf>,
+    unencrypted_dirs: HashSet<PathBuf>,
 }
 
 struct EncryptionState {
@@ -122,8 +125,8 @@ struct EncryptionState {
     inner: Arc<dyn Vfs>,
     /// The source of keys and nonces.
     random: Arc<dyn Random>,
-    /// The source of the master key. `rotate` replaces it while it holds `key_change_lock`.
-    master: Mutex<MasterKey>,
+    /// The source of the master key. `rotate_master_key` replaces it while it holds `key_change_lock`.
+    master_key: Mutex<MasterKey>,
     /// Caches which folders are encrypted. It is locked after `key_change_lock`, and not while keys are read from
     /// disk.
     folders: RwLock<FolderCache>,
@@ -138,7 +141,7 @@ struct EncryptionState {
     /// Locked while the keys of a folder change, so that no change overwrites another one.
     key_change_lock: Mutex<()>,
     /// The numbers and checksums of damaged pages for which no correction was found.
-    uncorrectable: Mutex<HashSet<(u64, u32)>>,
+    uncorrectable_pages: Mutex<HashSet<(u64, u32)>>,
 }
 
 /// A file system that encrypts the files of encrypted folders. Clones share their state.
@@ -159,14 +162,14 @@ impl EncryptedVfs {
         let shared = EncryptionState {
             inner,
             random,
-            master: Mutex::new(master),
+            master_key: Mutex::new(master),
             folders: RwLock::default(),
             namespace_lock: RwLock::default(),
             open_files: Mutex::default(),
             locked_dirs: RwLock::default(),
             rewrite_lock: Mutex::default(),
             key_change_lock: Mutex::default(),
-            uncorrectable: Mutex::default(),
+            uncorrectable_pages: Mutex::default(),
         };
         EncryptedVfs { shared: Arc::new(shared) }
     }
@@ -177,8 +180,8 @@ impl EncryptedVfs {
     }
 
     /// The current master key.
-    pub fn master_key(&self) -> MasterKey {
-        self.shared.master.lock().clone()
+    pub fn master_key_source(&self) -> MasterKey {
+        self.shared.master_key.lock().clone()
     }
 
     /// The source of random bytes for keys and nonces.
@@ -188,7 +191,7 @@ impl EncryptedVfs {
 
     /// The keys of the encrypted folder that contains `path`. Returns `None` if there is none. Refuses a wrong master
     /// key.
-    pub(crate) fn keys(&self, path: &Path) -> Result<Option<Arc<FolderKeys>>> {
+    pub(crate) fn folder_keys(&self, path: &Path) -> Result<Option<Arc<FolderKeys>>> {
         Ok(self.find_folder(path)?.map(|folder| folder.keys.load_full()))
     }
 
@@ -200,21 +203,24 @@ impl EncryptedVfs {
             if let Some(folder) = folders.encrypted.iter().find(|it| keys_apply_to(&it.dir, path)) {
                 return Ok(Some(folder.clone()));
             }
-            if folders.plain.contains(parent) {
+            if folders.unencrypted_dirs.contains(parent) {
                 return Ok(None);
             }
         }
-        let mut is_file = false;
+        let mut has_checked_ancestor = false;
         for dir in path.ancestors().filter(|dir| keys_apply_to(dir, path)) {
-            if let Some(keys) =
-                folder_keys::load(&*self.shared.inner, dir, &self.master_key(), false)?
-            {
+            if let Some(keys) = folder_keys::load_folder_keys(
+                &*self.shared.inner,
+                dir,
+                &self.master_key_source(),
+                false,
+            )? {
                 return Ok(Some(self.register_folder(dir, keys)));
             }
-            is_file |= dir != path;
+            has_checked_ancestor |= dir != path;
         }
-        if is_file {
-            self.shared.folders.write().plain.insert(parent.to_owned());
+        if has_checked_ancestor {
+            self.shared.folders.write().unencrypted_dirs.insert(parent.to_owned());
         }
         Ok(None)
     }
@@ -222,7 +228,7 @@ impl EncryptedVfs {
     /// Uses these keys for the folder `dir`.
     fn register_folder(&self, dir: &Path, keys: FolderKeys) -> Arc<EncryptedFolder> {
         let mut folders = self.shared.folders.write();
-        folders.plain.clear();
+        folders.unencrypted_dirs.clear();
         if let Some(folder) = folders.encrypted.iter().find(|folder| folder.dir == dir) {
             folder.keys.store(Arc::new(keys));
             return folder.clone();
@@ -236,9 +242,12 @@ impl EncryptedVfs {
     /// Reads the keys of a folder again, which another process may have changed.
     fn reload_keys(&self, folder: &EncryptedFolder) -> Result<()> {
         let _guard = self.shared.key_change_lock.lock();
-        if let Some(keys) =
-            folder_keys::load(&*self.shared.inner, &folder.dir, &self.master_key(), false)?
-        {
+        if let Some(keys) = folder_keys::load_folder_keys(
+            &*self.shared.inner,
+            &folder.dir,
+            &self.master_key_source(),
+            false,
+        )? {
             folder.keys.store(Arc::new(keys));
         }
         Ok(())
@@ -253,14 +262,14 @@ impl EncryptedVfs {
             return Ok(());
         }
         let mut keys = FolderKeys::new(&*self.shared.random, has_plain_files);
-        self.store_keys(dir, &mut keys, &self.master_key())?;
+        self.store_keys(dir, &mut keys, &self.master_key_source())?;
         self.register_folder(dir, keys);
         Ok(())
     }
 
     /// Replaces the master key of the folder `dir` by the newest one of `master`. New files get another folder key. A
     /// crash leaves the old or the new master key.
-    pub fn rotate(&self, dir: &Path, master: MasterKey, now: Timestamp) -> Result<()> {
+    pub fn rotate_master_key(&self, dir: &Path, master: MasterKey, now: Timestamp) -> Result<()> {
         let _guard = self.shared.key_change_lock.lock();
         let Some(folder) = self.find_folder(dir)? else {
             let detail = format!("{} is not encrypted; run `blockdb encrypt` first", dir.display());
@@ -270,20 +279,20 @@ impl EncryptedVfs {
         keys.rotate(&*self.shared.random, now);
         self.store_keys(dir, &mut keys, &master)?;
         folder.keys.store(Arc::new(keys));
-        *self.shared.master.lock() = master;
+        *self.shared.master_key.lock() = master;
         Ok(())
     }
 
     /// Lets this process read the folder `to` with the keys of `from`, if they were its keys at an earlier time. The
     /// files of `to` can still have an earlier master key. If `from` has dropped folder keys of `to`, that master key
     /// is needed.
-    pub fn share_keys(&self, from: &Path, to: &Path) -> Result<()> {
+    pub fn allow_reading_with_keys_of(&self, from: &Path, to: &Path) -> Result<()> {
         if let Some(source) = self.find_folder(from)?
-            && folder_keys::read_id(&*self.shared.inner, to)? == Some(source.keys.load().id)
+            && folder_keys::read_keys_id(&*self.shared.inner, to)? == Some(source.keys.load().id)
         {
             let mut keys = FolderKeys::clone(&source.keys.load());
-            if folder_keys::has_dropped_keys(&*self.shared.inner, to, &keys)? {
-                let target_keys = folder_keys::load(&*self.shared.inner, to, &self.master_key(), false).map_err(|error| {
+            if folder_keys::file_has_dropped_keys(&*self.shared.inner, to, &keys)? {
+                let target_keys = folder_keys::load_folder_keys(&*self.shared.inner, to, &self.master_key_source(), false).map_err(|error| {
                     error.note(
                         "this backup was last continued before the master key was replaced; add its master key \
                          before the current one in the file of keys, or back up into a new folder",
@@ -303,16 +312,16 @@ impl EncryptedVfs {
         let Some(source) = self.find_folder(from)? else { return Ok(()) };
         let _guard = self.shared.key_change_lock.lock();
         let mut keys = FolderKeys::clone(&source.keys.load());
-        match self.keys(to)? {
+        match self.folder_keys(to)? {
             Some(target_keys) if target_keys.id != keys.id => return Ok(()),
             Some(target_keys) => keys.restore_earlier_keys(&target_keys),
             None => {}
         }
         // `to` can have the keys of `from` from before a change of the master key. It needs the newest one before any
         // file is encrypted with it. Otherwise, nobody could read this file after a crash.
-        if !folder_keys::has_keys(&*self.shared.inner, to, &keys)? {
+        if !folder_keys::file_has_all_keys(&*self.shared.inner, to, &keys)? {
             keys.has_plain_files = true;
-            self.store_keys(to, &mut keys, &self.master_key())?;
+            self.store_keys(to, &mut keys, &self.master_key_source())?;
             self.register_folder(to, keys);
         }
         Ok(())
@@ -321,20 +330,22 @@ impl EncryptedVfs {
     /// Gives the folder `to` the master key of `from`, if that is the newest one. A backup has keys of its own if the
     /// original of a restored database has begun it. Without this step, it would need an earlier master key for ever.
     pub fn adopt_master_key(&self, from: &Path, to: &Path, now: Timestamp) -> Result<()> {
-        let (Some(source), Some(target_keys)) = (self.keys(from)?, self.keys(to)?) else {
+        let (Some(source_keys), Some(target_keys)) =
+            (self.folder_keys(from)?, self.folder_keys(to)?)
+        else {
             return Ok(());
         };
-        let master = self.master_key();
-        let is_outdated = target_keys.master_id != source.master_id
-            && master.load(&*self.shared.inner)?.newest().id == source.master_id;
-        if is_outdated { self.rotate(to, master, now) } else { Ok(()) }
+        let master = self.master_key_source();
+        let is_outdated = target_keys.master_key_id != source_keys.master_key_id
+            && master.load(&*self.shared.inner)?.newest().id == source_keys.master_key_id;
+        if is_outdated { self.rotate_master_key(to, master, now) } else { Ok(()) }
     }
 
     fn store_keys(&self, dir: &Path, keys: &mut FolderKeys, master: &MasterKey) -> Result<()> {
         keys.store(&*self.shared.inner, dir, master, &*self.shared.random)
     }
 
-    fn is_owned(&self, path: &Path) -> bool {
+    fn is_in_dir_locked_by_this_process(&self, path: &Path) -> bool {
         self.shared.locked_dirs.read().iter().any(|dir| path.starts_with(dir))
     }
 
@@ -358,7 +369,7 @@ impl EncryptedVfs {
     }
 
     fn new_handle(&self, node: Arc<OpenFileNode>, access: FileAccess) -> Arc<dyn VfsFile> {
-        Arc::new(NodeHandle { vfs: self.clone(), node, access })
+        Arc::new(OpenFileHandle { vfs: self.clone(), node, access })
     }
 
     /// Opens the file at `path` and finds out whether it is encrypted.
@@ -366,22 +377,22 @@ impl EncryptedVfs {
         &self,
         path: &Path,
         access: FileAccess,
-        is_owned: bool,
+        is_sole_writer: bool,
     ) -> io::Result<FileContent> {
         let file = self.shared.inner.open(path, access)?;
         let folder = self.find_folder(path).map_err(io::Error::other)?;
-        if folder.as_ref().is_some_and(|folder| !holds_data(relative(path, &folder.dir))) {
+        if folder.as_ref().is_some_and(|folder| !is_data_path(relative_path(path, &folder.dir))) {
             return Ok(FileContent::Plain(file));
         }
-        let first = read_preamble(&*file, 0)?;
-        let copy = read_preamble(&*file, PREAMBLE_COPY_OFFSET)?;
-        if !is_encrypted(&first) && !is_encrypted(&copy) {
+        let first_preamble = read_preamble(&*file, 0)?;
+        let preamble_copy = read_preamble(&*file, PREAMBLE_COPY_OFFSET)?;
+        if !is_encrypted_preamble(&first_preamble) && !is_encrypted_preamble(&preamble_copy) {
             let Some(folder) = &folder else { return Ok(FileContent::Plain(file)) };
             // A crash can leave a new file without content.
-            let is_blank = first == [0; PREAMBLE_BYTES];
+            let is_blank = first_preamble == [0; PREAMBLE_BYTES];
             if is_blank && access == FileAccess::ReadWrite {
                 file.set_len(0)?;
-                return self.create_content(file, folder, is_owned);
+                return self.create_content(file, folder, is_sole_writer);
             }
             if is_blank || folder.keys.load().has_plain_files {
                 return Ok(FileContent::Plain(file));
@@ -392,12 +403,13 @@ impl EncryptedVfs {
         // Use the first of the two preambles that yields the key of the file.
         let mut open_error =
             Error::corrupt(path, 0, "the beginning of the encrypted file is damaged");
-        for preamble in [first, copy].into_iter().filter(is_encrypted) {
-            match self.data_key(path, &preamble) {
+        for preamble in [first_preamble, preamble_copy].into_iter().filter(is_encrypted_preamble) {
+            match self.load_file_key(path, &preamble) {
                 Ok(key) => {
                     let random = self.shared.random.clone();
-                    let opened = EncryptedFile::open(file, key, preamble, random, is_owned);
-                    return opened.map(|file| FileContent::Encrypted(Box::new(file)));
+                    let open_result =
+                        EncryptedFile::open(file, key, preamble, random, is_sole_writer);
+                    return open_result.map(|file| FileContent::Encrypted(Box::new(file)));
                 }
                 Err(error) => open_error = error,
             }
@@ -406,7 +418,7 @@ impl EncryptedVfs {
     }
 
     /// Returns the key of an encrypted file that begins with `preamble`.
-    pub(crate) fn data_key(
+    pub(crate) fn load_file_key(
         &self,
         path: &Path,
         preamble: &[u8; PREAMBLE_BYTES],
@@ -414,22 +426,22 @@ impl EncryptedVfs {
         let mut folder = self.find_folder(path)?;
         if folder.is_none() {
             // Another process may have encrypted the folder since it was opened.
-            self.shared.folders.write().plain.clear();
+            self.shared.folders.write().unencrypted_dirs.clear();
             folder = self.find_folder(path)?;
         }
         let Some(folder) = folder else {
             return Err(Error::invalid(format!(
                 "{} is encrypted, and there is no file `{}` with its key in its folder or above",
                 path.display(),
-                KEY_FILES[0]
+                ENCRYPTION_KEY_FILES[0]
             )));
         };
-        let mut opened = preamble::open(preamble, &folder.keys.load());
-        if matches!(opened, Err(PreambleError::UnknownKey(_))) {
+        let mut key_result = preamble::unwrap_file_key(preamble, &folder.keys.load());
+        if matches!(key_result, Err(PreambleError::UnknownKey(_))) {
             self.reload_keys(&folder)?;
-            opened = preamble::open(preamble, &folder.keys.load());
+            key_result = preamble::unwrap_file_key(preamble, &folder.keys.load());
         }
-        opened.map_err(|open_error| match open_error {
+        key_result.map_err(|preamble_error| match preamble_error {
             PreambleError::UnknownKey(_) => Error::corrupt(
                 path,
                 0,
@@ -449,16 +461,17 @@ impl EncryptedVfs {
         &self,
         file: Arc<dyn VfsFile>,
         folder: &EncryptedFolder,
-        is_owned: bool,
+        is_sole_writer: bool,
     ) -> io::Result<FileContent> {
         let random = self.shared.random.clone();
-        let created = EncryptedFile::create(file, &folder.keys.load(), random, is_owned);
-        created.map(|file| FileContent::Encrypted(Box::new(file)))
+        let create_result =
+            EncryptedFile::create(file, &folder.keys.load(), random, is_sole_writer);
+        create_result.map(|file| FileContent::Encrypted(Box::new(file)))
     }
 
-    fn open_node(&self, path: &Path, access: FileAccess) -> io::Result<Arc<OpenFileNode>> {
+    fn open_file_node(&self, path: &Path, access: FileAccess) -> io::Result<Arc<OpenFileNode>> {
         let _namespace_guard = self.shared.namespace_lock.read();
-        if !self.is_owned(path) {
+        if !self.is_in_dir_locked_by_this_process(path) {
             let content = self.open_content(path, access, false)?;
             return Ok(Arc::new(OpenFileNode::new(path, content, access)));
         }
@@ -487,7 +500,7 @@ impl EncryptedVfs {
     }
 }
 
-fn relative<'p>(path: &'p Path, dir: &Path) -> &'p Path {
+fn relative_path<'p>(path: &'p Path, dir: &Path) -> &'p Path {
     path.strip_prefix(dir).unwrap_or(path)
 }
 
@@ -499,7 +512,7 @@ fn read_preamble(file: &dyn VfsFile, offset: u64) -> io::Result<[u8; PREAMBLE_BY
 }
 
 /// Whether these are the first bytes of an encrypted file.
-fn is_encrypted(preamble: &[u8; PREAMBLE_BYTES]) -> bool {
+fn is_encrypted_preamble(preamble: &[u8; PREAMBLE_BYTES]) -> bool {
     let header: &[u8; HEADER_BYTES] = preamble.first_chunk().expect("it begins with a header");
     header[8..10] == (FileKind::Encrypted as u16).to_le_bytes()
         && FileHeader::cipher_and_key_id(header).is_some()

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::folder_keys::FolderKeys;
 use super::rewrite::TEMP_SUFFIX;
 use super::{
-    EncryptedFolder, EncryptedVfs, LOG_DIRS, holds_data, preamble, read_preamble, relative,
+    EncryptedFolder, EncryptedVfs, LOG_DIRS, is_data_path, preamble, read_preamble, relative_path,
 };
 use crate::disk::FileAccess;
 use crate::disk::if_exists::{if_exists, list_if_exists};
 use crate::error::{Code, Error, Result, Storage};
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// How much of a folder is encrypted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +37,13 @@ impl EncryptionProgress {
 
 impl EncryptedVfs {
     /// How much of `dir` is outdated. Returns `None` if the folder is not an encrypted one.
-    pub fn progress(&self, dir: &Path) -> Result<Option<EncryptionProgress>> {
+    pub fn encryption_progress(&self, dir: &Path) -> Result<Option<EncryptionProgress>> {
         let Some(folder) = self.find_folder(dir)? else { return Ok(None) };
         if !folder.keys.load().has_outdated_files() {
             return Ok(Some(EncryptionProgress::default()));
         }
         let mut outdated = self.outdated_files(&folder)?;
-        outdated.extend(self.outdated_segments(&folder)?);
+        outdated.extend(self.outdated_log_segments(&folder)?);
         let mut progress = EncryptionProgress::from_files(&outdated);
         if outdated.is_empty() && folder.keys.load().has_earlier_keys() {
             // The file of the keys is the last one that changes.
@@ -57,7 +57,7 @@ impl EncryptedVfs {
     pub fn finish_encryption(&self, dir: &Path) -> Result<()> {
         let Some(folder) = self.find_folder(dir)? else { return Ok(()) };
         let old_keys = folder.keys.load_full();
-        if !old_keys.has_outdated_files() || !self.outdated_segments(&folder)?.is_empty() {
+        if !old_keys.has_outdated_files() || !self.outdated_log_segments(&folder)?.is_empty() {
             return Ok(());
         }
         if old_keys.has_earlier_keys() {
@@ -67,8 +67,8 @@ impl EncryptedVfs {
         let mut keys = FolderKeys::clone(&folder.keys.load());
         keys.has_plain_files = false;
         // After another rotation meanwhile, files can have the key that was the newest one before it.
-        keys.drop_before(old_keys.newest().0);
-        self.store_keys(&folder.dir, &mut keys, &self.master_key())?;
+        keys.drop_keys_before(old_keys.newest_key().0);
+        self.store_keys(&folder.dir, &mut keys, &self.master_key_source())?;
         folder.keys.store(Arc::new(keys));
         Ok(())
     }
@@ -97,10 +97,10 @@ impl EncryptedVfs {
     }
 
     /// The outdated segments of the logs of all groups. A log deletes them when they are not needed any more.
-    fn outdated_segments(&self, folder: &EncryptedFolder) -> Result<Vec<OutdatedFile>> {
+    fn outdated_log_segments(&self, folder: &EncryptedFolder) -> Result<Vec<OutdatedFile>> {
         let inner = &*self.shared.inner;
         let mut outdated = Vec::new();
-        let newest = Some(folder.keys.load().newest().0);
+        let newest_key_number = Some(folder.keys.load().newest_key().0);
         let groups = folder.dir.join("groups");
         let mut roots = vec![folder.dir.clone()];
         roots.extend(
@@ -111,12 +111,12 @@ impl EncryptedVfs {
         );
         for dir in roots.iter().flat_map(|root| LOG_DIRS.map(|name| root.join(name))) {
             for path in list_if_exists(inner, &dir)?.iter().map(|entry| dir.join(&entry.name)) {
-                let size = || {
+                let read_outdated_size = || {
                     let file = inner.open(&path, FileAccess::Read)?;
-                    let number = preamble::key_number(&read_preamble(&*file, 0)?);
-                    Ok((number < newest).then_some(file.size()?))
+                    let key_number = preamble::folder_key_id(&read_preamble(&*file, 0)?);
+                    Ok((key_number < newest_key_number).then_some(file.size()?))
                 };
-                let bytes = if_exists(size()).during("read", &path)?.flatten();
+                let bytes = if_exists(read_outdated_size()).during("read", &path)?.flatten();
                 outdated.extend(bytes.map(|bytes| (path, bytes)));
             }
         }
@@ -128,16 +128,18 @@ impl EncryptedVfs {
     pub(super) fn outdated_files(&self, folder: &EncryptedFolder) -> Result<Vec<OutdatedFile>> {
         let _guard = self.shared.rewrite_lock.lock();
         let mut outdated = self.list_outdated(folder, &mut Vec::new())?;
-        outdated.cold_sort_by_key(|(path, _)| !relative(path, &folder.dir).starts_with("shard"));
+        outdated.size_optimized_sort_by_key(|(path, _)| {
+            !relative_path(path, &folder.dir).starts_with("shard")
+        });
         Ok(outdated)
     }
 
-    /// Lists the outdated files, and adds the folders that were searched to `searched`. No file may be rewritten
+    /// Lists the outdated files, and adds the folders that were searched to `searched_dirs`. No file may be rewritten
     /// meanwhile.
     fn list_outdated(
         &self,
         folder: &EncryptedFolder,
-        searched: &mut Vec<PathBuf>,
+        searched_dirs: &mut Vec<PathBuf>,
     ) -> Result<Vec<OutdatedFile>> {
         let inner = &*self.shared.inner;
         let mut outdated = Vec::new();
@@ -150,27 +152,28 @@ impl EncryptedVfs {
                     continue;
                 } else if entry.is_dir {
                     dirs.push(path);
-                } else if !holds_data(relative(&path, &folder.dir)) {
+                } else if !is_data_path(relative_path(&path, &folder.dir)) {
                     continue;
                 } else if !entry.name.ends_with(TEMP_SUFFIX) {
-                    outdated.extend(self.outdated_bytes(folder, &path)?.map(|bytes| (path, bytes)));
-                } else if self.is_owned(&path) {
+                    outdated
+                        .extend(self.size_if_outdated(folder, &path)?.map(|bytes| (path, bytes)));
+                } else if self.is_in_dir_locked_by_this_process(&path) {
                     // A crash has interrupted the rewrite of another file. In other folders, another process is
                     // writing it.
                     inner.unlink(&path).map_err(|error| Error::storage("remove", &path, error))?;
                 }
             }
-            searched.push(dir);
+            searched_dirs.push(dir);
         }
         Ok(outdated)
     }
 
     /// The length of a file, if it is outdated.
-    fn outdated_bytes(&self, folder: &EncryptedFolder, path: &Path) -> Result<Option<u64>> {
+    fn size_if_outdated(&self, folder: &EncryptedFolder, path: &Path) -> Result<Option<u64>> {
         let keys = folder.keys.load_full();
-        let inspect = || {
+        let read_outdated_size = || {
             let bytes = self.open_content(path, FileAccess::Read, false).and_then(|content| {
-                let is_outdated = content.key_number() < Some(keys.newest().0);
+                let is_outdated = content.key_number() < Some(keys.newest_key().0);
                 Ok(is_outdated.then_some(content.size()?))
             });
             if_exists(bytes).map(Option::flatten).during("read", path)
@@ -178,11 +181,14 @@ impl EncryptedVfs {
         let is_damaged = |result: &Result<_>| {
             result.as_ref().is_err_and(|error: &Error| error.code() == Code::Corrupt)
         };
-        let mut result = inspect();
-        if is_damaged(&result) && keys.has_earlier_keys() && self.is_owned(path) {
+        let mut result = read_outdated_size();
+        if is_damaged(&result)
+            && keys.has_earlier_keys()
+            && self.is_in_dir_locked_by_this_process(path)
+        {
             // Without its key, the beginning of the file cannot be corrected later.
             self.correct_preambles(path).during("correct", path)?;
-            result = inspect();
+            result = read_outdated_size();
         }
         // The readers of a damaged file report it, and the others can be encrypted.
         if is_damaged(&result) { Ok(None) } else { result }

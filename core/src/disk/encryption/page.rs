@@ -1,5 +1,7 @@
 //! The pages of an encrypted file. Each has a chunk of the content, or the incomplete last one, and is encrypted on
 //! its own.
+//!
+//! A *slot* is one of the pages near the start of the file that take the versions of the last chunk in turn.
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ pub(super) const PAGE_BYTES: usize = 4096;
 /// Nonce, version, length of the file, and pinned slots.
 pub(super) const PAGE_HEADER_BYTES: usize = NONCE_BYTES + 8 + 8 + 4;
 /// Bytes of the content in a chunk.
-pub(crate) const CHUNK_BYTES: usize = PAGE_BYTES - PAGE_HEADER_BYTES - TAG_BYTES;
+pub(crate) const ENCRYPTION_CHUNK_BYTES: usize = PAGE_BYTES - PAGE_HEADER_BYTES - TAG_BYTES;
 
 /// The fields of a page that are not encrypted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,64 +20,68 @@ pub(super) struct PageHeader {
     /// Increases with every write of the file.
     pub version: u64,
     /// Length of the file, in a slot. 0 in a chunk.
-    pub size: u64,
+    pub file_size: u64,
     /// Slots that may contain the last durable version: one bit for each.
     pub pinned_slots: u8,
 }
 
 impl PageHeader {
     pub fn parse(page: &[u8]) -> Self {
-        let number = |offset: usize| {
+        let u64_at = |offset: usize| {
             u64::from_le_bytes(page[offset..offset + 8].try_into().expect("8 bytes"))
         };
         let pinned_slots = page[NONCE_BYTES + 16];
-        PageHeader { version: number(NONCE_BYTES), size: number(NONCE_BYTES + 8), pinned_slots }
+        PageHeader {
+            version: u64_at(NONCE_BYTES),
+            file_size: u64_at(NONCE_BYTES + 8),
+            pinned_slots,
+        }
     }
 
     /// Length of the text in a slot.
     pub fn partial_chunk_bytes(&self) -> usize {
-        (self.size % CHUNK_BYTES as u64) as usize
+        (self.file_size % ENCRYPTION_CHUNK_BYTES as u64) as usize
     }
 }
 
 /// The associated data of a page: its number and its header.
-fn associated_data(number: u64, page: &[u8]) -> [u8; 8 + PAGE_HEADER_BYTES - NONCE_BYTES] {
+fn associated_data(page_number: u64, page: &[u8]) -> [u8; 8 + PAGE_HEADER_BYTES - NONCE_BYTES] {
     let mut bytes = [0; 8 + PAGE_HEADER_BYTES - NONCE_BYTES];
-    bytes[..8].copy_from_slice(&number.to_le_bytes());
+    bytes[..8].copy_from_slice(&page_number.to_le_bytes());
     bytes[8..].copy_from_slice(&page[NONCE_BYTES..PAGE_HEADER_BYTES]);
     bytes
 }
 
 /// Encrypts the `plaintext_bytes` after the header of a page in place. The tag follows them.
-pub(super) fn encrypt(
+pub(super) fn encrypt_page(
     key: &DataKey,
-    number: u64,
-    head: PageHeader,
+    page_number: u64,
+    header: PageHeader,
     nonce: Nonce,
     page: &mut [u8],
     plaintext_bytes: usize,
 ) {
     page[..NONCE_BYTES].copy_from_slice(&nonce);
-    page[NONCE_BYTES..NONCE_BYTES + 8].copy_from_slice(&head.version.to_le_bytes());
-    page[NONCE_BYTES + 8..NONCE_BYTES + 16].copy_from_slice(&head.size.to_le_bytes());
-    page[NONCE_BYTES + 16..PAGE_HEADER_BYTES].copy_from_slice(&[head.pinned_slots, 0, 0, 0]);
-    let aad = associated_data(number, page);
+    page[NONCE_BYTES..NONCE_BYTES + 8].copy_from_slice(&header.version.to_le_bytes());
+    page[NONCE_BYTES + 8..NONCE_BYTES + 16].copy_from_slice(&header.file_size.to_le_bytes());
+    page[NONCE_BYTES + 16..PAGE_HEADER_BYTES].copy_from_slice(&[header.pinned_slots, 0, 0, 0]);
+    let aad = associated_data(page_number, page);
     let end = PAGE_HEADER_BYTES + plaintext_bytes;
     let tag = key.encrypt(nonce, &aad, &mut page[PAGE_HEADER_BYTES..end]);
     page[end..end + TAG_BYTES].copy_from_slice(&tag);
 }
 
 /// Decrypts a page in place. Returns `None` if it was changed.
-pub(super) fn decrypt<'p>(
+pub(super) fn decrypt_page<'p>(
     key: &DataKey,
-    number: u64,
+    page_number: u64,
     page: &'p mut [u8],
     plaintext_bytes: usize,
 ) -> Option<&'p [u8]> {
-    let aad = associated_data(number, page);
+    let aad = associated_data(page_number, page);
     let nonce = *page.first_chunk()?;
-    let (text, tag) = page[PAGE_HEADER_BYTES..].split_at_mut(plaintext_bytes);
-    key.decrypt(nonce, &aad, text, &tag[..TAG_BYTES]).then_some(text)
+    let (data, tag) = page[PAGE_HEADER_BYTES..].split_at_mut(plaintext_bytes);
+    key.decrypt(nonce, &aad, data, &tag[..TAG_BYTES]).then_some(data)
 }
 
 /// Memory for pages, which are decrypted in place.
@@ -94,31 +100,33 @@ impl PageBuffer {
     }
 
     /// The text of a chunk, if it is the last one that was decrypted.
-    pub fn cached_plaintext(&self, content: &ContentId, chunk: u64) -> Option<&[u8]> {
-        let last = self.cached.as_ref();
-        let last = last.filter(|last| last.chunk == chunk && last.content == *content)?;
-        Some(&self.bytes[last.offset + PAGE_HEADER_BYTES..][..CHUNK_BYTES])
+    pub fn cached_plaintext(&self, content_id: &ContentId, chunk_index: u64) -> Option<&[u8]> {
+        let cached = self.cached.as_ref();
+        let cached = cached.filter(|cached| {
+            cached.chunk_index == chunk_index && cached.content_id == *content_id
+        })?;
+        Some(&self.bytes[cached.offset + PAGE_HEADER_BYTES..][..ENCRYPTION_CHUNK_BYTES])
     }
 
     /// Forgets the cached chunk, and returns `size` bytes for other pages.
-    pub fn reuse(&mut self, size: usize) -> &mut [u8] {
+    pub fn reset_and_borrow(&mut self, size: usize) -> &mut [u8] {
         self.cached = None;
         self.bytes.resize(self.bytes.len().max(size), 0);
         &mut self.bytes[..size]
     }
 
     /// Notes that the memory now contains a decrypted chunk, in the page with this index.
-    pub fn mark_cached(&mut self, content: &ContentId, chunk: u64, index: usize) {
-        let content = content.clone();
-        let offset = index * PAGE_BYTES;
-        self.cached = Some(CachedChunk { content, chunk, offset });
+    pub fn mark_cached(&mut self, content_id: &ContentId, chunk_index: u64, page_index: usize) {
+        let content_id = content_id.clone();
+        let offset = page_index * PAGE_BYTES;
+        self.cached = Some(CachedChunk { content_id, chunk_index, offset });
     }
 }
 
 /// A decrypted chunk in the memory of a thread.
 struct CachedChunk {
-    content: ContentId,
-    chunk: u64,
+    content_id: ContentId,
+    chunk_index: u64,
     /// Where its page begins in the memory.
     offset: usize,
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::file_node::{FileContent, OpenFileNode};
-use super::{EncryptedVfs, folder_keys, holds_data, relative, rewrite};
+use super::{EncryptedVfs, folder_keys, is_data_path, relative_path, rewrite};
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
 
 impl Vfs for EncryptedVfs {
@@ -18,27 +18,27 @@ impl Vfs for EncryptedVfs {
         self.shared.inner.create_private_dir(path)
     }
 
-    fn is_open_to_others(&self, path: &Path) -> io::Result<bool> {
-        self.shared.inner.is_open_to_others(path)
+    fn is_world_accessible(&self, path: &Path) -> io::Result<bool> {
+        self.shared.inner.is_world_accessible(path)
     }
 
     fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
-        Ok(self.new_handle(self.open_node(path, access)?, access))
+        Ok(self.new_handle(self.open_file_node(path, access)?, access))
     }
 
     fn create(&self, path: &Path, private: bool) -> io::Result<Arc<dyn VfsFile>> {
         let _namespace_guard = self.shared.namespace_lock.write();
         let folder = self.find_folder(path).map_err(io::Error::other)?;
-        let folder = folder.filter(|folder| holds_data(relative(path, &folder.dir)));
-        let is_owned = self.is_owned(path);
+        let folder = folder.filter(|folder| is_data_path(relative_path(path, &folder.dir)));
+        let is_sole_writer = self.is_in_dir_locked_by_this_process(path);
         let file = self.shared.inner.create(path, private)?;
         let content = match folder {
-            Some(folder) => self.create_content(file, &folder, is_owned)?,
+            Some(folder) => self.create_content(file, &folder, is_sole_writer)?,
             None => FileContent::Plain(file),
         };
         let node = Arc::new(OpenFileNode::new(path, content, FileAccess::ReadWrite));
         // The file is new, so no other node has its name.
-        let node = if is_owned { self.register_node(path, node) } else { node };
+        let node = if is_sole_writer { self.register_node(path, node) } else { node };
         Ok(self.new_handle(node, FileAccess::ReadWrite))
     }
 
@@ -51,11 +51,11 @@ impl Vfs for EncryptedVfs {
         self.shared.inner.rename(from, to)?;
         let mut nodes = self.shared.open_files.lock();
         nodes.remove(to);
-        if let Some(moved) = nodes.remove(from) {
-            if let Some(node) = moved.upgrade() {
+        if let Some(moved_node) = nodes.remove(from) {
+            if let Some(node) = moved_node.upgrade() {
                 *node.path.lock() = to.to_owned();
             }
-            nodes.insert(to.to_owned(), moved);
+            nodes.insert(to.to_owned(), moved_node);
         }
         Ok(())
     }
@@ -78,11 +78,12 @@ impl Vfs for EncryptedVfs {
         Ok(entries)
     }
 
-    fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>> {
-        let lock = self.shared.inner.lock(path, owner)?;
+    fn lock(&self, path: &Path, holder_text: &str) -> io::Result<Box<dyn VfsLock>> {
+        let lock = self.shared.inner.lock(path, holder_text)?;
         let dir = path.parent().unwrap_or(path).to_owned();
-        let stored_key_ids =
-            folder_keys::read_id_and_newest(&*self.shared.inner, &dir).map_err(io::Error::other)?;
+        let stored_id_and_newest_number =
+            folder_keys::read_keys_id_and_newest_number(&*self.shared.inner, &dir)
+                .map_err(io::Error::other)?;
         let is_cached = {
             // The folder may have been deleted or replaced since it was used. Its earlier keys are not stored there,
             // so nobody could read files that are encrypted with them. Or another process has added a key, which must
@@ -90,15 +91,21 @@ impl Vfs for EncryptedVfs {
             let mut folders = self.shared.folders.write();
             folders.encrypted.retain(|it| {
                 let keys = it.keys.load();
-                let is_current = stored_key_ids
-                    .is_some_and(|(id, newest)| id == keys.id && newest <= keys.newest().0);
+                let is_current = stored_id_and_newest_number.is_some_and(|(id, newest_number)| {
+                    id == keys.id && newest_number <= keys.newest_key().0
+                });
                 it.dir != dir || is_current
             });
             folders.encrypted.iter().any(|it| it.dir == dir)
         };
         // A wrong master key is refused here, before anything is changed.
         if !is_cached {
-            let keys = folder_keys::load(&*self.shared.inner, &dir, &self.master_key(), true);
+            let keys = folder_keys::load_folder_keys(
+                &*self.shared.inner,
+                &dir,
+                &self.master_key_source(),
+                true,
+            );
             if let Some(keys) = keys.map_err(io::Error::other)? {
                 self.register_folder(&dir, keys);
             }
@@ -123,12 +130,12 @@ impl Vfs for EncryptedVfs {
         self.shared.inner.is_private(path)
     }
 
-    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        self.shared.inner.resolve(path)
+    fn resolve_symlinks(&self, path: &Path) -> io::Result<PathBuf> {
+        self.shared.inner.resolve_symlinks(path)
     }
 
-    fn hide_from_others(&self, path: &Path) -> io::Result<()> {
-        self.shared.inner.hide_from_others(path)
+    fn revoke_world_permissions(&self, path: &Path) -> io::Result<()> {
+        self.shared.inner.revoke_world_permissions(path)
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<Option<u64>> {
@@ -159,9 +166,9 @@ impl Drop for EncryptedFolderLock {
         // Handles that are still open continue to work. New ones read the end of a file again.
         let shared = &self.vfs.shared;
         shared.open_files.lock().retain(|path, _| !path.starts_with(&self.dir));
-        let mut owned = shared.locked_dirs.write();
-        if let Some(index) = owned.iter().position(|dir| *dir == self.dir) {
-            owned.swap_remove(index);
+        let mut locked_dirs = shared.locked_dirs.write();
+        if let Some(index) = locked_dirs.iter().position(|dir| *dir == self.dir) {
+            locked_dirs.swap_remove(index);
         }
     }
 }

@@ -11,19 +11,19 @@ use crate::error::Code;
 
 #[derive(Debug, Default)]
 struct CountingVfs {
-    opens: AtomicUsize,
+    open_calls: AtomicUsize,
     /// Number of opens that will fail with `EMFILE`.
-    failing_opens: AtomicUsize,
+    opens_to_fail: AtomicUsize,
 }
 
 impl Vfs for CountingVfs {
     fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
-        self.opens.fetch_add(1, Ordering::SeqCst);
+        self.open_calls.fetch_add(1, Ordering::SeqCst);
         // Give the other threads of the test time to arrive.
         std::thread::yield_now();
-        let take = |left: usize| left.checked_sub(1);
-        if self.failing_opens.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_ok() {
-            return Err(io::Error::from_raw_os_error(OUT_OF_HANDLES[0]));
+        let decrement = |remaining: usize| remaining.checked_sub(1);
+        if self.opens_to_fail.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok() {
+            return Err(io::Error::from_raw_os_error(OUT_OF_HANDLES_CODES[0]));
         }
         RealVfs.open(path, access)
     }
@@ -48,8 +48,8 @@ impl Vfs for CountingVfs {
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         RealVfs.list(path)
     }
-    fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>> {
-        RealVfs.lock(path, owner)
+    fn lock(&self, path: &Path, holder_text: &str) -> io::Result<Box<dyn VfsLock>> {
+        RealVfs.lock(path, holder_text)
     }
     fn is_locked(&self, path: &Path) -> io::Result<bool> {
         RealVfs.is_locked(path)
@@ -66,10 +66,10 @@ struct Fixture {
     paths: Vec<PathBuf>,
 }
 
-/// A pool of `capacity` for `count` files. Each file contains one byte, its number.
-fn fixture(capacity: usize, count: u8) -> Fixture {
+/// A pool of `capacity` for `file_count` files. Each file contains one byte, its number.
+fn new_fixture(capacity: usize, file_count: u8) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
-    let paths: Vec<_> = (0..count).map(|number| dir.path().join(number.to_string())).collect();
+    let paths: Vec<_> = (0..file_count).map(|number| dir.path().join(number.to_string())).collect();
     for (number, path) in paths.iter().enumerate() {
         RealVfs.create(path, false).unwrap().write_all_at(&[number as u8], 0).unwrap();
     }
@@ -79,34 +79,36 @@ fn fixture(capacity: usize, count: u8) -> Fixture {
 }
 
 impl Fixture {
-    fn read(&self, number: usize) {
-        let file = self.pool.get(&self.paths[number], FileAccess::Read).unwrap();
+    fn read(&self, file_number: usize) {
+        let file = self.pool.get(&self.paths[file_number], FileAccess::Read).unwrap();
         let mut byte = [0];
         file.read_exact_at(&mut byte, 0).unwrap();
-        assert_eq!(usize::from(byte[0]), number);
+        assert_eq!(usize::from(byte[0]), file_number);
     }
 
-    fn opens(&self) -> usize {
-        self.vfs.opens.load(Ordering::SeqCst)
+    fn open_call_count(&self) -> usize {
+        self.vfs.open_calls.load(Ordering::SeqCst)
     }
 }
 
 #[test]
 fn a_file_is_opened_once_and_then_served_from_the_pool() {
-    let bench = fixture(4, 1);
-    (0..10).for_each(|_| bench.read(0));
-    assert_eq!((bench.opens(), bench.pool.open_count()), (1, 1));
+    let fixture = new_fixture(4, 1);
+    (0..10).for_each(|_| fixture.read(0));
+    assert_eq!((fixture.open_call_count(), fixture.pool.open_count()), (1, 1));
 }
 
 #[test]
 fn a_non_blocking_read_uses_open_files_and_opens_none() {
-    let bench = fixture(4, 1);
-    let get = |access| non_blocking::attempt(|| bench.pool.get(&bench.paths[0], access).is_ok());
-    assert_eq!((get(FileAccess::Read), bench.opens()), (None, 0));
+    let fixture = new_fixture(4, 1);
+    let get = |access| {
+        non_blocking::try_non_blocking(|| fixture.pool.get(&fixture.paths[0], access).is_ok())
+    };
+    assert_eq!((get(FileAccess::Read), fixture.open_call_count()), (None, 0));
     // The caller repeats the read on a thread that may wait.
-    bench.read(0);
-    assert_eq!((get(FileAccess::Read), bench.opens()), (Some(true), 1));
-    assert_eq!((get(FileAccess::ReadWrite), bench.opens()), (None, 1));
+    fixture.read(0);
+    assert_eq!((get(FileAccess::Read), fixture.open_call_count()), (Some(true), 1));
+    assert_eq!((get(FileAccess::ReadWrite), fixture.open_call_count()), (None, 1));
 }
 
 /// Only Linux reports whether data is in memory, and not for all file systems.
@@ -116,187 +118,191 @@ fn a_non_blocking_read_uses_open_files_and_opens_none() {
 fn a_non_blocking_read_does_not_wait_for_the_disk() {
     use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
-    let bench = fixture(4, 1);
-    let file = bench.pool.get(&bench.paths[0], FileAccess::ReadWrite).unwrap();
+    let fixture = new_fixture(4, 1);
+    let file = fixture.pool.get(&fixture.paths[0], FileAccess::ReadWrite).unwrap();
     // The system only evicts pages that are written, and that are not being read.
     file.sync_data().unwrap();
-    let evict = || {
-        bench.read(0);
+    let evict_from_page_cache = || {
+        fixture.read(0);
         file.drop_cache();
     };
-    let plain = std::fs::File::open(&bench.paths[0]).unwrap();
-    let system_refuses = |_| {
-        evict();
+    let std_file = std::fs::File::open(&fixture.paths[0]).unwrap();
+    let does_read_need_disk = |_| {
+        evict_from_page_cache();
         let mut byte = [0];
         let buffers = &mut [io::IoSliceMut::new(&mut byte)];
-        preadv2(&plain, buffers, 0, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+        preadv2(&std_file, buffers, 0, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
     };
-    if !(0..5).all(system_refuses) {
+    if !(0..5).all(does_read_need_disk) {
         // The folder is in memory, or its file system does not support the flag.
         return;
     }
     // The system may keep a page, or load it at once, so one refusal is enough.
     let would_block = |_| {
-        evict();
-        non_blocking::attempt(|| file.read_exact_at(&mut [0], 0)).is_none()
+        evict_from_page_cache();
+        non_blocking::try_non_blocking(|| file.read_exact_at(&mut [0], 0)).is_none()
     };
     assert!((0..100).any(would_block));
 }
 
 #[test]
 fn the_least_recently_used_idle_handle_is_closed_first() {
-    let bench = fixture(2, 3);
-    [0, 1, 0, 2].into_iter().for_each(|number| bench.read(number));
-    assert_eq!((bench.opens(), bench.pool.open_count()), (3, 2));
-    bench.read(0);
-    assert_eq!(bench.opens(), 3, "file 0 was used after file 1 and stays open");
-    bench.read(1);
-    assert_eq!(bench.opens(), 4);
+    let fixture = new_fixture(2, 3);
+    [0, 1, 0, 2].into_iter().for_each(|number| fixture.read(number));
+    assert_eq!((fixture.open_call_count(), fixture.pool.open_count()), (3, 2));
+    fixture.read(0);
+    assert_eq!(fixture.open_call_count(), 3, "file 0 was used after file 1 and stays open");
+    fixture.read(1);
+    assert_eq!(fixture.open_call_count(), 4);
 }
 
 #[test]
 fn handles_in_use_are_kept_and_counted_beyond_the_capacity() {
-    let bench = fixture(2, 4);
-    let held: Vec<_> =
-        bench.paths.iter().map(|path| bench.pool.get(path, FileAccess::Read).unwrap()).collect();
-    assert_eq!(bench.pool.open_count(), 4);
-    (0..4).for_each(|number| bench.read(number));
-    assert_eq!(bench.opens(), 4);
-    drop(held);
-    bench.pool.forget(&bench.paths[3]);
-    bench.read(3);
-    assert_eq!(bench.pool.open_count(), 2, "the next miss shrinks the pool");
+    let fixture = new_fixture(2, 4);
+    let open_handles: Vec<_> = fixture
+        .paths
+        .iter()
+        .map(|path| fixture.pool.get(path, FileAccess::Read).unwrap())
+        .collect();
+    assert_eq!(fixture.pool.open_count(), 4);
+    (0..4).for_each(|number| fixture.read(number));
+    assert_eq!(fixture.open_call_count(), 4);
+    drop(open_handles);
+    fixture.pool.evict(&fixture.paths[3]);
+    fixture.read(3);
+    assert_eq!(fixture.pool.open_count(), 2, "the next miss shrinks the pool");
 }
 
 #[test]
 fn a_handle_for_writing_serves_readers_and_replaces_one_for_reading() {
-    let bench = fixture(4, 1);
-    let path = &bench.paths[0];
-    let reader = bench.pool.get(path, FileAccess::Read).unwrap();
+    let fixture = new_fixture(4, 1);
+    let path = &fixture.paths[0];
+    let reader = fixture.pool.get(path, FileAccess::Read).unwrap();
     assert!(reader.write_all_at(b"x", 0).is_err());
-    let writer = bench.pool.get(path, FileAccess::ReadWrite).unwrap();
+    let writer = fixture.pool.get(path, FileAccess::ReadWrite).unwrap();
     writer.write_all_at(&[0], 0).unwrap();
-    assert_eq!(bench.pool.open_count(), 2, "the reader's handle lives while it is held");
+    assert_eq!(fixture.pool.open_count(), 2, "the reader's handle lives while it is held");
     drop(reader);
-    assert_eq!(bench.pool.open_count(), 1);
-    bench.read(0);
-    assert_eq!(bench.opens(), 2);
+    assert_eq!(fixture.pool.open_count(), 1);
+    fixture.read(0);
+    assert_eq!(fixture.open_call_count(), 2);
 }
 
 #[test]
 fn a_created_file_is_in_the_pool_for_writing() {
-    let bench = fixture(4, 1);
-    let path = bench.paths[0].with_file_name("new");
-    bench.pool.create(&path, true).unwrap().write_all_at(b"new", 0).unwrap();
+    let fixture = new_fixture(4, 1);
+    let path = fixture.paths[0].with_file_name("new");
+    fixture.pool.create(&path, true).unwrap().write_all_at(b"new", 0).unwrap();
     let mut text = [0; 3];
-    let file = bench.pool.get(&path, FileAccess::ReadWrite).unwrap();
+    let file = fixture.pool.get(&path, FileAccess::ReadWrite).unwrap();
     file.read_exact_at(&mut text, 0).unwrap();
-    assert_eq!((&text, bench.opens()), (b"new", 0));
-    let error = bench.pool.create(&path, true).unwrap_err();
+    assert_eq!((&text, fixture.open_call_count()), (b"new", 0));
+    let error = fixture.pool.create(&path, true).unwrap_err();
     assert_eq!(error.code(), Code::StorageFailed);
 }
 
 #[test]
-fn a_forgotten_path_is_opened_again() {
-    let bench = fixture(4, 2);
-    bench.read(0);
-    let old = bench.pool.get(&bench.paths[0], FileAccess::Read).unwrap();
-    bench.pool.forget(&bench.paths[0]);
-    RealVfs.rename(&bench.paths[1], &bench.paths[0]).unwrap();
+fn an_evicted_path_is_opened_again() {
+    let fixture = new_fixture(4, 2);
+    fixture.read(0);
+    let old = fixture.pool.get(&fixture.paths[0], FileAccess::Read).unwrap();
+    fixture.pool.evict(&fixture.paths[0]);
+    RealVfs.rename(&fixture.paths[1], &fixture.paths[0]).unwrap();
     let mut byte = [0];
-    let new = bench.pool.get(&bench.paths[0], FileAccess::Read).unwrap();
+    let new = fixture.pool.get(&fixture.paths[0], FileAccess::Read).unwrap();
     new.read_exact_at(&mut byte, 0).unwrap();
     assert_eq!(byte, [1]);
     old.read_exact_at(&mut byte, 0).unwrap();
     assert_eq!(byte, [0]);
-    assert_eq!(bench.pool.open_count(), 2);
+    assert_eq!(fixture.pool.open_count(), 2);
 }
 
 #[test]
 fn a_missing_file_is_a_storage_error_that_names_it() {
-    let bench = fixture(4, 1);
-    let path = bench.paths[0].with_file_name("missing");
-    let error = bench.pool.get(&path, FileAccess::Read).unwrap_err();
+    let fixture = new_fixture(4, 1);
+    let path = fixture.paths[0].with_file_name("missing");
+    let error = fixture.pool.get(&path, FileAccess::Read).unwrap_err();
     assert_eq!(error.code(), Code::StorageFailed);
+    // `place` returns the file and the byte offset that the error names.
     assert_eq!(error.place(), Some((path.as_path(), None)));
-    assert_eq!(bench.pool.open_count(), 0, "a failed open is not counted");
+    assert_eq!(fixture.pool.open_count(), 0, "a failed open is not counted");
 }
 
 #[test]
 fn a_process_without_free_handles_closes_idle_ones_and_continues() {
-    let bench = fixture(8, 3);
-    bench.read(0);
-    bench.read(1);
-    bench.vfs.failing_opens.store(1, Ordering::SeqCst);
-    bench.read(2);
-    assert_eq!(bench.pool.open_count(), 1);
-    bench.vfs.failing_opens.store(2, Ordering::SeqCst);
-    assert!(bench.pool.get(&bench.paths[0], FileAccess::Read).is_err());
-    bench.read(0);
+    let fixture = new_fixture(8, 3);
+    fixture.read(0);
+    fixture.read(1);
+    fixture.vfs.opens_to_fail.store(1, Ordering::SeqCst);
+    fixture.read(2);
+    assert_eq!(fixture.pool.open_count(), 1);
+    fixture.vfs.opens_to_fail.store(2, Ordering::SeqCst);
+    assert!(fixture.pool.get(&fixture.paths[0], FileAccess::Read).is_err());
+    fixture.read(0);
 }
 
 #[test]
 fn racing_threads_open_a_file_once() {
-    let bench = fixture(8, 4);
+    let fixture = new_fixture(8, 4);
     let barrier = Barrier::new(4);
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
                 barrier.wait();
-                (0..4).for_each(|number| bench.read(number));
+                (0..4).for_each(|number| fixture.read(number));
             });
         }
     });
-    assert_eq!(bench.opens(), 4);
+    assert_eq!(fixture.open_call_count(), 4);
 }
 
 #[test]
 fn the_bound_holds_while_threads_use_more_files_than_it() {
-    let bench = fixture(4, 32);
+    let fixture = new_fixture(4, 32);
     std::thread::scope(|scope| {
         for thread in 0..4_usize {
-            let bench = &bench;
+            let fixture = &fixture;
             scope.spawn(move || {
                 for round in 0..500 {
                     let number = (round * 7 + thread * 5) % 32;
-                    bench.read(number);
+                    fixture.read(number);
                     if round % 50 == 0 {
-                        bench.pool.forget(&bench.paths[number]);
+                        fixture.pool.evict(&fixture.paths[number]);
                     }
                     // Each of the other threads may hold or open one more handle.
-                    assert!(bench.pool.open_count() <= 4 + 2 * 4);
+                    assert!(fixture.pool.open_count() <= 4 + 2 * 4);
                 }
             });
         }
     });
-    bench.pool.forget(&bench.paths[0]);
-    bench.read(0);
-    assert!(bench.pool.open_count() <= 4);
+    fixture.pool.evict(&fixture.paths[0]);
+    fixture.read(0);
+    assert!(fixture.pool.open_count() <= 4);
 }
 
 #[test]
-fn forgetting_waits_for_a_running_open() {
-    let bench = fixture(4, 1);
+fn eviction_waits_for_a_running_open() {
+    let fixture = new_fixture(4, 1);
     std::thread::scope(|scope| {
-        let reading = scope.spawn(|| (0..200).for_each(|_| bench.read(0)));
-        while !reading.is_finished() {
-            bench.pool.forget(&bench.paths[0]);
+        let reader_thread = scope.spawn(|| (0..200).for_each(|_| fixture.read(0)));
+        while !reader_thread.is_finished() {
+            fixture.pool.evict(&fixture.paths[0]);
         }
     });
-    bench.pool.forget(&bench.paths[0]);
-    assert_eq!(bench.pool.open_count(), 0);
+    fixture.pool.evict(&fixture.paths[0]);
+    assert_eq!(fixture.pool.open_count(), 0);
 }
 
 #[test]
 fn pools_with_a_common_limit_share_its_handles() {
-    let fixtures = [fixture(1, 8), fixture(1, 8)];
+    let fixtures = [new_fixture(1, 8), new_fixture(1, 8)];
     let shared = Arc::new(SharedFileLimit::new(6));
-    let pools = fixtures.each_ref().map(|bench| shared.new_pool(bench.vfs.clone()));
-    let read = |pool: usize, number: usize| {
-        drop(pools[pool].get(&fixtures[pool].paths[number], FileAccess::Read).unwrap());
-        let open = pools.each_ref().map(|pool| pool.open_count());
-        assert!(open[0] + open[1] <= 6, "{open:?}");
-        open
+    let pools = fixtures.each_ref().map(|fixture| shared.new_pool(fixture.vfs.clone()));
+    let read = |pool_index: usize, number: usize| {
+        drop(pools[pool_index].get(&fixtures[pool_index].paths[number], FileAccess::Read).unwrap());
+        let open_counts = pools.each_ref().map(|pool| pool.open_count());
+        assert!(open_counts[0] + open_counts[1] <= 6, "{open_counts:?}");
+        open_counts
     };
     for number in 0..5 {
         read(0, number);

@@ -34,7 +34,7 @@ struct WriterState {
     /// Where the part of `buffer` begins whose address is a multiple of `PAGE_BYTES`.
     aligned_start: usize,
     /// The offset of the page of the file that this part begins with. `None` if it begins with something else.
-    buffered_page: Option<u64>,
+    buffered_page_offset: Option<u64>,
 }
 
 impl DirectWriter {
@@ -43,24 +43,25 @@ impl DirectWriter {
     pub fn new(file: &File) -> Self {
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(rustix::fs::OFlags::DIRECT.bits() as i32);
-        let opened = options.open(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let state = opened.ok().map(|file| WriterState {
+        let open_result = options.open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let state = open_result.ok().map(|file| WriterState {
             file,
             buffer: Vec::new(),
             aligned_start: 0,
-            buffered_page: None,
+            buffered_page_offset: None,
         });
         DirectWriter(Mutex::new(state))
     }
 
     /// Writes `bytes` at `offset` if they are few and end with a page. Otherwise returns false. The caller then has to
-    /// write all of them to `cached`, which is the same file.
-    pub fn write(&self, cached: &File, bytes: &[u8], offset: u64) -> io::Result<bool> {
+    /// write all of them to `cached_file`, which is the same file.
+    pub fn write(&self, cached_file: &File, bytes: &[u8], offset: u64) -> io::Result<bool> {
         let mut state = self.0.lock();
-        let Some(WriterState { file, buffer, aligned_start, buffered_page }) = &mut *state else {
+        let Some(WriterState { file, buffer, aligned_start, buffered_page_offset }) = &mut *state
+        else {
             return Ok(false);
         };
-        let mut previous_page = buffered_page.take();
+        let mut previous_page_offset = buffered_page_offset.take();
         let end = offset + bytes.len() as u64;
         let is_eligible = bytes.len() <= WRITE_BYTES_MAX && end.is_multiple_of(PAGE_BYTES as u64);
         if bytes.is_empty() || !is_eligible {
@@ -69,25 +70,25 @@ impl DirectWriter {
         // Fill the buffer with whole pages: the old bytes of the first page, and then the new bytes.
         let page_offset = offset / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         let prefix_bytes = (offset - page_offset) as usize;
-        let count = prefix_bytes + bytes.len();
-        if buffer.len() < count + PAGE_BYTES {
-            *buffer = vec![0; count.next_power_of_two() + PAGE_BYTES];
+        let write_bytes = prefix_bytes + bytes.len();
+        if buffer.len() < write_bytes + PAGE_BYTES {
+            *buffer = vec![0; write_bytes.next_power_of_two() + PAGE_BYTES];
             *aligned_start = buffer.as_ptr().align_offset(PAGE_BYTES).min(PAGE_BYTES);
-            previous_page = None;
+            previous_page_offset = None;
         }
         let buffer = &mut buffer[*aligned_start..];
-        if prefix_bytes > 0 && previous_page != Some(page_offset) {
-            cached.read_exact_at(&mut buffer[..prefix_bytes], page_offset)?;
+        if prefix_bytes > 0 && previous_page_offset != Some(page_offset) {
+            cached_file.read_exact_at(&mut buffer[..prefix_bytes], page_offset)?;
         }
-        buffer[prefix_bytes..count].copy_from_slice(bytes);
-        match file.write_at(&buffer[..count], page_offset) {
-            Ok(written) if written == count => {
+        buffer[prefix_bytes..write_bytes].copy_from_slice(bytes);
+        match file.write_at(&buffer[..write_bytes], page_offset) {
+            Ok(written) if written == write_bytes => {
                 // Keep the last page, in which the next write begins.
-                let last_page = count - PAGE_BYTES;
-                if last_page > 0 {
-                    buffer.copy_within(last_page..count, 0);
+                let last_page_start = write_bytes - PAGE_BYTES;
+                if last_page_start > 0 {
+                    buffer.copy_within(last_page_start..write_bytes, 0);
                 }
-                *buffered_page = Some(page_offset + last_page as u64);
+                *buffered_page_offset = Some(page_offset + last_page_start as u64);
                 Ok(true)
             }
             // The disk is full, or a signal has interrupted the write. The caller repeats it, and gets the error.
@@ -108,15 +109,15 @@ impl DirectWriter {
     }
 
     /// Must be called when the length of the file changes.
-    pub fn forget_page(&self) {
+    pub fn invalidate_buffered_page(&self) {
         if let Some(state) = &mut *self.0.lock() {
-            state.buffered_page = None;
+            state.buffered_page_offset = None;
         }
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -135,7 +136,7 @@ mod tests {
         let direct = DirectWriter::new(&file);
         // Each write overwrites the padding of the previous one.
         let mut offset = 100_usize;
-        let mut written = 0;
+        let mut direct_write_count = 0;
         let lengths = [30, 5000, 4096, 1, 20_000, 300_000, 12, 200_000, 300];
         for (number, length) in lengths.into_iter().enumerate() {
             let end = (offset + length).next_multiple_of(PAGE_BYTES);
@@ -143,12 +144,15 @@ mod tests {
             bytes[..length].fill(number as u8 + 1);
             expected.write_all_at(&bytes, offset as u64).unwrap();
             match direct.write(&file, &bytes, offset as u64).unwrap() {
-                true => written += 1,
+                true => direct_write_count += 1,
                 false => file.write_all_at(&bytes, offset as u64).unwrap(),
             }
             offset += length;
         }
-        assert!(written == 8 || direct.0.lock().is_none(), "{written} of 8 small writes");
+        assert!(
+            direct_write_count == 8 || direct.0.lock().is_none(),
+            "{direct_write_count} of 8 small writes"
+        );
         let read = |file: &File| {
             let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
             file.read_exact_at(&mut bytes, 0).unwrap();

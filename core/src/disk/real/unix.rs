@@ -17,6 +17,7 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
+/// Whether users outside of the file's owner and group have any permission.
 pub fn is_open_to_others(path: &Path) -> io::Result<bool> {
     Ok(fs::metadata(path)?.permissions().mode() & 0o007 != 0)
 }
@@ -25,6 +26,7 @@ pub fn is_private(path: &Path) -> io::Result<bool> {
     Ok(fs::metadata(path)?.permissions().mode() & 0o077 == 0)
 }
 
+/// Removes the permissions of users outside of the file's owner and group.
 pub fn hide_from_others(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(path)?.permissions().mode();
     fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o770))
@@ -35,10 +37,12 @@ pub fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// One system call, which may read fewer bytes than `buf` holds.
 pub fn read_once(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     file.read_at(buf, offset)
 }
 
+/// One system call, which may write only a part of `buf`.
 pub fn write_once(file: &File, buf: &[u8], offset: u64) -> io::Result<usize> {
     file.write_at(buf, offset)
 }
@@ -68,29 +72,29 @@ fn to_lock_error(error: io::Error) -> TryLockError {
 }
 
 pub fn sync_data(file: &File) -> io::Result<()> {
-    or_sync_simply(file, file.sync_data())
+    fall_back_to_fsync(file, file.sync_data())
 }
 
 pub fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = File::open(path)?;
-    accept_unsupported(or_sync_simply(&folder, folder.sync_all()))
+    ignore_unsupported_sync(fall_back_to_fsync(&folder, folder.sync_all()))
 }
 
 /// Returns the result of a sync unchanged. Only Apple systems need a fallback.
 #[cfg(not(target_vendor = "apple"))]
-fn or_sync_simply(_: &File, synced: io::Result<()>) -> io::Result<()> {
-    synced
+fn fall_back_to_fsync(_: &File, sync_result: io::Result<()>) -> io::Result<()> {
+    sync_result
 }
 
 /// The standard library syncs with `F_FULLFSYNC`, which also empties the cache of the disk. Some volumes refuse it,
 /// such as network drives. There, `fsync` is all that a program can do. SQLite does the same.
 #[cfg(target_vendor = "apple")]
-fn or_sync_simply(file: &File, synced: io::Result<()>) -> io::Result<()> {
-    match synced {
+fn fall_back_to_fsync(file: &File, sync_result: io::Result<()>) -> io::Result<()> {
+    match sync_result {
         Err(error) if is_full_sync_refused(&error) => {
             Ok(rustix::io::retry_on_intr(|| rustix::fs::fsync(file))?)
         }
-        synced => synced,
+        sync_result => sync_result,
     }
 }
 
@@ -102,15 +106,15 @@ fn is_full_sync_refused(error: &io::Error) -> bool {
 }
 
 /// Some file systems cannot sync folders. They preserve the order of directory changes themselves.
-fn accept_unsupported(synced: io::Result<()>) -> io::Result<()> {
-    match synced {
+fn ignore_unsupported_sync(sync_result: io::Result<()>) -> io::Result<()> {
+    match sync_result {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
+        sync_result => sync_result,
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use rustix::io::Errno;
 
@@ -120,9 +124,9 @@ mod tests {
 
     #[test]
     fn a_file_system_that_cannot_sync_folders_is_accepted_and_a_failed_sync_is_not() {
-        accept_unsupported(Err(Errno::INVAL.into())).unwrap();
+        ignore_unsupported_sync(Err(Errno::INVAL.into())).unwrap();
         for failure in [Errno::IO, Errno::NOSPC] {
-            let error = accept_unsupported(Err(failure.into())).unwrap_err();
+            let error = ignore_unsupported_sync(Err(failure.into())).unwrap_err();
             assert_eq!(error.raw_os_error(), Some(failure.raw_os_error()));
         }
     }
@@ -143,7 +147,7 @@ mod tests {
         assert_eq!(RealVfs.is_private(&path).unwrap(), Some(true));
         fs::set_permissions(&path, fs::Permissions::from_mode(0o646)).unwrap();
         assert_eq!(RealVfs.is_private(&path).unwrap(), Some(false));
-        RealVfs.hide_from_others(&path).unwrap();
+        RealVfs.revoke_world_permissions(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
     }
 
@@ -153,9 +157,9 @@ mod tests {
         let path = dir.path().join("data");
         RealVfs.create_private_dir(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
-        assert!(!RealVfs.is_open_to_others(&path).unwrap());
+        assert!(!RealVfs.is_world_accessible(&path).unwrap());
         fs::set_permissions(&path, fs::Permissions::from_mode(0o751)).unwrap();
-        assert!(RealVfs.is_open_to_others(&path).unwrap());
+        assert!(RealVfs.is_world_accessible(&path).unwrap());
     }
 
     #[test]

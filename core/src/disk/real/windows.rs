@@ -9,7 +9,7 @@ use std::os::windows::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
-use blockdb_windows::Locking;
+use blockdb_windows::LockMode;
 
 pub use blockdb_windows::{
     create_private_dir, create_private_file, free_bytes, is_private,
@@ -19,61 +19,63 @@ pub use blockdb_windows::{
 /// `ERROR_INVALID_FUNCTION`, `ERROR_ACCESS_DENIED`, `ERROR_INVALID_HANDLE`, `ERROR_NOT_SUPPORTED` and
 /// `ERROR_INVALID_PARAMETER`: the errors of file systems that cannot sync folders, and for folders that this user may
 /// not change.
-const SYNC_REFUSED: [i32; 5] = [1, ACCESS_DENIED, 6, 50, 87];
+const SYNC_REFUSED_CODES: [i32; 5] = [1, ACCESS_DENIED, 6, 50, 87];
 const ACCESS_DENIED: i32 = 5;
 const SHARING_VIOLATION: i32 = 32;
 /// Lets a program open folders (`FILE_FLAG_BACKUP_SEMANTICS`).
-const OPENS_FOLDERS: u32 = 0x0200_0000;
+const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
 
 /// Virus scanners and search indexes open new files for a moment, and then they cannot be renamed or deleted.
-const ATTEMPTS: u32 = 50;
-const PAUSE: Duration = Duration::from_millis(10);
+const ATTEMPTS_MAX: u32 = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 pub fn is_open_to_others(path: &Path) -> io::Result<bool> {
     is_private(path).map(|is_private| !is_private)
 }
 
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    patiently(|| fs::rename(from, to))
+    retry_while_in_use(|| fs::rename(from, to))
 }
 
 pub fn unlink(path: &Path) -> io::Result<()> {
-    patiently(|| fs::remove_file(path))
+    retry_while_in_use(|| fs::remove_file(path))
 }
 
-/// Repeats `act` while another program may have the file open.
-fn patiently(act: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    for _ in 1..ATTEMPTS {
-        match act() {
+/// Repeats `action` while another program may have the file open.
+fn retry_while_in_use(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    for _ in 1..ATTEMPTS_MAX {
+        match action() {
             Err(error)
                 if matches!(error.raw_os_error(), Some(ACCESS_DENIED | SHARING_VIOLATION)) =>
             {
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(RETRY_DELAY);
             }
-            done => return done,
+            result => return result,
         }
     }
-    act()
+    action()
 }
 
+/// Makes one system call, which may read fewer bytes than `buf` holds.
 pub fn read_once(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     file.seek_read(buf, offset)
 }
 
+/// Makes one system call, which may write only a part of `buf`.
 pub fn write_once(file: &File, buf: &[u8], offset: u64) -> io::Result<usize> {
     file.seek_write(buf, offset)
 }
 
 pub fn try_lock(file: &File) -> Result<(), TryLockError> {
-    lock_as(file, Locking::Exclusive)
+    try_lock_with_mode(file, LockMode::Exclusive)
 }
 
 pub fn try_lock_shared(file: &File) -> Result<(), TryLockError> {
-    lock_as(file, Locking::Shared)
+    try_lock_with_mode(file, LockMode::Shared)
 }
 
-fn lock_as(file: &File, locking: Locking) -> Result<(), TryLockError> {
-    match blockdb_windows::try_lock(file, locking) {
+fn try_lock_with_mode(file: &File, mode: LockMode) -> Result<(), TryLockError> {
+    match blockdb_windows::try_lock(file, mode) {
         Ok(true) => Ok(()),
         Ok(false) => Err(TryLockError::WouldBlock),
         Err(error) => Err(TryLockError::Error(error)),
@@ -86,17 +88,19 @@ pub fn sync_data(file: &File) -> io::Result<()> {
 
 /// Makes the names in a folder durable. If the file system refuses this, its journal keeps the order of the changes.
 pub fn sync_folder(path: &Path) -> io::Result<()> {
-    let opened = OpenOptions::new().write(true).custom_flags(OPENS_FOLDERS).open(path);
+    let opened = OpenOptions::new().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path);
     match opened.and_then(|folder| folder.sync_all()) {
-        Err(error) if error.raw_os_error().is_some_and(|code| SYNC_REFUSED.contains(&code)) => {
+        Err(error)
+            if error.raw_os_error().is_some_and(|code| SYNC_REFUSED_CODES.contains(&code)) =>
+        {
             Ok(())
         }
-        synced => synced,
+        result => result,
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::disk::Vfs;
@@ -118,7 +122,7 @@ mod tests {
         let [folder, key] = ["data", "key"].map(|name| dir.path().join(name));
         RealVfs.create_private_dir(&folder).unwrap();
         RealVfs.create(&key, true).unwrap();
-        assert!(!RealVfs.is_open_to_others(&folder).unwrap());
+        assert!(!RealVfs.is_world_accessible(&folder).unwrap());
         assert_eq!(RealVfs.is_private(&key).unwrap(), Some(true));
     }
 }

@@ -14,7 +14,7 @@ use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile};
 use crate::host::simulated::{SeededRng, SimRandom};
 
 /// A folder whose files are encrypted.
-fn encrypted() -> (EncryptedVfs, PathBuf) {
+fn encrypted_vfs_and_dir() -> (EncryptedVfs, PathBuf) {
     let disk = SimDisk::new();
     let master = MasterKey::new(&MasterKey::generate());
     let vfs = EncryptedVfs::new(Arc::new(disk), Arc::new(SimRandom::new(1)), master);
@@ -25,7 +25,7 @@ fn encrypted() -> (EncryptedVfs, PathBuf) {
     (vfs, "db/collections".into())
 }
 
-macro_rules! for_all {
+macro_rules! test_on_all_vfs {
     ($($claim:ident)*) => {
         mod real {
             $(#[test] fn $claim() {
@@ -46,10 +46,10 @@ macro_rules! for_all {
         }
         mod encrypted {
             $(#[test] fn $claim() {
-                let (vfs, dir) = super::encrypted();
+                let (vfs, dir) = super::encrypted_vfs_and_dir();
                 super::$claim(&vfs, &dir);
                 // Handles share the state of a file if their process has locked the folder.
-                let (vfs, dir) = super::encrypted();
+                let (vfs, dir) = super::encrypted_vfs_and_dir();
                 let _lock = crate::disk::Vfs::lock(&vfs, "db/LOCK".as_ref(), "").unwrap();
                 super::$claim(&vfs, &dir);
             })*
@@ -57,7 +57,7 @@ macro_rules! for_all {
     };
 }
 
-for_all! {
+test_on_all_vfs! {
     a_new_file_is_empty_and_takes_bytes_anywhere
     reads_stop_at_the_end_of_the_file
     cut_bytes_are_zero_when_the_file_grows_again
@@ -82,7 +82,7 @@ fn read_all(file: &dyn VfsFile) -> Vec<u8> {
     bytes
 }
 
-fn create(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Arc<dyn VfsFile> {
+fn create_with_content(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Arc<dyn VfsFile> {
     let file = vfs.create(path, false).unwrap();
     file.write_all_at(bytes, 0).unwrap();
     file
@@ -107,7 +107,7 @@ fn a_new_file_is_empty_and_takes_bytes_anywhere(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn reads_stop_at_the_end_of_the_file(vfs: &dyn Vfs, root: &Path) {
-    let file = create(vfs, &root.join("f"), b"12345");
+    let file = create_with_content(vfs, &root.join("f"), b"12345");
     let mut buf = [9; 8];
     assert_eq!(file.read_at(&mut buf, 2).unwrap(), 3);
     assert_eq!(&buf, b"345\x09\x09\x09\x09\x09");
@@ -117,7 +117,7 @@ fn reads_stop_at_the_end_of_the_file(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn cut_bytes_are_zero_when_the_file_grows_again(vfs: &dyn Vfs, root: &Path) {
-    let file = create(vfs, &root.join("f"), &[7; 6_000]);
+    let file = create_with_content(vfs, &root.join("f"), &[7; 6_000]);
     file.set_len(100).unwrap();
     file.set_len(6_000).unwrap();
     let bytes = read_all(&*file);
@@ -126,7 +126,7 @@ fn cut_bytes_are_zero_when_the_file_grows_again(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn a_file_opened_for_reading_refuses_writes(vfs: &dyn Vfs, root: &Path) {
-    create(vfs, &root.join("f"), b"old");
+    create_with_content(vfs, &root.join("f"), b"old");
     let file = vfs.open(&root.join("f"), FileAccess::Read).unwrap();
     assert!(file.write_all_at(b"new", 0).is_err());
     assert!(file.set_len(0).is_err());
@@ -134,7 +134,7 @@ fn a_file_opened_for_reading_refuses_writes(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn creating_an_existing_file_is_refused(vfs: &dyn Vfs, root: &Path) {
-    create(vfs, &root.join("f"), b"old");
+    create_with_content(vfs, &root.join("f"), b"old");
     let error = vfs.create(&root.join("f"), false).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AlreadyExists);
     assert!(vfs.create_dir(&root.join("f")).is_err());
@@ -143,7 +143,7 @@ fn creating_an_existing_file_is_refused(vfs: &dyn Vfs, root: &Path) {
 
 fn creating_an_existing_folder_is_fine(vfs: &dyn Vfs, root: &Path) {
     vfs.create_dir(&root.join("d")).unwrap();
-    create(vfs, &root.join("d/f"), b"kept");
+    create_with_content(vfs, &root.join("d/f"), b"kept");
     vfs.create_dir(&root.join("d")).unwrap();
     assert_eq!(list_names(vfs, &root.join("d")), ["f"]);
     let error = vfs.create(&root.join("d"), false).unwrap_err();
@@ -169,8 +169,8 @@ fn missing_files_and_folders_are_not_found(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn a_rename_replaces_its_goal(vfs: &dyn Vfs, root: &Path) {
-    create(vfs, &root.join("new"), b"new");
-    let old = create(vfs, &root.join("old"), b"old");
+    create_with_content(vfs, &root.join("new"), b"new");
+    let old = create_with_content(vfs, &root.join("old"), b"old");
     vfs.rename(&root.join("new"), &root.join("old")).unwrap();
     vfs.sync_dir(root).unwrap();
     assert_eq!(list_names(vfs, root), ["old"]);
@@ -181,7 +181,7 @@ fn a_rename_replaces_its_goal(vfs: &dyn Vfs, root: &Path) {
 fn a_rename_moves_between_folders(vfs: &dyn Vfs, root: &Path) {
     vfs.create_dir(&root.join("a")).unwrap();
     vfs.create_dir(&root.join("b")).unwrap();
-    create(vfs, &root.join("a/f"), b"moved");
+    create_with_content(vfs, &root.join("a/f"), b"moved");
     vfs.rename(&root.join("a/f"), &root.join("b/g")).unwrap();
     assert_eq!(list_names(vfs, &root.join("a")), [""; 0]);
     assert_eq!(read_all(&*vfs.open(&root.join("b/g"), FileAccess::Read).unwrap()), b"moved");
@@ -190,10 +190,10 @@ fn a_rename_moves_between_folders(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn an_unlinked_file_is_read_through_its_open_handle(vfs: &dyn Vfs, root: &Path) {
-    let file = create(vfs, &root.join("f"), b"still here");
+    let file = create_with_content(vfs, &root.join("f"), b"still here");
     vfs.unlink(&root.join("f")).unwrap();
     assert_eq!(list_names(vfs, root), [""; 0]);
-    create(vfs, &root.join("f"), b"another");
+    create_with_content(vfs, &root.join("f"), b"another");
     assert_eq!(read_all(&*file), b"still here");
     file.write_all_at(b"!", 10).unwrap();
     file.sync_data().unwrap();
@@ -201,7 +201,7 @@ fn an_unlinked_file_is_read_through_its_open_handle(vfs: &dyn Vfs, root: &Path) 
 
 fn a_folder_is_removed_only_when_empty(vfs: &dyn Vfs, root: &Path) {
     vfs.create_dir(&root.join("d")).unwrap();
-    create(vfs, &root.join("d/f"), b"");
+    create_with_content(vfs, &root.join("d/f"), b"");
     let error = vfs.remove_dir(&root.join("d")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
     assert!(vfs.unlink(&root.join("d")).is_err());
@@ -212,8 +212,8 @@ fn a_folder_is_removed_only_when_empty(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn a_listing_is_sorted_and_tells_folders(vfs: &dyn Vfs, root: &Path) {
-    create(vfs, &root.join("b"), b"");
-    create(vfs, &root.join("c"), b"");
+    create_with_content(vfs, &root.join("b"), b"");
+    create_with_content(vfs, &root.join("c"), b"");
     vfs.create_dir(&root.join("a")).unwrap();
     let entry = |name: &str, is_dir| DirEntry { name: name.into(), is_dir };
     let expected = [entry("a", true), entry("b", false), entry("c", false)];
@@ -222,7 +222,7 @@ fn a_listing_is_sorted_and_tells_folders(vfs: &dyn Vfs, root: &Path) {
 }
 
 fn handles_of_one_file_see_each_other(vfs: &dyn Vfs, root: &Path) {
-    let writer = create(vfs, &root.join("f"), b"one");
+    let writer = create_with_content(vfs, &root.join("f"), b"one");
     let reader = vfs.open(&root.join("f"), FileAccess::Read).unwrap();
     writer.write_all_at(b"two", 3).unwrap();
     assert_eq!(read_all(&*reader), b"onetwo");
@@ -247,7 +247,7 @@ fn asking_for_a_lock_changes_nothing(vfs: &dyn Vfs, root: &Path) {
     let path: PathBuf = root.join("LOCK");
     assert!(!vfs.is_locked(&path).unwrap());
     assert_eq!(list_names(vfs, root), [""; 0]);
-    create(vfs, &path, b"left by the dead");
+    create_with_content(vfs, &path, b"left by the dead");
     assert!(!vfs.is_locked(&path).unwrap());
     assert_eq!(read_all(&*vfs.open(&path, FileAccess::Read).unwrap()), b"left by the dead");
 }
@@ -257,15 +257,15 @@ fn random_writes_read_back_like_a_vector(vfs: &dyn Vfs, root: &Path) {
     let file = vfs.create(&root.join("f"), false).unwrap();
     let mut model = Vec::new();
     for _ in 0..500 {
-        let offset = rng.below(20_000) as usize;
-        match rng.below(6) {
+        let offset = rng.next_below(20_000) as usize;
+        match rng.next_below(6) {
             0 => {
                 file.set_len(offset as u64).unwrap();
                 model.resize(offset, 0);
             }
             1 => file.sync_data().unwrap(),
             _ => {
-                let mut bytes = vec![0; 1 + rng.below(3_000) as usize];
+                let mut bytes = vec![0; 1 + rng.next_below(3_000) as usize];
                 rng.fill(&mut bytes);
                 file.write_all_at(&bytes, offset as u64).unwrap();
                 model.resize(model.len().max(offset + bytes.len()), 0);

@@ -18,7 +18,7 @@ pub enum DiskFault {
     NoSpace,
     /// The first sync from this operation on fails once. The system then marks the data as clean:
     /// it remains readable until the crash, but no later sync makes it durable.
-    SyncErrorThenClean,
+    SyncErrorThenDataLoss,
 }
 
 /// The kinds of operations. All except `Open`, `Read` and `List` change something.
@@ -49,7 +49,7 @@ pub struct DiskOp {
     /// The file or folder, as the caller named it.
     pub path: PathBuf,
     /// The new path of a rename.
-    pub to: Option<PathBuf>,
+    pub rename_target: Option<PathBuf>,
     /// The offset of a read or write.
     pub offset: u64,
     /// Number of bytes read or written, or the new length for `SetLen`.
@@ -63,19 +63,19 @@ pub(super) enum FaultAction {
     /// Store half of the bytes and fail.
     WriteHalf,
     /// Discard the pending changes and fail.
-    LosePending,
+    LoseUnsyncedChanges,
 }
 
 /// Counts the operations and injects the faults. The mutex of the disk's state guards it.
 #[derive(Default)]
 pub(super) struct FaultInjector {
     pub op_count: u64,
-    pub count_reads: bool,
+    pub should_count_reads: bool,
     /// The number of the operation at which the power fails.
-    pub crash_at: Option<u64>,
+    pub crash_op_index: Option<u64>,
     /// Each fault, with the number of the operation at which it is due.
     pub faults: Vec<(u64, DiskFault)>,
-    pub is_full: bool,
+    pub is_disk_full: bool,
     /// The operations that have succeeded. `None` unless a trace is recorded.
     pub trace: Option<Vec<DiskOp>>,
     has_crashed: bool,
@@ -84,25 +84,30 @@ pub(super) struct FaultInjector {
 impl FaultInjector {
     /// Returns an error after a power loss.
     pub fn check_powered(&self) -> io::Result<()> {
-        if self.has_crashed { Err(power_loss()) } else { Ok(()) }
+        if self.has_crashed { Err(power_loss_error()) } else { Ok(()) }
     }
 
-    /// Counts an operation and applies due faults. `grows` is true if the operation needs space.
-    pub fn admit(&mut self, kind: DiskOpKind, grows: bool) -> io::Result<FaultAction> {
-        let index = self.op_count;
-        self.has_crashed |= self.crash_at.is_some_and(|op_index| index >= op_index);
+    /// Counts an operation and applies due faults. `needs_space` is true if the operation needs space.
+    pub fn begin_operation(
+        &mut self,
+        kind: DiskOpKind,
+        needs_space: bool,
+    ) -> io::Result<FaultAction> {
+        let current_op_index = self.op_count;
+        self.has_crashed |=
+            self.crash_op_index.is_some_and(|crash_op_index| current_op_index >= crash_op_index);
         self.check_powered()?;
         self.op_count += 1;
-        let mut position = 0;
-        while let Some(&(op_index, fault)) = self.faults.get(position) {
-            if op_index <= index
-                && let Some(result) = self.apply_fault(position, op_index, fault, kind)
+        let mut fault_index = 0;
+        while let Some(&(due_op_index, fault)) = self.faults.get(fault_index) {
+            if due_op_index <= current_op_index
+                && let Some(result) = self.apply_fault(fault_index, due_op_index, fault, kind)
             {
                 return result;
             }
-            position += 1;
+            fault_index += 1;
         }
-        if self.is_full && grows {
+        if self.is_disk_full && needs_space {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "simulated full disk"));
         }
         Ok(FaultAction::Proceed)
@@ -112,36 +117,36 @@ impl FaultInjector {
     /// has no effect on this operation.
     fn apply_fault(
         &mut self,
-        position: usize,
-        op_index: u64,
+        fault_index: usize,
+        due_op_index: u64,
         fault: DiskFault,
         kind: DiskOpKind,
     ) -> Option<io::Result<FaultAction>> {
         let action = match fault {
-            DiskFault::Permanent(kind) => return Some(Err(failure(kind))),
+            DiskFault::Permanent(kind) => return Some(Err(fault_error(kind))),
             DiskFault::NoSpace => {
-                self.is_full = true;
+                self.is_disk_full = true;
                 return None;
             }
-            DiskFault::Once(kind) if op_index + 1 == self.op_count => Err(failure(kind)),
+            DiskFault::Once(kind) if due_op_index + 1 == self.op_count => Err(fault_error(kind)),
             DiskFault::ShortWrite if kind == DiskOpKind::Write => Ok(FaultAction::WriteHalf),
-            DiskFault::SyncErrorThenClean
+            DiskFault::SyncErrorThenDataLoss
                 if matches!(kind, DiskOpKind::SyncData | DiskOpKind::SyncDir) =>
             {
-                Ok(FaultAction::LosePending)
+                Ok(FaultAction::LoseUnsyncedChanges)
             }
             _ => return None,
         };
-        self.faults.remove(position);
+        self.faults.remove(fault_index);
         Some(action)
     }
 }
 
 /// The error of every call after a power loss.
-pub(super) fn power_loss() -> io::Error {
+pub(super) fn power_loss_error() -> io::Error {
     io::Error::other("simulated power loss")
 }
 
-fn failure(kind: io::ErrorKind) -> io::Error {
+fn fault_error(kind: io::ErrorKind) -> io::Error {
     io::Error::new(kind, "simulated fault")
 }

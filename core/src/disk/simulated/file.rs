@@ -37,15 +37,15 @@ pub(super) struct SimFileNode {
     /// The page cache, which contains all writes.
     pub page_cache: PagedContent,
     /// The medium, which contains all synced writes.
-    pub durable: PagedContent,
+    pub durable_content: PagedContent,
     /// Changes since the last sync, in order.
-    pub pending: Vec<FileOp>,
+    pub pending_ops: Vec<FileOp>,
     /// The medium before `recent_syncs`.
     before_recent_syncs: PagedContent,
     /// The changes that each of the last syncs has made durable, oldest first.
     recent_syncs: VecDeque<Vec<FileOp>>,
     /// Number of open handles. An unlinked file exists until all are closed.
-    pub handles: u32,
+    pub handle_count: u32,
 }
 
 impl SimFileNode {
@@ -53,40 +53,42 @@ impl SimFileNode {
     pub fn from_durable(content: PagedContent) -> Self {
         SimFileNode {
             page_cache: content.clone(),
-            durable: content.clone(),
+            durable_content: content.clone(),
             before_recent_syncs: content,
             ..SimFileNode::default()
         }
     }
 
-    pub fn change(&mut self, seq: u64, change: FileChange) {
+    pub fn apply_change(&mut self, seq: u64, change: FileChange) {
         change.apply(&mut self.page_cache);
-        self.pending.push(FileOp { seq, change });
+        self.pending_ops.push(FileOp { seq, change });
     }
 
     pub fn sync(&mut self) {
-        if self.pending.is_empty() {
+        if self.pending_ops.is_empty() {
             return;
         }
-        let group = std::mem::take(&mut self.pending);
-        group.iter().for_each(|op| op.change.apply(&mut self.durable));
-        self.recent_syncs.push_back(group);
+        let synced_ops = std::mem::take(&mut self.pending_ops);
+        synced_ops.iter().for_each(|op| op.change.apply(&mut self.durable_content));
+        self.recent_syncs.push_back(synced_ops);
         if self.recent_syncs.len() > SKIPPED_SYNCS_MAX
-            && let Some(group) = self.recent_syncs.pop_front()
+            && let Some(synced_ops) = self.recent_syncs.pop_front()
         {
-            group.iter().for_each(|op| op.change.apply(&mut self.before_recent_syncs));
+            synced_ops.iter().for_each(|op| op.change.apply(&mut self.before_recent_syncs));
         }
     }
 
     /// Simulates a failed sync after which the system marks the pages as clean, so that they are
     /// never written.
-    pub fn lose_pending(&mut self) {
-        self.pending.clear();
+    pub fn lose_pending_ops(&mut self) {
+        self.pending_ops.clear();
     }
 
     /// Flips bits of one byte in all states of the file.
-    pub fn corrupt(&mut self, offset: u64, mask: u8) {
-        for content in [&mut self.page_cache, &mut self.durable, &mut self.before_recent_syncs] {
+    pub fn flip_bits(&mut self, offset: u64, mask: u8) {
+        for content in
+            [&mut self.page_cache, &mut self.durable_content, &mut self.before_recent_syncs]
+        {
             let mut byte = [0];
             content.read_pages(offset, &mut byte);
             if offset < content.len() {
@@ -95,20 +97,25 @@ impl SimFileNode {
         }
     }
 
-    pub fn skippable_syncs(&self) -> usize {
+    pub fn skippable_sync_count(&self) -> usize {
         self.recent_syncs.len()
     }
 
     /// Returns the medium as if the last `count` syncs had done nothing, and all changes since
     /// then.
-    pub fn without_last_syncs(&self, count: usize) -> (PagedContent, Vec<&FileOp>) {
+    pub fn content_without_last_syncs(&self, count: usize) -> (PagedContent, Vec<&FileOp>) {
         let effective_syncs = self.recent_syncs.len().saturating_sub(count);
         let mut content = self.before_recent_syncs.clone();
         for op in self.recent_syncs.iter().take(effective_syncs).flatten() {
             op.change.apply(&mut content);
         }
-        let ops =
-            self.recent_syncs.iter().skip(effective_syncs).flatten().chain(&self.pending).collect();
+        let ops = self
+            .recent_syncs
+            .iter()
+            .skip(effective_syncs)
+            .flatten()
+            .chain(&self.pending_ops)
+            .collect();
         (content, ops)
     }
 }

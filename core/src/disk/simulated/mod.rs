@@ -16,11 +16,11 @@
 //!
 //! All operations that change something are counted. A test has two ways to use this:
 //! - Run the workload once to count the operations, then once more per operation with a power loss
-//!   (`crash_at`) or a fault (`fail_at`) at that operation.
+//!   (`crash_at_op`) or a fault (`fail_at_op`) at that operation.
 //! - Run the workload once, with an observer that takes images before every operation.
 //!
 //! Guarantees, each with its own test:
-//! - Bytes synced under a synced name survive every mode except `M4`.
+//! - Bytes synced under a synced name survive every mode except `LostSyncs`.
 //! - A renamed file is found under its old or its new name.
 //! - The same seed gives the same image.
 //!
@@ -36,7 +36,7 @@ mod vfs;
 #[cfg(test)]
 mod contract_tests;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::collections::BTreeSet;
@@ -50,9 +50,9 @@ use crate::host::sync::Mutex;
 pub use self::crash::{CrashMode, SECTOR_BYTES};
 pub use self::fault::{DiskFault, DiskOp, DiskOpKind};
 
-use self::directory_tree::{DirectoryTree, NodeId};
+use self::directory_tree::{DirectoryTree, InodeId};
 use self::fault::FaultInjector;
-use super::paged_content::check_len;
+use super::paged_content::check_file_size_limit;
 use super::{FileAccess, Vfs};
 
 /// A function that is called before every counted operation that changes something. It may take
@@ -79,7 +79,7 @@ struct SimDiskState {
     /// Counts the operations, and injects the faults.
     injector: FaultInjector,
     /// The files that are locked. A crash image has none.
-    locks: BTreeSet<NodeId>,
+    locks: BTreeSet<InodeId>,
     /// The free space that the disk reports. It does not limit writes.
     free_bytes: Option<u64>,
     /// Distinguishes its folders from those of its copies.
@@ -135,7 +135,7 @@ impl SimDisk {
                     continue;
                 }
                 let file = vfs.open(&path, FileAccess::Read)?;
-                let mut bytes = vec![0; check_len(Some(file.size()?))? as usize];
+                let mut bytes = vec![0; check_file_size_limit(Some(file.size()?))? as usize];
                 file.read_exact_at(&mut bytes, 0)?;
                 disk.shared.state.lock().tree.write_durable(&path, &bytes)?;
             }
@@ -145,31 +145,31 @@ impl SimDisk {
 
     /// Number of operations counted so far, including failed ones. The next operation gets this
     /// number.
-    pub fn ops(&self) -> u64 {
+    pub fn op_count(&self) -> u64 {
         self.shared.state.lock().injector.op_count
     }
 
     /// Sets whether opening, reading and listing are also counted, so that they can be made to
     /// fail.
-    pub fn count_reads(&self, count: bool) {
-        self.shared.state.lock().injector.count_reads = count;
+    pub fn set_reads_can_fail(&self, should_count: bool) {
+        self.shared.state.lock().injector.should_count_reads = should_count;
     }
 
-    /// Simulates a power loss at operation `op`. This operation and all later calls fail.
-    pub fn crash_at(&self, op: u64) {
-        self.shared.state.lock().injector.crash_at = Some(op);
+    /// Simulates a power loss at operation `op_index`. This operation and all later calls fail.
+    pub fn crash_at_op(&self, op_index: u64) {
+        self.shared.state.lock().injector.crash_op_index = Some(op_index);
     }
 
-    /// Injects a fault at operation `op`. Several faults can be set.
-    pub fn fail_at(&self, op: u64, fault: DiskFault) {
-        self.shared.state.lock().injector.faults.push((op, fault));
+    /// Injects a fault at operation `op_index`. Several faults can be set.
+    pub fn fail_at_op(&self, op_index: u64, fault: DiskFault) {
+        self.shared.state.lock().injector.faults.push((op_index, fault));
     }
 
     /// Removes all faults, including a full disk and permanent errors. A power loss remains.
     pub fn clear_faults(&self) {
         let mut state = self.shared.state.lock();
         state.injector.faults.clear();
-        state.injector.is_full = false;
+        state.injector.is_disk_full = false;
     }
 
     /// Sets the result of `free_bytes`, unless a `NoSpace` fault is active. This does not limit
@@ -182,7 +182,7 @@ impl SimDisk {
     /// no locks, no pending changes and no faults.
     pub fn crash_image(&self, mode: CrashMode, seed: u64) -> SimDisk {
         let state = self.shared.state.lock();
-        Self::with_tree(crash::image(&state.tree, mode, seed), state.volume_id)
+        Self::with_tree(crash::build_crash_image(&state.tree, mode, seed), state.volume_id)
     }
 
     /// Creates a new disk as this one looks after its processes were killed. All written data is
@@ -190,19 +190,19 @@ impl SimDisk {
     pub fn process_crash_image(&self) -> SimDisk {
         let state = self.shared.state.lock();
         let mut tree = state.tree.clone();
-        tree.files.values_mut().for_each(|file| file.handles = 0);
+        tree.files.values_mut().for_each(|file| file.handle_count = 0);
         Self::with_tree(tree, state.volume_id)
     }
 
     /// Makes its folders differ from those of disks with another number, as copied folders do. Images keep the number,
     /// which is 0 at first.
-    pub fn set_volume(&self, volume: u64) {
-        self.shared.state.lock().volume_id = volume;
+    pub fn set_volume_id(&self, volume_id: u64) {
+        self.shared.state.lock().volume_id = volume_id;
     }
 
     /// Starts a new trace, or stops tracing.
-    pub fn record_trace(&self, record: bool) {
-        self.shared.state.lock().injector.trace = record.then(Vec::new);
+    pub fn record_trace(&self, should_record: bool) {
+        self.shared.state.lock().injector.trace = should_record.then(Vec::new);
     }
 
     /// Returns the operations that succeeded since `record_trace(true)`, in order.
@@ -223,7 +223,7 @@ impl SimDisk {
         let path = path.as_ref();
         let state = self.shared.state.lock();
         let result =
-            state.tree.find_file(path).map(|node| state.tree.files[&node].page_cache.to_bytes());
+            state.tree.find_file(path).map(|inode| state.tree.files[&inode].page_cache.to_bytes());
         result.unwrap_or_else(|error| panic!("reading {}: {error}", path.display()))
     }
 
@@ -246,10 +246,10 @@ impl SimDisk {
     pub fn flip_bits(&self, path: impl AsRef<Path>, offset: u64, mask: u8) {
         let path = path.as_ref();
         let mut state = self.shared.state.lock();
-        let result = state.tree.find_file(path).and_then(|node| state.tree.file(node));
+        let result = state.tree.find_file(path).and_then(|inode| state.tree.file_mut(inode));
         result
             .unwrap_or_else(|error| panic!("flipping {}: {error}", path.display()))
-            .corrupt(offset, mask);
+            .flip_bits(offset, mask);
     }
 
     /// Returns the paths of all files, sorted.

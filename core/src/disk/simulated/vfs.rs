@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::directory_tree::{DirectoryTree, NodeId};
+use super::directory_tree::{DirectoryTree, InodeId};
 use super::fault::{DiskOp, DiskOpKind, FaultAction};
 use super::file::FileChange;
 use super::{SimDisk, SimDiskState};
-use crate::disk::paged_content::check_len;
+use crate::disk::paged_content::check_file_size_limit;
 use crate::disk::{DirEntry, FileAccess, LockHolder, Vfs, VfsFile, VfsLock};
 
 impl SimDisk {
@@ -17,18 +17,18 @@ impl SimDisk {
     fn mutate<T>(
         &self,
         mut op: DiskOp,
-        node: Option<NodeId>,
+        inode: Option<InodeId>,
         run: impl FnOnce(&mut DirectoryTree, FaultAction) -> io::Result<T>,
     ) -> io::Result<T> {
         let observer = self.shared.observer.lock().clone();
         let is_powered = self.shared.state.lock().injector.check_powered().is_ok();
         if let Some(observer) = observer.filter(|_| is_powered) {
-            op.index = self.ops();
+            op.index = self.op_count();
             observer(self, &op);
         }
         let mut state = self.shared.state.lock();
         let SimDiskState { tree, injector, .. } = &mut *state;
-        let grows = match (op.kind, node.and_then(|node| tree.files.get(&node))) {
+        let needs_space = match (op.kind, inode.and_then(|inode| tree.files.get(&inode))) {
             (DiskOpKind::Create | DiskOpKind::CreateDir, _) => true,
             (DiskOpKind::Write | DiskOpKind::SetLen, Some(file)) => {
                 op.offset + op.len > file.page_cache.len()
@@ -36,7 +36,7 @@ impl SimDisk {
             _ => false,
         };
         op.index = injector.op_count;
-        let action = injector.admit(op.kind, grows)?;
+        let action = injector.begin_operation(op.kind, needs_space)?;
         let result = run(tree, action)?;
         if let Some(trace) = &mut injector.trace {
             trace.push(op);
@@ -44,42 +44,45 @@ impl SimDisk {
         Ok(result)
     }
 
-    /// Runs an operation that changes nothing. It is counted only if `count_reads` is set.
-    fn inspect<T>(
+    /// Runs an operation that changes nothing. It is counted only if `should_count_reads` is set.
+    fn run_read_op<T>(
         &self,
         kind: DiskOpKind,
         path: &Path,
-        range: (u64, u64),
+        offset_and_len: (u64, u64),
         run: impl FnOnce(&mut SimDiskState) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.shared.state.lock();
         state.injector.check_powered()?;
-        if !state.injector.count_reads {
+        if !state.injector.should_count_reads {
             return run(&mut state);
         }
         let index = state.injector.op_count;
-        state.injector.admit(kind, false)?;
+        state.injector.begin_operation(kind, false)?;
         let result = run(&mut state)?;
         if let Some(trace) = &mut state.injector.trace {
-            trace.push(DiskOp { index, ..operation(kind, path, range.0, range.1) });
+            trace.push(DiskOp {
+                index,
+                ..new_disk_op(kind, path, offset_and_len.0, offset_and_len.1)
+            });
         }
         Ok(result)
     }
 
-    fn handle(&self, path: &Path, node: NodeId, access: FileAccess) -> Arc<dyn VfsFile> {
-        Arc::new(SimFile { disk: self.clone(), path: path.to_owned(), node, access })
+    fn new_handle(&self, path: &Path, inode: InodeId, access: FileAccess) -> Arc<dyn VfsFile> {
+        Arc::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, access })
     }
 
-    fn lock_held_error(&self, node: NodeId) -> io::Error {
+    fn lock_held_error(&self, inode: InodeId) -> io::Error {
         let state = self.shared.state.lock();
         let text =
-            state.tree.files.get(&node).map(|file| file.page_cache.to_bytes()).unwrap_or_default();
-        LockHolder::error(&text)
+            state.tree.files.get(&inode).map(|file| file.page_cache.to_bytes()).unwrap_or_default();
+        LockHolder::would_block_error(&text)
     }
 }
 
-fn operation(kind: DiskOpKind, path: &Path, offset: u64, len: u64) -> DiskOp {
-    DiskOp { index: 0, kind, path: path.to_owned(), to: None, offset, len }
+fn new_disk_op(kind: DiskOpKind, path: &Path, offset: u64, len: u64) -> DiskOp {
+    DiskOp { index: 0, kind, path: path.to_owned(), rename_target: None, offset, len }
 }
 
 fn input_output_error() -> io::Error {
@@ -95,34 +98,34 @@ impl Vfs for SimDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let op = operation(DiskOpKind::CreateDir, path, 0, 0);
+        let op = new_disk_op(DiskOpKind::CreateDir, path, 0, 0);
         self.mutate(op, None, |tree, _| tree.create_dir(path))
     }
 
     fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
-        let node = self.inspect(DiskOpKind::Open, path, (0, 0), |state| {
-            let node = state.tree.find_file(path)?;
-            state.tree.file(node)?.handles += 1;
-            Ok(node)
+        let inode = self.run_read_op(DiskOpKind::Open, path, (0, 0), |state| {
+            let inode = state.tree.find_file(path)?;
+            state.tree.file_mut(inode)?.handle_count += 1;
+            Ok(inode)
         })?;
-        Ok(self.handle(path, node, access))
+        Ok(self.new_handle(path, inode, access))
     }
 
-    fn create(&self, path: &Path, _private: bool) -> io::Result<Arc<dyn VfsFile>> {
-        let op = operation(DiskOpKind::Create, path, 0, 0);
-        let node = self.mutate(op, None, |tree, _| {
-            let node = tree.create_file(path)?;
-            tree.file(node)?.handles += 1;
-            Ok(node)
+    fn create(&self, path: &Path, _is_private: bool) -> io::Result<Arc<dyn VfsFile>> {
+        let op = new_disk_op(DiskOpKind::Create, path, 0, 0);
+        let inode = self.mutate(op, None, |tree, _| {
+            let inode = tree.create_file(path)?;
+            tree.file_mut(inode)?.handle_count += 1;
+            Ok(inode)
         })?;
-        Ok(self.handle(path, node, FileAccess::ReadWrite))
+        Ok(self.new_handle(path, inode, FileAccess::ReadWrite))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.mutate(operation(DiskOpKind::SyncDir, path, 0, 0), None, |tree, action| {
+        self.mutate(new_disk_op(DiskOpKind::SyncDir, path, 0, 0), None, |tree, action| {
             let dir = tree.find_dir(path)?;
-            if action == FaultAction::LosePending {
-                tree.lose_pending(dir);
+            if action == FaultAction::LoseUnsyncedChanges {
+                tree.lose_unsynced_changes(dir);
                 return Err(input_output_error());
             }
             tree.sync_dir(dir);
@@ -131,38 +134,41 @@ impl Vfs for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let op = DiskOp { to: Some(to.to_owned()), ..operation(DiskOpKind::Rename, from, 0, 0) };
+        let op = DiskOp {
+            rename_target: Some(to.to_owned()),
+            ..new_disk_op(DiskOpKind::Rename, from, 0, 0)
+        };
         self.mutate(op, None, |tree, _| tree.rename(from, to))
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        let op = operation(DiskOpKind::Unlink, path, 0, 0);
+        let op = new_disk_op(DiskOpKind::Unlink, path, 0, 0);
         self.mutate(op, None, |tree, _| tree.unlink(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        let op = operation(DiskOpKind::RemoveDir, path, 0, 0);
+        let op = new_disk_op(DiskOpKind::RemoveDir, path, 0, 0);
         self.mutate(op, None, |tree, _| tree.remove_dir(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.inspect(DiskOpKind::List, path, (0, 0), |state| state.tree.list(path))
+        self.run_read_op(DiskOpKind::List, path, (0, 0), |state| state.tree.list(path))
     }
 
-    fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>> {
+    fn lock(&self, path: &Path, holder_text: &str) -> io::Result<Box<dyn VfsLock>> {
         let file = match self.create(path, false) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 self.open(path, FileAccess::ReadWrite)?
             }
-            created => created?,
+            result => result?,
         };
-        let node = self.shared.state.lock().tree.find_file(path)?;
-        if !self.shared.state.lock().locks.insert(node) {
-            return Err(self.lock_held_error(node));
+        let inode = self.shared.state.lock().tree.find_file(path)?;
+        if !self.shared.state.lock().locks.insert(inode) {
+            return Err(self.lock_held_error(inode));
         }
-        let lock = SimLock { disk: self.clone(), file, node };
+        let lock = SimLock { disk: self.clone(), file, inode };
         lock.file.set_len(0)?;
-        lock.file.write_all_at(owner.as_bytes(), 0)?;
+        lock.file.write_all_at(holder_text.as_bytes(), 0)?;
         Ok(Box::new(lock))
     }
 
@@ -170,7 +176,7 @@ impl Vfs for SimDisk {
         let state = self.shared.state.lock();
         state.injector.check_powered()?;
         match state.tree.find_file(path) {
-            Ok(node) => Ok(state.locks.contains(&node)),
+            Ok(inode) => Ok(state.locks.contains(&inode)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }
@@ -179,14 +185,14 @@ impl Vfs for SimDisk {
     fn free_bytes(&self, _path: &Path) -> io::Result<Option<u64>> {
         let state = self.shared.state.lock();
         state.injector.check_powered()?;
-        Ok(if state.injector.is_full { Some(0) } else { state.free_bytes })
+        Ok(if state.injector.is_disk_full { Some(0) } else { state.free_bytes })
     }
 }
 
 struct SimFile {
     disk: SimDisk,
     path: PathBuf,
-    node: NodeId,
+    inode: InodeId,
     access: FileAccess,
 }
 
@@ -207,30 +213,31 @@ impl SimFile {
     fn mutate(
         &self,
         kind: DiskOpKind,
-        range: (u64, u64),
+        offset_and_len: (u64, u64),
         run: impl FnOnce(&mut DirectoryTree, FaultAction) -> io::Result<()>,
     ) -> io::Result<()> {
-        let op = operation(kind, &self.path, range.0, range.1);
-        self.disk.mutate(op, Some(self.node), run)
+        let op = new_disk_op(kind, &self.path, offset_and_len.0, offset_and_len.1);
+        self.disk.mutate(op, Some(self.inode), run)
     }
 }
 
 impl VfsFile for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let range = (offset, buf.len() as u64);
-        self.disk.inspect(DiskOpKind::Read, &self.path, range, |state| {
-            Ok(state.tree.file(self.node)?.page_cache.read(offset, buf))
+        let offset_and_len = (offset, buf.len() as u64);
+        self.disk.run_read_op(DiskOpKind::Read, &self.path, offset_and_len, |state| {
+            Ok(state.tree.file_mut(self.inode)?.page_cache.read(offset, buf))
         })
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.check_writable()?;
-        check_len(offset.checked_add(buf.len() as u64))?;
+        check_file_size_limit(offset.checked_add(buf.len() as u64))?;
         self.mutate(DiskOpKind::Write, (offset, buf.len() as u64), |tree, action| {
-            let seq = tree.allocate_seq();
+            let seq = tree.allocate_change_seq();
             let written =
                 if action == FaultAction::WriteHalf { &buf[..buf.len() / 2] } else { buf };
-            tree.file(self.node)?.change(seq, FileChange::Write { offset, bytes: written.into() });
+            tree.file_mut(self.inode)?
+                .apply_change(seq, FileChange::Write { offset, bytes: written.into() });
             match action {
                 FaultAction::WriteHalf => Err(io::Error::other("simulated short write")),
                 _ => Ok(()),
@@ -241,24 +248,24 @@ impl VfsFile for SimFile {
     fn size(&self) -> io::Result<u64> {
         let mut state = self.disk.shared.state.lock();
         state.injector.check_powered()?;
-        Ok(state.tree.file(self.node)?.page_cache.len())
+        Ok(state.tree.file_mut(self.inode)?.page_cache.len())
     }
 
     fn set_len(&self, size: u64) -> io::Result<()> {
         self.check_writable()?;
-        check_len(Some(size))?;
+        check_file_size_limit(Some(size))?;
         self.mutate(DiskOpKind::SetLen, (0, size), |tree, _| {
-            let seq = tree.allocate_seq();
-            tree.file(self.node)?.change(seq, FileChange::Resize { len: size });
+            let seq = tree.allocate_change_seq();
+            tree.file_mut(self.inode)?.apply_change(seq, FileChange::Resize { len: size });
             Ok(())
         })
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.mutate(DiskOpKind::SyncData, (0, 0), |tree, action| {
-            let file = tree.file(self.node)?;
-            if action == FaultAction::LosePending {
-                file.lose_pending();
+            let file = tree.file_mut(self.inode)?;
+            if action == FaultAction::LoseUnsyncedChanges {
+                file.lose_pending_ops();
                 return Err(input_output_error());
             }
             file.sync();
@@ -269,8 +276,8 @@ impl VfsFile for SimFile {
 
 impl Drop for SimFile {
     fn drop(&mut self) {
-        if let Ok(file) = self.disk.shared.state.lock().tree.file(self.node) {
-            file.handles = file.handles.saturating_sub(1);
+        if let Ok(file) = self.disk.shared.state.lock().tree.file_mut(self.inode) {
+            file.handle_count = file.handle_count.saturating_sub(1);
         }
     }
 }
@@ -279,7 +286,7 @@ impl Drop for SimFile {
 struct SimLock {
     disk: SimDisk,
     file: Arc<dyn VfsFile>,
-    node: NodeId,
+    inode: InodeId,
 }
 
 impl VfsLock for SimLock {}
@@ -288,6 +295,6 @@ impl Drop for SimLock {
     fn drop(&mut self) {
         // Ignore the error: after a power loss, the file cannot be changed.
         let _ = self.file.set_len(0);
-        self.disk.shared.state.lock().locks.remove(&self.node);
+        self.disk.shared.state.lock().locks.remove(&self.inode);
     }
 }

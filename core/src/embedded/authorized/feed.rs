@@ -24,7 +24,11 @@ impl ChangeFeed for AuthorizedFeed {
         let deadline_us = clock.monotonic_us().saturating_add(timeout.as_micros() as u64);
         let mut remaining = timeout;
         while let Some(event) = self.feed.next(remaining)? {
-            if self.guard.current_principal()?.may(Permission::Follow, &event.record.collection) {
+            if self
+                .guard
+                .current_principal()?
+                .has_permission(Permission::Follow, &event.record.collection)
+            {
                 return Ok(Some(event));
             }
             remaining = Duration::from_micros(deadline_us.saturating_sub(clock.monotonic_us()));

@@ -8,21 +8,22 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::access::{AccessGuard, AuditTarget, Permission, TenantQuota};
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::catalogue::{self, OperationTarget};
 use crate::api::db::Db;
 use crate::api::engine::{
-    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, Session, Visit,
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, RecordVisitor, Records,
+    TransactionSession,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::guardable::ServerEngine;
-use crate::api::operation::{Execution, OperationResponse};
+use crate::api::operation::{OperationExecution, OperationResponse};
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{LogBound, Span};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
+use crate::api::server_engine::ServerEngine;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
@@ -36,12 +37,12 @@ use feed::AuthorizedFeed;
 use session::AuthorizedSession;
 
 /// Returns what a caller needs for the operation. An unknown name does not compile.
-macro_rules! needs {
+macro_rules! required_permission {
     ($on:ident, $name:literal) => {
         const { catalogue::needs(OperationTarget::$on, $name) }
     };
 }
-use needs;
+use required_permission;
 
 /// The database with the rights of one caller.
 #[derive(Debug)]
@@ -55,7 +56,7 @@ impl Db {
     /// Returns this embedded database with the rights of `guard`'s caller. Records written through it name
     /// the caller.
     #[doc(hidden)]
-    pub fn guarded(&self, guard: &Arc<AccessGuard>) -> Db {
+    pub fn with_access_guard(&self, guard: &Arc<AccessGuard>) -> Db {
         let database = self.database().clone();
         let actor = Some(guard.principal.name.clone());
         let engine =
@@ -67,7 +68,7 @@ impl Db {
 
 impl AuthorizedEngine {
     /// Returns the remaining quota of the caller's tenant. Refuses the write if the tenant has reached a limit.
-    fn quota(&self) -> Result<TenantQuota> {
+    fn remaining_quota(&self) -> Result<TenantQuota> {
         match &self.guard.principal.tenant {
             Some(tenant) => tenant.remaining_quota(&self.database),
             None => Ok(TenantQuota::UNLIMITED),
@@ -78,12 +79,12 @@ impl AuthorizedEngine {
 /// Checks the caller's right to an operation on the collection `$name`, or on its record `$key`.
 macro_rules! check {
     ($self:ident, $operation:literal, $name:expr) => {
-        $self.guard.check($operation, needs!(Collection, $operation), Some($name))?
+        $self.guard.check($operation, required_permission!(Collection, $operation), Some($name))?
     };
     ($self:ident, $operation:literal, $name:expr, $key:expr) => {
-        $self.guard.check_key(
+        $self.guard.check_key_access(
             $operation,
-            needs!(Collection, $operation),
+            required_permission!(Collection, $operation),
             Some($name),
             Some($key),
         )?
@@ -91,38 +92,41 @@ macro_rules! check {
 }
 
 impl Engine for AuthorizedEngine {
-    fn perform(&self, execution: &dyn Execution) -> Result<()> {
+    fn perform(&self, execution: &dyn OperationExecution) -> Result<()> {
+        // `facts` returns the specification of the operation, and `needs` is the permission that it requires.
         let spec = execution.facts();
         let collection = execution.collection();
+        // The object is what the audit log names within the collection or database, such as a key or an index.
         let object = execution.object();
-        self.guard.check_key(spec.name, spec.needs, collection, object)?;
+        self.guard.check_key_access(spec.name, spec.needs, collection, object)?;
         execution.check_limits(&self.database, &self.guard)?;
         let execute = || self.engine.execute(execution, Some(&self.guard));
         match (spec.is_audited(), collection) {
             (false, _) => execute(),
             (true, Some(name)) => {
-                let part = AuditTarget { index: object, hold: execution.hold() };
-                self.guard.run_audited_on(spec.name, Some(name), part, execute)
+                let audit_target = AuditTarget { index: object, hold: execution.hold() };
+                self.guard.run_audited_on(spec.name, Some(name), audit_target, execute)
             }
             (true, None) => self.guard.run_audited(spec.name, object, execute),
         }
     }
 
-    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
-        self.guard.check("collections", needs!(Database, "collections"), None)?;
-        let infos = self.engine.collections(prefix, last)?;
+    fn collections(&self, prefix: &str, after_name: Option<&str>) -> Result<CollectionInfos> {
+        self.guard.check("collections", required_permission!(Database, "collections"), None)?;
+        let infos = self.engine.collections(prefix, after_name)?;
         let guard = self.guard.clone();
         Ok(Box::new(infos.filter_map(move |info| match info {
             Ok(info) if !guard.principal.can_see(&info.name) => None,
             info => Some(info.map(|mut info| {
+                // `hide` removes the keys and values of records that the caller may not read.
                 info.hide(&guard, None);
                 info
             })),
         })))
     }
 
-    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
-        self.guard.check("begin", needs!(Database, "begin"), None)?;
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn TransactionSession>> {
+        self.guard.check("begin", required_permission!(Database, "begin"), None)?;
         let is_read_only = options.read_only;
         let session = self.engine.begin(options)?;
         let guard = self.guard.clone();
@@ -136,23 +140,23 @@ impl Engine for AuthorizedEngine {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        self.guard.check("run", needs!(Database, "run"), None)?;
-        let mut records = 0;
+        self.guard.check("run", required_permission!(Database, "run"), None)?;
+        let mut record_count = 0;
         let mut bytes = 0;
         for (operation, name, document) in list.operations() {
-            let needs = match operation {
-                "get" => needs!(Transaction, "get"),
-                "put" => needs!(Transaction, "put"),
-                _ => needs!(Transaction, "insert"),
+            let permission = match operation {
+                "get" => required_permission!(Transaction, "get"),
+                "put" => required_permission!(Transaction, "put"),
+                _ => required_permission!(Transaction, "insert"),
             };
-            self.guard.check(operation, needs, Some(name))?;
+            self.guard.check(operation, permission, Some(name))?;
             if let Some(document) = document {
-                records += 1;
+                record_count += 1;
                 bytes += document.len_bytes() as u64;
             }
         }
-        if records > 0 {
-            self.quota()?.check(records, bytes)?;
+        if record_count > 0 {
+            self.remaining_quota()?.check(record_count, bytes)?;
         }
         self.engine.run(list, options, request).map_err(|error| {
             let names = list.operations().map(|(_, name, _)| name);
@@ -160,28 +164,32 @@ impl Engine for AuthorizedEngine {
         })
     }
 
+    // Returns the stored result of the transaction that was committed under the id `request`.
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
         // The server includes the caller in the id of a commit, so this finds only the caller's own commits.
         self.engine.outcome(request)
     }
 
+    // `changes_of` and `watch_of` read all collections whose names begin with `prefix`.
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        self.guard.check("changes", needs!(Database, "changes"), None)?;
+        self.guard.check("changes", required_permission!(Database, "changes"), None)?;
         let principal = self.guard.current_principal()?;
-        let narrowed = principal.narrow_prefix(Permission::Follow, prefix);
-        self.guard.audit_prefix_read("changes", &narrowed)?;
-        let events = self.engine.changes_of(&narrowed, cursor)?;
+        // `Permission::Follow` is the right to read the feed of changes.
+        let narrowed_prefix = principal.narrowest_permitted_prefix(Permission::Follow, prefix);
+        self.guard.audit_prefix_read("changes", &narrowed_prefix)?;
+        let events = self.engine.changes_of(&narrowed_prefix, cursor)?;
         Ok(Box::new(events.filter(move |event| match event {
-            Ok(event) => principal.may(Permission::Follow, &event.record.collection),
+            Ok(event) => principal.has_permission(Permission::Follow, &event.record.collection),
             Err(_) => true,
         })))
     }
 
     fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
-        self.guard.check("watch", needs!(Database, "watch"), None)?;
-        let narrowed = self.guard.current_principal()?.narrow_prefix(Permission::Follow, prefix);
-        self.guard.audit_prefix_read("watch", &narrowed)?;
-        let feed = self.engine.watch_of(&narrowed, cursor)?;
+        self.guard.check("watch", required_permission!(Database, "watch"), None)?;
+        let narrowed_prefix =
+            self.guard.current_principal()?.narrowest_permitted_prefix(Permission::Follow, prefix);
+        self.guard.audit_prefix_read("watch", &narrowed_prefix)?;
+        let feed = self.engine.watch_of(&narrowed_prefix, cursor)?;
         Ok(Box::new(AuthorizedFeed {
             feed,
             guard: self.guard.clone(),
@@ -190,7 +198,7 @@ impl Engine for AuthorizedEngine {
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
-        self.guard.check("backup", needs!(Database, "backup"), None)?;
+        self.guard.check("backup", required_permission!(Database, "backup"), None)?;
         let folder = dir.to_string_lossy();
         self.guard.run_audited("backup", Some(&folder), || self.engine.backup(dir))
     }
@@ -200,9 +208,10 @@ impl Engine for AuthorizedEngine {
         Err(Error::new(Code::PermissionDenied, detail))
     }
 
+    // `Keyed` is a document with an optional key.
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
         check!(self, "insert", name);
-        self.quota()?.check(1, item.document.len_bytes() as u64)?;
+        self.remaining_quota()?.check(1, item.document.len_bytes() as u64)?;
         self.engine
             .insert(name, item, request)
             .map_err(|error| self.guard.redact_error(name, error))
@@ -213,62 +222,64 @@ impl Engine for AuthorizedEngine {
         name: &str,
         key: &str,
         document: Document,
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
         request: Option<&RequestId>,
     ) -> Result<Record> {
         check!(self, "put", name);
-        self.quota()?.check(1, document.len_bytes() as u64)?;
+        self.remaining_quota()?.check(1, document.len_bytes() as u64)?;
         self.engine
-            .put(name, key, document, expect, request)
+            .put(name, key, document, expected_revision, request)
             .map_err(|error| self.guard.redact_error(name, error))
     }
 
+    // A bulk insert whose options include the rules for skipping items, which only servers set.
     fn insert_by_rules(
         &self,
         name: &str,
         items: &mut dyn Iterator<Item = BulkInput>,
-        mut options: BulkRules,
+        mut options: BulkInsertOptions,
         on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
         check!(self, "insert_many", name);
         // End the input when the quota is used up, or when the caller loses the permission.
-        let quota = self.quota()?;
-        let batch = options.batch.max(1) as u64;
-        let mut records = 0;
+        let quota = self.remaining_quota()?;
+        let batch_size = options.batch.max(1) as u64;
+        let mut record_count = 0;
         let mut bytes = 0;
         let mut stop_error = None;
-        let mut allowed = std::iter::from_fn(|| {
+        let mut allowed_items = std::iter::from_fn(|| {
+            // `Pause` means that no item is available at the moment, so the earlier ones are committed.
             let BulkInput::Item(item) = items.next()? else { return Some(BulkInput::Pause) };
             let length = item.document.len_bytes() as u64;
-            if records >= quota.records || bytes + length > quota.bytes {
+            if record_count >= quota.records || bytes + length > quota.bytes {
                 stop_error =
                     Some(Error::new(Code::StorageFull, "the tenant has reached its limit"));
                 return None;
             }
             // An import can last for hours, so the token is checked again for each batch. It may have been
             // revoked.
-            if records % batch == 0 {
-                let needs = needs!(Collection, "insert_many");
-                let checked = self.guard.check("insert_many", needs, Some(name));
-                stop_error = checked.and_then(|()| self.quota()).err();
+            if record_count % batch_size == 0 {
+                let permission = required_permission!(Collection, "insert_many");
+                let check_result = self.guard.check("insert_many", permission, Some(name));
+                stop_error = check_result.and_then(|()| self.remaining_quota()).err();
             }
-            records += 1;
+            record_count += 1;
             bytes += length;
             stop_error.is_none().then_some(BulkInput::Item(item))
         });
         // A caller who may not read must not learn whether a stored document equals its guess.
-        options.skipping.identical &= self.guard.may_see_documents(name);
+        options.skip_policy.should_skip_identical &= self.guard.may_see_documents(name);
         let hide_identical = |result: &mut BulkResult| {
             if !self.guard.may_see_documents(name) {
                 result.change_cause(BulkCause::IDENTICAL, Code::DuplicateKey.as_str(), u64::MAX);
             }
         };
-        let mut on_commit = |done: u64, result: &BulkResult| {
+        let mut on_commit = |done_count: u64, result: &BulkResult| {
             let mut result = result.clone();
             hide_identical(&mut result);
-            on_commit(done, &result);
+            on_commit(done_count, &result);
         };
-        let result = self.engine.insert_by_rules(name, &mut allowed, options, &mut on_commit);
+        let result = self.engine.insert_by_rules(name, &mut allowed_items, options, &mut on_commit);
         let mut result = result.map_err(|error| self.guard.redact_error(name, error))?;
         hide_identical(&mut result);
         for error in &mut result.errors {
@@ -277,6 +288,7 @@ impl Engine for AuthorizedEngine {
         match stop_error {
             None => Ok(result),
             Some(error) => {
+                // `ending_bulk` adds to the error how far the bulk insert has come.
                 Err(error.ending_bulk(BulkStop { item: None, inserted: result.inserted }))
             }
         }
@@ -319,7 +331,7 @@ impl Engine for AuthorizedEngine {
         range: &KeyRange,
         limit: Option<u64>,
         as_of: LogBound,
-        visit: Visit<'_>,
+        visit: RecordVisitor<'_>,
     ) -> Result<()> {
         check!(self, "scan", name);
         self.engine.scan_each(name, range, limit, as_of, visit)
@@ -351,7 +363,7 @@ impl Engine for AuthorizedEngine {
         self.engine.count(name, query)
     }
 
-    fn changes(&self, name: &str, span: Span) -> Result<Records> {
+    fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
         check!(self, "changes", name);
         self.engine.changes(name, span)
     }
@@ -384,7 +396,7 @@ impl Engine for AuthorizedEngine {
         trust: &Arc<Trust>,
     ) -> Result<Records> {
         check!(self, "scan_verified", name);
-        self.guard.check_listing("scan_verified", name)?;
+        self.guard.check_may_see_documents("scan_verified", name)?;
         self.engine.scan_verified(name, after, until, trust)
     }
 }

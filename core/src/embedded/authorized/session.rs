@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::needs;
-use crate::access::{AUDIT_NAME, AccessGuard};
+use super::required_permission;
+use crate::access::{AUDIT_COLLECTION_NAME, AccessGuard};
 use crate::api::catalogue::{self, OperationTarget};
-use crate::api::engine::{Records, Session};
+use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
@@ -27,7 +27,7 @@ use crate::transaction::TransactionState;
 #[derive(Debug)]
 pub struct AuthorizedSession {
     /// Executes the calls that have passed the checks.
-    session: Box<dyn Session>,
+    session: Box<dyn TransactionSession>,
     /// Checks each call against the rights of the caller.
     guard: Arc<AccessGuard>,
     /// Used to look up the remaining quota of the caller's tenant.
@@ -42,7 +42,7 @@ pub struct AuthorizedSession {
 #[derive(Debug, Default)]
 struct StagedWrites {
     /// The number of writes, which counts against the quota of the tenant.
-    records: u64,
+    record_count: u64,
     /// The total size of their documents.
     bytes: u64,
     /// The collections that were written. The error of a commit must not reveal their data to a
@@ -50,9 +50,9 @@ struct StagedWrites {
     collections: BTreeSet<String>,
 }
 
-macro_rules! check {
+macro_rules! check_permission {
     ($self:ident, $operation:literal, $name:expr) => {
-        $self.guard.check($operation, needs!(Transaction, $operation), Some($name))?
+        $self.guard.check($operation, required_permission!(Transaction, $operation), Some($name))?
     };
 }
 
@@ -67,20 +67,20 @@ impl AuthorizedSession {
             return Err(Error::new(Code::PermissionDenied, detail));
         }
         let staged = self.staged.lock();
-        if staged.records > 0 {
+        if staged.record_count > 0 {
             // Other calls of the tenant may have written since.
-            let checked = self.check_quota(staged.records, staged.bytes);
-            checked.inspect_err(|_| self.session.rollback())?;
+            let check_result = self.check_quota(staged.record_count, staged.bytes);
+            check_result.inspect_err(|_| self.session.rollback())?;
         }
-        let names = &staged.collections;
+        let collection_names = &staged.collections;
         commit().map_err(|error| {
-            names.iter().fold(error, |error, name| self.guard.redact_error(name, error))
+            collection_names.iter().fold(error, |error, name| self.guard.redact_error(name, error))
         })
     }
 
     /// Adds the checks of `guard` to `session`.
     pub fn new(
-        session: Box<dyn Session>,
+        session: Box<dyn TransactionSession>,
         guard: Arc<AccessGuard>,
         database: Arc<Database>,
         is_read_only: bool,
@@ -91,9 +91,9 @@ impl AuthorizedSession {
     /// Refuses to read the audit log in a transaction that takes locks. Its locks would block new entries of
     /// the audit log until the transaction ends, and without these entries no user could log in.
     fn check_audit_read(&self, name: &str) -> Result<()> {
-        match name == AUDIT_NAME && !self.is_read_only {
+        match name == AUDIT_COLLECTION_NAME && !self.is_read_only {
             true => Err(Error::invalid(format!(
-                "{AUDIT_NAME} can be read in read-only transactions, and outside of transactions"
+                "{AUDIT_COLLECTION_NAME} can be read in read-only transactions, and outside of transactions"
             ))),
             false => Ok(()),
         }
@@ -109,25 +109,30 @@ impl AuthorizedSession {
 
     /// Runs `write`, which writes a document of `bytes` to the collection `name`, unless the transaction would exceed the
     /// limits of the caller's tenant.
-    fn stage<T>(&self, name: &str, bytes: usize, write: impl FnOnce() -> Result<T>) -> Result<T> {
+    fn stage_write<T>(
+        &self,
+        name: &str,
+        bytes: usize,
+        write: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
         let bytes = bytes as u64;
         let (staged_records, staged_bytes) = {
             let staged = self.staged.lock();
-            (staged.records, staged.bytes)
+            (staged.record_count, staged.bytes)
         };
         self.check_quota(staged_records + 1, staged_bytes + bytes)?;
-        let written = write().map_err(|error| self.guard.redact_error(name, error))?;
+        let output = write().map_err(|error| self.guard.redact_error(name, error))?;
         let mut staged = self.staged.lock();
-        staged.records += 1;
+        staged.record_count += 1;
         staged.bytes += bytes;
         if !staged.collections.contains(name) {
             staged.collections.insert(name.to_owned());
         }
-        Ok(written)
+        Ok(output)
     }
 }
 
-impl Session for AuthorizedSession {
+impl TransactionSession for AuthorizedSession {
     fn id(&self) -> String {
         self.session.id()
     }
@@ -141,8 +146,8 @@ impl Session for AuthorizedSession {
     }
 
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
-        check!(self, "insert", name);
-        self.stage(name, item.document.len_bytes(), || self.session.insert(name, item))
+        check_permission!(self, "insert", name);
+        self.stage_write(name, item.document.len_bytes(), || self.session.insert(name, item))
     }
 
     fn put(
@@ -150,43 +155,43 @@ impl Session for AuthorizedSession {
         name: &str,
         key: &str,
         document: Document,
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
     ) -> Result<String> {
-        check!(self, "put", name);
+        check_permission!(self, "put", name);
         let bytes = document.len_bytes();
-        self.stage(name, bytes, || self.session.put(name, key, document, expect))
+        self.stage_write(name, bytes, || self.session.put(name, key, document, expected_revision))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
-        check!(self, "get", name);
+        check_permission!(self, "get", name);
         if for_update {
             // The lock also keeps out other readers, so only users who may write get it.
-            check!(self, "put", name);
+            check_permission!(self, "put", name);
         }
         self.check_audit_read(name)?;
         self.session.get(name, key, for_update)
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
-        check!(self, "scan", name);
+        check_permission!(self, "scan", name);
         self.check_audit_read(name)?;
         self.session.scan(name, range, limit)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        check!(self, "find", name);
+        check_permission!(self, "find", name);
         self.check_audit_read(name)?;
         self.session.find(name, query)
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
-        check!(self, "count", name);
+        check_permission!(self, "count", name);
         self.check_audit_read(name)?;
         self.session.count(name, query)
     }
 
     fn aggregate(&self, name: &str, request: &Aggregate) -> Result<Vec<Document>> {
-        check!(self, "aggregate", name);
+        check_permission!(self, "aggregate", name);
         self.check_audit_read(name)?;
         self.session.aggregate(name, request)
     }
@@ -195,6 +200,7 @@ impl Session for AuthorizedSession {
         self.commit_if_allowed(|| self.session.commit(wants_info, request))
     }
 
+    // Like `commit`, but the result may lack the list of records.
     fn commit_briefly(&self, request: &RequestId) -> Result<CommitInfo> {
         self.commit_if_allowed(|| self.session.commit_briefly(request))
     }
@@ -207,17 +213,20 @@ impl Session for AuthorizedSession {
         self.session.was_aborted()
     }
 
-    fn again(&self) -> Result<Box<dyn Session>> {
+    // Begins a new attempt after an abort, which keeps the age of this transaction.
+    fn again(&self) -> Result<Box<dyn TransactionSession>> {
         let session = self.session.again()?;
         let guard = self.guard.clone();
         let database = self.database.clone();
         Ok(Box::new(AuthorizedSession::new(session, guard, database, self.is_read_only)))
     }
 
+    // Returns the clock and the random source for the pauses between attempts.
     fn pace(&self) -> RetryTimer {
         self.session.pace()
     }
 
+    // `enter` and `leave` record that the current thread starts and stops running the transaction's function.
     fn enter(&self) {
         self.session.enter();
     }

@@ -10,44 +10,45 @@ use crate::api::bulk_input::BulkInput;
 use crate::error::Code;
 use crate::{Db, InsertMany, Keyed, OnError, doc};
 
-const ITEMS: u64 = 100;
-const BATCH: u64 = 10;
+const ITEM_COUNT: u64 = 100;
+const BATCH_SIZE: u64 = 10;
 const DUPLICATE_INDEX: u64 = 35;
 
 /// Inserts a hundred items in batches of ten. The key of one item already exists. Returns the result, the
 /// number of records afterwards, and the reported progress after each batch.
-fn insert(on_error: OnError) -> (crate::Result<crate::BulkResult>, u64, Vec<u64>) {
+fn insert_with_duplicate(on_error: OnError) -> (crate::Result<crate::BulkResult>, u64, Vec<u64>) {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     rooms.insert((format!("r{DUPLICATE_INDEX:03}"), doc! { "n": 0 })).unwrap();
-    let items = (0..ITEMS).map(|n| (format!("r{n:03}"), doc! { "n": n as i64 }));
+    let items = (0..ITEM_COUNT).map(|n| (format!("r{n:03}"), doc! { "n": n as i64 }));
     let mut progress = Vec::new();
-    let options = InsertMany { batch: BATCH as usize, on_error };
-    let result = rooms.insert_many_with(items, options, &mut |done, _| progress.push(done));
+    let options = InsertMany { batch: BATCH_SIZE as usize, on_error };
+    let result =
+        rooms.insert_many_with(items, options, &mut |items_done, _| progress.push(items_done));
     (result, rooms.count().unwrap(), progress)
 }
 
 #[test]
 fn nothing_is_inserted_from_the_batch_of_a_refused_item_on() {
-    let (result, records, progress) = insert(OnError::Stop);
+    let (result, record_count, progress) = insert_with_duplicate(OnError::Stop);
     let error = result.unwrap_err();
     assert_eq!(error.code(), Code::DuplicateKey);
     let detail = error.detail();
     assert!(detail.contains("it is item 35, 30 items were inserted before"), "{detail}");
     assert!(detail.contains("with a different document"), "{detail}");
-    assert_eq!(records, 30 + 1);
+    assert_eq!(record_count, 30 + 1);
     assert_eq!(progress, [10, 20, 30]);
 }
 
 #[test]
 fn refused_items_can_be_left_out() {
-    let (result, records, progress) = insert(OnError::Skip);
+    let (result, record_count, progress) = insert_with_duplicate(OnError::Skip);
     let result = result.unwrap();
-    assert_eq!((result.inserted, result.rejected), (ITEMS - 1, 1));
+    assert_eq!((result.inserted, result.rejected), (ITEM_COUNT - 1, 1));
     assert_eq!(result.errors[0].index, DUPLICATE_INDEX);
-    assert_eq!(records, ITEMS);
-    assert_eq!(progress, (1..=10).map(|batch| batch * BATCH).collect::<Vec<_>>());
+    assert_eq!(record_count, ITEM_COUNT);
+    assert_eq!(progress, (1..=10).map(|batch| batch * BATCH_SIZE).collect::<Vec<_>>());
 }
 
 #[test]
@@ -67,14 +68,17 @@ fn a_pause_of_the_source_ends_a_batch() {
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     // The number of items before each pause.
-    let runs = [2, 0, 12, 10, 1];
-    let items = runs.into_iter().flat_map(|count| {
+    let run_lengths = [2, 0, 12, 10, 1];
+    let items = run_lengths.into_iter().flat_map(|count| {
         let items = (0..count).map(|n| BulkInput::Item(Keyed::of(doc! { "n": n })));
         items.chain([BulkInput::Pause])
     });
     let mut progress = Vec::new();
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
-    let result = rooms.insert_incoming(items, options, &mut |done, _| progress.push(done)).unwrap();
+    // `insert_incoming` is a bulk insert whose source can pause.
+    let result = rooms
+        .insert_incoming(items, options, &mut |items_done, _| progress.push(items_done))
+        .unwrap();
     assert_eq!(result.inserted, 25);
     assert_eq!(progress, [2, 12, 14, 24, 25]);
 }
@@ -85,17 +89,17 @@ fn a_batch_that_is_checked_during_a_commit_sees_the_keys_of_that_commit() {
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     // The last key of each batch is also the first one of the next batch.
-    let items = 2_000_i64;
-    let batches = 200;
+    let item_count = 2_000_i64;
+    let batch_count = 200;
     let key = |n: i64| format!("r{:05}", n - n / 10);
     let options = InsertMany { batch: 10, on_error: OnError::Skip };
-    let pairs = (0..items).map(|n| (key(n), doc! { "n": n }));
+    let pairs = (0..item_count).map(|n| (key(n), doc! { "n": n }));
     let result = rooms.insert_many_with(pairs, options, &mut |_, _| {}).unwrap();
-    assert_eq!((result.inserted, result.rejected), (1_801, batches - 1));
+    assert_eq!((result.inserted, result.rejected), (1_801, batch_count - 1));
     assert!(result.errors.iter().all(|error| error.code == Code::DuplicateKey));
     assert!(result.errors.iter().all(|error| error.index.is_multiple_of(10)));
     let mut last_seq = 0;
-    for n in (0..items).filter(|n| n % 10 != 0) {
+    for n in (0..item_count).filter(|n| n % 10 != 0) {
         let seq = rooms.get(&key(n)).unwrap().unwrap().seq;
         assert!(seq > last_seq, "batches were committed in another order");
         last_seq = seq;
@@ -108,23 +112,23 @@ fn a_batch_is_reported_before_a_client_has_to_complete_the_next_but_one() {
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     let (sender, receiver) = mpsc::channel();
-    let (report, reports) = mpsc::channel();
+    let (progress_sender, progress_receiver) = mpsc::channel();
     let client = std::thread::spawn(move || {
         // Two batches of ten items, and a part of the third one.
         let items: Vec<_> = (0..26_i64).map(|n| (format!("r{n:03}"), doc! { "n": n })).collect();
         sender.send(items).unwrap();
         // The client sends no more before it knows that the first batch is stored.
-        let reported = reports.recv_timeout(wait::TIMEOUT);
+        let first_progress = progress_receiver.recv_timeout(wait::TIMEOUT);
         drop(sender);
-        reported
+        first_progress
     });
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
     let items = receiver.into_iter().flatten();
-    let result = rooms.insert_many_with(items, options, &mut |done, _| {
+    let result = rooms.insert_many_with(items, options, &mut |items_done, _| {
         // The client only waits for the first report.
-        let _ = report.send(done);
+        let _ = progress_sender.send(items_done);
     });
-    assert_eq!(client.join().unwrap(), Ok(BATCH));
+    assert_eq!(client.join().unwrap(), Ok(BATCH_SIZE));
     assert_eq!(result.unwrap().inserted, 26);
 }
 
@@ -136,7 +140,7 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
     let items_read = AtomicU64::new(0);
     // No batch is committed while this lock is held.
     let commit_state = db.database().shard.committer.lock_state();
-    let ahead = std::thread::scope(|scope| {
+    let read_ahead_count = std::thread::scope(|scope| {
         let insert = scope.spawn(|| {
             let items = (0..12_000).map(|n| {
                 items_read.fetch_add(1, SeqCst);
@@ -144,7 +148,7 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
             });
             rooms.insert_many(items)
         });
-        let ahead = wait::until_some("the insert reads no further", || {
+        let read_ahead_count = wait::until_some("the insert reads no further", || {
             let before = items_read.load(SeqCst);
             // The disk is slow. A pause of the machine can end it early, which only lowers the count.
             wait::let_time_pass(Duration::from_millis(200));
@@ -152,9 +156,12 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
         });
         drop(commit_state);
         assert_eq!(insert.join().unwrap().unwrap().inserted, 12_000);
-        ahead
+        read_ahead_count
     });
-    assert!(ahead <= 5_000, "{ahead} records, of a kilobyte each, were read before a commit");
+    assert!(
+        read_ahead_count <= 5_000,
+        "{read_ahead_count} records, of a kilobyte each, were read before a commit"
+    );
 }
 
 #[test]
@@ -163,40 +170,40 @@ fn batches_that_are_prepared_during_a_commit_share_a_sync() {
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     let shard = &db.database().shard;
-    let syncs = || shard.env.metrics.log_syncs.stats().count;
+    let sync_count = || shard.env.metrics.log_syncs.stats().count;
     // No batch is committed while this lock is held. All batches fit into the limit of batches ahead.
     let commit_state = shard.committer.lock_state();
-    let batches = 8;
-    let before = syncs();
-    let (has_prepared, is_prepared) = mpsc::channel();
-    let (release, is_released) = mpsc::channel::<()>();
-    let syncs = std::thread::scope(|scope| {
+    let batch_count = 8;
+    let syncs_before = sync_count();
+    let (prepared_sender, prepared_receiver) = mpsc::channel();
+    let (release_sender, release_receiver) = mpsc::channel::<()>();
+    let added_syncs = std::thread::scope(|scope| {
         let rooms = &rooms;
         let insert = scope.spawn(move || {
             // The insert begins to read one more batch when it has passed the others to the threads that commit.
-            let items = (0..(batches + 1) * 10).map(|n| {
-                if n == batches * 10 {
-                    has_prepared.send(()).unwrap();
+            let items = (0..(batch_count + 1) * 10).map(|n| {
+                if n == batch_count * 10 {
+                    prepared_sender.send(()).unwrap();
                     // This returns when the sender is dropped.
-                    let _ = is_released.recv();
+                    let _ = release_receiver.recv();
                 }
                 (format!("r{n:03}"), doc! { "n": n as i64 })
             });
             let options = InsertMany { batch: 10, on_error: OnError::Stop };
             rooms.insert_many_with(items, options, &mut |_, _| {})
         });
-        let prepared = is_prepared.recv_timeout(wait::TIMEOUT);
+        let prepared = prepared_receiver.recv_timeout(wait::TIMEOUT);
         drop(commit_state);
         prepared.expect("all batches are prepared before a commit");
-        wait::until("the batches are stored", || rooms.count().unwrap() == batches * 10);
-        let syncs = syncs() - before;
-        drop(release);
-        assert_eq!(insert.join().unwrap().unwrap().inserted, (batches + 1) * 10);
-        syncs
+        wait::until("the batches are stored", || rooms.count().unwrap() == batch_count * 10);
+        let added_syncs = sync_count() - syncs_before;
+        drop(release_sender);
+        assert_eq!(insert.join().unwrap().unwrap().inserted, (batch_count + 1) * 10);
+        added_syncs
     });
     // Both threads have taken batches before the others were prepared. The sealer may have added a sync.
-    assert!(syncs <= 5, "{syncs} syncs for {batches} batches");
+    assert!(added_syncs <= 5, "{added_syncs} syncs for {batch_count} batches");
     let seq = |n: u64| rooms.get(&format!("r{n:03}")).unwrap().unwrap().seq;
-    let seqs: Vec<u64> = (0..batches * 10).map(seq).collect();
+    let seqs: Vec<u64> = (0..batch_count * 10).map(seq).collect();
     assert!(seqs.is_sorted_by(|a, b| a < b), "batches were committed in another order: {seqs:?}");
 }

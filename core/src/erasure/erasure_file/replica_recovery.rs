@@ -33,31 +33,31 @@ impl ErasureFile {
     ) -> Result<Positions> {
         let descriptor = &*view.descriptor;
         let name = &view.descriptor.name;
-        let Some(listed) = self.find_collection(descriptor.id) else {
+        let Some(entry) = self.find_collection(descriptor.id) else {
             return Ok(Positions::default());
         };
-        let mut mismatched_blocks = 0;
-        let mut find = |blocks| {
-            let is_lost = |error: &Error| error.code() == Code::Corrupt;
+        let mut mismatched_block_count = 0;
+        let mut find_live_records = |blocks| {
+            let is_ignorable = |error: &Error| error.code() == Code::Corrupt;
             records_with_documents(
                 blocks,
                 descriptor,
-                (&view.collection.ledger, &is_lost),
+                (&view.collection.ledger, &is_ignorable),
                 view.end_seq,
-                &mut mismatched_blocks,
+                &mut mismatched_block_count,
             )
         };
-        let mut erased = find(&listed.blocks[..])?;
-        let mut postponed = find(&listed.postponed[..])?;
+        let mut erased = find_live_records(&entry.blocks[..])?;
+        let mut postponed = find_live_records(&entry.postponed[..])?;
         let known_erasures = view.collection.erasures.load_full();
         erased.remove(&known_erasures.positions);
         for handled in [&known_erasures.positions, &erased, &postponed_positions(view)?] {
             postponed.remove(handled);
         }
         let mut warn = |warning: String| applied.not_applied.push(format!("{name}: {warning}"));
-        if mismatched_blocks > 0 {
+        if mismatched_block_count > 0 {
             warn(format!(
-                "{mismatched_blocks} blocks in the file of erasures differ from those of this replica, so their records were kept. \
+                "{mismatched_block_count} blocks in the file of erasures differ from those of this replica, so their records were kept. \
                  Repeat these erasures"
             ));
         }
@@ -67,15 +67,16 @@ impl ErasureFile {
                 postponed.count()
             ));
         }
-        if listed.status != CollectionStatus::Live {
+        if entry.status != CollectionStatus::Live {
             warn(format!(
                 "the collection was dropped, and is back. When all groups are recovered, and `describe` shows the id {}, run \
                  `blockdb drop {name}` again",
                 descriptor.id
             ));
         }
-        let is_other_lineage = mismatched_blocks > 0 && has_retention_rules(descriptor)
-            || !listed.lineage.may_override(descriptor, view.end_seq);
+        // The `lineage` of the entry is the past of the log from which the file was made.
+        let is_other_lineage = mismatched_block_count > 0 && has_retention_rules(descriptor)
+            || !entry.lineage.may_override_retention(descriptor, view.end_seq);
         if is_other_lineage && !erased.is_empty() {
             warn(format!(
                 "{} listed records were kept, because the collection has a minimum age or a hold, and the file is from a log \

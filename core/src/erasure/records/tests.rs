@@ -20,7 +20,7 @@ fn open(disk: &SimDisk, clock: &SimClock, seed: u64) -> Db {
 }
 
 /// Settings with which files show texts as they are.
-fn uncompressed() -> CollectionOptions {
+fn uncompressed_options() -> CollectionOptions {
     CollectionOptions::new().set("compression", "none")
 }
 
@@ -31,16 +31,16 @@ fn erase(db: &Db, name: &str, keys: &[&str], revisions: ErasedRevisions) -> Resu
 
 /// The files that contain [`SECRET_TEXT`].
 fn files_with_secret(disk: &SimDisk) -> Vec<PathBuf> {
-    let has_mark = |bytes: Vec<u8>| {
+    let has_secret = |bytes: Vec<u8>| {
         bytes.windows(SECRET_TEXT.len()).any(|part| part == SECRET_TEXT.as_bytes())
     };
-    disk.files().into_iter().filter(|file| has_mark(disk.read_file(file))).collect()
+    disk.files().into_iter().filter(|file| has_secret(disk.read_file(file))).collect()
 }
 
 #[test]
 fn a_cancelled_erasure_erases_nothing() {
     let db = open(&SimDisk::new(), &SimClock::new(0), 1);
-    let users = db.create_collection("users", uncompressed()).unwrap();
+    let users = db.create_collection("users", uncompressed_options()).unwrap();
     users.insert(("a", doc! { "mail": "a@x" })).unwrap();
     let call = crate::host::suspension::ResumableCall::new(|| {});
     call.cancel();
@@ -54,7 +54,7 @@ fn an_erased_record_is_gone_from_all_reads_and_files() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let users = db.create_collection("users", uncompressed()).unwrap();
+    let users = db.create_collection("users", uncompressed_options()).unwrap();
     users
         .create_index(
             "by_mail",
@@ -67,6 +67,7 @@ fn an_erased_record_is_gone_from_all_reads_and_files() {
     }
     assert!(!files_with_secret(&disk).is_empty());
     let receipt = users.prove("b").unwrap();
+    // `ErasedRevisions::Only` erases the single revision of a key, and fails if the key has several.
     let erased = erase(&db, "users", &["b"], ErasedRevisions::Only).unwrap();
     assert_eq!((erased.records, erased.is_removed), (1, true));
     let check = |db: &Db| {
@@ -110,7 +111,7 @@ fn revisions_are_erased_one_by_one_or_together() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let users = db.create_collection("users", uncompressed().revisions(true)).unwrap();
+    let users = db.create_collection("users", uncompressed_options().revisions(true)).unwrap();
     for number in 1..=3 {
         users.put("a", doc! { "number": number }, None).unwrap();
     }

@@ -7,10 +7,10 @@ use super::search::SubjectQuery;
 use crate::document::{Document, Timestamp};
 use crate::erasure::Eraser;
 use crate::error::{Error, Result};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::proof::Positions;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// About the bytes that a record needs in the response besides its key and document.
 const RECORD_OVERHEAD_BYTES: usize = 256;
@@ -73,9 +73,9 @@ impl SubjectExport {
     /// Combines the pages of all groups of a cluster. The result ends where the first of them ends.
     pub fn combined(parts: Vec<SubjectExport>) -> Result<SubjectExport> {
         let mut merged = SubjectExport::default();
-        let mut ends = Vec::new();
+        let mut cursor_positions = Vec::new();
         for part in parts {
-            ends.extend(part.cursor.as_deref().map(parse_cursor).transpose()?);
+            cursor_positions.extend(part.cursor.as_deref().map(parse_cursor).transpose()?);
             merged.records.extend(part.records);
             merged.not_searched.extend(part.not_searched);
             merged.damaged_collections.extend(part.damaged_collections);
@@ -84,10 +84,10 @@ impl SubjectExport {
             merged.mentions += part.mentions;
             merged.on = part.on;
         }
-        merged.not_searched.cold_sort();
-        merged.damaged_collections.cold_sort();
-        merged.records.cold_sort_by(|a, b| a.position().cmp(&b.position()));
-        if let Some((name, seq)) = ends.into_iter().min() {
+        merged.not_searched.size_optimized_sort();
+        merged.damaged_collections.size_optimized_sort();
+        merged.records.size_optimized_sort_by(|a, b| a.position().cmp(&b.position()));
+        if let Some((name, seq)) = cursor_positions.into_iter().min() {
             merged.records.retain(|record| record.position() < (name.as_str(), seq));
             merged.cursor = Some(format_cursor(&name, seq));
         }
@@ -102,29 +102,31 @@ impl Eraser<'_> {
         query: &SubjectQuery<'_>,
         cursor: Option<&str>,
     ) -> Result<SubjectExport> {
-        self.handle.check_open()?;
+        self.group_handle.check_open()?;
         let is_first_page = cursor.is_none();
-        let (first_name, first_seq) = cursor.map(parse_cursor).transpose()?.unwrap_or_default();
-        let state = self.shard.prepared_barrier().wait_for_all()?;
-        let (marked, not_searched) = self.marked_collections(&state, query)?;
+        let (start_collection, start_seq) =
+            cursor.map(parse_cursor).transpose()?.unwrap_or_default();
+        // Waits until the prepared transactions over several shards are decided, because they can add records.
+        let state = self.shard.prepared_txn_barrier().wait_for_all()?;
+        let (marked_collections, not_searched) = self.searchable_collections(&state, query)?;
         let mut page = SubjectExport { on: query.collections.to_vec(), ..SubjectExport::default() };
         page.not_searched.extend(not_searched.into_iter().filter(|_| is_first_page));
         let mut bytes = 0;
-        for collection in marked {
+        for collection in marked_collections {
             let view = collection.view;
             let name = &collection.view.descriptor.name;
-            if *name < first_name || (page.cursor.is_some() && !is_first_page) {
+            if *name < start_collection || (page.cursor.is_some() && !is_first_page) {
                 continue;
             }
             let matches = collection.search(query, &Positions::default())?;
             if is_first_page {
                 matches.report_damage(view, &mut page.damaged_collections, &mut page.not_searched);
                 page.other_revisions += matches.other_revisions.values().flatten().count() as u64;
-                page.other_case += matches.other_case;
-                page.mentions += matches.mentions;
+                page.other_case += matches.other_case_count;
+                page.mentions += matches.partial_match_count;
             }
             for seq in
-                matches.positions.iter().filter(|seq| *name > first_name || *seq >= first_seq)
+                matches.positions.iter().filter(|seq| *name > start_collection || *seq >= start_seq)
             {
                 if bytes >= PAGE_BYTES_MAX {
                     page.cursor.get_or_insert_with(|| format_cursor(name, seq));
@@ -132,7 +134,8 @@ impl Eraser<'_> {
                 }
                 let leaf = view.collection.read(seq)?;
                 // It can have been erased since the search.
-                let (Some(key), BodySlot::Live { body, .. }) = (leaf.key, leaf.slot) else {
+                let (Some(key), LedgerBodySlot::Live { body, .. }) = (leaf.key, leaf.body_slot)
+                else {
                     continue;
                 };
                 let document_json = Document::from_trusted(body).to_json();

@@ -5,8 +5,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::erasure::records::describe_unconfirmed;
-use crate::sorting::ColdSort;
+use crate::erasure::records::describe_unconfirmed_nodes;
+use crate::sorting::SizeOptimizedSort;
 
 /// What was erased about a person. It does not name the person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -146,11 +146,11 @@ impl SubjectReport {
     #[doc(hidden)]
     pub fn add(&mut self, part: SubjectReport) {
         self.collections.extend(part.collections);
-        self.collections.cold_sort_by(|a, b| a.collection.cmp(&b.collection));
+        self.collections.size_optimized_sort_by(|a, b| a.collection.cmp(&b.collection));
         self.not_searched.extend(part.not_searched);
-        self.not_searched.cold_sort();
+        self.not_searched.size_optimized_sort();
         self.damaged_collections.extend(part.damaged_collections);
-        self.damaged_collections.cold_sort();
+        self.damaged_collections.size_optimized_sort();
         self.unconfirmed_nodes.extend(part.unconfirmed_nodes);
         self.unconfirmed_nodes.sort_unstable();
         self.unconfirmed_nodes.dedup();
@@ -201,7 +201,7 @@ impl fmt::Display for SubjectReport {
             )?;
         }
         for collection in &self.collections {
-            collection.write(f, self.is_dry_run)?;
+            collection.write_section(f, self.is_dry_run)?;
             if self.damaged().contains(&collection.collection.as_str()) {
                 writeln!(f, "  not complete: damaged leaves may be about the person")?;
             } else if !collection.is_removed && !self.is_dry_run {
@@ -209,7 +209,7 @@ impl fmt::Display for SubjectReport {
             }
         }
         if !self.unconfirmed_nodes.is_empty() {
-            writeln!(f, "\nNot complete: {}", describe_unconfirmed(&self.unconfirmed_nodes))?;
+            writeln!(f, "\nNot complete: {}", describe_unconfirmed_nodes(&self.unconfirmed_nodes))?;
         }
         if !self.is_dry_run && self.records() > 0 {
             writeln!(
@@ -229,7 +229,7 @@ impl fmt::Display for SubjectReport {
 }
 
 impl ErasedFrom {
-    fn write(&self, f: &mut fmt::Formatter<'_>, is_dry_run: bool) -> fmt::Result {
+    fn write_section(&self, f: &mut fmt::Formatter<'_>, is_dry_run: bool) -> fmt::Result {
         writeln!(f, "\nCollection {}", self.collection)?;
         if is_dry_run {
             writeln!(f, "  records that would be erased: {}", self.erasable)?;

@@ -1,22 +1,22 @@
 //! Finding the records about a person. Every record is read, with all revisions, and compared with the marks of all
 //! versions of its collection's schema. An index cannot be used, because it has only the newest revisions, and
-//! distinguishes letter case.
+//! distinguishes letter case. A mark is the schema keyword `x-subject` on a field that identifies a person.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::identifier::{SubjectId, SubjectMatch};
-use crate::collection::name::is_reserved;
-use crate::collection::{CollectionStatus, Descriptor};
-use crate::disk::damage::unless_corrupt;
+use crate::collection::name::is_reserved_name;
+use crate::collection::{CollectionDescriptor, CollectionStatus};
+use crate::disk::damage::none_if_corrupt;
 use crate::document::{Document, Object, Value};
 use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::proof::answer::followed::ENDED;
 use crate::proof::{LeafKind, Positions};
-use crate::schema::SubjectMarks;
+use crate::schema::DataSubjectMarks;
 use crate::shard::state::{CollectionView, ShardState};
 
 /// The records to search for.
@@ -31,16 +31,17 @@ pub struct SubjectQuery<'a> {
 }
 
 impl SubjectQuery<'_> {
-    fn covers(&self, name: &str) -> bool {
-        let covers = |pattern: &String| {
+    fn includes_collection(&self, name: &str) -> bool {
+        let matches_pattern = |pattern: &String| {
             pattern.strip_suffix('*').map_or(pattern == name, |pattern| name.starts_with(pattern))
         };
-        !is_reserved(name) && (self.collections.is_empty() || self.collections.iter().any(covers))
+        !is_reserved_name(name)
+            && (self.collections.is_empty() || self.collections.iter().any(matches_pattern))
     }
 }
 
 /// A collection with a marked field.
-pub(super) struct MarkedCollection<'v> {
+pub(super) struct SearchableCollection<'v> {
     pub view: &'v CollectionView,
     /// The versions of its schema that have marks.
     schemas: Vec<Object>,
@@ -56,13 +57,13 @@ pub(super) struct SubjectMatches {
     /// The revisions that do not name the person, for each key with a revision that does or did.
     pub other_revisions: BTreeMap<String, Vec<u64>>,
     /// The number of records with the subject in another letter case.
-    pub other_case: u64,
+    pub other_case_count: u64,
     /// The number of records that have the subject only in their key, or as a part of a marked field.
-    pub mentions: u64,
+    pub partial_match_count: u64,
     /// The number of keys that name the person, and that an erasure does not remove.
-    pub unerasable_keys: u64,
+    pub unerasable_key_count: u64,
     /// The number of leaves that cannot be read.
-    pub damaged_leaves: u64,
+    pub damaged_leaf_count: u64,
     /// The error of the first of them in each file.
     first_errors: BTreeMap<Option<PathBuf>, Error>,
 }
@@ -72,19 +73,19 @@ impl SubjectMatches {
     pub fn report_damage(
         &self,
         view: &CollectionView,
-        damaged: &mut Vec<String>,
+        damaged_collections: &mut Vec<String>,
         not_searched: &mut Vec<String>,
     ) {
-        if self.damaged_leaves > 0 {
+        if self.damaged_leaf_count > 0 {
             let name = &view.descriptor.name;
-            damaged.push(name.clone());
-            not_searched.push(format!("{name} ({} damaged leaves)", self.damaged_leaves));
+            damaged_collections.push(name.clone());
+            not_searched.push(format!("{name} ({} damaged leaves)", self.damaged_leaf_count));
         }
     }
 
     /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was
     /// corrected.
-    pub fn correct_errors(&self, view: &CollectionView) -> Result<bool> {
+    pub fn correct_damage(&self, view: &CollectionView) -> Result<bool> {
         let _removal_guard = view.collection.removal_lock.lock();
         let mut is_corrected = false;
         for error in self.first_errors.values() {
@@ -96,31 +97,34 @@ impl SubjectMatches {
 
 impl Eraser<'_> {
     /// Returns the collections to search, in alphabetical order, and a description of what cannot be searched.
-    pub(super) fn marked_collections<'v>(
+    pub(super) fn searchable_collections<'v>(
         &self,
         state: &'v ShardState,
         query: &SubjectQuery<'_>,
-    ) -> Result<(Vec<MarkedCollection<'v>>, Vec<String>)> {
+    ) -> Result<(Vec<SearchableCollection<'v>>, Vec<String>)> {
         let mut marked = Vec::new();
         let mut not_searched = Vec::new();
-        for (name, id) in state.names.iter().filter(|(name, _)| query.covers(name)) {
-            let Some(view) = state.live(*id) else { continue };
+        for (name, id) in
+            state.ids_by_name.iter().filter(|(name, _)| query.includes_collection(name))
+        {
+            let Some(view) = state.live_view(*id) else { continue };
             let versions = self.schema_versions(view)?;
-            let newest = view.descriptor.schema.as_ref().map_or(0, |schema| schema.version);
-            let missing = (1..newest).filter(|version| !versions.contains_key(version));
+            let newest_version = view.descriptor.schema.as_ref().map_or(0, |schema| schema.version);
+            let missing = (1..newest_version).filter(|version| !versions.contains_key(version));
             not_searched
                 .extend(missing.map(|version| format!("{name} (schema version {version})")));
             let mut schemas: Vec<Object> = versions.into_values().collect();
-            schemas.retain(|schema| SubjectMarks::from_schema(schema).is_some());
+            schemas.retain(|schema| DataSubjectMarks::from_schema(schema).is_some());
             match schemas.is_empty() {
                 true => not_searched.push(name.clone()),
-                false => marked.push(MarkedCollection { view, schemas }),
+                false => marked.push(SearchableCollection { view, schemas }),
             }
         }
         // The log of a dropped collection is closed, so it cannot get an erasure.
         let descriptors = state.collections.values().map(|view| &view.descriptor);
-        let dropped = descriptors
-            .filter(|it| it.status == CollectionStatus::Dropped && query.covers(&it.name));
+        let dropped = descriptors.filter(|it| {
+            it.status == CollectionStatus::Dropped && query.includes_collection(&it.name)
+        });
         let dropped: BTreeSet<_> = dropped.map(|it| format!("{} (dropped)", it.name)).collect();
         not_searched.extend(dropped);
         Ok((marked, not_searched))
@@ -133,16 +137,17 @@ impl Eraser<'_> {
         let is_incomplete =
             |versions: &BTreeMap<u32, Object>| versions.len() < newest.version as usize;
         // Earlier versions are in the revisions of the descriptor. Group 0 has those from before the first move.
-        for shard in [self.shard, self.handle.root_shard()] {
+        for shard in [self.shard, self.group_handle.group_zero_shard()] {
             if !is_incomplete(&versions) {
                 break;
             }
             let state = shard.snapshot();
-            for leaf in
-                state.collections[&state.system_id].history(view.descriptor.key().as_bytes())?
+            for leaf in state.collections[&state.system_collection_id]
+                .history(view.descriptor.key().as_bytes())?
             {
-                let BodySlot::Live { body, .. } = leaf.slot else { continue };
-                let schema = Descriptor::from_document(&Document::from_trusted(body))?.schema;
+                let LedgerBodySlot::Live { body, .. } = leaf.body_slot else { continue };
+                let schema =
+                    CollectionDescriptor::from_document(&Document::from_trusted(body))?.schema;
                 let schema = schema.filter(|schema| schema.version < newest.version);
                 versions.extend(schema.map(|schema| (schema.version, schema.source)));
             }
@@ -153,11 +158,14 @@ impl Eraser<'_> {
             if !is_incomplete(&versions) {
                 break;
             }
-            supervision::check()?;
+            // Lets a server stop or delay this long read.
+            supervision::check_cancelled()?;
             // If the leaf is damaged, the caller reports the missing version.
-            let leaf = unless_corrupt(view.collection.try_read_with(&mut reader, seq))?.flatten();
+            let leaf = none_if_corrupt(view.collection.try_read_with(&mut reader, seq))?.flatten();
             let leaf = leaf.filter(|leaf| leaf.kind == LeafKind::Settings);
-            let Some(BodySlot::Live { body, .. }) = leaf.map(|leaf| leaf.slot) else { continue };
+            let Some(LedgerBodySlot::Live { body, .. }) = leaf.map(|leaf| leaf.body_slot) else {
+                continue;
+            };
             let mut body = Document::from_trusted(body).try_to_object()?;
             let version = body.get("version").and_then(Value::as_i64);
             let version = version.and_then(|version| u32::try_from(version).ok());
@@ -169,7 +177,7 @@ impl Eraser<'_> {
     }
 }
 
-impl MarkedCollection<'_> {
+impl SearchableCollection<'_> {
     /// Finds the records about a person. `erased_before` are those that earlier calls for this person have erased. The
     /// result also describes what remains of their keys.
     pub fn search(
@@ -179,19 +187,20 @@ impl MarkedCollection<'_> {
     ) -> Result<SubjectMatches> {
         let view = self.view;
         let collection = &self.view.collection;
-        let marks: Vec<_> = self.schemas.iter().filter_map(SubjectMarks::from_schema).collect();
+        let marks: Vec<_> = self.schemas.iter().filter_map(DataSubjectMarks::from_schema).collect();
         let mut matches = SubjectMatches::default();
-        let mut earlier_keys = BTreeSet::new();
+        let mut affected_keys = BTreeSet::new();
         // Compare the marked fields and the key of each record with the subject.
         let mut reader = collection.ledger.reader();
         for seq in 0..view.end_seq {
-            supervision::check()?;
+            supervision::check_cancelled()?;
             let leaf = match collection.try_read_with(&mut reader, seq) {
                 Ok(Some(leaf)) if leaf.kind == LeafKind::Record => leaf,
                 Ok(_) => continue,
                 Err(error) if error.code() == Code::Corrupt => {
                     if !collection.is_erased(seq) {
-                        matches.damaged_leaves += 1;
+                        matches.damaged_leaf_count += 1;
+                        // `place` is the file and the offset of the damage.
                         let file = error.place().map(|(file, _)| file.to_owned());
                         matches.first_errors.entry(file).or_insert(error);
                     }
@@ -204,9 +213,9 @@ impl MarkedCollection<'_> {
             // An erased record has no personal key any more, but its next revision has.
             let own_seq = Some(seq).filter(|_| !collection.has_personal_keys);
             if own_seq.into_iter().chain(leaf.prev_seq).any(|seq| erased_before.contains(seq)) {
-                earlier_keys.extend(key());
+                affected_keys.extend(key());
             }
-            let BodySlot::Live { body, .. } = &leaf.slot else { continue };
+            let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else { continue };
             if collection.is_erased(seq) {
                 continue;
             }
@@ -216,31 +225,32 @@ impl MarkedCollection<'_> {
                 |value: &Value| best_match = best_match.max(query.subject.compare(value));
             marks.iter().for_each(|marks| marks.for_each_value(&document, &mut compare));
             if best_match == SubjectMatch::None {
-                best_match = key().map_or(best_match, |key| query.subject.search(&key));
+                best_match = key().map_or(best_match, |key| query.subject.match_in_text(&key));
             }
             match best_match {
                 SubjectMatch::Exact => {
                     matches.positions.push_last(seq);
                     matches.keys.extend(key());
                 }
-                SubjectMatch::OtherCase => matches.other_case += 1,
-                SubjectMatch::Mention => matches.mentions += 1,
+                SubjectMatch::OtherCase => matches.other_case_count += 1,
+                SubjectMatch::PartialMatch => matches.partial_match_count += 1,
                 SubjectMatch::None => {}
             }
         }
         // A purge can have removed documents while they were read.
-        view.check_live()?;
+        view.check_not_dropped()?;
         // Find what an erasure would leave: keys that name the person, and other revisions of the same keys.
-        earlier_keys.extend(matches.keys.iter().cloned());
+        affected_keys.extend(matches.keys.iter().cloned());
         let key_field = view.descriptor.settings.key_field.as_deref();
-        let is_key_marked = key_field.is_some_and(|field| marks.iter().any(|it| it.covers(field)));
+        let is_key_marked =
+            key_field.is_some_and(|field| marks.iter().any(|it| it.marks_field(field)));
         if !collection.has_personal_keys {
             let unerasable =
-                earlier_keys.iter().filter(|key| is_key_marked || query.subject.occurs_in(key));
-            matches.unerasable_keys = unerasable.count() as u64;
+                affected_keys.iter().filter(|key| is_key_marked || query.subject.occurs_in(key));
+            matches.unerasable_key_count = unerasable.count() as u64;
         }
         if view.descriptor.settings.revisions {
-            add_other_revisions(view, earlier_keys, query.all_revisions, &mut matches)?;
+            add_other_revisions(view, affected_keys, query.all_revisions, &mut matches)?;
         }
         Ok(matches)
     }
@@ -256,7 +266,8 @@ fn add_other_revisions(
 ) -> Result<()> {
     let mut included_seqs = Vec::new();
     for key in keys {
-        let mut seqs: Vec<u64> = view.revisions(key.as_bytes())?.iter().map(|it| it.seq).collect();
+        let mut seqs: Vec<u64> =
+            view.revision_entries(key.as_bytes())?.iter().map(|it| it.seq).collect();
         seqs.retain(|seq| !matches.positions.contains(*seq) && !view.collection.is_erased(*seq));
         // Not for a key of an earlier call: its reason may have been used for another person too.
         if all_revisions && matches.keys.contains(&key) {
@@ -265,7 +276,7 @@ fn add_other_revisions(
         }
         let mut other_seqs = Vec::new();
         for seq in seqs {
-            if !has_only_key(view, seq)? {
+            if !is_row_deletion(view, seq)? {
                 other_seqs.push(seq);
             }
         }
@@ -279,11 +290,13 @@ fn add_other_revisions(
 }
 
 /// Whether the revision at `seq` records the deletion of a followed row, and its key is not personal.
-fn has_only_key(view: &CollectionView, seq: u64) -> Result<bool> {
-    if view.descriptor.journal.is_none() || view.collection.has_personal_keys {
+fn is_row_deletion(view: &CollectionView, seq: u64) -> Result<bool> {
+    // A collection with a `follower_journal` is written by the follower of a PostgreSQL database.
+    if view.descriptor.follower_journal.is_none() || view.collection.has_personal_keys {
         return Ok(false);
     }
     let document =
-        unless_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
+        none_if_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
+    // `ENDED` is the field that marks a deleted row.
     Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
 }

@@ -16,7 +16,7 @@ fn open() -> (Db, SimClock) {
     (Options::new().host(host).open("/db").unwrap(), clock)
 }
 
-fn with_reason(reason: &str) -> EraseOptions {
+fn erase_options(reason: &str) -> EraseOptions {
     EraseOptions { reason: reason.to_owned(), ..EraseOptions::default() }
 }
 
@@ -114,14 +114,14 @@ fn a_legal_hold_prevents_erasing_and_dropping() {
     }
     invoices.hold("case 7", &["a"], Some(&doc! { "name": "b" })).unwrap();
     for key in ["a", "b"] {
-        let error = invoices.erase(&[key], &with_reason("request")).unwrap_err();
+        let error = invoices.erase(&[key], &erase_options("request")).unwrap_err();
         assert_eq!(error.code(), Code::Retained, "{error}");
     }
-    assert_eq!(invoices.erase(&["c"], &with_reason("request")).unwrap().records, 1);
+    assert_eq!(invoices.erase(&["c"], &erase_options("request")).unwrap().records, 1);
     assert_eq!(db.drop_collection("invoices", true).unwrap_err().code(), Code::Retained);
     assert_eq!(invoices.holds().unwrap().len(), 1);
     invoices.release("case 7").unwrap();
-    assert_eq!(invoices.erase(&["a", "b"], &with_reason("request")).unwrap().records, 2);
+    assert_eq!(invoices.erase(&["a", "b"], &erase_options("request")).unwrap().records, 2);
     db.drop_collection("invoices", true).unwrap();
 }
 
@@ -131,18 +131,23 @@ fn records_are_kept_for_the_minimum_and_erased_after_the_maximum() {
     let options = CollectionOptions::new().set("retain_min_days", 10).set("retain_max_days", 20);
     let logs = db.create_collection("logs", options).unwrap();
     logs.insert(("old", doc! {})).unwrap();
-    let error = logs.erase(&["old"], &with_reason("request")).unwrap_err();
+    let error = logs.erase(&["old"], &erase_options("request")).unwrap_err();
     assert_eq!(error.code(), Code::Retained, "{error}");
-    let lower = [("retain_min_days".to_owned(), crate::Value::Int(1))];
-    assert_eq!(db.database().configure("logs", &lower, &None).unwrap_err().code(), Code::Retained);
+    let lower_minimum = [("retain_min_days".to_owned(), crate::Value::Int(1))];
+    assert_eq!(
+        db.database().configure("logs", &lower_minimum, &None).unwrap_err().code(),
+        Code::Retained
+    );
 
     clock.advance_us(15 * DAY_US);
     logs.insert(("new", doc! {})).unwrap();
+    // `due` returns what will expire within this number of days.
     assert_eq!(logs.due(4).unwrap().records, 0);
     assert_eq!(logs.due(6).unwrap().records, 1);
     clock.advance_us(6 * DAY_US);
     let shard = &db.database().shard;
-    shard.purger.purge_expired(shard, Duration::from_secs(16 * 24 * 3600)).unwrap();
+    // The duration is the time for which dropped collections are retained.
+    shard.purger.expire_and_purge(shard, Duration::from_secs(16 * 24 * 3600)).unwrap();
     assert_eq!(logs.get("old").unwrap_err().code(), Code::Erased);
     assert!(logs.get("new").unwrap().is_some());
 }
@@ -160,6 +165,7 @@ fn subjects_holds_and_soft_deleted_records_are_found_in_arrays_of_objects() {
     assert_eq!((visits.count().unwrap(), visits.scan(..).all().unwrap().len()), (2, 2));
     visits.hold("case 7", &[], Some(&doc! { "guests.name": "eve" })).unwrap();
     let report = db.erase_subject("ada", "request 17").unwrap();
+    // `retained` counts the records that a hold or a retention rule still protects.
     assert_eq!((report.records(), report.collections[0].retained), (1, 1));
     assert_eq!(visits.get("1").unwrap_err().code(), Code::Erased);
 }

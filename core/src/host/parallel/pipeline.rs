@@ -19,9 +19,9 @@ pub struct Pipeline<'p, I, T> {
     shared: &'p PipelineShared<'p, I, T>,
     /// Returns whether a helper was started.
     start_helper: &'p mut dyn FnMut() -> bool,
-    workers: usize,
+    worker_count: usize,
     /// The number of tasks whose results the caller has not taken.
-    len: usize,
+    pending_task_count: usize,
 }
 
 /// The state that the workers of a pipeline share.
@@ -31,9 +31,9 @@ struct PipelineShared<'t, I, T> {
     /// The only lock of the pipeline. Both condition variables wait with it.
     queues: Mutex<Queues<I, T>>,
     /// Wakes idle helpers when a task is added, or when the pipeline is closed.
-    has_task: Condvar,
+    task_added: Condvar,
     /// Wakes the caller when a helper has finished a task.
-    has_result: Condvar,
+    result_ready: Condvar,
 }
 
 /// The tasks and the helpers of a pipeline, guarded by `PipelineShared::queues`.
@@ -43,11 +43,11 @@ struct Queues<I, T> {
     /// One slot for each task, the oldest first. It is filled with the result or the panic.
     results: VecDeque<Option<std::thread::Result<T>>>,
     /// The number of the oldest task.
-    oldest_task: usize,
+    oldest_task_index: usize,
     /// The number of helpers that run or are being started.
-    helpers: usize,
+    helper_count: usize,
     /// The helpers that wait for a task.
-    idle_helpers: usize,
+    idle_helper_count: usize,
     /// Set when the caller has finished or panicked, so that the helpers exit.
     is_closed: bool,
 }
@@ -62,8 +62,13 @@ impl Workers {
     ) -> R {
         let shared = &PipelineShared::new(&task);
         // A thread that must not wait for the disk must not wait for helpers either.
-        if self.count == 1 || non_blocking::is_active() {
-            return drive(Pipeline { shared, start_helper: &mut || false, workers: 1, len: 0 });
+        if self.count == 1 || non_blocking::is_attempt_active() {
+            return drive(Pipeline {
+                shared,
+                start_helper: &mut || false,
+                worker_count: 1,
+                pending_task_count: 0,
+            });
         }
         std::thread::scope(|scope| {
             let mut helpers = Vec::new();
@@ -74,16 +79,16 @@ impl Workers {
                 };
                 let body = Box::new(move || shared.run_as_helper(permit.as_deref()));
                 // The other workers do the tasks of a thread that the system refuses.
-                let started = self.threads.start_scoped(scope, HELPER_NAME, body);
+                let spawn_result = self.threads.start_scoped(scope, HELPER_NAME, body);
                 join_finished(&mut helpers);
-                started.map(|helper| helpers.push(helper)).is_ok()
+                spawn_result.map(|helper| helpers.push(helper)).is_ok()
             };
             let close_guard = CloseOnDrop(shared);
             let result = drive(Pipeline {
                 shared,
                 start_helper: &mut start_helper,
-                workers: self.count,
-                len: 0,
+                worker_count: self.count,
+                pending_task_count: 0,
             });
             drop(close_guard);
             helpers.into_iter().for_each(join);
@@ -106,56 +111,58 @@ fn join_finished(helpers: &mut Vec<std::thread::ScopedJoinHandle<'_, ()>>) {
 impl<I, T> Pipeline<'_, I, T> {
     /// The number of tasks whose results were not taken.
     pub fn len(&self) -> usize {
-        self.len
+        self.pending_task_count
     }
 
     /// Whether all results were taken.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.pending_task_count == 0
     }
 
     /// Whether a further task could keep a worker busy. A caller that asks this before each task has bounded memory.
     pub fn has_capacity(&self) -> bool {
-        self.len == 0 || self.workers > 1 && self.len < TASKS_PER_WORKER * self.workers
+        self.pending_task_count == 0
+            || self.worker_count > 1
+                && self.pending_task_count < TASKS_PER_WORKER * self.worker_count
     }
 
     /// Adds a task.
     pub fn push(&mut self, input: I) {
-        self.len += 1;
+        self.pending_task_count += 1;
         let mut queues = self.shared.queues.lock();
         queues.inputs.push_back(input);
         queues.results.push_back(None);
         // The caller itself takes one of the inputs.
-        let lacks_helper =
-            queues.inputs.len() > queues.idle_helpers + 1 && queues.helpers + 1 < self.workers;
-        queues.helpers += usize::from(lacks_helper);
+        let needs_helper = queues.inputs.len() > queues.idle_helper_count + 1
+            && queues.helper_count + 1 < self.worker_count;
+        queues.helper_count += usize::from(needs_helper);
         drop(queues);
-        self.shared.has_task.notify_one();
-        if lacks_helper && !(self.start_helper)() {
-            self.shared.queues.lock().helpers -= 1;
+        self.shared.task_added.notify_one();
+        if needs_helper && !(self.start_helper)() {
+            self.shared.queues.lock().helper_count -= 1;
         }
     }
 
     /// Returns the result of the oldest task, or `None` if there is no task. Continues the panic of that task.
     pub fn pop(&mut self) -> Option<T> {
-        self.len = self.len.checked_sub(1)?;
+        self.pending_task_count = self.pending_task_count.checked_sub(1)?;
         let mut queues = self.shared.queues.lock();
-        let mut has_yielded = false;
+        let mut has_released_cpu = false;
         loop {
             if let Some(result) = queues.results[0].take() {
                 queues.results.pop_front();
-                queues.oldest_task += 1;
+                queues.oldest_task_index += 1;
                 drop(queues);
                 return Some(result.unwrap_or_else(|panic| resume_unwind(panic)));
             }
             if self.shared.run_next(&mut queues) {
                 continue;
             }
-            if has_yielded {
-                self.shared.has_result.wait(&mut queues);
+            if has_released_cpu {
+                self.shared.result_ready.wait(&mut queues);
             } else {
-                MutexGuard::unlocked(&mut queues, supervision::release_cpu);
-                has_yielded = true;
+                MutexGuard::unlocked(&mut queues, supervision::release_cpu_permit);
+                has_released_cpu = true;
             }
         }
     }
@@ -163,7 +170,7 @@ impl<I, T> Pipeline<'_, I, T> {
     /// Discards all tasks and their results.
     pub fn clear(&mut self) {
         let mut queues = self.shared.queues.lock();
-        queues.oldest_task += std::mem::take(&mut self.len);
+        queues.oldest_task_index += std::mem::take(&mut self.pending_task_count);
         queues.inputs.clear();
         queues.results.clear();
     }
@@ -174,27 +181,27 @@ impl<'t, I, T> PipelineShared<'t, I, T> {
         let queues = Queues {
             inputs: VecDeque::new(),
             results: VecDeque::new(),
-            oldest_task: 0,
-            helpers: 0,
-            idle_helpers: 0,
+            oldest_task_index: 0,
+            helper_count: 0,
+            idle_helper_count: 0,
             is_closed: false,
         };
         PipelineShared {
             task,
             queues: Mutex::new(queues),
-            has_task: Condvar::new(),
-            has_result: Condvar::new(),
+            task_added: Condvar::new(),
+            result_ready: Condvar::new(),
         }
     }
 
     /// Runs the oldest task that no worker has taken, without the lock. Returns false if no task waits.
     fn run_next(&self, queues: &mut MutexGuard<'_, Queues<I, T>>) -> bool {
-        let number = queues.oldest_task + queues.results.len() - queues.inputs.len();
+        let task_index = queues.oldest_task_index + queues.results.len() - queues.inputs.len();
         let Some(input) = queues.inputs.pop_front() else { return false };
         let run = || catch_unwind(AssertUnwindSafe(|| (self.task)(input)));
         let result = MutexGuard::unlocked(queues, run);
         // The task may have been discarded meanwhile.
-        if let Some(slot) = number.checked_sub(queues.oldest_task) {
+        if let Some(slot) = task_index.checked_sub(queues.oldest_task_index) {
             queues.results[slot] = Some(result);
         }
         true
@@ -207,16 +214,16 @@ impl<'t, I, T> PipelineShared<'t, I, T> {
         let mut queues = self.queues.lock();
         while !MutexGuard::unlocked(&mut queues, is_contended) && !queues.is_closed {
             if self.run_next(&mut queues) {
-                self.has_result.notify_one();
+                self.result_ready.notify_one();
             } else if permit.is_some() {
                 break;
             } else {
-                queues.idle_helpers += 1;
-                self.has_task.wait(&mut queues);
-                queues.idle_helpers -= 1;
+                queues.idle_helper_count += 1;
+                self.task_added.wait(&mut queues);
+                queues.idle_helper_count -= 1;
             }
         }
-        queues.helpers -= 1;
+        queues.helper_count -= 1;
     }
 }
 
@@ -226,12 +233,12 @@ struct CloseOnDrop<'l, 't, I, T>(&'l PipelineShared<'t, I, T>);
 impl<I, T> Drop for CloseOnDrop<'_, '_, I, T> {
     fn drop(&mut self) {
         self.0.queues.lock().is_closed = true;
-        self.0.has_task.notify_all();
+        self.0.task_added.notify_all();
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use std::sync::Barrier;
 
@@ -240,7 +247,7 @@ mod tests {
     #[test]
     fn results_come_in_the_order_of_the_tasks_except_for_discarded_ones() {
         for count in [1, 2, 5] {
-            let results = Workers::exactly(count).pipeline(
+            let results = Workers::with_count(count).pipeline(
                 |number: usize| 2 * number,
                 |mut pipeline| {
                     (0..7).for_each(|number| pipeline.push(1000 + number));
@@ -265,12 +272,12 @@ mod tests {
     #[test]
     fn two_tasks_run_at_the_same_time_and_a_panic_reaches_the_caller() {
         let barrier = Barrier::new(2);
-        let task = |is_good: bool| {
+        let task = |should_succeed: bool| {
             barrier.wait();
-            assert!(is_good, "a defect");
+            assert!(should_succeed, "a defect");
         };
         let drive = || {
-            Workers::exactly(2).pipeline(task, |mut pipeline| {
+            Workers::with_count(2).pipeline(task, |mut pipeline| {
                 pipeline.push(true);
                 pipeline.push(false);
                 assert_eq!(pipeline.pop(), Some(()));

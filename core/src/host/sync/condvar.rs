@@ -18,21 +18,21 @@ use parking_lot::MutexGuard;
 pub struct Condvar {
     /// The waiting threads, oldest first. It is locked after the mutex of the condition, and
     /// released before a thread is woken.
-    queue: std::sync::Mutex<VecDeque<Arc<Sleeper>>>,
+    queue: std::sync::Mutex<VecDeque<Arc<Waiter>>>,
     /// Lets a notification skip the lock of an empty queue. A thread sets it while it holds the mutex of the
     /// condition.
-    has_sleepers: AtomicBool,
+    has_waiters: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Sleeper {
+struct Waiter {
     /// The thread that a notification unparks.
     thread: Thread,
     /// Set before the thread is unparked, so that it can recognise a spurious wakeup.
     is_woken: AtomicBool,
 }
 
-impl Sleeper {
+impl Waiter {
     fn wake(&self) {
         self.is_woken.store(true, Ordering::Release);
         self.thread.unpark();
@@ -51,9 +51,9 @@ impl Condvar {
 
     /// Releases the mutex, waits for a notification, and locks the mutex again.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
-        let sleeper = self.enqueue();
+        let waiter = self.enqueue();
         MutexGuard::unlocked(guard, || {
-            while !sleeper.is_woken() {
+            while !waiter.is_woken() {
                 thread::park();
             }
         });
@@ -62,14 +62,13 @@ impl Condvar {
     /// Like [`Condvar::wait`], for at most `timeout`.
     #[allow(clippy::disallowed_methods, reason = "real threads wait for real time")]
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
-        let sleeper = self.enqueue();
+        let waiter = self.enqueue();
         let start = Instant::now();
         MutexGuard::unlocked(guard, || {
-            while !sleeper.is_woken() {
+            while !waiter.is_woken() {
                 let remaining = timeout.saturating_sub(start.elapsed());
                 if remaining.is_zero() {
-                    return self
-                        .update_queue(|queue| queue.retain(|it| !Arc::ptr_eq(it, &sleeper)));
+                    return self.update_queue(|queue| queue.retain(|it| !Arc::ptr_eq(it, &waiter)));
                 }
                 thread::park_timeout(remaining);
             }
@@ -78,36 +77,36 @@ impl Condvar {
 
     /// Wakes the thread that has waited longest.
     pub fn notify_one(&self) {
-        if self.has_sleepers.load(Ordering::Relaxed)
-            && let Some(sleeper) = self.update_queue(VecDeque::pop_front)
+        if self.has_waiters.load(Ordering::Relaxed)
+            && let Some(waiter) = self.update_queue(VecDeque::pop_front)
         {
-            sleeper.wake();
+            waiter.wake();
         }
     }
 
     /// Wakes all waiting threads.
     pub fn notify_all(&self) {
-        if self.has_sleepers.load(Ordering::Relaxed) {
-            self.update_queue(std::mem::take).iter().for_each(|sleeper| sleeper.wake());
+        if self.has_waiters.load(Ordering::Relaxed) {
+            self.update_queue(std::mem::take).iter().for_each(|waiter| waiter.wake());
         }
     }
 
-    fn enqueue(&self) -> Arc<Sleeper> {
-        let sleeper = Arc::new(Sleeper { thread: thread::current(), is_woken: false.into() });
-        self.update_queue(|queue| queue.push_back(sleeper.clone()));
-        sleeper
+    fn enqueue(&self) -> Arc<Waiter> {
+        let waiter = Arc::new(Waiter { thread: thread::current(), is_woken: false.into() });
+        self.update_queue(|queue| queue.push_back(waiter.clone()));
+        waiter
     }
 
-    fn update_queue<R>(&self, update: impl FnOnce(&mut VecDeque<Arc<Sleeper>>) -> R) -> R {
+    fn update_queue<R>(&self, update: impl FnOnce(&mut VecDeque<Arc<Waiter>>) -> R) -> R {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let result = update(&mut queue);
-        self.has_sleepers.store(!queue.is_empty(), Ordering::Relaxed);
+        self.has_waiters.store(!queue.is_empty(), Ordering::Relaxed);
         result
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use parking_lot::Mutex;
 

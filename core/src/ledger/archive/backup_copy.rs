@@ -1,5 +1,5 @@
-//! Lets a backup in a bucket include archived objects by a server-side copy, so their blocks need not pass through a
-//! node twice.
+//! Lets a backup in a bucket include archived objects by a server-side copy, so their blocks need not pass
+//! through a node twice. A stub is the local file that replaces an archived segment and lists its objects.
 
 use std::ops::Range;
 use std::path::Path;
@@ -23,18 +23,18 @@ pub struct ArchivedObject {
     pub name: String,
     /// Whether it may still contain documents whose erasure is committed.
     pub has_pending_erasure: bool,
-    entry: StubObject,
+    stub_entry: StubObject,
 }
 
 impl ArchivedObject {
     /// Its leaves.
     pub fn seqs(&self) -> Range<u64> {
-        self.entry.seqs()
+        self.stub_entry.seqs()
     }
 
-    /// The key of its chunks.
+    /// The encryption key of its chunks. `None` if it is not encrypted.
     pub fn key(&self) -> Option<&BackupKey> {
-        self.entry.key.as_ref()
+        self.stub_entry.key.as_ref()
     }
 }
 
@@ -42,7 +42,7 @@ impl Ledger {
     /// The object with leaf `seq`, if this is archived.
     pub fn object_at(&self, seq: u64) -> Result<Option<ArchivedObject>> {
         let files = &*self.files;
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         files.with_view(|view| {
             let Some(segment) = archived.segment_at(view, seq)? else { return Ok(None) };
             let stub = archived.stub(segment.number)?;
@@ -50,9 +50,13 @@ impl Ledger {
             Ok(stub.objects.into_iter().find(|it| it.seqs().contains(&seq)).map(|entry| {
                 ArchivedObject {
                     object_store: prefix.object_store.clone(),
+                    // The generation is the version number of the object, and part of its name.
                     name: prefix.object_name(&entry.seqs(), entry.generation),
-                    has_pending_erasure: files.hidden.overlaps(entry.first_seq, entry.end_seq),
-                    entry,
+                    // Hidden records are erased records whose documents are still in the files.
+                    has_pending_erasure: files
+                        .hidden_records
+                        .overlaps(entry.first_seq, entry.end_seq),
+                    stub_entry: entry,
                 }
             }))
         })
@@ -61,8 +65,13 @@ impl Ledger {
     /// Whether `bytes` are those of `object`, and no earlier master key opens them.
     pub fn is_valid_copy(&self, object: &ArchivedObject, bytes: &[u8]) -> Result<bool> {
         let path = object.object_store.path(&object.name);
-        Ok(object.entry.matches_hashes(bytes)
-            && self.files.archived().codec().renewed_header(bytes, &path)?.is_none())
+        Ok(object.stub_entry.matches_hashes(bytes)
+            && self
+                .files
+                .archived_segments()
+                .codec()
+                .header_with_renewed_key(bytes, &path)?
+                .is_none())
     }
 
     /// The leaves in `bytes`, which are an object of this log at `path`.
@@ -73,8 +82,9 @@ impl Ledger {
         key: Option<&BackupKey>,
     ) -> Result<Vec<StoredLeaf>> {
         let mut leaves = Vec::new();
-        for block in self.files.archived().codec().unpack(bytes, path, key)?.blocks {
-            leaves.extend(self.files.archived().codec().inspect_block(&block, path)?.leaves);
+        for block in self.files.archived_segments().codec().unpack(bytes, path, key)?.blocks {
+            leaves
+                .extend(self.files.archived_segments().codec().inspect_block(&block, path)?.leaves);
             leaves.push(StoredLeaf::from_header(block.head.header()));
         }
         Ok(leaves)

@@ -1,16 +1,17 @@
-//! Lets a backup refer to an archived segment instead of copying its blocks. A reference consists of the stub, and of
-//! the tile hashes that the segment has added. The ledger of a backup never changes an object.
+//! Lets a backup refer to an archived segment instead of copying its blocks. A reference has the stub
+//! and the tile hashes that the segment has added. A *stub* is the local file that replaces an archived
+//! segment and lists its objects. Its `outline` is its summary. A backup's ledger never changes an object.
 
 use std::sync::Arc;
 
 use super::prefix::ArchivePrefix;
 use super::refresh::RefreshedSegment;
 use super::stub::Stub;
-use super::verify::CheckDepth;
+use super::verify::ObjectCheckDepth;
 use crate::archive::Archive;
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::supervision;
 use crate::ledger::Ledger;
 use crate::ledger::tree::tiles::{LEVELS_MAX, hash_count};
@@ -22,20 +23,20 @@ use crate::proof::Hash;
 pub struct SegmentReference {
     stub: Stub,
     /// The hashes of each level above the leaves.
-    levels: Vec<Vec<Hash>>,
+    tile_hashes_by_level: Vec<Vec<Hash>>,
 }
 
-fields!(SegmentReference { stub, levels });
+impl_binary_field!(SegmentReference { stub, tile_hashes_by_level });
 
 /// The archived part of a log that a backup copies.
-pub struct ArchivedSource<'a> {
-    /// See [`Ledger::referable_end`]. 0 if the backup must have no references.
+pub struct BackupSourceArchive<'a> {
+    /// See [`Ledger::referenceable_end_seq`]. 0 if the backup must have no references.
     pub end_seq: u64,
     /// See [`Ledger::newest_reference_at`].
     pub reference_at: Box<dyn Fn(u64) -> Result<Option<SegmentReference>> + 'a>,
 }
 
-impl ArchivedSource<'_> {
+impl BackupSourceArchive<'_> {
     /// The stub of the source for the same blocks as `segment`.
     fn matching_stub(&self, segment: &FinishedSegment) -> Result<Option<Stub>> {
         let trailer = &segment.trailer;
@@ -49,7 +50,7 @@ impl ArchivedSource<'_> {
 
 impl SegmentReference {
     /// Returns `corrupt` unless its objects exist.
-    pub fn check(&self, archive: &Archive, depth: CheckDepth) -> Result<()> {
+    pub fn check_objects_exist(&self, archive: &Archive, depth: ObjectCheckDepth) -> Result<()> {
         ArchivePrefix::for_stub(archive, &self.stub)?.check_objects(&self.stub, depth)
     }
 
@@ -58,7 +59,7 @@ impl SegmentReference {
         let outline = &self.stub.outline;
         Ok(outline.prefix.split('/').next() == Some(&archive.database_folder())
             && ArchivePrefix::for_stub(archive, &self.stub)?.object_store.address()
-                == outline.address)
+                == outline.store_address)
     }
 
     /// The position of its first leaf.
@@ -72,17 +73,17 @@ impl SegmentReference {
     }
 
     /// The number of its records.
-    pub fn records(&self) -> u64 {
-        self.stub.outline.totals.records
+    pub fn record_count(&self) -> u64 {
+        self.stub.outline.totals.record_count
     }
 }
 
 impl Ledger {
     /// The number of leaves for which [`Ledger::reference_at`] has references. The oldest format lacks the tiles for
     /// them.
-    pub fn referable_end(&self) -> Result<u64> {
-        let end_seq = self.archived_end()?;
-        Ok(if end_seq > 0 && self.files.tree().has_half_levels()? { end_seq } else { 0 })
+    pub fn referenceable_end_seq(&self) -> Result<u64> {
+        let end_seq = self.archived_end_seq()?;
+        Ok(if end_seq > 0 && self.files.tree().stores_all_upper_levels()? { end_seq } else { 0 })
     }
 
     /// Like [`Ledger::reference_at`], but names the objects that readers use: the newest ones, in their current
@@ -90,21 +91,21 @@ impl Ledger {
     /// object store.
     pub fn newest_reference_at(&self, seq: u64) -> Result<Option<SegmentReference>> {
         let Some(reference) = self.reference_at(seq)? else { return Ok(None) };
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let view = self.files.current_view();
         let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(Some(reference)) };
         let RefreshedSegment { prefix, stub, .. } = archived.refresh_segment(segment.number)?;
-        archived.check_not_lost(reference.first_seq(), reference.end_seq())?;
+        archived.check_no_document_lost(reference.first_seq(), reference.end_seq())?;
         let Stub { mut outline, objects } = Stub::clone(&stub);
-        prefix.object_store.address().clone_into(&mut outline.address);
+        prefix.object_store.address().clone_into(&mut outline.store_address);
         Ok(Some(SegmentReference { stub: Stub::new(outline, objects), ..reference }))
     }
 
     /// The reference to the archived segment that contains leaf `seq`.
     pub fn reference_at(&self, seq: u64) -> Result<Option<SegmentReference>> {
         let files = &*self.files;
-        let archived = self.files.archived();
-        if seq >= self.referable_end()? {
+        let archived = self.files.archived_segments();
+        if seq >= self.referenceable_end_seq()? {
             return Ok(None);
         }
         files.with_view(|view| {
@@ -115,14 +116,17 @@ impl Ledger {
                 let count = hash_count(level, trailer.end_seq) - first;
                 files.tree().read_tile_hashes(level, first, count)
             };
-            let levels = (1..LEVELS_MAX).map(level_hashes).collect::<Result<_>>()?;
-            Ok(Some(SegmentReference { stub: archived.stub(segment.number)?, levels }))
+            let tile_hashes_by_level = (1..LEVELS_MAX).map(level_hashes).collect::<Result<_>>()?;
+            Ok(Some(SegmentReference {
+                stub: archived.stub(segment.number)?,
+                tile_hashes_by_level,
+            }))
         })
     }
 
     /// Whether this ledger can add references. One that stores the hashes of its leaves cannot.
     pub fn accepts_references(&self) -> Result<bool> {
-        self.files.tree().has_leaf_level().map(|has_leaf_level| !has_leaf_level)
+        self.files.tree().stores_leaf_hashes().map(|stores_leaf_hashes| !stores_leaf_hashes)
     }
 
     /// Adds the segment of `reference`. A block must follow before the end of the ledger is stored. Returns
@@ -132,27 +136,27 @@ impl Ledger {
         let outline = &reference.stub.outline;
         let trailer = &outline.trailer;
         let appender = &mut *files.lock_appender();
-        files.load_tail(appender)?;
+        files.index_active_segment(appender)?;
         let mut view = LedgerView::clone(&files.current_view());
         let end = view.end;
         if (trailer.first_block, trailer.first_seq, outline.previous_hash)
-            != (end.blocks, end.end_seq, end.head_hash)
+            != (end.block_count, end.end_seq, end.head_hash)
         {
-            let detail = format!("block {} does not continue the copy of its log", end.blocks);
+            let detail = format!("block {} does not continue the copy of its log", end.block_count);
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        if view.tail.is_some() {
-            appender.finish_tail(files, &mut view)?;
+        if view.active_segment.is_some() {
+            appender.finish_active_segment(files, &mut view)?;
         }
         let number = view.segment_count() + 1;
         let path = files.segment_path(number);
         appender.mark_dir_dirty(true);
-        files.pool().forget(&path);
-        let segment = files.archived().write_stub(&path, number, &reference.stub)?;
-        for (level, hashes) in (1..LEVELS_MAX).zip(&reference.levels).rev() {
+        files.pool().evict(&path);
+        let segment = files.archived_segments().write_stub(&path, number, &reference.stub)?;
+        for (level, hashes) in (1..LEVELS_MAX).zip(&reference.tile_hashes_by_level).rev() {
             appender.write_tiles(files, level, (trailer.first_block, trailer.first_seq), hashes)?;
         }
-        view.add_finished(segment, &outline.totals);
+        view.add_finished_segment(segment, &outline.totals);
         files.publish(view, appender);
         Ok(())
     }
@@ -160,53 +164,55 @@ impl Ledger {
     /// The number of records to which the ledger of a backup refers. A segment without records counts as one, because
     /// it needs the archive too. Until [`Ledger::sync_references`] has succeeded, references can follow copies, so this
     /// looks at all segments.
-    pub fn referenced_records(&self) -> Result<u64> {
+    pub fn referenced_record_count(&self) -> Result<u64> {
         let files = &*self.files;
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let has_object_stores =
-            files.pool().archive().is_some_and(|archive| archive.has_used_stores());
-        if !has_object_stores && self.archived_end()? == 0 {
+            files.pool().archive().is_some_and(|archive| archive.has_ever_had_object_store());
+        if !has_object_stores && self.archived_end_seq()? == 0 {
             return Ok(0);
         }
-        let segment_records = |number| match archived.contains(&files.current_view(), number) {
-            Ok(true) => Ok(archived.outline(number)?.totals.records.max(1)),
+        let segment_records = |number| match archived.is_archived(&files.current_view(), number) {
+            Ok(true) => Ok(archived.outline(number)?.totals.record_count.max(1)),
             Err(error) if error.code() != Code::Corrupt => Err(error),
             // `check_segments` reports damage.
             _ => Ok(0),
         };
-        (1..self.position().segment).map(segment_records).sum()
+        (1..self.position().segment_number).map(segment_records).sum()
     }
 
     /// Gives the ledger of a backup the references of its source, and checks their objects. If the source has no
     /// reference for the same blocks, it fetches them from the archive. Returns whether it has fetched any.
-    pub fn sync_references(&self, source: &ArchivedSource<'_>) -> Result<bool> {
+    pub fn sync_references(&self, source: &BackupSourceArchive<'_>) -> Result<bool> {
         let files = &*self.files;
-        let archived = self.files.archived();
-        if source.end_seq == 0 && self.referenced_records()? == 0 {
+        let archived = self.files.archived_segments();
+        if source.end_seq == 0 && self.referenced_record_count()? == 0 {
             return Ok(false);
         }
         let archive = archived.archive()?;
-        let _guard = archived.stubs.update_lock.lock();
-        let count = self.position().segment.saturating_sub(1);
-        let segment =
-            |number: u32| files.segment(&files.current_view(), number as usize - 1).cloned();
+        let _guard = archived.stub_state.update_lock.lock();
+        let finished_count = self.position().segment_number.saturating_sub(1);
+        let segment = |number: u32| {
+            files.finished_segment(&files.current_view(), number as usize - 1).cloned()
+        };
 
         // The stubs are the first segments, so they end where the two ledgers first differ.
         let mut referenced_count = 0;
-        while referenced_count < count {
+        while referenced_count < finished_count {
             let segment = segment(referenced_count + 1)?;
             let stub =
                 (segment.trailer.end_seq <= source.end_seq).then(|| source.matching_stub(&segment));
             let Some(stub) = stub.transpose()?.flatten() else { break };
-            let is_copy = segment.archived.is_none();
+            let is_copy = segment.stub_summary.is_none();
             // The stub is about to replace what may be the last good copy, so check every byte.
-            let depth = if is_copy { CheckDepth::Content } else { CheckDepth::Length };
-            if !bug!("copy_dropped_unchecked") {
+            let depth = if is_copy { ObjectCheckDepth::Content } else { ObjectCheckDepth::Length };
+            // `seeded_bug!` is true only in a test build with this seeded defect.
+            if !seeded_bug!("copy_dropped_unchecked") {
                 ArchivePrefix::for_stub(archive, &stub)?.check_objects(&stub, depth)?;
             }
             let is_outdated =
                 !is_copy && encode_stub(&archived.stub(segment.number)?) != encode_stub(&stub);
-            if is_copy || is_outdated && !bug!("references_not_renewed") {
+            if is_copy || is_outdated && !seeded_bug!("references_not_renewed") {
                 archived.install_stub(segment.number, &stub)?;
             }
             referenced_count += 1;
@@ -214,14 +220,14 @@ impl Ledger {
 
         // Download the remaining archived segments, the newest first.
         let mut has_fetched = false;
-        for number in (referenced_count + 1..=count).rev() {
+        for number in (referenced_count + 1..=finished_count).rev() {
             let segment = segment(number)?;
-            if segment.archived.is_some() {
+            if segment.stub_summary.is_some() {
                 let stub = match source.matching_stub(&segment)? {
                     Some(stub) => Arc::new(stub),
                     None => archived.refresh_segment(number)?.stub,
                 };
-                archived.unarchive(number, stub, &supervision::check_rights)?;
+                archived.unarchive(number, stub, &supervision::check_caller_rights)?;
                 has_fetched = true;
             }
         }
@@ -231,6 +237,6 @@ impl Ledger {
 
 fn encode_stub(stub: &Stub) -> Vec<u8> {
     let mut bytes = Vec::new();
-    stub.put(&mut bytes);
+    stub.encode_to(&mut bytes);
     bytes
 }

@@ -1,5 +1,6 @@
-//! The bytes of an object, and its entry in a stub. An object describes itself, so a replica can check one that
-//! another has sent.
+//! The bytes of an object in the archive, and its entry in a *stub*, the file that replaces an archived
+//! segment. An erasure or a new key makes the next *generation* of an object. An object describes itself, so a
+//! replica can check one that another has sent.
 
 use std::io;
 use std::ops::Range;
@@ -12,14 +13,14 @@ use sha2::{Digest, Sha256};
 use super::ArchivedSegments;
 use crate::archive::Archive;
 use crate::disk::encryption::{BackupKey, WrappedKey};
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::disk::{Vfs, VfsFile};
 use crate::error::{Code, Error, Result};
 use crate::ledger::LedgerOptions;
 use crate::ledger::erasure::block::BlockEraser;
 use crate::ledger::format::block::BlockHead;
-use crate::ledger::format::leaf::BodySlot;
-use crate::ledger::inspect::{BlockInspection, inspect};
+use crate::ledger::format::leaf::LedgerBodySlot;
+use crate::ledger::inspect::{BlockInspection, inspect_block};
 use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES};
 use crate::proof::{Hash, Positions};
 
@@ -41,11 +42,12 @@ pub(super) struct StubObject {
     pub end_seq: u64,
     pub generation: u32,
     /// `None` if it is not encrypted.
+    // The archive uses the same kind of key as backups.
     pub key: Option<BackupKey>,
     /// See [`ObjectContents::digest`].
     pub digest: Hash,
-    /// The runs of [`ObjectContents::missing`].
-    pub missing: Vec<(u64, u64)>,
+    /// The runs of [`ObjectContents::erased_with_headers`].
+    pub missing_document_runs: Vec<(u64, u64)>,
     pub chunks: Vec<StubChunk>,
 }
 
@@ -64,8 +66,8 @@ pub(super) struct StubChunk {
     pub hash: Hash,
 }
 
-fields! {
-    StubObject { first_seq, end_seq, generation, key, digest, missing, chunks }
+impl_binary_field! {
+    StubObject { first_seq, end_seq, generation, key, digest, missing_document_runs, chunks }
     StubChunk { first_seq, first_block, last_time_us, block_bytes, stored_bytes, hash }
 }
 
@@ -95,11 +97,11 @@ pub(super) struct UnpackedObject {
 pub(super) struct ObjectContents {
     hasher: Sha256,
     /// The leaves with a document.
-    pub present: Positions,
+    pub present_documents: Positions,
     /// The leaves whose documents are erased.
     pub erased: Positions,
     /// The erased leaves, plus each block header that directly follows one. This joins adjacent runs.
-    pub missing: Positions,
+    pub erased_with_headers: Positions,
 }
 
 impl StubObject {
@@ -118,12 +120,12 @@ impl StubObject {
 
     /// Whether `bytes` match the hashes of all chunks.
     pub fn matches_hashes(&self, mut bytes: &[u8]) -> bool {
-        let is_next = |chunk: &StubChunk| {
+        let matches_next_chunk = |chunk: &StubChunk| {
             bytes
                 .split_off(..chunk.stored_bytes as usize)
                 .is_some_and(|it| Sha256::digest(it)[..] == chunk.hash)
         };
-        self.chunks.iter().all(is_next) && bytes.is_empty()
+        self.chunks.iter().all(matches_next_chunk) && bytes.is_empty()
     }
 
     /// The blocks in the `stored` bytes of one of its chunks. `None` if these differ from the hash.
@@ -146,14 +148,14 @@ impl ObjectHeader {
     fn new(keys: Option<(BackupKey, WrappedKey)>) -> ObjectHeader {
         let (key, wrapped) = keys.unzip();
         let mut bytes = Vec::new();
-        (MAGIC, wrapped).put(&mut bytes);
+        (MAGIC, wrapped).encode_to(&mut bytes);
         ObjectHeader { bytes: bytes.into(), key }
     }
 }
 
 /// Removes the header from the front of the object at `path`, and returns its key.
 fn take_header(object: &mut &[u8], path: &Path) -> Result<Option<WrappedKey>> {
-    match <([u8; 8], Option<WrappedKey>)>::take(object) {
+    match <([u8; 8], Option<WrappedKey>)>::decode_from(object) {
         Some((MAGIC, wrapped)) => Ok(wrapped),
         _ => Err(Error::corrupt(path, 0, "the object is malformed")),
     }
@@ -165,15 +167,15 @@ impl ObjectContents {
         inspection.hashes.iter().flatten().for_each(|hash| self.hasher.update(hash));
         self.hasher.update(head.hash());
         for leaf in &inspection.leaves {
-            if matches!(leaf.slot, BodySlot::Live { .. }) {
-                self.present.push_last(leaf.seq);
+            if matches!(leaf.body_slot, LedgerBodySlot::Live { .. }) {
+                self.present_documents.push_last(leaf.seq);
             } else {
                 self.erased.push_last(leaf.seq);
-                self.missing.push_last(leaf.seq);
+                self.erased_with_headers.push_last(leaf.seq);
             }
         }
-        if self.missing.last().is_some_and(|last| last + 2 == head.end_seq()) {
-            self.missing.push_last(head.end_seq() - 1);
+        if self.erased_with_headers.last().is_some_and(|last| last + 2 == head.end_seq()) {
+            self.erased_with_headers.push_last(head.end_seq() - 1);
         }
     }
 
@@ -184,7 +186,8 @@ impl ObjectContents {
 
     /// Whether one of the leaves in `to_erase` has its document.
     pub fn has_any_document(&self, to_erase: &Positions) -> bool {
-        self.present.runs().iter().any(|(first, last)| to_erase.meets(*first, last + 1))
+        // `meets` tests whether the set has a position in this half-open range.
+        self.present_documents.runs().iter().any(|(first, last)| to_erase.meets(*first, last + 1))
     }
 }
 
@@ -192,8 +195,8 @@ impl ObjectContents {
 pub(super) struct ObjectCodec<'a> {
     vfs: &'a dyn Vfs,
     /// A file that has the master key of the folder.
-    first_segment: PathBuf,
-    collection: [u8; 16],
+    first_segment_path: PathBuf,
+    collection_id: [u8; 16],
     options: LedgerOptions,
 }
 
@@ -202,8 +205,8 @@ impl<'a> ArchivedSegments<'a> {
         let files = self.files;
         let options = self.files.options();
         let vfs = &**files.pool().vfs();
-        let first_segment = files.segment_path(1);
-        ObjectCodec { vfs, first_segment, collection: files.collection(), options }
+        let first_segment_path = files.segment_path(1);
+        ObjectCodec { vfs, first_segment_path, collection_id: files.collection_id(), options }
     }
 }
 
@@ -218,15 +221,20 @@ impl ObjectCodec<'_> {
         Ok(ObjectHeader::new(self.next_key(None)?))
     }
 
-    /// A header with a new key, if the object at `path` that begins with `start` lacks the master key of the folder.
-    pub fn renewed_header(&self, mut start: &[u8], path: &Path) -> Result<Option<ObjectHeader>> {
-        let keys = self.next_key(take_header(&mut start, path)?.as_ref())?;
+    /// A header with a new key, if the object at `path` that begins with `object_start` lacks the master key of
+    /// the folder.
+    pub fn header_with_renewed_key(
+        &self,
+        mut object_start: &[u8],
+        path: &Path,
+    ) -> Result<Option<ObjectHeader>> {
+        let keys = self.next_key(take_header(&mut object_start, path)?.as_ref())?;
         Ok(keys.map(|keys| ObjectHeader::new(Some(keys))))
     }
 
     fn next_key(&self, current: Option<&WrappedKey>) -> Result<Option<(BackupKey, WrappedKey)>> {
         let encryption = self.vfs.encryption();
-        let path = &self.first_segment;
+        let path = &self.first_segment_path;
         Ok(encryption.map(|it| it.next_backup_key(path, current)).transpose()?.flatten())
     }
 
@@ -249,7 +257,7 @@ impl ObjectCodec<'_> {
                     Some(key) => key.encrypt(random, plain),
                     None => plain,
                 };
-                Bytes::from(payload).put(&mut object);
+                Bytes::from(payload).encode_to(&mut object);
             }
         }
         Ok(object.into())
@@ -264,11 +272,11 @@ impl ObjectCodec<'_> {
         known_key: Option<&BackupKey>,
     ) -> Result<UnpackedObject> {
         let mut rest = &object[..];
-        let malformed =
+        let malformed_error =
             |offset: usize| Error::corrupt(path, offset as u64, "the object is malformed");
         let wrapped = take_header(&mut rest, path)?;
-        let first = <Bytes as Field>::take(&mut &rest[..]).unwrap_or_default();
-        let key = match (wrapped, known_key.filter(|key| key.decrypt(&first).is_some())) {
+        let first_payload = <Bytes as BinaryField>::decode_from(&mut &rest[..]).unwrap_or_default();
+        let key = match (wrapped, known_key.filter(|key| key.decrypt(&first_payload).is_some())) {
             (None, _) => None,
             (Some(_), Some(known_key)) => Some(known_key.clone()),
             (Some(wrapped), None) => Some(self.unwrap_key(&wrapped, path)?),
@@ -278,19 +286,21 @@ impl ObjectCodec<'_> {
         let mut blocks = Vec::<ObjectBlock>::new();
         let mut start = 0;
         while !rest.is_empty() {
-            let length = u32::take(&mut rest).ok_or_else(|| malformed(start))?;
+            let length = u32::decode_from(&mut rest).ok_or_else(|| malformed_error(start))?;
             let payload;
             (payload, rest) =
-                rest.split_at_checked(length as usize).ok_or_else(|| malformed(start))?;
+                rest.split_at_checked(length as usize).ok_or_else(|| malformed_error(start))?;
             let plain = match &header.key {
-                Some(key) => key.decrypt(payload).ok_or_else(|| malformed(start))?.into(),
+                Some(key) => key.decrypt(payload).ok_or_else(|| malformed_error(start))?.into(),
                 None => object.slice_ref(payload),
             };
-            let first = blocks.len();
+            let first_block_index = blocks.len();
             let end = object.len() - rest.len();
-            split_blocks(&plain, path, &mut blocks).map_err(|_| malformed(start))?;
-            let (first, last) =
-                blocks.get(first).zip(blocks.last()).ok_or_else(|| malformed(start))?;
+            split_blocks(&plain, path, &mut blocks).map_err(|_| malformed_error(start))?;
+            let (first, last) = blocks
+                .get(first_block_index)
+                .zip(blocks.last())
+                .ok_or_else(|| malformed_error(start))?;
             chunks.push(StubChunk {
                 first_seq: first.head.first_seq(),
                 first_block: first.head.id(),
@@ -335,8 +345,9 @@ impl ObjectCodec<'_> {
         ObjectBlock { head, .. }: &ObjectBlock,
         window: &mut FileWindow,
     ) -> Result<BlockInspection> {
-        let inspection = inspect(window, 0, head, self.collection);
-        let is_hash_valid = head.hash() == head.header().hash(self.collection, head.end_seq() - 1);
+        let inspection = inspect_block(window, 0, head, self.collection_id);
+        let is_hash_valid =
+            head.hash() == head.header().hash(self.collection_id, head.end_seq() - 1);
         if inspection.faults.is_empty() && is_hash_valid {
             return Ok(inspection);
         }
@@ -351,19 +362,19 @@ impl ObjectCodec<'_> {
         to_erase: &Positions,
     ) -> Result<Vec<ObjectBlock>> {
         let should_erase = |seq| to_erase.contains(seq);
-        let mut erased = Vec::new();
+        let mut rewritten_blocks = Vec::new();
         let mut eraser = BlockEraser::new(self.options.clone(), &should_erase);
         for block in blocks {
             if !to_erase.meets(block.head.first_seq(), block.head.end_seq() - 1) {
-                erased.push(block.clone());
+                rewritten_blocks.push(block.clone());
                 continue;
             }
             let window = &mut memory_window(&block.bytes, path)?;
             let leaves = self.inspect_in_window(block, window)?.leaves;
             let bytes = eraser.rebuild_block(window, 0, &block.head, &leaves)?;
-            split_blocks(&bytes.into(), path, &mut erased)?;
+            split_blocks(&bytes.into(), path, &mut rewritten_blocks)?;
         }
-        Ok(erased)
+        Ok(rewritten_blocks)
     }
 }
 
@@ -390,7 +401,7 @@ struct BytesFile(Bytes);
 
 impl VfsFile for BytesFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        Ok(copy_from(&self.0, offset, buf))
+        Ok(read_slice_at(&self.0, offset, buf))
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -411,7 +422,7 @@ impl VfsFile for BytesFile {
 }
 
 /// Fills the beginning of `buf` with `bytes` from `offset` on. Returns the number of bytes.
-pub(super) fn copy_from(bytes: &[u8], offset: u64, buf: &mut [u8]) -> usize {
+pub(super) fn read_slice_at(bytes: &[u8], offset: u64, buf: &mut [u8]) -> usize {
     let rest =
         usize::try_from(offset).ok().and_then(|start| bytes.get(start..)).unwrap_or_default();
     let count = rest.len().min(buf.len());

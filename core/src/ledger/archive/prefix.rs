@@ -1,4 +1,6 @@
-//! Names and lists the objects of one segment in an object store, and creates their next generation.
+//! Names and lists the objects of one segment in an object store, and creates their next generation. Here, a
+//! generation is one version of an object: each erasure or new key creates the next one. A stub is the local
+//! file that replaces an archived segment and lists its objects.
 //!
 //! A writer takes the newest generation, and creates the next one only if its name is free. So if an earlier leader
 //! is still at work, one of the two wins, and the other one continues from the winner's object. No generation can
@@ -48,11 +50,11 @@ pub(super) struct ObjectRequirements<'a> {
     /// The documents that it must not have. If these are all, it is purged.
     pub to_erase: &'a Positions,
     /// The documents that it may lack.
-    pub may_lack: &'a Positions,
+    pub allowed_missing: &'a Positions,
     /// The blocks that it probably has, with their summary. If they match, they are not hashed again.
-    pub expected: Option<(&'a [ObjectBlock], &'a ObjectContents)>,
+    pub expected_blocks: Option<(&'a [ObjectBlock], &'a ObjectContents)>,
     /// Whether it must have the master key of the folder.
-    pub renews_key: bool,
+    pub should_renew_key: bool,
     /// Whether this replica creates the next generation if the newest one does not meet the requirements.
     pub may_write: bool,
     /// Its lowest generation.
@@ -68,17 +70,17 @@ pub(super) struct ResolvedObject {
 
 impl<'a> ObjectRequirements<'a> {
     /// Accepts each intact object with these leaves.
-    pub fn any(seqs: Range<u64>) -> Self {
-        static NONE: LazyLock<Positions> = LazyLock::new(Positions::default);
-        static ALL: LazyLock<Positions> = LazyLock::new(Positions::all);
+    pub fn for_any_object(seqs: Range<u64>) -> Self {
+        static NO_POSITIONS: LazyLock<Positions> = LazyLock::new(Positions::default);
+        static ALL_POSITIONS: LazyLock<Positions> = LazyLock::new(Positions::all);
         ObjectRequirements {
             seqs,
             digest: None,
             key: None,
-            to_erase: &NONE,
-            may_lack: &ALL,
-            expected: None,
-            renews_key: false,
+            to_erase: &NO_POSITIONS,
+            allowed_missing: &ALL_POSITIONS,
+            expected_blocks: None,
+            should_renew_key: false,
             may_write: false,
             generation_min: 1,
         }
@@ -89,7 +91,7 @@ impl<'a> ObjectRequirements<'a> {
         ObjectRequirements {
             digest: Some(object.digest),
             key: object.key.as_ref(),
-            ..ObjectRequirements::any(object.seqs())
+            ..ObjectRequirements::for_any_object(object.seqs())
         }
     }
 }
@@ -109,7 +111,7 @@ fn parse_object_name(name: &str) -> Option<(Range<u64>, u32)> {
 }
 
 /// Returns the `names` for which a later generation is also in `names`. All must have the same prefix.
-pub fn outdated_names<'n>(names: &[&'n str]) -> Vec<&'n str> {
+pub fn outdated_object_names<'n>(names: &[&'n str]) -> Vec<&'n str> {
     let is_later = |other: &&str, name: &str| {
         parse_object_name(name)
             .zip(parse_object_name(other))
@@ -129,7 +131,7 @@ impl ArchivePrefix {
 
     /// All prefixes that exist in `destination`.
     pub fn list_all(destination: &ArchiveDestination) -> Result<Vec<ArchivePrefix>> {
-        let folders = destination.object_store.folders(&destination.folder)?.into_iter();
+        let folders = destination.object_store.list_folders(&destination.folder)?.into_iter();
         Ok(folders
             .map(|folder| ArchivePrefix { object_store: destination.object_store.clone(), folder })
             .collect())
@@ -148,7 +150,7 @@ impl ArchivePrefix {
     /// Finds the prefix with the objects of `stub`. The configured object store can have copies of them. It can also
     /// have other objects with the same names, from an earlier upload of the segment.
     pub fn for_stub(archive: &Archive, stub: &Stub) -> Result<ArchivePrefix> {
-        let address = &stub.outline.address;
+        let address = &stub.outline.store_address;
         let folder = &stub.outline.prefix;
         let configured = ArchivePrefix {
             object_store: archive.locate_store(address, folder)?,
@@ -157,9 +159,9 @@ impl ArchivePrefix {
         if configured.object_store.address() == address {
             return Ok(configured);
         }
-        let (matching, superseded) = configured.count_copies(stub)?;
-        let total = stub.objects.len();
-        if matching == total {
+        let (matching_count, superseded_count) = configured.count_matching_and_superseded(stub)?;
+        let object_count = stub.objects.len();
+        if matching_count == object_count {
             return Ok(configured);
         }
         let original =
@@ -170,10 +172,12 @@ impl ArchivePrefix {
         match original.list() {
             Ok(listing) if stub.objects.iter().all(|it| is_listed(&listing, it)) => Ok(original),
             // An erasure has reached both object stores.
-            _ if matching + superseded == total => Ok(configured),
+            _ if matching_count + superseded_count == object_count => Ok(configured),
             Ok(listing) if !listing.is_empty() => Ok(original),
             // Only a damaged copy is left, and reads report what it lacks.
-            _ if matching > 0 || !archive.has_claim(&original.object_store)? => Ok(configured),
+            _ if matching_count > 0 || !archive.has_ownership_marker(&original.object_store)? => {
+                Ok(configured)
+            }
             result => result.map(|_| original),
         }
     }
@@ -263,8 +267,8 @@ pub(super) fn older_generations(
     listing: &GenerationListing,
     object: &StubObject,
 ) -> impl Iterator<Item = u32> {
-    let all = listing.get(&(object.first_seq, object.end_seq)).into_iter().flatten();
-    all.copied().filter(|generation| *generation < object.generation)
+    let generations = listing.get(&(object.first_seq, object.end_seq)).into_iter().flatten();
+    generations.copied().filter(|generation| *generation < object.generation)
 }
 
 impl ArchivedSegments<'_> {
@@ -291,8 +295,8 @@ impl ArchivedSegments<'_> {
         if object.is_purged() {
             return Ok(false);
         }
-        let (start, _) = prefix.read_range(object, 0..HEADER_BYTES_MAX, &|| Ok(()))?;
-        Ok(self.codec().renewed_header(&start, &prefix.path(object))?.is_some())
+        let (header_bytes, _) = prefix.read_range(object, 0..HEADER_BYTES_MAX, &|| Ok(()))?;
+        Ok(self.codec().header_with_renewed_key(&header_bytes, &prefix.path(object))?.is_some())
     }
 
     /// [`Self::resolve_object`] for an object in a stub.
@@ -342,9 +346,12 @@ impl ArchivedSegments<'_> {
             // Accept it if nothing has to change.
             let needs_erasure = contents.has_any_document(to_erase)
                 || to_erase.is_all() && generation != PURGED_GENERATION;
-            let renews_key = requirements.renews_key && generation != PURGED_GENERATION;
-            let header =
-                if renews_key { self.codec().renewed_header(&bytes, &path)? } else { None };
+            let should_renew_key = requirements.should_renew_key && generation != PURGED_GENERATION;
+            let header = if should_renew_key {
+                self.codec().header_with_renewed_key(&bytes, &path)?
+            } else {
+                None
+            };
             if !needs_erasure && header.is_none() && generation >= requirements.generation_min {
                 let object = StubObject {
                     first_seq: seqs.start,
@@ -352,7 +359,7 @@ impl ArchivedSegments<'_> {
                     generation,
                     key: unpacked.header.key,
                     digest: contents.digest(),
-                    missing: contents.missing.runs().to_vec(),
+                    missing_document_runs: contents.erased_with_headers.runs().to_vec(),
                     chunks: unpacked.chunks,
                 };
                 return Ok(Some(ResolvedObject { object, erased: contents.erased }));
@@ -364,13 +371,19 @@ impl ArchivedSegments<'_> {
                 return Ok(None);
             }
             // Create the next generation. The next attempt reads it back.
-            let next = if to_erase.is_all() {
+            let next_generation = if to_erase.is_all() {
                 PURGED_GENERATION
             } else {
                 requirements.generation_min.max(generation + 1)
             };
             let blocks = self.codec().erase_documents(&unpacked.blocks, &path, to_erase)?;
-            self.create_object(prefix, seqs, next, &header.unwrap_or(unpacked.header), &blocks)?;
+            self.create_object(
+                prefix,
+                seqs,
+                next_generation,
+                &header.unwrap_or(unpacked.header),
+                &blocks,
+            )?;
         }
         let detail = format!(
             "the objects in {} keep changing",
@@ -390,7 +403,7 @@ impl ArchivedSegments<'_> {
         let is_expected = |(expected, _): &(&[ObjectBlock], _)| {
             expected.iter().map(|it| &it.bytes).eq(blocks.iter().map(|it| &it.bytes))
         };
-        let contents = match requirements.expected.filter(is_expected) {
+        let contents = match requirements.expected_blocks.filter(is_expected) {
             Some((_, contents)) => contents.clone(),
             None => self.codec().inspect_blocks(blocks, path)?,
         };
@@ -403,8 +416,10 @@ impl ArchivedSegments<'_> {
         {
             return Err(Error::corrupt(path, 0, "the object has other leaves than the log"));
         }
-        let mut unexplained = contents.erased.clone();
-        unexplained.remove(requirements.may_lack);
-        unexplained.first().map_or(Ok(contents), |seq| Err(self.missing_document_error(path, seq)))
+        let mut unexpectedly_missing = contents.erased.clone();
+        unexpectedly_missing.remove(requirements.allowed_missing);
+        unexpectedly_missing
+            .first()
+            .map_or(Ok(contents), |seq| Err(self.missing_document_error(path, seq)))
     }
 }

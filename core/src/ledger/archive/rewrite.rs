@@ -1,8 +1,9 @@
 //! Replaces objects by their next generation: without erased documents, or with a new key. `erasure/` does the same
 //! for local files.
 //!
-//! This covers all objects in the folder of the collection, including those that no stub names. These come from
-//! another replica, from a cancelled upload, or from an unarchived segment.
+//! This covers all objects in the folder of the collection, including those that no stub names. A *stub* is
+//! the file that replaces an archived segment, and lists its objects. Objects without one come from another
+//! replica, from a cancelled upload, or from an unarchived segment.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use super::stub::Stub;
 use super::{ArchiveDestination, ArchivedSegments};
 use crate::archive::ArchiveStore;
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::ledger::Ledger;
 use crate::proof::Positions;
 
@@ -26,18 +27,19 @@ pub struct ObjectRewrite<'a> {
     /// The documents to remove: the hidden records, or all leaves for a purge.
     pub to_erase: &'a Positions,
     /// Whether objects without the master key of the folder must get a new key.
-    pub renews_keys: bool,
+    pub should_renew_keys: bool,
     /// Further locations that can have objects of the ledger, besides those in its stubs.
     pub destinations: &'a [ArchiveDestination],
     /// Whether this replica creates and deletes objects. Otherwise it only takes those that another one has made.
     pub may_write: bool,
     /// Called after each segment. An error ends the work.
-    pub cancel: &'a dyn Cancel,
+    pub cancel: &'a dyn Cancellation,
 }
 
 impl ObjectRewrite<'_> {
     fn affects(&self, first_seq: u64, end_seq: u64) -> bool {
-        self.renews_keys || self.to_erase.meets(first_seq, end_seq)
+        // `meets` tests whether the set has a position in this half-open range.
+        self.should_renew_keys || self.to_erase.meets(first_seq, end_seq)
     }
 }
 
@@ -47,56 +49,56 @@ impl Ledger {
     ///
     /// Returns `corrupt` if a damaged object keeps its documents. The other objects lose theirs.
     pub fn rewrite_objects(&self, rewrite: &ObjectRewrite<'_>) -> Result<bool> {
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         for destination in rewrite.destinations {
             let archive = archived.archive()?;
-            let mounted = archive.back_off_on_outage(
+            let mount_check = archive.back_off_on_outage(
                 archive.check_mounted(&destination.object_store, &destination.folder),
             );
-            mounted.map_err(|error| {
+            mount_check.map_err(|error| {
                 archived.add_former_store_hint(&destination.object_store, error)
             })?;
         }
         let mut is_done = true;
-        let mut damage = Ok(());
+        let mut first_corruption = Ok(());
         let mut own_prefixes = BTreeSet::new();
         let mut record_result = |result: Result<bool>| {
             match result {
-                Err(error) if error.code() == Code::Corrupt && damage.is_ok() => {
-                    damage = Err(error)
+                Err(error) if error.code() == Code::Corrupt && first_corruption.is_ok() => {
+                    first_corruption = Err(error)
                 }
                 Err(error) if error.code() == Code::Corrupt => {}
                 result => is_done &= archived.archive()?.back_off_on_outage(result)?,
             }
             rewrite.cancel.check()
         };
-        for index in 0..self.position().segment.saturating_sub(1) as usize {
+        for index in 0..self.position().segment_number.saturating_sub(1) as usize {
             record_result(archived.rewrite_segment(index, rewrite, &mut own_prefixes))?;
         }
         // The segments of other replicas can end at other blocks.
         for destination in rewrite.destinations {
-            archived
-                .archive()?
-                .back_off_on_outage(archived.archive()?.prepare(&destination.object_store))?;
+            archived.archive()?.back_off_on_outage(
+                archived.archive()?.create_store_if_new(&destination.object_store),
+            )?;
             for prefix in
                 archived.archive()?.back_off_on_outage(ArchivePrefix::list_all(destination))?
             {
                 if !own_prefixes.contains(prefix.name())
                     && rewrite.affects(prefix.first_seq(), u64::MAX)
                 {
-                    let _guard = archived.stubs.update_lock.lock();
+                    let _guard = archived.stub_state.update_lock.lock();
                     record_result(archived.rewrite_unreferenced(&prefix, rewrite))?;
                 }
             }
         }
-        damage.map(|()| is_done)
+        first_corruption.map(|()| is_done)
     }
 
     /// The number of leaves in finished segments. Only these can have objects of this replica.
-    pub fn finished_end(&self) -> Result<u64> {
+    pub fn finished_segments_end_seq(&self) -> Result<u64> {
         let files = &*self.files;
-        files.with_view(|view| match view.finished.len().checked_sub(1) {
-            Some(last) => Ok(files.segment(view, last)?.trailer.end_seq),
+        files.with_view(|view| match view.finished_segments.len().checked_sub(1) {
+            Some(last) => Ok(files.finished_segment(view, last)?.trailer.end_seq),
             None => Ok(0),
         })
     }
@@ -104,21 +106,22 @@ impl Ledger {
     /// Returns `corrupt` if the archive has an object from before the completed erasure of one of the records
     /// `erased`.
     pub fn check_no_stale_objects(&self, erased: &Positions) -> Result<()> {
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let files = &*self.files;
         let view = self.files.current_view();
-        let mut next = erased.first();
-        while let Some(seq) = next
+        let mut next_seq = erased.first();
+        while let Some(seq) = next_seq
             && let Some(segment) = archived.segment_at(&view, seq)?
         {
-            next = erased.first_from(segment.trailer.end_seq);
+            next_seq = erased.first_from(segment.trailer.end_seq);
             let archive = archived.archive()?;
             let stub = archived.stub(segment.number)?;
             let prefix = archive.back_off_on_outage(ArchivePrefix::for_stub(archive, &stub))?;
             let listing = archive.back_off_on_outage(prefix.list())?;
             let is_erasure_complete = |it: &&StubObject| {
                 erased.meets(it.first_seq, it.end_seq)
-                    && !files.hidden.overlaps(it.first_seq, it.end_seq)
+                    // Hidden records are erased, but their documents are still in the files.
+                    && !files.hidden_records.overlaps(it.first_seq, it.end_seq)
             };
             let mut paths = stub
                 .objects
@@ -134,7 +137,7 @@ impl Ledger {
 
     /// Returns `unavailable` if the object store with the archived leaf `seq` does not respond.
     pub fn check_archive_reachable(&self, seq: u64) -> Result<()> {
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let view = self.files.current_view();
         let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(()) };
         let archive = archived.archive()?;
@@ -155,22 +158,22 @@ impl ArchivedSegments<'_> {
         rewrite: &ObjectRewrite<'_>,
         own_prefixes: &mut BTreeSet<String>,
     ) -> Result<bool> {
-        let segment = || self.files.segment(&self.files.current_view(), index).cloned();
+        let segment = || self.files.finished_segment(&self.files.current_view(), index).cloned();
         let trailer = segment()?.trailer;
         own_prefixes.insert(prefix_name(&trailer));
         if !rewrite.affects(trailer.first_seq, trailer.end_seq) {
             return Ok(true);
         }
-        let _guard = self.stubs.update_lock.lock();
+        let _guard = self.stub_state.update_lock.lock();
         let mut outcome = Ok(true);
         let mut stub_prefix = None;
-        if segment()?.archived.is_some() {
+        if segment()?.stub_summary.is_some() {
             let stub = self.stub(index as u32 + 1)?;
             let prefix = ArchivePrefix::for_stub(self.archive()?, &stub)?;
             outcome = self.rewrite_referenced(index as u32 + 1, stub, &prefix, rewrite);
             stub_prefix = Some(prefix);
         }
-        let is_used = |it: &ArchivePrefix| {
+        let is_stub_prefix = |it: &ArchivePrefix| {
             stub_prefix.as_ref().is_some_and(|stub_prefix| {
                 (stub_prefix.object_store.address(), &stub_prefix.folder)
                     == (it.object_store.address(), &it.folder)
@@ -180,9 +183,9 @@ impl ArchivedSegments<'_> {
             .destinations
             .iter()
             .map(|destination| ArchivePrefix::new(destination, &trailer))
-            .filter(|it| !is_used(it))
+            .filter(|it| !is_stub_prefix(it))
         {
-            self.archive()?.prepare(&prefix.object_store)?;
+            self.archive()?.create_store_if_new(&prefix.object_store)?;
             let is_done = self
                 .rewrite_unreferenced(&prefix, rewrite)
                 .map_err(|error| self.add_former_store_hint(&prefix.object_store, error))?;
@@ -201,16 +204,16 @@ impl ArchivedSegments<'_> {
     ) -> Result<bool> {
         let Stub { outline, mut objects } = stub;
         let mut listing = prefix.list()?;
-        let mut resolved = Vec::new();
+        let mut resolved_objects = Vec::new();
         let mut is_changed = false;
         let mut outcome = Ok(true);
         for object in objects.iter_mut().filter(|it| rewrite.affects(it.first_seq, it.end_seq)) {
             match self.rewrite_object(prefix, &mut listing, object, rewrite) {
-                Ok(Some(next)) => {
-                    is_changed |= next.generation != object.generation;
-                    *object = next;
+                Ok(Some(new_object)) => {
+                    is_changed |= new_object.generation != object.generation;
+                    *object = new_object;
                     let exists = newest_generation(&listing, &object.seqs()).is_some();
-                    resolved.extend((exists || object.is_purged()).then(|| object.clone()));
+                    resolved_objects.extend((exists || object.is_purged()).then(|| object.clone()));
                 }
                 Ok(None) => outcome = outcome.map(|_| false),
                 Err(error) if error.code() == Code::Corrupt => outcome = outcome.and(Err(error)),
@@ -218,9 +221,15 @@ impl ArchivedSegments<'_> {
             }
         }
         // A version of a missing object may be its last copy, so only those of intact ones are deleted.
-        let is_resolved = |first_seq, _| resolved.iter().any(|it| it.first_seq == first_seq);
-        let cleanup =
-            self.delete_obsolete(prefix, &listing, &resolved, &is_resolved, rewrite.may_write);
+        let is_resolved =
+            |first_seq, _| resolved_objects.iter().any(|it| it.first_seq == first_seq);
+        let cleanup = self.delete_obsolete_objects(
+            prefix,
+            &listing,
+            &resolved_objects,
+            &is_resolved,
+            rewrite.may_write,
+        );
         if is_changed {
             let _rewrite_guard = self.files.rewrite_lock.lock();
             self.install_stub(number, &Stub::new(outline, objects))?;
@@ -238,19 +247,23 @@ impl ArchivedSegments<'_> {
         object: &StubObject,
         rewrite: &ObjectRewrite<'_>,
     ) -> Result<Option<StubObject>> {
-        let ObjectRewrite { to_erase, renews_keys, may_write, .. } = *rewrite;
-        let mut may_lack = Positions::from_runs(object.missing.iter().copied());
+        let ObjectRewrite { to_erase, should_renew_keys, may_write, .. } = *rewrite;
+        let mut allowed_missing =
+            Positions::from_runs(object.missing_document_runs.iter().copied());
         let mut still_present = to_erase.within(object.first_seq, object.end_seq);
-        still_present.remove(&may_lack);
+        still_present.remove(&allowed_missing);
         let needs_erasure =
             if to_erase.is_all() { !object.is_purged() } else { !still_present.is_empty() };
         let listed_generation = newest_generation(listing, &object.seqs());
-        if !object.is_purged() && listed_generation.is_some_and(|older| older < object.generation) {
+        if !object.is_purged()
+            && listed_generation.is_some_and(|generation| generation < object.generation)
+        {
             // The older generation has erased documents, but it is the last copy of the other documents.
             return Err(prefix.missing_object_error(object, listed_generation));
         }
         let is_newest = listed_generation <= Some(object.generation);
-        let needs_key = renews_keys && (!is_newest || self.has_outdated_key(prefix, object)?);
+        let needs_key =
+            should_renew_keys && (!is_newest || self.has_outdated_key(prefix, object)?);
         if !needs_erasure && !needs_key {
             return Ok(Some(object.clone()));
         }
@@ -259,7 +272,7 @@ impl ArchivedSegments<'_> {
         }
         if to_erase.is_all()
             && listed_generation.is_none()
-            && self.archive()?.has_claim(&prefix.object_store)?
+            && self.archive()?.has_ownership_marker(&prefix.object_store)?
         {
             // A lost object counts as purged, if this is the right object store. If it reappears, it is an older
             // generation.
@@ -270,13 +283,13 @@ impl ArchivedSegments<'_> {
             }));
         }
         match to_erase.is_all() {
-            true => may_lack = Positions::all(),
-            false => may_lack.add(&self.files.hidden.all()),
+            true => allowed_missing = Positions::all(),
+            false => allowed_missing.add(&self.files.hidden_records.all()),
         }
         let requirements = ObjectRequirements {
             to_erase,
-            may_lack: &may_lack,
-            renews_key: renews_keys,
+            allowed_missing: &allowed_missing,
+            should_renew_key: should_renew_keys,
             may_write,
             ..ObjectRequirements::for_object(object)
         };
@@ -285,6 +298,7 @@ impl ArchivedSegments<'_> {
 
     /// Adds advice to the error of an object store that the settings no longer name.
     fn add_former_store_hint(&self, object_store: &ArchiveStore, error: Error) -> Error {
+        // `place` is the address of the configured object store.
         let is_current =
             self.archive().is_ok_and(|it| it.settings().place == object_store.address());
         match error.code() != Code::Corrupt && !is_current {
@@ -301,9 +315,9 @@ impl ArchivedSegments<'_> {
         prefix: &ArchivePrefix,
         rewrite: &ObjectRewrite<'_>,
     ) -> Result<bool> {
-        let ObjectRewrite { to_erase, renews_keys: renews_key, may_write, .. } = *rewrite;
+        let ObjectRewrite { to_erase, should_renew_keys, may_write, .. } = *rewrite;
         let mut listing = prefix.list()?;
-        let mut resolved = Vec::new();
+        let mut resolved_objects = Vec::new();
         let mut is_done = true;
         for ((first_seq, end_seq), generations) in listing.clone() {
             if rewrite.affects(first_seq, end_seq)
@@ -311,25 +325,31 @@ impl ArchivedSegments<'_> {
             {
                 let requirements = ObjectRequirements {
                     to_erase,
-                    renews_key,
+                    should_renew_key: should_renew_keys,
                     may_write,
-                    ..ObjectRequirements::any(first_seq..end_seq)
+                    ..ObjectRequirements::for_any_object(first_seq..end_seq)
                 };
-                let current = self.resolve_object(prefix, &mut listing, &requirements).map_err(|error| match error.code() {
+                let resolved = self.resolve_object(prefix, &mut listing, &requirements).map_err(|error| match error.code() {
                     Code::Corrupt => error.note("this node does not use it; `blockdb archive --clean --yes` deletes such objects"),
                     _ => error,
                 })?;
-                is_done &= current.is_some();
-                resolved.extend(current.map(|it| it.object));
+                is_done &= resolved.is_some();
+                resolved_objects.extend(resolved.map(|it| it.object));
             }
         }
         let is_affected = |first_seq, end_seq| rewrite.affects(first_seq, end_seq);
-        Ok(self.delete_obsolete(prefix, &listing, &resolved, &is_affected, may_write)? && is_done)
+        Ok(self.delete_obsolete_objects(
+            prefix,
+            &listing,
+            &resolved_objects,
+            &is_affected,
+            may_write,
+        )? && is_done)
     }
 
     /// Deletes the older generations of `objects`, the files of interrupted writes, and the versions of deleted
     /// objects whose leaves satisfy `is_affected`. Returns false if any exist and this replica may not delete them.
-    pub(super) fn delete_obsolete(
+    pub(super) fn delete_obsolete_objects(
         &self,
         prefix: &ArchivePrefix,
         listing: &GenerationListing,

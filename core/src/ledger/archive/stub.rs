@@ -1,5 +1,6 @@
-//! The file that replaces an archived segment. It has the file header of the segment, and then two equal halves,
-//! because one damaged byte must not cost the whole segment. Each half has the outline, and the list of the objects.
+//! The file that replaces an archived segment. It has the file header of the segment, and then two equal
+//! halves, because one damaged byte must not cost the whole segment. Each half has the outline, which is the
+//! metadata of the whole segment, and the list of the objects.
 
 use std::ops::Range;
 use std::path::Path;
@@ -7,21 +8,21 @@ use std::sync::Arc;
 
 use super::ArchivedSegments;
 use super::object::StubObject;
-use crate::disk::damage::unless_corrupt;
-use crate::disk::fields::{Field, fields};
+use crate::disk::damage::none_if_corrupt;
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::{FileAccess, VfsFile};
 use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
 use crate::ledger::format::leaf::LeafTotals;
-use crate::ledger::tree::levels::SegmentKind;
+use crate::ledger::tree::stored_levels::SegmentKind;
 use crate::ledger::tree::tiles::HALF_TILE_WIDTH;
 use crate::ledger::view::{FinishedSegment, LedgerView};
 use crate::ledger::write::append::Appender;
 use crate::proof::{Hash, Positions};
 
 /// The length and the checksum before each part of a half.
-const PREFIX_BYTES: u64 = 8;
+const PART_HEADER_BYTES: u64 = 8;
 
 /// The metadata of the whole segment in a stub.
 #[derive(Clone, Debug)]
@@ -31,10 +32,10 @@ pub(super) struct StubOutline {
     /// The hash of the block before the segment.
     pub previous_hash: Hash,
     pub totals: LeafTotals,
-    /// The hashes of the leaves from [`first_hash_in_stub`] on.
-    pub last_hashes: Vec<Hash>,
+    /// The hashes of the leaves from [`first_stub_hash_seq`] on.
+    pub trailing_leaf_hashes: Vec<Hash>,
     /// The address to which the objects were sent.
-    pub address: String,
+    pub store_address: String,
     /// The folder of the objects in that object store.
     pub prefix: String,
     /// The length of the objects.
@@ -61,16 +62,17 @@ pub(in crate::ledger) struct StubSummary {
     pub last_time_us: i64,
 }
 
-fields! {
-    SegmentTrailer { footer_offset, entries, first_block, blocks, first_seq, end_seq, head_hash, is_purged }
-    LeafTotals { records, keys, body_bytes, last_time_us, raw_bytes }
-    StubOutline { trailer, previous_hash, totals, last_hashes, address, prefix, stored_bytes }
+impl_binary_field! {
+    SegmentTrailer { footer_offset, index_entry_count, first_block, block_count, first_seq, end_seq, head_hash, is_purged }
+    LeafTotals { record_count, key_count, body_bytes, last_time_us, raw_bytes }
+    StubOutline { trailer, previous_hash, totals, trailing_leaf_hashes, store_address, prefix, stored_bytes }
     Stub { outline, objects }
 }
 
 /// The sequence number from which the stub of a segment with the leaves `seqs` stores leaf hashes. These last leaves
 /// do not fill a subtree, so no tile has their root until more leaves are added.
-pub(super) fn first_hash_in_stub(seqs: Range<u64>) -> u64 {
+pub(super) fn first_stub_hash_seq(seqs: Range<u64>) -> u64 {
+    // A tile is a stored group of Merkle hashes. The subtree has half as many leaves as a tile has hashes.
     (seqs.end - seqs.end % HALF_TILE_WIDTH).max(seqs.start)
 }
 
@@ -95,7 +97,7 @@ impl Stub {
         let chunks = || objects.iter().flat_map(|object| &object.chunks);
         let block_bytes: u64 = chunks().map(|chunk| u64::from(chunk.block_bytes)).sum();
         outline.trailer.footer_offset = HEADER_BYTES as u64 + block_bytes;
-        outline.trailer.entries = chunks().count() as u64;
+        outline.trailer.index_entry_count = chunks().count() as u64;
         outline.trailer.is_purged = objects.iter().all(StubObject::is_purged);
         outline.stored_bytes = objects.iter().map(StubObject::stored_bytes).sum();
         Stub { outline, objects }
@@ -106,9 +108,9 @@ impl Stub {
         let mut index = SparseIndex::default();
         let mut offset = HEADER_BYTES as u64;
         for chunk in self.objects.iter().flat_map(|object| &object.chunks) {
-            index.add_always(BlockIndexEntry {
+            index.add_ignoring_stride(BlockIndexEntry {
                 first_seq: chunk.first_seq,
-                block: chunk.first_block,
+                block_id: chunk.first_block,
                 offset,
             });
             offset += u64::from(chunk.block_bytes);
@@ -117,23 +119,25 @@ impl Stub {
     }
 
     /// The leaves whose documents are in no object.
-    pub fn missing(&self) -> Positions {
-        Positions::from_runs(self.objects.iter().flat_map(|object| object.missing.iter().copied()))
+    pub fn missing_documents(&self) -> Positions {
+        Positions::from_runs(
+            self.objects.iter().flat_map(|object| object.missing_document_runs.iter().copied()),
+        )
     }
 
     /// The leaves of the first chunk that ends at or after `time_us`.
     pub fn seqs_around(&self, time_us: i64) -> Range<u64> {
         let chunks = self.objects.iter().flat_map(|object| &object.chunks);
-        let later = chunks.skip_while(|chunk| chunk.last_time_us < time_us);
-        let mut first_seqs = later.map(|chunk| chunk.first_seq);
+        let later_chunks = chunks.skip_while(|chunk| chunk.last_time_us < time_us);
+        let mut first_seqs = later_chunks.map(|chunk| chunk.first_seq);
         let end_seq = self.outline.trailer.end_seq;
         first_seqs.next().unwrap_or(end_seq)..first_seqs.next().unwrap_or(end_seq)
     }
 
     fn encode(&self, header: &[u8]) -> Vec<u8> {
         let mut half = Vec::new();
-        put_part(&self.outline, &mut half);
-        put_part(&self.objects, &mut half);
+        encode_part(&self.outline, &mut half);
+        encode_part(&self.objects, &mut half);
         [header, &half, &half].concat()
     }
 
@@ -148,10 +152,10 @@ impl Stub {
     }
 }
 
-fn put_part(value: &impl Field, out: &mut Vec<u8>) {
+fn encode_part(value: &impl BinaryField, out: &mut Vec<u8>) {
     let mut body = Vec::new();
-    value.put(&mut body);
-    (body.len() as u32, crc32c::crc32c(&body)).put(out);
+    value.encode_to(&mut body);
+    (body.len() as u32, crc32c::crc32c(&body)).encode_to(out);
     out.extend_from_slice(&body);
 }
 
@@ -161,25 +165,26 @@ fn damaged_stub_error(path: &Path, offset: u64) -> Error {
 }
 
 /// Reads the part at `offset`, and advances `offset` to its end.
-fn read_part<T: Field>(file: &dyn VfsFile, path: &Path, offset: &mut u64) -> Result<T> {
+fn read_part<T: BinaryField>(file: &dyn VfsFile, path: &Path, offset: &mut u64) -> Result<T> {
     let start = *offset;
-    let damaged = || damaged_stub_error(path, start);
+    let damage_error = || damaged_stub_error(path, start);
     let read = |bytes: &mut [u8], position: u64| match file.read_exact_at(bytes, position) {
-        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Err(damaged()),
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Err(damage_error()),
         read => read.during("read", path),
     };
-    let mut prefix = [0; PREFIX_BYTES as usize];
-    read(&mut prefix, start)?;
-    let (length, checksum) = <(u32, u32)>::take(&mut &prefix[..]).ok_or_else(damaged)?;
-    *offset += PREFIX_BYTES + u64::from(length);
+    let mut part_header = [0; PART_HEADER_BYTES as usize];
+    read(&mut part_header, start)?;
+    let (length, checksum) =
+        <(u32, u32)>::decode_from(&mut &part_header[..]).ok_or_else(damage_error)?;
+    *offset += PART_HEADER_BYTES + u64::from(length);
     if *offset > file.size().during("size", path)? {
-        return Err(damaged());
+        return Err(damage_error());
     }
     let mut body = vec![0; length as usize];
-    read(&mut body, start + PREFIX_BYTES)?;
+    read(&mut body, start + PART_HEADER_BYTES)?;
     let mut rest = &body[..];
-    let value = (crc32c::crc32c(&body) == checksum).then(|| T::take(&mut rest)).flatten();
-    value.filter(|_| rest.is_empty()).ok_or_else(damaged)
+    let value = (crc32c::crc32c(&body) == checksum).then(|| T::decode_from(&mut rest)).flatten();
+    value.filter(|_| rest.is_empty()).ok_or_else(damage_error)
 }
 
 /// The offsets of the two halves.
@@ -194,7 +199,7 @@ fn read_either_half<T>(
     read: impl Fn(u64) -> Result<T>,
 ) -> Result<T> {
     let [first, second] = half_offsets(file, path)?;
-    unless_corrupt(read(first))?.map_or_else(|| read(second), Ok)
+    none_if_corrupt(read(first))?.map_or_else(|| read(second), Ok)
 }
 
 impl ArchivedSegments<'_> {
@@ -227,17 +232,18 @@ impl ArchivedSegments<'_> {
         let (file, path) = self.open_stub(number)?;
         let [first, second] = half_offsets(&*file, &path)?;
         Stub::read_half(&*file, &path, first)?;
-        let expected =
+        let expected_bytes =
             Stub::read_half(&*file, &path, second)?.encode(&[0; HEADER_BYTES]).len() as u64;
-        match file.size().during("size", &path)? == expected {
+        match file.size().during("size", &path)? == expected_bytes {
             true => Ok(()),
-            false => Err(damaged_stub_error(&path, expected)),
+            false => Err(damaged_stub_error(&path, expected_bytes)),
         }
     }
 
     /// Writes the stub of segment `number` again if one half is damaged. Returns the offset of the damage.
     pub(in crate::ledger) fn repair_stub(&self, number: u32) -> Result<Option<u64>> {
         let Err(error) = self.check_stub(number) else { return Ok(None) };
+        // `place` is the file and the offset of the damage.
         let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return Err(error);
         };
@@ -254,9 +260,9 @@ impl ArchivedSegments<'_> {
         stub: &Stub,
     ) -> Result<FinishedSegment> {
         let bytes = stub.encode(&self.files.segment_header(number, SegmentKind::Stub)?);
-        let write = || self.files.new_file(path, &bytes)?.sync_data().during("write", path);
+        let write = || self.files.create_file(path, &bytes)?.sync_data().during("write", path);
         let archive = self.files.pool().archive();
-        archive.map_or_else(write, |archive| archive.retry_without_ballast(write))?;
+        archive.map_or_else(write, |archive| archive.retry_with_reserved_space(write))?;
         Ok(self.segment_from_stub(number, stub, bytes.len() as u64))
     }
 
@@ -267,49 +273,57 @@ impl ArchivedSegments<'_> {
         stub: &Stub,
         stub_bytes: u64,
     ) -> FinishedSegment {
-        let segment = self.files.new_segment(number, stub.outline.trailer);
-        FinishedSegment { archived: Some(stub.outline.summary(stub_bytes)), ..segment }
+        let segment = self.files.new_finished_segment(number, stub.outline.trailer);
+        FinishedSegment { stub_summary: Some(stub.outline.summary(stub_bytes)), ..segment }
     }
 
     /// Replaces the file of the finished segment `number` by `stub`.
     pub(super) fn install_stub(&self, number: u32, stub: &Stub) -> Result<()> {
-        self.replace_finished(number, |temporary| self.write_stub(temporary, number, stub))
+        self.replace_finished_segment(number, |temporary_path| {
+            self.write_stub(temporary_path, number, stub)
+        })
     }
 
     /// Replaces the file of the finished segment `number` by the one that `write` has written and synced.
-    pub(super) fn replace_finished(
+    pub(super) fn replace_finished_segment(
         &self,
         number: u32,
         write: impl FnOnce(&Path) -> Result<FinishedSegment>,
     ) -> Result<()> {
-        let temporary = self.files.temporary_path(number);
-        let segment = write(&temporary).inspect_err(|_| {
+        let temporary_path = self.files.temporary_path(number);
+        let segment = write(&temporary_path).inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = self.files.pool().vfs().unlink(&temporary);
+            let _ = self.files.pool().vfs().unlink(&temporary_path);
         })?;
         let appender = &mut *self.files.lock_appender();
         let _replace_guard = self.files.replace_lock.lock();
-        self.files.rename_segment(&temporary, number)?;
-        if self.stubs.refreshed.lock().remove(&number).is_some() {
+        self.files.rename_segment(&temporary_path, number)?;
+        // A refreshed stub is one in memory that names newer objects than the stub file does.
+        if self.stub_state.refreshed_stubs.lock().remove(&number).is_some() {
             // A reader may have opened the new file through that stub.
-            self.files.pool().forget(&self.files.segment_path(number));
+            self.files.pool().evict(&self.files.segment_path(number));
         }
         // The old file is gone, so the new view is needed also if this fails.
-        let synced = self.files.sync_dir(self.files.dir());
-        appender.mark_dir_dirty(synced.is_err());
-        self.publish_replaced(segment, appender);
-        synced
+        let sync_result = self.files.sync_dir(self.files.dir());
+        appender.mark_dir_dirty(sync_result.is_err());
+        self.publish_replaced_segment(segment, appender);
+        sync_result
     }
 
     /// Publishes a view with `segment` in the place of the one with its number. The caller has `replace_lock`.
-    pub(super) fn publish_replaced(&self, segment: FinishedSegment, appender: &mut Appender) {
+    pub(super) fn publish_replaced_segment(
+        &self,
+        segment: FinishedSegment,
+        appender: &mut Appender,
+    ) {
         let mut view = LedgerView::clone(&self.files.current_view());
-        let old_file_id =
-            view.finished[segment.number as usize - 1].get().map(|old_file_id| old_file_id.file_id);
+        let old_file_id = view.finished_segments[segment.number as usize - 1]
+            .get()
+            .map(|old_segment| old_segment.file_id);
         let stale_cache_ids: Vec<u64> =
             old_file_id.into_iter().chain([self.files.row_cache_id()]).collect();
         view.replace_segment(segment);
-        view.epoch += 1;
+        view.file_replacement_count += 1;
         self.files.publish(view, appender);
         self.files.cache().evict_files(&stale_cache_ids);
     }

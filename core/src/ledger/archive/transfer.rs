@@ -1,4 +1,5 @@
-//! Uploads a segment to the archive, and downloads it again.
+//! Uploads a segment to the archive, and downloads it again. After the upload, a stub replaces the segment: a
+//! small local file that lists its objects. A generation is one version of an object.
 //!
 //! ```text
 //!   for each object: hash the local blocks ──▶ create it, unless it exists ──▶ read it back ──▶ then the stub replaces the file
@@ -17,20 +18,20 @@ use super::prefix::{
     ArchivePrefix, GenerationListing, ObjectRequirements, ResolvedObject, newest_generation,
     older_generations,
 };
-use super::stub::{Stub, StubOutline, first_hash_in_stub};
-use super::verify::CheckDepth;
+use super::stub::{Stub, StubOutline, first_stub_hash_seq};
+use super::verify::ObjectCheckDepth;
 use super::{ArchiveDestination, ArchivedSegments};
 use crate::archive::ArchiveStore;
 use crate::disk::FileAccess;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
 use crate::ledger::format::leaf::LeafTotals;
-use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
-use crate::ledger::tree::levels::SegmentKind;
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
+use crate::ledger::tree::stored_levels::SegmentKind;
 use crate::ledger::view::FinishedSegment;
 use crate::proof::{Frontier, Positions};
 
@@ -41,11 +42,11 @@ pub struct SegmentUploadOptions<'a> {
     /// Whether this ledger creates objects. Otherwise it waits until another replica has created all of them.
     pub may_create: bool,
     /// Whether objects may lack documents whose erasures this ledger does not have yet.
-    pub awaits_erasures: bool,
+    pub may_lack_erasures: bool,
     /// Whether it replaces objects of an earlier upload that lack the master key of the folder.
-    pub renews_keys: bool,
+    pub should_renew_keys: bool,
     /// Called between the steps. An error ends the upload.
-    pub cancel: &'a dyn Cancel,
+    pub cancel: &'a dyn Cancellation,
 }
 
 /// The state of one segment's upload.
@@ -57,13 +58,13 @@ struct SegmentUpload<'a> {
     listing: GenerationListing,
     /// The header of the objects that this upload creates.
     header: ObjectHeader,
-    window: FileWindow,
+    file_window: FileWindow,
     /// The next block in the file, and the tree before it.
     offset: u64,
-    tree: Frontier,
+    frontier: Frontier,
     totals: LeafTotals,
     /// The leaves with a document in the blocks so far.
-    present: Positions,
+    present_documents: Positions,
 }
 
 impl Ledger {
@@ -71,10 +72,11 @@ impl Ledger {
     /// false if this has to wait for another replica or for an erasure.
     pub fn archive_segment(&self, number: u32, options: &SegmentUploadOptions<'_>) -> Result<bool> {
         let files = &*self.files;
-        let archived = self.files.archived();
-        let segment = files.segment(&*files.loaded_view()?, number as usize - 1)?.clone();
+        let archived = self.files.archived_segments();
+        let segment = files.finished_segment(&*files.indexed_view()?, number as usize - 1)?.clone();
         let trailer = segment.trailer;
-        archived.archive()?.prepare(&options.destination.object_store)?;
+        archived.archive()?.create_store_if_new(&options.destination.object_store)?;
+        // The prefix is the folder of the object store that has the objects of this segment.
         let prefix = ArchivePrefix::new(options.destination, &trailer);
         let listing = prefix.list()?;
         if !options.may_create && !listing.keys().any(|(_, end_seq)| *end_seq == trailer.end_seq) {
@@ -86,11 +88,11 @@ impl Ledger {
             prefix,
             listing,
             header: archived.codec().new_header()?,
-            window: files.open_window(number, STREAM_BYTES)?,
+            file_window: files.open_window(number, STREAM_READ_BYTES)?,
             offset: HEADER_BYTES as u64,
-            tree: files.tree().frontier(trailer.first_seq)?,
+            frontier: files.tree().frontier(trailer.first_seq)?,
             totals: LeafTotals { last_time_us: i64::MIN, ..LeafTotals::default() },
-            present: Positions::default(),
+            present_documents: Positions::default(),
             segment,
         };
         match upload.run() {
@@ -101,14 +103,14 @@ impl Ledger {
 
     /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false
     /// if no segment is archived, or if this has to wait for an erasure.
-    pub fn unarchive_last(&self, cancel: &dyn Cancel) -> Result<bool> {
+    pub fn unarchive_last_segment(&self, cancel: &dyn Cancellation) -> Result<bool> {
         let files = &*self.files;
-        let archived = self.files.archived();
-        let _guard = archived.stubs.update_lock.lock();
+        let archived = self.files.archived_segments();
+        let _guard = archived.stub_state.update_lock.lock();
         let view = files.current_view();
-        let Some(last) = archived.last(&view)? else { return Ok(false) };
+        let Some(last) = archived.last_segment(&view)? else { return Ok(false) };
         let stub = archived.refresh_segment(last.number)?.stub;
-        archived.check_not_lost(last.trailer.first_seq, last.trailer.end_seq)?;
+        archived.check_no_document_lost(last.trailer.first_seq, last.trailer.end_seq)?;
         archived.unarchive(last.number, stub, cancel)
     }
 
@@ -117,48 +119,56 @@ impl Ledger {
     pub fn switch_object_store(
         &self,
         object_store: &Arc<ArchiveStore>,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<()> {
         let files = &*self.files;
-        let archived = self.files.archived();
-        let Some(last) = archived.last(&files.current_view())?.map(|last| last.number) else {
+        let archived = self.files.archived_segments();
+        let Some(last_number) =
+            archived.last_segment(&files.current_view())?.map(|segment| segment.number)
+        else {
             return Ok(());
         };
-        if archived.outline(1)?.address == object_store.address() {
+        if archived.outline(1)?.store_address == object_store.address() {
             return Ok(());
         }
-        archived.archive()?.prepare(object_store)?;
-        for number in (1..=last).rev() {
+        archived.archive()?.create_store_if_new(object_store)?;
+        for number in (1..=last_number).rev() {
             cancel.check()?;
-            let _guard = archived.stubs.update_lock.lock();
-            let outline = archived.outline(number)?;
-            if outline.address == object_store.address() {
+            let _guard = archived.stub_state.update_lock.lock();
+            let read_outline = archived.outline(number)?;
+            if read_outline.store_address == object_store.address() {
                 continue;
             }
-            if object_store.list(&outline.prefix)?.is_empty() {
+            if object_store.list(&read_outline.prefix)?.is_empty() {
                 break;
             }
             let stub = archived.refresh_segment(number)?.stub;
-            archived.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
+            archived.check_no_document_lost(
+                read_outline.trailer.first_seq,
+                read_outline.trailer.end_seq,
+            )?;
             let prefix =
-                ArchivePrefix { object_store: object_store.clone(), folder: outline.prefix };
-            match prefix.check_objects(&stub, CheckDepth::Content) {
+                ArchivePrefix { object_store: object_store.clone(), folder: read_outline.prefix };
+            match prefix.check_objects(&stub, ObjectCheckDepth::Content) {
                 Err(error) if error.code() == Code::Corrupt => {
                     match archived.has_complete_segment(&prefix, &stub) {
                         // The objects are valid, but they are left from an earlier upload, and are not copies.
                         Ok(true) => break,
-                        Err(other) if other.code() != Code::Corrupt => return Err(other),
+                        Err(check_error) if check_error.code() != Code::Corrupt => {
+                            return Err(check_error);
+                        }
                         _ => {
-                            return Err(
-                                error.note(format!("copy it again from {}", outline.address))
-                            );
+                            return Err(error.note(format!(
+                                "copy it again from {}",
+                                read_outline.store_address
+                            )));
                         }
                     }
                 }
                 result => result?,
             }
             let Stub { mut outline, objects } = Stub::clone(&stub);
-            object_store.address().clone_into(&mut outline.address);
+            object_store.address().clone_into(&mut outline.store_address);
             let _rewrite_guard = files.rewrite_lock.lock();
             archived.install_stub(number, &Stub::new(outline, objects))?;
         }
@@ -168,18 +178,18 @@ impl Ledger {
 
 impl SegmentUpload<'_> {
     fn run(&mut self) -> Result<bool> {
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let files = self.files;
         let trailer = self.segment.trailer;
         let previous_hash =
-            self.window.read_head(self.offset, trailer.footer_offset)?.header().previous_hash;
+            self.file_window.read_head(self.offset, trailer.footer_offset)?.header().previous_hash;
         // Upload the blocks, one object at a time.
         let mut objects = Vec::new();
         while self.offset < trailer.footer_offset {
             self.options.cancel.check()?;
             let (blocks, contents) = self.read_blocks()?;
             // An erasure looks for objects under this lock, after it has hidden its records. So it misses none.
-            let _guard = archived.stubs.update_lock.lock();
+            let _guard = archived.stub_state.update_lock.lock();
             if !self.may_continue()? {
                 return Ok(false);
             }
@@ -187,17 +197,20 @@ impl SegmentUpload<'_> {
             objects.push(object);
         }
         // Replace the local file with a stub.
-        let first = first_hash_in_stub(trailer.first_seq..trailer.end_seq);
+        // The outline is the stub's summary of the segment, which can be read without the list of the objects.
+        let first_hash_seq = first_stub_hash_seq(trailer.first_seq..trailer.end_seq);
         let outline = StubOutline {
             trailer,
             previous_hash,
             totals: self.totals,
-            last_hashes: files.tree().leaf_hashes(first, trailer.end_seq - first)?,
-            address: self.prefix.object_store.address().to_owned(),
+            trailing_leaf_hashes: files
+                .tree()
+                .leaf_hashes(first_hash_seq, trailer.end_seq - first_hash_seq)?,
+            store_address: self.prefix.object_store.address().to_owned(),
             prefix: self.prefix.folder.clone(),
             stored_bytes: 0,
         };
-        let _guards = (archived.stubs.update_lock.lock(), files.rewrite_lock.lock());
+        let _guards = (archived.stub_state.update_lock.lock(), files.rewrite_lock.lock());
         self.options.cancel.check()?;
         if !self.may_continue()? {
             return Ok(false);
@@ -208,35 +221,35 @@ impl SegmentUpload<'_> {
     /// Whether the file of the segment is the one with which the upload began.
     fn is_unchanged(&self) -> Result<bool> {
         let view = self.files.current_view();
-        let current = self.files.segment(&view, self.segment.number as usize - 1)?;
+        let current = self.files.finished_segment(&view, self.segment.number as usize - 1)?;
         Ok(current.file_id == self.segment.file_id)
     }
 
     /// Whether no erasure has reached the blocks so far.
     fn may_continue(&self) -> Result<bool> {
         // Check the hidden records first: an erasure unhides its records only after it has replaced their file.
-        let mut runs = self.present.runs().iter();
-        Ok(!runs.any(|(first, last)| self.files.hidden.overlaps(*first, last + 1))
+        let mut runs = self.present_documents.runs().iter();
+        Ok(!runs.any(|(first, last)| self.files.hidden_records.overlaps(*first, last + 1))
             && self.is_unchanged()?)
     }
 
     /// Reads the blocks of the next object, and compares them with the tree.
     fn read_blocks(&mut self) -> Result<(Vec<ObjectBlock>, ObjectContents)> {
-        let limit = self.segment.trailer.footer_offset;
+        let blocks_end_offset = self.segment.trailer.footer_offset;
         let mut raw_bytes = 0;
         let mut blocks = Vec::new();
         let mut contents = ObjectContents::default();
-        let object_bytes = self.files.archived().codec().object_bytes();
-        while self.offset < limit && raw_bytes < object_bytes {
-            let head = self.window.read_head(self.offset, limit)?;
+        let object_bytes = self.files.archived_segments().codec().object_bytes();
+        while self.offset < blocks_end_offset && raw_bytes < object_bytes {
+            let head = self.file_window.read_head(self.offset, blocks_end_offset)?;
             // This also leaves the whole block in the window, so the bytes that are sent are those that are hashed.
-            let bytes = self.window.get(self.offset, head.block_bytes() as usize)?;
+            let bytes = self.file_window.get(self.offset, head.block_bytes() as usize)?;
             let bytes = bytes.map(Bytes::copy_from_slice).unwrap_or_default();
             let inspection = self.files.tree().verify_block(
-                &mut self.window,
+                &mut self.file_window,
                 self.offset,
                 &head,
-                &mut self.tree,
+                &mut self.frontier,
             )?;
             contents.add(&head, &inspection);
             self.totals.merge(&inspection.totals);
@@ -244,7 +257,7 @@ impl SegmentUpload<'_> {
             self.offset += head.block_bytes();
             blocks.push(ObjectBlock { head, bytes });
         }
-        self.present.add(&contents.present);
+        self.present_documents.add(&contents.present_documents);
         Ok((blocks, contents))
     }
 
@@ -255,7 +268,7 @@ impl SegmentUpload<'_> {
         blocks: &[ObjectBlock],
         contents: &ObjectContents,
     ) -> Result<Option<StubObject>> {
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let prefix = &self.prefix;
         let seqs = blocks[0].head.first_seq()..blocks[blocks.len() - 1].head.end_seq();
         let is_new = newest_generation(&self.listing, &seqs).is_none();
@@ -265,19 +278,20 @@ impl SegmentUpload<'_> {
             self.listing = prefix.list()?;
         }
         // Read the newest generation back, and compare it with the local blocks.
-        let mut may_lack = contents.missing.clone();
-        match self.options.awaits_erasures {
-            true => may_lack = Positions::all(),
-            false => may_lack.add(&self.files.hidden.all()),
+        // `contents.missing` has the leaves whose documents are erased.
+        let mut allowed_missing = contents.erased_with_headers.clone();
+        match self.options.may_lack_erasures {
+            true => allowed_missing = Positions::all(),
+            false => allowed_missing.add(&self.files.hidden_records.all()),
         }
         let requirements = ObjectRequirements {
             seqs,
             digest: Some(contents.digest()),
             key: None,
             to_erase: &contents.erased,
-            may_lack: &may_lack,
-            expected: Some((blocks, contents)),
-            renews_key: self.options.renews_keys,
+            allowed_missing: &allowed_missing,
+            expected_blocks: Some((blocks, contents)),
+            should_renew_key: self.options.should_renew_keys,
             may_write: self.options.may_create,
             generation_min: 1,
         };
@@ -299,10 +313,10 @@ impl SegmentUpload<'_> {
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         // This replica may have completed an erasure before it had an archive. Then the older objects would stay.
-        if !self.options.awaits_erasures
+        if !self.options.may_lack_erasures
             && older_generations(&self.listing, &object).next().is_some()
         {
-            archived.delete_obsolete(
+            archived.delete_obsolete_objects(
                 prefix,
                 &self.listing,
                 std::slice::from_ref(&object),
@@ -321,26 +335,27 @@ impl ArchivedSegments<'_> {
         &self,
         number: u32,
         stub: Arc<Stub>,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<bool> {
         let trailer = stub.outline.trailer;
         let path = self.files.segment_path(number);
-        let is_hidden = || self.files.hidden.overlaps(trailer.first_seq, trailer.end_seq);
-        if is_hidden() {
+        let has_hidden_records =
+            || self.files.hidden_records.overlaps(trailer.first_seq, trailer.end_seq);
+        if has_hidden_records() {
             return Ok(false);
         }
         let stub_file =
             self.files.pool().vfs().open(&path, FileAccess::Read).during("open", &path)?;
         let file = self.virtual_file(number, stub_file, Some(stub))?;
-        let window = FileWindow::new(file, path, STREAM_BYTES)?;
+        let window = FileWindow::new(file, path, STREAM_READ_BYTES)?;
         // An erasure or a purge that has skipped the stub will come back for its objects. So the stub must stay in
         // that case.
         let mut rewrite_guard = None;
-        let result = self.replace_finished(number, |temporary| {
-            let segment = self.write_blocks(number, window, trailer, temporary, cancel)?;
+        let result = self.replace_finished_segment(number, |temporary_path| {
+            let segment = self.write_blocks(number, window, trailer, temporary_path, cancel)?;
             rewrite_guard = Some(self.files.rewrite_lock.lock());
             cancel.check()?;
-            match is_hidden() {
+            match has_hidden_records() {
                 true => Err(Error::new(Code::Conflict, "an erasure has reached the segment")),
                 false => Ok(segment),
             }
@@ -358,9 +373,9 @@ impl ArchivedSegments<'_> {
         mut window: FileWindow,
         trailer: SegmentTrailer,
         path: &Path,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<FinishedSegment> {
-        let file = self.files.create_segment(path, number, SegmentKind::Plain)?;
+        let file = self.files.create_segment(path, number, SegmentKind::Original)?;
         let mut index = SparseIndex::default();
         let mut offset = HEADER_BYTES as u64;
         while offset < trailer.footer_offset {
@@ -368,16 +383,16 @@ impl ArchivedSegments<'_> {
             let head = window.read_head(offset, trailer.footer_offset)?;
             let bytes = window.get(offset, head.block_bytes() as usize)?.unwrap_or_default();
             file.write_all_at(bytes, offset).during("write", path)?;
-            index.add_sparse(BlockIndexEntry {
+            index.add_if_stride_reached(BlockIndexEntry {
                 first_seq: head.first_seq(),
-                block: head.id(),
+                block_id: head.id(),
                 offset,
             });
             offset += head.block_bytes();
         }
-        let trailer = SegmentTrailer { entries: index.len(), ..trailer };
-        let written = file.write_all_at(&index.encode_footer(&trailer), offset);
-        written.and_then(|()| file.sync_data()).during("write", path)?;
-        Ok(self.files.new_segment(number, trailer))
+        let trailer = SegmentTrailer { index_entry_count: index.len(), ..trailer };
+        let write_result = file.write_all_at(&index.encode_footer(&trailer), offset);
+        write_result.and_then(|()| file.sync_data()).during("write", path)?;
+        Ok(self.files.new_finished_segment(number, trailer))
     }
 }

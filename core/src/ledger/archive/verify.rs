@@ -1,5 +1,6 @@
-//! Checks the objects of a stub against its hashes. This runs before a backup refers to them, before a stub names a
-//! new object store, and before other objects are deleted.
+//! Checks the objects of a stub, the local file that replaces an archived segment, against its hashes. This
+//! runs before a backup refers to them, before a stub names a new object store, and before other objects are
+//! deleted. A generation is one version of an object.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::prefix::{ArchivePrefix, ObjectRequirements, newest_generation, prefix
 use super::refresh::RefreshedSegment;
 use super::stub::Stub;
 use crate::error::{Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::ledger::Ledger;
 use crate::proof::Positions;
 
@@ -18,7 +19,7 @@ pub(super) const OBJECT_CHANGED_MESSAGE: &str =
 
 /// How much of each object is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckDepth {
+pub enum ObjectCheckDepth {
     /// Its name and its length.
     Length,
     /// All its bytes.
@@ -36,12 +37,12 @@ pub struct UsedPrefix {
 
 impl ArchivePrefix {
     /// Returns `corrupt` unless the prefix has the objects of `stub`.
-    pub(super) fn check_objects(&self, stub: &Stub, depth: CheckDepth) -> Result<()> {
+    pub(super) fn check_objects(&self, stub: &Stub, depth: ObjectCheckDepth) -> Result<()> {
         let lengths: BTreeMap<String, u64> =
             self.object_store.list(&self.folder)?.into_iter().collect();
         stub.objects.iter().try_for_each(|object| {
             let length = lengths.get(&self.object_name(&object.seqs(), object.generation));
-            match depth == CheckDepth::Length && length == Some(&object.stored_bytes()) {
+            match depth == ObjectCheckDepth::Length && length == Some(&object.stored_bytes()) {
                 true => Ok(()),
                 false => self.check_content(object),
             }
@@ -50,14 +51,15 @@ impl ArchivePrefix {
 
     /// Counts the objects of `stub` under this prefix. Returns how many match, judged by their lengths and by one
     /// chunk, and how many have a later generation.
-    pub(super) fn count_copies(&self, stub: &Stub) -> Result<(usize, usize)> {
+    pub(super) fn count_matching_and_superseded(&self, stub: &Stub) -> Result<(usize, usize)> {
         let lengths: BTreeMap<String, u64> =
             self.object_store.list(&self.folder)?.into_iter().collect();
         let name = |it: &StubObject| self.object_name(&it.seqs(), it.generation);
-        let stored: Vec<_> = lengths.keys().filter_map(|name| self.parse_name(name)).collect();
+        let stored_objects: Vec<_> =
+            lengths.keys().filter_map(|name| self.parse_name(name)).collect();
         let (superseded, mut matching): (Vec<&StubObject>, Vec<&StubObject>) =
             stub.objects.iter().partition(|it| {
-                stored
+                stored_objects
                     .iter()
                     .any(|(seqs, generation)| *seqs == it.seqs() && *generation > it.generation)
             });
@@ -86,54 +88,57 @@ impl Ledger {
     /// The prefixes of all finished segments.
     pub fn archive_prefixes(&self) -> Result<Vec<UsedPrefix>> {
         let files = &*self.files;
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         // The lock keeps other threads from unarchiving a segment meanwhile.
-        let _guard = archived.stubs.update_lock.lock();
+        let _guard = archived.stub_state.update_lock.lock();
         let view = files.current_view();
-        let prefix = |index: usize| {
-            let segment = files.segment(&view, index)?;
-            let outline = segment.archived.map(|_| archived.outline(segment.number)).transpose()?;
+        let used_prefix = |index: usize| {
+            let segment = files.finished_segment(&view, index)?;
+            let outline =
+                segment.stub_summary.map(|_| archived.outline(segment.number)).transpose()?;
             Ok(UsedPrefix {
-                address: outline.map(|it| it.address),
+                address: outline.map(|it| it.store_address),
                 name: prefix_name(&segment.trailer),
             })
         };
-        (0..view.finished.len()).map(prefix).collect()
+        (0..view.finished_segments.len()).map(used_prefix).collect()
     }
 
     /// Reads the newest objects of all archived segments, and compares them with the log. Returns their prefixes and
     /// the number of objects. With `should_repair`, it recreates each object of which only an older generation is
     /// left.
-    pub fn check_objects(
+    pub fn verify_archived_objects(
         &self,
         should_repair: bool,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<(Vec<UsedPrefix>, u64)> {
-        let archived = self.files.archived();
+        let archived = self.files.archived_segments();
         let files = &*self.files;
         let mut prefixes = Vec::new();
-        let mut count = 0;
-        for number in 1..=archived.last(&files.current_view())?.map_or(0, |last| last.number) {
+        let mut object_count = 0;
+        for number in
+            1..=archived.last_segment(&files.current_view())?.map_or(0, |last| last.number)
+        {
             cancel.check()?;
             should_repair.then(|| archived.repair_objects(number)).transpose()?;
             let RefreshedSegment { prefix, listing, stub } = archived.refresh_segment(number)?;
             let trailer = &stub.outline.trailer;
             // The older object may be the last one with this document.
-            archived.check_not_lost(trailer.first_seq, trailer.end_seq)?;
+            archived.check_no_document_lost(trailer.first_seq, trailer.end_seq)?;
             // A purge can abandon a lost object. No generation of it exists then, so there is nothing to check.
             let is_abandoned = |it: &StubObject| {
                 it.is_purged() && newest_generation(&listing, &it.seqs()).is_none()
             };
             for object in stub.objects.iter().filter(|it| !is_abandoned(it)) {
                 prefix.check_content(object)?;
-                count += 1;
+                object_count += 1;
             }
             prefixes.push(UsedPrefix {
                 address: Some(prefix.object_store.address().to_owned()),
                 name: prefix_name(trailer),
             });
         }
-        Ok((prefixes, count))
+        Ok((prefixes, object_count))
     }
 }
 
@@ -141,12 +146,12 @@ impl ArchivedSegments<'_> {
     /// Whether `prefix` has intact objects for all leaves of `stub`, without its erased documents.
     pub(super) fn has_complete_segment(&self, prefix: &ArchivePrefix, stub: &Stub) -> Result<bool> {
         let mut listing = prefix.list()?;
-        let to_erase = &stub.missing();
+        let to_erase = &stub.missing_documents();
         let trailer = &stub.outline.trailer;
         let mut seq = trailer.first_seq;
         while let Some(&(_, end_seq)) = listing.keys().find(|it| it.0 == seq && it.1 > seq) {
             let requirements =
-                ObjectRequirements { to_erase, ..ObjectRequirements::any(seq..end_seq) };
+                ObjectRequirements { to_erase, ..ObjectRequirements::for_any_object(seq..end_seq) };
             if self.resolve_object(prefix, &mut listing, &requirements)?.is_none() {
                 return Ok(false);
             }
@@ -157,8 +162,8 @@ impl ArchivedSegments<'_> {
 
     /// Recreates the objects of segment `number` that an operator has replaced with a copy from before an erasure.
     fn repair_objects(&self, number: u32) -> Result<()> {
-        let _guard = self.stubs.update_lock.lock();
-        if !self.contains(&self.files.current_view(), number)? {
+        let _guard = self.stub_state.update_lock.lock();
+        if !self.is_archived(&self.files.current_view(), number)? {
             return Ok(());
         }
         let stub = self.stub(number)?;
@@ -172,13 +177,13 @@ impl ArchivedSegments<'_> {
             {
                 continue;
             }
-            let missing = Positions::from_runs(object.missing.iter().copied());
+            let missing = Positions::from_runs(object.missing_document_runs.iter().copied());
             let to_erase = &if object.is_purged() { Positions::all() } else { missing };
             // Other replicas know the hashes of the lost generation, so its name must not be reused for other bytes.
             let generation_min = object.generation.saturating_add(1);
             let requirements = ObjectRequirements {
                 to_erase,
-                may_lack: to_erase,
+                allowed_missing: to_erase,
                 may_write: true,
                 generation_min,
                 ..ObjectRequirements::for_object(object)
@@ -191,12 +196,14 @@ impl ArchivedSegments<'_> {
         if repaired.is_empty() {
             return Ok(());
         }
-        let stored = {
+        let install_result = {
             let _rewrite_guard = self.files.rewrite_lock.lock();
             self.install_stub(number, &Stub::new(outline, objects))
         };
-        stored
-            .and_then(|()| self.delete_obsolete(&prefix, &listing, &repaired, &|_, _| false, true))
+        install_result
+            .and_then(|()| {
+                self.delete_obsolete_objects(&prefix, &listing, &repaired, &|_, _| false, true)
+            })
             .map(drop)
     }
 }

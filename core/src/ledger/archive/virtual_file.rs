@@ -1,5 +1,7 @@
 //! Presents an archived segment as a read-only file: the header of its stub, the blocks of its chunks, and a footer
-//! that indexes these chunks. So the readers of a ledger need not know about the archive.
+//! that indexes these chunks. So the readers of a ledger need not know about the archive. The stub is the
+//! small local file that replaces an archived segment. It lists the objects in the store, each of which
+//! consists of chunks of whole blocks.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::ArchivedSegments;
-use super::object::{StubChunk, StubObject, copy_from};
+use super::object::{StubChunk, StubObject, read_slice_at};
 use super::prefix::ArchivePrefix;
 use super::refresh::StaleSegments;
 use super::stub::{Stub, StubOutline};
@@ -20,7 +22,7 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::format::footer::{SegmentTrailer, TRAILER_BYTES};
-use crate::ledger::write::recover::segment_number;
+use crate::ledger::write::recover::parse_segment_number;
 
 /// An open archived segment.
 #[derive(Debug)]
@@ -40,16 +42,16 @@ struct ArchivedFile {
     /// A fetch adds this segment here if it finds that a later generation has replaced an object.
     stale_segments: Arc<Mutex<StaleSegments>>,
     /// Loaded on first use, because a search among the segments needs only their trailers.
-    layout: OnceLock<Layout>,
+    layout: OnceLock<VirtualFileLayout>,
     /// The location of the objects. The first fetch resolves it.
     prefix: OnceLock<ArchivePrefix>,
     /// The offset after the chunks that were fetched last. A reader that continues there is scanning.
-    fetched_end: AtomicU64,
+    last_fetch_end_offset: AtomicU64,
 }
 
 /// Where the parts of the file are.
 #[derive(Debug)]
-struct Layout {
+struct VirtualFileLayout {
     stub: Arc<Stub>,
     footer: Vec<u8>,
     chunks: Vec<ChunkLocation>,
@@ -67,19 +69,19 @@ struct ChunkLocation {
     stored_offset: u64,
 }
 
-impl Layout {
-    fn new(stub: Arc<Stub>) -> Layout {
+impl VirtualFileLayout {
+    fn new(stub: Arc<Stub>) -> VirtualFileLayout {
         let mut chunks = Vec::new();
         let mut offset = HEADER_BYTES as u64;
-        for (object_index, entry) in stub.objects.iter().enumerate() {
+        for (object_index, object) in stub.objects.iter().enumerate() {
             let mut stored_offset = 0;
-            for (chunk_index, entry) in entry.chunks.iter().enumerate() {
+            for (chunk_index, chunk) in object.chunks.iter().enumerate() {
                 chunks.push(ChunkLocation { object_index, chunk_index, offset, stored_offset });
-                offset += u64::from(entry.block_bytes);
-                stored_offset += u64::from(entry.stored_bytes);
+                offset += u64::from(chunk.block_bytes);
+                stored_offset += u64::from(chunk.stored_bytes);
             }
         }
-        Layout { footer: stub.footer(), stub, chunks }
+        VirtualFileLayout { footer: stub.footer(), stub, chunks }
     }
 
     /// The chunk with the byte at `offset`, which must be among the blocks.
@@ -98,26 +100,27 @@ impl ArchivedSegments<'_> {
         file: Arc<dyn VfsFile>,
     ) -> Result<Arc<dyn VfsFile>> {
         let view = self.files.current_view();
-        let number = path.file_name().and_then(|name| segment_number(name.to_str()?));
-        let Some(number) = number.filter(|number| *number as usize <= view.finished.len()) else {
+        let number = path.file_name().and_then(|name| parse_segment_number(name.to_str()?));
+        let Some(number) = number.filter(|number| *number as usize <= view.finished_segments.len())
+        else {
             return Ok(file);
         };
         let mut header = [0; HEADER_BYTES];
         match file.read_exact_at(&mut header, 0).reading(path, 0, "") {
-            Ok(()) if self.files.headers.is_stub_header(number, &header) => {}
+            Ok(()) if self.files.file_headers.is_stub_header(number, &header) => {}
             // The reader of the header reports its damage.
             Err(error) if error.code() != Code::Corrupt => return Err(error),
             _ => return Ok(file),
         }
-        if view.finished[number as usize - 1]
+        if view.finished_segments[number as usize - 1]
             .get()
-            .is_some_and(|segment| segment.archived.is_none())
+            .is_some_and(|segment| segment.stub_summary.is_none())
         {
             let detail =
                 "the segment has moved to the archive since it was read; open the database again";
             return Err(Error::corrupt(path, 0, detail));
         }
-        let refreshed = self.stubs.refreshed.lock().get(&number).cloned();
+        let refreshed = self.stub_state.refreshed_stubs.lock().get(&number).cloned();
         self.virtual_file(number, file, refreshed)
     }
 
@@ -143,10 +146,10 @@ impl ArchivedSegments<'_> {
             header,
             trailer,
             archive: self.files.pool().archive().cloned(),
-            stale_segments: self.stubs.stale_segments.clone(),
-            layout: stub.map(Layout::new).map_or_else(OnceLock::new, OnceLock::from),
+            stale_segments: self.stub_state.stale_segments.clone(),
+            layout: stub.map(VirtualFileLayout::new).map_or_else(OnceLock::new, OnceLock::from),
             prefix: OnceLock::new(),
-            fetched_end: AtomicU64::new(0),
+            last_fetch_end_offset: AtomicU64::new(0),
         }))
     }
 }
@@ -156,25 +159,25 @@ impl ArchivedFile {
         self.trailer.footer_offset + self.trailer.footer_bytes()
     }
 
-    fn layout(&self) -> Result<&Layout> {
+    fn layout(&self) -> Result<&VirtualFileLayout> {
         if let Some(layout) = self.layout.get() {
             return Ok(layout);
         }
-        let layout = Layout::new(Arc::new(Stub::read(&*self.stub_file, &self.path)?));
+        let layout = VirtualFileLayout::new(Arc::new(Stub::read(&*self.stub_file, &self.path)?));
         Ok(self.layout.get_or_init(|| layout))
     }
 
     /// Reads up to the end of the header, of a chunk or of the file.
-    fn read_piece(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+    fn read_region(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         if offset < HEADER_BYTES as u64 {
-            return Ok(copy_from(&self.header, offset, buf));
+            return Ok(read_slice_at(&self.header, offset, buf));
         }
-        if let Some(location) = offset.checked_sub(self.file_bytes() - TRAILER_BYTES as u64) {
-            return Ok(copy_from(&self.trailer.encode(), location, buf));
+        if let Some(trailer_offset) = offset.checked_sub(self.file_bytes() - TRAILER_BYTES as u64) {
+            return Ok(read_slice_at(&self.trailer.encode(), trailer_offset, buf));
         }
         let layout = self.layout()?;
-        if let Some(location) = offset.checked_sub(self.trailer.footer_offset) {
-            return Ok(copy_from(&layout.footer, location, buf));
+        if let Some(offset_in_footer) = offset.checked_sub(self.trailer.footer_offset) {
+            return Ok(read_slice_at(&layout.footer, offset_in_footer, buf));
         }
         let archive = self.archive.as_ref().ok_or_else(|| {
             Error::new(Code::Unsupported, format!("{} is archived", self.path.display()))
@@ -186,7 +189,7 @@ impl ArchivedFile {
                 archive.back_off_on_outage(self.fetch(archive, &layout.stub, object, location))?
             }
         };
-        Ok(copy_from(&blocks, offset - location.offset, buf))
+        Ok(read_slice_at(&blocks, offset - location.offset, buf))
     }
 
     /// Fetches the chunk at `location` with one request, and returns its blocks. During a scan, the same request also
@@ -205,24 +208,24 @@ impl ArchivedFile {
                 self.prefix.get_or_init(|| prefix)
             }
         };
-        let is_scan = self.fetched_end.load(Ordering::Relaxed) == location.offset;
+        let is_scan = self.last_fetch_end_offset.load(Ordering::Relaxed) == location.offset;
         let chunks = &object.chunks[location.chunk_index..if is_scan {
             object.chunks.len()
         } else {
             location.chunk_index + 1
         }];
-        let sum = |bytes: fn(&StubChunk) -> u32| {
+        let total_bytes = |bytes: fn(&StubChunk) -> u32| {
             chunks.iter().map(|it| u64::from(bytes(it))).sum::<u64>()
         };
-        let range =
-            location.stored_offset..location.stored_offset + sum(|chunk| chunk.stored_bytes);
-        let replaced = || {
-            let mut replaced = self.stale_segments.lock();
-            replaced.failure.take().map_or(Ok(()), Err)?;
-            replaced.numbers.insert(self.number);
+        let range = location.stored_offset
+            ..location.stored_offset + total_bytes(|chunk| chunk.stored_bytes);
+        let on_replaced = || {
+            let mut stale_segments = self.stale_segments.lock();
+            stale_segments.refresh_error.take().map_or(Ok(()), Err)?;
+            stale_segments.segment_numbers.insert(self.number);
             Ok(())
         };
-        let (stored, object_bytes) = prefix.read_range(object, range, &replaced)?;
+        let (stored, object_bytes) = prefix.read_range(object, range, &on_replaced)?;
         let changed_error =
             |offset| Error::corrupt(&prefix.path(object), offset, OBJECT_CHANGED_MESSAGE);
         if object_bytes != object.stored_bytes() {
@@ -241,7 +244,8 @@ impl ArchivedFile {
             first_blocks.get_or_insert(blocks);
             rest = remaining;
         }
-        self.fetched_end.store(location.offset + sum(|chunk| chunk.block_bytes), Ordering::Relaxed);
+        self.last_fetch_end_offset
+            .store(location.offset + total_bytes(|chunk| chunk.block_bytes), Ordering::Relaxed);
         first_blocks.ok_or_else(|| changed_error(location.stored_offset))
     }
 }
@@ -250,7 +254,7 @@ impl VfsFile for ArchivedFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buf.len() {
-            match self.read_piece(&mut buf[filled..], offset + filled as u64) {
+            match self.read_region(&mut buf[filled..], offset + filled as u64) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) => return Err(io::Error::other(error)),

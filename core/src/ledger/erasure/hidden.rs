@@ -1,5 +1,5 @@
 //! Erased records whose documents are still in files. From the moment of the erasure, every reader gets
-//! [`BodySlot::Erased`](crate::ledger::format::leaf::BodySlot::Erased) for them, as if the files had been rewritten
+//! [`LedgerBodySlot::Erased`](crate::ledger::format::leaf::LedgerBodySlot::Erased) for them, as if the files had been rewritten
 //! already.
 //!
 //! ```text
@@ -21,11 +21,12 @@ use crate::proof::Positions;
 pub(in crate::ledger) struct HiddenRecords {
     /// Whether records are hidden or lost. Usually there are none, and reads need only this flag.
     has_any: AtomicBool,
-    /// The sequence numbers of the hidden records. `update` writes them, `lost` and `has_any` under
+    /// The sequence numbers of the hidden records. `update` writes them, `lost_positions` and `has_any` under
     /// both locks.
     positions: RwLock<Positions>,
-    /// Records whose documents an object lacks without an erasure (`archive/refresh.rs`). Lock it after `positions`.
-    lost: RwLock<Positions>,
+    /// Records whose documents are missing in an archived segment, although they were not erased
+    /// (`archive/refresh.rs`). Lock it after `positions`.
+    lost_positions: RwLock<Positions>,
 }
 
 impl HiddenRecords {
@@ -42,6 +43,7 @@ impl HiddenRecords {
 
     /// Whether a record from `first_seq` up to, but not including, `end_seq` is hidden.
     pub fn overlaps(&self, first_seq: u64, end_seq: u64) -> bool {
+        // `meets` tests whether the set has a position in this half-open range.
         self.has_any() && self.positions.read().meets(first_seq, end_seq)
     }
 
@@ -53,7 +55,9 @@ impl HiddenRecords {
     /// The first lost record from `first_seq` up to, but not including, `end_seq`.
     #[inline]
     pub fn first_lost(&self, first_seq: u64, end_seq: u64) -> Option<u64> {
-        self.has_any().then(|| self.lost.read().first_from(first_seq))?.filter(|seq| *seq < end_seq)
+        self.has_any()
+            .then(|| self.lost_positions.read().first_from(first_seq))?
+            .filter(|seq| *seq < end_seq)
     }
 
     /// Hides more records.
@@ -78,7 +82,7 @@ impl HiddenRecords {
 
     fn update(&self, change: impl FnOnce(&mut Positions, &mut Positions)) {
         let mut hidden = self.positions.write();
-        let mut lost = self.lost.write();
+        let mut lost = self.lost_positions.write();
         change(&mut hidden, &mut lost);
         lost.remove(&hidden);
         self.has_any.store(!hidden.is_empty() || !lost.is_empty(), Ordering::Release);
@@ -86,23 +90,27 @@ impl HiddenRecords {
 }
 
 impl LedgerFiles {
-    /// Whether the document at `seq`, which was read with a view of `epoch`, is hidden. Returns `corrupt` if files
+    /// Whether the document at `seq`, which was read with a view of `replacement_count`, is hidden. Returns `corrupt` if files
     /// were replaced since. The caller then reads again, as after any other error for this reason.
     #[inline]
-    pub fn is_hidden(&self, seq: u64, epoch: u64) -> Result<bool> {
-        if self.hidden.has_any() {
-            if self.hidden.contains(seq) {
+    pub fn is_hidden(&self, seq: u64, replacement_count: u64) -> Result<bool> {
+        if self.hidden_records.has_any() {
+            if self.hidden_records.contains(seq) {
                 return Ok(true);
             }
-            self.archived().check_not_lost(seq, seq + 1)?;
+            self.archived_segments().check_no_document_lost(seq, seq + 1)?;
         }
-        // A new view is visible a moment before its epoch, so the caller's view can be the newer one.
-        if self.epoch() > epoch { Err(self.replaced_error()) } else { Ok(false) }
+        // A new view is visible a moment before its count is stored, so the caller's view can be the newer one.
+        if self.file_replacement_count() > replacement_count {
+            Err(self.file_replaced_error())
+        } else {
+            Ok(false)
+        }
     }
 
     /// The error for data from a file that was replaced.
     #[cold]
-    pub fn replaced_error(&self) -> Error {
+    pub fn file_replaced_error(&self) -> Error {
         Error::corrupt(self.dir(), 0, "the files were replaced while they were read")
     }
 }

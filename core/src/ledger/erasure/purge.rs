@@ -22,9 +22,9 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::Ledger;
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
-use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use crate::ledger::read::locate::read_trailer;
-use crate::ledger::tree::levels::SegmentKind;
+use crate::ledger::tree::stored_levels::SegmentKind;
 use crate::ledger::view::LedgerView;
 
 impl Ledger {
@@ -43,11 +43,11 @@ impl Ledger {
         }
         let files = &*self.files;
         let _guard = files.rewrite_lock.lock();
-        files.load_tail(&mut files.lock_appender())?;
-        let count = files.current_view().segment_count();
+        files.index_active_segment(&mut files.lock_appender())?;
+        let segment_count = files.current_view().segment_count();
         SegmentRewrite::for_each_segment(
             files,
-            count,
+            segment_count,
             &|_| true,
             on_segment_done,
             SegmentRewrite::purge,
@@ -58,12 +58,12 @@ impl Ledger {
 impl SegmentRewrite<'_> {
     fn purge(mut self) -> Result<()> {
         let files = self.files;
-        let number = self.number;
+        let segment_number = self.segment_number;
         let appender = &mut *files.lock_appender();
-        files.load_tail(appender)?;
+        files.index_active_segment(appender)?;
         let mut view = LedgerView::clone(&files.current_view());
-        let mut window = files.open_window(number, STREAM_BYTES)?;
-        let limit = files.blocks_end(&view, number)?;
+        let mut window = files.open_window(segment_number, STREAM_READ_BYTES)?;
+        let blocks_end_offset = files.blocks_end_offset(&view, segment_number)?;
         if window.is_archived()
             || read_trailer(&mut window)?.is_some_and(|trailer| trailer.is_purged)
         {
@@ -73,66 +73,73 @@ impl SegmentRewrite<'_> {
             }
             return Ok(());
         }
-        let temporary = files.temporary_path(number);
-        let trailer = self.write_purged(&mut window, limit, &temporary);
+        let temporary_path = files.temporary_path(segment_number);
+        let trailer = self.write_purged(&mut window, blocks_end_offset, &temporary_path);
         let trailer = trailer.inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = files.pool().vfs().unlink(&temporary);
+            let _ = files.pool().vfs().unlink(&temporary_path);
         })?;
         // Windows refuses to replace open files on some volumes.
         drop(window);
         let _replace_guard = files.replace_lock.lock();
-        files.rename_segment(&temporary, number)?;
+        files.rename_segment(&temporary_path, segment_number)?;
         // The old file is gone, so readers need the new offsets even if the sync fails.
-        let synced = files.sync_dir(files.dir());
-        appender.mark_dir_dirty(synced.is_err());
-        view.replace_segment(files.new_segment(number, trailer));
-        view.epoch += 1;
+        let sync_result = files.sync_dir(files.dir());
+        appender.mark_dir_dirty(sync_result.is_err());
+        view.replace_segment(files.new_finished_segment(segment_number, trailer));
+        view.file_replacement_count += 1;
         files.publish(view, appender);
-        synced
+        sync_result
     }
 
-    /// Writes and syncs the erased copy of a segment whose blocks end at `limit`.
+    /// Writes and syncs the erased copy of a segment whose blocks end at `blocks_end_offset`.
     fn write_purged(
         &mut self,
         window: &mut FileWindow,
-        limit: u64,
+        blocks_end_offset: u64,
         path: &Path,
     ) -> Result<SegmentTrailer> {
-        let file = self.files.create_segment(path, self.number, SegmentKind::Plain)?;
-        let mut offset = HEADER_BYTES as u64;
+        let file = self.files.create_segment(path, self.segment_number, SegmentKind::Original)?;
+        let mut read_offset = HEADER_BYTES as u64;
         let mut write_offset = HEADER_BYTES as u64;
         let mut index = SparseIndex::default();
-        let mut last = None::<BlockHead>;
-        let mut tree = None;
-        while offset < limit {
-            let previous_block = last.as_ref().map(BlockHead::id);
-            let (start, head) = window.next_head(offset, limit, previous_block, self.on_damage)?;
-            let bytes = self.rewrite_block(window, start, &head, &mut tree)?;
+        // The head of a block is its stored prefix: the header fields and the directory of its frames.
+        let mut last_head = None::<BlockHead>;
+        let mut frontier = None;
+        while read_offset < blocks_end_offset {
+            let previous_block_id = last_head.as_ref().map(BlockHead::id);
+            let (block_offset, head) = window.next_head(
+                read_offset,
+                blocks_end_offset,
+                previous_block_id,
+                self.on_damage,
+            )?;
+            let bytes = self.rewrite_block(window, block_offset, &head, &mut frontier)?;
             // Blocks whose heads are damaged become zeros.
             let entry = BlockIndexEntry {
                 first_seq: head.first_seq(),
-                block: head.id(),
-                offset: write_offset + (start - offset),
+                block_id: head.id(),
+                offset: write_offset + (block_offset - read_offset),
             };
-            if start > offset {
-                file.write_all_at(&vec![0; (start - offset) as usize], write_offset)
+            if block_offset > read_offset {
+                file.write_all_at(&vec![0; (block_offset - read_offset) as usize], write_offset)
                     .during("write", path)?;
-                index.add_always(entry);
+                index.add_ignoring_stride(entry);
             } else {
-                index.add_sparse(entry);
+                index.add_if_stride_reached(entry);
             }
             write_offset = entry.offset;
             file.write_all_at(&bytes, write_offset).during("write", path)?;
-            offset = start + head.block_bytes();
+            read_offset = block_offset + head.block_bytes();
             write_offset += bytes.len() as u64;
-            last = Some(head);
+            last_head = Some(head);
         }
-        let trailer = last.and_then(|last| {
-            index.trailer(write_offset, last.id() + 1, last.end_seq(), last.hash())
+        let trailer = last_head.and_then(|last_head| {
+            index.trailer(write_offset, last_head.id() + 1, last_head.end_seq(), last_head.hash())
         });
-        let trailer = trailer
-            .ok_or_else(|| Error::corrupt(window.path(), offset, "the segment has no block"))?;
+        let trailer = trailer.ok_or_else(|| {
+            Error::corrupt(window.path(), read_offset, "the segment has no block")
+        })?;
         let trailer = SegmentTrailer { is_purged: true, ..trailer };
         file.write_all_at(&index.encode_footer(&trailer), write_offset).during("write", path)?;
         file.sync_data().during("write", path)?;

@@ -1,6 +1,7 @@
 //! Removes the documents of hidden records ([`HiddenRecords`](super::hidden::HiddenRecords)) from the segments. A
-//! segment that contains some is written again, with their slots erased. Leaf frames and all other blocks are copied
-//! as they are, so every leaf, root and proof stays valid. The new file replaces the old one by a rename.
+//! segment that contains some is written again, with their slots erased. A slot is the entry of one leaf in a
+//! body frame. Leaf frames and all other blocks are copied as they are, so every leaf, root and proof stays
+//! valid. The new file replaces the old one by a rename.
 //!
 //! ```text
 //!   blocks so far ──▶ blockchain_000002.dat.tmp ──sync──▶ │ lock appender │ later blocks, footer, sync, rename │ publish
@@ -27,9 +28,9 @@ use crate::ledger::Ledger;
 use crate::ledger::format::block::FrameKind;
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
 use crate::ledger::format::frame::read_slot;
-use crate::ledger::format::leaf::BodySlot;
-use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_BYTES};
-use crate::ledger::tree::levels::SegmentKind;
+use crate::ledger::format::leaf::LedgerBodySlot;
+use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_READ_BYTES};
+use crate::ledger::tree::stored_levels::SegmentKind;
 use crate::ledger::view::LedgerView;
 use crate::ledger::write::append::Appender;
 use crate::lsm::cache::CacheKind;
@@ -60,41 +61,47 @@ struct SegmentCopy<'a> {
 impl Ledger {
     /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile.
     /// `on_segment_done` is called after each segment. Returns `corrupt` if a segment keeps its documents
-    /// (`erasure/segment_rewrite.rs` lists the causes). Archived segments stay as they are (`archive/removal.rs`).
+    /// (`erasure/segment_rewrite.rs` lists the causes). Archived segments stay unchanged (`archive/rewrite.rs`).
     pub fn erase(&self, positions: &Positions, on_segment_done: &dyn Fn()) -> Result<()> {
-        let count = self.files.loaded_view()?.segment_count();
+        let segment_count = self.files.indexed_view()?.segment_count();
         let should_erase = |seq| positions.contains(seq);
-        SegmentRewrite::for_each_segment(&self.files, count, &should_erase, on_segment_done, |it| {
-            it.erase(positions)
-        })
+        SegmentRewrite::for_each_segment(
+            &self.files,
+            segment_count,
+            &should_erase,
+            on_segment_done,
+            |rewrite| rewrite.erase(positions),
+        )
     }
 }
 
 impl SegmentRewrite<'_> {
     fn erase(self, to_erase: &Positions) -> Result<()> {
-        let SegmentRewrite { files, number, on_damage, .. } = self;
+        let SegmentRewrite { files, segment_number: number, on_damage, .. } = self;
         let _guard = files.rewrite_lock.lock();
-        let view = files.loaded_view()?;
+        let view = files.indexed_view()?;
         let seqs = files.segment_seqs(&view, number)?;
+        // `meets` tests whether the set has a position in this half-open range.
         if seqs.is_empty()
             || !to_erase.meets(seqs.start, seqs.end)
-            || files.archived().contains(&view, number)?
+            || files.archived_segments().is_archived(&view, number)?
         {
             return Ok(());
         }
-        let limit = files.blocks_end(&view, number)?;
+        let blocks_end = files.blocks_end_offset(&view, number)?;
         let mut window = files.open_window(number, HEAD_SCAN_BYTES)?;
-        if on_damage == DamagePolicy::Fail && !holds_documents(&mut window, limit, to_erase)? {
+        if on_damage == DamagePolicy::Fail && !has_any_document(&mut window, blocks_end, to_erase)?
+        {
             return Ok(());
         }
         // Copy without the appender's lock, until few blocks are left. Then lock it for the rest.
         let result = SegmentCopy::new(self, to_erase, seqs.start).and_then(|mut copy| {
-            let mut limit = limit;
+            let mut blocks_end = blocks_end;
             for _ in 0..PASSES_MAX {
-                copy.copy_blocks(&mut files.open_window(number, STREAM_BYTES)?, limit)?;
+                copy.copy_blocks(&mut files.open_window(number, STREAM_READ_BYTES)?, blocks_end)?;
                 copy.sync()?;
-                limit = files.blocks_end(&*files.loaded_view()?, number)?;
-                if limit.saturating_sub(copy.read_offset) <= FINAL_PASS_BYTES_MAX {
+                blocks_end = files.blocks_end_offset(&*files.indexed_view()?, number)?;
+                if blocks_end.saturating_sub(copy.read_offset) <= FINAL_PASS_BYTES_MAX {
                     break;
                 }
             }
@@ -107,28 +114,32 @@ impl SegmentRewrite<'_> {
     }
 }
 
-/// Whether a segment, whose blocks end at `limit`, still has the document of one of the records in `to_erase`.
-fn holds_documents(window: &mut FileWindow, limit: u64, to_erase: &Positions) -> Result<bool> {
+/// Whether a segment, whose blocks end at `blocks_end`, still has the document of one of the records in `to_erase`.
+fn has_any_document(
+    window: &mut FileWindow,
+    blocks_end: u64,
+    to_erase: &Positions,
+) -> Result<bool> {
     let mut offset = HEADER_BYTES as u64;
-    while offset < limit {
-        let head = window.read_head(offset, limit)?;
+    while offset < blocks_end {
+        let head = window.read_head(offset, blocks_end)?;
         let first_seq = head.first_seq();
         if to_erase.meets(first_seq, head.end_seq() - 1) {
             for index in 0..head.frame_count(FrameKind::Bodies) {
                 let frame = head.frame(FrameKind::Bodies, index);
-                let start = first_seq + frame.first_leaf;
-                let mut next = to_erase.first_from(start);
-                let end = start + frame.count as u64;
-                if next.is_none_or(|seq| seq >= end) {
+                let start = first_seq + frame.first_leaf_index;
+                let mut next_seq = to_erase.first_from(start);
+                let end = start + frame.leaf_count as u64;
+                if next_seq.is_none_or(|seq| seq >= end) {
                     continue;
                 }
                 let raw = window.read_frame(offset, &frame)?;
-                while let Some(seq) = next.filter(|seq| *seq < end) {
-                    let slot = read_slot(&raw, frame.count, (seq - start) as usize);
-                    if !matches!(slot, Some(BodySlot::Erased(_))) {
+                while let Some(seq) = next_seq.filter(|seq| *seq < end) {
+                    let slot = read_slot(&raw, frame.leaf_count, (seq - start) as usize);
+                    if !matches!(slot, Some(LedgerBodySlot::Erased(_))) {
                         return Ok(true);
                     }
-                    next = to_erase.first_from(seq + 1);
+                    next_seq = to_erase.first_from(seq + 1);
                 }
             }
         }
@@ -140,7 +151,7 @@ fn holds_documents(window: &mut FileWindow, limit: u64, to_erase: &Positions) ->
 impl<'a> SegmentCopy<'a> {
     /// Creates the file for a segment that begins with leaf `next_seq`.
     fn new(rewrite: SegmentRewrite<'a>, to_erase: &'a Positions, next_seq: u64) -> Result<Self> {
-        let SegmentRewrite { files, number, .. } = rewrite;
+        let SegmentRewrite { files, segment_number: number, .. } = rewrite;
         let path = files.temporary_path(number);
         let index = SparseIndex::default();
         let file = files.create_segment(&path, number, SegmentKind::Rewritten)?;
@@ -160,107 +171,110 @@ impl<'a> SegmentCopy<'a> {
 
     /// Adds the blocks that were appended meanwhile to the copy, and renames it over the old file.
     fn install(mut self, appender: &mut Appender) -> Result<()> {
-        let SegmentRewrite { files, number, .. } = self.rewrite;
-        files.load_tail(appender)?;
+        let SegmentRewrite { files, segment_number: number, .. } = self.rewrite;
+        files.index_active_segment(appender)?;
         let mut view = LedgerView::clone(&files.current_view());
-        let limit = files.blocks_end(&view, number)?;
-        let is_finished = number as usize <= view.finished.len();
-        let is_synced = self.read_offset == limit && !is_finished;
-        self.copy_blocks(&mut files.open_window(number, STREAM_BYTES)?, limit)?;
+        let blocks_end = files.blocks_end_offset(&view, number)?;
+        let is_finished = number as usize <= view.finished_segments.len();
+        let is_synced = self.read_offset == blocks_end && !is_finished;
+        self.copy_blocks(&mut files.open_window(number, STREAM_READ_BYTES)?, blocks_end)?;
         // Describe the new file in the view. A finished segment also needs a new footer.
         let old_file_id = match is_finished {
             true => {
-                let old = files.segment(&view, number as usize - 1)?;
+                let old = files.finished_segment(&view, number as usize - 1)?;
                 let old_file_id = old.file_id;
-                let old = old.trailer;
+                let old_trailer = old.trailer;
                 let footer_offset = self.write_offset;
-                let entries = self.index.len();
-                let trailer = SegmentTrailer { footer_offset, entries, ..old };
+                let index_entry_count = self.index.len();
+                let trailer = SegmentTrailer { footer_offset, index_entry_count, ..old_trailer };
                 let footer = self.index.encode_footer(&trailer);
                 self.file.write_all_at(&footer, self.write_offset).during("write", &self.path)?;
-                view.replace_segment(files.new_segment(number, trailer));
+                view.replace_segment(files.new_finished_segment(number, trailer));
                 old_file_id
             }
             false => {
-                let missing_tail_error =
+                let not_indexed_error =
                     || Error::new(Code::Internal, "the unfinished segment is not indexed");
-                let tail = view.tail.as_mut().ok_or_else(missing_tail_error)?;
-                tail.index = Some(self.index.clone());
+                let active_segment = view.active_segment.as_mut().ok_or_else(not_indexed_error)?;
+                active_segment.index = Some(self.index.clone());
                 view.end.offset = self.write_offset;
-                std::mem::replace(&mut tail.file_id, files.cache().new_file_id(CacheKind::Frames))
+                std::mem::replace(
+                    &mut active_segment.file_id,
+                    files.cache().new_file_id(CacheKind::Frames),
+                )
             }
         };
         // Make the copy durable, rename it, and publish the view.
         if !is_synced {
             self.sync()?;
         }
-        assert!(self.read_offset >= limit, "the new file has all blocks of the old one");
+        assert!(self.read_offset >= blocks_end, "the new file has all blocks of the old one");
         let _replace_guard = files.replace_lock.lock();
         files.rename_segment(&self.path, number)?;
         // The old file is gone. So the new view is needed also if this fails: with the old one, the next block would
         // be written to a wrong offset.
-        let synced = files.sync_dir(files.dir());
-        appender.mark_dir_dirty(synced.is_err());
-        let old_rows_id = files.row_cache_id();
-        view.epoch += 1;
+        let sync_result = files.sync_dir(files.dir());
+        appender.mark_dir_dirty(sync_result.is_err());
+        let old_row_cache_id = files.row_cache_id();
+        view.file_replacement_count += 1;
         files.publish(view, appender);
-        files.cache().evict_files(&[old_file_id, old_rows_id]);
-        synced
+        files.cache().evict_files(&[old_file_id, old_row_cache_id]);
+        sync_result
     }
 
-    /// Copies the blocks that follow, up to `limit`.
-    fn copy_blocks(&mut self, window: &mut FileWindow, limit: u64) -> Result<()> {
+    /// Copies the blocks that follow, up to `blocks_end`.
+    fn copy_blocks(&mut self, window: &mut FileWindow, blocks_end: u64) -> Result<()> {
         // Neighbouring blocks that do not change are copied together.
-        let mut unchanged_from = self.read_offset;
+        let mut unchanged_start = self.read_offset;
         let mut offset = self.read_offset;
-        while offset < limit {
-            let (start, head) =
-                window.next_head(offset, limit, self.last_block, self.rewrite.on_damage)?;
-            let follows_damage = start > offset;
+        while offset < blocks_end {
+            let (block_offset, head) =
+                window.next_head(offset, blocks_end, self.last_block, self.rewrite.on_damage)?;
+            let follows_damage = block_offset > offset;
             if follows_damage && self.to_erase.meets(self.next_seq, head.first_seq()) {
-                self.copy_bytes(window, unchanged_from, offset)?;
-                self.write(&vec![0; (start - offset) as usize])?;
-                unchanged_from = start;
+                self.copy_bytes(window, unchanged_start, offset)?;
+                self.write(&vec![0; (block_offset - offset) as usize])?;
+                unchanged_start = block_offset;
             }
-            offset = start;
+            offset = block_offset;
             (self.last_block, self.next_seq) = (Some(head.id()), head.end_seq());
             let first_seq = head.first_seq();
             let end = offset + head.block_bytes();
             let should_erase = self.to_erase.meets(first_seq, head.end_seq() - 1);
             if should_erase {
-                self.copy_bytes(window, unchanged_from, offset)?;
-                unchanged_from = offset;
+                self.copy_bytes(window, unchanged_start, offset)?;
+                unchanged_start = offset;
             }
-            let new_offset = self.write_offset + (offset - unchanged_from);
-            let entry = BlockIndexEntry { first_seq, block: head.id(), offset: new_offset };
+            let new_offset = self.write_offset + (offset - unchanged_start);
+            let entry = BlockIndexEntry { first_seq, block_id: head.id(), offset: new_offset };
             match follows_damage {
-                true => self.index.add_always(entry),
-                false => self.index.add_sparse(entry),
+                true => self.index.add_ignoring_stride(entry),
+                false => self.index.add_if_stride_reached(entry),
             }
             if should_erase {
                 let bytes = self.rewrite.rewrite_block(window, offset, &head, &mut None)?;
                 self.write(&bytes)?;
-                unchanged_from = end;
+                unchanged_start = end;
             }
             offset = end;
         }
-        self.copy_bytes(window, unchanged_from, offset)?;
+        self.copy_bytes(window, unchanged_start, offset)?;
         self.read_offset = offset;
         Ok(())
     }
 
-    fn copy_bytes(&mut self, window: &mut FileWindow, mut from: u64, end: u64) -> Result<()> {
-        while from < end {
-            let size = (end - from).min(STREAM_BYTES as u64) as usize;
+    fn copy_bytes(&mut self, window: &mut FileWindow, mut offset: u64, end: u64) -> Result<()> {
+        while offset < end {
+            let size = (end - offset).min(STREAM_READ_BYTES as u64) as usize;
             let bytes = match self.rewrite.on_damage {
-                DamagePolicy::Fail => window.get(from, size)?.map(<[u8]>::to_vec),
-                DamagePolicy::Skip => Some(window.salvage(from, size)?),
+                DamagePolicy::Fail => window.get(offset, size)?.map(<[u8]>::to_vec),
+                DamagePolicy::Skip => Some(window.read_zeroing_damage(offset, size)?),
             };
             let Some(bytes) = bytes else {
-                return Err(Error::corrupt(window.path(), from, "the segment ends too early"));
+                return Err(Error::corrupt(window.path(), offset, "the segment ends too early"));
             };
             self.write(&bytes)?;
-            from += size as u64;
+            offset += size as u64;
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! The steps that an erasure and a purge share. If a segment is damaged, they first correct single wrong bytes, and
-//! then pass over the remaining damage:
+//! The steps that an erasure and a purge share. The *head* of a block has its header fields and the directory
+//! of its frames. If a segment is damaged, both first correct single wrong bytes, and then pass over the
+//! rest:
 //! - A damaged piece without a document to remove is copied, so it stays as damaged as it was.
 //! - A damaged piece with such a document becomes zeros. Its records were unreadable before.
 //! - The other frames of its block are rewritten as usual. Their checksums are right, but the block cannot be compared
@@ -12,17 +13,17 @@
 use std::path::Path;
 
 use super::block::BlockEraser;
-use crate::disk::damage::unless_corrupt;
-use crate::disk::encryption::CHUNK_BYTES;
+use crate::disk::damage::none_if_corrupt;
+use crate::disk::encryption::ENCRYPTION_CHUNK_BYTES;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Result};
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;
-use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef, SlotRef};
+use crate::ledger::format::block::{BlockHead, BodySlotRef, FrameEntry, FrameKind};
 use crate::ledger::format::frame::read_slot;
-use crate::ledger::format::leaf::{BodySlot, StoredLeaf};
-use crate::ledger::inspect::inspect;
-use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
+use crate::ledger::format::leaf::{LedgerBodySlot, StoredLeaf};
+use crate::ledger::inspect::inspect_block;
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use crate::proof::{Frontier, Hash, Positions, commitment};
 
 /// How the rewrite of a segment handles damage.
@@ -38,7 +39,7 @@ pub(in crate::ledger) enum DamagePolicy {
 /// for a purge.
 pub(super) struct SegmentRewrite<'a> {
     pub files: &'a LedgerFiles,
-    pub number: u32,
+    pub segment_number: u32,
     pub on_damage: DamagePolicy,
     eraser: BlockEraser<'a>,
 }
@@ -58,19 +59,19 @@ impl<'a> SegmentRewrite<'a> {
         for number in 1..=count {
             let attempt = |on_damage| {
                 let eraser = BlockEraser::new(files.options(), should_erase);
-                rewrite(SegmentRewrite { files, number, on_damage, eraser })
+                rewrite(SegmentRewrite { files, segment_number: number, on_damage, eraser })
             };
-            let rewritten = match attempt(DamagePolicy::Fail) {
+            let rewrite_result = match attempt(DamagePolicy::Fail) {
                 Err(error) if error.code() == Code::Corrupt => {
                     // The damage stays in the list unless it is corrected.
-                    files.pool().damages().report(&error);
+                    files.pool().damage_registry().report(&error);
                     files
                         .correct_segment(&files.segment_path(number))
                         .and_then(|_| attempt(DamagePolicy::Skip))
                 }
-                rewritten => rewritten,
+                rewrite_result => rewrite_result,
             };
-            match rewritten {
+            match rewrite_result {
                 Err(error) if error.code() == Code::Corrupt => outcome = outcome.and(Err(error)),
                 result => result?,
             }
@@ -79,35 +80,39 @@ impl<'a> SegmentRewrite<'a> {
         outcome
     }
 
-    /// Encodes the block at `offset` without the documents to erase. On entry, `tree` is the tree before the block,
-    /// if known. On return, it is the tree after the block.
+    /// Encodes the block at `offset` without the documents to erase. On entry, `frontier` is that of the tree
+    /// before the block, if known. On return, it is that of the tree after the block.
     pub fn rewrite_block(
         &mut self,
         window: &mut FileWindow,
         offset: u64,
         head: &BlockHead,
-        tree: &mut Option<Frontier>,
+        frontier: &mut Option<Frontier>,
     ) -> Result<Vec<u8>> {
         let files = self.files;
-        let load = || files.tree().frontier(head.first_seq());
+        let load_frontier = || files.tree().frontier(head.first_seq());
         if self.on_damage == DamagePolicy::Skip {
+            // `Error::place` returns the file and the offset of the damage.
             let is_in_segment = |(file, _): (&Path, _)| !file.starts_with(files.tiles_dir());
-            *tree = match load() {
+            *frontier = match load_frontier() {
                 // The hashes of the last leaves before the block are computed from these leaves, which are damaged.
-                Err(it) if it.code() == Code::Corrupt && it.place().is_some_and(is_in_segment) => {
+                Err(error)
+                    if error.code() == Code::Corrupt
+                        && error.place().is_some_and(is_in_segment) =>
+                {
                     None
                 }
-                tree => Some(tree?),
+                frontier => Some(frontier?),
             };
-            if tree.is_none() || unless_corrupt(window.check_frames(offset, head))?.is_none() {
+            if frontier.is_none() || none_if_corrupt(window.check_frames(offset, head))?.is_none() {
                 return self.salvage_block(window, offset, head);
             }
         }
-        let tree = match tree {
-            Some(tree) => tree,
-            empty => empty.insert(load()?),
+        let frontier = match frontier {
+            Some(frontier) => frontier,
+            empty => empty.insert(load_frontier()?),
         };
-        let inspection = files.tree().verify_block(window, offset, head, tree)?;
+        let inspection = files.tree().verify_block(window, offset, head, frontier)?;
         self.eraser.rebuild_block(window, offset, head, &inspection.leaves)
     }
 
@@ -119,36 +124,41 @@ impl<'a> SegmentRewrite<'a> {
         head: &BlockHead,
     ) -> Result<Vec<u8>> {
         let BlockEraser { builder, options, should_erase } = &mut self.eraser;
-        let leaves = inspect(window, offset, head, self.files.collection()).leaves;
+        let leaves = inspect_block(window, offset, head, self.files.collection_id()).leaves;
         for index in 0..head.frame_count(FrameKind::Leaves) {
             let frame = head.frame(FrameKind::Leaves, index);
-            let stored = window.salvage(offset + frame.offset, frame.stored_bytes)?;
-            builder.push_stored(FrameKind::Leaves, &frame, &stored);
+            let stored = window.read_zeroing_damage(offset + frame.offset, frame.stored_bytes)?;
+            builder.push_stored_frame(FrameKind::Leaves, &frame, &stored);
         }
         for index in 0..head.frame_count(FrameKind::Bodies) {
             let frame = head.frame(FrameKind::Bodies, index);
-            let seqs = head.first_seq() + frame.first_leaf..;
-            if !seqs.clone().take(frame.count).any(*should_erase) {
-                let stored = window.salvage(offset + frame.offset, frame.stored_bytes)?;
-                builder.push_body_frame(&frame, &stored, options.compression);
+            let seqs = head.first_seq() + frame.first_leaf_index..;
+            if !seqs.clone().take(frame.leaf_count).any(*should_erase) {
+                let stored =
+                    window.read_zeroing_damage(offset + frame.offset, frame.stored_bytes)?;
+                builder.push_stored_body_frame(&frame, &stored, options.compression);
                 continue;
             }
             let Some(slots) = window.intact_slots(offset, &frame)? else {
-                builder.push_body_frame(&frame, &vec![0; frame.stored_bytes], options.compression);
+                builder.push_stored_body_frame(
+                    &frame,
+                    &vec![0; frame.stored_bytes],
+                    options.compression,
+                );
                 continue;
             };
             for (slot, seq) in slots.iter().zip(seqs) {
-                let erased;
+                let erased_commitment;
                 let slot = match slot {
-                    BodySlot::Live { salt, body } if should_erase(seq) => {
+                    LedgerBodySlot::Live { salt, body } if should_erase(seq) => {
                         // If the leaf is lost, nothing can be verified with this commitment.
-                        erased =
+                        erased_commitment =
                             find_commitment(&leaves, seq).unwrap_or_else(|| commitment(salt, body));
-                        SlotRef::Erased(&erased)
+                        BodySlotRef::Erased(&erased_commitment)
                     }
-                    BodySlot::Live { salt, body } => SlotRef::Live(salt, body),
-                    BodySlot::Erased(commitment) => SlotRef::Erased(commitment),
-                    BodySlot::Header(_) | BodySlot::Skipped => {
+                    LedgerBodySlot::Live { salt, body } => BodySlotRef::Live(salt, body),
+                    LedgerBodySlot::Erased(commitment) => BodySlotRef::Erased(commitment),
+                    LedgerBodySlot::Header(_) | LedgerBodySlot::Skipped => {
                         return Err(StoredLeaf::missing_body_error());
                     }
                 };
@@ -162,17 +172,20 @@ impl<'a> SegmentRewrite<'a> {
 impl Ledger {
     /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes
     /// over such damage.
-    pub fn check_frames(&self, positions: &Positions) -> Result<()> {
+    pub fn check_frame_checksums(&self, positions: &Positions) -> Result<()> {
         let files = &*self.files;
-        let view = self.files.loaded_view()?;
+        let view = self.files.indexed_view()?;
         for number in 1..=view.segment_count() {
             let seqs = files.segment_seqs(&view, number)?;
-            if !positions.meets(seqs.start, seqs.end) || files.archived().contains(&view, number)? {
+            // `meets` is true if the set has a position in this range.
+            if !positions.meets(seqs.start, seqs.end)
+                || files.archived_segments().is_archived(&view, number)?
+            {
                 continue;
             }
             let mut offset = HEADER_BYTES as u64;
-            let limit = files.blocks_end(&view, number)?;
-            let mut window = files.open_window(number, STREAM_BYTES)?;
+            let limit = files.blocks_end_offset(&view, number)?;
+            let mut window = files.open_window(number, STREAM_READ_BYTES)?;
             while offset < limit {
                 let head = window.read_head(offset, limit)?;
                 window.check_frames(offset, &head)?;
@@ -207,15 +220,16 @@ impl FileWindow {
     }
 
     /// `size` bytes at `offset`, with zeros for the damaged chunks of an encrypted file.
-    pub fn salvage(&mut self, offset: u64, size: usize) -> Result<Vec<u8>> {
+    pub fn read_zeroing_damage(&mut self, offset: u64, size: usize) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(size);
         while bytes.len() < size {
             let position = offset + bytes.len() as u64;
-            let piece_bytes =
-                (CHUNK_BYTES - (position % CHUNK_BYTES as u64) as usize).min(size - bytes.len());
-            match self.get_if_intact(position, piece_bytes)? {
+            let chunk_bytes = (ENCRYPTION_CHUNK_BYTES
+                - (position % ENCRYPTION_CHUNK_BYTES as u64) as usize)
+                .min(size - bytes.len());
+            match self.get_if_intact(position, chunk_bytes)? {
                 Some(readable) => bytes.extend_from_slice(readable),
-                None => bytes.resize(bytes.len() + piece_bytes, 0),
+                None => bytes.resize(bytes.len() + chunk_bytes, 0),
             }
         }
         Ok(bytes)
@@ -231,8 +245,12 @@ impl FileWindow {
     }
 
     /// The slots of a body frame of the block at `offset`; `None` if it is damaged.
-    fn intact_slots(&mut self, offset: u64, frame: &FrameRef) -> Result<Option<Vec<BodySlot>>> {
-        let Some(raw) = unless_corrupt(self.read_frame(offset, frame))? else { return Ok(None) };
-        Ok((0..frame.count).map(|index| read_slot(&raw, frame.count, index)).collect())
+    fn intact_slots(
+        &mut self,
+        offset: u64,
+        frame: &FrameEntry,
+    ) -> Result<Option<Vec<LedgerBodySlot>>> {
+        let Some(raw) = none_if_corrupt(self.read_frame(offset, frame))? else { return Ok(None) };
+        Ok((0..frame.leaf_count).map(|index| read_slot(&raw, frame.leaf_count, index)).collect())
     }
 }

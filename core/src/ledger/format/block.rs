@@ -4,7 +4,7 @@
 //!
 //! Every byte is covered by a checksum: the head by its own, each stored frame by the one in the
 //! directory. After [`BlockHead::parse`], no offset or size in the head leads to a read out of
-//! bounds.
+//! bounds. A slot is the entry of one leaf in a body frame: its salt and body, or their commitment.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ const MAGIC: &[u8; 4] = b"BLCK";
 /// Bytes of a block head before its directory.
 pub(in crate::ledger) const HEAD_FIXED_BYTES: usize = 160;
 /// Bytes of one directory entry.
-const ENTRY_BYTES: usize = 17;
+const DIRECTORY_ENTRY_BYTES: usize = 17;
 /// Limit for the decompressed size of one frame. It is large enough for a document of the maximum
 /// size with its salt and offsets.
 pub(in crate::ledger) const FRAME_RAW_BYTES_MAX: u32 = 1 << 28;
@@ -35,13 +35,13 @@ pub(in crate::ledger) enum FrameKind {
 
 /// One frame of a block, from the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ledger) struct FrameRef {
+pub(in crate::ledger) struct FrameEntry {
     /// Its index among the frames of its kind.
     pub index: usize,
     /// The index of its first leaf within the block.
-    pub first_leaf: u64,
+    pub first_leaf_index: u64,
     /// The number of leaves.
-    pub count: usize,
+    pub leaf_count: usize,
     /// The offset of the stored bytes from the start of the block.
     pub offset: u64,
     /// The length of the stored bytes.
@@ -54,10 +54,11 @@ pub(in crate::ledger) struct FrameRef {
     pub codec: Compression,
 }
 
-impl FrameRef {
-    /// Whether leaf `leaf` of the block is in the frame.
-    pub fn contains(&self, leaf: u64) -> bool {
-        leaf >= self.first_leaf && leaf - self.first_leaf < self.count as u64
+impl FrameEntry {
+    /// Whether the leaf at `leaf_index` of the block is in the frame.
+    pub fn contains(&self, leaf_index: u64) -> bool {
+        leaf_index >= self.first_leaf_index
+            && leaf_index - self.first_leaf_index < self.leaf_count as u64
     }
 }
 
@@ -81,8 +82,8 @@ impl BlockHead {
         if fixed_part.len() < HEAD_FIXED_BYTES || &fixed_part[4..8] != MAGIC {
             return Err("no block begins here: wrong magic");
         }
-        let frames = u64::from(u32_at(fixed_part, 16)) + u64::from(u32_at(fixed_part, 20));
-        let expected = HEAD_FIXED_BYTES as u64 + frames * ENTRY_BYTES as u64;
+        let frame_count = u64::from(u32_at(fixed_part, 16)) + u64::from(u32_at(fixed_part, 20));
+        let expected = HEAD_FIXED_BYTES as u64 + frame_count * DIRECTORY_ENTRY_BYTES as u64;
         let head_bytes = u32_at(fixed_part, 8);
         if u64::from(head_bytes) != expected || head_bytes > u32_at(fixed_part, 12) {
             return Err("the sizes in the block head are inconsistent");
@@ -92,8 +93,8 @@ impl BlockHead {
 
     /// The lengths that a head with one wrong byte can have, computed from its first bytes.
     pub fn possible_lengths(fixed_part: &[u8]) -> impl Iterator<Item = usize> + use<> {
-        let frames = u64::from(u32_at(fixed_part, 16)) + u64::from(u32_at(fixed_part, 20));
-        let computed = HEAD_FIXED_BYTES as u64 + frames * ENTRY_BYTES as u64;
+        let frame_count = u64::from(u32_at(fixed_part, 16)) + u64::from(u32_at(fixed_part, 20));
+        let computed = HEAD_FIXED_BYTES as u64 + frame_count * DIRECTORY_ENTRY_BYTES as u64;
         let stored = u64::from(u32_at(fixed_part, 8));
         let lengths = [Some(stored), Some(computed).filter(|length| *length != stored)];
         let lengths =
@@ -110,13 +111,14 @@ impl BlockHead {
             return Err("the block head does not match its checksum");
         }
         let head = BlockHead { bytes };
-        let end = head.first_seq().checked_add(head.count()).and_then(|seq| seq.checked_add(1));
-        if end.is_none() || head.count() == 0 || head.count() > u64::from(u32::MAX) {
+        let end_seq =
+            head.first_seq().checked_add(head.leaf_count()).and_then(|seq| seq.checked_add(1));
+        if end_seq.is_none() || head.leaf_count() == 0 || head.leaf_count() > u64::from(u32::MAX) {
             return Err("the block's sequence numbers are invalid");
         }
-        let end = head.check_frames(FrameKind::Leaves, head.bytes.len() as u64)?;
-        let end = head.check_frames(FrameKind::Bodies, end)?;
-        if end != head.block_bytes() {
+        let leaf_frames_end = head.check_frames(FrameKind::Leaves, head.bytes.len() as u64)?;
+        let body_frames_end = head.check_frames(FrameKind::Bodies, leaf_frames_end)?;
+        if body_frames_end != head.block_bytes() {
             return Err("the block's frames do not fill it");
         }
         Ok(head)
@@ -135,32 +137,33 @@ impl BlockHead {
     fn check_frames(&self, kind: FrameKind, start: u64) -> Result<u64, &'static str> {
         let message = "the directory of the block's frames is inconsistent";
         let mut offset = start;
-        let mut first_leaf = None;
+        let mut previous_first_leaf = None;
         for index in 0..self.frame_count(kind) {
             let entry_offset = self.entry_offset(kind, index);
-            let first = u32_at(&self.bytes, entry_offset);
+            let entry_first_leaf = u32_at(&self.bytes, entry_offset);
             let end = u64::from(u32_at(&self.bytes, entry_offset + 4));
             let raw_bytes = u32_at(&self.bytes, entry_offset + 8);
             let is_known_codec = Compression::from_number(self.bytes[entry_offset + 16]).is_some();
-            let is_ascending = first_leaf.map_or(first == 0, |previous| first > previous)
-                && u64::from(first) < self.count();
+            let is_ascending = previous_first_leaf
+                .map_or(entry_first_leaf == 0, |previous| entry_first_leaf > previous)
+                && u64::from(entry_first_leaf) < self.leaf_count();
             if !is_known_codec || !is_ascending || end <= offset {
                 return Err(message);
             }
             // Each leaf needs two bytes in the offset table. This check limits how much memory
             // readers allocate for a damaged directory.
-            let count = self.frame(kind, index).count as u64;
-            let max = match kind {
+            let count = self.frame(kind, index).leaf_count as u64;
+            let raw_bytes_max = match kind {
                 FrameKind::Leaves => LEAF_FRAME_RAW_BYTES_MAX,
                 FrameKind::Bodies => FRAME_RAW_BYTES_MAX,
             };
-            if raw_bytes > max || count > u64::from(raw_bytes) / 2 {
+            if raw_bytes > raw_bytes_max || count > u64::from(raw_bytes) / 2 {
                 return Err(message);
             }
-            first_leaf = Some(first);
+            previous_first_leaf = Some(entry_first_leaf);
             offset = end;
         }
-        first_leaf.map(|_| offset).ok_or(message)
+        previous_first_leaf.map(|_| offset).ok_or(message)
     }
 
     /// The length of the whole block.
@@ -184,13 +187,13 @@ impl BlockHead {
     }
 
     /// The number of leaves, without the header.
-    pub fn count(&self) -> u64 {
+    pub fn leaf_count(&self) -> u64 {
         u64_at(&self.bytes, 48)
     }
 
     /// The sequence number after its header leaf.
     pub fn end_seq(&self) -> u64 {
-        self.first_seq() + self.count() + 1
+        self.first_seq() + self.leaf_count() + 1
     }
 
     /// The stored hash of the header leaf.
@@ -204,7 +207,7 @@ impl BlockHead {
             id: self.id(),
             previous_hash: hash_at(&self.bytes, 64),
             first_seq: self.first_seq(),
-            count: self.count(),
+            count: self.leaf_count(),
             merkle_root: hash_at(&self.bytes, 96),
             timestamp: u64_at(&self.bytes, 56) as i64,
         }
@@ -220,26 +223,26 @@ impl BlockHead {
             FrameKind::Leaves => 0,
             FrameKind::Bodies => self.frame_count(FrameKind::Leaves),
         };
-        HEAD_FIXED_BYTES + (entries_before + index) * ENTRY_BYTES
+        HEAD_FIXED_BYTES + (entries_before + index) * DIRECTORY_ENTRY_BYTES
     }
 
     /// Frame `index` of `kind`.
-    pub fn frame(&self, kind: FrameKind, index: usize) -> FrameRef {
+    pub fn frame(&self, kind: FrameKind, index: usize) -> FrameEntry {
         let entry_offset = self.entry_offset(kind, index);
         let first_leaf = u64::from(u32_at(&self.bytes, entry_offset));
         let end_leaf = match index + 1 < self.frame_count(kind) {
-            true => u64::from(u32_at(&self.bytes, entry_offset + ENTRY_BYTES)),
-            false => self.count(),
+            true => u64::from(u32_at(&self.bytes, entry_offset + DIRECTORY_ENTRY_BYTES)),
+            false => self.leaf_count(),
         };
         let offset = match entry_offset {
             HEAD_FIXED_BYTES => self.bytes.len() as u64,
-            _ => u64::from(u32_at(&self.bytes, entry_offset + 4 - ENTRY_BYTES)),
+            _ => u64::from(u32_at(&self.bytes, entry_offset + 4 - DIRECTORY_ENTRY_BYTES)),
         };
         let end = u64::from(u32_at(&self.bytes, entry_offset + 4));
-        FrameRef {
+        FrameEntry {
             index,
-            first_leaf,
-            count: end_leaf.saturating_sub(first_leaf) as usize,
+            first_leaf_index: first_leaf,
+            leaf_count: end_leaf.saturating_sub(first_leaf) as usize,
             offset,
             stored_bytes: end.saturating_sub(offset) as usize,
             raw_bytes: u32_at(&self.bytes, entry_offset + 8) as usize,
@@ -249,19 +252,26 @@ impl BlockHead {
         }
     }
 
-    /// [`BlockHead::frame_containing`] for a scan, which expects frame `next`.
-    pub fn frame_with_hint(&self, kind: FrameKind, leaf: u64, next: usize) -> FrameRef {
-        let next = (next < self.frame_count(kind)).then(|| self.frame(kind, next));
-        next.filter(|frame| frame.contains(leaf))
-            .unwrap_or_else(|| self.frame_containing(kind, leaf))
+    /// [`BlockHead::frame_containing`] for a scan, which tries the frame `expected_frame` first.
+    pub fn frame_with_hint(
+        &self,
+        kind: FrameKind,
+        leaf_index: u64,
+        expected_frame: usize,
+    ) -> FrameEntry {
+        let expected_frame =
+            (expected_frame < self.frame_count(kind)).then(|| self.frame(kind, expected_frame));
+        expected_frame
+            .filter(|frame| frame.contains(leaf_index))
+            .unwrap_or_else(|| self.frame_containing(kind, leaf_index))
     }
 
-    /// The frame of `kind` that contains leaf `leaf` of the block.
-    pub fn frame_containing(&self, kind: FrameKind, leaf: u64) -> FrameRef {
+    /// The frame of `kind` that contains the leaf at `leaf_index` of the block.
+    pub fn frame_containing(&self, kind: FrameKind, leaf_index: u64) -> FrameEntry {
         let (mut low, mut high) = (0, self.frame_count(kind));
         while high - low > 1 {
             let middle = low + (high - low) / 2;
-            match u64::from(u32_at(&self.bytes, self.entry_offset(kind, middle))) <= leaf {
+            match u64::from(u32_at(&self.bytes, self.entry_offset(kind, middle))) <= leaf_index {
                 true => low = middle,
                 false => high = middle,
             }
@@ -323,10 +333,10 @@ impl FrameBuffer {
 /// Builds blocks from leaves. Its buffers are reused for every block.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct BlockBuilder {
-    leaves: FrameBuffer,
-    bodies: FrameBuffer,
-    leaf_frame: LeafFrameBuilder,
-    body_frame: BodyFrameBuilder,
+    leaf_frames: FrameBuffer,
+    body_frames: FrameBuffer,
+    open_leaf_frame: LeafFrameBuilder,
+    open_body_frame: BodyFrameBuilder,
     leaf_count: u32,
     body_count: u32,
 }
@@ -344,38 +354,45 @@ impl BlockBuilder {
         frame_bytes: usize,
         compression: Compression,
     ) {
-        self.leaf_frame.push(leaf, with_commitment);
+        self.open_leaf_frame.push(leaf, with_commitment);
         self.leaf_count += 1;
         // Offsets are only needed for the start of entries, and no entry starts after
         // `frame_bytes`. Therefore 16 bits are sufficient.
-        if self.leaf_frame.raw_bytes() >= frame_bytes {
-            self.close_leaves(compression);
+        if self.open_leaf_frame.raw_bytes() >= frame_bytes {
+            self.close_leaf_frame(compression);
         }
     }
 
     /// Adds only the next slot.
-    pub fn push_slot(&mut self, slot: SlotRef<'_>, frame_bytes: usize, compression: Compression) {
+    pub fn push_slot(
+        &mut self,
+        slot: BodySlotRef<'_>,
+        frame_bytes: usize,
+        compression: Compression,
+    ) {
         let slot_bytes = 16
             + match slot {
-                SlotRef::Live(_, body) => body.len(),
-                SlotRef::Erased(_) => 32,
+                BodySlotRef::Live(_, body) => body.len(),
+                BodySlotRef::Erased(_) => 32,
             };
-        if self.body_frame.count() > 0 && self.body_frame.raw_bytes() + slot_bytes > frame_bytes {
-            self.close_bodies(compression);
+        if self.open_body_frame.count() > 0
+            && self.open_body_frame.raw_bytes() + slot_bytes > frame_bytes
+        {
+            self.close_body_frame(compression);
         }
-        self.body_frame.push(slot);
+        self.open_body_frame.push(slot);
         self.body_count += 1;
     }
 
     /// Copies a stored frame of another block unchanged.
-    pub fn push_stored(&mut self, kind: FrameKind, frame: &FrameRef, stored: &[u8]) {
+    pub fn push_stored_frame(&mut self, kind: FrameKind, frame: &FrameEntry, stored: &[u8]) {
         let buffer = match kind {
-            FrameKind::Leaves => &mut self.leaves,
-            FrameKind::Bodies => &mut self.bodies,
+            FrameKind::Leaves => &mut self.leaf_frames,
+            FrameKind::Bodies => &mut self.body_frames,
         };
         buffer.stored.extend_from_slice(stored);
         buffer.frames.push(BuiltFrame {
-            first_leaf: frame.first_leaf as u32,
+            first_leaf: frame.first_leaf_index as u32,
             stored_bytes: frame.stored_bytes as u32,
             raw_bytes: frame.raw_bytes as u32,
             crc: frame.crc,
@@ -384,25 +401,38 @@ impl BlockBuilder {
     }
 
     /// Copies a stored body frame that follows the slots added so far.
-    pub fn push_body_frame(&mut self, frame: &FrameRef, stored: &[u8], compression: Compression) {
-        self.close_bodies(compression);
-        self.push_stored(FrameKind::Bodies, frame, stored);
-        self.body_count += frame.count as u32;
+    pub fn push_stored_body_frame(
+        &mut self,
+        frame: &FrameEntry,
+        stored: &[u8],
+        compression: Compression,
+    ) {
+        self.close_body_frame(compression);
+        self.push_stored_frame(FrameKind::Bodies, frame, stored);
+        self.body_count += frame.leaf_count as u32;
     }
 
-    fn close_leaves(&mut self, compression: Compression) {
-        let count = self.leaf_frame.count() as u32;
+    fn close_leaf_frame(&mut self, compression: Compression) {
+        let count = self.open_leaf_frame.count() as u32;
         if count > 0 {
-            self.leaves.add(self.leaf_count - count, self.leaf_frame.finish(), compression);
-            self.leaf_frame.clear();
+            self.leaf_frames.add(
+                self.leaf_count - count,
+                self.open_leaf_frame.finish(),
+                compression,
+            );
+            self.open_leaf_frame.clear();
         }
     }
 
-    fn close_bodies(&mut self, compression: Compression) {
-        let count = self.body_frame.count() as u32;
+    fn close_body_frame(&mut self, compression: Compression) {
+        let count = self.open_body_frame.count() as u32;
         if count > 0 {
-            self.bodies.add(self.body_count - count, self.body_frame.finish(), compression);
-            self.body_frame.clear();
+            self.body_frames.add(
+                self.body_count - count,
+                self.open_body_frame.finish(),
+                compression,
+            );
+            self.open_body_frame.clear();
         }
     }
 
@@ -414,13 +444,13 @@ impl BlockBuilder {
         raw_bytes: u64,
         compression: Compression,
     ) -> Result<Vec<u8>> {
-        Ok(self.finish_frames(compression)?.with_header(header, hash, raw_bytes))
+        Ok(self.finish_frames(compression)?.encode_with_header(header, hash, raw_bytes))
     }
 
     /// Like [`BlockBuilder::finish`], for a block whose header is not known yet.
-    pub fn finish_frames(&mut self, compression: Compression) -> Result<BlockFrames> {
-        self.close_leaves(compression);
-        self.close_bodies(compression);
+    pub fn finish_frames(&mut self, compression: Compression) -> Result<BlockWithoutHeader> {
+        self.close_leaf_frame(compression);
+        self.close_body_frame(compression);
         let result = self.assemble();
         self.clear();
         result
@@ -428,18 +458,19 @@ impl BlockBuilder {
 
     /// Discards all collected data.
     pub fn clear(&mut self) {
-        self.leaves.clear(SCRATCH_BYTES_MAX);
-        self.bodies.clear(SCRATCH_BYTES_MAX);
-        self.leaf_frame.clear();
-        self.body_frame.clear();
+        self.leaf_frames.clear(SCRATCH_BYTES_MAX);
+        self.body_frames.clear(SCRATCH_BYTES_MAX);
+        self.open_leaf_frame.clear();
+        self.open_body_frame.clear();
         self.leaf_count = 0;
         self.body_count = 0;
     }
 
-    fn assemble(&self) -> Result<BlockFrames> {
-        let frames = self.leaves.frames.len() + self.bodies.frames.len();
-        let head_bytes = HEAD_FIXED_BYTES + frames * ENTRY_BYTES;
-        let block_bytes = head_bytes + self.leaves.stored.len() + self.bodies.stored.len();
+    fn assemble(&self) -> Result<BlockWithoutHeader> {
+        let frame_count = self.leaf_frames.frames.len() + self.body_frames.frames.len();
+        let head_bytes = HEAD_FIXED_BYTES + frame_count * DIRECTORY_ENTRY_BYTES;
+        let block_bytes =
+            head_bytes + self.leaf_frames.stored.len() + self.body_frames.stored.len();
         if block_bytes > u32::MAX as usize {
             let max = u64::from(u32::MAX);
             return Err(Error::too_large("the size of a block in bytes", block_bytes as u64, max));
@@ -447,34 +478,34 @@ impl BlockBuilder {
         let mut bytes = Vec::with_capacity(block_bytes);
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(MAGIC);
-        let frame_counts = [self.leaves.frames.len(), self.bodies.frames.len()];
+        let frame_counts = [self.leaf_frames.frames.len(), self.body_frames.frames.len()];
         for size in [head_bytes, block_bytes, frame_counts[0], frame_counts[1]] {
             bytes.extend_from_slice(&(size as u32).to_le_bytes());
         }
         bytes.resize(HEAD_FIXED_BYTES, 0);
         let mut end = head_bytes as u32;
-        for frame in self.leaves.frames.iter().chain(&self.bodies.frames) {
+        for frame in self.leaf_frames.frames.iter().chain(&self.body_frames.frames) {
             end += frame.stored_bytes;
             for number in [frame.first_leaf, end, frame.raw_bytes, frame.crc] {
                 bytes.extend_from_slice(&number.to_le_bytes());
             }
             bytes.push(frame.codec as u8);
         }
-        bytes.extend_from_slice(&self.leaves.stored);
-        bytes.extend_from_slice(&self.bodies.stored);
-        Ok(BlockFrames { bytes })
+        bytes.extend_from_slice(&self.leaf_frames.stored);
+        bytes.extend_from_slice(&self.body_frames.stored);
+        Ok(BlockWithoutHeader { bytes })
     }
 }
 
 /// The bytes of a block, with zeros for the header's fields and for the checksum of the head.
 #[derive(Debug)]
-pub(in crate::ledger) struct BlockFrames {
+pub(in crate::ledger) struct BlockWithoutHeader {
     bytes: Vec<u8>,
 }
 
-impl BlockFrames {
+impl BlockWithoutHeader {
     /// Completes the head, and returns the bytes of the block.
-    pub fn with_header(self, header: &BlockHeader, hash: &Hash, raw_bytes: u64) -> Vec<u8> {
+    pub fn encode_with_header(self, header: &BlockHeader, hash: &Hash, raw_bytes: u64) -> Vec<u8> {
         let mut bytes = self.bytes;
         let numbers = [
             raw_bytes,
@@ -495,7 +526,9 @@ impl BlockFrames {
 
 /// A slot to write, with borrowed data.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::ledger) enum SlotRef<'a> {
+pub(in crate::ledger) enum BodySlotRef<'a> {
+    /// The salt and the body.
     Live(&'a [u8; 16], &'a [u8]),
+    /// The commitment to a salt and a body that were erased.
     Erased(&'a Hash),
 }

@@ -7,7 +7,7 @@
 
 use imbl::Vector;
 
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::proof::Hash;
 
 /// Minimum distance between two indexed blocks.
@@ -26,10 +26,10 @@ const PAGE_ENTRIES: u64 = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::ledger) struct BlockIndexEntry {
     pub first_seq: u64,
-    pub block: u64,
+    pub block_id: u64,
     pub offset: u64,
 }
-fields!(BlockIndexEntry { first_seq, block, offset });
+impl_binary_field!(BlockIndexEntry { first_seq, block_id, offset });
 
 /// The sparse index of one segment. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl BlockTarget {
 
 impl SparseIndex {
     /// Adds a block, if it needs an entry. Blocks must be added in order.
-    pub fn add_sparse(&mut self, entry: BlockIndexEntry) {
+    pub fn add_if_stride_reached(&mut self, entry: BlockIndexEntry) {
         let last = self.entries.last().map(|last| last.offset);
         if last.is_none_or(|last| entry.offset - last >= INDEX_STRIDE_BYTES) {
             self.entries.push_back(entry);
@@ -66,7 +66,7 @@ impl SparseIndex {
     }
 
     /// Adds a block that must be found without the one before, because that is damaged or in another chunk.
-    pub fn add_always(&mut self, entry: BlockIndexEntry) {
+    pub fn add_ignoring_stride(&mut self, entry: BlockIndexEntry) {
         self.entries.push_back(entry);
     }
 
@@ -81,7 +81,7 @@ impl SparseIndex {
         while low < high {
             let middle = low + (high - low) / 2;
             let entry = self.entries.get(middle)?;
-            match target.is_at_or_after(entry.first_seq, entry.block) {
+            match target.is_at_or_after(entry.first_seq, entry.block_id) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -98,15 +98,15 @@ impl SparseIndex {
         end_seq: u64,
         head_hash: Hash,
     ) -> Option<SegmentTrailer> {
-        let BlockIndexEntry { first_seq, block: first_block, .. } = self.first()?;
-        let entries = self.len();
-        let blocks = next_block - first_block;
+        let BlockIndexEntry { first_seq, block_id: first_block, .. } = self.first()?;
+        let index_entry_count = self.len();
+        let block_count = next_block - first_block;
         let is_purged = false;
         Some(SegmentTrailer {
             footer_offset,
-            entries,
+            index_entry_count,
             first_block,
-            blocks,
+            block_count,
             first_seq,
             end_seq,
             head_hash,
@@ -121,9 +121,9 @@ impl SparseIndex {
         let mut page = Vec::new();
         for (index, entry) in self.entries.iter().enumerate() {
             if page.is_empty() {
-                (entry.first_seq, entry.block).put(&mut root);
+                (entry.first_seq, entry.block_id).encode_to(&mut root);
             }
-            entry.put(&mut page);
+            entry.encode_to(&mut page);
             if (index as u64 + 1).is_multiple_of(PAGE_ENTRIES) {
                 finish_page(&mut page, &mut out);
             }
@@ -154,9 +154,9 @@ pub(in crate::ledger) struct SegmentTrailer {
     /// The end of the blocks, where the footer starts.
     pub footer_offset: u64,
     /// The number of indexed blocks.
-    pub entries: u64,
+    pub index_entry_count: u64,
     pub first_block: u64,
-    pub blocks: u64,
+    pub block_count: u64,
     pub first_seq: u64,
     pub end_seq: u64,
     /// Hash of the last block.
@@ -169,52 +169,53 @@ impl SegmentTrailer {
     /// The bytes on disk.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(TRAILER_BYTES);
-        (self.footer_offset, self.entries, self.first_block, self.blocks).put(&mut bytes);
-        (self.first_seq, self.end_seq, self.head_hash).put(&mut bytes);
+        (self.footer_offset, self.index_entry_count, self.first_block, self.block_count)
+            .encode_to(&mut bytes);
+        (self.first_seq, self.end_seq, self.head_hash).encode_to(&mut bytes);
         let flags: u32 = if self.is_purged { FLAG_PURGED } else { 0 };
-        (flags, *TRAILER_MAGIC).put(&mut bytes);
-        crc32c::crc32c(&bytes).put(&mut bytes);
+        (flags, *TRAILER_MAGIC).encode_to(&mut bytes);
+        crc32c::crc32c(&bytes).encode_to(&mut bytes);
         bytes
     }
 
     /// Decodes the trailer of a file of `file_bytes`. Returns `None` if it is invalid.
     pub fn decode(bytes: &[u8; TRAILER_BYTES], file_bytes: u64) -> Option<SegmentTrailer> {
-        let number = |offset: usize| {
+        let read_u64 = |offset: usize| {
             u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
         };
         let flags = u32::from_le_bytes(bytes[80..84].try_into().expect("four bytes"));
         let trailer = SegmentTrailer {
-            footer_offset: number(0),
-            entries: number(8),
-            first_block: number(16),
-            blocks: number(24),
-            first_seq: number(32),
-            end_seq: number(40),
+            footer_offset: read_u64(0),
+            index_entry_count: read_u64(8),
+            first_block: read_u64(16),
+            block_count: read_u64(24),
+            first_seq: read_u64(32),
+            end_seq: read_u64(40),
             head_hash: bytes[48..80].try_into().expect("32 bytes"),
             is_purged: flags & FLAG_PURGED != 0,
         };
         let is_valid = trailer.encode() == *bytes
-            && trailer.entries > 0
-            && trailer.entries <= trailer.blocks
-            && trailer.blocks <= trailer.end_seq
-            && trailer.entries < file_bytes
+            && trailer.index_entry_count > 0
+            && trailer.index_entry_count <= trailer.block_count
+            && trailer.block_count <= trailer.end_seq
+            && trailer.index_entry_count < file_bytes
             && trailer.footer_offset.checked_add(trailer.footer_bytes()) == Some(file_bytes);
         is_valid.then_some(trailer)
     }
 
     /// The number of index pages, without the root page.
-    pub fn pages(&self) -> u64 {
-        self.entries.div_ceil(PAGE_ENTRIES)
+    pub fn page_count(&self) -> u64 {
+        self.index_entry_count.div_ceil(PAGE_ENTRIES)
     }
 
     /// The length of the footer: from the end of the blocks to the end of the file.
     pub fn footer_bytes(&self) -> u64 {
-        footer_bytes(self.entries)
+        footer_bytes(self.index_entry_count)
     }
 
     /// Offset and length of the root page; `None` if there is a single index page.
-    pub fn root_extent(&self) -> Option<(u64, usize)> {
-        let pages = self.pages();
+    pub fn root_page_extent(&self) -> Option<(u64, usize)> {
+        let pages = self.page_count();
         let bytes = pages * ROOT_ENTRY_BYTES as u64 + CRC_BYTES as u64;
         let end = self.footer_offset + self.footer_bytes() - TRAILER_BYTES as u64;
         (pages > 1).then(|| (end - bytes, bytes as usize))
@@ -223,16 +224,16 @@ impl SegmentTrailer {
     /// Offset and length of index page `page`.
     pub fn page_extent(&self, page: u64) -> (u64, usize) {
         let full_page_bytes = PAGE_ENTRIES * ENTRY_BYTES as u64 + CRC_BYTES as u64;
-        let entries = (self.entries - page * PAGE_ENTRIES).min(PAGE_ENTRIES);
+        let entries = (self.index_entry_count - page * PAGE_ENTRIES).min(PAGE_ENTRIES);
         let bytes = entries as usize * ENTRY_BYTES + CRC_BYTES;
         (self.footer_offset + page * full_page_bytes, bytes)
     }
 }
 
 /// The length of a footer with this number of index entries.
-pub(in crate::ledger) fn footer_bytes(entries: u64) -> u64 {
-    let pages = entries.div_ceil(PAGE_ENTRIES);
-    entries * ENTRY_BYTES as u64
+pub(in crate::ledger) fn footer_bytes(entry_count: u64) -> u64 {
+    let pages = entry_count.div_ceil(PAGE_ENTRIES);
+    entry_count * ENTRY_BYTES as u64
         + pages * (ROOT_ENTRY_BYTES + CRC_BYTES) as u64
         + (CRC_BYTES + TRAILER_BYTES) as u64
 }
@@ -245,7 +246,7 @@ pub(in crate::ledger) fn find_page(root: &[u8], target: BlockTarget) -> Option<u
 /// Searches one index page for the last indexed block at or before the target.
 pub(in crate::ledger) fn find_entry(page: &[u8], target: BlockTarget) -> Option<BlockIndexEntry> {
     let offset = search_page(page, ENTRY_BYTES, target)? * ENTRY_BYTES;
-    BlockIndexEntry::take(&mut page.get(offset..)?)
+    BlockIndexEntry::decode_from(&mut page.get(offset..)?)
 }
 
 /// Searches a page of `stride`-byte entries, which ends with a checksum, for the last entry at or

@@ -4,22 +4,22 @@
 //! entry can be read directly. Every offset is checked before it is used. `docs/internals/format/ledger.md`
 //! describes the byte layouts.
 //!
-//! Leaf frames never change after they are written. An erasure may rewrite body frames, so the
-//! state of a slot is stored there.
+//! Leaf frames never change after they are written. An erasure may rewrite body frames, so the state of a
+//! slot is stored there. A slot is the entry of one leaf in a body frame.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::leaf::{BodySlot, BorrowedBody, BorrowedLeaf, StoredLeaf, is_encodable};
+use super::leaf::{BorrowedBody, BorrowedLeaf, LedgerBodySlot, StoredLeaf, is_encodable};
 use crate::disk::varint;
-use crate::ledger::format::block::SlotRef;
+use crate::ledger::format::block::BodySlotRef;
 use crate::proof::{Hash, LeafKind, LeafRef};
 
 const HAS_KEY: u8 = 1 << 3;
 const HAS_REVISION: u8 = 1 << 4;
 const HAS_PREV_SEQ: u8 = 1 << 5;
-const HAS_SCHEMA: u8 = 1 << 6;
+const HAS_SCHEMA_VERSION: u8 = 1 << 6;
 const HAS_EXTRA_FLAGS: u8 = 1 << 7;
 const KIND_MASK: u8 = 7;
 const HAS_TXN: u8 = 1;
@@ -30,7 +30,7 @@ const HAS_COMMITMENT: u8 = 1 << 3;
 /// Length of the base time at the start of a leaf frame.
 const BASE_TIME_BYTES: usize = 8;
 /// Raw frames up to this size have 16-bit offsets, larger ones 32-bit offsets.
-const NARROW_BYTES_MAX: usize = u16::MAX as usize;
+const U16_OFFSET_FRAME_BYTES_MAX: usize = u16::MAX as usize;
 const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
@@ -62,34 +62,34 @@ impl LeafFrameBuilder {
         }
         self.offsets.push(self.raw.len() as u16);
         let out = &mut self.raw;
-        let extra_flags = flag(leaf.txn.is_some(), HAS_TXN)
-            | flag(leaf.actor.is_some(), HAS_ACTOR)
-            | flag(with_commitment, HAS_COMMITMENT);
+        let extra_flags = flag_if(leaf.txn.is_some(), HAS_TXN)
+            | flag_if(leaf.actor.is_some(), HAS_ACTOR)
+            | flag_if(with_commitment, HAS_COMMITMENT);
         out.push(
             leaf.kind as u8
-                | flag(leaf.key.is_some(), HAS_KEY)
-                | flag(leaf.revision.is_some(), HAS_REVISION)
-                | flag(leaf.prev_seq.is_some(), HAS_PREV_SEQ)
-                | flag(leaf.schema.is_some(), HAS_SCHEMA)
-                | flag(extra_flags != 0, HAS_EXTRA_FLAGS),
+                | flag_if(leaf.key.is_some(), HAS_KEY)
+                | flag_if(leaf.revision.is_some(), HAS_REVISION)
+                | flag_if(leaf.prev_seq.is_some(), HAS_PREV_SEQ)
+                | flag_if(leaf.schema.is_some(), HAS_SCHEMA_VERSION)
+                | flag_if(extra_flags != 0, HAS_EXTRA_FLAGS),
         );
         if extra_flags != 0 {
             out.push(extra_flags);
         }
-        varint::put(out, varint::zigzag(leaf.time_us.wrapping_sub(self.base_time_us)));
-        varint::put(out, leaf.body_len);
+        varint::encode(out, varint::zigzag(leaf.time_us.wrapping_sub(self.base_time_us)));
+        varint::encode(out, leaf.body_len);
         if let Some(revision) = leaf.revision {
-            varint::put(out, revision);
+            varint::encode(out, revision);
         }
         if let Some(prev_seq) = leaf.prev_seq {
-            varint::put(out, leaf.seq.wrapping_sub(prev_seq));
+            varint::encode(out, leaf.seq.wrapping_sub(prev_seq));
         }
-        if let Some(schema) = leaf.schema {
-            varint::put(out, schema);
+        if let Some(schema_version) = leaf.schema {
+            varint::encode(out, schema_version);
         }
         let texts = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
         for text in texts.into_iter().flatten() {
-            varint::put(out, text.len() as u64);
+            varint::encode(out, text.len() as u64);
             out.extend_from_slice(text);
         }
         if with_commitment {
@@ -112,8 +112,8 @@ impl LeafFrameBuilder {
     }
 }
 
-fn flag(present: bool, bit: u8) -> u8 {
-    if present { bit } else { 0 }
+fn flag_if(is_set: bool, bit: u8) -> u8 {
+    if is_set { bit } else { 0 }
 }
 
 /// Reads leaf `index` of `count` from a raw leaf frame, without its body. Returns `None` if the
@@ -142,15 +142,15 @@ pub(in crate::ledger) fn borrow_leaf(
     let base_time_us = i64::from_le_bytes(raw.get(..BASE_TIME_BYTES)?.try_into().ok()?);
     let flags = take_byte(&mut rest)?;
     let extra_flags = if flags & HAS_EXTRA_FLAGS != 0 { take_byte(&mut rest)? } else { 0 };
-    let delta = varint::unzigzag(varint::take(&mut rest)?);
-    let body_len = varint::take(&mut rest)?;
-    let number = |rest: &mut &[u8], bit: u8| match flags & bit {
+    let time_delta_us = varint::unzigzag(varint::decode_from(&mut rest)?);
+    let body_len = varint::decode_from(&mut rest)?;
+    let take_optional_varint = |rest: &mut &[u8], bit: u8| match flags & bit {
         0 => Some(None),
-        _ => varint::take(rest).map(Some),
+        _ => varint::decode_from(rest).map(Some),
     };
-    let revision = number(&mut rest, HAS_REVISION)?;
-    let prev_delta = number(&mut rest, HAS_PREV_SEQ)?;
-    let schema = number(&mut rest, HAS_SCHEMA)?;
+    let revision = take_optional_varint(&mut rest, HAS_REVISION)?;
+    let prev_seq_delta = take_optional_varint(&mut rest, HAS_PREV_SEQ)?;
+    let schema_version = take_optional_varint(&mut rest, HAS_SCHEMA_VERSION)?;
     let key = take_text(&mut rest, flags & HAS_KEY != 0)?;
     let txn = take_text(&mut rest, extra_flags & HAS_TXN != 0)?;
     let actor = take_text(&mut rest, extra_flags & HAS_ACTOR != 0)?;
@@ -165,15 +165,19 @@ pub(in crate::ledger) fn borrow_leaf(
         kind: LeafKind::from_number(flags & KIND_MASK)?,
         key,
         revision,
-        prev_seq: if let Some(delta) = prev_delta { Some(seq.checked_sub(delta)?) } else { None },
-        time_us: base_time_us.checked_add(delta)?,
-        schema,
+        prev_seq: if let Some(delta) = prev_seq_delta {
+            Some(seq.checked_sub(delta)?)
+        } else {
+            None
+        },
+        time_us: base_time_us.checked_add(time_delta_us)?,
+        schema_version,
         txn,
         actor: if let Some(text) = actor { Some(std::str::from_utf8(text).ok()?) } else { None },
         body_len,
         body: BorrowedBody::Missing,
     };
-    if is_encodable(leaf.kind, leaf.revision, leaf.schema, text_lengths) {
+    if is_encodable(leaf.kind, leaf.revision, leaf.schema_version, text_lengths) {
         Some(leaf)
     } else {
         None
@@ -212,13 +216,13 @@ fn take_byte(input: &mut &[u8]) -> Option<u8> {
     Some(*first)
 }
 
-/// Reads a length-prefixed text if `present` is true.
+/// Reads a length-prefixed text if `is_present` is true.
 #[inline(always)]
-fn take_text<'a>(input: &mut &'a [u8], present: bool) -> Option<Option<&'a [u8]>> {
-    if !present {
+fn take_text<'a>(input: &mut &'a [u8], is_present: bool) -> Option<Option<&'a [u8]>> {
+    if !is_present {
         return Some(None);
     }
-    let size = usize::try_from(varint::take(input)?).ok()?;
+    let size = usize::try_from(varint::decode_from(input)?).ok()?;
     let (text, rest) = input.split_at_checked(size)?;
     *input = rest;
     Some(Some(text))
@@ -237,7 +241,9 @@ fn offset_at(raw: &[u8], table_offset: usize, index: usize, width: usize) -> Opt
 /// Builds one body frame.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct BodyFrameBuilder {
+    /// The salts until the frame is finished, and then the whole frame.
     raw: Vec<u8>,
+    /// The bodies, and the commitments of erased ones.
     payload: Vec<u8>,
     erased_bitmap: Vec<u8>,
     offsets: Vec<u32>,
@@ -255,16 +261,16 @@ impl BodyFrameBuilder {
     }
 
     /// Appends a body with its salt, or the commitment of an erased one.
-    pub fn push(&mut self, slot: SlotRef<'_>) {
-        let (salt, payload, erased) = match slot {
-            SlotRef::Live(salt, body) => (salt, body, false),
-            SlotRef::Erased(commitment) => (&[0; SALT_BYTES], &commitment[..], true),
+    pub fn push(&mut self, slot: BodySlotRef<'_>) {
+        let (salt, payload, is_erased) = match slot {
+            BodySlotRef::Live(salt, body) => (salt, body, false),
+            BodySlotRef::Erased(commitment) => (&[0; SALT_BYTES], &commitment[..], true),
         };
         let index = self.offsets.len();
         if index.is_multiple_of(8) {
             self.erased_bitmap.push(0);
         }
-        self.erased_bitmap[index / 8] |= u8::from(erased) << (index % 8);
+        self.erased_bitmap[index / 8] |= u8::from(is_erased) << (index % 8);
         self.offsets.push(self.payload.len() as u32);
         self.raw.extend_from_slice(salt);
         self.payload.extend_from_slice(payload);
@@ -274,9 +280,9 @@ impl BodyFrameBuilder {
     pub fn finish(&mut self) -> &[u8] {
         self.raw.extend_from_slice(&self.payload);
         self.raw.extend_from_slice(&self.erased_bitmap);
-        let is_narrow = self.raw.len() + 2 * self.offsets.len() <= NARROW_BYTES_MAX;
+        let has_u16_offsets = self.raw.len() + 2 * self.offsets.len() <= U16_OFFSET_FRAME_BYTES_MAX;
         for offset in self.offsets.drain(..) {
-            match is_narrow {
+            match has_u16_offsets {
                 true => self.raw.extend_from_slice(&(offset as u16).to_le_bytes()),
                 false => self.raw.extend_from_slice(&offset.to_le_bytes()),
             }
@@ -290,20 +296,28 @@ impl BodyFrameBuilder {
         self.payload.clear();
         self.erased_bitmap.clear();
         self.offsets.clear();
-        self.raw.shrink_to(NARROW_BYTES_MAX);
-        self.payload.shrink_to(NARROW_BYTES_MAX);
+        self.raw.shrink_to(U16_OFFSET_FRAME_BYTES_MAX);
+        self.payload.shrink_to(U16_OFFSET_FRAME_BYTES_MAX);
     }
 }
 
 /// Reads slot `index` of `count` from a raw body frame. Returns `None` if the bytes are invalid. The
 /// body is a slice of the frame.
 #[inline]
-pub(in crate::ledger) fn read_slot(raw: &Bytes, count: usize, index: usize) -> Option<BodySlot> {
+pub(in crate::ledger) fn read_slot(
+    raw: &Bytes,
+    count: usize,
+    index: usize,
+) -> Option<LedgerBodySlot> {
     decode_slot(raw, count, index, |body| raw.slice(body))
 }
 
 /// Like [`read_slot`], but copies the body, so that the frame's memory can be reused.
-pub(in crate::ledger) fn copy_slot(raw: &[u8], count: usize, index: usize) -> Option<BodySlot> {
+pub(in crate::ledger) fn copy_slot(
+    raw: &[u8],
+    count: usize,
+    index: usize,
+) -> Option<LedgerBodySlot> {
     decode_slot(raw, count, index, |body| Bytes::copy_from_slice(&raw[body]))
 }
 
@@ -317,7 +331,8 @@ pub(in crate::ledger) fn borrow_body(
 ) -> Option<BorrowedBody<'_>> {
     let (range, is_live) = find_slot(raw, count, index)?;
     match is_live {
-        true => Some(BorrowedBody::Live { owner: raw, body: raw.get(range)? }),
+        // `owner` is the buffer of which `body` is a slice.
+        true => Some(BorrowedBody::Live { backing_bytes: raw, body: raw.get(range)? }),
         false => read_slot(raw, count, index).map(|_| BorrowedBody::Erased),
     }
 }
@@ -327,22 +342,22 @@ fn decode_slot(
     count: usize,
     index: usize,
     take_body: impl FnOnce(Range<usize>) -> Bytes,
-) -> Option<BodySlot> {
+) -> Option<LedgerBodySlot> {
     let (range, is_live) = find_slot(raw, count, index)?;
     let salt = raw.get(index * SALT_BYTES..(index + 1) * SALT_BYTES)?.try_into().ok()?;
     if is_live {
-        return Some(BodySlot::Live { salt, body: take_body(range) });
+        return Some(LedgerBodySlot::Live { salt, body: take_body(range) });
     }
     if range.len() != HASH_BYTES || salt != [0; SALT_BYTES] {
         return None;
     }
-    Some(BodySlot::Erased(raw[range].try_into().ok()?))
+    Some(LedgerBodySlot::Erased(raw[range].try_into().ok()?))
 }
 
 /// The position of the body or commitment in slot `index` of `count`, and whether it is a body.
 #[inline(always)]
 fn find_slot(raw: &[u8], count: usize, index: usize) -> Option<(Range<usize>, bool)> {
-    let width = if raw.len() <= NARROW_BYTES_MAX { 2 } else { 4 };
+    let width = if raw.len() <= U16_OFFSET_FRAME_BYTES_MAX { 2 } else { 4 };
     let table_offset = raw.len().checked_sub(count.checked_mul(width)?)?;
     let bitmap_offset = table_offset.checked_sub(count.div_ceil(8))?;
     let payload_offset = count.checked_mul(SALT_BYTES)?;

@@ -3,7 +3,7 @@
 //! encoded leaves, because sequence number, collection and commitment can be recomputed.
 //!
 //! In a collection with personal keys, the body of a record contains the key and the document
-//! (`proof/leaf/keyed.rs`). The ledger stores, hashes and erases such a body like any other. Readers get the key and
+//! (`proof/leaf/keyed_body.rs`). The ledger stores, hashes and erases such a body like any other. Readers get the key and
 //! the document.
 //!
 //! The types repeat their fields because a common struct would fit only [`PendingLeaf`] and [`BorrowedLeaf`]:
@@ -31,15 +31,15 @@ const TEXT_BYTES_MAX: usize = LEAF_BYTES_MAX - 160;
 pub(in crate::ledger) fn is_encodable(
     kind: LeafKind,
     revision: Option<u64>,
-    schema: Option<u64>,
+    schema_version: Option<u64>,
     text_lengths: [Option<usize>; 3],
 ) -> bool {
-    let is_complete = match kind {
-        LeafKind::Record => revision.is_some() && schema.is_some(),
+    let has_required_fields = match kind {
+        LeafKind::Record => revision.is_some() && schema_version.is_some(),
         LeafKind::BlockHeader => false,
         _ => true,
     };
-    is_complete && text_lengths.into_iter().flatten().sum::<usize>() <= TEXT_BYTES_MAX
+    has_required_fields && text_lengths.into_iter().flatten().sum::<usize>() <= TEXT_BYTES_MAX
 }
 
 /// One leaf to seal, with borrowed data.
@@ -56,7 +56,7 @@ pub struct PendingLeaf<'a> {
     /// Microseconds since 1970, UTC.
     pub time_us: i64,
     /// The schema version with which the body was checked.
-    pub schema: Option<u64>,
+    pub schema_version: Option<u64>,
     /// The transaction that wrote the leaf.
     pub txn: Option<&'a [u8]>,
     /// The principal that wrote the leaf.
@@ -71,16 +71,16 @@ pub struct PendingLeaf<'a> {
 
 impl<'a> PendingLeaf<'a> {
     /// The leaf as `proof` encodes it.
-    pub(in crate::ledger) fn leaf_ref(&self, collection: [u8; 16], seq: u64) -> LeafRef<'a> {
+    pub(in crate::ledger) fn leaf_ref(&self, collection_id: [u8; 16], seq: u64) -> LeafRef<'a> {
         LeafRef {
             kind: self.kind,
             seq,
-            collection,
+            collection: collection_id,
             key: self.key,
             revision: self.revision,
             prev_seq: self.prev_seq,
             time_us: self.time_us,
-            schema: self.schema,
+            schema: self.schema_version,
             txn: self.txn,
             actor: self.actor,
             commit_alg: COMMITMENT_SHA256,
@@ -92,7 +92,7 @@ impl<'a> PendingLeaf<'a> {
 
 /// The state of a leaf's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BodySlot {
+pub enum LedgerBodySlot {
     /// The body and its salt.
     Live {
         /// The commitment's salt.
@@ -117,7 +117,7 @@ pub struct StoredLeaf {
     pub kind: LeafKind,
     /// The record's key. `None` for other kinds, and if an erasure has removed the key.
     pub key: Option<Bytes>,
-    /// Whether the leaf has no key, because `key` and the document in `slot` are its body.
+    /// Whether the leaf has no key, because `key` and the document in `body_slot` are its body.
     pub is_key_in_body: bool,
     /// The record's revision, from 1.
     pub revision: Option<u64>,
@@ -126,17 +126,17 @@ pub struct StoredLeaf {
     /// Microseconds since 1970, UTC.
     pub time_us: i64,
     /// The schema version with which the body was checked.
-    pub schema: Option<u64>,
+    pub schema_version: Option<u64>,
     /// The transaction that wrote the leaf.
     pub txn: Option<Bytes>,
     /// The principal that wrote the leaf.
     pub actor: Option<String>,
     /// The commitment algorithm.
-    pub commit_alg: u8,
+    pub commitment_algorithm: u8,
     /// Length of the body, as in the leaf. It is known even if the body was erased.
     pub body_len: u64,
     /// The document or its state.
-    pub slot: BodySlot,
+    pub body_slot: LedgerBodySlot,
 }
 
 /// The body of a [`BorrowedLeaf`].
@@ -145,8 +145,8 @@ pub enum BorrowedBody<'a> {
     /// The document.
     Live {
         /// The memory that contains the document. `slice_ref` returns a reference that can be kept.
-        owner: &'a Bytes,
-        /// The document, as a part of `owner`.
+        backing_bytes: &'a Bytes,
+        /// The document, as a part of `backing_bytes`.
         body: &'a [u8],
     },
     /// The body was erased.
@@ -172,7 +172,7 @@ pub struct BorrowedLeaf<'a> {
     /// Microseconds since 1970, UTC.
     pub time_us: i64,
     /// The schema version with which the body was checked.
-    pub schema: Option<u64>,
+    pub schema_version: Option<u64>,
     /// The transaction that wrote the leaf.
     pub txn: Option<&'a [u8]>,
     /// The principal that wrote the leaf.
@@ -184,16 +184,16 @@ pub struct BorrowedLeaf<'a> {
 }
 
 impl BorrowedLeaf<'_> {
-    /// Takes the key out of the body, like [`StoredLeaf::extract_key`].
+    /// Takes the key out of the body, like [`StoredLeaf::move_key_out_of_body`].
     #[inline]
-    pub(in crate::ledger) fn extract_key(&mut self) -> bool {
+    pub(in crate::ledger) fn extract_key_from_body(&mut self) -> bool {
         if self.key.is_some() || self.kind != LeafKind::Record {
             return true;
         }
-        let BorrowedBody::Live { owner, body } = self.body else { return true };
+        let BorrowedBody::Live { backing_bytes: owner, body } = self.body else { return true };
         let Some((key, document)) = split_keyed(body) else { return false };
         self.key = Some(key);
-        self.body = BorrowedBody::Live { owner, body: document };
+        self.body = BorrowedBody::Live { backing_bytes: owner, body: document };
         true
     }
 
@@ -206,7 +206,7 @@ impl BorrowedLeaf<'_> {
             revision: None,
             prev_seq: None,
             time_us: header.timestamp,
-            schema: None,
+            schema_version: None,
             txn: None,
             actor: None,
             body_len: header.body().len() as u64,
@@ -226,12 +226,12 @@ impl BorrowedLeaf<'_> {
             revision: self.revision,
             prev_seq: self.prev_seq,
             time_us: self.time_us,
-            schema: self.schema,
+            schema_version: self.schema_version,
             txn: self.txn.map(&to_owned),
             actor: self.actor.map(str::to_owned),
-            commit_alg: COMMITMENT_SHA256,
+            commitment_algorithm: COMMITMENT_SHA256,
             body_len: self.body_len,
-            slot: BodySlot::Skipped,
+            body_slot: LedgerBodySlot::Skipped,
         }
     }
 }
@@ -240,7 +240,7 @@ impl StoredLeaf {
     /// The leaf that closes a block. All its fields follow from the header.
     pub(in crate::ledger) fn from_header(header: BlockHeader) -> StoredLeaf {
         let leaf = BorrowedLeaf::from_header(&header).into_stored(Bytes::copy_from_slice);
-        StoredLeaf { slot: BodySlot::Header(Box::new(header)), ..leaf }
+        StoredLeaf { body_slot: LedgerBodySlot::Header(Box::new(header)), ..leaf }
     }
 
     /// The leaf with borrowed texts and body.
@@ -252,26 +252,29 @@ impl StoredLeaf {
             revision: self.revision,
             prev_seq: self.prev_seq,
             time_us: self.time_us,
-            schema: self.schema,
+            schema_version: self.schema_version,
             txn: self.txn.as_deref(),
             actor: self.actor.as_deref(),
             body_len: self.body_len,
-            body: match &self.slot {
-                BodySlot::Live { body, .. } => BorrowedBody::Live { owner: body, body },
-                BodySlot::Erased(_) => BorrowedBody::Erased,
-                BodySlot::Header(_) | BodySlot::Skipped => BorrowedBody::Missing,
+            body: match &self.body_slot {
+                LedgerBodySlot::Live { body, .. } => {
+                    BorrowedBody::Live { backing_bytes: body, body }
+                }
+                LedgerBodySlot::Erased(_) => BorrowedBody::Erased,
+                LedgerBodySlot::Header(_) | LedgerBodySlot::Skipped => BorrowedBody::Missing,
             },
         }
     }
 
     /// Whether the document was erased.
     pub fn is_erased(&self) -> bool {
-        matches!(self.slot, BodySlot::Erased(_))
+        matches!(self.body_slot, LedgerBodySlot::Erased(_))
     }
 
     /// Returns the document of a record. `None` for other leaves, and if the document is erased or was not read.
     pub fn record_document(&self) -> Option<Document> {
-        let (LeafKind::Record, BodySlot::Live { body, .. }) = (self.kind, &self.slot) else {
+        let (LeafKind::Record, LedgerBodySlot::Live { body, .. }) = (self.kind, &self.body_slot)
+        else {
             return None;
         };
         Some(Document::from_trusted(body.clone()))
@@ -285,10 +288,10 @@ impl StoredLeaf {
 
     /// Replaces the leaf by [`StoredLeaf::into_erased`].
     pub(in crate::ledger) fn erase(&mut self) {
-        if let BodySlot::Live { .. } = self.slot
+        if let LedgerBodySlot::Live { .. } = self.body_slot
             && let Some(commitment) = self.commitment()
         {
-            self.slot = BodySlot::Erased(commitment);
+            self.body_slot = LedgerBodySlot::Erased(commitment);
             if std::mem::take(&mut self.is_key_in_body) {
                 self.key = None;
             }
@@ -297,19 +300,19 @@ impl StoredLeaf {
 
     /// Whether only the body contains the key.
     #[inline]
-    pub(in crate::ledger) fn lacks_key(&self) -> bool {
+    pub(in crate::ledger) fn needs_key_from_body(&self) -> bool {
         self.key.is_none() && self.kind == LeafKind::Record
     }
 
     /// Takes the key out of the body, if it is there, so that readers get key and document. Returns false if the body
     /// is malformed.
     #[inline]
-    pub(in crate::ledger) fn extract_key(&mut self) -> bool {
-        !self.lacks_key() || self.split_body()
+    pub(in crate::ledger) fn move_key_out_of_body(&mut self) -> bool {
+        !self.needs_key_from_body() || self.split_body()
     }
 
     fn split_body(&mut self) -> bool {
-        let BodySlot::Live { body, .. } = &mut self.slot else { return true };
+        let LedgerBodySlot::Live { body, .. } = &mut self.body_slot else { return true };
         let Some((key, document)) = split_keyed(body) else { return false };
         let key = body.slice_ref(key);
         let document = body.slice_ref(document);
@@ -321,40 +324,41 @@ impl StoredLeaf {
 
     /// The body as it was hashed: as stored for a record, encoded again for a header, `None` if erased or skipped.
     pub fn body(&self) -> Option<Bytes> {
-        match (&self.slot, &self.key) {
-            (BodySlot::Live { body, .. }, Some(key)) if self.is_key_in_body => {
+        match (&self.body_slot, &self.key) {
+            (LedgerBodySlot::Live { body, .. }, Some(key)) if self.is_key_in_body => {
+                // `keyed_head` returns the CBOR bytes that precede the key in such a body, and their number.
                 let (head, head_bytes) = keyed_head(key.len() as u16);
                 Some(Bytes::from([&head[..head_bytes], key, body].concat()))
             }
-            (BodySlot::Live { body, .. }, _) => Some(body.clone()),
-            (BodySlot::Header(header), _) => Some(Bytes::from(header.body())),
-            (BodySlot::Erased(_) | BodySlot::Skipped, _) => None,
+            (LedgerBodySlot::Live { body, .. }, _) => Some(body.clone()),
+            (LedgerBodySlot::Header(header), _) => Some(Bytes::from(header.body())),
+            (LedgerBodySlot::Erased(_) | LedgerBodySlot::Skipped, _) => None,
         }
     }
 
     /// The commitment in the leaf. It is computed from salt and body, or stored if they were
     /// erased. `None` if the body was skipped.
     pub fn commitment(&self) -> Option<Hash> {
-        match (&self.slot, &self.key) {
-            (BodySlot::Live { salt, body }, Some(key)) if self.is_key_in_body => {
+        match (&self.body_slot, &self.key) {
+            (LedgerBodySlot::Live { salt, body }, Some(key)) if self.is_key_in_body => {
                 Some(keyed_commitment(salt, key, body))
             }
-            (BodySlot::Live { salt, body }, _) => Some(commitment(salt, body)),
-            (BodySlot::Erased(commitment), _) => Some(*commitment),
-            (BodySlot::Header(header), _) => Some(commitment(&HEADER_SALT, &header.body())),
-            (BodySlot::Skipped, _) => None,
+            (LedgerBodySlot::Live { salt, body }, _) => Some(commitment(salt, body)),
+            (LedgerBodySlot::Erased(commitment), _) => Some(*commitment),
+            (LedgerBodySlot::Header(header), _) => Some(commitment(&HEADER_SALT, &header.body())),
+            (LedgerBodySlot::Skipped, _) => None,
         }
     }
 
-    /// Appends the encoded leaf of `collection`, whose hash is in the Merkle log. Returns
-    /// `invalid_argument` if the leaf was read without its body.
-    pub fn encode(&self, collection: [u8; 16], out: &mut Vec<u8>) -> Result<()> {
-        if let BodySlot::Header(header) = &self.slot {
-            out.extend_from_slice(&header.leaf(collection, self.seq));
+    /// Appends the encoded leaf, whose hash is in the Merkle log. Returns `invalid_argument` if the leaf was read
+    /// without its body.
+    pub fn encode(&self, collection_id: [u8; 16], out: &mut Vec<u8>) -> Result<()> {
+        if let LedgerBodySlot::Header(header) = &self.body_slot {
+            out.extend_from_slice(&header.leaf(collection_id, self.seq));
             return Ok(());
         }
         let commitment = self.commitment().ok_or_else(StoredLeaf::missing_body_error)?;
-        encode_leaf(&self.leaf_ref(collection, commitment), out);
+        encode_leaf(&self.leaf_ref(collection_id, commitment), out);
         Ok(())
     }
 
@@ -366,21 +370,21 @@ impl StoredLeaf {
     /// The leaf as `proof` encodes it, with a commitment that the caller has already computed.
     pub(in crate::ledger) fn leaf_ref(
         &self,
-        collection: [u8; 16],
+        collection_id: [u8; 16],
         commitment: Hash,
     ) -> LeafRef<'_> {
         LeafRef {
             kind: self.kind,
             seq: self.seq,
-            collection,
+            collection: collection_id,
             key: self.key.as_deref().filter(|_| !self.is_key_in_body),
             revision: self.revision,
             prev_seq: self.prev_seq,
             time_us: self.time_us,
-            schema: self.schema,
+            schema: self.schema_version,
             txn: self.txn.as_deref(),
             actor: self.actor.as_deref(),
-            commit_alg: self.commit_alg,
+            commit_alg: self.commitment_algorithm,
             commitment,
             body_len: self.body_len,
         }
@@ -390,8 +394,8 @@ impl StoredLeaf {
 /// The amount that a group of leaves adds to a [`crate::ledger::LedgerPosition`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::ledger) struct LeafTotals {
-    pub records: u64,
-    pub keys: u64,
+    pub record_count: u64,
+    pub key_count: u64,
     pub body_bytes: u64,
     pub last_time_us: i64,
     /// Length of encoded leaves and bodies. It determines when a new segment begins.
@@ -402,8 +406,8 @@ impl LeafTotals {
     /// Counts one leaf.
     pub fn add(&mut self, kind: LeafKind, revision: Option<u64>, time_us: i64, body_bytes: u64) {
         if kind == LeafKind::Record {
-            self.records += 1;
-            self.keys += u64::from(revision == Some(1));
+            self.record_count += 1;
+            self.key_count += u64::from(revision == Some(1));
             self.body_bytes += body_bytes;
         }
         self.last_time_us = self.last_time_us.max(time_us);
@@ -411,8 +415,8 @@ impl LeafTotals {
 
     /// Counts the leaves of `other`.
     pub fn merge(&mut self, other: &LeafTotals) {
-        self.records += other.records;
-        self.keys += other.keys;
+        self.record_count += other.record_count;
+        self.key_count += other.key_count;
         self.body_bytes += other.body_bytes;
         self.raw_bytes += other.raw_bytes;
         self.last_time_us = self.last_time_us.max(other.last_time_us);

@@ -1,6 +1,7 @@
 //! Reads one file sequentially through a buffer, without the block cache. It is used for indexing,
 //! verification, purges and streaming reads, which would otherwise evict useful pieces from the
-//! cache. It never allocates more than the length of the file.
+//! cache. It never allocates more than the length of the file. The head of a block is its first part on disk,
+//! with the header fields and the directory of its frames.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,15 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::disk::VfsFile;
-use crate::disk::damage::unless_corrupt;
-use crate::disk::encryption::CHUNK_BYTES;
+use crate::disk::damage::none_if_corrupt;
+use crate::disk::encryption::ENCRYPTION_CHUNK_BYTES;
 use crate::disk::header::{FileHeader, HEADER_BYTES};
 use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::error_correction::BytePatch;
-use crate::ledger::format::block::{BlockHead, FrameRef, HEAD_FIXED_BYTES};
+use crate::ledger::format::block::{BlockHead, FrameEntry, HEAD_FIXED_BYTES};
 
 /// Bytes per read when streaming.
-pub(in crate::ledger) const STREAM_BYTES: usize = 256 << 10;
+pub(in crate::ledger) const STREAM_READ_BYTES: usize = 256 << 10;
 /// Bytes per read when only block heads are read. This covers most heads of small blocks and wastes
 /// little if blocks are large.
 pub(in crate::ledger) const HEAD_SCAN_BYTES: usize = 16 << 10;
@@ -26,7 +27,7 @@ const SMALL_FILE_BYTES: usize = 16 << 10;
 
 /// The largest possible expansion of LZ4. It limits how much memory a damaged directory can make a
 /// reader allocate.
-const EXPANSION_MAX: usize = 256;
+const DECOMPRESSION_RATIO_MAX: usize = 256;
 
 /// A buffered view of an open file that advances through it.
 #[derive(Debug)]
@@ -84,7 +85,7 @@ impl FileWindow {
     }
 
     /// The end of the chunk with the byte at `offset`, if the file is archived.
-    pub fn chunk_end(&self, offset: u64) -> Option<u64> {
+    pub fn archive_chunk_end(&self, offset: u64) -> Option<u64> {
         self.file.archive_chunk_end(offset)
     }
 
@@ -127,20 +128,21 @@ impl FileWindow {
         let buffer_end = self.buffer_offset + self.buffer.len() as u64;
         if offset < self.buffer_offset || end > buffer_end {
             // Small files are read completely, because opening a database reads thousands of them.
-            let from = if self.is_small() { 0 } else { offset };
-            let read_limit =
-                self.chunk_end(from).map_or(self.file_bytes, |read_limit| read_limit.max(end));
-            let available = usize::try_from(read_limit - from).unwrap_or(usize::MAX);
+            let read_offset = if self.is_small() { 0 } else { offset };
+            let read_limit = self
+                .archive_chunk_end(read_offset)
+                .map_or(self.file_bytes, |chunk_end| chunk_end.max(end));
+            let available = usize::try_from(read_limit - read_offset).unwrap_or(usize::MAX);
             self.buffer.resize(size.max(self.readahead_bytes).min(available), 0);
-            self.buffer_offset = from;
-            let mut read = self.file.read_exact_at(&mut self.buffer, from);
-            if read.is_err() && self.buffer.len() > size && !self.is_archived() {
+            self.buffer_offset = read_offset;
+            let mut read_result = self.file.read_exact_at(&mut self.buffer, read_offset);
+            if read_result.is_err() && self.buffer.len() > size && !self.is_archived() {
                 // An encrypted file reports damage that follows the wanted bytes as an error.
                 self.buffer.truncate(size);
                 self.buffer_offset = offset;
-                read = self.file.read_exact_at(&mut self.buffer, offset);
+                read_result = self.file.read_exact_at(&mut self.buffer, offset);
             }
-            if let Err(error) = read {
+            if let Err(error) = read_result {
                 self.buffer.clear();
                 return match error.kind() {
                     std::io::ErrorKind::UnexpectedEof => Ok(None),
@@ -161,22 +163,23 @@ impl FileWindow {
     /// Like [`FileWindow::get`], but `None` also if the bytes are damaged in an encrypted file, which reports this as an
     /// error.
     pub fn get_if_intact(&mut self, offset: u64, size: usize) -> Result<Option<&[u8]>> {
-        Ok(unless_corrupt(self.get(offset, size))?.flatten())
+        Ok(none_if_corrupt(self.get(offset, size))?.flatten())
     }
 
     /// Reads the block head at `offset`. The block must end at or before `limit`.
     pub fn read_head(&mut self, offset: u64, limit: u64) -> Result<BlockHead> {
         let path = self.path.clone();
-        let corrupt = |detail: &str| Error::corrupt(&path, offset, detail);
+        let corrupt_error = |detail: &str| Error::corrupt(&path, offset, detail);
         let fixed_part = self.get(offset, HEAD_FIXED_BYTES)?;
-        let fixed_part = fixed_part.ok_or_else(|| corrupt("the file ends inside a block head"))?;
-        let head_bytes = BlockHead::head_bytes(fixed_part).map_err(corrupt)?;
+        let fixed_part =
+            fixed_part.ok_or_else(|| corrupt_error("the file ends inside a block head"))?;
+        let head_bytes = BlockHead::head_bytes(fixed_part).map_err(corrupt_error)?;
         let bytes = self.get(offset, head_bytes)?;
-        let bytes = bytes.ok_or_else(|| corrupt("the file ends inside a block head"))?;
-        let head = BlockHead::parse(Bytes::copy_from_slice(bytes)).map_err(corrupt)?;
+        let bytes = bytes.ok_or_else(|| corrupt_error("the file ends inside a block head"))?;
+        let head = BlockHead::parse(Bytes::copy_from_slice(bytes)).map_err(corrupt_error)?;
         match offset.checked_add(head.block_bytes()) {
             Some(end) if end <= limit => Ok(head),
-            _ => Err(corrupt("the block reaches beyond the end of the ledger")),
+            _ => Err(corrupt_error("the block reaches beyond the end of the ledger")),
         }
     }
 
@@ -189,7 +192,7 @@ impl FileWindow {
         after_block: Option<u64>,
     ) -> Result<Option<(u64, BlockHead)>> {
         // A chunk of an archive is intact or lost as a whole, and the next one begins with a head.
-        while let Some(next) = self.chunk_end(offset) {
+        while let Some(next) = self.archive_chunk_end(offset) {
             if next >= limit {
                 return Ok(None);
             }
@@ -200,16 +203,17 @@ impl FileWindow {
         }
         // In a local file, search for the magic bytes, and validate each candidate.
         while offset < limit {
-            let mut size = (limit - offset).min(STREAM_BYTES as u64) as usize;
+            let mut size = (limit - offset).min(STREAM_READ_BYTES as u64) as usize;
             if let Err(error) = self.get(offset, size) {
                 // A chunk of an encrypted file is damaged. Search before it, and then after it.
+                // `place` is the file and the offset of the damage.
                 let location = error.place().filter(|_| error.code() == Code::Corrupt);
                 let Some(damage_offset) = location.and_then(|(_, damage_offset)| damage_offset)
                 else {
                     return Err(error);
                 };
                 if damage_offset < offset + BlockHead::MAGIC_END as u64 {
-                    offset = (damage_offset + CHUNK_BYTES as u64).max(offset + 1);
+                    offset = (damage_offset + ENCRYPTION_CHUNK_BYTES as u64).max(offset + 1);
                     continue;
                 }
                 size = size.min((damage_offset - offset) as usize);
@@ -228,14 +232,14 @@ impl FileWindow {
                     return Ok(Some((candidate, head)));
                 }
             }
-            // The pieces overlap, so that no magic bytes are split between two of them.
+            // The searched ranges overlap, so that no magic bytes are split between two of them.
             offset += (size - (BlockHead::MAGIC_END - 1).min(size - 1)) as u64;
         }
         Ok(None)
     }
 
     /// The stored bytes of a frame of the block at `block_offset`, after checking them.
-    pub fn read_stored_frame(&mut self, block_offset: u64, frame: &FrameRef) -> Result<&[u8]> {
+    pub fn read_stored_frame(&mut self, block_offset: u64, frame: &FrameEntry) -> Result<&[u8]> {
         let offset = block_offset + frame.offset;
         let path = self.path.clone();
         let stored = self.get(offset, frame.stored_bytes)?;
@@ -246,7 +250,7 @@ impl FileWindow {
     }
 
     /// The raw bytes of a frame of the block at `block_offset`.
-    pub fn read_frame(&mut self, block_offset: u64, frame: &FrameRef) -> Result<Bytes> {
+    pub fn read_frame(&mut self, block_offset: u64, frame: &FrameEntry) -> Result<Bytes> {
         let path = self.path.clone();
         let stored = self.read_stored_frame(block_offset, frame)?;
         let offset = block_offset + frame.offset;
@@ -257,14 +261,14 @@ impl FileWindow {
 /// Checks stored bytes against the frame directory.
 pub(in crate::ledger) fn check_frame(
     stored: &[u8],
-    frame: &FrameRef,
+    frame: &FrameEntry,
     path: &Path,
     offset: u64,
 ) -> Result<()> {
     if crc32c::crc32c(stored) != frame.crc {
         return Err(Error::corrupt(path, offset, "the frame does not match its checksum"));
     }
-    if frame.raw_bytes / EXPANSION_MAX > stored.len() {
+    if frame.raw_bytes / DECOMPRESSION_RATIO_MAX > stored.len() {
         return Err(Error::corrupt(path, offset, "the frame cannot expand to its stated length"));
     }
     Ok(())

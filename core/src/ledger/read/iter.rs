@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::buffered_file::{FileWindow, STREAM_BYTES};
+use super::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result};
 use crate::ledger::files::{LedgerFiles, slot_len_matches};
-use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef};
+use crate::ledger::format::block::{BlockHead, FrameEntry, FrameKind};
 use crate::ledger::format::footer::BlockTarget;
 use crate::ledger::format::frame::{read_leaf, read_slot};
-use crate::ledger::format::leaf::{BodySlot, StoredLeaf};
+use crate::ledger::format::leaf::{LedgerBodySlot, StoredLeaf};
 use crate::ledger::view::LedgerView;
 
 /// Limit for the bodies of one batch of leaves, because a batch is held in memory.
@@ -27,22 +27,22 @@ pub struct LedgerIter {
     next_seq: u64,
     with_bodies: bool,
     /// Whether bodies are returned as they were hashed, also if they contain the key.
-    is_for_hashing: bool,
-    block: Option<OpenBlock>,
+    keeps_keys_in_bodies: bool,
+    block: Option<BlockCursor>,
     /// The leaf that could not be read.
     failed_seq: Option<u64>,
 }
 
 /// The current block. Its leaf frames and body frames are read in parallel.
 #[derive(Debug)]
-struct OpenBlock {
-    segment: u32,
+struct BlockCursor {
+    segment_number: u32,
     offset: u64,
     head: BlockHead,
     /// One window for leaf frames and one for body frames, because they are in different parts of
     /// the block. The second reads nothing if bodies are not needed.
     windows: [FileWindow; 2],
-    frames: [Option<(FrameRef, Bytes)>; 2],
+    frames: [Option<(FrameEntry, Bytes)>; 2],
 }
 
 impl LedgerIter {
@@ -54,21 +54,21 @@ impl LedgerIter {
         let view = None;
         let block = None;
         let failed_seq = None;
-        let is_for_hashing = false;
+        let keeps_keys_in_bodies = false;
         LedgerIter {
             files,
             view,
             next_seq: from_seq,
             with_bodies,
-            is_for_hashing,
+            keeps_keys_in_bodies,
             block,
             failed_seq,
         }
     }
 
     /// Leaves the key of a record in its body if it is there. This is faster for callers that hash the leaves.
-    pub fn for_hashing(self) -> LedgerIter {
-        LedgerIter { is_for_hashing: true, ..self }
+    pub fn leaving_keys_in_bodies(self) -> LedgerIter {
+        LedgerIter { keeps_keys_in_bodies: true, ..self }
     }
 
     /// The next leaves, at most `leaves_max`; empty at the end. Large bodies make a batch shorter.
@@ -87,8 +87,8 @@ impl LedgerIter {
     /// is damaged, and otherwise all of a damaged frame or block.
     pub fn skip_damage(&mut self) -> Result<Range<u64>> {
         let Some(seq) = self.failed_seq.take() else { return Ok(self.next_seq..self.next_seq) };
-        let view = self.files.loaded_view()?;
-        let next = match self.files.find_block(&view, BlockTarget::Seq(seq)) {
+        let view = self.files.indexed_view()?;
+        let resume_seq = match self.files.find_block(&view, BlockTarget::Seq(seq)) {
             Ok((head, address)) => {
                 let leaf_index = seq - head.first_seq();
                 let frame = head.frame_containing(FrameKind::Leaves, leaf_index);
@@ -98,28 +98,31 @@ impl LedgerIter {
                 {
                     Ok(_) => seq + 1,
                     Err(error) if error.code() != Code::Corrupt => return Err(error),
-                    Err(_) => head.first_seq() + frame.first_leaf + frame.count as u64,
+                    Err(_) => head.first_seq() + frame.first_leaf_index + frame.leaf_count as u64,
                 }
             }
             Err(error) if error.code() != Code::Corrupt => return Err(error),
-            Err(_) => self.files.next_block_after(&view, seq)?.unwrap_or(view.end.end_seq),
+            Err(_) => self.files.next_readable_block_seq(&view, seq)?.unwrap_or(view.end.end_seq),
         };
-        let next = next.max(seq + 1);
+        let resume_seq = resume_seq.max(seq + 1);
         self.view = Some(view);
         self.block = None;
-        self.next_seq = next;
-        Ok(seq..next)
+        self.next_seq = resume_seq;
+        Ok(seq..resume_seq)
     }
 
     fn try_next(&mut self) -> Result<Option<StoredLeaf>> {
         loop {
-            let view = self.view.take().map_or_else(|| self.files.loaded_view(), Ok)?;
+            let view = self.view.take().map_or_else(|| self.files.indexed_view(), Ok)?;
             match self.read(&view) {
                 // The files were replaced. The leaf is in the new ones.
-                Err(error) if self.files.should_retry(&error, view.epoch) => self.block = None,
+                Err(error) if self.files.should_retry(&error, view.file_replacement_count) => {
+                    self.block = None
+                }
                 result => {
                     self.view = Some(view);
-                    let record_damage = |error: &_| self.files.pool().damages().report(error);
+                    let record_damage =
+                        |error: &_| self.files.pool().damage_registry().report(error);
                     return result.inspect_err(record_damage);
                 }
             }
@@ -136,14 +139,16 @@ impl LedgerIter {
             current => {
                 let block = match current.take() {
                     Some(block) => block.next(&self.files, view)?,
-                    None => OpenBlock::find(&self.files, view, self.next_seq)?,
+                    None => BlockCursor::find(&self.files, view, self.next_seq)?,
                 };
                 current.insert(block)
             }
         };
-        let mut leaf = block.leaf(self.next_seq, self.with_bodies, !self.is_for_hashing)?;
-        let has_body = self.with_bodies || !matches!(leaf.slot, BodySlot::Skipped);
-        if has_body && self.files.is_hidden(leaf.seq, view.epoch)? {
+        let mut leaf =
+            block.read_leaf_at(self.next_seq, self.with_bodies, !self.keeps_keys_in_bodies)?;
+        let has_body = self.with_bodies || !matches!(leaf.body_slot, LedgerBodySlot::Skipped);
+        // A hidden record is erased, but its document is still in the file.
+        if has_body && self.files.is_hidden(leaf.seq, view.file_replacement_count)? {
             leaf = leaf.into_erased();
         }
         self.next_seq += 1;
@@ -164,56 +169,65 @@ impl Iterator for LedgerIter {
     }
 }
 
-impl OpenBlock {
-    fn find(files: &LedgerFiles, view: &LedgerView, seq: u64) -> Result<OpenBlock> {
+impl BlockCursor {
+    fn find(files: &LedgerFiles, view: &LedgerView, seq: u64) -> Result<BlockCursor> {
         let (head, address) = files.find_block(view, BlockTarget::Seq(seq))?;
-        let segment = address.segment;
+        let segment = address.segment_number;
         let offset = address.offset;
-        let windows = files.open_window(segment, STREAM_BYTES)?.into_pair();
-        Ok(OpenBlock { segment, offset, head, windows, frames: [None, None] })
+        let windows = files.open_window(segment, STREAM_READ_BYTES)?.into_pair();
+        Ok(BlockCursor { segment_number: segment, offset, head, windows, frames: [None, None] })
     }
 
-    fn next(self, files: &LedgerFiles, view: &LedgerView) -> Result<OpenBlock> {
-        let OpenBlock { mut segment, mut offset, head, mut windows, .. } = self;
-        let expected = (head.id() + 1, head.end_seq());
+    fn next(self, files: &LedgerFiles, view: &LedgerView) -> Result<BlockCursor> {
+        let BlockCursor { segment_number: mut segment, mut offset, head, mut windows, .. } = self;
+        let expected_id_and_first_seq = (head.id() + 1, head.end_seq());
         offset += head.block_bytes();
-        let mut limit = files.blocks_end(view, segment)?;
-        if offset >= limit {
+        let mut blocks_end_offset = files.blocks_end_offset(view, segment)?;
+        if offset >= blocks_end_offset {
             segment += 1;
             offset = HEADER_BYTES as u64;
-            limit = files.blocks_end(view, segment)?;
-            windows = files.open_window(segment, STREAM_BYTES)?.into_pair();
+            blocks_end_offset = files.blocks_end_offset(view, segment)?;
+            windows = files.open_window(segment, STREAM_READ_BYTES)?.into_pair();
         }
-        let head = windows[0].read_head(offset, limit)?;
-        if (head.id(), head.first_seq()) != expected {
+        let head = windows[0].read_head(offset, blocks_end_offset)?;
+        if (head.id(), head.first_seq()) != expected_id_and_first_seq {
             let path = files.segment_path(segment);
             return Err(Error::corrupt(&path, offset, "the block does not follow the last"));
         }
-        Ok(OpenBlock { segment, offset, head, windows, frames: [None, None] })
+        Ok(BlockCursor { segment_number: segment, offset, head, windows, frames: [None, None] })
     }
 
-    /// Reads a leaf. With `extracts_key`, also takes the key out of its body.
-    fn leaf(&mut self, seq: u64, with_body: bool, extracts_key: bool) -> Result<StoredLeaf> {
+    /// Reads a leaf. With `should_extract_key`, also takes the key out of its body.
+    fn read_leaf_at(
+        &mut self,
+        seq: u64,
+        with_body: bool,
+        should_extract_key: bool,
+    ) -> Result<StoredLeaf> {
         let leaf_index = seq - self.head.first_seq();
-        if leaf_index == self.head.count() {
+        if leaf_index == self.head.leaf_count() {
             return Ok(StoredLeaf::from_header(self.head.header()));
         }
-        let (frame, raw) = self.frame(FrameKind::Leaves, leaf_index)?;
-        let mut stored = read_leaf(raw, frame.count, (leaf_index - frame.first_leaf) as usize, seq);
-        let needs_body = |stored: &&mut StoredLeaf| with_body || extracts_key && stored.lacks_key();
-        if let Some(stored) = stored.as_mut().filter(needs_body) {
-            let (frame, raw) = self.frame(FrameKind::Bodies, leaf_index)?;
-            let slot = read_slot(raw, frame.count, (leaf_index - frame.first_leaf) as usize)
-                .filter(|slot| slot_len_matches(slot, stored.body_len));
-            stored.slot = match slot {
+        let (frame, raw) = self.load_frame(FrameKind::Leaves, leaf_index)?;
+        let mut leaf =
+            read_leaf(raw, frame.leaf_count, (leaf_index - frame.first_leaf_index) as usize, seq);
+        let needs_body = |stored: &&mut StoredLeaf| {
+            with_body || should_extract_key && stored.needs_key_from_body()
+        };
+        if let Some(stored) = leaf.as_mut().filter(needs_body) {
+            let (frame, raw) = self.load_frame(FrameKind::Bodies, leaf_index)?;
+            let slot =
+                read_slot(raw, frame.leaf_count, (leaf_index - frame.first_leaf_index) as usize)
+                    .filter(|slot| slot_len_matches(slot, stored.body_len));
+            stored.body_slot = match slot {
                 Some(slot) => slot,
                 None => return Err(self.malformed_error(FrameKind::Bodies, leaf_index)),
             };
-            if extracts_key && !stored.extract_key() {
+            if should_extract_key && !stored.move_key_out_of_body() {
                 return Err(self.malformed_error(FrameKind::Bodies, leaf_index));
             }
         }
-        stored.ok_or_else(|| self.malformed_error(FrameKind::Leaves, leaf_index))
+        leaf.ok_or_else(|| self.malformed_error(FrameKind::Leaves, leaf_index))
     }
 
     fn malformed_error(&self, kind: FrameKind, leaf_index: u64) -> Error {
@@ -221,7 +235,7 @@ impl OpenBlock {
         Error::corrupt(self.windows[0].path(), offset, "the frame's content is malformed")
     }
 
-    fn frame(&mut self, kind: FrameKind, leaf_index: u64) -> Result<&(FrameRef, Bytes)> {
+    fn load_frame(&mut self, kind: FrameKind, leaf_index: u64) -> Result<&(FrameEntry, Bytes)> {
         let current = &mut self.frames[kind as usize];
         if current.as_ref().is_none_or(|(frame, _)| !frame.contains(leaf_index)) {
             let frame = self.head.frame_containing(kind, leaf_index);

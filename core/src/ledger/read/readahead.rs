@@ -7,7 +7,7 @@ use super::buffered_file::check_frame;
 use super::locate::BlockAddress;
 use crate::error::Result;
 use crate::ledger::files::LedgerFiles;
-use crate::ledger::format::block::FrameRef;
+use crate::ledger::format::block::FrameEntry;
 
 /// Adjacent frames after which a scan is long. Before, reading ahead could be a waste.
 const LONG_SCAN_FRAMES_MIN: u32 = 16;
@@ -32,34 +32,34 @@ pub(in crate::ledger) struct ReadAhead {
 impl ReadAhead {
     /// The raw bytes of a frame of the block at `address`, which begins at `first_seq`. The memory of the `previous`
     /// frame is reused if nothing else refers to it.
-    pub fn frame(
+    pub fn read_frame(
         &mut self,
         files: &LedgerFiles,
         address: BlockAddress,
         first_seq: u64,
-        frame: &FrameRef,
+        frame: &FrameEntry,
         previous: Option<Bytes>,
     ) -> Result<Bytes> {
         if let Some(previous) = previous.filter(Bytes::is_unique) {
             self.spare_frame = previous.into();
         }
-        self.record_access(first_seq + frame.first_leaf, frame.count as u64);
-        let key = (address.file_id, address.offset + frame.offset);
+        self.record_access(first_seq + frame.first_leaf_index, frame.leaf_count as u64);
+        let cache_key = (address.file_id, address.offset + frame.offset);
         let cache = files.cache();
-        if let Some(raw) = cache.get(key) {
+        if let Some(raw) = cache.get(cache_key) {
             return Ok(raw);
         }
         let is_long_scan = self.adjacent_frames >= LONG_SCAN_FRAMES_MIN;
         // A full cache gets the frames of short scans when they are needed again.
-        let should_cache =
-            cache.has_free_space() || !is_long_scan && cache.record_repeated_miss(key, u32::MAX);
+        let should_cache = cache.has_free_space()
+            || !is_long_scan && cache.record_miss_and_check_repeat(cache_key, u32::MAX);
         if should_cache || frame.stored_bytes as u64 > READAHEAD_BYTES {
             // The memory of a cached frame must have the length for which the cache counts it.
             self.spare_frame = Vec::new();
         }
         let raw = self.read(files, address, frame, is_long_scan)?;
         if should_cache {
-            cache.insert(key, raw.clone());
+            cache.insert(cache_key, raw.clone());
         }
         Ok(raw)
     }
@@ -75,23 +75,26 @@ impl ReadAhead {
         &mut self,
         files: &LedgerFiles,
         address: BlockAddress,
-        frame: &FrameRef,
+        frame: &FrameEntry,
         is_long_scan: bool,
     ) -> Result<Bytes> {
         let offset = address.offset + frame.offset;
-        let size = frame.stored_bytes;
-        if size as u64 > READAHEAD_BYTES {
+        let stored_bytes = frame.stored_bytes;
+        if stored_bytes as u64 > READAHEAD_BYTES {
             return files.read_frame(address, frame);
         }
         let (file, path) = files.segment_file(address)?;
         let buffer_end = self.buffer_offset + self.buffer.len() as u64;
-        let is_buffered = self.buffer_offset <= offset && offset + size as u64 <= buffer_end;
+        let is_buffered =
+            self.buffer_offset <= offset && offset + stored_bytes as u64 <= buffer_end;
         if self.file_id != address.file_id || !is_buffered {
             self.file_id = 0;
             let readahead_bytes = if is_long_scan { READAHEAD_BYTES } else { 0 };
-            let limit = file.archive_chunk_end(offset).unwrap_or(address.blocks_end);
-            let readahead_bytes = readahead_bytes.min(limit.saturating_sub(offset)) as usize;
-            self.buffer.resize(readahead_bytes.max(size), 0);
+            let readable_end_offset =
+                file.archive_chunk_end(offset).unwrap_or(address.blocks_end_offset);
+            let readahead_bytes =
+                readahead_bytes.min(readable_end_offset.saturating_sub(offset)) as usize;
+            self.buffer.resize(readahead_bytes.max(stored_bytes), 0);
             if file.read_exact_at(&mut self.buffer, offset).is_err() {
                 // The fault may be in a later frame, which the scan may not need.
                 return files.read_frame(address, frame);
@@ -100,7 +103,7 @@ impl ReadAhead {
             self.buffer_offset = offset;
         }
         let start = (offset - self.buffer_offset) as usize;
-        let stored = &self.buffer[start..start + size];
+        let stored = &self.buffer[start..start + stored_bytes];
         check_frame(stored, frame, &path, offset)?;
         let mut raw = std::mem::take(&mut self.spare_frame);
         if raw.capacity() > 2 * frame.raw_bytes {

@@ -1,5 +1,6 @@
 //! Tests of the two kinds of ledgers: new ones, and those of earlier versions, which also store the
-//! hashes of their leaves.
+//! hashes of their leaves (the *leaf level* of the tree). The files `N.half.dat` store the tree levels
+//! halfway between those of tlog-tiles.
 
 use super::*;
 use crate::disk::header::{FileHeader, FileKind};
@@ -7,35 +8,35 @@ use crate::error::Code;
 use crate::ledger::LedgerFaultKind;
 
 /// Adds blocks of small and long documents.
-fn fill(ledger: &Ledger, counts: impl IntoIterator<Item = u64>) {
+fn append_blocks(ledger: &Ledger, counts: impl IntoIterator<Item = u64>) {
     for count in counts {
         append_block(ledger, count, |seq| {
-            SampleLeaf::record(seq, if seq % 9 == 4 { 2_000 } else { 30 })
+            SampleLeaf::record_with_body_bytes(seq, if seq % 9 == 4 { 2_000 } else { 30 })
         });
     }
 }
 
 /// The stored levels of the tree.
 fn tile_names(ledger: &Ledger) -> Vec<String> {
-    let mut names = ledger.files.file_names(&dir().join("tiles")).expect("a working disk");
+    let mut names = ledger.files.file_names(&ledger_dir().join("tiles")).expect("a working disk");
     names.sort();
     names
 }
 
 #[test]
 fn a_new_ledger_stores_no_leaf_hashes_and_an_older_one_continues_to_store_them() {
-    for (has_leaf_level, names) in
+    for (stores_leaf_hashes, expected_tile_names) in
         [(false, &["0.half.dat", "1.dat"][..]), (true, &["0.dat", "0.half.dat", "1.dat"][..])]
     {
         let fixture = LedgerFixture::new(30_000, 512);
-        let mut ledger = fixture.create(has_leaf_level);
+        let mut ledger = fixture.create(stores_leaf_hashes);
         for _ in 0..4 {
-            fill(&ledger, [1, 90, 5]);
+            append_blocks(&ledger, [1, 90, 5]);
             ledger = fixture.open(ledger.sync().expect("a working disk"));
-            ledger.truncate().expect("a whole ledger");
+            ledger.truncate_to_position().expect("a whole ledger");
         }
-        assert!(ledger.position().segment > 1);
-        assert_eq!(tile_names(&ledger), names);
+        assert!(ledger.position().segment_number > 1);
+        assert_eq!(tile_names(&ledger), expected_tile_names);
         assert_verifies(&ledger);
         // A repair keeps the kind, because it does not change the segments.
         let original_files = fixture.files();
@@ -46,17 +47,19 @@ fn a_new_ledger_stores_no_leaf_hashes_and_an_older_one_continues_to_store_them()
 
 #[test]
 fn an_older_version_refuses_a_new_ledger_and_names_the_reason() {
-    for has_leaf_level in LEAF_LEVEL_CASES {
+    for stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
         let fixture = LedgerFixture::new(3_000, 512);
-        let ledger = fixture.create(has_leaf_level);
-        fill(&ledger, [9, 9]);
-        for number in 1..=ledger.position().segment {
+        let ledger = fixture.create(stores_leaf_hashes);
+        append_blocks(&ledger, [9, 9]);
+        for number in 1..=ledger.position().segment_number {
             let path = ledger.files.segment_path(number);
             let bytes = fixture.disk.read_file(&path);
-            let header = FileHeader { kind: FileKind::LedgerSegment, owner: COLLECTION, number };
+            let header =
+                FileHeader { kind: FileKind::LedgerSegment, owner_id: COLLECTION_ID, number };
             // Earlier versions know no features of segments.
             let result = header.check(bytes.first_chunk().expect("a file header"), &path);
-            match has_leaf_level {
+            // `stores_leaf_hashes` is true for a ledger in the format of earlier versions.
+            match stores_leaf_hashes {
                 true => result.expect("readable by every version"),
                 false => {
                     let error = result.expect_err("a newer format");
@@ -70,49 +73,52 @@ fn an_older_version_refuses_a_new_ledger_and_names_the_reason() {
 
 #[test]
 fn a_segment_of_the_other_kind_is_refused_and_named() {
-    let fixtures = LEAF_LEVEL_CASES.map(|has_leaf_level| {
+    let fixtures = STORES_LEAF_HASHES_CASES.map(|stores_leaf_hashes| {
         let fixture = LedgerFixture::new(3_000, 512);
-        fill(&fixture.create(has_leaf_level), (0..9).map(|_| 9));
+        append_blocks(&fixture.create(stores_leaf_hashes), (0..9).map(|_| 9));
         fixture
     });
     let ledger = fixtures[0].create(false);
     ledger.extend_from_disk().expect("a working disk");
     let position = ledger.position();
-    assert!(position.segment > 2);
+    assert!(position.segment_number > 2);
     let path = ledger.files.segment_path(2);
     fixtures[0].disk.write_file(&path, fixtures[1].disk.read_file(&path));
     let (_, faults, _) = verify_all(&fixtures[0].open(position), 1);
-    let found = faults.iter().find(|fault| fault.detail.contains("another copy"));
-    let found = found.expect("the segment has other features");
-    assert_eq!((found.kind, &found.path, found.offset), (LedgerFaultKind::Damaged, &path, 20));
+    let foreign_segment_fault = faults.iter().find(|fault| fault.detail.contains("another copy"));
+    let foreign_segment_fault = foreign_segment_fault.expect("the segment has other features");
+    assert_eq!(
+        (foreign_segment_fault.kind, &foreign_segment_fault.path, foreign_segment_fault.offset),
+        (LedgerFaultKind::Damaged, &path, 20)
+    );
 }
 
 #[test]
 fn a_copy_has_the_bytes_that_a_ledger_of_its_kind_would_have_written() {
     let counts = [3, 1, 40, 2, 17, 200, 1, 30];
     let new_fixture = || LedgerFixture::new(30_000, 512);
-    let expected_files = LEAF_LEVEL_CASES.map(|has_leaf_level| {
+    let expected_files = STORES_LEAF_HASHES_CASES.map(|stores_leaf_hashes| {
         let fixture = new_fixture();
-        fill(&fixture.create(has_leaf_level), counts);
+        append_blocks(&fixture.create(stores_leaf_hashes), counts);
         fixture.files()
     });
-    for from in LEAF_LEVEL_CASES {
-        for into in LEAF_LEVEL_CASES {
+    for source_stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
+        for target_stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
             // A backup can get its first blocks from a ledger of one kind and later ones from the other.
-            let first = new_fixture().create(!from);
-            let later = new_fixture().create(from);
-            fill(&first, counts[..4].iter().copied());
-            fill(&later, counts);
+            let first_source = new_fixture().create(!source_stores_leaf_hashes);
+            let later_source = new_fixture().create(source_stores_leaf_hashes);
+            append_blocks(&first_source, counts[..4].iter().copied());
+            append_blocks(&later_source, counts);
             let fixture = new_fixture();
-            let copy = fixture.create(into);
-            copy.copy_blocks(&first, first.position().end_seq).expect("copied");
+            let copy = fixture.create(target_stores_leaf_hashes);
+            copy.copy_blocks(&first_source, first_source.position().end_seq).expect("copied");
             let copy = fixture.open(copy.sync().expect("a working disk"));
-            copy.copy_blocks(&later, later.position().end_seq).expect("copied");
-            assert_eq!(copy.position().head_hash, later.position().head_hash);
+            copy.copy_blocks(&later_source, later_source.position().end_seq).expect("copied");
+            assert_eq!(copy.position().head_hash, later_source.position().head_hash);
             assert_eq!(
                 fixture.files(),
-                expected_files[usize::from(into)],
-                "from {from} into {into}"
+                expected_files[usize::from(target_stores_leaf_hashes)],
+                "from {source_stores_leaf_hashes} into {target_stores_leaf_hashes}"
             );
             assert_verifies(&copy);
         }
@@ -121,13 +127,13 @@ fn a_copy_has_the_bytes_that_a_ledger_of_its_kind_would_have_written() {
 
 #[test]
 fn a_purged_ledger_is_copied_into_either_kind() {
-    for from in LEAF_LEVEL_CASES {
-        let source = LedgerFixture::new(30_000, 512).create(from);
-        fill(&source, [3, 40, 2]);
+    for source_stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
+        let source = LedgerFixture::new(30_000, 512).create(source_stores_leaf_hashes);
+        append_blocks(&source, [3, 40, 2]);
         let end = source.position();
         source.purge_bodies().expect("a sound ledger");
-        for into in LEAF_LEVEL_CASES {
-            let copy = LedgerFixture::new(30_000, 512).create(into);
+        for target_stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
+            let copy = LedgerFixture::new(30_000, 512).create(target_stores_leaf_hashes);
             copy.copy_blocks(&source, end.end_seq).expect("copied");
             assert_eq!(assert_verifies(&copy).root, source.root().expect("a root"));
         }

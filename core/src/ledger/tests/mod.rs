@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::{
-    BodySlot, Ledger, LedgerFault, LedgerOptions, LedgerPosition, PendingLeaf, SealedBlock,
+    Ledger, LedgerBodySlot, LedgerFault, LedgerOptions, LedgerPosition, PendingLeaf, SealedBlock,
     StoredLeaf, VerifyScope, VerifySummary, verify,
 };
 use crate::disk::Vfs;
@@ -28,10 +28,10 @@ use crate::error::Result;
 use crate::lsm::cache::BlockCache;
 use crate::proof::{Hash, LeafKind, commitment, hash_leaf, hash_node};
 
-const COLLECTION: [u8; 16] = *b"collection-0001!";
+const COLLECTION_ID: [u8; 16] = *b"collection-0001!";
 
 /// Whether a ledger stores the hashes of its leaves. New ledgers do not, those of earlier versions do.
-const LEAF_LEVEL_CASES: [bool; 2] = [false, true];
+const STORES_LEAF_HASHES_CASES: [bool; 2] = [false, true];
 
 /// An owned leaf that is derived from its number.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ struct SampleLeaf {
     revision: Option<u64>,
     prev_seq: Option<u64>,
     time_us: i64,
-    schema: Option<u64>,
+    schema_version: Option<u64>,
     txn: Option<Vec<u8>>,
     actor: Option<String>,
     salt: [u8; 16],
@@ -50,7 +50,7 @@ struct SampleLeaf {
 
 impl SampleLeaf {
     /// A record with a body of `body_bytes`.
-    fn record(seq: u64, body_bytes: usize) -> SampleLeaf {
+    fn record_with_body_bytes(seq: u64, body_bytes: usize) -> SampleLeaf {
         let mut salt = [0x5a; 16];
         salt[..8].copy_from_slice(&seq.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
         let text = format!("{{\"number\":{seq},\"text\":\"the quick brown fox\"}}");
@@ -60,7 +60,7 @@ impl SampleLeaf {
             revision: Some(1),
             prev_seq: None,
             time_us: 1_700_000_000_000_000 + seq as i64 * 37,
-            schema: Some(0),
+            schema_version: Some(0),
             txn: None,
             actor: None,
             salt,
@@ -69,23 +69,23 @@ impl SampleLeaf {
     }
 
     /// A leaf of any kind.
-    fn mixed(seq: u64) -> SampleLeaf {
-        let mut sample = SampleLeaf::record(seq, (seq as usize * 37) % 190);
+    fn with_kind_by_seq(seq: u64) -> SampleLeaf {
+        let mut sample = SampleLeaf::record_with_body_bytes(seq, (seq as usize * 37) % 190);
         match seq % 11 {
             0 => {
                 sample.kind = LeafKind::Genesis;
                 sample.key = None;
                 sample.revision = None;
-                sample.schema = None;
+                sample.schema_version = None;
             }
             1 => sample.txn = Some(vec![seq as u8; 16]),
             2 => sample.actor = Some("Käthe".to_owned()),
             3 => (sample.revision, sample.prev_seq) = (Some(7), Some(seq / 2)),
             4 => (sample.kind, sample.body) = (LeafKind::Settings, Vec::new()),
             5 => (sample.kind, sample.key) = (LeafKind::Erasure, None),
-            6 => (sample.kind, sample.schema) = (LeafKind::Incarnation, None),
-            7 => sample.body = (0..5000u32).map(|at| ((at * at) >> 3) as u8).collect(),
-            8 => (sample.time_us, sample.schema) = (-5, Some(u64::MAX)),
+            6 => (sample.kind, sample.schema_version) = (LeafKind::Incarnation, None),
+            7 => sample.body = (0..5000u32).map(|index| ((index * index) >> 3) as u8).collect(),
+            8 => (sample.time_us, sample.schema_version) = (-5, Some(u64::MAX)),
             9 => sample.key = Some(vec![b'k'; 1024]),
             _ => (sample.txn, sample.actor) = (Some(vec![1]), Some(String::new())),
         }
@@ -99,7 +99,7 @@ impl SampleLeaf {
             revision: self.revision,
             prev_seq: self.prev_seq,
             time_us: self.time_us,
-            schema: self.schema,
+            schema_version: self.schema_version,
             txn: self.txn.as_deref(),
             actor: self.actor.as_deref(),
             salt: self.salt,
@@ -115,15 +115,16 @@ impl SampleLeaf {
         assert_eq!(stored.revision, self.revision, "{seq}");
         assert_eq!(stored.prev_seq, self.prev_seq, "{seq}");
         assert_eq!(stored.time_us, self.time_us, "{seq}");
-        assert_eq!(stored.schema, self.schema, "{seq}");
+        assert_eq!(stored.schema_version, self.schema_version, "{seq}");
         assert_eq!(stored.txn.as_deref(), self.txn.as_deref(), "{seq}");
         assert_eq!(stored.actor, self.actor, "{seq}");
         assert_eq!(stored.body_len, self.body.len() as u64, "{seq}");
-        match &stored.slot {
-            BodySlot::Live { salt, body } => {
+        // `body_slot` has the body of the leaf, or what is left in its place.
+        match &stored.body_slot {
+            LedgerBodySlot::Live { salt, body } => {
                 assert_eq!((salt, &body[..]), (&self.salt, &self.body[..]))
             }
-            BodySlot::Erased(hash) => assert_eq!(*hash, self.as_pending().commitment),
+            LedgerBodySlot::Erased(hash) => assert_eq!(*hash, self.as_pending().commitment),
             slot => panic!("leaf {seq} has {slot:?}"),
         }
     }
@@ -138,7 +139,7 @@ struct LedgerFixture {
 impl LedgerFixture {
     fn new(segment_bytes: u64, frame_bytes: usize) -> LedgerFixture {
         let disk = SimDisk::new();
-        disk.create_dir(&dir()).expect("an empty disk");
+        disk.create_dir(&ledger_dir()).expect("an empty disk");
         disk.sync_dir(std::path::Path::new("/")).expect("an empty disk");
         LedgerFixture::on_disk(disk, segment_bytes, frame_bytes)
     }
@@ -151,13 +152,13 @@ impl LedgerFixture {
     fn open(&self, position: LedgerPosition) -> Ledger {
         let pool = Arc::new(FilePool::new(Arc::new(self.disk.clone()), 8));
         let cache = Arc::new(BlockCache::new(1 << 20));
-        Ledger::open(pool, cache, dir(), COLLECTION, self.options.clone(), position)
+        Ledger::open(pool, cache, ledger_dir(), COLLECTION_ID, self.options.clone(), position)
     }
 
     /// An empty ledger that stores its leaf level or not.
     fn create(&self, has_leaf_level: bool) -> Ledger {
         let ledger = self.open(LedgerPosition::default());
-        ledger.files.headers.leaf_level.set(has_leaf_level);
+        ledger.files.file_headers.leaf_level_presence.set(has_leaf_level);
         ledger
     }
 
@@ -168,25 +169,30 @@ impl LedgerFixture {
     }
 }
 
-fn dir() -> PathBuf {
+fn ledger_dir() -> PathBuf {
     PathBuf::from("/col")
 }
 
-/// Seals and appends the next `count` leaves. `make` gets their sequence numbers.
-fn append_block(ledger: &Ledger, count: u64, make: impl Fn(u64) -> SampleLeaf) {
-    let block = seal(ledger, count, make).expect("a seal of good leaves");
+/// Seals and appends the next `count` leaves. `make_leaf` gets their sequence numbers.
+fn append_block(ledger: &Ledger, count: u64, make_leaf: impl Fn(u64) -> SampleLeaf) {
+    let block = seal_block(ledger, count, make_leaf).expect("a seal of good leaves");
     ledger.append(block).expect("a working disk");
 }
 
-fn seal(ledger: &Ledger, count: u64, make: impl Fn(u64) -> SampleLeaf) -> Result<SealedBlock> {
-    let first = ledger.sealed_end_seq();
-    let samples: Vec<SampleLeaf> = (first..first + count).map(make).collect();
-    let timestamp = 1_700_000_000_000_000 + first as i64;
-    ledger.seal(timestamp, &mut samples.iter().map(SampleLeaf::as_pending), count)
+fn seal_block(
+    ledger: &Ledger,
+    count: u64,
+    make_leaf: impl Fn(u64) -> SampleLeaf,
+) -> Result<SealedBlock> {
+    let first_seq = ledger.sealed_end_seq();
+    let samples: Vec<SampleLeaf> = (first_seq..first_seq + count).map(make_leaf).collect();
+    let timestamp_us = 1_700_000_000_000_000 + first_seq as i64;
+    ledger.seal(timestamp_us, &mut samples.iter().map(SampleLeaf::as_pending), count)
 }
 
-fn is_header(ledger: &Ledger, seq: u64) -> bool {
-    let (header, _) = ledger.header_of_seq(seq).expect("readable").expect("below the end");
+fn is_header_leaf(ledger: &Ledger, seq: u64) -> bool {
+    let (header, _) =
+        ledger.block_header_containing(seq).expect("readable").expect("below the end");
     seq == header.first_seq + header.count
 }
 
@@ -201,7 +207,7 @@ fn leaf_hashes_from(ledger: &Ledger, seq: u64) -> Vec<Hash> {
         .iter(seq, true)
         .map(|leaf| {
             let mut bytes = Vec::new();
-            leaf.expect("readable").encode(COLLECTION, &mut bytes).expect("with its body");
+            leaf.expect("readable").encode(COLLECTION_ID, &mut bytes).expect("with its body");
             hash_leaf(&bytes)
         })
         .collect()
@@ -213,20 +219,20 @@ fn naive_root(leaves: &[Hash]) -> Hash {
         0 => crate::proof::empty_root(),
         1 => leaves[0],
         size => {
-            let left = size.next_power_of_two() / 2;
-            hash_node(&naive_root(&leaves[..left]), &naive_root(&leaves[left..]))
+            let left_size = size.next_power_of_two() / 2;
+            hash_node(&naive_root(&leaves[..left_size]), &naive_root(&leaves[left_size..]))
         }
     }
 }
 
-fn verify_all(ledger: &Ledger, threads: usize) -> (VerifySummary, Vec<LedgerFault>, u64) {
+fn verify_all(ledger: &Ledger, thread_count: usize) -> (VerifySummary, Vec<LedgerFault>, u64) {
     let mut faults = Vec::new();
     let mut leaf_count = 0;
     let on_block = &mut |leaves: &[StoredLeaf]| {
         leaf_count += leaves.len() as u64;
         Ok(())
     };
-    let workers = crate::host::parallel::Workers::exactly(threads);
+    let workers = crate::host::parallel::Workers::with_count(thread_count);
     let scope = VerifyScope::all_blocks(&workers);
     let summary = verify(ledger, &scope, on_block, &mut |fault| faults.push(fault), &|_| ());
     (summary.expect("a working disk"), faults, leaf_count)
@@ -235,7 +241,7 @@ fn verify_all(ledger: &Ledger, threads: usize) -> (VerifySummary, Vec<LedgerFaul
 fn assert_verifies(ledger: &Ledger) -> VerifySummary {
     let (summary, faults, leaf_count) = verify_all(ledger, 1);
     assert_eq!(faults, []);
-    assert_eq!(leaf_count, summary.leaves);
-    assert_eq!(summary.leaves, ledger.position().end_seq);
+    assert_eq!(leaf_count, summary.end_seq);
+    assert_eq!(summary.end_seq, ledger.position().end_seq);
     summary
 }

@@ -1,22 +1,22 @@
 //! Tests of proofs from ledgers that do not store leaf hashes. All are compared with those of a plain
-//! Merkle tree.
+//! Merkle tree. A *half tile* is a subtree over 16 hashes, half as high as a tile of tlog-tiles.
 
 use super::*;
-use crate::cases::sample;
+use crate::cases::sample_of_cases;
 use crate::error::Code;
 use crate::ledger::format::block::FrameKind;
 use crate::ledger::format::footer::BlockTarget;
 use crate::proof::{consistency_path, inclusion_path, root_at, verify_consistency};
 
 /// A direct implementation of RFC 6962 section 2.1.1.
-fn naive_path(leaves: &[Hash], index: usize) -> Vec<Hash> {
+fn naive_inclusion_path(leaves: &[Hash], index: usize) -> Vec<Hash> {
     if leaves.len() < 2 {
         return Vec::new();
     }
     let (left, right) = leaves.split_at(leaves.len().next_power_of_two() / 2);
     let (mut path, sibling) = match index < left.len() {
-        true => (naive_path(left, index), right),
-        false => (naive_path(right, index - left.len()), left),
+        true => (naive_inclusion_path(left, index), right),
+        false => (naive_inclusion_path(right, index - left.len()), left),
     };
     path.push(naive_root(sibling));
     path
@@ -30,27 +30,33 @@ fn assert_proofs(ledger: &Ledger, leaves: &[Hash], size: usize) {
     for index in [0, size / 2, size * 5 % 7 * size / 7, size - 1] {
         let path =
             inclusion_path(&tiles.proof_source(), index as u64, tree_size).expect("readable");
-        assert_eq!(path, naive_path(&leaves[..size], index), "leaf {index} of {size}");
+        assert_eq!(path, naive_inclusion_path(&leaves[..size], index), "leaf {index} of {size}");
     }
 }
 
 /// The length of the document of leaf `seq`.
-type BodyBytes = fn(u64) -> usize;
+type BodyLenFn = fn(u64) -> usize;
 
-const SMALL: BodyBytes = |_| 40;
-const LONG: BodyBytes = |_| 1_500;
-const MIXED: BodyBytes = |seq| [0, 1_023, 40, 1_024, 5_000][seq as usize % 5];
+const SMALL_BODIES: BodyLenFn = |_| 40;
+const LONG_BODIES: BodyLenFn = |_| 1_500;
+const MIXED_BODIES: BodyLenFn = |seq| [0, 1_023, 40, 1_024, 5_000][seq as usize % 5];
 
 #[test]
 fn proofs_of_every_size_are_those_of_a_plain_tree_for_small_long_mixed_and_erased_documents() {
-    for (body_bytes, is_purged) in
-        [(SMALL, false), (LONG, false), (MIXED, false), (SMALL, true), (MIXED, true)]
-    {
+    for (body_bytes, is_purged) in [
+        (SMALL_BODIES, false),
+        (LONG_BODIES, false),
+        (MIXED_BODIES, false),
+        (SMALL_BODIES, true),
+        (MIXED_BODIES, true),
+    ] {
         let fixture = LedgerFixture::new(60_000, 4096);
         let writer = fixture.open(LedgerPosition::default());
         let mut leaves = Vec::new();
         for count in [1, 2, 3, 1, 1, 17, 1, 40, 5, 2, 100, 31, 1, 1, 64] {
-            append_block(&writer, count, |seq| SampleLeaf::record(seq, body_bytes(seq)));
+            append_block(&writer, count, |seq| {
+                SampleLeaf::record_with_body_bytes(seq, body_bytes(seq))
+            });
             leaves.extend(leaf_hashes_from(&writer, leaves.len() as u64));
             // The last half tile has another width after each block.
             assert_proofs(&writer, &leaves, leaves.len());
@@ -60,30 +66,31 @@ fn proofs_of_every_size_are_those_of_a_plain_tree_for_small_long_mixed_and_erase
         }
         // This ledger has nothing in its cache.
         let ledger = fixture.open(writer.position());
-        for size in sample(4, 1..=leaves.len()) {
+        for size in sample_of_cases(4, 1..=leaves.len()) {
             assert_proofs(&ledger, &leaves, size);
         }
         let size = leaves.len() as u64;
         let root = naive_root(&leaves);
-        for old in sample(7, 1..leaves.len()) {
-            let path = consistency_path(&ledger.tiles(), old as u64, size).expect("readable");
-            let old_root = naive_root(&leaves[..old]);
-            verify_consistency(old as u64, &old_root, size, &root, &path).expect("a proof");
+        for old_size in sample_of_cases(7, 1..leaves.len()) {
+            let path = consistency_path(&ledger.tiles(), old_size as u64, size).expect("readable");
+            let old_root = naive_root(&leaves[..old_size]);
+            verify_consistency(old_size as u64, &old_root, size, &root, &path).expect("a proof");
         }
     }
 }
 
 /// Damages every body frame of a ledger with one segment.
 fn damage_bodies(fixture: &LedgerFixture, ledger: &Ledger, position: LedgerPosition) {
-    let path = ledger.files.segment_path(position.segment);
-    let view = ledger.files.loaded_view().expect("readable");
-    for id in 0..position.blocks {
+    let path = ledger.files.segment_path(position.segment_number);
+    let view = ledger.files.indexed_view().expect("readable");
+    for id in 0..position.block_count {
+        // The head of a block is its stored prefix: the header fields and the directory of its frames.
         let (head, address) =
             ledger.files.find_block(&view, BlockTarget::Block(id)).expect("readable");
         for index in 0..head.frame_count(FrameKind::Bodies) {
             let frame = head.frame(FrameKind::Bodies, index);
-            let last = address.offset + frame.offset + frame.stored_bytes as u64 - 1;
-            fixture.disk.flip_bits(&path, last, 1);
+            let last_byte_offset = address.offset + frame.offset + frame.stored_bytes as u64 - 1;
+            fixture.disk.flip_bits(&path, last_byte_offset, 1);
         }
     }
 }
@@ -93,7 +100,9 @@ fn a_proof_reads_no_long_document() {
     let fixture = LedgerFixture::new(1 << 20, 4096);
     let ledger = fixture.open(LedgerPosition::default());
     for count in [3, 40, 7] {
-        append_block(&ledger, count, |seq| SampleLeaf::record(seq, LONG(seq)));
+        append_block(&ledger, count, |seq| {
+            SampleLeaf::record_with_body_bytes(seq, LONG_BODIES(seq))
+        });
     }
     let leaves = leaf_hashes(&ledger);
     let position = ledger.position();
@@ -109,18 +118,20 @@ fn damaged_documents_do_not_prevent_new_blocks() {
         let fixture = LedgerFixture::new(1 << 20, 512);
         let ledger = fixture.open(LedgerPosition::default());
         for count in [count, 2] {
-            append_block(&ledger, count, |seq| SampleLeaf::record(seq, SMALL(seq)));
+            append_block(&ledger, count, |seq| {
+                SampleLeaf::record_with_body_bytes(seq, SMALL_BODIES(seq))
+            });
         }
         let leaves = leaf_hashes(&ledger);
         let position = ledger.position();
         damage_bodies(&fixture, &ledger, position);
         let ledger = fixture.open(position);
-        ledger.truncate().expect("whole files");
+        ledger.truncate_to_position().expect("whole files");
         let root = ledger.root().expect("the last leaves have their commitments");
         assert_eq!(root, naive_root(&leaves));
-        append_block(&ledger, 3, |seq| SampleLeaf::record(seq, SMALL(seq)));
-        let added = leaf_hashes_from(&ledger, position.end_seq);
-        let root = naive_root(&[leaves, added].concat());
+        append_block(&ledger, 3, |seq| SampleLeaf::record_with_body_bytes(seq, SMALL_BODIES(seq)));
+        let added_hashes = leaf_hashes_from(&ledger, position.end_seq);
+        let root = naive_root(&[leaves, added_hashes].concat());
         assert_eq!(ledger.root().expect("readable"), root);
     }
 }
@@ -130,30 +141,36 @@ fn damaged_documents_do_not_prevent_new_blocks() {
 fn damaged_documents_do_not_prevent_consistency_proofs_between_the_ends_of_blocks() {
     let fixture = LedgerFixture::new(1 << 20, 512);
     let ledger = fixture.open(LedgerPosition::default());
-    let mut ends = Vec::new();
+    let mut block_end_seqs = Vec::new();
     for count in [3, 40, 20, 1, 33, 64] {
-        append_block(&ledger, count, |seq| SampleLeaf::record(seq, SMALL(seq)));
-        ends.push(ledger.position().end_seq);
+        append_block(&ledger, count, |seq| {
+            SampleLeaf::record_with_body_bytes(seq, SMALL_BODIES(seq))
+        });
+        block_end_seqs.push(ledger.position().end_seq);
     }
     let leaves = leaf_hashes(&ledger);
     let position = ledger.position();
     damage_bodies(&fixture, &ledger, position);
     let ledger = fixture.open(position);
-    for (index, new) in ends.iter().enumerate() {
-        for old in &ends[..index] {
-            let path = consistency_path(&ledger.tiles(), *old, *new).expect("it needs no document");
-            let [old_root, root] = [old, new].map(|size| naive_root(&leaves[..*size as usize]));
-            verify_consistency(*old, &old_root, *new, &root, &path).expect("a proof");
+    for (index, new_size) in block_end_seqs.iter().enumerate() {
+        for old_size in &block_end_seqs[..index] {
+            let path = consistency_path(&ledger.tiles(), *old_size, *new_size)
+                .expect("it needs no document");
+            let [old_root, root] =
+                [old_size, new_size].map(|size| naive_root(&leaves[..*size as usize]));
+            verify_consistency(*old_size, &old_root, *new_size, &root, &path).expect("a proof");
         }
     }
 }
 
 #[test]
 fn a_wrong_hash_of_any_leaf_is_found_before_it_is_exported() {
-    for has_leaf_level in LEAF_LEVEL_CASES {
-        let ledger = LedgerFixture::new(1 << 20, 512).create(has_leaf_level);
+    for stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
+        let ledger = LedgerFixture::new(1 << 20, 512).create(stores_leaf_hashes);
         for count in [20, 1, 28] {
-            append_block(&ledger, count, |seq| SampleLeaf::record(seq, SMALL(seq)));
+            append_block(&ledger, count, |seq| {
+                SampleLeaf::record_with_body_bytes(seq, SMALL_BODIES(seq))
+            });
             let mut hashes = leaf_hashes(&ledger);
             let tiles = ledger.tiles();
             for seq in 0..hashes.len() {

@@ -6,22 +6,25 @@ use std::time::Duration;
 use blockdb_test_support::wait;
 
 use super::*;
-use crate::cases::sample;
+use crate::cases::sample_of_cases;
 use crate::disk::simulated::DiskOpKind;
 use crate::error::Code;
 
-fn build(fixture: &LedgerFixture) -> (Ledger, LedgerPosition) {
-    build_with(fixture, false)
+fn build_ledger(fixture: &LedgerFixture) -> (Ledger, LedgerPosition) {
+    build_ledger_of_kind(fixture, false)
 }
 
-/// [`build`] for a ledger that stores its leaf level or not.
-fn build_with(fixture: &LedgerFixture, has_leaf_level: bool) -> (Ledger, LedgerPosition) {
-    let ledger = fixture.create(has_leaf_level);
+/// [`build_ledger`] for a ledger that stores the hashes of its leaves (its leaf level) or not.
+fn build_ledger_of_kind(
+    fixture: &LedgerFixture,
+    stores_leaf_hashes: bool,
+) -> (Ledger, LedgerPosition) {
+    let ledger = fixture.create(stores_leaf_hashes);
     for count in [3, 1, 90, 2, 4, 70, 1] {
-        append_block(&ledger, count, SampleLeaf::mixed);
+        append_block(&ledger, count, SampleLeaf::with_kind_by_seq);
     }
     let position = ledger.sync().expect("a working disk");
-    assert!(position.segment > 2);
+    assert!(position.segment_number > 2);
     (ledger, position)
 }
 
@@ -30,9 +33,12 @@ fn assert_purged(fixture: &LedgerFixture, ledger: &Ledger, hashes: &[Hash]) {
     for leaf in ledger.iter(0, true) {
         let leaf = leaf.expect("readable");
         assert_eq!(ledger.read(leaf.seq).expect("readable").as_ref(), Some(&leaf));
-        match leaf.slot {
-            BodySlot::Header(_) => {}
-            BodySlot::Erased(_) => SampleLeaf::mixed(leaf.seq).assert_matches(&leaf),
+        // `body_slot` has the body of the leaf, or what is left in its place.
+        match leaf.body_slot {
+            LedgerBodySlot::Header(_) => {}
+            LedgerBodySlot::Erased(_) => {
+                SampleLeaf::with_kind_by_seq(leaf.seq).assert_matches(&leaf)
+            }
             slot => panic!("leaf {} still has {slot:?}", leaf.seq),
         }
     }
@@ -46,14 +52,14 @@ fn assert_purged(fixture: &LedgerFixture, ledger: &Ledger, hashes: &[Hash]) {
 
 #[test]
 fn a_purge_keeps_leaves_root_and_tiles() {
-    for has_leaf_level in LEAF_LEVEL_CASES {
-        assert_purge_keeps_the_tree(has_leaf_level);
+    for stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
+        assert_purge_keeps_the_tree(stores_leaf_hashes);
     }
 }
 
-fn assert_purge_keeps_the_tree(has_leaf_level: bool) {
+fn assert_purge_keeps_the_tree(stores_leaf_hashes: bool) {
     let fixture = LedgerFixture::new(20_000, 512);
-    let (ledger, before) = build_with(&fixture, has_leaf_level);
+    let (ledger, position_before) = build_ledger_of_kind(&fixture, stores_leaf_hashes);
     let hashes = leaf_hashes(&ledger);
     let summary = assert_verifies(&ledger);
     let iter = ledger.iter(0, true);
@@ -65,46 +71,47 @@ fn assert_purge_keeps_the_tree(has_leaf_level: bool) {
     ledger.purge_bodies().expect("nothing left to do");
     assert_eq!(ledger.bytes_on_disk(), bytes);
     // A restart point from before the purge remains valid.
-    for position in [before, ledger.sync().expect("a working disk")] {
+    for position in [position_before, ledger.sync().expect("a working disk")] {
         let reopened = fixture.open(position);
-        assert_eq!(reopened.truncate().expect("a purged ledger"), 0);
+        assert_eq!(reopened.truncate_to_position().expect("a purged ledger"), 0);
         assert_purged(&fixture, &reopened, &hashes);
     }
-    let reopened = fixture.open(before);
-    reopened.truncate().expect("a purged ledger");
-    append_block(&reopened, 3, SampleLeaf::mixed);
+    let reopened = fixture.open(position_before);
+    reopened.truncate_to_position().expect("a purged ledger");
+    append_block(&reopened, 3, SampleLeaf::with_kind_by_seq);
     assert_verifies(&reopened);
-    let after = reopened.sync().expect("a working disk");
-    assert_verifies(&fixture.open(after));
+    let position_after = reopened.sync().expect("a working disk");
+    assert_verifies(&fixture.open(position_after));
     // Blocks appended after the purge are removed like any others.
-    let reopened = fixture.open(before);
-    assert!(reopened.truncate().expect("a purged ledger") > 0);
+    let reopened = fixture.open(position_before);
+    assert!(reopened.truncate_to_position().expect("a purged ledger") > 0);
     assert_purged(&fixture, &reopened, &hashes);
 }
 
 #[test]
 fn a_purge_may_be_interrupted_anywhere() {
     let fixture = LedgerFixture::new(20_000, 512);
-    let (ledger, position) = build(&fixture);
+    let (ledger, position) = build_ledger(&fixture);
     let hashes = leaf_hashes(&ledger);
-    fixture.disk.sync_dir(&dir()).expect("a working disk");
-    let before = fixture.disk.process_crash_image();
-    let start = before.ops();
-    let uninterrupted = LedgerFixture::on_disk(before.clone(), 20_000, 512);
+    fixture.disk.sync_dir(&ledger_dir()).expect("a working disk");
+    let disk_before = fixture.disk.process_crash_image();
+    let start_op = disk_before.op_count();
+    let uninterrupted = LedgerFixture::on_disk(disk_before.clone(), 20_000, 512);
     let uninterrupted =
         LedgerFixture::on_disk(uninterrupted.disk.process_crash_image(), 20_000, 512);
-    let first = uninterrupted.disk.ops();
+    let first_op = uninterrupted.disk.op_count();
     uninterrupted.open(position).purge_bodies().expect("a sound ledger");
-    let count = uninterrupted.disk.ops() - first;
-    for op in sample(4, 0..count) {
-        let crashed = LedgerFixture::on_disk(before.process_crash_image(), 20_000, 512);
-        crashed.disk.crash_at(start + op);
+    let op_count = uninterrupted.disk.op_count() - first_op;
+    for op in sample_of_cases(4, 0..op_count) {
+        let crashed = LedgerFixture::on_disk(disk_before.process_crash_image(), 20_000, 512);
+        crashed.disk.crash_at_op(start_op + op);
         crashed.open(position).purge_bodies().expect_err("the power is cut");
         for seed in 0..3 {
-            let image = crashed.disk.crash_image(crate::disk::simulated::CrashMode::M3, seed);
+            let image =
+                crashed.disk.crash_image(crate::disk::simulated::CrashMode::LostDirEntries, seed);
             let fixture = LedgerFixture::on_disk(image, 20_000, 512);
             let ledger = fixture.open(position);
-            ledger.truncate().expect("whole old and whole new segments");
+            ledger.truncate_to_position().expect("whole old and whole new segments");
             assert_eq!(leaf_hashes(&ledger), hashes);
             assert_verifies(&ledger);
             ledger.purge_bodies().expect("a sound ledger");
@@ -115,23 +122,24 @@ fn a_purge_may_be_interrupted_anywhere() {
 
 #[test]
 fn a_purge_whose_folder_sync_fails_keeps_the_leaves_readable_and_its_retry_is_durable() {
-    let rehearsal = LedgerFixture::new(20_000, 512);
-    let (ledger, _) = build(&rehearsal);
+    let dry_run = LedgerFixture::new(20_000, 512);
+    let (ledger, _) = build_ledger(&dry_run);
     let hashes = leaf_hashes(&ledger);
-    rehearsal.disk.record_trace(true);
+    dry_run.disk.record_trace(true);
     ledger.purge_bodies().expect("a sound ledger");
-    let last_sync = rehearsal.disk.trace().into_iter().rfind(|op| op.kind == DiskOpKind::SyncDir);
+    let last_sync = dry_run.disk.trace().into_iter().rfind(|op| op.kind == DiskOpKind::SyncDir);
 
     let fixture = LedgerFixture::new(20_000, 512);
-    let (ledger, position) = build(&fixture);
+    let (ledger, position) = build_ledger(&fixture);
     let fault = crate::disk::simulated::DiskFault::Once(std::io::ErrorKind::Other);
-    fixture.disk.fail_at(last_sync.expect("a purge syncs the folder").index, fault);
+    fixture.disk.fail_at_op(last_sync.expect("a purge syncs the folder").index, fault);
     ledger.purge_bodies().expect_err("the sync fails");
     assert_purged(&fixture, &ledger, &hashes);
 
     ledger.purge_bodies().expect("a working disk");
     for seed in 0..8 {
-        let image = fixture.disk.crash_image(crate::disk::simulated::CrashMode::M3, seed);
+        let image =
+            fixture.disk.crash_image(crate::disk::simulated::CrashMode::LostDirEntries, seed);
         let restarted = LedgerFixture::on_disk(image, 20_000, 512);
         assert_purged(&restarted, &restarted.open(position), &hashes);
     }
@@ -139,14 +147,14 @@ fn a_purge_whose_folder_sync_fails_keeps_the_leaves_readable_and_its_retry_is_du
 
 #[test]
 fn a_purge_refuses_blocks_that_differ_from_the_tiles() {
-    for (has_leaf_level, tiles, index) in
+    for (stores_leaf_hashes, tile_file, hash_index) in
         [(true, "tiles/0.dat", 50), (false, "tiles/0.half.dat", 3)]
     {
         let fixture = LedgerFixture::new(20_000, 512);
-        let (ledger, position) = build_with(&fixture, has_leaf_level);
+        let (ledger, position) = build_ledger_of_kind(&fixture, stores_leaf_hashes);
         let hashes = leaf_hashes(&ledger);
-        let path = dir().join(tiles);
-        let offset = 64 + 32 * index;
+        let path = ledger_dir().join(tile_file);
+        let offset = 64 + 32 * hash_index;
         fixture.disk.flip_bits(&path, offset, 1);
         let ledger = fixture.open(position);
         assert_eq!(ledger.purge_bodies().expect_err("damage").code(), Code::Corrupt);
@@ -163,17 +171,18 @@ fn a_purge_refuses_blocks_that_differ_from_the_tiles() {
 #[test]
 fn a_purge_erases_the_segments_after_one_whose_header_is_damaged() {
     let fixture = LedgerFixture::new(20_000, 512);
-    let (ledger, position) = build(&fixture);
+    let (ledger, position) = build_ledger(&fixture);
     let hashes = leaf_hashes(&ledger);
-    let damaged = ledger.files.segment_path(1);
-    let flip = || (40..44).for_each(|offset| fixture.disk.flip_bits(&damaged, offset, 1));
-    flip();
+    let damaged_path = ledger.files.segment_path(1);
+    let toggle_header_damage =
+        || (40..44).for_each(|offset| fixture.disk.flip_bits(&damaged_path, offset, 1));
+    toggle_header_damage();
     let ledger = fixture.open(position);
     ledger.purge_bodies().expect_err("damage");
     let last = ledger.read(position.end_seq - 2).expect("readable").expect("a leaf");
-    assert!(matches!(last.slot, BodySlot::Erased(_)), "{last:?}");
+    assert!(matches!(last.body_slot, LedgerBodySlot::Erased(_)), "{last:?}");
     // The damaged segment was not changed.
-    flip();
+    toggle_header_damage();
     let ledger = fixture.open(position);
     ledger.purge_bodies().expect("repaired");
     assert_purged(&fixture, &ledger, &hashes);
@@ -182,11 +191,11 @@ fn a_purge_erases_the_segments_after_one_whose_header_is_damaged() {
 #[test]
 fn a_purge_corrects_a_wrong_byte_first() {
     let fixture = LedgerFixture::new(20_000, 512);
-    let (ledger, position) = build(&fixture);
+    let (ledger, position) = build_ledger(&fixture);
     let hashes = leaf_hashes(&ledger);
-    let damaged = ledger.files.segment_path(1);
-    let middle = fixture.disk.read_file(&damaged).len() as u64 / 2;
-    fixture.disk.flip_bits(&damaged, middle, 1);
+    let damaged_path = ledger.files.segment_path(1);
+    let middle = fixture.disk.read_file(&damaged_path).len() as u64 / 2;
+    fixture.disk.flip_bits(&damaged_path, middle, 1);
     let ledger = fixture.open(position);
     ledger.purge_bodies().expect("corrected");
     assert_purged(&fixture, &ledger, &hashes);
@@ -197,7 +206,7 @@ fn leaves_and_their_hashes_are_readable_while_a_purge_replaces_the_files() {
     let fixture = LedgerFixture::new(6_000, 300);
     let writer = fixture.open(LedgerPosition::default());
     for _ in 0..30 {
-        append_block(&writer, 5, |seq| SampleLeaf::record(seq, 200));
+        append_block(&writer, 5, |seq| SampleLeaf::record_with_body_bytes(seq, 200));
     }
     let hashes = leaf_hashes(&writer);
     let end = writer.position();
@@ -222,11 +231,11 @@ fn leaves_and_their_hashes_are_readable_while_a_purge_replaces_the_files() {
     ledger.purge_bodies().expect("a sound ledger");
     fixture.disk.set_observer(None);
     let readers = std::mem::take(&mut *readers.lock().unwrap());
-    assert_eq!(readers.len(), end.segment as usize);
+    assert_eq!(readers.len(), end.segment_number as usize);
     for reader in readers {
-        let (tile, read) = reader.join().unwrap();
+        let (tile, read_hashes) = reader.join().unwrap();
         assert_eq!(tile.expect("readable"), hashes.as_flattened());
-        assert_eq!(read, hashes);
+        assert_eq!(read_hashes, hashes);
     }
     let seqs = open_iter.map(|leaf| leaf.expect("readable").seq);
     assert!(seqs.eq(1..end.end_seq), "an iterator continues in the new files");

@@ -6,13 +6,13 @@ use crate::disk::FileAccess;
 use crate::disk::real::RealVfs;
 use crate::proof::inclusion_path;
 
-const RECORDS: u64 = 400_000;
+const RECORD_COUNT: u64 = 400_000;
 const BLOCK_LEAVES: u64 = 16_000;
 
 /// Bodies of 256 bytes that are about as compressible as real ones.
-fn sample(seq: u64) -> SampleLeaf {
+fn realistic_leaf(seq: u64) -> SampleLeaf {
     let mut state = seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut sample = SampleLeaf::record(seq, 0);
+    let mut sample = SampleLeaf::record_with_body_bytes(seq, 0);
     let text = b"{\"name\":\"Ada Lovelace\",\"city\":\"London\",\"amount\":";
     sample.body.extend_from_slice(text);
     while sample.body.len() < 256 {
@@ -28,16 +28,16 @@ fn sample(seq: u64) -> SampleLeaf {
     sample
 }
 
-fn open_real(dir: &tempfile::TempDir, cache_bytes: u64) -> Ledger {
+fn open_on_real_disk(dir: &tempfile::TempDir, cache_bytes: u64) -> Ledger {
     let pool = Arc::new(FilePool::new(Arc::new(RealVfs::new()), 64));
     let cache = Arc::new(BlockCache::new(cache_bytes));
     let options = LedgerOptions { segment_bytes: 64 << 20, ..LedgerOptions::default() };
-    Ledger::open(pool, cache, dir.path().into(), COLLECTION, options, LedgerPosition::default())
+    Ledger::open(pool, cache, dir.path().into(), COLLECTION_ID, options, LedgerPosition::default())
 }
 
 /// CPU time of this thread in nanoseconds (Linux). Other load on the machine affects it less than
 /// elapsed time.
-fn cpu_ns() -> u64 {
+fn thread_cpu_ns() -> u64 {
     let path = std::path::Path::new("/proc/thread-self/schedstat");
     let file = RealVfs::new().open(path, FileAccess::Read).expect("a Linux system");
     let mut bytes = [0; 64];
@@ -47,9 +47,9 @@ fn cpu_ns() -> u64 {
 }
 
 fn measure(label: &str, count: u64, work: &mut dyn FnMut()) {
-    let start = cpu_ns();
+    let start = thread_cpu_ns();
     work();
-    let ns = (cpu_ns() - start) / count;
+    let ns = (thread_cpu_ns() - start) / count;
     println!("{label:44} {ns:7} ns each");
 }
 
@@ -57,9 +57,9 @@ fn measure(label: &str, count: u64, work: &mut dyn FnMut()) {
 #[ignore = "a measurement"]
 fn measures_reads_from_the_processor_cache() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let ledger = open_real(&dir, 64 << 20);
+    let ledger = open_on_real_disk(&dir, 64 << 20);
     for _ in 0..3 {
-        append_block(&ledger, 5000, sample);
+        append_block(&ledger, 5000, realistic_leaf);
     }
     let count = 3_000_000;
     measure("read, one frame over and over", count, &mut || {
@@ -69,7 +69,9 @@ fn measures_reads_from_the_processor_cache() {
     });
     measure("read_leaf, one frame over and over", count, &mut || {
         for round_index in 0..count {
-            std::hint::black_box(ledger.read_leaf(1000 + round_index % 16).expect("readable"));
+            std::hint::black_box(
+                ledger.read_leaf_without_body(1000 + round_index % 16).expect("readable"),
+            );
         }
     });
     let mut reader = ledger.reader();
@@ -84,27 +86,27 @@ fn measures_reads_from_the_processor_cache() {
 #[ignore = "a measurement"]
 fn measures_sealing_appending_and_reading() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let ledger = open_real(&dir, 512 << 20);
+    let ledger = open_on_real_disk(&dir, 512 << 20);
     let mut seal_ns = 0;
     let mut append_ns = 0;
-    let mut raw = 0;
-    for _ in 0..RECORDS / BLOCK_LEAVES {
+    let mut body_bytes = 0;
+    for _ in 0..RECORD_COUNT / BLOCK_LEAVES {
         let first = ledger.sealed_end_seq();
-        let samples: Vec<SampleLeaf> = (first..first + BLOCK_LEAVES).map(sample).collect();
+        let samples: Vec<SampleLeaf> = (first..first + BLOCK_LEAVES).map(realistic_leaf).collect();
         let leaves: Vec<PendingLeaf<'_>> = samples.iter().map(SampleLeaf::as_pending).collect();
-        let start = cpu_ns();
+        let start = thread_cpu_ns();
         let block = ledger.seal(1, &mut leaves.iter().copied(), BLOCK_LEAVES).expect("good leaves");
-        let middle = cpu_ns();
+        let sealed_at_ns = thread_cpu_ns();
         ledger.append(block).expect("a working disk");
-        seal_ns += middle - start;
-        append_ns += cpu_ns() - middle;
-        raw += samples.iter().map(|sample| sample.body.len() as u64).sum::<u64>();
+        seal_ns += sealed_at_ns - start;
+        append_ns += thread_cpu_ns() - sealed_at_ns;
+        body_bytes += samples.iter().map(|sample| sample.body.len() as u64).sum::<u64>();
     }
-    println!("{:44} {:7} ns each", "seal (leaf hash, tree, encode, LZ4)", seal_ns / RECORDS);
-    println!("{:44} {:7} ns each", "append (page cache)", append_ns / RECORDS);
-    let share = ledger.bytes_on_disk() as f64 / raw as f64;
-    println!("{:44} {share:7.3} of the bodies' bytes", "on disk, tiles included");
-    let samples: Vec<SampleLeaf> = (0..1000).map(sample).collect();
+    println!("{:44} {:7} ns each", "seal (leaf hash, tree, encode, LZ4)", seal_ns / RECORD_COUNT);
+    println!("{:44} {:7} ns each", "append (page cache)", append_ns / RECORD_COUNT);
+    let size_ratio = ledger.bytes_on_disk() as f64 / body_bytes as f64;
+    println!("{:44} {size_ratio:7.3} of the bodies' bytes", "on disk, tiles included");
+    let samples: Vec<SampleLeaf> = (0..1000).map(realistic_leaf).collect();
     measure("commitment of a body (before the seal)", 100_000, &mut || {
         for round in 0..100_000usize {
             let sample = &samples[round % 1000];
@@ -112,18 +114,18 @@ fn measures_sealing_appending_and_reading() {
         }
     });
     let end = ledger.position().end_seq;
-    let numbers: Vec<u64> = (0..end).map(|round_index| round_index * 7919 % end).collect();
+    let shuffled_seqs: Vec<u64> = (0..end).map(|index| index * 7919 % end).collect();
     for label in ["read, cold cache, warm page cache", "read, hot, all over", "read, hot, all over"]
     {
         measure(label, end, &mut || {
-            for seq in &numbers {
+            for seq in &shuffled_seqs {
                 std::hint::black_box(ledger.read(*seq).expect("readable"));
             }
         });
     }
     measure("read_leaf, hot, all over", end, &mut || {
-        for seq in &numbers {
-            std::hint::black_box(ledger.read_leaf(*seq).expect("readable"));
+        for seq in &shuffled_seqs {
+            std::hint::black_box(ledger.read_leaf_without_body(*seq).expect("readable"));
         }
     });
     measure("reader, hot, in sequence", end, &mut || {
@@ -137,7 +139,7 @@ fn measures_sealing_appending_and_reading() {
     });
     let tiles = ledger.tiles();
     measure("inclusion path, hot", 100_000, &mut || {
-        for seq in &numbers[..100_000] {
+        for seq in &shuffled_seqs[..100_000] {
             std::hint::black_box(inclusion_path(&tiles, *seq, end).expect("whole"));
         }
     });

@@ -2,7 +2,7 @@
 //! leaves.
 
 use crate::error::Result;
-use crate::ledger::format::leaf::{BodySlot, StoredLeaf};
+use crate::ledger::format::leaf::{LedgerBodySlot, StoredLeaf};
 use crate::proof::Hash;
 use crate::proof::batch::{self, LeafBatch};
 
@@ -14,39 +14,40 @@ pub(in crate::ledger) const HASH_BATCH_LEAVES: usize = 256;
 pub(in crate::ledger) const READ_BATCH_LEAVES: usize = 4096;
 
 /// [`StoredLeaf::commitment`] of each leaf.
-pub(in crate::ledger) fn commitments(leaves: &[StoredLeaf]) -> Vec<Option<Hash>> {
-    let bodies = leaves.iter().filter_map(|leaf| match &leaf.slot {
-        BodySlot::Live { salt, body } if !leaf.is_key_in_body => Some((salt, &body[..])),
+pub(in crate::ledger) fn compute_commitments(leaves: &[StoredLeaf]) -> Vec<Option<Hash>> {
+    // `body_slot` has the body of the leaf, or what is left in its place.
+    let bodies = leaves.iter().filter_map(|leaf| match &leaf.body_slot {
+        LedgerBodySlot::Live { salt, body } if !leaf.is_key_in_body => Some((salt, &body[..])),
         _ => None,
     });
-    let mut computed = batch::commitments(bodies).into_iter();
-    let per_leaf = leaves.iter().map(|leaf| match &leaf.slot {
-        BodySlot::Live { .. } if !leaf.is_key_in_body => computed.next(),
+    let mut live_commitments = batch::commitments(bodies).into_iter();
+    let per_leaf = leaves.iter().map(|leaf| match &leaf.body_slot {
+        LedgerBodySlot::Live { .. } if !leaf.is_key_in_body => live_commitments.next(),
         _ => leaf.commitment(),
     });
     per_leaf.collect()
 }
 
-/// Adds the encoded leaves of `collection` to a batch. Returns `invalid_argument` if a leaf was
+/// Adds the encoded leaves of `collection_id` to a batch. Returns `invalid_argument` if a leaf was
 /// read without its body.
 pub fn encode_leaves(
-    collection: [u8; 16],
+    collection_id: [u8; 16],
     leaves: &[StoredLeaf],
     encoded: &mut LeafBatch,
 ) -> Result<()> {
-    for (leaf, commitment) in leaves.iter().zip(commitments(leaves)) {
+    for (leaf, commitment) in leaves.iter().zip(compute_commitments(leaves)) {
         let commitment = commitment.ok_or_else(StoredLeaf::missing_body_error)?;
-        encoded.push(&leaf.leaf_ref(collection, commitment));
+        encoded.push(&leaf.leaf_ref(collection_id, commitment));
     }
     Ok(())
 }
 
-/// The hashes of leaves of `collection`, as in the Merkle log. Same errors as [`encode_leaves`].
-pub fn hash_leaves(collection: [u8; 16], leaves: &[StoredLeaf]) -> Result<Vec<Hash>> {
+/// The hashes of leaves of `collection_id`, as in the Merkle log. Same errors as [`encode_leaves`].
+pub fn hash_leaves(collection_id: [u8; 16], leaves: &[StoredLeaf]) -> Result<Vec<Hash>> {
     let mut hashes = Vec::with_capacity(leaves.len());
     let mut encoded = LeafBatch::default();
     for leaves in leaves.chunks(HASH_BATCH_LEAVES) {
-        encode_leaves(collection, leaves, &mut encoded)?;
+        encode_leaves(collection_id, leaves, &mut encoded)?;
         encoded.hash_into(&mut hashes);
     }
     Ok(hashes)

@@ -2,6 +2,6 @@
 
 pub(super) mod hashing;
 pub(super) mod leaf_hashes;
-pub(super) mod levels;
 pub(super) mod rebuild;
+pub(super) mod stored_levels;
 pub(super) mod tiles;

@@ -2,7 +2,7 @@
 //! root of the perfect subtree over the leaves [i * 16^L, (i + 1) * 16^L). Every second level is
 //! one of C2SP tlog-tiles, whose tiles have 256 hashes. Only complete hashes are stored, so every
 //! published tile above the leaves, full or partial, is a slice of a file. Tiles are derived from the
-//! ledger and have no checksums. `levels.rs` knows which levels a ledger stores.
+//! ledger and have no checksums. `stored_levels.rs` knows which levels a ledger stores.
 //!
 //! Proofs read half tiles through the block cache. A half tile contains sixteen neighbours of a
 //! level and the three tree levels above them. One lookup therefore serves four nodes of a path, and a
@@ -19,7 +19,7 @@ use crate::error::{Error, Result, Storage};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;
-use crate::ledger::inspect::{BlockInspection, inspect};
+use crate::ledger::inspect::{BlockInspection, inspect_block};
 use crate::ledger::read::buffered_file::FileWindow;
 use crate::lsm::cache::CacheKind;
 use crate::proof::batch::parents;
@@ -51,13 +51,13 @@ pub(in crate::ledger) fn hash_offset(index: u64) -> u64 {
 }
 
 /// The file name of `level`. Every second file has the suffix `half`.
-pub(in crate::ledger) fn tile_name(level: u8) -> String {
+pub(in crate::ledger) fn tile_file_name(level: u8) -> String {
     format!("{}{}.dat", level / 2, if level.is_multiple_of(2) { "" } else { ".half" })
 }
 
 /// The level whose file has this name.
-pub(in crate::ledger) fn parse_tile_name(name: &str) -> Option<u8> {
-    (0..LEVELS_MAX).find(|level| tile_name(*level) == name)
+pub(in crate::ledger) fn parse_tile_file_name(name: &str) -> Option<u8> {
+    (0..LEVELS_MAX).find(|level| tile_file_name(*level) == name)
 }
 
 /// The hashes of the level above `hashes`. Each is the root of [`HALF_TILE_WIDTH`] of them.
@@ -84,21 +84,24 @@ pub(in crate::ledger) fn extend_frontier(
 
 /// Like [`extend_frontier`], for [`HALF_TILE_WIDTH`] leaves of which only the root is known. The size of the
 /// frontier must be a multiple of this number.
-pub(in crate::ledger) fn extend_by_root(
+pub(in crate::ledger) fn extend_frontier_by_subtree_root(
     frontier: &mut Frontier,
     root: Hash,
     levels: &mut LevelHashes,
 ) -> Result<()> {
     // The roots of all groups of leaves are the leaves of a smaller tree with the same peaks.
-    let groups = frontier.size() / HALF_TILE_WIDTH;
-    let mut upper = Frontier::from_peaks(groups, frontier.peaks().to_vec())?;
+    let group_count = frontier.size() / HALF_TILE_WIDTH;
+    let mut upper_frontier = Frontier::from_peaks(group_count, frontier.peaks().to_vec())?;
     levels[1].push(root);
-    upper.push_with(root, |height, _, hash| {
+    upper_frontier.push_with(root, |height, _, hash| {
         if height.is_multiple_of(HALF_TILE_HEIGHT) {
             levels[usize::from(height / HALF_TILE_HEIGHT) + 1].push(*hash);
         }
     });
-    *frontier = Frontier::from_peaks(upper.size() * HALF_TILE_WIDTH, upper.peaks().to_vec())?;
+    *frontier = Frontier::from_peaks(
+        upper_frontier.size() * HALF_TILE_WIDTH,
+        upper_frontier.peaks().to_vec(),
+    )?;
     Ok(())
 }
 
@@ -115,15 +118,17 @@ impl LedgerTiles {
         self.size
     }
 
-    /// `count` hashes of tile level `level`, starting at `first`, 32 bytes each, as served by a
+    /// `count` hashes of tile level `level`, starting at `first_index`, 32 bytes each, as served by a
     /// tlog-tiles server. Returns `not_found` if they are not complete yet.
-    pub fn tile(&self, level: u8, first: u64, count: u64) -> Result<Vec<u8>> {
-        let available = tile_level_hashes(self.size, level);
-        if count > TILE_WIDTH || first.checked_add(count).is_none_or(|end| end > available) {
-            let detail = format!("tile level {level} has {available} hashes");
+    pub fn tile(&self, level: u8, first_index: u64, count: u64) -> Result<Vec<u8>> {
+        let available_count = tile_level_hashes(self.size, level);
+        if count > TILE_WIDTH
+            || first_index.checked_add(count).is_none_or(|end| end > available_count)
+        {
+            let detail = format!("tile level {level} has {available_count} hashes");
             return Err(Error::new(crate::error::Code::NotFound, detail));
         }
-        Ok(self.files.tree().tile_hashes(2 * level, first, count)?.into_flattened())
+        Ok(self.files.tree().tile_hashes(2 * level, first_index, count)?.into_flattened())
     }
 
     /// Compares hashes of tile level `level`, starting at `first`, with those of the ledger. The caller
@@ -135,10 +140,16 @@ impl LedgerTiles {
         match self.files.tree().has_level(level)? {
             true => self.files.tree().check_hashes(level, first, hashes),
             false => {
-                let above = level_above(hashes.to_vec());
-                self.files.tree().check_hashes(level + 1, first / HALF_TILE_WIDTH, &above)?;
-                let compared = above.len() * HALF_TILE_WIDTH as usize;
-                self.files.tree().check_leaf_hashes(first + compared as u64, &hashes[compared..])
+                let parent_hashes = level_above(hashes.to_vec());
+                self.files.tree().check_hashes(
+                    level + 1,
+                    first / HALF_TILE_WIDTH,
+                    &parent_hashes,
+                )?;
+                let compared_count = parent_hashes.len() * HALF_TILE_WIDTH as usize;
+                self.files
+                    .tree()
+                    .check_leaf_hashes(first + compared_count as u64, &hashes[compared_count..])
             }
         }
     }
@@ -150,7 +161,7 @@ impl LedgerTiles {
 
     /// A source for one proof.
     pub fn proof_source(&self) -> TileProofSource<'_> {
-        TileProofSource { tiles: self, last_tiles: RefCell::default() }
+        TileProofSource { tiles: self, last_half_tiles: RefCell::default() }
     }
 }
 
@@ -165,30 +176,33 @@ impl HashSource for LedgerTiles {
 #[derive(Debug)]
 pub struct TileProofSource<'a> {
     tiles: &'a LedgerTiles,
-    last_tiles: RefCell<[Option<(u64, Bytes)>; LEVELS_MAX as usize]>,
+    last_half_tiles: RefCell<[Option<(u64, Bytes)>; LEVELS_MAX as usize]>,
 }
 
 impl HashSource for TileProofSource<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
         let address = NodeAddress::new(self.tiles.size, level, index)?;
-        let mut cached = self.last_tiles.borrow_mut();
+        let mut cached = self.last_half_tiles.borrow_mut();
         let cached = &mut cached[usize::from(address.level)];
         match cached {
-            Some((tile, nodes)) if *tile == address.tile => Ok(address.hash(nodes)),
+            Some((tile_index, nodes)) if *tile_index == address.tile_index => {
+                Ok(address.hash(nodes))
+            }
             _ => {
                 let nodes = self.tiles.files.tree().half_tile(&address)?;
                 let hash = address.hash(&nodes);
-                *cached = Some((address.tile, nodes));
+                *cached = Some((address.tile_index, nodes));
                 Ok(hash)
             }
         }
     }
 
+    // The root of the leaves from `start` to the end of the tree, which do not form a perfect subtree.
     fn edge(&self, start: u64, end: u64) -> Result<Hash> {
         // All edges of one size end at the same leaf. The height of the first subtree distinguishes
         // them.
         let cache_key = EDGE_KEY_PREFIX | end << 6 | u64::from((end - start).ilog2());
-        let root = self.tiles.files.tree().get_or_read(cache_key, || {
+        let root = self.tiles.files.tree().get_cached_or_read(cache_key, || {
             fold_peaks(self, start, end).map(|root| Bytes::copy_from_slice(&root))
         })?;
         Ok(hash_at(&root, 0))
@@ -199,10 +213,10 @@ impl HashSource for TileProofSource<'_> {
 struct NodeAddress {
     /// The lowest stored level of the half tile.
     level: u8,
-    tile: u64,
+    tile_index: u64,
     /// The number of complete hashes in the lowest level.
     width: u64,
-    node: u64,
+    node_index: u64,
 }
 
 impl NodeAddress {
@@ -214,25 +228,25 @@ impl NodeAddress {
         }
         let level = height / HALF_TILE_HEIGHT;
         let height_in_tile = height % HALF_TILE_HEIGHT;
-        let first = index << height_in_tile;
-        let tile = first / HALF_TILE_WIDTH;
-        let width = (hash_count(level, size) - tile * HALF_TILE_WIDTH).min(HALF_TILE_WIDTH);
+        let first_hash_index = index << height_in_tile;
+        let tile_index = first_hash_index / HALF_TILE_WIDTH;
+        let width = (hash_count(level, size) - tile_index * HALF_TILE_WIDTH).min(HALF_TILE_WIDTH);
         let nodes_below: u64 = (0..height_in_tile).map(|height| width >> height).sum();
         Ok(NodeAddress {
             level,
-            tile,
+            tile_index,
             width,
-            node: nodes_below + ((first % HALF_TILE_WIDTH) >> height_in_tile),
+            node_index: nodes_below + ((first_hash_index % HALF_TILE_WIDTH) >> height_in_tile),
         })
     }
 
     fn hash(&self, nodes: &[u8]) -> Hash {
-        hash_at(nodes, self.node as usize * HASH_BYTES)
+        hash_at(nodes, self.node_index as usize * HASH_BYTES)
     }
 }
 
-fn hash_at(bytes: &[u8], position: usize) -> Hash {
-    bytes[position..position + HASH_BYTES].try_into().expect("32 bytes")
+fn hash_at(bytes: &[u8], offset: usize) -> Hash {
+    bytes[offset..offset + HASH_BYTES].try_into().expect("32 bytes")
 }
 
 /// Reads the hashes of a ledger's tree, from tiles or from leaves, and compares blocks with them.
@@ -255,7 +269,7 @@ impl<'a> MerkleTree<'a> {
         self.cache_id.store(self.files.cache().new_file_id(CacheKind::Tiles), Ordering::Release);
     }
 
-    fn get_or_read(&self, key: u64, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
+    fn get_cached_or_read(&self, key: u64, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
         self.files.get_or_read(self.cache_id.load(Ordering::Acquire), key, read)
     }
 
@@ -282,9 +296,9 @@ impl<'a> MerkleTree<'a> {
             return self.leaf_hashes(first, count);
         }
         // A ledger without half levels. The level below is one of tlog-tiles.
-        let below =
+        let child_hashes =
             self.read_tile_hashes(level - 1, first * HALF_TILE_WIDTH, count * HALF_TILE_WIDTH)?;
-        Ok(level_above(below))
+        Ok(level_above(child_hashes))
     }
 
     /// Compares `hashes` with those of a stored level, starting at `first`.
@@ -312,17 +326,17 @@ impl<'a> MerkleTree<'a> {
         let path = self.files.tile_path(level);
         let file = self.files.open_existing(&path)?;
         let offset = hash_offset(first);
-        let read = file.read_exact_at(hashes.as_flattened_mut(), offset);
-        read.reading(&path, offset, "the tile file ends too early")?;
+        let read_result = file.read_exact_at(hashes.as_flattened_mut(), offset);
+        read_result.reading(&path, offset, "the tile file ends too early")?;
         Ok(hashes)
     }
 
     /// The nodes of the half tile at `address`, lowest level first.
     fn half_tile(&self, address: &NodeAddress) -> Result<Bytes> {
-        let NodeAddress { level, tile, width, .. } = *address;
-        let key = u64::from(level) << 60 | tile << 5 | width;
-        self.get_or_read(key, || {
-            let mut hashes = self.tile_hashes(level, tile * HALF_TILE_WIDTH, width)?;
+        let NodeAddress { level, tile_index, width, .. } = *address;
+        let key = u64::from(level) << 60 | tile_index << 5 | width;
+        self.get_cached_or_read(key, || {
+            let mut hashes = self.tile_hashes(level, tile_index * HALF_TILE_WIDTH, width)?;
             let mut nodes = Vec::with_capacity(2 * HALF_TILE_WIDTH as usize * HASH_BYTES);
             nodes.extend_from_slice(hashes.as_flattened());
             for _ in 1..HALF_TILE_HEIGHT {
@@ -333,8 +347,9 @@ impl<'a> MerkleTree<'a> {
         })
     }
 
-    /// Adds a block, whose leaves have these hashes, to the tree before it. Returns false if the root
-    /// differs from the one in the block's header, or a new tile from the stored one.
+    /// Adds a block, whose leaves have these hashes, to the tree before it. Returns false if the root differs
+    /// from the one in the block's header, or a new tile from the stored one. `head` is the stored prefix of the
+    /// block: its header fields and the directory of its frames.
     pub fn extend_and_check(
         &self,
         frontier: &mut Frontier,
@@ -360,21 +375,21 @@ impl<'a> MerkleTree<'a> {
         Ok(true)
     }
 
-    /// Reads and hashes the block at `offset`. Returns `corrupt` if it is damaged or differs from the tree. `tree`
-    /// contains the leaves before the block, and then also those of the block.
+    /// Reads and hashes the block at `offset`. Returns `corrupt` if it is damaged or differs from the tree.
+    /// `frontier` contains the leaves before the block, and then also those of the block.
     pub fn verify_block(
         &self,
         window: &mut FileWindow,
         offset: u64,
         head: &BlockHead,
-        tree: &mut Frontier,
+        frontier: &mut Frontier,
     ) -> Result<BlockInspection> {
-        let inspection = inspect(window, offset, head, self.files.collection());
+        let inspection = inspect_block(window, offset, head, self.files.collection_id());
         if let Some(fault) = inspection.faults.first() {
             return Err(Error::corrupt(window.path(), fault.offset, fault.detail.clone()));
         }
         let is_valid = match inspection.all_hashes() {
-            Some(hashes) => self.extend_and_check(tree, head, hashes)?,
+            Some(hashes) => self.extend_and_check(frontier, head, hashes)?,
             None => false,
         };
         if !is_valid {

@@ -1,4 +1,7 @@
 //! Checks the inspected blocks in order: positions, chain and counts. `tree.rs` checks their hashes.
+//!
+//! The *head* of a block has its header fields and the directory of its frames. *Hidden records* are erased
+//! records whose documents are still in the files.
 
 use super::tree::{TreeChecker, block_fault};
 use super::walk::{BlockJob, LossLocation, none_if_damaged, report_damage};
@@ -6,7 +9,7 @@ use super::{BlockSink, FaultSink, LedgerFault, LedgerFaultKind, VerifySummary};
 use crate::error::{Error, Result};
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::footer::BlockTarget;
-use crate::ledger::format::leaf::{BodySlot, LeafTotals, StoredLeaf};
+use crate::ledger::format::leaf::{LeafTotals, LedgerBodySlot, StoredLeaf};
 use crate::ledger::inspect::BlockInspection;
 use crate::ledger::position::LedgerPosition;
 use crate::proof::{BlockHeader, Frontier, Hash};
@@ -23,7 +26,7 @@ pub(super) struct VerifyStart {
 
 impl VerifyStart {
     /// The start of the ledger.
-    fn first() -> VerifyStart {
+    fn at_beginning() -> VerifyStart {
         let frontier = Some(Frontier::new());
         VerifyStart { segment: 1, block: 0, seq: 0, previous_hash: [0; 32], frontier }
     }
@@ -32,47 +35,50 @@ impl VerifyStart {
     /// then reads all blocks and reports the damage. Returns `invalid_argument` if the block does
     /// not exist.
     pub fn find(files: &LedgerFiles, block: u64, on_fault: FaultSink<'_>) -> Result<VerifyStart> {
-        let Some(previous_block) = block.checked_sub(1) else { return Ok(VerifyStart::first()) };
-        let blocks = files.current_view().end.blocks;
-        if block >= blocks {
-            let detail = format!("from block {block}: the ledger has {blocks} blocks");
+        let Some(previous_block) = block.checked_sub(1) else {
+            return Ok(VerifyStart::at_beginning());
+        };
+        let block_count = files.current_view().end.block_count;
+        if block >= block_count {
+            let detail = format!("from block {block}: the ledger has {block_count} blocks");
             return Err(Error::invalid(detail));
         }
         let locate = || -> Result<_> {
-            let view = files.loaded_view()?;
-            let (previous_hash, _) = files.find_block(&view, BlockTarget::Block(previous_block))?;
+            let view = files.indexed_view()?;
+            let (previous_head, _) = files.find_block(&view, BlockTarget::Block(previous_block))?;
             let (_, address) = files.find_block(&view, BlockTarget::Block(block))?;
-            Ok((previous_hash, address))
+            Ok((previous_head, address))
         };
-        let located = locate();
-        let locate_fault = located.as_ref().err().map(|error| {
+        let locate_result = locate();
+        let locate_fault = locate_result.as_ref().err().map(|error| {
+            // `place` is the file and the byte offset of a storage error.
             let (path, offset) = error.place().unwrap_or((files.dir(), None));
-            let what = format!("the position of block {block} is unknown: {}", error.detail());
+            let detail = format!("the position of block {block} is unknown: {}", error.detail());
             let kind = LedgerFaultKind::Damaged;
             let path = path.to_owned();
             let offset = offset.unwrap_or(0);
-            LedgerFault { kind, path, offset, block: Some(block), seq: None, detail: what }
+            LedgerFault { kind, path, offset, block: Some(block), seq: None, detail }
         });
-        let Some((previous_hash, address)) = none_if_damaged(located)? else {
+        let Some((previous_head, address)) = none_if_damaged(locate_result)? else {
             // A run that is stopped early may not reach the damage.
             locate_fault.into_iter().for_each(on_fault);
-            return Ok(VerifyStart::first());
+            return Ok(VerifyStart::at_beginning());
         };
-        let header_seq = previous_hash.end_seq() - 1;
+        let header_seq = previous_head.end_seq() - 1;
         let frontier = match files.tree().frontier(header_seq) {
-            Ok(mut frontier) if frontier.root() == previous_hash.header().merkle_root => {
-                frontier.push(previous_hash.hash());
+            Ok(mut frontier) if frontier.root() == previous_head.header().merkle_root => {
+                frontier.push(previous_head.hash());
                 Some(frontier)
             }
             Ok(_) => {
                 let path = files.tree().lowest_tile_path(header_seq)?;
-                let what = format!(
+                let detail = format!(
                     "the tiles do not give the root in the header of block {previous_block}"
                 );
                 let kind = LedgerFaultKind::Damaged;
                 let block = Some(previous_block);
                 let seq = None;
-                on_fault(LedgerFault { kind, path, offset: 0, block, seq, detail: what });
+                on_fault(LedgerFault { kind, path, offset: 0, block, seq, detail });
                 None
             }
             Err(error) => {
@@ -81,9 +87,9 @@ impl VerifyStart {
                 None
             }
         };
-        let segment = address.segment;
-        let seq = previous_hash.end_seq();
-        let previous_hash = previous_hash.hash();
+        let segment = address.segment_number;
+        let seq = previous_head.end_seq();
+        let previous_hash = previous_head.hash();
         Ok(VerifyStart { segment, block, seq, previous_hash, frontier })
     }
 }
@@ -109,6 +115,7 @@ impl<'a> ChainChecker<'a> {
         files: &'a LedgerFiles,
         end: LedgerPosition,
         start: VerifyStart,
+        // The tree sizes for which the caller needs the roots, in ascending order.
         root_sizes: &'a [u64],
         on_fault: FaultSink<'_>,
     ) -> Result<Self> {
@@ -133,7 +140,7 @@ impl<'a> ChainChecker<'a> {
     }
 
     /// The number of leaves processed so far.
-    pub fn leaves(&self) -> u64 {
+    pub fn processed_leaf_count(&self) -> u64 {
         self.next_seq
     }
 
@@ -145,7 +152,8 @@ impl<'a> ChainChecker<'a> {
         on_block: BlockSink<'_>,
         on_fault: FaultSink<'_>,
     ) -> Result<()> {
-        // Check the position of the block in the chain, and its hash.
+        // Check the position of the block in the chain, and its hash. The numbers given to `block_fault` are the
+        // offsets of the faulty fields in the head.
         let header = job.head.header();
         if header.first_seq < self.next_seq || job.head.end_seq() > self.end.end_seq {
             on_fault(block_fault(job, 40, "the block's leaves are not the next ones"));
@@ -153,26 +161,26 @@ impl<'a> ChainChecker<'a> {
             return Ok(());
         }
         if header.first_seq > self.next_seq {
-            let location = job.lost_at.clone().unwrap_or((job.path.clone(), job.offset));
+            let location = job.loss_location.clone().unwrap_or((job.path.clone(), job.offset));
             self.skip_to(header.first_seq, location, on_fault)?;
         } else {
             self.check_chain(job, &header, on_fault);
         }
-        let collection = self.files.collection();
-        let seq = header.first_seq + header.count;
-        if header.hash(collection, seq) != job.head.hash() {
+        let collection = self.files.collection_id();
+        let header_seq = header.first_seq + header.count;
+        if header.hash(collection, header_seq) != job.head.hash() {
             on_fault(block_fault(job, 128, "the block's hash differs from that of its header"));
         }
         // Report the faults inside the block.
         self.has_read_all &= inspection.faults.is_empty();
-        for inner in &inspection.faults {
-            let mut outer = block_fault(job, 0, &inner.detail);
-            outer.offset = inner.offset;
-            outer.seq = inner.seq;
-            on_fault(outer);
+        for inspection_fault in &inspection.faults {
+            let mut ledger_fault = block_fault(job, 0, &inspection_fault.detail);
+            ledger_fault.offset = inspection_fault.offset;
+            ledger_fault.seq = inspection_fault.seq;
+            on_fault(ledger_fault);
         }
         for leaf in inspection.leaves.iter().filter(|_| job.is_purged) {
-            if matches!(leaf.slot, BodySlot::Live { .. }) {
+            if matches!(leaf.body_slot, LedgerBodySlot::Live { .. }) {
                 let detail = "a segment marked as purged contains a body";
                 on_fault(LedgerFault { seq: Some(leaf.seq), ..block_fault(job, 0, detail) });
             }
@@ -180,12 +188,12 @@ impl<'a> ChainChecker<'a> {
         self.tree.add_block(job, &inspection.hashes, on_fault)?;
         self.advance(job, &inspection.totals);
         // Pass the leaves to the caller as a reader would see them.
-        let has_hidden = self.files.hidden.overlaps(header.first_seq, seq);
+        let has_hidden_records = self.files.hidden_records.overlaps(header.first_seq, header_seq);
         for leaf in &mut inspection.leaves {
-            if has_hidden && self.files.hidden.contains(leaf.seq) {
+            if has_hidden_records && self.files.hidden_records.contains(leaf.seq) {
                 leaf.erase();
             }
-            if !leaf.extract_key() {
+            if !leaf.move_key_out_of_body() {
                 let detail = "the body does not contain key and document";
                 on_fault(LedgerFault { seq: Some(leaf.seq), ..block_fault(job, 0, detail) });
             }
@@ -208,8 +216,8 @@ impl<'a> ChainChecker<'a> {
         self.next_block = job.head.id().saturating_add(1);
         self.previous_hash = job.head.hash();
         self.blocks_read += 1;
-        self.totals.records += totals.records;
-        self.totals.keys += totals.keys;
+        self.totals.record_count += totals.record_count;
+        self.totals.key_count += totals.key_count;
         self.totals.body_bytes = self.totals.body_bytes.saturating_add(totals.body_bytes);
         self.totals.last_time_us = self.totals.last_time_us.max(totals.last_time_us);
     }
@@ -223,10 +231,10 @@ impl<'a> ChainChecker<'a> {
     ) -> Result<()> {
         let detail = format!("leaves {} to {} are lost", self.next_seq, seq - 1);
         let kind = LedgerFaultKind::Missing;
-        let first = Some(self.next_seq);
-        on_fault(LedgerFault { kind, path, offset, block: None, seq: first, detail });
+        let first_lost_seq = Some(self.next_seq);
+        on_fault(LedgerFault { kind, path, offset, block: None, seq: first_lost_seq, detail });
         self.has_read_all = false;
-        self.tree.add_lost(self.next_seq..seq, on_fault)?;
+        self.tree.add_lost_leaves(self.next_seq..seq, on_fault)?;
         self.next_seq = seq;
         Ok(())
     }
@@ -234,27 +242,30 @@ impl<'a> ChainChecker<'a> {
     /// Checks that the ledger ends where the restart point says, with the same counts.
     pub fn finish(
         mut self,
-        lost_at: Option<LossLocation>,
+        loss_location: Option<LossLocation>,
         on_fault: FaultSink<'_>,
     ) -> Result<VerifySummary> {
         let end = self.end;
-        let path = match end.segment {
+        let path = match end.segment_number {
             0 => self.files.dir().to_owned(),
             number => self.files.segment_path(number),
         };
         if self.next_seq < end.end_seq {
-            self.skip_to(end.end_seq, lost_at.unwrap_or((path, end.offset)), on_fault)?;
+            self.skip_to(end.end_seq, loss_location.unwrap_or((path, end.offset)), on_fault)?;
         } else {
-            let last_time_us = if end.blocks == 0 { 0 } else { self.totals.last_time_us };
+            let last_time_us = if end.block_count == 0 { 0 } else { self.totals.last_time_us };
             let checks = [
                 ("head", self.previous_hash == end.head_hash),
-                ("number of blocks", self.next_block == end.blocks),
-                ("number of records", self.totals.records == end.records || !self.has_read_all),
-                ("number of keys", self.totals.keys == end.keys || !self.has_read_all),
+                ("number of blocks", self.next_block == end.block_count),
+                (
+                    "number of records",
+                    self.totals.record_count == end.record_count || !self.has_read_all,
+                ),
+                ("number of keys", self.totals.key_count == end.key_count || !self.has_read_all),
                 ("size of bodies", self.totals.body_bytes == end.body_bytes || !self.has_read_all),
                 ("last time", last_time_us == end.last_time_us || !self.has_read_all),
             ];
-            for (name, _) in checks.into_iter().filter(|(_, agrees)| !agrees) {
+            for (name, _) in checks.into_iter().filter(|(_, is_equal)| !is_equal) {
                 let detail = format!("the ledger's {name} differs from the restart point");
                 let kind = LedgerFaultKind::Damaged;
                 let path = path.clone();
@@ -266,7 +277,7 @@ impl<'a> ChainChecker<'a> {
     }
 
     /// Ends a stopped run. The rest of the ledger is not checked.
-    pub fn stop(self) -> VerifySummary {
+    pub fn finish_cancelled(self) -> VerifySummary {
         let next_block = Some(self.next_block);
         self.summary(next_block)
     }
@@ -274,15 +285,15 @@ impl<'a> ChainChecker<'a> {
     fn summary(self, next_block: Option<u64>) -> VerifySummary {
         let (frontier, roots) = self.tree.finish();
         VerifySummary {
-            blocks: self.blocks_read,
+            block_count: self.blocks_read,
             from_seq: self.from_seq,
-            leaves: self.next_seq,
-            records: self.totals.records,
+            end_seq: self.next_seq,
+            record_count: self.totals.record_count,
             body_bytes: self.totals.body_bytes,
             root: frontier.as_ref().map_or([0; 32], Frontier::root),
             frontier,
             roots,
-            next_block,
+            resume_block: next_block,
         }
     }
 }

@@ -2,19 +2,22 @@
 //! stored hashes and with the roots in the block headers.
 //!
 //! If leaves and stored hashes disagree, the root in the block's header decides which of them is wrong.
-//! Lost leaves are replaced by stored hashes, so that local damage stays local (`edge.rs`). If these
+//! Lost leaves are replaced by stored hashes, so that local damage stays local (`tree_edge.rs`). If these
 //! are missing too, later roots cannot be checked.
+//!
+//! A *group* is 16 consecutive leaves (`HALF_TILE_WIDTH`), whose root is stored on level 1. The *head* of a
+//! block has its header fields and the directory of its frames. A `BlockJob` is a block to verify.
 
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::edge::{TreeEdge, TreeExtension};
+use super::tree_edge::{TreeEdge, TreeExtension};
 use super::walk::{BlockJob, none_if_damaged, report_damage};
 use super::{FaultSink, LedgerFault, LedgerFaultKind};
 use crate::error::Result;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::FrameKind;
-use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use crate::ledger::tree::tiles::{HALF_TILE_WIDTH, LEVELS_MAX, hash_count, hash_offset};
 use crate::proof::tile::perfect_root;
 use crate::proof::{Frontier, Hash};
@@ -49,10 +52,10 @@ impl LevelReader {
         let window = match file {
             None => None,
             Some(file) => {
-                if let Err(error) = files.headers.check_tile_header(level, &*file, &path) {
+                if let Err(error) = files.file_headers.check_tile_header(level, &*file, &path) {
                     report_damage(&error, &path, on_fault)?;
                 }
-                Some(FileWindow::new(file, path.clone(), STREAM_BYTES)?)
+                Some(FileWindow::new(file, path.clone(), STREAM_READ_BYTES)?)
             }
         };
         Ok(LevelReader { window, path })
@@ -80,14 +83,14 @@ impl LevelReader {
 
 /// The tree of all leaves that were verified so far.
 pub(super) struct TreeChecker<'a> {
-    levels: Vec<LevelReader>,
+    level_readers: Vec<LevelReader>,
     /// `None` after a leaf hash was lost and no stored hash replaced it.
     edge: Option<TreeEdge>,
     /// Sizes whose roots are still needed, ascending.
     root_sizes: &'a [u64],
     roots: Vec<(u64, Hash)>,
     /// The number of wrong roots since the last right one, without those that leaves explain.
-    wrong_roots: u32,
+    consecutive_wrong_roots: u32,
 }
 
 impl<'a> TreeChecker<'a> {
@@ -102,16 +105,16 @@ impl<'a> TreeChecker<'a> {
     ) -> Result<Self> {
         let levels = (0..LEVELS_MAX).map(|level| LevelReader::open(files, level, size, on_fault));
         let levels = levels.collect::<Result<_>>()?;
-        let passed_count = root_sizes.partition_point(|size| *size <= start_seq);
+        let reached_size_count = root_sizes.partition_point(|size| *size <= start_seq);
         let root = frontier.as_ref().map(Frontier::root);
-        let is_requested = root_sizes[..passed_count].last() == Some(&start_seq);
+        let is_requested = root_sizes[..reached_size_count].last() == Some(&start_seq);
         let roots = root.filter(|_| is_requested).map(|root| (start_seq, root));
         Ok(TreeChecker {
-            levels,
+            level_readers: levels,
             edge: frontier.map(TreeEdge::new),
-            root_sizes: &root_sizes[passed_count..],
+            root_sizes: &root_sizes[reached_size_count..],
             roots: roots.into_iter().collect(),
-            wrong_roots: 0,
+            consecutive_wrong_roots: 0,
         })
     }
 
@@ -131,31 +134,31 @@ impl<'a> TreeChecker<'a> {
         self.add_leaves(job, hashes, on_fault)?;
         let seq = job.head.end_seq() - 1;
         let hash = job.head.hash();
-        let extension = self.extended(&[Some(hash)])?;
-        self.adopt(extension, on_fault)?;
-        if self.levels[0].hash(seq)?.is_some_and(|tile| tile != hash) {
+        let extension = self.compute_extension(&[Some(hash)])?;
+        self.commit_extension(extension, on_fault)?;
+        if self.level_readers[0].hash(seq)?.is_some_and(|stored_hash| stored_hash != hash) {
             let detail = "the tile differs from the block's hash";
-            on_fault(self.levels[0].fault(seq, Some(seq), detail));
+            on_fault(self.level_readers[0].fault(seq, Some(seq), detail));
         }
         Ok(())
     }
 
     /// Adds leaves that are in no readable block.
-    pub fn add_lost(&mut self, lost: Range<u64>, on_fault: FaultSink<'_>) -> Result<()> {
+    pub fn add_lost_leaves(&mut self, lost: Range<u64>, on_fault: FaultSink<'_>) -> Result<()> {
         let mut seq = lost.start;
         while seq < lost.end && self.edge.is_some() {
             let end = lost.end.min(seq + LOST_BATCH_LEAVES);
-            let hashes = self.stored_leaves(seq..end)?;
-            let extension = self.extended(&hashes)?;
-            self.adopt(extension, on_fault)?;
+            let hashes = self.stored_leaf_hashes(seq..end)?;
+            let extension = self.compute_extension(&hashes)?;
+            self.commit_extension(extension, on_fault)?;
             seq = end;
         }
         Ok(())
     }
 
     /// The stored hashes of leaves; `None` if the ledger does not store this level.
-    fn stored_leaves(&mut self, seqs: Range<u64>) -> Result<Vec<Option<Hash>>> {
-        seqs.map(|seq| self.levels[0].hash(seq)).collect()
+    fn stored_leaf_hashes(&mut self, seqs: Range<u64>) -> Result<Vec<Option<Hash>>> {
+        seqs.map(|seq| self.level_readers[0].hash(seq)).collect()
     }
 
     fn add_leaves(
@@ -166,40 +169,45 @@ impl<'a> TreeChecker<'a> {
     ) -> Result<()> {
         let first_seq = job.head.first_seq();
         // Prefer the computed hashes, and fill their gaps with stored ones.
-        let stored = self.stored_leaves(first_seq..first_seq + job.head.count())?;
-        let by_leaves = stored.iter().enumerate();
-        let by_leaves =
-            by_leaves.map(|(index, tile)| hashes.get(index).copied().flatten().or(*tile));
-        let by_leaves: Vec<_> = by_leaves.collect();
-        let differs =
-            |index: &usize| stored[*index].is_some() && stored[*index] != by_leaves[*index];
-        let mismatches: Vec<usize> = (0..stored.len()).filter(differs).collect();
-        let extension = self.extended(&by_leaves)?;
+        let stored = self.stored_leaf_hashes(first_seq..first_seq + job.head.leaf_count())?;
+        let computed_hashes = stored.iter().enumerate();
+        let computed_hashes = computed_hashes
+            .map(|(index, stored_hash)| hashes.get(index).copied().flatten().or(*stored_hash));
+        let computed_hashes: Vec<_> = computed_hashes.collect();
+        let is_mismatch =
+            |index: &usize| stored[*index].is_some() && stored[*index] != computed_hashes[*index];
+        let mismatches: Vec<usize> = (0..stored.len()).filter(is_mismatch).collect();
+        let extension = self.compute_extension(&computed_hashes)?;
         let root_matches = self.matches_header_root(extension.as_ref(), job);
         // If only the stored hashes give the header's root, the leaves are damaged and the tiles are intact.
         if root_matches == Some(false) && !mismatches.is_empty() {
-            let by_tiles = stored.iter().zip(&by_leaves).map(|(tile, leaf)| tile.or(*leaf));
-            let by_tiles = self.extended(&by_tiles.collect::<Vec<_>>())?;
-            if self.matches_header_root(by_tiles.as_ref(), job) == Some(true) {
+            let stored_extension = stored
+                .iter()
+                .zip(&computed_hashes)
+                .map(|(stored_hash, computed_hash)| stored_hash.or(*computed_hash));
+            let stored_extension = self.compute_extension(&stored_extension.collect::<Vec<_>>())?;
+            if self.matches_header_root(stored_extension.as_ref(), job) == Some(true) {
                 for leaf_index in mismatches {
                     let detail = "the leaf differs from the one in the tree".to_owned();
                     on_fault(leaf_fault(job, leaf_index as u64, detail));
                 }
-                return self.adopt(by_tiles, on_fault);
+                return self.commit_extension(stored_extension, on_fault);
             }
         }
         for leaf_index in mismatches {
             let seq = first_seq + leaf_index as u64;
             on_fault(match root_matches {
-                Some(true) => {
-                    self.levels[0].fault(seq, Some(seq), "the tile differs from the leaf's hash")
-                }
+                Some(true) => self.level_readers[0].fault(
+                    seq,
+                    Some(seq),
+                    "the tile differs from the leaf's hash",
+                ),
                 _ => leaf_fault(job, leaf_index as u64, "leaf and tile differ".to_owned()),
             });
         }
         match root_matches {
-            Some(false) => self.add_wrong_leaves(job, &by_leaves, extension, on_fault),
-            _ => self.adopt(extension, on_fault),
+            Some(false) => self.add_wrong_leaves(job, &computed_hashes, extension, on_fault),
+            _ => self.commit_extension(extension, on_fault),
         }
     }
 
@@ -219,27 +227,32 @@ impl<'a> TreeChecker<'a> {
             let detail = format!("one of the leaves {start} to {} differs from the tree", end - 1);
             on_fault(leaf_fault(job, start - job.head.first_seq(), detail));
         }
-        let repaired = self.extended(&mask_groups(job, hashes, &wrong_groups))?;
+        let masked_extension =
+            self.compute_extension(&hashes_without_groups(job, hashes, &wrong_groups))?;
         if !wrong_groups.is_empty()
-            && self.matches_header_root(repaired.as_ref(), job) == Some(true)
+            && self.matches_header_root(masked_extension.as_ref(), job) == Some(true)
         {
-            return self.adopt(repaired, on_fault);
+            return self.commit_extension(masked_extension, on_fault);
         }
-        self.wrong_roots += 1;
-        let detail = match self.wrong_roots {
+        self.consecutive_wrong_roots += 1;
+        let detail = match self.consecutive_wrong_roots {
             WRONG_ROOTS_MAX => {
                 "the root of the leaves differs from the block's Merkle root; later roots are not \
                  checked"
             }
             _ => "the root of the leaves differs from the block's Merkle root",
         };
+        // 96 is the offset of the Merkle root in the head.
         on_fault(block_fault(job, 96, detail));
         // A wrong leaf can also be in the last group, whose root the header does not cover yet. The
         // stored root of this group shows whether the tree is right again after it.
-        let last = (job.head.end_seq() - 1) / HALF_TILE_WIDTH;
-        let extension =
-            self.extended(&mask_groups(job, hashes, &[&wrong_groups[..], &[last]].concat()))?;
-        self.adopt(extension, on_fault)
+        let last_group = (job.head.end_seq() - 1) / HALF_TILE_WIDTH;
+        let extension = self.compute_extension(&hashes_without_groups(
+            job,
+            hashes,
+            &[&wrong_groups[..], &[last_group]].concat(),
+        ))?;
+        self.commit_extension(extension, on_fault)
     }
 
     /// The whole groups whose stored roots differ from those in `extension`.
@@ -249,7 +262,7 @@ impl<'a> TreeChecker<'a> {
         };
         let mut mismatches = Vec::new();
         for (group, root) in (hash_count(1, edge.size())..).zip(&extension.levels[1]) {
-            if self.levels[1].hash(group)?.is_some_and(|stored| stored != *root) {
+            if self.level_readers[1].hash(group)?.is_some_and(|stored| stored != *root) {
                 mismatches.push(group);
             }
         }
@@ -263,43 +276,48 @@ impl<'a> TreeChecker<'a> {
         extension: Option<&TreeExtension>,
         job: &BlockJob,
     ) -> Option<bool> {
-        if self.wrong_roots >= WRONG_ROOTS_MAX {
+        if self.consecutive_wrong_roots >= WRONG_ROOTS_MAX {
             return None;
         }
         let frontier = extension?.edge.as_ref()?.frontier()?;
         let root_matches = frontier.root() == job.head.header().merkle_root;
         if root_matches {
-            self.wrong_roots = 0;
+            self.consecutive_wrong_roots = 0;
         }
         Some(root_matches)
     }
 
     /// The tree with additional leaf hashes; `None` if it can no longer be computed.
-    fn extended(&mut self, hashes: &[Option<Hash>]) -> Result<Option<TreeExtension>> {
+    fn compute_extension(&mut self, hashes: &[Option<Hash>]) -> Result<Option<TreeExtension>> {
         let Some(edge) = &self.edge else { return Ok(None) };
-        let levels = &mut self.levels;
-        edge.extended(hashes, self.root_sizes, &mut |group| group_root(levels, group)).map(Some)
+        let levels = &mut self.level_readers;
+        edge.compute_extension(hashes, self.root_sizes, &mut |group| group_root(levels, group))
+            .map(Some)
     }
 
     /// Makes `extension` the current tree, and compares the stored hashes above its new leaves.
-    fn adopt(&mut self, extension: Option<TreeExtension>, on_fault: FaultSink<'_>) -> Result<()> {
+    fn commit_extension(
+        &mut self,
+        extension: Option<TreeExtension>,
+        on_fault: FaultSink<'_>,
+    ) -> Result<()> {
         let Some((edge, extension)) = self.edge.take().zip(extension) else { return Ok(()) };
         for (level, hashes) in (0u8..).zip(&extension.levels).skip(1) {
-            let tiles = &mut self.levels[usize::from(level)];
+            let level_reader = &mut self.level_readers[usize::from(level)];
             for (index, hash) in (hash_count(level, edge.size())..).zip(hashes) {
-                if tiles.hash(index)?.is_some_and(|tile| tile != *hash) {
+                if level_reader.hash(index)?.is_some_and(|stored_hash| stored_hash != *hash) {
                     let detail = match level {
                         1 => "the tile differs from the hash of its leaves",
                         _ => "the tile differs from the hash of the tiles below",
                     };
-                    on_fault(tiles.fault(index, None, detail));
+                    on_fault(level_reader.fault(index, None, detail));
                 }
             }
         }
         self.edge = extension.edge;
         let size = self.edge.as_ref().map_or(u64::MAX, TreeEdge::size);
         self.root_sizes =
-            &self.root_sizes[self.root_sizes.partition_point(|root_sizes| *root_sizes <= size)..];
+            &self.root_sizes[self.root_sizes.partition_point(|root_size| *root_size <= size)..];
         self.roots.extend(extension.roots);
         Ok(())
     }
@@ -311,16 +329,20 @@ fn group_root(levels: &mut [LevelReader], group: u64) -> Result<Option<Hash>> {
         return Ok(Some(root));
     }
     let leaves = group * HALF_TILE_WIDTH..(group + 1) * HALF_TILE_WIDTH;
-    let leaves = leaves.map(|leaf| levels[0].hash(leaf)).collect::<Result<Option<Vec<_>>>>()?;
+    let leaves = leaves.map(|seq| levels[0].hash(seq)).collect::<Result<Option<Vec<_>>>>()?;
     leaves.map(|leaves| perfect_root(&leaves)).transpose()
 }
 
 /// The hashes of a block's leaves without those in `groups`.
-fn mask_groups(job: &BlockJob, hashes: &[Option<Hash>], groups: &[u64]) -> Vec<Option<Hash>> {
-    let keep = |(seq, hash): (u64, &Option<Hash>)| {
+fn hashes_without_groups(
+    job: &BlockJob,
+    hashes: &[Option<Hash>],
+    groups: &[u64],
+) -> Vec<Option<Hash>> {
+    let mask_hash = |(seq, hash): (u64, &Option<Hash>)| {
         hash.filter(|_| !groups.contains(&(seq / HALF_TILE_WIDTH)))
     };
-    (job.head.first_seq()..).zip(hashes).map(keep).collect()
+    (job.head.first_seq()..).zip(hashes).map(mask_hash).collect()
 }
 
 /// A fault of the leaf at `leaf_index` in the job's block. Its offset is that of the document.

@@ -1,5 +1,9 @@
 //! Finds the blocks of a ledger for verification, and checks names, lengths, file headers, block
 //! heads and footers. The content of the blocks is checked by the workers.
+//!
+//! The *head* of a block has its header fields and the directory of its frames. A finished segment ends with
+//! a *footer*: the pages of its block index, and a *trailer* of fixed length. An archived segment is read
+//! from objects in *chunks*, and only a *stub* of it is local. A `FileWindow` is a buffered file reader.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,10 +20,10 @@ use crate::ledger::format::footer::{
 };
 use crate::ledger::position::LedgerPosition;
 use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES};
-use crate::ledger::read::locate::{purged_trailer, read_trailer};
+use crate::ledger::read::locate::{read_trailer, read_trailer_if_purged};
 use crate::ledger::tree::rebuild;
 use crate::ledger::tree::tiles::{self, LEVELS_MAX};
-use crate::ledger::write::recover::segment_number;
+use crate::ledger::write::recover::parse_segment_number;
 
 /// A block to hash.
 #[derive(Clone, Debug)]
@@ -31,7 +35,7 @@ pub(super) struct BlockJob {
     /// Whether the segment is marked as purged, so that it must not contain bodies.
     pub is_purged: bool,
     /// The first position at which blocks were lost since the previous job, if any.
-    pub lost_at: Option<LossLocation>,
+    pub loss_location: Option<LossLocation>,
 }
 
 /// The first position at which blocks were lost.
@@ -42,30 +46,30 @@ pub(super) struct BlockWalker<'a> {
     files: &'a LedgerFiles,
     end: LedgerPosition,
     segment_number: u32,
-    segment: Option<SegmentWalk>,
+    segment: Option<SegmentWalker>,
     /// Earlier blocks are skipped after reading their heads.
     from_block: u64,
-    lost_at: Option<LossLocation>,
+    loss_location: Option<LossLocation>,
 }
 
-struct SegmentWalk {
+struct SegmentWalker {
     window: FileWindow,
     file: Arc<dyn VfsFile>,
     offset: u64,
     /// The end of the blocks, if it is known.
-    limit: Option<u64>,
+    blocks_end_offset: Option<u64>,
     /// `None` for the unfinished segment.
-    footer: Option<Footer>,
+    footer: Option<ExpectedFooter>,
     index: SparseIndex,
-    blocks: u64,
-    last: Option<BlockHead>,
+    block_count: u64,
+    last_head: Option<BlockHead>,
     /// Whether blocks were lost, so that the index cannot be recomputed.
     has_lost_blocks: bool,
     /// The object that the last fault has named.
-    reported_object: Option<PathBuf>,
+    reported_archive_object: Option<PathBuf>,
 }
 
-struct Footer {
+struct ExpectedFooter {
     trailer: Option<SegmentTrailer>,
 }
 
@@ -73,14 +77,14 @@ impl<'a> BlockWalker<'a> {
     /// Starts at block `from_block`, which is in `segment`.
     pub fn new(files: &'a LedgerFiles, end: LedgerPosition, segment: u32, from_block: u64) -> Self {
         let segment_number = segment.saturating_sub(1);
-        BlockWalker { files, end, segment_number, segment: None, from_block, lost_at: None }
+        BlockWalker { files, end, segment_number, segment: None, from_block, loss_location: None }
     }
 
     /// The next block. Damaged blocks are reported and skipped.
     pub fn next(&mut self, on_fault: FaultSink<'_>) -> Result<Option<BlockJob>> {
         loop {
             match &mut self.segment {
-                Some(segment) => match segment.next_job(&mut self.lost_at, on_fault)? {
+                Some(segment) => match segment.next_job(&mut self.loss_location, on_fault)? {
                     Some(job) if job.head.id() < self.from_block => {}
                     Some(job) => return Ok(Some(job)),
                     None => {
@@ -88,7 +92,7 @@ impl<'a> BlockWalker<'a> {
                         self.segment = None;
                     }
                 },
-                None if self.segment_number >= self.end.segment => return Ok(None),
+                None if self.segment_number >= self.end.segment_number => return Ok(None),
                 None => {
                     self.segment_number += 1;
                     self.segment =
@@ -96,13 +100,15 @@ impl<'a> BlockWalker<'a> {
                     // The heads of the blocks before the first one would cost a request for each chunk.
                     let segment = self.segment.as_mut().filter(|it| it.window.is_archived());
                     if let Some(segment) = segment.filter(|_| self.from_block > 0) {
-                        let start = self.files.indexed_offset(self.segment_number, self.from_block);
+                        let start_offset = self
+                            .files
+                            .nearest_indexed_block_offset(self.segment_number, self.from_block);
                         segment.offset =
-                            none_if_damaged(start)?.flatten().unwrap_or(segment.offset);
+                            none_if_damaged(start_offset)?.flatten().unwrap_or(segment.offset);
                     }
                     if self.segment.is_none() {
                         let path = self.files.segment_path(self.segment_number);
-                        self.lost_at.get_or_insert((path, 0));
+                        self.loss_location.get_or_insert((path, 0));
                     }
                 }
             }
@@ -110,8 +116,8 @@ impl<'a> BlockWalker<'a> {
     }
 
     /// The position of blocks that were lost after the last job, if any.
-    pub fn lost_at(self) -> Option<LossLocation> {
-        self.lost_at
+    pub fn into_lost_blocks_location(self) -> Option<LossLocation> {
+        self.loss_location
     }
 }
 
@@ -121,9 +127,9 @@ fn open_segment(
     number: u32,
     end: &LedgerPosition,
     on_fault: FaultSink<'_>,
-) -> Result<Option<SegmentWalk>> {
+) -> Result<Option<SegmentWalker>> {
     let path = files.segment_path(number);
-    let stale_objects = files.archived().refresh_for_verify(number);
+    let reappeared_objects = files.archived_segments().refresh_for_verify(number);
     let file = files.open_existing(&path);
     if let Some(error) =
         file.as_ref().err().filter(|error| error.reason() == Some(Reason::StubDamaged))
@@ -133,12 +139,12 @@ fn open_segment(
     // `check_segments` has already reported a missing file.
     let Some(file) = none_if_damaged(file)? else { return Ok(None) };
     let mut window = FileWindow::new(file.clone(), path.clone(), HEAD_SCAN_BYTES)?;
-    if let Err(error) = files.headers.check_segment(number, &mut window) {
+    if let Err(error) = files.file_headers.check_segment_header(number, &mut window) {
         report_damage(&error, &path, on_fault)?;
     }
     if window.is_archived() {
-        match files.archived().check_stub(number).and(stale_objects) {
-            Ok(stale_objects) => stale_objects.into_iter().for_each(|path| {
+        match files.archived_segments().check_stub(number).and(reappeared_objects) {
+            Ok(reappeared_objects) => reappeared_objects.into_iter().for_each(|path| {
                 let kind = LedgerFaultKind::Damaged;
                 let detail = OBJECT_REPLACED_MESSAGE.to_owned();
                 on_fault(LedgerFault { kind, path, offset: 0, block: None, seq: None, detail });
@@ -146,54 +152,55 @@ fn open_segment(
             Err(error) => report_damage(&error, &path, on_fault)?,
         }
     }
-    let purged = if number == end.segment { purged_trailer(&mut window, end)? } else { None };
-    let (limit, footer) = if number == end.segment && purged.is_none() {
+    let purge_trailer =
+        if number == end.segment_number { read_trailer_if_purged(&mut window, end)? } else { None };
+    let (blocks_end_offset, footer) = if number == end.segment_number && purge_trailer.is_none() {
         // An erasure may have written the segment again since the end was read.
         let offset = none_if_damaged(files.resolve_end_offset(&mut window, end))?;
         (Some(offset.unwrap_or(end.offset)), None)
     } else {
         let trailer = read_trailer(&mut window)?;
-        (trailer.map(|trailer| trailer.footer_offset), Some(Footer { trailer }))
+        (trailer.map(|trailer| trailer.footer_offset), Some(ExpectedFooter { trailer }))
     };
-    Ok(Some(SegmentWalk {
+    Ok(Some(SegmentWalker {
         window,
         file,
         offset: HEADER_BYTES as u64,
-        limit,
+        blocks_end_offset,
         footer,
         index: SparseIndex::default(),
-        blocks: 0,
-        last: None,
+        block_count: 0,
+        last_head: None,
         has_lost_blocks: false,
-        reported_object: None,
+        reported_archive_object: None,
     }))
 }
 
-impl SegmentWalk {
+impl SegmentWalker {
     fn next_job(
         &mut self,
-        lost_at: &mut Option<LossLocation>,
+        loss_location: &mut Option<LossLocation>,
         on_fault: FaultSink<'_>,
     ) -> Result<Option<BlockJob>> {
-        let end_offset = self.limit.unwrap_or(self.window.file_bytes());
+        let end_offset = self.blocks_end_offset.unwrap_or(self.window.file_bytes());
         while self.offset < end_offset {
             let head = match self.window.read_head(self.offset, end_offset) {
                 Ok(head) => head,
                 Err(_) if self.is_at_footer() => break,
                 Err(error) if self.window.is_archived() => {
-                    self.skip_chunk(&error, lost_at, on_fault)?;
+                    self.skip_chunk(&error, loss_location, on_fault)?;
                     continue;
                 }
                 Err(error) => {
-                    let block = self.last.as_ref().map(|last| last.id() + 1);
+                    let block = self.last_head.as_ref().map(|last| last.id() + 1);
                     let path = self.window.path().to_owned();
                     let offset = damage_offset(&error, self.offset)?;
                     let kind = LedgerFaultKind::Damaged;
                     let detail = error.detail().to_owned();
-                    lost_at.get_or_insert((path.clone(), self.offset));
+                    loss_location.get_or_insert((path.clone(), self.offset));
                     on_fault(LedgerFault { kind, path, offset, block, seq: None, detail });
                     self.has_lost_blocks = true;
-                    let previous_block = self.last.as_ref().map(BlockHead::id);
+                    let previous_block = self.last_head.as_ref().map(BlockHead::id);
                     match self.window.find_head(self.offset + 1, end_offset, previous_block)? {
                         Some((offset, _)) => {
                             self.offset = offset;
@@ -206,7 +213,7 @@ impl SegmentWalk {
                     }
                 }
             };
-            return Ok(Some(self.make_job(head, lost_at.take())));
+            return Ok(Some(self.make_job(head, loss_location.take())));
         }
         Ok(None)
     }
@@ -215,14 +222,15 @@ impl SegmentWalk {
     fn skip_chunk(
         &mut self,
         error: &Error,
-        lost_at: &mut Option<LossLocation>,
+        loss_location: &mut Option<LossLocation>,
         on_fault: FaultSink<'_>,
     ) -> Result<()> {
         let offset = damage_offset(error, 0)?;
+        // `place` is the file and the byte offset of a storage error.
         let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
-        lost_at.get_or_insert((path.clone(), offset));
-        if self.reported_object.replace(path.clone()).as_ref() != Some(&path) {
-            let block = self.last.as_ref().map(|last| last.id() + 1);
+        loss_location.get_or_insert((path.clone(), offset));
+        if self.reported_archive_object.replace(path.clone()).as_ref() != Some(&path) {
+            let block = self.last_head.as_ref().map(|last| last.id() + 1);
             let detail = error.detail().to_owned();
             on_fault(LedgerFault {
                 kind: LedgerFaultKind::Damaged,
@@ -233,29 +241,29 @@ impl SegmentWalk {
                 detail,
             });
         }
-        self.offset = self.window.chunk_end(self.offset).unwrap_or(u64::MAX);
+        self.offset = self.window.archive_chunk_end(self.offset).unwrap_or(u64::MAX);
         Ok(())
     }
 
-    fn make_job(&mut self, head: BlockHead, lost_at: Option<LossLocation>) -> BlockJob {
+    fn make_job(&mut self, head: BlockHead, loss_location: Option<LossLocation>) -> BlockJob {
         let first_seq = head.first_seq();
         let block = head.id();
         let offset = self.offset;
-        self.index.add_sparse(BlockIndexEntry { first_seq, block, offset });
-        self.blocks += 1;
+        self.index.add_if_stride_reached(BlockIndexEntry { first_seq, block_id: block, offset });
+        self.block_count += 1;
         self.offset += head.block_bytes();
-        self.last = Some(head.clone());
+        self.last_head = Some(head.clone());
         let trailer = self.footer.as_ref().and_then(|footer| footer.trailer);
         let is_purged = trailer.is_some_and(|trailer| trailer.is_purged);
         let path = self.window.path().to_owned();
-        BlockJob { file: self.file.clone(), path, offset, head, is_purged, lost_at }
+        BlockJob { file: self.file.clone(), path, offset, head, is_purged, loss_location }
     }
 
     /// Finds the footer when the trailer is damaged: it starts where the rest of the file has the
     /// length of a footer.
     fn is_at_footer(&self) -> bool {
-        let rest = self.window.file_bytes().saturating_sub(self.offset);
-        self.limit.is_none() && rest == footer_bytes(self.index.len())
+        let remaining_bytes = self.window.file_bytes().saturating_sub(self.offset);
+        self.blocks_end_offset.is_none() && remaining_bytes == footer_bytes(self.index.len())
     }
 
     /// Compares the data after the blocks with the expected footer.
@@ -273,21 +281,21 @@ impl SegmentWalk {
         };
         let file_bytes = self.window.file_bytes();
         let (Some(first), Some(last), false) =
-            (self.index.first(), &self.last, self.has_lost_blocks)
+            (self.index.first(), &self.last_head, self.has_lost_blocks)
         else {
             match footer.trailer {
                 None => on_damage(file_bytes, "the finished segment has no valid trailer"),
                 Some(trailer) => {
-                    check_pages(&mut self.window, &trailer, &mut on_damage)?;
+                    check_index_pages(&mut self.window, &trailer, &mut on_damage)?;
                 }
             }
             return Ok(());
         };
         let trailer = SegmentTrailer {
             footer_offset: self.offset,
-            entries: self.index.len(),
-            first_block: first.block,
-            blocks: self.blocks,
+            index_entry_count: self.index.len(),
+            first_block: first.block_id,
+            block_count: self.block_count,
             first_seq: first.first_seq,
             end_seq: last.end_seq(),
             head_hash: last.hash(),
@@ -315,13 +323,13 @@ impl SegmentWalk {
     }
 }
 
-fn check_pages(
+fn check_index_pages(
     window: &mut FileWindow,
     trailer: &SegmentTrailer,
     on_damage: &mut dyn FnMut(u64, &str),
 ) -> Result<()> {
-    let pages = (0..).map(|page| trailer.page_extent(page)).take(trailer.pages() as usize);
-    for (offset, size) in pages.chain(trailer.root_extent()) {
+    let pages = (0..).map(|page| trailer.page_extent(page)).take(trailer.page_count() as usize);
+    for (offset, size) in pages.chain(trailer.root_page_extent()) {
         if !window.get_if_intact(offset, size)?.is_some_and(is_page_intact) {
             on_damage(offset, "the index page is damaged");
         }
@@ -334,15 +342,15 @@ fn check_pages(
 pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Result<LedgerPosition> {
     // The appender's mutex ensures that the end and the files match.
     let mut appender = files.lock_appender();
-    none_if_damaged(files.resolve_end(&mut appender))?;
+    none_if_damaged(files.correct_end_after_rewrite(&mut appender))?;
     let end = files.current_view().end;
     let names = none_if_damaged(files.file_names(files.dir()))?.unwrap_or_default();
     let tile_names = none_if_damaged(files.file_names(&files.tiles_dir()))?.unwrap_or_default();
-    let tail_bytes = match end.segment {
+    let last_segment_bytes = match end.segment_number {
         0 => None,
         number => file_size(files, &files.segment_path(number))?,
     };
-    let levels: Vec<Option<u64>> = (0..LEVELS_MAX)
+    let tile_file_sizes: Vec<Option<u64>> = (0..LEVELS_MAX)
         .map(|level| file_size(files, &files.tile_path(level)))
         .collect::<Result<_>>()?;
     drop(appender);
@@ -357,20 +365,20 @@ pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Resul
             detail: detail.to_owned(),
         });
     };
-    check_segments(files, &end, &names, tail_bytes, &mut add_fault)?;
-    for name in tile_names.iter().filter(|name| tiles::parse_tile_name(name).is_none()) {
-        let (kind, detail) = match rebuild::is_leftover(name) {
-            // `Ledger::truncate` removes this file.
-            true => (LedgerFaultKind::Trailing, "left by an interrupted repair"),
+    check_segments(files, &end, &names, last_segment_bytes, &mut add_fault)?;
+    for name in tile_names.iter().filter(|name| tiles::parse_tile_file_name(name).is_none()) {
+        let (kind, detail) = match rebuild::is_leftover_tile_file(name) {
+            // `Ledger::truncate_to_position` removes this file.
+            true => (LedgerFaultKind::BeyondEnd, "left by an interrupted repair"),
             false => (LedgerFaultKind::Unknown, "not a file of tiles"),
         };
         add_fault(kind, files.tiles_dir().join(name), 0, detail);
     }
-    for (level, actual) in (0u8..).zip(levels) {
+    for (level, actual) in (0u8..).zip(tile_file_sizes) {
         let path = files.tile_path(level);
         // If the file header that states the levels is damaged, they are unknown. That fault is
         // reported separately.
-        let expected = match none_if_damaged(files.tree().tile_bytes(level, end.end_seq))? {
+        let expected = match none_if_damaged(files.tree().tile_file_bytes(level, end.end_seq))? {
             None => actual,
             Some(expected) => expected,
         };
@@ -380,7 +388,7 @@ pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Resul
             }
             (Some(_), None) => {
                 add_fault(
-                    LedgerFaultKind::Trailing,
+                    LedgerFaultKind::BeyondEnd,
                     path,
                     0,
                     "a tile level that the ledger does not have",
@@ -390,7 +398,7 @@ pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Resul
                 add_fault(LedgerFaultKind::Damaged, path, actual, "the tile file ends too early");
             }
             (Some(actual), Some(size)) if actual > size => {
-                add_fault(LedgerFaultKind::Trailing, path, size, "tiles beyond the ledger's end");
+                add_fault(LedgerFaultKind::BeyondEnd, path, size, "tiles beyond the ledger's end");
             }
             _ => {}
         }
@@ -402,44 +410,45 @@ fn check_segments(
     files: &LedgerFiles,
     end: &LedgerPosition,
     names: &[String],
-    tail_bytes: Option<u64>,
+    last_segment_bytes: Option<u64>,
     add_fault: &mut dyn FnMut(LedgerFaultKind, PathBuf, u64, &str),
 ) -> Result<()> {
-    let mut expected = 1;
-    let mut numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
+    let mut expected_number = 1;
+    let mut numbers: Vec<u32> =
+        names.iter().filter_map(|name| parse_segment_number(name)).collect();
     numbers.sort_unstable();
     for number in numbers {
-        if number > end.segment {
+        if number > end.segment_number {
             let detail = "a segment above the ledger's end";
-            add_fault(LedgerFaultKind::Trailing, files.segment_path(number), 0, detail);
+            add_fault(LedgerFaultKind::BeyondEnd, files.segment_path(number), 0, detail);
             continue;
         }
-        for missing in expected..number {
+        for missing_number in expected_number..number {
             add_fault(
                 LedgerFaultKind::Missing,
-                files.segment_path(missing),
+                files.segment_path(missing_number),
                 0,
                 "the segment is missing",
             );
         }
-        expected = number + 1;
+        expected_number = number + 1;
     }
-    for missing in expected..=end.segment {
+    for missing_number in expected_number..=end.segment_number {
         add_fault(
             LedgerFaultKind::Missing,
-            files.segment_path(missing),
+            files.segment_path(missing_number),
             0,
             "the segment is missing",
         );
     }
     for name in names.iter().filter(|name| name.starts_with("blockchain_")) {
         let is_leftover =
-            name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
+            name.strip_suffix(".tmp").is_some_and(|name| parse_segment_number(name).is_some());
         if is_leftover {
-            // `Ledger::truncate` removes this file.
+            // `Ledger::truncate_to_position` removes this file.
             let detail = "left by an interrupted purge or erasure";
-            add_fault(LedgerFaultKind::Trailing, files.dir().join(name), 0, detail);
-        } else if segment_number(name).is_none() {
+            add_fault(LedgerFaultKind::BeyondEnd, files.dir().join(name), 0, detail);
+        } else if parse_segment_number(name).is_none() {
             add_fault(
                 LedgerFaultKind::Unknown,
                 files.dir().join(name),
@@ -448,22 +457,22 @@ fn check_segments(
             );
         }
     }
-    let Some(actual) = tail_bytes else { return Ok(()) };
-    let path = files.segment_path(end.segment);
+    let Some(actual_bytes) = last_segment_bytes else { return Ok(()) };
+    let path = files.segment_path(end.segment_number);
     let file = files.open_existing(&path)?;
     let mut window = FileWindow::new(file, path.clone(), HEAD_SCAN_BYTES)?;
-    if purged_trailer(&mut window, end)?.is_some() {
+    if read_trailer_if_purged(&mut window, end)?.is_some() {
         return Ok(());
     }
-    if actual < end.offset {
+    if actual_bytes < end.offset {
         add_fault(
             LedgerFaultKind::Damaged,
             path,
-            actual,
+            actual_bytes,
             "the segment ends before the ledger does",
         );
-    } else if actual > end.offset {
-        add_fault(LedgerFaultKind::Trailing, path, end.offset, "bytes beyond the ledger's end");
+    } else if actual_bytes > end.offset {
+        add_fault(LedgerFaultKind::BeyondEnd, path, end.offset, "bytes beyond the ledger's end");
     }
     Ok(())
 }
@@ -501,6 +510,7 @@ fn damage_offset(error: &Error, default_offset: u64) -> Result<u64> {
         Code::Corrupt | Code::Unsupported => {
             Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(default_offset))
         }
+        // `again` clones the error.
         Code::Unavailable => Err(error.again()),
         code => Err(Error::new(code, error.to_string())),
     }

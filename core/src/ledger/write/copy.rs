@@ -3,9 +3,10 @@
 //! [`Ledger::recompute_root`] reads and hashes the written blocks again.
 //!
 //! Blocks do not depend on their position in a file, so the copy has different segments and tiles.
-//! If only one of the ledgers stores leaf hashes (`tree/levels.rs`), the copied blocks get the leaf frames
+//! If only one of the ledgers stores leaf hashes (`tree/stored_levels.rs`), the copied blocks get the leaf frames
 //! that the target would have written. During the copy, the source may grow, and a purge may erase
-//! its bodies: an erased block has the same hashes. Documents of hidden records are not copied.
+//! its bodies: an erased block has the same hashes. *Hidden records* are erased records whose documents are
+//! still in the files. These documents are not copied.
 
 use super::seal::{SealedBlock, load_frontier};
 use crate::error::{Code, Error, Result};
@@ -14,11 +15,11 @@ use crate::ledger::erasure::block::BlockEraser;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::footer::BlockTarget;
 use crate::ledger::format::leaf::StoredLeaf;
-use crate::ledger::inspect::inspect;
+use crate::ledger::inspect::inspect_block;
 use crate::ledger::position::LedgerPosition;
-use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
 use crate::ledger::read::iter::LedgerIter;
-use crate::ledger::tree::hashing::{READ_BATCH_LEAVES, commitments, hash_leaves};
+use crate::ledger::tree::hashing::{READ_BATCH_LEAVES, compute_commitments, hash_leaves};
 use crate::ledger::tree::leaf_hashes::stores_commitment;
 use crate::ledger::tree::tiles::{LevelHashes, extend_frontier};
 use crate::ledger::view::LedgerView;
@@ -41,42 +42,53 @@ impl Ledger {
             return Ok(0);
         }
         let frontier = load_frontier(target, &end)?;
-        let has_leaf_level = target.tree().has_leaf_level()?;
-        let mut copier = BlockCopier { source, has_leaf_level, frontier, open_segment: None };
-        let mut bytes = 0;
+        let target_stores_leaf_hashes = target.tree().stores_leaf_hashes()?;
+        let mut copier =
+            BlockCopier { source, target_stores_leaf_hashes, frontier, open_segment: None };
+        let mut copied_bytes = 0;
         while copier.frontier.size() < end_seq {
-            supervision::check_rights()?;
-            let block = copier.read_with_retry(self.position().blocks)?;
-            self.append_ref(&block)?;
-            bytes += block.stored_bytes() as u64;
+            // Fails if the caller has lost its access rights since the copy began.
+            supervision::check_caller_rights()?;
+            let block = copier.read_with_retry(self.position().block_count)?;
+            self.append_borrowed(&block)?;
+            copied_bytes += block.stored_bytes() as u64;
         }
-        Ok(bytes)
+        Ok(copied_bytes)
     }
 
     /// The hash of the block that ends with `end_seq`. The chain of headers from this block to the
     /// last one is verified; tiles are not used. Returns `corrupt` if the chain is broken.
     pub fn verified_head_hash(&self, end_seq: u64) -> Result<Hash> {
         let end = self.position();
-        let collection = self.collection();
+        let collection = self.collection_id();
         let broken_chain_error = |id| {
             let detail = format!("block {id} does not follow the one before");
             Error::corrupt(self.files.dir(), 0, detail)
         };
-        let (first, head) =
-            self.header_of_seq(end_seq - 1)?.ok_or_else(|| broken_chain_error(end.blocks))?;
-        // The stubs have the hashes of archived blocks, so the chain continues after them.
-        let archived = self.files.archived().last_trailer()?.filter(|it| end_seq <= it.end_seq);
-        let (next, mut last) =
-            archived.map_or((first.id + 1, head), |it| (it.first_block + it.blocks, it.head_hash));
-        for id in next..end.blocks {
+        let (first_header, requested_hash) = self
+            .block_header_containing(end_seq - 1)?
+            .ok_or_else(|| broken_chain_error(end.block_count))?;
+        // A stub, the local file of an archived segment, has the hashes of its blocks. The chain continues after
+        // them.
+        let last_archived_trailer =
+            self.files.archived_segments().last_trailer()?.filter(|it| end_seq <= it.end_seq);
+        let (next_block, mut last_hash) = last_archived_trailer
+            .map_or((first_header.id + 1, requested_hash), |it| {
+                (it.first_block + it.block_count, it.head_hash)
+            });
+        for id in next_block..end.block_count {
             let (header, hash) = self.header(id)?.ok_or_else(|| broken_chain_error(id))?;
             let computed = header.hash(collection, header.first_seq + header.count);
-            if header.previous_hash != last || hash != computed {
+            if header.previous_hash != last_hash || hash != computed {
                 return Err(broken_chain_error(id));
             }
-            last = hash;
+            last_hash = hash;
         }
-        if last == end.head_hash { Ok(head) } else { Err(broken_chain_error(end.blocks)) }
+        if last_hash == end.head_hash {
+            Ok(requested_hash)
+        } else {
+            Err(broken_chain_error(end.block_count))
+        }
     }
 
     /// The root of all leaves, computed from the tiles and compared with the last header.
@@ -87,37 +99,38 @@ impl Ledger {
     /// The root of all leaves. Leaves from `from_seq` on are read and hashed again.
     pub fn recompute_root(&self, from_seq: u64) -> Result<Hash> {
         let mut frontier = self.files.tree().frontier(from_seq)?;
-        let mut leaves = LedgerIter::new(self.files.clone(), from_seq, true).for_hashing();
+        let mut leaves =
+            LedgerIter::new(self.files.clone(), from_seq, true).leaving_keys_in_bodies();
         loop {
-            supervision::check_rights()?;
+            supervision::check_caller_rights()?;
             let batch = leaves.next_batch(READ_BATCH_LEAVES)?;
             if batch.is_empty() {
                 return Ok(frontier.root());
             }
-            frontier.extend(&hash_leaves(self.collection(), &batch)?);
+            frontier.extend(&hash_leaves(self.collection_id(), &batch)?);
         }
     }
 }
 
 /// Returns `integrity_violation` if the source does not contain the blocks that end at `end`.
 fn check_source_extends(source: &LedgerFiles, end: &LedgerPosition) -> Result<()> {
-    let Some(last) = end.blocks.checked_sub(1) else { return Ok(()) };
-    if source.archived().head_hash_at(end.end_seq)? == Some(end.head_hash) {
+    let Some(last_block) = end.block_count.checked_sub(1) else { return Ok(()) };
+    if source.archived_segments().head_hash_at(end.end_seq)? == Some(end.head_hash) {
         return Ok(());
     }
-    let in_source = source.block(BlockTarget::Block(last))?;
-    if in_source.is_some_and(|head| head.hash() == end.head_hash) {
+    let source_head = source.find_block_head(BlockTarget::Block(last_block))?;
+    if source_head.is_some_and(|head| head.hash() == end.head_hash) {
         return Ok(());
     }
-    let in_source = source.current_view().end.blocks;
+    let source_block_count = source.current_view().end.block_count;
     Err(Error::new(
         Code::IntegrityViolation,
-        match in_source > last {
-            true => format!("block {last} differs there: history was rewritten since"),
+        match source_block_count > last_block {
+            true => format!("block {last_block} differs there: history was rewritten since"),
             false => {
                 format!(
-                    "it has {} blocks there, and {in_source} here: it was rolled back",
-                    last + 1
+                    "it has {} blocks there, and {source_block_count} here: it was rolled back",
+                    last_block + 1
                 )
             }
         },
@@ -128,7 +141,7 @@ fn check_source_extends(source: &LedgerFiles, end: &LedgerPosition) -> Result<()
 struct BlockCopier<'a> {
     source: &'a LedgerFiles,
     /// Whether the target stores its leaf level.
-    has_leaf_level: bool,
+    target_stores_leaf_hashes: bool,
     /// The tree before the next block.
     frontier: Frontier,
     /// The file that was read last, with its cache id. The id is needed because a purge replaces a file under the
@@ -140,9 +153,9 @@ impl BlockCopier<'_> {
     /// Reads block `id`, and advances the frontier to its end.
     fn read_with_retry(&mut self, id: u64) -> Result<SealedBlock> {
         loop {
-            let view = self.source.loaded_view()?;
+            let view = self.source.indexed_view()?;
             match self.read_block(&view, id) {
-                Err(error) if self.source.should_retry(&error, view.epoch) => {
+                Err(error) if self.source.should_retry(&error, view.file_replacement_count) => {
                     self.open_segment = None
                 }
                 result => return result,
@@ -151,53 +164,60 @@ impl BlockCopier<'_> {
     }
 
     fn read_block(&mut self, view: &LedgerView, id: u64) -> Result<SealedBlock> {
-        let BlockCopier { source, has_leaf_level, ref mut frontier, ref mut open_segment } = *self;
-        // Read the block, and hash its leaves.
+        let BlockCopier {
+            source,
+            target_stores_leaf_hashes: has_leaf_level,
+            ref mut frontier,
+            ref mut open_segment,
+        } = *self;
+        // Read the block, and hash its leaves. Its head has the header fields and the directory of its frames.
         let (head, address) = source.find_block(view, BlockTarget::Block(id))?;
         let offset = address.offset;
         if open_segment.as_ref().is_none_or(|(file_id, _)| *file_id != address.file_id) {
-            *open_segment =
-                Some((address.file_id, source.open_window(address.segment, STREAM_BYTES)?));
+            *open_segment = Some((
+                address.file_id,
+                source.open_window(address.segment_number, STREAM_READ_BYTES)?,
+            ));
         }
         let (_, window) = open_segment.as_mut().expect("filled above");
         window.fetch_block(offset, &head)?;
-        let inspection = inspect(window, offset, &head, source.collection());
+        let inspection = inspect_block(window, offset, &head, source.collection_id());
         if let Some(fault) = inspection.faults.first() {
             return Err(Error::corrupt(window.path(), fault.offset, fault.detail.clone()));
         }
-        let corrupt = |detail: &str| Error::corrupt(window.path(), offset, detail);
+        let corrupt_error = |detail: &str| Error::corrupt(window.path(), offset, detail);
         let header = head.header();
         let hash = head.hash();
         let hashes = inspection.all_hashes();
-        let mut hashes = hashes.ok_or_else(|| corrupt("leaves of the block are lost"))?;
+        let mut hashes = hashes.ok_or_else(|| corrupt_error("leaves of the block are lost"))?;
         // Extend a copy of the tree, and check it against the header of the block.
-        let mut tiles = LevelHashes::default();
+        let mut tile_hashes = LevelHashes::default();
         let mut new_frontier = frontier.clone();
-        extend_frontier(&mut new_frontier, &hashes, &mut tiles);
+        extend_frontier(&mut new_frontier, &hashes, &mut tile_hashes);
         if new_frontier.root() != header.merkle_root
             || new_frontier.size() != header.first_seq + header.count
         {
-            return Err(corrupt("the root of the block's leaves differs from its header"));
+            return Err(corrupt_error("the root of the block's leaves differs from its header"));
         }
-        if hash != header.hash(source.collection(), new_frontier.size()) {
-            return Err(corrupt("the block's hash differs from that of its header"));
+        if hash != header.hash(source.collection_id(), new_frontier.size()) {
+            return Err(corrupt_error("the block's hash differs from that of its header"));
         }
-        extend_frontier(&mut new_frontier, &[hash], &mut tiles);
+        extend_frontier(&mut new_frontier, &[hash], &mut tile_hashes);
         if has_leaf_level {
             hashes.push(hash);
-            tiles[0] = hashes;
+            tile_hashes[0] = hashes;
         }
         // Make the bytes for the target, without the documents of hidden records.
         let end_seq = header.first_seq + header.count;
-        source.archived().check_not_lost(header.first_seq, end_seq)?;
-        let is_hidden = |seq| source.hidden.contains(seq);
+        source.archived_segments().check_no_document_lost(header.first_seq, end_seq)?;
+        let is_hidden = |seq| source.hidden_records.contains(seq);
         let mut eraser = BlockEraser::new(source.options(), &is_hidden);
-        let bytes = match has_leaf_level == source.tree().has_leaf_level()? {
-            true if source.hidden.overlaps(header.first_seq, end_seq) => {
+        let bytes = match has_leaf_level == source.tree().stores_leaf_hashes()? {
+            true if source.hidden_records.overlaps(header.first_seq, end_seq) => {
                 eraser.rebuild_block(window, offset, &head, &inspection.leaves)?
             }
             true => {
-                let path = source.segment_path(address.segment);
+                let path = source.segment_path(address.segment_number);
                 let truncated_error =
                     || Error::corrupt(&path, offset, "the file ends inside a block");
                 let bytes = window.get(offset, head.block_bytes() as usize)?;
@@ -206,28 +226,28 @@ impl BlockCopier<'_> {
             false => {
                 // The target needs other commitments in its leaf frames.
                 let LedgerOptions { frame_bytes, compression, .. } = eraser.options;
-                let block = header.first_seq..end_seq;
+                let block_seqs = header.first_seq..end_seq;
                 for (leaf, commitment) in
-                    inspection.leaves.iter().zip(commitments(&inspection.leaves))
+                    inspection.leaves.iter().zip(compute_commitments(&inspection.leaves))
                 {
                     let commitment = commitment.ok_or_else(StoredLeaf::missing_body_error)?;
                     let with_commitment =
-                        !has_leaf_level && stores_commitment(leaf.seq, &block, leaf.body_len);
-                    let leaf = leaf.leaf_ref(source.collection(), commitment);
+                        !has_leaf_level && stores_commitment(leaf.seq, &block_seqs, leaf.body_len);
+                    let leaf = leaf.leaf_ref(source.collection_id(), commitment);
                     eraser.builder.push_leaf(&leaf, with_commitment, frame_bytes, compression);
                 }
                 eraser.rebuild_bodies(window, offset, &head, &inspection.leaves)?
             }
         };
-        if source.epoch() > view.epoch {
+        if source.file_replacement_count() > view.file_replacement_count {
             // The block may be from the old file, and contain documents that are not hidden any more.
-            return Err(source.replaced_error());
+            return Err(source.file_replaced_error());
         }
         // The tree advances only now, so that a failed read can be repeated.
         *frontier = new_frontier;
         let first_seq = header.first_seq;
         let count = header.count;
         let totals = inspection.totals;
-        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles, totals })
+        Ok(SealedBlock { header, hash, first_seq, leaf_count: count, bytes, tile_hashes, totals })
     }
 }

@@ -2,13 +2,13 @@
 //! is only added if it equals the original. Documents that were erased there are missing here too. A point-in-time
 //! restore also appends the first leaves of a block, under a new header.
 
-use super::seal::{SealedBlock, count_header_leaf, load_frontier};
+use super::seal::{SealedBlock, add_header_leaf_to_totals, load_frontier};
 use crate::error::{Code, Error, Result};
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;
-use crate::ledger::format::block::{BlockBuilder, SlotRef};
-use crate::ledger::format::leaf::{BodySlot, LeafTotals, StoredLeaf};
-use crate::ledger::tree::hashing::{commitments, hash_leaves};
+use crate::ledger::format::block::{BlockBuilder, BodySlotRef};
+use crate::ledger::format::leaf::{LeafTotals, LedgerBodySlot, StoredLeaf};
+use crate::ledger::tree::hashing::{compute_commitments, hash_leaves};
 use crate::ledger::tree::leaf_hashes::stores_commitment;
 use crate::ledger::tree::tiles::{LevelHashes, extend_frontier};
 use crate::proof::{BlockHeader, Frontier, Hash, Leaf, hash_leaf};
@@ -26,7 +26,7 @@ pub struct ReceivedBlock {
 #[derive(Clone, Debug)]
 pub(super) struct ChainEnd {
     pub frontier: Frontier,
-    pub blocks: u64,
+    pub block_count: u64,
     /// The hash of the last block.
     pub head_hash: Hash,
 }
@@ -37,8 +37,8 @@ impl Ledger {
     ///
     /// Returns `integrity_violation` if the block does not continue this ledger.
     pub fn append_received(&self, leaves: &[StoredLeaf], header_leaf: &Leaf) -> Result<u64> {
-        let block = self.chain_end()?.seal(&self.files, leaves, header_leaf)?;
-        self.append_ref(&block)?;
+        let block = self.chain_end()?.seal_next_block(&self.files, leaves, header_leaf)?;
+        self.append_borrowed(&block)?;
         Ok(block.bytes.len() as u64)
     }
 
@@ -46,71 +46,73 @@ impl Ledger {
     /// hashes.
     pub fn append_block_prefix(&self, source: &Ledger, end_seq: u64) -> Result<()> {
         let first_seq = self.position().end_seq;
+        // With a minimum of 0 bytes, this reads exactly one block.
         let mut leaves = source.read_verified_blocks(first_seq..source.position().end_seq, 0)?;
         assert!(end_seq < first_seq + leaves.len() as u64, "the end is before the block's header");
         leaves.truncate((end_seq - first_seq) as usize);
         let time_us = leaves.iter().map(|leaf| leaf.time_us).max().unwrap_or_default();
-        self.append(self.chain_end()?.seal_at(&self.files, &leaves, time_us)?)
+        self.append(self.chain_end()?.seal_with_timestamp(&self.files, &leaves, time_us)?)
     }
 
     fn chain_end(&self) -> Result<ChainEnd> {
         let end = self.position();
         let frontier = load_frontier(&self.files, &end)?;
-        Ok(ChainEnd { frontier, blocks: end.blocks, head_hash: end.head_hash })
+        Ok(ChainEnd { frontier, block_count: end.block_count, head_hash: end.head_hash })
     }
 }
 
 impl ChainEnd {
     /// Encodes the next block, whose header must be `header_leaf`, and advances to its end. After an error, this
     /// value must not be used.
-    pub fn seal(
+    pub fn seal_next_block(
         &mut self,
         files: &LedgerFiles,
         leaves: &[StoredLeaf],
         header_leaf: &Leaf,
     ) -> Result<SealedBlock> {
-        let id = self.blocks;
+        let block_number = self.block_count;
         if !leaves.is_empty() {
-            let block = self.seal_at(files, leaves, header_leaf.time_us)?;
+            let block = self.seal_with_timestamp(files, leaves, header_leaf.time_us)?;
             if block.hash == hash_leaf(&header_leaf.encode()) {
                 return Ok(block);
             }
         }
-        let detail = format!("block {id} does not continue the copy of its log");
+        let detail = format!("block {block_number} does not continue the copy of its log");
         Err(Error::new(Code::IntegrityViolation, detail))
     }
 
-    /// Encodes the next block with a header of the time `timestamp`, and advances to its end.
-    fn seal_at(
+    /// Encodes the next block with a header of the time `time_us`, and advances to its end.
+    fn seal_with_timestamp(
         &mut self,
         files: &LedgerFiles,
         leaves: &[StoredLeaf],
-        timestamp: i64,
+        time_us: i64,
     ) -> Result<SealedBlock> {
-        let collection = files.collection();
+        let collection = files.collection_id();
         let options = files.options();
-        let has_leaf_level = files.tree().has_leaf_level()?;
+        let stores_leaf_hashes = files.tree().stores_leaf_hashes()?;
         let first_seq = self.frontier.size();
         let count = leaves.len() as u64;
-        let block = first_seq..first_seq + count;
+        let block_seqs = first_seq..first_seq + count;
         // Hash the leaves, and encode their frames.
         let mut hashes = hash_leaves(collection, leaves)?;
         let mut totals = LeafTotals { last_time_us: i64::MIN, ..LeafTotals::default() };
         let mut builder = BlockBuilder::default();
         let mut encoded = Vec::new();
-        for (leaf, commitment) in leaves.iter().zip(commitments(leaves)) {
+        for (leaf, commitment) in leaves.iter().zip(compute_commitments(leaves)) {
             let commitment = commitment.ok_or_else(StoredLeaf::missing_body_error)?;
             encoded.clear();
             leaf.encode(collection, &mut encoded)?;
             totals.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body_len);
             totals.raw_bytes += encoded.len() as u64 + leaf.body_len;
             let with_commitment =
-                !has_leaf_level && stores_commitment(leaf.seq, &block, leaf.body_len);
+                !stores_leaf_hashes && stores_commitment(leaf.seq, &block_seqs, leaf.body_len);
             let leaf_ref = leaf.leaf_ref(collection, commitment);
             builder.push_leaf(&leaf_ref, with_commitment, options.frame_bytes, options.compression);
-            let slot = match &leaf.slot {
-                BodySlot::Live { salt, body } => SlotRef::Live(salt, body),
-                _ => SlotRef::Erased(&commitment),
+            // A slot is the entry of a leaf in a body frame: salt and document, or only the commitment.
+            let slot = match &leaf.body_slot {
+                LedgerBodySlot::Live { salt, body } => BodySlotRef::Live(salt, body),
+                _ => BodySlotRef::Erased(&commitment),
             };
             builder.push_slot(slot, options.frame_bytes, options.compression);
         }
@@ -118,23 +120,31 @@ impl ChainEnd {
         let mut levels = LevelHashes::default();
         extend_frontier(&mut self.frontier, &hashes, &mut levels);
         let header = BlockHeader {
-            id: self.blocks,
+            id: self.block_count,
             previous_hash: self.head_hash,
             first_seq,
             count,
             merkle_root: self.frontier.root(),
-            timestamp,
+            timestamp: time_us,
         };
-        let hash = header.hash(collection, block.end);
+        let hash = header.hash(collection, block_seqs.end);
         extend_frontier(&mut self.frontier, &[hash], &mut levels);
-        if has_leaf_level {
+        if stores_leaf_hashes {
             hashes.push(hash);
             levels[0] = hashes;
         }
-        count_header_leaf(&mut totals, &header, collection);
+        add_header_leaf_to_totals(&mut totals, &header, collection);
         let bytes = builder.finish(&header, &hash, totals.raw_bytes, options.compression)?;
-        self.blocks += 1;
+        self.block_count += 1;
         self.head_hash = hash;
-        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, totals })
+        Ok(SealedBlock {
+            header,
+            hash,
+            first_seq,
+            leaf_count: count,
+            bytes,
+            tile_hashes: levels,
+            totals,
+        })
     }
 }

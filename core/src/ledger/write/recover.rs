@@ -1,6 +1,9 @@
 //! Prepares a ledger's files when it is opened. A writer removes everything after the durable end,
 //! because the log restores it. A reader that runs while another process writes follows the blocks
 //! after the end, and writes nothing.
+//!
+//! The *active* segment is the last, unfinished one. The *head* of a block has its header fields and the
+//! directory of its frames. A `FileWindow` is a buffered file reader.
 
 use super::append::build_footer;
 use super::seal::load_frontier;
@@ -10,18 +13,18 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;
-use crate::ledger::inspect::inspect;
+use crate::ledger::inspect::inspect_block;
 use crate::ledger::position::LedgerPosition;
-use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
-use crate::ledger::read::locate::{purged_trailer, read_trailer};
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_READ_BYTES};
+use crate::ledger::read::locate::{read_trailer, read_trailer_if_purged};
 use crate::ledger::tree::rebuild;
-use crate::ledger::tree::tiles::{LEVELS_MAX, parse_tile_name};
+use crate::ledger::tree::tiles::{LEVELS_MAX, parse_tile_file_name};
 use crate::ledger::view::LedgerView;
 use crate::lsm::cache::CacheKind;
 use crate::proof::Frontier;
 
 /// The number in the name of a segment file.
-pub(in crate::ledger) fn segment_number(name: &str) -> Option<u32> {
+pub(in crate::ledger) fn parse_segment_number(name: &str) -> Option<u32> {
     let digits = name.strip_prefix("blockchain_")?.strip_suffix(".dat")?;
     let number = digits.parse().ok().filter(|number| *number > 0)?;
     (format!("{number:06}") == digits).then_some(number)
@@ -33,22 +36,26 @@ impl Ledger {
     /// bytes. A writer must call this before its first seal.
     ///
     /// Returns `corrupt` if a file is missing or ends before the position.
-    pub fn truncate(&self) -> Result<u64> {
+    pub fn truncate_to_position(&self) -> Result<u64> {
         self.truncate_with_listing(&self.files.list(self.files.dir())?, false)
     }
 
-    /// [`Ledger::truncate`] with an existing list of the collection's folder. If the listed names are not
+    /// [`Ledger::truncate_to_position`] with an existing list of the collection's folder. If the listed names are not
     /// known to be durable, the next sync includes the folder.
-    pub fn truncate_with_listing(&self, entries: &[DirEntry], are_durable: bool) -> Result<u64> {
+    pub fn truncate_with_listing(
+        &self,
+        entries: &[DirEntry],
+        are_entries_durable: bool,
+    ) -> Result<u64> {
         let mut sealer = self.sealer.lock();
         *sealer = None;
         let mut appender = self.files.lock_appender();
         let mut truncator = Truncator::new(&self.files, self.position());
-        appender.mark_dir_dirty(!are_durable);
-        let bytes = truncator.run(entries)?;
-        appender.mark_dir_dirty(bytes > 0);
+        appender.mark_dir_dirty(!are_entries_durable);
+        let removed_bytes = truncator.run(entries)?;
+        appender.mark_dir_dirty(removed_bytes > 0);
         self.files.reset_to(truncator.end, &mut appender);
-        Ok(bytes)
+        Ok(removed_bytes)
     }
 
     /// Advances the end past all complete, chained blocks that follow it on disk. Returns the number
@@ -58,25 +65,25 @@ impl Ledger {
         let mut sealer = self.sealer.lock();
         *sealer = None;
         let files = &*self.files;
-        files.loaded_view()?;
+        files.indexed_view()?;
         let mut appender = files.lock_appender();
-        files.load_tail(&mut appender)?;
+        files.index_active_segment(&mut appender)?;
         let view = LedgerView::clone(&files.current_view());
         let start_seq = view.end.end_seq;
         let frontier = load_frontier(files, &view.end)?;
-        let mut follower = BlockFollower { files, view, frontier };
+        let mut tailer = DiskBlockTailer { files, view, frontier };
         loop {
-            match follower.advance() {
+            match tailer.advance() {
                 Ok(true) => {}
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 _ => break,
             }
         }
-        let leaves = follower.view.end.end_seq - start_seq;
-        if leaves > 0 {
-            files.publish(follower.view, &mut appender);
+        let new_leaf_count = tailer.view.end.end_seq - start_seq;
+        if new_leaf_count > 0 {
+            files.publish(tailer.view, &mut appender);
         }
-        Ok(leaves)
+        Ok(new_leaf_count)
     }
 }
 
@@ -98,36 +105,37 @@ impl<'a> Truncator<'a> {
     }
 
     fn truncate_segments(&mut self, entries: &[DirEntry]) -> Result<u64> {
-        let last = self.end.segment;
-        let mut bytes = 0;
+        let last_segment = self.end.segment_number;
+        let mut removed_bytes = 0;
         let mut present_count = 0;
         for DirEntry { name, .. } in entries.iter().filter(|entry| !entry.is_dir) {
             let is_leftover =
-                name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
-            match segment_number(name) {
-                Some(number) if number > last => bytes += self.remove(name)?,
+                name.strip_suffix(".tmp").is_some_and(|name| parse_segment_number(name).is_some());
+            match parse_segment_number(name) {
+                Some(number) if number > last_segment => removed_bytes += self.remove(name)?,
                 Some(_) => present_count += 1,
-                None if is_leftover => bytes += self.remove(name)?,
+                None if is_leftover => removed_bytes += self.remove(name)?,
                 None => {}
             }
         }
-        if present_count < last {
-            let detail = format!("{} of {last} segments are missing", last - present_count);
+        if present_count < last_segment {
+            let detail =
+                format!("{} of {last_segment} segments are missing", last_segment - present_count);
             return Err(Error::corrupt(self.files.dir(), 0, detail));
         }
-        match last {
-            0 => Ok(bytes),
-            number => Ok(bytes + self.truncate_segment(number)?),
+        match last_segment {
+            0 => Ok(removed_bytes),
+            number => Ok(removed_bytes + self.truncate_segment(number)?),
         }
     }
 
     /// Truncates the last segment, unless a purge has finished it with the same last block.
     fn truncate_segment(&mut self, number: u32) -> Result<u64> {
-        let mut window = self.files.open_window(number, STREAM_BYTES)?;
+        let mut window = self.files.open_window(number, STREAM_READ_BYTES)?;
         if window.is_archived() {
             return Ok(0);
         }
-        if let Some(trailer) = purged_trailer(&mut window, &self.end)? {
+        if let Some(trailer) = read_trailer_if_purged(&mut window, &self.end)? {
             if self.end.offset != trailer.footer_offset {
                 // A killed process has renamed the file, perhaps without a sync. The next restart
                 // point will contain an offset in the new file.
@@ -151,40 +159,43 @@ impl<'a> Truncator<'a> {
             Err(error) if error.is_not_found() => Vec::new(),
             result => result?,
         };
-        let mut bytes = 0;
+        let mut removed_bytes = 0;
         for name in &names {
-            let is_unused = match parse_tile_name(name) {
-                Some(level) => self.files.tree().tile_bytes(level, self.end.end_seq)?.is_none(),
-                None => rebuild::is_leftover(name),
+            let is_unused = match parse_tile_file_name(name) {
+                Some(level) => {
+                    self.files.tree().tile_file_bytes(level, self.end.end_seq)?.is_none()
+                }
+                None => rebuild::is_leftover_tile_file(name),
             };
             if is_unused {
-                bytes += self.remove(&format!("tiles/{name}"))?;
+                removed_bytes += self.remove(&format!("tiles/{name}"))?;
             }
         }
         for level in 0..LEVELS_MAX {
-            if let Some(size) = self.files.tree().tile_bytes(level, self.end.end_seq)? {
-                bytes += self.truncate_file(&self.files.tile_path(level), size)?;
+            if let Some(size) = self.files.tree().tile_file_bytes(level, self.end.end_seq)? {
+                removed_bytes += self.truncate_file(&self.files.tile_path(level), size)?;
             }
         }
-        Ok(bytes)
+        Ok(removed_bytes)
     }
 
     fn truncate_file(&self, path: &std::path::Path, size: u64) -> Result<u64> {
-        let actual = self.files.open_existing(path)?;
-        let actual = actual.size().during("size", path)?;
-        if actual < size {
+        let file = self.files.open_existing(path)?;
+        let actual_bytes = file.size().during("size", path)?;
+        if actual_bytes < size {
             let detail = format!("the file ends before the restart point's {size} bytes");
-            return Err(Error::corrupt(path, actual, detail));
+            return Err(Error::corrupt(path, actual_bytes, detail));
         }
-        if actual > size {
+        if actual_bytes > size {
             let file = self.files.pool().get(path, FileAccess::ReadWrite)?;
             file.set_len(size).during("truncate", path)?;
         }
-        Ok(actual - size)
+        Ok(actual_bytes - size)
     }
 
     fn remove(&self, name: &str) -> Result<u64> {
-        let is_after_end = segment_number(name).is_none_or(|number| number > self.end.segment);
+        let is_after_end =
+            parse_segment_number(name).is_none_or(|number| number > self.end.segment_number);
         assert!(is_after_end, "{name} has blocks before the end");
         let path = self.files.dir().join(name);
         let size = |file: &dyn VfsFile| file.size().during("size", &path);
@@ -194,7 +205,7 @@ impl<'a> Truncator<'a> {
                 Err(error) if error.code() == Code::Corrupt => 0,
                 bytes => bytes?,
             };
-        self.files.pool().forget(&path);
+        self.files.pool().evict(&path);
         self.files.pool().vfs().unlink(&path).during("unlink", &path)?;
         Ok(bytes)
     }
@@ -202,19 +213,19 @@ impl<'a> Truncator<'a> {
 
 /// Adds the complete blocks that follow a view on disk. A block is complete if its frames, its position in the chain,
 /// its leaves, the root in its header and its tiles all match.
-struct BlockFollower<'a> {
+struct DiskBlockTailer<'a> {
     files: &'a LedgerFiles,
     view: LedgerView,
     frontier: Frontier,
 }
 
-impl BlockFollower<'_> {
+impl DiskBlockTailer<'_> {
     /// Adds one more block to the view. Returns false or `corrupt` if there is no complete one.
     fn advance(&mut self) -> Result<bool> {
         let mut next_view = self.view.clone();
         let end = self.view.end;
-        if next_view.tail.is_some() {
-            let mut window = self.files.open_window(end.segment, STREAM_BYTES)?;
+        if next_view.active_segment.is_some() {
+            let mut window = self.files.open_window(end.segment_number, STREAM_READ_BYTES)?;
             match window.read_head(end.offset, window.file_bytes()) {
                 Ok(head) => return self.accept_block(next_view, &mut window, head),
                 Err(error) if error.code() == Code::Corrupt => {}
@@ -225,11 +236,11 @@ impl BlockFollower<'_> {
                 return Ok(false);
             }
             let (segment, _) = build_footer(&next_view)?;
-            next_view.finish_tail(segment);
+            next_view.finish_active_segment(segment);
         }
         let number = next_view.segment_count() + 1;
-        next_view.begin_tail(number, self.files.cache().new_file_id(CacheKind::Frames));
-        let mut window = self.files.open_window(number, STREAM_BYTES)?;
+        next_view.begin_active_segment(number, self.files.cache().new_file_id(CacheKind::Frames));
+        let mut window = self.files.open_window(number, STREAM_READ_BYTES)?;
         let head = window.read_head(HEADER_BYTES as u64, window.file_bytes())?;
         self.accept_block(next_view, &mut window, head)
     }
@@ -244,12 +255,13 @@ impl BlockFollower<'_> {
         let end = &next_view.end;
         let header = head.header();
         let is_chained = (header.id, header.first_seq, header.previous_hash)
-            == (end.blocks, end.end_seq, end.head_hash)
-            && head.hash() == header.hash(self.files.collection(), header.first_seq + header.count);
+            == (end.block_count, end.end_seq, end.head_hash)
+            && head.hash()
+                == header.hash(self.files.collection_id(), header.first_seq + header.count);
         if !is_chained {
             return Ok(false);
         }
-        let inspection = inspect(window, end.offset, &head, self.files.collection());
+        let inspection = inspect_block(window, end.offset, &head, self.files.collection_id());
         let Some(hashes) = inspection.all_hashes().filter(|_| inspection.faults.is_empty()) else {
             return Ok(false);
         };

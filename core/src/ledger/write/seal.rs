@@ -13,7 +13,7 @@ use std::cell::Cell;
 
 use crate::error::{Code, Error, Result};
 use crate::ledger::files::LedgerFiles;
-use crate::ledger::format::block::{BlockBuilder, BlockFrames, SlotRef};
+use crate::ledger::format::block::{BlockBuilder, BlockWithoutHeader, BodySlotRef};
 use crate::ledger::format::footer::BlockTarget;
 use crate::ledger::format::leaf::{LeafTotals, PendingLeaf, is_encodable};
 use crate::ledger::position::LedgerPosition;
@@ -37,18 +37,18 @@ pub struct SealedBlock {
     /// Sequence number of the first leaf.
     pub first_seq: u64,
     /// The number of leaves without the header leaf.
-    pub count: u64,
+    pub leaf_count: u64,
     /// The bytes of the block as written to its segment.
     pub(in crate::ledger) bytes: Vec<u8>,
     /// The completed tile hashes, by level.
-    pub(in crate::ledger) tiles: LevelHashes,
+    pub(in crate::ledger) tile_hashes: LevelHashes,
     pub(in crate::ledger) totals: LeafTotals,
 }
 
 impl SealedBlock {
     /// The sequence number after the header leaf.
     pub fn end_seq(&self) -> u64 {
-        self.first_seq + self.count + 1
+        self.first_seq + self.leaf_count + 1
     }
 
     /// The length of the block in its segment. Waiting blocks need this much memory.
@@ -65,7 +65,7 @@ pub(in crate::ledger) struct BlockSealer {
     /// blocks.
     frontier: Frontier,
     /// The number of sealed blocks, which is also the id of the next one.
-    blocks: u64,
+    block_count: u64,
     /// The hash of the last header leaf, to which the next header links.
     head_hash: Hash,
 }
@@ -76,7 +76,7 @@ pub struct PreparedBlock {
     first_seq: u64,
     /// The hashes of the leaves, without the header leaf.
     hashes: Vec<Hash>,
-    frames: BlockFrames,
+    frames: BlockWithoutHeader,
     totals: LeafTotals,
     /// Whether the ledger stores leaf hashes. Otherwise leaf frames contain some commitments.
     has_leaf_level: bool,
@@ -85,13 +85,13 @@ pub struct PreparedBlock {
 /// Buffers reused for every seal. They belong to the thread, because there are many collections but
 /// few sealing threads.
 #[derive(Debug, Default)]
-struct Scratch {
+struct SealScratch {
     builder: BlockBuilder,
     leaves: LeafBatch,
 }
 
 thread_local! {
-    static SCRATCH: Cell<Option<Box<Scratch>>> = const { Cell::new(None) };
+    static SEAL_SCRATCH: Cell<Option<Box<SealScratch>>> = const { Cell::new(None) };
 }
 
 impl PreparedBlock {
@@ -102,31 +102,32 @@ impl PreparedBlock {
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<PreparedBlock> {
-        let mut scratch = SCRATCH.take().unwrap_or_default();
+        let mut scratch = SEAL_SCRATCH.take().unwrap_or_default();
         let prepared = PreparedBlock::build(&mut scratch, files, first_seq, leaves, count);
         scratch.builder.clear();
         scratch.leaves.clear();
-        SCRATCH.set(Some(scratch));
+        SEAL_SCRATCH.set(Some(scratch));
         prepared
     }
 
     fn build(
-        scratch: &mut Scratch,
+        scratch: &mut SealScratch,
         files: &LedgerFiles,
         first_seq: u64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<PreparedBlock> {
-        let collection = files.collection();
+        let collection_id = files.collection_id();
         let options = files.options();
-        let has_leaf_level = files.tree().has_leaf_level()?;
-        let block = first_seq..first_seq.saturating_add(count);
+        let has_leaf_level = files.tree().stores_leaf_hashes()?;
+        let block_seqs = first_seq..first_seq.saturating_add(count);
         let mut totals = LeafTotals { last_time_us: i64::MIN, ..LeafTotals::default() };
         let mut hashes = Vec::new();
         for (seq, leaf) in (first_seq..).zip(leaves) {
-            let is_hidden = files.hidden.contains(seq);
-            check_leaf(&leaf, seq - first_seq < count, is_hidden)?;
-            let leaf_ref = leaf.leaf_ref(collection, seq);
+            // Hidden records are erased records whose documents are still in the files.
+            let is_erased = files.hidden_records.contains(seq);
+            check_leaf(&leaf, seq - first_seq < count, is_erased)?;
+            let leaf_ref = leaf.leaf_ref(collection_id, seq);
             let encoded_bytes = scratch.leaves.push(&leaf_ref);
             if scratch.leaves.len() == HASH_BATCH_LEAVES {
                 scratch.leaves.hash_into(&mut hashes);
@@ -134,13 +135,14 @@ impl PreparedBlock {
             totals.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body.len() as u64);
             totals.raw_bytes += (encoded_bytes + leaf.body.len()) as u64;
             let with_commitment =
-                !has_leaf_level && stores_commitment(seq, &block, leaf_ref.body_len);
+                !has_leaf_level && stores_commitment(seq, &block_seqs, leaf_ref.body_len);
             let builder = &mut scratch.builder;
             let frame_bytes = options.frame_bytes;
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
-            let slot = match is_hidden {
-                true => SlotRef::Erased(&leaf.commitment),
-                false => SlotRef::Live(&leaf.salt, leaf.body),
+            // A slot is the entry of a leaf in a body frame: salt and document, or only the commitment.
+            let slot = match is_erased {
+                true => BodySlotRef::Erased(&leaf.commitment),
+                false => BodySlotRef::Live(&leaf.salt, leaf.body),
             };
             builder.push_slot(slot, frame_bytes, options.compression);
         }
@@ -158,10 +160,10 @@ impl BlockSealer {
     pub fn load(files: &LedgerFiles, end: &LedgerPosition) -> Result<BlockSealer> {
         // Each block depends on whether the leaf level is stored. If that cannot be read, the ledger must not accept
         // leaves.
-        files.tree().has_leaf_level()?;
+        files.tree().stores_leaf_hashes()?;
         let frontier = load_frontier(files, end)?;
         assert_eq!(frontier.size(), end.end_seq, "the tree continues at the end of the ledger");
-        Ok(BlockSealer { frontier, blocks: end.blocks, head_hash: end.head_hash })
+        Ok(BlockSealer { frontier, block_count: end.block_count, head_hash: end.head_hash })
     }
 
     /// The next sequence number.
@@ -173,49 +175,57 @@ impl BlockSealer {
     pub fn seal(
         &mut self,
         files: &LedgerFiles,
-        timestamp: i64,
+        timestamp_us: i64,
         block: PreparedBlock,
     ) -> Result<SealedBlock> {
         let PreparedBlock { first_seq, mut hashes, frames, mut totals, has_leaf_level } = block;
         if first_seq != self.end_seq() {
             return Err(Error::new(Code::Internal, "the prepared block is not the next one"));
         }
-        let collection = files.collection();
+        let collection_id = files.collection_id();
         let count = hashes.len() as u64;
         let header_seq = first_seq + count;
-        let mut levels = LevelHashes::default();
-        tiles::extend_frontier(&mut self.frontier, &hashes, &mut levels);
+        let mut tile_hashes = LevelHashes::default();
+        tiles::extend_frontier(&mut self.frontier, &hashes, &mut tile_hashes);
         assert_eq!(self.frontier.size(), header_seq, "a header's root covers all earlier leaves");
         let merkle_root = self.frontier.root();
         let previous_hash = self.head_hash;
-        let id = self.blocks;
-        let header = BlockHeader { id, previous_hash, first_seq, count, merkle_root, timestamp };
-        let hash = header.hash(collection, header_seq);
-        tiles::extend_frontier(&mut self.frontier, &[hash], &mut levels);
+        let id = self.block_count;
+        let header = BlockHeader {
+            id,
+            previous_hash,
+            first_seq,
+            count,
+            merkle_root,
+            timestamp: timestamp_us,
+        };
+        let hash = header.hash(collection_id, header_seq);
+        tiles::extend_frontier(&mut self.frontier, &[hash], &mut tile_hashes);
         if has_leaf_level {
             hashes.push(hash);
-            levels[0] = hashes;
+            tile_hashes[0] = hashes;
         }
-        self.blocks = id + 1;
+        self.block_count = id + 1;
         self.head_hash = hash;
-        count_header_leaf(&mut totals, &header, collection);
-        let bytes = frames.with_header(&header, &hash, totals.raw_bytes);
-        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, totals })
+        add_header_leaf_to_totals(&mut totals, &header, collection_id);
+        let bytes = frames.encode_with_header(&header, &hash, totals.raw_bytes);
+        Ok(SealedBlock { header, hash, first_seq, leaf_count: count, bytes, tile_hashes, totals })
     }
 }
 
-fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_hidden: bool) -> Result<()> {
+fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_erased: bool) -> Result<()> {
     if !is_within_count {
         return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
     }
-    let texts = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
-    let texts = texts.map(|text| text.map(<[u8]>::len));
-    // A record that was erased in another group has lost a personal key with its body.
+    let text_lengths = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
+    let text_lengths = text_lengths.map(|text| text.map(<[u8]>::len));
+    // A record that was erased in another group has lost a personal key with its body. `split_keyed` splits a
+    // body into such a key and the document.
     let has_key = leaf.kind != LeafKind::Record
-        || is_hidden
+        || is_erased
         || leaf.key.is_some()
         || split_keyed(leaf.body).is_some();
-    if !has_key || !is_encodable(leaf.kind, leaf.revision, leaf.schema, texts) {
+    if !has_key || !is_encodable(leaf.kind, leaf.revision, leaf.schema_version, text_lengths) {
         return Err(Error::new(Code::Internal, "a leaf lacks fields of its kind or is too long"));
     }
     match leaf.body.len() as u64 {
@@ -227,14 +237,14 @@ fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_hidden: bool) ->
 }
 
 /// Adds the header leaf of a block to `totals`.
-pub(in crate::ledger) fn count_header_leaf(
+pub(in crate::ledger) fn add_header_leaf_to_totals(
     totals: &mut LeafTotals,
     header: &BlockHeader,
-    collection: [u8; 16],
+    collection_id: [u8; 16],
 ) {
-    let leaf = header.leaf(collection, header.first_seq + header.count);
+    let encoded_header_leaf = header.leaf(collection_id, header.first_seq + header.count);
     totals.add(LeafKind::BlockHeader, None, header.timestamp, 0);
-    totals.raw_bytes += (leaf.len() + header.body().len()) as u64;
+    totals.raw_bytes += (encoded_header_leaf.len() + header.body().len()) as u64;
 }
 
 /// The frontier at `end`, from the tiles and the last leaves. They must give the root in the last
@@ -247,15 +257,18 @@ pub(in crate::ledger) fn load_frontier(
         return Ok(Frontier::new());
     };
     let view = files.current_view();
-    if view.tail.is_none() && files.archived().contains(&view, end.segment)? {
-        // Only a copy can end with an archived segment. The root in its next block confirms the tiles.
+    if view.active_segment.is_none()
+        && files.archived_segments().is_archived(&view, end.segment_number)?
+    {
+        // Only a copy of a ledger can end with an archived segment. The root in its next block confirms the tiles.
         return files.tree().frontier(end.end_seq);
     }
     let mut frontier = files.tree().frontier(header_seq)?;
-    let view = files.loaded_view()?;
+    let view = files.indexed_view()?;
+    // The head of a block is its stored prefix: the header fields and the directory of its frames.
     let (head, address) = files.find_block(&view, BlockTarget::Seq(header_seq))?;
     if head.end_seq() != end.end_seq || head.hash() != end.head_hash {
-        let path = files.segment_path(address.segment);
+        let path = files.segment_path(address.segment_number);
         return Err(Error::corrupt(
             &path,
             address.offset,

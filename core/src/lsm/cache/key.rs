@@ -1,4 +1,4 @@
-//! The keys of cached pieces, and the kinds of data that they name.
+//! The keys of the block cache, and the kinds of data that they name. A piece is one cached byte string.
 
 use std::hash::Hasher;
 
@@ -97,7 +97,7 @@ impl Hasher for CacheKeyHasher {
 
 /// The hash of a key.
 #[inline]
-pub fn hash(key: CacheKey) -> u64 {
+pub fn hash_cache_key(key: CacheKey) -> u64 {
     let mut hasher = CacheKeyHasher::default();
     hasher.write_u64(key.0);
     hasher.write_u64(key.1);

@@ -42,19 +42,19 @@ impl PoolShares {
         (self.capacity() / STEPS_PER_CAPACITY).max(1)
     }
 
-    /// Records a missed hit of `pool` that has cost `missed_ns`. All other pools that have memory owe it equal parts
+    /// Records a missed hit of `pool` that has cost `miss_cost_ns`. All other pools that have memory owe it equal parts
     /// of the reward. So a share grows if its pool misses more than the average. When a step is due, the largest
     /// debtor pays.
-    pub fn reward(&mut self, pool: usize, missed_ns: u64) {
+    pub fn reward_missed_hit(&mut self, pool: usize, miss_cost_ns: u64) {
         let shares = self.shares;
         let debtors = || other_pools(pool).filter(|other| shares[*other] > 0);
-        let reward = missed_ns * EARNED_BYTES_PER_NS;
-        let Some(part) = reward.checked_div(debtors().count() as u64) else { return };
+        let reward = miss_cost_ns * EARNED_BYTES_PER_NS;
+        let Some(debt_per_pool) = reward.checked_div(debtors().count() as u64) else { return };
         for debtor in debtors() {
             // A pool never owes more than it has.
             let available = shares[debtor].saturating_add_signed(self.balances[debtor]);
-            self.balances[debtor] -= part.min(available) as i64;
-            self.balances[pool] += part.min(available) as i64;
+            self.balances[debtor] -= debt_per_pool.min(available) as i64;
+            self.balances[pool] += debt_per_pool.min(available) as i64;
         }
         while self.balances[pool] >= self.step_bytes() as i64 {
             let donor = other_pools(pool).min_by_key(|other| self.balances[*other]);

@@ -16,14 +16,14 @@ static ZEROS: [u8; MIB as usize] = [0; MIB as usize];
 /// Reads pieces of one size, and inserts the missed ones. Returns the number of hits.
 fn read_counting_hits(
     cache: &BlockCache,
-    file: u64,
+    file_id: u64,
     offsets: impl Iterator<Item = u64>,
-    bytes: u64,
+    piece_bytes: u64,
 ) -> usize {
     let is_hit = |offset: &u64| {
-        let is_hit = cache.get((file, *offset)).is_some();
+        let is_hit = cache.get((file_id, *offset)).is_some();
         if !is_hit {
-            cache.insert((file, *offset), ZEROS[..bytes as usize].into());
+            cache.insert((file_id, *offset), ZEROS[..piece_bytes as usize].into());
         }
         is_hit
     };
@@ -31,8 +31,8 @@ fn read_counting_hits(
 }
 
 /// One offset below `count` for each number of `steps`, in a fixed order that looks random.
-fn scattered(steps: Range<u64>, count: u64) -> impl Iterator<Item = u64> {
-    steps.map(move |step| key::hash((key::hash((step, 1)), 2)) % count)
+fn pseudo_random_offsets(steps: Range<u64>, count: u64) -> impl Iterator<Item = u64> {
+    steps.map(move |step| key::hash_cache_key((key::hash_cache_key((step, 1)), 2)) % count)
 }
 
 fn used_bytes(cache: &BlockCache, kind: CacheKind) -> u64 {
@@ -55,16 +55,19 @@ fn a_key_has_the_kind_of_its_file() {
 #[test]
 fn a_block_is_missed_again_unless_many_others_were_missed_since() {
     let cache = BlockCache::new(MIB);
-    assert!(!cache.record_repeated_miss((1, 64), 10));
-    assert!(cache.record_repeated_miss((1, 64), 10));
+    assert!(!cache.record_miss_and_check_repeat((1, 64), 10));
+    assert!(cache.record_miss_and_check_repeat((1, 64), 10));
     for offset in 0..10 {
-        cache.record_repeated_miss((2, offset), 10);
+        cache.record_miss_and_check_repeat((2, offset), 10);
     }
-    assert!(!cache.record_repeated_miss((1, 64), 10));
+    assert!(!cache.record_miss_and_check_repeat((1, 64), 10));
     for offset in 0..100_000 {
-        cache.record_repeated_miss((2, offset), 10);
+        cache.record_miss_and_check_repeat((2, offset), 10);
     }
-    assert!(!cache.record_repeated_miss((1, 64), u32::MAX), "only recent misses are remembered");
+    assert!(
+        !cache.record_miss_and_check_repeat((1, 64), u32::MAX),
+        "only recent misses are remembered"
+    );
 }
 
 #[test]
@@ -95,6 +98,7 @@ fn lent_memory_is_used_and_given_back() {
         cache.bytes() / MIB
     };
     assert!(fill() <= 16);
+    // Lent memory is added to the capacity of the cache, in whole steps, until it is taken back.
     cache.set_lent_bytes(9 * MIB - 1);
     assert!((22..=24).contains(&fill()), "eight of them, which are two steps");
     cache.set_lent_bytes(0);
@@ -128,8 +132,9 @@ fn each_kind_takes_the_memory_of_frames_that_are_not_needed_any_more() {
     for kind in KINDS {
         let cache = full_cache(4 * MIB);
         let file = cache.new_file_id(kind);
-        read_counting_hits(&cache, file, scattered(0..80_000, 2000), 1024);
-        let hits = read_counting_hits(&cache, file, scattered(80_000..82_000, 2000), 1024);
+        read_counting_hits(&cache, file, pseudo_random_offsets(0..80_000, 2000), 1024);
+        let hits =
+            read_counting_hits(&cache, file, pseudo_random_offsets(80_000..82_000, 2000), 1024);
         assert!(hits > 1900, "{kind:?}: {hits}");
     }
 }
@@ -141,7 +146,12 @@ fn memory_goes_to_the_kind_whose_misses_cost_more() {
     let files = [CacheKind::Frames, CacheKind::Tiles].map(|kind| cache.new_file_id(kind));
     for round in 0..300 {
         for file in files {
-            read_counting_hits(&cache, file, scattered(round * 100..round * 100 + 100, 3000), 1024);
+            read_counting_hits(
+                &cache,
+                file,
+                pseudo_random_offsets(round * 100..round * 100 + 100, 3000),
+                1024,
+            );
         }
     }
     assert!(
@@ -153,18 +163,18 @@ fn memory_goes_to_the_kind_whose_misses_cost_more() {
 #[test]
 fn a_sweep_that_is_read_once_takes_no_memory_from_a_full_cache() {
     let cache = full_cache(16 * MIB);
-    let before = used_bytes(&cache, CacheKind::Frames);
+    let frame_bytes_before = used_bytes(&cache, CacheKind::Frames);
     read_counting_hits(&cache, cache.new_file_id(CacheKind::Columns), 0..500, 256 << 10);
-    assert!(used_bytes(&cache, CacheKind::Frames) >= before / 16 * 15, "{cache:?}");
+    assert!(used_bytes(&cache, CacheKind::Frames) >= frame_bytes_before / 16 * 15, "{cache:?}");
 }
 
 #[test]
 fn the_largest_pieces_of_columns_enter_a_full_cache() {
-    for (capacity, pieces) in [(128 * MIB, 15), (8 * MIB, 4)] {
+    for (capacity, piece_count) in [(128 * MIB, 15), (8 * MIB, 4)] {
         let cache = full_cache(capacity);
         let file = cache.new_file_id(CacheKind::Columns);
-        let hits = [(); 20].map(|()| read_counting_hits(&cache, file, 0..pieces, MIB));
-        assert_eq!(hits[19], pieces as usize, "{hits:?} of {cache:?}");
+        let hits = [(); 20].map(|()| read_counting_hits(&cache, file, 0..piece_count, MIB));
+        assert_eq!(hits[19], piece_count as usize, "{hits:?} of {cache:?}");
     }
 }
 
@@ -188,13 +198,14 @@ fn the_indexes_of_tables_enter_a_cache_whose_memory_belongs_to_another_kind() {
 #[test]
 fn forgotten_files_leave_all_pools() {
     let cache = BlockCache::new(MIB);
-    let [kept, forgotten] = [(); 2].map(|()| KINDS.map(|kind| cache.new_file_id(kind)));
-    for file in kept.into_iter().chain(forgotten) {
+    let [retained_files, evicted_files] =
+        [(); 2].map(|()| KINDS.map(|kind| cache.new_file_id(kind)));
+    for file in retained_files.into_iter().chain(evicted_files) {
         read_counting_hits(&cache, file, 0..3, 100);
     }
-    cache.evict_files(&forgotten);
-    assert_eq!(kept.map(|file| read_counting_hits(&cache, file, 0..3, 100)), [3; 5]);
-    assert_eq!(forgotten.map(|file| read_counting_hits(&cache, file, 0..3, 100)), [0; 5]);
+    cache.evict_files(&evicted_files);
+    assert_eq!(retained_files.map(|file| read_counting_hits(&cache, file, 0..3, 100)), [3; 5]);
+    assert_eq!(evicted_files.map(|file| read_counting_hits(&cache, file, 0..3, 100)), [0; 5]);
 }
 
 #[test]
@@ -208,7 +219,7 @@ fn threads_that_read_all_kinds_stay_within_a_changing_capacity() {
                     read_counting_hits(
                         cache,
                         file,
-                        scattered(round * 50..round * 50 + 50, 3 * MIB / bytes),
+                        pseudo_random_offsets(round * 50..round * 50 + 50, 3 * MIB / bytes),
                         bytes,
                     );
                     assert!(cache.bytes() <= 4 * MIB, "{cache:?}");
@@ -220,7 +231,12 @@ fn threads_that_read_all_kinds_stay_within_a_changing_capacity() {
     for capacity in [MIB, 1000, 0] {
         cache.set_capacity(capacity);
         for kind in KINDS {
-            read_counting_hits(&cache, cache.new_file_id(kind), scattered(0..300, 20), 10);
+            read_counting_hits(
+                &cache,
+                cache.new_file_id(kind),
+                pseudo_random_offsets(0..300, 20),
+                10,
+            );
             assert!(cache.bytes() <= capacity, "{cache:?}");
         }
     }

@@ -1,6 +1,6 @@
 //! Selects the next compaction. The rules, in the order in which they are tried on a level:
 //!
-//! Level 0, when it has `level0_tables` tables or more:
+//! Level 0, when it has `level0_trigger_tables` tables or more:
 //! 1. Tables that overlap nothing on levels 0 and 1 are moved down, unless they are small.
 //! 2. The oldest tables are merged with what they overlap on level 1. Their number and the memory
 //!    for reading them are limited, so later tables wait for the next job.
@@ -31,11 +31,11 @@ use std::ops::Range;
 use super::{CompactionJob, CompactionOptions, read_memory_bytes};
 use crate::lsm::LEVEL_COUNT_MAX;
 use crate::lsm::footer::TableMeta;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// The most urgent compaction that can run while the tables in `being_compacted` are compacted by others.
 /// `levels` has level 0 from new to old, and the deeper levels in the order of their keys.
-pub fn pick(
+pub fn pick_compaction(
     levels: &[Vec<&TableMeta>],
     being_compacted: &BTreeSet<u32>,
     options: &CompactionOptions,
@@ -43,12 +43,12 @@ pub fn pick(
     let picker = CompactionPicker { levels, being_compacted, options };
     let mut scores: Vec<(f64, usize)> =
         (0..LEVEL_COUNT_MAX - 1).filter_map(|level| Some((picker.score(level)?, level))).collect();
-    scores.cold_sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
+    scores.size_optimized_sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
     let picked = scores.iter().find_map(|&(_, level)| match level {
         0 => picker.pick_level0(),
         _ => picker.pick_deeper(level),
     });
-    picked.or_else(|| (1..levels.len()).find_map(|level| picker.pick_small(level)))
+    picked.or_else(|| (1..levels.len()).find_map(|level| picker.pick_small_table_merge(level)))
 }
 
 /// The tables and the running jobs from which a job is chosen.
@@ -77,18 +77,18 @@ impl<'a> CompactionPicker<'a> {
         }
         // Very many tables on level 0 are not more urgent than those that stop writers. Otherwise
         // level 1 would grow until level 0 is empty, and each merge would rewrite all of it.
-        let count = idle.count().min(options.level0_stop_tables.max(options.level0_tables));
-        let ratio = count as f64 / options.level0_tables.max(1) as f64;
+        let count = idle.count().min(options.level0_stop_tables.max(options.level0_trigger_tables));
+        let ratio = count as f64 / options.level0_trigger_tables.max(1) as f64;
         (ratio >= 1.0).then_some(ratio)
     }
 
     fn pick_level0(&self) -> Option<CompactionJob> {
         let tables = self.level(0);
-        let slows_writers = tables.len() >= self.options.level0_slow_tables;
+        let is_slowing_writers = tables.len() >= self.options.level0_slow_tables;
         let mut moved = Vec::new();
         for group in overlapping_groups(tables) {
             if let [table] = group[..]
-                && (slows_writers || table.file_bytes >= self.options.small_bytes)
+                && (is_slowing_writers || table.file_bytes >= self.options.small_table_bytes)
                 && self.can_trivially_move(0, table)
             {
                 moved.push(table);
@@ -101,35 +101,35 @@ impl<'a> CompactionPicker<'a> {
         // The tables that are skipped are newer, so they can stay on level 0.
         let oldest = self.limit_inputs(tables.iter().rev());
         let mut groups = overlapping_groups(&oldest);
-        groups.cold_sort_by_key(|group| group.iter().map(|table| table.min_seq).min());
+        groups.size_optimized_sort_by_key(|group| group.iter().map(|table| table.min_seq).min());
         let mut is_blocked = false;
         for group in &groups {
-            let Some((job, rewritten_bytes)) = self.merge_down(0, group) else {
+            let Some((job, rewritten_bytes)) = self.plan_merge_down(0, group) else {
                 is_blocked = true;
                 continue;
             };
             let bytes = total_bytes(group.iter());
             let is_cheap = rewritten_bytes <= bytes.saturating_mul(self.options.rewrite_ratio_max);
             // A small table that overlaps nothing would still be small on level 1.
-            let stays_small = job.is_trivial_move && bytes < self.options.small_bytes;
-            if slows_writers || is_cheap && !stays_small {
+            let stays_small = job.is_trivial_move && bytes < self.options.small_table_bytes;
+            if is_slowing_writers || is_cheap && !stays_small {
                 return Some(job);
             }
         }
         // If running jobs are the obstacle, it is cheaper to wait for them.
-        if is_blocked { None } else { self.merge_newest() }
+        if is_blocked { None } else { self.pick_newest_level0_merge() }
     }
 
     /// Merges the newest tables of level 0 with each other, up to the oldest one that is at most
     /// twice as large as all newer ones together. Few tables remain if there is no such table,
     /// because each is then more than twice as large as the newer ones.
-    fn merge_newest(&self) -> Option<CompactionJob> {
+    fn pick_newest_level0_merge(&self) -> Option<CompactionJob> {
         let tables = self.limit_inputs(self.level(0).iter());
         let mut count = 0;
         let mut newer_bytes = 0;
-        for (newer, table) in tables.iter().enumerate() {
+        for (newer_count, table) in tables.iter().enumerate() {
             if table.file_bytes <= 2 * newer_bytes {
-                count = newer + 1;
+                count = newer_count + 1;
             }
             newer_bytes += table.file_bytes;
         }
@@ -138,36 +138,43 @@ impl<'a> CompactionPicker<'a> {
         self.is_range_idle(0, first, last).then(|| new_job(0, 0, inputs, false))
     }
 
-    fn pick_deeper(&self, from: usize) -> Option<CompactionJob> {
-        let (upper, lower) = (self.level(from), self.level(from + 1));
-        let below = overlaps(upper, lower);
+    fn pick_deeper(&self, level: usize) -> Option<CompactionJob> {
+        let (upper, lower) = (self.level(level), self.level(level + 1));
+        let lower_overlaps = overlapping_ranges(upper, lower);
         let idle = upper.iter().filter(|table| !self.is_busy(table));
-        let mut excess = total_bytes(idle).saturating_sub(self.options.level_bytes_max(from));
+        let mut excess_bytes =
+            total_bytes(idle).saturating_sub(self.options.level_bytes_max(level));
         let mut moved = Vec::new();
-        for (table, below) in upper.iter().zip(&below) {
-            if excess > 0 && below.is_empty() && self.can_trivially_move(from, table) {
-                excess = excess.saturating_sub(table.file_bytes);
+        for (table, lower_overlaps) in upper.iter().zip(&lower_overlaps) {
+            if excess_bytes > 0
+                && lower_overlaps.is_empty()
+                && self.can_trivially_move(level, table)
+            {
+                excess_bytes = excess_bytes.saturating_sub(table.file_bytes);
                 moved.push(*table);
             }
         }
         if !moved.is_empty() {
-            return Some(new_job(from, from + 1, &moved, true));
+            return Some(new_job(level, level + 1, &moved, true));
         }
-        let rewritten_bytes = below.into_iter().map(|below| total_bytes(lower[below].iter()));
+        let rewritten_bytes = lower_overlaps
+            .into_iter()
+            .map(|overlap_range| total_bytes(lower[overlap_range].iter()));
         let mut candidates: Vec<(f64, &TableMeta)> = upper
             .iter()
             .zip(rewritten_bytes)
             .filter(|(table, _)| !self.is_busy(table))
             .map(|(table, bytes)| (bytes as f64 / table.file_bytes.max(1) as f64, *table))
             .collect();
-        candidates.cold_sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.number.cmp(&b.1.number)));
-        candidates.iter().find_map(|(_, table)| Some(self.merge_down(from, &[*table])?.0))
+        candidates
+            .size_optimized_sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.number.cmp(&b.1.number)));
+        candidates.iter().find_map(|(_, table)| Some(self.plan_merge_down(level, &[*table])?.0))
     }
 
     /// Merges neighbouring small tables of a deeper level that are not small together. So each entry
     /// is rewritten once by this rule.
-    fn pick_small(&self, level: usize) -> Option<CompactionJob> {
-        let small_bytes = self.options.small_bytes;
+    fn pick_small_table_merge(&self, level: usize) -> Option<CompactionJob> {
+        let small_bytes = self.options.small_table_bytes;
         let ends_run = |table: &&TableMeta| table.file_bytes >= small_bytes || self.is_busy(table);
         self.level(level).split(ends_run).find_map(|run| {
             let mut bytes = 0;
@@ -185,16 +192,20 @@ impl<'a> CompactionPicker<'a> {
 
     /// Merges `group` with the tables that it overlaps on the next level. Also returns the bytes of
     /// those tables. `None` if a running job touches the same keys.
-    fn merge_down(&self, from: usize, group: &[&'a TableMeta]) -> Option<(CompactionJob, u64)> {
+    fn plan_merge_down(
+        &self,
+        input_level: usize,
+        group: &[&'a TableMeta],
+    ) -> Option<(CompactionJob, u64)> {
         let (first, last) = key_range(group)?;
-        let next = self.level(from + 1);
-        let below = &next[overlapping_range(next, first, last)];
-        let mut inputs = [group, below].concat();
+        let next_level = self.level(input_level + 1);
+        let lower_tables = &next_level[overlapping_range(next_level, first, last)];
+        let mut inputs = [group, lower_tables].concat();
         let (first, last) = key_range(&inputs)?;
-        if from > 0 {
+        if input_level > 0 {
             // Other tables in this range overlap nothing else on the next level. Without them, each of
             // many small tables would rewrite the large one below it.
-            let upper = self.level(from);
+            let upper = self.level(input_level);
             let is_within = |table: &&TableMeta| {
                 !is_less(&table.first_key, first) && !is_less(last, &table.last_key)
             };
@@ -203,22 +214,26 @@ impl<'a> CompactionPicker<'a> {
                 .copied()
                 .filter(is_within)
                 .collect();
-            inputs.extend_from_slice(below);
+            inputs.extend_from_slice(lower_tables);
         }
-        let is_idle =
-            self.is_range_idle(from, first, last) && self.is_range_idle(from + 1, first, last);
+        let is_idle = self.is_range_idle(input_level, first, last)
+            && self.is_range_idle(input_level + 1, first, last);
         // A single table is moved. Newer tables on level 0 may overlap it.
         let is_trivial_move = inputs.len() == 1;
-        is_idle
-            .then(|| (new_job(from, from + 1, &inputs, is_trivial_move), total_bytes(below.iter())))
+        is_idle.then(|| {
+            (
+                new_job(input_level, input_level + 1, &inputs, is_trivial_move),
+                total_bytes(lower_tables.iter()),
+            )
+        })
     }
 
     /// Whether `table`, which overlaps no other table of its level, can be moved down unchanged.
-    fn can_trivially_move(&self, from: usize, table: &TableMeta) -> bool {
+    fn can_trivially_move(&self, input_level: usize, table: &TableMeta) -> bool {
         let (first, last) = (&table.first_key, &table.last_key);
         !self.is_busy(table)
-            && overlapping_range(self.level(from + 1), first, last).is_empty()
-            && self.is_range_idle(from + 1, first, last)
+            && overlapping_range(self.level(input_level + 1), first, last).is_empty()
+            && self.is_range_idle(input_level + 1, first, last)
     }
 
     /// Whether no running job reads or writes keys from `first` to `last` on `level`.
@@ -243,9 +258,9 @@ impl<'a> CompactionPicker<'a> {
     fn limit_inputs(&self, tables: impl Iterator<Item = &'a &'a TableMeta>) -> Vec<&'a TableMeta> {
         let mut bytes = 0;
         let mut chosen = Vec::new();
-        for table in tables.take(self.options.inputs_max.max(2)) {
+        for table in tables.take(self.options.level0_inputs_max.max(2)) {
             bytes += read_memory_bytes(table);
-            if !chosen.is_empty() && bytes > self.options.inputs_bytes_max {
+            if !chosen.is_empty() && bytes > self.options.level0_inputs_memory_bytes_max {
                 break;
             }
             chosen.push(*table);
@@ -254,10 +269,20 @@ impl<'a> CompactionPicker<'a> {
     }
 }
 
-fn new_job(from: usize, to: usize, inputs: &[&TableMeta], is_trivial_move: bool) -> CompactionJob {
+fn new_job(
+    input_level: usize,
+    output_level: usize,
+    inputs: &[&TableMeta],
+    is_trivial_move: bool,
+) -> CompactionJob {
     let mut inputs: Vec<u32> = inputs.iter().map(|table| table.number).collect();
     inputs.sort_unstable();
-    CompactionJob { level_from: from as u8, level_to: to as u8, inputs, is_trivial_move }
+    CompactionJob {
+        input_level: input_level as u8,
+        output_level: output_level as u8,
+        inputs,
+        is_trivial_move,
+    }
 }
 
 fn total_bytes<'t, 'm: 't>(tables: impl Iterator<Item = &'t &'m TableMeta>) -> u64 {
@@ -281,7 +306,7 @@ fn overlapping_range(tables: &[&TableMeta], first: &[u8], last: &[u8]) -> Range<
 
 /// For each table of `upper`, the tables of `lower` that it overlaps. Both levels are sorted and
 /// disjoint, so one pass over both is enough.
-fn overlaps(upper: &[&TableMeta], lower: &[&TableMeta]) -> Vec<Range<usize>> {
+fn overlapping_ranges(upper: &[&TableMeta], lower: &[&TableMeta]) -> Vec<Range<usize>> {
     let (mut start, mut end) = (0, 0);
     let mut ranges = Vec::with_capacity(upper.len());
     for table in upper {
@@ -300,7 +325,7 @@ fn overlaps(upper: &[&TableMeta], lower: &[&TableMeta]) -> Vec<Range<usize>> {
 /// Groups tables that are connected by overlaps. The groups are disjoint.
 fn overlapping_groups<'a>(tables: &[&'a TableMeta]) -> Vec<Vec<&'a TableMeta>> {
     let mut sorted = tables.to_vec();
-    sorted.cold_sort_by(|a, b| compare(&a.first_key, &b.first_key));
+    sorted.size_optimized_sort_by(|a, b| compare(&a.first_key, &b.first_key));
     let mut groups: Vec<(Vec<&TableMeta>, &[u8])> = Vec::new();
     for table in sorted {
         match groups.last_mut() {
@@ -335,6 +360,6 @@ thread_local! {
 
 /// The number of keys that choices on this thread have compared.
 #[cfg(test)]
-pub(in crate::lsm) fn comparisons() -> u64 {
+pub(in crate::lsm) fn key_comparison_count() -> u64 {
     COMPARISONS.with(std::cell::Cell::get)
 }

@@ -1,11 +1,14 @@
 //! A sorted array of entries that came in one batch, or a merge of several such arrays. It never
 //! changes, so readers need no lock. Sorting and merging arrays reads memory in order, where each
 //! insert into a skip list waits for a dozen cache misses.
+//!
+//! The *head* of a key is its first sixteen bytes, and the *tail* is the rest. The *rank* orders the entries
+//! of one key, newest first: it is the revision or the sequence number.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::{HEAD_BYTES, append_key, key_head};
+use super::{KEY_PREFIX_BYTES, append_key, key_prefix_words};
 use crate::lsm::{SeekBoundary, TableHit};
 
 /// One entry. The head of its key is stored as in a node of the skip list.
@@ -14,8 +17,8 @@ struct ChunkEntry {
     head: [u64; 2],
     rank: u64,
     seq: u64,
-    key_bytes: u32,
-    /// Start of the rest of the key in [`SortedChunk::tails`].
+    key_len: u32,
+    /// Start of the rest of the key in [`SortedChunk::key_tails`].
     tail_start: u32,
 }
 
@@ -23,21 +26,21 @@ impl ChunkEntry {
     fn new(key: &[u8], rank: u64, seq: u64, tail_start: usize) -> Self {
         let key_bytes = key.len() as u32;
         let tail_start = tail_start as u32;
-        ChunkEntry { head: key_head(key), rank, seq, key_bytes, tail_start }
+        ChunkEntry { head: key_prefix_words(key), rank, seq, key_len: key_bytes, tail_start }
     }
 
     /// The data that orders keys with equal heads: the length of the head, and the rest of the key.
-    fn tie_breaker<'t>(&self, tails: &'t [u8]) -> (usize, &'t [u8]) {
-        let key_bytes = self.key_bytes as usize;
+    fn head_len_and_tail<'t>(&self, tails: &'t [u8]) -> (usize, &'t [u8]) {
+        let key_bytes = self.key_len as usize;
         let start = self.tail_start as usize;
-        let end = start + key_bytes.saturating_sub(HEAD_BYTES);
-        (key_bytes.min(HEAD_BYTES), &tails[start..end])
+        let end = start + key_bytes.saturating_sub(KEY_PREFIX_BYTES);
+        (key_bytes.min(KEY_PREFIX_BYTES), &tails[start..end])
     }
 }
 
 /// The part of a key that is not in its head.
 fn key_tail(key: &[u8]) -> &[u8] {
-    &key[key.len().min(HEAD_BYTES)..]
+    &key[key.len().min(KEY_PREFIX_BYTES)..]
 }
 
 /// Compares the keys of two entries. Each is given with the tails that it refers to.
@@ -46,7 +49,7 @@ fn compare_keys(a: &ChunkEntry, a_tails: &[u8], b: &ChunkEntry, b_tails: &[u8]) 
     a.head[0]
         .cmp(&b.head[0])
         .then_with(|| a.head[1].cmp(&b.head[1]))
-        .then_with(|| a.tie_breaker(a_tails).cmp(&b.tie_breaker(b_tails)))
+        .then_with(|| a.head_len_and_tail(a_tails).cmp(&b.head_len_and_tail(b_tails)))
 }
 
 /// Compares two entries in table order.
@@ -59,75 +62,82 @@ fn compare_entries(a: &ChunkEntry, a_tails: &[u8], b: &ChunkEntry, b_tails: &[u8
 #[derive(Debug, Default)]
 pub(super) struct SortedChunk {
     entries: Vec<ChunkEntry>,
-    tails: Vec<u8>,
+    key_tails: Vec<u8>,
 }
 
 impl SortedChunk {
     /// An empty chunk with memory for `entries` entries.
     pub fn with_capacity(entries: usize) -> Self {
-        SortedChunk { entries: Vec::with_capacity(entries), tails: Vec::new() }
+        SortedChunk { entries: Vec::with_capacity(entries), key_tails: Vec::new() }
     }
 
     /// Whether a chunk can have this length of tails. Their positions have 32 bits.
-    pub fn can_address(tail_bytes: usize) -> bool {
+    pub fn can_address_tails(tail_bytes: usize) -> bool {
         tail_bytes <= u32::MAX as usize
     }
 
     /// Whether a key of this length can be added.
     pub fn has_space_for(&self, key_bytes: usize) -> bool {
-        SortedChunk::can_address(self.tails.len() + key_bytes)
+        SortedChunk::can_address_tails(self.key_tails.len() + key_bytes)
     }
 
     /// Adds an entry to a chunk that is not sorted yet. The caller has checked the space.
     pub fn push(&mut self, key: &[u8], rank: u64, seq: u64) {
-        self.entries.push(ChunkEntry::new(key, rank, seq, self.tails.len()));
-        self.tails.extend_from_slice(key_tail(key));
+        self.entries.push(ChunkEntry::new(key, rank, seq, self.key_tails.len()));
+        self.key_tails.extend_from_slice(key_tail(key));
     }
 
     /// Sorts the entries. Entries that are sorted already take one pass.
     pub fn sort(&mut self) {
-        let tails = &self.tails[..];
+        let tails = &self.key_tails[..];
         self.entries.sort_unstable_by(|a, b| compare_entries(a, tails, b, tails));
     }
 
     /// Merges two sorted chunks. No entry may be in both.
     pub fn merge(older: &SortedChunk, newer: &SortedChunk) -> Self {
         let mut entries = Vec::with_capacity(older.len() + newer.len());
-        let shift = older.tails.len() as u32;
+        let tail_offset = older.key_tails.len() as u32;
         let mut older_index = 0;
         for entry in &newer.entries {
             while older_index < older.entries.len()
-                && compare_entries(&older.entries[older_index], &older.tails, entry, &newer.tails)
-                    .is_lt()
+                && compare_entries(
+                    &older.entries[older_index],
+                    &older.key_tails,
+                    entry,
+                    &newer.key_tails,
+                )
+                .is_lt()
             {
                 entries.push(older.entries[older_index]);
                 older_index += 1;
             }
-            entries.push(ChunkEntry { tail_start: entry.tail_start + shift, ..*entry });
+            entries.push(ChunkEntry { tail_start: entry.tail_start + tail_offset, ..*entry });
         }
         entries.extend_from_slice(&older.entries[older_index..]);
-        SortedChunk { entries, tails: [&older.tails[..], &newer.tails].concat() }
+        SortedChunk { entries, key_tails: [&older.key_tails[..], &newer.key_tails].concat() }
     }
 
     /// All entries of sorted chunks whose keys do not overlap, in ascending order.
     pub fn concat(chunks: &[Arc<SortedChunk>]) -> Self {
         let mut joined = SortedChunk::with_capacity(chunks.iter().map(|chunk| chunk.len()).sum());
-        joined.tails.reserve_exact(chunks.iter().map(|chunk| chunk.tail_bytes()).sum());
+        joined.key_tails.reserve_exact(chunks.iter().map(|chunk| chunk.tail_bytes()).sum());
         for chunk in chunks {
-            let shift = joined.tails.len() as u32;
-            let rebase =
-                |entry: &ChunkEntry| ChunkEntry { tail_start: entry.tail_start + shift, ..*entry };
+            let tail_offset = joined.key_tails.len() as u32;
+            let rebase = |entry: &ChunkEntry| ChunkEntry {
+                tail_start: entry.tail_start + tail_offset,
+                ..*entry
+            };
             joined.entries.extend(chunk.entries.iter().map(rebase));
-            joined.tails.extend_from_slice(&chunk.tails);
+            joined.key_tails.extend_from_slice(&chunk.key_tails);
         }
         joined
     }
 
     /// Whether all keys of a sorted chunk are less than those of `next`.
     pub fn ends_before(&self, next: &SortedChunk) -> bool {
-        let ends = self.entries.last().zip(next.entries.first());
-        ends.is_some_and(|(last, first)| {
-            compare_keys(last, &self.tails, first, &next.tails).is_lt()
+        let last_and_first = self.entries.last().zip(next.entries.first());
+        last_and_first.is_some_and(|(last, first)| {
+            compare_keys(last, &self.key_tails, first, &next.key_tails).is_lt()
         })
     }
 
@@ -138,25 +148,25 @@ impl SortedChunk {
 
     /// The total length of the key tails, which are stored outside the entries.
     pub fn tail_bytes(&self) -> usize {
-        self.tails.len()
+        self.key_tails.len()
     }
 
     /// The memory of the entries.
-    pub fn bytes(&self) -> u64 {
-        (self.entries.len() * size_of::<ChunkEntry>() + self.tails.len()) as u64
+    pub fn used_bytes(&self) -> u64 {
+        (self.entries.len() * size_of::<ChunkEntry>() + self.key_tails.len()) as u64
     }
 
     /// Frees memory that was reserved for further entries. A sparse index has far fewer entries
     /// than the batch has records.
     pub fn shrink_to_fit(&mut self) {
         self.entries.shrink_to_fit();
-        self.tails.shrink_to_fit();
+        self.key_tails.shrink_to_fit();
     }
 
     /// The allocated memory.
     #[cfg(test)]
     pub fn allocated_bytes(&self) -> u64 {
-        (self.entries.capacity() * size_of::<ChunkEntry>() + self.tails.capacity()) as u64
+        (self.entries.capacity() * size_of::<ChunkEntry>() + self.key_tails.capacity()) as u64
     }
 
     /// The number of entries before `boundary`.
@@ -179,9 +189,9 @@ impl SortedChunk {
         seek_key: &ChunkEntry,
         boundary: &SeekBoundary<'_>,
     ) -> bool {
-        match compare_entries(entry, &self.tails, seek_key, key_tail(boundary.key)) {
+        match compare_entries(entry, &self.key_tails, seek_key, key_tail(boundary.key)) {
             Ordering::Less => true,
-            Ordering::Equal => boundary.after,
+            Ordering::Equal => boundary.is_after_key,
             Ordering::Greater => false,
         }
     }
@@ -197,15 +207,15 @@ impl SortedChunk {
 
     /// The entry of `key` with `rank`, if its sequence number is below `end_seq`.
     pub fn get_exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Option<TableHit> {
-        let entry = self.entries.get(self.count_before(&SeekBoundary::at(key, rank)))?;
+        let entry = self.entries.get(self.count_before(&SeekBoundary::before_entry(key, rank)))?;
         let is_match = entry.rank == rank && entry.seq < end_seq && self.has_key(entry, key);
         is_match.then_some(TableHit { rank, seq: entry.seq })
     }
 
     fn has_key(&self, entry: &ChunkEntry, key: &[u8]) -> bool {
-        entry.key_bytes as usize == key.len()
-            && entry.head == key_head(key)
-            && entry.tie_breaker(&self.tails).1 == key_tail(key)
+        entry.key_len as usize == key.len()
+            && entry.head == key_prefix_words(key)
+            && entry.head_len_and_tail(&self.key_tails).1 == key_tail(key)
     }
 
     /// Rank and sequence number of the entry at index `index`.
@@ -225,14 +235,14 @@ impl SortedChunk {
     /// All keys in order. A key occurs once for each of its ranks.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = Vec<u8>> {
         self.entries.iter().map(move |entry| {
-            let mut key = Vec::with_capacity(HEAD_BYTES.max(entry.key_bytes as usize));
+            let mut key = Vec::with_capacity(KEY_PREFIX_BYTES.max(entry.key_len as usize));
             self.append_key_of(entry, &mut key);
             key
         })
     }
 
     fn append_key_of(&self, entry: &ChunkEntry, out: &mut Vec<u8>) {
-        let (head_bytes, tail) = entry.tie_breaker(&self.tails);
-        append_key(entry.head, head_bytes, tail, out);
+        let (head_len, tail) = entry.head_len_and_tail(&self.key_tails);
+        append_key(entry.head, head_len, tail, out);
     }
 }

@@ -1,6 +1,9 @@
 //! Chunks whose keys do not overlap, in ascending order. Keys that grow with time arrive in such
 //! chunks. A run keeps the chunks as they are, so that no entry has to be moved again and again.
 //! Runs whose keys overlap are merged into a run of one chunk.
+//!
+//! The *tail* of a key is what follows its first sixteen bytes. The *rank* orders the entries of one key,
+//! newest first: it is the revision or the sequence number.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ const CONCAT_CHUNKS_MIN: usize = 8;
 #[derive(Debug)]
 pub(super) struct ChunkRun {
     chunks: Vec<Arc<SortedChunk>>,
-    entries: usize,
+    entry_count: usize,
     /// The total length of the key tails in all chunks.
     tail_bytes: usize,
 }
@@ -27,17 +30,17 @@ pub(super) struct ChunkRun {
 impl ChunkRun {
     /// A run of one sorted chunk, which must not be empty.
     pub fn from_chunk(chunk: SortedChunk) -> Self {
-        let entries = chunk.len();
+        let entry_count = chunk.len();
         let tail_bytes = chunk.tail_bytes();
-        ChunkRun { chunks: vec![Arc::new(chunk)], entries, tail_bytes }
+        ChunkRun { chunks: vec![Arc::new(chunk)], entry_count, tail_bytes }
     }
 
     /// Whether the next newer run should be joined with this one. With this rule, each run of a
     /// memtable is at least twice as large as the next one. So there are few runs, and each entry
     /// is moved only a few times.
     pub fn should_join(&self, newer: &ChunkRun) -> bool {
-        self.entries / 2 < newer.entries
-            && SortedChunk::can_address(self.tail_bytes + newer.tail_bytes)
+        self.entry_count / 2 < newer.entry_count
+            && SortedChunk::can_address_tails(self.tail_bytes + newer.tail_bytes)
     }
 
     /// Joins two runs. No entry may be in both.
@@ -49,23 +52,23 @@ impl ChunkRun {
                 &newer.to_single_chunk(),
             ));
         }
-        let entries = older.entries + newer.entries;
+        let entry_count = older.entry_count + newer.entry_count;
         let tail_bytes = older.tail_bytes + newer.tail_bytes;
-        if entries > CONCAT_ENTRIES_MAX {
+        if entry_count > CONCAT_ENTRIES_MAX {
             let chunks = [older.to_large_chunks(), newer.to_large_chunks()].concat();
-            return ChunkRun { chunks, entries, tail_bytes };
+            return ChunkRun { chunks, entry_count, tail_bytes };
         }
         let mut chunks = [&older.chunks[..], &newer.chunks[..]].concat();
         if chunks.len() >= CONCAT_CHUNKS_MIN {
             chunks = vec![Arc::new(SortedChunk::concat(&chunks))];
         }
-        ChunkRun { chunks, entries, tail_bytes }
+        ChunkRun { chunks, entry_count, tail_bytes }
     }
 
     /// The chunks. Those of a small run are copied into one, because it becomes part of a large one,
     /// where they would not be copied any more.
     fn to_large_chunks(&self) -> Vec<Arc<SortedChunk>> {
-        match self.entries <= CONCAT_ENTRIES_MAX {
+        match self.entry_count <= CONCAT_ENTRIES_MAX {
             true => vec![self.to_single_chunk()],
             false => self.chunks.clone(),
         }
@@ -116,7 +119,7 @@ impl ChunkRun {
     }
 
     /// The number of entries with keys from `lower` to `upper`.
-    pub fn count(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> usize {
+    pub fn count_entries_in_range(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> usize {
         let start = match lower {
             Bound::Included(key) => self.count_before(&SeekBoundary::before(key)),
             Bound::Excluded(key) => self.count_before(&SeekBoundary::after(key)),
@@ -125,7 +128,7 @@ impl ChunkRun {
         let end = match upper {
             Bound::Included(key) => self.count_before(&SeekBoundary::after(key)),
             Bound::Excluded(key) => self.count_before(&SeekBoundary::before(key)),
-            Bound::Unbounded => self.entries,
+            Bound::Unbounded => self.entry_count,
         };
         end.saturating_sub(start)
     }
@@ -170,7 +173,7 @@ impl ChunkCursor {
         let chunk = run.chunks[chunk_index].clone();
         let mut cursor =
             ChunkCursor { run, direction, chunk_index, chunk, entry_index, key: Vec::new() };
-        cursor.load();
+        cursor.load_current_key();
         cursor
     }
 
@@ -188,11 +191,11 @@ impl ChunkCursor {
             // The last step leads from 0 to `usize::MAX`, which is in no chunk.
             ScanDirection::Reverse => self.entry_index.wrapping_sub(1),
         };
-        self.load();
+        self.load_current_key();
     }
 
     /// Loads the current key. At the end of a chunk, continues with the next one.
-    fn load(&mut self) {
+    fn load_current_key(&mut self) {
         if self.entry_index >= self.chunk.len() {
             let next = match self.direction {
                 ScanDirection::Forward => self.chunk_index + 1,

@@ -16,7 +16,7 @@ pub struct MemoryDisk {
     files: Mutex<BTreeMap<PathBuf, Arc<MemoryFile>>>,
     calls: Arc<Mutex<Vec<String>>>,
     /// The number of writes that still succeed, plus one; 0 for no limit.
-    writes_left: Arc<AtomicU64>,
+    remaining_writes_plus_one: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -24,29 +24,29 @@ struct MemoryFile {
     name: String,
     bytes: RwLock<Vec<u8>>,
     calls: Arc<Mutex<Vec<String>>>,
-    writes_left: Arc<AtomicU64>,
+    remaining_writes_plus_one: Arc<AtomicU64>,
 }
 
 impl MemoryDisk {
     /// The calls since the previous invocation, in order.
-    pub fn take_calls(&self) -> Vec<String> {
+    pub fn take_recorded_calls(&self) -> Vec<String> {
         std::mem::take(&mut self.calls.lock())
     }
 
     /// Lets `count` more writes succeed. All later ones fail.
     pub fn fail_after_writes(&self, count: u64) {
-        self.writes_left.store(count + 1, Ordering::Relaxed);
+        self.remaining_writes_plus_one.store(count + 1, Ordering::Relaxed);
     }
 
-    pub fn names(&self) -> Vec<String> {
-        self.files.lock().keys().map(|path| name(path)).collect()
+    pub fn file_names(&self) -> Vec<String> {
+        self.files.lock().keys().map(|path| file_name(path)).collect()
     }
 
-    pub fn bytes(&self, path: &Path) -> Vec<u8> {
+    pub fn read_file(&self, path: &Path) -> Vec<u8> {
         self.files.lock()[path].bytes.read().clone()
     }
 
-    pub fn set_bytes(&self, path: &Path, bytes: Vec<u8>) {
+    pub fn write_file(&self, path: &Path, bytes: Vec<u8>) {
         *self.files.lock()[path].bytes.write() = bytes;
     }
 
@@ -59,7 +59,7 @@ impl MemoryDisk {
     }
 }
 
-fn name(path: &Path) -> String {
+fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
@@ -78,18 +78,18 @@ impl Vfs for MemoryDisk {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let file = Arc::new(MemoryFile {
-            name: name(path),
+            name: file_name(path),
             bytes: RwLock::default(),
             calls: self.calls.clone(),
-            writes_left: self.writes_left.clone(),
+            remaining_writes_plus_one: self.remaining_writes_plus_one.clone(),
         });
         files.insert(path.to_owned(), file.clone());
-        self.record_call(format!("create {}", name(path)));
+        self.record_call(format!("create {}", file_name(path)));
         Ok(file)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.record_call(format!("sync_dir {}", name(path)));
+        self.record_call(format!("sync_dir {}", file_name(path)));
         Ok(())
     }
 
@@ -97,13 +97,13 @@ impl Vfs for MemoryDisk {
         let mut files = self.files.lock();
         let file = files.remove(from).ok_or(io::ErrorKind::NotFound)?;
         files.insert(to.to_owned(), file);
-        self.record_call(format!("rename {} {}", name(from), name(to)));
+        self.record_call(format!("rename {} {}", file_name(from), file_name(to)));
         Ok(())
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
         self.files.lock().remove(path).ok_or(io::ErrorKind::NotFound)?;
-        self.record_call(format!("unlink {}", name(path)));
+        self.record_call(format!("unlink {}", file_name(path)));
         Ok(())
     }
 
@@ -114,7 +114,7 @@ impl Vfs for MemoryDisk {
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let files = self.files.lock();
         let children = files.keys().filter(|file| file.parent() == Some(path));
-        Ok(children.map(|file| DirEntry { name: name(file), is_dir: false }).collect())
+        Ok(children.map(|file| DirEntry { name: file_name(file), is_dir: false }).collect())
     }
 
     fn lock(&self, _: &Path, _: &str) -> io::Result<Box<dyn VfsLock>> {
@@ -140,11 +140,11 @@ impl VfsFile for MemoryFile {
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
-        match self.writes_left.load(Ordering::Relaxed) {
+        match self.remaining_writes_plus_one.load(Ordering::Relaxed) {
             0 => {}
             1 => return Err(io::ErrorKind::StorageFull.into()),
             _ => {
-                self.writes_left.fetch_sub(1, Ordering::Relaxed);
+                self.remaining_writes_plus_one.fetch_sub(1, Ordering::Relaxed);
             }
         }
         let mut bytes = self.bytes.write();

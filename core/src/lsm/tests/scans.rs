@@ -1,4 +1,4 @@
-//! Scans over blocks with many intervals, which are passed over without reading their keys.
+//! Scans over blocks with many restart intervals, which are passed over without reading their keys.
 
 use std::ops::Bound;
 
@@ -8,7 +8,7 @@ use super::*;
 fn a_batch_has_the_newest_entry_of_each_key() {
     let mut fixture = TableFixture::new(1 << 20);
     let key = |number: u64| format!("user:{number:08}").into_bytes();
-    // Every 97th key has three revisions.
+    // Every 97th key has three revisions. The rank of an entry is its revision.
     let entries = (0..5000u64).flat_map(|number| {
         let revisions = if number % 97 == 0 { 3 } else { 1 };
         (1..=revisions).rev().map(move |rank| (number, rank))
@@ -16,7 +16,7 @@ fn a_batch_has_the_newest_entry_of_each_key() {
     let entries = entries.map(|(number, rank)| {
         Ok(TableEntry { key: key(number), rank, seq: 5000 * (rank - 1) + number })
     });
-    let tables = fixture.write(SortedIter::new(entries), &TableOptions::default());
+    let tables = fixture.write_tables(SortedIter::new(entries), &TableOptions::default());
     // A memtable has newer revisions, and keys between those of the table.
     let memtable = Arc::new(MemTable::new());
     for number in (0..5000).step_by(700) {
@@ -37,17 +37,17 @@ fn a_batch_has_the_newest_entry_of_each_key() {
             let mut newest = scan().collect::<Result<Vec<_>>>().unwrap();
             newest.dedup_by(|later, first| later.key == first.key);
             let expected: Vec<u64> = newest.iter().map(|entry| entry.seq).collect();
-            for count in [1, 16, 40, 128, 10_000] {
-                let mut newest = scan().newest_only(end_seq);
-                let mut found = Vec::new();
+            for batch_size in [1, 16, 40, 128, 10_000] {
+                let mut newest_scan = scan().newest_only(end_seq);
+                let mut actual = Vec::new();
                 loop {
-                    let batch = newest.next_seqs(count).unwrap();
-                    found.extend_from_slice(&batch);
-                    if batch.len() < count {
+                    let batch = newest_scan.next_seqs(batch_size).unwrap();
+                    actual.extend_from_slice(&batch);
+                    if batch.len() < batch_size {
                         break;
                     }
                 }
-                assert_eq!(found, expected, "{lower:?} to {upper:?}, {count} at once");
+                assert_eq!(actual, expected, "{lower:?} to {upper:?}, {batch_size} at once");
             }
         }
     }

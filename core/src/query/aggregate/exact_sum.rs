@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use crate::document::Value;
-use crate::query::column::numeric_text::{MILLION, decimal_text};
+use crate::query::column::numeric_text::{MILLIONTHS_PER_UNIT, decimal_text};
 use crate::query::decimal::{Decimal, NumberBuffer};
 
 /// Significant digits that every float keeps (IEEE 754, DBL_DIG).
@@ -27,14 +27,14 @@ pub(super) struct ExactSum {
     /// The sum of ordinary amounts among the floats, in millionths. They are added without being printed.
     millionths: i64,
     /// The sum of all other values.
-    big_sum: Limbs,
+    limb_sum: Limbs,
     /// The most decimals of a text.
-    scale: u16,
+    decimal_places_max: u16,
     has_floats: bool,
-    has_texts: bool,
+    has_decimal_texts: bool,
     /// Whether a float has so many digits that it is the rounded result of a computation, such as 1/3, and not an
     /// amount.
-    has_rounded: bool,
+    has_rounded_floats: bool,
 }
 
 /// The sum does not fit into the type of the result.
@@ -50,7 +50,7 @@ impl ExactSum {
             Value::Float(float) if self.add_millionths(*float) => self.has_floats = true,
             // Logs write an empty text for a missing number.
             Value::String(text) if text.is_empty() => return true,
-            _ if self.add_digits(value) => {}
+            _ if self.add_as_decimal(value) => {}
             _ => return false,
         }
         self.count += 1;
@@ -70,27 +70,27 @@ impl ExactSum {
         let fraction = (millionths % 1_000_000) as i64;
         match self.millionths.checked_add(fraction) {
             Some(sum) => self.millionths = sum,
-            None => self.big_sum.add(-1, i128::from(fraction) * (LIMB_BASE / 1_000_000)),
+            None => self.limb_sum.add(-1, i128::from(fraction) * (LIMB_BASE / 1_000_000)),
         }
     }
 
     /// Adds `count` decimal texts with at most `scale` decimals, whose sum is given in millionths.
-    pub fn add_texts(&mut self, count: u64, millionths: i128, scale: u8) {
+    pub fn add_decimal_texts(&mut self, count: u64, millionths: i128, scale: u8) {
         self.add_amounts(count, millionths, false);
-        self.has_texts = true;
-        self.scale = self.scale.max(scale.into());
+        self.has_decimal_texts = true;
+        self.decimal_places_max = self.decimal_places_max.max(scale.into());
     }
 
     /// Adds the numbers of another sum.
     pub fn merge(&mut self, other: &ExactSum) {
         self.add_integers(other.count, other.integer_sum);
         self.add_amounts(0, other.millionths.into(), other.has_floats);
-        for (limb_index, coefficient) in &other.big_sum.0 {
-            self.big_sum.add(*limb_index, *coefficient);
+        for (limb_index, coefficient) in &other.limb_sum.0 {
+            self.limb_sum.add(*limb_index, *coefficient);
         }
-        self.scale = self.scale.max(other.scale);
-        self.has_texts |= other.has_texts;
-        self.has_rounded |= other.has_rounded;
+        self.decimal_places_max = self.decimal_places_max.max(other.decimal_places_max);
+        self.has_decimal_texts |= other.has_decimal_texts;
+        self.has_rounded_floats |= other.has_rounded_floats;
     }
 
     /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this
@@ -103,29 +103,29 @@ impl ExactSum {
         sum.is_some()
     }
 
-    fn add_digits(&mut self, value: &Value) -> bool {
+    fn add_as_decimal(&mut self, value: &Value) -> bool {
         let mut buffer = NumberBuffer::default();
-        let Some(decimal) = Decimal::of(value, &mut buffer) else { return false };
+        let Some(decimal) = Decimal::from_value(value, &mut buffer) else { return false };
         if matches!(value, Value::String(_)) {
-            self.has_texts = true;
-            self.scale = self.scale.max(decimal.scale);
+            self.has_decimal_texts = true;
+            self.decimal_places_max = self.decimal_places_max.max(decimal.scale);
         } else {
             self.has_floats = true;
-            self.has_rounded |= decimal.precision() > FLOAT_DIGITS
-                && !(-CURRENCY_DECIMALS..=0).contains(&decimal.last());
+            self.has_rounded_floats |= decimal.precision() > FLOAT_DIGITS
+                && !(-CURRENCY_DECIMALS..=0).contains(&decimal.last_digit_exponent());
         }
-        self.big_sum.add_decimal(&decimal);
+        self.limb_sum.add_decimal(&decimal);
         true
     }
 
     /// The memory for the limbs.
-    pub fn bytes(&self) -> u64 {
-        (self.big_sum.0.capacity() * size_of::<(i32, i128)>()) as u64
+    pub fn heap_bytes(&self) -> u64 {
+        (self.limb_sum.0.capacity() * size_of::<(i32, i128)>()) as u64
     }
 
     /// A fast check that [`ExactSum::sum`] succeeds. It can return false although the sum fits.
     pub fn cannot_overflow(&self) -> bool {
-        self.big_sum.0.is_empty() && i64::try_from(self.integer_sum).is_ok()
+        self.limb_sum.0.is_empty() && i64::try_from(self.integer_sum).is_ok()
     }
 
     /// The sum, or null if there are no values. It is an integer if all values are integers. It is decimal text if
@@ -135,34 +135,34 @@ impl ExactSum {
         if self.count == 0 {
             return Ok(Value::Null);
         }
-        if !self.has_floats && !self.has_texts {
+        if !self.has_floats && !self.has_decimal_texts {
             return i64::try_from(self.integer_sum).map(Value::Int).map_err(|_| SumOverflow);
         }
         if let Some(sum) = self.sum_of_millionths() {
             return Ok(sum);
         }
-        let text = self.divided_by(1, 0);
-        let exact = Decimal::of_sum(&text).ok_or(SumOverflow)?;
-        if !self.has_texts {
+        let text = self.quotient_text(1, 0);
+        let exact = Decimal::parse_sum(&text).ok_or(SumOverflow)?;
+        if !self.has_decimal_texts {
             let float = parse_float(&text)?;
-            let prints_as_sum = Decimal::of(&float, &mut NumberBuffer::default())
+            let prints_as_sum = Decimal::from_value(&float, &mut NumberBuffer::default())
                 .is_some_and(|printed| printed.compare(&exact).is_eq());
-            if prints_as_sum || self.has_rounded {
+            if prints_as_sum || self.has_rounded_floats {
                 return Ok(float);
             }
         }
-        Ok(Value::String(exact.text(self.scale)))
+        Ok(Value::String(exact.to_plain_text(self.decimal_places_max)))
     }
 
     /// The same as [`ExactSum::sum`] for ordinary amounts, without the limbs.
     fn sum_of_millionths(&self) -> Option<Value> {
         let integer_sum =
-            i64::try_from(self.integer_sum).ok().filter(|_| self.big_sum.0.is_empty())?;
-        let sum = integer_sum.checked_mul(MILLION)?.checked_add(self.millionths)?;
-        match self.has_texts {
-            true => Some(decimal_text(sum, self.scale.try_into().ok()?).into()),
+            i64::try_from(self.integer_sum).ok().filter(|_| self.limb_sum.0.is_empty())?;
+        let sum = integer_sum.checked_mul(MILLIONTHS_PER_UNIT)?.checked_add(self.millionths)?;
+        match self.has_decimal_texts {
+            true => Some(decimal_text(sum, self.decimal_places_max.try_into().ok()?).into()),
             false => (sum.unsigned_abs() < 10_u64.pow(FLOAT_DIGITS as u32))
-                .then(|| Value::Float(sum as f64 / MILLION as f64)),
+                .then(|| Value::Float(sum as f64 / MILLIONTHS_PER_UNIT as f64)),
         }
     }
 
@@ -170,23 +170,24 @@ impl ExactSum {
     pub fn average(&self) -> Result<Value, SumOverflow> {
         match self.count {
             0 => Ok(Value::Null),
-            count if self.has_floats || self.has_texts => {
-                parse_float(&self.divided_by(count, QUOTIENT_LIMBS))
+            count if self.has_floats || self.has_decimal_texts => {
+                parse_float(&self.quotient_text(count, QUOTIENT_LIMBS))
             }
             count => Ok(Value::Float(self.integer_sum as f64 / count as f64)),
         }
     }
 
-    /// The sum divided by `divisor`, as digits and an exponent. The division ends `more_limbs` after the last limb.
-    fn divided_by(&self, divisor: u64, more_limbs: i32) -> String {
-        let mut combined = self.big_sum.clone();
+    /// The sum divided by `divisor`, as digits and an exponent. The division ends `extra_limb_count` after the last limb.
+    fn quotient_text(&self, divisor: u64, extra_limb_count: i32) -> String {
+        let mut combined = self.limb_sum.clone();
         combined.add(0, self.integer_sum);
         combined.add(-1, i128::from(self.millionths) * (LIMB_BASE / 1_000_000));
-        let lowest =
-            combined.0.iter().map(|(limb_index, _)| *limb_index).min().unwrap_or(0) - more_limbs;
-        let (sign, limbs) = match combined.propagate_carries(lowest, 1) {
+        let lowest_limb_index =
+            combined.0.iter().map(|(limb_index, _)| *limb_index).min().unwrap_or(0)
+                - extra_limb_count;
+        let (sign, limbs) = match combined.propagate_carries(lowest_limb_index, 1) {
             Some(limbs) => ("", limbs),
-            None => ("-", combined.propagate_carries(lowest, -1).unwrap_or_default()),
+            None => ("-", combined.propagate_carries(lowest_limb_index, -1).unwrap_or_default()),
         };
         let mut text = sign.to_owned();
         let mut remainder = 0;
@@ -197,7 +198,7 @@ impl ExactSum {
             // Writing to a string cannot fail.
             let _ = write!(text, "{:018}", (dividend / divisor) as u64);
         }
-        format!("{text}e{}", lowest * LIMB_DIGITS)
+        format!("{text}e{}", lowest_limb_index * LIMB_DIGITS)
     }
 }
 
@@ -212,7 +213,7 @@ struct Limbs(Vec<(i32, i128)>);
 
 impl Limbs {
     fn add(&mut self, limb_index: i32, coefficient: i128) {
-        match self.0.iter_mut().find(|(at, _)| *at == limb_index) {
+        match self.0.iter_mut().find(|(index, _)| *index == limb_index) {
             Some((_, sum)) => *sum += coefficient,
             None => {
                 self.0.reserve_exact(1);
@@ -224,11 +225,12 @@ impl Limbs {
     fn add_decimal(&mut self, decimal: &Decimal<'_>) {
         let sign = if decimal.is_negative { -1 } else { 1 };
         let mut coefficient = 0_i64;
-        let last = decimal.last();
-        for (digit, power) in decimal.digits().zip((last..=decimal.first).rev()) {
+        let last_exponent = decimal.last_digit_exponent();
+        // `first` is the exponent of the first digit.
+        for (digit, power) in decimal.digits().zip((last_exponent..=decimal.first).rev()) {
             coefficient = coefficient * 10 + i64::from(digit);
             let power_in_limb = power.rem_euclid(LIMB_DIGITS);
-            if power_in_limb == 0 || power == last {
+            if power_in_limb == 0 || power == last_exponent {
                 let limb_value = sign * coefficient * 10_i64.pow(power_in_limb as u32);
                 self.add(power.div_euclid(LIMB_DIGITS), i128::from(limb_value));
                 coefficient = 0;
@@ -236,13 +238,14 @@ impl Limbs {
         }
     }
 
-    /// The number times `sign` as limbs below 10^18, from the index `lowest` upwards. `None` if it is negative.
-    fn propagate_carries(&self, lowest: i32, sign: i128) -> Option<Vec<i128>> {
-        let highest = self.0.iter().map(|(limb_index, _)| *limb_index).max().unwrap_or(lowest);
+    /// The number times `sign` as limbs below 10^18, from the index `lowest_limb_index` upwards. `None` if it is negative.
+    fn propagate_carries(&self, lowest_limb_index: i32, sign: i128) -> Option<Vec<i128>> {
+        let highest_limb_index =
+            self.0.iter().map(|(limb_index, _)| *limb_index).max().unwrap_or(lowest_limb_index);
         // Two more limbs take all that is carried from 128 bits.
-        let mut limbs = vec![0; (highest - lowest) as usize + 3];
+        let mut limbs = vec![0; (highest_limb_index - lowest_limb_index) as usize + 3];
         for (limb_index, coefficient) in &self.0 {
-            limbs[(limb_index - lowest) as usize] = sign * coefficient;
+            limbs[(limb_index - lowest_limb_index) as usize] = sign * coefficient;
         }
         let mut carry = 0;
         for limb in &mut limbs {
@@ -254,7 +257,7 @@ impl Limbs {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -290,20 +293,17 @@ mod tests {
         for (texts, millionths, scale) in
             [(["1.50", "-2.25"], -750_000, 2), (["1.5", "1.5"], 3_000_000, 1)]
         {
-            let mut added = ExactSum::default();
-            added.add_texts(2, millionths, scale);
-            assert_eq!(
-                (added.sum(), added.average()),
-                (sum_of(texts).sum(), sum_of(texts).average())
-            );
+            let mut sum = ExactSum::default();
+            sum.add_decimal_texts(2, millionths, scale);
+            assert_eq!((sum.sum(), sum.average()), (sum_of(texts).sum(), sum_of(texts).average()));
         }
     }
 
     #[test]
     fn floats_of_different_sizes_need_memory() {
-        assert_eq!(sum_of([1_i64, 2]).bytes() + sum_of([19.99, -0.005]).bytes(), 0);
+        assert_eq!(sum_of([1_i64, 2]).heap_bytes() + sum_of([19.99, -0.005]).heap_bytes(), 0);
         let floats = (-300..300).step_by(20).map(|exponent| 10_f64.powi(exponent));
-        assert!(sum_of(floats).bytes() >= 30 * 8);
+        assert!(sum_of(floats).heap_bytes() >= 30 * 8);
     }
 
     #[test]

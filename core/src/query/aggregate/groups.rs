@@ -8,6 +8,10 @@
 //!
 //! Each group exists once, so the memory of the groups does not grow with the number of workers. No function
 //! depends on the order of its values, so neither does the result.
+//!
+//! A *measure* is one aggregate function with its field. A *probe* is a further query that finds out whether
+//! the result needs a warning. The *event time* is the field that a collection declares as the time of its
+//! records.
 
 mod accumulators;
 mod columns;
@@ -48,8 +52,8 @@ pub struct Aggregator<'a> {
     /// Workers add under the shared lock. Dropping partitions needs the exclusive one.
     partitions: RwLock<GroupPartitions>,
     /// The result rows of earlier passes.
-    ranking: TopGroups<'a>,
-    /// The estimated memory of the rows in `ranking`.
+    top_groups: TopGroups<'a>,
+    /// The estimated memory of the rows in `top_groups`.
     rows_bytes: u64,
 }
 
@@ -98,7 +102,7 @@ impl<'a> Aggregator<'a> {
             workers,
             bytes_max,
             partitions: RwLock::new(partitions),
-            ranking: TopGroups::new(aggregation),
+            top_groups: TopGroups::new(aggregation),
             rows_bytes: 0,
         }
     }
@@ -108,17 +112,22 @@ impl<'a> Aggregator<'a> {
         self.partitions.read().bytes() + self.rows_bytes
     }
 
-    /// Sets the number of records of the only group. Its extremes are added with `add_extreme`.
-    pub fn set_count(&mut self, count: u64) {
+    /// Sets the number of records of the only group. Its extremes are added with `add_min_or_max`.
+    pub fn set_single_group_count(&mut self, count: u64) {
         self.partitions.get_mut().update_single_group(|table| table.counts.fill(count));
     }
 
-    /// Adds the record with the lowest or highest value of the function at `at` to the only group, in the order of
+    /// Adds the record with the lowest or highest value of the function at `measure_index` to the only group, in the order of
     /// sorts.
-    pub(crate) fn add_extreme(&mut self, at: usize, source: &impl RecordSource) -> Result<()> {
-        let measure = &self.aggregation.measures[at];
+    pub(crate) fn add_min_or_max(
+        &mut self,
+        measure_index: usize,
+        source: &impl RecordSource,
+    ) -> Result<()> {
+        let measure = &self.aggregation.measures[measure_index];
         self.partitions.get_mut().update_single_group(|table| -> Result<()> {
-            table.accumulator_bytes += table.accumulators[at].add(0, measure, source, 1)?;
+            table.accumulator_bytes +=
+                table.accumulators[measure_index].add(0, measure, source, 1)?;
             Ok(())
         })?;
         self.enforce_memory_limit()
@@ -126,16 +135,20 @@ impl<'a> Aggregator<'a> {
 
     /// Returns the groups in the requested order, at most as many as requested.
     pub fn finish(self) -> Result<Vec<Document>> {
-        Ok(self.finish_with_probes(&Filter::all())?.0)
+        Ok(self.finish_with_warning_probes(&Filter::all())?.0)
     }
 
     /// Like [`Aggregator::finish`]. Also returns probes for the fields whose values may have been skipped among the
     /// matches of `filter`.
-    pub(crate) fn finish_with_probes(
+    pub(crate) fn finish_with_warning_probes(
         mut self,
         filter: &Filter,
     ) -> Result<(Vec<Document>, Vec<WarningProbe>)> {
-        let GroupPartitions { group_range, value_range, .. } = self.partitions.get_mut();
+        let GroupPartitions {
+            group_partition_range: group_range,
+            distinct_partition_range: value_range,
+            ..
+        } = self.partitions.get_mut();
         if group_range.next().is_some() || value_range.next().is_some() {
             return Err(Error::new(
                 Code::Internal,
@@ -143,7 +156,7 @@ impl<'a> Aggregator<'a> {
             ));
         }
         self.finish_group_range()?;
-        let mut rows = std::mem::take(&mut self.ranking.rows);
+        let mut rows = std::mem::take(&mut self.top_groups.rows);
         rows.sort_unstable_by(ResultRow::compare);
         // Collect the probes from which the caller computes the warnings.
         let Aggregation { time_grouping, measures, limit, .. } = self.aggregation;
@@ -152,34 +165,41 @@ impl<'a> Aggregator<'a> {
             .as_ref()
             .and_then(|time_grouping| time_grouping.calendar.event_time.as_ref());
         // The field may have dates without a time only if each returned hour or minute begins at midnight.
-        let mut date_only_time = event_time
+        let mut date_only_candidate = event_time
             .filter(|_| time_grouping.as_ref().is_some_and(|it| it.calendar.is_shorter_than_day()));
         for row in rows.iter().take_while(|_| event_time.is_some()) {
-            let start = self.aggregation.decode_key(&row.key)?.1;
-            may_lack_time |= start.is_none();
-            date_only_time =
-                date_only_time.filter(|time| start.is_none_or(|it| time.is_midnight(it.seconds)));
+            let period_start = self.aggregation.decode_key(&row.key)?.1;
+            may_lack_time |= period_start.is_none();
+            date_only_candidate = date_only_candidate
+                .filter(|time| period_start.is_none_or(|it| time.is_midnight(it.seconds)));
         }
-        let event_times = measures.iter().filter_map(|measure| measure.time.as_ref());
+        let event_times = measures.iter().filter_map(|measure| measure.event_time.as_ref());
         let event_times = event_times.chain(event_time.filter(|_| may_lack_time));
-        let suspect_fields =
-            self.ranking.suspect_measures.iter().filter_map(|at| measures[*at].target.field());
+        let text_ordered_fields = self
+            .top_groups
+            .text_ordered_measure_indexes
+            .iter()
+            .filter_map(|measure_index| measures[*measure_index].input_field.field());
         let mut probes =
             WarningProbe::for_empty_result(filter, rows.iter().all(|row| row.count == 0));
-        let absent = self.aggregation.targets().enumerate();
-        let absent = absent.filter(|(at, _)| rows.iter().all(|row| self.lacks_value(row, *at)));
-        for probe in (self
-            .aggregation
-            .targets()
-            .filter_map(|it| WarningProbe::for_conversion(it, filter)))
-        .chain(event_times.map(|time| WarningProbe::for_invalid_times(time, filter)))
-        .chain(
-            date_only_time
-                .filter(|_| !rows.is_empty())
-                .map(|time| WarningProbe::for_date_only(time, filter)),
-        )
-        .chain(suspect_fields.map(|path| WarningProbe::for_min_max(path, filter)))
-        .chain(absent.filter_map(|(_, target)| target.field()).map(WarningProbe::for_absent_field))
+        let absent_targets = self.aggregation.targets().enumerate();
+        let absent_targets = absent_targets.filter(|(target_index, _)| {
+            rows.iter().all(|row| self.lacks_value(row, *target_index))
+        });
+        for probe in
+            (self.aggregation.targets().filter_map(|it| WarningProbe::for_conversion(it, filter)))
+                .chain(event_times.map(|time| WarningProbe::for_invalid_times(time, filter)))
+                .chain(
+                    date_only_candidate
+                        .filter(|_| !rows.is_empty())
+                        .map(|time| WarningProbe::for_date_only(time, filter)),
+                )
+                .chain(text_ordered_fields.map(|path| WarningProbe::for_min_max(path, filter)))
+                .chain(
+                    absent_targets
+                        .filter_map(|(_, target)| target.field())
+                        .map(WarningProbe::for_absent_field),
+                )
         {
             if !probes.contains(&probe) {
                 probes.push(probe);
@@ -189,22 +209,28 @@ impl<'a> Aggregator<'a> {
     }
 
     /// Whether a group may have no value for one of [`Aggregation::targets`]. Sums and counts are 0 then.
-    fn lacks_value(&self, row: &ResultRow, at: usize) -> bool {
-        self.aggregation.decode_key(&row.key).is_ok_and(|(mut by, start)| {
-            by.extend(
-                self.aggregation.time_grouping.as_ref().map(|_| start.map(|it| it.seconds).into()),
+    fn lacks_value(&self, row: &ResultRow, target_index: usize) -> bool {
+        self.aggregation.decode_key(&row.key).is_ok_and(|(mut group_values, period_start)| {
+            group_values.extend(
+                self.aggregation
+                    .time_grouping
+                    .as_ref()
+                    .map(|_| period_start.map(|it| it.seconds).into()),
             );
-            matches!(by.iter().chain(&row.values).nth(at), Some(Value::Null | Value::Int(0)))
+            matches!(
+                group_values.iter().chain(&row.values).nth(target_index),
+                Some(Value::Null | Value::Int(0))
+            )
         })
     }
 
     /// The result of a group as a document.
     fn row_to_document(&self, row: ResultRow) -> Result<Document> {
         let Aggregation { group_by, unnest_index, time_grouping, measures, .. } = self.aggregation;
-        let (values, start) = self.aggregation.decode_key(&row.key)?;
+        let (values, period_start) = self.aggregation.decode_key(&row.key)?;
         let mut result = Object::new();
-        for (at, (target, value)) in group_by.iter().zip(values).enumerate() {
-            match *unnest_index == Some(at) {
+        for (field_index, (target, value)) in group_by.iter().zip(values).enumerate() {
+            match *unnest_index == Some(field_index) {
                 true => set_nested_field(
                     &mut result,
                     "by",
@@ -212,24 +238,30 @@ impl<'a> Aggregator<'a> {
                     value,
                 ),
                 false => {
-                    let plain =
-                        group_by.iter().enumerate().filter(|(at, _)| *unnest_index != Some(*at));
+                    let non_unnested_fields = group_by
+                        .iter()
+                        .enumerate()
+                        .filter(|(field_index, _)| *unnest_index != Some(*field_index));
                     set_nested_field(
                         &mut result,
                         "by",
-                        &result_path(target, plain.map(|(_, it)| it)),
+                        &result_path(target, non_unnested_fields.map(|(_, it)| it)),
                         value,
                     );
                 }
             }
         }
         if let Some(time_grouping) = time_grouping {
-            result.insert("time", start.map(|start| time_grouping.calendar.format(start)));
+            result.insert("time", period_start.map(|start| time_grouping.calendar.format(start)));
         }
         result.insert("count", Value::try_from(row.count)?);
         for (measure, value) in measures.iter().zip(row.values) {
-            let list = measures.iter().filter(|other| other.function == measure.function);
-            let names = result_path(&measure.name, list.map(|other| &other.name));
+            let same_function_measures =
+                measures.iter().filter(|other| other.function == measure.function);
+            let names = result_path(
+                &measure.requested_target,
+                same_function_measures.map(|other| &other.requested_target),
+            );
             set_nested_field(&mut result, measure.function.as_str(), &names, value);
         }
         Document::from_value(&result)
@@ -241,9 +273,9 @@ impl Aggregation {
     fn decode_key(&self, key: &[u8]) -> Result<(Vec<Value>, Option<PeriodStart>)> {
         let mut rest = key;
         let mut next = || decode_next(&mut rest);
-        let by = self.group_by.iter().map(|_| next()).collect::<Result<Vec<Value>>>()?;
+        let group_values = self.group_by.iter().map(|_| next()).collect::<Result<Vec<Value>>>()?;
         if self.time_grouping.is_none() {
-            return Ok((by, None));
+            return Ok((group_values, None));
         }
         let start = match next()?.as_i64() {
             None => None,
@@ -252,7 +284,7 @@ impl Aggregation {
                 utc_offset_seconds: next()?.as_i64().unwrap_or_default(),
             }),
         };
-        Ok((by, start))
+        Ok((group_values, start))
     }
 }
 

@@ -8,10 +8,10 @@ use std::cmp::Ordering;
 
 use crate::document::{Timestamp, Value};
 use crate::query::decimal::Decimal;
-use crate::query::event_time::has_year_last;
+use crate::query::event_time::starts_with_year_last_date;
 use crate::query::filter::coercion;
 use crate::query::order::{self, compare};
-use crate::query::reading::{Reading, nanos};
+use crate::query::reading::{Coercion, nanos};
 
 /// Values that are compared with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,7 @@ impl MinMaxKind {
             (MinMaxKind::Amount, _, Value::String(_)) => {
                 coercion::compare_coerced(b, a).map(Ordering::reverse)
             }
+            // This reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
             (MinMaxKind::Time, ..) => Some(nanos(a).cmp(&nanos(b))),
             _ => None,
         };
@@ -56,7 +57,8 @@ impl MinMaxKind {
 /// The value by which a sum, a minimum or a maximum is sorted among those of other groups.
 pub(super) fn sort_value(value: &Value) -> Value {
     match (MinMaxKind::from_value(value), value) {
-        (MinMaxKind::Amount, _) => Reading::Number.read(value),
+        // `Coercion::Number` converts decimal text to a number, as `$number(…)` does.
+        (MinMaxKind::Amount, _) => Coercion::Number.coerce(value),
         // As a text in UTC, it keeps its place among dates without a time.
         (MinMaxKind::Time, Value::String(text)) => {
             Timestamp::parse_loosely(text).map_or_else(|| text.into(), |it| it.to_string().into())
@@ -67,9 +69,9 @@ pub(super) fn sort_value(value: &Value) -> Value {
 
 /// The winner of each kind so far.
 #[derive(Debug, Default)]
-pub(super) struct MinMax(Vec<(MinMaxKind, Value)>);
+pub(super) struct MinMaxState(Vec<(MinMaxKind, Value)>);
 
-impl MinMax {
+impl MinMaxState {
     /// Adds a value. `winning_order` is `Less` for a minimum and `Greater` for a maximum. Returns the added memory.
     pub fn add(&mut self, kind: MinMaxKind, value: &Value, winning_order: Ordering) -> u64 {
         match self.0.iter_mut().find(|(winner_kind, _)| *winner_kind == kind) {
@@ -88,21 +90,21 @@ impl MinMax {
     }
 
     /// Adds the winners of other values. Returns how much the memory has grown.
-    pub fn merge(&mut self, other: &MinMax, winning_order: Ordering) -> u64 {
+    pub fn merge(&mut self, other: &MinMaxState, winning_order: Ordering) -> u64 {
         other.0.iter().map(|(kind, value)| self.add(*kind, value, winning_order)).sum()
     }
 
     /// Whether a text was compared by its characters with amounts, times or other dates. The result then gets a
     /// warning.
-    pub fn has_suspect_order(&self) -> bool {
+    pub fn has_suspect_text_order(&self) -> bool {
         let other = self.0.iter().find(|(kind, _)| *kind == MinMaxKind::Other);
         other
             .and_then(|(_, value)| value.as_str())
-            .is_some_and(|text| self.0.len() > 1 || has_year_last(text))
+            .is_some_and(|text| self.0.len() > 1 || starts_with_year_last_date(text))
     }
 
     /// The encoding of the winner. That of null if there are no values.
-    pub fn encoded(&self, winning_order: Ordering) -> Vec<u8> {
+    pub fn encode_result(&self, winning_order: Ordering) -> Vec<u8> {
         let winners = self.0.iter().map(|(_, value)| value);
         let winner = winners.reduce(|a, b| if compare(a, b) == winning_order { a } else { b });
         let mut out = Vec::new();
@@ -113,14 +115,15 @@ impl MinMax {
 
 /// The memory that a value owns.
 pub(super) fn heap_bytes(value: &Value) -> usize {
-    let item = |value: &Value| size_of::<Value>() + heap_bytes(value);
+    let item_bytes = |value: &Value| size_of::<Value>() + heap_bytes(value);
     match value {
         Value::String(text) => text.len(),
         Value::Binary(binary) => binary.len(),
-        Value::Array(items) => items.iter().map(item).sum(),
-        Value::Object(object) => {
-            object.iter().map(|(name, value)| size_of::<String>() + name.len() + item(value)).sum()
-        }
+        Value::Array(items) => items.iter().map(item_bytes).sum(),
+        Value::Object(object) => object
+            .iter()
+            .map(|(name, value)| size_of::<String>() + name.len() + item_bytes(value))
+            .sum(),
         _ => 0,
     }
 }

@@ -18,7 +18,7 @@ mod period;
 mod serialization;
 mod sort;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::cmp::Ordering;
@@ -99,7 +99,7 @@ pub struct Aggregate {
 }
 
 /// Defines methods that add a field to a list.
-macro_rules! adding {
+macro_rules! field_list_setters {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
         $(#[$doc])*
         pub fn $name(mut self, field: &str) -> Self {
@@ -130,7 +130,7 @@ impl Aggregate {
         Aggregate { per: None, per_minute: true, ..self }
     }
 
-    fn unit(&self) -> Option<PeriodUnit> {
+    fn period_unit(&self) -> Option<PeriodUnit> {
         if self.per_minute { Some(PeriodUnit::Minute) } else { self.per.map(PeriodUnit::from) }
     }
 
@@ -144,7 +144,7 @@ impl Aggregate {
         Aggregate { time_zone: Some(name.to_owned()), ..self }
     }
 
-    adding! {
+    field_list_setters! {
         /// Forms a group for each value of `field`.
         by
         /// Returns the sum of `field`.
@@ -209,25 +209,33 @@ impl AggregateFunction {
 #[derive(Clone, Debug)]
 struct Measure {
     function: AggregateFunction,
-    target: Target,
+    input_field: Target,
     /// The field as the caller wrote it.
-    name: Target,
+    requested_target: Target,
     /// Reads the values of a minimum or a maximum, if they are compared as the event time.
-    time: Option<Arc<EventTime>>,
+    event_time: Option<Arc<EventTime>>,
 }
 
 impl Measure {
-    fn new(function: AggregateFunction, name: Target, time: Option<&Arc<EventTime>>) -> Self {
+    fn new(
+        function: AggregateFunction,
+        requested_target: Target,
+        event_time: Option<&Arc<EventTime>>,
+    ) -> Self {
         let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
-        let time = time.filter(|time| is_extreme && time.sorts_as_time(&name)).cloned();
-        let target = time.as_ref().map_or(name.clone(), |time| Target::Field(time.field().clone()));
-        Measure { function, target, name, time }
+        let event_time = event_time
+            .filter(|event_time| is_extreme && event_time.sorts_as_time(&requested_target))
+            .cloned();
+        let target = event_time.as_ref().map_or(requested_target.clone(), |event_time| {
+            Target::Field(event_time.field().clone())
+        });
+        Measure { function, input_field: target, requested_target, event_time }
     }
 
     /// How `min` and `max` compare a value. Metadata of the record, such as its key, is never parsed as a number or
     /// a time.
-    fn kind_of(&self, value: &Value) -> MinMaxKind {
-        if self.target.field().is_some() {
+    fn min_max_kind_of(&self, value: &Value) -> MinMaxKind {
+        if self.input_field.field().is_some() {
             MinMaxKind::from_value(value)
         } else {
             MinMaxKind::Other
@@ -235,13 +243,13 @@ impl Measure {
     }
 
     /// The order of a minimum or a maximum to the other values.
-    fn winning_order(&self) -> Ordering {
+    fn min_max_ordering(&self) -> Ordering {
         if self.function == AggregateFunction::Min { Ordering::Less } else { Ordering::Greater }
     }
 
     /// The value by which a result is sorted among those of other groups.
     fn sort_value(&self, value: &Value) -> Value {
-        if self.kind_of(value) == MinMaxKind::Other {
+        if self.min_max_kind_of(value) == MinMaxKind::Other {
             value.clone()
         } else {
             min_max::sort_value(value)
@@ -262,7 +270,7 @@ pub struct Aggregation {
     /// The condition that records must match.
     pub filter: Filter,
     group_by: Vec<Target>,
-    /// The position of the field in `by` that has a group for each of its elements.
+    /// The position of the field in `group_by` that has a group for each of its elements.
     unnest_index: Option<usize>,
     time_grouping: Option<TimeGrouping>,
     measures: Vec<Measure>,
@@ -279,7 +287,7 @@ impl Aggregation {
     /// Like [`Aggregation::parse`], for a collection with this event time.
     pub(crate) fn with_event_time(
         request: &Aggregate,
-        time: Option<&Arc<EventTime>>,
+        event_time: Option<&Arc<EventTime>>,
     ) -> Result<Self> {
         check_limit("the number of fields to group by", request.by.len(), GROUP_FIELDS_MAX)?;
         let (group_by, unnest_index) = parse_group_by(&request.by)?;
@@ -295,18 +303,28 @@ impl Aggregation {
         let mut measures = Vec::with_capacity(count);
         for (function, fields) in lists {
             let targets = parse_targets(function.as_str(), fields)?;
-            measures.extend(targets.into_iter().map(|name| Measure::new(function, name, time)));
+            measures.extend(
+                targets.into_iter().map(|target| Measure::new(function, target, event_time)),
+            );
         }
-        let time_grouping = match request.unit() {
-            Some(period) => {
-                let zone = request.time_zone.as_deref().or(time.and_then(|time| time.zone()));
-                let mut calendar = Calendar::new(period, zone.unwrap_or("UTC"))?;
-                let name = request.time.as_deref().or(time.map(|time| time.field().as_str()));
-                let mut target = Target::parse(name.unwrap_or("$time"))
+        let time_grouping = match request.period_unit() {
+            Some(period_unit) => {
+                let zone = request
+                    .time_zone
+                    .as_deref()
+                    .or(event_time.and_then(|event_time| event_time.zone()));
+                let mut calendar = Calendar::new(period_unit, zone.unwrap_or("UTC"))?;
+                let time_field = request
+                    .time
+                    .as_deref()
+                    .or(event_time.map(|event_time| event_time.field().as_str()));
+                let mut target = Target::parse(time_field.unwrap_or("$time"))
                     .map_err(|error| error.note("it was given as the field with the time"))?;
-                if let Some(time) = time.filter(|time| time.is_named_by(&target)) {
-                    target = Target::Field(time.field().clone());
-                    calendar.event_time = Some(time.clone());
+                if let Some(event_time) =
+                    event_time.filter(|event_time| event_time.is_same_field_as(&target))
+                {
+                    target = Target::Field(event_time.field().clone());
+                    calendar.event_time = Some(event_time.clone());
                 }
                 Some(TimeGrouping { calendar, target })
             }
@@ -338,7 +356,7 @@ impl Aggregation {
 
     /// The fields that are read of each record. They include its metadata, such as `$key`.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
-        let measure_targets = self.measures.iter().map(|measure| &measure.target);
+        let measure_targets = self.measures.iter().map(|measure| &measure.input_field);
         self.group_by
             .iter()
             .chain(self.time_grouping.iter().map(|time_grouping| &time_grouping.target))
@@ -353,64 +371,83 @@ impl Aggregation {
     /// Whether the entries of an index contain all values that are needed. An entry does not separate floats from integers,
     /// so sums and averages need the record.
     pub fn is_covered_by(&self, index: &IndexFields) -> bool {
-        let is_exact = |measure: &Measure| {
+        let can_use_index_entry = |measure: &Measure| {
             !matches!(measure.function, AggregateFunction::Sum | AggregateFunction::Avg)
         };
-        self.measures.iter().all(is_exact) && self.targets().all(|target| index.contains(target))
+        self.measures.iter().all(can_use_index_entry)
+            && self.targets().all(|target| index.contains(target))
     }
 
     /// If only extremes of the whole collection are wanted: the field of each, and whether it is the highest value.
     pub fn extremes(&self) -> Option<Vec<(&Target, bool)>> {
-        let extreme = |measure: &Measure| match measure.function {
-            _ if measure.time.is_some() => None,
+        let is_max_if_extreme = |measure: &Measure| match measure.function {
+            _ if measure.event_time.is_some() => None,
             AggregateFunction::Min => Some(false),
             AggregateFunction::Max => Some(true),
             _ => None,
         };
-        let extremes =
-            self.measures.iter().map(|one| extreme(one).map(|is_max| (&one.target, is_max)));
+        let extremes = self
+            .measures
+            .iter()
+            .map(|measure| is_max_if_extreme(measure).map(|is_max| (&measure.input_field, is_max)));
         self.is_total().then(|| extremes.collect()).flatten()
     }
 }
 
 /// Parses the fields of `by`. Also returns the position of the one that is written as `$each(…)`.
 fn parse_group_by(fields: &[String]) -> Result<(Vec<Target>, Option<usize>)> {
-    let arrays = fields.iter().enumerate();
-    let mut arrays = arrays.filter_map(|(at, text)| Some((at, argument("$each", text)?)));
-    let Some((at, array)) = arrays.next() else { return Ok((parse_targets("by", fields)?, None)) };
-    if let Some((_, second)) = arrays.next() {
+    let unnested_fields = fields.iter().enumerate();
+    let mut unnested_fields =
+        unnested_fields.filter_map(|(index, text)| Some((index, argument("$each", text)?)));
+    let Some((index, array_field)) = unnested_fields.next() else {
+        return Ok((parse_targets("by", fields)?, None));
+    };
+    if let Some((_, second)) = unnested_fields.next() {
         return Err(Error::invalid(format!(
-            "`by` has $each({array}) and $each({second}), whose elements would be combined at will; use one $each per call"
+            "`by` has $each({array_field}) and $each({second}), whose elements would be combined at will; use one $each per call"
         )));
     }
-    let mut by = parse_targets("by", &[&fields[..at], &fields[at + 1..]].concat())?;
-    by.insert(at, Target::parse(array).map_err(|error| error.note("it was given in $each(…)"))?);
-    Ok((by, Some(at)))
+    let mut targets = parse_targets("by", &[&fields[..index], &fields[index + 1..]].concat())?;
+    targets.insert(
+        index,
+        Target::parse(array_field).map_err(|error| error.note("it was given in $each(…)"))?,
+    );
+    Ok((targets, Some(index)))
 }
 
 /// The nested names of a field in the result. A name that begins with `$` stays as it is written.
 fn nested_names(target: &Target) -> Vec<&str> {
     match target.field() {
-        Some(path) if !path.as_str().starts_with('$') => path.likely_names(),
+        // `split_keeping_abbreviations` splits a path at its dots, except for those of abbreviations such as `No.`.
+        Some(path) if !path.as_str().starts_with('$') => path.split_keeping_abbreviations(),
         _ => vec![target.as_str()],
     }
 }
 
-/// The names of a field in the result. A field inside another one of its `list` keeps its dots, as one name.
-fn result_path<'t>(target: &'t Target, list: impl IntoIterator<Item = &'t Target>) -> Vec<&'t str> {
+/// The names of a field in the result. A field inside another one of its `sibling_targets` keeps its dots, as one name.
+fn result_path<'t>(
+    target: &'t Target,
+    sibling_targets: impl IntoIterator<Item = &'t Target>,
+) -> Vec<&'t str> {
     let names = nested_names(target);
     let is_outer = |other: Vec<&str>| other.len() < names.len() && names.starts_with(&other);
-    if list.into_iter().map(nested_names).any(is_outer) { vec![target.as_str()] } else { names }
+    if sibling_targets.into_iter().map(nested_names).any(is_outer) {
+        vec![target.as_str()]
+    } else {
+        names
+    }
 }
 
 /// Parses the fields of one list.
-fn parse_targets(list: &str, fields: &[String]) -> Result<Vec<Target>> {
+fn parse_targets(list_name: &str, fields: &[String]) -> Result<Vec<Target>> {
     let mut targets: Vec<Target> = Vec::with_capacity(fields.len());
     for text in fields {
         let target = Target::parse(text)
-            .map_err(|error| error.note(format!("it was given as a field of `{list}`")))?;
+            .map_err(|error| error.note(format!("it was given as a field of `{list_name}`")))?;
         if targets.iter().any(|other| nested_names(other) == nested_names(&target)) {
-            return Err(Error::invalid(format!("the field {text} is given twice in `{list}`")));
+            return Err(Error::invalid(format!(
+                "the field {text} is given twice in `{list_name}`"
+            )));
         }
         targets.push(target);
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result};
 use crate::query::event_time::{EventTime, find_zone};
-use crate::query::reading::{NANOS_PER_SECOND, Reading, nanos};
+use crate::query::reading::{Coercion, NANOS_PER_SECOND, nanos};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const MINUTE_SECONDS: i64 = 60;
@@ -83,7 +83,7 @@ pub(super) enum PeriodUnit {
 
 impl PeriodUnit {
     /// The same period. `None` for a minute.
-    pub fn period(self) -> Option<Period> {
+    pub fn to_period(self) -> Option<Period> {
         let all = [Period::Hour, Period::Day, Period::Week, Period::Month, Period::Year];
         all.into_iter().find(|period| PeriodUnit::from(*period) == self)
     }
@@ -128,40 +128,41 @@ pub(super) struct PeriodStart {
 /// Divides time into periods.
 #[derive(Clone, Debug)]
 pub(super) struct Calendar {
-    period: PeriodUnit,
+    unit: PeriodUnit,
     zone: TimeZone,
     /// Reads the values, if they are the event time of their collection.
     pub event_time: Option<Arc<EventTime>>,
 }
 
 impl Calendar {
-    /// The periods of the time zone `name`.
-    pub fn new(period: impl Into<PeriodUnit>, name: &str) -> Result<Self> {
-        Ok(Calendar { period: period.into(), zone: find_zone(name)?, event_time: None })
+    /// The periods of the time zone `zone_name`.
+    pub fn new(period: impl Into<PeriodUnit>, zone_name: &str) -> Result<Self> {
+        Ok(Calendar { unit: period.into(), zone: find_zone(zone_name)?, event_time: None })
     }
 
     /// The period that contains the time `value`: a timestamp, a text in ISO 8601 format, or another value of
-    /// [`Reading::Time`]. A text without an offset is a local time. Returns `None` for other values.
-    pub fn start_of(&self, value: &Value) -> Option<PeriodStart> {
-        if let Some(time) = &self.event_time {
+    /// [`Coercion::Time`]. A text without an offset is a local time. Returns `None` for other values.
+    pub fn period_start(&self, value: &Value) -> Option<PeriodStart> {
+        if let Some(event_time) = &self.event_time {
             // A day without a time of day must not become the previous day in another zone.
-            let nanos = match self.period {
-                PeriodUnit::Minute | PeriodUnit::Hour => time.nanos(value)?,
-                _ => time.nanos_with_days_in(value, &self.zone)?,
+            let nanos = match self.unit {
+                PeriodUnit::Minute | PeriodUnit::Hour => event_time.to_nanos(value)?,
+                _ => event_time.to_nanos_with_date_zone(value, &self.zone)?,
             };
             return Some(
-                self.start_of_seconds(nanos.div_euclid(NANOS_PER_SECOND).try_into().ok()?),
+                self.period_start_at_seconds(nanos.div_euclid(NANOS_PER_SECOND).try_into().ok()?),
             );
         }
-        let other_text = || self.parse_nanos(value.as_str()?);
-        let converted = || Reading::Time.read(value).as_timestamp().map(Timestamp::nanos);
-        let nanos = nanos(value).or_else(other_text).or_else(converted)?;
-        Some(self.start_of_seconds(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
+        let parse_iso_text = || self.parse_nanos(value.as_str()?);
+        let converted = || Coercion::Time.coerce(value).as_timestamp().map(Timestamp::nanos);
+        // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
+        let nanos = nanos(value).or_else(parse_iso_text).or_else(converted)?;
+        Some(self.period_start_at_seconds(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
     }
 
     /// Whether the periods are shorter than a day.
     pub fn is_shorter_than_day(&self) -> bool {
-        matches!(self.period, PeriodUnit::Minute | PeriodUnit::Hour)
+        matches!(self.unit, PeriodUnit::Minute | PeriodUnit::Hour)
     }
 
     /// Whether a value without a period belongs to the group of null. Otherwise it is an error.
@@ -185,28 +186,33 @@ impl Calendar {
         (local.year() == 9999).then_some(nanos)
     }
 
-    fn start_of_seconds(&self, seconds: i64) -> PeriodStart {
+    fn period_start_at_seconds(&self, seconds: i64) -> PeriodStart {
         let (first, last) = (jiff::Timestamp::MIN, jiff::Timestamp::MAX);
         let clamped = seconds.clamp(first.as_second(), last.as_second());
-        let utc_offset_seconds =
-            self.zone.to_offset(jiff::Timestamp::from_second(clamped).unwrap_or(last));
-        let utc_offset_seconds = i64::from(utc_offset_seconds.seconds());
-        let local = seconds + utc_offset_seconds;
-        let days = local.div_euclid(DAY_SECONDS);
-        let seconds = match self.period {
+        let utc_offset = self.zone.to_offset(jiff::Timestamp::from_second(clamped).unwrap_or(last));
+        let utc_offset_seconds = i64::from(utc_offset.seconds());
+        let local_seconds = seconds + utc_offset_seconds;
+        let days = local_seconds.div_euclid(DAY_SECONDS);
+        let seconds = match self.unit {
             PeriodUnit::Minute | PeriodUnit::Hour => {
-                let length =
-                    if self.period == PeriodUnit::Hour { HOUR_SECONDS } else { MINUTE_SECONDS };
+                let period_seconds =
+                    if self.unit == PeriodUnit::Hour { HOUR_SECONDS } else { MINUTE_SECONDS };
                 return PeriodStart {
-                    seconds: local - local.rem_euclid(length) - utc_offset_seconds,
+                    seconds: local_seconds
+                        - local_seconds.rem_euclid(period_seconds)
+                        - utc_offset_seconds,
                     utc_offset_seconds,
                 };
             }
             PeriodUnit::Day => days * DAY_SECONDS,
             // 1970-01-01 was a Thursday.
             PeriodUnit::Week => (days - (days + 3).rem_euclid(7)) * DAY_SECONDS,
-            PeriodUnit::Month => civil_time(local).first_of_month().duration_since(EPOCH).as_secs(),
-            PeriodUnit::Year => civil_time(local).first_of_year().duration_since(EPOCH).as_secs(),
+            PeriodUnit::Month => {
+                civil_time(local_seconds).first_of_month().duration_since(EPOCH).as_secs()
+            }
+            PeriodUnit::Year => {
+                civil_time(local_seconds).first_of_year().duration_since(EPOCH).as_secs()
+            }
         };
         PeriodStart {
             seconds: seconds.div_euclid(DAY_SECONDS) * DAY_SECONDS,
@@ -217,32 +223,32 @@ impl Calendar {
     /// The first second after `seconds` that may belong to another period. `None` outside of the years that have rules.
     pub fn next_boundary(&self, seconds: i64) -> Option<i64> {
         let time = jiff::Timestamp::from_second(seconds).ok()?;
-        let length = match self.period {
+        let period_seconds = match self.unit {
             PeriodUnit::Minute => MINUTE_SECONDS,
             PeriodUnit::Hour => HOUR_SECONDS,
             PeriodUnit::Day | PeriodUnit::Week | PeriodUnit::Month | PeriodUnit::Year => {
                 DAY_SECONDS
             }
         };
-        let local = seconds + i64::from(self.zone.to_offset(time).seconds());
-        let end = seconds + length - local.rem_euclid(length);
+        let local_seconds = seconds + i64::from(self.zone.to_offset(time).seconds());
+        let end = seconds + period_seconds - local_seconds.rem_euclid(period_seconds);
         let next_transition = self.zone.following(time).next().map(|it| it.timestamp().as_second());
         Some(next_transition.map_or(end, |next_transition| next_transition.min(end)))
     }
 
     /// The period as text: `2026`, `2026-01`, `2026-01-05`, or `2026-01-05T13:00:00+01:00`. A week is written as its Monday.
     pub fn format(&self, start: PeriodStart) -> String {
-        let from = civil_time(start.seconds + start.utc_offset_seconds);
-        let year = from.year();
-        let month = from.month();
-        let day = from.day();
-        match self.period {
+        let local_start = civil_time(start.seconds + start.utc_offset_seconds);
+        let year = local_start.year();
+        let month = local_start.month();
+        let day = local_start.day();
+        match self.unit {
             PeriodUnit::Year => format!("{year:04}"),
             PeriodUnit::Month => format!("{year:04}-{month:02}"),
             PeriodUnit::Week | PeriodUnit::Day => format!("{year:04}-{month:02}-{day:02}"),
             PeriodUnit::Minute | PeriodUnit::Hour => {
-                let hour = from.hour();
-                let minute = from.minute();
+                let hour = local_start.hour();
+                let minute = local_start.minute();
                 let sign = if start.utc_offset_seconds < 0 { '-' } else { '+' };
                 let minutes = start.utc_offset_seconds.abs() / 60;
                 let offset = format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);
@@ -258,14 +264,14 @@ fn civil_time(seconds: i64) -> DateTime {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     fn period_text(period: Period, zone: &str, time: &str) -> String {
         let calendar = Calendar::new(period, zone).unwrap();
         let time = Value::Timestamp(Timestamp::parse(time).unwrap());
-        calendar.format(calendar.start_of(&time).unwrap())
+        calendar.format(calendar.period_start(&time).unwrap())
     }
 
     #[test]
@@ -296,7 +302,8 @@ mod tests {
     #[test]
     fn texts_are_times_with_an_offset_or_local_times() {
         let calendar = Calendar::new(Period::Hour, "Europe/Zurich").unwrap();
-        let hour = |text: &str| calendar.start_of(&text.into()).map(|start| calendar.format(start));
+        let hour =
+            |text: &str| calendar.period_start(&text.into()).map(|start| calendar.format(start));
         let expected = Some("2026-07-01T10:00:00+02:00".to_owned());
         for time in ["2026-07-01T08:15:00.123456789Z", "2026-07-01T10:15:00", "2026-07-01 10:15"] {
             assert_eq!(hour(time), expected, "{time}");
@@ -307,7 +314,7 @@ mod tests {
         for other in ["", "yesterday", "2026", "2026-13-01", "2026-07-01T10:15[Asia/Tokyo]"] {
             assert_eq!(hour(other), None, "{other}");
         }
-        assert_eq!(calendar.start_of(&Value::Int(20_260_131)), None);
+        assert_eq!(calendar.period_start(&Value::Int(20_260_131)), None);
     }
 
     #[test]

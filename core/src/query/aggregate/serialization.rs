@@ -8,11 +8,11 @@ use super::period::PeriodUnit;
 use crate::document::Object;
 
 /// Defines the serialized form, which has these fields and `per`, and the conversions.
-macro_rules! written {
+macro_rules! impl_aggregate_serde {
     ($($(#[$attribute:meta])* $name:ident: $kind:ty,)*) => {
         #[derive(Default, Serialize, Deserialize)]
         #[serde(default, deny_unknown_fields, rename = "Aggregate", expecting = "a description of groups")]
-        struct Written {
+        struct SerializedAggregate {
             $($(#[$attribute])* $name: $kind,)*
             per: Option<PeriodUnit>,
         }
@@ -20,21 +20,21 @@ macro_rules! written {
         impl Serialize for Aggregate {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let Aggregate { $($name,)* per: _, per_minute: _ } = self.clone();
-                Written { $($name,)* per: self.unit() }.serialize(serializer)
+                SerializedAggregate { $($name,)* per: self.period_unit() }.serialize(serializer)
             }
         }
 
         impl<'de> Deserialize<'de> for Aggregate {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let Written { $($name,)* per } = Written::deserialize(deserializer)?;
+                let SerializedAggregate { $($name,)* per } = SerializedAggregate::deserialize(deserializer)?;
                 let per_minute = per == Some(PeriodUnit::Minute);
-                Ok(Aggregate { $($name,)* per: per.and_then(PeriodUnit::period), per_minute })
+                Ok(Aggregate { $($name,)* per: per.and_then(PeriodUnit::to_period), per_minute })
             }
         }
     };
 }
 
-written! {
+impl_aggregate_serde! {
     filter: Object,
     by: Vec<String>,
     time: Option<String>,

@@ -35,28 +35,35 @@ impl GroupOrder {
     /// Parses names of values. Returns `invalid_argument` for a value that the result does not have.
     pub fn parse(
         sort_fields: &[String],
-        by: &[String],
+        group_by_fields: &[String],
         has_time_grouping: bool,
         measures: &[Measure],
     ) -> Result<Self> {
         check_limit("the number of fields of a sort", sort_fields.len(), SORT_FIELDS_MAX)?;
         let mut columns: Vec<(String, ResultColumn)> = Vec::new();
-        let by = by.iter().enumerate();
-        columns.extend(by.map(|(at, field)| (format!("by.{field}"), ResultColumn::GroupField(at))));
+        let group_by_fields = group_by_fields.iter().enumerate();
+        columns.extend(
+            group_by_fields
+                .map(|(index, field)| (format!("by.{field}"), ResultColumn::GroupField(index))),
+        );
         columns.extend(has_time_grouping.then(|| ("time".to_owned(), ResultColumn::Time)));
         columns.push(("count".to_owned(), ResultColumn::Count));
-        columns.extend(measures.iter().enumerate().map(|(at, measure)| {
-            let name = format!("{}.{}", measure.function.as_str(), measure.name.as_str());
-            (name, ResultColumn::Measure(at))
+        columns.extend(measures.iter().enumerate().map(|(index, measure)| {
+            // `Measure::requested_target` is the field as the caller wrote it.
+            let name =
+                format!("{}.{}", measure.function.as_str(), measure.requested_target.as_str());
+            (name, ResultColumn::Measure(index))
         }));
         let mut order: Vec<GroupSortField> = Vec::with_capacity(sort_fields.len());
         for text in sort_fields {
             let (name, descending) = split_direction(text);
-            let Some((_, column)) = columns.iter().find(|(available, _)| available == name) else {
-                let available: Vec<&str> = columns.iter().map(|(name, _)| name.as_str()).collect();
-                let available = available.join(", ");
+            let Some((_, column)) = columns.iter().find(|(column_name, _)| column_name == name)
+            else {
+                let available_names: Vec<&str> =
+                    columns.iter().map(|(name, _)| name.as_str()).collect();
+                let available_names = available_names.join(", ");
                 let detail =
-                    format!("the groups have no value {name:?} to sort by; use {available}");
+                    format!("the groups have no value {name:?} to sort by; use {available_names}");
                 return Err(Error::invalid(detail));
             };
             if order.iter().any(|other| other.column == *column) {
@@ -66,12 +73,12 @@ impl GroupOrder {
         }
         // The group keys break ties. So trailing sort fields that only repeat the order of the keys are dropped.
         let repeats_keys = |fields: &[GroupSortField]| {
-            fields.iter().enumerate().all(|(at, field)| {
-                field.column == ResultColumn::GroupField(at) && !field.descending
+            fields.iter().enumerate().all(|(index, field)| {
+                field.column == ResultColumn::GroupField(index) && !field.descending
             })
         };
-        let length = (0..order.len()).find(|start| repeats_keys(&order[*start..]));
-        order.truncate(length.unwrap_or(order.len()));
+        let kept_count = (0..order.len()).find(|start| repeats_keys(&order[*start..]));
+        order.truncate(kept_count.unwrap_or(order.len()));
         Ok(GroupOrder { fields: order })
     }
 }

@@ -18,8 +18,8 @@ fn sales() -> Vec<Document> {
 
 fn try_aggregate(request: &Aggregate, documents: &[Document]) -> Result<Vec<Document>> {
     let aggregation = Aggregation::parse(request)?;
-    let groups = Aggregator::new(&aggregation, Workers::single(), u64::MAX);
-    let mut writer = groups.writer();
+    let aggregator = Aggregator::new(&aggregation, Workers::single(), u64::MAX);
+    let mut writer = aggregator.writer();
     for (seq, document) in documents.iter().enumerate() {
         let key = format!("k-{seq}");
         let time_us = seq as i64 * 3_600_000_000;
@@ -35,7 +35,7 @@ fn try_aggregate(request: &Aggregate, documents: &[Document]) -> Result<Vec<Docu
         )?;
     }
     writer.flush()?;
-    groups.finish()
+    aggregator.finish()
 }
 
 fn aggregate(request: &Aggregate, documents: &[Document]) -> Vec<Document> {
@@ -67,28 +67,28 @@ fn without_groups_there_is_one_result_even_without_records() {
 
 #[test]
 fn groups_are_sorted_by_any_value_of_the_result() {
-    let shops = |sort: &str, limit: u64| -> Vec<Option<Value>> {
+    let sorted_shops = |sort: &str, limit: u64| -> Vec<Option<Value>> {
         let request = Aggregate::new().by("shop").max("cents").sort(sort).limit(limit);
         aggregate(&request, &sales()).iter().map(|group| group.get("by.shop").unwrap()).collect()
     };
-    let none = Some(Value::Null);
+    let null_shop = Some(Value::Null);
     let a = Some("a".into());
     let b = Some("b".into());
-    assert_eq!(shops("-by.shop", 9), [b.clone(), a.clone(), none.clone()]);
-    assert_eq!(shops("max.cents", 9), [none.clone(), a.clone(), b.clone()]);
-    assert_eq!(shops("-max.cents", 1), [b]);
-    assert_eq!(shops("-count", 2), [none, a]);
-    assert!(shops("count", 0).is_empty());
+    assert_eq!(sorted_shops("-by.shop", 9), [b.clone(), a.clone(), null_shop.clone()]);
+    assert_eq!(sorted_shops("max.cents", 9), [null_shop.clone(), a.clone(), b.clone()]);
+    assert_eq!(sorted_shops("-max.cents", 1), [b]);
+    assert_eq!(sorted_shops("-count", 2), [null_shop, a]);
+    assert!(sorted_shops("count", 0).is_empty());
 }
 
 #[test]
 fn periods_are_groups_in_the_order_of_time() {
     let request = Aggregate::new().per(Period::Hour).time("at").time_zone("Europe/Zurich");
-    let at = |time: &str| doc! { "at": Timestamp::parse(time).unwrap() };
+    let document_at = |time: &str| doc! { "at": Timestamp::parse(time).unwrap() };
     let documents = [
-        at("2026-10-25T01:10:00Z"),
-        at("2026-10-25T00:10:00Z"),
-        at("2026-10-25T01:50:00Z"),
+        document_at("2026-10-25T01:10:00Z"),
+        document_at("2026-10-25T00:10:00Z"),
+        document_at("2026-10-25T01:50:00Z"),
         doc! {},
     ];
     let times = |request: &Aggregate| -> Vec<Option<Value>> {
@@ -115,14 +115,14 @@ fn records_and_index_entries_give_the_same_groups() {
     assert!(!aggregation.is_covered_by(&IndexFields::parse(&["shop"]).unwrap()));
     let sum = Aggregation::parse(&Aggregate::new().sum("cents")).unwrap();
     assert!(!sum.is_covered_by(&fields), "entries do not tell 2.0 from 2");
-    let groups = Aggregator::new(&aggregation, Workers::single(), u64::MAX);
-    let mut writer = groups.writer();
+    let aggregator = Aggregator::new(&aggregation, Workers::single(), u64::MAX);
+    let mut writer = aggregator.writer();
     for document in sales() {
         let keys = fields.keys(&document.to_object()).unwrap().keys;
         writer.add(&IndexEntry::decode(&fields, &keys[0], 1).unwrap(), 1).unwrap();
     }
     writer.flush().unwrap();
-    assert_eq!(groups.finish().unwrap(), aggregate(&request, &sales()));
+    assert_eq!(aggregator.finish().unwrap(), aggregate(&request, &sales()));
 }
 
 #[test]
@@ -139,13 +139,13 @@ fn aggregate_with_budget(bytes_max: u64, request: &Aggregate) -> Result<(Vec<Doc
     let row = |n: i64| doc! { "few": n % 3, "many": n * n % 211, "n": n, "tags": [n % 50, n % 7] };
     let aggregation = Aggregation::parse(request)?;
     // The result with unlimited memory is the reference, so it has one worker.
-    let workers = Workers::exactly(if bytes_max == u64::MAX { 1 } else { 3 });
-    let mut groups = Aggregator::new(&aggregation, workers.clone(), bytes_max);
+    let workers = Workers::with_count(if bytes_max == u64::MAX { 1 } else { 3 });
+    let mut aggregator = Aggregator::new(&aggregation, workers.clone(), bytes_max);
     let mut passes = 0;
     loop {
         // Each task fills the memory further, and adds to groups that the others have too.
-        workers.map_each((0..300).step_by(60), |first| {
-            let mut writer = groups.writer();
+        workers.map_owned((0..300).step_by(60), |first| {
+            let mut writer = aggregator.writer();
             for document in (first..first + 60).map(row) {
                 let provenance = Default::default();
                 let document = &document;
@@ -157,59 +157,61 @@ fn aggregate_with_budget(bytes_max: u64, request: &Aggregate) -> Result<(Vec<Doc
             writer.flush()
         })?;
         passes += 1;
-        if !groups.next_pass()? {
-            return Ok((groups.finish()?, passes));
+        if !aggregator.next_pass()? {
+            return Ok((aggregator.finish()?, passes));
         }
     }
 }
 
 #[test]
 fn several_passes_give_the_same_groups_as_one() {
-    let values = Aggregate::new().sum("n").min("n").distinct("n").distinct("many");
+    let base_request = Aggregate::new().sum("n").min("n").distinct("n").distinct("many");
     for request in [
-        values.clone(),
-        values.clone().by("few"),
-        values.clone().by("many"),
-        values.clone().by("many").sort("-count").sort("-distinct.n").limit(5),
-        values.by("$each(tags)").sort("sum.n").limit(20),
+        base_request.clone(),
+        base_request.clone().by("few"),
+        base_request.clone().by("many"),
+        base_request.clone().by("many").sort("-count").sort("-distinct.n").limit(5),
+        base_request.by("$each(tags)").sort("sum.n").limit(20),
     ] {
         let (expected, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
         for bytes_max in [4000, 7000] {
-            let (found, passes) = aggregate_with_budget(bytes_max, &request).unwrap();
+            let (actual, passes) = aggregate_with_budget(bytes_max, &request).unwrap();
             assert!(passes > 1, "{request:?}");
-            assert_eq!(found, expected, "{request:?}");
+            assert_eq!(actual, expected, "{request:?}");
         }
     }
 }
 
 #[test]
 fn a_limit_returns_the_first_of_all_groups() {
-    let groups = Aggregate::new().by("few").by("many").sum("n");
+    let base_request = Aggregate::new().by("few").by("many").sum("n");
     for request in [
-        groups.clone(),
-        groups.clone().sort("-count"),
-        groups.clone().sort("-count").sort("-by.many"),
-        groups.sort("by.few").sort("-sum.n"),
+        base_request.clone(),
+        base_request.clone().sort("-count"),
+        base_request.clone().sort("-count").sort("-by.many"),
+        base_request.sort("by.few").sort("-sum.n"),
     ] {
-        let (all, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
+        let (all_groups, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
         for limit in [0, 1, 7] {
-            let (first, _) =
+            let (limited_groups, _) =
                 aggregate_with_budget(u64::MAX, &request.clone().limit(limit)).unwrap();
-            assert_eq!(first, all[..limit as usize], "{request:?}");
+            assert_eq!(limited_groups, all_groups[..limit as usize], "{request:?}");
         }
     }
 }
 
 #[test]
 fn sorting_by_the_keys_gives_the_order_of_their_values() {
-    let groups = Aggregate::new().by("few").by("many");
+    let base_request = Aggregate::new().by("few").by("many");
     let pairs = |request: Aggregate| -> Vec<[Option<i64>; 2]> {
         let value = |group: &Document, name: &str| group.get(name).unwrap()?.as_i64();
-        let (all, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
-        all.iter().map(|group| [value(group, "by.few"), value(group, "by.many")]).collect()
+        let (all_groups, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
+        all_groups.iter().map(|group| [value(group, "by.few"), value(group, "by.many")]).collect()
     };
-    assert!(pairs(groups.clone().sort("by.few").sort("by.many")).is_sorted());
-    assert!(pairs(groups.sort("by.many").sort("by.few")).is_sorted_by_key(|it| (it[1], it[0])));
+    assert!(pairs(base_request.clone().sort("by.few").sort("by.many")).is_sorted());
+    assert!(
+        pairs(base_request.sort("by.many").sort("by.few")).is_sorted_by_key(|it| (it[1], it[0]))
+    );
 }
 
 #[test]

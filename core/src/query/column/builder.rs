@@ -1,22 +1,26 @@
-//! Builds a column. While all values are numbers on one scale (`numbers.rs`), only these numbers are collected.
-//! Otherwise the distinct values are collected, and `finish` chooses between a numeric encoding and a dictionary.
+//! Builds a column. While all values are numbers on one scale (`numbers.rs`), only these numbers are
+//! collected. Otherwise the distinct values are collected, and `finish` chooses between a numeric encoding
+//! and a dictionary.
+//!
+//! A *scale* maps values to 64-bit numbers. A *code* is the integer that represents the value of a row.
 
 use super::elements::{ElementColumn, RowValues};
 use super::numbers::{NumberRange, NumberScale};
 use super::packed_codes::PackedCodes;
 use super::{
-    FIRST_VALUE_CODE, FLOAT_MARK, NULL_CODE, ROWS_MAX, UNSTORED_CODE, decode_entry, is_identical,
+    COLUMN_ROWS_MAX, FIRST_VALUE_CODE, NULL_CODE, UNSTORED_CODE, WHOLE_FLOAT_MARKER, decode_entry,
+    is_identical,
 };
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::document::Value;
-use crate::query::byte_set::{ByteList, ByteSet};
+use crate::query::byte_set::{ByteStringList, ByteStringSet};
 use crate::query::{PathValues, order};
 
 /// The longest encoding of a value. Longer ones are rarely repeated, and would only copy the documents.
 const ENTRY_BYTES_MAX: usize = 256;
 /// A dictionary is small if it has at most one entry for this many rows. It is then better than a scale with
 /// exceptions.
-const SMALL_DICTIONARY_ROWS: usize = 16;
+const SMALL_DICTIONARY_ROWS_PER_ENTRY: usize = 16;
 /// One in this many rows may have no stored value, if this avoids a large dictionary. Readers then use its record.
 const ROWS_PER_EXCEPTION: usize = 256;
 /// A column may have one element for so many bytes of its distinct values.
@@ -27,11 +31,12 @@ const BYTES_PER_ELEMENT: usize = 4;
 pub struct ColumnBuilder {
     rows: ValueBuffer,
     /// The first and the last row of each run of leaves without a document.
-    gaps: Vec<(u16, u16)>,
+    documentless_row_ranges: Vec<(u16, u16)>,
     /// The values of all rows, from the first record on that has several.
     elements: Option<ValueBuffer>,
-    /// For each row, twice the number of its values, plus 1 if it is aligned. See [`ElementColumn`].
-    shapes: Vec<u32>,
+    /// For each row, twice the number of its values, plus 1 if it is aligned: it has one value for each object
+    /// of the array. See [`ElementColumn`].
+    value_counts_and_flags: Vec<u32>,
     /// The length of the prefix of the field's path that names the array.
     array_path_len: Option<u16>,
 }
@@ -40,11 +45,11 @@ pub struct ColumnBuilder {
 #[derive(Clone, Debug, Default)]
 struct ValueBuffer {
     /// [`UNSTORED_CODE`], [`NULL_CODE`], or [`FIRST_VALUE_CODE`] plus a position in `numbers` or in `dictionary`.
-    ids: Vec<u32>,
+    provisional_codes: Vec<u32>,
     /// The scale of `numbers`. Only one of `numbers` and `dictionary` has entries.
     scale: Option<NumberScale>,
     numbers: Vec<i64>,
-    dictionary: ByteSet,
+    dictionary: ByteStringSet,
     /// The bytes that the entries of `dictionary` may have.
     bytes_max: usize,
     entry_buffer: Vec<u8>,
@@ -56,26 +61,26 @@ impl ColumnBuilder {
         let rows = ValueBuffer { bytes_max, ..ValueBuffer::default() };
         ColumnBuilder {
             rows,
-            gaps: Vec::new(),
+            documentless_row_ranges: Vec::new(),
             elements: None,
-            shapes: Vec::new(),
+            value_counts_and_flags: Vec::new(),
             array_path_len: None,
         }
     }
 
     /// Adds a leaf without a document.
-    pub fn push_gap(&mut self) {
-        let row = self.rows.ids.len() as u16;
-        match self.gaps.last_mut() {
+    pub fn push_leaf_without_document(&mut self) {
+        let row = self.rows.provisional_codes.len() as u16;
+        match self.documentless_row_ranges.last_mut() {
             Some((_, last)) if *last + 1 == row => *last = row,
-            _ => self.gaps.push((row, row)),
+            _ => self.documentless_row_ranges.push((row, row)),
         }
         self.push(&PathValues::MISSING.into());
     }
 
     /// Whether a record has a value.
     pub fn has_values(&self) -> bool {
-        self.rows.ids.iter().any(|id| *id != NULL_CODE as u32)
+        self.rows.provisional_codes.iter().any(|id| *id != NULL_CODE as u32)
     }
 
     /// Adds a record with these values.
@@ -86,33 +91,41 @@ impl ColumnBuilder {
             PathValues::Many(_) => {
                 if self.elements.is_none() {
                     self.elements = Some(self.rows.clone());
-                    self.shapes = vec![2; self.rows.ids.len()];
+                    self.value_counts_and_flags = vec![2; self.rows.provisional_codes.len()];
                 }
-                self.rows.ids.push(UNSTORED_CODE as u32);
+                self.rows.provisional_codes.push(UNSTORED_CODE as u32);
             }
         }
         let (Some(elements), values) = (&mut self.elements, row_values.path_values.values()) else {
             return;
         };
         if values.len() > 1
-            && elements.ids.len() + values.len() > elements.bytes_max / BYTES_PER_ELEMENT
+            && elements.provisional_codes.len() + values.len()
+                > elements.bytes_max / BYTES_PER_ELEMENT
         {
-            elements.ids.push(UNSTORED_CODE as u32);
-            return self.shapes.push(2);
+            elements.provisional_codes.push(UNSTORED_CODE as u32);
+            return self.value_counts_and_flags.push(2);
         }
         values.iter().for_each(|value| elements.push(value));
         let is_aligned = row_values
             .array_path_len
-            .is_some_and(|current| *self.array_path_len.get_or_insert(current) == current);
-        self.shapes.push(2 * values.len() as u32 + u32::from(is_aligned));
+            .is_some_and(|path_len| *self.array_path_len.get_or_insert(path_len) == path_len);
+        self.value_counts_and_flags.push(2 * values.len() as u32 + u32::from(is_aligned));
     }
 
     /// Appends the column to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
-        assert!(self.rows.ids.len() as u64 <= ROWS_MAX, "a column has too many rows");
-        self.rows.finish(&self.gaps, out);
+        assert!(
+            self.rows.provisional_codes.len() as u64 <= COLUMN_ROWS_MAX,
+            "a column has too many rows"
+        );
+        self.rows.finish(&self.documentless_row_ranges, out);
         if let Some(elements) = self.elements {
-            ElementColumn::put(self.array_path_len.unwrap_or(0), &self.shapes, out);
+            ElementColumn::encode(
+                self.array_path_len.unwrap_or(0),
+                &self.value_counts_and_flags,
+                out,
+            );
             elements.finish(&[], out);
         }
     }
@@ -122,34 +135,34 @@ impl ValueBuffer {
     #[inline]
     fn push(&mut self, value: &Value) {
         if value.is_null() {
-            return self.ids.push(NULL_CODE as u32);
+            return self.provisional_codes.push(NULL_CODE as u32);
         }
-        if self.numbers.is_empty() && self.dictionary.list.len() == 0 {
+        if self.numbers.is_empty() && self.dictionary.strings.len() == 0 {
             self.scale = NumberScale::candidates_for(value)
                 .into_iter()
                 .find(|it| it.to_number(value).is_some());
         }
-        let number = self.scale.and_then(|current| {
-            current.to_number(value).or_else(|| self.change_scale(current, value))
-        });
+        let number = self
+            .scale
+            .and_then(|scale| scale.to_number(value).or_else(|| self.change_scale(scale, value)));
         if let Some(number) = number {
-            self.ids.push(FIRST_VALUE_CODE as u32 + self.numbers.len() as u32);
+            self.provisional_codes.push(FIRST_VALUE_CODE as u32 + self.numbers.len() as u32);
             return self.numbers.push(number);
         }
         self.switch_to_dictionary();
         let id = self.intern(value).unwrap_or(UNSTORED_CODE as u32);
-        self.ids.push(id);
+        self.provisional_codes.push(id);
     }
 
-    /// Moves the numbers from `old` to a scale of amounts that also has `value`, and returns its number. The first
+    /// Moves the numbers from `old_scale` to a scale of amounts that also has `value`, and returns its number. The first
     /// amount does not show how whole ones are stored. A column never returns to a scale that it has left.
     #[cold]
-    fn change_scale(&mut self, old: NumberScale, value: &Value) -> Option<i64> {
+    fn change_scale(&mut self, old_scale: NumberScale, value: &Value) -> Option<i64> {
         let scales = NumberScale::candidates_for(value).into_iter();
         scales.filter(|scale| matches!(scale, NumberScale::Amounts { .. })).find_map(|scale| {
             let number = scale.to_number(value)?;
             let converted =
-                self.numbers.iter().map(|number| scale.to_number(&old.to_value(*number)));
+                self.numbers.iter().map(|number| scale.to_number(&old_scale.to_value(*number)));
             self.numbers = converted.collect::<Option<_>>()?;
             self.scale = Some(scale);
             Some(number)
@@ -161,12 +174,12 @@ impl ValueBuffer {
     fn switch_to_dictionary(&mut self) {
         let Some(scale) = self.scale.take() else { return };
         let numbers = std::mem::take(&mut self.numbers);
-        let mut ids = std::mem::take(&mut self.ids);
+        let mut ids = std::mem::take(&mut self.provisional_codes);
         for id in ids.iter_mut().filter(|id| **id >= FIRST_VALUE_CODE as u32) {
             let value = scale.to_value(numbers[*id as usize - FIRST_VALUE_CODE as usize]);
             *id = self.intern(&value).unwrap_or(UNSTORED_CODE as u32);
         }
-        self.ids = ids;
+        self.provisional_codes = ids;
     }
 
     /// The id of a value in the dictionary, which is added if necessary. `None` if it cannot be stored.
@@ -182,49 +195,58 @@ impl ValueBuffer {
                 decode_entry(entry).is_some_and(|decoded| is_identical(&decoded, value))
             };
             if !is_exact(&self.entry_buffer) {
-                self.entry_buffer.push(FLOAT_MARK);
+                self.entry_buffer.push(WHOLE_FLOAT_MARKER);
                 is_exact(&self.entry_buffer).then_some(())?;
             }
         }
-        let at = match self.dictionary.list.bytes.len() + self.entry_buffer.len() <= self.bytes_max
-        {
-            true => self.dictionary.insert(&self.entry_buffer).0,
-            false => self.dictionary.position(&self.entry_buffer)?,
-        };
-        Some(FIRST_VALUE_CODE as u32 + at as u32)
+        let entry_index =
+            match self.dictionary.strings.bytes.len() + self.entry_buffer.len() <= self.bytes_max {
+                true => self.dictionary.insert(&self.entry_buffer).0,
+                false => self.dictionary.position(&self.entry_buffer)?,
+            };
+        Some(FIRST_VALUE_CODE as u32 + entry_index as u32)
     }
 
     fn finish(mut self, gaps: &[(u16, u16)], out: &mut Vec<u8>) {
         let mut codes = vec![UNSTORED_CODE, NULL_CODE];
-        let mut list = Vec::new();
+        let mut dictionary_bytes = Vec::new();
         let range = self
             .scale
             .and_then(|scale| NumberRange::from_numbers(scale, self.numbers.iter().copied()));
-        let numbers =
+        let number_range =
             range.inspect(|range| codes.extend(self.numbers.iter().copied().map(range.encoder())));
-        let numbers = numbers.or_else(|| {
+        let number_range = number_range.or_else(|| {
             self.switch_to_dictionary();
             self.try_numeric_encoding(&mut codes)
         });
-        let highest = match numbers {
-            Some(numbers) => numbers.max_code(),
-            None => write_dictionary(&self.dictionary.list, &mut codes, &mut list),
+        let max_code = match number_range {
+            Some(number_range) => number_range.max_code(),
+            None => write_dictionary(&self.dictionary.strings, &mut codes, &mut dictionary_bytes),
         };
-        let codes = self.ids.iter().map(|id| codes[*id as usize]);
+        let codes = self.provisional_codes.iter().map(|id| codes[*id as usize]);
         let has_unstored = codes.clone().any(|code| code == UNSTORED_CODE);
-        (self.ids.len() as u32, highest, has_unstored, gaps.len() as u32, numbers).put(out);
-        gaps.iter().for_each(|gap| gap.put(out));
-        out.extend_from_slice(&list);
-        PackedCodes::put(codes, highest, out);
+        (
+            self.provisional_codes.len() as u32,
+            max_code,
+            has_unstored,
+            gaps.len() as u32,
+            number_range,
+        )
+            .encode_to(out);
+        gaps.iter().for_each(|gap| gap.encode_to(out));
+        out.extend_from_slice(&dictionary_bytes);
+        PackedCodes::encode(codes, max_code, out);
     }
 
     /// Finds a scale for nearly all rows, and appends the code of each entry.
     fn try_numeric_encoding(&self, codes: &mut Vec<u64>) -> Option<NumberRange> {
-        let entries = Some(&self.dictionary.list).filter(|entries| entries.len() > 0)?;
-        let mut rows = vec![0; FIRST_VALUE_CODE as usize + entries.len()];
-        self.ids.iter().for_each(|id| rows[*id as usize] += 1);
-        let is_short = entries.len() * SMALL_DICTIONARY_ROWS <= self.ids.len();
-        let exceptions_max = if is_short { 0 } else { self.ids.len() / ROWS_PER_EXCEPTION };
+        let entries = Some(&self.dictionary.strings).filter(|entries| entries.len() > 0)?;
+        let mut row_counts = vec![0; FIRST_VALUE_CODE as usize + entries.len()];
+        self.provisional_codes.iter().for_each(|id| row_counts[*id as usize] += 1);
+        let is_small_dictionary =
+            entries.len() * SMALL_DICTIONARY_ROWS_PER_ENTRY <= self.provisional_codes.len();
+        let exceptions_max =
+            if is_small_dictionary { 0 } else { self.provisional_codes.len() / ROWS_PER_EXCEPTION };
         // The first value may be an exception itself.
         let samples =
             [0, entries.len() / 2].into_iter().filter_map(|at| decode_entry(entries.get(at)));
@@ -234,46 +256,48 @@ impl ValueBuffer {
         }
         scales.into_iter().find_map(|scale| {
             let mut entry_numbers = Vec::new();
-            let mut exceptions_left = exceptions_max;
-            for (entry, rows) in entries.iter().zip(&rows[FIRST_VALUE_CODE as usize..]) {
+            let mut remaining_exceptions = exceptions_max;
+            for (entry, row_count) in entries.iter().zip(&row_counts[FIRST_VALUE_CODE as usize..]) {
                 let number = decode_entry(entry).and_then(|value| scale.to_number(&value));
                 if number.is_none() {
-                    exceptions_left = exceptions_left.checked_sub(*rows)?;
+                    remaining_exceptions = remaining_exceptions.checked_sub(*row_count)?;
                 }
                 entry_numbers.push(number);
             }
-            let numbers =
+            let number_range =
                 NumberRange::from_numbers(scale, entry_numbers.iter().flatten().copied())?;
-            let code = numbers.encoder();
-            codes.extend(entry_numbers.iter().map(|number| number.map_or(UNSTORED_CODE, &code)));
-            Some(numbers)
+            let encode_number = number_range.encoder();
+            codes.extend(
+                entry_numbers.iter().map(|number| number.map_or(UNSTORED_CODE, &encode_number)),
+            );
+            Some(number_range)
         })
     }
 }
 
 /// Writes the entries in order, and appends the code of each. Returns the highest code.
-fn write_dictionary(entries: &ByteList, codes: &mut Vec<u64>, out: &mut Vec<u8>) -> u64 {
+fn write_dictionary(entries: &ByteStringList, codes: &mut Vec<u64>, out: &mut Vec<u8>) -> u64 {
     // Most comparisons are decided by the bytes after the beginning that all entries share.
     let common_prefix_len =
         |entry: &[u8]| entry.iter().zip(entries.get(0)).take_while(|(a, b)| a == b).count();
     let prefix_len = entries.iter().map(common_prefix_len).min().unwrap_or(0);
-    let head = |entry: &[u8]| {
-        let mut head = [0; 16];
-        head.iter_mut().zip(&entry[prefix_len..]).for_each(|(slot, byte)| *slot = *byte);
-        u128::from_be_bytes(head)
+    let leading_bytes = |entry: &[u8]| {
+        let mut leading_bytes = [0; 16];
+        leading_bytes.iter_mut().zip(&entry[prefix_len..]).for_each(|(slot, byte)| *slot = *byte);
+        u128::from_be_bytes(leading_bytes)
     };
-    let mut sorted: Vec<(u128, usize)> = entries.iter().map(head).zip(0..).collect();
+    let mut sorted: Vec<(u128, usize)> = entries.iter().map(leading_bytes).zip(0..).collect();
     sorted.sort_unstable_by(|a, b| {
         a.0.cmp(&b.0).then_with(|| entries.get(a.1).cmp(entries.get(b.1)))
     });
     codes.resize(FIRST_VALUE_CODE as usize + entries.len(), UNSTORED_CODE);
-    let mut start = 0_u32;
-    for (code, (_, at)) in (FIRST_VALUE_CODE..).zip(&sorted) {
-        codes[FIRST_VALUE_CODE as usize + at] = code;
-        start.put(out);
-        start += entries.get(*at).len() as u32;
+    let mut entry_offset = 0_u32;
+    for (code, (_, entry_index)) in (FIRST_VALUE_CODE..).zip(&sorted) {
+        codes[FIRST_VALUE_CODE as usize + entry_index] = code;
+        entry_offset.encode_to(out);
+        entry_offset += entries.get(*entry_index).len() as u32;
     }
-    start.put(out);
-    sorted.iter().for_each(|(_, at)| out.extend_from_slice(entries.get(*at)));
+    entry_offset.encode_to(out);
+    sorted.iter().for_each(|(_, entry_index)| out.extend_from_slice(entries.get(*entry_index)));
     NULL_CODE + entries.len() as u64
 }

@@ -24,7 +24,7 @@ mod packed_codes;
 mod row_reader;
 mod stripe;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::ops::Range;
@@ -36,7 +36,7 @@ use self::packed_codes::PackedCodes;
 use super::PathValues;
 use super::decimal::TEXTS;
 use super::order::{self, tag};
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::document::Value;
 use crate::error::{Code, Error, Result};
 
@@ -50,7 +50,7 @@ pub use stripe::{RowSelection, Stripe};
 pub type RowIndex = u32;
 
 /// The maximum number of rows in a column.
-pub const ROWS_MAX: u64 = 1 << u16::BITS;
+pub const COLUMN_ROWS_MAX: u64 = 1 << u16::BITS;
 /// The code of a value that the column does not store. Readers must use the record.
 pub(super) const UNSTORED_CODE: u64 = 0;
 /// The code of null and of a missing field.
@@ -58,23 +58,23 @@ pub(super) const NULL_CODE: u64 = 1;
 /// The code of the lowest stored value other than null.
 pub(super) const FIRST_VALUE_CODE: u64 = 2;
 /// Follows the encoding of a float without a fraction, which is that of the integer.
-const FLOAT_MARK: u8 = 0;
+const WHOLE_FLOAT_MARKER: u8 = 0;
 /// The encoding of a text writes its bytes 0 and 1 with the bytes 1 and 2.
 const ESCAPE_BYTE_MAX: u8 = 2;
 
 /// The values of one field in consecutive leaves.
 #[derive(Clone, Debug)]
 pub struct Column {
-    rows: usize,
+    row_count: usize,
     /// The highest code.
     max_code: u64,
     /// Whether a row has the code [`UNSTORED_CODE`].
     has_unstored: bool,
     /// The first and the last row of each run of leaves without a document, such as block headers and erased records.
-    gaps: Bytes,
+    gap_ranges: Bytes,
     encoding: ValueEncoding,
     codes: PackedCodes,
-    elements: Option<Box<ElementColumn>>,
+    element_column: Option<Box<ElementColumn>>,
 }
 
 /// How the codes from [`FIRST_VALUE_CODE`] on represent values.
@@ -93,24 +93,24 @@ impl Column {
     /// from a file must also pass [`Column::is_valid`].
     pub fn parse(bytes: &Bytes) -> Option<Column> {
         let mut rest = bytes.clone();
-        let mut column = Column::take(&mut rest, ROWS_MAX)?;
+        let mut column = Column::take_from_front(&mut rest, COLUMN_ROWS_MAX)?;
         if !rest.is_empty() {
-            column.elements = Some(Box::new(ElementColumn::parse(rest, column.rows)?));
+            column.element_column = Some(Box::new(ElementColumn::parse(rest, column.row_count)?));
         }
         Some(column)
     }
 
     /// Takes a column without its elements from the front of `bytes`.
-    fn take(bytes: &mut Bytes, rows_max: u64) -> Option<Column> {
+    fn take_from_front(bytes: &mut Bytes, rows_max: u64) -> Option<Column> {
         let mut rest = &bytes[..];
-        let (rows, max_code, has_unstored, gaps, numbers): (
+        let (row_count, max_code, has_unstored, gap_count, number_range): (
             u32,
             u64,
             bool,
             u32,
             Option<NumberRange>,
-        ) = Field::take(&mut rest)?;
-        if u64::from(rows) > rows_max || max_code < NULL_CODE {
+        ) = BinaryField::decode_from(&mut rest)?;
+        if u64::from(row_count) > rows_max || max_code < NULL_CODE {
             return None;
         }
         let mut take = |length: u64| {
@@ -118,39 +118,47 @@ impl Column {
             rest = remaining;
             Some(bytes.slice_ref(taken))
         };
-        let gaps = take(u64::from(gaps) * 4)?;
-        let encoding = match numbers {
-            Some(numbers) => {
-                (numbers.max_code() == max_code).then_some(ValueEncoding::Numbers(numbers))?
-            }
+        let gap_ranges = take(u64::from(gap_count) * 4)?;
+        let encoding = match number_range {
+            Some(number_range) => (number_range.max_code() == max_code)
+                .then_some(ValueEncoding::Numbers(number_range))?,
             None => {
                 let starts = take(max_code.checked_mul(4)?)?;
                 let entries = take(u32::from_le_bytes(*starts.last_chunk()?).into())?;
                 ValueEncoding::Dictionary { starts, entries }
             }
         };
-        let rows = rows as usize;
+        let row_count = row_count as usize;
         *bytes = bytes.slice_ref(rest);
-        let codes = PackedCodes::take(bytes, rows, max_code)?;
-        Some(Column { rows, max_code, has_unstored, gaps, encoding, codes, elements: None })
+        let codes = PackedCodes::take_from_front(bytes, row_count, max_code)?;
+        Some(Column {
+            row_count,
+            max_code,
+            has_unstored,
+            gap_ranges,
+            encoding,
+            codes,
+            element_column: None,
+        })
     }
 
     /// Whether the column has the properties on which its readers rely: no code is too high, and everything is in
     /// order.
     pub fn is_valid(&self) -> bool {
         let mut next = 0;
-        let are_gaps_valid = self.gaps().all(|gap| {
-            let is_valid = next <= gap.start && gap.start < gap.end && gap.end <= self.rows;
+        let are_gaps_valid = self.ranges_without_document().all(|gap| {
+            let is_valid = next <= gap.start && gap.start < gap.end && gap.end <= self.row_count;
             next = gap.end;
             is_valid
         });
         let lowest = if self.has_unstored { UNSTORED_CODE } else { NULL_CODE };
-        let max_distance =
-            self.codes.fold(self.rows, 0, |distance, code| code.wrapping_sub(lowest).max(distance));
+        let max_distance = self
+            .codes
+            .fold(self.row_count, 0, |distance, code| code.wrapping_sub(lowest).max(distance));
         are_gaps_valid
             && max_distance <= self.max_code - lowest
             && self.is_dictionary_valid()
-            && self.elements.as_ref().is_none_or(|elements| elements.is_valid(self.rows))
+            && self.element_column.as_ref().is_none_or(|elements| elements.is_valid(self.row_count))
     }
 
     fn is_dictionary_valid(&self) -> bool {
@@ -163,13 +171,13 @@ impl Column {
     }
 
     /// The number of rows.
-    pub fn rows(&self) -> usize {
-        self.rows
+    pub fn row_count(&self) -> usize {
+        self.row_count
     }
 
     /// The runs of rows without a document, in order.
-    pub fn gaps(&self) -> impl Iterator<Item = Range<usize>> + '_ {
-        self.gaps.as_chunks().0.iter().map(|&[a, b, c, d]| {
+    pub fn ranges_without_document(&self) -> impl Iterator<Item = Range<usize>> + '_ {
+        self.gap_ranges.as_chunks().0.iter().map(|&[a, b, c, d]| {
             usize::from(u16::from_le_bytes([a, b]))..usize::from(u16::from_le_bytes([c, d])) + 1
         })
     }
@@ -181,30 +189,31 @@ impl Column {
 
     /// Whether a record has no value.
     pub fn has_nulls(&self) -> bool {
-        let nulls =
-            self.codes.fold(self.rows, 0, |nulls, code| nulls + usize::from(code == NULL_CODE));
-        nulls > self.gaps().map(|gap| gap.len()).sum()
+        let nulls = self
+            .codes
+            .fold(self.row_count, 0, |nulls, code| nulls + usize::from(code == NULL_CODE));
+        nulls > self.ranges_without_document().map(|gap| gap.len()).sum()
     }
 
     /// The range of the values, if the codes of all rows stand for null or for numbers on a scale.
-    pub fn only_numbers(&self) -> Option<&NumberRange> {
-        self.numbers().filter(|_| !self.has_unstored)
+    pub fn range_if_only_numbers(&self) -> Option<&NumberRange> {
+        self.number_range().filter(|_| !self.has_unstored)
     }
 
     /// Whether the row has exactly these values, apart from those that the column does not store.
     pub fn is_consistent_with(&self, row: RowIndex, row_values: &RowValues<'_>) -> bool {
         let row_matches = match &row_values.path_values {
-            PathValues::One(value) => self.has_value(row, value),
+            PathValues::One(value) => self.row_has_value(row, value),
             PathValues::Many(_) => self.code(row) == UNSTORED_CODE,
         };
         row_matches
             && self
-                .elements
+                .element_column
                 .as_ref()
                 .is_none_or(|it| it.is_consistent_with(self.element_ranges()(row), row, row_values))
     }
 
-    fn has_value(&self, row: RowIndex, value: &Value) -> bool {
+    fn row_has_value(&self, row: RowIndex, value: &Value) -> bool {
         let code = self.code(row);
         code == UNSTORED_CODE
             || self.equals_text_fast(code, value)
@@ -216,7 +225,7 @@ impl Column {
         let Some(text) = value.as_str().filter(|_| code >= FIRST_VALUE_CODE) else { return false };
         match (&self.encoding, self.dictionary_entry(code)) {
             (ValueEncoding::Numbers(numbers), _) => {
-                numbers.scale.to_number(value) == Some(numbers.number(code))
+                numbers.scale.to_number(value) == Some(numbers.decode_number(code))
             }
             // The encoding escapes the bytes 0 and 1.
             (ValueEncoding::Dictionary { .. }, [tag::STRING, stored @ .., tag::END]) => {
@@ -232,7 +241,7 @@ impl Column {
         if self.max_code == NULL_CODE && !self.has_unstored {
             return Ok(());
         }
-        for row in (0..self.rows).map(|row| row as RowIndex) {
+        for row in (0..self.row_count).map(|row| row as RowIndex) {
             match self.code(row) {
                 NULL_CODE => {}
                 code => visit(row, self.value(code)?.as_i64().ok_or_else(invalid_value_error)?),
@@ -252,7 +261,7 @@ impl Column {
         &'a self,
         rows: &'a [RowIndex],
     ) -> impl ExactSizeIterator<Item = u64> + Clone + 'a {
-        self.codes.for_rows(rows)
+        self.codes.codes_for_rows(rows)
     }
 
     pub(super) fn max_code(&self) -> u64 {
@@ -260,11 +269,11 @@ impl Column {
     }
 
     /// Whether the column does not store the values of some rows.
-    pub fn has_unstored(&self) -> bool {
+    pub fn has_unstored_values(&self) -> bool {
         self.has_unstored
     }
 
-    pub(super) fn numbers(&self) -> Option<&NumberRange> {
+    pub(super) fn number_range(&self) -> Option<&NumberRange> {
         if let ValueEncoding::Numbers(numbers) = &self.encoding { Some(numbers) } else { None }
     }
 
@@ -273,7 +282,7 @@ impl Column {
         match &self.encoding {
             _ if code == NULL_CODE => Ok(Value::Null),
             _ if code == UNSTORED_CODE => Err(invalid_value_error()),
-            ValueEncoding::Numbers(numbers) => Ok(numbers.value(code)),
+            ValueEncoding::Numbers(numbers) => Ok(numbers.decode_value(code)),
             ValueEncoding::Dictionary { .. } => {
                 decode_entry(self.dictionary_entry(code)).ok_or_else(invalid_value_error)
             }
@@ -282,10 +291,10 @@ impl Column {
 
     /// Appends the ascending encoding of the value of a code.
     #[inline]
-    pub(super) fn encode(&self, code: u64, out: &mut Vec<u8>) -> Result<()> {
+    pub(super) fn encode_value(&self, code: u64, out: &mut Vec<u8>) -> Result<()> {
         match self.dictionary_entry(code) {
             entry @ [tag::STRING, ..] => out.extend_from_slice(entry),
-            // The encoding of a number has 9 or 11 bytes, so this entry has no `FLOAT_MARK`.
+            // The encoding of a number has 9 or 11 bytes, so this entry has no `WHOLE_FLOAT_MARKER`.
             entry @ [tag::NUMBER, ..] if matches!(entry.len(), 9 | 11) => {
                 out.extend_from_slice(entry)
             }
@@ -314,27 +323,28 @@ impl Column {
             return Ok(None);
         }
         let starts = starts.as_chunks().0;
-        let start = |at: usize| u32::from_le_bytes(starts[at]) as usize;
+        let start = |entry_index: usize| u32::from_le_bytes(starts[entry_index]) as usize;
         let finder = memchr::memmem::Finder::new(needle);
         let mut contains = vec![false; self.max_code as usize + 1];
-        let mut at = 0;
-        while let Some(distance) = finder.find(&entries[start(at)..]) {
-            let match_offset = start(at) + distance;
-            while start(at + 1) <= match_offset {
-                at += 1;
+        let mut entry_index = 0;
+        while let Some(distance) = finder.find(&entries[start(entry_index)..]) {
+            let match_offset = start(entry_index) + distance;
+            while start(entry_index + 1) <= match_offset {
+                entry_index += 1;
             }
             // A match that begins in a text cannot leave it, because `needle` lacks the byte that ends it.
-            let is_in_text = match_offset > start(at) && entries[start(at)] == tag::STRING;
-            contains[FIRST_VALUE_CODE as usize + at] =
-                is_in_text || accepts(FIRST_VALUE_CODE + at as u64)?;
-            at += 1;
+            let is_in_text =
+                match_offset > start(entry_index) && entries[start(entry_index)] == tag::STRING;
+            contains[FIRST_VALUE_CODE as usize + entry_index] =
+                is_in_text || accepts(FIRST_VALUE_CODE + entry_index as u64)?;
+            entry_index += 1;
         }
         Ok(Some(contains))
     }
 
     /// The codes of the texts that begin with `prefix`. Returns `None` unless all values are texts in a dictionary.
     pub(super) fn codes_with_prefix(&self, prefix: &str) -> Result<Option<Range<u64>>> {
-        if self.numbers().is_some() || !self.has_only_type(|value| value.as_str().is_some())? {
+        if self.number_range().is_some() || !self.has_only_type(|value| value.as_str().is_some())? {
             return Ok(None);
         }
         let prefix = order::encode_prefix(prefix);
@@ -348,8 +358,8 @@ impl Column {
     }
 
     /// How many leading bytes of the encoded values have the order of the codes. `None` if all bytes have it.
-    pub(super) fn ordered_prefix_len(&self) -> Option<usize> {
-        self.numbers()?.ordered_prefix_len()
+    pub(super) fn order_preserving_prefix_len(&self) -> Option<usize> {
+        self.number_range()?.order_preserving_prefix_len()
     }
 
     /// The first of `codes` whose value `predicate` accepts, or their end. It must accept those of all higher
@@ -372,7 +382,7 @@ impl Column {
 
     /// Whether minima and maxima compare all values in the order of their codes. They read some texts as amounts or
     /// times.
-    pub(super) fn has_min_max_order(&self) -> bool {
+    pub(super) fn is_ordered_for_min_max(&self) -> bool {
         let lower_bound = |text| {
             let prefix = order::encode_prefix(text);
             first_matching_code(FIRST_VALUE_CODE..self.max_code + 1, |code| {
@@ -380,7 +390,8 @@ impl Column {
             })
         };
         let is_text = |code| self.dictionary_entry(code).first() == Some(&tag::STRING);
-        self.numbers().is_some()
+        // `TEXTS` has the two bounds between which all decimal texts and time texts sort.
+        self.number_range().is_some()
             || self.max_code < FIRST_VALUE_CODE
             || is_text(FIRST_VALUE_CODE)
                 && is_text(self.max_code)
@@ -388,21 +399,23 @@ impl Column {
     }
 
     /// Whether different codes are different groups, and no value is an array.
-    pub(super) fn has_plain_values(&self) -> bool {
+    pub(super) fn has_distinct_scalar_values(&self) -> bool {
         let is_plain = |code| match self.dictionary_entry(code) {
             entry @ [tag::NUMBER, ..] => matches!(entry.len(), 9 | 11),
             entry => entry < &[tag::ARRAY][..],
         };
-        self.numbers().is_some() || (FIRST_VALUE_CODE..=self.max_code).all(is_plain)
+        self.number_range().is_some() || (FIRST_VALUE_CODE..=self.max_code).all(is_plain)
     }
 
     /// The dictionary entry of a code. It is empty if there is none.
     #[inline]
     fn dictionary_entry(&self, code: u64) -> &[u8] {
         let ValueEncoding::Dictionary { starts, entries } = &self.encoding else { return &[] };
-        let Some(at) = code.checked_sub(FIRST_VALUE_CODE) else { return &[] };
-        let start = |at: u64| u32::from_le_bytes(starts.as_chunks().0[at as usize]) as usize;
-        &entries[start(at)..start(at + 1)]
+        let Some(entry_index) = code.checked_sub(FIRST_VALUE_CODE) else { return &[] };
+        let start = |entry_index: u64| {
+            u32::from_le_bytes(starts.as_chunks().0[entry_index as usize]) as usize
+        };
+        &entries[start(entry_index)..start(entry_index + 1)]
     }
 }
 
@@ -434,7 +447,7 @@ pub(super) fn try_first_matching_code(
 fn decode_entry(mut entry: &[u8]) -> Option<Value> {
     match (order::decode(&mut entry, false)?, entry) {
         (value, []) => Some(value),
-        (Value::Int(integer), [FLOAT_MARK]) => Some(Value::Float(integer as f64)),
+        (Value::Int(integer), [WHOLE_FLOAT_MARKER]) => Some(Value::Float(integer as f64)),
         _ => None,
     }
 }

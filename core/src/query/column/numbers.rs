@@ -2,9 +2,11 @@
 //! steps that all distances share. So times in whole seconds need fewer bits than those in microseconds.
 
 use super::FIRST_VALUE_CODE;
-use super::numeric_text::{self, AMOUNT_DIGITS, DATE_TIME_BYTES, MILLION, TimeNotation};
+use super::numeric_text::{
+    self, AMOUNT_DECIMALS_MAX, DATE_TIME_BYTES, MILLIONTHS_PER_UNIT, TimeNotation,
+};
 use super::packed_codes::CODE_MAX;
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::document::{Timestamp, Value};
 use crate::query::EventTime;
 use crate::query::reading::{NANOS_PER_SECOND, nanos};
@@ -13,7 +15,7 @@ use crate::query::reading::{NANOS_PER_SECOND, nanos};
 const AMOUNT_LIMIT: f64 = 1e9;
 const MINUTE_NANOS: i64 = 60_000_000_000;
 /// The year 1973, in nanoseconds. Since then, each zone differs from UTC by whole minutes.
-const WHOLE_MINUTES_FROM: i64 = 94_694_400_000_000_000;
+const WHOLE_MINUTE_OFFSETS_SINCE_NANOS: i64 = 94_694_400_000_000_000;
 
 /// A mapping between values and 64-bit numbers. A higher number always means a higher amount or a later time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,8 +28,8 @@ pub(in super::super) enum NumberScale {
     Timestamps,
     /// A time as text.
     TimeTexts(TimeNotation),
-    /// A decimal text in millionths. It is written with at least `digits` decimals.
-    DecimalTexts { digits: u8 },
+    /// A decimal text in millionths. It is written with at least `decimals_min` decimals.
+    DecimalTexts { decimals_min: u8 },
 }
 
 impl NumberScale {
@@ -47,16 +49,16 @@ impl NumberScale {
         {
             return vec![
                 NumberScale::TimeTexts(detected),
-                NumberScale::TimeTexts(detected.with_digits(0)),
+                NumberScale::TimeTexts(detected.with_fraction_digits_min(0)),
             ];
         }
         // A text of only digits is more often a name than an amount. A dictionary keeps the order of such texts.
-        let detected =
+        let decimals =
             text.split_once('.').and_then(|(_, fraction)| u8::try_from(fraction.len()).ok());
-        let detected = detected.filter(|digits| *digits <= AMOUNT_DIGITS).into_iter();
-        detected
-            .flat_map(|detected| [detected, 2, 1, 0])
-            .map(|digits| NumberScale::DecimalTexts { digits })
+        let decimals = decimals.filter(|digits| *digits <= AMOUNT_DECIMALS_MAX).into_iter();
+        decimals
+            .flat_map(|decimals| [decimals, 2, 1, 0])
+            .map(|digits| NumberScale::DecimalTexts { decimals_min: digits })
             .collect()
     }
 
@@ -72,7 +74,7 @@ impl NumberScale {
             (NumberScale::Integers, Value::Int(int)) => return Some(*int),
             (NumberScale::Amounts { .. }, _) => {
                 let amount = value.as_f64().filter(|amount| amount.abs() < AMOUNT_LIMIT)?;
-                (amount * MILLION as f64).round() as i64
+                (amount * MILLIONTHS_PER_UNIT as f64).round() as i64
             }
             (NumberScale::Timestamps, Value::Timestamp(time)) => time.micros(),
             (NumberScale::TimeTexts(notation), Value::String(text)) => {
@@ -90,13 +92,15 @@ impl NumberScale {
     pub(super) fn to_value(self, number: i64) -> Value {
         match self {
             NumberScale::Integers => Value::Int(number),
-            NumberScale::Amounts { whole_as_integers: true } if number % MILLION == 0 => {
-                Value::Int(number / MILLION)
+            NumberScale::Amounts { whole_as_integers: true }
+                if number % MILLIONTHS_PER_UNIT == 0 =>
+            {
+                Value::Int(number / MILLIONTHS_PER_UNIT)
             }
-            NumberScale::Amounts { .. } => Value::Float(number as f64 / MILLION as f64),
+            NumberScale::Amounts { .. } => Value::Float(number as f64 / MILLIONTHS_PER_UNIT as f64),
             NumberScale::Timestamps => Value::Timestamp(Timestamp::from_micros(number)),
             NumberScale::TimeTexts(notation) => notation.format(number).into(),
-            NumberScale::DecimalTexts { digits } => {
+            NumberScale::DecimalTexts { decimals_min: digits } => {
                 numeric_text::decimal_text(number, digits).into()
             }
         }
@@ -110,7 +114,7 @@ pub struct NumberRange {
     lowest: i64,
     step: u64,
     /// The number of steps to the highest number.
-    steps: u64,
+    step_count: u64,
 }
 
 impl NumberRange {
@@ -130,17 +134,17 @@ impl NumberRange {
             }
         }
         let step = step.max(1);
-        NumberRange { scale, lowest, step, steps: highest.abs_diff(lowest) / step }.validate()
+        NumberRange { scale, lowest, step, step_count: highest.abs_diff(lowest) / step }.validate()
     }
 
     fn validate(self) -> Option<Self> {
-        self.lowest.checked_add_unsigned(self.steps.checked_mul(self.step)?)?;
-        (self.step > 0 && self.steps <= CODE_MAX - FIRST_VALUE_CODE).then_some(self)
+        self.lowest.checked_add_unsigned(self.step_count.checked_mul(self.step)?)?;
+        (self.step > 0 && self.step_count <= CODE_MAX - FIRST_VALUE_CODE).then_some(self)
     }
 
     /// The highest code.
     pub(in super::super) fn max_code(&self) -> u64 {
-        FIRST_VALUE_CODE + self.steps
+        FIRST_VALUE_CODE + self.step_count
     }
 
     /// A function from one of the numbers to its code.
@@ -151,23 +155,25 @@ impl NumberRange {
     }
 
     #[inline]
-    pub(in super::super) fn number(&self, code: u64) -> i64 {
+    pub(in super::super) fn decode_number(&self, code: u64) -> i64 {
         self.lowest.wrapping_add_unsigned((code - FIRST_VALUE_CODE) * self.step)
     }
 
-    pub(in super::super) fn value(&self, code: u64) -> Value {
-        self.scale.to_value(self.number(code))
+    pub(in super::super) fn decode_value(&self, code: u64) -> Value {
+        self.scale.to_value(self.decode_number(code))
     }
 
-    /// The sum of the numbers of `count` codes whose sum is `codes`.
-    pub(in super::super) fn sum(&self, count: u32, codes: u128) -> i128 {
-        let steps = codes - u128::from(count) * u128::from(FIRST_VALUE_CODE);
+    /// The sum of the numbers of `count` codes whose sum is `code_sum`.
+    pub(in super::super) fn sum(&self, count: u32, code_sum: u128) -> i128 {
+        let steps = code_sum - u128::from(count) * u128::from(FIRST_VALUE_CODE);
         i128::from(count) * i128::from(self.lowest) + (steps * u128::from(self.step)) as i128
     }
 
     /// The nanoseconds of one unit of the numbers, if all of them are times in the same unit.
     fn unit_nanos(&self) -> Option<i128> {
-        let unit = |code| Some(nanos(&self.value(code))? / i128::from(self.number(code)));
+        // `nanos` accepts a timestamp, a time text with an offset or a Unix time.
+        let unit =
+            |code| Some(nanos(&self.decode_value(code))? / i128::from(self.decode_number(code)));
         match self.scale {
             NumberScale::Integers => {
                 unit(FIRST_VALUE_CODE).filter(|low| Some(*low) == unit(self.max_code()))
@@ -180,39 +186,41 @@ impl NumberRange {
 
     /// A function from a code to its seconds since 1970, if all codes stand for times.
     pub(in super::super) fn seconds_decoder(&self) -> Option<impl Fn(u64) -> i64 + '_> {
-        let per_second = i64::try_from(NANOS_PER_SECOND / self.unit_nanos()?).ok()?;
-        let local_seconds = move |code| self.number(code).div_euclid(per_second);
-        let first =
-            i64::try_from(nanos(&self.value(FIRST_VALUE_CODE))?.div_euclid(NANOS_PER_SECOND))
-                .ok()?;
-        let offset = local_seconds(FIRST_VALUE_CODE) - first;
-        Some(move |code| local_seconds(code) - offset)
+        let units_per_second = i64::try_from(NANOS_PER_SECOND / self.unit_nanos()?).ok()?;
+        let local_seconds = move |code| self.decode_number(code).div_euclid(units_per_second);
+        let first_utc_seconds = i64::try_from(
+            nanos(&self.decode_value(FIRST_VALUE_CODE))?.div_euclid(NANOS_PER_SECOND),
+        )
+        .ok()?;
+        let zone_offset_seconds = local_seconds(FIRST_VALUE_CODE) - first_utc_seconds;
+        Some(move |code| local_seconds(code) - zone_offset_seconds)
     }
 
     /// A function from a code to a number for its minute, if the values are times of day without a zone. Null has
     /// its own.
     pub(in super::super) fn local_minute_decoder(&self) -> Option<impl Fn(u64) -> u64 + '_> {
         let is_local = matches!(self.scale, NumberScale::TimeTexts(it) if !it.has_zone() && !it.is_date_only());
-        let minute = |code| (self.number(code) / MINUTE_NANOS - self.lowest / MINUTE_NANOS) as u64;
+        let minute =
+            |code| (self.decode_number(code) / MINUTE_NANOS - self.lowest / MINUTE_NANOS) as u64;
         let decode = move |code| if code < FIRST_VALUE_CODE { 0 } else { 1 + minute(code) };
-        (is_local && self.lowest >= WHOLE_MINUTES_FROM).then_some(decode)
+        (is_local && self.lowest >= WHOLE_MINUTE_OFFSETS_SINCE_NANOS).then_some(decode)
     }
 
     /// The most decimals that an amount needs.
     pub(in super::super) fn decimals_max(&self) -> u8 {
         numeric_text::decimal_places(self.lowest)
-            .max(numeric_text::decimal_places((self.step % MILLION as u64) as i64))
+            .max(numeric_text::decimal_places((self.step % MILLIONTHS_PER_UNIT as u64) as i64))
     }
 
     /// How many leading bytes of the encoded values have the order of the codes. `None` if all bytes have it. As
     /// texts, `"9.00"` is after `"10.00"`, and `"…:00.5Z"` after `"…:00.55Z"`.
-    pub(in super::super) fn ordered_prefix_len(&self) -> Option<usize> {
+    pub(in super::super) fn order_preserving_prefix_len(&self) -> Option<usize> {
         match self.scale {
             NumberScale::DecimalTexts { .. } => Some(1),
             NumberScale::TimeTexts(notation) if notation.has_zone() => {
-                let sizes = [self.lowest.unsigned_abs(), self.step * self.steps.min(1)];
-                let is_fixed = sizes.iter().all(|it| notation.fits_min_digits(*it));
-                (!is_fixed).then_some(1 + DATE_TIME_BYTES)
+                let magnitudes = [self.lowest.unsigned_abs(), self.step * self.step_count.min(1)];
+                let has_fixed_width = magnitudes.iter().all(|it| notation.fits_min_digits(*it));
+                (!has_fixed_width).then_some(1 + DATE_TIME_BYTES)
             }
             _ => None,
         }
@@ -220,11 +228,11 @@ impl NumberRange {
 
     /// Whether the values that are on one side of `operand` have consecutive codes. This is not so if some integers
     /// are read as seconds, and others as milliseconds.
-    pub(in super::super) fn is_ordered_for(&self, operand: &Value) -> bool {
+    pub(in super::super) fn is_ordered_for_operand(&self, operand: &Value) -> bool {
         match (self.scale, operand) {
             (NumberScale::DecimalTexts { .. }, Value::String(_)) => false,
             (NumberScale::TimeTexts(_), Value::String(_)) => {
-                self.ordered_prefix_len().is_none() || nanos(operand).is_some()
+                self.order_preserving_prefix_len().is_none() || nanos(operand).is_some()
             }
             (NumberScale::TimeTexts(_) | NumberScale::DecimalTexts { .. }, _) => true,
             (_, Value::Timestamp(_) | Value::String(_)) => self.unit_nanos().is_some(),
@@ -233,10 +241,11 @@ impl NumberRange {
     }
 
     /// Whether the values have the order of their codes as event times.
-    pub(in super::super) fn is_ordered_as(&self, time: &EventTime) -> bool {
-        let has_fixed_offset = || time.has_fixed_offset(self.lowest, self.number(self.max_code()));
+    pub(in super::super) fn is_ordered_as_event_time(&self, event_time: &EventTime) -> bool {
+        let has_fixed_offset =
+            || event_time.has_fixed_offset(self.lowest, self.decode_number(self.max_code()));
         let is_local = matches!(self.scale, NumberScale::TimeTexts(it) if it.is_date_only() || has_fixed_offset());
-        !time.has_format() && (is_local || self.unit_nanos().is_some())
+        !event_time.has_time_format() && (is_local || self.unit_nanos().is_some())
     }
 }
 
@@ -281,39 +290,39 @@ fn gcd(mut a: u64, mut b: u64) -> u64 {
     b
 }
 
-impl Field for NumberRange {
-    fn put(&self, out: &mut Vec<u8>) {
+impl BinaryField for NumberRange {
+    fn encode_to(&self, out: &mut Vec<u8>) {
         match self.scale {
-            NumberScale::Integers => 0_u8.put(out),
-            NumberScale::Amounts { whole_as_integers } => (1_u8, whole_as_integers).put(out),
-            NumberScale::Timestamps => 2_u8.put(out),
-            NumberScale::TimeTexts(notation) => (4_u8, notation).put(out),
-            NumberScale::DecimalTexts { digits } => (5_u8, digits).put(out),
+            NumberScale::Integers => 0_u8.encode_to(out),
+            NumberScale::Amounts { whole_as_integers } => (1_u8, whole_as_integers).encode_to(out),
+            NumberScale::Timestamps => 2_u8.encode_to(out),
+            NumberScale::TimeTexts(notation) => (4_u8, notation).encode_to(out),
+            NumberScale::DecimalTexts { decimals_min: digits } => (5_u8, digits).encode_to(out),
         }
-        (self.lowest, self.step, self.steps).put(out);
+        (self.lowest, self.step, self.step_count).encode_to(out);
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
+    fn decode_from(input: &mut &[u8]) -> Option<Self> {
         let mut offset_minutes = None;
-        let scale = match u8::take(from)? {
+        let scale = match u8::decode_from(input)? {
             0 => NumberScale::Integers,
-            1 => NumberScale::Amounts { whole_as_integers: Field::take(from)? },
+            1 => NumberScale::Amounts { whole_as_integers: BinaryField::decode_from(input)? },
             2 => NumberScale::Timestamps,
             // The first version of the files counts these times in UTC.
             3 => {
-                let (digits, offset): (u8, Option<u16>) = Field::take(from)?;
+                let (digits, offset): (u8, Option<u16>) = BinaryField::decode_from(input)?;
                 offset_minutes = offset.map(u16::cast_signed);
                 NumberScale::TimeTexts(TimeNotation::rfc_3339(digits, offset_minutes)?)
             }
-            4 => NumberScale::TimeTexts(Field::take(from)?),
+            4 => NumberScale::TimeTexts(BinaryField::decode_from(input)?),
             5 => NumberScale::DecimalTexts {
-                digits: u8::take(from).filter(|it| *it <= AMOUNT_DIGITS)?,
+                decimals_min: u8::decode_from(input).filter(|it| *it <= AMOUNT_DECIMALS_MAX)?,
             },
             _ => return None,
         };
-        let (lowest, step, steps): (i64, _, _) = Field::take(from)?;
+        let (lowest, step, step_count): (i64, _, _) = BinaryField::decode_from(input)?;
         let lowest = lowest.checked_add(i64::from(offset_minutes.unwrap_or(0)) * MINUTE_NANOS)?;
-        NumberRange { scale, lowest, step, steps }.validate()
+        NumberRange { scale, lowest, step, step_count }.validate()
     }
 }
 
@@ -328,8 +337,8 @@ mod tests {
             for quotient in [0, 1, 7, u64::MAX / step] {
                 for offset in [0, 1, step / 2, step - 1] {
                     let number = quotient.wrapping_mul(step).wrapping_add(offset);
-                    let found = divider.divides(number).then(|| divider.quotient(number));
-                    assert_eq!(found, number.is_multiple_of(step).then_some(number / step));
+                    let actual = divider.divides(number).then(|| divider.quotient(number));
+                    assert_eq!(actual, number.is_multiple_of(step).then_some(number / step));
                 }
             }
         }

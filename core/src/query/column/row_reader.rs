@@ -7,7 +7,7 @@ use crate::document::{DocumentRef, Value, compare_names};
 use crate::error::Result;
 use crate::query::{PathValues, RecordSource, Target};
 
-/// Reads the same targets from many records.
+/// Reads the same targets from many records. A target is a field, or metadata such as `$key`.
 #[derive(Clone, Debug)]
 pub struct RowReader {
     /// The names of the targets that are top-level fields, in canonical order.
@@ -41,7 +41,7 @@ impl RowReader {
     #[inline]
     pub fn load_record(&mut self, document: DocumentRef<'_>) {
         // In a damaged document, `values` searches each field alone, and returns the error for those that it affects.
-        self.has_values = document.read_named(&self.names, &mut self.values).is_ok();
+        self.has_values = document.read_named_fields(&self.names, &mut self.values).is_ok();
     }
 
     /// The values of `column`, which has this `target`, in the current `record`.
@@ -61,5 +61,6 @@ impl RowReader {
 
 /// The name of a target that can only mean one top-level field, as it is stored.
 fn top_level_name(target: &Target) -> Option<&str> {
-    target.field().filter(|path| !path.is_nested() && path.reading().is_none())?.names().next()
+    // A path such as `$number(…)` or `$time(…)` has a conversion, so its values are not the stored ones.
+    target.field().filter(|path| !path.is_nested() && path.conversion().is_none())?.names().next()
 }

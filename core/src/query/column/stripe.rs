@@ -50,7 +50,8 @@ impl Stripe {
         let mut next = row(seqs.start);
         let end = row(seqs.end);
         // The columns can be of different ages. A record that is erased in one of them has no value there.
-        let mut gaps: Vec<_> = self.columns.iter().flat_map(|(_, column)| column.gaps()).collect();
+        let mut gaps: Vec<_> =
+            self.columns.iter().flat_map(|(_, column)| column.ranges_without_document()).collect();
         gaps.sort_unstable_by_key(|gap| gap.start);
         let mut rows = Vec::with_capacity(end - next);
         for gap in gaps.into_iter().chain(std::iter::once(end..end)) {
@@ -61,15 +62,18 @@ impl Stripe {
     }
 
     /// Marks a row as undecided if the columns do not store its values of `targets`.
-    pub fn require_values(&self, targets: &[Target], selection: &mut RowSelection) {
+    pub fn mark_rows_without_values(&self, targets: &[Target], selection: &mut RowSelection) {
         for target in targets {
             match self.column(target) {
-                Some(column) if !column.flat_column().has_unstored() => {}
+                Some(column) if !column.scalar_column().has_unstored_values() => {}
                 Some(column) => {
-                    let flat = column.flat_column();
-                    let span = column.element_ranges();
-                    selection
-                        .mark_undecided(|row| span(row).any(|at| flat.code(at) == UNSTORED_CODE));
+                    let scalar_column = column.scalar_column();
+                    let element_range_of = column.element_ranges();
+                    selection.mark_undecided(|row| {
+                        // Each value is stored as an integer code. `UNSTORED_CODE` stands for one that only the record has.
+                        element_range_of(row)
+                            .any(|element_row| scalar_column.code(element_row) == UNSTORED_CODE)
+                    });
                 }
                 None => selection.mark_undecided(|_| true),
             }
@@ -83,16 +87,16 @@ impl Stripe {
         targets: impl IntoIterator<Item = &'t Target>,
         rows: &mut Vec<RowIndex>,
     ) -> Vec<RowIndex> {
-        let mut taken = Vec::new();
+        let mut array_rows = Vec::new();
         let columns = targets.into_iter().flat_map(|it| self.column(it));
-        for column in columns.filter(|column| column.has_elements()) {
-            taken.extend(rows.extract_if(.., |row| column.code(*row) == UNSTORED_CODE));
+        for column in columns.filter(|column| column.has_array_elements()) {
+            array_rows.extend(rows.extract_if(.., |row| column.code(*row) == UNSTORED_CODE));
         }
-        taken
+        array_rows
     }
 
     /// A row as a record. It has only the values of the columns, and its sequence number.
-    pub fn source(&self, row: RowIndex) -> impl RecordSource + '_ {
+    pub fn row_as_record(&self, row: RowIndex) -> impl RecordSource + '_ {
         StripeRow { stripe: self, row }
     }
 }
@@ -112,8 +116,8 @@ struct StripeRow<'a> {
 
 impl StripeRow<'_> {
     fn value(&self, name: &str) -> Result<Value> {
-        let found = self.stripe.columns.iter().find(|(target, _)| target.as_str() == name);
-        let (_, column) = found.ok_or_else(|| missing_column_error(name))?;
+        let entry = self.stripe.columns.iter().find(|(target, _)| target.as_str() == name);
+        let (_, column) = entry.ok_or_else(|| missing_column_error(name))?;
         column.value(column.code(self.row))
     }
 }

@@ -1,4 +1,6 @@
 //! Tests of single columns. `shard/columns/tests` compares the results of queries with and without them.
+//! A column stores a number for each row, the *code* of its value. `UNSTORED_CODE` means that the value must
+//! be read from the record.
 
 use std::borrow::Cow;
 
@@ -24,37 +26,38 @@ fn encode_column(values: &[Value]) -> Bytes {
 }
 
 /// The column of these values, after checking that it has each of them.
-fn column(values: &[Value]) -> Column {
+fn build_checked_column(values: &[Value]) -> Column {
     let column = Column::parse(&encode_column(values)).unwrap();
     assert!(column.is_valid());
     for (row, value) in (0..).zip(values) {
         assert!(column.is_consistent_with(row, &single_value(value)), "{value:?}");
         if column.code(row) != UNSTORED_CODE {
-            let mut found = Vec::new();
+            let mut actual = Vec::new();
             let mut expected = Vec::new();
-            column.encode(column.code(row), &mut found).unwrap();
+            column.encode_value(column.code(row), &mut actual).unwrap();
             order::encode(value, false, &mut expected);
-            assert_eq!(found, expected, "{value:?}");
+            assert_eq!(actual, expected, "{value:?}");
         }
     }
     column
 }
 
 fn detected_scale(values: &[Value]) -> Option<NumberScale> {
-    column(values).only_numbers().map(|numbers| numbers.scale)
+    build_checked_column(values).range_if_only_numbers().map(|numbers| numbers.scale)
 }
 
 #[test]
-fn numbers_and_times_of_one_notation_need_no_list() {
+fn numbers_and_times_of_one_notation_need_no_dictionary() {
     let amounts = |whole_as_integers| Some(NumberScale::Amounts { whole_as_integers });
-    let texts = |digits, offset| TimeNotation::rfc_3339(digits, offset).map(NumberScale::TimeTexts);
+    let time_texts =
+        |digits, offset| TimeNotation::rfc_3339(digits, offset).map(NumberScale::TimeTexts);
     let same_notation = |text| Some(NumberScale::TimeTexts(TimeNotation::detect(text).unwrap()));
-    let decimals = |digits| Some(NumberScale::DecimalTexts { digits });
+    let decimals = |digits| Some(NumberScale::DecimalTexts { decimals_min: digits });
     let cases: [(&[Value], _); 23] = [
         (&["2026-01-31".into(), "1969-12-31".into()], same_notation("2000-01-01")),
         (&["2026-01-31 12:00:00".into()], same_notation("2000-01-01 00:00:00")),
         (&["2026-01-31 12:00:00.25+01".into()], same_notation("2000-01-01 00:00:00.00+01")),
-        (&["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()], texts(0, None)),
+        (&["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()], time_texts(0, None)),
         (&["2026-02-30".into()], None),
         (&["12.50".into(), "-0.05".into(), "9000000000000.00".into()], decimals(2)),
         (&["12.25".into(), "12.5".into(), "3".into()], decimals(0)),
@@ -66,9 +69,12 @@ fn numbers_and_times_of_one_notation_need_no_list() {
         (&[12.into(), 19.99.into()], amounts(true)),
         (&[12.0.into(), 0.000_001.into()], amounts(false)),
         (&[Timestamp::from_micros(-5).into()], Some(NumberScale::Timestamps)),
-        (&["2026-01-31T12:00:00Z".into(), "1969-12-31T23:59:59Z".into()], texts(0, None)),
-        (&["2026-01-31T12:00:00.250Z".into(), "2026-01-31T12:00:01.000Z".into()], texts(3, None)),
-        (&["2026-01-31T00:10:00.000001-00:30".into()], texts(6, Some(-30))),
+        (&["2026-01-31T12:00:00Z".into(), "1969-12-31T23:59:59Z".into()], time_texts(0, None)),
+        (
+            &["2026-01-31T12:00:00.250Z".into(), "2026-01-31T12:00:01.000Z".into()],
+            time_texts(3, None),
+        ),
+        (&["2026-01-31T00:10:00.000001-00:30".into()], time_texts(6, Some(-30))),
         (&["2026-01-31T12:00:00Z".into(), "2026-01-31T12:00:00+00:00".into()], None),
         (&["9999-01-31T12:00:00Z".into()], None),
         (&[12.into(), 12.0.into()], None),
@@ -84,9 +90,9 @@ fn numbers_and_times_of_one_notation_need_no_list() {
 #[test]
 fn a_code_has_only_the_bits_that_the_values_need() {
     let seconds =
-        (0..4096).map(|at| Timestamp::from_micros((1_800_000_000 + at) * 1_000_000).into());
+        (0..4096).map(|index| Timestamp::from_micros((1_800_000_000 + index) * 1_000_000).into());
     assert!(encode_column(&seconds.collect::<Vec<_>>()).len() < 4096 * 13 / 8 + 64);
-    let actions = (0..4096).map(|at| format!("action {}", at % 6).into());
+    let actions = (0..4096).map(|index| format!("action {}", index % 6).into());
     assert!(encode_column(&actions.collect::<Vec<_>>()).len() < 4096 * 3 / 8 + 160);
 }
 
@@ -94,18 +100,20 @@ fn a_code_has_only_the_bits_that_the_values_need() {
 fn a_few_exceptions_among_many_numbers_are_left_to_their_records() {
     let mut values: Vec<Value> = (0..1000).map(Value::from).collect();
     values[0] = "unknown".into();
-    let found = column(&values);
-    assert!(found.numbers().is_some() && found.only_numbers().is_none());
-    assert_eq!((found.code(0), found.code(1)), (UNSTORED_CODE, FIRST_VALUE_CODE));
+    let built_column = build_checked_column(&values);
+    assert!(
+        built_column.number_range().is_some() && built_column.range_if_only_numbers().is_none()
+    );
+    assert_eq!((built_column.code(0), built_column.code(1)), (UNSTORED_CODE, FIRST_VALUE_CODE));
 }
 
 #[test]
 fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
     let values =
         ["x".repeat(300).into(), (-0.0).into(), Value::Array(vec![2.0.into()]), "x".into()];
-    let found = column(&values);
+    let built_column = build_checked_column(&values);
     assert_eq!(
-        found.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(),
+        built_column.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(),
         [UNSTORED_CODE, UNSTORED_CODE, UNSTORED_CODE, FIRST_VALUE_CODE]
     );
     let mut builder = ColumnBuilder::new(7);
@@ -114,22 +122,23 @@ fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
         builder.push(&single_value(&text.into()));
     }
     builder.finish(&mut bytes);
-    let full = Column::parse(&bytes.into()).unwrap();
+    let full_column = Column::parse(&bytes.into()).unwrap();
     assert_eq!(
-        full.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(),
+        full_column.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(),
         [FIRST_VALUE_CODE, FIRST_VALUE_CODE + 1, UNSTORED_CODE, FIRST_VALUE_CODE]
     );
 }
 
 #[test]
-fn times_of_the_first_version_count_in_utc() {
+fn time_texts_in_format_version_1_are_decoded_as_utc() {
     let mut bytes = Vec::new();
     let digits = 3_u8;
     let offset_minutes = Some((-30_i16).cast_unsigned());
     let noon_s = 43_200_i64;
-    (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64).put(&mut bytes);
-    let numbers = NumberRange::take(&mut &bytes[..]).unwrap();
-    assert_eq!(numbers.value(FIRST_VALUE_CODE + 1), "1970-01-01T11:30:00.250-00:30".into());
+    (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64)
+        .encode_to(&mut bytes);
+    let numbers = NumberRange::decode_from(&mut &bytes[..]).unwrap();
+    assert_eq!(numbers.decode_value(FIRST_VALUE_CODE + 1), "1970-01-01T11:30:00.250-00:30".into());
     assert_eq!(numbers.seconds_decoder().unwrap()(FIRST_VALUE_CODE + 4), noon_s + 1);
 }
 
@@ -154,9 +163,9 @@ fn the_values_in_arrays_are_kept_and_verified() {
     builder.finish(&mut bytes);
     let column = Column::parse(&bytes.clone().into()).unwrap();
     assert!(column.is_valid());
-    let objects: Vec<_> = (0..5).map(|row| column.object_count(row, "a".len())).collect();
-    assert_eq!(objects, [None, Some(3), Some(0), None, None]);
-    assert_eq!(column.flatten(&[1, 4]).unstored_rows().collect::<Vec<_>>(), [1]);
+    let object_counts: Vec<_> = (0..5).map(|row| column.object_count(row, "a".len())).collect();
+    assert_eq!(object_counts, [None, Some(3), Some(0), None, None]);
+    assert_eq!(column.flatten(&[1, 4]).rows_with_unstored_values().collect::<Vec<_>>(), [1]);
     for (row, row_values) in (0..4).zip(&values) {
         assert_eq!(
             values.iter().filter(|it| column.is_consistent_with(row, it)).count(),
@@ -165,11 +174,11 @@ fn the_values_in_arrays_are_kept_and_verified() {
         );
         assert!(column.is_consistent_with(row, row_values), "{row}");
     }
-    for (at, bit) in (0..bytes.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+    for (offset, bit) in (0..bytes.len()).flat_map(|offset| (0..8).map(move |bit| (offset, bit))) {
         let mut changed = bytes.clone();
-        changed[at] ^= 1 << bit;
+        changed[offset] ^= 1 << bit;
         if let Some(column) = Column::parse(&changed.into()).filter(Column::is_valid) {
-            let rows: Vec<RowIndex> = (0..column.rows() as RowIndex).collect();
+            let rows: Vec<RowIndex> = (0..column.row_count() as RowIndex).collect();
             assert!(column.distinct_elements(&rows).0.len() >= rows.len());
         }
     }
@@ -191,33 +200,33 @@ fn any_value() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::cases::cases(2500)))]
+    #![proptest_config(ProptestConfig::with_cases(crate::cases::case_count(2500)))]
 
     #[test]
     fn codes_have_the_order_of_their_values(values in prop::collection::vec(any_value(), 0..8)) {
-        let column = column(&values);
-        let mut known: Vec<_> = (0..).map(|row| column.code(row)).take(values.len()).zip(&values).collect();
-        known.retain(|(code, _)| *code != UNSTORED_CODE);
-        known.sort_by_key(|(code, _)| *code);
-        let beginning = |(_, value): &(u64, &Value)| {
+        let column = build_checked_column(&values);
+        let mut stored_codes: Vec<_> = (0..).map(|row| column.code(row)).take(values.len()).zip(&values).collect();
+        stored_codes.retain(|(code, _)| *code != UNSTORED_CODE);
+        stored_codes.sort_by_key(|(code, _)| *code);
+        let ordered_prefix = |(_, value): &(u64, &Value)| {
             let mut encoded = Vec::new();
             order::encode(value, false, &mut encoded);
-            encoded.truncate(column.ordered_prefix_len().unwrap_or(usize::MAX));
+            encoded.truncate(column.order_preserving_prefix_len().unwrap_or(usize::MAX));
             encoded
         };
-        prop_assert!(known.iter().map(beginning).is_sorted());
+        prop_assert!(stored_codes.iter().map(ordered_prefix).is_sorted());
     }
 
     #[test]
     fn changed_bytes_are_refused_or_can_be_read(
         values in prop::collection::vec(any_value(), 1..8),
-        (at, mask) in (any::<usize>(), 1..=u8::MAX),
+        (offset, mask) in (any::<usize>(), 1..=u8::MAX),
     ) {
         let mut bytes = encode_column(&values).to_vec();
-        let at = at % bytes.len();
-        bytes[at] ^= mask;
+        let offset = offset % bytes.len();
+        bytes[offset] ^= mask;
         if let Some(column) = Column::parse(&bytes.into()).filter(Column::is_valid) {
-            for code in (0..column.rows()).map(|row| column.code(row as RowIndex)) {
+            for code in (0..column.row_count()).map(|row| column.code(row as RowIndex)) {
                 let error = column.value(code).err().map(|error| error.code());
                 prop_assert!(matches!(error, None | Some(Code::Corrupt)));
             }

@@ -22,22 +22,22 @@ pub(in super::super) const DECIMAL_TAG: &str = "$decimal";
 
 /// The operand for a decimal. Equal decimals give equal operands.
 pub(in super::super) fn decimal_operand(decimal: &Decimal<'_>) -> Value {
-    Value::Object(Object::from_iter([(DECIMAL_TAG, decimal.text(0))]))
+    Value::Object(Object::from_iter([(DECIMAL_TAG, decimal.to_plain_text(0))]))
 }
 
 /// The value of an object whose only name is `$decimal`.
-pub(in super::super) fn decimal_tag_value(operand: &Value) -> Option<&Value> {
+pub(in super::super) fn decimal_object_value(operand: &Value) -> Option<&Value> {
     operand.as_object().filter(|object| object.len() == 1)?.get(DECIMAL_TAG)
 }
 
 /// The decimal of a valid decimal operand.
 pub(in super::super) fn parse_decimal_operand(operand: &Value) -> Option<Decimal<'_>> {
-    Decimal::parse(decimal_tag_value(operand)?.as_str()?)
+    Decimal::parse(decimal_object_value(operand)?.as_str()?)
 }
 
 /// Replaces the decimals in a whole array or object by their text, which is how documents contain them.
 pub(super) fn to_stored_form(value: &Value) -> Value {
-    match (value, parse_decimal_operand(value).and(decimal_tag_value(value))) {
+    match (value, parse_decimal_operand(value).and(decimal_object_value(value))) {
         (_, Some(text)) => text.clone(),
         (Value::Array(items), _) => Value::Array(items.iter().map(to_stored_form).collect()),
         (Value::Object(object), _) => Value::Object(
@@ -52,10 +52,11 @@ pub(super) fn to_stored_form(value: &Value) -> Value {
 pub(in super::super) fn compare_coerced(value: &Value, operand: &Value) -> Option<Ordering> {
     let compare_same_type = || same_type(value, operand).then(|| compare(value, operand));
     match (value, operand) {
-        (Value::Timestamp(parsed_value), Value::Timestamp(time)) => Some(parsed_value.cmp(time)),
+        (Value::Timestamp(timestamp), Value::Timestamp(time)) => Some(timestamp.cmp(time)),
         (Value::String(_), Value::Int(_) | Value::Float(_)) | (_, Value::Object(_)) => {
             compare_amounts(value, operand)
         }
+        // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
         (_, Value::Timestamp(time)) => Some(nanos(value)?.cmp(&time.nanos())),
         (_, Value::String(text)) => {
             let compare_times = |operand| Some(nanos(value)?.cmp(&operand));
@@ -74,8 +75,9 @@ fn compare_amounts(value: &Value, operand: &Value) -> Option<Ordering> {
         _ => None,
     };
     let integer = integer.filter(|integer| compare(integer, value).is_eq());
-    let parsed_value = Decimal::of(integer.as_ref().unwrap_or(value), &mut value_buffer)?;
-    let operand = Decimal::of(decimal_tag_value(operand).unwrap_or(operand), &mut operand_buffer)?;
+    let parsed_value = Decimal::from_value(integer.as_ref().unwrap_or(value), &mut value_buffer)?;
+    let operand =
+        Decimal::from_value(decimal_object_value(operand).unwrap_or(operand), &mut operand_buffer)?;
     Some(parsed_value.compare(&operand))
 }
 

@@ -1,5 +1,7 @@
 //! Filters on columns. A condition is checked once for each distinct value, or at the few values of a binary
-//! search. Each row then costs only a comparison of its code.
+//! search. Each row then costs only a comparison of its code, the integer that represents its value.
+//!
+//! `ValueTest::Moment` compares the event time of a record with an instant.
 
 use std::ops::Range;
 
@@ -10,8 +12,8 @@ use crate::error::{Code, Error, Result};
 use crate::query::Target;
 use crate::query::column::numbers::NumberScale;
 use crate::query::column::{
-    Column, FIRST_VALUE_CODE, NULL_CODE, NumberRange, ROWS_MAX, RowIndex, RowSelection, Stripe,
-    UNSTORED_CODE, first_matching_code,
+    COLUMN_ROWS_MAX, Column, FIRST_VALUE_CODE, NULL_CODE, NumberRange, RowIndex, RowSelection,
+    Stripe, UNSTORED_CODE, first_matching_code,
 };
 use crate::query::order::{compare, same_type};
 use crate::query::reading::nanos;
@@ -19,17 +21,17 @@ use crate::query::reading::nanos;
 /// Looking up one operand of a list takes as long as checking so many rows.
 const ROWS_PER_OPERAND: usize = 32;
 /// Searching this many texts of a dictionary at once takes as long as searching one by itself.
-const TEXTS_PER_ROW: u64 = 16;
+const DICTIONARY_TEXTS_PER_ROW: u64 = 16;
 
 /// Returns whether a condition accepts each of some rows.
 pub(super) type TestEvaluator<'a> = &'a mut dyn FnMut(&Target, &ValueTest) -> Result<Vec<bool>>;
 
 impl Filter {
     /// The distinct values whose columns can narrow this filter, in the order in which they occur.
-    pub fn targets(&self) -> Vec<Target> {
+    pub fn column_targets(&self) -> Vec<Target> {
         let mut targets = Vec::new();
-        let usable = self.0.conjuncts().iter().filter(|node| !node.needs_record());
-        usable.for_each(|node| node.add_targets(&mut targets));
+        let column_conjuncts = self.0.conjuncts().iter().filter(|node| !node.needs_record());
+        column_conjuncts.for_each(|node| node.add_targets(&mut targets));
         targets
     }
 
@@ -38,15 +40,19 @@ impl Filter {
         self.0.needs_record()
     }
 
-    /// Whether no row of a stripe can match. `range` returns the range of a column without reading it, if it is known.
-    pub fn excludes(&self, range: impl Fn(&Target) -> Option<NumberRange>) -> bool {
+    /// Whether no row of a stripe can match. `number_range_of` returns the range of a column without reading it, if it is known.
+    pub fn excludes_stripe(
+        &self,
+        number_range_of: impl Fn(&Target) -> Option<NumberRange>,
+    ) -> bool {
         self.0.conjuncts().iter().any(|node| match node {
             FilterNode::Condition(
                 target,
                 test @ (ValueTest::Compare(..) | ValueTest::Moment(..)),
             ) => {
                 // A stripe with type mismatches is read, so that the query reports them.
-                let numbers = range(target).filter(|numbers| !test.may_mismatch_range(numbers));
+                let numbers = number_range_of(target)
+                    .filter(|numbers| !test.range_may_have_mismatch(numbers));
                 numbers
                     .and_then(|it| test.accepted_code_range(&it))
                     .is_some_and(|codes| codes.is_empty())
@@ -56,14 +62,18 @@ impl Filter {
     }
 
     /// Whether a condition can meet a value of a type that it cannot compare.
-    pub(crate) fn can_mismatch(&self) -> bool {
+    pub(crate) fn can_have_type_mismatch(&self) -> bool {
         !self.type_sensitive_tests().is_empty()
     }
 
     /// Whether a column may have a value that a condition cannot compare. Rows with the code [`UNSTORED_CODE`] do not count.
-    pub(crate) fn may_mismatch_stripe(&self, stripe: &Stripe, rows: &[RowIndex]) -> Result<bool> {
+    pub(crate) fn may_have_type_mismatch_in(
+        &self,
+        stripe: &Stripe,
+        rows: &[RowIndex],
+    ) -> Result<bool> {
         for (path, tests) in self.type_sensitive_tests() {
-            let has_conversion = path.reading().is_some();
+            let has_conversion = path.conversion().is_some();
             let target = Target::Field(path);
             let has_null = |column: &Column| column.codes(rows).any(|code| code == NULL_CODE);
             if has_conversion && stripe.column(&target).is_some_and(has_null) {
@@ -71,7 +81,7 @@ impl Filter {
             }
             for (target, test) in tests.iter().flat_map(|test| test.column_tests(&target)) {
                 if let Some(column) = stripe.column(&target)
-                    && test.may_mismatch_column(column.flat_column())?
+                    && test.column_may_have_mismatch(column.scalar_column())?
                 {
                     return Ok(true);
                 }
@@ -81,28 +91,32 @@ impl Filter {
     }
 
     /// Returns those of `rows` that may match. The stripe need not have the columns of all conditions.
-    pub fn narrow(&self, stripe: &Stripe, mut rows: Vec<RowIndex>) -> Result<RowSelection> {
-        let mut is_complete = true;
-        let mut undecided = Vec::new();
+    pub fn select_candidate_rows(
+        &self,
+        stripe: &Stripe,
+        mut rows: Vec<RowIndex>,
+    ) -> Result<RowSelection> {
+        let mut has_all_columns = true;
+        let mut is_row_undecided = Vec::new();
         for node in self.0.conjuncts() {
             if node.needs_record() || node.targets().iter().any(|it| stripe.column(it).is_none()) {
-                is_complete = false;
+                has_all_columns = false;
                 continue;
             }
             let mut undecided_positions = Vec::new();
             let mut accepted = node.evaluate_rows(rows.len(), &mut |target, test| {
                 test.evaluate_stripe(stripe, target, &rows, &mut undecided_positions)
             })?;
-            for at in undecided_positions {
-                undecided.resize(ROWS_MAX as usize, false);
-                accepted[at] = true;
-                undecided[rows[at] as usize] = true;
+            for position in undecided_positions {
+                is_row_undecided.resize(COLUMN_ROWS_MAX as usize, false);
+                accepted[position] = true;
+                is_row_undecided[rows[position] as usize] = true;
             }
             retain_accepted(&mut rows, &accepted);
         }
         let mut selection = RowSelection { matched: rows, undecided: Vec::new() };
-        if !is_complete || !undecided.is_empty() {
-            selection.mark_undecided(|row| !is_complete || undecided[row as usize]);
+        if !has_all_columns || !is_row_undecided.is_empty() {
+            selection.mark_undecided(|row| !has_all_columns || is_row_undecided[row as usize]);
         }
         Ok(selection)
     }
@@ -111,8 +125,8 @@ impl Filter {
 /// Keeps the accepted rows. The loop has no branch, because the processor could not predict it.
 fn retain_accepted(rows: &mut Vec<RowIndex>, accepted: &[bool]) {
     let mut kept_count = 0;
-    for (at, is_accepted) in accepted.iter().enumerate() {
-        rows[kept_count] = rows[at];
+    for (position, is_accepted) in accepted.iter().enumerate() {
+        rows[kept_count] = rows[position];
         kept_count += usize::from(*is_accepted);
     }
     rows.truncate(kept_count);
@@ -156,16 +170,16 @@ impl FilterNode {
         match self {
             FilterNode::And(nodes) | FilterNode::Or(nodes) => {
                 let needs_all = matches!(self, FilterNode::And(_));
-                let mut all = vec![needs_all; count];
+                let mut results = vec![needs_all; count];
                 for node in nodes {
                     for (combined, verdict) in
-                        all.iter_mut().zip(node.evaluate_rows(count, evaluate_test)?)
+                        results.iter_mut().zip(node.evaluate_rows(count, evaluate_test)?)
                     {
                         *combined =
                             if needs_all { *combined & verdict } else { *combined | verdict };
                     }
                 }
-                Ok(all)
+                Ok(results)
             }
             FilterNode::Not(node) => {
                 Ok(node.evaluate_rows(count, evaluate_test)?.into_iter().map(|it| !it).collect())
@@ -182,8 +196,8 @@ impl ValueTest {
     /// The columns that decide this test of `target`, each with its test. `$elemMatch` has those of the objects'
     /// fields.
     fn column_tests(&self, target: &Target) -> Vec<(Target, &ValueTest)> {
-        let inner = if let ValueTest::ElemMatch(element) = self {
-            element.column_tests(target)
+        let inner = if let ValueTest::ElemMatch(elem_match) = self {
+            elem_match.column_tests(target)
         } else {
             None
         };
@@ -200,8 +214,8 @@ impl ValueTest {
         undecided_positions: &mut Vec<usize>,
     ) -> Result<Vec<bool>> {
         match self {
-            ValueTest::ElemMatch(element) if element.column_tests(target).is_some() => {
-                element.evaluate_stripe(stripe, target, rows, undecided_positions)
+            ValueTest::ElemMatch(elem_match) if elem_match.column_tests(target).is_some() => {
+                elem_match.evaluate_stripe(stripe, target, rows, undecided_positions)
             }
             ValueTest::Exists(false) => {
                 let exists = ValueTest::Exists(true).evaluate_stripe(
@@ -214,7 +228,7 @@ impl ValueTest {
             }
             _ => {
                 let flattened = stripe.required_column(target)?.flatten(rows);
-                undecided_positions.extend(flattened.unstored_rows());
+                undecided_positions.extend(flattened.rows_with_unstored_values());
                 Ok(flattened.any_per_parent(
                     self.evaluate_column(flattened.column, &flattened.rows)?,
                     rows.len(),
@@ -224,7 +238,7 @@ impl ValueTest {
     }
 
     /// Whether a numeric column may have type mismatches. They are at its ends, or next to the operand of a range.
-    fn may_mismatch_range(&self, numbers: &NumberRange) -> bool {
+    fn range_may_have_mismatch(&self, numbers: &NumberRange) -> bool {
         let (low, high) = (FIRST_VALUE_CODE, numbers.max_code());
         let interval = self.accepted_code_range(numbers);
         let may_mismatch_anywhere = match (self, numbers.scale) {
@@ -245,36 +259,38 @@ impl ValueTest {
         };
         let Range { start, end } = interval.unwrap_or(low..high);
         let codes = [low, high, start.saturating_sub(1), start, end.saturating_sub(1), end];
-        let lowest = numbers.value(low);
-        let has_other_type = |operand: &Value| match (operand, &lowest) {
+        let lowest_value = numbers.decode_value(low);
+        let has_other_type = |operand: &Value| match (operand, &lowest_value) {
             (Value::String(_), Value::String(_)) => false,
             (Value::String(text), _) => starts_like_number(text),
             _ => false,
         };
         may_mismatch_anywhere
             || self.equality_operands().iter().any(has_other_type)
-            || codes
-                .iter()
-                .any(|code| self.find_mismatch(&numbers.value(low.max(high.min(*code)))).is_some())
+            || codes.iter().any(|code| {
+                self.find_mismatch(&numbers.decode_value(low.max(high.min(*code)))).is_some()
+            })
     }
 
-    fn may_mismatch_column(&self, column: &Column) -> Result<bool> {
-        if let Some(numbers) = column.numbers() {
-            return Ok(self.may_mismatch_range(numbers));
+    fn column_may_have_mismatch(&self, column: &Column) -> Result<bool> {
+        if let Some(numbers) = column.number_range() {
+            return Ok(self.range_may_have_mismatch(numbers));
         }
         if column.max_code() < FIRST_VALUE_CODE {
             return Ok(false);
         }
         // The values are sorted by type, so the ends show whether all have that of the operand.
         let ends = [column.value(FIRST_VALUE_CODE)?, column.value(column.max_code())?];
-        let fits = |operand: &Value| ends.iter().all(|end| same_type(end, operand));
+        let has_column_type = |operand: &Value| ends.iter().all(|end| same_type(end, operand));
         let is_uniform = match self {
-            ValueTest::Equals(_) | ValueTest::In(_) => self.equality_operands().iter().all(fits),
+            ValueTest::Equals(_) | ValueTest::In(_) => {
+                self.equality_operands().iter().all(has_column_type)
+            }
             ValueTest::Compare(_, operand) => {
-                fits(operand) && !operand.as_str().is_some_and(starts_like_number)
+                has_column_type(operand) && !operand.as_str().is_some_and(starts_like_number)
             }
             ValueTest::Moment(..) | ValueTest::ElemMatch(_) => false,
-            _ => fits(&"".into()),
+            _ => has_column_type(&"".into()),
         };
         for code in (FIRST_VALUE_CODE..=column.max_code()).take_while(|_| !is_uniform) {
             if self.find_mismatch(&column.value(code)?).is_some() {
@@ -288,13 +304,13 @@ impl ValueTest {
     pub(super) fn evaluate_column(&self, column: &Column, rows: &[RowIndex]) -> Result<Vec<bool>> {
         let codes = column.codes(rows);
         let intervals = self.accepted_code_ranges(column, rows.len())?;
-        let fits_lookup_table = column.max_code() <= 2 * ROWS_MAX.max(rows.len() as u64);
+        let fits_lookup_table = column.max_code() <= 2 * COLUMN_ROWS_MAX.max(rows.len() as u64);
         let accepts = |code| match column.text(code).filter(|_| self.searches_text()) {
             Some(text) => Ok(self.accepts_text(text)),
             None => Ok(code != UNSTORED_CODE && self.accepts(&column.value(code)?)),
         };
         if let ValueTest::Contains(part) = self
-            && column.max_code() <= TEXTS_PER_ROW * rows.len() as u64
+            && column.max_code() <= DICTIONARY_TEXTS_PER_ROW * rows.len() as u64
             && let Some(contains) = column.codes_containing(part, accepts)?
         {
             return Ok(codes.map(|code| contains[code as usize]).collect());
@@ -304,16 +320,17 @@ impl ValueTest {
             Some(&[Range { start, end }]) => {
                 return Ok(codes.map(|code| code.wrapping_sub(start) < end - start).collect());
             }
-            Some(all) if !fits_lookup_table => {
-                let next = |code| all.get(all.partition_point(|it| it.end <= code));
+            Some(ranges) if !fits_lookup_table => {
+                let next = |code| ranges.get(ranges.partition_point(|it| it.end <= code));
                 return Ok(codes
                     .map(|code| next(code).is_some_and(|it| it.start <= code))
                     .collect());
             }
             None if !fits_lookup_table => return codes.map(accepts).collect(),
-            Some(all) => {
+            Some(ranges) => {
                 is_accepted.resize(column.max_code() as usize + 1, false);
-                all.iter()
+                ranges
+                    .iter()
                     .for_each(|it| is_accepted[it.start as usize..it.end as usize].fill(true));
             }
             None => {
@@ -337,15 +354,15 @@ impl ValueTest {
     fn accepted_code_ranges(
         &self,
         column: &Column,
-        rows: usize,
+        row_count: usize,
     ) -> Result<Option<Vec<Range<u64>>>> {
-        let all = FIRST_VALUE_CODE..column.max_code() + 1;
-        let interval = match (self, column.numbers()) {
+        let all_codes = FIRST_VALUE_CODE..column.max_code() + 1;
+        let interval = match (self, column.number_range()) {
             (ValueTest::Exists(must_exist), _) => {
-                Some(if *must_exist { all } else { NULL_CODE..FIRST_VALUE_CODE })
+                Some(if *must_exist { all_codes } else { NULL_CODE..FIRST_VALUE_CODE })
             }
             (ValueTest::Equals(_) | ValueTest::In(_), _) => {
-                return equal_codes(self.equality_operands(), column, rows);
+                return equal_codes(self.equality_operands(), column, row_count);
             }
             (_, Some(numbers)) => self.accepted_code_range(numbers),
             (ValueTest::Prefix(prefix), None) => column.codes_with_prefix(prefix)?,
@@ -359,10 +376,15 @@ impl ValueTest {
             ) if (operand.as_str().is_none() || nanos(operand).is_none())
                 && column.has_only_type(|value| same_type(value, operand))? =>
             {
-                let is_lower_bound = matches!(op, CompareOp::Above | CompareOp::AtLeast);
-                let edge = column
-                    .first_matching_value(all.clone(), |it| self.accepts(it) == is_lower_bound)?;
-                Some(if is_lower_bound { edge..all.end } else { FIRST_VALUE_CODE..edge })
+                let is_lower_bound = matches!(op, CompareOp::GreaterThan | CompareOp::AtLeast);
+                let boundary_code = column.first_matching_value(all_codes.clone(), |it| {
+                    self.accepts(it) == is_lower_bound
+                })?;
+                Some(if is_lower_bound {
+                    boundary_code..all_codes.end
+                } else {
+                    FIRST_VALUE_CODE..boundary_code
+                })
             }
             _ => None,
         };
@@ -372,24 +394,26 @@ impl ValueTest {
     /// The codes that are accepted, if they are consecutive. Null is never among them.
     fn accepted_code_range(&self, numbers: &NumberRange) -> Option<Range<u64>> {
         let (op, is_ordered) = match self {
-            ValueTest::Compare(op, operand) => (op, numbers.is_ordered_for(operand)),
-            ValueTest::Moment(op, _, time) => (op, numbers.is_ordered_as(time)),
+            ValueTest::Compare(op, operand) => (op, numbers.is_ordered_for_operand(operand)),
+            ValueTest::Moment(op, _, event_time) => {
+                (op, numbers.is_ordered_as_event_time(event_time))
+            }
             _ => return None,
         };
         if !is_ordered || self.accepts(&Value::Null) {
             return None;
         }
-        let all = FIRST_VALUE_CODE..numbers.max_code() + 1;
-        let accepts = |code| self.accepts(&numbers.value(code));
+        let all_codes = FIRST_VALUE_CODE..numbers.max_code() + 1;
+        let accepts = |code| self.accepts(&numbers.decode_value(code));
         // Most stripes are wholly inside or outside of a range of times.
-        Some(match (accepts(all.start), accepts(all.end - 1), op) {
-            (true, true, _) => all,
+        Some(match (accepts(all_codes.start), accepts(all_codes.end - 1), op) {
+            (true, true, _) => all_codes,
             (false, false, _) => FIRST_VALUE_CODE..FIRST_VALUE_CODE,
-            (.., CompareOp::Above | CompareOp::AtLeast) => {
-                first_matching_code(all.clone(), accepts)..all.end
+            (.., CompareOp::GreaterThan | CompareOp::AtLeast) => {
+                first_matching_code(all_codes.clone(), accepts)..all_codes.end
             }
-            (.., CompareOp::Below | CompareOp::AtMost) => {
-                FIRST_VALUE_CODE..first_matching_code(all, |code| !accepts(code))
+            (.., CompareOp::LessThan | CompareOp::AtMost) => {
+                FIRST_VALUE_CODE..first_matching_code(all_codes, |code| !accepts(code))
             }
         })
     }
@@ -400,11 +424,11 @@ impl ValueTest {
 fn equal_codes(
     operands: &[Value],
     column: &Column,
-    rows: usize,
+    row_count: usize,
 ) -> Result<Option<Vec<Range<u64>>>> {
     let is_scalar = |it: &Value| !matches!(it, Value::Array(_) | Value::Object(_));
-    if operands.len() > (rows / ROWS_PER_OPERAND).min(column.max_code() as usize).max(1)
-        || column.ordered_prefix_len().is_some()
+    if operands.len() > (row_count / ROWS_PER_OPERAND).min(column.max_code() as usize).max(1)
+        || column.order_preserving_prefix_len().is_some()
         || !operands.last().is_some_and(|last| is_scalar(last) && last.as_timestamp().is_none())
         || !column.has_only_type(is_scalar)?
     {

@@ -19,14 +19,14 @@ impl ElemMatch {
     /// Whether the element satisfies all conditions. Only objects have fields.
     pub fn accepts(&self, element: &Value) -> bool {
         (self.tests_whole_element || element.as_object().is_some())
-            && self.check(&self.node, element)
+            && self.matches_node(&self.node, element)
     }
 
-    fn check(&self, node: &FilterNode, element: &Value) -> bool {
+    fn matches_node(&self, node: &FilterNode, element: &Value) -> bool {
         match node {
-            FilterNode::And(nodes) => nodes.iter().all(|node| self.check(node, element)),
-            FilterNode::Or(nodes) => nodes.iter().any(|node| self.check(node, element)),
-            FilterNode::Not(node) => !self.check(node, element),
+            FilterNode::And(nodes) => nodes.iter().all(|node| self.matches_node(node, element)),
+            FilterNode::Or(nodes) => nodes.iter().any(|node| self.matches_node(node, element)),
+            FilterNode::Not(node) => !self.matches_node(node, element),
             FilterNode::Condition(_, test @ ValueTest::ElemMatch(_))
                 if self.tests_whole_element =>
             {
@@ -34,16 +34,19 @@ impl ElemMatch {
             }
             // In an inner array, different values could satisfy the conditions.
             FilterNode::Condition(_, test) if self.tests_whole_element => {
-                test.accepts_single(element)
+                test.accepts_value_itself(element)
             }
             FilterNode::Condition(target, test) => match target.field().zip(element.as_object()) {
                 Some((path, object)) => test.accepts_any(&PathValues::in_object(object, path)),
                 None => test.accepts(&Value::Null),
             },
-            FilterNode::Words(Some(path), phrase) if !self.tests_whole_element => element
-                .as_object()
-                .is_some_and(|object| phrase.is_in_any(&PathValues::in_object(object, path))),
-            FilterNode::Words(_, phrase) => phrase.is_in(element),
+            // `FilterNode::Words` is `$words`, the search for a phrase. Without a path, any text can match.
+            FilterNode::Words(Some(path), phrase) if !self.tests_whole_element => {
+                element.as_object().is_some_and(|object| {
+                    phrase.matches_any_value(&PathValues::in_object(object, path))
+                })
+            }
+            FilterNode::Words(_, phrase) => phrase.matches_value(element),
         }
     }
 
@@ -64,23 +67,23 @@ impl ElemMatch {
     }
 
     /// Whether the array of each of `rows` has an object that satisfies all conditions. Appends the positions of
-    /// the rows that only their records can decide to `undecided`.
+    /// the rows that only their records can decide to `undecided_positions`.
     pub(super) fn evaluate_stripe(
         &self,
         stripe: &Stripe,
         array: &Target,
         rows: &[RowIndex],
-        undecided: &mut Vec<usize>,
+        undecided_positions: &mut Vec<usize>,
     ) -> Result<Vec<bool>> {
         let no_columns_error =
             || Error::new(Code::Internal, "the fields of $elemMatch have no columns");
         let mut object_counts = vec![0; rows.len()];
         for (target, _) in self.column_tests(array).ok_or_else(no_columns_error)? {
             let column = stripe.required_column(&target)?;
-            for (at, row) in rows.iter().enumerate() {
+            for (position, row) in rows.iter().enumerate() {
                 match column.object_count(*row, array.as_str().len()) {
-                    Some(count) => object_counts[at] = count.max(object_counts[at]),
-                    None => undecided.push(at),
+                    Some(count) => object_counts[position] = count.max(object_counts[position]),
+                    None => undecided_positions.push(position),
                 }
             }
         }
@@ -91,16 +94,17 @@ impl ElemMatch {
                 let column = stripe
                     .required_column(&join_path(array, field).ok_or_else(no_columns_error)?)?;
                 let flattened = column.flatten_padded(rows, Some(&counts));
-                undecided.extend(flattened.unstored_rows());
+                undecided_positions.extend(flattened.rows_with_unstored_values());
                 test.evaluate_column(flattened.column, &flattened.rows)
             })?[..];
-        let any = |(at, count): (usize, &u32)| {
+        let any_object_accepted = |(position, count): (usize, &u32)| {
             let row_results = results.split_off(..*count.max(&1) as usize).unwrap_or_default();
-            let is_accepted = row_results.iter().fold(false, |any, it| any | it);
-            undecided.extend((is_accepted && *count == 0).then_some(at));
+            let is_accepted =
+                row_results.iter().fold(false, |is_any_accepted, it| is_any_accepted | it);
+            undecided_positions.extend((is_accepted && *count == 0).then_some(position));
             is_accepted
         };
-        Ok(object_counts.iter().enumerate().map(any).collect())
+        Ok(object_counts.iter().enumerate().map(any_object_accepted).collect())
     }
 }
 

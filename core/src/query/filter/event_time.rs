@@ -1,5 +1,5 @@
 //! Conditions on the event time of a collection. They compare instants, in each notation that the collection
-//! parses.
+//! parses. Such a comparison is a `ValueTest::Moment`, with its instant in nanoseconds since 1970.
 
 use std::sync::Arc;
 
@@ -30,23 +30,23 @@ impl Filter {
         })
     }
 
-    /// The period in which each match has its `time`. `None` if the filter sets no bound.
-    pub(crate) fn time_bounds(&self, time: &Arc<EventTime>) -> Option<TimeBounds> {
-        let filter = self.clone().with_event_time(Some(time));
+    /// The period in which each match has its `event_time`. `None` if the filter sets no bound.
+    pub(crate) fn time_bounds(&self, event_time: &Arc<EventTime>) -> Option<TimeBounds> {
+        let filter = self.clone().with_event_time(Some(event_time));
         let mut bounds = TimeBounds::default();
         for node in required_nodes(&filter.0) {
             let FilterNode::Condition(_, ValueTest::Moment(op, nanos, _)) = node else { continue };
             let included_nanos = match op {
-                CompareOp::Above => nanos + 1,
-                CompareOp::Below => nanos - 1,
+                CompareOp::GreaterThan => nanos + 1,
+                CompareOp::LessThan => nanos - 1,
                 CompareOp::AtLeast | CompareOp::AtMost => *nanos,
             };
             let Some(bound) = Timestamp::from_nanos(included_nanos) else { continue };
             match op {
-                CompareOp::Above | CompareOp::AtLeast => {
+                CompareOp::GreaterThan | CompareOp::AtLeast => {
                     bounds.first = bounds.first.max(Some(bound))
                 }
-                CompareOp::Below | CompareOp::AtMost => {
+                CompareOp::LessThan | CompareOp::AtMost => {
                     bounds.last = Some(bounds.last.map_or(bound, |last| last.min(bound)));
                 }
             }
@@ -55,9 +55,9 @@ impl Filter {
     }
 
     /// The filter with the meaning that it has in a collection with this event time.
-    pub fn with_event_time(self, time: Option<&Arc<EventTime>>) -> Self {
-        match time {
-            Some(time) => Filter(apply_event_time(self.0, time)),
+    pub fn with_event_time(self, event_time: Option<&Arc<EventTime>>) -> Self {
+        match event_time {
+            Some(event_time) => Filter(apply_event_time(self.0, event_time)),
             None => self,
         }
     }
@@ -71,66 +71,72 @@ fn required_nodes(node: &FilterNode) -> &[FilterNode] {
     }
 }
 
-fn apply_event_time(node: FilterNode, time: &Arc<EventTime>) -> FilterNode {
+fn apply_event_time(node: FilterNode, event_time: &Arc<EventTime>) -> FilterNode {
     let convert_all =
-        |nodes: Vec<FilterNode>| nodes.into_iter().map(|node| apply_event_time(node, time));
+        |nodes: Vec<FilterNode>| nodes.into_iter().map(|node| apply_event_time(node, event_time));
     match node {
         FilterNode::And(nodes) => FilterNode::and(convert_all(nodes)),
         FilterNode::Or(nodes) => FilterNode::or(convert_all(nodes)),
-        FilterNode::Not(node) => apply_event_time(*node, time).negate(),
-        FilterNode::Condition(target, test) if time.is_named_by(&target) => {
-            time_condition(&target, &test, time).unwrap_or(FilterNode::Condition(target, test))
+        FilterNode::Not(node) => apply_event_time(*node, event_time).negate(),
+        FilterNode::Condition(target, test) if event_time.is_same_field_as(&target) => {
+            time_condition(&target, &test, event_time)
+                .unwrap_or(FilterNode::Condition(target, test))
         }
         node => node,
     }
 }
 
 /// `None` if the operands are not times.
-fn time_condition(target: &Target, test: &ValueTest, time: &Arc<EventTime>) -> Option<FilterNode> {
+fn time_condition(
+    target: &Target,
+    test: &ValueTest,
+    event_time: &Arc<EventTime>,
+) -> Option<FilterNode> {
     let compare_time = |op, nanos| {
         FilterNode::Condition(
-            Target::Field(time.field().clone()),
-            ValueTest::Moment(op, nanos, time.clone()),
+            Target::Field(event_time.field().clone()),
+            ValueTest::Moment(op, nanos, event_time.clone()),
         )
     };
-    let span = |operand: &Value| time.span(operand);
+    let span = |operand: &Value| event_time.operand_span_nanos(operand);
     if let ValueTest::Compare(op, operand) = test {
-        return Some(compare_time(*op, op.span_bound(span(operand)?)));
+        return Some(compare_time(*op, op.deciding_end_of_span(span(operand)?)));
     }
     let spans: Vec<_> = test.equality_operands().iter().filter_map(span).collect();
     let has_days = spans.iter().any(|(first, last)| first < last);
     if !has_days && !(1..=EXPANDED_OPERANDS_MAX).contains(&spans.len()) {
         return None;
     }
-    let others = test.equality_operands().iter().filter(|it| span(it).is_none()).cloned();
-    let inside = |(first, last)| {
+    let non_time_operands =
+        test.equality_operands().iter().filter(|it| span(it).is_none()).cloned();
+    let span_condition = |(first, last)| {
         FilterNode::and([
             compare_time(CompareOp::AtLeast, first),
             compare_time(CompareOp::AtMost, last),
         ])
     };
-    let others = FilterNode::any_of(target.clone(), others.collect());
-    Some(FilterNode::or(spans.into_iter().map(inside).chain([others])))
+    let non_time_condition = FilterNode::any_of(target.clone(), non_time_operands.collect());
+    Some(FilterNode::or(spans.into_iter().map(span_condition).chain([non_time_condition])))
 }
 
 impl ValueTest {
-    /// A text that is meant as a time, but that `time` cannot read.
-    pub(in super::super) fn unparsable_operand(&self, time: &EventTime) -> Option<&Value> {
+    /// A text that is meant as a time, but that `event_time` cannot read.
+    pub(in super::super) fn unparsable_operand(&self, event_time: &EventTime) -> Option<&Value> {
         let (operands, is_range) = match self {
             ValueTest::Compare(_, operand) => (std::slice::from_ref(operand), true),
             _ => (self.equality_operands(), false),
         };
         let looks_like_time =
             |text: &str| text.starts_with(|it: char| is_range || it.is_ascii_digit());
-        operands
-            .iter()
-            .find(|it| it.as_str().is_some_and(looks_like_time) && time.span(it).is_none())
+        operands.iter().find(|it| {
+            it.as_str().is_some_and(looks_like_time) && event_time.operand_span_nanos(it).is_none()
+        })
     }
 }
 
 impl CompareOp {
     /// The end of an operand that decides. So `$lte` includes the whole of a day, and `$gt` excludes it.
-    pub(super) fn span_bound(self, (first, last): (i128, i128)) -> i128 {
-        if matches!(self, CompareOp::AtLeast | CompareOp::Below) { first } else { last }
+    pub(super) fn deciding_end_of_span(self, (first, last): (i128, i128)) -> i128 {
+        if matches!(self, CompareOp::AtLeast | CompareOp::LessThan) { first } else { last }
     }
 }

@@ -23,17 +23,17 @@ enum CompiledOperand {
 
 impl TextMatcher {
     /// Compiles the operand of `$regex` within the budget of `patterns`, or returns the rule that it breaks.
-    pub fn pattern(operand: &Value, patterns: &mut PatternCompiler<'_>) -> Result<Self, String> {
+    pub fn from_regex(operand: &Value, patterns: &mut PatternCompiler<'_>) -> Result<Self, String> {
         let text = operand.as_str().ok_or("$regex takes a string")?;
         // Compiling can take milliseconds.
         non_blocking::check_may_block().map_err(|error| error.to_string())?;
-        let invalid = |reason| format!("$regex takes a regular expression ({reason})");
-        let compiled = CompiledOperand::Pattern(patterns.compile(text).map_err(invalid)?);
+        let describe_invalid = |reason| format!("$regex takes a regular expression ({reason})");
+        let compiled = CompiledOperand::Pattern(patterns.compile(text).map_err(describe_invalid)?);
         Ok(TextMatcher { operand: operand.clone(), compiled })
     }
 
     /// Parses the operand of `$cidr`, or returns the rule that it breaks.
-    pub fn networks(operand: &Value) -> Result<Self, String> {
+    pub fn from_cidr(operand: &Value) -> Result<Self, String> {
         let texts = operand.as_array().unwrap_or(std::slice::from_ref(operand));
         let networks: Option<_> = texts.iter().map(|it| IpNetwork::parse(it.as_str()?)).collect();
         let rule = "$cidr takes a network such as \"10.0.0.0/8\", or an array of networks";
@@ -68,7 +68,7 @@ impl PartialEq for TextMatcher {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use crate::doc;
     use crate::limits::{FILTER_NETWORKS_MAX, SCHEMA_PATTERN_BYTES_MAX};
@@ -80,13 +80,15 @@ mod tests {
         assert_eq!(Filter::parse(&filter.to_object()).unwrap(), filter);
         let document = &doc! { "a": [5, text] };
         let provenance = Default::default();
-        filter.check(&EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document }).unwrap()
+        filter
+            .accepts_record(&EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document })
+            .unwrap()
     }
 
     #[test]
     fn patterns_and_networks_match_texts() {
         let long = format!("{}!", "a".repeat(100_000));
-        for (operator, operand, yes, no) in [
+        for (operator, operand, matching_text, non_matching_text) in [
             ("$regex", "^Del.*r$", "DeleteUser", "deleteUser"),
             ("$regex", r"(?i)user\d", "a USER7", "user"),
             ("$regex", "^(a+)+$", "aaa", &long),
@@ -99,14 +101,14 @@ mod tests {
             ("$cidr", "fe80::/10", "FE80::1%eth0", "fec0::1"),
             ("$cidr", "2001:db8::/32", "[2001:db8::7]:80", "AWS Internal"),
         ] {
-            assert!(accepts(operator, operand, yes), "{operand}");
-            assert!(!accepts(operator, operand, no), "{operand}");
+            assert!(accepts(operator, operand, matching_text), "{operand}");
+            assert!(!accepts(operator, operand, non_matching_text), "{operand}");
         }
     }
 
     #[test]
     fn invalid_and_large_operands_are_refused() {
-        let many = crate::Value::Array(vec!["::1".into(); FILTER_NETWORKS_MAX + 1]);
+        let too_many_networks = crate::Value::Array(vec!["::1".into(); FILTER_NETWORKS_MAX + 1]);
         for (filter, reason) in [
             (doc! { "a": { "$regex": "(" } }, "unclosed group"),
             (doc! { "a": { "$regex": r"(a)\1" } }, "backreferences"),
@@ -114,7 +116,7 @@ mod tests {
             (doc! { "a": { "$regex": "((a{999}){999}){999}" } }, "all patterns of a filter"),
             (doc! { "$seq": { "$regex": "1" } }, "takes numbers"),
             (doc! { "a": { "$cidr": "10.0.0.0/33" } }, "a network such as"),
-            (doc! { "a": { "$cidr": many } }, "number of networks"),
+            (doc! { "a": { "$cidr": too_many_networks } }, "number of networks"),
         ] {
             let error = Filter::parse(&filter.to_object()).unwrap_err();
             assert!(error.detail().contains(reason), "{error}");

@@ -7,16 +7,16 @@ use super::{CompareOp, Filter, FilterNode, TextMatcher, ValueTest, coercion, fol
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, Violation, check_limit};
 use crate::limits::{
-    DOCUMENT_DEPTH_MAX, FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_FAULTS_MAX,
-    FILTER_NETWORKS_MAX, FILTER_VALUES_MAX, FILTER_WORDS_MAX, SEARCH_BYTES_MAX,
+    DOCUMENT_DEPTH_MAX, FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_NETWORKS_MAX,
+    FILTER_VALUES_MAX, FILTER_VIOLATIONS_MAX, FILTER_WORDS_MAX, WORD_SEARCH_BYTES_MAX,
 };
 use crate::query::words::{Phrase, WORDS_OPERATOR};
 use crate::query::{FieldPath, Target};
 use crate::schema::pattern::PatternCompiler;
 
-const OPERATORS: &str = "one of the operators $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains \
+const EXPECTED_OPERATORS: &str = "one of the operators $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains \
                          $icontains $regex $cidr $words $elemMatch $not";
-const COMPARABLE: &str = "a boolean, number, string, binary or timestamp";
+const COMPARABLE_TYPES: &str = "a boolean, number, string, binary or timestamp";
 /// Operators of MongoDB that BlockDB lacks, with what replaces them.
 const MONGODB_OPERATOR_HINTS: &[(&str, &str)] = &[
     ("$all", "use $and with one condition for each value"),
@@ -27,12 +27,16 @@ const MONGODB_OPERATOR_HINTS: &[(&str, &str)] = &[
 ];
 
 pub(super) fn parse(object: &Object) -> Result<FilterNode> {
-    let mut parser = Parser::default();
-    let node = parser.filter(object, "", 1)?;
-    if parser.violations.is_empty() { Ok(node) } else { Err(malformed(parser.violations)) }
+    let mut parser = FilterParser::default();
+    let node = parser.parse_filter(object, "", 1)?;
+    if parser.violations.is_empty() {
+        Ok(node)
+    } else {
+        Err(malformed_filter_error(parser.violations))
+    }
 }
 
-fn malformed(violations: Vec<Violation>) -> Error {
+fn malformed_filter_error(violations: Vec<Violation>) -> Error {
     let messages: Vec<String> = violations.iter().take(3).map(describe_violation).collect();
     let more = match violations.len() - messages.len() {
         0 => String::new(),
@@ -55,29 +59,38 @@ fn describe_violation(violation: &Violation) -> String {
 
 /// Collects the errors, and counts the parts of the filter that have a limit.
 #[derive(Default)]
-struct Parser {
+struct FilterParser {
     violations: Vec<Violation>,
-    conditions: usize,
-    values: usize,
-    words: usize,
-    networks: usize,
-    patterns: Option<PatternCompiler<'static>>,
+    condition_count: usize,
+    value_count: usize,
+    word_count: usize,
+    network_count: usize,
+    pattern_compiler: Option<PatternCompiler<'static>>,
 }
 
-impl Parser {
+impl FilterParser {
     /// Parses a filter object at nesting level `depth`.
-    fn filter(&mut self, object: &Object, location: &str, depth: usize) -> Result<FilterNode> {
+    fn parse_filter(
+        &mut self,
+        object: &Object,
+        location: &str,
+        depth: usize,
+    ) -> Result<FilterNode> {
         check_depth(depth)?;
         self.count_condition()?;
         let mut nodes = Vec::with_capacity(object.len());
         for (name, value) in object.iter() {
-            let child_location = join(location, name);
+            let child_location = join_location(location, name);
             nodes.push(match name {
-                "$and" => FilterNode::and(self.branches(name, value, &child_location, depth)?),
-                "$or" => FilterNode::or(self.branches(name, value, &child_location, depth)?),
+                "$and" => {
+                    FilterNode::and(self.parse_branches(name, value, &child_location, depth)?)
+                }
+                "$or" => {
+                    FilterNode::or(self.parse_branches(name, value, &child_location, depth)?)
+                }
                 "$not" => match value {
                     Value::Object(inner) => {
-                        self.filter(inner, &child_location, depth + 1)?.negate()
+                        self.parse_filter(inner, &child_location, depth + 1)?.negate()
                     }
                     other => self.add_violation(
                         &child_location,
@@ -85,9 +98,10 @@ impl Parser {
                         describe_value(other),
                     ),
                 },
-                WORDS_OPERATOR => self.words(None, value, location)?,
+                WORDS_OPERATOR => self.parse_words(None, value, location)?,
+                // A `Target` is what a condition tests: a field of the document, or metadata of the record such as `$key`.
                 _ => match Target::parse(name) {
-                    Ok(target) => self.field(&target, value, &child_location, depth)?,
+                    Ok(target) => self.parse_field(&target, value, &child_location, depth)?,
                     Err(error) => {
                         let rule =
                             "a field path, $key or another value of the record, $and, $or or $not";
@@ -100,14 +114,14 @@ impl Parser {
     }
 
     /// Parses the filters of `$and` and `$or`.
-    fn branches(
+    fn parse_branches(
         &mut self,
-        name: &str,
+        operator: &str,
         value: &Value,
         location: &str,
         depth: usize,
     ) -> Result<Vec<FilterNode>> {
-        let rule = format!("{name} takes an array of at least one filter");
+        let rule = format!("{operator} takes an array of at least one filter");
         let Some(items) = value.as_array().filter(|items| !items.is_empty()) else {
             let found = if value.as_array().is_some() {
                 "an empty array".into()
@@ -118,9 +132,9 @@ impl Parser {
         };
         let mut nodes = Vec::new();
         for (index, item) in items.iter().enumerate() {
-            let child_location = join(location, &index.to_string());
+            let child_location = join_location(location, &index.to_string());
             nodes.push(match item {
-                Value::Object(inner) => self.filter(inner, &child_location, depth + 1)?,
+                Value::Object(inner) => self.parse_filter(inner, &child_location, depth + 1)?,
                 other => self.add_violation(&child_location, &rule, describe_value(other)),
             });
         }
@@ -128,7 +142,7 @@ impl Parser {
     }
 
     /// Parses the condition of a field: operators, or a value for equality.
-    fn field(
+    fn parse_field(
         &mut self,
         target: &Target,
         value: &Value,
@@ -136,17 +150,17 @@ impl Parser {
         depth: usize,
     ) -> Result<FilterNode> {
         match value {
-            _ if coercion::decimal_tag_value(value).is_some() => {
-                self.condition(target, "$eq", value, location)
+            _ if coercion::decimal_object_value(value).is_some() => {
+                self.parse_condition(target, "$eq", value, location)
             }
             Value::Object(object) if object.iter().any(|(name, _)| name.starts_with('$')) => {
-                self.operators(target, object, location, depth)
+                self.parse_operators(target, object, location, depth)
             }
-            _ => self.condition(target, "$eq", value, location),
+            _ => self.parse_condition(target, "$eq", value, location),
         }
     }
 
-    fn operators(
+    fn parse_operators(
         &mut self,
         target: &Target,
         object: &Object,
@@ -160,18 +174,23 @@ impl Parser {
                 ("$not", Value::Object(inner))
                     if inner.iter().any(|(name, _)| name.starts_with('$')) =>
                 {
-                    self.operators(target, inner, &join(location, name), depth + 1)?.negate()
+                    self.parse_operators(target, inner, &join_location(location, name), depth + 1)?
+                        .negate()
                 }
                 ("$not", other) => {
                     let rule = "$not of a field takes an object of operators";
                     self.add_violation(location, rule, describe_value(other))
                 }
-                ("$elemMatch", operand) => {
-                    self.elem_match(target, operand, &join(location, name), depth + 1)?
-                }
+                ("$elemMatch", operand) => self.parse_elem_match(
+                    target,
+                    operand,
+                    &join_location(location, name),
+                    depth + 1,
+                )?,
                 (WORDS_OPERATOR, operand) => {
-                    match target.field().filter(|path| path.reading().is_none()) {
-                        Some(path) => self.words(Some(path), operand, location)?,
+                    // A path such as `$number(…)` or `$time(…)` has a conversion.
+                    match target.field().filter(|path| path.conversion().is_none()) {
+                        Some(path) => self.parse_words(Some(path), operand, location)?,
                         None => self.add_violation(
                             location,
                             "$words takes a field of the document",
@@ -179,14 +198,14 @@ impl Parser {
                         ),
                     }
                 }
-                (name, operand) => self.condition(target, name, operand, location)?,
+                (name, operand) => self.parse_condition(target, name, operand, location)?,
             });
         }
         Ok(FilterNode::and(nodes))
     }
 
     /// Parses `$elemMatch`. It takes operators for the elements themselves, or a filter for their fields.
-    fn elem_match(
+    fn parse_elem_match(
         &mut self,
         target: &Target,
         operand: &Value,
@@ -213,8 +232,8 @@ impl Parser {
         let tests_whole_element =
             conditions.iter().any(|(name, _)| is_operator(name) && !is_metadata(name));
         let node = match tests_whole_element {
-            true => self.operators(target, conditions, location, depth)?,
-            false => self.filter(conditions, location, depth)?,
+            true => self.parse_operators(target, conditions, location, depth)?,
+            false => self.parse_filter(conditions, location, depth)?,
         };
         if node.any_target(&|target: &Target| target.field().is_none()) {
             let found = "a value of the record itself".to_owned();
@@ -231,7 +250,7 @@ impl Parser {
     }
 
     /// Parses `$words`, for the texts at `path` or for all. Each word or phrase becomes a condition.
-    fn words(
+    fn parse_words(
         &mut self,
         path: Option<&FieldPath>,
         operand: &Value,
@@ -239,7 +258,11 @@ impl Parser {
     ) -> Result<FilterNode> {
         self.count_condition()?;
         let search = operand.as_str().unwrap_or_default();
-        check_limit("the length of an operand of $words in bytes", search.len(), SEARCH_BYTES_MAX)?;
+        check_limit(
+            "the length of an operand of $words in bytes",
+            search.len(),
+            WORD_SEARCH_BYTES_MAX,
+        )?;
         let phrases = Phrase::parse_all(search);
         if phrases.is_empty() {
             return Ok(self.add_violation(
@@ -248,34 +271,51 @@ impl Parser {
                 describe_value(operand),
             ));
         }
-        self.words += phrases.iter().map(Phrase::word_count).sum::<usize>();
-        check_limit("the number of words in $words of one filter", self.words, FILTER_WORDS_MAX)?;
+        self.word_count += phrases.iter().map(Phrase::word_count).sum::<usize>();
+        check_limit(
+            "the number of words in $words of one filter",
+            self.word_count,
+            FILTER_WORDS_MAX,
+        )?;
         Ok(FilterNode::and(
             phrases.into_iter().map(|phrase| FilterNode::Words(path.cloned(), phrase)),
         ))
     }
 
     /// Parses one operator with its operand.
-    fn condition(
+    fn parse_condition(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         operand: &Value,
         location: &str,
     ) -> Result<FilterNode> {
         self.count_condition()?;
-        let test = match name {
-            "$eq" => return Ok(self.any_of(target, name, std::slice::from_ref(operand), location)),
+        let test = match operator {
+            "$eq" => {
+                return Ok(self.parse_equality(
+                    target,
+                    operator,
+                    std::slice::from_ref(operand),
+                    location,
+                ));
+            }
             "$ne" => {
                 let operand = std::slice::from_ref(operand);
-                return Ok(self.any_of(target, name, operand, location).negate());
+                return Ok(self.parse_equality(target, operator, operand, location).negate());
             }
-            "$in" => return self.list(target, name, operand, location),
-            "$nin" => return Ok(self.list(target, name, operand, location)?.negate()),
-            "$gt" => self.comparison(target, name, CompareOp::Above, operand, location),
-            "$gte" => self.comparison(target, name, CompareOp::AtLeast, operand, location),
-            "$lt" => self.comparison(target, name, CompareOp::Below, operand, location),
-            "$lte" => self.comparison(target, name, CompareOp::AtMost, operand, location),
+            "$in" => return self.parse_in_list(target, operator, operand, location),
+            "$nin" => return Ok(self.parse_in_list(target, operator, operand, location)?.negate()),
+            "$gt" => {
+                self.parse_comparison(target, operator, CompareOp::GreaterThan, operand, location)
+            }
+            "$gte" => {
+                self.parse_comparison(target, operator, CompareOp::AtLeast, operand, location)
+            }
+            "$lt" => {
+                self.parse_comparison(target, operator, CompareOp::LessThan, operand, location)
+            }
+            "$lte" => self.parse_comparison(target, operator, CompareOp::AtMost, operand, location),
             "$exists" => match operand {
                 Value::Bool(must_exist) => Ok(ValueTest::Exists(*must_exist)),
                 other => Err(self.add_violation(
@@ -285,10 +325,12 @@ impl Parser {
                 )),
             },
             "$prefix" => match operand {
-                Value::String(text) if self.check_operand_type(target, name, operand, location) => {
+                Value::String(text)
+                    if self.check_operand_type(target, operator, operand, location) =>
+                {
                     Ok(ValueTest::Prefix(text.clone()))
                 }
-                Value::String(_) => Err(FilterNode::nothing()),
+                Value::String(_) => Err(FilterNode::reject_all()),
                 other => Err(self.add_violation(
                     location,
                     "$prefix takes a string",
@@ -296,24 +338,26 @@ impl Parser {
                 )),
             },
             "$contains" | "$icontains" => match operand {
-                Value::String(text) if self.check_operand_type(target, name, operand, location) => {
-                    Ok(match name {
+                Value::String(text)
+                    if self.check_operand_type(target, operator, operand, location) =>
+                {
+                    Ok(match operator {
                         "$contains" => ValueTest::Contains(text.clone()),
                         _ => ValueTest::ContainsFolded(fold_case(text)),
                     })
                 }
-                Value::String(_) => Err(FilterNode::nothing()),
+                Value::String(_) => Err(FilterNode::reject_all()),
                 other => Err(self.add_violation(
                     location,
-                    &format!("{name} takes a string"),
+                    &format!("{operator} takes a string"),
                     describe_value(other),
                 )),
             },
-            "$regex" | "$cidr" => {
-                self.matcher(target, name, operand, location)?.map(ValueTest::Matches)
-            }
+            "$regex" | "$cidr" => self
+                .parse_text_matcher(target, operator, operand, location)?
+                .map(ValueTest::Matches),
             name if name.starts_with('$') => {
-                Err(self.add_violation(location, OPERATORS, quoted(name)))
+                Err(self.add_violation(location, EXPECTED_OPERATORS, quoted(name)))
             }
             name => {
                 let rule = "only operators, or an object to compare with ({\"$eq\": {…}} if its \
@@ -327,100 +371,104 @@ impl Parser {
         };
         Ok(match (test, target) {
             (Err(placeholder), _) => placeholder,
-            (Ok(ValueTest::Exists(true)), metadata) if metadata.is_always_there() => {
-                FilterNode::all()
+            (Ok(ValueTest::Exists(true)), metadata) if metadata.is_present_in_every_record() => {
+                FilterNode::accept_all()
             }
-            (Ok(ValueTest::Exists(false)), metadata) if metadata.is_always_there() => {
-                FilterNode::nothing()
+            (Ok(ValueTest::Exists(false)), metadata) if metadata.is_present_in_every_record() => {
+                FilterNode::reject_all()
             }
             (Ok(test), _) => FilterNode::Condition(target.clone(), test),
         })
     }
 
     /// Parses `$regex` and `$cidr`.
-    fn matcher(
+    fn parse_text_matcher(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         operand: &Value,
         location: &str,
     ) -> Result<Result<TextMatcher, FilterNode>> {
-        let parsed = if name == "$regex" {
-            TextMatcher::pattern(
+        let parsed = if operator == "$regex" {
+            TextMatcher::from_regex(
                 operand,
-                self.patterns.get_or_insert_with(PatternCompiler::for_filter),
+                self.pattern_compiler.get_or_insert_with(PatternCompiler::for_filter),
             )
         } else {
-            self.networks += operand.as_array().map_or(1, <[Value]>::len);
-            check_limit("the number of networks of a filter", self.networks, FILTER_NETWORKS_MAX)?;
-            TextMatcher::networks(operand)
+            self.network_count += operand.as_array().map_or(1, <[Value]>::len);
+            check_limit(
+                "the number of networks of a filter",
+                self.network_count,
+                FILTER_NETWORKS_MAX,
+            )?;
+            TextMatcher::from_cidr(operand)
         };
         Ok(match parsed {
-            Ok(matcher) if self.check_operand_type(target, name, &"".into(), location) => {
+            Ok(matcher) if self.check_operand_type(target, operator, &"".into(), location) => {
                 Ok(matcher)
             }
-            Ok(_) => Err(FilterNode::nothing()),
+            Ok(_) => Err(FilterNode::reject_all()),
             Err(rule) => Err(self.add_violation(location, &rule, describe_value(operand))),
         })
     }
 
     /// Parses `$in` and `$nin`.
-    fn list(
+    fn parse_in_list(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         operand: &Value,
         location: &str,
     ) -> Result<FilterNode> {
         let Value::Array(values) = operand else {
-            let rule = format!("{name} takes an array of values");
+            let rule = format!("{operator} takes an array of values");
             return Ok(self.add_violation(location, &rule, describe_value(operand)));
         };
-        self.values += values.len();
+        self.value_count += values.len();
         check_limit(
             "the number of values in $in and $nin of one filter",
-            self.values,
+            self.value_count,
             FILTER_VALUES_MAX,
         )?;
-        Ok(self.any_of(target, name, values, location))
+        Ok(self.parse_equality(target, operator, values, location))
     }
 
-    fn any_of(
+    fn parse_equality(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         values: &[Value],
         location: &str,
     ) -> FilterNode {
         // `all` would stop at the first invalid value.
-        let violations =
-            values.iter().filter(|value| !self.check_operand(target, name, value, location));
-        match violations.count() {
+        let invalid_values =
+            values.iter().filter(|value| !self.check_operand(target, operator, value, location));
+        match invalid_values.count() {
             0 => FilterNode::any_of(target.clone(), values.iter().flat_map(equal_values).collect()),
-            _ => FilterNode::nothing(),
+            _ => FilterNode::reject_all(),
         }
     }
 
     #[allow(clippy::result_large_err, reason = "a filter is parsed once")]
-    fn comparison(
+    fn parse_comparison(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         op: CompareOp,
         operand: &Value,
         location: &str,
     ) -> Result<ValueTest, FilterNode> {
         let is_unordered = matches!(operand, Value::Null | Value::Array(_) | Value::Object(_));
-        if is_unordered && coercion::decimal_tag_value(operand).is_none() {
+        if is_unordered && coercion::decimal_object_value(operand).is_none() {
             return Err(self.add_violation(
                 location,
-                &format!("{name} takes {COMPARABLE}"),
+                &format!("{operator} takes {COMPARABLE_TYPES}"),
                 describe_value(operand),
             ));
         }
-        match self.check_operand(target, name, operand, location) {
+        match self.check_operand(target, operator, operand, location) {
             true => Ok(ValueTest::Compare(op, range_operand(operand))),
-            false => Err(FilterNode::nothing()),
+            false => Err(FilterNode::reject_all()),
         }
     }
 
@@ -428,19 +476,20 @@ impl Parser {
     fn check_operand(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         operand: &Value,
         location: &str,
     ) -> bool {
         if let Err(problem) = check_value(operand, 1) {
             self.add_violation(
                 location,
-                &format!("{name} takes a value that a document can hold"),
+                &format!("{operator} takes a value that a document can hold"),
                 problem,
             );
             return false;
         }
-        if let Some(text) = coercion::decimal_tag_value(operand).filter(|_| !is_decimal(operand)) {
+        if let Some(text) = coercion::decimal_object_value(operand).filter(|_| !is_decimal(operand))
+        {
             self.add_violation(
                 location,
                 "$decimal takes decimal text, such as \"12.50\"",
@@ -448,7 +497,7 @@ impl Parser {
             );
             return false;
         }
-        self.check_operand_type(target, name, operand, location)
+        self.check_operand_type(target, operator, operand, location)
     }
 
     /// Checks the type of an operand for metadata such as `$seq`. Another type would never match, which is
@@ -456,7 +505,7 @@ impl Parser {
     fn check_operand_type(
         &mut self,
         target: &Target,
-        name: &str,
+        operator: &str,
         operand: &Value,
         location: &str,
     ) -> bool {
@@ -471,26 +520,30 @@ impl Parser {
             (Target::Actor | Target::Transaction, _) => "strings or null",
             (Target::Time, _) => "timestamps, {\"$timestamp\": \"<RFC 3339>\"} in JSON",
         };
-        let rule = format!("{name} of {} takes {expected}", target.as_str());
+        let rule = format!("{operator} of {} takes {expected}", target.as_str());
         self.add_violation(location, &rule, describe_value(operand));
         false
     }
 
     fn count_condition(&mut self) -> Result<()> {
-        self.conditions += 1;
-        check_limit("the number of conditions of a filter", self.conditions, FILTER_CONDITIONS_MAX)
+        self.condition_count += 1;
+        check_limit(
+            "the number of conditions of a filter",
+            self.condition_count,
+            FILTER_CONDITIONS_MAX,
+        )
     }
 
     /// Records an error. The returned node is never used.
     fn add_violation(&mut self, location: &str, rule: &str, found: String) -> FilterNode {
-        if self.violations.len() < FILTER_FAULTS_MAX {
+        if self.violations.len() < FILTER_VIOLATIONS_MAX {
             self.violations.push(Violation {
                 path: location.to_owned(),
                 rule: rule.to_owned(),
                 found,
             });
         }
-        FilterNode::nothing()
+        FilterNode::reject_all()
     }
 }
 
@@ -510,7 +563,9 @@ fn is_decimal(operand: &Value) -> bool {
 /// order.
 fn range_operand(operand: &Value) -> Value {
     match coercion::parse_decimal_operand(operand) {
-        Some(decimal) => decimal.exact().unwrap_or_else(|| coercion::decimal_operand(&decimal)),
+        Some(decimal) => {
+            decimal.to_exact_number().unwrap_or_else(|| coercion::decimal_operand(&decimal))
+        }
         None => operand.clone(),
     }
 }
@@ -519,7 +574,7 @@ fn range_operand(operand: &Value) -> Value {
 /// texts.
 fn equal_values(operand: &Value) -> impl Iterator<Item = Value> {
     let values = match coercion::parse_decimal_operand(operand) {
-        Some(decimal) => [decimal.exact(), Some(coercion::decimal_operand(&decimal))],
+        Some(decimal) => [decimal.to_exact_number(), Some(coercion::decimal_operand(&decimal))],
         None => [Some(coercion::to_stored_form(operand)), None],
     };
     values.into_iter().flatten()
@@ -544,7 +599,7 @@ fn check_value(value: &Value, depth: usize) -> Result<(), String> {
     }
 }
 
-fn join(location: &str, name: &str) -> String {
+fn join_location(location: &str, name: &str) -> String {
     if location.is_empty() { name.to_owned() } else { format!("{location}.{name}") }
 }
 
@@ -565,7 +620,7 @@ fn describe_value(value: &Value) -> String {
 
 fn quoted(text: &str) -> String {
     match text.char_indices().nth(40) {
-        Some((cut, _)) => format!("{:?}…", &text[..cut]),
+        Some((cut_offset, _)) => format!("{:?}…", &text[..cut_offset]),
         None => format!("{text:?}"),
     }
 }

@@ -82,35 +82,37 @@ fn render_and(nodes: &[FilterNode]) -> Object {
 }
 
 fn render_branches(nodes: &[FilterNode]) -> Value {
-    let shown = nodes.iter().take(SHOWN_ITEMS_MAX).map(|node| Value::Object(render(node)));
-    with_ellipsis(shown.collect(), nodes.len())
+    let rendered = nodes.iter().take(SHOWN_ITEMS_MAX).map(|node| Value::Object(render(node)));
+    with_ellipsis(rendered.collect(), nodes.len())
 }
 
 fn render_test(test: &ValueTest) -> Object {
     let (name, value) = match test {
         ValueTest::Equals(value) => ("$eq", shorten(value, 0)),
         ValueTest::In(values) => ("$in", shorten_all(values, 0)),
-        ValueTest::Compare(CompareOp::Above, value) => ("$gt", shorten(value, 0)),
+        ValueTest::Compare(CompareOp::GreaterThan, value) => ("$gt", shorten(value, 0)),
         ValueTest::Compare(CompareOp::AtLeast, value) => ("$gte", shorten(value, 0)),
-        ValueTest::Compare(CompareOp::Below, value) => ("$lt", shorten(value, 0)),
+        ValueTest::Compare(CompareOp::LessThan, value) => ("$lt", shorten(value, 0)),
         ValueTest::Compare(CompareOp::AtMost, value) => ("$lte", shorten(value, 0)),
         ValueTest::Prefix(prefix) => ("$prefix", Value::String(shorten_text(prefix))),
         ValueTest::Contains(text) => ("$contains", Value::String(shorten_text(text))),
         ValueTest::ContainsFolded(text) => ("$icontains", Value::String(shorten_text(text))),
         ValueTest::Matches(matcher) => (matcher.operator(), shorten(&matcher.operand, 0)),
-        ValueTest::ElemMatch(element) => {
-            let shown = render(&element.node);
+        ValueTest::ElemMatch(elem_match) => {
+            let rendered = render(&elem_match.node);
             // Operators for the element itself are shown without the name of a field.
-            let operators = match element.tests_whole_element {
-                true => shown.iter().next().map(|(_, operators)| operators.clone()),
+            let operators = match elem_match.tests_whole_element {
+                true => rendered.iter().next().map(|(_, operators)| operators.clone()),
                 false => None,
             };
-            ("$elemMatch", operators.unwrap_or(Value::Object(shown)))
+            ("$elemMatch", operators.unwrap_or(Value::Object(rendered)))
         }
         ValueTest::Exists(must_exist) => ("$exists", Value::Bool(*must_exist)),
+        // A comparison of the event time with an instant is shown as a range of timestamps.
         ValueTest::Moment(op, nanos, _) => {
             return render_test(&ValueTest::Compare(*op, Timestamp::from_nanos(*nanos).into()));
         }
+        // Users cannot write `$unfit`. It stands for a type mismatch: a value that the query cannot use.
         ValueTest::Mismatch(_) => ("$unfit", Value::Bool(true)),
     };
     Object::from_iter([(name, value)])
@@ -121,9 +123,9 @@ fn shorten(value: &Value, depth: usize) -> Value {
         Value::Array(_) | Value::Object(_) if depth == SHOWN_DEPTH_MAX => ellipsis(1),
         Value::Array(items) => shorten_all(items, depth + 1),
         Value::Object(object) => {
-            let shown = object.iter().take(SHOWN_ITEMS_MAX);
+            let rendered_entries = object.iter().take(SHOWN_ITEMS_MAX);
             let mut out: Object =
-                shown.map(|(name, value)| (name, shorten(value, depth + 1))).collect();
+                rendered_entries.map(|(name, value)| (name, shorten(value, depth + 1))).collect();
             if object.len() > SHOWN_ITEMS_MAX {
                 out.insert("…", ellipsis(object.len() - SHOWN_ITEMS_MAX));
             }
@@ -138,24 +140,24 @@ fn shorten(value: &Value, depth: usize) -> Value {
 }
 
 fn shorten_all(values: &[Value], depth: usize) -> Value {
-    let shown = values.iter().take(SHOWN_ITEMS_MAX).map(|value| shorten(value, depth));
-    with_ellipsis(shown.collect(), values.len())
+    let rendered = values.iter().take(SHOWN_ITEMS_MAX).map(|value| shorten(value, depth));
+    with_ellipsis(rendered.collect(), values.len())
 }
 
-fn with_ellipsis(mut shown: Vec<Value>, count: usize) -> Value {
-    if count > shown.len() {
-        shown.push(ellipsis(count - shown.len()));
+fn with_ellipsis(mut rendered: Vec<Value>, count: usize) -> Value {
+    if count > rendered.len() {
+        rendered.push(ellipsis(count - rendered.len()));
     }
-    Value::Array(shown)
+    Value::Array(rendered)
 }
 
-fn ellipsis(more: usize) -> Value {
-    Value::String(format!("… {more} more"))
+fn ellipsis(omitted_count: usize) -> Value {
+    Value::String(format!("… {omitted_count} more"))
 }
 
 fn shorten_text(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((cut, _)) => format!("{}…", &text[..cut]),
+        Some((cut_offset, _)) => format!("{}…", &text[..cut_offset]),
         None => text.to_owned(),
     }
 }
@@ -187,25 +189,25 @@ fn write_canonical(node: &FilterNode, out: &mut Vec<u8>) {
 
 fn write_condition(target: &Target, test: &ValueTest, out: &mut Vec<u8>) {
     order::encode_text(target.as_str(), false, out);
-    let value = |value: &Value, out: &mut Vec<u8>| order::encode(value, false, out);
+    let write_value = |value: &Value, out: &mut Vec<u8>| order::encode(value, false, out);
     match test {
         ValueTest::Equals(operand) => {
             out.push(b'=');
-            value(operand, out);
+            write_value(operand, out);
         }
         ValueTest::In(values) => {
             out.push(b'i');
             out.extend_from_slice(&(values.len() as u64).to_le_bytes());
-            values.iter().for_each(|operand| value(operand, out));
+            values.iter().for_each(|operand| write_value(operand, out));
         }
         ValueTest::Compare(op, operand) => {
             out.push(match op {
-                CompareOp::Above => b'>',
+                CompareOp::GreaterThan => b'>',
                 CompareOp::AtLeast => b'G',
-                CompareOp::Below => b'<',
+                CompareOp::LessThan => b'<',
                 CompareOp::AtMost => b'L',
             });
-            value(operand, out);
+            write_value(operand, out);
         }
         ValueTest::Prefix(prefix) => {
             out.push(b'p');
@@ -217,11 +219,11 @@ fn write_condition(target: &Target, test: &ValueTest, out: &mut Vec<u8>) {
         }
         ValueTest::Matches(matcher) => {
             order::encode_text(matcher.operator(), false, out);
-            value(&matcher.operand, out);
+            write_value(&matcher.operand, out);
         }
-        ValueTest::ElemMatch(element) => {
-            out.push(if element.tests_whole_element { b'a' } else { b'A' });
-            write_canonical(&element.node, out);
+        ValueTest::ElemMatch(elem_match) => {
+            out.push(if elem_match.tests_whole_element { b'a' } else { b'A' });
+            write_canonical(&elem_match.node, out);
         }
         // Cursors contain the hash of this text, so a change of the `Debug` output invalidates them.
         ValueTest::Moment(..) | ValueTest::Mismatch(_) => {

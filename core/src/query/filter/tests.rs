@@ -8,16 +8,17 @@ use crate::doc;
 use crate::document::Document;
 use crate::error::Code;
 use crate::limits::{
-    FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_FAULTS_MAX, FILTER_VALUES_MAX,
+    FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_VALUES_MAX, FILTER_VIOLATIONS_MAX,
 };
 use crate::query::EncodedRecord;
 
-fn json(text: &str) -> Object {
+fn parse_object(text: &str) -> Object {
     Document::from_json(text).unwrap_or_else(|error| panic!("{text}: {error}")).to_object()
 }
 
 fn accepts(filter: &str, document: &str) -> bool {
-    let filter = Filter::parse(&json(filter)).unwrap_or_else(|error| panic!("{filter}: {error}"));
+    let filter =
+        Filter::parse(&parse_object(filter)).unwrap_or_else(|error| panic!("{filter}: {error}"));
     let document = Document::from_json(document).unwrap();
     let record = EncodedRecord {
         key: "k-7",
@@ -26,7 +27,7 @@ fn accepts(filter: &str, document: &str) -> bool {
         provenance: Default::default(),
         document: &document,
     };
-    filter.check(&record).unwrap()
+    filter.accepts_record(&record).unwrap()
 }
 
 /// A filter, the documents that it accepts, and those that it refuses.
@@ -95,7 +96,7 @@ fn one_element_satisfies_all_conditions_of_elem_match() {
         r#"{"s":{"$elemMatch":{"$key":"a"}}}"#,
         r#"{"$key":{"$elemMatch":{"$gt":"a"}}}"#,
     ] {
-        let error = Filter::parse(&json(filter)).unwrap_err();
+        let error = Filter::parse(&parse_object(filter)).unwrap_err();
         assert!(error.detail().contains("$elemMatch takes"), "{error}");
     }
 }
@@ -117,21 +118,33 @@ fn a_scalar_matches_an_array_that_contains_it() {
 
 #[test]
 fn a_path_reaches_into_the_objects_of_an_array() {
-    let both = r#"{"a":[{"b":1},{"b":[2,3]}]}"#;
-    let one = r#"{"a":[{"b":1},{"c":2}]}"#;
-    let none = r#"{"a":[{"b":null},[{"b":1}],1]}"#;
+    let b_in_both_elements = r#"{"a":[{"b":1},{"b":[2,3]}]}"#;
+    let b_in_one_element = r#"{"a":[{"b":1},{"c":2}]}"#;
+    let b_in_no_element = r#"{"a":[{"b":null},[{"b":1}],1]}"#;
     let empty = r#"{"a":[]}"#;
     assert_cases(&[
-        (r#"{"a.b":1}"#, &[both, one], &[none, empty]),
-        (r#"{"a.b":[2,3]}"#, &[both], &[one]),
-        (r#"{"a.b":[1]}"#, &[], &[both, one]),
-        (r#"{"a.b":{"$lt":2,"$gt":2}}"#, &[both], &[one]),
-        (r#"{"a.b":{"$ne":2}}"#, &[one, none, empty], &[both]),
-        (r#"{"a.b":null}"#, &[one, none, empty], &[both]),
-        (r#"{"a.b":{"$exists":true}}"#, &[both, one], &[none, empty]),
-        (r#"{"a.b":{"$exists":false}}"#, &[none, empty], &[both, one]),
-        (r#"{"a.b":{"$elemMatch":{"$gt":0}}}"#, &[both], &[one]),
-        (r#"{"s":{"$elemMatch":{"a.b":1}}}"#, &[r#"{"s":[{"a":[{"b":1}]}]}"#], &[one]),
+        (r#"{"a.b":1}"#, &[b_in_both_elements, b_in_one_element], &[b_in_no_element, empty]),
+        (r#"{"a.b":[2,3]}"#, &[b_in_both_elements], &[b_in_one_element]),
+        (r#"{"a.b":[1]}"#, &[], &[b_in_both_elements, b_in_one_element]),
+        (r#"{"a.b":{"$lt":2,"$gt":2}}"#, &[b_in_both_elements], &[b_in_one_element]),
+        (
+            r#"{"a.b":{"$ne":2}}"#,
+            &[b_in_one_element, b_in_no_element, empty],
+            &[b_in_both_elements],
+        ),
+        (r#"{"a.b":null}"#, &[b_in_one_element, b_in_no_element, empty], &[b_in_both_elements]),
+        (
+            r#"{"a.b":{"$exists":true}}"#,
+            &[b_in_both_elements, b_in_one_element],
+            &[b_in_no_element, empty],
+        ),
+        (
+            r#"{"a.b":{"$exists":false}}"#,
+            &[b_in_no_element, empty],
+            &[b_in_both_elements, b_in_one_element],
+        ),
+        (r#"{"a.b":{"$elemMatch":{"$gt":0}}}"#, &[b_in_both_elements], &[b_in_one_element]),
+        (r#"{"s":{"$elemMatch":{"a.b":1}}}"#, &[r#"{"s":[{"a":[{"b":1}]}]}"#], &[b_in_one_element]),
     ]);
 }
 
@@ -269,7 +282,7 @@ fn filters_can_test_the_key_the_sequence_number_and_the_time() {
         r#"{"$time":{"$exists":true}}"#,
     ] {
         assert!(accepts(filter, "{}"), "{filter}");
-        assert!(!Filter::parse(&json(filter)).unwrap().needs_document());
+        assert!(!Filter::parse(&parse_object(filter)).unwrap().needs_document());
     }
     for filter in [
         r#"{"$key":{"$ne":"k-7"}}"#,
@@ -282,10 +295,12 @@ fn filters_can_test_the_key_the_sequence_number_and_the_time() {
 }
 
 fn violations_of(filter: &str) -> Vec<(String, String, String)> {
-    let error = Filter::parse(&json(filter)).unwrap_err();
+    let error = Filter::parse(&parse_object(filter)).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument, "{filter}: {error}");
     let errors = error.errors().iter();
-    errors.map(|fault| (fault.path.clone(), fault.rule.clone(), fault.found.clone())).collect()
+    errors
+        .map(|violation| (violation.path.clone(), violation.rule.clone(), violation.found.clone()))
+        .collect()
 }
 
 #[test]
@@ -341,14 +356,14 @@ fn a_filter_error_names_its_path_its_operator_and_the_expected_value() {
 #[test]
 fn all_errors_of_a_filter_are_reported_at_once() {
     let filter = r#"{"a":{"$gt":null,"$in":1},"$x":1,"$or":[{"b":{"$bad":1}},3]}"#;
-    let found: Vec<String> =
+    let locations: Vec<String> =
         violations_of(filter).into_iter().map(|(location, ..)| location).collect();
-    assert_eq!(found, ["a", "a", "", "$or.0.b", "$or.1"]);
-    let error = Filter::parse(&json(filter)).unwrap_err();
+    assert_eq!(locations, ["a", "a", "", "$or.0.b", "$or.1"]);
+    let error = Filter::parse(&parse_object(filter)).unwrap_err();
     assert!(error.detail().contains("a: $in takes an array of values, found 1"), "{error}");
     assert!(error.detail().ends_with("; and 2 more"), "{error}");
-    let many: Object = (0..500).map(|at| (format!("$x{at}"), Value::Null)).collect();
-    assert_eq!(Filter::parse(&many).unwrap_err().errors().len(), FILTER_FAULTS_MAX);
+    let many: Object = (0..500).map(|index| (format!("$x{index}"), Value::Null)).collect();
+    assert_eq!(Filter::parse(&many).unwrap_err().errors().len(), FILTER_VIOLATIONS_MAX);
 }
 
 #[test]
@@ -363,37 +378,41 @@ fn values_that_no_document_holds_are_refused() {
     }
 }
 
-fn nested(levels: usize) -> Object {
+fn nested_not_filter(levels: usize) -> Object {
     let not = |inner: Object, _| [("$not", Value::Object(inner))].into_iter().collect();
     (1..levels).fold(doc! { "a": 1 }.to_object(), not)
 }
 
 #[test]
 fn nesting_conditions_and_lists_are_bounded() {
-    assert!(Filter::parse(&nested(FILTER_DEPTH_MAX)).is_ok());
+    assert!(Filter::parse(&nested_not_filter(FILTER_DEPTH_MAX)).is_ok());
     let nested_operators = |levels: usize| {
         let operators = |inner: Object, _| [("$not", Value::Object(inner))].into_iter().collect();
         let inner = (1..levels).fold(doc! { "$gt": 1 }.to_object(), operators);
         Object::from_iter([("a", Value::Object(inner))])
     };
     assert!(Filter::parse(&nested_operators(FILTER_DEPTH_MAX)).is_ok());
-    let wide =
-        |count: usize| (0..count).map(|at| (format!("f{at}"), Value::Int(1))).collect::<Object>();
-    assert!(Filter::parse(&wide(FILTER_CONDITIONS_MAX - 1)).is_ok());
-    let list = |count: i64| {
+    let filter_with_conditions = |count: usize| {
+        (0..count).map(|index| (format!("f{index}"), Value::Int(1))).collect::<Object>()
+    };
+    assert!(Filter::parse(&filter_with_conditions(FILTER_CONDITIONS_MAX - 1)).is_ok());
+    let in_filter_with_values = |count: i64| {
         let values: Vec<i64> = (0..count).collect();
         doc! { "a": { "$in": values } }.to_object()
     };
-    assert!(Filter::parse(&list(FILTER_VALUES_MAX as i64)).is_ok());
+    assert!(Filter::parse(&in_filter_with_values(FILTER_VALUES_MAX as i64)).is_ok());
     let empty: Vec<Value> = vec![Value::Object(Object::new()); FILTER_CONDITIONS_MAX];
     for (filter, limit) in [
-        (nested(FILTER_DEPTH_MAX + 1), "nesting of a filter is limited to 32"),
+        (nested_not_filter(FILTER_DEPTH_MAX + 1), "nesting of a filter is limited to 32"),
         (nested_operators(FILTER_DEPTH_MAX + 1), "nesting of a filter is limited to 32"),
-        (nested(1_000), "nesting of a filter is limited to 32"),
-        (wide(FILTER_CONDITIONS_MAX), "conditions of a filter is limited to 1000"),
+        (nested_not_filter(1_000), "nesting of a filter is limited to 32"),
+        (
+            filter_with_conditions(FILTER_CONDITIONS_MAX),
+            "conditions of a filter is limited to 1000",
+        ),
         (Object::from_iter([("$or", empty)]), "conditions of a filter is limited to 1000"),
         (
-            list(FILTER_VALUES_MAX as i64 + 1),
+            in_filter_with_values(FILTER_VALUES_MAX as i64 + 1),
             "values in $in and $nin of one filter is limited to 10000",
         ),
     ] {
@@ -405,7 +424,7 @@ fn nesting_conditions_and_lists_are_bounded() {
 
 #[test]
 fn a_filter_is_shown_in_its_own_syntax() {
-    for (filter, shown) in [
+    for (filter, expected_json) in [
         ("{}", "{}"),
         (r#"{"a":1,"b":{"$ne":"x"}}"#, r#"{"a":{"$eq":1},"b":{"$ne":"x"}}"#),
         (r#"{"a":{"$gt":1,"$lte":5}}"#, r#"{"a":{"$gt":1,"$lte":5}}"#),
@@ -421,13 +440,13 @@ fn a_filter_is_shown_in_its_own_syntax() {
             r#"{"$and":[{"$not":{"a":{"$eq":1},"b":{"$eq":1}}},{"$not":{"c":{"$eq":1},"d":{"$eq":1}}}]}"#,
         ),
     ] {
-        let parsed = Filter::parse(&json(filter)).unwrap();
-        assert_eq!(Document::from_value(&parsed.to_object()).unwrap().to_json(), shown);
+        let parsed = Filter::parse(&parse_object(filter)).unwrap();
+        assert_eq!(Document::from_value(&parsed.to_object()).unwrap().to_json(), expected_json);
         assert_eq!(Filter::parse(&parsed.to_object()).unwrap(), parsed, "{filter}");
     }
     let long = doc! { "a": { "$in": (0..5000).collect::<Vec<i64>>() }, "b": "x".repeat(5000) };
-    let shown = Filter::parse(&long.to_object()).unwrap().to_object();
-    assert!(Document::from_value(&shown).unwrap().len_bytes() < 1000);
+    let shortened = Filter::parse(&long.to_object()).unwrap().to_object();
+    assert!(Document::from_value(&shortened).unwrap().len_bytes() < 1000);
 }
 
 /// Random objects of names and operands. Many of them are valid filters, many are not.
@@ -462,7 +481,7 @@ pub(crate) fn any_filter_object() -> impl Strategy<Value = Object> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::cases::cases(4000)))]
+    #![proptest_config(ProptestConfig::with_cases(crate::cases::case_count(4000)))]
 
     #[test]
     fn any_object_is_a_filter_or_is_refused(filter in any_filter_object(), document in any_filter_object()) {
@@ -470,13 +489,13 @@ proptest! {
             Ok(filter) => {
                 if let Ok(document) = Document::from_value(&document) {
                     let record = EncodedRecord { key: "a", seq: 1, time_us: 1, provenance: Default::default(), document: &document };
-                    filter.check(&record).unwrap();
+                    filter.accepts_record(&record).unwrap();
                 }
                 filter.to_object();
             }
             Err(error) => {
-                let known = [Code::InvalidArgument, Code::TooLarge].contains(&error.code());
-                prop_assert!(known, "{}", error);
+                let is_expected_code = [Code::InvalidArgument, Code::TooLarge].contains(&error.code());
+                prop_assert!(is_expected_code, "{}", error);
             }
         }
     }

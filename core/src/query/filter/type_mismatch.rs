@@ -1,6 +1,6 @@
-//! Values that a condition cannot compare, such as `"1,200.00"` in a range of numbers, or `"404"` for 404. A filter
-//! is undecided for a record if it would match with one result of such conditions, and not with the other, as with
-//! null in SQL. Queries count these records (`left_out.rs`), and legal holds protect them.
+//! Values that a condition cannot compare, such as `"1,200.00"` in a range of numbers, or `"404"` for 404. A
+//! filter is undecided for a record if it would match with one result of such conditions, and not with the
+//! other, as with null in SQL. Queries count these records (`skipped_values.rs`), and legal holds protect them.
 
 use std::sync::Arc;
 
@@ -24,12 +24,12 @@ const BOOL_SPELLINGS: [[&str; 3]; 2] = [["false", "False", "FALSE"], ["true", "T
 #[derive(Clone, Debug, PartialEq)]
 pub(in super::super) enum TypeMismatch {
     /// Values that one of these tests cannot compare.
-    ForTests(Vec<ValueTest>),
+    IncomparableBy(Vec<ValueTest>),
     /// The same, but an index is only read where the tests themselves do not look. This finds out quickly whether
     /// there are any.
     OutsideTestRanges(Vec<ValueTest>),
     /// All values.
-    Any,
+    AllValues,
     /// All event times, because this operand is not a time.
     InvalidOperand(Value),
     /// Values that are not an event time.
@@ -41,26 +41,27 @@ pub(in super::super) enum TypeMismatch {
     /// Times as text, in any notation.
     TimeTexts,
     /// Texts that are neither amounts nor times with an offset.
-    OtherTexts,
+    NonAmountNonTimeTexts,
 }
 
 impl TypeMismatch {
     /// Whether a value that is not an array is in this class.
-    pub fn contains(&self, value: &Value) -> bool {
+    pub fn matches_value(&self, value: &Value) -> bool {
         let is_text = |predicate: fn(&str) -> bool| value.as_str().is_some_and(predicate);
         match self {
-            TypeMismatch::ForTests(tests) | TypeMismatch::OutsideTestRanges(tests) => {
+            TypeMismatch::IncomparableBy(tests) | TypeMismatch::OutsideTestRanges(tests) => {
                 tests.iter().any(|test| test.find_mismatch(value).is_some())
             }
             _ if is_blank(value) => false,
-            TypeMismatch::Any | TypeMismatch::InvalidOperand(_) => true,
-            TypeMismatch::InvalidTime(time) => time.nanos(value).is_none(),
+            TypeMismatch::AllValues | TypeMismatch::InvalidOperand(_) => true,
+            TypeMismatch::InvalidTime(time) => time.to_nanos(value).is_none(),
             TypeMismatch::DateOnly(time) => time.is_date_only(value),
             TypeMismatch::DecimalTexts => is_text(|text| Decimal::parse(text).is_some()),
-            TypeMismatch::TimeTexts => {
-                is_text(|it| event_time::split_local(it).is_some() || event_time::has_year_last(it))
-            }
-            TypeMismatch::OtherTexts => {
+            TypeMismatch::TimeTexts => is_text(|it| {
+                event_time::split_local_time(it).is_some()
+                    || event_time::starts_with_year_last_date(it)
+            }),
+            TypeMismatch::NonAmountNonTimeTexts => {
                 is_text(|_| true) && MinMaxKind::from_value(value) == MinMaxKind::Other
             }
         }
@@ -79,13 +80,14 @@ fn is_blank(value: &Value) -> bool {
 
 /// The field that a path such as `$time(at)` reads.
 pub(in super::super) fn unconverted_path(path: &FieldPath) -> Option<FieldPath> {
-    path.reading()?;
+    // `conversion` is `None` for a plain field.
+    path.conversion()?;
     FieldPath::parse(path.as_str().split_once('(')?.1.strip_suffix(')')?).ok()
 }
 
 /// The condition that a path such as `$time(at)` is null although its field has a value.
-pub(in super::super) fn failed_conversion(path: &FieldPath) -> Option<FilterNode> {
-    let has_value = TypeMismatch::Any.condition_on(&unconverted_path(path)?);
+pub(in super::super) fn failed_conversion_condition(path: &FieldPath) -> Option<FilterNode> {
+    let has_value = TypeMismatch::AllValues.condition_on(&unconverted_path(path)?);
     Some(FilterNode::and([Filter::exists(path, false).0, has_value]))
 }
 
@@ -95,7 +97,7 @@ impl ValueTest {
         let has_other_form = |operand: &Value| match operand {
             Value::String(text) => starts_like_number(text) || parse_bool(text).is_some(),
             Value::Null | Value::Array(_) | Value::Binary(_) => false,
-            Value::Object(_) => coercion::decimal_tag_value(operand).is_some(),
+            Value::Object(_) => coercion::decimal_object_value(operand).is_some(),
             _ => true,
         };
         match self {
@@ -111,18 +113,18 @@ impl ValueTest {
     #[inline]
     pub(super) fn may_mismatch(&self, path: &FieldPath, path_values: &PathValues<'_>) -> bool {
         path_values.values().iter().any(|value| self.find_mismatch(value).is_some())
-            || (path.reading().is_some() && path_values.is_missing() && self.is_type_sensitive())
+            || (path.conversion().is_some() && path_values.is_missing() && self.is_type_sensitive())
     }
 
     /// The value, or a part of it, that cannot be compared, together with the test that cannot compare it.
     #[inline]
     pub(in super::super) fn find_mismatch(&self, value: &Value) -> Option<(&ValueTest, Value)> {
         let items = value.as_array().unwrap_or(std::slice::from_ref(value));
-        if let ValueTest::ElemMatch(element) = self {
+        if let ValueTest::ElemMatch(elem_match) = self {
             return value
                 .as_array()?
                 .iter()
-                .find_map(|item| element.find_mismatch(&element.node, item));
+                .find_map(|item| elem_match.find_mismatch(&elem_match.node, item));
         }
         items.iter().find(|item| self.cannot_compare(item)).map(|item| (self, item.clone()))
     }
@@ -138,9 +140,10 @@ impl ValueTest {
                     |operand: Option<&Value>| operand.is_some_and(|it| same_type(value, it));
                 !(has_same_type(operands.first()) && has_same_type(operands.last()))
                     && equals_in_other_type(value, operands)
-                    && !self.accepts_single(value)
+                    && !self.accepts_value_itself(value)
             }
             ValueTest::Compare(op, operand) => is_undecided(*op, value, operand),
+            // `Moment` compares the event time with an instant.
             ValueTest::Moment(_, bound_nanos, time) => time.cannot_compare(value, *bound_nanos),
             // The other tests search texts.
             _ => !matches!(value, Value::String(_) | Value::Object(_)),
@@ -160,7 +163,10 @@ pub(in super::super) fn bool_spellings(flag: bool) -> impl Iterator<Item = Value
 
 /// The boolean that a text means.
 pub(in super::super) fn parse_bool(text: &str) -> Option<Value> {
-    BOOL_SPELLINGS.iter().position(|texts| texts.contains(&text)).map(|at| Value::Bool(at == 1))
+    BOOL_SPELLINGS
+        .iter()
+        .position(|texts| texts.contains(&text))
+        .map(|index| Value::Bool(index == 1))
 }
 
 /// Whether a value is one of the sorted operands in another type, or a time that cannot be compared with them.
@@ -175,15 +181,17 @@ fn equals_in_other_type(value: &Value, operands: &[Value]) -> bool {
         Value::Bool(flag) => bool_spellings(*flag).any(is_operand),
         Value::Int(int) if is_operand(int.to_string().into()) => true,
         Value::Int(_) | Value::Float(_) => {
-            let mut numbers = texts().filter_map(|text| Decimal::parse(text)?.exact());
+            let mut numbers = texts().filter_map(|text| Decimal::parse(text)?.to_exact_number());
             numbers.any(|number| compare(&number, value).is_eq())
         }
-        Value::Timestamp(_) => texts().any(|text| event_time::split_local(text).is_some()),
+        Value::Timestamp(_) => texts().any(|text| event_time::split_local_time(text).is_some()),
         Value::String(text) => {
             parse_bool(text).is_some_and(is_operand)
-                || Decimal::parse(text).and_then(|it| it.exact()).is_some_and(is_operand)
-                || match event_time::local_span(text) {
-                    Some((parsed, _)) => times.any(|time| (parsed - time).abs() <= DAY_NANOS),
+                || Decimal::parse(text).and_then(|it| it.to_exact_number()).is_some_and(is_operand)
+                || match event_time::local_time_span_nanos(text) {
+                    Some((local_nanos, _)) => {
+                        times.any(|time| (local_nanos - time).abs() <= DAY_NANOS)
+                    }
                     None => times.next().is_some() && nanos(value).is_none(),
                 }
         }
@@ -212,12 +220,13 @@ fn is_undecided(op: CompareOp, value: &Value, operand: &Value) -> bool {
         _ => return coercion::compare_coerced(value, operand).is_none(),
     };
     // A time without an offset is certainly outside if it is so in every zone.
-    let may_be_inside = |(parsed, _): (i128, i128)| {
-        [parsed - DAY_NANOS, parsed + DAY_NANOS]
+    let may_be_inside = |(local_nanos, _): (i128, i128)| {
+        [local_nanos - DAY_NANOS, local_nanos + DAY_NANOS]
             .iter()
-            .any(|parsed| op.accepts(parsed.cmp(&bound_nanos)))
+            .any(|local_nanos| op.accepts(local_nanos.cmp(&bound_nanos)))
     };
-    nanos(value).is_none() && event_time::local_span(text).is_none_or(may_be_inside)
+    // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
+    nanos(value).is_none() && event_time::local_time_span_nanos(text).is_none_or(may_be_inside)
 }
 
 /// Whether a text is surely a day such as `2026-01-28`. This is faster than parsing it.
@@ -230,21 +239,23 @@ fn is_plain_date(text: &str) -> bool {
 }
 
 fn is_misordered(op: CompareOp, text: &str, operand: &str) -> bool {
-    let semantic_order = match (event_time::local_span(operand), Decimal::parse(operand)) {
-        (Some(span), _) => match event_time::split_local(text) {
-            Some((parsed, _)) => event_time::utc_nanos(parsed).cmp(&op.span_bound(span)),
+    let semantic_order = match (event_time::local_time_span_nanos(operand), Decimal::parse(operand))
+    {
+        (Some(span), _) => match event_time::split_local_time(text) {
+            Some((parsed, _)) => event_time::utc_nanos(parsed).cmp(&op.deciding_end_of_span(span)),
             None => return true,
         },
         (None, Some(amount)) => match Decimal::parse(text) {
             Some(parsed) => parsed.compare(&amount),
-            None => return event_time::has_year_last(text),
+            None => return event_time::starts_with_year_last_date(text),
         },
-        (None, None) if event_time::split_local(text).is_some() => {
-            return event_time::split_local(operand).is_none()
+        (None, None) if event_time::split_local_time(text).is_some() => {
+            return event_time::split_local_time(operand).is_none()
                 && !event_time::is_iso_prefix(operand);
         }
         (None, None) => {
-            return event_time::has_year_last(text) || event_time::has_year_last(operand);
+            return event_time::starts_with_year_last_date(text)
+                || event_time::starts_with_year_last_date(operand);
         }
     };
     op.accepts(semantic_order) != op.accepts(text.cmp(operand))
@@ -274,33 +285,39 @@ impl ElemMatch {
 }
 
 impl FilterNode {
-    /// The node in which each condition that cannot compare a value gives `result`.
-    fn with_mismatches_as(&self, result: bool, time: Option<&EventTime>) -> FilterNode {
+    /// The node in which each condition that cannot compare a value gives `assumed_result`.
+    fn with_mismatches_as(
+        &self,
+        assumed_result: bool,
+        event_time: Option<&EventTime>,
+    ) -> FilterNode {
         match self {
-            FilterNode::And(nodes) => {
-                FilterNode::and(nodes.iter().map(|node| node.with_mismatches_as(result, time)))
-            }
-            FilterNode::Or(nodes) => {
-                FilterNode::or(nodes.iter().map(|node| node.with_mismatches_as(result, time)))
-            }
-            FilterNode::Not(node) => node.with_mismatches_as(!result, time).negate(),
-            FilterNode::Condition(target, ValueTest::ElemMatch(element)) => {
-                let element = ElemMatch {
-                    node: element.node.with_mismatches_as(result, None),
-                    ..(**element).clone()
+            FilterNode::And(nodes) => FilterNode::and(
+                nodes.iter().map(|node| node.with_mismatches_as(assumed_result, event_time)),
+            ),
+            FilterNode::Or(nodes) => FilterNode::or(
+                nodes.iter().map(|node| node.with_mismatches_as(assumed_result, event_time)),
+            ),
+            FilterNode::Not(node) => node.with_mismatches_as(!assumed_result, event_time).negate(),
+            FilterNode::Condition(target, ValueTest::ElemMatch(elem_match)) => {
+                let elem_match = ElemMatch {
+                    node: elem_match.node.with_mismatches_as(assumed_result, None),
+                    ..(**elem_match).clone()
                 };
-                FilterNode::Condition(target.clone(), ValueTest::ElemMatch(Box::new(element)))
+                FilterNode::Condition(target.clone(), ValueTest::ElemMatch(Box::new(elem_match)))
             }
             FilterNode::Condition(Target::Field(path), test) if test.is_type_sensitive() => {
-                let operand = time.filter(|it| it.field() == path);
-                let mismatch = match operand.and_then(|time| test.unparsable_operand(time)) {
-                    Some(_) => TypeMismatch::Any,
-                    None => TypeMismatch::ForTests(vec![test.clone()]),
+                let event_time = event_time.filter(|it| it.field() == path);
+                let mismatch = match event_time.and_then(|time| test.unparsable_operand(time)) {
+                    Some(_) => TypeMismatch::AllValues,
+                    None => TypeMismatch::IncomparableBy(vec![test.clone()]),
                 };
                 let mismatch = FilterNode::or(
-                    [mismatch.condition_on(path)].into_iter().chain(failed_conversion(path)),
+                    [mismatch.condition_on(path)]
+                        .into_iter()
+                        .chain(failed_conversion_condition(path)),
                 );
-                match result {
+                match assumed_result {
                     true => FilterNode::or([self.clone(), mismatch]),
                     false => FilterNode::and([self.clone(), mismatch.negate()]),
                 }
@@ -329,14 +346,14 @@ impl FilterNode {
 impl Filter {
     /// The filter of a legal hold. It also accepts the records for which this one is undecided. It accepts at least
     /// the same records with an event time as this one does without.
-    pub fn or_undecided(self, time: Option<&Arc<EventTime>>) -> Self {
-        let possible =
+    pub fn including_undecided(self, time: Option<&Arc<EventTime>>) -> Self {
+        let possible_matches =
             self.clone().with_event_time(time).0.with_mismatches_as(true, time.map(|it| &**it));
-        Filter(FilterNode::or([self.0, possible]))
+        Filter(FilterNode::or([self.0, possible_matches]))
     }
 
     /// The condition that this filter is undecided.
-    pub(in super::super) fn undecided(&self) -> FilterNode {
+    pub(in super::super) fn depends_on_mismatch_condition(&self) -> FilterNode {
         FilterNode::and([
             self.0.with_mismatches_as(true, None),
             self.0.with_mismatches_as(false, None).negate(),

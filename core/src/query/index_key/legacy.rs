@@ -9,7 +9,7 @@ use crate::error::Result;
 impl IndexFields {
     /// Whether `document` has values under names with dots, or words, that earlier versions did not index.
     pub fn differs_from_legacy(&self, document: &Object) -> bool {
-        if let Some(words) = &self.words {
+        if let Some(words) = &self.word_fields {
             return words.keys(document) != words.legacy_keys(document);
         }
         let differs = |(current, legacy): (&IndexField, &IndexField)| {
@@ -20,25 +20,29 @@ impl IndexFields {
 
     /// The keys that any earlier version gave the document. Those versions had no index with `$actor`.
     pub fn legacy_keys(&self, document: &Object) -> Result<Vec<Vec<u8>>> {
-        if let Some(words) = &self.words {
+        if let Some(words) = &self.word_fields {
             return Ok(words.legacy_keys(document));
         }
         let legacy = self.to_legacy();
-        let (mut direct, has_elements) = legacy.direct_keys(document, &Value::Null)?;
-        if has_elements {
-            direct.keys.extend(legacy.element_keys(document, &Value::Null).keys);
+        let (mut index_keys, has_array_objects) =
+            legacy.keys_without_array_objects(document, &Value::Null)?;
+        if has_array_objects {
+            index_keys.keys.extend(legacy.keys_with_array_objects(document, &Value::Null).keys);
         }
-        Ok(direct.keys)
+        Ok(index_keys.keys)
     }
 
     pub(super) fn to_legacy(&self) -> IndexFields {
         let legacy = |field: &IndexField| match field.target.field() {
             Some(path) => IndexField {
-                target: Target::Field(path.as_in_earlier_versions()),
+                target: Target::Field(path.with_legacy_semantics()),
                 descending: field.descending,
             },
             None => field.clone(),
         };
-        IndexFields { value_fields: self.value_fields.iter().map(legacy).collect(), words: None }
+        IndexFields {
+            value_fields: self.value_fields.iter().map(legacy).collect(),
+            word_fields: None,
+        }
     }
 }

@@ -4,7 +4,7 @@
 use super::{Interval, IntervalBound, for_comparison};
 use crate::document::{Timestamp, Value};
 use crate::query::decimal::{Decimal, TEXTS};
-use crate::query::event_time::{DAY_NANOS, split_local};
+use crate::query::event_time::{DAY_NANOS, split_local_time};
 use crate::query::filter::type_mismatch::{
     TypeMismatch, bool_spellings, parse_bool, starts_like_number,
 };
@@ -13,11 +13,12 @@ use crate::query::order::{self, tag};
 use crate::query::reading::{EPOCH_SECONDS, EPOCH_UNITS, NANOS_PER_SECOND};
 
 /// The texts between which times in ISO 8601 format are expected.
-const USUAL_YEARS: (&str, &str) = ("1900-", "2100-");
+const ISO_TIME_TEXT_BOUNDS: (&str, &str) = ("1900-", "2100-");
 
-/// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes exactly if
-/// it is in the intervals of [`super::for_test`].
+/// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes
+/// exactly if it is in the intervals of [`super::for_value_test`].
 pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
+    // `TEXTS` has the two bounds between which all decimal texts and time texts sort.
     let decimal_texts = || between(&TEXTS.0.into(), &TEXTS.1.into());
     let mut intervals = Vec::new();
     match test {
@@ -30,14 +31,17 @@ pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
             ));
             intervals.push(decimal_texts());
         }
-        ValueTest::Moment(_, _, time) if time.has_format() => {
+        // `Moment` compares the event time with an instant.
+        ValueTest::Moment(_, _, time) if time.has_time_format() => {
             intervals.push(type_range(tag::NUMBER, tag::STRING))
         }
-        ValueTest::Moment(op, nanos, _) => intervals = open_time_intervals(*op, *nanos),
+        ValueTest::Moment(op, nanos, _) => intervals = one_sided_time_intervals(*op, *nanos),
+        // `Mismatch` accepts the values that the tests cannot compare. `OutsideTestRanges` looks for them only where
+        // the tests themselves do not read the index.
         ValueTest::Mismatch(TypeMismatch::OutsideTestRanges(tests)) => {
             intervals = tests.iter().flat_map(unscanned_mismatch_intervals).collect()
         }
-        ValueTest::Mismatch(TypeMismatch::ForTests(tests))
+        ValueTest::Mismatch(TypeMismatch::IncomparableBy(tests))
             if tests.iter().all(is_range_of_numbers) =>
         {
             intervals =
@@ -45,11 +49,11 @@ pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
         }
         ValueTest::Mismatch(_) => intervals.push(type_range(tag::FALSE, tag::OBJECT)),
         ValueTest::Compare(op, Value::Timestamp(time)) => {
-            intervals = open_time_intervals(*op, time.nanos())
+            intervals = one_sided_time_intervals(*op, time.nanos())
         }
         ValueTest::Compare(op, operand @ Value::String(text)) => {
             if let Some(nanos) = Timestamp::nanos_of_text(text) {
-                intervals = open_time_intervals(*op, nanos);
+                intervals = one_sided_time_intervals(*op, nanos);
                 // Texts without an offset are compared by their bytes.
                 intervals.push(for_comparison(*op, operand));
             }
@@ -60,7 +64,7 @@ pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
             if let Some(first) = times.next() {
                 intervals = time_intervals(Some(first), Some(times.next_back().unwrap_or(first)));
             }
-            if operands.iter().any(|operand| coercion::decimal_tag_value(operand).is_some()) {
+            if operands.iter().any(|operand| coercion::decimal_object_value(operand).is_some()) {
                 intervals.push(decimal_texts());
             }
         }
@@ -81,10 +85,10 @@ fn type_range(first: u8, last: u8) -> Interval {
 /// They have no entries if all values of the field have a suitable type.
 fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
     let texts_outside = |(from, to): (&str, &str)| {
-        let all = type_range(tag::STRING, tag::STRING);
+        let all_texts = type_range(tag::STRING, tag::STRING);
         let inside = between(&from.into(), &to.into());
         // The empty text is a missing value.
-        [between(&"\0".into(), &from.into()), Interval::between(inside.upper, all.upper)]
+        [between(&"\0".into(), &from.into()), Interval::between(inside.upper, all_texts.upper)]
     };
     let mut intervals =
         vec![type_range(tag::FALSE, tag::TRUE), type_range(tag::BINARY, tag::BINARY)];
@@ -92,9 +96,9 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
     let timestamps = type_range(tag::TIMESTAMP, tag::TIMESTAMP);
     let mut invalid_times = intervals.clone();
     invalid_times.push(between(&f64::MIN.into(), &EPOCH_SECONDS.start.into()));
-    invalid_times.extend(texts_outside(USUAL_YEARS));
+    invalid_times.extend(texts_outside(ISO_TIME_TEXT_BOUNDS));
     match test {
-        ValueTest::Moment(_, _, time) if time.has_format() => {}
+        ValueTest::Moment(_, _, time) if time.has_time_format() => {}
         ValueTest::Moment(..) | ValueTest::Compare(_, Value::Timestamp(_)) => return invalid_times,
         ValueTest::Compare(_, Value::String(text)) if Timestamp::nanos_of_text(text).is_some() => {
             return invalid_times;
@@ -102,8 +106,10 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
         _ if is_range_of_numbers(test) => {
             intervals.extend(texts_outside(TEXTS).into_iter().chain([timestamps]))
         }
-        ValueTest::Compare(_, Value::String(text)) if split_local(text).is_some() => {
-            intervals.extend(texts_outside(USUAL_YEARS).into_iter().chain([numbers, timestamps]));
+        ValueTest::Compare(_, Value::String(text)) if split_local_time(text).is_some() => {
+            intervals.extend(
+                texts_outside(ISO_TIME_TEXT_BOUNDS).into_iter().chain([numbers, timestamps]),
+            );
             // A date alone, or a time with another separator, sorts differently among the texts of this day.
             intervals.push(between(&text[..10].into(), &format!("{}U", &text[..10]).into()));
         }
@@ -115,20 +121,23 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
         }
         ValueTest::Equals(_) | ValueTest::In(_) => {
             let other_type = |operand: &Value| match operand {
-                Value::Int(int) => super::point(&int.to_string().into()),
+                Value::Int(int) => super::point_interval(&int.to_string().into()),
                 Value::Float(_) => Some(between(&TEXTS.0.into(), &TEXTS.1.into())),
-                Value::String(text) if split_local(text).is_some() => Some(timestamps.clone()),
-                Value::String(text) => {
-                    super::point(&parse_bool(text).or_else(|| Decimal::parse(text)?.exact())?)
-                }
+                Value::String(text) if split_local_time(text).is_some() => Some(timestamps.clone()),
+                Value::String(text) => super::point_interval(
+                    &parse_bool(text).or_else(|| Decimal::parse(text)?.to_exact_number())?,
+                ),
                 _ => None,
             };
             let has_time = test.equality_operands().iter().any(|it| it.as_timestamp().is_some());
             let bool_texts =
                 test.equality_operands().iter().filter_map(Value::as_bool).flat_map(bool_spellings);
-            let others = test.equality_operands().iter().filter_map(other_type);
-            let others = others.chain(bool_texts.filter_map(|text| super::point(&text)));
-            return others.chain(invalid_times.into_iter().filter(|_| has_time)).collect();
+            let other_type_intervals = test.equality_operands().iter().filter_map(other_type);
+            let other_type_intervals = other_type_intervals
+                .chain(bool_texts.filter_map(|text| super::point_interval(&text)));
+            return other_type_intervals
+                .chain(invalid_times.into_iter().filter(|_| has_time))
+                .collect();
         }
         _ => intervals.extend([numbers, timestamps]),
     }
@@ -152,10 +161,10 @@ pub(in super::super) fn merge_overlapping(mut intervals: Vec<Interval>) -> Vec<I
     out
 }
 
-fn open_time_intervals(op: CompareOp, nanos: i128) -> Vec<Interval> {
+fn one_sided_time_intervals(op: CompareOp, nanos: i128) -> Vec<Interval> {
     match op {
-        CompareOp::Above | CompareOp::AtLeast => time_intervals(Some(nanos), None),
-        CompareOp::Below | CompareOp::AtMost => time_intervals(None, Some(nanos)),
+        CompareOp::GreaterThan | CompareOp::AtLeast => time_intervals(Some(nanos), None),
+        CompareOp::LessThan | CompareOp::AtMost => time_intervals(None, Some(nanos)),
     }
 }
 
@@ -163,6 +172,7 @@ fn open_time_intervals(op: CompareOp, nanos: i128) -> Vec<Interval> {
 fn time_intervals(first: Option<i128>, last: Option<i128>) -> Vec<Interval> {
     // Margins of a second cover the rounding of floats.
     let second = |nanos: i128| nanos.div_euclid(NANOS_PER_SECOND) as f64;
+    // A number counts as a time only within `EPOCH_SECONDS`. `EPOCH_UNITS` are its possible units per second.
     let low = first.map_or(f64::MIN, second).max(EPOCH_SECONDS.start as f64) - 1.0;
     let high = last.map_or(f64::MAX, second).min(EPOCH_SECONDS.end as f64) + 2.0;
     let units = EPOCH_UNITS.iter().filter(|_| low < high).map(|unit| *unit as f64);

@@ -1,5 +1,5 @@
-//! The conditions that every match must satisfy, and the remaining ones after an access guarantees
-//! some of them.
+//! The conditions that every match must satisfy, and the remaining ones after an access path, such as an
+//! index scan, guarantees some of them.
 
 use super::super::filter::{FilterNode, ValueTest};
 use super::super::{Filter, Target};
@@ -15,25 +15,25 @@ impl<'a> Conjunction<'a> {
 
     /// The conditions with the disjunction at `or_position` replaced by one of its branches.
     pub(super) fn with_branch(&self, or_position: usize, branch: &'a FilterNode) -> Self {
-        let others = self.0.iter().enumerate().filter(|(at, _)| *at != or_position);
+        let others = self.0.iter().enumerate().filter(|(position, _)| *position != or_position);
         Conjunction(others.map(|(_, node)| *node).chain(branch.conjuncts()).collect())
     }
 
     /// The disjunctions among the conditions, each with its position and branches.
     pub(super) fn disjunctions(&self) -> impl Iterator<Item = (usize, &'a [FilterNode])> {
-        self.0.iter().enumerate().filter_map(|(at, node)| match node {
-            FilterNode::Or(branches) => Some((at, branches.as_slice())),
+        self.0.iter().enumerate().filter_map(|(position, node)| match node {
+            FilterNode::Or(branches) => Some((position, branches.as_slice())),
             _ => None,
         })
     }
 
     /// The tests of one target that limit it to intervals, with their positions.
     pub(super) fn interval_tests(&self, target: &Target) -> Vec<(usize, &'a ValueTest)> {
-        let tests = self.0.iter().enumerate().filter_map(|(at, node)| match node {
+        let tests = self.0.iter().enumerate().filter_map(|(position, node)| match node {
             FilterNode::Condition(test_target, test)
                 if test_target == target && test.has_intervals() =>
             {
-                Some((at, test))
+                Some((position, test))
             }
             _ => None,
         });
@@ -42,11 +42,11 @@ impl<'a> Conjunction<'a> {
 
     /// The approximate work of looking at all tests once.
     pub(super) fn operand_count(&self) -> usize {
-        let values = self.0.iter().map(|node| match node {
+        let operand_counts = self.0.iter().map(|node| match node {
             FilterNode::Condition(_, ValueTest::In(values)) => values.len(),
             _ => 1,
         });
-        values.sum()
+        operand_counts.sum()
     }
 
     /// Whether no condition remains if those at `positions` are guaranteed. `positions` must have no
@@ -57,13 +57,15 @@ impl<'a> Conjunction<'a> {
 
     /// The remaining conditions if those at `positions` are guaranteed.
     pub(super) fn residual(&self, positions: &[usize]) -> Filter {
-        let remaining = self.0.iter().enumerate().filter(|(at, _)| !positions.contains(at));
+        let remaining =
+            self.0.iter().enumerate().filter(|(position, _)| !positions.contains(position));
         Filter(FilterNode::and(remaining.map(|(_, node)| (*node).clone())))
     }
 
     /// The conditions at `positions`, for users.
     pub(super) fn explain(&self, positions: &[usize]) -> Object {
-        let selected = self.0.iter().enumerate().filter(|(at, _)| positions.contains(at));
+        let selected =
+            self.0.iter().enumerate().filter(|(position, _)| positions.contains(position));
         FilterNode::and(selected.map(|(_, node)| (*node).clone())).to_object()
     }
 }

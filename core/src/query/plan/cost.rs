@@ -5,9 +5,9 @@
 //! it is the smallest estimate over all candidates, each reduced by a guess for its remaining
 //! conditions.
 //!
-//! If the order is right and there is a limit, only the share of entries that contains enough
-//! matches is read. The length of a run is assumed to be the square root of the number of entries.
-//! For a count, matches are not fetched.
+//! If the order is right and there is a limit, only the share of entries that contains enough matches is
+//! read. A *run* is a sequence of records that the access path leaves unordered among themselves. Its length
+//! is assumed to be the square root of the number of entries. For a count, matches are not fetched.
 
 use super::super::filter::{FilterNode, ValueTest};
 use super::order::OrderMatch;
@@ -57,29 +57,33 @@ pub(super) fn cheapest_with_cost(
     goal: QueryGoal,
     statistics: &dyn PlannerStatistics,
 ) -> (f64, QueryPlan) {
-    let matches = estimate_matches(&candidates, statistics);
+    let match_count = estimate_matches(&candidates, statistics);
     let mut best: Option<(CostEstimate, CandidatePlan)> = None;
     for candidate in candidates {
-        let costs = estimate_cost(&candidate, matches, goal);
+        let estimate = estimate_cost(&candidate, match_count, goal);
         // If costs are equal, keep the first candidate, so that plans are stable.
-        if best.as_ref().is_none_or(|(best, _)| costs.total < best.total) {
-            best = Some((costs, candidate));
+        if best.as_ref().is_none_or(|(best, _)| estimate.total < best.total) {
+            best = Some((estimate, candidate));
         }
     }
     match best {
-        Some((costs, candidate)) => (costs.total, into_plan(candidate, costs.entries_read)),
-        None => (0.0, into_plan(CandidatePlan::nothing("there is nothing to read"), 0.0)),
+        Some((estimate, candidate)) => {
+            (estimate.total, into_plan(candidate, estimate.entries_read))
+        }
+        None => (0.0, into_plan(CandidatePlan::empty("there is nothing to read"), 0.0)),
     }
 }
 
 /// The approximate number of matching records; see the module documentation.
 fn estimate_matches(candidates: &[CandidatePlan], statistics: &dyn PlannerStatistics) -> f64 {
-    let exact = candidates.iter().filter(|candidate| candidate.residual.is_all());
-    let guessed = candidates
+    let exact_candidates =
+        candidates.iter().filter(|candidate| candidate.residual.matches_everything());
+    let estimated_counts = candidates
         .iter()
-        .map(|candidate| candidate.entries as f64 * selectivity(&candidate.residual.0));
-    let exact_count = exact.map(|candidate| candidate.entries).min().map(|entries| entries as f64);
-    exact_count.unwrap_or_else(|| guessed.fold(statistics.records() as f64, f64::min))
+        .map(|candidate| candidate.entry_count as f64 * selectivity(&candidate.residual.0));
+    let exact_count =
+        exact_candidates.map(|candidate| candidate.entry_count).min().map(|entries| entries as f64);
+    exact_count.unwrap_or_else(|| estimated_counts.fold(statistics.record_count() as f64, f64::min))
 }
 
 struct CostEstimate {
@@ -88,70 +92,76 @@ struct CostEstimate {
     entries_read: f64,
 }
 
-fn estimate_cost(candidate: &CandidatePlan, matches: f64, goal: QueryGoal) -> CostEstimate {
-    let entries = candidate.entries as f64;
-    let matches = matches.min(entries);
-    let returned = match goal {
-        QueryGoal::Fetch { limit: Some(limit) } => matches.min(limit as f64),
-        QueryGoal::Fetch { limit: None } | QueryGoal::Count => matches,
+fn estimate_cost(candidate: &CandidatePlan, match_count: f64, goal: QueryGoal) -> CostEstimate {
+    let entries = candidate.entry_count as f64;
+    let match_count = match_count.min(entries);
+    let returned_count = match goal {
+        QueryGoal::Fetch { limit: Some(limit) } => match_count.min(limit as f64),
+        QueryGoal::Fetch { limit: None } | QueryGoal::Count => match_count,
     };
-    let read_fraction = if matches > 0.0 { returned / matches } else { 1.0 };
+    let read_fraction = if match_count > 0.0 { returned_count / match_count } else { 1.0 };
     // The number of records whose document is needed, to check conditions or to sort or return a
     // match.
-    let fetched = |entries_read: f64, matching: f64| match (candidate.covered, goal) {
+    let fetch_count = |entries_read: f64, matching: f64| match (candidate.is_covered, goal) {
         (true, QueryGoal::Count) => 0.0,
         (true, QueryGoal::Fetch { .. }) => matching,
         (false, _) => entries_read,
     };
-    let (entries_read, records, sorted) = match candidate.order {
+    let (entries_read, fetched_count, sorted_count) = match candidate.order {
         OrderMatch::Sorted => {
-            (entries * read_fraction, fetched(entries * read_fraction, returned), 0.0)
+            (entries * read_fraction, fetch_count(entries * read_fraction, returned_count), 0.0)
         }
-        OrderMatch::Runs(PartialSort { grouping: RunGrouping::All, .. }) => {
-            (entries, fetched(entries * read_fraction, returned), entries)
-        }
-        OrderMatch::Runs(_) => {
+        OrderMatch::SortedExceptWithinRuns(PartialSort {
+            grouping: RunGrouping::SingleRun,
+            ..
+        }) => (entries, fetch_count(entries * read_fraction, returned_count), entries),
+        OrderMatch::SortedExceptWithinRuns(_) => {
             let entries_read = (entries * read_fraction + entries.sqrt()).min(entries);
-            (entries_read, fetched(entries * read_fraction, returned), entries_read)
+            (entries_read, fetch_count(entries * read_fraction, returned_count), entries_read)
         }
-        OrderMatch::Unsorted => (entries, fetched(entries, matches), matches),
+        OrderMatch::Unsorted => (entries, fetch_count(entries, match_count), match_count),
     };
     let access_cost = match &candidate.access {
-        QueryAccessPath::Nothing => 0.0,
+        QueryAccessPath::NoPossibleMatch => 0.0,
         QueryAccessPath::Ledger { .. } => {
-            let next =
+            let scan_cost =
                 if candidate.residual.needs_document() { SCAN_RECORD_COST } else { SCAN_LEAF_COST };
-            let search = if candidate.residual.searches_words() { WORD_SEARCH_COST } else { 0.0 };
-            SCAN_START_COST + entries_read * (next + search)
+            let word_search_cost =
+                if candidate.residual.searches_words() { WORD_SEARCH_COST } else { 0.0 };
+            SCAN_START_COST + entries_read * (scan_cost + word_search_cost)
         }
-        QueryAccessPath::Keys { .. } => entries_read * SEEK_COST + records * FETCH_RECORD_COST,
-        QueryAccessPath::KeyRange { .. } => SEEK_COST + entries_read + records * FETCH_RECORD_COST,
+        QueryAccessPath::Keys { .. } => {
+            entries_read * SEEK_COST + fetched_count * FETCH_RECORD_COST
+        }
+        QueryAccessPath::KeyRange { .. } => {
+            SEEK_COST + entries_read + fetched_count * FETCH_RECORD_COST
+        }
         QueryAccessPath::Index { ranges, .. } => {
-            ranges.len() as f64 * SEEK_COST + entries_read + records * FETCH_RECORD_COST
+            ranges.len() as f64 * SEEK_COST + entries_read + fetched_count * FETCH_RECORD_COST
         }
-        QueryAccessPath::Words { lookup, prefix_entries, .. } => {
-            let start = *prefix_entries as f64 * RARE_WORD_FRACTION;
-            start
+        QueryAccessPath::Words { lookup, prefix_entry_count: prefix_entries, .. } => {
+            let startup_cost = *prefix_entries as f64 * RARE_WORD_FRACTION;
+            startup_cost
                 + lookup.range_count() as f64 * (SEEK_COST + entries_read)
-                + records * FETCH_RECORD_COST
+                + fetched_count * FETCH_RECORD_COST
         }
     };
-    let total = access_cost + sorted * (sorted + 1.0).log2() * SORT_STEP_COST;
+    let total = access_cost + sorted_count * (sorted_count + 1.0).log2() * SORT_STEP_COST;
     CostEstimate { total, entries_read }
 }
 
-fn into_plan(candidate: CandidatePlan, read: f64) -> QueryPlan {
-    let partial_sort = if let OrderMatch::Runs(partial_sort) = candidate.order {
+fn into_plan(candidate: CandidatePlan, entries_read: f64) -> QueryPlan {
+    let partial_sort = if let OrderMatch::SortedExceptWithinRuns(partial_sort) = candidate.order {
         Some(partial_sort)
     } else {
         None
     };
-    let estimate = read.ceil() as u64;
+    let estimate = entries_read.ceil() as u64;
     let reason = match candidate.access {
-        QueryAccessPath::Nothing => candidate.reason,
+        QueryAccessPath::NoPossibleMatch => candidate.reason,
         _ => {
             let limit_note =
-                if estimate < candidate.entries { ", until the limit is reached" } else { "" };
+                if estimate < candidate.entry_count { ", until the limit is reached" } else { "" };
             let order = describe_order(candidate.order);
             let unit = unit_name(&candidate.access, estimate);
             format!("{}; {order}about {estimate} {unit} to read{limit_note}", candidate.reason)
@@ -159,11 +169,11 @@ fn into_plan(candidate: CandidatePlan, read: f64) -> QueryPlan {
     };
     QueryPlan {
         access: candidate.access,
-        residual: candidate.residual,
-        sorted: candidate.order == OrderMatch::Sorted,
+        residual_filter: candidate.residual,
+        is_sorted: candidate.order == OrderMatch::Sorted,
         partial_sort,
-        covered: candidate.covered,
-        estimate,
+        is_covered: candidate.is_covered,
+        estimated_read_count: estimate,
         reason,
         index_name: candidate.index_name,
         conditions: candidate.conditions,
@@ -173,10 +183,11 @@ fn into_plan(candidate: CandidatePlan, read: f64) -> QueryPlan {
 fn describe_order(order: OrderMatch) -> &'static str {
     match order {
         OrderMatch::Sorted => "",
-        OrderMatch::Runs(PartialSort { grouping: RunGrouping::All, .. }) => {
-            "entries are sorted before records are read; "
-        }
-        OrderMatch::Runs(_) => "records with equal values are sorted; ",
+        OrderMatch::SortedExceptWithinRuns(PartialSort {
+            grouping: RunGrouping::SingleRun,
+            ..
+        }) => "entries are sorted before records are read; ",
+        OrderMatch::SortedExceptWithinRuns(_) => "records with equal values are sorted; ",
         OrderMatch::Unsorted => "all matches are sorted; ",
     }
 }
@@ -204,7 +215,9 @@ fn selectivity(node: &FilterNode) -> f64 {
             | ValueTest::Matches(_)
             | ValueTest::ElemMatch(_) => 0.1,
             ValueTest::In(values) => (0.1 * values.len() as f64).min(0.5),
+            // `Moment` compares the event time with an instant.
             ValueTest::Compare(..) | ValueTest::Moment(..) => 0.3,
+            // `Mismatch` is an internal test for values whose type a query cannot use.
             ValueTest::Mismatch(_) => 0.1,
             ValueTest::Exists(true) => 0.9,
         },

@@ -19,18 +19,18 @@ impl QueryPlan {
             out.insert("ranges", Value::Array(conditions.collect()));
         }
         match &self.access {
-            QueryAccessPath::Nothing => {}
+            QueryAccessPath::NoPossibleMatch => {}
             QueryAccessPath::Ledger { range, reverse } => {
                 out.insert("reverse", *reverse);
                 explain_ledger(range, &mut out);
             }
-            QueryAccessPath::Keys { points } => {
-                drop(out.insert("range_count", int_value(points.len())))
+            QueryAccessPath::Keys { keys } => {
+                drop(out.insert("range_count", int_value(keys.len())))
             }
             QueryAccessPath::KeyRange { reverse, .. } => drop(out.insert("reverse", *reverse)),
-            QueryAccessPath::Index { ranges, reverse, distinct, .. } => {
+            QueryAccessPath::Index { ranges, reverse, needs_deduplication, .. } => {
                 out.insert("reverse", *reverse);
-                out.insert("distinct", *distinct);
+                out.insert("distinct", *needs_deduplication);
                 out.insert("range_count", int_value(ranges.len()));
             }
             QueryAccessPath::Words { lookup, range, reverse, .. } => {
@@ -39,22 +39,22 @@ impl QueryPlan {
                 explain_ledger(range, &mut out);
             }
         }
-        if !self.residual.is_all() {
-            out.insert("residual", self.residual.to_object());
+        if !self.residual_filter.matches_everything() {
+            out.insert("residual", self.residual_filter.to_object());
         }
-        out.insert("sorted", self.sorted);
+        out.insert("sorted", self.is_sorted);
         if let Some(runs) = &self.partial_sort {
             out.insert(
                 "runs",
                 match runs.grouping {
-                    RunGrouping::All => "all",
+                    RunGrouping::SingleRun => "all",
                     RunGrouping::Fields(_) => "equal fields",
                     RunGrouping::Time => "equal times",
                 },
             );
         }
-        out.insert("covered", self.covered);
-        out.insert("estimate", int_value(self.estimate));
+        out.insert("covered", self.is_covered);
+        out.insert("estimate", int_value(self.estimated_read_count));
         out.insert("why", self.reason.as_str());
         out
     }
@@ -64,7 +64,7 @@ impl QueryAccessPath {
     /// The name of the access in `explain`.
     pub fn name(&self) -> &'static str {
         match self {
-            QueryAccessPath::Nothing => "nothing",
+            QueryAccessPath::NoPossibleMatch => "nothing",
             QueryAccessPath::Ledger { .. } => "ledger",
             QueryAccessPath::Keys { .. } => "keys",
             QueryAccessPath::KeyRange { .. } => "key range",

@@ -14,7 +14,7 @@ pub(super) enum OrderMatch {
     /// The order is provided, or none was requested.
     Sorted,
     /// The order is provided, except inside runs.
-    Runs(PartialSort),
+    SortedExceptWithinRuns(PartialSort),
     /// The order is not provided.
     Unsorted,
 }
@@ -32,7 +32,10 @@ impl ScanOrder {
     }
 
     fn runs(grouping: RunGrouping, newest_first: bool, reverse: bool) -> Self {
-        ScanOrder { order: OrderMatch::Runs(PartialSort { grouping, newest_first }), reverse }
+        ScanOrder {
+            order: OrderMatch::SortedExceptWithinRuns(PartialSort { grouping, newest_first }),
+            reverse,
+        }
     }
 
     fn unsorted() -> Self {
@@ -52,17 +55,17 @@ enum SortSuffix {
 
 /// Commit times never decrease with sequence numbers. Therefore an order by time and then by
 /// sequence number in the same direction equals an order by sequence number.
-fn sort_suffix(keys: &[SortField]) -> SortSuffix {
-    let (time, rest) = match keys {
+fn sort_suffix(sort_fields: &[SortField]) -> SortSuffix {
+    let (time_descending, rest) = match sort_fields {
         [time, rest @ ..] if time.target == Target::Time => (Some(time.descending), rest),
-        keys => (None, keys),
+        sort_fields => (None, sort_fields),
     };
     let newest_first = match rest {
         [] => false,
         [seq, ..] if seq.target == Target::Seq => seq.descending,
         _ => return SortSuffix::Other,
     };
-    match time {
+    match time_descending {
         Some(descending) if descending != newest_first => {
             SortSuffix::TimeThenSeq { descending, newest_first }
         }
@@ -89,9 +92,9 @@ pub(super) fn for_key_scan(sort: &Sort) -> ScanOrder {
     match sort.fields() {
         [] => ScanOrder::sorted(false),
         [first, ..] if first.target == Target::Key => ScanOrder::sorted(first.descending),
-        keys => match sort_suffix(keys) {
+        sort_fields => match sort_suffix(sort_fields) {
             SortSuffix::Seq { newest_first } => {
-                ScanOrder::runs(RunGrouping::All, newest_first, false)
+                ScanOrder::runs(RunGrouping::SingleRun, newest_first, false)
             }
             _ => ScanOrder::unsorted(),
         },
@@ -116,18 +119,18 @@ pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder
         return ScanOrder::sorted(false);
     }
     let fields = scan.fields.fields();
-    let mut at = scan.next_varying_field(0);
+    let mut field_index = scan.next_varying_field(0);
     let mut reverse = None;
-    let mut keys = sort.fields();
+    let mut sort_fields = sort.fields();
     while let [
         SortField { target: target @ (Target::Field(_) | Target::Actor), descending },
         rest @ ..,
-    ] = keys
+    ] = sort_fields
     {
         if scan.has_arrays {
             return ScanOrder::unsorted();
         }
-        keys = rest;
+        sort_fields = rest;
         if fields
             .iter()
             .zip(scan.is_constant)
@@ -135,7 +138,7 @@ pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder
         {
             continue;
         }
-        let Some(field) = fields.get(at) else {
+        let Some(field) = fields.get(field_index) else {
             // All fields are used. If they are unique, further sort fields have no effect.
             return match scan.unique {
                 true => ScanOrder::sorted(reverse.unwrap_or(false)),
@@ -147,16 +150,16 @@ pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder
             return ScanOrder::unsorted();
         }
         reverse = Some(needs_reverse);
-        at = scan.next_varying_field(at + 1);
+        field_index = scan.next_varying_field(field_index + 1);
     }
-    let all_fields_used = at == fields.len();
-    match (sort_suffix(keys), reverse) {
+    let all_fields_used = field_index == fields.len();
+    match (sort_suffix(sort_fields), reverse) {
         (_, Some(reverse)) if all_fields_used && scan.unique => ScanOrder::sorted(reverse),
         (SortSuffix::Seq { newest_first }, None) if all_fields_used => {
             ScanOrder::sorted(!newest_first)
         }
         (SortSuffix::Seq { newest_first }, None) => {
-            ScanOrder::runs(RunGrouping::All, newest_first, false)
+            ScanOrder::runs(RunGrouping::SingleRun, newest_first, false)
         }
         (SortSuffix::Seq { newest_first }, Some(reverse))
             if all_fields_used && newest_first != reverse =>
@@ -164,18 +167,18 @@ pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder
             ScanOrder::sorted(reverse)
         }
         (SortSuffix::Seq { newest_first }, Some(reverse)) => {
-            ScanOrder::runs(RunGrouping::Fields(at), newest_first, reverse)
+            ScanOrder::runs(RunGrouping::Fields(field_index), newest_first, reverse)
         }
         _ => ScanOrder::unsorted(),
     }
 }
 
 impl IndexScanInfo<'_> {
-    /// The first field from `at` on that is not constant.
-    fn next_varying_field(&self, at: usize) -> usize {
-        let rest = self.is_constant.iter().enumerate().skip(at);
+    /// The first field from `field_index` on that is not constant.
+    fn next_varying_field(&self, field_index: usize) -> usize {
+        let rest = self.is_constant.iter().enumerate().skip(field_index);
         rest.filter(|(_, is_constant)| !**is_constant)
-            .map(|(at, _)| at)
+            .map(|(field_index, _)| field_index)
             .next()
             .unwrap_or(self.is_constant.len())
     }

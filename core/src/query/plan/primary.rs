@@ -35,44 +35,49 @@ fn key_plan(
         return None;
     }
     // Keys are never arrays, so points and ranges guarantee every test on them.
-    let used: Vec<usize> = tests.iter().map(|(at, _)| *at).collect();
+    let used_conditions: Vec<usize> = tests.iter().map(|(position, _)| *position).collect();
     let tests: Vec<&ValueTest> = tests.iter().map(|(_, test)| *test).collect();
-    let residual = conditions.residual(&used);
+    let residual = conditions.residual(&used_conditions);
     let ScanOrder { order, reverse } = order::for_key_scan(sort);
-    let (access, order, entries, reason) = match key_points(&tests) {
+    let (access, order, entry_count, reason) = match key_points(&tests) {
         Some(points) if points.is_empty() => {
-            return Some(CandidatePlan::nothing("no key matches all conditions on $key"));
+            return Some(CandidatePlan::empty("no key matches all conditions on $key"));
         }
         Some(mut points) => {
-            let entries = points.len() as u64;
-            let order = if entries == 1 { OrderMatch::Sorted } else { order };
+            let entry_count = points.len() as u64;
+            let order = if entry_count == 1 { OrderMatch::Sorted } else { order };
             if reverse {
                 points.reverse();
             }
-            (QueryAccessPath::Keys { points }, order, entries, "the filter lists the keys")
+            (
+                QueryAccessPath::Keys { keys: points },
+                order,
+                entry_count,
+                "the filter lists the keys",
+            )
         }
         None => {
             let Some((from, to)) = key_range(&tests) else {
-                return Some(CandidatePlan::nothing("no key matches all conditions on $key"));
+                return Some(CandidatePlan::empty("no key matches all conditions on $key"));
             };
             let lower = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
             let upper = to.map_or(Bound::Unbounded, Bound::Excluded);
-            let [first, last] =
+            let [lower_slice, upper_slice] =
                 [&lower, &upper].map(|bound| bound.as_ref().map(|key: &Vec<u8>| key.as_slice()));
-            let entries = statistics.key_range_entries(first, last);
+            let entry_count = statistics.estimate_key_range_entries(lower_slice, upper_slice);
             let reason =
                 if tests.is_empty() { "keys in the requested order" } else { "a range of keys" };
-            (QueryAccessPath::KeyRange { lower, upper, reverse }, order, entries, reason)
+            (QueryAccessPath::KeyRange { lower, upper, reverse }, order, entry_count, reason)
         }
     };
     Some(CandidatePlan {
         access,
-        covered: !residual.needs_document(),
+        is_covered: !residual.needs_document(),
         residual,
         order,
-        entries,
+        entry_count,
         index_name: None,
-        conditions: explain_conditions(conditions, &used),
+        conditions: explain_conditions(conditions, &used_conditions),
         reason: reason.to_owned(),
     })
 }
@@ -94,16 +99,16 @@ fn key_points(tests: &[&ValueTest]) -> Option<Vec<String>> {
 /// The first key and the exclusive end of the keys. Returns `None` if no key can be between them.
 fn key_range(tests: &[&ValueTest]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
     let (mut from, mut to) = (Vec::new(), None::<Vec<u8>>);
-    let next = |key: &[u8]| [key, &[0]].concat();
+    let successor = |key: &[u8]| [key, &[0]].concat();
     for test in tests {
         let (lower, upper) = match test {
             ValueTest::Compare(op, operand) => {
                 let operand = operand.as_str()?.as_bytes();
                 match op {
-                    CompareOp::Above => (Some(next(operand)), None),
+                    CompareOp::GreaterThan => (Some(successor(operand)), None),
                     CompareOp::AtLeast => (Some(operand.to_vec()), None),
-                    CompareOp::Below => (None, Some(operand.to_vec())),
-                    CompareOp::AtMost => (None, Some(next(operand))),
+                    CompareOp::LessThan => (None, Some(operand.to_vec())),
+                    CompareOp::AtMost => (None, Some(successor(operand))),
                 }
             }
             // UTF-8 text never contains the byte 255, so it marks the end of all keys with the
@@ -127,10 +132,10 @@ fn key_range(tests: &[&ValueTest]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
 pub(super) struct LedgerBounds {
     pub(super) range: LedgerRange,
     /// The conditions from which the range was computed.
-    pub(super) used: Vec<usize>,
+    pub(super) used_conditions: Vec<usize>,
     /// Those conditions that the range guarantees. Times remain in the filter, because the range found for them may be
     /// inexact.
-    pub(super) guaranteed: Vec<usize>,
+    pub(super) guaranteed_conditions: Vec<usize>,
 }
 
 impl LedgerBounds {
@@ -151,15 +156,15 @@ impl LedgerBounds {
             floor_micros,
         )?;
         let range = LedgerRange {
-            after_seq: seqs.after().and_then(|seq| u64::try_from(seq).ok()),
-            until_seq: seqs.until().and_then(|seq| u64::try_from(seq).ok()),
-            after_us: times.after().and_then(|us| i64::try_from(us).ok()),
-            until_us: times.until().and_then(|us| i64::try_from(us).ok()),
+            after_seq: seqs.exclusive_lower().and_then(|seq| u64::try_from(seq).ok()),
+            until_seq: seqs.inclusive_upper().and_then(|seq| u64::try_from(seq).ok()),
+            after_us: times.exclusive_lower().and_then(|us| i64::try_from(us).ok()),
+            until_us: times.inclusive_upper().and_then(|us| i64::try_from(us).ok()),
         };
         Some(LedgerBounds {
             range,
-            used: [seqs.used, times.used].concat(),
-            guaranteed: seqs.guaranteed,
+            used_conditions: [seqs.used_conditions, times.used_conditions].concat(),
+            guaranteed_conditions: seqs.guaranteed_conditions,
         })
     }
 }
@@ -170,22 +175,23 @@ fn ledger_plan(
     sort: &Sort,
     statistics: &dyn PlannerStatistics,
 ) -> CandidatePlan {
-    let Some(LedgerBounds { range, used, guaranteed }) = LedgerBounds::from_conditions(conditions)
+    let Some(LedgerBounds { range, used_conditions, guaranteed_conditions }) =
+        LedgerBounds::from_conditions(conditions)
     else {
-        return CandidatePlan::nothing("no record matches all conditions on $seq and $time");
+        return CandidatePlan::empty("no record matches all conditions on $seq and $time");
     };
-    let residual = conditions.residual(&guaranteed);
+    let residual = conditions.residual(&guaranteed_conditions);
     let ScanOrder { order, reverse } = order::for_ledger_scan(sort);
-    let bounded = range != LedgerRange::default();
+    let is_bounded = range != LedgerRange::default();
     CandidatePlan {
         access: QueryAccessPath::Ledger { range, reverse },
-        covered: !residual.needs_document(),
+        is_covered: !residual.needs_document(),
         residual,
         order,
-        entries: statistics.ledger_records(&range),
+        entry_count: statistics.estimate_ledger_records(&range),
         index_name: None,
-        conditions: explain_conditions(conditions, &used),
-        reason: if bounded { "a part of the ledger" } else { "all records" }.to_owned(),
+        conditions: explain_conditions(conditions, &used_conditions),
+        reason: if is_bounded { "a part of the ledger" } else { "all records" }.to_owned(),
     }
 }
 
@@ -195,18 +201,18 @@ fn explain_conditions(conditions: &Conjunction<'_>, used: &[usize]) -> Vec<Objec
 
 /// Integers from `low` to `high` (both inclusive), within the possible range of the value.
 struct IntegerBounds {
-    min: i128,
-    max: i128,
+    domain_min: i128,
+    domain_max: i128,
     low: i128,
     high: i128,
     /// The tests from which the bounds were computed.
-    used: Vec<usize>,
+    used_conditions: Vec<usize>,
     /// Those tests that the bounds guarantee completely.
-    guaranteed: Vec<usize>,
+    guaranteed_conditions: Vec<usize>,
 }
 
 /// The greatest integer that is not above an operand, and whether it equals the operand.
-type Floor = fn(&Value) -> Option<(i128, bool)>;
+type FloorFn = fn(&Value) -> Option<(i128, bool)>;
 
 fn floor_number(value: &Value) -> Option<(i128, bool)> {
     match value {
@@ -226,12 +232,19 @@ impl IntegerBounds {
         tests: &[(usize, &ValueTest)],
         min: i128,
         max: i128,
-        floor: Floor,
+        floor: FloorFn,
     ) -> Option<IntegerBounds> {
         let (low, high) = (min, max);
-        let mut bounds = IntegerBounds { min, max, low, high, used: vec![], guaranteed: vec![] };
+        let mut bounds = IntegerBounds {
+            domain_min: min,
+            domain_max: max,
+            low,
+            high,
+            used_conditions: vec![],
+            guaranteed_conditions: vec![],
+        };
         for (position, test) in tests {
-            let (low, high, exact) = match test {
+            let (low, high, is_exact) = match test {
                 ValueTest::Equals(operand) => match floor(operand)? {
                     (integer, true) => (integer, integer, true),
                     (_, false) => return None,
@@ -239,7 +252,7 @@ impl IntegerBounds {
                 ValueTest::In(values) => {
                     let integers = values.iter().filter_map(floor);
                     let integers: Vec<i128> = integers
-                        .filter(|(_, integer)| *integer)
+                        .filter(|(_, is_integer)| *is_integer)
                         .map(|(integer, _)| integer)
                         .collect();
                     (*integers.iter().min()?, *integers.iter().max()?, false)
@@ -249,12 +262,14 @@ impl IntegerBounds {
                     let next = integer.saturating_add(1);
                     match (op, is_integer) {
                         (CompareOp::AtLeast, true) => (integer, max, true),
-                        (CompareOp::Above | CompareOp::AtLeast, _) => (next, max, true),
-                        (CompareOp::Below, true) => (min, integer.saturating_sub(1), true),
-                        (CompareOp::Below | CompareOp::AtMost, _) => (min, integer, true),
+                        (CompareOp::GreaterThan | CompareOp::AtLeast, _) => (next, max, true),
+                        (CompareOp::LessThan, true) => (min, integer.saturating_sub(1), true),
+                        (CompareOp::LessThan | CompareOp::AtMost, _) => (min, integer, true),
                     }
                 }
+                // `Moment` tests the event time, a field of the document, so it cannot bound `$seq` or `$time`.
                 ValueTest::Moment(..)
+                // `Mismatch` is an internal test for values of a type that a query cannot use.
                 | ValueTest::Mismatch(_)
                 | ValueTest::Prefix(_)
                 | ValueTest::Exists(_)
@@ -265,19 +280,19 @@ impl IntegerBounds {
             };
             bounds.low = bounds.low.max(low);
             bounds.high = bounds.high.min(high);
-            bounds.used.push(*position);
-            if exact {
-                bounds.guaranteed.push(*position);
+            bounds.used_conditions.push(*position);
+            if is_exact {
+                bounds.guaranteed_conditions.push(*position);
             }
         }
         (bounds.low <= bounds.high).then_some(bounds)
     }
 
-    fn after(&self) -> Option<i128> {
-        (self.low > self.min).then(|| self.low - 1)
+    fn exclusive_lower(&self) -> Option<i128> {
+        (self.low > self.domain_min).then(|| self.low - 1)
     }
 
-    fn until(&self) -> Option<i128> {
-        (self.high < self.max).then_some(self.high)
+    fn inclusive_upper(&self) -> Option<i128> {
+        (self.high < self.domain_max).then_some(self.high)
     }
 }

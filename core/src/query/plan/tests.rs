@@ -4,28 +4,31 @@ use super::super::{Filter, IndexFields, Sort};
 use super::*;
 use crate::document::{Document, Value};
 
-/// A collection with `records` records. Index ranges have the number of entries that the test
+/// A collection with `record_count` records. Index ranges have the number of entries that the test
 /// defines.
 struct FixedStatistics {
-    records: u64,
-    ranges: Vec<(usize, u64)>,
+    record_count: u64,
+    range_entries_by_index: Vec<(usize, u64)>,
 }
 
 impl PlannerStatistics for FixedStatistics {
-    fn records(&self) -> u64 {
-        self.records
+    fn record_count(&self) -> u64 {
+        self.record_count
     }
 
-    fn range_entries(&self, index: usize, _: &[u8], _: &[u8]) -> u64 {
-        self.ranges.iter().find(|(id, _)| *id == index).map_or(self.records / 10, |(_, n)| *n)
+    fn estimate_range_entries(&self, index_id: usize, _: &[u8], _: &[u8]) -> u64 {
+        self.range_entries_by_index
+            .iter()
+            .find(|(id, _)| *id == index_id)
+            .map_or(self.record_count / 10, |(_, n)| *n)
     }
 
     fn has_entries(&self, _: usize, _: &[u8], _: &[u8]) -> bool {
         false
     }
 
-    fn key_range_entries(&self, _: Bound<&[u8]>, _: Bound<&[u8]>) -> u64 {
-        self.records / 100
+    fn estimate_key_range_entries(&self, _: Bound<&[u8]>, _: Bound<&[u8]>) -> u64 {
+        self.record_count / 100
     }
 }
 
@@ -35,7 +38,7 @@ struct IndexSpec {
     fields: Vec<&'static str>,
     unique: bool,
     sparse: bool,
-    holds_arrays: bool,
+    has_arrays: bool,
     /// The number of entries in any range of the index.
     range_entries: Option<u64>,
 }
@@ -44,7 +47,7 @@ fn index_on(fields: &[&'static str]) -> IndexSpec {
     IndexSpec { fields: fields.to_vec(), ..IndexSpec::default() }
 }
 
-const RECORDS: u64 = 1_000_000;
+const RECORD_COUNT: u64 = 1_000_000;
 
 fn plan_query(filter: &str, sort: &[&str], limit: Option<u64>, indexes: &[IndexSpec]) -> QueryPlan {
     let filter = Filter::parse(&Document::from_json(filter).unwrap().to_object()).unwrap();
@@ -53,20 +56,21 @@ fn plan_query(filter: &str, sort: &[&str], limit: Option<u64>, indexes: &[IndexS
     let fields: Vec<IndexFields> =
         indexes.iter().map(|index| IndexFields::parse(&index.fields).unwrap()).collect();
     let names: Vec<String> = indexes.iter().map(|index| index.fields.join("_")).collect();
-    let stats = indexes.iter().enumerate().map(|(id, index)| PlannerIndex {
+    let planner_indexes = indexes.iter().enumerate().map(|(id, index)| PlannerIndex {
         name: &names[id],
         id,
         fields: &fields[id],
         unique: index.unique,
         sparse: index.sparse,
-        holds_arrays: index.holds_arrays,
-        has_overflow: false,
-        entries: RECORDS,
+        has_arrays: index.has_arrays,
+        has_oversized_values: false,
+        entry_count: RECORD_COUNT,
     });
     let ranges =
         indexes.iter().enumerate().filter_map(|(id, index)| Some((id, index.range_entries?)));
-    let statistics = FixedStatistics { records: RECORDS, ranges: ranges.collect() };
-    plan(&filter, &sort, limit, &stats.collect::<Vec<_>>(), &statistics)
+    let statistics =
+        FixedStatistics { record_count: RECORD_COUNT, range_entries_by_index: ranges.collect() };
+    plan(&filter, &sort, limit, &planner_indexes.collect::<Vec<_>>(), &statistics)
 }
 
 /// A short form of the access: its name, the index, and the direction.
@@ -83,31 +87,31 @@ fn access_summary(plan: &QueryPlan) -> String {
 }
 
 fn residual(plan: &QueryPlan) -> String {
-    Document::from_value(&plan.residual.to_object()).unwrap().to_json()
+    Document::from_value(&plan.residual_filter.to_object()).unwrap().to_json()
 }
 
 #[test]
 fn an_equality_on_an_index_leaves_nothing_to_check() {
     let plan = plan_query(r#"{"a":"x"}"#, &[], None, &[index_on(&["a"])]);
     assert_eq!(access_summary(&plan), "a");
-    assert!(plan.residual.is_all() && plan.covered && plan.sorted);
+    assert!(plan.residual_filter.matches_everything() && plan.is_covered && plan.is_sorted);
 }
 
 #[test]
 fn an_equality_sorted_by_the_newest_reads_only_the_page() {
-    for holds_arrays in [false, true] {
-        let index = IndexSpec { holds_arrays, ..index_on(&["tags"]) };
+    for has_arrays in [false, true] {
+        let index = IndexSpec { has_arrays, ..index_on(&["tags"]) };
         let plan = plan_query(r#"{"tags":"role::program"}"#, &["-$seq"], Some(50), &[index]);
         assert_eq!(
-            (access_summary(&plan).as_str(), plan.sorted, plan.estimate),
+            (access_summary(&plan).as_str(), plan.is_sorted, plan.estimated_read_count),
             ("tags", true, 50)
         );
-        assert!(plan.residual.is_all());
-        let QueryAccessPath::Index { distinct, .. } = plan.access else { panic!() };
-        assert!(!distinct);
+        assert!(plan.residual_filter.matches_everything());
+        let QueryAccessPath::Index { needs_deduplication, .. } = plan.access else { panic!() };
+        assert!(!needs_deduplication);
     }
     let plan = plan_query(r#"{"a":1}"#, &["$seq"], Some(50), &[index_on(&["a"])]);
-    assert_eq!((access_summary(&plan).as_str(), plan.sorted), ("a reverse", true));
+    assert_eq!((access_summary(&plan).as_str(), plan.is_sorted), ("a reverse", true));
 }
 
 #[test]
@@ -117,22 +121,22 @@ fn equalities_then_a_range_make_the_ranges_of_a_composite_index() {
     let QueryAccessPath::Index { ranges, .. } = &plan.access else { panic!("{plan:?}") };
     assert_eq!(ranges.len(), 2);
     assert_eq!(residual(&plan), r#"{"d":{"$eq":true}}"#);
-    assert!(plan.covered, "the entry contains d");
+    assert!(plan.is_covered, "the entry contains d");
     let plan = plan_query(
         filter,
         &[],
         None,
-        &[IndexSpec { holds_arrays: true, range_entries: Some(50), ..index_on(&["a", "c"]) }],
+        &[IndexSpec { has_arrays: true, range_entries: Some(50), ..index_on(&["a", "c"]) }],
     );
     let expected_residual = r#"{"b":{"$eq":"x"},"c":{"$lte":9},"d":{"$eq":true}}"#;
     assert_eq!(residual(&plan), expected_residual, "one bound of a range under arrays");
-    assert!(!plan.covered);
+    assert!(!plan.is_covered);
 }
 
 #[test]
 fn the_index_with_fewer_entries_is_chosen() {
-    let selective = |fields: &[&'static str], range| IndexSpec {
-        range_entries: Some(range),
+    let selective = |fields: &[&'static str], range_entries| IndexSpec {
+        range_entries: Some(range_entries),
         ..index_on(fields)
     };
     let filter = r#"{"a":1,"b":2}"#;
@@ -166,36 +170,42 @@ fn with_a_limit_an_index_in_the_order_asked_for_is_preferred() {
         |fields: &[&'static str]| IndexSpec { range_entries: Some(500_000), ..index_on(fields) };
     let indexes = [unselective(&["kind"]), index_on(&["-size"])];
     let plan = plan_query(r#"{"kind":"x"}"#, &["size"], Some(10), &indexes);
-    assert_eq!((access_summary(&plan).as_str(), plan.sorted), ("-size reverse", true));
+    assert_eq!((access_summary(&plan).as_str(), plan.is_sorted), ("-size reverse", true));
     assert_eq!(residual(&plan), r#"{"kind":{"$eq":"x"}}"#);
     let rare = [IndexSpec { range_entries: Some(5), ..index_on(&["kind"]) }, index_on(&["-size"])];
     let plan = plan_query(r#"{"kind":"x"}"#, &["size"], Some(10), &rare);
-    assert_eq!((access_summary(&plan).as_str(), plan.sorted), ("kind", false));
+    assert_eq!((access_summary(&plan).as_str(), plan.is_sorted), ("kind", false));
     let both = [unselective(&["kind"]), index_on(&["-size"]), unselective(&["kind", "-size"])];
     let plan = plan_query(r#"{"kind":"x"}"#, &["size"], Some(10), &both);
-    assert_eq!((access_summary(&plan).as_str(), plan.estimate), ("kind_-size reverse", 10));
+    assert_eq!(
+        (access_summary(&plan).as_str(), plan.estimated_read_count),
+        ("kind_-size reverse", 10)
+    );
 }
 
 #[test]
 fn equal_values_in_the_other_direction_are_runs() {
     let plan = plan_query("{}", &["a"], Some(10), &[index_on(&["a"])]);
-    assert_eq!((access_summary(&plan).as_str(), plan.sorted), ("a", false));
+    assert_eq!((access_summary(&plan).as_str(), plan.is_sorted), ("a", false));
     assert_eq!(
         plan.partial_sort,
         Some(PartialSort { grouping: RunGrouping::Fields(1), newest_first: false })
     );
     let plan = plan_query("{}", &["a", "-$seq"], Some(10), &[index_on(&["a"])]);
-    assert_eq!((access_summary(&plan).as_str(), plan.sorted, plan.partial_sort), ("a", true, None));
+    assert_eq!(
+        (access_summary(&plan).as_str(), plan.is_sorted, plan.partial_sort),
+        ("a", true, None)
+    );
     let plan = plan_query("{}", &["-a"], Some(10), &[index_on(&["a"])]);
-    assert_eq!((access_summary(&plan).as_str(), plan.sorted), ("a reverse", true));
+    assert_eq!((access_summary(&plan).as_str(), plan.is_sorted), ("a reverse", true));
     let plan =
         plan_query("{}", &["a"], Some(10), &[IndexSpec { unique: true, ..index_on(&["a"]) }]);
-    assert!(plan.sorted, "unique values have no equals");
+    assert!(plan.is_sorted, "unique values have no equals");
     let selective = IndexSpec { range_entries: Some(40), ..index_on(&["a"]) };
     let plan = plan_query(r#"{"a":{"$in":[1,2]}}"#, &["-$seq"], Some(10), &[selective]);
     assert_eq!(
         plan.partial_sort,
-        Some(PartialSort { grouping: RunGrouping::All, newest_first: true })
+        Some(PartialSort { grouping: RunGrouping::SingleRun, newest_first: true })
     );
 }
 
@@ -213,18 +223,18 @@ fn fields_of_an_index_sort_together_in_one_direction_or_the_other() {
     }
     let plan = plan_query(r#"{"b":1}"#, &["-a"], Some(10), &[index_on(&["a", "b"])]);
     assert_eq!(
-        (access_summary(&plan).as_str(), plan.sorted),
+        (access_summary(&plan).as_str(), plan.is_sorted),
         ("a_b reverse", true),
         "b is one value"
     );
-    let arrays = IndexSpec { holds_arrays: true, ..index_on(&["a"]) };
+    let arrays = IndexSpec { has_arrays: true, ..index_on(&["a"]) };
     assert_eq!(access_summary(&plan_query("{}", &["a"], Some(10), &[arrays])), "ledger");
 }
 
 #[test]
 fn a_sparse_index_is_used_only_if_the_filter_refuses_what_it_leaves_out() {
     let sparse = |fields: &[&'static str]| [IndexSpec { sparse: true, ..index_on(fields) }];
-    for (filter, used) in [
+    for (filter, is_index_used) in [
         (r#"{"a":1}"#, true),
         (r#"{"a":{"$exists":true}}"#, true),
         (r#"{"a":{"$gt":1,"$ne":5}}"#, true),
@@ -233,7 +243,7 @@ fn a_sparse_index_is_used_only_if_the_filter_refuses_what_it_leaves_out() {
         (r#"{"a":{"$exists":false}}"#, false),
     ] {
         let plan = plan_query(filter, &[], None, &sparse(&["a"]));
-        assert_eq!(access_summary(&plan) == "a", used, "{filter}: {}", plan.reason);
+        assert_eq!(access_summary(&plan) == "a", is_index_used, "{filter}: {}", plan.reason);
     }
     assert_eq!(access_summary(&plan_query("{}", &["-a"], Some(5), &sparse(&["a"]))), "ledger");
     let plan = plan_query(r#"{"a":{"$ne":null}}"#, &["-a"], Some(5), &sparse(&["a"]));
@@ -252,37 +262,37 @@ fn a_sparse_index_is_used_only_if_the_filter_refuses_what_it_leaves_out() {
 fn negations_never_select_an_index() {
     for filter in [r#"{"a":{"$ne":1}}"#, r#"{"a":{"$nin":[1,2]}}"#, r#"{"$not":{"a":1,"b":1}}"#] {
         let plan =
-            plan_query(filter, &[], None, &[IndexSpec { holds_arrays: true, ..index_on(&["a"]) }]);
+            plan_query(filter, &[], None, &[IndexSpec { has_arrays: true, ..index_on(&["a"]) }]);
         assert_eq!(access_summary(&plan), "ledger", "{filter}");
     }
 }
 
 #[test]
-fn a_choice_is_a_union_of_ranges_only_if_every_branch_has_one() {
+fn a_disjunction_is_a_union_of_ranges_only_if_every_branch_has_one() {
     let selective = || [IndexSpec { range_entries: Some(10), ..index_on(&["a", "b"]) }];
     let filter = r#"{"$or":[{"a":1,"b":{"$gt":2}},{"a":{"$prefix":"x"}}],"c":1}"#;
     let plan = plan_query(filter, &[], None, &selective());
     let QueryAccessPath::Index { ranges, .. } = &plan.access else { panic!("{plan:?}") };
     assert_eq!((ranges.len(), plan.conditions.len()), (2, 2));
-    assert!(!plan.residual.is_all(), "c is left");
+    assert!(!plan.residual_filter.matches_everything(), "c is left");
     let plan = plan_query(r#"{"$or":[{"a":1,"b":2},{"a":2}]}"#, &[], None, &selective());
-    assert!(access_summary(&plan) == "a_b" && plan.residual.is_all());
+    assert!(access_summary(&plan) == "a_b" && plan.residual_filter.matches_everything());
     let plan = plan_query(r#"{"$or":[{"a":1},{"b":2}]}"#, &[], None, &selective());
     assert_ne!(plan.conditions.len(), 2);
-    assert!(!plan.residual.is_all());
+    assert!(!plan.residual_filter.matches_everything());
 }
 
 #[test]
 fn keys_sequence_numbers_and_times_have_their_own_access_paths() {
     let plan = plan_query(r#"{"$key":{"$in":["b","a",""],"$gt":"a"}}"#, &[], None, &[]);
-    assert_eq!(plan.access, QueryAccessPath::Keys { points: vec!["b".into()] });
+    assert_eq!(plan.access, QueryAccessPath::Keys { keys: vec!["b".into()] });
     let plan = plan_query(r#"{"$key":{"$prefix":"e-","$lt":"e-5"}}"#, &["-$key"], None, &[]);
     let QueryAccessPath::KeyRange { lower, upper, reverse } = &plan.access else {
         panic!("{plan:?}")
     };
     assert_eq!(lower, &Bound::Included(b"e-".to_vec()));
     assert_eq!((upper, *reverse), (&Bound::Excluded(b"e-5".to_vec()), true));
-    assert!(plan.residual.is_all() && plan.covered && plan.sorted);
+    assert!(plan.residual_filter.matches_everything() && plan.is_covered && plan.is_sorted);
     let time = r#"{"$timestamp":"1970-01-01T00:00:01Z"}"#;
     let filter = format!(r#"{{"$seq":{{"$gte":10,"$lt":20.5}},"$time":{{"$gt":{time}}}}}"#);
     let plan = plan_query(&filter, &["-$seq"], None, &[]);
@@ -293,15 +303,18 @@ fn keys_sequence_numbers_and_times_have_their_own_access_paths() {
         after_us: Some(1_000_000),
         until_us: None,
     };
-    assert_eq!((range, *reverse, plan.sorted), (&expected, true, true));
-    assert_eq!(plan.estimate, 11);
-    assert!(plan.covered && !plan.residual.is_all(), "times are checked once more");
+    assert_eq!((range, *reverse, plan.is_sorted), (&expected, true, true));
+    assert_eq!(plan.estimated_read_count, 11);
+    assert!(
+        plan.is_covered && !plan.residual_filter.matches_everything(),
+        "times are checked once more"
+    );
     let plan = plan_query("{}", &["-$time"], Some(10), &[]);
     assert_eq!(
         plan.partial_sort,
         Some(PartialSort { grouping: RunGrouping::Time, newest_first: false })
     );
-    assert!(plan_query("{}", &["-$time", "-$seq"], Some(10), &[]).sorted);
+    assert!(plan_query("{}", &["-$time", "-$seq"], Some(10), &[]).is_sorted);
 }
 
 #[test]
@@ -317,12 +330,12 @@ fn contradictions_read_nothing() {
         r#"{"a":{"$gt":5,"$prefix":"x"}}"#,
     ] {
         let plan = plan_query(filter, &["-a"], None, &[index_on(&["a"])]);
-        assert_eq!(plan.access, QueryAccessPath::Nothing, "{filter}");
-        assert_eq!((plan.estimate, plan.sorted), (0, true));
+        assert_eq!(plan.access, QueryAccessPath::NoPossibleMatch, "{filter}");
+        assert_eq!((plan.estimated_read_count, plan.is_sorted), (0, true));
     }
-    let arrays = [IndexSpec { holds_arrays: true, ..index_on(&["a"]) }];
+    let arrays = [IndexSpec { has_arrays: true, ..index_on(&["a"]) }];
     let plan = plan_query(r#"{"a":{"$gt":5,"$lt":3}}"#, &[], None, &arrays);
-    assert_ne!(plan.access, QueryAccessPath::Nothing, "two elements may be meant");
+    assert_ne!(plan.access, QueryAccessPath::NoPossibleMatch, "two elements may be meant");
 }
 
 #[test]
@@ -331,7 +344,7 @@ fn an_index_that_covers_the_filter_is_read_instead_of_all_documents() {
     assert_eq!(access_summary(&plan), "ledger", "most records match, and must be read to be shown");
     let plan =
         plan_query(r#"{"b":{"$lt":3},"c":{"$eq":3}}"#, &[], None, &[index_on(&["a", "b", "c"])]);
-    assert_eq!((access_summary(&plan).as_str(), plan.covered), ("a_b_c", true));
+    assert_eq!((access_summary(&plan).as_str(), plan.is_covered), ("a_b_c", true));
 }
 
 #[test]
@@ -344,43 +357,48 @@ fn a_count_reads_entries_where_showing_the_records_would_read_the_ledger() {
         fields: &fields,
         unique: false,
         sparse: true,
-        holds_arrays: false,
-        has_overflow: false,
-        entries: RECORDS,
+        has_arrays: false,
+        has_oversized_values: false,
+        entry_count: RECORD_COUNT,
     };
-    let statistics = FixedStatistics { records: RECORDS, ranges: vec![(0, RECORDS / 2)] };
-    let shown = plan(&filter, &Sort::default(), None, &[index], &statistics);
-    assert_eq!(access_summary(&shown), "ledger");
-    let counted = plan_count(&filter, &[index], &statistics);
-    assert_eq!((access_summary(&counted).as_str(), counted.covered), ("a", true));
+    let statistics = FixedStatistics {
+        record_count: RECORD_COUNT,
+        range_entries_by_index: vec![(0, RECORD_COUNT / 2)],
+    };
+    let fetch_plan = plan(&filter, &Sort::default(), None, &[index], &statistics);
+    assert_eq!(access_summary(&fetch_plan), "ledger");
+    let count_plan = plan_count(&filter, &[index], &statistics);
+    assert_eq!((access_summary(&count_plan).as_str(), count_plan.is_covered), ("a", true));
 }
 
 #[test]
 fn planning_a_hostile_filter_is_bounded() {
     let list: Vec<i64> = (0..9000).collect();
-    let branch = |at: i64| Value::Object(crate::doc! { "b": at, "c": at }.to_object());
+    let branch = |i: i64| Value::Object(crate::doc! { "b": i, "c": i }.to_object());
     let branches: Vec<Value> = (0..330).map(branch).collect();
     let mut filter = crate::doc! { "a": { "$in": list } }.to_object();
     filter.insert("$or", branches);
     let filter = Filter::parse(&filter).unwrap();
     let fields = IndexFields::parse(&["a", "b", "c"]).unwrap();
-    let stats: Vec<PlannerIndex<'_>> = (0..8)
+    let planner_indexes: Vec<PlannerIndex<'_>> = (0..8)
         .map(|id| PlannerIndex {
             name: "abc",
             id,
             fields: &fields,
             unique: false,
             sparse: false,
-            holds_arrays: id % 2 == 0,
-            has_overflow: false,
-            entries: RECORDS,
+            has_arrays: id % 2 == 0,
+            has_oversized_values: false,
+            entry_count: RECORD_COUNT,
         })
         .collect();
-    let statistics =
-        FixedStatistics { records: RECORDS, ranges: (0..8).map(|id| (id, 1)).collect() };
-    let plan = plan(&filter, &Sort::default(), None, &stats, &statistics);
+    let statistics = FixedStatistics {
+        record_count: RECORD_COUNT,
+        range_entries_by_index: (0..8).map(|id| (id, 1)).collect(),
+    };
+    let plan = plan(&filter, &Sort::default(), None, &planner_indexes, &statistics);
     let QueryAccessPath::Index { ranges, .. } = &plan.access else { panic!("{}", plan.reason) };
-    assert_eq!((ranges.len(), plan.residual.is_all()), (9000, false));
+    assert_eq!((ranges.len(), plan.residual_filter.matches_everything()), (9000, false));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! order of the ledger, so the plan has the same orders and the same bounds as a scan.
 
 use super::super::filter::FilterNode;
-use super::super::index_key::OVERFLOW_KEY;
+use super::super::index_key::OVERSIZED_VALUES_KEY;
 use super::super::interval::ByteRange;
 use super::super::words::{WordFields, WordLookup};
 use super::super::{Filter, Sort};
@@ -10,13 +10,13 @@ use super::conjunction::Conjunction;
 use super::order::{self, ScanOrder};
 use super::primary::LedgerBounds;
 use super::{CandidatePlan, PlannerIndex, PlannerStatistics, QueryAccessPath};
-use crate::host::bugs::bug;
-use crate::sorting::ColdSort;
+use crate::host::bugs::seeded_bug;
+use crate::sorting::SizeOptimizedSort;
 
 /// The entries of a prefix are read at once, while a single key skips to the next candidate. So a prefix is left to
 /// the check of the records if it has this many times more entries than another condition. That is the cost of a
 /// record.
-const PREFIX_RATIO_MAX: u64 = 20;
+const PREFIX_ENTRIES_PER_RECORD_MAX: u64 = 20;
 
 /// A lookup whose records include all matches of a condition, with its estimated size.
 struct LookupEstimate {
@@ -24,7 +24,7 @@ struct LookupEstimate {
     /// Whether all of them match.
     is_exact: bool,
     /// Their approximate number.
-    records: u64,
+    record_count: u64,
     /// The approximate number of entries with the prefixes of `lookup`.
     prefix_entries: u64,
 }
@@ -37,38 +37,46 @@ pub(super) fn candidate_plan(
     fields: &WordFields,
     statistics: &dyn PlannerStatistics,
 ) -> Option<CandidatePlan> {
-    let planner = WordPlanner { index: index.id, fields, statistics };
+    let planner = WordPlanner { index_id: index.id, fields, statistics };
     let nodes = filter.0.conjuncts().iter().enumerate();
     let planned = nodes.filter_map(|(position, node)| Some((position, planner.plan_node(node)?)));
-    let (used, parts): (Vec<usize>, Vec<LookupEstimate>) =
+    let (used_conditions, parts): (Vec<usize>, Vec<LookupEstimate>) =
         drop_costly_parts(planned.collect()).unzip();
-    let exact = used.iter().zip(&parts).filter(|(_, part)| part.is_exact && !index.has_overflow);
-    let exact: Vec<usize> = exact.map(|(position, _)| *position).collect();
+    let exact_conditions = used_conditions
+        .iter()
+        .zip(&parts)
+        .filter(|(_, part)| part.is_exact && !index.has_oversized_values);
+    let exact_conditions: Vec<usize> = exact_conditions.map(|(position, _)| *position).collect();
     let mut estimate = LookupEstimate::intersection(parts)?;
-    if index.has_overflow && !bug!("long_text_not_searched") {
-        let overflow = planner.estimate(WordLookup::Key(OVERFLOW_KEY.to_vec()));
-        estimate = LookupEstimate::union(vec![estimate, overflow]);
+    // `seeded_bug!` is false except in test builds that inject the named defect.
+    if index.has_oversized_values && !seeded_bug!("long_text_not_searched") {
+        let oversized_values_estimate =
+            planner.estimate(WordLookup::Key(OVERSIZED_VALUES_KEY.to_vec()));
+        estimate = LookupEstimate::union(vec![estimate, oversized_values_estimate]);
     }
 
     let conditions = Conjunction::from_filter(filter);
-    let part = LedgerBounds::from_conditions(&conditions)?;
-    let residual = conditions.residual(&[exact, part.guaranteed].concat());
+    let ledger_bounds = LedgerBounds::from_conditions(&conditions)?;
+    let residual =
+        conditions.residual(&[exact_conditions, ledger_bounds.guaranteed_conditions].concat());
     let ScanOrder { order, reverse } = order::for_ledger_scan(sort);
-    let LookupEstimate { lookup, records, prefix_entries, .. } = estimate;
+    let LookupEstimate { lookup, record_count, prefix_entries, .. } = estimate;
     Some(CandidatePlan {
-        entries: records.min(statistics.ledger_records(&part.range)),
+        entry_count: record_count.min(statistics.estimate_ledger_records(&ledger_bounds.range)),
         access: QueryAccessPath::Words {
-            index: index.id,
+            index_id: index.id,
             lookup,
-            prefix_entries,
-            range: part.range,
+            prefix_entry_count: prefix_entries,
+            range: ledger_bounds.range,
             reverse,
         },
-        covered: residual.is_all(),
+        is_covered: residual.matches_everything(),
         residual,
         order,
         index_name: Some(index.name.to_owned()),
-        conditions: vec![conditions.explain(&[used, part.used].concat())],
+        conditions: vec![
+            conditions.explain(&[used_conditions, ledger_bounds.used_conditions].concat()),
+        ],
         reason: format!("index {}: it lists the records with these words", index.name),
     })
 }
@@ -77,16 +85,16 @@ pub(super) fn candidate_plan(
 fn drop_costly_parts<T>(
     parts: Vec<(T, LookupEstimate)>,
 ) -> impl Iterator<Item = (T, LookupEstimate)> {
-    let records_min = parts.iter().map(|(_, part)| part.records).min().unwrap_or(0);
-    let entries_max = records_min.saturating_mul(PREFIX_RATIO_MAX);
+    let records_min = parts.iter().map(|(_, part)| part.record_count).min().unwrap_or(0);
+    let entries_max = records_min.saturating_mul(PREFIX_ENTRIES_PER_RECORD_MAX);
     let is_cheap = move |part: &LookupEstimate| {
-        part.records == records_min || part.prefix_entries <= entries_max
+        part.record_count == records_min || part.prefix_entries <= entries_max
     };
     parts.into_iter().filter(move |(_, part)| is_cheap(part))
 }
 
 struct WordPlanner<'a> {
-    index: usize,
+    index_id: usize,
     fields: &'a WordFields,
     statistics: &'a dyn PlannerStatistics,
 }
@@ -96,11 +104,12 @@ impl WordPlanner<'_> {
     fn plan_node(&self, node: &FilterNode) -> Option<LookupEstimate> {
         match node {
             FilterNode::Words(path, phrase) if self.fields.includes(path.as_ref()) => {
-                let (lookup, is_exact) = phrase.lookup()?;
+                let (lookup, is_exact) = phrase.index_lookup()?;
                 let mut estimate = self.estimate(lookup);
                 let is_only_field =
-                    self.fields.covers_exactly(path.as_ref()) || bug!("words_of_any_field");
-                estimate.is_exact &= (is_exact || bug!("phrase_not_checked")) && is_only_field;
+                    self.fields.covers_exactly(path.as_ref()) || seeded_bug!("words_of_any_field");
+                estimate.is_exact &=
+                    (is_exact || seeded_bug!("phrase_not_checked")) && is_only_field;
                 Some(estimate)
             }
             FilterNode::And(nodes) => {
@@ -116,12 +125,14 @@ impl WordPlanner<'_> {
     }
 
     fn estimate(&self, lookup: WordLookup) -> LookupEstimate {
-        let entries = |from: &[u8], to: &[u8]| self.statistics.range_entries(self.index, from, to);
-        let (records, prefix_entries) = match lookup {
-            WordLookup::Key(ref key) => (entries(key, &[key, &[0][..]].concat()), 0),
+        let estimate_entries = |from: &[u8], to: &[u8]| {
+            self.statistics.estimate_range_entries(self.index_id, from, to)
+        };
+        let (record_count, prefix_entries) = match lookup {
+            WordLookup::Key(ref key) => (estimate_entries(key, &[key, &[0][..]].concat()), 0),
             WordLookup::Prefix(ref prefix) => {
                 let range = ByteRange::from_prefix(prefix);
-                let entries = entries(&range.from, &range.to);
+                let entries = estimate_entries(&range.from, &range.to);
                 (entries, entries)
             }
             WordLookup::All(parts) => {
@@ -136,7 +147,7 @@ impl WordPlanner<'_> {
                 );
             }
         };
-        LookupEstimate { lookup, is_exact: true, records, prefix_entries }
+        LookupEstimate { lookup, is_exact: true, record_count, prefix_entries }
     }
 }
 
@@ -148,32 +159,34 @@ impl LookupEstimate {
     ) -> Option<Self> {
         let cheap_parts = drop_costly_parts(parts.map(|part| ((), part)).collect());
         let cheap_parts: Vec<LookupEstimate> = cheap_parts.map(|((), part)| part).collect();
-        let has_all = cheap_parts.len() == count;
-        LookupEstimate::intersection(cheap_parts)
-            .map(|all| LookupEstimate { is_exact: all.is_exact && has_all, ..all })
+        let has_all_conditions = cheap_parts.len() == count;
+        LookupEstimate::intersection(cheap_parts).map(|intersection| LookupEstimate {
+            is_exact: intersection.is_exact && has_all_conditions,
+            ..intersection
+        })
     }
 
     /// The intersection, with the smallest part first. `None` without parts.
     fn intersection(mut parts: Vec<LookupEstimate>) -> Option<Self> {
-        parts.cold_sort_by_key(|part| part.records);
-        let records = parts.first()?.records;
+        parts.size_optimized_sort_by_key(|part| part.record_count);
+        let records = parts.first()?.record_count;
         Some(LookupEstimate::combine(parts, records, WordLookup::all))
     }
 
     /// The union.
     fn union(parts: Vec<LookupEstimate>) -> Self {
-        let records = parts.iter().map(|part| part.records).fold(0, u64::saturating_add);
+        let records = parts.iter().map(|part| part.record_count).fold(0, u64::saturating_add);
         LookupEstimate::combine(parts, records, WordLookup::any)
     }
 
     fn combine(
         parts: Vec<LookupEstimate>,
-        records: u64,
+        record_count: u64,
         join: fn(Vec<WordLookup>) -> WordLookup,
     ) -> Self {
         LookupEstimate {
             is_exact: parts.iter().all(|part| part.is_exact),
-            records,
+            record_count,
             prefix_entries: parts.iter().map(|it| it.prefix_entries).fold(0, u64::saturating_add),
             lookup: join(parts.into_iter().map(|part| part.lookup).collect()),
         }

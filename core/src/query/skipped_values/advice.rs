@@ -5,7 +5,7 @@ use crate::document::{Timestamp, Value};
 use crate::query::decimal::{Decimal, NumberBuffer};
 use crate::query::filter::type_mismatch::{self, TypeMismatch};
 use crate::query::filter::{ValueTest, coercion};
-use crate::query::{Reading, event_time};
+use crate::query::{Coercion, event_time};
 
 /// The characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -16,20 +16,27 @@ const TIME_OPERAND_ADVICE: &str = "write the operand like \"2026-03-14T09:30:00Z
 const WHOLE_DAYS_ADVICE: &str =
     "they have no time of day, so ask for whole days in the time_zone of the collection";
 
-/// The message for `probe`. `value` is that of one of the `records`.
-pub(super) fn warning_message(probe: &WarningProbe, records: &str, value: &Value) -> String {
+/// The message for `probe`, the query that has counted the skipped values of one field. `record_count_text`
+/// says in how many records they occur, and `value` is one of them.
+pub(super) fn warning_message(
+    probe: &WarningProbe,
+    record_count_text: &str,
+    value: &Value,
+) -> String {
     let field = probe.path.as_str();
     let stored_path = type_mismatch::unconverted_path(&probe.path);
     let stored_path = stored_path.as_ref().unwrap_or(&probe.path).as_str();
     let items = value.as_array().unwrap_or(std::slice::from_ref(value));
-    let example = items.iter().find(|item| probe.mismatch.contains(item)).unwrap_or(value);
+    let example = items.iter().find(|item| probe.mismatch.matches_value(item)).unwrap_or(value);
     let example_text = short_json(example);
     let sign = if probe.is_descending { "-" } else { "" };
-    let sort_problem =
-        format!("{field:?} is sorted by its characters in {records}, such as {example_text}");
-    let is_time = !Reading::Time.read(example).is_null();
+    let sort_problem = format!(
+        "{field:?} is sorted by its characters in {record_count_text}, such as {example_text}"
+    );
+    // `Coercion::Time` converts a value as `$time(…)` does, and gives null if it is not a time.
+    let is_time = !Coercion::Time.coerce(example).is_null();
     match &probe.mismatch {
-        TypeMismatch::ForTests(tests) | TypeMismatch::OutsideTestRanges(tests) => {
+        TypeMismatch::IncomparableBy(tests) | TypeMismatch::OutsideTestRanges(tests) => {
             let mismatch = tests.iter().find_map(|test| test.find_mismatch(value));
             let example_text =
                 mismatch.as_ref().map_or(example_text, |(_, value)| short_json(value));
@@ -37,29 +44,31 @@ pub(super) fn warning_message(probe: &WarningProbe, records: &str, value: &Value
                 .map(|(test, value)| format!("; {}", operand_advice(stored_path, test, &value)));
             let advice = advice.unwrap_or_default();
             format!(
-                "the condition on {field:?} cannot compare {records}, with values such as {example_text}{advice}"
+                "the condition on {field:?} cannot compare {record_count_text}, with values such as {example_text}{advice}"
             )
         }
-        TypeMismatch::Any => {
-            let advice = match probe.path.reading() {
-                Some(Reading::Number) => {
+        TypeMismatch::AllValues => {
+            let advice = match probe.path.conversion() {
+                Some(Coercion::Number) => {
                     "it reads only numbers and decimal text such as \"-12.50\"".to_owned()
                 }
                 _ => time_field_advice(stored_path, example),
             };
-            format!("{field} is null in {records}, with values such as {example_text}; {advice}")
+            format!(
+                "{field} is null in {record_count_text}, with values such as {example_text}; {advice}"
+            )
         }
         TypeMismatch::InvalidTime(_) => {
             format!(
-                "{field:?} is not a time in {records}, with values such as {example_text}; {TIME_FORMAT_ADVICE}"
+                "{field:?} is not a time in {record_count_text}, with values such as {example_text}; {TIME_FORMAT_ADVICE}"
             )
         }
         TypeMismatch::InvalidOperand(operand) => format!(
-            "the condition on {field:?} cannot compare {records}, because {} is not a time; {TIME_OPERAND_ADVICE}",
+            "the condition on {field:?} cannot compare {record_count_text}, because {} is not a time; {TIME_OPERAND_ADVICE}",
             short_json(operand)
         ),
         TypeMismatch::DateOnly(_) => {
-            format!("{field:?} has no time of day in {records}, so midnight is used")
+            format!("{field:?} has no time of day in {record_count_text}, so midnight is used")
         }
         TypeMismatch::DecimalTexts => {
             format!("{sort_problem}; to sort them as numbers, sort by '{sign}$number({field})'")
@@ -73,13 +82,13 @@ pub(super) fn warning_message(probe: &WarningProbe, records: &str, value: &Value
                 time_field_advice(field, example)
             )
         }
-        TypeMismatch::OtherTexts => {
-            let advice = match TypeMismatch::TimeTexts.contains(example) {
+        TypeMismatch::NonAmountNonTimeTexts => {
+            let advice = match TypeMismatch::TimeTexts.matches_value(example) {
                 true => format!("{}, and use '$time({field})'", time_field_advice(field, example)),
                 false => format!("to leave them out, use '$number({field})' or '$time({field})'"),
             };
             format!(
-                "min and max compare {field:?} by its characters in {records}, such as {example_text}; {advice}"
+                "min and max compare {field:?} by its characters in {record_count_text}, such as {example_text}; {advice}"
             )
         }
     }
@@ -87,8 +96,11 @@ pub(super) fn warning_message(probe: &WarningProbe, records: &str, value: &Value
 
 /// The advice for times that need the settings of the collection.
 fn time_field_advice(field: &str, value: &Value) -> String {
-    let setting =
-        if value.as_str().and_then(event_time::parse_local).is_some() { "zone" } else { "format" };
+    let setting = if value.as_str().and_then(event_time::parse_local_time).is_some() {
+        "zone"
+    } else {
+        "format"
+    };
     format!(
         "to read them as times, configure the collection with time_field={field} and a time_{setting}"
     )
@@ -97,7 +109,8 @@ fn time_field_advice(field: &str, value: &Value) -> String {
 /// What to write so that `test` can compare `value`.
 fn operand_advice(field: &str, test: &ValueTest, value: &Value) -> String {
     let operands = match test {
-        ValueTest::Moment(_, _, time) if time.read(value).is_some() => {
+        // `Moment` compares the event time with an instant.
+        ValueTest::Moment(_, _, event_time_reader) if event_time_reader.read(value).is_some() => {
             return WHOLE_DAYS_ADVICE.to_owned();
         }
         ValueTest::Moment(..) => return TIME_FORMAT_ADVICE.to_owned(),
@@ -113,19 +126,22 @@ fn operand_advice(field: &str, test: &ValueTest, value: &Value) -> String {
     };
     let has_time = operands
         .iter()
-        .any(|it| TypeMismatch::TimeTexts.contains(it) || it.as_timestamp().is_some());
-    let is_time = !Reading::Time.read(value).is_null();
+        .any(|it| TypeMismatch::TimeTexts.matches_value(it) || it.as_timestamp().is_some());
+    let is_time = !Coercion::Time.coerce(value).is_null();
     // No single timestamp can replace a whole day.
-    let mut spans = operands.iter().filter_map(Value::as_str).filter_map(event_time::local_span);
+    let mut spans =
+        operands.iter().filter_map(Value::as_str).filter_map(event_time::local_time_span_nanos);
     let has_day = spans.any(|(first, last)| first < last);
-    let is_iso = |it: &Value| it.as_str().and_then(event_time::split_local).is_some();
+    let is_iso = |it: &Value| it.as_str().and_then(event_time::split_local_time).is_some();
     let has_iso = operands.iter().any(|it| is_iso(it) || it.as_timestamp().is_some());
     match operands.iter().flat_map(operand_alternatives).find(can_compare) {
         None if is_iso(value) && !has_iso => TIME_OPERAND_ADVICE.to_owned(),
         _ if has_day && value.as_timestamp().is_some() => format!(
             "a day has no time zone, so give times with an offset, or configure the collection with time_field={field} and a time_zone"
         ),
-        _ if TypeMismatch::TimeTexts.contains(value) && !is_time => time_field_advice(field, value),
+        _ if TypeMismatch::TimeTexts.matches_value(value) && !is_time => {
+            time_field_advice(field, value)
+        }
         Some(other) => format!("write the operand as {}", to_json(&other)),
         None if has_time && is_time => format!("name the field as \"$time({field})\""),
         None if has_time => time_field_advice(field, value),
@@ -136,25 +152,26 @@ fn operand_advice(field: &str, test: &ValueTest, value: &Value) -> String {
 
 /// The operand in other types, the most helpful first.
 fn operand_alternatives(operand: &Value) -> Vec<Value> {
-    let mut forms = Vec::new();
-    if let Some(decimal) = Decimal::of(operand, &mut NumberBuffer::default()) {
-        forms.extend(decimal.exact().filter(|_| operand.as_str().is_some()));
-        forms.push(coercion::decimal_operand(&decimal));
+    let mut alternatives = Vec::new();
+    if let Some(decimal) = Decimal::from_value(operand, &mut NumberBuffer::default()) {
+        alternatives.extend(decimal.to_exact_number().filter(|_| operand.as_str().is_some()));
+        alternatives.push(coercion::decimal_operand(&decimal));
     }
     match operand {
-        Value::Bool(flag) => forms.extend(type_mismatch::bool_spellings(*flag)),
+        Value::Bool(flag) => alternatives.extend(type_mismatch::bool_spellings(*flag)),
         Value::String(text) => {
-            forms.extend(type_mismatch::parse_bool(text));
+            alternatives.extend(type_mismatch::parse_bool(text));
             // A time, with or without an offset, a day, a month or a year.
             let suffixes = ["", "Z", "T00:00Z", "-01T00:00Z", "-01-01T00:00Z"];
             let time =
                 suffixes.iter().find_map(|end| Timestamp::parse_loosely(&format!("{text}{end}")));
-            forms.extend(time.map(Value::Timestamp));
+            alternatives.extend(time.map(Value::Timestamp));
         }
         _ => {}
     }
-    forms.extend(Some(Reading::Time.read(operand)).filter(|it| !it.is_null() && it != operand));
-    forms
+    alternatives
+        .extend(Some(Coercion::Time.coerce(operand)).filter(|it| !it.is_null() && it != operand));
+    alternatives
 }
 
 fn to_json(value: &Value) -> String {
@@ -165,7 +182,7 @@ fn to_json(value: &Value) -> String {
 pub(in super::super) fn short_json(value: &Value) -> String {
     let text = to_json(value);
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((cut, _)) => format!("{}…", &text[..cut]),
+        Some((cut_offset, _)) => format!("{}…", &text[..cut_offset]),
         None => text,
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::document::Value;
 use crate::query::filter::FilterNode;
 use crate::query::{FieldPath, Target};
-use crate::schema::similar::is_similar_name;
+use crate::schema::similar_names::is_similar_name;
 
 /// The fields of the conditions that fail without their field.
 pub(super) fn required_fields(node: &FilterNode) -> BTreeSet<&FieldPath> {
@@ -17,6 +17,7 @@ pub(super) fn required_fields(node: &FilterNode) -> BTreeSet<&FieldPath> {
         FilterNode::Condition(Target::Field(path), test) if !test.accepts(&Value::Null) => {
             [path].into()
         }
+        // `Words` is a search for a phrase in the text at this path.
         FilterNode::Words(Some(path), _) => [path].into(),
         _ => BTreeSet::new(),
     }
@@ -36,7 +37,7 @@ pub(crate) fn find_similar_path(path: &str, value: &Value) -> Option<String> {
 }
 
 /// The name that queries use for the record's property `name`, such as `$time` for `timestamp`.
-pub(crate) fn metadata_name(name: &str) -> Option<String> {
+pub(crate) fn query_name_of_metadata(name: &str) -> Option<String> {
     let target = match name {
         "key" | "_id" => Target::Key,
         "seq" => Target::Seq,

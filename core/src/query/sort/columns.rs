@@ -1,11 +1,12 @@
-//! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are
-//! made.
+//! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys
+//! are made. A code is the integer that represents the value of a row; codes have the order of their values.
 
 use super::Sort;
 use crate::error::Result;
 use crate::query::column::{
     FIRST_VALUE_CODE, NULL_CODE, NumberRange, RowIndex, Stripe, try_first_matching_code,
 };
+// A `Target` is what a query reads from a record: a field, or a property such as the sequence number.
 use crate::query::{Target, order};
 
 impl Sort {
@@ -15,25 +16,25 @@ impl Sort {
     }
 
     /// Whether the first field is descending.
-    pub fn begins_descending(&self) -> bool {
+    pub fn is_first_field_descending(&self) -> bool {
         self.fields.first().is_some_and(|key| key.descending)
     }
 
-    /// Whether all sort keys of a stripe are after `last`. `range` returns the range of a column without reading
+    /// Whether all sort keys of a stripe are after `cutoff_key`. `number_range_of` returns the range of a column without reading
     /// it, if that is known. Its second argument asks for one without nulls.
     pub fn excludes_stripe(
         &self,
-        last: &[u8],
-        range: impl Fn(&Target, bool) -> Option<NumberRange>,
+        cutoff_key: &[u8],
+        number_range_of: impl Fn(&Target, bool) -> Option<NumberRange>,
     ) -> bool {
         let first = self.fields.first().filter(|key| self.event_time_for(key).is_none());
-        first.and_then(|key| range(&key.target, !key.descending)).is_some_and(|numbers| {
-            let mut best = Vec::new();
-            let is_descending = self.begins_descending();
+        first.and_then(|key| number_range_of(&key.target, !key.descending)).is_some_and(|numbers| {
+            let mut first_key_prefix = Vec::new();
+            let is_descending = self.is_first_field_descending();
             let code = if is_descending { numbers.max_code() } else { FIRST_VALUE_CODE };
-            order::encode(&numbers.value(code), is_descending, &mut best);
-            best.truncate(numbers.ordered_prefix_len().unwrap_or(usize::MAX));
-            &best[..] > last
+            order::encode(&numbers.decode_value(code), is_descending, &mut first_key_prefix);
+            first_key_prefix.truncate(numbers.order_preserving_prefix_len().unwrap_or(usize::MAX));
+            &first_key_prefix[..] > cutoff_key
         })
     }
 
@@ -51,38 +52,38 @@ impl Sort {
         };
         let column = stripe.required_column(&first.target)?;
         // A rank is a code in the direction of the sort. The same function converts it back.
-        let end = column.max_code() + 1;
+        let end_code = column.max_code() + 1;
         let is_descending = first.descending;
-        let rank = move |code: u64| if is_descending { end - code } else { code };
-        let key_prefix = |at: u64| -> Result<Vec<u8>> {
+        let to_rank = move |code: u64| if is_descending { end_code - code } else { code };
+        let key_prefix = |rank: u64| -> Result<Vec<u8>> {
             let mut key = Vec::new();
-            order::encode(&column.value(rank(at))?, is_descending, &mut key);
-            key.truncate(column.ordered_prefix_len().unwrap_or(usize::MAX));
+            order::encode(&column.value(to_rank(rank))?, is_descending, &mut key);
+            key.truncate(column.order_preserving_prefix_len().unwrap_or(usize::MAX));
             Ok(key)
         };
         let first_rank = |predicate: &dyn Fn(&[u8]) -> bool| {
-            try_first_matching_code(NULL_CODE..end, |at| Ok(predicate(&key_prefix(at)?)))
+            try_first_matching_code(NULL_CODE..end_code, |rank| Ok(predicate(&key_prefix(rank)?)))
         };
         // A key sorts after its own prefix. So rows whose prefix begins a bound can be on either side of this
         // bound.
         let first_rank_above = |key: &[u8]| first_rank(&|prefix| prefix > key);
-        let (from, certainly_after) = match after {
+        let (start_rank, first_certain_rank) = match after {
             Some(key) => (
                 first_rank(&|prefix| prefix > key || key.starts_with(prefix))?,
                 first_rank_above(key)?,
             ),
             None => (NULL_CODE, NULL_CODE),
         };
-        let until = before.map_or(Ok(end), first_rank_above)?;
-        if from >= until {
+        let end_rank = before.map_or(Ok(end_code), first_rank_above)?;
+        if start_rank >= end_rank {
             rows.clear();
         }
-        rows.retain(|row| (from..until).contains(&rank(column.code(*row))));
-        let ranks = column.codes(rows).map(rank);
-        let mut ranks: Vec<u64> = ranks.filter(|at| *at >= certainly_after).collect();
+        rows.retain(|row| (start_rank..end_rank).contains(&to_rank(column.code(*row))));
+        let ranks = column.codes(rows).map(to_rank);
+        let mut ranks: Vec<u64> = ranks.filter(|rank| *rank >= first_certain_rank).collect();
         if let Some(last) = count.checked_sub(1).filter(|_| count < ranks.len()) {
-            let until = first_rank_above(&key_prefix(*ranks.select_nth_unstable(last).1)?)?;
-            rows.retain(|row| rank(column.code(*row)) < until);
+            let end_rank = first_rank_above(&key_prefix(*ranks.select_nth_unstable(last).1)?)?;
+            rows.retain(|row| to_rank(column.code(*row)) < end_rank);
         }
         Ok(())
     }

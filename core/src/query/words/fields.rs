@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::escapes::decode_escapes;
-use super::fold::fold;
+use super::fold::fold_text;
 use super::lookup::word_keys;
-use super::{WORDS_OPERATOR, any_text};
+use super::{WORDS_OPERATOR, any_text_matches};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result};
 use crate::limits::WORD_KEYS_MAX;
-use crate::query::index_key::OVERFLOW_KEY;
+use crate::query::index_key::OVERSIZED_VALUES_KEY;
 use crate::query::path::argument;
 use crate::query::{FieldPath, PathValues};
 
@@ -37,11 +37,12 @@ impl WordFields {
         }
         let mut paths = Vec::with_capacity(fields.len());
         // Other fields are checked first, so that the error names a field that is not for words.
-        let (for_words, others): (Vec<&str>, _) =
+        let (word_fields, other_fields): (Vec<&str>, _) =
             fields.iter().partition(|it| Self::is_word_field(it));
-        for field in others.into_iter().chain(for_words) {
+        for field in other_fields.into_iter().chain(word_fields) {
             let path = argument(WORDS_OPERATOR, field).map(FieldPath::parse).transpose()?;
-            let Some(path) = path.filter(|path| path.reading().is_none()) else {
+            // A path such as `$number(…)` or `$time(…)` has a conversion.
+            let Some(path) = path.filter(|path| path.conversion().is_none()) else {
                 return Err(Error::invalid(format!(
                     "a word index cannot have the field {field}; give only {WORDS_OPERATOR} for all texts, or \
                      {WORDS_OPERATOR}(FIELD) for each field"
@@ -85,11 +86,13 @@ impl WordFields {
     pub(in crate::query) fn depends_on(&self, name: &[u8]) -> bool {
         match self {
             WordFields::All => true,
-            WordFields::Named(paths) => paths.iter().any(|path| path.can_begin_with(name)),
+            WordFields::Named(paths) => {
+                paths.iter().any(|path| path.can_lead_to_top_level_field(name))
+            }
         }
     }
 
-    /// The keys of a document, sorted and unique. A document with too many has only [`OVERFLOW_KEY`].
+    /// The keys of a document, sorted and unique. A document with too many has only [`OVERSIZED_VALUES_KEY`].
     pub(in crate::query) fn keys(&self, document: &Object) -> Vec<Vec<u8>> {
         self.collect_keys(document, true)
     }
@@ -101,22 +104,26 @@ impl WordFields {
 
     fn collect_keys(&self, document: &Object, with_numbers_and_escapes: bool) -> Vec<Vec<u8>> {
         let mut keys = BTreeSet::new();
-        let mut add_until_full = |text: &str| {
-            word_keys(&fold(text)).any(|key| keys.insert(key.bytes) && keys.len() > WORD_KEYS_MAX)
+        let mut add_keys_until_full = |text: &str| {
+            word_keys(&fold_text(text))
+                .any(|key| keys.insert(key.bytes) && keys.len() > WORD_KEYS_MAX)
         };
         let mut add_both_forms = |text: &str| {
-            add_until_full(text)
+            add_keys_until_full(text)
                 || with_numbers_and_escapes
-                    && decode_escapes(text).is_some_and(|it| add_until_full(&it))
+                    && decode_escapes(text).is_some_and(|it| add_keys_until_full(&it))
         };
-        let mut overflows =
-            |value: &Value| any_text(value, with_numbers_and_escapes, &mut add_both_forms);
+        let mut add_value_until_full =
+            |value: &Value| any_text_matches(value, with_numbers_and_escapes, &mut add_both_forms);
         let is_full = match self {
-            WordFields::All => document.iter().any(|(_, value)| overflows(value)),
+            WordFields::All => document.iter().any(|(_, value)| add_value_until_full(value)),
             WordFields::Named(paths) => paths.iter().any(|path| {
-                PathValues::in_object(document, path).values().iter().any(|value| overflows(value))
+                PathValues::in_object(document, path)
+                    .values()
+                    .iter()
+                    .any(|value| add_value_until_full(value))
             }),
         };
-        if is_full { vec![OVERFLOW_KEY.to_vec()] } else { keys.into_iter().collect() }
+        if is_full { vec![OVERSIZED_VALUES_KEY.to_vec()] } else { keys.into_iter().collect() }
     }
 }

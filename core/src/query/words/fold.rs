@@ -1,17 +1,17 @@
 //! Folds a text into words, so that letter case, accents and punctuation make no difference.
 //!
-//! The result is stored in indexes, so it must be the same in every release. `letters.rs` and the ranges in this
+//! The result is stored in indexes, so it must be the same in every release. `unicode_letters.rs` and the ranges in this
 //! file fix the class of each character. Normalisation and letter case come from libraries, but only for the
-//! characters of `letters.rs`, and Unicode keeps both stable for assigned characters
+//! characters of `unicode_letters.rs`, and Unicode keeps both stable for assigned characters
 //! (<https://www.unicode.org/policies/stability_policy.html>). A test compares the folding of all characters with a
 //! checksum. Other rules would need another name than `$words`.
 
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 
-use super::letters;
+use super::unicode_letters;
 
 /// The words of `text`, with one space before and after each: `" zoe paid "`. A text without words gives one space.
-pub(super) fn fold(text: &str) -> String {
+pub(super) fn fold_text(text: &str) -> String {
     let mut folded = String::with_capacity(text.len() + 2);
     folded.push(' ');
     if text.is_ascii() {
@@ -44,13 +44,13 @@ pub(super) fn is_separator(character: char) -> bool {
 
 /// The characters between two words, with one form for the apostrophes, the dashes and the full-width symbols.
 pub(super) fn normalize_punctuation(gap: &str) -> String {
-    let plain = |character: char| match character {
+    let to_plain_form = |character: char| match character {
         '‘' | '’' | '\u{2bc}' => '\'',
         '\u{2010}'..='\u{2015}' | '\u{2212}' => '-',
         '\u{ff01}'..='\u{ff5e}' => char::from((u32::from(character) - 0xfee0) as u8),
         other => other,
     };
-    gap.chars().filter(|it| !is_ignored(*it)).map(plain).collect()
+    gap.chars().filter(|it| !is_ignored(*it)).map(to_plain_form).collect()
 }
 
 fn end_word(folded: &mut String) {
@@ -66,7 +66,7 @@ fn normalized(text: &str) -> impl Iterator<Item = char> {
     let decomposed = DecomposingNormalizerBorrowed::new_nfkd().normalize_iter(letters_and_spaces);
     let plain = decomposed.filter_map(letter_or_space).flat_map(fold_case);
     // Composing keeps syllables of Korean whole, and keeps `か` from matching `が`.
-    ComposingNormalizerBorrowed::new_nfc().normalize_iter(plain.flat_map(without_stroke))
+    ComposingNormalizerBorrowed::new_nfc().normalize_iter(plain.flat_map(to_plain_latin))
 }
 
 fn letter_or_space(character: char) -> Option<char> {
@@ -76,7 +76,7 @@ fn letter_or_space(character: char) -> Option<char> {
         _ if is_ignored(character) => None,
         // Many keyboards produce this letter for an apostrophe.
         '\u{2bc}' => Some(' '),
-        _ => Some(if letters::contains(character) { character } else { ' ' }),
+        _ => Some(if unicode_letters::is_word_character(character) { character } else { ' ' }),
     }
 }
 
@@ -85,12 +85,13 @@ fn fold_case(character: char) -> impl Iterator<Item = char> {
     let lower = character.to_lowercase();
     let cased = lower.flat_map(char::to_uppercase).flat_map(char::to_lowercase);
     // A later version of Unicode may give an old letter a new partner.
-    let is_stable = move |mapped: char| mapped == character || letters::contains(mapped);
+    let is_stable =
+        move |mapped: char| mapped == character || unicode_letters::is_word_character(mapped);
     cased.map(move |mapped| if is_stable(mapped) { mapped } else { character })
 }
 
 /// Replaces the Latin letters that have no decomposition, but that users of other keyboards type as plain letters.
-fn without_stroke(character: char) -> impl Iterator<Item = char> {
+fn to_plain_latin(character: char) -> impl Iterator<Item = char> {
     let (first, second) = match character {
         'æ' => ('a', Some('e')),
         'œ' => ('o', Some('e')),

@@ -1,4 +1,4 @@
-//! The keys of a folded text in a word index, and the keys that a search looks up.
+//! The keys of a folded (normalized) text in a word index, and the keys that a search looks up.
 
 use super::fold::is_unspaced_script;
 use crate::limits::WORD_KEY_BYTES_MAX;
@@ -30,11 +30,11 @@ pub(super) fn word_keys(folded: &str) -> impl Iterator<Item = WordKey> {
     let mut words = folded.split_ascii_whitespace().peekable();
     std::iter::from_fn(move || {
         let word = words.next()?;
-        let unspaced = word.starts_with(is_unspaced_script);
-        let next = words.peek().filter(|next| unspaced && next.starts_with(is_unspaced_script));
+        let is_unspaced = word.starts_with(is_unspaced_script);
+        let next = words.peek().filter(|next| is_unspaced && next.starts_with(is_unspaced_script));
         let mut bytes = word.as_bytes()[..word.len().min(WORD_KEY_BYTES_MAX)].to_vec();
         bytes.extend_from_slice(next.map_or(&[], |next| next.as_bytes()));
-        Some(WordKey { bytes, is_unspaced: unspaced, is_pair: next.is_some() })
+        Some(WordKey { bytes, is_unspaced, is_pair: next.is_some() })
     })
 }
 
@@ -44,12 +44,12 @@ impl WordLookup {
     pub(super) fn for_words(folded: &str, is_prefix: bool) -> (WordLookup, bool) {
         let mut keys: Vec<WordKey> = word_keys(folded).collect();
         let last = keys.pop().expect("a phrase has a word");
-        let is_in_pair = keys.last().is_some_and(|key| key.is_pair);
+        let is_last_in_pair = keys.last().is_some_and(|key| key.is_pair);
         let is_untruncated = last.bytes.len() < WORD_KEY_BYTES_MAX;
         let mut parts: Vec<WordLookup> =
             keys.into_iter().map(|key| WordLookup::Key(key.bytes)).collect();
         match last {
-            _ if is_in_pair => {}
+            _ if is_last_in_pair => {}
             // In a text, another character may follow and be part of the key.
             _ if is_prefix || last.is_unspaced => parts.push(WordLookup::Prefix(last.bytes)),
             _ => parts.push(WordLookup::Key(last.bytes)),

@@ -17,13 +17,13 @@
 mod escapes;
 mod fields;
 mod fold;
-mod letters;
 mod lookup;
 mod phrase;
 mod punctuation;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
+mod unicode_letters;
 
 pub use self::fields::WordFields;
 pub use self::lookup::WordLookup;
@@ -37,7 +37,7 @@ pub const QUOTES: [char; 4] = ['"', '“', '”', '„'];
 
 /// Passes the texts in a value, and optionally the digits of its numbers, to `predicate` until it returns true. The
 /// names of fields are not texts.
-fn any_text(
+fn any_text_matches(
     value: &Value,
     includes_numbers: bool,
     predicate: &mut impl FnMut(&str) -> bool,
@@ -46,9 +46,11 @@ fn any_text(
         Value::String(text) => predicate(text),
         Value::Int(number) if includes_numbers => predicate(&number.to_string()),
         Value::Float(number) if includes_numbers => predicate(&number.to_string()),
-        Value::Array(items) => items.iter().any(|item| any_text(item, includes_numbers, predicate)),
+        Value::Array(items) => {
+            items.iter().any(|item| any_text_matches(item, includes_numbers, predicate))
+        }
         Value::Object(object) => {
-            object.iter().any(|(_, it)| any_text(it, includes_numbers, predicate))
+            object.iter().any(|(_, it)| any_text_matches(it, includes_numbers, predicate))
         }
         _ => false,
     }

@@ -6,9 +6,10 @@ use std::fmt;
 use memchr::memmem;
 
 use super::escapes::decode_escapes;
-use super::fold::{fold, is_separator};
+// Folding gives the words of a text in a normal form, separated and surrounded by single spaces.
+use super::fold::{fold_text, is_separator};
 use super::punctuation::{Punctuation, word_gaps};
-use super::{QUOTES, WordLookup, any_text};
+use super::{QUOTES, WordLookup, any_text_matches};
 use crate::document::Value;
 use crate::query::PathValues;
 use crate::query::cidr::IpNetwork;
@@ -21,12 +22,12 @@ pub struct Phrase {
     /// The folded words. The space at an end is missing if the word can go on there.
     folded: String,
     /// Whether a star is at the start, and at the end.
-    has_wildcard: [bool; 2],
+    has_wildcard_at_start_and_end: [bool; 2],
     punctuation: Option<Punctuation>,
     /// If the phrase is a network, its addresses are searched instead of its words.
     network: Option<IpNetwork>,
     /// False only for [`Phrase::to_legacy`].
-    with_numbers_and_escapes: bool,
+    matches_numbers_and_escapes: bool,
 }
 
 impl Phrase {
@@ -35,11 +36,11 @@ impl Phrase {
         let mut parts: Vec<&str> = Vec::new();
         let mut start = 0;
         let mut is_quoted = false;
-        for (at, character) in search.char_indices() {
+        for (offset, character) in search.char_indices() {
             is_quoted ^= QUOTES.contains(&character);
             if character.is_whitespace() && !is_quoted {
-                parts.push(&search[start..at]);
-                start = at;
+                parts.push(&search[start..offset]);
+                start = offset;
             }
         }
         parts.push(&search[start..]);
@@ -47,7 +48,7 @@ impl Phrase {
     }
 
     fn parse(original: &str) -> Option<Phrase> {
-        let mut folded = Some(fold(original)).filter(|folded| folded != " ")?;
+        let mut folded = Some(fold_text(original)).filter(|folded| folded != " ")?;
         let unquoted = original.trim_matches(is_space_or_quote);
         let has_wildcard = [unquoted.starts_with('*'), unquoted.ends_with('*')];
         let inner = unquoted.trim_matches('*').trim_matches(QUOTES);
@@ -59,31 +60,31 @@ impl Phrase {
             folded.remove(0);
         }
         // People search for `0.0.0.0/0` to find open firewall rules, and not every address.
-        let network =
-            IpNetwork::parse(original).filter(|it| original.contains('/') && !it.is_everything());
+        let network = IpNetwork::parse(original)
+            .filter(|it| original.contains('/') && !it.matches_all_addresses());
         let original = original.to_owned();
         let punctuation = Punctuation::parse(inner);
         Some(Phrase {
             original,
             folded,
-            has_wildcard,
+            has_wildcard_at_start_and_end: has_wildcard,
             punctuation,
             network,
-            with_numbers_and_escapes: true,
+            matches_numbers_and_escapes: true,
         })
     }
 
     /// The phrase as earlier versions matched it. They ignored punctuation, a star at the start, numbers and escapes.
     pub(in crate::query) fn to_legacy(&self) -> Phrase {
-        let mut folded = fold(&self.original);
-        if self.has_wildcard[1] {
+        let mut folded = fold_text(&self.original);
+        if self.has_wildcard_at_start_and_end[1] {
             folded.pop();
         }
         Phrase {
             folded,
             punctuation: None,
             network: None,
-            with_numbers_and_escapes: false,
+            matches_numbers_and_escapes: false,
             ..self.clone()
         }
     }
@@ -94,19 +95,19 @@ impl Phrase {
     }
 
     /// Whether the digits of a number can have the phrase.
-    pub(in crate::query) fn can_be_number(&self) -> bool {
-        self.with_numbers_and_escapes
+    pub(in crate::query) fn can_match_number(&self) -> bool {
+        self.matches_numbers_and_escapes
             && self.folded.bytes().all(|byte| byte == b' ' || byte.is_ascii_digit())
     }
 
     /// Whether `text` has the phrase.
-    pub fn is_in_text(&self, text: &str) -> bool {
+    pub fn matches_text(&self, text: &str) -> bool {
         let has_phrase = |text: &str| match self.punctuation {
-            None => self.is_long_enough(text) && self.find_words(&fold(text)).is_some(),
+            None => self.is_long_enough(text) && self.find_words(&fold_text(text)).is_some(),
             Some(_) => self.position_in(text).is_some(),
         };
         has_phrase(text)
-            || self.with_numbers_and_escapes
+            || self.matches_numbers_and_escapes
                 && decode_escapes(text).is_some_and(|text| has_phrase(&text))
     }
 
@@ -114,7 +115,7 @@ impl Phrase {
     pub fn locate<'t>(&self, text: &'t str) -> Option<(Cow<'t, str>, usize)> {
         let mut forms =
             decode_escapes(text).map(Cow::Owned).into_iter().chain([Cow::Borrowed(text)]);
-        forms.find_map(|text| self.position_in(&text).map(|at| (text, at)))
+        forms.find_map(|text| self.position_in(&text).map(|offset| (text, offset)))
     }
 
     fn is_long_enough(&self, text: &str) -> bool {
@@ -130,45 +131,48 @@ impl Phrase {
         if let Some(network) = self.network {
             return network.position_in(text);
         }
-        let folded = self.is_long_enough(text).then(|| fold(text))?;
-        let mut at = self.find_words(&folded)?;
+        let folded = self.is_long_enough(text).then(|| fold_text(text))?;
+        let mut offset = self.find_words(&folded)?;
         let gaps = word_gaps(text);
         let mut counted_until = 0;
-        let mut spaces = 0;
+        let mut space_count = 0;
         loop {
             // The gap before the first word is the last space up to here.
-            let end = at + folded[at..].chars().next()?.len_utf8();
-            spaces += folded[counted_until..end].matches(' ').count();
+            let end = offset + folded[offset..].chars().next()?.len_utf8();
+            space_count += folded[counted_until..end].matches(' ').count();
             counted_until = end;
-            let fits = |it: &Punctuation| it.matches_at(text, &gaps, spaces - 1, self.has_wildcard);
-            if self.punctuation.as_ref().is_none_or(fits) {
-                return gaps.get(spaces - 1).map(|gap| gap.end);
+            let punctuation_matches = |it: &Punctuation| {
+                it.matches_at(text, &gaps, space_count - 1, self.has_wildcard_at_start_and_end)
+            };
+            if self.punctuation.as_ref().is_none_or(punctuation_matches) {
+                return gaps.get(space_count - 1).map(|gap| gap.end);
             }
-            at = end + self.find_words(&folded[end..])?;
+            offset = end + self.find_words(&folded[end..])?;
         }
     }
 
     /// Whether a text or a number in `value` has the phrase.
-    pub fn is_in(&self, value: &Value) -> bool {
-        any_text(value, self.can_be_number(), &mut |text| self.is_in_text(text))
+    pub fn matches_value(&self, value: &Value) -> bool {
+        any_text_matches(value, self.can_match_number(), &mut |text| self.matches_text(text))
     }
 
     /// Whether one of the values at a path has the phrase.
-    pub fn is_in_any(&self, path_values: &PathValues<'_>) -> bool {
-        path_values.values().iter().any(|value| self.is_in(value))
+    pub fn matches_any_value(&self, path_values: &PathValues<'_>) -> bool {
+        path_values.values().iter().any(|value| self.matches_value(value))
     }
 
     /// The keys that every text with the phrase has, if there are any. Also returns whether every text with these keys
     /// has the phrase.
-    pub(in crate::query) fn lookup(&self) -> Option<(WordLookup, bool)> {
+    pub(in crate::query) fn index_lookup(&self) -> Option<(WordLookup, bool)> {
         // The beginning of the first word can be unknown.
         let indexable = &self.folded[self.folded.find(' ')?..];
         if indexable == " " || self.network.is_some() {
             return None;
         }
         let (lookup, is_exact) = WordLookup::for_words(indexable, !indexable.ends_with(' '));
-        let is_plain =
-            indexable == self.folded && self.punctuation.is_none() && self.with_numbers_and_escapes;
+        let is_plain = indexable == self.folded
+            && self.punctuation.is_none()
+            && self.matches_numbers_and_escapes;
         Some((lookup, is_exact && is_plain))
     }
 }

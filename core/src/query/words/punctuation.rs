@@ -5,28 +5,28 @@ use std::net::Ipv6Addr;
 use std::ops::Range;
 
 use super::QUOTES;
-use super::fold::{fold, is_separator, normalize_punctuation};
+use super::fold::{fold_text, is_separator, normalize_punctuation};
 
-/// The bytes of `text` before, between and after its words: one range for each space of `fold(text)`.
+/// The bytes of `text` before, between and after its words: one range for each space of `fold_text(text)`.
 pub(super) fn word_gaps(text: &str) -> Vec<Range<usize>> {
     let mut gaps = Vec::new();
     let mut gap_start = 0;
-    let mut at = 0;
+    let mut offset = 0;
     for piece in text.split_inclusive(is_separator) {
         let letters = piece.trim_end_matches(is_separator);
         let words = match letters.is_ascii() {
             true => usize::from(!letters.is_empty()),
-            false => fold(letters).split_ascii_whitespace().count(),
+            false => fold_text(letters).split_ascii_whitespace().count(),
         };
         if words > 0 {
-            gaps.push(gap_start..at);
+            gaps.push(gap_start..offset);
             // In a script without spaces, each word has about one character.
             let starts = letters.char_indices().skip(1).map(|(start, _)| start);
             let starts = starts.chain(std::iter::repeat(letters.len())).take(words - 1);
-            gaps.extend(starts.map(|start| at + start..at + start));
-            gap_start = at + letters.len();
+            gaps.extend(starts.map(|start| offset + start..offset + start));
+            gap_start = offset + letters.len();
         }
-        at += piece.len();
+        offset += piece.len();
     }
     gaps.push(gap_start..text.len());
     gaps
@@ -37,7 +37,7 @@ pub(super) fn word_gaps(text: &str) -> Vec<Range<usize>> {
 pub(super) struct Punctuation {
     /// The expected text before, between and after the words.
     expected_gaps: Vec<Gap>,
-    address: Option<AddressKind>,
+    address_kind: Option<AddressKind>,
 }
 
 /// The characters before, between or after the words of a phrase.
@@ -61,9 +61,9 @@ impl Punctuation {
     /// The punctuation of a phrase without its stars. `None` if it has only words and spaces.
     pub fn parse(phrase: &str) -> Option<Punctuation> {
         let gap = |range: Range<usize>| {
-            let all = normalize_punctuation(&phrase[range]);
-            let symbols = without_spaces(&all);
-            let is_spaced = symbols.len() < all.len();
+            let normalized = normalize_punctuation(&phrase[range]);
+            let symbols = without_spaces(&normalized);
+            let is_spaced = symbols.len() < normalized.len();
             Gap { symbols, is_spaced }
         };
         let expected_gaps: Vec<Gap> = word_gaps(phrase).into_iter().map(gap).collect();
@@ -77,27 +77,27 @@ impl Punctuation {
             _ => None,
         };
         let has_symbols = expected_gaps.iter().any(|gap| !gap.symbols.is_empty());
-        has_symbols.then_some(Punctuation { expected_gaps, address })
+        has_symbols.then_some(Punctuation { expected_gaps, address_kind: address })
     }
 
-    /// Whether the words of `text` from its gap `first` on have this punctuation. `has_wildcard` is true for each end of
+    /// Whether the words of `text` from its gap `first_gap_index` on have this punctuation. `has_wildcard` is true for each end of
     /// the phrase that has a star.
     pub fn matches_at(
         &self,
         text: &str,
         gaps: &[Range<usize>],
-        first: usize,
+        first_gap_index: usize,
         has_wildcard: [bool; 2],
     ) -> bool {
         let last = self.expected_gaps.len() - 1;
-        let Some(gaps) = gaps.get(first..=first + last) else { return false };
-        let has_symbols = |(at, Gap { symbols, is_spaced }): (usize, &Gap)| {
-            let actual = normalize_punctuation(&text[gaps[at].clone()]);
-            match at {
+        let Some(gaps) = gaps.get(first_gap_index..=first_gap_index + last) else { return false };
+        let has_symbols = |(gap_index, Gap { symbols, is_spaced }): (usize, &Gap)| {
+            let actual = normalize_punctuation(&text[gaps[gap_index].clone()]);
+            match gap_index {
                 _ if symbols.is_empty() => true,
                 _ if *is_spaced => without_spaces(&actual).contains(symbols.as_str()),
                 0 => actual.ends_with(symbols.as_str()),
-                _ if at == last => actual.starts_with(symbols.as_str()),
+                _ if gap_index == last => actual.starts_with(symbols.as_str()),
                 _ => actual == *symbols,
             }
         };
@@ -124,7 +124,7 @@ impl Punctuation {
         let mut next = next.skip(end_symbols.chars().count());
         let first = next.next().unwrap_or(' ');
         let second = next.next().unwrap_or(' ');
-        match self.address {
+        match self.address_kind {
             Some(AddressKind::Ipv6) => {
                 first.is_ascii_hexdigit()
                     || first == ':' && (second == ':' || second.is_ascii_hexdigit())

@@ -1,11 +1,11 @@
 //! What `$words` finds, and which keys a word index stores for it. `plan/model.rs` compares the two.
 
-use super::fold::fold;
+use super::fold::fold_text;
 use crate::doc;
 use crate::document::Document;
 use crate::error::{Code, Result};
-use crate::limits::{FILTER_WORDS_MAX, SEARCH_BYTES_MAX, WORD_KEYS_MAX};
-use crate::query::index_key::OVERFLOW_KEY;
+use crate::limits::{FILTER_WORDS_MAX, WORD_KEYS_MAX, WORD_SEARCH_BYTES_MAX};
+use crate::query::index_key::OVERSIZED_VALUES_KEY;
 use crate::query::{EncodedRecord, Filter, IndexFields};
 
 fn parse(filter: &Document) -> Result<Filter> {
@@ -15,10 +15,10 @@ fn parse(filter: &Document) -> Result<Filter> {
 fn accepts(filter: &Document, document: &Document) -> bool {
     let record =
         EncodedRecord { key: "key", seq: 1, time_us: 0, provenance: Default::default(), document };
-    parse(filter).unwrap().check(&record).unwrap()
+    parse(filter).unwrap().accepts_record(&record).unwrap()
 }
 
-fn keys(fields: &[&str], document: &Document) -> Vec<Vec<u8>> {
+fn index_keys(fields: &[&str], document: &Document) -> Vec<Vec<u8>> {
     IndexFields::parse(fields).unwrap().keys(&document.to_object()).unwrap().keys
 }
 
@@ -59,10 +59,12 @@ fn a_text_is_found_by_its_words_in_any_case_and_script() {
         ("การชำระเงินล้มเหลว", &["ชำระเงิน", "ล้มเหลว"], &["ลมเหลว"]),
         ("서울에서 결제", &["서울", "결제", "\u{1109}\u{1165}울"], &["설", "겨"]),
     ];
-    for (text, found, not_found) in cases {
+    for (text, matching_searches, non_matching_searches) in cases {
         let finds = |search: &str| accepts(&doc! { "$words": search }, &doc! { "a": *text });
-        found.iter().for_each(|search| assert!(finds(search), "{search} in {text}"));
-        not_found.iter().for_each(|search| assert!(!finds(search), "{search} in {text}"));
+        matching_searches.iter().for_each(|search| assert!(finds(search), "{search} in {text}"));
+        non_matching_searches
+            .iter()
+            .for_each(|search| assert!(!finds(search), "{search} in {text}"));
     }
 }
 
@@ -92,17 +94,18 @@ fn identifiers_are_found_with_their_punctuation_and_their_ends() {
         ("\"user: ada\"", &[r#"{"user":"ada"}"#], &["user ada"]),
         ("北京-1", &["在北京－1"], &["北京 1"]),
     ];
-    for (search, found, not_found) in cases {
+    for (search, matching_texts, non_matching_texts) in cases {
         let finds = |text: &str| accepts(&doc! { "$words": *search }, &doc! { "a": text });
-        found.iter().for_each(|text| assert!(finds(text), "{search} in {text}"));
-        not_found.iter().for_each(|text| assert!(!finds(text), "{search} in {text}"));
+        matching_texts.iter().for_each(|text| assert!(finds(text), "{search} in {text}"));
+        non_matching_texts.iter().for_each(|text| assert!(!finds(text), "{search} in {text}"));
     }
 }
 
+// A legacy match is one by the rules of `$words` in earlier versions.
 #[test]
-fn a_hold_covers_what_the_earlier_or_the_present_matching_finds() {
+fn a_hold_covers_legacy_and_current_word_matches() {
     let mail = doc! { "a": ["ann.lee@example.org", 4711] };
-    for (filter, is_earlier_match) in [
+    for (filter, is_legacy_match) in [
         (doc! { "$words": "lee@example.org" }, true),
         (doc! { "a": { "$elemMatch": { "$words": "ann-lee" } } }, true),
         (doc! { "$not": { "$words": "4711" } }, true),
@@ -112,9 +115,9 @@ fn a_hold_covers_what_the_earlier_or_the_present_matching_finds() {
         let provenance = Default::default();
         let record = EncodedRecord { key: "key", seq: 1, time_us: 0, provenance, document: &mail };
         let filter = parse(&filter).unwrap();
-        assert_eq!(filter.check(&record).unwrap(), !is_earlier_match, "{filter:?}");
-        assert_eq!(filter.with_earlier_words().check(&record).unwrap(), is_earlier_match);
-        assert!(filter.or_with_earlier_words().check(&record).unwrap());
+        assert_eq!(filter.accepts_record(&record).unwrap(), !is_legacy_match, "{filter:?}");
+        assert_eq!(filter.with_legacy_words().accepts_record(&record).unwrap(), is_legacy_match);
+        assert!(filter.including_legacy_word_matches().accepts_record(&record).unwrap());
     }
 }
 
@@ -122,7 +125,7 @@ fn a_hold_covers_what_the_earlier_or_the_present_matching_finds() {
 fn each_space_of_a_folded_text_has_a_gap() {
     for character in ('\0'..'\u{3400}').chain('\u{f900}'..'\u{10000}') {
         let text = format!("{character}a{character}{character} {character}");
-        let spaces = fold(&text).matches(' ').count();
+        let spaces = fold_text(&text).matches(' ').count();
         assert_eq!(super::punctuation::word_gaps(&text).len(), spaces, "{text:?}");
     }
 }
@@ -158,8 +161,8 @@ fn all_texts_in_a_value_are_searched_and_a_phrase_stays_in_one() {
 fn a_search_is_shown_as_a_filter_with_the_same_meaning() {
     let filter = parse(&doc! { "a": { "$words": "Zoë INC-47*" }, "$words": "北京" }).unwrap();
     assert_eq!(Filter::parse(&filter.to_object()).unwrap(), filter);
-    let shown = parse(&doc! { "a": { "$words": "INC-47*" } }).unwrap().to_object();
-    assert_eq!(shown, doc! { "a": { "$words": "INC-47*" } }.to_object());
+    let rendered = parse(&doc! { "a": { "$words": "INC-47*" } }).unwrap().to_object();
+    assert_eq!(rendered, doc! { "a": { "$words": "INC-47*" } }.to_object());
 }
 
 #[test]
@@ -169,7 +172,7 @@ fn invalid_searches_and_indexes_are_refused_with_the_reason() {
         (doc! { "a": { "$words": 5 } }, Code::InvalidArgument, "found 5"),
         (doc! { "$key": { "$words": "a" } }, Code::InvalidArgument, "a field of the document"),
         (doc! { "$words": "a-".repeat(FILTER_WORDS_MAX + 1) }, Code::TooLarge, "number of words"),
-        (doc! { "$words": "a".repeat(SEARCH_BYTES_MAX + 1) }, Code::TooLarge, "length"),
+        (doc! { "$words": "a".repeat(WORD_SEARCH_BYTES_MAX + 1) }, Code::TooLarge, "length"),
     ] {
         let error = parse(&filter).unwrap_err();
         assert!(error.code() == code && error.detail().contains(reason), "{error}");
@@ -186,42 +189,45 @@ fn invalid_searches_and_indexes_are_refused_with_the_reason() {
         let error = IndexFields::parse(fields).unwrap_err();
         assert!(error.detail().contains(reason), "{error}");
     }
-    assert!(IndexFields::parse(&["\\$words"]).unwrap().words().is_none());
+    assert!(IndexFields::parse(&["\\$words"]).unwrap().word_fields().is_none());
 }
 
 #[test]
 fn the_keys_of_a_document_are_those_of_the_format() {
     let document =
         doc! { "a": "Zoë, zoe: 北京市 OK", "b": [{ "c": "x".repeat(40) }], "d": "other" };
-    let logged = doc! { "a": [-7, 1.5, true, "\u{1b}[31mx%2Fy"] };
+    let log_line_document = doc! { "a": [-7, 1.5, true, "\u{1b}[31mx%2Fy"] };
     let expected = ["1", "2fy", "31mx", "5", "7", "x", "y"].map(|key| key.as_bytes().to_vec());
-    assert_eq!(keys(&["$words"], &logged), expected);
+    assert_eq!(index_keys(&["$words"], &log_line_document), expected);
     let long = "x".repeat(32);
     let expected = ["ok", &long, "zoe", "京市", "北京", "市"].map(|key| key.as_bytes().to_vec());
-    assert_eq!(keys(&["$words(a)", "$words(b.c)"], &document), expected);
-    assert_eq!(keys(&["$words"], &document).len(), expected.len() + 1);
-    assert!(keys(&["$words(e)"], &document).is_empty());
+    assert_eq!(index_keys(&["$words(a)", "$words(b.c)"], &document), expected);
+    assert_eq!(index_keys(&["$words"], &document).len(), expected.len() + 1);
+    assert!(index_keys(&["$words(e)"], &document).is_empty());
 }
 
 #[test]
 fn a_document_with_too_many_words_has_only_the_overflow_key() {
-    let text = |count: usize| (0..count).map(|at| format!("{at} ")).collect::<String>();
-    assert_eq!(keys(&["$words"], &doc! { "a": text(WORD_KEYS_MAX) }).len(), WORD_KEYS_MAX);
-    assert_eq!(keys(&["$words"], &doc! { "a": text(WORD_KEYS_MAX + 1) }), [OVERFLOW_KEY]);
+    let text = |count: usize| (0..count).map(|i| format!("{i} ")).collect::<String>();
+    assert_eq!(index_keys(&["$words"], &doc! { "a": text(WORD_KEYS_MAX) }).len(), WORD_KEYS_MAX);
+    assert_eq!(
+        index_keys(&["$words"], &doc! { "a": text(WORD_KEYS_MAX + 1) }),
+        [OVERSIZED_VALUES_KEY]
+    );
 }
 
 #[test]
 fn ascii_is_folded_alike_alone_and_among_other_characters() {
     let ascii: String = (0..128_u8).flat_map(|byte| [char::from(byte), 'a']).collect();
-    assert_eq!(fold(&ascii), fold(&format!("{ascii}…")));
+    assert_eq!(fold_text(&ascii), fold_text(&format!("{ascii}…")));
 }
 
-/// If this test fails after an update of Rust or ICU, stored indexes no longer match their records. Do not change the
-/// checksum: make `fold` give the earlier result for the characters that differ.
+/// If this test fails after an update of Rust or ICU, stored indexes no longer match their records. Do not
+/// change the checksum: make `fold_text` give the earlier result for the characters that differ.
 #[test]
 fn the_folding_of_all_characters_never_changes() {
     // No other plane has letters.
     let planes = ('\0'..'\u{40000}').chain('\u{e0000}'..'\u{e1000}');
-    let folded = fold(&planes.collect::<String>());
+    let folded = fold_text(&planes.collect::<String>());
     assert_eq!(xxhash_rust::xxh3::xxh3_64(folded.as_bytes()), 11_805_120_109_207_972_354);
 }

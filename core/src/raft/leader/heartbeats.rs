@@ -12,10 +12,10 @@ use openraft::type_config::TypeConfigExt;
 
 use super::role_watch;
 use crate::raft::consensus::{RaftNode, RaftRuntime};
-use crate::raft::types::GroupTypes;
+use crate::raft::types::GroupTypeConfig;
 
 /// Requests a heartbeat every `interval` while the node leads. Ends when the node stops.
-pub(in crate::raft) async fn send_heartbeats<C: GroupTypes>(
+pub(in crate::raft) async fn send_heartbeats<C: GroupTypeConfig>(
     node: RaftNode<C>,
     interval: Duration,
     runtime: impl RaftRuntime,
@@ -34,10 +34,11 @@ pub(in crate::raft) async fn send_heartbeats<C: GroupTypes>(
 }
 
 /// Whether there are other nodes, and each has answered a request that was sent within the last `window`.
-fn all_responded_within<C: GroupTypes>(node: &RaftNode<C>, window: Duration) -> bool {
+fn all_responded_within<C: GroupTypeConfig>(node: &RaftNode<C>, window: Duration) -> bool {
     let metrics = node.metrics();
     let metrics = metrics.borrow_watched();
     let peers = metrics.heartbeat.iter().flatten().filter(|(node_id, _)| **node_id != metrics.id);
-    let oldest = peers.map(|(_, sent_at)| sent_at.as_deref().copied()).min().flatten();
-    oldest.is_some_and(|sent_at| C::now() < sent_at + window)
+    let oldest_answered_send_time =
+        peers.map(|(_, sent_at)| sent_at.as_deref().copied()).min().flatten();
+    oldest_answered_send_time.is_some_and(|sent_at| C::now() < sent_at + window)
 }

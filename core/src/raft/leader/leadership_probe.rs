@@ -10,7 +10,7 @@
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use crate::raft::log::raft_log::RaftLog;
-use crate::raft::types::{GroupTypes, LogId, Vote};
+use crate::raft::types::{GroupTypeConfig, LogId, Vote};
 
 /// The commit position that identifies a probe. A heartbeat of a new cluster can have it too. Then the response is
 /// right as well.
@@ -19,7 +19,7 @@ fn sentinel_log_id() -> LogId {
 }
 
 /// Creates the probe of the leader that was elected with `vote`.
-pub(in crate::raft) fn probe_request<C: GroupTypes>(vote: Vote) -> AppendEntriesRequest<C> {
+pub(in crate::raft) fn probe_request<C: GroupTypeConfig>(vote: Vote) -> AppendEntriesRequest<C> {
     AppendEntriesRequest {
         vote,
         prev_log_id: None,
@@ -29,7 +29,7 @@ pub(in crate::raft) fn probe_request<C: GroupTypes>(vote: Vote) -> AppendEntries
 }
 
 /// Whether `request` is a leadership probe.
-pub(in crate::raft) fn is_probe<C: GroupTypes>(request: &AppendEntriesRequest<C>) -> bool {
+pub(in crate::raft) fn is_probe<C: GroupTypeConfig>(request: &AppendEntriesRequest<C>) -> bool {
     request.entries.is_empty()
         && request.prev_log_id.is_none()
         && request.leader_commit == Some(sentinel_log_id())
@@ -37,7 +37,7 @@ pub(in crate::raft) fn is_probe<C: GroupTypes>(request: &AppendEntriesRequest<C>
 
 /// Responds to `request` if it is a probe. `log` is the log of this node. Returns `None` if Raft must respond, because
 /// it is another request, or because the node does not follow this leader yet.
-pub fn respond_to_probe<C: GroupTypes>(
+pub fn respond_to_probe<C: GroupTypeConfig>(
     request: &AppendEntriesRequest<C>,
     log: &RaftLog,
 ) -> Option<AppendResult<C>> {

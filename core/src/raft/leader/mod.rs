@@ -6,5 +6,5 @@ pub mod leadership_probe;
 pub mod leases;
 pub(super) mod quorum_check;
 pub mod read_index;
+pub mod request_coalescing;
 pub(super) mod role_watch;
-pub mod shared_round;

@@ -14,10 +14,10 @@ use openraft::raft::AppendError;
 use openraft::type_config::TypeConfigExt;
 
 use super::leadership_probe;
-use super::read_index::{VoterAck, not_leader};
+use super::read_index::{VoterAck, not_leader_error};
 use crate::error::Result;
-use crate::host::bugs::bug;
-use crate::raft::types::{GroupTypes, MemberAddresses, NodeId, Vote};
+use crate::host::bugs::seeded_bug;
+use crate::raft::types::{GroupTypeConfig, MemberAddresses, NodeId, Vote};
 
 /// How long the first voters have for their responses before the others are asked. Within a data centre, a response
 /// takes less than a millisecond.
@@ -44,7 +44,8 @@ impl QuorumCheck {
     /// Whether the leader and the node that has sent `ack` are a majority.
     pub fn has_majority_with(&self, ack: VoterAck) -> bool {
         let leader = self.leader_vote.leader_id;
-        let accepts_leader = ack.term <= leader.term || bug!("old_vote_confirms");
+        // `seeded_bug!` is false except in test builds that inject the named defect.
+        let accepts_leader = ack.term <= leader.term || seeded_bug!("old_vote_confirms");
         accepts_leader && self.has_majority(&BTreeSet::from([leader.voted_for, ack.node]))
     }
 
@@ -86,7 +87,7 @@ struct FinishedProbe<L> {
 /// connection.
 pub(in crate::raft) struct VoterProber<C, N>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: RaftNetworkFactory<C>,
 {
     network: N,
@@ -95,9 +96,9 @@ where
     /// Number of the last round.
     round: u64,
     /// The voters that have confirmed the last round, and this node.
-    confirmed: BTreeSet<NodeId>,
+    confirmed_voters: BTreeSet<NodeId>,
     /// Connections without an open request.
-    idle: BTreeMap<NodeId, N::Network>,
+    idle_connections: BTreeMap<NodeId, N::Network>,
     /// The voters with an open request.
     in_flight: BTreeSet<NodeId>,
     probes: FuturesUnordered<BoxFuture<'static, FinishedProbe<N::Network>>>,
@@ -105,7 +106,7 @@ where
 
 impl<C, N> VoterProber<C, N>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C>,
 {
@@ -114,19 +115,19 @@ where
             network,
             probe_timeout,
             round: 0,
-            confirmed: BTreeSet::new(),
-            idle: BTreeMap::new(),
+            confirmed_voters: BTreeSet::new(),
+            idle_connections: BTreeMap::new(),
             in_flight: BTreeSet::new(),
             probes: FuturesUnordered::new(),
         }
     }
 
-    /// Returns when a majority has answered that it has not voted for a later leader. Fails with `not_leader` if a
-    /// voter has.
+    /// Returns when a majority has answered that it has not voted for a later leader. Fails with
+    /// `Code::NotLeader` if a voter has.
     pub async fn confirm(&mut self, check: &QuorumCheck) -> Result<()> {
         self.round += 1;
-        let preferred_voters = check.choose_quorum(&self.confirmed);
-        self.confirmed = BTreeSet::from([check.leader_vote.leader_id.voted_for]);
+        let preferred_voters = check.choose_quorum(&self.confirmed_voters);
+        self.confirmed_voters = BTreeSet::from([check.leader_vote.leader_id.voted_for]);
         if let Ok(result) =
             C::timeout(PREFERRED_VOTERS_TIMEOUT, self.probe_until_majority(check, preferred_voters))
                 .await
@@ -142,43 +143,43 @@ where
         check: &QuorumCheck,
         mut targets: BTreeSet<NodeId>,
     ) -> Result<()> {
-        let leader = check.leader_vote;
-        while !check.has_majority(&self.confirmed) {
-            for (voter, member) in
+        let leader_vote = check.leader_vote;
+        while !check.has_majority(&self.confirmed_voters) {
+            for (voter, addresses) in
                 check.other_voters.iter().filter(|(voter, _)| targets.contains(*voter))
             {
-                if self.in_flight.contains(voter) || self.confirmed.contains(voter) {
+                if self.in_flight.contains(voter) || self.confirmed_voters.contains(voter) {
                     continue;
                 }
-                let connection = match self.idle.remove(voter) {
+                let connection = match self.idle_connections.remove(voter) {
                     Some(connection) => connection,
-                    None => self.network.new_heartbeat_client(*voter, member).await,
+                    None => self.network.new_heartbeat_client(*voter, addresses).await,
                 };
-                self.send(*voter, connection, leader, Duration::ZERO);
+                self.send_probe(*voter, connection, leader_vote, Duration::ZERO);
             }
             let Some(FinishedProbe { voter, connection, round, reply }) = self.probes.next().await
             else {
-                return Err(not_leader("no other node votes"));
+                return Err(not_leader_error("no other node votes"));
             };
             self.in_flight.remove(&voter);
             match reply {
                 // It was removed from the voters.
                 _ if !check.other_voters.contains_key(&voter) => {}
                 ProbeReply::Unreachable => {
-                    self.send(voter, connection, leader, PROBE_RETRY_DELAY);
+                    self.send_probe(voter, connection, leader_vote, PROBE_RETRY_DELAY);
                     targets.extend(check.other_voters.keys());
                 }
                 ProbeReply::HigherVote(term)
-                    if term > leader.leader_id.term && !bug!("old_vote_confirms") =>
+                    if term > leader_vote.leader_id.term && !seeded_bug!("old_vote_confirms") =>
                 {
-                    self.idle.insert(voter, connection);
-                    return Err(not_leader("another node was elected"));
+                    self.idle_connections.insert(voter, connection);
+                    return Err(not_leader_error("another node was elected"));
                 }
                 ProbeReply::Confirmed | ProbeReply::HigherVote(_) => {
-                    self.idle.insert(voter, connection);
+                    self.idle_connections.insert(voter, connection);
                     // The response to an earlier request may be older than the reads of this round.
                     if round == self.round {
-                        self.confirmed.insert(voter);
+                        self.confirmed_voters.insert(voter);
                     }
                 }
             }
@@ -187,7 +188,13 @@ where
     }
 
     /// Sends the request of this round to a voter after a `pause`.
-    fn send(&mut self, voter: NodeId, mut connection: N::Network, leader: Vote, pause: Duration) {
+    fn send_probe(
+        &mut self,
+        voter: NodeId,
+        mut connection: N::Network,
+        leader_vote: Vote,
+        pause: Duration,
+    ) {
         let round = self.round;
         let option = RPCOption::new(self.probe_timeout);
         self.in_flight.insert(voter);
@@ -195,7 +202,7 @@ where
             if !pause.is_zero() {
                 C::sleep(pause).await;
             }
-            let request = leadership_probe::probe_request::<C>(leader);
+            let request = leadership_probe::probe_request::<C>(leader_vote);
             let reply = match NetAppend::append_entries(&mut connection, request, option).await {
                 Ok(Err(AppendError::HigherVote(vote))) => {
                     ProbeReply::HigherVote(vote.leader_id.term)
@@ -209,7 +216,7 @@ where
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 

@@ -3,15 +3,16 @@
 //! A linearizable read must see every write that was acknowledged before it began. The leader has applied all of them,
 //! unless another node has become the leader. So before a read is answered, the leader asks the other voters whether
 //! they have voted in a later term (`leadership_probe.rs`). They answer from memory. Reads that arrive while a request
-//! is open share the next one (`shared_round.rs`).
+//! is open share the next one (`request_coalescing.rs`).
 //!
 //! **Why this is safe.** Let T be the term in which this node opened its write epoch, and t the beginning of a round.
 //! If a majority has not voted in a term after T when it answers, then no later leader was elected before t, because
 //! its majority would share a voter with this one. So every write that was acknowledged before t belongs to a term up
 //! to T. This node has applied those of earlier terms, because they come before the entry that opened its epoch. It
 //! has applied those of T, because it acknowledges a write only afterwards. This also holds in these cases:
-//! - **Lost leadership.** If this node loses the leadership and gets it back, its permit still belongs to T, and a
-//!   majority has voted in a later term. So the response is `not_leader` until this node has opened a new epoch.
+//! - **Lost leadership.** If this node loses the leadership and gets it back, its write permit still belongs
+//!   to T, and a majority has voted in a later term. So the response is `Code::NotLeader` until this node has
+//!   opened a new epoch.
 //! - **Paused process.** Responses can be read much later. They still prove that the data was the newest at time t,
 //!   which is after the read began. A request of an earlier round proves nothing for this one, so its voter is asked
 //!   again.
@@ -30,7 +31,7 @@
 //!
 //! **Other nodes can be ahead.** They apply an entry as soon as they know that it is committed, which can be before
 //! the leader has applied it. A client that has read the entry there must not read older data from the leader
-//! afterwards. So the leader first applies everything that it has announced as committed ([`ReadIndex::catch_up`]).
+//! afterwards. So the leader first applies everything that it has announced as committed ([`ReadIndex::wait_for_announced_commit`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,21 +44,21 @@ use tokio::sync::Mutex;
 
 use super::leases::{LeaderView, ReadLease, ReadLeases};
 use super::quorum_check::{QuorumCheck, VoterProber};
-use super::shared_round::SharedRound;
+use super::request_coalescing::RequestCoalescer;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::raft::consensus::RaftNode;
 use crate::raft::log::raft_log::RaftLog;
-use crate::raft::network_adapter::AnnouncedCommit;
+use crate::raft::network_adapter::AnnouncedCommitIndex;
 use crate::raft::peer::PeerNetwork;
-use crate::raft::types::{GroupTypes, NodeId, TypeConfig, Vote};
+use crate::raft::types::{GroupTypeConfig, NodeId, TypeConfig, Vote};
 use crate::shard::Shard;
 use crate::shard::epoch::WritePermit;
 
 /// Time limit for applying entries that other nodes may have applied already.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(in crate::raft) fn not_leader(detail: impl Into<String>) -> Error {
+pub(in crate::raft) fn not_leader_error(detail: impl Into<String>) -> Error {
     Error::new(Code::NotLeader, detail)
 }
 
@@ -74,7 +75,7 @@ pub struct VoterAck {
 /// The rounds in which the other voters confirm the leadership of this node.
 pub struct ReadIndex<C = TypeConfig, N = PeerNetwork>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: RaftNetworkFactory<C>,
 {
     /// The local Raft node, whose metrics name the voters.
@@ -84,20 +85,20 @@ where
     /// The state machine, which has the write epoch and the applied index.
     shard: Arc<Shard>,
     /// The newest commit index that this node has sent to another node.
-    announced_commit: AnnouncedCommit,
+    announced_commit: AnnouncedCommitIndex,
     /// The read leases, if this node uses them.
     leases: Option<Arc<ReadLeases<C>>>,
     /// Time limit of a round. All later reads wait for its end.
     round_timeout: Duration,
     /// Lets concurrent reads share one round. Its result is the permit of the confirmed epoch.
-    round: SharedRound<WritePermit>,
+    round: RequestCoalescer<WritePermit>,
     /// The connections to the other voters. The running round holds the lock.
-    voters: Mutex<VoterProber<C, N>>,
+    voter_prober: Mutex<VoterProber<C, N>>,
 }
 
 impl<C, N> ReadIndex<C, N>
 where
-    C: GroupTypes,
+    C: GroupTypeConfig,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C>,
 {
@@ -107,13 +108,13 @@ where
         node: RaftNode<C>,
         log: RaftLog,
         database: &Database,
-        announced_commit: AnnouncedCommit,
+        announced_commit: AnnouncedCommitIndex,
         leases: Option<Arc<ReadLeases<C>>>,
         network: N,
     ) -> Self {
         // In a slow network, a response takes up to four fifths of the shortest time until an election.
         let round_timeout = Duration::from_millis(2 * node.config().election_timeout_max);
-        let voters = Mutex::new(VoterProber::new(network, round_timeout));
+        let voter_prober = Mutex::new(VoterProber::new(network, round_timeout));
         ReadIndex {
             node,
             log,
@@ -121,49 +122,49 @@ where
             announced_commit,
             leases,
             round_timeout,
-            round: SharedRound::default(),
-            voters,
+            round: RequestCoalescer::default(),
+            voter_prober,
         }
     }
 
-    /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
-    /// newest. Fails with `not_leader` if it has not, or if no majority answers in time.
-    pub async fn confirm(&self, permit: WritePermit) -> Result<()> {
-        let confirmed = self.round.join_next(|| async {
+    /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was
+    /// the newest. Fails with `Code::NotLeader` if it has not, or if no majority answers in time.
+    pub async fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+        let confirmed_permit = self.round.join_next_round(|| async {
             let timeout_ms = self.round_timeout.as_millis();
             let result = C::timeout(self.round_timeout, self.run_round()).await;
             result.unwrap_or_else(|_| {
-                Err(not_leader(format!("the lead was not confirmed within {timeout_ms} ms")))
+                Err(not_leader_error(format!("the lead was not confirmed within {timeout_ms} ms")))
             })
         });
-        match confirmed.await? == permit {
+        match confirmed_permit.await? == permit {
             true => Ok(()),
-            false => Err(not_leader("another node may have led in the meantime")),
+            false => Err(not_leader_error("another node may have led in the meantime")),
         }
     }
 
     /// Returns the newest entry that this node has applied, after it has confirmed its leadership. A node that has
     /// applied this entry has the data for all reads that began before this call, and before `ack` was made.
     pub async fn confirmed_index(&self, ack: Option<VoterAck>) -> Result<u64> {
-        self.confirm_epoch_and_index(ack).await.map(|(_, applied)| applied)
+        self.confirm_epoch_and_index(ack).await.map(|(_, applied_index)| applied_index)
     }
 
     /// [`ReadIndex::confirmed_index`], and the permit whose epoch is confirmed.
     async fn confirm_epoch_and_index(&self, ack: Option<VoterAck>) -> Result<(WritePermit, u64)> {
         let permit =
-            self.shard.write_permit().map_err(|_| not_leader("this node does not lead"))?;
-        let applied = self.catch_up().await?;
+            self.shard.write_permit().map_err(|_| not_leader_error("this node does not lead"))?;
+        let applied_index = self.wait_for_announced_commit().await?;
         match ack {
             Some(ack) if self.quorum_check(permit)?.has_majority_with(ack) => {}
-            _ => self.confirm(permit).await?,
+            _ => self.confirm_leadership(permit).await?,
         }
-        Ok((permit, applied))
+        Ok((permit, applied_index))
     }
 
     /// Announces the newest entry as committed, unless this was done before. Otherwise, a node that needs this entry
     /// for a read would have to wait until it gets the next ones (`network_adapter.rs`).
     pub async fn announce_commit(&self) {
-        if self.announced_commit.index() < self.shard.snapshot().applied {
+        if self.announced_commit.index() < self.shard.snapshot().applied_index {
             // This fails only if the node has stopped.
             let _ = self.node.trigger().heartbeat().await;
         }
@@ -171,18 +172,18 @@ where
 
     /// Waits until this node has applied all entries that other nodes may have applied. Returns the newest applied
     /// entry. Usually, this does not wait.
-    pub async fn catch_up(&self) -> Result<u64> {
+    pub async fn wait_for_announced_commit(&self) -> Result<u64> {
         let commit_index = self.announced_commit.index();
-        let applied = || self.shard.snapshot().applied;
-        if applied() >= commit_index {
-            return Ok(applied());
+        let applied_index = || self.shard.snapshot().applied_index;
+        if applied_index() >= commit_index {
+            return Ok(applied_index());
         }
         let mut progress = self.node.watch_apply_progress();
-        let reached = progress.wait_until(move |log_id| {
+        let commit_applied = progress.wait_until(move |log_id| {
             log_id.as_ref().is_some_and(|log_id| log_id.index >= commit_index)
         });
-        match C::timeout(APPLY_TIMEOUT, reached).await {
-            Ok(Ok(_)) => Ok(applied()),
+        match C::timeout(APPLY_TIMEOUT, commit_applied).await {
+            Ok(Ok(_)) => Ok(applied_index()),
             _ => Err(Error::new(
                 Code::Unavailable,
                 format!("this node has not applied log entry {commit_index} in time; try again"),
@@ -191,15 +192,15 @@ where
     }
 
     /// Returns the entry that this node needs for a linearizable read that has begun, if it has a lease.
-    pub fn leased_index(&self) -> Option<u64> {
-        let (lease, last) = self.leases.as_ref()?.local_lease()?;
+    pub fn read_index_from_lease(&self) -> Option<u64> {
+        let (lease, last_index) = self.leases.as_ref()?.valid_local_lease()?;
         let permit = self.shard.is_leader().then(|| self.shard.write_permit().ok()).flatten();
-        let epoch_term = permit.and_then(|permit| self.shard.epoch().term_of(permit));
+        let epoch_term = permit.and_then(|permit| self.shard.epoch().term_of_permit(permit));
         // The leader knows which entries others may have applied, so it need not wait for those that are on their way.
         Some(if epoch_term == Some(lease.term) {
             lease.start_index.max(self.announced_commit.index())
         } else {
-            last
+            last_index
         })
     }
 
@@ -210,13 +211,13 @@ where
         ack: Option<VoterAck>,
         length: Duration,
     ) -> Result<(u64, Option<ReadLease>)> {
-        let (permit, applied) = self.confirm_epoch_and_index(ack).await?;
+        let (permit, applied_index) = self.confirm_epoch_and_index(ack).await?;
         let grant = || {
             let leases = self.leases.as_ref()?;
-            let group = self.leader_view(permit, applied)?;
-            leases.grant(ack.map_or(group.leader, |it| it.node), length, &group)
+            let view = self.leader_view(permit, applied_index)?;
+            leases.grant(ack.map_or(view.leader, |it| it.node), length, &view)
         };
-        Ok((applied, grant()))
+        Ok((applied_index, grant()))
     }
 
     /// Renews the lease of this node while it votes, until it stops. `request_lease` asks another node that leads for
@@ -226,7 +227,7 @@ where
         request_lease: impl Fn(Duration) -> F,
     ) {
         let Some(leases) = &self.leases else { return };
-        let length = leases.length();
+        let length = leases.lease_duration();
         loop {
             let (is_running, is_voter) = {
                 let metrics = self.node.metrics();
@@ -253,8 +254,8 @@ where
     }
 
     /// Returns the group in the epoch of `permit`, unless this has ended or the voters are being changed.
-    fn leader_view(&self, permit: WritePermit, applied: u64) -> Option<LeaderView> {
-        let term = self.shard.epoch().term_of(permit)?;
+    fn leader_view(&self, permit: WritePermit, applied_index: u64) -> Option<LeaderView> {
+        let term = self.shard.epoch().term_of_permit(permit)?;
         let metrics = self.node.metrics();
         let metrics = metrics.borrow_watched();
         let [voters] = &metrics.membership_config.get_joint_config()[..] else { return None };
@@ -262,7 +263,7 @@ where
         Some(LeaderView {
             leader: metrics.id,
             term,
-            applied,
+            applied_index,
             voters: voters.clone(),
             membership_index,
         })
@@ -271,21 +272,21 @@ where
     /// Runs a round. Returns the permit whose epoch is confirmed.
     async fn run_round(&self) -> Result<WritePermit> {
         let permit =
-            self.shard.write_permit().map_err(|_| not_leader("this node does not lead"))?;
+            self.shard.write_permit().map_err(|_| not_leader_error("this node does not lead"))?;
         let check = self.quorum_check(permit)?;
-        self.voters.lock().await.confirm(&check).await?;
+        self.voter_prober.lock().await.confirm(&check).await?;
         Ok(permit)
     }
 
     /// Returns what a round must confirm for the epoch of `permit`. Fails if this node knows that the epoch has ended.
     fn quorum_check(&self, permit: WritePermit) -> Result<QuorumCheck> {
-        let epoch_ended_error = || not_leader("another node may lead now");
-        let term = self.shard.epoch().term_of(permit).ok_or_else(epoch_ended_error)?;
+        let epoch_ended_error = || not_leader_error("another node may lead now");
+        let term = self.shard.epoch().term_of_permit(permit).ok_or_else(epoch_ended_error)?;
         let (local_id, members) = {
             let metrics = self.node.metrics();
             let metrics = metrics.borrow_watched();
             if let Err(error) = &metrics.running_state {
-                return Err(not_leader(error.to_string()));
+                return Err(not_leader_error(error.to_string()));
             }
             (metrics.id, metrics.membership_config.clone())
         };

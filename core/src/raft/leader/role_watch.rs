@@ -7,15 +7,15 @@ use openraft::ServerState;
 use openraft::async_runtime::{RecvError, WatchReceiver};
 
 use crate::raft::consensus::RaftNode;
-use crate::raft::types::GroupTypes;
+use crate::raft::types::GroupTypeConfig;
 
 /// Whether Raft regards `node` as the leader.
-pub(in crate::raft) fn is_leader<C: GroupTypes>(node: &RaftNode<C>) -> bool {
+pub(in crate::raft) fn is_leader<C: GroupTypeConfig>(node: &RaftNode<C>) -> bool {
     node.server_metrics().borrow_watched().state == ServerState::Leader
 }
 
 /// Returns when [`is_leader`] differs from `was_leader`. Fails if the node has stopped.
-pub(in crate::raft) async fn leadership_changed<C: GroupTypes>(
+pub(in crate::raft) async fn leadership_changed<C: GroupTypeConfig>(
     node: &RaftNode<C>,
     was_leader: bool,
 ) -> Result<(), RecvError> {

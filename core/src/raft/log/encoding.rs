@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{RAFT_CONFIGS_MAX, RAFT_MEMBERS_MAX};
 use crate::raft::types::{
@@ -39,10 +39,10 @@ const FLAG_VOTE_COMMITTED: u8 = 2;
 const FLAG_COMMITTED: u8 = 4;
 const FLAG_PURGED: u8 = 8;
 
-/// Reason why decoding failed: `corrupt`, or `unsupported` for a newer version.
+/// Reason why decoding failed: `Code::Corrupt`, or `Code::Unsupported` for a newer version.
 pub(in crate::raft) type RaftDecodeError = (Code, String);
 
-fn corrupt(detail: &str) -> RaftDecodeError {
+fn corrupt_error(detail: &str) -> RaftDecodeError {
     (Code::Corrupt, detail.to_owned())
 }
 
@@ -50,7 +50,7 @@ fn corrupt(detail: &str) -> RaftDecodeError {
 pub(in crate::raft) fn encode_payload(payload: &RaftPayload) -> Result<Bytes> {
     Ok(match payload {
         RaftPayload::Blank => Bytes::from_static(&[VERSION, KIND_BLANK]),
-        RaftPayload::Normal(command) => command.entry().clone(),
+        RaftPayload::Normal(command) => command.entry_bytes().clone(),
         RaftPayload::Membership(membership) => {
             let content = encode_membership(membership)?;
             [&[VERSION, KIND_MEMBERSHIP], &content[..]].concat().into()
@@ -61,7 +61,9 @@ pub(in crate::raft) fn encode_payload(payload: &RaftPayload) -> Result<Bytes> {
 /// Decodes a frame of kind Entry.
 pub(in crate::raft) fn decode_entry(frame: &WalFrame) -> Result<RaftLogEntry, RaftDecodeError> {
     if !frame.request_id.is_empty() || frame.txn != [0; 16] {
-        return Err(corrupt("the frame of a Raft entry has a request id or a transaction id"));
+        return Err(corrupt_error(
+            "the frame of a Raft entry has a request id or a transaction id",
+        ));
     }
     let payload = decode_payload(&frame.payload)?;
     Ok(RaftLogEntry::new(LogId::new_term_index(frame.term, frame.index), payload))
@@ -69,17 +71,17 @@ pub(in crate::raft) fn decode_entry(frame: &WalFrame) -> Result<RaftLogEntry, Ra
 
 /// Decodes the payload of an entry. The result shares the memory of `bytes`.
 pub(in crate::raft) fn decode_payload(bytes: &Bytes) -> Result<RaftPayload, RaftDecodeError> {
-    let mut reader = Reader(bytes);
+    let mut reader = EntryReader(bytes);
     check_version(reader.read()?)?;
     let payload = match reader.read()? {
         KIND_BLANK => RaftPayload::Blank,
         KIND_NORMAL => {
             reader.0 = &[];
             let command = RaftCommand::new(bytes.clone());
-            RaftPayload::Normal(command.map_err(|error| corrupt(error.detail()))?)
+            RaftPayload::Normal(command.map_err(|error| corrupt_error(error.detail()))?)
         }
         KIND_MEMBERSHIP => RaftPayload::Membership(decode_membership(&mut reader)?),
-        kind => return Err(corrupt(&format!("unknown Raft entry kind {kind}"))),
+        kind => return Err(corrupt_error(&format!("unknown Raft entry kind {kind}"))),
     };
     reader.expect_end()?;
     Ok(payload)
@@ -106,13 +108,13 @@ pub fn check_membership(membership: &Membership) -> Result<()> {
 }
 
 /// Encodes a membership for a restart point.
-pub(in crate::raft) fn membership_bytes(membership: &Membership) -> Result<Vec<u8>> {
+pub(in crate::raft) fn membership_to_bytes(membership: &Membership) -> Result<Vec<u8>> {
     encode_membership(membership)
 }
 
 /// Decodes a membership from a restart point.
 pub(in crate::raft) fn membership_from_bytes(bytes: &[u8]) -> Result<Membership> {
-    let mut reader = Reader(bytes);
+    let mut reader = EntryReader(bytes);
     let decoded = decode_membership(&mut reader);
     let decoded = decoded.and_then(|membership| reader.expect_end().map(|()| membership));
     decoded.map_err(|(code, detail)| {
@@ -140,8 +142,8 @@ fn encode_membership(membership: &Membership) -> Result<Vec<u8>> {
             out.extend_from_slice(address.as_bytes());
         }
     }
-    let valid = Membership::new(configs.clone(), nodes_of(membership));
-    valid.map_err(|error| Error::invalid(format!("invalid membership: {error}")))?;
+    let validation = Membership::new(configs.clone(), nodes_of(membership));
+    validation.map_err(|error| Error::invalid(format!("invalid membership: {error}")))?;
     Ok(out)
 }
 
@@ -154,12 +156,12 @@ fn put_len(out: &mut Vec<u8>, len: usize) {
     out.extend_from_slice(&(len as u16).to_le_bytes());
 }
 
-fn decode_membership(reader: &mut Reader<'_>) -> Result<Membership, RaftDecodeError> {
+fn decode_membership(reader: &mut EntryReader<'_>) -> Result<Membership, RaftDecodeError> {
     let mut configs = Vec::new();
     for _ in 0..reader.read_len(RAFT_CONFIGS_MAX)? {
         let count = reader.read_len(RAFT_MEMBERS_MAX)?;
         let ids = (0..count).map(|_| reader.read()).collect::<Result<Vec<u64>, _>>()?;
-        configs.push(check_ascending(&ids)?);
+        configs.push(ascending_ids_to_set(&ids)?);
     }
     let mut ids = Vec::new();
     let mut nodes = BTreeMap::new();
@@ -167,19 +169,20 @@ fn decode_membership(reader: &mut Reader<'_>) -> Result<Membership, RaftDecodeEr
         let id = reader.read()?;
         let peer = reader.read_text()?;
         let client = reader.read_text()?;
-        let member = MemberAddresses::new(peer, client).map_err(|error| corrupt(error.detail()))?;
+        let member =
+            MemberAddresses::new(peer, client).map_err(|error| corrupt_error(error.detail()))?;
         ids.push(id);
         nodes.insert(id, member);
     }
-    check_ascending(&ids)?;
+    ascending_ids_to_set(&ids)?;
     Membership::new(configs, nodes)
-        .map_err(|error| corrupt(&format!("invalid membership: {error}")))
+        .map_err(|error| corrupt_error(&format!("invalid membership: {error}")))
 }
 
-fn check_ascending(ids: &[u64]) -> Result<BTreeSet<u64>, RaftDecodeError> {
+fn ascending_ids_to_set(ids: &[u64]) -> Result<BTreeSet<u64>, RaftDecodeError> {
     match ids.is_sorted_by(|a, b| a < b) {
         true => Ok(ids.iter().copied().collect()),
-        false => Err(corrupt("the node ids of a membership are not in ascending order")),
+        false => Err(corrupt_error("the node ids of a membership are not in ascending order")),
     }
 }
 
@@ -204,10 +207,11 @@ impl HardState {
             | flag(vote.committed, FLAG_VOTE_COMMITTED)
             | flag(self.committed.is_some(), FLAG_COMMITTED)
             | flag(self.purged.is_some(), FLAG_PURGED);
-        let parts = |id: Option<LogId>| id.map_or((0, 0), |id| (id.leader_id.term, id.index));
-        let committed = parts(self.committed);
-        let purged = parts(self.purged);
-        let words = [
+        let term_and_index =
+            |id: Option<LogId>| id.map_or((0, 0), |id| (id.leader_id.term, id.index));
+        let committed = term_and_index(self.committed);
+        let purged = term_and_index(self.purged);
+        let fields = [
             oldest_generation,
             vote.leader_id.term,
             vote.leader_id.voted_for,
@@ -218,24 +222,24 @@ impl HardState {
         ];
         let mut bytes = [0; STATE_BYTES];
         bytes[..2].copy_from_slice(&[VERSION, flags]);
-        for (out, word) in bytes[2..].chunks_exact_mut(8).zip(words) {
-            out.copy_from_slice(&word.to_le_bytes());
+        for (out, field) in bytes[2..].chunks_exact_mut(8).zip(fields) {
+            out.copy_from_slice(&field.to_le_bytes());
         }
         bytes
     }
 
     /// Decodes a state. Also returns the first log segment that was needed when the state was written.
     pub fn decode(bytes: &[u8]) -> Result<(HardState, u64), RaftDecodeError> {
-        let mut reader = Reader(bytes);
+        let mut reader = EntryReader(bytes);
         check_version(reader.read()?)?;
         let flags: u8 = reader.read()?;
         let oldest_generation = reader.read()?;
         let is_set = |flag: u8| flags & flag != 0;
-        let leader: (u64, u64) = reader.read()?;
-        let committed = is_set(FLAG_VOTE_COMMITTED);
-        let vote = is_set(FLAG_VOTE).then(|| match committed {
-            true => Vote::new_committed(leader.0, leader.1),
-            false => Vote::new(leader.0, leader.1),
+        let term_and_node: (u64, u64) = reader.read()?;
+        let is_vote_committed = is_set(FLAG_VOTE_COMMITTED);
+        let vote = is_set(FLAG_VOTE).then(|| match is_vote_committed {
+            true => Vote::new_committed(term_and_node.0, term_and_node.1),
+            false => Vote::new(term_and_node.0, term_and_node.1),
         });
         let mut log_id = |flag| {
             let (term, index) = reader.read()?;
@@ -246,37 +250,37 @@ impl HardState {
         reader.expect_end()?;
         match state.encode(oldest_generation) == bytes {
             true => Ok((state, oldest_generation)),
-            false => Err(corrupt("invalid Raft state")),
+            false => Err(corrupt_error("invalid Raft state")),
         }
     }
 }
 
 /// Reads encoded values from front to back.
-struct Reader<'a>(&'a [u8]);
+struct EntryReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
-    fn read<T: Field>(&mut self) -> Result<T, RaftDecodeError> {
-        T::take(&mut self.0).ok_or_else(|| corrupt("unexpected end of a Raft entry"))
+impl<'a> EntryReader<'a> {
+    fn read<T: BinaryField>(&mut self) -> Result<T, RaftDecodeError> {
+        T::decode_from(&mut self.0).ok_or_else(|| corrupt_error("unexpected end of a Raft entry"))
     }
 
     fn read_len(&mut self, max: usize) -> Result<usize, RaftDecodeError> {
         let len = usize::from(self.read::<u16>()?);
-        if len <= max { Ok(len) } else { Err(corrupt("a list in a Raft entry is too long")) }
+        if len <= max { Ok(len) } else { Err(corrupt_error("a list in a Raft entry is too long")) }
     }
 
     fn read_text(&mut self) -> Result<&'a str, RaftDecodeError> {
         let len = self.read_len(usize::from(u16::MAX))?;
         let text_bytes = self.0.split_at_checked(len);
         let (text_bytes, rest) =
-            text_bytes.ok_or_else(|| corrupt("unexpected end of a Raft entry"))?;
+            text_bytes.ok_or_else(|| corrupt_error("unexpected end of a Raft entry"))?;
         self.0 = rest;
-        std::str::from_utf8(text_bytes).map_err(|_| corrupt("a member address is not UTF-8"))
+        std::str::from_utf8(text_bytes).map_err(|_| corrupt_error("a member address is not UTF-8"))
     }
 
     fn expect_end(&self) -> Result<(), RaftDecodeError> {
         match self.0.is_empty() {
             true => Ok(()),
-            false => Err(corrupt("unexpected bytes after the end of a Raft entry")),
+            false => Err(corrupt_error("unexpected bytes after the end of a Raft entry")),
         }
     }
 }

@@ -9,19 +9,19 @@ use crate::raft::types::{RaftLogEntry, RaftPayload};
 
 /// Estimated memory of an entry in addition to its content.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
-/// Above this size, only the last [`LARGE_ENTRIES_MAX`] entries stay. Followers rarely need older ones, and their
+/// Above this size, only the last [`ENTRIES_MAX_ABOVE_SOFT_LIMIT`] entries stay. Followers rarely need older ones, and their
 /// memory can be reused while it is still in the caches of the processor.
 const SOFT_BYTES_MAX: usize = 2 << 20;
-const LARGE_ENTRIES_MAX: usize = 16;
+const ENTRIES_MAX_ABOVE_SOFT_LIMIT: usize = 16;
 
 /// Returns the approximate memory of an entry, in bytes.
 pub(in crate::raft) fn entry_memory_bytes(entry: &RaftLogEntry) -> usize {
-    let content = match &entry.payload {
-        RaftPayload::Normal(command) => command.entry().len(),
+    let content_bytes = match &entry.payload {
+        RaftPayload::Normal(command) => command.entry_bytes().len(),
         // These entries are rare and small.
         RaftPayload::Blank | RaftPayload::Membership(_) => 0,
     };
-    ENTRY_OVERHEAD_BYTES + content
+    ENTRY_OVERHEAD_BYTES + content_bytes
 }
 
 /// The last entries of the log.
@@ -51,7 +51,7 @@ impl RaftEntryCache {
 
     fn is_too_large(&self) -> bool {
         let exceeds_soft_limit =
-            self.bytes > SOFT_BYTES_MAX && self.entries.len() > LARGE_ENTRIES_MAX;
+            self.bytes > SOFT_BYTES_MAX && self.entries.len() > ENTRIES_MAX_ABOVE_SOFT_LIMIT;
         exceeds_soft_limit || self.bytes > self.bytes_max
     }
 
@@ -82,7 +82,7 @@ impl RaftEntryCache {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use std::ops::Range;
 
@@ -92,21 +92,21 @@ mod tests {
 
     #[test]
     fn the_newest_entries_stay_and_removed_ones_free_their_memory() {
-        let mut tail = RaftEntryCache::new(10 * ENTRY_OVERHEAD_BYTES);
-        let write = |tail: &mut RaftEntryCache, indexes: Range<u64>| {
+        let mut cache = RaftEntryCache::new(10 * ENTRY_OVERHEAD_BYTES);
+        let push_and_get_first_index = |cache: &mut RaftEntryCache, indexes: Range<u64>| {
             for index in indexes {
                 let log_id = LogId::new_term_index(1, index);
-                tail.push(RaftLogEntry { log_id, payload: RaftPayload::Blank });
+                cache.push(RaftLogEntry { log_id, payload: RaftPayload::Blank });
             }
-            tail.first_index()
+            cache.first_index()
         };
-        assert_eq!(write(&mut tail, 1..11), Some(1));
-        assert_eq!(write(&mut tail, 11..13), Some(3));
-        tail.truncate(8);
-        assert_eq!(write(&mut tail, 8..13), Some(3));
-        tail.purge(6);
-        assert_eq!(write(&mut tail, 13..17), Some(7));
-        assert_eq!(write(&mut tail, 17..18), Some(8));
+        assert_eq!(push_and_get_first_index(&mut cache, 1..11), Some(1));
+        assert_eq!(push_and_get_first_index(&mut cache, 11..13), Some(3));
+        cache.truncate(8);
+        assert_eq!(push_and_get_first_index(&mut cache, 8..13), Some(3));
+        cache.purge(6);
+        assert_eq!(push_and_get_first_index(&mut cache, 13..17), Some(7));
+        assert_eq!(push_and_get_first_index(&mut cache, 17..18), Some(8));
     }
 
     #[test]
@@ -115,12 +115,12 @@ mod tests {
             let mut entry = ENTRY_HEADER.to_vec();
             entry.resize((entry_kib << 10) - ENTRY_OVERHEAD_BYTES, 0);
             let command = RaftCommand::new(entry.into()).unwrap();
-            let mut tail = RaftEntryCache::new(16 << 20);
+            let mut cache = RaftEntryCache::new(16 << 20);
             for index in 0..100 {
                 let log_id = LogId::new_term_index(1, index);
-                tail.push(RaftLogEntry { log_id, payload: RaftPayload::Normal(command.clone()) });
+                cache.push(RaftLogEntry { log_id, payload: RaftPayload::Normal(command.clone()) });
             }
-            assert_eq!(tail.entries.len(), cached_count, "{entry_kib} KiB");
+            assert_eq!(cache.entries.len(), cached_count, "{entry_kib} KiB");
         }
     }
 }

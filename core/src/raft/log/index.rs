@@ -39,14 +39,14 @@ impl RunList {
         self.0[next_run - 1].value
     }
 
-    fn keep_before(&mut self, index: u64) {
+    fn truncate(&mut self, index: u64) {
         while self.0.back().is_some_and(|run| run.first_index >= index) {
             self.0.pop_back();
         }
     }
 
     /// Removes the runs before that of `index`.
-    fn keep_from(&mut self, index: u64) {
+    fn purge_before(&mut self, index: u64) {
         while self.0.get(1).is_some_and(|run| run.first_index <= index) {
             self.0.pop_front();
         }
@@ -58,7 +58,7 @@ impl RunList {
 pub(in crate::raft) struct EntryIndex {
     first_index: u64,
     slots: VecDeque<FrameSlot>,
-    generations: RunList,
+    segment_generations: RunList,
     terms: RunList,
 }
 
@@ -84,30 +84,30 @@ impl EntryIndex {
 
     /// Whether the entry `id` exists.
     pub fn contains(&self, id: LogId) -> bool {
-        (self.first_index..self.end_index()).contains(&id.index) && self.id(id.index) == id
+        (self.first_index..self.end_index()).contains(&id.index) && self.log_id_at(id.index) == id
     }
 
     /// Returns the id of the entry at `index`, which must exist.
-    pub fn id(&self, index: u64) -> LogId {
+    pub fn log_id_at(&self, index: u64) -> LogId {
         LogId::new_term_index(self.terms.value_at(index), index)
     }
 
     /// Returns the position of the entry at `index`, which must exist.
-    pub fn position(&self, index: u64) -> FrameHandle {
-        let position = self.slots[(index - self.first_index) as usize];
-        let generation = self.generations.value_at(index);
-        let offset = u64::from(position.offset_units) * ALIGN_BYTES;
-        FrameHandle { start: WalPosition { generation, offset }, bytes: position.frame_bytes }
+    pub fn frame_handle_at(&self, index: u64) -> FrameHandle {
+        let slot = self.slots[(index - self.first_index) as usize];
+        let generation = self.segment_generations.value_at(index);
+        let offset = u64::from(slot.offset_units) * ALIGN_BYTES;
+        FrameHandle { start: WalPosition { generation, offset }, size_bytes: slot.frame_bytes }
     }
 
     /// Returns the first segment that contains an entry.
     pub fn oldest_generation(&self) -> Option<u64> {
-        (!self.is_empty()).then(|| self.generations.value_at(self.first_index))
+        (!self.is_empty()).then(|| self.segment_generations.value_at(self.first_index))
     }
 
     /// Returns the first entry in a segment after `generation`.
-    pub fn first_after_segment(&self, generation: u64) -> u64 {
-        let next_run = self.generations.0.iter().find(|run| run.value > generation);
+    pub fn first_index_after_segment(&self, generation: u64) -> u64 {
+        let next_run = self.segment_generations.0.iter().find(|run| run.value > generation);
         next_run.map_or(self.end_index(), |run| run.first_index)
     }
 
@@ -118,8 +118,8 @@ impl EntryIndex {
         }
         debug_assert_eq!(id.index, self.end_index(), "the entries of a Raft log have no gaps");
         let offset_units = (position.start.offset / ALIGN_BYTES) as u32;
-        self.slots.push_back(FrameSlot { offset_units, frame_bytes: position.bytes });
-        self.generations.push(id.index, position.start.generation);
+        self.slots.push_back(FrameSlot { offset_units, frame_bytes: position.size_bytes });
+        self.segment_generations.push(id.index, position.start.generation);
         self.terms.push(id.index, id.leader_id.term);
     }
 
@@ -128,8 +128,8 @@ impl EntryIndex {
         let kept_count = index.saturating_sub(self.first_index).min(self.slots.len() as u64);
         self.slots.truncate(kept_count as usize);
         let end = self.end_index();
-        self.generations.keep_before(end);
-        self.terms.keep_before(end);
+        self.segment_generations.truncate(end);
+        self.terms.truncate(end);
     }
 
     /// Removes the entries up to `index`.
@@ -143,8 +143,8 @@ impl EntryIndex {
         }
         self.slots.drain(..(index + 1 - self.first_index) as usize);
         self.first_index = index + 1;
-        self.generations.keep_from(self.first_index);
-        self.terms.keep_from(self.first_index);
+        self.segment_generations.purge_before(self.first_index);
+        self.terms.purge_before(self.first_index);
         // Free the memory of a log that was much longer before.
         if self.slots.capacity() > 4096 && self.slots.len() < self.slots.capacity() / 4 {
             self.slots.shrink_to(self.slots.len() * 2);
@@ -159,10 +159,13 @@ mod tests {
     /// Entry `index` of a log with seven entries per segment and five per term.
     fn entry(index: u64) -> (LogId, FrameHandle) {
         let start = WalPosition { generation: 1 + index / 7, offset: 64 + index % 7 * 80 };
-        (LogId::new_term_index(index / 5, index), FrameHandle { start, bytes: 80 + index as u32 })
+        (
+            LogId::new_term_index(index / 5, index),
+            FrameHandle { start, size_bytes: 80 + index as u32 },
+        )
     }
 
-    fn check(index: &EntryIndex, range: std::ops::Range<u64>) {
+    fn assert_has_range(index: &EntryIndex, range: std::ops::Range<u64>) {
         assert_eq!(index.is_empty(), range.is_empty());
         if range.is_empty() {
             assert_eq!((index.last(), index.oldest_generation()), (None, None));
@@ -175,7 +178,7 @@ mod tests {
         assert!(!index.contains(entry(range.end).0));
         assert!(!index.contains(LogId::new_term_index(1000, range.start)));
         for number in range {
-            assert_eq!((index.id(number), index.position(number)), entry(number));
+            assert_eq!((index.log_id_at(number), index.frame_handle_at(number)), entry(number));
             assert!(index.contains(entry(number).0));
         }
     }
@@ -188,18 +191,18 @@ mod tests {
                 let (id, position) = entry(number);
                 full_index.push(id, position);
             }
-            check(&full_index, first..60);
+            assert_has_range(&full_index, first..60);
             for low in first..60 {
                 for high in low..62 {
                     let mut truncated = full_index.clone();
                     truncated.truncate(high);
-                    check(&truncated, first..high.min(60));
+                    assert_has_range(&truncated, first..high.min(60));
                     truncated.purge(low);
-                    check(&truncated, low + 1..high.min(60).max(low + 1));
+                    assert_has_range(&truncated, low + 1..high.min(60).max(low + 1));
                     if !truncated.is_empty() {
                         let (id, position) = entry(truncated.end_index());
                         truncated.push(id, position);
-                        check(&truncated, low + 1..high.min(60) + 1);
+                        assert_has_range(&truncated, low + 1..high.min(60) + 1);
                     }
                 }
             }
@@ -211,14 +214,14 @@ mod tests {
         let mut index = EntryIndex::default();
         index.truncate(5);
         index.purge(5);
-        check(&index, 0..0);
+        assert_has_range(&index, 0..0);
         let (id, position) = entry(40);
         index.push(id, position);
-        check(&index, 40..41);
+        assert_has_range(&index, 40..41);
         index.truncate(0);
-        check(&index, 0..0);
+        assert_has_range(&index, 0..0);
         let (id, position) = entry(3);
         index.push(id, position);
-        check(&index, 3..4);
+        assert_has_range(&index, 3..4);
     }
 }

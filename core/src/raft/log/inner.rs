@@ -10,9 +10,9 @@
 
 use std::sync::Arc;
 
-use super::committer_role::{CommitterRole, RoleGuard};
+use super::committer_role::{CommitterRole, CommitterRoleGuard};
 use super::encoding::{HardState, decode_entry};
-use super::group::RaftLogGroup;
+use super::shared_state::RaftLogGroup;
 use super::state::RaftLogState;
 use super::writer::RaftLogWriter;
 use crate::error::{Error, Result};
@@ -30,7 +30,7 @@ pub(in crate::raft) struct RaftLogInner {
     committer: CommitterRole,
     /// Reads the entries that are no longer in memory. A read holds it, so that its segments are
     /// not recycled meanwhile.
-    frames: FrameReader,
+    frame_reader: FrameReader,
     /// The state of the group in memory, and the failure that has made the log unusable.
     pub group: Arc<RaftLogGroup>,
     /// Receives the metrics of the syncs. With `None`, they are not measured.
@@ -39,13 +39,13 @@ pub(in crate::raft) struct RaftLogInner {
 
 impl RaftLogInner {
     pub fn new(
-        log: WalWriter,
-        frames: FrameReader,
+        wal: WalWriter,
+        frame_reader: FrameReader,
         group: Arc<RaftLogGroup>,
         env: Option<Arc<ShardEnv>>,
     ) -> Self {
-        let writer = Mutex::new(RaftLogWriter::new(log, group.clone()));
-        RaftLogInner { writer, committer: CommitterRole::default(), frames, group, env }
+        let writer = Mutex::new(RaftLogWriter::new(wal, group.clone()));
+        RaftLogInner { writer, committer: CommitterRole::default(), frame_reader, group, env }
     }
 
     /// Appends `entries`. Returns when they are durable.
@@ -57,7 +57,7 @@ impl RaftLogInner {
                 for entry in entries {
                     writer.push_entry(entry)?;
                 }
-                writer.batch()
+                writer.batch_number()
             };
             self.commit(batch)
         })
@@ -73,7 +73,7 @@ impl RaftLogInner {
                 writer.push_entry(entry)?;
             }
             writer.write()?;
-            Ok(writer.batch())
+            Ok(writer.batch_number())
         })
     }
 
@@ -86,7 +86,7 @@ impl RaftLogInner {
                 let hard_state = self.group.state.lock().hard_state.clone();
                 let hard_state = HardState { vote: Some(vote), ..hard_state };
                 writer.push_state(hard_state, None)?;
-                writer.batch()
+                writer.batch_number()
             };
             self.commit(batch)
         })
@@ -114,7 +114,7 @@ impl RaftLogInner {
             let batch = {
                 let mut writer = self.writer.lock();
                 writer.push_truncation(truncate_from)?;
-                writer.batch()
+                writer.batch_number()
             };
             self.commit(batch)
         })
@@ -122,20 +122,20 @@ impl RaftLogInner {
 
     /// Returns when `batch` is durable. This thread commits the batch, unless another thread does.
     pub fn commit(&self, batch: u64) -> Result<()> {
-        let Some(mut committer) = self.committer.take_unless_done(batch) else {
+        let Some(mut committer) = self.committer.acquire_unless_completed(batch) else {
             return self.group.check_not_poisoned();
         };
-        let (written_batch, handle, bytes) = {
+        let (written_batch, sync_handle, bytes) = {
             let mut writer = self.writer.lock();
             let written_batch = write_batch(&mut writer, &mut committer)?;
-            (written_batch, writer.log()?.sync_handle(), writer.take_written_bytes())
+            (written_batch, writer.wal()?.sync_handle(), writer.take_written_bytes())
         };
         assert!(written_batch >= batch, "a batch is written before the sync that acknowledges it");
         // The writer is free during the sync, so Raft can append further entries. They belong to the next batch. If
         // the sync fails, the other threads find the log unusable when they become the committer.
-        let synced = self.measure_sync(bytes, || handle.sync())?;
-        self.writer.lock().log()?.mark_synced(synced);
-        committer.done_batch = written_batch;
+        let synced_position = self.measure_sync(bytes, || sync_handle.sync())?;
+        self.writer.lock().wal()?.mark_synced(synced_position);
+        committer.last_completed_batch = written_batch;
         self.group.check_not_poisoned()
     }
 
@@ -150,13 +150,13 @@ impl RaftLogInner {
     }
 
     /// Begins a new segment in a new file. Returns its generation.
-    pub fn begin_new_file(&self) -> Result<u64> {
-        let mut committer = self.committer.take();
+    pub fn rotate_to_new_file(&self) -> Result<u64> {
+        let mut committer = self.committer.acquire();
         let mut writer = self.writer.lock();
         let written_batch = write_batch(&mut writer, &mut committer)?;
-        let generation = writer.log()?.rotate_without_reuse()?;
+        let generation = writer.wal()?.rotate_without_reuse()?;
         // The end of the earlier segment was synced.
-        committer.done_batch = written_batch;
+        committer.last_completed_batch = written_batch;
         Ok(generation)
     }
 
@@ -170,10 +170,10 @@ impl RaftLogInner {
     }
 
     /// Recycles the segments that are not needed any more.
-    pub fn recycle(&self) -> Result<()> {
-        let oldest = self.writer.lock().log()?.segments()[0].0;
-        let oldest_needed = self.group.state.lock().index.oldest_generation();
-        match oldest_needed.is_some_and(|oldest_needed| oldest_needed <= oldest) {
+    pub fn recycle_segments(&self) -> Result<()> {
+        let oldest_generation = self.writer.lock().wal()?.segments()[0].0;
+        let oldest_needed = self.group.state.lock().entry_index.oldest_generation();
+        match oldest_needed.is_some_and(|oldest_needed| oldest_needed <= oldest_generation) {
             true => self.group.check_not_poisoned(),
             false => self.purge_and_recycle(None),
         }
@@ -182,7 +182,7 @@ impl RaftLogInner {
     /// Removes the entries up to `id`, if it is given, and recycles segments.
     fn purge_and_recycle(&self, id: Option<LogId>) -> Result<()> {
         self.group.poison_on_error(|| {
-            let mut committer = self.committer.take();
+            let mut committer = self.committer.acquire();
             let mut writer = self.writer.lock();
             // Another thread may have failed meanwhile. The state in memory then differs from that on disk.
             self.group.check_not_poisoned()?;
@@ -193,25 +193,26 @@ impl RaftLogInner {
                 if let Some(id) = id {
                     state.purge(id);
                 }
-                (state.index.oldest_generation(), state.hard_state.clone())
+                (state.entry_index.oldest_generation(), state.hard_state.clone())
             };
-            let oldest = writer.log()?.segments()[0].0;
-            let current = writer.log()?.current_generation();
-            let retire_before = oldest_needed
-                .map_or(current, |oldest_needed| oldest_needed.min(current))
-                .max(oldest);
+            let oldest_generation = writer.wal()?.segments()[0].0;
+            let current_generation = writer.wal()?.current_generation();
+            let recycle_before_generation = oldest_needed
+                .map_or(current_generation, |oldest_needed| oldest_needed.min(current_generation))
+                .max(oldest_generation);
             assert!(
-                oldest_needed.is_none_or(|oldest_needed| retire_before <= oldest_needed),
+                oldest_needed
+                    .is_none_or(|oldest_needed| recycle_before_generation <= oldest_needed),
                 "a segment is recycled only after all its entries were purged or truncated"
             );
             // The state must survive the recycling of its segment. Copy it to the newest segment, and sync that one
             // first.
-            writer.push_state(hard_state, Some(retire_before))?;
+            writer.push_state(hard_state, Some(recycle_before_generation))?;
             let written_batch = write_batch(&mut writer, &mut committer)?;
-            writer.log()?.sync()?;
-            committer.done_batch = written_batch;
-            if retire_before > oldest {
-                self.frames.retire(writer.log()?, retire_before)
+            writer.wal()?.sync()?;
+            committer.last_completed_batch = written_batch;
+            if recycle_before_generation > oldest_generation {
+                self.frame_reader.recycle_segments_before(writer.wal()?, recycle_before_generation)
             } else {
                 Ok(())
             }
@@ -228,36 +229,37 @@ impl RaftLogInner {
         precondition: impl FnOnce(&RaftLogState) -> Result<()>,
     ) -> Result<Vec<RaftLogEntry>> {
         self.group.check_not_poisoned()?;
-        let read_guard = self.frames.pin_segments();
+        let read_guard = self.frame_reader.pin_segments();
         let plan = {
             let state = self.group.state.lock();
             precondition(&state)?;
             state.plan_read((start, end), bytes_max)
         };
         self.group.poison_on_error(|| {
-            let mut entries = Vec::with_capacity(plan.positions.len() + plan.cached.len());
-            let mut ids = plan.ids.into_iter();
-            read_guard.read(&plan.positions, &mut |frame| {
+            let mut entries =
+                Vec::with_capacity(plan.disk_frames.len() + plan.cached_entries.len());
+            let mut ids = plan.disk_log_ids.into_iter();
+            read_guard.read(&plan.disk_frames, &mut |frame| {
                 entries.push(self.decode_expected_entry(&frame, ids.next())?);
                 Ok(())
             })?;
-            entries.extend(plan.cached);
+            entries.extend(plan.cached_entries);
             Ok(entries)
         })
     }
 
     /// Decodes the entry of a frame, and checks that it is the expected one.
     fn decode_expected_entry(&self, frame: &WalFrame, id: Option<LogId>) -> Result<RaftLogEntry> {
-        let path = || self.frames.segment_path(frame.position.generation);
+        let path = || self.frame_reader.segment_path(frame.end_position.generation);
         let entry = decode_entry(frame).map_err(|(code, detail)| {
             Error::new(code, format!("{detail} ({})", path().display()))
         })?;
         if frame.kind != WalFrameKind::Entry
-            || frame.shard != self.group.number
+            || frame.shard != self.group.group_number
             || Some(entry.log_id) != id
         {
             let detail = format!("expected entry {id:?}, found {}", entry.log_id);
-            return Err(Error::corrupt(&path(), frame.start().offset, detail));
+            return Err(Error::corrupt(&path(), frame.start_position().offset, detail));
         }
         Ok(entry)
     }
@@ -268,11 +270,11 @@ impl RaftLogInner {
 /// If the disk is full, the group has failed, and the batch counts as done. If the log is
 /// unusable, it does not. Frames of an earlier batch may have been lost by a failed sync, so the threads that wait for
 /// them must become the committer and find the error.
-fn write_batch(writer: &mut RaftLogWriter, committer: &mut RoleGuard<'_>) -> Result<u64> {
-    let batch = writer.batch();
-    let written = writer.write_batch();
-    if written.is_err() && writer.log_if_open().is_some_and(|log| !log.is_poisoned()) {
-        committer.done_batch = batch;
+fn write_batch(writer: &mut RaftLogWriter, committer: &mut CommitterRoleGuard<'_>) -> Result<u64> {
+    let batch = writer.batch_number();
+    let write_result = writer.write_batch();
+    if write_result.is_err() && writer.wal_if_open().is_some_and(|log| !log.is_poisoned()) {
+        committer.last_completed_batch = batch;
     }
-    written.map(|()| batch)
+    write_result.map(|()| batch)
 }

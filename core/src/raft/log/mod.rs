@@ -38,11 +38,11 @@
 pub(super) mod committer_role;
 pub(super) mod encoding;
 pub(super) mod entry_cache;
-pub(super) mod group;
 pub(super) mod index;
 pub(super) mod inner;
 pub(super) mod raft_log;
 pub(super) mod reader;
+pub(super) mod shared_state;
 pub(super) mod state;
 pub(super) mod store;
 pub(super) mod sync_queue;

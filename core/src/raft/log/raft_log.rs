@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::encoding::decode_entry;
-use super::group::RaftLogGroup;
 use super::inner::RaftLogInner;
+use super::shared_state::RaftLogGroup;
 use super::state::RaftLogState;
 use super::store::LogStore;
 use crate::collection::CollectionId;
@@ -37,14 +37,14 @@ pub struct RaftLogOptions {
     /// Id of the database. It is part of every segment's header.
     pub database_id: [u8; 16],
     /// Number of the Raft group. It is part of every frame.
-    pub group: u32,
+    pub group_number: u32,
     /// Size of a segment, in bytes.
     pub segment_bytes: u64,
     /// Size of the newest entries kept in memory, in bytes.
     pub cache_bytes: usize,
     /// Position up to which the log is known to be synced, if this is known. Invalid data before it is corruption and
     /// not an interrupted write.
-    pub known_end: Option<WalPosition>,
+    pub known_synced_end: Option<WalPosition>,
     /// The environment of the node, whose metrics count the syncs. `None` if nothing is counted.
     pub env: Option<Arc<ShardEnv>>,
 }
@@ -56,10 +56,10 @@ impl RaftLogOptions {
             vfs,
             dir: dir.into(),
             database_id,
-            group: 0,
+            group_number: 0,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
             cache_bytes: CACHE_BYTES_DEFAULT,
-            known_end: None,
+            known_synced_end: None,
             env: None,
         }
     }
@@ -71,7 +71,7 @@ pub(crate) struct RaftLogSummary {
     /// The newest vote.
     pub vote: Option<Vote>,
     /// The last entry, or the last purged one if the log is empty.
-    pub last: Option<LogId>,
+    pub last_log_id: Option<LogId>,
     /// The newest entry known to be committed.
     pub committed: Option<LogId>,
 }
@@ -81,7 +81,7 @@ struct ReplayedLog {
     /// The vote, the commit position and the index of the entries.
     state: RaftLogState,
     /// The segments, and the position at which writing continues.
-    recovered: ReplayOutcome,
+    outcome: ReplayOutcome,
     /// Whether an entry erases documents.
     has_erasure: bool,
 }
@@ -99,38 +99,39 @@ impl RaftLog {
     /// lock of the database. Fails with `corrupt` if the log has a frame of another group.
     pub fn open(options: &RaftLogOptions) -> Result<(RaftLog, ReplayOutcome)> {
         let pool = Arc::new(FilePool::new(options.vfs.clone(), SEGMENTS_OPEN_MAX));
-        let frames = FrameReader::new(pool, &options.dir, options.database_id);
-        let ReplayedLog { state, recovered, has_erasure } = replay(options, &frames)?;
+        let frame_reader = FrameReader::new(pool, &options.dir, options.database_id);
+        let ReplayedLog { state, outcome: replay_outcome, has_erasure } =
+            replay(options, &frame_reader)?;
         let log_options = WalOptions {
             segment_bytes: options.segment_bytes,
             ..WalOptions::new(options.database_id)
         };
-        let existing_log = (recovered.end.generation > 0).then_some(&recovered);
+        let existing_log = (replay_outcome.end.generation > 0).then_some(&replay_outcome);
         let writer = WalWriter::open(options.vfs.clone(), &options.dir, log_options, existing_log)?;
-        let group = RaftLogGroup::new(options.group, state);
-        let inner = RaftLogInner::new(writer, frames, group, options.env.clone());
-        Ok((RaftLog { inner: Arc::new(inner), has_erasure_entry: has_erasure }, recovered))
+        let group = RaftLogGroup::new(options.group_number, state);
+        let inner = RaftLogInner::new(writer, frame_reader, group, options.env.clone());
+        Ok((RaftLog { inner: Arc::new(inner), has_erasure_entry: has_erasure }, replay_outcome))
     }
 
     /// Returns the number of the group.
-    pub fn group(&self) -> u32 {
-        self.inner.group.number
+    pub fn group_number(&self) -> u32 {
+        self.inner.group.group_number
     }
 
     /// Returns the store. Fails with `locked` while another store exists, because a log has only one writer.
     pub fn store(&self) -> Result<LogStore> {
         let group = &self.inner.group;
         group.check_not_poisoned()?;
-        if group.has_store.swap(true, Ordering::AcqRel) {
-            let detail = format!("the log of group {} is in use", group.number);
+        if group.has_log_store.swap(true, Ordering::AcqRel) {
+            let detail = format!("the log of group {} is in use", group.group_number);
             return Err(Error::new(Code::Locked, detail));
         }
         Ok(LogStore::new(self.inner.clone()))
     }
 
-    /// Returns the reason why this node does not lack `missing`. Returns `None` if it lacks these entries, so that the
-    /// node has to copy all data.
-    pub fn reason_to_keep_data(&self, missing: &MissingEntries) -> Option<String> {
+    /// Returns the reason why this node can keep its data although `missing` was reported. Returns `None` if it
+    /// lacks these entries and has to copy all data.
+    pub fn reason_to_skip_full_copy(&self, missing: &MissingEntries) -> Option<String> {
         missing.reason_to_keep_data(&self.inner.group.state.lock())
     }
 
@@ -139,7 +140,7 @@ impl RaftLog {
         let state = self.inner.group.state.lock();
         RaftLogSummary {
             vote: state.hard_state.vote,
-            last: state.last(),
+            last_log_id: state.last_log_id(),
             committed: state.hard_state.committed,
         }
     }
@@ -148,24 +149,24 @@ impl RaftLog {
     /// 0.
     pub(in crate::raft) fn last_entry_and_membership(&self) -> (Option<LogId>, u64) {
         let state = self.inner.group.state.lock();
-        (state.last(), state.last_membership_index)
+        (state.last_log_id(), state.last_membership_index)
     }
 
     /// Records that the entries up to `index` are to be deleted.
     pub(in crate::raft) fn schedule_purge(&self, index: u64) {
         let mut state = self.inner.group.state.lock();
-        state.purge_index = state.purge_index.max(index);
+        state.scheduled_purge_index = state.scheduled_purge_index.max(index);
     }
 
     /// Returns generation and size in bytes of every segment, oldest first.
     pub fn segments(&self) -> Vec<(u64, u64)> {
         let writer = self.inner.writer.lock();
-        writer.log_if_open().map(WalWriter::segments).unwrap_or_default()
+        writer.wal_if_open().map(WalWriter::segments).unwrap_or_default()
     }
 
     /// Returns the first entry to keep, if the log may have at most `bytes_max` bytes in addition to the
     /// newest segment.
-    pub fn first_to_keep(&self, bytes_max: u64) -> u64 {
+    pub fn first_index_to_keep(&self, bytes_max: u64) -> u64 {
         let mut segments = self.segments();
         segments.pop();
         let mut kept_bytes = 0;
@@ -174,7 +175,12 @@ impl RaftLog {
             kept_bytes <= bytes_max
         });
         let Some(last_dropped) = segments.len().checked_sub(newer.count() + 1) else { return 0 };
-        self.inner.group.state.lock().index.first_after_segment(segments[last_dropped].0)
+        self.inner
+            .group
+            .state
+            .lock()
+            .entry_index
+            .first_index_after_segment(segments[last_dropped].0)
     }
 
     /// Whether the log contained an erasure entry when it was opened. Then it may also contain the erased documents.
@@ -184,63 +190,65 @@ impl RaftLog {
 
     /// Begins a new segment in a new file, so that earlier segments are deleted instead of reused when they are not
     /// needed any more. Returns its generation, and the last entry in earlier segments.
-    pub fn begin_new_file(&self) -> Result<(u64, u64)> {
-        let generation = self.inner.begin_new_file()?;
-        let last = self.inner.group.state.lock().last();
+    pub fn rotate_to_new_file(&self) -> Result<(u64, u64)> {
+        let generation = self.inner.rotate_to_new_file()?;
+        let last = self.inner.group.state.lock().last_log_id();
         Ok((generation, last.map_or(0, |last| last.index)))
     }
 
     /// Whether no file contains entries of segments before `generation`. Deletes segments that are not needed.
-    pub fn try_delete_before(&self, generation: u64) -> Result<bool> {
-        let is_gone = || self.segments().first().is_none_or(|(oldest, _)| *oldest >= generation);
-        if !is_gone() {
-            self.inner.recycle()?;
+    pub fn try_delete_segments_before(&self, generation: u64) -> Result<bool> {
+        let are_segments_deleted =
+            || self.segments().first().is_none_or(|(oldest, _)| *oldest >= generation);
+        if !are_segments_deleted() {
+            self.inner.recycle_segments()?;
         }
-        Ok(is_gone())
+        Ok(are_segments_deleted())
     }
 
     /// Syncs the log, which reports data that the disk has lost since the last sync.
     pub fn sync(&self) -> Result<()> {
-        let handle = self.inner.writer.lock().log()?.sync_handle();
+        let handle = self.inner.writer.lock().wal()?.sync_handle();
         handle.sync().map(drop)
     }
 
-    /// Returns the position up to which the log is durable. It can be used as `known_end` later.
+    /// Returns the position up to which the log is durable. It can be used as `known_synced_end` later.
     pub fn synced_end(&self) -> Option<WalPosition> {
-        self.inner.writer.lock().log_if_open().map(WalWriter::synced_end)
+        self.inner.writer.lock().wal_if_open().map(WalWriter::synced_end)
     }
 
     /// Closes the log and returns its end. Fails while a store exists.
     pub fn close(self) -> Result<WalPosition> {
         let group = &self.inner.group;
-        if group.has_store.load(Ordering::Acquire) {
-            let detail = format!("the log of group {} is still in use", group.number);
+        if group.has_log_store.load(Ordering::Acquire) {
+            let detail = format!("the log of group {} is still in use", group.group_number);
             return Err(Error::new(Code::Locked, detail));
         }
         // Readers may still exist. Make them fail, so that they never read files of a log opened later.
         group.poison(&Error::new(Code::Closed, "the Raft log was closed"));
         let mut writer = self.inner.writer.lock();
         writer.write()?;
-        writer.take_log()?.close()
+        writer.take_wal()?.close()
     }
 }
 
 /// Rebuilds the state of the group from the frames in the log.
-fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<ReplayedLog> {
+fn replay(options: &RaftLogOptions, frame_reader: &FrameReader) -> Result<ReplayedLog> {
     let mut has_erasure_entry = false;
     let mut state = RaftLogState::new(options.cache_bytes);
-    let mut oldest_needed = 1;
+    let mut oldest_needed_generation = 1;
     let mut replay_frame = |frame: WalFrame| {
-        let replayed = match (frame.shard, options.group) {
+        // In a Raft log, the `shard` of a frame is the number of its group.
+        let replay_result = match (frame.shard, options.group_number) {
             (frame_group, expected_group) if frame_group == expected_group => state.replay(&frame),
             (frame_group, expected_group) => Err((
                 Code::Corrupt,
                 format!("a frame of group {frame_group} is in the log of group {expected_group}"),
             )),
         };
-        let oldest = replayed.map_err(|(code, detail)| {
-            let start = frame.start();
-            let path = frames.segment_path(frame.start().generation);
+        let frame_oldest_generation = replay_result.map_err(|(code, detail)| {
+            let start = frame.start_position();
+            let path = frame_reader.segment_path(frame.start_position().generation);
             match code {
                 Code::Corrupt => Error::corrupt(&path, start.offset, detail),
                 _ => Error::new(
@@ -249,27 +257,31 @@ fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<ReplayedLog>
                 ),
             }
         })?;
-        oldest_needed = oldest_needed.max(oldest.unwrap_or(0));
+        oldest_needed_generation =
+            oldest_needed_generation.max(frame_oldest_generation.unwrap_or(0));
         if frame.kind == WalFrameKind::Entry
             && let Ok(entry) = decode_entry(&frame)
             && let RaftPayload::Normal(command) = &entry.payload
         {
             // The replica reports an invalid entry when it applies it.
-            let system = CollectionId(options.database_id);
-            has_erasure_entry |= contains_erasure(command.entry(), system).unwrap_or(false);
+            let system_collection_id = CollectionId(options.database_id);
+            has_erasure_entry |=
+                contains_erasure(command.entry_bytes(), system_collection_id).unwrap_or(false);
         }
         Ok(())
     };
     let vfs = &options.vfs;
     let dir = &options.dir;
-    let recovered =
-        wal::replay(vfs, dir, options.database_id, options.known_end, 0, &mut replay_frame)?;
+    let replay_outcome =
+        wal::replay(vfs, dir, options.database_id, options.known_synced_end, 0, &mut replay_frame)?;
     let corrupt_error = |detail: String| Error::corrupt(&options.dir, 0, detail);
-    if recovered.oldest_generation > oldest_needed {
-        return Err(corrupt_error(format!("segment {oldest_needed} of the log is missing")));
+    if replay_outcome.oldest_generation > oldest_needed_generation {
+        return Err(corrupt_error(format!(
+            "segment {oldest_needed_generation} of the log is missing"
+        )));
     }
     if let Some(detail) = state.describe_gap() {
-        return Err(corrupt_error(format!("group {}: {detail}", options.group)));
+        return Err(corrupt_error(format!("group {}: {detail}", options.group_number)));
     }
-    Ok(ReplayedLog { state, recovered, has_erasure: has_erasure_entry })
+    Ok(ReplayedLog { state, outcome: replay_outcome, has_erasure: has_erasure_entry })
 }

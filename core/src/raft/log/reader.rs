@@ -15,10 +15,10 @@ use openraft::storage::{LeaderBoundedStreamError, LeaderBoundedStreamResult, Raf
 use openraft::{OptionalSend, RaftTypeConfig};
 
 use super::inner::RaftLogInner;
-use super::store::io_error;
+use super::store::to_io_error;
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_READ_BYTES_MAX;
-use crate::raft::types::{GroupTypes, LeaderId, LogId, RaftLogEntry, Vote};
+use crate::raft::types::{GroupTypeConfig, LeaderId, LogId, RaftLogEntry, Vote};
 
 /// Reads the log of one group. Several readers may read while the log is written.
 #[derive(Clone, Debug)]
@@ -37,17 +37,17 @@ impl RaftLogReadHandle {
     }
 
     /// Returns the last entry that was deleted from the beginning of the log, or is to be deleted.
-    pub(in crate::raft) fn purge_point(&self) -> Option<LogId> {
-        self.inner.group.state.lock().purge_point()
+    pub(in crate::raft) fn last_purged_or_scheduled(&self) -> Option<LogId> {
+        self.inner.group.state.lock().last_purged_or_scheduled()
     }
 
-    /// Calls `visit` for all existing entries from `first` on.
+    /// Calls `visit` for all existing entries from `first_index` on.
     pub(in crate::raft) fn for_each_from(
         &self,
-        first: u64,
+        first_index: u64,
         mut visit: impl FnMut(RaftLogEntry) -> Result<()>,
     ) -> Result<()> {
-        let mut cursor = EntryCursor::new(self, first..);
+        let mut cursor = EntryCursor::new(self, first_index..);
         while let Some(entry) = cursor.next()? {
             visit(entry)?;
         }
@@ -75,9 +75,11 @@ impl RaftLogReadHandle {
     fn clamp(&self, range: impl RangeBounds<u64>) -> (u64, u64) {
         let (start, end) = bounds(range);
         let state = self.inner.group.state.lock();
-        match state.index.is_empty() {
+        match state.entry_index.is_empty() {
             true => (0, 0),
-            false => (start.max(state.index.first_index()), end.min(state.index.end_index())),
+            false => {
+                (start.max(state.entry_index.first_index()), end.min(state.entry_index.end_index()))
+            }
         }
     }
 }
@@ -101,29 +103,30 @@ fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
 struct EntryCursor {
     reader: RaftLogReadHandle,
     buffer: VecDeque<RaftLogEntry>,
-    next: u64,
-    end: u64,
+    next_index: u64,
+    end_index: u64,
 }
 
 impl EntryCursor {
     fn new(reader: &RaftLogReadHandle, range: impl RangeBounds<u64>) -> Self {
-        let (next, end) = reader.clamp(range);
-        EntryCursor { reader: reader.clone(), buffer: VecDeque::new(), next, end }
+        let (next_index, end) = reader.clamp(range);
+        EntryCursor { reader: reader.clone(), buffer: VecDeque::new(), next_index, end_index: end }
     }
 
     /// Returns the next entry, or `None` at the end. Fails if the entry was removed meanwhile, and never skips one.
     fn next(&mut self) -> Result<Option<RaftLogEntry>> {
-        if self.buffer.is_empty() && self.next < self.end {
-            self.buffer = self.reader.read_limited(self.next, self.end)?.into();
+        if self.buffer.is_empty() && self.next_index < self.end_index {
+            self.buffer = self.reader.read_limited(self.next_index, self.end_index)?.into();
         }
         match self.buffer.pop_front() {
-            Some(entry) if entry.log_id.index == self.next => {
-                self.next += 1;
+            Some(entry) if entry.log_id.index == self.next_index => {
+                self.next_index += 1;
                 Ok(Some(entry))
             }
-            None if self.next >= self.end => Ok(None),
+            None if self.next_index >= self.end_index => Ok(None),
             _ => {
-                let detail = format!("entry {} was removed while the log was read", self.next);
+                let detail =
+                    format!("entry {} was removed while the log was read", self.next_index);
                 Err(Error::new(Code::NotFound, detail))
             }
         }
@@ -132,7 +135,7 @@ impl EntryCursor {
     /// Ends the iteration.
     fn stop(&mut self) {
         self.buffer.clear();
-        self.next = self.end;
+        self.next_index = self.end_index;
     }
 }
 
@@ -144,7 +147,7 @@ where
     LeaderBoundedStreamError::LeaderChanged(LeaderChanged::new(leader, vote))
 }
 
-impl<C: GroupTypes> RaftLogReader<C> for RaftLogReadHandle {
+impl<C: GroupTypeConfig> RaftLogReader<C> for RaftLogReadHandle {
     async fn leader_bounded_stream<RB>(
         &mut self,
         leader: LeaderId,
@@ -172,7 +175,10 @@ impl<C: GroupTypes> RaftLogReader<C> for RaftLogReadHandle {
                 Ok(entry) => entry.map(|entry| (Ok(entry), (cursor, false))),
                 Err(error) => {
                     cursor.stop();
-                    Some((Err(LeaderBoundedStreamError::IoError(io_error(error))), (cursor, true)))
+                    Some((
+                        Err(LeaderBoundedStreamError::IoError(to_io_error(error))),
+                        (cursor, true),
+                    ))
                 }
             }
         })
@@ -190,7 +196,7 @@ impl<C: GroupTypes> RaftLogReader<C> for RaftLogReadHandle {
                 Ok(entry) => entry.map(|entry| (Ok(entry), cursor)),
                 Err(error) => {
                     cursor.stop();
-                    Some((Err(io_error(error)), cursor))
+                    Some((Err(to_io_error(error)), cursor))
                 }
             }
         })
@@ -200,11 +206,11 @@ impl<C: GroupTypes> RaftLogReader<C> for RaftLogReadHandle {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read_all(range).map_err(io_error)
+        self.read_all(range).map_err(to_io_error)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.inner.group.check_not_poisoned().map_err(io_error)?;
+        self.inner.group.check_not_poisoned().map_err(to_io_error)?;
         Ok(self.vote())
     }
 
@@ -213,6 +219,6 @@ impl<C: GroupTypes> RaftLogReader<C> for RaftLogReadHandle {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<RaftLogEntry>> {
-        self.read_limited(start, end).map_err(io_error)
+        self.read_limited(start, end).map_err(to_io_error)
     }
 }

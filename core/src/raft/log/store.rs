@@ -18,7 +18,7 @@ use super::inner::RaftLogInner;
 use super::reader::RaftLogReadHandle;
 use super::sync_queue::{RaftSyncQueue, SyncScheduler};
 use crate::error::{Code, Error, Result};
-use crate::raft::types::{GroupTypes, LogId, RaftLogEntry, Vote};
+use crate::raft::types::{GroupTypeConfig, LogId, RaftLogEntry, Vote};
 
 /// Writes the log of one group. There is only one writer at a time.
 #[derive(Debug)]
@@ -54,8 +54,8 @@ impl LogStore {
     }
 
     /// Returns term and index of the last entry.
-    pub fn last(&self) -> Option<LogId> {
-        self.inner.group.state.lock().last()
+    pub fn last_log_id(&self) -> Option<LogId> {
+        self.inner.group.state.lock().last_log_id()
     }
 
     /// Appends entries to the log of a stopped node. Returns when they are durable.
@@ -71,12 +71,12 @@ impl LogStore {
 
 impl Drop for LogStore {
     fn drop(&mut self) {
-        self.inner.group.has_store.store(false, Ordering::Release);
+        self.inner.group.has_log_store.store(false, Ordering::Release);
     }
 }
 
 /// Converts an error for openraft. Its text contains code, file and position.
-pub(in crate::raft) fn io_error(error: Error) -> io::Error {
+pub(in crate::raft) fn to_io_error(error: Error) -> io::Error {
     let kind = match error.code() {
         Code::StorageFull => io::ErrorKind::StorageFull,
         Code::Corrupt | Code::Unsupported => io::ErrorKind::InvalidData,
@@ -86,13 +86,16 @@ pub(in crate::raft) fn io_error(error: Error) -> io::Error {
     io::Error::new(kind, error)
 }
 
-impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
+impl<C: GroupTypeConfig> RaftLogStorage<C> for LogStore {
     type LogReader = RaftLogReadHandle;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
-        self.inner.group.check_not_poisoned().map_err(io_error)?;
+        self.inner.group.check_not_poisoned().map_err(to_io_error)?;
         let state = self.inner.group.state.lock();
-        Ok(LogState { last_purged_log_id: state.hard_state.purged, last_log_id: state.last() })
+        Ok(LogState {
+            last_purged_log_id: state.hard_state.purged,
+            last_log_id: state.last_log_id(),
+        })
     }
 
     async fn get_log_reader(&mut self) -> RaftLogReadHandle {
@@ -101,15 +104,15 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.wait_for_syncs();
-        self.inner.save_vote(*vote).map_err(io_error)
+        self.inner.save_vote(*vote).map_err(to_io_error)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.inner.save_committed(committed).map_err(io_error)
+        self.inner.save_committed(committed).map_err(to_io_error)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.inner.group.check_not_poisoned().map_err(io_error)?;
+        self.inner.group.check_not_poisoned().map_err(to_io_error)?;
         Ok(self.inner.group.state.lock().hard_state.committed)
     }
 
@@ -123,9 +126,9 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
         let outcome = match &self.sync_queue {
             None => self.inner.append(entries),
             Some(sync_queue) => match self.inner.append_unsynced(entries) {
-                Ok(batch) => {
+                Ok(batch_number) => {
                     let on_synced = Box::new(move |synced| callback.io_completed(synced));
-                    sync_queue.add(&self.inner, (batch, bytes), on_synced);
+                    sync_queue.add(&self.inner, (batch_number, bytes), on_synced);
                     return Ok(());
                 }
                 Err(error) => Err(error),
@@ -135,15 +138,15 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
             Ok(()) => Ok(()),
             Err(error) => Err(io::Error::other(error.to_string())),
         });
-        outcome.map_err(io_error)
+        outcome.map_err(to_io_error)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         self.wait_for_syncs();
-        self.inner.truncate(last_log_id).map_err(io_error)
+        self.inner.truncate(last_log_id).map_err(to_io_error)
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        self.inner.purge(log_id).map_err(io_error)
+        self.inner.purge(log_id).map_err(to_io_error)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use super::inner::RaftLogInner;
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 
 /// Work that may block its thread.
@@ -29,7 +29,7 @@ pub(in crate::raft) struct RaftSyncQueue {
 
 impl fmt::Debug for RaftSyncQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Flushes({})", self.pending.lock().len())
+        write!(f, "RaftSyncQueue({})", self.pending.lock().len())
     }
 }
 
@@ -65,12 +65,14 @@ impl RaftSyncQueue {
                 pending.iter().all(|(batch, _)| batch <= newest_batch),
                 "a sync covers all entries that it reports as durable"
             );
-            let synced = match bug!("report_without_sync") {
+            // `seeded_bug!` is false except in test builds that inject the named defect.
+            let sync_result = match seeded_bug!("report_without_sync") {
                 true => Ok(()),
+                // `commit` returns when the batch is written and synced.
                 false => inner.commit(*newest_batch).map_err(|error| error.to_string()),
             };
             for (_, callback) in pending {
-                callback(synced.clone().map_err(io::Error::other));
+                callback(sync_result.clone().map_err(io::Error::other));
             }
         }
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::encoding::{HardState, encode_payload};
-use super::group::RaftLogGroup;
+use super::shared_state::RaftLogGroup;
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_WRITE_BYTES_MAX;
 use crate::raft::types::{LogId, RaftLogEntry};
@@ -15,15 +15,15 @@ use crate::wal::{FrameHandle, FrameMeta, WalFrameKind, WalPosition, WalWriter};
 #[derive(Debug)]
 pub(in crate::raft) struct RaftLogWriter {
     /// `None` if the log is closed.
-    log: Option<WalWriter>,
-    /// The frames in the buffer of `log`, in their order.
+    wal: Option<WalWriter>,
+    /// The frames in the buffer of `wal`, in their order.
     pending: Vec<PendingFrame>,
     /// The total size of the frames in `pending`.
     pending_bytes: usize,
     /// Bytes written since the last call of [`RaftLogWriter::take_written_bytes`].
     written_bytes: u64,
     /// Number of the batch that is being collected.
-    batch: u64,
+    batch_number: u64,
     /// The group whose state is updated after each write.
     group: Arc<RaftLogGroup>,
 }
@@ -40,7 +40,7 @@ enum FrameContent {
     Entry(RaftLogEntry),
     /// The first removed index.
     Truncation(u64),
-    State,
+    HardState,
 }
 
 fn closed_error() -> Error {
@@ -48,31 +48,38 @@ fn closed_error() -> Error {
 }
 
 impl RaftLogWriter {
-    pub fn new(log: WalWriter, group: Arc<RaftLogGroup>) -> Self {
+    pub fn new(wal: WalWriter, group: Arc<RaftLogGroup>) -> Self {
         let pending = Vec::new();
         let pending_bytes = 0;
         let written_bytes = 0;
-        RaftLogWriter { log: Some(log), pending, pending_bytes, written_bytes, batch: 1, group }
+        RaftLogWriter {
+            wal: Some(wal),
+            pending,
+            pending_bytes,
+            written_bytes,
+            batch_number: 1,
+            group,
+        }
     }
 
     /// Returns the log. Fails if it is closed.
-    pub fn log(&mut self) -> Result<&mut WalWriter> {
-        self.log.as_mut().ok_or_else(closed_error)
+    pub fn wal(&mut self) -> Result<&mut WalWriter> {
+        self.wal.as_mut().ok_or_else(closed_error)
     }
 
     /// Returns the log, or `None` if it is closed.
-    pub fn log_if_open(&self) -> Option<&WalWriter> {
-        self.log.as_ref()
+    pub fn wal_if_open(&self) -> Option<&WalWriter> {
+        self.wal.as_ref()
     }
 
     /// Takes the log, which closes it.
-    pub fn take_log(&mut self) -> Result<WalWriter> {
-        self.log.take().ok_or_else(closed_error)
+    pub fn take_wal(&mut self) -> Result<WalWriter> {
+        self.wal.take().ok_or_else(closed_error)
     }
 
     /// Returns the number of the batch to which frames are added now.
-    pub fn batch(&self) -> u64 {
-        self.batch
+    pub fn batch_number(&self) -> u64 {
+        self.batch_number
     }
 
     /// Adds an entry.
@@ -94,14 +101,14 @@ impl RaftLogWriter {
         let oldest_segment = if let Some(oldest_segment) = oldest_segment {
             oldest_segment
         } else {
-            self.log()?.segments()[0].0
+            self.wal()?.segments()[0].0
         };
         let id = LogId::new_term_index(0, 0);
         self.push(
             WalFrameKind::State,
             id,
             &hard_state.encode(oldest_segment),
-            FrameContent::State,
+            FrameContent::HardState,
         )?;
         self.group.state.lock().hard_state = hard_state;
         Ok(())
@@ -114,14 +121,23 @@ impl RaftLogWriter {
         payload: &[u8],
         content: FrameContent,
     ) -> Result<()> {
-        let frame_bytes = self.log()?.frame_bytes(0, payload.len());
+        let frame_bytes = self.wal()?.frame_bytes(0, payload.len());
         self.write_if_full(frame_bytes)?;
-        let shard = self.group.number;
+        // The field `shard` of a frame has the number of the Raft group.
+        let shard = self.group.group_number;
         let term = id.leader_id.term;
         let index = id.index;
-        let meta =
-            FrameMeta { shard, kind, term, index, request_id: &[], txn: [0; 16], apply_version: 1 };
-        self.log()?.append(&meta, payload)?;
+        // `apply_version` is the entry version that a reader must be able to apply.
+        let meta = FrameMeta {
+            shard,
+            kind,
+            term,
+            index,
+            request_id: &[],
+            txn_id: [0; 16],
+            apply_version: 1,
+        };
+        self.wal()?.append(&meta, payload)?;
         self.track_pending(frame_bytes, content);
         Ok(())
     }
@@ -142,7 +158,7 @@ impl RaftLogWriter {
     pub fn write(&mut self) -> Result<()> {
         let pending = std::mem::take(&mut self.pending);
         let pending_bytes = std::mem::take(&mut self.pending_bytes) as u64;
-        let writer = self.log()?;
+        let writer = self.wal()?;
         if let Err(cause) = writer.write() {
             self.group.poison(&cause);
             return Err(cause);
@@ -153,12 +169,13 @@ impl RaftLogWriter {
         let mut offset = end.offset - pending_bytes;
         let mut state = self.group.state.lock();
         for PendingFrame { frame_bytes, content } in pending {
-            let position = FrameHandle { start: WalPosition { offset, ..end }, bytes: frame_bytes };
+            let frame_handle =
+                FrameHandle { start: WalPosition { offset, ..end }, size_bytes: frame_bytes };
             offset += u64::from(frame_bytes);
             match content {
-                FrameContent::Entry(entry) => state.push(entry, position),
+                FrameContent::Entry(entry) => state.push(entry, frame_handle),
                 FrameContent::Truncation(truncate_from) => state.truncate(truncate_from),
-                FrameContent::State => {}
+                FrameContent::HardState => {}
             }
         }
         Ok(())
@@ -171,7 +188,7 @@ impl RaftLogWriter {
 
     /// Writes the current batch and begins the next one.
     pub fn write_batch(&mut self) -> Result<()> {
-        self.batch += 1;
+        self.batch_number += 1;
         self.write()
     }
 }

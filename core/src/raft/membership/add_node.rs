@@ -6,7 +6,7 @@
 //! address, replaces it. Voters and running nodes are never replaced.
 //!
 //! In a cluster with several groups, group 0 needs only a few voters. Further nodes get a light replica of it
-//! (`shard/replica/light.rs`). One of them becomes a voter when a voter is missing (`sharding/healing`).
+//! (`shard/replica/light_replica.rs`). One of them becomes a voter when a voter is missing (`sharding/healing`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use openraft::ChangeMembers;
 use openraft::type_config::TypeConfigExt;
 
 use super::members::{
-    POLL_INTERVAL, UNRESPONSIVE_AFTER, metrics, since_response_ms, unavailable_error,
+    POLL_INTERVAL, UNRESPONSIVE_AFTER, ms_since_last_response, raft_metrics, unavailable_error,
 };
 use super::node_records::{self, NodeRecord, NodeRole};
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::error::{Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::raft::consensus::RaftNode;
 use crate::raft::peer::{Recipient, identity_target};
 use crate::raft::types::{MemberAddresses, NodeId, TypeConfig};
@@ -31,13 +31,13 @@ use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::member::ReplicaIdentity;
 
 /// The most voters that group 0 gets in a cluster with several groups. More would only slow it down.
-pub(crate) const VOTERS_MAX: usize = 5;
+pub(crate) const GROUP_0_VOTERS_MAX: usize = 5;
 
 /// A node that joins.
 #[derive(Clone, Debug, Default)]
 pub struct NewNode {
     /// The addresses of the node.
-    pub member: MemberAddresses,
+    pub addresses: MemberAddresses,
     /// Its role in group 0.
     pub role: NodeRole,
     /// Random id of the node's folder. `None` if the node did not join, because the cluster began with it.
@@ -49,10 +49,10 @@ impl NewNode {
         let folder_id = <[u8; 16]>::try_from(&request.folder[..]);
         let folder_id =
             folder_id.map_err(|_| Error::invalid("the id of a folder must have 16 bytes"))?;
-        let member = MemberAddresses::new(&request.peer_address, &request.client_address)?;
+        let addresses = MemberAddresses::new(&request.peer_address, &request.client_address)?;
         let folder_id = Some(CollectionId(folder_id).to_string());
         let role = if request.learner { NodeRole::Learner } else { NodeRole::Voter };
-        Ok(NewNode { member, role, folder_id })
+        Ok(NewNode { addresses, role, folder_id })
     }
 }
 
@@ -65,22 +65,30 @@ pub async fn join(
 ) -> Result<wire::JoinResponse> {
     let mut new_node = NewNode::from_request(request)?;
     if !database.shard.is_leader() {
-        let metrics = metrics(node);
-        let leader = metrics.current_leader.filter(|leader| *leader != local_identity.node);
+        let metrics = raft_metrics(node);
+        let leader = metrics.current_leader.filter(|leader| *leader != local_identity.node_id);
         let leader = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
         let leader = leader.ok_or_else(|| unavailable_error("no node leads at the moment"))?;
         let leader_peer_address = leader.peer_address().to_owned();
         return Ok(wire::JoinResponse { target: None, leader_peer_address });
     }
-    database.shard.env.feature_levels.admit(None, request.level)?;
-    let replaced = learners_replaced_by(&new_node, node, database).await?;
-    let member_records =
-        node_records::for_members(metrics(node).membership_config.membership(), database)?;
+    // `level` is the feature level of the new node, which says which formats its program can read.
+    database.shard.env.feature_levels.check_node_level(None, request.level)?;
+    let replaced_learners = learners_replaced_by(&new_node, node, database).await?;
+    let member_records = node_records::load_for_members(
+        raft_metrics(node).membership_config.membership(),
+        database,
+    )?;
     let remains_voter = |(node_id, record): &(&NodeId, &NodeRecord)| {
-        record.role.wants_vote() && !record.is_gone() && !replaced.contains(node_id)
+        record.role.is_or_becomes_voter()
+            && !record.is_permanently_absent()
+            && !replaced_learners.contains(node_id)
     };
-    let is_full = member_records.iter().filter(remains_voter).count() >= VOTERS_MAX;
-    if new_node.role == NodeRole::Voter && is_full && database.shard.current().groups().is_some() {
+    let has_max_voters = member_records.iter().filter(remains_voter).count() >= GROUP_0_VOTERS_MAX;
+    if new_node.role == NodeRole::Voter
+        && has_max_voters
+        && database.shard.current_state().multi_group_directory().is_some()
+    {
         database
             .shard
             .env
@@ -90,21 +98,22 @@ pub async fn join(
     }
     let current_members: BTreeSet<NodeId> = member_records.into_keys().collect();
     let task_database = database.clone();
-    let member = new_node.member.clone();
+    let addresses = new_node.addresses.clone();
     let task = tokio::task::spawn_blocking(move || {
         assign_node_id(&task_database, &current_members, &new_node)
     });
     let node_id = task.await.map_err(unavailable_error)??;
-    if !replaced.is_empty() {
-        let change = ChangeMembers::RemoveNodes(replaced);
+    if !replaced_learners.is_empty() {
+        let change = ChangeMembers::RemoveNodes(replaced_learners);
         node.change_membership(change, false).await.map_err(unavailable_error)?;
     }
-    node.add_learner(node_id, member, false).await.map_err(unavailable_error)?;
-    let new_node = Recipient {
-        node: ReplicaIdentity { node: node_id, ..local_identity },
-        group: database.shard.env.group,
+    node.add_learner(node_id, addresses, false).await.map_err(unavailable_error)?;
+    let recipient = Recipient {
+        node: ReplicaIdentity { node_id, ..local_identity },
+        group: database.shard.env.group_id,
     };
-    let target = Some(identity_target(new_node));
+    // `target` is the identity that the new node gets, in the form of the wire protocol.
+    let target = Some(identity_target(recipient));
     Ok(wire::JoinResponse { target, leader_peer_address: String::new() })
 }
 
@@ -120,10 +129,10 @@ async fn learners_replaced_by(
     let node_records = tokio::task::spawn_blocking(move || node_records::load_all(&task_database));
     let node_records = node_records.await.map_err(unavailable_error)??;
     let learners: BTreeSet<NodeId> = {
-        let metrics = metrics(node);
+        let metrics = raft_metrics(node);
         let membership = &metrics.membership_config;
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-        let address = new_node.member.peer_address();
+        let address = new_node.addresses.peer_address();
         let has_address = |node_id: &NodeId| {
             membership.get_node(node_id).is_some_and(|member| member.peer_address() == address)
         };
@@ -141,7 +150,7 @@ async fn learners_replaced_by(
         let learners = learners.filter(|node_id| !voters.contains(node_id));
         let learners: BTreeSet<NodeId> =
             learners.filter(|node_id| has_address(node_id) || has_folder(node_id)).collect();
-        check_client_address(&new_node.member, membership.nodes(), &learners)?;
+        check_client_address(&new_node.addresses, membership.nodes(), &learners)?;
         learners
     };
     if !learners.is_empty() {
@@ -179,11 +188,11 @@ fn check_client_address<'a>(
 async fn check_stopped(node: &RaftNode<TypeConfig>, learners: &BTreeSet<NodeId>) -> Result<()> {
     let started_at = TypeConfig::now();
     loop {
-        let waited = TypeConfig::now() - started_at;
-        let metrics = metrics(node);
+        let elapsed = TypeConfig::now() - started_at;
+        let metrics = raft_metrics(node);
         let has_responded = |node_id: &&NodeId| {
-            since_response_ms(&metrics, **node_id)
-                .is_some_and(|ms| u128::from(ms) < waited.as_millis())
+            ms_since_last_response(&metrics, **node_id)
+                .is_some_and(|ms| u128::from(ms) < elapsed.as_millis())
         };
         if let Some(node_id) = learners.iter().find(has_responded) {
             return Err(unavailable_error(format!(
@@ -191,7 +200,7 @@ async fn check_stopped(node: &RaftNode<TypeConfig>, learners: &BTreeSet<NodeId>)
                  `--peer-listen`. If the folder of the new node was copied from that machine, delete it first"
             )));
         }
-        if waited > UNRESPONSIVE_AFTER {
+        if elapsed > UNRESPONSIVE_AFTER {
             return Ok(());
         }
         TypeConfig::sleep(POLL_INTERVAL).await;
@@ -207,13 +216,14 @@ pub fn assign_node_id(
 ) -> Result<NodeId> {
     let op = AdminOp::begin(&database.shard)?;
     let mut assigned_ids: Vec<NodeId> = node_records::load_all(database)?.into_keys().collect();
-    if bug!("reuse_node_number") {
+    // `seeded_bug!` is false except in test builds that inject the named defect.
+    if seeded_bug!("reuse_node_number") {
         assigned_ids.retain(|node_id| current_members.contains(node_id));
     }
     let node_id = assigned_ids.iter().chain(current_members).max().map_or(1, |last| last + 1);
     let record =
         NodeRecord { role: new_node.role, folder_id: new_node.folder_id.clone(), absence: None };
-    record.write(&op, node_id, &new_node.member)?;
+    record.write(&op, node_id, &new_node.addresses)?;
     Ok(node_id)
 }
 
@@ -222,12 +232,12 @@ pub fn assign_node_id(
 pub(in crate::raft) fn reserve_node_id(
     database: &Database,
     node_id: NodeId,
-    member: MemberAddresses,
+    addresses: MemberAddresses,
 ) -> Result<()> {
     let op = AdminOp::begin(&database.shard)?;
     match node_records::load_all(database)?.contains_key(&node_id) {
         true => Ok(()),
-        false => NodeRecord::default().write(&op, node_id, &member),
+        false => NodeRecord::default().write(&op, node_id, &addresses),
     }
 }
 
@@ -247,8 +257,8 @@ mod tests {
         assert!(check("host:3", &[]).is_ok());
         assert!(check("host:2", &[2]).is_ok());
         assert!(check("", &[]).is_ok());
-        let refused = check("host:2", &[1]).unwrap_err();
-        assert!(refused.detail().contains("node 2"), "{refused}");
-        assert!(refused.detail().contains("`--listen`"), "{refused}");
+        let error = check("host:2", &[1]).unwrap_err();
+        assert!(error.detail().contains("node 2"), "{error}");
+        assert!(error.detail().contains("`--listen`"), "{error}");
     }
 }

@@ -12,10 +12,10 @@ use super::retirement::RetirementReason;
 use crate::collection::CollectionId;
 use crate::database::folder_lock::SERVER_LOCK_FILE;
 use crate::database::{Database, Options, recovery};
-use crate::disk::encryption::folder_keys::KEY_FILES;
+use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
 use crate::disk::{FileAccess, Vfs};
 use crate::error::{Code, Error, Result, Storage};
-use crate::raft::log::encoding::{membership_bytes, membership_from_bytes};
+use crate::raft::log::encoding::{membership_from_bytes, membership_to_bytes};
 use crate::raft::log::raft_log::{RaftLog, RaftLogOptions};
 use crate::raft::state_transfer::copy_receiver::{
     read_copy_marker, remove_contents, reset_log_after,
@@ -25,7 +25,7 @@ use crate::shard::environment::feature_level::FeatureLevels;
 use crate::shard::epoch::WriteEpoch;
 use crate::shard::member::{self, EncodedMembership, RaftPosition, ReplicaIdentity};
 use crate::shard::restart_point::RestartPoint;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 /// The cache of the newest log entries uses at most the memory budget divided by this number.
@@ -40,15 +40,15 @@ pub fn log_folder(dir: &Path) -> PathBuf {
 /// the state from before the copy.
 fn load_node_state(options: &Options, dir: &Path) -> Result<Option<member::MemberState>> {
     let vfs = &*options.host.vfs;
-    let stored_restart = match RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)? {
-        Some(stored_restart) => Some(stored_restart),
+    let stored_restart_point = match RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)? {
+        Some(stored_restart_point) => Some(stored_restart_point),
         None => read_copy_marker(vfs, dir)?,
     };
-    Ok(stored_restart.and_then(|(_, restart)| restart.member))
+    Ok(stored_restart_point.and_then(|(_, restart_point)| restart_point.member_state))
 }
 
 /// Whether the folder contains a node of a cluster.
-pub fn is_member(options: &Options, dir: &Path) -> Result<bool> {
+pub fn is_cluster_folder(options: &Options, dir: &Path) -> Result<bool> {
     load_node_state(options, dir).map(|node| node.is_some())
 }
 
@@ -56,31 +56,31 @@ pub fn is_member(options: &Options, dir: &Path) -> Result<bool> {
 pub fn client_address(options: &Options, dir: &Path) -> Result<String> {
     let member = load_node_state(options, dir)?;
     let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
-    let members = membership_from_bytes(&member.members.bytes)?;
-    let local_member = members.get_node(&member.identity.node);
+    let members = membership_from_bytes(&member.membership.bytes)?;
+    let local_member = members.get_node(&member.identity.node_id);
     Ok(local_member
         .map(|local_member| local_member.client_address().to_owned())
         .unwrap_or_default())
 }
 
 /// Returns the identity of the node in `dir`, and the addresses at which clients reach the other members.
-pub fn peer_client_addresses(
+pub fn identity_and_peer_client_addresses(
     options: &Options,
     dir: &Path,
 ) -> Result<(ReplicaIdentity, Vec<String>)> {
     let member = load_node_state(options, dir)?;
     let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
-    let members = membership_from_bytes(&member.members.bytes)?;
-    let others = members.nodes().filter(|(node_id, _)| **node_id != member.identity.node);
+    let members = membership_from_bytes(&member.membership.bytes)?;
+    let others = members.nodes().filter(|(node_id, _)| **node_id != member.identity.node_id);
     let addresses = others.map(|(_, other)| other.client_address().to_owned());
     Ok((member.identity, addresses.filter(|address| !address.is_empty()).collect()))
 }
 
 /// Returns the members of the cluster that the node in `dir` knows, in the order of their numbers.
-pub fn members(options: &Options, dir: &Path) -> Result<Vec<MemberAddresses>> {
+pub fn member_addresses(options: &Options, dir: &Path) -> Result<Vec<MemberAddresses>> {
     let member = load_node_state(options, dir)?;
     let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
-    let members = membership_from_bytes(&member.members.bytes)?;
+    let members = membership_from_bytes(&member.membership.bytes)?;
     Ok(members.nodes().map(|(_, member)| member.clone()).collect())
 }
 
@@ -89,38 +89,43 @@ pub fn is_superseded(options: &Options, dir: &Path) -> Result<bool> {
     Ok(RetirementReason::load(&*options.host.vfs, dir)? == Some(RetirementReason::Superseded))
 }
 
-/// Records in the database in `dir` that all nodes of the new cluster `cluster_id` have the feature level of this
-/// program. Without this step before the database is copied for them, the cluster finds it out when all of them run.
-pub fn record_initial_level(dir: &Path, options: &Options, cluster_id: [u8; 16]) -> Result<()> {
+/// Records in the database in `dir` that all nodes of the new cluster `cluster_id` have the feature level of
+/// this program, so they can read all its formats. Without this step before the database is copied for them,
+/// the cluster finds it out when all of them run.
+pub fn record_initial_feature_level(
+    dir: &Path,
+    options: &Options,
+    cluster_id: [u8; 16],
+) -> Result<()> {
     let database = Database::open(dir, options)?;
     FeatureLevels::record_at_bootstrap(&database.shard, cluster_id)?;
-    database.close_completely()
+    database.close_with_all_ledgers_synced()
 }
 
-/// Makes the database in `dir` node `node` of a new group with these members. If several nodes are created together,
+/// Makes the database in `dir` node `node_id` of a new group with these members. If several nodes are created together,
 /// each must have a copy of the same database, which must have been closed before it was copied.
 pub fn bootstrap_node(
     dir: &Path,
     options: &Options,
-    node: NodeId,
+    node_id: NodeId,
     cluster_id: [u8; 16],
     members: &Membership,
 ) -> Result<()> {
     let vfs = &*options.host.vfs;
     // Opening and closing completes pending replays, signatures and restores.
-    Database::open(dir, options)?.close_completely()?;
-    let _lock = recovery::take_lock(vfs, dir, false)?;
-    let (database_id, mut restart) = RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)?
+    Database::open(dir, options)?.close_with_all_ledgers_synced()?;
+    let _lock = recovery::acquire_folder_lock(vfs, dir, false)?;
+    let (database_id, mut restart_point) = RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)?
         .ok_or_else(|| Error::new(Code::NotFound, "the database was deleted meanwhile"))?;
-    if !restart.clean_shutdown {
+    if !restart_point.clean_shutdown {
         return Err(Error::new(Code::Locked, "another process has opened the database meanwhile"));
     }
-    if !restart.groups.is_empty() {
+    if !restart_point.other_groups.is_empty() {
         let detail = "a database with several groups cannot become a node of a cluster";
         return Err(Error::new(Code::Unsupported, detail));
     }
-    let bytes = membership_bytes(members)?.into();
-    let position = RaftPosition { term: 0, index: restart.applied };
+    let bytes = membership_to_bytes(members)?.into();
+    let position = RaftPosition { term: 0, index: restart_point.applied_index };
     // The log may be that of an earlier attempt, or of an earlier cluster.
     remove_contents(vfs, &log_folder(dir))?;
     reset_log_after(
@@ -129,14 +134,14 @@ pub fn bootstrap_node(
         database_id,
         LogId::new_term_index(position.term, position.index),
     )?;
-    restart.member = Some(member::MemberState {
-        identity: ReplicaIdentity { group: cluster_id, node },
+    restart_point.member_state = Some(member::MemberState {
+        identity: ReplicaIdentity { group_id: cluster_id, node_id },
         term: position.term,
         epoch: WriteEpoch::default(),
-        members: EncodedMembership { position, bytes },
-        min_readable_index: restart.applied,
+        membership: EncodedMembership { position, bytes },
+        min_readable_index: restart_point.applied_index,
     });
-    restart.store(vfs, dir, database_id, recovery::SHARD_NUMBER)
+    restart_point.store(vfs, dir, database_id, recovery::SHARD_NUMBER)
 }
 
 /// Opens the Raft log of a node whose database is open.
@@ -149,14 +154,16 @@ fn log_options(database: &Database) -> RaftLogOptions {
     let env = &database.shard.env;
     let dir = log_folder(&env.dir);
     let segment_bytes = env.tuning.log_segment_bytes;
-    let options = RaftLogOptions::new(env.host.vfs.clone(), dir, env.database_id.0);
+    let options = RaftLogOptions::new(env.host.vfs.clone(), dir, env.system_collection_id.0);
     let cache_bytes =
         options.cache_bytes.min(env.tuning.memory_bytes as usize / CACHE_BUDGET_DIVISOR);
     // A node can have many groups.
-    let cache_bytes = if env.root_id == env.database_id { cache_bytes } else { cache_bytes / 4 };
-    let group = env.group;
+    let cache_bytes =
+        // The two ids are equal only in group 0.
+        if env.root_database_id == env.system_collection_id { cache_bytes } else { cache_bytes / 4 };
+    let group = env.group_id;
     let env = Some(env.clone());
-    RaftLogOptions { group, segment_bytes, cache_bytes, env, ..options }
+    RaftLogOptions { group_number: group, segment_bytes, cache_bytes, env, ..options }
 }
 
 /// Opens the Raft log of a stopped node, or creates it. The caller must hold the lock of the folder `dir`.
@@ -165,17 +172,18 @@ pub(in crate::raft) fn open_stopped_log(
     dir: &Path,
     database_id: CollectionId,
 ) -> Result<RaftLog> {
-    let raft = RaftLogOptions::new(options.host.vfs.clone(), log_folder(dir), database_id.0);
+    let log_options = RaftLogOptions::new(options.host.vfs.clone(), log_folder(dir), database_id.0);
     let segment_bytes = options.tuning.log_segment_bytes;
-    let raft = RaftLogOptions { group: options.group, segment_bytes, ..raft };
-    RaftLog::open(&raft).map(|(log, _)| log)
+    let log_options =
+        RaftLogOptions { group_number: options.group_id, segment_bytes, ..log_options };
+    RaftLog::open(&log_options).map(|(log, _)| log)
 }
 
 /// Creates a cluster of several nodes at once. Each gets a copy of the database in the first folder, which is created
 /// if it does not exist. The other folders must be empty or missing, so that no data is ever overwritten.
 pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]) -> Result<()> {
     let vfs = &*options.host.vfs;
-    let Some(((first, _), others)) = nodes.split_first() else {
+    let Some(((first_dir, _), others)) = nodes.split_first() else {
         return Err(Error::invalid("a cluster needs at least one node"));
     };
     for (dir, _) in others {
@@ -187,23 +195,23 @@ pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]
             )));
         }
     }
-    let cluster_id: [u8; 16] = options.host.random.array();
-    record_initial_level(first, options, cluster_id)?;
+    let cluster_id: [u8; 16] = options.host.random.random_bytes();
+    record_initial_feature_level(first_dir, options, cluster_id)?;
     for (dir, _) in others {
-        copy_folder(vfs, first, dir)?;
+        copy_folder(vfs, first_dir, dir)?;
     }
-    let numbered = || (1..).zip(nodes);
+    let numbered_nodes = || (1..).zip(nodes);
     let members: BTreeMap<NodeId, MemberAddresses> =
-        numbered().map(|(node_id, (_, member))| (node_id, member.clone())).collect();
+        numbered_nodes().map(|(node_id, (_, member))| (node_id, member.clone())).collect();
     let voters = members.keys().copied().collect();
     let members = Membership::new(vec![voters], members)
         .map_err(|error| Error::invalid(format!("invalid cluster members: {error}")))?;
     let mut end_states = Vec::new();
-    for (node_id, (dir, _)) in numbered().collect::<Vec<_>>().into_iter().rev() {
+    for (node_id, (dir, _)) in numbered_nodes().collect::<Vec<_>>().into_iter().rev() {
         bootstrap_node(dir, options, node_id, cluster_id, &members)?;
-        let (_, restart) = RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)?
+        let (_, restart_point) = RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)?
             .ok_or_else(|| Error::new(Code::NotFound, "the database was deleted meanwhile"))?;
-        end_states.push((restart.applied, restart.collections));
+        end_states.push((restart_point.applied_index, restart_point.ledger_positions));
     }
     match end_states.iter().all(|end| *end == end_states[0]) {
         true => Ok(()),
@@ -212,10 +220,11 @@ pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]
 }
 
 fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
+    // `during` adds the operation and the path to an I/O error.
     vfs.create_dir(to).during("copy", from)?;
     let mut entries = vfs.list(from).during("copy", from)?;
     // With the keys of the folder, its other files are encrypted when they are written.
-    entries.cold_sort_by_key(|entry| !KEY_FILES.contains(&&*entry.name));
+    entries.size_optimized_sort_by_key(|entry| !ENCRYPTION_KEY_FILES.contains(&&*entry.name));
     for entry in entries {
         let (from, to) = (from.join(&entry.name), to.join(&entry.name));
         if entry.is_dir {
@@ -244,7 +253,7 @@ fn copy_file(vfs: &dyn Vfs, from: &Path, to: &Path) -> std::io::Result<()> {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
     use crate::Tuning;

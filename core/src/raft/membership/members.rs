@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
 
-use super::add_node::{self, VOTERS_MAX};
+use super::add_node::{self, GROUP_0_VOTERS_MAX};
 use super::node_records::{self, NodeRecord, NodeRole};
 use super::retirement::RetirementReason;
 use crate::database::Database;
@@ -21,10 +21,10 @@ use crate::raft::peer::{Recipient, identity_target};
 use crate::raft::state_transfer::missing_entries::MissingEntries;
 use crate::raft::types::{MemberAddresses, NodeId, TypeConfig};
 use crate::shard::member::{self, ReplicaIdentity};
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// A new node gets its vote when it is no more than this many entries behind.
-const CAUGHT_UP_ENTRIES: u64 = 100;
+const CAUGHT_UP_LAG_ENTRIES_MAX: u64 = 100;
 /// A node that is further behind is reported.
 const LAG_WARNING_ENTRIES: u64 = 10_000;
 /// A node without a response for this long is reported.
@@ -41,7 +41,7 @@ pub const NO_QUORUM_ADVICE: &str = "check the network between the nodes, and sta
 
 type Metrics = RaftMetrics<TypeConfig>;
 
-pub(in crate::raft) fn metrics(node: &RaftNode<TypeConfig>) -> Metrics {
+pub(in crate::raft) fn raft_metrics(node: &RaftNode<TypeConfig>) -> Metrics {
     node.metrics().borrow_watched().clone()
 }
 
@@ -52,12 +52,12 @@ pub(in crate::raft) fn unavailable_error(error: impl std::fmt::Display) -> Error
 /// Returns the identity of this node, and its addresses.
 pub fn local_member(database: &Database) -> Result<(ReplicaIdentity, MemberAddresses)> {
     let no_cluster_error = || Error::invalid("the database belongs to no cluster");
-    let (_, member) = database.shard.applied_member().ok_or_else(no_cluster_error)?;
-    let membership = membership_from_bytes(&member.members.bytes)?;
-    let node = member.identity.node;
+    let (_, member) = database.shard.applied_member_state().ok_or_else(no_cluster_error)?;
+    let membership = membership_from_bytes(&member.membership.bytes)?;
+    let node_id = member.identity.node_id;
     let dir = &database.shard.env.dir;
-    let addresses = membership.get_node(&node).cloned();
-    let addresses = addresses.ok_or_else(|| RetirementReason::Removed.error(node, dir))?;
+    let addresses = membership.get_node(&node_id).cloned();
+    let addresses = addresses.ok_or_else(|| RetirementReason::Removed.to_error(node_id, dir))?;
     Ok((member.identity, addresses))
 }
 
@@ -68,9 +68,9 @@ pub fn copy_sources(
     missing: Option<&MissingEntries>,
 ) -> Result<(wire::Target, Vec<String>)> {
     let no_cluster_error = || Error::invalid("the database belongs to no cluster");
-    let (_, member) = database.shard.applied_member().ok_or_else(no_cluster_error)?;
+    let (_, member) = database.shard.applied_member_state().ok_or_else(no_cluster_error)?;
     let preferred = missing.map(|missing| missing.leader_vote.leader_id.voted_for);
-    peer_addresses(&member, database.shard.env.group, preferred)
+    peer_addresses(&member, database.shard.env.group_id, preferred)
 }
 
 /// Returns the identity of `member` in the group with the number `group`, and the addresses at which the other nodes
@@ -80,13 +80,14 @@ pub(in crate::raft) fn peer_addresses(
     group: u32,
     preferred: Option<NodeId>,
 ) -> Result<(wire::Target, Vec<String>)> {
-    let membership = membership_from_bytes(&member.members.bytes)?;
-    let local_id = member.identity.node;
+    let membership = membership_from_bytes(&member.membership.bytes)?;
+    let local_id = member.identity.node_id;
     let mut others: Vec<_> =
         membership.nodes().filter(|(node_id, _)| **node_id != local_id).collect();
     let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-    others
-        .cold_sort_by_key(|(node_id, _)| (Some(**node_id) != preferred, !voters.contains(node_id)));
+    others.size_optimized_sort_by_key(|(node_id, _)| {
+        (Some(**node_id) != preferred, !voters.contains(node_id))
+    });
     let addresses = others.into_iter().map(|(_, other)| other.peer_address().to_owned()).collect();
     Ok((identity_target(Recipient { node: member.identity, group }), addresses))
 }
@@ -94,7 +95,7 @@ pub(in crate::raft) fn peer_addresses(
 /// Returns the error that has stopped Raft on this node, if any. After a failed write, Raft does not trust its data in
 /// memory. The process must end and read the log again.
 pub fn fatal_error(node: &RaftNode<TypeConfig>) -> Option<Error> {
-    let error = metrics(node).running_state.err()?;
+    let error = raft_metrics(node).running_state.err()?;
     Some(Error::new(Code::StorageFailed, error.to_string()))
 }
 
@@ -103,28 +104,31 @@ pub fn other_members(
     node: &RaftNode<TypeConfig>,
     local_id: NodeId,
 ) -> BTreeMap<NodeId, MemberAddresses> {
-    let metrics = metrics(node);
+    let metrics = raft_metrics(node);
     let nodes = metrics.membership_config.nodes().filter(|(node_id, _)| **node_id != local_id);
-    nodes.map(|(node_id, member)| (*node_id, member.clone())).collect()
+    nodes.map(|(node_id, addresses)| (*node_id, addresses.clone())).collect()
 }
 
 /// Returns all nodes of the cluster with their records. `node` and `database` must be those of group 0.
-pub fn records(
+pub fn member_records(
     node: &RaftNode<TypeConfig>,
     database: &Database,
 ) -> Result<BTreeMap<NodeId, NodeRecord>> {
     let members = node.server_metrics().borrow_watched().membership_config.clone();
-    node_records::for_members(members.membership(), database)
+    node_records::load_for_members(members.membership(), database)
 }
 
 /// Returns the addresses of a node.
-pub fn member(node: &RaftNode<TypeConfig>, node_id: NodeId) -> Option<MemberAddresses> {
+pub fn find_member_addresses(
+    node: &RaftNode<TypeConfig>,
+    node_id: NodeId,
+) -> Option<MemberAddresses> {
     node.server_metrics().borrow_watched().membership_config.get_node(&node_id).cloned()
 }
 
 /// Returns the nodes that vote.
 pub fn voters(node: &RaftNode<TypeConfig>) -> BTreeSet<NodeId> {
-    metrics(node).membership_config.voter_ids().collect()
+    raft_metrics(node).membership_config.voter_ids().collect()
 }
 
 /// Returns the leader, as far as this node knows it.
@@ -135,7 +139,7 @@ pub fn leader(node: &RaftNode<TypeConfig>) -> Option<(NodeId, MemberAddresses)> 
     Some((leader, metrics.membership_config.get_node(&leader)?.clone()))
 }
 
-/// Asks the other nodes whether this node still leads. Fails with `not_leader` if it does not.
+/// Asks the other nodes whether this node still leads. Fails with `Code::NotLeader` if it does not.
 pub async fn confirm_leadership(node: &RaftNode<TypeConfig>) -> Result<()> {
     match node.ensure_linearizable(ReadPolicy::ReadIndex).await {
         Ok(_) => Ok(()),
@@ -150,7 +154,7 @@ pub async fn promote_learners_loop(node: RaftNode<TypeConfig>, database: Arc<Dat
     let mut pending_joint_log_id = None;
     loop {
         TypeConfig::sleep(POLL_INTERVAL).await;
-        let metrics = metrics(&node);
+        let metrics = raft_metrics(&node);
         if metrics.running_state.is_err() {
             return;
         }
@@ -158,7 +162,7 @@ pub async fn promote_learners_loop(node: RaftNode<TypeConfig>, database: Arc<Dat
         else {
             continue;
         };
-        let last = metrics.last_log_index.unwrap_or(0);
+        let last_log_index = metrics.last_log_index.unwrap_or(0);
         let membership = &metrics.membership_config;
         // A leader of an earlier version changes the voters in two steps. If it is lost between them, every decision
         // needs a majority of the old and of the new voters, until the next leader makes the second step.
@@ -177,21 +181,28 @@ pub async fn promote_learners_loop(node: RaftNode<TypeConfig>, database: Arc<Dat
             let matched = replication.get(node_id).copied().flatten();
             !voters.contains(node_id)
                 && has_recent_response(&metrics, *node_id)
-                && matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
+                && matched.is_some_and(|matched| {
+                    matched.index + CAUGHT_UP_LAG_ENTRIES_MAX >= last_log_index
+                })
         };
-        let ready: Vec<NodeId> =
+        let caught_up_learners: Vec<NodeId> =
             membership.nodes().map(|(node_id, _)| *node_id).filter(has_caught_up).collect();
-        if ready.is_empty() {
+        if caught_up_learners.is_empty() {
             continue;
         }
-        if database.shard.current().groups().is_some() && voters.len() >= VOTERS_MAX {
+        if database.shard.current_state().multi_group_directory().is_some()
+            && voters.len() >= GROUP_0_VOTERS_MAX
+        {
             continue;
         }
         // If it fails, the next iteration tries again.
         let records =
-            node_records::for_members(membership.membership(), &database).unwrap_or_default();
-        let may_vote = |record: &NodeRecord| record.role == NodeRole::Voter && !record.is_gone();
-        let next = ready.into_iter().find(|node_id| records.get(node_id).is_some_and(may_vote));
+            node_records::load_for_members(membership.membership(), &database).unwrap_or_default();
+        let may_vote =
+            |record: &NodeRecord| record.role == NodeRole::Voter && !record.is_permanently_absent();
+        let next = caught_up_learners
+            .into_iter()
+            .find(|node_id| records.get(node_id).is_some_and(may_vote));
         if let Some(node_id) = next {
             // Promote one node at a time. If it fails, the next iteration tries again.
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([node_id]));
@@ -208,10 +219,10 @@ pub async fn check_removal(
 ) -> Result<MemberAddresses> {
     let deadline = TypeConfig::now() + FIRST_CONTACT_TIMEOUT;
     loop {
-        let checked = check_removal_now(&metrics(node), node_id);
-        let is_transient = checked.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
+        let result = check_removal_now(&raft_metrics(node), node_id);
+        let is_transient = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
         if !is_transient || TypeConfig::now() > deadline {
-            return checked;
+            return result;
         }
         TypeConfig::sleep(POLL_INTERVAL / 10).await;
     }
@@ -220,7 +231,7 @@ pub async fn check_removal(
 /// [`check_removal`] with the responses that the leader has received so far.
 fn check_removal_now(metrics: &Metrics, node_id: NodeId) -> Result<MemberAddresses> {
     let membership = &metrics.membership_config;
-    let Some(member) = membership.get_node(&node_id).cloned() else {
+    let Some(addresses) = membership.get_node(&node_id).cloned() else {
         return Err(Error::new(Code::NotFound, format!("the cluster has no node {node_id}")));
     };
     if !has_majority(metrics) {
@@ -241,7 +252,7 @@ fn check_removal_now(metrics: &Metrics, node_id: NodeId) -> Result<MemberAddress
             ),
         ));
     }
-    Ok(member)
+    Ok(addresses)
 }
 
 /// Removes another node from the cluster, if [`check_removal`] allows it. This node must lead.
@@ -250,10 +261,10 @@ pub async fn remove(
     database: &Arc<Database>,
     node_id: NodeId,
 ) -> Result<()> {
-    let member = check_removal(node, node_id).await?;
+    let addresses = check_removal(node, node_id).await?;
     let task_database = database.clone();
     let task = tokio::task::spawn_blocking(move || {
-        add_node::reserve_node_id(&task_database, node_id, member)
+        add_node::reserve_node_id(&task_database, node_id, addresses)
     });
     task.await.map_err(unavailable_error)??;
     if voters(node).contains(&node_id) {
@@ -268,7 +279,7 @@ pub async fn remove(
 
 /// Transfers the leadership to `node_id`, or to any other voter if `node_id` is 0. Returns when that node leads.
 pub async fn transfer_leadership(node: &RaftNode<TypeConfig>, node_id: NodeId) -> Result<()> {
-    let initial_metrics = metrics(node);
+    let initial_metrics = raft_metrics(node);
     if node_id == initial_metrics.id {
         return Ok(());
     }
@@ -277,13 +288,13 @@ pub async fn transfer_leadership(node: &RaftNode<TypeConfig>, node_id: NodeId) -
         .voter_ids()
         .filter(|voter| *voter != initial_metrics.id)
         .collect();
-    let rank = |voter: &&NodeId| {
+    let suitability = |voter: &&NodeId| {
         let matched =
             initial_metrics.replication.as_ref().and_then(|all| all.get(*voter).copied().flatten());
         (has_recent_response(&initial_metrics, **voter), matched.map_or(0, |matched| matched.index))
     };
     let target = match node_id {
-        0 => voters.iter().max_by_key(rank).copied(),
+        0 => voters.iter().max_by_key(suitability).copied(),
         node_id => voters.iter().find(|voter| **voter == node_id).copied(),
     };
     let target = target.ok_or_else(|| {
@@ -297,7 +308,7 @@ pub async fn transfer_leadership(node: &RaftNode<TypeConfig>, node_id: NodeId) -
     node.trigger().transfer_leader(target).await.map_err(unavailable_error)?;
     let deadline = TypeConfig::now() + Duration::from_secs(5);
     while TypeConfig::now() < deadline {
-        let current_metrics = metrics(node);
+        let current_metrics = raft_metrics(node);
         if current_metrics.current_leader == Some(target) {
             return Ok(());
         }
@@ -308,10 +319,11 @@ pub async fn transfer_leadership(node: &RaftNode<TypeConfig>, node_id: NodeId) -
 
 /// Transfers the leadership to the voter `node_id` if it has caught up.
 pub async fn transfer_if_caught_up(node: &RaftNode<TypeConfig>, node_id: NodeId) -> Result<()> {
-    let metrics = metrics(node);
-    let last = metrics.last_log_index.unwrap_or(0);
+    let metrics = raft_metrics(node);
+    let last_log_index = metrics.last_log_index.unwrap_or(0);
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&node_id).copied().flatten());
-    let has_caught_up = matched.is_some_and(|log_id| log_id.index + CAUGHT_UP_ENTRIES >= last);
+    let has_caught_up =
+        matched.is_some_and(|log_id| log_id.index + CAUGHT_UP_LAG_ENTRIES_MAX >= last_log_index);
     match has_caught_up && has_recent_response(&metrics, node_id) {
         true => transfer_leadership(node, node_id).await,
         false => Err(unavailable_error(format!("node {node_id} has not caught up"))),
@@ -323,7 +335,7 @@ pub async fn transfer_if_caught_up(node: &RaftNode<TypeConfig>, node_id: NodeId)
 pub async fn drain(node: &RaftNode<TypeConfig>) -> Result<()> {
     let config = node.runtime_config();
     config.elect(false);
-    let initial_metrics = metrics(node);
+    let initial_metrics = raft_metrics(node);
     if initial_metrics.current_leader != Some(initial_metrics.id) {
         return Ok(());
     }
@@ -336,19 +348,19 @@ pub async fn drain(node: &RaftNode<TypeConfig>) -> Result<()> {
 }
 
 /// Returns the time since the leader got the last response of a node, in milliseconds.
-pub(in crate::raft) fn since_response_ms(metrics: &Metrics, node_id: NodeId) -> Option<u64> {
-    let last = metrics.heartbeat.as_ref()?.get(&node_id)?.as_ref()?;
-    Some((TypeConfig::now() - **last).as_millis() as u64)
+pub(in crate::raft) fn ms_since_last_response(metrics: &Metrics, node_id: NodeId) -> Option<u64> {
+    let last_ack_time = metrics.heartbeat.as_ref()?.get(&node_id)?.as_ref()?;
+    Some((TypeConfig::now() - **last_ack_time).as_millis() as u64)
 }
 
 /// Whether the node `node_id` has answered this one recently. Only a leader knows this.
 pub fn is_responsive(node: &RaftNode<TypeConfig>, node_id: NodeId) -> bool {
-    has_recent_response(&metrics(node), node_id)
+    has_recent_response(&raft_metrics(node), node_id)
 }
 
 pub(in crate::raft) fn has_recent_response(metrics: &Metrics, node_id: NodeId) -> bool {
     metrics.id == node_id
-        || since_response_ms(metrics, node_id)
+        || ms_since_last_response(metrics, node_id)
             .is_some_and(|ms| u128::from(ms) < UNRESPONSIVE_AFTER.as_millis())
 }
 
@@ -369,12 +381,12 @@ pub fn status(
     local_identity: ReplicaIdentity,
     joining: &BTreeSet<NodeId>,
 ) -> wire::StatusResponse {
-    let metrics = metrics(node);
+    let metrics = raft_metrics(node);
     let membership = &metrics.membership_config;
     let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-    let last = metrics.last_log_index.unwrap_or(0);
-    let is_leader = metrics.current_leader == Some(local_identity.node);
-    let node_status = |(node_id, member): (&NodeId, &MemberAddresses)| {
+    let last_log_index = metrics.last_log_index.unwrap_or(0);
+    let is_leader = metrics.current_leader == Some(local_identity.node_id);
+    let node_status = |(node_id, addresses): (&NodeId, &MemberAddresses)| {
         let role = match () {
             () if metrics.current_leader == Some(*node_id) => "leader",
             () if voters.contains(node_id) => "voter",
@@ -382,21 +394,22 @@ pub fn status(
         };
         let matched =
             metrics.replication.as_ref().and_then(|all| all.get(node_id).copied().flatten());
-        let is_follower = is_leader && *node_id != local_identity.node;
+        let is_follower = is_leader && *node_id != local_identity.node_id;
         wire::NodeStatus {
             node: *node_id,
-            peer_address: member.peer_address().to_owned(),
-            client_address: member.client_address().to_owned(),
+            peer_address: addresses.peer_address().to_owned(),
+            client_address: addresses.client_address().to_owned(),
             role: role.to_owned(),
+            // `behind` counts the entries that the node lacks; `silent_ms` is the time since its last response.
             behind: is_follower
-                .then(|| last.saturating_sub(matched.map_or(0, |log_id| log_id.index))),
-            silent_ms: since_response_ms(&metrics, *node_id).filter(|_| is_follower),
+                .then(|| last_log_index.saturating_sub(matched.map_or(0, |log_id| log_id.index))),
+            silent_ms: ms_since_last_response(&metrics, *node_id).filter(|_| is_follower),
         }
     };
     let nodes: Vec<wire::NodeStatus> = membership.nodes().map(node_status).collect();
     wire::StatusResponse {
         cluster: local_identity.display_id().to_vec().into(),
-        node: local_identity.node,
+        node: local_identity.node_id,
         term: metrics.current_term,
         leader: metrics.current_leader.unwrap_or(0),
         applied: metrics.last_applied.map_or(0, |applied| applied.index),
@@ -409,7 +422,7 @@ pub fn status(
 fn problems(
     metrics: &Metrics,
     nodes: &[wire::NodeStatus],
-    voters: usize,
+    voter_count: usize,
     joining: &BTreeSet<NodeId>,
 ) -> Vec<String> {
     let mut problems = Vec::new();
@@ -419,14 +432,14 @@ fn problems(
         let cause = if is_cut_off { "too few voters respond" } else { "no node leads" };
         problems.push(format!("{cause}, so nothing can be written: {NO_QUORUM_ADVICE}"));
     }
-    let silent = |node: &&wire::NodeStatus| {
+    let is_unresponsive = |node: &&wire::NodeStatus| {
         node.behind.is_some() && !has_recent_response(metrics, node.node)
     };
     let is_response_expected =
         |node: &&wire::NodeStatus| node.silent_ms.is_some() || !joining.contains(&node.node);
-    let missing: Vec<&wire::NodeStatus> =
-        nodes.iter().filter(silent).filter(is_response_expected).collect();
-    for node in &missing {
+    let unresponsive_nodes: Vec<&wire::NodeStatus> =
+        nodes.iter().filter(is_unresponsive).filter(is_response_expected).collect();
+    for node in &unresponsive_nodes {
         let node_id = node.node;
         let address = &node.client_address;
         problems.push(match node.role == "learner" {
@@ -446,7 +459,7 @@ fn problems(
     let is_lagging =
         |node: &&wire::NodeStatus| node.behind.is_some_and(|it| it > LAG_WARNING_ENTRIES);
     for node in nodes.iter().filter(is_lagging).filter(is_response_expected) {
-        if !missing.iter().any(|silent| silent.node == node.node) {
+        if !unresponsive_nodes.iter().any(|unresponsive| unresponsive.node == node.node) {
             problems.push(format!(
                 "node {0} ({1}) is {2} entries behind: it has just started, or its disk or network is slower than the \
                  others. If this stays, remove it with `blockdb cluster remove {0}`, and join with another machine",
@@ -456,14 +469,15 @@ fn problems(
             ));
         }
     }
-    let running = voters - missing.iter().filter(|node| node.role == "voter").count();
-    if voters > 2 && running == voters / 2 + 1 {
+    let running_voter_count =
+        voter_count - unresponsive_nodes.iter().filter(|node| node.role == "voter").count();
+    if voter_count > 2 && running_voter_count == voter_count / 2 + 1 {
         problems.push(format!(
-            "{running} of {voters} voters run: if one more is lost, nothing can be written. Start the others with \
+            "{running_voter_count} of {voter_count} voters run: if one more is lost, nothing can be written. Start the others with \
              `blockdb --db FOLDER serve`"
         ));
     }
-    if voters == 2 && !is_cut_off {
+    if voter_count == 2 && !is_cut_off {
         problems.push(
             "two voters can lose none: add a third node with `blockdb cluster invite` or `blockdb serve --join`".to_owned(),
         );

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::raft::log::encoding::membership_from_bytes;
 use crate::raft::types::{MemberAddresses, Membership, NodeId};
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::read::KeyRange;
 
-const PREFIX: &str = "node/";
+const KEY_PREFIX: &str = "node/";
 
 /// The role of a node in group 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl NodeRole {
     }
 
     /// Whether the node has a vote in group 0, or is on its way to one.
-    pub fn wants_vote(self) -> bool {
+    pub fn is_or_becomes_voter(self) -> bool {
         matches!(self, NodeRole::Voter | NodeRole::Promoting)
     }
 
@@ -89,50 +89,50 @@ pub struct NodeRecord {
 
 impl NodeRecord {
     /// Whether other nodes take its place.
-    pub fn is_gone(&self) -> bool {
+    pub fn is_permanently_absent(&self) -> bool {
         self.absence == Some(NodeAbsence::Gone)
     }
 
     /// Whether it should have replicas of other groups than 0.
-    pub fn keeps_replicas(&self) -> bool {
-        self.role != NodeRole::Learner && !self.is_gone()
+    pub fn should_host_replicas(&self) -> bool {
+        self.role != NodeRole::Learner && !self.is_permanently_absent()
     }
 
-    /// Logs this record for the node `node_id`, which has the addresses `member`.
+    /// Logs this record for the node `node_id`, which has the addresses `addresses`.
     pub(super) fn write(
         &self,
         op: &AdminOp<'_>,
         node_id: NodeId,
-        member: &MemberAddresses,
+        addresses: &MemberAddresses,
     ) -> Result<()> {
         let fields = [
             ("role", Some(self.role.as_str())),
-            ("peer_address", Some(member.peer_address())),
-            ("client_address", Some(member.client_address())),
+            ("peer_address", Some(addresses.peer_address())),
+            ("client_address", Some(addresses.client_address())),
             ("folder", self.folder_id.as_deref()),
             ("absence", self.absence.map(NodeAbsence::as_str)),
         ];
         let object: Object =
             fields.into_iter().filter_map(|(name, text)| Some((name, text?))).collect();
-        op.commit_system_record(&format!("{PREFIX}{node_id}"), &Document::from_value(&object)?)
+        op.commit_system_record(&format!("{KEY_PREFIX}{node_id}"), &Document::from_value(&object)?)
     }
 }
 
 /// Returns all stored records, also those of removed nodes.
 pub(super) fn load_all(database: &Database) -> Result<BTreeMap<NodeId, NodeRecord>> {
     let state = database.shard.snapshot();
-    let view = &state.collections[&state.system_id];
+    let system_collection = &state.collections[&state.system_collection_id];
     let mut records = BTreeMap::new();
-    for leaf in view.scan(&KeyRange::prefix(PREFIX.as_bytes())) {
+    for leaf in system_collection.scan(&KeyRange::prefix(KEY_PREFIX.as_bytes())) {
         let leaf = leaf?;
         let key = leaf.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
-        let node_id = key.and_then(|key| key.strip_prefix(PREFIX)?.parse().ok());
-        if let (Some(node_id), BodySlot::Live { body, .. }) = (node_id, leaf.slot) {
-            let record = Document::from_canonical(body)?;
+        let node_id = key.and_then(|key| key.strip_prefix(KEY_PREFIX)?.parse().ok());
+        if let (Some(node_id), LedgerBodySlot::Live { body, .. }) = (node_id, leaf.body_slot) {
+            let document = Document::from_canonical(body)?;
             let record = NodeRecord {
-                role: NodeRole::from_name(record.text("role")?),
-                folder_id: record.text("folder")?.map(str::to_owned),
-                absence: NodeAbsence::from_name(record.text("absence")?),
+                role: NodeRole::from_name(document.text("role")?),
+                folder_id: document.text("folder")?.map(str::to_owned),
+                absence: NodeAbsence::from_name(document.text("absence")?),
             };
             records.insert(node_id, record);
         }
@@ -143,7 +143,7 @@ pub(super) fn load_all(database: &Database) -> Result<BTreeMap<NodeId, NodeRecor
 /// Returns the record of each of the `members` of group 0. A node without one has bootstrapped the cluster. So has a
 /// voter with the record of another role: the record then belongs to the cluster from whose backup this one was
 /// restored.
-pub(in crate::raft) fn for_members(
+pub(in crate::raft) fn load_for_members(
     members: &Membership,
     database: &Database,
 ) -> Result<BTreeMap<NodeId, NodeRecord>> {
@@ -163,13 +163,13 @@ pub(in crate::raft) fn for_members(
 fn applied_members(database: &Database) -> Result<Membership> {
     let no_cluster_error = || Error::invalid("the database belongs to no cluster");
     membership_from_bytes(
-        &database.shard.applied_member().ok_or_else(no_cluster_error)?.1.members.bytes,
+        &database.shard.applied_member_state().ok_or_else(no_cluster_error)?.1.membership.bytes,
     )
 }
 
 /// Returns the record of each node, as far as this replica of group 0 has applied its log.
-pub fn for_applied_members(database: &Database) -> Result<BTreeMap<NodeId, NodeRecord>> {
-    for_members(&applied_members(database)?, database)
+pub fn load_for_applied_members(database: &Database) -> Result<BTreeMap<NodeId, NodeRecord>> {
+    load_for_members(&applied_members(database)?, database)
 }
 
 /// Changes the record of a node. This node must lead group 0. Logs nothing if the record stays the same.
@@ -180,11 +180,12 @@ pub fn update(
 ) -> Result<()> {
     let op = AdminOp::begin(&database.shard)?;
     let members = applied_members(database)?;
-    let entry = for_members(&members, database)?.remove(&node_id).zip(members.get_node(&node_id));
+    let entry =
+        load_for_members(&members, database)?.remove(&node_id).zip(members.get_node(&node_id));
     let not_found_error =
         || Error::new(Code::NotFound, format!("the cluster has no node {node_id}"));
-    let (before, member) = entry.ok_or_else(not_found_error)?;
-    let mut next = before.clone();
-    change(&mut next);
-    if next == before { Ok(()) } else { next.write(&op, node_id, member) }
+    let (old_record, addresses) = entry.ok_or_else(not_found_error)?;
+    let mut new_record = old_record.clone();
+    change(&mut new_record);
+    if new_record == old_record { Ok(()) } else { new_record.write(&op, node_id, addresses) }
 }

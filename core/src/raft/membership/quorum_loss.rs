@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::add_node::reserve_node_id;
-use super::bootstrap::{is_member, open_stopped_log};
+use super::bootstrap::{is_cluster_folder, open_stopped_log};
 use super::offline_replica::OfflineReplica;
 use super::retirement::{KEEP_FOLDER_ADVICE, RetirementReason};
 use crate::collection::CollectionId;
@@ -32,7 +32,7 @@ use crate::raft::types::{LogId, MemberAddresses, Membership, NodeId};
 use crate::shard::log_generation::forced_recovery::begin_new_generation;
 use crate::shard::log_generation::next_generation;
 use crate::shard::member::{self, ReplicaIdentity};
-use crate::shard::placement::registration::suspend_groups;
+use crate::shard::placement::registration::mark_groups_awaiting_recovery;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::directory::ShardDirectory;
 
@@ -57,7 +57,7 @@ pub(in crate::raft) fn next_cluster_id(earlier: [u8; 16], random: [u8; 10]) -> [
 }
 
 /// Whether the cluster `newer` continues the cluster `earlier`, possibly with others between them.
-pub fn supersedes(newer: [u8; 16], earlier: [u8; 16]) -> bool {
+pub fn is_successor_cluster(newer: [u8; 16], earlier: [u8; 16]) -> bool {
     // The number can overflow, so only the distance counts (RFC 1982).
     let distance = recovery_counter(newer).wrapping_sub(recovery_counter(earlier));
     newer[..4] == earlier[..4] && (1..1 << 15).contains(&distance)
@@ -69,31 +69,38 @@ fn recovery_counter(cluster_id: [u8; 16]) -> u16 {
 
 /// Returns the end of the log of the stopped node in `dir`.
 pub fn log_end(dir: &Path, options: &Options) -> Result<RaftLogEnd> {
-    let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
-    let (id, restart) = load_restart_point(dir, options)?;
-    let (log, last) = open_log(dir, options, id, &restart)?;
+    let _lock = recovery::acquire_folder_lock(&*options.host.vfs, dir, false)?;
+    let (database_id, restart_point) = load_restart_point(dir, options)?;
+    let (log, last) = open_log(dir, options, database_id, &restart_point)?;
     log.close()?;
-    Ok(to_log_end(&restart, last))
+    Ok(to_log_end(&restart_point, last))
 }
 
-/// Returns the ends of the logs of all further groups on the stopped node in `dir`. A group has none if the node has
-/// no complete replica of it.
+/// Returns the ends of the logs of all groups other than group 0 on the stopped node in `dir`. A group has none
+/// if the node has no complete replica of it.
 pub fn group_log_ends(dir: &Path, options: &Options) -> Result<BTreeMap<u32, Option<RaftLogEnd>>> {
-    let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
-    let end_of = |group: u32| {
+    let _lock = recovery::acquire_folder_lock(&*options.host.vfs, dir, false)?;
+    let group_and_log_end = |group: u32| {
         let dir = group_dir(dir, group);
+        // `of_group` sets the number of the Raft group that the folder belongs to.
         let options = options.clone().of_group(group);
-        let (id, restart) = match load_restart_point(&dir, &options) {
+        let (database_id, restart_point) = match load_restart_point(&dir, &options) {
             Err(error) if matches!(error.code(), Code::InvalidArgument | Code::NotFound) => {
                 return Ok((group, None));
             }
             loaded => loaded?,
         };
-        let (log, last) = open_log(&dir, &options, id, &restart)?;
+        let (log, last) = open_log(&dir, &options, database_id, &restart_point)?;
         log.close()?;
-        Ok((group, Some(to_log_end(&restart, last))))
+        Ok((group, Some(to_log_end(&restart_point, last))))
     };
-    load_restart_point(dir, options)?.1.groups.iter().copied().map(end_of).collect()
+    load_restart_point(dir, options)?
+        .1
+        .other_groups
+        .iter()
+        .copied()
+        .map(group_and_log_end)
+        .collect()
 }
 
 /// Makes the stopped node in `dir` the only voter of group 0, in a new cluster. `erasures` is a file of erasures,
@@ -111,23 +118,27 @@ pub fn force_new_cluster(
         .get_node(&end.node)
         .cloned()
         .ok_or_else(|| removed_node_error(end.node, dir))?;
-    OfflineReplica::change(dir, options, |replica| {
+    OfflineReplica::open_and_modify(dir, options, |replica| {
         let database = &replica.database;
         let state = replica.database.shard.snapshot();
-        let directory = state.directory.clone().unwrap_or_default();
+        // The directory records the further groups and which collections they have.
+        let directory = state.group_directory.clone().unwrap_or_default();
         let used_generations =
             state.collections.values().map(|view| view.descriptor.log_generation());
         let now_us = options.host.clock.wall_us();
         let generation = next_generation(used_generations.chain(directory.generations()), now_us);
-        let applied = renew_origins(database, generation, &directory, erasures.as_ref())?;
-        suspend_groups(&database.shard, generation)?;
+        let applied_erasures =
+            begin_generation_with_erasures(database, generation, &directory, erasures.as_ref())?;
+        mark_groups_awaiting_recovery(&database.shard, generation)?;
         // The ids of the old replicas contain these numbers.
         for (node_id, member) in old_members.nodes() {
             reserve_node_id(database, *node_id, member.clone())?;
         }
         RetirementReason::remove(&*options.host.vfs, dir)?;
         // The members come last. After a crash before them, the node cannot lead, and the command can be repeated.
-        replica.set_members(single_voter_membership(end.node, addresses)?).map(|()| applied)
+        replica
+            .set_members(single_voter_membership(end.node, addresses)?)
+            .map(|()| applied_erasures)
     })
 }
 
@@ -137,34 +148,36 @@ fn read_erasures(dir: &Path, options: &Options, text: Option<&str>) -> Result<Op
         .transpose()
 }
 
-/// Gives the logs new origins, and repeats the `erasures` that the replica has missed.
-fn renew_origins(
+/// Begins the log generation `generation`, and repeats the `erasures` that the replica has missed.
+fn begin_generation_with_erasures(
     database: &Database,
     generation: u64,
     directory: &ShardDirectory,
     erasures: Option<&ErasureFile>,
 ) -> Result<AppliedErasures> {
-    let mut applied = AppliedErasures::default();
+    let mut applied_erasures = AppliedErasures::default();
     begin_new_generation(&database.shard, generation, directory, &mut |view| match erasures {
-        Some(file) => file.missed_erasures(view, &mut applied),
+        Some(file) => file.missed_erasures(view, &mut applied_erasures),
         None => Ok(Positions::default()),
     })?;
-    Ok(applied)
+    Ok(applied_erasures)
 }
 
 /// Gives the stopped node in `dir` the id of a new cluster, so that the old nodes refuse its new entries. Returns the
 /// old members.
 fn assign_new_cluster_id(dir: &Path, options: &Options) -> Result<Membership> {
     let vfs = &*options.host.vfs;
-    let _lock = recovery::take_lock(vfs, dir, false)?;
-    let (id, mut restart) = load_restart_point(dir, options)?;
-    let member = restart.member.as_mut().ok_or_else(no_cluster_error)?;
-    let members = membership_from_bytes(&member.members.bytes)?;
-    if members.get_node(&member.identity.node).is_none() {
-        return Err(removed_node_error(member.identity.node, dir));
+    let _lock = recovery::acquire_folder_lock(vfs, dir, false)?;
+    let (database_id, mut restart_point) = load_restart_point(dir, options)?;
+    let member_state = restart_point.member_state.as_mut().ok_or_else(no_cluster_error)?;
+    let members = membership_from_bytes(&member_state.membership.bytes)?;
+    if members.get_node(&member_state.identity.node_id).is_none() {
+        return Err(removed_node_error(member_state.identity.node_id, dir));
     }
-    member.identity.group = next_cluster_id(member.identity.group, options.host.random.array());
-    restart.store(vfs, dir, id, recovery::SHARD_NUMBER)?;
+    // The `group_id` of group 0 is the id of the cluster.
+    member_state.identity.group_id =
+        next_cluster_id(member_state.identity.group_id, options.host.random.random_bytes());
+    restart_point.store(vfs, dir, database_id, recovery::SHARD_NUMBER)?;
     Ok(members)
 }
 
@@ -172,8 +185,8 @@ fn assign_new_cluster_id(dir: &Path, options: &Options) -> Result<Membership> {
 /// group 0, and keeps those of further groups.
 pub fn prepare_to_rejoin(dir: &Path, options: &Options) -> Result<()> {
     let vfs = &*options.host.vfs;
-    let _lock = recovery::take_lock(vfs, dir, false)?;
-    if !is_member(options, dir)? {
+    let _lock = recovery::acquire_folder_lock(vfs, dir, false)?;
+    if !is_cluster_folder(options, dir)? {
         return Err(no_cluster_error());
     }
     RetirementReason::remove(vfs, dir)?;
@@ -186,7 +199,7 @@ pub fn read_replica<T>(
     options: &Options,
     read: impl FnOnce(&Database) -> T,
 ) -> Result<T> {
-    OfflineReplica::read(dir, options, |replica| Ok(read(&replica.database)))
+    OfflineReplica::open_and_read(dir, options, |replica| Ok(read(&replica.database)))
 }
 
 /// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no
@@ -199,10 +212,10 @@ pub fn replica_log_end(dir: &Path, options: &Options) -> Result<Option<RaftLogEn
     }
     // A replica that has just stopped may still be closing, which also changes its restart point.
     let _lock = recovery::wait_for_lock(dir, &options.clone().create(false).wait_ms(10_000))?;
-    let Some((id, restart)) = load()? else { return Ok(None) };
-    let (log, last) = open_log(dir, options, id, &restart)?;
+    let Some((database_id, restart_point)) = load()? else { return Ok(None) };
+    let (log, last) = open_log(dir, options, database_id, &restart_point)?;
     log.close()?;
-    Ok(Some(to_log_end(&restart, last)))
+    Ok(Some(to_log_end(&restart_point, last)))
 }
 
 /// Makes the stopped replica of a further group in `dir` its only voter, with the identity `successor` and the
@@ -216,33 +229,34 @@ pub fn force_sole_voter(
     directory: &ShardDirectory,
     erasures: Option<&str>,
 ) -> Result<AppliedErasures> {
-    let applied = OfflineReplica::change(dir, options, |replica| {
-        let root_id = replica.database.shard.env.root_id;
+    let applied_erasures = OfflineReplica::open_and_modify(dir, options, |replica| {
+        let root_id = replica.database.shard.env.root_database_id;
         let erasures = erasures.map(|text| ErasureFile::for_recovery(text, root_id)).transpose()?;
-        replica.set_members(single_voter_membership(successor.node, addresses)?)?;
-        renew_origins(&replica.database, generation, directory, erasures.as_ref())
+        replica.set_members(single_voter_membership(successor.node_id, addresses)?)?;
+        begin_generation_with_erasures(&replica.database, generation, directory, erasures.as_ref())
     })?;
     let vfs = &*options.host.vfs;
-    let _lock = recovery::take_lock(vfs, dir, false)?;
-    let (id, mut restart) =
+    let _lock = recovery::acquire_folder_lock(vfs, dir, false)?;
+    let (database_id, mut restart_point) =
         RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)?.ok_or_else(no_cluster_error)?;
     RetirementReason::remove(vfs, dir)?;
     // The identity comes last. After a crash before it, all of this is repeated.
-    restart.member.as_mut().ok_or_else(no_cluster_error)?.identity = successor;
-    restart.store(vfs, dir, id, recovery::SHARD_NUMBER).map(|()| applied)
+    restart_point.member_state.as_mut().ok_or_else(no_cluster_error)?.identity = successor;
+    restart_point.store(vfs, dir, database_id, recovery::SHARD_NUMBER).map(|()| applied_erasures)
 }
 
 /// The error for the folder of a removed node. The cluster has gone on without this node, so it lacks later writes.
 fn removed_node_error(node: NodeId, dir: &Path) -> Error {
-    let removed = RetirementReason::Removed.error(node, dir);
+    let removed = RetirementReason::Removed.to_error(node, dir);
     Error::new(
         removed.code(),
         format!("{}. Use the folder of another node to recover the cluster", removed.detail()),
     )
 }
 
-fn single_voter_membership(node: NodeId, member: MemberAddresses) -> Result<Membership> {
-    let members = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]));
+fn single_voter_membership(node: NodeId, addresses: MemberAddresses) -> Result<Membership> {
+    let members =
+        Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, addresses)]));
     members.map_err(|error| Error::new(Code::Internal, error.to_string()))
 }
 
@@ -253,13 +267,14 @@ fn no_cluster_error() -> Error {
 fn load_restart_point(dir: &Path, options: &Options) -> Result<(CollectionId, RestartPoint)> {
     let vfs = &*options.host.vfs;
     match RestartPoint::load(vfs, dir, recovery::SHARD_NUMBER)? {
-        Some(stored) => match &stored.1.member {
+        Some(stored) => match &stored.1.member_state {
             Some(member)
                 if RetirementReason::load(vfs, dir)? == Some(RetirementReason::Removed) =>
             {
-                Err(removed_node_error(member.identity.node, dir))
+                Err(removed_node_error(member.identity.node_id, dir))
             }
-            Some(_) if stored.1.is_light => Err(Error::invalid(format!(
+            // A light node stores only the system collection of group 0, and never votes.
+            Some(_) if stored.1.is_light_replica => Err(Error::invalid(format!(
                 "{} belongs to a light node, which lacks the collections of group 0: use the folder of a voter, or restore \
                  a backup. {KEEP_FOLDER_ADVICE}",
                 dir.display()
@@ -268,7 +283,9 @@ fn load_restart_point(dir: &Path, options: &Options) -> Result<(CollectionId, Re
             None => Err(no_cluster_error()),
         },
         None => match read_copy_marker(vfs, dir)? {
-            Some((_, old_restart)) => Err(incomplete_copy_error(dir, old_restart.member.as_ref())?),
+            Some((_, old_restart_point)) => {
+                Err(incomplete_copy_error(dir, old_restart_point.member_state.as_ref())?)
+            }
             None => Err(no_cluster_error()),
         },
     }
@@ -277,18 +294,18 @@ fn load_restart_point(dir: &Path, options: &Options) -> Result<(CollectionId, Re
 /// Returns the error for a folder whose copy was interrupted. `old_node` is the node whose data was to be replaced, if
 /// the folder was not that of a new node.
 fn incomplete_copy_error(dir: &Path, old_node: Option<&member::MemberState>) -> Result<Error> {
-    let mut others = Vec::new();
+    let mut other_members = Vec::new();
     if let Some(old_node) = old_node {
-        let members = membership_from_bytes(&old_node.members.bytes)?;
-        let local_id = old_node.identity.node;
+        let members = membership_from_bytes(&old_node.membership.bytes)?;
+        let local_id = old_node.identity.node_id;
         let other_nodes = members.nodes().filter(|(node_id, _)| **node_id != local_id);
-        others.extend(
+        other_members.extend(
             other_nodes.map(|(node_id, it)| format!("node {node_id} ({})", it.client_address())),
         );
     }
-    let others = match others.is_empty() {
+    let others = match other_members.is_empty() {
         true => String::new(),
-        false => format!(" The other members were {}.", others.join(", ")),
+        false => format!(" The other members were {}.", other_members.join(", ")),
     };
     let dir = dir.display();
     Ok(Error::invalid(format!(
@@ -303,16 +320,16 @@ fn incomplete_copy_error(dir: &Path, old_node: Option<&member::MemberState>) -> 
 fn open_log(
     dir: &Path,
     options: &Options,
-    id: CollectionId,
-    restart: &RestartPoint,
+    database_id: CollectionId,
+    restart_point: &RestartPoint,
 ) -> Result<(RaftLog, LogId)> {
-    let log = open_stopped_log(options, dir, id)?;
-    let last = log.store()?.last();
-    let term = restart.member.as_ref().map_or(0, |member| member.term);
-    Ok((log, last.unwrap_or_else(|| LogId::new_term_index(term, restart.applied))))
+    let log = open_stopped_log(options, dir, database_id)?;
+    let last = log.store()?.last_log_id();
+    let term = restart_point.member_state.as_ref().map_or(0, |member| member.term);
+    Ok((log, last.unwrap_or_else(|| LogId::new_term_index(term, restart_point.applied_index))))
 }
 
-fn to_log_end(restart: &RestartPoint, last: LogId) -> RaftLogEnd {
-    let node = restart.member.as_ref().map_or(0, |member| member.identity.node);
+fn to_log_end(restart_point: &RestartPoint, last: LogId) -> RaftLogEnd {
+    let node = restart_point.member_state.as_ref().map_or(0, |member| member.identity.node_id);
     RaftLogEnd { term: last.leader_id.term, index: last.index, node }
 }

@@ -46,13 +46,13 @@ use openraft::raft::VoteRequest;
 use openraft::type_config::TypeConfigExt;
 
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::raft::consensus::RaftNode;
 use crate::raft::leader::read_index::VoterAck;
 use crate::raft::log::raft_log::{RaftLog, RaftLogSummary};
 use crate::raft::state_transfer::missing_entries::MissingEntries;
-use crate::raft::types::{GroupTypes, LogId, NodeId, Vote};
+use crate::raft::types::{GroupTypeConfig, LogId, NodeId, Vote};
 
 /// How long a node waits for the responses of all other voters, if no node leads.
 pub const ALL_VOTERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,7 +81,7 @@ pub struct PeerLogReport {
     /// The newest vote of the member.
     pub vote: Option<Vote>,
     /// The last entry in the log of the member.
-    pub last: Option<LogId>,
+    pub last_log_id: Option<LogId>,
     /// The newest entry that the member knows to be committed.
     pub committed: Option<LogId>,
     /// Whether the member leads the group.
@@ -92,14 +92,14 @@ pub struct PeerLogReport {
 
 impl PeerLogReport {
     /// Returns what the member `node`, which uses `log`, knows about node `peer`.
-    pub fn capture<C: GroupTypes>(node: &RaftNode<C>, log: &RaftLog, peer: NodeId) -> Self {
+    pub fn capture<C: GroupTypeConfig>(node: &RaftNode<C>, log: &RaftLog, peer: NodeId) -> Self {
         let metrics = node.metrics().borrow_watched().clone();
         let is_leader = metrics.state == ServerState::Leader;
-        let RaftLogSummary { vote, last, committed } = log.summary();
+        let RaftLogSummary { vote, last_log_id: last, committed } = log.summary();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&peer).copied());
         PeerLogReport {
             vote: if is_leader { Some(metrics.vote) } else { vote },
-            last,
+            last_log_id: last,
             committed,
             is_leader,
             acknowledged: matched.flatten().filter(|_| is_leader),
@@ -109,9 +109,10 @@ impl PeerLogReport {
     /// Returns the entries that the node with this `log` lacks although it has acknowledged them to this member.
     fn entries_lost_by(&self, log: &RaftLog) -> Option<MissingEntries> {
         let leader_vote = self.vote?;
+        // A lost acknowledged entry is never sent again, so it is treated like one that the leader has purged.
         let last_purged = self.acknowledged?;
         let lost = MissingEntries { leader_vote, last_purged };
-        log.reason_to_keep_data(&lost).is_none().then_some(lost)
+        log.reason_to_skip_full_copy(&lost).is_none().then_some(lost)
     }
 }
 
@@ -134,7 +135,7 @@ enum RejoinPhase {
 /// each message.
 #[derive(Debug)]
 pub struct RejoinGate {
-    /// `Rejoin::run` advances it while the node rejoins its group. The handlers of messages read
+    /// `RejoinTask::run` advances it while the node rejoins its group. The handlers of messages read
     /// it, and can set `RejoinPhase::Failed`.
     phase: Mutex<RejoinPhase>,
     /// Whether the node was the only voter of its group when it started.
@@ -145,7 +146,7 @@ impl RejoinGate {
     /// Whether the message of the leader with the vote `leader` shows that the folder of this node is an older copy:
     /// the node is the only voter that it knows, but another one leads. Then the node takes no part in its group any
     /// more.
-    pub(in crate::raft) fn detect_stale_folder<C: GroupTypes>(
+    pub(in crate::raft) fn detect_stale_folder<C: GroupTypeConfig>(
         &self,
         leader: &Vote,
         node: &RaftNode<C>,
@@ -165,7 +166,7 @@ impl RejoinGate {
         let local_vote = log.summary().vote;
         let is_stale = is_sole_voter && !local_vote.is_some_and(|local_vote| *leader < local_vote);
         if is_stale {
-            self.set(RejoinPhase::Failed);
+            self.set_phase(RejoinPhase::Failed);
             node.runtime_config().elect(false);
         }
         is_stale
@@ -181,7 +182,7 @@ impl RejoinGate {
     }
 
     /// Whether the node may vote for a candidate whose log ends with `last`.
-    pub fn may_elect(&self, last: Option<&LogId>) -> bool {
+    pub fn may_vote_for(&self, last: Option<&LogId>) -> bool {
         match &*self.phase.lock() {
             RejoinPhase::QueryingPeers | RejoinPhase::StaleMembership(_) | RejoinPhase::Failed => {
                 false
@@ -192,14 +193,14 @@ impl RejoinGate {
     }
 
     /// Whether the vote in the log of the node is at least as new as each vote that the node has given.
-    pub(in crate::raft) fn knows_votes(&self) -> bool {
+    pub(in crate::raft) fn is_vote_up_to_date(&self) -> bool {
         matches!(*self.phase.lock(), RejoinPhase::CatchingUp(_) | RejoinPhase::Complete)
     }
 
     /// Returns what the node `local_id` with this `log` can state about its votes. `None` while it may have forgotten
     /// one.
     pub fn voter_ack(&self, local_id: NodeId, log: &RaftLog) -> Option<VoterAck> {
-        let vote = self.knows_votes().then(|| log.summary().vote)?;
+        let vote = self.is_vote_up_to_date().then(|| log.summary().vote)?;
         Some(VoterAck { node: local_id, term: vote?.leader_id.term })
     }
 
@@ -207,21 +208,21 @@ impl RejoinGate {
         *self.phase.lock() == RejoinPhase::Complete
     }
 
-    fn set(&self, phase: RejoinPhase) {
+    fn set_phase(&self, phase: RejoinPhase) {
         *self.phase.lock() = phase;
     }
 }
 
 /// The task that rejoins a node to its group.
-pub struct Rejoin<C: GroupTypes> {
+pub struct RejoinTask<C: GroupTypeConfig> {
     node: RaftNode<C>,
     log: RaftLog,
     /// The sets of voters that need a majority each.
-    voters: Vec<BTreeSet<NodeId>>,
+    voter_sets: Vec<BTreeSet<NodeId>>,
     gate: Arc<RejoinGate>,
 }
 
-impl<C: GroupTypes> Rejoin<C> {
+impl<C: GroupTypeConfig> RejoinTask<C> {
     /// Begins the rejoin of a node that has just started and uses `log`. This must happen before other nodes can reach
     /// it.
     pub async fn begin(node: RaftNode<C>, log: RaftLog) -> Result<Self> {
@@ -231,14 +232,15 @@ impl<C: GroupTypes> Rejoin<C> {
             voters.await.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
         let local_id = node.metrics().borrow_watched().id;
         let was_sole_voter = voters.iter().flatten().all(|voter| *voter == local_id);
-        let phase = if bug!("vote_before_asking") {
+        // `seeded_bug!` is true only in test builds that seed this defect on purpose.
+        let phase = if seeded_bug!("vote_before_asking") {
             RejoinPhase::Complete
         } else {
             RejoinPhase::QueryingPeers
         };
         node.runtime_config().elect(phase == RejoinPhase::Complete);
         let gate = Arc::new(RejoinGate { phase: Mutex::new(phase), was_sole_voter });
-        Ok(Rejoin { node, log, voters, gate })
+        Ok(RejoinTask { node, log, voter_sets: voters, gate })
     }
 
     /// The gate that the handlers of messages must check.
@@ -268,31 +270,34 @@ impl<C: GroupTypes> Rejoin<C> {
         // Send a request to each other voter.
         let local_id = self.node.metrics().borrow_watched().id;
         let request_report = &request_report;
-        let request_after = |peer: NodeId, pause: Duration| async move {
-            C::sleep(pause).await;
+        let request_after = |peer: NodeId, delay: Duration| async move {
+            C::sleep(delay).await;
             (peer, request_report(peer).await)
         };
-        let request_all = |peers: &BTreeSet<NodeId>, pause: Duration| -> FuturesUnordered<_> {
-            peers.iter().map(|peer| request_after(*peer, pause)).collect()
+        let request_all = |peers: &BTreeSet<NodeId>, delay: Duration| -> FuturesUnordered<_> {
+            peers.iter().map(|peer| request_after(*peer, delay)).collect()
         };
-        let mut peers = other_voters(&self.voters, local_id);
+        let mut peers = other_voters(&self.voter_sets, local_id);
         let mut requests = request_all(&peers, Duration::ZERO);
         let mut responses = PeerReports::default();
         let mut started_at = C::now();
         // When enough members had answered.
-        let mut enough_since = None;
+        let mut enough_reports_at = None;
         while !requests.is_empty() || !self.gate.is_complete() {
             if self.node.metrics().borrow_watched().running_state.is_err() {
                 return;
             }
-            if enough_since.is_none()
-                && let Some(changed) = self.changed_voters()
+            if enough_reports_at.is_none()
+                && let Some(changed_voter_sets) = self.changed_voters()
             {
                 // A leader that this node did not know has sent the new members.
-                peers = other_voters(&changed, local_id);
-                self.voters = changed;
+                peers = other_voters(&changed_voter_sets, local_id);
+                self.voter_sets = changed_voter_sets;
                 requests = request_all(&peers, Duration::ZERO);
-                responses = PeerReports { lost_ack: responses.lost_ack, ..PeerReports::default() };
+                responses = PeerReports {
+                    last_lost_acked_entry: responses.last_lost_acked_entry,
+                    ..PeerReports::default()
+                };
                 started_at = C::now();
             }
             // Wait for the next response, or until the state has to be checked again.
@@ -307,48 +312,56 @@ impl<C: GroupTypes> Rejoin<C> {
             };
             // If this node has lost entries that it has acknowledged, it stops voting and begins
             // again.
-            let lost = response.and_then(|(_, peer_log)| peer_log?.entries_lost_by(&self.log));
-            if let Some(lost) = lost {
+            let lost_entries = response.and_then(|(_, report)| report?.entries_lost_by(&self.log));
+            if let Some(lost_entries) = lost_entries {
                 self.node.runtime_config().elect(false);
-                self.gate.set(RejoinPhase::QueryingPeers);
-                on_lost_entries(lost);
+                self.gate.set_phase(RejoinPhase::QueryingPeers);
+                on_lost_entries(lost_entries);
                 // Another leader may have sent the entries meanwhile.
                 requests = request_all(&peers, RECHECK_DELAY);
                 responses = PeerReports {
-                    lost_ack: responses.lost_ack.max(Some(lost.last_purged)),
+                    last_lost_acked_entry: responses
+                        .last_lost_acked_entry
+                        .max(Some(lost_entries.last_purged)),
                     ..PeerReports::default()
                 };
                 started_at = C::now();
-                enough_since = None;
+                enough_reports_at = None;
                 continue;
             }
             // Record the response, or repeat a request that got none.
-            if let Some((peer, peer_log)) = response {
-                responses.tried.insert(peer);
-                match peer_log {
-                    Some(peer_log) => drop(responses.reports.insert(peer, peer_log)),
+            if let Some((peer, report)) = response {
+                responses.queried_peers.insert(peer);
+                match report {
+                    Some(report) => drop(responses.reports.insert(peer, report)),
                     None => {
-                        let pause =
-                            if enough_since.is_some() { SLOW_RETRY_DELAY } else { RETRY_DELAY };
-                        requests.push(request_after(peer, pause));
+                        let delay = if enough_reports_at.is_some() {
+                            SLOW_RETRY_DELAY
+                        } else {
+                            RETRY_DELAY
+                        };
+                        requests.push(request_after(peer, delay));
                     }
                 }
             }
             // With enough responses, adopt the newest vote, and rejoin the group as far as the log
             // allows.
-            let waited = C::now() - started_at;
-            if enough_since.is_none() && responses.are_enough(&self.voters, local_id, waited) {
+            let elapsed = C::now() - started_at;
+            if enough_reports_at.is_none()
+                && responses.has_enough_reports(&self.voter_sets, local_id, elapsed)
+            {
                 self.adopt_vote(&responses).await;
-                enough_since = Some(C::now());
-            } else if enough_since.is_none()
-                && waited >= KNOWN_VOTERS_TIMEOUT
+                enough_reports_at = Some(C::now());
+            } else if enough_reports_at.is_none()
+                && elapsed >= KNOWN_VOTERS_TIMEOUT
                 && !self.gate.is_complete()
             {
-                self.gate.set(RejoinPhase::StaleMembership(peers.clone()));
+                self.gate.set_phase(RejoinPhase::StaleMembership(peers.clone()));
             }
-            if let Some(enough_since) = enough_since.filter(|_| !self.gate.is_complete()) {
+            if let Some(enough_reports_at) = enough_reports_at.filter(|_| !self.gate.is_complete())
+            {
                 self.advance_phase(
-                    responses.required_entry(C::now() - enough_since > LONGEST_LOG_TIMEOUT),
+                    responses.required_entry(C::now() - enough_reports_at > LONGEST_LOG_TIMEOUT),
                 );
             }
         }
@@ -358,13 +371,13 @@ impl<C: GroupTypes> Rejoin<C> {
     fn changed_voters(&self) -> Option<Vec<BTreeSet<NodeId>>> {
         let metrics = self.node.metrics().borrow_watched().clone();
         let voters = metrics.membership_config.get_joint_config();
-        (*voters != self.voters).then(|| voters.clone())
+        (*voters != self.voter_sets).then(|| voters.clone())
     }
 
     /// Makes the node vote for the candidate with the newest vote of all members, if its own vote is from an earlier
     /// term. The candidate does not get this vote, because nothing is sent to it.
     async fn adopt_vote(&self, responses: &PeerReports) {
-        let votes = responses.reports.values().filter_map(|peer_log| peer_log.vote);
+        let votes = responses.reports.values().filter_map(|report| report.vote);
         let Some(newest) = votes.map(|vote| vote.leader_id).max_by_key(|it| it.term) else {
             return;
         };
@@ -384,11 +397,11 @@ impl<C: GroupTypes> Rejoin<C> {
 
     /// Lets the node take part in its group. `required` is the entry that it needs to complete the rejoin.
     fn advance_phase(&self, required: Option<LogId>) {
-        let last = self.log.summary().last;
+        let last = self.log.summary().last_log_id;
         match required.filter(|required| last < Some(*required)) {
-            Some(required) => self.gate.set(RejoinPhase::CatchingUp(required)),
+            Some(required) => self.gate.set_phase(RejoinPhase::CatchingUp(required)),
             None => {
-                self.gate.set(RejoinPhase::Complete);
+                self.gate.set_phase(RejoinPhase::Complete);
                 self.node.runtime_config().elect(true);
             }
         }
@@ -404,39 +417,46 @@ fn other_voters(voters: &[BTreeSet<NodeId>], local_id: NodeId) -> BTreeSet<NodeI
 #[derive(Debug, Default)]
 struct PeerReports {
     /// The members that have answered, or did not answer in time.
-    tried: BTreeSet<NodeId>,
+    queried_peers: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, PeerLogReport>,
     /// The last entry that this node has lost although it has acknowledged it.
-    lost_ack: Option<LogId>,
+    last_lost_acked_entry: Option<LogId>,
 }
 
 impl PeerReports {
     /// Whether the node `local_id` can take part in its group, after it has asked the `voters` for this time.
-    fn are_enough(&self, voters: &[BTreeSet<NodeId>], local_id: NodeId, waited: Duration) -> bool {
+    fn has_enough_reports(
+        &self,
+        voters: &[BTreeSet<NodeId>],
+        local_id: NodeId,
+        waited: Duration,
+    ) -> bool {
         let has_responded = |voter: &NodeId| *voter == local_id || self.reports.contains_key(voter);
         if voters.iter().flatten().all(has_responded) {
             return true;
         }
-        let all_tried =
-            voters.iter().flatten().all(|voter| has_responded(voter) || self.tried.contains(voter));
-        let newest_term =
-            |peer_log: &PeerLogReport| peer_log.vote.map_or(0, |vote| vote.leader_id.term);
-        let newest = self.reports.values().max_by_key(|peer_log| newest_term(peer_log));
-        if all_tried && newest.is_some_and(|peer_log| peer_log.is_leader) {
+        let all_tried = voters
+            .iter()
+            .flatten()
+            .all(|voter| has_responded(voter) || self.queried_peers.contains(voter));
+        let vote_term = |report: &PeerLogReport| report.vote.map_or(0, |vote| vote.leader_id.term);
+        let newest = self.reports.values().max_by_key(|report| vote_term(report));
+        if all_tried && newest.is_some_and(|report| report.is_leader) {
             return true;
         }
-        let majority = |set: &BTreeSet<NodeId>| {
+        let has_majority = |set: &BTreeSet<NodeId>| {
             set.iter().filter(|voter| has_responded(voter)).count() > set.len() / 2
         };
-        waited >= ALL_VOTERS_TIMEOUT && voters.iter().all(majority)
+        waited >= ALL_VOTERS_TIMEOUT && voters.iter().all(has_majority)
     }
 
     /// Returns the entry that a candidate needs. If the nodes had enough time to elect a leader, only committed
     /// entries count.
-    fn required_entry(&self, has_waited: bool) -> Option<LogId> {
-        let entry_of =
-            |peer_log: &PeerLogReport| if has_waited { peer_log.committed } else { peer_log.last };
-        self.reports.values().map(entry_of).max().flatten().max(self.lost_ack)
+    fn required_entry(&self, is_committed_only: bool) -> Option<LogId> {
+        let entry_of = |report: &PeerLogReport| {
+            if is_committed_only { report.committed } else { report.last_log_id }
+        };
+        self.reports.values().map(entry_of).max().flatten().max(self.last_lost_acked_entry)
     }
 }
 
@@ -453,50 +473,58 @@ mod tests {
     }
 
     /// Responses of these nodes to node 1. The others were asked in vain.
-    fn reports_from(peer_log: &[(NodeId, PeerLogReport)]) -> PeerReports {
-        let peer_log = peer_log.iter().copied().collect();
-        PeerReports { tried: BTreeSet::from([2, 3, 4, 5]), reports: peer_log, lost_ack: None }
+    fn reports_from(reports: &[(NodeId, PeerLogReport)]) -> PeerReports {
+        let reports = reports.iter().copied().collect();
+        PeerReports {
+            queried_peers: BTreeSet::from([2, 3, 4, 5]),
+            reports,
+            last_lost_acked_entry: None,
+        }
     }
 
     #[test]
     fn a_node_waits_for_all_other_voters_unless_one_leads_or_they_are_missing() {
         let three = [BTreeSet::from([1, 2, 3])];
-        let enough = |responses: &PeerReports, waited| responses.are_enough(&three, 1, waited);
-        assert!(enough(
+        let has_enough =
+            |responses: &PeerReports, waited| responses.has_enough_reports(&three, 1, waited);
+        assert!(has_enough(
             &reports_from(&[(2, peer_report(3, false)), (3, peer_report(3, false))]),
             Duration::ZERO
         ));
-        assert!(enough(&reports_from(&[(2, peer_report(3, true))]), Duration::ZERO));
+        assert!(has_enough(&reports_from(&[(2, peer_report(3, true))]), Duration::ZERO));
         // The other node may know a newer leader.
         let early = PeerReports {
-            tried: BTreeSet::from([2]),
+            queried_peers: BTreeSet::from([2]),
             ..reports_from(&[(2, peer_report(3, true))])
         };
-        assert!(!enough(&early, Duration::ZERO));
-        let one = reports_from(&[(2, peer_report(3, false))]);
-        assert!(!enough(&one, ALL_VOTERS_TIMEOUT / 2));
-        assert!(enough(&one, ALL_VOTERS_TIMEOUT));
-        assert!(!enough(&reports_from(&[]), ALL_VOTERS_TIMEOUT));
+        assert!(!has_enough(&early, Duration::ZERO));
+        let one_report = reports_from(&[(2, peer_report(3, false))]);
+        assert!(!has_enough(&one_report, ALL_VOTERS_TIMEOUT / 2));
+        assert!(has_enough(&one_report, ALL_VOTERS_TIMEOUT));
+        assert!(!has_enough(&reports_from(&[]), ALL_VOTERS_TIMEOUT));
         // Node 2 does not know yet that another node is elected.
         let five = [BTreeSet::from([1, 2, 3, 4, 5])];
         let deposed = reports_from(&[(2, peer_report(3, true)), (3, peer_report(4, false))]);
-        assert!(!deposed.are_enough(&five, 1, Duration::ZERO));
+        assert!(!deposed.has_enough_reports(&five, 1, Duration::ZERO));
         // While the voters change, each set needs a majority.
         let changing = [BTreeSet::from([1, 2]), BTreeSet::from([1, 2, 3, 4])];
-        assert!(!one.are_enough(&changing, 1, ALL_VOTERS_TIMEOUT));
+        assert!(!one_report.has_enough_reports(&changing, 1, ALL_VOTERS_TIMEOUT));
     }
 
     #[test]
     fn only_committed_entries_count_after_the_others_had_time_to_elect_a_leader() {
         let entry = |term, index| Some(LogId::new_term_index(term, index));
-        let peer =
-            PeerLogReport { last: entry(2, 9), committed: entry(2, 7), ..PeerLogReport::default() };
+        let peer = PeerLogReport {
+            last_log_id: entry(2, 9),
+            committed: entry(2, 7),
+            ..PeerLogReport::default()
+        };
         let mut responses = reports_from(&[(2, peer), (3, PeerLogReport::default())]);
         assert_eq!(
             (responses.required_entry(false), responses.required_entry(true)),
             (entry(2, 9), entry(2, 7))
         );
-        responses.lost_ack = entry(2, 8);
+        responses.last_lost_acked_entry = entry(2, 8);
         assert_eq!(
             (responses.required_entry(false), responses.required_entry(true)),
             (entry(2, 9), entry(2, 8))
@@ -509,9 +537,10 @@ mod tests {
             [(2, 100), (3, 90)].map(|(term, index)| LogId::new_term_index(term, index));
         let permissions = |phase| {
             let gate = RejoinGate { phase: Mutex::new(phase), was_sole_voter: false };
-            let elects = [None, Some(&older), Some(&newest)].map(|last| gate.may_elect(last));
-            assert_eq!(gate.knows_votes(), elects[2]);
-            ([2, 4].map(|leader| gate.may_follow(leader)), elects)
+            let vote_permissions =
+                [None, Some(&older), Some(&newest)].map(|last| gate.may_vote_for(last));
+            assert_eq!(gate.is_vote_up_to_date(), vote_permissions[2]);
+            ([2, 4].map(|leader| gate.may_follow(leader)), vote_permissions)
         };
         assert_eq!(permissions(RejoinPhase::QueryingPeers), ([false; 2], [false; 3]));
         assert_eq!(permissions(RejoinPhase::Failed), ([false; 2], [false; 3]));

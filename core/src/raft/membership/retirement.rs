@@ -5,13 +5,13 @@
 use std::path::{Path, PathBuf};
 
 use crate::disk::Vfs;
+use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::{read_if_exists, remove_if_exists};
-use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
 use crate::raft::types::NodeId;
 
 /// Size of the file in bytes, at most.
-const BYTES_MAX: usize = 64;
+const FILE_BYTES_MAX: usize = 64;
 
 /// The advice for the folder of a remaining node after a recovery.
 pub const KEEP_FOLDER_ADVICE: &str = "If the cluster has shards, this folder may have the best replica of one, so keep it, and run \
@@ -26,7 +26,7 @@ pub enum RetirementReason {
     Superseded,
 }
 
-fn path(dir: &Path) -> PathBuf {
+fn retirement_file_path(dir: &Path) -> PathBuf {
     dir.join("ended")
 }
 
@@ -43,27 +43,27 @@ impl RetirementReason {
 
     /// Returns the reason that is stored in the folder `dir`, or `None` if the node may run.
     pub fn load(vfs: &dyn Vfs, dir: &Path) -> Result<Option<RetirementReason>> {
-        let path = path(dir);
-        let Some(content) = read_if_exists(vfs, &path, BYTES_MAX)? else { return Ok(None) };
+        let path = retirement_file_path(dir);
+        let Some(content) = read_if_exists(vfs, &path, FILE_BYTES_MAX)? else { return Ok(None) };
         let reason = RetirementReason::ALL
             .into_iter()
             .find(|reason| reason.file_content().as_bytes() == content);
-        let unknown = || Error::corrupt(&path, 0, "the file contains no known reason");
-        reason.map(Some).ok_or_else(unknown)
+        let unknown_reason_error = || Error::corrupt(&path, 0, "the file contains no known reason");
+        reason.map(Some).ok_or_else(unknown_reason_error)
     }
 
     /// Stores the reason in the folder `dir`.
     pub fn store(self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        replace_file(vfs, &path(dir), self.file_content().as_bytes())
+        replace_file(vfs, &retirement_file_path(dir), self.file_content().as_bytes())
     }
 
     /// Deletes the stored reason, so that the node may run again.
     pub(in crate::raft) fn remove(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-        remove_if_exists(vfs, &path(dir))
+        remove_if_exists(vfs, &retirement_file_path(dir))
     }
 
     /// The error of node `node`, whose folder is `dir`.
-    pub fn error(self, node: NodeId, dir: &Path) -> Error {
+    pub fn to_error(self, node: NodeId, dir: &Path) -> Error {
         let dir = dir.display();
         let rejoin_advice = format!(
             "delete the folder {dir}. To use the machine again, let it join with `blockdb --db {dir} serve --join ADDRESS`"
@@ -101,7 +101,7 @@ mod tests {
         RetirementReason::remove(&disk, dir).unwrap();
         RetirementReason::remove(&disk, dir).unwrap();
         assert_eq!(RetirementReason::load(&disk, dir).unwrap(), None);
-        replace_file(&disk, &path(dir), b"something else").unwrap();
+        replace_file(&disk, &retirement_file_path(dir), b"something else").unwrap();
         assert_eq!(RetirementReason::load(&disk, dir).unwrap_err().code(), Code::Corrupt);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the requests that are left out.
+//! Tests of skipping requests that carry only a commit index.
 
 use super::*;
 use crate::raft::types::RaftCommand;
@@ -35,9 +35,10 @@ fn a_request_without_entries_is_sent_only_if_no_other_follows_soon() {
 
 #[test]
 fn after_a_batch_of_many_writers_the_commit_index_waits_longer_but_is_sent() {
-    let head = [&ENTRY_HEADER[..], &[2], &[0; 12], &u32::MAX.to_le_bytes()].concat();
+    let batch_entry_header = [&ENTRY_HEADER[..], &[2], &[0; 12], &u32::MAX.to_le_bytes()].concat();
     let mut batch = request(1);
-    batch.entries[0].payload = RaftPayload::Normal(RaftCommand::new(head.into()).unwrap());
+    batch.entries[0].payload =
+        RaftPayload::Normal(RaftCommand::new(batch_entry_header.into()).unwrap());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let requests = stream::iter([batch, request(0)]).chain(stream::pending());

@@ -8,34 +8,36 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::channels::SharedCertificate;
-use super::streaming_call::{self, exchange};
+use super::channels::OptionalNodeCertificate;
+use super::streaming_call::{self, send_on_stream};
 
 type AppendCallResult = Result<wire::AppendResponse, Status>;
 
 /// The requests to one node.
 #[derive(Default)]
-pub(super) struct AppendCalls {
+pub(super) struct AppendClient {
     /// The open call that sends entries.
     open_call: CachedAppendCall,
 }
 
 type CachedAppendCall = streaming_call::CachedCall<wire::AppendRequest, wire::AppendResponse>;
 
-impl AppendCalls {
-    /// Sends a request and returns the response. The call over `client` uses `certificates`.
+impl AppendClient {
+    /// Sends a request and returns the response. The call over `client` uses `certificate`.
     ///
     /// After a timeout, or if the caller is cancelled, the call ends. So a response never belongs to an earlier
     /// request.
     pub async fn send(
         &mut self,
         mut client: PeerClient<Channel>,
-        certificates: SharedCertificate,
+        certificate: OptionalNodeCertificate,
         request: wire::AppendRequest,
         time_limit: Duration,
     ) -> AppendCallResult {
+        // `append_each` is the streaming form of `Append`: one response for each request.
         let start_call = move |requests| async move { client.append_each(requests).await };
-        let call = Box::pin(exchange(self.open_call.take(), certificates, request, start_call));
+        let call =
+            Box::pin(send_on_stream(self.open_call.take(), certificate, request, start_call));
         let Ok((open_call, response)) = timeout(time_limit, call).await else {
             return Err(Status::deadline_exceeded("no response in time"));
         };

@@ -24,8 +24,8 @@ pub(super) struct AppendHandler {
     rejoin_gate: Arc<RejoinGate>,
     log: RaftLog,
     database: Arc<Database>,
-    /// The only collection that this node stores, if it is a light one.
-    light_collection: Option<CollectionId>,
+    /// Set on a light node, which stores only the system collection of group 0: the id of that collection.
+    light_node_collection_id: Option<CollectionId>,
 }
 
 impl AppendHandler {
@@ -37,11 +37,18 @@ impl AppendHandler {
     ) -> Self {
         let light_collection = database
             .shard
-            .current()
-            .light_catalog
+            .current_state()
+            .light_replica_catalog
             .is_some()
-            .then_some(database.shard.env.database_id);
-        AppendHandler { identity, node, rejoin_gate, log, database, light_collection }
+            .then_some(database.shard.env.system_collection_id);
+        AppendHandler {
+            identity,
+            node,
+            rejoin_gate,
+            log,
+            database,
+            light_node_collection_id: light_collection,
+        }
     }
 
     /// Appends the entries of a request.
@@ -49,10 +56,11 @@ impl AppendHandler {
         &self,
         request: wire::AppendRequest,
     ) -> Result<wire::AppendResponse, Status> {
-        let recipient = Recipient { node: self.identity, group: self.log.group() };
+        let recipient = Recipient { node: self.identity, group: self.log.group_number() };
         check_target(recipient, request.target.as_ref())?;
-        match (self.light_collection, request.is_reduced) {
-            (None, false) => self.store(&request).await,
+        // `is_reduced` means that the leader has stripped the data of all other collections from the entries.
+        match (self.light_node_collection_id, request.is_reduced) {
+            (None, false) => self.append_to_log(&request).await,
             (None, true) => {
                 Err(Status::failed_precondition("this node needs complete log entries"))
             }
@@ -64,33 +72,41 @@ impl AppendHandler {
                     convert::reduce_for_light_node(request, light_collection)
                         .map_err(malformed_status)?
                 };
-                let light_collection = light_collection.0.to_vec().into();
-                Ok(wire::AppendResponse { only: light_collection, ..self.store(&request).await? })
+                let light_collection_bytes = light_collection.0.to_vec().into();
+                Ok(wire::AppendResponse {
+                    // This tells the leader which collection to keep when it reduces the next entries.
+                    only: light_collection_bytes,
+                    ..self.append_to_log(&request).await?
+                })
             }
         }
     }
 
-    async fn store(&self, request: &wire::AppendRequest) -> Result<wire::AppendResponse, Status> {
+    async fn append_to_log(
+        &self,
+        request: &wire::AppendRequest,
+    ) -> Result<wire::AppendResponse, Status> {
         let decoded = convert::decode_append_request(request).map_err(malformed_status)?;
         if self.rejoin_gate.detect_stale_folder(&decoded.vote, &self.node, &self.log) {
             return Err(self.stop_for_stale_folder(decoded.vote.leader_id.voted_for));
         }
-        let can_respond = !leadership_probe::is_probe(&decoded) || self.rejoin_gate.knows_votes();
+        let can_respond =
+            !leadership_probe::is_probe(&decoded) || self.rejoin_gate.is_vote_up_to_date();
         if !can_respond || !self.rejoin_gate.may_follow(decoded.vote.leader_id.voted_for) {
             return Err(Status::unavailable(REJOINING_MESSAGE));
         }
-        let last = decoded.last_log_id();
+        let last_log_id = decoded.last_log_id();
         if let Some(response) = leadership_probe::respond_to_probe(&decoded, &self.log) {
-            return Ok(convert::encode_append_response(&response, last));
+            return Ok(convert::encode_append_response(&response, last_log_id));
         }
         let response = self.node.append_entries(decoded).await.map_err(unavailable_status)?;
-        Ok(convert::encode_append_response(&response, last))
+        Ok(convert::encode_append_response(&response, last_log_id))
     }
 
     /// Stops the database, because its folder is from before the other nodes have joined, and `leader` leads them.
     fn stop_for_stale_folder(&self, leader: NodeId) -> Status {
         let env = &self.database.shard.env;
-        let node_id = self.identity.node;
+        let node_id = self.identity.node_id;
         let dir = env.dir.display();
         let error = Error::invalid(format!(
             "the folder of node {node_id} is an older copy, from before the other nodes have joined, and node {leader} leads the \

@@ -40,26 +40,30 @@ impl fmt::Debug for NodeCertificate {
 
 /// Creates a client for the node at `address`. It connects with the first call. The connection uses TLS if there is a
 /// `certificate`.
-pub fn client(address: &str, certificate: Option<&NodeCertificate>) -> Result<PeerClient<Channel>> {
-    let client = PeerClient::new(channel(address, certificate)?);
+pub fn new_peer_client(
+    address: &str,
+    certificate: Option<&NodeCertificate>,
+) -> Result<PeerClient<Channel>> {
+    let client = PeerClient::new(new_channel(address, certificate)?);
     Ok(client
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
 
 /// Creates the connection of such a client.
-pub fn channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<Channel> {
+pub fn new_channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<Channel> {
     let scheme = if certificate.is_some() { "https" } else { "http" };
-    let invalid = |error: tonic::transport::Error| {
+    let invalid_address_error = |error: tonic::transport::Error| {
         Error::invalid(format!("invalid node address {address:?}: {error}"))
     };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).map_err(invalid)?;
+    let mut endpoint =
+        Endpoint::from_shared(format!("{scheme}://{address}")).map_err(invalid_address_error)?;
     if let Some(NodeCertificate { authority, certificate, key }) = certificate {
         let tls = ClientTlsConfig::new()
             .domain_name(NODE_DNS_NAME)
             .ca_certificate(Certificate::from_pem(authority))
             .identity(TlsIdentity::from_pem(certificate, key));
-        endpoint = endpoint.tls_config(tls).map_err(invalid)?;
+        endpoint = endpoint.tls_config(tls).map_err(invalid_address_error)?;
     }
     let endpoint = endpoint
         .connect_timeout(CONNECT_TIMEOUT)
@@ -70,12 +74,15 @@ pub fn channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<C
 }
 
 /// A certificate in use.
-pub(super) type SharedCertificate = Option<Arc<NodeCertificate>>;
+pub(super) type OptionalNodeCertificate = Option<Arc<NodeCertificate>>;
 /// A client or a call, and the certificate that it uses.
-pub(super) type WithCertificate<T> = (SharedCertificate, T);
+pub(super) type WithCertificate<T> = (OptionalNodeCertificate, T);
 type CachedClient = WithCertificate<PeerClient<Channel>>;
 
-pub(super) fn is_same_certificate(used: &SharedCertificate, newest: &SharedCertificate) -> bool {
+pub(super) fn is_same_certificate(
+    used: &OptionalNodeCertificate,
+    newest: &OptionalNodeCertificate,
+) -> bool {
     match (used, newest) {
         (Some(used), Some(newest)) => Arc::ptr_eq(used, newest),
         (used, newest) => used.is_none() && newest.is_none(),
@@ -91,7 +98,7 @@ impl PeerChannelCache {
     pub(super) fn client_for(
         &self,
         address: &str,
-        newest: SharedCertificate,
+        newest: OptionalNodeCertificate,
     ) -> Result<PeerClient<Channel>> {
         let mut channels = self.0.lock();
         if let Some((_, client)) =
@@ -99,7 +106,7 @@ impl PeerChannelCache {
         {
             return Ok(client.clone());
         }
-        let client = client(address, newest.as_deref())?;
+        let client = new_peer_client(address, newest.as_deref())?;
         channels.insert(address.to_owned(), (newest, client.clone()));
         Ok(client)
     }

@@ -16,7 +16,7 @@ use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::append_client::AppendCalls;
+use super::append_client::AppendClient;
 use super::channels::{NodeCertificate, PeerChannelCache};
 use super::convert::{self, Recipient};
 use super::requests::ReadIndexCalls;
@@ -33,7 +33,7 @@ const TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct PeerNetwork {
     /// The cluster, the number and the group of this node.
-    local: Recipient,
+    local_node_and_group: Recipient,
     /// The current TLS certificate of this node. The server replaces it, and connections only read
     /// it.
     certificate: Arc<ArcSwapOption<NodeCertificate>>,
@@ -51,7 +51,7 @@ impl PeerNetwork {
         certificate: Arc<ArcSwapOption<NodeCertificate>>,
     ) -> Self {
         PeerNetwork {
-            local: local_identity.into(),
+            local_node_and_group: local_identity.into(),
             certificate,
             vote_channels: PeerChannelCache::default(),
             shares_channels: false,
@@ -60,7 +60,7 @@ impl PeerNetwork {
 
     /// Sends all messages to the group with this number.
     pub fn for_group(mut self, group: u32) -> Self {
-        self.local.group = group;
+        self.local_node_and_group.group = group;
         self
     }
 
@@ -71,21 +71,21 @@ impl PeerNetwork {
     }
 
     /// Creates a connection to the node `target` for short messages.
-    pub fn peer(&self, target: NodeId, member: &MemberAddresses) -> PeerConnection {
-        let node = ReplicaIdentity { node: target, ..self.local.node };
+    pub fn connection_to(&self, target: NodeId, member: &MemberAddresses) -> PeerConnection {
+        let node = ReplicaIdentity { node_id: target, ..self.local_node_and_group.node };
         PeerConnection {
-            to: Recipient { node, ..self.local },
+            recipient: Recipient { node, ..self.local_node_and_group },
             address: member.peer_address().to_owned(),
             certificate: self.certificate.clone(),
-            client: if self.shares_channels {
+            channels: if self.shares_channels {
                 self.vote_channels.clone()
             } else {
                 PeerChannelCache::default()
             },
             vote_channels: self.vote_channels.clone(),
-            append_calls: AppendCalls::default(),
+            append_client: AppendClient::default(),
             read_index_calls: ReadIndexCalls::default(),
-            light_collection: None,
+            light_node_collection_id: None,
         }
     }
 }
@@ -94,7 +94,10 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = PeerConnection;
 
     async fn new_client(&mut self, target: NodeId, member: &MemberAddresses) -> PeerConnection {
-        PeerConnection { client: PeerChannelCache::default(), ..self.peer(target, member) }
+        PeerConnection {
+            channels: PeerChannelCache::default(),
+            ..self.connection_to(target, member)
+        }
     }
 
     async fn new_heartbeat_client(
@@ -102,7 +105,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
         target: NodeId,
         member: &MemberAddresses,
     ) -> PeerConnection {
-        self.peer(target, member)
+        self.connection_to(target, member)
     }
 }
 
@@ -110,49 +113,52 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 pub struct PeerConnection {
     /// The cluster, node and group that each request names. The receiver refuses a request for
     /// another one.
-    to: Recipient,
+    recipient: Recipient,
     /// The address on which the other node listens for its peers.
     pub(super) address: String,
     /// The current TLS certificate of this node, shared with `PeerNetwork`.
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// The connection for all requests that do not use `vote_channels`.
-    client: PeerChannelCache,
+    channels: PeerChannelCache,
     /// The connection for votes and leadership transfers. It stays open between elections.
     vote_channels: PeerChannelCache,
     /// Keeps a call open for the AppendEntries requests.
-    append_calls: AppendCalls,
+    append_client: AppendClient,
     /// Keeps a call open for the ReadIndex requests.
     pub(super) read_index_calls: ReadIndexCalls,
-    /// The only collection that the node stores, if its last response has named one.
-    light_collection: Option<CollectionId>,
+    /// Set if the other node is a light node, which stores only the system collection of group 0: the id of that
+    /// collection, from its last response.
+    light_node_collection_id: Option<CollectionId>,
 }
 
-fn unreachable(detail: impl ToString) -> Unreachable<TypeConfig> {
+fn unreachable_error(detail: impl ToString) -> Unreachable<TypeConfig> {
     Unreachable::new(&AnyError::error(detail))
 }
 
 fn rpc_error(error: &Error) -> RPCError<TypeConfig> {
-    RPCError::Unreachable(unreachable(error))
+    RPCError::Unreachable(unreachable_error(error))
 }
 
 fn rpc_error_from_status(status: &Status) -> RPCError<TypeConfig> {
-    RPCError::Unreachable(unreachable(status.message()))
+    RPCError::Unreachable(unreachable_error(status.message()))
 }
 
 impl PeerConnection {
     /// Returns the other node, and the group to which this connection sends messages.
     pub(super) fn recipient(&self) -> Recipient {
-        self.to
+        self.recipient
     }
 
     pub(super) fn client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        self.client.client_for(&self.address, self.certificate.load_full()).map_err(unreachable)
+        self.channels
+            .client_for(&self.address, self.certificate.load_full())
+            .map_err(unreachable_error)
     }
 
     fn vote_client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
         self.vote_channels
             .client_for(&self.address, self.certificate.load_full())
-            .map_err(unreachable)
+            .map_err(unreachable_error)
     }
 
     async fn request_vote(
@@ -162,7 +168,7 @@ impl PeerConnection {
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut wire_request =
-            Request::new(convert::encode_vote_request(self.to, request, is_pre_vote));
+            Request::new(convert::encode_vote_request(self.recipient, request, is_pre_vote));
         wire_request.set_timeout(option.hard_ttl());
         let response = self
             .vote_client()?
@@ -181,9 +187,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let mut wire_request =
-            convert::encode_append_request(self.to, &request).map_err(|error| rpc_error(&error))?;
-        if let Some(light_collection) = self.light_collection.take() {
+        let mut wire_request = convert::encode_append_request(self.recipient, &request)
+            .map_err(|error| rpc_error(&error))?;
+        if let Some(light_collection) = self.light_node_collection_id.take() {
             wire_request = convert::reduce_for_light_node(wire_request, light_collection)
                 .map_err(|error| rpc_error(&error))?;
         }
@@ -192,9 +198,11 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             option.hard_ttl() + TIMEOUT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
         let client = self.client()?;
         let certificate = self.certificate.load_full();
-        let response = self.append_calls.send(client, certificate, wire_request, timeout).await;
+        let response = self.append_client.send(client, certificate, wire_request, timeout).await;
         let response = response.map_err(|status| rpc_error_from_status(&status))?;
-        self.light_collection = <[u8; 16]>::try_from(&response.only[..]).ok().map(CollectionId);
+        // A light node names its only collection in the field `only`. Other nodes leave the field empty.
+        self.light_node_collection_id =
+            <[u8; 16]>::try_from(&response.only[..]).ok().map(CollectionId);
         convert::decode_append_response(&response, &request).map_err(|error| rpc_error(&error))
     }
 
@@ -223,15 +231,16 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let last_purged = snapshot.meta.last_log_id.as_ref();
         let mut wire_request =
-            Request::new(convert::encode_copy_needed(self.to, &leader, last_purged));
+            Request::new(convert::encode_copy_needed_request(self.recipient, &leader, last_purged));
         wire_request.set_timeout(option.hard_ttl());
         let client = self.client().map_err(StreamingError::Unreachable);
+        // No snapshot is sent. The RPC tells the node that it lacks purged entries and must copy all data.
         let result = client?.copy_needed(wire_request).await;
         let detail = match result {
             Ok(_) => "it copies the ledgers and starts again".to_owned(),
             Err(status) => status.message().to_owned(),
         };
-        Err(StreamingError::Unreachable(unreachable(detail)))
+        Err(StreamingError::Unreachable(unreachable_error(detail)))
     }
 
     async fn transfer_leader(
@@ -239,7 +248,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut wire_request = Request::new(convert::encode_transfer_request(self.to, &request));
+        let mut wire_request =
+            Request::new(convert::encode_transfer_request(self.recipient, &request));
         wire_request.set_timeout(option.hard_ttl());
         self.vote_client()?
             .take_lead(wire_request)

@@ -13,7 +13,7 @@ use crate::error::{Code, Error, Result};
 use crate::raft::log::encoding::{decode_payload, encode_payload};
 use crate::raft::state_transfer::missing_entries::MissingEntries;
 use crate::shard::member::ReplicaIdentity;
-use crate::shard::replica::light;
+use crate::shard::replica::light_replica;
 use crate::shard::replica::raft_entry::ENTRY_HEADER;
 
 /// The recipient of a message: a node, and the number of one of its groups.
@@ -33,15 +33,17 @@ impl From<ReplicaIdentity> for Recipient {
 }
 
 /// The address of a message: cluster, node and group.
-pub fn target(to: impl Into<Recipient>) -> wire::Target {
-    let Recipient { node: ReplicaIdentity { group: cluster, node }, group } = to.into();
+pub fn to_wire_target(to: impl Into<Recipient>) -> wire::Target {
+    // In a `ReplicaIdentity`, `group_id` is the random id of the cluster, and not the number of a group.
+    let Recipient { node: ReplicaIdentity { group_id: cluster, node_id: node }, group } = to.into();
     wire::Target { cluster: cluster.to_vec().into(), node, group }
 }
 
 pub fn decode_target(target: &wire::Target) -> Result<ReplicaIdentity> {
-    let group = <[u8; 16]>::try_from(&target.cluster[..]);
-    let group = group.map_err(|_| Error::invalid("the id of a cluster must have 16 bytes"))?;
-    Ok(ReplicaIdentity { group, node: target.node })
+    let cluster_id = <[u8; 16]>::try_from(&target.cluster[..]);
+    let cluster_id =
+        cluster_id.map_err(|_| Error::invalid("the id of a cluster must have 16 bytes"))?;
+    Ok(ReplicaIdentity { group_id: cluster_id, node_id: target.node })
 }
 
 pub fn encode_log_id(id: &LogId) -> wire::LogId {
@@ -75,7 +77,7 @@ pub fn encode_append_request(
 ) -> Result<wire::AppendRequest> {
     let entries = request.entries.iter().map(encode_entry).collect::<Result<_>>()?;
     Ok(wire::AppendRequest {
-        target: Some(target(to)),
+        target: Some(to_wire_target(to)),
         vote: Some(encode_vote(&request.vote)),
         previous: request.prev_log_id.as_ref().map(encode_log_id),
         entries,
@@ -91,7 +93,7 @@ pub fn reduce_for_light_node(
 ) -> Result<wire::AppendRequest> {
     for entry in request.entries.iter_mut().filter(|entry| entry.payload.starts_with(&ENTRY_HEADER))
     {
-        entry.payload = light::strip_entry(&entry.payload, light_collection)?;
+        entry.payload = light_replica::strip_entry(&entry.payload, light_collection)?;
     }
     Ok(wire::AppendRequest { is_reduced: true, ..request })
 }
@@ -115,7 +117,7 @@ pub fn decode_append_request(
 fn decode_entry(entry: &wire::Entry) -> Result<RaftLogEntry> {
     let id = entry.id.as_ref().ok_or_else(|| missing_field_error("entry id"))?;
     let payload = decode_payload(&entry.payload);
-    let payload = payload.map_err(|(code, what)| Error::new(code, what))?;
+    let payload = payload.map_err(|(code, detail)| Error::new(code, detail))?;
     Ok(RaftLogEntry { log_id: decode_log_id(id), payload })
 }
 
@@ -126,7 +128,7 @@ pub fn encode_append_response(
     last_sent: Option<LogId>,
 ) -> wire::AppendResponse {
     use wire::append_response::Outcome;
-    let (outcome, last, higher) = match response {
+    let (outcome, last_appended, higher_vote) = match response {
         Ok(last) if *last == last_sent => (Outcome::Success, None, None),
         Ok(last) => (Outcome::PartialSuccess, last.as_ref().map(encode_log_id), None),
         Err(AppendError::Conflict { .. }) => (Outcome::Conflict, None, None),
@@ -134,7 +136,13 @@ pub fn encode_append_response(
             (Outcome::HigherVote, None, Some(encode_vote(higher)))
         }
     };
-    wire::AppendResponse { outcome: outcome.into(), last, vote: higher, only: Default::default() }
+    // A light node later sets `only` to the id of the one collection that it stores.
+    wire::AppendResponse {
+        outcome: outcome.into(),
+        last: last_appended,
+        vote: higher_vote,
+        only: Default::default(),
+    }
 }
 
 pub fn decode_append_response(
@@ -165,7 +173,7 @@ pub fn encode_vote_request(
     is_pre_vote: bool,
 ) -> wire::VoteRequest {
     wire::VoteRequest {
-        target: Some(target(to)),
+        target: Some(to_wire_target(to)),
         vote: Some(encode_vote(&request.vote)),
         last: request.last_log_id.as_ref().map(encode_log_id),
         transfers_lead: request.leadership_transfer_from.is_some(),
@@ -208,7 +216,7 @@ pub fn encode_transfer_request(
     request: &TransferLeaderRequest<TypeConfig>,
 ) -> wire::TakeLeadRequest {
     wire::TakeLeadRequest {
-        target: Some(target(to)),
+        target: Some(to_wire_target(to)),
         from: Some(encode_vote(request.from_leader())),
         last: request.last_log_id().map(encode_log_id),
         to: *request.to_node_id(),
@@ -222,25 +230,26 @@ pub fn decode_transfer_request(
     Ok(TransferLeaderRequest::new(from, request.to, request.last.as_ref().map(decode_log_id)))
 }
 
-pub fn encode_copy_needed(
+pub fn encode_copy_needed_request(
     to: impl Into<Recipient>,
     leader: &Vote,
     last_purged: Option<&LogId>,
 ) -> wire::CopyNeededRequest {
     wire::CopyNeededRequest {
-        target: Some(target(to)),
+        target: Some(to_wire_target(to)),
         vote: Some(encode_vote(leader)),
         deleted: last_purged.map(encode_log_id),
     }
 }
 
-pub fn decode_copy_needed(request: &wire::CopyNeededRequest) -> Result<MissingEntries> {
+pub fn decode_copy_needed_request(request: &wire::CopyNeededRequest) -> Result<MissingEntries> {
     let leader_vote = decode_vote(request.vote.as_ref())?;
     if !leader_vote.committed {
         return Err(Error::invalid("only a leader can request that a node copies all data"));
     }
-    let last = request.deleted.as_ref().ok_or_else(|| missing_field_error("deleted entry"))?;
-    Ok(MissingEntries { leader_vote, last_purged: decode_log_id(last) })
+    let last_purged =
+        request.deleted.as_ref().ok_or_else(|| missing_field_error("deleted entry"))?;
+    Ok(MissingEntries { leader_vote, last_purged: decode_log_id(last_purged) })
 }
 
 #[cfg(test)]
@@ -253,8 +262,11 @@ mod tests {
 
     #[test]
     fn messages_are_read_as_they_were_written() {
-        let to = Recipient { node: ReplicaIdentity { group: [3; 16], node: 2 }, group: 5 };
-        assert_eq!((target(to).group, decode_target(&target(to)).unwrap()), (5, to.node));
+        let to = Recipient { node: ReplicaIdentity { group_id: [3; 16], node_id: 2 }, group: 5 };
+        assert_eq!(
+            (to_wire_target(to).group, decode_target(&to_wire_target(to)).unwrap()),
+            (5, to.node)
+        );
         let command = RaftCommand::new(Bytes::from_static(b"\x81\x01batch")).unwrap();
         let entries = [RaftPayload::Normal(command), RaftPayload::Blank];
         let entries = entries.into_iter().zip(7..).map(|(payload, index)| RaftLogEntry {
@@ -276,9 +288,9 @@ mod tests {
             (Err(conflict), Outcome::Conflict),
             (Err(AppendError::HigherVote(Vote::new(5, 3))), Outcome::HigherVote),
         ] {
-            let written = encode_append_response(&response, request.last_log_id());
-            assert_eq!(written.outcome, i32::from(outcome));
-            assert_eq!(decode_append_response(&written, &request).unwrap(), response);
+            let encoded = encode_append_response(&response, request.last_log_id());
+            assert_eq!(encoded.outcome, i32::from(outcome));
+            assert_eq!(decode_append_response(&encoded, &request).unwrap(), response);
         }
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(4, 2), None);
         let local_vote = Some(Vote::new_committed(3, 1));
@@ -300,8 +312,12 @@ mod tests {
         );
         let leader_vote = Vote::new_committed(4, 2);
         let last_purged = LogId::new_term_index(3, 9);
-        let decoded =
-            decode_copy_needed(&encode_copy_needed(to, &leader_vote, Some(&last_purged))).unwrap();
+        let decoded = decode_copy_needed_request(&encode_copy_needed_request(
+            to,
+            &leader_vote,
+            Some(&last_purged),
+        ))
+        .unwrap();
         assert_eq!(decoded, MissingEntries { leader_vote, last_purged });
     }
 
@@ -309,12 +325,12 @@ mod tests {
     fn a_transfer_counts_only_for_followers_of_the_leader_that_made_it() {
         let vote = Some(wire::Vote { term: 4, node: 2, committed: false });
         let request = wire::VoteRequest { vote, transfers_lead: true, ..Default::default() };
-        let counts = |term| {
+        let is_transfer_honored = |term| {
             let decoded =
                 decode_vote_request(&request, Some(Vote::new_committed(term, 1))).unwrap();
             decoded.leadership_transfer_from.is_some()
         };
-        assert_eq!([2, 3, 4].map(counts), [false, true, false]);
+        assert_eq!([2, 3, 4].map(is_transfer_honored), [false, true, false]);
     }
 
     #[test]
@@ -325,14 +341,24 @@ mod tests {
         let entries = vec![wire::Entry { id: None, payload: Bytes::from_static(b"\x81\x00") }];
         let request = wire::AppendRequest { vote, entries, ..Default::default() };
         assert!(decode_append_request(&request).is_err());
-        let to = ReplicaIdentity { group: [3; 16], node: 2 };
+        let to = ReplicaIdentity { group_id: [3; 16], node_id: 2 };
         let last = LogId::new_term_index(3, 9);
         assert!(
-            decode_copy_needed(&encode_copy_needed(to, &Vote::new(4, 2), Some(&last))).is_err()
+            decode_copy_needed_request(&encode_copy_needed_request(
+                to,
+                &Vote::new(4, 2),
+                Some(&last)
+            ))
+            .is_err()
         );
         assert!(
-            decode_copy_needed(&encode_copy_needed(to, &Vote::new_committed(4, 2), None)).is_err()
+            decode_copy_needed_request(&encode_copy_needed_request(
+                to,
+                &Vote::new_committed(4, 2),
+                None
+            ))
+            .is_err()
         );
-        assert!(decode_copy_needed(&wire::CopyNeededRequest::default()).is_err());
+        assert!(decode_copy_needed_request(&wire::CopyNeededRequest::default()).is_err());
     }
 }

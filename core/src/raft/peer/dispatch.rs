@@ -9,7 +9,7 @@ use futures_util::TryStreamExt;
 use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::service::{PeerResponseStream, PeerRpcResult, PeerService, no_replica};
+use super::service::{PeerResponseStream, PeerRpcResult, PeerService, no_replica_status};
 
 /// The services of all replicas on a node. Clones share them.
 #[derive(Clone, Default)]
@@ -28,32 +28,32 @@ impl PeerDispatcher {
 
     fn service_for(&self, target: Option<&wire::Target>) -> Result<Arc<PeerService>, Status> {
         let group = target.map_or(0, |target| target.group);
-        self.0.read().get(&group).cloned().ok_or_else(|| no_replica(group))
+        self.0.read().get(&group).cloned().ok_or_else(|| no_replica_status(group))
     }
 }
 
-/// Implements the calls whose request names the group in the given field. The calls under `each` stay open, and
-/// repeat one of the others.
-macro_rules! by_group {
+/// Implements the RPCs whose request names the group in the given field. The RPCs under `streaming` stay
+/// open, and pass each request to the unary RPC after `by`.
+macro_rules! impl_dispatch_by_group {
     (
-        once { $($call:ident($request:ident.$field:ident) -> $answer:ty;)* }
-        each { $($each:ident($asked:ident) -> $stream:ident<$response:ident> by $one:ident;)* }
+        unary { $($call:ident($request:ident.$field:ident) -> $reply:ty;)* }
+        streaming { $($streaming_call:ident($streamed_request:ident) -> $stream:ident<$response:ident> by $unary_call:ident;)* }
     ) => {
         #[tonic::async_trait]
         impl Peer for PeerDispatcher {
             type CopyStream = PeerResponseStream<wire::CopyPiece>;
             $(type $stream = PeerResponseStream<wire::$response>;)*
 
-            $(async fn $call(&self, request: Request<wire::$request>) -> PeerRpcResult<$answer> {
+            $(async fn $call(&self, request: Request<wire::$request>) -> PeerRpcResult<$reply> {
                 self.service_for(request.get_ref().$field.as_ref())?.$call(request).await
             })*
 
-            $(async fn $each(&self, requests: Request<Streaming<wire::$asked>>) -> PeerRpcResult<Self::$stream> {
+            $(async fn $streaming_call(&self, requests: Request<Streaming<wire::$streamed_request>>) -> PeerRpcResult<Self::$stream> {
                 let services = self.clone();
                 let responses = requests.into_inner().and_then(move |request| {
                     // The replica is looked up each time, because it may have been stopped or replaced.
                     let service = services.service_for(request.target.as_ref());
-                    async move { Ok(service?.$one(Request::new(request)).await?.into_inner()) }
+                    async move { Ok(service?.$unary_call(Request::new(request)).await?.into_inner()) }
                 });
                 Ok(Response::new(Box::pin(responses)))
             })*
@@ -65,8 +65,8 @@ macro_rules! by_group {
     };
 }
 
-by_group! {
-    once {
+impl_dispatch_by_group! {
+    unary {
         append(AppendRequest.target) -> wire::AppendResponse;
         vote(VoteRequest.target) -> wire::VoteResponse;
         take_lead(TakeLeadRequest.target) -> wire::Empty;
@@ -80,7 +80,7 @@ by_group! {
         recall(RecallRequest.from) -> wire::RecallResponse;
         copy(CopyRequest.target) -> Self::CopyStream;
     }
-    each {
+    streaming {
         append_each(AppendRequest) -> AppendEachStream<AppendResponse> by append;
         latest_each(LatestRequest) -> LatestEachStream<LatestResponse> by latest;
     }

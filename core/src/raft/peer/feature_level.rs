@@ -7,7 +7,7 @@ use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::recall_response::Standing;
 use tonic::{Code as Answered, Request};
 
-use super::channels::channel;
+use super::channels::new_channel;
 use super::client::PeerConnection;
 use super::convert;
 use crate::error::{Code, Error, Result};
@@ -23,6 +23,7 @@ impl PeerConnection {
     /// Returns the number of the other node's feature level. `local_member` is this node.
     pub async fn feature_level(&self, local_member: &MemberState) -> Result<u64> {
         let response = self.request_rejoin_info(local_member).await?;
+        // `Standing` says whether the other node regards this one as a member of its cluster.
         if response.standing() != Standing::Member {
             return Err(Error::new(Code::Unavailable, "the node is not in the same cluster"));
         }
@@ -31,13 +32,14 @@ impl PeerConnection {
 
     /// Infers the level of a program that does not state it.
     async fn infer_level(&self) -> Result<FeatureLevel> {
-        let target = Some(convert::target(self.recipient()));
+        let target = Some(convert::to_wire_target(self.recipient()));
         let name = ARCHIVES_PROBE_CALL.to_owned();
         let mut request = Request::new(CallRequest { target, name, ..CallRequest::default() });
         request.set_timeout(RESPONSE_TIMEOUT);
-        let client = channel(&self.address, self.certificate.load_full().as_deref())?;
-        match CallsClient::new(client).call(request).await {
+        let peer_channel = new_channel(&self.address, self.certificate.load_full().as_deref())?;
+        match CallsClient::new(peer_channel).call(request).await {
             Ok(_) => Ok(FeatureLevel::Archives),
+            // `FeatureLevel::Records` is the oldest level. A program at this level does not know the probe.
             Err(status) if status.code() == Answered::Unimplemented => Ok(FeatureLevel::Records),
             Err(status) => Err(Error::new(Code::Unavailable, status.message())),
         }

@@ -14,10 +14,12 @@ mod service;
 mod service_state;
 mod streaming_call;
 
-pub use channels::{NODE_DNS_NAME, NodeCertificate, PeerChannelCache, channel, client};
+pub use channels::{
+    NODE_DNS_NAME, NodeCertificate, PeerChannelCache, new_channel, new_peer_client,
+};
 pub use client::{PeerConnection, PeerNetwork};
-pub use convert::{Recipient, target as identity_target};
+pub use convert::{Recipient, to_wire_target as identity_target};
 pub use dispatch::PeerDispatcher;
 pub use rejoin_request::decode_log_report;
-pub use service::{ENCRYPTED_HEADER, PeerService, RestartRequest};
+pub use service::{ENCRYPTED_FILES_HEADER, PeerService, RestartRequest};
 pub use service_state::PeerServiceState;

@@ -9,93 +9,111 @@ use tonic::{Code as Answered, Request, Status};
 
 use super::client::PeerConnection;
 use super::convert::{self, Recipient};
-use super::service::{malformed_status, no_replica, outdated_peer_status, unavailable_status};
+use super::service::{
+    malformed_status, no_replica_status, outdated_peer_status, unavailable_status,
+};
 use crate::error::{Code, Error, Result};
 use crate::raft::consensus::RaftNode;
 use crate::raft::log::encoding::membership_from_bytes;
 use crate::raft::log::raft_log::RaftLog;
-use crate::raft::membership::quorum_loss::supersedes;
+use crate::raft::membership::quorum_loss::is_successor_cluster;
 use crate::raft::membership::rejoin::PeerLogReport;
 use crate::raft::types::{LogId, TypeConfig};
 use crate::shard::environment::feature_level::{FeatureLevel, FeatureLevels};
 use crate::shard::member::{MemberState, ReplicaIdentity};
-use crate::shard::state::directory::node_of;
+use crate::shard::state::directory::replica_node_id;
 
 /// Time limit for a response. Other nodes answer from memory.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns whether `sender` is a member according to `local`, the applied state of this node. `membership_index` is
+/// Returns whether `sender` is a member according to `local_member`, the applied state of this node. `membership_index` is
 /// the index of the newest membership entry that the sender knows.
 fn membership_status(
     sender: ReplicaIdentity,
     membership_index: u64,
-    local: &MemberState,
+    local_member: &MemberState,
 ) -> Result<Standing> {
-    if sender.group != local.identity.group {
-        let is_newer = supersedes(local.identity.group, sender.group);
+    if sender.group_id != local_member.identity.group_id {
+        let is_newer = is_successor_cluster(local_member.identity.group_id, sender.group_id);
+        // `Standing::Continued` means that a forced recovery has replaced the sender's cluster by this one.
         return Ok(if is_newer { Standing::Continued } else { Standing::Unrelated });
     }
-    let is_member = membership_from_bytes(&local.members.bytes)?.get_node(&sender.node).is_some();
+    let is_member =
+        membership_from_bytes(&local_member.membership.bytes)?.get_node(&sender.node_id).is_some();
     // A number is never used again. But this node may not have applied the entry that adds the other one.
-    let is_removed = !is_member && local.members.position.index > membership_index;
+    let is_removed = !is_member && local_member.membership.position.index > membership_index;
     Ok(if is_removed { Standing::Removed } else { Standing::Member })
 }
 
-/// Answers `request` for the node `node`, which uses `log`. `local` is the applied state of its shard.
-pub(super) fn handle_recall(
+/// Answers `request` for the node `node`, which uses `log`. `local_member` is the applied state of its shard.
+pub(super) fn answer_rejoin_request(
     request: &wire::RecallRequest,
     node: &RaftNode<TypeConfig>,
     log: &RaftLog,
-    local: &MemberState,
-    levels: &FeatureLevels,
+    local_member: &MemberState,
+    feature_levels: &FeatureLevels,
 ) -> Result<wire::RecallResponse, Status> {
     let sender = request.from.as_ref().ok_or_else(|| Error::invalid("the request names no node"));
     let sender = sender.map_err(malformed_status)?;
-    if sender.group != log.group() {
-        return Err(no_replica(sender.group));
+    if sender.group != log.group_number() {
+        return Err(no_replica_status(sender.group));
     }
     let sender = convert::decode_target(sender).map_err(malformed_status)?;
-    let members = request.members.map_or(0, |members| members.index);
-    let member_status = membership_status(sender, members, local)
+    // `members` is the id of the newest membership entry that the sender knows.
+    let membership_index = request.members.map_or(0, |membership_index| membership_index.index);
+    let member_status = membership_status(sender, membership_index, local_member)
         .map_err(|error| unavailable_status(error.detail()))?;
     let mut response =
         wire::RecallResponse { standing: member_status.into(), ..Default::default() };
     if member_status == Standing::Member {
         // Without a response, a node cannot rejoin. So it gets no entries, and does not vote.
-        levels.admit(Some(node_of(sender.node)), request.level).map_err(outdated_peer_status)?;
+        feature_levels
+            .check_node_level(Some(replica_node_id(sender.node_id)), request.level)
+            .map_err(outdated_peer_status)?;
         response.level = FeatureLevel::CURRENT.number();
-        let report = PeerLogReport::capture(node, log, sender.node);
-        let id = |id: Option<LogId>| id.as_ref().map(convert::encode_log_id);
+        let report = PeerLogReport::capture(node, log, sender.node_id);
+        let encode_optional_id =
+            |log_id: Option<LogId>| log_id.as_ref().map(convert::encode_log_id);
         response.vote = report.vote.as_ref().map(convert::encode_vote);
-        response.last = id(report.last);
-        response.committed = id(report.committed);
+        response.last = encode_optional_id(report.last_log_id);
+        response.committed = encode_optional_id(report.committed);
         response.leads = report.is_leader;
-        response.acknowledged = id(report.acknowledged);
+        // The last entry that the sender has acknowledged to this leader.
+        response.acknowledged = encode_optional_id(report.acknowledged);
     }
     Ok(response)
 }
 
 /// Reads what a member knows about this node.
 pub fn decode_log_report(response: &wire::RecallResponse) -> Result<PeerLogReport> {
-    let id = |id: &Option<wire::LogId>| id.as_ref().map(convert::decode_log_id);
+    let decode_id = |log_id: &Option<wire::LogId>| log_id.as_ref().map(convert::decode_log_id);
     Ok(PeerLogReport {
         vote: response.vote.as_ref().map(|vote| convert::decode_vote(Some(vote))).transpose()?,
-        last: id(&response.last),
-        committed: id(&response.committed),
+        last_log_id: decode_id(&response.last),
+        committed: decode_id(&response.committed),
         is_leader: response.leads,
-        acknowledged: id(&response.acknowledged),
+        acknowledged: decode_id(&response.acknowledged),
     })
 }
 
 impl PeerConnection {
-    /// Requests what the peer knows about the node `local`. A peer of an earlier version does not know the request.
+    /// Requests what the peer knows about the node `local_member`. A peer of an earlier version does not know the request.
     /// The result then is that this node is a member.
-    pub async fn request_rejoin_info(&self, local: &MemberState) -> Result<wire::RecallResponse> {
+    pub async fn request_rejoin_info(
+        &self,
+        local_member: &MemberState,
+    ) -> Result<wire::RecallResponse> {
         let unavailable_error = |detail: &str| Error::new(Code::Unavailable, detail);
-        let members = &local.members.position;
+        let membership_position = &local_member.membership.position;
         let mut request = Request::new(wire::RecallRequest {
-            from: Some(convert::target(Recipient { node: local.identity, ..self.recipient() })),
-            members: Some(wire::LogId { term: members.term, index: members.index }),
+            from: Some(convert::to_wire_target(Recipient {
+                node: local_member.identity,
+                ..self.recipient()
+            })),
+            members: Some(wire::LogId {
+                term: membership_position.term,
+                index: membership_position.index,
+            }),
             level: FeatureLevel::CURRENT.number(),
         });
         request.set_timeout(RESPONSE_TIMEOUT);
@@ -114,30 +132,35 @@ mod tests {
 
     use super::*;
     use crate::raft::Membership;
-    use crate::raft::log::encoding::membership_bytes;
+    use crate::raft::log::encoding::membership_to_bytes;
     use crate::raft::membership::quorum_loss::next_cluster_id;
     use crate::shard::epoch::WriteEpoch;
     use crate::shard::member::{EncodedMembership, RaftPosition};
 
     /// The state of node 1 in a cluster with node 2. Entry 9 has set the members.
-    fn local_state(group: [u8; 16]) -> MemberState {
+    fn local_member_state(cluster_id: [u8; 16]) -> MemberState {
         let nodes: BTreeMap<_, _> = [1, 2].map(|node| (node, Default::default())).into();
         let members = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
-        let bytes = membership_bytes(&members).unwrap().into();
+        let bytes = membership_to_bytes(&members).unwrap().into();
         MemberState {
-            identity: ReplicaIdentity { group, node: 1 },
+            identity: ReplicaIdentity { group_id: cluster_id, node_id: 1 },
             term: 3,
             epoch: WriteEpoch::default(),
-            members: EncodedMembership { position: RaftPosition { term: 2, index: 9 }, bytes },
+            membership: EncodedMembership { position: RaftPosition { term: 2, index: 9 }, bytes },
             min_readable_index: 20,
         }
     }
 
     #[test]
     fn a_node_is_removed_only_if_newer_members_lack_it() {
-        let local = local_state([7; 16]);
-        let member_status = |node, members| {
-            membership_status(ReplicaIdentity { group: [7; 16], node }, members, &local).unwrap()
+        let local_member = local_member_state([7; 16]);
+        let member_status = |node, membership_index| {
+            membership_status(
+                ReplicaIdentity { group_id: [7; 16], node_id: node },
+                membership_index,
+                &local_member,
+            )
+            .unwrap()
         };
         assert_eq!(member_status(2, 5), Standing::Member);
         assert_eq!(member_status(3, 5), Standing::Removed);
@@ -149,9 +172,13 @@ mod tests {
     fn a_node_of_an_earlier_cluster_learns_that_a_newer_one_continues_its_database() {
         let earlier = [7; 16];
         let newer = next_cluster_id(earlier, [1; 10]);
-        let member_status = |group, local_cluster| {
-            membership_status(ReplicaIdentity { group, node: 2 }, 5, &local_state(local_cluster))
-                .unwrap()
+        let member_status = |sender_cluster, local_cluster| {
+            membership_status(
+                ReplicaIdentity { group_id: sender_cluster, node_id: 2 },
+                5,
+                &local_member_state(local_cluster),
+            )
+            .unwrap()
         };
         assert_eq!(member_status(earlier, newer), Standing::Continued);
         assert_eq!(member_status(earlier, next_cluster_id(newer, [2; 10])), Standing::Continued);
@@ -165,15 +192,25 @@ mod tests {
     fn the_shown_ids_of_clusters_are_compared_like_the_secret_ones() {
         let earlier = [7; 16];
         let newer = next_cluster_id(earlier, [1; 10]);
-        let shown = |group| ReplicaIdentity { group, node: 1 }.display_id();
+        let display_id =
+            |cluster_id| ReplicaIdentity { group_id: cluster_id, node_id: 1 }.display_id();
         assert!(
-            supersedes(shown(newer), shown(earlier)) && !supersedes(shown(earlier), shown(newer))
+            is_successor_cluster(display_id(newer), display_id(earlier))
+                && !is_successor_cluster(display_id(earlier), display_id(newer))
         );
-        assert!(supersedes(shown(next_cluster_id(newer, [2; 10])), shown(earlier)));
-        assert!(!supersedes(shown(next_cluster_id([8; 16], [1; 10])), shown(earlier)));
-        assert_ne!(shown(newer), shown(next_cluster_id(earlier, [2; 10])));
+        assert!(is_successor_cluster(
+            display_id(next_cluster_id(newer, [2; 10])),
+            display_id(earlier)
+        ));
+        assert!(!is_successor_cluster(
+            display_id(next_cluster_id([8; 16], [1; 10])),
+            display_id(earlier)
+        ));
+        assert_ne!(display_id(newer), display_id(next_cluster_id(earlier, [2; 10])));
         // Only the number of the recovery is shown.
-        assert!(shown(earlier)[..4] != earlier[..4] && shown(earlier)[6..] != earlier[6..]);
+        assert!(
+            display_id(earlier)[..4] != earlier[..4] && display_id(earlier)[6..] != earlier[6..]
+        );
     }
 
     #[test]
@@ -191,7 +228,7 @@ mod tests {
         let entry = |index| Some(LogId::new_term_index(4, index));
         assert_eq!(report.vote, Some(crate::raft::Vote::new_committed(4, 2)));
         assert_eq!(
-            (report.last, report.committed, report.acknowledged),
+            (report.last_log_id, report.committed, report.acknowledged),
             (entry(9), entry(8), entry(7))
         );
         assert!(report.is_leader);

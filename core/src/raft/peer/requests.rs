@@ -10,9 +10,9 @@ use tonic::{Request, Response, Status};
 
 use super::client::PeerConnection;
 use super::convert;
-use super::streaming_call::{CachedCall, exchange};
+use super::streaming_call::{CachedCall, send_on_stream};
 use crate::collection::CollectionId;
-use crate::database::leader::SealPoint;
+use crate::database::leader_forwarding::SealPoint;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::raft::leader::leases::ReadLease;
@@ -31,6 +31,7 @@ fn unavailable_error(detail: impl Into<String>) -> Error {
 /// The ReadIndex requests to a leader.
 #[derive(Default)]
 pub(super) struct ReadIndexCalls {
+    /// The protocol calls a ReadIndex request `Latest`, and the streaming call for many of them `LatestEach`.
     open_call: CachedCall<wire::LatestRequest, wire::LatestResponse>,
     /// Whether the leader runs an earlier version, which needs a call for each request.
     is_stream_unsupported: bool,
@@ -51,7 +52,7 @@ impl PeerConnection {
     }
 
     fn target(&self) -> Option<wire::Target> {
-        Some(convert::target(self.recipient()))
+        Some(convert::to_wire_target(self.recipient()))
     }
 
     /// Asks the peer for the newest entry that it has applied. The node must be the leader.
@@ -66,12 +67,12 @@ impl PeerConnection {
         length: Duration,
     ) -> Result<Option<ReadLease>> {
         let response = self.request_read_index(Some(ack), length.as_millis() as u64).await?;
-        let lease = |wire::Lease { term, from: start_index, length_ms }| ReadLease {
+        let decode_lease = |wire::Lease { term, from: start_index, length_ms }| ReadLease {
             term,
             start_index,
-            length: Duration::from_millis(length_ms),
+            duration: Duration::from_millis(length_ms),
         };
-        Ok(response.lease.map(lease))
+        Ok(response.lease.map(decode_lease))
     }
 
     async fn request_read_index(
@@ -79,13 +80,14 @@ impl PeerConnection {
         ack: Option<VoterAck>,
         lease_ms: u64,
     ) -> Result<wire::LatestResponse> {
+        // `wire::Support` carries the term of this node's newest vote, so that the leader need not ask for it.
         let ack = ack.map(|VoterAck { node, term }| wire::Support { node, term });
         let message = wire::LatestRequest { target: self.target(), support: ack, lease_ms };
         if !self.read_index_calls.is_stream_unsupported {
             let mut client = self.client().map_err(|error| unavailable_error(error.to_string()))?;
             let start_call = move |requests| async move { client.latest_each(requests).await };
             // If the caller is cancelled, the call ends. So a response never belongs to an earlier request.
-            let call = exchange(
+            let call = send_on_stream(
                 self.read_index_calls.open_call.take(),
                 self.certificate.load_full(),
                 message.clone(),
@@ -110,6 +112,7 @@ impl PeerConnection {
     pub async fn store_audit_event(&self, event: Document, user: Option<&str>) -> Result<()> {
         let target = self.target();
         let user = user.map(str::to_owned);
+        // The protocol calls this request `Note`.
         let message = wire::NoteRequest { target, event: event.into_bytes(), user };
         let call = self
             .unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| client.note(it).await);
@@ -117,22 +120,22 @@ impl PeerConnection {
     }
 
     /// Asks the peer to end the blocks of all collections. The node must be the leader.
-    pub async fn end_blocks(&self) -> Result<SealPoint> {
+    pub async fn seal_all_collections(&self) -> Result<SealPoint> {
         let message = wire::EndBlocksRequest { target: self.target() };
         let call = self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| {
             client.end_blocks(it).await
         });
         let wire::EndBlocksResponse { applied, time_us, ends } = call.await?;
-        let end = |end: wire::LedgerEnd| {
-            let id = <[u8; 16]>::try_from(&end.collection[..]);
+        let decode_end = |ledger_end: wire::LedgerEnd| {
+            let id = <[u8; 16]>::try_from(&ledger_end.collection[..]);
             let id =
                 id.map_err(|_| unavailable_error("the leader sent an invalid collection id"))?;
-            Ok((CollectionId(id), end.end))
+            Ok((CollectionId(id), ledger_end.end))
         };
         Ok(SealPoint {
-            applied,
+            applied_index: applied,
             time_us,
-            end_seqs: ends.into_iter().map(end).collect::<Result<_>>()?,
+            end_seqs: ends.into_iter().map(decode_end).collect::<Result<_>>()?,
         })
     }
 
@@ -151,6 +154,7 @@ impl PeerConnection {
         &self,
         ends: Vec<wire::LedgerEnd>,
     ) -> Result<wire::CompareResponse> {
+        // Each `wire::LedgerEnd` has the number of leaves of a ledger and the hash of its last block header.
         let message = wire::CompareRequest { target: self.target(), ends };
         self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| client.compare(it).await)
             .await

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::append_handler::AppendHandler;
 use super::convert::{self, Recipient};
-use super::rejoin_request::handle_recall;
+use super::rejoin_request::answer_rejoin_request;
 use super::service_state::PeerServiceState;
 use crate::access::AuditLog;
 use crate::database::Database;
@@ -31,7 +31,7 @@ use crate::raft::state_transfer::missing_entries::MissingEntries;
 use crate::raft::state_transfer::{copy_sender, ledger_comparison};
 use crate::raft::types::TypeConfig;
 use crate::shard::member::ReplicaIdentity;
-use crate::shard::state::directory::node_of;
+use crate::shard::state::directory::replica_node_id;
 
 /// Actions that other nodes request and that need a restart of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,10 +43,10 @@ pub enum RestartRequest {
 }
 
 /// The header of the response to a node that joins, if the files of the leader are encrypted.
-pub const ENCRYPTED_HEADER: &str = "blockdb-encrypted";
+pub const ENCRYPTED_FILES_HEADER: &str = "blockdb-encrypted";
 
-/// Number of pieces of a copy that are buffered for sending.
-const COPY_QUEUE_PIECES: usize = 4;
+/// Number of chunks of a copy that are buffered for sending.
+const COPY_QUEUE_CHUNKS_MAX: usize = 4;
 /// Number of requests of other nodes that may block a thread at the same time. Most of them wait for a write, and each
 /// write needs threads of the same runtime, which has 512 of them: to sync the log, and to apply a large entry.
 const BLOCKING_REQUESTS_MAX: usize = 128;
@@ -75,8 +75,8 @@ pub struct PeerService {
     /// dropped, and the leader repeats it.
     restart_requests: mpsc::Sender<RestartRequest>,
     /// Whether this node refuses to transfer its leadership to a node that requests it.
-    prefers_lead: bool,
-    /// Whether the node is drained. The server writes it, and this service only reports it.
+    is_preferred_leader: bool,
+    /// Whether the node was drained for maintenance. The server writes it, and this service only reports it.
     is_drained: Arc<AtomicBool>,
     /// The state that this service shares with the server.
     state: Arc<PeerServiceState>,
@@ -89,7 +89,7 @@ pub struct PeerService {
 impl PeerService {
     /// Creates the service of `node`, which uses `log` and has just begun to rejoin its group. Its `read_index`
     /// confirms the leadership for reads of other nodes too. Requests that need a restart are sent to
-    /// `restart_requests`. If `prefers_lead` is set, the node does not transfer the leadership to a node that requests
+    /// `restart_requests`. If `is_preferred_leader` is set, the node does not transfer the leadership to a node that requests
     /// it.
     pub fn new(
         identity: ReplicaIdentity,
@@ -98,7 +98,7 @@ impl PeerService {
         database: Arc<Database>,
         (log, rejoin_gate): (RaftLog, Arc<RejoinGate>),
         restart_requests: mpsc::Sender<RestartRequest>,
-        prefers_lead: bool,
+        is_preferred_leader: bool,
     ) -> Self {
         let log_and_gate = (log.clone(), rejoin_gate.clone());
         let append_handler =
@@ -114,7 +114,7 @@ impl PeerService {
             append_handler,
             rejoin_gate,
             restart_requests,
-            prefers_lead,
+            is_preferred_leader,
             is_drained: Arc::default(),
             state: Arc::default(),
             blocking_permits,
@@ -152,11 +152,11 @@ impl PeerService {
 
     /// The number of the group.
     pub(super) fn group(&self) -> u32 {
-        self.log.group()
+        self.log.group_number()
     }
 
     fn check_target(&self, target: Option<&wire::Target>) -> Result<(), Status> {
-        check_target(Recipient { node: self.identity, group: self.log.group() }, target)
+        check_target(Recipient { node: self.identity, group: self.log.group_number() }, target)
     }
 }
 
@@ -165,24 +165,24 @@ pub(super) fn check_target(
     expected: Recipient,
     target: Option<&wire::Target>,
 ) -> Result<(), Status> {
-    let expected = convert::target(expected);
+    let expected = convert::to_wire_target(expected);
     match target {
         Some(target) if *target == expected => Ok(()),
-        Some(target) if target.cluster != expected.cluster => Err(other_cluster()),
+        Some(target) if target.cluster != expected.cluster => Err(wrong_cluster_status()),
         Some(target) if target.node != expected.node => Err(Status::failed_precondition(format!(
             "this is node {}, not node {}",
             expected.node, target.node
         ))),
-        Some(target) => Err(no_replica(target.group)),
-        None => Err(other_cluster()),
+        Some(target) => Err(no_replica_status(target.group)),
+        None => Err(wrong_cluster_status()),
     }
 }
 
-fn other_cluster() -> Status {
+fn wrong_cluster_status() -> Status {
     Status::failed_precondition("this node belongs to another cluster")
 }
 
-pub(super) fn no_replica(group: u32) -> Status {
+pub(super) fn no_replica_status(group: u32) -> Status {
     Status::failed_precondition(format!("this node has no replica of group {group}"))
 }
 
@@ -226,11 +226,12 @@ impl PeerService {
         let local_vote = self.log.summary().vote;
         let decoded =
             convert::decode_vote_request(&request, local_vote).map_err(malformed_status)?;
-        if !self.rejoin_gate.may_elect(decoded.last_log_id.as_ref()) {
+        if !self.rejoin_gate.may_vote_for(decoded.last_log_id.as_ref()) {
             return Err(Status::unavailable(REJOINING_MESSAGE));
         }
+        // `is_trial` marks a pre-vote. `transfers_lead` marks a candidate in a planned leadership transfer.
         if request.transfers_lead && !request.is_trial {
-            self.state.record_transfer(decoded.vote.leader_id.term);
+            self.state.record_leader_transfer(decoded.vote.leader_id.term);
         }
         let response = match request.is_trial {
             true => self.node.pre_vote(decoded).await,
@@ -247,12 +248,12 @@ impl PeerService {
         let request = request.into_inner();
         self.check_target(request.target.as_ref())?;
         let decoded = convert::decode_transfer_request(&request).map_err(malformed_status)?;
-        let last = self.log.summary().last;
-        if !self.rejoin_gate.may_elect(last.as_ref()) {
+        let last = self.log.summary().last_log_id;
+        if !self.rejoin_gate.may_vote_for(last.as_ref()) {
             return Err(Status::unavailable(REJOINING_MESSAGE));
         }
-        if request.to == self.identity.node {
-            self.state.record_transfer(decoded.from_leader().leader_id.term + 1);
+        if request.to == self.identity.node_id {
+            self.state.record_leader_transfer(decoded.from_leader().leader_id.term + 1);
         }
         let result = self.node.handle_transfer_leader(decoded).await.map_err(unavailable_status)?;
         result.map_err(unavailable_status)?;
@@ -273,10 +274,10 @@ impl PeerService {
             false => self.read_index.confirmed_index(ack).await.map(|applied| (applied, None)),
         };
         let (applied, lease) = response.map_err(unavailable_status)?;
-        let lease = lease.map(|ReadLease { term, start_index, length }| wire::Lease {
+        let lease = lease.map(|ReadLease { term, start_index, duration }| wire::Lease {
             term,
             from: start_index,
-            length_ms: length.as_millis() as u64,
+            length_ms: duration.as_millis() as u64,
         });
         Ok(Response::new(wire::LatestResponse { applied, lease }))
     }
@@ -294,19 +295,20 @@ impl PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
+    /// Seals the pending records of all collections, and returns the ends of their ledgers.
     pub(super) async fn end_blocks(
         &self,
         request: Request<wire::EndBlocksRequest>,
     ) -> PeerRpcResult<wire::EndBlocksResponse> {
         self.check_target(request.into_inner().target.as_ref())?;
-        let common_end = self.run_blocking(|database| database.seal_all_collections()).await?;
-        let ends = common_end.end_seqs.into_iter().map(|(id, end)| wire::LedgerEnd {
+        let seal_point = self.run_blocking(|database| database.seal_all_collections()).await?;
+        let ends = seal_point.end_seqs.into_iter().map(|(id, end)| wire::LedgerEnd {
             collection: id.0.to_vec().into(),
             end,
             head: Default::default(),
         });
-        let applied = common_end.applied;
-        let time_us = common_end.time_us;
+        let applied = seal_point.applied_index;
+        let time_us = seal_point.time_us;
         let ends = ends.collect();
         Ok(Response::new(wire::EndBlocksResponse { applied, time_us, ends }))
     }
@@ -317,7 +319,7 @@ impl PeerService {
     ) -> PeerRpcResult<wire::SignLogsResponse> {
         self.check_target(request.into_inner().target.as_ref())?;
         let applied =
-            self.run_blocking(|database| database.shard.signing.sign_all(&database.shard)).await?;
+            self.run_blocking(|database| database.shard.signer.sign_all(&database.shard)).await?;
         Ok(Response::new(wire::SignLogsResponse { applied }))
     }
 
@@ -335,8 +337,8 @@ impl PeerService {
             time_us: self.database.shard.env.host.clock.wall_us(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             drained: self.is_drained.load(Ordering::Relaxed),
-            problems: self.state.problems(),
-            protections: self.state.protections(),
+            problems: self.state.health_problems(),
+            protections: self.state.protections_json(),
         };
         Ok(Response::new(wire::CompareResponse { differing, report: Some(report) }))
     }
@@ -348,7 +350,7 @@ impl PeerService {
     ) -> PeerRpcResult<wire::Empty> {
         let wire::WantLeadRequest { target, node } = request.into_inner();
         self.check_target(target.as_ref())?;
-        if self.prefers_lead {
+        if self.is_preferred_leader {
             return Err(unavailable_status("this node is configured to prefer the lead, too"));
         }
         members::transfer_if_caught_up(&self.node, node).await.map_err(unavailable_status)?;
@@ -362,9 +364,9 @@ impl PeerService {
     ) -> PeerRpcResult<wire::Empty> {
         let request = request.into_inner();
         self.check_target(request.target.as_ref())?;
-        let missing = convert::decode_copy_needed(&request).map_err(malformed_status)?;
+        let missing = convert::decode_copy_needed_request(&request).map_err(malformed_status)?;
         // Do not restart for an outdated request. The check is repeated before the data is deleted.
-        if let Some(refusal) = self.log.reason_to_keep_data(&missing) {
+        if let Some(refusal) = self.log.reason_to_skip_full_copy(&missing) {
             return Err(Status::failed_precondition(refusal));
         }
         // The channel is full if another request is pending. The leader repeats this one if it is still necessary.
@@ -379,13 +381,14 @@ impl PeerService {
     ) -> PeerRpcResult<wire::RecallResponse> {
         let database = self.database.clone();
         // This waits while a large entry is applied.
-        let local_member = tokio::task::spawn_blocking(move || database.shard.applied_member());
+        let local_member =
+            tokio::task::spawn_blocking(move || database.shard.applied_member_state());
         let (_, local_member) = local_member
             .await
             .map_err(unavailable_status)?
             .ok_or_else(|| unavailable_status("not a cluster node"))?;
         let levels = &self.database.shard.env.feature_levels;
-        handle_recall(&request.into_inner(), &self.node, &self.log, &local_member, levels)
+        answer_rejoin_request(&request.into_inner(), &self.node, &self.log, &local_member, levels)
             .map(Response::new)
     }
 
@@ -404,49 +407,53 @@ impl PeerService {
             ));
         }
         let _join_guard = self.join_lock.lock().await;
-        let joined = add_node::join(&self.node, &self.database, self.identity, &request).await;
-        let joined = joined.map_err(|error| match error.code() {
+        let join_response =
+            add_node::join(&self.node, &self.database, self.identity, &request).await;
+        let join_response = join_response.map_err(|error| match error.code() {
             Code::InvalidArgument => Status::invalid_argument(error.detail()),
             Code::Unsupported => outdated_peer_status(error),
             _ => unavailable_status(error),
         })?;
-        let mut response = Response::new(joined);
+        let mut response = Response::new(join_response);
         if is_encrypted {
-            response.metadata_mut().insert(ENCRYPTED_HEADER, MetadataValue::from_static("yes"));
+            response
+                .metadata_mut()
+                .insert(ENCRYPTED_FILES_HEADER, MetadataValue::from_static("yes"));
         }
         Ok(response)
     }
 
+    /// Streams the files of this replica to a node that copies all data. `level` is that node's feature level.
     pub(super) async fn copy(
         &self,
         request: Request<wire::CopyRequest>,
     ) -> PeerRpcResult<PeerResponseStream<wire::CopyPiece>> {
         let wire::CopyRequest { target, level } = request.into_inner();
         let target = target.unwrap_or_default();
-        if target.cluster != convert::target(self.identity).cluster {
-            return Err(other_cluster());
+        if target.cluster != convert::to_wire_target(self.identity).cluster {
+            return Err(wrong_cluster_status());
         }
-        if target.group != self.log.group() {
-            return Err(no_replica(target.group));
+        if target.group != self.log.group_number() {
+            return Err(no_replica_status(target.group));
         }
         self.database
             .shard
             .env
             .feature_levels
-            .admit(Some(node_of(target.node)), level)
+            .check_node_level(Some(replica_node_id(target.node)), level)
             .map_err(outdated_peer_status)?;
-        let (sender, receiver) = mpsc::channel(COPY_QUEUE_PIECES);
+        let (sender, receiver) = mpsc::channel(COPY_QUEUE_CHUNKS_MAX);
         let database = self.database.clone();
         let state = self.state.clone();
         tokio::task::spawn_blocking(move || {
-            let mut send = |piece| {
+            let mut send = |chunk| {
                 sender
-                    .blocking_send(Ok(piece))
+                    .blocking_send(Ok(chunk))
                     .map_err(|_| Error::new(Code::Unavailable, "the receiving node disconnected"))
             };
-            let copy = || copy_sender::send(&database, target.node, &mut send);
-            let sent = state.while_copying_to(target.node, copy);
-            if let Err(error) = sent {
+            let copy = || copy_sender::send_replica_files(&database, target.node, &mut send);
+            let send_result = state.while_copying_to(target.node, copy);
+            if let Err(error) = send_result {
                 // Ignore an error: if the receiver has disconnected, the failure cannot be reported.
                 let _ = sender.blocking_send(Err(unavailable_status(error)));
             }

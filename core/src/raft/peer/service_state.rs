@@ -10,19 +10,19 @@ pub struct PeerServiceState {
     /// The nodes that are copying the data of this node, with one element for each running copy.
     copy_receivers: Mutex<Vec<NodeId>>,
     /// Counts the leadership transfers that this node has seen.
-    transfers: Mutex<Transfers>,
+    transfers: Mutex<LeaderTransferStats>,
     /// The latest findings of the health checks. The server writes them, and the service reports
     /// them to other nodes.
-    problems: Mutex<Vec<String>>,
-    /// The field `protections` of its reports.
-    protections: Mutex<String>,
+    health_problems: Mutex<Vec<String>>,
+    /// The report on the security settings of this node, sent to other nodes in the field `protections`.
+    security_report: Mutex<String>,
     /// Whether the database requires encryption. `None` until the server has read this.
     requires_encryption: Mutex<Option<bool>>,
 }
 
 /// Planned changes of the leader.
 #[derive(Debug, Default)]
-struct Transfers {
+struct LeaderTransferStats {
     /// The term that the newest transfer has begun. It keeps a transfer from being counted twice.
     last_term: u64,
     /// The number of transfers since the start of this node.
@@ -48,36 +48,36 @@ impl PeerServiceState {
     }
 
     /// Returns how often a leader has transferred the leadership since the start of this node.
-    pub fn transfers(&self) -> u64 {
+    pub fn leader_transfer_count(&self) -> u64 {
         self.transfers.lock().count
     }
 
     /// Records that the leader of `term` gets the leadership from its predecessor.
-    pub(super) fn record_transfer(&self, term: u64) {
+    pub(super) fn record_leader_transfer(&self, term: u64) {
         let mut transfers = self.transfers.lock();
         if term > transfers.last_term {
-            *transfers = Transfers { last_term: term, count: transfers.count + 1 };
+            *transfers = LeaderTransferStats { last_term: term, count: transfers.count + 1 };
         }
     }
 
     /// Returns the problems that the node has found in its own health checks.
-    pub fn problems(&self) -> Vec<String> {
-        self.problems.lock().clone()
+    pub fn health_problems(&self) -> Vec<String> {
+        self.health_problems.lock().clone()
     }
 
     /// Replaces the problems.
-    pub fn set_problems(&self, problems: Vec<String>) {
-        *self.problems.lock() = problems;
+    pub fn set_health_problems(&self, problems: Vec<String>) {
+        *self.health_problems.lock() = problems;
     }
 
-    /// Returns what the node reports about its protections.
-    pub fn protections(&self) -> String {
-        self.protections.lock().clone()
+    /// Returns the JSON report on the security settings of this node.
+    pub fn protections_json(&self) -> String {
+        self.security_report.lock().clone()
     }
 
-    /// Replaces the report about protections, and sets whether new nodes need a master key.
-    pub fn set_protections(&self, report: String, requires_encryption: bool) {
-        *self.protections.lock() = report;
+    /// Replaces the report on the security settings, and sets whether new nodes need a master key.
+    pub fn set_security_report(&self, report: String, requires_encryption: bool) {
+        *self.security_report.lock() = report;
         *self.requires_encryption.lock() = Some(requires_encryption);
     }
 
@@ -94,9 +94,9 @@ mod tests {
     fn a_transfer_is_counted_once_although_several_messages_belong_to_it() {
         let state = PeerServiceState::default();
         for term in [4, 4, 3, 5] {
-            state.record_transfer(term);
+            state.record_leader_transfer(term);
         }
-        assert_eq!(state.transfers(), 2);
+        assert_eq!(state.leader_transfer_count(), 2);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use super::channels::{SharedCertificate, WithCertificate, is_same_certificate};
+use super::channels::{OptionalNodeCertificate, WithCertificate, is_same_certificate};
 
 /// The client side of the call, with requests of type `Q` and responses of type `A`. Dropping this value ends the
 /// call.
@@ -19,11 +19,11 @@ pub(super) struct StreamingCall<Q, A> {
 /// The open call, if there is one.
 pub(super) type CachedCall<Q, A> = Option<WithCertificate<StreamingCall<Q, A>>>;
 
-/// Sends a request in the open call, or in a new one that `open_call` opens with `certificates`. Returns the call if
+/// Sends a request in the open call, or in a new one that `open_call` opens with `certificate`. Returns the call if
 /// it can be used again. The request must have no further effect if it arrives twice.
-pub(super) async fn exchange<Q: Clone, A, F>(
+pub(super) async fn send_on_stream<Q: Clone, A, F>(
     cached: CachedCall<Q, A>,
-    certificates: SharedCertificate,
+    certificate: OptionalNodeCertificate,
     request: Q,
     open_call: impl FnOnce(ReceiverStream<Q>) -> F,
 ) -> (CachedCall<Q, A>, Result<A, Status>)
@@ -31,11 +31,12 @@ where
     F: Future<Output = Result<Response<Streaming<A>>, Status>>,
 {
     // The call has ended if the other node has restarted since the last request.
-    if let Some((_, mut call)) = cached.filter(|(used, _)| is_same_certificate(used, &certificates))
+    if let Some((_, mut call)) =
+        cached.filter(|(used_certificate, _)| is_same_certificate(used_certificate, &certificate))
         && call.requests.send(request.clone()).await.is_ok()
-        && let Ok(response) = call.response().await
+        && let Ok(response) = call.next_response().await
     {
-        return (Some((certificates, call)), Ok(response));
+        return (Some((certificate, call)), Ok(response));
     }
     let first_exchange = async {
         let (requests, request_receiver) = mpsc::channel(1);
@@ -43,16 +44,16 @@ where
         requests.send(request).await.map_err(|_| stream_ended_error())?;
         let responses = open_call(ReceiverStream::new(request_receiver)).await?.into_inner();
         let mut call = StreamingCall { requests, responses };
-        Ok((call.response().await?, call))
+        Ok((call.next_response().await?, call))
     };
     match first_exchange.await {
-        Ok((response, call)) => (Some((certificates, call)), Ok(response)),
+        Ok((response, call)) => (Some((certificate, call)), Ok(response)),
         Err(status) => (None, Err(status)),
     }
 }
 
 impl<Q, A> StreamingCall<Q, A> {
-    async fn response(&mut self) -> Result<A, Status> {
+    async fn next_response(&mut self) -> Result<A, Status> {
         self.responses.message().await?.ok_or_else(stream_ended_error)
     }
 }

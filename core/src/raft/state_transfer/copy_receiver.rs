@@ -12,20 +12,22 @@
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+// A `Target` identifies the node that a request is for.
 use blockdb_proto::cluster::{CopyPiece, Target};
 
-use super::copy_sender::RESTART_PIECE;
+use super::copy_sender::RESTART_POINT_CHUNK_NAME;
 use super::missing_entries::MissingEntries;
-use crate::access::administrator;
+use crate::access::admin_bootstrap;
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::database::recovery::{
-    COPY_MARKER_FILE, FOLDERS, SHARD_NUMBER, make_folders, refuse_orphaned_data, take_lock,
+    COPY_MARKER_FILE, DATABASE_FOLDERS, SHARD_NUMBER, acquire_folder_lock, check_no_orphaned_data,
+    make_folders,
 };
+use crate::disk::atomic_replace::{FileReadPermission, FileReplacement};
 use crate::disk::encryption::is_encrypted_folder;
 use crate::disk::if_exists::{if_exists, list_if_exists};
-use crate::disk::replace::{FileReaders, FileReplacement};
 use crate::disk::{Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::raft::membership::bootstrap::{log_folder, open_stopped_log};
@@ -44,13 +46,18 @@ pub(in crate::raft) fn read_copy_marker(
 
 /// Returns the identity of the node in `dir` and the addresses of the others, if the process of the node ended during
 /// a copy. The node has no data then, and must copy it again.
-pub fn interrupted_copy(options: &Options, dir: &Path) -> Result<Option<(Target, Vec<String>)>> {
+pub fn interrupted_copy_identity_and_peers(
+    options: &Options,
+    dir: &Path,
+) -> Result<Option<(Target, Vec<String>)>> {
     let vfs = &*options.host.vfs;
     if RestartPoint::load(vfs, dir, SHARD_NUMBER)?.is_some() {
         return Ok(None);
     }
-    let node = read_copy_marker(vfs, dir)?.and_then(|(_, restart)| restart.member);
-    node.map(|node| members::peer_addresses(&node, options.group, None)).transpose()
+    let member_state = read_copy_marker(vfs, dir)?.and_then(|(_, restart)| restart.member_state);
+    member_state
+        .map(|member_state| members::peer_addresses(&member_state, options.group_id, None))
+        .transpose()
 }
 
 /// The content of the file that marks a folder with an incomplete copy.
@@ -59,13 +66,13 @@ struct CopyMarker {
     /// The id of the database, or the random id of a new node's folder.
     id: CollectionId,
     /// The restart point that the copy replaces. It is empty for a new node.
-    restart: RestartPoint,
+    restart_point: RestartPoint,
 }
 
 impl CopyMarker {
     fn for_new_node(options: &Options) -> Self {
         let id = CollectionId::random(&*options.host.random);
-        CopyMarker { id, restart: RestartPoint::default() }
+        CopyMarker { id, restart_point: RestartPoint::default() }
     }
 }
 
@@ -83,9 +90,9 @@ pub struct ReceivingFolder {
 impl ReceivingFolder {
     /// Prepares the folder of a new node, or of a node whose copy was interrupted. Creates it if it does not exist.
     /// Fails if it contains a database.
-    pub fn without_data(dir: &Path, options: &Options) -> Result<ReceivingFolder> {
+    pub fn for_empty_node(dir: &Path, options: &Options) -> Result<ReceivingFolder> {
         let vfs = &*options.host.vfs;
-        let lock = take_lock(vfs, dir, true)?;
+        let lock = acquire_folder_lock(vfs, dir, true)?;
         // A marker file does not rule out a database. A failed attempt to join leaves the marker, and a database can
         // be created later.
         if RestartPoint::load(vfs, dir, SHARD_NUMBER)?.is_some() {
@@ -94,13 +101,13 @@ impl ReceivingFolder {
                 dir.display()
             )));
         }
-        let encryption = vfs.encryption().filter(|_| options.parent.is_none());
+        let encryption = vfs.encryption().filter(|_| options.parent_group.is_none());
         let marker = match read_copy_marker(vfs, dir)? {
-            Some((id, restart)) => {
-                let old_marker = CopyMarker { id, restart };
+            Some((id, restart_point)) => {
+                let old_marker = CopyMarker { id, restart_point };
                 // The last attempt to join may have been refused because it had no master key.
                 if let Some(encryption) = encryption
-                    && old_marker.restart.member.is_none()
+                    && old_marker.restart_point.member_state.is_none()
                     && !is_encrypted_folder(vfs, dir)?
                 {
                     encryption.enable_encryption(dir, false)?;
@@ -110,7 +117,7 @@ impl ReceivingFolder {
             }
             None => {
                 // A damaged database must not be taken for an empty folder.
-                refuse_orphaned_data(vfs, dir)?;
+                check_no_orphaned_data(vfs, dir)?;
                 check_no_foreign_files(vfs, dir)?;
                 if let Some(encryption) = encryption {
                     encryption.enable_encryption(dir, false)?;
@@ -123,26 +130,29 @@ impl ReceivingFolder {
         Ok(ReceivingFolder { options: options.clone(), dir: dir.to_owned(), marker, _lock: lock })
     }
 
-    /// Prepares the folder of a node that has stopped because it lacks `missing`. Returns `None` if it does not,
+    /// Prepares the folder of a node that has stopped because it lacks `missing_entries`. Returns `None` if it does not,
     /// because its vote or log has changed since the leader compared the logs. Then the node keeps its data. Nothing
-    /// can change after this check, because a node runs only with the lock of its folder. Without `missing`, the node
+    /// can change after this check, because a node runs only with the lock of its folder. Without `missing_entries`, the node
     /// must be a light one that is to get all data.
     pub fn for_stopped_node(
         dir: &Path,
         options: &Options,
-        missing: Option<&MissingEntries>,
+        missing_entries: Option<&MissingEntries>,
     ) -> Result<Option<ReceivingFolder>> {
         let vfs = &*options.host.vfs;
-        let lock = take_lock(vfs, dir, false)?;
+        let lock = acquire_folder_lock(vfs, dir, false)?;
         let stored_restart = RestartPoint::load(vfs, dir, SHARD_NUMBER)?;
-        let (id, restart) =
-            stored_restart.filter(|(_, restart)| restart.member.is_some()).ok_or_else(|| {
+        let (id, restart_point) = stored_restart
+            .filter(|(_, restart)| restart.member_state.is_some())
+            .ok_or_else(|| {
                 Error::invalid(format!("{} does not contain a node of a cluster", dir.display()))
             })?;
-        let marker = CopyMarker { id, restart };
+        let marker = CopyMarker { id, restart_point };
         let log = open_stopped_log(options, dir, id)?;
-        let lacks_data =
-            missing.map_or(marker.restart.is_light, |it| log.reason_to_keep_data(it).is_none());
+        // A light node stores only the system collection of group 0, so it always lacks data.
+        let lacks_data = missing_entries.map_or(marker.restart_point.is_light_replica, |it| {
+            log.reason_to_skip_full_copy(it).is_none()
+        });
         log.close()?;
         Ok(lacks_data.then(|| {
             let options = options.clone();
@@ -152,7 +162,7 @@ impl ReceivingFolder {
     }
 
     /// Returns the random id of a new node's folder. It is the same after an interrupted copy.
-    pub fn id(&self) -> [u8; 16] {
+    pub fn folder_id(&self) -> [u8; 16] {
         self.marker.id.0
     }
 
@@ -162,20 +172,20 @@ impl ReceivingFolder {
     }
 
     /// Deletes the data in the folder and begins to receive a copy.
-    pub fn begin(&self) -> Result<IncomingCopy<'_>> {
+    pub fn begin_copy(&self) -> Result<IncomingCopy<'_>> {
         let vfs = &*self.options.host.vfs;
         let dir = &self.dir;
         write_copy_marker(vfs, dir, &self.marker)?;
-        make_folders(vfs, dir, &FOLDERS)?;
+        make_folders(vfs, dir, &DATABASE_FOLDERS)?;
         remove_restart_point(vfs, dir)?;
-        let log = self.marker.restart.member.is_none().then(|| log_folder(dir));
+        let log_dir = self.marker.restart_point.member_state.is_none().then(|| log_folder(dir));
         // The token may be the only one of an administrator, and no other node has it.
-        let token = administrator::token_path(dir);
-        for folder in FOLDERS.iter().map(|folder| dir.join(folder)).chain(log) {
-            remove_contents_except(vfs, &folder, Some(&token))?;
+        let token_path = admin_bootstrap::token_path(dir);
+        for folder in DATABASE_FOLDERS.iter().map(|folder| dir.join(folder)).chain(log_dir) {
+            remove_contents_except(vfs, &folder, Some(&token_path))?;
         }
-        make_folders(vfs, dir, &FOLDERS)?;
-        Ok(IncomingCopy { folder: self, open_file: None, restart: None })
+        make_folders(vfs, dir, &DATABASE_FOLDERS)?;
+        Ok(IncomingCopy { folder: self, open_file: None, restart_point: None })
     }
 }
 
@@ -188,59 +198,65 @@ pub(in crate::raft) fn reset_to_new_node(options: &Options, dir: &Path) -> Resul
 }
 
 fn remove_restart_point(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    let restart = RestartPoint::path(dir, SHARD_NUMBER);
-    let removed = if_exists(vfs.unlink(&restart));
+    let restart_path = RestartPoint::path(dir, SHARD_NUMBER);
+    let remove_result = if_exists(vfs.unlink(&restart_path));
     // Without this sync, a power loss could bring back the restart point, but not the ledgers that it names.
-    let synced = removed.and_then(|_| vfs.sync_dir(restart.parent().unwrap_or(dir)));
-    synced.during("remove", &restart)
+    let sync_result =
+        remove_result.and_then(|_| vfs.sync_dir(restart_path.parent().unwrap_or(dir)));
+    sync_result.during("remove", &restart_path)
 }
 
 /// Stores the marker file of a folder with an incomplete copy.
 fn write_copy_marker(vfs: &dyn Vfs, dir: &Path, marker: &CopyMarker) -> Result<()> {
     FileReplacement::new(&dir.join(COPY_MARKER_FILE))
-        .readers(FileReaders::Group)
-        .write(vfs, &marker.restart.encode(marker.id, SHARD_NUMBER))
+        .readable_by(FileReadPermission::Group)
+        .write(vfs, &marker.restart_point.encode(marker.id, SHARD_NUMBER))
 }
 
 /// A copy that is being received.
 pub struct IncomingCopy<'f> {
     folder: &'f ReceivingFolder,
-    /// The file that the last piece belongs to.
+    /// The file that the last chunk belongs to.
     open_file: Option<(PathBuf, Arc<dyn VfsFile>)>,
     /// The received restart point and the id of the database.
-    restart: Option<(CollectionId, RestartPoint)>,
+    restart_point: Option<(CollectionId, RestartPoint)>,
 }
 
 impl IncomingCopy<'_> {
-    /// Stores a piece.
-    pub fn write_piece(&mut self, piece: &CopyPiece) -> Result<()> {
-        if piece.path == RESTART_PIECE {
-            self.restart =
-                Some(RestartPoint::decode(&piece.bytes, SHARD_NUMBER, Path::new(RESTART_PIECE))?);
+    /// Stores a chunk.
+    pub fn write_chunk(&mut self, chunk: &CopyPiece) -> Result<()> {
+        if chunk.path == RESTART_POINT_CHUNK_NAME {
+            self.restart_point = Some(RestartPoint::decode(
+                &chunk.bytes,
+                SHARD_NUMBER,
+                Path::new(RESTART_POINT_CHUNK_NAME),
+            )?);
             return Ok(());
         }
-        let name = checked_name(&piece.path)?;
-        let path = self.folder.dir.join(name);
+        let relative_path = validate_file_name(&chunk.path)?;
+        let path = self.folder.dir.join(relative_path);
         let vfs = self.folder.options.host.vfs.clone();
         if self.open_file.as_ref().is_none_or(|(open, _)| *open != path) {
             self.finish_file()?;
-            for folder in name.ancestors().skip(1).collect::<Vec<_>>().into_iter().rev() {
+            for folder in relative_path.ancestors().skip(1).collect::<Vec<_>>().into_iter().rev() {
                 vfs.create_dir(&self.folder.dir.join(folder)).during("write", &path)?;
             }
             // Key files are readable by their owner only.
-            let file =
-                vfs.create(&path, name.starts_with("global_metadata")).during("write", &path)?;
+            let file = vfs
+                .create(&path, relative_path.starts_with("global_metadata"))
+                .during("write", &path)?;
             self.open_file = Some((path.clone(), file));
         }
         let (_, file) = self.open_file.as_ref().expect("opened above");
-        file.write_all_at(&piece.bytes, piece.offset).during("write", &path)
+        file.write_all_at(&chunk.bytes, chunk.offset).during("write", &path)
     }
 
     fn finish_file(&mut self) -> Result<()> {
         let Some((path, file)) = self.open_file.take() else { return Ok(()) };
         let folder = path.parent().unwrap_or(&self.folder.dir);
-        let synced = file.sync_data().and_then(|()| self.folder.options.host.vfs.sync_dir(folder));
-        synced.during("sync", &path)
+        let sync_result =
+            file.sync_data().and_then(|()| self.folder.options.host.vfs.sync_dir(folder));
+        sync_result.during("sync", &path)
     }
 
     /// Verifies the received ledgers and makes the folder a node. Fails with `corrupt` if a ledger does not match the
@@ -249,19 +265,23 @@ impl IncomingCopy<'_> {
         self.finish_file()?;
         let incomplete_error =
             || Error::new(Code::Unavailable, "the copy is incomplete and will be restarted");
-        let (database_id, restart) = self.restart.take().ok_or_else(incomplete_error)?;
-        let member = restart.member.as_ref().ok_or_else(incomplete_error)?;
+        let (database_id, restart_point) =
+            self.restart_point.take().ok_or_else(incomplete_error)?;
+        let member_state = restart_point.member_state.as_ref().ok_or_else(incomplete_error)?;
         let ReceivingFolder { options, dir, .. } = self.folder;
         let vfs = &*options.host.vfs;
-        let copy = LedgerCopies::new(&options.host, dir, options.tuning.ledger_segment_bytes);
-        let copy = copy.with_archive(&options.open_archive(dir)?);
-        for (id, end) in restart.collections.iter().filter(|(_, end)| end.end_seq > 0) {
-            copy.check(*id, *end)?;
+        let ledger_copies =
+            LedgerCopies::new(&options.host, dir, options.tuning.ledger_segment_bytes);
+        let ledger_copies = ledger_copies.with_archive(&options.open_archive(dir)?);
+        for (id, position) in
+            restart_point.ledger_positions.iter().filter(|(_, end)| end.end_seq > 0)
+        {
+            ledger_copies.verify_local_segments(*id, *position)?;
         }
-        let applied = LogId::new_term_index(member.term, restart.applied);
-        reset_log_after(options, dir, database_id, applied)?;
-        sync_parents(vfs, dir, restart.collections.keys().map(|id| id.folder()))?;
-        copy.store_restart_point(&restart, database_id)?;
+        let applied_log_id = LogId::new_term_index(member_state.term, restart_point.applied_index);
+        reset_log_after(options, dir, database_id, applied_log_id)?;
+        sync_parents(vfs, dir, restart_point.ledger_positions.keys().map(|id| id.folder_name()))?;
+        ledger_copies.store_restart_point(&restart_point, database_id)?;
         let marker_path = dir.join(COPY_MARKER_FILE);
         vfs.unlink(&marker_path).during("remove", &marker_path)
     }
@@ -277,7 +297,7 @@ pub(in crate::raft) fn reset_log_after(
 ) -> Result<()> {
     let log = open_stopped_log(options, dir, database_id)?;
     let store = log.store()?;
-    if let Some(local_last) = store.last().filter(|local_last| *local_last > last) {
+    if let Some(local_last) = store.last_log_id().filter(|local_last| *local_last > last) {
         let detail =
             format!("the copy ends at entry {last}, but this node already had {local_last}");
         return Err(Error::new(Code::Unavailable, detail));
@@ -290,9 +310,10 @@ pub(in crate::raft) fn reset_log_after(
 fn sync_parents(
     vfs: &dyn Vfs,
     dir: &Path,
-    collections: impl Iterator<Item = String>,
+    collection_folder_names: impl Iterator<Item = String>,
 ) -> Result<()> {
-    let collection_folders = collections.map(|folder| dir.join("collections").join(folder));
+    let collection_folders =
+        collection_folder_names.map(|folder| dir.join("collections").join(folder));
     for folder in collection_folders.chain([dir.join("global_metadata"), dir.to_owned()]) {
         vfs.sync_dir(&folder).during("sync folder", &folder)?;
     }
@@ -300,7 +321,7 @@ fn sync_parents(
 }
 
 /// Checks that a received file name stays below the folder.
-fn checked_name(name: &str) -> Result<&Path> {
+fn validate_file_name(name: &str) -> Result<&Path> {
     let path = Path::new(name);
     let is_plain = |part| matches!(part, Component::Normal(_));
     let is_known = path.starts_with("collections") || path.starts_with("global_metadata/keys");
@@ -313,7 +334,7 @@ fn checked_name(name: &str) -> Result<&Path> {
 /// Fails if a folder that a copy empties has a file. No attempt to join has marked `dir`, so the file belongs to
 /// another program.
 fn check_no_foreign_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    for folder in FOLDERS.iter().map(|folder| dir.join(folder)).chain([log_folder(dir)]) {
+    for folder in DATABASE_FOLDERS.iter().map(|folder| dir.join(folder)).chain([log_folder(dir)]) {
         if let Some(file) = first_file(vfs, &folder)? {
             return Err(Error::invalid(format!(
                 "{} exists, and the copied data would replace it: a new node needs an empty folder",
@@ -345,7 +366,7 @@ pub(crate) fn remove_contents(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 fn remove_contents_except(vfs: &dyn Vfs, dir: &Path, exception: Option<&Path>) -> Result<()> {
     for entry in list_if_exists(vfs, dir)? {
         let path = dir.join(&entry.name);
-        let removed = match entry.is_dir {
+        let remove_result = match entry.is_dir {
             false if exception == Some(&path) => continue,
             true => {
                 remove_contents(vfs, &path)?;
@@ -353,7 +374,7 @@ fn remove_contents_except(vfs: &dyn Vfs, dir: &Path, exception: Option<&Path>) -
             }
             false => vfs.unlink(&path),
         };
-        removed.during("remove", &path)?;
+        remove_result.during("remove", &path)?;
     }
     Ok(())
 }

@@ -11,12 +11,13 @@ use crate::error::{Error, Result};
 /// Returns the ends of all ledgers of this node.
 pub fn ledger_ends(database: &Database) -> Vec<LedgerEnd> {
     let state = database.shard.snapshot();
-    let end = |(id, view): (&CollectionId, &crate::shard::state::CollectionView)| {
+    let to_ledger_end = |(id, view): (&CollectionId, &crate::shard::state::CollectionView)| {
         let position = view.collection.ledger.position();
         let head = Bytes::copy_from_slice(&position.head_hash);
+        // `end` is the number of leaves, and `head` is the hash of the last block header.
         LedgerEnd { collection: id.0.to_vec().into(), end: position.end_seq, head }
     };
-    state.collections.iter().map(end).filter(|end| end.end > 0).collect()
+    state.collections.iter().map(to_ledger_end).filter(|ledger_end| ledger_end.end > 0).collect()
 }
 
 /// Returns the collections whose ledgers differ from those of another node, which end at `ends`. Skips ledgers that
@@ -32,7 +33,7 @@ pub fn diverged_collections(database: &Database, ends: &[LedgerEnd]) -> Result<V
         if *end == 0 || ledger.position().end_seq < *end {
             continue;
         }
-        let block = ledger.header_of_seq(end - 1)?;
+        let block = ledger.block_header_containing(end - 1)?;
         let is_same = block.is_some_and(|(header, hash)| {
             header.first_seq + header.count == end - 1 && hash[..] == head[..]
         });

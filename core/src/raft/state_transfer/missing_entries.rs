@@ -6,7 +6,7 @@
 //! log. It does so when the request arrives, and again directly before it deletes anything, when it has stopped and
 //! nothing can change any more (`copy_receiver.rs`).
 
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::raft::log::state::RaftLogState;
 use crate::raft::types::{LogId, Vote};
 
@@ -27,7 +27,8 @@ impl MissingEntries {
         local_state: &RaftLogState,
     ) -> Option<String> {
         let MissingEntries { leader_vote, last_purged } = self;
-        if bug!("copy_without_check") {
+        // `seeded_bug!` is true only in test builds that seed this defect on purpose.
+        if seeded_bug!("copy_without_check") {
             return None;
         }
         if let Some(vote) = local_state.hard_state.vote.filter(|vote| vote > leader_vote) {
@@ -36,7 +37,7 @@ impl MissingEntries {
             ));
         }
         local_state
-            .has_committed(*last_purged)
+            .contains_committed_entry(*last_purged)
             .then(|| format!("this node has entry {last_purged} and can continue with the log"))
     }
 }

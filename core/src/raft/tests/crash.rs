@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::model::{RaftLogModel, RaftLogOp};
 use super::*;
-use crate::cases::is_sampled;
+use crate::cases::should_run_case;
 use crate::disk::simulated::CrashMode;
 use crate::host::simulated::SeededRng;
 
@@ -35,11 +35,11 @@ impl CrashOracle {
 
     /// Records that the call in progress has succeeded.
     pub fn acknowledge(&mut self) {
-        let step = self.pending.take().unwrap();
+        let op = self.pending.take().unwrap();
         let before = self.acked.clone();
-        self.acked.apply(&step);
+        self.acked.apply(&op);
         // A call that changes nothing, such as a truncation after the end, does not sync.
-        if step.is_durable() && self.acked != before {
+        if op.is_durable() && self.acked != before {
             self.possible_committed.clear();
         }
         self.possible_committed.push(self.acked.committed);
@@ -52,9 +52,9 @@ impl CrashOracle {
             return true;
         }
         // Frames are written in order, so a later one is never found without all earlier ones.
-        self.pending.iter().flat_map(RaftLogOp::partial_effects).any(|part| {
+        self.pending.iter().flat_map(RaftLogOp::partial_effects).any(|partial_op| {
             let mut model = self.acked.clone();
-            model.apply(&part);
+            model.apply(&partial_op);
             *recovered == model
         })
     }
@@ -66,10 +66,10 @@ pub fn check_image(image: &SimDisk, oracle: &CrashOracle, label: &str, crash_dur
         let reopened_disk = image.process_crash_image();
         let observer_oracle = oracle.clone();
         let name = label.to_owned();
-        let seeds = AtomicU64::new(0);
+        let next_seed = AtomicU64::new(0);
         reopened_disk.set_observer(Some(Arc::new(move |disk, op| {
-            for mode in CrashMode::HONEST {
-                let seed = seeds.fetch_add(1, SeqCst);
+            for mode in CrashMode::WITH_RELIABLE_SYNC {
+                let seed = next_seed.fetch_add(1, SeqCst);
                 let image = disk.crash_image(mode, seed);
                 check_image(
                     &image,
@@ -79,42 +79,44 @@ pub fn check_image(image: &SimDisk, oracle: &CrashOracle, label: &str, crash_dur
                 );
             }
         })));
-        drop(open(&small_options(&reopened_disk)));
+        drop(open_log(&small_log_options(&reopened_disk)));
         reopened_disk.set_observer(None);
     }
-    let options = small_options(image);
+    let options = small_log_options(image);
     let log = RaftLog::open(&options).unwrap_or_else(|error| panic!("{label}: {error}")).0;
     let mut store = log.store().unwrap();
     let mut recovered =
         RaftLogModel::from_store(&mut store).unwrap_or_else(|error| panic!("{label}: {error}"));
     assert!(oracle.allows(&recovered), "{label}: {recovered:#?}\n{:#?}", oracle.acked);
     // The log can be written again, and new entries are durable.
-    let next = recovered.last().map_or((0, 0), |last| (last.leader_id.term, last.index + 1));
-    let step = RaftLogOp::Append(vec![entry(next.0, next.1, 300)]);
-    recovered.apply(&step);
-    step.execute(&mut store).unwrap();
-    let reopened = open(&small_options(&image.crash_image(CrashMode::M3, 1)));
+    let next_term_and_index =
+        recovered.last_log_id().map_or((0, 0), |last| (last.leader_id.term, last.index + 1));
+    let op = RaftLogOp::Append(vec![data_entry(next_term_and_index.0, next_term_and_index.1, 300)]);
+    recovered.apply(&op);
+    op.execute(&mut store).unwrap();
+    let reopened = open_log(&small_log_options(&image.crash_image(CrashMode::LostDirEntries, 1)));
     let durable = RaftLogModel::from_store(&mut reopened.store().unwrap()).unwrap();
     assert_eq!(durable, recovered, "{label}, after one more entry");
     drop(store);
     log.close().unwrap();
 }
 
-/// Runs a random script and checks crash images of its operations: of all in a soak, and of one in three otherwise.
-/// Returns the number of images in a soak.
-fn run_script(seed: u64, steps: u64) -> u64 {
-    let disk = disk();
+/// Runs a random script and checks crash images of its operations: of all in a soak (a long test run), and of
+/// one in three otherwise. Returns the number of images in a soak.
+fn run_script(seed: u64, step_count: u64) -> u64 {
+    let disk = new_sim_disk();
     let oracle = Arc::new(Mutex::new(CrashOracle::new(RaftLogModel::default())));
-    let images = Arc::new(AtomicU64::new(0));
+    let image_count = Arc::new(AtomicU64::new(0));
     let observer_oracle = oracle.clone();
-    let count = images.clone();
+    let observer_image_count = image_count.clone();
     disk.set_observer(Some(Arc::new(move |disk, op| {
-        let first = count.fetch_add(CrashMode::HONEST.len() as u64, SeqCst);
-        if !is_sampled(3, op.index) {
+        let first_image_number =
+            observer_image_count.fetch_add(CrashMode::WITH_RELIABLE_SYNC.len() as u64, SeqCst);
+        if !should_run_case(3, op.index) {
             return;
         }
         let oracle = observer_oracle.lock().clone();
-        for (number, mode) in (first..).zip(CrashMode::HONEST) {
+        for (number, mode) in (first_image_number..).zip(CrashMode::WITH_RELIABLE_SYNC) {
             let image = disk.crash_image(mode, seed * 1_000_003 + number);
             let label = format!("script {seed}, {mode:?} {number} before {op:?}");
             check_image(&image, &oracle, &label, number % 97 == 0);
@@ -122,22 +124,22 @@ fn run_script(seed: u64, steps: u64) -> u64 {
         check_image(&disk.process_crash_image(), &oracle, &format!("killed before {op:?}"), false);
     })));
     let mut rng = SeededRng::new(seed);
-    let options = small_options(&disk);
-    let mut log = open(&options);
-    for _ in 0..steps {
-        let step = oracle.lock().acked.random_step(&mut rng);
-        oracle.lock().pending = Some(step.clone());
-        step.execute(&mut log.store().unwrap()).unwrap();
+    let options = small_log_options(&disk);
+    let mut log = open_log(&options);
+    for _ in 0..step_count {
+        let op = oracle.lock().acked.random_op(&mut rng);
+        oracle.lock().pending = Some(op.clone());
+        op.execute(&mut log.store().unwrap()).unwrap();
         oracle.lock().acknowledge();
         if rng.chance(1, 20) {
             match rng.chance(1, 2) {
                 true => drop(log.close().unwrap()),
                 false => drop(log),
             }
-            log = open(&options);
+            log = open_log(&options);
         }
     }
-    images.load(SeqCst)
+    image_count.load(SeqCst)
 }
 
 /// Returns the seeds of the scripts to run. The environment variable SEEDS overrides their number.
@@ -147,7 +149,7 @@ fn seeds(default_count: u64) -> std::ops::RangeInclusive<u64> {
 
 #[test]
 fn power_loss_before_any_operation_keeps_all_acknowledged_entries() {
-    let scripts = u64::from(crate::cases::cases(3));
-    let images: u64 = seeds(scripts).map(|seed| run_script(seed, 50)).sum();
-    assert!(images > 300 * scripts, "{images}");
+    let script_count = u64::from(crate::cases::case_count(3));
+    let image_count: u64 = seeds(script_count).map(|seed| run_script(seed, 50)).sum();
+    assert!(image_count > 300 * script_count, "{image_count}");
 }

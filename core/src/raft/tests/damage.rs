@@ -2,23 +2,23 @@
 //! and must never return wrong data.
 
 use super::*;
-use crate::cases::is_sampled;
+use crate::cases::should_run_case;
 use crate::error::Code;
 use crate::wal::{FrameMeta, WalFrameKind, WalOptions, WalWriter};
 
 /// Writes a single frame and opens the log.
 fn open_with_frame(kind: WalFrameKind, payload: &[u8]) -> crate::error::Result<RaftLog> {
-    let disk = disk();
-    let options = options(Arc::new(disk));
-    let log_options = WalOptions::new(DATABASE_ID);
-    let mut writer = WalWriter::open(options.vfs.clone(), &options.dir, log_options, None).unwrap();
+    let disk = new_sim_disk();
+    let options = log_options(Arc::new(disk));
+    let wal_options = WalOptions::new(DATABASE_ID);
+    let mut writer = WalWriter::open(options.vfs.clone(), &options.dir, wal_options, None).unwrap();
     let meta = FrameMeta {
         shard: GROUP_ID,
         kind,
         term: 3,
         index: 5,
         request_id: &[],
-        txn: [0; 16],
+        txn_id: [0; 16],
         apply_version: 1,
     };
     writer.append(&meta, payload).unwrap();
@@ -29,12 +29,13 @@ fn open_with_frame(kind: WalFrameKind, payload: &[u8]) -> crate::error::Result<R
 #[test]
 fn the_bytes_are_those_of_the_format() {
     let log = open_with_frame(WalFrameKind::Entry, b"\x81\x00").unwrap();
-    assert_eq!(all(&log.store().unwrap()).unwrap(), [blank(3, 5)]);
+    assert_eq!(read_all_entries(&log.store().unwrap()).unwrap(), [blank_entry(3, 5)]);
     let log = open_with_frame(WalFrameKind::Entry, b"\x81\x01abc").unwrap();
-    let RaftPayload::Normal(command) = &all(&log.store().unwrap()).unwrap()[0].payload else {
+    let RaftPayload::Normal(command) = &read_all_entries(&log.store().unwrap()).unwrap()[0].payload
+    else {
         panic!("a command");
     };
-    assert_eq!(&command.entry()[..], b"\x81\x01abc");
+    assert_eq!(&command.entry_bytes()[..], b"\x81\x01abc");
     let membership = [
         &b"\x81\x02"[..],
         &b"\x02\x00"[..],
@@ -47,7 +48,9 @@ fn the_bytes_are_those_of_the_format() {
     ]
     .concat();
     let log = open_with_frame(WalFrameKind::Entry, &membership).unwrap();
-    let RaftPayload::Membership(decoded) = &all(&log.store().unwrap()).unwrap()[0].payload else {
+    let RaftPayload::Membership(decoded) =
+        &read_all_entries(&log.store().unwrap()).unwrap()[0].payload
+    else {
         panic!("a membership");
     };
     let member =
@@ -57,9 +60,10 @@ fn the_bytes_are_those_of_the_format() {
     let expected = crate::raft::Membership::new(vec![[1].into(), [1, 2].into()], nodes);
     assert_eq!(*decoded, expected.unwrap());
     // Every truncated encoding is rejected, and so is one with an additional byte.
-    for bytes in 0..membership.len() {
-        let error = open_with_frame(WalFrameKind::Entry, &membership[..bytes]).unwrap_err();
-        assert_eq!(error.code(), Code::Corrupt, "{bytes} bytes");
+    for prefix_len in 0..membership.len() {
+        let error = open_with_frame(WalFrameKind::Entry, &membership[..prefix_len]).unwrap_err();
+        assert_eq!(error.code(), Code::Corrupt, "{prefix_len} bytes");
+        // `place` is the file and the byte offset of the damage.
         assert!(error.place().is_some());
     }
     let longer = [&membership[..], b"\0"].concat();
@@ -69,14 +73,14 @@ fn the_bytes_are_those_of_the_format() {
     let log = open_with_frame(WalFrameKind::State, &state).unwrap();
     let decoded = super::model::RaftLogModel::from_store(&mut log.store().unwrap()).unwrap();
     assert_eq!(decoded.vote, Some(Vote::new_committed(2, 3)));
-    assert_eq!((decoded.committed, decoded.purged), (Some(id(4, 5)), Some(id(6, 7))));
+    assert_eq!((decoded.committed, decoded.purged), (Some(log_id(4, 5)), Some(log_id(6, 7))));
 }
 
 #[test]
 fn no_bytes_make_an_opening_panic() {
     let mut rng = crate::host::simulated::SeededRng::new(3);
     for round in 0..3000 {
-        let mut payload = vec![0; rng.below(90) as usize];
+        let mut payload = vec![0; rng.next_below(90) as usize];
         rng.fill(&mut payload);
         if let Some(first) = payload.first_mut().filter(|_| round % 4 > 0) {
             *first = 0x81;
@@ -87,12 +91,12 @@ fn no_bytes_make_an_opening_panic() {
         let has_small_bytes = round % 2 > 0;
         payload.iter_mut().skip(2).filter(|_| has_small_bytes).for_each(|byte| *byte %= 3);
         let kinds = [WalFrameKind::Entry, WalFrameKind::State, WalFrameKind::Truncate];
-        let kind = kinds[rng.below(3) as usize];
-        if !is_sampled(5, round) {
+        let kind = kinds[rng.next_below(3) as usize];
+        if !should_run_case(5, round) {
             continue;
         }
         match open_with_frame(kind, &payload) {
-            Ok(log) => drop(all(&log.store().unwrap()).unwrap()),
+            Ok(log) => drop(read_all_entries(&log.store().unwrap()).unwrap()),
             Err(error) => assert!(matches!(error.code(), Code::Corrupt | Code::Unsupported)),
         }
     }
@@ -109,24 +113,25 @@ fn a_log_without_a_cluster_and_a_log_of_a_newer_version_have_specific_errors() {
 
 #[test]
 fn the_log_of_another_group_is_refused_and_stays_unchanged() {
-    let disk = long_log();
-    let ops = disk.ops();
-    let error = RaftLog::open(&RaftLogOptions { group: 0, ..small_options(&disk) }).unwrap_err();
+    let disk = disk_with_long_log();
+    let op_count_before = disk.op_count();
+    let error =
+        RaftLog::open(&RaftLogOptions { group_number: 0, ..small_log_options(&disk) }).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
     assert!(error.detail().contains("a frame of group 7 is in the log of group 0"), "{error}");
-    assert_eq!(disk.ops(), ops);
+    assert_eq!(disk.op_count(), op_count_before);
 }
 
 /// Creates a log with many segments, all of which are needed.
-fn long_log() -> SimDisk {
-    let disk = disk();
-    let log = open(&small_options(&disk));
+fn disk_with_long_log() -> SimDisk {
+    let disk = new_sim_disk();
+    let log = open_log(&small_log_options(&disk));
     let mut store = log.store().unwrap();
     for index in 0..30 {
-        append(&mut store, vec![entry(1, index, 1000)]).unwrap();
+        append(&mut store, vec![data_entry(1, index, 1000)]).unwrap();
     }
-    purge(&mut store, id(1, 9)).unwrap();
-    append(&mut store, vec![entry(1, 30, 1000)]).unwrap();
+    purge(&mut store, log_id(1, 9)).unwrap();
+    append(&mut store, vec![data_entry(1, 30, 1000)]).unwrap();
     drop(store);
     log.close().unwrap();
     disk
@@ -134,7 +139,7 @@ fn long_log() -> SimDisk {
 
 #[test]
 fn a_missing_oldest_segment_is_noticed() {
-    let disk = long_log();
+    let disk = disk_with_long_log();
     let segments: Vec<_> = disk
         .files()
         .into_iter()
@@ -146,22 +151,22 @@ fn a_missing_oldest_segment_is_noticed() {
         for path in &segments[..count] {
             image.unlink(path).unwrap();
         }
-        let error = RaftLog::open(&small_options(&image)).unwrap_err();
+        let error = RaftLog::open(&small_log_options(&image)).unwrap_err();
         assert_eq!(error.code(), Code::Corrupt, "{count} missing");
     }
 }
 
 #[test]
 fn an_entry_that_was_damaged_while_the_log_was_open_stops_the_group() {
-    let disk = long_log();
-    let options = RaftLogOptions { cache_bytes: 0, ..small_options(&disk) };
-    let log = open(&options);
+    let disk = disk_with_long_log();
+    let options = RaftLogOptions { cache_bytes: 0, ..small_log_options(&disk) };
+    let log = open_log(&options);
     let store = log.store().unwrap();
-    let second = log.segments()[1].0;
-    disk.flip_bits(format!("{DIR}/wal_{second:010}.log"), 64 + 500, 4);
-    let error = all(&store).unwrap_err();
+    let second_generation = log.segments()[1].0;
+    disk.flip_bits(format!("{DIR}/wal_{second_generation:010}.log"), 64 + 500, 4);
+    let error = read_all_entries(&store).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
     assert!(error.to_string().contains("checksum"), "{error}");
-    let error = read_limited(&store, 29, 30).unwrap_err();
+    let error = read_range_prefix(&store, 29, 30).unwrap_err();
     assert!(error.to_string().contains("open it again"), "{error}");
 }

@@ -4,7 +4,7 @@ mod concurrent;
 mod crash;
 mod damage;
 mod fault;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod feature_levels;
 mod model;
 mod network;
@@ -39,86 +39,89 @@ const GROUP_ID: u32 = 7;
 const DIR: &str = "db/log";
 
 /// Creates a simulated disk that contains only the folder of the database.
-fn disk() -> SimDisk {
+fn new_sim_disk() -> SimDisk {
     let disk = SimDisk::new();
     disk.write_file("db/x", b"");
     disk
 }
 
-fn options(vfs: Arc<dyn Vfs>) -> RaftLogOptions {
-    RaftLogOptions { group: GROUP_ID, ..RaftLogOptions::new(vfs, DIR, DATABASE_ID) }
+fn log_options(vfs: Arc<dyn Vfs>) -> RaftLogOptions {
+    RaftLogOptions { group_number: GROUP_ID, ..RaftLogOptions::new(vfs, DIR, DATABASE_ID) }
 }
 
 /// Options with segments of one page, so that segments are recycled often, and with a very small cache.
-fn small_options(disk: &SimDisk) -> RaftLogOptions {
-    RaftLogOptions { segment_bytes: 4096, cache_bytes: 600, ..options(Arc::new(disk.clone())) }
+fn small_log_options(disk: &SimDisk) -> RaftLogOptions {
+    RaftLogOptions { segment_bytes: 4096, cache_bytes: 600, ..log_options(Arc::new(disk.clone())) }
 }
 
-fn open(options: &RaftLogOptions) -> RaftLog {
+fn open_log(options: &RaftLogOptions) -> RaftLog {
     RaftLog::open(options).unwrap_or_else(|error| panic!("{error}")).0
 }
 
 /// Returns the output of a future that must be ready immediately. No call of the store waits.
-fn expect_ready<T>(future: impl Future<Output = T>) -> T {
+fn poll_ready_now<T>(future: impl Future<Output = T>) -> T {
     future.now_or_never().expect("the call does not wait")
 }
 
-fn id(term: u64, index: u64) -> LogId {
+fn log_id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-fn blank(term: u64, index: u64) -> RaftLogEntry {
-    RaftLogEntry { log_id: id(term, index), payload: RaftPayload::Blank }
+fn blank_entry(term: u64, index: u64) -> RaftLogEntry {
+    RaftLogEntry { log_id: log_id(term, index), payload: RaftPayload::Blank }
 }
 
 /// Creates an entry with `bytes` bytes that differ from those of all other entries.
-fn entry(term: u64, index: u64, bytes: usize) -> RaftLogEntry {
+fn data_entry(term: u64, index: u64, bytes: usize) -> RaftLogEntry {
     let content: Vec<u8> = (0..bytes as u64)
         .map(|offset| ((term * 41 + index * 31 + offset * 7) % 255 + 1) as u8)
         .collect();
-    RaftLogEntry { log_id: id(term, index), payload: RaftPayload::Normal(command(&content)) }
+    RaftLogEntry {
+        log_id: log_id(term, index),
+        payload: RaftPayload::Normal(raft_command(&content)),
+    }
 }
 
-fn command(content: &[u8]) -> RaftCommand {
+fn raft_command(content: &[u8]) -> RaftCommand {
     RaftCommand::new([&ENTRY_HEADER[..], content].concat().into()).unwrap()
 }
 
 /// Appends entries. Checks that the completion is reported before the call returns.
 fn append(store: &mut LogStore, entries: Vec<RaftLogEntry>) -> std::io::Result<()> {
     let (sender, completion) = TypeConfig::oneshot();
-    let outcome = expect_ready(RaftLogStorage::<TypeConfig>::append(
+    let outcome = poll_ready_now(RaftLogStorage::<TypeConfig>::append(
         store,
         entries,
         IOFlushed::signal(sender),
     ));
     let completion =
-        expect_ready(completion).expect("a completion was reported before the call returned");
+        poll_ready_now(completion).expect("a completion was reported before the call returned");
     assert_eq!(completion.is_ok(), outcome.is_ok());
     outcome
 }
 
 fn save_vote(store: &mut LogStore, vote: Vote) -> std::io::Result<()> {
-    expect_ready(RaftLogStorage::<TypeConfig>::save_vote(store, &vote))
+    poll_ready_now(RaftLogStorage::<TypeConfig>::save_vote(store, &vote))
 }
 
 fn save_committed(store: &mut LogStore, committed: Option<LogId>) -> std::io::Result<()> {
-    expect_ready(RaftLogStorage::<TypeConfig>::save_committed(store, committed))
+    poll_ready_now(RaftLogStorage::<TypeConfig>::save_committed(store, committed))
 }
 
 fn truncate(store: &mut LogStore, last: Option<LogId>) -> std::io::Result<()> {
-    expect_ready(RaftLogStorage::<TypeConfig>::truncate_after(store, last))
+    poll_ready_now(RaftLogStorage::<TypeConfig>::truncate_after(store, last))
 }
 
-fn purge(store: &mut LogStore, upto: LogId) -> std::io::Result<()> {
-    expect_ready(RaftLogStorage::<TypeConfig>::purge(store, upto))
+fn purge(store: &mut LogStore, last_purged: LogId) -> std::io::Result<()> {
+    poll_ready_now(RaftLogStorage::<TypeConfig>::purge(store, last_purged))
 }
 
-fn read_limited(store: &LogStore, start: u64, end: u64) -> std::io::Result<Vec<RaftLogEntry>> {
+fn read_range_prefix(store: &LogStore, start: u64, end: u64) -> std::io::Result<Vec<RaftLogEntry>> {
     let mut reader = store.reader();
-    expect_ready(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, start, end))
+    poll_ready_now(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, start, end))
 }
 
-fn all(store: &LogStore) -> std::io::Result<Vec<RaftLogEntry>> {
+fn read_all_entries(store: &LogStore) -> std::io::Result<Vec<RaftLogEntry>> {
     let mut reader = store.reader();
-    expect_ready(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut reader, ..))
+    poll_ready_now(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut reader, ..))
 }

@@ -7,8 +7,8 @@ use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
 use super::{
-    TypeConfig, all, append, blank, entry, expect_ready, id, purge, save_committed, save_vote,
-    truncate,
+    TypeConfig, append, blank_entry, data_entry, log_id, poll_ready_now, purge, read_all_entries,
+    save_committed, save_vote, truncate,
 };
 use crate::host::simulated::SeededRng;
 use crate::raft::{LogId, LogStore, MemberAddresses, Membership, RaftLogEntry, RaftPayload, Vote};
@@ -25,8 +25,8 @@ pub struct RaftLogModel {
 /// A call of the store.
 #[derive(Clone, Debug)]
 pub enum RaftLogOp {
-    Vote(Vote),
-    Committed(LogId),
+    SaveVote(Vote),
+    SaveCommitted(LogId),
     Append(Vec<RaftLogEntry>),
     Truncate(Option<LogId>),
     Purge(LogId),
@@ -36,17 +36,17 @@ impl RaftLogOp {
     /// Executes the call.
     pub fn execute(self, store: &mut LogStore) -> io::Result<()> {
         match self {
-            RaftLogOp::Vote(vote) => save_vote(store, vote),
-            RaftLogOp::Committed(committed) => save_committed(store, Some(committed)),
+            RaftLogOp::SaveVote(vote) => save_vote(store, vote),
+            RaftLogOp::SaveCommitted(committed) => save_committed(store, Some(committed)),
             RaftLogOp::Append(entries) => append(store, entries),
             RaftLogOp::Truncate(last) => truncate(store, last),
-            RaftLogOp::Purge(upto) => purge(store, upto),
+            RaftLogOp::Purge(last_purged) => purge(store, last_purged),
         }
     }
 
     /// Whether the effect of the call is durable when it returns.
     pub fn is_durable(&self) -> bool {
-        !matches!(self, RaftLogOp::Committed(_))
+        !matches!(self, RaftLogOp::SaveCommitted(_))
     }
 
     /// Returns every partial effect that the call may have if a crash interrupts it.
@@ -55,7 +55,7 @@ impl RaftLogOp {
             RaftLogOp::Append(entries) => (1..=entries.len())
                 .map(|count| RaftLogOp::Append(entries[..count].to_vec()))
                 .collect(),
-            step => vec![step.clone()],
+            op => vec![op.clone()],
         }
     }
 }
@@ -64,23 +64,24 @@ impl RaftLogModel {
     /// Reads the contents of a store.
     pub fn from_store(store: &mut LogStore) -> io::Result<Self> {
         let mut reader = store.reader();
-        let vote = expect_ready(RaftLogReader::<TypeConfig>::read_vote(&mut reader))?;
-        let committed = expect_ready(RaftLogStorage::<TypeConfig>::read_committed(store))?;
-        let state = expect_ready(RaftLogStorage::<TypeConfig>::get_log_state(store))?;
-        let entries = all(store)?.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
+        let vote = poll_ready_now(RaftLogReader::<TypeConfig>::read_vote(&mut reader))?;
+        let committed = poll_ready_now(RaftLogStorage::<TypeConfig>::read_committed(store))?;
+        let state = poll_ready_now(RaftLogStorage::<TypeConfig>::get_log_state(store))?;
+        let entries =
+            read_all_entries(store)?.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
         let model = RaftLogModel { vote, committed, purged: state.last_purged_log_id, entries };
-        assert_eq!(state.last_log_id, model.last());
+        assert_eq!(state.last_log_id, model.last_log_id());
         Ok(model)
     }
 
-    pub fn last(&self) -> Option<LogId> {
+    pub fn last_log_id(&self) -> Option<LogId> {
         self.entries.values().next_back().map(|entry| entry.log_id).or(self.purged)
     }
 
-    pub fn apply(&mut self, step: &RaftLogOp) {
-        match step {
-            RaftLogOp::Vote(vote) => self.vote = Some(*vote),
-            RaftLogOp::Committed(committed) => self.committed = Some(*committed),
+    pub fn apply(&mut self, op: &RaftLogOp) {
+        match op {
+            RaftLogOp::SaveVote(vote) => self.vote = Some(*vote),
+            RaftLogOp::SaveCommitted(committed) => self.committed = Some(*committed),
             RaftLogOp::Append(entries) => {
                 self.entries
                     .extend(entries.iter().map(|entry| (entry.log_id.index, entry.clone())));
@@ -88,72 +89,73 @@ impl RaftLogModel {
             RaftLogOp::Truncate(last) => {
                 self.entries.retain(|index, _| last.is_some_and(|last| *index <= last.index));
             }
-            RaftLogOp::Purge(upto) => {
-                self.entries.retain(|index, _| *index > upto.index);
-                self.purged = Some(*upto);
+            RaftLogOp::Purge(last_purged) => {
+                self.entries.retain(|index, _| *index > last_purged.index);
+                self.purged = Some(*last_purged);
             }
         }
     }
 
     /// Returns a random step that a correct Raft may take in this state.
-    pub fn random_step(&self, rng: &mut SeededRng) -> RaftLogOp {
-        let last = self.last();
+    pub fn random_op(&self, rng: &mut SeededRng) -> RaftLogOp {
+        let last = self.last_log_id();
         let term = last.map_or(0, |last| last.leader_id.term);
-        let committed = self.committed.map_or(0, |id| id.index + 1);
-        let index_min = self.purged.map_or(0, |id| id.index + 1).max(committed);
-        match rng.below(16) {
+        let first_uncommitted_index = self.committed.map_or(0, |id| id.index + 1);
+        let first_changeable_index =
+            self.purged.map_or(0, |id| id.index + 1).max(first_uncommitted_index);
+        match rng.next_below(16) {
             0 | 1 => {
-                let vote = self.vote.map_or((0, 0), |vote| (vote.leader_id.term, 1));
-                let term = vote.0.max(term) + rng.below(2) * (1 + rng.below(3));
+                let term_and_node = self.vote.map_or((0, 0), |vote| (vote.leader_id.term, 1));
+                let term = term_and_node.0.max(term) + rng.next_below(2) * (1 + rng.next_below(3));
                 match self.vote {
                     Some(vote) if vote.leader_id.term == term => {
-                        RaftLogOp::Vote(Vote::new_committed(term, vote.leader_id.voted_for))
+                        RaftLogOp::SaveVote(Vote::new_committed(term, vote.leader_id.voted_for))
                     }
-                    _ => RaftLogOp::Vote(Vote::new(term, rng.below(5))),
+                    _ => RaftLogOp::SaveVote(Vote::new(term, rng.next_below(5))),
                 }
             }
-            2..=4 => match self.random_entry(rng, index_min) {
-                Some(id) => RaftLogOp::Committed(id),
-                None => self.random_step(rng),
+            2..=4 => match self.random_log_id(rng, first_changeable_index) {
+                Some(id) => RaftLogOp::SaveCommitted(id),
+                None => self.random_op(rng),
             },
-            5 => match (self.random_entry(rng, index_min), index_min) {
+            5 => match (self.random_log_id(rng, first_changeable_index), first_changeable_index) {
                 (Some(id), _) => RaftLogOp::Truncate(Some(id)),
                 (None, 0) => RaftLogOp::Truncate(None),
-                (None, _) => self.random_step(rng),
+                (None, _) => self.random_op(rng),
             },
-            6 | 7 => match self.random_entry(rng, 0) {
+            6 | 7 => match self.random_log_id(rng, 0) {
                 Some(id) if Some(id) <= self.committed => RaftLogOp::Purge(id),
                 // A snapshot from another node replaces the whole log.
                 _ if rng.chance(1, 4) => {
-                    let index = last.map_or(0, |last| last.index + 1) + rng.below(30);
-                    RaftLogOp::Purge(id(term + 1, index))
+                    let index = last.map_or(0, |last| last.index + 1) + rng.next_below(30);
+                    RaftLogOp::Purge(log_id(term + 1, index))
                 }
-                _ => self.random_step(rng),
+                _ => self.random_op(rng),
             },
             _ => RaftLogOp::Append(self.entries_to_append(rng, term)),
         }
     }
 
-    fn random_entry(&self, rng: &mut SeededRng, index_min: u64) -> Option<LogId> {
+    fn random_log_id(&self, rng: &mut SeededRng, index_min: u64) -> Option<LogId> {
         let count = self.entries.range(index_min..).count() as u64;
-        let offset = rng.below(count.max(1)) as usize;
+        let offset = rng.next_below(count.max(1)) as usize;
         self.entries.range(index_min..).nth(offset).map(|(_, entry)| entry.log_id)
     }
 
     fn entries_to_append(&self, rng: &mut SeededRng, mut term: u64) -> Vec<RaftLogEntry> {
-        let first = self.last().map_or(0, |last| last.index + 1);
+        let first_index = self.last_log_id().map_or(0, |last| last.index + 1);
         let count_max = if rng.chance(1, 6) { 20 } else { 4 };
-        let count = 1 + rng.below(count_max);
-        let entries = (first..first + count).map(|index| {
+        let count = 1 + rng.next_below(count_max);
+        let entries = (first_index..first_index + count).map(|index| {
             term += u64::from(rng.chance(1, 12));
-            match rng.below(8) {
-                0 => blank(term, index),
+            match rng.next_below(8) {
+                0 => blank_entry(term, index),
                 1 => RaftLogEntry {
-                    log_id: id(term, index),
-                    payload: RaftPayload::Membership(members(index)),
+                    log_id: log_id(term, index),
+                    payload: RaftPayload::Membership(sample_membership(index)),
                 },
-                2 => entry(term, index, rng.below(6000) as usize),
-                _ => entry(term, index, rng.below(200) as usize),
+                2 => data_entry(term, index, rng.next_below(6000) as usize),
+                _ => data_entry(term, index, rng.next_below(200) as usize),
             }
         });
         entries.collect()
@@ -161,7 +163,7 @@ impl RaftLogModel {
 }
 
 /// Creates one of three memberships, depending on `seed`. One of them is joint.
-fn members(seed: u64) -> Membership {
+fn sample_membership(seed: u64) -> Membership {
     let member = |node: u64| {
         (
             node,

@@ -43,21 +43,21 @@ impl<M: RaftStateMachine<TypeConfig>> RaftNetworkFactory<TypeConfig> for Connect
     type Network = InProcessConnection<M>;
 
     async fn new_client(&mut self, target: NodeId, _: &MemberAddresses) -> InProcessConnection<M> {
-        InProcessConnection { network: self.network.clone(), ends: [self.from, target] }
+        InProcessConnection { network: self.network.clone(), endpoints: [self.from, target] }
     }
 }
 
 /// A connection between two nodes.
 pub struct InProcessConnection<M: RaftStateMachine<TypeConfig>> {
     network: Arc<InProcessNetwork<M>>,
-    ends: [NodeId; 2],
+    endpoints: [NodeId; 2],
 }
 
 impl<M: RaftStateMachine<TypeConfig>> InProcessConnection<M> {
     fn target(&self) -> Result<Raft<TypeConfig, M>, Unreachable<TypeConfig>> {
         let disconnected = self.network.disconnected.lock();
-        let node = self.network.nodes.lock().get(&self.ends[1]).cloned();
-        let node = node.filter(|_| !self.ends.iter().any(|end| disconnected.contains(end)));
+        let node = self.network.nodes.lock().get(&self.endpoints[1]).cloned();
+        let node = node.filter(|_| !self.endpoints.iter().any(|end| disconnected.contains(end)));
         node.ok_or_else(|| Unreachable::new(&std::io::Error::other("the node cannot be reached")))
     }
 }

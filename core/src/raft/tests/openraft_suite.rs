@@ -11,7 +11,9 @@ use tempfile::TempDir;
 
 use super::reopening_store::{ReopeningStore, ShutdownMode};
 use super::state_machine::TestStateMachine;
-use super::{DATABASE_ID, RaftLogOptions, TypeConfig, disk, open, options, small_options};
+use super::{
+    DATABASE_ID, RaftLogOptions, TypeConfig, log_options, new_sim_disk, open_log, small_log_options,
+};
 use crate::disk::real::RealVfs;
 use crate::raft::LogStore;
 
@@ -20,7 +22,7 @@ struct SimDiskBuilder;
 
 impl StoreBuilder<TypeConfig, LogStore, TestStateMachine> for SimDiskBuilder {
     async fn build(&self) -> Result<((), LogStore, TestStateMachine), StorageError<TypeConfig>> {
-        let log = open(&options(Arc::new(disk())));
+        let log = open_log(&log_options(Arc::new(new_sim_disk())));
         Ok(((), log.store().unwrap(), TestStateMachine::default()))
     }
 }
@@ -40,7 +42,7 @@ impl StoreBuilder<TypeConfig, LogStore, TestStateMachine, TempDir> for TempDirBu
         &self,
     ) -> Result<(TempDir, LogStore, TestStateMachine), StorageError<TypeConfig>> {
         let (dir, options) = temp_dir_options();
-        Ok((dir, open(&options).store().unwrap(), TestStateMachine::default()))
+        Ok((dir, open_log(&options).store().unwrap(), TestStateMachine::default()))
     }
 }
 
@@ -48,7 +50,7 @@ impl StoreBuilder<TypeConfig, LogStore, TestStateMachine, TempDir> for TempDirBu
 /// short run opens these stores again after one in four of the calls.
 struct ReopeningBuilder {
     shutdown_mode: ShutdownMode,
-    on_files: bool,
+    uses_real_files: bool,
 }
 
 impl StoreBuilder<TypeConfig, ReopeningStore, TestStateMachine, Option<TempDir>>
@@ -57,12 +59,12 @@ impl StoreBuilder<TypeConfig, ReopeningStore, TestStateMachine, Option<TempDir>>
     async fn build(
         &self,
     ) -> Result<(Option<TempDir>, ReopeningStore, TestStateMachine), StorageError<TypeConfig>> {
-        let (dir, options, reopen_every) = match self.on_files {
+        let (dir, options, reopen_every) = match self.uses_real_files {
             true => {
                 let (dir, options) = temp_dir_options();
                 (Some(dir), options, 4)
             }
-            false => (None, small_options(&disk()), 1),
+            false => (None, small_log_options(&new_sim_disk()), 1),
         };
         Ok((
             dir,
@@ -74,17 +76,28 @@ impl StoreBuilder<TypeConfig, ReopeningStore, TestStateMachine, Option<TempDir>>
 
 #[test]
 fn the_suite_passes_on_every_kind_of_store() {
-    let reopened = |shutdown_mode, on_files| {
-        Box::pin(Suite::test_all(ReopeningBuilder { shutdown_mode, on_files }))
+    let reopening_suite = |shutdown_mode, uses_real_files| {
+        Box::pin(Suite::test_all(ReopeningBuilder { shutdown_mode, uses_real_files }))
     };
     // Each suite sleeps for eight seconds in all, so they run at the same time.
     let suites = join5(
         Box::pin(Suite::test_all(SimDiskBuilder)),
         Box::pin(Suite::test_all(TempDirBuilder)),
-        reopened(ShutdownMode::Close, false),
-        reopened(ShutdownMode::Kill, false),
-        reopened(ShutdownMode::Close, true),
+        reopening_suite(ShutdownMode::Close, false),
+        reopening_suite(ShutdownMode::Kill, false),
+        reopening_suite(ShutdownMode::Close, true),
     );
-    let (memory, files, closed, killed, closed_files) = TypeConfig::run(suites);
-    memory.and(files).and(closed).and(killed).and(closed_files).unwrap();
+    let (
+        sim_disk_result,
+        real_files_result,
+        closed_result,
+        killed_result,
+        closed_real_files_result,
+    ) = TypeConfig::run(suites);
+    sim_disk_result
+        .and(real_files_result)
+        .and(closed_result)
+        .and(killed_result)
+        .and(closed_real_files_result)
+        .unwrap();
 }

@@ -12,8 +12,8 @@ use openraft::storage::{IOFlushed, LeaderBoundedStreamResult, LogState, RaftLogS
 use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 
-use super::{TypeConfig, expect_ready, open};
-use crate::cases::is_sampled;
+use super::{TypeConfig, open_log, poll_ready_now};
+use crate::cases::should_run_case;
 use crate::raft::{
     LeaderId, LogId, LogStore, RaftLog, RaftLogEntry, RaftLogOptions, RaftLogReadHandle, Vote,
 };
@@ -27,19 +27,19 @@ pub enum ShutdownMode {
     Kill,
 }
 
-struct Inner {
+struct ReopeningState {
     options: RaftLogOptions,
     shutdown_mode: ShutdownMode,
     /// Number of calls so far that may have written.
-    writes: u64,
-    /// A short run opens the log again after one in `reopen_every` of these calls.
+    write_count: u64,
+    /// A short test run opens the log again after one in `reopen_every` of these calls, a soak run after each.
     reopen_every: u64,
     current: Option<(RaftLog, LogStore)>,
 }
 
-impl Inner {
+impl ReopeningState {
     fn open(&mut self) {
-        let log = open(&self.options);
+        let log = open_log(&self.options);
         let store = log.store().unwrap();
         self.current = Some((log, store));
     }
@@ -47,13 +47,14 @@ impl Inner {
 
 /// The store. Clones refer to the same store and serve as readers.
 #[derive(Clone)]
-pub struct ReopeningStore(Arc<Mutex<Inner>>);
+pub struct ReopeningStore(Arc<Mutex<ReopeningState>>);
 
 impl ReopeningStore {
     pub fn new(options: RaftLogOptions, shutdown_mode: ShutdownMode, reopen_every: u64) -> Self {
-        let mut inner = Inner { options, shutdown_mode, writes: 0, reopen_every, current: None };
-        inner.open();
-        ReopeningStore(Arc::new(Mutex::new(inner)))
+        let mut state =
+            ReopeningState { options, shutdown_mode, write_count: 0, reopen_every, current: None };
+        state.open();
+        ReopeningStore(Arc::new(Mutex::new(state)))
     }
 
     /// Runs `work`, which only reads, on the store.
@@ -63,19 +64,19 @@ impl ReopeningStore {
 
     /// Runs `work` on the store, then ends the log and opens it again, if this call is one of `reopen_every`.
     fn write_and_reopen<T>(&self, work: impl FnOnce(&mut LogStore) -> T) -> T {
-        let mut inner = self.0.lock();
-        let number = inner.writes;
-        inner.writes += 1;
-        if !is_sampled(inner.reopen_every, number) {
-            return work(&mut inner.current.as_mut().unwrap().1);
+        let mut state = self.0.lock();
+        let write_index = state.write_count;
+        state.write_count += 1;
+        if !should_run_case(state.reopen_every, write_index) {
+            return work(&mut state.current.as_mut().unwrap().1);
         }
-        let (log, mut store) = inner.current.take().unwrap();
+        let (log, mut store) = state.current.take().unwrap();
         let outcome = work(&mut store);
         drop(store);
-        if let ShutdownMode::Close = inner.shutdown_mode {
+        if let ShutdownMode::Close = state.shutdown_mode {
             log.close().unwrap();
         }
-        inner.open();
+        state.open();
         outcome
     }
 
@@ -88,7 +89,7 @@ impl RaftLogStorage<TypeConfig> for ReopeningStore {
     type LogReader = ReopeningStore;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        self.read(|store| expect_ready(store.get_log_state()))
+        self.read(|store| poll_ready_now(store.get_log_state()))
     }
 
     async fn get_log_reader(&mut self) -> ReopeningStore {
@@ -104,7 +105,7 @@ impl RaftLogStorage<TypeConfig> for ReopeningStore {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.read(|store| expect_ready(RaftLogStorage::<TypeConfig>::read_committed(store)))
+        self.read(|store| poll_ready_now(RaftLogStorage::<TypeConfig>::read_committed(store)))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -113,15 +114,15 @@ impl RaftLogStorage<TypeConfig> for ReopeningStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<RaftLogEntry> = entries.into_iter().collect();
-        self.write_and_reopen(|store| expect_ready(store.append(entries, callback)))
+        self.write_and_reopen(|store| poll_ready_now(store.append(entries, callback)))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         self.write_and_reopen(|store| super::truncate(store, last))
     }
 
-    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.write_and_reopen(|store| super::purge(store, upto))
+    async fn purge(&mut self, last_purged: LogId) -> io::Result<()> {
+        self.write_and_reopen(|store| super::purge(store, last_purged))
     }
 }
 
@@ -156,24 +157,24 @@ impl RaftLogReader<TypeConfig> for ReopeningStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let mut reader = self.reader();
-        expect_ready(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut reader, range))
+        poll_ready_now(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut reader, range))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let mut reader = self.reader();
-        expect_ready(RaftLogReader::<TypeConfig>::read_vote(&mut reader))
+        poll_ready_now(RaftLogReader::<TypeConfig>::read_vote(&mut reader))
     }
 
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
-        shutdown_mode: u64,
+        end: u64,
     ) -> io::Result<Vec<RaftLogEntry>> {
         let mut reader = self.reader();
-        expect_ready(RaftLogReader::<TypeConfig>::limited_get_log_entries(
+        poll_ready_now(RaftLogReader::<TypeConfig>::limited_get_log_entries(
             &mut reader,
             start,
-            shutdown_mode,
+            end,
         ))
     }
 }

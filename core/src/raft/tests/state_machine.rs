@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 
 use crate::raft::{LogId, RaftPayload, TypeConfig};
 
-type Meta = SnapshotMetaOf<TypeConfig>;
+type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 type Snapshot = SnapshotOf<TypeConfig, ()>;
 
 #[derive(Default)]
 struct MachineState {
     applied: Option<LogId>,
     membership: StoredMembershipOf<TypeConfig>,
-    snapshot: Option<Meta>,
+    snapshot: Option<SnapshotMeta>,
     commands: Vec<bytes::Bytes>,
 }
 
@@ -57,7 +57,7 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
                     state.membership =
                         StoredMembershipOf::<TypeConfig>::new(Some(entry.log_id), membership);
                 }
-                RaftPayload::Normal(command) => state.commands.push(command.entry().clone()),
+                RaftPayload::Normal(command) => state.commands.push(command.entry_bytes().clone()),
                 RaftPayload::Blank => {}
             }
             drop(state);
@@ -72,7 +72,7 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &Meta, (): ()) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, (): ()) -> io::Result<()> {
         let mut state = self.0.lock();
         state.applied = meta.last_log_id;
         state.membership = meta.last_membership.clone();
@@ -90,7 +90,8 @@ impl RaftSnapshotBuilder<TypeConfig> for TestStateMachine {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let mut state = self.0.lock();
-        let meta = Meta { last_log_id: state.applied, last_membership: state.membership.clone() };
+        let meta =
+            SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
         state.snapshot = Some(meta.clone());
         Ok(Snapshot { meta, snapshot: () })
     }

@@ -10,7 +10,7 @@ use crate::raft::consensus::{RaftRuntime, sync_scheduler};
 struct RecordingRuntime(Arc<Mutex<Vec<&'static str>>>);
 
 impl RaftRuntime for RecordingRuntime {
-    fn wait<F: Future<Output: Send> + Send>(&self, _: F) -> F::Output {
+    fn block_on_future<F: Future<Output: Send> + Send>(&self, _: F) -> F::Output {
         unreachable!("a log waits for no future")
     }
 
@@ -23,7 +23,7 @@ impl RaftRuntime for RecordingRuntime {
         task();
     }
 
-    fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
+    fn run_follower_sync(&self, sync: impl FnOnce() + Send + 'static) {
         self.0.lock().push("the thread of Raft");
         sync();
     }
@@ -31,11 +31,12 @@ impl RaftRuntime for RecordingRuntime {
 
 #[test]
 fn a_follower_syncs_only_small_entries_on_the_thread_of_raft() {
-    let threads = RecordingRuntime::default();
-    let log = open(&options(Arc::new(disk())));
+    let runtime = RecordingRuntime::default();
+    let log = open_log(&log_options(Arc::new(new_sim_disk())));
+    // The closure tells the scheduler that this node does not lead.
     let mut store =
-        log.store().unwrap().with_sync_scheduler(sync_scheduler(threads.clone(), || false));
-    append(&mut store, vec![entry(1, 1, 100)]).unwrap();
-    append(&mut store, vec![entry(1, 2, 3 << 20)]).unwrap();
-    assert_eq!(*threads.0.lock(), ["the thread of Raft", "another thread"]);
+        log.store().unwrap().with_sync_scheduler(sync_scheduler(runtime.clone(), || false));
+    append(&mut store, vec![data_entry(1, 1, 100)]).unwrap();
+    append(&mut store, vec![data_entry(1, 2, 3 << 20)]).unwrap();
+    assert_eq!(*runtime.0.lock(), ["the thread of Raft", "another thread"]);
 }

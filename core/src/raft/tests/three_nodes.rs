@@ -18,7 +18,7 @@ use crate::disk::simulated::CrashMode;
 use crate::raft::{MemberAddresses, NodeId};
 
 type Node = Raft<TypeConfig, TestStateMachine>;
-type Nodes = Arc<InProcessNetwork<TestStateMachine>>;
+type SharedNetwork = Arc<InProcessNetwork<TestStateMachine>>;
 
 fn config() -> Arc<Config> {
     let config = Config {
@@ -33,24 +33,24 @@ fn config() -> Arc<Config> {
 }
 
 /// Starts node `node_id` on `disk`.
-async fn start(
-    nodes: &Nodes,
+async fn start_node(
+    network: &SharedNetwork,
     node_id: NodeId,
     disk: &SimDisk,
     machine: &TestStateMachine,
 ) -> RaftLog {
-    let log = open(&small_options(disk));
+    let log = open_log(&small_log_options(disk));
     let store = log.store().unwrap();
-    let node = Node::new(node_id, config(), nodes.factory_for(node_id), store, machine.clone())
+    let node = Node::new(node_id, config(), network.factory_for(node_id), store, machine.clone())
         .await
         .unwrap();
-    nodes.nodes.lock().insert(node_id, node);
+    network.nodes.lock().insert(node_id, node);
     log
 }
 
 /// Writes one command through the current leader. Retries until it is committed.
-fn write(nodes: &Nodes, number: u64) {
-    let command = command(format!("command {number}").as_bytes());
+fn write_command(network: &SharedNetwork, number: u64) {
+    let command = raft_command(format!("command {number}").as_bytes());
     let try_commit = |node: &Node| {
         // A former leader may never respond.
         let written =
@@ -59,7 +59,7 @@ fn write(nodes: &Nodes, number: u64) {
     };
     block_in_place(|| {
         wait::until(&format!("command {number} is committed"), || {
-            let running: Vec<Node> = nodes.nodes.lock().values().cloned().collect();
+            let running: Vec<Node> = network.nodes.lock().values().cloned().collect();
             running.iter().any(try_commit)
         })
     });
@@ -67,70 +67,77 @@ fn write(nodes: &Nodes, number: u64) {
 
 /// Returns the commands of a machine without duplicates. A command may be written twice if the first attempt timed
 /// out.
-fn applied(machine: &TestStateMachine) -> Vec<Bytes> {
+fn applied_commands(machine: &TestStateMachine) -> Vec<Bytes> {
     let mut seen = BTreeSet::new();
     machine.commands().into_iter().filter(|command| seen.insert(command.clone())).collect()
 }
 
-/// Waits until every machine has applied the first `number` commands in order.
-fn until_all_applied(machines: &BTreeMap<NodeId, TestStateMachine>, number: u64) {
-    let content = |n: u64| command(format!("command {n}").as_bytes()).entry().clone();
-    let expected: Vec<Bytes> = (0..number).map(content).collect();
+/// Waits until every machine has applied the first `command_count` commands in order.
+fn wait_until_all_applied(machines: &BTreeMap<NodeId, TestStateMachine>, command_count: u64) {
+    let command_bytes =
+        |n: u64| raft_command(format!("command {n}").as_bytes()).entry_bytes().clone();
+    let expected: Vec<Bytes> = (0..command_count).map(command_bytes).collect();
     for (node, machine) in machines {
-        wait::until_ok(&format!("node {node} has applied {number} commands in order"), || {
-            let applied = applied(machine);
-            if applied == expected { Ok(()) } else { Err(applied) }
-        });
+        wait::until_ok(
+            &format!("node {node} has applied {command_count} commands in order"),
+            || {
+                let applied = applied_commands(machine);
+                if applied == expected { Ok(()) } else { Err(applied) }
+            },
+        );
     }
 }
 
-async fn run() {
-    let nodes: Nodes = InProcessNetwork::new();
-    let mut disks: BTreeMap<NodeId, SimDisk> = (1..=3).map(|number| (number, disk())).collect();
+async fn run_power_loss_rounds() {
+    let network: SharedNetwork = InProcessNetwork::new();
+    let mut disks: BTreeMap<NodeId, SimDisk> =
+        (1..=3).map(|node_id| (node_id, new_sim_disk())).collect();
     let machines: BTreeMap<NodeId, TestStateMachine> =
-        (1..=3).map(|number| (number, TestStateMachine::default())).collect();
+        (1..=3).map(|node_id| (node_id, TestStateMachine::default())).collect();
     let mut logs = BTreeMap::new();
-    for (number, disk) in &disks {
-        logs.insert(*number, start(&nodes, *number, disk, &machines[number]).await);
+    for (node_id, disk) in &disks {
+        logs.insert(*node_id, start_node(&network, *node_id, disk, &machines[node_id]).await);
     }
     let members: BTreeMap<NodeId, MemberAddresses> = (1..=3)
-        .map(|number| (number, MemberAddresses::new(format!("{number}"), "").unwrap()))
+        .map(|node_id| (node_id, MemberAddresses::new(format!("{node_id}"), "").unwrap()))
         .collect();
-    let first = nodes.nodes.lock()[&1].clone();
+    let first = network.nodes.lock()[&1].clone();
     first.initialize(members).await.unwrap();
-    let mut number = 0;
+    let mut command_count = 0;
     for round in 0..6 {
         for _ in 0..15 {
-            write(&nodes, number);
-            number += 1;
+            write_command(&network, command_count);
+            command_count += 1;
         }
         let victim = 1 + round % 3;
         if round % 2 > 0 {
             // Snapshots contain no commands in this test, so a node that needs a purged entry could never apply it.
             // After its removal, the victim receives no more entries. So wait until all nodes have applied everything.
-            until_all_applied(&machines, number);
+            wait_until_all_applied(&machines, command_count);
         }
-        let node = nodes.nodes.lock().remove(&victim).unwrap();
+        let node = network.nodes.lock().remove(&victim).unwrap();
         if round % 2 > 0 {
-            let upto = node.metrics().borrow_watched().last_applied.map_or(0, |last| last.index);
+            let applied_index =
+                node.metrics().borrow_watched().last_applied.map_or(0, |last| last.index);
             node.trigger().snapshot().await.unwrap();
             let snapshot = || node.metrics().borrow_watched().snapshot.map(|last| last.index);
-            wait::until("the snapshot is built", || snapshot() >= Some(upto));
-            node.trigger().purge_log(upto).await.unwrap();
+            wait::until("the snapshot is built", || snapshot() >= Some(applied_index));
+            node.trigger().purge_log(applied_index).await.unwrap();
         }
         node.shutdown().await.unwrap();
         drop((node, logs.remove(&victim)));
         for _ in 0..3 {
-            write(&nodes, number);
-            number += 1;
+            write_command(&network, command_count);
+            command_count += 1;
         }
-        let crash_image = disks[&victim].crash_image(CrashMode::HONEST[round as usize % 4], round);
+        let crash_image =
+            disks[&victim].crash_image(CrashMode::WITH_RELIABLE_SYNC[round as usize % 4], round);
         disks.insert(victim, crash_image);
-        let log = start(&nodes, victim, &disks[&victim], &machines[&victim]).await;
+        let log = start_node(&network, victim, &disks[&victim], &machines[&victim]).await;
         logs.insert(victim, log);
     }
-    until_all_applied(&machines, number);
-    let running: Vec<Node> = nodes.nodes.lock().values().cloned().collect();
+    wait_until_all_applied(&machines, command_count);
+    let running: Vec<Node> = network.nodes.lock().values().cloned().collect();
     for node in running {
         node.shutdown().await.unwrap();
     }
@@ -138,5 +145,5 @@ async fn run() {
 
 #[test]
 fn three_nodes_that_lose_power_in_turn_apply_the_same_commands() {
-    TypeConfig::run(run());
+    TypeConfig::run(run_power_loss_rounds());
 }

@@ -5,16 +5,21 @@ use super::*;
 
 /// `path rule` of each incompatibility between two schemas.
 fn incompatibilities(older: &str, newer: &str) -> Vec<String> {
-    incompatibilities_with(Some(&schema(older)), newer)
+    incompatibilities_with(Some(&compile_schema(older)), newer)
 }
 
 fn incompatibilities_with(older: Option<&Schema>, newer: &str) -> Vec<String> {
-    let found = Schema::incompatibilities(older, &schema(newer));
+    let found = Schema::incompatibilities(older, &compile_schema(newer));
     found.iter().map(|v| format!("{} {}", v.path, v.rule).trim().to_owned()).collect()
 }
 
 /// Compares `older` and `newer` as schemas of the field `v`, in both directions.
-fn assert_change(older: &str, newer: &str, forward_rules: &[&str], backward_rules: &[&str]) {
+fn assert_incompatible_rules(
+    older: &str,
+    newer: &str,
+    forward_rules: &[&str],
+    backward_rules: &[&str],
+) {
     let wrap_field = |v: &str| format!(r#"{{"properties":{{"v":{v}}},"$defs":{{}}}}"#);
     let rules = |older: &str, newer: &str| {
         let found = incompatibilities(&wrap_field(older), &wrap_field(newer));
@@ -53,7 +58,7 @@ fn widening_is_compatible_and_narrowing_is_not() {
             .map(|rule| rule.strip_prefix("* ").map_or((*rule).to_owned(), |r| format!("v.* {r}")))
             .collect();
         let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
-        assert_change(wide, narrow, &rules, &[]);
+        assert_incompatible_rules(wide, narrow, &rules, &[]);
     }
 }
 
@@ -70,20 +75,25 @@ fn equivalent_schemas_are_compatible_in_both_directions() {
         (r#"{"type":["boolean","null"]}"#, r#"{"enum":[true,null,false]}"#),
         (r#"{"type":"array","minLength":4}"#, r#"{"type":"array","pattern":"x"}"#),
     ] {
-        assert_change(one, other, &[], &[]);
+        assert_incompatible_rules(one, other, &[], &[]);
     }
 }
 
 #[test]
 fn undecidable_compatibility_is_reported() {
-    assert_change(r#"{"pattern":"^a"}"#, r#"{"pattern":"a"}"#, &["pattern"], &["pattern"]);
-    assert_change(
+    assert_incompatible_rules(
+        r#"{"pattern":"^a"}"#,
+        r#"{"pattern":"a"}"#,
+        &["pattern"],
+        &["pattern"],
+    );
+    assert_incompatible_rules(
         r#"{"type":"string"}"#,
         r#"{"type":"string","format":"timestamp"}"#,
         &["format"],
         &["type"],
     );
-    assert_change(
+    assert_incompatible_rules(
         r#"{"type":"integer","minimum":1,"maximum":2}"#,
         r#"{"type":"integer","enum":[1,2]}"#,
         &["enum"],
@@ -93,21 +103,32 @@ fn undecidable_compatibility_is_reported() {
 
 #[test]
 fn a_list_of_values_is_tried_value_by_value() {
-    assert_change(r#"{"enum":["a","bb"]}"#, r#"{"type":"string","maxLength":2}"#, &[], &["enum"]);
-    assert_change(r#"{"enum":[1,2]}"#, r#"{"type":"integer"}"#, &["type"], &["enum"]);
+    assert_incompatible_rules(
+        r#"{"enum":["a","bb"]}"#,
+        r#"{"type":"string","maxLength":2}"#,
+        &[],
+        &["enum"],
+    );
+    assert_incompatible_rules(r#"{"enum":[1,2]}"#, r#"{"type":"integer"}"#, &["type"], &["enum"]);
     let found = Schema::incompatibilities(
-        Some(&schema_of_v(r#"{"enum":["a","b","c","d"]}"#)),
-        &schema_of_v(r#"{"enum":["b"],"type":"string"}"#),
+        Some(&schema_with_field_v(r#"{"enum":["a","b","c","d"]}"#)),
+        &schema_with_field_v(r#"{"enum":["b"],"type":"string"}"#),
     );
     assert_eq!(found.len(), 1);
+    // `found` describes the offending values.
     assert_eq!(found[0].found, "\"a\" and 2 more not accepted any more");
-    assert_change(
+    assert_incompatible_rules(
         r#"{"enum":[["a"],{"k":null}]}"#,
         r#"{"items":{"enum":["a"]},"additionalProperties":{"type":"null"}}"#,
         &[],
         &["enum"],
     );
-    assert_change(r#"{"type":["boolean","null"]}"#, r#"{"enum":[false]}"#, &["enum"], &[]);
+    assert_incompatible_rules(
+        r#"{"type":["boolean","null"]}"#,
+        r#"{"enum":[false]}"#,
+        &["enum"],
+        &[],
+    );
 }
 
 #[test]
@@ -116,8 +137,9 @@ fn fields_are_added_and_removed() {
     let open_more = r#"{"properties":{"a":{"type":"string"},"b":{"type":"string"}}}"#;
     assert_eq!(incompatibilities(open, open_more), ["b type"]);
     assert_eq!(incompatibilities(open_more, open), [""; 0]);
-    let closed =
-        |more: &str| format!(r#"{{"properties":{{"a":{{}}{more}}},"additionalProperties":false}}"#);
+    let closed = |extra_properties: &str| {
+        format!(r#"{{"properties":{{"a":{{}}{extra_properties}}},"additionalProperties":false}}"#)
+    };
     let (closed, closed_more) = (closed(""), closed(r#","b":{"type":"string"}"#));
     assert_eq!(incompatibilities(&closed, &closed_more), [""; 0]);
     assert_eq!(incompatibilities(&closed_more, &closed), ["b additionalProperties"]);
@@ -139,8 +161,11 @@ fn fields_are_added_and_removed() {
 
 #[test]
 fn a_new_required_field_is_compatible_if_it_has_a_default() {
-    let optional = |more: &str| format!(r#"{{"properties":{{"a":{{{more}}}}}}}"#);
-    let required = |more: &str| format!(r#"{{"required":["a"],"properties":{{"a":{{{more}}}}}}}"#);
+    let optional =
+        |extra_keywords: &str| format!(r#"{{"properties":{{"a":{{{extra_keywords}}}}}}}"#);
+    let required = |extra_keywords: &str| {
+        format!(r#"{{"required":["a"],"properties":{{"a":{{{extra_keywords}}}}}}}"#)
+    };
     let default = r#""default":5"#;
     assert_eq!(incompatibilities(&optional(""), &required("")), ["a required"]);
     assert_eq!(incompatibilities(&optional(""), &required(default)), [""; 0]);
@@ -171,17 +196,26 @@ fn a_default_filled_into_a_listed_object_is_reported() {
 
 #[test]
 fn referred_schemas_are_compared_where_they_are_met() {
-    let tree = |name: &str, more: &str| {
+    let tree = |name: &str, extra_keywords: &str| {
         format!(
             r##"{{"$ref":"#/$defs/n","$defs":{{"n":{{"type":"object","properties":{{
-                "name":{name},"children":{{"items":{{"$ref":"#/$defs/n"}}}}}}{more}}}}}}}"##
+                "name":{name},"children":{{"items":{{"$ref":"#/$defs/n"}}}}}}{extra_keywords}}}}}}}"##
         )
     };
-    let text = tree(r#"{"type":"string"}"#, "");
-    assert_eq!(incompatibilities(&text, &tree(r#"{"type":["string","null"]}"#, "")), [""; 0]);
-    assert_eq!(incompatibilities(&tree(r#"{"type":["string","null"]}"#, ""), &text), ["name type"]);
+    let string_name_tree = tree(r#"{"type":"string"}"#, "");
     assert_eq!(
-        incompatibilities(&text, &tree(r#"{"type":"string"}"#, r#","required":["name"]"#)),
+        incompatibilities(&string_name_tree, &tree(r#"{"type":["string","null"]}"#, "")),
+        [""; 0]
+    );
+    assert_eq!(
+        incompatibilities(&tree(r#"{"type":["string","null"]}"#, ""), &string_name_tree),
+        ["name type"]
+    );
+    assert_eq!(
+        incompatibilities(
+            &string_name_tree,
+            &tree(r#"{"type":"string"}"#, r#","required":["name"]"#)
+        ),
         ["name required", "children.*.name required"]
     );
     // The same tree, with one level written out.
@@ -189,8 +223,8 @@ fn referred_schemas_are_compared_where_they_are_met() {
         "properties":{"name":{"type":"string"},"children":{"items":{"$ref":"#/$defs/n"}}},
         "$defs":{"m":{"$ref":"#/$defs/n"},"n":{"type":"object","properties":{
             "name":{"type":"string"},"children":{"items":{"$ref":"#/$defs/m"}}}}}}"##;
-    assert_eq!(incompatibilities(&text, unrolled), [""; 0]);
-    assert_eq!(incompatibilities(unrolled, &text), ["children.* type"; 0]);
+    assert_eq!(incompatibilities(&string_name_tree, unrolled), [""; 0]);
+    assert_eq!(incompatibilities(unrolled, &string_name_tree), ["children.* type"; 0]);
 }
 
 #[test]
@@ -215,14 +249,14 @@ fn without_an_older_schema_every_document_was_accepted() {
 
 #[test]
 fn every_schema_is_compatible_with_itself() {
-    let odd = r#"{"enum":[{"v":1}],"properties":{"v":{"default":1}}}"#;
-    assert_eq!(incompatibilities(odd, odd), [""; 0]);
+    let source = r#"{"enum":[{"v":1}],"properties":{"v":{"default":1}}}"#;
+    assert_eq!(incompatibilities(source, source), [""; 0]);
 }
 
 #[test]
 fn the_list_of_incompatibilities_is_bounded() {
-    let fields = |word: &str| {
-        let field = |at: usize| format!(r#""f{at}":{{"type":{word}}}"#);
+    let fields = |type_json: &str| {
+        let field = |index: usize| format!(r#""f{index}":{{"type":{type_json}}}"#);
         let fields: Vec<String> = (0..500).map(field).collect();
         format!(r#"{{"properties":{{{}}}}}"#, fields.join(","))
     };

@@ -7,18 +7,18 @@ use crate::limits::SCHEMA_BYTES_MAX;
 
 #[test]
 fn validating_keywords_outside_the_subset_are_refused_by_name() {
-    for word in super::super::keyword::all_refused() {
-        let source = doc! { "properties": { "v": { (word): true } } }.to_object();
+    for keyword in super::super::keyword::all_refused_keywords() {
+        let source = doc! { "properties": { "v": { (keyword): true } } }.to_object();
         let error = Schema::compile(&source).unwrap_err();
-        assert_eq!(paths_and_rules(&error), [("/properties/v", word)]);
+        assert_eq!(paths_and_rules(&error), [("/properties/v", keyword)]);
         assert!(error.errors()[0].found.starts_with("an unsupported keyword"), "{error}");
         assert!(error.detail().contains("const, enum, allOf"), "{error}");
     }
-    let known = "if then else dependentSchemas dependentRequired contains minContains maxContains \
+    let expected_refused = "if then else dependentSchemas dependentRequired contains minContains maxContains \
         unevaluatedItems unevaluatedProperties $dynamicRef $dynamicAnchor $anchor bsonType";
-    let refused: Vec<&str> = super::super::keyword::all_refused().collect();
-    for word in known.split_whitespace() {
-        assert!(refused.contains(&word), "{word}");
+    let refused: Vec<&str> = super::super::keyword::all_refused_keywords().collect();
+    for keyword in expected_refused.split_whitespace() {
+        assert!(refused.contains(&keyword), "{keyword}");
     }
 }
 
@@ -29,9 +29,12 @@ fn annotations_are_kept_and_not_read() {
         "readOnly":false,"writeOnly":1,"contentEncoding":"base64","contentMediaType":"text/plain",
         "contentSchema":{"not":{}},"$vocabulary":{},"x-mine":{"anyOf":[]},"unknown":{"type":0},
         "properties":{"allOf":{"title":"a field of that name"},"$id":true},"default":{"anyOf":1}}"#;
-    let schema = schema(json);
-    assert_eq!(schema.source(), &object(json));
-    assert_eq!(assert_valid(&schema, r#"{"allOf":1,"$id":2}"#), r#"{"$id":2,"allOf":1}"#);
+    let schema = compile_schema(json);
+    assert_eq!(schema.source(), &parse_object(json));
+    assert_eq!(
+        assert_valid_and_fill_defaults(&schema, r#"{"allOf":1,"$id":2}"#),
+        r#"{"$id":2,"allOf":1}"#
+    );
     assert!(format!("{schema:?}").starts_with("Schema({\"$id\":"));
 }
 
@@ -89,15 +92,15 @@ fn keywords_refuse_values_of_the_wrong_form() {
     for case in cases {
         let json = format!(r#"{{"properties":{{"v":{case}}}}}"#);
         let error = compile_error(&json);
-        let word = case.split('"').nth(1).unwrap();
+        let keyword = case.split('"').nth(1).unwrap();
         // A value that is not a schema is reported at its own position.
-        let is_reported_inside = matches!((word, case.contains('[')), ("items", false));
-        let pointer = match word {
+        let is_reported_inside = matches!((keyword, case.contains('[')), ("items", false));
+        let pointer = match keyword {
             "additionalProperties" => "/properties/v/additionalProperties",
             "items" if is_reported_inside => "/properties/v/items",
             _ => "/properties/v",
         };
-        assert_eq!(paths_and_rules(&error), [(pointer, word)], "{case}");
+        assert_eq!(paths_and_rules(&error), [(pointer, keyword)], "{case}");
     }
     let error = compile_error(r#"{"properties":{"a/b~":1}}"#);
     assert_eq!(paths_and_rules(&error), [("/properties/a~1b~0", "properties")]);
@@ -140,10 +143,13 @@ fn all_errors_of_a_schema_are_reported_at_once() {
 #[test]
 fn the_root_describes_an_object() {
     for json in ["{}", r#"{"type":"object"}"#, r#"{"type":["object","null"]}"#] {
-        assert_valid(&schema(json), r#"{"a":1}"#);
+        assert_valid_and_fill_defaults(&compile_schema(json), r#"{"a":1}"#);
     }
     let refs = r##"{"$ref":"#/$defs/d","$defs":{"d":{"type":"object","required":["a"]}}}"##;
-    assert_eq!(paths_and_rules(&validation_error(&schema(refs), "{}")), [("a", "required")]);
+    assert_eq!(
+        paths_and_rules(&validation_error(&compile_schema(refs), "{}")),
+        [("a", "required")]
+    );
     for (json, rule) in [
         (r#"{"type":"array"}"#, "type"),
         (r#"{"type":["string","null"]}"#, "type"),
@@ -157,16 +163,16 @@ fn the_root_describes_an_object() {
 
 #[test]
 fn the_size_and_nesting_of_a_schema_are_limited() {
-    let size = |bytes: usize| doc! { "title": "x".repeat(bytes) }.to_object();
-    Schema::compile(&size(SCHEMA_BYTES_MAX - 12)).unwrap();
-    let error = Schema::compile(&size(SCHEMA_BYTES_MAX - 11)).unwrap_err();
+    let schema_of_size = |bytes: usize| doc! { "title": "x".repeat(bytes) }.to_object();
+    Schema::compile(&schema_of_size(SCHEMA_BYTES_MAX - 12)).unwrap();
+    let error = Schema::compile(&schema_of_size(SCHEMA_BYTES_MAX - 11)).unwrap_err();
     assert_eq!(error.code(), Code::TooLarge);
     assert!(error.detail().starts_with("the size of a schema in bytes is limited"), "{error}");
 
     let nested = |levels: usize| {
         let open = r#"{"items":"#.repeat(levels - 2);
         let close = "}".repeat(levels - 2);
-        object(&format!(r#"{{"additionalProperties":{open}{{}}{close}}}"#))
+        parse_object(&format!(r#"{{"additionalProperties":{open}{{}}{close}}}"#))
     };
     Schema::compile(&nested(64)).unwrap();
     let error = Schema::compile(&nested(65)).unwrap_err();
@@ -196,7 +202,7 @@ fn a_pattern_is_limited_in_length_and_usual_ones_fit() {
 #[test]
 fn a_flat_schema_of_the_maximal_size_compiles() {
     let field = doc! { "enum": [1] }.to_object();
-    let fields = (0..74_000).map(|at| (format!("{at:05}"), field.clone()));
+    let fields = (0..74_000).map(|index| (format!("{index:05}"), field.clone()));
     let source = Object::from_iter([("properties", Value::Object(Object::from_iter(fields)))]);
     let schema = Schema::compile(&source).unwrap();
     assert_eq!(

@@ -6,7 +6,7 @@ use crate::document::Value;
 
 #[test]
 fn missing_fields_with_a_default_are_filled_in() {
-    let schema = schema(
+    let schema = compile_schema(
         r#"{"required":["a"],"properties":{
             "a":{"type":"integer","default":1},
             "t":{"default":{"$timestamp":"2026-11-24T05:00:00Z"},"format":"timestamp"},
@@ -16,9 +16,12 @@ fn missing_fields_with_a_default_are_filled_in() {
             "m":{"additionalProperties":{"properties":{"k":{"default":"v"}}}}}}"#,
     );
     let time = r#"{"$timestamp":"2026-11-24T05:00:00.000000Z"}"#;
-    assert_eq!(assert_valid(&schema, "{}"), format!(r#"{{"a":1,"n":null,"t":{time}}}"#));
     assert_eq!(
-        assert_valid(
+        assert_valid_and_fill_defaults(&schema, "{}"),
+        format!(r#"{{"a":1,"n":null,"t":{time}}}"#)
+    );
+    assert_eq!(
+        assert_valid_and_fill_defaults(
             &schema,
             r#"{"a":2,"o":{"q":false},"l":[{},7,{"i":3},[{}]],"m":{"x":{},"y":1}}"#
         ),
@@ -35,39 +38,45 @@ fn missing_fields_with_a_default_are_filled_in() {
 
 #[test]
 fn a_default_is_filled_only_where_its_parent_exists() {
-    let schema = schema(r#"{"properties":{"o":{"properties":{"p":{"default":1}}}}}"#);
-    assert_eq!(assert_valid(&schema, "{}"), "{}");
-    assert_eq!(assert_valid(&schema, r#"{"o":{}}"#), r#"{"o":{"p":1}}"#);
-    assert_eq!(assert_valid(&schema, r#"{"o":[]}"#), r#"{"o":[]}"#);
+    let schema = compile_schema(r#"{"properties":{"o":{"properties":{"p":{"default":1}}}}}"#);
+    assert_eq!(assert_valid_and_fill_defaults(&schema, "{}"), "{}");
+    assert_eq!(assert_valid_and_fill_defaults(&schema, r#"{"o":{}}"#), r#"{"o":{"p":1}}"#);
+    assert_eq!(assert_valid_and_fill_defaults(&schema, r#"{"o":[]}"#), r#"{"o":[]}"#);
 }
 
 #[test]
 fn a_default_contains_the_defaults_inside_it() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"properties":{"o":{"$ref":"#/$defs/o","default":{"b":5}}},"$defs":{"o":{
             "required":["a","b","c"],"properties":{"a":{"default":1},"b":{"default":2},
             "c":{"default":{},"properties":{"d":{"default":[]}}}}}}}"##,
     );
-    assert_eq!(assert_valid(&schema, "{}"), r#"{"o":{"a":1,"b":5,"c":{"d":[]}}}"#);
+    assert_eq!(
+        assert_valid_and_fill_defaults(&schema, "{}"),
+        r#"{"o":{"a":1,"b":5,"c":{"d":[]}}}"#
+    );
 }
 
 #[test]
 fn many_defaults_and_fields_come_in_order() {
-    let fields = (0..500).map(|at| (format!("f{at}"), doc! { "default": at }.to_object()));
+    let fields = (0..500).map(|index| (format!("f{index}"), doc! { "default": index }.to_object()));
     let source = Object::from_iter([("properties", Value::Object(Object::from_iter(fields)))]);
     let schema = Schema::compile(&source).unwrap();
-    let input = Object::from_iter((100..900).step_by(3).map(|at| (format!("f{at}"), -1)));
-    let filled = schema.check(Document::from_value(&input).unwrap()).unwrap().to_object();
+    let input = Object::from_iter((100..900).step_by(3).map(|index| (format!("f{index}"), -1)));
+    let filled = schema
+        .validate_and_fill_defaults(Document::from_value(&input).unwrap())
+        .unwrap()
+        .to_object();
     let mut expected = input.clone();
-    for at in (0..500).filter(|at| !input.contains(&format!("f{at}"))) {
-        expected.insert(format!("f{at}"), at);
+    for index in (0..500).filter(|index| !input.contains(&format!("f{index}"))) {
+        expected.insert(format!("f{index}"), index);
     }
     assert_eq!(filled, expected);
 }
 
 #[test]
 fn a_default_behind_a_reference_counts_and_the_nearest_wins() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"properties":{
             "far":{"$ref":"#/$defs/a"},"near":{"$ref":"#/$defs/a","default":"near"},
             "o":{"$ref":"#/$defs/base","properties":{"x":{"default":"own"},"y":true}}},
@@ -75,7 +84,7 @@ fn a_default_behind_a_reference_counts_and_the_nearest_wins() {
             "base":{"properties":{"x":{"default":"base"},"y":{"default":"base"}}}}}"##,
     );
     assert_eq!(
-        assert_valid(&schema, r#"{"o":{}}"#),
+        assert_valid_and_fill_defaults(&schema, r#"{"o":{}}"#),
         r#"{"o":{"x":"own","y":"base"},"far":"far","near":"near"}"#
     );
 }
@@ -97,7 +106,7 @@ fn a_default_satisfies_its_own_schema() {
                 "base":{{"properties":{{"x":{{"default":5}}}}}}}}}}"#
         );
         if case.contains("minimum") {
-            schema(&json);
+            compile_schema(&json);
             let bad = json.replace(r#"{"default":5}"#, r#"{"default":4}"#);
             // The default is valid for its own schema, but not for the keywords next to the
             // reference.
@@ -110,7 +119,7 @@ fn a_default_satisfies_its_own_schema() {
         assert_eq!(paths_and_rules(&error), [("/properties/v", "default")], "{case}");
         assert!(error.detail().contains("a value that satisfies its own schema ("), "{error}");
     }
-    schema(
+    compile_schema(
         r#"{"properties":{"v":{"required":["x"],"properties":{"x":{"default":1}},"default":{}}}}"#,
     );
     for keyword in ["items", "additionalProperties"] {
@@ -140,13 +149,13 @@ fn a_default_that_is_filled_into_itself_is_refused() {
     let error = compile_error(&tree(r#","default":{}"#));
     let paths = ["/$defs/n/properties/next", "/$defs/m/properties/back"];
     assert_eq!(error.errors().len(), 2);
-    for (violation, rule) in paths_and_rules(&error) {
-        assert!(paths.contains(&violation) && rule == "default", "{error}");
+    for (path, rule) in paths_and_rules(&error) {
+        assert!(paths.contains(&path) && rule == "default", "{error}");
     }
-    let finite_schema = schema(&tree(r#","default":null"#));
-    assert_eq!(assert_valid(&finite_schema, "{}"), r#"{"next":null}"#);
+    let finite_schema = compile_schema(&tree(r#","default":null"#));
+    assert_eq!(assert_valid_and_fill_defaults(&finite_schema, "{}"), r#"{"next":null}"#);
     assert_eq!(
-        assert_valid(&finite_schema, r#"{"next":{}}"#),
+        assert_valid_and_fill_defaults(&finite_schema, r#"{"next":{}}"#),
         r#"{"next":{"back":{"next":null}}}"#
     );
 }
@@ -154,11 +163,11 @@ fn a_default_that_is_filled_into_itself_is_refused() {
 #[test]
 fn nested_defaults_do_not_multiply_without_end() {
     // Each level contains the next one twice, which would result in 2^60 values.
-    let level = |at: usize| {
+    let level = |index: usize| {
         format!(
-            r##""d{at}":{{"properties":{{"a":{{"$ref":"#/$defs/d{0}","default":{{}}}},
+            r##""d{index}":{{"properties":{{"a":{{"$ref":"#/$defs/d{0}","default":{{}}}},
                 "b":{{"$ref":"#/$defs/d{0}","default":{{}}}}}}}}"##,
-            at + 1
+            index + 1
         )
     };
     let levels: Vec<String> = (0..60).map(level).collect();
@@ -167,10 +176,10 @@ fn nested_defaults_do_not_multiply_without_end() {
     assert!(error.errors().iter().all(|v| v.rule == "default"), "{error}");
     assert!(error.detail().contains("bytes of defaults"), "{error}");
 
-    let level = |at: usize| {
+    let level = |index: usize| {
         format!(
-            r##""d{at}":{{"properties":{{"a":{{"$ref":"#/$defs/d{}","default":{{}}}}}}}}"##,
-            at + 1
+            r##""d{index}":{{"properties":{{"a":{{"$ref":"#/$defs/d{}","default":{{}}}}}}}}"##,
+            index + 1
         )
     };
     let chain = |length: usize| {
@@ -180,8 +189,8 @@ fn nested_defaults_do_not_multiply_without_end() {
             levels.join(",")
         )
     };
-    let deepest = schema(&chain(99));
-    assert_eq!(assert_valid(&deepest, "{}").matches('{').count(), 100);
+    let deepest = compile_schema(&chain(99));
+    assert_eq!(assert_valid_and_fill_defaults(&deepest, "{}").matches('{').count(), 100);
     let error = compile_error(&chain(100));
     assert!(error.detail().contains("at most 100 levels"), "{error}");
     compile_error(&chain(2000));
@@ -196,21 +205,22 @@ fn many_objects_without_a_large_default_are_too_large() {
     )
     .unwrap();
     let items = |count: usize| doc! { "l": vec![Value::Object(Object::new()); count] };
-    assert!(schema.check(items(100)).unwrap().len_bytes() > 10_000_000);
-    let error = schema.check(items(1_000_000)).unwrap_err();
+    assert!(schema.validate_and_fill_defaults(items(100)).unwrap().len_bytes() > 10_000_000);
+    let error = schema.validate_and_fill_defaults(items(1_000_000)).unwrap_err();
     assert_eq!(error.code(), Code::TooLarge);
     assert!(error.detail().contains("with the defaults of its schema"), "{error}");
 }
 
 #[test]
 fn a_default_that_nests_too_deep_for_its_place_is_too_large() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"additionalProperties":{"$ref":"#/$defs/n"},"$defs":{"n":{
             "properties":{"d":{"default":[[]]}},"items":{"$ref":"#/$defs/n"}}}}"##,
     );
     let nested =
         |levels: usize| format!(r#"{{"a":{}{{}}{}}}"#, "[".repeat(levels), "]".repeat(levels));
-    assert_valid(&schema, &nested(96));
-    let error = schema.check(Document::from_json(&nested(97)).unwrap()).unwrap_err();
+    assert_valid_and_fill_defaults(&schema, &nested(96));
+    let error =
+        schema.validate_and_fill_defaults(Document::from_json(&nested(97)).unwrap()).unwrap_err();
     assert_eq!(error.code(), Code::TooLarge);
 }

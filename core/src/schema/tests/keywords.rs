@@ -5,12 +5,13 @@ use crate::doc;
 use crate::document::{Timestamp, Value};
 use crate::error::Violation;
 
-const BINARY: &str = r#"{"$binary":"AP8Q"}"#;
-const TIME: &str = r#"{"$timestamp":"2026-11-24T05:00:00Z"}"#;
+const BINARY_JSON: &str = r#"{"$binary":"AP8Q"}"#;
+const TIMESTAMP_JSON: &str = r#"{"$timestamp":"2026-11-24T05:00:00Z"}"#;
 
 #[test]
 fn type_admits_its_kinds_and_an_array_of_words_the_union() {
-    let values = ["null", "true", "1", "1.0", r#""a""#, BINARY, TIME, "[]", "{}"];
+    let values = ["null", "true", "1", "1.0", r#""a""#, BINARY_JSON, TIMESTAMP_JSON, "[]", "{}"];
+    // In each mask, `x` marks the elements of `values` that the type accepts.
     let cases = [
         (r#""null""#, "x........"),
         (r#""boolean""#, ".x......."),
@@ -23,8 +24,8 @@ fn type_admits_its_kinds_and_an_array_of_words_the_union() {
         (r#"["integer","number"]"#, "..xx....."),
         (r#"["boolean","array","object"]"#, ".x.....xx"),
     ];
-    for (types, admitted) in cases {
-        for (value, admitted) in values.iter().zip(admitted.chars()) {
+    for (types, accepted_mask) in cases {
+        for (value, admitted) in values.iter().zip(accepted_mask.chars()) {
             let rules: &[&str] = if admitted == 'x' { &[] } else { &["type"] };
             assert_violations(&format!(r#"{{"type":{types}}}"#), &[(value, rules)]);
         }
@@ -35,15 +36,31 @@ fn type_admits_its_kinds_and_an_array_of_words_the_union() {
 fn format_binary_and_timestamp_take_the_place_of_string() {
     assert_violations(
         r#"{"format":"binary"}"#,
-        &[(BINARY, &[]), (TIME, &["format"]), (r#""AP8Q""#, &["format"]), ("1", &["format"])],
+        &[
+            (BINARY_JSON, &[]),
+            (TIMESTAMP_JSON, &["format"]),
+            (r#""AP8Q""#, &["format"]),
+            ("1", &["format"]),
+        ],
     );
     assert_violations(
         r#"{"type":"string","format":"timestamp"}"#,
-        &[(TIME, &[]), (BINARY, &["format"]), (r#""2026""#, &["format"]), ("1", &["type"])],
+        &[
+            (TIMESTAMP_JSON, &[]),
+            (BINARY_JSON, &["format"]),
+            (r#""2026""#, &["format"]),
+            ("1", &["type"]),
+        ],
     );
     assert_violations(
         r#"{"type":["string","object","null"],"format":"binary"}"#,
-        &[(BINARY, &[]), ("null", &[]), ("{}", &[]), (r#""a""#, &["format"]), ("[]", &["type"])],
+        &[
+            (BINARY_JSON, &[]),
+            ("null", &[]),
+            ("{}", &[]),
+            (r#""a""#, &["format"]),
+            ("[]", &["type"]),
+        ],
     );
     for json in [
         r#"{"properties":{"v":{"type":"object","format":"binary"}}}"#,
@@ -55,7 +72,7 @@ fn format_binary_and_timestamp_take_the_place_of_string() {
 
 #[test]
 fn a_time_as_text_is_refused_with_the_form_of_a_timestamp() {
-    let schema = schema_of_v(r#"{"format":"timestamp"}"#);
+    let schema = schema_with_field_v(r#"{"format":"timestamp"}"#);
     let error = validation_error(&schema, r#"{"v":"2026-03-04T09:30:00Z"}"#);
     let form = r#"{"$timestamp":"2026-03-04T09:30:00.000000Z"}"#;
     assert!(error.detail().contains(form), "{error}");
@@ -66,8 +83,8 @@ fn a_time_as_text_is_refused_with_the_form_of_a_timestamp() {
 #[test]
 fn a_string_with_the_format_date_time_can_be_a_timestamp() {
     let schema = r#"{"type":"string","format":"date-time"}"#;
-    assert_violations(schema, &[(r#""not a date""#, &[]), (TIME, &[]), ("1", &["type"])]);
-    assert_violations(r#"{"type":"integer","format":"date-time"}"#, &[(TIME, &["type"])]);
+    assert_violations(schema, &[(r#""not a date""#, &[]), (TIMESTAMP_JSON, &[]), ("1", &["type"])]);
+    assert_violations(r#"{"type":"integer","format":"date-time"}"#, &[(TIMESTAMP_JSON, &["type"])]);
 }
 
 #[test]
@@ -76,9 +93,12 @@ fn other_formats_are_annotations() {
         let schema = format!(r#"{{"type":"string","format":"{format}"}}"#);
         assert_violations(
             &schema,
-            &[(r#""not a date""#, &[]), (TIME, &["type"]), ("1", &["type"])],
+            &[(r#""not a date""#, &[]), (TIMESTAMP_JSON, &["type"]), ("1", &["type"])],
         );
-        assert_violations(&format!(r#"{{"format":"{format}"}}"#), &[(TIME, &[]), ("1", &[])]);
+        assert_violations(
+            &format!(r#"{{"format":"{format}"}}"#),
+            &[(TIMESTAMP_JSON, &[]), ("1", &[])],
+        );
     }
 }
 
@@ -101,7 +121,7 @@ fn lengths_count_code_points_of_text_and_bytes_of_binary() {
             (r#"{"$binary":"AP8QAA=="}"#, &["maxLength"]),
             ("1", &[]),
             ("[]", &[]),
-            (TIME, &[]),
+            (TIMESTAMP_JSON, &[]),
         ],
     );
     assert_violations(
@@ -126,16 +146,16 @@ fn pattern_is_searched_anywhere_in_text_only() {
             (r#""Éab""#, &[]),
             (r#""Éab\n""#, &["pattern"]),
             (r#""xÉab""#, &["pattern"]),
-            (BINARY, &[]),
+            (BINARY_JSON, &[]),
         ],
     );
 }
 
 #[test]
 fn a_pattern_takes_linear_time() {
-    let schema = schema_of_v(r#"{"pattern":"^(a+)+$"}"#);
+    let schema = schema_with_field_v(r#"{"pattern":"^(a+)+$"}"#);
     let text = format!("{}!", "a".repeat(100_000));
-    assert!(schema.check(doc! { "v": text }).is_err());
+    assert!(schema.validate_and_fill_defaults(doc! { "v": text }).is_err());
 }
 
 #[test]
@@ -184,9 +204,9 @@ fn enum_compares_whole_values_and_compares_numbers_numerically() {
             (r#"{"k":[true]}"#, &[]),
             (r#"{"k":[true],"l":1}"#, &["enum"]),
             ("{}", &["enum"]),
-            (BINARY, &[]),
+            (BINARY_JSON, &[]),
             (r#""AP8Q""#, &["enum"]),
-            (TIME, &["enum"]),
+            (TIMESTAMP_JSON, &["enum"]),
         ],
     );
     assert_violations(r#"{"type":"integer","enum":[1]}"#, &[("1", &[]), ("1.0", &["type"])]);
@@ -200,7 +220,7 @@ fn items_holds_for_every_item() {
     );
     assert_violations(r#"{"items":false}"#, &[("[]", &[]), ("[1]", &["items"])]);
     assert_violations(r#"{"items":true}"#, &[("[1,null]", &[])]);
-    let schema = schema_of_v(r#"{"items":{"items":{"type":"string"}}}"#);
+    let schema = schema_with_field_v(r#"{"items":{"items":{"type":"string"}}}"#);
     assert_eq!(
         paths_and_rules(&validation_error(&schema, r#"{"v":[["a"],["b",7]]}"#)),
         [("v.1.1", "type")]
@@ -209,16 +229,21 @@ fn items_holds_for_every_item() {
 
 #[test]
 fn unnamed_fields_are_checked_against_additional_properties() {
-    let closed = schema(r#"{"properties":{"a":{"type":"integer"}},"additionalProperties":false}"#);
-    assert_eq!(assert_valid(&closed, r#"{"a":1}"#), r#"{"a":1}"#);
+    let closed =
+        compile_schema(r#"{"properties":{"a":{"type":"integer"}},"additionalProperties":false}"#);
+    assert_eq!(assert_valid_and_fill_defaults(&closed, r#"{"a":1}"#), r#"{"a":1}"#);
     let error = validation_error(&closed, r#"{"a":1,"b":2,"cc":3}"#);
     let rule = "additionalProperties";
     assert_eq!(paths_and_rules(&error), [("b", rule), ("cc", rule)]);
-    let typed = schema(r#"{"properties":{"a":true},"additionalProperties":{"type":"null"}}"#);
-    assert_eq!(assert_valid(&typed, r#"{"a":1,"b":null}"#), r#"{"a":1,"b":null}"#);
+    let typed =
+        compile_schema(r#"{"properties":{"a":true},"additionalProperties":{"type":"null"}}"#);
+    assert_eq!(
+        assert_valid_and_fill_defaults(&typed, r#"{"a":1,"b":null}"#),
+        r#"{"a":1,"b":null}"#
+    );
     assert_eq!(paths_and_rules(&validation_error(&typed, r#"{"b":1}"#)), [("b", "type")]);
-    let forbidden = schema(r#"{"properties":{"a":false}}"#);
-    assert_eq!(assert_valid(&forbidden, r#"{"b":1}"#), r#"{"b":1}"#);
+    let forbidden = compile_schema(r#"{"properties":{"a":false}}"#);
+    assert_eq!(assert_valid_and_fill_defaults(&forbidden, r#"{"b":1}"#), r#"{"b":1}"#);
     assert_eq!(
         paths_and_rules(&validation_error(&forbidden, r#"{"a":null}"#)),
         [("a", "properties")]
@@ -227,26 +252,29 @@ fn unnamed_fields_are_checked_against_additional_properties() {
 
 #[test]
 fn a_required_field_can_be_null() {
-    let schema = schema(r#"{"required":["a","bb"],"properties":{"n":{"required":["c"]}}}"#);
-    assert_eq!(assert_valid(&schema, r#"{"a":null,"bb":1}"#), r#"{"a":null,"bb":1}"#);
+    let schema = compile_schema(r#"{"required":["a","bb"],"properties":{"n":{"required":["c"]}}}"#);
+    assert_eq!(
+        assert_valid_and_fill_defaults(&schema, r#"{"a":null,"bb":1}"#),
+        r#"{"a":null,"bb":1}"#
+    );
     let error = validation_error(&schema, r#"{"n":{},"a":1}"#);
     assert_eq!(paths_and_rules(&error), [("n.c", "required"), ("bb", "required")]);
     assert_eq!(error.errors()[0].found, "nothing");
     // Names of different lengths, unsorted.
-    let schema = super::schema(r#"{"required":["ccc","bb","dddd","a"]}"#);
+    let schema = super::compile_schema(r#"{"required":["ccc","bb","dddd","a"]}"#);
     let error = validation_error(&schema, r#"{"bb":1}"#);
     assert_eq!(
         paths_and_rules(&error).iter().map(|(path, _)| *path).collect::<Vec<_>>(),
         ["a", "ccc", "dddd"]
     );
     // `required` applies only to objects.
-    let schema = super::schema(r#"{"properties":{"n":{"required":["c"]}}}"#);
-    assert_valid(&schema, r#"{"n":[]}"#);
+    let schema = super::compile_schema(r#"{"properties":{"n":{"required":["c"]}}}"#);
+    assert_valid_and_fill_defaults(&schema, r#"{"n":[]}"#);
 }
 
 #[test]
 fn all_violations_are_reported_at_once_with_the_values_found() {
-    let schema = schema(
+    let schema = compile_schema(
         r#"{"required":["id"],"additionalProperties":false,"properties":{
             "id":{"type":"string"},
             "age":{"type":"integer","minimum":18},
@@ -286,11 +314,17 @@ fn all_violations_are_reported_at_once_with_the_values_found() {
 #[test]
 fn the_example_of_the_documentation_is_true() {
     let text = include_str!("../../../../docs/guides/schema.md");
-    let schema = schema(text.split("```json").nth(1).unwrap().split("```").next().unwrap());
-    let inline: Vec<&str> = text.split('`').filter(|code| code.starts_with("{\"")).collect();
-    let written = Document::from_json(inline[1]).unwrap();
-    assert_eq!(schema.check(Document::from_json(inline[0]).unwrap()).unwrap(), written);
-    let error = validation_error(&schema, inline[2]);
+    let schema = compile_schema(text.split("```json").nth(1).unwrap().split("```").next().unwrap());
+    let inline_examples: Vec<&str> =
+        text.split('`').filter(|code| code.starts_with("{\"")).collect();
+    let expected = Document::from_json(inline_examples[1]).unwrap();
+    assert_eq!(
+        schema
+            .validate_and_fill_defaults(Document::from_json(inline_examples[0]).unwrap())
+            .unwrap(),
+        expected
+    );
+    let error = validation_error(&schema, inline_examples[2]);
     for (violation, line) in
         error.errors().iter().zip(text.lines().skip_while(|l| *l != "|---|---|---|").skip(1))
     {
@@ -302,39 +336,44 @@ fn the_example_of_the_documentation_is_true() {
 
 #[test]
 fn violations_are_bounded_and_counted() {
-    let schema = schema_of_v(r#"{"items":{"type":"string","maxLength":3}}"#);
+    let schema = schema_with_field_v(r#"{"items":{"type":"string","maxLength":3}}"#);
     let items: Vec<Value> = (0..250).map(Value::Int).collect();
-    let error = schema.check(doc! { "v": items }).unwrap_err();
+    let error = schema.validate_and_fill_defaults(doc! { "v": items }).unwrap_err();
     assert_eq!(error.errors().len(), 100);
     assert!(error.detail().ends_with("(250 in all, the first 100 listed)"), "{error}");
-    let long = schema_of_v(r#"{"enum":[1]}"#);
-    let error = long.check(doc! { "v": "ä".repeat(1 << 20) }).unwrap_err();
+    let enum_schema = schema_with_field_v(r#"{"enum":[1]}"#);
+    let error =
+        enum_schema.validate_and_fill_defaults(doc! { "v": "ä".repeat(1 << 20) }).unwrap_err();
     assert_eq!(error.errors()[0].found.chars().count(), 80);
-    let closed = super::schema(r#"{"additionalProperties":false}"#);
+    let closed = super::compile_schema(r#"{"additionalProperties":false}"#);
     let object = Object::from_iter([("n".repeat(1 << 20), 1)]);
-    let error = closed.check(Document::from_value(&object).unwrap()).unwrap_err();
+    let error =
+        closed.validate_and_fill_defaults(Document::from_value(&object).unwrap()).unwrap_err();
     assert_eq!(error.errors()[0].path.chars().count(), 1024);
     assert!(error.detail().len() < 1000);
 }
 
 #[test]
 fn a_document_without_defaults_to_fill_keeps_its_bytes() {
-    let schema = schema(r#"{"properties":{"a":{"default":1},"t":{"format":"timestamp"}}}"#);
-    let at = Timestamp::from_micros(1);
-    let document = doc! { "a": null, "t": at, "f": -0.0, "n": { "b": [1, 2.0] } };
-    let same = schema.check(document.clone()).unwrap();
-    assert_eq!(same.as_bytes().as_ptr(), document.as_bytes().as_ptr());
+    let schema = compile_schema(r#"{"properties":{"a":{"default":1},"t":{"format":"timestamp"}}}"#);
+    let timestamp = Timestamp::from_micros(1);
+    let document = doc! { "a": null, "t": timestamp, "f": -0.0, "n": { "b": [1, 2.0] } };
+    let checked_document = schema.validate_and_fill_defaults(document.clone()).unwrap();
+    assert_eq!(checked_document.as_bytes().as_ptr(), document.as_bytes().as_ptr());
 }
 
 #[test]
 fn a_document_of_wrong_bytes_is_corrupt_and_not_a_violation() {
     let document = Document::from_trusted(bytes::Bytes::from_static(&[0xa1, 0x61]));
-    assert_eq!(schema("{}").check(document).unwrap_err().code(), Code::Corrupt);
+    assert_eq!(
+        compile_schema("{}").validate_and_fill_defaults(document).unwrap_err().code(),
+        Code::Corrupt
+    );
 }
 
 #[test]
 fn the_deepest_document_is_checked_on_a_small_stack() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"type":"object","additionalProperties":{"$ref":"#/$defs/any"},
             "$defs":{"any":{"items":{"$ref":"#/$defs/any"},"minimum":5,
                 "additionalProperties":{"$ref":"#/$defs/any"}}}}"##,

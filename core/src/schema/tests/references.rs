@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_reference_leads_to_any_place_of_a_schema() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"properties":{
             "root":{"$ref":"#"},
             "def":{"$ref":"#/$defs/text"},
@@ -23,7 +23,7 @@ fn a_reference_leads_to_any_place_of_a_schema() {
     );
     let good = r#"{"no1":1,"def":"a","old":1.5,"yes":[],"null":null,"list":[true],
         "odd":1,"root":{"def":"b"},"dotted":"d","sibling":false}"#;
-    assert_valid(&schema, good);
+    assert_valid_and_fill_defaults(&schema, good);
     let bad = r#"{"no":1,"def":1,"old":"1","yes":[],"null":0,"list":[0],
         "odd":1.5,"root":{"def":2},"dotted":0,"sibling":1}"#;
     let error = validation_error(&schema, bad);
@@ -77,14 +77,17 @@ fn a_reference_that_leads_nowhere_is_refused() {
 
 #[test]
 fn a_tree_may_refer_to_itself_through_its_fields() {
-    let tree = schema(
+    let tree = compile_schema(
         r##"{"$ref":"#/$defs/node","$defs":{"node":{"type":"object","required":["name"],
             "properties":{"name":{"type":"string"},
                 "children":{"type":"array","items":{"$ref":"#/$defs/node"}},
                 "parent":{"$ref":"#"}},
             "additionalProperties":false}}}"##,
     );
-    assert_valid(&tree, r#"{"name":"a","children":[{"name":"b","children":[{"name":"c"}]}]}"#);
+    assert_valid_and_fill_defaults(
+        &tree,
+        r#"{"name":"a","children":[{"name":"b","children":[{"name":"c"}]}]}"#,
+    );
     let error = validation_error(
         &tree,
         r#"{"name":"a","children":[{"name":"b","children":[{"nam":1}]}],"parent":{"name":1}}"#,
@@ -98,36 +101,36 @@ fn a_tree_may_refer_to_itself_through_its_fields() {
 }
 
 #[test]
-fn references_that_consume_nothing_are_refused() {
-    let cycle =
+fn reference_cycles_at_one_value_are_refused() {
+    let error_paths =
         |json| compile_error(json).errors().iter().map(|v| v.path.clone()).collect::<Vec<_>>();
-    assert_eq!(cycle(r##"{"$ref":"#"}"##), [""]);
+    assert_eq!(error_paths(r##"{"$ref":"#"}"##), [""]);
     assert_eq!(
-        cycle(
+        error_paths(
             r##"{"properties":{"v":{"$ref":"#/$defs/a"}},"$defs":{
             "a":{"$ref":"#/$defs/b"},"b":{"type":"string","$ref":"#/$defs/a"}}}"##
         ),
         ["/$defs/a", "/$defs/b"]
     );
     let chain = |length: usize| {
-        let link = |at: usize| format!(r##""d{at}":{{"$ref":"#/$defs/d{}"}}"##, at + 1);
+        let link = |index: usize| format!(r##""d{index}":{{"$ref":"#/$defs/d{}"}}"##, index + 1);
         let links: Vec<String> = (0..length).map(link).collect();
         format!(r##"{{"$defs":{{{},"d{length}":true}}}}"##, links.join(","))
     };
-    schema(&chain(64));
-    assert_eq!(cycle(&chain(66)), ["/$defs/d0", "/$defs/d1"]);
+    compile_schema(&chain(64));
+    assert_eq!(error_paths(&chain(66)), ["/$defs/d0", "/$defs/d1"]);
 }
 
 #[test]
 fn keywords_next_to_a_reference_apply_too() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"properties":{"v":{"$ref":"#/$defs/base","required":["b"],"properties":{
                 "a":{"maximum":5},"b":{"type":"string"}}}},
             "$defs":{"base":{"type":"object","required":["a"],"properties":{
                 "a":{"type":"integer","maximum":9,"minimum":1},"c":{"type":"null"}},
                 "additionalProperties":{"minLength":2}}}}"##,
     );
-    assert_valid(&schema, r#"{"v":{"a":5,"b":"xx","c":null}}"#);
+    assert_valid_and_fill_defaults(&schema, r#"{"v":{"a":5,"b":"xx","c":null}}"#);
     let error = validation_error(&schema, r#"{"v":{"a":6,"b":"x","c":1,"d":"y"}}"#);
     let expected =
         [("v.a", "maximum"), ("v.b", "minLength"), ("v.c", "type"), ("v.d", "minLength")];
@@ -142,7 +145,7 @@ fn keywords_next_to_a_reference_apply_too() {
 #[test]
 fn a_value_is_checked_once_however_many_references_lead_to_it() {
     // Without merging, each level would double the work: 2^98 visits of the innermost value.
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"$ref":"#/$defs/a","$defs":{
             "a":{"$ref":"#/$defs/b","properties":{"c":{"$ref":"#/$defs/a"}},"minimum":1},
             "b":{"properties":{"c":{"$ref":"#/$defs/a"}},"maximum":5}}}"##,
@@ -155,16 +158,16 @@ fn a_value_is_checked_once_however_many_references_lead_to_it() {
 fn schemas_whose_references_multiply_are_refused() {
     // The set of schemas that apply works like a binary number: the property "x" shifts it, so 2^k
     // sets are reachable.
-    let bit = |at: usize| {
+    let bit = |index: usize| {
         format!(
-            r##""s{at}":{{"minimum":{at},"properties":{{"x":{{"$ref":"#/$defs/s{next}"}},
+            r##""s{index}":{{"minimum":{index},"properties":{{"x":{{"$ref":"#/$defs/s{next}"}},
                 "y":{{"$ref":"#/$defs/s{next}","properties":{{"x":{{"$ref":"#/$defs/s0"}},
                 "y":{{"$ref":"#/$defs/s0"}}}}}}}}}}"##,
-            next = at + 1
+            next = index + 1
         )
     };
     let bits: Vec<String> = (0..40).map(bit).collect();
     let json = format!(r##"{{"$ref":"#/$defs/s0","$defs":{{{},"s40":true}}}}"##, bits.join(","));
-    let error = Schema::compile(&object(&json)).unwrap_err();
+    let error = Schema::compile(&parse_object(&json)).unwrap_err();
     assert_eq!(error.code(), Code::TooLarge, "{error}");
 }

@@ -96,12 +96,12 @@ fn unions_accept_what_their_schemas_do() {
 
 #[test]
 fn an_optional_schema_names_the_fault_inside_it() {
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"properties":{"to":{"anyOf":[{"$ref":"#/$defs/Address"},{"type":"null"}]}},"$defs":{
             "Address":{"type":"object","required":["zip"],"properties":{"zip":{"type":"string"}}}}}"##,
     );
-    assert_valid(&schema, r#"{"to":null}"#);
-    assert_valid(&schema, r#"{"to":{"zip":"00100"}}"#);
+    assert_valid_and_fill_defaults(&schema, r#"{"to":null}"#);
+    assert_valid_and_fill_defaults(&schema, r#"{"to":{"zip":"00100"}}"#);
     assert_eq!(
         paths_and_rules(&validation_error(&schema, r#"{"to":{"zip":5}}"#)),
         [("to.zip", "type")]
@@ -115,50 +115,50 @@ fn an_optional_schema_names_the_fault_inside_it() {
 
 #[test]
 fn defaults_in_all_of_are_filled_in_and_those_in_unions_are_not() {
-    let schema = schema(
+    let schema = compile_schema(
         r#"{"allOf":[{"properties":{"a":{"default":1}}}],
             "properties":{"u":{"anyOf":[{"properties":{"b":{"default":2}}},{"type":"null"}]}}}"#,
     );
-    assert_eq!(assert_valid(&schema, r#"{"u":{}}"#), r#"{"a":1,"u":{}}"#);
+    assert_eq!(assert_valid_and_fill_defaults(&schema, r#"{"u":{}}"#), r#"{"a":1,"u":{}}"#);
 }
 
 #[test]
 fn unions_within_unions_take_bounded_work() {
     // Each level evaluates both of its schemas for the next level, which would be 2^90 evaluations
     // without a cache.
-    let schema = schema(
+    let schema = compile_schema(
         r##"{"$ref":"#/$defs/n","$defs":{"n":{"anyOf":[
             {"properties":{"n":{"$ref":"#/$defs/n"}},"required":["x"]},
             {"properties":{"n":{"$ref":"#/$defs/n"}},"required":["y"]}]}}}"##,
     );
     let nested = |last: &str| format!("{}{last}{}", r#"{"y":1,"n":"#.repeat(90), "}".repeat(90));
-    assert_valid(&schema, &nested(r#"{"x":1}"#));
+    assert_valid_and_fill_defaults(&schema, &nested(r#"{"x":1}"#));
     validation_error(&schema, &nested("{}"));
 }
 
 #[test]
-fn references_through_unions_must_consume_something() {
-    for word in ["allOf", "anyOf", "oneOf"] {
+fn reference_cycles_through_unions_are_refused() {
+    for keyword in ["allOf", "anyOf", "oneOf"] {
         let error = compile_error(&format!(
-            r##"{{"$ref":"#/$defs/a","$defs":{{"a":{{"{word}":[{{"$ref":"#/$defs/a"}}]}}}}}}"##
+            r##"{{"$ref":"#/$defs/a","$defs":{{"a":{{"{keyword}":[{{"$ref":"#/$defs/a"}}]}}}}}}"##
         ));
-        assert_eq!(paths_and_rules(&error), [(&*format!("/$defs/a/{word}/0"), "$ref")]);
+        assert_eq!(paths_and_rules(&error), [(&*format!("/$defs/a/{keyword}/0"), "$ref")]);
     }
     compile_error(r##"{"not":{"$ref":"#"}}"##);
 }
 
 #[test]
-fn words_of_other_schema_languages_are_refused_in_new_schemas_only() {
-    let source = object(r#"{"properties":{"a":{"bsonType":"string"}}}"#);
+fn keywords_of_other_schema_languages_are_refused_in_new_schemas_only() {
+    let source = parse_object(r#"{"properties":{"a":{"bsonType":"string"}}}"#);
     let error = Schema::compile(&source).unwrap_err();
     assert_eq!(paths_and_rules(&error), [("/properties/a", "bsonType")]);
     let stored = Schema::compile_stored(&source).unwrap();
-    assert_eq!(assert_valid(&stored, r#"{"a":1}"#), r#"{"a":1}"#);
+    assert_eq!(assert_valid_and_fill_defaults(&stored, r#"{"a":1}"#), r#"{"a":1}"#);
 }
 
 #[test]
 fn an_optional_type_is_the_type_or_null() {
-    let field_schema = |v: &str| schema(&format!(r#"{{"properties":{{"v":{v}}}}}"#));
+    let field_schema = |v: &str| compile_schema(&format!(r#"{{"properties":{{"v":{v}}}}}"#));
     let optional = field_schema(r#"{"anyOf":[{"type":"string"},{"type":"null"}],"title":"V"}"#);
     let text = field_schema(r#"{"type":"string"}"#);
     assert!(Schema::incompatibilities(Some(&text), &optional).is_empty());

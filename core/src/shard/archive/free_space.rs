@@ -8,7 +8,7 @@ use crate::host::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use crate::host::{BackgroundMode, supervision};
 use crate::shard::environment::ShardEnv;
 
-/// Space for a restart point, a manifest and a stub.
+/// Space for a restart point, a manifest and the stub file that replaces an archived segment.
 const SMALL_FILES_BYTES: u64 = 4 << 20;
 /// Writers check the free space again after they have used this much, because other programs use the disk too.
 const CREDIT_BYTES_MAX: u64 = 8 << 20;
@@ -45,42 +45,45 @@ impl FreeSpaceReserve {
 
     fn reserve_within(&self, env: &ShardEnv, bytes: u64, wait_us: u64) -> Result<()> {
         // A document is in the log and in the ledger.
-        let needed = 2 * bytes + WRITE_OVERHEAD_BYTES;
-        if self.credit_bytes.fetch_sub(needed as i64, Ordering::Relaxed) >= needed as i64 {
+        let needed_bytes = 2 * bytes + WRITE_OVERHEAD_BYTES;
+        if self.credit_bytes.fetch_sub(needed_bytes as i64, Ordering::Relaxed)
+            >= needed_bytes as i64
+        {
             return Ok(());
         }
         let deadline_us = env.host.clock.monotonic_us() + wait_us;
         loop {
-            let seen = env.progress_signal.count();
-            let kept = headroom_bytes(env);
-            let free = env.host.vfs.free_bytes(&env.dir).during("check the space of", &env.dir)?;
+            let signal_count = env.progress_signal.count();
+            let reserved_bytes = headroom_bytes(env);
+            let free_bytes =
+                env.host.vfs.free_bytes(&env.dir).during("check the space of", &env.dir)?;
             // Some file systems always report 0. If the disk is really full, the write fails later.
-            let free = free.filter(|free| *free > 0).unwrap_or(u64::MAX);
-            if let Some(spare_bytes) = free.checked_sub(kept + needed) {
+            let free_bytes = free_bytes.filter(|free_bytes| *free_bytes > 0).unwrap_or(u64::MAX);
+            if let Some(spare_bytes) = free_bytes.checked_sub(reserved_bytes + needed_bytes) {
                 let credit = (spare_bytes / 2).min(CREDIT_BYTES_MAX);
                 self.credit_bytes.store(credit as i64, Ordering::Relaxed);
                 return Ok(());
             }
-            let may_wait = env.host.background == BackgroundMode::Threads
+            let may_wait = env.host.background_mode == BackgroundMode::Threads
                 && self.is_archiving.load(Ordering::Acquire)
                 && env.host.clock.monotonic_us() < deadline_us;
             if !may_wait {
                 let detail = format!(
-                    "the disk has {free} free bytes, and {kept} of them are kept so that segments can still move to the archive {}; \
+                    "the disk has {free_bytes} free bytes, and {reserved_bytes} of them are kept so that segments can still move to the archive {}; \
                      writes continue when one has moved, or when you free some space",
                     env.archive.settings().place
                 );
                 return Err(Error::new(Code::StorageFull, detail));
             }
             env.check_not_stopping()?;
-            supervision::release_cpu();
-            env.progress_signal.wait(seen, Some(POLL_INTERVAL));
+            supervision::release_cpu_permit();
+            env.progress_signal.wait(signal_count, Some(POLL_INTERVAL));
         }
     }
 }
 
 /// The space that the records and keys in memory need in files.
 fn headroom_bytes(env: &ShardEnv) -> u64 {
-    let in_memory = env.pending_memory.total_bytes() + env.memtable_memory.total_bytes();
+    let in_memory = env.pending_record_memory.total_bytes() + env.memtable_memory.total_bytes();
     in_memory + env.tuning.log_segment_bytes + SMALL_FILES_BYTES
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::archive::{Archive, ArchiveSettings};
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::ledger::{ArchiveDestination, OldestLocalSegment, SegmentUploadOptions};
@@ -22,7 +22,7 @@ use crate::shard::Shard;
 use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::environment::{EventCount, ShardEnv};
 use crate::shard::state::CollectionView;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 use free_space::FreeSpaceReserve;
 use removal::PendingArchiveRemoval;
@@ -35,7 +35,7 @@ const LEADER_TIMEOUT_US: u64 = 120_000_000;
 #[derive(Debug, Default)]
 pub struct Archiver {
     /// Wakes the thread when the workers stop.
-    pub(crate) wake: EventCount,
+    pub(crate) wake_signal: EventCount,
     /// The free disk space that writers must leave, so that segments can still move.
     pub(in crate::shard) free_space: FreeSpaceReserve,
     /// When the next round is due.
@@ -45,18 +45,19 @@ pub struct Archiver {
     /// Since when rounds fail, in monotonic microseconds, and the last error.
     failure: Mutex<Option<(u64, String)>>,
     /// The number of [`ArchivePause`]s.
-    pauses: AtomicUsize,
+    pause_count: AtomicUsize,
     /// Since when a follower waits for objects of each collection, in monotonic microseconds.
     waiting_since_us: Mutex<BTreeMap<CollectionId, u64>>,
     /// The purged collections whose objects are known to have no documents.
-    purged: Mutex<BTreeSet<CollectionId>>,
-    /// The collections whose stubs have been updated to name the configured object store, where it has their objects.
-    readdressed: Mutex<BTreeSet<CollectionId>>,
+    purged_collections: Mutex<BTreeSet<CollectionId>>,
+    /// The collections whose stubs have been updated to name the configured object store, where it has their
+    /// objects. A stub is the local file that replaces an archived segment and lists its objects.
+    store_switched_collections: Mutex<BTreeSet<CollectionId>>,
     /// The removals that wait for the leader.
     pending_removals: Mutex<BTreeMap<CollectionId, PendingArchiveRemoval>>,
     /// When a follower next checks whether the leader has encrypted the objects of each collection, in monotonic
     /// microseconds.
-    next_key_poll_us: Mutex<BTreeMap<CollectionId, u64>>,
+    next_encryption_poll_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
 /// The work of the archiver on one collection.
@@ -65,7 +66,7 @@ struct ArchiveStep<'a> {
     shard: &'a Shard,
     view: &'a CollectionView,
     /// Ends the step with an error.
-    cancel: &'a dyn Cancel,
+    cancel: &'a dyn Cancellation,
 }
 
 /// The result of a round, for one collection or for all.
@@ -76,7 +77,7 @@ pub enum ArchiveProgress {
     /// A segment is due, and waits for other work.
     Waiting,
     /// A segment has moved. The next one may be due.
-    Moved,
+    SegmentMoved,
 }
 
 /// While this exists, no further segment begins to move.
@@ -85,44 +86,47 @@ pub struct ArchivePause<'a>(&'a Archiver);
 
 impl Drop for ArchivePause<'_> {
     fn drop(&mut self) {
-        self.0.pauses.fetch_sub(1, Ordering::AcqRel);
+        self.0.pause_count.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
 impl Archiver {
     /// Keeps the segments after the next restart point local.
     pub fn pause(&self) -> ArchivePause<'_> {
-        self.pauses.fetch_add(1, Ordering::AcqRel);
+        self.pause_count.fetch_add(1, Ordering::AcqRel);
         ArchivePause(self)
     }
 
     /// Waits until no segment is moving. None moves while the result exists.
-    pub(crate) fn stop_moves(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn pause_segment_moves(&self) -> MutexGuard<'_, ()> {
         self.round_lock.lock()
     }
 
     /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection
     /// does not stop the others. `cancel` ends the round with an error.
-    pub fn run_round(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<ArchiveProgress> {
+    pub fn run_round(&self, shard: &Shard, cancel: &dyn Cancellation) -> Result<ArchiveProgress> {
         let _round_guard = self.round_lock.lock();
         shard.env.check_healthy()?;
         let state = shard.snapshot();
         // The system collection is never archived, because each opening reads all of it.
         let has_closed_segment =
-            |view: &&CollectionView| view.collection.ledger.position().segment > 1;
-        let user_views =
-            state.collections.values().filter(|view| view.collection.id != state.system_id);
+            |view: &&CollectionView| view.collection.ledger.position().segment_number > 1;
+        let user_views = state
+            .collections
+            .values()
+            .filter(|view| view.collection.id != state.system_collection_id);
         let mut views: Vec<&CollectionView> = user_views.filter(has_closed_segment).collect();
-        views.cold_sort_by_key(|view| view.collection.id);
+        views.size_optimized_sort_by_key(|view| view.collection.id);
         let store_check = check_object_store(&shard.env.archive, &views);
-        let mut round = ArchiveProgress::Idle;
+        let mut progress = ArchiveProgress::Idle;
         let is_store_usable = store_check.is_ok();
-        let mut outcome = store_check.and_then(|()| shard.env.archive.probe());
+        let mut outcome = store_check.and_then(|()| shard.env.archive.probe_failed_stores());
         for view in views {
             let id = view.collection.id;
             let cancel = || {
                 cancel.check()?;
-                let status = shard.current().collections.get(&id).map(|it| it.descriptor.status);
+                let status =
+                    shard.current_state().collections.get(&id).map(|it| it.descriptor.status);
                 match status == Some(view.descriptor.status) {
                     true => Ok(()),
                     false => Err(Error::new(Code::Conflict, "the collection was dropped or moved")),
@@ -130,10 +134,12 @@ impl Archiver {
             };
             let step = ArchiveStep { archiver: self, shard, view, cancel: &cancel };
             match step.run(is_store_usable) {
-                Ok(step) => round = round.max(step),
+                Ok(step_progress) => progress = progress.max(step_progress),
                 Err(error) if error.code() == Code::Closed => return Err(error),
                 // The collection was dropped or moved, so its files may be gone.
-                Err(_) if cancel.check().is_err() => round = round.max(ArchiveProgress::Waiting),
+                Err(_) if cancel.check().is_err() => {
+                    progress = progress.max(ArchiveProgress::Waiting)
+                }
                 Err(error) => {
                     let name = &view.descriptor.name;
                     outcome = outcome.and(Err(error.note(format!("in collection {name:?}"))));
@@ -142,22 +148,27 @@ impl Archiver {
         }
         // Publish the result to waiting writers and to health checks.
         self.free_space.set_archiving(
-            round == ArchiveProgress::Moved || round == ArchiveProgress::Waiting && outcome.is_ok(),
+            progress == ArchiveProgress::SegmentMoved
+                || progress == ArchiveProgress::Waiting && outcome.is_ok(),
         );
-        if round == ArchiveProgress::Moved {
+        if progress == ArchiveProgress::SegmentMoved {
             shard.env.progress_signal.notify();
         }
-        let mut problem = self.failure.lock();
+        let mut failure = self.failure.lock();
         let since_us =
-            problem.take().map_or_else(|| shard.env.host.clock.monotonic_us(), |it| it.0);
-        *problem = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
+            failure.take().map_or_else(|| shard.env.host.clock.monotonic_us(), |it| it.0);
+        *failure = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
         // The other collections must not wait for the pause after a failure.
-        if round == ArchiveProgress::Moved { Ok(round) } else { outcome.map(|()| round) }
+        if progress == ArchiveProgress::SegmentMoved {
+            Ok(progress)
+        } else {
+            outcome.map(|()| progress)
+        }
     }
 }
 
 /// Returns where the segments of a collection move, if an object store is configured.
-fn destination(env: &ShardEnv, id: CollectionId) -> Option<ArchiveDestination> {
+fn configured_destination(env: &ShardEnv, id: CollectionId) -> Option<ArchiveDestination> {
     env.archive.configured_store().map(|object_store| ArchiveDestination {
         object_store,
         folder: env.archive.collection_folder(id),
@@ -165,25 +176,25 @@ fn destination(env: &ShardEnv, id: CollectionId) -> Option<ArchiveDestination> {
 }
 
 /// Returns where a collection can have objects. This includes object stores that were configured earlier.
-pub(in crate::shard) fn destinations(
+pub(in crate::shard) fn all_archive_destinations(
     env: &ShardEnv,
     id: CollectionId,
 ) -> Result<Vec<ArchiveDestination>> {
-    let to = |(object_store, folder): (_, String)| ArchiveDestination {
+    let to_destination = |(object_store, folder): (_, String)| ArchiveDestination {
         object_store,
         folder: format!("{folder}/{id}"),
     };
-    Ok(env.archive.claimed_folders()?.into_iter().map(to).collect())
+    Ok(env.archive.claimed_folders()?.into_iter().map(to_destination).collect())
 }
 
 impl Shard {
     /// Whether a collection has archived segments. Damage can hide them.
-    pub fn has_archived(&self) -> bool {
-        self.snapshot().collections.values().any(|view| view.collection.has_archived())
+    pub fn has_archived_segments(&self) -> bool {
+        self.snapshot().collections.values().any(|view| view.collection.has_archived_segments())
     }
 
     /// For how many milliseconds the work on the archive has failed, and its last error.
-    pub fn archive_problem(&self) -> Option<(u64, String)> {
+    pub fn archive_failure(&self) -> Option<(u64, String)> {
         let (since_us, error) = self.archiver.failure.lock().clone()?;
         Some((self.env.host.clock.monotonic_us().saturating_sub(since_us) / 1000, error))
     }
@@ -198,11 +209,12 @@ impl ArchiveStep<'_> {
         if status == CollectionStatus::Purged && !self.purge()? {
             return Ok(ArchiveProgress::Idle);
         }
+        // `bring_back` is the setting that returns archived segments to the local disk.
         if settings.bring_back && status != CollectionStatus::Moved {
-            return Ok(match view.collection.ledger.unarchive_last(cancel)? {
-                true => ArchiveProgress::Moved,
-                false if view.collection.ledger.archived_end()? > 0 => ArchiveProgress::Waiting,
-                false => self.encrypt()?,
+            return Ok(match view.collection.ledger.unarchive_last_segment(cancel)? {
+                true => ArchiveProgress::SegmentMoved,
+                false if view.collection.ledger.archived_end_seq()? > 0 => ArchiveProgress::Waiting,
+                false => self.encrypt_objects()?,
             });
         }
         if !is_store_usable {
@@ -210,34 +222,43 @@ impl ArchiveStep<'_> {
         }
         if let Some(object_store) =
             shard.env.archive.configured_store().filter(|_| status != CollectionStatus::Moved)
-            && !self.archiver.readdressed.lock().contains(&view.collection.id)
+            && !self.archiver.store_switched_collections.lock().contains(&view.collection.id)
         {
             view.collection.ledger.switch_object_store(&object_store, cancel)?;
-            self.archiver.readdressed.lock().insert(view.collection.id);
+            self.archiver.store_switched_collections.lock().insert(view.collection.id);
         }
         let may_grow = matches!(
             status,
-            CollectionStatus::Live | CollectionStatus::Arriving | CollectionStatus::Leaving
+            CollectionStatus::Live | CollectionStatus::MovingIn | CollectionStatus::MovingOut
         );
-        let to = destination(&shard.env, view.collection.id)
+        let upload_destination = configured_destination(&shard.env, view.collection.id)
             .filter(|_| may_grow && !settings.bring_back);
-        let round = to.map_or(Ok(ArchiveProgress::Idle), |to| self.upload_due(&to))?;
+        let progress = upload_destination
+            .map_or(Ok(ArchiveProgress::Idle), |upload_destination| {
+                self.upload_due_segment(&upload_destination)
+            })?;
         // Moves come first, because they free the disk.
-        match round {
-            ArchiveProgress::Moved => Ok(round),
-            _ => Ok(round.max(self.encrypt()?)),
+        match progress {
+            ArchiveProgress::SegmentMoved => Ok(progress),
+            _ => Ok(progress.max(self.encrypt_objects()?)),
         }
     }
 
-    fn upload_due(&self, destination: &ArchiveDestination) -> Result<ArchiveProgress> {
+    fn upload_due_segment(&self, destination: &ArchiveDestination) -> Result<ArchiveProgress> {
         let &ArchiveStep { shard, view, cancel, .. } = self;
         let env = &shard.env;
         let collection = &view.collection;
-        let oldest = match collection.ledger.oldest_local()? {
-            _ if !env.feature_levels.all_support(FeatureLevel::Archives) => {
+        let oldest = match collection.ledger.oldest_local_segment()? {
+            _ if !env.feature_levels.all_nodes_support(FeatureLevel::Archives) => {
                 return Ok(ArchiveProgress::Idle);
             }
-            Some(oldest) if is_due(env.archive.settings(), &oldest, env.commit_clock.now_us())? => {
+            Some(oldest)
+                if is_due_for_archive(
+                    env.archive.settings(),
+                    &oldest,
+                    env.commit_clock.now_us(),
+                )? =>
+            {
                 oldest
             }
             _ => {
@@ -247,34 +268,35 @@ impl ArchiveStep<'_> {
         };
         // This must precede the check for pauses. A copy that begins after that check then has a restart point after
         // this segment.
-        if let Some(round) = self.prepare_upload(&oldest)? {
-            return Ok(round);
+        if let Some(progress) = self.prepare_upload(&oldest)? {
+            return Ok(progress);
         }
-        env.archive.ensure_ballast()?;
-        if self.archiver.pauses.load(Ordering::Acquire) > 0 {
+        // The ballast is a file that reserves disk space. It is deleted when the disk is full.
+        env.archive.ensure_reserved_space()?;
+        if self.archiver.pause_count.load(Ordering::Acquire) > 0 {
             return Ok(ArchiveProgress::Waiting);
         }
         let now_us = env.host.clock.monotonic_us();
         let since_us =
             *self.archiver.waiting_since_us.lock().entry(collection.id).or_insert(now_us);
         let leader_timed_out = now_us >= since_us + LEADER_TIMEOUT_US;
-        let sending = SegmentUploadOptions {
+        let upload_options = SegmentUploadOptions {
             destination,
             may_create: shard.is_leader() || leader_timed_out,
-            awaits_erasures: view.descriptor.status == CollectionStatus::Arriving,
-            renews_keys: env.feature_levels.all_support(FeatureLevel::OwnedArchives),
+            may_lack_erasures: view.descriptor.status == CollectionStatus::MovingIn,
+            should_renew_keys: env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives),
             cancel,
         };
         if self.archiver.failure.lock().is_none() {
             self.archiver.free_space.set_archiving(true);
         }
-        if !collection.ledger.archive_segment(oldest.number, &sending)? {
+        if !collection.ledger.archive_segment(oldest.number, &upload_options)? {
             return Ok(ArchiveProgress::Waiting);
         }
         if !leader_timed_out {
             self.archiver.waiting_since_us.lock().remove(&collection.id);
         }
-        Ok(ArchiveProgress::Moved)
+        Ok(ArchiveProgress::SegmentMoved)
     }
 
     /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not
@@ -282,17 +304,19 @@ impl ArchiveStep<'_> {
     fn prepare_upload(&self, oldest: &OldestLocalSegment) -> Result<Option<ArchiveProgress>> {
         let shard = self.shard;
         let collection = &self.view.collection;
-        let is_flushing = !collection.flush_queue.lock().units.is_empty();
-        // A restart point covers the watermark, so its last segment is a later one.
+        let is_flushing = !collection.flush_queue.lock().frozen_memtables.is_empty();
+        // All keys below the watermark are in tables. A restart point covers the watermark, so its last segment is a
+        // later one.
         if collection.lsm_state.lock().manifest.watermark_seq <= oldest.end_seq {
             let now_us = shard.env.host.clock.monotonic_us();
-            if let Some(error) = shard.env.workers.recent_disk_full(now_us).filter(|_| is_flushing)
+            if let Some(error) =
+                shard.env.worker_health.recent_disk_full_error(now_us).filter(|_| is_flushing)
             {
                 // Another program has taken the space that writers leave.
-                shard.env.archive.release_ballast()?;
+                shard.env.archive.release_reserved_space()?;
                 return Err(error.note("no segment can move until you free some space"));
             }
-            let has_keys = collection.memtable_since_us.load(Ordering::Relaxed) > 0;
+            let has_keys = collection.memtable_first_write_us.load(Ordering::Relaxed) > 0;
             if has_keys && !is_flushing {
                 shard.rotate_memtable(collection.id)?;
             }
@@ -303,13 +327,23 @@ impl ArchiveStep<'_> {
                 ArchiveProgress::Idle
             }));
         }
-        if collection.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
+        if collection.pending_removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq)
+        {
             return Ok(Some(ArchiveProgress::Waiting));
         }
-        let removed_seq =
-            shard.sealer.lock().removed_seqs.get(&collection.id).copied().unwrap_or(0);
+        let first_unremoved_seq = shard
+            .sealer
+            .lock()
+            .first_unremoved_erasure_seqs
+            .get(&collection.id)
+            .copied()
+            .unwrap_or(0);
         let erasures = collection.erasures.load_full();
-        if erasures.leaves.iter().any(|leaf| (removed_seq..oldest.end_seq).contains(&leaf.seq)) {
+        if erasures
+            .leaves
+            .iter()
+            .any(|leaf| (first_unremoved_seq..oldest.end_seq).contains(&leaf.seq))
+        {
             shard.make_restart_point()?;
         }
         Ok(None)
@@ -324,7 +358,7 @@ fn check_object_store(archive: &Archive, views: &[&CollectionView]) -> Result<()
         return Ok(());
     };
     // Earlier versions have written no marker, so only their objects show that this is the right object store.
-    let is_claimed = archive.has_claim(&object_store)?;
+    let is_claimed = archive.has_ownership_marker(&object_store)?;
     for view in
         views.iter().filter(|view| !is_claimed && view.descriptor.status != CollectionStatus::Moved)
     {
@@ -334,7 +368,7 @@ fn check_object_store(archive: &Archive, views: &[&CollectionView]) -> Result<()
             .archived_part()?
             .is_some_and(|it| it.address == object_store.address() && !it.is_purged);
         if expects_objects
-            && object_store.folders(&archive.collection_folder(view.collection.id))?.is_empty()
+            && object_store.list_folders(&archive.collection_folder(view.collection.id))?.is_empty()
         {
             let detail = format!(
                 "{} lacks the objects of collection {:?}; check that the destination is mounted, and that its endpoint is right. If they \
@@ -345,11 +379,11 @@ fn check_object_store(archive: &Archive, views: &[&CollectionView]) -> Result<()
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
     }
-    archive.check_store()
+    archive.check_configured_store()
 }
 
 /// Whether one of the rules moves a segment.
-pub(crate) fn is_due(
+pub(crate) fn is_due_for_archive(
     settings: &ArchiveSettings,
     oldest: &OldestLocalSegment,
     now_us: i64,

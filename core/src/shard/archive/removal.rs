@@ -5,10 +5,11 @@
 //!   follower:  waits for this record ──▶ compares the new objects with its log ──▶ names them in its stubs
 //! ```
 //!
-//! Each replica verifies by itself that no object has the documents. The record only triggers the check of a follower.
-//! If the follower finds work that the leader did not know of, it does this work itself.
+//! Each replica verifies by itself that no object has the documents. The record only triggers the check of a
+//! follower. If the follower finds work that the leader did not know of, it does this work itself. A stub is
+//! the local file that replaces an archived segment and lists its objects.
 
-use super::{ArchiveProgress, ArchiveStep, Archiver, LEADER_TIMEOUT_US, destinations};
+use super::{ArchiveProgress, ArchiveStep, Archiver, LEADER_TIMEOUT_US, all_archive_destinations};
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
@@ -25,24 +26,24 @@ const LEGACY_LEADER_TIMEOUT_US: u64 = 15_000_000;
 /// Interval at which a waiting follower polls the objects.
 const POLL_INTERVAL_US: u64 = 1_000_000;
 /// The field of the record: the documents of the erasure leaves before this position are in no object.
-const CLEAN_BEFORE: &str = "clean_before";
-/// The value of [`CLEAN_BEFORE`] after a purge.
-const PURGED: u64 = i64::MAX as u64;
+const CLEAN_BEFORE_FIELD: &str = "clean_before";
+/// The value of [`CLEAN_BEFORE_FIELD`] after a purge.
+const PURGED_SEQ: u64 = i64::MAX as u64;
 
 /// A removal of a follower that waits for the leader.
 /// The mutex `Archiver::pending_removals` guards it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::shard) struct PendingArchiveRemoval {
     /// The number of the waiting erasures that it covers. Their documents are in no local file.
-    pub erasures: usize,
+    pub erasure_count: usize,
     /// When the follower began to wait, in monotonic microseconds.
     since_us: u64,
     /// When the follower last listed the objects. It waits at least `POLL_INTERVAL_US` before the next
     /// attempt.
-    polled_us: u64,
+    last_poll_us: u64,
 }
 
-fn record_key(id: CollectionId) -> String {
+fn clean_position_record_key(id: CollectionId) -> String {
     format!("archive/{id}")
 }
 
@@ -60,8 +61,8 @@ impl Archiver {
         self.pending_removals.lock().remove(&id);
     }
 
-    /// Removes the documents of the `erasures` erasures from the archive. Returns false if this has to wait for the
-    /// leader.
+    /// Removes the documents `to_remove` of `erasures` from the archive. Returns false if this has to wait for
+    /// the leader.
     pub(in crate::shard) fn erase(
         &self,
         shard: &Shard,
@@ -69,22 +70,24 @@ impl Archiver {
         erasures: &[(u64, Positions)],
         to_remove: &Positions,
     ) -> Result<bool> {
-        let finished_end = view.collection.ledger.finished_end()?;
-        let last = erasures.iter().rfind(|(_, positions)| positions.meets(0, finished_end));
-        let Some((leaf_seq, _)) = last else { return Ok(true) };
+        let finished_segments_end_seq = view.collection.ledger.finished_segments_end_seq()?;
+        // `meets` tells whether one of the positions is in this range.
+        let last_archived_erasure =
+            erasures.iter().rfind(|(_, positions)| positions.meets(0, finished_segments_end_seq));
+        let Some((leaf_seq, _)) = last_archived_erasure else { return Ok(true) };
         let cancel = &|| {
-            shard.env.workers.record_progress();
+            shard.env.worker_health.record_progress();
             shard.env.check_not_stopping()
         };
         let step = ArchiveStep { archiver: self, shard, view, cancel };
-        step.remove(to_remove, leaf_seq + 1, erasures.len())
+        step.remove_documents(to_remove, leaf_seq + 1, erasures.len())
     }
 
     /// Removes the documents of the collection `id`, which was just purged, from the archive.
     pub(crate) fn finish_purge(&self, shard: &Shard, id: CollectionId) -> Result<()> {
         let state = shard.snapshot();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
-        let explain = |error: Error| {
+        let add_context = |error: Error| {
             let text = match error.code() {
                 Code::Corrupt => {
                     "the collection is purged, except for this object; the database keeps trying"
@@ -95,8 +98,8 @@ impl Archiver {
             };
             error.note(text)
         };
-        let cancel = &shard.env.stopping;
-        ArchiveStep { archiver: self, shard, view, cancel }.purge().map(drop).map_err(explain)
+        let cancel = &shard.env.stop_flag;
+        ArchiveStep { archiver: self, shard, view, cancel }.purge().map(drop).map_err(add_context)
     }
 
     /// Completes the purges whose stubs still name objects with documents.
@@ -117,7 +120,7 @@ impl Archiver {
     /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an
     /// archive.
     pub(crate) fn request_encryption(&self, shard: &Shard) -> Result<()> {
-        match shard.env.archive.has_used_stores() || shard.has_archived() {
+        match shard.env.archive.has_ever_had_object_store() || shard.has_archived_segments() {
             true => shard.env.archive.request_encryption(),
             false => Ok(()),
         }
@@ -125,12 +128,15 @@ impl Archiver {
 
     /// The number and the length of the archived segments whose objects may lack the master key of the folder. A
     /// collection whose objects no stub names counts as one.
-    pub(crate) fn unencrypted_segments(&self, shard: &Shard) -> Result<(u64, u64)> {
+    pub(crate) fn unencrypted_segment_count_and_bytes(&self, shard: &Shard) -> Result<(u64, u64)> {
         let state = shard.snapshot();
         let mut totals = (0, 0);
-        for view in state.collections.values().filter(|view| view.collection.id != state.system_id)
+        for view in state
+            .collections
+            .values()
+            .filter(|view| view.collection.id != state.system_collection_id)
         {
-            if view.pending_master_key(&shard.env)?.is_some() {
+            if view.pending_master_key_id(&shard.env)?.is_some() {
                 let (segments, bytes) = view
                     .collection
                     .ledger
@@ -144,17 +150,18 @@ impl Archiver {
 }
 
 impl CollectionView {
-    /// See [`Archive::pending_master_key`](crate::archive::Archive::pending_master_key).
-    fn pending_master_key(&self, env: &ShardEnv) -> Result<Option<(String, bool)>> {
+    /// The id of the folder's master key if objects may lack it, and whether their encryption was requested.
+    fn pending_master_key_id(&self, env: &ShardEnv) -> Result<Option<(String, bool)>> {
         let id = self.collection.id;
         let ledger = &self.collection.ledger;
-        if self.descriptor.status.is_data_deleted() || ledger.position().segment < 2 {
+        if self.descriptor.status.is_data_deleted() || ledger.position().segment_number < 2 {
             return Ok(None);
         }
         let Some(pending) = env.archive.pending_master_key(&id.to_string())? else {
             return Ok(None);
         };
-        Ok((!destinations(env, id)?.is_empty() || ledger.archived_end()? > 0).then_some(pending))
+        Ok((!all_archive_destinations(env, id)?.is_empty() || ledger.archived_end_seq()? > 0)
+            .then_some(pending))
     }
 }
 
@@ -165,66 +172,78 @@ impl ArchiveStep<'_> {
         let &ArchiveStep { archiver, view, .. } = self;
         let id = view.collection.id;
         view.collection.ledger.mark_purged();
-        let is_done = archiver.purged.lock().contains(&id)
-            || view.collection.ledger.position().segment < 2
-            || self.remove(&Positions::all(), PURGED, 0)?;
-        archiver.purged.lock().extend(is_done.then_some(id));
+        let is_done = archiver.purged_collections.lock().contains(&id)
+            || view.collection.ledger.position().segment_number < 2
+            || self.remove_documents(&Positions::all(), PURGED_SEQ, 0)?;
+        archiver.purged_collections.lock().extend(is_done.then_some(id));
         Ok(is_done)
     }
 
-    /// Removes the documents `to_remove`, which `erasures` leaves before `end_seq` have erased.
-    fn remove(&self, to_remove: &Positions, end_seq: u64, erasures: usize) -> Result<bool> {
+    /// Removes the documents `to_remove`, which `erasure_count` leaves before `end_seq` have erased.
+    fn remove_documents(
+        &self,
+        to_remove: &Positions,
+        end_seq: u64,
+        erasure_count: usize,
+    ) -> Result<bool> {
         let &ArchiveStep { archiver, shard, view, cancel } = self;
         let id = view.collection.id;
         let ledger = &view.collection.ledger;
-        let all_destinations = &destinations(&shard.env, id)?;
-        if all_destinations.is_empty() && ledger.archived_end()? == 0 {
+        let all_destinations = &all_archive_destinations(&shard.env, id)?;
+        if all_destinations.is_empty() && ledger.archived_end_seq()? == 0 {
             return Ok(true);
         }
         let now_us = shard.env.host.clock.monotonic_us();
         let pending = archiver.pending_removal(id);
         let since_us = pending.map_or(now_us, |it| it.since_us);
-        let can_log =
-            shard.is_replica() && shard.env.feature_levels.all_support(FeatureLevel::OwnedArchives);
-        let leader_timed_out =
-            now_us >= since_us + if can_log { LEADER_TIMEOUT_US } else { LEGACY_LEADER_TIMEOUT_US };
+        let can_log_clean_position = shard.is_replica()
+            && shard.env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives);
+        let leader_timed_out = now_us
+            >= since_us
+                + if can_log_clean_position { LEADER_TIMEOUT_US } else { LEGACY_LEADER_TIMEOUT_US };
         let may_write =
             shard.is_leader() || leader_timed_out || self.logged_clean_seq(id)? >= end_seq;
         if !may_write
-            && pending.is_some_and(|it| can_log || now_us < it.polled_us + POLL_INTERVAL_US)
+            && pending.is_some_and(|it| {
+                can_log_clean_position || now_us < it.last_poll_us + POLL_INTERVAL_US
+            })
         {
             return Ok(false);
         }
 
         archiver.clear_pending_removal(id);
-        let change = ObjectRewrite {
+        let rewrite = ObjectRewrite {
             to_erase: to_remove,
-            renews_keys: false,
+            should_renew_keys: false,
             destinations: all_destinations,
             may_write,
             cancel,
         };
-        if !ledger.rewrite_objects(&change)? {
-            archiver
-                .pending_removals
-                .lock()
-                .insert(id, PendingArchiveRemoval { erasures, since_us, polled_us: now_us });
+        if !ledger.rewrite_objects(&rewrite)? {
+            archiver.pending_removals.lock().insert(
+                id,
+                PendingArchiveRemoval { erasure_count, since_us, last_poll_us: now_us },
+            );
             return Ok(false);
         }
-        if can_log && shard.is_leader() && self.logged_clean_seq(id)? < end_seq {
+        if can_log_clean_position && shard.is_leader() && self.logged_clean_seq(id)? < end_seq {
             let mut body = Object::new();
-            body.insert(CLEAN_BEFORE, Value::Int(end_seq as i64));
-            let logged = AdminOp::begin_access(shard).and_then(|admin_op| {
-                admin_op.commit_system_record(&record_key(id), &Document::from_value(&body)?)
+            body.insert(CLEAN_BEFORE_FIELD, Value::Int(end_seq as i64));
+            // This kind of operation does not wait for long operations on collections, such as a purge.
+            let commit_result = AdminOp::begin_access_change(shard).and_then(|admin_op| {
+                admin_op.commit_system_record(
+                    &clean_position_record_key(id),
+                    &Document::from_value(&body)?,
+                )
             });
-            match logged {
+            match commit_result {
                 // The next leader logs it, or the followers end their wait.
                 Err(error)
                     if matches!(
                         error.code(),
                         Code::NotLeader | Code::Timeout | Code::Unavailable
                     ) => {}
-                logged => logged?,
+                commit_result => commit_result?,
             }
         }
         Ok(true)
@@ -233,56 +252,63 @@ impl ArchiveStep<'_> {
     /// The position in the newest record of a collection, or 0.
     fn logged_clean_seq(&self, id: CollectionId) -> Result<u64> {
         let state = self.shard.snapshot();
-        let leaf = state.collections[&state.system_id].get(record_key(id).as_bytes(), None)?;
+        let leaf = state.collections[&state.system_collection_id]
+            .get(clean_position_record_key(id).as_bytes(), None)?;
         let body = leaf.and_then(|leaf| leaf.body()).map(Document::from_canonical).transpose()?;
-        Ok(match body.map(|body| body.get(CLEAN_BEFORE)).transpose()?.flatten() {
+        Ok(match body.map(|body| body.get(CLEAN_BEFORE_FIELD)).transpose()?.flatten() {
             Some(Value::Int(end_seq)) => end_seq as u64,
             _ => 0,
         })
     }
 
     /// Gives the objects of a collection the master key of the folder, if `encrypt` has asked for it.
-    pub(super) fn encrypt(&self) -> Result<ArchiveProgress> {
+    pub(super) fn encrypt_objects(&self) -> Result<ArchiveProgress> {
         let &ArchiveStep { archiver, shard, view, cancel } = self;
-        let Some((master, true)) = view.pending_master_key(&shard.env)? else {
+        let Some((master_key_id, true)) = view.pending_master_key_id(&shard.env)? else {
             return Ok(ArchiveProgress::Idle);
         };
         let archive = &shard.env.archive;
         let id = view.collection.id;
-        let may_write =
-            shard.is_leader() && shard.env.feature_levels.all_support(FeatureLevel::OwnedArchives);
+        let may_write = shard.is_leader()
+            && shard.env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives);
         let clock = &shard.env.host.clock;
         let started_us = clock.monotonic_us();
         if may_write {
             archive.check_master_keys()?;
-        } else if archiver.next_key_poll_us.lock().get(&id).is_some_and(|at_us| started_us < *at_us)
+        } else if archiver
+            .next_encryption_poll_us
+            .lock()
+            .get(&id)
+            .is_some_and(|at_us| started_us < *at_us)
         {
             return Ok(ArchiveProgress::Idle);
         }
         let to_remove = &Positions::default();
-        let all_destinations = &destinations(&shard.env, id)?;
-        let change = ObjectRewrite {
+        let all_destinations = &all_archive_destinations(&shard.env, id)?;
+        let rewrite = ObjectRewrite {
             to_erase: to_remove,
-            renews_keys: true,
+            should_renew_keys: true,
             destinations: all_destinations,
             may_write,
             cancel,
         };
-        if !view.collection.ledger.rewrite_objects(&change)? {
+        if !view.collection.ledger.rewrite_objects(&rewrite)? {
             // A poll reads the header of each object, so the pause grows with their number.
             let now_us = clock.monotonic_us();
             archiver
-                .next_key_poll_us
+                .next_encryption_poll_us
                 .lock()
                 .insert(id, now_us + POLL_INTERVAL_US + 10 * (now_us - started_us));
             return Ok(ArchiveProgress::Idle);
         }
-        archive.record_master_key(&id.to_string(), master).map(|()| ArchiveProgress::Moved)
+        archive
+            .record_master_key_id(&id.to_string(), master_key_id)
+            .map(|()| ArchiveProgress::SegmentMoved)
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use std::sync::Arc;
 
@@ -305,7 +331,7 @@ mod tests {
             .archiver
             .pending_removals
             .lock()
-            .insert(id, PendingArchiveRemoval { erasures: 1, since_us: 0, polled_us: 0 });
+            .insert(id, PendingArchiveRemoval { erasure_count: 1, since_us: 0, last_poll_us: 0 });
         let options = EraseOptions { reason: "asked".into(), ..Default::default() };
         events.erase(&["a"], &options).unwrap();
         // Otherwise all later removals would skip the local files.

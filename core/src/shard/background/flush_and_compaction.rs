@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::error::{Code, Result};
-use crate::host::cancel::{Cancel, CancelFlag};
+use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::sync::atomic::Ordering;
 use crate::lsm::{
     self, CompactionJob, ErasureFilter, MemTable, Table, TableFiles, TableManifest, TableMeta,
@@ -18,16 +18,16 @@ use crate::lsm::{
 use crate::shard::Shard;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::environment::ShardEnv;
-use crate::shard::open_collection::{FlushUnit, LsmState, OpenCollection};
-use crate::shard::secondary_index::{ARRAY_MARKER, SecondaryIndex};
+use crate::shard::open_collection::{FrozenMemtables, LsmState, OpenCollection};
+use crate::shard::secondary_index::{ARRAY_MARKER_KEY, SecondaryIndex};
 use crate::shard::state::CollectionView;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 impl LsmState {
     /// Returns the next free table number. Gaps in the numbering are allowed; a crash or failure may leave some.
-    fn take_number(&mut self) -> u32 {
-        let number = self.manifest.next_number.max(1);
-        self.manifest.next_number = number + 1;
+    fn take_table_number(&mut self) -> u32 {
+        let number = self.manifest.next_file_number.max(1);
+        self.manifest.next_file_number = number + 1;
         number
     }
 }
@@ -36,14 +36,18 @@ impl LsmState {
 struct FlushedIndex<'u> {
     index: &'u Arc<SecondaryIndex>,
     memtable: &'u Arc<MemTable>,
-    metas: Vec<TableMeta>,
+    table_metas: Vec<TableMeta>,
 }
 
 /// Deletes the tables of a flush that no manifest names. A retry uses new table numbers, so it would not replace them
 /// but fill a full disk.
-fn discard(collection: &OpenCollection, primary: &[TableMeta], indexes: &[FlushedIndex<'_>]) {
+fn discard_flushed_tables(
+    collection: &OpenCollection,
+    primary: &[TableMeta],
+    indexes: &[FlushedIndex<'_>],
+) {
     primary.iter().for_each(|meta| collection.table_files.delete_best_effort(meta.number));
-    for FlushedIndex { index, metas, .. } in indexes {
+    for FlushedIndex { index, table_metas: metas, .. } in indexes {
         metas.iter().for_each(|meta| index.files.delete_best_effort(meta.number));
     }
 }
@@ -51,8 +55,8 @@ fn discard(collection: &OpenCollection, primary: &[TableMeta], indexes: &[Flushe
 impl OpenCollection {
     /// Returns the number for the next table of a job, and reports progress to waiting callers.
     pub(in crate::shard) fn next_table_number(&self, env: &ShardEnv) -> u32 {
-        env.workers.record_progress();
-        self.lsm_state.lock().take_number()
+        env.worker_health.record_progress();
+        self.lsm_state.lock().take_table_number()
     }
 
     pub(in crate::shard) fn store_manifest(
@@ -73,7 +77,7 @@ impl OpenCollection {
         discard: impl FnOnce(),
     ) -> Result<()> {
         self.store_manifest(env, manifest).inspect_err(|_| {
-            let stored = TableManifest::load(&env.pool, &self.dir, self.id.0);
+            let stored = TableManifest::load(&env.file_pool, &self.dir, self.id.0);
             if stored.is_ok_and(|stored| stored.as_ref() != Some(manifest)) {
                 discard();
             }
@@ -86,7 +90,7 @@ impl OpenCollection {
         index: &SecondaryIndex,
     ) -> Result<()> {
         if !self.has_index_folder.load(Ordering::Relaxed) {
-            self.make_folder(env)?;
+            self.ensure_folder(env)?;
             env.make_dir(index.files.dir())?;
             self.has_index_folder.store(true, Ordering::Relaxed);
         }
@@ -95,35 +99,37 @@ impl OpenCollection {
 }
 
 /// Closing flushes no memtables if more ledgers than this have changed, because a flush syncs all of them.
-const FLUSHED_LEDGERS_MAX: usize = 64;
+const CLOSE_FLUSH_DIRTY_LEDGERS_MAX: usize = 64;
 
 impl TableWorkers {
     /// Flushes the memtables that have waited longest. Returns false if there are none.
-    pub fn flush_one(&self, shard: &Shard) -> Result<bool> {
+    pub fn flush_oldest_memtables(&self, shard: &Shard) -> Result<bool> {
         let Some(id) = self.next_flush() else { return Ok(false) };
         let state = shard.snapshot();
         let Some(view) = state.collections.get(&id) else { return Ok(true) };
-        let unit = {
+        let frozen = {
             let mut flush_queue = view.collection.flush_queue.lock();
             if flush_queue.is_running {
                 // The worker that flushes this collection queues it again if more memtables wait.
                 return Ok(true);
             }
-            let Some(front) = flush_queue.units.front().cloned() else { return Ok(true) };
+            let Some(front) = flush_queue.frozen_memtables.front().cloned() else {
+                return Ok(true);
+            };
             flush_queue.is_running = true;
             front
         };
         let started_us = shard.env.host.clock.monotonic_us();
-        let result = self.flush(shard, view, &unit);
+        let result = self.flush(shard, view, &frozen);
         shard.env.metrics.flushes.record_since(started_us, &*shard.env.host.clock);
         let has_more = {
             let mut flush_queue = view.collection.flush_queue.lock();
             flush_queue.is_running = false;
             if result.is_ok() {
-                flush_queue.units.pop_front();
-                view.collection.update_unmerged_count(&flush_queue);
+                flush_queue.frozen_memtables.pop_front();
+                view.collection.update_level0_backlog(&flush_queue);
             }
-            !flush_queue.units.is_empty()
+            !flush_queue.frozen_memtables.is_empty()
         };
         if has_more {
             self.queue_flush(id);
@@ -135,37 +141,38 @@ impl TableWorkers {
         Ok(true)
     }
 
-    fn flush(&self, shard: &Shard, view: &CollectionView, unit: &FlushUnit) -> Result<()> {
+    fn flush(&self, shard: &Shard, view: &CollectionView, frozen: &FrozenMemtables) -> Result<()> {
         let collection = &view.collection;
-        self.fail_damaged_indexes(shard, collection)?;
-        shard.sealer.ensure_durable(shard.context(), collection.id, unit.end_seq)?;
+        self.mark_damaged_indexes_failed(shard, collection)?;
+        shard.sealer.ensure_durable(shard.context(), collection.id, frozen.end_seq)?;
         // Write the tables without holding a lock.
         debug_assert!(
-            unit.end_seq <= collection.ledger.position().end_seq,
+            frozen.end_seq <= collection.ledger.position().end_seq,
             "tables refer only to leaves that are in the ledger"
         );
         let options = table_options(&shard.env, view, false);
         let primary =
-            write_memtable(&shard.env, view, &collection.table_files, &unit.primary, &options)?;
-        let mut indexes: Vec<FlushedIndex<'_>> = Vec::with_capacity(unit.indexes.len());
-        for (index, memtable) in &unit.indexes {
+            write_memtable(&shard.env, view, &collection.table_files, &frozen.primary, &options)?;
+        let mut indexes: Vec<FlushedIndex<'_>> = Vec::with_capacity(frozen.indexes.len());
+        for (index, memtable) in &frozen.indexes {
             let metas = write_index_memtable(&shard.env, view, index, memtable);
-            let metas = metas.inspect_err(|_| discard(collection, &primary, &indexes))?;
-            indexes.push(FlushedIndex { index, memtable, metas });
+            let metas =
+                metas.inspect_err(|_| discard_flushed_tables(collection, &primary, &indexes))?;
+            indexes.push(FlushedIndex { index, memtable, table_metas: metas });
         }
         // Add them to the manifest, and advance the watermark.
         let mut lsm_state = collection.lsm_state.lock();
-        if collection.purged.load(Ordering::Acquire) {
-            discard(collection, &primary, &indexes);
+        if collection.is_purged.load(Ordering::Acquire) {
+            discard_flushed_tables(collection, &primary, &indexes);
             return Ok(());
         }
         let mut manifest = lsm_state.manifest.clone();
-        debug_assert!(manifest.watermark_seq <= unit.end_seq, "memtables are flushed in order");
-        manifest.watermark_seq = unit.end_seq;
-        manifest.erasures = unit.erasures.clone();
+        debug_assert!(manifest.watermark_seq <= frozen.end_seq, "memtables are flushed in order");
+        manifest.watermark_seq = frozen.end_seq;
+        manifest.erasures = frozen.erasures.clone();
         manifest.tables.extend_from_slice(&primary);
         // If an index was dropped during the flush, remove the files just written for it.
-        indexes.retain(|FlushedIndex { index, metas, .. }| {
+        indexes.retain(|FlushedIndex { index, table_metas: metas, .. }| {
             let is_live = collection.index(index.id).is_some();
             metas
                 .iter()
@@ -173,31 +180,31 @@ impl TableWorkers {
                 .for_each(|meta| index.files.delete_best_effort(meta.number));
             is_live
         });
-        for FlushedIndex { index, metas, .. } in &indexes {
+        for FlushedIndex { index, table_metas: metas, .. } in &indexes {
             index.manifest_entry(&mut manifest).tables.extend(metas.iter().cloned());
         }
         collection.store_manifest_or_discard(&shard.env, &manifest, || {
-            discard(collection, &primary, &indexes)
+            discard_flushed_tables(collection, &primary, &indexes)
         })?;
         lsm_state.manifest = manifest;
         // Replace the memtables by the tables for readers.
         let tables = open_tables(&shard.env, &collection.table_files, &primary);
         collection.replace_tables(&collection.tables, |set| {
-            Ok(set.with_flushed(&unit.primary, tables))
+            Ok(set.with_flushed(&frozen.primary, tables))
         })?;
-        for FlushedIndex { index, memtable, metas } in &indexes {
+        for FlushedIndex { index, memtable, table_metas: metas } in &indexes {
             let tables = open_tables(&shard.env, &index.files, metas);
             collection
                 .replace_tables(&index.tables, |set| Ok(set.with_flushed(memtable, tables)))?;
         }
         drop(lsm_state);
-        shard.env.memtable_memory.remove(unit.charged_bytes.swap(0, Ordering::Relaxed));
-        shard.env.lend_memory();
+        shard.env.memtable_memory.remove(frozen.charged_bytes.swap(0, Ordering::Relaxed));
+        shard.env.lend_unused_memtable_memory_to_cache();
         Ok(())
     }
 
     /// Runs one compaction if one is worthwhile. Returns false if there was none.
-    pub fn compact_one(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<bool> {
+    pub fn run_one_compaction(&self, shard: &Shard, cancel: &dyn Cancellation) -> Result<bool> {
         let queued = self.compaction_candidates();
         let state = shard.snapshot();
         let mut candidates: Vec<&CollectionView> =
@@ -205,7 +212,7 @@ impl TableWorkers {
         // Most tables first, because writers of that collection wait for a compaction. In another order, the load of
         // one collection could stop the writers of all others.
         candidates.sort_by_cached_key(|view| {
-            Reverse(view.collection.unmerged_tables.load(Ordering::Relaxed))
+            Reverse(view.collection.unmerged_table_count.load(Ordering::Relaxed))
         });
         let mut failure = None;
         for view in candidates {
@@ -213,26 +220,26 @@ impl TableWorkers {
                 continue;
             };
             let started_us = shard.env.host.clock.monotonic_us();
-            let result = compact(&shard.env, view, index.as_deref(), &job, cancel);
+            let result = run_compaction_job(&shard.env, view, index.as_deref(), &job, cancel);
             if !job.is_trivial_move {
                 shard.env.metrics.compactions.record_since(started_us, &*shard.env.host.clock);
             }
             let mut lsm_state = view.collection.lsm_state.lock();
             for number in &job.inputs {
-                lsm_state.compacting.remove(number);
+                lsm_state.compacting_tables.remove(number);
             }
             drop(lsm_state);
             self.queue_compaction(view.collection.id);
             shard.env.progress_signal.notify();
             match result {
                 // The collection was purged meanwhile, so its tables may be missing.
-                Err(_) if view.collection.purged.load(Ordering::Acquire) => return Ok(true),
+                Err(_) if view.collection.is_purged.load(Ordering::Acquire) => return Ok(true),
                 Err(error) if matches!(error.code(), Code::Closed | Code::Unavailable) => {
                     return Ok(false);
                 }
                 // The tables are rebuilt before the next compaction of this collection.
                 Err(error) if error.code() == Code::Corrupt => {
-                    shard.repair_queue.queue_tables(&shard.env, &view.collection);
+                    shard.repair_queue.queue_table_rebuild(&shard.env, &view.collection);
                     return Ok(true);
                 }
                 // The disk may have enough space for the tables of another collection.
@@ -251,7 +258,7 @@ impl TableWorkers {
         collection: &OpenCollection,
     ) -> Option<(Option<Arc<SecondaryIndex>>, CompactionJob)> {
         let mut lsm_state = collection.lsm_state.lock();
-        if lsm_state.are_damaged {
+        if lsm_state.has_damaged_tables {
             self.dequeue_compaction(collection.id);
             return None;
         }
@@ -261,13 +268,20 @@ impl TableWorkers {
             sets.push((Some(index.clone()), index.tables.load_full()));
         }
         // The set with the most tables on level 0 delays writers.
-        sets.cold_sort_by_key(|(_, set)| Reverse(set.level(0).len()));
+        sets.size_optimized_sort_by_key(|(_, set)| Reverse(set.level(0).len()));
         let options = &env.tuning.compaction;
         let picked = sets.into_iter().find_map(|(index, set)| {
-            Some((index, lsm::pick(&set.levels(), &lsm_state.compacting, options)?))
+            Some((
+                index,
+                lsm::pick_compaction(
+                    &set.borrowed_metas_by_level(),
+                    &lsm_state.compacting_tables,
+                    options,
+                )?,
+            ))
         });
         match &picked {
-            Some((_, job)) => lsm_state.compacting.extend(job.inputs.iter().copied()),
+            Some((_, job)) => lsm_state.compacting_tables.extend(job.inputs.iter().copied()),
             // This must happen under the lock. A flush or compaction that ends later queues the collection again.
             None => self.dequeue_compaction(collection.id),
         }
@@ -276,7 +290,7 @@ impl TableWorkers {
 
     /// Flushes memtables that would take long to rebuild, until `deadline_us`. The next opening rebuilds the others.
     pub fn flush_at_close(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
-        if shard.sealer.dirty_count() > FLUSHED_LEDGERS_MAX {
+        if shard.sealer.dirty_ledger_count() > CLOSE_FLUSH_DIRTY_LEDGERS_MAX {
             return Ok(());
         }
         let state = shard.snapshot();
@@ -287,19 +301,21 @@ impl TableWorkers {
                 shard.rotate_memtable(*id)?;
             }
         }
-        while shard.env.host.clock.monotonic_us() < deadline_us && self.flush_one(shard)? {}
+        while shard.env.host.clock.monotonic_us() < deadline_us
+            && self.flush_oldest_memtables(shard)?
+        {}
         Ok(())
     }
 
     /// Replaces memtables whose flush interval is over. If all memtables together use too much memory, also replaces
     /// the largest one. Returns when to call this again, in monotonic microseconds.
-    pub fn rotate_due(&self, shard: &Shard) -> Result<Option<u64>> {
+    pub fn rotate_due_memtables(&self, shard: &Shard) -> Result<Option<u64>> {
         let now_us = shard.env.host.clock.monotonic_us();
         let state = shard.snapshot();
         let mut next_us: Option<u64> = None;
         let mut due = Vec::new();
         for (id, view) in state.collections.iter() {
-            let since_us = view.collection.memtable_since_us.load(Ordering::Relaxed);
+            let since_us = view.collection.memtable_first_write_us.load(Ordering::Relaxed);
             let interval_us = view.descriptor.settings.flush_interval_ms.saturating_mul(1000);
             if since_us == 0 || interval_us == 0 {
                 continue;
@@ -309,11 +325,11 @@ impl TableWorkers {
                 deadline_us => next_us = Some(next_us.map_or(deadline_us, |n| n.min(deadline_us))),
             }
         }
-        due.cold_sort();
+        due.size_optimized_sort();
         for id in due {
             shard.rotate_memtable(id)?;
         }
-        if shard.env.has_large_memtables() {
+        if shard.env.needs_memtable_flush() {
             let largest = state.collections.iter().max_by_key(|(id, view)| {
                 (view.collection.memtable_charged_bytes.load(Ordering::Relaxed), **id)
             });
@@ -336,15 +352,15 @@ fn table_options(env: &ShardEnv, view: &CollectionView, is_index: bool) -> Table
     if !is_index && !view.collection.has_personal_keys {
         return options;
     }
-    let erasures = view.collection.erasures_for_table();
+    let erasures = view.collection.erasures_including_pending();
     let erasure_filter = (!erasures.leaves.is_empty())
-        .then_some(ErasureFilter { erasures, marker_key: ARRAY_MARKER });
+        .then_some(ErasureFilter { erasures, marker_key: ARRAY_MARKER_KEY });
     TableOptions { erasure_filter, ..options }
 }
 
 /// Returns the size of tables that an erasure rewrites. They are a sixteenth of the usual size, unless `set` would
 /// have more than about 32 of them.
-fn erasable_bytes_max(usual_bytes: u64, set: &TableSet) -> u64 {
+fn erasable_table_bytes_max(usual_bytes: u64, set: &TableSet) -> u64 {
     let all_bytes: u64 = set.tables().map(|table| table.meta().file_bytes).sum();
     (all_bytes / 32).clamp(usual_bytes / 16, usual_bytes)
 }
@@ -387,12 +403,12 @@ pub(in crate::shard) fn open_tables(
     metas.iter().map(|meta| Table::new(files, &env.cache, meta.clone())).collect()
 }
 
-pub(in crate::shard) fn compact(
+pub(in crate::shard) fn run_compaction_job(
     env: &ShardEnv,
     view: &CollectionView,
     index: Option<&SecondaryIndex>,
     job: &CompactionJob,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<()> {
     let collection = &view.collection;
     let (files, tables) = match index {
@@ -403,29 +419,36 @@ pub(in crate::shard) fn compact(
     let set = tables.load_full();
     let inputs: Vec<Arc<Table>> =
         set.tables().filter(|table| job.has_input(table.meta().number)).cloned().collect();
-    let added = match job.is_trivial_move {
+    let output_metas = match job.is_trivial_move {
         true => Vec::new(),
         false => {
             // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space
             // for the log.
-            let needed = inputs.iter().map(|table| table.meta().file_bytes).sum();
-            collection.check_space(env, "merging tables", needed)?;
+            let needed_bytes = inputs.iter().map(|table| table.meta().file_bytes).sum();
+            collection.check_space(env, "merging tables", needed_bytes)?;
             let mut options = table_options(env, view, index.is_some());
             // More tables on level 0 would slow reads and writes.
-            if job.level_to > 0 && (index.is_some() || collection.has_personal_keys) {
-                options.table_bytes_max = erasable_bytes_max(options.table_bytes_max, &set);
+            if job.output_level > 0 && (index.is_some() || collection.has_personal_keys) {
+                options.table_bytes_max = erasable_table_bytes_max(options.table_bytes_max, &set);
             }
             let mut take_number = || collection.next_table_number(env);
-            lsm::compaction::run(job, &inputs, files, &mut take_number, &options, cancel)?
+            lsm::compaction::run_compaction(
+                job,
+                &inputs,
+                files,
+                &mut take_number,
+                &options,
+                cancel,
+            )?
         }
     };
-    env.metrics.compactions.add_bytes(added.iter().map(|meta| meta.file_bytes).sum());
-    let opened = open_tables(env, files, &added);
+    env.metrics.compactions.add_bytes(output_metas.iter().map(|meta| meta.file_bytes).sum());
+    let output_tables = open_tables(env, files, &output_metas);
     // Replace the inputs by the outputs, first in the manifest and then for readers.
     let mut lsm_state = collection.lsm_state.lock();
-    let dropped = index.is_some_and(|index| collection.index(index.id).is_none());
-    if dropped || collection.purged.load(Ordering::Acquire) {
-        opened.iter().for_each(|table| table.mark_obsolete());
+    let is_index_dropped = index.is_some_and(|index| collection.index(index.id).is_none());
+    if is_index_dropped || collection.is_purged.load(Ordering::Acquire) {
+        output_tables.iter().for_each(|table| table.mark_obsolete());
         return Ok(());
     }
     let mut manifest = lsm_state.manifest.clone();
@@ -435,18 +458,18 @@ pub(in crate::shard) fn compact(
     };
     match job.is_trivial_move {
         true => {
-            let moved = |meta: &&mut TableMeta| job.has_input(meta.number);
-            metas.iter_mut().filter(moved).for_each(|meta| meta.level = job.level_to);
+            let is_input = |meta: &&mut TableMeta| job.has_input(meta.number);
+            metas.iter_mut().filter(is_input).for_each(|meta| meta.level = job.output_level);
         }
         false => metas.retain(|meta| !job.has_input(meta.number)),
     }
-    metas.extend(added);
+    metas.extend(output_metas);
     collection.store_manifest_or_discard(env, &manifest, || {
         // The retry writes these tables again.
-        opened.iter().for_each(|table| table.mark_obsolete());
+        output_tables.iter().for_each(|table| table.mark_obsolete());
     })?;
     lsm_state.manifest = manifest;
-    collection.replace_tables(tables, |set| set.with_compacted(job, opened))?;
+    collection.replace_tables(tables, |set| set.with_compacted(job, output_tables))?;
     if !job.is_trivial_move {
         inputs.iter().for_each(|table| table.mark_obsolete());
     }
@@ -454,5 +477,5 @@ pub(in crate::shard) fn compact(
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

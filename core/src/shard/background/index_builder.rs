@@ -1,7 +1,7 @@
 //! Building an index over existing records while the collection is in use.
 //!
 //! One step reads a range of old records from the ledger, writes their index entries as tables, and stores these
-//! tables and `built_seq` in the manifest. So a crash loses at most one step, and no entry is added twice. After the
+//! tables and `backfilled_end_seq` in the manifest. So a crash loses at most one step, and no entry is added twice. After the
 //! last step, a unique index is searched for duplicates. The result is logged: `ready`, or `failed` with the offending
 //! keys.
 //!
@@ -14,28 +14,30 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::collection::index::IndexState;
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result, Violation};
-use crate::host::cancel::Cancel;
+use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::Ordering;
 use crate::lsm::MemTable;
-use crate::query::index_key::OVERFLOW_KEY;
+use crate::query::index_key::OVERSIZED_VALUES_KEY;
 use crate::shard::Shard;
 use crate::shard::background::flush_and_compaction::{open_tables, write_index_memtable};
 use crate::shard::background::scope::JobScope;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::commit::admin_op::AdminOp;
-use crate::shard::derived::{DerivedFiles, DerivedTables};
+use crate::shard::derived_files::{DerivedFiles, DerivedTables};
 use crate::shard::environment::{Durability, ShardEnv};
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::secondary_index::{SecondaryIndex, check_comparable, record_keys};
+use crate::shard::secondary_index::{
+    SecondaryIndex, check_unique_values_comparable, index_keys_of_record,
+};
 use crate::shard::state::CollectionView;
 
 /// Number of records between two checks of the cancel flag.
 const CANCEL_CHECK_RECORDS: u64 = 1024;
 /// Number of offending keys that a failed index reports.
 const VIOLATIONS_MAX: usize = 10;
-/// One step may use `1 / STEP_SHARE` of the memtable memory.
+/// One step may use `1 / STEP_MEMORY_DIVISOR` of the memtable memory.
 const STEP_MEMORY_DIVISOR: u64 = 4;
 
 /// Result of a step.
@@ -45,11 +47,11 @@ enum BuildProgress {
     /// All old records are in the index.
     Complete,
     /// A record cannot be indexed.
-    Refused(Violation),
+    Rejected(Violation),
 }
 
 /// Queue of indexes that need another build step, and the collections of the steps in progress.
-/// The mutex `TableWorkers::builds` guards it.
+/// The mutex `TableWorkers::index_builds` guards it.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct IndexBuildQueue {
     /// The collection and the id of each index. A worker removes an entry for one step, and adds it
@@ -60,13 +62,13 @@ pub(in crate::shard) struct IndexBuildQueue {
 }
 
 impl IndexBuildQueue {
-    fn begin(&mut self, position: usize) -> Option<(CollectionId, u32)> {
+    fn begin_step(&mut self, position: usize) -> Option<(CollectionId, u32)> {
         let next = self.waiting.remove(position)?;
         self.running.push(next.0);
         Some(next)
     }
 
-    fn end(&mut self, id: CollectionId) {
+    fn end_step(&mut self, id: CollectionId) {
         if let Some(position) = self.running.iter().position(|running| *running == id) {
             self.running.swap_remove(position);
         }
@@ -86,32 +88,39 @@ impl IndexBuildQueue {
 impl TableWorkers {
     /// Runs one step of building an index. Returns false if there was nothing to do, or if a follower has to wait for
     /// the leader.
-    pub fn build_one(&self, shard: &Shard, scope: JobScope, cancel: &dyn Cancel) -> Result<bool> {
+    pub fn run_index_build_step(
+        &self,
+        shard: &Shard,
+        scope: JobScope,
+        cancel: &dyn Cancellation,
+    ) -> Result<bool> {
         let Some((id, index_id)) = self.next_build(shard, scope) else { return Ok(false) };
-        let built = self.build_index(shard, id, index_id, cancel);
-        self.builds.lock().end(id);
+        let result = self.build_index(shard, id, index_id, cancel);
+        self.index_builds.lock().end_step(id);
         shard.env.progress_signal.notify();
-        built
+        result
     }
 
     /// Returns the next index to work on. Returns `None` while too many of its tables are not merged, because more
     /// tables would make writers wait.
     fn next_build(&self, shard: &Shard, scope: JobScope) -> Option<(CollectionId, u32)> {
-        if scope.is_backing_off(&shard.env) {
+        if scope.is_archive_backing_off(&shard.env) {
             return None;
         }
-        let mut builds = self.builds.lock();
-        let position = builds.waiting.iter().position(|(id, _)| scope.includes_id(shard, *id))?;
+        let mut builds = self.index_builds.lock();
+        // `scope` selects the steps of a job that the current thread does.
+        let position =
+            builds.waiting.iter().position(|(id, _)| scope.includes_collection_id(shard, *id))?;
         let (id, _) = &builds.waiting[position];
-        let state = shard.current();
+        let state = shard.current_state();
         let needs_compaction = state
-            .live(*id)
+            .live_view(*id)
             .is_some_and(|view| shard.env.should_pause_index_build(&view.collection));
         if needs_compaction {
             self.queue_compaction(*id);
             return None;
         }
-        builds.begin(position)
+        builds.begin_step(position)
     }
 
     fn build_index(
@@ -119,46 +128,50 @@ impl TableWorkers {
         shard: &Shard,
         id: CollectionId,
         index_id: u32,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<bool> {
         let state = shard.snapshot();
-        let Some(view) = state.live(id) else { return Ok(true) };
+        let Some(view) = state.live_view(id) else { return Ok(true) };
         let Some(index) = view.collection.index(index_id) else { return Ok(true) };
         // Another operation on the collection may have queued the index again while a worker builds it. That worker
         // queues the index itself for the next step.
         let Some(build_guard) = index.build_lock.try_lock() else { return Ok(true) };
         if index.is_damaged() {
-            self.fail_damaged_indexes(shard, &view.collection)?;
+            self.mark_damaged_indexes_failed(shard, &view.collection)?;
             return Ok(true);
         }
-        let step = match index.is_complete() {
+        let step_result = match index.is_complete() {
             true => Ok(BuildProgress::Complete),
             false => self.build_step(shard, view, &index, cancel),
         };
-        let finished = match step {
+        let finish_result = match step_result {
             Ok(BuildProgress::Complete) => Some(self.finish_build(shard, id, &index, cancel)),
             _ => None,
         };
         // Release the lock before the index is queued. Otherwise a worker could take the index from the queue, fail to
         // get the lock, and leave the index without a queue entry.
         drop(build_guard);
-        let requeue = || self.builds.lock().waiting.push_back((id, index_id));
-        match (step, finished) {
+        let requeue = || self.index_builds.lock().waiting.push_back((id, index_id));
+        match (step_result, finish_result) {
             (Ok(BuildProgress::More), _) => requeue(),
             (_, Some(Err(error))) | (Err(error), _) => {
                 requeue();
                 match error.code() {
                     Code::Unavailable => {}
-                    Code::Corrupt => self.skip_damaged_build(shard, view, &index, &error)?,
+                    Code::Corrupt => {
+                        self.repair_or_fail_damaged_build(shard, view, &index, &error)?
+                    }
                     Code::NotLeader | Code::Timeout if shard.is_replica() => return Ok(false),
                     _ => return Err(error),
                 }
             }
             // When a prepared transaction ends, the index is queued, but not if that happened during this step.
-            (_, Some(Ok(false))) if shard.current().two_phase.prepared_in(id).is_none() => {
+            (_, Some(Ok(false)))
+                if shard.current_state().two_phase.any_prepared_in(id).is_none() =>
+            {
                 requeue()
             }
-            (Ok(BuildProgress::Refused(violation)), _) => {
+            (Ok(BuildProgress::Rejected(violation)), _) => {
                 self.fail_index(shard, id, index_id, vec![violation])?
             }
             (Ok(BuildProgress::Complete), _) => {}
@@ -173,25 +186,26 @@ impl TableWorkers {
         shard: &Shard,
         view: &CollectionView,
         index: &Arc<SecondaryIndex>,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<BuildProgress> {
         let collection = &view.collection;
         // The old records must be durable in the ledger before a table refers to them.
-        if collection.ledger.position().end_seq < index.since_seq {
+        if collection.ledger.position().end_seq < index.backfill_end_seq {
             shard.seal(collection.id)?;
-            shard.write_blocks()?;
+            shard.write_sealed_blocks()?;
         }
-        shard.sealer.ensure_durable(shard.context(), collection.id, index.since_seq)?;
+        shard.sealer.ensure_durable(shard.context(), collection.id, index.backfill_end_seq)?;
         // Collect index entries until the memory of one step is full.
-        let from_seq = index.built_seq.load(Ordering::Acquire);
+        let from_seq = index.backfilled_end_seq.load(Ordering::Acquire);
         let memtable = Arc::new(MemTable::new());
         let bytes_max = shard.env.tuning.memtable_bytes_max() / STEP_MEMORY_DIVISOR;
         let indexes = std::slice::from_ref(index);
-        let is_new = !was_ready(view, index);
-        let mut built_seq = index.since_seq;
+        let is_first_build = !was_ready(view, index);
+        let mut built_seq = index.backfill_end_seq;
+        // `true` reads the leaves with their bodies.
         for (count, leaf) in (1u64..).zip(collection.ledger.iter(from_seq, true)) {
             let leaf = leaf?;
-            if leaf.seq >= index.since_seq {
+            if leaf.seq >= index.backfill_end_seq {
                 break;
             }
             if memtable.bytes() >= bytes_max {
@@ -203,16 +217,18 @@ impl TableWorkers {
             }
             let Some(document) = leaf.record_document() else { continue };
             let keys =
-                record_keys(indexes, &document, leaf.actor.as_deref()).and_then(
-                    |keys| match is_new {
-                        true => check_comparable(indexes, &document, &keys).map(|()| keys),
+                index_keys_of_record(indexes, &document, leaf.actor.as_deref()).and_then(|keys| {
+                    match is_first_build {
+                        true => {
+                            check_unique_values_comparable(indexes, &document, &keys).map(|()| keys)
+                        }
                         false => Ok(keys),
-                    },
-                );
+                    }
+                });
             match keys {
                 Ok(keys) => SecondaryIndex::insert(&memtable, &keys[0].1, leaf.seq),
                 Err(error) => {
-                    return Ok(BuildProgress::Refused(record_violation(
+                    return Ok(BuildProgress::Rejected(record_violation(
                         &collection.non_personal_label(leaf.seq)?,
                         &error,
                     )));
@@ -220,12 +236,16 @@ impl TableWorkers {
             }
         }
         publish_step(shard, view, index, &memtable, built_seq)?;
-        Ok(if built_seq < index.since_seq { BuildProgress::More } else { BuildProgress::Complete })
+        Ok(if built_seq < index.backfill_end_seq {
+            BuildProgress::More
+        } else {
+            BuildProgress::Complete
+        })
     }
 
     /// Called if an index cannot be built because of damage. Tables are rebuilt first, and so is a wrong byte in the
     /// ledger. Otherwise the index fails. All other work continues.
-    fn skip_damaged_build(
+    fn repair_or_fail_damaged_build(
         &self,
         shard: &Shard,
         view: &CollectionView,
@@ -233,11 +253,15 @@ impl TableWorkers {
         error: &Error,
     ) -> Result<()> {
         let collection = &view.collection;
+        // `place` is the file and the byte offset of the damage.
         let file = error.place().map(|(file, _)| file);
-        if file.is_some_and(|file| DerivedTables.owns(collection, file)) {
-            shard.repair_queue.queue_tables(&shard.env, collection);
+        if file.is_some_and(|file| DerivedTables.owns_file(collection, file)) {
+            shard.repair_queue.queue_table_rebuild(&shard.env, collection);
         } else if !collection.ledger.correct_damage(error)? {
-            self.builds.lock().waiting.retain(|waiting| *waiting != (collection.id, index.id));
+            self.index_builds
+                .lock()
+                .waiting
+                .retain(|waiting| *waiting != (collection.id, index.id));
             let found = error.to_string();
             let violation =
                 Violation { path: index.field_names(), rule: "corrupt".to_owned(), found };
@@ -254,18 +278,18 @@ impl TableWorkers {
         shard: &Shard,
         id: CollectionId,
         index: &SecondaryIndex,
-        cancel: &dyn Cancel,
+        cancel: &dyn Cancellation,
     ) -> Result<bool> {
         let collection = shard.collection(id)?;
         // Wait for all writers that were checked against the incomplete index. Later writers are checked against the
         // complete one.
         drop(collection.collection_lock.write());
         let state = shard.snapshot();
-        let Some(view) = state.live(id) else { return Ok(true) };
-        if index.unique && state.two_phase.prepared_in(id).is_some() {
+        let Some(view) = state.live_view(id) else { return Ok(true) };
+        if index.is_unique && state.two_phase.any_prepared_in(id).is_some() {
             return Ok(false);
         }
-        let duplicates = match index.unique {
+        let duplicates = match index.is_unique {
             true => find_duplicates(&shard.env, view, index, cancel)?,
             false => Vec::new(),
         };
@@ -288,7 +312,7 @@ impl TableWorkers {
     }
 
     /// Marks damaged indexes as failed. Must run before a manifest is stored that would cover the missing records.
-    pub(in crate::shard) fn fail_damaged_indexes(
+    pub(in crate::shard) fn mark_damaged_indexes_failed(
         &self,
         shard: &Shard,
         collection: &OpenCollection,
@@ -306,7 +330,7 @@ impl TableWorkers {
     /// Deletes the tables of one index that the leader has dropped. Returns false if there is none. No erasure reaches
     /// such tables, so they must not stay until the next opening.
     pub fn delete_dropped_index(&self, shard: &Shard) -> Result<bool> {
-        if !shard.is_replica() || shard.recovery.is_running() {
+        if !shard.is_replica() || shard.recovery.is_replaying() {
             return Ok(false);
         }
         for (id, index_id) in self.dropped_index_ids() {
@@ -353,20 +377,21 @@ impl TableWorkers {
     }
 
     /// Queues every index of the collection that is incomplete or not marked as ready yet.
-    pub(in crate::shard) fn queue_builds(
+    pub(in crate::shard) fn queue_index_builds(
         &self,
         env: &ShardEnv,
         collection: &OpenCollection,
-        descriptor: &Descriptor,
+        descriptor: &CollectionDescriptor,
     ) {
         if env.read_only || descriptor.status != CollectionStatus::Live {
             return;
         }
-        let mut builds = self.builds.lock();
-        for index in descriptor.indexes.iter().filter(|index| index.is_live()) {
-            let complete = collection.index(index.id).is_some_and(|running| running.is_complete());
+        let mut builds = self.index_builds.lock();
+        for index in descriptor.indexes.iter().filter(|index| index.accepts_new_entries()) {
+            let is_complete =
+                collection.index(index.id).is_some_and(|open_index| open_index.is_complete());
             let entry = (collection.id, index.id);
-            if (!complete || index.state == IndexState::Building)
+            if (!is_complete || index.state == IndexState::Building)
                 && !builds.waiting.contains(&entry)
             {
                 builds.waiting.push_back(entry);
@@ -384,24 +409,29 @@ fn was_ready(view: &CollectionView, index: &SecondaryIndex) -> bool {
 }
 
 /// Whether the record at `seq` has nested values that earlier versions did not index.
-fn has_new_values(view: &CollectionView, index: &SecondaryIndex, seq: u64) -> Result<bool> {
+fn has_values_unindexed_by_legacy(
+    view: &CollectionView,
+    index: &SecondaryIndex,
+    seq: u64,
+) -> Result<bool> {
     let Some(document) = view.collection.read(seq)?.record_document() else { return Ok(false) };
     let object = document.try_to_object()?;
-    Ok(index.fields.keys(&object)?.from_elements || index.fields.differs_from_legacy(&object))
+    Ok(index.fields.keys(&object)?.has_array_element_values
+        || index.fields.differs_from_legacy(&object))
 }
 
 /// The reason why an index failed. The system collection stores it for ever.
-fn record_violation(record: &str, error: &Error) -> Violation {
+fn record_violation(record_label: &str, error: &Error) -> Violation {
     Violation {
         path: error.errors().first().map(|error| error.path.clone()).unwrap_or_default(),
         rule: error.code().as_str().to_owned(),
-        found: format!("record {record}: {}", error.detail()),
+        found: format!("record {record_label}: {}", error.detail()),
     }
 }
 
 /// Reports progress to waiting callers. Fails if the workers have to stop.
-fn report_progress(env: &ShardEnv, cancel: &dyn Cancel) -> Result<()> {
-    env.workers.record_progress();
+fn report_progress(env: &ShardEnv, cancel: &dyn Cancellation) -> Result<()> {
+    env.worker_health.record_progress();
     cancel.check()
 }
 
@@ -427,15 +457,15 @@ fn publish_step(
     }
     let mut manifest = lsm_state.manifest.clone();
     let entry = index.manifest_entry(&mut manifest);
-    entry.built_seq = built_seq;
+    entry.built_end_seq = built_seq;
     entry.tables.extend(metas);
-    collection.make_folder(&shard.env)?;
+    collection.ensure_folder(&shard.env)?;
     collection.store_manifest_or_discard(&shard.env, &manifest, || {
         tables.iter().for_each(|table| table.mark_obsolete());
     })?;
     lsm_state.manifest = manifest;
     collection.replace_tables(&index.tables, |set| Ok(set.with_backfilled(tables)))?;
-    index.built_seq.store(built_seq, Ordering::Release);
+    index.backfilled_end_seq.store(built_seq, Ordering::Release);
     Ok(())
 }
 
@@ -444,38 +474,40 @@ fn find_duplicates(
     env: &ShardEnv,
     view: &CollectionView,
     index: &SecondaryIndex,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<Vec<Violation>> {
     let collection = &view.collection;
-    let revisions = view.descriptor.settings.revisions;
+    let has_revisions = view.descriptor.settings.revisions;
     let tables = index.tables.load_full();
     // Earlier versions accepted duplicates of nested values that they did not index. These must not make a ready index
     // fail.
-    let is_tolerant = index.fields.is_nested() && was_ready(view, index);
+    let tolerates_legacy_duplicates = index.fields.has_nested_paths() && was_ready(view, index);
     let mut duplicates = Vec::new();
-    let mut value = Vec::new();
-    let mut holder_seq = None;
+    let mut current_key = Vec::new();
+    let mut previous_seq = None;
     let entries = tables.scan(Bound::Unbounded, Bound::Unbounded, view.end_seq, false);
     for (count, entry) in (1u64..).zip(entries) {
         let entry = entry?;
         if count.is_multiple_of(CANCEL_CHECK_RECORDS) {
             report_progress(env, cancel)?;
         }
-        if SecondaryIndex::is_array_marker(&entry.key) || entry.key == OVERFLOW_KEY {
+        // The array marker is a key that belongs to no record. It says that an indexed field has had an array.
+        if SecondaryIndex::is_array_marker(&entry.key) || entry.key == OVERSIZED_VALUES_KEY {
             continue;
         }
-        if entry.key != value {
-            value.clone_from(&entry.key);
-            holder_seq = None;
+        if entry.key != current_key {
+            current_key.clone_from(&entry.key);
+            previous_seq = None;
         }
         if collection.is_erased(entry.seq)
-            || revisions && !collection.is_newest(entry.seq, view.end_seq)?
+            || has_revisions && !collection.is_newest_revision(entry.seq, view.end_seq)?
         {
             continue;
         }
-        let Some(first_seq) = holder_seq.replace(entry.seq) else { continue };
-        if is_tolerant
-            && (has_new_values(view, index, first_seq)? || has_new_values(view, index, entry.seq)?)
+        let Some(first_seq) = previous_seq.replace(entry.seq) else { continue };
+        if tolerates_legacy_duplicates
+            && (has_values_unindexed_by_legacy(view, index, first_seq)?
+                || has_values_unindexed_by_legacy(view, index, entry.seq)?)
         {
             continue;
         }
@@ -501,14 +533,14 @@ fn set_index_state(
 ) -> Result<()> {
     let admin_op = AdminOp::begin(shard)?;
     let state = shard.snapshot();
-    let Some(view) = state.live(id) else { return Ok(()) };
-    let mut descriptor = Descriptor::clone(&view.descriptor);
+    let Some(view) = state.live_view(id) else { return Ok(()) };
+    let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
     let Some(index) = descriptor.indexes.iter_mut().find(|index| index.id == index_id) else {
         return Ok(());
     };
     // A ready index that had to be built again may turn out to contain duplicates.
-    let fails = matches!(new_state, IndexState::Failed(_)) && index.is_live();
-    if index.state != IndexState::Building && !fails {
+    let is_failing = matches!(new_state, IndexState::Failed(_)) && index.accepts_new_entries();
+    if index.state != IndexState::Building && !is_failing {
         return Ok(());
     }
     index.state = new_state;
@@ -520,6 +552,6 @@ fn set_index_state(
 fn sync_admin_ops(shard: &Shard) -> Result<()> {
     match shard.env.durability {
         Durability::Sync => Ok(()),
-        _ => shard.sealer.sync_log_now(shard.context()),
+        _ => shard.sealer.sync_wal_now(shard.context()),
     }
 }

@@ -13,44 +13,44 @@ use std::time::Duration;
 use super::scope::JobScope;
 use super::wal_sync;
 use crate::error::{Code, Error, Result};
-use crate::host::cancel::{Cancel, CancelFlag};
+use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::shard::background::move_cleanup::delete_moved_collections;
 use crate::shard::environment::EventCount;
-use crate::shard::{Shard, derived};
+use crate::shard::{Shard, derived_files};
 
-use self::WorkerKind::{ArchiveWorker, Archiver, Sealer, Syncer, Tables};
+use self::WorkerKind::{ArchiveDependentJobs, Archiver, Sealer, Syncer, TableWorker};
 
 /// Delay before a round is repeated after a failure.
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[rustfmt::skip]
 const JOBS: &[Job] = &[
-    job("sealing", Sealer, |s, _, _| s.sealer.seal_due(s).map(NextRun::from)),
-    job("writing blocks", Sealer, |s, _, _| s.write_blocks().map(|_| NextRun::Idle)),
-    job("signing", Sealer, |s, scope, _| s.signing.sign_due(s, scope).map(NextRun::from)).reads_archive(),
-    job("freezing memtables", Sealer, |s, _, _| s.table_workers.rotate_due(s).map(NextRun::from)),
-    job("purging a replica", Sealer, |s, scope, _| s.purger.purge_replicated(s, scope).map(|()| NextRun::Idle)).reads_archive(),
-    job("deleting moved collections", Sealer, |s, scope, _| delete_moved_collections(s, scope).map(NextRun::from)).reads_archive(),
-    job("queueing removals", Sealer, |s, _, _| Ok(s.removals.queue_due(&s.env).into())),
+    job("sealing", Sealer, |s, _, _| s.sealer.seal_due_records(s).map(NextRun::from)),
+    job("writing blocks", Sealer, |s, _, _| s.write_sealed_blocks().map(|_| NextRun::Idle)),
+    job("signing", Sealer, |s, scope, _| s.signer.sign_if_due(s, scope).map(NextRun::from)).with_archive_reads(),
+    job("freezing memtables", Sealer, |s, _, _| s.table_workers.rotate_due_memtables(s).map(NextRun::from)),
+    job("purging a replica", Sealer, |s, scope, _| s.purger.run_replicated_purges(s, scope).map(|()| NextRun::Idle)).with_archive_reads(),
+    job("deleting moved collections", Sealer, |s, scope, _| delete_moved_collections(s, scope).map(NextRun::from)).with_archive_reads(),
+    job("queueing removals", Sealer, |s, _, _| Ok(s.removal_queue.queue_due_removals(&s.env).into())),
     job("erasing in the log", Sealer, |s, _, _| s.log_cleaner.continue_erasure(s).map(NextRun::from)),
     job("making a restart point", Sealer, |s, _, _| s.sealer.make_due_restart_point(s).map(|()| NextRun::Idle)),
-    job("writing TOML files", Sealer, |s, _, _| s.toml_renderer.render_due(s.context()).map(NextRun::from)),
-    job("expiring records", Sealer, |s, scope, _| s.purger.purge_due(s, scope).map(NextRun::from)).reads_archive(),
-    job("ending idle transactions", Sealer, |s, _, _| Ok(s.sessions.expire_due(&s.env).into())),
+    job("writing TOML files", Sealer, |s, _, _| s.toml_renderer.render_if_due(s.context()).map(NextRun::from)),
+    job("expiring records", Sealer, |s, scope, _| s.purger.purge_and_expire_if_due(s, scope).map(NextRun::from)).with_archive_reads(),
+    job("ending idle transactions", Sealer, |s, _, _| Ok(s.open_transactions.expire_timed_out(&s.env).into())),
     job("ending rests", Sealer, |s, _, _| Ok(s.env.resume_paced_queues().into())),
 
-    job("replacing damaged files", Tables, |s, scope, cancel| s.repair_queue.repair_one(s, scope, cancel).map(NextRun::from)).reads_archive(),
-    job("syncing a ledger", Tables, |s, _, _| s.sealer.sync_ledger_early(s.context()).map(NextRun::from)),
-    job("flushing", Tables, |s, _, _| s.table_workers.flush_one(s).map(NextRun::from)),
-    job("building an index", Tables, |s, scope, cancel| s.table_workers.build_one(s, scope, cancel).map(NextRun::from)).reads_archive(),
-    job("deleting an index", Tables, |s, _, _| s.table_workers.delete_dropped_index(s).map(NextRun::from)),
-    job("removing documents", Tables, |s, scope, cancel| s.removals.remove_one(s, scope, cancel).map(NextRun::from)).reads_archive(),
-    job("compacting", Tables, |s, _, cancel| s.table_workers.compact_one(s, cancel).map(NextRun::from)),
-    job("making optional files", Tables, |s, scope, cancel| Ok(derived::build_one(s, scope, cancel).into())).reads_archive(),
+    job("replacing damaged files", TableWorker, |s, scope, cancel| s.repair_queue.run_next_repair(s, scope, cancel).map(NextRun::from)).with_archive_reads(),
+    job("syncing a ledger", TableWorker, |s, _, _| s.sealer.sync_ledger_early(s.context()).map(NextRun::from)),
+    job("flushing", TableWorker, |s, _, _| s.table_workers.flush_oldest_memtables(s).map(NextRun::from)),
+    job("building an index", TableWorker, |s, scope, cancel| s.table_workers.run_index_build_step(s, scope, cancel).map(NextRun::from)).with_archive_reads(),
+    job("deleting an index", TableWorker, |s, _, _| s.table_workers.delete_dropped_index(s).map(NextRun::from)),
+    job("removing documents", TableWorker, |s, scope, cancel| s.removal_queue.run_next_removal(s, scope, cancel).map(NextRun::from)).with_archive_reads(),
+    job("compacting", TableWorker, |s, _, cancel| s.table_workers.run_one_compaction(s, cancel).map(NextRun::from)),
+    job("making optional files", TableWorker, |s, scope, cancel| Ok(derived_files::run_optional_build_step(s, scope, cancel).into())).with_archive_reads(),
 
-    job("syncing the log", Syncer, |s, _, _| s.jobs.syncer.sync_due(s)),
-    job("archiving", Archiver, |s, _, cancel| Ok(s.archiver.run_due(s, cancel))),
+    job("syncing the log", Syncer, |s, _, _| s.jobs.syncer.sync_if_due(s)),
+    job("archiving", Archiver, |s, _, cancel| Ok(s.archiver.run_round_if_due(s, cancel))),
 ];
 
 /// The kinds of threads.
@@ -59,11 +59,11 @@ pub enum WorkerKind {
     /// Writes blocks and restart points, and runs the timers.
     Sealer,
     /// Flushes, compacts and makes derived files. There can be several.
-    Tables,
+    TableWorker,
     /// Syncs the log in the durability mode `interval`.
     Syncer,
     /// Runs the steps of the sealer and of the table workers that can wait for the archive.
-    ArchiveWorker,
+    ArchiveDependentJobs,
     /// Moves segments to the archive and back.
     Archiver,
 }
@@ -73,16 +73,16 @@ impl WorkerKind {
     pub const fn name(self) -> &'static str {
         match self {
             Sealer => "blockdb-sealer",
-            Tables => "blockdb-tables",
+            TableWorker => "blockdb-tables",
             Syncer => "blockdb-sync",
-            ArchiveWorker => "blockdb-fetch",
+            ArchiveDependentJobs => "blockdb-fetch",
             Archiver => "blockdb-archive",
         }
     }
 
     /// The signal that starts a round before its time.
     pub fn signal(self, shard: &Shard) -> &EventCount {
-        if self == Archiver { &shard.archiver.wake } else { &shard.env.work_signal }
+        if self == Archiver { &shard.archiver.wake_signal } else { &shard.env.work_signal }
     }
 }
 
@@ -123,23 +123,23 @@ impl From<bool> for NextRun {
 
 /// One step of a job. [`handle_failure`] is the rule for its errors. A job whose failure must not disable writes keeps
 /// the error for health checks, and does not return it.
-type JobFn = fn(&Shard, JobScope, &dyn Cancel) -> Result<NextRun>;
+type JobStepFn = fn(&Shard, JobScope, &dyn Cancellation) -> Result<NextRun>;
 
 struct Job {
     /// Completes the words "while …" in errors.
     name: &'static str,
-    thread: WorkerKind,
+    worker_kind: WorkerKind,
     /// Whether a step can wait for the archive. Then the job does only the steps of its [`JobScope`].
     reads_archive: bool,
-    step: JobFn,
+    step: JobStepFn,
 }
 
-const fn job(name: &'static str, thread: WorkerKind, step: JobFn) -> Job {
-    Job { name, thread, reads_archive: false, step }
+const fn job(name: &'static str, worker_kind: WorkerKind, step: JobStepFn) -> Job {
+    Job { name, worker_kind, reads_archive: false, step }
 }
 
 impl Job {
-    const fn reads_archive(self) -> Job {
+    const fn with_archive_reads(self) -> Job {
         Job { reads_archive: true, ..self }
     }
 }
@@ -155,49 +155,54 @@ pub(crate) struct JobsState {
 
 impl JobsState {
     /// Adds the archiver and the archive worker. Call this before any job runs.
-    pub fn use_archive(&self, shard: &Shard) {
+    pub fn enable_archive_jobs(&self, shard: &Shard) {
         shard.archiver.start(shard);
         self.uses_archive.store(true, Ordering::Release);
     }
 
-    /// Whether [`JobsState::use_archive`] was called.
+    /// Whether [`JobsState::enable_archive_jobs`] was called.
     pub fn uses_archive(&self) -> bool {
         self.uses_archive.load(Ordering::Acquire)
     }
 }
 
-/// Runs one round of `thread`. After an error, the round is due again in [`RETRY_DELAY`].
-pub fn run_round(shard: &Shard, thread: WorkerKind, cancel: &dyn Cancel) -> Result<NextRun> {
+/// Runs one round of `worker_kind`. After an error, the round is due again in [`RETRY_DELAY`].
+pub fn run_round(
+    shard: &Shard,
+    worker_kind: WorkerKind,
+    cancel: &dyn Cancellation,
+) -> Result<NextRun> {
     let env = &shard.env;
-    let scope = match (shard.jobs.uses_archive(), thread) {
-        (false, ArchiveWorker | Archiver) => return Ok(NextRun::Idle),
+    let scope = match (shard.jobs.uses_archive(), worker_kind) {
+        (false, ArchiveDependentJobs | Archiver) => return Ok(NextRun::Idle),
         (false, _) => JobScope::All,
-        (true, ArchiveWorker) => JobScope::Archived,
-        (true, _) => JobScope::Local,
+        (true, ArchiveDependentJobs) => JobScope::NeedsArchive,
+        (true, _) => JobScope::WithoutArchive,
     };
-    let runs_here =
-        |job: &&Job| job.thread == thread || job.reads_archive && thread == ArchiveWorker;
-    let mut next = NextRun::Idle;
+    let runs_here = |job: &&Job| {
+        job.worker_kind == worker_kind || job.reads_archive && worker_kind == ArchiveDependentJobs
+    };
+    let mut next_run = NextRun::Idle;
     for job in JOBS.iter().filter(runs_here) {
         // While writes are disabled, readers still need the table workers to replace damaged files.
-        if job.thread != Tables && env.check_healthy().is_err() {
+        if job.worker_kind != TableWorker && env.check_healthy().is_err() {
             continue;
         }
         match (job.step)(shard, scope, cancel) {
             Ok(NextRun::Immediately) => {
-                env.workers.record_progress();
+                env.worker_health.record_progress();
                 return Ok(NextRun::Immediately);
             }
-            Ok(due) => next = next.min(due),
+            Ok(job_next_run) => next_run = next_run.min(job_next_run),
             // The other jobs must not wait until the archive is back.
-            Err(error) if env.archive.is_cause_of(&error) => {}
+            Err(error) if env.archive.is_likely_cause_of(&error) => {}
             Err(error) => {
                 handle_failure(shard, job.name, &error);
                 return Err(error);
             }
         }
     }
-    Ok(next.min(env.archive.backoff_deadline_us().into()))
+    Ok(next_run.min(env.archive.backoff_deadline_us().into()))
 }
 
 /// Handles an error of background work. A step is retried after a full disk, while the archive is unreachable, and in
@@ -206,8 +211,9 @@ pub fn run_round(shard: &Shard, thread: WorkerKind, cancel: &dyn Cancel) -> Resu
 pub fn handle_failure(shard: &Shard, job: &str, error: &Error) {
     match error.code() {
         Code::StorageFull | Code::Closed => {}
-        _ if shard.env.archive.is_cause_of(error) => {}
+        _ if shard.env.archive.is_likely_cause_of(error) => {}
         Code::NotLeader | Code::Unavailable | Code::Timeout if shard.is_replica() => {}
+        // `again` clones the error, and `note` adds a remark to its message.
         _ => shard.env.poison(&error.again().note(format!("while {job}"))),
     }
 }
@@ -218,8 +224,9 @@ impl Shard {
         let cancel = CancelFlag::default();
         let mut has_worked = !self.env.read_only;
         while std::mem::take(&mut has_worked) {
-            for thread in [Sealer, Syncer, Tables, ArchiveWorker, Archiver] {
-                while run_round(self, thread, &cancel)?.wait_time(self) == Some(Duration::ZERO) {
+            for worker_kind in [Sealer, Syncer, TableWorker, ArchiveDependentJobs, Archiver] {
+                while run_round(self, worker_kind, &cancel)?.wait_time(self) == Some(Duration::ZERO)
+                {
                     has_worked = true;
                 }
             }
@@ -228,5 +235,5 @@ impl Shard {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests;

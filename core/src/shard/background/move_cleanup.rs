@@ -18,7 +18,7 @@ use crate::host::sync::Mutex;
 use crate::shard::background::scope::JobScope;
 use crate::shard::environment::ShardEnv;
 use crate::shard::state::ShardState;
-use crate::shard::{Shard, derived};
+use crate::shard::{Shard, derived_files};
 
 /// Delay before the next attempt if other work has to end first.
 const RETRY_US: u64 = 100_000;
@@ -37,16 +37,16 @@ impl MovedCollections {
         };
     }
 
-    /// Moves the entries of all moved collections to `applied`, the end of the log. When the database is opened, their
+    /// Moves the entries of all moved collections to `applied_index`, the end of the log. When the database is opened, their
     /// descriptors can be from a ledger that is ahead of the restart point.
-    pub fn postpone(&self, applied: u64) {
-        self.0.lock().values_mut().for_each(|index| *index = applied);
+    pub fn set_all_move_indexes(&self, applied_index: u64) {
+        self.0.lock().values_mut().for_each(|index| *index = applied_index);
     }
 }
 
 /// Whether this replica has neither the collection `id` nor any of its files.
 pub fn is_fully_deleted(shard: &Shard, id: CollectionId) -> bool {
-    shard.current().collections.get(&id).is_none()
+    shard.current_state().collections.get(&id).is_none()
         && !shard.moved_collections.0.lock().contains_key(&id)
 }
 
@@ -54,15 +54,15 @@ pub fn is_fully_deleted(shard: &Shard, id: CollectionId) -> bool {
 pub fn delete_moved_collections(shard: &Shard, scope: JobScope) -> Result<Option<u64>> {
     let mut moved = shard.moved_collections.0.lock().clone();
     // Step 2 waits for the work on the derived files of the collection.
-    moved.retain(|id, _| scope.includes_id(shard, *id));
+    moved.retain(|id, _| scope.includes_collection_id(shard, *id));
     let mut has_remaining = false;
-    for (id, index) in moved {
-        if !unregister_moved(shard, id, index)? {
+    for (id, moved_at_index) in moved {
+        if !unregister_moved(shard, id, moved_at_index)? {
             has_remaining = true;
             continue;
         }
         // If the collection comes back meanwhile, no block of it is written before this has ended.
-        let _sealer = shard.sealer.lock();
+        let _sealer_guard = shard.sealer.lock();
         if shard.collection(id).is_err() {
             remove_folder(&shard.env, &shard.env.collection_dir(id))?;
             shard.moved_collections.0.lock().remove(&id);
@@ -72,41 +72,41 @@ pub fn delete_moved_collections(shard: &Shard, scope: JobScope) -> Result<Option
 }
 
 /// Takes the steps 1 to 3. Returns false if this has to wait for other work.
-fn unregister_moved(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> {
+fn unregister_moved(shard: &Shard, id: CollectionId, moved_at_index: u64) -> Result<bool> {
     let Ok(collection) = shard.collection(id) else { return Ok(true) };
     if !collection.has_moved() {
         return Ok(false);
     }
-    if shard.sealer.lock().applied < index {
+    if shard.sealer.lock().applied_index < moved_at_index {
         if shard.is_leader() {
             shard.seal_all()?;
         }
-        shard.write_blocks()?;
-        if shard.snapshot().last_index_in_ledgers() < index {
+        shard.write_sealed_blocks()?;
+        if shard.snapshot().last_index_in_ledgers() < moved_at_index {
             return Ok(false);
         }
         shard.make_restart_point()?;
     }
-    let Some(_no_erasure_runs) = collection.removal_lock.try_lock() else { return Ok(false) };
-    match derived::clear(shard, &collection) {
+    let Some(_removal_guard) = collection.removal_lock.try_lock() else { return Ok(false) };
+    match derived_files::delete_derived_files(shard, &collection) {
         // An optional file cannot be deleted. This is recorded as damage, and must not disable writes.
         Err(error) if error.code() == Code::Corrupt => return Ok(false),
-        cleared => cleared?,
+        clear_result => clear_result?,
     }
     if collection.flush_queue.lock().is_running
-        || !collection.lsm_state.lock().compacting.is_empty()
+        || !collection.lsm_state.lock().compacting_tables.is_empty()
     {
         return Ok(false);
     }
 
-    let mut restart = shard.sealer.lock();
-    if restart.applied < index {
+    let mut last_restart_point = shard.sealer.lock();
+    if last_restart_point.applied_index < moved_at_index {
         return Ok(false);
     }
-    restart.update(&shard.env, |next| {
-        next.collections.remove(&id);
-        next.signed.remove(&id);
-        next.removed_seqs.remove(&id);
+    last_restart_point.update(&shard.env, |next| {
+        next.ledger_positions.remove(&id);
+        next.signed_tree_heads.remove(&id);
+        next.first_unremoved_erasure_seqs.remove(&id);
     })?;
     let mut commit_state = shard.committer.lock_state();
     let mut state = ShardState::clone(&commit_state.state);
@@ -127,12 +127,12 @@ fn remove_folder(env: &ShardEnv, dir: &Path) -> Result<()> {
         if entry.is_dir {
             remove_folder(env, &path)?;
         } else {
-            env.pool.forget(&path);
+            env.file_pool.evict(&path);
             vfs.unlink(&path).during("remove", &path)?;
         }
     }
     if crate::disk::if_exists::if_exists(vfs.remove_dir(dir)).during("remove", dir)?.is_some() {
-        env.pool.damages().mark_repaired(|file| file.starts_with(dir));
+        env.file_pool.damage_registry().mark_repaired(|file| file.starts_with(dir));
         // If the collection comes back, a power loss must not mix its old and new files.
         let parent = dir.parent().unwrap_or(dir);
         vfs.sync_dir(parent).during("sync folder", parent)?;

@@ -1,5 +1,6 @@
-//! Restart points. A restart point is a small file per shard that tells recovery where to start. It names the durable
-//! end of each ledger. All entries up to `applied` are in the ledgers, so older log segments can be recycled.
+//! Restart points. A restart point is a small file per shard that tells recovery where to start. It names the
+//! durable end of each ledger. All entries up to `applied_index` are in the ledgers, so older log segments
+//! can be recycled.
 //!
 //! Making a restart point takes these steps:
 //! 1. Sync the log.
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::sealer::Sealer;
@@ -24,7 +25,7 @@ use crate::shard::commit::state::LogBackend;
 use crate::shard::context::ShardContext;
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::open_collection::checkpoint_file::sync_note;
+use crate::shard::open_collection::checkpoint_file::sync_checkpoint_files;
 use crate::shard::prepared::TwoPhaseState;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::ShardState;
@@ -32,38 +33,44 @@ use crate::shard::state::ShardState;
 impl Sealer {
     /// Adds a group to the stored list of the database's groups.
     pub(crate) fn add_group(&self, env: &ShardEnv, group: u32) -> Result<()> {
-        let mut restart = self.lock();
-        if let Err(at) = restart.groups.binary_search(&group) {
-            restart.update(env, |next| next.groups.insert(at, group))?;
+        let mut restart_point = self.lock();
+        if let Err(index) = restart_point.other_groups.binary_search(&group) {
+            restart_point.update(env, |new_restart_point| {
+                new_restart_point.other_groups.insert(index, group)
+            })?;
         }
         Ok(())
     }
 
-    /// Stores that the folder can have runs of maps. An earlier engine then refuses it, because its erasures would not
-    /// reach them.
+    /// Stores that the folder can have files of the maps from which completeness proofs are made. An earlier
+    /// engine then refuses the folder, because its erasures would not reach these files.
     pub(in crate::shard) fn enable_maps_feature(&self, env: &ShardEnv) -> Result<()> {
-        let mut restart = self.lock();
-        if !restart.has_maps {
-            let next = RestartPoint { has_maps: true, clean_shutdown: false, ..restart.clone() };
-            self.store_restart_point(env, &next)?;
-            *restart = next;
+        let mut restart_point = self.lock();
+        if !restart_point.has_proof_maps {
+            let new_restart_point = RestartPoint {
+                has_proof_maps: true,
+                clean_shutdown: false,
+                ..restart_point.clone()
+            };
+            self.store_restart_point(env, &new_restart_point)?;
+            *restart_point = new_restart_point;
         }
         Ok(())
     }
 
     /// Makes a restart point and recycles log segments that are no longer needed.
     pub fn make_restart_point(&self, cx: ShardContext<'_>) -> Result<()> {
-        let mut restart = self.lock();
-        self.write_blocks_locked(cx, &mut restart)?;
-        self.make_restart_point_locked(cx, &mut restart)
+        let mut restart_point = self.lock();
+        self.write_blocks_locked(cx, &mut restart_point)?;
+        self.make_restart_point_locked(cx, &mut restart_point)
     }
 
     pub(in crate::shard) fn make_restart_point_locked(
         &self,
         cx: ShardContext<'_>,
-        restart: &mut RestartPoint,
+        restart_point: &mut RestartPoint,
     ) -> Result<()> {
-        self.make_restart_point_until(cx, restart, u64::MAX)
+        self.make_restart_point_until(cx, restart_point, u64::MAX)
     }
 
     /// Makes a restart point, unless syncing the ledgers takes longer than until `deadline_us`. Then the last one
@@ -71,32 +78,34 @@ impl Sealer {
     fn make_restart_point_until(
         &self,
         cx: ShardContext<'_>,
-        restart: &mut RestartPoint,
+        restart_point: &mut RestartPoint,
         deadline_us: u64,
     ) -> Result<()> {
         cx.env.check_healthy()?;
         let state = cx.snapshot();
-        if bug!("recycle_log_early") {
-            self.retire_log(cx, state.applied)?;
+        // `seeded_bug!` is true only in test builds that seed the named defect on purpose.
+        if seeded_bug!("recycle_log_early") {
+            self.release_applied_log(cx, state.applied_index)?;
         }
-        let dirty = self.take_dirty();
-        let next = self.write_restart_point(cx, restart, &state, &dirty, deadline_us);
-        let next = next.inspect_err(|error| {
+        let dirty = self.take_dirty_ledgers();
+        let new_restart_point =
+            self.write_restart_point(cx, restart_point, &state, &dirty, deadline_us);
+        let new_restart_point = new_restart_point.inspect_err(|error| {
             // Put the ledgers back, because the next restart point has to sync them.
-            self.mark_dirty(dirty.iter().copied());
+            self.mark_ledgers_dirty(dirty.iter().copied());
             if !matches!(error.code(), Code::StorageFull | Code::Closed) {
                 cx.env.poison(error);
             }
         })?;
-        let Some(next) = next else {
-            self.mark_dirty(dirty);
+        let Some(new_restart_point) = new_restart_point else {
+            self.mark_ledgers_dirty(dirty);
             return Ok(());
         };
-        *restart = next;
-        self.on_restart_point(restart);
-        self.retire_log(cx, restart.applied)?;
+        *restart_point = new_restart_point;
+        self.on_restart_point(restart_point);
+        self.release_applied_log(cx, restart_point.applied_index)?;
         self.statistics.store(cx)?;
-        cx.env.workers.record_progress();
+        cx.env.worker_health.record_progress();
         cx.env.progress_signal.notify();
         Ok(())
     }
@@ -105,71 +114,83 @@ impl Sealer {
     fn write_restart_point(
         &self,
         cx: ShardContext<'_>,
-        restart: &RestartPoint,
+        restart_point: &RestartPoint,
         state: &ShardState,
         dirty: &BTreeSet<CollectionId>,
         deadline_us: u64,
     ) -> Result<Option<RestartPoint>> {
-        let mut next = restart.clone();
-        self.sync_log(cx, &mut next)?;
-        if !self.sync_ledgers(cx.env, &mut next, state, dirty, deadline_us)? {
+        let mut new_restart_point = restart_point.clone();
+        self.sync_log(cx, &mut new_restart_point)?;
+        if !self.sync_ledgers(cx.env, &mut new_restart_point, state, dirty, deadline_us)? {
             return Ok(None);
         }
-        self.advance_restart_point(cx, &mut next, state)?;
-        debug_assert!(next.applied >= restart.applied, "a restart point never moves back");
-        next.clean_shutdown = false;
-        if next != *restart || !self.is_durable.load(Ordering::Acquire) {
-            self.store_restart_point(cx.env, &next)?;
+        self.advance_restart_point(cx, &mut new_restart_point, state)?;
+        debug_assert!(
+            new_restart_point.applied_index >= restart_point.applied_index,
+            "a restart point never moves back"
+        );
+        new_restart_point.clean_shutdown = false;
+        if new_restart_point != *restart_point
+            || !self.is_restart_point_durable.load(Ordering::Acquire)
+        {
+            self.store_restart_point(cx.env, &new_restart_point)?;
         }
-        Ok(Some(next))
+        Ok(Some(new_restart_point))
     }
 
     /// Replaces the file of the restart point.
-    fn store_restart_point(&self, env: &ShardEnv, next: &RestartPoint) -> Result<()> {
+    fn store_restart_point(&self, env: &ShardEnv, new_restart_point: &RestartPoint) -> Result<()> {
         let vfs = &*env.host.vfs;
-        if env.has_new_folders.swap(false, Ordering::AcqRel) {
+        if env.has_unsynced_collection_folders.swap(false, Ordering::AcqRel) {
             let folder = env.dir.join("collections");
             vfs.sync_dir(&folder).during("sync folder", &folder)?;
         }
-        next.store(vfs, &env.dir, env.database_id, env.shard_number)?;
-        self.is_durable.store(true, Ordering::Release);
+        new_restart_point.store(vfs, &env.dir, env.system_collection_id, env.shard_number)?;
+        self.is_restart_point_durable.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Sets the state in `next` to that after the last entry whose records are all in the ledgers.
+    /// Sets the state in `new_restart_point` to that after the last entry whose records are all in the ledgers.
     fn advance_restart_point(
         &self,
         cx: ShardContext<'_>,
-        next: &mut RestartPoint,
+        new_restart_point: &mut RestartPoint,
         state: &ShardState,
     ) -> Result<()> {
-        next.applied = state.last_index_in_ledgers();
-        next.two_phase = match bug!("restart_point_ahead") {
+        new_restart_point.applied_index = state.last_index_in_ledgers();
+        new_restart_point.two_phase = match seeded_bug!("restart_point_ahead") {
             true => TwoPhaseState::clone(&state.two_phase),
-            false => self.two_phase.lock().advance(next.applied)?.clone(),
+            false => {
+                self.two_phase_history.lock().advance_to(new_restart_point.applied_index)?.clone()
+            }
         };
-        let signed = state.collections.iter();
-        next.signed = signed.filter_map(|(id, view)| Some((*id, view.signed_head?))).collect();
-        next.member = cx.committer.lock_state().member_at(next.applied, state.applied);
-        next.requests = state.request_results.clone();
-        let erased = state.collections.iter();
-        next.removed_seqs =
-            erased.filter_map(|(id, view)| Some((*id, view.collection.removed_seq()?))).collect();
+        let views = state.collections.iter();
+        new_restart_point.signed_tree_heads =
+            views.filter_map(|(id, view)| Some((*id, view.last_signed_checkpoint?))).collect();
+        new_restart_point.member_state = cx
+            .committer
+            .lock_state()
+            .member_state_at(new_restart_point.applied_index, state.applied_index);
+        new_restart_point.request_results = state.request_results.clone();
+        let collection_views = state.collections.iter();
+        new_restart_point.first_unremoved_erasure_seqs = collection_views
+            .filter_map(|(id, view)| Some((*id, view.collection.first_unremoved_erasure_seq()?)))
+            .collect();
         // Lost erasures are stored together with these numbers.
-        for id in next.lost_erasures.keys() {
-            next.removed_seqs.entry(*id).or_insert(0);
+        for id in new_restart_point.erasures_to_reapply.keys() {
+            new_restart_point.first_unremoved_erasure_seqs.entry(*id).or_insert(0);
         }
-        next.last_time_us = state.last_time_us;
-        next.clock = cx.env.clock_mark(state.last_time_us);
+        new_restart_point.last_time_us = state.last_time_us;
+        new_restart_point.clock_record = cx.env.clock_record(state.last_time_us);
         Ok(())
     }
 
-    /// Syncs the `dirty` ledgers and their signed notes until `deadline_us`, and enters them in `next`. Returns false
+    /// Syncs the `dirty` ledgers and their signed notes until `deadline_us`, and enters them in `new_restart_point`. Returns false
     /// if some are left.
     fn sync_ledgers(
         &self,
         env: &ShardEnv,
-        next: &mut RestartPoint,
+        new_restart_point: &mut RestartPoint,
         state: &ShardState,
         dirty: &BTreeSet<CollectionId>,
         deadline_us: u64,
@@ -182,10 +203,12 @@ impl Sealer {
             let Some(view) = state.collections.get(id) else { continue };
             // After a failed fsync the state of the pages is unknown, so do not retry.
             let position = view.collection.ledger.sync().inspect_err(|error| env.poison(error))?;
-            sync_note(env, &view.collection).inspect_err(|error| env.poison(error))?;
-            next.collections.insert(*id, position);
-            next.signed.extend(view.signed_head.map(|signed| (*id, signed)));
-            env.workers.record_progress();
+            sync_checkpoint_files(env, &view.collection).inspect_err(|error| env.poison(error))?;
+            new_restart_point.ledger_positions.insert(*id, position);
+            new_restart_point
+                .signed_tree_heads
+                .extend(view.last_signed_checkpoint.map(|signed| (*id, signed)));
+            env.worker_health.record_progress();
         }
         Ok(true)
     }
@@ -195,28 +218,30 @@ impl Sealer {
     pub(in crate::shard) fn restart_point_frees_log(
         &self,
         cx: ShardContext<'_>,
-        restart: &RestartPoint,
+        restart_point: &RestartPoint,
     ) -> bool {
-        let applied = cx.snapshot().last_index_in_ledgers();
+        let applied_index = cx.snapshot().last_index_in_ledgers();
         let commit_state = cx.committer.lock_state();
         match commit_state.backend {
-            LogBackend::Replicated(_) => applied > restart.applied,
-            LogBackend::Wal(_) | LogBackend::Closed => commit_state.can_retire_log(applied + 1),
+            LogBackend::Replicated(_) => applied_index > restart_point.applied_index,
+            LogBackend::Wal(_) | LogBackend::Closed => {
+                commit_state.can_recycle_log_segment(applied_index + 1)
+            }
         }
     }
 
-    fn retire_log(&self, cx: ShardContext<'_>, applied: u64) -> Result<()> {
+    fn release_applied_log(&self, cx: ShardContext<'_>, applied_index: u64) -> Result<()> {
         let mut commit_state = cx.committer.lock_state();
         if let Some(consensus) = commit_state.consensus() {
             drop(commit_state);
             cx.committer.set_log_bytes(0);
-            consensus.release_up_to(applied);
+            consensus.release_log_up_to(applied_index);
             return Ok(());
         }
-        commit_state.retire_log(applied + 1)?;
-        if let Some(log) = commit_state.log() {
-            self.restart_log_bytes.store(log.total_bytes(), Ordering::Relaxed);
-            cx.committer.set_log_bytes(log.total_bytes());
+        commit_state.recycle_log_segments(applied_index + 1)?;
+        if let Some(wal) = commit_state.wal() {
+            self.log_bytes_after_restart_point.store(wal.total_bytes(), Ordering::Relaxed);
+            cx.committer.set_log_bytes(wal.total_bytes());
         }
         Ok(())
     }
@@ -228,13 +253,15 @@ impl Sealer {
         id: CollectionId,
         end_seq: u64,
     ) -> Result<()> {
-        let mut restart = self.lock();
-        self.write_blocks_locked(cx, &mut restart)?;
-        let durable_end_seq = restart.collections.get(&id).map_or(0, |position| position.end_seq);
-        if durable_end_seq < end_seq || !self.is_durable.load(Ordering::Acquire) {
-            self.make_restart_point_locked(cx, &mut restart)?;
+        let mut restart_point = self.lock();
+        self.write_blocks_locked(cx, &mut restart_point)?;
+        let durable_end_seq =
+            restart_point.ledger_positions.get(&id).map_or(0, |position| position.end_seq);
+        if durable_end_seq < end_seq || !self.is_restart_point_durable.load(Ordering::Acquire) {
+            self.make_restart_point_locked(cx, &mut restart_point)?;
         }
-        let durable_end_seq = restart.collections.get(&id).map_or(0, |position| position.end_seq);
+        let durable_end_seq =
+            restart_point.ledger_positions.get(&id).map_or(0, |position| position.end_seq);
         match durable_end_seq >= end_seq {
             true => Ok(()),
             false => Err(Error::new(
@@ -257,16 +284,17 @@ impl Sealer {
             return Ok(());
         }
         // The caller may hold the commit state. No other thread uses the shard yet.
-        let mut restart = self.lock();
-        let durable = restart.collections.get(&collection.id).copied().unwrap_or_default();
+        let mut restart_point = self.lock();
+        let durable =
+            restart_point.ledger_positions.get(&collection.id).copied().unwrap_or_default();
         if collection.ledger.position().end_seq <= durable.end_seq {
             return Ok(());
         }
         collection.ledger.mark_unsynced(&durable)?;
-        let mut next = restart.clone();
-        next.collections.insert(collection.id, collection.ledger.sync()?);
-        self.store_restart_point(env, &next)?;
-        *restart = next;
+        let mut new_restart_point = restart_point.clone();
+        new_restart_point.ledger_positions.insert(collection.id, collection.ledger.sync()?);
+        self.store_restart_point(env, &new_restart_point)?;
+        *restart_point = new_restart_point;
         Ok(())
     }
 
@@ -284,20 +312,21 @@ impl Sealer {
             // other nodes may still need its entries.
             return cx.committer.log_bytes() > cx.env.tuning.log_bytes_max / 8;
         }
-        commit_state.log().is_some_and(|log| self.log_has_grown(cx.env, log.total_bytes()))
+        commit_state.wal().is_some_and(|log| self.log_has_grown(cx.env, log.total_bytes()))
     }
 
     /// Whether the log is almost at its limit and a restart point would free some of it. Writers then wait for the
     /// restart point.
-    pub(in crate::shard) fn log_is_full(&self, cx: ShardContext<'_>) -> bool {
+    pub(in crate::shard) fn is_log_full(&self, cx: ShardContext<'_>) -> bool {
         let bytes_max = cx.env.tuning.log_bytes_max;
         cx.committer.log_bytes() > bytes_max / 4 * 3 && self.restart_point_is_due(cx)
     }
 
     fn log_has_grown(&self, env: &ShardEnv, bytes: u64) -> bool {
         let bytes_max = env.tuning.log_bytes_max;
-        let before = self.restart_log_bytes.load(Ordering::Relaxed);
-        bytes > bytes_max / 2 && bytes > before + bytes_max / 8
+        let bytes_at_last_restart_point =
+            self.log_bytes_after_restart_point.load(Ordering::Relaxed);
+        bytes > bytes_max / 2 && bytes > bytes_at_last_restart_point + bytes_max / 8
     }
 
     /// Makes a restart point if one is due. The leader first ends all blocks, so that the restart point covers all
@@ -316,45 +345,47 @@ impl Sealer {
     /// replicas continue without it. If the ledgers cannot be synced before `deadline_us`, the earlier restart point
     /// remains, and the next start applies the group's log from there.
     pub fn close_replica(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
-        shard.close_epoch();
+        shard.end_leader_epoch();
         shard.committer.lock_state().backend = LogBackend::Closed;
         let cx = shard.context();
-        let mut restart = self.lock();
-        self.write_blocks_locked(cx, &mut restart)?;
-        self.make_restart_point_until(cx, &mut restart, deadline_us)
+        let mut restart_point = self.lock();
+        self.write_blocks_locked(cx, &mut restart_point)?;
+        self.make_restart_point_until(cx, &mut restart_point, deadline_us)
     }
 
     /// Closes the log and writes the last restart point. If all ledgers can be synced before `deadline_us`, the next
     /// opening has nothing to replay, and a closed database keeps only a short log.
     pub fn close_log(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
-        let mut restart = self.lock();
-        self.write_blocks_locked(shard.context(), &mut restart)?;
+        let mut restart_point = self.lock();
+        self.write_blocks_locked(shard.context(), &mut restart_point)?;
         shard.env.check_healthy()?;
         let state = shard.snapshot();
-        let dirty = self.take_dirty();
-        let mut next = restart.clone();
-        let is_complete = self.sync_ledgers(&shard.env, &mut next, &state, &dirty, deadline_us)?;
+        let dirty = self.take_dirty_ledgers();
+        let mut new_restart_point = restart_point.clone();
+        let is_complete =
+            self.sync_ledgers(&shard.env, &mut new_restart_point, &state, &dirty, deadline_us)?;
         if is_complete {
             shard.committer.lock_state().begin_log_segment()?;
-            self.advance_restart_point(shard.context(), &mut next, &state)?;
+            self.advance_restart_point(shard.context(), &mut new_restart_point, &state)?;
         }
         let (log, needed_generation) = {
             let mut commit_state = shard.committer.lock_state();
-            let needed_generation = commit_state.needed_generation(next.applied + 1);
+            let needed_generation =
+                commit_state.oldest_needed_wal_generation(new_restart_point.applied_index + 1);
             (commit_state.take_log(), needed_generation)
         };
         let Some(mut log) = log else { return Ok(()) };
-        next.log_synced = log.write_close_frame()?;
+        new_restart_point.log_synced_position = log.write_close_frame()?;
         // The next opening relies on all files after a complete close.
-        next.clean_shutdown = is_complete && shard.toml_renderer.stale_count() == 0;
+        new_restart_point.clean_shutdown = is_complete && shard.toml_renderer.stale_count() == 0;
         // Storing the restart point syncs the folder that contains both files.
         self.statistics.store(shard.context())?;
-        self.store_restart_point(&shard.env, &next)?;
-        *restart = next;
+        self.store_restart_point(&shard.env, &new_restart_point)?;
+        *restart_point = new_restart_point;
         log.delete_obsolete(needed_generation)
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -13,32 +13,36 @@ pub enum JobScope {
     /// All of them. The database has no archive worker, or a caller does the work itself.
     All,
     /// Those that do not need the archive.
-    Local,
+    WithoutArchive,
     /// Those that can wait for the archive.
-    Archived,
+    NeedsArchive,
 }
 
 impl JobScope {
     /// Whether the thread does a step that reads the ledger of this collection.
     pub fn includes(self, collection: &OpenCollection) -> bool {
-        self.includes_if(|| collection.has_archived())
+        self.should_run_step(|| collection.has_archived_segments())
     }
 
     /// [`JobScope::includes`] for a collection that may not exist any more.
-    pub fn includes_id(self, shard: &Shard, id: CollectionId) -> bool {
-        self.includes_if(|| {
-            shard.snapshot().collections.get(&id).is_some_and(|view| view.collection.has_archived())
+    pub fn includes_collection_id(self, shard: &Shard, id: CollectionId) -> bool {
+        self.should_run_step(|| {
+            shard
+                .snapshot()
+                .collections
+                .get(&id)
+                .is_some_and(|view| view.collection.has_archived_segments())
         })
     }
 
     /// Whether long reads have to wait, because a recent request to the archive got no response.
-    pub fn is_backing_off(self, env: &ShardEnv) -> bool {
-        self != JobScope::Local && env.archive.backoff_deadline_us().is_some()
+    pub fn is_archive_backing_off(self, env: &ShardEnv) -> bool {
+        self != JobScope::WithoutArchive && env.archive.backoff_deadline_us().is_some()
     }
 
     /// Whether the thread does a step. `needs_archive` returns whether the step can wait for the archive.
-    pub fn includes_if(self, needs_archive: impl FnOnce() -> bool) -> bool {
-        self == JobScope::All || needs_archive() == (self == JobScope::Archived)
+    pub fn should_run_step(self, needs_archive: impl FnOnce() -> bool) -> bool {
+        self == JobScope::All || needs_archive() == (self == JobScope::NeedsArchive)
     }
 }
 
@@ -50,14 +54,14 @@ pub(in crate::shard) struct JobPermits([Mutex<()>; 2]);
 impl JobPermits {
     /// Returns `None` if another thread holds the permit.
     pub fn try_acquire(&self, scope: JobScope) -> Option<MutexGuard<'_, ()>> {
-        self.0[usize::from(scope == JobScope::Archived)].try_lock()
+        self.0[usize::from(scope == JobScope::NeedsArchive)].try_lock()
     }
 }
 
 impl OpenCollection {
     /// Whether a read of the ledger can wait for the archive. If the segments cannot be read, that read reports the
     /// error.
-    pub fn has_archived(&self) -> bool {
-        self.ledger.archived_end().is_ok_and(|end_seq| end_seq > 0)
+    pub fn has_archived_segments(&self) -> bool {
+        self.ledger.archived_end_seq().is_ok_and(|end_seq| end_seq > 0)
     }
 }

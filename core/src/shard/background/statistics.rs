@@ -10,18 +10,20 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::collection::CollectionId;
-use crate::disk::fields::Field;
-use crate::disk::header::{FileHeader, FileKind, body_of, decode_header, encode_file};
+use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
+use crate::disk::fields::BinaryField;
+use crate::disk::header::{
+    FileHeader, FileKind, checksum_verified_body, decode_header, encode_file,
+};
 use crate::disk::if_exists::remove_if_exists;
-use crate::disk::replace::{FileReplacement, ReplaceSync};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::context::ShardContext;
 use crate::shard::environment::ShardEnv;
-use crate::shard::metrics::STORED_COUNTERS;
+use crate::shard::metrics::STORED_COUNTER_COUNT;
 
 /// Operation counters by collection.
-pub type CountersByCollection = BTreeMap<CollectionId, [u64; STORED_COUNTERS]>;
+pub type CountersByCollection = BTreeMap<CollectionId, [u64; STORED_COUNTER_COUNT]>;
 
 /// Returns the path of a shard's file. `dir` is the folder of the database.
 pub fn path(dir: &Path, shard: u32) -> PathBuf {
@@ -29,15 +31,15 @@ pub fn path(dir: &Path, shard: u32) -> PathBuf {
 }
 
 fn header(database_id: CollectionId, shard: u32) -> FileHeader {
-    FileHeader { kind: FileKind::Statistics, owner: database_id.0, number: shard }
+    FileHeader { kind: FileKind::Statistics, owner_id: database_id.0, number: shard }
 }
 
 fn encode(counters: &CountersByCollection, database_id: CollectionId, shard: u32) -> Vec<u8> {
-    let mut body = Vec::with_capacity(8 + counters.len() * (16 + 8 * STORED_COUNTERS));
-    (STORED_COUNTERS as u32, counters.len() as u32).put(&mut body);
-    for (id, numbers) in counters {
-        id.put(&mut body);
-        numbers.iter().for_each(|number| number.put(&mut body));
+    let mut body = Vec::with_capacity(8 + counters.len() * (16 + 8 * STORED_COUNTER_COUNT));
+    (STORED_COUNTER_COUNT as u32, counters.len() as u32).encode_to(&mut body);
+    for (id, values) in counters {
+        id.encode_to(&mut body);
+        values.iter().for_each(|number| number.encode_to(&mut body));
     }
     encode_file(header(database_id, shard).encode(), &body)
 }
@@ -50,18 +52,20 @@ pub fn decode(
     path: &Path,
 ) -> Result<CountersByCollection> {
     header(database_id, shard).check(decode_header(bytes, path)?, path)?;
-    let malformed = || Error::corrupt(path, 72, "the statistics are malformed");
-    decode_body(body_of(bytes, path)?).ok_or_else(malformed)
+    let malformed_error = || Error::corrupt(path, 72, "the statistics are malformed");
+    decode_body(checksum_verified_body(bytes, path)?).ok_or_else(malformed_error)
 }
 
 fn decode_body(mut body: &[u8]) -> Option<CountersByCollection> {
-    let (width, count): (u32, u32) = Field::take(&mut body)?;
+    let (counters_per_collection, collection_count): (u32, u32) =
+        BinaryField::decode_from(&mut body)?;
     let mut counters = CountersByCollection::new();
-    for _ in 0..count {
+    for _ in 0..collection_count {
         // A newer version may have more counters, and an older one fewer.
-        let id = Field::take(&mut body)?;
-        let numbers: Option<Vec<u64>> = (0..width).map(|_| Field::take(&mut body)).collect();
-        let mut values = [0; STORED_COUNTERS];
+        let id = BinaryField::decode_from(&mut body)?;
+        let numbers: Option<Vec<u64>> =
+            (0..counters_per_collection).map(|_| BinaryField::decode_from(&mut body)).collect();
+        let mut values = [0; STORED_COUNTER_COUNT];
         values.iter_mut().zip(numbers?).for_each(|(value, number)| *value = number);
         counters.insert(id, values);
     }
@@ -77,7 +81,7 @@ pub(crate) struct StatisticsFile {
 
 impl StatisticsFile {
     /// Returns the stored counters of a collection.
-    pub fn counters(&self, id: CollectionId) -> Option<[u64; STORED_COUNTERS]> {
+    pub fn counters(&self, id: CollectionId) -> Option<[u64; STORED_COUNTER_COUNT]> {
         self.stored.lock().get(&id).copied()
     }
 
@@ -86,12 +90,12 @@ impl StatisticsFile {
     pub fn load(&self, env: &ShardEnv) -> Result<()> {
         let path = path(&env.dir, env.shard_number);
         let Some(bytes) = env.read_file(&path)? else { return Ok(()) };
-        match decode(&bytes, env.database_id, env.shard_number, &path) {
+        match decode(&bytes, env.system_collection_id, env.shard_number, &path) {
             Err(error) if error.code() == Code::Corrupt && !env.read_only => {
-                let damages = env.pool.damages();
-                damages.report(&error);
+                let damage_registry = env.file_pool.damage_registry();
+                damage_registry.report(&error);
                 self.remove(env)?;
-                damages.mark_repaired(|file| file == path);
+                damage_registry.mark_repaired(|file| file == path);
             }
             counters => *self.stored.lock() = counters?,
         }
@@ -107,18 +111,20 @@ impl StatisticsFile {
     /// file. Until then, a power loss can bring the previous counters back.
     pub(in crate::shard) fn store(&self, cx: ShardContext<'_>) -> Result<()> {
         let state = cx.snapshot();
-        let counted =
-            state.collections.iter().map(|(id, view)| (*id, view.collection.operations.to_array()));
+        let all_counters = state
+            .collections
+            .iter()
+            .map(|(id, view)| (*id, view.collection.operation_counters.to_array()));
         let counters: CountersByCollection =
-            counted.filter(|(_, row)| row.iter().any(|n| *n > 0)).collect();
-        let mut last = self.stored.lock();
-        if *last != counters {
-            let bytes = encode(&counters, cx.env.database_id, cx.env.shard_number);
+            all_counters.filter(|(_, row)| row.iter().any(|n| *n > 0)).collect();
+        let mut stored = self.stored.lock();
+        if *stored != counters {
+            let bytes = encode(&counters, cx.env.system_collection_id, cx.env.shard_number);
             let path = path(&cx.env.dir, cx.env.shard_number);
             FileReplacement::new(&path)
-                .sync(ReplaceSync::Content)
+                .sync(ReplaceSync::ContentOnly)
                 .write(&*cx.env.host.vfs, &bytes)?;
-            *last = counters;
+            *stored = counters;
         }
         Ok(())
     }

@@ -13,11 +13,11 @@ use crate::shard::secondary_index::SecondaryIndex;
 #[derive(Default)]
 pub(crate) struct TableWorkers {
     /// Collections with memtables to flush.
-    flushes: Mutex<VecDeque<CollectionId>>,
+    flush_queue: Mutex<VecDeque<CollectionId>>,
     /// Collections whose tables have changed and may need a compaction.
-    compactions: Mutex<BTreeSet<CollectionId>>,
+    compaction_candidates: Mutex<BTreeSet<CollectionId>>,
     /// Indexes that need another build step.
-    pub(in crate::shard) builds: Mutex<IndexBuildQueue>,
+    pub(in crate::shard) index_builds: Mutex<IndexBuildQueue>,
     /// Indexes that are no longer maintained but still have tables.
     dropped_indexes: Mutex<BTreeMap<(CollectionId, u32), Arc<SecondaryIndex>>>,
 }
@@ -25,27 +25,27 @@ pub(crate) struct TableWorkers {
 impl TableWorkers {
     /// Queues a collection whose memtables are to be flushed.
     pub fn queue_flush(&self, id: CollectionId) {
-        self.flushes.lock().push_back(id);
+        self.flush_queue.lock().push_back(id);
     }
 
     /// Takes the collection that has waited longest for a flush.
     pub fn next_flush(&self) -> Option<CollectionId> {
-        self.flushes.lock().pop_front()
+        self.flush_queue.lock().pop_front()
     }
 
     /// Records that a collection may need a compaction.
     pub fn queue_compaction(&self, id: CollectionId) {
-        self.compactions.lock().insert(id);
+        self.compaction_candidates.lock().insert(id);
     }
 
     /// Returns the collections that may need a compaction.
     pub fn compaction_candidates(&self) -> BTreeSet<CollectionId> {
-        self.compactions.lock().clone()
+        self.compaction_candidates.lock().clone()
     }
 
     /// Records that a collection needs no compaction.
     pub fn dequeue_compaction(&self, id: CollectionId) {
-        self.compactions.lock().remove(&id);
+        self.compaction_candidates.lock().remove(&id);
     }
 
     /// Keeps an index that is no longer maintained until its tables can be deleted.
@@ -69,8 +69,8 @@ impl TableWorkers {
 
     /// Whether there are no memtables, tables and indexes to work on.
     pub fn is_idle(&self) -> bool {
-        self.flushes.lock().is_empty()
-            && self.builds.lock().is_idle()
-            && self.compactions.lock().is_empty()
+        self.flush_queue.lock().is_empty()
+            && self.index_builds.lock().is_idle()
+            && self.compaction_candidates.lock().is_empty()
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::collection::CollectionId;
 use crate::collection::metadata_toml::{collections_toml, metadata_toml};
-use crate::disk::replace::replace_file;
+use crate::disk::atomic_replace::replace_file;
 use crate::error::Result;
 use crate::host::BackgroundMode;
 use crate::host::sync::Mutex;
@@ -23,7 +23,7 @@ const DEBOUNCE_US: u64 = 500_000;
 /// the sealer wait.
 const FILES_PER_STEP: usize = 8;
 /// Name of the file that describes a collection.
-pub(in crate::shard) const METADATA_NAME: &str = "metadata.toml";
+pub(in crate::shard) const METADATA_FILE_NAME: &str = "metadata.toml";
 
 /// Rendered files that are out of date.
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl TomlRenderer {
 
     /// Writes the files if the first change is old enough. Otherwise returns when to call this again, in monotonic
     /// microseconds.
-    pub fn render_due(&self, cx: ShardContext<'_>) -> Result<Option<u64>> {
+    pub fn render_if_due(&self, cx: ShardContext<'_>) -> Result<Option<u64>> {
         let since_us = self.stale_since_us.load(Ordering::Acquire);
         if since_us == 0 {
             return Ok(None);
@@ -59,7 +59,7 @@ impl TomlRenderer {
     pub fn render_at_opening(&self, cx: ShardContext<'_>) -> Result<()> {
         self.render(
             cx,
-            match cx.env.host.background {
+            match cx.env.host.background_mode {
                 BackgroundMode::Threads => FILES_PER_STEP,
                 BackgroundMode::Manual => usize::MAX,
             },
@@ -78,24 +78,24 @@ impl TomlRenderer {
         Ok(())
     }
 
-    /// Writes the files of up to `max` collections that are out of date.
-    fn render(&self, cx: ShardContext<'_>, max: usize) -> Result<()> {
+    /// Writes the files of up to `count_max` collections that are out of date.
+    fn render(&self, cx: ShardContext<'_>, count_max: usize) -> Result<()> {
         let since_us = self.stale_since_us.swap(0, Ordering::AcqRel);
-        let (stale, has_more) = {
-            let mut all = self.stale.lock();
-            let batch: Vec<CollectionId> = all.iter().take(max).copied().collect();
-            all.retain(|id| !batch.contains(id));
-            (batch, !all.is_empty())
+        let (batch_ids, has_more) = {
+            let mut all_stale = self.stale.lock();
+            let batch: Vec<CollectionId> = all_stale.iter().take(count_max).copied().collect();
+            all_stale.retain(|id| !batch.contains(id));
+            (batch, !all_stale.is_empty())
         };
-        if stale.is_empty() {
+        if batch_ids.is_empty() {
             return Ok(());
         }
         let state = cx.snapshot();
-        for view in stale.iter().filter_map(|id| state.collections.get(id)) {
-            if view.collection.id != state.system_id {
-                view.collection.make_folder(cx.env)?;
+        for view in batch_ids.iter().filter_map(|id| state.collections.get(id)) {
+            if view.collection.id != state.system_collection_id {
+                view.collection.ensure_folder(cx.env)?;
                 let text = metadata_toml(&view.descriptor);
-                rewrite(cx.env, &view.collection.dir.join(METADATA_NAME), &text)?;
+                write_if_changed(cx.env, &view.collection.dir.join(METADATA_FILE_NAME), &text)?;
             }
         }
         if has_more {
@@ -103,8 +103,8 @@ impl TomlRenderer {
             self.stale_since_us.store(since_us.max(1), Ordering::Release);
             return Ok(());
         }
-        let (path, text) = render_registry(cx.env, &state);
-        rewrite(cx.env, &path, &text)
+        let (path, text) = render_collections_toml(cx.env, &state);
+        write_if_changed(cx.env, &path, &text)
     }
 
     /// Records that the descriptor of `id` has changed.
@@ -118,17 +118,21 @@ impl TomlRenderer {
 }
 
 /// Returns path and text of `collections.toml`.
-pub fn render_registry(env: &ShardEnv, state: &ShardState) -> (PathBuf, String) {
-    let user = state.collections.iter().filter(|(id, _)| **id != state.system_id);
-    let text = collections_toml(state.system_id, user.map(|(_, view)| &*view.descriptor));
+pub fn render_collections_toml(env: &ShardEnv, state: &ShardState) -> (PathBuf, String) {
+    let user_collections =
+        state.collections.iter().filter(|(id, _)| **id != state.system_collection_id);
+    let text = collections_toml(
+        state.system_collection_id,
+        user_collections.map(|(_, view)| &*view.descriptor),
+    );
     (env.dir.join("global_metadata").join("collections.toml"), text)
 }
 
 /// Replaces a rendered file if its text has changed.
-fn rewrite(env: &ShardEnv, path: &Path, text: &str) -> Result<()> {
+fn write_if_changed(env: &ShardEnv, path: &Path, text: &str) -> Result<()> {
     if env.read_file(path)?.as_deref() != Some(text.as_bytes()) {
         replace_file(&*env.host.vfs, path, text.as_bytes())?;
-        env.pool.damages().mark_repaired(|file| file == path);
+        env.file_pool.damage_registry().mark_repaired(|file| file == path);
     }
     Ok(())
 }

@@ -13,21 +13,21 @@ use crate::shard::environment::Durability;
 pub(super) struct WalSyncTimer(Mutex<Option<u64>>);
 
 impl WalSyncTimer {
-    pub fn sync_due(&self, shard: &Shard) -> Result<NextRun> {
+    pub fn sync_if_due(&self, shard: &Shard) -> Result<NextRun> {
         let env = &shard.env;
         let Durability::Interval(interval_ms) = env.durability else { return Ok(NextRun::Idle) };
         if !env.has_unsynced_wal.load(Ordering::Acquire) {
             return Ok(NextRun::Idle);
         }
         let now_us = env.host.clock.monotonic_us();
-        let first_us = now_us.saturating_add(interval_ms.saturating_mul(1000));
-        let due_us = *self.0.lock().get_or_insert(first_us);
+        let new_due_us = now_us.saturating_add(interval_ms.saturating_mul(1000));
+        let due_us = *self.0.lock().get_or_insert(new_due_us);
         if now_us < due_us {
             return Ok(NextRun::At(due_us));
         }
         *self.0.lock() = None;
         env.has_unsynced_wal.store(false, Ordering::Release);
         // The next write notifies the thread again.
-        shard.sealer.sync_log_now(shard.context()).map(|()| NextRun::Idle)
+        shard.sealer.sync_wal_now(shard.context()).map(|()| NextRun::Idle)
     }
 }

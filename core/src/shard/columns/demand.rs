@@ -7,29 +7,30 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::query::Target;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
 /// A field is a candidate after this many long scans.
-const SCANS_MIN: u32 = 2;
-/// A scan is long if it reads `1 / LONG_SHARE` of a stripe.
+const CANDIDATE_LONG_SCANS_MIN: u32 = 2;
+/// A scan is long if it reads `1 / LONG_SCAN_DIVISOR` of a stripe.
 const LONG_SCAN_DIVISOR: u64 = 4;
 /// The maximum number of fields that get columns automatically.
-pub(super) const FIELDS_MAX: usize = 32;
+pub(super) const COLUMN_FIELDS_MAX: usize = 32;
 /// The maximum number of fields whose use is tracked.
-const TRACKED_FIELDS_MAX: usize = 4 * FIELDS_MAX;
-/// These columns may have `1 / BUDGET_SHARE` of the size of the documents, or of the ledger (see [`LeafBytes`]).
+const TRACKED_FIELDS_MAX: usize = 4 * COLUMN_FIELDS_MAX;
+/// These columns may have `1 / BUDGET_DIVISOR` of the size of the documents, or of the ledger
+/// (see [`AverageLeafSize`]).
 const BUDGET_DIVISOR: f64 = 2.0;
 /// A field that was not used for this long loses its columns to others.
 const IDLE_US: u64 = 3_600_000_000;
 
 /// The average size of a leaf.
 #[derive(Clone, Copy)]
-pub(super) struct LeafBytes {
+pub(super) struct AverageLeafSize {
     /// The size in the ledger. This limits the columns that an import builds speculatively.
-    pub stored: f64,
+    pub stored_bytes: f64,
     /// The size of the uncompressed document. Columns are not compressed, so a column of long texts can be as large as
     /// the whole ledger.
-    pub document: f64,
+    pub document_bytes: f64,
 }
 
 /// The use of the fields of a collection since the database was opened.
@@ -50,7 +51,7 @@ pub(super) struct ColumnDemand {
     pub has_lost_files: bool,
     /// The fields that an erasure or a repair has left without files. They are suggested again if the records still
     /// have them.
-    pub lost_fields: BTreeSet<u64>,
+    pub lost_field_ids: BTreeSet<u64>,
     /// The import whose records still have to be sampled.
     import: Option<PendingImport>,
 }
@@ -65,12 +66,13 @@ struct PendingImport {
 
 #[derive(Debug)]
 struct FieldUsage {
+    /// The field: a path in the document, or a built-in field such as the key.
     target: Target,
-    long_scans: u32,
+    long_scan_count: u32,
     /// In monotonic microseconds. `None` if no query has used it.
     last_used_us: Option<u64>,
     /// The bytes per leaf in its files; 0 if it never had one.
-    row_bytes: f64,
+    bytes_per_row: f64,
     has_files: bool,
     /// Whether an import has suggested it, and it has had no files since.
     is_suggested: bool,
@@ -78,30 +80,32 @@ struct FieldUsage {
 
 impl ColumnDemand {
     /// Records a query that needs `targets`, and has read `records` records for lack of columns. Returns whether the
-    /// collection must be queued for a worker. Its stripes have `rows` leaves, and its ledger ends at
+    /// collection must be queued for a worker. Its stripes have `stripe_rows` leaves, and its ledger ends at
     /// `ledger_end_seq`.
     pub fn record_query(
         &mut self,
         targets: &[Target],
         records: u64,
-        rows: u64,
+        stripe_rows: u64,
         ledger_end_seq: u64,
         now_us: u64,
     ) -> bool {
-        let is_long = records >= rows / LONG_SCAN_DIVISOR;
+        let is_long = records >= stripe_rows / LONG_SCAN_DIVISOR;
         let mut has_candidate = false;
         for target in targets {
             let is_known = self.fields.iter().any(|usage| usage.target == *target);
             if is_long || is_known {
-                let usage = self.entry(target);
+                let usage = self.get_or_insert_usage(target);
                 usage.last_used_us = Some(now_us);
-                usage.long_scans = usage.long_scans.saturating_add(is_long.into());
+                usage.long_scan_count = usage.long_scan_count.saturating_add(is_long.into());
                 has_candidate |= usage.is_candidate();
             }
         }
         self.scanned_records =
             self.scanned_records.saturating_add(if has_candidate { records } else { 0 });
-        has_candidate && records > 0 && (is_long || self.is_worth_building(ledger_end_seq % rows))
+        has_candidate
+            && records > 0
+            && (is_long || self.is_worth_building(ledger_end_seq % stripe_rows))
     }
 
     /// Whether queries have lost as much time as it takes to make the columns of `rows` leaves again. So a collection
@@ -118,38 +122,45 @@ impl ColumnDemand {
 
     /// The leaves of an import, if they are a long scan and most of the ledger. Returns them as soon as this is so,
     /// and once more at the end.
-    pub fn take_import(&mut self, end_seq: u64, rows: u64, is_end: bool) -> Option<Range<u64>> {
+    pub fn take_import_range_to_sample(
+        &mut self,
+        end_seq: u64,
+        stripe_rows: u64,
+        has_import_ended: bool,
+    ) -> Option<Range<u64>> {
         let import = self.import.take_if(|import| {
-            (is_end || !import.was_sampled)
-                && end_seq >= import.first_seq + import.first_seq.max(rows / LONG_SCAN_DIVISOR)
+            (has_import_ended || !import.was_sampled)
+                && end_seq
+                    >= import.first_seq + import.first_seq.max(stripe_rows / LONG_SCAN_DIVISOR)
         })?;
         let first_seq = import.first_seq;
-        self.import = (!is_end).then_some(PendingImport { first_seq, was_sampled: true });
+        self.import = (!has_import_ended).then_some(PendingImport { first_seq, was_sampled: true });
         Some(first_seq..end_seq)
     }
 
     /// Withdraws the suggested fields, because their names may be erased data.
     pub fn on_erasure(&mut self) {
-        let id = |usage: &FieldUsage| super::field_id(usage.target.as_str());
-        self.lost_fields.extend(self.fields.iter().filter(|usage| usage.is_suggested).map(id));
+        let field_id_of = |usage: &FieldUsage| super::field_id(usage.target.as_str());
+        self.lost_field_ids
+            .extend(self.fields.iter().filter(|usage| usage.is_suggested).map(field_id_of));
         self.fields.iter_mut().for_each(|usage| usage.is_suggested = false);
     }
 
     /// The field with this id, if it is remembered.
-    pub fn target_of(&self, field: u64) -> Option<Target> {
+    pub fn target_of(&self, field_id: u64) -> Option<Target> {
         let mut targets = self.fields.iter().map(|usage| &usage.target);
-        targets.find(|target| super::field_id(target.as_str()) == field).cloned()
+        targets.find(|target| super::field_id(target.as_str()) == field_id).cloned()
     }
 
     /// Records the fields that have files, each with their bytes per leaf, and those that an import suggests.
     pub fn update_sizes(&mut self, sizes: &[(Target, f64)], suggested: &[Target]) {
         self.fields.iter_mut().for_each(|usage| usage.has_files = false);
-        suggested.iter().for_each(|target| self.entry(target).is_suggested = true);
+        suggested.iter().for_each(|target| self.get_or_insert_usage(target).is_suggested = true);
         for (target, row_bytes) in sizes {
-            let usage = self.entry(target);
+            let usage = self.get_or_insert_usage(target);
             usage.has_files = true;
             usage.is_suggested = false;
-            usage.row_bytes = *row_bytes;
+            usage.bytes_per_row = *row_bytes;
         }
     }
 
@@ -158,7 +169,7 @@ impl ColumnDemand {
     pub fn choose_fields(
         &self,
         is_allowed: impl Fn(&Target) -> bool,
-        leaf_bytes: LeafBytes,
+        leaf_bytes: AverageLeafSize,
         now_us: u64,
     ) -> Vec<Target> {
         let is_idle = |usage: &FieldUsage| {
@@ -170,54 +181,58 @@ impl ColumnDemand {
             is_allowed(&usage.target) && (usage.has_files || usage.is_suggested || !is_idle(usage))
         });
         // Small ones come first. So a new large field does not push out several others.
-        candidates.cold_sort_by_key(|usage| {
-            match (is_idle(usage), (usage.row_bytes * 8.0) as u64) {
+        candidates.size_optimized_sort_by_key(|usage| {
+            match (is_idle(usage), (usage.bytes_per_row * 8.0) as u64) {
                 (true, bits) => (true, false, Reverse(usage.last_used_us), bits),
                 (false, bits) => (false, !usage.has_files, Reverse(None), bits),
             }
         });
         let mut allocated_bytes = 0.0;
         candidates.retain(|usage| {
-            let LeafBytes { stored, document } = leaf_bytes;
+            let AverageLeafSize { stored_bytes, document_bytes } = leaf_bytes;
             let is_speculative = self.has_import && usage.last_used_us.is_none();
             let budget =
-                if is_speculative { stored } else { stored.max(document) } / BUDGET_DIVISOR;
-            let fits = allocated_bytes + usage.row_bytes <= budget;
-            allocated_bytes += if fits { usage.row_bytes } else { 0.0 };
+                if is_speculative { stored_bytes } else { stored_bytes.max(document_bytes) }
+                    / BUDGET_DIVISOR;
+            let fits = allocated_bytes + usage.bytes_per_row <= budget;
+            allocated_bytes += if fits { usage.bytes_per_row } else { 0.0 };
             fits
         });
-        candidates.iter().take(FIELDS_MAX).map(|usage| usage.target.clone()).collect()
+        candidates.iter().take(COLUMN_FIELDS_MAX).map(|usage| usage.target.clone()).collect()
     }
 
-    fn entry(&mut self, target: &Target) -> &mut FieldUsage {
-        let at =
+    fn get_or_insert_usage(&mut self, target: &Target) -> &mut FieldUsage {
+        let index =
             self.fields.iter().position(|usage| usage.target == *target).unwrap_or_else(|| {
                 let without_files =
                     self.fields.iter().enumerate().filter(|(_, usage)| !usage.has_files);
-                let oldest =
-                    without_files.min_by_key(|(_, usage)| usage.last_used_us).map(|(at, _)| at);
+                let oldest = without_files
+                    .min_by_key(|(_, usage)| usage.last_used_us)
+                    .map(|(index, _)| index);
                 if let Some(oldest) = oldest.filter(|_| self.fields.len() >= TRACKED_FIELDS_MAX) {
                     self.fields.remove(oldest);
                 }
-                let (long_scans, last_used_us, row_bytes, has_files, is_suggested) =
+                let (long_scan_count, last_used_us, bytes_per_row, has_files, is_suggested) =
                     Default::default();
                 let target = target.clone();
                 self.fields.push(FieldUsage {
                     target,
-                    long_scans,
+                    long_scan_count,
                     last_used_us,
-                    row_bytes,
+                    bytes_per_row,
                     has_files,
                     is_suggested,
                 });
                 self.fields.len() - 1
             });
-        &mut self.fields[at]
+        &mut self.fields[index]
     }
 }
 
 impl FieldUsage {
     fn is_candidate(&self) -> bool {
-        self.long_scans >= SCANS_MIN || self.row_bytes > 0.0 || self.is_suggested
+        self.long_scan_count >= CANDIDATE_LONG_SCANS_MIN
+            || self.bytes_per_row > 0.0
+            || self.is_suggested
     }
 }

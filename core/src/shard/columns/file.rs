@@ -10,9 +10,9 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::disk::FileAccess;
-use crate::disk::fields::{Field, ShortVec};
+use crate::disk::fields::{BinaryField, U16PrefixedVec};
 use crate::disk::header::{
-    FileHeader, FileKind, HEADER_BYTES, body_of, decode_header, encode_file,
+    FileHeader, FileKind, HEADER_BYTES, checksum_verified_body, decode_header, encode_file,
 };
 use crate::disk::if_exists::{if_exists, read_if_exists};
 use crate::error::{Error, Result, Storage};
@@ -38,30 +38,30 @@ pub fn field_id(field: &str) -> u64 {
 #[derive(Debug)]
 pub struct ColumnFile {
     /// The id of the field.
-    pub field: u64,
+    pub field_id: u64,
     /// The leaves.
     pub seqs: Range<u64>,
     /// How many of them were erased before the file was made.
     pub erased_count: u64,
-    is_first_version: bool,
+    is_format_v1: bool,
     /// Identifies the file in the block cache.
     cache_key: u64,
     /// The length of the file, cached at its first use.
-    bytes: OnceLock<u64>,
+    file_bytes: OnceLock<u64>,
     /// Set by the first read that has validated the file.
     summary: OnceLock<ColumnSummary>,
     /// Whether any record has a value, cached at its first use.
     has_values: OnceLock<bool>,
     /// The bytes of a file that exists only in memory.
-    pub(super) in_memory: Option<Bytes>,
+    pub(super) in_memory_content: Option<Bytes>,
 }
 
 /// What is known of a file after it was read once.
 #[derive(Debug)]
 struct ColumnSummary {
     /// The length and the checksum of its body.
-    checksum: [u8; 8],
-    range: Option<NumberRange>,
+    body_len_and_checksum: [u8; 8],
+    number_range: Option<NumberRange>,
     has_nulls: bool,
     has_omitted_values: bool,
 }
@@ -78,44 +78,44 @@ pub struct ColumnContent {
 }
 
 impl ColumnFile {
-    pub(super) fn new(field: u64, seqs: Range<u64>, erased_count: u64) -> Self {
+    pub(super) fn new(field_id: u64, seqs: Range<u64>, erased_count: u64) -> Self {
         let cache_key = NEXT_CACHE_KEY.fetch_add(1, Ordering::Relaxed);
-        let (bytes, summary, has_values) = Default::default();
+        let (file_bytes, summary, has_values) = Default::default();
         ColumnFile {
-            field,
+            field_id,
             seqs,
             erased_count,
-            is_first_version: false,
+            is_format_v1: false,
             cache_key,
-            bytes,
+            file_bytes,
             summary,
             has_values,
-            in_memory: None,
+            in_memory_content: None,
         }
     }
 
     /// The file with this name; `None` if it is not the name of a column file.
     pub(super) fn from_name(name: &str) -> Option<Self> {
         let mut parts = name.strip_suffix(".col")?.split('_');
-        let field = u64::from_str_radix(parts.next()?, 16).ok()?;
-        let mut number = || parts.next()?.parse::<u64>().ok();
-        let first_seq = number()?;
-        let rows = number()?;
-        let erased = number()?;
-        let file = ColumnFile::new(field, first_seq..first_seq.checked_add(rows)?, erased);
-        let file = ColumnFile { is_first_version: parts.next().is_none(), ..file };
+        let field_id = u64::from_str_radix(parts.next()?, 16).ok()?;
+        let mut next_number = || parts.next()?.parse::<u64>().ok();
+        let first_seq = next_number()?;
+        let rows = next_number()?;
+        let erased_count = next_number()?;
+        let file = ColumnFile::new(field_id, first_seq..first_seq.checked_add(rows)?, erased_count);
+        let file = ColumnFile { is_format_v1: parts.next().is_none(), ..file };
         (rows > 0 && file.name() == name).then_some(file)
     }
 
     pub(super) fn name(&self) -> String {
-        let ColumnFile { field, seqs, erased_count, .. } = self;
-        let rows = self.rows();
-        let version = if self.is_first_version { "" } else { VERSION_SUFFIX };
-        format!("{field:016x}_{:012}_{rows}_{erased_count}{version}.col", seqs.start)
+        let ColumnFile { field_id, seqs, erased_count, .. } = self;
+        let rows = self.row_count();
+        let version = if self.is_format_v1 { "" } else { VERSION_SUFFIX };
+        format!("{field_id:016x}_{:012}_{rows}_{erased_count}{version}.col", seqs.start)
     }
 
-    pub(super) fn key(&self) -> (u64, u64) {
-        (self.field, self.seqs.start)
+    pub(super) fn field_id_and_first_seq(&self) -> (u64, u64) {
+        (self.field_id, self.seqs.start)
     }
 
     pub(super) fn cache_key(&self) -> u64 {
@@ -123,14 +123,14 @@ impl ColumnFile {
     }
 
     /// The number of leaves.
-    pub fn rows(&self) -> u64 {
+    pub fn row_count(&self) -> u64 {
         self.seqs.end - self.seqs.start
     }
 
-    /// The range of the values, if the file was read before and has only numbers or times. With `needs_all`, each
+    /// The range of the values, if the file was read before and has only numbers or times. With `requires_no_nulls`, each
     /// record must have one.
-    pub fn range(&self, needs_all: bool) -> Option<NumberRange> {
-        self.summary.get().filter(|summary| !needs_all || !summary.has_nulls)?.range
+    pub fn number_range(&self, requires_no_nulls: bool) -> Option<NumberRange> {
+        self.summary.get().filter(|summary| !requires_no_nulls || !summary.has_nulls)?.number_range
     }
 
     /// Whether the file is known to omit some values, which a query must then read from the records.
@@ -140,28 +140,32 @@ impl ColumnFile {
 
     /// Whether a new file may have more values. The first version has none from the objects of arrays.
     pub(super) fn is_outdated(&self) -> bool {
-        self.is_first_version && self.has_omitted_values()
+        self.is_format_v1 && self.has_omitted_values()
     }
 
     /// The length of the file. 0 if it has been deleted.
-    pub(super) fn bytes(&self, collection: &OpenCollection) -> Result<u64> {
-        let unstored = self.in_memory.as_ref().map(|bytes| bytes.len() as u64);
-        if let Some(bytes) = unstored.or(self.bytes.get().copied()) {
+    pub(super) fn size_bytes(&self, collection: &OpenCollection) -> Result<u64> {
+        let in_memory_bytes = self.in_memory_content.as_ref().map(|bytes| bytes.len() as u64);
+        if let Some(bytes) = in_memory_bytes.or(self.file_bytes.get().copied()) {
             return Ok(bytes);
         }
         let path = collection.column_path(self);
-        let file = collection.columns.shared.pool.vfs().open(&path, FileAccess::Read);
+        let file = collection.columns.shared.file_pool.vfs().open(&path, FileAccess::Read);
         let bytes = if_exists(file.and_then(|file| file.size())).during("read", &path)?;
-        Ok(*self.bytes.get_or_init(|| bytes.unwrap_or(0)))
+        Ok(*self.file_bytes.get_or_init(|| bytes.unwrap_or(0)))
     }
 
     fn header(&self, collection: &OpenCollection) -> FileHeader {
-        FileHeader { kind: FileKind::Column, owner: collection.id.0, number: self.field as u32 }
+        FileHeader {
+            kind: FileKind::Column,
+            owner_id: collection.id.0,
+            number: self.field_id as u32,
+        }
     }
 
     /// The hash of the block with the last leaf, which depends on all leaves. `None` if the ledger ends earlier.
     pub(super) fn last_block_hash(&self, collection: &OpenCollection) -> Result<Option<Hash>> {
-        Ok(collection.ledger.header_of_seq(self.seqs.end - 1)?.map(|(_, hash)| hash))
+        Ok(collection.ledger.block_header_containing(self.seqs.end - 1)?.map(|(_, hash)| hash))
     }
 
     /// Returns the bytes of the file.
@@ -174,8 +178,8 @@ impl ColumnFile {
     ) -> Vec<u8> {
         self.has_values.get_or_init(|| column.has_values());
         let mut body = Vec::new();
-        (ShortVec(field.as_bytes().to_vec()), self.seqs.start, self.erased_count, block_hash)
-            .put(&mut body);
+        (U16PrefixedVec(field.as_bytes().to_vec()), self.seqs.start, self.erased_count, block_hash)
+            .encode_to(&mut body);
         column.finish(&mut body);
         encode_file(self.header(collection).encode(), &body)
     }
@@ -186,23 +190,29 @@ impl ColumnFile {
         let path = collection.column_path(self);
         let Some(bytes) = self.load(collection, &path)? else { return Ok(None) };
         self.header(collection).check(decode_header(&bytes, &path)?, &path)?;
-        let body = bytes.slice_ref(body_of(&bytes, &path)?);
-        let (content, block_hash) = self.decode(&body).ok_or_else(|| invalid(&path))?;
-        let checksum = *bytes[HEADER_BYTES..].first_chunk().ok_or_else(|| invalid(&path))?;
-        if self.summary.get().is_none_or(|summary| summary.checksum != checksum) {
+        let body = bytes.slice_ref(checksum_verified_body(&bytes, &path)?);
+        let (content, block_hash) =
+            self.decode(&body).ok_or_else(|| invalid_content_error(&path))?;
+        let body_len_and_checksum =
+            *bytes[HEADER_BYTES..].first_chunk().ok_or_else(|| invalid_content_error(&path))?;
+        if self
+            .summary
+            .get()
+            .is_none_or(|summary| summary.body_len_and_checksum != body_len_and_checksum)
+        {
             if !content.column.is_valid() {
-                return Err(invalid(&path));
+                return Err(invalid_content_error(&path));
             }
             if self.last_block_hash(collection)? != Some(block_hash) {
                 return Ok(None);
             }
-            let range = content.column.only_numbers();
-            let has_omitted_values = content.column.flat_column().has_unstored();
+            let range = content.column.range_if_only_numbers();
+            let has_omitted_values = content.column.scalar_column().has_unstored_values();
             let (range, has_nulls) =
                 (range.copied(), range.is_some() && content.column.has_nulls());
             self.summary.get_or_init(|| ColumnSummary {
-                checksum,
-                range,
+                body_len_and_checksum,
+                number_range: range,
                 has_nulls,
                 has_omitted_values,
             });
@@ -216,33 +226,38 @@ impl ColumnFile {
         let read = || {
             let path = collection.column_path(self);
             let bytes = self.load(collection, &path).ok()??;
-            Some(self.decode(&bytes.slice_ref(body_of(&bytes, &path).ok()?))?.0.column.has_values())
+            Some(
+                self.decode(&bytes.slice_ref(checksum_verified_body(&bytes, &path).ok()?))?
+                    .0
+                    .column
+                    .has_values(),
+            )
         };
         *self.has_values.get_or_init(|| read() == Some(true))
     }
 
     fn load(&self, collection: &OpenCollection, path: &Path) -> Result<Option<Bytes>> {
-        if self.in_memory.is_some() {
-            return Ok(self.in_memory.clone());
+        if self.in_memory_content.is_some() {
+            return Ok(self.in_memory_content.clone());
         }
-        let vfs = &**collection.columns.shared.pool.vfs();
+        let vfs = &**collection.columns.shared.file_pool.vfs();
         Ok(read_if_exists(vfs, path, FILE_BYTES_MAX)?.map(Bytes::from))
     }
 
     fn decode(&self, body: &Bytes) -> Option<(ColumnContent, Hash)> {
         let mut rest = &body[..];
-        let (ShortVec(field), first_seq, erased, block_hash): (_, u64, u64, Hash) =
-            Field::take(&mut rest)?;
+        let (U16PrefixedVec(field), first_seq, erased_count, block_hash): (_, u64, u64, Hash) =
+            BinaryField::decode_from(&mut rest)?;
         let field = String::from_utf8(field).ok()?;
         let bytes = body.slice_ref(rest);
         let column = Column::parse(&bytes)?;
-        let declared = (field_id(&field), first_seq, column.rows() as u64, erased);
+        let declared = (field_id(&field), first_seq, column.row_count() as u64, erased_count);
         let matches_name =
-            declared == (self.field, self.seqs.start, self.rows(), self.erased_count);
+            declared == (self.field_id, self.seqs.start, self.row_count(), self.erased_count);
         matches_name.then_some((ColumnContent { field, column, bytes }, block_hash))
     }
 }
 
-fn invalid(path: &Path) -> Error {
+fn invalid_content_error(path: &Path) -> Error {
     Error::corrupt(path, HEADER_BYTES as u64, "the content is not the column that the name states")
 }

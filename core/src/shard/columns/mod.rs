@@ -8,7 +8,7 @@
 //!
 //! The log is divided into stripes of equal length. A file has one field of one stripe. That of the last stripe may be
 //! shorter, and is replaced from time to time. A file never changes:
-//! - Later revisions are found in the column [`REPLACES`] of later stripes.
+//! - Later revisions are found in the column [`REPLACED_DISTANCE_COLUMN`] of later stripes.
 //! - Readers leave out the records that were erased since. The removal of their documents deletes the file.
 //!
 //! A file has the name of its field. So it stays in memory while the field has no value and no setting names it.
@@ -18,16 +18,16 @@
 //! | `file.rs` | names and contents of the files |
 //! | `demand.rs` | which fields are used, and which of them fit into the budget |
 //! | `sampling.rs` | which fields get columns after an import |
-//! | `environment/context.rs` | what all collections share |
+//! | `environment/column_context.rs` | what all collections share |
 //! | `build.rs` | making the files |
-//! | `derived/columns/check.rs` | comparing them with the ledger |
+//! | `derived_files/columns/check.rs` | comparing them with the ledger |
 
 mod build;
 mod demand;
 mod file;
 mod sampling;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ use crate::collection::CollectionSettings;
 use crate::collection::column_policy::ColumnPolicy;
 use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
 use crate::error::{Code, Result, Storage};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::parallel::Workers;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
@@ -50,17 +50,17 @@ use crate::lsm::cache::CacheKind;
 use crate::proof::Erasures;
 use crate::query::Target;
 use crate::query::column::Column;
-use crate::shard::environment::context::ColumnContext;
+use crate::shard::environment::column_context::ColumnContext;
 use crate::shard::open_collection::OpenCollection;
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
-pub use build::replaced_distance;
+pub use build::previous_revision_distance;
 pub use file::{ColumnContent, ColumnFile, field_id};
 
 /// The folder of the files, in that of their collection.
-pub const FOLDER: &str = "columns";
+pub const COLUMNS_FOLDER: &str = "columns";
 /// The name of the column with the distance from each revision to the one that it replaces. No query can name it.
-pub const REPLACES: &str = "$replaces";
+pub const REPLACED_DISTANCE_COLUMN: &str = "$replaces";
 
 /// The files of a collection, by the id of their field and by their first leaf.
 pub type ColumnFileMap = OrdMap<(u64, u64), Arc<ColumnFile>>;
@@ -70,7 +70,7 @@ pub type ColumnFileMap = OrdMap<(u64, u64), Arc<ColumnFile>>;
 pub struct CollectionColumns {
     /// The queue, the cache and the workers that all collections of the shard share.
     shared: Arc<ColumnContext>,
-    /// Identifies their pieces in the cache.
+    /// Identifies their chunks in the cache.
     cache_id: u64,
     /// `None` until the folder was listed.
     files: Mutex<Option<ColumnFileMap>>,
@@ -84,7 +84,7 @@ pub struct CollectionColumns {
     /// new columns.
     has_folder: AtomicBool,
     /// Whether the folder may have files that `files` does not name.
-    has_orphans: AtomicBool,
+    may_have_orphan_files: AtomicBool,
 }
 
 impl CollectionColumns {
@@ -97,7 +97,7 @@ impl CollectionColumns {
             build_lock: Mutex::default(),
             demand: Mutex::default(),
             has_folder: AtomicBool::new(false),
-            has_orphans: AtomicBool::new(true),
+            may_have_orphan_files: AtomicBool::new(true),
         }
     }
 
@@ -107,7 +107,7 @@ impl CollectionColumns {
     }
 
     /// The number of leaves below which a scan is so fast that columns are not worth a file.
-    pub fn rows_min(&self) -> u64 {
+    pub fn min_leaves_for_columns(&self) -> u64 {
         self.shared.stripe_rows / 16
     }
 
@@ -117,17 +117,17 @@ impl CollectionColumns {
     }
 
     /// The memory for the groups of an aggregation in one pass.
-    pub fn groups_bytes_max(&self) -> u64 {
-        self.shared.groups_bytes_max
+    pub fn aggregation_bytes_max(&self) -> u64 {
+        self.shared.aggregation_bytes_max
     }
 
     /// Whether an import has begun since the database was opened.
-    pub(super) fn has_import(&self) -> bool {
+    pub(super) fn has_import_begun(&self) -> bool {
         self.demand.lock().has_import
     }
 
     /// Whether closing completes all columns, and not only the named ones.
-    pub(super) fn builds_all_at_close(&self) -> bool {
+    pub(super) fn should_build_all_at_close(&self) -> bool {
         let demand = self.demand.lock();
         demand.has_import || demand.has_lost_files
     }
@@ -138,24 +138,26 @@ impl CollectionColumns {
     }
 
     /// Stops using a file. A worker deletes it.
-    fn forget(&self, file: &Arc<ColumnFile>) {
+    fn unregister_file(&self, file: &Arc<ColumnFile>) {
         if let Some(files) = &mut *self.files.lock()
-            && files.get(&file.key()).is_some_and(|cached| Arc::ptr_eq(cached, file))
+            && files
+                .get(&file.field_id_and_first_seq())
+                .is_some_and(|cached| Arc::ptr_eq(cached, file))
         {
-            files.remove(&file.key());
+            files.remove(&file.field_id_and_first_seq());
         }
-        self.has_orphans.store(true, Ordering::Release);
+        self.may_have_orphan_files.store(true, Ordering::Release);
     }
 }
 
 /// The number of erased records among some leaves.
-fn erased_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
+fn erased_count_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
     erasures.positions.within(seqs.start, seqs.end).count()
 }
 
 impl OpenCollection {
     fn columns_dir(&self) -> PathBuf {
-        self.dir.join(FOLDER)
+        self.dir.join(COLUMNS_FOLDER)
     }
 
     /// The path of a column file.
@@ -169,16 +171,17 @@ impl OpenCollection {
         if let Some(files) = &*cached {
             return Ok(files.clone());
         }
-        let entries = list_if_exists(&**self.columns.shared.pool.vfs(), &self.columns_dir())?;
-        let rows = self.columns.stripe_rows();
-        let mut named: Vec<_> =
+        let entries = list_if_exists(&**self.columns.shared.file_pool.vfs(), &self.columns_dir())?;
+        let stripe_rows = self.columns.stripe_rows();
+        let mut listed_files: Vec<_> =
             entries.iter().filter_map(|it| ColumnFile::from_name(&it.name)).collect();
-        named.retain(|file| file.seqs.start % rows == 0 && file.rows() <= rows);
+        listed_files
+            .retain(|file| file.seqs.start % stripe_rows == 0 && file.row_count() <= stripe_rows);
         // A crash can leave a file and the one that has replaced it.
-        named.cold_sort_by_key(|file| (file.erased_count, file.rows()));
+        listed_files.size_optimized_sort_by_key(|file| (file.erased_count, file.row_count()));
         let mut files = ColumnFileMap::new();
-        for file in named {
-            files.insert(file.key(), Arc::new(file));
+        for file in listed_files {
+            files.insert(file.field_id_and_first_seq(), Arc::new(file));
         }
         Ok(cached.insert(files).clone())
     }
@@ -201,7 +204,9 @@ impl OpenCollection {
                 return Ok(Some(content.column));
             }
             Ok(None) => {}
-            Err(error) if error.code() == Code::Corrupt => shared.pool.damages().report(&error),
+            Err(error) if error.code() == Code::Corrupt => {
+                shared.file_pool.damage_registry().report(&error)
+            }
             Err(error) if error.code() == Code::Unsupported => {}
             Err(error) => return Err(error),
         }
@@ -211,25 +216,26 @@ impl OpenCollection {
 
     /// Whether this node or this reader has applied the erasures that a file leaves out.
     pub fn has_applied_erasures_of(&self, file: &ColumnFile) -> bool {
-        file.erased_count <= erased_in(&self.erasures.load(), &file.seqs)
+        file.erased_count <= erased_count_in(&self.erasures.load(), &file.seqs)
     }
 
     /// Stops using a file, and lets a worker replace it.
     pub fn discard_column(&self, file: &Arc<ColumnFile>) {
-        self.columns.forget(file);
+        self.columns.unregister_file(file);
         self.columns.demand.lock().has_lost_files = true;
+        // `true` marks the work as urgent, so that it ignores the pause of the queue.
         self.columns.shared.queue.add(self.id, true);
     }
 
-    /// Records that a query had to read `records` records or index entries, because columns for `targets` were
+    /// Records that a query had to read `read_count` records or index entries, because columns for `targets` were
     /// missing.
-    pub(in crate::shard) fn request_columns(&self, targets: &[Target], records: u64) {
+    pub(in crate::shard) fn request_columns(&self, targets: &[Target], read_count: u64) {
         let shared = &self.columns.shared;
         let ledger_end_seq = self.ledger.position().end_seq;
         let now_us = shared.clock.monotonic_us();
         if self.columns.demand.lock().record_query(
             targets,
-            records,
+            read_count,
             shared.stripe_rows,
             ledger_end_seq,
             now_us,
@@ -246,16 +252,19 @@ impl OpenCollection {
 
     /// The ids of the fields whose names may be on the disk: those that the `settings` name, and those for which a
     /// record has a value. Any other name may be erased data, such as an address that is a key in an object.
-    fn storable_fields(&self, settings: &CollectionSettings) -> Result<Vec<u64>> {
-        let choice = ColumnPolicy::parse(settings.columns.as_deref())?;
-        let named = choice.required().iter().map(Target::as_str);
-        let named = named.chain(settings.ended_field.as_deref()).chain([REPLACES]);
+    fn storable_field_ids(&self, settings: &CollectionSettings) -> Result<Vec<u64>> {
+        let policy = ColumnPolicy::parse(settings.columns.as_deref())?;
+        let named = policy.named_fields().iter().map(Target::as_str);
+        // `ended_field` is the setting that names the field which marks a record as soft-deleted.
+        let named = named.chain(settings.ended_field.as_deref()).chain([REPLACED_DISTANCE_COLUMN]);
         let mut storable: Vec<u64> = named.map(field_id).collect();
         let files = self.column_files()?;
-        let erasures = self.erasures_for_table();
-        for file in files.values().filter(|it| it.erased_count == erased_in(&erasures, &it.seqs)) {
-            if !storable.contains(&file.field) && file.has_values(self) {
-                storable.push(file.field);
+        let erasures = self.erasures_including_pending();
+        for file in
+            files.values().filter(|it| it.erased_count == erased_count_in(&erasures, &it.seqs))
+        {
+            if !storable.contains(&file.field_id) && file.has_values(self) {
+                storable.push(file.field_id);
             }
         }
         Ok(storable)
@@ -268,11 +277,12 @@ impl OpenCollection {
         settings: &CollectionSettings,
     ) -> Result<()> {
         let _build_guard = self.columns.build_lock.lock();
-        self.columns.has_orphans.store(true, Ordering::Release);
+        self.columns.may_have_orphan_files.store(true, Ordering::Release);
         self.columns.demand.lock().on_erasure();
-        let storable = self.storable_fields(settings)?;
-        self.retain_columns(|file| storable.contains(&file.field))?;
+        let storable = self.storable_field_ids(settings)?;
+        self.retain_columns(|file| storable.contains(&file.field_id))?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
+            // `false` means that the work is not urgent.
             self.columns.shared.queue.add(self.id, false);
         }
         Ok(())
@@ -281,11 +291,11 @@ impl OpenCollection {
     /// Deletes all column files. The deletion is durable when this returns.
     pub(in crate::shard) fn remove_columns(&self) -> Result<()> {
         let _build_guard = self.columns.build_lock.lock();
-        self.columns.has_orphans.store(true, Ordering::Release);
+        self.columns.may_have_orphan_files.store(true, Ordering::Release);
         // After a repair, the columns of an import are made again.
         let files = self.column_files()?;
         let mut demand = self.columns.demand.lock();
-        demand.lost_fields.extend(files.keys().map(|(field, _)| *field));
+        demand.lost_field_ids.extend(files.keys().map(|(field, _)| *field));
         demand.has_lost_files |= !files.is_empty();
         drop(demand);
         self.retain_columns(|_| false)
@@ -295,47 +305,52 @@ impl OpenCollection {
     /// erasures. The caller holds `build_lock`.
     fn retain_columns(&self, should_keep: impl Fn(&ColumnFile) -> bool) -> Result<()> {
         let columns = &self.columns;
-        let erasures = self.erasures_for_table();
-        let mut lost = BTreeSet::new();
+        let erasures = self.erasures_including_pending();
+        let mut lost_fields = BTreeSet::new();
         for file in self.column_files()?.values() {
-            let is_outdated = file.erased_count != erased_in(&erasures, &file.seqs);
-            lost.extend(is_outdated.then_some(file.field));
-            if !should_keep(file) || (is_outdated && !bug!("column_keeps_erased")) {
-                columns.forget(file);
+            let is_outdated = file.erased_count != erased_count_in(&erasures, &file.seqs);
+            lost_fields.extend(is_outdated.then_some(file.field_id));
+            if !should_keep(file) || (is_outdated && !seeded_bug!("column_keeps_erased")) {
+                columns.unregister_file(file);
             }
         }
-        if !lost.is_empty() {
+        if !lost_fields.is_empty() {
             let remaining = self.column_files()?;
             let mut demand = columns.demand.lock();
-            lost.retain(|lost| remaining.keys().all(|(field, _)| field != lost));
+            lost_fields.retain(|lost_id| remaining.keys().all(|(field, _)| field != lost_id));
             demand.has_lost_files = true;
-            demand.lost_fields.append(&mut lost);
+            demand.lost_field_ids.append(&mut lost_fields);
         }
-        if !columns.has_orphans.swap(false, Ordering::AcqRel) {
+        if !columns.may_have_orphan_files.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
         self.remove_orphan_columns()
-            .inspect_err(|_| columns.has_orphans.store(true, Ordering::Release))
+            .inspect_err(|_| columns.may_have_orphan_files.store(true, Ordering::Release))
     }
 
     fn remove_orphan_columns(&self) -> Result<()> {
         let shared = &self.columns.shared;
         let dir = self.columns_dir();
         let files = self.column_files()?;
-        let vfs = &**shared.pool.vfs();
+        let vfs = &**shared.file_pool.vfs();
         let Some(entries) = if_exists(vfs.list(&dir)).during("list", &dir)? else {
             return Ok(());
         };
         self.columns.mark_folder_exists();
         let is_kept = |name: &str| {
             let file = ColumnFile::from_name(name);
-            let kept = file.and_then(|file| files.get(&file.key()));
-            kept.is_some_and(|kept| kept.in_memory.is_none() && kept.name() == name)
+            let live_file = file.and_then(|file| files.get(&file.field_id_and_first_seq()));
+            live_file.is_some_and(|live_file| {
+                live_file.in_memory_content.is_none() && live_file.name() == name
+            })
         };
         let orphans = entries.iter().filter(|entry| !entry.is_dir && !is_kept(&entry.name));
         let orphans: Vec<PathBuf> = orphans.map(|entry| dir.join(&entry.name)).collect();
         orphans.iter().try_for_each(|path| remove_if_exists(vfs, path))?;
-        shared.pool.damages().mark_repaired(|file| orphans.iter().any(|path| path == file));
+        shared
+            .file_pool
+            .damage_registry()
+            .mark_repaired(|file| orphans.iter().any(|path| path == file));
         if !orphans.is_empty() {
             shared.cache.evict_files(&[self.columns.cache_id]);
         }

@@ -1,6 +1,6 @@
 //! Administrative operations, such as creating a collection or changing its settings. They run one at a time
 //! ([`AdminOp::begin`]). Changes of tokens, roles and tenants do not wait for the others
-//! ([`AdminOp::begin_access`]).
+//! ([`AdminOp::begin_access_change`]).
 //!
 //! Each is logged as a record of the system collection. If it concerns a collection, this record is the complete
 //! descriptor, and the same entry adds a leaf to the collection itself. The operation takes effect when the entry is
@@ -9,11 +9,11 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::sync::{Mutex, MutexGuard};
-use crate::host::{local_only, supervision, suspension};
+use crate::host::{archive_bypass, supervision, suspension};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::committer::CommitWork;
@@ -32,8 +32,8 @@ pub struct AdminOp<'a> {
 }
 
 impl<'a> AdminOp<'a> {
-    /// Waits until no other administrative operation runs, then begins one. Fails with `not_leader` if another node
-    /// evaluates writes.
+    /// Waits until no other administrative operation runs, then begins one. Fails with `not_leader` if another
+    /// node evaluates writes.
     pub fn begin(shard: &'a Shard) -> Result<Self> {
         let admin_guard = lock_admin(&shard.admin_lock);
         Ok(AdminOp {
@@ -54,7 +54,7 @@ impl<'a> AdminOp<'a> {
     /// Begins a change of tokens, roles or tenants, when no other such change is running. It does not wait for
     /// operations on collections, because checking a schema or purging documents can take long. Their records have
     /// other keys.
-    pub fn begin_access(shard: &'a Shard) -> Result<Self> {
+    pub fn begin_access_change(shard: &'a Shard) -> Result<Self> {
         let admin_guard = lock_admin(&shard.access_admin_lock);
         Ok(AdminOp {
             shard,
@@ -83,15 +83,16 @@ impl<'a> AdminOp<'a> {
         id: CollectionId,
         read: impl Fn(&CollectionView) -> Result<T>,
     ) -> Result<Option<(CollectionView, T)>> {
-        let live = || self.shard.snapshot().live(id).cloned();
-        while let Some(view) = live() {
-            let result = local_only::attempt(|| read(&view)).unwrap_or_else(|| {
+        let live_view = || self.shard.snapshot().live_view(id).cloned();
+        while let Some(view) = live_view() {
+            let result = archive_bypass::try_without_archive(|| read(&view)).unwrap_or_else(|| {
                 drop(self.admin_guard.take());
                 let result = read(&view);
                 self.admin_guard.replace(Some(lock_admin(&self.shard.admin_lock)));
                 result
             });
-            if live().is_some_and(|current| Arc::ptr_eq(&current.descriptor, &view.descriptor)) {
+            if live_view().is_some_and(|current| Arc::ptr_eq(&current.descriptor, &view.descriptor))
+            {
                 return result.map(|result| Some((view, result)));
             }
         }
@@ -111,7 +112,7 @@ impl<'a> AdminOp<'a> {
     /// Logs a new revision of a record of the system collection.
     pub fn commit_system_record(&self, key: &str, body: &Document) -> Result<()> {
         let mut batch = BatchBuilder::new(self.permit, None).with_actor(self.actor.clone());
-        batch.begin_part(self.shard.env.database_id);
+        batch.begin_collection_part(self.shard.env.system_collection_id);
         self.add_system_record(&mut batch, key, body)?;
         self.shard.commit(CommitWork::Write(batch.finish())).map(drop)
     }
@@ -124,16 +125,17 @@ impl<'a> AdminOp<'a> {
         body: &Document,
     ) -> Result<()> {
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system_id];
+        let system = &state.collections[&state.system_collection_id];
         system.collection.check_appendable()?;
         let newest = system.collection.newest_revision(key.as_bytes(), system.end_seq)?;
-        let salt: [u8; 16] = self.shard.env.host.random.array();
+        let salt: [u8; 16] = self.shard.env.host.random.random_bytes();
         batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(key.as_bytes()),
+            // The `rank` of the newest entry is its revision number.
             revision: newest.as_ref().map_or(1, |hit| hit.rank + 1),
             prev_seq: newest.map(|hit| hit.seq),
-            schema: 0,
+            schema_version: 0,
             actor: None,
             body: body.as_bytes(),
             salt,
@@ -144,21 +146,21 @@ impl<'a> AdminOp<'a> {
     /// Logs one administrative operation: the new descriptor, and optionally a leaf for the collection itself.
     pub fn commit_descriptor(
         &self,
-        descriptor: &Descriptor,
+        descriptor: &CollectionDescriptor,
         leaf: Option<(LeafKind, &Document)>,
     ) -> Result<()> {
-        self.shard.env.feature_levels.check_features(self.shard, descriptor)?;
-        if let Some(before) = self.shard.snapshot().live(descriptor.id) {
-            before.descriptor.check_owned_change(descriptor)?;
+        self.shard.env.feature_levels.check_descriptor_supported(self.shard, descriptor)?;
+        if let Some(current_view) = self.shard.snapshot().live_view(descriptor.id) {
+            current_view.descriptor.check_change_allowed_for_captured_table(descriptor)?;
         }
         let mut batch = BatchBuilder::new(self.permit, None).with_actor(self.actor.clone());
-        batch.begin_part(self.shard.env.database_id);
+        batch.begin_collection_part(self.shard.env.system_collection_id);
         self.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
         if let Some((kind, body)) = leaf {
             if let Some(view) = self.shard.snapshot().collections.get(&descriptor.id) {
                 view.collection.check_appendable()?;
             }
-            batch.begin_part(descriptor.id);
+            batch.begin_collection_part(descriptor.id);
             add_admin_leaf(&self.shard.env, &mut batch, kind, body);
         }
         self.shard.commit(CommitWork::Write(batch.finish())).map(drop)
@@ -168,13 +170,13 @@ impl<'a> AdminOp<'a> {
 /// Waits for the end of another operation. It can take long, so other calls use the processor meanwhile.
 pub(in crate::shard) fn lock_admin(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
     mutex.try_lock().unwrap_or_else(|| {
-        supervision::release_cpu();
+        supervision::release_cpu_permit();
         mutex.lock()
     })
 }
 
 /// Adds an administrative leaf, which has no key, to the part begun last.
 pub fn add_admin_leaf(env: &ShardEnv, batch: &mut BatchBuilder, kind: LeafKind, body: &Document) {
-    let salt: [u8; 16] = env.host.random.array();
+    let salt: [u8; 16] = env.host.random.random_bytes();
     batch.add_record(&NewRecord::unkeyed(kind, body, salt));
 }

@@ -20,13 +20,13 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::host::{batch_delay, supervision};
 use crate::shard::Shard;
-use crate::shard::commit::commit_tracker;
-use crate::shard::commit::stage::StagedGroup;
+use crate::shard::commit::call_write_tracker;
+use crate::shard::commit::entry_staging::StagedGroup;
 use crate::shard::commit::state::{CommitState, LogBackend};
 use crate::shard::commit::write_queue::{TicketMessage, WriteQueue, WriteTicket, WriterRole};
 use crate::shard::entry::Proposal;
@@ -39,7 +39,7 @@ use crate::shard::state::ShardState;
 use crate::shard::two_phase::TwoPhaseRequest;
 use crate::wal::WalWriter;
 
-pub use collector::WriteCollector;
+pub use collector::CommitterRole;
 
 /// Maximum size of a group, so that writing it to the log does not take long.
 const GROUP_BYTES_MAX: usize = 4 << 20;
@@ -54,7 +54,7 @@ pub enum CommitWork {
     /// after each block.
     Seal(Vec<CollectionId>),
     /// End the current block of a collection and replace its memtable by an empty one.
-    Rotate(CollectionId),
+    RotateMemtable(CollectionId),
     /// A step of two-phase commit.
     TwoPhase(TwoPhaseRequest),
     /// Log these checkpoints before they are signed.
@@ -70,14 +70,14 @@ impl CommitWork {
     }
 
     /// Returns the approximate encoded size.
-    pub(in crate::shard) fn bytes(&self) -> usize {
+    pub(in crate::shard) fn size_bytes(&self) -> usize {
         match self {
-            CommitWork::Write(proposal) => proposal.bytes(),
+            CommitWork::Write(proposal) => proposal.size_bytes(),
             CommitWork::Seal(ids) => 128 * ids.len(),
-            CommitWork::Rotate(_) => 128,
-            CommitWork::TwoPhase(request) => request.bytes(),
+            CommitWork::RotateMemtable(_) => 128,
+            CommitWork::TwoPhase(request) => request.size_bytes(),
             CommitWork::Sign(checkpoints) => 64 * checkpoints.len(),
-            CommitWork::Transfer(transferred) => transferred.bytes(),
+            CommitWork::Transfer(transfer_batch) => transfer_batch.size_bytes(),
         }
     }
 }
@@ -99,7 +99,7 @@ struct FinishedGroup {
 }
 
 impl FinishedGroup {
-    fn deliver(self) {
+    fn deliver_results(self) {
         for (ticket, result) in self.tickets.iter().zip(self.results) {
             ticket.deliver(TicketMessage::Done(result));
         }
@@ -120,19 +120,22 @@ pub(crate) struct Committer {
     log_bytes: AtomicU64,
     /// Called once, when the next group is applied but not published yet. Tests panic in it.
     #[cfg(test)]
-    pub(crate) before_publish: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+    pub(crate) before_publish_hook: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
 impl Committer {
     /// Creates the committer of a shard in this state. It has no log yet.
-    pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<MemberHistory>) -> Self {
+    pub(in crate::shard) fn new(
+        state: Arc<ShardState>,
+        member_history: Option<MemberHistory>,
+    ) -> Self {
         Committer {
             queue: Mutex::default(),
-            commit_state: Mutex::new(CommitState::new(state, trail)),
+            commit_state: Mutex::new(CommitState::new(state, member_history)),
             epoch: LocalEpoch::default(),
             log_bytes: AtomicU64::new(0),
             #[cfg(test)]
-            before_publish: Mutex::default(),
+            before_publish_hook: Mutex::default(),
         }
     }
 
@@ -165,63 +168,67 @@ impl Shard {
             .committer
             .queue
             .lock()
-            .add(std::slice::from_ref(&ticket), self.waits_for_writers());
-        // A server runs a limited number of calls. Those that wait for a permit would miss the next sync. Large writes
-        // keep their permits, which limit their memory.
-        if matches!(role, WriterRole::Follow) && ticket.is_small() {
-            supervision::release_cpu();
+            .add(std::slice::from_ref(&ticket), self.should_wait_for_writers());
+        // A server runs a limited number of calls. Those that wait for their turn on a processor would miss the next
+        // sync. Large writes keep their turn, because this limits the memory that they use together.
+        if matches!(role, WriterRole::AwaitResult) && ticket.is_small() {
+            supervision::release_cpu_permit();
         }
         self.wait_for_commit(&ticket, role)
     }
 
     /// Commits several independent work items. They become one group if they fit. Each has its own result, as from
     /// [`Shard::commit`]. The caller has collected the work of many clients, so this does not wait for more.
-    pub fn commit_each(&self, works: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
-        let tickets: Vec<Arc<WriteTicket>> = works.into_iter().map(WriteTicket::new).collect();
+    pub fn commit_each(&self, work_items: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
+        let tickets: Vec<Arc<WriteTicket>> = work_items.into_iter().map(WriteTicket::new).collect();
         let role = self.committer.queue.lock().add(&tickets, false);
         if matches!(role, WriterRole::Lead) {
             self.lead_group_commit();
         }
-        tickets.iter().map(|ticket| self.wait_for_commit(ticket, WriterRole::Follow)).collect()
+        tickets.iter().map(|ticket| self.wait_for_commit(ticket, WriterRole::AwaitResult)).collect()
     }
 
     /// Waits for the result of a ticket. Commits groups meanwhile if the caller gets the role of the committer.
     fn wait_for_commit(&self, ticket: &WriteTicket, mut role: WriterRole) -> Result<CommitOutcome> {
         loop {
-            let leads = match role {
-                WriterRole::Follow => false,
-                WriterRole::Gather(group) => self.gather_writers(group),
+            let should_lead = match role {
+                WriterRole::AwaitResult => false,
+                // `WaitForGroup` means: wait for more writers, then commit the group unless another writer has done so.
+                WriterRole::WaitForGroup(group_number) => self.gather_writers(group_number),
                 WriterRole::Lead => true,
             };
-            if leads {
+            if should_lead {
                 self.lead_group_commit();
             }
             match ticket.wait() {
                 TicketMessage::Done(result) => {
-                    let written = ticket.permit.filter(|_| result.is_ok());
-                    written.into_iter().for_each(commit_tracker::record_commit);
+                    let committed_permit = ticket.permit.filter(|_| result.is_ok());
+                    committed_permit.into_iter().for_each(call_write_tracker::record_commit);
                     return result;
                 }
-                TicketMessage::Lead(group) => role = WriterRole::Gather(group),
-                TicketMessage::Collect => unreachable!("the ticket of a collector has no work"),
+                // This writer has become the committer of the group with this number.
+                TicketMessage::Lead(group_number) => role = WriterRole::WaitForGroup(group_number),
+                TicketMessage::TakeCommitterRole => {
+                    unreachable!("the ticket of a collector has no work")
+                }
             }
         }
     }
 
     /// Commits one group, passes the role of the committer on, and delivers the results.
     fn lead_group_commit(&self) {
-        let group = self.commit_next();
+        let group = self.commit_next_group();
         self.pass_committer_role(&mut self.committer.queue.lock());
-        group.deliver();
+        group.deliver_results();
     }
 
     /// Commits the next group. The caller has the role of the committer, and loses it only by a panic.
-    fn commit_next(&self) -> FinishedGroup {
+    fn commit_next_group(&self) -> FinishedGroup {
         let tickets = self.take_group();
-        let works: Vec<CommitWork> = tickets.iter().map(|ticket| ticket.take_work()).collect();
+        let work_items: Vec<CommitWork> = tickets.iter().map(|ticket| ticket.take_work()).collect();
         // A panic must not keep the role, because all later writers would wait forever.
-        let committed = catch_unwind(AssertUnwindSafe(|| self.commit_group(works)));
-        let results = committed.unwrap_or_else(|panic| {
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.commit_group(work_items)));
+        let results = outcome.unwrap_or_else(|panic| {
             self.fail_waiting_writers(&tickets);
             resume_unwind(panic)
         });
@@ -231,11 +238,13 @@ impl Shard {
     /// Passes the role of the committer to a waiting collector, or else to the first waiting writer.
     fn pass_committer_role(&self, queue: &mut WriteQueue) {
         if let Some(collector) = queue.collectors.pop_front() {
-            return collector.deliver(TicketMessage::Collect);
+            return collector.deliver(TicketMessage::TakeCommitterRole);
         }
         match queue.waiting.front().cloned() {
-            Some(next) if !bug!("keep_the_role") => {
-                next.deliver(TicketMessage::Lead(queue.open_next_group(self.waits_for_writers())));
+            Some(next) if !seeded_bug!("keep_the_role") => {
+                next.deliver(TicketMessage::Lead(
+                    queue.open_next_group(self.should_wait_for_writers()),
+                ));
             }
             _ => queue.has_committer = false,
         }
@@ -254,6 +263,7 @@ impl Shard {
             waiting
         };
         for ticket in group.iter().chain(&waiting) {
+            // `again` clones the error for another caller.
             ticket.deliver(TicketMessage::Done(Err(error.again())));
         }
     }
@@ -263,7 +273,7 @@ impl Shard {
         let mut bytes = 0;
         let mut count = 0;
         for ticket in &queue.waiting {
-            bytes += ticket.bytes;
+            bytes += ticket.size_bytes;
             if count > 0 && bytes > GROUP_BYTES_MAX {
                 break;
             }
@@ -274,41 +284,41 @@ impl Shard {
     }
 
     /// Whether a group waits for more writers. Without a sync, this would take longer than it saves.
-    fn waits_for_writers(&self) -> bool {
+    fn should_wait_for_writers(&self) -> bool {
         self.env.durability == Durability::Sync && !self.env.is_in_memory
     }
 
     /// Lets other threads run until the expected writers wait, or until no more arrive. The writers of the last group
     /// have just been woken. Without this pause they would miss the next group, and on a busy processor all groups
     /// would stay half empty. Returns false if another writer has completed the group and commits it.
-    fn gather_writers(&self, group: u64) -> bool {
+    fn gather_writers(&self, group_number: u64) -> bool {
         let queue = || self.committer.queue.lock();
-        let Some(expected) = queue().expected_writers(group) else { return false };
-        let waiting = || {
+        let Some(expected_count) = queue().expected_writers(group_number) else { return false };
+        let waiting_count = || {
             let queue = queue();
-            queue.expected_writers(group).map_or(expected, |_| queue.waiting.len())
+            queue.expected_writers(group_number).map_or(expected_count, |_| queue.waiting.len())
         };
         batch_delay::wait_for_batch(
-            expected,
-            expected,
+            expected_count,
+            expected_count,
             || self.env.host.clock.monotonic_us(),
-            waiting,
+            waiting_count,
         );
-        queue().close_group(group)
+        queue().close_group(group_number)
     }
 
-    fn commit_group(&self, works: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
-        let count = works.len();
+    fn commit_group(&self, work_items: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
+        let count = work_items.len();
         let mut commit_state = self.committer.lock_state();
-        let committed = match commit_state.consensus() {
-            None => self.commit_locally(&mut commit_state, works),
+        let results = match commit_state.consensus() {
+            None => self.commit_locally(&mut commit_state, work_items),
             Some(consensus) => {
                 drop(commit_state);
-                self.replicate(&*consensus, works)
+                self.replicate(&*consensus, work_items)
             }
         };
-        match committed {
-            Ok(committed) => committed,
+        match results {
+            Ok(results) => results,
             Err(error) => (0..count).map(|_| Err(error.again())).collect(),
         }
     }
@@ -317,17 +327,19 @@ impl Shard {
     fn commit_locally(
         &self,
         commit_state: &mut CommitState,
-        works: Vec<CommitWork>,
+        work_items: Vec<CommitWork>,
     ) -> Result<Vec<Result<CommitOutcome>>> {
-        let (stage, committed) = self.stage_group(commit_state, works)?;
-        if !stage.entries.is_empty() {
-            self.write_log(commit_state, &stage)?;
+        let (staged_group, results) = self.stage_group(commit_state, work_items)?;
+        if !staged_group.entries.is_empty() {
+            self.write_log(commit_state, &staged_group)?;
             commit_state.track_current_segment();
         }
-        self.apply_group(commit_state, stage.entries)
-            .and_then(|()| self.rotate_group(commit_state, &stage.rotations))
+        self.apply_group(commit_state, staged_group.entries)
+            .and_then(|()| {
+                self.rotate_memtables_if_at_block_end(commit_state, &staged_group.rotations)
+            })
             .inspect_err(|error| self.env.poison(error))?;
-        Ok(committed)
+        Ok(results)
     }
 
     /// Numbers the entries of a group and writes them to the buffer of the WAL. In a cluster, the stage keeps them for
@@ -335,7 +347,7 @@ impl Shard {
     pub(in crate::shard) fn stage_group(
         &self,
         commit_state: &mut CommitState,
-        works: Vec<CommitWork>,
+        work_items: Vec<CommitWork>,
     ) -> Result<(StagedGroup, Vec<Result<CommitOutcome>>)> {
         self.env.check_healthy()?;
         if matches!(commit_state.backend, LogBackend::Closed) {
@@ -345,33 +357,34 @@ impl Shard {
         // The time must be later than that of every earlier group, because commit times order the entries of all
         // collections. It must not be earlier than a generated key, so that the next opening generates greater keys.
         let clock_us = self.env.commit_clock.now_us();
-        let time_us =
-            clock_us.max(commit_state.state.last_time_us + 1).max(self.env.key_source.newest_us());
-        let mut stage = StagedGroup::new(commit_state, works.len(), time_us);
-        let mut committed = Vec::with_capacity(works.len());
-        for work in works {
+        let time_us = clock_us
+            .max(commit_state.state.last_time_us + 1)
+            .max(self.env.key_generator.newest_us());
+        let mut staged_group = StagedGroup::new(commit_state, work_items.len(), time_us);
+        let mut results = Vec::with_capacity(work_items.len());
+        for work in work_items {
             // Staging fails only if the log is already unusable. The contents of its buffer must never be written
             // then.
-            let staged = self.stage(commit_state, &mut stage, work);
-            committed.push(staged.inspect_err(|error| self.env.poison(error))?);
+            let staged = self.stage_work(commit_state, &mut staged_group, work);
+            results.push(staged.inspect_err(|error| self.env.poison(error))?);
         }
-        Ok((stage, committed))
+        Ok((staged_group, results))
     }
 
-    fn write_log(&self, commit_state: &mut CommitState, stage: &StagedGroup) -> Result<()> {
+    fn write_log(&self, commit_state: &mut CommitState, staged_group: &StagedGroup) -> Result<()> {
         let log = commit_state.log_mut().ok_or_else(|| not_writable_error(self.env.read_only))?;
         let bytes_before = log.total_bytes();
         let sync = |log: &mut WalWriter| {
             let started_us = self.env.host.clock.monotonic_us();
-            let synced = log.sync();
+            let sync_result = log.sync();
             self.env.metrics.log_syncs.record_since(started_us, &*self.env.host.clock);
-            synced
+            sync_result
         };
         let result = log.write().and_then(|()| match self.env.durability {
-            Durability::Sync if bug!("ack_before_sync") => Ok(()),
+            Durability::Sync if seeded_bug!("ack_before_sync") => Ok(()),
             Durability::Sync => sync(log),
-            _ if stage.has_erasure => sync(log),
-            Durability::Interval(_) if stage.needs_sync => sync(log),
+            _ if staged_group.has_erasure => sync(log),
+            Durability::Interval(_) if staged_group.needs_sync => sync(log),
             Durability::Interval(_) => {
                 if !self.env.has_unsynced_wal.swap(true, Ordering::AcqRel) {
                     self.env.work_signal.notify();
@@ -380,9 +393,9 @@ impl Shard {
             }
             Durability::None => Ok(()),
         });
-        if result.is_ok() && (self.env.durability == Durability::Sync || stage.has_erasure) {
+        if result.is_ok() && (self.env.durability == Durability::Sync || staged_group.has_erasure) {
             assert!(
-                log.synced_end() >= log.written_end() || bug!("ack_before_sync"),
+                log.synced_end() >= log.written_end() || seeded_bug!("ack_before_sync"),
                 "an erasure, and any entry in mode `sync`, is durable before it is applied"
             );
         }
@@ -406,5 +419,5 @@ pub(in crate::shard) fn not_writable_error(read_only: bool) -> Error {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

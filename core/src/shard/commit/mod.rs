@@ -2,11 +2,11 @@
 //! entries are applied. Only applying changes the state of a shard.
 
 pub mod admin_op;
-pub mod commit_tracker;
+pub mod call_write_tracker;
 pub mod committer;
 pub mod deduplication;
+pub(super) mod entry_staging;
 pub(crate) mod signing_entry;
-pub(super) mod stage;
 pub mod state;
 pub mod throttle;
 pub(super) mod write_queue;

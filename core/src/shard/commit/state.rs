@@ -58,7 +58,7 @@ impl CommitState {
     }
 
     /// Returns the shard's own log, if it has one.
-    pub fn log(&self) -> Option<&WalWriter> {
+    pub fn wal(&self) -> Option<&WalWriter> {
         if let LogBackend::Wal(log) = &self.backend { Some(log) } else { None }
     }
 
@@ -88,16 +88,16 @@ impl CommitState {
         }
     }
 
-    /// Returns the replica's state as of the entry at `applied`. The ledgers may contain effects of entries up to
-    /// `last_applied`. Returns `None` if the database is not replicated.
-    pub(in crate::shard) fn member_at(
+    /// Returns the replica's state as of the entry at `applied_index`. The ledgers may contain effects of entries
+    /// up to `last_applied_index`. Returns `None` if the database is not replicated.
+    pub(in crate::shard) fn member_state_at(
         &mut self,
-        applied: u64,
-        last_applied: u64,
+        applied_index: u64,
+        last_applied_index: u64,
     ) -> Option<MemberState> {
         self.member_history
             .as_mut()
-            .map(|member_history| member_history.advance(applied, last_applied))
+            .map(|member_history| member_history.advance_to(applied_index, last_applied_index))
     }
 
     /// Records that the entry at `index` is in log segment `generation`.
@@ -111,8 +111,8 @@ impl CommitState {
     /// this only when they are written: if the disk has no space for a new segment, smaller entries can follow in the
     /// old one.
     pub(in crate::shard) fn track_current_segment(&mut self) {
-        if let Some(generation) = self.log().map(WalWriter::current_generation) {
-            self.track_segment(generation, self.state.applied + 1);
+        if let Some(generation) = self.wal().map(WalWriter::current_generation) {
+            self.track_segment(generation, self.state.applied_index + 1);
         }
     }
 
@@ -126,27 +126,27 @@ impl CommitState {
     }
 
     /// Begins a new segment of the shard's own log in a new file (see [`WalWriter::rotate_without_reuse`]).
-    pub(in crate::shard) fn begin_log_file(&mut self) -> Result<()> {
+    pub(in crate::shard) fn begin_log_segment_in_new_file(&mut self) -> Result<()> {
         let LogBackend::Wal(log) = &mut self.backend else { return Ok(()) };
         log.rotate_without_reuse()?;
         self.track_current_segment();
         Ok(())
     }
 
-    /// Whether [`CommitState::retire_log`] would recycle a segment.
-    pub(in crate::shard) fn can_retire_log(&self, index: u64) -> bool {
+    /// Whether [`CommitState::recycle_log_segments`] would recycle a segment.
+    pub(in crate::shard) fn can_recycle_log_segment(&self, index: u64) -> bool {
         self.wal_segments.get(1).is_some_and(|(_, first)| *first <= index)
     }
 
     /// Recycles the log segments that contain no entry from `index` on.
-    pub(in crate::shard) fn retire_log(&mut self, index: u64) -> Result<()> {
-        let needed = self.needed_generation(index);
+    pub(in crate::shard) fn recycle_log_segments(&mut self, index: u64) -> Result<()> {
+        let oldest_generation = self.oldest_needed_wal_generation(index);
         let LogBackend::Wal(log) = &mut self.backend else { return Ok(()) };
-        log.retire(needed)
+        log.retire(oldest_generation)
     }
 
     /// Returns the generation of the oldest log segment with an entry from `index` on. `u64::MAX` if there is none.
-    pub(in crate::shard) fn needed_generation(&mut self, index: u64) -> u64 {
+    pub(in crate::shard) fn oldest_needed_wal_generation(&mut self, index: u64) -> u64 {
         while self.wal_segments.get(1).is_some_and(|(_, first)| *first <= index) {
             self.wal_segments.pop_front();
         }

@@ -16,33 +16,37 @@ use crate::shard::Shard;
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 
-/// Delays a write of `bytes` to `collections` until background work has caught up enough. Fails if one of them has a
+/// Delays a write of `write_bytes` to `collections` until background work has caught up enough. Fails if one of them has a
 /// damaged ledger to which nothing can be added.
 pub fn throttle<'c>(
     shard: &Shard,
     collections: impl Iterator<Item = &'c OpenCollection> + Clone,
-    bytes: impl Fn() -> u64,
+    write_bytes: impl Fn() -> u64,
 ) -> Result<()> {
     collections.clone().try_for_each(OpenCollection::check_appendable)?;
     if shard.is_replica() {
         wait_for_unique_indexes(shard, collections.clone())?;
     }
     // The system collection has the tokens and the audit log, without which no operator could help.
-    let is_user_collection = |collection: &OpenCollection| collection.id != shard.env.database_id;
+    let is_user_collection =
+        |collection: &OpenCollection| collection.id != shard.env.system_collection_id;
     if shard.env.archive.settings().moves_segments() && collections.clone().any(is_user_collection)
     {
-        shard.archiver.free_space.reserve(&shard.env, bytes())?;
+        shard.archiver.free_space.reserve(&shard.env, write_bytes())?;
     }
     let pressure = shard.env.compaction_pressure(collections.clone());
-    if pressure == WriteStall::Stop || over_budget(shard) {
+    if pressure == WriteStall::Stop || is_over_budget(shard) {
         let started_us = shard.env.host.clock.monotonic_us();
-        let caught_up = wait_for_background(shard, collections);
+        let wait_result = wait_for_background(shard, collections);
         shard.env.metrics.stalls.record_since(started_us, &*shard.env.host.clock);
-        return caught_up;
+        return wait_result;
     }
-    if pressure == WriteStall::Slow && shard.env.host.background == BackgroundMode::Threads {
-        let tables = max_unmerged_tables(collections.clone());
-        shard.env.slow_down(collections, shard.env.tuning.compaction.write_delay(tables, bytes()));
+    if pressure == WriteStall::Slow && shard.env.host.background_mode == BackgroundMode::Threads {
+        let unmerged_table_count = max_unmerged_tables(collections.clone());
+        shard.env.slow_down(
+            collections,
+            shard.env.tuning.compaction.write_delay(unmerged_table_count, write_bytes()),
+        );
     }
     shard.env.check_healthy()
 }
@@ -51,17 +55,17 @@ pub fn throttle<'c>(
 pub fn throttle_non_blocking(
     shard: &Shard,
     collection: &OpenCollection,
-    bytes: impl Fn() -> u64,
+    write_bytes: impl Fn() -> u64,
 ) -> Result<()> {
     collection.check_appendable()?;
     let is_delayed = shard.env.compaction_pressure(std::iter::once(collection)) != WriteStall::None
-        || over_budget(shard)
+        || is_over_budget(shard)
         || shard.is_replica() && lacks_unique_index(shard, collection);
     if is_delayed {
         return Err(Error::new(Code::Unavailable, "the write has to wait for background work"));
     }
     if shard.env.archive.settings().moves_segments() {
-        shard.archiver.free_space.try_reserve(&shard.env, bytes())?;
+        shard.archiver.free_space.try_reserve(&shard.env, write_bytes())?;
     }
     shard.env.check_healthy()
 }
@@ -72,26 +76,27 @@ fn wait_for_unique_indexes<'c>(
     shard: &Shard,
     collections: impl Iterator<Item = &'c OpenCollection> + Clone,
 ) -> Result<()> {
-    let lacks = |collection: &OpenCollection| lacks_unique_index(shard, collection);
-    if !collections.clone().any(lacks) {
+    let lacks_index = |collection: &OpenCollection| lacks_unique_index(shard, collection);
+    if !collections.clone().any(lacks_index) {
         return Ok(());
     }
-    let poll = || Ok((!collections.clone().any(lacks)).then_some(()));
+    let poll = || Ok((!collections.clone().any(lacks_index)).then_some(()));
     shard.env.wait_for_workers("a unique index", poll, || shard.run_background())
 }
 
 fn lacks_unique_index(shard: &Shard, collection: &OpenCollection) -> bool {
     let indexes = collection.indexes.load();
     let mut missing =
-        indexes.iter().filter(|index| index.unique && !index.is_complete()).peekable();
+        indexes.iter().filter(|index| index.is_unique && !index.is_complete()).peekable();
     if missing.peek().is_none() {
         return false;
     }
-    let state = shard.current();
-    let Some(view) = state.live(collection.id) else { return false };
+    let state = shard.current_state();
+    let Some(view) = state.live_view(collection.id) else { return false };
     missing.any(|index| {
-        let declared = view.descriptor.indexes.iter().find(|declared| declared.id == index.id);
-        declared.is_some_and(|declared| declared.state == IndexState::Ready)
+        let index_descriptor =
+            view.descriptor.indexes.iter().find(|index_descriptor| index_descriptor.id == index.id);
+        index_descriptor.is_some_and(|index_descriptor| index_descriptor.state == IndexState::Ready)
     })
 }
 
@@ -105,24 +110,24 @@ fn wait_for_background<'c>(
             .clone()
             .for_each(|collection| shard.table_workers.queue_compaction(collection.id));
     }
-    if let Some(resources) = &shard.env.resources
-        && shard.env.memory_is_full()
+    if let Some(resources) = &shard.env.shared_resources
+        && shard.env.is_memory_full()
     {
-        resources.report_shortage();
+        resources.report_memory_shortage();
     }
     let poll = || {
         // Only records in blocks leave memory. Writes that had passed the throttle may have added others since the
         // last check.
-        if over_budget(shard) && shard.sealer.is_idle() {
+        if is_over_budget(shard) && shard.sealer.is_idle() {
             shard.seal_all()?;
         }
-        Ok((!over_budget(shard) && !is_stalled()).then_some(()))
+        Ok((!is_over_budget(shard) && !is_stalled()).then_some(()))
     };
     shard.env.wait_for_workers("room for another write", poll, || shard.run_background())
 }
 
-fn over_budget(shard: &Shard) -> bool {
-    shard.sealer.log_is_full(shard.context()) || shard.env.memory_is_full()
+fn is_over_budget(shard: &Shard) -> bool {
+    shard.sealer.is_log_full(shard.context()) || shard.env.is_memory_full()
 }
 
 impl ShardEnv {
@@ -135,16 +140,16 @@ impl ShardEnv {
         let clock = &*self.host.clock;
         let started_us = clock.monotonic_us();
         let end_us = started_us + pause.as_micros() as u64;
-        supervision::release_cpu();
+        supervision::release_cpu_permit();
         loop {
-            let seen = self.progress_signal.count();
+            let signal_count = self.progress_signal.count();
             let remaining_us = end_us.saturating_sub(clock.monotonic_us());
             if remaining_us == 0
                 || self.compaction_pressure(collections.clone()) == WriteStall::None
             {
                 break;
             }
-            self.progress_signal.wait(seen, Some(Duration::from_micros(remaining_us)));
+            self.progress_signal.wait(signal_count, Some(Duration::from_micros(remaining_us)));
         }
         self.metrics.slowdowns.record_since(started_us, clock);
     }
@@ -161,34 +166,34 @@ impl ShardEnv {
         self.compaction_pressure(std::iter::once(collection)) > WriteStall::None
     }
 
-    fn memory_is_full(&self) -> bool {
-        self.pending_memory.must_stall(self.tuning.pending_bytes_max())
-            || self.memtables_over_limit()
+    fn is_memory_full(&self) -> bool {
+        self.pending_record_memory.must_stall(self.tuning.pending_bytes_max())
+            || self.is_memtable_limit_exceeded()
     }
 
     /// Whether writers have to wait until memtables are flushed.
-    fn memtables_over_limit(&self) -> bool {
+    fn is_memtable_limit_exceeded(&self) -> bool {
         let bytes_max = self.tuning.memtable_bytes_max();
         self.memtable_memory.must_stall(bytes_max + bytes_max / 4)
     }
 
     /// Whether the largest memtable has to be flushed although it is not full.
-    pub(in crate::shard) fn has_large_memtables(&self) -> bool {
-        if let Some(resources) = &self.resources {
+    pub(in crate::shard) fn needs_memtable_flush(&self) -> bool {
+        if let Some(resources) = &self.shared_resources {
             let used_bytes = self.memtable_memory.total_bytes();
             resources.set_over_budget(used_bytes > self.tuning.memtable_bytes_max());
         }
         self.memtable_memory.must_flush(self.tuning.memtable_bytes_max())
-            || self.memtables_over_limit()
+            || self.is_memtable_limit_exceeded()
     }
 }
 
 fn max_unmerged_tables<'c>(collections: impl Iterator<Item = &'c OpenCollection>) -> usize {
     collections
-        .map(|collection| collection.unmerged_tables.load(Ordering::Relaxed))
+        .map(|collection| collection.unmerged_table_count.load(Ordering::Relaxed))
         .max()
         .unwrap_or(0)
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests;

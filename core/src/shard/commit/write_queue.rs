@@ -19,17 +19,18 @@ pub(in crate::shard) enum TicketMessage {
     /// The caller has to commit the group with this number, for itself and for the others in the queue, unless another
     /// caller does this first.
     Lead(u64),
-    /// The caller is a collector, and has the role of the committer.
-    Collect,
+    /// The caller is a collector (a server's thread that gathers the writes of many clients), and now has the
+    /// role of the committer.
+    TakeCommitterRole,
 }
 
 /// What a caller has to do after it was added to the queue.
 pub(in crate::shard) enum WriterRole {
     /// Wait. Another thread commits its work.
-    Follow,
+    AwaitResult,
     /// Wait until the group with this number is complete or no more callers arrive. Then commit it, unless another
     /// caller does this first.
-    Gather(u64),
+    WaitForGroup(u64),
     /// Commit the group.
     Lead,
 }
@@ -40,7 +41,7 @@ pub(in crate::shard) struct WriteTicket {
     /// The permit of a write.
     pub permit: Option<WritePermit>,
     /// Approximate encoded size of the work.
-    pub bytes: usize,
+    pub size_bytes: usize,
     /// The thread that commits the group takes it out, exactly once.
     work: Mutex<Option<CommitWork>>,
     /// Another thread stores a message here, and the waiting caller takes it.
@@ -52,16 +53,16 @@ pub(in crate::shard) struct WriteTicket {
 impl WriteTicket {
     pub fn new(work: CommitWork) -> Arc<WriteTicket> {
         let permit = work.permit();
-        let bytes = work.bytes();
+        let bytes = work.size_bytes();
         let signal = Condvar::new();
         let work = Mutex::new(Some(work));
         let message = Mutex::new(None);
-        Arc::new(WriteTicket { permit, bytes, work, message, signal })
+        Arc::new(WriteTicket { permit, size_bytes: bytes, work, message, signal })
     }
 
     /// Whether the work needs little memory.
     pub fn is_small(&self) -> bool {
-        self.bytes < SMALL_GROUP_BYTES
+        self.size_bytes < SMALL_GROUP_BYTES
     }
 
     /// Takes the work out of the ticket. May be called only once.
@@ -109,16 +110,16 @@ impl WriteQueue {
     /// last group have arrived.
     pub fn add(&mut self, tickets: &[Arc<WriteTicket>], waits_for_writers: bool) -> WriterRole {
         if tickets.is_empty() {
-            return WriterRole::Follow;
+            return WriterRole::AwaitResult;
         }
         self.waiting.extend(tickets.iter().cloned());
-        let first =
+        let opened_group =
             (!self.has_committer).then(|| self.open_group(waits_for_writers, self.last_group_size));
         if self.expected_writers > 0 && self.waiting.len() >= self.expected_writers {
             self.expected_writers = 0;
             return WriterRole::Lead;
         }
-        first.map_or(WriterRole::Follow, WriterRole::Gather)
+        opened_group.map_or(WriterRole::AwaitResult, WriterRole::WaitForGroup)
     }
 
     /// Gives the role of the committer to a collector, also if a caller has it who still waits for others. If a group
@@ -134,13 +135,13 @@ impl WriteQueue {
         Some(ticket)
     }
 
-    /// Begins to collect the next group, with which `expected` callers are likely to wait. Returns its number.
-    pub fn open_group(&mut self, waits_for_writers: bool, expected: usize) -> u64 {
+    /// Begins to collect the next group, with which `expected_count` callers are likely to wait. Returns its number.
+    pub fn open_group(&mut self, waits_for_writers: bool, expected_count: usize) -> u64 {
         self.has_committer = true;
         self.group_number += 1;
-        let bytes = || self.waiting.iter().map(|ticket| ticket.bytes).sum::<usize>();
-        let should_wait = waits_for_writers && expected > 1 && bytes() < SMALL_GROUP_BYTES;
-        self.expected_writers = if should_wait { expected } else { 1 };
+        let bytes = || self.waiting.iter().map(|ticket| ticket.size_bytes).sum::<usize>();
+        let should_wait = waits_for_writers && expected_count > 1 && bytes() < SMALL_GROUP_BYTES;
+        self.expected_writers = if should_wait { expected_count } else { 1 };
         self.group_number
     }
 
@@ -151,14 +152,15 @@ impl WriteQueue {
         self.open_group(waits_for_writers, self.waiting.len() + self.last_group_size)
     }
 
-    /// Returns the number of callers that complete `group`, or `None` if another caller commits it.
-    pub fn expected_writers(&self, group: u64) -> Option<usize> {
-        (self.group_number == group && self.expected_writers > 0).then_some(self.expected_writers)
+    /// Returns the number of callers that complete `group_number`, or `None` if another caller commits it.
+    pub fn expected_writers(&self, group_number: u64) -> Option<usize> {
+        (self.group_number == group_number && self.expected_writers > 0)
+            .then_some(self.expected_writers)
     }
 
-    /// Ends the collection of `group`, so that the caller can commit it. Returns false if another caller does this.
-    pub fn close_group(&mut self, group: u64) -> bool {
-        let is_open = self.expected_writers(group).is_some();
+    /// Ends the collection of `group_number`, so that the caller can commit it. Returns false if another caller does this.
+    pub fn close_group(&mut self, group_number: u64) -> bool {
+        let is_open = self.expected_writers(group_number).is_some();
         if is_open {
             self.expected_writers = 0;
         }
@@ -166,7 +168,7 @@ impl WriteQueue {
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
 
@@ -175,29 +177,29 @@ mod tests {
         let tickets: Vec<Arc<WriteTicket>> =
             (0..4).map(|_| WriteTicket::new(CommitWork::Seal(Vec::new()))).collect();
         let mut queue = WriteQueue { last_group_size: 3, ..WriteQueue::default() };
-        let WriterRole::Gather(group) = queue.add(&tickets[..1], true) else {
+        let WriterRole::WaitForGroup(group_number) = queue.add(&tickets[..1], true) else {
             panic!("the first caller waits for two others");
         };
-        assert!(matches!(queue.add(&tickets[1..2], true), WriterRole::Follow));
-        assert_eq!(queue.expected_writers(group), Some(3));
+        assert!(matches!(queue.add(&tickets[1..2], true), WriterRole::AwaitResult));
+        assert_eq!(queue.expected_writers(group_number), Some(3));
         assert!(matches!(queue.add(&tickets[2..3], true), WriterRole::Lead));
-        assert!(!queue.close_group(group), "the group is already committed");
-        assert!(matches!(queue.add(&tickets[3..], true), WriterRole::Follow));
-        let next = queue.open_group(true, 1);
-        assert!(queue.close_group(next), "the first caller commits if no more arrive");
+        assert!(!queue.close_group(group_number), "the group is already committed");
+        assert!(matches!(queue.add(&tickets[3..], true), WriterRole::AwaitResult));
+        let next_group_number = queue.open_group(true, 1);
+        assert!(queue.close_group(next_group_number), "the first caller commits if no more arrive");
     }
 
     #[test]
     fn a_collector_takes_over_a_group_that_has_not_begun_and_waits_for_one_that_has() {
         let mut queue = WriteQueue { last_group_size: 3, ..WriteQueue::default() };
         let ticket = || [WriteTicket::new(CommitWork::Seal(Vec::new()))];
-        let WriterRole::Gather(group) = queue.add(&ticket(), true) else {
+        let WriterRole::WaitForGroup(group_number) = queue.add(&ticket(), true) else {
             panic!("the first caller waits for two others");
         };
         assert!(queue.add_collector().is_none());
-        assert!(!queue.close_group(group), "the collector commits the group");
+        assert!(!queue.close_group(group_number), "the collector commits the group");
         for _ in 0..3 {
-            assert!(matches!(queue.add(&ticket(), true), WriterRole::Follow));
+            assert!(matches!(queue.add(&ticket(), true), WriterRole::AwaitResult));
         }
         assert!(queue.add_collector().is_some());
     }
@@ -207,10 +209,10 @@ mod tests {
         let ticket = || WriteTicket::new(CommitWork::Seal(Vec::new()));
         let mut queue =
             WriteQueue { has_committer: true, last_group_size: 2, ..WriteQueue::default() };
-        assert!(matches!(queue.add(&[ticket(), ticket()], true), WriterRole::Follow));
-        let next = queue.open_next_group(true);
-        assert_eq!(queue.expected_writers(next), Some(4));
-        assert!(matches!(queue.add(&[ticket()], true), WriterRole::Follow));
+        assert!(matches!(queue.add(&[ticket(), ticket()], true), WriterRole::AwaitResult));
+        let next_group_number = queue.open_next_group(true);
+        assert_eq!(queue.expected_writers(next_group_number), Some(4));
+        assert!(matches!(queue.add(&[ticket()], true), WriterRole::AwaitResult));
         assert!(matches!(queue.add(&[ticket()], true), WriterRole::Lead));
         queue.open_next_group(false);
         assert!(

@@ -6,11 +6,11 @@
 use bytes::Bytes;
 
 use super::batch_builder::BATCH_HEADER_BYTES;
-use super::reader::{EntryReader, malformed};
-use super::record::{RecordSlot, decode_slot};
-use super::{TAG_BATCH, TAG_ERASING};
+use super::reader::{EntryReader, malformed_entry_error};
+use super::record::{RecordLocation, decode_record_location};
+use super::{TAG_BATCH, TAG_ERASURE_BATCH};
 use crate::collection::CollectionId;
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::error::Result;
 use crate::shard::secondary_index::RecordKeys;
 
@@ -35,9 +35,9 @@ pub struct BatchPart {
     /// Sequence number of the first record.
     pub first_seq: u64,
     /// The records.
-    pub slots: Vec<RecordSlot>,
+    pub record_slots: Vec<RecordLocation>,
     /// The keys of the records in the indexes of the collection, if they were computed already. They are not logged.
-    /// The list can be shorter than `slots`.
+    /// The list can be shorter than `record_slots`.
     pub index_keys: Vec<Option<RecordKeys>>,
     /// Offset of this part's header in the payload.
     pub(super) header_offset: usize,
@@ -52,10 +52,10 @@ pub(in crate::shard) fn first_collection(payload: &[u8]) -> Option<CollectionId>
 /// Decodes a batch. It may be one that was staged by a Prepare.
 pub(in crate::shard) fn decode_batch(payload: Bytes, txn: Option<[u8; 16]>) -> Result<WriteBatch> {
     let mut reader = EntryReader { bytes: &payload, offset: 0 };
-    if !matches!(reader.get()?, TAG_BATCH | TAG_ERASING) {
-        return Err(malformed("expected a batch"));
+    if !matches!(reader.read_field()?, TAG_BATCH | TAG_ERASURE_BATCH) {
+        return Err(malformed_entry_error("expected a batch"));
     }
-    let (time_us, count): (_, u16) = reader.get()?;
+    let (time_us, count): (_, u16) = reader.read_field()?;
     let parts = (0..count).map(|_| decode_part(&mut reader)).collect::<Result<Vec<_>>>()?;
     reader.expect_end()?;
     Ok(WriteBatch { time_us, txn, parts, payload: payload.clone() })
@@ -65,23 +65,32 @@ pub(in crate::shard) fn decode_batch(payload: Bytes, txn: Option<[u8; 16]>) -> R
 /// a part.
 pub(super) fn extract_part(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
     let mut reader = EntryReader { bytes: payload, offset: 0 };
-    let (_tag, time_us, count): (u8, i64, u16) = reader.get()?;
+    let (_tag, time_us, count): (u8, i64, u16) = reader.read_field()?;
     // Most batches have one part, and need not be decoded.
     if count == 1 {
-        return Ok((reader.get::<CollectionId>()? == id).then(|| payload.clone()));
+        return Ok((reader.read_field::<CollectionId>()? == id).then(|| payload.clone()));
     }
     let parts = decode_batch(payload.clone(), None)?.parts;
-    let Some(at) = parts.iter().position(|part| part.collection == id) else { return Ok(None) };
-    let end = parts.get(at + 1).map_or(payload.len(), |next| next.header_offset);
+    let Some(part_index) = parts.iter().position(|part| part.collection == id) else {
+        return Ok(None);
+    };
+    let end = parts.get(part_index + 1).map_or(payload.len(), |next| next.header_offset);
     let mut out = Vec::new();
-    (TAG_BATCH, time_us, 1_u16).put(&mut out);
-    out.extend_from_slice(&payload[parts[at].header_offset..end]);
+    (TAG_BATCH, time_us, 1_u16).encode_to(&mut out);
+    out.extend_from_slice(&payload[parts[part_index].header_offset..end]);
     Ok(Some(out.into()))
 }
 
 fn decode_part(reader: &mut EntryReader<'_>) -> Result<BatchPart> {
     let header_offset = reader.offset;
-    let (collection, first_seq, count): (_, _, u32) = reader.get()?;
-    let slots = (0..count).map(|_| decode_slot(reader)).collect::<Result<Vec<_>>>()?;
-    Ok(BatchPart { collection, first_seq, slots, index_keys: Vec::new(), header_offset })
+    let (collection, first_seq, count): (_, _, u32) = reader.read_field()?;
+    let record_locations =
+        (0..count).map(|_| decode_record_location(reader)).collect::<Result<Vec<_>>>()?;
+    Ok(BatchPart {
+        collection,
+        first_seq,
+        record_slots: record_locations,
+        index_keys: Vec::new(),
+        header_offset,
+    })
 }

@@ -1,11 +1,12 @@
 //! The encoder of a batch. It appends records to the payload of the batch and notes their positions.
+//! A *part* has the records of one collection, and a *slot* is the position of one record in the payload.
 
 use std::sync::Arc;
 
 use super::batch::BatchPart;
 use super::proposal::Proposal;
 use super::record::{NewRecord, RECORD_HEADER_BYTES};
-use super::{TAG_BATCH, TAG_ERASING};
+use super::{TAG_BATCH, TAG_ERASURE_BATCH};
 use crate::collection::CollectionId;
 use crate::proof::{Hash, LeafKind};
 use crate::shard::epoch::WritePermit;
@@ -25,7 +26,7 @@ pub struct BatchBuilder {
     permit: WritePermit,
     payload: Vec<u8>,
     parts: Vec<BatchPart>,
-    txn: Option<[u8; 16]>,
+    txn_id: Option<[u8; 16]>,
     actor: Actor,
     /// Whether the part begun last belongs to a collection with personal keys.
     has_personal_keys: bool,
@@ -39,7 +40,7 @@ impl BatchBuilder {
         payload.resize(BATCH_HEADER_BYTES, 0);
         payload[0] = TAG_BATCH;
         let parts = Vec::with_capacity(1);
-        BatchBuilder { permit, payload, parts, txn, actor: None, has_personal_keys: false }
+        BatchBuilder { permit, payload, parts, txn_id: txn, actor: None, has_personal_keys: false }
     }
 
     /// Sets the principal that the records name as their writer.
@@ -48,42 +49,48 @@ impl BatchBuilder {
     }
 
     /// Begins the records of `collection`. Call this at most once per collection.
-    pub fn begin_part_for(&mut self, collection: &OpenCollection) {
-        self.begin_part(collection.id);
+    pub fn begin_collection_records(&mut self, collection: &OpenCollection) {
+        self.begin_collection_part(collection.id);
         self.has_personal_keys = collection.has_personal_keys;
     }
 
     /// Begins the leaves of `collection`. If it has personal keys, the leaves must not have one: use
-    /// [`BatchBuilder::begin_part_for`] for records.
-    pub fn begin_part(&mut self, collection: CollectionId) {
+    /// [`BatchBuilder::begin_collection_records`] for records.
+    pub fn begin_collection_part(&mut self, collection: CollectionId) {
         self.has_personal_keys = false;
         let header_offset = self.payload.len();
         self.payload.extend_from_slice(&collection.0);
         self.payload.extend_from_slice(&[0; 12]);
         let slots = Vec::new();
         let index_keys = Vec::new();
-        self.parts.push(BatchPart { collection, first_seq: 0, slots, index_keys, header_offset });
+        self.parts.push(BatchPart {
+            collection,
+            first_seq: 0,
+            record_slots: slots,
+            index_keys,
+            header_offset,
+        });
     }
 
-    /// Reserves memory for `records` records with `bytes` bytes of keys and bodies, in the part begun last.
-    pub fn reserve(&mut self, records: usize, bytes: usize) {
-        self.payload.reserve(bytes + records * RECORD_HEADER_BYTES);
-        self.parts.last_mut().expect("a part was begun").slots.reserve_exact(records);
+    /// Reserves memory for `record_count` records with `bytes` bytes of keys and bodies, in the part begun last.
+    pub fn reserve(&mut self, record_count: usize, bytes: usize) {
+        self.payload.reserve(bytes + record_count * RECORD_HEADER_BYTES);
+        self.parts.last_mut().expect("a part was begun").record_slots.reserve_exact(record_count);
     }
 
     /// Adds a record to the part begun last.
     pub fn add_record(&mut self, record: &NewRecord<'_>) {
         if record.kind == LeafKind::Erasure {
-            self.payload[0] = TAG_ERASING;
+            self.payload[0] = TAG_ERASURE_BATCH;
         }
         let slot = record.encode(self.actor.as_deref(), self.has_personal_keys, &mut self.payload);
-        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+        self.parts.last_mut().expect("a part was begun").record_slots.push(slot);
     }
 
     /// Adds a record whose body contains its key, regardless of the setting of the part.
     pub(in crate::shard) fn add_with_key_in_body(&mut self, record: &NewRecord<'_>) {
         let slot = record.encode(self.actor.as_deref(), true, &mut self.payload);
-        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+        self.parts.last_mut().expect("a part was begun").record_slots.push(slot);
     }
 
     /// Adds a record of which only the commitment is left. Its body must have the length of the erased one.
@@ -93,14 +100,14 @@ impl BatchBuilder {
         commitment: &Hash,
     ) {
         let slot = record.encode_erased(commitment, &mut self.payload);
-        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+        self.parts.last_mut().expect("a part was begun").record_slots.push(slot);
     }
 
     /// Attaches the index keys of the record added last, so that they need not be computed again when it is applied.
     pub fn set_index_keys(&mut self, keys: RecordKeys) {
         let part = self.parts.last_mut().expect("a part was begun");
-        let before = part.slots.len().checked_sub(1).expect("a record was added");
-        part.index_keys.resize(before, None);
+        let last_slot_index = part.record_slots.len().checked_sub(1).expect("a record was added");
+        part.index_keys.resize(last_slot_index, None);
         part.index_keys.push(Some(keys));
     }
 
@@ -110,8 +117,8 @@ impl BatchBuilder {
     }
 
     /// Returns the key and the document of each record, in the order in which they were added.
-    pub fn contents(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let slots = self.parts.iter().flat_map(|part| &part.slots);
+    pub fn keys_and_documents(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let slots = self.parts.iter().flat_map(|part| &part.record_slots);
         slots.map(move |slot| {
             (slot.key(&self.payload).unwrap_or_default(), slot.document(&self.payload))
         })
@@ -123,25 +130,25 @@ impl BatchBuilder {
             self.payload.shrink_to_fit();
         }
         for part in &mut self.parts {
-            if part.slots.len() < part.slots.capacity() / 4 * 3 {
-                part.slots.shrink_to_fit();
+            if part.record_slots.len() < part.record_slots.capacity() / 4 * 3 {
+                part.record_slots.shrink_to_fit();
             }
         }
     }
 
     /// Returns the number of bytes encoded so far.
-    pub fn bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.payload.len()
     }
 
     /// Returns the number of records added so far.
-    pub fn records(&self) -> usize {
-        self.parts.iter().map(|part| part.slots.len()).sum()
+    pub fn record_count(&self) -> usize {
+        self.parts.iter().map(|part| part.record_slots.len()).sum()
     }
 
     /// Returns the batch, without sequence numbers and time.
     pub fn finish(self) -> Proposal {
-        let BatchBuilder { permit, payload, parts, txn, .. } = self;
+        let BatchBuilder { permit, payload, parts, txn_id: txn, .. } = self;
         Proposal::new(permit, payload, parts, txn)
     }
 }

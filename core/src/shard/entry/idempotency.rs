@@ -8,7 +8,7 @@
 //! waits for them (`two_phase`).
 //!
 //! A client sends its requests on one or more request slots (`api/request.rs`). One result is stored per request slot.
-//! It expires after a time given by the client, measured by commit times. At most `REQUESTS_MAX` results are stored;
+//! It expires after a time given by the client, measured by commit times. At most `STORED_REQUEST_RESULTS_MAX` results are stored;
 //! beyond that, an old one is removed.
 
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use imbl::{HashMap, OrdSet};
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, ShortVec, fields};
+use crate::disk::fields::{BinaryField, U16PrefixedVec, impl_binary_field};
 use crate::error::{Error, Reason, Result};
-use crate::limits::REQUESTS_MAX;
+use crate::limits::STORED_REQUEST_RESULTS_MAX;
 use crate::proof::Positions;
 use crate::shard::entry::WriteBatch;
 use crate::shard::prepared::TxnId;
 
 /// Returns the error for a request that reuses the id of a different request.
-pub fn id_reused(remark: &str) -> Error {
-    Error::because(Reason::RequestIdReused, format!("another request had this name; {remark}"))
+pub fn request_id_reused_error(hint: &str) -> Error {
+    Error::because(Reason::RequestIdReused, format!("another request had this name; {hint}"))
 }
 
 /// Replaces the hash of a request whose documents were erased. Then any request with the same id gets its result.
@@ -42,20 +42,20 @@ pub struct IdempotencyKey {
     /// Identifies a sequence of numbered requests of one client, of which one is in flight at a time.
     pub request_slot: [u8; 16],
     /// Number of the request on its request slot.
-    pub number: u64,
+    pub request_number: u64,
     /// Hash of the request's contents.
     pub digest: u64,
     /// How long the result is stored.
     pub ttl_seconds: u32,
 }
-fields!(IdempotencyKey { request_slot, number, digest, ttl_seconds });
+impl_binary_field!(IdempotencyKey { request_slot, request_number, digest, ttl_seconds });
 
 impl IdempotencyKey {
-    /// Encodes it for a log frame: `lane 16, number u64, digest u64, keep_seconds u32`, little-endian.
+    /// Encodes it for a log frame: `request_slot 16, number u64, digest u64, ttl_seconds u32`, little-endian.
     pub fn encode(&self) -> [u8; IDEMPOTENCY_KEY_BYTES] {
         let mut bytes = [0; IDEMPOTENCY_KEY_BYTES];
         bytes[..16].copy_from_slice(&self.request_slot);
-        bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
+        bytes[16..24].copy_from_slice(&self.request_number.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.digest.to_le_bytes());
         bytes[32..].copy_from_slice(&self.ttl_seconds.to_le_bytes());
         bytes
@@ -64,7 +64,7 @@ impl IdempotencyKey {
     /// Decodes the bytes from a log frame. Returns `None` if the entry has no request id.
     pub fn decode(bytes: &[u8]) -> Option<IdempotencyKey> {
         let bytes: &[u8; IDEMPOTENCY_KEY_BYTES] = bytes.try_into().ok()?;
-        Field::take(&mut &bytes[..])
+        BinaryField::decode_from(&mut &bytes[..])
     }
 }
 
@@ -82,7 +82,7 @@ pub struct RequestResult {
     /// Transaction id, if the caller opened a transaction.
     pub txn: Option<[u8; 16]>,
     /// Collection, first sequence number and number of records, for each collection written to.
-    pub parts: Arc<[(CollectionId, u64, u32)]>,
+    pub seq_ranges: Arc<[(CollectionId, u64, u32)]>,
 }
 
 /// The stored results of idempotent requests.
@@ -99,39 +99,48 @@ impl RequestResults {
     /// had the same id, or if the request slot has a newer request.
     pub fn find(&self, key: &IdempotencyKey) -> Result<Option<&RequestResult>> {
         let Some(result) = self.results.get(&key.request_slot) else { return Ok(None) };
-        if result.number > key.number {
+        if result.number > key.request_number {
             return Err(Error::invalid("the request is older than the last one on its lane"));
         }
-        if result.number < key.number {
+        if result.number < key.request_number {
             return Ok(None);
         }
         if result.digest != key.digest && result.digest != ERASED_DIGEST {
-            return Err(id_reused("use a new one for each new request"));
+            return Err(request_id_reused_error("use a new one for each new request"));
         }
         Ok(Some(result))
     }
 
     /// Stores the result of a batch. Removes expired results.
-    pub(in crate::shard) fn record(&mut self, key: &IdempotencyKey, batch: &WriteBatch) {
-        let parts = batch
+    pub(in crate::shard) fn record_result(&mut self, key: &IdempotencyKey, batch: &WriteBatch) {
+        let seq_ranges = batch
             .parts
             .iter()
-            .map(|part| (part.collection, part.first_seq, part.slots.len() as u32));
-        self.store(key, batch.time_us, batch.txn, parts.collect());
+            .map(|part| (part.collection, part.first_seq, part.record_slots.len() as u32));
+        self.store(key, batch.time_us, batch.txn, seq_ranges.collect());
     }
 
-    /// Like [`RequestResults::record`], for a transaction that was prepared. Meanwhile a collection may have arrived from
+    /// Like [`RequestResults::record_result`], for a transaction that was prepared. Meanwhile a collection may have arrived from
     /// another group, with its part of the same result.
-    pub(in crate::shard) fn record_prepared(&mut self, key: &IdempotencyKey, batch: &WriteBatch) {
-        let stored =
-            self.results.get(&key.request_slot).filter(|stored| !stored.parts.is_empty()).cloned();
-        self.record(key, batch);
-        if let Some(stored) = stored.filter(|it| (it.number, it.txn) == (key.number, batch.txn)) {
-            self.add_parts(key.request_slot, &stored);
+    pub(in crate::shard) fn record_prepared_result(
+        &mut self,
+        key: &IdempotencyKey,
+        batch: &WriteBatch,
+    ) {
+        let stored = self
+            .results
+            .get(&key.request_slot)
+            .filter(|stored| !stored.seq_ranges.is_empty())
+            .cloned();
+        self.record_result(key, batch);
+        if let Some(stored) =
+            stored.filter(|it| (it.number, it.txn) == (key.request_number, batch.txn))
+        {
+            self.merge_seq_ranges(key.request_slot, &stored);
         }
     }
 
-    /// Records that the transaction `txn` of a request is committed. [`RequestResults::record`] adds its records when they are
+    /// Records that the transaction `txn` of a request is committed. [`RequestResults::record_result`] adds its records when they are
     /// visible.
     pub(in crate::shard) fn record_committing(
         &mut self,
@@ -141,7 +150,7 @@ impl RequestResults {
     ) {
         // A restart point can contain results of later entries.
         let stored = self.results.get(&key.request_slot);
-        if stored.is_none_or(|stored| stored.number < key.number) {
+        if stored.is_none_or(|stored| stored.number < key.request_number) {
             self.store(key, time_us, Some(txn.0), Arc::new([]));
         }
     }
@@ -151,16 +160,16 @@ impl RequestResults {
         key: &IdempotencyKey,
         time_us: i64,
         txn: Option<[u8; 16]>,
-        parts: Arc<[(CollectionId, u64, u32)]>,
+        seq_ranges: Arc<[(CollectionId, u64, u32)]>,
     ) {
-        let IdempotencyKey { request_slot, number, digest, ttl_seconds } = *key;
+        let IdempotencyKey { request_slot, request_number: number, digest, ttl_seconds } = *key;
         let expires_at_us = time_us + i64::from(ttl_seconds) * 1_000_000;
         self.insert(
             request_slot,
-            RequestResult { number, digest, time_us, expires_at_us, txn, parts },
+            RequestResult { number, digest, time_us, expires_at_us, txn, seq_ranges },
         );
-        while let Some((end_us, request_slot)) = self.next_to_remove(time_us) {
-            self.by_expiry.remove(&(end_us, request_slot));
+        while let Some((oldest_expiry_us, request_slot)) = self.next_to_remove(time_us) {
+            self.by_expiry.remove(&(oldest_expiry_us, request_slot));
             self.results.remove(&request_slot);
         }
     }
@@ -171,7 +180,7 @@ impl RequestResults {
         if first.0 < time_us {
             return Some(*first);
         }
-        if self.results.len() <= REQUESTS_MAX {
+        if self.results.len() <= STORED_REQUEST_RESULTS_MAX {
             return None;
         }
         // If all others are kept for a day, the one that expires first is the one that was just stored.
@@ -187,20 +196,21 @@ impl RequestResults {
     pub(in crate::shard) fn erase_digests(
         &mut self,
         collection: CollectionId,
-        records: &Positions,
+        erased_seqs: &Positions,
     ) -> bool {
-        let wrote = |(id, first_seq, count): &(CollectionId, u64, u32)| {
-            *id == collection && records.meets(*first_seq, first_seq + u64::from(*count))
+        // `meets` tests whether the set has a position in a half-open range.
+        let overlaps_records = |(id, first_seq, count): &(CollectionId, u64, u32)| {
+            *id == collection && erased_seqs.meets(*first_seq, first_seq + u64::from(*count))
         };
         let stored = self.results.iter().filter(|(_, result)| result.digest != ERASED_DIGEST);
-        let found = stored.filter(|(_, result)| result.parts.iter().any(wrote));
-        let lanes: Vec<[u8; 16]> = found.map(|(request_slot, _)| *request_slot).collect();
-        for request_slot in &lanes {
+        let found = stored.filter(|(_, result)| result.seq_ranges.iter().any(overlaps_records));
+        let request_slots: Vec<[u8; 16]> = found.map(|(request_slot, _)| *request_slot).collect();
+        for request_slot in &request_slots {
             if let Some(result) = self.results.get_mut(request_slot) {
                 result.digest = ERASED_DIGEST;
             }
         }
-        !lanes.is_empty()
+        !request_slots.is_empty()
     }
 
     /// Stores a result. It replaces an older one of the same request slot.
@@ -218,35 +228,40 @@ impl RequestResults {
 
     /// Returns the results of the requests that wrote to a collection, without their records in other collections.
     pub(in crate::shard) fn for_collection(&self, collection: CollectionId) -> RequestResults {
-        let mut found = RequestResults::default();
+        let mut matching_results = RequestResults::default();
         for (request_slot, result) in self.iter() {
-            if let Some(part) = result.parts.iter().find(|(id, ..)| *id == collection) {
-                found.insert(
+            if let Some(part) = result.seq_ranges.iter().find(|(id, ..)| *id == collection) {
+                matching_results.insert(
                     *request_slot,
-                    RequestResult { parts: Arc::new([*part]), ..result.clone() },
+                    RequestResult { seq_ranges: Arc::new([*part]), ..result.clone() },
                 );
             }
         }
-        found
+        matching_results
     }
 
     /// Adds the results of another group. A transaction may have written to both groups.
     pub(in crate::shard) fn merge(&mut self, others: &RequestResults) {
-        others.iter().for_each(|(request_slot, result)| self.add_parts(*request_slot, result));
+        others
+            .iter()
+            .for_each(|(request_slot, result)| self.merge_seq_ranges(*request_slot, result));
     }
 
     /// Stores a result, together with the parts that are known of it.
-    fn add_parts(&mut self, request_slot: [u8; 16], result: &RequestResult) {
+    fn merge_seq_ranges(&mut self, request_slot: [u8; 16], result: &RequestResult) {
         let is_same = |existing: &&RequestResult| {
             (existing.number, existing.txn) == (result.number, result.txn)
         };
         let existing = self.results.get(&request_slot).filter(is_same).unwrap_or(result);
-        let parts = existing.parts.iter().filter(|part| !result.parts.contains(part));
-        let parts = parts.chain(&*result.parts).copied().collect();
-        // The client has received the time of the primary, which is the earliest one.
+        let parts = existing.seq_ranges.iter().filter(|part| !result.seq_ranges.contains(part));
+        let parts = parts.chain(&*result.seq_ranges).copied().collect();
+        // The client has received the time of the transaction's primary shard, which is the earliest one.
         let time_us = existing.time_us.min(result.time_us);
         let digest = if existing.digest == ERASED_DIGEST { ERASED_DIGEST } else { result.digest };
-        self.insert(request_slot, RequestResult { parts, time_us, digest, ..result.clone() });
+        self.insert(
+            request_slot,
+            RequestResult { seq_ranges: parts, time_us, digest, ..result.clone() },
+        );
     }
 
     /// Returns all results, in the order in which they expire.
@@ -267,41 +282,48 @@ impl RequestResults {
     }
 }
 
-/// Encoded as `count u32`, then per result `lane 16, number u64, digest u64, time i64, keep_until i64, has_txn u8,
-/// txn 16, parts u16`, and per part `collection 16, first_seq u64, count u32`.
-impl Field for RequestResults {
-    fn put(&self, out: &mut Vec<u8>) {
-        (self.len() as u32).put(out);
+/// Encoded as `count u32`, then per result `request_slot 16, number u64, digest u64, time_us i64,
+/// expires_at_us i64, has_txn u8, txn 16, parts u16`, and per part `collection 16, first_seq u64, count u32`.
+impl BinaryField for RequestResults {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        (self.len() as u32).encode_to(out);
         for (request_slot, result) in self.iter() {
-            let RequestResult { number, digest, time_us, expires_at_us, txn, parts } = result;
-            (*request_slot, *number, *digest, *time_us, *expires_at_us).put(out);
-            (txn.is_some(), txn.unwrap_or_default(), ShortVec(parts.to_vec())).put(out);
+            let RequestResult { number, digest, time_us, expires_at_us, txn, seq_ranges: parts } =
+                result;
+            (*request_slot, *number, *digest, *time_us, *expires_at_us).encode_to(out);
+            (txn.is_some(), txn.unwrap_or_default(), U16PrefixedVec(parts.to_vec())).encode_to(out);
         }
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        let mut requests = RequestResults::default();
-        for _ in 0..u32::take(from)? {
-            let (request_slot, number, digest, time_us, expires_at_us) = Field::take(from)?;
-            let (has_txn, txn, parts): (_, _, ShortVec<(CollectionId, u64, u32)>) =
-                Field::take(from)?;
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        let mut results = RequestResults::default();
+        for _ in 0..u32::decode_from(from)? {
+            let (request_slot, number, digest, time_us, expires_at_us) =
+                BinaryField::decode_from(from)?;
+            let (has_txn, txn, parts): (_, _, U16PrefixedVec<(CollectionId, u64, u32)>) =
+                BinaryField::decode_from(from)?;
             let txn = Some(txn).filter(|_| has_txn);
             let parts = parts.0.into();
-            requests.insert(
+            results.insert(
                 request_slot,
-                RequestResult { number, digest, time_us, expires_at_us, txn, parts },
+                RequestResult { number, digest, time_us, expires_at_us, txn, seq_ranges: parts },
             );
         }
-        Some(requests)
+        Some(results)
     }
 }
 
-#[cfg(all(test, not(explored)))]
+#[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;
 
     fn idempotency_key(request_slot: u8, number: u64, ttl_seconds: u32) -> IdempotencyKey {
-        IdempotencyKey { request_slot: [request_slot; 16], number, digest: 7, ttl_seconds }
+        IdempotencyKey {
+            request_slot: [request_slot; 16],
+            request_number: number,
+            digest: 7,
+            ttl_seconds,
+        }
     }
 
     fn batch(time_us: i64) -> WriteBatch {
@@ -318,8 +340,8 @@ mod tests {
     #[test]
     fn a_request_slot_remembers_only_its_last_request() {
         let mut requests = RequestResults::default();
-        requests.record(&idempotency_key(1, 1, 60), &batch(10));
-        requests.record(&idempotency_key(1, 2, 60), &batch(20));
+        requests.record_result(&idempotency_key(1, 1, 60), &batch(10));
+        requests.record_result(&idempotency_key(1, 2, 60), &batch(20));
         assert_eq!(requests.len(), 1);
         assert!(requests.find(&idempotency_key(1, 1, 60)).is_err(), "of the past");
         assert_eq!(requests.find(&idempotency_key(1, 2, 60)).unwrap().unwrap().time_us, 20);
@@ -331,10 +353,10 @@ mod tests {
     #[test]
     fn a_stored_result_is_removed_when_it_expires() {
         let mut requests = RequestResults::default();
-        requests.record(&idempotency_key(1, 1, 1), &batch(0));
-        requests.record(&idempotency_key(2, 1, 9), &batch(500_000));
+        requests.record_result(&idempotency_key(1, 1, 1), &batch(0));
+        requests.record_result(&idempotency_key(2, 1, 9), &batch(500_000));
         assert_eq!(requests.len(), 2);
-        requests.record(&idempotency_key(3, 1, 9), &batch(1_000_001));
+        requests.record_result(&idempotency_key(3, 1, 9), &batch(1_000_001));
         assert!(requests.find(&idempotency_key(1, 1, 1)).unwrap().is_none());
         assert_eq!((requests.len(), requests.iter().count()), (2, 2));
     }
@@ -343,19 +365,22 @@ mod tests {
     fn a_full_store_removes_its_oldest_result_and_not_the_newest() {
         let key = |request_slot: usize, ttl_seconds| IdempotencyKey {
             request_slot: (request_slot as u128).to_be_bytes(),
-            number: 1,
+            request_number: 1,
             digest: 1,
             ttl_seconds,
         };
         let mut requests = RequestResults::default();
-        let named = |request_slot| key(request_slot, 24 * 3600);
-        for request_slot in 0..REQUESTS_MAX {
-            requests.store(&named(request_slot), request_slot as i64, None, Arc::new([]));
+        let long_lived_key = |request_slot| key(request_slot, 24 * 3600);
+        for request_slot in 0..STORED_REQUEST_RESULTS_MAX {
+            requests.store(&long_lived_key(request_slot), request_slot as i64, None, Arc::new([]));
         }
-        let newest = key(REQUESTS_MAX, 3600);
+        let newest = key(STORED_REQUEST_RESULTS_MAX, 3600);
         requests.store(&newest, 60_000_000, None, Arc::new([]));
-        let has = |key: IdempotencyKey| requests.find(&key).unwrap().is_some();
-        assert_eq!([newest, named(0), named(1)].map(has), [true, false, true]);
-        assert_eq!(requests.len(), REQUESTS_MAX);
+        let is_stored = |key: IdempotencyKey| requests.find(&key).unwrap().is_some();
+        assert_eq!(
+            [newest, long_lived_key(0), long_lived_key(1)].map(is_stored),
+            [true, false, true]
+        );
+        assert_eq!(requests.len(), STORED_REQUEST_RESULTS_MAX);
     }
 }

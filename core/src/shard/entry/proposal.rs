@@ -1,5 +1,5 @@
-//! An evaluated batch that is not logged yet. The committer checks its permit and its request id, and fills in the
-//! time and the sequence numbers.
+//! An evaluated batch that is not logged yet. The committer checks its permit and its request id, and sets
+//! the time and the sequence numbers. A *part* of a batch has its records for one collection.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::shard::epoch::WritePermit;
 /// Offset of the batch's time in the payload.
 const TIME_OFFSET: usize = 1;
 /// Offset of the number of parts.
-const PARTS_OFFSET: usize = 9;
+const PART_COUNT_OFFSET: usize = 9;
 
 /// An evaluated batch without sequence numbers and time. The committer fills them in.
 #[derive(Debug)]
@@ -43,19 +43,19 @@ impl Proposal {
 
     /// Returns the collections written to, with the number of records in each.
     pub fn parts(&self) -> impl Iterator<Item = (CollectionId, usize)> + '_ {
-        self.parts.iter().map(|part| (part.collection, part.slots.len()))
+        self.parts.iter().map(|part| (part.collection, part.record_slots.len()))
     }
 
     /// Returns the numbers of records of this batch and its successors, in the order of
     /// [`CommitOutcome::first_seqs`](crate::shard::commit::committer::CommitOutcome::first_seqs).
     pub fn record_counts(&self) -> Vec<u64> {
-        let all = std::iter::once(self).chain(&self.successors).flat_map(Proposal::parts);
-        all.map(|(_, records)| records as u64).collect()
+        let all_parts = std::iter::once(self).chain(&self.successors).flat_map(Proposal::parts);
+        all_parts.map(|(_, record_count)| record_count as u64).collect()
     }
 
     /// Returns the number of encoded bytes, including those of the successors.
-    pub fn bytes(&self) -> usize {
-        self.payload.len() + self.successors.iter().map(Proposal::bytes).sum::<usize>()
+    pub fn size_bytes(&self) -> usize {
+        self.payload.len() + self.successors.iter().map(Proposal::size_bytes).sum::<usize>()
     }
 
     /// Adds a batch that is committed directly after this one and its other successors. Each of them is a log entry of
@@ -98,35 +98,37 @@ impl Proposal {
         let payload = &mut self.payload;
         payload[TIME_OFFSET..TIME_OFFSET + 8].copy_from_slice(&time_us.to_le_bytes());
         let count = (self.parts.len() as u16).to_le_bytes();
-        payload[PARTS_OFFSET..PARTS_OFFSET + 2].copy_from_slice(&count);
+        payload[PART_COUNT_OFFSET..PART_COUNT_OFFSET + 2].copy_from_slice(&count);
         for (part, first_seq) in self.parts.iter_mut().zip(first_seqs) {
             part.first_seq = *first_seq;
-            for slot in &part.slots {
+            for slot in &part.record_slots {
                 slot.resolve_relative_seq(payload, *first_seq);
             }
-            let at = part.header_offset + 16;
-            payload[at..at + 8].copy_from_slice(&first_seq.to_le_bytes());
-            payload[at + 8..at + 12].copy_from_slice(&(part.slots.len() as u32).to_le_bytes());
+            let first_seq_offset = part.header_offset + 16;
+            payload[first_seq_offset..first_seq_offset + 8]
+                .copy_from_slice(&first_seq.to_le_bytes());
+            payload[first_seq_offset + 8..first_seq_offset + 12]
+                .copy_from_slice(&(part.record_slots.len() as u32).to_le_bytes());
         }
         WriteBatch { time_us, txn: self.txn, parts: self.parts, payload: Bytes::from(self.payload) }
     }
 
     /// Returns the batch for a Prepare. The record counts are filled in. Time and sequence numbers stay empty until
-    /// the transaction commits (see [`Proposal::from_staged`]).
-    pub fn into_staged(mut self) -> (Vec<u8>, Vec<BatchPart>) {
+    /// the transaction commits (see [`Proposal::from_prepared_batch`]).
+    pub fn into_prepared_batch(mut self) -> (Vec<u8>, Vec<BatchPart>) {
         let count = (self.parts.len() as u16).to_le_bytes();
-        self.payload[PARTS_OFFSET..PARTS_OFFSET + 2].copy_from_slice(&count);
+        self.payload[PART_COUNT_OFFSET..PART_COUNT_OFFSET + 2].copy_from_slice(&count);
         for part in &self.parts {
-            let at = part.header_offset + 16 + 8;
-            let count = (part.slots.len() as u32).to_le_bytes();
-            self.payload[at..at + 4].copy_from_slice(&count);
+            let count_offset = part.header_offset + 16 + 8;
+            let count = (part.record_slots.len() as u32).to_le_bytes();
+            self.payload[count_offset..count_offset + 4].copy_from_slice(&count);
         }
         (self.payload, self.parts)
     }
 
-    /// Creates a proposal from staged records when their transaction commits.
-    pub fn from_staged(staged: &[u8], parts: &[BatchPart], txn: [u8; 16]) -> Self {
+    /// Creates a proposal from the records of a Prepare when their transaction commits.
+    pub fn from_prepared_batch(batch_payload: &[u8], parts: &[BatchPart], txn: [u8; 16]) -> Self {
         // The write permit was checked when the records were prepared.
-        Proposal::new(WritePermit::read_only(), staged.to_vec(), parts.to_vec(), Some(txn))
+        Proposal::new(WritePermit::read_only(), batch_payload.to_vec(), parts.to_vec(), Some(txn))
     }
 }

@@ -7,10 +7,10 @@
 use std::fmt::Debug;
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, ShortVec, fields};
+use crate::disk::fields::{BinaryField, U16PrefixedVec, impl_binary_field};
 use crate::error::Result;
 use crate::proof::Hash;
-use crate::shard::entry::{EntryReader, TAG_SIGNED};
+use crate::shard::entry::{EntryReader, TAG_SIGNING_ENTRY};
 
 /// The size and the root of a Merkle log, which a checkpoint signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,15 +20,15 @@ pub struct TreeHead {
     /// Merkle root over these leaves.
     pub root: Hash,
 }
-fields!(TreeHead { size, root });
+impl_binary_field!(TreeHead { size, root });
 
 /// Maximum number of checkpoints in one entry. The entry stores their number in 16 bits.
 pub const HEADS_PER_ENTRY_MAX: usize = 10_000;
 
 /// Encodes an entry.
-pub fn encode_signing_entry(all: &[(CollectionId, TreeHead)]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(3 + all.len() * 56);
-    (TAG_SIGNED, ShortVec(all.to_vec())).put(&mut out);
+pub fn encode_signing_entry(tree_heads: &[(CollectionId, TreeHead)]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(3 + tree_heads.len() * 56);
+    (TAG_SIGNING_ENTRY, U16PrefixedVec(tree_heads.to_vec())).encode_to(&mut out);
     out
 }
 
@@ -36,9 +36,9 @@ pub fn encode_signing_entry(all: &[(CollectionId, TreeHead)]) -> Vec<u8> {
 pub(in crate::shard) fn decode_signing_entry(
     reader: &mut EntryReader<'_>,
 ) -> Result<Vec<(CollectionId, TreeHead)>> {
-    let ShortVec(all) = reader.get()?;
+    let U16PrefixedVec(tree_heads) = reader.read_field()?;
     reader.expect_end()?;
-    Ok(all)
+    Ok(tree_heads)
 }
 
 impl TreeHead {

@@ -18,11 +18,11 @@ pub struct PacedQueue {
     /// A pause takes this many times as long as the work before it.
     pause_factor: u64,
     /// Wakes the workers; `None` if the database is read-only.
-    signal: Option<Arc<EventCount>>,
+    work_signal: Option<Arc<EventCount>>,
     /// Any thread adds collections, and workers take them. The lock is not held during a step.
     queue: Mutex<Queue>,
     /// Collections whose new descriptor is not published yet. A worker that began now would see the old one.
-    unpublished: Mutex<Vec<QueuedStep>>,
+    unpublished_steps: Mutex<Vec<QueuedStep>>,
 }
 
 /// A collection that needs a step.
@@ -39,7 +39,7 @@ struct Queue {
     /// At most one step for each collection, oldest first.
     waiting: VecDeque<QueuedStep>,
     /// The number of steps in progress.
-    running: usize,
+    running_count: usize,
     /// The end of the pause, in monotonic microseconds.
     paused_until_us: Option<u64>,
 }
@@ -48,15 +48,15 @@ impl PacedQueue {
     pub(in crate::shard) fn new(
         clock: Arc<dyn Clock>,
         pause_factor: u64,
-        signal: Option<Arc<EventCount>>,
+        work_signal: Option<Arc<EventCount>>,
     ) -> Self {
-        let (queue, unpublished) = Default::default();
-        PacedQueue { clock, pause_factor, signal, queue, unpublished }
+        let (queue, unpublished_steps) = Default::default();
+        PacedQueue { clock, pause_factor, work_signal, queue, unpublished_steps }
     }
 
     /// Queues a collection, and wakes the workers. Urgent work ignores the pause.
     pub(in crate::shard) fn add(&self, id: CollectionId, is_urgent: bool) {
-        let Some(signal) = &self.signal else { return };
+        let Some(signal) = &self.work_signal else { return };
         {
             let mut queue = self.queue.lock();
             match queue.waiting.iter_mut().find(|step| step.id == id) {
@@ -69,40 +69,40 @@ impl PacedQueue {
 
     /// Like [`PacedQueue::add`], but only after the next state of the shard is published.
     pub(in crate::shard) fn add_when_published(&self, id: CollectionId, is_urgent: bool) {
-        self.unpublished.lock().push(QueuedStep { id, is_urgent });
+        self.unpublished_steps.lock().push(QueuedStep { id, is_urgent });
     }
 
     /// Queues the collections that have waited for the next published state of the shard.
     pub(in crate::shard) fn on_published(&self) {
-        let due = std::mem::take(&mut *self.unpublished.lock());
+        let due = std::mem::take(&mut *self.unpublished_steps.lock());
         due.into_iter().for_each(|step| self.add(step.id, step.is_urgent));
     }
 
     /// Calls `step` for the next due collection for which `accepts` is true. `step` returns whether that collection
     /// needs another step. Returns false if nothing was due.
-    pub(in crate::shard) fn run(
+    pub(in crate::shard) fn run_next_step(
         &self,
         accepts: impl Fn(CollectionId) -> bool,
         step: impl FnOnce(CollectionId) -> bool,
     ) -> bool {
-        let next = || {
+        let take_next_step = || {
             let mut queue = self.queue.lock();
             let is_due = |step: &QueuedStep| {
                 (step.is_urgent || queue.paused_until_us.is_none()) && accepts(step.id)
             };
-            let at = queue.waiting.iter().position(is_due)?;
-            queue.running += 1;
-            queue.waiting.remove(at)
+            let index = queue.waiting.iter().position(is_due)?;
+            queue.running_count += 1;
+            queue.waiting.remove(index)
         };
-        let Some(QueuedStep { id, is_urgent }) = next() else { return false };
-        let began_us = self.clock.monotonic_us();
+        let Some(QueuedStep { id, is_urgent }) = take_next_step() else { return false };
+        let started_us = self.clock.monotonic_us();
         if step(id) {
             self.add(id, is_urgent);
         }
         let now_us = self.clock.monotonic_us();
-        let pause_us = now_us.saturating_sub(began_us) * self.pause_factor;
+        let pause_us = now_us.saturating_sub(started_us) * self.pause_factor;
         let mut queue = self.queue.lock();
-        queue.running -= 1;
+        queue.running_count -= 1;
         queue.paused_until_us = (!is_urgent && pause_us > 0).then_some(now_us + pause_us);
         true
     }
@@ -116,14 +116,14 @@ impl PacedQueue {
         }
         queue.paused_until_us = None;
         drop(queue);
-        self.signal.iter().for_each(|signal| signal.notify());
+        self.work_signal.iter().for_each(|signal| signal.notify());
         None
     }
 
     /// Makes all waiting work urgent. Returns true if no work is waiting or running.
-    pub fn expedite(&self) -> bool {
+    pub fn expedite_and_check_idle(&self) -> bool {
         let mut queue = self.queue.lock();
         queue.waiting.iter_mut().for_each(|step| step.is_urgent = true);
-        queue.waiting.is_empty() && queue.running == 0
+        queue.waiting.is_empty() && queue.running_count == 0
     }
 }

@@ -1,6 +1,6 @@
 //! Which collections are repaired while the database is opened.
 
-use crate::collection::{CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionStatus};
 
 /// The collections that are repaired while the database is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum RepairScope {
 
 impl RepairScope {
     /// Whether the collection of `descriptor` is repaired.
-    pub fn covers(&self, descriptor: &Descriptor) -> bool {
+    pub fn covers(&self, descriptor: &CollectionDescriptor) -> bool {
         match self {
             RepairScope::All | RepairScope::Restored => true,
             RepairScope::Named(name) => {

@@ -21,15 +21,15 @@ pub struct SharedResources {
     /// The one block cache of all shards.
     pub(in crate::shard) cache: Arc<BlockCache>,
     /// The common limit of the file pools, of which each shard has its own.
-    pub(in crate::shard) handles: Arc<SharedFileLimit>,
+    pub(in crate::shard) file_limit: Arc<SharedFileLimit>,
     /// The memory of the memtables of all shards.
-    memtables: Arc<TotalUsage>,
+    total_memtable_usage: Arc<TotalUsage>,
     /// The memory of the pending records of all shards.
-    pending: Arc<TotalUsage>,
+    total_pending_usage: Arc<TotalUsage>,
     /// Notified when one of the shards has work for its workers.
     pub(crate) work_signal: Arc<EventCount>,
     /// How often the memory was found to be full. The workers of all shards then try to free memory.
-    shortages: AtomicU64,
+    shortage_count: AtomicU64,
     /// Whether the memtables exceeded their budget at the last check.
     is_over_budget: AtomicBool,
 }
@@ -39,33 +39,33 @@ impl SharedResources {
     pub fn new(tuning: &Tuning) -> Self {
         SharedResources {
             cache: Arc::new(BlockCache::new(tuning.cache_bytes())),
-            handles: Arc::new(SharedFileLimit::new(tuning.file_handles_max)),
-            memtables: Arc::default(),
-            pending: Arc::default(),
+            file_limit: Arc::new(SharedFileLimit::new(tuning.file_handles_max)),
+            total_memtable_usage: Arc::default(),
+            total_pending_usage: Arc::default(),
             work_signal: Arc::default(),
-            shortages: AtomicU64::new(0),
+            shortage_count: AtomicU64::new(0),
             is_over_budget: AtomicBool::new(false),
         }
     }
 
     /// Returns a counter for the memtables of one more shard.
-    pub(in crate::shard) fn memtables(&self) -> MemoryUsage {
-        MemoryUsage::shared(&self.memtables)
+    pub(in crate::shard) fn new_memtable_usage(&self) -> MemoryUsage {
+        MemoryUsage::new_shared(&self.total_memtable_usage)
     }
 
     /// Returns a counter for the records of one more shard that are not in its ledger yet.
-    pub(in crate::shard) fn pending(&self) -> MemoryUsage {
-        MemoryUsage::shared(&self.pending)
+    pub(in crate::shard) fn new_pending_usage(&self) -> MemoryUsage {
+        MemoryUsage::new_shared(&self.total_pending_usage)
     }
 
     /// Returns how often the memory was found to be full.
-    pub(crate) fn shortages(&self) -> u64 {
-        self.shortages.load(Ordering::Acquire)
+    pub(crate) fn memory_shortage_count(&self) -> u64 {
+        self.shortage_count.load(Ordering::Acquire)
     }
 
     /// Wakes the workers of all shards, so that they try to free memory.
-    pub(in crate::shard) fn report_shortage(&self) {
-        self.shortages.fetch_add(1, Ordering::AcqRel);
+    pub(in crate::shard) fn report_memory_shortage(&self) {
+        self.shortage_count.fetch_add(1, Ordering::AcqRel);
         self.work_signal.notify();
     }
 
@@ -75,7 +75,7 @@ impl SharedResources {
         if self.is_over_budget.swap(is_over_budget, Ordering::AcqRel) != is_over_budget
             && is_over_budget
         {
-            self.report_shortage();
+            self.report_memory_shortage();
         }
     }
 }
@@ -87,7 +87,7 @@ struct TotalUsage {
     /// differ for a moment.
     bytes: AtomicU64,
     /// The number of shards that share the budget. Each `MemoryUsage` counts until it is dropped.
-    shards: AtomicU64,
+    shard_count: AtomicU64,
 }
 
 /// The memory that one shard uses for one purpose.
@@ -100,8 +100,8 @@ pub struct MemoryUsage {
 }
 
 impl MemoryUsage {
-    fn shared(total: &Arc<TotalUsage>) -> Self {
-        total.shards.fetch_add(1, Ordering::Relaxed);
+    fn new_shared(total: &Arc<TotalUsage>) -> Self {
+        total.shard_count.fetch_add(1, Ordering::Relaxed);
         MemoryUsage { shard_bytes: AtomicU64::new(0), total: Some(total.clone()) }
     }
 
@@ -136,19 +136,20 @@ impl MemoryUsage {
     /// only uses its reserve does not wait.
     pub fn must_stall(&self, bytes_max: u64) -> bool {
         self.total_bytes() > bytes_max
-            && self.shard_bytes() > self.fair_share(bytes_max) / RESERVE_DIVISOR
+            && self.shard_bytes() > self.fair_share_bytes(bytes_max) / RESERVE_DIVISOR
     }
 
     /// Whether this shard uses so much that it has to free memory. If all shards together use more than `bytes_max`,
     /// this is true for at least one of them.
     pub fn must_flush(&self, bytes_max: u64) -> bool {
-        self.total_bytes() > bytes_max && self.shard_bytes() >= self.fair_share(bytes_max)
+        self.total_bytes() > bytes_max && self.shard_bytes() >= self.fair_share_bytes(bytes_max)
     }
 
     /// An equal share of `bytes` for each shard. All of it if the shard has the budget for itself.
-    fn fair_share(&self, bytes: u64) -> u64 {
-        let shards = self.total.as_ref().map_or(1, |total| total.shards.load(Ordering::Relaxed));
-        bytes / shards.max(1)
+    fn fair_share_bytes(&self, bytes: u64) -> u64 {
+        let shard_count =
+            self.total.as_ref().map_or(1, |total| total.shard_count.load(Ordering::Relaxed));
+        bytes / shard_count.max(1)
     }
 }
 
@@ -156,13 +157,13 @@ impl Drop for MemoryUsage {
     fn drop(&mut self) {
         self.remove(self.shard_bytes());
         if let Some(total) = &self.total {
-            total.shards.fetch_sub(1, Ordering::Relaxed);
+            total.shard_count.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -180,7 +181,7 @@ mod tests {
     #[test]
     fn the_largest_shard_makes_room_and_small_ones_continue() {
         let resources = SharedResources::new(&Tuning::for_memory(1 << 20));
-        let shards: Vec<MemoryUsage> = (0..4).map(|_| resources.memtables()).collect();
+        let shards: Vec<MemoryUsage> = (0..4).map(|_| resources.new_memtable_usage()).collect();
         shards[0].add(990);
         assert!(shards.iter().all(|shard| !shard.must_stall(1000) && !shard.must_flush(1000)));
         // The reserve of each shard is 1000 / 4 / 8 bytes.
@@ -196,8 +197,8 @@ mod tests {
     #[test]
     fn a_closed_shard_leaves_its_memory_to_the_others() {
         let resources = SharedResources::new(&Tuning::for_memory(1 << 20));
-        let closed = resources.pending();
-        let open = resources.pending();
+        let closed = resources.new_pending_usage();
+        let open = resources.new_pending_usage();
         closed.add(700);
         open.add(400);
         assert_eq!((open.total_bytes(), open.must_stall(1000)), (1100, true));

@@ -10,7 +10,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::{BackgroundMode, supervision};
-use crate::limits::{WORKER_RETRIES_MS_MAX, WORKER_STALL_MS_MAX};
+use crate::limits::{WORKER_RETRY_WAIT_MS_MAX, WORKER_STALL_MS_MAX};
 use crate::shard::environment::ShardEnv;
 
 /// Interval between two checks of the workers. A worker that retries after a full disk sends no notification.
@@ -40,14 +40,14 @@ struct Worker {
     /// When the worker began its current work, in monotonic microseconds. `None` if it is idle.
     busy_since_us: Option<u64>,
     /// Time and error of its last failure. The worker retries after such a failure.
-    failure: Option<(u64, Error)>,
+    last_failure: Option<(u64, Error)>,
 }
 
 impl WorkerHealth {
     /// Registers a worker that is about to start. Returns its number.
     pub fn register(&self, name: &'static str) -> usize {
         let mut workers = self.workers.lock();
-        workers.push(Worker { name, is_running: true, busy_since_us: None, failure: None });
+        workers.push(Worker { name, is_running: true, busy_since_us: None, last_failure: None });
         workers.len() - 1
     }
 
@@ -63,16 +63,17 @@ impl WorkerHealth {
 
     /// Records a failure after which the worker retries.
     pub fn record_failure(&self, worker: usize, now_us: u64, error: &Error) {
+        // `again` clones the error for another caller.
         let failure = (now_us, error.again());
-        self.workers.lock()[worker].failure = Some(failure);
+        self.workers.lock()[worker].last_failure = Some(failure);
     }
 
     /// The error of a worker that has met a full disk a moment ago.
-    pub fn recent_disk_full(&self, now_us: u64) -> Option<Error> {
+    pub fn recent_disk_full_error(&self, now_us: u64) -> Option<Error> {
         let workers = self.workers.lock();
-        let mut failures = workers.iter().filter_map(|worker| worker.failure.as_ref());
-        let found = failures.find(|(at_us, error)| {
-            error.code() == Code::StorageFull && now_us < at_us + RECENT_FAILURE_US
+        let mut failures = workers.iter().filter_map(|worker| worker.last_failure.as_ref());
+        let found = failures.find(|(failed_at_us, error)| {
+            error.code() == Code::StorageFull && now_us < failed_at_us + RECENT_FAILURE_US
         });
         found.map(|(_, error)| error.again())
     }
@@ -87,26 +88,27 @@ impl WorkerHealth {
         self.progress_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Checks the workers for a caller that waits for `awaited`. Nothing was finished since `since_us`.
-    fn check(&self, awaited: &str, since_us: u64, now_us: u64) -> Result<()> {
+    /// Checks the workers for a caller that waits for `wait_description`. Nothing was finished since `since_us`.
+    fn check_progress(&self, wait_description: &str, since_us: u64, now_us: u64) -> Result<()> {
         let stalled_us = now_us.saturating_sub(since_us);
         if stalled_us < SHUTDOWN_GRACE_US {
             return Ok(());
         }
         let workers = self.workers.lock();
         if !workers.iter().any(|worker| worker.is_running) {
-            let detail = format!("the database was closed while a call waited for {awaited}");
+            let detail =
+                format!("the database was closed while a call waited for {wait_description}");
             return Err(Error::new(Code::Closed, detail));
         }
-        if stalled_us >= WORKER_RETRIES_MS_MAX * 1000 {
-            for Worker { name, failure, .. } in workers.iter() {
-                let Some((at_us, error)) = failure else { continue };
-                if *at_us >= since_us {
+        if stalled_us >= WORKER_RETRY_WAIT_MS_MAX * 1000 {
+            for Worker { name, last_failure: failure, .. } in workers.iter() {
+                let Some((failed_at_us, error)) = failure else { continue };
+                if *failed_at_us >= since_us {
                     let detail = format!(
-                        "{} (worker {name}, while a call waited for {awaited})",
+                        "{} (worker {name}, while a call waited for {wait_description})",
                         error.detail()
                     );
-                    return Err(error.reworded(detail));
+                    return Err(error.with_detail(detail));
                 }
             }
         }
@@ -117,7 +119,7 @@ impl WorkerHealth {
         Err(Error::new(
             Code::Timeout,
             format!(
-                "no worker finished anything for {} s while a call waited for {awaited}: {}; check \
+                "no worker finished anything for {} s while a call waited for {wait_description}: {}; check \
                  whether the disk responds",
                 stalled_us / 1_000_000,
                 states.join(", ")
@@ -144,45 +146,45 @@ impl Worker {
 
 impl ShardEnv {
     /// Blocks until `poll` returns a value. `poll` is called again after each progress of a worker, and must not wait
-    /// for a worker itself. If the database has no worker threads, `work` is called to do the background work.
+    /// for a worker itself. If the database has no worker threads, `run_work_inline` is called to do the background work.
     ///
-    /// `awaited` completes the phrase "a call waited for …" in error messages. Possible errors:
+    /// `wait_description` completes the phrase "a call waited for …" in error messages. Possible errors:
     /// - the error that has disabled all writes;
     /// - `closed`;
     /// - the error of a worker that keeps failing, such as `storage_full`;
     /// - `timeout`.
     pub fn wait_for_workers<T>(
         &self,
-        awaited: &str,
+        wait_description: &str,
         mut poll: impl FnMut() -> Result<Option<T>>,
-        mut work: impl FnMut() -> Result<()>,
+        mut run_work_inline: impl FnMut() -> Result<()>,
     ) -> Result<T> {
-        let finished = || self.workers.progress_count.load(Ordering::Relaxed);
-        let mut seen_finished = finished();
-        let mut since_us = self.host.clock.monotonic_us();
+        let progress_count = || self.worker_health.progress_count.load(Ordering::Relaxed);
+        let mut last_progress_count = progress_count();
+        let mut last_progress_us = self.host.clock.monotonic_us();
         loop {
             self.check_healthy()?;
-            let seen = self.progress_signal.count();
+            let seen_notification_count = self.progress_signal.count();
             if let Some(value) = poll()? {
                 return Ok(value);
             }
-            if self.host.background == BackgroundMode::Manual {
-                work()?;
+            if self.host.background_mode == BackgroundMode::Manual {
+                run_work_inline()?;
                 continue;
             }
             self.work_signal.notify();
-            supervision::release_cpu();
-            self.progress_signal.wait(seen, Some(POLL_INTERVAL));
+            supervision::release_cpu_permit();
+            self.progress_signal.wait(seen_notification_count, Some(POLL_INTERVAL));
             let now_us = self.host.clock.monotonic_us();
-            if finished() != seen_finished {
-                seen_finished = finished();
-                since_us = now_us;
+            if progress_count() != last_progress_count {
+                last_progress_count = progress_count();
+                last_progress_us = now_us;
             }
-            self.workers.check(awaited, since_us, now_us)?;
+            self.worker_health.check_progress(wait_description, last_progress_us, now_us)?;
         }
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -19,7 +19,7 @@ use crate::shard::commit::admin_op::{AdminOp, add_admin_leaf};
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::erasure::postponed;
-use crate::shard::erasure::retention::{RetentionChecker, days_us};
+use crate::shard::erasure::retention::{RetentionChecker, days_to_us};
 use crate::shard::retention_stats::DeletionCounts;
 use crate::shard::state::CollectionView;
 
@@ -30,24 +30,24 @@ const LEAVES_PER_STEP: u64 = 20_000;
 #[derive(Default)]
 pub(in crate::shard) struct RecordExpiry {
     /// The number of collections whose records expire. It is updated when a descriptor is applied.
-    collection_count: AtomicU64,
+    expiring_collection_count: AtomicU64,
     /// The collection that the last step has examined, and where to continue in it. `None` between two rounds.
     cursor: Mutex<Option<(CollectionId, Option<u64>)>>,
 }
 
 impl RecordExpiry {
     /// Updates the number after the settings of one collection have changed.
-    pub fn update_count(&self, was_expiring: bool, is_expiring: bool) {
+    pub fn update_expiring_collection_count(&self, was_expiring: bool, is_expiring: bool) {
         match (was_expiring, is_expiring) {
-            (false, true) => drop(self.collection_count.fetch_add(1, Ordering::AcqRel)),
-            (true, false) => drop(self.collection_count.fetch_sub(1, Ordering::AcqRel)),
+            (false, true) => drop(self.expiring_collection_count.fetch_add(1, Ordering::AcqRel)),
+            (true, false) => drop(self.expiring_collection_count.fetch_sub(1, Ordering::AcqRel)),
             _ => {}
         }
     }
 
     /// Whether any collection has records that expire.
-    pub fn has_collections(&self) -> bool {
-        self.collection_count.load(Ordering::Acquire) > 0
+    pub fn has_expiring_collections(&self) -> bool {
+        self.expiring_collection_count.load(Ordering::Acquire) > 0
     }
 
     /// Whether a round through all collections has begun and not ended.
@@ -64,36 +64,38 @@ impl RecordExpiry {
     /// through all collections.
     pub fn run_step(&self, admin_op: &AdminOp<'_>) -> Result<bool> {
         let state = admin_op.shard.snapshot();
-        let last = *self.cursor.lock();
-        let is_due = |id: &CollectionId| match last {
-            Some((last, Some(_))) => *id >= last,
-            Some((last, None)) => *id > last,
+        let cursor = *self.cursor.lock();
+        let is_ahead_of_cursor = |id: &CollectionId| match cursor {
+            Some((cursor_id, Some(_))) => *id >= cursor_id,
+            Some((cursor_id, None)) => *id > cursor_id,
             None => true,
         };
-        let ids = state.names.values().copied();
-        let awaits_expiry = |id| state.live(id).is_some_and(|view| view.descriptor.awaits_expiry());
-        let Some(id) = ids.filter(|id| is_due(id) && awaits_expiry(*id)).min() else {
+        let ids = state.ids_by_name.values().copied();
+        let awaits_expiry =
+            |id| state.live_view(id).is_some_and(|view| view.descriptor.needs_expiry());
+        let Some(id) = ids.filter(|id| is_ahead_of_cursor(id) && awaits_expiry(*id)).min() else {
             self.end_round();
             return Ok(false);
         };
-        let from_seq = last.filter(|(last, _)| *last == id).and_then(|(_, seq)| seq).unwrap_or(0);
+        let from_seq =
+            cursor.filter(|(cursor_id, _)| *cursor_id == id).and_then(|(_, seq)| seq).unwrap_or(0);
         if from_seq == 0 {
-            match postponed::erase_due(admin_op, id) {
+            match postponed::erase_due_records(admin_op, id) {
                 Err(error) if error.code() == Code::Corrupt => {
-                    admin_op.shard.env.pool.damages().report(&error);
+                    admin_op.shard.env.file_pool.damage_registry().report(&error);
                 }
                 // The next round tries again.
-                Err(error) if admin_op.shard.env.archive.is_cause_of(&error) => {}
-                erased => erased?,
+                Err(error) if admin_op.shard.env.archive.is_likely_cause_of(&error) => {}
+                result => result?,
             }
         }
         let next_seq = match erase_expired(admin_op, id, from_seq) {
             // An error would disable the writes of all collections.
             Err(error) if error.code() == Code::Corrupt => {
-                admin_op.shard.env.pool.damages().report(&error);
+                admin_op.shard.env.file_pool.damage_registry().report(&error);
                 None
             }
-            Err(error) if admin_op.shard.env.archive.is_cause_of(&error) => None,
+            Err(error) if admin_op.shard.env.archive.is_likely_cause_of(&error) => None,
             next_seq => next_seq?,
         };
         *self.cursor.lock() = Some((id, next_seq));
@@ -104,9 +106,9 @@ impl RecordExpiry {
 /// Expired records of a collection.
 struct ExpiredRecords {
     positions: Positions,
-    records: u64,
+    record_count: u64,
     /// The records among them that are the newest revisions of their keys, in ascending order.
-    newest_seqs: Vec<u64>,
+    newest_revision_seqs: Vec<u64>,
     /// Where to continue. `None` if no later record has expired.
     next_seq: Option<u64>,
 }
@@ -121,14 +123,15 @@ impl ExpiredRecords {
     ) -> Result<Self> {
         let collection = &view.collection;
         let settings = &view.descriptor.settings;
-        let end_seq = view
-            .seq_at_time(times.for_max_age_us.saturating_sub(days_us(settings.retain_max_days)))?;
+        let end_seq = view.seq_at_time(
+            times.time_for_expiry_us.saturating_sub(days_to_us(settings.retain_max_days)),
+        )?;
         let retention = RetentionChecker::at_time(view, shard, times.for_min_age_us)?;
-        let erased = collection.erasures.load_full();
+        let erasures = collection.erasures.load_full();
         let mut expired = ExpiredRecords {
             positions: Positions::default(),
-            records: 0,
-            newest_seqs: Vec::new(),
+            record_count: 0,
+            newest_revision_seqs: Vec::new(),
             next_seq: None,
         };
         let mut reader = collection.ledger.reader();
@@ -137,27 +140,28 @@ impl ExpiredRecords {
             if seq >= end_seq {
                 return Ok(expired);
             }
-            if erased.contains(seq) {
+            if erasures.contains(seq) {
                 // Skip the run of erased records without reading them.
-                let runs = erased.positions.runs();
+                let runs = erasures.positions.runs();
                 seq = runs[runs.partition_point(|(_, last)| *last < seq)].1 + 1;
                 continue;
             }
             match collection.try_read_with(&mut reader, seq) {
                 Ok(Some(leaf)) if leaf.kind == LeafKind::Record => {
                     // The earlier revisions of a personal key must be erased first (`read/keys.rs`).
-                    let is_kept =
-                        |before| !erased.contains(before) && !expired.positions.contains(before);
+                    let is_not_erased = |prev_seq| {
+                        !erasures.contains(prev_seq) && !expired.positions.contains(prev_seq)
+                    };
                     let must_wait =
-                        collection.has_personal_keys && leaf.prev_seq.is_some_and(is_kept);
+                        collection.has_personal_keys && leaf.prev_seq.is_some_and(is_not_erased);
                     if !must_wait && retention.may_erase(&leaf)? {
                         expired.positions.push_last(seq);
-                        expired.records += 1;
+                        expired.record_count += 1;
                         let key = leaf.key.unwrap_or_default();
                         if !settings.revisions
-                            || collection.is_newest_of(&key, seq, view.end_seq)?
+                            || collection.is_newest_revision_of(&key, seq, view.end_seq)?
                         {
-                            expired.newest_seqs.push(seq);
+                            expired.newest_revision_seqs.push(seq);
                         }
                     }
                 }
@@ -181,20 +185,21 @@ impl ExpiredRecords {
     /// The number of keys that have no readable newest revision after the erasure. `view` is the view in which the
     /// records were found, and `current` the newest one.
     fn erased_key_count(&self, view: &CollectionView, current: &CollectionView) -> Result<u64> {
-        let mut keys = self.newest_seqs.len() as u64;
+        let mut key_count = self.newest_revision_seqs.len() as u64;
         if !view.descriptor.settings.revisions {
-            return Ok(keys);
+            return Ok(key_count);
         }
         for seq in view.end_seq..current.end_seq {
-            let leaf = match current.collection.read_leaf(seq) {
-                // The header of a block that is not written yet cannot be read.
+            let leaf = match current.collection.read_leaf_without_body(seq) {
+                // The header of a block that is not written yet cannot be read. That error names no file (`place`).
                 Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
                 leaf => leaf?,
             };
-            let supersedes_expired = |prev_seq| self.newest_seqs.binary_search(&prev_seq).is_ok();
-            keys -= u64::from(leaf.prev_seq.is_some_and(supersedes_expired));
+            let supersedes_expired =
+                |prev_seq| self.newest_revision_seqs.binary_search(&prev_seq).is_ok();
+            key_count -= u64::from(leaf.prev_seq.is_some_and(supersedes_expired));
         }
-        Ok(keys)
+        Ok(key_count)
     }
 }
 
@@ -202,43 +207,48 @@ impl ExpiredRecords {
 /// end.
 fn erase_expired(admin_op: &AdminOp<'_>, id: CollectionId, from_seq: u64) -> Result<Option<u64>> {
     let shard = admin_op.shard;
-    let Some(times) = shard.clock().trusted_times() else { return Ok(None) };
-    let find = |view: &CollectionView| {
-        let expires = view.descriptor.settings.retain_max_days > 0;
-        expires.then(|| ExpiredRecords::find(shard, view, from_seq, times)).transpose()
+    let Some(times) = shard.clock_guard().trusted_times() else { return Ok(None) };
+    let find_expired = |view: &CollectionView| {
+        let has_max_age = view.descriptor.settings.retain_max_days > 0;
+        has_max_age.then(|| ExpiredRecords::find(shard, view, from_seq, times)).transpose()
     };
-    let Some((view, Some(expired))) = admin_op.read_collection(id, find)? else { return Ok(None) };
+    let Some((view, Some(expired))) = admin_op.read_collection(id, find_expired)? else {
+        return Ok(None);
+    };
     let (view, collection) = (&view, &view.collection);
-    if expired.records == 0 {
+    if expired.record_count == 0 {
         return Ok(expired.next_seq);
     }
     // The rules are those with which the records were found, because `admin_op` excludes changes of settings and holds.
     let _collection_guard = collection.collection_lock.write();
     let state = shard.snapshot();
-    let Some(current) = state.live(id) else { return Ok(None) };
-    if state.two_phase.prepared_in(id).is_some() {
+    let Some(current) = state.live_view(id) else { return Ok(None) };
+    if state.two_phase.any_prepared_in(id).is_some() {
         // Its records may become the newest revisions at any time. They do not hold the collection lock.
         return Ok(None);
     }
-    let erased = collection.erasures.load_full();
+    let erasures = collection.erasures.load_full();
     let mut runs = expired.positions.runs().iter();
-    if runs.any(|(first, last)| erased.positions.meets(*first, last + 1)) {
+    // `meets` says whether the set has a position in this half-open range.
+    if runs.any(|(first, last)| erasures.positions.meets(*first, last + 1)) {
         // A user has erased some of them meanwhile.
         return Ok(Some(from_seq));
     }
     collection.check_appendable()?;
-    let keys = expired.erased_key_count(view, current)?;
+    let key_count = expired.erased_key_count(view, current)?;
     let reason = expiry_reason(view.descriptor.settings.retain_max_days);
-    let ExpiredRecords { positions, records, next_seq, .. } = expired;
-    let erasure = Erasure { positions, records, keys, reason };
+    let ExpiredRecords { positions, record_count, next_seq, .. } = expired;
+    let erasure = Erasure { positions, records: record_count, keys: key_count, reason };
     let mut batch = BatchBuilder::new(admin_op.permit, None);
-    batch.begin_part(id);
+    batch.begin_collection_part(id);
     add_admin_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
     shard.commit(CommitWork::Write(batch.finish()))?;
-    shard.retention_stats.record(&view.descriptor.name, DeletionCounts { records, collections: 0 });
+    shard
+        .retention_stats
+        .record(&view.descriptor.name, DeletionCounts { records: record_count, collections: 0 });
     Ok(next_seq)
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

@@ -2,14 +2,14 @@
 //! the entries that wrote them: in its segments, in old segments that are kept for reuse, and in the unused part of a
 //! reused one.
 //!
-//! `LogCleaner::erase_log` takes these steps:
+//! `LogCleaner::remove_logged_entries_from_wal` takes these steps:
 //! 1. Begin a new segment in a new file. From now on, earlier segments are deleted instead of reused.
 //! 2. End all blocks and make a restart point, so that no entry of an earlier segment is needed any more.
 //! 3. Delete the earlier segments, oldest first.
 //!
 //! No file records that this is under way. The entry that orders an erasure follows the documents in the log, and
 //! segments are deleted in order. So after a crash, a log that still contains erased documents also contains this
-//! entry. The next opening finds it (`orders_erasure`) and repeats the steps.
+//! entry. The next opening finds it (`is_erasure_entry`) and repeats the steps.
 //!
 //! The nodes of a cluster share one log, and each of them keeps entries that others may need. So a node deletes its
 //! segments in the background, as soon as no other node lacks their entries. After a time limit it deletes them
@@ -35,12 +35,12 @@ pub(crate) struct LogCleaner {
     completed_count: AtomicU64,
     /// Held by the thread that removes them.
     cleaning_lock: Mutex<()>,
-    /// Of a replica: the removals from the replicated log that are not complete, the oldest first.
+    /// On a replica: the incomplete removals from the Raft log, the oldest first.
     raft_removals: Mutex<VecDeque<RaftLogRemoval>>,
     /// How long a leader keeps their entries for other nodes, in microseconds.
     follower_timeout_us: AtomicU64,
     /// When this node last sent ledgers to another one, in monotonic microseconds.
-    last_copy_us: AtomicU64,
+    last_ledger_copy_us: AtomicU64,
 }
 
 /// A removal from the replicated log.
@@ -49,7 +49,7 @@ struct RaftLogRemoval {
     /// The last entry that has to be removed.
     last_index: u64,
     /// When it began, in monotonic microseconds.
-    begun_us: u64,
+    started_us: u64,
 }
 
 impl Default for LogCleaner {
@@ -60,7 +60,7 @@ impl Default for LogCleaner {
             cleaning_lock: Mutex::default(),
             raft_removals: Mutex::default(),
             follower_timeout_us: AtomicU64::new(u64::from(ERASURE_WAIT_S_DEFAULT) * 1_000_000),
-            last_copy_us: AtomicU64::new(0),
+            last_ledger_copy_us: AtomicU64::new(0),
         }
     }
 }
@@ -85,32 +85,32 @@ impl LogCleaner {
     /// begin.
     pub(in crate::shard) fn waiting_since_us(&self, now_us: u64) -> Option<u64> {
         let due_us = self.is_due().then_some(now_us);
-        self.raft_removals.lock().front().map(|oldest| oldest.begun_us).or(due_us)
+        self.raft_removals.lock().front().map(|oldest| oldest.started_us).or(due_us)
     }
 
-    pub(in crate::shard) fn set_follower_timeout_us(&self, wait_us: u64) {
-        self.follower_timeout_us.store(wait_us, Ordering::Relaxed);
+    pub(in crate::shard) fn set_follower_timeout_us(&self, timeout_us: u64) {
+        self.follower_timeout_us.store(timeout_us, Ordering::Relaxed);
     }
 
     /// Records that another node is copying the ledgers of this one. It needs all entries since the beginning of its
     /// copy, so the time limit begins again. Otherwise a copy that takes longer than the limit might never succeed.
     #[cfg(feature = "cluster")]
-    pub fn on_ledger_copy(&self, now_us: u64) {
-        self.last_copy_us.store(now_us, Ordering::Relaxed);
+    pub fn record_ledger_copy_progress(&self, now_us: u64) {
+        self.last_ledger_copy_us.store(now_us, Ordering::Relaxed);
     }
 
     /// Removes everything that was logged before this call from all files of the log. Returns false if other nodes of
     /// the cluster may still need it. This node then removes it later, in the background.
-    pub fn erase_log(&self, shard: &Shard) -> Result<bool> {
+    pub fn remove_logged_entries_from_wal(&self, shard: &Shard) -> Result<bool> {
         let _guard = self.cleaning_lock.lock();
         // If this fails, the sealer tries again.
         self.request_cleaning();
         self.erase_now(shard)
     }
 
-    /// `LogCleaner::erase_log` if the log may contain erased documents.
+    /// `LogCleaner::remove_logged_entries_from_wal` if the log may contain erased documents.
     pub(in crate::shard) fn erase_if_due(&self, shard: &Shard) -> Result<()> {
-        if self.is_due() { self.erase_log(shard).map(drop) } else { Ok(()) }
+        if self.is_due() { self.remove_logged_entries_from_wal(shard).map(drop) } else { Ok(()) }
     }
 
     fn erase_now(&self, shard: &Shard) -> Result<bool> {
@@ -120,38 +120,37 @@ impl LogCleaner {
         if let Some(consensus) = consensus {
             let started_us = shard.env.host.clock.monotonic_us();
             let mut raft_removals = self.raft_removals.lock();
-            raft_removals.push_back(RaftLogRemoval {
-                last_index: consensus.begin_erasure()?,
-                begun_us: started_us,
-            });
+            raft_removals
+                .push_back(RaftLogRemoval { last_index: consensus.begin_erasure()?, started_us });
             drop(raft_removals);
             // The database may have had its own log before it joined the group.
-            wal::remove(&*shard.env.host.vfs, &shard.env.dir.join("log"))?;
+            wal::remove_log(&*shard.env.host.vfs, &shard.env.dir.join("log"))?;
             self.completed_count.store(requested_count, Ordering::Release);
             shard.env.work_signal.notify();
             return Ok(false);
         }
         // Begin a new WAL file, and make a restart point that frees all earlier ones.
-        let first_kept = {
+        let first_retained_generation = {
             let mut commit_state = shard.committer.lock_state();
-            commit_state.begin_log_file().inspect_err(|error| {
-                if commit_state.log().is_some_and(WalWriter::is_poisoned) {
+            commit_state.begin_log_segment_in_new_file().inspect_err(|error| {
+                if commit_state.wal().is_some_and(WalWriter::is_poisoned) {
                     shard.env.poison(error);
                 }
             })?;
-            commit_state.log().map(WalWriter::current_generation)
+            commit_state.wal().map(WalWriter::current_generation)
         };
         shard.seal_all()?;
         shard.make_restart_point()?;
         self.completed_count.store(requested_count, Ordering::Release);
         // A record that cannot be written to its ledger keeps its segment. A later restart point deletes the segment.
         let commit_state = shard.committer.lock_state();
-        let oldest =
-            commit_state.log().and_then(|log| log.segments().first().map(|(oldest, _)| *oldest));
-        Ok(oldest >= first_kept)
+        let oldest_generation = commit_state.wal().and_then(|log| {
+            log.segments().first().map(|(oldest_generation, _)| *oldest_generation)
+        });
+        Ok(oldest_generation >= first_retained_generation)
     }
 
-    /// Removes erased documents that `LogCleaner::erase_log` could not remove. Returns when to call this again, in
+    /// Removes erased documents that `LogCleaner::remove_logged_entries_from_wal` could not remove. Returns when to call this again, in
     /// monotonic microseconds.
     pub fn continue_erasure(&self, shard: &Shard) -> Result<Option<u64>> {
         if self.is_due()
@@ -166,7 +165,7 @@ impl LogCleaner {
         let last_index = {
             // No removal begins under this lock, so the result applies to all of them.
             let mut raft_removals = self.raft_removals.lock();
-            if consensus.has_erased()? {
+            if consensus.is_erasure_complete()? {
                 raft_removals.clear();
             }
             if let Some(last_index) =
@@ -178,15 +177,17 @@ impl LogCleaner {
             newest.last_index
         };
         // The log can be deleted up to the newest restart point.
-        if shard.is_leader() && shard.restart_point().applied < last_index {
+        if shard.is_leader() && shard.restart_point().applied_index < last_index {
             shard.seal_all()?;
         }
-        let mut restart = shard.sealer.lock();
-        shard.sealer.write_blocks_locked(shard.context(), &mut restart)?;
-        if restart.applied < last_index && shard.snapshot().last_index_in_ledgers() >= last_index {
-            shard.sealer.make_restart_point_locked(shard.context(), &mut restart)?;
+        let mut restart_point = shard.sealer.lock();
+        shard.sealer.write_blocks_locked(shard.context(), &mut restart_point)?;
+        if restart_point.applied_index < last_index
+            && shard.snapshot().last_index_in_ledgers() >= last_index
+        {
+            shard.sealer.make_restart_point_locked(shard.context(), &mut restart_point)?;
         } else {
-            consensus.release_up_to(restart.applied);
+            consensus.release_log_up_to(restart_point.applied_index);
         }
         Ok(Some(shard.env.host.clock.monotonic_us() + POLL_INTERVAL_US))
     }
@@ -198,12 +199,13 @@ impl LogCleaner {
         raft_removals: &mut VecDeque<RaftLogRemoval>,
         now_us: u64,
     ) -> Option<u64> {
-        let wait_us = self.follower_timeout_us.load(Ordering::Relaxed);
-        let copied_us = self.last_copy_us.load(Ordering::Relaxed);
-        let is_over =
-            |removal: &RaftLogRemoval| removal.begun_us.max(copied_us) + wait_us <= now_us;
-        let newest = raft_removals.iter().rposition(is_over)?;
-        raft_removals.drain(..newest);
+        let timeout_us = self.follower_timeout_us.load(Ordering::Relaxed);
+        let last_ledger_copy_us = self.last_ledger_copy_us.load(Ordering::Relaxed);
+        let is_overdue = |removal: &RaftLogRemoval| {
+            removal.started_us.max(last_ledger_copy_us) + timeout_us <= now_us
+        };
+        let newest_overdue = raft_removals.iter().rposition(is_overdue)?;
+        raft_removals.drain(..newest_overdue);
         raft_removals.front().map(|removal| removal.last_index)
     }
 }

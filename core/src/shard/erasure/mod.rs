@@ -1,5 +1,6 @@
-//! Making documents disappear: the rules that protect or expire records, and the removal of erased documents and
-//! purged collections from ledgers, tables and the log.
+//! Making documents disappear: the rules that protect or expire records, and the removal of erased documents
+//! and purged collections from ledgers, tables and the log. `postponed` has the erasures that wait for the
+//! end of a retention period or of a legal hold.
 
 mod apply;
 pub(crate) mod expiry;

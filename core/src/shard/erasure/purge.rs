@@ -1,6 +1,6 @@
 //! Purging a dropped collection. Record bodies and tables are deleted. Leaves and tiles stay, so that all proofs can
 //! still be verified. The purge is logged before anything is deleted. If a crash interrupts it, the next opening
-//! completes it. The caller then removes the documents from the log too (`LogCleaner::erase_log`).
+//! completes it. The caller then removes the documents from the log too (`LogCleaner::remove_logged_entries_from_wal`).
 //!
 //! Some damage prevents the deletion of the bodies in a file (`ledger/erasure/segment_rewrite.rs`). Only the call
 //! that drops the collection returns this as an error. Later purges accept it, and `verify` reports these files.
@@ -8,12 +8,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::collection::{CollectionId, CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::error::{Code, Result, Storage};
 use crate::host::BackgroundMode;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
-use crate::ledger::BodySlot;
+use crate::ledger::LedgerBodySlot;
 use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::lsm::{MemTable, Table, TableFiles, TableManifest, TableSet};
 use crate::proof::LeafKind;
@@ -23,20 +23,20 @@ use crate::shard::environment::ShardEnv;
 use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::retention_stats::DeletionCounts;
-use crate::shard::{Shard, derived};
+use crate::shard::{Shard, derived_files};
 
 /// How long the record bodies of a dropped collection are kept.
-pub const RETENTION: Duration = Duration::from_secs(16 * 24 * 3600);
+pub const DROPPED_COLLECTION_RETENTION: Duration = Duration::from_secs(16 * 24 * 3600);
 /// Interval between two checks for collections to purge.
 const ROUND_INTERVAL_US: u64 = 3_600_000_000;
 /// Delay before the next check if an administrative operation was in progress.
-const RETRY_US: u64 = 1_000_000;
+const RETRY_DELAY_US: u64 = 1_000_000;
 
 /// How long a purge waits for readers and workers that use the tables. Then it deletes the files anyway, and these
 /// readers fail.
 const TABLE_RELEASE_TIMEOUT_US: u64 = 5_000_000;
 /// Interval between two checks for such readers, which send no notification.
-const TABLE_RELEASE_POLL: Duration = Duration::from_millis(5);
+const TABLE_RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Collections that wait to be purged.
 #[derive(Default)]
@@ -60,23 +60,23 @@ impl Purger {
     }
 
     /// Records that the replicas have agreed to purge a collection. Each replica deletes its own files.
-    pub(in crate::shard) fn queue_replicated(&self, shard: &Shard, id: CollectionId) {
-        if shard.is_replica() && !shard.recovery.is_running() {
+    pub(in crate::shard) fn queue_replicated_purge(&self, shard: &Shard, id: CollectionId) {
+        if shard.is_replica() && !shard.recovery.is_replaying() {
             self.replicated_queue.lock().push(id);
         }
     }
 
     /// Purges the collections that the replicas have agreed to purge, unless this node has done so already.
-    pub fn purge_replicated(&self, shard: &Shard, scope: JobScope) -> Result<()> {
+    pub fn run_replicated_purges(&self, shard: &Shard, scope: JobScope) -> Result<()> {
         // A purge waits for the work on the derived files of its collection.
         let ids: Vec<_> = self
             .replicated_queue
             .lock()
-            .extract_if(.., |id| scope.includes_id(shard, *id))
+            .extract_if(.., |id| scope.includes_collection_id(shard, *id))
             .collect();
         for id in ids {
-            if !shard.collection(id)?.purged.load(Ordering::Acquire) {
-                accept_damage(self.purge(shard, id))?;
+            if !shard.collection(id)?.is_purged.load(Ordering::Acquire) {
+                ignore_corruption(self.purge(shard, id))?;
                 shard.log_cleaner.request_cleaning();
             }
         }
@@ -86,9 +86,9 @@ impl Purger {
     /// Purges collections whose retention is over, and erases expired records. Begins with this once an hour, and
     /// erases a limited number of records in each call. Returns when to call this again, in monotonic microseconds, or
     /// `None` if no collection waits for it.
-    pub fn purge_due(&self, shard: &Shard, scope: JobScope) -> Result<Option<u64>> {
+    pub fn purge_and_expire_if_due(&self, shard: &Shard, scope: JobScope) -> Result<Option<u64>> {
         // The archive worker does this job, because expiry reads the oldest records, which are archived first.
-        if scope == JobScope::Local {
+        if scope == JobScope::WithoutArchive {
             return Ok(None);
         }
         if !shard.is_leader() {
@@ -100,16 +100,19 @@ impl Purger {
         if now_us < next_us {
             return Ok(self.has_work(shard).then_some(next_us));
         }
-        if shard.clock().trusted_times().is_none()
-            || !shard.env.feature_levels.all_support(FeatureLevel::Archives)
+        // The level `Archives` includes erasures and expiry.
+        if shard.clock_guard().trusted_times().is_none()
+            || !shard.env.feature_levels.all_nodes_support(FeatureLevel::Archives)
         {
-            return Ok(self.has_work(shard).then_some(now_us + RETRY_US));
+            return Ok(self.has_work(shard).then_some(now_us + RETRY_DELAY_US));
         }
         // Do not block: the thread that holds this lock may be waiting for the current thread. Try again later.
-        let Some(admin_op) = AdminOp::try_begin(shard)? else { return Ok(Some(now_us + RETRY_US)) };
+        let Some(admin_op) = AdminOp::try_begin(shard)? else {
+            return Ok(Some(now_us + RETRY_DELAY_US));
+        };
         self.next_round_us.store(now_us + ROUND_INTERVAL_US, Ordering::Release);
         if !shard.expiry.is_in_round() {
-            self.purge_older(shard, RETENTION, &admin_op)?;
+            self.purge_older_than(shard, DROPPED_COLLECTION_RETENTION, &admin_op)?;
         }
         if shard.expiry.run_step(&admin_op)? {
             // Continue after the other work that is due.
@@ -143,59 +146,62 @@ impl Purger {
     pub fn run_round(&self, admin_op: &AdminOp<'_>) -> Result<()> {
         let shard = admin_op.shard;
         shard.expiry.end_round();
-        self.purge_older(shard, RETENTION, admin_op)?;
+        self.purge_older_than(shard, DROPPED_COLLECTION_RETENTION, admin_op)?;
         while shard.expiry.run_step(admin_op)? {}
         Ok(())
     }
 
     /// Whether a collection is dropped or has records that expire.
     fn has_work(&self, shard: &Shard) -> bool {
-        self.dropped_count.load(Ordering::Acquire) > 0 || shard.expiry.has_collections()
+        self.dropped_count.load(Ordering::Acquire) > 0 || shard.expiry.has_expiring_collections()
     }
 
     /// By how many milliseconds the expiry of records and purges are behind the machine's clock, because it is
     /// distrusted. 0 if no collection waits for them, and if the clocks of a cluster decide.
-    pub fn clock_lag_ms(&self, shard: &Shard) -> u64 {
-        let is_relevant = self.has_work(shard) && !shard.env.trusted_clock.has_voters();
-        let Some(times) = shard.clock().trusted_times().filter(|_| is_relevant) else { return 0 };
-        let lag_ms = shard.env.host.clock.wall_us().saturating_sub(times.for_max_age_us) / 1_000;
+    pub fn expiry_lag_ms(&self, shard: &Shard) -> u64 {
+        let is_relevant = self.has_work(shard) && !shard.env.trusted_clock.uses_cluster_time();
+        let Some(times) = shard.clock_guard().trusted_times().filter(|_| is_relevant) else {
+            return 0;
+        };
+        let lag_ms =
+            shard.env.host.clock.wall_us().saturating_sub(times.time_for_expiry_us) / 1_000;
         if lag_ms > CLOCK_SKEW_MS_MAX { lag_ms.unsigned_abs() } else { 0 }
     }
 
     /// Purges dropped collections whose retention is over, and erases expired records. Returns the number of these
     /// collections.
-    #[cfg(all(test, not(explored)))]
-    pub fn purge_expired(&self, shard: &Shard, retention: Duration) -> Result<usize> {
+    #[cfg(all(test, not(schedule_exploration)))]
+    pub fn expire_and_purge(&self, shard: &Shard, retention: Duration) -> Result<usize> {
         if !self.has_work(shard) {
             return Ok(0);
         }
         let admin_op = AdminOp::begin(shard)?;
         while shard.expiry.run_step(&admin_op)? {}
-        self.purge_older(shard, retention, &admin_op)
+        self.purge_older_than(shard, retention, &admin_op)
     }
 
-    fn purge_older(
+    fn purge_older_than(
         &self,
         shard: &Shard,
         retention: Duration,
         admin_op: &AdminOp<'_>,
     ) -> Result<usize> {
-        let Some(times) = shard.clock().trusted_times() else { return Ok(0) };
+        let Some(times) = shard.clock_guard().trusted_times() else { return Ok(0) };
         let mut count = 0;
         for (id, view) in shard.snapshot().collections.iter() {
-            if is_due(&view.descriptor, retention, times.for_max_age_us) {
-                let mut descriptor = Descriptor::clone(&view.descriptor);
+            if is_purge_due(&view.descriptor, retention, times.time_for_expiry_us) {
+                let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
                 descriptor.status = CollectionStatus::Purged;
                 admin_op.commit_descriptor(&descriptor, None)?;
                 shard
                     .retention_stats
                     .record(&descriptor.name, DeletionCounts { records: 0, collections: 1 });
-                accept_damage(self.purge(shard, *id))?;
+                ignore_corruption(self.purge(shard, *id))?;
                 count += 1;
             }
         }
         if count > 0 {
-            shard.log_cleaner.erase_log(shard)?;
+            shard.log_cleaner.remove_logged_entries_from_wal(shard)?;
         }
         Ok(count)
     }
@@ -206,35 +212,36 @@ impl Purger {
         let collection = shard.collection(id)?;
         shard.make_restart_point()?;
         // This holds only from here on, because the restart point waits until a replica has applied the whole entry.
-        debug_assert!(collection.dropped.load(Ordering::Acquire), "a purge is logged first");
-        let mut restart = shard.sealer.lock();
-        let erased = collection.ledger.purge_with_progress(&|| shard.env.workers.record_progress());
-        if erased.as_ref().is_err_and(|error| error.code() != Code::Corrupt) {
-            return erased;
+        debug_assert!(collection.is_dropped.load(Ordering::Acquire), "a purge is logged first");
+        let mut sealer_guard = shard.sealer.lock();
+        let purge_result =
+            collection.ledger.purge_with_progress(&|| shard.env.worker_health.record_progress());
+        if purge_result.as_ref().is_err_and(|error| error.code() != Code::Corrupt) {
+            return purge_result;
         }
-        restart.update(&shard.env, |next| {
-            next.collections.insert(id, collection.ledger.position());
+        sealer_guard.update(&shard.env, |next| {
+            next.ledger_positions.insert(id, collection.ledger.position());
         })?;
-        drop(restart);
-        derived::clear(shard, &collection)?;
-        erased.map_err(|error| {
+        drop(sealer_guard);
+        derived_files::delete_derived_files(shard, &collection)?;
+        purge_result.map_err(|error| {
             error.note("the collection was dropped, but documents in this file were not deleted")
         })
     }
 
     /// Completes purges that a crash has interrupted, and removes the documents from the log.
     pub fn resume_after_recovery(&self, shard: &Shard) -> Result<()> {
-        assert!(!shard.recovery.is_running(), "the log can order further purges");
+        assert!(!shard.recovery.is_replaying(), "the log can order further purges");
         let state = shard.snapshot();
         for (id, view) in state.collections.iter() {
             if view.descriptor.status != CollectionStatus::Purged {
                 continue;
             }
-            match is_purged(&shard.env, &view.collection) {
-                Ok(true) => view.collection.purged.store(true, Ordering::Release),
+            match is_purge_complete(&shard.env, &view.collection) {
+                Ok(true) => view.collection.is_purged.store(true, Ordering::Release),
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 _ => {
-                    accept_damage(self.purge(shard, *id))?;
+                    ignore_corruption(self.purge(shard, *id))?;
                     shard.log_cleaner.request_cleaning();
                 }
             }
@@ -244,55 +251,62 @@ impl Purger {
 }
 
 /// Whether a collection is dropped, and has kept its documents for `retention`.
-pub(crate) fn is_due(descriptor: &Descriptor, retention: Duration, now_us: i64) -> bool {
-    let dropped =
+pub(crate) fn is_purge_due(
+    descriptor: &CollectionDescriptor,
+    retention: Duration,
+    now_us: i64,
+) -> bool {
+    let tombstone =
         descriptor.tombstone.as_ref().filter(|_| descriptor.status == CollectionStatus::Dropped);
-    dropped.is_some_and(|it| it.dropped_us.saturating_add(retention.as_micros() as i64) <= now_us)
+    tombstone.is_some_and(|it| it.dropped_us.saturating_add(retention.as_micros() as i64) <= now_us)
 }
 
 /// Deletes the tables and memtables of a collection.
 pub(in crate::shard) fn purge_tables(shard: &Shard, collection: &OpenCollection) -> Result<()> {
     let mut lsm_state = collection.lsm_state.lock();
     // A running flush or compaction checks this flag when it gets the lock, and then discards its files.
-    collection.purged.store(true, Ordering::Release);
+    collection.is_purged.store(true, Ordering::Release);
     let manifest = TableManifest {
         watermark_seq: collection.ledger.position().end_seq,
-        next_number: lsm_state.manifest.next_number,
+        next_file_number: lsm_state.manifest.next_file_number,
         ..TableManifest::default()
     };
     manifest.store(&shard.env.host.vfs, &collection.dir, collection.id.0)?;
     lsm_state.manifest = manifest;
-    let sets = |files: &Arc<TableFiles>, set: Arc<TableSet>| (files.clone(), set);
-    let mut old = vec![sets(&collection.table_files, collection.tables.load_full())];
+    let files_and_tables = |files: &Arc<TableFiles>, set: Arc<TableSet>| (files.clone(), set);
+    let mut old_table_sets =
+        vec![files_and_tables(&collection.table_files, collection.tables.load_full())];
     let indexes = collection.indexes.load_full();
-    old.extend(indexes.iter().map(|index| sets(&index.files, index.tables.load_full())));
+    old_table_sets.extend(
+        indexes.iter().map(|index| files_and_tables(&index.files, index.tables.load_full())),
+    );
     collection.indexes.store(Arc::default());
     drop(indexes);
-    let empty = || Ok(TableSet::default().with_memtable(Arc::new(MemTable::new())));
-    collection.replace_tables(&collection.tables, |_| empty())?;
-    let units = std::mem::take(&mut collection.flush_queue.lock().units);
+    let empty_table_set = || Ok(TableSet::default().with_memtable(Arc::new(MemTable::new())));
+    collection.replace_tables(&collection.tables, |_| empty_table_set())?;
+    let flush_units = std::mem::take(&mut collection.flush_queue.lock().frozen_memtables);
     let frozen_bytes: u64 =
-        units.iter().map(|unit| unit.charged_bytes.swap(0, Ordering::Relaxed)).sum();
+        flush_units.iter().map(|unit| unit.charged_bytes.swap(0, Ordering::Relaxed)).sum();
     let active_bytes = collection.memtable_charged_bytes.swap(0, Ordering::Relaxed);
     shard.env.memtable_memory.remove(frozen_bytes + active_bytes);
-    shard.env.lend_memory();
-    collection.memtable_since_us.store(0, Ordering::Relaxed);
-    drop((lsm_state, units));
-    delete_tables(shard, collection, old)
+    shard.env.lend_unused_memtable_memory_to_cache();
+    collection.memtable_first_write_us.store(0, Ordering::Relaxed);
+    drop((lsm_state, flush_units));
+    delete_tables(shard, collection, old_table_sets)
 }
 
 /// Deletes the files of tables that no manifest names any more. They contain keys and indexed values.
 fn delete_tables(
     shard: &Shard,
     collection: &OpenCollection,
-    old: Vec<(Arc<TableFiles>, Arc<TableSet>)>,
+    old_table_sets: Vec<(Arc<TableFiles>, Arc<TableSet>)>,
 ) -> Result<()> {
     let mut files = Vec::new();
-    for (table_files, set) in &old {
+    for (table_files, set) in &old_table_sets {
         let tables = set.tables().map(|table| (table.meta().number, Arc::downgrade(table)));
         files.extend(tables.map(|(number, table)| (table_files.clone(), number, table)));
     }
-    drop(old);
+    drop(old_table_sets);
     wait_for_table_release(shard, collection, files.iter().map(|(.., table)| table));
     let mut folders = Vec::new();
     for (table_files, number, _) in &files {
@@ -312,27 +326,27 @@ fn wait_for_table_release<'t>(
     collection: &OpenCollection,
     tables: impl Iterator<Item = &'t Weak<Table>> + Clone,
 ) {
-    if shard.env.host.background == BackgroundMode::Manual {
+    if shard.env.host.background_mode == BackgroundMode::Manual {
         // No other thread could finish its work meanwhile.
         return;
     }
     let clock = &shard.env.host.clock;
-    let end_us = clock.monotonic_us() + TABLE_RELEASE_TIMEOUT_US;
-    while clock.monotonic_us() < end_us {
-        let seen = shard.env.progress_signal.count();
+    let deadline_us = clock.monotonic_us() + TABLE_RELEASE_TIMEOUT_US;
+    while clock.monotonic_us() < deadline_us {
+        let seen_count = shard.env.progress_signal.count();
         let is_busy = collection.flush_queue.lock().is_running
-            || !collection.lsm_state.lock().compacting.is_empty()
-            || shard.table_workers.builds.lock().is_running(collection.id);
+            || !collection.lsm_state.lock().compacting_tables.is_empty()
+            || shard.table_workers.index_builds.lock().is_running(collection.id);
         if !is_busy && tables.clone().all(|table| table.strong_count() == 0) {
             break;
         }
-        shard.env.progress_signal.wait(seen, Some(TABLE_RELEASE_POLL));
+        shard.env.progress_signal.wait(seen_count, Some(TABLE_RELEASE_POLL_INTERVAL));
     }
 }
 
 /// Whether the purge is complete: all bodies are erased and the manifest names no tables.
-fn is_purged(env: &ShardEnv, collection: &OpenCollection) -> Result<bool> {
-    let manifest = TableManifest::load(&env.pool, &collection.dir, collection.id.0)?;
+fn is_purge_complete(env: &ShardEnv, collection: &OpenCollection) -> Result<bool> {
+    let manifest = TableManifest::load(&env.file_pool, &collection.dir, collection.id.0)?;
     if manifest.is_none_or(|manifest| manifest.all_tables().next().is_some()) {
         return Ok(false);
     }
@@ -342,18 +356,21 @@ fn is_purged(env: &ShardEnv, collection: &OpenCollection) -> Result<bool> {
         Ok(Some(leaf)) if leaf.kind == LeafKind::BlockHeader => None,
         other => Some(other),
     });
-    Ok(last.transpose()?.flatten().is_none_or(|leaf| matches!(leaf.slot, BodySlot::Erased(_))))
+    Ok(last
+        .transpose()?
+        .flatten()
+        .is_none_or(|leaf| matches!(leaf.body_slot, LedgerBodySlot::Erased(_))))
 }
 
 /// Accepts that the record bodies in damaged files remain. Otherwise one damaged file of a dropped collection would
 /// disable all writes, and the database could not be opened again.
-fn accept_damage(purged: Result<()>) -> Result<()> {
-    match purged {
+fn ignore_corruption(result: Result<()>) -> Result<()> {
+    match result {
         Err(error) if error.code() == Code::Corrupt => Ok(()),
-        purged => purged,
+        result => result,
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;

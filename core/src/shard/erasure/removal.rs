@@ -18,23 +18,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::archive::is_object;
+use crate::archive::is_archive_object;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
-use crate::host::cancel::{Cancel, CancelFlag};
+use crate::host::bugs::seeded_bug;
+use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
 use crate::shard::background::scope::JobScope;
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::{CollectionView, ShardState};
-use crate::shard::{Shard, derived};
+use crate::shard::{Shard, derived_files};
 
 /// Time between an erasure and the removal of the documents from the files.
 const BATCH_DELAY_US: u64 = 5_000_000;
 /// Delay before the next attempt if other work on the same collection has to end first.
-const RETRY_US: u64 = 200_000;
+const RETRY_DELAY_US: u64 = 200_000;
 
 /// Collections with erased documents in their files.
 #[derive(Default)]
@@ -50,12 +50,12 @@ pub(crate) struct RemovalQueue {
 }
 
 impl RemovalQueue {
-    fn schedule_at(&self, id: CollectionId, at_us: u64) {
-        self.scheduled.lock().entry(id).or_insert(at_us);
+    fn schedule_at(&self, id: CollectionId, due_us: u64) {
+        self.scheduled.lock().entry(id).or_insert(due_us);
     }
 
     /// Makes all collections due now.
-    pub fn expedite(&self) {
+    pub fn make_all_due(&self) {
         let scheduled = std::mem::take(&mut *self.scheduled.lock());
         self.ready.lock().extend(scheduled.into_keys());
     }
@@ -88,7 +88,7 @@ impl RemovalQueue {
     /// Records that the erasures which a removal has found at its beginning are complete. Later ones wait from now on.
     fn mark_done(&self, env: &ShardEnv, collection: &OpenCollection) {
         let mut since_us = self.pending_since_us.lock();
-        match collection.removals.lock().is_empty() {
+        match collection.pending_removals.lock().is_empty() {
             true => since_us.remove(&collection.id),
             false => since_us.insert(collection.id, env.host.clock.monotonic_us()),
         };
@@ -96,26 +96,33 @@ impl RemovalQueue {
 
     /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again,
     /// in monotonic microseconds.
-    pub fn queue_due(&self, env: &ShardEnv) -> Option<u64> {
+    pub fn queue_due_removals(&self, env: &ShardEnv) -> Option<u64> {
         let now_us = env.host.clock.monotonic_us();
         let mut scheduled = self.scheduled.lock();
-        let due: Vec<CollectionId> =
-            scheduled.iter().filter(|(_, at_us)| **at_us <= now_us).map(|(id, _)| *id).collect();
-        if !due.is_empty() {
-            scheduled.retain(|_, at_us| *at_us > now_us);
-            self.ready.lock().extend(due);
+        let due_ids: Vec<CollectionId> =
+            scheduled.iter().filter(|(_, due_us)| **due_us <= now_us).map(|(id, _)| *id).collect();
+        if !due_ids.is_empty() {
+            scheduled.retain(|_, due_us| *due_us > now_us);
+            self.ready.lock().extend(due_ids);
             env.work_signal.notify();
         }
         scheduled.values().min().copied()
     }
 
     /// Removes the erased documents of one collection from its files. Returns false if no collection is due.
-    pub fn remove_one(&self, shard: &Shard, scope: JobScope, cancel: &dyn Cancel) -> Result<bool> {
-        let is_in_scope = |id: &CollectionId| scope.includes_if(|| may_have_objects(shard, *id));
+    pub fn run_next_removal(
+        &self,
+        shard: &Shard,
+        scope: JobScope,
+        cancel: &dyn Cancellation,
+    ) -> Result<bool> {
+        let is_in_scope =
+            |id: &CollectionId| scope.should_run_step(|| may_have_archived_objects(shard, *id));
         let Some(id) = self.ready.lock().extract_if(.., is_in_scope).next() else {
             return Ok(false);
         };
-        let reschedule = || self.schedule_at(id, shard.env.host.clock.monotonic_us() + RETRY_US);
+        let reschedule =
+            || self.schedule_at(id, shard.env.host.clock.monotonic_us() + RETRY_DELAY_US);
         match remove_documents(shard, id, cancel) {
             Ok(RemovalOutcome::NothingToDo | RemovalOutcome::Complete) => {}
             Ok(RemovalOutcome::Retry | RemovalOutcome::AwaitingLeader) => reschedule(),
@@ -123,7 +130,9 @@ impl RemovalQueue {
                 self.schedule_at(id, shard.env.host.clock.monotonic_us() + BATCH_DELAY_US);
             }
             // The damaged file keeps its documents. The next opening tries again.
-            Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().report(&error),
+            Err(error) if error.code() == Code::Corrupt => {
+                shard.env.file_pool.damage_registry().report(&error)
+            }
             Err(error) => {
                 reschedule();
                 shard.env.work_signal.notify();
@@ -140,10 +149,11 @@ impl RemovalQueue {
 }
 
 /// Whether a removal has to access the archive. A move that was interrupted can leave objects of a local segment.
-fn may_have_objects(shard: &Shard, id: CollectionId) -> bool {
-    let has_object_store = shard.env.archive.has_used_stores();
+fn may_have_archived_objects(shard: &Shard, id: CollectionId) -> bool {
+    let has_object_store = shard.env.archive.has_ever_had_object_store();
     let has_objects = |collection: &OpenCollection| {
-        has_object_store && collection.ledger.position().segment > 1 || collection.has_archived()
+        has_object_store && collection.ledger.position().segment_number > 1
+            || collection.has_archived_segments()
     };
     shard.snapshot().collections.get(&id).is_some_and(|view| has_objects(&view.collection))
 }
@@ -173,17 +183,19 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
         Err(error) if blocks_removal(shard, &error) => Ok(Some(Err(error))),
         Err(error) => Err(error),
     };
-    let removed = shard
-        .env
-        .wait_for_workers("erased documents to be removed", poll, || shard.run_background())?;
-    let is_erased = match shard.is_replica() {
+    let removal_result =
+        shard
+            .env
+            .wait_for_workers("erased documents to be removed", poll, || shard.run_background())?;
+    let is_log_clean = match shard.is_replica() {
         // If a repeated call began a new removal from the log, no call could find it complete.
         true => shard.log_cleaner.erase_if_due(shard).map(|()| false)?,
-        false => shard.log_cleaner.erase_log(shard)?,
+        false => shard.log_cleaner.remove_logged_entries_from_wal(shard)?,
     };
-    removed.map(|()| is_erased).map_err(|error| {
-        let remark = match error.code() {
-            Code::Corrupt if error.place().is_some_and(|(path, _)| is_object(path)) => {
+    removal_result.map(|()| is_log_clean).map_err(|error| {
+        let note = match error.code() {
+            // `place` is the damaged file and the offset in it.
+            Code::Corrupt if error.place().is_some_and(|(path, _)| is_archive_object(path)) => {
                 "the records are erased, but this object may have erased documents, of this call or an earlier one"
             }
             Code::Corrupt => {
@@ -192,7 +204,7 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
             Code::PreconditionFailed => "the records are erased here, but the archive still has their documents",
             _ => "the records are erased, and their documents leave the files when the archive is back",
         };
-        error.note(remark)
+        error.note(note)
     })
 }
 
@@ -203,58 +215,60 @@ fn blocks_removal(shard: &Shard, error: &Error) -> bool {
 
 /// Whether `error` of a removal means that the archive is unreachable, or that this database does not own it.
 pub(super) fn is_archive_error(shard: &Shard, error: &Error) -> bool {
-    shard.env.archive.is_cause_of(error) || error.code() == Code::PreconditionFailed
+    shard.env.archive.is_likely_cause_of(error) || error.code() == Code::PreconditionFailed
 }
 
 /// Removes erased documents from tables and ledger, and notes that the log is next.
 pub(in crate::shard) fn remove_documents(
     shard: &Shard,
     id: CollectionId,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<RemovalOutcome> {
-    let removed = remove_from_files(shard, id, cancel);
+    let result = remove_from_files(shard, id, cancel);
     // Damaged files and an unreachable archive keep their documents, but the log must not.
-    if removed.as_ref().is_err_and(|error| blocks_removal(shard, error)) {
+    if result.as_ref().is_err_and(|error| blocks_removal(shard, error)) {
         shard.log_cleaner.request_cleaning();
     }
-    removed
+    result
 }
 
 fn remove_from_files(
     shard: &Shard,
     id: CollectionId,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<RemovalOutcome> {
     let state = shard.snapshot();
     let view = state.collections.get(&id);
     let Some(view) = view.filter(|view| !view.descriptor.status.is_data_deleted()) else {
-        shard.removals.pending_since_us.lock().remove(&id);
+        shard.removal_queue.pending_since_us.lock().remove(&id);
         return Ok(RemovalOutcome::NothingToDo);
     };
     let collection = &view.collection;
     let Some(_guard) = collection.removal_lock.try_lock() else { return Ok(RemovalOutcome::Retry) };
-    let mut erasures = Vec::from(collection.removals.lock().clone());
+    let mut erasures = Vec::from(collection.pending_removals.lock().clone());
+    // This is set if an earlier attempt has cleaned the local files, and waits for the leader to clean the archive.
     let archive_removal = shard.archiver.pending_removal(id);
-    erasures
-        .truncate(archive_removal.map_or(usize::MAX, |archive_removal| archive_removal.erasures));
-    let runs = erasures.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
-    let due = Positions::from_runs(runs);
-    let Some(last_seq) = due.last() else {
-        shard.removals.mark_done(&shard.env, collection);
+    erasures.truncate(
+        archive_removal.map_or(usize::MAX, |archive_removal| archive_removal.erasure_count),
+    );
+    let seq_runs = erasures.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
+    let erased_positions = Positions::from_runs(seq_runs);
+    let Some(last_seq) = erased_positions.last() else {
+        shard.removal_queue.mark_done(&shard.env, collection);
         return Ok(RemovalOutcome::NothingToDo);
     };
     // Clean the derived files before the ledger, because their entries are found through the documents.
     let local_result = match archive_removal {
         Some(_) => Ok(()),
-        None if clean_derived(shard, view, &due, last_seq, cancel)? => {
-            clean_ledger(shard, view, &due)
+        None if clean_derived_files(shard, view, &erased_positions, last_seq, cancel)? => {
+            clean_ledger(shard, view, &erased_positions)
         }
         None => return Ok(RemovalOutcome::Retry),
     };
     // If a damaged file keeps some documents, they stay hidden. The archive is cleaned nevertheless.
     let archive_result = match &local_result {
         Err(error) if error.code() != Code::Corrupt => Ok(false),
-        _ => shard.archiver.erase(shard, view, &erasures, &due),
+        _ => shard.archiver.erase(shard, view, &erasures, &erased_positions),
     };
     if local_result.is_err() || matches!(archive_result, Ok(true)) {
         shard.archiver.clear_pending_removal(id);
@@ -262,40 +276,46 @@ fn remove_from_files(
     if !local_result.and(archive_result)? {
         return Ok(RemovalOutcome::AwaitingLeader);
     }
-    collection.ledger.unhide(&due);
+    collection.ledger.unhide_records(&erased_positions);
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
     // this removal as complete.
     drop(shard.sealer.lock());
     // Request this first, so that the removal never looks complete before the log is clean.
     shard.log_cleaner.request_cleaning();
-    let done: Vec<_> = collection.removals.lock().drain(..erasures.len()).collect();
-    debug_assert_eq!(done, erasures, "only the holder of the turn removes erasures from the list");
-    shard.removals.mark_done(&shard.env, collection);
+    let completed_erasures: Vec<_> =
+        collection.pending_removals.lock().drain(..erasures.len()).collect();
+    debug_assert_eq!(
+        completed_erasures, erasures,
+        "only the holder of the turn removes erasures from the list"
+    );
+    shard.removal_queue.mark_done(&shard.env, collection);
     // Erasures that came during the wait were not part of it.
-    let has_more = archive_removal.is_some() && !collection.removals.lock().is_empty();
-    Ok(if has_more && !bug!("later_erasures_forgotten") {
+    let has_more = archive_removal.is_some() && !collection.pending_removals.lock().is_empty();
+    Ok(if has_more && !seeded_bug!("later_erasures_forgotten") {
         RemovalOutcome::Retry
     } else {
         RemovalOutcome::Complete
     })
 }
 
-/// Removes the entries of the records `due`, which end at `last_seq`, from the derived files. Returns false if this
+/// Removes the entries of the records `erased_positions`, which end at `last_seq`, from the derived files. Returns false if this
 /// has to wait for other work.
-fn clean_derived(
+fn clean_derived_files(
     shard: &Shard,
     view: &CollectionView,
-    due: &Positions,
+    erased_positions: &Positions,
     last_seq: u64,
-    cancel: &dyn Cancel,
+    cancel: &dyn Cancellation,
 ) -> Result<bool> {
     let collection = &view.collection;
     // Blocks that end from now on have no documents of erased records.
     if !collection.pending.is_in_ledger(last_seq) && shard.is_leader() {
         shard.seal(collection.id)?;
-        shard.write_blocks()?;
+        shard.write_sealed_blocks()?;
     }
-    if !collection.pending.is_in_ledger(last_seq) || !derived::erase(shard, view, due, cancel)? {
+    if !collection.pending.is_in_ledger(last_seq)
+        || !derived_files::erase(shard, view, erased_positions, cancel)?
+    {
         return Ok(false);
     }
     // Records after the watermark are in memtables. A new one has no erased keys.
@@ -307,20 +327,23 @@ fn clean_derived(
     Ok(true)
 }
 
-/// Removes the documents `due` from the local segments.
-fn clean_ledger(shard: &Shard, view: &CollectionView, due: &Positions) -> Result<()> {
-    let erased = view.collection.ledger.erase(due, &|| shard.env.workers.record_progress());
+/// Removes the documents `erased_positions` from the local segments.
+fn clean_ledger(shard: &Shard, view: &CollectionView, erased_positions: &Positions) -> Result<()> {
+    let result = view
+        .collection
+        .ledger
+        .erase(erased_positions, &|| shard.env.worker_health.record_progress());
     // The restart point names the end of the ledger in its new file.
-    shard.sealer.mark_dirty([view.collection.id]);
-    erase_request_digests(shard, view.collection.id, due);
-    erased
+    shard.sealer.mark_ledgers_dirty([view.collection.id]);
+    erase_request_digests(shard, view.collection.id, erased_positions);
+    result
 }
 
-/// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.
-fn erase_request_digests(shard: &Shard, id: CollectionId, due: &Positions) {
+/// Removes the hashes of requests that wrote the records `erased_positions`. Such a hash could confirm a guess of a document.
+fn erase_request_digests(shard: &Shard, id: CollectionId, erased_positions: &Positions) {
     let mut commit_state = shard.committer.lock_state();
     let mut request_results = commit_state.state.request_results.clone();
-    if request_results.erase_digests(id, due) {
+    if request_results.erase_digests(id, erased_positions) {
         let state = ShardState { request_results, ..ShardState::clone(&commit_state.state) };
         shard.publish(&mut commit_state, state);
     }

@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::collection::descriptor::LegalHold;
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::host::bugs::seeded_bug;
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::Filter;
 use crate::shard::Shard;
 use crate::shard::environment::feature_level::FeatureLevel;
-use crate::shard::read::find::query_record;
+use crate::shard::read::find::to_encoded_record;
 use crate::shard::state::CollectionView;
 
 const DAY_US: i64 = 86_400_000_000;
@@ -48,11 +48,11 @@ struct ActiveHold<'v> {
 
 impl ActiveHold<'_> {
     fn covers(&self, leaf: &StoredLeaf, key: &[u8], body: &Bytes) -> Result<bool> {
-        if self.covers_all || self.keys.iter().any(|held| held.as_bytes() == key) {
+        if self.covers_all || self.keys.iter().any(|held_key| held_key.as_bytes() == key) {
             return Ok(true);
         }
         let Some(filter) = &self.filter else { return Ok(false) };
-        filter.check(&query_record(leaf, &Document::from_trusted(body.clone()))?)
+        filter.accepts_record(&to_encoded_record(leaf, &Document::from_trusted(body.clone()))?)
     }
 }
 
@@ -65,9 +65,9 @@ impl CollectionView {
             if *seq >= self.end_seq {
                 return Ok(None);
             }
-            let Some(leaf) = unless_corrupt(self.collection.read(*seq))? else { return Ok(None) };
+            let Some(leaf) = none_if_corrupt(self.collection.read(*seq))? else { return Ok(None) };
             // After a restore, another record can have this number. It is newer than the hold.
-            let key = leaf.key.filter(|_| leaf.time_us <= hold.set_us);
+            let key = leaf.key.filter(|_| leaf.time_us <= hold.set_at_us);
             let Some(key) = key else { return Ok(None) };
             keys.push(String::from_utf8_lossy(&key).into_owned());
         }
@@ -79,38 +79,46 @@ impl<'v> RetentionChecker<'v> {
     /// The rules by which `shard` destroys records at the time `now_us`. While a node runs an earlier version, holds
     /// cover what they cover there, so that the result does not depend on the leader.
     pub fn at_time(view: &'v CollectionView, shard: &Shard, now_us: i64) -> Result<Self> {
-        let time = view.descriptor.settings.event_time()?;
-        let make_compatible =
-            |filter: Filter| match shard.env.feature_levels.all_support(FeatureLevel::Queries) {
-                true => filter.or_with_earlier_words().or_undecided(time.as_ref()),
-                false => filter.with_earlier_words(),
-            };
-        let active = |hold: &'v LegalHold| {
+        let event_time_field = view.descriptor.settings.event_time()?;
+        // `$words` matched differently in earlier versions. A record for which a filter is undecided stays held.
+        let make_compatible = |filter: Filter| match shard
+            .env
+            .feature_levels
+            .all_nodes_support(FeatureLevel::Queries)
+        {
+            true => filter
+                .including_legacy_word_matches()
+                .including_undecided(event_time_field.as_ref()),
+            false => filter.with_legacy_words(),
+        };
+        let to_active_hold = |hold: &'v LegalHold| {
             let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(make_compatible);
             let keys = view.held_keys(hold)?;
             // If it is unknown what the hold protects, it protects everything.
             let covers_all = hold.covers_all() || keys.is_none();
             Ok(ActiveHold { hold, keys: keys.unwrap_or_default(), filter, covers_all })
         };
-        let holds = view.descriptor.holds.iter().map(active).collect::<Result<_>>()?;
-        let min_age_us = days_us(view.descriptor.settings.retain_min_days);
+        let holds = view.descriptor.holds.iter().map(to_active_hold).collect::<Result<_>>()?;
+        let min_age_us = days_to_us(view.descriptor.settings.retain_min_days);
         Ok(RetentionChecker { view, now_us, clock_hint: None, min_age_us, holds })
     }
 
     /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
     pub fn at_trusted_time(view: &'v CollectionView, shard: &Shard) -> Result<Self> {
-        let now_us = shard.clock().trusted_times().map_or(i64::MIN, |times| times.for_min_age_us);
-        let advice = if shard.env.trusted_clock.has_voters() {
+        let now_us =
+            // `for_min_age_us` is the trusted time by which minimum ages are judged. It includes no doubted time.
+            shard.clock_guard().trusted_times().map_or(i64::MIN, |times| times.for_min_age_us);
+        let hint = if shard.env.trusted_clock.uses_cluster_time() {
             CLUSTER_CLOCK_HINT
         } else {
             LOCAL_CLOCK_HINT
         };
-        let clock_hint = Some((shard.env.host.clock.wall_us(), advice));
+        let clock_hint = Some((shard.env.host.clock.wall_us(), hint));
         Ok(RetentionChecker { clock_hint, ..RetentionChecker::at_time(view, shard, now_us)? })
     }
 
-    /// Whether the record at `seq` may be erased. Otherwise returns `retained`, with the rule.
-    pub fn check(&self, seq: u64) -> Result<()> {
+    /// Succeeds if the record at `seq` may be erased. Otherwise fails with `retained`, and names the rule.
+    pub fn check_erasable(&self, seq: u64) -> Result<()> {
         match self.min_age_us == 0 && self.holds.is_empty() {
             true => Ok(()),
             false => self.check_leaf(&self.view.collection.read(seq)?),
@@ -119,12 +127,12 @@ impl<'v> RetentionChecker<'v> {
 
     /// Whether this record may be erased. If its document is damaged, a hold may cover it, so it is kept.
     pub(in crate::shard) fn may_erase(&self, leaf: &StoredLeaf) -> Result<bool> {
-        if bug!("expiry_ignores_holds") {
+        if seeded_bug!("expiry_ignores_holds") {
             return Ok(self.check_age(leaf).is_ok());
         }
         match self.check_leaf(leaf) {
             Err(error) if matches!(error.code(), Code::Retained | Code::Corrupt) => Ok(false),
-            checked => checked.map(|()| true),
+            result => result.map(|()| true),
         }
     }
 
@@ -132,7 +140,7 @@ impl<'v> RetentionChecker<'v> {
         self.check_age(leaf)?;
         match self.covering_hold(leaf)? {
             None => Ok(()),
-            Some(hold) => Err(retained(format!(
+            Some(hold) => Err(retained_error(format!(
                 "the record at seq {} is under the legal hold {:?}; release the hold first",
                 leaf.seq, hold.name
             ))),
@@ -140,32 +148,32 @@ impl<'v> RetentionChecker<'v> {
     }
 
     fn check_age(&self, leaf: &StoredLeaf) -> Result<()> {
-        let end_us = leaf.time_us.saturating_add(self.min_age_us);
-        if end_us <= self.now_us || self.min_age_us == 0 {
+        let retained_until_us = leaf.time_us.saturating_add(self.min_age_us);
+        if retained_until_us <= self.now_us || self.min_age_us == 0 {
             return Ok(());
         }
-        let error = retained(format!(
+        let error = retained_error(format!(
             "the record at seq {} must be kept until {}, because collection {:?} keeps records for at least {} \
              days",
             leaf.seq,
-            Timestamp::from_micros(end_us),
+            Timestamp::from_micros(retained_until_us),
             self.view.descriptor.name,
             self.view.descriptor.settings.retain_min_days
         ));
         Err(match self.clock_hint {
-            Some((clock_us, advice)) if end_us <= clock_us => error.note(advice),
+            Some((wall_us, hint)) if retained_until_us <= wall_us => error.note(hint),
             _ => error,
         })
     }
 
     /// The first legal hold that covers a record.
     fn covering_hold(&self, leaf: &StoredLeaf) -> Result<Option<&'v LegalHold>> {
-        let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, &leaf.slot) else {
+        let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, &leaf.body_slot) else {
             return Ok(None);
         };
-        for active in &self.holds {
-            if active.covers(leaf, key, body)? {
-                return Ok(Some(active.hold));
+        for active_hold in &self.holds {
+            if active_hold.covers(leaf, key, body)? {
+                return Ok(Some(active_hold.hold));
             }
         }
         Ok(None)
@@ -176,23 +184,27 @@ impl<'v> RetentionChecker<'v> {
     pub fn count_protected(&self) -> Result<Vec<u64>> {
         let collection = &self.view.collection;
         let mut counts = vec![0; self.holds.len()];
-        if self.holds.iter().any(|active| active.covers_all || active.filter.is_some()) {
+        if self
+            .holds
+            .iter()
+            .any(|active_hold| active_hold.covers_all || active_hold.filter.is_some())
+        {
             self.visit_records(|leaf, key, body| {
-                for (active, count) in self.holds.iter().zip(&mut counts) {
-                    *count += u64::from(active.covers(leaf, key, body)?);
+                for (active_hold, count) in self.holds.iter().zip(&mut counts) {
+                    *count += u64::from(active_hold.covers(leaf, key, body)?);
                 }
                 Ok(())
             })?;
             return Ok(counts);
         }
-        for (active, count) in self.holds.iter().zip(&mut counts) {
-            for key in active.keys.iter().collect::<BTreeSet<_>>() {
-                let mut next = collection
+        for (active_hold, count) in self.holds.iter().zip(&mut counts) {
+            for key in active_hold.keys.iter().collect::<BTreeSet<_>>() {
+                let mut next_seq = collection
                     .newest_revision(key.as_bytes(), self.view.end_seq)?
                     .map(|hit| hit.seq);
-                while let Some(seq) = next {
+                while let Some(seq) = next_seq {
                     *count += u64::from(!collection.is_erased(seq));
-                    next = collection.read_leaf(seq)?.prev_seq;
+                    next_seq = collection.read_leaf_without_body(seq)?.prev_seq;
                 }
             }
         }
@@ -205,8 +217,15 @@ impl<'v> RetentionChecker<'v> {
         if !self.holds.is_empty() {
             self.visit_records(|leaf, key, body| {
                 let is_counted = self.covering_hold(leaf)?.is_some()
-                    && filter.check(&query_record(leaf, &Document::from_trusted(body.clone()))?)?
-                    && self.view.collection.is_newest_of(key, leaf.seq, self.view.end_seq)?;
+                    && filter.accepts_record(&to_encoded_record(
+                        leaf,
+                        &Document::from_trusted(body.clone()),
+                    )?)?
+                    && self.view.collection.is_newest_revision_of(
+                        key,
+                        leaf.seq,
+                        self.view.end_seq,
+                    )?;
                 count += u64::from(is_counted);
                 Ok(())
             })?;
@@ -223,8 +242,8 @@ impl<'v> RetentionChecker<'v> {
         let mut reader = collection.ledger.reader();
         for seq in (0..self.view.end_seq).filter(|seq| !collection.is_erased(*seq)) {
             let Some(leaf) = collection.try_read_with(&mut reader, seq)? else { continue };
-            if let (LeafKind::Record, Some(key), BodySlot::Live { body, .. }) =
-                (leaf.kind, &leaf.key, &leaf.slot)
+            if let (LeafKind::Record, Some(key), LedgerBodySlot::Live { body, .. }) =
+                (leaf.kind, &leaf.key, &leaf.body_slot)
             {
                 visit(&leaf, key, body)?;
             }
@@ -239,14 +258,14 @@ impl<'v> RetentionChecker<'v> {
         if max_days == 0 {
             return Ok(forecast);
         }
-        let max_us = days_us(max_days);
-        let until_us = self.now_us.saturating_add(days_us(days)).saturating_sub(max_us);
+        let max_age_us = days_to_us(max_days);
+        let until_us = self.now_us.saturating_add(days_to_us(days)).saturating_sub(max_age_us);
         for seq in 0..self.view.seq_at_time(until_us)? {
             if self.view.collection.is_erased(seq) {
                 continue;
             }
             let leaf = match self.view.collection.read(seq) {
-                // The header of a block that is not written yet cannot be read.
+                // The header of a block that is not written yet cannot be read. That error names no file (`place`).
                 Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
                 leaf => leaf?,
             };
@@ -254,27 +273,28 @@ impl<'v> RetentionChecker<'v> {
                 continue;
             }
             match self.covering_hold(&leaf)? {
-                Some(_) => forecast.held += 1,
-                None => forecast.records += 1,
+                Some(_) => forecast.held_count += 1,
+                None => forecast.record_count += 1,
             }
-            forecast.first_us.get_or_insert(leaf.time_us.saturating_add(max_us));
+            forecast.first_expiry_us.get_or_insert(leaf.time_us.saturating_add(max_age_us));
         }
         Ok(forecast)
     }
 
     /// Whether the whole collection may be dropped.
-    pub fn check_drop(&self) -> Result<()> {
+    pub fn check_droppable(&self) -> Result<()> {
         let name = &self.view.descriptor.name;
-        if let Some(active) = self.holds.first() {
-            let hold = &active.hold.name;
-            return Err(retained(format!("collection {name:?} has the legal hold {hold:?}")));
+        if let Some(active_hold) = self.holds.first() {
+            let hold = &active_hold.hold.name;
+            return Err(retained_error(format!("collection {name:?} has the legal hold {hold:?}")));
         }
-        if self.min_age_us == 0 || bug!("drop_ignores_minimum") {
+        if self.min_age_us == 0 || seeded_bug!("drop_ignores_minimum") {
             return Ok(());
         }
         // Times never decrease, so the newest record is kept longest.
-        let mut leaves =
-            (0..self.view.end_seq).rev().map(|seq| self.view.collection.read_leaf(seq));
+        let mut leaves = (0..self.view.end_seq)
+            .rev()
+            .map(|seq| self.view.collection.read_leaf_without_body(seq));
         let newest = leaves.find(|leaf| match leaf {
             Ok(leaf) => leaf.kind == LeafKind::Record && !self.view.collection.is_erased(leaf.seq),
             // The header of a block that is not written yet cannot be read.
@@ -288,18 +308,18 @@ impl<'v> RetentionChecker<'v> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryForecast {
     /// The number of records that expire in the period.
-    pub records: u64,
+    pub record_count: u64,
     /// The number of records that would expire too, but that a legal hold protects.
-    pub held: u64,
+    pub held_count: u64,
     /// When the first of them expires or has expired, in microseconds since the epoch.
-    pub first_us: Option<i64>,
+    pub first_expiry_us: Option<i64>,
 }
 
 /// A number of days in microseconds.
-pub(crate) fn days_us(days: u64) -> i64 {
+pub(crate) fn days_to_us(days: u64) -> i64 {
     i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_US)
 }
 
-fn retained(detail: String) -> Error {
+fn retained_error(detail: String) -> Error {
     Error::new(Code::Retained, detail)
 }

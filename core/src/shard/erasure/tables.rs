@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use crate::document::Document;
 use crate::error::{Code, Result};
-use crate::host::bugs::bug;
-use crate::host::cancel::Cancel;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::host::bugs::seeded_bug;
+use crate::host::cancel::Cancellation;
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::lsm::{CompactionJob, Table};
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::background::flush_and_compaction::compact;
+use crate::shard::background::flush_and_compaction::run_compaction_job;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::secondary_index::{ARRAY_MARKER, SecondaryIndex, record_keys};
+use crate::shard::secondary_index::{ARRAY_MARKER_KEY, SecondaryIndex, index_keys_of_record};
 use crate::shard::state::CollectionView;
 
 /// A table that contains entries of erased records.
@@ -21,20 +21,20 @@ struct AffectedTable {
     /// `None` if the table maps personal keys.
     index: Option<Arc<SecondaryIndex>>,
     level: u8,
-    number: u32,
+    table_number: u32,
 }
 
-/// Writes the tables again that contain entries of the records `erased`: those of indexes, and those of personal keys.
+/// Writes the tables again that contain entries of the records `erased_seqs`: those of indexes, and those of personal keys.
 /// Returns false if this has to wait for other work.
-pub(in crate::shard) fn clean_tables(
+pub(in crate::shard) fn remove_erased_table_entries(
     shard: &Shard,
     view: &CollectionView,
-    erased: &Positions,
-    cancel: &dyn Cancel,
+    erased_seqs: &Positions,
+    cancel: &dyn Cancellation,
 ) -> Result<bool> {
     let collection = &view.collection;
     let indexes = collection.indexes.load_full();
-    if indexes.is_empty() && !collection.has_personal_keys || bug!("index_keeps_erased") {
+    if indexes.is_empty() && !collection.has_personal_keys || seeded_bug!("index_keeps_erased") {
         return Ok(true);
     }
     // A flush or a build step that began before the erasure can still add entries.
@@ -44,13 +44,13 @@ pub(in crate::shard) fn clean_tables(
     }
     loop {
         // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
-        collection.check_keys()?;
+        collection.check_no_lost_keys()?;
         // Indexes may have been dropped since the last iteration.
         let indexes = collection.indexes.load_full();
-        let affected = match find_affected_tables(collection, &indexes, erased, cancel) {
+        let affected = match find_affected_tables(collection, &indexes, erased_seqs, cancel) {
             // A table is damaged. It is rebuilt without the entries.
             Err(error) if error.code() == Code::Corrupt => {
-                shard.repair_queue.queue_tables(&shard.env, collection);
+                shard.repair_queue.queue_table_rebuild(&shard.env, collection);
                 return Ok(false);
             }
             affected => affected?,
@@ -58,101 +58,108 @@ pub(in crate::shard) fn clean_tables(
         if affected.is_empty() {
             return Ok(true);
         }
-        for AffectedTable { index, level, number } in affected {
+        for AffectedTable { index, level, table_number } in affected {
             // Reserve the table, so that no compaction takes it meanwhile.
             let mut lsm_state = collection.lsm_state.lock();
-            if lsm_state.are_damaged || !lsm_state.compacting.insert(number) {
+            if lsm_state.has_damaged_tables || !lsm_state.compacting_tables.insert(table_number) {
                 return Ok(false);
             }
             drop(lsm_state);
             // A compaction may have replaced or moved the table since it was found.
             let tables =
                 index.as_ref().map_or(&collection.tables, |index| &index.tables).load_full();
-            let mut on_level = tables.level(usize::from(level)).iter();
-            if !on_level.any(|table| table.meta().number == number) {
-                collection.lsm_state.lock().compacting.remove(&number);
+            let mut level_tables = tables.level(usize::from(level)).iter();
+            if !level_tables.any(|table| table.meta().number == table_number) {
+                collection.lsm_state.lock().compacting_tables.remove(&table_number);
                 continue;
             }
             drop(tables);
             // Compact the table into its own level, which drops the erased entries.
             let job = CompactionJob {
-                level_from: level,
-                level_to: level,
-                inputs: vec![number],
+                input_level: level,
+                output_level: level,
+                inputs: vec![table_number],
                 is_trivial_move: false,
             };
-            let cleaned = compact(&shard.env, view, index.as_deref(), &job, cancel);
-            collection.lsm_state.lock().compacting.remove(&number);
-            match cleaned {
+            let compaction_result =
+                run_compaction_job(&shard.env, view, index.as_deref(), &job, cancel);
+            collection.lsm_state.lock().compacting_tables.remove(&table_number);
+            match compaction_result {
                 // The tables are rebuilt from the ledger, where the documents are hidden.
                 Err(error) if error.code() == Code::Corrupt => {
-                    shard.repair_queue.queue_tables(&shard.env, collection);
+                    shard.repair_queue.queue_table_rebuild(&shard.env, collection);
                     return Ok(false);
                 }
-                cleaned => cleaned?,
+                compaction_result => compaction_result?,
             }
-            shard.env.workers.record_progress();
+            shard.env.worker_health.record_progress();
         }
     }
 }
 
-/// Finds the tables that contain entries of the records `erased`, each with its level, and its index unless it maps
+/// Finds the tables that contain entries of the records `erased_seqs`, each with its level, and its index unless it maps
 /// personal keys.
 fn find_affected_tables(
     collection: &OpenCollection,
     indexes: &[Arc<SecondaryIndex>],
-    erased: &Positions,
-    cancel: &dyn Cancel,
+    erased_seqs: &Positions,
+    cancel: &dyn Cancellation,
 ) -> Result<Vec<AffectedTable>> {
-    let mut sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
-    sets.push(collection.tables.load_full());
+    let mut table_sets: Vec<_> = indexes.iter().map(|index| index.tables.load_full()).collect();
+    table_sets.push(collection.tables.load_full());
     let mut affected = BTreeSet::new();
+    // The documents of erased records are hidden from all other readers, but the files still have them.
     let mut reader = collection.ledger.reader_with_hidden();
     // Archived records whose documents cannot be read. Another replica may have removed them before this one has used
     // them.
-    let archived_end = collection.ledger.archived_end()?;
-    let mut unreadable = Positions::default();
+    let archived_end_seq = collection.ledger.archived_end_seq()?;
+    let mut unreadable_seqs = Positions::default();
     // Compute the keys of each record from its document, and look them up in all tables.
-    for seq in erased.iter() {
+    for seq in erased_seqs.iter() {
         cancel.check()?;
-        if unreadable.contains(seq) {
+        if unreadable_seqs.contains(seq) {
             continue;
         }
         let leaf = match reader.read(seq) {
-            Err(error) if seq < archived_end && error.code() != Code::StorageFailed => {
+            Err(error) if seq < archived_end_seq && error.code() != Code::StorageFailed => {
                 // The search is slow, so it is not repeated during an outage.
                 collection.ledger.check_archive_reachable(seq)?;
-                unreadable.add(&erased.within(seq, archived_end));
+                unreadable_seqs.add(&erased_seqs.within(seq, archived_end_seq));
                 reader = collection.ledger.reader_with_hidden();
                 continue;
             }
-            Ok(Some(StoredLeaf { slot: BodySlot::Erased(_), .. })) if seq < archived_end => {
-                unreadable.push_last(seq);
+            Ok(Some(StoredLeaf { body_slot: LedgerBodySlot::Erased(_), .. }))
+                if seq < archived_end_seq =>
+            {
+                unreadable_seqs.push_last(seq);
                 continue;
             }
             // The entries of a damaged document cannot be found.
             Err(error) if error.code() == Code::Corrupt => continue,
             leaf => leaf?,
         };
-        let Some(StoredLeaf { key, actor, slot: BodySlot::Live { body, .. }, .. }) = leaf else {
+        let Some(StoredLeaf { key, actor, body_slot: LedgerBodySlot::Live { body, .. }, .. }) =
+            leaf
+        else {
             continue;
         };
         // A record without valid index keys has no entries in indexes.
         let document = Document::from_trusted(body);
-        let mut keys = record_keys(indexes, &document, actor.as_deref()).unwrap_or_default();
-        for (index, (_, keys)) in indexes.iter().zip(&mut keys) {
+        let mut keys_by_index =
+            index_keys_of_record(indexes, &document, actor.as_deref()).unwrap_or_default();
+        for (index, (_, keys)) in indexes.iter().zip(&mut keys_by_index) {
             keys.keys.extend(index.outdated_keys(&document)?);
         }
         let mut entries: Vec<(usize, &[u8])> = Vec::new();
-        for (set_index, (_, keys)) in keys.iter().enumerate() {
+        for (set_index, (_, keys)) in keys_by_index.iter().enumerate() {
             entries.extend(keys.keys.iter().map(|key| (set_index, &key[..])));
         }
         if let Some(key) = key.as_deref().filter(|_| collection.has_personal_keys) {
             entries.push((indexes.len(), key));
         }
         for (set_index, key) in entries {
-            for level in 0..sets[set_index].level_count() {
-                for table in sets[set_index].level(level) {
+            for level in 0..table_sets[set_index].level_count() {
+                for table in table_sets[set_index].level(level) {
                     let table_key = (set_index, level as u8, table.meta().number);
                     if !affected.contains(&table_key) && table.has_entry(key, seq)? {
                         affected.insert(table_key);
@@ -163,13 +170,15 @@ fn find_affected_tables(
     }
     // The keys of the unreadable records are unknown, so scan the tables for their sequence
     // numbers.
-    let searched = sets.len() - usize::from(!collection.has_personal_keys);
-    for (set_index, set) in
-        sets.iter().enumerate().take(if unreadable.is_empty() { 0 } else { searched })
-    {
+    let searched_set_count = table_sets.len() - usize::from(!collection.has_personal_keys);
+    for (set_index, set) in table_sets.iter().enumerate().take(if unreadable_seqs.is_empty() {
+        0
+    } else {
+        searched_set_count
+    }) {
         for level in 0..set.level_count() {
             for table in set.level(level) {
-                if has_any_entry(table, &unreadable, cancel)? {
+                if has_any_entry(table, &unreadable_seqs, cancel)? {
                     affected.insert((set_index, level as u8, table.meta().number));
                 }
             }
@@ -177,22 +186,23 @@ fn find_affected_tables(
     }
     let affected = affected.into_iter();
     Ok(affected
-        .map(|(set_index, level, number)| AffectedTable {
+        .map(|(set_index, level, table_number)| AffectedTable {
             index: indexes.get(set_index).cloned(),
             level,
-            number,
+            table_number,
         })
         .collect())
 }
 
-/// Whether a table has an entry of one of the `records`. This reads all of it.
-fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &dyn Cancel) -> Result<bool> {
+/// Whether a table has an entry of one of the `seqs`. This reads all of it.
+fn has_any_entry(table: &Arc<Table>, seqs: &Positions, cancel: &dyn Cancellation) -> Result<bool> {
     let meta = table.meta();
     let mut is_found = false;
-    if records.meets(meta.min_seq, meta.max_seq + 1) {
+    if seqs.meets(meta.min_seq, meta.max_seq + 1) {
         cancel.check()?;
+        // `verify` reads the whole table, and passes each entry to the closure.
         table.verify(&mut |entry| {
-            is_found |= records.contains(entry.seq) && entry.key != ARRAY_MARKER;
+            is_found |= seqs.contains(entry.seq) && entry.key != ARRAY_MARKER_KEY;
             Ok(())
         })?;
     }

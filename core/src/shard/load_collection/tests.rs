@@ -14,15 +14,16 @@ fn options(disk: SimDisk, clock: &SimClock, seed: u64) -> Options {
 
 /// Creates a database whose collection "damaged" has some wrong bytes in the last leaf frame. The collection "other"
 /// has the same records. If they are in tables, the keys of the damaged block are known.
-fn damaged_disk(clock: &SimClock, are_in_tables: bool, wrong_bytes: u64) -> SimDisk {
+fn damaged_disk(clock: &SimClock, are_in_tables: bool, corrupt_byte_count: u64) -> SimDisk {
     let disk = SimDisk::new();
     let db = options(disk.clone(), clock, 1).open("/db").unwrap();
     for name in ["damaged", "other"] {
-        let records = db.create_collection(name, CollectionOptions::new()).unwrap();
-        records.insert(("a", doc! {})).unwrap();
-        records.seal().unwrap();
-        records.insert(("b", doc! {})).unwrap();
+        let collection = db.create_collection(name, CollectionOptions::new()).unwrap();
+        collection.insert(("a", doc! {})).unwrap();
+        collection.seal().unwrap();
+        collection.insert(("b", doc! {})).unwrap();
         if are_in_tables {
+            // Freezes the memtable. `settle` then waits for all background work, which flushes it to a table.
             db.rotate(name).unwrap();
         }
     }
@@ -33,10 +34,12 @@ fn damaged_disk(clock: &SimClock, are_in_tables: bool, wrong_bytes: u64) -> SimD
     let disk = disk.process_crash_image();
     let ledger = dir.join("blockchain_000001.dat");
     let bytes = disk.read_file(&ledger);
-    let head = bytes.windows(4).rposition(|bytes| bytes == b"BLCK").unwrap() - 4;
-    let head_bytes = u32::from_le_bytes(bytes[head + 8..head + 12].try_into().unwrap());
-    let frame = head as u64 + u64::from(head_bytes);
-    (frame..frame + wrong_bytes).for_each(|offset| disk.flip_bits(&ledger, offset, 1));
+    let head_offset = bytes.windows(4).rposition(|bytes| bytes == b"BLCK").unwrap() - 4;
+    let head_bytes =
+        u32::from_le_bytes(bytes[head_offset + 8..head_offset + 12].try_into().unwrap());
+    let frame_offset = head_offset as u64 + u64::from(head_bytes);
+    (frame_offset..frame_offset + corrupt_byte_count)
+        .for_each(|offset| disk.flip_bits(&ledger, offset, 1));
     disk
 }
 
@@ -63,9 +66,9 @@ fn a_ledger_with_a_damaged_end_does_not_prevent_writes_to_other_collections() {
 #[test]
 fn if_the_newest_keys_of_a_collection_are_lost_only_this_one_is_read_only() {
     let clock = SimClock::new(0);
-    for is_reader in [true, false] {
+    for is_read_only in [true, false] {
         let disk = damaged_disk(&clock, false, 9);
-        let db = options(disk, &clock, 2).read_only(is_reader).open("/db").unwrap();
+        let db = options(disk, &clock, 2).read_only(is_read_only).open("/db").unwrap();
         let warnings = db.database().recovery.warnings.join("\n");
         assert!(warnings.contains("blockchain_000001.dat"), "{warnings}");
         let damaged = db.collection("damaged");
@@ -75,13 +78,13 @@ fn if_the_newest_keys_of_a_collection_are_lost_only_this_one_is_read_only() {
         // The key may be the lost one, so no result would be certain.
         let mut errors = vec![damaged.get("c").unwrap_err()];
         errors.extend(damaged.scan(..).into_iter().find_map(Result::err));
-        if !is_reader {
+        if !is_read_only {
             errors.push(damaged.insert(("c", doc! {})).unwrap_err());
             other.insert(("c", doc! {})).unwrap();
             clock.advance_us(SIGN_INTERVAL_US);
             db.settle().unwrap();
         }
-        assert_eq!(errors.len(), if is_reader { 2 } else { 3 });
+        assert_eq!(errors.len(), if is_read_only { 2 } else { 3 });
         for error in errors {
             assert_eq!(error.code(), Code::Corrupt, "{error}");
             assert!(error.to_string().contains("blockchain_000001.dat"), "{error}");
@@ -101,7 +104,7 @@ fn one_wrong_byte_that_prevents_writes_is_corrected_and_reported() {
         let damaged = db.collection("damaged");
         damaged.insert(("c", doc! {})).unwrap();
         assert!(damaged.get("b").unwrap().is_some());
-        let damages = db.database().shard.env.pool.damages().list();
+        let damages = db.database().shard.env.file_pool.damage_registry().list();
         assert!(
             !damages.is_empty() && damages.iter().all(|damage| damage.is_repaired),
             "{damages:?}"
@@ -118,11 +121,11 @@ fn a_process_that_is_killed_again_and_again_signs_its_blocks() {
     let mut disk = SimDisk::new();
     for seed in 0..30 {
         let db = options(disk.clone(), &clock, seed).open("/db").unwrap();
-        let records = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
-        let records = records.unwrap();
+        let collection = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
+        let collection = collection.unwrap();
         for _ in 0..3 {
-            records.insert(doc! {}).unwrap();
-            records.seal().unwrap();
+            collection.insert(doc! {}).unwrap();
+            collection.seal().unwrap();
             clock.advance_us(SIGN_INTERVAL_US / 12);
             db.run_background().unwrap();
         }
@@ -139,14 +142,14 @@ fn the_first_signature_is_early_after_a_crash_but_not_in_a_new_database() {
     let mut disk = SimDisk::new();
     for has_crashed in [false, true] {
         let db = options(disk.clone(), &clock, u64::from(has_crashed)).open("/db").unwrap();
-        let records = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
-        let records = records.unwrap();
-        records.insert(doc! {}).unwrap();
-        records.seal().unwrap();
+        let collection = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
+        let collection = collection.unwrap();
+        collection.insert(doc! {}).unwrap();
+        collection.seal().unwrap();
         clock.advance_us(SIGN_INTERVAL_US / 12);
         db.run_background().unwrap();
         let state = db.database().shard.snapshot();
-        assert_eq!(state.by_name("c").unwrap().signed_head.is_some(), has_crashed);
+        assert_eq!(state.by_name("c").unwrap().last_signed_checkpoint.is_some(), has_crashed);
         disk = disk.process_crash_image();
     }
 }

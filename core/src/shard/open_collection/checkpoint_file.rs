@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::if_exists::read_if_exists;
-use crate::disk::replace::{FileReplacement, ReplaceSync};
 use crate::disk::{FileAccess, Vfs};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::Ordering;
@@ -14,23 +14,23 @@ use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 
 /// Returns the path of the file that contains the last note of a collection.
-pub fn note_path(collection: &OpenCollection) -> PathBuf {
+pub fn checkpoint_note_path(collection: &OpenCollection) -> PathBuf {
     collection.dir.join("checkpoint")
 }
 
-/// Replaces the note file. Returns whether there was one. If `syncs`, the file contains this note or the previous one
+/// Replaces the note file. Returns whether there was one. If `should_sync`, the file contains this note or the previous one
 /// after a power loss. The checkpoint itself is in the log.
 pub(in crate::shard) fn store_note(
     vfs: &dyn Vfs,
     collection: &OpenCollection,
     note: &SignedNote,
-    syncs: bool,
+    should_sync: bool,
 ) -> Result<bool> {
-    let path = note_path(collection);
-    let replaces = vfs.open(&path, FileAccess::Read).is_ok();
-    let synced = if syncs { ReplaceSync::Content } else { ReplaceSync::Nothing };
-    FileReplacement::new(&path).sync(synced).write(vfs, note.text.as_bytes())?;
-    Ok(replaces)
+    let path = checkpoint_note_path(collection);
+    let had_previous = vfs.open(&path, FileAccess::Read).is_ok();
+    let sync_mode = if should_sync { ReplaceSync::ContentOnly } else { ReplaceSync::Nothing };
+    FileReplacement::new(&path).sync(sync_mode).write(vfs, note.text.as_bytes())?;
+    Ok(had_previous)
 }
 
 /// Reads the note file. Returns `None` if it does not exist.
@@ -38,35 +38,42 @@ pub(in crate::shard) fn load_note(
     vfs: &dyn Vfs,
     collection: &OpenCollection,
 ) -> Result<Option<SignedNote>> {
-    let path = note_path(collection);
+    let path = checkpoint_note_path(collection);
     let Some(bytes) = read_if_exists(vfs, &path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
-    let malformed = |what: String| Error::corrupt(&path, 0, format!("not a signed note: {what}"));
-    let text = String::from_utf8(bytes).map_err(|error| malformed(error.to_string()))?;
+    let malformed_error =
+        |detail: String| Error::corrupt(&path, 0, format!("not a signed note: {detail}"));
+    let text = String::from_utf8(bytes).map_err(|error| malformed_error(error.to_string()))?;
     let parsed = Note::parse(&text).and_then(|note| Checkpoint::parse_text(note.text()));
-    let checkpoint = parsed.map_err(|error| malformed(error.detail().to_owned()))?;
+    let checkpoint = parsed.map_err(|error| malformed_error(error.detail().to_owned()))?;
     let tree_head = TreeHead { size: checkpoint.size, root: checkpoint.root };
     Ok(Some(SignedNote { tree_head, text }))
 }
 
 /// Makes the note files of a collection durable, if they are not yet.
-pub(in crate::shard) fn sync_note(env: &ShardEnv, collection: &OpenCollection) -> Result<()> {
-    collection.cosigned.sync(env, &collection.dir)?;
-    if !collection.has_unsynced_note.swap(false, Ordering::AcqRel) {
+pub(in crate::shard) fn sync_checkpoint_files(
+    env: &ShardEnv,
+    collection: &OpenCollection,
+) -> Result<()> {
+    collection.cosigned_file.sync(env, &collection.dir)?;
+    if !collection.has_unsynced_checkpoint_file.swap(false, Ordering::AcqRel) {
         return Ok(());
     }
-    let path = note_path(collection);
+    let path = checkpoint_note_path(collection);
     let vfs = &*env.host.vfs;
     match vfs.open(&path, FileAccess::ReadWrite).and_then(|file| file.sync_data()) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        synced => synced.and_then(|()| vfs.sync_dir(&collection.dir)).during("sync", &path),
+        result => result.and_then(|()| vfs.sync_dir(&collection.dir)).during("sync", &path),
     }
 }
 
 /// Reads the note file of a collection. Returns `None` if it does not exist, or if a power loss has damaged it.
-pub fn stored_note(env: &ShardEnv, collection: &OpenCollection) -> Result<Option<SignedNote>> {
+pub fn load_note_unless_torn(
+    env: &ShardEnv,
+    collection: &OpenCollection,
+) -> Result<Option<SignedNote>> {
     let may_be_damaged = !env.was_closed_cleanly && collection.signed_note.load().is_none();
     match load_note(&*env.host.vfs, collection) {
         Err(error) if error.code() == Code::Corrupt && may_be_damaged => Ok(None),
-        stored => stored,
+        result => result,
     }
 }

@@ -2,51 +2,53 @@
 
 use super::OpenCollection;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::ledger::{BorrowedLeaf, LedgerReader, StoredLeaf};
 
 impl OpenCollection {
     /// Returns the leaf at `seq`, from memory or from the ledger.
     #[inline]
     pub fn read(&self, seq: u64) -> Result<StoredLeaf> {
-        if bug!("ledger_before_memory") {
+        if seeded_bug!("ledger_before_memory") {
             let leaf = self.ledger.read(seq)?.or_else(|| self.pending.get(seq));
-            return leaf.ok_or_else(|| self.missing_leaf(seq));
+            return leaf.ok_or_else(|| self.leaf_not_found_error(seq));
         }
         // A block is removed from memory only after the ledger returns it, so this order always finds the leaf.
-        match self.pending(seq) {
+        match self.read_pending(seq) {
             Some(leaf) => Ok(leaf),
-            None => self.ledger.read(seq)?.ok_or_else(|| self.missing_leaf(seq)),
+            None => self.ledger.read(seq)?.ok_or_else(|| self.leaf_not_found_error(seq)),
         }
     }
 
     /// Returns the leaf at `seq` if it is pending. If it is erased, it has no document.
     #[inline]
-    fn pending(&self, seq: u64) -> Option<StoredLeaf> {
+    fn read_pending(&self, seq: u64) -> Option<StoredLeaf> {
         // Most reads end here.
         if self.pending.is_in_ledger(seq) {
             return None;
         }
         // Check this before the lookup. When the document is in no file any more, the leaf is not pending either.
-        let is_hidden = self.ledger.is_hidden(seq);
+        let is_document_hidden = self.ledger.is_document_hidden(seq);
         let leaf = self.pending.get(seq)?;
-        Some(if is_hidden { leaf.into_erased() } else { leaf })
+        Some(if is_document_hidden { leaf.into_erased() } else { leaf })
     }
 
     /// Returns the leaf at `seq`. If it comes from the ledger, its body is not read.
-    pub fn read_leaf(&self, seq: u64) -> Result<StoredLeaf> {
-        self.try_read_leaf(seq)?.ok_or_else(|| self.missing_leaf(seq))
+    pub fn read_leaf_without_body(&self, seq: u64) -> Result<StoredLeaf> {
+        self.try_read_leaf_without_body(seq)?.ok_or_else(|| self.leaf_not_found_error(seq))
     }
 
-    /// Like [`OpenCollection::read_leaf`], but returns `None` for the header of a block that is not in the ledger yet.
-    pub fn try_read_leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
-        self.pending.get(seq).map_or_else(|| self.ledger.read_leaf(seq), |leaf| Ok(Some(leaf)))
+    /// Like [`OpenCollection::read_leaf_without_body`], but returns `None` for the header of a block that is not in the ledger yet.
+    pub fn try_read_leaf_without_body(&self, seq: u64) -> Result<Option<StoredLeaf>> {
+        self.pending
+            .get(seq)
+            .map_or_else(|| self.ledger.read_leaf_without_body(seq), |leaf| Ok(Some(leaf)))
     }
 
     /// Returns the leaf at any `seq` below the end. `reader` keeps its position between calls, which makes
     /// neighbouring reads cheap. Returns `None` for the header of a block that is not in the ledger yet.
     pub fn try_read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<Option<StoredLeaf>> {
-        if let Some(leaf) = self.pending(seq) {
+        if let Some(leaf) = self.read_pending(seq) {
             return Ok(Some(leaf));
         }
         match reader.read(seq)? {
@@ -59,52 +61,52 @@ impl OpenCollection {
         }
     }
 
-    /// Passes the leaf at `seq` to `convert`. Like [`OpenCollection::read_with`], but borrows the strings of the leaf.
-    pub fn map_leaf<T>(
+    /// Passes the leaf at `seq` to `convert`. Like [`OpenCollection::read_leaf_with`], but borrows the strings of the leaf.
+    pub fn with_borrowed_leaf<T>(
         &self,
         reader: &mut LedgerReader,
         seq: u64,
         convert: impl FnOnce(&BorrowedLeaf<'_>) -> Result<T>,
     ) -> Result<T> {
-        if let Some(leaf) = self.pending(seq) {
+        if let Some(leaf) = self.read_pending(seq) {
             return convert(&leaf.as_borrowed());
         }
         if !reader.seek(seq)? {
             // The block was pending when the reader was created, and has moved to the ledger since.
             *reader = self.ledger.reader();
             if !reader.seek(seq)? {
-                return Err(self.missing_leaf(seq));
+                return Err(self.leaf_not_found_error(seq));
             }
         }
         convert(&reader.borrowed_leaf(seq)?)
     }
 
     /// Returns the leaf at `seq`. Like [`OpenCollection::try_read_with`], but a missing leaf is an error.
-    pub fn read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<StoredLeaf> {
-        self.try_read_with(reader, seq)?.ok_or_else(|| self.missing_leaf(seq))
+    pub fn read_leaf_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<StoredLeaf> {
+        self.try_read_with(reader, seq)?.ok_or_else(|| self.leaf_not_found_error(seq))
     }
 
-    /// Returns the leaves at `seqs` that `keep` accepts, in the order of `seqs`. They are read in ascending order, so
+    /// Returns the leaves at `seqs` that `should_keep` accepts, in the order of `seqs`. They are read in ascending order, so
     /// that each ledger frame is decompressed only once.
     pub fn read_batch(
         &self,
         reader: &mut LedgerReader,
         seqs: &[u64],
-        mut keep: impl FnMut(&StoredLeaf) -> Result<bool>,
+        mut should_keep: impl FnMut(&StoredLeaf) -> Result<bool>,
     ) -> Result<impl Iterator<Item = StoredLeaf>> {
         let mut order: Vec<usize> = (0..seqs.len()).collect();
-        order.sort_unstable_by_key(|at| seqs[*at]);
+        order.sort_unstable_by_key(|index| seqs[*index]);
         let mut leaves: Vec<Option<StoredLeaf>> = vec![None; seqs.len()];
-        for at in order {
-            let leaf = self.read_with(reader, seqs[at])?;
-            if keep(&leaf)? {
-                leaves[at] = Some(leaf);
+        for index in order {
+            let leaf = self.read_leaf_with(reader, seqs[index])?;
+            if should_keep(&leaf)? {
+                leaves[index] = Some(leaf);
             }
         }
         Ok(leaves.into_iter().flatten())
     }
 
-    fn missing_leaf(&self, seq: u64) -> Error {
+    fn leaf_not_found_error(&self, seq: u64) -> Error {
         Error::new(
             Code::Corrupt,
             format!("collection {}: leaf {seq} is in no block and not pending", self.id),

@@ -41,15 +41,15 @@ impl CollectionLock {
         guard: RwLockReadGuard<'g, ()>,
         read: impl FnOnce() -> T,
     ) -> Option<(RwLockReadGuard<'g, ()>, T)> {
-        let before = self.exclusive_count.load(Ordering::Relaxed);
+        let previous_count = self.exclusive_count.load(Ordering::Relaxed);
         drop(guard);
         let result = read();
         let guard = self.read();
-        (self.exclusive_count.load(Ordering::Relaxed) == before).then_some((guard, result))
+        (self.exclusive_count.load(Ordering::Relaxed) == previous_count).then_some((guard, result))
     }
 
     /// Whether the lock can be taken exclusively within `timeout`.
-    #[cfg(all(test, not(explored)))]
+    #[cfg(all(test, not(schedule_exploration)))]
     pub fn can_lock_within(&self, timeout: std::time::Duration) -> bool {
         self.lock.try_write_for(timeout).is_some()
     }

@@ -14,12 +14,12 @@
 //! group stores the highest stamp of each collection, and refuses lower ones. So a late message of an earlier leader
 //! has no effect.
 
-use crate::collection::{CollectionId, CollectionStatus, Descriptor, IndexState};
-use crate::disk::fields::fields;
+use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus, IndexState};
+use crate::disk::fields::impl_binary_field;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, check_limit};
-use crate::host::bugs::bug;
-use crate::ledger::BodySlot;
+use crate::host::bugs::seeded_bug;
+use crate::ledger::LedgerBodySlot;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::proof;
 use crate::shard::Shard;
@@ -35,7 +35,7 @@ use crate::shard::placement::transfer::{
 use crate::shard::state::{CollectionView, ShardState};
 
 /// Leaves are read in portions of about this size.
-const LEAVES_BYTES_MAX: usize = 2 << 20;
+const READ_CHUNK_BYTES_MAX: usize = 2 << 20;
 const BLOCK_LIMIT_NAME: &str = "the size of a block that moves, in bytes";
 /// How long a source waits for the transactions that are prepared in a collection, before writers continue.
 const PREPARED_TIMEOUT_US: u64 = 500_000;
@@ -53,42 +53,48 @@ pub struct MoveToken {
 #[derive(Clone, Debug, PartialEq)]
 pub struct MoveHandoff {
     /// Its descriptor.
-    pub descriptor: Descriptor,
+    pub descriptor: CollectionDescriptor,
     /// Size and root of its log.
     pub tree_head: TreeHead,
     /// The last checkpoint that was signed.
-    pub signed: Option<TreeHead>,
+    pub signed_head: Option<TreeHead>,
     /// The stored results of the requests that have written to it.
     pub request_results: RequestResults,
     /// The time of the source's newest entry. Feeds may have passed it, so the target must use later times.
     pub time_us: i64,
 }
 
-fields! {
+impl_binary_field! {
     MoveToken { id, stamp }
-    MoveHandoff { descriptor, tree_head, signed, request_results, time_us }
+    MoveHandoff { descriptor, tree_head, signed_head, request_results, time_us }
 }
 
 /// Fails unless the indexes of a collection are complete, and equal to those that its target has built.
-pub fn check_indexes(source: &Descriptor, target: &Descriptor) -> Result<()> {
-    let live = |descriptor: &Descriptor| -> Vec<u32> {
-        let live = descriptor.indexes.iter().filter(|index| index.is_live());
-        live.map(|index| index.id).collect()
+pub fn check_indexes_ready(
+    source: &CollectionDescriptor,
+    target: &CollectionDescriptor,
+) -> Result<()> {
+    let maintained_index_ids = |descriptor: &CollectionDescriptor| -> Vec<u32> {
+        let maintained_indexes =
+            descriptor.indexes.iter().filter(|index| index.accepts_new_entries());
+        maintained_indexes.map(|index| index.id).collect()
     };
     let is_building = source.indexes.iter().any(|index| index.state == IndexState::Building);
-    match is_building || live(source) != live(target) {
-        true => Err(cannot_move("an index of the collection was being built, or was changed")),
+    match is_building || maintained_index_ids(source) != maintained_index_ids(target) {
+        true => {
+            Err(cannot_move_error("an index of the collection was being built, or was changed"))
+        }
         false => Ok(()),
     }
 }
 
 /// The error for a move that has to be cancelled.
-fn cannot_move(detail: impl Into<String>) -> Error {
+fn cannot_move_error(detail: impl Into<String>) -> Error {
     Error::new(Code::PreconditionFailed, detail)
 }
 
 /// The error for a step that a later one has overtaken.
-fn stale_step(id: CollectionId) -> Error {
+fn stale_step_error(id: CollectionId) -> Error {
     Error::new(Code::Conflict, format!("collection {id}: this step of its move is outdated"))
 }
 
@@ -96,7 +102,7 @@ fn stamp_key(id: CollectionId) -> String {
     format!("move/{id}")
 }
 
-fn with_status(
+fn view_with_status(
     state: &ShardState,
     id: CollectionId,
     status: CollectionStatus,
@@ -111,11 +117,13 @@ pub struct MoveSource<'a>(pub &'a Shard);
 impl MoveSource<'_> {
     /// Returns the descriptor of a collection that is about to leave. Fails with `precondition_failed` if it was
     /// dropped.
-    pub fn describe(self, id: CollectionId) -> Result<Descriptor> {
+    pub fn descriptor(self, id: CollectionId) -> Result<CollectionDescriptor> {
         let state = self.0.snapshot();
-        let view = state.live(id).or_else(|| with_status(&state, id, CollectionStatus::Leaving));
-        let view = view.ok_or_else(|| cannot_move("the collection was dropped"))?;
-        Ok(Descriptor::clone(&view.descriptor))
+        let view = state
+            .live_view(id)
+            .or_else(|| view_with_status(&state, id, CollectionStatus::MovingOut));
+        let view = view.ok_or_else(|| cannot_move_error("the collection was dropped"))?;
+        Ok(CollectionDescriptor::clone(&view.descriptor))
     }
 
     /// Reads leaves of the ledger from `first_seq` on, with their bodies. Returns none at the end of the ledger.
@@ -123,18 +131,19 @@ impl MoveSource<'_> {
         let state = self.0.snapshot();
         let view = state.collections.get(&id);
         let view = view.filter(|view| view.descriptor.status.has_all_leaves());
-        let missing = || Error::new(Code::CollectionNotFound, format!("no collection {id}"));
-        let ledger = &view.ok_or_else(missing)?.collection.ledger;
+        let not_found_error =
+            || Error::new(Code::CollectionNotFound, format!("no collection {id}"));
+        let ledger = &view.ok_or_else(not_found_error)?.collection.ledger;
         if ledger.position().end_seq <= first_seq {
-            self.0.write_blocks()?;
+            self.0.write_sealed_blocks()?;
         }
         let mut leaves = Vec::new();
         let mut bytes = 0;
         for leaf in ledger.iter(first_seq, true) {
             let leaf = TransferLeaf::from_stored(id, &leaf?)?;
-            bytes += leaf.logged_bytes()?;
+            bytes += leaf.log_entry_size_bytes()?;
             leaves.push(leaf);
-            if bytes >= LEAVES_BYTES_MAX {
+            if bytes >= READ_CHUNK_BYTES_MAX {
                 break;
             }
         }
@@ -142,23 +151,27 @@ impl MoveSource<'_> {
     }
 
     /// Ends all writes to a collection in its source, and signs its log. `target` is its descriptor in the target.
-    pub fn stop_writes(self, token: MoveToken, target: &Descriptor) -> Result<MoveHandoff> {
+    pub fn stop_writes(
+        self,
+        token: MoveToken,
+        target: &CollectionDescriptor,
+    ) -> Result<MoveHandoff> {
         let Self(shard) = self;
         let admin_op = begin_step(shard, token)?;
         let id = token.id;
-        let descriptor = self.describe(id)?;
+        let descriptor = self.descriptor(id)?;
         let collection = shard.collection(id)?;
         if descriptor.status == CollectionStatus::Live {
-            check_indexes(&descriptor, target)?;
+            check_indexes_ready(&descriptor, target)?;
             let _collection_guard = collection.collection_lock.write();
-            self.await_prepared(id)?;
+            self.wait_for_prepared_txns(id)?;
             shard.seal(id)?;
-            shard.write_blocks()?;
-            shard.signing.sign_if_possible(shard, &[id])?;
-            record_step(&admin_op, token, Some((&descriptor, CollectionStatus::Leaving)))?;
+            shard.write_sealed_blocks()?;
+            shard.signer.sign_if_possible(shard, &[id])?;
+            record_step(&admin_op, token, Some((&descriptor, CollectionStatus::MovingOut)))?;
         }
         // A new leader may not have written the last block yet.
-        shard.write_blocks()?;
+        shard.write_sealed_blocks()?;
         let state = shard.snapshot();
         let view = &state.collections[&id];
         let root = proof::root_at(&collection.ledger.tiles(), view.end_seq)?;
@@ -166,7 +179,7 @@ impl MoveSource<'_> {
         Ok(MoveHandoff {
             descriptor,
             tree_head,
-            signed: view.signed_head,
+            signed_head: view.last_signed_checkpoint,
             request_results: state.request_results.for_collection(id),
             time_us: state.last_time_us,
         })
@@ -177,7 +190,7 @@ impl MoveSource<'_> {
         change_status(
             &begin_step(self.0, token)?,
             token,
-            CollectionStatus::Leaving,
+            CollectionStatus::MovingOut,
             CollectionStatus::Live,
         )
     }
@@ -186,38 +199,38 @@ impl MoveSource<'_> {
     pub fn mark_moved(self, token: MoveToken) -> Result<()> {
         let admin_op = begin_step(self.0, token)?;
         // A recovery stops a collection without waiting for its transactions.
-        self.await_prepared(token.id)?;
-        change_status(&admin_op, token, CollectionStatus::Leaving, CollectionStatus::Moved)
+        self.wait_for_prepared_txns(token.id)?;
+        change_status(&admin_op, token, CollectionStatus::MovingOut, CollectionStatus::Moved)
     }
 
     /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica.
     /// Fails with `precondition_failed` if it is live, and has more than `records_max` records.
     pub fn abandon(self, token: MoveToken, records_max: u64) -> Result<()> {
         let admin_op = begin_step(self.0, token)?;
-        if self.0.current().live(token.id).is_some() {
+        if self.0.current_state().live_view(token.id).is_some() {
             let collection = self.0.collection(token.id)?;
             let _collection_guard = collection.collection_lock.write();
             if let Some(view) =
-                self.0.snapshot().live(token.id).filter(|it| it.records > records_max)
+                self.0.snapshot().live_view(token.id).filter(|it| it.record_count > records_max)
             {
                 let name = &view.descriptor.name;
-                return Err(cannot_move(format!(
+                return Err(cannot_move_error(format!(
                     "collection {name:?} has got new records meanwhile; stop its writers, and try again"
                 )));
             }
             self.0.seal(token.id)?;
-            self.0.write_blocks()?;
-            change_status(&admin_op, token, CollectionStatus::Live, CollectionStatus::Leaving)?;
+            self.0.write_sealed_blocks()?;
+            change_status(&admin_op, token, CollectionStatus::Live, CollectionStatus::MovingOut)?;
         }
-        self.await_prepared(token.id)?;
-        change_status(&admin_op, token, CollectionStatus::Leaving, CollectionStatus::Moved)?;
-        change_status(&admin_op, token, CollectionStatus::Arriving, CollectionStatus::Moved)
+        self.wait_for_prepared_txns(token.id)?;
+        change_status(&admin_op, token, CollectionStatus::MovingOut, CollectionStatus::Moved)?;
+        change_status(&admin_op, token, CollectionStatus::MovingIn, CollectionStatus::Moved)
     }
 
     /// Fails with `lock_timeout` if a transaction stays prepared in a collection.
-    fn await_prepared(self, id: CollectionId) -> Result<()> {
-        let end_us = self.0.env.host.clock.monotonic_us() + PREPARED_TIMEOUT_US;
-        self.0.prepared_barrier().wait_for_collection(id, end_us)
+    fn wait_for_prepared_txns(self, id: CollectionId) -> Result<()> {
+        let deadline_us = self.0.env.host.clock.monotonic_us() + PREPARED_TIMEOUT_US;
+        self.0.prepared_txn_barrier().wait_for_collection(id, deadline_us)
     }
 }
 
@@ -230,109 +243,110 @@ impl MoveTarget<'_> {
     pub fn has_moved_away(self, id: CollectionId) -> Result<bool> {
         let is_absent = self
             .0
-            .current()
+            .current_state()
             .collections
             .get(&id)
             .is_none_or(|view| view.descriptor.status == CollectionStatus::Moved);
-        Ok(is_absent && stamp_of(self.0, id)?.is_some())
+        Ok(is_absent && stored_stamp(self.0, id)?.is_some())
     }
 
     /// Makes the target ready for the blocks of a collection. If the collection [has moved
     /// away](MoveTarget::has_moved_away) from it before, all its replicas must have deleted their files.
-    pub fn prepare(self, token: MoveToken, source: &Descriptor) -> Result<()> {
+    pub fn prepare(self, token: MoveToken, source: &CollectionDescriptor) -> Result<()> {
         let admin_op = begin_step(self.0, token)?;
-        let status = self.0.current().collections.get(&token.id).map(|view| view.descriptor.status);
+        let status =
+            self.0.current_state().collections.get(&token.id).map(|view| view.descriptor.status);
         match status {
             None => {}
-            Some(CollectionStatus::Arriving)
-                if stamp_of(self.0, token.id)? == Some(token.stamp) =>
+            Some(CollectionStatus::MovingIn)
+                if stored_stamp(self.0, token.id)? == Some(token.stamp) =>
             {
                 return Ok(());
             }
             // The copy is from a move that was cancelled while this group was unreachable.
-            Some(CollectionStatus::Arriving) => {
+            Some(CollectionStatus::MovingIn) => {
                 change_status(
                     &admin_op,
                     token,
-                    CollectionStatus::Arriving,
+                    CollectionStatus::MovingIn,
                     CollectionStatus::Moved,
                 )?;
-                return Err(stale_step(token.id));
+                return Err(stale_step_error(token.id));
             }
-            Some(_) => return Err(stale_step(token.id)),
+            Some(_) => return Err(stale_step_error(token.id)),
         }
-        check_indexes(source, source)?;
+        check_indexes_ready(source, source)?;
         let mut descriptor = source.clone();
         // The target indexes all records when they arrive.
-        descriptor.truncate_indexes(0);
-        record_step(&admin_op, token, Some((&descriptor, CollectionStatus::Arriving)))
+        descriptor.clamp_index_backfills_to(0);
+        record_step(&admin_op, token, Some((&descriptor, CollectionStatus::MovingIn)))
     }
 
     /// Returns the collection `id` if it is arriving.
-    pub fn arriving_view(self, id: CollectionId) -> Option<CollectionView> {
-        with_status(&self.0.current(), id, CollectionStatus::Arriving).cloned()
+    pub fn view_if_moving_in(self, id: CollectionId) -> Option<CollectionView> {
+        view_with_status(&self.0.current_state(), id, CollectionStatus::MovingIn).cloned()
     }
 
     /// Logs whole blocks of an arriving collection. They must continue its log.
     pub fn append_blocks(self, token: MoveToken, blocks: &[&[TransferLeaf]]) -> Result<()> {
         let Self(shard) = self;
         let Some(first) = blocks.first().and_then(|block| block.first()) else { return Ok(()) };
-        let view = self.arriving_view(token.id).ok_or_else(|| stale_step(token.id))?;
+        let view = self.view_if_moving_in(token.id).ok_or_else(|| stale_step_error(token.id))?;
         let leaves = blocks.iter().copied().flatten();
         // The blocks keep their times, and later commits of this group follow them.
         leaves
             .clone()
             .next_back()
             .map_or(Ok(()), |last| check_clock_skew(shard, last.decode()?.time_us))?;
-        let bytes = leaves.map(TransferLeaf::logged_bytes).sum::<Result<usize>>()?;
+        let bytes = leaves.map(TransferLeaf::log_entry_size_bytes).sum::<Result<usize>>()?;
         check_limit(BLOCK_LIMIT_NAME, bytes, BATCH_BYTES_MAX)?;
         throttle(shard, std::iter::once(&*view.collection), || bytes as u64)?;
         let admin_op = begin_step(shard, token)?;
         let first_seq = first.decode()?.seq;
-        if self.arriving_view(token.id).is_none_or(|view| view.end_seq != first_seq) {
-            return Err(stale_step(token.id));
+        if self.view_if_moving_in(token.id).is_none_or(|view| view.end_seq != first_seq) {
+            return Err(stale_step_error(token.id));
         }
         view.collection.check_appendable()?;
         // The descriptor must reach its ledger before these blocks do. Otherwise the next opening would find the
         // status `moved` of a collection that has come back, and take the new files for those that it has to delete.
-        shard.seal(shard.env.database_id)?;
+        shard.seal(shard.env.system_collection_id)?;
         let mut transfer = TransferBatch::new(admin_op.permit);
         blocks.iter().try_for_each(|block| transfer.add_block(token.id, block))?;
-        check_limit(BLOCK_LIMIT_NAME, transfer.bytes(), BATCH_BYTES_MAX)?;
+        check_limit(BLOCK_LIMIT_NAME, transfer.size_bytes(), BATCH_BYTES_MAX)?;
         shard.commit(CommitWork::Transfer(transfer)).map(drop)
     }
 
     /// Continues a collection in its target. Fails with `integrity_violation` if its log differs from that of the
     /// source.
-    pub fn adopt(self, token: MoveToken, handoff: &MoveHandoff) -> Result<()> {
+    pub fn finish_move_in(self, token: MoveToken, handoff: &MoveHandoff) -> Result<()> {
         let Self(shard) = self;
         let admin_op = begin_step(shard, token)?;
         let id = token.id;
-        let Some(view) = self.arriving_view(id) else {
-            return if self.has_adopted(id) { Ok(()) } else { Err(stale_step(id)) };
+        let Some(view) = self.view_if_moving_in(id) else {
+            return if self.has_adopted(id) { Ok(()) } else { Err(stale_step_error(id)) };
         };
-        let MoveHandoff { descriptor, tree_head, signed, request_results, time_us } = handoff;
-        shard.write_blocks()?;
+        let MoveHandoff { descriptor, tree_head, signed_head, request_results, time_us } = handoff;
+        shard.write_sealed_blocks()?;
         let is_same = view.end_seq == tree_head.size
             && proof::root_at(&view.collection.ledger.tiles(), tree_head.size)? == tree_head.root;
-        if !is_same && !bug!("adopt_without_position") {
+        if !is_same && !seeded_bug!("adopt_without_position") {
             let detail = format!(
                 "the copy of the log has {} leaves and differs from the original with {}; run `blockdb verify`",
                 view.end_seq, tree_head.size
             );
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        if !request_results.is_empty() && !bug!("answers_left_behind") {
+        if !request_results.is_empty() && !seeded_bug!("answers_left_behind") {
             let mut transfer = TransferBatch::new(admin_op.permit);
             transfer.add_request_results(request_results.clone());
             shard.commit(CommitWork::Transfer(transfer))?;
         }
-        if let Some(signed) = signed {
-            shard.commit(CommitWork::Sign(vec![(id, *signed)]))?;
+        if let Some(signed_head) = signed_head {
+            shard.commit(CommitWork::Sign(vec![(id, *signed_head)]))?;
         }
         advance_commit_time(shard, *time_us)?;
         let mut descriptor = descriptor.clone();
-        descriptor.truncate_indexes(0);
+        descriptor.clamp_index_backfills_to(0);
         record_step(&admin_op, token, Some((&descriptor, CollectionStatus::Live)))?;
         shard.sealer.mark_unsigned(&shard.env, id);
         Ok(())
@@ -340,10 +354,10 @@ impl MoveTarget<'_> {
 
     fn has_adopted(self, id: CollectionId) -> bool {
         self.0
-            .current()
+            .current_state()
             .collections
             .get(&id)
-            .is_some_and(|view| view.descriptor.status.is_owned_here())
+            .is_some_and(|view| view.descriptor.status.is_owned_by_this_group())
     }
 
     /// Cancels a move in its target. Returns false if it is too late, because the target has adopted the collection.
@@ -352,7 +366,7 @@ impl MoveTarget<'_> {
         if self.has_adopted(token.id) {
             return Ok(false);
         }
-        change_status(&admin_op, token, CollectionStatus::Arriving, CollectionStatus::Moved)
+        change_status(&admin_op, token, CollectionStatus::MovingIn, CollectionStatus::Moved)
             .map(|()| true)
     }
 }
@@ -365,21 +379,28 @@ fn change_status(
     to: CollectionStatus,
 ) -> Result<()> {
     let state = admin_op.shard.snapshot();
-    let view = with_status(&state, token.id, from);
+    let view = view_with_status(&state, token.id, from);
     record_step(admin_op, token, view.map(|view| (&*view.descriptor, to)))
 }
 
 /// Begins a step, unless a later one was taken.
 fn begin_step(shard: &Shard, token: MoveToken) -> Result<AdminOp<'_>> {
     let admin_op = AdminOp::begin(shard)?;
-    let is_stale = stamp_of(shard, token.id)?.is_some_and(|stamp| stamp > token.stamp);
-    if is_stale && !bug!("stale_place_accepted") { Err(stale_step(token.id)) } else { Ok(admin_op) }
+    let is_stale = stored_stamp(shard, token.id)?.is_some_and(|stamp| stamp > token.stamp);
+    if is_stale && !seeded_bug!("stale_place_accepted") {
+        Err(stale_step_error(token.id))
+    } else {
+        Ok(admin_op)
+    }
 }
 
-fn stamp_of(shard: &Shard, id: CollectionId) -> Result<Option<u64>> {
+fn stored_stamp(shard: &Shard, id: CollectionId) -> Result<Option<u64>> {
     let state = shard.snapshot();
-    let found = state.collections[&state.system_id].get(stamp_key(id).as_bytes(), None)?;
-    let Some(BodySlot::Live { body, .. }) = found.map(|leaf| leaf.slot) else { return Ok(None) };
+    let found =
+        state.collections[&state.system_collection_id].get(stamp_key(id).as_bytes(), None)?;
+    let Some(LedgerBodySlot::Live { body, .. }) = found.map(|leaf| leaf.body_slot) else {
+        return Ok(None);
+    };
     let record = Document::from_canonical(body)?.try_to_object()?;
     Ok(record.get("stamp").and_then(Value::as_i64).map(i64::unsigned_abs))
 }
@@ -388,12 +409,12 @@ fn stamp_of(shard: &Shard, id: CollectionId) -> Result<Option<u64>> {
 fn record_step(
     admin_op: &AdminOp<'_>,
     token: MoveToken,
-    changed: Option<(&Descriptor, CollectionStatus)>,
+    status_change: Option<(&CollectionDescriptor, CollectionStatus)>,
 ) -> Result<()> {
     let mut batch = BatchBuilder::new(admin_op.permit, None);
-    batch.begin_part(admin_op.shard.env.database_id);
-    if let Some((descriptor, status)) = changed {
-        let descriptor = Descriptor { status, ..descriptor.clone() };
+    batch.begin_collection_part(admin_op.shard.env.system_collection_id);
+    if let Some((descriptor, status)) = status_change {
+        let descriptor = CollectionDescriptor { status, ..descriptor.clone() };
         admin_op.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
     let record = Object::from_iter([("stamp", Value::Int(token.stamp as i64))]);

@@ -8,14 +8,14 @@
 use bytes::Bytes;
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed};
 use crate::shard::Shard;
 use crate::shard::commit::committer::{CommitOutcome, CommitWork};
-use crate::shard::commit::stage::{StagedEntry, StagedGroup};
+use crate::shard::commit::entry_staging::{StagedEntry, StagedGroup};
 use crate::shard::commit::state::CommitState;
 use crate::shard::entry::idempotency::RequestResults;
 use crate::shard::entry::{BatchBuilder, NewRecord, Proposal, TAG_REQUEST_RESULTS};
@@ -25,39 +25,40 @@ use crate::shard::epoch::WritePermit;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferLeaf {
     /// The leaf as it is hashed.
-    pub leaf: Bytes,
+    pub encoded_leaf: Bytes,
     /// Salt and body. `None` for the header of a block, and for an erased record.
     pub salted_body: Option<([u8; 16], Bytes)>,
 }
 
-fields!(TransferLeaf { leaf, salted_body });
+impl_binary_field!(TransferLeaf { encoded_leaf, salted_body });
 
 impl TransferLeaf {
     /// Converts a leaf of the collection `id` that was read with its body.
     pub fn from_stored(id: CollectionId, stored: &StoredLeaf) -> Result<Self> {
-        let mut leaf = Vec::new();
-        stored.encode(id.0, &mut leaf)?;
-        let salted_body = match &stored.slot {
-            BodySlot::Live { salt, .. } => stored.body().map(|body| (*salt, body)),
+        let mut encoded_leaf = Vec::new();
+        stored.encode(id.0, &mut encoded_leaf)?;
+        let salted_body = match &stored.body_slot {
+            LedgerBodySlot::Live { salt, .. } => stored.body().map(|body| (*salt, body)),
             _ => None,
         };
-        Ok(TransferLeaf { leaf: leaf.into(), salted_body })
+        Ok(TransferLeaf { encoded_leaf: encoded_leaf.into(), salted_body })
     }
 
     /// Returns the fields of the leaf.
     pub fn decode(&self) -> Result<Leaf> {
-        decode_leaf(&self.leaf).map(|leaf| leaf.to_owned())
+        decode_leaf(&self.encoded_leaf).map(|leaf| leaf.to_owned())
     }
 
     /// Returns its size in a message.
-    pub fn bytes(&self) -> usize {
-        self.leaf.len() + self.salted_body.as_ref().map_or(0, |(_, body)| 16 + body.len())
+    pub fn size_bytes(&self) -> usize {
+        self.encoded_leaf.len() + self.salted_body.as_ref().map_or(0, |(_, body)| 16 + body.len())
     }
 
     /// Returns about its size in a log entry. There an erased record has zeros instead of its body.
-    pub fn logged_bytes(&self) -> Result<usize> {
-        let zeros = if self.salted_body.is_none() { decode_leaf(&self.leaf)?.body_len } else { 0 };
-        Ok(self.bytes() + zeros as usize)
+    pub fn log_entry_size_bytes(&self) -> Result<usize> {
+        let padding_bytes =
+            if self.salted_body.is_none() { decode_leaf(&self.encoded_leaf)?.body_len } else { 0 };
+        Ok(self.size_bytes() + padding_bytes as usize)
     }
 }
 
@@ -66,7 +67,7 @@ impl TransferLeaf {
 pub struct TransferBatch {
     permit: WritePermit,
     entries: Vec<TransferEntry>,
-    bytes: usize,
+    size_bytes: usize,
 }
 
 /// One entry of a transfer. The times are in microseconds since the epoch.
@@ -80,12 +81,12 @@ enum TransferEntry {
 impl TransferBatch {
     /// Begins without entries.
     pub(in crate::shard) fn new(permit: WritePermit) -> Self {
-        TransferBatch { permit, entries: Vec::new(), bytes: 0 }
+        TransferBatch { permit, entries: Vec::new(), size_bytes: 0 }
     }
 
     /// Returns the approximate encoded size.
-    pub(in crate::shard) fn bytes(&self) -> usize {
-        self.bytes
+    pub(in crate::shard) fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     /// Adds a whole block of the collection `id`. Its last leaf is the header.
@@ -94,38 +95,40 @@ impl TransferBatch {
         id: CollectionId,
         block: &[TransferLeaf],
     ) -> Result<()> {
-        let leaves = block.iter().map(|transfer| Ok((transfer.decode()?, &transfer.salted_body)));
+        let leaves = block
+            .iter()
+            .map(|transfer_leaf| Ok((transfer_leaf.decode()?, &transfer_leaf.salted_body)));
         let leaves = leaves.collect::<Result<Vec<_>>>()?;
         let Some(((header, _), leaves)) = leaves.split_last() else { return Ok(()) };
-        for same_commit in
+        for commit_leaves in
             leaves.chunk_by(|(a, _), (b, _)| (a.time_us, &a.txn) == (b.time_us, &b.txn))
         {
-            let (first, _) = &same_commit[0];
+            let (first, _) = &commit_leaves[0];
             let txn = first.txn.as_deref().map(<[u8; 16]>::try_from).transpose();
             let mut batch =
-                BatchBuilder::new(self.permit, txn.map_err(|_| unsupported_leaf(first))?);
-            batch.begin_part(id);
-            same_commit
+                BatchBuilder::new(self.permit, txn.map_err(|_| unsupported_leaf_error(first))?);
+            batch.begin_collection_part(id);
+            commit_leaves
                 .iter()
                 .try_for_each(|(leaf, salted_body)| add_leaf(&mut batch, leaf, salted_body))?;
             self.add_batch(first.time_us, batch);
         }
-        self.bytes += 128;
+        self.size_bytes += 128;
         self.entries.push(TransferEntry::Seal(header.time_us, id));
         Ok(())
     }
 
     fn add_batch(&mut self, time_us: i64, batch: BatchBuilder) {
         // The entry also has a header in the Raft log.
-        self.bytes += 64 + batch.bytes();
+        self.size_bytes += 64 + batch.size_bytes();
         self.entries.push(TransferEntry::Batch(time_us, batch.finish()));
     }
 
     /// Adds the stored results of requests that another group has executed.
     pub(in crate::shard) fn add_request_results(&mut self, results: RequestResults) {
         let mut payload = vec![TAG_REQUEST_RESULTS];
-        results.put(&mut payload);
-        self.bytes += payload.len();
+        results.encode_to(&mut payload);
+        self.size_bytes += payload.len();
         self.entries.push(TransferEntry::RequestResults(payload.into(), results));
     }
 
@@ -134,23 +137,23 @@ impl TransferBatch {
         self,
         shard: &Shard,
         commit_state: &mut CommitState,
-        stage: &mut StagedGroup,
+        staged_group: &mut StagedGroup,
     ) -> Result<Result<CommitOutcome>> {
-        if let Err(rejection) = shard.committer.epoch.check(self.permit) {
+        if let Err(rejection) = shard.committer.epoch.check_permit(self.permit) {
             return Ok(Err(rejection));
         }
         for entry in self.entries {
             match entry {
                 TransferEntry::Batch(time_us, proposal) => {
                     // The block ends where it has ended in the other group, regardless of its size.
-                    drop(shard.stage_batch(commit_state, stage, proposal, time_us)?);
+                    drop(shard.stage_batch(commit_state, staged_group, proposal, time_us)?);
                 }
                 TransferEntry::Seal(time_us, id) => {
-                    shard.stage_seals_at(commit_state, stage, &[id], time_us)?
+                    shard.stage_seals_at(commit_state, staged_group, &[id], time_us)?
                 }
                 TransferEntry::RequestResults(payload, results) => {
-                    stage.append(commit_state, shard.env.shard_number, None, &payload)?;
-                    stage.entries.push(StagedEntry::RequestResults(results));
+                    staged_group.append(commit_state, shard.env.shard_number, None, &payload)?;
+                    staged_group.entries.push(StagedEntry::RequestResults(results));
                 }
             }
         }
@@ -168,7 +171,8 @@ fn add_leaf(
         key: leaf.key.as_deref(),
         revision: leaf.revision.unwrap_or(1),
         prev_seq: leaf.prev_seq,
-        schema: u32::try_from(leaf.schema.unwrap_or(0)).map_err(|_| unsupported_leaf(leaf))?,
+        schema_version: u32::try_from(leaf.schema.unwrap_or(0))
+            .map_err(|_| unsupported_leaf_error(leaf))?,
         actor: leaf.actor.as_deref(),
         body: &[],
         salt: [0; 16],
@@ -180,7 +184,7 @@ fn add_leaf(
             batch.add_erased_record(&NewRecord { body: &body, ..record }, &leaf.commitment);
         }
         Some((salt, body)) if leaf.kind == LeafKind::Record && leaf.key.is_none() => {
-            let (key, body) = split_keyed(body).ok_or_else(|| unsupported_leaf(leaf))?;
+            let (key, body) = split_keyed(body).ok_or_else(|| unsupported_leaf_error(leaf))?;
             batch.add_with_key_in_body(&NewRecord { key: Some(key), body, salt: *salt, ..record });
         }
         Some((salt, body)) => batch.add_record(&NewRecord { body, salt: *salt, ..record }),
@@ -188,7 +192,7 @@ fn add_leaf(
     Ok(())
 }
 
-fn unsupported_leaf(leaf: &Leaf) -> Error {
+fn unsupported_leaf_error(leaf: &Leaf) -> Error {
     Error::new(Code::Unsupported, format!("leaf {} has a form that cannot be moved", leaf.seq))
 }
 
@@ -201,14 +205,14 @@ const CLOCK_SKEW_US_MAX: i64 = 10_000_000;
 /// logs the time.
 pub(in crate::shard) fn check_clock_skew(shard: &Shard, time_us: i64) -> Result<()> {
     let clock_us = shard.env.commit_clock.now_us();
-    let last_us = shard.current().last_time_us;
+    let last_us = shard.current_state().last_time_us;
     // Groups whose times are all ahead already must still be able to follow each other.
-    let local_us =
+    let reference_us =
         if last_us.saturating_sub(clock_us) > CLOCK_SKEW_US_MAX { last_us } else { clock_us };
-    if time_us.saturating_sub(local_us) <= CLOCK_SKEW_US_MAX {
+    if time_us.saturating_sub(reference_us) <= CLOCK_SKEW_US_MAX {
         return Ok(());
     }
-    let group = shard.env.group;
+    let group = shard.env.group_id;
     let time = Timestamp::from_micros(time_us);
     let detail = format!(
         "group {group} refuses the time {time} of another group, which is {} s ahead of the clock of its leader; \
@@ -219,13 +223,13 @@ pub(in crate::shard) fn check_clock_skew(shard: &Shard, time_us: i64) -> Result<
 }
 
 /// Describes a group whose times are so far ahead of the clock of this node that other groups refuse them.
-pub fn clock_skew_warning(shard: &Shard) -> Option<String> {
-    let last_us = shard.current().last_time_us;
+pub fn clock_ahead_warning(shard: &Shard) -> Option<String> {
+    let last_us = shard.current_state().last_time_us;
     (last_us.saturating_sub(shard.env.commit_clock.now_us()) > CLOCK_SKEW_US_MAX).then(|| {
         format!(
             "the times of group {} are ahead of the clock, because a leader has written with a wrong one. Until about {}, its \
              collections cannot move, and feeds over this and other groups fail",
-            shard.env.group,
+            shard.env.group_id,
             Timestamp::from_micros(last_us)
         )
     })
@@ -235,7 +239,7 @@ pub fn clock_skew_warning(shard: &Shard) -> Option<String> {
 /// this time, unless the shard has reached it. Fails with `precondition_failed` if it is more than some seconds ahead
 /// of the clock.
 pub fn advance_commit_time(shard: &Shard, time_us: i64) -> Result<()> {
-    if shard.current().last_time_us >= time_us {
+    if shard.current_state().last_time_us >= time_us {
         return Ok(());
     }
     let permit = shard.write_permit()?;

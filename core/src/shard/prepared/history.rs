@@ -10,15 +10,15 @@ use crate::shard::prepared::step::TwoPhaseStep;
 
 /// An older state, and the steps from it to the newest state.
 #[derive(Debug)]
-pub(in crate::shard) struct StepHistory {
+pub(in crate::shard) struct TwoPhaseHistory {
     base: TwoPhaseState,
     steps: VecDeque<(u64, TwoPhaseStep)>,
 }
 
-impl StepHistory {
+impl TwoPhaseHistory {
     /// Begins with the state of a restart point.
     pub fn new(base: TwoPhaseState) -> Self {
-        StepHistory { base, steps: VecDeque::new() }
+        TwoPhaseHistory { base, steps: VecDeque::new() }
     }
 
     /// Adds the step of the entry at `index`.
@@ -32,8 +32,9 @@ impl StepHistory {
     }
 
     /// Returns the state after the entry at `index`, and forgets earlier steps. `index` must never decrease.
-    pub fn advance(&mut self, index: u64) -> Result<&TwoPhaseState> {
-        while let Some((_, step)) = self.steps.pop_front_if(|(first, _)| *first <= index) {
+    pub fn advance_to(&mut self, index: u64) -> Result<&TwoPhaseState> {
+        while let Some((_, step)) = self.steps.pop_front_if(|(step_index, _)| *step_index <= index)
+        {
             self.base.apply(&step)?;
         }
         Ok(&self.base)

@@ -10,8 +10,8 @@ pub(super) mod types;
 pub use state::{StepEffect, TwoPhaseState, TxnStatus, TxnTombstone};
 pub use step::{PreparedTxn, ResolveStep, TwoPhaseStep};
 pub use types::{
-    PrepareParams, PrepareVote, PreparedInfo, TxnDecision, TxnId, TxnVerdict, staged_digest,
+    PrepareParams, PrepareVote, PreparedInfo, TxnDecision, TxnId, TxnVerdict, prepared_batch_digest,
 };
 
-pub(super) use history::StepHistory;
-pub(super) use step::is_tag;
+pub(super) use history::TwoPhaseHistory;
+pub(super) use step::is_two_phase_tag;

@@ -8,13 +8,13 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
-use crate::limits::{TOMBSTONE_MS, TOMBSTONES_MAX};
+use crate::host::bugs::seeded_bug;
+use crate::limits::{TXN_OUTCOME_RETENTION_MS, TXN_OUTCOMES_MAX};
 use crate::shard::prepared::step::{PreparedTxn, ResolveStep, TwoPhaseStep};
 use crate::shard::prepared::types::{TxnDecision, TxnId, TxnVerdict};
-use crate::sorting::ColdSort;
+use crate::sorting::SizeOptimizedSort;
 
-const TOMBSTONE_US: i64 = TOMBSTONE_MS as i64 * 1000;
+const TOMBSTONE_RETENTION_US: i64 = TXN_OUTCOME_RETENTION_MS as i64 * 1000;
 
 /// Outcome of a transaction in this shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,11 +66,11 @@ pub(in crate::shard) struct StoredTwoPhase {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::shard) struct TwoPhaseSizes {
     /// The number of prepared transactions.
-    pub prepared: usize,
+    pub prepared_count: usize,
     /// Their encoded size.
-    pub bytes: u64,
+    pub prepared_bytes: u64,
     /// The number of stored decisions.
-    pub decisions: usize,
+    pub decision_count: usize,
 }
 
 /// Status of a transaction in this shard.
@@ -96,7 +96,7 @@ pub enum StepEffect {
     /// The primary has decided to commit these records. They are not visible yet.
     Committing(Arc<PreparedTxn>),
     /// The transaction has ended. If it is committed, its records have to be applied with these sequence numbers.
-    Ended(Arc<PreparedTxn>, ResolveStep),
+    Resolved(Arc<PreparedTxn>, ResolveStep),
 }
 
 impl TwoPhaseState {
@@ -139,18 +139,18 @@ impl TwoPhaseState {
     }
 
     /// Returns the prepared transactions in the order in which they were prepared.
-    pub fn prepared(&self) -> Vec<&Arc<PreparedTxn>> {
+    pub fn prepared_txns(&self) -> Vec<&Arc<PreparedTxn>> {
         let mut prepared: Vec<&Arc<PreparedTxn>> = self.prepared.values().collect();
-        prepared.cold_sort_by_key(|prepared| (prepared.time_us, prepared.params.txn));
+        prepared.size_optimized_sort_by_key(|prepared| (prepared.time_us, prepared.params.txn));
         prepared
     }
 
     /// Returns the number of prepared transactions, their size in bytes, and the number of stored decisions.
     pub(in crate::shard) fn sizes(&self) -> TwoPhaseSizes {
         TwoPhaseSizes {
-            prepared: self.prepared.len(),
-            bytes: self.prepared_bytes,
-            decisions: self.decisions.len(),
+            prepared_count: self.prepared.len(),
+            prepared_bytes: self.prepared_bytes,
+            decision_count: self.decisions.len(),
         }
     }
 
@@ -184,12 +184,16 @@ impl TwoPhaseState {
     }
 
     fn is_forgotten(&self, txn: TxnId) -> bool {
-        txn.begun_ms() <= self.forgotten_until_ms
+        txn.started_ms() <= self.forgotten_until_ms
     }
 
     /// Returns the transaction that has prepared a write to `key`.
-    pub(in crate::shard) fn writer_of(&self, id: CollectionId, key: &[u8]) -> Option<TxnId> {
-        self.writers_by_key.get(&(id, Bytes::copy_from_slice(key))).copied()
+    pub(in crate::shard) fn prepared_writer_of(
+        &self,
+        collection_id: CollectionId,
+        key: &[u8],
+    ) -> Option<TxnId> {
+        self.writers_by_key.get(&(collection_id, Bytes::copy_from_slice(key))).copied()
     }
 
     /// Returns the prepared writes at or after `from` in a collection, each as key and transaction, sorted by key.
@@ -198,18 +202,20 @@ impl TwoPhaseState {
         id: CollectionId,
         from: Bytes,
     ) -> impl Iterator<Item = (&Bytes, TxnId)> {
-        let writes =
-            self.writers_by_key.range((id, from)..).take_while(move |((found, _), _)| *found == id);
+        let writes = self
+            .writers_by_key
+            .range((id, from)..)
+            .take_while(move |((collection_id, _), _)| *collection_id == id);
         writes.map(|((_, key), txn)| (key, *txn))
     }
 
     /// Returns a transaction that is prepared in a collection, if there is one.
-    pub fn prepared_in(&self, id: CollectionId) -> Option<TxnId> {
-        self.writes_from(id, Bytes::new()).next().map(|(_, txn)| txn)
+    pub fn any_prepared_in(&self, collection_id: CollectionId) -> Option<TxnId> {
+        self.writes_from(collection_id, Bytes::new()).next().map(|(_, txn)| txn)
     }
 
     /// Returns the prepared transaction `txn`.
-    pub fn get(&self, txn: TxnId) -> Option<&Arc<PreparedTxn>> {
+    pub fn prepared_txn(&self, txn: TxnId) -> Option<&Arc<PreparedTxn>> {
         self.prepared.get(&txn)
     }
 
@@ -218,7 +224,8 @@ impl TwoPhaseState {
         match step {
             TwoPhaseStep::Prepare(prepared) => Ok(self.prepare(prepared)),
             TwoPhaseStep::Decide(txn, decision) => {
-                let is_decided = self.verdict(*txn).is_some() && !bug!("last_decision_counts");
+                let is_decided =
+                    self.verdict(*txn).is_some() && !seeded_bug!("last_decision_counts");
                 let prepared = self.prepared.get(txn).filter(|_| !is_decided).cloned();
                 // If the transaction may be forgotten, accept a decision only while it is still prepared.
                 if !is_decided && (prepared.is_some() || !self.is_forgotten(*txn)) {
@@ -229,7 +236,7 @@ impl TwoPhaseState {
                 Ok(committing.map_or(StepEffect::Nothing, StepEffect::Committing))
             }
             TwoPhaseStep::Resolve(resolve) => self.resolve(resolve),
-            TwoPhaseStep::Acknowledge { txn, time_us } => {
+            TwoPhaseStep::AcknowledgeResolved { txn, time_us } => {
                 self.acknowledge(*txn, *time_us);
                 Ok(StepEffect::Nothing)
             }
@@ -239,7 +246,7 @@ impl TwoPhaseState {
     fn prepare(&mut self, prepared: &Arc<PreparedTxn>) -> StepEffect {
         let txn = prepared.params.txn;
         let has_ended = self.verdict(txn).is_some() || self.is_forgotten(txn);
-        let has_ended = has_ended && !bug!("late_prepare_revives");
+        let has_ended = has_ended && !seeded_bug!("late_prepare_revives");
         if has_ended || self.prepared.contains_key(&txn) {
             return StepEffect::Nothing;
         }
@@ -262,7 +269,7 @@ impl TwoPhaseState {
             return match (resolve.verdict, self.status(txn)) {
                 (_, TxnStatus::Ended(_) | TxnStatus::Forgotten) => Ok(StepEffect::Nothing),
                 (TxnVerdict::Commit, _) => {
-                    Err(inconsistent_log(txn, "is committed but was not prepared"))
+                    Err(inconsistent_log_error(txn, "is committed but was not prepared"))
                 }
                 (TxnVerdict::Abort, _) => {
                     self.record_outcome(resolve);
@@ -270,12 +277,13 @@ impl TwoPhaseState {
                 }
             };
         };
-        let parts = match resolve.verdict {
-            TxnVerdict::Commit => prepared.parts().count(),
+        // A part has the records that the transaction writes to one collection.
+        let part_count = match resolve.verdict {
+            TxnVerdict::Commit => prepared.record_counts_by_collection().count(),
             TxnVerdict::Abort => 0,
         };
-        if parts != resolve.first_seqs.len() {
-            return Err(inconsistent_log(
+        if part_count != resolve.first_seqs.len() {
+            return Err(inconsistent_log_error(
                 txn,
                 "is resolved with a different number of parts than it was prepared with",
             ));
@@ -285,7 +293,7 @@ impl TwoPhaseState {
         }
         self.prepared_bytes -= prepared.payload.len() as u64;
         self.record_outcome(resolve);
-        Ok(StepEffect::Ended(prepared, resolve.clone()))
+        Ok(StepEffect::Resolved(prepared, resolve.clone()))
     }
 
     fn record_outcome(&mut self, resolve: &ResolveStep) {
@@ -302,8 +310,8 @@ impl TwoPhaseState {
             return;
         }
         if let Some(decision) = self.decisions.remove(&txn) {
-            let ended = self.tombstones.get(&txn).map(|ended| TxnTombstone::clone(ended));
-            let mut tombstone = ended.unwrap_or(TxnTombstone {
+            let existing = self.tombstones.get(&txn).map(|existing| TxnTombstone::clone(existing));
+            let mut tombstone = existing.unwrap_or(TxnTombstone {
                 verdict: decision.verdict,
                 time_us: decision.time_us,
                 first_seqs: Vec::new(),
@@ -317,8 +325,8 @@ impl TwoPhaseState {
 
     fn insert_tombstone(&mut self, txn: TxnId, tombstone: TxnTombstone) {
         let created_us = tombstone.created_us;
-        if let Some(before) = self.tombstones.insert(txn, Arc::new(tombstone)) {
-            self.tombstones_by_age.remove(&(before.created_us, txn));
+        if let Some(replaced) = self.tombstones.insert(txn, Arc::new(tombstone)) {
+            self.tombstones_by_age.remove(&(replaced.created_us, txn));
         }
         self.tombstones_by_age.insert((created_us, txn));
     }
@@ -327,17 +335,17 @@ impl TwoPhaseState {
     /// one are rejected from then on.
     fn expire_tombstones(&mut self, now_us: i64) {
         while let Some((created_us, txn)) = self.tombstones_by_age.get_min().copied() {
-            let is_recent = now_us.saturating_sub(created_us) <= TOMBSTONE_US;
-            if is_recent && self.tombstones_by_age.len() <= TOMBSTONES_MAX {
+            let is_recent = now_us.saturating_sub(created_us) <= TOMBSTONE_RETENTION_US;
+            if is_recent && self.tombstones_by_age.len() <= TXN_OUTCOMES_MAX {
                 return;
             }
             self.tombstones_by_age.remove(&(created_us, txn));
             self.tombstones.remove(&txn);
-            self.forgotten_until_ms = self.forgotten_until_ms.max(txn.begun_ms());
+            self.forgotten_until_ms = self.forgotten_until_ms.max(txn.started_ms());
         }
     }
 }
 
-fn inconsistent_log(txn: TxnId, what: &str) -> Error {
-    Error::new(Code::Corrupt, format!("inconsistent log: transaction {txn} {what}"))
+fn inconsistent_log_error(txn: TxnId, problem: &str) -> Error {
+    Error::new(Code::Corrupt, format!("inconsistent log: transaction {txn} {problem}"))
 }

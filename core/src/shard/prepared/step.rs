@@ -1,11 +1,11 @@
 //! Log entries of two-phase commit and their encoding (`docs/internals/format/shard.md`). All integers are
 //! little-endian.
 //!
-//! - Prepare: `3, txn 16, attempt u32, home u32, own u32, time_us i64, participants u16 + u32 each, locks u32 + u64
-//!   each, has_request u8`, the request id (36 bytes, if there is one), and then a batch entry whose time and sequence
-//!   numbers are zero.
-//! - Decide: `4, txn 16, verdict u8, attempt u32, time_us i64, shares u16`, then per share `shard u32, known u8`, and
-//!   `digest 32` if `known` is 1.
+//! - Prepare: `3, txn 16, attempt u32, primary u32, local_shard u32, time_us i64, participants u16 + u32
+//!   each, locks u32 + u64 each, has_request u8`, the request id (36 bytes, if there is one), and then a
+//!   batch entry whose time and sequence numbers are zero.
+//! - Decide: `4, txn 16, verdict u8, attempt u32, time_us i64, votes u16`, then per vote `shard u32,
+//!   has_digest u8`, and `digest 32` if `has_digest` is 1.
 //! - Resolve: `5, txn 16, verdict u8, time_us i64, parts u16`, then per part `first_seq u64`.
 //! - Acknowledge: `6, txn 16, time_us i64`.
 
@@ -14,13 +14,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, ShortVec};
+use crate::disk::fields::{BinaryField, U16PrefixedVec};
 use crate::error::Result;
 use crate::proof::Hash;
 use crate::shard::entry::idempotency::IdempotencyKey;
-use crate::shard::entry::{BatchPart, EntryReader, Proposal, WriteBatch, decode_batch, malformed};
+use crate::shard::entry::{
+    BatchPart, EntryReader, Proposal, WriteBatch, decode_batch, malformed_entry_error,
+};
 use crate::shard::prepared::types::{
-    PrepareParams, PreparedInfo, TxnDecision, TxnId, TxnVerdict, staged_digest,
+    PrepareParams, PreparedInfo, TxnDecision, TxnId, TxnVerdict, prepared_batch_digest,
 };
 
 const TAG_PREPARE: u8 = 3;
@@ -31,7 +33,7 @@ const TAG_ACKNOWLEDGE: u8 = 6;
 const PREPARE_TIME_OFFSET: usize = 29;
 
 /// Whether `tag` is the kind of one of these entries.
-pub fn is_tag(tag: u8) -> bool {
+pub fn is_two_phase_tag(tag: u8) -> bool {
     (TAG_PREPARE..=TAG_ACKNOWLEDGE).contains(&tag)
 }
 
@@ -45,7 +47,7 @@ pub enum TwoPhaseStep {
     /// The records become visible or are dropped.
     Resolve(ResolveStep),
     /// Every participant has resolved the transaction. The decision is replaced by a tombstone.
-    Acknowledge {
+    AcknowledgeResolved {
         /// The transaction.
         txn: TxnId,
         /// When this was logged, in microseconds since the epoch.
@@ -74,10 +76,10 @@ pub struct PreparedTxn {
     /// When it was prepared, in microseconds since the epoch.
     pub time_us: i64,
     /// Its exclusive locks.
-    pub locks: Vec<u64>,
+    pub lock_ids: Vec<u64>,
     /// Id of the client's request. Each participant stores its own part of the result.
-    pub request: Option<IdempotencyKey>,
-    /// Digest of its records, see [`staged_digest`].
+    pub idempotency_key: Option<IdempotencyKey>,
+    /// Digest of its records, see [`prepared_batch_digest`].
     pub digest: Hash,
     /// The complete log entry.
     pub payload: Bytes,
@@ -94,54 +96,63 @@ impl PartialEq for PreparedTxn {
 
 impl PreparedTxn {
     /// Encodes the log entry. Its time is filled in later.
-    pub(in crate::shard) fn draft(
+    pub(in crate::shard) fn encode_draft(
         params: PrepareParams,
-        locks: Vec<u64>,
+        lock_ids: Vec<u64>,
         proposal: Proposal,
     ) -> PrepareDraft {
-        let request = proposal.idempotency_key();
-        let (staged, parts) = proposal.into_staged();
-        let digest = staged_digest(params.txn, &staged);
-        let head_bytes = 128 + params.participants.len() * 4 + locks.len() * 8;
-        let mut payload = Vec::with_capacity(head_bytes + staged.len());
+        let idempotency_key = proposal.idempotency_key();
+        let (batch_payload, parts) = proposal.into_prepared_batch();
+        let digest = prepared_batch_digest(params.txn, &batch_payload);
+        let header_bytes = 128 + params.participants.len() * 4 + lock_ids.len() * 8;
+        let mut payload = Vec::with_capacity(header_bytes + batch_payload.len());
         let time_us = 0i64;
-        (TAG_PREPARE, params.txn, params.attempt, params.primary, params.local_shard, time_us)
-            .put(&mut payload);
-        ShortVec(params.participants.clone()).put(&mut payload);
-        locks.put(&mut payload);
-        request.put(&mut payload);
+        (
+            TAG_PREPARE,
+            params.txn,
+            params.attempt,
+            params.primary_shard,
+            params.local_shard,
+            time_us,
+        )
+            .encode_to(&mut payload);
+        U16PrefixedVec(params.participants.clone()).encode_to(&mut payload);
+        lock_ids.encode_to(&mut payload);
+        idempotency_key.encode_to(&mut payload);
         let batch_offset = payload.len();
-        payload.extend_from_slice(&staged);
-        PrepareDraft { params, locks, request, digest, payload, parts, batch_offset }
+        payload.extend_from_slice(&batch_payload);
+        PrepareDraft { params, lock_ids, idempotency_key, digest, payload, parts, batch_offset }
     }
 
     /// Returns the collections written to, with the number of records in each.
-    pub fn parts(&self) -> impl Iterator<Item = (CollectionId, usize)> + '_ {
-        self.parts.iter().map(|part| (part.collection, part.slots.len()))
+    pub fn record_counts_by_collection(&self) -> impl Iterator<Item = (CollectionId, usize)> + '_ {
+        self.parts.iter().map(|part| (part.collection, part.record_slots.len()))
     }
 
     /// Returns the written keys with their collections.
     pub fn keys(&self) -> impl Iterator<Item = (CollectionId, Bytes)> + '_ {
         self.parts.iter().flat_map(move |part| {
             // The offsets in a slot are relative to the start of the batch.
-            let keys = part.slots.iter().filter_map(move |slot| slot.key(self.staged()));
+            let keys =
+                part.record_slots.iter().filter_map(move |slot| slot.key(self.batch_payload()));
             keys.map(move |key| (part.collection, self.payload.slice_ref(key)))
         })
     }
 
-    fn staged(&self) -> &[u8] {
+    fn batch_payload(&self) -> &[u8] {
         &self.payload[self.batch_offset..]
     }
 
     /// Returns the encoded size of the records, in bytes.
-    pub fn staged_bytes(&self) -> usize {
+    pub fn batch_size_bytes(&self) -> usize {
         self.payload.len() - self.batch_offset
     }
 
     /// Returns the records as a batch with this time and these sequence numbers.
     pub fn to_batch(&self, time_us: i64, first_seqs: &[u64]) -> WriteBatch {
         let txn = self.params.txn.0;
-        Proposal::from_staged(self.staged(), &self.parts, txn).assign_seqs(time_us, first_seqs)
+        Proposal::from_prepared_batch(self.batch_payload(), &self.parts, txn)
+            .assign_seqs(time_us, first_seqs)
     }
 
     /// Returns what is needed to find out the decision and to end the transaction.
@@ -155,14 +166,24 @@ impl PreparedTxn {
 
     pub(in crate::shard) fn decode(payload: Bytes) -> Result<Self> {
         let mut reader = EntryReader { bytes: &payload, offset: 1 };
-        let (txn, attempt, primary, local_shard, time_us): (TxnId, _, _, _, _) = reader.get()?;
-        let (ShortVec(participants), locks, request) = reader.get()?;
+        let (txn, attempt, primary_shard, local_shard, time_us): (TxnId, _, _, _, _) =
+            reader.read_field()?;
+        let (U16PrefixedVec(participants), lock_ids, idempotency_key) = reader.read_field()?;
         let batch_offset = reader.offset;
         let batch = decode_batch(payload.slice(batch_offset..), Some(txn.0))?;
-        let params = PrepareParams { txn, attempt, primary, local_shard, participants };
-        let digest = staged_digest(txn, &batch.payload);
+        let params = PrepareParams { txn, attempt, primary_shard, local_shard, participants };
+        let digest = prepared_batch_digest(txn, &batch.payload);
         let parts = batch.parts;
-        Ok(PreparedTxn { params, time_us, locks, request, digest, parts, batch_offset, payload })
+        Ok(PreparedTxn {
+            params,
+            time_us,
+            lock_ids,
+            idempotency_key,
+            digest,
+            parts,
+            batch_offset,
+            payload,
+        })
     }
 }
 
@@ -170,8 +191,8 @@ impl PreparedTxn {
 #[derive(Debug)]
 pub(in crate::shard) struct PrepareDraft {
     pub params: PrepareParams,
-    pub locks: Vec<u64>,
-    pub request: Option<IdempotencyKey>,
+    pub lock_ids: Vec<u64>,
+    pub idempotency_key: Option<IdempotencyKey>,
     pub digest: Hash,
     pub payload: Vec<u8>,
     pub parts: Vec<BatchPart>,
@@ -181,12 +202,28 @@ pub(in crate::shard) struct PrepareDraft {
 impl PrepareDraft {
     /// Sets the time and completes the entry.
     pub fn with_time(self, time_us: i64) -> PreparedTxn {
-        let PrepareDraft { params, locks, request, digest, mut payload, parts, batch_offset } =
-            self;
+        let PrepareDraft {
+            params,
+            lock_ids,
+            idempotency_key,
+            digest,
+            mut payload,
+            parts,
+            batch_offset,
+        } = self;
         let time_field = PREPARE_TIME_OFFSET..PREPARE_TIME_OFFSET + 8;
         payload[time_field].copy_from_slice(&time_us.to_le_bytes());
         let payload = Bytes::from(payload);
-        PreparedTxn { params, time_us, locks, request, digest, payload, parts, batch_offset }
+        PreparedTxn {
+            params,
+            time_us,
+            lock_ids,
+            idempotency_key,
+            digest,
+            payload,
+            parts,
+            batch_offset,
+        }
     }
 }
 
@@ -195,7 +232,7 @@ impl TwoPhaseStep {
     pub fn txn(&self) -> TxnId {
         match self {
             TwoPhaseStep::Prepare(prepared) => prepared.params.txn,
-            TwoPhaseStep::Decide(txn, _) | TwoPhaseStep::Acknowledge { txn, .. } => *txn,
+            TwoPhaseStep::Decide(txn, _) | TwoPhaseStep::AcknowledgeResolved { txn, .. } => *txn,
             TwoPhaseStep::Resolve(resolve) => resolve.txn,
         }
     }
@@ -207,7 +244,7 @@ impl TwoPhaseStep {
             TwoPhaseStep::Prepare(prepared) => prepared.time_us,
             TwoPhaseStep::Decide(_, decision) => decision.time_us,
             TwoPhaseStep::Resolve(resolve) => resolve.time_us,
-            TwoPhaseStep::Acknowledge { time_us, .. } => *time_us,
+            TwoPhaseStep::AcknowledgeResolved { time_us, .. } => *time_us,
         }
     }
 
@@ -218,14 +255,15 @@ impl TwoPhaseStep {
             TwoPhaseStep::Prepare(prepared) => return prepared.payload.clone(),
             TwoPhaseStep::Decide(txn, decision) => {
                 let TxnDecision { verdict, attempt, time_us, votes } = TxnDecision::clone(decision);
-                (TAG_DECIDE, *txn, verdict, attempt, time_us, ShortVec(votes)).put(&mut out);
+                (TAG_DECIDE, *txn, verdict, attempt, time_us, U16PrefixedVec(votes))
+                    .encode_to(&mut out);
             }
             TwoPhaseStep::Resolve(ResolveStep { txn, verdict, time_us, first_seqs }) => {
-                let first_seqs = ShortVec(first_seqs.clone());
-                (TAG_RESOLVE, *txn, *verdict, *time_us, first_seqs).put(&mut out);
+                let first_seqs = U16PrefixedVec(first_seqs.clone());
+                (TAG_RESOLVE, *txn, *verdict, *time_us, first_seqs).encode_to(&mut out);
             }
-            TwoPhaseStep::Acknowledge { txn, time_us } => {
-                (TAG_ACKNOWLEDGE, *txn, *time_us).put(&mut out)
+            TwoPhaseStep::AcknowledgeResolved { txn, time_us } => {
+                (TAG_ACKNOWLEDGE, *txn, *time_us).encode_to(&mut out)
             }
         }
         out.into()
@@ -234,25 +272,27 @@ impl TwoPhaseStep {
     /// Decodes a log entry.
     pub fn decode(payload: Bytes) -> Result<Self> {
         let mut reader = EntryReader { bytes: &payload, offset: 0 };
-        let tag: u8 = reader.get()?;
+        let tag: u8 = reader.read_field()?;
         if tag == TAG_PREPARE {
             return Ok(TwoPhaseStep::Prepare(Arc::new(PreparedTxn::decode(payload)?)));
         }
-        let txn = reader.get()?;
+        let txn = reader.read_field()?;
         let step = match tag {
             TAG_DECIDE => {
-                let (verdict, attempt, time_us, ShortVec(votes)) = reader.get()?;
+                let (verdict, attempt, time_us, U16PrefixedVec(votes)) = reader.read_field()?;
                 TwoPhaseStep::Decide(
                     txn,
                     Arc::new(TxnDecision { verdict, attempt, time_us, votes }),
                 )
             }
             TAG_RESOLVE => {
-                let (verdict, time_us, ShortVec(first_seqs)) = reader.get()?;
+                let (verdict, time_us, U16PrefixedVec(first_seqs)) = reader.read_field()?;
                 TwoPhaseStep::Resolve(ResolveStep { txn, verdict, time_us, first_seqs })
             }
-            TAG_ACKNOWLEDGE => TwoPhaseStep::Acknowledge { txn, time_us: reader.get()? },
-            tag => return Err(malformed(&format!("unknown two-phase step {tag}"))),
+            TAG_ACKNOWLEDGE => {
+                TwoPhaseStep::AcknowledgeResolved { txn, time_us: reader.read_field()? }
+            }
+            tag => return Err(malformed_entry_error(&format!("unknown two-phase step {tag}"))),
         };
         reader.expect_end()?;
         Ok(step)

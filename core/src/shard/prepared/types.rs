@@ -4,7 +4,7 @@ use std::fmt;
 
 use sha2::{Digest, Sha256};
 
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::Random;
 use crate::limits::PARTICIPANTS_MAX;
@@ -14,19 +14,19 @@ use crate::proof::Hash;
 /// start time. If a transaction is tried again, it gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TxnId(pub [u8; 16]);
-fields!(TxnId { 0 });
+impl_binary_field!(TxnId { 0 });
 
 impl TxnId {
     /// Creates the id of a transaction that starts at `wall_us`, in microseconds since the epoch.
     pub fn new(wall_us: i64, random: &dyn Random) -> Self {
-        let bits: [u8; 10] = random.array();
+        let bits: [u8; 10] = random.random_bytes();
         let millis = u64::try_from(wall_us / 1000).unwrap_or(0);
         let id = uuid::Builder::from_unix_timestamp_millis(millis, &bits).into_uuid();
         TxnId(*id.as_bytes())
     }
 
     /// Returns the start time, in milliseconds since the epoch.
-    pub fn begun_ms(self) -> u64 {
+    pub fn started_ms(self) -> u64 {
         self.0[..6].iter().fold(0, |millis, byte| millis << 8 | u64::from(*byte))
     }
 }
@@ -47,13 +47,13 @@ pub enum TxnVerdict {
     Abort = 2,
 }
 
-impl Field for TxnVerdict {
-    fn put(&self, out: &mut Vec<u8>) {
+impl BinaryField for TxnVerdict {
+    fn encode_to(&self, out: &mut Vec<u8>) {
         out.push(*self as u8);
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        let number = u8::take(from)?;
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        let number = u8::decode_from(from)?;
         [TxnVerdict::Commit, TxnVerdict::Abort].into_iter().find(|verdict| *verdict as u8 == number)
     }
 }
@@ -72,10 +72,10 @@ impl fmt::Display for TxnVerdict {
 pub struct PrepareVote {
     /// The participant.
     pub shard: u32,
-    /// Result of [`staged_digest`] for its records. A COMMIT requires it for every participant.
+    /// Result of [`prepared_batch_digest`] for its records. A COMMIT requires it for every participant.
     pub digest: Option<Hash>,
 }
-fields!(PrepareVote { shard, digest });
+impl_binary_field!(PrepareVote { shard, digest });
 
 /// The decision of the primary shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,23 +98,26 @@ pub struct PrepareParams {
     /// Number of the protocol run with this id. Messages of different runs do not belong together.
     pub attempt: u32,
     /// The participant whose log contains the decision.
-    pub primary: u32,
+    pub primary_shard: u32,
     /// The participant that this shard is.
     pub local_shard: u32,
-    /// All participants in ascending order, including `primary` and `local_shard`.
+    /// All participants in ascending order, including `primary_shard` and `local_shard`.
     pub participants: Vec<u32>,
 }
 
 impl PrepareParams {
-    pub(in crate::shard) fn check(&self) -> Result<()> {
+    pub(in crate::shard) fn validate(&self) -> Result<()> {
         let shards = &self.participants;
         check_limit("the number of shards of a transaction", shards.len(), PARTICIPANTS_MAX)?;
-        let ascending = shards.windows(2).all(|pair| pair[0] < pair[1]);
-        match ascending && shards.contains(&self.primary) && shards.contains(&self.local_shard) {
+        let is_ascending = shards.windows(2).all(|pair| pair[0] < pair[1]);
+        match is_ascending
+            && shards.contains(&self.primary_shard)
+            && shards.contains(&self.local_shard)
+        {
             true => Ok(()),
             false => Err(Error::invalid(format!(
                 "transaction {}: participants {shards:?} must ascend and include home {}, own {}",
-                self.txn, self.primary, self.local_shard
+                self.txn, self.primary_shard, self.local_shard
             ))),
         }
     }
@@ -131,17 +134,17 @@ pub struct PreparedInfo {
     pub digest: Hash,
 }
 
-/// Hashes the staged records of a participant. The digest is SHA-256 over a domain string, the transaction id and the
-/// records as logged. The decision contains the digests of all participants. So it can be proved that the parts belong
-/// to one transaction.
-pub fn staged_digest(txn: TxnId, staged: &[u8]) -> Hash {
+/// Hashes the prepared records of a participant. The digest is SHA-256 over a domain string, the transaction
+/// id and the records as logged. The decision contains the digests of all participants. So it can be proved
+/// that the parts belong to one transaction.
+pub fn prepared_batch_digest(txn: TxnId, batch_payload: &[u8]) -> Hash {
     let mut hasher = Sha256::new();
     hasher.update(b"blockdb/staged/v1\n");
     hasher.update(txn.0);
-    hasher.update(staged);
+    hasher.update(batch_payload);
     hasher.finalize().into()
 }
 
-pub(in crate::shard) fn conflict(detail: String) -> Error {
+pub(in crate::shard) fn conflict_error(detail: String) -> Error {
     Error::new(Code::Conflict, detail)
 }

@@ -24,9 +24,10 @@ impl ReverseLeaves {
         ReverseLeaves { view: view.clone(), reader, from_seq, end_seq, buffer: Vec::new() }
     }
 
-    fn fill(&mut self) -> Result<()> {
+    fn fill_buffer(&mut self) -> Result<()> {
         let first = self.end_seq.saturating_sub(CHUNK_LEAVES).max(self.from_seq);
         for seq in first..self.end_seq {
+            // The result is `None` for the header of a block that is not in the ledger yet.
             self.buffer.extend(self.view.collection.try_read_with(&mut self.reader, seq)?);
         }
         self.end_seq = first;
@@ -39,7 +40,7 @@ impl Iterator for ReverseLeaves {
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.buffer.is_empty() && self.from_seq < self.end_seq {
-            if let Err(error) = self.fill() {
+            if let Err(error) = self.fill_buffer() {
                 self.end_seq = self.from_seq;
                 self.buffer.clear();
                 return Some(Err(error));

@@ -4,10 +4,10 @@
 
 use std::ops::Range;
 
-use crate::disk::damage::unless_corrupt;
+use crate::disk::damage::none_if_corrupt;
 use crate::error::Result;
 use crate::proof::LeafKind;
-use crate::proof::answer::{LogFacts, Statement};
+use crate::proof::answer::{LogFacts, MapCommitment};
 use crate::shard::state::CollectionView;
 
 impl CollectionView {
@@ -15,15 +15,16 @@ impl CollectionView {
     /// the end of the view if there is none. Reads about log2(leaves) leaves.
     pub fn seq_at_time(&self, time_us: i64) -> Result<u64> {
         let mut reader = self.collection.ledger.reader();
-        let around = self.seqs_around(time_us)?;
-        let (mut low, mut high) = (around.start.min(self.end_seq), around.end.min(self.end_seq));
+        let candidate_seqs = self.seqs_around(time_us)?;
+        let (mut low, mut high) =
+            (candidate_seqs.start.min(self.end_seq), candidate_seqs.end.min(self.end_seq));
         while low < high {
             let middle = low + (high - low) / 2;
             // The header of a block that is not in the ledger yet cannot be read. Use the leaf before it instead. The
             // header is not older than that leaf, and two headers are never adjacent.
             let leaf = match self.collection.try_read_with(&mut reader, middle)? {
                 Some(leaf) => leaf,
-                None => self.collection.read_leaf(middle.saturating_sub(1))?,
+                None => self.collection.read_leaf_without_body(middle.saturating_sub(1))?,
             };
             if leaf.time_us < time_us { low = middle + 1 } else { high = middle }
         }
@@ -33,14 +34,15 @@ impl CollectionView {
     /// Like [`CollectionView::seq_at_time`], but without the archive. Among archived leaves, it returns the first one of the chunk.
     pub fn approximate_seq_at(&self, time_us: i64) -> Result<u64> {
         match self.seqs_around(time_us)? {
-            around if around.end == u64::MAX => self.seq_at_time(time_us),
-            around => Ok(around.start.min(self.end_seq)),
+            candidate_seqs if candidate_seqs.end == u64::MAX => self.seq_at_time(time_us),
+            candidate_seqs => Ok(candidate_seqs.start.min(self.end_seq)),
         }
     }
 
     fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
         // The search may not need a damaged segment.
-        Ok(unless_corrupt(self.collection.ledger.seqs_around(time_us))?.unwrap_or(0..u64::MAX))
+        Ok(none_if_corrupt(self.collection.ledger.seqs_around_time(time_us))?
+            .unwrap_or(0..u64::MAX))
     }
 
     /// Returns the first end at or after `end_seq` that does not divide a transaction or a batch. Their records have
@@ -50,7 +52,7 @@ impl CollectionView {
             return Ok(end_seq);
         };
         let record_time = |seq: u64| -> Result<Option<i64>> {
-            let leaf = self.collection.try_read_leaf(seq)?;
+            let leaf = self.collection.try_read_leaf_without_body(seq)?;
             Ok(leaf.filter(|leaf| leaf.kind == LeafKind::Record).map(|leaf| leaf.time_us))
         };
         match (record_time(last_seq)?, record_time(end_seq)?) {
@@ -62,14 +64,15 @@ impl CollectionView {
     }
 
     /// Returns when a record or a change of settings was last written, in microseconds since the epoch. `None` if
-    /// nothing was written since the collection was created. Statements and their facts are not changes. Reads no
-    /// documents of records.
+    /// nothing was written since the collection was created. Map commitments and their metadata are not changes.
+    /// Reads no documents of records.
     pub fn last_changed_us(&self) -> Result<Option<i64>> {
         for seq in (0..self.end_seq).rev() {
-            let leaf = self.collection.try_read_leaf(seq)?;
+            let leaf = self.collection.try_read_leaf_without_body(seq)?;
             // The header of a block that is not in the ledger yet cannot be read.
             let Some(leaf) = leaf else { continue };
             match leaf.kind {
+                // An `Incarnation` leaf only marks the start of a new log generation.
                 LeafKind::BlockHeader | LeafKind::Incarnation => {}
                 LeafKind::Settings if self.is_map_commitment(seq)? => {}
                 LeafKind::Genesis => return Ok(None),
@@ -83,9 +86,11 @@ impl CollectionView {
 
     fn is_map_commitment(&self, seq: u64) -> Result<bool> {
         let leaf = self.collection.read(seq)?;
-        let is_claimed = |body| {
-            Statement::is_claimed(leaf.kind, &body) || LogFacts::is_claimed(leaf.kind, &body)
+        // `MapCommitment` is the body of a map commitment, and `LogFacts` that of the leaf with its metadata.
+        let is_commitment_body = |body| {
+            MapCommitment::is_claimed_by_leaf(leaf.kind, &body)
+                || LogFacts::is_claimed_by_leaf(leaf.kind, &body)
         };
-        Ok(leaf.body().is_some_and(is_claimed))
+        Ok(leaf.body().is_some_and(is_commitment_body))
     }
 }

@@ -20,7 +20,7 @@ use crate::shard::state::CollectionView;
 impl OpenCollection {
     /// Returns the rank of a record in the tables of the collection.
     #[inline]
-    pub fn rank(&self, revision: u64, seq: u64) -> u64 {
+    pub fn table_entry_rank(&self, revision: u64, seq: u64) -> u64 {
         if self.has_personal_keys { seq } else { revision }
     }
 
@@ -40,31 +40,31 @@ impl OpenCollection {
     }
 
     fn newest_entry(&self, key: &[u8], end_seq: u64) -> Result<Option<TableHit>> {
-        self.check_keys()?;
+        self.check_no_lost_keys()?;
         let hit = self.tables.load().get_newest(key, end_seq)?;
         Ok(hit.filter(|hit| !self.is_key_erased(hit.seq)))
     }
 
     fn revision_at(&self, seq: u64) -> Result<u64> {
-        Ok(self.read_leaf(seq)?.revision.unwrap_or(1))
+        Ok(self.read_leaf_without_body(seq)?.revision.unwrap_or(1))
     }
 
     /// Whether the record at `seq` is the newest revision of its key below `end_seq`.
-    pub fn is_newest(&self, seq: u64, end_seq: u64) -> Result<bool> {
-        match &self.read_leaf(seq)?.key {
-            Some(key) => self.is_newest_of(key, seq, end_seq),
+    pub fn is_newest_revision(&self, seq: u64, end_seq: u64) -> Result<bool> {
+        match &self.read_leaf_without_body(seq)?.key {
+            Some(key) => self.is_newest_revision_of(key, seq, end_seq),
             None => Ok(false),
         }
     }
 
     /// Whether the record at `seq` is the newest revision of `key` below `end_seq`.
-    pub fn is_newest_of(&self, key: &[u8], seq: u64, end_seq: u64) -> Result<bool> {
+    pub fn is_newest_revision_of(&self, key: &[u8], seq: u64, end_seq: u64) -> Result<bool> {
         Ok(self.newest_entry(key, end_seq)?.is_some_and(|newest| newest.seq == seq))
     }
 
     /// Returns the key of the record at `seq`, for error messages.
     pub fn key_at(&self, seq: u64) -> Result<String> {
-        let leaf = self.read_leaf(seq)?;
+        let leaf = self.read_leaf_without_body(seq)?;
         Ok(String::from_utf8_lossy(leaf.key.as_deref().unwrap_or_default()).into_owned())
     }
 
@@ -80,9 +80,9 @@ impl OpenCollection {
 impl CollectionView {
     /// Returns the entries of all revisions of `key`, the newest first. Their rank is the revision. In a collection
     /// with personal keys, erased revisions are missing.
-    pub fn revisions(&self, key: &[u8]) -> Result<Vec<TableEntry>> {
+    pub fn revision_entries(&self, key: &[u8]) -> Result<Vec<TableEntry>> {
         let collection = &self.collection;
-        collection.check_keys()?;
+        collection.check_no_lost_keys()?;
         let tables = collection.tables.load_full();
         let entries = tables.scan(Bound::Included(key), Bound::Included(key), self.end_seq, false);
         if !collection.has_personal_keys {
@@ -91,23 +91,26 @@ impl CollectionView {
         let is_erased = |entry: &Result<TableEntry>| {
             entry.as_ref().is_ok_and(|entry| collection.is_erased(entry.seq))
         };
-        let mut found = entries.filter(|entry| !is_erased(entry)).collect::<Result<Vec<_>>>()?;
-        let Some(newest) = found.first().map(|entry| entry.seq) else { return Ok(found) };
-        let newest = collection.revision_at(newest)?;
-        for (entry, revision) in found.iter_mut().zip((1..=newest).rev()) {
+        let mut live_entries =
+            entries.filter(|entry| !is_erased(entry)).collect::<Result<Vec<_>>>()?;
+        let Some(newest_seq) = live_entries.first().map(|entry| entry.seq) else {
+            return Ok(live_entries);
+        };
+        let newest_revision = collection.revision_at(newest_seq)?;
+        for (entry, revision) in live_entries.iter_mut().zip((1..=newest_revision).rev()) {
             entry.rank = revision;
         }
-        Ok(found)
+        Ok(live_entries)
     }
 
     /// Returns revision `revision` of a personal key, unless it is erased.
-    pub(in crate::shard) fn personal_revision(
+    pub(in crate::shard) fn get_revision_of_personal_key(
         &self,
         key: &[u8],
         revision: u64,
     ) -> Result<Option<StoredLeaf>> {
-        let found = self.revisions(key)?;
-        let entry = found.iter().find(|entry| entry.rank == revision);
+        let entries = self.revision_entries(key)?;
+        let entry = entries.iter().find(|entry| entry.rank == revision);
         entry.map(|entry| self.collection.read(entry.seq)).transpose()
     }
 }

@@ -25,7 +25,7 @@ use crate::shard::state::CollectionView;
 
 /// Number of keys resolved together. Large enough to benefit from sorting by position, small enough to waste little if
 /// a limit ends the scan.
-const RESOLVE_BATCH: usize = 128;
+const RESOLVE_BATCH_KEYS_MAX: usize = 128;
 
 /// A range of keys and a direction.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ impl KeyRange {
     pub fn prefix(prefix: &[u8]) -> Self {
         KeyRange {
             lower: Bound::Included(prefix.to_vec()),
-            upper: after_prefix(prefix).map_or(Bound::Unbounded, Bound::Excluded),
+            upper: prefix_successor(prefix).map_or(Bound::Unbounded, Bound::Excluded),
             reverse: false,
         }
     }
@@ -63,7 +63,7 @@ impl KeyRange {
     ) -> Self {
         let start = start.filter(|start| start.as_str() > prefix);
         let lower = start.unwrap_or_else(|| prefix.to_owned()).into_bytes();
-        let ends = [end.map(String::into_bytes), after_prefix(prefix.as_bytes())];
+        let ends = [end.map(String::into_bytes), prefix_successor(prefix.as_bytes())];
         let upper = ends.into_iter().flatten().min();
         let upper = upper.map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(lower.clone())));
         KeyRange { lower: Bound::Included(lower), upper, reverse }
@@ -71,7 +71,7 @@ impl KeyRange {
 }
 
 /// Returns the smallest byte string that is greater than all strings with this prefix. `None` if there is none.
-fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+fn prefix_successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut next = prefix.to_vec();
     while let Some(last) = next.pop() {
         if last < u8::MAX {
@@ -87,30 +87,30 @@ impl CollectionView {
     /// not exist any more when its newest revision is erased (`keys.rs`).
     pub fn get(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
         let tables = self.collection.tables.load();
-        self.check_live()?;
+        self.check_not_dropped()?;
         let Some(revision) = revision else {
             return match self.collection.has_personal_keys {
-                false => self.newest(&tables, key),
-                true => Ok(self.newest(&tables, key)?.filter(|leaf| !leaf.is_erased())),
+                false => self.get_newest(&tables, key),
+                true => Ok(self.get_newest(&tables, key)?.filter(|leaf| !leaf.is_erased())),
             };
         };
         if self.collection.has_personal_keys {
-            return self.personal_revision(key, revision);
+            return self.get_revision_of_personal_key(key, revision);
         }
         let hit = tables.get_exact(key, revision, self.end_seq)?;
         drop(tables);
         if hit.is_none() {
-            self.collection.check_keys()?;
+            self.collection.check_no_lost_keys()?;
         }
         hit.map(|hit| self.collection.read(hit.seq)).transpose()
     }
 
     /// Returns the newest revision of `key`. Records that were read before are usually cached by key.
     #[inline(always)]
-    fn newest(&self, tables: &TableSet, key: &[u8]) -> Result<Option<StoredLeaf>> {
+    fn get_newest(&self, tables: &TableSet, key: &[u8]) -> Result<Option<StoredLeaf>> {
         if self.descriptor.settings.revisions {
             // A newer revision may be among the unknown ones.
-            self.collection.check_keys()?;
+            self.collection.check_no_lost_keys()?;
         }
         let memtable_hit = tables.newest_in_memtables(key, self.end_seq);
         if let Some(hit) = memtable_hit.filter(|hit| !self.collection.pending.is_in_ledger(hit.seq))
@@ -125,6 +125,7 @@ impl CollectionView {
             None => {
                 // Without revisions, a key has one record for ever.
                 let has_one_revision = !self.descriptor.settings.revisions;
+                // No leaf below `cached.end_seq` is a newer revision of the key.
                 cached.leaf.seq < self.end_seq
                     && (has_one_revision || cached.end_seq >= tables.tables_end_seq())
             }
@@ -136,7 +137,7 @@ impl CollectionView {
             Some(hit) => Some(hit),
             None => tables.newest_in_tables(key, self.end_seq)?,
         };
-        let Some(hit) = hit else { return self.collection.check_keys().map(|()| None) };
+        let Some(hit) = hit else { return self.collection.check_no_lost_keys().map(|()| None) };
         let is_cached = cached.is_some();
         let leaf = match cached {
             // Tables were flushed since the record was cached, but they have no newer revision of it.
@@ -150,8 +151,8 @@ impl CollectionView {
     /// Returns all revisions of `key`, oldest first.
     pub fn history(&self, key: &[u8]) -> Result<Vec<StoredLeaf>> {
         let mut leaves = Vec::new();
-        for entry in self.revisions(key)?.iter().rev() {
-            supervision::check()?;
+        for entry in self.revision_entries(key)?.iter().rev() {
+            supervision::check_cancelled()?;
             leaves.push(self.collection.read(entry.seq)?);
         }
         Ok(leaves)
@@ -176,7 +177,7 @@ impl CollectionView {
 
     /// Iterates over all leaves from `from_seq` on, in sequence order. Includes block headers and administrative
     /// leaves.
-    pub fn leaves(&self, from_seq: u64) -> ViewLeaves {
+    pub fn leaves_from(&self, from_seq: u64) -> ViewLeaves {
         // Get the pending records first. Records that leave memory after that are found in the ledger.
         let pending = self.collection.pending.parts_from(from_seq);
         let ledger = self.collection.ledger.iter(from_seq, true);
@@ -211,15 +212,15 @@ pub struct KeyScan {
 impl KeyScan {
     /// Sets how many records the caller will take at most. The first batch then has this size.
     pub fn with_size_hint(mut self, count: Option<u64>) -> Self {
-        let count = count.map(|count| count.clamp(1, RESOLVE_BATCH as u64) as usize);
+        let count = count.map(|count| count.clamp(1, RESOLVE_BATCH_KEYS_MAX as u64) as usize);
         self.batch_size = count.unwrap_or(self.batch_size);
         self
     }
 
     /// Returns the positions of the next records. `has_ended` is set if there are no more keys.
     fn next_seqs(&mut self) -> Result<Vec<u64>> {
-        supervision::check_now()?;
-        self.view.collection.check_keys()?;
+        supervision::check_cancelled_now()?;
+        self.view.collection.check_no_lost_keys()?;
         let mut seqs = self.entries.next_seqs(self.batch_size)?;
         self.has_ended = seqs.is_empty();
         let erasures = self.view.collection.erasures.load();
@@ -231,18 +232,18 @@ impl KeyScan {
 
     /// Counts the records. Reads their keys, but no documents.
     pub fn count_keys(mut self) -> Result<u64> {
-        self.batch_size = RESOLVE_BATCH;
+        self.batch_size = RESOLVE_BATCH_KEYS_MAX;
         let mut count = 0;
         while !self.has_ended {
-            self.view.check_live()?;
+            self.view.check_not_dropped()?;
             count += self.next_seqs()?.len() as u64;
         }
         Ok(count)
     }
 
-    fn fill(&mut self) -> Result<()> {
+    fn resolve_next_batch(&mut self) -> Result<()> {
         let seqs = self.next_seqs()?;
-        self.batch_size = (self.batch_size * 2).min(RESOLVE_BATCH);
+        self.batch_size = (self.batch_size * 2).min(RESOLVE_BATCH_KEYS_MAX);
         if seqs.is_sorted() || seqs.is_sorted_by(|a, b| a >= b) {
             self.seqs = seqs.into_iter();
         } else {
@@ -253,25 +254,25 @@ impl KeyScan {
     }
 
     /// Resolves the next batch if necessary. Returns false at the end.
-    fn prepare(&mut self) -> Result<bool> {
+    fn ensure_batch(&mut self) -> Result<bool> {
         if self.batch_size == 0 {
             return Ok(false);
         }
-        self.view.check_live()?;
+        self.view.check_not_dropped()?;
         // A batch is empty if all its records are erased.
         while self.seqs.as_slice().is_empty() && self.buffer.is_empty() {
             if self.has_ended {
                 return Ok(false);
             }
-            self.fill()?;
+            self.resolve_next_batch()?;
         }
         Ok(true)
     }
 
-    fn step(&mut self) -> Result<Option<StoredLeaf>> {
-        while self.prepare()? {
+    fn next_record(&mut self) -> Result<Option<StoredLeaf>> {
+        while self.ensure_batch()? {
             let leaf = match self.seqs.next() {
-                Some(seq) => self.view.collection.read_with(&mut self.reader, seq)?,
+                Some(seq) => self.view.collection.read_leaf_with(&mut self.reader, seq)?,
                 None => self.buffer.pop_front().expect("the batch was prepared"),
             };
             // The record may have been erased since its key was found.
@@ -285,7 +286,7 @@ impl KeyScan {
     /// Passes the next record to `convert`, and returns its result. Unlike the iterator, it borrows the strings of the
     /// leaf. `convert` must fail for an erased leaf.
     #[inline]
-    pub fn next_as<T>(
+    pub fn next_mapped<T>(
         &mut self,
         mut convert: impl FnMut(&BorrowedLeaf<'_>) -> Result<T>,
     ) -> Option<Result<T>> {
@@ -295,10 +296,12 @@ impl KeyScan {
                 is_erased = matches!(leaf.body, BorrowedBody::Erased);
                 convert(leaf)
             };
-            let converted = match self.prepare() {
+            let converted = match self.ensure_batch() {
                 Ok(false) => return None,
                 Ok(true) => match self.seqs.next() {
-                    Some(seq) => self.view.collection.map_leaf(&mut self.reader, seq, convert),
+                    Some(seq) => {
+                        self.view.collection.with_borrowed_leaf(&mut self.reader, seq, convert)
+                    }
                     None => convert(&self.buffer.pop_front()?.as_borrowed()),
                 },
                 Err(error) => Err(error),
@@ -319,7 +322,7 @@ impl Iterator for KeyScan {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let step = self.step();
+        let step = self.next_record();
         if step.is_err() {
             self.batch_size = 0;
         }
@@ -338,7 +341,7 @@ pub struct ViewLeaves {
 }
 
 impl ViewLeaves {
-    fn step(&mut self) -> Option<Result<StoredLeaf>> {
+    fn next_leaf(&mut self) -> Option<Result<StoredLeaf>> {
         if let Some(ledger) = &mut self.ledger {
             match ledger.next() {
                 Some(leaf) => return Some(leaf),
@@ -360,7 +363,7 @@ impl Iterator for ViewLeaves {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.step()? {
+        match self.next_leaf()? {
             Ok(leaf) if leaf.seq >= self.end_seq => None,
             Ok(leaf) => {
                 self.next_seq = leaf.seq + 1;
@@ -372,7 +375,7 @@ impl Iterator for ViewLeaves {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
@@ -380,24 +383,24 @@ mod tests {
     fn a_range_is_the_intersection_of_its_bounds() {
         let bytes = |text: &str| text.as_bytes().to_vec();
         let text = |text: &str| Some(text.to_owned());
-        let found = KeyRange::between("b", text("a"), text("c"), false);
-        assert_eq!(found.lower, Bound::Included(bytes("b")));
-        assert_eq!(found.upper, Bound::Excluded(bytes("c")));
-        let found = KeyRange::between("b", text("bb"), text("bd"), true);
-        assert_eq!(found.lower, Bound::Included(bytes("bb")));
-        assert_eq!(found.upper, Bound::Excluded(bytes("bd")));
-        assert!(found.reverse);
+        let range = KeyRange::between("b", text("a"), text("c"), false);
+        assert_eq!(range.lower, Bound::Included(bytes("b")));
+        assert_eq!(range.upper, Bound::Excluded(bytes("c")));
+        let range = KeyRange::between("b", text("bb"), text("bd"), true);
+        assert_eq!(range.lower, Bound::Included(bytes("bb")));
+        assert_eq!(range.upper, Bound::Excluded(bytes("bd")));
+        assert!(range.reverse);
         for (prefix, start, end) in [("", "z", Some("a")), ("b", "z", None)] {
-            let found = KeyRange::between(prefix, text(start), end.map(str::to_owned), false);
-            assert_eq!(found.upper, Bound::Excluded(bytes("z")), "nothing, not upside down");
+            let range = KeyRange::between(prefix, text(start), end.map(str::to_owned), false);
+            assert_eq!(range.upper, Bound::Excluded(bytes("z")), "nothing, not upside down");
         }
     }
 
     #[test]
     fn the_end_of_a_prefix_is_the_next_byte_string() {
-        assert_eq!(after_prefix(b"ab"), Some(b"ac".to_vec()));
-        assert_eq!(after_prefix(b"a\xff"), Some(b"b".to_vec()));
-        assert_eq!(after_prefix(b"\xff\xff"), None);
-        assert_eq!(after_prefix(b""), None);
+        assert_eq!(prefix_successor(b"ab"), Some(b"ac".to_vec()));
+        assert_eq!(prefix_successor(b"a\xff"), Some(b"b".to_vec()));
+        assert_eq!(prefix_successor(b"\xff\xff"), None);
+        assert_eq!(prefix_successor(b""), None);
     }
 }

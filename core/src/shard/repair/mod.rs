@@ -2,4 +2,4 @@
 
 pub(super) mod online_rebuild;
 pub mod rebuild;
-pub(super) mod unreadable;
+pub(super) mod unreadable_leaves;

@@ -29,12 +29,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::shard::Shard;
 use crate::shard::commit::committer::{CommitOutcome, CommitWork};
-use crate::shard::commit::stage::StagedEntry;
+use crate::shard::commit::entry_staging::StagedEntry;
 use crate::shard::commit::state::{CommitState, LogBackend};
-use crate::shard::epoch::{WriteEpoch, not_leader};
+use crate::shard::epoch::{WriteEpoch, not_leader_error};
 use crate::shard::member::{MemberState, RaftPosition};
 use crate::shard::replica::raft_entry::{
     ReplicatedBatch, ReplicatedCommand, ReplicatedEntry, encode_batch, encode_open_epoch,
@@ -43,8 +43,11 @@ use crate::shard::state::ShardState;
 
 /// Returns the state to which the entry at `position` is applied. Returns `None` if this entry was applied before.
 fn next_state(commit_state: &CommitState, position: RaftPosition) -> Option<ShardState> {
-    let is_new = position.index > commit_state.state.applied;
-    is_new.then(|| ShardState { applied: position.index, ..ShardState::clone(&commit_state.state) })
+    let is_new = position.index > commit_state.state.applied_index;
+    is_new.then(|| ShardState {
+        applied_index: position.index,
+        ..ShardState::clone(&commit_state.state)
+    })
 }
 
 /// The group of replicas that a shard belongs to.
@@ -59,7 +62,7 @@ pub trait Consensus: Send + Sync {
 
     /// Reports that the ledgers of this node contain the effects of all entries up to `index`, so that this node does
     /// not need these entries any more.
-    fn release_up_to(&self, _index: u64) {}
+    fn release_log_up_to(&self, _index: u64) {}
 
     /// Begins to remove all current entries from the files of the replicated log on this node. Each is removed when
     /// this node has [released](Consensus::release_up_to) it and no other node lacks it. Returns the index of the last
@@ -73,7 +76,7 @@ pub trait Consensus: Send + Sync {
 
     /// Whether no file of the replicated log on this node contains the entries of the last
     /// [`Consensus::begin_erasure`] any more.
-    fn has_erased(&self) -> Result<bool> {
+    fn is_erasure_complete(&self) -> Result<bool> {
         Ok(true)
     }
 
@@ -91,7 +94,7 @@ pub trait Consensus: Send + Sync {
 /// A proposed batch, kept in memory by the node that proposed it so that it need not be decoded again.
 pub struct InFlightBatch {
     epoch: u64,
-    number: u32,
+    batch_number: u32,
     entries: Vec<StagedEntry>,
 }
 
@@ -115,9 +118,9 @@ pub struct ReplicaGroup {
 
 impl Shard {
     /// Makes the shard a replica: from now on a group of replicas agrees on each entry. All of them must have the
-    /// current state of this shard. Closes the shard's own log. Writes fail until [`Shard::open_epoch`] has succeeded.
+    /// current state of this shard. Closes the shard's own log. Writes fail until [`Shard::open_write_epoch`] has succeeded.
     pub fn join_group(&self, consensus: Arc<dyn Consensus>) -> Result<()> {
-        let join_nonce: [u8; 8] = self.env.host.random.array();
+        let join_nonce: [u8; 8] = self.env.host.random.random_bytes();
         let mut commit_state = self.committer.lock_state();
         self.committer.epoch.mark_replicated();
         if let Some(log) = commit_state.take_log() {
@@ -130,30 +133,32 @@ impl Shard {
 
     /// Opens a write epoch for this node if it leads the group. Returns when the entry is applied. Fails with
     /// `not_leader` or `timeout` if it is not.
-    pub fn open_epoch(&self) -> Result<()> {
+    pub fn open_write_epoch(&self) -> Result<()> {
         let Some(consensus) = self.committer.lock_state().consensus() else { return Ok(()) };
-        let proposed = consensus.propose(self.open_epoch_entry()?);
+        let propose_result = consensus.propose(self.open_epoch_entry()?);
         match self.write_permit() {
             Ok(_) => Ok(()),
-            Err(rejection) => proposed.and(Err(rejection)),
+            Err(rejection) => propose_result.and(Err(rejection)),
         }
     }
 
     /// Returns the entry that opens a write epoch for this node. Until it is applied, this node evaluates no writes.
     pub fn open_epoch_entry(&self) -> Result<Bytes> {
-        self.close_epoch();
-        if bug!("open_not_awaited") {
-            self.committer.epoch.begin(self.current().epoch.id, u64::MAX);
+        self.end_leader_epoch();
+        // `seeded_bug!` is true only in test builds that switch on this deliberate defect, to prove that tests find
+        // it.
+        if seeded_bug!("open_not_awaited") {
+            self.committer.epoch.begin(self.current_state().epoch.id, u64::MAX);
         }
         match &self.committer.lock_state().backend {
             LogBackend::Replicated(group) => Ok(encode_open_epoch(group.join_nonce)),
-            LogBackend::Wal(_) | LogBackend::Closed => Err(not_leader()),
+            LogBackend::Wal(_) | LogBackend::Closed => Err(not_leader_error()),
         }
     }
 
     /// Stops evaluating writes, because another node leads or may lead. Callers of writes in progress still get the
     /// outcome.
-    pub fn close_epoch(&self) {
+    pub fn end_leader_epoch(&self) {
         let commit_state = self.committer.lock_state();
         if commit_state.consensus().is_some() {
             self.committer.epoch.end();
@@ -168,11 +173,11 @@ impl Shard {
         let Some(mut state) = next_state(&commit_state, position) else { return Ok(()) };
         self.committer.add_replicated_bytes(entry.len() as u64);
         match command {
-            ReplicatedCommand::OpenEpoch(node) => {
+            ReplicatedCommand::OpenEpoch(join_nonce) => {
                 state.epoch = WriteEpoch { id: position.index, next_batch: 0 };
                 self.publish_without_writes(&mut commit_state, position, state, None);
                 match &commit_state.backend {
-                    LogBackend::Replicated(group) if group.join_nonce == node => {
+                    LogBackend::Replicated(group) if group.join_nonce == join_nonce => {
                         self.committer.epoch.begin(position.index, position.term);
                         // Wake the workers, because some background work is done only by the leader.
                         self.env.work_signal.notify();
@@ -182,18 +187,18 @@ impl Shard {
                 Ok(())
             }
             ReplicatedCommand::Batch(batch) => {
-                let ReplicatedBatch { epoch, number, .. } = batch;
-                let is_next = (epoch, number) == (state.epoch.id, state.epoch.next_batch);
-                if !is_next && !bug!("batch_number_not_checked") {
+                let ReplicatedBatch { epoch, batch_number, .. } = batch;
+                let is_next = (epoch, batch_number) == (state.epoch.id, state.epoch.next_batch);
+                if !is_next && !seeded_bug!("batch_number_not_checked") {
                     self.publish_without_writes(&mut commit_state, position, state, None);
                     return Ok(());
                 }
                 state.epoch.next_batch += 1;
-                let in_flight = commit_state
-                    .in_flight
-                    .take_if(|in_flight| (in_flight.epoch, in_flight.number) == (epoch, number));
+                let in_flight = commit_state.in_flight.take_if(|in_flight| {
+                    (in_flight.epoch, in_flight.batch_number) == (epoch, batch_number)
+                });
                 let was_proposed_here = in_flight.is_some();
-                let staged = match in_flight {
+                let staged_entries = match in_flight {
                     Some(in_flight) => in_flight.entries,
                     None => {
                         let entries = batch.entries()?.into_iter();
@@ -201,15 +206,15 @@ impl Shard {
                     }
                 };
                 commit_state.record_applied(position, state.epoch, None);
-                let apply = || self.apply_all(&mut commit_state, state, staged, false);
-                let applied = catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
+                let apply = || self.apply_entries(&mut commit_state, state, staged_entries, false);
+                let apply_result = catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
                     // The commit state is still locked, so no other thread has used the incomplete state.
                     self.env.poison_after_panic();
                     resume_unwind(panic)
                 });
-                applied.inspect_err(|error| self.env.poison(error))?;
+                apply_result.inspect_err(|error| self.env.poison(error))?;
                 if was_proposed_here {
-                    commit_state.last_applied_batch = Some((epoch, number));
+                    commit_state.last_applied_batch = Some((epoch, batch_number));
                 }
                 Ok(())
             }
@@ -220,7 +225,7 @@ impl Shard {
     pub fn log_bytes(&self) -> u64 {
         let commit_state = self.committer.lock_state();
         let Some(consensus) = commit_state.consensus() else {
-            return commit_state.log().map_or(0, |log| log.total_bytes());
+            return commit_state.wal().map_or(0, |log| log.total_bytes());
         };
         drop(commit_state);
         consensus.log_bytes()
@@ -228,22 +233,22 @@ impl Shard {
 
     /// Returns the last applied entry and the replica's state as of it. Returns `None` if the database is not
     /// replicated.
-    pub fn applied_member(&self) -> Option<(RaftPosition, MemberState)> {
+    pub fn applied_member_state(&self) -> Option<(RaftPosition, MemberState)> {
         let commit_state = self.committer.lock_state();
-        let index = commit_state.state.applied;
+        let index = commit_state.state.applied_index;
         let member = commit_state.member_history.as_ref()?.latest(index);
         Some((RaftPosition { term: member.term, index }, member))
     }
 
     /// Returns the entry named by the last restart point and the replica's state as of it.
-    pub fn restart_member(&self) -> Option<(RaftPosition, MemberState)> {
-        let (index, member) = self.sealer.member()?;
+    pub fn restart_point_member_state(&self) -> Option<(RaftPosition, MemberState)> {
+        let (index, member) = self.sealer.restart_point_member_state()?;
         Some((RaftPosition { term: member.term, index }, member))
     }
 
     /// Skips an entry of the replicated log that does not change the shard. `members` is the new membership if the
     /// entry changes it.
-    pub fn skip_replicated(&self, position: RaftPosition, members: Option<Bytes>) {
+    pub fn apply_non_command_entry(&self, position: RaftPosition, members: Option<Bytes>) {
         let mut commit_state = self.committer.lock_state();
         if let Some(state) = next_state(&commit_state, position) {
             self.publish_without_writes(&mut commit_state, position, state, members);
@@ -267,49 +272,51 @@ impl Shard {
     pub(in crate::shard) fn replicate(
         &self,
         consensus: &dyn Consensus,
-        works: Vec<CommitWork>,
+        work_items: Vec<CommitWork>,
     ) -> Result<Vec<Result<CommitOutcome>>> {
         let mut commit_state = self.committer.lock_state();
         self.write_permit()?;
-        let (stage, committed) = self.stage_group(&mut commit_state, works)?;
-        if stage.entries.is_empty() {
-            self.rotate_group(&mut commit_state, &stage.rotations)?;
-            return Ok(committed);
+        let (staged_group, outcomes) = self.stage_group(&mut commit_state, work_items)?;
+        if staged_group.entries.is_empty() {
+            self.rotate_memtables_if_at_block_end(&mut commit_state, &staged_group.rotations)?;
+            return Ok(outcomes);
         }
         assert_eq!(
-            stage.entries.len(),
-            stage.replicated_entries.len(),
+            staged_group.entries.len(),
+            staged_group.replicated_entries.len(),
             "the leader applies the same entries as its followers"
         );
         debug_assert!(
-            commit_state.in_flight.is_none() || bug!("answer_before_commit"),
+            commit_state.in_flight.is_none() || seeded_bug!("answer_before_commit"),
             "only one batch is in flight at a time"
         );
-        let WriteEpoch { id: epoch, next_batch: number } = commit_state.state.epoch;
-        commit_state.in_flight = Some(InFlightBatch { epoch, number, entries: stage.entries });
+        let WriteEpoch { id: epoch, next_batch: batch_number } = commit_state.state.epoch;
+        commit_state.in_flight =
+            Some(InFlightBatch { epoch, batch_number, entries: staged_group.entries });
         drop(commit_state);
         let started_us = self.env.host.clock.monotonic_us();
-        let proposed = consensus.propose(encode_batch(epoch, number, &stage.replicated_entries));
+        let propose_result =
+            consensus.propose(encode_batch(epoch, batch_number, &staged_group.replicated_entries));
         self.env.metrics.raft_commits.record_since(started_us, &*self.env.host.clock);
         // The batch has succeeded if this node has applied it, regardless of the result of the proposal.
         let mut commit_state = self.committer.lock_state();
-        let responds_early = bug!("answer_before_commit") && proposed.is_err();
-        if commit_state.last_applied_batch == Some((epoch, number)) || responds_early {
-            self.rotate_group(&mut commit_state, &stage.rotations)
+        let responds_early = seeded_bug!("answer_before_commit") && propose_result.is_err();
+        if commit_state.last_applied_batch == Some((epoch, batch_number)) || responds_early {
+            self.rotate_memtables_if_at_block_end(&mut commit_state, &staged_group.rotations)
                 .inspect_err(|error| self.env.poison(error))?;
-            return Ok(committed);
+            return Ok(outcomes);
         }
         commit_state.in_flight = None;
         // If a newer epoch was opened meanwhile, this batch can never be applied, and the newer epoch must stay open.
         if commit_state.state.epoch.id != epoch {
-            return Err(not_leader());
+            return Err(not_leader_error());
         }
-        if !bug!("timeout_without_suspending") {
+        if !seeded_bug!("timeout_without_suspending") {
             self.committer.epoch.end();
             consensus.on_epoch_closed();
         }
-        Err(match proposed {
-            Ok(()) => not_leader(),
+        Err(match propose_result {
+            Ok(()) => not_leader_error(),
             Err(error) if error.code() == Code::NotLeader => error,
             Err(error) => Error::new(
                 Code::Timeout,

@@ -2,8 +2,8 @@
 //! writes. Nothing here knows Raft, which is in `raft/`.
 
 pub mod consensus;
-mod features;
-pub mod light;
+mod feature_checks;
+pub mod light_replica;
 pub mod offline_replay;
 pub mod raft_entry;
 mod upgrade;

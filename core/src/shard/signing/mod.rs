@@ -3,15 +3,16 @@
 //! was synced after their seals. Nothing is signed in durability mode `none`.
 //!
 //! ```text
-//!   ledger's end ──root, checked──▶ entry `signed`, synced ──▶ signature ──▶ note: memory, file
+//!   ledger's end ──root, checked──▶ signing entry, synced ──▶ signature ──▶ note: memory, file
 //! ```
 //!
 //! Two checks are made before a root is signed. It must match the newest block header, because the tiles, from which
 //! it is computed, have no checksums. And the tree must contain the last signed one, so that a history that was
 //! rewritten while the database was closed is not signed.
 //!
-//! The other files of this folder store the results: in the log (`signed.rs`), as the last checkpoint
-//! (`checkpoint_file.rs`), and with the signatures of witnesses (`cosigned.rs`).
+//! The results are stored in the log (`entry/signed.rs`), as the last checkpoint
+//! (`open_collection/checkpoint_file.rs`), and with the signatures of witnesses
+//! (`open_collection/cosigned_file.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::{self, Checkpoint, Note};
@@ -30,7 +31,7 @@ use crate::shard::entry::signed::{HEADS_PER_ENTRY_MAX, SignedNote, TreeHead};
 use crate::shard::environment::{Durability, ShardEnv};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::open_collection::checkpoint_file::{
-    load_note, note_path, store_note, stored_note,
+    checkpoint_note_path, load_note, load_note_unless_torn, store_note,
 };
 use crate::shard::repair::online_rebuild;
 use crate::shard::state::{CollectionView, ShardState};
@@ -52,13 +53,13 @@ const CLOSE_BATCH_SIZE: usize = 100;
 /// Signs checkpoints with the keys of the database.
 pub trait CheckpointSigner: Send + Sync + Debug {
     /// Returns the origin line of a collection's log. `log_name` is its [log
-    /// name](crate::collection::Descriptor::log_name).
+    /// name](crate::collection::CollectionDescriptor::log_name).
     fn origin(&self, log_name: &str) -> String;
     /// Signs a checkpoint. The caller must make sure that it does not contradict an earlier one. Fails with
     /// `unavailable` if the key cannot be used at the moment.
     fn sign(&self, checkpoint: &Checkpoint) -> Result<Note>;
     /// Whether a stored note has a valid signature of the database.
-    fn is_signed(&self, note: &str) -> bool;
+    fn has_valid_signature(&self, note: &str) -> bool;
 }
 
 /// The signer of a shard. The sealer knows the collections that wait for a signature.
@@ -87,40 +88,44 @@ impl ShardSigner {
     /// Called after opening. Queues all collections with blocks after the last signed checkpoint. After a crash, a
     /// note may be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes
     /// that were written after the last restart point.
-    pub fn queue_unsigned(&self, shard: &Shard, is_created: bool) {
-        assert!(!shard.recovery.is_running(), "the log can have further signatures");
+    pub fn queue_unsigned(&self, shard: &Shard, is_new_database: bool) {
+        assert!(!shard.recovery.is_replaying(), "the log can have further signatures");
         let has_crashed =
-            !is_created && !shard.env.was_closed_cleanly && !shard.env.has_unsynced_ledgers;
-        for (id, view) in shard.current().collections.iter() {
+            !is_new_database && !shard.env.was_closed_cleanly && !shard.env.has_unsynced_ledgers;
+        for (id, view) in shard.current_state().collections.iter() {
             let size = view.collection.ledger.position().end_seq;
-            let is_new = size > view.signed_head.map_or(0, |signed| signed.size);
-            let may_be_lost = view.signed_head.is_some()
-                && (has_crashed || view.collection.has_unsynced_note.load(Ordering::Acquire));
+            let has_unsigned_leaves =
+                size > view.last_signed_checkpoint.map_or(0, |signed| signed.size);
+            let may_be_lost = view.last_signed_checkpoint.is_some()
+                && (has_crashed
+                    || view.collection.has_unsynced_checkpoint_file.load(Ordering::Acquire));
             if may_be_lost {
                 shard.sealer.mark_checkpoint_unsynced(&view.collection);
             }
             let is_live = view.descriptor.status == CollectionStatus::Live;
             if has_crashed
                 && is_live
-                && view.end_seq > view.signed_head.map_or(0, |signed| signed.size)
+                && view.end_seq > view.last_signed_checkpoint.map_or(0, |signed| signed.size)
             {
                 self.has_crash_backlog.store(true, Ordering::Relaxed);
             }
-            if (is_live && is_new) || (may_be_lost && self.is_note_lost(&shard.env, view)) {
+            if (is_live && has_unsigned_leaves)
+                || (may_be_lost && self.is_note_lost(&shard.env, view))
+            {
                 shard.sealer.mark_unsigned(&shard.env, *id);
             }
         }
     }
 
     fn is_note_lost(&self, env: &ShardEnv, view: &CollectionView) -> bool {
-        let Some(signed) = view.signed_head else { return false };
+        let Some(signed_head) = view.last_signed_checkpoint else { return false };
         let stored = load_note(&*env.host.vfs, &view.collection);
-        !stored.is_ok_and(|note| note.is_some_and(|note| note.tree_head == signed))
+        !stored.is_ok_and(|note| note.is_some_and(|note| note.tree_head == signed_head))
     }
 
     /// Signs checkpoints of all waiting collections if one has waited long enough. Returns when to call this again, in
     /// monotonic microseconds.
-    pub fn sign_due(&self, shard: &Shard, scope: JobScope) -> Result<Option<u64>> {
+    pub fn sign_if_due(&self, shard: &Shard, scope: JobScope) -> Result<Option<u64>> {
         let now_us = shard.env.host.clock.monotonic_us();
         if !shard.is_leader() || self.signer().is_none() {
             return Ok(None);
@@ -134,7 +139,7 @@ impl ShardSigner {
             Some(_) => {
                 self.has_crash_backlog.store(false, Ordering::Relaxed);
                 // One entry for all is cheaper than one for each.
-                self.sign_waiting(shard, scope, u64::MAX)?;
+                self.sign_unsigned_in_scope(shard, scope, u64::MAX)?;
                 Ok(Some(now_us + SIGN_INTERVAL_US))
             }
         }
@@ -144,10 +149,15 @@ impl ShardSigner {
     /// continue to wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of
     /// all others.
     pub fn sign_unsigned(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
-        self.sign_waiting(shard, JobScope::All, deadline_us)
+        self.sign_unsigned_in_scope(shard, JobScope::All, deadline_us)
     }
 
-    fn sign_waiting(&self, shard: &Shard, scope: JobScope, deadline_us: u64) -> Result<()> {
+    fn sign_unsigned_in_scope(
+        &self,
+        shard: &Shard,
+        scope: JobScope,
+        deadline_us: u64,
+    ) -> Result<()> {
         let waiting: Vec<CollectionId> = {
             // Another thread removes collections from the list before their signatures are logged. Wait for its
             // result.
@@ -155,17 +165,19 @@ impl ShardSigner {
             unsigned_in_scope(shard, scope).into_keys().collect()
         };
         let state = shard.snapshot();
-        let check_tail = |view: &CollectionView| view.collection.check_appendable();
-        let ids = self.without_damaged(shard, &state, waiting, &check_tail)?;
+        let check_appendable = |view: &CollectionView| view.collection.check_appendable();
+        let ids = self.filter_undamaged(shard, &state, waiting, &check_appendable)?;
         let batch_size = if deadline_us == u64::MAX { usize::MAX } else { CLOSE_BATCH_SIZE };
         for ids in ids.chunks(batch_size) {
             match self.sign_if_possible(shard, ids) {
                 Err(error) if may_be_tile_damage(&error) => {
-                    let next = |view: &CollectionView| self.next_tree_head(shard, view).map(drop);
-                    let undamaged = self.without_damaged(shard, &state, ids.to_vec(), &next)?;
+                    let check_next_head =
+                        |view: &CollectionView| self.next_tree_head(shard, view).map(drop);
+                    let undamaged =
+                        self.filter_undamaged(shard, &state, ids.to_vec(), &check_next_head)?;
                     self.sign_if_possible(shard, &undamaged)?;
                 }
-                signed => signed?,
+                result => result?,
             }
             if shard.env.host.clock.monotonic_us() >= deadline_us {
                 break;
@@ -176,7 +188,7 @@ impl ShardSigner {
 
     /// Returns the collections for which `check` finds no damage. The others do not wait for a signature any more,
     /// until the next block.
-    fn without_damaged(
+    fn filter_undamaged(
         &self,
         shard: &Shard,
         state: &ShardState,
@@ -202,9 +214,9 @@ impl ShardSigner {
     /// of a cluster can do this.
     pub fn sign_all(&self, shard: &Shard) -> Result<u64> {
         shard.seal_all()?;
-        shard.write_blocks()?;
+        shard.write_sealed_blocks()?;
         self.sign_unsigned(shard, u64::MAX)?;
-        Ok(shard.snapshot().applied)
+        Ok(shard.snapshot().applied_index)
     }
 
     /// Stores the checkpoints that the leader has signed, so that the folder of this replica contains them. Stops at
@@ -213,16 +225,17 @@ impl ShardSigner {
         if self.signer().is_none() {
             return Ok(0);
         }
-        shard.write_blocks()?;
+        shard.write_sealed_blocks()?;
         let state = shard.snapshot();
         let ids: Vec<CollectionId> =
             shard.sealer.unsigned_since_us.lock().keys().copied().collect();
         for id in ids {
             let Some(view) = state.collections.get(&id) else { continue };
             let end_seq = view.collection.ledger.position().end_seq;
-            let is_signed = view.signed_head.is_some_and(|signed| signed.size == end_seq);
-            let is_late = shard.env.host.clock.monotonic_us() > deadline_us;
-            if !is_signed || is_late {
+            let is_signed =
+                view.last_signed_checkpoint.is_some_and(|signed| signed.size == end_seq);
+            let is_past_deadline = shard.env.host.clock.monotonic_us() > deadline_us;
+            if !is_signed || is_past_deadline {
                 continue;
             }
             if view
@@ -230,12 +243,12 @@ impl ShardSigner {
                 .signed_note
                 .load()
                 .as_ref()
-                .is_some_and(|note| Some(note.tree_head) != view.signed_head)
+                .is_some_and(|note| Some(note.tree_head) != view.last_signed_checkpoint)
             {
                 // The note is an earlier one, for example from the time when this node led.
                 view.collection.signed_note.store(None);
             }
-            if self.latest_note(shard, view)?.is_some() {
+            if self.latest_signed_note(shard, view)?.is_some() {
                 shard.sealer.unsigned_since_us.lock().remove(&id);
             }
         }
@@ -243,7 +256,10 @@ impl ShardSigner {
             state.unsealed_collections().into_iter().collect();
         unsigned.extend(shard.sealer.unsigned_since_us.lock().keys());
         unsigned.retain(|id| {
-            state.collections.get(id).is_some_and(|it| it.descriptor.status.is_owned_here())
+            state
+                .collections
+                .get(id)
+                .is_some_and(|it| it.descriptor.status.is_owned_by_this_group())
         });
         Ok(unsigned.len())
     }
@@ -253,17 +269,19 @@ impl ShardSigner {
     fn next_tree_head(&self, shard: &Shard, view: &CollectionView) -> Result<Option<TreeHead>> {
         let collection = &view.collection;
         let check = || {
-            let next = verified_tree_head(collection)?;
-            next.map_or(Ok(()), |next| check_consistency(view, &next)).map(|()| next)
+            let next_head = verified_tree_head(collection)?;
+            next_head
+                .map_or(Ok(()), |next_head| check_consistency(view, &next_head))
+                .map(|()| next_head)
         };
         let error = match check() {
             Err(error)
                 if may_be_tile_damage(&error)
-                    && !collection.are_tiles_rebuilt.load(Ordering::Acquire) =>
+                    && !collection.are_tiles_rebuilt_since_signing.load(Ordering::Acquire) =>
             {
                 error
             }
-            checked => return checked,
+            result => return result,
         };
         let tile_error = online_rebuild::corrupt_tiles_error(collection, &error);
         if collection.ledger.position().end_seq > INLINE_REBUILD_LEAVES_MAX {
@@ -273,11 +291,14 @@ impl ShardSigner {
         if !collection.ledger.correct_damage(&tile_error)? {
             return Err(error);
         }
-        let next = check()?;
-        let damages = shard.env.pool.damages();
-        damages.report(&tile_error);
-        damages.mark_repaired(|file| tile_error.place().is_some_and(|(tiles, _)| file == tiles));
-        Ok(next)
+        let next_head = check()?;
+        let damage_registry = shard.env.file_pool.damage_registry();
+        damage_registry.report(&tile_error);
+        // `place` is the damaged path and the offset in it.
+        damage_registry.mark_repaired(|file| {
+            tile_error.place().is_some_and(|(tiles_path, _)| file == tiles_path)
+        });
+        Ok(next_head)
     }
 
     /// Signs checkpoints of these collections. If the key is not available now, they continue to wait.
@@ -294,25 +315,25 @@ impl ShardSigner {
                 }
                 Ok(())
             }
-            signed => signed,
+            result => result,
         }
     }
 
     /// Signs checkpoints of these collections as of the current end of their ledgers.
     pub fn sign(&self, shard: &Shard, ids: &[CollectionId]) -> Result<()> {
-        let signer = self.signer().ok_or_else(no_signer)?;
+        let signer = self.signer().ok_or_else(no_signer_error)?;
         if shard.env.durability == Durability::None {
-            return Err(signing_disabled());
+            return Err(signing_disabled_error());
         }
         // A new leader may not have written all blocks that the former one has signed.
         let is_behind = |view: &CollectionView| {
-            view.signed_head
+            view.last_signed_checkpoint
                 .is_some_and(|signed| signed.size > view.collection.ledger.position().end_seq)
         };
         if shard.is_replica()
-            && ids.iter().any(|id| shard.current().collections.get(id).is_some_and(is_behind))
+            && ids.iter().any(|id| shard.current_state().collections.get(id).is_some_and(is_behind))
         {
-            shard.write_blocks()?;
+            shard.write_sealed_blocks()?;
         }
         // Fetch the leaves that the checks need before the lock is taken, because they may be in
         // the archive.
@@ -325,48 +346,48 @@ impl ShardSigner {
         // signature.
         let _guard = self.sign_lock.lock();
         let state = shard.snapshot();
-        let mut due = Vec::new();
+        let mut to_sign = Vec::new();
         for id in ids {
             shard.env.check_not_stopping().inspect_err(requeue_all)?;
             shard.sealer.unsigned_since_us.lock().remove(id);
             // Only one group signs the log of a collection that moves.
-            let may_sign = |view: &&CollectionView| view.descriptor.status.is_owned_here();
+            let may_sign = |view: &&CollectionView| view.descriptor.status.is_owned_by_this_group();
             let Some(view) = state.collections.get(id).filter(may_sign) else { continue };
-            let next = self.next_tree_head(shard, view).inspect_err(requeue_all)?;
-            if let Some(next) = next {
-                let is_new = view.signed_head != Some(next);
+            let next_head = self.next_tree_head(shard, view).inspect_err(requeue_all)?;
+            if let Some(next_head) = next_head {
+                let is_new = view.last_signed_checkpoint != Some(next_head);
                 if !is_new && view.collection.signed_note.load().is_none() {
                     let stored = self
                         .read_valid_note(&shard.env, view)?
-                        .filter(|note| note.tree_head == next);
+                        .filter(|note| note.tree_head == next_head);
                     view.collection.signed_note.store(stored.map(Arc::new));
                 }
                 let cached = view.collection.signed_note.load();
-                if is_new || cached.as_ref().is_none_or(|note| note.tree_head != next) {
-                    due.push((view.clone(), next, is_new));
+                if is_new || cached.as_ref().is_none_or(|note| note.tree_head != next_head) {
+                    to_sign.push((view.clone(), next_head, is_new));
                 }
             }
         }
         // Log the new sizes and roots. No signature may exist before its entry is durable.
-        let entries: Vec<_> = due
+        let new_heads: Vec<_> = to_sign
             .iter()
             .filter(|(.., is_new)| *is_new)
-            .map(|(view, next, _)| (view.collection.id, *next))
+            .map(|(view, next_head, _)| (view.collection.id, *next_head))
             .collect();
-        let all = || due.iter().map(|(view, ..)| view.collection.id);
-        let requeue_due =
-            |_: &Error| all().for_each(|id| shard.sealer.mark_unsigned(&shard.env, id));
-        for entries in entries.chunks(HEADS_PER_ENTRY_MAX) {
-            shard.commit(CommitWork::Sign(entries.to_vec())).inspect_err(requeue_due)?;
+        let ids_to_sign = || to_sign.iter().map(|(view, ..)| view.collection.id);
+        let requeue_unsigned =
+            |_: &Error| ids_to_sign().for_each(|id| shard.sealer.mark_unsigned(&shard.env, id));
+        for new_heads in new_heads.chunks(HEADS_PER_ENTRY_MAX) {
+            shard.commit(CommitWork::Sign(new_heads.to_vec())).inspect_err(requeue_unsigned)?;
         }
         // Sign the checkpoints, and store them.
-        let syncs = due.len() <= NOTES_SYNCED_MAX;
-        for (view, next, _) in &due {
+        let should_sync = to_sign.len() <= NOTES_SYNCED_MAX;
+        for (view, next_head, _) in &to_sign {
             shard
                 .env
                 .check_not_stopping()
-                .and_then(|()| self.write_note(shard, &*signer, view, *next, syncs))
-                .inspect_err(requeue_due)?;
+                .and_then(|()| self.write_note(shard, &*signer, view, *next_head, should_sync))
+                .inspect_err(requeue_unsigned)?;
         }
         Ok(())
     }
@@ -377,52 +398,54 @@ impl ShardSigner {
         shard: &Shard,
         signer: &dyn CheckpointSigner,
         view: &CollectionView,
-        next: TreeHead,
-        syncs: bool,
+        tree_head: TreeHead,
+        should_sync: bool,
     ) -> Result<()> {
         debug_assert!(
-            !lacks_signing_entry(shard, view, &next) || bug!("answer_before_commit"),
+            !lacks_signing_entry(shard, view, &tree_head) || seeded_bug!("answer_before_commit"),
             "a checkpoint is signed only after its signing entry is applied"
         );
         let origin = signer.origin(&view.descriptor.log_name());
-        let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
-        let note = SignedNote { tree_head: next, text: note.to_string() };
-        let replaces = store_note(&*shard.env.host.vfs, &view.collection, &note, syncs)?;
+        let note = signer.sign(&Checkpoint::new(&origin, tree_head.size, tree_head.root)?)?;
+        let note = SignedNote { tree_head, text: note.to_string() };
+        let had_previous = store_note(&*shard.env.host.vfs, &view.collection, &note, should_sync)?;
         // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short
         // command saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the
         // interval.
         let span_us =
             view.collection.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
         let is_short_lived = shard.env.was_closed_cleanly && span_us <= SIGN_INTERVAL_US as i64;
-        if !(syncs && replaces && is_short_lived) {
+        if !(should_sync && had_previous && is_short_lived) {
             shard.sealer.mark_checkpoint_unsynced(&view.collection);
         }
-        let path = note_path(&view.collection);
-        shard.env.pool.damages().mark_repaired(|file| file == path);
+        let path = checkpoint_note_path(&view.collection);
+        shard.env.file_pool.damage_registry().mark_repaired(|file| file == path);
         view.collection.signed_note.store(Some(Arc::new(note)));
-        view.collection.are_tiles_rebuilt.store(false, Ordering::Release);
+        view.collection.are_tiles_rebuilt_since_signing.store(false, Ordering::Release);
         Ok(())
     }
 
     /// Reads the stored note. A writer ignores a damaged one, because it can sign the checkpoint again.
     fn read_valid_note(&self, env: &ShardEnv, view: &CollectionView) -> Result<Option<SignedNote>> {
-        let stored = stored_note(env, &view.collection);
+        let stored = load_note_unless_torn(env, &view.collection);
         let signer = self.signer().filter(|_| !env.read_only);
-        let (Some(signer), Some(_)) = (signer, view.signed_head) else { return stored };
+        let (Some(signer), Some(_)) = (signer, view.last_signed_checkpoint) else { return stored };
         let error = match stored {
-            Ok(Some(note)) if !signer.is_signed(&note.text) => {
-                Error::corrupt(&note_path(&view.collection), 0, "the signature is invalid")
-            }
+            Ok(Some(note)) if !signer.has_valid_signature(&note.text) => Error::corrupt(
+                &checkpoint_note_path(&view.collection),
+                0,
+                "the signature is invalid",
+            ),
             Err(error) if error.code() == Code::Corrupt => error,
             stored => return stored,
         };
-        env.pool.damages().report(&error);
+        env.file_pool.damage_registry().report(&error);
         Ok(None)
     }
 
     /// Returns the newest signed checkpoint of a collection, if there is one. If a crash has removed the note, and
     /// this node has the key, the checkpoint is signed again.
-    pub fn latest_note(
+    pub fn latest_signed_note(
         &self,
         shard: &Shard,
         view: &CollectionView,
@@ -431,7 +454,7 @@ impl ShardSigner {
             return Ok(Some(note));
         }
         let stored = self.read_valid_note(&shard.env, view)?;
-        let (note, is_current) = match (stored, view.signed_head) {
+        let (note, is_current) = match (stored, view.last_signed_checkpoint) {
             (Some(note), Some(signed)) if note.tree_head == signed => (note, true),
             // In a read-only database, the note may be newer than the restart point. Return it if the ledger contains
             // its tree.
@@ -467,24 +490,27 @@ impl ShardSigner {
 fn unsigned_in_scope(shard: &Shard, scope: JobScope) -> BTreeMap<CollectionId, u64> {
     let state = shard.snapshot();
     let mut waiting = shard.sealer.unsigned_since_us.lock().clone();
-    waiting
-        .retain(|id, _| scope.includes_if(|| state.collections.get(id).is_some_and(needs_archive)));
+    waiting.retain(|id, _| {
+        scope.should_run_step(|| state.collections.get(id).is_some_and(needs_archive))
+    });
     waiting
 }
 
 /// Whether the next signature needs the archive, because the last signed tree ends in an archived segment.
 fn needs_archive(view: &CollectionView) -> bool {
     let is_archived =
-        |size| view.collection.ledger.archived_end().is_ok_and(|end| (1..end).contains(&size));
-    view.signed_head.is_some_and(|signed| is_archived(signed.size))
+        |size| view.collection.ledger.archived_end_seq().is_ok_and(|end| (1..end).contains(&size));
+    view.last_signed_checkpoint.is_some_and(|signed| is_archived(signed.size))
 }
 
 /// Brings the archived leaves that the next signature needs into the cache. Call this before taking a lock that others
 /// need.
 pub(crate) fn fetch_signed_leaves(view: &CollectionView) -> Result<()> {
-    let Some(last) = view.signed_head.filter(|_| needs_archive(view)) else { return Ok(()) };
+    let Some(last_signed) = view.last_signed_checkpoint.filter(|_| needs_archive(view)) else {
+        return Ok(());
+    };
     let tiles = view.collection.ledger.tiles();
-    match proof::consistency_path(&tiles, last.size, tiles.size()) {
+    match proof::consistency_path(&tiles, last_signed.size, tiles.size()) {
         // The check before the signature meets this damage again, and may be able to correct it.
         Err(error) if may_be_tile_damage(&error) => Ok(()),
         path => path.map(drop),
@@ -494,8 +520,10 @@ pub(crate) fn fetch_signed_leaves(view: &CollectionView) -> Result<()> {
 /// Whether the collection of `view` is still live, and no applied signing entry covers `head`.
 fn lacks_signing_entry(shard: &Shard, view: &CollectionView, head: &TreeHead) -> bool {
     let state = shard.snapshot();
-    let current = state.view_of(&view.collection, &view.descriptor.name);
-    current.is_ok_and(|current| current.signed_head.is_none_or(|logged| logged.size < head.size))
+    let current = state.live_view_of(&view.collection, &view.descriptor.name);
+    current.is_ok_and(|current| {
+        current.last_signed_checkpoint.is_none_or(|logged| logged.size < head.size)
+    })
 }
 
 /// Whether damaged tiles can be the reason for an error.
@@ -512,56 +540,70 @@ fn ledger_contains(collection: &OpenCollection, signed: &TreeHead) -> Result<boo
 /// Returns size and root at the end of the ledger. Fails with `corrupt` if the tiles do not match the block header.
 fn verified_tree_head(collection: &OpenCollection) -> Result<Option<TreeHead>> {
     let tiles = collection.ledger.tiles();
-    let Some(last) = tiles.size().checked_sub(1) else { return Ok(None) };
-    let Some((header, hash)) = collection.ledger.header_of_seq(last)? else {
+    let Some(last_seq) = tiles.size().checked_sub(1) else { return Ok(None) };
+    let Some((header, hash)) = collection.ledger.block_header_containing(last_seq)? else {
         return Err(Error::new(
             Code::Corrupt,
-            format!("collection {}: leaf {last} is in no block", collection.id),
+            format!("collection {}: leaf {last_seq} is in no block", collection.id),
         ));
     };
-    let mut frontier = tiles.frontier(last)?;
+    let mut frontier = tiles.frontier(last_seq)?;
     if frontier.root() != header.merkle_root {
         return Err(Error::new(
             Code::Corrupt,
             format!(
-                "collection {}: the tiles do not match the header of block {} ({last} leaves); run \
+                "collection {}: the tiles do not match the header of block {} ({last_seq} leaves); run \
                  `blockdb verify`",
                 collection.id, header.id
             ),
         ));
     }
     frontier.push(hash);
-    Ok(Some(TreeHead { size: last + 1, root: frontier.root() }))
+    Ok(Some(TreeHead { size: last_seq + 1, root: frontier.root() }))
 }
 
 /// Fails if the tree to be signed does not contain the last signed tree. It is not enough that the log grew and its
 /// last header is valid, because an attacker with write access to the files can forge both.
-fn check_consistency(view: &CollectionView, next: &TreeHead) -> Result<()> {
-    let Some(last) = view.signed_head.filter(|last| last.size > 0) else { return Ok(()) };
-    let continues = last.size <= next.size && {
-        let path = proof::consistency_path(&view.collection.ledger.tiles(), last.size, next.size)?;
-        proof::verify_consistency(last.size, &last.root, next.size, &next.root, &path).is_ok()
+fn check_consistency(view: &CollectionView, next_head: &TreeHead) -> Result<()> {
+    let Some(last_signed) = view.last_signed_checkpoint.filter(|last_signed| last_signed.size > 0)
+    else {
+        return Ok(());
     };
-    match continues {
+    let is_consistent = last_signed.size <= next_head.size && {
+        let path = proof::consistency_path(
+            &view.collection.ledger.tiles(),
+            last_signed.size,
+            next_head.size,
+        )?;
+        proof::verify_consistency(
+            last_signed.size,
+            &last_signed.root,
+            next_head.size,
+            &next_head.root,
+            &path,
+        )
+        .is_ok()
+    };
+    match is_consistent {
         true => Ok(()),
         false => Err(Error::new(
             Code::IntegrityViolation,
             format!(
                 "collection {}: the signed checkpoint of {} leaves does not match the log of {} \
                  leaves, so nothing is signed; run `blockdb verify`",
-                view.collection.id, last.size, next.size
+                view.collection.id, last_signed.size, next_head.size
             ),
         )),
     }
 }
 
-fn no_signer() -> Error {
+fn no_signer_error() -> Error {
     Error::invalid(
         "the signing key is kept outside of the database; open it with the key's file or command. After a restore, \
          put the keys back into global_metadata/keys",
     )
 }
 
-fn signing_disabled() -> Error {
+fn signing_disabled_error() -> Error {
     Error::new(Code::Unsupported, "checkpoints are not signed in durability mode none")
 }

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::collection::name::is_reserved;
-use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME};
+use crate::collection::name::is_reserved_name;
+use crate::collection::{CollectionDescriptor, CollectionId, SYSTEM_COLLECTION_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::ledger::{BodySlot, Ledger};
+use crate::ledger::{Ledger, LedgerBodySlot};
 use crate::shard::state::ShardState;
 
-pub(in crate::shard) const PREFIX: &str = "groups/";
+pub(in crate::shard) const DIRECTORY_KEY_PREFIX: &str = "groups/";
 
 /// The id of a replica in its Raft group. The lower 32 bits are the number of its node. The upper ones count the
 /// replicas that the group had before, because a replica that has left has lost its vote, and its id must not be used
@@ -25,7 +25,7 @@ pub(in crate::shard) const PREFIX: &str = "groups/";
 pub type ReplicaId = u64;
 
 /// Returns the number of the node that has a replica.
-pub fn node_of(replica: ReplicaId) -> u64 {
+pub fn replica_node_id(replica: ReplicaId) -> u64 {
     replica & u64::from(u32::MAX)
 }
 
@@ -119,14 +119,15 @@ impl GroupRecord {
 
     /// Adds a replica on `node`.
     pub fn add_replica(&mut self, node: u64) {
-        let count = if crate::host::bugs::bug!("reuse_replica_id") { 0 } else { self.assigned };
-        self.replicas.push(u64::from(count) << 32 | node);
+        let assigned_count =
+            if crate::host::bugs::seeded_bug!("reuse_replica_id") { 0 } else { self.assigned };
+        self.replicas.push(u64::from(assigned_count) << 32 | node);
         self.assigned += 1;
     }
 
     /// Marks the replica on `node` as leaving.
     pub fn remove_replica(&mut self, node: u64) {
-        self.leaving.extend(self.replicas.extract_if(.., |id| node_of(*id) == node));
+        self.leaving.extend(self.replicas.extract_if(.., |id| replica_node_id(*id) == node));
     }
 
     /// All replicas, including those that leave.
@@ -136,7 +137,7 @@ impl GroupRecord {
 
     /// The replica on `node`, which may be leaving.
     pub fn replica_on(&self, node: u64) -> Option<ReplicaId> {
-        self.all_replicas().find(|id| node_of(*id) == node)
+        self.all_replicas().find(|id| replica_node_id(*id) == node)
     }
 
     /// Whether a replica has left for good. An id that this state of the group does not know yet has not.
@@ -171,7 +172,7 @@ pub struct Placement {
 
 impl Placement {
     /// Whether the collection stays in its group. An earlier one may still have its files.
-    pub fn is_stable(&self) -> bool {
+    pub fn is_settled_in_group(&self) -> bool {
         self.moving.is_none_or(|it| it.phase == MovePhase::Cleaning)
     }
 
@@ -237,13 +238,13 @@ pub enum DirectoryRecord {
 
 impl DirectoryRecord {
     /// Whether a key of the system collection belongs to the directory.
-    pub fn is_key(key: &[u8]) -> bool {
-        key.starts_with(PREFIX.as_bytes())
+    pub fn is_directory_key(key: &[u8]) -> bool {
+        key.starts_with(DIRECTORY_KEY_PREFIX.as_bytes())
     }
 
     /// The key of the record of a group.
     pub fn group_key(number: u32) -> String {
-        format!("{PREFIX}group/{number}")
+        format!("{DIRECTORY_KEY_PREFIX}group/{number}")
     }
 
     pub(in crate::shard) fn encode(&self) -> Result<(String, Document)> {
@@ -251,29 +252,32 @@ impl DirectoryRecord {
             DirectoryRecord::Group(number, group) => {
                 (DirectoryRecord::group_key(*number), Document::from_serialize(group)?)
             }
-            DirectoryRecord::Placement(name, placement) => {
-                (format!("{PREFIX}place/{name}"), Document::from_serialize(placement)?)
-            }
+            DirectoryRecord::Placement(name, placement) => (
+                format!("{DIRECTORY_KEY_PREFIX}place/{name}"),
+                Document::from_serialize(placement)?,
+            ),
             DirectoryRecord::Policy(policy) => {
-                (format!("{PREFIX}wishes"), Document::from_serialize(policy)?)
+                (format!("{DIRECTORY_KEY_PREFIX}wishes"), Document::from_serialize(policy)?)
             }
         })
     }
 
     fn decode(key: &[u8], body: &Document) -> Result<DirectoryRecord> {
         let key = String::from_utf8_lossy(key);
-        let unknown = || Error::invalid("its key is unknown");
-        let decode = || match key.strip_prefix(PREFIX).map(|rest| rest.split_once('/').ok_or(rest))
+        let unknown_key_error = || Error::invalid("its key is unknown");
+        let decode = || match key
+            .strip_prefix(DIRECTORY_KEY_PREFIX)
+            .map(|rest| rest.split_once('/').ok_or(rest))
         {
             Some(Ok(("group", number))) => Ok(DirectoryRecord::Group(
-                number.parse().map_err(|_| unknown())?,
+                number.parse().map_err(|_| unknown_key_error())?,
                 body.deserialize()?,
             )),
             Some(Ok(("place", name))) => {
                 Ok(DirectoryRecord::Placement(name.to_owned(), body.deserialize()?))
             }
             Some(Err("wishes")) => body.deserialize().map(DirectoryRecord::Policy),
-            _ => Err(unknown()),
+            _ => Err(unknown_key_error()),
         };
         decode().map_err(|error| {
             let detail = format!("record {key} of _system: {}", error.detail());
@@ -292,21 +296,21 @@ pub struct ShardDirectory {
     /// The placements by the name of the collection. A collection without one is in group 0.
     pub placements: OrdMap<String, Placement>,
     /// The names of the collections that are moving.
-    pub moving: BTreeSet<String>,
+    pub moving_collections: BTreeSet<String>,
     /// The placement policy that operators have set.
     pub policy: PlacementPolicy,
-    /// Changes whenever a collection begins to switch between two groups.
+    /// The sequence number of the newest record in which a collection is switching between two groups.
     pub last_switch_seq: u64,
 }
 
 impl ShardDirectory {
     /// Reads the directory from the leaves of a system collection before `end_seq`.
-    pub(crate) fn from_ledger(system: &Ledger, end_seq: u64) -> Result<ShardDirectory> {
+    pub(crate) fn from_ledger(system_ledger: &Ledger, end_seq: u64) -> Result<ShardDirectory> {
         let mut directory = ShardDirectory::default();
-        for leaf in system.iter(0, true).take(end_seq as usize) {
+        for leaf in system_ledger.iter(0, true).take(end_seq as usize) {
             let leaf = leaf?;
-            if let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot)
-                && DirectoryRecord::is_key(key)
+            if let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, leaf.body_slot)
+                && DirectoryRecord::is_directory_key(key)
             {
                 directory.apply(
                     leaf.seq,
@@ -322,8 +326,9 @@ impl ShardDirectory {
         if let Some(placement) = self.placements.get(name) {
             return placement.group;
         }
-        let number = name.strip_prefix(SYSTEM_NAME).and_then(|rest| rest.strip_prefix('.'));
-        let system_group = number
+        let group_suffix =
+            name.strip_prefix(SYSTEM_COLLECTION_NAME).and_then(|rest| rest.strip_prefix('.'));
+        let system_group = group_suffix
             .and_then(|number| number.parse::<u32>().ok().filter(|it| it.to_string() == number));
         system_group
             .filter(|number| self.groups.get(number).is_some_and(|it| it.is_founded))
@@ -337,7 +342,7 @@ impl ShardDirectory {
 
     /// Whether `group` may sign a collection that is live in it. During a switch only the target may, because it may
     /// have taken over.
-    pub fn may_sign(&self, group: u32, descriptor: &Descriptor) -> bool {
+    pub fn may_sign(&self, group: u32, descriptor: &CollectionDescriptor) -> bool {
         match self
             .placements
             .get(&descriptor.name)
@@ -347,16 +352,16 @@ impl ShardDirectory {
                 placement.moving.is_some_and(|it| it.to == group)
             }
             Some(placement) => placement.group == group,
-            None => group == 0 || is_reserved(&descriptor.name),
+            None => group == 0 || is_reserved_name(&descriptor.name),
         }
     }
 
     /// The highest number that a log with the name `name` can have had in a further group, or 0.
     pub fn max_generation(&self, name: &str) -> u64 {
-        let highest = |placement: &Placement| {
+        let highest_generation = |placement: &Placement| {
             self.recovery_generations().fold(placement.incarnation, u64::max)
         };
-        self.placements.get(name).map_or(0, highest)
+        self.placements.get(name).map_or(0, highest_generation)
     }
 
     /// Generations that include the highest one of all logs in further groups.
@@ -373,8 +378,8 @@ impl ShardDirectory {
     }
 
     /// Whether a collection is switching between two groups.
-    pub fn is_switching(&self) -> bool {
-        self.moving.iter().any(|name| self.placements[name].is_switching())
+    pub fn has_switching_collection(&self) -> bool {
+        self.moving_collections.iter().any(|name| self.placements[name].is_switching())
     }
 
     /// The numbers of all groups that can have collections, in ascending order.
@@ -394,8 +399,8 @@ impl ShardDirectory {
             }
             DirectoryRecord::Placement(name, placement) => {
                 match placement.moving {
-                    Some(_) => self.moving.insert(name.clone()),
-                    None => self.moving.remove(&name),
+                    Some(_) => self.moving_collections.insert(name.clone()),
+                    None => self.moving_collections.remove(&name),
                 };
                 if placement.is_switching() {
                     self.last_switch_seq = self.last_switch_seq.max(seq);
@@ -409,8 +414,8 @@ impl ShardDirectory {
 
 impl ShardState {
     /// The directory, if this is group 0 of a database with further groups.
-    pub fn groups(&self) -> Option<&Arc<ShardDirectory>> {
-        self.directory.as_ref().filter(|directory| !directory.groups.is_empty())
+    pub fn multi_group_directory(&self) -> Option<&Arc<ShardDirectory>> {
+        self.group_directory.as_ref().filter(|directory| !directory.groups.is_empty())
     }
 
     /// Applies the record of the directory at `seq` in the system collection.
@@ -421,7 +426,7 @@ impl ShardState {
         body: &Document,
     ) -> Result<()> {
         let record = DirectoryRecord::decode(key, body)?;
-        Arc::make_mut(self.directory.get_or_insert_default()).apply(seq, record);
+        Arc::make_mut(self.group_directory.get_or_insert_default()).apply(seq, record);
         Ok(())
     }
 }

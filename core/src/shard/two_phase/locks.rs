@@ -12,7 +12,7 @@ pub trait TxnLockHolder: Debug + Send {
 
     /// Keeps the exclusive locks without an owner and releases everything else. Returns the number that
     /// [`PreparedLockManager::release`] needs to release them.
-    fn detach(self: Box<Self>) -> u64;
+    fn detach_exclusive_locks(self: Box<Self>) -> u64;
 }
 
 /// Manages the locks of prepared transactions.
@@ -20,8 +20,8 @@ pub trait PreparedLockManager: Debug + Send + Sync {
     /// Acquires `locks` exclusively for a prepared transaction that was not evaluated on this node. Never waits: calls
     /// that hold one of them lose it, because a new leader does not know them. Returns the number needed to release
     /// the locks. An error indicates a bug, because two prepared transactions never hold the same lock.
-    fn adopt(&self, locks: &[u64]) -> Result<u64>;
+    fn adopt_locks(&self, locks: &[u64]) -> Result<u64>;
 
     /// Releases the locks with this number.
-    fn release(&self, owner: u64);
+    fn release(&self, owner_id: u64);
 }

@@ -30,8 +30,8 @@
 //!   later than that of every earlier group of entries. Everything else in the records was fixed by the Prepare:
 //!   salts, bodies, commitments and revisions. After that, the records are a normal batch.
 //! - **The primary keeps a decision until every participant has resolved.** After that it keeps a tombstone for
-//!   `TOMBSTONE_MS`, which rejects late messages. Tombstones expire by the times in the log and not by a clock. At
-//!   most `TOMBSTONES_MAX` are kept.
+//!   `TXN_OUTCOME_RETENTION_MS`, which rejects late messages. Tombstones expire by the times in the log and not by a clock. At
+//!   most `TXN_OUTCOMES_MAX` are kept.
 //! - **Forgetting outcomes is safe.** The id of a transaction contains its start time (UUIDv7). A shard that forgets
 //!   outcomes remembers the latest start time among them, and rejects every later Prepare of a transaction that
 //!   started at or before this time, and every Decide unless the transaction is still prepared. Otherwise a message
@@ -56,16 +56,16 @@
 //! marked as ready.
 //!
 //! **Restart points.** A restart point contains this state as of the last entry whose records are in the ledgers. The
-//! current state is newer, so the steps in between are kept (`history.rs`) and applied as the ledgers advance. After a
-//! restart, a Resolve whose records are not in the ledger is replayed. If the log no longer contains its Prepare, the
-//! restart point does.
+//! current state is newer, so the steps in between are kept (`prepared/history.rs`) and applied as the
+//! ledgers advance. After a restart, a Resolve whose records are not in the ledger is replayed. If the log no
+//! longer contains its Prepare, the restart point does.
 
 mod locks;
 mod participant;
 mod prepare_and_commit;
 mod read_barrier;
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests;
 mod validate;
 

@@ -9,10 +9,10 @@
 use std::sync::Arc;
 
 use super::locks::TxnLockHolder;
-use super::participant::{Participant, PrepareRequest, TwoPhaseRequest, check_parts};
+use super::participant::{Participant, PrepareRequest, TwoPhaseRequest, check_prepare_is_writable};
 use crate::error::Result;
 use crate::shard::commit::committer::{CommitOutcome, CommitWork};
-use crate::shard::commit::stage::StagedGroup;
+use crate::shard::commit::entry_staging::StagedGroup;
 use crate::shard::commit::state::CommitState;
 use crate::shard::entry::Proposal;
 use crate::shard::prepared::step::TwoPhaseStep;
@@ -28,8 +28,8 @@ pub struct PrepareAndCommit {
 
 impl PrepareAndCommit {
     /// Returns the approximate encoded size.
-    pub fn bytes(&self) -> usize {
-        256 + self.prepare.bytes() + self.votes.len() * 40
+    pub fn size_bytes(&self) -> usize {
+        256 + self.prepare.size_bytes() + self.votes.len() * 40
     }
 }
 
@@ -48,13 +48,17 @@ impl Participant<'_> {
         params: PrepareParams,
         proposal: Proposal,
         other_votes: Vec<PrepareVote>,
-        holder: Box<dyn TxnLockHolder>,
+        lock_holder: Box<dyn TxnLockHolder>,
     ) -> Result<CommitOutcome> {
         let local_shard = params.local_shard;
-        let prepare = PrepareRequest::new(params, proposal, holder)?;
+        let prepare = PrepareRequest::new(params, proposal, lock_holder)?;
         let mut votes = other_votes;
-        let at = votes.partition_point(|vote| vote.shard < local_shard);
-        votes.insert(at, PrepareVote { shard: local_shard, digest: Some(prepare.draft.digest) });
+        let insert_index = votes.partition_point(|vote| vote.shard < local_shard);
+        votes.insert(
+            insert_index,
+            // The draft is the Prepare entry without its time.
+            PrepareVote { shard: local_shard, digest: Some(prepare.draft.digest) },
+        );
         self.shard.commit(CommitWork::TwoPhase(TwoPhaseRequest::PrepareAndCommit(Box::new(
             PrepareAndCommit { prepare, votes },
         ))))
@@ -64,35 +68,43 @@ impl Participant<'_> {
     pub(super) fn stage_prepare_and_commit(
         self,
         commit_state: &mut CommitState,
-        stage: &mut StagedGroup,
+        staged_group: &mut StagedGroup,
         combined: PrepareAndCommit,
         now_ms: u64,
     ) -> Result<Result<CommitOutcome>> {
-        let PrepareAndCommit { prepare: PrepareRequest { permit, draft, holder }, votes } =
+        let PrepareAndCommit { prepare: PrepareRequest { permit, draft, lock_holder }, votes } =
             combined;
-        let permitted = self.shard.committer.epoch.check(permit);
-        match permitted
-            .and_then(|()| stage.two_phase.validate_prepare_and_commit(&draft, &votes, now_ms))
-        {
+        let permit_check = self.shard.committer.epoch.check_permit(permit);
+        match permit_check.and_then(|()| {
+            staged_group.two_phase.validate_prepare_and_commit(&draft, &votes, now_ms)
+        }) {
             Err(rejection) => return Ok(Err(rejection)),
-            Ok(Some(committed)) => return Ok(Ok(committed)),
+            // The transaction was committed before, and this is its stored result.
+            Ok(Some(outcome)) => return Ok(Ok(outcome)),
             Ok(None) => {}
         }
-        let checked = check_parts(&commit_state.state, stage, &draft);
-        let claimed = checked.and_then(|()| match draft.request {
-            Some(request) => stage.claim_request(commit_state, request),
+        let parts_check = check_prepare_is_writable(&commit_state.state, staged_group, &draft);
+        let claim_result = parts_check.and_then(|()| match draft.idempotency_key {
+            Some(idempotency_key) => {
+                staged_group.claim_idempotency_key(commit_state, idempotency_key)
+            }
             None => Ok(()),
         });
-        if let Err(rejection) = claimed {
+        if let Err(rejection) = claim_result {
             return Ok(Err(rejection));
         }
         let txn = draft.params.txn;
         let attempt = draft.params.attempt;
-        let time_us = stage.time_us;
-        let prepared = TwoPhaseStep::Prepare(Arc::new(draft.with_time(time_us)));
-        self.stage_step(commit_state, stage, prepared, Some(holder))?;
+        let time_us = staged_group.time_us;
+        let prepare_step = TwoPhaseStep::Prepare(Arc::new(draft.with_time(time_us)));
+        self.stage_step(commit_state, staged_group, prepare_step, Some(lock_holder))?;
         let decision = TxnDecision { verdict: TxnVerdict::Commit, attempt, time_us, votes };
-        self.stage_step(commit_state, stage, TwoPhaseStep::Decide(txn, Arc::new(decision)), None)?;
-        self.stage_resolve(commit_state, stage, txn, TxnVerdict::Commit, time_us, now_ms)
+        self.stage_step(
+            commit_state,
+            staged_group,
+            TwoPhaseStep::Decide(txn, Arc::new(decision)),
+            None,
+        )?;
+        self.stage_resolve(commit_state, staged_group, txn, TxnVerdict::Commit, time_us, now_ms)
     }
 }

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::{BackgroundMode, call_timeout, non_blocking, supervision};
 use crate::limits::LOCK_WAIT_MS_MAX;
 use crate::shard::Shard;
 use crate::shard::prepared::state::TwoPhaseState;
-use crate::shard::prepared::types::{TxnId, conflict};
+use crate::shard::prepared::types::{TxnId, conflict_error};
 use crate::shard::read::KeyRange;
 use crate::shard::state::{CollectionView, ShardState};
 
@@ -43,14 +43,16 @@ pub enum ReadScope<'a> {
 impl TwoPhaseState {
     /// Returns a prepared transaction that writes data covered by `scope`.
     pub fn blocking_txn(&self, id: CollectionId, scope: ReadScope<'_>) -> Option<TxnId> {
-        if !self.has_prepared() || bug!("read_past_prepared") {
+        if !self.has_prepared() || seeded_bug!("read_past_prepared") {
             return None;
         }
         match scope {
-            ReadScope::Key(key) => self.writer_of(id, key),
-            ReadScope::Keys(keys) => keys.iter().find_map(|key| self.writer_of(id, key.as_bytes())),
+            ReadScope::Key(key) => self.prepared_writer_of(id, key),
+            ReadScope::Keys(keys) => {
+                keys.iter().find_map(|key| self.prepared_writer_of(id, key.as_bytes()))
+            }
             ReadScope::Range(range) => self.writers_within(id, range).next(),
-            ReadScope::Collection => self.prepared_in(id),
+            ReadScope::Collection => self.any_prepared_in(id),
         }
     }
 
@@ -67,8 +69,9 @@ impl TwoPhaseState {
             Bound::Excluded(upper) => key.as_ref() < upper.as_slice(),
             Bound::Unbounded => true,
         };
-        let within = self.writes_from(id, from).take_while(move |write| is_within(write.0));
-        within.map(|(_, txn)| txn)
+        let writes_in_range =
+            self.writes_from(id, from).take_while(move |write| is_within(write.0));
+        writes_in_range.map(|(_, txn)| txn)
     }
 }
 
@@ -81,9 +84,13 @@ pub struct PreparedBarrier<'a> {
 impl PreparedBarrier<'_> {
     /// Returns the newest view of the live collection `name`, after waiting for all prepared transactions that write
     /// data covered by `scope`. Fails with `lock_timeout` if one of them is not decided in time.
-    pub fn resolved_view(self, name: &str, scope: ReadScope<'_>) -> Result<CollectionView> {
+    pub fn view_after_prepared_resolved(
+        self,
+        name: &str,
+        scope: ReadScope<'_>,
+    ) -> Result<CollectionView> {
         {
-            let state = self.shard.current();
+            let state = self.shard.current_state();
             let view = state.by_name(name)?;
             if self.is_resolved(&state) {
                 return Ok(view.clone());
@@ -98,16 +105,16 @@ impl PreparedBarrier<'_> {
         });
         resolved.map_err(|error| match error.code() {
             Code::LockTimeout => {
-                let applied = Timestamp::from_micros(self.shard.current().last_time_us);
+                let last_applied_time = Timestamp::from_micros(self.shard.current_state().last_time_us);
                 error.note(format!(
-                    "`blockdb export {name} --until {applied}` reads all other records without waiting"
+                    "`blockdb export {name} --until {last_applied_time}` reads all other records without waiting"
                 ))
             }
             _ => error,
         })
     }
 
-    /// Calls `read` with the view that [`PreparedBarrier::resolved_view`] returns. Usually it does not clone the view, because
+    /// Calls `read` with the view that [`PreparedBarrier::view_after_prepared_resolved`] returns. Usually it does not clone the view, because
     /// the reference counts of a clone are written by all threads that read.
     pub fn read_resolved<T>(
         self,
@@ -116,13 +123,13 @@ impl PreparedBarrier<'_> {
         read: impl FnOnce(&CollectionView) -> Result<T>,
     ) -> Result<T> {
         {
-            let state = self.shard.current();
+            let state = self.shard.current_state();
             let view = state.by_name(name)?;
             if self.is_resolved(&state) {
                 return read(view);
             }
         }
-        read(&self.resolved_view(name, scope)?)
+        read(&self.view_after_prepared_resolved(name, scope)?)
     }
 
     /// Whether no reader of `state` has to wait for a prepared transaction.
@@ -134,7 +141,7 @@ impl PreparedBarrier<'_> {
     /// Returns the newest state without any prepared transaction, for a consistent read of many records without locks.
     pub fn resolved_snapshot(self, deadline_us: u64) -> Result<Arc<ShardState>> {
         self.wait_until(deadline_us, |state| {
-            let first = state.two_phase.prepared().first().map(|prepared| prepared.params.txn);
+            let first = state.two_phase.prepared_txns().first().map(|prepared| prepared.params.txn);
             Ok(first.map_or_else(|| Ok(state.clone()), Err))
         })
     }
@@ -146,7 +153,7 @@ impl PreparedBarrier<'_> {
         deadline_us: u64,
     ) -> Result<()> {
         self.wait_until(deadline_us, |state| {
-            Ok(state.two_phase.prepared_in(id).map_or(Ok(()), Err))
+            Ok(state.two_phase.any_prepared_in(id).map_or(Ok(()), Err))
         })
     }
 
@@ -164,36 +171,37 @@ impl PreparedBarrier<'_> {
         if self.is_resolved(&state) {
             return Ok(state);
         }
-        let blocking: BTreeSet<TxnId> = state.two_phase.writers_within(id, range).collect();
-        if blocking.is_empty() {
+        let blocking_txns: BTreeSet<TxnId> = state.two_phase.writers_within(id, range).collect();
+        if blocking_txns.is_empty() {
             return Ok(state);
         }
-        self.wait_for_txns(&blocking, deadline_us)
+        self.wait_for_txns(&blocking_txns, deadline_us)
     }
 
     /// Returns the newest state after the end of all transactions that are prepared now. Their primaries may have
     /// acknowledged them already.
     pub fn wait_for_all(self) -> Result<Arc<ShardState>> {
-        let blocking = self
+        let blocking_txns = self
             .shard
             .snapshot()
             .two_phase
-            .prepared()
+            .prepared_txns()
             .iter()
-            .map(|blocking| blocking.params.txn)
+            .map(|prepared| prepared.params.txn)
             .collect();
-        self.wait_for_txns(&blocking, self.default_deadline_us())
+        self.wait_for_txns(&blocking_txns, self.default_deadline_us())
     }
 
     /// Returns the newest state as soon as none of these transactions is prepared any more. Fails with `lock_timeout`
     /// if one is not decided before `deadline_us`.
     pub(in crate::shard) fn wait_for_txns(
         self,
-        blocking: &BTreeSet<TxnId>,
+        blocking_txns: &BTreeSet<TxnId>,
         deadline_us: u64,
     ) -> Result<Arc<ShardState>> {
         self.wait_until(deadline_us, |state| {
-            let unresolved = blocking.iter().find(|txn| state.two_phase.get(**txn).is_some());
+            let unresolved =
+                blocking_txns.iter().find(|txn| state.two_phase.prepared_txn(**txn).is_some());
             Ok(unresolved.map_or_else(|| Ok(state.clone()), |txn| Err(*txn)))
         })
     }
@@ -203,15 +211,17 @@ impl PreparedBarrier<'_> {
     /// it.
     pub fn check_none_prepared(self, id: CollectionId, name: &str) -> Result<()> {
         // Between the groups of a cluster, a decision usually arrives within milliseconds.
-        if self.shard.env.group != 0 || self.shard.current().groups().is_some() {
+        if self.shard.env.group_id != 0
+            || self.shard.current_state().multi_group_directory().is_some()
+        {
             match self.wait_for_collection(id, self.now_us() + DECISION_TIMEOUT_US) {
                 Err(error) if error.code() != Code::LockTimeout => return Err(error),
                 _ => {}
             }
         }
-        match self.shard.current().two_phase.prepared_in(id) {
+        match self.shard.current_state().two_phase.any_prepared_in(id) {
             None => Ok(()),
-            Some(txn) => Err(conflict(format!(
+            Some(txn) => Err(conflict_error(format!(
                 "collection {name:?} cannot be changed while transaction {txn} is prepared in \
                  it; retry when the transaction has ended"
             ))),
@@ -220,7 +230,8 @@ impl PreparedBarrier<'_> {
 
     /// Returns when a call that begins to wait now has to fail, on the monotonic clock.
     pub(in crate::shard) fn default_deadline_us(self) -> u64 {
-        self.now_us().saturating_add(call_timeout::clamp_ms(LOCK_WAIT_MS_MAX) * 1000)
+        self.now_us()
+            .saturating_add(call_timeout::clamp_to_lock_timeout_ms(LOCK_WAIT_MS_MAX) * 1000)
     }
 
     fn now_us(self) -> u64 {
@@ -233,20 +244,22 @@ impl PreparedBarrier<'_> {
         deadline_us: u64,
         poll: impl Fn(&Arc<ShardState>) -> Result<Result<T, TxnId>>,
     ) -> Result<T> {
-        let ended = &self.shard.two_phase.ended_signal;
+        let txn_ended_signal = &self.shard.two_phase.ended_signal;
         loop {
-            let seen = ended.count();
+            let seen_count = txn_ended_signal.count();
             let state = self.shard.snapshot();
             let txn = match poll(&state)? {
-                Ok(found) => return Ok(found),
+                Ok(value) => return Ok(value),
                 Err(txn) => txn,
             };
             non_blocking::check_may_block()?;
-            supervision::release_cpu();
+            supervision::release_cpu_permit();
             let remaining_us = deadline_us.saturating_sub(self.now_us());
             if remaining_us == 0 || !self.can_resolve() {
-                let primary =
-                    state.two_phase.get(txn).map_or(0, |blocking| blocking.params.primary);
+                let primary = state
+                    .two_phase
+                    .prepared_txn(txn)
+                    .map_or(0, |prepared| prepared.params.primary_shard);
                 return Err(Error::new(
                     Code::LockTimeout,
                     format!(
@@ -255,14 +268,15 @@ impl PreparedBarrier<'_> {
                     ),
                 ));
             }
-            ended.wait(seen, Some(Duration::from_micros(remaining_us).min(POLL_INTERVAL)));
+            txn_ended_signal
+                .wait(seen_count, Some(Duration::from_micros(remaining_us).min(POLL_INTERVAL)));
         }
     }
 
     /// Whether another thread can end the prepared transactions.
     fn can_resolve(self) -> bool {
         let env = &self.shard.env;
-        env.host.background == BackgroundMode::Threads
+        env.host.background_mode == BackgroundMode::Threads
             && !env.read_only
             && env.check_healthy().is_ok()
     }

@@ -5,21 +5,21 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::access::administrator;
+use crate::access::admin_bootstrap;
 use crate::error::Result;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::GroupRouter;
 
-messages! {
+define_rpc_messages! {
     /// Creates an administrator, and returns its token.
-    struct CreateAdministrator {}
+    struct CreateAdministratorCall as "CreateAdministrator" {}
 }
 
-impl GroupCall for CreateAdministrator {
+impl GroupCall for CreateAdministratorCall {
     type Reply = String;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<String> {
-        administrator::create(context.database())
+        admin_bootstrap::create_administrator(context.database())
     }
 }
 
@@ -27,6 +27,9 @@ impl GroupRouter {
     /// Creates a further administrator, and writes its token into the folder of this node. Returns the path of the
     /// file.
     pub fn create_administrator(self: &Arc<Self>) -> Result<PathBuf> {
-        administrator::write_token_file(&self.root, &self.call(0, &CreateAdministrator {})?)
+        admin_bootstrap::write_token_file(
+            &self.group_zero_database,
+            &self.call(0, &CreateAdministratorCall {})?,
+        )
     }
 }

@@ -8,86 +8,98 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use super::scatter_gather::Get;
-use super::timestamps::RecordTimestamp;
+use super::scatter_gather::GetRecordCall;
+use super::timestamps::RecordTimestampCall;
 use crate::backup::direct::coordinator::run_direct_backup;
 use crate::backup::direct::{BackupAttempt, UploadedBackup};
 use crate::backup::mirror::BackupMirror;
 use crate::backup::partial::cannot_skip_group_error;
-use crate::backup::references::{BackupPassOutcome, repeat_until_complete};
+use crate::backup::references::{BackupPassOutcome, repeat_backup_until_complete};
 use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
 use crate::backup::{BackupReport, SNAPSHOT_ATTEMPTS_MAX, erased_too_fast_error};
 use crate::collection::descriptor::Tombstone;
-use crate::collection::{CollectionId, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::database::archive::garbage_collection::ArchiveUsage;
 use crate::database::other_groups::{OtherGroups, TenantUsage};
 use crate::database::proofs::timestamps::StoredTimestamp;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{ArchivedSource, SegmentReference};
+use crate::ledger::{BackupSourceArchive, SegmentReference};
 use crate::proof::LeafKind;
 use crate::shard::entry::Actor;
 use crate::shard::log_generation::SealedSnapshot;
 use crate::shard::placement::transfer::TransferLeaf;
 use crate::shard::prepared::TxnId;
 use crate::shard::restart_point::PartialBackup;
-use crate::sharding::placement::collection_mover::Leaves;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::placement::collection_mover::ReadLeavesCall;
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::{GroupRouter, upgrade_router};
 use crate::sharding::transactions::consistent_snapshot::ConsistentSnapshot;
 
-messages! {
-    /// Takes step 2 of a snapshot: ends all blocks. Returns the time, and the collections that belong into a backup.
-    struct EndBlocks { cut: TxnId, }
+define_rpc_messages! {
+    /// Ends all blocks while a consistent snapshot holds commits back. Returns the time, and the collections that
+    /// belong into a backup.
+    struct SealForBackupCall as "EndBlocks" { snapshot_id: TxnId, }
     /// Returns the number of the archived leaves of a collection, and the reference to the segment with leaf `seq`.
-    struct Refer { id: CollectionId, seq: u64, }
+    struct GetSegmentReferenceCall as "Refer" { id: CollectionId, seq: u64, }
 }
 
-impl GroupCall for Refer {
+impl GroupCall for GetSegmentReferenceCall {
     type Reply = (u64, Option<SegmentReference>);
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
         let ledger = &context.shard().collection(self.id)?.ledger;
-        Ok((ledger.referable_end()?, ledger.newest_reference_at(self.seq)?))
+        Ok((ledger.referenceable_end_seq()?, ledger.newest_reference_at(self.seq)?))
     }
 }
 
-impl GroupCall for EndBlocks {
+impl GroupCall for SealForBackupCall {
     type Reply = (i64, Vec<SourceCollection>);
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
         let shard = context.shard();
-        let snapshot = context.capture_under_hold(self.cut, || SealedSnapshot::seal_all(shard))?;
+        let snapshot = context
+            .capture_while_commits_held(self.snapshot_id, || SealedSnapshot::seal_all(shard))?;
         Ok((snapshot.time_us, SourceCollection::list(shard, &snapshot)?))
     }
 }
 
 impl GroupRouter {
-    /// Ends the blocks of all groups that are not in `excluded`, in one snapshot.
-    pub(super) fn end_blocks(self: &Arc<Self>, excluded: &[u32]) -> Result<BackupSnapshot> {
+    /// Ends the blocks of all groups that are not in `excluded_groups`, in one snapshot.
+    pub(super) fn seal_for_backup(
+        self: &Arc<Self>,
+        excluded_groups: &[u32],
+    ) -> Result<BackupSnapshot> {
         let directory = self.newest_directory()?;
-        if let Some(group) = excluded.iter().find(|it| !directory.groups.contains_key(it)) {
+        if let Some(group) = excluded_groups.iter().find(|it| !directory.groups.contains_key(it)) {
             return Err(cannot_skip_group_error(*group));
         }
-        let snapshot =
-            ConsistentSnapshot::take(self, excluded, |snapshot| EndBlocks { cut: snapshot })
-                .map_err(|error| {
-                    match error.code() == Code::Unavailable && !directory.groups.is_empty() {
-                    true => error.note(
-                        "scheduled backups can leave out a lost group: set backup.without_groups",
-                    ),
-                    false => error,
-                }
-                })?;
+        let snapshot = ConsistentSnapshot::take(self, excluded_groups, |snapshot_id| {
+            SealForBackupCall { snapshot_id }
+        })
+        .map_err(|error| {
+            match error.code() == Code::Unavailable && !directory.groups.is_empty() {
+                true => error.note(
+                    "scheduled backups can leave out a lost group: set backup.without_groups",
+                ),
+                false => error,
+            }
+        })?;
         let time_us =
             snapshot.replies.iter().map(|(time_us, _)| *time_us).max().unwrap_or_default();
-        let skipped =
-            snapshot.directory.placements.iter().filter(|(_, it)| excluded.contains(&it.group));
+        let skipped = snapshot
+            .directory
+            .placements
+            .iter()
+            .filter(|(_, it)| excluded_groups.contains(&it.group));
         let names = skipped.map(|(name, _)| name.clone()).collect();
-        let partial =
-            PartialBackup { groups: excluded.to_vec(), names, historic_collections: Vec::new() };
+        let partial = PartialBackup {
+            groups: excluded_groups.to_vec(),
+            collection_names: names,
+            historic_collections: Vec::new(),
+        };
         let mut collections = Vec::new();
         for (group, (_, sources)) in snapshot.leaders.into_keys().zip(snapshot.replies) {
             collections.extend(sources.into_iter().map(|source| (group, source)));
@@ -95,7 +107,7 @@ impl GroupRouter {
         Ok(BackupSnapshot {
             time_us,
             collections,
-            partial: (!excluded.is_empty()).then_some(partial),
+            partial: (!excluded_groups.is_empty()).then_some(partial),
         })
     }
 
@@ -103,20 +115,20 @@ impl GroupRouter {
         self: &Arc<Self>,
         dir: &Path,
         retention: &BackupRetention,
-        excluded: &[u32],
+        excluded_groups: &[u32],
     ) -> Result<(BackupReport, BackupPassOutcome)> {
-        let mut mirror = BackupMirror::open_for_database(&self.root, dir)?;
-        let uses_references = mirror.uses_references(&self.root.shard.env.archive)?;
+        let mut mirror = BackupMirror::open_for_database(&self.group_zero_database, dir)?;
+        let uses_references =
+            mirror.uses_references(&self.group_zero_database.shard.env.archive)?;
         for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
-            let state = self.end_blocks(excluded)?;
+            let snapshot = self.seal_for_backup(excluded_groups)?;
             let mut lacks_documents = false;
-            let collections = state.collections.iter().map(|(group, source)| BackedUpCollection {
-                router: self,
-                group: *group,
-                original: source,
-            });
+            let collections = snapshot
+                .collections
+                .iter()
+                .map(|(group, source)| BackedUpCollection { router: self, group: *group, source });
             for collection in collections.clone() {
-                lacks_documents |= collection.fetch(&mut mirror, uses_references)?;
+                lacks_documents |= collection.fetch_missing_leaves(&mut mirror, uses_references)?;
             }
             // They may have been erased after the snapshot. The next snapshot contains the leaves that say so.
             if !lacks_documents {
@@ -126,10 +138,10 @@ impl GroupRouter {
                         if uses_references { collection.archive_reference(u64::MAX)?.0 } else { 0 };
                     let reference_at =
                         Box::new(move |seq| Ok(collection.archive_reference(seq)?.1));
-                    let id = collection.original.descriptor.id;
-                    sources.insert(id, ArchivedSource { end_seq, reference_at });
+                    let id = collection.source.descriptor.id;
+                    sources.insert(id, BackupSourceArchive { end_seq, reference_at });
                 }
-                return mirror.finish_backup(&state, retention, &sources);
+                return mirror.finish_backup(&snapshot, retention, &sources);
             }
         }
         Err(erased_too_fast_error())
@@ -141,19 +153,19 @@ impl GroupRouter {
 struct BackedUpCollection<'a> {
     router: &'a Arc<GroupRouter>,
     group: u32,
-    original: &'a SourceCollection,
+    source: &'a SourceCollection,
 }
 
 impl BackedUpCollection<'_> {
-    /// Calls [`Refer`], if this node has an archive. Nodes of earlier versions do not know the call, and have no
+    /// Calls [`GetSegmentReferenceCall`], if this node has an archive. Nodes of earlier versions do not know the call, and have no
     /// archived segments.
     fn archive_reference(self, seq: u64) -> Result<(u64, Option<SegmentReference>)> {
-        let BackedUpCollection { router, group, original: SourceCollection { descriptor, .. } } =
+        let BackedUpCollection { router, group, source: SourceCollection { descriptor, .. } } =
             self;
-        if !router.root.shard.env.archive.settings().moves_segments() {
+        if !router.group_zero_database.shard.env.archive.settings().moves_segments() {
             return Ok((0, None));
         }
-        let call = Refer { id: descriptor.id, seq };
+        let call = GetSegmentReferenceCall { id: descriptor.id, seq };
         match router.call(group, &call) {
             Err(error) if error.code() == Code::CollectionNotFound => {
                 router.with_group_of(&descriptor.name, |group| router.call(group, &call))
@@ -165,19 +177,23 @@ impl BackedUpCollection<'_> {
 
     /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a
     /// document.
-    fn fetch(self, mirror: &mut BackupMirror, uses_references: bool) -> Result<bool> {
-        let BackedUpCollection { router, group, original: source } = self;
-        let Descriptor { id, name, .. } = &source.descriptor;
+    fn fetch_missing_leaves(
+        self,
+        mirror: &mut BackupMirror,
+        uses_references: bool,
+    ) -> Result<bool> {
+        let BackedUpCollection { router, group, source } = self;
+        let CollectionDescriptor { id, name, .. } = &source.descriptor;
         let mut lacks_documents = false;
         // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
-        let mut segment_end = uses_references.then_some(0);
-        while mirror.size(*id) < source.end_seq {
-            supervision::check_rights()?;
-            let call = Leaves { id: *id, first_seq: mirror.size(*id) };
-            if segment_end.is_some_and(|end_seq| end_seq <= call.first_seq) {
+        let mut segment_end_seq = uses_references.then_some(0);
+        while mirror.leaf_count(*id) < source.end_seq {
+            supervision::check_caller_rights()?;
+            let call = ReadLeavesCall { id: *id, first_seq: mirror.leaf_count(*id) };
+            if segment_end_seq.is_some_and(|end_seq| end_seq <= call.first_seq) {
                 let (_, reference) = self.archive_reference(call.first_seq)?;
                 let reference = reference.filter(|it| it.end_seq() < source.end_seq);
-                segment_end = reference.as_ref().map(SegmentReference::end_seq);
+                segment_end_seq = reference.as_ref().map(SegmentReference::end_seq);
                 if reference.map_or(Ok(false), |it| mirror.append_reference(*id, &it))? {
                     continue;
                 }
@@ -194,7 +210,7 @@ impl BackedUpCollection<'_> {
                     format!("the leader of its group lacks leaf {} of {name:?}", call.first_seq);
                 return Err(Error::new(Code::Unavailable, detail));
             }
-            let leaf_count = segment_end.unwrap_or(source.end_seq) - call.first_seq;
+            let leaf_count = segment_end_seq.unwrap_or(source.end_seq) - call.first_seq;
             for encoded_leaf in leaves.into_iter().take(leaf_count as usize) {
                 let leaf = encoded_leaf.decode()?;
                 lacks_documents |=
@@ -213,15 +229,15 @@ impl OtherGroups for Weak<GroupRouter> {
         &self,
         dir: &Path,
         retention: &BackupRetention,
-        excluded: &[u32],
+        excluded_groups: &[u32],
     ) -> Result<BackupReport> {
         let router = upgrade_router(self)?;
-        repeat_until_complete(|| router.backup_once(dir, retention, excluded))
+        repeat_backup_until_complete(|| router.backup_once(dir, retention, excluded_groups))
     }
 
-    fn send_backup(&self, attempt: &BackupAttempt<'_>) -> Result<UploadedBackup> {
+    fn upload_direct_backup(&self, attempt: &BackupAttempt<'_>) -> Result<UploadedBackup> {
         let router = upgrade_router(self)?;
-        run_direct_backup(&router.root.shard, &router, attempt)
+        run_direct_backup(&router.group_zero_database.shard, &router, attempt)
     }
 
     fn read_leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<TransferLeaf>> {
@@ -230,7 +246,7 @@ impl OtherGroups for Weak<GroupRouter> {
         // the leaves.
         let mut outcome = Ok(Vec::new());
         for group in router.newest_directory()?.groups.keys() {
-            match router.call(*group, &Leaves { id, first_seq }) {
+            match router.call(*group, &ReadLeavesCall { id, first_seq }) {
                 Ok(leaves) if !leaves.is_empty() => return Ok(leaves),
                 Err(error) if error.code() != Code::CollectionNotFound => outcome = Err(error),
                 _ => {}
@@ -241,9 +257,13 @@ impl OtherGroups for Weak<GroupRouter> {
 
     fn read_document(&self, collection: &str, key: &str) -> Result<Option<Document>> {
         let router = upgrade_router(self)?;
-        let get = Get { collection: collection.to_owned(), key: key.to_owned(), revision: None };
+        let call = GetRecordCall {
+            collection: collection.to_owned(),
+            key: key.to_owned(),
+            revision: None,
+        };
         Ok(router
-            .with_group_of(collection, |group| router.call(group, &get))?
+            .with_group_of(collection, |group| router.call(group, &call))?
             .map(|record| record.document))
     }
 
@@ -251,28 +271,32 @@ impl OtherGroups for Weak<GroupRouter> {
         upgrade_router(self)?.purge_dropped(name, actor)
     }
 
-    fn record_timestamp(&self, id: CollectionId, stamp: StoredTimestamp) -> Result<()> {
+    fn log_timestamp_token(&self, id: CollectionId, stamp: StoredTimestamp) -> Result<()> {
         let router = upgrade_router(self)?;
-        let StoredTimestamp { text, authority, token } = stamp;
-        router.call(0, &RecordTimestamp { id, text, authority, token: token.into() })
+        let StoredTimestamp { checkpoint_text: text, authority, token } = stamp;
+        router.call(
+            0,
+            &RecordTimestampCall { id, checkpoint_text: text, authority, token: token.into() },
+        )
     }
 
-    fn archive_usage(&self, check_mode: Option<bool>) -> Result<ArchiveUsage> {
-        upgrade_router(self)?.archive_uses(check_mode)
+    // With `Some`, the leaders verify their archived objects instead, and repair them if the value is true.
+    fn archive_usage(&self, verify_with_repair: Option<bool>) -> Result<ArchiveUsage> {
+        upgrade_router(self)?.collect_archive_usage(verify_with_repair)
     }
 
-    fn usage(&self, tenant: &str, except: Option<u32>) -> TenantUsage {
+    fn tenant_usage(&self, tenant: &str, excluded_group: Option<u32>) -> TenantUsage {
         self.upgrade()
-            .map(|router| router.usage_cache.tenant_total(tenant, except))
+            .map(|router| router.usage_cache.tenant_total(tenant, excluded_group))
             .unwrap_or_default()
     }
 
-    fn unconfirmed_nodes(
+    fn nodes_without_confirmed_removal(
         &self,
         group: u32,
-        applied: u64,
+        applied_index: u64,
         ids: &[CollectionId],
     ) -> Result<Vec<u64>> {
-        upgrade_router(self)?.unconfirmed_nodes(group, applied, ids)
+        upgrade_router(self)?.nodes_without_confirmed_removal(group, applied_index, ids)
     }
 }

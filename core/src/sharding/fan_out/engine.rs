@@ -9,27 +9,29 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::feed::PrefixFeed;
-use super::scatter_gather::{CollectionLister, Get, Perform, ScatterGather, add_stats};
+use super::scatter_gather::{
+    CollectionLister, GetRecordCall, PerformOperationCall, ScatterGather, add_group_stats,
+};
 use crate::access::AccessGuard;
 use crate::api::Db;
-use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{
-    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, Session,
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, TransactionSession,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::guardable::ServerEngine;
 use crate::api::operation::collections::CreateCollection;
-use crate::api::operation::database::{StatsOfDatabase, Verify};
+use crate::api::operation::database::{GetDatabaseStats, VerifyDatabase};
 use crate::api::operation::erasure::Erasures;
-use crate::api::operation::expiry::Expire;
+use crate::api::operation::expiry::ExpireRecords;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
-use crate::api::operation::{Execution, Operation};
+use crate::api::operation::{Operation, OperationExecution};
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{LogBound, Span};
+use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::BulkResult;
+use crate::api::server_engine::ServerEngine;
 use crate::api::transaction::{CommitInfo, Transaction};
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
@@ -41,7 +43,7 @@ use crate::shard::entry::Actor;
 use crate::shard::read::KeyRange;
 use crate::sharding::rpc::router::GroupRouter;
 use crate::sharding::transactions::coordinator::TxnCoordinator;
-use crate::sharding::transactions::request_outcome::{Outcome, Run};
+use crate::sharding::transactions::request_outcome::{RequestOutcomeCall, RunOperationsCall};
 use crate::transaction::TransactionOptions;
 
 /// The collections of all groups, as one caller uses them.
@@ -55,66 +57,79 @@ impl GroupRouter {
     /// Returns a handle of the whole database.
     pub fn cluster_db(self: &Arc<Self>) -> Result<Db> {
         let engine = Arc::new(ClusterEngine { router: self.clone(), actor: None });
-        Ok(Db { engine, ..Db::of_database(self.root.clone())? })
+        Ok(Db { engine, ..Db::of_database(self.group_zero_database.clone())? })
     }
 }
 
 impl ClusterEngine {
     /// Creates a collection in group 0, where names are unique. Then it moves to another group if collections are
     /// spread.
-    fn create(&self, name: &str, call: &Perform) -> Result<String> {
+    fn create_collection(&self, name: &str, call: &PerformOperationCall) -> Result<String> {
         let router = &self.router;
-        let is_new =
-            router.locate(name)? == 0 && router.root.shard.current().by_name(name).is_err();
-        let created = router.with_group_of(name, |group| router.call(group, call))?;
+        let is_new = router.locate_collection_group(name)? == 0
+            && router.group_zero_database.shard.current_state().by_name(name).is_err();
+        let response = router.with_group_of(name, |group| router.call(group, call))?;
         if is_new && router.directory().policy.spreads_collections {
             router
                 .place_new_collection(name)
                 .map_err(|error| error.note("the collection was created in group 0"))?;
         }
-        Ok(created)
+        Ok(response)
     }
 }
 
 impl ServerEngine for ClusterEngine {
-    fn execute(&self, execution: &dyn Execution, guard: Option<&AccessGuard>) -> Result<()> {
+    fn execute(
+        &self,
+        execution: &dyn OperationExecution,
+        guard: Option<&AccessGuard>,
+    ) -> Result<()> {
         let router = &self.router;
+        // `facts` returns the specification of the operation.
         let spec = execution.facts();
         let path = execution.path();
+        // An operation that `is_of_node` concerns the files or the machine of the node that receives it.
         if spec.is_of_node {
-            return execution.run(&router.root, &self.actor, guard);
+            return execution.run(&router.group_zero_database, &self.actor, guard);
         }
         let actor = self.actor.as_deref().map(str::to_owned);
-        let call = Perform {
+        let call = PerformOperationCall {
             path: path.clone(),
             arguments: execution.arguments()?,
             actor,
-            can_repeat: spec.can_repeat,
+            is_idempotent: spec.can_repeat,
         };
         let scatter = ScatterGather { router, call: &call, guard };
         let response = match execution.collection() {
-            Some(name) if path == CreateCollection::FACTS.path() => self.create(name, &call)?,
+            Some(name) if path == CreateCollection::FACTS.path() => {
+                self.create_collection(name, &call)?
+            }
             Some(name) => router.with_group_of(name, |group| router.call(group, &call))?,
-            None if path == Expire::FACTS.path() => scatter.sum(ExpiryReport::add)?,
-            None if path == Verify::FACTS.path() => scatter.verify(execution.control())?,
-            None if path == Erasures::FACTS.path() => scatter.erasures()?,
-            None if path == StatsOfDatabase::FACTS.path() => scatter.sum(add_stats)?,
+            None if path == ExpireRecords::FACTS.path() => {
+                scatter.sum_responses(ExpiryReport::add)?
+            }
+            None if path == VerifyDatabase::FACTS.path() => scatter.verify(execution.control())?,
+            None if path == Erasures::FACTS.path() => scatter.collect_erasures()?,
+            None if path == GetDatabaseStats::FACTS.path() => {
+                scatter.sum_responses(add_group_stats)?
+            }
             None if path == EraseSubject::FACTS.path() => scatter.erase_subject()?,
             None if path == ExportSubject::FACTS.path() => scatter.export_subject()?,
             // Keys, tokens, roles and tenants belong to group 0. The server sends these requests to its leader.
             None => {
-                execution.run(&router.root, &self.actor, guard)?;
+                execution.run(&router.group_zero_database, &self.actor, guard)?;
                 // Each node checks tokens itself.
                 return if spec.writes { router.await_all_nodes() } else { Ok(()) };
             }
         };
+        // Store the response in `execution`, and remove from it what the caller may not see.
         execution.answered(&response)?;
         guard.into_iter().for_each(|guard| execution.hide(guard));
         Ok(())
     }
 }
 
-fn misdirected<T>(name: &str) -> Result<T> {
+fn misdirected_error<T>(name: &str) -> Result<T> {
     Err(Error::new(
         Code::Internal,
         format!("a request for collection {name:?} was not sent to its group"),
@@ -122,24 +137,24 @@ fn misdirected<T>(name: &str) -> Result<T> {
 }
 
 /// Implements calls on one collection that only the engine of its group answers.
-macro_rules! of_groups {
+macro_rules! misdirected_methods {
     ($(fn $call:ident($($argument:ty),*) -> $answer:ty;)*) => {$(
         fn $call(&self, name: &str, $(_: $argument),*) -> Result<$answer> {
-            misdirected(name)
+            misdirected_error(name)
         }
     )*};
 }
 
 impl Engine for ClusterEngine {
-    fn perform(&self, execution: &dyn Execution) -> Result<()> {
+    fn perform(&self, execution: &dyn OperationExecution) -> Result<()> {
         self.execute(execution, None)
     }
 
-    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
-        CollectionLister::begin(&self.router, prefix, last)
+    fn collections(&self, prefix: &str, after_name: Option<&str>) -> Result<CollectionInfos> {
+        CollectionLister::begin(&self.router, prefix, after_name)
     }
 
-    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn TransactionSession>> {
         Ok(Box::new(TxnCoordinator::begin(&self.router, options, &self.actor)?))
     }
 
@@ -156,16 +171,22 @@ impl Engine for ClusterEngine {
             list.operations().map(|(_, name, _)| directory.group_of(name)).collect();
         if groups.len() <= 1 {
             let operations = list.to_json();
-            let is_limited = list.is_limited();
+            let has_result_size_limit = list.is_limited();
             let actor = actor.as_deref().map(str::to_owned);
-            let run = Run { operations, is_limited, options, request: request.copied(), actor };
+            let run = RunOperationsCall {
+                operations,
+                has_result_size_limit,
+                options,
+                request: request.copied(),
+                actor,
+            };
             match router.call(groups.first().copied().unwrap_or(0), &run) {
                 // Nothing was written. A coordinator finds out where the collection is.
                 Err(error) if error.code() == Code::CollectionNotFound => {}
                 result => return result,
             }
         }
-        let begin = || Ok(Transaction::of(self.begin(options)?, options));
+        let begin = || Ok(Transaction::from_session(self.begin(options)?, options));
         let Some(request) = request else { return list.run(begin, None) };
         let request = request.with_content_hash(&[b"run", list.to_json().as_bytes()]);
         let stored_result = || -> Result<Option<OperationResults>> {
@@ -174,8 +195,8 @@ impl Engine for ClusterEngine {
             let groups = Vec::from_iter(
                 writes.map(|(_, name, _)| directory.group_of(name)).collect::<BTreeSet<_>>(),
             );
-            let commit =
-                Outcome { request, fences: false, ends: None }.gather(router, Some(&groups))?;
+            let commit = RequestOutcomeCall { request, should_fence: false, branch_to_end: None }
+                .gather_from_groups(router, Some(&groups))?;
             commit
                 .map(|commit| list.replay(commit, |name, key| self.get(name, key, None)))
                 .transpose()
@@ -188,7 +209,8 @@ impl Engine for ClusterEngine {
     }
 
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
-        Outcome { request: *request, fences: true, ends: None }.gather(&self.router, None)
+        RequestOutcomeCall { request: *request, should_fence: true, branch_to_end: None }
+            .gather_from_groups(&self.router, None)
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
@@ -200,7 +222,7 @@ impl Engine for ClusterEngine {
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
-        self.router.root.backups().write(dir, &Default::default(), &[])
+        self.router.group_zero_database.backups().write_backup(dir, &Default::default(), &[])
     }
 
     fn close(&self) -> Result<()> {
@@ -208,8 +230,8 @@ impl Engine for ClusterEngine {
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
-        let get = Get { collection: name.to_owned(), key: key.to_owned(), revision };
-        self.router.with_group_of(name, |group| self.router.call(group, &get))
+        let call = GetRecordCall { collection: name.to_owned(), key: key.to_owned(), revision };
+        self.router.with_group_of(name, |group| self.router.call(group, &call))
     }
 
     /// Reads one key after the other, so the records can be from different moments.
@@ -229,8 +251,9 @@ impl Engine for ClusterEngine {
         limit: Option<u64>,
         as_of: LogBound,
     ) -> Result<Records> {
+        // `LogBound::Open` means that no bound was given, so the scan reads the present.
         if as_of != LogBound::Open {
-            return misdirected(name);
+            return misdirected_error(name);
         }
         let session = self.begin(TransactionOptions { read_only: true, ..Default::default() })?;
         let records = session.scan(name, range, limit)?;
@@ -240,24 +263,24 @@ impl Engine for ClusterEngine {
         }))))
     }
 
-    of_groups! {
+    misdirected_methods! {
         fn insert(Keyed, Option<&RequestId>) -> Record;
         fn put(&str, Document, Option<u64>, Option<&RequestId>) -> Record;
-        fn insert_by_rules(&mut dyn Iterator<Item = BulkInput>, BulkRules, OnBatchCommitted<'_>) -> BulkResult;
+        fn insert_by_rules(&mut dyn Iterator<Item = BulkInput>, BulkInsertOptions, OnBatchCommitted<'_>) -> BulkResult;
         fn get_as_of(&str, LogBound) -> Option<Record>;
         fn history(&str) -> Vec<Record>;
         fn find(&FindQuery) -> Records;
         fn page(&FindQuery, u64, Option<&str>) -> Page;
         fn explain(&FindQuery) -> Explain;
         fn count(Option<&FindQuery>) -> u64;
-        fn changes(Span) -> Records;
+        fn changes(LogSpan) -> Records;
         fn watch(LogBound, Option<&Object>) -> Box<dyn ChangeFeed>;
         fn get_verified(&str, &Trust) -> Record;
         fn scan_verified(Option<u64>, Option<u64>, &Arc<Trust>) -> Records;
     }
 
     fn embedded(&self) -> Option<&Arc<Database>> {
-        Some(&self.router.root)
+        Some(&self.router.group_zero_database)
     }
 
     fn acting_for(&self, actor: Actor) -> Option<Box<dyn ServerEngine>> {

@@ -20,36 +20,38 @@ use crate::api::feed_position::FeedPosition;
 use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::record::Record;
 use crate::api::watch::Stopper;
-use crate::collection::name::is_reserved;
+use crate::collection::name::is_reserved_name;
 use crate::document::Timestamp;
-use crate::embedded::{change_feed, positions};
+use crate::embedded::{change_feed, log_positions};
 use crate::error::{Code, Reason, Result};
-use crate::shard::placement::transfer::{advance_commit_time, clock_skew_warning};
+use crate::shard::placement::transfer::{advance_commit_time, clock_ahead_warning};
 use crate::shard::state::directory::ShardDirectory;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, RESPONSE_PAGE_BYTES, messages};
+use crate::sharding::rpc::calls::{
+    CallContext, GroupCall, RESPONSE_PAGE_BYTES, define_rpc_messages,
+};
 use crate::sharding::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT};
 
 /// Pause of a feed that has no new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-messages! {
-    /// Returns the time of the newest entry. If `is_whole` is set, this includes all parts of acknowledged
+define_rpc_messages! {
+    /// Returns the time of the newest entry. If `waits_for_prepared` is set, this includes all parts of acknowledged
     /// transactions.
-    struct LastTime { is_whole: bool, }
+    struct GetLastCommitTimeCall as "LastTime" { waits_for_prepared: bool, }
     /// Lets no later commit have a time up to `until_us`. Returns the first events after `after` up to this time, and
     /// whether there are more.
-    struct Events { prefix: String, after: FeedPosition, until_us: i64, }
+    struct FetchEventsCall as "Events" { prefix: String, after: FeedPosition, until_us: i64, }
     /// Returns the feed position of a cursor if it belongs to a collection of this group.
-    struct CheckCursor { cursor: String, }
+    struct ResolveCursorCall as "CheckCursor" { cursor: String, }
 }
 
-impl GroupCall for LastTime {
+impl GroupCall for GetLastCommitTimeCall {
     type Reply = i64;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<i64> {
-        context.linearizable_read(|| match self.is_whole {
-            true => Ok(context.shard().prepared_barrier().wait_for_all()?.last_time_us),
-            false => Ok(context.shard().current().last_time_us),
+        context.linearizable_read(|| match self.waits_for_prepared {
+            true => Ok(context.shard().prepared_txn_barrier().wait_for_all()?.last_time_us),
+            false => Ok(context.shard().current_state().last_time_us),
         })
     }
 }
@@ -57,17 +59,17 @@ impl GroupCall for LastTime {
 /// Some events of a group, and whether it has more.
 type EventPage = (Vec<(FeedPosition, Record)>, bool);
 
-impl GroupCall for Events {
+impl GroupCall for FetchEventsCall {
     type Reply = EventPage;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
         // A deposed leader has all commits up to this time, but not the collections that have arrived since.
-        context.linearizable_read(|| self.read(context))
+        context.linearizable_read(|| self.read_page(context))
     }
 }
 
-impl Events {
-    fn read(&self, context: &CallContext<'_>) -> Result<EventPage> {
+impl FetchEventsCall {
+    fn read_page(&self, context: &CallContext<'_>) -> Result<EventPage> {
         advance_commit_time(context.shard(), self.until_us)?;
         let mut events = Vec::new();
         let mut bytes = 0;
@@ -88,19 +90,23 @@ impl Events {
     }
 }
 
-impl GroupCall for CheckCursor {
+impl GroupCall for ResolveCursorCall {
     type Reply = FeedPosition;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<FeedPosition> {
         context.linearizable_read(|| {
-            positions::resolve_cursor(context.database(), &context.shard().snapshot(), &self.cursor)
+            log_positions::resolve_cursor(
+                context.database(),
+                &context.shard().snapshot(),
+                &self.cursor,
+            )
         })
     }
 }
 
 /// The groups that have collections with this prefix. New collections begin in group 0.
 pub fn groups_with_prefix(directory: &ShardDirectory, prefix: &str) -> Vec<u32> {
-    if is_reserved(prefix) {
+    if is_reserved_name(prefix) {
         return directory.bootstrapped_groups();
     }
     let placements = directory.placements.range(prefix.to_owned()..);
@@ -117,7 +123,7 @@ impl GroupRouter {
         let shards = replicas.values().map(|replica| &replica.database.shard);
         shards
             .filter(|shard| shard.is_leader())
-            .filter_map(|shard| clock_skew_warning(shard))
+            .filter_map(|shard| clock_ahead_warning(shard))
             .collect()
     }
 }
@@ -131,7 +137,7 @@ pub struct PrefixFeed {
     /// Fetched events that were not returned yet.
     buffered: VecDeque<Event>,
     /// The end of the current round.
-    until_us: i64,
+    round_end_us: i64,
     stopper: Stopper,
 }
 
@@ -147,15 +153,15 @@ impl PrefixFeed {
             prefix,
             fetched_until,
             buffered: VecDeque::new(),
-            until_us: i64::MIN,
+            round_end_us: i64::MIN,
             stopper,
         }
     }
 
     /// Returns a time between the earlier and the later commits to its collections.
-    pub fn present_time(&self) -> Result<Timestamp> {
-        self.router.without_switches(|directory| {
-            let until_us = self.last_time(directory, true)?;
+    pub fn establish_time_barrier(&self) -> Result<Timestamp> {
+        self.router.with_stable_placements(|directory| {
+            let until_us = self.last_commit_time_us(directory, true)?;
             self.fetch_pages(directory, FeedPosition::at_time(until_us), until_us)?;
             Ok(Timestamp::from_micros(until_us))
         })
@@ -165,7 +171,9 @@ impl PrefixFeed {
     pub(super) fn changes(mut self, cursor: Option<&str>) -> Result<engine::Events> {
         self.fetched_until =
             cursor.map_or(Ok(self.fetched_until), |cursor| self.resolve_cursor(cursor))?;
-        let until_us = self.router.without_switches(|directory| self.last_time(directory, true))?;
+        let until_us = self
+            .router
+            .with_stable_placements(|directory| self.last_commit_time_us(directory, true))?;
         let mut feed = Some(self);
         Ok(Box::new(std::iter::from_fn(move || {
             let next = feed.as_mut()?.next_until(until_us).transpose();
@@ -178,7 +186,7 @@ impl PrefixFeed {
     pub(super) fn watch(mut self, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
         self.fetched_until = match cursor {
             Some(cursor) => self.resolve_cursor(cursor)?,
-            None => FeedPosition::at_time(self.present_time()?.micros()),
+            None => FeedPosition::at_time(self.establish_time_barrier()?.micros()),
         };
         Ok(Box::new(self))
     }
@@ -189,8 +197,9 @@ impl PrefixFeed {
         after: FeedPosition,
         until_us: i64,
     ) -> Result<Vec<EventPage>> {
-        let call = Events { prefix: self.prefix.clone(), after, until_us };
-        let pages = self.router.call_all(&groups_with_prefix(directory, &self.prefix), &call);
+        let call = FetchEventsCall { prefix: self.prefix.clone(), after, until_us };
+        let pages =
+            self.router.broadcast_to_leaders(&groups_with_prefix(directory, &self.prefix), &call);
         // Consumers take `precondition_failed` for an invalid cursor.
         pages.map_err(|error| match error.reason() {
             Some(Reason::TimeAhead) => error.with_code(Code::Unavailable),
@@ -198,27 +207,33 @@ impl PrefixFeed {
         })
     }
 
-    fn last_time(&self, directory: &ShardDirectory, waits_for_prepared: bool) -> Result<i64> {
-        let times = self.router.call_all(
+    fn last_commit_time_us(
+        &self,
+        directory: &ShardDirectory,
+        waits_for_prepared: bool,
+    ) -> Result<i64> {
+        let times = self.router.broadcast_to_leaders(
             &groups_with_prefix(directory, &self.prefix),
-            &LastTime { is_whole: waits_for_prepared },
+            &GetLastCommitTimeCall { waits_for_prepared },
         );
         Ok(times?.into_iter().max().unwrap_or(i64::MIN))
     }
 
     fn resolve_cursor(&self, cursor: &str) -> Result<FeedPosition> {
+        // `LogBound::Place` is a sequence number or a time, which is valid in any log.
         if let LogBound::Place(LogPosition::Time(time)) = LogBound::parse(cursor)? {
             return Ok(FeedPosition::at_time(time.micros()));
         }
-        self.router.without_switches(|directory| {
+        self.router.with_stable_placements(|directory| {
             let groups = directory.bootstrapped_groups().into_iter();
-            let calls = groups.map(|group| (group, CheckCursor { cursor: cursor.to_owned() }));
-            let responses = self.router.call_each(calls.collect(), LEADER_WAIT_TIMEOUT);
+            let calls =
+                groups.map(|group| (group, ResolveCursorCall { cursor: cursor.to_owned() }));
+            let responses = self.router.call_leaders(calls.collect(), LEADER_WAIT_TIMEOUT);
             // A refusal only counts if all groups have answered.
-            let rank = |response: &Result<FeedPosition>| {
+            let error_precedence = |response: &Result<FeedPosition>| {
                 response.as_ref().err().map(|error| error.code() == Code::PreconditionFailed)
             };
-            responses.into_iter().min_by_key(rank).expect("group 0 was asked")
+            responses.into_iter().min_by_key(error_precedence).expect("group 0 was asked")
         })
     }
 
@@ -227,11 +242,11 @@ impl PrefixFeed {
         while self.buffered.is_empty() && self.fetched_until < FeedPosition::at_time(until_us) {
             let pages = self
                 .router
-                .without_switches(|it| self.fetch_pages(it, self.fetched_until, until_us))?;
+                .with_stable_placements(|it| self.fetch_pages(it, self.fetched_until, until_us))?;
             // Events after the last one of an incomplete part are fetched again.
             let incomplete = pages.iter().filter(|(_, has_more)| *has_more);
-            let end = incomplete.filter_map(|(events, _)| Some(events.last()?.0)).min();
-            self.fetched_until = end.unwrap_or(FeedPosition::at_time(until_us));
+            let complete_until = incomplete.filter_map(|(events, _)| Some(events.last()?.0)).min();
+            self.fetched_until = complete_until.unwrap_or(FeedPosition::at_time(until_us));
             let events = pages.into_iter().flat_map(|(events, _)| events);
             let events: BTreeMap<FeedPosition, Record> =
                 events.filter(|(position, _)| *position <= self.fetched_until).collect();
@@ -250,7 +265,7 @@ impl ChangeFeed for PrefixFeed {
         let deadline_us = self.router.deadline_after(timeout);
         let mut has_polled = false;
         while !self.stopper.is_stopped() {
-            if let Some(event) = self.next_until(self.until_us)? {
+            if let Some(event) = self.next_until(self.round_end_us)? {
                 return Ok(Some(event));
             }
             if has_polled {
@@ -262,8 +277,8 @@ impl ChangeFeed for PrefixFeed {
                 self.router.transport.sleep(remaining.min(POLL_INTERVAL));
             }
             // If this directory is outdated, group 0 has a newer entry, and the round finds the other groups.
-            let last_us = self.last_time(&self.router.directory(), false)?;
-            self.until_us = self.until_us.max(last_us);
+            let last_us = self.last_commit_time_us(&self.router.directory(), false)?;
+            self.round_end_us = self.round_end_us.max(last_us);
             has_polled = true;
         }
         Ok(None)

@@ -1,4 +1,5 @@
-//! Operations on the whole database. Each group answers for its own collections, and the responses are combined.
+//! Operations on the whole database. Each group answers for its own collections, and the responses are
+//! combined. A `direct_backup` goes from the leader of each group to the bucket, without a local folder.
 
 pub(super) mod admin_token;
 pub(super) mod archive;

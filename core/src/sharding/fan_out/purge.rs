@@ -4,20 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::operation::collections::Dropped;
+use crate::api::operation::collections::DropCollectionResponse;
 use crate::collection::descriptor::Tombstone;
 use crate::error::Result;
 use crate::shard::entry::Actor;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, LONG_CALL_TIMEOUT, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, LONG_CALL_TIMEOUT, define_rpc_messages};
 use crate::sharding::rpc::router::GroupRouter;
 use crate::sharding::rpc::wire::{from_json, to_json};
 
-messages! {
+define_rpc_messages! {
     /// Purges the dropped collections with this name. Returns the final state of the last one as JSON.
-    struct PurgeDropped { name: String, actor: Option<String>, }
+    struct PurgeDroppedCall as "PurgeDropped" { name: String, actor: Option<String>, }
 }
 
-impl GroupCall for PurgeDropped {
+impl GroupCall for PurgeDroppedCall {
     type Reply = Option<String>;
     const TIMEOUT: Duration = LONG_CALL_TIMEOUT;
 
@@ -28,7 +28,7 @@ impl GroupCall for PurgeDropped {
     fn handle(&self, context: &CallContext<'_>) -> Result<Option<String>> {
         let actor = self.actor.as_deref().map(Arc::from);
         let purged = context.database().purge_dropped_locally(&self.name, &actor)?;
-        purged.map(|tombstone| to_json(&Dropped::from(tombstone))).transpose()
+        purged.map(|tombstone| to_json(&DropCollectionResponse::from(tombstone))).transpose()
     }
 }
 
@@ -40,8 +40,13 @@ impl GroupRouter {
         actor: &Actor,
     ) -> Result<Vec<Tombstone>> {
         let call =
-            PurgeDropped { name: name.to_owned(), actor: actor.as_deref().map(str::to_owned) };
-        let parts = self.call_all(&self.directory().bootstrapped_groups(), &call)?;
-        parts.iter().flatten().map(|json| from_json::<Dropped>(json).map(Tombstone::from)).collect()
+            PurgeDroppedCall { name: name.to_owned(), actor: actor.as_deref().map(str::to_owned) };
+        let responses =
+            self.broadcast_to_leaders(&self.directory().bootstrapped_groups(), &call)?;
+        responses
+            .iter()
+            .flatten()
+            .map(|json| from_json::<DropCollectionResponse>(json).map(Tombstone::from))
+            .collect()
     }
 }

@@ -1,5 +1,5 @@
-//! Restores the further groups of a cluster whose group 0 was restored and lists them as pending
-//! (`backup/sharded_restore.rs`).
+//! Restores the groups other than group 0, after group 0 was restored and lists them as pending
+//! (`backup/sharded_restore.rs`). The *directory* is the record of all groups that group 0 keeps.
 //!
 //! ```text
 //!   enough nodes run ──▶ the directory names one replica ──▶ its node restores the group ──▶ the directory ends the wait
@@ -17,27 +17,27 @@ use crate::raft::membership::members;
 use crate::raft::state_transfer::copy_receiver::remove_contents;
 use crate::shard::member::ReplicaIdentity;
 use crate::shard::state::directory::{
-    GroupRecord, PendingRestore, ReplicaId, ShardDirectory, node_of,
+    GroupRecord, PendingRestore, ReplicaId, ShardDirectory, replica_node_id,
 };
 use crate::sharding::placement::local_replicas::ReplicaFolder;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::GroupRouter;
 
 /// The folder within that of a replica into which its backup is fetched. So it is deleted together with the replica.
 const DOWNLOAD_FOLDER: &str = "backup";
 
-messages! {
-    /// Records that the replica `id` has restored its group.
-    struct Restored { group: u32, id: ReplicaId, }
+define_rpc_messages! {
+    /// Records that the replica `replica_id` has restored its group.
+    struct MarkRestoredCall as "Restored" { group: u32, replica_id: ReplicaId, }
 }
 
-impl GroupCall for Restored {
+impl GroupCall for MarkRestoredCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
         context.linearizable_read(|| {
             let directory = context.router.directory();
-            let group = group_with_replica(&directory, self.group, self.id)?;
+            let group = group_with_replica(&directory, self.group, self.replica_id)?;
             context.router.replace_group(
                 self.group,
                 Some(group),
@@ -63,10 +63,14 @@ pub(in crate::sharding) fn describe_pending_restore(
     group_id: u32,
     group: &GroupRecord,
 ) -> Option<String> {
+    // `nodes` is the number of nodes that must run before the restore begins.
     let PendingRestore { backup, nodes, .. } = group.pending_restore()?;
     Some(match group.replicas.first() {
         Some(id) => {
-            format!("group {group_id} is being restored from {backup} by node {}", node_of(*id))
+            format!(
+                "group {group_id} is being restored from {backup} by node {}",
+                replica_node_id(*id)
+            )
         }
         None => format!(
             "group {group_id} is restored from {backup} as soon as {nodes} nodes run: add them with `blockdb --db FOLDER serve \
@@ -77,7 +81,7 @@ pub(in crate::sharding) fn describe_pending_restore(
 
 impl GroupRouter {
     /// Fails with `unavailable` while a group waits for its restore.
-    pub fn check_restored(&self, group_id: u32) -> Result<()> {
+    pub fn check_no_pending_restore(&self, group_id: u32) -> Result<()> {
         let detail = self
             .directory()
             .groups
@@ -97,7 +101,7 @@ impl ReplicaFolder {
         on_report: &dyn Fn(&RestoreReport),
     ) -> Result<()> {
         let group = self.group;
-        if router.check_restored(group).is_ok() {
+        if router.check_no_pending_restore(group).is_ok() {
             return Ok(());
         }
         // Data is deleted here, so an outdated directory is not enough.
@@ -109,13 +113,16 @@ impl ReplicaFolder {
             self.delete()?;
             let report = self.fetch_backup(router, id, pending)?;
             self.bootstrap_group(
-                &router.root,
-                ReplicaIdentity { node: id, ..members::local_member(&router.root)?.0 },
+                &router.group_zero_database,
+                ReplicaIdentity {
+                    node_id: id,
+                    ..members::local_member(&router.group_zero_database)?.0
+                },
                 None,
             )?;
             on_report(&report);
         }
-        router.call(0, &Restored { group, id })?;
+        router.call(0, &MarkRestoredCall { group, replica_id: id })?;
         // The replica would refuse calls while this node's directory is older.
         router.newest_directory().map(drop)
     }
@@ -127,20 +134,24 @@ impl ReplicaFolder {
         pending: &PendingRestore,
     ) -> Result<RestoreReport> {
         let ReplicaFolder { group, dir, options } = self;
-        let missing_error =
+        let missing_erasure_file_error =
             || Error::new(Code::Corrupt, "_system lacks the file of erasures of the restore");
         let erasures = match pending.has_erasures {
-            true => Some(stored_erasure_file(&router.root.shard)?.ok_or_else(missing_error)?),
+            true => Some(
+                stored_erasure_file(&router.group_zero_database.shard)?
+                    .ok_or_else(missing_erasure_file_error)?,
+            ),
             false => None,
         };
         let options = options.clone().apply_erasures(erasures.as_deref());
+        // Without a deadline, `should_stop_waiting` is true only if the node is stopping.
         let check_cancelled = || match router.should_stop_waiting(u64::MAX) {
             true => Err(Error::new(Code::Closed, "the node is stopping")),
             false => group_with_replica(&router.directory(), *group, id).map(drop),
         };
         let bucket = router.transport.open_bucket(&pending.backup)?;
         let download_dir = dir.join(DOWNLOAD_FOLDER);
-        let generation = router.root.generation();
+        let generation = router.group_zero_database.restore_generation();
         let report = options.restore_group(
             &*bucket,
             (&download_dir, dir),

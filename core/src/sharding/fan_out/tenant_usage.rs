@@ -5,25 +5,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::access::{AccessRegistry, TenantUsage, usage_in_group};
+use crate::access::{AccessRegistry, TenantUsage, tenant_usage_in_group};
 use crate::error::Result;
 use crate::host::sync::Mutex;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::GroupRouter;
 
-messages! {
+define_rpc_messages! {
     /// Returns the data in this group for each tenant, which is given by its name and its prefix.
-    struct Usages { tenants: Vec<(String, String)>, }
+    struct GetTenantUsageCall as "Usages" { tenants: Vec<(String, String)>, }
 }
 
-impl GroupCall for Usages {
+impl GroupCall for GetTenantUsageCall {
     type Reply = Vec<TenantUsage>;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Vec<TenantUsage>> {
         Ok(self
             .tenants
             .iter()
-            .map(|(name, prefix)| usage_in_group(context.database(), name, prefix))
+            .map(|(name, prefix)| tenant_usage_in_group(context.database(), name, prefix))
             .collect())
     }
 }
@@ -34,9 +34,9 @@ pub struct UsageCache(Mutex<BTreeMap<u32, BTreeMap<String, TenantUsage>>>);
 
 impl UsageCache {
     /// The data of a tenant in all groups except the given one.
-    pub fn tenant_total(&self, tenant: &str, except: Option<u32>) -> TenantUsage {
+    pub fn tenant_total(&self, tenant: &str, excluded_group: Option<u32>) -> TenantUsage {
         let groups = self.0.lock();
-        let others = groups.iter().filter(|(group, _)| Some(**group) != except);
+        let others = groups.iter().filter(|(group, _)| Some(**group) != excluded_group);
         others
             .filter_map(|(_, tenants)| tenants.get(tenant).copied())
             .fold(TenantUsage::default(), TenantUsage::plus)
@@ -51,13 +51,15 @@ impl GroupRouter {
         let tenants = table.tenants().map(|tenant| {
             (tenant.name.clone(), tenant.pattern.prefix().unwrap_or_default().to_owned())
         });
-        let call = Usages { tenants: tenants.collect() };
+        let call = GetTenantUsageCall { tenants: tenants.collect() };
         if call.tenants.is_empty() {
             return Ok(());
         }
         let groups = self.directory().bootstrapped_groups();
-        let responses = self
-            .call_each(groups.iter().map(|group| (*group, call.clone())).collect(), Duration::ZERO);
+        let responses = self.call_leaders(
+            groups.iter().map(|group| (*group, call.clone())).collect(),
+            Duration::ZERO,
+        );
         let results = groups.into_iter().zip(responses).map(|(group, usages)| {
             let names = call.tenants.iter().map(|(name, _)| name.clone());
             self.usage_cache.0.lock().insert(group, names.zip(usages?).collect());

@@ -5,21 +5,22 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::database::proofs::timestamps::StoredTimestamp;
 use crate::error::Result;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 
-messages! {
+define_rpc_messages! {
     /// Logs the time stamp of a checkpoint, unless it has one.
-    struct RecordTimestamp { id: CollectionId, text: String, authority: String, token: Bytes, }
+    struct RecordTimestampCall as "RecordTimestamp" { id: CollectionId, checkpoint_text: String, authority: String, token: Bytes, }
 }
 
-impl GroupCall for RecordTimestamp {
+impl GroupCall for RecordTimestampCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        let RecordTimestamp { id, text, authority, token } = self.clone();
-        context
-            .database()
-            .timestamps()
-            .record(id, &StoredTimestamp { text, authority, token: token.to_vec() })
+        // `authority` is the name of the time-stamping authority, and `token` its signed response (RFC 3161).
+        let RecordTimestampCall { id, checkpoint_text: text, authority, token } = self.clone();
+        context.database().timestamps().commit_timestamp(
+            id,
+            &StoredTimestamp { checkpoint_text: text, authority, token: token.to_vec() },
+        )
     }
 }

@@ -21,22 +21,24 @@ use std::time::Duration;
 
 use self::actions::{HealingAction, ObservedCluster, ObservedNode};
 use crate::error::{Code, Error, Result};
-use crate::raft::membership::add_node::VOTERS_MAX;
+use crate::raft::membership::add_node::GROUP_0_VOTERS_MAX;
 use crate::raft::membership::node_records::{self, NodeAbsence, NodeRecord, NodeRole};
-use crate::sharding::placement::survey::ClusterSurvey;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, SHORT_CALL_TIMEOUT, messages};
+use crate::sharding::placement::node_state_survey::ClusterSurvey;
+use crate::sharding::rpc::calls::{
+    CallContext, GroupCall, SHORT_CALL_TIMEOUT, define_rpc_messages,
+};
 use crate::sharding::rpc::router::{GroupRouter, HostedReplica};
 use crate::sharding::rpc::transport::{GroupChange, GroupMembership};
 
-messages! {
+define_rpc_messages! {
     /// Records that a node is drained for maintenance.
-    struct Announce { node: u64, }
+    struct AnnounceMaintenanceCall as "Announce" { node: u64, }
     /// Whether the replica of a node has all collections of its group.
     /// Nodes also infer the level of an earlier program from this call (`raft/peer/feature_level.rs`).
-    struct IsWhole {}
+    struct IsFullReplicaCall as "IsWhole" {}
 }
 
-impl GroupCall for Announce {
+impl GroupCall for AnnounceMaintenanceCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
@@ -46,43 +48,47 @@ impl GroupCall for Announce {
     }
 }
 
-impl GroupCall for IsWhole {
+impl GroupCall for IsFullReplicaCall {
     type Reply = bool;
     const NEEDS_LEADER: bool = false;
     const TIMEOUT: Duration = SHORT_CALL_TIMEOUT;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<bool> {
-        Ok(context.shard().current().light_catalog.is_none())
+        // Only a light replica, which stores just the system collection, has this catalog.
+        Ok(context.shard().current_state().light_replica_catalog.is_none())
     }
 }
 
 impl GroupRouter {
     /// Tells the cluster that this node is about to stop for maintenance, so that it is not replaced.
     pub fn announce_maintenance(self: &Arc<Self>) -> Result<()> {
-        match self.call(0, &Announce { node: self.node }) {
+        match self.call(0, &AnnounceMaintenanceCall { node: self.node_id }) {
             // A leader of an earlier version replaces no nodes.
             Err(error) if error.code() == Code::Unsupported => Ok(()),
             result => result,
         }
     }
 
-    fn root_replica(&self) -> Result<Arc<HostedReplica>> {
+    fn group_zero_replica(&self) -> Result<Arc<HostedReplica>> {
         self.replica(0).ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))
     }
 }
 
 impl HealingAction {
     fn apply(self, router: &Arc<GroupRouter>, node_id: u64) -> Result<()> {
-        let change =
-            |change: &dyn Fn(&mut NodeRecord)| node_records::update(&router.root, node_id, change);
+        let update_record = |change: &dyn Fn(&mut NodeRecord)| {
+            node_records::update(&router.group_zero_database, node_id, change)
+        };
         match self {
-            HealingAction::SetAbsence(absence) => change(&|record| record.absence = absence),
+            HealingAction::SetAbsence(absence) => update_record(&|record| record.absence = absence),
             HealingAction::Demote => {
-                router.root_replica()?.raft.change(GroupChange::Demote(node_id))
+                router.group_zero_replica()?.raft.apply_change(GroupChange::Demote(node_id))
             }
-            HealingAction::StartFullCopy => change(&|record| record.role = NodeRole::Promoting),
-            HealingAction::MakeVoter if router.call_at(node_id, 0, &IsWhole {})? => {
-                change(&|record| record.role = NodeRole::Voter)
+            HealingAction::StartFullCopy => {
+                update_record(&|record| record.role = NodeRole::Promoting)
+            }
+            HealingAction::MakeVoter if router.call_node(node_id, 0, &IsFullReplicaCall {})? => {
+                update_record(&|record| record.role = NodeRole::Voter)
             }
             HealingAction::MakeVoter => Ok(()),
         }
@@ -91,14 +97,14 @@ impl HealingAction {
 
 /// Watches the nodes while its own node leads group 0.
 #[derive(Debug, Default)]
-pub struct Healer {
+pub struct SilentNodeReplacer {
     /// When each silent node was first missed, in monotonic microseconds.
     silent_since_us: BTreeMap<u64, u64>,
     /// What the cluster does about silent nodes, or why it does nothing.
     pub problems: Vec<String>,
 }
 
-impl Healer {
+impl SilentNodeReplacer {
     /// Takes the steps that are due. A node is replaced after it was silent for `replace_after`, and never without
     /// one. Must be called every few seconds. After an error, the next round tries again.
     pub fn run_once(
@@ -106,21 +112,21 @@ impl Healer {
         router: &Arc<GroupRouter>,
         replace_after: Option<Duration>,
     ) -> Result<()> {
-        let members = router.root_replica()?.raft.members();
-        if !router.root.shard.is_leader() || !members.has_majority() {
-            *self = Healer::default();
+        let members = router.group_zero_replica()?.raft.members();
+        if !router.group_zero_database.shard.is_leader() || !members.has_majority() {
+            *self = SilentNodeReplacer::default();
             return Ok(());
         }
         // The records are read first. So a response from before a node was drained cannot end its maintenance.
-        let records = node_records::for_applied_members(&router.root)?;
+        let records = node_records::load_for_applied_members(&router.group_zero_database)?;
         let is_healthy = |(node_id, record): (&u64, &NodeRecord)| {
             members.caught_up.contains(node_id) && record.absence.is_none()
         };
         let has_role = |role: NodeRole| records.values().any(|record| record.role == role);
         let may_promote_light = has_role(NodeRole::Promoting)
-            || (has_role(NodeRole::Light) && members.voters.len() < VOTERS_MAX);
+            || (has_role(NodeRole::Light) && members.voters.len() < GROUP_0_VOTERS_MAX);
         if records.iter().all(is_healthy) && !may_promote_light {
-            *self = Healer::default();
+            *self = SilentNodeReplacer::default();
             return Ok(());
         }
         let survey = router.survey()?;
@@ -131,9 +137,9 @@ impl Healer {
             replace_after,
         };
         self.problems = cluster.problems();
-        let applied =
+        let results =
             cluster.actions().into_iter().map(|(node, action)| action.apply(router, node));
-        applied.fold(Ok(()), Result::and)
+        results.fold(Ok(()), Result::and)
     }
 
     fn observe_nodes(
@@ -146,18 +152,20 @@ impl Healer {
         // A node of an earlier version may follow the log without knowing the request of the survey.
         let is_silent =
             |node: &u64| survey.self_report(*node).is_none() && !members.caught_up.contains(node);
-        let since = |node: &u64| (*node, self.silent_since_us.get(node).copied().unwrap_or(now_us));
-        self.silent_since_us = records.keys().filter(|node| is_silent(node)).map(since).collect();
-        let state = |(node_id, record): (u64, NodeRecord)| {
+        let with_silent_since =
+            |node: &u64| (*node, self.silent_since_us.get(node).copied().unwrap_or(now_us));
+        self.silent_since_us =
+            records.keys().filter(|node| is_silent(node)).map(with_silent_since).collect();
+        let observe_node = |(node_id, record): (u64, NodeRecord)| {
             let since_us = self.silent_since_us.get(&node_id);
-            let state = ObservedNode {
+            let observed_node = ObservedNode {
                 record,
                 is_voter: members.voters.contains(&node_id),
                 silent_for: since_us.map(|since_us| Duration::from_micros(now_us - since_us)),
                 is_drained: survey.self_report(node_id).map(|report| report.is_drained),
             };
-            (node_id, state)
+            (node_id, observed_node)
         };
-        records.into_iter().map(state).collect()
+        records.into_iter().map(observe_node).collect()
     }
 }

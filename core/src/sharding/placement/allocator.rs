@@ -5,18 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::node_state_survey::{ClusterSurvey, ReplicaReport, TransferLeadershipCall};
 use super::plan::PlacementStep;
-use super::survey::{ClusterSurvey, HandOver, ReplicaReport};
 use crate::error::{Code, Error, Result};
 use crate::shard::commit::admin_op::AdminOp;
-use crate::shard::state::directory::{DirectoryRecord, GroupRecord, PlacementPolicy, node_of};
+use crate::shard::state::directory::{
+    DirectoryRecord, GroupRecord, PlacementPolicy, replica_node_id,
+};
 use crate::sharding::rpc::router::{GroupRouter, lost_group_advice};
 use crate::sharding::rpc::transport::GroupMembership;
 
 /// Only one group of at least this size gets new replicas at a time, so that copies do not use all of the network.
 const LARGE_GROUP_BYTES: u64 = 16 << 20;
 /// Number of steps that one round looks at.
-const STEPS_MAX: usize = 256;
+const STEPS_PER_ROUND_MAX: usize = 256;
 
 /// Decides which nodes get and lose replicas, from one survey. Its node must lead group 0.
 #[derive(Debug)]
@@ -37,42 +39,53 @@ impl<'a> ReplicaAllocator<'a> {
         let Self { router, survey } = self;
         // Bring the record of each group up to date, and find the groups that are still changing.
         let mut groups: BTreeMap<u32, GroupRecord> = BTreeMap::new();
-        let mut changing = BTreeSet::new();
+        let mut changing_groups = BTreeSet::new();
         for (group_id, group) in &survey.directory.groups {
-            let next = with_progress(survey, *group_id, group);
-            if !next.is_founded || next.is_recovering() || !survey.has_desired_members(*group_id) {
-                changing.insert(*group_id);
+            let updated_group = with_surveyed_progress(survey, *group_id, group);
+            // A group `is_founded` once its first replica has become its leader.
+            if !updated_group.is_founded
+                || updated_group.is_recovering()
+                || !survey.has_desired_members(*group_id)
+            {
+                changing_groups.insert(*group_id);
             }
-            groups.insert(*group_id, next);
+            groups.insert(*group_id, updated_group);
         }
         // Take each step of the plan that its group can take now.
         let is_large = |group_id: &u32| {
-            survey.leader(*group_id).is_some_and(|leader| leader.bytes >= LARGE_GROUP_BYTES)
+            survey
+                .leader_report(*group_id)
+                .is_some_and(|leader| leader.document_bytes >= LARGE_GROUP_BYTES)
         };
-        let mut is_copying_large = changing.iter().any(is_large);
+        let mut is_copying_large = changing_groups.iter().any(is_large);
         let mut has_steps = false;
         let mut transfer_result = Ok(());
-        let mut touched = BTreeSet::new();
-        for (group_id, step) in survey.plan(false).take(STEPS_MAX) {
+        let mut modified_groups = BTreeSet::new();
+        // With `false`, the plan balances the replicas only if the policy asks for it.
+        for (group_id, step) in survey.plan(false).take(STEPS_PER_ROUND_MAX) {
             has_steps = true;
             let group =
                 groups.get_mut(&group_id).expect("the plan has the groups of the directory");
             // A group without a majority keeps its replicas, because their nodes may return.
             let has_quorum = survey.has_quorum(group_id);
             let is_lost = |node: u64| {
-                !survey.members.contains_key(&node) || (has_quorum && survey.is_abandoned(node))
+                !survey.may_host_replicas_by_node.contains_key(&node)
+                    || (has_quorum && survey.is_unresponsive_and_excluded(node))
             };
             // A change that waits for a lost node would never end.
             let is_urgent = matches!(step, PlacementStep::Move(from, _) | PlacementStep::Remove(from) if is_lost(from));
             let can_change = has_quorum
-                && !changing.contains(&group_id)
-                && (!touched.contains(&group_id) || matches!(step, PlacementStep::Add(_)));
-            let may_copy = !is_copying_large || !is_large(&group_id) || touched.contains(&group_id);
+                && !changing_groups.contains(&group_id)
+                && (!modified_groups.contains(&group_id) || matches!(step, PlacementStep::Add(_)));
+            let may_copy =
+                !is_copying_large || !is_large(&group_id) || modified_groups.contains(&group_id);
             match step {
                 PlacementStep::TransferLeadership(to) if can_change => {
-                    let to = group.replica_on(to).unwrap_or_default();
-                    transfer_result =
-                        transfer_result.and(router.try_call(group_id, &HandOver { to }));
+                    let target_replica = group.replica_on(to).unwrap_or_default();
+                    transfer_result = transfer_result.and(router.call_without_election_wait(
+                        group_id,
+                        &TransferLeadershipCall { to: target_replica },
+                    ));
                 }
                 PlacementStep::TransferLeadership(_) => continue,
                 // `assign_restores` chooses its only replica.
@@ -83,22 +96,24 @@ impl<'a> ReplicaAllocator<'a> {
                 }
                 _ => continue,
             }
-            touched.insert(group_id);
+            modified_groups.insert(group_id);
         }
         // Store the changed groups, and end the balancing if nothing is left to do.
-        for (group_id, next) in groups {
-            let before = survey.directory.groups.get(&group_id).map(|group| &**group);
-            router.replace_group(group_id, before, next)?;
+        for (group_id, updated_group) in groups {
+            let previous_group = survey.directory.groups.get(&group_id).map(|group| &**group);
+            router.replace_group(group_id, previous_group, updated_group)?;
         }
-        let is_busy = has_steps || !changing.is_empty();
+        let is_busy = has_steps || !changing_groups.is_empty();
         let all_reported = survey
             .reports
             .iter()
-            .all(|(node, report)| report.is_ok() || survey.is_abandoned(*node));
-        router.update_placement_goals(|goals| {
-            goals.leaving.retain(|node| survey.members.contains_key(node));
+            .all(|(node, report)| report.is_ok() || survey.is_unresponsive_and_excluded(*node));
+        router.update_placement_policy(|policy| {
+            // `leaving` has the nodes whose replicas move to other nodes.
+            policy.leaving.retain(|node| survey.may_host_replicas_by_node.contains_key(node));
             // An operator may have asked for it after the survey.
-            goals.is_balancing &= is_busy || !all_reported || !survey.directory.policy.is_balancing;
+            policy.is_balancing &=
+                is_busy || !all_reported || !survey.directory.policy.is_balancing;
         })?;
         transfer_result.map(|()| is_busy)
     }
@@ -107,10 +122,12 @@ impl<'a> ReplicaAllocator<'a> {
     pub fn rebalance_to_empty_nodes(&self) -> Result<()> {
         let Self { router, survey } = self;
         let layout = survey.layout();
-        let is_empty = |node: &u64| layout.groups.values().all(|group| !group.nodes.contains(node));
-        let mut targets = survey.plan(true).filter_map(|(_, step)| step.target());
-        match layout.nodes.keys().any(is_empty) && targets.any(|node| is_empty(&node)) {
-            true => router.update_placement_goals(|goals| goals.is_balancing = true),
+        let has_no_replicas =
+            |node: &u64| layout.groups.values().all(|group| !group.nodes.contains(node));
+        let mut targets = survey.plan(true).filter_map(|(_, step)| step.receiving_node());
+        match layout.nodes.keys().any(has_no_replicas) && targets.any(|node| has_no_replicas(&node))
+        {
+            true => router.update_placement_policy(|policy| policy.is_balancing = true),
             false => Ok(()),
         }
     }
@@ -118,20 +135,22 @@ impl<'a> ReplicaAllocator<'a> {
     /// Chooses a node for each group that waits for its restore and has none, or whose node is gone.
     pub fn assign_restores(&self) -> Result<()> {
         let Self { router, survey } = self;
-        let usable: Vec<u64> = survey.layout().usable_nodes().map(|(node, _)| node).collect();
+        let usable_nodes: Vec<u64> = survey.layout().usable_nodes().map(|(node, _)| node).collect();
         for (group_id, group) in &survey.directory.groups {
             let Some(pending_restore) = group.pending_restore() else { continue };
             let needs_node = match group.replicas.first() {
-                Some(id) => survey.is_abandoned(node_of(*id)),
-                None => usable.len() >= pending_restore.nodes as usize,
+                Some(id) => survey.is_unresponsive_and_excluded(replica_node_id(*id)),
+                // `nodes` is the number of nodes that must run before one of them gets the group.
+                None => usable_nodes.len() >= pending_restore.nodes as usize,
             };
             // The newest directory has the groups that this round has assigned. The leader has group 0 for certain.
             let directory = router.directory();
             let load = |node: &u64| {
                 let groups = directory.groups.values().filter(|it| it.replica_on(*node).is_some());
-                (groups.count(), *node == router.node)
+                (groups.count(), *node == router.node_id)
             };
-            if let Some(node) = usable.iter().copied().min_by_key(load).filter(|_| needs_node) {
+            if let Some(node) = usable_nodes.iter().copied().min_by_key(load).filter(|_| needs_node)
+            {
                 let mut next = GroupRecord { replicas: Vec::new(), ..GroupRecord::clone(group) };
                 next.add_replica(node);
                 router.replace_group(*group_id, Some(group), next)?;
@@ -149,45 +168,46 @@ impl<'a> ReplicaAllocator<'a> {
         if survey.reports.get(&node).is_none_or(Result::is_err) {
             let has_majority = |leader: &ReplicaReport| {
                 let GroupMembership { voters, caught_up, .. } = &leader.members;
-                let others = voters.intersection(caught_up).filter(|id| node_of(**id) != node);
-                2 * others.count() > voters.len()
+                let other_caught_up_voters =
+                    voters.intersection(caught_up).filter(|id| replica_node_id(**id) != node);
+                2 * other_caught_up_voters.count() > voters.len()
             };
-            let is_needed = |(number, group): &(&u32, &Arc<GroupRecord>)| {
+            let needs_this_node = |(group_id, group): &(&u32, &Arc<GroupRecord>)| {
                 let has_data = group.is_founded && group.pending_restore().is_none();
-                has_data && !survey.leader(**number).is_some_and(has_majority)
+                has_data && !survey.leader_report(**group_id).is_some_and(has_majority)
             };
-            return match hosted_groups().find(is_needed) {
+            return match hosted_groups().find(needs_this_node) {
                 None => Ok(Vec::new()),
-                Some((number, _)) => Err(Error::new(
+                Some((group_id, _)) => Err(Error::new(
                     Code::PreconditionFailed,
                     format!(
-                        "node {node} has a replica of group {number}, which has no majority without it: start its nodes first. {}",
-                        lost_group_advice(*number)
+                        "node {node} has a replica of group {group_id}, which has no majority without it: start its nodes first. {}",
+                        lost_group_advice(*group_id)
                     ),
                 )),
             };
         }
         let layout = survey.layout();
-        let others = layout
+        let other_node_count = layout
             .nodes
             .iter()
-            .filter(|(number, other)| **number != node && other.keeps_replicas)
+            .filter(|(node_id, other)| **node_id != node && other.should_host_replicas)
             .count();
         let keeps_replica =
-            |group: &GroupRecord| group.replicas.iter().any(|id| node_of(*id) == node);
-        if let Some((number, group)) =
-            hosted_groups().find(|(_, group)| keeps_replica(group) && group.replicas.len() > others)
+            |group: &GroupRecord| group.replicas.iter().any(|id| replica_node_id(*id) == node);
+        if let Some((group_id, group)) = hosted_groups()
+            .find(|(_, group)| keeps_replica(group) && group.replicas.len() > other_node_count)
         {
             return Err(Error::new(
                 Code::PreconditionFailed,
                 format!(
-                    "group {number} has {} replicas, and only {others} nodes would be left for them: add a node first",
+                    "group {group_id} has {} replicas, and only {other_node_count} nodes would be left for them: add a node first",
                     group.replicas.len()
                 ),
             ));
         }
-        router.update_placement_goals(|goals| goals.leaving.extend([node]))?;
-        Ok(hosted_groups().map(|(number, _)| *number).collect())
+        router.update_placement_policy(|policy| policy.leaving.extend([node]))?;
+        Ok(hosted_groups().map(|(group_id, _)| *group_id).collect())
     }
 }
 
@@ -203,42 +223,47 @@ impl GroupRouter {
         if expected == Some(&next) {
             return Ok(());
         }
-        let op = AdminOp::begin(&self.root.shard)?;
+        let admin_op = AdminOp::begin(&self.group_zero_database.shard)?;
         let directory = self.directory();
-        let is_used = expected.is_none() && group_id <= directory.last_group_number;
-        if is_used || directory.groups.get(&group_id).map(|group| &**group) != expected {
+        let is_id_taken = expected.is_none() && group_id <= directory.last_group_number;
+        if is_id_taken || directory.groups.get(&group_id).map(|group| &**group) != expected {
             return Err(Error::new(
                 Code::Conflict,
                 format!("group {group_id} was changed meanwhile; try again"),
             ));
         }
-        DirectoryRecord::Group(group_id, next).commit(&op)
+        DirectoryRecord::Group(group_id, next).commit(&admin_op)
     }
 
     /// Changes the placement goals that operators have set. This node must lead group 0.
-    pub fn update_placement_goals(&self, change: impl Fn(&mut PlacementPolicy)) -> Result<()> {
-        let changed = || {
-            let before = self.directory().policy.clone();
-            let mut next = before.clone();
+    pub fn update_placement_policy(&self, change: impl Fn(&mut PlacementPolicy)) -> Result<()> {
+        let changed_policy = || {
+            let current_policy = self.directory().policy.clone();
+            let mut next = current_policy.clone();
             change(&mut next);
-            (next != before).then_some(next)
+            (next != current_policy).then_some(next)
         };
         // Most calls change nothing, and must not wait for other administrative operations.
-        if changed().is_none() {
+        if changed_policy().is_none() {
             return Ok(());
         }
-        let op = AdminOp::begin(&self.root.shard)?;
-        changed().map_or(Ok(()), |next| DirectoryRecord::Policy(next).commit(&op))
+        let admin_op = AdminOp::begin(&self.group_zero_database.shard)?;
+        changed_policy().map_or(Ok(()), |next| DirectoryRecord::Policy(next).commit(&admin_op))
     }
 }
 
 /// Returns the record of a group, updated with the progress that the survey shows.
-fn with_progress(survey: &ClusterSurvey, group_id: u32, group: &GroupRecord) -> GroupRecord {
+fn with_surveyed_progress(
+    survey: &ClusterSurvey,
+    group_id: u32,
+    group: &GroupRecord,
+) -> GroupRecord {
     let mut next = group.clone();
-    let leader = survey.leader(group_id);
+    let leader = survey.leader_report(group_id);
     next.is_founded |= leader.is_some();
-    let is_member = |id: &u64| survey.members.contains_key(&node_of(*id));
+    let is_member = |id: &u64| survey.may_host_replicas_by_node.contains_key(&replica_node_id(*id));
     if survey.has_desired_members(group_id) {
+        // These are the replicas that are removed as soon as all others vote.
         next.leaving.clear();
     } else if !next.is_founded && !next.replicas.iter().any(is_member) {
         // It has no data yet, so another node can begin it.
@@ -256,7 +281,7 @@ fn with_progress(survey: &ClusterSurvey, group_id: u32, group: &GroupRecord) -> 
 
 /// Changes the replicas of a group. A node whose earlier replica is still leaving gets a new one in a later round.
 fn apply_step(group: &mut GroupRecord, step: PlacementStep) {
-    if let Some(to) = step.target()
+    if let Some(to) = step.receiving_node()
         && group.replica_on(to).is_none()
     {
         group.add_replica(to);

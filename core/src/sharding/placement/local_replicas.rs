@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use blockdb_proto::cluster::Target;
 
-use crate::database::recovery::{SHARD_NUMBER, take_lock};
+use crate::database::recovery::{SHARD_NUMBER, acquire_folder_lock};
 use crate::database::{Database, Options};
 use crate::disk::if_exists::{if_exists, list_if_exists};
 use crate::erasure::erasure_file::AppliedErasures;
@@ -20,11 +20,11 @@ use crate::raft::Membership;
 use crate::raft::membership::{bootstrap, members, quorum_loss};
 use crate::raft::peer::{Recipient, identity_target};
 use crate::raft::state_transfer::copy_receiver::{self, ReceivingFolder, remove_contents};
-use crate::shard::log_generation::forced_recovery::begin_empty;
+use crate::shard::log_generation::forced_recovery::begin_empty_group;
 use crate::shard::member::ReplicaIdentity;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::directory::{GroupRecord, GroupRecoveryRecord, ReplicaId, ShardDirectory};
-use crate::sharding::recovery::erasures::RecoveryErasures;
+use crate::sharding::recovery::erasures::RecoveryErasureFile;
 use crate::sharding::rpc::router::GroupRouter;
 use crate::sharding::rpc::transport::{GroupChange, GroupMembership};
 
@@ -45,14 +45,16 @@ pub enum StartPrerequisite {
     /// Nothing.
     Nothing,
     /// A copy of the data of another replica.
-    Copy(Box<ReceivingFolder>, Target),
+    StateTransfer(Box<ReceivingFolder>, Target),
 }
 
 impl ReplicaFolder {
     /// The id of the replica whose data is in the folder, or was before an interrupted copy.
     pub(in crate::sharding) fn replica_id(&self) -> Result<Option<ReplicaId>> {
-        match bootstrap::is_member(&self.options, &self.dir)? {
-            true => Ok(Some(bootstrap::peer_client_addresses(&self.options, &self.dir)?.0.node)),
+        match bootstrap::is_cluster_folder(&self.options, &self.dir)? {
+            true => Ok(Some(
+                bootstrap::identity_and_peer_client_addresses(&self.options, &self.dir)?.0.node_id,
+            )),
             false => Ok(None),
         }
     }
@@ -64,11 +66,11 @@ impl ReplicaFolder {
         if list_if_exists(vfs, dir)?.is_empty() {
             return Ok(());
         }
-        let lock = take_lock(vfs, dir, true)?;
+        let lock = acquire_folder_lock(vfs, dir, true)?;
         // Without its restart point, what a crash leaves is not taken for a replica.
-        let restart = RestartPoint::path(dir, SHARD_NUMBER);
-        if if_exists(vfs.unlink(&restart)).during("remove", &restart)?.is_some() {
-            vfs.sync_dir(restart.parent().unwrap_or(dir)).during("remove", &restart)?;
+        let restart_path = RestartPoint::path(dir, SHARD_NUMBER);
+        if if_exists(vfs.unlink(&restart_path)).during("remove", &restart_path)?.is_some() {
+            vfs.sync_dir(restart_path.parent().unwrap_or(dir)).during("remove", &restart_path)?;
         }
         drop(lock);
         remove_contents(vfs, dir)?;
@@ -85,43 +87,52 @@ impl ReplicaFolder {
         on_erasures: &dyn Fn(&AppliedErasures),
     ) -> Result<StartPrerequisite> {
         let ReplicaFolder { group, dir, options } = self;
-        let identity = ReplicaIdentity { node: id, ..members::local_member(&router.root)?.0 };
+        let identity = ReplicaIdentity {
+            node_id: id,
+            ..members::local_member(&router.group_zero_database)?.0
+        };
         if self.replica_id()? != Some(id) {
             // Data is deleted or begun here, so an outdated directory is not enough.
             let directory = router.newest_directory()?;
             let group_record = directory
                 .groups
                 .get(group)
-                .filter(|group_record| group_record.replica_on(router.node) == Some(id));
+                .filter(|group_record| group_record.replica_on(router.node_id) == Some(id));
             let group_record = group_record.ok_or_else(|| {
                 Error::new(Code::Conflict, "the group does not want this replica any more")
             })?;
+            // A recovery continues the data of the replica `from` as the new replica `to`.
             let recovery = group_record.recovery.as_ref();
             if let Some(recovery) = recovery.filter(|it| it.to == id && it.from.is_some()) {
-                let applied = self.become_successor(&router.root, recovery, &directory)?;
+                let applied_erasures =
+                    self.become_successor(&router.group_zero_database, recovery, &directory)?;
                 if recovery.has_erasures {
-                    on_erasures(&applied);
+                    on_erasures(&applied_erasures);
                 }
                 return Ok(StartPrerequisite::Nothing);
             }
             self.delete()?;
+            // A group `is_founded` once its first replica has become its leader.
             if !group_record.is_founded {
                 let generation = recovery.map(|it| it.incarnation);
                 return self
-                    .bootstrap_group(&router.root, identity, generation)
+                    .bootstrap_group(&router.group_zero_database, identity, generation)
                     .map(|()| StartPrerequisite::Nothing);
             }
-        } else if copy_receiver::interrupted_copy(options, dir)?.is_none() {
+        } else if copy_receiver::interrupted_copy_identity_and_peers(options, dir)?.is_none() {
             return Ok(StartPrerequisite::Nothing);
         }
-        let target = identity_target(Recipient { node: identity, group: *group });
-        Ok(StartPrerequisite::Copy(Box::new(ReceivingFolder::without_data(dir, options)?), target))
+        let peer_target = identity_target(Recipient { node: identity, group: *group });
+        Ok(StartPrerequisite::StateTransfer(
+            Box::new(ReceivingFolder::for_empty_node(dir, options)?),
+            peer_target,
+        ))
     }
 
     /// Turns the replica from which a group is recovered into its successor, the only voter.
     fn become_successor(
         &self,
-        root: &Database,
+        group_zero_database: &Database,
         recovery: &GroupRecoveryRecord,
         directory: &ShardDirectory,
     ) -> Result<AppliedErasures> {
@@ -131,9 +142,12 @@ impl ReplicaFolder {
                 format!("{} lacks the data from which group {group} was recovered", dir.display());
             return Err(Error::new(Code::NotFound, detail));
         }
-        let (identity, addresses) = members::local_member(root)?;
-        let successor = (ReplicaIdentity { node: recovery.to, ..identity }, addresses);
-        let erasures = recovery.has_erasures.then(|| RecoveryErasures(root).read()).transpose()?;
+        let (identity, addresses) = members::local_member(group_zero_database)?;
+        let successor = (ReplicaIdentity { node_id: recovery.to, ..identity }, addresses);
+        let erasures = recovery
+            .has_erasures
+            .then(|| RecoveryErasureFile(group_zero_database).read())
+            .transpose()?;
         let generation = recovery.incarnation;
         let erasures = erasures.as_deref();
         quorum_loss::force_sole_voter(dir, options, successor, generation, directory, erasures)
@@ -142,21 +156,21 @@ impl ReplicaFolder {
     /// Creates the first replica of a group. It has a `generation` if it replaces a group that was given up.
     pub(in crate::sharding) fn bootstrap_group(
         &self,
-        root: &Database,
+        group_zero_database: &Database,
         identity: ReplicaIdentity,
         generation: Option<u64>,
     ) -> Result<()> {
         let ReplicaFolder { dir, options, .. } = self;
         let database = Database::open(dir, &options.clone().create(true))?;
-        generation.map_or(Ok(()), |generation| begin_empty(&database.shard, generation))?;
-        database.close_completely()?;
-        let (_, addresses) = members::local_member(root)?;
+        generation.map_or(Ok(()), |generation| begin_empty_group(&database.shard, generation))?;
+        database.close_with_all_ledgers_synced()?;
+        let (_, addresses) = members::local_member(group_zero_database)?;
         let members = Membership::new(
-            vec![BTreeSet::from([identity.node])],
-            BTreeMap::from([(identity.node, addresses)]),
+            vec![BTreeSet::from([identity.node_id])],
+            BTreeMap::from([(identity.node_id, addresses)]),
         );
         let members = members.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-        bootstrap::bootstrap_node(dir, options, identity.node, identity.group, &members)
+        bootstrap::bootstrap_node(dir, options, identity.node_id, identity.group_id, &members)
     }
 }
 
@@ -167,18 +181,18 @@ impl GroupRouter {
         directory
             .groups
             .iter()
-            .filter_map(|(group_id, group)| Some((*group_id, group.replica_on(self.node)?)))
+            .filter_map(|(group_id, group)| Some((*group_id, group.replica_on(self.node_id)?)))
             .collect()
     }
 
     /// Returns the folder of this node for a group. From now on, earlier versions refuse the node's folder.
     pub fn replica_folder(&self, group: u32) -> Result<ReplicaFolder> {
-        let shard = &self.root.shard;
+        let shard = &self.group_zero_database.shard;
         shard.sealer.add_group(&shard.env, group)?;
         Ok(ReplicaFolder {
             group,
-            dir: self.root.group_dir(group),
-            options: self.root.group_options(group)?,
+            dir: self.group_zero_database.group_dir(group),
+            options: self.group_zero_database.group_options(group)?,
         })
     }
 
@@ -188,7 +202,8 @@ impl GroupRouter {
         let folder = self.replica_folder(group)?;
         let directory = self.directory();
         // If the successor of a recovery fails, this folder may be all that is left.
-        let is_needed = |it: &GroupRecord| it.replica_on(self.node).is_some() || it.is_recovering();
+        let is_needed =
+            |it: &GroupRecord| it.replica_on(self.node_id).is_some() || it.is_recovering();
         let Some(group_record) = directory.groups.get(&group).filter(|it| !is_needed(it)) else {
             return Ok(false);
         };
@@ -206,7 +221,7 @@ impl GroupRouter {
         self.directory()
             .groups
             .get(&group)
-            .is_some_and(|desired| !replica.raft.members().is_exactly(&desired.replicas))
+            .is_some_and(|desired| !replica.raft.members().has_exactly_voters(&desired.replicas))
     }
 
     /// Takes one step towards the members that the directory wants for a group, if this node leads it. Returns whether
@@ -218,26 +233,26 @@ impl GroupRouter {
             return Ok(false);
         };
         let change_for = |desired: Option<&Arc<GroupRecord>>| {
-            next_change(desired?, replica.id, &replica.raft.members())
+            next_member_change(desired?, replica.id, &replica.raft.members())
         };
         if change_for(self.directory().groups.get(&group)).is_none() {
             return Ok(false);
         }
         // An earlier leader may have followed a newer record than this node has.
         let change = change_for(self.newest_directory()?.groups.get(&group));
-        change.map_or(Ok(false), |change| replica.raft.change(change).map(|()| true))
+        change.map_or(Ok(false), |change| replica.raft.apply_change(change).map(|()| true))
     }
 }
 
 /// Returns the next change of the members of a group that `leader_id` leads. A voter is only removed when all wanted
 /// replicas vote.
-fn next_change(
+fn next_member_change(
     desired: &GroupRecord,
     leader_id: ReplicaId,
     members: &GroupMembership,
 ) -> Option<GroupChange> {
-    let GroupMembership { voters, learners, caught_up, is_changing } = members;
-    if *is_changing {
+    let GroupMembership { voters, learners, caught_up, is_in_joint_config } = members;
+    if *is_in_joint_config {
         return Some(GroupChange::LeaveJointConfig);
     }
     let is_unwanted = |id: &&ReplicaId| !desired.replicas.contains(id);

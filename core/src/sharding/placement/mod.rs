@@ -3,10 +3,10 @@
 
 pub(super) mod admin_requests;
 pub(super) mod allocator;
+pub(super) mod collection_lookup;
 pub(super) mod collection_mover;
 pub mod local_replicas;
-pub(super) mod lookup;
 pub(super) mod move_backlog;
+pub(super) mod node_state_survey;
 pub mod plan;
 mod stray_copies;
-pub(super) mod survey;

@@ -3,7 +3,7 @@
 use crate::error::Result;
 
 /// Time between two measurements. It spans many blocks, so that a short burst of writes is not reported.
-const INTERVAL_US: u64 = 30_000_000;
+const MEASUREMENT_INTERVAL_US: u64 = 30_000_000;
 
 /// The leaves that the target of a move lacks.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl MoveBacklog {
     ) -> Result<Option<String>> {
         if self
             .last_measurement
-            .is_none_or(|(measured_at_us, _)| now_us >= measured_at_us + INTERVAL_US)
+            .is_none_or(|(measured_at_us, _)| now_us >= measured_at_us + MEASUREMENT_INTERVAL_US)
         {
             let missing_leaves = measure()?;
             let missing_before = self

@@ -24,7 +24,7 @@ pub struct LayoutNode {
     /// Its region, or an empty text.
     pub region: String,
     /// Whether it should have replicas.
-    pub keeps_replicas: bool,
+    pub should_host_replicas: bool,
     /// Whether it answers.
     pub is_responsive: bool,
     /// Whether it was prepared for maintenance.
@@ -32,7 +32,7 @@ pub struct LayoutNode {
     /// Whether its clock differs from those of most nodes.
     pub has_wrong_clock: bool,
     /// Whether it leads group 0.
-    pub leads_root: bool,
+    pub leads_group_zero: bool,
 }
 
 /// A group other than 0.
@@ -74,7 +74,7 @@ pub enum PlacementStep {
 
 impl PlacementStep {
     /// The node that gets a replica.
-    pub fn target(self) -> Option<u64> {
+    pub fn receiving_node(self) -> Option<u64> {
         match self {
             PlacementStep::Add(to) | PlacementStep::Move(_, to) => Some(to),
             PlacementStep::Remove(_) | PlacementStep::TransferLeadership(_) => None,
@@ -98,9 +98,9 @@ impl fmt::Display for PlacementStep {
 /// The replicas and leaders on one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct NodeLoad {
-    replicas: usize,
+    replica_count: usize,
     weight: u64,
-    led_groups: usize,
+    led_group_count: usize,
 }
 
 type NodeLoads = BTreeMap<u64, NodeLoad>;
@@ -115,22 +115,22 @@ impl ClusterLayout {
     /// The nodes that keep replicas and answer, with their numbers.
     pub(in crate::sharding) fn usable_nodes(&self) -> impl Iterator<Item = (u64, &LayoutNode)> {
         let nodes = self.nodes.iter().map(|(id, node)| (*id, node));
-        nodes.filter(|(_, node)| node.keeps_replicas && node.is_responsive)
+        nodes.filter(|(_, node)| node.should_host_replicas && node.is_responsive)
     }
 
-    /// Returns the steps that reach all aims, each with its group. Aim 3 only counts with `rebalance`.
-    pub fn plan(mut self, rebalance: bool) -> impl Iterator<Item = (u32, PlacementStep)> {
+    /// Returns the steps that reach all aims, each with its group. Aim 3 only counts with `should_rebalance`.
+    pub fn plan(mut self, should_rebalance: bool) -> impl Iterator<Item = (u32, PlacementStep)> {
         std::iter::from_fn(move || {
-            let (group, step) = self.next_step(rebalance)?;
+            let (group, step) = self.next_step(should_rebalance)?;
             self.apply(group, step);
             Some((group, step))
         })
     }
 
     /// Changes the layout as if the step was taken.
-    pub fn apply(&mut self, id: u32, step: PlacementStep) {
-        let Some(group) = self.groups.get_mut(&id) else { return };
-        group.nodes.extend(step.target());
+    pub fn apply(&mut self, group_id: u32, step: PlacementStep) {
+        let Some(group) = self.groups.get_mut(&group_id) else { return };
+        group.nodes.extend(step.receiving_node());
         if let PlacementStep::Remove(from) | PlacementStep::Move(from, _) = step {
             group.nodes.retain(|node| *node != from);
             group.leader = group.leader.and_then(|leader| {
@@ -142,14 +142,14 @@ impl ClusterLayout {
         }
     }
 
-    fn next_step(&self, rebalance: bool) -> Option<(u32, PlacementStep)> {
+    fn next_step(&self, should_rebalance: bool) -> Option<(u32, PlacementStep)> {
         let loads = self.node_loads();
         let first_step = |find: &dyn Fn(&LayoutGroup) -> Option<PlacementStep>| {
             self.groups.iter().find_map(|(id, group)| Some((*id, find(group)?)))
         };
         // The region of a node that does not answer is unknown.
         let are_regions_known =
-            self.nodes.values().all(|node| node.is_responsive || !node.keeps_replicas);
+            self.nodes.values().all(|node| node.is_responsive || !node.should_host_replicas);
         let if_regions_known =
             |is_enabled: bool, find: &dyn Fn(&LayoutGroup) -> Option<PlacementStep>| {
                 (are_regions_known && is_enabled).then(|| first_step(find))?
@@ -158,7 +158,9 @@ impl ClusterLayout {
             .or_else(|| {
                 if_regions_known(true, &|group| self.move_into_leader_region(group, &loads))
             })
-            .or_else(|| if_regions_known(rebalance, &|group| self.balance_replicas(group, &loads)))
+            .or_else(|| {
+                if_regions_known(should_rebalance, &|group| self.balance_replicas(group, &loads))
+            })
             .or_else(|| first_step(&|group| self.balance_leaders(group, &loads)))
     }
 
@@ -167,15 +169,21 @@ impl ClusterLayout {
             .nodes
             .iter()
             .map(|(id, node)| {
-                (*id, NodeLoad { led_groups: node.leads_root.into(), ..NodeLoad::default() })
+                (
+                    *id,
+                    NodeLoad {
+                        led_group_count: node.leads_group_zero.into(),
+                        ..NodeLoad::default()
+                    },
+                )
             })
             .collect();
         for group in self.groups.values() {
             for node in &group.nodes {
                 let load = loads.entry(*node).or_default();
-                load.replicas += 1;
+                load.replica_count += 1;
                 load.weight += group.weight();
-                load.led_groups += usize::from(group.leader == Some(*node));
+                load.led_group_count += usize::from(group.leader == Some(*node));
             }
         }
         loads
@@ -201,21 +209,21 @@ impl ClusterLayout {
         group: &LayoutGroup,
         loads: &NodeLoads,
         from: Option<u64>,
-        accepts: impl Fn(u64) -> bool,
+        is_acceptable_node: impl Fn(u64) -> bool,
     ) -> Option<u64> {
         let usable = self.usable_nodes().map(|(id, _)| id);
         let candidates = usable.filter(|node| {
-            !group.nodes.contains(node) && loads[node].replicas < REPLICAS_PER_NODE_MAX
+            !group.nodes.contains(node) && loads[node].replica_count < REPLICAS_PER_NODE_MAX
         });
         candidates
-            .filter(|node| accepts(*node))
+            .filter(|node| is_acceptable_node(*node))
             .min_by_key(|node| (self.replicas_in_region(group, *node, from), loads[node].weight))
     }
 
     /// Aim 1: moves a replica off a node that should have none, or adds a missing one.
     fn repair_replicas(&self, group: &LayoutGroup, loads: &NodeLoads) -> Option<PlacementStep> {
         let is_misplaced =
-            |node: &&u64| self.nodes.get(node).is_none_or(|node| !node.keeps_replicas);
+            |node: &&u64| self.nodes.get(node).is_none_or(|node| !node.should_host_replicas);
         let replace_step = group.nodes.iter().filter(is_misplaced).find_map(|&from| {
             match self.best_target(group, loads, Some(from), |_| true) {
                 Some(to) => Some(PlacementStep::Move(from, to)),
@@ -272,13 +280,13 @@ impl ClusterLayout {
         let may_lead = |node: &&u64| {
             self.nodes
                 .get(node)
-                .is_some_and(|it| it.is_responsive && it.keeps_replicas && !it.is_drained)
+                .is_some_and(|it| it.is_responsive && it.should_host_replicas && !it.is_drained)
         };
         let cost = |node: u64| {
             (
                 self.nodes.get(&node).is_some_and(|node| node.has_wrong_clock),
                 !self.is_in_leader_region(group, node),
-                loads[&node].led_groups + usize::from(node != leader),
+                loads[&node].led_group_count + usize::from(node != leader),
             )
         };
         let best = *group.nodes.iter().filter(may_lead).min_by_key(|node| cost(**node))?;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::collection::{CollectionStatus, Descriptor};
+use crate::collection::{CollectionDescriptor, CollectionStatus};
 use crate::error::Result;
 use crate::shard::Shard;
 use crate::shard::placement::move_steps::{MoveTarget, MoveToken};
@@ -11,9 +11,9 @@ use crate::shard::state::directory::{Placement, ShardDirectory};
 use crate::sharding::rpc::router::GroupRouter;
 
 impl GroupRouter {
-    /// Deletes such copies in the further groups that this node leads. Must be called every few seconds. After an
-    /// error, the next call tries again.
-    pub fn delete_stray_copies(self: &Arc<Self>) -> Result<()> {
+    /// Deletes such copies in the groups other than 0 that this node leads. Must be called every few seconds.
+    /// After an error, the next call tries again.
+    pub fn delete_stray_collection_copies(self: &Arc<Self>) -> Result<()> {
         let replicas = self.replicas();
         let shards = replicas.range(1..).map(|(_, replica)| &replica.database.shard);
         let led_shards = shards.filter(|shard| shard.is_leader());
@@ -22,14 +22,16 @@ impl GroupRouter {
 
     fn delete_strays_of(self: &Arc<Self>, shard: &Shard) -> Result<()> {
         let state = shard.snapshot();
-        let group = shard.env.group;
+        let group = shard.env.group_id;
         let local_directory = self.directory();
         let descriptors = state.collections.values().map(|view| &*view.descriptor);
         for descriptor in descriptors.filter(|it| is_stray(it, group, &local_directory)) {
-            // The state is older than this directory. A later move has a higher stamp, so this step cannot undo it.
+            // The state is older than this directory. A later move has a higher fencing token (`stamp`), so this step
+            // cannot undo it.
             let directory = self.newest_directory()?;
             if is_stray(descriptor, group, &directory) {
-                let stamp = self.highest_stamp(directory.placements.get(&descriptor.name));
+                let stamp = self.highest_fencing_token(directory.placements.get(&descriptor.name));
+                // `MoveTarget` runs the steps of a move in the group that receives the collection.
                 MoveTarget(shard).cancel(MoveToken { id: descriptor.id, stamp })?;
             }
         }
@@ -38,11 +40,12 @@ impl GroupRouter {
 }
 
 /// Whether a collection is arriving in `group`, although the directory does not send it there.
-fn is_stray(descriptor: &Descriptor, group: u32, directory: &ShardDirectory) -> bool {
+fn is_stray(descriptor: &CollectionDescriptor, group: u32, directory: &ShardDirectory) -> bool {
     let targets_group = |placement: &Placement| {
         placement.id == descriptor.id
+            // `moving` is the move that is under way, and `to` its target group.
             && placement.moving.map_or(placement.group, |it| it.to) == group
     };
-    descriptor.status == CollectionStatus::Arriving
+    descriptor.status == CollectionStatus::MovingIn
         && !directory.placements.get(&descriptor.name).is_some_and(targets_group)
 }

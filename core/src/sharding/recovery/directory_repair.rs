@@ -1,6 +1,7 @@
-//! Corrects a recovered directory by what the further groups have. The node that has continued group 0 may have missed
-//! that groups were added, and that collections were created, moved or dropped. `copy_choice.rs` decides which copies
-//! continue.
+//! Corrects a recovered directory by what the further groups have. The directory records which group has
+//! each collection. The node that has continued group 0 may have missed that groups were added, and that
+//! collections were created, moved or dropped. So several groups can have a copy of one collection, and
+//! `copy_choice.rs` decides which copies continue.
 //!
 //! This happens before a waiting group is recovered. So the directory is right when this group follows it
 //! (`reconcile.rs`).
@@ -20,56 +21,57 @@ use crate::shard::placement::move_steps::{MoveSource, MoveToken};
 use crate::shard::restart_point::{ParentDatabase, RestartPoint};
 use crate::shard::state::directory::{DirectoryRecord, GroupRecord, Placement};
 use crate::sharding::placement::admin_requests::REPLICAS_DEFAULT;
-use crate::sharding::placement::collection_mover::Resume;
-use crate::sharding::placement::survey::ClusterSurvey;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::placement::collection_mover::ResumeWritesCall;
+use crate::sharding::placement::node_state_survey::ClusterSurvey;
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::GroupRouter;
 
-messages! {
+define_rpc_messages! {
     /// Lists a group as waiting for its recovery, unless the directory has a record of it.
-    struct Enlist { group: u32, }
+    struct RegisterWaitingGroupCall as "Enlist" { group: u32, }
     /// Returns the copies that a running group has.
-    struct Copies {}
+    struct ListCollectionCopiesCall as "Copies" {}
     /// Deletes a copy, unless it has more than `records_max` records.
-    struct Abandon { order: MoveToken, records_max: u64, }
+    struct AbandonCopyCall as "Abandon" { token: MoveToken, records_max: u64, }
 }
 
-impl GroupCall for Enlist {
+impl GroupCall for RegisterWaitingGroupCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        let op = AdminOp::begin(context.shard())?;
+        let admin_op = AdminOp::begin(context.shard())?;
         let state = context.shard().snapshot();
         let key = DirectoryRecord::group_key(self.group);
-        if state.collections[&state.system_id].get(key.as_bytes(), None)?.is_some() {
+        if state.collections[&state.system_collection_id].get(key.as_bytes(), None)?.is_some() {
             return Ok(());
         }
         let replica_count = REPLICAS_DEFAULT;
+        // `wanted` is the replication factor. `is_founded` says that the group has had a leader, so it has data.
         let group = GroupRecord {
             wanted: replica_count,
             is_founded: true,
             is_waiting: true,
             ..GroupRecord::default()
         };
-        DirectoryRecord::Group(self.group, group).commit(&op)
+        DirectoryRecord::Group(self.group, group).commit(&admin_op)
     }
 }
 
-impl GroupCall for Copies {
+impl GroupCall for ListCollectionCopiesCall {
     type Reply = Vec<CollectionCopy>;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
         context.linearizable_read(|| {
-            Ok(CollectionCopy::list(context.shard().env.group, &context.shard().snapshot()))
+            Ok(CollectionCopy::list(context.shard().env.group_id, &context.shard().snapshot()))
         })
     }
 }
 
-impl GroupCall for Abandon {
+impl GroupCall for AbandonCopyCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        MoveSource(context.shard()).abandon(self.order, self.records_max)
+        MoveSource(context.shard()).abandon(self.token, self.records_max)
     }
 }
 
@@ -77,9 +79,9 @@ impl GroupRouter {
     /// Reports the groups of which this node has kept a replica, and which the recovered group 0 lacks. Must succeed
     /// once after each start.
     pub fn register_unknown_groups(self: &Arc<Self>) -> Result<()> {
-        let env = &self.root.shard.env;
-        let state = self.root.shard.snapshot();
-        if state.collections[&state.system_id].descriptor.recovered_seq.is_none() {
+        let env = &self.group_zero_database.shard.env;
+        let state = self.group_zero_database.shard.snapshot();
+        if state.collections[&state.system_collection_id].descriptor.recovery_leaf_seq.is_none() {
             return Ok(());
         }
         let vfs = &*env.host.vfs;
@@ -88,13 +90,15 @@ impl GroupRouter {
         let groups = folders.iter().filter_map(|it| it.name.parse::<u32>().ok());
         for group in groups.filter(|group| !directory.groups.contains_key(group)) {
             // The folder may have an incomplete copy, or a group of another database.
-            let expected_owner = Some(ParentDatabase { database_id: env.database_id, group });
-            let stored_restart =
-                RestartPoint::load(vfs, &self.root.group_dir(group), SHARD_NUMBER)?;
-            if stored_restart.is_some_and(|(_, restart)| {
-                restart.member.is_some() && restart.parent == expected_owner
+            let expected_parent =
+                Some(ParentDatabase { database_id: env.system_collection_id, group });
+            let stored_restart_point =
+                RestartPoint::load(vfs, &self.group_zero_database.group_dir(group), SHARD_NUMBER)?;
+            if stored_restart_point.is_some_and(|(_, restart_point)| {
+                restart_point.member_state.is_some()
+                    && restart_point.parent_database == expected_parent
             }) {
-                self.call(0, &Enlist { group })?;
+                self.call(0, &RegisterWaitingGroupCall { group })?;
             }
         }
         Ok(())
@@ -112,56 +116,64 @@ impl RecoveryPlan {
     ) -> Result<Vec<CopyChoice>> {
         let group = self.group;
         let directory = &survey.directory;
-        let generation = router.root.generation();
+        let restore_generation = router.group_zero_database.restore_generation();
         let placed_here =
             directory.placements.iter().filter(|(_, placement)| placement.group == group);
         let names = group_copies.iter().map(|it| &it.name).chain(placed_here.map(|(name, _)| name));
         let mut candidates: BTreeMap<String, Vec<CopyCandidate>> =
             names.map(|name| (name.clone(), Vec::new())).collect();
-        let mut add_and_choose =
-            |copies: Vec<CollectionCopy>, is_group_running: bool| -> Vec<CopyChoice> {
-                for copy in copies {
-                    if let Some(same_name) = candidates.get_mut(&copy.name) {
-                        same_name.push(CopyCandidate::new(copy, is_group_running, generation));
-                    }
+        let mut add_and_choose = |copies: Vec<CollectionCopy>,
+                                  is_group_running: bool|
+         -> Vec<CopyChoice> {
+            for copy in copies {
+                if let Some(same_name) = candidates.get_mut(&copy.name) {
+                    same_name.push(CopyCandidate::new(copy, is_group_running, restore_generation));
                 }
-                let choices = candidates.iter();
-                choices
-                    .map(|(name, all)| CopyChoice::new(name, directory.placements.get(name), all))
-                    .collect()
-            };
+            }
+            let choices = candidates.iter();
+            choices
+                .map(|(name, same_name_candidates)| {
+                    CopyChoice::new(name, directory.placements.get(name), same_name_candidates)
+                })
+                .collect()
+        };
 
         let mut waiting_copies = group_copies.to_vec();
         let mut running_groups = Vec::new();
-        for other in
-            directory.bootstrapped_groups().into_iter().skip(1).filter(|other| *other != group)
+        for other_group in directory
+            .bootstrapped_groups()
+            .into_iter()
+            .skip(1)
+            .filter(|other_group| *other_group != group)
         {
-            if directory.groups[&other].is_waiting {
-                let plan = Self::query_nodes(router, survey, other)?;
+            if directory.groups[&other_group].is_waiting {
+                let plan = Self::query_nodes(router, survey, other_group)?;
                 waiting_copies
                     .extend(plan.best_replica().into_iter().flat_map(|(_, it)| it.copies.clone()));
             } else {
-                running_groups.push(other);
+                running_groups.push(other_group);
             }
         }
         add_and_choose(waiting_copies, false);
-        let choices = add_and_choose(router.call(0, &Copies {})?, true);
+        let choices = add_and_choose(router.call(0, &ListCollectionCopiesCall {})?, true);
         // The groups that were just recovered may still be starting, so they are only asked if their copies can
         // matter.
         if choices.iter().all(CopyChoice::changes_nothing) {
             return Ok(choices);
         }
         let reason = "its collections must be compared with those of the waiting groups";
-        let copies =
-            router.call_all(&running_groups, &Copies {}).map_err(|error| error.note(reason))?;
+        let copies = router
+            .broadcast_to_leaders(&running_groups, &ListCollectionCopiesCall {})
+            .map_err(|error| error.note(reason))?;
         Ok(add_and_choose(copies.concat(), true))
     }
 }
 
 impl CopyChoice {
-    /// Carries out this choice. The waiting groups delete their copies when they are recovered. Without `accept_loss`,
-    /// this fails if a copy has got some since the choice. It can be repeated after a crash, with a new choice.
-    pub(super) fn execute(&self, router: &Arc<GroupRouter>, accept_loss: bool) -> Result<()> {
+    /// Carries out this choice. The waiting groups delete their copies when they are recovered. Without
+    /// `accepts_loss`, this fails if a copy has got new records since the choice. It can be repeated after a
+    /// crash, with a new choice.
+    pub(super) fn execute(&self, router: &Arc<GroupRouter>, accepts_loss: bool) -> Result<()> {
         let CopyChoice { name, placement: old_placement, .. } = self;
         let conflict_message =
             || format!("the group of collection {name:?} has changed meanwhile; try again");
@@ -174,21 +186,24 @@ impl CopyChoice {
             correct_placement(old_placement.as_ref(), next)?;
         }
         let placement = router.directory().placements.get(name).cloned();
-        let move_request =
-            |id: CollectionId| MoveToken { id, stamp: router.highest_stamp(placement.as_ref()) };
+        // The `stamp` of a token is a fencing token.
+        let move_token = |id: CollectionId| MoveToken {
+            id,
+            stamp: router.highest_fencing_token(placement.as_ref()),
+        };
         for DeletedCopy { candidate, .. } in
-            self.deleted.iter().filter(|it| it.candidate.is_group_running)
+            self.deleted_copies.iter().filter(|it| it.candidate.is_group_running)
         {
             let copy = &candidate.copy;
-            let records_max = if accept_loss { u64::MAX } else { copy.records };
-            let result =
-                router.call(copy.group, &Abandon { order: move_request(copy.id), records_max });
+            let records_max = if accepts_loss { u64::MAX } else { copy.record_count };
+            let result = router
+                .call(copy.group, &AbandonCopyCall { token: move_token(copy.id), records_max });
             let has_grown = result.as_ref().is_err_and(|it| it.code() == Code::PreconditionFailed);
             if let Some(placement) = placement.as_ref().filter(|_| has_grown) {
                 // The operator must be able to export the new records.
-                let earlier =
+                let previous_placement =
                     old_placement.clone().unwrap_or(Placement { group: 0, ..placement.clone() });
-                correct_placement(Some(placement), earlier)?;
+                correct_placement(Some(placement), previous_placement)?;
             }
             result?;
         }
@@ -197,16 +212,21 @@ impl CopyChoice {
         }
         // No mover ends a move that the new placement has replaced. Further groups delete their stray copies by
         // themselves.
-        let unfinished = old_placement.as_ref().filter(|it| it.moving.is_some_and(|it| it.to == 0));
-        let winner: BTreeSet<_> =
+        let unfinished_move =
+            old_placement.as_ref().filter(|it| it.moving.is_some_and(|it| it.to == 0));
+        let winner_group_and_id: BTreeSet<_> =
             self.winner.iter().map(|it| (it.copy.group, it.copy.id)).collect();
-        if let Some(arriving) = unfinished.filter(|it| !winner.contains(&(0, it.id))) {
-            router.call(0, &Abandon { order: move_request(arriving.id), records_max: u64::MAX })?;
+        if let Some(arriving) =
+            unfinished_move.filter(|it| !winner_group_and_id.contains(&(0, it.id)))
+        {
+            router.call(
+                0,
+                &AbandonCopyCall { token: move_token(arriving.id), records_max: u64::MAX },
+            )?;
         }
-        match self.winner.as_ref().filter(|it| it.is_group_running && it.copy.is_leaving) {
-            Some(winner) => {
-                router.call(winner.copy.group, &Resume { order: move_request(winner.copy.id) })
-            }
+        match self.winner.as_ref().filter(|it| it.is_group_running && it.copy.is_moving_out) {
+            Some(winner) => router
+                .call(winner.copy.group, &ResumeWritesCall { token: move_token(winner.copy.id) }),
             None => Ok(()),
         }
     }

@@ -8,27 +8,30 @@ use crate::error::{Code, Error, Result};
 use crate::shard::commit::admin_op::AdminOp;
 
 /// The record of the system collection with the file that the last such recovery was given.
-const KEY: &str = "recovery/erasures";
-const FIELD: &str = "text";
+const RECORD_KEY: &str = "recovery/erasures";
+const TEXT_FIELD: &str = "text";
 
 /// The file of erasures of a recovery, in this replica of group 0.
 #[derive(Debug)]
-pub struct RecoveryErasures<'a>(pub &'a Database);
+pub struct RecoveryErasureFile<'a>(pub &'a Database);
 
-impl RecoveryErasures<'_> {
+impl RecoveryErasureFile<'_> {
     /// Fails unless `text` is a file of erasures of this database.
     pub fn check(&self, text: &str) -> Result<()> {
-        ErasureFile::for_recovery(text, self.0.shard.env.database_id).map(drop)
+        ErasureFile::for_recovery(text, self.0.shard.env.system_collection_id).map(drop)
     }
 
     /// Records a file. This node must lead group 0.
-    pub(super) fn record(&self, text: &str) -> Result<()> {
+    pub(super) fn store_file(&self, text: &str) -> Result<()> {
         self.check(text)?;
-        let op = AdminOp::begin(&self.0.shard)?;
+        let admin_op = AdminOp::begin(&self.0.shard)?;
         if self.recorded_text()?.as_deref() == Some(text) {
             return Ok(());
         }
-        op.commit_system_record(KEY, &Document::from_value(&Object::from_iter([(FIELD, text)]))?)
+        admin_op.commit_system_record(
+            RECORD_KEY,
+            &Document::from_value(&Object::from_iter([(TEXT_FIELD, text)]))?,
+        )
     }
 
     /// Returns the recorded file.
@@ -40,8 +43,9 @@ impl RecoveryErasures<'_> {
 
     fn recorded_text(&self) -> Result<Option<String>> {
         let state = self.0.shard.snapshot();
-        let record = state.collections[&state.system_id].get(KEY.as_bytes(), None)?;
+        let record =
+            state.collections[&state.system_collection_id].get(RECORD_KEY.as_bytes(), None)?;
         let Some(body) = record.and_then(|leaf| leaf.body()) else { return Ok(None) };
-        Ok(Document::from_canonical(body)?.text(FIELD)?.map(str::to_owned))
+        Ok(Document::from_canonical(body)?.text(TEXT_FIELD)?.map(str::to_owned))
     }
 }

@@ -1,5 +1,5 @@
-//! Continues a further group that has lost half of its replicas or more for good, while the other groups go on. Only
-//! an operator orders this, because writes can be lost.
+//! Continues a group other than 0 (a *further* group) that has lost half of its replicas or more for good,
+//! while the other groups go on. Only an operator orders this, because writes can be lost.
 //!
 //! ```text
 //!   examine ──▶ the directory names one successor ──▶ its node makes it the only voter ──▶ reconcile ──▶ done
@@ -30,7 +30,7 @@ pub(super) mod reconcile;
 
 use std::sync::Arc;
 
-use self::erasures::RecoveryErasures;
+use self::erasures::RecoveryErasureFile;
 use self::loss_assessment::RecoveryPlan;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -42,23 +42,24 @@ use crate::sharding::rpc::router::GroupRouter;
 impl RecoveryPlan {
     /// Records that the group continues from its best replica. This node must lead group 0.
     ///
-    /// `accept_loss` is needed if the group has no replica, and begins again without collections, and if the recovery
+    /// `accepts_loss` is needed if the group has no replica, and begins again without collections, and if the recovery
     /// [deletes records](Self::deletes_records). `erasures` is a file of erasures, whose records the group erases
     /// again.
     pub fn execute(
         &self,
         router: &Arc<GroupRouter>,
-        accept_loss: bool,
+        accepts_loss: bool,
         erasures: Option<&str>,
     ) -> Result<()> {
-        let levels = &router.root.shard.env.feature_levels;
-        levels.check_survivors_support(FeatureLevel::Archives, "the recovery of a group")?;
+        let feature_levels = &router.group_zero_database.shard.env.feature_levels;
+        feature_levels
+            .check_responding_nodes_support(FeatureLevel::Archives, "the recovery of a group")?;
         let group_id = self.group;
         let best = self.best_replica();
         let refuse = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         // Choose the node that continues the group. The operator must have accepted any loss.
-        let node = match (best, accept_loss) {
-            (Some((node, _)), _) if accept_loss == self.deletes_records() => node,
+        let node = match (best, accepts_loss) {
+            (Some((node, _)), _) if accepts_loss == self.deletes_records() => node,
             (Some(_), false) => {
                 return refuse(format!(
                     "the recovery of group {group_id} would delete records that only one copy of a collection has: `blockdb cluster recover --group {group_id}` lists them. Export them, and then add --give-up --yes"
@@ -78,38 +79,48 @@ impl RecoveryPlan {
         };
         // Build the new record of the group, with one replica and a new generation.
         let best = best.map(|(_, best)| best);
+        // `leaving` lists the replicas that are about to be removed.
         let (replicas, leaving) = Default::default();
+        // A group that is not founded is bootstrapped anew, without collections.
         let is_founded = best.is_some();
         let old_record = GroupRecord::clone(&self.group_record);
-        let mut next =
+        // `is_waiting` says whether the group waits for its recovery.
+        let mut new_record =
             GroupRecord { replicas, leaving, is_founded, is_waiting: false, ..old_record };
-        // A recovered directory may lack the records that have added some of the replicas.
+        // A recovered directory may lack the records that have added some of the replicas. `assigned` counts the
+        // replica ids given out so far, and the high half of an id is its serial number.
         let survivors = || self.nodes.values().flatten();
-        next.assigned =
-            survivors().map(|it| (it.id >> 32) as u32 + 1).fold(next.assigned, u32::max);
-        next.add_replica(node);
+        new_record.assigned =
+            survivors().map(|it| (it.id >> 32) as u32 + 1).fold(new_record.assigned, u32::max);
+        new_record.add_replica(node);
         let directory = router.directory();
-        let used_generations = directory.generations().chain(survivors().map(|it| it.incarnation));
-        let used_generations = used_generations.chain([router.root.generation()]);
-        next.recovery = Some(GroupRecoveryRecord {
+        let used_generations =
+            directory.generations().chain(survivors().map(|it| it.log_generation));
+        let used_generations =
+            used_generations.chain([router.group_zero_database.restore_generation()]);
+        // `from` and `to` are the ids of the continued replica and of its successor. `term` and `entry` give its last
+        // Raft entry, and `incarnation` is the new log generation.
+        new_record.recovery = Some(GroupRecoveryRecord {
             node,
             kept_until: best.map(|best| Timestamp::from_micros(best.time_us).to_string()),
             from: best.map(|best| best.id),
-            to: next.replicas[0],
+            to: new_record.replicas[0],
             term: best.map_or(0, |best| best.term),
-            entry: best.map_or(0, |best| best.entry),
+            entry: best.map_or(0, |best| best.last_index),
             incarnation: next_generation(
                 used_generations,
-                router.root.shard.env.commit_clock.now_us(),
+                router.group_zero_database.shard.env.commit_clock.now_us(),
             ),
             has_erasures: erasures.is_some(),
             is_done: false,
         });
-        erasures.map_or(Ok(()), |text| RecoveryErasures(&router.root).record(text))?;
-        self.choices.iter().try_for_each(|choice| choice.execute(router, accept_loss))?;
+        erasures.map_or(Ok(()), |text| {
+            RecoveryErasureFile(&router.group_zero_database).store_file(text)
+        })?;
+        self.copy_choices.iter().try_for_each(|choice| choice.execute(router, accepts_loss))?;
         // The moves come before the group. Otherwise one could take a step with the successor, whose data may be
         // older.
         router.cancel_moves_of(group_id)?;
-        router.replace_group(group_id, Some(&self.group_record), next)
+        router.replace_group(group_id, Some(&self.group_record), new_record)
     }
 }

@@ -1,5 +1,6 @@
-//! Makes a recovered group and the directory agree. The successor may have missed that a collection has arrived or
-//! left, and a collection must never be in two groups. The directory is right, because `directory_repair.rs` has
+//! Makes a recovered group and the directory agree. The directory records which group has each collection.
+//! The replica that continues the group may have missed that a collection has arrived or left, and a
+//! collection must never be in two groups. The directory is right, because `directory_repair.rs` has
 //! corrected a recovered one:
 //! - The group deletes the collections that the directory places elsewhere.
 //! - The directory frees the names of those that the group lacks.
@@ -7,22 +8,22 @@
 use std::sync::Arc;
 
 use super::loss_assessment::move_involves_group;
-use crate::collection::name::is_reserved;
+use crate::collection::name::is_reserved_name;
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
 use crate::shard::placement::move_steps::{MoveSource, MoveToken};
 use crate::shard::state::directory::{
     CollectionMove, GroupRecord, GroupRecoveryRecord, MovePhase, Placement,
 };
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::GroupRouter;
 
-messages! {
+define_rpc_messages! {
     /// Lets the group follow the directory. Returns its collections.
-    struct Reconcile {}
+    struct ReconcileGroupCall as "Reconcile" {}
 }
 
-impl GroupCall for Reconcile {
+impl GroupCall for ReconcileGroupCall {
     type Reply = Vec<CollectionId>;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
@@ -30,7 +31,7 @@ impl GroupCall for Reconcile {
         // recovery.
         let state = context.linearizable_read(|| Ok(context.shard().snapshot()))?;
         let directory = context.router.newest_directory()?;
-        let group = context.shard().env.group;
+        let group = context.shard().env.group_id;
         if !directory.groups.get(&group).is_some_and(|it| it.is_recovering()) {
             return Err(Error::new(
                 Code::Conflict,
@@ -41,29 +42,32 @@ impl GroupCall for Reconcile {
         for (id, view) in state.collections.iter() {
             let name = &view.descriptor.name;
             let status = view.descriptor.status;
-            let is_usable = matches!(
+            let is_live_or_moving = matches!(
                 status,
-                CollectionStatus::Live | CollectionStatus::Leaving | CollectionStatus::Arriving
+                CollectionStatus::Live | CollectionStatus::MovingOut | CollectionStatus::MovingIn
             );
-            if !is_usable || is_reserved(name) {
+            if !is_live_or_moving || is_reserved_name(name) {
                 continue;
             }
             let placement = directory.placements.get(name);
-            let move_request =
-                MoveToken { id: *id, stamp: context.router.highest_stamp(placement) };
+            // `stamp` is a fencing token: a group refuses steps with a lower one than it has seen.
+            let token =
+                MoveToken { id: *id, stamp: context.router.highest_fencing_token(placement) };
             match (
                 placement.is_some_and(|placement| (placement.id, placement.group) == (*id, group)),
                 status,
             ) {
                 (true, CollectionStatus::Live) => {}
-                (true, CollectionStatus::Leaving) => source.resume(move_request)?,
-                _ => source.abandon(move_request, u64::MAX)?,
+                (true, CollectionStatus::MovingOut) => source.resume(token)?,
+                _ => source.abandon(token, u64::MAX)?,
             }
         }
         let state = context.linearizable_read(|| Ok(context.shard().snapshot()))?;
-        let hosted =
-            state.collections.iter().filter(|(_, view)| view.descriptor.status.is_owned_here());
-        Ok(hosted.map(|(id, _)| *id).collect())
+        let hosted_collections = state
+            .collections
+            .iter()
+            .filter(|(_, view)| view.descriptor.status.is_owned_by_this_group());
+        Ok(hosted_collections.map(|(id, _)| *id).collect())
     }
 }
 
@@ -71,6 +75,7 @@ impl GroupRouter {
     /// Takes the next steps of all recoveries. This node must lead group 0. After an error, the next call tries again.
     pub fn finish_recoveries(self: &Arc<Self>) -> Result<()> {
         let directory = self.directory();
+        // `is_founded` says that the first replica of the group has become a leader.
         let recovering =
             directory.groups.iter().filter(|(_, it)| it.is_recovering() && it.is_founded);
         recovering
@@ -85,15 +90,21 @@ impl GroupRouter {
             move_involves_group(placement, group_id)
                 || placement.moving.is_some_and(|it| it.to == group_id)
         };
+        // `is_waiting` says that the recovery of the group has not begun.
         if group.is_waiting
-            || directory.moving.iter().any(|name| has_pending_move(&directory.placements[name]))
+            || directory
+                .moving_collections
+                .iter()
+                .any(|name| has_pending_move(&directory.placements[name]))
         {
             return Ok(());
         }
-        let hosted: std::collections::BTreeSet<_> =
-            self.try_call(group_id, &Reconcile {})?.into_iter().collect();
+        let hosted_ids: std::collections::BTreeSet<_> = self
+            .call_without_election_wait(group_id, &ReconcileGroupCall {})?
+            .into_iter()
+            .collect();
         for (name, placement) in &directory.placements {
-            let is_lost = placement.group == group_id && !hosted.contains(&placement.id);
+            let is_lost = placement.group == group_id && !hosted_ids.contains(&placement.id);
             let freed_placement = || Placement { group: 0, ..placement.clone() };
             if is_lost && !self.replace_placement(name, Some(placement), freed_placement())? {
                 return Ok(());
@@ -107,9 +118,10 @@ impl GroupRouter {
     pub(super) fn cancel_moves_of(&self, group: u32) -> Result<()> {
         let directory = self.directory();
         for (name, placement) in
-            directory.moving.iter().map(|name| (name, &directory.placements[name]))
+            directory.moving_collections.iter().map(|name| (name, &directory.placements[name]))
         {
             let moving = placement.moving.filter(|_| move_involves_group(placement, group));
+            // A move is withdrawn before its source has stopped the writes, and cancelled after that.
             let cancelled = moving.and_then(|moving| match moving.phase {
                 MovePhase::Copying => {
                     Some(CollectionMove { phase: MovePhase::Withdrawing, ..moving })

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::router::{GroupRouter, HostedReplica};
 use super::wire::{decode, encode, unreadable_message_error};
 use crate::database::Database;
-use crate::disk::fields::Field;
+use crate::disk::fields::BinaryField;
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::epoch::WritePermit;
@@ -18,7 +18,7 @@ use crate::sharding::fan_out::{
     scatter_gather, tenant_usage, timestamps,
 };
 use crate::sharding::healing;
-use crate::sharding::placement::{collection_mover, lookup, survey};
+use crate::sharding::placement::{collection_lookup, collection_mover, node_state_survey};
 use crate::sharding::recovery::{directory_repair, loss_assessment, reconcile};
 use crate::sharding::transactions::{branch_calls, consistent_snapshot, in_doubt, request_outcome};
 
@@ -31,8 +31,8 @@ pub const LONG_CALL_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Responses with many records or descriptions end after this size.
 pub const RESPONSE_PAGE_BYTES: usize = 1 << 20;
 
-/// A struct that [`messages`] has declared.
-pub trait NamedMessage: Field {
+/// A struct that [`define_rpc_messages`] has declared.
+pub trait NamedMessage: BinaryField {
     /// Its name in messages.
     const NAME: &'static str;
 }
@@ -40,7 +40,7 @@ pub trait NamedMessage: Field {
 /// A call to a replica.
 pub trait GroupCall: NamedMessage {
     /// The response.
-    type Reply: Field;
+    type Reply: BinaryField;
     /// Whether only the leader answers.
     const NEEDS_LEADER: bool = true;
     /// Time limit for the response.
@@ -55,29 +55,35 @@ pub trait GroupCall: NamedMessage {
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply>;
 }
 
-/// Declares structs that are sent between nodes. The name of a struct is part of the protocol.
-macro_rules! messages {
-    ($($(#[$about:meta])* struct $name:ident { $($(#[$of_field:meta])* $field:ident: $type:ty,)* })*) => {$(
-        $(#[$about])*
+/// Declares structs that are sent between nodes. Each is sent under its name, which is therefore part of the protocol.
+/// `struct Name as "Other"` sends it under another name, so that a struct can be renamed.
+macro_rules! define_rpc_messages {
+    ($(
+        $(#[$attribute:meta])*
+        struct $name:ident $(as $wire_name:literal)? {
+            $($(#[$field_attribute:meta])* $field:ident: $type:ty,)*
+        }
+    )*) => {$(
+        $(#[$attribute])*
         #[derive(Clone, Debug)]
-        pub struct $name { $($(#[$of_field])* pub $field: $type,)* }
+        pub struct $name { $($(#[$field_attribute])* pub $field: $type,)* }
 
-        impl $crate::disk::fields::Field for $name {
-            fn put(&self, _out: &mut Vec<u8>) {
-                $($crate::disk::fields::Field::put(&self.$field, _out);)*
+        impl $crate::disk::fields::BinaryField for $name {
+            fn encode_to(&self, _out: &mut Vec<u8>) {
+                $($crate::disk::fields::BinaryField::encode_to(&self.$field, _out);)*
             }
 
-            fn take(_from: &mut &[u8]) -> Option<Self> {
-                Some(Self { $($field: $crate::disk::fields::Field::take(_from)?),* })
+            fn decode_from(_from: &mut &[u8]) -> Option<Self> {
+                Some(Self { $($field: $crate::disk::fields::BinaryField::decode_from(_from)?),* })
             }
         }
 
         impl $crate::sharding::rpc::calls::NamedMessage for $name {
-            const NAME: &'static str = stringify!($name);
+            const NAME: &'static str = [$($wire_name,)? stringify!($name)][0];
         }
     )*};
 }
-pub(in crate::sharding) use messages;
+pub(in crate::sharding) use define_rpc_messages;
 
 /// The replica that answers a call.
 pub struct CallContext<'a> {
@@ -103,7 +109,7 @@ impl CallContext<'_> {
 
     /// Runs `read` on the newest data of the group.
     pub fn linearizable_read<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.replica.raft.catch_up()?;
+        self.replica.raft.wait_for_announced_commit()?;
         let result = read();
         self.confirm_leadership()?;
         result
@@ -113,12 +119,22 @@ impl CallContext<'_> {
 /// Whether a call with this name can wait for a lock. A node must limit these, so that it has threads for the calls
 /// that release locks.
 pub fn may_wait_for_lock(name: &str) -> bool {
-    use crate::sharding::fan_out::scatter_gather::{Get, Perform};
-    use crate::sharding::transactions::branch_calls::{Count, Read, Search, Write};
-    use crate::sharding::transactions::request_outcome::Run;
-    [Count::NAME, Read::NAME, Search::NAME, Write::NAME, Get::NAME, Perform::NAME, Run::NAME]
-        .contains(&name)
-        || name == erasure_confirmation::HasRemoved::NAME
+    use crate::sharding::fan_out::scatter_gather::{GetRecordCall, PerformOperationCall};
+    use crate::sharding::transactions::branch_calls::{
+        BranchCountCall, BranchReadCall, BranchSearchCall, BranchWriteCall,
+    };
+    use crate::sharding::transactions::request_outcome::RunOperationsCall;
+    [
+        BranchCountCall::NAME,
+        BranchReadCall::NAME,
+        BranchSearchCall::NAME,
+        BranchWriteCall::NAME,
+        GetRecordCall::NAME,
+        PerformOperationCall::NAME,
+        RunOperationsCall::NAME,
+    ]
+    .contains(&name)
+        || name == erasure_confirmation::ConfirmRemovalCall::NAME
 }
 
 impl GroupRouter {
@@ -131,7 +147,7 @@ impl GroupRouter {
         let replica = self.replica(group).ok_or_else(|| {
             Error::new(
                 Code::NotLeader,
-                format!("node {} has no replica of group {group}", self.node),
+                format!("node {} has no replica of group {group}", self.node_id),
             )
         })?;
         let shard = &replica.database.shard;
@@ -139,7 +155,7 @@ impl GroupRouter {
         call.handle(&CallContext { router: self, replica: &replica, permit }).map_err(|error| {
             match error.code() {
                 // The collection is in another group. The caller asks the directory, as for one that does not exist.
-                Code::NotLeader if crate::shard::state::is_other_group(&error) => {
+                Code::NotLeader if crate::shard::state::is_other_group_error(&error) => {
                     Error::new(Code::CollectionNotFound, error.detail())
                 }
                 // The replica is being stopped.
@@ -151,7 +167,7 @@ impl GroupRouter {
 
     /// Answers a [`GroupMessage`](crate::sharding::GroupMessage).
     pub fn dispatch(self: &Arc<Self>, group: u32, name: &str, body: &[u8]) -> Result<Bytes> {
-        macro_rules! one_of {
+        macro_rules! dispatch_calls {
             ($($module:ident { $($call:ident)* })*) => {
                 match name {
                     $($(<$module::$call as NamedMessage>::NAME => {
@@ -162,29 +178,29 @@ impl GroupRouter {
                 }
             };
         }
-        one_of! {
-            admin_token { CreateAdministrator }
-            directory_repair { Enlist Copies Abandon }
-            archive { DescribeArchive UsedShelves CheckObjects }
-            backup { EndBlocks Refer }
-            branch_calls { Write Read Search Count More Journals Check Prepare Confirm Commit End Keep }
-            consistent_snapshot { Hold Snap Release }
-            feed { LastTime Events CheckCursor }
-            scatter_gather { Perform List HasLog Get }
-            healing { Announce IsWhole }
-            loss_assessment { Examine }
-            purge { PurgeDropped }
-            reconcile { Reconcile }
-            collection_mover { Describe Size Leaves Expect HasNoTrace Pull Stop Adopt Withdraw Resume Forget }
-            request_outcome { Run Outcome }
-            lookup { Version Locate Reach IsDropped }
-            erasure_confirmation { HasRemoved }
-            restore { Restored }
-            direct_backup { CompareLogs SendPieces SendCopies }
-            in_doubt { Decide Resolve }
-            survey { Report HandOver }
-            timestamps { RecordTimestamp }
-            tenant_usage { Usages }
+        dispatch_calls! {
+            admin_token { CreateAdministratorCall }
+            directory_repair { RegisterWaitingGroupCall ListCollectionCopiesCall AbandonCopyCall }
+            archive { DescribeArchiveCall ListArchivePrefixesCall CheckArchiveObjectsCall }
+            backup { SealForBackupCall GetSegmentReferenceCall }
+            branch_calls { BranchWriteCall BranchReadCall BranchSearchCall BranchCountCall NextPageCall SetJournalsCall CheckBranchCall PrepareBranchCall ConfirmReadsCall CommitBranchCall RollbackBranchCall HeartbeatCall }
+            consistent_snapshot { HoldCommitsCall BeginSnapshotReadCall ReleaseHoldCall }
+            feed { GetLastCommitTimeCall FetchEventsCall ResolveCursorCall }
+            scatter_gather { PerformOperationCall ListCollectionsCall HasLogCall GetRecordCall }
+            healing { AnnounceMaintenanceCall IsFullReplicaCall }
+            loss_assessment { ExamineSurvivorCall }
+            purge { PurgeDroppedCall }
+            reconcile { ReconcileGroupCall }
+            collection_mover { GetDescriptorCall GetLeafCountCall ReadLeavesCall PrepareMoveTargetCall ConfirmFilesDeletedCall PullBlocksCall StopWritesCall AdoptCollectionCall CancelMoveCall ResumeWritesCall DeleteFromSourceCall }
+            request_outcome { RunOperationsCall RequestOutcomeCall }
+            collection_lookup { GetAppliedIndexCall LocateCollectionCall AwaitAppliedIndexCall IsDroppedCall }
+            erasure_confirmation { ConfirmRemovalCall }
+            restore { MarkRestoredCall }
+            direct_backup { CompareLogsCall UploadPiecesCall UploadWithArchiveCopiesCall }
+            in_doubt { RequestDecisionCall ResolveTxnsCall }
+            node_state_survey { ReportNodeStateCall TransferLeadershipCall }
+            timestamps { RecordTimestampCall }
+            tenant_usage { GetTenantUsageCall }
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::backup::direct::BackupBucket;
-use crate::disk::fields::fields;
+use crate::disk::fields::impl_binary_field;
 use crate::error::Result;
 use crate::shard::epoch::WritePermit;
 use crate::shard::state::directory::ReplicaId;
@@ -22,7 +22,7 @@ pub struct GroupMessage {
     /// Its group.
     pub group: u32,
     /// The name of the call.
-    pub name: &'static str,
+    pub call_name: &'static str,
     /// The arguments.
     pub body: Bytes,
     /// Time limit for the response.
@@ -44,19 +44,19 @@ pub struct NodeSelfReport {
 
 /// The network between the nodes.
 pub trait GroupTransport: Debug + Send + Sync {
-    /// Passes each message to [`GroupRouter::dispatch`](crate::sharding::GroupRouter::dispatch) of its node, at most
-    /// once and all at the same time. Returns the answers in the same order. The error is `not_leader` if a message
-    /// was certainly not delivered, and `unavailable` if that is unknown.
+    /// Passes each message to [`GroupRouter::dispatch`](crate::sharding::GroupRouter::dispatch) of its node, at
+    /// most once and all at the same time. Returns the answers in the same order. The error is `not_leader` if a
+    /// message was certainly not delivered, and `unavailable` if that is unknown.
     fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>>;
 
     /// Sends a message without waiting for anything. It can get lost.
     fn send_one_way(&self, message: GroupMessage);
 
     /// Blocks the calling thread.
-    fn sleep(&self, time: Duration);
+    fn sleep(&self, duration: Duration);
 
     /// The nodes of the cluster, each with whether it may have replicas of other groups than 0.
-    fn nodes(&self) -> Result<BTreeMap<u64, bool>>;
+    fn nodes_with_hosting_flag(&self) -> Result<BTreeMap<u64, bool>>;
 
     /// The nodes whose clocks are known to be wrong.
     fn nodes_with_clock_skew(&self) -> BTreeSet<u64>;
@@ -78,7 +78,7 @@ pub struct GroupMembership {
     /// The replicas that have almost all entries. Only the leader knows them.
     pub caught_up: BTreeSet<ReplicaId>,
     /// Whether a change of the voters has begun and not ended.
-    pub is_changing: bool,
+    pub is_in_joint_config: bool,
 }
 
 impl GroupMembership {
@@ -88,16 +88,16 @@ impl GroupMembership {
     }
 
     /// Whether exactly these replicas are members, and all of them vote.
-    pub fn is_exactly(&self, replicas: &[ReplicaId]) -> bool {
+    pub fn has_exactly_voters(&self, replicas: &[ReplicaId]) -> bool {
         self.learners.is_empty()
-            && !self.is_changing
+            && !self.is_in_joint_config
             && self.voters == replicas.iter().copied().collect()
     }
 }
 
-fields! {
+impl_binary_field! {
     NodeSelfReport { region, is_drained, problems }
-    GroupMembership { voters, learners, caught_up, is_changing }
+    GroupMembership { voters, learners, caught_up, is_in_joint_config }
 }
 
 /// A change of a Raft group.
@@ -123,7 +123,7 @@ pub trait RaftGroup: Send + Sync {
     fn leader(&self) -> Option<ReplicaId>;
 
     /// Waits until this leader has applied everything that other replicas may have shown to clients.
-    fn catch_up(&self) -> Result<()>;
+    fn wait_for_announced_commit(&self) -> Result<()>;
 
     /// Confirms that this replica has led since it gave `permit`. Fails with `not_leader` otherwise.
     fn confirm_leadership(&self, permit: WritePermit) -> Result<()>;
@@ -132,5 +132,5 @@ pub trait RaftGroup: Send + Sync {
     fn members(&self) -> GroupMembership;
 
     /// Changes the group. This replica must lead.
-    fn change(&self, change: GroupChange) -> Result<()>;
+    fn apply_change(&self, change: GroupChange) -> Result<()>;
 }

@@ -11,7 +11,7 @@ use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::api::{OperationResult, OperationResults};
-use crate::disk::fields::{Field, fields};
+use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::shard::commit::committer::CommitOutcome;
@@ -19,15 +19,17 @@ use crate::shard::prepared::{PrepareParams, PreparedInfo};
 use crate::transaction::TransactionOptions;
 
 /// Encodes a value.
-pub fn encode(value: &impl Field) -> Bytes {
+pub fn encode(value: &impl BinaryField) -> Bytes {
     let mut bytes = Vec::new();
-    value.put(&mut bytes);
+    value.encode_to(&mut bytes);
     bytes.into()
 }
 
 /// Decodes the arguments or the response of the call `name`.
-pub fn decode<T: Field>(name: &str, mut bytes: &[u8]) -> Result<T> {
-    T::take(&mut bytes).filter(|_| bytes.is_empty()).ok_or_else(|| unreadable_message_error(name))
+pub fn decode<T: BinaryField>(name: &str, mut bytes: &[u8]) -> Result<T> {
+    T::decode_from(&mut bytes)
+        .filter(|_| bytes.is_empty())
+        .ok_or_else(|| unreadable_message_error(name))
 }
 
 /// The error for a message that this node does not understand.
@@ -48,71 +50,71 @@ pub fn from_json<T: DeserializeOwned>(json: &str) -> Result<T> {
         .map_err(|error| unreadable_message_error("report").note(error.to_string()))
 }
 
-fields! {
+impl_binary_field! {
     Record { collection, key, seq, revision, timestamp, schema, transaction, actor, document }
-    RequestId { lane, number, keep_seconds, digest, wait_ms }
+    RequestId { lane, number, keep_seconds, content_hash, wait_ms }
     WrittenInfo { collection, key, seq, revision }
     CommitInfo { transaction, timestamp, records }
     OperationResults { transaction, timestamp, results }
     TransactionOptions { read_only, timeout_ms, lock_timeout_ms }
     CommitOutcome { time_us, first_seqs }
-    PrepareParams { txn, attempt, primary, local_shard, participants }
+    PrepareParams { txn, attempt, primary_shard, local_shard, participants }
     PreparedInfo { params, prepared_at_us, digest }
     TenantUsage { collections, records, bytes }
 }
 
-impl Field for () {
-    fn put(&self, _: &mut Vec<u8>) {}
+impl BinaryField for () {
+    fn encode_to(&self, _: &mut Vec<u8>) {}
 
-    fn take(_: &mut &[u8]) -> Option<Self> {
+    fn decode_from(_: &mut &[u8]) -> Option<Self> {
         Some(())
     }
 }
 
 /// Nodes trust each other, so documents are not checked again.
-impl Field for Document {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.clone().into_bytes().put(out);
+impl BinaryField for Document {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.clone().into_bytes().encode_to(out);
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        Field::take(from).map(Document::from_trusted)
-    }
-}
-
-impl Field for Timestamp {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.micros().put(out);
-    }
-
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        Field::take(from).map(Timestamp::from_micros)
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        BinaryField::decode_from(from).map(Document::from_trusted)
     }
 }
 
-impl Field for BTreeSet<u64> {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.iter().copied().collect::<Vec<u64>>().put(out);
+impl BinaryField for Timestamp {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.micros().encode_to(out);
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        <Vec<u64> as Field>::take(from).map(BTreeSet::from_iter)
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        BinaryField::decode_from(from).map(Timestamp::from_micros)
     }
 }
 
-impl Field for OperationResult {
-    fn put(&self, out: &mut Vec<u8>) {
-        matches!(self, OperationResult::Written(_)).put(out);
+impl BinaryField for BTreeSet<u64> {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.iter().copied().collect::<Vec<u64>>().encode_to(out);
+    }
+
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        <Vec<u64> as BinaryField>::decode_from(from).map(BTreeSet::from_iter)
+    }
+}
+
+impl BinaryField for OperationResult {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        matches!(self, OperationResult::Written(_)).encode_to(out);
         match self {
-            OperationResult::Written(written) => written.put(out),
-            OperationResult::Read(record) => record.put(out),
+            OperationResult::Written(written) => written.encode_to(out),
+            OperationResult::Read(record) => record.encode_to(out),
         }
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        match bool::take(from)? {
-            true => Field::take(from).map(OperationResult::Written),
-            false => Field::take(from).map(OperationResult::Read),
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        match bool::decode_from(from)? {
+            true => BinaryField::decode_from(from).map(OperationResult::Written),
+            false => BinaryField::decode_from(from).map(OperationResult::Read),
         }
     }
 }

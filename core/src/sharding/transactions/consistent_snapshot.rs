@@ -14,30 +14,30 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::branch_calls::End;
+use super::branch_calls::RollbackBranchCall;
 use crate::embedded::transaction::EmbeddedSession;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::shard::prepared::TxnId;
 use crate::shard::state::directory::ShardDirectory;
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
-use crate::sharding::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT, is_unknown};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
+use crate::sharding::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT, is_outcome_unknown};
 use crate::transaction::TransactionOptions;
 
 /// The longest time for which the last group holds commits back for one snapshot.
-pub const COMMIT_HOLD_TIME: Duration = Duration::from_secs(1);
+pub const SNAPSHOT_COMMIT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The groups take step 1 one after the other. So each holds commits back this much longer than the next one.
 const HOLD_PER_GROUP: Duration = Duration::from_millis(100);
 /// How long snapshots are tried. A transaction whose coordinator is lost stays prepared for some seconds.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-messages! {
-    /// Takes step 1 for the snapshot with the id `cut`. `later` is the number of groups that take it afterwards.
-    struct Hold { cut: TxnId, later: u32, }
+define_rpc_messages! {
+    /// Takes step 1 for the snapshot with the id `snapshot_id`. `later_group_count` is the number of groups that take it afterwards.
+    struct HoldCommitsCall as "Hold" { snapshot_id: TxnId, later_group_count: u32, }
     /// Takes step 2 for a read-only transaction, whose id is that of the snapshot.
-    struct Snap { cut: TxnId, options: TransactionOptions, }
+    struct BeginSnapshotReadCall as "Snap" { snapshot_id: TxnId, options: TransactionOptions, }
     /// Cancels a snapshot.
-    struct Release { cut: TxnId, }
+    struct ReleaseHoldCall as "Release" { snapshot_id: TxnId, }
 }
 
 fn hold_timeout_error() -> Error {
@@ -47,65 +47,81 @@ fn hold_timeout_error() -> Error {
     )
 }
 
-impl GroupCall for Hold {
+impl GroupCall for HoldCommitsCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        let branches = &context.replica.branches;
-        let hold_us = (COMMIT_HOLD_TIME + HOLD_PER_GROUP * self.later).as_micros() as u64;
-        let hold =
-            || branches.try_hold_commits(self.cut, context.router.now_us(), hold_us).then_some(());
-        context.router.poll_until(COMMIT_HOLD_TIME / 2, hold).ok_or_else(hold_timeout_error)?;
-        // In this order, because a branch is prepared before it ends.
-        let is_drained = || {
-            bug!("cut_without_hold")
-                || (!branches.has_checked_branch() && !context.shard().participant().has_prepared())
+        // A branch is the part that a transaction over several groups has in this group.
+        let branches = &context.replica.open_txn_branches;
+        let hold_us = (SNAPSHOT_COMMIT_DELAY_MAX + HOLD_PER_GROUP * self.later_group_count)
+            .as_micros() as u64;
+        let try_hold = || {
+            branches
+                .try_hold_commits(self.snapshot_id, context.router.now_us(), hold_us)
+                .then_some(())
         };
         context
             .router
-            .poll_until(COMMIT_HOLD_TIME / 2, || is_drained().then_some(()))
+            .poll_until(SNAPSHOT_COMMIT_DELAY_MAX / 2, try_hold)
             .ok_or_else(hold_timeout_error)?;
-        branches.mark_drained(self.cut, context.permit);
+        // In this order, because a branch is prepared before it ends.
+        let is_drained = || {
+            seeded_bug!("cut_without_hold")
+                || (!branches.has_begun_commit()
+                    && !context.shard().two_phase_participant().has_prepared_txns())
+        };
+        context
+            .router
+            .poll_until(SNAPSHOT_COMMIT_DELAY_MAX / 2, || is_drained().then_some(()))
+            .ok_or_else(hold_timeout_error)?;
+        branches.mark_drained(self.snapshot_id, context.permit);
         Ok(())
     }
 }
 
 impl CallContext<'_> {
     /// Takes step 2 with `capture`.
-    pub(in crate::sharding) fn capture_under_hold<T>(
+    pub(in crate::sharding) fn capture_while_commits_held<T>(
         &self,
         snapshot_id: TxnId,
         capture: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        self.replica.raft.catch_up()?;
+        self.replica.raft.wait_for_announced_commit()?;
         let captured = capture();
-        let was_held = self.replica.branches.release_hold(snapshot_id, self.router.now_us())
-            == Some(self.permit);
+        let was_hold_intact =
+            self.replica.open_txn_branches.release_hold(snapshot_id, self.router.now_us())
+                == Some(self.permit);
         self.confirm_leadership()?;
-        if was_held { captured } else { Err(hold_timeout_error()) }
+        if was_hold_intact { captured } else { Err(hold_timeout_error()) }
     }
 }
 
-impl GroupCall for Snap {
+impl GroupCall for BeginSnapshotReadCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        let begin =
-            || EmbeddedSession::begin_branch(context.database(), self.cut.0, self.options, None);
-        context.replica.branches.add(
-            self.cut,
-            context.capture_under_hold(self.cut, begin)?,
+        let begin = || {
+            EmbeddedSession::begin_branch(
+                context.database(),
+                self.snapshot_id.0,
+                self.options,
+                None,
+            )
+        };
+        context.replica.open_txn_branches.add(
+            self.snapshot_id,
+            context.capture_while_commits_held(self.snapshot_id, begin)?,
             context.router.now_us(),
         );
         Ok(())
     }
 }
 
-impl GroupCall for Release {
+impl GroupCall for ReleaseHoldCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        context.replica.branches.release_hold(self.cut, context.router.now_us());
+        context.replica.open_txn_branches.release_hold(self.snapshot_id, context.router.now_us());
         Ok(())
     }
 }
@@ -122,7 +138,7 @@ pub struct ConsistentSnapshot<T> {
 
 impl<T> ConsistentSnapshot<T> {
     /// Takes a snapshot of all groups that are not in `excluded`. `capture_call` makes the call for step 2, which must
-    /// use [`CallContext::capture_under_hold`].
+    /// use [`CallContext::capture_while_commits_held`].
     pub fn take<C: GroupCall<Reply = T>>(
         router: &Arc<GroupRouter>,
         excluded: &[u32],
@@ -132,34 +148,38 @@ impl<T> ConsistentSnapshot<T> {
         loop {
             let id = router.new_txn_id();
             let mut leaders = BTreeMap::new();
-            let attempt = router.try_without_switches(|directory| {
+            let attempt = router.try_with_stable_placements(|directory| {
                 let mut groups = directory.bootstrapped_groups();
                 groups.retain(|group| !excluded.contains(group));
-                for (&group, later_groups) in groups.iter().zip((0..groups.len() as u32).rev()) {
+                for (&group, later_group_count) in groups.iter().zip((0..groups.len() as u32).rev())
+                {
                     let (node, hold_result) = router.call_leader(
                         group,
-                        &Hold { cut: id, later: later_groups },
+                        &HoldCommitsCall { snapshot_id: id, later_group_count },
                         LEADER_WAIT_TIMEOUT,
                     );
                     leaders.extend(node.map(|node| (group, node)));
                     hold_result?;
                 }
                 let calls = leaders.iter().map(|(group, node)| (*node, *group, capture_call(id)));
-                let captured = router.call_each_at(&Vec::from_iter(calls)).into_iter();
+                let captured = router.call_nodes(&Vec::from_iter(calls)).into_iter();
                 Ok((directory.clone(), captured.collect::<Result<_>>()?))
             });
+            // The flag is true if no collection has begun to switch its group during the attempt.
             let error = match attempt {
-                Ok((Ok((directory, captured)), true)) => {
-                    return Ok(ConsistentSnapshot { id, directory, leaders, replies: captured });
+                Ok((Ok((directory, replies)), true)) => {
+                    return Ok(ConsistentSnapshot { id, directory, leaders, replies });
                 }
                 Ok((Ok(_), false)) => hold_timeout_error(),
                 Ok((Err(error), _)) | Err(error) => error,
             };
             for (group, node) in leaders {
-                router.send_one_way(node, group, &Release { cut: id });
-                router.send_one_way(node, group, &End { txn: id });
+                router.send_one_way(node, group, &ReleaseHoldCall { snapshot_id: id });
+                router.send_one_way(node, group, &RollbackBranchCall { txn: id });
             }
-            if !is_unknown(&error) && !matches!(error.code(), Code::Conflict | Code::NotLeader) {
+            if !is_outcome_unknown(&error)
+                && !matches!(error.code(), Code::Conflict | Code::NotLeader)
+            {
                 return Err(error);
             }
             if router.should_stop_waiting(deadline_us) {

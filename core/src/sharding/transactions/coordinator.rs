@@ -10,27 +10,30 @@ use std::sync::Arc;
 
 use blockdb_proto::{Message, v1};
 
-use super::branch_calls::{Count, End, Found, Keep, More, Read, Search, Within, Write};
-use super::consistent_snapshot::{ConsistentSnapshot, Snap};
-use crate::api::engine::{Records, Session};
+use super::branch_calls::{
+    BranchCountCall, BranchReadCall, BranchScope, BranchSearchCall, BranchWriteCall, HeartbeatCall,
+    NextPageCall, RollbackBranchCall, SearchPage,
+};
+use super::consistent_snapshot::{BeginSnapshotReadCall, ConsistentSnapshot};
+use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::{RetryTimer, is_abort};
+use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::client::wire;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::call_timeout;
 use crate::host::sync::Mutex;
-use crate::proof::answer::followed::{POSITION_KEY, is_journal_name};
+use crate::proof::answer::followed::{JOURNAL_POSITION_KEY, is_journal_name};
 use crate::shard::entry::Actor;
 use crate::shard::prepared::TxnId;
 use crate::shard::read::KeyRange;
 use crate::shard::state::directory::ShardDirectory;
 use crate::sharding::rpc::calls::GroupCall;
-use crate::sharding::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT, is_unknown};
+use crate::sharding::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT, is_outcome_unknown};
 use crate::transaction::{TransactionOptions, TransactionState};
 
 /// The longest wait for a lock of a transaction with several branches. Each transaction takes a random time between
@@ -40,7 +43,7 @@ const DEADLOCK_TIMEOUT_MS: u64 = 1_000;
 const NODE_ID_BYTES: usize = 3;
 
 /// Returns the node that coordinates the transaction with this id, if it began in a cluster with several groups.
-pub fn coordinator_of(id: &str) -> Option<u64> {
+pub fn transaction_coordinator(id: &str) -> Option<u64> {
     let id = uuid::Uuid::try_parse(id).ok()?;
     Some(id.as_u64_pair().1 & ((1 << (8 * NODE_ID_BYTES)) - 1))
 }
@@ -57,15 +60,16 @@ impl GroupRouter {
             branches.iter().for_each(|replica| by_replica.entry(*replica).or_default().push(*txn));
         }
         for ((node, group), txns) in by_replica {
-            self.send_one_way(node, group, &Keep { txns });
+            self.send_one_way(node, group, &HeartbeatCall { txns });
         }
     }
 
     /// Returns a new id for a transaction or a snapshot.
     pub(in crate::sharding) fn new_txn_id(&self) -> TxnId {
-        let host = &self.root.shard.env.host;
+        let host = &self.group_zero_database.shard.env.host;
         let mut id = TxnId::new(host.clock.wall_us(), &*host.random);
-        id.0[16 - NODE_ID_BYTES..].copy_from_slice(&self.node.to_be_bytes()[8 - NODE_ID_BYTES..]);
+        id.0[16 - NODE_ID_BYTES..]
+            .copy_from_slice(&self.node_id.to_be_bytes()[8 - NODE_ID_BYTES..]);
         id
     }
 }
@@ -99,7 +103,7 @@ pub(in crate::sharding) struct TxnProgress {
     pub branches: BTreeMap<u32, u64>,
     /// The group of each write, in the order of the calls.
     pub write_groups: Vec<u32>,
-    /// The journals of followers whose positions it revises.
+    /// The journals that it revises. A journal is the collection with the position of a PostgreSQL follower.
     pub journals: Vec<String>,
     /// The group of each collection that it has used.
     collection_groups: BTreeMap<String, u32>,
@@ -107,7 +111,7 @@ pub(in crate::sharding) struct TxnProgress {
 
 impl fmt::Debug for TxnCoordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Coordinator").field("txn", &self.txn).finish_non_exhaustive()
+        f.debug_struct("TxnCoordinator").field("txn", &self.txn).finish_non_exhaustive()
     }
 }
 
@@ -118,15 +122,14 @@ impl TxnCoordinator {
         options: TransactionOptions,
         actor: &Actor,
     ) -> Result<Self> {
-        options.check()?;
-        router.root.check_open()?;
-        let started_us = router.root.shard.env.host.clock.wall_us();
+        options.validate()?;
+        router.group_zero_database.check_open()?;
+        let started_us = router.group_zero_database.shard.env.host.clock.wall_us();
         let deadline_us = router.now_us() + options.timeout_ms * 1000;
-        let (txn, snapshot, branches) = match options.read_only {
+        let (txn, snapshot_directory, branches) = match options.read_only {
             true => {
-                let snapshot = ConsistentSnapshot::take(router, &[], |snapshot| Snap {
-                    cut: snapshot,
-                    options,
+                let snapshot = ConsistentSnapshot::take(router, &[], |snapshot_id| {
+                    BeginSnapshotReadCall { snapshot_id, options }
                 })?;
                 (snapshot.id, Some(snapshot.directory), snapshot.leaders)
             }
@@ -152,13 +155,13 @@ impl TxnCoordinator {
             actor: actor.clone(),
             started_us,
             deadline_us,
-            snapshot_directory: snapshot,
+            snapshot_directory,
             progress,
         })
     }
 
     /// Runs a call on the open transaction. An error that is more than a refusal of this call ends the transaction.
-    fn run<T>(&self, call: impl FnOnce(&mut TxnProgress) -> Result<T>) -> Result<T> {
+    fn run_if_active<T>(&self, call: impl FnOnce(&mut TxnProgress) -> Result<T>) -> Result<T> {
         let mut progress = self.progress.lock();
         self.check_active(&mut progress)?;
         call(&mut progress).map_err(|error| match ends_transaction(&error) {
@@ -176,6 +179,7 @@ impl TxnCoordinator {
         }
         match (&progress.failure, progress.state) {
             (_, TransactionState::Active) => Ok(()),
+            // `again` clones the error.
             (Some(failure), _) => Err(failure.again()),
             (None, TransactionState::Committed) => {
                 Err(Error::invalid("the transaction is already committed; begin a new one"))
@@ -197,13 +201,13 @@ impl TxnCoordinator {
         progress.state = state;
         self.router.open_transactions.0.lock().remove(&self.txn);
         for (group, node) in std::mem::take(&mut progress.branches) {
-            self.router.send_one_way(node, group, &End { txn: self.txn });
+            self.router.send_one_way(node, group, &RollbackBranchCall { txn: self.txn });
         }
     }
 
     /// How long a call waits for a lock if the transaction has branches in other groups, or not.
     pub(in crate::sharding) fn lock_timeout_ms(&self, has_other_branches: bool) -> u64 {
-        let configured_ms = call_timeout::clamp_ms(self.options.lock_timeout_ms);
+        let configured_ms = call_timeout::clamp_to_lock_timeout_ms(self.options.lock_timeout_ms);
         let random = u64::from(u16::from_le_bytes([self.txn.0[10], self.txn.0[11]]));
         if has_other_branches {
             configured_ms.min(DEADLOCK_TIMEOUT_MS - random % (DEADLOCK_TIMEOUT_MS / 2))
@@ -212,11 +216,16 @@ impl TxnCoordinator {
         }
     }
 
-    /// Translates the error of a branch that has waited up to `waited_ms` for locks.
-    pub(in crate::sharding) fn translate_error(&self, error: Error, waited_ms: u64) -> Error {
+    /// Translates the error of a branch that has waited up to `lock_timeout_ms` for locks.
+    pub(in crate::sharding) fn translate_branch_error(
+        &self,
+        error: Error,
+        lock_timeout_ms: u64,
+    ) -> Error {
         match error.code() {
             Code::LockTimeout
-                if waited_ms < call_timeout::clamp_ms(self.options.lock_timeout_ms) =>
+                if lock_timeout_ms
+                    < call_timeout::clamp_to_lock_timeout_ms(self.options.lock_timeout_ms) =>
             {
                 Error::new(Code::Deadlock, error.detail())
                     .note("it may be a deadlock over several groups")
@@ -230,24 +239,24 @@ impl TxnCoordinator {
         &self,
         progress: &mut TxnProgress,
         name: &str,
-        call: impl Fn(Within) -> C,
+        make_call: impl Fn(BranchScope) -> C,
     ) -> Result<(u32, C::Reply)> {
         let snapshot_group =
-            self.snapshot_directory.as_ref().map(|snapshot| snapshot.group_of(name));
+            self.snapshot_directory.as_ref().map(|directory| directory.group_of(name));
         let Some(group) = snapshot_group.or(progress.collection_groups.get(name).copied()) else {
             return self
                 .router
-                .with_group_of(name, |group| self.send_to(progress, group, name, &call));
+                .with_group_of(name, |group| self.send_to(progress, group, name, &make_call));
         };
-        match self.send_to(progress, group, name, &call) {
+        match self.send_to(progress, group, name, &make_call) {
             Err(error) if error.code() != Code::CollectionNotFound => Err(error),
             // A snapshot has the collections of its time, unless they have moved since.
             Err(_)
-                if self.snapshot_directory.as_ref().is_some_and(|snapshot| {
-                    snapshot.placements.get(name) == self.router.directory().placements.get(name)
+                if self.snapshot_directory.as_ref().is_some_and(|directory| {
+                    directory.placements.get(name) == self.router.directory().placements.get(name)
                 }) =>
             {
-                Err(crate::shard::state::collection_not_found(name))
+                Err(crate::shard::state::collection_not_found_error(name))
             }
             Err(_) => Err(Error::new(
                 Code::Conflict,
@@ -262,24 +271,28 @@ impl TxnCoordinator {
         progress: &mut TxnProgress,
         group: u32,
         name: &str,
-        call: &impl Fn(Within) -> C,
+        make_call: &impl Fn(BranchScope) -> C,
     ) -> Result<(u32, C::Reply)> {
         let lock_timeout_ms =
             self.lock_timeout_ms(progress.branches.keys().any(|other| *other != group));
-        let scope =
-            Within { txn: self.txn, begin: None, lock_timeout_ms, collection: name.to_owned() };
+        let scope = BranchScope {
+            txn: self.txn,
+            begin_params: None,
+            lock_timeout_ms,
+            collection: name.to_owned(),
+        };
         let response = match progress.branches.get(&group) {
-            Some(node) => self.router.call_at(*node, group, &call(scope)),
+            Some(node) => self.router.call_node(*node, group, &make_call(scope)),
             None => {
                 let timeout_ms =
                     (self.deadline_us.saturating_sub(self.router.now_us()) / 1000).max(1);
-                let begin = Some((
+                let begin_params = Some((
                     self.options.timeout_ms(timeout_ms),
                     self.actor.as_deref().map(str::to_owned),
                 ));
                 let (node, response) = self.router.call_leader(
                     group,
-                    &call(Within { begin, ..scope }),
+                    &make_call(BranchScope { begin_params, ..scope }),
                     LEADER_WAIT_TIMEOUT,
                 );
                 // No replica has answered, so another attempt would wait just as long.
@@ -302,13 +315,14 @@ impl TxnCoordinator {
         }
         response
             .map(|reply| (group, reply))
-            .map_err(|error| self.translate_error(error, lock_timeout_ms))
+            .map_err(|error| self.translate_branch_error(error, lock_timeout_ms))
     }
 
     fn commit_with(&self, needs_records: bool, request: Option<&RequestId>) -> Result<CommitInfo> {
         let mut progress = self.progress.lock();
         self.check_active(&mut progress)?;
-        let decided = match self.decide(&mut progress, request.copied()) {
+        // `decide` takes the steps of two-phase commit up to the decision. `finish` then commits the other branches.
+        let decided = match self.run_to_commit_point(&mut progress, request.copied()) {
             Ok(decided) => decided,
             Err(error) => return Err(self.fail(&mut progress, error)),
         };
@@ -321,14 +335,18 @@ impl TxnCoordinator {
         name: &str,
         key: Option<String>,
         document: Document,
-        put: Option<Option<u64>>,
+        put_expected_revision: Option<Option<u64>>,
     ) -> Result<String> {
-        self.run(|progress| {
-            let write =
-                |scope| Write { within: scope, key: key.clone(), document: document.clone(), put };
+        self.run_if_active(|progress| {
+            let write = |scope| BranchWriteCall {
+                scope,
+                key: key.clone(),
+                document: document.clone(),
+                put_precondition: put_expected_revision,
+            };
             let (group, key) = self.send(progress, name, write)?;
             progress.write_groups.push(group);
-            if key == POSITION_KEY && is_journal_name(name) {
+            if key == JOURNAL_POSITION_KEY && is_journal_name(name) {
                 progress.journals.push(name.to_owned());
             }
             Ok(key)
@@ -336,11 +354,9 @@ impl TxnCoordinator {
     }
 
     fn search(&self, name: &str, is_scan: bool, request: Vec<u8>) -> Result<Records> {
-        self.run(|progress| {
-            let (group, Found { records, cursor }) = self.send(progress, name, |scope| Search {
-                within: scope,
-                is_scan,
-                request: request.clone().into(),
+        self.run_if_active(|progress| {
+            let (group, SearchPage { records, cursor }) = self.send(progress, name, |scope| {
+                BranchSearchCall { scope, is_scan, request: request.clone().into() }
             })?;
             let router = self.router.clone();
             let node = progress.branches[&group];
@@ -352,7 +368,7 @@ impl TxnCoordinator {
 
 /// Turns the loss of a branch into `conflict`, so that the transaction runs again.
 pub(in crate::sharding) fn conflict_if_branch_lost(error: Error) -> Error {
-    match is_unknown(&error) || error.code() == Code::NotLeader {
+    match is_outcome_unknown(&error) || error.code() == Code::NotLeader {
         true => Error::new(Code::Conflict, error.detail())
             .note("the leader of a group may have changed"),
         false => error,
@@ -377,7 +393,7 @@ fn ends_transaction(error: &Error) -> bool {
     .contains(&error.code())
 }
 
-impl Session for TxnCoordinator {
+impl TransactionSession for TxnCoordinator {
     fn id(&self) -> String {
         self.txn.to_string()
     }
@@ -399,18 +415,18 @@ impl Session for TxnCoordinator {
         name: &str,
         key: &str,
         document: Document,
-        expect: Option<u64>,
+        expected_revision: Option<u64>,
     ) -> Result<String> {
-        self.write(name, Some(key.to_owned()), document, Some(expect))
+        self.write(name, Some(key.to_owned()), document, Some(expected_revision))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
-        let read = |scope| Read { within: scope, key: key.to_owned(), for_update };
-        self.run(|progress| self.send(progress, name, read).map(|(_, record)| record))
+        let read = |scope| BranchReadCall { scope, key: key.to_owned(), for_update };
+        self.run_if_active(|progress| self.send(progress, name, read).map(|(_, record)| record))
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
-        let (lower, upper) = wire::range(range);
+        let (lower, upper) = wire::encode_key_range(range);
         let scan =
             v1::ScanRequest { lower, upper, reverse: range.reverse, limit, ..Default::default() };
         self.search(name, true, scan.encode_to_vec())
@@ -422,8 +438,8 @@ impl Session for TxnCoordinator {
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
         let request = bytes::Bytes::from(wire::query(name, query, None)?.encode_to_vec());
-        let count = |scope| Count { within: scope, request: request.clone() };
-        self.run(|progress| self.send(progress, name, count).map(|(_, count)| count))
+        let count = |scope| BranchCountCall { scope, request: request.clone() };
+        self.run_if_active(|progress| self.send(progress, name, count).map(|(_, count)| count))
     }
 
     fn commit(
@@ -434,6 +450,7 @@ impl Session for TxnCoordinator {
         self.commit_with(wants_result, request).map(|info| wants_result.then_some(info))
     }
 
+    /// Commits without waiting for the sequence numbers of the records, so the result may lack them.
     fn commit_briefly(&self, request: &RequestId) -> Result<CommitInfo> {
         self.commit_with(false, Some(request))
     }
@@ -446,15 +463,21 @@ impl Session for TxnCoordinator {
     }
 
     fn was_aborted(&self) -> bool {
-        self.progress.lock().failure.as_ref().is_some_and(|failure| is_abort(failure.code()))
+        self.progress
+            .lock()
+            .failure
+            .as_ref()
+            .is_some_and(|failure| is_retryable_abort(failure.code()))
     }
 
-    fn again(&self) -> Result<Box<dyn Session>> {
+    /// Begins the next attempt after an abort.
+    fn again(&self) -> Result<Box<dyn TransactionSession>> {
         Ok(Box::new(TxnCoordinator::begin(&self.router, self.options, &self.actor)?))
     }
 
+    /// The timer for the pauses between attempts.
     fn pace(&self) -> RetryTimer {
-        RetryTimer::of(&self.router.root.shard.env.host)
+        RetryTimer::from_host(&self.router.group_zero_database.shard.env.host)
     }
 
     // Calls outside of the transaction run on other nodes, so they cannot be recognised. They wait for its locks like
@@ -487,8 +510,8 @@ impl Iterator for BranchCursor {
             if let Some(record) = self.records.next() {
                 return Some(Ok(record));
             }
-            let more = More { cursor: self.cursor.take()?, is_wanted: true };
-            match self.router.call_at(self.node, self.group, &more) {
+            let call = NextPageCall { cursor: self.cursor.take()?, should_fetch_more: true };
+            match self.router.call_node(self.node, self.group, &call) {
                 Ok(page) => (self.records, self.cursor) = (page.records.into_iter(), page.cursor),
                 Err(error) if error.code() == Code::CollectionNotFound => {
                     return Some(Err(Error::new(Code::Conflict, error.detail())));
@@ -502,7 +525,11 @@ impl Iterator for BranchCursor {
 impl Drop for BranchCursor {
     fn drop(&mut self) {
         if let Some(cursor) = self.cursor {
-            self.router.send_one_way(self.node, self.group, &More { cursor, is_wanted: false });
+            self.router.send_one_way(
+                self.node,
+                self.group,
+                &NextPageCall { cursor, should_fetch_more: false },
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::commit::committer::CommitOutcome;
 use crate::shard::prepared::{PreparedInfo, TxnId, TxnVerdict};
-use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::sharding::rpc::router::{GroupRouter, HostedReplica, lost_group_advice};
 
 /// A participant asks for the decision after it has seen a transaction prepared for this time. A coordinator needs
@@ -25,15 +25,15 @@ const REPORT_AFTER_US: i64 = 5_000_000;
 /// Number of decisions that one round completes.
 const DECISIONS_PER_ROUND: usize = 10_000;
 
-messages! {
-    /// Returns the primary's decision for the prepared participant `asking`, and its time. Aborts a transaction that
+define_rpc_messages! {
+    /// Returns the primary's decision for the prepared participant `participant`, and its time. Aborts a transaction that
     /// has no decision yet. If the caller `can_wait`, this fails instead while the coordinator is still committing.
-    struct Decide { asking: PreparedInfo, can_wait: bool, }
+    struct RequestDecisionCall as "Decide" { participant: PreparedInfo, can_wait: bool, }
     /// Ends transactions that are decided, each with its verdict and the time of the decision.
-    struct Resolve { decided: Vec<(TxnId, TxnVerdict, i64)>, }
+    struct ResolveTxnsCall as "Resolve" { decisions: Vec<(TxnId, TxnVerdict, i64)>, }
 }
 
-impl GroupCall for Decide {
+impl GroupCall for RequestDecisionCall {
     type Reply = (TxnVerdict, i64);
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
@@ -41,24 +41,24 @@ impl GroupCall for Decide {
         if self.can_wait
             && context
                 .replica
-                .branches
-                .has_active_commit(self.asking.params.txn, context.router.now_us())
+                .open_txn_branches
+                .has_active_commit(self.participant.params.txn, context.router.now_us())
         {
             return Err(Error::new(
                 Code::Conflict,
                 "the coordinator of the transaction is still committing it",
             ));
         }
-        context.shard().participant().decide_for_prepared(&self.asking)
+        context.shard().two_phase_participant().decide_for_prepared(&self.participant)
     }
 }
 
-impl GroupCall for Resolve {
+impl GroupCall for ResolveTxnsCall {
     type Reply = Vec<CommitOutcome>;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
-        let resolved = context.shard().participant().resolve_each(&self.decided);
-        let resolved = resolved.into_iter().collect::<Result<Vec<_>>>();
+        let resolve_results = context.shard().two_phase_participant().resolve_each(&self.decisions);
+        let resolved = resolve_results.into_iter().collect::<Result<Vec<_>>>();
         // A deposed leader may not know the transaction at all.
         resolved.or_else(|error| context.confirm_leadership().and(Err(error)))
     }
@@ -68,12 +68,12 @@ impl GroupRouter {
     /// Rolls back the branches on this node whose coordinators are silent. Must be called twice a second.
     pub fn expire_branches(&self) {
         let now_us = self.now_us();
-        self.replicas().values().for_each(|replica| replica.branches.expire(now_us));
+        self.replicas().values().for_each(|replica| replica.open_txn_branches.expire(now_us));
     }
 
     /// Describes the transactions that stay prepared in the groups which this node leads, because their primaries do
     /// not decide them.
-    pub fn in_doubt_problems(&self) -> Vec<String> {
+    pub fn in_doubt_txn_problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         // A group without a majority has a problem of its own.
         let leads_with_quorum =
@@ -82,11 +82,15 @@ impl GroupRouter {
             let shard = &replica.database.shard;
             let cutoff_us = shard.env.commit_clock.now_us().saturating_sub(REPORT_AFTER_US);
             let mut by_primary = BTreeMap::<u32, Vec<TxnId>>::new();
-            let prepared = shard.participant().prepared();
-            let since_us = prepared.iter().map(|it| it.prepared_at_us).min().unwrap_or_default();
-            let since = Timestamp::from_micros(since_us);
+            let prepared = shard.two_phase_participant().prepared_txns();
+            let oldest_prepare_us =
+                prepared.iter().map(|it| it.prepared_at_us).min().unwrap_or_default();
+            let oldest_prepare_time = Timestamp::from_micros(oldest_prepare_us);
             for in_doubt in prepared.iter().filter(|it| it.prepared_at_us < cutoff_us) {
-                by_primary.entry(in_doubt.params.primary).or_default().push(in_doubt.params.txn);
+                by_primary
+                    .entry(in_doubt.params.primary_shard)
+                    .or_default()
+                    .push(in_doubt.params.txn);
             }
             problems.extend(by_primary.into_iter().map(|(primary, txns)| {
                 let others = match txns.len() {
@@ -96,7 +100,7 @@ impl GroupRouter {
                 let advice = if primary == 0 { String::new() } else { format!(". {}", lost_group_advice(primary)) };
                 format!(
                     "in group {group}, scans and counts of some collections wait for transaction {}{others}, which only group \
-                     {primary} can decide: start its nodes{advice}. Meanwhile `blockdb export NAME --until {since}` reads the earlier records",
+                     {primary} can decide: start its nodes{advice}. Meanwhile `blockdb export NAME --until {oldest_prepare_time}` reads the earlier records",
                     txns[0]
                 )
             }));
@@ -117,7 +121,7 @@ impl InDoubtResolver {
     /// Whether [`InDoubtResolver::run_once`] has something to do.
     pub fn has_work(router: &GroupRouter, group: u32) -> bool {
         router.replica(group).is_some_and(|replica| {
-            let state = replica.database.shard.current();
+            let state = replica.database.shard.current_state();
             state.two_phase.has_prepared() || state.two_phase.decisions().next().is_some()
         })
     }
@@ -128,10 +132,12 @@ impl InDoubtResolver {
         let Some(replica) = router.replica(group) else { return Ok(()) };
         let shard = &replica.database.shard;
         let now_us = router.now_us();
-        let prepared = shard.participant().prepared();
+        let prepared = shard.two_phase_participant().prepared_txns();
         // Followers note the times too, so that a new leader need not wait again.
-        let since = |txn: TxnId| (txn, *self.prepared_since_us.get(&txn).unwrap_or(&now_us));
-        self.prepared_since_us = prepared.iter().map(|it| since(it.params.txn)).collect();
+        let with_prepared_since =
+            |txn: TxnId| (txn, *self.prepared_since_us.get(&txn).unwrap_or(&now_us));
+        self.prepared_since_us =
+            prepared.iter().map(|it| with_prepared_since(it.params.txn)).collect();
         if !shard.is_leader() {
             return Ok(());
         }
@@ -156,31 +162,34 @@ impl ResolverRound<'_> {
         if in_doubt.is_empty() {
             return Ok(());
         }
-        let calls = in_doubt
-            .iter()
-            .map(|info| (info.params.primary, Decide { asking: info.clone(), can_wait: true }));
-        let mut decided = Vec::new();
-        let mut failure = Ok(());
-        let responses = self.router.call_each(calls.collect(), Duration::ZERO);
+        let calls = in_doubt.iter().map(|info| {
+            (
+                info.params.primary_shard,
+                RequestDecisionCall { participant: info.clone(), can_wait: true },
+            )
+        });
+        let mut decisions = Vec::new();
+        let mut result = Ok(());
+        let responses = self.router.call_leaders(calls.collect(), Duration::ZERO);
         for (prepared, response) in in_doubt.iter().zip(responses) {
             match response {
-                Ok((verdict, time_us)) => decided.push((prepared.params.txn, verdict, time_us)),
-                Err(error) => failure = Err(error),
+                Ok((verdict, time_us)) => decisions.push((prepared.params.txn, verdict, time_us)),
+                Err(error) => result = Err(error),
             }
         }
-        if !decided.is_empty() {
-            let resolved = self.shard.participant().resolve_each(&decided);
+        if !decisions.is_empty() {
+            let resolved = self.shard.two_phase_participant().resolve_each(&decisions);
             resolved.into_iter().try_for_each(|resolved| resolved.map(drop))?;
         }
-        failure
+        result
     }
 
     /// Handles the `error` of a group that was to resolve transactions. A recovered one may have lost their records,
     /// and then refuses for ever. This must not hold up the others.
-    fn skip_lost(
+    fn resolve_skipping_lost(
         &self,
         group: u32,
-        decided: &[(TxnId, TxnVerdict, i64)],
+        decisions: &[(TxnId, TxnVerdict, i64)],
         error: Error,
     ) -> Result<()> {
         let was_recovered =
@@ -188,8 +197,11 @@ impl ResolverRound<'_> {
         if !was_recovered || error.code() != Code::Conflict {
             return Err(error);
         }
-        decided.iter().try_for_each(|decision| {
-            match self.router.try_call(group, &Resolve { decided: vec![*decision] }) {
+        decisions.iter().try_for_each(|decision| {
+            match self
+                .router
+                .call_without_election_wait(group, &ResolveTxnsCall { decisions: vec![*decision] })
+            {
                 Err(error) if error.code() != Code::Conflict => Err(error),
                 _ => Ok(()),
             }
@@ -198,34 +210,38 @@ impl ResolverRound<'_> {
 
     fn complete_decisions(&self) -> Result<()> {
         let state = self.shard.snapshot();
-        let mut txns = BTreeSet::new();
+        let mut completed_txns = BTreeSet::new();
         let mut by_group = BTreeMap::<u32, Vec<(TxnId, TxnVerdict, i64)>>::new();
         for (txn, decision) in state.two_phase.decisions().take(DECISIONS_PER_ROUND) {
-            txns.insert(txn);
-            for share in decision.votes.iter().filter(|share| share.shard != self.group) {
+            completed_txns.insert(txn);
+            for vote in decision.votes.iter().filter(|vote| vote.shard != self.group) {
                 let decided = (txn, decision.verdict, decision.time_us);
-                by_group.entry(share.shard).or_default().push(decided);
+                by_group.entry(vote.shard).or_default().push(decided);
             }
         }
-        if txns.is_empty() {
+        if completed_txns.is_empty() {
             return Ok(());
         }
-        let calls =
-            by_group.iter().map(|(group, decided)| (*group, Resolve { decided: decided.clone() }));
-        let mut failure = Ok(());
-        let responses = self.router.call_each(calls.collect(), Duration::ZERO);
+        let calls = by_group
+            .iter()
+            .map(|(group, decided)| (*group, ResolveTxnsCall { decisions: decided.clone() }));
+        let mut result = Ok(());
+        let responses = self.router.call_leaders(calls.collect(), Duration::ZERO);
         for ((group, decided), response) in by_group.iter().zip(responses) {
-            if let Err(error) = response.map(drop).or_else(|it| self.skip_lost(*group, decided, it))
+            if let Err(error) =
+                response.map(drop).or_else(|it| self.resolve_skipping_lost(*group, decided, it))
             {
                 for (txn, ..) in decided {
-                    txns.remove(txn);
+                    completed_txns.remove(txn);
                 }
-                failure = Err(error);
+                result = Err(error);
             }
         }
-        if !txns.is_empty() {
-            self.shard.participant().acknowledge_each(&Vec::from_iter(txns))?;
+        if !completed_txns.is_empty() {
+            self.shard
+                .two_phase_participant()
+                .acknowledge_decisions(&Vec::from_iter(completed_txns))?;
         }
-        failure
+        result
     }
 }

@@ -1,7 +1,8 @@
 //! Lists of operations, and the results of repeated requests.
 //!
 //! Each group that a request has written to stores its own part of the result, and this part moves with its
-//! collection. So the whole result is the sum of what the groups have.
+//! collection. So the whole result is the sum of what the groups have. A *branch* is the part of a
+//! transaction that runs in one group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,33 +17,33 @@ use crate::limits::RESPONSE_BYTES_MAX;
 use crate::shard::entry::idempotency::RequestResult;
 use crate::shard::prepared::TxnId;
 use crate::sharding::rpc::calls::{
-    CallContext, DEFAULT_CALL_TIMEOUT, GroupCall, LONG_CALL_TIMEOUT, messages,
+    CallContext, DEFAULT_CALL_TIMEOUT, GroupCall, LONG_CALL_TIMEOUT, define_rpc_messages,
 };
-use crate::sharding::rpc::router::{GroupRouter, is_unknown};
+use crate::sharding::rpc::router::{GroupRouter, is_outcome_unknown};
 use crate::transaction::TransactionOptions;
 
-messages! {
+define_rpc_messages! {
     /// Executes a list whose collections are all in one group.
-    struct Run {
+    struct RunOperationsCall as "Run" {
         /// The list as JSON.
         operations: String,
         /// Whether the results may lack documents. See [`OperationList::holding_at_most`].
-        is_limited: bool,
+        has_result_size_limit: bool,
         options: TransactionOptions,
         request: Option<RequestId>,
         actor: Option<String>,
     }
     /// Returns the part of a request's result that is in this group.
-    struct Outcome {
+    struct RequestOutcomeCall as "Outcome" {
         request: RequestId,
         /// Whether no branch may commit this request afterwards.
-        fences: bool,
-        /// A branch to end before.
-        ends: Option<TxnId>,
+        should_fence: bool,
+        /// A branch to end before the result is read.
+        branch_to_end: Option<TxnId>,
     }
 }
 
-impl GroupCall for Run {
+impl GroupCall for RunOperationsCall {
     type Reply = OperationResults;
     const TIMEOUT: Duration = LONG_CALL_TIMEOUT;
 
@@ -52,16 +53,20 @@ impl GroupCall for Run {
 
     fn handle(&self, context: &CallContext<'_>) -> Result<OperationResults> {
         let list = OperationList::from_json(&self.operations)?;
-        let list = if self.is_limited { list.holding_at_most(RESPONSE_BYTES_MAX) } else { list };
+        let list = if self.has_result_size_limit {
+            list.holding_at_most(RESPONSE_BYTES_MAX)
+        } else {
+            list
+        };
         // The stored result of a request is only complete if all its collections are here.
         let state = context.shard().snapshot();
         if let Some((_, name, _)) =
             list.operations().find(|(_, name, _)| state.by_name(name).is_err())
-            && state.missing_error(name).code() == Code::NotLeader
+            && state.missing_collection_error(name).code() == Code::NotLeader
         {
-            return Err(state.missing_error(name));
+            return Err(state.missing_collection_error(name));
         }
-        context.replica.raft.catch_up()?;
+        context.replica.raft.wait_for_announced_commit()?;
         let engine = EmbeddedEngine::with_actor(
             context.database().clone(),
             self.actor.as_deref().map(Arc::from),
@@ -73,28 +78,29 @@ impl GroupCall for Run {
         match &result {
             // Other replicas have agreed to a write, or it has an unknown outcome.
             Ok(results) if results.timestamp.is_some() && !may_be_stale => {}
-            Err(error) if is_unknown(error) => {}
+            Err(error) if is_outcome_unknown(error) => {}
             _ => context.confirm_leadership()?,
         }
         result
     }
 }
 
-impl GroupCall for Outcome {
+impl GroupCall for RequestOutcomeCall {
     type Reply = Option<CommitInfo>;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
-        let branches = &context.replica.branches;
+        let open_txn_branches = &context.replica.open_txn_branches;
+        // `lane` is the id of the request slot.
         let request_slot = self.request.lane;
-        if self.fences {
-            branches.fence(request_slot, context.router.now_us());
+        if self.should_fence {
+            open_txn_branches.fence(request_slot, context.router.now_us());
         }
-        self.ends.into_iter().for_each(|txn| branches.end(txn));
+        self.branch_to_end.into_iter().for_each(|txn| open_txn_branches.end(txn));
         let still_running_error = || Error::new(Code::Unavailable, "the commit is still running");
         context
             .router
             .poll_until(DEFAULT_CALL_TIMEOUT / 2, || {
-                (!branches.is_committing(request_slot)).then_some(())
+                (!open_txn_branches.is_committing(request_slot)).then_some(())
             })
             .ok_or_else(still_running_error)?;
         // A commit with an unknown outcome has ended the epoch, so the leadership is not confirmed then.
@@ -107,13 +113,17 @@ impl GroupCall for Outcome {
                     state
                         .collections
                         .get(id)
-                        .is_some_and(|view| view.descriptor.status.is_owned_here())
+                        .is_some_and(|view| view.descriptor.status.is_owned_by_this_group())
                 };
-                let parts =
-                    stored_result.parts.iter().filter(|(id, ..)| is_local(id)).copied().collect();
-                idempotency::stored_commit(
+                let parts = stored_result
+                    .seq_ranges
+                    .iter()
+                    .filter(|(id, ..)| is_local(id))
+                    .copied()
+                    .collect();
+                idempotency::commit_info_from_stored_result(
                     context.database(),
-                    &RequestResult { parts, ..stored_result },
+                    &RequestResult { seq_ranges: parts, ..stored_result },
                 )
             };
             stored_result.map(local_part).transpose()
@@ -121,28 +131,28 @@ impl GroupCall for Outcome {
     }
 }
 
-impl Outcome {
+impl RequestOutcomeCall {
     /// Returns the whole result. Asks the groups `likely_groups`, or all groups. If one has a part, asks all groups
     /// for theirs.
-    pub fn gather(
+    pub fn gather_from_groups(
         &self,
         router: &Arc<GroupRouter>,
         likely_groups: Option<&[u32]>,
     ) -> Result<Option<CommitInfo>> {
-        let has_part =
-            |groups: &[u32]| Ok(router.call_all(groups, self)?.iter().any(Option::is_some));
+        let has_part = |groups: &[u32]| {
+            Ok(router.broadcast_to_leaders(groups, self)?.iter().any(Option::is_some))
+        };
         let is_committed = match likely_groups {
             Some(groups) => has_part(groups)?,
-            None => {
-                router.without_switches(|directory| has_part(&directory.bootstrapped_groups()))?
-            }
+            None => router
+                .with_stable_placements(|directory| has_part(&directory.bootstrapped_groups()))?,
         };
         if !is_committed {
             return Ok(None);
         }
         // A group may have been asked before it had prepared its part.
-        let parts = router.without_switches(|directory| {
-            router.call_all(&directory.bootstrapped_groups(), self)
+        let parts = router.with_stable_placements(|directory| {
+            router.broadcast_to_leaders(&directory.bootstrapped_groups(), self)
         })?;
         Ok(parts.into_iter().flatten().reduce(|mut merged, part| {
             merged.records.extend(part.records);

@@ -23,7 +23,7 @@ pub(super) struct WaitEdges {
     pub owners: Vec<OwnerId>,
     /// An intermediate owner: a reader that queues behind a writer waits for this writer, and the
     /// writer waits for the current readers.
-    pub via: Option<OwnerId>,
+    pub intermediate_writer: Option<OwnerId>,
 }
 
 /// For each owner that was reached, the waiting owner it was reached from and the intermediate
@@ -33,17 +33,17 @@ type Predecessors = HashMap<OwnerId, (OwnerId, Option<OwnerId>)>;
 /// Finds a shortest cycle that contains `start`. The result begins with `start`; each member waits
 /// for the next one, and the last for the first. `edges_of` returns the edges of an owner, or `None` if the owner does
 /// not wait.
-pub(super) fn cycle_through(
+pub(super) fn find_cycle_through(
     start: OwnerId,
     edges_of: impl Fn(OwnerId) -> Option<WaitEdges>,
 ) -> Option<Vec<OwnerId>> {
     let mut predecessors = Predecessors::new();
     let mut seen_locks = HashSet::new();
-    let mut frontier = VecDeque::from([start]);
-    while let Some(waiter) = frontier.pop_front() {
+    let mut queue = VecDeque::from([start]);
+    while let Some(waiter) = queue.pop_front() {
         let Some(edges) = edges_of(waiter) else { continue };
         if waiter != start && edges.owners.binary_search(&start).is_ok() {
-            return Some(build_cycle(&predecessors, start, waiter, edges.via));
+            return Some(build_cycle(&predecessors, start, waiter, edges.intermediate_writer));
         }
         if edges.lock.is_some_and(|lock| !seen_locks.insert(lock)) {
             continue;
@@ -51,8 +51,9 @@ pub(super) fn cycle_through(
         for owner in edges.owners {
             let is_new = owner != waiter && owner != start && !predecessors.contains_key(&owner);
             if is_new {
-                predecessors.insert(owner, (waiter, edges.via.filter(|via| *via != owner)));
-                frontier.push_back(owner);
+                predecessors
+                    .insert(owner, (waiter, edges.intermediate_writer.filter(|via| *via != owner)));
+                queue.push_back(owner);
             }
         }
     }
@@ -67,17 +68,17 @@ fn build_cycle(
     last: OwnerId,
     via: Option<OwnerId>,
 ) -> Vec<OwnerId> {
-    let mut backwards: Vec<OwnerId> = via.filter(|via| *via != start).into_iter().collect();
+    let mut reversed_path: Vec<OwnerId> = via.filter(|via| *via != start).into_iter().collect();
     let mut current = last;
     while current != start {
-        backwards.push(current);
+        reversed_path.push(current);
         let (predecessor, via) = predecessors[&current];
-        backwards.extend(via.filter(|via| *via != start));
+        reversed_path.extend(via.filter(|via| *via != start));
         current = predecessor;
     }
-    backwards.push(start);
-    let mut cycle: Vec<OwnerId> = Vec::with_capacity(backwards.len());
-    for owner in backwards.into_iter().rev() {
+    reversed_path.push(start);
+    let mut cycle: Vec<OwnerId> = Vec::with_capacity(reversed_path.len());
+    for owner in reversed_path.into_iter().rev() {
         // An intermediate owner may already be on the path. The detour is then left out.
         match cycle.iter().position(|member| *member == owner) {
             Some(index) => cycle.truncate(index + 1),

@@ -3,7 +3,7 @@
 //! the transaction's locks: the transaction cannot end before the call returns.
 //!
 //! Each thread has a list of the transactions whose functions it runs. A worker thread that does the
-//! work of a call takes over the caller's list ([`EnclosingTransactions::within`]). A server does the same for its
+//! work of a call takes over the caller's list ([`EnclosingTransactions::run_within`]). A server does the same for its
 //! clients, which send the ids of their transactions with each call. An asynchronous function runs
 //! on several threads, so its language binding keeps the list and passes it with each call.
 
@@ -16,47 +16,48 @@ use super::types::OwnerId;
 use crate::host::sync::thread_local;
 
 thread_local! {
-    static RUNNING: RefCell<EnclosingTransactions> =
-        const { RefCell::new(EnclosingTransactions { embedded: Vec::new(), remote: Vec::new() }) };
+    static CURRENT_TRANSACTIONS: RefCell<EnclosingTransactions> =
+        const { RefCell::new(EnclosingTransactions { embedded_owners: Vec::new(), remote_ids: Vec::new() }) };
 }
 
 /// The transactions whose functions a thread runs, outermost first.
 #[derive(Clone, Debug, Default)]
 pub struct EnclosingTransactions {
     /// The transactions of databases in this process.
-    embedded: Vec<(Weak<LockManagerInner>, OwnerId)>,
+    embedded_owners: Vec<(Weak<LockManagerInner>, OwnerId)>,
     /// The ids of transactions that this process has opened on servers.
-    remote: Vec<String>,
+    remote_ids: Vec<String>,
 }
 
 impl EnclosingTransactions {
     /// Copies the list of the current thread, for a worker thread that does its work.
-    pub fn here() -> EnclosingTransactions {
-        RUNNING.with(|running| running.borrow().clone())
+    pub fn current() -> EnclosingTransactions {
+        CURRENT_TRANSACTIONS.with(|transactions| transactions.borrow().clone())
     }
 
     /// Calls `run` with this list as the list of the current thread.
-    pub fn within<T>(self, run: impl FnOnce() -> T) -> T {
+    pub fn run_within<T>(self, run: impl FnOnce() -> T) -> T {
         /// Restores the thread's own list, also after a panic.
         struct Restore(EnclosingTransactions);
         impl Drop for Restore {
             fn drop(&mut self) {
                 let previous = std::mem::take(&mut self.0);
-                RUNNING.with(|running| *running.borrow_mut() = previous);
+                CURRENT_TRANSACTIONS.with(|transactions| *transactions.borrow_mut() = previous);
             }
         }
-        let _restore = Restore(RUNNING.with(|running| running.replace(self)));
+        let _restore =
+            Restore(CURRENT_TRANSACTIONS.with(|transactions| transactions.replace(self)));
         run()
     }
 
     /// Returns the transactions of `manager` that wait for a call of this thread made as `caller`.
     pub(super) fn blocked_by_call(manager: &LockManagerInner, caller: OwnerId) -> Vec<OwnerId> {
-        RUNNING.with(|running| {
-            let running = running.borrow();
-            let of_manager = running.embedded.iter();
-            let of_manager = of_manager
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let transactions = transactions.borrow();
+            let manager_entries = transactions.embedded_owners.iter();
+            let manager_entries = manager_entries
                 .filter(|(owner_manager, _)| std::ptr::eq(owner_manager.as_ptr(), manager));
-            let owners: Vec<OwnerId> = of_manager.map(|(_, owner)| *owner).collect();
+            let owners: Vec<OwnerId> = manager_entries.map(|(_, owner)| *owner).collect();
             // Transactions after the caller in the list were begun inside it and do not wait for
             // this call.
             let caller_index = owners.iter().position(|owner| *owner == caller);
@@ -67,46 +68,51 @@ impl EnclosingTransactions {
     /// Records that the current thread starts to run the function of the transaction `id` of a
     /// server.
     pub fn enter_remote(id: &str) {
-        RUNNING.with(|running| running.borrow_mut().remote.push(id.to_owned()));
+        CURRENT_TRANSACTIONS
+            .with(|transactions| transactions.borrow_mut().remote_ids.push(id.to_owned()));
     }
 
     /// Records that the current thread has left that function. Does nothing on another thread.
     pub fn leave_remote(id: &str) {
-        RUNNING.with(|running| {
-            let mut running = running.borrow_mut();
-            if let Some(index) = running.remote.iter().rposition(|candidate| candidate == id) {
-                running.remote.remove(index);
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let mut transactions = transactions.borrow_mut();
+            if let Some(index) =
+                transactions.remote_ids.iter().rposition(|candidate| candidate == id)
+            {
+                transactions.remote_ids.remove(index);
             }
         });
     }
 
     /// Returns the ids of the transactions on servers whose functions the current thread runs,
     /// outermost first.
-    pub fn remote() -> Vec<String> {
-        RUNNING.with(|running| running.borrow().remote.clone())
+    pub fn current_remote_ids() -> Vec<String> {
+        CURRENT_TRANSACTIONS.with(|transactions| transactions.borrow().remote_ids.clone())
     }
 }
 
 impl LockManager {
     /// Records that the current thread starts to run the function of the transaction `owner`.
-    pub fn enter(&self, owner: OwnerId) {
-        RUNNING.with(|running| {
-            let mut running = running.borrow_mut();
-            // Entries without a matching `leave` belong to databases that are closed.
-            running.embedded.retain(|(owner_manager, _)| owner_manager.strong_count() > 0);
-            running.embedded.push((Arc::downgrade(&self.0), owner));
+    pub fn enter_transaction(&self, owner: OwnerId) {
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let mut transactions = transactions.borrow_mut();
+            // Entries without a matching `leave_transaction` belong to databases that are closed.
+            transactions
+                .embedded_owners
+                .retain(|(owner_manager, _)| owner_manager.strong_count() > 0);
+            transactions.embedded_owners.push((Arc::downgrade(&self.0), owner));
         });
     }
 
     /// Records that the current thread has left the function. Does nothing on another thread.
-    pub fn leave(&self, owner: OwnerId) {
-        RUNNING.with(|running| {
-            let mut running = running.borrow_mut();
+    pub fn leave_transaction(&self, owner: OwnerId) {
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let mut transactions = transactions.borrow_mut();
             let is_match = |(owner_manager, candidate): &(Weak<LockManagerInner>, OwnerId)| {
                 owner_manager.as_ptr() == Arc::as_ptr(&self.0) && *candidate == owner
             };
-            if let Some(index) = running.embedded.iter().rposition(is_match) {
-                running.embedded.remove(index);
+            if let Some(index) = transactions.embedded_owners.iter().rposition(is_match) {
+                transactions.embedded_owners.remove(index);
             }
         });
     }

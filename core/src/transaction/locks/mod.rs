@@ -26,7 +26,7 @@
 //!   else meanwhile. In a measurement, 64 threads locked three of ten keys each in random order.
 //!   Queues by age had 0.9 deadlocks per transaction, queues by request time had 12 and took five
 //!   times as long.
-//! - **A victim keeps its age.** [`LockOwner::restart`] releases everything but keeps the owner's id.
+//! - **A victim keeps its age.** [`LockOwner::restart_keeping_age`] releases everything but keeps the owner's id.
 //! - **Deadlocks are found when a wait begins.** Only then can a cycle close, with one exception
 //!   (`deadlock.rs`), so no timer is needed. Each cycle aborts one victim, the member that began last.
 //! - **The edges of the wait-for graph are computed, not stored.** While an owner waits for a lock,
@@ -84,4 +84,4 @@ pub use manager::{LockManager, LockStats};
 pub use owner::{LockOwner, LockTarget, PredicateConflict};
 pub use predicates::{PendingWrite, Predicate};
 pub use scan_predicate::ScanPredicate;
-pub use types::{Deadline, LockMode, OwnerId, key_lock};
+pub use types::{Deadline, LockMode, OwnerId, lock_id_for_key};

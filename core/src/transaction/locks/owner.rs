@@ -1,12 +1,13 @@
 //! The handle of a transaction for its locks. Locks are never released one by one (strict two-phase
-//! locking). Dropping the handle releases all of them.
+//! locking). Dropping the handle releases all of them. A *gate* is the lock of a collection. An *intent*
+//! lists the writes of a waiting writer, so that later scans wait for it.
 
 use std::sync::Arc;
 
 use super::manager::{HeldLocks, LockManagerInner, LockWait, SlowPathResult};
 use super::predicates::{
-    BlockedWrites, EarlierWrites, EntryRef, PendingWrite, Predicate, SlotNumber, WriteIntent,
-    intent_of,
+    BlockedWrites, EarlierWrites, PendingWrite, Predicate, PredicateEntryRef, PredicateSlotNumber,
+    WriteIntent, to_write_intent,
 };
 use super::types::{Deadline, LockMode, OwnerId};
 use super::wait_queues::WaitPurpose;
@@ -18,7 +19,7 @@ use crate::error::Result;
 pub struct LockOwner {
     manager: Arc<LockManagerInner>,
     id: OwnerId,
-    held: HeldLocks,
+    held_locks: HeldLocks,
     /// Whether the next predicate is registered without waiting for earlier writers.
     skips_intents: bool,
     /// The target of the last wait that failed.
@@ -45,7 +46,7 @@ pub enum LockTarget {
 #[derive(Debug)]
 #[must_use = "wait for the blocking entries, or end the transaction"]
 pub struct PredicateConflict {
-    blockers: Vec<EntryRef>,
+    blockers: Vec<PredicateEntryRef>,
     purpose: WaitPurpose,
     target: LockTarget,
     /// The blocked writes, to be registered as an intent during the wait.
@@ -65,7 +66,14 @@ impl PredicateConflict {
 impl LockOwner {
     pub(super) fn new(manager: Arc<LockManagerInner>, id: OwnerId) -> Self {
         let held = HeldLocks::default();
-        LockOwner { manager, id, held, skips_intents: false, failed_target: None, wait: None }
+        LockOwner {
+            manager,
+            id,
+            held_locks: held,
+            skips_intents: false,
+            failed_target: None,
+            wait: None,
+        }
     }
 
     /// Its id, which is also its position in the order of starts.
@@ -74,16 +82,16 @@ impl LockOwner {
     }
 
     /// Number of locks it holds.
-    pub fn held_count(&self) -> usize {
-        self.held.locks.len()
+    pub fn held_lock_count(&self) -> usize {
+        self.held_locks.locks.len()
     }
 
     /// Its locks with their modes, in ascending order, for the log entry of a prepare. Those that were
     /// taken away (`prepared.rs`) are missing.
     pub fn locks(&self) -> Vec<(u64, LockMode)> {
         let mode_of =
-            |lock: &u64| self.manager.table.with_holders(*lock, |held| held.mode_of(self.id));
-        let held = self.held.locks.iter().filter_map(|lock| Some((*lock, mode_of(lock)?)));
+            |lock: &u64| self.manager.table.with_holders(*lock, |holders| holders.mode_of(self.id));
+        let held = self.held_locks.locks.iter().filter_map(|lock| Some((*lock, mode_of(lock)?)));
         let mut held: Vec<(u64, LockMode)> = held.collect();
         held.sort_unstable_by_key(|(lock, _)| *lock);
         held
@@ -91,7 +99,7 @@ impl LockOwner {
 
     /// The target of the last wait that failed. The caller knows the names of keys and collections,
     /// and can add them to the error.
-    pub fn failed_target(&self) -> Option<&LockTarget> {
+    pub fn failed_wait_target(&self) -> Option<&LockTarget> {
         self.failed_target.as_ref()
     }
 
@@ -114,31 +122,31 @@ impl LockOwner {
     ) -> Result<()> {
         locks.sort_unstable();
         locks.dedup();
-        if !self.held.locks.is_empty() {
+        if !self.held_locks.locks.is_empty() {
             return self.lock_sorted(&locks, mode, deadline);
         }
         // The owner has no locks yet, so all of these are new, and the vector can be stored as it
         // is.
         let taken_count = self.manager.table.acquire_sorted(self.id, &locks, mode, |_| {});
         let remaining = locks.split_off(taken_count);
-        self.held.locks = locks;
+        self.held_locks.locks = locks;
         self.lock_sorted(&remaining, mode, deadline)
     }
 
     fn lock_sorted(&mut self, locks: &[u64], mode: LockMode, deadline: Deadline) -> Result<()> {
         let mut remaining = locks;
         loop {
-            let held = &mut self.held.locks;
+            let held = &mut self.held_locks.locks;
             let on_acquired = |lock| held.push(lock);
             remaining = &remaining
                 [self.manager.table.acquire_sorted(self.id, remaining, mode, on_acquired)..];
-            let Some((busy, rest)) = remaining.split_first() else { return Ok(()) };
-            match self.manager.lock_slow_path(self.id, *busy, mode, deadline) {
-                SlowPathResult::Granted => self.held.locks.push(*busy),
+            let Some((busy_lock, rest)) = remaining.split_first() else { return Ok(()) };
+            match self.manager.lock_slow_path(self.id, *busy_lock, mode, deadline) {
+                SlowPathResult::Granted => self.held_locks.locks.push(*busy_lock),
                 SlowPathResult::AlreadyHeld => {}
                 SlowPathResult::Waiting(wait) => {
                     self.wait = Some(wait);
-                    self.resume()?;
+                    self.resume_wait()?;
                 }
             }
             remaining = rest;
@@ -147,17 +155,17 @@ impl LockOwner {
 
     /// Continues the wait of this owner, if it has one. A call that was suspended (`host/suspension.rs`)
     /// does this first when it runs again. Errors are those of [`LockOwner::lock`].
-    pub fn resume(&mut self) -> Result<()> {
+    pub fn resume_wait(&mut self) -> Result<()> {
         let Some(wait) = &self.wait else { return Ok(()) };
-        let lock = wait.lock;
+        let lock = wait.lock_to_acquire;
         let target = wait.target.clone();
         let result = self.manager.finish_wait(self.id, &mut self.wait);
         if self.wait.is_none() {
             match &result {
-                Ok(_) => self.held.locks.extend(lock),
+                Ok(_) => self.held_locks.locks.extend(lock),
                 Err(_) => {
                     if !matches!(target, LockTarget::Lock(_)) {
-                        self.manager.remove_intents(self.id, &self.held.slots);
+                        self.manager.remove_intents(self.id, &self.held_locks.predicate_slots);
                     }
                     self.failed_target = Some(target);
                 }
@@ -181,11 +189,15 @@ impl LockOwner {
         let skips_intents = std::mem::take(&mut self.skips_intents);
         match self.manager.predicates.add(self.id, collection, predicate, skips_intents) {
             Ok(slot) => {
-                self.add_slot(slot);
+                self.add_predicate_slot(slot);
                 Ok(())
             }
             Err(EarlierWrites { blockers, is_prepared }) => {
-                let purpose = if is_prepared { WaitPurpose::Scan } else { WaitPurpose::Yield };
+                let purpose = if is_prepared {
+                    WaitPurpose::ScanAfterPrepared
+                } else {
+                    WaitPurpose::YieldToWriters
+                };
                 Err(PredicateConflict {
                     blockers,
                     purpose,
@@ -196,8 +208,8 @@ impl LockOwner {
         }
     }
 
-    /// Whether `collection` may have predicates. If not, [`LockOwner::check_writes`] always succeeds.
-    pub fn may_hit_predicates(&self, collection: CollectionId) -> bool {
+    /// Whether `collection` may have predicates. If not, [`LockOwner::check_writes_against_predicates`] always succeeds.
+    pub fn may_conflict_with_predicates(&self, collection: CollectionId) -> bool {
         self.manager.predicates.may_have_predicates(collection)
     }
 
@@ -208,7 +220,7 @@ impl LockOwner {
     /// The caller holds the collection's gate shared until the writes are committed. If this
     /// returns [`PredicateConflict`], the caller releases all its gates, calls [`LockOwner::wait_for`], and
     /// checks all its writes again.
-    pub fn check_writes<'a>(
+    pub fn check_writes_against_predicates<'a>(
         &self,
         collection: CollectionId,
         writes: impl IntoIterator<Item = PendingWrite<'a>, IntoIter: Clone>,
@@ -232,9 +244,9 @@ impl LockOwner {
         collection: CollectionId,
         writes: impl IntoIterator<Item = PendingWrite<'a>>,
     ) {
-        let intent = intent_of(writes);
+        let intent = to_write_intent(writes);
         let slot = self.manager.predicates.register_writes(self.id, collection, intent, true);
-        self.add_slot(slot);
+        self.add_predicate_slot(slot);
     }
 
     /// Waits until the blocking entries are removed. New ones may have been added in the meantime,
@@ -243,21 +255,22 @@ impl LockOwner {
     pub fn wait_for(&mut self, conflict: PredicateConflict, deadline: Deadline) -> Result<()> {
         if let Some((collection, intent)) = conflict.intent {
             let slot = self.manager.predicates.register_writes(self.id, collection, intent, false);
-            self.add_slot(slot);
+            self.add_predicate_slot(slot);
         }
         let PredicateConflict { blockers, purpose, target, .. } = conflict;
-        self.wait = self.manager.watch_entries(self.id, blockers, purpose, target, deadline);
-        self.resume()
+        self.wait =
+            self.manager.begin_wait_for_entries(self.id, blockers, purpose, target, deadline);
+        self.resume_wait()
     }
 
     /// Sets the held locks, for tests that take locks directly in the table.
     #[cfg(test)]
-    pub(super) fn set_held(&mut self, held: Vec<u64>) {
-        self.held.locks = held;
+    pub(super) fn set_held_locks(&mut self, held: Vec<u64>) {
+        self.held_locks.locks = held;
     }
 
-    pub(super) fn add_slot(&mut self, slot: SlotNumber) {
-        self.held.add_slot(slot);
+    pub(super) fn add_predicate_slot(&mut self, slot: PredicateSlotNumber) {
+        self.held_locks.add_predicate_slot(slot);
     }
 
     /// Releases everything, like dropping the owner.
@@ -266,9 +279,9 @@ impl LockOwner {
     /// Releases everything but keeps the id, for a transaction that was aborted as a victim and is
     /// run again. With its old id it becomes the oldest at some time, is then first in every queue,
     /// and is no longer chosen as a victim. A new owner would be the youngest each time.
-    pub fn restart(&mut self) {
+    pub fn restart_keeping_age(&mut self) {
         self.release_all();
-        self.held = HeldLocks::default();
+        self.held_locks = HeldLocks::default();
         self.skips_intents = false;
         self.failed_target = None;
     }
@@ -276,16 +289,16 @@ impl LockOwner {
     /// Ends the wait of a suspended call that does not run again.
     pub fn abandon_wait(&mut self) {
         if let Some(wait) = self.wait.take()
-            && self.manager.abandon(self.id, &wait)
+            && self.manager.abandon_wait(self.id, &wait)
         {
-            self.held.locks.extend(wait.lock);
+            self.held_locks.locks.extend(wait.lock_to_acquire);
         }
     }
 
     fn release_all(&mut self) {
         self.abandon_wait();
-        if !self.held.locks.is_empty() || !self.held.slots.is_empty() {
-            self.manager.release(self.id, &mut self.held);
+        if !self.held_locks.locks.is_empty() || !self.held_locks.predicate_slots.is_empty() {
+            self.manager.release(self.id, &mut self.held_locks);
         }
     }
 
@@ -296,9 +309,10 @@ impl LockOwner {
             self.locks().into_iter().partition(|(_, mode)| *mode == LockMode::Exclusive);
         let locks_of =
             |held: Vec<(u64, LockMode)>| held.into_iter().map(|(lock, _)| lock).collect();
-        let slots = std::mem::take(&mut self.held.slots);
-        self.manager.release(self.id, &mut HeldLocks { locks: locks_of(shared), slots });
-        self.held.locks = locks_of(exclusive);
+        let slots = std::mem::take(&mut self.held_locks.predicate_slots);
+        self.manager
+            .release(self.id, &mut HeldLocks { locks: locks_of(shared), predicate_slots: slots });
+        self.held_locks.locks = locks_of(exclusive);
         self.detach()
     }
 
@@ -307,8 +321,8 @@ impl LockOwner {
     /// detached owner waits for nothing, so it is never part of a deadlock. Other owners wait for
     /// it until it is released or their deadline passes.
     pub fn detach(mut self) -> OwnerId {
-        let held = std::mem::take(&mut self.held);
-        self.manager.detached.lock().insert(self.id, held);
+        let held = std::mem::take(&mut self.held_locks);
+        self.manager.detached_locks.lock().insert(self.id, held);
         self.id
     }
 }

@@ -19,18 +19,18 @@ use crate::document::Document;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-const SLOTS: usize = 64;
+const SLOT_COUNT: usize = 64;
 
 /// Index of the slot that has the entries of a collection.
-pub(super) type SlotNumber = usize;
+pub(super) type PredicateSlotNumber = usize;
 
-fn slot_of(collection: CollectionId) -> SlotNumber {
-    usize::from(collection.0[15]) % SLOTS
+fn slot_for_collection(collection: CollectionId) -> PredicateSlotNumber {
+    usize::from(collection.0[15]) % SLOT_COUNT
 }
 
 /// The range or filter that a transaction has read in one collection, or a key that it found
-/// absent. It covers every document that would have been part of the result. It is called while a
-/// gate is held, so it must use only its arguments and must not block.
+/// absent. It covers every document that would have been part of the result. It is called while
+/// the lock of the collection is held, so it must use only its arguments and must not block.
 pub trait Predicate: Send + Sync {
     /// Whether writing or removing `document` under `key` would change the result.
     fn covers(&self, key: &[u8], document: &Document) -> bool;
@@ -53,7 +53,7 @@ pub(super) type WriteIntent = Arc<Vec<(Box<[u8]>, Document)>>;
 #[derive(Debug)]
 pub(super) struct BlockedWrites {
     /// The blocking predicates.
-    pub blockers: Vec<EntryRef>,
+    pub blockers: Vec<PredicateEntryRef>,
     /// The first key that is covered.
     pub key: Box<[u8]>,
     /// The intent to register while waiting.
@@ -64,7 +64,7 @@ pub(super) struct BlockedWrites {
 #[derive(Debug)]
 pub(super) struct EarlierWrites {
     /// The entries of these writes.
-    pub blockers: Vec<EntryRef>,
+    pub blockers: Vec<PredicateEntryRef>,
     /// Whether the writes are prepared, so that the wait is mandatory.
     pub is_prepared: bool,
 }
@@ -89,8 +89,8 @@ struct Entry {
 }
 
 impl Entry {
-    fn to_ref(&self, slot: SlotNumber) -> EntryRef {
-        EntryRef { slot, id: self.id, owner: self.owner }
+    fn to_ref(&self, slot: PredicateSlotNumber) -> PredicateEntryRef {
+        PredicateEntryRef { slot, id: self.id, owner: self.owner }
     }
 }
 
@@ -107,8 +107,8 @@ impl std::fmt::Debug for Entry {
 
 /// Identifies an entry and its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct EntryRef {
-    slot: SlotNumber,
+pub(super) struct PredicateEntryRef {
+    slot: PredicateSlotNumber,
     /// Its id. Ids are never reused.
     pub id: u64,
     /// The owner that registered it.
@@ -127,7 +127,7 @@ struct Slot {
 /// All predicates, intents and prepared writes.
 #[derive(Debug)]
 pub(super) struct PredicateTable {
-    /// A fixed number of slots, indexed by `slot_of`. A thread locks one of them at a time.
+    /// A fixed number of slots, indexed by `slot_for_collection`. A thread locks one of them at a time.
     slots: Vec<Slot>,
     /// The id of the next entry, in any slot.
     next_id: AtomicU64,
@@ -136,14 +136,14 @@ pub(super) struct PredicateTable {
 impl PredicateTable {
     /// Creates an empty set.
     pub fn new() -> Self {
-        let slots = (0..SLOTS).map(|_| Slot::default()).collect();
+        let slots = (0..SLOT_COUNT).map(|_| Slot::default()).collect();
         PredicateTable { slots, next_id: AtomicU64::new(0) }
     }
 
     /// Whether `collection` may have predicates. Collections of the same slot can cause a false
     /// positive.
     pub fn may_have_predicates(&self, collection: CollectionId) -> bool {
-        self.slots[slot_of(collection)].predicate_count.load(Ordering::Acquire) != 0
+        self.slots[slot_for_collection(collection)].predicate_count.load(Ordering::Acquire) != 0
     }
 
     /// Finds the predicates of other owners that cover some of `writes`. The predicates are called
@@ -158,9 +158,9 @@ impl PredicateTable {
         if !self.may_have_predicates(collection) {
             return None;
         }
-        let slot = slot_of(collection);
+        let slot = slot_for_collection(collection);
         let is_foreign = |entry: &&Entry| entry.owner != owner && entry.collection == collection;
-        let predicates: Vec<(EntryRef, Arc<dyn Predicate>)> = self.slots[slot]
+        let predicates: Vec<(PredicateEntryRef, Arc<dyn Predicate>)> = self.slots[slot]
             .entries
             .lock()
             .iter()
@@ -182,7 +182,7 @@ impl PredicateTable {
             }
         }
         let key = first_key?.into();
-        Some(BlockedWrites { blockers, key, intent: intent_of(writes) })
+        Some(BlockedWrites { blockers, key, intent: to_write_intent(writes) })
     }
 
     /// Registers a predicate, unless it covers earlier writes of other owners. In that case it
@@ -194,13 +194,13 @@ impl PredicateTable {
         collection: CollectionId,
         predicate: Arc<dyn Predicate>,
         skips_intents: bool,
-    ) -> Result<SlotNumber, EarlierWrites> {
+    ) -> Result<PredicateSlotNumber, EarlierWrites> {
         if let Some(earlier) =
             self.find_earlier_writes(owner, collection, &*predicate, skips_intents)
         {
             return Err(earlier);
         }
-        let slot = slot_of(collection);
+        let slot = slot_for_collection(collection);
         let mut entries = self.slots[slot].entries.lock();
         self.slots[slot].predicate_count.fetch_add(1, Ordering::Release);
         self.push(&mut entries, owner, collection, EntryKind::Predicate(predicate));
@@ -217,7 +217,7 @@ impl PredicateTable {
         predicate: &dyn Predicate,
         skips_intents: bool,
     ) -> Option<EarlierWrites> {
-        let slot = slot_of(collection);
+        let slot = slot_for_collection(collection);
         // Collect the writes that other owners have registered for this collection.
         let mut prepared = Vec::new();
         let mut waiting = Vec::new();
@@ -226,8 +226,8 @@ impl PredicateTable {
             if let EntryKind::Writes { intent, is_prepared } = &entry.kind
                 && is_foreign
             {
-                let list = if *is_prepared { &mut prepared } else { &mut waiting };
-                list.push((entry.to_ref(slot), intent.clone()));
+                let writes_of_kind = if *is_prepared { &mut prepared } else { &mut waiting };
+                writes_of_kind.push((entry.to_ref(slot), intent.clone()));
             }
         }
         let covers = |predicate: &dyn Predicate, writes: &WriteIntent| {
@@ -247,17 +247,18 @@ impl PredicateTable {
                     false => self.predicates_of(owner, collection),
                 };
                 waiting.retain(|(_, writes)| {
-                    !own_predicates.iter().any(|own_predicates| covers(&**own_predicates, writes))
+                    !own_predicates.iter().any(|own_predicate| covers(&**own_predicate, writes))
                 });
                 waiting
             }
         };
-        let blockers: Vec<EntryRef> = blockers.into_iter().map(|(entry, _)| entry).collect();
+        let blockers: Vec<PredicateEntryRef> =
+            blockers.into_iter().map(|(entry, _)| entry).collect();
         (!blockers.is_empty()).then_some(EarlierWrites { blockers, is_prepared })
     }
 
     fn predicates_of(&self, owner: OwnerId, collection: CollectionId) -> Vec<Arc<dyn Predicate>> {
-        let entries = self.slots[slot_of(collection)].entries.lock();
+        let entries = self.slots[slot_for_collection(collection)].entries.lock();
         let own_entries = entries.iter().filter(|entry| entry.owner == owner);
         own_entries
             .filter(|entry| entry.collection == collection)
@@ -276,8 +277,8 @@ impl PredicateTable {
         collection: CollectionId,
         intent: WriteIntent,
         is_prepared: bool,
-    ) -> SlotNumber {
-        let slot = slot_of(collection);
+    ) -> PredicateSlotNumber {
+        let slot = slot_for_collection(collection);
         let mut entries = self.slots[slot].entries.lock();
         let existing = entries.iter_mut().find(|entry| {
             let is_own = entry.owner == owner && entry.collection == collection;
@@ -304,22 +305,27 @@ impl PredicateTable {
 
     /// Marks an entry as watched, so that its removal is reported. Returns false if it is already
     /// removed.
-    pub fn watch(&self, entry: &EntryRef) -> bool {
+    pub fn mark_watched(&self, entry: &PredicateEntryRef) -> bool {
         let mut entries = self.slots[entry.slot].entries.lock();
         let found = entries.iter_mut().find(|candidate| candidate.id == entry.id);
         found.map(|candidate| candidate.is_watched = true).is_some()
     }
 
-    /// Removes the entries of `owner` in `slots`. With `only_intents`, only its intents are removed. Returns the ids
+    /// Removes the entries of `owner` in `slots`. With `is_intents_only`, only its intents are removed. Returns the ids
     /// of the removed entries that were watched.
-    pub fn remove(&self, owner: OwnerId, slots: &[SlotNumber], only_intents: bool) -> Vec<u64> {
+    pub fn remove(
+        &self,
+        owner: OwnerId,
+        slots: &[PredicateSlotNumber],
+        is_intents_only: bool,
+    ) -> Vec<u64> {
         let mut watched = Vec::new();
         for slot in slots {
             let slot = &self.slots[*slot];
             slot.entries.lock().retain(|entry| {
                 let is_predicate = matches!(entry.kind, EntryKind::Predicate(_));
                 let is_intent = matches!(entry.kind, EntryKind::Writes { is_prepared: false, .. });
-                if entry.owner != owner || (only_intents && !is_intent) {
+                if entry.owner != owner || (is_intents_only && !is_intent) {
                     return true;
                 }
                 if is_predicate {
@@ -339,7 +345,9 @@ impl PredicateTable {
 }
 
 /// Copies `writes` into an intent.
-pub(super) fn intent_of<'a>(writes: impl IntoIterator<Item = PendingWrite<'a>>) -> WriteIntent {
+pub(super) fn to_write_intent<'a>(
+    writes: impl IntoIterator<Item = PendingWrite<'a>>,
+) -> WriteIntent {
     let writes = writes.into_iter();
     Arc::new(writes.map(|(key, document)| (key.into(), document.clone())).collect())
 }

@@ -15,11 +15,11 @@
 //! order is then fixed, and others may change what it has read.
 
 use super::manager::{HeldLocks, LockManager};
-use super::predicates::{PendingWrite, intent_of};
+use super::predicates::{PendingWrite, to_write_intent};
 use super::types::{LockMode, OwnerId};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::Ordering;
 
 impl LockManager {
@@ -29,11 +29,11 @@ impl LockManager {
     /// Fails without taking any lock if `id` is already adopted or another prepared transaction holds
     /// one of the locks. Two prepared transactions never hold the same lock, so such a conflict means
     /// that the log is wrong.
-    pub fn adopt(&self, id: OwnerId, locks: &[(u64, LockMode)]) -> Result<()> {
-        self.0.next_owner.fetch_max(id.0.saturating_add(1), Ordering::Relaxed);
+    pub fn adopt_prepared(&self, id: OwnerId, locks: &[(u64, LockMode)]) -> Result<()> {
+        self.0.next_owner_id.fetch_max(id.0.saturating_add(1), Ordering::Relaxed);
         // The holders of contended locks change only under this mutex.
-        let _waits = self.0.waits.lock();
-        let is_prepared = |owner: &OwnerId| self.0.detached.lock().contains_key(owner);
+        let _waits = self.0.wait_queues.lock();
+        let is_prepared = |owner: &OwnerId| self.0.detached_locks.lock().contains_key(owner);
         if is_prepared(&id) {
             let detail = format!("transaction {id} is prepared twice");
             return Err(Error::new(Code::Internal, detail));
@@ -45,7 +45,11 @@ impl LockManager {
                     false => holders.owners().to_vec(),
                 }
             });
-            if conflicting.iter().any(|owner| is_prepared(owner) || bug!("locks_of_old_epoch")) {
+            // `seeded_bug!` is true only in a test that injects the defect with this name.
+            if conflicting
+                .iter()
+                .any(|owner| is_prepared(owner) || seeded_bug!("locks_of_old_epoch"))
+            {
                 return Err(Error::new(
                     Code::Internal,
                     format!(
@@ -60,25 +64,26 @@ impl LockManager {
                 held_locks.locks.push(*lock);
             }
         }
-        self.0.detached.lock().insert(id, held_locks);
+        self.0.detached_locks.lock().insert(id, held_locks);
         Ok(())
     }
 
     /// Registers the writes of an adopted transaction to `collection`, as
     /// [`LockOwner::register_prepared_writes`](super::LockOwner::register_prepared_writes) does. Returns false if
     /// there is no detached owner `id`.
-    pub fn adopt_writes<'a>(
+    pub fn adopt_prepared_writes<'a>(
         &self,
         id: OwnerId,
         collection: CollectionId,
         writes: impl IntoIterator<Item = PendingWrite<'a>>,
     ) -> bool {
-        let mut detached = self.0.detached.lock();
+        let mut detached = self.0.detached_locks.lock();
         let Some(held_locks) = detached.get_mut(&id) else { return false };
-        held_locks.add_slot(self.0.predicates.register_writes(
+        // `true` registers the writes as prepared, so that scans which cover them must wait.
+        held_locks.add_predicate_slot(self.0.predicates.register_writes(
             id,
             collection,
-            intent_of(writes),
+            to_write_intent(writes),
             true,
         ));
         true
@@ -87,7 +92,7 @@ impl LockManager {
     /// Releases everything a detached owner holds. Returns false if there is no such owner, so that
     /// resolving a transaction twice has no effect.
     pub fn release_detached(&self, id: OwnerId) -> bool {
-        let removed = self.0.detached.lock().remove(&id);
+        let removed = self.0.detached_locks.lock().remove(&id);
         match removed {
             Some(mut held_locks) => {
                 self.0.release(id, &mut held_locks);
@@ -98,8 +103,8 @@ impl LockManager {
     }
 
     /// The ids of all detached owners, in ascending order.
-    pub fn detached(&self) -> Vec<OwnerId> {
-        let mut ids: Vec<OwnerId> = self.0.detached.lock().keys().copied().collect();
+    pub fn detached_owners(&self) -> Vec<OwnerId> {
+        let mut ids: Vec<OwnerId> = self.0.detached_locks.lock().keys().copied().collect();
         ids.sort_unstable();
         ids
     }

@@ -19,17 +19,17 @@ pub struct ScanPredicate {
 
 impl ScanPredicate {
     /// The whole collection.
-    pub fn everything() -> Self {
+    pub fn whole_collection() -> Self {
         ScanPredicate { start: Vec::new(), end: None, filter: None }
     }
 
     /// Keys from `start` (inclusive) to `end` (exclusive). Without `end`, all keys from `start` on.
-    pub fn keys(start: Vec<u8>, end: Option<Vec<u8>>) -> Self {
+    pub fn from_bounds(start: Vec<u8>, end: Option<Vec<u8>>) -> Self {
         ScanPredicate { start, end, filter: None }
     }
 
     /// The keys of a range.
-    pub fn range(range: &KeyRange) -> Self {
+    pub fn from_range(range: &KeyRange) -> Self {
         let successor = |key: &[u8]| [key, &[0]].concat();
         let start = match &range.lower {
             Bound::Included(key) => key.clone(),
@@ -41,33 +41,33 @@ impl ScanPredicate {
             Bound::Excluded(key) => Some(key.clone()),
             Bound::Unbounded => None,
         };
-        ScanPredicate::keys(start, end)
+        ScanPredicate::from_bounds(start, end)
     }
 
     /// Whether it covers the whole collection.
-    pub fn is_everything(&self) -> bool {
+    pub fn is_whole_collection(&self) -> bool {
         self.start.is_empty() && self.end.is_none() && self.filter.is_none()
     }
 
     /// Restricts the range to documents that match `filter`. Of a future record only key and
     /// document are known, so a filter that uses its other values is ignored here.
-    pub fn matching(self, filter: Filter) -> Self {
-        let is_usable = !filter.is_all() && !filter.needs_place();
+    pub fn with_filter(self, filter: Filter) -> Self {
+        let is_usable = !filter.matches_everything() && !filter.needs_log_metadata();
         ScanPredicate { filter: is_usable.then_some(filter), ..self }
     }
 }
 
 impl Predicate for ScanPredicate {
     fn covers(&self, key: &[u8], document: &Document) -> bool {
-        let before_end = self.end.as_ref().is_none_or(|end| key < end.as_slice());
-        if key < self.start.as_slice() || !before_end {
+        let is_before_end = self.end.as_ref().is_none_or(|end| key < end.as_slice());
+        if key < self.start.as_slice() || !is_before_end {
             return false;
         }
         let Some(filter) = &self.filter else { return true };
         let Ok(key) = std::str::from_utf8(key) else { return true };
-        // The filter uses only key and document (see `matching`).
+        // The filter uses only key and document (see `with_filter`).
         let candidate =
             EncodedRecord { key, seq: 0, time_us: 0, provenance: Default::default(), document };
-        filter.check(&candidate).unwrap_or(true)
+        filter.accepts_record(&candidate).unwrap_or(true)
     }
 }

@@ -1,6 +1,6 @@
-//! Fast path of the lock table: 64 stripes, each a small map with its own mutex. It grants free
-//! locks and releases uncontended ones. For contended locks it returns `Busy`, and the caller takes
-//! the slow path under the `waits` mutex.
+//! Fast path of the lock table: 64 lock stripes (unrelated to the stripes of columns), each a small map with
+//! its own mutex. It grants free locks and releases uncontended ones. For contended locks it returns `Busy`,
+//! and the caller takes the slow path under the `waits` mutex.
 //!
 //! Invariants:
 //! - A lock is in its map exactly as long as it has a holder.
@@ -16,7 +16,7 @@ use std::ops::Range;
 use super::types::{LockMode, OwnerId};
 use crate::host::sync::Mutex;
 
-const STRIPES: usize = 64;
+const STRIPE_COUNT: usize = 64;
 /// Capacity that an empty stripe keeps. The capacity that a large batch needed beyond that is
 /// freed.
 const STRIPE_IDLE_CAPACITY: usize = 256;
@@ -97,7 +97,7 @@ impl LockHolders {
     }
 
     /// Whether the lock is held in shared mode.
-    pub fn are_shared(&self) -> bool {
+    pub fn is_shared(&self) -> bool {
         matches!(self, LockHolders::One(_, LockMode::Shared) | LockHolders::Many(_))
     }
 }
@@ -122,29 +122,29 @@ pub(super) enum AcquireResult {
     /// The owner has to wait.
     Busy {
         /// Whether the owner holds the lock shared. Such a request goes before all others.
-        upgrade: bool,
+        is_upgrade: bool,
     },
 }
 
 impl LockEntry {
     /// Decides a request without carrying it out. If other owners wait, a new owner never gets the
     /// lock here, because its position in the queue is decided under the `waits` mutex.
-    fn decide(&self, owner: OwnerId, mode: LockMode) -> AcquireResult {
+    fn decide_request(&self, owner: OwnerId, mode: LockMode) -> AcquireResult {
         match self.holders.mode_of(owner) {
             Some(held_mode) if held_mode == LockMode::Exclusive || mode == LockMode::Shared => {
                 AcquireResult::AlreadyHeld
             }
             Some(_) if self.holders.is_compatible(owner, mode) => AcquireResult::AlreadyHeld,
-            Some(_) => AcquireResult::Busy { upgrade: true },
+            Some(_) => AcquireResult::Busy { is_upgrade: true },
             None if !self.has_waiters && self.holders.is_compatible(owner, mode) => {
                 AcquireResult::Granted
             }
-            None => AcquireResult::Busy { upgrade: false },
+            None => AcquireResult::Busy { is_upgrade: false },
         }
     }
 
     fn try_acquire(&mut self, owner: OwnerId, mode: LockMode) -> AcquireResult {
-        let result = self.decide(owner, mode);
+        let result = self.decide_request(owner, mode);
         let may_change_holders = mode == LockMode::Exclusive || result == AcquireResult::Granted;
         if may_change_holders && !matches!(result, AcquireResult::Busy { .. }) {
             self.holders.add(owner, mode);
@@ -172,27 +172,27 @@ impl Hasher for LockHasher {
     }
 }
 
-type Locks = HashMap<u64, LockEntry, BuildHasherDefault<LockHasher>>;
+type LockMap = HashMap<u64, LockEntry, BuildHasherDefault<LockHasher>>;
 
 /// Aligned to a cache line, so that threads that use neighbouring stripes do not slow each other
 /// down (false sharing).
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Stripe(Mutex<Locks>);
+struct LockStripe(Mutex<LockMap>);
 
 /// All locks that are held, by stripe.
 #[derive(Debug)]
 pub(super) struct LockTable {
-    stripes: Vec<Stripe>,
+    stripes: Vec<LockStripe>,
 }
 
 fn stripe_of(lock: u64) -> usize {
-    (lock >> 58) as usize % STRIPES
+    (lock >> 58) as usize % STRIPE_COUNT
 }
 
 /// Returns the range of consecutive locks from `start` on that are in the same stripe. `locks` is
 /// sorted.
-fn stripe_run(locks: &[u64], start: usize) -> Range<usize> {
+fn same_stripe_range(locks: &[u64], start: usize) -> Range<usize> {
     let stripe = stripe_of(locks[start]);
     let rest = &locks[start..];
     let count = rest.iter().take_while(|lock| stripe_of(**lock) == stripe).count();
@@ -202,10 +202,10 @@ fn stripe_run(locks: &[u64], start: usize) -> Range<usize> {
 impl LockTable {
     /// Creates an empty table.
     pub fn new() -> Self {
-        LockTable { stripes: (0..STRIPES).map(|_| Stripe::default()).collect() }
+        LockTable { stripes: (0..STRIPE_COUNT).map(|_| LockStripe::default()).collect() }
     }
 
-    fn stripe(&self, lock: u64) -> &Mutex<Locks> {
+    fn stripe(&self, lock: u64) -> &Mutex<LockMap> {
         &self.stripes[stripe_of(lock)].0
     }
 
@@ -218,10 +218,10 @@ impl LockTable {
         mode: LockMode,
         mut on_acquired: impl FnMut(u64),
     ) -> usize {
-        let mut done = 0;
-        while done < locks.len() {
-            let run = stripe_run(locks, done);
-            let mut stripe = self.stripe(locks[done]).lock();
+        let mut processed_count = 0;
+        while processed_count < locks.len() {
+            let run = same_stripe_range(locks, processed_count);
+            let mut stripe = self.stripe(locks[processed_count]).lock();
             stripe.reserve(run.len());
             for lock in &locks[run] {
                 match stripe.entry(*lock) {
@@ -233,17 +233,22 @@ impl LockTable {
                     Place::Occupied(mut slot) => match slot.get_mut().try_acquire(owner, mode) {
                         AcquireResult::Granted => on_acquired(*lock),
                         AcquireResult::AlreadyHeld => {}
-                        AcquireResult::Busy { .. } => return done,
+                        AcquireResult::Busy { .. } => return processed_count,
                     },
                 }
-                done += 1;
+                processed_count += 1;
             }
         }
-        done
+        processed_count
     }
 
     /// Takes one lock, or marks it as queued. The caller holds the `waits` mutex.
-    pub fn acquire_or_queue(&self, owner: OwnerId, lock: u64, mode: LockMode) -> AcquireResult {
+    pub fn acquire_or_mark_waiting(
+        &self,
+        owner: OwnerId,
+        lock: u64,
+        mode: LockMode,
+    ) -> AcquireResult {
         let mut stripe = self.stripe(lock).lock();
         let entry = stripe.entry(lock).or_default();
         let result = entry.try_acquire(owner, mode);
@@ -270,10 +275,10 @@ impl LockTable {
     /// Releases the locks of a sorted list for which no owner waits. Returns the others.
     pub fn release_sorted(&self, owner: OwnerId, locks: &[u64]) -> Vec<u64> {
         let mut contended = Vec::new();
-        let mut done = 0;
-        while done < locks.len() {
-            let run = stripe_run(locks, done);
-            done = run.end;
+        let mut processed_count = 0;
+        while processed_count < locks.len() {
+            let run = same_stripe_range(locks, processed_count);
+            processed_count = run.end;
             let mut stripe = self.stripe(locks[run.start]).lock();
             for lock in &locks[run] {
                 let Place::Occupied(mut slot) = stripe.entry(*lock) else { continue };
@@ -296,7 +301,7 @@ impl LockTable {
 
     /// Changes one lock, and removes it if it has no holder afterwards. The caller holds the
     /// `waits` mutex.
-    pub fn edit(&self, lock: u64, change: impl FnOnce(&mut LockEntry)) {
+    pub fn update_entry(&self, lock: u64, change: impl FnOnce(&mut LockEntry)) {
         let mut stripe = self.stripe(lock).lock();
         let Place::Occupied(mut slot) = stripe.entry(lock) else { return };
         change(slot.get_mut());

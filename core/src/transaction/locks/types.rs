@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::collection::CollectionId;
 
 /// Identifies an owner of locks: a transaction, or a single operation as an implicit transaction.
-/// Ids increase with each [`LockManager::begin`](super::LockManager::begin) and are never reused,
+/// Ids increase with each [`LockManager::new_owner`](super::LockManager::new_owner) and are never reused,
 /// so the greatest id is the youngest owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OwnerId(pub u64);
@@ -62,7 +62,7 @@ impl Deadline {
 
 /// Hashes `key` of `collection` to its lock. If two keys have the same hash, their transactions may
 /// wait for each other without need. This has no other effect.
-pub fn key_lock(collection: CollectionId, key: &[u8]) -> u64 {
+pub fn lock_id_for_key(collection: CollectionId, key: &[u8]) -> u64 {
     let seed = u64::from_le_bytes(collection.0[8..].try_into().expect("eight bytes"));
     xxh3_64_with_seed(key, seed)
 }

@@ -1,6 +1,7 @@
-//! All waits: the queue of each contended lock, and the owners that wait for entries of the
-//! predicates. One mutex protects them. It is taken only when an owner has to wait, or when a lock
-//! or an entry with waiters is released.
+//! All waits: the queue of each contended lock, and the owners that wait for predicate entries. An *owner*
+//! is a transaction or a single operation. A *predicate entry* is a registered scan, or a waiting or prepared
+//! write that scans must respect. One mutex protects all waits. It is taken only when an owner has to wait,
+//! or when a lock or an entry with waiters is released.
 //!
 //! The edges of the wait-for graph are not stored. They are computed from these queues and from the
 //! holders in the table, so they cannot be out of date.
@@ -9,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Weak};
 
-use super::predicates::EntryRef;
+use super::predicates::PredicateEntryRef;
 use super::table::LockHolders;
 use super::types::{LockMode, OwnerId};
 use super::waiter::{WaitOutcome, Waiter};
@@ -22,10 +23,10 @@ pub(super) enum WaitPurpose {
     /// It writes documents that predicates of others cover.
     Write,
     /// Its scan covers prepared writes.
-    Scan,
+    ScanAfterPrepared,
     /// Its scan covers writes that wait. This wait is optional: it only keeps a stream of scans
     /// from starving a writer.
-    Yield,
+    YieldToWriters,
 }
 
 /// The target of a wait. An owner waits for one thing at a time.
@@ -34,14 +35,14 @@ pub(super) enum BlockedOn {
     /// A lock.
     Lock {
         /// The lock.
-        lock: u64,
+        lock_id: u64,
         /// The requested mode.
         mode: LockMode,
     },
     /// Entries of the predicates.
     Entries {
         /// The entries that still exist.
-        remaining: Vec<EntryRef>,
+        remaining: Vec<PredicateEntryRef>,
         /// The reason for the wait.
         purpose: WaitPurpose,
     },
@@ -51,14 +52,14 @@ impl BlockedOn {
     /// Describes the target for error messages.
     pub fn describe(&self) -> String {
         match self {
-            BlockedOn::Lock { lock, mode } => format!("{mode} lock {lock:016x}"),
+            BlockedOn::Lock { lock_id: lock, mode } => format!("{mode} lock {lock:016x}"),
             BlockedOn::Entries { purpose: WaitPurpose::Write, .. } => {
                 "a scan that covers what it writes".to_owned()
             }
-            BlockedOn::Entries { purpose: WaitPurpose::Scan, .. } => {
+            BlockedOn::Entries { purpose: WaitPurpose::ScanAfterPrepared, .. } => {
                 "prepared writes its scan covers".to_owned()
             }
-            BlockedOn::Entries { purpose: WaitPurpose::Yield, .. } => {
+            BlockedOn::Entries { purpose: WaitPurpose::YieldToWriters, .. } => {
                 "earlier writes its scan covers".to_owned()
             }
         }
@@ -73,7 +74,7 @@ pub(super) struct QueuedRequest {
     /// The requested mode.
     pub mode: LockMode,
     /// Whether the owner already holds the lock in shared mode.
-    pub upgrade: bool,
+    pub is_upgrade: bool,
 }
 
 #[derive(Debug)]
@@ -90,14 +91,14 @@ pub(super) struct WaitsMutex(Mutex<WaitQueues>);
 
 impl WaitsMutex {
     pub fn lock(&self) -> WaitsGuard<'_> {
-        WaitsGuard { waits: self.0.lock(), to_wake: WakeOnDrop(Vec::new()) }
+        WaitsGuard { waits: self.0.lock(), calls_to_wake: WakeOnDrop(Vec::new()) }
     }
 }
 
 /// The guard of the `waits` mutex. Its fields are dropped in this order, so calls are woken after the unlock.
 pub(super) struct WaitsGuard<'a> {
     waits: MutexGuard<'a, WaitQueues>,
-    to_wake: WakeOnDrop,
+    calls_to_wake: WakeOnDrop,
 }
 
 impl Deref for WaitsGuard<'_> {
@@ -116,7 +117,7 @@ impl DerefMut for WaitsGuard<'_> {
 
 impl Drop for WaitsGuard<'_> {
     fn drop(&mut self) {
-        self.to_wake.0 = std::mem::take(&mut self.waits.to_wake);
+        self.calls_to_wake.0 = std::mem::take(&mut self.waits.calls_to_wake);
     }
 }
 
@@ -142,74 +143,74 @@ pub(super) struct WaitQueues {
     watchers: HashMap<u64, Vec<OwnerId>>,
     /// Transactions whose function made calls that wait, with the owners of these calls. An
     /// asynchronous function can make several calls at the same time.
-    suspended: HashMap<OwnerId, Vec<OwnerId>>,
+    waiting_calls_by_transaction: HashMap<OwnerId, Vec<OwnerId>>,
     /// Suspended calls whose waits have ended since the mutex was locked.
-    to_wake: Vec<Weak<ResumableCall>>,
+    calls_to_wake: Vec<Weak<ResumableCall>>,
     /// Whether the database is about to close, so that no owner waits any more.
     pub is_closing: bool,
 }
 
 impl WaitQueues {
     /// The owners that wait.
-    pub fn owners(&self) -> Vec<OwnerId> {
+    pub fn waiting_owners(&self) -> Vec<OwnerId> {
         self.waiting.keys().copied().collect()
     }
 
     /// Records that the functions of the `enclosing` transactions are suspended while `caller` waits.
-    pub fn suspend(&mut self, enclosing: &[OwnerId], caller: OwnerId) {
+    pub fn add_waiting_call(&mut self, enclosing: &[OwnerId], caller: OwnerId) {
         for owner in enclosing {
-            self.suspended.entry(*owner).or_default().push(caller);
+            self.waiting_calls_by_transaction.entry(*owner).or_default().push(caller);
         }
     }
 
     /// Records that the call of `caller` no longer suspends the functions of these transactions.
-    pub fn resume(&mut self, enclosing: &[OwnerId], caller: OwnerId) {
+    pub fn remove_waiting_call(&mut self, enclosing: &[OwnerId], caller: OwnerId) {
         for owner in enclosing {
-            let Some(callers) = self.suspended.get_mut(owner) else { continue };
+            let Some(callers) = self.waiting_calls_by_transaction.get_mut(owner) else { continue };
             callers.retain(|other| *other != caller);
             if callers.is_empty() {
-                self.suspended.remove(owner);
+                self.waiting_calls_by_transaction.remove(owner);
             }
         }
     }
 
     /// Whether the function of any transaction made a call that waits.
-    pub fn has_suspended(&self) -> bool {
-        !self.suspended.is_empty()
+    pub fn has_waiting_calls(&self) -> bool {
+        !self.waiting_calls_by_transaction.is_empty()
     }
 
     /// The owners of the waiting calls that the function of transaction `owner` made.
-    pub fn suspended_by(&self, owner: OwnerId) -> &[OwnerId] {
-        self.suspended.get(&owner).map_or(&[], Vec::as_slice)
+    pub fn waiting_calls_of(&self, owner: OwnerId) -> &[OwnerId] {
+        self.waiting_calls_by_transaction.get(&owner).map_or(&[], Vec::as_slice)
     }
 
     /// Adds a request to the queue of a lock. Upgrades come first, in the order of their arrival.
     /// All others are ordered by the age of their owners.
     pub fn enqueue(&mut self, lock: u64, request: QueuedRequest) -> Arc<Waiter> {
         let queue = self.queues.entry(lock).or_default();
-        let goes_before = |queued: &&QueuedRequest| match request.upgrade {
-            true => !queued.upgrade,
-            false => !queued.upgrade && queued.owner > request.owner,
+        let goes_before = |queued: &&QueuedRequest| match request.is_upgrade {
+            true => !queued.is_upgrade,
+            false => !queued.is_upgrade && queued.owner > request.owner,
         };
         let overtaken_count = queue.iter().rev().take_while(goes_before).count();
         queue.insert(queue.len() - overtaken_count, request);
-        self.begin(request.owner, BlockedOn::Lock { lock, mode: request.mode })
+        self.begin_wait(request.owner, BlockedOn::Lock { lock_id: lock, mode: request.mode })
     }
 
     /// Begins to wait until all entries in `remaining` are removed.
-    pub fn watch(
+    pub fn begin_waiting_for_entries(
         &mut self,
         owner: OwnerId,
-        remaining: Vec<EntryRef>,
+        remaining: Vec<PredicateEntryRef>,
         purpose: WaitPurpose,
     ) -> Arc<Waiter> {
         for entry in &remaining {
             self.watchers.entry(entry.id).or_default().push(owner);
         }
-        self.begin(owner, BlockedOn::Entries { remaining, purpose })
+        self.begin_wait(owner, BlockedOn::Entries { remaining, purpose })
     }
 
-    fn begin(&mut self, owner: OwnerId, blocked_on: BlockedOn) -> Arc<Waiter> {
+    fn begin_wait(&mut self, owner: OwnerId, blocked_on: BlockedOn) -> Arc<Waiter> {
         let waiter = Arc::new(Waiter::default());
         let previous = self.waiting.insert(owner, Wait { waiter: waiter.clone(), blocked_on });
         debug_assert!(previous.is_none(), "an owner waits for one thing at a time");
@@ -217,12 +218,12 @@ impl WaitQueues {
     }
 
     /// The target that `owner` waits for.
-    pub fn blocked_on(&self, owner: OwnerId) -> Option<&BlockedOn> {
+    pub fn wait_target(&self, owner: OwnerId) -> Option<&BlockedOn> {
         self.waiting.get(&owner).map(|wait| &wait.blocked_on)
     }
 
     /// The first request in the queue of `lock`.
-    pub fn first(&self, lock: u64) -> Option<QueuedRequest> {
+    pub fn first_queued(&self, lock: u64) -> Option<QueuedRequest> {
         self.queues.get(&lock)?.front().copied()
     }
 
@@ -231,7 +232,7 @@ impl WaitQueues {
     pub fn remove(&mut self, owner: OwnerId) -> Option<(Arc<Waiter>, BlockedOn)> {
         let Wait { waiter, blocked_on } = self.waiting.remove(&owner)?;
         match &blocked_on {
-            BlockedOn::Lock { lock, .. } => {
+            BlockedOn::Lock { lock_id: lock, .. } => {
                 if let Some(queue) = self.queues.get_mut(lock) {
                     queue.retain(|queued| queued.owner != owner);
                 }
@@ -264,7 +265,7 @@ impl WaitQueues {
             }
             holders.add(first.owner, first.mode);
             if let Some(wait) = self.waiting.remove(&first.owner) {
-                self.to_wake.extend(wait.waiter.deliver(WaitOutcome::Granted));
+                self.calls_to_wake.extend(wait.waiter.deliver(WaitOutcome::Granted));
             }
             queue.pop_front();
         }
@@ -279,44 +280,44 @@ impl WaitQueues {
             let BlockedOn::Entries { remaining, .. } = &mut wait.blocked_on else { continue };
             remaining.retain(|entry| entry.id != id);
             if remaining.is_empty() {
-                self.end(owner, WaitOutcome::Granted);
+                self.end_wait(owner, WaitOutcome::Granted);
             }
         }
     }
 
     /// Ends a wait with `outcome`. Returns the target of the wait.
-    pub fn end(&mut self, owner: OwnerId, outcome: WaitOutcome) -> Option<BlockedOn> {
+    pub fn end_wait(&mut self, owner: OwnerId, outcome: WaitOutcome) -> Option<BlockedOn> {
         let (waiter, blocked_on) = self.remove(owner)?;
-        self.to_wake.extend(waiter.deliver(outcome));
+        self.calls_to_wake.extend(waiter.deliver(outcome));
         Some(blocked_on)
     }
 
     /// Number of waiting owners, queues and watched entries. All are zero when no owner waits.
-    pub fn sizes(&self) -> [usize; 3] {
+    pub fn wait_queue_and_watch_counts(&self) -> [usize; 3] {
         [self.waiting.len(), self.queues.len(), self.watchers.len()]
     }
 
     /// Describes a deadlock for its error message: each member, and the target it waits for.
-    pub fn describe(&self, cycle: &[OwnerId], victim: OwnerId) -> String {
+    pub fn describe_cycle(&self, cycle: &[OwnerId], victim: OwnerId) -> String {
         /// Members listed one by one. The message gives only the number of the others.
         const MEMBERS_LISTED_MAX: usize = 16;
-        let next = cycle.iter().cycle().skip(1);
+        let next_members = cycle.iter().cycle().skip(1);
         let edges: Vec<String> = cycle
             .iter()
-            .zip(next)
+            .zip(next_members)
             .take(MEMBERS_LISTED_MAX)
             .map(|(owner, next)| {
-                let target = self.blocked_on(*owner).map(BlockedOn::describe);
+                let target = self.wait_target(*owner).map(BlockedOn::describe);
                 let target = target.unwrap_or_else(|| "a call made by its own function".to_owned());
                 format!("{owner} waits for {next} ({target})")
             })
             .collect();
-        let more = match cycle.len().saturating_sub(MEMBERS_LISTED_MAX) {
+        let more_suffix = match cycle.len().saturating_sub(MEMBERS_LISTED_MAX) {
             0 => String::new(),
-            more => format!(", and {more} more"),
+            unlisted_count => format!(", and {unlisted_count} more"),
         };
         format!(
-            "deadlock among {} transactions: {}{more}; transaction {victim} is the victim because \
+            "deadlock among {} transactions: {}{more_suffix}; transaction {victim} is the victim because \
              it is the youngest; run it again from its beginning",
             cycle.len(),
             edges.join(", "),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::types::{Deadline, OwnerId};
 use crate::host::Clock;
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::suspension::ResumableCall;
 use crate::host::sync::{Condvar, Mutex};
 
@@ -34,7 +34,7 @@ pub(super) struct Waiter {
     outcome: Mutex<Option<WaitOutcome>>,
     /// Wakes the sleeping thread after `outcome` was set.
     signal: Condvar,
-    /// The suspended call to wake. `suspend` sets it before it reads `outcome`, and `deliver` takes
+    /// The suspended call to wake. `register_suspended_call` sets it before it reads `outcome`, and `deliver` takes
     /// it after it has set `outcome`. So no wakeup is lost.
     call: Mutex<Option<Weak<ResumableCall>>>,
 }
@@ -47,7 +47,8 @@ impl Waiter {
         *self.outcome.lock() = Some(outcome);
         self.signal.notify_one();
         let call = self.call.lock().take();
-        if bug!("wake_under_waits") {
+        // `seeded_bug!` is true only in a test that injects the defect with this name.
+        if seeded_bug!("wake_under_waits") {
             call.iter().filter_map(Weak::upgrade).for_each(|call| call.wake());
         }
         call
@@ -59,7 +60,7 @@ impl Waiter {
     }
 
     /// Wakes `call` instead of a thread. Returns the outcome if it was already delivered.
-    pub fn suspend(&self, call: &Arc<ResumableCall>) -> Option<WaitOutcome> {
+    pub fn register_suspended_call(&self, call: &Arc<ResumableCall>) -> Option<WaitOutcome> {
         *self.call.lock() = Some(Arc::downgrade(call));
         // An outcome that is delivered from here on also wakes the call.
         self.outcome()

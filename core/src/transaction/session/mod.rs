@@ -41,10 +41,10 @@ use crate::limits::TRANSACTION_LOCKS_MAX;
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
 use crate::shard::epoch::WritePermit;
-use crate::shard::open_transactions::{Expirable, SessionKey, SessionOutcome};
+use crate::shard::open_transactions::{ExpirableSession, SessionKey, SessionOutcome};
 use crate::shard::state::{CollectionView, ShardState};
 use crate::transaction::locks::{
-    Deadline, LockManager, LockMode, LockOwner, OwnerId, ScanPredicate, key_lock,
+    Deadline, LockManager, LockMode, LockOwner, OwnerId, ScanPredicate, lock_id_for_key,
 };
 use crate::transaction::write::is_item_rejection;
 use crate::transaction::write_set::WriteSet;
@@ -88,7 +88,7 @@ pub struct TransactionSession {
     /// Locked for the whole of each call, so that the calls of a transaction run one at a time.
     pub(super) inner: Mutex<SessionInner>,
     /// Notified when a suspended call continues.
-    resumed: Condvar,
+    call_resumed: Condvar,
 }
 
 /// The state of a transaction that its calls change, guarded by `TransactionSession::inner`.
@@ -100,25 +100,26 @@ pub(super) struct SessionInner {
     pub owner: LockOwner,
     /// The uncommitted writes.
     pub write_set: WriteSet,
-    /// The journals whose positions the transaction revises in other groups.
-    pub journals: Vec<String>,
+    /// The journals whose positions the transaction revises in other groups. A journal is the collection with
+    /// the position of a PostgreSQL follower.
+    pub revised_journals: Vec<String>,
     /// The ranges and filters that it has registered as predicates.
     predicates: Vec<(CollectionId, Arc<ScanPredicate>)>,
     /// The collections that it has read, if they can move to another group.
-    movable_reads: Vec<CollectionView>,
+    movable_collections_read: Vec<CollectionView>,
     /// The number of uncommitted records.
-    records: u64,
+    record_count: u64,
     /// Their estimated size in a log entry.
-    bytes: usize,
+    size_bytes: usize,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
-    suspended: Option<(Weak<ResumableCall>, Vec<String>)>,
+    suspended_call: Option<(Weak<ResumableCall>, Vec<String>)>,
     /// Calls without a thread that wait for the end of this call.
     queued_calls: Vec<Weak<ResumableCall>>,
 }
 
 impl std::fmt::Debug for TransactionSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session")
+        f.debug_struct("TransactionSession")
             .field("id", &uuid::Uuid::from_bytes(self.id))
             .finish_non_exhaustive()
     }
@@ -146,22 +147,23 @@ impl TransactionSession {
         actor: Actor,
         owner: Option<LockOwner>,
     ) -> Result<Arc<TransactionSession>> {
-        options.check()?;
+        options.validate()?;
         let host = &shard.env.host;
         let deadline_us = host.clock.monotonic_us() + options.timeout_ms * 1000;
         let start_time_us = host.clock.wall_us();
-        let random: [u8; 10] = host.random.array();
-        let millis = (start_time_us / 1000).max(0) as u64;
+        let random: [u8; 10] = host.random.random_bytes();
+        let start_time_ms = (start_time_us / 1000).max(0) as u64;
         let (snapshot, permit) = match options.read_only {
             true => (
-                Some(shard.prepared_barrier().resolved_snapshot(deadline_us)?),
+                Some(shard.prepared_txn_barrier().resolved_snapshot(deadline_us)?),
                 WritePermit::read_only(),
             ),
             false => (None, shard.write_permit()?),
         };
-        let new_id = || uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid();
+        let new_id =
+            || uuid::Builder::from_unix_timestamp_millis(start_time_ms, &random).into_uuid();
         let id = id.unwrap_or_else(|| new_id().into_bytes());
-        let owner = owner.unwrap_or_else(|| locks.begin());
+        let owner = owner.unwrap_or_else(|| locks.new_owner());
         Ok(Arc::new_cyclic(|session: &Weak<TransactionSession>| TransactionSession {
             id,
             shard: shard.clone(),
@@ -173,7 +175,11 @@ impl TransactionSession {
             start_time_us,
             deadline: Deadline::at_us(deadline_us),
             timeout_ms: options.timeout_ms,
-            registration: shard.sessions.open(&shard.env, deadline_us, session.clone()),
+            registration: shard.open_transactions.register(
+                &shard.env,
+                deadline_us,
+                session.clone(),
+            ),
             snapshot,
             inner: Mutex::new(SessionInner {
                 state: TransactionState::Active,
@@ -181,14 +187,14 @@ impl TransactionSession {
                 owner,
                 write_set: WriteSet::default(),
                 predicates: Vec::new(),
-                movable_reads: Vec::new(),
-                journals: Vec::new(),
-                records: 0,
-                bytes: 0,
-                suspended: None,
+                movable_collections_read: Vec::new(),
+                revised_journals: Vec::new(),
+                record_count: 0,
+                size_bytes: 0,
+                suspended_call: None,
                 queued_calls: Vec::new(),
             }),
-            resumed: Condvar::new(),
+            call_resumed: Condvar::new(),
         }))
     }
 
@@ -208,7 +214,7 @@ impl TransactionSession {
     }
 
     /// The code of the error that has ended the transaction, unless its caller has ended it.
-    pub fn failure(&self) -> Option<Code> {
+    pub fn failure_code(&self) -> Option<Code> {
         self.inner.lock().failure.as_ref().map(Error::code)
     }
 
@@ -225,19 +231,19 @@ impl TransactionSession {
         if self.snapshot.is_some() {
             return Ok(view.clone());
         }
-        view_in(&self.shard.snapshot(), view)
+        view_in_state(&self.shard.snapshot(), view)
     }
 
     /// Records that the current thread has started to run the function of this transaction. Until
-    /// [`TransactionSession::leave`], calls on this thread that do not use the transaction are rejected if
+    /// [`TransactionSession::leave_function`], calls on this thread that do not use the transaction are rejected if
     /// they would wait for its locks.
-    pub fn enter(&self) {
-        self.locks.enter(self.owner_id);
+    pub fn enter_function(&self) {
+        self.locks.enter_transaction(self.owner_id);
     }
 
     /// Records that the function has returned.
-    pub fn leave(&self) {
-        self.locks.leave(self.owner_id);
+    pub fn leave_function(&self) {
+        self.locks.leave_transaction(self.owner_id);
     }
 
     /// Rolls the transaction back and releases all its locks. Does nothing if it has ended already.
@@ -249,17 +255,20 @@ impl TransactionSession {
     }
 
     /// Takes the lock owner of an ended transaction, for the next attempt.
-    pub fn take_owner(&self) -> LockOwner {
-        std::mem::replace(&mut self.inner.lock().owner, self.locks.begin())
+    pub fn take_lock_owner(&self) -> LockOwner {
+        std::mem::replace(&mut self.inner.lock().owner, self.locks.new_owner())
     }
 
     /// Runs a call on the open transaction. A rejected call leaves the transaction open. Any other
     /// error ends it.
-    pub(super) fn run<T>(&self, call: impl FnOnce(&mut SessionInner) -> Result<T>) -> Result<T> {
+    pub(super) fn run_call<T>(
+        &self,
+        call: impl FnOnce(&mut SessionInner) -> Result<T>,
+    ) -> Result<T> {
         let mut inner = self.begin_call()?;
         self.check_active(&mut inner)?;
-        let resumed = self.resume(&mut inner);
-        resumed
+        let resume_result = self.resume_suspended_call(&mut inner);
+        resume_result
             .and_then(|()| call(&mut inner))
             .map_err(|error| self.handle_error(&mut inner, error))
     }
@@ -268,22 +277,22 @@ impl TransactionSession {
     pub(super) fn begin_call(&self) -> Result<MutexGuard<'_, SessionInner>> {
         let mut inner = self.inner.try_lock().unwrap_or_else(|| {
             // Another call of the transaction is running, and may need the processor permit of this thread.
-            supervision::release_cpu();
+            supervision::release_cpu_permit();
             self.inner.lock()
         });
-        while let Some((other, _)) = &inner.suspended {
+        while let Some((other_call, _)) = &inner.suspended_call {
             // A strong reference to the other call could be its last one, and be dropped under the mutex.
-            match (suspension::current_call(), other.strong_count() > 0) {
-                (Some(current), true) if Arc::as_ptr(&current) == other.as_ptr() => break,
+            match (suspension::current_call(), other_call.strong_count() > 0) {
+                (Some(current), true) if Arc::as_ptr(&current) == other_call.as_ptr() => break,
                 (Some(current), true) => {
                     inner.queued_calls.push(Arc::downgrade(&current));
                     return Err(current.suspend(None));
                 }
-                (None, true) => self.resumed.wait(&mut inner),
+                (None, true) => self.call_resumed.wait(&mut inner),
                 // The call was dropped and will not run again.
                 (_, false) => {
                     inner.owner.abandon_wait();
-                    inner.suspended = None;
+                    inner.suspended_call = None;
                 }
             }
         }
@@ -291,44 +300,45 @@ impl TransactionSession {
     }
 
     /// Continues the wait of this call, if it was suspended.
-    pub(super) fn resume(&self, inner: &mut SessionInner) -> Result<()> {
-        let Some((_, remarks)) = inner.suspended.take() else { return Ok(()) };
-        self.wake_others(inner);
-        inner.owner.resume().map_err(|error| remarks.iter().fold(error, Error::note))
+    pub(super) fn resume_suspended_call(&self, inner: &mut SessionInner) -> Result<()> {
+        let Some((_, remarks)) = inner.suspended_call.take() else { return Ok(()) };
+        self.wake_queued_calls(inner);
+        inner.owner.resume_wait().map_err(|error| remarks.iter().fold(error, Error::note))
     }
 
     /// Lets calls continue that wait for the end of a suspended one.
-    fn wake_others(&self, inner: &mut SessionInner) {
+    fn wake_queued_calls(&self, inner: &mut SessionInner) {
         inner.queued_calls.drain(..).filter_map(|call| call.upgrade()).for_each(|call| call.wake());
-        self.resumed.notify_all();
+        self.call_resumed.notify_all();
     }
 
     /// Ends the transaction unless `error` only rejects the current call.
     pub(super) fn handle_error(&self, inner: &mut SessionInner, error: Error) -> Error {
         if let Some(call) = suspension::current_call().filter(|_| suspension::is_suspended()) {
-            inner.suspended = Some((Arc::downgrade(&call), error.remarks().to_vec()));
+            inner.suspended_call = Some((Arc::downgrade(&call), error.remarks().to_vec()));
             return error;
         }
         if error.code() == Code::LockTimeout && suspension::check_not_cancelled().is_err() {
             return error;
         }
-        let is_call_only = is_item_rejection(&error)
+        let rejects_only_this_call = is_item_rejection(&error)
             || matches!(
                 error.code(),
                 Code::PreconditionFailed | Code::Unsupported | Code::CollectionNotFound
             );
-        if is_call_only || inner.state != TransactionState::Active {
+        if rejects_only_this_call || inner.state != TransactionState::Active {
             return error;
         }
         let is_expired = error.code() == Code::LockTimeout && self.is_expired();
-        let (ending, error) = match error.code() {
+        let (outcome, error) = match error.code() {
             _ if is_expired => (SessionOutcome::Expired, self.expired_error()),
             Code::Deadlock => (SessionOutcome::Deadlock, error),
             _ => (SessionOutcome::Failed, error),
         };
         let error = error.note("the transaction was rolled back");
+        // `again` clones the error.
         inner.failure = Some(error.again());
-        self.end(inner, ending);
+        self.end(inner, outcome);
         error
     }
 
@@ -352,7 +362,7 @@ impl TransactionSession {
 
     /// Fails with `conflict` if another node may have written since the transaction began, because that node did not
     /// know its locks.
-    pub(super) fn check_permit(&self) -> Result<()> {
+    pub(super) fn check_write_permit_unchanged(&self) -> Result<()> {
         let is_valid = || self.shard.write_permit().is_ok_and(|permit| permit == self.permit);
         match self.snapshot.is_some() || is_valid() {
             true => Ok(()),
@@ -364,11 +374,11 @@ impl TransactionSession {
     }
 
     /// Notes that the transaction reads a collection under locks.
-    fn track_read(&self, inner: &mut SessionInner, view: &CollectionView) {
+    fn track_movable_collection_read(&self, inner: &mut SessionInner, view: &CollectionView) {
         let is_known =
             |tracked: &CollectionView| Arc::ptr_eq(&tracked.collection, &view.collection);
-        if self.shard.is_replica() && !inner.movable_reads.iter().any(is_known) {
-            inner.movable_reads.push(view.clone());
+        if self.shard.is_replica() && !inner.movable_collections_read.iter().any(is_known) {
+            inner.movable_collections_read.push(view.clone());
         }
     }
 
@@ -378,9 +388,11 @@ impl TransactionSession {
         let has_moved = |view: &&CollectionView| {
             let current = state.collections.get(&view.collection.id);
             view.collection.has_moved()
-                || current.is_none_or(|current| !current.descriptor.status.is_owned_here())
+                || current.is_none_or(|current| !current.descriptor.status.is_owned_by_this_group())
         };
-        let Some(view) = inner.movable_reads.iter().find(has_moved) else { return Ok(()) };
+        let Some(view) = inner.movable_collections_read.iter().find(has_moved) else {
+            return Ok(());
+        };
         let name = &view.descriptor.name;
         Err(Error::new(Code::Conflict, format!("collection {name:?} has moved to another group")))
     }
@@ -399,20 +411,20 @@ impl TransactionSession {
         Error::new(Code::TransactionExpired, detail)
     }
 
-    pub(super) fn end(&self, inner: &mut SessionInner, ending: SessionOutcome) {
-        inner.state = match ending {
+    pub(super) fn end(&self, inner: &mut SessionInner, outcome: SessionOutcome) {
+        inner.state = match outcome {
             SessionOutcome::Committed => TransactionState::Committed,
             _ => TransactionState::RolledBack,
         };
-        inner.owner.restart();
+        inner.owner.restart_keeping_age();
         inner.write_set = WriteSet::default();
         inner.predicates.clear();
-        inner.movable_reads.clear();
-        if let Some((call, _)) = inner.suspended.take() {
+        inner.movable_collections_read.clear();
+        if let Some((call, _)) = inner.suspended_call.take() {
             inner.queued_calls.push(call);
         }
-        self.wake_others(inner);
-        self.shard.sessions.close(self.registration, ending);
+        self.wake_queued_calls(inner);
+        self.shard.open_transactions.unregister(self.registration, outcome);
     }
 
     pub(super) fn lock_deadline(&self) -> Deadline {
@@ -426,8 +438,8 @@ impl TransactionSession {
         key: &[u8],
         mode: LockMode,
     ) -> Result<()> {
-        self.track_read(inner, view);
-        let lock = key_lock(view.collection.id, key);
+        self.track_movable_collection_read(inner, view);
+        let lock = lock_id_for_key(view.collection.id, key);
         self.lock_all(inner, vec![lock], mode).map_err(|error| {
             let key = String::from_utf8_lossy(key);
             error
@@ -438,26 +450,26 @@ impl TransactionSession {
     pub(super) fn lock_all(
         &self,
         inner: &mut SessionInner,
-        locks: Vec<u64>,
+        lock_ids: Vec<u64>,
         mode: LockMode,
     ) -> Result<()> {
-        let held = inner.owner.held_count() + locks.len();
+        let lock_count = inner.owner.held_lock_count() + lock_ids.len();
         check_limit(
             "the number of keys and unique values locked by a transaction",
-            held,
+            lock_count,
             TRANSACTION_LOCKS_MAX,
         )?;
-        inner.owner.lock_all(locks, mode, self.lock_deadline())
+        inner.owner.lock_all(lock_ids, mode, self.lock_deadline())
     }
 }
 
 /// Returns the collection of `view` as of `state`.
-fn view_in(state: &ShardState, view: &CollectionView) -> Result<CollectionView> {
-    state.view_of(&view.collection, &view.descriptor.name).cloned()
+fn view_in_state(state: &ShardState, view: &CollectionView) -> Result<CollectionView> {
+    state.live_view_of(&view.collection, &view.descriptor.name).cloned()
 }
 
-impl Expirable for TransactionSession {
-    fn expire(&self) -> bool {
+impl ExpirableSession for TransactionSession {
+    fn try_expire(&self) -> bool {
         let Some(mut inner) = self.inner.try_lock() else { return false };
         // The check itself ends an expired transaction.
         let _ = self.check_active(&mut inner);

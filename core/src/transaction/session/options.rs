@@ -28,7 +28,7 @@ impl Default for TransactionOptions {
 
 impl TransactionOptions {
     /// Fails if the timeout is 0 or too long.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub(crate) fn validate(&self) -> Result<()> {
         if self.timeout_ms == 0 {
             return Err(Error::invalid("invalid timeout_ms 0: use at least 1"));
         }

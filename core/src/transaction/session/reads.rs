@@ -15,16 +15,16 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::host::bugs::bug;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::host::bugs::seeded_bug;
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::limits::TRANSACTION_PREDICATES_MAX;
 use crate::shard::read::KeyRange;
-use crate::shard::read::find::{ShardQuery, query_record};
+use crate::shard::read::find::{ShardQuery, to_encoded_record};
 use crate::shard::state::CollectionView;
 use crate::transaction::erasure_fence;
 use crate::transaction::locks::{LockMode, Predicate, ScanPredicate};
 use crate::transaction::merged_reads::{MergeOrder, MergedRecords};
-use crate::transaction::session::{SessionInner, TransactionSession, view_in};
+use crate::transaction::session::{SessionInner, TransactionSession, view_in_state};
 use crate::transaction::write_set::{CollectionWrites, StagedWrite};
 
 impl TransactionSession {
@@ -36,19 +36,21 @@ impl TransactionSession {
         key: &str,
         mode: LockMode,
     ) -> Result<Option<StoredLeaf>> {
+        // Only a read-only transaction has a snapshot.
         if self.snapshot.is_some() && mode == LockMode::Exclusive {
             let detail =
                 "the transaction was begun read-only, so it cannot lock a key for an update";
             return Err(Error::new(Code::ReadOnly, detail));
         }
-        self.run(|inner| {
-            if let Some(part) = inner.write_set.get(view.collection.id) {
-                erasure_fence::check(view, part, key)?;
-                if let Some((_, staged)) = part.newest(key) {
-                    return Ok(Some(self.uncommitted_leaf(part, staged)));
+        self.run_call(|inner| {
+            if let Some(collection_writes) = inner.write_set.get(view.collection.id) {
+                erasure_fence::check_erasure_fence(view, collection_writes, key)?;
+                if let Some((_, staged)) = collection_writes.newest_write(key) {
+                    return Ok(Some(self.uncommitted_leaf(collection_writes, staged)));
                 }
             }
-            if self.snapshot.is_none() && !bug!("read_without_lock") {
+            // `seeded_bug!` is true only in a test that injects the defect with this name.
+            if self.snapshot.is_none() && !seeded_bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;
             }
             self.current_view(view)?.get(key.as_bytes(), None)
@@ -62,29 +64,29 @@ impl TransactionSession {
         range: &KeyRange,
         limit: Option<u64>,
     ) -> Result<MergedRecords> {
-        self.run(|inner| {
-            let predicate = ScanPredicate::range(range);
+        self.run_call(|inner| {
+            let predicate = ScanPredicate::from_range(range);
             let view = self.lock_range(inner, view, range, || predicate.clone())?;
             let (uncommitted, written_keys) = self.uncommitted_leaves(inner, &view, |staged| {
                 predicate.covers(staged.item.key.as_bytes(), &staged.item.document)
             });
-            let order = MergeOrder::Key { reverse: range.reverse };
+            let order = MergeOrder::Key { is_reverse: range.reverse };
             MergedRecords::new(view.scan(range), uncommitted, written_keys, order, limit)
         })
     }
 
     /// Returns the records that match a query.
     pub fn find(&self, view: &CollectionView, query: &ShardQuery) -> Result<MergedRecords> {
-        self.run(|inner| {
+        self.run_call(|inner| {
             let view = self.lock_filter(inner, view, query)?;
             let (uncommitted, written_keys) = self.uncommitted_matches(inner, &view, query)?;
-            let mut committed = query.clone();
+            let mut committed_query = query.clone();
             // Own writes may replace up to that many committed records.
-            committed.limit =
+            committed_query.limit =
                 query.limit.map(|limit| limit.saturating_add(written_keys.len() as u64));
             let order = MergeOrder::Sort(query.sort.clone());
             MergedRecords::new(
-                view.find(&committed)?,
+                view.find(&committed_query)?,
                 uncommitted,
                 written_keys,
                 order,
@@ -95,13 +97,13 @@ impl TransactionSession {
 
     /// Returns the number of matching records.
     pub fn count(&self, view: &CollectionView, query: &ShardQuery) -> Result<u64> {
-        self.run(|inner| {
+        self.run_call(|inner| {
             let view = self.lock_filter(inner, view, query)?;
             let (uncommitted, written_keys) = self.uncommitted_matches(inner, &view, query)?;
             let mut count = view.count(&query.filter)? + uncommitted.len() as u64;
             for key in &written_keys {
                 let Some(leaf) = view.get(key, None)? else { continue };
-                count -= u64::from(matches(query, &leaf)?);
+                count -= u64::from(matches_query(query, &leaf)?);
             }
             Ok(count)
         })
@@ -114,8 +116,9 @@ impl TransactionSession {
         view: &CollectionView,
         query: &ShardQuery,
     ) -> Result<CollectionView> {
-        let matching = || ScanPredicate::everything().matching(query.filter.clone());
-        self.lock_range(inner, view, &KeyRange::all(), matching)
+        let build_predicate =
+            || ScanPredicate::whole_collection().with_filter(query.filter.clone());
+        self.lock_range(inner, view, &KeyRange::all(), build_predicate)
     }
 
     /// Registers a range or filter that is about to be read, and returns the state to read it from.
@@ -127,22 +130,24 @@ impl TransactionSession {
         range: &KeyRange,
         predicate: impl FnOnce() -> ScanPredicate,
     ) -> Result<CollectionView> {
-        if self.snapshot.is_some() || bug!("scan_without_predicate") {
+        if self.snapshot.is_some() || seeded_bug!("scan_without_predicate") {
             return self.current_view(view);
         }
-        self.track_read(inner, view);
+        self.track_movable_collection_read(inner, view);
         let collection = &view.collection;
         let predicate = Arc::new(predicate());
-        let registered = |(id, registered): &(CollectionId, Arc<ScanPredicate>)| {
-            *id == collection.id && (registered.is_everything() || *registered == predicate)
+        let is_registered = |(id, registered_predicate): &(CollectionId, Arc<ScanPredicate>)| {
+            *id == collection.id
+                && (registered_predicate.is_whole_collection()
+                    || *registered_predicate == predicate)
         };
-        if inner.predicates.iter().any(registered) {
+        if inner.predicates.iter().any(is_registered) {
             return self.current_view(view);
         }
         if inner.predicates.len() >= TRANSACTION_PREDICATES_MAX {
-            let limit = "the number of ranges and filters read by a transaction";
+            let limit_name = "the number of ranges and filters read by a transaction";
             let count = inner.predicates.len() as u64 + 1;
-            let error = Error::too_large(limit, count, TRANSACTION_PREDICATES_MAX as u64);
+            let error = Error::too_large(limit_name, count, TRANSACTION_PREDICATES_MAX as u64);
             return Err(error.note("look up many values with one filter and $in, or by their keys"));
         }
         let deadline = self.lock_deadline();
@@ -150,31 +155,43 @@ impl TransactionSession {
             error.note(format!("while reading collection {:?}", view.descriptor.name))
         };
         loop {
-            let gate = collection.collection_lock.write();
+            let collection_guard = collection.collection_lock.write();
             match inner.owner.add_predicate(collection.id, predicate.clone()) {
                 Ok(()) => {
                     let mut state = self.shard.snapshot();
-                    drop(gate);
-                    if !bug!("scan_past_prepared") {
-                        let readers = self.shard.prepared_barrier();
-                        let resolved =
-                            readers.wait_for_range(state, collection.id, range, deadline.as_us());
+                    drop(collection_guard);
+                    if !seeded_bug!("scan_past_prepared") {
+                        let prepared_barrier = self.shard.prepared_txn_barrier();
+                        let resolved = prepared_barrier.wait_for_range(
+                            state,
+                            collection.id,
+                            range,
+                            deadline.as_us(),
+                        );
                         state = resolved.map_err(with_context)?;
                     }
                     // Only now, because the next call does not wait again for a known range.
                     inner.predicates.push((collection.id, predicate));
-                    return view_in(&state, view);
+                    return view_in_state(&state, view);
                 }
                 Err(conflict) => {
-                    drop(gate);
+                    drop(collection_guard);
                     inner.owner.wait_for(conflict, deadline).map_err(with_context)?;
                 }
             }
         }
     }
 
-    fn uncommitted_leaf(&self, part: &CollectionWrites, staged: &StagedWrite) -> StoredLeaf {
-        let leaf = part.leaf(staged, self.start_time_us, &Bytes::copy_from_slice(&self.id));
+    fn uncommitted_leaf(
+        &self,
+        collection_writes: &CollectionWrites,
+        staged: &StagedWrite,
+    ) -> StoredLeaf {
+        let leaf = collection_writes.to_provisional_leaf(
+            staged,
+            self.start_time_us,
+            &Bytes::copy_from_slice(&self.id),
+        );
         StoredLeaf { actor: self.actor.as_deref().map(str::to_owned), ..leaf }
     }
 
@@ -185,11 +202,14 @@ impl TransactionSession {
         view: &CollectionView,
         filter: impl Fn(&StagedWrite) -> bool,
     ) -> (Vec<StoredLeaf>, HashSet<Vec<u8>>) {
-        let Some(part) = inner.write_set.get(view.collection.id) else { return Default::default() };
-        let uncommitted = part.all_newest().filter(|staged| filter(staged));
-        let uncommitted = uncommitted.map(|staged| self.uncommitted_leaf(part, staged)).collect();
-        let key = |staged: &StagedWrite| staged.item.key.as_bytes().to_vec();
-        (uncommitted, part.all_newest().map(key).collect())
+        let Some(collection_writes) = inner.write_set.get(view.collection.id) else {
+            return Default::default();
+        };
+        let uncommitted = collection_writes.newest_writes().filter(|staged| filter(staged));
+        let uncommitted =
+            uncommitted.map(|staged| self.uncommitted_leaf(collection_writes, staged)).collect();
+        let key_bytes = |staged: &StagedWrite| staged.item.key.as_bytes().to_vec();
+        (uncommitted, collection_writes.newest_writes().map(key_bytes).collect())
     }
 
     /// Like [`TransactionSession::uncommitted_leaves`], for the records that match a query.
@@ -202,7 +222,7 @@ impl TransactionSession {
         let (uncommitted, written_keys) = self.uncommitted_leaves(inner, view, |_| true);
         let mut matching = Vec::with_capacity(uncommitted.len());
         for leaf in uncommitted {
-            if matches(query, &leaf)? {
+            if matches_query(query, &leaf)? {
                 matching.push(leaf);
             }
         }
@@ -211,8 +231,8 @@ impl TransactionSession {
 }
 
 /// Whether a record matches a query.
-fn matches(query: &ShardQuery, leaf: &StoredLeaf) -> Result<bool> {
-    let BodySlot::Live { body, .. } = &leaf.slot else { return Ok(false) };
+fn matches_query(query: &ShardQuery, leaf: &StoredLeaf) -> Result<bool> {
+    let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else { return Ok(false) };
     let document = Document::from_trusted(body.clone());
-    query.filter.check(&query_record(leaf, &document)?)
+    query.filter.accepts_record(&to_encoded_record(leaf, &document)?)
 }

@@ -11,12 +11,12 @@ use crate::shard::state::CollectionView;
 use crate::transaction::duplicates;
 use crate::transaction::locks::LockMode;
 use crate::transaction::precondition::KeyPrecondition;
-use crate::transaction::prepare::{PreparedRecord, WriteItem, prepare};
 use crate::transaction::session::{SessionInner, TransactionSession};
+use crate::transaction::write_preparation::{PreparedRecord, WriteItem, prepare_record};
 use crate::transaction::write_set::{CollectionWrites, StagedWrite};
 
 /// Estimated size of a record in a log entry, without its key and document.
-const RECORD_HEAD_BYTES: usize = 64;
+const RECORD_OVERHEAD_BYTES: usize = 64;
 
 impl TransactionSession {
     /// Inserts a record or puts its next revision. The write is checked now and takes effect with
@@ -25,67 +25,82 @@ impl TransactionSession {
         &self,
         view: &CollectionView,
         item: WriteItem,
-        expect: KeyPrecondition,
+        precondition: KeyPrecondition,
     ) -> Result<()> {
         if self.snapshot.is_some() {
             return Err(Error::new(Code::ReadOnly, "the transaction was begun read-only"));
         }
-        self.run(|inner| self.stage(inner, view, item, expect))
+        self.run_call(|inner| self.stage_write(inner, view, item, precondition))
     }
 
     /// Checks a write and keeps it until the commit.
-    fn stage(
+    fn stage_write(
         &self,
         inner: &mut SessionInner,
         view: &CollectionView,
         mut item: WriteItem,
-        expect: KeyPrecondition,
+        precondition: KeyPrecondition,
     ) -> Result<()> {
         let collection = &view.collection;
-        let records = inner.records + 1;
-        check_limit("the number of records in a transaction", records, BATCH_RECORDS_MAX as u64)?;
-        expect.check_settings(view)?;
+        let record_count = inner.record_count + 1;
+        check_limit(
+            "the number of records in a transaction",
+            record_count,
+            BATCH_RECORDS_MAX as u64,
+        )?;
+        precondition.check_settings(view)?;
         self.shard.env.check_healthy()?;
         let name = &view.descriptor.name;
-        let part = inner.write_set.get_or_insert(collection, name);
-        let salt: [u8; 16] = self.shard.env.host.random.array();
-        let prepared = prepare(collection, &part.model, &mut item, self.actor.as_deref(), salt)?;
-        let bytes =
-            inner.bytes + item.key.len() + item.document.as_bytes().len() + RECORD_HEAD_BYTES;
-        check_limit("the size of a transaction in bytes", bytes, BATCH_BYTES_MAX)?;
+        let collection_writes = inner.write_set.get_or_insert(collection, name);
+        let salt: [u8; 16] = self.shard.env.host.random.random_bytes();
+        let prepared = prepare_record(
+            collection,
+            &collection_writes.schema_snapshot,
+            &mut item,
+            self.actor.as_deref(),
+            salt,
+        )?;
+        let size_bytes = inner.size_bytes
+            + item.key.len()
+            + item.document.as_bytes().len()
+            + RECORD_OVERHEAD_BYTES;
+        check_limit("the size of a transaction in bytes", size_bytes, BATCH_BYTES_MAX)?;
         // Lock the key, then find its newest revision: an own write or the committed record.
         self.lock(inner, view, item.key.as_bytes(), LockMode::Exclusive)?;
-        let state = self.current_view(view)?;
-        let part = inner.write_set.existing(collection.id);
-        let uncommitted = part.newest(&item.key).map(|(index, staged)| (index, staged.revision));
-        let newest = match uncommitted {
+        let current_view = self.current_view(view)?;
+        let collection_writes = inner.write_set.expect_collection(collection.id);
+        let own_index_and_revision = collection_writes
+            .newest_write(&item.key)
+            .map(|(index, staged)| (index, staged.revision));
+        let newest_committed = match own_index_and_revision {
             Some(_) => None,
-            None => collection.newest_revision(item.key.as_bytes(), state.end_seq)?,
+            None => collection.newest_revision(item.key.as_bytes(), current_view.end_seq)?,
         };
-        let current_revision =
-            uncommitted.map_or(newest.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
-        if expect == KeyPrecondition::New && uncommitted.is_some() {
-            return Err(part.already_written_error(&item));
+        // In the key tables, the `rank` of a hit is the revision of the record.
+        let current_revision = own_index_and_revision
+            .map_or(newest_committed.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
+        if precondition == KeyPrecondition::MustNotExist && own_index_and_revision.is_some() {
+            return Err(collection_writes.already_written_error(&item));
         }
-        expect.check(collection, &item, current_revision, newest.as_ref())?;
+        precondition.check(collection, &item, current_revision, newest_committed.as_ref())?;
         self.lock_unique_values(inner, view, &item, &prepared)?;
         // A cancelled write must not follow a later call. Its refusal leaves the transaction open.
         check_not_cancelled()
             .map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
-        let prev_write = uncommitted.map(|(index, _)| index);
-        let prev_seq = newest.map(|hit| hit.seq);
-        let ordinal = inner.records;
-        let part = inner.write_set.existing_mut(collection.id);
-        part.push(StagedWrite {
+        let prev_write = own_index_and_revision.map(|(index, _)| index);
+        let prev_seq = newest_committed.map(|hit| hit.seq);
+        let ordinal = inner.record_count;
+        let collection_writes = inner.write_set.existing_writes_mut(collection.id);
+        collection_writes.push(StagedWrite {
             item,
             prepared,
             revision: current_revision + 1,
             prev_seq,
-            prev_write,
+            prev_write_index: prev_write,
             ordinal,
         });
-        inner.records = records;
-        inner.bytes = bytes;
+        inner.record_count = record_count;
+        inner.size_bytes = size_bytes;
         Ok(())
     }
 
@@ -99,10 +114,10 @@ impl TransactionSession {
         prepared: &PreparedRecord,
     ) -> Result<()> {
         let collection = &view.collection;
-        let part = inner.write_set.existing(collection.id);
-        let indexes = part.model.indexes.clone();
-        for index in indexes.iter().filter(|index| index.unique) {
-            let index_keys = prepared.index_keys.iter().filter(|(id, _)| *id == index.id);
+        let collection_writes = inner.write_set.expect_collection(collection.id);
+        let indexes = collection_writes.schema_snapshot.indexes.clone();
+        for index in indexes.iter().filter(|index| index.is_unique) {
+            let index_keys = prepared.keys_by_index.iter().filter(|(id, _)| *id == index.id);
             for value in index_keys.flat_map(|(_, keys)| &keys.keys) {
                 let lock =
                     crate::shard::secondary_index::unique_lock_id(collection.id, index.id, value);
@@ -128,36 +143,38 @@ impl TransactionSession {
         item: &WriteItem,
     ) -> Result<()> {
         let collection = &view.collection;
-        let violation = |other_key: &str| Err(duplicates::unique_violation(index, item, other_key));
+        let violation_error =
+            |other_key: &str| Err(duplicates::unique_violation_error(index, item, other_key));
         let mut locked_key: Option<String> = None;
         loop {
-            let part = inner.write_set.existing(collection.id);
-            if let Some(other_key) =
-                part.key_with_value(index.id, value).filter(|other_key| *other_key != item.key)
+            let collection_writes = inner.write_set.expect_collection(collection.id);
+            if let Some(other_key) = collection_writes
+                .key_with_unique_value(index.id, value)
+                .filter(|other_key| *other_key != item.key)
             {
-                return violation(other_key);
+                return violation_error(other_key);
             }
-            let current = self.current_view(view)?;
+            let current_view = self.current_view(view)?;
             let record_key = item.key.as_bytes();
-            let has_revisions = current.descriptor.settings.revisions;
+            let has_revisions = current_view.descriptor.settings.revisions;
             let Some(seq) = index.find_duplicate(
                 collection,
                 value,
                 record_key,
                 has_revisions,
-                current.end_seq,
+                current_view.end_seq,
             )?
             else {
                 return Ok(());
             };
             let other_key = collection.key_at(seq)?;
-            if part.has_key(&other_key) {
+            if collection_writes.has_key(&other_key) {
                 // This transaction replaces that record, which frees the value. No other
                 // transaction can take it, because its lock is held here.
                 return Ok(());
             }
             if locked_key.as_deref() == Some(&other_key) {
-                return violation(&other_key);
+                return violation_error(&other_key);
             }
             // The result depends on that record, so it must not change until the commit. Lock its
             // key shared and look again.
@@ -169,11 +186,12 @@ impl TransactionSession {
 
 impl CollectionWrites {
     fn already_written_error(&self, item: &WriteItem) -> Error {
-        let first = self.newest(&item.key).map(|(_, staged)| &staged.item.document);
+        let earlier_document =
+            self.newest_write(&item.key).map(|(_, staged)| &staged.item.document);
         duplicates::key_exists_error(
             item,
             "is written in this transaction already,",
-            first == Some(&item.document),
+            earlier_document == Some(&item.document),
         )
     }
 }

@@ -1,6 +1,8 @@
-//! Checks that only its follower has written to a followed collection or a journal, as far as this one log shows it.
-//! From the leaf that names the journal on, each record is part of a transaction and names a commit of PostgreSQL, the
-//! gaps only grow, the `ended_field` stays, and neither the gaps nor a journal are erased.
+//! Checks that only its PostgreSQL follower has written to a followed collection or a journal, as far as this
+//! one log shows it. A *journal* is the collection with the follower's position, and a *gap* a period whose
+//! changes were not captured. From the leaf that names the journal on, each record is part of a transaction
+//! and names a commit of PostgreSQL, the gaps only grow, the `ended_field` stays, and neither the gaps nor a
+//! journal are erased.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,9 +21,9 @@ pub(super) struct CdcWriterCheck {
     /// The last record outside of a transaction.
     non_transactional_seq: Option<u64>,
     /// The last record in a transaction that names no commit.
-    undated_seq: Option<u64>,
+    commitless_seq: Option<u64>,
     /// The revisions of the record of gaps. An erased one has no list.
-    gaps: Vec<(u64, Option<Vec<Gap>>)>,
+    gap_revisions: Vec<(u64, Option<Vec<Gap>>)>,
 }
 
 /// What a monitor remembers about a followed collection.
@@ -42,27 +44,28 @@ impl CdcWriterState {
 }
 
 impl CdcWriterCheck {
-    pub fn add(&mut self, entry: &LeafFields<'_>) {
+    pub fn add(&mut self, leaf: &LeafFields<'_>) {
         // A received leaf has a personal key in its body.
-        let key_and_body = || match entry.key {
-            Some(key) => Some((key, &entry.body?[..])),
-            None => split_keyed(entry.body?),
+        let key_and_body = || match leaf.key {
+            Some(key) => Some((key, &leaf.body?[..])),
+            None => split_keyed(leaf.body?),
         };
-        let key = || entry.key.or_else(|| Some(key_and_body()?.0));
-        let document = || Some(Document::from_trusted(entry.body?.slice_ref(key_and_body()?.1)));
-        match entry.kind {
-            LeafKind::Record if !entry.is_in_transaction => {
-                self.non_transactional_seq = Some(entry.seq)
+        let key = || leaf.key.or_else(|| Some(key_and_body()?.0));
+        let document = || Some(Document::from_trusted(leaf.body?.slice_ref(key_and_body()?.1)));
+        match leaf.kind {
+            LeafKind::Record if !leaf.is_in_transaction => {
+                self.non_transactional_seq = Some(leaf.seq)
             }
             LeafKind::Record if key() == Some(GAPS_KEY.as_bytes()) => {
-                self.gaps.push((entry.seq, document().and_then(|it| Gap::of_record(&it).ok())));
+                self.gap_revisions
+                    .push((leaf.seq, document().and_then(|it| Gap::list_from_record(&it).ok())));
             }
             LeafKind::Record if document().is_some_and(|it| matches!(committed(&it), Ok(None))) => {
-                self.undated_seq = Some(entry.seq)
+                self.commitless_seq = Some(leaf.seq)
             }
             LeafKind::Settings if self.journal_assignment.is_none() => {
-                self.journal_assignment = entry.body.and_then(|body| {
-                    Some((entry.seq, LogFacts::of_leaf(entry.kind, body)?.journal?))
+                self.journal_assignment = leaf.body.and_then(|body| {
+                    Some((leaf.seq, LogFacts::from_leaf(leaf.kind, body)?.journal?))
                 });
             }
             _ => {}
@@ -72,28 +75,29 @@ impl CdcWriterCheck {
     pub fn append(&mut self, next: CdcWriterCheck) {
         self.journal_assignment = self.journal_assignment.take().or(next.journal_assignment);
         self.non_transactional_seq = next.non_transactional_seq.or(self.non_transactional_seq);
-        self.undated_seq = next.undated_seq.or(self.undated_seq);
-        self.gaps.extend(next.gaps);
+        self.commitless_seq = next.commitless_seq.or(self.commitless_seq);
+        self.gap_revisions.extend(next.gap_revisions);
     }
 }
 
 impl LogSummary {
     /// Returns a sentence for each rule that these next leaves of the collection `name` break.
-    pub(super) fn judge_writer(&self, name: &str, state: &mut CdcWriterState) -> Vec<String> {
-        let check = &self.writer;
+    pub(super) fn check_cdc_writer(&self, name: &str, state: &mut CdcWriterState) -> Vec<String> {
+        let check = &self.cdc_writer_check;
+        // `claim` is the leaf that assigns the collection to a follower: its position, and the name of the journal.
         state.claim = state.claim.take().or_else(|| check.journal_assignment.clone());
         let is_journal = state.claim.as_ref().is_some_and(|(_, journal)| journal == name);
-        let foreign_seq =
-            check.non_transactional_seq.max(check.undated_seq.filter(|_| !is_journal));
+        let foreign_write_seq =
+            check.non_transactional_seq.max(check.commitless_seq.filter(|_| !is_journal));
         let mut violations = Vec::from_iter(
-            foreign_seq.map(|seq| (seq, "is a record that the follower has not written")),
+            foreign_write_seq.map(|seq| (seq, "is a record that the follower has not written")),
         );
-        for (seq, gaps) in &check.gaps {
+        for (seq, gaps) in &check.gap_revisions {
             state.gaps_seq = Some(*seq);
             let Some(gaps) = gaps else { continue };
-            let mut earlier =
+            let mut earlier_gaps =
                 state.gaps.iter().map(|it| it.map(|it| it.map(Timestamp::from_micros)));
-            if !earlier.all(|[since, until]| Gap { since, until }.is_kept_in(gaps)) {
+            if !earlier_gaps.all(|[since, until]| Gap { since, until }.is_preserved_in(gaps)) {
                 violations.push((*seq, "hides a gap"));
             }
             state.gaps = gaps
@@ -104,13 +108,13 @@ impl LogSummary {
         let Some((assignment_seq, _)) = state.claim else { return Vec::new() };
         for admin_leaf in &self.admin_leaves {
             let erases = |seq| admin_leaf.erasure().is_ok_and(|it| it.positions.contains(seq));
-            let keeps_field =
+            let keeps_soft_delete_field =
                 |settings: Document| matches!(settings.text("ended_field"), Ok(Some(ENDED)));
             let violation = match admin_leaf.kind {
                 LeafKind::Erasure if is_journal => "erases records of the journal",
                 LeafKind::Erasure if state.gaps_seq.is_some_and(erases) => "erases the gaps",
                 LeafKind::Settings
-                    if !is_journal && !admin_leaf.document().is_ok_and(keeps_field) =>
+                    if !is_journal && !admin_leaf.document().is_ok_and(keeps_soft_delete_field) =>
                 {
                     "changes the ended_field"
                 }

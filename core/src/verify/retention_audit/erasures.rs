@@ -1,16 +1,17 @@
-//! Compares the records of one erasure with the minimum age and the legal holds of its time.
+//! Compares the records of one erasure with the minimum age and the legal holds of its time. The *copy* is
+//! the backup that a monitor keeps.
 
 use std::collections::BTreeSet;
 
 use super::{
-    AdminLeaf, AuditInputs, CollectionWatch, DeferredRemoval, EXPIRY_TOLERANCE_US,
-    MIN_AGE_TOLERANCE_US, RetentionEvent, RetentionRules, add_days, time_and_actor, timestamp,
-    too_young_message,
+    AdminLeaf, AuditInputs, CollectionAuditState, DeferredRemoval, EXPIRY_TOLERANCE_US,
+    MIN_AGE_TOLERANCE_US, RetentionEvent, RetentionRules, add_days, format_time_and_actor,
+    to_timestamp, too_young_message,
 };
-use crate::backup::mirror::CopiedLog;
+use crate::backup::mirror::MirroredLogReader;
 use crate::collection::descriptor::LegalHold;
 use crate::error::Result;
-use crate::proof::assessment::counted;
+use crate::proof::assessment::count_with_noun;
 use crate::proof::assessment::removals::expiry_days;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions};
 use crate::query::Filter;
@@ -20,94 +21,96 @@ const GAP_LEAVES_MAX: u64 = 256;
 
 /// What the rules need to know about the records of one erasure.
 #[derive(Default)]
-pub(super) struct ErasureFacts {
+pub(super) struct ErasedRecordsSummary {
     /// The commit time of the youngest one.
     pub youngest_us: Option<i64>,
     /// The position of the last one.
     last_seq: Option<u64>,
     /// The holds that cover one of them.
-    holds: BTreeSet<String>,
+    covering_hold_names: BTreeSet<String>,
     /// The number of records that a hold may cover.
-    pub undecided_records: u64,
+    pub hold_undecided_count: u64,
 }
 
-impl ErasureFacts {
+impl ErasedRecordsSummary {
     pub fn read(
         erasure: &Erasure,
         rules: &RetentionRules,
-        log: Option<&CopiedLog>,
+        log: Option<&MirroredLogReader>,
         inputs: &AuditInputs<'_>,
-    ) -> Result<ErasureFacts> {
-        let mut facts = ErasureFacts::default();
+    ) -> Result<ErasedRecordsSummary> {
+        let mut summary = ErasedRecordsSummary::default();
         if *rules == RetentionRules::default() {
-            return Ok(facts);
+            return Ok(summary);
         }
         let holds = rules.holds()?.into_iter().map(|hold| HoldMatcher::new(hold, log));
         let holds = holds.collect::<Result<Vec<_>>>()?;
-        let widened =
+        let widened_runs =
             erasure.positions.runs().iter().map(|(first, last)| (*first, last + GAP_LEAVES_MAX));
-        for (first, last) in Positions::from_runs(widened).runs() {
+        for (first, last) in Positions::from_runs(widened_runs).runs() {
             (inputs.read_leaves)(*first..last - GAP_LEAVES_MAX + 1, &mut |leaves| {
                 let is_erased =
                     |it: &&Leaf| it.kind == LeafKind::Record && erasure.positions.contains(it.seq);
                 for record in leaves.iter().filter(is_erased) {
-                    facts.youngest_us = facts.youngest_us.max(Some(record.time_us));
-                    facts.last_seq = Some(record.seq);
+                    summary.youngest_us = summary.youngest_us.max(Some(record.time_us));
+                    summary.last_seq = Some(record.seq);
                     let mut is_undecided = false;
                     for matcher in &holds {
                         let covers = matcher.covers(record, log)?;
-                        facts
-                            .holds
+                        summary
+                            .covering_hold_names
                             .extend((covers == Some(true)).then(|| matcher.hold.name.clone()));
                         is_undecided |= covers.is_none();
                     }
-                    facts.undecided_records += u64::from(is_undecided);
+                    summary.hold_undecided_count += u64::from(is_undecided);
                 }
                 (inputs.progress)(leaves.len() as u64)
             })?;
         }
-        Ok(facts)
+        Ok(summary)
     }
 
     /// Returns how long the copy keeps the records, and an event if a rule is broken.
-    pub fn judge(
+    pub fn audit(
         self,
         leaf: &AdminLeaf,
         erasure: &Erasure,
         rules: &RetentionRules,
-        watch: &CollectionWatch,
+        audit_state: &CollectionAuditState,
         now_us: i64,
     ) -> (DeferredRemoval, Option<RetentionEvent>) {
         let protected_until =
             |days: u64| self.youngest_us.filter(|_| days > 0).map_or(0, |it| add_days(it, days));
         let min_days = rules.min_days;
         let claimed_days = claimed_expiry_days(leaf, erasure, rules).unwrap_or(0);
-        let minimum_us = protected_until(min_days);
-        let expiry_us = protected_until(claimed_days);
-        let earliest_write =
-            watch.written_after.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
-        let observed_until_us =
-            earliest_write.filter(|_| min_days > 0).map_or(0, |(_, it)| add_days(*it, min_days));
+        let min_age_reached_us = protected_until(min_days);
+        let expires_at_us = protected_until(claimed_days);
+        // `written_after` has lower bounds of the write times by the monitor's clock, by position.
+        let write_time_bound =
+            audit_state.written_after.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
+        let observed_min_age_reached_us =
+            write_time_bound.filter(|_| min_days > 0).map_or(0, |(_, it)| add_days(*it, min_days));
         // An honest database can cause these two: by a clock that was behind, and by a restore.
-        let suspicion = match self.holds.first() {
+        let suspicion = match self.covering_hold_names.first() {
             Some(hold) => {
                 Some(format!("the legal hold {hold:?} from before a restore covers records in it"))
             }
-            None => (observed_until_us > now_us + MIN_AGE_TOLERANCE_US).then(|| {
+            None => (observed_min_age_reached_us > now_us + MIN_AGE_TOLERANCE_US).then(|| {
                 format!(
                     "its records are younger than their commit times; {}",
-                    too_young_message(min_days, observed_until_us)
+                    too_young_message(min_days, observed_min_age_reached_us)
                 )
             }),
         };
-        let violation = match self.holds.first().filter(|_| !rules.is_restored) {
+        // `is_restored` means that the holds are from before a restore, which can have lost their release.
+        let violation = match self.covering_hold_names.first().filter(|_| !rules.is_restored) {
             Some(hold) => Some(format!("the legal hold {hold:?} protects records in it")),
-            None if minimum_us > now_us + MIN_AGE_TOLERANCE_US => {
-                Some(too_young_message(min_days, minimum_us))
+            None if min_age_reached_us > now_us + MIN_AGE_TOLERANCE_US => {
+                Some(too_young_message(min_days, min_age_reached_us))
             }
-            None if expiry_us > now_us + EXPIRY_TOLERANCE_US => Some(format!(
+            None if expires_at_us > now_us + EXPIRY_TOLERANCE_US => Some(format!(
                 "by this clock, its records are not {claimed_days} days old before {}",
-                timestamp(expiry_us)
+                to_timestamp(expires_at_us)
             )),
             None => None,
         };
@@ -116,20 +119,21 @@ impl ErasureFacts {
             positions: erasure.positions.runs().to_vec(),
             time_us: leaf.time_us,
             seen_us: now_us,
-            until_us: minimum_us.max(expiry_us).max(observed_until_us),
-            holds: self.holds.into_iter().collect(),
+            until_us: min_age_reached_us.max(expires_at_us).max(observed_min_age_reached_us),
+            holds: self.covering_hold_names.into_iter().collect(),
             has_alarm: violation.is_some() || suspicion.is_some(),
         };
         let description = format!(
             "the erasure of {} at seq {}, {}",
-            counted(erasure.records, "record"),
+            count_with_noun(erasure.records, "record"),
             leaf.seq,
-            time_and_actor(leaf)
+            format_time_and_actor(leaf)
         );
         let violation_event = violation.map(|violation| {
             RetentionEvent::Violation(format!("{description}, breaks a rule: {violation}"))
         });
         let suspicion_event = suspicion.map(|suspicion| {
+            // `Unchecked` reports something that the monitor should check and cannot, with its topic.
             RetentionEvent::Unchecked(
                 "erasures",
                 format!("{description}, is suspicious: {suspicion}"),
@@ -144,27 +148,28 @@ struct HoldMatcher {
     hold: LegalHold,
     keys: BTreeSet<Vec<u8>>,
     /// Whether a personal key of the hold is unknown.
-    lacks_key: bool,
+    has_unknown_key: bool,
     filter: Option<Filter>,
 }
 
 impl HoldMatcher {
-    fn new(hold: LegalHold, log: Option<&CopiedLog>) -> Result<HoldMatcher> {
+    fn new(hold: LegalHold, log: Option<&MirroredLogReader>) -> Result<HoldMatcher> {
         let mut keys: BTreeSet<_> = hold.keys.iter().map(|key| key.as_bytes().to_vec()).collect();
-        let mut lacks_key = false;
+        let mut has_unknown_key = false;
+        // A hold names personal keys by the sequence numbers of their records.
         for seq in &hold.seqs {
             let key = personal_key(log, *seq)?;
-            lacks_key |= key.is_none();
+            has_unknown_key |= key.is_none();
             keys.extend(key);
         }
         // The log does not show which version has erased a record. All versions protect these matches of `$words`.
         let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
-        let filter = filter.as_ref().map(Filter::with_earlier_words);
-        Ok(HoldMatcher { hold, keys, lacks_key, filter })
+        let filter = filter.as_ref().map(Filter::with_legacy_words);
+        Ok(HoldMatcher { hold, keys, has_unknown_key, filter })
     }
 
     /// `None` if the answer needs a document that the monitor does not have.
-    fn covers(&self, record: &Leaf, log: Option<&CopiedLog>) -> Result<Option<bool>> {
+    fn covers(&self, record: &Leaf, log: Option<&MirroredLogReader>) -> Result<Option<bool>> {
         let key = record
             .key
             .clone()
@@ -178,12 +183,12 @@ impl HoldMatcher {
             (Some(_), None) => None,
             (None, _) => Some(false),
         };
-        let is_key_unknown = !self.hold.seqs.is_empty() && (self.lacks_key || key.is_none());
+        let is_key_unknown = !self.hold.seqs.is_empty() && (self.has_unknown_key || key.is_none());
         Ok(is_match.filter(|is_match| *is_match || !is_key_unknown))
     }
 }
 
-fn personal_key(log: Option<&CopiedLog>, seq: u64) -> Result<Option<Vec<u8>>> {
+fn personal_key(log: Option<&MirroredLogReader>, seq: u64) -> Result<Option<Vec<u8>>> {
     let record = log.map(|log| log.record(seq)).transpose()?.flatten();
     Ok(record.and_then(|record| record.key).map(|key| key.to_vec()))
 }

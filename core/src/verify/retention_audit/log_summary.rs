@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::cdc_writer::CdcWriterCheck;
 use super::times::TimeCheck;
-use crate::collection::{Descriptor, SYSTEM_NAME};
+use crate::collection::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Hash, LeafKind, LeafRef, Positions, hash_leaf};
 
@@ -57,35 +57,35 @@ impl AdminLeaf {
 pub struct LogSummary {
     is_system: bool,
     pub(crate) seqs: Range<u64>,
-    pub(crate) blocks: u64,
+    pub(crate) block_count: u64,
     /// The records with a document, and the bytes of these.
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
+    pub(crate) record_count: u64,
+    pub(crate) document_bytes: u64,
     /// The hash of the last block header that was received.
-    pub(crate) head: Option<Hash>,
+    pub(crate) last_header_hash: Option<Hash>,
     /// The leaves without a body.
-    pub(crate) without_body: Positions,
-    pub(super) times: TimeCheck,
-    pub(super) writer: CdcWriterCheck,
+    pub(crate) bodyless_seqs: Positions,
+    pub(super) time_check: TimeCheck,
+    pub(super) cdc_writer_check: CdcWriterCheck,
     pub(crate) admin_leaves: Vec<AdminLeaf>,
 }
 
 /// Whether the collection `name` describes the collections of a group.
-pub(crate) fn is_system(name: &str) -> bool {
-    name.split('.').next() == Some(SYSTEM_NAME)
+pub(crate) fn is_system_collection(name: &str) -> bool {
+    name.split('.').next() == Some(SYSTEM_COLLECTION_NAME)
 }
 
 impl LogSummary {
     /// An empty range of the collection `name`.
     pub(crate) fn new(name: &str) -> LogSummary {
-        LogSummary { is_system: is_system(name), ..LogSummary::default() }
+        LogSummary { is_system: is_system_collection(name), ..LogSummary::default() }
     }
 
     /// Adds the next leaf of a verified read.
-    pub(crate) fn add_received(&mut self, leaf: &LeafRef<'_>, body: Option<&Bytes>) {
+    pub(crate) fn add_verified_leaf(&mut self, leaf: &LeafRef<'_>, body: Option<&Bytes>) {
         let LeafRef { kind, seq, time_us, key, actor, .. } = *leaf;
         if kind == LeafKind::BlockHeader {
-            self.head = Some(hash_leaf(&leaf.to_owned().encode()));
+            self.last_header_hash = Some(hash_leaf(&leaf.to_owned().encode()));
         }
         self.add(LeafFields {
             kind,
@@ -99,10 +99,10 @@ impl LogSummary {
     }
 
     /// Adds the next leaf of a ledger.
-    pub(crate) fn add_stored(&mut self, leaf: &StoredLeaf) {
+    pub(crate) fn add_stored_leaf(&mut self, leaf: &StoredLeaf) {
         let StoredLeaf { kind, seq, time_us, .. } = *leaf;
-        let body = match &leaf.slot {
-            BodySlot::Live { body, .. } => Some(body),
+        let body = match &leaf.body_slot {
+            LedgerBodySlot::Live { body, .. } => Some(body),
             _ => None,
         };
         self.add(LeafFields {
@@ -117,24 +117,25 @@ impl LogSummary {
     }
 
     fn add(&mut self, entry: LeafFields<'_>) {
-        self.writer.add(&entry);
+        self.cdc_writer_check.add(&entry);
         let LeafFields { kind, seq, time_us, key, actor, body, .. } = entry;
-        self.extend(seq..seq + 1);
-        self.times.add(kind, seq, time_us);
+        self.extend_seqs(seq..seq + 1);
+        self.time_check.add(kind, seq, time_us);
         let is_admin_leaf = match (kind, body) {
             (LeafKind::BlockHeader, _) => {
-                self.blocks += 1;
+                self.block_count += 1;
                 false
             }
             (_, None) => {
-                self.without_body.push_last(seq);
+                self.bodyless_seqs.push_last(seq);
                 kind != LeafKind::Record
             }
             (LeafKind::Record, Some(body)) => {
-                self.records += 1;
-                self.bytes += body.len() as u64;
-                self.is_system && key.is_some_and(Descriptor::is_key)
+                self.record_count += 1;
+                self.document_bytes += body.len() as u64;
+                self.is_system && key.is_some_and(CollectionDescriptor::is_key)
             }
+            // A leaf of the kind `Incarnation` marks a restore or a recovery, which begins a new log generation.
             (LeafKind::Erasure | LeafKind::Incarnation, Some(_)) => true,
             (_, Some(body)) => max_days_of(kind, body).is_some(),
         };
@@ -153,18 +154,18 @@ impl LogSummary {
 
     /// Adds the next range.
     pub(crate) fn append(&mut self, next: LogSummary) {
-        self.extend(next.seqs);
-        self.blocks += next.blocks;
-        self.records += next.records;
-        self.bytes += next.bytes;
-        self.head = next.head.or(self.head);
-        self.times.append(next.times);
-        self.writer.append(next.writer);
+        self.extend_seqs(next.seqs);
+        self.block_count += next.block_count;
+        self.record_count += next.record_count;
+        self.document_bytes += next.document_bytes;
+        self.last_header_hash = next.last_header_hash.or(self.last_header_hash);
+        self.time_check.append(next.time_check);
+        self.cdc_writer_check.append(next.cdc_writer_check);
         self.admin_leaves.extend(next.admin_leaves);
-        self.without_body.add(&next.without_body);
+        self.bodyless_seqs.add(&next.bodyless_seqs);
     }
 
-    fn extend(&mut self, next: Range<u64>) {
+    fn extend_seqs(&mut self, next: Range<u64>) {
         if self.seqs.is_empty() {
             self.seqs = next;
         } else {
@@ -178,7 +179,7 @@ impl LogSummary {
     }
 
     /// The records that its erasures name.
-    pub(crate) fn erased(&self) -> Result<Positions> {
+    pub(crate) fn erased_positions(&self) -> Result<Positions> {
         let mut runs = Vec::new();
         for admin_leaf in self.admin_leaves_of(LeafKind::Erasure) {
             runs.extend_from_slice(admin_leaf.erasure()?.positions.runs());

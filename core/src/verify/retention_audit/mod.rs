@@ -5,34 +5,34 @@
 //! [`RetentionAuditor::evaluate`] judges them afterwards. A new rule adds its facts to the first, and its
 //! [`RetentionEvent`] to the second.
 
+mod audit_state;
 mod cdc_writer;
 mod drops;
 mod erasures;
 mod log_summary;
 mod times;
 mod verdict;
-mod watch_state;
 
 use std::ops::Range;
 
-use self::drops::{adopt_retained_records, judge_drop};
-use self::erasures::ErasureFacts;
-pub use self::log_summary::LogSummary;
-pub(crate) use self::log_summary::{AdminLeaf, is_system};
-pub use self::watch_state::{
-    CollectionWatch, CollectionWatches, DeferredRemoval, RetentionRules, deferred_removals,
+pub use self::audit_state::{
+    CollectionAuditState, CollectionAuditStates, DeferredRemoval, RetentionRules, deferred_removals,
 };
-use crate::backup::mirror::{BackupMirror, CopiedLog};
-use crate::collection::{CollectionId, Descriptor};
+use self::drops::{adopt_retained_records, audit_drop};
+use self::erasures::ErasedRecordsSummary;
+pub use self::log_summary::LogSummary;
+pub(crate) use self::log_summary::{AdminLeaf, is_system_collection};
+use crate::backup::mirror::{BackupMirror, MirroredLogReader};
+use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::document::Timestamp;
 use crate::error::Result;
 use crate::maps::audit::MapAuditResult;
 use crate::proof::assessment::removals::ENTRIES_MAX;
-use crate::proof::assessment::{FUTURE_US_MAX, counted};
+use crate::proof::assessment::{FUTURE_US_MAX, count_with_noun};
 use crate::proof::{Leaf, LeafKind, Removals, hash_leaf};
 
 /// Passes the verified leaves of a range of one log to a function, in batches.
-pub type ReadLeaves<'a> =
+pub type LeafBatchReader<'a> =
     &'a dyn Fn(Range<u64>, &mut dyn FnMut(Vec<Leaf>) -> Result<()>) -> Result<()>;
 
 const DAY_US: i64 = 86_400_000_000;
@@ -62,7 +62,7 @@ pub enum RetentionEvent {
 #[derive(Debug, Default)]
 pub struct RetentionFindings {
     /// The monitor's state for each collection.
-    pub watches: CollectionWatches,
+    pub audit_states: CollectionAuditStates,
     /// Each with the name of its collection.
     pub events: Vec<(String, RetentionEvent)>,
 }
@@ -71,18 +71,18 @@ pub struct RetentionFindings {
 #[derive(Default)]
 pub struct RetentionAuditor {
     /// The monitor's state for each collection.
-    pub watches: CollectionWatches,
+    pub audit_states: CollectionAuditStates,
     /// The time for which the copy keeps all removed documents.
     pub removal_delay_us: i64,
-    /// A collection without a watch was created after this time. 0 if that is unknown.
+    /// A collection without a state was created after this time. 0 if that is unknown.
     pub last_listed_us: i64,
 }
 
 /// What [`RetentionAuditor::evaluate`] reads.
 pub struct AuditInputs<'a> {
     /// The log.
-    pub read_leaves: ReadLeaves<'a>,
-    /// The copy of a monitor, which has the removed documents.
+    pub read_leaves: LeafBatchReader<'a>,
+    /// The *copy*: the backup that a monitor keeps, which has the removed documents.
     pub mirror: Option<&'a BackupMirror>,
     /// The time of the auditor's clock.
     pub now_us: i64,
@@ -91,20 +91,21 @@ pub struct AuditInputs<'a> {
 }
 
 impl RetentionAuditor {
-    /// Records a list of all collections, which was requested at `requested_us`. Returns the watches of the new ones.
+    /// Records a list of all collections, which was requested at `requested_us`. Returns the states of the new
+    /// ones.
     pub fn register_collections(
         &mut self,
         ids: impl Iterator<Item = CollectionId>,
         requested_us: i64,
-    ) -> CollectionWatches {
-        let new_watch = CollectionWatch {
+    ) -> CollectionAuditStates {
+        let new_state = CollectionAuditState {
             read_us: std::mem::replace(&mut self.last_listed_us, requested_us),
-            ..CollectionWatch::default()
+            ..CollectionAuditState::default()
         };
-        let ids = ids.map(|id| id.to_string()).filter(|id| !self.watches.contains_key(id));
-        let watches: CollectionWatches = ids.map(|id| (id, new_watch.clone())).collect();
-        self.watches.extend(watches.clone());
-        watches
+        let ids = ids.map(|id| id.to_string()).filter(|id| !self.audit_states.contains_key(id));
+        let new_states: CollectionAuditStates = ids.map(|id| (id, new_state.clone())).collect();
+        self.audit_states.extend(new_states.clone());
+        new_states
     }
 
     /// Returns the first leaf of the log `origin` that is not judged yet. That is 0 if the log does not continue the
@@ -113,137 +114,152 @@ impl RetentionAuditor {
         &mut self,
         id: CollectionId,
         name: &str,
-        read: ReadLeaves<'_>,
+        read_leaves: LeafBatchReader<'_>,
         origin: &str,
-        size: u64,
+        leaf_count: u64,
         is_continued: bool,
     ) -> Result<u64> {
+        // `read_us` is when the last round began that has read the log to its end.
         let read_us = if name.starts_with('_') { 0 } else { self.last_listed_us };
-        let watch = self
-            .watches
+        let audit_state = self
+            .audit_states
             .entry(id.to_string())
-            .or_insert(CollectionWatch { read_us, ..CollectionWatch::default() });
-        let mut is_same = is_continued && watch.origin == origin;
-        if !is_same && (1..=size).contains(&watch.next_seq) {
-            read(watch.next_seq - 1..watch.next_seq, &mut |leaves| {
-                is_same = leaves.iter().all(|leaf| hash_leaf(&leaf.encode()) == watch.head);
+            .or_insert(CollectionAuditState { read_us, ..CollectionAuditState::default() });
+        let mut is_same_log = is_continued && audit_state.origin == origin;
+        if !is_same_log && (1..=leaf_count).contains(&audit_state.next_seq) {
+            read_leaves(audit_state.next_seq - 1..audit_state.next_seq, &mut |leaves| {
+                is_same_log =
+                    // `head` is the hash of the last block header among the judged leaves.
+                    leaves.iter().all(|leaf| hash_leaf(&leaf.encode()) == audit_state.head);
                 Ok(())
             })?;
         }
-        if !is_same {
+        if !is_same_log {
             // The earlier copy can still have the documents.
-            let deferred = std::mem::take(&mut watch.waiting);
-            let read_us = if watch.next_seq == 0 { watch.read_us } else { 0 };
-            *watch = CollectionWatch { waiting: deferred, read_us, ..CollectionWatch::default() };
+            // `waiting` has the removals that are not yet carried out in the monitor's copy.
+            let deferred = std::mem::take(&mut audit_state.waiting);
+            let read_us = if audit_state.next_seq == 0 { audit_state.read_us } else { 0 };
+            *audit_state = CollectionAuditState {
+                waiting: deferred,
+                read_us,
+                ..CollectionAuditState::default()
+            };
         }
-        origin.clone_into(&mut watch.origin);
-        Ok(watch.next_seq)
+        origin.clone_into(&mut audit_state.origin);
+        Ok(audit_state.next_seq)
     }
 
-    /// Judges `summary`, which has the next leaves of a collection. If they reach the end of its log, `read_us` is the
-    /// time at which the round has begun. After an error, nothing is remembered.
+    /// Judges `summary`, which has the next leaves of a collection. If they reach the end of its log, the
+    /// caller also passes the time at which the round has begun. After an error, nothing is remembered.
     pub fn evaluate(
         &mut self,
         id: CollectionId,
         name: &str,
         summary: &LogSummary,
-        read_us: Option<i64>,
+        round_started_us: Option<i64>,
         inputs: &AuditInputs<'_>,
     ) -> Result<RetentionFindings> {
-        let mut watch = self.watches.get(&id.to_string()).cloned().unwrap_or_default();
-        let time_events = summary.times.judge(&mut watch, Some(inputs.now_us));
-        let mut admin_events = judge_admin_leaves(&mut watch, id, summary, inputs)?;
+        let mut audit_state = self.audit_states.get(&id.to_string()).cloned().unwrap_or_default();
+        let time_events = summary.time_check.audit(&mut audit_state, Some(inputs.now_us));
+        let mut admin_events = audit_admin_leaves(&mut audit_state, id, summary, inputs)?;
+        // `writer` is what is known about the PostgreSQL follower that owns the collection.
         admin_events.extend(
             summary
-                .judge_writer(name, &mut watch.writer)
+                .check_cdc_writer(name, &mut audit_state.writer)
                 .into_iter()
                 .map(RetentionEvent::Violation),
         );
         if !summary.seqs.is_empty() {
-            watch.next_seq = summary.seqs.end;
-            watch.head = summary.head.unwrap_or(watch.head);
+            audit_state.next_seq = summary.seqs.end;
+            audit_state.head = summary.last_header_hash.unwrap_or(audit_state.head);
             // A restore can bring a dropped collection back. Its next drop must be judged too.
-            watch.is_dropped = false;
-            watch.is_purged = false;
+            audit_state.is_dropped = false;
+            audit_state.is_purged = false;
         }
-        watch.read_us = read_us.unwrap_or(watch.read_us);
+        audit_state.read_us = round_started_us.unwrap_or(audit_state.read_us);
 
         let mut findings = RetentionFindings::default();
         findings.events.extend(
             admin_events.into_iter().chain(time_events).map(|event| (name.to_owned(), event)),
         );
-        findings.watches.insert(id.to_string(), watch);
+        findings.audit_states.insert(id.to_string(), audit_state);
         for leaf in summary.admin_leaves_of(LeafKind::Record) {
-            let descriptor = &Descriptor::from_document(&leaf.document()?)?;
+            let descriptor = &CollectionDescriptor::from_document(&leaf.document()?)?;
             if descriptor.tombstone.is_none() {
                 continue;
             }
             let id = descriptor.id.to_string();
-            let known_watch = self.watches.get(&id).cloned().unwrap_or_else(|| {
+            let known_state = self.audit_states.get(&id).cloned().unwrap_or_else(|| {
                 let rules = RetentionRules {
                     min_days: descriptor.settings.retain_min_days,
                     ..RetentionRules::default()
                 };
-                CollectionWatch { rules, ..CollectionWatch::default() }
+                CollectionAuditState { rules, ..CollectionAuditState::default() }
             });
-            let watch = findings.watches.entry(id).or_insert(known_watch);
-            let mut events = Vec::from_iter(adopt_retained_records(watch, descriptor.id, inputs)?);
-            events.extend(judge_drop(watch, leaf, descriptor, inputs)?);
+            let audit_state = findings.audit_states.entry(id).or_insert(known_state);
+            let mut events =
+                Vec::from_iter(adopt_retained_records(audit_state, descriptor.id, inputs)?);
+            events.extend(audit_drop(audit_state, leaf, descriptor, inputs)?);
             findings
                 .events
                 .extend(events.into_iter().map(|event| (descriptor.name.clone(), event)));
         }
-        for watch in findings.watches.values_mut() {
-            watch.release_due_removals(self.removal_delay_us, inputs.now_us);
+        for audit_state in findings.audit_states.values_mut() {
+            audit_state.release_due_removals(self.removal_delay_us, inputs.now_us);
         }
-        self.watches.extend(findings.watches.clone());
+        self.audit_states.extend(findings.audit_states.clone());
         Ok(findings)
     }
 }
 
 /// Tracks the rules through the administrative leaves of `summary`, and compares each erasure with the rules before
 /// it.
-fn judge_admin_leaves(
-    watch: &mut CollectionWatch,
+fn audit_admin_leaves(
+    audit_state: &mut CollectionAuditState,
     id: CollectionId,
     summary: &LogSummary,
     inputs: &AuditInputs<'_>,
 ) -> Result<Vec<RetentionEvent>> {
-    let log = inputs.mirror.map(|copy| copy.log(id));
+    let copied_log = inputs.mirror.map(|mirror| mirror.copied_log(id));
     let mut events = Vec::new();
     let mut removals: Vec<Removals> = Vec::new();
-    let mut undecided = 0;
+    let mut undecided_count = 0;
     for leaf in summary.admin_leaves.iter().filter(|it| it.kind != LeafKind::Record) {
         if leaf.kind != LeafKind::Erasure {
-            apply_rule_change(watch, leaf, &mut events)?;
+            apply_rule_change(audit_state, leaf, &mut events)?;
             continue;
         }
         let erasure = leaf.erasure()?;
-        for erased in watch.ended_holds.values_mut() {
-            *erased = erased.saturating_add(erasure.records);
+        for erased_count in audit_state.ended_holds.values_mut() {
+            *erased_count = erased_count.saturating_add(erasure.records);
         }
-        let erased = ErasureFacts::read(&erasure, &watch.rules, log.as_ref(), inputs)?;
+        let erased =
+            ErasedRecordsSummary::read(&erasure, &audit_state.rules, copied_log.as_ref(), inputs)?;
         // A full summary would leave out users and reasons.
         let mut last_summary = removals.pop_if(|it| it.0.len() < ENTRIES_MAX).unwrap_or_default();
         let erased_at = (leaf.time_us, leaf.actor.as_deref());
-        last_summary
-            .add_erasure(&erasure, erased_at, Some(watch.rules.max_days), |_| erased.youngest_us);
+        last_summary.add_erasure(&erasure, erased_at, Some(audit_state.rules.max_days), |_| {
+            erased.youngest_us
+        });
         removals.push(last_summary);
-        undecided += erased.undecided_records;
-        let (deferred, event) = erased.judge(leaf, &erasure, &watch.rules, watch, inputs.now_us);
+        undecided_count += erased.hold_undecided_count;
+        let (deferred, event) =
+            erased.audit(leaf, &erasure, &audit_state.rules, audit_state, inputs.now_us);
         events.extend(event);
-        watch.waiting.push(deferred);
+        audit_state.waiting.push(deferred);
     }
+    // A leaf of the kind `Incarnation` begins a new log generation, after a restore or a recovery.
     if let Some(leaf) = summary.admin_leaves_of(LeafKind::Incarnation).last() {
-        watch.restored = Some(describe_restore(leaf, inputs)?);
+        audit_state.restored = Some(describe_restore(leaf, inputs)?);
     }
     events.splice(
         0..0,
         removals.iter().flat_map(|it| &it.0).map(|it| RetentionEvent::Removal(it.to_string())),
     );
-    if undecided > 0 {
-        let text =
-            format!("{undecided} erased records were not compared with a legal hold, because");
+    if undecided_count > 0 {
+        let text = format!(
+            "{undecided_count} erased records were not compared with a legal hold, because"
+        );
         events.push(match inputs.mirror {
             Some(_) => {
                 RetentionEvent::Unchecked("erasures", format!("{text} the copy has never had them"))
@@ -259,23 +275,23 @@ fn judge_admin_leaves(
 
 /// Follows a leaf that can change the rules, and reports each change that makes an erasure easier.
 fn apply_rule_change(
-    watch: &mut CollectionWatch,
+    audit_state: &mut CollectionAuditState,
     leaf: &AdminLeaf,
     events: &mut Vec<RetentionEvent>,
 ) -> Result<()> {
-    let CollectionWatch { rules, ended_holds, .. } = watch;
+    let CollectionAuditState { rules, ended_holds, .. } = audit_state;
     let days_before = rules.max_days;
     for hold in rules.apply_leaf(leaf.kind, &leaf.document()?)? {
-        let text = format!("the legal hold {hold:?} has ended {}", time_and_actor(leaf));
+        let text = format!("the legal hold {hold:?} has ended {}", format_time_and_actor(leaf));
         events.push(RetentionEvent::HoldReleased(text));
         ended_holds.insert(hold, 0);
     }
     for hold in rules.holds.keys() {
-        if let Some(erased @ 1..) = ended_holds.remove(hold) {
+        if let Some(erased_count @ 1..) = ended_holds.remove(hold) {
             let text = format!(
                 "the legal hold {hold:?} was released, and after the erasure of {} it was set again {}",
-                counted(erased, "record"),
-                time_and_actor(leaf)
+                count_with_noun(erased_count, "record"),
+                format_time_and_actor(leaf)
             );
             events.push(RetentionEvent::Suspicious("rules", text));
         }
@@ -283,8 +299,8 @@ fn apply_rule_change(
     if leaf.seq > 0 && rules.max_days > 0 && (days_before == 0 || rules.max_days < days_before) {
         let text = format!(
             "records were set to expire after {} {}",
-            counted(rules.max_days, "day"),
-            time_and_actor(leaf)
+            count_with_noun(rules.max_days, "day"),
+            format_time_and_actor(leaf)
         );
         events.push(RetentionEvent::RetentionShortened(text));
     }
@@ -294,14 +310,14 @@ fn apply_rule_change(
 /// Says which time the restore with this leaf has cut out of its log.
 fn describe_restore(leaf: &AdminLeaf, inputs: &AuditInputs<'_>) -> Result<String> {
     let mut restored_to_us = leaf.time_us;
-    (inputs.read_leaves)(leaf.seq.saturating_sub(1)..leaf.seq, &mut |before| {
-        restored_to_us = before.last().map_or(restored_to_us, |it| it.time_us);
+    (inputs.read_leaves)(leaf.seq.saturating_sub(1)..leaf.seq, &mut |previous_leaves| {
+        restored_to_us = previous_leaves.last().map_or(restored_to_us, |it| it.time_us);
         Ok(())
     })?;
     Ok(format!(
         "was restored at {} to its state of {}, so any record that was stored between these times is lost",
-        timestamp(leaf.time_us),
-        timestamp(restored_to_us)
+        to_timestamp(leaf.time_us),
+        to_timestamp(restored_to_us)
     ))
 }
 
@@ -309,7 +325,7 @@ fn describe_restore(leaf: &AdminLeaf, inputs: &AuditInputs<'_>) -> Result<String
 /// time.
 pub fn reject_future_commitment(
     finding: MapAuditResult,
-    log: &CopiedLog,
+    log: &MirroredLogReader,
     now_us: i64,
 ) -> Result<MapAuditResult> {
     let MapAuditResult::Valid(audited) = &finding else { return Ok(finding) };
@@ -337,17 +353,17 @@ fn add_days(time_us: i64, days: u64) -> i64 {
 fn too_young_message(days: u64, until_us: i64) -> String {
     format!(
         "records must be kept for {days} days, and so until {}, which this clock has not reached",
-        timestamp(until_us)
+        to_timestamp(until_us)
     )
 }
 
-fn time_and_actor(leaf: &AdminLeaf) -> String {
+fn format_time_and_actor(leaf: &AdminLeaf) -> String {
     match &leaf.actor {
-        Some(actor) => format!("at {} by {actor:?}", timestamp(leaf.time_us)),
-        None => format!("at {} without an authenticated user", timestamp(leaf.time_us)),
+        Some(actor) => format!("at {} by {actor:?}", to_timestamp(leaf.time_us)),
+        None => format!("at {} without an authenticated user", to_timestamp(leaf.time_us)),
     }
 }
 
-fn timestamp(time_us: i64) -> Timestamp {
+fn to_timestamp(time_us: i64) -> Timestamp {
     Timestamp::from_micros(time_us)
 }

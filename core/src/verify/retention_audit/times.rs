@@ -1,6 +1,8 @@
 //! Checks that the times of a log never decrease. A proof of a period relies on this.
 
-use super::{CollectionWatch, DAY_US, MIN_AGE_TOLERANCE_US, RetentionEvent, is_future, timestamp};
+use super::{
+    CollectionAuditState, DAY_US, MIN_AGE_TOLERANCE_US, RetentionEvent, is_future, to_timestamp,
+};
 use crate::proof::LeafKind;
 
 /// The time and the position of a record.
@@ -15,7 +17,7 @@ struct RecordTime {
 pub(super) struct TimeCheck {
     latest_us: Option<i64>,
     /// The record with the earliest time.
-    earliest: Option<RecordTime>,
+    earliest_record: Option<RecordTime>,
     /// The time of the last record.
     last_record_us: Option<i64>,
     /// A record that is dated before an earlier leaf.
@@ -29,7 +31,7 @@ impl TimeCheck {
         let last_record_us = earliest.map(|it| it.time_us);
         self.append(TimeCheck {
             latest_us: Some(time_us),
-            earliest,
+            earliest_record: earliest,
             last_record_us,
             backdated_seq: None,
         });
@@ -38,28 +40,37 @@ impl TimeCheck {
     /// Adds the next range.
     pub fn append(&mut self, next: TimeCheck) {
         self.backdated_seq = self.backdated_seq.or(next.backdated_after(self.latest_us));
-        self.earliest = self.earliest.into_iter().chain(next.earliest).min();
+        self.earliest_record = self.earliest_record.into_iter().chain(next.earliest_record).min();
         self.latest_us = self.latest_us.max(next.latest_us);
         self.last_record_us = next.last_record_us.or(self.last_record_us);
     }
 
     /// A backdated record, if the leaves before this range have reached the time `before_us`.
     fn backdated_after(&self, before_us: Option<i64>) -> Option<u64> {
-        let earlier = self.earliest.filter(|it| Some(it.time_us) < before_us);
+        let earlier = self.earliest_record.filter(|it| Some(it.time_us) < before_us);
         earlier.map(|it| it.seq).or(self.backdated_seq)
     }
 
-    /// Compares the times with the clock, and with the leaves before them, which `watch` remembers.
-    pub fn judge(&self, watch: &mut CollectionWatch, now_us: Option<i64>) -> Vec<RetentionEvent> {
+    /// Compares the times with the clock, and with the earlier leaves that the state remembers. No new record can
+    /// be older than the moment at which the log was last read to its end.
+    pub fn audit(
+        &self,
+        audit_state: &mut CollectionAuditState,
+        now_us: Option<i64>,
+    ) -> Vec<RetentionEvent> {
         let mut events = Vec::new();
-        if let Some(RecordTime { time_us, seq }) = self.earliest
-            && time_us < watch.read_us - MIN_AGE_TOLERANCE_US
-            && watch.written_after.last().is_none_or(|(_, it)| *it < watch.read_us - DAY_US)
+        if let Some(RecordTime { time_us, seq }) = self.earliest_record
+            && time_us < audit_state.read_us - MIN_AGE_TOLERANCE_US
+            && audit_state
+                .written_after
+                .last()
+                .is_none_or(|(_, it)| *it < audit_state.read_us - DAY_US)
         {
-            watch.written_after.push((watch.next_seq, watch.read_us));
+            // The records from this position on were written after this time, whatever their commit times say.
+            audit_state.written_after.push((audit_state.next_seq, audit_state.read_us));
             let text = format!(
                 "the record with seq {seq} is new, but has the time {}",
-                timestamp(time_us)
+                to_timestamp(time_us)
             );
             events.push(RetentionEvent::Suspicious("time", text));
         }
@@ -68,29 +79,30 @@ impl TimeCheck {
         {
             let text = format!(
                 "it has entries that are dated in the future by this clock, up to {}, so records can have been erased too early",
-                timestamp(latest_us)
+                to_timestamp(latest_us)
             );
             events.push(RetentionEvent::Suspicious("time", text));
         }
-        if let Some(seq) = self.backdated_after(Some(watch.newest_us)) {
+        if let Some(seq) = self.backdated_after(Some(audit_state.newest_us)) {
             let text = format!(
                 "the record with seq {seq} is dated before an earlier entry, so a proof of a period can leave it out"
             );
+            // `Unchecked` reports something that the monitor should check but cannot. "time" is the topic.
             events.push(RetentionEvent::Unchecked("time", text));
         }
-        watch.newest_us = self.last_record_us.unwrap_or(watch.newest_us);
+        audit_state.newest_us = self.last_record_us.unwrap_or(audit_state.newest_us);
         events
     }
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 
     #[test]
     fn a_backdated_record_is_found_wherever_the_log_is_divided() {
-        for (times, backdated) in [([1, 2, 2, 5], None), ([1, 4, 3, 5], Some(2))] {
+        for (times, expected_backdated_seq) in [([1, 2, 2, 5], None), ([1, 4, 3, 5], Some(2))] {
             for split_at in 0..=4 {
                 let [mut first, mut second] = [TimeCheck::default(), TimeCheck::default()];
                 for (seq, time_us) in (0..).zip(times) {
@@ -98,7 +110,7 @@ mod tests {
                     part.add(LeafKind::Record, seq, time_us);
                 }
                 first.append(second);
-                assert_eq!(first.backdated_seq, backdated);
+                assert_eq!(first.backdated_seq, expected_backdated_seq);
             }
         }
     }

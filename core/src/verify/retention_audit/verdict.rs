@@ -1,40 +1,43 @@
-//! Turns the judgement of a whole log into lines of a verdict.
+//! Turns the judgement of a whole log into lines of a verdict. `add_notice` adds a line that is a warning
+//! unless it is proven, and `add_caveat` one that only informs. `CheckStatus::Open` means neither proven
+//! nor refuted.
 
 use super::cdc_writer::CdcWriterState;
 use super::{
-    AuditInputs, CollectionWatch, LogSummary, ReadLeaves, RetentionAuditor, RetentionEvent,
+    AuditInputs, CollectionAuditState, LeafBatchReader, LogSummary, RetentionAuditor,
+    RetentionEvent,
 };
 use crate::collection::CollectionId;
 use crate::error::Result;
-use crate::proof::{Assessment, LogName, Standing, VerifierKeys};
+use crate::proof::{Assessment, CheckStatus, LogName, VerifierKeys};
 
 impl LogSummary {
     /// Warns of a backdated record in the collection `name`, and of leaves that are dated after `now_us`.
     pub(crate) fn assess_times(&self, name: &str, now_us: Option<i64>, verdict: &mut Assessment) {
-        for event in self.times.judge(&mut CollectionWatch::default(), now_us) {
+        for event in self.time_check.audit(&mut CollectionAuditState::default(), now_us) {
             if let RetentionEvent::Suspicious(topic, text)
             | RetentionEvent::Unchecked(topic, text) = event
             {
-                verdict.mention(topic, Standing::Open, format!("{name}: {text}"));
+                verdict.add_notice(topic, CheckStatus::Open, format!("{name}: {text}"));
             }
         }
     }
 
-    /// Adds the writes to a followed collection that its follower has not made. [`LogSummary::assess_rules`] includes
+    /// Adds the writes to a followed collection that its follower has not made. [`LogSummary::assess_retention_rules`] includes
     /// them.
-    pub(crate) fn assess_writer(&self, name: &str, verdict: &mut Assessment) {
-        for text in self.judge_writer(name, &mut CdcWriterState::default()) {
-            verdict.mention("rules", Standing::Failed, format!("{name}: {text}"));
+    pub(crate) fn assess_cdc_writer(&self, name: &str, verdict: &mut Assessment) {
+        for text in self.check_cdc_writer(name, &mut CdcWriterState::default()) {
+            verdict.add_notice("rules", CheckStatus::Failed, format!("{name}: {text}"));
         }
     }
 
     /// Adds the broken rules, the ended holds and the last restore of the log `origin`, as a monitor finds them in its
     /// first round.
-    pub(crate) fn assess_rules(
+    pub(crate) fn assess_retention_rules(
         &self,
         origin: &str,
         keys: &VerifierKeys,
-        read_leaves: ReadLeaves<'_>,
+        read_leaves: LeafBatchReader<'_>,
         now_us: i64,
         verdict: &mut Assessment,
     ) -> Result<()> {
@@ -59,38 +62,41 @@ impl LogSummary {
                 | RetentionEvent::Suspicious("time", _)
                 | RetentionEvent::Unchecked("time", _) => {}
                 RetentionEvent::Violation(text) => {
-                    verdict.mention("rules", Standing::Failed, format!("{name}: {text}"))
+                    verdict.add_notice("rules", CheckStatus::Failed, format!("{name}: {text}"))
                 }
                 RetentionEvent::Unchecked(_, text) | RetentionEvent::Suspicious("rules", text) => {
-                    verdict.mention("rules", Standing::Open, format!("{name}: {text}"))
+                    verdict.add_notice("rules", CheckStatus::Open, format!("{name}: {text}"))
                 }
                 RetentionEvent::HoldReleased(text) | RetentionEvent::RetentionShortened(text) => {
-                    verdict.limit("retention", Standing::Proven, format!("{name}: {text}"))
+                    verdict.add_caveat("retention", CheckStatus::Proven, format!("{name}: {text}"))
                 }
                 RetentionEvent::Suspicious(_, text) => {
-                    verdict.limit("retention", Standing::Open, format!("{name}: {text}"))
+                    verdict.add_caveat("retention", CheckStatus::Open, format!("{name}: {text}"))
                 }
             }
         }
 
-        findings.watches[&id.to_string()].assess_replacement(origin, keys, verdict);
+        findings.audit_states[&id.to_string()].assess_replacement(origin, keys, verdict);
         Ok(())
     }
 }
 
-impl CollectionWatch {
+impl CollectionAuditState {
     /// Names the restore or the drop, if the log `origin` is not the first one of its collection.
     pub fn assess_replacement(&self, origin: &str, keys: &VerifierKeys, verdict: &mut Assessment) {
         let log = LogName::of(origin);
         let name = log.collection();
+        // The `number` of a log is its generation.
         if log.number <= 1 || name.starts_with('_') {
             return;
         }
         let created_text = "began empty after a drop or a restore, so an earlier collection of this name can have had other records";
+        // `restored` is a sentence about the last restore or recovery of the log.
         let text = format!("{name:?} {}", self.restored.as_deref().unwrap_or(created_text));
+        // `separates` returns whether the owner of the keys has accepted the two logs as different histories.
         match keys.separates(LogName { number: log.number - 1, ..log }, log) {
-            true => verdict.limit("restores", Standing::Open, text),
-            false => verdict.mention("restores", Standing::Open, text),
+            true => verdict.add_caveat("restores", CheckStatus::Open, text),
+            false => verdict.add_notice("restores", CheckStatus::Open, text),
         }
     }
 }

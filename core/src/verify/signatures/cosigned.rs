@@ -3,7 +3,7 @@
 use super::{ExpectedRoot, KnownKeys};
 use crate::error::{Code, Result};
 use crate::shard::entry::signed::TreeHead;
-use crate::shard::open_collection::cosigned;
+use crate::shard::open_collection::cosigned_file;
 use crate::shard::state::CollectionView;
 use crate::verify::{Fault, Verification, VerifyReport, error_to_fault};
 
@@ -21,8 +21,8 @@ impl Verification<'_> {
         if self.shard.env.has_external_writer {
             return Ok(None);
         }
-        let file = cosigned::path(&view.collection.dir);
-        let note = match cosigned::read(&self.shard.env, &view.collection.dir) {
+        let file = cosigned_file::cosigned_file_path(&view.collection.dir);
+        let note = match cosigned_file::read(&self.shard.env, &view.collection.dir) {
             Ok(Some(note)) => note,
             Ok(None) => return Ok(None),
             Err(error)
@@ -44,7 +44,7 @@ impl Verification<'_> {
                 let TreeHead { size, root } = note.tree_head;
                 Ok(Some(ExpectedRoot::new("the cosigned checkpoint", file, size, root)))
             }
-            Err(_) if keys.are_unreadable && !keys.are_pinned => Ok(None),
+            Err(_) if keys.are_recorded_keys_unreadable && !keys.are_from_caller => Ok(None),
             Err(error) => {
                 faults.push(Fault::invalid_signature(view, file, &error));
                 Ok(None)

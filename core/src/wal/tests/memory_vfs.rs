@@ -27,18 +27,18 @@ pub struct InjectedFaults {
     /// Number of bytes that can still be written before the disk is full.
     pub write_bytes_left: Mutex<Option<u64>>,
     /// Number of requested file syncs.
-    pub syncs: AtomicU64,
+    pub sync_count: AtomicU64,
 }
 
 #[derive(Debug, Default, Clone)]
-struct Content {
+struct FileContent {
     bytes: Vec<u8>,
-    durable: Vec<u8>,
+    durable_bytes: Vec<u8>,
 }
 
 #[derive(Debug)]
 struct MemoryFile {
-    content: Mutex<Content>,
+    content: Mutex<FileContent>,
     faults: Arc<InjectedFaults>,
 }
 
@@ -47,8 +47,8 @@ type FilesByPath = BTreeMap<PathBuf, Arc<MemoryFile>>;
 /// The in-memory file system.
 #[derive(Debug, Default)]
 pub struct MemoryVfs {
-    live: Mutex<FilesByPath>,
-    durable: Mutex<FilesByPath>,
+    live_files: Mutex<FilesByPath>,
+    durable_files: Mutex<FilesByPath>,
     pub faults: Arc<InjectedFaults>,
 }
 
@@ -60,30 +60,30 @@ impl MemoryVfs {
     pub fn from_image(image: &VfsImage) -> Arc<Self> {
         let vfs = MemoryVfs::default();
         for (path, bytes) in image {
-            let content = Content { bytes: bytes.clone(), durable: bytes.clone() };
+            let content = FileContent { bytes: bytes.clone(), durable_bytes: bytes.clone() };
             let faults = vfs.faults.clone();
             let file = Arc::new(MemoryFile { content: Mutex::new(content), faults });
-            vfs.live.lock().insert(path.clone(), file.clone());
-            vfs.durable.lock().insert(path.clone(), file);
+            vfs.live_files.lock().insert(path.clone(), file.clone());
+            vfs.durable_files.lock().insert(path.clone(), file);
         }
         Arc::new(vfs)
     }
 
     /// The current content, which survives the end of the process.
     pub fn image(&self) -> VfsImage {
-        let live = self.live.lock();
+        let live = self.live_files.lock();
         live.iter().map(|(path, file)| (path.clone(), file.content.lock().bytes.clone())).collect()
     }
 
     /// The content after a power loss that discards all unsynced changes.
     pub fn durable_image(&self) -> VfsImage {
-        let names = self.durable.lock();
-        let copy = |file: &MemoryFile| file.content.lock().durable.clone();
-        names.iter().map(|(path, file)| (path.clone(), copy(file))).collect()
+        let durable_files = self.durable_files.lock();
+        let copy = |file: &MemoryFile| file.content.lock().durable_bytes.clone();
+        durable_files.iter().map(|(path, file)| (path.clone(), copy(file))).collect()
     }
 }
 
-fn not_found() -> io::Error {
+fn not_found_error() -> io::Error {
     io::ErrorKind::NotFound.into()
 }
 
@@ -97,12 +97,12 @@ impl Vfs for MemoryVfs {
     }
 
     fn open(&self, path: &Path, _: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
-        Ok(self.live.lock().get(path).ok_or_else(not_found)?.clone())
+        Ok(self.live_files.lock().get(path).ok_or_else(not_found_error)?.clone())
     }
 
     fn create(&self, path: &Path, _: bool) -> io::Result<Arc<dyn VfsFile>> {
         fail_if_set(&self.faults.fail_create)?;
-        let mut live = self.live.lock();
+        let mut live = self.live_files.lock();
         if live.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -114,8 +114,8 @@ impl Vfs for MemoryVfs {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fail_if_set(&self.faults.fail_sync_dir)?;
-        let live = self.live.lock();
-        let mut durable = self.durable.lock();
+        let live = self.live_files.lock();
+        let mut durable = self.durable_files.lock();
         durable.retain(|name, _| name.parent() != Some(path));
         let children = live.iter().filter(|(name, _)| name.parent() == Some(path));
         durable.extend(children.map(|(name, file)| (name.clone(), file.clone())));
@@ -123,14 +123,14 @@ impl Vfs for MemoryVfs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut live = self.live.lock();
-        let file = live.remove(from).ok_or_else(not_found)?;
+        let mut live = self.live_files.lock();
+        let file = live.remove(from).ok_or_else(not_found_error)?;
         live.insert(to.to_owned(), file);
         Ok(())
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        self.live.lock().remove(path).map(drop).ok_or_else(not_found)
+        self.live_files.lock().remove(path).map(drop).ok_or_else(not_found_error)
     }
 
     fn remove_dir(&self, _: &Path) -> io::Result<()> {
@@ -138,7 +138,7 @@ impl Vfs for MemoryVfs {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let live = self.live.lock();
+        let live = self.live_files.lock();
         let children = live.keys().filter(|name| name.parent() == Some(path));
         let name = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
         Ok(children.map(|path| DirEntry { name: name(path), is_dir: false }).collect())
@@ -160,9 +160,9 @@ impl Vfs for MemoryVfs {
 impl VfsFile for MemoryFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let content = self.content.lock();
-        let from = content.bytes.len().min(offset as usize);
-        let count = buf.len().min(content.bytes.len() - from);
-        buf[..count].copy_from_slice(&content.bytes[from..from + count]);
+        let start = content.bytes.len().min(offset as usize);
+        let count = buf.len().min(content.bytes.len() - start);
+        buf[..count].copy_from_slice(&content.bytes[start..start + count]);
         Ok(count)
     }
 
@@ -175,13 +175,13 @@ impl VfsFile for MemoryFile {
         }
         let mut content = self.content.lock();
         let bytes = &mut content.bytes;
-        let from = offset as usize;
-        if bytes.len() < from {
-            bytes.resize(from, 0);
+        let start = offset as usize;
+        if bytes.len() < start {
+            bytes.resize(start, 0);
         }
         // `resize` for all of it would write each byte alone in an unoptimised build.
-        let overwritten = count.min(bytes.len() - from);
-        bytes[from..from + overwritten].copy_from_slice(&buf[..overwritten]);
+        let overwritten = count.min(bytes.len() - start);
+        bytes[start..start + overwritten].copy_from_slice(&buf[..overwritten]);
         bytes.extend_from_slice(&buf[overwritten..count]);
         if count < buf.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
@@ -197,10 +197,10 @@ impl VfsFile for MemoryFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.faults.syncs.fetch_add(1, SeqCst);
+        self.faults.sync_count.fetch_add(1, SeqCst);
         fail_if_set(&self.faults.fail_sync)?;
         let mut content = self.content.lock();
-        content.durable = content.bytes.clone();
+        content.durable_bytes = content.bytes.clone();
         Ok(())
     }
 }

@@ -17,15 +17,15 @@ use crate::error::{Code, Error, Result};
 
 const DATABASE_ID: [u8; 16] = [7; 16];
 
-fn dir() -> &'static Path {
+fn log_dir() -> &'static Path {
     Path::new("db/log")
 }
 
-fn path(generation: u64) -> PathBuf {
-    dir().join(segment_name(generation))
+fn segment_path(generation: u64) -> PathBuf {
+    log_dir().join(segment_name(generation))
 }
 
-fn options(segment_bytes: u64) -> WalOptions {
+fn wal_options(segment_bytes: u64) -> WalOptions {
     WalOptions { segment_bytes, ..WalOptions::new(DATABASE_ID) }
 }
 
@@ -36,13 +36,13 @@ fn replay_from(
 ) -> Result<(ReplayOutcome, Vec<WalFrame>)> {
     let vfs: Arc<dyn Vfs> = vfs.clone();
     let mut frames = Vec::new();
-    let recovered =
-        super::replay(&vfs, dir(), DATABASE_ID, known_end, from_generation, &mut |frame| {
+    let outcome =
+        super::replay(&vfs, log_dir(), DATABASE_ID, known_end, from_generation, &mut |frame| {
             frames.push(frame);
             Ok(())
         })?;
-    assert_eq!(recovered.frames, frames.len() as u64);
-    Ok((recovered, frames))
+    assert_eq!(outcome.frame_count, frames.len() as u64);
+    Ok((outcome, frames))
 }
 
 fn replay(vfs: &Arc<MemoryVfs>) -> Result<(ReplayOutcome, Vec<WalFrame>)> {
@@ -54,61 +54,62 @@ fn replayed_indexes(vfs: &Arc<MemoryVfs>) -> Vec<u64> {
     replay(vfs).unwrap().1.iter().map(|frame| frame.index).collect()
 }
 
-fn new_log(segment_bytes: u64) -> (Arc<MemoryVfs>, WalWriter) {
+fn new_log_with_segment_bytes(segment_bytes: u64) -> (Arc<MemoryVfs>, WalWriter) {
     let vfs = Arc::new(MemoryVfs::default());
-    let log = WalWriter::open(vfs.clone(), dir(), options(segment_bytes), None).unwrap();
+    let log = WalWriter::open(vfs.clone(), log_dir(), wal_options(segment_bytes), None).unwrap();
     (vfs, log)
 }
 
 /// Replays the log in `vfs` and opens it for writing.
 fn reopen(vfs: &Arc<MemoryVfs>, segment_bytes: u64) -> WalWriter {
     let (recovered, _) = replay(vfs).unwrap();
-    WalWriter::open(vfs.clone(), dir(), options(segment_bytes), Some(&recovered)).unwrap()
+    WalWriter::open(vfs.clone(), log_dir(), wal_options(segment_bytes), Some(&recovered)).unwrap()
 }
 
-fn meta(index: u64) -> FrameMeta<'static> {
+fn frame_meta(index: u64) -> FrameMeta<'static> {
     FrameMeta {
         shard: (index % 3) as u32,
         kind: WalFrameKind::Entry,
         term: 2,
         index,
         request_id: &b"request-0123"[..(index % 13) as usize],
-        txn: [index as u8; 16],
+        txn_id: [index as u8; 16],
         apply_version: 1,
     }
 }
 
 /// A payload without zero bytes, so that missing bytes are detected.
 fn payload(index: u64) -> Vec<u8> {
-    (0..20 + index * 7 % 61).map(|at| ((index * 31 + at * 7) % 255 + 1) as u8).collect()
+    (0..20 + index * 7 % 61).map(|offset| ((index * 31 + offset * 7) % 255 + 1) as u8).collect()
 }
 
 /// Writes and syncs one group with the entries `indexes`.
-fn commit(log: &mut WalWriter, indexes: std::ops::Range<u64>) {
+fn write_and_sync_group(log: &mut WalWriter, indexes: std::ops::Range<u64>) {
     try_commit(log, indexes).unwrap();
 }
 
 fn try_commit(log: &mut WalWriter, indexes: std::ops::Range<u64>) -> Result<()> {
     for index in indexes {
-        log.append(&meta(index), &payload(index))?;
+        log.append(&frame_meta(index), &payload(index))?;
     }
     log.write()?;
     log.sync()
 }
 
-fn check_frames(frames: &[WalFrame], expected: std::ops::Range<u64>) {
+fn assert_frames(frames: &[WalFrame], expected: std::ops::Range<u64>) {
     assert_eq!(frames.iter().map(|f| f.index).collect::<Vec<_>>(), expected.collect::<Vec<_>>());
     for frame in frames {
-        let meta = meta(frame.index);
+        let meta = frame_meta(frame.index);
         assert_eq!(frame.payload, payload(frame.index));
         assert_eq!((frame.shard, frame.kind, frame.term), (meta.shard, meta.kind, meta.term));
-        assert_eq!((&frame.request_id[..], frame.txn), (meta.request_id, meta.txn));
+        assert_eq!((&frame.request_id[..], frame.txn), (meta.request_id, meta.txn_id));
     }
 }
 
 /// Checks that the error is `corrupt`, and returns its file and offset.
-fn corrupt_at(error: &Error) -> (PathBuf, u64) {
+fn corruption_location(error: &Error) -> (PathBuf, u64) {
     assert_eq!(error.code(), Code::Corrupt, "{error}");
+    // `place` is the file and the byte offset of a storage fault.
     let (path, offset) = error.place().expect("a place");
     (path.to_owned(), offset.expect("an offset"))
 }

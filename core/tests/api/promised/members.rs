@@ -1,7 +1,7 @@
 //! The public fields, variants, functions and constants of public types and traits.
 //!
-//! Generic functions and types are missing, because naming them needs type arguments.
-//! `xtask/tests/project/promises.rs` looks for those of the crate root in the sources.
+//! Generic functions and types are missing, because naming them needs type arguments. `generic_members.rs` has those
+//! that were renamed, and `xtask/tests/project/promised_names.rs` looks for those of the crate root in the sources.
 
 macro_rules! fields {
     ($owner:ty: $($field:ident),+) => {

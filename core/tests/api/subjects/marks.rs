@@ -1,13 +1,13 @@
-//! Tests which fields a schema marks.
+//! Tests which fields a schema marks with `x-subject`, as fields that identify a person.
 
 use blockdb::{Code, CollectionOptions, Document, doc};
 
-use super::{ADA, keys_of, marked, open};
+use super::{ADA, exported_keys, open_db, subject_marked_options};
 
 #[test]
 fn the_marks_of_all_versions_of_a_schema_are_searched() {
-    let db = open();
-    let users = db.create_collection("users", marked()).unwrap();
+    let db = open_db();
+    let users = db.create_collection("users", subject_marked_options()).unwrap();
     users.insert(("1", doc! { "mail": ADA })).unwrap();
     users.set_schema(&doc! { "properties": { "email": { "x-subject": true } } }).unwrap();
     users.insert(("2", doc! { "email": ADA })).unwrap();
@@ -21,7 +21,7 @@ fn the_marks_of_all_versions_of_a_schema_are_searched() {
 #[test]
 fn marks_are_found_in_the_schemas_of_pydantic_and_zod() {
     for schema in [include_str!("pydantic.json"), include_str!("zod.json")] {
-        let db = open();
+        let db = open_db();
         let schema = Document::from_json(schema).unwrap().to_object();
         let orders =
             db.create_collection("orders", CollectionOptions::new().schema(schema)).unwrap();
@@ -39,13 +39,13 @@ fn marks_are_found_in_the_schemas_of_pydantic_and_zod() {
         ] {
             orders.insert(record).unwrap();
         }
-        assert_eq!(keys_of(&db, "7"), ["union", "optional", "recursive", "map", "tuple"]);
+        assert_eq!(exported_keys(&db, "7"), ["union", "optional", "recursive", "map", "tuple"]);
     }
 }
 
 #[test]
 fn a_mark_also_applies_to_arrays_and_to_names_of_fields() {
-    let db = open();
+    let db = open_db();
     let schema = doc! { "properties": {
         "one": { "properties": { "id": { "x-subject": true } } },
         "many": { "items": { "x-subject": true } },
@@ -59,12 +59,12 @@ fn a_mark_also_applies_to_arrays_and_to_names_of_fields() {
     notes.insert(("3", doc! { "a.b": 7 })).unwrap();
     notes.insert(("4", doc! { "votes": { "7": true } })).unwrap();
     notes.insert(("5", doc! { "one": 7, "votes": { "8": 7 } })).unwrap();
-    assert_eq!(keys_of(&db, "7"), ["1", "2", "3", "4"]);
+    assert_eq!(exported_keys(&db, "7"), ["1", "2", "3", "4"]);
 }
 
 #[test]
 fn a_mark_that_can_match_nothing_is_refused() {
-    let db = open();
+    let db = open_db();
     for schema in [
         doc! { "x-subject": true },
         doc! { "properties": { "a": { "x-subject": "true" } } },

@@ -38,23 +38,26 @@ impl WitnessAddress {
 
 /// Parses a policy: `all`, `any`, a number, or `2 of 3`. Returns how many of `count` witnesses must sign.
 pub fn parse_policy(text: &str, count: usize) -> Result<usize> {
-    let invalid = |why: String| Error::invalid(format!("invalid policy {text:?}: {why}"));
-    let number = |word: &str| {
+    let invalid_error =
+        |reason: String| Error::invalid(format!("invalid policy {text:?}: {reason}"));
+    let parse_number = |word: &str| {
         let syntax_error =
-            || invalid("use `all`, `any`, or a number of witnesses, as `2 of 3`".to_owned());
+            || invalid_error("use `all`, `any`, or a number of witnesses, as `2 of 3`".to_owned());
         word.parse::<usize>().map_err(|_| syntax_error())
     };
     let quorum = match text.split_whitespace().collect::<Vec<_>>()[..] {
         ["all"] => count,
         ["any"] => count.min(1),
-        [quorum] => number(quorum)?,
-        [quorum, "of", total] if number(total)? == count => number(quorum)?,
-        [_, "of", _] => return Err(invalid(format!("there are {count} witnesses"))),
-        _ => number(text)?,
+        [quorum] => parse_number(quorum)?,
+        [quorum, "of", total] if parse_number(total)? == count => parse_number(quorum)?,
+        [_, "of", _] => return Err(invalid_error(format!("there are {count} witnesses"))),
+        _ => parse_number(text)?,
     };
     match count == 0 || (1..=count).contains(&quorum) {
         true => Ok(quorum),
-        false => Err(invalid(format!("there are {count} witnesses, so it must be 1 to {count}"))),
+        false => {
+            Err(invalid_error(format!("there are {count} witnesses, so it must be 1 to {count}")))
+        }
     }
 }
 
@@ -65,7 +68,7 @@ pub fn parse_addresses(texts: &[String]) -> Result<Vec<WitnessAddress>> {
     let is_repeated = |(index, witness): (usize, &WitnessAddress)| {
         witnesses[..index].iter().any(|other| other.key.name() == witness.key.name())
     };
-    match witnesses.iter().enumerate().find(|each| is_repeated(*each)) {
+    match witnesses.iter().enumerate().find(|entry| is_repeated(*entry)) {
         Some((_, duplicate)) => {
             Err(Error::invalid(format!("the witness {} is listed twice", duplicate.key.name())))
         }
@@ -81,19 +84,20 @@ mod tests {
 
     #[test]
     fn an_address_is_a_url_and_the_key_of_a_witness() {
-        for (url, sent) in [
+        for (url, expected_url) in [
             ("http://127.0.0.1:7440", "http://127.0.0.1:7440/add-checkpoint"),
             ("https://w.example/a/b/", "https://w.example/a/b/add-checkpoint"),
         ] {
             let address = WitnessAddress::parse(&format!(" {url}  {KEY} ")).unwrap();
-            assert_eq!(address.url.to_string(), sent);
+            assert_eq!(address.url.to_string(), expected_url);
         }
         for url in ["w.example", "ftp://w.example", "http://a:secret@w.example", "http://w/?a=b"] {
             let error = WitnessAddress::parse(&format!("{url} {KEY}")).unwrap_err();
             assert!(!error.to_string().contains("secret"), "{error}");
         }
-        let log = "blockdb.example/orders+b47e2f55+AQOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4";
-        assert!(WitnessAddress::parse(&format!("http://w.example {log}")).is_err());
+        let log_key =
+            "blockdb.example/orders+b47e2f55+AQOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4";
+        assert!(WitnessAddress::parse(&format!("http://w.example {log_key}")).is_err());
         assert!(WitnessAddress::parse(KEY).is_err());
     }
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-use blockdb::api::trust::notes_in_state;
-use blockdb::api::witnessed::Recipient;
+use blockdb::api::trust::notes_in_state_file;
+use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::{Host, read_if_exists};
 use blockdb::proof::assessment::{self, HistoryMatch};
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
@@ -42,7 +42,7 @@ impl AuditorFolder {
         witnesses: &[VerifierKey],
         address: Option<DatabaseAddress>,
     ) -> Result<AuditorFolder> {
-        let _locked = MonitorStateStore::open(path, Host::real().clock)?;
+        let _folder_lock = MonitorStateStore::open(path, Host::real().clock)?;
         let mut settings = AuditorSettings::read(path)?.unwrap_or_default();
         let mut merged = VerifierKeys::parse(
             &(keys.map(ToString::to_string).unwrap_or_default() + &settings.keys),
@@ -72,6 +72,7 @@ impl AuditorFolder {
             trusted.add_witnesses(witnesses)?;
         }
         for checkpoint in checkpoints {
+            // `keep` verifies the signature of the checkpoint, and adds it to those that the log must continue.
             if !trusted.checkpoints().contains(&checkpoint) {
                 trusted.keep(&checkpoint.note)?;
             }
@@ -88,7 +89,7 @@ impl AuditorFolder {
     }
 
     /// How the database is reached. `None` for an auditor who only receives files.
-    pub fn address(&self) -> Option<&DatabaseAddress> {
+    pub fn database_address(&self) -> Option<&DatabaseAddress> {
         self.settings.address.as_ref()
     }
 
@@ -97,14 +98,14 @@ impl AuditorFolder {
         let mut keys = self.settings.trusted_keys()?;
         let path = self.path.join(CHECKPOINTS_FILE);
         if let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? {
-            for note in notes_in_state(&bytes, &path)? {
+            for note in notes_in_state_file(&bytes, &path)? {
                 if keys.checkpoints().iter().all(|it| it.note != note) {
                     keys.keep(&note).map_err(|error| error.within(path.display().to_string()))?;
                 }
             }
         }
         // Without a database, the checked files are all that the auditor knows.
-        if self.address().is_none() {
+        if self.database_address().is_none() {
             self.add_saved_checkpoints(&mut keys)?;
         }
         Ok(keys)
@@ -123,11 +124,11 @@ impl AuditorFolder {
     /// `new_origin` names a further replacing log, which a refused file has shown. Fails with `precondition_failed` if
     /// the database was rolled back to an older copy, also if that copy has taken writes since.
     pub fn accept(&mut self, new_origin: Option<&str>) -> Result<Vec<String>> {
-        let mut memory = MonitorStateStore::open(&self.path, Host::real().clock)?;
+        let mut store = MonitorStateStore::open(&self.path, Host::real().clock)?;
         if let Some(current) = AuditorSettings::read(&self.path)? {
             self.settings = current;
         }
-        if memory.state.has_rollback() {
+        if store.state.has_rollback() {
             let detail = "the last verdict has found an older copy of the database or a rewritten history, which cannot be accepted; when the operator has brought the newer data back, run `blockdb verify` first";
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
@@ -140,19 +141,28 @@ impl AuditorFolder {
                     "{origin:?} is not a log of your database; copy it from the message of `blockdb check`"
                 )));
             }
+            // `replacing` has the origins of new logs that do not continue the verified ones of their names.
             reported.replacing.insert(origin.to_owned());
         }
-        let name = |origin: &str| format!("{:?}", LogName::of(origin).collection());
+        let quoted_collection_name =
+            |origin: &str| format!("{:?}", LogName::of(origin).collection());
         let mut sentences = Vec::new();
         sentences.extend(reported.replacing.iter().map(|it| {
-            format!("{} continues without all that you have verified, as {it}", name(it))
+            format!(
+                "{} continues without all that you have verified, as {it}",
+                quoted_collection_name(it)
+            )
         }));
         sentences.extend(
-            reported.dropped.iter().map(|it| format!("the collection {} is gone", name(it))),
+            reported
+                .dropped
+                .iter()
+                .map(|it| format!("the collection {} is gone", quoted_collection_name(it))),
         );
         sentences.extend(reported.warnings.iter().cloned());
+        // An `Absence` alarm only says that something could not be verified for too long.
         for alarm in
-            memory.state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence)
+            store.state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence)
         {
             let log = LogName::of(&alarm.subject);
             if reported.replacing.iter().all(|it| LogName::of(it).collection() != log.collection())
@@ -160,7 +170,7 @@ impl AuditorFolder {
                 sentences.push(format!(
                     "the alarm of {} about {} is closed, and returns if its cause stays",
                     alarm.raised_at,
-                    name(&alarm.subject)
+                    quoted_collection_name(&alarm.subject)
                 ));
             }
         }
@@ -169,8 +179,8 @@ impl AuditorFolder {
         self.settings.accepted.warnings.extend(reported.warnings);
         self.settings.trusted_keys()?;
         self.settings.store(&self.path)?;
-        memory.state.acknowledge();
-        memory.save()?;
+        store.state.acknowledge_alarms();
+        store.save()?;
         Ok(sentences)
     }
 
@@ -184,9 +194,10 @@ impl AuditorFolder {
         }
         let log = LogName::of(&checkpoint.origin);
         for origin in state_store::read_state(&self.path)?.logs.keys() {
-            let later = LogName::of(origin);
-            if later.name == log.name
-                && later.number > log.number
+            let later_log = LogName::of(origin);
+            // `number` is the log generation.
+            if later_log.name == log.name
+                && later_log.number > log.number
                 && RootHistory::open(&self.path, origin)?.contains(checkpoint)? == Some(true)
             {
                 return Ok(Some(true));
@@ -196,7 +207,11 @@ impl AuditorFolder {
     }
 
     /// Whether the database proves that `checkpoint` continues the newest one of its log in this folder. Nothing is written.
-    fn is_continued_by(&self, checkpoint: &Checkpoint, address: &DatabaseAddress) -> Result<bool> {
+    fn is_proven_continuation(
+        &self,
+        checkpoint: &Checkpoint,
+        address: &DatabaseAddress,
+    ) -> Result<bool> {
         let keys = self.trusted_keys()?;
         let trusted = keys.checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
         if !trusted.is_some_and(|it| it.origin == checkpoint.origin && it.size <= checkpoint.size) {
@@ -204,51 +219,58 @@ impl AuditorFolder {
         }
         let db = self.monitor_options(address)?.open_database()?;
         let collection = db.collection(LogName::of(&checkpoint.origin).collection());
-        Recipient { keys: Some(&keys), is_served: false }
-            .connection(&collection, checkpoint)
+        // `has_server` says whether a server asks the witnesses, so that waiting for them could help.
+        ProofRecipient { keys: Some(&keys), has_server: false }
+            .consistency_proof_to(&collection, checkpoint)
             .map(|_| true)
     }
 
     /// Runs one round. Returns its worst problem.
     fn catch_up(&self, address: &DatabaseAddress) -> Result<()> {
         let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;
-        monitor.purpose = RoundPurpose::Check;
+        monitor.purpose = RoundPurpose::InternalCheck;
         monitor.run_once(&AtomicBool::new(false))?;
-        monitor.complaint().map_or(Ok(()), Err)
+        // `outcome_error` is the worst open problem, if there is one.
+        monitor.outcome_error().map_or(Ok(()), Err)
     }
 }
 
 impl assessment::VerifiedHistory for AuditorFolder {
+    /// Compares `checkpoint` with the verified history. `is_needed` means that nothing else connects the two, so
+    /// that newer leaves are verified first.
     fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<HistoryMatch> {
-        let Some(address) = self.address() else {
+        let Some(address) = self.database_address() else {
             return Ok(match self.trusted_keys()?.checkpoint_for(&checkpoint.origin) {
                 Some(_) => HistoryMatch::Unknown(EXPORT_ADVICE.to_owned()),
                 None => HistoryMatch::First,
             });
         };
         let mut is_in_history = self.history_contains(checkpoint)?;
-        let mut why = "the database does not show this state".to_owned();
+        let mut reason = "the database does not show this state".to_owned();
         if is_in_history.is_none() && is_needed {
             match self.catch_up(address) {
                 Ok(()) => {}
                 Err(error) if error.code() == Code::Locked => {
-                    match self.is_continued_by(checkpoint, address) {
+                    match self.is_proven_continuation(checkpoint, address) {
                         Ok(true) => return Ok(HistoryMatch::Continues),
-                        Ok(false) => why = "your monitor has not reached this state yet".to_owned(),
-                        Err(error) => why = error.detail().to_owned(),
+                        Ok(false) => {
+                            reason = "your monitor has not reached this state yet".to_owned()
+                        }
+                        Err(error) => reason = error.detail().to_owned(),
                     }
                 }
                 Err(error) => {
-                    why = format!("the database could not be verified now ({})", error.detail())
+                    reason = format!("the database could not be verified now ({})", error.detail())
                 }
             }
             is_in_history = self.history_contains(checkpoint)?;
         }
+        // `Same` means that the verified log has had this state, and `Other` that it never had it.
         Ok(match is_in_history {
             Some(true) => HistoryMatch::Same,
             Some(false) => HistoryMatch::Other,
             None => {
-                HistoryMatch::Unknown(format!("{why}; run `blockdb verify`, or {EXPORT_ADVICE}"))
+                HistoryMatch::Unknown(format!("{reason}; run `blockdb verify`, or {EXPORT_ADVICE}"))
             }
         })
     }

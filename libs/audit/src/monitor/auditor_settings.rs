@@ -10,9 +10,9 @@ use blockdb::{Code, ConnectOptions, Error, Result};
 use serde::{Deserialize, Serialize};
 
 const SETTINGS_FILE: &str = "auditor.json";
-const VERSION: u32 = 1;
+const SETTINGS_FILE_VERSION: u32 = 1;
 /// The topics whose warnings are about events in the past. They would stay for ever, so an auditor can accept them.
-const PAST_TOPICS: [&str; 4] = ["checked files", "rules", "restores", "drops"];
+const PAST_EVENT_TOPICS: [&str; 4] = ["checked files", "rules", "restores", "drops"];
 
 /// How an auditor reaches the database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct DatabaseAddress {
 impl DatabaseAddress {
     /// The token and the certificate authority.
     pub fn connect_options(&self) -> Result<ConnectOptions> {
-        let existing = |path: &Path| match path.exists() {
+        let existing_path = |path: &Path| match path.exists() {
             true => Ok(path.to_string_lossy().into_owned()),
             false => Err(Error::invalid(format!(
                 "the file {} does not exist; give its location to `blockdb auditor init`",
@@ -37,10 +37,10 @@ impl DatabaseAddress {
         };
         let mut options = ConnectOptions::new();
         if let Some(path) = &self.token_file {
-            options = options.token(&existing(path)?);
+            options = options.token(&existing_path(path)?);
         }
         if let Some(path) = &self.ca {
-            options = options.ca(&existing(path)?);
+            options = options.ca(&existing_path(path)?);
         }
         Ok(options)
     }
@@ -77,22 +77,22 @@ impl AuditorSettings {
         let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? else {
             return Ok(None);
         };
-        let damaged = |error| {
+        let damaged_error = |error| {
             Error::invalid(format!(
                 "{} is damaged: {error}; put your copy of it back, or remove it and run `blockdb auditor init` again",
                 path.display()
             ))
         };
-        let json: serde_json::Value = serde_json::from_slice(&bytes).map_err(damaged)?;
-        if json["version"].as_u64() > Some(VERSION.into()) {
+        let json: serde_json::Value = serde_json::from_slice(&bytes).map_err(damaged_error)?;
+        if json["version"].as_u64() > Some(SETTINGS_FILE_VERSION.into()) {
             let detail = format!("{} was written by a newer version of BlockDB", path.display());
             return Err(Error::new(Code::Unsupported, detail));
         }
-        serde_json::from_value(json).map(Some).map_err(damaged)
+        serde_json::from_value(json).map(Some).map_err(damaged_error)
     }
 
     pub fn store(&mut self, folder: &Path) -> Result<()> {
-        self.version = VERSION;
+        self.version = SETTINGS_FILE_VERSION;
         let json = serde_json::to_vec_pretty(self).map_err(|error| {
             Error::invalid(format!("the auditor's folder cannot store this: {error}"))
         })?;
@@ -112,11 +112,12 @@ impl AuditorSettings {
 
     /// Removes the accepted warnings from `verdict`, and notes the others as reported.
     pub fn remove_accepted_warnings(&mut self, verdict: &mut Assessment) {
-        let is_past = |it: &Requirement| it.is_warning && PAST_TOPICS.contains(&&*it.topic);
+        let is_past_event_warning =
+            |it: &Requirement| it.is_warning && PAST_EVENT_TOPICS.contains(&&*it.topic);
         verdict
             .requirements
-            .retain(|it| !(is_past(it) && self.accepted.warnings.contains(&it.text)));
-        let unaccepted = verdict.requirements.iter().filter(|it| is_past(it));
+            .retain(|it| !(is_past_event_warning(it) && self.accepted.warnings.contains(&it.text)));
+        let unaccepted = verdict.requirements.iter().filter(|it| is_past_event_warning(it));
         self.reported.warnings.extend(unaccepted.map(|it| it.text.clone()));
     }
 }

@@ -6,7 +6,7 @@
 use blockdb::hosting::system::{Host, if_exists, replace_file};
 use blockdb::hosting::text::hex;
 use blockdb::proof::{
-    Assessment, KeptCheckpoint, LogName, Standing, VerifiedCheckpoint, VerifierKeys, hash_leaf,
+    Assessment, CheckStatus, KeptCheckpoint, LogName, VerifiedCheckpoint, VerifierKeys, hash_leaf,
 };
 use blockdb::{Error, Result};
 
@@ -35,9 +35,10 @@ impl AuditorFolder {
     pub(super) fn add_saved_checkpoints(&self, keys: &mut VerifierKeys) -> Result<()> {
         for KeptCheckpoint { checkpoint, note } in self.saved_checkpoints()? {
             let is_new = keys.checkpoints().iter().all(|it| it.checkpoint != checkpoint);
-            let is_known =
-                self.address().is_none() || self.history_contains(&checkpoint)? == Some(true);
+            let is_known = self.database_address().is_none()
+                || self.history_contains(&checkpoint)? == Some(true);
             if is_new && is_known && VerifiedCheckpoint::verify(&note, keys).is_ok() {
+                // `keep` adds the checkpoint to those that the keys carry.
                 keys.keep(&note)?;
             }
         }
@@ -45,7 +46,7 @@ impl AuditorFolder {
     }
 
     /// Reports each checked file whose checkpoint contradicts the verified history of the database.
-    pub(super) fn assess_saved_checkpoints(&self, verdict: &mut Assessment) -> Result<()> {
+    pub(super) fn assess_saved_checkpoints(&self, assessment: &mut Assessment) -> Result<()> {
         for KeptCheckpoint { checkpoint, .. } in self.saved_checkpoints()? {
             if self.history_contains(&checkpoint)? == Some(false) {
                 let name = LogName::of(&checkpoint.origin).collection();
@@ -53,7 +54,7 @@ impl AuditorFolder {
                     "a file of {name:?} that you have checked is of another history than the database (its root is {}); check your files again",
                     hex(&checkpoint.root)
                 );
-                verdict.mention("checked files", Standing::Failed, text);
+                assessment.add_notice("checked files", CheckStatus::Failed, text);
             }
         }
         Ok(())
@@ -67,6 +68,7 @@ impl AuditorFolder {
         {
             let path = entry.map_err(to_error)?.path();
             if path.extension().is_some_and(|it| it == EXTENSION) {
+                // `within` puts the path before the message of an error.
                 let parsed =
                     KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?);
                 checkpoints

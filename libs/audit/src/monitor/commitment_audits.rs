@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use blockdb::hosting::backups::MapAuditResult;
 use blockdb::hosting::system::{
-    FileAccess, FileReaders, FileReplacement, Host, if_exists, read_if_exists, replace_file,
+    FileAccess, FileReadPermission, FileReplacement, Host, if_exists, read_if_exists, replace_file,
 };
 use blockdb::proof::answer::AuditedCommitment;
 use blockdb::proof::{Hash, KeyKind, SigningKey};
@@ -34,6 +34,7 @@ const KEY_BYTES_MAX: usize = 4 << 10;
 struct LastAudited {
     seq: u64,
     leaf_hash: Hash,
+    /// The number of leaves that the commitment covers. `root` is their root.
     end: u64,
     root: Hash,
     is_signed: bool,
@@ -55,7 +56,7 @@ impl AuditSigner {
         let path = options.folder.join(LAST_AUDITED_FILE);
         let stored = read_if_exists(&*host.vfs, &path, usize::MAX)?
             .map(|bytes| serde_json::from_slice(&bytes));
-        let newest = stored.transpose().map_err(|error| {
+        let last_audited = stored.transpose().map_err(|error| {
             Error::corrupt(
                 &path,
                 0,
@@ -67,11 +68,12 @@ impl AuditSigner {
         let mut signer = AuditSigner {
             key: None,
             folder,
-            last_audited: newest.unwrap_or_default(),
+            last_audited: last_audited.unwrap_or_default(),
             warned_unaudited: BTreeSet::new(),
         };
+        // `sign_as` is the name of the signing key.
         if let Some(name) = &options.sign_as {
-            if options.copy.is_none() {
+            if options.backup_folder.is_none() {
                 return Err(Error::invalid(
                     "a monitor signs only what it has audited, and an audit needs a copy",
                 ));
@@ -82,9 +84,10 @@ impl AuditSigner {
                 .is_some_and(|it| !it.is_empty());
             let unsigned = signer.last_audited.values().filter(|it| !(it.is_signed && has_notes));
             let notes = unsigned.map(|&LastAudited { seq, leaf_hash, end, root, .. }| {
+                // `map: None` means that all maps of the commitment are valid, and not only one.
                 AuditedCommitment { seq, leaf_hash, end, root, map: None }.sign(&key)
             });
-            signer.append(host, &notes.collect::<Result<String>>()?)?;
+            signer.append_signatures(host, &notes.collect::<Result<String>>()?)?;
             signer.last_audited.values_mut().for_each(|it| it.is_signed = true);
             signer.key = Some(key);
             signer.store(host)?;
@@ -99,7 +102,7 @@ impl AuditSigner {
             let path = self.folder.join(name);
             match read_if_exists(&*host.vfs, &path, KEY_BYTES_MAX)? {
                 None => replace_file(&*host.vfs, &path, line.as_bytes())?,
-                Some(other) if name == PUBLIC_KEY_FILE && other != line.as_bytes() => {
+                Some(existing) if name == PUBLIC_KEY_FILE && existing != line.as_bytes() => {
                     return Err(Error::invalid(format!(
                         "{} is not the public key of this monitor, and is not overwritten; move it away",
                         path.display()
@@ -116,11 +119,11 @@ impl AuditSigner {
         let Some(bytes) = read_if_exists(&*host.vfs, &path, KEY_BYTES_MAX)?.map(Zeroizing::new)
         else {
             let mut seed = Zeroizing::new([0_u8; 32]);
-            host.random.fill_unique(seed.as_mut_slice());
+            host.random.fill_snapshot_safe(seed.as_mut_slice());
             let key = SigningKey::from_seed(name, KeyKind::Log, &seed)?;
             let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
             return FileReplacement::new(&path)
-                .readers(FileReaders::Owner)
+                .readable_by(FileReadPermission::Owner)
                 .write(&*host.vfs, &line)
                 .map(|()| key);
         };
@@ -136,11 +139,19 @@ impl AuditSigner {
     }
 
     /// Signs the commitments, if the monitor has a key. Stores the last one that was audited for all its maps.
-    fn sign(&mut self, host: &Host, collection: &str, valid: &[AuditedCommitment]) -> Result<()> {
-        if let Some(key) = self.key.as_ref().filter(|_| !valid.is_empty()) {
-            self.append(host, &valid.iter().map(|it| it.sign(key)).collect::<Result<String>>()?)?;
+    fn sign(
+        &mut self,
+        host: &Host,
+        collection: &str,
+        valid_commitments: &[AuditedCommitment],
+    ) -> Result<()> {
+        if let Some(key) = self.key.as_ref().filter(|_| !valid_commitments.is_empty()) {
+            self.append_signatures(
+                host,
+                &valid_commitments.iter().map(|it| it.sign(key)).collect::<Result<String>>()?,
+            )?;
         }
-        let last_of_all_maps = valid.iter().rfind(|it| it.map.is_none());
+        let last_of_all_maps = valid_commitments.iter().rfind(|it| it.map.is_none());
         let Some(&AuditedCommitment { seq, leaf_hash, end, root, .. }) = last_of_all_maps else {
             return Ok(());
         };
@@ -157,7 +168,7 @@ impl AuditSigner {
         replace_file(&*host.vfs, &self.folder.join(LAST_AUDITED_FILE), &json)
     }
 
-    fn append(&self, host: &Host, text: &str) -> Result<()> {
+    fn append_signatures(&self, host: &Host, text: &str) -> Result<()> {
         let path = self.folder.join(SIGNATURES_FILE);
         let append = || {
             let file = if_exists(host.vfs.open(&path, FileAccess::ReadWrite))?;
@@ -176,27 +187,27 @@ impl Monitor {
         collection: &str,
         findings: &[MapAuditResult],
     ) -> Result<()> {
-        let mut valid = Vec::new();
+        let mut valid_commitments = Vec::new();
         let mut invalid = Vec::new();
         let mut unchecked = Vec::new();
         for finding in findings {
             match finding {
-                MapAuditResult::Valid(audited) => valid.push(*audited),
-                MapAuditResult::Invalid(seq, why) => invalid.push((*seq, why)),
-                MapAuditResult::Unchecked(seq, why) => unchecked.push((*seq, why)),
+                MapAuditResult::Valid(audited) => valid_commitments.push(*audited),
+                MapAuditResult::Invalid(seq, reason) => invalid.push((*seq, reason)),
+                MapAuditResult::Unchecked(seq, reason) => unchecked.push((*seq, reason)),
             }
         }
         let now_us = self.state_store.now_us();
         let state = &mut self.state_store.state;
-        let describe = |problems: &[(u64, &String)], what: &str| {
-            let (seq, why) = problems.first()?;
-            let more = if problems.len() > 1 {
+        let describe = |problems: &[(u64, &String)], problem: &str| {
+            let (seq, reason) = problems.first()?;
+            let more_suffix = if problems.len() > 1 {
                 format!(", like {} later ones", problems.len() - 1)
             } else {
                 String::new()
             };
             Some(format!(
-                "the statement at seq {seq} {what}{more}, so its proven results can be incomplete: {why}"
+                "the statement at seq {seq} {problem}{more_suffix}, so its proven results can be incomplete: {reason}"
             ))
         };
         let invalid_detail = describe(&invalid, "is false");
@@ -211,19 +222,20 @@ impl Monitor {
         }
         self.publish_alarms(new_alarm.as_slice())?;
         // A log that has an open alarm gets no second one.
-        let unannounced =
+        let detail_without_alarm =
             error.filter(|_| new_alarm.is_none()).map(|error| error.detail().to_owned());
-        for detail in unannounced.into_iter().chain(unchecked_detail) {
+        for detail in detail_without_alarm.into_iter().chain(unchecked_detail) {
+            // With `true`, the unproven statement prevents the success of the round.
             self.report_unproven("completeness", format!("{collection}: {detail}"), true);
         }
-        self.audit_signer.sign(&self.state_store.host, collection, &valid)?;
-        valid.retain(|it| it.map.is_none());
-        if !valid.is_empty() {
+        self.audit_signer.sign(&self.state_store.host, collection, &valid_commitments)?;
+        valid_commitments.retain(|it| it.map.is_none());
+        if !valid_commitments.is_empty() {
             self.log(
                 MonitorLogLevel::Info,
                 &format!(
                     "{collection}: {} new statements are audited, and they are right",
-                    valid.len()
+                    valid_commitments.len()
                 ),
             );
         }

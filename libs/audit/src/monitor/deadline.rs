@@ -29,8 +29,8 @@ impl ProgressDeadline {
         self.extend(CREDIT_PER_CHECKPOINT_US, now_us);
     }
 
-    fn extend(&mut self, time_us: u64, now_us: u64) {
-        self.until_us = self.until_us.saturating_add(time_us).min(now_us + IDLE_TIMEOUT_US);
+    fn extend(&mut self, credit_us: u64, now_us: u64) {
+        self.until_us = self.until_us.saturating_add(credit_us).min(now_us + IDLE_TIMEOUT_US);
     }
 
     /// Whether the server is too slow.
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn a_server_has_time_for_much_data_but_not_for_single_leaves() {
-        let last_us = |bytes: u64| {
+        let time_until_expiry_us = |bytes: u64| {
             let mut deadline = ProgressDeadline::new(0);
             let mut now_us = 0;
             // It sends something every ten seconds, for an hour.
@@ -55,8 +55,8 @@ mod tests {
             }
             now_us
         };
-        assert_eq!(last_us(1_000_000), 3_600_000_000);
-        assert!(last_us(300) < 200_000_000);
+        assert_eq!(time_until_expiry_us(1_000_000), 3_600_000_000);
+        assert!(time_until_expiry_us(300) < 200_000_000);
         let mut deadline = ProgressDeadline::new(0);
         deadline.extend_for_leaves(u64::MAX, 5);
         assert!(

@@ -8,7 +8,7 @@ use super::{AuditorFolder, state_store};
 
 /// Limit of the earlier log states (size and root) in an export. They take about 5 MB, so the file still fits into a
 /// mail or a request.
-const STATES_MAX: u64 = 100_000;
+const EXPORTED_STATES_MAX: u64 = 100_000;
 
 /// The result of [`AuditorFolder::export`].
 #[derive(Clone, Debug)]
@@ -35,13 +35,15 @@ impl AuditorFolder {
         }
 
         // Each log gets an equal share, and the longer ones also get what the shorter ones do not need.
-        logs.sort_by_key(|(roots, _)| roots.count());
-        let mut quota = STATES_MAX;
+        logs.sort_by_key(|(roots, _)| roots.root_count());
+        let mut remaining_states = EXPORTED_STATES_MAX;
         for (index, (roots, origin)) in logs.iter().enumerate() {
-            let count = roots.count().min(quota / (logs.len() - index) as u64);
-            quota -= count;
-            exported.text.extend(roots.newest(origin, count)?.iter().map(|it| it.line()));
-            if count < roots.count() {
+            let count = roots.root_count().min(remaining_states / (logs.len() - index) as u64);
+            remaining_states -= count;
+            exported
+                .text
+                .extend(roots.newest_states(origin, count)?.iter().map(|it| it.to_key_file_line()));
+            if count < roots.root_count() {
                 exported.truncated_collections.push(LogName::of(origin).collection().to_owned());
             }
         }

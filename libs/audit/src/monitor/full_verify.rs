@@ -1,7 +1,7 @@
 //! `verify` for an auditor with a folder: a round of the monitor that also reads the leaves of earlier rounds again,
 //! and reports on all.
 
-use blockdb::proof::{Assessment, Requirement, Standing};
+use blockdb::proof::{Assessment, CheckStatus, Requirement};
 use blockdb::{Code, Db, Error, Result, VerifyOptions, VerifyReport};
 
 use super::auditor_settings::HistoryIncidents;
@@ -25,9 +25,10 @@ impl FullVerification<'_> {
         if matches!(error.code(), Code::InvalidArgument | Code::CollectionNotFound) {
             return Err(error);
         }
-        let copy = error.again();
+        // `again` clones an error.
+        let error_copy = error.again();
         self.report = Err(error);
-        Ok(copy)
+        Ok(error_copy)
     }
 }
 
@@ -45,27 +46,27 @@ impl AuditorFolder {
             Err(error) if error.code() == Code::Locked => None,
             opened => Some(opened?),
         };
-        let mut verdict = Assessment::default();
+        let mut round_assessment = Assessment::default();
         let report = match &mut locked_monitor {
             Some(locked_monitor) => {
                 let report =
                     self.verify_in_round(locked_monitor, &monitor_options, options, progress);
-                verdict = locked_monitor.assessment();
+                round_assessment = locked_monitor.assessment();
                 // The report lists all removals and ended holds, and not only the new ones.
-                verdict.requirements.retain(|it| {
+                round_assessment.requirements.retain(|it| {
                     it.is_required
                         || it.is_warning && !["completeness", "erasures"].contains(&&*it.topic)
                 });
                 report
             }
             None => {
-                state_store::read_state(&self.path)?.assess(&mut verdict);
+                state_store::read_state(&self.path)?.assess(&mut round_assessment);
                 self.verify_read_only(&monitor_options, options, true, progress)
             }
         };
         // A server that stops responding must not hide an alarm.
         let verified = report.and_then(|report| Ok((report, monitor_options.open_database()?)));
-        let (mut report, db) = verified.map_err(|error| match verdict.to_result() {
+        let (mut report, db) = verified.map_err(|error| match round_assessment.to_result() {
             Err(alarm) if alarm.code() == Code::IntegrityViolation => alarm.note(error.detail()),
             _ => error,
         })?;
@@ -84,20 +85,23 @@ impl AuditorFolder {
             // The verdict of the round already describes the history.
             let is_covered_by_round = finding.topic == "history"
                 && locked_monitor.is_some()
+                // `against` has further checkpoints that the logs must continue.
                 && options.against.is_none()
-                && (finding.standing == Standing::Proven || !finding.is_required);
+                // `standing` is the status of a finding.
+                && (finding.standing == CheckStatus::Proven || !finding.is_required);
             if !is_covered_by_round
-                && !verdict.requirements.iter().any(|it| is_duplicate(it, &finding))
+                && !round_assessment.requirements.iter().any(|it| is_duplicate(it, &finding))
             {
-                verdict.requirements.push(finding);
+                round_assessment.requirements.push(finding);
             }
         }
         let state = state_store::read_state(&self.path)?;
+        // An `Absence` alarm only says that something could not be verified for too long.
         let has_alarm = state.alarms.iter().any(|it| it.is_open && it.kind != AlarmKind::Absence);
         if has_alarm && !state.has_failures() || settings.reported != HistoryIncidents::default() {
-            verdict.limit("next step", Standing::Open, "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`");
+            round_assessment.add_caveat("next step", CheckStatus::Open, "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`");
         }
-        report.assessment = verdict;
+        report.assessment = round_assessment;
         Ok((report, db))
     }
 
@@ -118,7 +122,7 @@ impl AuditorFolder {
         // The round itself checks the witnesses and the stored checkpoints.
         let mut keys = locked_monitor.options.keys.without_requirements().into_owned();
         keys.remove_witnesses();
-        let mut full_scan = FullVerification {
+        let mut full_verification = FullVerification {
             options: VerifyOptions { verifier_keys: Some(keys), ..options.clone() },
             progress,
             report: Err(Error::new(
@@ -126,8 +130,8 @@ impl AuditorFolder {
                 "interrupted; your folder keeps what was verified so far",
             )),
         };
-        locked_monitor.run_single_round(Some(&mut full_scan), &stop)?;
-        full_scan.report
+        locked_monitor.run_single_round(Some(&mut full_verification), &stop)?;
+        full_verification.report
     }
 
     /// Verifies the database with the checkpoints of this folder, which is not changed.

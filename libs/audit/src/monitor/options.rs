@@ -27,12 +27,13 @@ pub struct MonitorOptions {
     /// How the folder of a database is opened. It is only read.
     pub open: Options,
     /// A backup folder for an own copy of the data, which each round extends.
-    pub copy: Option<PathBuf>,
-    /// The name of the key with which the monitor signs each statement that it has found right. This needs `copy`. The folder then has
-    /// the public key in `audits.key`, and the signatures in `audits`.
+    pub backup_folder: Option<PathBuf>,
+    /// The name of the key with which the monitor signs each map commitment that it has found valid. This needs
+    /// a backup folder. The monitor's folder then has the public key in `audits.key`, and the signatures in
+    /// `audits`.
     pub sign_as: Option<String>,
     /// The time after which a missing server or log is an alarm.
-    pub patience: Duration,
+    pub missing_timeout: Duration,
     /// A URL that receives each alarm as JSON, with the HTTP method POST. It can contain a user and a password.
     pub webhook: Option<String>,
     /// Collections, or origins of logs, that were dropped on purpose.
@@ -45,8 +46,8 @@ pub struct MonitorOptions {
 }
 
 impl MonitorOptions {
-    /// The default of `patience`, in seconds.
-    pub const PATIENCE_S: u32 = 600;
+    /// The default of `missing_timeout`, in seconds.
+    pub const DEFAULT_MISSING_TIMEOUT_SECONDS: u32 = 600;
 
     /// Options without a copy and without a webhook.
     pub fn new(url: impl Into<String>, keys: VerifierKeys, folder: impl Into<PathBuf>) -> Self {
@@ -57,9 +58,9 @@ impl MonitorOptions {
             connect: ConnectOptions::new(),
             open: blockdb_storage::options(),
             witnesses_min: 0,
-            copy: None,
+            backup_folder: None,
             sign_as: None,
-            patience: Duration::from_secs(Self::PATIENCE_S.into()),
+            missing_timeout: Duration::from_secs(Self::DEFAULT_MISSING_TIMEOUT_SECONDS.into()),
             webhook: None,
             ignore: Vec::new(),
             erasure_delay: None,
@@ -90,7 +91,7 @@ impl MonitorOptions {
     }
 
     /// Accepts the log after each one that was dropped on purpose. It need not continue the dropped one.
-    pub(super) fn accept_successors(&mut self) -> Result<()> {
+    pub(super) fn accept_logs_after_drops(&mut self) -> Result<()> {
         let successors = self.ignored_logs().map(|origin| successor_origin(origin));
         for origin in successors.collect::<Vec<_>>() {
             self.keys.accept(Acceptance::of(&origin))?;
@@ -107,5 +108,6 @@ impl MonitorOptions {
 /// The origin of the next log with the name of `origin`.
 pub(super) fn successor_origin(origin: &str) -> String {
     let log = LogName::of(origin);
+    // `number` is the log generation.
     LogName { number: log.number.saturating_add(1), ..log }.to_string()
 }

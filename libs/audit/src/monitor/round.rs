@@ -1,5 +1,6 @@
 //! One round of a monitor: runs the [`LogChecker`] from the state in the folder. It runs on its own thread and sends
-//! events to the monitor, because a server can delay its responses for ever.
+//! events to the monitor, because a server can delay its responses for ever. The copy, or mirror, is the
+//! monitor's own backup of the verified data. Reserved logs are those whose names begin with `_`.
 
 mod diagnosis;
 mod log_tracking;
@@ -13,7 +14,7 @@ use blockdb::api::witnessed::WitnessWait;
 use blockdb::hosting::CollectionId;
 use blockdb::hosting::backups::{BackupMirror, MapAuditResult};
 use blockdb::hosting::checker::{
-    CollectionWatches, LogChecker, RetentionAuditor, RetentionFindings, SignedLog,
+    CollectionAuditStates, LogChecker, RetentionAuditor, RetentionFindings, SignedLog,
 };
 use blockdb::{
     BackupReport, Code, CollectionInfo, Db, Error, Result, Timestamp, VerifyOptions, VerifyReport,
@@ -27,8 +28,9 @@ use super::MonitorOptions;
 pub enum RoundEvent {
     /// The server has responded to the request for a checkpoint.
     CheckpointReceived,
-    /// The server also signs with a newer key than the trusted ones. `line` is that key, as the operator knows it.
-    NewerKey { line: String },
+    /// The server also signs with a newer key than the trusted ones. `verifier_key` is that key, as the operator
+    /// knows it.
+    NewerKey { verifier_key: String },
     /// The server lists a collection that the user ignores.
     Ignored { collection: String },
     /// This log does not continue the verified one of its name.
@@ -39,26 +41,26 @@ pub enum RoundEvent {
     Witnessed { time_us: i64 },
     /// This many bytes of leaves were received and verified.
     Progress { bytes: u64 },
-    /// The first `size` leaves of a log are verified. `is_newest` if its checkpoint has no more.
-    Verified { collection: String, origin: String, size: u64, is_newest: bool },
+    /// The first `size` leaves of a log are verified. `is_up_to_checkpoint` if its checkpoint has no more.
+    Verified { collection: String, origin: String, size: u64, is_up_to_checkpoint: bool },
     /// The newest state of a collection could not be verified.
     Failed { collection: String, error: Error },
     /// The list of collections cannot be verified, so the server could hide some. The text is the reason.
     ListingUnverified(&'static str),
     /// The server has listed its collections, of which `watches` are new. Others were created after `time_us`.
-    CollectionsListed { watches: CollectionWatches, time_us: i64 },
+    CollectionsListed { new_audit_states: CollectionAuditStates, time_us: i64 },
     /// The erasures and drops in new leaves were checked against the retention rules and legal holds.
     RemovalsChecked(RetentionFindings),
-    /// The copy has begun to retain removed documents. A restore of it at the time `state` has them.
-    CopyRetainsRemoved { copy: PathBuf, state: Timestamp },
+    /// The copy has begun to retain removed documents. A restore of it at `restore_time` has them.
+    CopyRetainsRemoved { backup_folder: PathBuf, restore_time: Timestamp },
     /// The copy keeps the audit log from before a restore, instead of the new one.
     CopyRetainsAuditLog,
     /// The audit of the map commitments of a collection has made progress.
-    AuditProgress,
+    MapAuditProgress,
     /// The new map commitments of a collection were audited.
-    Audited { collection: String, findings: Vec<MapAuditResult> },
+    MapsAudited { collection: String, findings: Vec<MapAuditResult> },
     /// A log has map commitments, which cannot be audited without a copy.
-    Unaudited { collection: String },
+    MapsUnaudited { collection: String },
     /// The copy contains everything that was verified.
     Copied(BackupReport),
     /// The progress of a full verification, in leaves.
@@ -79,15 +81,15 @@ pub struct RoundTask {
     pub full_scan: Option<VerifyOptions>,
     /// The number of verified leaves of each log, by origin.
     pub verified_sizes: BTreeMap<String, u64>,
-    /// Whether the state file exists. The checkpoints in `keys` can be older than `verified_sizes`.
-    pub has_checkpoints: bool,
+    /// Whether the state file exists. The checkpoints in `options.keys` can be older than `verified_sizes`.
+    pub has_state_file: bool,
 
     /// The rules and the waiting removals of each collection.
-    pub watches: CollectionWatches,
+    pub audit_states: CollectionAuditStates,
     /// The time for which the copy keeps all removed documents.
-    pub erasure_delay_us: i64,
+    pub removal_delay_us: i64,
     /// The time of the last [`RoundEvent::CollectionsListed`].
-    pub listed_us: i64,
+    pub collections_listed_us: i64,
     /// When the round has begun.
     pub started_us: i64,
 }
@@ -97,11 +99,11 @@ struct RoundWorker<'a> {
     task: &'a RoundTask,
     db: Db,
     /// The monitor's backup of the verified data, if it keeps one.
-    copy: Option<BackupMirror>,
+    mirror: Option<BackupMirror>,
     /// Why the copy was not opened, or was closed without a change.
-    copy_failure: Option<Error>,
+    mirror_failure: Option<Error>,
     /// Checks erasures and drops against the retention rules and legal holds.
-    judge: RetentionAuditor,
+    retention_auditor: RetentionAuditor,
     /// The ids of the collections that the server has listed, by name.
     listed_ids: BTreeMap<String, CollectionId>,
     /// The origins of the checkpoints in the auditor's file that this database must have.
@@ -120,20 +122,20 @@ impl RoundTask {
     /// Runs the round. It ends early when the receiver of its messages is gone.
     pub fn run(&self, events: &Sender<RoundEvent>) {
         // The monitor may have abandoned this round.
-        let _ = events.send(RoundEvent::Ended(self.check(events)));
+        let _ = events.send(RoundEvent::Ended(self.run_checks(events)));
     }
 
-    fn check(&self, events: &Sender<RoundEvent>) -> Result<()> {
+    fn run_checks(&self, events: &Sender<RoundEvent>) -> Result<()> {
         let db = self.options.open_database()?;
         let mut worker = RoundWorker {
             task: self,
             db: db.clone(),
-            copy: None,
-            copy_failure: None,
-            judge: RetentionAuditor {
-                watches: self.watches.clone(),
-                removal_delay_us: self.erasure_delay_us,
-                last_listed_us: self.listed_us,
+            mirror: None,
+            mirror_failure: None,
+            retention_auditor: RetentionAuditor {
+                audit_states: self.audit_states.clone(),
+                removal_delay_us: self.removal_delay_us,
+                last_listed_us: self.collections_listed_us,
             },
             listed_ids: BTreeMap::new(),
             required_origins: Vec::new(),
@@ -154,14 +156,14 @@ impl RoundTask {
             None => LogChecker::verify_incremental(&db, &mut worker)?,
         }
         worker.await_reserved_cosignatures()?;
-        worker.report_missing()?;
+        worker.report_missing_logs()?;
         worker.finish_and_report_copy()
     }
 }
 
 impl RoundWorker<'_> {
-    fn emit(&self, message: RoundEvent) -> Result<()> {
-        send_event(self.events, message)
+    fn emit(&self, event: RoundEvent) -> Result<()> {
+        send_event(self.events, event)
     }
 
     fn is_ignored(&self, name: &str) -> bool {
@@ -176,9 +178,9 @@ impl RoundWorker<'_> {
     }
 }
 
-fn send_event(events: &Sender<RoundEvent>, message: RoundEvent) -> Result<()> {
-    let abandoned = |_| Error::new(Code::Unavailable, "the monitor has given up this round");
-    events.send(message).map_err(abandoned)
+fn send_event(events: &Sender<RoundEvent>, event: RoundEvent) -> Result<()> {
+    let abandoned_error = |_| Error::new(Code::Unavailable, "the monitor has given up this round");
+    events.send(event).map_err(abandoned_error)
 }
 
 fn collection_id(info: &CollectionInfo) -> Result<CollectionId> {

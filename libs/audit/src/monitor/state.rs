@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::CollectionWatches;
-use blockdb::proof::{Assessment, LogName, Standing};
+use blockdb::hosting::checker::CollectionAuditStates;
+use blockdb::proof::{Assessment, CheckStatus, LogName};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +15,9 @@ pub const ROLLBACK_MESSAGE: &str = "the database is an older copy, which lacks e
 /// The failure of a log that has other entries in the place of verified ones. This cannot be accepted either.
 pub const FORK_MESSAGE: &str = "the database is an older copy that has taken new writes, or its history was rewritten (a fork), so it lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
-pub const VERSION: u32 = 1;
+pub const STATE_FILE_VERSION: u32 = 1;
 /// Limit of [`MonitoredLog::unchecked`].
-const UNCHECKED_MAX: usize = 1000;
+const UNCHECKED_SEQS_MAX: usize = 1000;
 
 /// The contents of the state file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,11 +36,12 @@ pub struct MonitorState {
     /// For each collection, its retention rules and the removals that the copy has not applied yet. If a collection is
     /// missing here, its log is read again.
     #[serde(default)]
-    pub watches: CollectionWatches,
-    /// The last delay of erasures that the owner has set.
+    pub watches: CollectionAuditStates,
+    /// How long the copy keeps removed documents, as the user has last set it.
     #[serde(default)]
     pub delay_us: i64,
-    /// Collections without a watch were created after this time. 0 if that is unknown.
+    /// When the collections were last listed. Those that are not in `watches` were created later. 0 if that is
+    /// unknown.
     #[serde(default)]
     pub listed_us: i64,
 }
@@ -60,6 +61,7 @@ pub struct MonitoredLog {
 struct OngoingFailure {
     /// Microseconds since 1970.
     since_us: i64,
+    /// The detail of the latest error.
     why: String,
 }
 
@@ -98,19 +100,19 @@ pub struct Alarm {
 #[derive(Debug, Default)]
 pub struct RoundResults {
     /// The logs that were verified up to their newest checkpoint: their origins, and the names of their collections.
-    verified: BTreeSet<String>,
-    failed: BTreeMap<String, Error>,
+    verified_subjects: BTreeSet<String>,
+    failed_subjects: BTreeMap<String, Error>,
 }
 
 impl Default for MonitorState {
     fn default() -> Self {
         MonitorState {
-            version: VERSION,
+            version: STATE_FILE_VERSION,
             next_alarm: 1,
             logs: BTreeMap::new(),
             failures: BTreeMap::new(),
             alarms: Vec::new(),
-            watches: CollectionWatches::default(),
+            watches: CollectionAuditStates::default(),
             delay_us: 0,
             listed_us: 0,
         }
@@ -149,13 +151,19 @@ impl MonitorState {
 
     /// Records that the map commitments at `seqs` could not be audited. The webhook gets a message, but no alarm stays
     /// open.
-    pub fn record_unchecked(&mut self, collection: &str, seqs: &[u64], why: String, now_us: i64) {
-        let subject = self.subject_of(collection);
+    pub fn record_unchecked(
+        &mut self,
+        collection: &str,
+        seqs: &[u64],
+        reason: String,
+        now_us: i64,
+    ) {
+        let subject = self.failure_subject(collection);
         if let Some(MonitoredLog { unchecked, .. }) = self.logs.get_mut(&subject) {
             unchecked.extend(seqs);
-            unchecked.drain(..unchecked.len().saturating_sub(UNCHECKED_MAX));
+            unchecked.drain(..unchecked.len().saturating_sub(UNCHECKED_SEQS_MAX));
         }
-        self.raise(AlarmKind::Unchecked, subject, why, now_us);
+        self.raise_alarm(AlarmKind::Unchecked, subject, reason, now_us);
         self.alarms
             .iter_mut()
             .for_each(|alarm| alarm.is_open &= alarm.kind != AlarmKind::Unchecked);
@@ -163,7 +171,7 @@ impl MonitorState {
 
     /// Stores a message for the webhook about removals that the copy follows after the delay.
     pub fn record_delayed_removal(&mut self, collection: String, detail: String, now_us: i64) {
-        self.raise(AlarmKind::Erasure, collection, detail, now_us);
+        self.raise_alarm(AlarmKind::Erasure, collection, detail, now_us);
         self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != AlarmKind::Erasure);
     }
 
@@ -174,11 +182,11 @@ impl MonitorState {
         detail: String,
         now_us: i64,
     ) -> Option<Alarm> {
-        self.raise(AlarmKind::Retention, collection, detail, now_us)
+        self.raise_alarm(AlarmKind::Retention, collection, detail, now_us)
     }
 
     /// The subject of a failure of a collection: its log with the highest number, if one is known.
-    fn subject_of(&self, collection: &str) -> String {
+    fn failure_subject(&self, collection: &str) -> String {
         let logs = self.logs.iter().filter(|(_, log)| log.collection == collection);
         // A later log of the same name has a number at its end, which does not shrink.
         let newest = logs.max_by_key(|(origin, _)| (origin.len(), origin.as_str()));
@@ -194,14 +202,14 @@ impl MonitorState {
         ignored: &[String],
         now_us: i64,
     ) -> Option<Alarm> {
-        let subject = self.subject_of(collection);
+        let subject = self.failure_subject(collection);
         if error.code() != Code::IntegrityViolation || is_ignored(&self.logs, ignored, &subject) {
             return None;
         }
-        let why = error.detail().to_owned();
-        let failure = OngoingFailure { since_us: now_us, why: why.clone() };
+        let reason = error.detail().to_owned();
+        let failure = OngoingFailure { since_us: now_us, why: reason.clone() };
         self.failures.entry(subject.clone()).or_insert(failure);
-        self.raise(AlarmKind::Contradiction, subject, why, now_us)
+        self.raise_alarm(AlarmKind::Contradiction, subject, reason, now_us)
     }
 
     /// Ends a round at the time `now_us`. `server_result` is an error if the server could not be queried. Logs and
@@ -214,7 +222,7 @@ impl MonitorState {
         absence_timeout_us: i64,
         now_us: i64,
     ) -> Vec<Alarm> {
-        let RoundResults { verified, mut failed } = round;
+        let RoundResults { verified_subjects: verified, failed_subjects: mut failed } = round;
         match server_result {
             Ok(()) => self.add_missing_logs(&verified, &mut failed),
             Err(error) => drop(failed.insert(SERVER_SUBJECT.to_owned(), error)),
@@ -236,14 +244,14 @@ impl MonitorState {
             if is_ignored(&subject) {
                 continue;
             }
-            let why = error.detail().to_owned();
+            let reason = error.detail().to_owned();
             if error.code() == Code::IntegrityViolation {
-                contradictions.push((subject.clone(), why.clone()));
+                contradictions.push((subject.clone(), reason.clone()));
             }
             let failure = self.failures.entry(subject);
             failure
-                .and_modify(|failure| failure.why.clone_from(&why))
-                .or_insert(OngoingFailure { since_us: now_us, why });
+                .and_modify(|failure| failure.why.clone_from(&reason))
+                .or_insert(OngoingFailure { since_us: now_us, why: reason });
         }
         // Close the absence alarms whose failure is over, and raise the new alarms.
         let failures = &self.failures;
@@ -251,10 +259,10 @@ impl MonitorState {
             alarm.is_open &=
                 alarm.kind != AlarmKind::Absence || failures.contains_key(&alarm.subject);
         }
-        let overdue = |(_, failure): &(&String, &OngoingFailure)| {
+        let is_overdue = |(_, failure): &(&String, &OngoingFailure)| {
             now_us.saturating_sub(failure.since_us) >= absence_timeout_us
         };
-        let absences: Vec<_> = self.failures.iter().filter(overdue).collect();
+        let absences: Vec<_> = self.failures.iter().filter(is_overdue).collect();
         let absences: Vec<_> = absences
             .into_iter()
             // While the server does not respond, its own alarm is enough.
@@ -266,7 +274,7 @@ impl MonitorState {
             [(AlarmKind::Contradiction, contradictions), (AlarmKind::Absence, absences)]
         {
             for (subject, detail) in problems {
-                new_alarms.extend(self.raise(kind, subject, detail, now_us));
+                new_alarms.extend(self.raise_alarm(kind, subject, detail, now_us));
             }
         }
         new_alarms
@@ -279,18 +287,18 @@ impl MonitorState {
                 continue;
             }
             let name = &log.collection;
-            let why = match verified.contains(name) {
+            let reason = match verified.contains(name) {
                 true => format!(
                     "the collection {name:?} has another log now; if the operator has explained this, add --ignore {origin}"
                 ),
                 false => format!("the server does not show the collection {name:?} any more"),
             };
-            failed.insert(origin.clone(), Error::new(Code::CollectionNotFound, why));
+            failed.insert(origin.clone(), Error::new(Code::CollectionNotFound, reason));
         }
     }
 
     /// Adds an alarm, unless the same one is open or the failure already has one of a contradiction.
-    fn raise(
+    fn raise_alarm(
         &mut self,
         kind: AlarmKind,
         subject: String,
@@ -309,9 +317,9 @@ impl MonitorState {
             return None;
         }
         let since_us = self.failures.get(&subject).map_or(now_us, |failure| failure.since_us);
-        let text = |time_us: i64| Timestamp::from_micros(time_us).to_string();
-        let since = text(since_us);
-        let raised_at = text(now_us);
+        let format_time = |time_us: i64| Timestamp::from_micros(time_us).to_string();
+        let since = format_time(since_us);
+        let raised_at = format_time(now_us);
         let id = self.next_alarm;
         self.next_alarm += 1;
         let alarm =
@@ -321,16 +329,17 @@ impl MonitorState {
     }
 
     /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
-    pub fn acknowledge(&mut self) -> usize {
+    pub fn acknowledge_alarms(&mut self) -> usize {
         let is_open = |alarm: &&mut Alarm| alarm.is_open && alarm.kind != AlarmKind::Absence;
-        let waiting = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
-        waiting.for_each(|removal| removal.has_alarm = false);
-        let mut closed = 0;
+        // `waiting` has the removals that the monitor's copy has not applied yet.
+        let deferred_removals = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
+        deferred_removals.for_each(|removal| removal.has_alarm = false);
+        let mut closed_count = 0;
         for alarm in self.alarms.iter_mut().filter(is_open) {
             alarm.is_open = false;
-            closed += 1;
+            closed_count += 1;
         }
-        closed
+        closed_count
     }
 
     /// Removes the alarms that are closed and delivered.
@@ -342,11 +351,12 @@ impl MonitorState {
     pub fn assess(&self, assessment: &mut Assessment) {
         let open_alarms = || self.alarms.iter().filter(|alarm| alarm.is_open);
         for Alarm { kind, subject, detail, since, .. } in open_alarms() {
+            // `CheckStatus::Open` means neither proven nor refuted.
             let (topic, status) = match kind {
-                AlarmKind::Contradiction => ("history", Standing::Failed),
-                AlarmKind::Retention => ("rules", Standing::Failed),
+                AlarmKind::Contradiction => ("history", CheckStatus::Failed),
+                AlarmKind::Retention => ("rules", CheckStatus::Failed),
                 AlarmKind::Absence | AlarmKind::Unchecked | AlarmKind::Erasure => {
-                    ("history", Standing::Open)
+                    ("history", CheckStatus::Open)
                 }
             };
             let detail = match detail.as_str() {
@@ -359,19 +369,27 @@ impl MonitorState {
                 ongoing => ongoing,
             };
             let subject = LogName::of(subject).collection();
-            assessment.require(topic, status, format!("{subject}, noticed at {since}: {detail}"));
+            assessment.add_required(
+                topic,
+                status,
+                format!("{subject}, noticed at {since}: {detail}"),
+            );
         }
         for (subject, failure) in &self.failures {
             if open_alarms().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
-                assessment.require(
+                assessment.add_required(
                     "history",
-                    Standing::Open,
+                    CheckStatus::Open,
                     format!("{}: {}", LogName::of(subject).collection(), failure.why),
                 );
             }
         }
         if self.alarms.iter().any(|alarm| alarm.is_due) {
-            assessment.require("alarms", Standing::Open, "the webhook has not received all alarms");
+            assessment.add_required(
+                "alarms",
+                CheckStatus::Open,
+                "the webhook has not received all alarms",
+            );
         }
     }
 
@@ -386,12 +404,12 @@ impl MonitorState {
             let mut open_alarms =
                 self.alarms.iter().filter(|alarm| alarm.is_open && alarm.kind == kind);
             if let Some(first) = open_alarms.next() {
-                let more = match open_alarms.count() {
+                let more_suffix = match open_alarms.count() {
                     0 => String::new(),
-                    more => format!("; and {more} more alarms of this kind"),
+                    more_count => format!("; and {more_count} more alarms of this kind"),
                 };
                 let Alarm { subject, detail, since, .. } = first;
-                let detail = format!("{subject}, since {since}: {detail}{more}");
+                let detail = format!("{subject}, since {since}: {detail}{more_suffix}");
                 return Some(Error::new(code, detail));
             }
         }
@@ -399,14 +417,15 @@ impl MonitorState {
             let detail = format!("not everything was verified; {subject}: {}", failure.why);
             return Some(Error::new(Code::Unavailable, detail));
         }
-        let is_due = self.alarms.iter().any(|alarm| alarm.is_due);
-        is_due.then(|| Error::new(Code::Unavailable, "the webhook has not received all alarms"))
+        let has_undelivered_alarms = self.alarms.iter().any(|alarm| alarm.is_due);
+        has_undelivered_alarms
+            .then(|| Error::new(Code::Unavailable, "the webhook has not received all alarms"))
     }
 }
 
-/// Whether the failure `why` is that of an older copy, with or without later writes.
-fn is_rollback(why: &str) -> bool {
-    [ROLLBACK_MESSAGE, FORK_MESSAGE].contains(&why)
+/// Whether the failure `reason` is that of an older copy, with or without later writes.
+fn is_rollback(reason: &str) -> bool {
+    [ROLLBACK_MESSAGE, FORK_MESSAGE].contains(&reason)
 }
 
 /// Whether the user does not expect a log or a collection.
@@ -418,17 +437,17 @@ fn is_ignored(logs: &BTreeMap<String, MonitoredLog>, ignored: &[String], subject
 impl RoundResults {
     /// Notes that a log was verified up to its newest checkpoint.
     pub fn record_verified(&mut self, origin: String, collection: String) {
-        self.verified.extend([origin, collection]);
+        self.verified_subjects.extend([origin, collection]);
     }
 
     /// Notes that the newest state of a collection could not be verified.
     pub fn record_failure(&mut self, state: &MonitorState, collection: &str, error: Error) {
-        self.failed.insert(state.subject_of(collection), error);
+        self.failed_subjects.insert(state.failure_subject(collection), error);
     }
 
     /// The number of verified logs.
     pub fn verified_count(&self) -> usize {
-        self.verified.len() / 2
+        self.verified_subjects.len() / 2
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use blockdb::hosting::system::{Clock, Host, VfsLock, if_exists, replace_file};
 use blockdb::{Code, Error, Result};
 
-use super::state::{MonitorState, VERSION};
+use super::state::{MonitorState, STATE_FILE_VERSION};
 
 const STATE_FILE: &str = "monitor.json";
 
@@ -41,7 +41,7 @@ impl MonitorStateStore {
                 ),
                 _ => Error::storage("lock", &lock, error),
             })?;
-        let state = read(&path)?;
+        let state = read_state_file(&path)?;
         Ok(MonitorStateStore { host, clock, path, state, _lock: lock })
     }
 
@@ -61,23 +61,23 @@ impl MonitorStateStore {
 
 /// The last stored state, for a reader without the lock.
 pub fn read_state(folder: &Path) -> Result<MonitorState> {
-    read(&folder.join(STATE_FILE))
+    read_state_file(&folder.join(STATE_FILE))
 }
 
 /// Only a missing file means a new monitor. After any other error, an empty state would accept a rewritten log.
-fn read(path: &Path) -> Result<MonitorState> {
+fn read_state_file(path: &Path) -> Result<MonitorState> {
     let bytes = if_exists(std::fs::read(path)).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
     let Some(bytes) = bytes else { return Ok(MonitorState::default()) };
     let version = serde_json::from_slice::<serde_json::Value>(&bytes);
     let version = version.ok().and_then(|state| state["version"].as_u64());
-    if version.is_some_and(|version| version > u64::from(VERSION)) {
+    if version.is_some_and(|version| version > u64::from(STATE_FILE_VERSION)) {
         let detail = format!("{} was written by a newer version of BlockDB", path.display());
         return Err(Error::new(Code::Unsupported, detail));
     }
     serde_json::from_slice(&bytes).map_err(|error| {
-        let what = format!("{error}; if you remove the file, all records are verified again");
-        Error::corrupt(path, 0, what)
+        let detail = format!("{error}; if you remove the file, all records are verified again");
+        Error::corrupt(path, 0, detail)
     })
 }

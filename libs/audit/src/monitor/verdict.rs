@@ -1,9 +1,10 @@
-//! Builds the verdict of a round. Turns checked erasures and drops into log lines, findings and alarms.
+//! Builds the verdict of a round. Turns checked erasures and drops into log lines, findings and alarms. The
+//! copy is the monitor's own backup. `CheckStatus::Open` marks a finding that is neither proven nor refuted.
 
 use std::collections::BTreeMap;
 
 use blockdb::hosting::checker::{RetentionEvent, RetentionFindings};
-use blockdb::proof::{Assessment, Standing};
+use blockdb::proof::{Assessment, CheckStatus};
 use blockdb::{Error, Result, Timestamp};
 
 use super::{Monitor, MonitorLogLevel, RoundPurpose};
@@ -30,21 +31,23 @@ impl Monitor {
     /// - `not_found`: the server or a log is missing for longer than the option `patience`;
     /// - `unavailable`: something could not be verified yet, or the webhook has not received all alarms;
     /// - `unverified`: the last round could not check a statement or an erasure, or it was stopped.
-    pub fn complaint(&self) -> Option<Error> {
-        let has_run = !self.last_verdict.requirements.is_empty();
-        let unproven = || self.last_verdict.to_result().err().filter(|_| has_run);
-        self.state_store.state.worst_problem().or_else(unproven)
+    pub fn outcome_error(&self) -> Option<Error> {
+        let has_verdict = !self.last_verdict.requirements.is_empty();
+        let unproven_error = || self.last_verdict.to_result().err().filter(|_| has_verdict);
+        self.state_store.state.worst_problem().or_else(unproven_error)
     }
 
-    /// Ends the verdict of a round that has verified `logs` logs.
-    pub(super) fn finish_verdict(&mut self, logs: usize, is_first: bool) -> Result<()> {
+    /// Ends the verdict of a round that has verified `log_count` logs.
+    pub(super) fn finish_verdict(&mut self, log_count: usize, is_first_round: bool) -> Result<()> {
         let mut verdict = std::mem::take(&mut self.findings);
         let keys = &self.options.keys;
+        // `replacing` has the new logs that do not continue the verified ones of their names.
+        // `settings` are those of an auditor. They are `None` if the folder belongs to a plain monitor.
         let has_losses = self
             .settings
             .as_ref()
             .is_some_and(|it| !it.accepted.replacing.is_empty() || !it.accepted.dropped.is_empty());
-        let text = match is_first {
+        let text = match is_first_round {
             false if has_losses => {
                 "the database still has all that you have verified before, apart from the losses that you have accepted"
             }
@@ -53,31 +56,35 @@ impl Monitor {
             }
             false => "the database still has all that you have verified before",
         };
-        verdict.require("history", Standing::Proven, text);
-        if logs == 0 {
-            verdict.mention("history", Standing::Open, "no collection was verified");
+        // A required finding decides the verdict. A notice does not, but is a warning unless it is proven. A caveat
+        // is a limit of the check, and never a warning.
+        verdict.add_required("history", CheckStatus::Proven, text);
+        if log_count == 0 {
+            verdict.add_notice("history", CheckStatus::Open, "no collection was verified");
         } else if keys.witnesses_min() > 0 {
             let required = keys.witnesses_min();
-            let last =
-                self.witnessed_us.map(|it| format!(", last at {}", Timestamp::from_micros(it)));
+            let last_witnessed_suffix = self
+                .last_witnessed_us
+                .map(|it| format!(", last at {}", Timestamp::from_micros(it)));
             let text = format!(
                 "the required witnesses ({required}) have signed the collections{}",
-                last.unwrap_or_default()
+                last_witnessed_suffix.unwrap_or_default()
             );
             if !self.state_store.state.has_failures() {
-                verdict.require("witnesses", Standing::Proven, text);
+                verdict.add_required("witnesses", CheckStatus::Proven, text);
             }
         } else if keys.witness_count() > 0 {
             let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
-            verdict.mention("witnesses", Standing::Open, text);
+            verdict.add_notice("witnesses", CheckStatus::Open, text);
         }
+        // `watches` has the state of each collection. `waiting` are the removals that the copy has not applied yet.
         let delayed_count: usize =
             self.state_store.state.watches.values().map(|it| it.waiting.len()).sum();
-        if delayed_count > 0 && self.options.copy.is_some() {
+        if delayed_count > 0 && self.options.backup_folder.is_some() {
             let text = format!(
                 "{delayed_count} erasures or drops have not reached the copy, because of a rule or your delay"
             );
-            verdict.limit("erasures", Standing::Proven, text);
+            verdict.add_caveat("erasures", CheckStatus::Proven, text);
         }
         if self.state_store.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm)
         {
@@ -87,7 +94,7 @@ impl Monitor {
                 "add --acknowledge once"
             };
             let text = format!("a reported removal is still open; examine it, and then {advice}");
-            verdict.require("erasures", Standing::Open, text);
+            verdict.add_required("erasures", CheckStatus::Open, text);
         }
         let state = &self.state_store.state;
         for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
@@ -95,7 +102,7 @@ impl Monitor {
         }
         if let Some(settings) = &mut self.settings {
             settings.remove_accepted_warnings(&mut verdict);
-            if self.purpose != RoundPurpose::Check {
+            if self.purpose != RoundPurpose::InternalCheck {
                 settings.store(&self.options.folder)?;
             }
         }
@@ -114,26 +121,34 @@ impl Monitor {
     /// broken rule.
     pub(super) fn handle_removals(
         &mut self,
-        RetentionFindings { watches, events }: RetentionFindings,
+        RetentionFindings { audit_states: watches, events }: RetentionFindings,
     ) -> Result<()> {
         self.state_store.state.watches.extend(watches);
         let mut new_alarms = Vec::new();
         let has_events = !events.is_empty();
         let mut violations = BTreeMap::new();
-        let mut permitted = BTreeMap::new();
+        let mut permitted_removals = BTreeMap::new();
         for (name, event) in events {
             match event {
                 RetentionEvent::Removal(text) | RetentionEvent::HoldReleased(text) => {
                     self.log(MonitorLogLevel::Info, &format!("{name}: {text}"));
-                    self.findings.limit("erasures", Standing::Proven, format!("{name}: {text}"));
-                    permitted
+                    self.findings.add_caveat(
+                        "erasures",
+                        CheckStatus::Proven,
+                        format!("{name}: {text}"),
+                    );
+                    permitted_removals
                         .entry(name)
                         .or_insert(RemovalSummary { detail: text, count: 0 })
                         .count += 1;
                 }
                 RetentionEvent::RetentionShortened(text) => {
                     self.log(MonitorLogLevel::Info, &format!("{name}: {text}"));
-                    self.findings.limit("retention", Standing::Proven, format!("{name}: {text}"));
+                    self.findings.add_caveat(
+                        "retention",
+                        CheckStatus::Proven,
+                        format!("{name}: {text}"),
+                    );
                 }
                 RetentionEvent::Violation(text) => {
                     violations
@@ -152,15 +167,17 @@ impl Monitor {
             }
         }
         let now_us = self.state_store.now_us();
-        let delay_us = self.state_store.state.delay_us;
-        permitted.retain(|name, _| {
-            delay_us > 0 && self.options.copy.is_some() && !violations.contains_key(name)
+        let erasure_delay_us = self.state_store.state.delay_us;
+        permitted_removals.retain(|name, _| {
+            erasure_delay_us > 0
+                && self.options.backup_folder.is_some()
+                && !violations.contains_key(name)
         });
-        for (name, RemovalSummary { mut detail, count }) in permitted {
+        for (name, RemovalSummary { mut detail, count }) in permitted_removals {
             if count > 1 {
                 detail += &format!("; the log of the monitor has {} more", count - 1);
             }
-            let end = Timestamp::from_micros(now_us.saturating_add(delay_us));
+            let end = Timestamp::from_micros(now_us.saturating_add(erasure_delay_us));
             detail += &format!("; the copy keeps removed documents at least until {end}");
             self.state_store.state.record_delayed_removal(name, detail, now_us);
         }
@@ -181,19 +198,19 @@ impl Monitor {
     pub(super) fn warn_retained_audit_log(&mut self) {
         let text = "a restore has lost events of _audit; the copy keeps them, so only a new copy gets the later events";
         if self.findings.warnings().all(|it| it.text != text) {
-            self.findings.mention("restores", Standing::Open, text);
+            self.findings.add_notice("restores", CheckStatus::Open, text);
         }
     }
 
-    /// Warns of a key rotation. `line` is the new key.
-    pub(super) fn warn_newer_key(&mut self, line: &str) {
+    /// Warns of a key rotation to the given verifier key.
+    pub(super) fn warn_of_key_rotation(&mut self, verifier_key: &str) {
         let advice = if self.settings.is_some() {
             " with `blockdb auditor init --verifier-key KEY`"
         } else {
             ""
         };
         let text = format!(
-            "the server also signs with the key {line}, which is not in your verifier keys: it has begun a \
+            "the server also signs with the key {verifier_key}, which is not in your verifier keys: it has begun a \
              key rotation; confirm the new key with its operator, and add it{advice} before the old one stops signing"
         );
         self.report_unproven("keys", text, false);
@@ -203,8 +220,8 @@ impl Monitor {
     pub(super) fn report_unproven(&mut self, topic: &str, text: String, is_required: bool) {
         self.log(MonitorLogLevel::Warning, &text);
         match is_required {
-            true => self.findings.require(topic, Standing::Open, text),
-            false => self.findings.mention(topic, Standing::Open, text),
+            true => self.findings.add_required(topic, CheckStatus::Open, text),
+            false => self.findings.add_notice(topic, CheckStatus::Open, text),
         }
     }
 }

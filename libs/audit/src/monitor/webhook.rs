@@ -30,16 +30,20 @@ impl Webhook {
     /// 299.
     pub fn post(&self, json: String) -> Result<()> {
         // A connection belongs to the runtime of one message, so it is not kept.
-        let sender =
+        let client =
             PostClient::new(self.timeout)?.with_authorization(basic_credentials(&self.url));
-        let to_error = |why: String| Error::new(Code::Unavailable, format!("the webhook: {why}"));
-        let exchange = || async move {
+        let unavailable_error =
+            |reason: String| Error::new(Code::Unavailable, format!("the webhook: {reason}"));
+        let send_request = || async move {
             // Only the status of the response matters.
-            sender.post(&self.url, "application/json", json.into(), 0).await.map_err(to_error)
+            client
+                .post(&self.url, "application/json", json.into(), 0)
+                .await
+                .map_err(unavailable_error)
         };
-        match block_on(exchange)? {
+        match block_on(send_request)? {
             (200..=299, _) => Ok(()),
-            (status, _) => Err(to_error(format!("status {status}"))),
+            (status, _) => Err(unavailable_error(format!("status {status}"))),
         }
     }
 }

@@ -23,7 +23,7 @@ const RSA_FOR_PSS: AlgorithmIdentifier =
 /// Verifies an ECDSA signature. The arguments are the key, the hash of the message, and the signature in DER.
 type EcdsaVerifyFn = fn(&[u8], &[u8], &[u8]) -> ecdsa::Result<()>;
 
-macro_rules! curve {
+macro_rules! ecdsa_verifier {
     ($curve:ty) => {
         |key: &[u8], hash: &[u8], signature: &[u8]| {
             let signature = ecdsa::Signature::<$curve>::from_der(signature)?;
@@ -44,8 +44,8 @@ pub struct PatchedTbs {
 /// One kind of key with one kind of signature.
 #[derive(Debug)]
 pub struct SignatureAlgorithm<'a> {
-    key: AlgorithmIdentifier,
-    signature: AlgorithmIdentifier,
+    key_algorithm: AlgorithmIdentifier,
+    signature_algorithm: AlgorithmIdentifier,
     verifier: Verifier,
     patches: &'a [PatchedTbs],
 }
@@ -58,10 +58,10 @@ enum Verifier {
 
 /// All supported algorithms. For a message in `patches`, they verify the original bytes instead of the patched ones.
 pub fn supported_algorithms(patches: &[PatchedTbs]) -> Vec<SignatureAlgorithm<'_>> {
-    let from_ring = |key, algorithm: &'static dyn SignatureVerificationAlgorithm| {
-        let signature = algorithm.signature_alg_id();
+    let from_ring = |key_algorithm, algorithm: &'static dyn SignatureVerificationAlgorithm| {
+        let signature_algorithm = algorithm.signature_alg_id();
         let verifier = Verifier::Ring(algorithm);
-        SignatureAlgorithm { key, signature, verifier, patches }
+        SignatureAlgorithm { key_algorithm, signature_algorithm, verifier, patches }
     };
     let mut algorithms: Vec<_> =
         ALL_VERIFICATION_ALGS.iter().map(|it| from_ring(it.public_key_alg_id(), *it)).collect();
@@ -74,24 +74,27 @@ pub fn supported_algorithms(patches: &[PatchedTbs]) -> Vec<SignatureAlgorithm<'_
         algorithms.extend([RSA_FOR_PSS, pss.signature_alg_id()].map(|key| from_ring(key, pss)));
     }
     let curves: [(AlgorithmIdentifier, EcdsaVerifyFn); 5] = [
-        (alg_id::ECDSA_P256, curve!(p256::NistP256)),
-        (alg_id::ECDSA_P384, curve!(p384::NistP384)),
-        (alg_id::ECDSA_P521, curve!(p521::NistP521)),
-        (BRAINPOOL_P256, curve!(bp256::BrainpoolP256r1)),
-        (BRAINPOOL_P384, curve!(bp384::BrainpoolP384r1)),
+        (alg_id::ECDSA_P256, ecdsa_verifier!(p256::NistP256)),
+        (alg_id::ECDSA_P384, ecdsa_verifier!(p384::NistP384)),
+        (alg_id::ECDSA_P521, ecdsa_verifier!(p521::NistP521)),
+        (BRAINPOOL_P256, ecdsa_verifier!(bp256::BrainpoolP256r1)),
+        (BRAINPOOL_P384, ecdsa_verifier!(bp384::BrainpoolP384r1)),
     ];
     let hashes = [
         (alg_id::ECDSA_SHA256, &SHA256),
         (alg_id::ECDSA_SHA384, &SHA384),
         (alg_id::ECDSA_SHA512, &SHA512),
     ];
-    for (key, curve) in curves {
-        for (signature, hash) in hashes {
-            if !algorithms.iter().any(|known| known.key == key && known.signature == signature) {
+    for (key_algorithm, verify_ecdsa) in curves {
+        for (signature_algorithm, hash) in hashes {
+            if !algorithms.iter().any(|known| {
+                known.key_algorithm == key_algorithm
+                    && known.signature_algorithm == signature_algorithm
+            }) {
                 algorithms.push(SignatureAlgorithm {
-                    key,
-                    signature,
-                    verifier: Verifier::Ecdsa(curve, hash),
+                    key_algorithm,
+                    signature_algorithm,
+                    verifier: Verifier::Ecdsa(verify_ecdsa, hash),
                     patches,
                 });
             }
@@ -107,22 +110,22 @@ impl SignatureVerificationAlgorithm for SignatureAlgorithm<'_> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let original = self.patches.iter().find(|it| it.patched.as_slice() == message);
-        let message = original.map_or(message, |it| it.signed.as_slice());
+        let patch = self.patches.iter().find(|it| it.patched.as_slice() == message);
+        let message = patch.map_or(message, |it| it.signed.as_slice());
         match self.verifier {
             Verifier::Ring(algorithm) => algorithm.verify_signature(key, message, signature),
-            Verifier::Ecdsa(curve, hash) => {
-                curve(key, digest::digest(hash, message).as_ref(), signature)
+            Verifier::Ecdsa(verify_ecdsa, hash) => {
+                verify_ecdsa(key, digest::digest(hash, message).as_ref(), signature)
                     .map_err(|_| InvalidSignature)
             }
         }
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.key
+        self.key_algorithm
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.signature
+        self.signature_algorithm
     }
 }

@@ -7,7 +7,7 @@ use blockdb::proof::{
 };
 use blockdb::{Checked, Code, Error, Result, Timestamp, check_with};
 
-use super::Authority;
+use super::TimestampAuthority;
 
 /// The facts that a receipt with a time stamp has proven.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,11 +28,11 @@ pub struct Stamped {
 /// ```
 /// # std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stamped"))?;
 /// use blockdb::proof::{CheckOptions, VerifierKeys};
-/// use blockdb_audit::timestamp::{self, Authority};
+/// use blockdb_audit::timestamp::{self, TimestampAuthority};
 ///
 /// let receipt = std::fs::read("stamped.receipt")?;
 /// let keys = VerifierKeys::from_file("verifier.txt")?;
-/// let authority = Authority::from_file("authority.crt")?;
+/// let authority = TimestampAuthority::from_file("authority.crt")?;
 /// let stamped = timestamp::check(&receipt, &keys, CheckOptions::default(), &authority)?;
 /// assert_eq!(stamped.checked.record.key, "e-1");
 /// println!("the record existed before {}", stamped.existed_before);
@@ -42,16 +42,16 @@ pub fn check(
     receipt: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
-    authority: &Authority,
+    authority: &TimestampAuthority,
 ) -> Result<Stamped> {
     let mut checked = check_with(receipt, keys, options)?;
-    let (existed_before, name) = authority.confirm(&Receipt::read(receipt)?)?;
-    checked.assessment.stamped(existed_before, &name);
-    checked.assessment.dated([(checked.record.timestamp, existed_before)]);
+    let (existed_before, signer_name) = authority.confirm(&Receipt::read(receipt)?)?;
+    checked.assessment.add_time_stamp(existed_before, &signer_name);
+    checked.assessment.check_commit_times([(checked.record.timestamp, existed_before)]);
     Ok(Stamped { checked, existed_before })
 }
 
-impl Authority {
+impl TimestampAuthority {
     /// The second half of [`check`], for a caller that has verified the receipt. Also returns the name in the signer's
     /// certificate.
     pub fn confirm(&self, receipt: &Receipt) -> Result<(Timestamp, String)> {
@@ -81,7 +81,7 @@ impl Authority {
             if is_timestamp(line) {
                 return self.verify_token(&line.signature, note.text().as_bytes()).map(Some);
             }
-            let Some(earlier) = EarlierStamp::of_line(line)? else { return Ok(None) };
+            let Some(earlier) = EarlierStamp::from_signature_line(line)? else { return Ok(None) };
             earlier.check_contains(&checkpoint, proof.index)?;
             self.verify_token(&earlier.token, earlier.text.as_bytes()).map(Some)
         };

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::hosting::system::{FileReaders, FileReplacement, Host, read_if_exists};
+use blockdb::hosting::system::{FileReadPermission, FileReplacement, Host, read_if_exists};
 use blockdb::proof::WitnessKey;
 use blockdb::{Error, Result};
 use zeroize::Zeroizing;
@@ -10,12 +10,14 @@ use zeroize::Zeroizing;
 /// The name of the file in the witness's folder.
 const KEY_FILE: &str = "witness.key";
 /// A key has about 400 bytes at most.
-const BYTES_MAX: usize = 4 << 10;
+const KEY_FILE_BYTES_MAX: usize = 4 << 10;
 
 /// Reads the key in the folder `dir`. Returns `None` if there is none, and an error if the witness is not called `name`.
 pub fn read(host: &Host, dir: &Path, name: Option<&str>) -> Result<Option<WitnessKey>> {
     let path = dir.join(KEY_FILE);
-    let Some(bytes) = read_if_exists(&*host.vfs, &path, BYTES_MAX)? else { return Ok(None) };
+    let Some(bytes) = read_if_exists(&*host.vfs, &path, KEY_FILE_BYTES_MAX)? else {
+        return Ok(None);
+    };
     let bytes = Zeroizing::new(bytes);
     let text = String::from_utf8_lossy(&bytes);
     // The error of the parser contains no part of the secret.
@@ -39,11 +41,11 @@ pub fn read_or_create(host: &Host, dir: &Path, name: Option<&str>) -> Result<Wit
         Error::invalid("a new witness needs a name, such as witness.example.com; use --name")
     })?;
     let mut seed = Zeroizing::new([0_u8; 32]);
-    host.random.fill_unique(seed.as_mut_slice());
+    host.random.fill_snapshot_safe(seed.as_mut_slice());
     let key = WitnessKey::from_seed(name, &seed)?;
     let path = dir.join(KEY_FILE);
     let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
     let file = FileReplacement::new(&path).temp_path(path.with_extension("tmp"));
-    file.readers(FileReaders::Owner).write(&*host.vfs, &line)?;
+    file.readable_by(FileReadPermission::Owner).write(&*host.vfs, &line)?;
     Ok(key)
 }

@@ -10,9 +10,9 @@
 //!
 //! It needs no TLS and no tokens, because requests and responses are signed.
 
+mod accepted_logs;
 mod key;
-mod lineage;
-mod logs;
+mod log_successions;
 mod service;
 mod store;
 
@@ -43,7 +43,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
-pub use logs::AcceptedLogs;
+pub use accepted_logs::AcceptedLogs;
 use service::{WitnessService, router};
 pub use store::WitnessStore;
 
@@ -59,7 +59,7 @@ const CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Size of the file with the accepted logs.
-const LOGS_BYTES_MAX: u64 = 1 << 20;
+const LOGS_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// How to run a witness.
 #[derive(Clone, Debug)]
@@ -79,9 +79,9 @@ pub struct WitnessOptions {
 pub struct Witness {
     address: SocketAddr,
     service: Arc<WitnessService>,
-    logs_path: String,
+    accepted_logs_path: String,
     /// The content of the file with the logs.
-    logs_text: Vec<u8>,
+    accepted_logs_text: Vec<u8>,
     accept_task: JoinHandle<()>,
 }
 
@@ -93,8 +93,8 @@ pub fn verifier_keys(dir: &Path, name: Option<&str>) -> Result<Vec<VerifierKey>>
 impl Witness {
     /// Starts a witness on the current runtime.
     pub async fn start(options: &WitnessOptions, host: &Host) -> Result<Witness> {
-        let logs_text = read_logs(&options.logs)?;
-        let logs = parse_logs(&options.logs, &logs_text)?;
+        let logs_text = read_accepted_logs_file(&options.logs)?;
+        let logs = parse_accepted_logs(&options.logs, &logs_text)?;
         let store = WitnessStore::open(host, &options.dir, options.name.as_deref())?;
         let listen = &options.listen;
         let listener = TcpListener::bind(listen).await.map_err(|error| {
@@ -104,8 +104,14 @@ impl Witness {
             Error::new(Code::Unavailable, format!("cannot listen on {listen}: {error}"))
         })?;
         let service = Arc::new(WitnessService { store, logs: ArcSwap::from_pointee(logs) });
-        let accept_task = tokio::spawn(accept(listener, router(service.clone())));
-        Ok(Witness { address, service, logs_path: options.logs.clone(), logs_text, accept_task })
+        let accept_task = tokio::spawn(accept_connections(listener, router(service.clone())));
+        Ok(Witness {
+            address,
+            service,
+            accepted_logs_path: options.logs.clone(),
+            accepted_logs_text: logs_text,
+            accept_task,
+        })
     }
 
     /// The address on which it listens.
@@ -114,8 +120,8 @@ impl Witness {
     }
 
     /// Its public keys: Ed25519, then ML-DSA-44.
-    pub fn verifiers(&self) -> &[VerifierKey] {
-        self.service.store.verifiers()
+    pub fn verifier_keys(&self) -> &[VerifierKey] {
+        self.service.store.verifier_keys()
     }
 
     /// Closes the port and all connections, and waits until the folder is released.
@@ -131,18 +137,18 @@ impl Witness {
     /// Reads the file with the logs again, if it has changed. After an error the earlier logs stay in use.
     pub fn reload(&mut self) {
         // A file that is being replaced can be missing for a moment.
-        let Ok(text) = read_logs(&self.logs_path) else { return };
-        if text == self.logs_text {
+        let Ok(text) = read_accepted_logs_file(&self.accepted_logs_path) else { return };
+        if text == self.accepted_logs_text {
             return;
         }
-        match parse_logs(&self.logs_path, &text) {
+        match parse_accepted_logs(&self.accepted_logs_path, &text) {
             Ok(logs) => {
                 self.service.logs.store(Arc::new(logs));
                 tracing::info!("the accepted logs were read again");
             }
             Err(error) => tracing::error!(%error, "the earlier logs stay in use"),
         }
-        self.logs_text = text;
+        self.accepted_logs_text = text;
     }
 }
 
@@ -154,25 +160,26 @@ impl Drop for Witness {
 
 /// Reads the file with the accepted logs.
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the witness's")]
-fn read_logs(path: &str) -> Result<Vec<u8>> {
+fn read_accepted_logs_file(path: &str) -> Result<Vec<u8>> {
     let to_error =
         |error| Error::invalid(format!("logs: the file {path:?} cannot be read: {error}"));
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(to_error)?;
-    file.take(LOGS_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(to_error)?;
-    match bytes.len() as u64 > LOGS_BYTES_MAX {
-        true => Err(Error::too_large("logs", bytes.len() as u64, LOGS_BYTES_MAX)),
+    file.take(LOGS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(to_error)?;
+    match bytes.len() as u64 > LOGS_FILE_BYTES_MAX {
+        true => Err(Error::too_large("logs", bytes.len() as u64, LOGS_FILE_BYTES_MAX)),
         false => Ok(bytes),
     }
 }
 
-fn parse_logs(file: &str, text: &[u8]) -> Result<AcceptedLogs> {
-    let logs = blockdb::hosting::text::decode(text).and_then(|text| AcceptedLogs::parse(&text));
+fn parse_accepted_logs(file: &str, text: &[u8]) -> Result<AcceptedLogs> {
+    let logs =
+        blockdb::hosting::text::decode_text(text).and_then(|text| AcceptedLogs::parse(&text));
     logs.map_err(|error| Error::invalid(format!("{file}: {}", error.detail())))
 }
 
 /// Accepts connections until the future is dropped, which closes all of them.
-async fn accept(listener: TcpListener, router: Router) {
+async fn accept_connections(listener: TcpListener, router: Router) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {

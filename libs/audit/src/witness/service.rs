@@ -16,7 +16,7 @@ use blockdb::proof::{Refusal, Submission};
 use blockdb::{Code, Error, Result};
 use tokio::task::spawn_blocking;
 
-use super::logs::AcceptedLogs;
+use super::accepted_logs::AcceptedLogs;
 use super::store::WitnessStore;
 
 const TEXT_PLAIN: &str = "text/plain; charset=utf-8";
@@ -36,7 +36,7 @@ impl WitnessService {
             return Ok(Err(Refusal::Malformed(Error::invalid("the request is not UTF-8"))));
         };
         let logs = self.logs.load();
-        match Submission::read(body, |origin| logs.keys(origin)) {
+        match Submission::read(body, |origin| logs.keys_for_origin(origin)) {
             Ok(submission) => self.store.cosign(&submission, &logs),
             Err(refusal) => Ok(Err(refusal)),
         }
@@ -53,8 +53,8 @@ pub fn router(service: Arc<WitnessService>) -> Router {
 }
 
 async fn add_checkpoint(State(service): State<Arc<WitnessService>>, body: Bytes) -> Response {
-    match blocking(move || service.add_checkpoint(&body)).await {
-        Ok(Ok(lines)) => ([(CONTENT_TYPE, TEXT_PLAIN)], lines).into_response(),
+    match run_blocking(move || service.add_checkpoint(&body)).await {
+        Ok(Ok(signature_lines)) => ([(CONTENT_TYPE, TEXT_PLAIN)], signature_lines).into_response(),
         Ok(Err(refusal)) => {
             tracing::debug!(
                 status = refusal.status(),
@@ -71,9 +71,9 @@ async fn add_checkpoint(State(service): State<Arc<WitnessService>>, body: Bytes)
 
 async fn checkpoint(
     State(service): State<Arc<WitnessService>>,
-    Path(hash): Path<String>,
+    Path(origin_hash): Path<String>,
 ) -> Response {
-    match blocking(move || service.store.checkpoint(&hash)).await {
+    match run_blocking(move || service.store.checkpoint(&origin_hash)).await {
         Ok(Some(note)) => ([(CONTENT_TYPE, TEXT_PLAIN)], note).into_response(),
         Ok(None) => StatusCode::NOT_FOUND.into_response(),
         Err(error) => internal_error_response(&error),
@@ -81,7 +81,7 @@ async fn checkpoint(
 }
 
 /// Runs `task` on a thread that may wait for the disk. It completes even if the client disconnects.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     task: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let result = spawn_blocking(task).await;

@@ -10,13 +10,13 @@
 //!
 //! A checkpoint is durable before its cosignature leaves the witness. So after a crash the witness never signs another
 //! tree of the same size, and none that does not continue the last one. That also holds for a later log of the same name
-//! (`lineage.rs`).
+//! (`log_successions.rs`).
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use blockdb::api::trust::keep_evidence;
+use blockdb::api::trust::save_evidence;
 use blockdb::hosting::limits::NOTE_BYTES_MAX;
 use blockdb::hosting::system::{
     Host, Mutex, Vfs, VfsLock, list_if_exists, read_if_exists, replace_file,
@@ -27,14 +27,14 @@ use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey
 use blockdb::{Code, Error, Result};
 use ring::digest::{SHA256, digest};
 
+use super::accepted_logs::AcceptedLogs;
 use super::key;
-use super::lineage::CosignedLineages;
-use super::logs::AcceptedLogs;
+use super::log_successions::CosignedLineages;
 
 /// Logs that a witness remembers. The owner of a key can create any number of logs.
 const LOGS_MAX: usize = 100_000;
 /// Number of locks over which the names of logs are hashed. Requests for different logs rarely share one.
-const NAME_LOCKS: usize = 64;
+const NAME_LOCK_COUNT: usize = 64;
 /// The length of a log's hash in hexadecimal.
 const HASH_CHARS: usize = 64;
 
@@ -46,9 +46,9 @@ pub struct WitnessStore {
     logs_dir: PathBuf,
     key: WitnessKey,
     /// The public keys of `key`.
-    verifiers: [VerifierKey; 2],
+    verifier_keys: [VerifierKey; 2],
     /// Held from the comparison with the last checkpoint of a name until the new one is stored.
-    name_locks: [Mutex<()>; NAME_LOCKS],
+    name_locks: [Mutex<()>; NAME_LOCK_COUNT],
     /// The number of stored logs. No common lock guards it, so concurrent requests can slightly exceed `LOGS_MAX`.
     log_count: AtomicUsize,
     /// The cosigned logs of each name. It has its own mutex, which is taken after the lock of the name.
@@ -68,7 +68,7 @@ impl WitnessStore {
     pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessStore> {
         let vfs = &*host.vfs;
         let logs_dir = dir.join("logs");
-        let lock = lock(vfs, dir)?;
+        let lock = lock_folder(vfs, dir)?;
         create_folder(vfs, &logs_dir)?;
         let key = key::read_or_create(host, dir, name)?;
         vfs.sync_dir(dir).map_err(|error| Error::storage("sync folder", dir, error))?;
@@ -80,7 +80,7 @@ impl WitnessStore {
             let path = logs_dir.join(&entry.name);
             let note = read_if_exists(vfs, &path, NOTE_BYTES_MAX + 1)?.unwrap_or_default();
             let note = String::from_utf8_lossy(&note);
-            match note.lines().next().filter(|origin| file_name(origin) == entry.name) {
+            match note.lines().next().filter(|origin| checkpoint_file_name(origin) == entry.name) {
                 Some(origin) => lineages.record(origin),
                 None => {
                     tracing::error!(file = %path.display(), "damaged: the origin of this checkpoint is unknown")
@@ -90,9 +90,9 @@ impl WitnessStore {
         Ok(WitnessStore {
             host: host.clone(),
             logs_dir,
-            verifiers: key.verifiers(),
+            verifier_keys: key.verifiers(),
             key,
-            name_locks: [(); NAME_LOCKS].map(Mutex::new),
+            name_locks: [(); NAME_LOCK_COUNT].map(Mutex::new),
             log_count: AtomicUsize::new(count),
             lineages,
             _lock: lock,
@@ -100,8 +100,8 @@ impl WitnessStore {
     }
 
     /// The public keys of the witness.
-    pub fn verifiers(&self) -> &[VerifierKey] {
-        &self.verifiers
+    pub fn verifier_keys(&self) -> &[VerifierKey] {
+        &self.verifier_keys
     }
 
     /// Cosigns a checkpoint if it continues the last one of its history. Returns the signature lines. If it does not, keeps both
@@ -113,9 +113,9 @@ impl WitnessStore {
     ) -> Result<Result<String, Refusal>> {
         let origin = &submission.checkpoint.origin;
         let log = LogName::of(origin);
-        let path = self.logs_dir.join(file_name(origin));
+        let path = self.logs_dir.join(checkpoint_file_name(origin));
         let lock_index = digest(&SHA256, log.name.as_bytes()).as_ref()[0];
-        let _guard = self.name_locks[usize::from(lock_index) % NAME_LOCKS].lock();
+        let _guard = self.name_locks[usize::from(lock_index) % NAME_LOCK_COUNT].lock();
         // Compare with the last checkpoint of this log, or with that of its predecessor if the log is new.
         let previous = self.read_stored(&path)?;
         let predecessor =
@@ -124,9 +124,9 @@ impl WitnessStore {
                     tracing::error!(origin, "refused: {}", error.detail());
                     return Ok(Err(Refusal::Inconsistent(error)));
                 }
-                Some(Ok(Some(predecessor))) if previous.is_none() => {
-                    self.read_stored(&self.logs_dir.join(file_name(&predecessor.to_string())))?
-                }
+                Some(Ok(Some(predecessor))) if previous.is_none() => self.read_stored(
+                    &self.logs_dir.join(checkpoint_file_name(&predecessor.to_string())),
+                )?,
                 _ => None,
             };
         if let Err(refusal) =
@@ -144,9 +144,9 @@ impl WitnessStore {
         }
         // Sign, and make the checkpoint durable before the signature is returned.
         let time_s = u64::try_from(self.host.clock.wall_us() / 1_000_000).unwrap_or_default();
-        let lines = self.key.cosign(submission.note.text(), time_s)?;
+        let signatures = self.key.cosign(submission.note.text(), time_s)?;
         let mut note = submission.note.clone();
-        for line in &lines {
+        for line in &signatures {
             note.put(line.clone())?;
         }
         let write_result = replace_file(&*self.host.vfs, &path, note.to_string().as_bytes());
@@ -157,12 +157,13 @@ impl WitnessStore {
         write_result?;
         if previous.is_none() {
             self.log_count.fetch_add(1, Ordering::Relaxed);
+            // `number` is the log generation.
             if log.number > 1 {
                 let continues = predecessor.map(|predecessor| predecessor.checkpoint.origin);
                 tracing::info!(origin, continues, "cosigned the first checkpoint of a later log");
             }
         }
-        Ok(Ok(lines.map(|line| format!("{line}\n")).concat()))
+        Ok(Ok(signatures.map(|line| format!("{line}\n")).concat()))
     }
 
     /// The last cosigned checkpoint of the log whose origin has this hash, in hexadecimal.
@@ -179,15 +180,16 @@ impl WitnessStore {
         let Some(bytes) = read_if_exists(&*self.host.vfs, path, NOTE_BYTES_MAX + 1)? else {
             return Ok(None);
         };
-        let corrupt = |what: &str| Error::corrupt(path, 0, format!("not a cosigned note: {what}"));
-        let note = String::from_utf8(bytes).map_err(|error| corrupt(&error.to_string()))?;
+        let corrupt_error =
+            |detail: &str| Error::corrupt(path, 0, format!("not a cosigned note: {detail}"));
+        let note = String::from_utf8(bytes).map_err(|error| corrupt_error(&error.to_string()))?;
         let read = || -> Result<_> {
             let parsed = Note::parse(&note)?;
-            Ok((parsed.signers(&self.verifiers)?, Checkpoint::parse_text(parsed.text())?))
+            Ok((parsed.signers(&self.verifier_keys)?, Checkpoint::parse_text(parsed.text())?))
         };
-        let (signers, checkpoint) = read().map_err(|error| corrupt(error.detail()))?;
+        let (signers, checkpoint) = read().map_err(|error| corrupt_error(error.detail()))?;
         if signers.is_empty() {
-            return Err(corrupt("this witness has not signed it"));
+            return Err(corrupt_error("this witness has not signed it"));
         }
         Ok(Some(StoredCheckpoint { note, checkpoint }))
     }
@@ -200,8 +202,8 @@ impl WitnessStore {
         path: &Path,
         last: Option<&StoredCheckpoint>,
     ) -> Result<(), Refusal> {
-        let checked = submission.check(last.map(|last| &last.checkpoint));
-        let (Err(refusal), Some(last)) = (&checked, last) else { return checked };
+        let check_result = submission.check(last.map(|last| &last.checkpoint));
+        let (Err(refusal), Some(last)) = (&check_result, last) else { return check_result };
         let previous = &last.checkpoint;
         let next = &submission.checkpoint;
         // Two roots for one size are a fork, whatever else the request contains.
@@ -235,7 +237,7 @@ impl WitnessStore {
                 "refused: a signed checkpoint is smaller than the cosigned one; the log was rolled back, or the request is late"
             );
         }
-        checked
+        check_result
     }
 
     /// Keeps both notes next to `file`, and logs the refusal.
@@ -244,23 +246,23 @@ impl WitnessStore {
         file: &Path,
         previous: &StoredCheckpoint,
         submission: &Submission,
-        why: &str,
+        reason: &str,
     ) {
         let origin = &submission.checkpoint.origin;
         let submitted = submission.note.to_string();
-        match keep_evidence(self.host.vfs.clone(), file, &previous.note, &submitted) {
+        match save_evidence(self.host.vfs.clone(), file, &previous.note, &submitted) {
             Ok(evidence) => {
-                tracing::error!(origin, evidence = %evidence.display(), "refused: {why}")
+                tracing::error!(origin, evidence = %evidence.display(), "refused: {reason}")
             }
             Err(error) => {
-                tracing::error!(origin, %error, "refused, and the evidence cannot be stored: {why}");
+                tracing::error!(origin, %error, "refused, and the evidence cannot be stored: {reason}");
             }
         }
     }
 }
 
 /// The name of the file with the last checkpoint of a log.
-fn file_name(origin: &str) -> String {
+fn checkpoint_file_name(origin: &str) -> String {
     hex(digest(&SHA256, origin.as_bytes()).as_ref())
 }
 
@@ -270,12 +272,12 @@ pub fn verifier_keys(host: &Host, dir: &Path, name: Option<&str>) -> Result<[Ver
         return Ok(key.verifiers());
     }
     // Otherwise two processes could create different keys.
-    let _lock = lock(&*host.vfs, dir)?;
+    let _lock = lock_folder(&*host.vfs, dir)?;
     Ok(key::read_or_create(host, dir, name)?.verifiers())
 }
 
 /// Creates the folder of a witness if it is missing, and takes its lock.
-fn lock(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>> {
+fn lock_folder(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>> {
     create_folder(vfs, dir)?;
     let path = dir.join("LOCK");
     vfs.lock(&path, "a witness\n").map_err(|error| match error.kind() {

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use blockdb_audit::timestamp::Authority;
+use blockdb_audit::timestamp::TimestampAuthority;
 use tempfile::TempDir;
 
 const CONFIG: &str = "\
@@ -44,10 +44,10 @@ accuracy = secs:1
 clock_precision_digits = 3
 ess_cert_id_alg = sha256
 ";
-const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+const DEFAULT_KEY_OPTIONS: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
 /// An authority with its own certificate, and one of its signers.
-pub struct Tsa(pub TempDir);
+pub struct TestTsa(pub TempDir);
 
 pub fn openssl(folder: &Path, arguments: &str) {
     let mut command = Command::new("openssl");
@@ -56,15 +56,20 @@ pub fn openssl(folder: &Path, arguments: &str) {
     assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-impl Tsa {
+impl TestTsa {
     /// The signer's certificate is valid between two times.
     pub fn new(from: &str, until: &str) -> Self {
-        Tsa::with(KEY, "sha256", "", (from, until))
+        TestTsa::with_key_options(DEFAULT_KEY_OPTIONS, "sha256", "", (from, until))
     }
 
-    /// Both keys are made with the options `key` of `openssl req`, and both sign with the hash `digest`. `extension` is a line for
-    /// both certificates.
-    pub fn with(key: &str, digest: &str, extension: &str, (from, until): (&str, &str)) -> Self {
+    /// Both keys are made with the given options of `openssl req`, and both sign with the hash `digest`.
+    /// `extension` is a line for both certificates.
+    pub fn with_key_options(
+        key_options: &str,
+        digest: &str,
+        extension: &str,
+        (from, until): (&str, &str),
+    ) -> Self {
         let config = CONFIG
             .replace("signer_digest = sha256", &format!("signer_digest = {digest}"))
             .replace("default_md = sha256", &format!("default_md = {digest}"))
@@ -80,30 +85,30 @@ impl Tsa {
         }
         let run = |arguments: &str| openssl(folder.path(), arguments);
         run(&format!(
-            "req -x509 -config openssl.cnf -extensions authority {key} -keyout ca.key -out ca.pem -days 3650 \
+            "req -x509 -config openssl.cnf -extensions authority {key_options} -keyout ca.key -out ca.pem -days 3650 \
              -subj /CN=authority"
         ));
         run(&format!(
-            "req -new -config openssl.cnf {key} -keyout tsa.key -out tsa.csr -subj /CN=signer"
+            "req -new -config openssl.cnf {key_options} -keyout tsa.key -out tsa.csr -subj /CN=signer"
         ));
         run(&format!(
             "ca -batch -notext -config openssl.cnf -extensions signer -cert ca.pem -keyfile ca.key -in tsa.csr \
              -out tsa.pem -startdate {from} -enddate {until}"
         ));
-        Tsa(folder)
+        TestTsa(folder)
     }
 
     /// An authority whose certificates are valid.
-    pub fn sound() -> Self {
-        Tsa::new("20200101000000Z", "20991231235959Z")
+    pub fn valid() -> Self {
+        TestTsa::new("20200101000000Z", "20991231235959Z")
     }
 
-    pub fn certificate(&self) -> Authority {
-        self.trusted("ca.pem")
+    pub fn root_authority(&self) -> TimestampAuthority {
+        self.authority_from_file("ca.pem")
     }
 
-    pub fn trusted(&self, file: &str) -> Authority {
-        Authority::from_pem(&std::fs::read(self.0.path().join(file)).unwrap()).unwrap()
+    pub fn authority_from_file(&self, file: &str) -> TimestampAuthority {
+        TimestampAuthority::from_pem(&std::fs::read(self.0.path().join(file)).unwrap()).unwrap()
     }
 
     /// Changes the signed content of a response, and signs it again with these options of `openssl cms`. Returns the
@@ -132,7 +137,7 @@ impl Tsa {
         std::fs::read(folder.join("token")).unwrap()
     }
 
-    pub fn answer(&self, request: &[u8]) -> Vec<u8> {
+    pub fn respond(&self, request: &[u8]) -> Vec<u8> {
         std::fs::write(self.0.path().join("request"), request).unwrap();
         openssl(
             self.0.path(),
@@ -143,7 +148,7 @@ impl Tsa {
 }
 
 /// Answers HTTP requests until the test ends.
-pub fn listen(respond: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
+pub fn serve_http(respond: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/tsr", listener.local_addr().unwrap());
     let serve = move |mut stream: TcpStream| -> std::io::Result<()> {
@@ -178,7 +183,7 @@ pub fn listen(respond: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
 }
 
 /// A response with this status and this token, which has more than 255 bytes.
-pub fn answer_with(status: u8, token: &[u8]) -> Vec<u8> {
+pub fn response_with_status(status: u8, token: &[u8]) -> Vec<u8> {
     let length = u16::try_from(token.len() + 5).unwrap().to_be_bytes();
     [&[0x30, 0x82], &length[..], &[0x30, 3, 2, 1, status], token].concat()
 }

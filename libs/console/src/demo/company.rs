@@ -4,7 +4,7 @@ use blockdb::{Document, Object, Value, doc};
 
 use super::DemoWrite;
 
-pub const NAME: &str = "Alder & Finch";
+pub const COMPANY_NAME: &str = "Alder & Finch";
 
 /// A user on a device.
 #[derive(Clone, Copy)]
@@ -31,11 +31,12 @@ pub const STAFF: [Login; 9] = [
     Login { user: "felix.brandt", ip: "198.51.100.42", country: "DE", device: "tablet" },
     Login { user: "elena.rossi", ip: "198.51.100.88", country: "IT", device: "phone" },
 ];
-pub const ACCOUNTANTS: usize = 3;
+pub const ACCOUNTANT_COUNT: usize = 3;
 
-const FAMILIES: [&str; 6] = ["Birchwood", "Larkspur", "Juniper", "Heron", "Millbrook", "Quillon"];
+const SUPPLIER_SURNAMES: [&str; 6] =
+    ["Birchwood", "Larkspur", "Juniper", "Heron", "Millbrook", "Quillon"];
 const TRADES: [&str; 4] = ["Paper", "Freight", "Timber", "Tools"];
-pub const SUPPLIERS: u64 = (FAMILIES.len() * TRADES.len()) as u64;
+pub const SUPPLIER_COUNT: u64 = (SUPPLIER_SURNAMES.len() * TRADES.len()) as u64;
 
 /// A supplier by its number, from 0.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,24 +58,30 @@ impl Supplier {
     }
 
     /// A revision of its record.
-    pub fn revision(self, at_us: i64, user: &str, iban: &str, terms_days: i64) -> DemoWrite {
+    pub fn revision_write(
+        self,
+        at_us: i64,
+        user: &str,
+        iban: &str,
+        payment_terms_days: i64,
+    ) -> DemoWrite {
         let number = self.0 as usize;
-        let family = FAMILIES[number % FAMILIES.len()];
-        let trade = TRADES[number / FAMILIES.len()];
+        let surname = SUPPLIER_SURNAMES[number % SUPPLIER_SURNAMES.len()];
+        let trade = TRADES[number / SUPPLIER_SURNAMES.len()];
         let document = doc! {
-            "name": format!("{family} {trade}"),
+            "name": format!("{surname} {trade}"),
             "iban": iban,
-            "email": format!("billing@{family}-{trade}.example").to_lowercase(),
-            "terms_days": terms_days,
+            "email": format!("billing@{surname}-{trade}.example").to_lowercase(),
+            "terms_days": payment_terms_days,
             "changed_by": user,
         };
-        DemoWrite { at_us, supplier: Some(self.key()), document }
+        DemoWrite { at_us, supplier_key: Some(self.key()), document }
     }
 }
 
 impl Login {
     /// An event of this user.
-    pub fn event(
+    pub fn audit_event(
         self,
         at_us: i64,
         action: &str,
@@ -91,12 +98,12 @@ impl Login {
         ];
         let fields: Object = fields.into_iter().chain(extra_fields.iter().cloned()).collect();
         let document = Document::try_from(fields).expect("an event is far below all limits");
-        DemoWrite { at_us, supplier: None, document }
+        DemoWrite { at_us, supplier_key: None, document }
     }
 
     /// An event that concerns a supplier.
     pub fn supplier_event(self, at_us: i64, action: &str, supplier: Supplier) -> DemoWrite {
-        self.event(
+        self.audit_event(
             at_us,
             action,
             true,
@@ -114,6 +121,6 @@ impl Login {
     ) -> DemoWrite {
         let object = ("object", format!("supplier/{}", supplier.key()).into());
         let extra_fields = [object, ("amount_cents", cents.into()), ("iban", iban.into())];
-        self.event(at_us, "payment.send", true, &extra_fields)
+        self.audit_event(at_us, "payment.send", true, &extra_fields)
     }
 }

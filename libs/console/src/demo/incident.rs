@@ -5,28 +5,45 @@ use super::company::{Login, Supplier};
 use super::{DAY_US, DemoWrite, HOUR_US, MINUTE_US, SECOND_US};
 
 pub const DAYS_AGO: i64 = 9;
-pub const SUPPLIER: Supplier = Supplier(6);
+pub const TARGETED_SUPPLIER: Supplier = Supplier(6);
 
 const ATTACKER: Login =
     Login { user: "jonas.weber", ip: "203.0.113.66", country: "unknown", device: "script" };
-const GUESSES: i64 = 240;
-const IBAN: &str = "XX00 9999 0000 6666 1234 5";
+const PASSWORD_GUESSES: i64 = 240;
+const ATTACKER_IBAN: &str = "XX00 9999 0000 6666 1234 5";
 
 /// The writes of the incident on `day`, counted from 1970.
 pub fn writes_on(day: i64) -> Vec<DemoWrite> {
     let begin_us = day * DAY_US + 2 * HOUR_US + 10 * MINUTE_US;
     let guess =
-        |count| ATTACKER.event(begin_us + count * 5 * SECOND_US, "login_failed", false, &[]);
-    let mut entries: Vec<DemoWrite> = (0..GUESSES).map(guess).collect();
-    let at = |seconds| begin_us + (GUESSES * 5 + seconds) * SECOND_US;
-    entries.extend([
-        ATTACKER.event(at(0), "login", true, &[]),
-        SUPPLIER.revision(at(212), ATTACKER.user, IBAN, 30),
-        ATTACKER.supplier_event(at(212), "supplier.update", SUPPLIER),
-        ATTACKER.payment_event(at(395), SUPPLIER, IBAN, 4_870_000),
-        SUPPLIER.revision(at(541), ATTACKER.user, &SUPPLIER.iban(), 30),
-        ATTACKER.supplier_event(at(541), "supplier.update", SUPPLIER),
-        ATTACKER.event(at(580), "logout", true, &[]),
+        // The flag says whether the action has succeeded, and the list has further fields.
+        |count| ATTACKER.audit_event(begin_us + count * 5 * SECOND_US, "login_failed", false, &[]);
+    let mut writes: Vec<DemoWrite> = (0..PASSWORD_GUESSES).map(guess).collect();
+    let time_us_after_login = |seconds| begin_us + (PASSWORD_GUESSES * 5 + seconds) * SECOND_US;
+    writes.extend([
+        ATTACKER.audit_event(time_us_after_login(0), "login", true, &[]),
+        // 30 is the number of days of the payment terms.
+        TARGETED_SUPPLIER.revision_write(
+            time_us_after_login(212),
+            ATTACKER.user,
+            ATTACKER_IBAN,
+            30,
+        ),
+        ATTACKER.supplier_event(time_us_after_login(212), "supplier.update", TARGETED_SUPPLIER),
+        ATTACKER.payment_event(
+            time_us_after_login(395),
+            TARGETED_SUPPLIER,
+            ATTACKER_IBAN,
+            4_870_000,
+        ),
+        TARGETED_SUPPLIER.revision_write(
+            time_us_after_login(541),
+            ATTACKER.user,
+            &TARGETED_SUPPLIER.iban(),
+            30,
+        ),
+        ATTACKER.supplier_event(time_us_after_login(541), "supplier.update", TARGETED_SUPPLIER),
+        ATTACKER.audit_event(time_us_after_login(580), "logout", true, &[]),
     ]);
-    entries
+    writes
 }

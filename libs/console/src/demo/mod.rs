@@ -20,13 +20,13 @@ const MINUTE_US: i64 = 60 * SECOND_US;
 const HOUR_US: i64 = 60 * MINUTE_US;
 const DAY_US: i64 = 24 * HOUR_US;
 /// The days before today that have events.
-const DAYS: i64 = 30;
+const HISTORY_DAYS: i64 = 30;
 
 /// One write.
 struct DemoWrite {
     at_us: i64,
     /// The key in `suppliers`. `None` for an event.
-    supplier: Option<String>,
+    supplier_key: Option<String>,
     document: Document,
 }
 
@@ -35,20 +35,21 @@ struct DemoWrite {
 pub fn create(dir: &Path) -> Result<usize> {
     let host = Host::real();
     let now_us = host.clock.wall_us();
-    let entries = month_of_writes(now_us);
-    let wall_us = AtomicI64::new(entries.first().map_or(now_us, |first| first.at_us));
-    let clock = Arc::new(SettableClock { wall_us, real: host.clock.clone() });
+    let writes = month_of_writes(now_us);
+    let wall_us = AtomicI64::new(writes.first().map_or(now_us, |first| first.at_us));
+    let clock = Arc::new(SettableClock { wall_us, real_clock: host.clock.clone() });
     let options = Options::new().host(Host { clock: clock.clone(), ..host });
     let db = options.durability(Durability::parse("interval:1000")?).open(dir)?;
 
-    let options_for = |what: &str| {
-        CollectionOptions::new().set("description", format!("Made up: {what} of {}", company::NAME))
+    let options_for = |subject: &str| {
+        CollectionOptions::new()
+            .set("description", format!("Made up: {subject} of {}", company::COMPANY_NAME))
     };
     let events = db.create_collection("events", options_for("the audit events"))?;
     let suppliers =
         db.create_collection("suppliers", options_for("the suppliers").revisions(true))?;
-    let count = entries.len();
-    for DemoWrite { at_us, supplier, document } in entries {
+    let count = writes.len();
+    for DemoWrite { at_us, supplier_key: supplier, document } in writes {
         clock.wall_us.store(at_us, Ordering::Relaxed);
         match supplier {
             Some(key) => suppliers.put(&key, document, None)?,
@@ -63,11 +64,11 @@ pub fn create(dir: &Path) -> Result<usize> {
 /// All writes up to `now_us`, in the order of their times.
 fn month_of_writes(now_us: i64) -> Vec<DemoWrite> {
     let today = now_us.div_euclid(DAY_US);
-    let mut entries = workdays::writes_between(today - DAYS, today);
-    entries.extend(incident::writes_on(today - incident::DAYS_AGO));
-    entries.retain(|entry| entry.at_us < now_us);
-    entries.sort_by_key(|entry| entry.at_us);
-    entries
+    let mut writes = workdays::writes_between(today - HISTORY_DAYS, today);
+    writes.extend(incident::writes_on(today - incident::DAYS_AGO));
+    writes.retain(|entry| entry.at_us < now_us);
+    writes.sort_by_key(|entry| entry.at_us);
+    writes
 }
 
 /// A clock whose date is set. Waits take real time.
@@ -76,7 +77,7 @@ struct SettableClock {
     /// `create` sets it before each write, and the threads of the database read it.
     wall_us: AtomicI64,
     /// Gives the monotonic time.
-    real: Arc<dyn Clock>,
+    real_clock: Arc<dyn Clock>,
 }
 
 impl Clock for SettableClock {
@@ -85,11 +86,11 @@ impl Clock for SettableClock {
     }
 
     fn monotonic_us(&self) -> u64 {
-        self.real.monotonic_us()
+        self.real_clock.monotonic_us()
     }
 
     // Commit times follow a step of the date only if this time has passed too.
-    fn elapsed_us(&self) -> u64 {
+    fn elapsed_with_sleep_us(&self) -> u64 {
         self.wall_us().unsigned_abs()
     }
 }
@@ -105,12 +106,16 @@ mod tests {
     #[test]
     fn the_incident_is_the_busiest_hour_on_each_day_of_the_week() {
         for today in 20_000..20_007 {
-            let mut hours = BTreeMap::<i64, u32>::new();
+            let mut writes_per_hour = BTreeMap::<i64, u32>::new();
             for entry in month_of_writes(today * DAY_US + 12 * HOUR_US) {
-                *hours.entry(entry.at_us / HOUR_US).or_default() += 1;
+                *writes_per_hour.entry(entry.at_us / HOUR_US).or_default() += 1;
             }
-            let incident = hours.remove(&((today - incident::DAYS_AGO) * 24 + 2)).unwrap();
-            assert!(hours.values().all(|count| count * 3 < incident), "{incident}: {hours:?}");
+            let incident_hour_writes =
+                writes_per_hour.remove(&((today - incident::DAYS_AGO) * 24 + 2)).unwrap();
+            assert!(
+                writes_per_hour.values().all(|count| count * 3 < incident_hour_writes),
+                "{incident_hour_writes}: {writes_per_hour:?}"
+            );
         }
     }
 

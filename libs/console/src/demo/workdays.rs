@@ -1,47 +1,54 @@
 //! The ordinary work of the company: mornings and afternoons from Monday to Friday, and little at weekends.
 
-use super::company::{ACCOUNTANTS, Login, STAFF, SUPPLIERS, Supplier};
+use super::company::{ACCOUNTANT_COUNT, Login, STAFF, SUPPLIER_COUNT, Supplier};
 use super::{DAY_US, DemoWrite, HOUR_US, MINUTE_US, SECOND_US, incident};
 
-/// The writes of the days from `first` to `last`, counted from 1970.
-pub fn writes_between(first: i64, last: i64) -> Vec<DemoWrite> {
-    let mut office = Office { seed: 53, invoice: 2_000, entries: Vec::new() };
-    for supplier in (0..SUPPLIERS).map(Supplier) {
-        let at_us = first * DAY_US + 6 * HOUR_US + supplier.0 as i64 * MINUTE_US;
-        office.entries.push(supplier.revision(at_us, STAFF[0].user, &supplier.iban(), 30));
+/// The writes of the days from `first_day` to `last_day`, counted from 1970.
+pub fn writes_between(first_day: i64, last_day: i64) -> Vec<DemoWrite> {
+    let mut generator =
+        WorkdayGenerator { rng_state: 53, last_invoice_number: 2_000, writes: Vec::new() };
+    for supplier in (0..SUPPLIER_COUNT).map(Supplier) {
+        let at_us = first_day * DAY_US + 6 * HOUR_US + supplier.0 as i64 * MINUTE_US;
+        generator.writes.push(supplier.revision_write(at_us, STAFF[0].user, &supplier.iban(), 30));
     }
-    for day in first..=last {
+    for day in first_day..=last_day {
         // 1 January 1970 was a Thursday.
         let is_weekend = (day + 3).rem_euclid(7) >= 5;
-        for (number, login) in STAFF.into_iter().enumerate() {
-            let shifts: &[(i64, i64)] = match (is_weekend, office.random_below(12)) {
+        for (staff_index, login) in STAFF.into_iter().enumerate() {
+            let shifts: &[(i64, i64)] = match (is_weekend, generator.random_below(12)) {
                 (true, 0..=2) => &[(9, 1)],
                 (true, _) | (false, 0) => &[],
                 (false, _) => &[(7, 3), (12, 3)],
             };
-            for (hour, hours) in shifts {
-                let begin_us =
-                    day * DAY_US + hour * HOUR_US + office.random_offset_us(90 * MINUTE_US);
-                office.add_shift(login, number < ACCOUNTANTS, begin_us, begin_us + hours * HOUR_US);
+            for (start_hour, duration_hours) in shifts {
+                let begin_us = day * DAY_US
+                    + start_hour * HOUR_US
+                    + generator.random_offset_us(90 * MINUTE_US);
+                generator.add_shift(
+                    login,
+                    staff_index < ACCOUNTANT_COUNT,
+                    begin_us,
+                    begin_us + duration_hours * HOUR_US,
+                );
             }
         }
     }
-    office.entries
+    generator.writes
 }
 
 /// The writes so far, and the state of the generator.
-struct Office {
-    seed: u64,
+struct WorkdayGenerator {
+    rng_state: u64,
     /// The number of the newest invoice.
-    invoice: u64,
-    entries: Vec<DemoWrite>,
+    last_invoice_number: u64,
+    writes: Vec<DemoWrite>,
 }
 
-impl Office {
+impl WorkdayGenerator {
     /// The next number of SplitMix64, reduced to less than `bound`.
     fn random_below(&mut self, bound: u64) -> u64 {
-        self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.seed ^ (self.seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.rng_state ^ (self.rng_state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % bound
     }
@@ -52,38 +59,47 @@ impl Office {
 
     fn add_shift(&mut self, login: Login, is_accountant: bool, begin_us: i64, end_us: i64) {
         if self.random_below(14) == 0 {
-            self.entries.push(login.event(begin_us - 9 * SECOND_US, "login_failed", false, &[]));
+            // The flag says whether the action has succeeded.
+            self.writes.push(login.audit_event(
+                begin_us - 9 * SECOND_US,
+                "login_failed",
+                false,
+                &[],
+            ));
         }
-        self.entries.push(login.event(begin_us, "login", true, &[]));
+        self.writes.push(login.audit_event(begin_us, "login", true, &[]));
         let mut at_us = begin_us;
         while at_us < end_us {
             at_us += 20 * SECOND_US + self.random_offset_us(26 * MINUTE_US);
             self.add_event(login, is_accountant, at_us);
         }
-        self.entries.push(login.event(at_us + MINUTE_US, "logout", true, &[]));
+        self.writes.push(login.audit_event(at_us + MINUTE_US, "logout", true, &[]));
     }
 
     fn add_event(&mut self, login: Login, is_accountant: bool, at_us: i64) {
-        let supplier = Supplier(self.random_below(SUPPLIERS));
+        let supplier = Supplier(self.random_below(SUPPLIER_COUNT));
         let cents = ((40 + self.random_below(900)) * (1 + self.random_below(6)) * 100
             + self.random_below(20) * 5) as i64;
         let invoice = |number: u64| ("object", format!("invoice/{number}").into());
-        let recent = invoice(self.invoice - self.random_below(40));
-        let entry = match self.random_below(100) {
+        let recent_invoice = invoice(self.last_invoice_number - self.random_below(40));
+        let write = match self.random_below(100) {
             0..15 => {
-                self.invoice += 1;
-                let extra_fields = [invoice(self.invoice), ("amount_cents", cents.into())];
-                login.event(at_us, "invoice.create", true, &extra_fields)
+                self.last_invoice_number += 1;
+                let extra_fields =
+                    [invoice(self.last_invoice_number), ("amount_cents", cents.into())];
+                login.audit_event(at_us, "invoice.create", true, &extra_fields)
             }
             // Only accountants may approve invoices.
-            15 => login.event(at_us, "invoice.approve", is_accountant, &[recent]),
-            16..40 if is_accountant => login.event(at_us, "invoice.approve", true, &[recent]),
+            15 => login.audit_event(at_us, "invoice.approve", is_accountant, &[recent_invoice]),
+            16..40 if is_accountant => {
+                login.audit_event(at_us, "invoice.approve", true, &[recent_invoice])
+            }
             40..58 if is_accountant => {
                 login.payment_event(at_us, supplier, &supplier.iban(), cents)
             }
-            58 if is_accountant && supplier != incident::SUPPLIER => {
+            58 if is_accountant && supplier != incident::TARGETED_SUPPLIER => {
                 let terms_days = [10, 14, 20, 45, 60][self.random_below(5) as usize];
-                self.entries.push(supplier.revision(
+                self.writes.push(supplier.revision_write(
                     at_us,
                     login.user,
                     &supplier.iban(),
@@ -92,11 +108,14 @@ impl Office {
                 login.supplier_event(at_us, "supplier.update", supplier)
             }
             59..74 => login.supplier_event(at_us, "supplier.view", supplier),
-            74..78 => {
-                login.event(at_us, "report.export", true, &[("object", "report/open-items".into())])
-            }
-            _ => login.event(at_us, "invoice.view", true, &[recent]),
+            74..78 => login.audit_event(
+                at_us,
+                "report.export",
+                true,
+                &[("object", "report/open-items".into())],
+            ),
+            _ => login.audit_event(at_us, "invoice.view", true, &[recent_invoice]),
         };
-        self.entries.push(entry);
+        self.writes.push(write);
     }
 }

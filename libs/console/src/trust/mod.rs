@@ -15,7 +15,7 @@ mod verifications;
 mod wording;
 
 use blockdb::hosting::{CollectionSnapshot, Database};
-use blockdb::proof::{Assessment, Note, NoteSignature, Standing, timestamp};
+use blockdb::proof::{Assessment, CheckStatus, Note, NoteSignature, timestamp};
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
 
@@ -43,7 +43,7 @@ pub struct TrustReport {
 /// How far one kind of protection covers a collection.
 #[derive(Debug, Serialize)]
 pub struct Protection {
-    /// `signed`, `witnessed`, `published`, `verifications` or `backed_up`.
+    /// `signed`, `witnessed`, `published`, `verified` or `backed_up`.
     pub name: &'static str,
     /// The summary.
     pub state: Coverage,
@@ -83,7 +83,7 @@ pub struct CoveredPrefix {
     /// Microseconds since 1970.
     pub at_us: i64,
     /// The number of leaves.
-    pub size: u64,
+    pub leaf_count: u64,
 }
 
 /// The state of one regular job of a server for one collection.
@@ -114,12 +114,12 @@ struct TrustInputs {
     name: String,
     size: u64,
     /// The time of the newest leaf.
-    changed_us: i64,
+    last_change_us: i64,
     /// Whether this is a folder without a server.
-    is_folder: bool,
+    is_serverless_folder: bool,
     /// Whether this is one of several nodes. Each has its own cosignatures.
     is_cluster_node: bool,
-    signed: Option<CoveredPrefix>,
+    signed_prefix: Option<CoveredPrefix>,
     /// The last cosigned checkpoint, and the names of its witnesses.
     witnessed: Option<(CoveredPrefix, Vec<String>)>,
     verification: Option<Verification>,
@@ -139,18 +139,23 @@ pub fn build_report(
     let cosigned = database.prover().last_cosigned(name)?;
     let view = database.collection(name)?;
     let status = database.status();
-    let mut damages = database.damaged_files().into_iter();
-    let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(view.dir()));
+    let mut damaged_files = database.damaged_files().into_iter();
+    let damage = damaged_files.find(|it| !it.is_repaired && it.file.starts_with(view.dir()));
     let inputs = TrustInputs {
         name: name.to_owned(),
         size: view.end_seq,
-        changed_us: match view.is_sealed() {
-            true => closed_at(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us),
+        last_change_us: match view.is_sealed() {
+            true => {
+                prefix_with_close_time(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us)
+            }
             false => status.last_time_us,
         },
-        is_folder: status.is_read_only,
+        is_serverless_folder: status.is_read_only,
         is_cluster_node: database.is_replica(),
-        signed: signed.map(|note| closed_at(&view, note.tree_head.size)).transpose()?.flatten(),
+        signed_prefix: signed
+            .map(|note| prefix_with_close_time(&view, note.tree_head.size))
+            .transpose()?
+            .flatten(),
         witnessed: cosigned
             .map(|it| read_cosignatures(&it.text, it.tree_head.size))
             .transpose()?
@@ -164,29 +169,36 @@ pub fn build_report(
     let dir =
         dir.map_err(|error| Error::storage("find the absolute path of", database.dir(), error))?;
     let folder = status.is_read_only.then(|| dir.display().to_string());
-    let facts = wording::describe_protections(&inputs);
-    let assessment = assess(&facts);
-    Ok(TrustReport { collection: inputs.name, size: inputs.size, folder, facts, assessment })
+    let protections = wording::describe_protections(&inputs);
+    let assessment = assess(&protections);
+    Ok(TrustReport {
+        collection: inputs.name,
+        size: inputs.size,
+        folder,
+        facts: protections,
+        assessment,
+    })
 }
 
-fn assess(facts: &[Protection; 5]) -> Assessment {
+fn assess(protections: &[Protection; 5]) -> Assessment {
     let mut assessment = Assessment::default();
     let topics = ["signature", "witnesses", "history", "records", "files"];
-    for (topic, fact) in topics.into_iter().zip(facts) {
-        let check_status = match fact.state {
-            Coverage::Complete | Coverage::Partial if !fact.is_local => Standing::Claimed,
+    for (topic, protection) in topics.into_iter().zip(protections) {
+        // `Claimed` means that only the server says so, and `Open` that nothing proves or contradicts it.
+        let check_status = match protection.state {
+            Coverage::Complete | Coverage::Partial if !protection.is_local => CheckStatus::Claimed,
             // The failure of a job contradicts no data.
-            Coverage::Failed if topic == "records" => Standing::Failed,
-            _ => Standing::Open,
+            Coverage::Failed if topic == "records" => CheckStatus::Failed,
+            _ => CheckStatus::Open,
         };
-        assessment.require(topic, check_status, &fact.detail);
+        assessment.add_required(topic, check_status, &protection.detail);
     }
     assessment
 }
 
 /// When the block that ends at `size` was closed.
-fn closed_at(view: &CollectionSnapshot, size: u64) -> Result<Option<CoveredPrefix>> {
-    Ok(view.closed_at_us(size)?.map(|at_us| CoveredPrefix { at_us, size }))
+fn prefix_with_close_time(view: &CollectionSnapshot, size: u64) -> Result<Option<CoveredPrefix>> {
+    Ok(view.block_closed_at_us(size)?.map(|at_us| CoveredPrefix { at_us, leaf_count: size }))
 }
 
 /// The time of the newest cosignature in `note`, and the names of the witnesses.
@@ -201,7 +213,7 @@ fn read_cosignatures(note: &str, size: u64) -> Result<Option<(CoveredPrefix, Vec
     let mut names: Vec<String> = lines().map(|line| line.name.clone()).collect();
     names.sort();
     names.dedup();
-    Ok(Some((CoveredPrefix { at_us: at_s.saturating_mul(1_000_000), size }, names)))
+    Ok(Some((CoveredPrefix { at_us: at_s.saturating_mul(1_000_000), leaf_count: size }, names)))
 }
 
 fn format_time(at_us: i64) -> String {

@@ -12,7 +12,7 @@ use super::CoveredPrefix;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     /// When it ended, and the leaves that it read.
-    pub prefix: CoveredPrefix,
+    pub covered_prefix: CoveredPrefix,
     /// Its first fault.
     pub fault: Option<String>,
 }
@@ -29,7 +29,7 @@ impl Verifications {
 
     /// Records a pass of the background verification. Its faults are in the engine's list of damaged files.
     pub fn record(&self, id: CollectionId, prefix: CoveredPrefix) {
-        self.0.lock().insert(id, Verification { prefix, fault: None });
+        self.0.lock().insert(id, Verification { covered_prefix: prefix, fault: None });
     }
 
     /// Records the results for the collections of `database`. The run must have begun with their first blocks.
@@ -43,9 +43,10 @@ impl Verifications {
             let Ok(view) = database.collection(&verified.name) else { continue };
             let mut faults = report.faults.iter();
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
+            // `what` is the readable description of the fault.
             let fault = fault.map(|fault| fault.what.clone());
-            let prefix = CoveredPrefix { at_us, size: verified.leaves };
-            self.0.lock().insert(view.id, Verification { prefix, fault });
+            let prefix = CoveredPrefix { at_us, leaf_count: verified.leaves };
+            self.0.lock().insert(view.id, Verification { covered_prefix: prefix, fault });
         }
     }
 }

@@ -42,14 +42,14 @@ impl Protection {
         complete_text: &str,
         partial_text: &str,
     ) -> Protection {
-        let (state, detail) = if prefix.size >= inputs.size {
+        let (state, detail) = if prefix.leaf_count >= inputs.size {
             (Complete, complete_text)
         } else {
             (Partial, partial_text)
         };
         Protection {
             at: Some(format_time(prefix.at_us)),
-            size: Some(prefix.size),
+            size: Some(prefix.leaf_count),
             ..Protection::new(name, state, detail)
         }
     }
@@ -71,6 +71,7 @@ impl Protection {
         risk: &str,
         setting: &'static str,
     ) -> Protection {
+        // `is_local` means that the job writes to the file system of the database.
         match job.is_local {
             true => {
                 let detail = format!("{} {risk}", self.detail);
@@ -81,14 +82,14 @@ impl Protection {
     }
 
     /// Reports a failure instead, and keeps the last success.
-    fn with_failure(self, what: &str, failure: Option<&String>) -> Protection {
-        let Some(why) = failure else { return self };
-        Protection { state: Failed, detail: format!("{what}: {why}"), ..self }
+    fn with_failure(self, summary: &str, failure: Option<&String>) -> Protection {
+        let Some(reason) = failure else { return self };
+        Protection { state: Failed, detail: format!("{summary}: {reason}"), ..self }
     }
 }
 
 fn describe_signing(inputs: &TrustInputs) -> Protection {
-    let protection = match inputs.signed {
+    let protection = match inputs.signed_prefix {
         Some(prefix) => Protection::from_prefix(
             "signed",
             inputs,
@@ -109,13 +110,13 @@ fn describe_witnessing(inputs: &TrustInputs) -> Protection {
     const NAME: &str = "witnessed";
     let protection = match &inputs.witnessed {
         Some((prefix, names)) => {
-            let by = format!("Cosigned by {}.", names.join(", "));
+            let cosigned_text = format!("Cosigned by {}.", names.join(", "));
             Protection::from_prefix(
                 NAME,
                 inputs,
                 *prefix,
-                &by,
-                &format!("{by} Newer records have no cosignature."),
+                &cosigned_text,
+                &format!("{cosigned_text} Newer records have no cosignature."),
             )
         }
         None if inputs.jobs.witnessing.is_some() => Protection::new(
@@ -138,7 +139,7 @@ fn describe_witnessing(inputs: &TrustInputs) -> Protection {
         // The failure concerns another collection.
         Some(_) if protection.state == Complete => protection,
         Some(job) => protection.with_failure("A witness does not sign", job.failure.as_ref()),
-        None if inputs.is_folder => {
+        None if inputs.is_serverless_folder => {
             protection.with_command(&["witness", "ask", &inputs.name, "--witness", "URL KEY"])
         }
         None => protection.with_setting(WITNESS_SETTING),
@@ -148,7 +149,7 @@ fn describe_witnessing(inputs: &TrustInputs) -> Protection {
 fn describe_publishing(inputs: &TrustInputs) -> Protection {
     const NAME: &str = "published";
     let Some(job) = &inputs.jobs.publishing else {
-        let detail = match inputs.is_folder {
+        let detail = match inputs.is_serverless_folder {
             true => {
                 "A folder keeps no note of published checkpoints. A server can copy them to storage that you cannot change."
             }
@@ -184,11 +185,11 @@ fn describe_verification(inputs: &TrustInputs) -> Protection {
         Some(verification) => Protection::from_prefix(
             NAME,
             inputs,
-            verification.prefix,
+            verification.covered_prefix,
             "All records were hashed again, and match their stored hashes.",
             "No fault was found. Newer records were not hashed again yet.",
         ),
-        None if inputs.is_folder => Protection::new(
+        None if inputs.is_serverless_folder => Protection::new(
             NAME,
             Unknown,
             "This console has not verified the collection. Start a verification under Operate, or run the command.",
@@ -208,7 +209,7 @@ fn describe_verification(inputs: &TrustInputs) -> Protection {
 fn describe_backups(inputs: &TrustInputs) -> Protection {
     const NAME: &str = "backed_up";
     let Some(job @ ProtectionJob { last_success, failure, .. }) = &inputs.jobs.backups else {
-        return match inputs.is_folder {
+        return match inputs.is_serverless_folder {
             true => Protection::new(NAME, Unknown, "A folder keeps no note of its backups.")
                 .with_command(&["backup", "/mnt/backup"]),
             false => Protection::new(
@@ -220,7 +221,7 @@ fn describe_backups(inputs: &TrustInputs) -> Protection {
         };
     };
     let protection = match *last_success {
-        Some(last_us) if last_us >= inputs.changed_us => Protection {
+        Some(last_us) if last_us >= inputs.last_change_us => Protection {
             size: Some(inputs.size),
             ..Protection::new(NAME, Complete, "The last backup contains all records.")
         },
@@ -253,7 +254,7 @@ mod tests {
 
     #[test]
     fn only_what_the_files_show_is_called_missing() {
-        let folder = TrustInputs { size: 3, is_folder: true, ..TrustInputs::default() };
+        let folder = TrustInputs { size: 3, is_serverless_folder: true, ..TrustInputs::default() };
         assert_eq!(states(&folder), [Missing, Missing, Unknown, Unknown, Unknown]);
         assert!(
             describe_protections(&folder)
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn new_records_make_a_fact_partial_and_a_failure_keeps_the_last_success() {
-        let prefix = CoveredPrefix { at_us: 5, size: 3 };
+        let prefix = CoveredPrefix { at_us: 5, leaf_count: 3 };
         let jobs = |failure: Option<String>| ProtectionJobs {
             witnessing: Some(ProtectionJob {
                 last_success: None,
@@ -282,10 +283,10 @@ mod tests {
         };
         let mut inputs = TrustInputs {
             size: 3,
-            changed_us: 5,
-            signed: Some(prefix),
+            last_change_us: 5,
+            signed_prefix: Some(prefix),
             witnessed: Some((prefix, vec!["w".to_owned()])),
-            verification: Some(super::super::Verification { prefix, fault: None }),
+            verification: Some(super::super::Verification { covered_prefix: prefix, fault: None }),
             jobs: jobs(None),
             ..TrustInputs::default()
         };
@@ -296,7 +297,7 @@ mod tests {
                 .all(|it| it.command.is_none() && it.setting.is_none())
         );
         inputs.size = 4;
-        inputs.changed_us = 6;
+        inputs.last_change_us = 6;
         assert_eq!(states(&inputs), [Partial; 5]);
         inputs.jobs = jobs(Some("no route".to_owned()));
         inputs.damage = Some("a bit".to_owned());

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::api::calls::blocking;
-use blockdb::api::witnessed::Recipient;
+use blockdb::api::calls::run_blocking;
+use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::Host;
 use blockdb::proof::period::Period;
 use blockdb::proof::{Assessment, Reader};
 use blockdb::{AnswerOptions, Collection, Document, Error, Object, Result, Timestamp, Trust};
-use blockdb_transfer::files::{open, write_with};
+use blockdb_transfer::files::{open, replace_file_with};
 use blockdb_transfer::period;
 use blockdb_transfer::steps::write_records;
 use serde::Serialize;
@@ -59,18 +59,18 @@ pub struct PeriodReport {
 
 impl PeriodOptions {
     /// `None` without `since` and `until`.
-    fn filter(&self) -> Result<Option<Document>> {
+    fn time_filter(&self) -> Result<Option<Document>> {
         let period = period::Period::parse(
             self.since.as_deref(),
             self.until.as_deref(),
             self.time_zone.as_deref(),
         )?;
-        (!period.is_open())
-            .then(|| Document::from_value(&period.narrow_object(Object::new())?))
+        (!period.is_unbounded())
+            .then(|| Document::from_value(&period.add_to_filter(Object::new())?))
             .transpose()
     }
 
-    fn trust(&self) -> Result<Trust> {
+    fn load_trust(&self) -> Result<Trust> {
         Trust::from_config(&Host::real().vfs, self.verifier_key.as_deref(), None)
     }
 }
@@ -97,16 +97,17 @@ pub fn prove_period(
 ) -> Result<PeriodReport> {
     let path = path.as_ref();
     let filter = options
-        .filter()?
+        .time_filter()?
         .ok_or_else(|| Error::invalid("the period is missing; give `since`, `until` or both"))?;
-    let trust = options.verifier_key.is_some().then(|| options.trust()).transpose()?;
+    let trust = options.verifier_key.is_some().then(|| options.load_trust()).transpose()?;
     let db = collection.db();
     let recipient =
-        Recipient { keys: trust.as_ref().map(Trust::keys), is_served: !db.is_embedded() };
-    let evidence = blocking(|| {
+        ProofRecipient { keys: trust.as_ref().map(Trust::keys), has_server: !db.is_embedded() };
+    let evidence = run_blocking(|| {
+        // For a table that is captured from PostgreSQL, the period refers to the commit times there.
         let filter = crate::to_source_time_filter(collection, filter)?;
         let writer = PeriodWriter::begin(&db, collection.name(), &filter, recipient)?;
-        write_with(path, |file| writer.write(file, path, &|_, _| {}))
+        replace_file_with(path, |file| writer.write(file, path, &|_, _| {}))
     })?;
 
     let period = evidence.period.expect("a period file has a period");
@@ -114,9 +115,10 @@ pub fn prove_period(
     period.assess(&mut findings);
     let mut report = PeriodReport::new(collection.name(), &period, &findings);
     if evidence.lacks_witnesses {
-        report
-            .warnings
-            .push(format!("the witnesses have not signed this file; {}", recipient.advice()));
+        report.warnings.push(format!(
+            "the witnesses have not signed this file; {}",
+            recipient.missing_witnesses_advice()
+        ));
     }
     Ok(report)
 }
@@ -131,23 +133,26 @@ pub fn check_period(path: impl AsRef<Path>, options: &CheckPeriodOptions) -> Res
     if options.export.as_deref().and_then(canonical).is_some_and(|it| Some(it) == canonical(path)) {
         return Err(Error::invalid("`export` needs the name of another file than the checked one"));
     }
-    let filter = options.period.filter()?;
-    let trust = options.period.trust()?;
+    let filter = options.period.time_filter()?;
+    let trust = options.period.load_trust()?;
     trust.require_key()?;
+    // A `Reader` is the party that checks: its trusted keys, its clock and its requirements.
     let reader = Reader {
         now_us: Some(Host::real().clock.wall_us()),
         collection: options.collection.as_deref(),
         ..Reader::new(trust.keys())
     };
 
-    let open_reader = || PeriodReader::open(open(path)?, reader.keys);
+    let open_period_file = || PeriodReader::open(open(path)?, reader.keys);
     let required_query = AnswerOptions { filter: filter.as_ref(), ..AnswerOptions::default() };
-    let checked = open_reader()?.assess(&reader, required_query).map_err(|error| {
-        Assessment::of_other_question(&error).and_then(|it| it.to_result().err()).unwrap_or(error)
+    let checked = open_period_file()?.assess(&reader, required_query).map_err(|error| {
+        Assessment::from_other_query_error(&error)
+            .and_then(|it| it.to_result().err())
+            .unwrap_or(error)
     })?;
     checked.assessment.to_result()?;
     if let Some(export) = &options.export {
-        write_records(export, || Ok(open_reader()?.records(&checked.verdict)))?;
+        write_records(export, || Ok(open_period_file()?.records(&checked.verdict)))?;
     }
     let report = PeriodReport::new(
         &checked.verdict.collection,

@@ -1,4 +1,5 @@
-//! Checks a period file offline, and reads its records.
+//! Checks a period file offline, and reads its records. Such a file has every revision and erasure of a time
+//! range. After its head, each frame has a run of consecutive leaves, or the documents that they replace.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
@@ -8,16 +9,18 @@ use std::path::Path;
 use blockdb::hosting::system::{Host, Workers};
 use blockdb::proof::assessment::PresentedCheckpoint;
 use blockdb::proof::period::PeriodVerdict;
-use blockdb::proof::period::stream::{FRAME_BYTES_MAX, STREAM_MARK, StreamCheck, is_stream};
-use blockdb::proof::{Assessment, LeafRef, LogName, Reader, Standing, VerifierKeys};
+use blockdb::proof::period::stream::{
+    FRAME_BYTES_MAX, PERIOD_FILE_MAGIC, StreamCheck, is_period_file,
+};
+use blockdb::proof::{Assessment, CheckStatus, LeafRef, LogName, Reader, VerifierKeys};
 use blockdb::{AnswerOptions, Code, Document, Error, Record, Result};
 
 use crate::reader::proofs::fingerprints_of_signers;
 
 /// The bytes that are read for each thread before they are checked.
-const WORKER_BYTES: usize = 6 << 20;
+const BYTES_PER_WORKER: usize = 6 << 20;
 /// The same limit for the number of frames, which can be tiny.
-const WORKER_FRAMES: usize = 8;
+const FRAMES_PER_WORKER: usize = 8;
 /// One thread reads the file, and cannot keep more of them busy.
 pub(super) const WORKERS_MAX: usize = 8;
 
@@ -41,7 +44,7 @@ pub struct CheckedPeriod {
 #[derive(Debug)]
 pub struct PeriodReader<R> {
     source: R,
-    check: StreamCheck,
+    stream_check: StreamCheck,
     workers: Workers,
     /// The contents of the frames that are checked together.
     buffer: Vec<u8>,
@@ -52,12 +55,12 @@ pub struct PeriodReader<R> {
 impl<R: Read> PeriodReader<R> {
     /// Reads the head, and verifies its checkpoint with the keys that the caller trusts.
     pub fn open(mut source: R, keys: &VerifierKeys) -> Result<Self> {
-        let mut magic = [0; STREAM_MARK.len()];
+        let mut magic = [0; PERIOD_FILE_MAGIC.len()];
         source.read_exact(&mut magic).map_err(read_error)?;
-        if !is_stream(&magic) {
+        if !is_period_file(&magic) {
             return Err(Error::invalid("this is not a period file"));
         }
-        if magic != STREAM_MARK {
+        if magic != PERIOD_FILE_MAGIC {
             return Err(Error::new(
                 Code::Unsupported,
                 "the period file has a newer format; check it with a newer version of BlockDB",
@@ -67,7 +70,7 @@ impl<R: Read> PeriodReader<R> {
         read_frame(&mut source, &mut frame, 0)?;
         let workers = Workers::for_host(&Host::real()).at_most(WORKERS_MAX);
         Ok(PeriodReader {
-            check: StreamCheck::new(&frame, keys)?,
+            stream_check: StreamCheck::new(&frame, keys)?,
             source,
             workers,
             buffer: frame,
@@ -79,83 +82,93 @@ impl<R: Read> PeriodReader<R> {
     /// assessment says whether the file is proven.
     pub fn assess(
         mut self,
+        // The `Reader` is the party that checks the file, with its keys and expectations.
         reader: &Reader<'_>,
         required_query: AnswerOptions<'_>,
     ) -> Result<CheckedPeriod> {
-        let mut has_expected = false;
+        // `expect` is a checked receipt whose record the period must contain.
+        let mut has_receipt_record = false;
         while self.check_next_frames(&mut |leaf, _, _| {
-            has_expected |=
+            has_receipt_record |=
                 required_query.expect.is_some_and(|receipt| receipt.leaf.as_ref() == *leaf);
             Ok(())
         })? {}
-        let head = self.check.head().clone();
-        let fingerprints = fingerprints_of_signers(self.check.signed(), reader.keys);
-        let verdict = self.check.finish()?;
+        let head = self.stream_check.head().clone();
+        let fingerprints =
+            fingerprints_of_signers(self.stream_check.verified_checkpoint(), reader.keys);
+        let verdict = self.stream_check.finish()?;
 
         let PeriodVerdict { period, checkpoint, witnesses, replaces, .. } = &verdict;
         let presented = PresentedCheckpoint {
             checkpoint,
             witnesses,
+            // `since` is the consistency proof from a checkpoint that the reader already has.
             proof: head.since.as_ref(),
+            // `replaces` names the earlier log with this name, as after a restore.
             replaces: replaces.as_ref(),
         };
         let (mut assessment, _) =
             reader.assess_log(presented, witnesses.len(), required_query.log)?;
-        period.compare(required_query)?;
-        assessment.signers(reader.keys, &head.checkpoint);
-        assessment.unchanged(period.count as usize);
+        period.check_matches_query(required_query)?;
+        assessment.warn_if_signers_revoked(reader.keys, &head.checkpoint);
+        assessment.add_genuine_records(period.count as usize);
         reader.assess_period(&mut assessment, &verdict, required_query.filter.is_some());
-        period.require(&mut assessment, required_query);
+        period.add_unmet_requirements(&mut assessment, required_query);
         match required_query.expect {
             None => {}
-            Some(_) if has_expected => {
-                assessment.require("receipt", Standing::Proven, "the file has its record")
+            Some(_) if has_receipt_record => {
+                assessment.add_required("receipt", CheckStatus::Proven, "the file has its record")
             }
-            Some(_) if period.is_of_source() => {
+            Some(_) if period.uses_source_times() => {
                 let text = "the period lacks the record of the receipt; see in its `_change.time` whether PostgreSQL committed it then";
-                assessment.require("receipt", Standing::Open, text);
+                // `Open` means neither proven nor refuted.
+                assessment.add_required("receipt", CheckStatus::Open, text);
             }
             Some(receipt) if period.times().contains(&receipt.leaf.time_us) => {
-                assessment.require(
+                assessment.add_required(
                     "receipt",
-                    Standing::Open,
+                    CheckStatus::Open,
                     "the period lacks the record of the receipt; keep both files",
                 );
             }
-            Some(_) => {
-                assessment.require("receipt", Standing::Proven, "its record is not of this period")
-            }
+            Some(_) => assessment.add_required(
+                "receipt",
+                CheckStatus::Proven,
+                "its record is not of this period",
+            ),
         }
-        assessment.own_clock();
+        assessment.add_clock_caveat();
         Ok(CheckedPeriod { verdict, note: head.checkpoint, fingerprints, assessment })
     }
 
     /// The records of a file that was `checked` before. They are verified again, because the file can have changed. The last item is
     /// then an error.
     pub fn records(self, checked: &PeriodVerdict) -> impl Iterator<Item = Result<Record>> {
-        let mut unread = Some(self);
-        let mut next_run = move || {
-            let Some(mut file) = unread.take() else { return Ok(None) };
+        let mut pending_reader = Some(self);
+        let mut next_records = move || {
+            let Some(mut period_reader) = pending_reader.take() else { return Ok(None) };
             let name = LogName::of(&checked.checkpoint.origin).collection();
             let mut records = Vec::new();
-            let has_more = file.check_next_frames(&mut |leaf, body, before| {
-                let (key, document) = leaf.key_and_document(body)?;
-                let document = Document::from_canonical(document.to_vec().into())?;
-                let record = Record::of_proven(name, key.to_owned(), &leaf.to_owned(), document);
-                records.push(crate::with_previous_values(
-                    record,
-                    before.filter(|_| checked.period.is_of_source()),
-                ));
-                Ok(())
-            })?;
+            let has_more =
+                period_reader.check_next_frames(&mut |leaf, body, previous_document| {
+                    let (key, document) = leaf.key_and_document(body)?;
+                    let document = Document::from_canonical(document.to_vec().into())?;
+                    let record =
+                        Record::from_proven_leaf(name, key.to_owned(), &leaf.to_owned(), document);
+                    records.push(crate::with_previous_values(
+                        record,
+                        previous_document.filter(|_| checked.period.uses_source_times()),
+                    ));
+                    Ok(())
+                })?;
             if has_more {
-                unread = Some(file);
-            } else if file.check.finish()? != *checked {
+                pending_reader = Some(period_reader);
+            } else if period_reader.stream_check.finish()? != *checked {
                 return Err(Error::new(Code::Conflict, "the file has changed since its check"));
             }
             Ok(Some(records))
         };
-        std::iter::from_fn(move || next_run().unwrap_or_else(|error| Some(vec![Err(error)])))
+        std::iter::from_fn(move || next_records().unwrap_or_else(|error| Some(vec![Err(error)])))
             .flatten()
     }
 
@@ -163,14 +176,16 @@ impl<R: Read> PeriodReader<R> {
     fn check_next_frames(&mut self, visit: RecordVisitor<'_>) -> Result<bool> {
         let mut frames = Vec::new();
         let has_more = self.read_frames(&mut frames);
-        let PeriodReader { check, workers, buffer, previous_revisions, .. } = self;
-        let runs = workers.map(frames.len(), |at| check.verify(&buffer[frames[at].clone()]));
+        let PeriodReader { stream_check, workers, buffer, previous_revisions, .. } = self;
+        let runs =
+            workers.map(frames.len(), |index| stream_check.verify(&buffer[frames[index].clone()]));
         let result = runs.and_then(|runs| {
             runs.into_iter().try_for_each(|run| {
-                check.add(&run, &mut |leaf, body| {
+                stream_check.add(&run, &mut |leaf, body| {
                     visit(leaf, body, leaf.prev_seq.and_then(|seq| previous_revisions.get(&seq)))
                 })?;
-                *previous_revisions = run.earlier;
+                // `earlier` has the documents that the records of the next run replace.
+                *previous_revisions = run.earlier_revisions;
                 Ok(())
             })
         });
@@ -183,7 +198,7 @@ impl<R: Read> PeriodReader<R> {
         let workers = self.workers.count();
         loop {
             let start = frames.last().map_or(0, |last| last.end);
-            if frames.len() == workers * WORKER_FRAMES || start >= workers * WORKER_BYTES {
+            if frames.len() == workers * FRAMES_PER_WORKER || start >= workers * BYTES_PER_WORKER {
                 return Ok(true);
             }
             match read_frame(&mut self.source, &mut self.buffer, start)? {
@@ -193,7 +208,7 @@ impl<R: Read> PeriodReader<R> {
         }
         match self.source.read(&mut [0]).map_err(read_error)? {
             0 => Ok(false),
-            _ => Err(tampered("it has bytes after its end")),
+            _ => Err(tampered_error("it has bytes after its end")),
         }
     }
 }
@@ -207,7 +222,7 @@ fn read_frame(source: &mut impl Read, buffer: &mut Vec<u8>, start: usize) -> Res
     source.read_exact(&mut length).map_err(read_error)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {
-        return Err(tampered("a part of it is too long"));
+        return Err(tampered_error("a part of it is too long"));
     }
     let end = start + length;
     buffer.resize(buffer.len().max(end), 0);
@@ -225,6 +240,6 @@ fn read_error(error: std::io::Error) -> Error {
     }
 }
 
-fn tampered(what: &str) -> Error {
-    Error::new(Code::IntegrityViolation, format!("{TAMPERED_MESSAGE}: {what}"))
+fn tampered_error(detail: &str) -> Error {
+    Error::new(Code::IntegrityViolation, format!("{TAMPERED_MESSAGE}: {detail}"))
 }

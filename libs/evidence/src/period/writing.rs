@@ -1,70 +1,73 @@
-//! Requests the pieces of a period file, and writes them. It checks that nothing is missing, and leaves the hashes to the reader.
+//! Requests the chunks of a period file, and writes them. It checks that nothing is missing, and leaves the
+//! hashes to the reader. A *period file* proves that it has all records of a range of commit times.
 
 use std::collections::VecDeque;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 
-use blockdb::api::operation::answers::{PeriodCursor, PeriodPiece, ProvePeriod};
-use blockdb::api::witnessed::Recipient;
+use blockdb::api::operation::answers::{PeriodCursor, PeriodProofChunk, ProvePeriod};
+use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::{Host, Workers};
-use blockdb::proof::answer::Head;
+use blockdb::proof::answer::AnswerHeader;
 use blockdb::proof::period;
-use blockdb::proof::period::stream::{END_FRAME, RUN_LEAVES_MAX, StreamSummary, beginning};
+use blockdb::proof::period::stream::{END_FRAME, RUN_LEAVES_MAX, StreamSummary, encode_file_start};
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Code, Collection, Db, Document, Error, Result};
 
 use super::reading::WORKERS_MAX;
-use crate::collecting::{Evidence, witnesses_of};
+use crate::file_builder::{Evidence, witnesses_of};
 use crate::reader::proofs::fingerprints_of_signers;
 
-/// The size of a piece that the writer aims at. The database truncates a piece at twice this size.
-const PIECE_BYTES: u64 = 1 << 20;
+/// The target size of a chunk. The database truncates a chunk at twice this size.
+const TARGET_CHUNK_BYTES: u64 = 1 << 20;
 
 /// A period file whose range and checkpoint are chosen.
 #[derive(Debug)]
 pub struct PeriodWriter {
     collection: Collection,
     cursor: PeriodCursor,
-    head: Head,
+    header: AnswerHeader,
     workers: Workers,
-    fingerprints: Vec<String>,
+    signer_fingerprints: Vec<String>,
     lacks_witnesses: bool,
 }
 
 impl PeriodWriter {
-    /// Begins the file for `filter`, which is a range of `$time`. Errors are those of [`Recipient::witnessed`] and
-    /// [`Recipient::connection`].
+    /// Begins the file for `filter`, which is a range of `$time`. Errors are those of [`ProofRecipient::issue_witnessed_proof`] and
+    /// [`ProofRecipient::consistency_proof_to`].
     pub fn begin(
         db: &Db,
         name: &str,
         filter: &Document,
-        recipient: Recipient<'_>,
+        recipient: ProofRecipient<'_>,
     ) -> Result<PeriodWriter> {
         let collection = db.collection(name);
-        let witnessed = recipient.witnessed(&collection, |last| {
+        let witnessed = recipient.issue_witnessed_proof(&collection, |use_last_cosigned| {
+            // `last` asks for the last cosigned checkpoint instead of a new one.
             let request = ProvePeriod {
                 collection: name.to_owned(),
                 filter: filter.clone(),
-                last,
+                last: use_last_cosigned,
                 cursor: None,
                 stop_seq: None,
             };
-            let piece = request.request(&collection)?;
-            let note = period::decode(&piece.bytes.0)?.checkpoint;
-            Ok((piece, note))
+            let chunk = request.fetch_chunk(&collection)?;
+            let note = period::decode(&chunk.bytes.0)?.checkpoint;
+            Ok((chunk, note))
         })?;
         let keys = VerifierKeys::parse(&db.verifier_key()?)?;
         let mut head = period::decode(&witnessed.proof.bytes.0)?;
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, &keys)?;
+        // `question` is the proven query, and `since` the consistency proof from the reader's checkpoint.
         head.question.filter = filter.clone();
-        head.since = recipient.connection(&collection, signed.checkpoint())?;
+        head.since = recipient.consistency_proof_to(&collection, signed.checkpoint())?;
         Ok(PeriodWriter {
             collection,
             cursor: witnessed.proof.cursor,
-            head,
+            header: head,
             workers: Workers::for_host(&Host::real()).at_most(WORKERS_MAX),
-            fingerprints: fingerprints_of_signers(&signed, &keys),
+            signer_fingerprints: fingerprints_of_signers(&signed, &keys),
             lacks_witnesses: witnessed.lacks_witnesses,
         })
     }
@@ -83,71 +86,74 @@ impl PeriodWriter {
         progress: &dyn Fn(u64, u64),
     ) -> Result<Evidence> {
         let to_error = |error| Error::storage("write", path, error);
-        out.write_all(&beginning(&self.head)).map_err(to_error)?;
-        let PeriodCursor { first_seq, end_seq, size, .. } = self.cursor;
-        let mut summary = StreamSummary::new(&self.head)?;
-        let mut append = |piece: &PeriodPiece| {
+        out.write_all(&encode_file_start(&self.header)).map_err(to_error)?;
+        let PeriodCursor { first_seq, end_seq, size: tree_size, .. } = self.cursor;
+        let mut summary = StreamSummary::new(&self.header)?;
+        let mut append = |chunk: &PeriodProofChunk| {
             progress(
-                piece.cursor.next_seq.min(end_seq).saturating_sub(first_seq),
+                chunk.cursor.next_seq.min(end_seq).saturating_sub(first_seq),
                 end_seq.saturating_sub(first_seq),
             );
-            summary.add_frames(&piece.bytes.0)?;
-            out.write_all(&piece.bytes.0).map_err(to_error)
+            summary.add_frames(&chunk.bytes.0)?;
+            out.write_all(&chunk.bytes.0).map_err(to_error)
         };
-        self.request_range(&mut append)?;
+        self.fetch_all_chunks(&mut append)?;
 
         // Later erasures of its records follow the period.
-        let mut piece = self.request(end_seq..size)?;
-        while !piece.bytes.0.is_empty() {
-            append(&piece)?;
-            piece = self.request(piece.cursor.next_seq..size)?;
+        let mut chunk = self.fetch_chunk(end_seq..tree_size)?;
+        while !chunk.bytes.0.is_empty() {
+            append(&chunk)?;
+            chunk = self.fetch_chunk(chunk.cursor.next_seq..tree_size)?;
         }
         let period = summary.finish()?;
         out.write_all(&END_FRAME).and_then(|()| out.flush()).map_err(to_error)?;
         Ok(Evidence {
             html: String::new(),
             records: period.count as usize,
-            fingerprints: self.fingerprints,
+            fingerprints: self.signer_fingerprints,
             unproven_reason: None,
             is_stale: false,
             lacks_witnesses: self.lacks_witnesses,
-            witnesses: witnesses_of(&self.head.checkpoint)?,
+            witnesses: witnesses_of(&self.header.checkpoint)?,
 
             period: Some(period),
         })
     }
 
-    /// Passes the pieces of the period's range to `append` in order. Other threads request the next ones meanwhile.
-    fn request_range(&self, append: &mut dyn FnMut(&PeriodPiece) -> Result<()>) -> Result<()> {
+    /// Passes the chunks of the period's range to `append` in order. Other threads fetch the next ones meanwhile.
+    fn fetch_all_chunks(
+        &self,
+        append: &mut dyn FnMut(&PeriodProofChunk) -> Result<()>,
+    ) -> Result<()> {
         let PeriodCursor { mut next_seq, end_seq, .. } = self.cursor;
-        let mut leaves_per_piece = RUN_LEAVES_MAX as u64;
+        let mut leaves_per_chunk = RUN_LEAVES_MAX as u64;
         let mut in_flight = VecDeque::new();
         self.workers.pipeline(
-            |seqs| self.request(seqs),
+            |seqs| self.fetch_chunk(seqs),
             |mut pipeline| loop {
                 while next_seq < end_seq && pipeline.has_capacity() {
-                    let seqs = next_seq..end_seq.min(next_seq.saturating_add(leaves_per_piece));
+                    let seqs = next_seq..end_seq.min(next_seq.saturating_add(leaves_per_chunk));
                     next_seq = seqs.end;
                     pipeline.push(seqs.clone());
                     in_flight.push_back(seqs);
                 }
-                let Some((piece, seqs)) = pipeline.pop().zip(in_flight.pop_front()) else {
+                let Some((chunk, seqs)) = pipeline.pop().zip(in_flight.pop_front()) else {
                     return Ok(());
                 };
-                let piece = piece?;
-                let reached_seq = piece.cursor.next_seq;
-                if reached_seq <= seqs.start || reached_seq > seqs.end || piece.bytes.0.is_empty() {
+                let chunk = chunk?;
+                let reached_seq = chunk.cursor.next_seq;
+                if reached_seq <= seqs.start || reached_seq > seqs.end || chunk.bytes.0.is_empty() {
                     return Err(Error::new(
                         Code::IntegrityViolation,
                         "the server has sent another part of the period than the requested one",
                     ));
                 }
-                append(&piece)?;
-                leaves_per_piece = ((reached_seq - seqs.start) * PIECE_BYTES
-                    / piece.bytes.0.len() as u64)
+                append(&chunk)?;
+                leaves_per_chunk = ((reached_seq - seqs.start) * TARGET_CHUNK_BYTES
+                    / chunk.bytes.0.len() as u64)
                     .clamp(1, RUN_LEAVES_MAX as u64);
                 if reached_seq < seqs.end {
-                    // The database has truncated this piece, so the requests in flight would leave a gap.
+                    // The database has truncated this chunk, so the requests in flight would leave a gap.
                     pipeline.clear();
                     in_flight.clear();
                     next_seq = reached_seq;
@@ -156,15 +162,15 @@ impl PeriodWriter {
         )
     }
 
-    /// The piece with the first leaves of `seqs`.
-    fn request(&self, seqs: Range<u64>) -> Result<PeriodPiece> {
+    /// Fetches the chunk with the first leaves of `seqs`.
+    fn fetch_chunk(&self, seqs: Range<u64>) -> Result<PeriodProofChunk> {
         let request = ProvePeriod {
             collection: self.collection.name().to_owned(),
-            filter: self.head.question.filter.clone(),
+            filter: self.header.question.filter.clone(),
             last: false,
             cursor: Some(PeriodCursor { next_seq: seqs.start, ..self.cursor.clone() }),
             stop_seq: Some(seqs.end),
         };
-        request.request(&self.collection)
+        request.fetch_chunk(&self.collection)
     }
 }

@@ -1,89 +1,113 @@
-//! The verdict about an evidence file, for the command and the pages.
+//! The verdict about an evidence file, for the command and the pages. An answer is the completeness proof
+//! of a query. The anchor is the checkpoint that contains all records of the file. `CheckStatus::Open` marks a
+//! finding that is neither proven nor refuted.
 
 use std::collections::BTreeSet;
 
 use super::completeness::Completeness;
 use super::file::EvidenceFile;
-use super::proofs::{Findings, check_proofs};
+use super::proofs::{ReceiptFindings, check_proofs};
 use crate::error::Result;
 use crate::proof::answer::{AnswerDecoder, AnswerOptions, check_answer};
 use crate::proof::assessment::{PresentedCheckpoint, Reader};
 use crate::proof::period::{self, check_period};
-use crate::proof::{self, Assessment, CheckOptions, Receipt, Standing, TlogProof, Verdict};
+use crate::proof::{self, Assessment, CheckOptions, CheckStatus, Receipt, TlogProof, Verdict};
 
-/// Checks the data of a file. `log` applies to each record. With `required_query`, the file must prove that it has the
+/// Checks the data of a file. `log_options` applies to each record. With `required_query`, the file must prove that it has the
 /// complete result of this query.
 ///
 /// Errors are those of [`check_proofs`] for invalid data. Only the assessment says whether the file is proven.
 pub fn assess(
     file: &EvidenceFile,
+    // The person or program that checks the file, with the keys that it trusts.
     reader: &Reader<'_>,
-    log: CheckOptions<'_>,
+    log_options: CheckOptions<'_>,
     required_query: Option<AnswerOptions<'_>>,
-) -> Result<(Findings<Verdict>, Assessment)> {
+) -> Result<(ReceiptFindings<Verdict>, Assessment)> {
     let keys = reader.keys.without_requirements();
     let answer = file.answer.as_deref();
     let check_one =
         |receipt: &[u8], options: CheckOptions<'_>| proof::check(receipt, &keys, options);
-    let mut findings = check_proofs(&file.receipts, answer, &keys, log.of_record(), check_one)?;
+    let mut findings =
+        // `of_record` drops the options that `assess_log` checks once for the whole log.
+        check_proofs(&file.receipts, answer, &keys, log_options.of_record(), check_one)?;
+    // `Stated` means that the records are complete, provided that the map commitment matches the log.
     if let (Completeness::Stated(verdict), Some(answer), Some(required_query)) =
         (&mut findings.completeness, answer, required_query)
     {
-        **verdict =
-            check_answer(answer, &keys, AnswerOptions { log: log.of_record(), ..required_query })?;
+        **verdict = check_answer(
+            answer,
+            &keys,
+            AnswerOptions { log: log_options.of_record(), ..required_query },
+        )?;
     }
     if let (Completeness::Period(_), Some(period), Some(required_query)) =
         (&findings.completeness, answer, required_query)
     {
-        check_period(period, &keys, AnswerOptions { log: log.of_record(), ..required_query })?;
+        check_period(
+            period,
+            &keys,
+            AnswerOptions { log: log_options.of_record(), ..required_query },
+        )?;
     }
-    let presented =
-        PresentedCheckpoint { proof: file.since.as_ref(), ..largest_checkpoint(&findings) };
-    let record_witnesses = findings.records.iter().map(|record| record.witnesses.len()).min();
-    let result_witnesses =
+    let presented = PresentedCheckpoint {
+        proof: file.consistency_proof.as_ref(),
+        ..largest_checkpoint(&findings)
+    };
+    let record_witness_count = findings.records.iter().map(|record| record.witnesses.len()).min();
+    let completeness_witness_count =
         completeness_checkpoint(&findings.completeness).map(|presented| presented.witnesses.len());
     // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
-    let required = log.witnesses_min.max(reader.keys.witnesses_min());
-    let lacks_cosignatures = record_witnesses.is_some()
+    let required_witnesses = log_options.witnesses_min.max(reader.keys.witnesses_min());
+    let lacks_cosignatures = record_witness_count.is_some()
         && required_query.is_none()
-        && result_witnesses.is_some_and(|it| it < required);
-    let witness_count =
-        record_witnesses.into_iter().chain(result_witnesses.filter(|_| !lacks_cosignatures)).min();
-    let (mut assessment, _) = reader.assess_log(presented, witness_count.unwrap_or(0), log)?;
+        && completeness_witness_count.is_some_and(|it| it < required_witnesses);
+    let witness_count = record_witness_count
+        .into_iter()
+        .chain(completeness_witness_count.filter(|_| !lacks_cosignatures))
+        .min();
+    let (mut assessment, _) =
+        reader.assess_log(presented, witness_count.unwrap_or(0), log_options)?;
     assess_signers(&mut assessment, file, reader, &findings.completeness)?;
     if lacks_cosignatures {
-        let why = "the required witnesses have not cosigned its completeness proof";
-        findings.completeness = Completeness::Unverified(why.to_owned());
+        let reason = "the required witnesses have not cosigned its completeness proof";
+        findings.completeness = Completeness::Unverified(reason.to_owned());
     }
-    assessment.records(&findings.records);
+    assessment.add_proven_records(&findings.records);
     match (&findings.completeness, required_query) {
         (Completeness::Stated(verdict), _) => {
             reader.assess_result(&mut assessment, verdict, required_query)?
         }
         (Completeness::Period(verdict), _) => {
             reader.assess_period(&mut assessment, verdict, required_query.is_some());
-            verdict.period.require(&mut assessment, required_query.unwrap_or_default());
+            verdict
+                .period
+                .add_unmet_requirements(&mut assessment, required_query.unwrap_or_default());
         }
         (Completeness::NotClaimed, None) => {
             let text = "the file does not prove that these records are all: others may match, and later revisions may exist";
-            assessment.limit("coverage", Standing::Open, text);
+            // A caveat is a limit of every such check. A notice is a warning. A required finding was asked for.
+            assessment.add_caveat("coverage", CheckStatus::Open, text);
             if file.remarks.as_of.is_some() {
                 let text = "its maker says that the file shows an earlier state, so its records can have changed since";
-                assessment.mention("coverage", Standing::Open, text);
+                assessment.add_notice("coverage", CheckStatus::Open, text);
             }
         }
         (Completeness::NotClaimed, Some(_)) => {
             let text = "the records are proven, but the file has no completeness proof, so it does not show that they are all";
-            assessment.require("completeness", Standing::Open, text);
+            assessment.add_required("completeness", CheckStatus::Open, text);
         }
-        (Completeness::Unverified(why), _) => {
-            let text = format!("the file does not prove that no other record matches: {why}");
-            let add =
-                if required_query.is_some() { Assessment::require } else { Assessment::mention };
-            add(&mut assessment, "completeness", Standing::Open, text);
+        (Completeness::Unverified(reason), _) => {
+            let text = format!("the file does not prove that no other record matches: {reason}");
+            let add = if required_query.is_some() {
+                Assessment::add_required
+            } else {
+                Assessment::add_notice
+            };
+            add(&mut assessment, "completeness", CheckStatus::Open, text);
         }
     }
-    assessment.own_clock();
+    assessment.add_clock_caveat();
     Ok((findings, assessment))
 }
 
@@ -97,7 +121,7 @@ fn assess_signers(
     let mut warnings = Assessment::default();
     signed_checkpoints(file, completeness)?
         .iter()
-        .for_each(|note| warnings.signers(reader.keys, note));
+        .for_each(|note| warnings.warn_if_signers_revoked(reader.keys, note));
     assessment.requirements.extend(warnings.requirements.pop());
     Ok(())
 }
@@ -112,7 +136,9 @@ pub fn signed_checkpoints(
         notes.insert(TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint);
     }
     notes.extend(match (completeness, file.answer.as_deref()) {
-        (Completeness::Stated(_), Some(answer)) => Some(AnswerDecoder(answer).head()?.checkpoint),
+        (Completeness::Stated(_), Some(answer)) => {
+            Some(AnswerDecoder(answer).read_header()?.checkpoint)
+        }
         (Completeness::Period(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
         _ => None,
     });
@@ -120,12 +146,13 @@ pub fn signed_checkpoints(
 }
 
 /// The larger of the anchor and the checkpoint of the answer. A checkpoint that is consistent with it is consistent with both.
-pub fn largest_checkpoint(findings: &Findings<Verdict>) -> PresentedCheckpoint<'_> {
+pub fn largest_checkpoint(findings: &ReceiptFindings<Verdict>) -> PresentedCheckpoint<'_> {
     let last = findings.records.iter().max_by_key(|record| record.leaf.seq);
     let anchor = PresentedCheckpoint {
         checkpoint: &findings.anchor,
         witnesses: last.map_or(&[], |record| &record.witnesses),
         proof: None,
+        // `replaces` says which earlier log this one continues, after a restore or a recovery.
         replaces: last.and_then(|record| record.replaces.as_ref()),
     };
     let is_larger =
@@ -146,8 +173,10 @@ fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheck
 /// Adds whether the HTML around the data is a page that BlockDB writes.
 pub fn assess_page(assessment: &mut Assessment, is_known: bool) {
     match is_known {
-        true => assessment.require("page", Standing::Proven, "a browser shows these records"),
-        false => assessment.require("page", Standing::Open, UNKNOWN_PAGE_MESSAGE),
+        true => {
+            assessment.add_required("page", CheckStatus::Proven, "a browser shows these records")
+        }
+        false => assessment.add_required("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE),
     }
 }
 

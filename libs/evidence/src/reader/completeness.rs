@@ -1,4 +1,4 @@
-//! Checks the answer of an evidence file, which proves that no record was left out.
+//! Checks the completeness proof (`answer`) of an evidence file, which shows that no record was omitted.
 //!
 //! The claim holds only if the receipts are those of exactly the answer's records, in the same history. The receipts do not
 //! depend on the answer, so a file from which it was removed only loses the claim.
@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::{AnswerDecoder, AnswerOptions, AnswerVerdict, Form, Head, check_answer};
+use crate::proof::answer::{
+    AnswerDecoder, AnswerHeader, AnswerOptions, AnswerVerdict, Form, check_answer,
+};
 use crate::proof::period::{self, PeriodVerdict};
 use crate::proof::{CheckOptions, Checkpoint, Note, VerifierKeys, compare};
 
@@ -26,7 +28,7 @@ pub enum Completeness {
 /// An answer or the proof of a period, which is valid on its own.
 struct ValidProof {
     completeness: Completeness,
-    head: Head,
+    header: AnswerHeader,
     /// The sequence numbers of the records that need receipts.
     proven_seqs: BTreeSet<u64>,
 }
@@ -41,23 +43,25 @@ impl Completeness {
         options: CheckOptions<'_>,
     ) -> Result<Completeness> {
         // An expected key is compared with each record. The query can be any filter that matches them.
-        let ValidProof { completeness, head, proven_seqs } =
+        let ValidProof { completeness, header, proven_seqs } =
             match check_proof(answer, keys, CheckOptions { key: None, ..options }) {
                 // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
                 Err(error) if error.code() == Code::Unverified => {
                     return Ok(Completeness::Unverified(error.detail().to_owned()));
                 }
-                read => read?,
+                result => result?,
             };
-        let checkpoint = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?;
-        compare(anchor, &checkpoint, head.since.as_ref()).map_err(|error| {
+        let checkpoint = Checkpoint::parse_text(Note::parse(&header.checkpoint)?.text())?;
+        // `header.since` is the consistency proof between the anchor and the checkpoint of the answer.
+        // `anchor` is the checkpoint of the receipts. `compare` refuses a fork, a rollback and a missing proof.
+        compare(anchor, &checkpoint, header.since.as_ref()).map_err(|error| {
             let detail = "it is not shown to be of the same history as the records";
-            invalid_completeness(&format!("{detail}: {}", error.detail()))
+            invalid_completeness_error(&format!("{detail}: {}", error.detail()))
         })?;
         if let Some(seq) = proven_seqs.symmetric_difference(seqs).next() {
             return Err(match proven_seqs.contains(seq) {
-                true => omitted_record(*seq),
-                false => invalid_completeness(&format!(
+                true => omitted_record_error(*seq),
+                false => invalid_completeness_error(&format!(
                     "it does not have leaf {seq}, which the file shows"
                 )),
             });
@@ -68,15 +72,18 @@ impl Completeness {
 
 /// Checks the answer of a file without receipts. It must prove that no record matches, except erased ones. Also returns its signed
 /// checkpoint.
-pub(super) fn check_absence(
+pub(super) fn check_proof_of_no_matches(
     answer: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<(Completeness, String)> {
-    let ValidProof { completeness, head, proven_seqs } = check_proof(answer, keys, options)?;
-    proven_seqs.first().map_or(Ok((completeness, head.checkpoint)), |seq| Err(omitted_record(*seq)))
+    let ValidProof { completeness, header, proven_seqs } = check_proof(answer, keys, options)?;
+    proven_seqs
+        .first()
+        .map_or(Ok((completeness, header.checkpoint)), |seq| Err(omitted_record_error(*seq)))
 }
 
+/// The position up to which the proof is complete, if it ignores later leaves that its map commitment covers.
 /// See [`Claim::earlier_position`](crate::proof::answer::Claim::earlier_position).
 #[cfg(not(target_family = "wasm"))]
 pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
@@ -84,38 +91,46 @@ pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
 }
 
 /// Checks an answer or the proof of a period.
-fn check_proof(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<ValidProof> {
-    let options = AnswerOptions { log, ..AnswerOptions::default() };
+fn check_proof(
+    answer: &[u8],
+    keys: &VerifierKeys,
+    log_options: CheckOptions<'_>,
+) -> Result<ValidProof> {
+    let options = AnswerOptions { log: log_options, ..AnswerOptions::default() };
     let to_error = |error: Error| match error.code() {
         Code::Unverified | Code::Unsupported => error.within("the completeness proof"),
-        _ => invalid_completeness(error.detail()),
+        _ => invalid_completeness_error(error.detail()),
     };
     if period::is_period(answer) {
         let verdict = period::check_period(answer, keys, options).map_err(to_error)?;
         let proven_seqs = verdict.period.records.clone();
         return Ok(ValidProof {
             completeness: Completeness::Period(Box::new(verdict)),
-            head: period::decode(answer)?,
+            header: period::decode(answer)?,
             proven_seqs,
         });
     }
     let verdict = check_answer(answer, keys, options).map_err(to_error)?;
+    // `question` is the query, and `form` its kind.
     if verdict.claim.question.form == Form::Totals {
-        return Err(invalid_completeness("it has totals instead of records"));
+        return Err(invalid_completeness_error("it has totals instead of records"));
     }
+    // `content` is the document, or else the position and the reason of its erasure.
     let unerased = verdict.records.iter().filter(|record| record.content.is_ok());
     let proven_seqs = unerased.map(|record| record.leaf.seq).collect();
     Ok(ValidProof {
         completeness: Completeness::Stated(Box::new(verdict)),
-        head: AnswerDecoder(answer).head()?,
+        header: AnswerDecoder(answer).read_header()?,
         proven_seqs,
     })
 }
 
-fn omitted_record(seq: u64) -> Error {
-    invalid_completeness(&format!("it has the record of leaf {seq}, which the file leaves out"))
+fn omitted_record_error(seq: u64) -> Error {
+    invalid_completeness_error(&format!(
+        "it has the record of leaf {seq}, which the file leaves out"
+    ))
 }
 
-pub(super) fn invalid_completeness(detail: &str) -> Error {
+pub(super) fn invalid_completeness_error(detail: &str) -> Error {
     Error::new(Code::IntegrityViolation, format!("the completeness proof: {detail}"))
 }

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::error::{Code, Error, Result};
 use crate::proof::ConsistencyProof;
 use crate::proof::period::is_period;
-use crate::text::{decode, hex, strip_bom};
+use crate::text::{decode_text, hex, strip_bom};
 
 /// Records in one file. A browser shows this many within seconds.
 pub const RECORDS_MAX: usize = 5_000;
@@ -25,20 +25,21 @@ pub const OPENING_TAG: &str = "<script type=\"application/vnd.blockdb.evidence\"
 const CLOSING_TAG: &str = "</script>";
 /// The text between the data block and the proof of a period. This has an element of its own, so that readers without periods
 /// still check the receipts.
-pub const PERIOD_OPENING: &str = "</script><script type=\"application/vnd.blockdb.period\">\n";
+pub const PERIOD_OPENING_TAG: &str = "</script><script type=\"application/vnd.blockdb.period\">\n";
 /// The first line of a data block without receipts that such a proof follows.
 pub const EMPTY_PERIOD_VERSION_LINE: &str = "blockdb/evidence@4";
 /// The first line of the data block.
-pub const VERSION_LINE: &str = "blockdb/evidence@1";
-/// The first line of a data block with an answer. Readers without answers then report a newer format, and no damage.
+pub const BASIC_VERSION_LINE: &str = "blockdb/evidence@1";
+/// The first line of a data block with an answer (a completeness proof). Readers without answers then report
+/// a newer format, and no damage.
 pub const ANSWER_VERSION_LINE: &str = "blockdb/evidence@2";
 /// The first line of a data block with a consistency proof from the reader's checkpoint. It can have an answer.
-pub const SINCE_VERSION_LINE: &str = "blockdb/evidence@3";
+pub const CONSISTENCY_PROOF_VERSION_LINE: &str = "blockdb/evidence@3";
 
 /// How the maker of a file describes it. Nothing of this is signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Remarks {
+pub struct UnsignedMetadata {
     /// When the file was made, in RFC 3339.
     pub made_at: String,
     /// The filter, as JSON text.
@@ -59,10 +60,11 @@ pub struct Remarks {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvidenceFile {
     /// The unsigned description.
-    pub remarks: Remarks,
-    /// The consistency proof from the reader's checkpoint to the larger of the anchor and the answer's checkpoint.
-    pub since: Option<ConsistencyProof>,
-    /// The answer or the proof of a period, which proves that no record was left out.
+    pub remarks: UnsignedMetadata,
+    /// The consistency proof from the reader's checkpoint to the larger of two checkpoints: that of the last
+    /// record's receipt, and that of the answer.
+    pub consistency_proof: Option<ConsistencyProof>,
+    /// The encoded completeness proof of a query or of a period, which shows that no record was omitted.
     pub answer: Option<Vec<u8>>,
     /// The receipts in CBOR. Without an answer, there is at least one.
     pub receipts: Vec<Vec<u8>>,
@@ -87,12 +89,14 @@ impl EvidenceFile {
             let max = FILE_BYTES_MAX as u64;
             return Err(Error::too_large("the size of the file in bytes", actual, max));
         }
-        let html = decode(bytes).map_err(|error| tampered(&format!("it is {}", error.detail())))?;
+        let html = decode_text(bytes)
+            .map_err(|error| tampered_error(&format!("it is {}", error.detail())))?;
         let html = html.replace("\r\n", "\n").replace('\r', "\n");
-        let (before, block, after) = split_data_block(&html)?;
-        let (period, after) = split_period(after)?;
-        let page_hash = hex(&Sha256::new().chain_update(before).chain_update(after).finalize());
-        parse_block(block, period, page_hash)
+        let (html_before, block, after) = split_data_block(&html)?;
+        let (period_proof, after) = split_period(after)?;
+        let page_hash =
+            hex(&Sha256::new().chain_update(html_before).chain_update(after).finalize());
+        parse_block(block, period_proof, page_hash)
     }
 }
 
@@ -110,55 +114,63 @@ fn split_data_block(html: &str) -> Result<(&str, &str, &str)> {
             ));
         }
         1 => {}
-        count => return Err(tampered(&format!("it has {count} data blocks instead of one"))),
+        count => return Err(tampered_error(&format!("it has {count} data blocks instead of one"))),
     }
     let start =
-        html.find(OPENING_TAG).ok_or_else(|| tampered("its data block has no beginning"))?;
+        html.find(OPENING_TAG).ok_or_else(|| tampered_error("its data block has no beginning"))?;
     let (before, rest) = html.split_at(start + OPENING_TAG.len());
-    let end = rest.find(CLOSING_TAG).ok_or_else(|| tampered("its data block has no end"))?;
+    let end = rest.find(CLOSING_TAG).ok_or_else(|| tampered_error("its data block has no end"))?;
     Ok((before, &rest[..end], &rest[end..]))
 }
 
 /// Returns the proof of a period at the beginning of `text`, and the text after it.
 fn split_period(text: &str) -> Result<(Option<Vec<u8>>, &str)> {
-    let Some(rest) = text.strip_prefix(PERIOD_OPENING) else { return Ok((None, text)) };
+    let Some(rest) = text.strip_prefix(PERIOD_OPENING_TAG) else { return Ok((None, text)) };
     let (line, after) = rest.split_once('\n').unwrap_or_default();
     let period = STANDARD.decode(line).ok().filter(|bytes| is_period(bytes));
-    Ok((Some(period.ok_or_else(|| tampered("the proof of its period is malformed"))?), after))
+    Ok((Some(period.ok_or_else(|| tampered_error("the proof of its period is malformed"))?), after))
 }
 
-fn parse_block(block: &str, period: Option<Vec<u8>>, page_hash: String) -> Result<EvidenceFile> {
+fn parse_block(
+    block: &str,
+    period_proof: Option<Vec<u8>>,
+    page_hash: String,
+) -> Result<EvidenceFile> {
     // All versions end with the checksum, so that damage is never reported as a newer version.
-    let covered = &block[..block.rfind("\nsha256 ").map_or(0, |at| at + 1)];
-    if block[covered.len()..] != checksum_line(covered) {
-        return Err(tampered("its data does not match the checksum"));
+    let checksummed_text = &block[..block.rfind("\nsha256 ").map_or(0, |at| at + 1)];
+    if block[checksummed_text.len()..] != checksum_line(checksummed_text) {
+        return Err(tampered_error("its data does not match the checksum"));
     }
-    let mut lines = covered.split_terminator('\n').peekable();
-    let (allows_answer, since) = match lines.next() {
-        Some(VERSION_LINE) => (false, None),
-        Some(EMPTY_PERIOD_VERSION_LINE) if period.is_some() => (false, None),
+    let mut lines = checksummed_text.split_terminator('\n').peekable();
+    let (allows_answer, consistency_proof) = match lines.next() {
+        Some(BASIC_VERSION_LINE) => (false, None),
+        Some(EMPTY_PERIOD_VERSION_LINE) if period_proof.is_some() => (false, None),
         Some(ANSWER_VERSION_LINE) => (true, None),
-        Some(SINCE_VERSION_LINE) => {
-            (true, Some(parse_since_line(lines.next().unwrap_or_default())?))
+        Some(CONSISTENCY_PROOF_VERSION_LINE) => {
+            (true, Some(parse_consistency_proof_line(lines.next().unwrap_or_default())?))
         }
         Some(line) if line.starts_with("blockdb/evidence@") => {
             let detail =
                 "the evidence file has a newer format; check it with a newer version of BlockDB";
             return Err(Error::new(Code::Unsupported, detail));
         }
-        _ => return Err(tampered(&format!("its data does not begin with {VERSION_LINE}"))),
+        _ => {
+            return Err(tampered_error(&format!(
+                "its data does not begin with {BASIC_VERSION_LINE}"
+            )));
+        }
     };
     let remarks =
         serde_json::from_slice(&decode_line("remarks", lines.next().unwrap_or_default())?)
-            .map_err(|error| tampered(&format!("its remarks are invalid: {error}")))?;
+            .map_err(|error| tampered_error(&format!("its remarks are invalid: {error}")))?;
     let answer = lines.next_if(|line| allows_answer && line.starts_with("answer "));
     let answer = answer.map(|line| decode_line("answer", line)).transpose()?;
-    if answer.is_some() && period.is_some() {
-        return Err(tampered("it has both a completeness proof and the proof of a period"));
+    if answer.is_some() && period_proof.is_some() {
+        return Err(tampered_error("it has both a completeness proof and the proof of a period"));
     }
-    let answer = answer.or(period);
+    let answer = answer.or(period_proof);
     match lines.clone().count() {
-        0 if answer.is_none() => return Err(tampered("it contains no record")),
+        0 if answer.is_none() => return Err(tampered_error("it contains no record")),
         0..=RECORDS_MAX => {}
         count => {
             let actual = count as u64;
@@ -167,16 +179,16 @@ fn parse_block(block: &str, period: Option<Vec<u8>>, page_hash: String) -> Resul
         }
     }
     let receipts = lines.map(|line| decode_line("receipt", line)).collect::<Result<_>>()?;
-    Ok(EvidenceFile { remarks, since, answer, receipts, page_hash })
+    Ok(EvidenceFile { remarks, consistency_proof, answer, receipts, page_hash })
 }
 
-fn parse_since_line(line: &str) -> Result<ConsistencyProof> {
+fn parse_consistency_proof_line(line: &str) -> Result<ConsistencyProof> {
     let bytes = decode_line("since", line)?;
     match bytes.split_first_chunk().map(|(size, path)| (size, path.as_chunks())) {
         Some((size, (path, []))) => {
             Ok(ConsistencyProof { held_size: u64::from_be_bytes(*size), path: path.to_vec() })
         }
-        _ => Err(tampered("its line `since` is not a size with hashes")),
+        _ => Err(tampered_error("its line `since` is not a size with hashes")),
     }
 }
 
@@ -184,12 +196,12 @@ fn parse_since_line(line: &str) -> Result<ConsistencyProof> {
 fn decode_line(name: &str, line: &str) -> Result<Vec<u8>> {
     let text = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
     let value = text.and_then(|text| STANDARD.decode(text).ok());
-    value.ok_or_else(|| tampered(&format!("a line of its data is not `{name}` with base64")))
+    value.ok_or_else(|| tampered_error(&format!("a line of its data is not `{name}` with base64")))
 }
 
-fn tampered(what: &str) -> Error {
+fn tampered_error(detail: &str) -> Error {
     Error::new(
         Code::IntegrityViolation,
-        format!("the evidence file was changed or damaged: {what}"),
+        format!("the evidence file was changed or damaged: {detail}"),
     )
 }

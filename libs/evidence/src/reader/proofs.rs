@@ -1,13 +1,14 @@
-//! Checks the receipts of an evidence file, each alone and all together.
+//! Checks the receipts of an evidence file, each alone and all together. An *answer* is a completeness proof.
 //!
-//! Valid receipts could come from two histories of a log. So each receipt must have the anchor as its checkpoint, or a
-//! consistency proof to it. No record is later than the anchor's own, and therefore the anchor contains all of them.
+//! Valid receipts could come from two histories of a log. So each receipt must have the anchor (the
+//! checkpoint of the last record) as its checkpoint, or a consistency proof to it. No record is later than
+//! the anchor's own, and therefore the anchor contains all of them.
 
 use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
-use super::completeness::{Completeness, check_absence, invalid_completeness};
+use super::completeness::{Completeness, check_proof_of_no_matches, invalid_completeness_error};
 use crate::error::{Code, Error, Result};
 use crate::proof::{
     CheckOptions, Checkpoint, Receipt, TlogProof, VerifiedCheckpoint, VerifierKey, VerifierKeys,
@@ -17,7 +18,7 @@ use crate::text::hex;
 
 /// The facts that the receipts of a file have proven.
 #[derive(Clone, Debug)]
-pub struct Findings<T> {
+pub struct ReceiptFindings<T> {
     /// The result for each receipt, in the order of the file.
     pub records: Vec<T>,
     /// The signed checkpoint that contains all records. In a file without records, it is that of the answer.
@@ -39,11 +40,11 @@ pub fn check_proofs<T>(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
     check_one: impl Fn(&[u8], CheckOptions<'_>) -> Result<T>,
-) -> Result<Findings<T>> {
+) -> Result<ReceiptFindings<T>> {
     if let (Some(answer), []) = (answer, receipts) {
         return check_empty_result(answer, keys, options);
     }
-    let in_record = |index: usize| {
+    let add_record_context = |index: usize| {
         move |error: Error| {
             let number = index + 1;
             let count = receipts.len();
@@ -52,15 +53,22 @@ pub fn check_proofs<T>(
     };
     let mut proofs = Vec::with_capacity(receipts.len());
     for (index, bytes) in receipts.iter().enumerate() {
-        let receipt = Receipt::decode(bytes).map_err(in_record(index))?;
+        let receipt = Receipt::decode(bytes).map_err(add_record_context(index))?;
+        // `opening` is the salt and the body of the record.
         if answer.is_some() && receipt.opening.is_none() {
-            return Err(invalid_completeness(&format!("record {} lacks its document", index + 1)));
+            return Err(invalid_completeness_error(&format!(
+                "record {} lacks its document",
+                index + 1
+            )));
         }
-        proofs.push((TlogProof::parse(&receipt.proof).map_err(in_record(index))?, receipt.since));
+        proofs.push((
+            TlogProof::parse(&receipt.proof).map_err(add_record_context(index))?,
+            receipt.since,
+        ));
     }
-    let last = proofs.iter().map(|(proof, _)| proof).max_by_key(|proof| proof.index);
-    let last = last.ok_or_else(|| violation("there is no record".to_owned()))?;
-    let anchor = VerifiedCheckpoint::verify(&last.checkpoint, keys)?;
+    let last_proof = proofs.iter().map(|(proof, _)| proof).max_by_key(|proof| proof.index);
+    let last_proof = last_proof.ok_or_else(|| integrity_error("there is no record".to_owned()))?;
+    let anchor = VerifiedCheckpoint::verify(&last_proof.checkpoint, keys)?;
 
     let mut records = Vec::new();
     let mut seen_seqs = BTreeSet::new();
@@ -68,23 +76,24 @@ pub fn check_proofs<T>(
     let mut verified = anchor.clone();
     for (index, (bytes, (proof, consistency_proof))) in receipts.iter().zip(&proofs).enumerate() {
         if verified.note() != proof.checkpoint {
-            verified =
-                VerifiedCheckpoint::verify(&proof.checkpoint, keys).map_err(in_record(index))?;
+            verified = VerifiedCheckpoint::verify(&proof.checkpoint, keys)
+                .map_err(add_record_context(index))?;
         }
         compare(anchor.checkpoint(), verified.checkpoint(), consistency_proof.as_ref()).map_err(
             |error| {
                 let detail = "it is not shown to be of the same history as the other records";
-                in_record(index)(violation(format!("{detail}: {}", error.detail())))
+                add_record_context(index)(integrity_error(format!("{detail}: {}", error.detail())))
             },
         )?;
         if !seen_seqs.insert(proof.index) {
-            return Err(in_record(index)(violation(format!(
+            return Err(add_record_context(index)(integrity_error(format!(
                 "leaf {} is in the file twice",
                 proof.index
             ))));
         }
+        // With `known`, the signatures of this checkpoint are not verified again.
         match check_one(bytes, CheckOptions { known: Some(&verified), ..options })
-            .map_err(in_record(index))
+            .map_err(add_record_context(index))
         {
             Ok(record) => records.push(record),
             // A missing witness must not hide an invalid record after this one.
@@ -104,17 +113,17 @@ pub fn check_proofs<T>(
         return Err(error);
     }
     let fingerprints = fingerprints_of_signers(&anchor, keys);
-    Ok(Findings { records, anchor: anchor.checkpoint().clone(), fingerprints, completeness })
+    Ok(ReceiptFindings { records, anchor: anchor.checkpoint().clone(), fingerprints, completeness })
 }
 
 fn check_empty_result<T>(
     answer: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
-) -> Result<Findings<T>> {
-    let (completeness, note) = check_absence(answer, keys, options)?;
+) -> Result<ReceiptFindings<T>> {
+    let (completeness, note) = check_proof_of_no_matches(answer, keys, options)?;
     let signed = VerifiedCheckpoint::verify(&note, keys)?;
-    Ok(Findings {
+    Ok(ReceiptFindings {
         records: Vec::new(),
         anchor: signed.checkpoint().clone(),
         fingerprints: fingerprints_of_signers(&signed, keys),
@@ -124,8 +133,12 @@ fn check_empty_result<T>(
 
 /// The fingerprints of those `keys` that have signed a checkpoint.
 pub fn fingerprints_of_signers(signed: &VerifiedCheckpoint, keys: &VerifierKeys) -> Vec<String> {
-    let logs = keys.logs(&signed.checkpoint().origin);
-    logs.iter().filter(|key| signed.log_key_ids().contains(&key.id())).map(fingerprint).collect()
+    let log_keys = keys.logs(&signed.checkpoint().origin);
+    log_keys
+        .iter()
+        .filter(|key| signed.log_key_ids().contains(&key.id()))
+        .map(fingerprint)
+        .collect()
 }
 
 /// SHA-256 of the public key, in groups of four hexadecimal digits. The id in a key's line is too short for this purpose:
@@ -135,6 +148,6 @@ pub fn fingerprint(key: &VerifierKey) -> String {
     hash.chunks(2).map(hex).collect::<Vec<_>>().join(" ")
 }
 
-fn violation(detail: String) -> Error {
+fn integrity_error(detail: String) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }

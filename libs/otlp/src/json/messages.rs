@@ -1,7 +1,7 @@
 //! The messages of an export request: the names of their fields in JSON, with their numbers and types in Protobuf.
 
 use self::ProtoType::{
-    Base64, Bool, Double, Enum, Fixed32, Fixed64, Hex, Int, List, One, Text, Uint32,
+    Base64, Bool, Double, Enum, Fixed32, Fixed64, Hex, Int, Message, RepeatedMessage, Text, Uint32,
 };
 use crate::schema;
 
@@ -21,8 +21,8 @@ pub enum ProtoType {
     Base64,
     /// An enumeration, with the function that finds the number of a name.
     Enum(fn(&str) -> Option<i32>),
-    One(MessageType),
-    List(MessageType),
+    Message(MessageType),
+    RepeatedMessage(MessageType),
 }
 
 /// A type of message.
@@ -50,28 +50,30 @@ pub enum MessageType {
 /// The name, number and type of a field.
 pub type ProtoField = (&'static str, u32, ProtoType);
 
-const ATTRIBUTES: ProtoType = List(MessageType::KeyValue);
+const ATTRIBUTES: ProtoType = RepeatedMessage(MessageType::KeyValue);
 
 impl MessageType {
     /// The fields that are stored.
     pub fn fields(self) -> &'static [ProtoField] {
         match self {
-            MessageType::LogsRequest => &[("resourceLogs", 1, List(MessageType::ResourceLogs))],
+            MessageType::LogsRequest => {
+                &[("resourceLogs", 1, RepeatedMessage(MessageType::ResourceLogs))]
+            }
             MessageType::ResourceLogs => &[
-                ("resource", 1, One(MessageType::Resource)),
-                ("scopeLogs", 2, List(MessageType::ScopeLogs)),
+                ("resource", 1, Message(MessageType::Resource)),
+                ("scopeLogs", 2, RepeatedMessage(MessageType::ScopeLogs)),
                 ("schemaUrl", 3, Text),
             ],
             MessageType::ScopeLogs => &[
-                ("scope", 1, One(MessageType::Scope)),
-                ("logRecords", 2, List(MessageType::LogRecord)),
+                ("scope", 1, Message(MessageType::Scope)),
+                ("logRecords", 2, RepeatedMessage(MessageType::LogRecord)),
                 ("schemaUrl", 3, Text),
             ],
             MessageType::LogRecord => &[
                 ("timeUnixNano", 1, Fixed64),
-                ("severityNumber", 2, Enum(schema::severity_number)),
+                ("severityNumber", 2, Enum(schema::parse_severity_number)),
                 ("severityText", 3, Text),
-                ("body", 5, One(MessageType::AnyValue)),
+                ("body", 5, Message(MessageType::AnyValue)),
                 ("attributes", 6, ATTRIBUTES),
                 ("droppedAttributesCount", 7, Uint32),
                 ("flags", 8, Fixed32),
@@ -80,15 +82,17 @@ impl MessageType {
                 ("observedTimeUnixNano", 11, Fixed64),
                 ("eventName", 12, Text),
             ],
-            MessageType::TracesRequest => &[("resourceSpans", 1, List(MessageType::ResourceSpans))],
+            MessageType::TracesRequest => {
+                &[("resourceSpans", 1, RepeatedMessage(MessageType::ResourceSpans))]
+            }
             MessageType::ResourceSpans => &[
-                ("resource", 1, One(MessageType::Resource)),
-                ("scopeSpans", 2, List(MessageType::ScopeSpans)),
+                ("resource", 1, Message(MessageType::Resource)),
+                ("scopeSpans", 2, RepeatedMessage(MessageType::ScopeSpans)),
                 ("schemaUrl", 3, Text),
             ],
             MessageType::ScopeSpans => &[
-                ("scope", 1, One(MessageType::Scope)),
-                ("spans", 2, List(MessageType::Span)),
+                ("scope", 1, Message(MessageType::Scope)),
+                ("spans", 2, RepeatedMessage(MessageType::Span)),
                 ("schemaUrl", 3, Text),
             ],
             MessageType::Span => &[
@@ -97,16 +101,16 @@ impl MessageType {
                 ("traceState", 3, Text),
                 ("parentSpanId", 4, Hex),
                 ("name", 5, Text),
-                ("kind", 6, Enum(schema::span_kind)),
+                ("kind", 6, Enum(schema::parse_span_kind)),
                 ("startTimeUnixNano", 7, Fixed64),
                 ("endTimeUnixNano", 8, Fixed64),
                 ("attributes", 9, ATTRIBUTES),
                 ("droppedAttributesCount", 10, Uint32),
-                ("events", 11, List(MessageType::Event)),
+                ("events", 11, RepeatedMessage(MessageType::Event)),
                 ("droppedEventsCount", 12, Uint32),
-                ("links", 13, List(MessageType::Link)),
+                ("links", 13, RepeatedMessage(MessageType::Link)),
                 ("droppedLinksCount", 14, Uint32),
-                ("status", 15, One(MessageType::Status)),
+                ("status", 15, Message(MessageType::Status)),
                 ("flags", 16, Fixed32),
             ],
             MessageType::Event => &[
@@ -123,7 +127,9 @@ impl MessageType {
                 ("droppedAttributesCount", 5, Uint32),
                 ("flags", 6, Fixed32),
             ],
-            MessageType::Status => &[("message", 2, Text), ("code", 3, Enum(schema::status_code))],
+            MessageType::Status => {
+                &[("message", 2, Text), ("code", 3, Enum(schema::parse_status_code))]
+            }
             MessageType::Resource => {
                 &[("attributes", 1, ATTRIBUTES), ("droppedAttributesCount", 2, Uint32)]
             }
@@ -133,17 +139,19 @@ impl MessageType {
                 ("attributes", 3, ATTRIBUTES),
                 ("droppedAttributesCount", 4, Uint32),
             ],
-            MessageType::KeyValue => &[("key", 1, Text), ("value", 2, One(MessageType::AnyValue))],
+            MessageType::KeyValue => {
+                &[("key", 1, Text), ("value", 2, Message(MessageType::AnyValue))]
+            }
             MessageType::AnyValue => &[
                 ("stringValue", 1, Text),
                 ("boolValue", 2, Bool),
                 ("intValue", 3, Int),
                 ("doubleValue", 4, Double),
-                ("arrayValue", 5, One(MessageType::Array)),
-                ("kvlistValue", 6, One(MessageType::Map)),
+                ("arrayValue", 5, Message(MessageType::Array)),
+                ("kvlistValue", 6, Message(MessageType::Map)),
                 ("bytesValue", 7, Base64),
             ],
-            MessageType::Array => &[("values", 1, List(MessageType::AnyValue))],
+            MessageType::Array => &[("values", 1, RepeatedMessage(MessageType::AnyValue))],
             MessageType::Map => &[("values", 1, ATTRIBUTES)],
         }
     }

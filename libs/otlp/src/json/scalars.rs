@@ -12,58 +12,70 @@ use serde::de::{Deserializer, Visitor};
 
 use super::messages::ProtoType;
 
-const PADDING: GeneralPurposeConfig =
+const OPTIONAL_PADDING_CONFIG: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 /// The JSON form of Protobuf allows both alphabets.
-const BASE64: [GeneralPurpose; 2] =
-    [GeneralPurpose::new(&STANDARD, PADDING), GeneralPurpose::new(&URL_SAFE, PADDING)];
+const BASE64_DECODERS: [GeneralPurpose; 2] = [
+    GeneralPurpose::new(&STANDARD, OPTIONAL_PADDING_CONFIG),
+    GeneralPurpose::new(&URL_SAFE, OPTIONAL_PADDING_CONFIG),
+];
 
-/// Appends the field `number` with the JSON value `json`. Returns `None` and appends nothing if it is not of this
+/// Appends the field `field_number` with the JSON value `json`. Returns `None` and appends nothing if it is not of this
 /// `kind`.
-pub fn put_scalar(out: &mut Vec<u8>, number: u32, kind: ProtoType, json: &str) -> Option<()> {
+pub fn put_scalar(out: &mut Vec<u8>, field_number: u32, kind: ProtoType, json: &str) -> Option<()> {
     let content = unquote(json);
     // Numbers can be written as text.
     let text = || str::from_utf8(&content).ok();
     match kind {
-        ProtoType::Text => put_bytes(out, number, &content),
-        ProtoType::Hex => put_bytes(out, number, &unhex(text()?)?),
+        ProtoType::Text => put_bytes(out, field_number, &content),
+        ProtoType::Hex => put_bytes(out, field_number, &unhex(text()?)?),
         ProtoType::Base64 => {
-            put_bytes(out, number, &BASE64.iter().find_map(|form| form.decode(&content).ok())?);
+            put_bytes(
+                out,
+                field_number,
+                &BASE64_DECODERS.iter().find_map(|decoder| decoder.decode(&content).ok())?,
+            );
         }
-        ProtoType::Bool => put_varint(out, number, text()?.parse::<bool>().ok()?.into()),
-        ProtoType::Int => put_varint(out, number, parse_integer::<i64>(text()?)? as u64),
-        ProtoType::Uint32 => put_varint(out, number, parse_integer::<u32>(text()?)?.into()),
+        ProtoType::Bool => put_varint(out, field_number, text()?.parse::<bool>().ok()?.into()),
+        ProtoType::Int => put_varint(out, field_number, parse_integer::<i64>(text()?)? as u64),
+        ProtoType::Uint32 => put_varint(out, field_number, parse_integer::<u32>(text()?)?.into()),
         ProtoType::Enum(number_by_name) => {
             let text = text()?;
             put_varint(
                 out,
-                number,
+                field_number,
                 parse_integer::<i32>(text).or_else(|| number_by_name(text))? as u64,
             );
         }
-        ProtoType::Fixed32 => put_fixed(out, number, &parse_integer::<u32>(text()?)?.to_le_bytes()),
-        ProtoType::Fixed64 => put_fixed(out, number, &parse_integer::<u64>(text()?)?.to_le_bytes()),
-        ProtoType::Double => put_fixed(out, number, &text()?.parse::<f64>().ok()?.to_le_bytes()),
-        ProtoType::One(_) | ProtoType::List(_) => return None,
+        ProtoType::Fixed32 => {
+            put_fixed(out, field_number, &parse_integer::<u32>(text()?)?.to_le_bytes())
+        }
+        ProtoType::Fixed64 => {
+            put_fixed(out, field_number, &parse_integer::<u64>(text()?)?.to_le_bytes())
+        }
+        ProtoType::Double => {
+            put_fixed(out, field_number, &text()?.parse::<f64>().ok()?.to_le_bytes())
+        }
+        ProtoType::Message(_) | ProtoType::RepeatedMessage(_) => return None,
     }
     Some(())
 }
 
 /// Appends a field with a text, bytes or a message.
-pub fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    encode_key(number, WireType::LengthDelimited, out);
+pub fn put_bytes(out: &mut Vec<u8>, field_number: u32, bytes: &[u8]) {
+    encode_key(field_number, WireType::LengthDelimited, out);
     encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-fn put_varint(out: &mut Vec<u8>, number: u32, value: u64) {
-    encode_key(number, WireType::Varint, out);
+fn put_varint(out: &mut Vec<u8>, field_number: u32, value: u64) {
+    encode_key(field_number, WireType::Varint, out);
     encode_varint(value, out);
 }
 
-fn put_fixed(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+fn put_fixed(out: &mut Vec<u8>, field_number: u32, bytes: &[u8]) {
     let wire_type = if bytes.len() == 4 { WireType::ThirtyTwoBit } else { WireType::SixtyFourBit };
-    encode_key(number, wire_type, out);
+    encode_key(field_number, wire_type, out);
     out.extend_from_slice(bytes);
 }
 

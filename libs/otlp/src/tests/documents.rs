@@ -11,24 +11,30 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Sta
 use super::*;
 use crate::limits::DEPTH_MAX;
 
-fn log_document(resource: Vec<KeyValue>, record: LogRecord) -> Document {
-    only_document(Signal::Logs, Encoding::Protobuf, &logs_request(resource, vec![record]))
+fn log_document(resource_attributes: Vec<KeyValue>, record: LogRecord) -> Document {
+    parse_single_document(
+        Signal::Logs,
+        Encoding::Protobuf,
+        &logs_request(resource_attributes, vec![record]),
+    )
 }
 
 fn json_log_document(record: &str) -> Document {
-    only_document(Signal::Logs, Encoding::Json, &json_logs_request(record))
+    parse_single_document(Signal::Logs, Encoding::Json, &json_logs_request(record))
 }
 
-fn parsed(json: &str) -> Document {
+fn parse_document(json: &str) -> Document {
     Document::from_json(json).unwrap()
 }
 
 #[test]
 fn a_log_record_has_the_same_document_in_both_encodings() {
-    let list = any(ArrayValue(common::ArrayValue {
-        values: vec![any(BoolValue(true)), AnyValue::default()],
+    let list = wrap_any_value(ArrayValue(common::ArrayValue {
+        values: vec![wrap_any_value(BoolValue(true)), AnyValue::default()],
     }));
-    let map = any(KvlistValue(KeyValueList { values: vec![pair("x", any(DoubleValue(1.5)))] }));
+    let map = wrap_any_value(KvlistValue(KeyValueList {
+        values: vec![key_value("x", wrap_any_value(DoubleValue(1.5)))],
+    }));
     let record = LogRecord {
         time_unix_nano: 1_700_000_000_123_456_789,
         observed_time_unix_nano: 1_700_000_001_000_000_001,
@@ -36,9 +42,9 @@ fn a_log_record_has_the_same_document_in_both_encodings() {
         severity_text: "Warning".to_owned(),
         body: Some(map),
         attributes: vec![
-            pair("n", any(IntValue(i64::MIN))),
-            pair("b", any(BytesValue(vec![251, 255]))),
-            pair("l", list),
+            key_value("n", wrap_any_value(IntValue(i64::MIN))),
+            key_value("b", wrap_any_value(BytesValue(vec![251, 255]))),
+            key_value("l", list),
         ],
         dropped_attributes_count: 2,
         flags: 1,
@@ -52,7 +58,7 @@ fn a_log_record_has_the_same_document_in_both_encodings() {
         "traceId": "ABABABABABABABABabababababababab", "spanId": "cdcdcdcdcdcdcdcd", "attributes": [
         {"key": "n", "value": {"intValue": "-9223372036854775808"}}, {"key": "b", "value": {"bytesValue": "-_8"}},
         {"key": "l", "value": {"arrayValue": {"values": [{"boolValue": true}, {}]}}}]}"#;
-    let expected = parsed(
+    let expected = parse_document(
         r#"{"time": {"$timestamp": "2023-11-14T22:13:20.123456Z"}, "time_unix_nano": 1700000000123456789,
         "observed_time_unix_nano": 1700000001000000001, "severity": "Warning", "severity_number": 14, "body": {"x": 1.5},
         "n": -9223372036854775808, "b": {"$binary": "+/8="}, "l": [true, null], "otel.dropped_attributes_count": 2, "flags": 1,
@@ -64,18 +70,18 @@ fn a_log_record_has_the_same_document_in_both_encodings() {
 
 #[test]
 fn a_span_has_the_same_document_in_both_encodings() {
-    let one = |key: &str| vec![pair(key, text("v"))];
+    let one_attribute = |key: &str| vec![key_value(key, string_value("v"))];
     let event = span::Event {
         time_unix_nano: 1500,
         name: "retry".to_owned(),
-        attributes: one("e"),
+        attributes: one_attribute("e"),
         dropped_attributes_count: 4,
     };
     let link = span::Link {
         trace_id: vec![4; 16],
         span_id: vec![5; 8],
         trace_state: "c=d".to_owned(),
-        attributes: one("l"),
+        attributes: one_attribute("l"),
         dropped_attributes_count: 5,
         flags: 1,
     };
@@ -89,7 +95,7 @@ fn a_span_has_the_same_document_in_both_encodings() {
         kind: span::SpanKind::Client.into(),
         start_time_unix_nano: 1001,
         end_time_unix_nano: 3000,
-        attributes: one("gen_ai.tool.name"),
+        attributes: one_attribute("gen_ai.tool.name"),
         dropped_attributes_count: 1,
         events: vec![event],
         dropped_events_count: 2,
@@ -100,12 +106,12 @@ fn a_span_has_the_same_document_in_both_encodings() {
     let scope = InstrumentationScope {
         name: "lib".to_owned(),
         version: "1".to_owned(),
-        attributes: one("s"),
+        attributes: one_attribute("s"),
         dropped_attributes_count: 6,
     };
     let resource_group = ResourceSpans {
         resource: Some(Resource {
-            attributes: one("service.name"),
+            attributes: one_attribute("service.name"),
             dropped_attributes_count: 7,
             ..Resource::default()
         }),
@@ -128,7 +134,7 @@ fn a_span_has_the_same_document_in_both_encodings() {
         "scope": {"name": "lib", "version": "1", "attributes": [{"key": "s", V}], "droppedAttributesCount": 6}}],
         "resource": {"attributes": [{"key": "service.name", V}], "droppedAttributesCount": 7}, "schemaUrl": "ru"}]}"#;
     let json = json.replace("V}", r#""value": {"stringValue": "v"}}"#);
-    let expected = parsed(
+    let expected = parse_document(
         r#"{"trace_id": "01010101010101010101010101010101", "span_id": "0202020202020202", "trace_state": "a=b",
         "parent_span_id": "0303030303030303", "flags": 257, "name": "call", "kind": "client", "status": "error",
         "status_message": "no", "time": {"$timestamp": "1970-01-01T00:00:00.000001Z"}, "start_time_unix_nano": 1001,
@@ -140,32 +146,36 @@ fn a_span_has_the_same_document_in_both_encodings() {
         "otel.scope.name": "lib", "otel.scope.version": "1", "otel.scope.schema_url": "su", "otel.resource.schema_url": "ru",
         "otel.scope.dropped_attributes_count": 6, "otel.resource.dropped_attributes_count": 7}"#,
     );
-    assert_eq!(only_document(Signal::Traces, Encoding::Protobuf, &request), expected);
-    assert_eq!(only_document(Signal::Traces, Encoding::Json, json.as_bytes()), expected);
+    assert_eq!(parse_single_document(Signal::Traces, Encoding::Protobuf, &request), expected);
+    assert_eq!(parse_single_document(Signal::Traces, Encoding::Json, json.as_bytes()), expected);
 }
 
 #[test]
 fn attributes_whose_names_are_taken_keep_their_values() {
     let names = ["a", "a", "a", "trace_id", "$binary", "$gt", "", "host.name", "otel.duplicates"];
-    let attributes = (0..).zip(names).map(|(n, name)| pair(name, any(IntValue(n)))).collect();
-    let found = log_document(
-        vec![pair("host.name", text("h"))],
+    let attributes =
+        (0..).zip(names).map(|(n, name)| key_value(name, wrap_any_value(IntValue(n)))).collect();
+    let actual = log_document(
+        vec![key_value("host.name", string_value("h"))],
         LogRecord { attributes, ..LogRecord::default() },
     );
     let expected = r#"{"a": 0, "attributes.a": 1, "otel.duplicates": [{"key": "attributes.a", "value": 2}], "$gt": 5, "": 6,
         "attributes.trace_id": 3, "attributes.$binary": 4, "host.name": 7, "resource.host.name": "h",
         "attributes.otel.duplicates": 8}"#;
-    assert_eq!(found, parsed(expected));
+    assert_eq!(actual, parse_document(expected));
 }
 
 #[test]
 fn values_that_no_document_can_contain_get_another_form() {
-    let map = |values| any(KvlistValue(KeyValueList { values }));
+    let map = |values| wrap_any_value(KvlistValue(KeyValueList { values }));
     let attributes = vec![
-        pair("nan", any(DoubleValue(f64::NAN))),
-        pair("low", any(DoubleValue(f64::NEG_INFINITY))),
-        pair("mark", map(vec![pair("$timestamp", text("x"))])),
-        pair("twice", map(vec![pair("k", text("x")), pair("k", text("y"))])),
+        key_value("nan", wrap_any_value(DoubleValue(f64::NAN))),
+        key_value("low", wrap_any_value(DoubleValue(f64::NEG_INFINITY))),
+        key_value("mark", map(vec![key_value("$timestamp", string_value("x"))])),
+        key_value(
+            "twice",
+            map(vec![key_value("k", string_value("x")), key_value("k", string_value("y"))]),
+        ),
     ];
     let record = LogRecord {
         attributes,
@@ -173,15 +183,18 @@ fn values_that_no_document_can_contain_get_another_form() {
         trace_id: vec![1, 2],
         span_id: vec![0; 8],
         severity_number: 17,
-        ..line("caf?")
+        ..log_record("caf?")
     };
     let mut request = logs_request(Vec::new(), vec![record]);
-    let at = request.windows(4).position(|four| four == b"caf?").unwrap();
-    request[at + 3] = 0xe9;
+    let offset = request.windows(4).position(|window| window == b"caf?").unwrap();
+    request[offset + 3] = 0xe9;
     let expected = r#"{"nan": "NaN", "low": "-Infinity", "mark": [{"key": "$timestamp", "value": "x"}], "body": "caf\\xe9",
         "twice": [{"key": "k", "value": "x"}, {"key": "k", "value": "y"}], "otel.invalid.trace_id": "0102", "severity": "ERROR",
         "severity_number": 17, "time_unix_nano": "18446744073709551615", "time": {"$timestamp": "2554-07-21T23:34:33.709551Z"}}"#;
-    assert_eq!(only_document(Signal::Logs, Encoding::Protobuf, &request), parsed(expected));
+    assert_eq!(
+        parse_single_document(Signal::Logs, Encoding::Protobuf, &request),
+        parse_document(expected)
+    );
 }
 
 #[test]
@@ -191,7 +204,7 @@ fn malformed_values_in_json_are_kept_and_reported() {
         {"key": "nan", "value": {"doubleValue": "NaN"}}, {"key": "none", "value": null}]}"#;
     let expected = r#"{"otel.invalid.timeUnixNano": "-5", "otel.invalid.traceId": "q6ur+w==", "severity": "INFO",
         "severity_number": 9, "body": "cut \\xed\\xa0\\xbd", "big": "100000000000000000000", "nan": "NaN", "none": null}"#;
-    assert_eq!(json_log_document(record), parsed(expected));
+    assert_eq!(json_log_document(record), parse_document(expected));
     let warning =
         OtlpBatch::read(Signal::Logs, Encoding::Json, &json_logs_request(record)).unwrap().warning;
     assert!(warning.unwrap().contains("malformed timeUnixNano"));
@@ -199,17 +212,19 @@ fn malformed_values_in_json_are_kept_and_reported() {
 
 #[test]
 fn the_deep_part_of_a_value_is_stored_as_it_was_sent() {
-    let wrapped = |levels| {
-        let wrap = |inner, _| any(KvlistValue(KeyValueList { values: vec![pair("k", inner)] }));
-        (0..levels).fold(text("end"), wrap)
+    let nested_value = |levels| {
+        let wrap = |inner, _| {
+            wrap_any_value(KvlistValue(KeyValueList { values: vec![key_value("k", inner)] }))
+        };
+        (0..levels).fold(string_value("end"), wrap)
     };
     let path = format!("body{}", ".k".repeat(DEPTH_MAX));
-    let found = log_document(
+    let actual = log_document(
         Vec::new(),
-        LogRecord { body: Some(wrapped(DEPTH_MAX + 110)), ..LogRecord::default() },
+        LogRecord { body: Some(nested_value(DEPTH_MAX + 110)), ..LogRecord::default() },
     );
-    let rest = KeyValueList { values: vec![pair("k", wrapped(109))] };
-    assert_eq!(found.get(&path).unwrap(), Some(Value::Binary(rest.encode_to_vec())));
+    let rest = KeyValueList { values: vec![key_value("k", nested_value(109))] };
+    assert_eq!(actual.get(&path).unwrap(), Some(Value::Binary(rest.encode_to_vec())));
 
     // The attribute of an event is the deepest position in a request.
     let open = r#"{"kvlistValue":{"values":[{"key":"k","value":"#.repeat(10_000);
@@ -218,24 +233,28 @@ fn the_deep_part_of_a_value_is_stored_as_it_was_sent() {
         r#"{{"events": [{{"attributes": [{{"key": "body", "value": {open}{{"stringValue":"end"}}{close}}}]}}]}}"#
     );
     let request = format!(r#"{{"resourceSpans": [{{"scopeSpans": [{{"spans": [{span}]}}]}}]}}"#);
-    let found = only_document(Signal::Traces, Encoding::Json, request.as_bytes()).to_object();
-    let event = found.get("events").unwrap().as_array().unwrap()[0].as_object().unwrap();
+    let actual =
+        parse_single_document(Signal::Traces, Encoding::Json, request.as_bytes()).to_object();
+    let event = actual.get("events").unwrap().as_array().unwrap()[0].as_object().unwrap();
     let event = Document::from_value(event).unwrap();
     assert!(event.text(&path).unwrap().unwrap().contains(r#"{"stringValue":"end"}"#));
 }
 
 #[test]
 fn attributes_are_found_and_indexed_by_their_names() {
-    let (db, _dir) = open();
-    let call = |tool| LogRecord {
-        attributes: vec![pair("gen_ai.tool.name", text(tool)), pair("service", text("x"))],
-        ..line("")
+    let (db, _dir) = open_temp_db();
+    let tool_call_record = |tool| LogRecord {
+        attributes: vec![
+            key_value("gen_ai.tool.name", string_value(tool)),
+            key_value("service", string_value("x")),
+        ],
+        ..log_record("")
     };
     let request = logs_request(
-        vec![pair("service.name", text("agent"))],
-        ["search", "pay", "pay"].map(call).into(),
+        vec![key_value("service.name", string_value("agent"))],
+        ["search", "pay", "pay"].map(tool_call_record).into(),
     );
-    send(&db, Signal::Logs, Encoding::Protobuf, &request).unwrap();
+    ingest_request(&db, Signal::Logs, Encoding::Protobuf, &request).unwrap();
     let logs = db.collection("logs");
     let count = || {
         logs.find(doc! { "gen_ai.tool.name": "pay", "service.name": "agent" })

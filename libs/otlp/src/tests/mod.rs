@@ -17,20 +17,20 @@ use tempfile::TempDir;
 
 use crate::{Encoding, IngestOutcome, OtlpBatch, Signal};
 
-fn any(value: any_value::Value) -> AnyValue {
+fn wrap_any_value(value: any_value::Value) -> AnyValue {
     AnyValue { value: Some(value) }
 }
 
-fn text(text: &str) -> AnyValue {
-    any(any_value::Value::StringValue(text.to_owned()))
+fn string_value(text: &str) -> AnyValue {
+    wrap_any_value(any_value::Value::StringValue(text.to_owned()))
 }
 
-fn pair(key: &str, value: AnyValue) -> KeyValue {
+fn key_value(key: &str, value: AnyValue) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(value), ..KeyValue::default() }
 }
 
-fn line(body: &str) -> LogRecord {
-    LogRecord { body: Some(text(body)), ..LogRecord::default() }
+fn log_record(body: &str) -> LogRecord {
+    LogRecord { body: Some(string_value(body)), ..LogRecord::default() }
 }
 
 /// A request with the attributes of one resource, and its log records.
@@ -49,19 +49,24 @@ fn json_logs_request(records: &str) -> Vec<u8> {
         .into_bytes()
 }
 
-fn only_document(signal: Signal, encoding: Encoding, body: &[u8]) -> Document {
+fn parse_single_document(signal: Signal, encoding: Encoding, body: &[u8]) -> Document {
     let mut batch = OtlpBatch::read(signal, encoding, body).unwrap();
-    assert_eq!((batch.documents.len(), batch.rejected), (1, 0));
+    assert_eq!((batch.documents.len(), batch.rejected_count), (1, 0));
     batch.documents.remove(0).1
 }
 
-fn open() -> (Db, TempDir) {
+fn open_temp_db() -> (Db, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     (Db::open(dir.path().join("data")).unwrap(), dir)
 }
 
-fn send(db: &Db, signal: Signal, encoding: Encoding, body: &[u8]) -> Result<IngestOutcome> {
+fn ingest_request(
+    db: &Db,
+    signal: Signal,
+    encoding: Encoding,
+    body: &[u8],
+) -> Result<IngestOutcome> {
     let batch = OtlpBatch::read(signal, encoding, body)?;
-    crate::prepare(db, db.database(), signal.default_collection())?;
-    crate::store(&db.collection(signal.default_collection()), db.database(), batch)
+    crate::prepare_collection(db, db.database(), signal.default_collection())?;
+    crate::store_batch(&db.collection(signal.default_collection()), db.database(), batch)
 }

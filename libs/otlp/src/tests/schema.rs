@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use prost::Message;
 
-use crate::schema::{ExportResponse, severity_number, span_kind, status_code};
+use crate::schema::{ExportResponse, parse_severity_number, parse_span_kind, parse_status_code};
 
 #[test]
 fn a_response_with_every_field_set_has_the_bytes_of_the_generated_types() {
@@ -41,13 +41,13 @@ fn a_response_with_every_field_set_has_the_bytes_of_the_generated_types() {
 fn each_name_in_an_enumeration_has_the_number_of_the_generated_types() {
     for number in 0..256 {
         if let Ok(severity) = SeverityNumber::try_from(number) {
-            assert_eq!(severity_number(severity.as_str_name()), Some(number));
+            assert_eq!(parse_severity_number(severity.as_str_name()), Some(number));
         }
         if let Ok(kind) = SpanKind::try_from(number) {
-            assert_eq!(span_kind(kind.as_str_name()), Some(number));
+            assert_eq!(parse_span_kind(kind.as_str_name()), Some(number));
         }
         if let Ok(code) = StatusCode::try_from(number) {
-            assert_eq!(status_code(code.as_str_name()), Some(number));
+            assert_eq!(parse_status_code(code.as_str_name()), Some(number));
         }
     }
 }
@@ -56,7 +56,7 @@ fn each_name_in_an_enumeration_has_the_number_of_the_generated_types() {
 fn other_names_have_no_number() {
     for name in ["", "ERROR", "SEVERITY_NUMBER_INFO1", "SPAN_KIND_", "STATUS_CODE_ok"] {
         assert_eq!(
-            [severity_number(name), span_kind(name), status_code(name)],
+            [parse_severity_number(name), parse_span_kind(name), parse_status_code(name)],
             [None; 3],
             "{name}"
         );

@@ -12,7 +12,7 @@ pub(crate) struct Charset(&'static Encoding);
 
 impl Charset {
     /// `None` if PostgreSQL is left to convert its `server_encoding`.
-    pub fn named(name: &str) -> Option<Charset> {
+    pub fn from_name(name: &str) -> Option<Charset> {
         let label = match name {
             "LATIN3" | "ISO_8859_6" | "ISO_8859_7" | "ISO_8859_8" => name.replace('_', "-"),
             _ => format!("windows-{}", name.strip_prefix("WIN")?),

@@ -9,13 +9,13 @@ use postgres_protocol::message::frontend;
 
 use super::Address;
 use super::charset::Charset;
+use super::error_response::ErrorResponse;
 use super::login::log_in;
-use super::refusal::Refusal;
-use super::wire::{Wire, lost, unexpected};
+use super::wire::{MessageStream, connection_lost_error, unexpected_message_error};
 
 /// Settings of a session, with the first version of PostgreSQL that has them. They replace those
 /// of the server, the database and the role.
-const SETTINGS: &[(&str, u32)] = &[
+const SESSION_SETTINGS: &[(&str, u32)] = &[
     ("statement_timeout = 0", 0),
     ("lock_timeout = 0", 0),
     ("idle_in_transaction_session_timeout = 0", 90_600),
@@ -36,12 +36,12 @@ const SETTINGS: &[(&str, u32)] = &[
 ];
 
 /// The timeline of a primary in SQL, or 0 on a standby.
-pub(crate) const TIMELINE: &str = "CASE WHEN pg_is_in_recovery() THEN 0 \
+pub(crate) const TIMELINE_SQL: &str = "CASE WHEN pg_is_in_recovery() THEN 0 \
     ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 END";
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum ConnectionMode {
     /// SQL only.
     Sql,
     /// SQL and the commands of logical replication. The role needs the right `REPLICATION`.
@@ -51,16 +51,16 @@ pub enum Mode {
 /// A session with PostgreSQL. Its `search_path` is empty, so queries name the schema of a table.
 pub struct Connection {
     /// `None` after a failure that leaves the session in an unknown state.
-    wire: Option<Wire>,
-    version: u32,
-    sqlstate: Option<String>,
+    stream: Option<MessageStream>,
+    server_version: u32,
+    last_sqlstate: Option<String>,
     /// `None` if the session is in UTF-8.
     charset: Option<Charset>,
 }
 
 impl Connection {
     /// Connects and logs in. Of a list of servers, it takes the first one that is a primary.
-    pub fn connect(address: &Address, mode: Mode) -> Result<Connection> {
+    pub fn connect(address: &Address, mode: ConnectionMode) -> Result<Connection> {
         let mut failures = Vec::new();
         for server in address.servers() {
             match Connection::connect_to(&server, mode) {
@@ -71,25 +71,29 @@ impl Connection {
         Err(Error::new(Code::Unavailable, failures.join("; ")))
     }
 
-    fn connect_to(address: &Address, mode: Mode) -> Result<Connection> {
+    fn connect_to(address: &Address, mode: ConnectionMode) -> Result<Connection> {
         let wire = Some(log_in(address, mode)?);
-        let mut connection = Connection { wire, version: 0, sqlstate: None, charset: None };
-        connection.results(address.connect_timeout, |_| Ok(()))?;
-        let known = SETTINGS.iter().filter(|(_, since)| *since <= connection.version);
-        let settings: String = known.map(|(setting, _)| format!("SET {setting};")).collect();
-        connection.begin(&settings)?;
-        connection.results(address.connect_timeout, |_| Ok(()))?;
-        if address.wants_primary
+        let mut connection =
+            Connection { stream: wire, server_version: 0, last_sqlstate: None, charset: None };
+        connection.read_results(address.connect_timeout, |_| Ok(()))?;
+        let supported_settings = SESSION_SETTINGS
+            .iter()
+            .filter(|(_, min_version)| *min_version <= connection.server_version);
+        let settings: String =
+            supported_settings.map(|(setting, _)| format!("SET {setting};")).collect();
+        connection.send_query(&settings)?;
+        connection.read_results(address.connect_timeout, |_| Ok(()))?;
+        if address.requires_primary
             && !connection.query("SELECT WHERE pg_catalog.pg_is_in_recovery()")?.is_empty()
         {
             return Err(Error::new(Code::Unavailable, format!("{address} is a standby")));
         }
-        let is_former = |(system, timeline): (i64, u32)| {
+        let former_primary_query = |(system_identifier, timeline): (i64, u32)| {
             format!(
-                "SELECT FROM pg_control_system() WHERE system_identifier = '{system}' AND {TIMELINE} BETWEEN 1 AND {timeline} - 1"
+                "SELECT FROM pg_control_system() WHERE system_identifier = '{system_identifier}' AND {TIMELINE_SQL} BETWEEN 1 AND {timeline} - 1"
             )
         };
-        if let Some(query) = address.timeline_min.map(is_former)
+        if let Some(query) = address.system_id_and_min_timeline.map(former_primary_query)
             && !connection.query(&query)?.is_empty()
         {
             let detail = format!(
@@ -102,10 +106,10 @@ impl Connection {
     }
 
     /// Changes the session to the database's own encoding, if that is a [`Charset`]. Queries and their rows stay in UTF-8.
-    pub(crate) fn convert_here(&mut self) -> Result<()> {
+    pub(crate) fn enable_client_side_decoding(&mut self) -> Result<()> {
         let name = self.query("SHOW server_encoding")?.concat().pop().flatten().unwrap_or_default();
-        if let Some(charset) = Charset::named(&name) {
-            self.query(&format!("SET client_encoding = {}", super::literal(&name)))?;
+        if let Some(charset) = Charset::from_name(&name) {
+            self.query(&format!("SET client_encoding = {}", super::quote_literal(&name)))?;
             self.charset = Some(charset);
         }
         Ok(())
@@ -118,17 +122,19 @@ impl Connection {
 
     /// The server's version as in `server_version_num`: 150004 for 15.4.
     pub fn server_version(&self) -> u32 {
-        self.version
+        self.server_version
     }
 
     /// PostgreSQL's code for the error of the last query or stream, such as `42P01`.
     pub fn last_sqlstate(&self) -> Option<&str> {
-        self.sqlstate.as_deref()
+        self.last_sqlstate.as_deref()
     }
 
     /// Runs one or more statements, and returns the rows of all. `None` is NULL.
     pub fn query(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>> {
-        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| unexpected(b'D'));
+        let text = |bytes: &[u8]| {
+            String::from_utf8(bytes.to_vec()).map_err(|_| unexpected_message_error(b'D'))
+        };
         let mut rows = Vec::new();
         self.query_each(sql, |row| {
             rows.push(row.iter().map(|it| it.map(text).transpose()).collect::<Result<_>>()?);
@@ -137,64 +143,68 @@ impl Connection {
         Ok(rows)
     }
 
-    /// Calls `each` for every row as it arrives. If `each` fails, the connection is closed, because
+    /// Calls `on_row` for every row as it arrives. If `on_row` fails, the connection is closed, because
     /// the remaining rows can take hours. After an error of a statement, it stays open.
     pub fn query_each(
         &mut self,
         sql: &str,
-        mut each: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
+        mut on_row: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
     ) -> Result<()> {
-        self.begin(sql)?;
-        let Some(charset) = self.charset else { return self.results(None, each) };
-        self.results(None, |row| {
+        self.send_query(sql)?;
+        let Some(charset) = self.charset else { return self.read_results(None, on_row) };
+        self.read_results(None, |row| {
             let cells =
                 Vec::from_iter(row.iter().map(|cell| cell.map(|text| charset.decode(text))));
-            each(&Vec::from_iter(cells.iter().map(Option::as_deref)))
+            on_row(&Vec::from_iter(cells.iter().map(Option::as_deref)))
         })
     }
 
     /// Runs `START_REPLICATION`. Afterwards only [`Self::receive`] and [`Self::send`] can be used.
     pub fn start_copy_both(&mut self, command: &str) -> Result<()> {
-        self.begin(command)?;
-        match self.next(None)? {
+        self.send_query(command)?;
+        match self.next_message(None)? {
             Some((b'W', _)) => Ok(()),
             Some((b'E', body)) => {
-                let error = self.refused(&body);
-                if self.wire.is_some() {
-                    self.results(None, |_| Ok(()))?;
+                let error = self.handle_error_response(&body);
+                if self.stream.is_some() {
+                    self.read_results(None, |_| Ok(()))?;
                 }
                 Err(error)
             }
-            other => Err(self.close(unexpected(other.map_or(0, |(tag, _)| tag)))),
+            other => {
+                Err(self
+                    .close_with_error(unexpected_message_error(other.map_or(0, |(tag, _)| tag))))
+            }
         }
     }
 
     /// The next message of the stream, or `None` if the server sends nothing for `timeout`. With a
     /// timeout of zero, the call does not wait. An error closes the connection.
     pub fn receive(&mut self, timeout: Duration) -> Result<Option<Bytes>> {
-        let error = match self.next(Some(timeout))? {
+        let error = match self.next_message(Some(timeout))? {
             None => return Ok(None),
             Some((b'd', payload)) => return Ok(Some(payload)),
-            Some((b'E', body)) => self.refused(&body),
+            Some((b'E', body)) => self.handle_error_response(&body),
             Some((b'c' | b'C', _)) => {
                 Error::new(Code::Unavailable, "PostgreSQL has ended the stream to shut down")
             }
-            Some((tag, _)) => unexpected(tag),
+            Some((tag, _)) => unexpected_message_error(tag),
         };
-        Err(self.close(error))
+        Err(self.close_with_error(error))
     }
 
     /// Sends a message into the stream.
     pub fn send(&mut self, payload: &[u8]) -> Result<()> {
-        let sent =
-            self.wire()?.send(|out| frontend::CopyData::new(payload).map(|it| it.write(out)));
-        sent.map_err(|error| self.close(error))
+        let send_result = self
+            .open_stream()?
+            .send(|out| frontend::CopyData::new(payload).map(|it| it.write(out)));
+        send_result.map_err(|error| self.close_with_error(error))
     }
 
-    fn begin(&mut self, sql: &str) -> Result<()> {
-        self.sqlstate = None;
+    fn send_query(&mut self, sql: &str) -> Result<()> {
+        self.last_sqlstate = None;
         let encoded = self.charset.map(|it| it.encode(sql)).transpose()?;
-        let sent = self.wire()?.send(|out| {
+        let send_result = self.open_stream()?.send(|out| {
             let Some(text) = &encoded else { return frontend::query(sql, out) };
             // The library takes only UTF-8. The length includes itself and the zero byte.
             out.extend_from_slice(
@@ -202,44 +212,48 @@ impl Connection {
             );
             Ok(())
         });
-        sent.map_err(|error| self.close(error))
+        send_result.map_err(|error| self.close_with_error(error))
     }
 
     /// Reads messages until the server is ready for the next query.
-    fn results(
+    fn read_results(
         &mut self,
         timeout: Option<Duration>,
-        mut each: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
+        mut on_row: impl FnMut(&[Option<&[u8]>]) -> Result<()>,
     ) -> Result<()> {
         let mut outcome = Ok(());
-        while self.wire.is_some() {
-            let handled = match self.next(timeout)? {
-                Some((b'D', body)) => match columns(&body) {
-                    Some(row) => each(&row),
-                    None => Err(unexpected(b'D')),
+        while self.stream.is_some() {
+            let row_result = match self.next_message(timeout)? {
+                Some((b'D', body)) => match parse_data_row(&body) {
+                    Some(row) => on_row(&row),
+                    None => Err(unexpected_message_error(b'D')),
                 },
                 Some((b'E', body)) => {
-                    outcome = Err(self.refused(&body));
+                    outcome = Err(self.handle_error_response(&body));
                     Ok(())
                 }
                 Some((b'Z', _)) => break,
                 // Names of columns, the end of a statement, an empty one, and the key to cancel.
                 Some((b'T' | b'C' | b'I' | b'K', _)) => Ok(()),
-                Some((tag, _)) => Err(unexpected(tag)),
-                None => Err(lost(ErrorKind::TimedOut.into())),
+                Some((tag, _)) => Err(unexpected_message_error(tag)),
+                None => Err(connection_lost_error(ErrorKind::TimedOut.into())),
             };
-            handled.map_err(|error| self.close(error))?;
+            row_result.map_err(|error| self.close_with_error(error))?;
         }
         outcome
     }
 
     /// The next message, other than those that the server can send at any time.
-    fn next(&mut self, timeout: Option<Duration>) -> Result<Option<(u8, Bytes)>> {
+    fn next_message(&mut self, timeout: Option<Duration>) -> Result<Option<(u8, Bytes)>> {
         loop {
-            match self.wire()?.receive(timeout).map_err(|error| self.close(error))? {
+            match self
+                .open_stream()?
+                .receive(timeout)
+                .map_err(|error| self.close_with_error(error))?
+            {
                 Some((b'S', body)) => {
                     if let Some(text) = body.strip_prefix(b"server_version\0") {
-                        self.version = version(&String::from_utf8_lossy(text));
+                        self.server_version = parse_server_version(&String::from_utf8_lossy(text));
                     }
                 }
                 Some((b'N' | b'A', _)) => {}
@@ -248,27 +262,28 @@ impl Connection {
         }
     }
 
-    fn refused(&mut self, body: &[u8]) -> Error {
-        let refusal = Refusal::read(body);
-        let error = refusal.error();
-        self.sqlstate = Some(refusal.sqlstate);
-        if refusal.is_fatal { self.close(error) } else { error }
+    fn handle_error_response(&mut self, body: &[u8]) -> Error {
+        let response = ErrorResponse::parse(body);
+        let error = response.to_error();
+        self.last_sqlstate = Some(response.sqlstate);
+        if response.is_fatal { self.close_with_error(error) } else { error }
     }
 
-    fn close(&mut self, cause: Error) -> Error {
-        self.wire = None;
+    fn close_with_error(&mut self, cause: Error) -> Error {
+        self.stream = None;
         cause
     }
 
-    fn wire(&mut self) -> Result<&mut Wire> {
-        let closed = || Error::new(Code::Unavailable, "the connection to PostgreSQL is closed");
-        self.wire.as_mut().ok_or_else(closed)
+    fn open_stream(&mut self) -> Result<&mut MessageStream> {
+        let closed_error =
+            || Error::new(Code::Unavailable, "the connection to PostgreSQL is closed");
+        self.stream.as_mut().ok_or_else(closed_error)
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        if let Some(wire) = &mut self.wire {
+        if let Some(wire) = &mut self.stream {
             // If this fails, the session still ends. The server only logs a line more.
             let _ = wire.send(|out| {
                 frontend::terminate(out);
@@ -279,7 +294,7 @@ impl Drop for Connection {
 }
 
 /// The values of a `DataRow`. Each has a length, which is -1 for NULL.
-fn columns(body: &[u8]) -> Option<Vec<Option<&[u8]>>> {
+fn parse_data_row(body: &[u8]) -> Option<Vec<Option<&[u8]>>> {
     let (count, mut rest) = body.split_first_chunk()?;
     let count = usize::from(u16::from_be_bytes(*count));
     let mut row = Vec::with_capacity(count);
@@ -294,7 +309,7 @@ fn columns(body: &[u8]) -> Option<Vec<Option<&[u8]>>> {
 }
 
 /// Reads `15.4 (Debian 15.4-1)`, `18beta1` or `9.6.24`.
-fn version(text: &str) -> u32 {
+fn parse_server_version(text: &str) -> u32 {
     let digits = text.split(|it: char| !it.is_ascii_digit() && it != '.').next().unwrap_or("");
     let mut parts = digits.split('.').map(|part| part.parse::<u8>().map_or(0, u32::from));
     let [major, minor, patch] = [(); 3].map(|()| parts.next().unwrap_or(0));

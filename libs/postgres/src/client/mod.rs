@@ -9,27 +9,27 @@
 //! The protocol: <https://www.postgresql.org/docs/current/protocol.html>.
 
 mod address;
+mod address_syntax;
 mod certificate;
-mod chain;
+mod certificate_chain;
 pub(crate) mod charset;
 mod connection;
+mod error_response;
 mod login;
 mod password;
-mod refusal;
-mod syntax;
 mod tls;
 mod wire;
 
 pub use address::Address;
-pub(crate) use connection::TIMELINE;
-pub use connection::{Connection, Mode};
+pub(crate) use connection::TIMELINE_SQL;
+pub use connection::{Connection, ConnectionMode};
 
 /// Quotes the name of a table, a column or another object.
 ///
 /// ```
-/// assert_eq!(blockdb_postgres::client::identifier(r#"a"b"#), r#""a""b""#);
+/// assert_eq!(blockdb_postgres::client::quote_identifier(r#"a"b"#), r#""a""b""#);
 /// ```
-pub fn identifier(name: &str) -> String {
+pub fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
@@ -37,8 +37,8 @@ pub fn identifier(name: &str) -> String {
 /// a [`Connection`] sets `standard_conforming_strings`.
 ///
 /// ```
-/// assert_eq!(blockdb_postgres::client::literal("it's"), "'it''s'");
+/// assert_eq!(blockdb_postgres::client::quote_literal("it's"), "'it''s'");
 /// ```
-pub fn literal(text: &str) -> String {
+pub fn quote_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }

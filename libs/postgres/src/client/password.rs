@@ -8,57 +8,62 @@ use std::io::ErrorKind;
 use blockdb::{Code, Error, Result};
 use zeroize::Zeroizing;
 
-use super::address::{Address, SOCKET_FOLDERS};
+use super::address::{Address, DEFAULT_SOCKET_FOLDERS};
 
 /// The password of the address, or else of the first matching line of the password file.
-pub(super) fn password(address: &Address) -> Result<Zeroizing<Vec<u8>>> {
+pub(super) fn find_password(address: &Address) -> Result<Zeroizing<Vec<u8>>> {
     if let Some(password) = &address.password {
         return Ok(Zeroizing::new(password.as_bytes().to_vec()));
     }
-    let missing = |advice: String| {
+    let missing_password_error = |advice: String| {
         Error::new(Code::Unauthenticated, format!("{address} needs a password; {advice}"))
     };
     let Some(path) = &address.password_file else {
-        return Err(missing("set the variable PGPASSWORD".to_owned()));
+        return Err(missing_password_error("set the variable PGPASSWORD".to_owned()));
     };
     let file = path.display();
     let content = match fs::read(path) {
         Ok(content) => Zeroizing::new(content),
         Err(error) if error.kind() == ErrorKind::NotFound => Zeroizing::default(),
-        Err(error) => return Err(missing(format!("{file} cannot be read: {error}"))),
+        Err(error) => {
+            return Err(missing_password_error(format!("{file} cannot be read: {error}")));
+        }
     };
     #[cfg(unix)]
     if fs::metadata(path).is_ok_and(|it| std::os::unix::fs::MetadataExt::mode(&it) & 0o077 != 0) {
         let advice = format!("{file} is ignored, because other users have access to it");
-        return Err(missing(format!("{advice}. Run: chmod 600 {file}")));
+        return Err(missing_password_error(format!("{advice}. Run: chmod 600 {file}")));
     }
 
-    let host = if SOCKET_FOLDERS.contains(&&*address.host) { "localhost" } else { &address.host };
-    let wanted = [host, &address.port.to_string(), address.database(), address.user()];
-    let found = content.split(|byte| *byte == b'\n').find_map(|line| in_line(line, wanted));
+    let host =
+        if DEFAULT_SOCKET_FOLDERS.contains(&&*address.host) { "localhost" } else { &address.host };
+    let lookup_fields = [host, &address.port.to_string(), address.database(), address.user()];
+    let found = content
+        .split(|byte| *byte == b'\n')
+        .find_map(|line| password_from_line(line, lookup_fields));
     found.filter(|password| !password.is_empty()).ok_or_else(|| {
-        let start = wanted.map(|it| it.replace('\\', "\\\\").replace(':', "\\:")).join(":");
-        missing(format!(
-            "set the variable PGPASSWORD, or add the line {start}:PASSWORD to {file} and give the \
+        let line_prefix = lookup_fields.map(|it| it.replace('\\', "\\\\").replace(':', "\\:")).join(":");
+        missing_password_error(format!(
+            "set the variable PGPASSWORD, or add the line {line_prefix}:PASSWORD to {file} and give the \
              file the mode 600"
         ))
     })
 }
 
-fn in_line(line: &[u8], wanted: [&str; 4]) -> Option<Zeroizing<Vec<u8>>> {
+fn password_from_line(line: &[u8], lookup_fields: [&str; 4]) -> Option<Zeroizing<Vec<u8>>> {
     let mut rest = line.strip_suffix(b"\r").unwrap_or(line);
-    for wanted in wanted {
+    for expected in lookup_fields {
         match rest.strip_prefix(b"*:") {
             Some(after) => rest = after,
-            None if *field(&mut rest) == wanted.as_bytes() => {}
+            None if *take_field(&mut rest) == expected.as_bytes() => {}
             None => return None,
         }
     }
-    Some(field(&mut rest))
+    Some(take_field(&mut rest))
 }
 
 /// Takes the text up to the next colon from `rest`. A backslash escapes the next character.
-fn field(rest: &mut &[u8]) -> Zeroizing<Vec<u8>> {
+fn take_field(rest: &mut &[u8]) -> Zeroizing<Vec<u8>> {
     let mut field = Zeroizing::new(Vec::with_capacity(rest.len()));
     while let Some(&byte) = rest.split_off_first() {
         match byte {

@@ -20,44 +20,45 @@ use rustls::{
 
 use super::address::{Address, SslMode};
 use super::certificate::Certificate;
-use super::chain::{Trust, covers, is_signed};
-use super::wire::{Socket, lost};
+use super::certificate_chain::{ChainBuilder, is_signature_valid, name_matches_host};
+use super::wire::{Socket, connection_lost_error};
 
 /// Starts TLS after the server has agreed to it.
 pub(super) fn handshake(mut stream: TcpStream, address: &Address) -> Result<Socket> {
-    let failed = |error| Error::invalid(format!("TLS to {address} cannot start: {error}"));
+    let to_tls_error = |error| Error::invalid(format!("TLS to {address} cannot start: {error}"));
     #[allow(deprecated, reason = "ring is the provider of the whole workspace")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Verifier {
-        roots: roots(address)?,
-        host: (address.ssl_mode == SslMode::VerifyFull).then(|| address.host.clone()),
+    let verifier = LibpqCertVerifier {
+        roots: load_root_certificates(address)?,
+        expected_host: (address.ssl_mode == SslMode::VerifyFull).then(|| address.host.clone()),
         algorithms: provider.signature_verification_algorithms,
     };
-    let identity = identity(address, &provider)?;
+    let identity = load_client_identity(address, &provider)?;
     let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
+    let builder = builder.with_safe_default_protocol_versions().map_err(to_tls_error)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let config = match identity {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
-    let name = match ServerName::try_from(address.host.clone()) {
+    let server_name = match ServerName::try_from(address.host.clone()) {
         Ok(name) => name,
-        Err(_) => stream.peer_addr().map_err(lost)?.ip().into(),
+        Err(_) => stream.peer_addr().map_err(connection_lost_error)?.ip().into(),
     };
-    let mut connection = ClientConnection::new(Arc::new(config), name).map_err(failed)?;
+    let mut connection =
+        ClientConnection::new(Arc::new(config), server_name).map_err(to_tls_error)?;
     while connection.is_handshaking() {
-        connection.complete_io(&mut stream).map_err(lost)?;
+        connection.complete_io(&mut stream).map_err(connection_lost_error)?;
     }
     Ok(Socket::Tls(Box::new(StreamOwned::new(connection, stream))))
 }
 
 /// The error for a failure of TLS that a new connection would have too.
-pub(super) fn refusal(error: &rustls::Error) -> Option<Error> {
+pub(super) fn to_permanent_error(error: &rustls::Error) -> Option<Error> {
     use rustls::Error::{AlertReceived, General, InvalidCertificate, PeerIncompatible};
     let (code, detail) = match error {
-        General(why) => {
-            (Code::Unauthenticated, format!("the certificate of PostgreSQL is refused: {why}"))
+        General(reason) => {
+            (Code::Unauthenticated, format!("the certificate of PostgreSQL is refused: {reason}"))
         }
         AlertReceived(AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion)
         | PeerIncompatible(_)
@@ -75,95 +76,107 @@ pub(super) fn refusal(error: &rustls::Error) -> Option<Error> {
     Some(Error::new(code, detail))
 }
 
-fn existing(path: &Option<PathBuf>) -> Option<&Path> {
+fn existing_path(path: &Option<PathBuf>) -> Option<&Path> {
     // A file that may exist is read, so that the error is reported.
     path.as_deref().filter(|path| path.try_exists().unwrap_or(true))
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let why = match all {
-        Ok(all) if !all.is_empty() => return Ok(all),
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let certs =
+        CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let reason = match certs {
+        Ok(certs) if !certs.is_empty() => return Ok(certs),
         Ok(_) => "it has none in the format PEM".to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(Error::invalid(format!("cannot read certificates from {}: {why}", path.display())))
+    Err(Error::invalid(format!("cannot read certificates from {}: {reason}", path.display())))
 }
 
 /// The trusted certificates. If their file exists, the server is verified in every mode.
-fn roots(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>> {
-    if address.root_file.as_deref() == Some(Path::new("system")) {
+fn load_root_certificates(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>> {
+    if address.root_cert_file.as_deref() == Some(Path::new("system")) {
         return Ok(Some(rustls_native_certs::load_native_certs().certs));
     }
-    let Some(path) = existing(&address.root_file) else {
+    let Some(path) = existing_path(&address.root_cert_file) else {
         if address.ssl_mode < SslMode::VerifyCa {
             return Ok(None);
         }
-        let path = address.root_file.as_deref().unwrap_or(Path::new("root.crt")).display();
+        let path = address.root_cert_file.as_deref().unwrap_or(Path::new("root.crt")).display();
         return Err(Error::invalid(format!(
             "the root certificate {path} does not exist; set sslrootcert to the file with the root \
              certificate of the server's authority, or to \"system\" for a public authority"
         )));
     };
-    if let Some(list) = existing(&address.revocation_file) {
-        let list = list.display();
-        let detail = format!("the revocation list {list} is not supported; run without this file");
+    if let Some(crl_path) = existing_path(&address.revocation_file) {
+        let crl_path = crl_path.display();
+        let detail =
+            format!("the revocation list {crl_path} is not supported; run without this file");
         return Err(Error::new(Code::Unsupported, detail));
     }
-    certificates(path).map(Some)
+    read_certificates(path).map(Some)
 }
 
 /// The client's certificate and key, if the file of the certificate exists.
-fn identity(address: &Address, provider: &CryptoProvider) -> Result<Option<CertifiedKey>> {
-    let Some(path) = existing(&address.certificate_file) else { return Ok(None) };
-    let chain = certificates(path)?;
-    let Some(key_path) = existing(&address.key_file) else {
+fn load_client_identity(
+    address: &Address,
+    provider: &CryptoProvider,
+) -> Result<Option<CertifiedKey>> {
+    let Some(path) = existing_path(&address.certificate_file) else { return Ok(None) };
+    let chain = read_certificates(path)?;
+    let Some(key_path) = existing_path(&address.key_file) else {
         let path = path.display();
         return Err(Error::invalid(format!(
             "{path} has no key; set sslkey to the file of its key"
         )));
     };
-    let file = key_path.display();
+    let key_path_text = key_path.display();
     #[cfg(unix)]
-    if let Ok(found) = std::fs::metadata(key_path) {
+    if let Ok(metadata) = std::fs::metadata(key_path) {
         use std::os::unix::fs::MetadataExt;
         // Root can share a key with a group.
-        if found.mode() & if found.uid() == 0 { 0o037 } else { 0o077 } != 0 {
-            let detail =
-                format!("other users have access to the key {file}; run: chmod 600 {file}");
+        if metadata.mode() & if metadata.uid() == 0 { 0o037 } else { 0o077 } != 0 {
+            let detail = format!(
+                "other users have access to the key {key_path_text}; run: chmod 600 {key_path_text}"
+            );
             return Err(Error::invalid(detail));
         }
     }
-    let unusable = |why: &dyn std::fmt::Display| {
+    let unusable_key_error = |reason: &dyn std::fmt::Display| {
         Error::invalid(format!(
-            "the key {file} cannot be used: {why}. It must be PEM without a passphrase, as \
-             `openssl pkey -in {file}` prints it"
+            "the key {key_path_text} cannot be used: {reason}. It must be PEM without a passphrase, as \
+             `openssl pkey -in {key_path_text}` prints it"
         ))
     };
-    let key = PrivateKeyDer::from_pem_file(key_path).map_err(|error| unusable(&error))?;
-    let key = provider.key_provider.load_private_key(key).map_err(|error| unusable(&error))?;
-    if let (Some(public), Some(certificate)) = (key.public_key(), Certificate::read(&chain[0]))
-        && *public != *certificate.key
+    let key = PrivateKeyDer::from_pem_file(key_path).map_err(|error| unusable_key_error(&error))?;
+    let key =
+        provider.key_provider.load_private_key(key).map_err(|error| unusable_key_error(&error))?;
+    if let (Some(public), Some(certificate)) = (key.public_key(), Certificate::parse(&chain[0]))
+        && *public != *certificate.public_key_info
     {
-        return Err(Error::invalid(format!("{file} is not the key of {}", path.display())));
+        return Err(Error::invalid(format!(
+            "{key_path_text} is not the key of {}",
+            path.display()
+        )));
     }
     Ok(Some(CertifiedKey::new(chain, key)))
 }
 
 #[derive(Debug)]
-struct Verifier {
+struct LibpqCertVerifier {
     /// `None` accepts every certificate.
     roots: Option<Vec<CertificateDer<'static>>>,
     /// The name that the certificate must have.
-    host: Option<String>,
+    expected_host: Option<String>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-fn read<'a>(certificate: &'a CertificateDer) -> Result<Certificate<'a>, rustls::Error> {
-    Certificate::read(certificate).ok_or(CertificateError::BadEncoding.into())
+fn parse_certificate<'a>(
+    certificate: &'a CertificateDer,
+) -> Result<Certificate<'a>, rustls::Error> {
+    Certificate::parse(certificate).ok_or(CertificateError::BadEncoding.into())
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for LibpqCertVerifier {
     fn verify_server_cert(
         &self,
         encoded: &CertificateDer,
@@ -173,30 +186,37 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
-        let leaf = read(encoded)?;
-        let trust = Trust {
-            roots: roots.iter().filter_map(|it| Certificate::read(it)).collect(),
-            intermediates: intermediates.iter().filter_map(|it| Certificate::read(it)).collect(),
+        let leaf = parse_certificate(encoded)?;
+        let chain_builder = ChainBuilder {
+            roots: roots.iter().filter_map(|it| Certificate::parse(it)).collect(),
+            intermediates: intermediates.iter().filter_map(|it| Certificate::parse(it)).collect(),
             algorithms: self.algorithms.all,
             now_seconds: now.as_secs(),
         };
-        let chain = trust.chain(&leaf).map_err(rustls::Error::General)?;
+        let chain = chain_builder.build_chain(&leaf).map_err(rustls::Error::General)?;
 
         // webpki checks the constraints of names. They apply only to alternative names there.
-        if let [_, between @ .., root] = &chain[..]
-            && chain[1..].iter().any(|it| it.constrains_names)
+        if let [_, chain_intermediates @ .., root] = &chain[..]
+            && chain[1..].iter().any(|it| it.has_name_constraints)
         {
             let parsed = ParsedCertificate::try_from(encoded)?;
             let mut store = RootCertStore::empty();
             store.add(root.encoded.into())?;
-            let between: Vec<CertificateDer> = between.iter().map(|it| it.encoded.into()).collect();
-            let all = self.algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &store, &between, now, all)?;
+            let chain_intermediates: Vec<CertificateDer> =
+                chain_intermediates.iter().map(|it| it.encoded.into()).collect();
+            let algorithms = self.algorithms.all;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &store,
+                &chain_intermediates,
+                now,
+                algorithms,
+            )?;
             verify_server_name(&parsed, name)?;
         }
-        if let Some(host) = &self.host {
-            let names = leaf.names(host);
-            if !names.iter().any(|name| covers(name, host)) {
+        if let Some(host) = &self.expected_host {
+            let names = leaf.host_names(host);
+            if !names.iter().any(|name| name_matches_host(name, host)) {
                 return Err(rustls::Error::General(format!(
                     "it is for {names:?}, not for {host:?}; use one of its names as the host"
                 )));
@@ -211,9 +231,15 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let named = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let algorithms = named.flat_map(|(_, algorithms)| *algorithms);
-        match is_signed(&read(certificate)?, algorithms, message, signed.signature()) {
+        let matching_schemes =
+            self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let algorithms = matching_schemes.flat_map(|(_, algorithms)| *algorithms);
+        match is_signature_valid(
+            &parse_certificate(certificate)?,
+            algorithms,
+            message,
+            signed.signature(),
+        ) {
             true => Ok(HandshakeSignatureValid::assertion()),
             false => Err(CertificateError::BadSignature.into()),
         }
@@ -225,7 +251,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let key = read(certificate)?.key.into();
+        let key = parse_certificate(certificate)?.public_key_info.into();
         rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
 

@@ -12,8 +12,8 @@ use rustls::{ClientConnection, StreamOwned};
 
 use super::{Address, tls};
 
-const HEAD_BYTES: usize = 5;
-const READ_BYTES: usize = 128 << 10;
+const HEADER_BYTES: usize = 5;
+const READ_BUFFER_BYTES: usize = 128 << 10;
 /// PostgreSQL builds a message in one allocation, and these end at 1 GiB.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// A server that accepts no byte for this time counts as lost.
@@ -27,7 +27,7 @@ pub(super) enum Socket {
 }
 
 /// Evaluates `$call` with the stream of any variant, or with the system's socket below it.
-macro_rules! on {
+macro_rules! with_stream {
     ($socket:expr, $name:ident $(. $below:ident)? => $call:expr) => {
         match $socket {
             Socket::Tcp($name) => $call,
@@ -45,13 +45,13 @@ impl Socket {
     /// Connects without TLS. Reads wait for as long as the address allows for connecting.
     pub fn connect(address: &Address) -> Result<Socket> {
         let connect = || -> io::Result<Socket> {
-            let socket = match address.socket() {
+            let socket = match address.unix_socket_path() {
                 #[cfg(unix)]
                 Some(path) => Socket::Unix(UnixStream::connect(path)?),
-                _ => Socket::Tcp(tcp(address)?),
+                _ => Socket::Tcp(connect_tcp(address)?),
             };
-            on!(&socket, it.sock => it.set_read_timeout(address.connect_timeout))?;
-            on!(&socket, it.sock => it.set_write_timeout(Some(WRITE_TIMEOUT)))?;
+            with_stream!(&socket, it.sock => it.set_read_timeout(address.connect_timeout))?;
+            with_stream!(&socket, it.sock => it.set_write_timeout(Some(WRITE_TIMEOUT)))?;
             Ok(socket)
         };
         connect().map_err(|error| {
@@ -61,7 +61,7 @@ impl Socket {
     }
 }
 
-fn tcp(address: &Address) -> io::Result<TcpStream> {
+fn connect_tcp(address: &Address) -> io::Result<TcpStream> {
     let candidates: Vec<SocketAddr> = match address.host_ip {
         Some(ip) => vec![(ip, address.port).into()],
         None => (address.host.as_str(), address.port).to_socket_addrs()?.collect(),
@@ -87,16 +87,21 @@ fn tcp(address: &Address) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-pub(super) struct Wire {
+/// Sends and receives the messages of PostgreSQL's wire protocol on one socket.
+pub(super) struct MessageStream {
     socket: Socket,
     /// Received bytes that belong to the next messages.
     received: BytesMut,
-    chunk: Box<[u8]>,
+    read_buffer: Box<[u8]>,
 }
 
-impl Wire {
-    pub fn new(socket: Socket) -> Wire {
-        Wire { socket, received: BytesMut::new(), chunk: vec![0; READ_BYTES].into() }
+impl MessageStream {
+    pub fn new(socket: Socket) -> MessageStream {
+        MessageStream {
+            socket,
+            received: BytesMut::new(),
+            read_buffer: vec![0; READ_BUFFER_BYTES].into(),
+        }
     }
 
     /// The server's certificate, if the connection uses TLS.
@@ -111,41 +116,42 @@ impl Wire {
         write(&mut message).map_err(|error| {
             Error::invalid(format!("a text cannot be sent to PostgreSQL: {error}"))
         })?;
-        on!(&mut self.socket, it => it.write_all(&message).and_then(|()| it.flush())).map_err(lost)
+        with_stream!(&mut self.socket, it => it.write_all(&message).and_then(|()| it.flush()))
+            .map_err(connection_lost_error)
     }
 
     /// The tag and the body of the next message. Returns `None` if no byte arrives for `timeout`;
     /// a part of a message is kept for the next call.
     pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Option<(u8, Bytes)>> {
         loop {
-            if let Some(&[tag, length @ ..]) = self.received.first_chunk::<HEAD_BYTES>() {
+            if let Some(&[tag, length @ ..]) = self.received.first_chunk::<HEADER_BYTES>() {
                 let length = u32::from_be_bytes(length) as usize;
                 if !(4..=MESSAGE_BYTES_MAX).contains(&length) {
-                    return Err(unexpected(tag));
+                    return Err(unexpected_message_error(tag));
                 }
                 if self.received.len() > length {
-                    self.received.advance(HEAD_BYTES);
+                    self.received.advance(HEADER_BYTES);
                     return Ok(Some((tag, self.received.split_to(length - 4).freeze())));
                 }
             }
             match self.read(timeout) {
-                Ok(0) => return Err(lost(ErrorKind::UnexpectedEof.into())),
-                Ok(count) => self.received.extend_from_slice(&self.chunk[..count]),
+                Ok(0) => return Err(connection_lost_error(ErrorKind::UnexpectedEof.into())),
+                Ok(count) => self.received.extend_from_slice(&self.read_buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if timeout.is_some() && is_timeout(&error) => return Ok(None),
-                Err(error) => return Err(lost(error)),
+                Err(error) => return Err(connection_lost_error(error)),
             }
         }
     }
 
     fn read(&mut self, timeout: Option<Duration>) -> io::Result<usize> {
         if timeout != Some(Duration::ZERO) {
-            on!(&self.socket, it.sock => it.set_read_timeout(timeout))?;
-            return on!(&mut self.socket, it => it.read(&mut self.chunk));
+            with_stream!(&self.socket, it.sock => it.set_read_timeout(timeout))?;
+            return with_stream!(&mut self.socket, it => it.read(&mut self.read_buffer));
         }
-        on!(&self.socket, it.sock => it.set_nonblocking(true))?;
-        let outcome = on!(&mut self.socket, it => it.read(&mut self.chunk));
-        on!(&self.socket, it.sock => it.set_nonblocking(false))?;
+        with_stream!(&self.socket, it.sock => it.set_nonblocking(true))?;
+        let outcome = with_stream!(&mut self.socket, it => it.read(&mut self.read_buffer));
+        with_stream!(&self.socket, it.sock => it.set_nonblocking(false))?;
         outcome
     }
 }
@@ -155,10 +161,10 @@ fn is_timeout(error: &io::Error) -> bool {
 }
 
 /// The error for a failed read or write.
-pub(super) fn lost(error: io::Error) -> Error {
+pub(super) fn connection_lost_error(error: io::Error) -> Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-    if let Some(refusal) = cause.and_then(tls::refusal) {
-        return refusal;
+    if let Some(tls_error) = cause.and_then(tls::to_permanent_error) {
+        return tls_error;
     }
     let detail = match error.kind() {
         ErrorKind::UnexpectedEof => "PostgreSQL has closed the connection".to_owned(),
@@ -169,7 +175,7 @@ pub(super) fn lost(error: io::Error) -> Error {
 }
 
 /// The error for a message that is malformed, or that the protocol does not allow at this point.
-pub(super) fn unexpected(tag: u8) -> Error {
+pub(super) fn unexpected_message_error(tag: u8) -> Error {
     Error::invalid(format!(
         "the server has sent an unexpected message of type {:?}; check that the host and the port \
          are those of PostgreSQL",

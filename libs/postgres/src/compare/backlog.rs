@@ -1,96 +1,102 @@
-//! The rows whose changes are still in the slot, because no follower runs. They differ from the history for a good reason.
+//! The rows whose changes are still in the slot, because no follower runs. They differ from the history for
+//! a good reason. The journal is the collection in which a follower stores its position and its tables.
 
 use std::collections::{HashMap, HashSet};
 
 use blockdb::hosting::text::unhex;
 use blockdb::{Code, Error, Result};
 
-use crate::client::{Connection, literal};
+use crate::client::{Connection, quote_literal};
 use crate::history::journal::Journal;
-use crate::history::layout::{key_at, key_positions};
+use crate::history::row_layout::{key_from_cells, key_positions};
 use crate::lsn::Lsn;
-use crate::pgoutput::{Cell, Message, malformed};
-use crate::progress::Progress;
+use crate::pgoutput::{Cell, PgOutputMessage, malformed_stream_error};
+use crate::progress::FollowerProgress;
 use crate::source::publication::Publication;
-use crate::source::server::Server;
+use crate::source::server::ServerInfo;
 use crate::source::slot::{self, Slot};
 
 /// Bounds the memory for keys, and PostgreSQL's temporary file with the messages.
 const MESSAGES_MAX: usize = 300_000;
 
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct SlotBacklog {
     /// By the OID of their table.
-    keys: HashMap<u32, HashSet<String>>,
+    keys_by_table_oid: HashMap<u32, HashSet<String>>,
 }
 
-impl Backlog {
+impl SlotBacklog {
     /// Reads the slot up to `until` without consuming it. Returns `None` if a follower has taken the slot meanwhile.
     pub fn read(
-        sql: &mut Connection,
-        name: &str,
-        server: &Server,
+        conn: &mut Connection,
+        slot_name: &str,
+        server: &ServerInfo,
         journal: &Journal<'_>,
         until: Lsn,
-        progress: &Progress,
-    ) -> Result<Option<Backlog>> {
+        progress: &FollowerProgress,
+    ) -> Result<Option<SlotBacklog>> {
         let source = &journal.source;
-        let mut backlog = Backlog::default();
-        let has_slot = Slot::read(sql, name)?.is_some_and(|slot| slot.is_suitable && !slot.is_lost);
-        let publication = Publication::read(sql, name)?.map(|publication| publication.oid);
+        let mut backlog = SlotBacklog::default();
+        // A slot `is_suitable` if it belongs to this database and to `pgoutput`.
+        let has_slot =
+            Slot::read(conn, slot_name)?.is_some_and(|slot| slot.is_suitable && !slot.is_lost);
+        let publication_oid =
+            Publication::read(conn, slot_name)?.map(|publication| publication.oid);
         let is_intact = has_slot
             && source.identity == server.identity
-            && publication == source.publication.as_ref().map(|(oid, _)| *oid);
+            && publication_oid == source.publication.as_ref().map(|(oid, _)| *oid);
         let Some(start) = journal.position.lsn.filter(|_| is_intact) else {
-            progress.note("the slot does not continue the history, so all changes since its end are differences");
+            progress.warn("the slot does not continue the history, so all changes since its end are differences");
             return Ok(Some(backlog));
         };
-        let name = literal(name);
+        let slot_name = quote_literal(slot_name);
         let query = format!(
-            "SELECT encode(data, 'hex') FROM pg_logical_slot_peek_binary_changes({name}, '{until}', {MESSAGES_MAX}, \
-             'proto_version', '1', 'publication_names', quote_ident({name}))"
+            "SELECT encode(data, 'hex') FROM pg_logical_slot_peek_binary_changes({slot_name}, '{until}', {MESSAGES_MAX}, \
+             'proto_version', '1', 'publication_names', quote_ident({slot_name}))"
         );
-        let mut messages = 0;
-        let mut is_pending = false;
-        let mut positions = HashMap::new();
-        let charset = sql.charset();
-        let read = sql.query_each(&query, |row| {
-            messages += 1;
-            if messages >= MESSAGES_MAX {
-                return Err(too_many());
+        let mut message_count = 0;
+        let mut is_txn_unstored = false;
+        let mut key_positions_by_oid = HashMap::new();
+        let charset = conn.charset();
+        let query_result = conn.query_each(&query, |row| {
+            message_count += 1;
+            if message_count >= MESSAGES_MAX {
+                return Err(backlog_too_large_error());
             }
             let bytes = row
                 .first()
                 .copied()
                 .flatten()
                 .and_then(|digits| unhex(str::from_utf8(digits).ok()?))
-                .ok_or_else(|| malformed("invalid hex digits"))?;
-            let bytes = Message::in_utf8(&bytes, charset)?;
-            let (table, old, new): (u32, Option<Vec<Cell<'_>>>, _) = match Message::decode(&bytes)?
-            {
-                Message::Begin { commit, .. } => {
-                    is_pending = (start..until).contains(&commit);
-                    return Ok(());
-                }
-                Message::Relation(relation) => {
-                    let followed = source.receiver(relation.oid).map(|index| &source.tables[index]);
-                    positions.insert(
-                        relation.oid,
-                        followed.and_then(|f| key_positions(f, None, &relation)),
-                    );
-                    return Ok(());
-                }
-                _ if !is_pending => return Ok(()),
-                Message::Insert { table, new } => (table, None, Some(new)),
-                Message::Update { table, old, new } => (table, old, Some(new)),
-                Message::Delete { table, old } => (table, Some(old), None),
-                Message::Truncate { .. } => return Err(too_many()),
-                _ => return Ok(()),
-            };
-            if let Some(Some(key)) = positions.get(&table) {
+                .ok_or_else(|| malformed_stream_error("invalid hex digits"))?;
+            let bytes = PgOutputMessage::transcode_to_utf8(&bytes, charset)?;
+            let (table_oid, old, new): (u32, Option<Vec<Cell<'_>>>, _) =
+                match PgOutputMessage::decode(&bytes)? {
+                    PgOutputMessage::Begin { commit_lsn, .. } => {
+                        is_txn_unstored = (start..until).contains(&commit_lsn);
+                        return Ok(());
+                    }
+                    PgOutputMessage::Relation(relation) => {
+                        let followed = source
+                            .table_index_for_oid(relation.oid)
+                            .map(|index| &source.tables[index]);
+                        key_positions_by_oid.insert(
+                            relation.oid,
+                            followed.and_then(|f| key_positions(f, None, &relation)),
+                        );
+                        return Ok(());
+                    }
+                    _ if !is_txn_unstored => return Ok(()),
+                    PgOutputMessage::Insert { table_oid, new } => (table_oid, None, Some(new)),
+                    PgOutputMessage::Update { table_oid, old, new } => (table_oid, old, Some(new)),
+                    PgOutputMessage::Delete { table_oid, old } => (table_oid, Some(old), None),
+                    PgOutputMessage::Truncate { .. } => return Err(backlog_too_large_error()),
+                    _ => return Ok(()),
+                };
+            if let Some(Some(key_column_positions)) = key_positions_by_oid.get(&table_oid) {
                 for cells in old.iter().chain(&new) {
-                    backlog.keys.entry(table).or_default().insert(key_at(
-                        key,
+                    backlog.keys_by_table_oid.entry(table_oid).or_default().insert(key_from_cells(
+                        key_column_positions,
                         cells,
                         old.as_deref(),
                     )?);
@@ -98,18 +104,18 @@ impl Backlog {
             }
             Ok(())
         });
-        match read {
-            Err(_) if slot::is_in_use(sql) => Ok(None),
-            read => read.map(|()| Some(backlog)),
+        match query_result {
+            Err(_) if slot::last_error_is_slot_in_use(conn) => Ok(None),
+            query_result => query_result.map(|()| Some(backlog)),
         }
     }
 
-    pub fn has(&self, table: u32, key: &str) -> bool {
-        self.keys.get(&table).is_some_and(|keys| keys.contains(key))
+    pub fn contains(&self, table_oid: u32, key: &str) -> bool {
+        self.keys_by_table_oid.get(&table_oid).is_some_and(|keys| keys.contains(key))
     }
 }
 
-fn too_many() -> Error {
+fn backlog_too_large_error() -> Error {
     let detail = "follow does not run, and too many changes or a TRUNCATE wait in the slot; start follow, and compare again";
     Error::new(Code::PreconditionFailed, detail)
 }

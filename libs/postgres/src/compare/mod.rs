@@ -1,7 +1,8 @@
 //! Compares tables with their history, while the application writes.
 //!
 //! A snapshot has an exact position in the WAL, and each revision has the position of its commit. So the comparison waits
-//! until the follower has passed the snapshot, and takes the newest revision before it.
+//! until the follower has passed the snapshot, and takes the newest revision before it. The journal is the
+//! collection in which the follower stores its position and its tables.
 
 mod backlog;
 
@@ -10,29 +11,31 @@ use std::sync::atomic::AtomicBool;
 use blockdb::{Code, Collection, Db, Error, Record, Result, Value};
 use serde::Serialize;
 
-use crate::client::{Connection, Mode};
-use crate::history::followed::{Followed, Rows};
-use crate::history::gaps::{Replication, check_owner};
-use crate::history::journal::{Journal, Source};
-use crate::history::merge::{Pair, merge};
-use crate::history::revision::{differing, missing};
-use crate::history::{CHANGE, ENDED, target};
+use crate::client::{Connection, ConnectionMode};
+use crate::history::followed_table::{FollowedTable, RowSyncState};
+use crate::history::gaps::{ReplicationState, check_slot_owner};
+use crate::history::journal::{Journal, SourceState};
+use crate::history::merge::{RowRecordPair, merge_join};
+use crate::history::revision::{differing_columns, unsent_columns};
+use crate::history::{CHANGE_METADATA_FIELD, ENDED, target_collection};
 use crate::lsn::Lsn;
-use crate::progress::{Phase, Progress};
+use crate::progress::{FollowerPhase, FollowerProgress};
+use crate::scoped_threads::sleep_ms;
 use crate::settings::{Settings, TableName};
-use crate::source::server::{self, Server};
+use crate::source::server::{self, ServerInfo};
 use crate::source::slot::Slot;
 use crate::source::snapshot::Snapshot;
-use crate::source::supervisor::Supervisor;
-use crate::source::table::{Drift, Table};
-use crate::source::{NOW_US, catalog, connect, evaluate, passing, refuse};
-use crate::threads::pause_ms;
-use backlog::Backlog;
+use crate::source::statement_supervisor::StatementSupervisor;
+use crate::source::table::{DefinitionChange, Table};
+use crate::source::{
+    NOW_US_SQL, catalog, connect, fail_on_problems, query_scalar, transient_error,
+};
+use backlog::SlotBacklog;
 
-const POLL_MS: u64 = 50;
+const POLL_INTERVAL_MS: u64 = 50;
 /// How long a follower may stay at one position, and how long tables may keep changing.
-const PATIENCE_US: u64 = 120_000_000;
-const NOTE_AFTER_US: u64 = 2_000_000;
+const STALL_TIMEOUT_US: u64 = 120_000_000;
+const REPORT_WAIT_AFTER_US: u64 = 2_000_000;
 
 /// A row that differs from its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -87,82 +90,102 @@ pub struct Comparison {
 pub fn compare(
     db: &Db,
     settings: &Settings,
-    progress: &Progress,
+    progress: &FollowerProgress,
     mut report: impl FnMut(Difference) -> Result<()>,
 ) -> Result<Comparison> {
     settings.validate_names()?;
-    let settings = &Journal::narrow(db, settings, false)?;
-    let mut sql = connect(&settings.address, Mode::Sql)?;
-    let deadline_us = progress.now_us() + PATIENCE_US;
-    let server = &Server::read(&mut sql)?;
+    let settings = &Journal::settings_with_min_timeline(db, settings, false)?;
+    let mut conn = connect(&settings.address, ConnectionMode::Sql)?;
+    let deadline_us = progress.now_us() + STALL_TIMEOUT_US;
+    let server = &ServerInfo::read(&mut conn)?;
     let stop = &AtomicBool::new(false);
-    let supervisor = Supervisor { address: &settings.address, server, progress, stop };
-    refuse(&server.problems(1))?;
-    supervisor.giving_way(supervisor.connect(Mode::Sql)?, u32::MAX, |reading| {
-        loop {
-            if let Some(moment) = Moment::find(db, settings, supervisor, &mut sql, reading)? {
-                return compare_at(moment, reading, progress, &mut report);
+    let supervisor = StatementSupervisor { address: &settings.address, server, progress, stop };
+    fail_on_problems(&server.replication_problems(1))?;
+    supervisor.run_yielding_to_ddl(
+        supervisor.connect(ConnectionMode::Sql)?,
+        u32::MAX,
+        |snapshot_conn| {
+            loop {
+                if let Some(comparison_point) =
+                    ComparisonPoint::establish(db, settings, supervisor, &mut conn, snapshot_conn)?
+                {
+                    return compare_with_snapshot(
+                        comparison_point,
+                        snapshot_conn,
+                        progress,
+                        &mut report,
+                    );
+                }
+                if progress.now_us() >= deadline_us {
+                    return Err(transient_error(
+                        "a table is still being copied or migrated; compare again later",
+                    ));
+                }
+                snapshot_conn.query("ROLLBACK")?;
+                sleep_ms(5 * POLL_INTERVAL_MS);
             }
-            if progress.now_us() >= deadline_us {
-                return Err(passing(
-                    "a table is still being copied or migrated; compare again later",
-                ));
-            }
-            reading.query("ROLLBACK")?;
-            pause_ms(5 * POLL_MS);
-        }
-    })
+        },
+    )
 }
 
-fn compare_at(
-    Moment { db, tables, snapshot, backlog, unfollowed }: Moment,
-    reading: &mut Connection,
-    progress: &Progress,
+fn compare_with_snapshot(
+    ComparisonPoint { db, tables, snapshot, backlog, unfollowed_reasons }: ComparisonPoint,
+    snapshot_conn: &mut Connection,
+    progress: &FollowerProgress,
     mut report: impl FnMut(Difference) -> Result<()>,
 ) -> Result<Comparison> {
-    unfollowed.iter().for_each(|reason| progress.note(reason));
+    unfollowed_reasons.iter().for_each(|reason| progress.warn(reason));
     let rows_estimated = snapshot.tables.iter().map(|described| described.rows_estimated).sum();
-    progress.update(|status| status.rows_estimated = rows_estimated);
-    progress.enter(Phase::Copying);
+    progress.update_status(|status| status.rows_estimated = rows_estimated);
+    progress.enter_phase(FollowerPhase::Copying);
     let mut totals = Comparison {
         lsn: snapshot.lsn.to_string(),
         tables: tables.len() as u64,
-        unfollowed: unfollowed.len() as u64,
+        unfollowed: unfollowed_reasons.len() as u64,
         ..Default::default()
     };
-    for ((followed, size), described) in tables.iter().zip(&snapshot.tables) {
+    for ((followed, log_size), described) in tables.iter().zip(&snapshot.tables) {
         let collection = db.collection(&followed.collection);
-        let mut may_be_erased = 0;
-        let past = Past { collection: &collection, size: *size, lsn: snapshot.lsn };
-        merge(reading, &snapshot.types, &described.table, followed, &collection, |pair| {
-            totals.rows += u64::from(pair.row.is_some());
-            if totals.rows.is_multiple_of(1000) {
-                progress.update(|status| status.rows_copied = totals.rows);
-            }
-            if backlog.has(described.table.oid, &pair.key) {
-                totals.pending += 1;
-                return Ok(());
-            }
-            match past.difference(pair, &mut totals.erased) {
-                Ok(Some(Difference { kind: DifferenceKind::Inserted, key, .. }))
-                    if target::has_erased(&db, &followed.predecessors, &key)? =>
-                {
-                    totals.erased += 1
+        let mut possibly_erased_count = 0;
+        let history =
+            HistoryAtSnapshot { collection: &collection, log_size: *log_size, lsn: snapshot.lsn };
+        merge_join(
+            snapshot_conn,
+            &snapshot.types,
+            &described.table,
+            followed,
+            &collection,
+            |pair| {
+                totals.rows += u64::from(pair.row.is_some());
+                if totals.rows.is_multiple_of(1000) {
+                    progress.update_status(|status| status.rows_copied = totals.rows);
                 }
-                Ok(Some(difference)) => {
-                    totals.differences += 1;
-                    let is_absent = difference.revision.is_none();
-                    may_be_erased += u64::from(is_absent && followed.has_personal_keys);
-                    return report(difference);
+                if backlog.contains(described.table.oid, &pair.key) {
+                    totals.pending += 1;
+                    return Ok(());
                 }
-                Err(error) if error.code() == Code::Erased => totals.erased += 1,
-                equal => drop(equal?),
-            }
-            Ok(())
-        })?;
-        if may_be_erased > 0 {
+                // `predecessors` are the other collections that have had this table. Their erasures still apply.
+                match history.compare_row(pair, &mut totals.erased) {
+                    Ok(Some(Difference { kind: DifferenceKind::Inserted, key, .. }))
+                        if target_collection::has_erased(&db, &followed.predecessors, &key)? =>
+                    {
+                        totals.erased += 1
+                    }
+                    Ok(Some(difference)) => {
+                        totals.differences += 1;
+                        let is_absent = difference.revision.is_none();
+                        possibly_erased_count += u64::from(is_absent && followed.has_personal_keys);
+                        return report(difference);
+                    }
+                    Err(error) if error.code() == Code::Erased => totals.erased += 1,
+                    other_result => drop(other_result?),
+                }
+                Ok(())
+            },
+        )?;
+        if possibly_erased_count > 0 {
             let name = &followed.collection;
-            progress.note(&format!(
+            progress.warn(&format!(
                 "{name} has personal keys, so an erased row that PostgreSQL still has counts as inserted. \
                  --resync would store it again; delete it in PostgreSQL first"
             ));
@@ -172,158 +195,177 @@ fn compare_at(
 }
 
 /// A snapshot, and a history that has reached it.
-struct Moment {
+struct ComparisonPoint {
     db: Db,
     /// Each table with the size of its collection's log before the snapshot.
-    tables: Vec<(Followed, u64)>,
+    tables: Vec<(FollowedTable, u64)>,
     snapshot: Snapshot,
-    backlog: Backlog,
+    backlog: SlotBacklog,
     /// Why listed tables have no history now.
-    unfollowed: Vec<String>,
+    unfollowed_reasons: Vec<String>,
 }
 
-impl Moment {
+impl ComparisonPoint {
     /// Returns `None` while the follower has to adapt to a table.
-    fn find(
+    fn establish(
         db: &Db,
         settings: &Settings,
-        supervisor: Supervisor<'_>,
-        sql: &mut Connection,
-        reading: &mut Connection,
-    ) -> Result<Option<Moment>> {
-        let Supervisor { server, progress, .. } = supervisor;
+        supervisor: StatementSupervisor<'_>,
+        conn: &mut Connection,
+        snapshot_conn: &mut Connection,
+    ) -> Result<Option<ComparisonPoint>> {
+        let StatementSupervisor { server, progress, .. } = supervisor;
         let db = db.refreshed()?;
-        let name = settings.slot();
-        let journal = Journal::load(&db, settings.journal())?;
+        let slot_name = settings.slot_name();
+        let journal = Journal::load(&db, settings.journal_name())?;
         let source = &journal.source;
         let mut tables = Vec::new();
-        for followed in chosen(source, settings)? {
+        for followed in selected_tables(source, settings)? {
             tables.push((followed.clone(), db.collection(&followed.collection).describe()?.size));
         }
         let names: Vec<TableName> =
             tables.iter().map(|(followed, _)| followed.table.name.clone()).collect();
-        let mut found = Vec::new();
-        let mut missing = Vec::new();
-        for (name, described) in names.iter().zip(catalog::by_names(sql, server, &names)?) {
+        let mut found_tables = Vec::new();
+        let mut missing_table_problems = Vec::new();
+        for (name, described) in names.iter().zip(catalog::describe_by_names(conn, server, &names)?)
+        {
             match described {
                 Some(described) => {
                     // The follower's copy waits for the same rights.
-                    refuse(&described.denials)?;
-                    found.push(described.table);
+                    fail_on_problems(&described.permission_problems)?;
+                    found_tables.push(described.table);
                 }
-                None => missing.push(format!(
+                None => missing_table_problems.push(format!(
                     "the table {name} does not exist; name the others with --tables"
                 )),
             }
         }
         // A running follower is about to notice a dropped or renamed table.
-        if !missing.is_empty() && server::is_locked(sql, &name)? {
+        if !missing_table_problems.is_empty() && server::is_follower_connected(conn, &slot_name)? {
             return Ok(None);
         }
-        refuse(&missing)?;
+        fail_on_problems(&missing_table_problems)?;
         // After a gap, no follower adapts to a table until the gap is recorded, and the comparison has to precede that.
-        let is_final =
-            !server::is_locked(sql, &name)? && has_gap(sql, supervisor, &name, &journal, &found)?;
-        let not_ready = |sql: &mut Connection| {
-            if !server::is_locked(sql, &name)? {
+        let has_unrecorded_gap = !server::is_follower_connected(conn, &slot_name)?
+            && has_gap(conn, supervisor, &slot_name, &journal, &found_tables)?;
+        let wait_or_fail = |conn: &mut Connection| {
+            if !server::is_follower_connected(conn, &slot_name)? {
                 let detail = "a table was altered or is not copied completely; start follow, and compare again";
                 return Err(Error::new(Code::PreconditionFailed, detail));
             }
-            progress.hold(Phase::Waiting, "waiting until follow has copied a table");
+            progress.enter_blocked_phase(
+                FollowerPhase::Waiting,
+                "waiting until follow has copied a table",
+            );
             Ok(None)
         };
-        let is_copying = |source: &Source| {
-            !is_final
+        // `rows` says whether the stored rows are current, or why they need a copy.
+        let is_copying = |source: &SourceState| {
+            !has_unrecorded_gap
                 && source
-                    .active()
-                    .any(|it| it.rows != Rows::Current && names.contains(&it.table.name))
+                    .active_tables()
+                    .any(|it| it.rows != RowSyncState::Current && names.contains(&it.table.name))
         };
         if is_copying(source) {
-            return not_ready(sql);
+            return wait_or_fail(conn);
         }
 
-        let Some(snapshot) = Snapshot::take(supervisor, reading, &names)? else { return Ok(None) };
+        let Some(snapshot) = Snapshot::take(supervisor, snapshot_conn, &names)? else {
+            return Ok(None);
+        };
         for ((followed, _), described) in tables.iter_mut().zip(&snapshot.tables) {
             if source.identity != server.identity || followed.table.oid != described.table.oid {
-                if !is_final {
-                    return not_ready(sql);
+                if !has_unrecorded_gap {
+                    return wait_or_fail(conn);
                 }
+                // `excluded_numbers` are attribute numbers of columns, which are valid only for the earlier table.
                 followed.excluded_numbers.clear();
-            } else if followed.rows != Rows::Current
-                || followed.drift(&described.table) == Drift::Rows
+            } else if followed.rows != RowSyncState::Current
+                || followed.definition_change(&described.table) == DefinitionChange::AffectsRows
             {
-                if !is_final {
-                    return not_ready(sql);
+                if !has_unrecorded_gap {
+                    return wait_or_fail(conn);
                 }
                 let table = &followed.table.name;
-                progress.note(&format!(
+                progress.warn(&format!(
                     "the table {table} was altered or is not copied completely, which can explain differences"
                 ));
             }
         }
 
-        let asked_us: i64 = evaluate(sql, NOW_US)?;
-        server::request_look(sql)?;
+        let requested_at_us: i64 = query_scalar(conn, NOW_US_SQL)?;
+        server::request_catalog_check(conn)?;
         let mut position = None;
-        let mut moved_us = 0;
-        let begun_us = progress.now_us();
+        let mut last_progress_us = 0;
+        let start_us = progress.now_us();
         loop {
             // The journal is read after the lock, so that a follower that has ended cannot move it any more.
-            let is_running = server::is_locked(sql, &name)?;
-            let slot = Slot::read(sql, &name)?.filter(|_| is_running);
+            let is_running = server::is_follower_connected(conn, &slot_name)?;
+            let slot = Slot::read(conn, &slot_name)?.filter(|_| is_running);
             let db = db.refreshed()?;
-            let journal = Journal::load(&db, settings.journal())?;
+            let journal = Journal::load(&db, settings.journal_name())?;
             // A read-only handle lacks the newest commits of a process that writes, so its journal can be behind its own slot.
             // Such a journal counts as that of another history only when it has stopped moving.
             if !db.is_beside_writer() {
-                check_owner(&name, slot.as_ref(), &journal)?;
+                check_slot_owner(&slot_name, slot.as_ref(), &journal)?;
             }
             if is_copying(&journal.source) {
-                return not_ready(sql);
+                return wait_or_fail(conn);
             }
             // After the comparison, reads and proofs cover its moment, and the journal knows each new table.
+            // `checked_us` is the time up to which all commits are stored and all migrations are noticed. A follower of
+            // an earlier version does not report it, and its journal lacks `has_coverage`.
             let is_checked = !is_running
                 || !journal.position.has_coverage
-                || journal.position.checked_us >= Some(asked_us);
+                || journal.position.checked_us >= Some(requested_at_us);
             let backlog = if is_checked
                 && journal.source.identity == server.identity
                 && journal.position.lsn >= Some(snapshot.lsn)
             {
-                Some(Backlog::default())
+                Some(SlotBacklog::default())
             } else if is_running {
                 None
             } else {
-                Backlog::read(sql, &name, server, &journal, snapshot.lsn, progress)?
+                SlotBacklog::read(conn, &slot_name, server, &journal, snapshot.lsn, progress)?
             };
             if let Some(backlog) = backlog {
-                if chosen(&journal.source, settings)?.len() != tables.len() {
+                if selected_tables(&journal.source, settings)?.len() != tables.len() {
                     return Ok(None);
                 }
-                let unfollowed = unfollowed(sql, server, &journal.source, settings)?;
-                let db = after_sealing(&db, &tables)?;
-                return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed }));
+                let unfollowed_reasons =
+                    describe_unfollowed_tables(conn, server, &journal.source, settings)?;
+                let db = wait_for_sealing(&db, &tables)?;
+                return Ok(Some(ComparisonPoint {
+                    db,
+                    tables,
+                    snapshot,
+                    backlog,
+                    unfollowed_reasons,
+                }));
             }
             let now_us = progress.now_us();
             if position.replace(journal.position) != Some(journal.position) {
-                moved_us = now_us;
-            } else if now_us - moved_us > PATIENCE_US {
-                check_owner(&name, slot.as_ref(), &journal)?;
-                return Err(passing("follow has stored nothing for two minutes; see its messages"));
+                last_progress_us = now_us;
+            } else if now_us - last_progress_us > STALL_TIMEOUT_US {
+                check_slot_owner(&slot_name, slot.as_ref(), &journal)?;
+                return Err(transient_error(
+                    "follow has stored nothing for two minutes; see its messages",
+                ));
             }
-            if now_us - begun_us > NOTE_AFTER_US {
-                progress.hold(
-                    Phase::Waiting,
+            if now_us - start_us > REPORT_WAIT_AFTER_US {
+                progress.enter_blocked_phase(
+                    FollowerPhase::Waiting,
                     "waiting until follow has stored the changes before the snapshot",
                 );
             }
-            pause_ms(POLL_MS);
+            sleep_ms(POLL_INTERVAL_MS);
         }
     }
 }
 
 /// A handle that has the revisions of `tables` up to the position in the journal of `db`. While another process writes, a
 /// read-only handle sees only sealed records, and the journal can be sealed before the other collections.
-fn after_sealing(db: &Db, tables: &[(Followed, u64)]) -> Result<Db> {
+fn wait_for_sealing(db: &Db, tables: &[(FollowedTable, u64)]) -> Result<Db> {
     if !db.is_beside_writer() {
         return Ok(db.clone());
     }
@@ -333,104 +375,116 @@ fn after_sealing(db: &Db, tables: &[(Followed, u64)]) -> Result<Db> {
         interval_ms = interval_ms.max(settings.seal_interval_ms);
     }
     // The second interval is for writing the blocks.
-    pause_ms(interval_ms.saturating_mul(2).min(PATIENCE_US / 1000));
+    sleep_ms(interval_ms.saturating_mul(2).min(STALL_TIMEOUT_US / 1000));
     db.refreshed()
 }
 
 /// One sentence for each table that exists and is selected, but is not followed.
-fn unfollowed(
-    sql: &mut Connection,
-    server: &Server,
-    source: &Source,
+fn describe_unfollowed_tables(
+    conn: &mut Connection,
+    server: &ServerInfo,
+    source: &SourceState,
     settings: &Settings,
 ) -> Result<Vec<String>> {
-    let asked = settings.listing()?;
+    let requested = settings.parse_table_list()?;
     let listed = Settings {
-        tables: Vec::from_iter(source.listed()),
+        tables: Vec::from_iter(source.listed_names()),
         exclude: Vec::new(),
         ..settings.clone()
     }
-    .listing()?;
+    .parse_table_list()?;
     let oids = source.tables.iter().map(|it| it.table.oid).collect();
     let search =
-        catalog::Search { names: listed.names.clone(), schemas: listed.schemas.clone(), oids };
-    let mut sentences = Vec::new();
-    for Table { name, oid, .. } in search.run(sql, server)?.into_iter().map(|it| it.table) {
-        let is_followed = source.active().any(|it| it.table.oid == oid || it.table.name == name);
+        catalog::TableSearch { names: listed.names.clone(), schemas: listed.schemas.clone(), oids };
+    let mut reasons = Vec::new();
+    for Table { name, oid, .. } in search.run(conn, server)?.into_iter().map(|it| it.table) {
+        let is_followed =
+            source.active_tables().any(|it| it.table.oid == oid || it.table.name == name);
+        // `skipped` has the names and OIDs of the tables that are excluded from their followed schemas.
         let is_skipped = source.skipped.iter().any(|it| it.0 == name || it.1 == oid)
-            || source.exclusions.iter().any(|it| it.skips(&name));
-        let is_new = listed.has(&name) && !is_followed && !is_skipped;
-        let new = is_new
+            || source.exclusions.iter().any(|it| it.excludes_whole_table(&name));
+        let is_new = listed.contains(&name) && !is_followed && !is_skipped;
+        let new_table_reason = is_new
             .then(|| format!("the table {name} has no history yet; follow adds it when it runs"));
-        if settings.tables.is_empty() || asked.has(&name) {
-            sentences.extend(source.unfollowed.get(&name.to_string()).cloned().or(new));
+        if settings.tables.is_empty() || requested.contains(&name) {
+            reasons.extend(source.unfollowed.get(&name.to_string()).cloned().or(new_table_reason));
         }
     }
-    Ok(sentences)
+    Ok(reasons)
 }
 
 /// Whether `follow` would find a gap. `tables` are the current definitions of some followed tables.
 fn has_gap(
-    sql: &mut Connection,
-    Supervisor { address, server, .. }: Supervisor<'_>,
-    name: &str,
+    conn: &mut Connection,
+    StatementSupervisor { address, server, .. }: StatementSupervisor<'_>,
+    slot_name: &str,
     journal: &Journal<'_>,
     tables: &[Table],
 ) -> Result<bool> {
-    let replication = Replication::read(sql, address, server, name.to_owned())?;
-    let mut has_gap = replication.slot_gap(server, journal).is_some();
-    for followed in journal.source.active() {
+    let replication = ReplicationState::read(conn, address, server, slot_name.to_owned())?;
+    let mut has_gap = replication.slot_gap_reason(server, journal).is_some();
+    for followed in journal.source.active_tables() {
         if let Some(table) = tables.iter().find(|table| table.name == followed.table.name) {
-            let collection = target::describe(journal.db, &followed.collection)?;
+            let collection =
+                target_collection::describe_collection(journal.db, &followed.collection)?;
             has_gap |= collection.is_none_or(|info| info.id != followed.collection_id)
-                || replication.table_gap(journal, followed, table).is_some();
+                || replication.table_gap_reason(journal, followed, table).is_some();
         }
     }
     Ok(has_gap)
 }
 
-fn chosen<'s>(source: &'s Source, settings: &Settings) -> Result<Vec<&'s Followed>> {
-    let not_found = |detail| Error::new(Code::NotFound, detail);
+fn selected_tables<'s>(
+    source: &'s SourceState,
+    settings: &Settings,
+) -> Result<Vec<&'s FollowedTable>> {
+    let not_found_error = |detail| Error::new(Code::NotFound, detail);
     if source.tables.is_empty() {
-        return Err(not_found(format!(
+        return Err(not_found_error(format!(
             "the journal {} does not exist; use the --db, --name and --prefix of follow",
-            settings.journal()
+            settings.journal_name()
         )));
     }
     if settings.tables.is_empty() {
-        return Ok(source.active().collect());
+        return Ok(source.active_tables().collect());
     }
     let find = |name: &TableName| {
-        let named = source.active().find(|followed| followed.table.name == *name);
-        named.or(source.active().find(|followed| followed.has_name(name))).ok_or_else(|| {
-            let names: Vec<String> = source.names().iter().map(TableName::to_string).collect();
-            not_found(format!("the table {name} is not followed; choose from {}", names.join(", ")))
-        })
+        let named = source.active_tables().find(|followed| followed.table.name == *name);
+        named.or(source.active_tables().find(|followed| followed.has_or_had_name(name))).ok_or_else(
+            || {
+                let names: Vec<String> =
+                    source.active_table_names().iter().map(TableName::to_string).collect();
+                not_found_error(format!(
+                    "the table {name} is not followed; choose from {}",
+                    names.join(", ")
+                ))
+            },
+        )
     };
-    let listing = settings.listing()?;
+    let listing = settings.parse_table_list()?;
     let in_schemas = source
-        .active()
-        .filter(|it| listing.has(&it.table.name) && !listing.names.contains(&it.table.name));
+        .active_tables()
+        .filter(|it| listing.contains(&it.table.name) && !listing.names.contains(&it.table.name));
     listing.names.iter().map(find).chain(in_schemas.map(Ok)).collect()
 }
 
 /// A collection at the position of the snapshot.
-struct Past<'c> {
+struct HistoryAtSnapshot<'c> {
     collection: &'c Collection,
     /// Records before this size are older than the snapshot, even if their positions are those of another server.
-    size: u64,
+    log_size: u64,
     lsn: Lsn,
 }
 
-impl Past<'_> {
-    fn difference(
+impl HistoryAtSnapshot<'_> {
+    fn compare_row(
         &self,
-        Pair { key, row, record }: Pair,
-        erased: &mut u64,
+        RowRecordPair { key, row, record }: RowRecordPair,
+        erased_count: &mut u64,
     ) -> Result<Option<Difference>> {
-        // The record may have ended after the snapshot.
+        // The record may have been soft-deleted after the snapshot.
         let newest = if record.is_some() { record } else { self.collection.get(&key)? };
-        let record = newest.map(|newest| self.revision(newest)).transpose()?.flatten();
+        let record = newest.map(|newest| self.revision_at_snapshot(newest)).transpose()?.flatten();
         let stored = match &record {
             Some(record) if record.document.get(ENDED)?.is_none() => {
                 Some(record.document.try_to_object()?)
@@ -441,19 +495,19 @@ impl Past<'_> {
             (None, None) => return Ok(None),
             (Some(_), None) => {
                 if let Some(record) = &record
-                    && target::ends_erased_row(self.collection, record)?
+                    && target_collection::is_deletion_of_erased_row(self.collection, record)?
                 {
-                    *erased += 1;
+                    *erased_count += 1;
                     return Ok(None);
                 }
                 (DifferenceKind::Inserted, Vec::new())
             }
             (None, Some(_)) => (DifferenceKind::Deleted, Vec::new()),
             (Some(row), Some(stored)) => {
-                let missing = missing(&stored);
-                *erased += u64::from(!missing.is_empty());
-                let columns: Vec<String> = differing(&row, &stored)
-                    .filter(|n| !missing.contains(n))
+                let unknown_columns = unsent_columns(&stored);
+                *erased_count += u64::from(!unknown_columns.is_empty());
+                let columns: Vec<String> = differing_columns(&row, &stored)
+                    .filter(|n| !unknown_columns.contains(n))
                     .map(Into::into)
                     .collect();
                 if columns.is_empty() {
@@ -469,8 +523,8 @@ impl Past<'_> {
 
     /// The newest revision before the snapshot. A row can have thousands of later ones, so the search doubles its steps
     /// backwards, and then halves the interval.
-    fn revision(&self, newest: Record) -> Result<Option<Record>> {
-        if self.has(&newest)? {
+    fn revision_at_snapshot(&self, newest: Record) -> Result<Option<Record>> {
+        if self.precedes_snapshot(&newest)? {
             return Ok(Some(newest));
         }
         let mut found = None;
@@ -481,7 +535,7 @@ impl Past<'_> {
             let probe = high - step.min((high - low) / 2);
             let record = self.collection.get_revision(&newest.key, probe)?;
             let record = record.ok_or_else(|| Error::new(Code::Erased, "a revision is erased"))?;
-            if self.has(&record)? {
+            if self.precedes_snapshot(&record)? {
                 found = Some(record);
                 low = probe;
             } else {
@@ -491,11 +545,11 @@ impl Past<'_> {
         Ok(found)
     }
 
-    fn has(&self, record: &Record) -> Result<bool> {
-        if record.seq < self.size {
+    fn precedes_snapshot(&self, record: &Record) -> Result<bool> {
+        if record.seq < self.log_size {
             return Ok(true);
         }
-        let change = record.document.get(CHANGE)?;
+        let change = record.document.get(CHANGE_METADATA_FIELD)?;
         let field = |name| change.as_ref()?.as_object()?.get(name).and_then(Value::as_str);
         Ok(match field("lsn").and_then(|lsn| lsn.parse::<Lsn>().ok()) {
             Some(lsn) if field("op") == Some("snapshot") => lsn <= self.lsn,

@@ -1,267 +1,308 @@
-//! Stores the ranges of copies between the transactions of the stream.
+//! Stores the ranges of copies between the transactions of the stream. A *copy* reads all rows of a PostgreSQL table,
+//! in ranges of keys, and the *stream* has the changes from logical replication.
 //!
 //! A range is stored when the stream has passed its mark. If a key has a record from after the beginning of the copy, the
 //! stream keeps that record current, and the row is ignored. Any other row has not changed since that beginning, so each
-//! difference from its record is stored. At the end, a sweep ends the earlier records that no range has met.
+//! difference from its record is stored. At the end, a sweep soft-deletes the earlier records that were in no
+//! range. The journal is the collection in which the follower stores its position and its tables.
 
 use std::collections::{HashMap, HashSet};
 
 use blockdb::{Code, Db, Document, Object, Record, Result, Timestamp, Value};
 
-use super::copier::Range;
-use super::{Follower, migration};
+use super::copier::CopiedRange;
+use super::{FollowerContext, migration};
 use crate::history::ENDED;
-use crate::history::followed::{Followed, Rows, TableCopy};
-use crate::history::journal::{Cursor, Event, Journal};
-use crate::history::merge::Pages;
+use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
+use crate::history::journal::{CopyCursor, Journal, JournalEvent};
+use crate::history::merge::RecordPager;
 use crate::history::revision::{
-    Revision, carry, columns, differing, document, key_fields, missing, with_change,
+    PendingRevision, column_names, differing_columns, encode_revision, key_fields, move_column,
+    unsent_columns, with_change_field,
 };
-use crate::history::target::{ends_erased_row, has_erased};
+use crate::history::target_collection::{has_erased, is_deletion_of_erased_row};
 
 /// The records that one step of a sweep examines.
-const SWEEP_RECORDS: usize = 8192;
+const RECORDS_PER_SWEEP_STEP: usize = 8192;
 
 /// The running copies, by collection. They outlast a stream and a session.
 #[derive(Default)]
-pub(super) struct Copies(HashMap<String, Run>);
+pub(super) struct ActiveCopies(HashMap<String, CopyState>);
 
-pub(super) struct Run {
-    pub cursor: Cursor,
+pub(super) struct CopyState {
+    pub cursor: CopyCursor,
     /// One bit for each record from before the copy: whether a range has had its row.
-    seen: Vec<u64>,
-    /// Whether `seen` covers all ranges. It does not if another process has stored some.
-    is_whole: bool,
+    seen_bitmap: Vec<u64>,
+    /// Whether `seen_bitmap` covers all ranges. It does not if another process has stored some.
+    is_bitmap_complete: bool,
     /// Whether the collection is known to have erased keys, so that each new key must be looked up.
-    has_erased: bool,
-    /// The records that the sweep has not examined, and the `_change` that ends one.
-    sweep: Option<(Pages, Object)>,
+    has_erased_keys: bool,
+    /// The records that the sweep has not examined, and the `_change` that soft-deletes one.
+    sweep: Option<(RecordPager, Object)>,
     /// Personal keys whose deletion has left no record. A range that was read earlier can still have them.
-    pub forgotten: HashSet<String>,
+    pub deleted_personal_keys: HashSet<String>,
     /// After a truncation, the stream has all rows.
     pub is_truncated: bool,
     /// PostgreSQL's time of the last range, or of a later change of the table. Its next revisions get it, so that times never decrease.
-    pub time: Option<Timestamp>,
-    /// The rows that were left out, because they were deleted and erased.
-    returned: u64,
+    pub source_time: Option<Timestamp>,
+    /// The rows that were skipped, because they were deleted and erased before.
+    reappeared_row_count: u64,
 }
 
-impl Copies {
+impl ActiveCopies {
     /// Continues with the copies of the journal.
     pub fn resume(&mut self, journal: &Journal<'_>) -> Result<()> {
-        let mut earlier = std::mem::take(&mut self.0);
-        for (followed, copy) in journal.source.active().filter_map(|it| Some((it, it.copy?))) {
-            let run = match earlier
+        // `copy.lsn` and `copy.size` are the stream's position and the collection's size when the copy began.
+        let mut previous_states = std::mem::take(&mut self.0);
+        for (followed, copy) in journal.source.active_tables().filter_map(|it| Some((it, it.copy?)))
+        {
+            // `cursor.copy` is the stream position at which the cursor's copy began, and identifies that copy.
+            let state = match previous_states
                 .remove(&followed.collection)
                 .filter(|it| it.cursor.copy == copy.lsn)
             {
-                Some(run) => Run { is_truncated: false, ..run },
+                Some(state) => CopyState { is_truncated: false, ..state },
                 None => {
                     let cursor = journal.cursor(followed, copy.lsn)?;
-                    Run {
-                        is_whole: cursor.after.is_none(),
+                    // `after` is the last key that was stored.
+                    CopyState {
+                        is_bitmap_complete: cursor.after.is_none(),
                         cursor,
-                        seen: vec![0; copy.size.div_ceil(64) as usize],
-                        has_erased: false,
+                        seen_bitmap: vec![0; copy.size.div_ceil(64) as usize],
+                        has_erased_keys: false,
                         sweep: None,
-                        forgotten: HashSet::new(),
+                        deleted_personal_keys: HashSet::new(),
                         is_truncated: false,
-                        time: None,
-                        returned: 0,
+                        source_time: None,
+                        reappeared_row_count: 0,
                     }
                 }
             };
-            self.0.insert(followed.collection.clone(), run);
+            self.0.insert(followed.collection.clone(), state);
         }
         Ok(())
     }
 
-    pub fn of(&mut self, followed: &Followed) -> Option<&mut Run> {
+    pub fn get_mut(&mut self, followed: &FollowedTable) -> Option<&mut CopyState> {
         followed.copy.and_then(|_| self.0.get_mut(&followed.collection))
     }
 
     /// Whether the large value of `column` in the record `seq` is still that of the row.
-    pub fn trusts(&self, followed: &Followed, seq: u64, column: &str) -> bool {
-        let is_stale = followed.rows == Rows::AfterGap || followed.stale_columns.contains(column);
-        !is_stale || self.has_reached(followed, seq)
+    pub fn is_stored_value_current(
+        &self,
+        followed: &FollowedTable,
+        seq: u64,
+        column: &str,
+    ) -> bool {
+        let is_stale =
+            followed.rows == RowSyncState::AfterGap || followed.stale_columns.contains(column);
+        !is_stale || self.has_copy_reached(followed, seq)
     }
 
     /// Whether the record `seq` is newer than the running copy, or was compared by it.
-    pub fn has_reached(&self, followed: &Followed, seq: u64) -> bool {
+    pub fn has_copy_reached(&self, followed: &FollowedTable, seq: u64) -> bool {
         let running = followed.copy.zip(self.0.get(&followed.collection));
-        running.is_some_and(|(copy, run)| seq >= copy.size || run.has_seen(seq))
+        running.is_some_and(|(copy, state)| seq >= copy.size || state.has_seen(seq))
     }
 
     /// A table whose sweep is not complete.
-    pub fn sweeping(&self, journal: &Journal<'_>) -> Option<usize> {
-        let is_sweeping = |it: &Followed| self.0.get(&it.collection).is_some_and(Run::is_sweeping);
+    pub fn find_table_with_stale_records(&self, journal: &Journal<'_>) -> Option<usize> {
+        let is_sweeping = |it: &FollowedTable| {
+            self.0.get(&it.collection).is_some_and(CopyState::is_deleting_stale_records)
+        };
         journal.source.tables.iter().position(|it| it.copy.is_some() && is_sweeping(it))
     }
 
     /// Stores a range. Returns true if the table must be read again from its beginning.
-    pub fn store(
+    pub fn store_range(
         &mut self,
-        follower: Follower<'_>,
+        follower: FollowerContext<'_>,
         journal: &mut Journal<'_>,
-        range: Range,
+        range: CopiedRange,
     ) -> Result<bool> {
-        let followed = journal.source.tables[range.table].clone();
-        let Some((copy, run)) = followed.copy.zip(self.of(&followed)) else { return Ok(false) };
-        let read_at = range.change.get("time").and_then(Value::as_timestamp);
-        run.time = run.time.max(read_at);
-        if run.is_truncated {
-            return run.finish(follower, journal, range.table).map(|()| false);
+        let followed = journal.source.tables[range.table_index].clone();
+        let Some((copy, state)) = followed.copy.zip(self.get_mut(&followed)) else {
+            return Ok(false);
+        };
+        let read_at = range.change_metadata.get("time").and_then(Value::as_timestamp);
+        state.source_time = state.source_time.max(read_at);
+        if state.is_truncated {
+            return state.finish(follower, journal, range.table_index).map(|()| false);
         }
         let cursor = loop {
-            let mut revisions = run.revisions(journal.db, &followed, copy, &range)?;
-            for revision in revisions.iter_mut().filter(|_| run.time > read_at) {
-                revision.document =
-                    with_change(revision.document.try_to_object()?, "time", run.time)?;
+            let mut revisions = state.build_revisions(journal.db, &followed, copy, &range)?;
+            for revision in revisions.iter_mut().filter(|_| state.source_time > read_at) {
+                revision.document = with_change_field(
+                    revision.document.try_to_object()?,
+                    "time",
+                    state.source_time,
+                )?;
             }
-            let cursor = Cursor {
+            let cursor = CopyCursor {
                 copy: copy.lsn,
-                after: range.after.clone(),
-                rows: run.cursor.rows + range.rows.len() as u64,
-                revisions: run.cursor.revisions + revisions.len() as u64,
+                after: range.last_key.clone(),
+                rows: state.cursor.rows + range.rows.len() as u64,
+                revisions: state.cursor.revisions + revisions.len() as u64,
             };
             // The last range leaves the stored cursor as it is, so that an interruption repeats only that range.
-            let progress = cursor.after.is_some().then_some((range.table, &cursor));
-            match journal.store(revisions, journal.position, progress) {
+            let cursor_update = cursor.after.is_some().then_some((range.table_index, &cursor));
+            match journal.store_revisions(revisions, journal.position, cursor_update) {
                 // A key that seemed new can be an erased one.
-                Err(error) if error.code() == Code::Conflict && !run.has_erased => {
-                    run.has_erased = true
+                Err(error) if error.code() == Code::Conflict && !state.has_erased_keys => {
+                    state.has_erased_keys = true
                 }
-                stored => break stored.map(|()| cursor)?,
+                store_result => break store_result.map(|()| cursor)?,
             }
         };
-        follower.progress.update(|status| status.rows_copied += range.rows.len() as u64);
-        run.cursor = cursor;
-        if range.after.is_some() {
+        follower.progress.update_status(|status| status.rows_copied += range.rows.len() as u64);
+        state.cursor = cursor;
+        if range.last_key.is_some() {
             return Ok(false);
         }
-        let needs_seen = copy.sweeps || !followed.stale_columns.is_empty();
-        if copy.repeats || (needs_seen && !run.is_whole) {
-            run.is_whole = true;
-            run.cursor.rows = 0;
-            journal.store(Vec::new(), journal.position, Some((range.table, &run.cursor)))?;
-            journal.amend(range.table, |it| {
+        // `sweeps` means that the collection may have records whose rows are gone, and `repeats` that the table must
+        // be read once more.
+        let needs_bitmap = copy.sweeps || !followed.stale_columns.is_empty();
+        if copy.repeats || (needs_bitmap && !state.is_bitmap_complete) {
+            state.is_bitmap_complete = true;
+            state.cursor.rows = 0;
+            journal.store_revisions(
+                Vec::new(),
+                journal.position,
+                Some((range.table_index, &state.cursor)),
+            )?;
+            journal.amend_table(range.table_index, |it| {
                 it.copy = Some(TableCopy { repeats: false, ..copy });
                 Vec::new()
             })?;
             return Ok(true);
         }
         if copy.sweeps {
-            let mut change = range.change;
+            let mut change = range.change_metadata;
             change.insert("ended", true);
-            run.sweep = Some((Pages::new(journal.db.collection(&followed.collection)), change));
+            state.sweep =
+                Some((RecordPager::new(journal.db.collection(&followed.collection)), change));
             return Ok(false);
         }
-        run.finish(follower, journal, range.table).map(|()| false)
+        state.finish(follower, journal, range.table_index).map(|()| false)
     }
 
-    /// Ends some records whose rows are gone.
-    pub fn sweep(
+    /// Soft-deletes the next batch of records whose rows are gone.
+    pub fn delete_stale_records_batch(
         &mut self,
-        follower: Follower<'_>,
+        follower: FollowerContext<'_>,
         journal: &mut Journal<'_>,
-        table: usize,
+        table_index: usize,
     ) -> Result<()> {
-        let followed = journal.source.tables[table].clone();
-        let Some((copy, run)) = followed.copy.zip(self.of(&followed)) else { return Ok(()) };
+        let followed = journal.source.tables[table_index].clone();
+        let Some((copy, state)) = followed.copy.zip(self.get_mut(&followed)) else { return Ok(()) };
         // After a failure the sweep is gone, and the table is read again.
-        let Some((mut records, mut change)) = run.sweep.take() else { return Ok(()) };
-        change.insert("time", run.time);
+        let Some((mut pager, mut change)) = state.sweep.take() else { return Ok(()) };
+        change.insert("time", state.source_time);
         let mut revisions = Vec::new();
-        let mut examined = 0;
+        let mut examined_count = 0;
         // The stream can change records between two steps, so a step does not use what an earlier one has read.
-        records.forget();
-        let seen_size = journal.db.collection(&followed.collection).describe()?.size;
-        while examined < SWEEP_RECORDS
-            && let Some(Record { key, seq, document: last, .. }) = records.next_if(|_| true)?
+        pager.discard_read_ahead();
+        // If a key is erased after the collection had this size, the commit of its revision fails.
+        let erasure_fence_size = journal.db.collection(&followed.collection).describe()?.size;
+        while examined_count < RECORDS_PER_SWEEP_STEP
+            && let Some(Record { key, seq, document: last_document, .. }) =
+                pager.next_if(|_| true)?
         {
-            examined += 1;
-            if seq < copy.size && !run.has_seen(seq) {
-                let fields = key_fields(&last.try_to_object()?, &followed.table.key);
-                revisions.push(Revision {
-                    table,
+            examined_count += 1;
+            if seq < copy.size && !state.has_seen(seq) {
+                let fields = key_fields(&last_document.try_to_object()?, &followed.table.key);
+                revisions.push(PendingRevision {
+                    table_index,
                     key,
-                    document: document(fields, change.clone())?,
-                    expect: None,
-                    seen_size,
+                    document: encode_revision(fields, change.clone())?,
+                    expected_revision: None,
+                    erasure_fence_size,
                 });
             }
         }
         if !revisions.is_empty() {
-            run.cursor.revisions += revisions.len() as u64;
-            journal.store(revisions, journal.position, None)?;
+            state.cursor.revisions += revisions.len() as u64;
+            journal.store_revisions(revisions, journal.position, None)?;
         }
-        if examined < SWEEP_RECORDS {
-            return run.finish(follower, journal, table);
+        if examined_count < RECORDS_PER_SWEEP_STEP {
+            return state.finish(follower, journal, table_index);
         }
-        run.sweep = Some((records, change));
+        state.sweep = Some((pager, change));
         Ok(())
     }
 }
 
-impl Run {
-    pub fn is_sweeping(&self) -> bool {
+impl CopyState {
+    pub fn is_deleting_stale_records(&self) -> bool {
         self.sweep.is_some()
     }
 
     fn has_seen(&self, seq: u64) -> bool {
-        self.seen[(seq / 64) as usize] >> (seq % 64) & 1 == 1
+        self.seen_bitmap[(seq / 64) as usize] >> (seq % 64) & 1 == 1
     }
 
     /// The revisions that make the records equal to the rows.
-    fn revisions(
+    fn build_revisions(
         &mut self,
         db: &Db,
-        followed: &Followed,
+        followed: &FollowedTable,
         copy: TableCopy,
-        range: &Range,
-    ) -> Result<Vec<Revision>> {
+        range: &CopiedRange,
+    ) -> Result<Vec<PendingRevision>> {
         let keys: Vec<&str> = range.rows.iter().map(|(key, _)| key.as_str()).collect();
-        let seen_size = db.collection(&followed.collection).describe()?.size;
+        let erasure_fence_size = db.collection(&followed.collection).describe()?.size;
         let records = db.collection(&followed.collection).get_many(&keys)?;
         let mut revisions = Vec::new();
         for ((key, row), record) in range.rows.iter().zip(records) {
-            let expect = Some(record.as_ref().map_or(0, |record| record.revision));
+            let expected_revision = Some(record.as_ref().map_or(0, |record| record.revision));
+            // `predecessors` are the other collections that have had this table. With `has_other_rows`, the records are
+            // still those of the table that had this collection before.
             let was_erased = || has_erased(db, &followed.predecessors, key);
             let document = match record {
                 None => (!self.is_erased(db, followed, key)?).then(|| row.clone()),
                 Some(record) if record.seq >= copy.size && copy.repeats => None,
                 Some(record) if record.seq >= copy.size => {
-                    completed(&record.document, row, &range.change)?
+                    fill_missing_columns(&record.document, row, &range.change_metadata)?
                 }
                 Some(_) if followed.has_other_rows && was_erased()? => None,
                 Some(record) if record.document.get(ENDED)?.is_some() => {
-                    let has_returned =
-                        ends_erased_row(&db.collection(&followed.collection), &record)?;
-                    self.returned += u64::from(has_returned);
-                    (!has_returned && !was_erased()?).then(|| row.clone())
+                    let has_reappeared =
+                        is_deletion_of_erased_row(&db.collection(&followed.collection), &record)?;
+                    self.reappeared_row_count += u64::from(has_reappeared);
+                    (!has_reappeared && !was_erased()?).then(|| row.clone())
                 }
                 Some(record) => {
-                    let new = row.try_to_object()?;
+                    let row_fields = row.try_to_object()?;
                     let stored = record.document.try_to_object()?;
-                    let differs = differing(&new, &stored).next().is_some()
-                        || columns(&stored)
-                            .any(|name| !new.contains(name) && columns(&new).all(|it| it != name));
+                    let differs = differing_columns(&row_fields, &stored).next().is_some()
+                        || column_names(&stored).any(|name| {
+                            !row_fields.contains(name)
+                                && column_names(&row_fields).all(|it| it != name)
+                        });
                     if !differs {
-                        self.seen[(record.seq / 64) as usize] |= 1 << (record.seq % 64);
+                        self.seen_bitmap[(record.seq / 64) as usize] |= 1 << (record.seq % 64);
                     }
-                    let is_migrated =
-                        |column: &str| migration::awaits_copy(followed, &stored, column);
+                    let is_migrated = |column: &str| {
+                        migration::is_column_awaiting_copy(followed, &stored, column)
+                    };
                     differs
-                        .then(|| migration::marked(row.clone(), &stored, followed, is_migrated))
+                        .then(|| {
+                            migration::mark_migrated_columns(
+                                row.clone(),
+                                &stored,
+                                followed,
+                                is_migrated,
+                            )
+                        })
                         .transpose()?
                 }
             };
-            let revision = |document| Revision {
-                table: range.table,
+            let revision = |document| PendingRevision {
+                table_index: range.table_index,
                 key: key.clone(),
                 document,
-                expect,
-                seen_size,
+                expected_revision,
+                erasure_fence_size,
             };
             revisions.extend(document.map(revision));
         }
@@ -269,45 +310,50 @@ impl Run {
     }
 
     /// A copy must not bring an erased row back.
-    fn is_erased(&self, db: &Db, followed: &Followed, key: &str) -> Result<bool> {
+    fn is_erased(&self, db: &Db, followed: &FollowedTable, key: &str) -> Result<bool> {
         // Such a collection does not know its erased keys. But if it has received all keys, only an erasure explains one
         // that it lacks.
+        // `OtherColumns` means that only columns outside of the key have changed.
         if followed.has_personal_keys
-            && (followed.rows == Rows::OtherColumns || self.forgotten.contains(key))
+            && (followed.rows == RowSyncState::OtherColumns
+                || self.deleted_personal_keys.contains(key))
         {
             return Ok(true);
         }
-        let own = self.has_erased.then_some(&followed.collection);
-        has_erased(db, own.into_iter().chain(&followed.predecessors), key)
+        let own_collection = self.has_erased_keys.then_some(&followed.collection);
+        has_erased(db, own_collection.into_iter().chain(&followed.predecessors), key)
     }
 
     fn finish(
         &self,
-        follower: Follower<'_>,
+        follower: FollowerContext<'_>,
         journal: &mut Journal<'_>,
-        table: usize,
+        table_index: usize,
     ) -> Result<()> {
-        let Cursor { rows, revisions, .. } = self.cursor;
-        journal.amend(table, |followed| {
+        let CopyCursor { rows, revisions, .. } = self.cursor;
+        journal.amend_table(table_index, |followed| {
             let reason = format!("a requested copy has found rows that differ: {revisions}");
             // The changes that it has found can be of any earlier time.
-            let gap = Event::gap(followed, &reason, None);
+            let gap = JournalEvent::gap(followed, &reason, None);
+            // `is_audited` means that only `--resync` has caused the copy, so that each difference shows a gap.
             let gap = (followed.is_audited && revisions > 0).then_some(gap);
-            followed.rows = Rows::Current;
+            followed.rows = RowSyncState::Current;
             followed.copy = None;
             followed.is_audited = false;
             followed.stale_columns.clear();
+            // `filled_columns` are those whose values the stored rows lacked until the end of the copy.
             followed.filled_columns.clear();
             followed.has_other_rows = false;
-            let event = Event::about("snapshot", followed).with("rows", rows as i64);
-            let event = event.with("time", self.time);
-            gap.into_iter().chain([event.with("revisions", revisions as i64)]).collect()
+            let event =
+                JournalEvent::for_table("snapshot", followed).with_field("rows", rows as i64);
+            let event = event.with_field("time", self.source_time);
+            gap.into_iter().chain([event.with_field("revisions", revisions as i64)]).collect()
         })?;
-        let Followed { table, collection, .. } = &journal.source.tables[table];
-        if self.returned > 0 {
-            follower.progress.note(&format!("{} has {} rows again that were deleted and erased; they are left out until they change, so delete them in PostgreSQL", table.name, self.returned));
+        let FollowedTable { table, collection, .. } = &journal.source.tables[table_index];
+        if self.reappeared_row_count > 0 {
+            follower.progress.warn(&format!("{} has {} rows again that were deleted and erased; they are left out until they change, so delete them in PostgreSQL", table.name, self.reappeared_row_count));
         }
-        follower.progress.inform(&format!(
+        follower.progress.info(&format!(
             "read {rows} rows of {}, and stored {revisions} in {collection}",
             table.name
         ));
@@ -316,19 +362,26 @@ impl Run {
 }
 
 /// The newest revision with the large values that the stream has not sent. They have not changed since the copy began.
-fn completed(newest: &Document, row: &Document, change: &Object) -> Result<Option<Document>> {
+fn fill_missing_columns(
+    newest: &Document,
+    row: &Document,
+    change: &Object,
+) -> Result<Option<Document>> {
     let mut stored = newest.try_to_object()?;
-    let lacking: Vec<String> = missing(&stored).into_iter().map(str::to_owned).collect();
-    if lacking.is_empty() {
+    let missing_columns: Vec<String> =
+        unsent_columns(&stored).into_iter().map(str::to_owned).collect();
+    if missing_columns.is_empty() {
         return Ok(None);
     }
     let mut row = row.try_to_object()?;
     let mut fields = Object::new();
     let mut change = change.clone();
-    for name in columns(&row).map(str::to_owned).collect::<Vec<_>>() {
-        if lacking.contains(&name) || !carry(&mut stored, &name, &mut fields, &mut change) {
-            carry(&mut row, &name, &mut fields, &mut change);
+    for name in column_names(&row).map(str::to_owned).collect::<Vec<_>>() {
+        if missing_columns.contains(&name)
+            || !move_column(&mut stored, &name, &mut fields, &mut change)
+        {
+            move_column(&mut row, &name, &mut fields, &mut change);
         }
     }
-    document(fields, change).map(Some)
+    encode_revision(fields, change).map(Some)
 }

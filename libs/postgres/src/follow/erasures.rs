@@ -9,35 +9,36 @@ struct Erasure {
     time: Timestamp,
 }
 
-/// Those of one collection.
+/// The recent erasures of one collection.
 #[derive(Default)]
-pub(super) struct Erasures {
+pub(super) struct RecentErasures {
     /// Those of each key. `None` is for all personal keys.
     by_key: HashMap<Option<String>, Vec<Erasure>>,
     /// They were read up to this size of the collection. It is 0 before the first reading.
-    pub seen_size: u64,
+    pub scanned_log_size: u64,
     /// Whether they were read since the last commit.
-    pub is_fresh: bool,
-    /// Whether the journal has the event that changes were left out.
-    pub is_recorded: bool,
+    pub is_read_since_last_commit: bool,
+    /// Whether the journal has the event that changes were skipped.
+    pub is_skip_recorded: bool,
 }
 
-impl Erasures {
-    /// Reads the new ones. Those up to `time` cannot affect a change any more.
-    pub fn refresh(&mut self, collection: &Collection, time: Timestamp) -> Result<()> {
+impl RecentErasures {
+    /// Reads the new ones. Those up to `stream_time` cannot affect a change any more.
+    pub fn refresh(&mut self, collection: &Collection, stream_time: Timestamp) -> Result<()> {
         self.by_key.retain(|_, erasures| {
-            erasures.retain(|it| it.time > time);
+            erasures.retain(|it| it.time > stream_time);
             !erasures.is_empty()
         });
-        let after = if self.seen_size == 0 {
-            self.seen_size = collection.describe()?.size;
-            LogBound::from(time)
+        let after = if self.scanned_log_size == 0 {
+            self.scanned_log_size = collection.describe()?.size;
+            LogBound::from(stream_time)
         } else {
-            LogBound::from(self.seen_size - 1)
+            LogBound::from(self.scanned_log_size - 1)
         };
+        // `LogBound::Open` means no upper bound.
         for erasure in collection.erasures(after, LogBound::Open)? {
-            self.seen_size = self.seen_size.max(erasure.seq + 1);
-            if Timestamp::parse(&erasure.timestamp)? <= time {
+            self.scanned_log_size = self.scanned_log_size.max(erasure.seq + 1);
+            if Timestamp::parse(&erasure.timestamp)? <= stream_time {
                 continue;
             }
             for change in collection.diff(erasure.seq - 1, erasure.seq)? {
@@ -47,9 +48,9 @@ impl Erasures {
                     self.by_key.entry(change.key).or_default().push(entry);
                 }
             }
-            self.is_recorded = false;
+            self.is_skip_recorded = false;
         }
-        self.is_fresh = true;
+        self.is_read_since_last_commit = true;
         Ok(())
     }
 
@@ -59,22 +60,31 @@ impl Erasures {
     }
 
     /// Whether revisions of any personal key were erased after `time`.
-    pub fn has_personal_key(&self, time: Timestamp) -> bool {
-        self.after(None, time).next().is_some()
+    pub fn has_erased_personal_key(&self, time: Timestamp) -> bool {
+        self.erasures_after(None, time).next().is_some()
     }
 
     /// Whether an erasure after `time` has erased the revision of `key` that was the newest one then.
-    pub fn has_row(&self, collection: &Collection, key: &str, time: Timestamp) -> Result<bool> {
-        for erasure in self.after(Some(key.to_owned()), time) {
+    pub fn is_row_erased(
+        &self,
+        collection: &Collection,
+        key: &str,
+        time: Timestamp,
+    ) -> Result<bool> {
+        for erasure in self.erasures_after(Some(key.to_owned()), time) {
             match collection.get_as_of(key, erasure.seq) {
                 Err(error) if error.code() == Code::Erased => return Ok(true),
-                found => drop(found?),
+                result => drop(result?),
             }
         }
         Ok(false)
     }
 
-    fn after(&self, key: Option<String>, time: Timestamp) -> impl Iterator<Item = &Erasure> {
+    fn erasures_after(
+        &self,
+        key: Option<String>,
+        time: Timestamp,
+    ) -> impl Iterator<Item = &Erasure> {
         self.by_key.get(&key).into_iter().flatten().filter(move |it| it.time > time)
     }
 }

@@ -4,53 +4,56 @@
 //! 2. `refresh` adopts changed definitions, and begins a copy of each table that is new, altered or has a gap.
 //! 3. `stream` stores changes. `reader` converts them on one thread while `writer` commits on another. A third one, the
 //!    `copier`, reads ranges of rows, which the writer passes to `copies`.
+//!
+//! The journal is the collection in which the follower stores its position and its tables. A gap is a time
+//! for which changes may be missing.
 
 mod copier;
 mod copies;
 mod erasures;
-mod first_names;
 mod migration;
+mod original_names;
 mod prepare;
-mod reach;
 mod reader;
 mod refresh;
 mod rollback;
 mod selection;
+mod shadow_tables;
 mod standby;
 mod stream;
 mod transaction;
-mod twins;
 mod upgrade;
+mod watermark;
 mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Code, Db, Error, Result};
 
-use crate::client::{Connection, Mode, identifier};
-use crate::history::journal::{Event, Journal};
-use crate::progress::{Phase, Progress};
+use crate::client::{Connection, ConnectionMode, quote_identifier};
+use crate::history::journal::{Journal, JournalEvent};
+use crate::progress::{FollowerPhase, FollowerProgress};
+use crate::scoped_threads::sleep_ms;
 use crate::settings::Settings;
 use crate::source::publication::Publication;
-use crate::source::server::{self, Server};
-use crate::source::supervisor::Supervisor;
-use crate::source::{connect, passing, slot};
-use crate::threads::pause_ms;
-use copies::Copies;
+use crate::source::server::{self, ServerInfo};
+use crate::source::statement_supervisor::StatementSupervisor;
+use crate::source::{connect, slot, transient_error};
+use copies::ActiveCopies;
 use prepare::prepare;
-use standby::Resync;
+use standby::ResyncState;
 
-const PAUSE_MS_MIN: u64 = 100;
-const PAUSE_MS_MAX: u64 = 3200;
+const BACKOFF_MS_MIN: u64 = 100;
+const BACKOFF_MS_MAX: u64 = 3200;
 /// How long the session of a follower that has just ended may keep its lock.
-const RELEASE_MS_MAX: u64 = 2000;
+const LOCK_RELEASE_WAIT_MS_MAX: u64 = 2000;
 
 /// What all steps of a follower share.
 #[derive(Clone, Copy)]
-struct Follower<'a> {
+struct FollowerContext<'a> {
     db: &'a Db,
     settings: &'a Settings,
-    progress: &'a Progress,
+    progress: &'a FollowerProgress,
     stop: &'a AtomicBool,
 }
 
@@ -61,23 +64,30 @@ struct Follower<'a> {
 ///
 /// An error needs a person, and names the remedy: a missing setting or right, or a gap without a known cause. A problem
 /// of one table only appears in the notes and in the status.
-pub fn follow(db: &Db, settings: &Settings, progress: &Progress, stop: &AtomicBool) -> Result<()> {
-    progress.enter(Phase::Connecting);
-    let result = settings.validate().and_then(|()| Follower { db, settings, progress, stop }.run());
+pub fn follow(
+    db: &Db,
+    settings: &Settings,
+    progress: &FollowerProgress,
+    stop: &AtomicBool,
+) -> Result<()> {
+    progress.enter_phase(FollowerPhase::Connecting);
+    let result =
+        settings.validate().and_then(|()| FollowerContext { db, settings, progress, stop }.run());
     match &result {
-        Ok(()) => progress.enter(Phase::Stopped),
-        Err(error) => progress.hold(Phase::Stopped, error.detail()),
+        Ok(()) => progress.enter_phase(FollowerPhase::Stopped),
+        Err(error) => progress.enter_blocked_phase(FollowerPhase::Stopped, error.detail()),
     }
     result
 }
 
-impl<'a> Follower<'a> {
+impl<'a> FollowerContext<'a> {
     fn run(self) -> Result<()> {
-        let mut resync = if self.settings.resync { Resync::Wanted } else { Resync::No };
-        let mut delay_ms = PAUSE_MS_MIN;
-        let mut copies = Copies::default();
+        let mut resync =
+            if self.settings.resync { ResyncState::Requested } else { ResyncState::NotNeeded };
+        let mut delay_ms = BACKOFF_MS_MIN;
+        let mut copies = ActiveCopies::default();
         loop {
-            let error = match self.session(&mut resync, &mut copies) {
+            let error = match self.run_session(&mut resync, &mut copies) {
                 Err(error) if !self.is_stopped() => error,
                 // A request to stop cancels statements, which then fail.
                 _ => return Ok(()),
@@ -87,58 +97,71 @@ impl<'a> Follower<'a> {
             if !error.retryable() && !is_dropped {
                 return Err(error);
             }
-            delay_ms =
-                if self.was_following() { PAUSE_MS_MIN } else { PAUSE_MS_MAX.min(delay_ms * 2) };
-            self.progress.hold(Phase::Connecting, &format!("{}; trying again", error.detail()));
-            self.pause(delay_ms);
+            delay_ms = if self.was_following() {
+                BACKOFF_MS_MIN
+            } else {
+                BACKOFF_MS_MAX.min(delay_ms * 2)
+            };
+            self.progress.enter_blocked_phase(
+                FollowerPhase::Connecting,
+                &format!("{}; trying again", error.detail()),
+            );
+            self.sleep_unless_stopped(delay_ms);
         }
     }
 
     /// Returns `Ok` only after a request to stop.
-    fn session(self, resync: &mut Resync, copies: &mut Copies) -> Result<()> {
-        let settings = &Journal::narrow(self.db, self.settings, *resync != Resync::No)?;
-        let follower = Follower { settings, ..self };
-        let mut sql = connect(&settings.address, Mode::Sql)?;
-        self.check_obstacle(&mut sql)?;
-        standby::wait(follower, &mut sql, resync)?;
+    fn run_session(self, resync: &mut ResyncState, copies: &mut ActiveCopies) -> Result<()> {
+        let settings = &Journal::settings_with_min_timeline(
+            self.db,
+            self.settings,
+            *resync != ResyncState::NotNeeded,
+        )?;
+        let follower = FollowerContext { settings, ..self };
+        let mut conn = connect(&settings.address, ConnectionMode::Sql)?;
+        self.check_server_ready(&mut conn)?;
+        standby::wait_for_lock(follower, &mut conn, resync)?;
         let mut notes = Vec::new();
-        let mut is_first = true;
+        let mut is_first_pass = true;
         while !self.is_stopped() {
-            self.check_obstacle(&mut sql)?;
-            let mut prepared = prepare(follower, &mut sql, *resync != Resync::No, is_first)?;
-            *resync = Resync::No;
-            is_first = false;
+            self.check_server_ready(&mut conn)?;
+            let mut prepared =
+                prepare(follower, &mut conn, *resync != ResyncState::NotNeeded, is_first_pass)?;
+            *resync = ResyncState::NotNeeded;
+            is_first_pass = false;
             prepared
                 .notes
                 .iter()
                 .filter(|note| !notes.contains(*note))
-                .for_each(|note| self.progress.note(note));
+                .for_each(|note| self.progress.warn(note));
             notes = std::mem::take(&mut prepared.notes);
-            if !refresh::refresh(follower, &mut sql, &mut prepared, copies)? {
-                stream::stream(follower, &mut sql, &mut prepared, copies, None)?;
+            if !refresh::refresh_definitions(follower, &mut conn, &mut prepared, copies)? {
+                stream::run_stream(follower, &mut conn, &mut prepared, copies, None)?;
             }
         }
         Ok(())
     }
 
     /// Also measures the WAL, which grows while the follower cannot continue.
-    fn check_obstacle(self, sql: &mut Connection) -> Result<()> {
-        let server = Server::read(sql)?;
+    fn check_server_ready(self, conn: &mut Connection) -> Result<()> {
+        let server = ServerInfo::read(conn)?;
         if server.timeline > 0 {
-            stream::measure(self.progress, sql, &self.settings.slot())?;
+            stream::measure_slot_lag(self.progress, conn, &self.settings.slot_name())?;
         }
-        server.obstacle().map_or(Ok(()), |obstacle| Err(passing(obstacle)))
+        server
+            .blocking_reason()
+            .map_or(Ok(()), |blocking_reason| Err(transient_error(blocking_reason)))
     }
 
     fn was_following(self) -> bool {
-        matches!(self.progress.status().state, Phase::Following | Phase::Copying)
+        matches!(self.progress.status().state, FollowerPhase::Following | FollowerPhase::Copying)
     }
 
     fn is_stopped(self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    fn check_stop(self) -> Result<()> {
+    fn check_not_stopped(self) -> Result<()> {
         if self.is_stopped() {
             Err(Error::new(Code::Closed, "the follower was stopped"))
         } else {
@@ -146,14 +169,14 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn pause(self, duration_ms: u64) {
-        (0..duration_ms / PAUSE_MS_MIN)
+    fn sleep_unless_stopped(self, duration_ms: u64) {
+        (0..duration_ms / BACKOFF_MS_MIN)
             .take_while(|_| !self.is_stopped())
-            .for_each(|_| pause_ms(PAUSE_MS_MIN));
+            .for_each(|_| sleep_ms(BACKOFF_MS_MIN));
     }
 
-    fn supervisor(self, server: &'a Server) -> Supervisor<'a> {
-        Supervisor {
+    fn statement_supervisor(self, server: &'a ServerInfo) -> StatementSupervisor<'a> {
+        StatementSupervisor {
             address: &self.settings.address,
             server,
             progress: self.progress,
@@ -165,18 +188,18 @@ impl<'a> Follower<'a> {
 /// Checks the server and the tables as the first run of [`follow`] does, and changes nothing.
 pub fn check(settings: &Settings) -> Result<()> {
     settings.validate()?;
-    prepare::check(settings, &mut connect(&settings.address, Mode::Sql)?)
+    prepare::check_source(settings, &mut connect(&settings.address, ConnectionMode::Sql)?)
 }
 
 /// The tables that the history in `db` follows, as [`Settings::tables`] names them. Empty if it has none.
 pub fn followed_tables(db: &Db, settings: &Settings) -> Result<Vec<String>> {
     settings.validate_names()?;
-    Ok(Journal::load(db, settings.journal())?.source.listed().into_iter().collect())
+    Ok(Journal::load(db, settings.journal_name())?.source.listed_names().into_iter().collect())
 }
 
 /// What [`remove`] has found and removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Removed {
+pub struct RemovalReport {
     /// The replication slot.
     pub slot: bool,
     /// The publication.
@@ -187,36 +210,49 @@ pub struct Removed {
 
 /// Removes the slot and the publication, so that PostgreSQL keeps no more WAL for them. The history stays, and its journal
 /// in `db` records the end. A later [`follow`] records a gap. Errors: `unavailable` while a follower runs.
-pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<Removed> {
+pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<RemovalReport> {
     settings.validate_names()?;
-    let name = settings.slot();
-    let narrowed = db.map_or(Ok(settings.clone()), |db| Journal::narrow(db, settings, false));
-    let sql = narrowed.and_then(|settings| connect(&settings.address, Mode::Sql));
+    let name = settings.slot_name();
+    let settings_with_timeline = db.map_or(Ok(settings.clone()), |db| {
+        Journal::settings_with_min_timeline(db, settings, false)
+    });
+    let conn =
+        settings_with_timeline.and_then(|settings| connect(&settings.address, ConnectionMode::Sql));
     let advice = format!("in psql, `SELECT pg_drop_replication_slot('{name}');` drops the slot");
-    let mut sql = sql.map_err(|error| error.note(advice))?;
+    let mut conn = conn.map_err(|error| error.note(advice))?;
     let mut waited_ms = 0;
-    while !server::try_lock(&mut sql, &name)? {
-        if waited_ms >= RELEASE_MS_MAX {
-            return Err(passing(format!("a follower uses the slot {name}; stop it first")));
+    while !server::try_acquire_follower_lock(&mut conn, &name)? {
+        if waited_ms >= LOCK_RELEASE_WAIT_MS_MAX {
+            return Err(transient_error(format!("a follower uses the slot {name}; stop it first")));
         }
-        pause_ms(PAUSE_MS_MIN);
-        waited_ms += PAUSE_MS_MIN;
+        sleep_ms(BACKOFF_MS_MIN);
+        waited_ms += BACKOFF_MS_MIN;
     }
-    let identity = Server::read(&mut sql)?.identity;
-    let slot = slot::remove(&mut sql, &name)?;
-    let journal = db.map(|db| Journal::load(db, settings.journal())).transpose()?;
-    let is_open = |j: &Journal<'_>| j.source.identity == identity && j.source.publication.is_some();
-    let recorded = journal.as_ref().is_some_and(|journal| journal.source.identity == identity);
-    if let Some(mut journal) = journal.filter(is_open) {
+    let identity = ServerInfo::read(&mut conn)?.identity;
+    let was_slot_removed = slot::remove(&mut conn, &name)?;
+    let journal = db.map(|db| Journal::load(db, settings.journal_name())).transpose()?;
+    let is_still_following =
+        |j: &Journal<'_>| j.source.identity == identity && j.source.publication.is_some();
+    let is_end_recorded =
+        journal.as_ref().is_some_and(|journal| journal.source.identity == identity);
+    if let Some(mut journal) = journal.filter(is_still_following) {
         let mut source = journal.source.clone();
         source.publication = None;
-        journal.record(source, journal.position.without_slot(), vec![Event::new("removed")])?;
+        journal.commit_source(
+            source,
+            journal.position.without_slot(),
+            vec![JournalEvent::new("removed")],
+        )?;
     }
-    let publication = Publication::read(&mut sql, &name)?.is_some();
-    if publication {
-        let statement = format!("DROP PUBLICATION {};", identifier(&name));
+    let has_publication = Publication::read(&mut conn, &name)?.is_some();
+    if has_publication {
+        let statement = format!("DROP PUBLICATION {};", quote_identifier(&name));
         let advice = format!("the slot is removed; the publication's owner can run `{statement}`");
-        sql.query(&statement).map_err(|error| error.note(advice))?;
+        conn.query(&statement).map_err(|error| error.note(advice))?;
     }
-    Ok(Removed { slot, publication, recorded })
+    Ok(RemovalReport {
+        slot: was_slot_removed,
+        publication: has_publication,
+        recorded: is_end_recorded,
+    })
 }

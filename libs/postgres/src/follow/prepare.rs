@@ -1,95 +1,106 @@
 //! The first step of a session. It checks everything before it changes anything, then publishes the tables, and records
-//! them in the journal.
+//! them in the journal: the collection in which the follower stores its position and its tables. A gap is a
+//! time for which changes may be missing.
 
 use blockdb::{Code, Error, Result};
 
-use super::selection::{Selection, Wanted, search};
-use super::{Follower, rollback, twins, upgrade};
+use super::selection::{SelectedTable, TableSelection, build_search};
+use super::{FollowerContext, rollback, shadow_tables, upgrade};
 use crate::client::Connection;
-use crate::history::followed::{Followed, Rows};
-use crate::history::gaps::Replication;
-use crate::history::journal::{Event, Journal, Position, Source, texts};
-use crate::history::layout::name_problem;
-use crate::history::marks::Marks;
-use crate::history::{marks, target};
+use crate::history::followed_table::{FollowedTable, RowSyncState};
+use crate::history::gaps::ReplicationState;
+use crate::history::journal::{Journal, JournalEvent, SourceState, StreamPosition, string_array};
+use crate::history::personal_data_marks::SubjectMarks;
+use crate::history::row_layout::reserved_name_problem;
+use crate::history::{personal_data_marks, target_collection};
 use crate::lsn::Lsn;
-use crate::settings::{Settings, TableName, shown};
-use crate::source::catalog::{Described, Search, mark_unused_partitions};
+use crate::settings::{Settings, TableName, display_identifier};
+use crate::source::catalog::{TableDescription, TableSearch, mark_unused_partitions};
 use crate::source::publication::{self, Publication};
-use crate::source::server::Server;
+use crate::source::server::ServerInfo;
 use crate::source::table::Table;
-use crate::source::{evaluate, passing, refuse};
+use crate::source::{fail_on_problems, query_scalar, transient_error};
 
-pub(super) struct Prepared<'a> {
+pub(super) struct PreparedSession<'a> {
     pub journal: Journal<'a>,
-    pub catalog: Catalog,
+    pub catalog: CatalogSnapshot,
     pub notes: Vec<String>,
 }
 
 /// What the journal was derived from.
-pub(super) struct Catalog {
-    pub server: Server,
-    search: Search,
-    found: Vec<Described>,
+pub(super) struct CatalogSnapshot {
+    pub server: ServerInfo,
+    search: TableSearch,
+    tables: Vec<TableDescription>,
     publication: Option<Publication>,
     /// Whether a lock has prevented a change of the publication.
-    pub is_unfinished: bool,
+    pub is_publication_incomplete: bool,
 }
 
-impl Catalog {
+impl CatalogSnapshot {
     /// The description of a table that is followed.
-    pub fn of(&self, followed: &Followed) -> &Described {
-        let found = self.found.iter().find(|it| it.table.oid == followed.table.oid);
+    pub fn description_of(&self, followed: &FollowedTable) -> &TableDescription {
+        let found = self.tables.iter().find(|it| it.table.oid == followed.table.oid);
         found.expect("the followed tables were selected from the found ones")
     }
 
-    pub fn has_changed(&self, sql: &mut Connection, name: &str) -> Result<bool> {
-        let found = self.search.run(sql, &self.server)?;
-        Ok(found.len() != self.found.len()
-            || self.found.iter().zip(&found).any(|(then, now)| !then.is_like(now))
-            || Publication::read(sql, name)? != self.publication)
+    pub fn has_changed(&self, conn: &mut Connection, publication_name: &str) -> Result<bool> {
+        let found = self.search.run(conn, &self.server)?;
+        Ok(found.len() != self.tables.len()
+            || self
+                .tables
+                .iter()
+                .zip(&found)
+                .any(|(previous, current)| !previous.is_equivalent(current))
+            || Publication::read(conn, publication_name)? != self.publication)
     }
 }
 
-/// PostgreSQL's side, which allows a start.
-struct Survey {
-    catalog: Catalog,
-    replication: Replication,
-    selection: Selection,
+/// The state of PostgreSQL, after the checks have found nothing that prevents a start.
+struct SourceInspection {
+    catalog: CatalogSnapshot,
+    replication: ReplicationState,
+    selection: TableSelection,
 }
 
-pub(super) fn check(settings: &Settings, sql: &mut Connection) -> Result<()> {
-    survey(settings, sql, None).map(drop)
+pub(super) fn check_source(settings: &Settings, conn: &mut Connection) -> Result<()> {
+    inspect_source(settings, conn, None).map(drop)
 }
 
 pub(super) fn prepare<'a>(
-    follower: Follower<'a>,
-    sql: &mut Connection,
-    resync: bool,
+    follower: FollowerContext<'a>,
+    conn: &mut Connection,
+    should_resync: bool,
     has_reconnected: bool,
-) -> Result<Prepared<'a>> {
-    let Follower { db, settings, .. } = follower;
-    let mut journal = Journal::load(db, settings.journal())?;
+) -> Result<PreparedSession<'a>> {
+    let FollowerContext { db, settings, .. } = follower;
+    let mut journal = Journal::load(db, settings.journal_name())?;
     if has_reconnected {
-        upgrade::adopt(follower, sql, &mut journal, resync)?;
+        upgrade::adopt_upgraded_server(follower, conn, &mut journal, should_resync)?;
     }
-    let known = Some(&mut journal).filter(|it| !it.is_new());
-    let Survey { mut catalog, replication, mut selection } = survey(settings, sql, known)?;
-    let dropped = check_collections(&journal, settings, &mut selection)?;
+    let existing_journal = Some(&mut journal).filter(|it| !it.is_new());
+    let SourceInspection { mut catalog, replication, mut selection } =
+        inspect_source(settings, conn, existing_journal)?;
+    let dropped_collections = check_collections(&journal, settings, &mut selection)?;
 
     // Find the gaps. A follower that has just lost its lock can still have moved both the slot and the position.
-    let mut slot_gap = replication.slot_gap(&catalog.server, &journal);
+    let mut slot_gap = replication.slot_gap_reason(&catalog.server, &journal);
     if slot_gap.is_none() && has_reconnected {
-        slot_gap = rollback::gap(follower, &catalog.server, sql, journal.position)?;
+        slot_gap = rollback::detect_gap(follower, &catalog.server, conn, journal.position)?;
     }
-    if slot_gap.is_some() && Journal::load(db, settings.journal())?.position != journal.position {
-        return Err(passing("another follower has moved the position"));
+    if slot_gap.is_some()
+        && Journal::load(db, settings.journal_name())?.position != journal.position
+    {
+        return Err(transient_error("another follower has moved the position"));
     }
-    let is_failover = replication.failover_gap(&catalog.server, &journal).is_some();
-    let lost = |collection: &String| format!("the collection {collection} was dropped");
-    let unexplained = slot_gap.clone().filter(|_| !is_failover).or(dropped.first().map(lost));
-    if let Some(reason) = unexplained.filter(|_| !resync) {
-        let warning = match replication.is_ahead_of(&journal) {
+    let is_failover = replication.failover_gap_reason(&catalog.server, &journal).is_some();
+    let dropped_reason = |collection: &String| format!("the collection {collection} was dropped");
+    let unexplained_gap = slot_gap
+        .clone()
+        .filter(|_| !is_failover)
+        .or(dropped_collections.first().map(dropped_reason));
+    if let Some(reason) = unexplained_gap.filter(|_| !should_resync) {
+        let warning = match replication.is_slot_ahead_of(&journal) {
             true => {
                 ". After a restore, repeat each --exclude and each erasure since the backup. Do not do this in a trial \
                  restore, because it takes the slot from the original"
@@ -107,132 +118,154 @@ pub(super) fn prepare<'a>(
 
     // Change both sides. If the process ends in between, the next run finds the same gaps and tables.
     journal.create()?;
-    let mut log = Log { notes: std::mem::take(&mut selection.notes), ..Log::default() };
-    let publication = publish(sql, &replication, &mut catalog, &mut selection, &mut log.notes)?;
-    let end = evaluate(sql, "pg_current_wal_insert_lsn()")?;
-    let mut tables = log.retire(&journal.source, &catalog.server, &selection, end);
-    let fork = replication.fork(&catalog.server, &journal);
-    let since = journal.reached(fork)?;
-    let gap_event = |followed: &Followed, reason: &str| match fork {
-        Some(fork) => Event::gap(followed, reason, since).with("fork", fork.to_string()),
-        None => Event::gap(followed, reason, since),
+    let mut changes =
+        ChangeReport { notes: std::mem::take(&mut selection.notes), ..ChangeReport::default() };
+    let publication =
+        publish(conn, &replication, &mut catalog, &mut selection, &mut changes.notes)?;
+    let wal_end = query_scalar(conn, "pg_current_wal_insert_lsn()")?;
+    let mut tables = changes.retire_tables(&journal.source, &catalog.server, &selection, wal_end);
+    let fork_lsn = replication.fork_lsn(&catalog.server, &journal);
+    let complete_until = journal.complete_until(fork_lsn)?;
+    let gap_event = |followed: &FollowedTable, reason: &str| match fork_lsn {
+        Some(fork_lsn) => JournalEvent::gap(followed, reason, complete_until)
+            .with_field("fork", fork_lsn.to_string()),
+        None => JournalEvent::gap(followed, reason, complete_until),
     };
     // No copy ends the gap of a table that is gone.
-    let is_gone = |it: &&Followed| {
-        selection.wanted.iter().all(|new| new.followed.collection != it.collection)
+    let is_gone = |it: &&FollowedTable| {
+        selection.tables.iter().all(|selected| selected.followed.collection != it.collection)
     };
-    for followed in journal.source.active().filter(is_gone) {
-        log.events.extend(slot_gap.iter().map(|reason| gap_event(followed, reason)));
+    for followed in journal.source.active_tables().filter(is_gone) {
+        changes.events.extend(slot_gap.iter().map(|reason| gap_event(followed, reason)));
     }
-    let marks = Marks::read(db, &journal.source.heads())?;
-    for Wanted { described, followed, .. } in &selection.wanted {
+    let marks = SubjectMarks::read(db, &journal.source.newest_table_per_collection())?;
+    for SelectedTable { description, followed, .. } in &selection.tables {
         let mut followed = followed.clone();
-        let table = &described.table;
-        target::prepare(db, &mut followed)?;
-        followed.date_exclusions(table, end);
-        let earlier = journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
-        let own_gap = |earlier: &Followed| match earlier.membership {
+        let table = &description.table;
+        target_collection::prepare_collection(db, &mut followed)?;
+        followed.record_exclusion_lsns(table, wal_end);
+        let previous_entry =
+            journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
+        // `membership` is the OID of the table's entry in the publication, or `None` if it is not followed.
+        let table_gap_reason = |previous_entry: &FollowedTable| match previous_entry.membership {
             _ if journal.source.publication.is_none() => {
                 Some("the slot was removed on request".to_owned())
             }
             None => Some("the table was not followed for a while".to_owned()),
-            Some(_) if dropped.contains(&earlier.collection) => Some(lost(&earlier.collection)),
-            Some(_) => replication.table_gap(&journal, earlier, table),
-        };
-        let gap = slot_gap.clone().or_else(|| own_gap(earlier?));
-        match gap.filter(|_| followed.rows != Rows::Absent) {
-            Some(reason) => {
-                log.notes
-                    .push(format!("recorded a gap in {}, because {reason}", followed.collection));
-                log.events.push(gap_event(&followed, &reason));
-                followed.read_again(Rows::AfterGap);
+            Some(_) if dropped_collections.contains(&previous_entry.collection) => {
+                Some(dropped_reason(&previous_entry.collection))
             }
-            None if resync => followed.audit(),
+            Some(_) => replication.table_gap_reason(&journal, previous_entry, table),
+        };
+        let gap = slot_gap.clone().or_else(|| table_gap_reason(previous_entry?));
+        // `rows` says whether the stored rows are current, or why they need a new copy.
+        match gap.filter(|_| followed.rows != RowSyncState::Absent) {
+            Some(reason) => {
+                changes
+                    .notes
+                    .push(format!("recorded a gap in {}, because {reason}", followed.collection));
+                changes.events.push(gap_event(&followed, &reason));
+                followed.request_copy(RowSyncState::AfterGap);
+            }
+            None if should_resync => followed.request_resync_copy(),
             None => {}
         }
         // An earlier version has kept dropped columns in the rows.
         let is_dropped = |name: &String| table.columns.iter().all(|it| it.name != *name);
+        // A journal lacks `has_coverage` if a follower of such a version has written it last.
         if !journal.position.has_coverage && followed.former_names.iter().any(is_dropped) {
-            followed.read_again(Rows::OtherColumns);
+            followed.request_copy(RowSyncState::OtherColumns);
         }
         let is_new = |name: &&str| {
-            earlier.is_none_or(|it| it.table.columns.iter().all(|old| old.name != *name))
+            previous_entry.is_none_or(|it| it.table.columns.iter().all(|old| old.name != *name))
         };
-        let new = Vec::from_iter(followed.stored(table).map(|it| it.name.as_str()).filter(is_new));
-        if !new.is_empty() {
-            log.notes.extend(marks.pass_on(db, &followed, table, &new)?);
+        let new_columns = Vec::from_iter(
+            followed.stored_columns(table).map(|it| it.name.as_str()).filter(is_new),
+        );
+        if !new_columns.is_empty() {
+            changes.notes.extend(marks.apply_to_new_columns(db, &followed, table, &new_columns)?);
         }
-        log.describe(earlier, &followed, described, &selection.wanted);
-        let membership = publication.membership(table.oid);
-        followed.membership =
-            Some(membership.ok_or_else(|| passing("a table was changed while it was published"))?);
-        marks::carry(db, &followed)?;
+        changes.report_table_changes(previous_entry, &followed, description, &selection.tables);
+        let membership = publication.membership_oid(table.oid);
+        followed.membership = Some(
+            membership
+                .ok_or_else(|| transient_error("a table was changed while it was published"))?,
+        );
+        personal_data_marks::propagate_marks(db, &followed)?;
         tables.push(followed);
     }
-    let source = Source {
+    // `twins` are the tables that have looked like copies of others, as in an online migration.
+    let source = SourceState {
         identity: catalog.server.identity.clone(),
         publication: Some((publication.oid, publication.changed_by.clone())),
         tables,
         timelines: replication.timelines,
-        listed: settings.listing()?.tables(),
+        listed: settings.parse_table_list()?.listed_names(),
         exclusions: selection.exclusions,
-        skipped: selection.skipped,
-        twins: selection.twins,
+        skipped: selection.excluded_tables,
+        twins: selection.lookalike_tables,
         unfollowed: selection.unfollowed,
     };
-    log.conclude(&journal.source, &source);
+    changes.report_source_changes(&journal.source, &source);
     let position =
         if slot_gap.is_some() { journal.position.without_slot() } else { journal.position };
-    journal.record(source, Position { has_coverage: true, ..position }, log.events)?;
-    log.notes.extend(target::claim(&journal)?);
+    journal.commit_source(
+        source,
+        StreamPosition { has_coverage: true, ..position },
+        changes.events,
+    )?;
+    changes.notes.extend(target_collection::claim_collections(&journal)?);
     follower.progress.set_problems(&journal.source.unfollowed);
     catalog.publication = Some(publication);
-    Ok(Prepared { journal, catalog, notes: log.notes })
+    Ok(PreparedSession { journal, catalog, notes: changes.notes })
 }
 
 /// Reads PostgreSQL's side, and fails with all problems that prevent the start.
-fn survey(
+fn inspect_source(
     settings: &Settings,
-    sql: &mut Connection,
-    mut known: Option<&mut Journal<'_>>,
-) -> Result<Survey> {
-    let server = Server::read(sql)?;
-    let name = settings.slot();
-    let listing = settings.listing()?;
+    conn: &mut Connection,
+    mut existing_journal: Option<&mut Journal<'_>>,
+) -> Result<SourceInspection> {
+    let server = ServerInfo::read(conn)?;
+    let name = settings.slot_name();
+    let listing = settings.parse_table_list()?;
     if server.timeline == 0 {
-        refuse(&server.problems(0))?;
+        fail_on_problems(&server.replication_problems(0))?;
     }
-    let replication = Replication::read(sql, &settings.address, &server, name.clone())?;
-    let Replication { slot, publication, .. } = &replication;
-    let mut problems = server.problems(u32::from(slot.is_none()));
-    if slot.as_ref().is_some_and(|slot| known.is_none() || !slot.is_suitable) {
+    let replication = ReplicationState::read(conn, &settings.address, &server, name.clone())?;
+    let ReplicationState { slot, publication, .. } = &replication;
+    let mut problems = server.replication_problems(u32::from(slot.is_none()));
+    if slot.as_ref().is_some_and(|slot| existing_journal.is_none() || !slot.is_suitable) {
         problems.push(format!(
             "the slot {name} exists, but belongs to another history; use its --db and --prefix, choose another \
              --name, or remove it with --remove, which causes a gap in that history"
         ));
     }
+    // A publication `is_wide` if it has all tables of the database or of a schema.
     if publication.as_ref().is_some_and(|publication| publication.is_wide) {
         problems.push(format!(
             "the publication {name} has all tables of a schema; choose another --name"
         ));
     }
 
-    if let Some(journal) = &mut known
-        && let Some(fork) = replication.fork(&server, journal)
+    if let Some(journal) = &mut existing_journal
+        && let Some(fork) = replication.fork_lsn(&server, journal)
     {
         journal.source.tables.iter_mut().for_each(|it| it.forget_columns_after(fork));
     }
-    let empty = Source::default();
-    let source = known.as_ref().map_or(&empty, |journal| &journal.source);
-    let search = search(&listing, source, &server);
-    let mut found = search.run(sql, &server)?;
-    for Described { table, .. } in found.iter_mut().filter(|it| it.table.is_partitioned) {
-        if let Some(followed) = source.active().find(|it| it.table.oid == table.oid) {
-            mark_unused_partitions(sql, &followed.table, table)?;
+    let empty = SourceState::default();
+    let source = existing_journal.as_ref().map_or(&empty, |journal| &journal.source);
+    let search = build_search(&listing, source, &server);
+    let mut found = search.run(conn, &server)?;
+    for TableDescription { table, .. } in found.iter_mut().filter(|it| it.table.is_partitioned) {
+        if let Some(followed) = source.active_tables().find(|it| it.table.oid == table.oid) {
+            mark_unused_partitions(conn, &followed.table, table)?;
         }
     }
-    let mut selection = Selection::of(settings, &listing, source, &server, &found);
-    known.iter().try_for_each(|it| twins::protect(it, &server, &found, &mut selection))?;
+    let mut selection = TableSelection::from_catalog(settings, &listing, source, &server, &found);
+    existing_journal.iter().try_for_each(|it| {
+        shadow_tables::protect_copied_rows(it, &server, &found, &mut selection)
+    })?;
 
     // Only tables without problems are in this advice, because it would make writes to the others fail.
     let publication = publication.as_ref();
@@ -243,28 +276,30 @@ fn survey(
         )
     };
     let may_alter = publication.map_or(server.may_create, |publication| publication.is_owned);
-    let creation = publication::creation(publication, &name, sql.server_version());
-    let mut is_denied = creation.is_some() && !may_alter;
-    let mut statements = Vec::from_iter(creation);
-    for wanted in std::mem::take(&mut selection.wanted) {
-        let addition = publication::addition(publication, &name, &wanted.described.table);
-        let denied = addition.as_ref().filter(|_| !may_alter || !wanted.described.is_owned);
+    let create_statement = publication::create_statement(publication, &name, conn.server_version());
+    let mut is_denied = create_statement.is_some() && !may_alter;
+    let mut statements = Vec::from_iter(create_statement);
+    for selected in std::mem::take(&mut selection.tables) {
+        let add_statement =
+            publication::add_table_statement(publication, &name, &selected.description.table);
+        let denied =
+            add_statement.as_ref().filter(|_| !may_alter || !selected.description.is_owned_by_role);
         match denied {
-            Some(addition) if !is_denied && !wanted.is_newly_named => {
-                selection.admit(wanted, vec![advice(addition)]);
+            Some(add_statement) if !is_denied && !selected.is_newly_named => {
+                selection.admit_or_reject(selected, vec![advice(add_statement)]);
             }
             _ => {
                 is_denied |= denied.is_some();
-                statements.extend(addition);
-                selection.wanted.push(wanted);
+                statements.extend(add_statement);
+                selection.tables.push(selected);
             }
         }
     }
-    if is_denied && selection.refusals.is_empty() {
+    if is_denied && selection.fatal_problems.is_empty() {
         problems.push(advice(&statements.join(" ")));
     }
-    problems.append(&mut selection.refusals);
-    if known.is_none() && selection.wanted.is_empty() {
+    problems.append(&mut selection.fatal_problems);
+    if existing_journal.is_none() && selection.tables.is_empty() {
         problems.extend(selection.unfollowed.values().cloned());
         if problems.is_empty() {
             let schemas = listing.schemas.join(", ");
@@ -273,37 +308,52 @@ fn survey(
             ));
         }
     }
-    refuse(&problems)?;
+    fail_on_problems(&problems)?;
     // A table of the last run that is not followed any more may change freely.
-    let search = Search {
-        oids: selection.wanted.iter().map(|it| it.described.table.oid).collect(),
+    let search = TableSearch {
+        oids: selection.tables.iter().map(|it| it.description.table.oid).collect(),
         ..search
     };
-    let is_watched =
-        |it: &Described| search.oids.contains(&it.table.oid) || listing.has(&it.table.name);
-    let found = found.into_iter().filter(is_watched).collect();
-    let catalog = Catalog { server, search, found, publication: None, is_unfinished: false };
-    Ok(Survey { catalog, replication, selection })
+    let is_watched = |it: &TableDescription| {
+        search.oids.contains(&it.table.oid) || listing.contains(&it.table.name)
+    };
+    let watched_tables = found.into_iter().filter(is_watched).collect();
+    let catalog = CatalogSnapshot {
+        server,
+        search,
+        tables: watched_tables,
+        publication: None,
+        is_publication_incomplete: false,
+    };
+    Ok(SourceInspection { catalog, replication, selection })
 }
 
 /// Fails with the problems of BlockDB's side. Returns the collections of followed tables that were dropped.
 fn check_collections(
     journal: &Journal<'_>,
     settings: &Settings,
-    selection: &mut Selection,
+    selection: &mut TableSelection,
 ) -> Result<Vec<String>> {
-    let own = target::describe(journal.db, &settings.journal())?;
-    selection.refusals.extend(own.iter().flat_map(target::problems));
+    let journal_info =
+        target_collection::describe_collection(journal.db, &settings.journal_name())?;
+    selection
+        .fatal_problems
+        .extend(journal_info.iter().flat_map(target_collection::incompatible_settings));
     let mut dropped = Vec::new();
-    for wanted in std::mem::take(&mut selection.wanted) {
-        let name = &wanted.followed.collection;
-        let found = target::describe(journal.db, name)?;
-        let mut problems: Vec<String> = found.iter().flat_map(target::problems).collect();
+    for selected in std::mem::take(&mut selection.tables) {
+        let name = &selected.followed.collection;
+        let found = target_collection::describe_collection(journal.db, name)?;
+        let mut problems: Vec<String> =
+            found.iter().flat_map(target_collection::incompatible_settings).collect();
         let is_ours =
-            |it: &Followed| found.as_ref().is_some_and(|info| info.id == it.collection_id);
-        let owner = if found.is_some() { journal.db.collection(name).journal()? } else { None };
+            |it: &FollowedTable| found.as_ref().is_some_and(|info| info.id == it.collection_id);
+        let owning_journal = if found.is_some() {
+            journal.db.collection(name).follower_journal_name()?
+        } else {
+            None
+        };
         if (found.as_ref().is_some_and(|info| info.records > 0)
-            || owner.is_some_and(|it| it != journal.name))
+            || owning_journal.is_some_and(|it| it != journal.name))
             && !journal.source.tables.iter().any(is_ours)
         {
             problems.push(format!(
@@ -312,83 +362,88 @@ fn check_collections(
             ));
         }
         // The changes of a followed table wait in the slot until the operator has corrected its collection.
-        if let Some(earlier) = journal.source.active().find(|it| it.collection == *name) {
-            selection.refusals.append(&mut problems);
+        if let Some(earlier) = journal.source.active_tables().find(|it| it.collection == *name) {
+            selection.fatal_problems.append(&mut problems);
             dropped.extend((!is_ours(earlier)).then(|| name.clone()));
         }
-        selection.admit(wanted, problems);
+        selection.admit_or_reject(selected, problems);
     }
-    if journal.is_new() && selection.wanted.is_empty() {
-        selection.refusals.extend(selection.unfollowed.values().cloned());
+    if journal.is_new() && selection.tables.is_empty() {
+        selection.fatal_problems.extend(selection.unfollowed.values().cloned());
     }
-    refuse(&selection.refusals).map(|()| dropped)
+    fail_on_problems(&selection.fatal_problems).map(|()| dropped)
 }
 
 /// Makes the publication have the wanted tables, one at a time. A table that cannot be added now is left out.
 fn publish(
-    sql: &mut Connection,
-    replication: &Replication,
-    catalog: &mut Catalog,
-    selection: &mut Selection,
+    conn: &mut Connection,
+    replication: &ReplicationState,
+    catalog: &mut CatalogSnapshot,
+    selection: &mut TableSelection,
     notes: &mut Vec<String>,
 ) -> Result<Publication> {
     let name = &replication.name;
     let found = replication.publication.as_ref();
-    if let Some(statement) = publication::creation(found, name, sql.server_version()) {
-        publication::alter(sql, &statement)?;
+    if let Some(statement) = publication::create_statement(found, name, conn.server_version()) {
+        publication::run_with_lock_timeout(conn, &statement)?;
     }
-    let kept: Vec<u32> = selection.wanted.iter().map(|it| it.described.table.oid).collect();
-    for statement in publication::removals(found, name, &kept) {
-        if let Err(error) = publication::alter(sql, &statement) {
-            catalog.is_unfinished |= error.retryable();
+    let selected_oids: Vec<u32> =
+        selection.tables.iter().map(|it| it.description.table.oid).collect();
+    for statement in publication::drop_table_statements(found, name, &selected_oids) {
+        if let Err(error) = publication::run_with_lock_timeout(conn, &statement) {
+            catalog.is_publication_incomplete |= error.retryable();
             let cause = error.detail();
             notes.push(format!(
                 "a table stays published: {cause}; as an administrator, run `{statement}`"
             ));
         }
     }
-    for wanted in std::mem::take(&mut selection.wanted) {
-        let addition = publication::addition(found, name, &wanted.described.table);
-        match addition.map_or(Ok(()), |statement| publication::alter(sql, &statement)) {
-            Ok(()) => selection.wanted.push(wanted),
+    for selected in std::mem::take(&mut selection.tables) {
+        let add_statement =
+            publication::add_table_statement(found, name, &selected.description.table);
+        match add_statement
+            .map_or(Ok(()), |statement| publication::run_with_lock_timeout(conn, &statement))
+        {
+            Ok(()) => selection.tables.push(selected),
             Err(error) => {
-                catalog.is_unfinished = true;
+                catalog.is_publication_incomplete = true;
                 let reason = format!("it cannot be published yet: {}", error.detail());
-                selection.leave_out(&wanted.described.table.name, &reason);
+                selection.mark_unfollowed(&selected.description.table.name, &reason);
             }
         }
     }
-    Publication::read(sql, name)?.ok_or_else(|| passing("the publication was dropped"))
+    Publication::read(conn, name)?.ok_or_else(|| transient_error("the publication was dropped"))
 }
 
 /// What the journal and the operator learn about the changes of the tables.
 #[derive(Default)]
-struct Log {
-    events: Vec<Event>,
+struct ChangeReport {
+    events: Vec<JournalEvent>,
     notes: Vec<String>,
 }
 
-impl Log {
-    /// The entries that are not followed any more. They keep their exclusions, and receive the changes before `end`.
-    fn retire(
+impl ChangeReport {
+    /// The entries that are not followed any more. They keep their exclusions, and receive the changes before `wal_end`.
+    fn retire_tables(
         &mut self,
-        known: &Source,
-        server: &Server,
-        selection: &Selection,
-        end: Lsn,
-    ) -> Vec<Followed> {
-        let wanted = || selection.wanted.iter().map(|wanted| &wanted.followed);
+        previous_source: &SourceState,
+        server: &ServerInfo,
+        selection: &TableSelection,
+        wal_end: Lsn,
+    ) -> Vec<FollowedTable> {
+        let wanted = || selection.tables.iter().map(|wanted| &wanted.followed);
         let mut retired = Vec::new();
-        for entry in &known.tables {
+        for entry in &previous_source.tables {
             let successor = wanted().find(|new| new.collection == entry.collection);
             let mut entry = entry.clone();
-            if known.identity != server.identity {
+            if previous_source.identity != server.identity {
                 entry.table.oid = 0;
             }
-            entry.retired_at.get_or_insert(end);
+            entry.retired_at.get_or_insert(wal_end);
+            // `copy` is the state of a copy of the table's existing rows.
             entry.copy = None;
             if entry.membership.take().is_some() && successor.is_none() {
-                self.events.push(Event::about("table_removed", &entry));
+                self.events.push(JournalEvent::for_table("table_removed", &entry));
                 let name = &entry.table.name;
                 self.notes
                     .push(format!("the table {name} is not followed any more; its history stays"));
@@ -398,7 +453,7 @@ impl Log {
                     entry.inherit_exclusions(new);
                 }
             }
-            entry.bind_exclusions(&entry.table.clone());
+            entry.record_excluded_columns(&entry.table.clone());
             if successor.is_none_or(|new| new.table.oid != entry.table.oid) {
                 retired.push(entry);
             }
@@ -406,91 +461,105 @@ impl Log {
         retired
     }
 
-    fn describe(
+    fn report_table_changes(
         &mut self,
-        earlier: Option<&Followed>,
-        followed: &Followed,
-        described: &Described,
-        all: &[Wanted],
+        earlier: Option<&FollowedTable>,
+        followed: &FollowedTable,
+        description: &TableDescription,
+        selected_tables: &[SelectedTable],
     ) {
         let name = &followed.table.name;
         let collection = &followed.collection;
         if earlier.is_none_or(|earlier| earlier.excluded_names != followed.excluded_names) {
             let kind = if earlier.is_none() { "table_added" } else { "columns_excluded" };
-            let excluded = texts(followed.excluded_names.clone());
-            self.events.push(Event::about(kind, followed).with("excluded", excluded));
+            let excluded = string_array(followed.excluded_names.clone());
+            self.events
+                .push(JournalEvent::for_table(kind, followed).with_field("excluded", excluded));
         }
         if let Some(before) = earlier.map(|it| &it.table.name).filter(|before| *before != name) {
-            self.events
-                .push(Event::about("table_renamed", followed).with("before", before.to_string()));
+            self.events.push(
+                JournalEvent::for_table("table_renamed", followed)
+                    .with_field("before", before.to_string()),
+            );
             self.notes.push(format!(
                 "the table {name} continues the history of {before} in {collection}"
             ));
         }
-        self.notes.extend(earlier.and_then(|it| lost_exclusion(it, followed, &described.table)));
-        self.notes.extend(omissions(followed, &described.table));
-        let is_followed = |heir: &&TableName| all.iter().any(|it| it.followed.table.name == **heir);
-        self.notes.extend(described.heirs.iter().filter(|heir| !is_followed(heir)).map(|heir| {
+        self.notes
+            .extend(earlier.and_then(|it| lost_exclusion_note(it, followed, &description.table)));
+        self.notes.extend(omitted_column_notes(followed, &description.table));
+        let is_followed =
+            |child: &&TableName| selected_tables.iter().any(|it| it.followed.table.name == **child);
+        self.notes
+            .extend(description.child_tables.iter().filter(|child| !is_followed(child)).map(|child| {
             format!(
-                "the table {heir} inherits from {name}, but is not followed; add it to the tables"
+                "the table {child} inherits from {name}, but is not followed; add it to the tables"
             )
         }));
     }
 
-    fn conclude(&mut self, known: &Source, source: &Source) {
+    fn report_source_changes(&mut self, previous_source: &SourceState, source: &SourceState) {
         for (table, reason) in &source.unfollowed {
-            if !known.unfollowed.contains_key(table) {
-                let event = Event::new("table_left_out").with("table", table.as_str());
-                self.events.push(event.with("reason", reason.as_str()));
+            if !previous_source.unfollowed.contains_key(table) {
+                let event = JournalEvent::new("table_left_out").with_field("table", table.as_str());
+                self.events.push(event.with_field("reason", reason.as_str()));
             }
             self.notes.push(reason.clone());
         }
-        let last = source
+        let new_timeline = source
             .timelines
             .last()
-            .filter(|last| known.timelines.last().is_some_and(|it| it != *last));
-        if last.is_some_and(|last| known.timelines.iter().any(|it| it.id > last.id)) {
+            .filter(|last| previous_source.timelines.last().is_some_and(|it| it != *last));
+        if new_timeline
+            .is_some_and(|last| previous_source.timelines.iter().any(|it| it.id > last.id))
+        {
             self.notes.push("the history continues with an earlier timeline; drop the slot on the other primary".into());
         }
-        self.events.extend(last.map(|timeline| {
-            let event = Event::new("failover").with("timeline", i64::from(timeline.id));
-            event.with("begin", timeline.begin.to_string())
+        self.events.extend(new_timeline.map(|timeline| {
+            let event =
+                JournalEvent::new("failover").with_field("timeline", i64::from(timeline.id));
+            event.with_field("begin", timeline.begin.to_string())
         }));
     }
 }
 
 /// A note if `table` replaces another table, and can have the values of an excluded column under a new name.
-fn lost_exclusion(earlier: &Followed, followed: &Followed, table: &Table) -> Option<String> {
+fn lost_exclusion_note(
+    earlier: &FollowedTable,
+    followed: &FollowedTable,
+    table: &Table,
+) -> Option<String> {
     let old = Some(&earlier.table).filter(|it| it.oid != table.oid)?;
     let lacks = |table: &Table, name: &str| table.columns.iter().all(|it| it.name != name);
-    let lost = old.columns.iter().find(|it| earlier.is_excluded(it) && lacks(table, &it.name))?;
-    let new = followed.stored(table).filter(|it| lacks(old, &it.name));
-    let new = Vec::from_iter(new.map(|it| shown(&it.name).to_string())).join(", ");
+    let lost_column =
+        old.columns.iter().find(|it| earlier.is_excluded(it) && lacks(table, &it.name))?;
+    let new = followed.stored_columns(table).filter(|it| lacks(old, &it.name));
+    let new = Vec::from_iter(new.map(|it| display_identifier(&it.name).to_string())).join(", ");
     (!new.is_empty()).then(|| {
         format!(
             "the new table {} lacks the excluded column {}, and its new columns are stored: {new}. If one of them has the \
              excluded values, exclude it, and erase the revisions that have it",
             table.name,
-            shown(&lost.name)
+            display_identifier(&lost_column.name)
         )
     })
 }
 
 /// Notes about the columns that are not stored.
-fn omissions(followed: &Followed, table: &Table) -> impl Iterator<Item = String> {
+fn omitted_column_notes(followed: &FollowedTable, table: &Table) -> impl Iterator<Item = String> {
     table.columns.iter().filter_map(|column| {
         let reason = match column.is_sent {
             _ if followed.is_excluded(column) => "it is excluded",
             false => "PostgreSQL does not send this generated column",
             true => {
-                return name_problem(&table.name, &column.name)
+                return reserved_name_problem(&table.name, &column.name)
                     .map(|it| format!("not stored: {it}"));
             }
         };
         Some(format!(
             "the column {}.{} is not stored, because {reason}",
             table.name,
-            shown(&column.name)
+            display_identifier(&column.name)
         ))
     })
 }

@@ -1,4 +1,6 @@
-//! Receives the stream, converts it, and confirms the position that the writer has stored.
+//! Receives the replication stream of PostgreSQL, converts it, and confirms the position that the writer has
+//! stored. The journal is the collection in which a follower keeps its position and its tables
+//! (`SourceState`).
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -7,366 +9,442 @@ use std::time::Duration;
 
 use blockdb::{Error, Result, Timestamp};
 
-use super::Follower;
-use super::first_names::FirstNames;
-use super::migration::Migration;
-use super::prepare::Catalog;
-use super::stream::Link;
-use super::transaction::{AUTHOR, Item, Target, Transaction};
-use crate::client::{Connection, Mode};
-use crate::history::followed::{Followed, Verdict};
-use crate::history::journal::{Position, Source};
-use crate::history::layout::Layout;
+use super::FollowerContext;
+use super::migration::PendingMigration;
+use super::original_names::OriginalColumnNames;
+use super::prepare::CatalogSnapshot;
+use super::stream::SharedStreamState;
+use super::transaction::{AUTHOR_MESSAGE_PREFIX, StreamItem, StreamTransaction, TargetTable};
+use crate::client::{Connection, ConnectionMode};
+use crate::history::followed_table::{ColumnDecision, FollowedTable};
+use crate::history::journal::{SourceState, StreamPosition};
+use crate::history::row_layout::RowLayout;
 use crate::lsn::Lsn;
-use crate::pgoutput::{Cell, Frame, Message, Relation, SentColumn, malformed, status_update};
-use crate::source::server::{LOOK, MARK};
+use crate::pgoutput::{
+    Cell, PgOutputMessage, Relation, RelationColumn, ReplicationFrame, encode_status_update,
+    malformed_stream_error,
+};
+use crate::scoped_threads::sleep_ms;
+use crate::source::server::{CATALOG_CHECK_REQUEST, FLUSH_REQUEST_PREFIX};
 use crate::source::table::Table;
-use crate::source::{catalog, connect, passing};
-use crate::threads::pause_ms;
-use crate::values::Types;
+use crate::source::{catalog, connect, transient_error};
+use crate::values::TypeCatalog;
 
 /// Items are passed on in chunks, after this time or at this size.
-const CHUNK_MS: u64 = 10;
+const CHUNK_INTERVAL_MS: u64 = 10;
 const CHUNK_BYTES: usize = 256 << 10;
 /// The memory that an item needs in addition to its message.
-const ITEM_BYTES: usize = 400;
+const ITEM_OVERHEAD_BYTES: usize = 400;
 /// The reader waits while the writer has this much to do.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
-const REPORT_INTERVAL_US: u64 = 250_000;
+const STATUS_UPDATE_INTERVAL_US: u64 = 250_000;
 /// The server answers each report, unless it is busy with a large transaction.
-const SILENCE_US_MAX: u64 = 120_000_000;
+const RECEIVE_TIMEOUT_US: u64 = 120_000_000;
 /// A transaction takes its time before its place in the WAL, so the next one can have a slightly earlier time. It then gets the same time,
 /// so that each period is a range of the log. A larger step is one of the clock, and stays visible.
-const OVERTAKEN_US_MAX: i64 = 1_000_000;
-const UNTRANSLATABLE: &str = "PostgreSQL cannot send this change, nor skip it; correct the value, run follow once with \
+const COMMIT_TIME_REORDER_US_MAX: i64 = 1_000_000;
+const UNTRANSLATABLE_CHARACTER_ADVICE: &str = "PostgreSQL cannot send this change, nor skip it; correct the value, run follow once with \
     --remove, and start it again, which records a gap";
 
 /// Items, and their size in bytes.
-pub(super) type Chunk = (Vec<Item>, usize);
+pub(super) type ItemChunk = (Vec<StreamItem>, usize);
 
 /// The part of the WAL that a reader passes on.
-pub(super) struct Span {
-    pub start: Position,
+pub(super) struct WalRange {
+    pub start: StreamPosition,
     /// `None` if it has no end.
     pub until: Option<Lsn>,
 }
 
-pub(super) struct Reader<'a> {
-    follower: Follower<'a>,
-    link: &'a Link,
-    source: &'a Source,
-    /// The catalog as each look of this stream has found it.
-    catalog: &'a Catalog,
-    start: Position,
+pub(super) struct StreamReader<'a> {
+    follower: FollowerContext<'a>,
+    stream_state: &'a SharedStreamState,
+    source_state: &'a SourceState,
+    /// The catalog, as each catalog check during this stream has found it.
+    catalog: &'a CatalogSnapshot,
+    start: StreamPosition,
     until: Option<Lsn>,
     connection: Connection,
-    chunks: Sender<Chunk>,
-    chunk: Chunk,
+    chunk_sender: Sender<ItemChunk>,
+    pending_chunk: ItemChunk,
     /// A session for the catalog, and its types.
-    lookup: Option<(Connection, Types)>,
+    catalog_session: Option<(Connection, TypeCatalog)>,
     /// The definitions that it has read, by OID, each with a position that precedes the reading.
-    definitions: HashMap<u32, (Lsn, Option<Table>)>,
-    /// The entries of `source` to which this stream has added first names, by index.
-    amended: HashMap<usize, Followed>,
+    definitions_by_oid: HashMap<u32, (Lsn, Option<Table>)>,
+    /// The entries of `source` to which this stream has added the original names of renamed columns, by index.
+    amended_tables: HashMap<usize, FollowedTable>,
     /// By OID. `None` for a table whose changes are not stored, and an error while they cannot be.
-    targets: HashMap<u32, Option<(usize, Result<Target>)>>,
+    targets_by_oid: HashMap<u32, Option<(usize, Result<TargetTable>)>>,
     /// A partitioned table that was just described. The description of the partition with the next change follows.
-    root: Option<usize>,
+    partition_root_index: Option<usize>,
     /// The OIDs of the tables whose changes can be those of an excluded partition.
-    mixed: Vec<u32>,
-    transaction: Option<Transaction>,
+    oids_with_excluded_partition: Vec<u32>,
+    transaction: Option<StreamTransaction>,
     /// The last boundary that was passed on.
-    received: Lsn,
-    reported_us: u64,
+    received_lsn: Lsn,
+    last_status_update_us: u64,
     /// The time that the last transaction has got.
-    time_us: i64,
+    last_commit_time_us: i64,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> StreamReader<'a> {
     pub fn new(
-        follower: Follower<'a>,
-        link: &'a Link,
-        source: &'a Source,
-        catalog: &'a Catalog,
-        Span { start, until }: Span,
+        follower: FollowerContext<'a>,
+        shared: &'a SharedStreamState,
+        source: &'a SourceState,
+        catalog: &'a CatalogSnapshot,
+        WalRange { start, until }: WalRange,
         connection: Connection,
-        chunks: Sender<Chunk>,
+        chunk_sender: Sender<ItemChunk>,
     ) -> Self {
-        Reader {
+        StreamReader {
             follower,
-            link,
-            source,
+            stream_state: shared,
+            source_state: source,
             catalog,
             start,
             until,
             connection,
-            chunks,
-            chunk: Chunk::default(),
-            lookup: None,
-            definitions: HashMap::new(),
-            amended: HashMap::new(),
-            targets: HashMap::new(),
-            root: None,
-            mixed: Vec::new(),
+            chunk_sender,
+            pending_chunk: ItemChunk::default(),
+            catalog_session: None,
+            definitions_by_oid: HashMap::new(),
+            amended_tables: HashMap::new(),
+            targets_by_oid: HashMap::new(),
+            partition_root_index: None,
+            oids_with_excluded_partition: Vec::new(),
             transaction: None,
-            received: start.lsn.unwrap_or_default(),
-            reported_us: 0,
-            time_us: start.time_us.unwrap_or_default(),
+            received_lsn: start.lsn.unwrap_or_default(),
+            last_status_update_us: 0,
+            last_commit_time_us: start.time_us.unwrap_or_default(),
         }
     }
 
     pub fn run(mut self) -> Result<()> {
-        let result = self.read();
+        let result = self.receive_loop();
         // The transactions before an error are still stored.
-        self.pass_on();
+        self.flush_chunk();
         result.map_err(|error| match self.connection.last_sqlstate() {
-            Some("22P05") => error.note(UNTRANSLATABLE),
+            Some("22P05") => error.note(UNTRANSLATABLE_CHARACTER_ADVICE),
             // The publication is gone, and the next session names the remedy.
-            Some("42704") => passing(error.detail()),
+            Some("42704") => transient_error(error.detail()),
             _ => error,
         })
     }
 
-    fn read(&mut self) -> Result<()> {
+    fn receive_loop(&mut self) -> Result<()> {
         let progress = self.follower.progress;
-        let mut heard_us = progress.now_us();
-        let mut passed_us = 0;
-        while !self.link.has_ended() && Some(self.received) != self.until {
+        let mut last_receive_us = progress.now_us();
+        let mut last_flush_us = 0;
+        while !self.stream_state.has_ended() && Some(self.received_lsn) != self.until {
             let now_us = progress.now_us();
-            if now_us - self.reported_us >= REPORT_INTERVAL_US {
-                self.report()?;
+            if now_us - self.last_status_update_us >= STATUS_UPDATE_INTERVAL_US {
+                self.send_status_update()?;
             }
-            if self.link.queued_bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX {
-                heard_us = now_us;
-                pause_ms(2);
+            if self.stream_state.queued_bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX {
+                last_receive_us = now_us;
+                sleep_ms(2);
                 continue;
             }
-            if let Some(bytes) = self.connection.receive(Duration::from_millis(CHUNK_MS))? {
-                heard_us = now_us;
-                self.chunk.1 += bytes.len() + ITEM_BYTES;
-                let bytes = Frame::in_utf8(&bytes, self.connection.charset())?;
-                self.take(Frame::decode(&bytes)?)?;
-            } else if now_us - heard_us > SILENCE_US_MAX {
-                return Err(passing("PostgreSQL has sent nothing for two minutes"));
+            if let Some(bytes) =
+                self.connection.receive(Duration::from_millis(CHUNK_INTERVAL_MS))?
+            {
+                last_receive_us = now_us;
+                self.pending_chunk.1 += bytes.len() + ITEM_OVERHEAD_BYTES;
+                let bytes = ReplicationFrame::transcode_to_utf8(&bytes, self.connection.charset())?;
+                self.handle_frame(ReplicationFrame::decode(&bytes)?)?;
+            } else if now_us - last_receive_us > RECEIVE_TIMEOUT_US {
+                return Err(transient_error("PostgreSQL has sent nothing for two minutes"));
             }
-            if self.chunk.1 >= CHUNK_BYTES || now_us - passed_us >= CHUNK_MS * 1000 {
-                self.pass_on();
-                passed_us = now_us;
+            if self.pending_chunk.1 >= CHUNK_BYTES
+                || now_us - last_flush_us >= CHUNK_INTERVAL_MS * 1000
+            {
+                self.flush_chunk();
+                last_flush_us = now_us;
             }
         }
         Ok(())
     }
 
-    fn pass_on(&mut self) {
-        let chunk = std::mem::take(&mut self.chunk);
+    fn flush_chunk(&mut self) {
+        let chunk = std::mem::take(&mut self.pending_chunk);
         if !chunk.0.is_empty() {
-            self.link.queued_bytes.fetch_add(chunk.1, Ordering::Relaxed);
+            self.stream_state.queued_bytes.fetch_add(chunk.1, Ordering::Relaxed);
             // If the writer has ended, it reports its own error.
-            drop(self.chunks.send(chunk));
+            drop(self.chunk_sender.send(chunk));
         }
     }
 
-    fn report(&mut self) -> Result<()> {
-        self.reported_us = self.follower.progress.now_us();
-        let [stored, allowed] =
-            [&self.link.stored, &self.link.confirmable].map(|it| Lsn(it.load(Ordering::Acquire)));
-        self.connection.send(&status_update(self.received.min(allowed), stored.min(allowed)))
+    fn send_status_update(&mut self) -> Result<()> {
+        self.last_status_update_us = self.follower.progress.now_us();
+        let [stored_lsn, confirmable_lsn] =
+            [&self.stream_state.stored_lsn, &self.stream_state.confirmable_lsn]
+                .map(|it| Lsn(it.load(Ordering::Acquire)));
+        self.connection.send(&encode_status_update(
+            self.received_lsn.min(confirmable_lsn),
+            stored_lsn.min(confirmable_lsn),
+        ))
     }
 
-    fn take(&mut self, frame: Frame<'_>) -> Result<()> {
+    fn handle_frame(&mut self, frame: ReplicationFrame<'_>) -> Result<()> {
         let (sent_us, message) = match frame {
-            Frame::Data { sent_us, message } => (sent_us, message),
+            ReplicationFrame::Data { sent_us, message } => (sent_us, message),
             // A server that shuts down asks for replies until its last position is confirmed.
-            Frame::KeepAlive { end, wants_reply } => {
+            ReplicationFrame::KeepAlive { end: end_lsn, wants_reply } => {
                 if self.transaction.is_none() {
-                    self.boundary(end, None, wants_reply);
+                    self.push_boundary(end_lsn, None, wants_reply);
                 }
                 return Ok(());
             }
         };
         match message {
-            Message::Begin { commit, .. } if self.until.is_some_and(|until| commit >= until) => {
-                self.boundary(commit, None, true);
+            PgOutputMessage::Begin { commit_lsn, .. }
+                if self.until.is_some_and(|until| commit_lsn >= until) =>
+            {
+                self.push_boundary(commit_lsn, None, true);
             }
-            Message::Begin { commit, time_us, transaction } => {
-                if !(time_us..=time_us.saturating_add(OVERTAKEN_US_MAX)).contains(&self.time_us) {
-                    self.time_us = time_us;
+            PgOutputMessage::Begin { commit_lsn, time_us, xid } => {
+                if !(time_us..=time_us.saturating_add(COMMIT_TIME_REORDER_US_MAX))
+                    .contains(&self.last_commit_time_us)
+                {
+                    self.last_commit_time_us = time_us;
                 }
-                self.transaction =
-                    Some(Transaction::begin(transaction, commit, self.time_us, self.start.partial));
+                self.transaction = Some(StreamTransaction::begin(
+                    xid,
+                    commit_lsn,
+                    self.last_commit_time_us,
+                    self.start.partial,
+                ));
             }
-            Message::Commit { end, time_us } => {
-                let transaction = self.transaction.take().ok_or_else(outside)?;
+            PgOutputMessage::Commit { end: end_lsn, time_us } => {
+                let transaction = self.transaction.take().ok_or_else(outside_transaction_error)?;
                 // Both times are the server's, so a difference between the clocks has no effect.
                 let committed_us =
                     self.follower.progress.now_us() as i64 - (sent_us - time_us).max(0);
-                self.boundary(
-                    end,
-                    Some(((transaction.commit(), time_us), committed_us)),
-                    transaction.is_urgent,
+                self.push_boundary(
+                    end_lsn,
+                    Some(((transaction.commit_lsn(), time_us), committed_us)),
+                    transaction.needs_prompt_commit,
                 );
             }
-            Message::Relation(relation) => {
-                let receiver = self.source.receiver(relation.oid);
-                if let Some(table) = self.root.filter(|_| receiver.is_none())
-                    && !self.source.tables[table].table.has_partition(relation.oid)
+            PgOutputMessage::Relation(relation) => {
+                let table_index = self.source_state.table_index_for_oid(relation.oid);
+                if let Some(table) = self.partition_root_index.filter(|_| table_index.is_none())
+                    && !self.source_state.tables[table].table.has_partition(relation.oid)
                 {
-                    self.new_partition(table, relation.oid);
+                    self.handle_new_partition(table, relation.oid);
                 }
-                self.root = receiver.filter(|at| self.source.tables[*at].table.is_partitioned);
-                if !self.mixed.contains(&relation.oid) {
-                    let target = receiver.map(|at| self.target(at, &relation).map(|it| (at, it)));
-                    self.targets.insert(relation.oid, target.transpose()?);
+                self.partition_root_index = table_index
+                    .filter(|index| self.source_state.tables[*index].table.is_partitioned);
+                if !self.oids_with_excluded_partition.contains(&relation.oid) {
+                    let target = table_index
+                        .map(|index| self.resolve_target(index, &relation).map(|it| (index, it)));
+                    self.targets_by_oid.insert(relation.oid, target.transpose()?);
                 }
             }
-            Message::Insert { table, new } => self.change(table, "insert", None, Some(&new))?,
-            Message::Update { table, old, new } => {
-                self.change(table, "update", old.as_deref(), Some(&new))?
+            PgOutputMessage::Insert { table_oid, new } => {
+                self.push_change(table_oid, "insert", None, Some(&new))?
             }
-            Message::Delete { table, old } => self.change(table, "delete", Some(&old), None)?,
-            Message::Truncate { tables } => {
-                self.root = None;
-                let transaction = self.transaction.as_mut().ok_or_else(outside)?;
-                if let Some(before) = transaction.count() {
-                    let tables =
-                        tables.into_iter().filter_map(|oid| self.source.receiver(oid)).collect();
-                    self.chunk.0.push(Item::Truncate {
-                        before,
+            PgOutputMessage::Update { table_oid, old, new } => {
+                self.push_change(table_oid, "update", old.as_deref(), Some(&new))?
+            }
+            PgOutputMessage::Delete { table_oid, old } => {
+                self.push_change(table_oid, "delete", Some(&old), None)?
+            }
+            PgOutputMessage::Truncate { table_oids } => {
+                self.partition_root_index = None;
+                let transaction =
+                    self.transaction.as_mut().ok_or_else(outside_transaction_error)?;
+                if let Some(progress_before) = transaction.count_change() {
+                    let tables = table_oids
+                        .into_iter()
+                        .filter_map(|oid| self.source_state.table_index_for_oid(oid))
+                        .collect();
+                    self.pending_chunk.0.push(StreamItem::Truncate {
+                        progress_before,
                         tables,
-                        change: transaction.change("truncate"),
-                        time: Timestamp::from_micros(self.time_us),
+                        change_metadata: transaction.change_metadata("truncate"),
+                        time: Timestamp::from_micros(self.last_commit_time_us),
                     });
                 }
             }
-            Message::Emitted { prefix, content } => {
-                let transaction = self.transaction.as_mut().ok_or_else(outside)?;
-                transaction.is_urgent |= prefix == MARK.as_bytes();
-                if prefix == MARK.as_bytes() && content == LOOK.as_bytes() {
-                    self.link.wants_look.store(true, Ordering::Relaxed);
+            PgOutputMessage::LogicalMessage { prefix, content } => {
+                let transaction =
+                    self.transaction.as_mut().ok_or_else(outside_transaction_error)?;
+                transaction.needs_prompt_commit |= prefix == FLUSH_REQUEST_PREFIX.as_bytes();
+                if prefix == FLUSH_REQUEST_PREFIX.as_bytes()
+                    && content == CATALOG_CHECK_REQUEST.as_bytes()
+                {
+                    self.stream_state.is_catalog_check_requested.store(true, Ordering::Relaxed);
                 }
-                if prefix == AUTHOR {
+                if prefix == AUTHOR_MESSAGE_PREFIX {
                     transaction.set_author(content);
                 }
             }
-            Message::Other => {}
+            PgOutputMessage::Other => {}
         }
         Ok(())
     }
 
     /// Only the first change of a partition names it. So after that of an excluded one, all changes of the table are lost.
-    fn new_partition(&mut self, table: usize, oid: u32) {
-        self.chunk.0.push(Item::Partition { table, oid });
-        let root = self.source.tables[table].table.oid;
-        let has = |part| self.definitions[&root].1.iter().any(|now| now.has_partition(part));
-        if let Some((name, _)) = self.source.skipped.iter().find(|it| it.1 == oid || has(it.1)) {
+    fn handle_new_partition(&mut self, table_index: usize, oid: u32) {
+        self.pending_chunk.0.push(StreamItem::UnknownPartition { table: table_index, oid });
+        let root_oid = self.source_state.tables[table_index].table.oid;
+        let root_has_partition = |partition_oid| {
+            self.definitions_by_oid[&root_oid]
+                .1
+                .iter()
+                .any(|current_table| current_table.has_partition(partition_oid))
+        };
+        // `skipped` has the names and OIDs of the excluded tables.
+        if let Some((name, _)) =
+            self.source_state.skipped.iter().find(|it| it.1 == oid || root_has_partition(it.1))
+        {
             let error = Error::invalid(format!("the excluded table {name} was attached to it"));
-            self.targets.insert(root, Some((table, Err(error))));
-            self.mixed.push(root);
+            self.targets_by_oid.insert(root_oid, Some((table_index, Err(error))));
+            self.oids_with_excluded_partition.push(root_oid);
         }
     }
 
-    fn boundary(&mut self, end: Lsn, times: Option<((Lsn, i64), i64)>, is_urgent: bool) {
-        let (last, committed_us) = times.unzip();
+    fn push_boundary(
+        &mut self,
+        end: Lsn,
+        commit_lsn_and_times: Option<((Lsn, i64), i64)>,
+        is_urgent: bool,
+    ) {
+        let (last_commit, committed_us) = commit_lsn_and_times.unzip();
         // The server reports earlier positions while it reads the WAL before the start.
-        self.received = self.until.map_or(end, |until| end.min(until)).max(self.received);
-        let is_urgent = is_urgent || Some(self.received) == self.until;
-        self.chunk.0.push(Item::Boundary { end: self.received, last, committed_us, is_urgent });
+        self.received_lsn = self.until.map_or(end, |until| end.min(until)).max(self.received_lsn);
+        let is_urgent = is_urgent || Some(self.received_lsn) == self.until;
+        self.pending_chunk.0.push(StreamItem::Boundary {
+            end: self.received_lsn,
+            last_commit,
+            committed_us,
+            needs_prompt_commit: is_urgent,
+        });
     }
 
-    fn change(
+    fn push_change(
         &mut self,
         oid: u32,
         op: &str,
         old: Option<&[Cell<'_>]>,
         new: Option<&[Cell<'_>]>,
     ) -> Result<()> {
-        self.root = None;
-        let transaction = self.transaction.as_mut().ok_or_else(outside)?;
-        let target =
-            self.targets.get(&oid).ok_or_else(|| malformed("a change precedes its table"))?;
-        if let (Some(before), Some((table, target))) = (transaction.count(), target) {
-            let lost = |error: &Error| Item::Lost {
-                before,
+        self.partition_root_index = None;
+        let transaction = self.transaction.as_mut().ok_or_else(outside_transaction_error)?;
+        let target = self
+            .targets_by_oid
+            .get(&oid)
+            .ok_or_else(|| malformed_stream_error("a change precedes its table"))?;
+        if let (Some(progress_before), Some((table, target))) = (transaction.count_change(), target)
+        {
+            let unstorable_item = |error: &Error| StreamItem::Unstorable {
+                progress_before,
                 table: *table,
                 reason: error.detail().to_owned(),
             };
-            self.chunk.0.push(match target {
+            self.pending_chunk.0.push(match target {
                 Ok(target) => transaction
-                    .item(before, *table, target, op, old, new)
-                    .unwrap_or_else(|it| lost(&it)),
-                Err(error) => lost(error),
+                    .to_stream_item(progress_before, *table, target, op, old, new)
+                    .unwrap_or_else(|it| unstorable_item(&it)),
+                Err(error) => unstorable_item(error),
             });
         }
         Ok(())
     }
 
     /// PostgreSQL describes a table again after each change of it, also after one that only rewrites its rows.
-    fn target(&mut self, index: usize, relation: &Relation) -> Result<Result<Target>> {
-        let followed = &self.source.tables[index];
+    fn resolve_target(&mut self, index: usize, relation: &Relation) -> Result<Result<TargetTable>> {
+        let followed = &self.source_state.tables[index];
         let address = &self.follower.settings.address;
-        let is_known = followed.matches(relation);
-        let (sql, types) = match self.lookup.take().filter(|_| is_known) {
-            Some(lookup) => self.lookup.insert(lookup),
+        let matches_known_definition = followed.matches_relation(relation);
+        let (conn, types) = match self.catalog_session.take().filter(|_| matches_known_definition) {
+            Some(session) => self.catalog_session.insert(session),
             None => {
-                let mut sql = connect(address, Mode::Sql)?;
-                let types = Types::load(&mut sql)?;
-                self.lookup.insert((sql, types))
+                let mut conn = connect(address, ConnectionMode::Sql)?;
+                let types = TypeCatalog::load(&mut conn)?;
+                self.catalog_session.insert((conn, types))
             }
         };
         // The description is repeated for each partition, so one reading serves all transactions before it.
-        let commit = self.transaction.as_ref().ok_or_else(outside)?.commit();
-        if self.definitions.get(&relation.oid).is_none_or(|(read, _)| *read <= commit) {
-            let read = Lsn(self.link.confirmable.load(Ordering::Acquire));
-            self.definitions.insert(relation.oid, (read, catalog::by_oid(sql, relation.oid)?));
+        let commit_lsn =
+            self.transaction.as_ref().ok_or_else(outside_transaction_error)?.commit_lsn();
+        if self
+            .definitions_by_oid
+            .get(&relation.oid)
+            .is_none_or(|(read_lsn, _)| *read_lsn <= commit_lsn)
+        {
+            let read_lsn = Lsn(self.stream_state.confirmable_lsn.load(Ordering::Acquire));
+            self.definitions_by_oid
+                .insert(relation.oid, (read_lsn, catalog::read_table_by_oid(conn, relation.oid)?));
         }
-        let current = self.definitions[&relation.oid].1.clone();
-        let replaced = followed.replaced(relation, current.as_ref());
-        // A migration after the last look cannot have changed a commit before it. Its warning would not cover that commit either.
-        let precedes_look = self.time_us < self.link.completed_look().time_us;
-        let latest_possible = if precedes_look && followed.membership.is_some() {
-            Some(&self.catalog.of(followed).table)
+        let current = self.definitions_by_oid[&relation.oid].1.clone();
+        let replaced_columns = followed.possibly_outdated_columns(relation, current.as_ref());
+        // A migration after the last catalog check cannot have changed a commit before that check. Its warning
+        // would not cover that commit either.
+        let precedes_catalog_check =
+            self.last_commit_time_us < self.stream_state.completed_catalog_check().time_us;
+        // `membership` is the OID of the table's entry in the publication. A table without one is no longer followed.
+        let latest_possible_definition = if precedes_catalog_check && followed.membership.is_some()
+        {
+            Some(&self.catalog.description_of(followed).table)
         } else {
             current.as_ref()
         };
-        let migration = Migration::of(followed, latest_possible, relation, commit);
-        self.chunk.0.push(Item::Described { table: index, migration });
-        // The journal gets the exclusions of an attached table only with the next look at the catalog.
-        let is_attached =
-            |it: &&Followed| current.iter().any(|now| now.has_partition(it.table.oid));
-        let attached: Vec<&Followed> = self.source.tables.iter().filter(is_attached).collect();
-        let current = if is_known { Some(followed.table.clone()) } else { current };
-        let latest = self.amended.get(&index).unwrap_or(followed);
-        if !is_known && let Some(names) = FirstNames::of(latest, current.as_ref(), relation, commit)
+        let migration = PendingMigration::from_relation(
+            followed,
+            latest_possible_definition,
+            relation,
+            commit_lsn,
+        );
+        self.pending_chunk.0.push(StreamItem::RelationDescribed { table: index, migration });
+        // The journal gets the exclusions of an attached table only with the next catalog check.
+        let is_attached = |it: &&FollowedTable| {
+            current.iter().any(|current_table| current_table.has_partition(it.table.oid))
+        };
+        let attached: Vec<&FollowedTable> =
+            self.source_state.tables.iter().filter(is_attached).collect();
+        let current = if matches_known_definition { Some(followed.table.clone()) } else { current };
+        let latest = self.amended_tables.get(&index).unwrap_or(followed);
+        if !matches_known_definition
+            && let Some(names) =
+                OriginalColumnNames::from_relation(latest, current.as_ref(), relation, commit_lsn)
         {
-            names.apply(self.amended.entry(index).or_insert_with(|| followed.clone()));
-            self.chunk.0.push(Item::Renamed { table: index, names });
+            names.apply(self.amended_tables.entry(index).or_insert_with(|| followed.clone()));
+            self.pending_chunk.0.push(StreamItem::ColumnsRenamed { table: index, names });
         }
-        let followed = self.amended.get(&index).unwrap_or(followed);
-        let mut verdicts = followed.verdicts(relation, current.as_ref());
-        for (verdict, sent) in verdicts.iter_mut().zip(&relation.columns) {
-            if attached.iter().any(|it| it.excludes(&sent.name)) {
-                *verdict = Verdict::Excluded;
+        let followed = self.amended_tables.get(&index).unwrap_or(followed);
+        let mut decisions = followed.decide_columns(relation, current.as_ref());
+        for (decision, stream_column) in decisions.iter_mut().zip(&relation.columns) {
+            if attached.iter().any(|it| it.excludes_column_name(&stream_column.name)) {
+                *decision = ColumnDecision::Excluded;
             }
         }
-        let is_explained = |sent: &SentColumn| {
-            let has_it = |table: &Table| {
-                table.sent().any(|c| c.name == sent.name && c.type_oid == sent.type_oid)
+        let is_explained = |stream_column: &RelationColumn| {
+            let has_column = |table: &Table| {
+                table
+                    .streamed_columns()
+                    .any(|c| c.name == stream_column.name && c.type_oid == stream_column.type_oid)
             };
-            has_it(&followed.table) || current.as_ref().is_some_and(has_it)
+            has_column(&followed.table) || current.as_ref().is_some_and(has_column)
         };
-        if verdicts.contains(&Verdict::Doubtful) || !relation.columns.iter().all(is_explained) {
+        if decisions.contains(&ColumnDecision::PossiblyExcluded)
+            || !relation.columns.iter().all(is_explained)
+        {
             let columns = relation.columns.iter().map(|column| column.name.clone()).collect();
-            self.chunk.0.push(Item::Irregular { table: index, columns });
+            self.pending_chunk.0.push(StreamItem::UnexplainedColumns { table: index, columns });
         }
-        let layout = Layout::of_relation(followed, current.as_ref(), relation, &verdicts, types);
-        Ok(layout.map(|layout| Target {
+        let layout =
+            RowLayout::from_relation(followed, current.as_ref(), relation, &decisions, types);
+        Ok(layout.map(|layout| TargetTable {
             layout,
-            links_keys: !followed.has_personal_keys,
-            replaced,
+            should_link_changed_keys: !followed.has_personal_keys,
+            replaced_columns,
         }))
     }
 }
 
-fn outside() -> Error {
-    malformed("a message is outside of a transaction")
+fn outside_transaction_error() -> Error {
+    malformed_stream_error("a message is outside of a transaction")
 }

@@ -1,99 +1,121 @@
-//! The second step of a session: creates the slot, and lets the stream pass each changed definition and each gap. Only then
-//! does the journal adopt the definition, and a copy begins.
+//! The second step of a session: creates the slot, and lets the stream pass each changed definition and each
+//! gap. Only then does the journal (the collection with the follower's state) adopt the definition, and a
+//! copy of the table's rows begins. A table is followed while it has a `membership` in the publication.
 
 use blockdb::{LogBound, Result};
 
-use super::Follower;
-use super::copies::Copies;
-use super::prepare::Prepared;
-use super::stream::stream;
+use super::FollowerContext;
+use super::copies::ActiveCopies;
+use super::prepare::PreparedSession;
+use super::stream::run_stream;
 use crate::client::Connection;
-use crate::history::followed::{Followed, Rows, TableCopy};
-use crate::history::journal::{Event, Position, texts};
-use crate::history::target;
-use crate::source::table::{Drift, Table};
+use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
+use crate::history::journal::{JournalEvent, StreamPosition, string_array};
+use crate::history::target_collection;
+use crate::source::table::{DefinitionChange, Table};
 use crate::source::{server, slot};
 
 /// Returns false if the stream can run with the journal as it is.
-pub(super) fn refresh(
-    follower: Follower<'_>,
-    sql: &mut Connection,
-    prepared: &mut Prepared<'_>,
-    copies: &mut Copies,
+pub(super) fn refresh_definitions(
+    follower: FollowerContext<'_>,
+    conn: &mut Connection,
+    prepared: &mut PreparedSession<'_>,
+    copies: &mut ActiveCopies,
 ) -> Result<bool> {
-    let Prepared { catalog, journal, .. } = &*prepared;
-    let since = journal.reached(None)?;
-    let is_due = |it: &Followed| it.awaits_copy() || it.drift(&catalog.of(it).table) != Drift::None;
-    let (lsn, is_due) = match journal.position.lsn {
-        Some(lsn) if !journal.source.active().any(is_due) => (lsn, false),
+    // `since` is the time up to which the history is known to be complete.
+    let PreparedSession { catalog, journal, .. } = &*prepared;
+    let since = journal.complete_until(None)?;
+    let needs_refresh = |it: &FollowedTable| {
+        it.awaits_copy()
+            || it.definition_change(&catalog.description_of(it).table) != DefinitionChange::None
+    };
+    let (lsn, has_refreshed) = match journal.position.lsn {
+        Some(lsn) if !journal.source.active_tables().any(needs_refresh) => (lsn, false),
         Some(_) => {
-            let until = server::mark(sql)?;
-            stream(follower, sql, prepared, copies, Some(until))?;
-            (until, true)
+            let watermark_lsn = server::emit_watermark(conn)?;
+            run_stream(follower, conn, prepared, copies, Some(watermark_lsn))?;
+            (watermark_lsn, true)
         }
         None => {
-            let name = follower.settings.slot();
-            slot::remove(sql, &name)?;
-            let supervisor = follower.supervisor(&catalog.server);
-            (supervisor.reporting(sql, |sql| slot::create(sql, &name))?, true)
+            let name = follower.settings.slot_name();
+            slot::remove(conn, &name)?;
+            let supervisor = follower.statement_supervisor(&catalog.server);
+            (supervisor.run_reporting_blockers(conn, |conn| slot::create(conn, &name))?, true)
         }
     };
 
-    let Prepared { catalog, journal, .. } = prepared;
+    let PreparedSession { catalog, journal, .. } = prepared;
     let mut source = journal.source.clone();
     let mut events = Vec::new();
     for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
-        let table = &catalog.of(followed).table;
-        let since = since.filter(|_| followed.drift(table) == Drift::Rows);
-        events.extend(alteration(followed, table).map(|event| event.with("since", since)));
+        let table = &catalog.description_of(followed).table;
+        let since =
+            since.filter(|_| followed.definition_change(table) == DefinitionChange::AffectsRows);
+        events.extend(
+            alteration_event(followed, table).map(|event| event.with_field("since", since)),
+        );
         if followed.table.may_have_lost_changes(table) {
-            events.push(Event::about("partition_rewritten", followed).with("since", since));
+            events.push(
+                JournalEvent::for_table("partition_rewritten", followed).with_field("since", since),
+            );
         }
         let collection = follower.db.collection(&followed.collection);
-        if has_other_key(&followed.table, table)
+        if has_key_changed(&followed.table, table)
             && !collection.erasures(LogBound::Open, LogBound::Open)?.is_empty()
         {
-            follower.progress.note(&format!(
+            follower.progress.warn(&format!(
                 "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
                  repeat their erasures after the copy",
                 table.name
             ));
         }
-        followed.adopt(table);
+        followed.adopt_definition(table);
         if followed.awaits_copy() {
-            let (size, has_records) = target::settled_size(follower.db, &followed.collection)?;
-            let sweeps = has_records && followed.rows != Rows::OtherColumns;
-            followed.copy = Some(TableCopy { lsn, size, sweeps, repeats: false });
-            if followed.rows == Rows::Absent {
-                followed.rows = Rows::Altered;
+            let (log_size, has_records) =
+                target_collection::acknowledged_size(follower.db, &followed.collection)?;
+            // A sweep soft-deletes the records whose rows are gone. With `OtherColumns`, only columns outside of the key
+            // have changed, so there are no such records.
+            let needs_sweep = has_records && followed.rows != RowSyncState::OtherColumns;
+            // `repeats` says whether the table must be read once more after this copy.
+            followed.copy =
+                Some(TableCopy { lsn, size: log_size, sweeps: needs_sweep, repeats: false });
+            // `Absent`: no copy has begun yet. `Altered`: the table can have other keys than the collection.
+            if followed.rows == RowSyncState::Absent {
+                followed.rows = RowSyncState::Altered;
             }
         }
     }
     // No history begins before its slot.
+    // `checked_us` is the time of PostgreSQL up to which all commits are stored.
     let checked_us = since.map(|it| it.micros()).or(journal
         .position
         .lsn
         .is_none()
         .then_some(catalog.server.now_us));
-    let position = Position { lsn: Some(lsn), checked_us, ..journal.position };
-    journal.record(source, position, events).map(|()| is_due)
+    let position = StreamPosition { lsn: Some(lsn), checked_us, ..journal.position };
+    journal.commit_source(source, position, events).map(|()| has_refreshed)
 }
 
 /// Whether the key has other columns or converted values in the later definition `new`.
-fn has_other_key(old: &Table, new: &Table) -> bool {
-    !old.has_keys_of(new)
-        && (old.key != new.key || old.converted(new).any(|it| old.key.contains(&it.name)))
+fn has_key_changed(old: &Table, new: &Table) -> bool {
+    !old.preserves_keys_in(new)
+        && (old.key != new.key || old.converted_columns(new).any(|it| old.key.contains(&it.name)))
 }
 
 /// The event for a change that shows in the records.
-fn alteration(followed: &Followed, table: &Table) -> Option<Event> {
-    let columns =
-        |table: &Table| texts(table.columns.iter().map(|c| format!("{} {}", c.name, c.type_name)));
+fn alteration_event(followed: &FollowedTable, table: &Table) -> Option<JournalEvent> {
+    let columns = |table: &Table| {
+        string_array(table.columns.iter().map(|c| format!("{} {}", c.name, c.type_name)))
+    };
     let shape = |table: &Table| (columns(table), table.partitions.len());
-    (followed.drift(table) == Drift::Rows || shape(&followed.table) != shape(table)).then(|| {
-        let event = Event::about("table_altered", followed)
-            .with("columns_before", columns(&followed.table));
-        let event = event.with("columns", columns(table)).with("key", texts(table.key.clone()));
-        event.with("partitions", table.partitions.len() as i64)
+    (followed.definition_change(table) == DefinitionChange::AffectsRows
+        || shape(&followed.table) != shape(table))
+    .then(|| {
+        let event = JournalEvent::for_table("table_altered", followed)
+            .with_field("columns_before", columns(&followed.table));
+        let event = event
+            .with_field("columns", columns(table))
+            .with_field("key", string_array(table.key.clone()));
+        event.with_field("partitions", table.partitions.len() as i64)
     })
 }

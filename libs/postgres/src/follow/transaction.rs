@@ -2,129 +2,122 @@
 
 use blockdb::{Document, Object, Result, Timestamp, Value};
 
-use super::first_names::FirstNames;
-use super::migration::Migration;
-use crate::history::journal::Partial;
-use crate::history::layout::Layout;
-use crate::history::revision::document;
+use super::migration::PendingMigration;
+use super::original_names::OriginalColumnNames;
+use crate::history::journal::PartialTransaction;
+use crate::history::revision::encode_revision;
+use crate::history::row_layout::RowLayout;
 use crate::lsn::Lsn;
 use crate::pgoutput::Cell;
 
 /// The prefix of the application's message that names the user and the request.
-pub(super) const AUTHOR: &[u8] = b"blockdb";
+pub(super) const AUTHOR_MESSAGE_PREFIX: &[u8] = b"blockdb";
 /// Every revision of the transaction repeats this message.
 const AUTHOR_BYTES_MAX: usize = 4096;
 
-/// What the reader passes to the writer. A table is an index into the journal's tables.
-pub(super) enum Item {
-    /// One message of the stream. `before` is the part of its transaction that precedes it.
+/// What the reader passes to the writer. A table is an index into the list of tables in the journal, the
+/// collection with the follower's state.
+pub(super) enum StreamItem {
+    /// One message of the stream. `progress_before` is the part of its transaction that precedes it.
     Change {
-        before: Partial,
+        progress_before: PartialTransaction,
         table: usize,
-        ended: Option<(String, Document)>,
-        row: Option<(String, Row)>,
+        deletion: Option<(String, Document)>,
+        row: Option<(String, RowImage)>,
         time: Timestamp,
         is_insert: bool,
     },
     Truncate {
-        before: Partial,
+        progress_before: PartialTransaction,
         tables: Vec<usize>,
-        change: Object,
+        change_metadata: Object,
         time: Timestamp,
     },
-    /// All transactions before `end` were passed. `last` has the position and the time of the last commit, and `committed_us` is
-    /// this time on the local clock.
+    /// All transactions before `end` were passed. `last_commit` has the position and the time of the last commit,
+    /// and `committed_us` is this time on the local clock. With `needs_prompt_commit`, the writer stores the position even
+    /// if no rows are pending.
     Boundary {
         end: Lsn,
-        last: Option<(Lsn, i64)>,
+        last_commit: Option<(Lsn, i64)>,
         committed_us: Option<i64>,
-        is_urgent: bool,
+        needs_prompt_commit: bool,
     },
     /// The stream has new columns under names that they have lost since.
-    Renamed {
-        table: usize,
-        names: FirstNames,
-    },
+    ColumnsRenamed { table: usize, names: OriginalColumnNames },
     /// The stream has columns that the catalog does not explain, so the table needs a copy.
-    Irregular {
-        table: usize,
-        columns: Vec<String>,
-    },
+    UnexplainedColumns { table: usize, columns: Vec<String> },
     /// PostgreSQL has described the table again.
-    Described {
-        table: usize,
-        migration: Option<Migration>,
-    },
+    RelationDescribed { table: usize, migration: Option<PendingMigration> },
     /// The next change is in a partition that the known definition lacks.
-    Partition {
-        table: usize,
-        oid: u32,
-    },
+    UnknownPartition { table: usize, oid: u32 },
     /// A change cannot be stored, for example because its table had no key.
-    Lost {
-        before: Partial,
-        table: usize,
-        reason: String,
-    },
+    Unstorable { progress_before: PartialTransaction, table: usize, reason: String },
 }
 
-pub(super) enum Row {
+pub(super) enum RowImage {
     Complete(Document),
-    /// An update without some large values. The newest revision of `previous` has those in `unsent`, but not those in
+    /// An update without some large values. The newest revision of `previous_key` has those in `unsent_columns`, but not those in
     /// `missing`.
     Incomplete {
         fields: Object,
-        change: Object,
-        unsent: Vec<String>,
-        missing: Vec<String>,
-        previous: String,
+        change_metadata: Object,
+        unsent_columns: Vec<String>,
+        missing_columns: Vec<String>,
+        previous_key: String,
     },
 }
 
 /// A table as the stream describes it.
-pub(super) struct Target {
-    pub layout: Layout,
+pub(super) struct TargetTable {
+    pub layout: RowLayout,
     /// Whether the revisions of a changed key name the other key.
-    pub links_keys: bool,
+    pub should_link_changed_keys: bool,
     /// Columns whose stored values have another type, or belong to another column with the same name.
-    pub replaced: Vec<String>,
+    pub replaced_columns: Vec<String>,
 }
 
-pub(super) struct Transaction {
+pub(super) struct StreamTransaction {
     /// Counts the changes so far.
-    seen: Partial,
+    progress: PartialTransaction,
     /// The changes that an earlier session has stored.
-    stored: u64,
+    stored_change_count: u64,
     time: Timestamp,
     /// The fields of `_change` that all changes have from now on.
-    change: Object,
-    pub is_urgent: bool,
+    change_fields: Object,
+    pub needs_prompt_commit: bool,
 }
 
-impl Transaction {
-    pub fn begin(transaction: u32, lsn: Lsn, time_us: i64, partial: Option<Partial>) -> Self {
-        let stored =
+impl StreamTransaction {
+    pub fn begin(xid: u32, lsn: Lsn, time_us: i64, partial: Option<PartialTransaction>) -> Self {
+        let stored_change_count =
             partial.filter(|partial| partial.lsn == lsn).map_or(0, |partial| partial.changes);
-        let seen = Partial { transaction, lsn, changes: 0 };
+        let progress = PartialTransaction { transaction: xid, lsn, changes: 0 };
         let time = Timestamp::from_micros(time_us);
-        let mut begun = Transaction { seen, stored, time, change: Object::new(), is_urgent: false };
-        begun.describe(Object::new());
-        begun
+        let mut new_transaction = StreamTransaction {
+            progress,
+            stored_change_count,
+            time,
+            change_fields: Object::new(),
+            needs_prompt_commit: false,
+        };
+        new_transaction.reset_change_fields(Object::new());
+        new_transaction
     }
 
-    fn describe(&mut self, author: Object) {
-        self.change = author;
-        self.change.insert("transaction", i64::from(self.seen.transaction));
-        self.change.insert("lsn", self.seen.lsn.to_string());
-        self.change.insert("time", self.time);
+    fn reset_change_fields(&mut self, author: Object) {
+        self.change_fields = author;
+        self.change_fields.insert("transaction", i64::from(self.progress.transaction));
+        self.change_fields.insert("lsn", self.progress.lsn.to_string());
+        self.change_fields.insert("time", self.time);
     }
 
     /// Takes the user, the request and further fields from a message. Any role can send one, so an invalid message must not stop the
     /// follower. Its beginning is stored as text.
     pub fn set_author(&mut self, content: &[u8]) {
-        let head = &content[..content.len().min(AUTHOR_BYTES_MAX)];
+        let truncated_content = &content[..content.len().min(AUTHOR_BYTES_MAX)];
         let is_flat = |value: &Value| !matches!(value, Value::Array(_) | Value::Object(_));
-        let mut parsed = Document::from_json_slice(head).ok().map(|document| document.to_object());
+        let mut parsed =
+            Document::from_json_slice(truncated_content).ok().map(|document| document.to_object());
         let fields = parsed.as_mut().map(|all| {
             ["user", "request"].map(|name| (name, all.remove(name).unwrap_or_default()))
         });
@@ -135,7 +128,7 @@ impl Transaction {
                     author.insert(name, value);
                 }
                 // As text, no nested value can make the revision too deep.
-                let flat = |value: &Value| {
+                let flatten = |value: &Value| {
                     if is_flat(value) {
                         value.clone()
                     } else {
@@ -146,76 +139,94 @@ impl Transaction {
                     .iter()
                     .flat_map(Object::iter)
                     .filter(|(name, _)| !name.starts_with('$'))
-                    .map(|(name, value)| (name, flat(value)))
+                    .map(|(name, value)| (name, flatten(value)))
                     .collect();
                 author.extend((!others.is_empty()).then_some(("context", others)));
             }
-            None => {
-                drop(author.insert("invalid_message", String::from_utf8_lossy(head).into_owned()))
-            }
+            None => drop(author.insert(
+                "invalid_message",
+                String::from_utf8_lossy(truncated_content).into_owned(),
+            )),
         }
-        self.describe(author);
+        self.reset_change_fields(author);
     }
 
-    pub fn commit(&self) -> Lsn {
-        self.seen.lsn
+    pub fn commit_lsn(&self) -> Lsn {
+        self.progress.lsn
     }
 
     /// Counts a change. Returns `None` if it is stored already.
-    pub fn count(&mut self) -> Option<Partial> {
-        let before = self.seen;
-        self.seen.changes += 1;
-        (before.changes >= self.stored).then_some(before)
+    pub fn count_change(&mut self) -> Option<PartialTransaction> {
+        let progress_before = self.progress;
+        self.progress.changes += 1;
+        (progress_before.changes >= self.stored_change_count).then_some(progress_before)
     }
 
-    pub fn change(&self, op: &str) -> Object {
-        let mut change = self.change.clone();
+    pub fn change_metadata(&self, op: &str) -> Object {
+        let mut change = self.change_fields.clone();
         change.insert("op", op);
         change
     }
 
-    /// An insert has only `new`, and a delete only `old`. If an update changes the key, the old key ends.
-    pub fn item(
+    /// An insert has only `new`, and a delete only `old`. If an update changes the key, the record of the old key
+    /// is soft-deleted.
+    pub fn to_stream_item(
         &self,
-        before: Partial,
-        table: usize,
-        target: &Target,
+        progress_before: PartialTransaction,
+        table_index: usize,
+        target: &TargetTable,
         op: &str,
         old: Option<&[Cell<'_>]>,
         new: Option<&[Cell<'_>]>,
-    ) -> Result<Item> {
-        let Target { layout, links_keys, replaced } = target;
+    ) -> Result<StreamItem> {
+        let TargetTable { layout, should_link_changed_keys: should_link_keys, replaced_columns } =
+            target;
         let new_key = new.map(|new| layout.key(new, old)).transpose()?;
         let old_key = old
             .map(|old| layout.key(old, None))
             .transpose()?
             .filter(|key| Some(key) != new_key.as_ref());
-        let mut ended = None;
+        let mut deletion = None;
         if let (Some(old), Some(key)) = (old, &old_key) {
-            let mut change = self.change("delete");
+            let mut change = self.change_metadata("delete");
             change.insert("ended", true);
-            if let Some(new_key) = new_key.as_ref().filter(|_| *links_keys) {
+            if let Some(new_key) = new_key.as_ref().filter(|_| *should_link_keys) {
                 change.insert("new_key", new_key.as_str());
             }
-            ended = Some((key.clone(), document(layout.key_fields(old)?, change)?));
+            deletion = Some((key.clone(), encode_revision(layout.key_fields(old)?, change)?));
         }
         let mut row = None;
         if let (Some(new), Some(key)) = (new, new_key) {
-            let mut change = self.change(op);
-            if let Some(old_key) = old_key.as_ref().filter(|_| *links_keys) {
+            let mut change = self.change_metadata(op);
+            if let Some(old_key) = old_key.as_ref().filter(|_| *should_link_keys) {
                 change.insert("old_key", old_key.as_str());
             }
-            let content = match layout.fields(new, old)? {
-                (fields, unsent) if unsent.is_empty() => Row::Complete(document(fields, change)?),
+            let row_image = match layout.fields(new, old)? {
+                (fields, unsent) if unsent.is_empty() => {
+                    RowImage::Complete(encode_revision(fields, change)?)
+                }
                 (fields, unsent) => {
                     let (missing, unsent) =
-                        unsent.into_iter().partition(|name| replaced.contains(name));
-                    let previous = old_key.unwrap_or_else(|| key.clone());
-                    Row::Incomplete { fields, change, unsent, missing, previous }
+                        unsent.into_iter().partition(|name| replaced_columns.contains(name));
+                    let previous_key = old_key.unwrap_or_else(|| key.clone());
+                    RowImage::Incomplete {
+                        fields,
+                        change_metadata: change,
+                        unsent_columns: unsent,
+                        missing_columns: missing,
+                        previous_key,
+                    }
                 }
             };
-            row = Some((key, content));
+            row = Some((key, row_image));
         }
-        Ok(Item::Change { before, table, ended, row, time: self.time, is_insert: op == "insert" })
+        Ok(StreamItem::Change {
+            progress_before,
+            table: table_index,
+            deletion,
+            row,
+            time: self.time,
+            is_insert: op == "insert",
+        })
     }
 }

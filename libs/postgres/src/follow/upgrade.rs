@@ -1,42 +1,48 @@
-//! Continues the history after `pg_upgrade`, which keeps the slot from version 17 on. The new server has another identity, and other
-//! OIDs for the publication. The tables keep theirs.
+//! Continues the history after `pg_upgrade`, which keeps the slot from version 17 on. The new server has
+//! another identity, and other OIDs for the publication. The tables keep theirs. The journal is the
+//! collection in which the follower keeps its position and its tables.
 
 use blockdb::{Code, Error, Result};
 
-use super::Follower;
+use super::FollowerContext;
 use crate::client::Connection;
-use crate::history::followed::Followed;
-use crate::history::gaps::Replication;
-use crate::history::journal::{Event, Journal, Position};
-use crate::source::catalog::Search;
-use crate::source::server::Server;
+use crate::history::followed_table::FollowedTable;
+use crate::history::gaps::ReplicationState;
+use crate::history::journal::{Journal, JournalEvent, StreamPosition};
+use crate::source::catalog::TableSearch;
+use crate::source::server::ServerInfo;
 
 /// Moves the journal to a server that looks like the upgraded one. Another server can look so too, so the operator must ask for it with
 /// `resync`, whose copy then compares all rows.
-pub(super) fn adopt(
-    follower: Follower<'_>,
-    sql: &mut Connection,
+pub(super) fn adopt_upgraded_server(
+    follower: FollowerContext<'_>,
+    conn: &mut Connection,
     journal: &mut Journal<'_>,
     resync: bool,
 ) -> Result<()> {
-    let server = Server::read(sql)?;
+    let server = ServerInfo::read(conn)?;
     if journal.position.lsn.is_none() || journal.source.identity == server.identity {
         return Ok(());
     }
-    let Replication { name, slot, publication, timelines, .. } =
-        Replication::read(sql, &follower.settings.address, &server, follower.settings.slot())?;
+    let ReplicationState { name, slot, publication, timelines, .. } = ReplicationState::read(
+        conn,
+        &follower.settings.address,
+        &server,
+        follower.settings.slot_name(),
+    )?;
+    // `is_suitable` means that the slot belongs to this database and to the plugin `pgoutput`.
     let slot =
         slot.filter(|it| it.is_suitable && !it.is_lost && it.confirmed >= journal.position.lsn);
     let (Some(slot), Some(publication)) = (slot, publication) else { return Ok(()) };
-    let oids = journal.source.active().map(|it| it.table.oid).collect();
-    let found = Search { oids, ..Search::default() }.run(sql, &server)?;
-    let is_kept = |known: &Followed| {
-        publication.membership(known.table.oid).is_some()
+    let oids = journal.source.active_tables().map(|it| it.table.oid).collect();
+    let found = TableSearch { oids, ..TableSearch::default() }.run(conn, &server)?;
+    let is_preserved = |known: &FollowedTable| {
+        publication.membership_oid(known.table.oid).is_some()
             && found
                 .iter()
                 .any(|it| it.table.oid == known.table.oid && it.table.name == known.table.name)
     };
-    if !journal.source.active().all(is_kept) {
+    if !journal.source.active_tables().all(is_preserved) {
         return Ok(());
     }
     if !resync {
@@ -48,18 +54,21 @@ pub(super) fn adopt(
     }
 
     let mut source = journal.source.clone();
+    // `membership` is the OID of the table's entry in the publication, or `None` if it is no longer followed.
     for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
-        followed.membership = publication.membership(followed.table.oid);
-        followed.audit();
+        followed.membership = publication.membership_oid(followed.table.oid);
+        followed.request_resync_copy();
     }
     source.identity = server.identity;
     source.timelines = timelines;
+    // `changed_by` is the id of the transaction that last changed the options of the publication.
     source.publication = Some((publication.oid, publication.changed_by));
-    let position = Position { lsn: slot.confirmed, ..journal.position.without_slot() };
-    let event = Event::new("upgrade").with("version", i64::from(sql.server_version()));
-    journal.record(source, position, vec![event])?;
+    let position = StreamPosition { lsn: slot.confirmed, ..journal.position.without_slot() };
+    let event =
+        JournalEvent::new("upgrade").with_field("version", i64::from(conn.server_version()));
+    journal.commit_source(source, position, vec![event])?;
     follower
         .progress
-        .inform(&format!("the history continues with the slot {name} of the upgraded server"));
+        .info(&format!("the history continues with the slot {name} of the upgraded server"));
     Ok(())
 }

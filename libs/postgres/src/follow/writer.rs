@@ -1,5 +1,7 @@
-//! Commits the stream. One commit has many whole transactions. Only a transaction that is too large for one commit is cut
-//! into parts, and then the position counts its stored changes. Between transactions, it gives the copies their turns.
+//! Commits the stream. One commit has many complete transactions. Only a transaction that is too large for
+//! one commit is split into parts, and then the position counts its stored changes. Steps of table copies
+//! run between transactions. The journal is the collection in which the follower keeps its position, its
+//! tables and events such as gaps.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
@@ -8,301 +10,342 @@ use std::time::Duration;
 
 use blockdb::{Code, Document, Object, Result, Timestamp, Value};
 
-use super::Follower;
-use super::copier::Range;
-use super::copies::Copies;
-use super::erasures::Erasures;
-use super::migration::{self, Migration};
-use super::reach::Reach;
-use super::reader::Chunk;
-use super::stream::Link;
-use super::transaction::{Item, Row};
-use crate::history::followed::{Followed, Rows};
-use crate::history::journal::{Event, Journal, Partial, Position, texts};
-use crate::history::merge::Pages;
-use crate::history::revision::{Revision, carry, document, key_fields};
-use crate::history::{ENDED, MISSING};
+use super::FollowerContext;
+use super::copier::CopiedRange;
+use super::copies::ActiveCopies;
+use super::erasures::RecentErasures;
+use super::migration::{self, PendingMigration};
+use super::reader::ItemChunk;
+use super::stream::SharedStreamState;
+use super::transaction::{RowImage, StreamItem};
+use super::watermark::CompletenessWatermark;
+use crate::history::followed_table::{FollowedTable, RowSyncState};
+use crate::history::journal::{
+    Journal, JournalEvent, PartialTransaction, StreamPosition, string_array,
+};
+use crate::history::merge::RecordPager;
+use crate::history::revision::{PendingRevision, encode_revision, key_fields, move_column};
+use crate::history::{ENDED, MISSING_COLUMNS_FIELD};
 use crate::lsn::Lsn;
-use crate::progress::Phase;
+use crate::progress::FollowerPhase;
 
 /// Whole transactions are committed at this size, or after this time since the previous commit.
-const BATCH: Size = Size { rows: 10_000, bytes: 4 << 20 };
-const BATCH_US: u64 = 50_000;
+const BATCH_SIZE: BatchSize = BatchSize { rows: 10_000, bytes: 4 << 20 };
+const COMMIT_INTERVAL_US: u64 = 50_000;
 /// The same time while changes wait. With a slow server, the reads for the first transaction of a batch can take all of the shorter one.
-const BACKLOG_US: u64 = 1_000_000;
+const BACKLOG_COMMIT_INTERVAL_US: u64 = 1_000_000;
 /// A transaction of this size is cut into parts of the size of a batch. A commit needs several times the memory of its rows.
-const WHOLE_MAX: Size = Size { rows: 50_000, bytes: 16 << 20 };
+const UNSPLIT_TRANSACTION_MAX: BatchSize = BatchSize { rows: 50_000, bytes: 16 << 20 };
 /// While the tables are idle, the position is stored after this much WAL, so that the slot releases the WAL.
-const IDLE_BYTES: u64 = 8 << 20;
-const MOVED_BEFORE_ERASURE: &str = "a row got another key before its old key was erased; if PostgreSQL still has the row, erase its new key after the copy";
+const IDLE_WAL_BYTES_MAX: u64 = 8 << 20;
+const KEY_CHANGED_BEFORE_ERASURE_REASON: &str = "a row got another key before its old key was erased; if PostgreSQL still has the row, erase its new key after the copy";
 
 #[derive(Clone, Copy, Default)]
-struct Size {
+struct BatchSize {
     rows: usize,
     bytes: usize,
 }
 
-impl Size {
-    fn reaches(self, limit: Size) -> bool {
+impl BatchSize {
+    fn reaches(self, limit: BatchSize) -> bool {
         self.rows >= limit.rows || self.bytes >= limit.bytes
     }
 }
 
-pub(super) struct Writer<'a, 'j> {
-    follower: Follower<'a>,
-    link: &'a Link,
+pub(super) struct StreamWriter<'a, 'j> {
+    follower: FollowerContext<'a>,
+    stream_state: &'a SharedStreamState,
     journal: &'a mut Journal<'j>,
-    /// Whether another look at the catalog follows anyway.
-    is_bounded: bool,
+    /// Whether the stream stops at a given position. Another check of the catalog follows then anyway.
+    has_end_lsn: bool,
     /// Whether a copy has to begin, which needs a new stream.
     must_restart: bool,
-    copies: &'a mut Copies,
-    ranges: Receiver<Range>,
-    /// The range that waits for its mark.
-    range: Option<Range>,
+    copies: &'a mut ActiveCopies,
+    range_receiver: Receiver<CopiedRange>,
+    /// Copied rows that wait until the stream has reached their `watermark_lsn`.
+    pending_range: Option<CopiedRange>,
     /// While changes wait, a copy pauses until this time, so that it takes at most half of the time.
-    copy_due_us: u64,
+    next_copy_step_us: u64,
     /// The revisions of whole transactions, and then those of the open one.
-    pending: Vec<Revision>,
-    whole: Size,
-    open: Size,
+    pending_revisions: Vec<PendingRevision>,
+    complete_txns_size: BatchSize,
+    open_txn_size: BatchSize,
     /// Where the open transaction can be cut: after how many of its pending revisions, and at which position.
-    cuts: Vec<(Size, Partial)>,
-    /// The newest pending revision of each key among the first `indexed`. Most batches never need it.
-    newest: HashMap<(usize, String), usize>,
-    indexed: usize,
+    split_points: Vec<(BatchSize, PartialTransaction)>,
+    /// The newest pending revision of each key among the first `indexed_revision_count`. Most batches never need it.
+    newest_pending_index_by_key: HashMap<(usize, String), usize>,
+    indexed_revision_count: usize,
     /// By table.
-    erasures: HashMap<usize, Erasures>,
-    migrations: HashMap<usize, Migration>,
-    reach: Reach,
-    /// When the last change or mark was stored.
-    active_us: u64,
+    erasures_by_table: HashMap<usize, RecentErasures>,
+    migrations_by_table: HashMap<usize, PendingMigration>,
+    watermark: CompletenessWatermark,
+    /// When the last change was stored, or the last position that had to be committed promptly.
+    last_activity_us: u64,
     /// The end of the whole transactions, and the position and PostgreSQL's time of the last commit.
-    reached: Lsn,
-    last: (Option<Lsn>, Option<i64>),
-    oldest_us: Option<i64>,
-    is_urgent: bool,
-    committed_us: u64,
+    reached_lsn: Lsn,
+    last_commit_lsn_and_time_us: (Option<Lsn>, Option<i64>),
+    oldest_pending_commit_us: Option<i64>,
+    /// Whether the position must be committed even if no rows are pending.
+    must_commit_position: bool,
+    last_batch_commit_us: u64,
 }
 
-impl<'a, 'j> Writer<'a, 'j> {
+impl<'a, 'j> StreamWriter<'a, 'j> {
     pub fn new(
-        follower: Follower<'a>,
-        link: &'a Link,
+        follower: FollowerContext<'a>,
+        shared: &'a SharedStreamState,
         journal: &'a mut Journal<'j>,
-        copies: &'a mut Copies,
-        ranges: Receiver<Range>,
-        is_bounded: bool,
+        copies: &'a mut ActiveCopies,
+        range_receiver: Receiver<CopiedRange>,
+        has_end_lsn: bool,
     ) -> Self {
-        Writer {
+        StreamWriter {
             follower,
-            link,
-            reached: journal.position.lsn.unwrap_or_default(),
-            last: (journal.position.commit, journal.position.time_us),
-            erasures: HashMap::new(),
-            migrations: HashMap::new(),
-            reach: Reach::default(),
-            active_us: follower.progress.now_us(),
+            stream_state: shared,
+            reached_lsn: journal.position.lsn.unwrap_or_default(),
+            last_commit_lsn_and_time_us: (journal.position.commit, journal.position.time_us),
+            erasures_by_table: HashMap::new(),
+            migrations_by_table: HashMap::new(),
+            watermark: CompletenessWatermark::default(),
+            last_activity_us: follower.progress.now_us(),
             journal,
-            is_bounded,
+            has_end_lsn,
             must_restart: false,
             copies,
-            ranges,
-            range: None,
-            copy_due_us: 0,
-            pending: Vec::new(),
-            whole: Size::default(),
-            open: Size::default(),
-            cuts: Vec::new(),
-            newest: HashMap::new(),
-            indexed: 0,
-            oldest_us: None,
-            is_urgent: false,
-            committed_us: follower.progress.now_us(),
+            range_receiver,
+            pending_range: None,
+            next_copy_step_us: 0,
+            pending_revisions: Vec::new(),
+            complete_txns_size: BatchSize::default(),
+            open_txn_size: BatchSize::default(),
+            split_points: Vec::new(),
+            newest_pending_index_by_key: HashMap::new(),
+            indexed_revision_count: 0,
+            oldest_pending_commit_us: None,
+            must_commit_position: false,
+            last_batch_commit_us: follower.progress.now_us(),
         }
     }
 
     /// Returns when the reader has ended, or when a table needs a new copy.
-    pub fn run(mut self, chunks: Receiver<Chunk>) -> Result<()> {
-        let mut has_copied = false;
-        while self.is_bounded || !self.must_restart {
-            match chunks.recv_timeout(Duration::from_micros(if has_copied {
+    pub fn run(mut self, chunks: Receiver<ItemChunk>) -> Result<()> {
+        let mut has_run_copy_step = false;
+        while self.has_end_lsn || !self.must_restart {
+            match chunks.recv_timeout(Duration::from_micros(if has_run_copy_step {
                 0
             } else {
-                BATCH_US / 2
+                COMMIT_INTERVAL_US / 2
             })) {
                 Ok((items, bytes)) => {
-                    items.into_iter().try_for_each(|item| self.take(item))?;
-                    self.link.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+                    items.into_iter().try_for_each(|item| self.handle_item(item))?;
+                    self.stream_state.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            has_copied = self.copy(self.link.queued_bytes.load(Ordering::Relaxed) == 0)?;
-            let waited_us = self.follower.progress.now_us() - self.committed_us;
-            let unstored_bytes = self.reached.0 - self.link.stored.load(Ordering::Relaxed);
-            let is_due = self.whole.rows > 0 || self.is_urgent || unstored_bytes >= IDLE_BYTES;
-            let idle_us = if is_due {
+            has_run_copy_step =
+                self.run_copy_step(self.stream_state.queued_bytes.load(Ordering::Relaxed) == 0)?;
+            let waited_us = self.follower.progress.now_us() - self.last_batch_commit_us;
+            let unstored_bytes =
+                self.reached_lsn.0 - self.stream_state.stored_lsn.load(Ordering::Relaxed);
+            let is_due = self.complete_txns_size.rows > 0
+                || self.must_commit_position
+                || unstored_bytes >= IDLE_WAL_BYTES_MAX;
+            let idle_interval_us = if is_due {
                 0
             } else {
-                Reach::interval_us(self.committed_us.saturating_sub(self.active_us))
+                CompletenessWatermark::persist_interval_us(
+                    self.last_batch_commit_us.saturating_sub(self.last_activity_us),
+                )
             };
-            let has_backlog = self.link.queued_bytes.load(Ordering::Relaxed) > 0;
-            if waited_us >= idle_us.max(if has_backlog { BACKLOG_US } else { BATCH_US }) {
-                self.commit_whole()?;
+            let has_backlog = self.stream_state.queued_bytes.load(Ordering::Relaxed) > 0;
+            if waited_us
+                >= idle_interval_us.max(if has_backlog {
+                    BACKLOG_COMMIT_INTERVAL_US
+                } else {
+                    COMMIT_INTERVAL_US
+                })
+            {
+                self.commit_complete_txns()?;
             }
-            if self.whole.rows == 0 {
-                self.follower.progress.reach(self.reached, None);
+            if self.complete_txns_size.rows == 0 {
+                self.follower.progress.record_stored_lsn(self.reached_lsn, None);
             }
         }
-        self.commit_whole()
+        self.commit_complete_txns()
     }
 
     /// Stores one step of a copy if it is due, and no transaction is open. Returns whether it has.
-    fn copy(&mut self, is_idle: bool) -> Result<bool> {
+    fn run_copy_step(&mut self, is_idle: bool) -> Result<bool> {
         let progress = self.follower.progress;
-        if self.range.is_none() {
-            self.range = self.ranges.try_recv().ok();
+        if self.pending_range.is_none() {
+            self.pending_range = self.range_receiver.try_recv().ok();
         }
-        let sweeping = self.copies.sweeping(self.journal);
-        let has_range = self.range.as_ref().is_some_and(|range| range.mark <= self.reached);
-        let is_possible =
-            (has_range || sweeping.is_some()) && self.open.rows == 0 && !self.is_bounded;
-        if !is_possible || !(is_idle || progress.now_us() >= self.copy_due_us) {
+        let table_with_stale_records = self.copies.find_table_with_stale_records(self.journal);
+        let has_range = self
+            .pending_range
+            .as_ref()
+            .is_some_and(|range| range.watermark_lsn <= self.reached_lsn);
+        let can_run_step = (has_range || table_with_stale_records.is_some())
+            && self.open_txn_size.rows == 0
+            && !self.has_end_lsn;
+        if !can_run_step || !(is_idle || progress.now_us() >= self.next_copy_step_us) {
             return Ok(false);
         }
-        self.commit_whole()?;
-        let begun_us = progress.now_us();
-        if let Some(range) = self.range.take_if(|_| has_range) {
-            self.must_restart |= self.copies.store(self.follower, self.journal, range)?;
-        } else if let Some(table) = sweeping {
-            self.copies.sweep(self.follower, self.journal, table)?;
+        self.commit_complete_txns()?;
+        let start_us = progress.now_us();
+        if let Some(range) = self.pending_range.take_if(|_| has_range) {
+            self.must_restart |= self.copies.store_range(self.follower, self.journal, range)?;
+        } else if let Some(table) = table_with_stale_records {
+            self.copies.delete_stale_records_batch(self.follower, self.journal, table)?;
         }
-        self.copy_due_us = 2 * progress.now_us() - begun_us;
+        self.next_copy_step_us = 2 * progress.now_us() - start_us;
         if !self.journal.source.needs_copy() {
-            progress.enter(Phase::Following);
+            progress.enter_phase(FollowerPhase::Following);
         }
         Ok(true)
     }
 
     /// Whether the table was still followed when the transaction committed.
-    fn receives(&self, table: usize, transaction: Partial) -> bool {
+    fn was_followed_at(&self, table: usize, transaction: PartialTransaction) -> bool {
         self.journal.source.tables[table].retired_at.is_none_or(|end| transaction.lsn < end)
     }
 
     /// Changes the entry of a table, after which it can need a new copy.
-    fn amend(
+    fn amend_table(
         &mut self,
         table: usize,
-        change: impl FnOnce(&mut Followed) -> Vec<Event>,
+        change: impl FnOnce(&mut FollowedTable) -> Vec<JournalEvent>,
     ) -> Result<()> {
-        self.journal.amend(table, change)?;
-        self.must_restart |= self.journal.source.active().any(Followed::awaits_copy);
+        self.journal.amend_table(table, change)?;
+        self.must_restart |= self.journal.source.active_tables().any(FollowedTable::awaits_copy);
         Ok(())
     }
 
-    fn take(&mut self, item: Item) -> Result<()> {
+    fn handle_item(&mut self, item: StreamItem) -> Result<()> {
         match item {
-            Item::Change { before, table, .. } | Item::Lost { before, table, .. }
-                if !self.receives(table, before) => {}
-            Item::Change { before, table, ended, mut row, time, is_insert } => {
-                self.cut_if_full(before)?;
+            StreamItem::Change { progress_before, table, .. }
+            | StreamItem::Unstorable { progress_before, table, .. }
+                if !self.was_followed_at(table, progress_before) => {}
+            StreamItem::Change { progress_before, table, deletion, mut row, time, is_insert } => {
+                self.split_if_too_large(progress_before)?;
                 self.refresh_erasures(table, time)?;
                 if let Some((key, _)) = &row {
-                    let old_key = ended.as_ref().map(|(old, _)| old.as_str());
-                    if self.leaves_out(table, key, old_key, time, is_insert)? {
+                    let old_key = deletion.as_ref().map(|(old, _)| old.as_str());
+                    if self.should_skip_erased_change(table, key, old_key, time, is_insert)? {
                         row = None;
                     }
                 }
-                // The old key must not end before its values are read.
+                // The old key must not be soft-deleted before its values are read.
                 let row = row.map(|(key, row)| -> Result<_> {
-                    let mut document = self.complete(table, &key, row)?;
+                    let mut document = self.fill_unsent_values(table, &key, row)?;
                     if !is_insert {
                         document = self.mark_migrated(
                             table,
-                            ended.as_ref().map_or(&key, |(old, _)| old),
+                            deletion.as_ref().map_or(&key, |(old, _)| old),
                             document,
                         )?;
                     }
                     Ok((key, document))
                 });
-                if let Some(run) = self.copies.of(&self.journal.source.tables[table]) {
-                    run.time = run.time.max(Some(time));
+                if let Some(copy_state) = self.copies.get_mut(&self.journal.source.tables[table]) {
+                    copy_state.source_time = copy_state.source_time.max(Some(time));
                 }
-                let ended = match ended {
-                    Some((key, _)) if self.is_forgotten(table, &key)? => None,
+                let deletion = match deletion {
+                    Some((key, _)) if self.is_erased_personal_key(table, &key)? => None,
                     // An erased row keeps only its first deletion, by which a copy recognises it.
                     Some((key, _))
                         if self.is_erased_after(table, &key, time)?
-                            && self.newest(table, key.clone())?.is_some() =>
+                            && self.newest_revision(table, key.clone())?.is_some() =>
                     {
                         None
                     }
-                    ended => ended,
+                    deletion => deletion,
                 };
-                for (key, document) in ended.into_iter().chain(row.transpose()?) {
+                for (key, document) in deletion.into_iter().chain(row.transpose()?) {
                     self.push(table, key, document);
                 }
             }
-            Item::Truncate { before, mut tables, change, time } => {
-                tables.retain(|table| self.receives(*table, before));
+            StreamItem::Truncate { progress_before, mut tables, change_metadata: change, time } => {
+                tables.retain(|table| self.was_followed_at(*table, progress_before));
                 for table in tables {
                     self.refresh_erasures(table, time)?;
-                    self.truncate(before, table, &change)?;
+                    self.truncate(progress_before, table, &change)?;
                 }
             }
-            Item::Boundary { end, last, committed_us, is_urgent } => {
-                let open = std::mem::take(&mut self.open);
-                self.cuts.clear();
-                self.whole =
-                    Size { rows: self.pending.len(), bytes: self.whole.bytes + open.bytes };
-                self.oldest_us = self.oldest_us.or(committed_us.filter(|_| open.rows > 0));
-                let ends_parts =
+            StreamItem::Boundary {
+                end,
+                last_commit: new_last_commit,
+                committed_us,
+                needs_prompt_commit: is_urgent,
+            } => {
+                let open_txn_size = std::mem::take(&mut self.open_txn_size);
+                self.split_points.clear();
+                self.complete_txns_size = BatchSize {
+                    rows: self.pending_revisions.len(),
+                    bytes: self.complete_txns_size.bytes + open_txn_size.bytes,
+                };
+                self.oldest_pending_commit_us = self
+                    .oldest_pending_commit_us
+                    .or(committed_us.filter(|_| open_txn_size.rows > 0));
+                let ends_split_transaction =
                     self.journal.position.partial.is_some_and(|partial| partial.lsn < end);
-                self.is_urgent |= is_urgent || ends_parts;
-                (self.reached, self.last) =
-                    (end, if last.is_some() { last.unzip() } else { self.last });
-                if self.whole.reaches(BATCH) {
-                    self.commit_whole()?;
+                self.must_commit_position |= is_urgent || ends_split_transaction;
+                (self.reached_lsn, self.last_commit_lsn_and_time_us) = (
+                    end,
+                    if new_last_commit.is_some() {
+                        new_last_commit.unzip()
+                    } else {
+                        self.last_commit_lsn_and_time_us
+                    },
+                );
+                if self.complete_txns_size.reaches(BATCH_SIZE) {
+                    self.commit_complete_txns()?;
                 }
-                if self.range.is_some() {
-                    self.copy(false)?;
+                if self.pending_range.is_some() {
+                    self.run_copy_step(false)?;
                 }
             }
-            Item::Described { table, migration: Some(mut migration) } => {
-                let mut open = self.pending.iter().rev().take(self.open.rows);
-                migration.follows_rows =
-                    self.journal.position.partial.is_some() || open.any(|it| it.table == table);
-                self.migrations.insert(table, migration);
+            StreamItem::RelationDescribed { table, migration: Some(mut migration) } => {
+                let mut open_txn_revisions =
+                    self.pending_revisions.iter().rev().take(self.open_txn_size.rows);
+                migration.may_follow_row_changes = self.journal.position.partial.is_some()
+                    || open_txn_revisions.any(|it| it.table_index == table);
+                self.migrations_by_table.insert(table, migration);
             }
-            Item::Described { table, migration: None } => drop(self.migrations.remove(&table)),
-            Item::Renamed { table, names } => self.amend(table, |followed| {
-                let count = followed.excluded_names.len();
+            StreamItem::RelationDescribed { table, migration: None } => {
+                drop(self.migrations_by_table.remove(&table))
+            }
+            StreamItem::ColumnsRenamed { table, names } => self.amend_table(table, |followed| {
+                let excluded_count_before = followed.excluded_names.len();
                 names.apply(followed);
-                let event = Event::about("columns_excluded", followed)
-                    .with("excluded", texts(followed.excluded_names.clone()));
-                Vec::from_iter((followed.excluded_names.len() > count).then_some(event))
+                let event = JournalEvent::for_table("columns_excluded", followed)
+                    .with_field("excluded", string_array(followed.excluded_names.clone()));
+                Vec::from_iter(
+                    (followed.excluded_names.len() > excluded_count_before).then_some(event),
+                )
             })?,
-            Item::Irregular { table, columns } => {
-                let since = self.journal.reached(None)?;
-                self.amend(table, |followed| {
-                    followed.pass(columns.clone());
+            StreamItem::UnexplainedColumns { table, columns } => {
+                let complete_until = self.journal.complete_until(None)?;
+                self.amend_table(table, |followed| {
+                    followed.record_stream_only_columns(columns.clone());
                     vec![
-                        Event::about("table_altered", followed)
-                            .with("columns", texts(columns))
-                            .with("since", since),
+                        JournalEvent::for_table("table_altered", followed)
+                            .with_field("columns", string_array(columns))
+                            .with_field("since", complete_until),
                     ]
                 })?;
             }
-            Item::Partition { table, oid } => {
-                self.amend(table, |followed| {
+            StreamItem::UnknownPartition { table, oid } => {
+                self.amend_table(table, |followed| {
                     followed.new_partitions.insert(oid);
                     Vec::new()
                 })?;
                 // The catalog looks unchanged if the partition is gone already.
+                // Only a table with a `membership` in the publication is still followed.
                 self.must_restart |= self.journal.source.tables[table].membership.is_some();
             }
-            Item::Lost { table, reason, .. } => self.record_gap(table, &reason)?,
+            StreamItem::Unstorable { table, reason, .. } => self.record_gap(table, &reason)?,
         }
         Ok(())
     }
@@ -310,83 +353,102 @@ impl<'a, 'j> Writer<'a, 'j> {
     /// Records that a change is not stored, and asks for a copy.
     fn record_gap(&mut self, table: usize, reason: &str) -> Result<()> {
         let followed = &self.journal.source.tables[table];
-        if followed.rows != Rows::AfterGap || followed.copy.is_some() {
-            let since = self.journal.reached(None)?;
+        // `rows` says whether the collection is current, and `copy` is the running copy of the table.
+        if followed.rows != RowSyncState::AfterGap || followed.copy.is_some() {
+            let complete_until = self.journal.complete_until(None)?;
             let note = format!("recorded a gap in {}, because {reason}", followed.collection);
-            self.amend(table, |followed| {
-                followed.read_again(Rows::AfterGap);
-                vec![Event::gap(followed, reason, since)]
+            self.amend_table(table, |followed| {
+                followed.request_copy(RowSyncState::AfterGap);
+                vec![JournalEvent::gap(followed, reason, complete_until)]
             })?;
-            self.follower.progress.note(&note);
+            self.follower.progress.warn(&note);
         }
         Ok(())
     }
 
     fn push(&mut self, table: usize, key: String, document: Document) {
-        self.open.rows += 1;
-        self.open.bytes += key.len() + document.len_bytes();
-        let seen_size = self.erasures[&table].seen_size;
-        self.pending.push(Revision { table, key, document, expect: None, seen_size });
+        self.open_txn_size.rows += 1;
+        self.open_txn_size.bytes += key.len() + document.len_bytes();
+        let erasure_fence_size = self.erasures_by_table[&table].scanned_log_size;
+        self.pending_revisions.push(PendingRevision {
+            table_index: table,
+            key,
+            document,
+            expected_revision: None,
+            erasure_fence_size,
+        });
     }
 
     /// Adds the large values that an update has not sent. If they are erased or unknown, the revision names their columns.
-    fn complete(&mut self, table: usize, key: &str, row: Row) -> Result<Document> {
-        let (mut fields, mut change, unsent, mut missing, previous) = match row {
-            Row::Complete(document) => return Ok(document),
-            Row::Incomplete { fields, change, unsent, missing, previous } => {
-                (fields, change, unsent, missing, previous)
-            }
+    fn fill_unsent_values(&mut self, table: usize, key: &str, row: RowImage) -> Result<Document> {
+        let (mut fields, mut change_metadata, unsent, mut missing, previous_key) = match row {
+            RowImage::Complete(document) => return Ok(document),
+            RowImage::Incomplete {
+                fields,
+                change_metadata: change,
+                unsent_columns: unsent,
+                missing_columns: missing,
+                previous_key,
+            } => (fields, change, unsent, missing, previous_key),
         };
-        let has_moved = previous != key;
-        let (seq, mut stored) = match self.newest(table, previous)? {
+        let has_key_changed = previous_key != key;
+        let (seq, mut stored) = match self.newest_revision(table, previous_key)? {
             Some((seq, found)) => (seq, found.try_to_object()?),
             None => (None, Object::new()),
         };
         let followed = &self.journal.source.tables[table];
         for name in unsent {
-            let is_known = seq.is_none_or(|seq| self.copies.trusts(followed, seq, &name))
+            let is_known = seq
+                .is_none_or(|seq| self.copies.is_stored_value_current(followed, seq, &name))
                 && !stored.get(&name).is_some_and(Value::is_null);
-            if !is_known || !carry(&mut stored, &name, &mut fields, &mut change) {
+            if !is_known || !move_column(&mut stored, &name, &mut fields, &mut change_metadata) {
                 missing.push(name);
             }
         }
         if !missing.is_empty() {
-            change.insert(MISSING, texts(missing));
-            // The copy may have passed the new key.
-            if has_moved && followed.copy.is_some_and(|copy| !copy.repeats) {
-                self.amend(table, |followed| {
+            change_metadata.insert(MISSING_COLUMNS_FIELD, string_array(missing));
+            // The copy may have passed the new key. `repeats` makes it read the table once more.
+            if has_key_changed && followed.copy.is_some_and(|copy| !copy.repeats) {
+                self.amend_table(table, |followed| {
                     followed.copy.iter_mut().for_each(|copy| copy.repeats = true);
                     Vec::new()
                 })?;
             }
         }
-        document(fields, change)
+        encode_revision(fields, change_metadata)
     }
 
     /// Lets an update say which columns a migration has changed since the newest revision of `key`. It reads that revision only between
     /// a migration and the end of its copy.
     fn mark_migrated(&mut self, table: usize, key: &str, row: Document) -> Result<Document> {
         let followed = &self.journal.source.tables[table];
+        // Until the copy after a migration has ended, stored rows have outdated values in `stale_columns`, and lack
+        // those of `filled_columns`.
         if followed.stale_columns.is_empty()
             && followed.filled_columns.is_empty()
-            && !self.migrations.contains_key(&table)
+            && !self.migrations_by_table.contains_key(&table)
         {
             return Ok(row);
         }
-        let Some((seq, previous)) = self.newest(table, key.to_owned())? else { return Ok(row) };
+        let Some((seq, previous)) = self.newest_revision(table, key.to_owned())? else {
+            return Ok(row);
+        };
         let previous = previous.try_to_object()?;
         let followed = &self.journal.source.tables[table];
-        let is_outdated = seq.is_some_and(|seq| !self.copies.has_reached(followed, seq));
-        migration::marked(row, &previous, followed, |column| {
-            is_outdated && migration::awaits_copy(followed, &previous, column)
-                || self.migrations.get(&table).is_some_and(|it| it.has_changed(&previous, column))
+        let is_outdated = seq.is_some_and(|seq| !self.copies.has_copy_reached(followed, seq));
+        migration::mark_migrated_columns(row, &previous, followed, |column| {
+            is_outdated && migration::is_column_awaiting_copy(followed, &previous, column)
+                || self
+                    .migrations_by_table
+                    .get(&table)
+                    .is_some_and(|it| it.has_changed(&previous, column))
         })
     }
 
     /// Reads the new erasures of a table before its first change in a batch, which PostgreSQL committed at `time`.
     fn refresh_erasures(&mut self, table: usize, time: Timestamp) -> Result<()> {
-        let erasures = self.erasures.entry(table).or_default();
-        if erasures.is_fresh {
+        let erasures = self.erasures_by_table.entry(table).or_default();
+        if erasures.is_read_since_last_commit {
             return Ok(());
         }
         erasures.refresh(
@@ -397,14 +459,15 @@ impl<'a, 'j> Writer<'a, 'j> {
 
     /// Whether the row with `key` was erased after `time`. This is unknown for a personal key.
     fn is_erased_after(&self, table: usize, key: &str, time: Timestamp) -> Result<bool> {
-        let erasures = &self.erasures[&table];
+        let erasures = &self.erasures_by_table[&table];
         let name = &self.journal.source.tables[table].collection;
         Ok(!erasures.is_empty()
-            && erasures.has_row(&self.follower.db.collection(name), key, time)?)
+            && erasures.is_row_erased(&self.follower.db.collection(name), key, time)?)
     }
 
-    /// Whether the row was erased after PostgreSQL had committed this change of it. The journal records that it is left out.
-    fn leaves_out(
+    /// Whether the row was erased after PostgreSQL had committed this change of it. The journal records that the
+    /// change is skipped.
+    fn should_skip_erased_change(
         &mut self,
         table: usize,
         key: &str,
@@ -416,16 +479,16 @@ impl<'a, 'j> Writer<'a, 'j> {
         let is_erased = if followed.has_personal_keys {
             // An erasure does not name personal keys. But only an erasure explains the update of a row without a record.
             !is_insert
-                && followed.rows == Rows::Current
-                && self.erasures[&table].has_personal_key(time)
-                && self.newest(table, old_key.unwrap_or(key).to_owned())?.is_none()
+                && followed.rows == RowSyncState::Current
+                && self.erasures_by_table[&table].has_erased_personal_key(time)
+                && self.newest_revision(table, old_key.unwrap_or(key).to_owned())?.is_none()
         } else if self.is_erased_after(table, key, time)? {
             true
         } else if let Some(old_key) = old_key
             && self.is_erased_after(table, old_key, time)?
         {
             // No erasure explains to a reader why the new key lacks this change.
-            self.record_gap(table, MOVED_BEFORE_ERASURE)?;
+            self.record_gap(table, KEY_CHANGED_BEFORE_ERASURE_REASON)?;
             true
         } else {
             false
@@ -433,39 +496,49 @@ impl<'a, 'j> Writer<'a, 'j> {
         if !is_erased {
             return Ok(false);
         }
-        if !std::mem::replace(&mut self.erasures.entry(table).or_default().is_recorded, true) {
+        if !std::mem::replace(
+            &mut self.erasures_by_table.entry(table).or_default().is_skip_recorded,
+            true,
+        ) {
             let source = self.journal.source.clone();
-            let event = Event::about("changes_erased", &source.tables[table]);
-            self.journal.record(source, self.journal.position, vec![event])?;
+            let event = JournalEvent::for_table("changes_erased", &source.tables[table]);
+            self.journal.commit_source(source, self.journal.position, vec![event])?;
         }
         Ok(true)
     }
 
-    /// Whether the key is personal and has no record. Its end would bring an erased key back.
-    fn is_forgotten(&mut self, table: usize, key: &str) -> Result<bool> {
+    /// Whether the key is personal and has no record. A soft delete of it would bring an erased key back.
+    fn is_erased_personal_key(&mut self, table: usize, key: &str) -> Result<bool> {
         let is_personal = self.journal.source.tables[table].has_personal_keys;
-        let is_forgotten = is_personal && self.newest(table, key.to_owned())?.is_none();
-        if let Some(run) =
-            self.copies.of(&self.journal.source.tables[table]).filter(|_| is_forgotten)
+        let is_erased = is_personal && self.newest_revision(table, key.to_owned())?.is_none();
+        if let Some(copy_state) =
+            self.copies.get_mut(&self.journal.source.tables[table]).filter(|_| is_erased)
         {
-            run.forgotten.insert(key.to_owned());
+            copy_state.deleted_personal_keys.insert(key.to_owned());
         }
-        Ok(is_forgotten)
+        Ok(is_erased)
     }
 
     fn index_pending(&mut self) {
-        for (at, revision) in self.pending.iter().enumerate().skip(self.indexed) {
-            self.newest.insert((revision.table, revision.key.clone()), at);
+        for (index, revision) in
+            self.pending_revisions.iter().enumerate().skip(self.indexed_revision_count)
+        {
+            self.newest_pending_index_by_key
+                .insert((revision.table_index, revision.key.clone()), index);
         }
-        self.indexed = self.pending.len();
+        self.indexed_revision_count = self.pending_revisions.len();
     }
 
     /// The newest revision of a key, with its sequence number if it is committed.
-    fn newest(&mut self, table: usize, key: String) -> Result<Option<(Option<u64>, Document)>> {
+    fn newest_revision(
+        &mut self,
+        table: usize,
+        key: String,
+    ) -> Result<Option<(Option<u64>, Document)>> {
         self.index_pending();
         let entry = (table, key);
-        if let Some(at) = self.newest.get(&entry) {
-            return Ok(Some((None, self.pending[*at].document.clone())));
+        if let Some(index) = self.newest_pending_index_by_key.get(&entry) {
+            return Ok(Some((None, self.pending_revisions[*index].document.clone())));
         }
         match self
             .follower
@@ -478,101 +551,131 @@ impl<'a, 'j> Writer<'a, 'j> {
         }
     }
 
-    /// Ends all records of a table. After an interruption, the next session ends those that are left.
-    fn truncate(&mut self, before: Partial, table: usize, change: &Object) -> Result<()> {
+    /// Soft-deletes all records of a table. After an interruption, the next session deletes the remaining ones.
+    fn truncate(
+        &mut self,
+        progress_before: PartialTransaction,
+        table: usize,
+        change_metadata: &Object,
+    ) -> Result<()> {
         let followed = self.journal.source.tables[table].clone();
-        let mut change = change.clone();
-        change.insert("ended", true);
-        let end = |writer: &mut Self, key: String, last: &Document| -> Result<()> {
-            writer.cut_if_full(before)?;
-            let fields = key_fields(&last.try_to_object()?, &followed.table.key);
-            let document = document(fields, change.clone())?;
-            writer.push(table, key, document);
-            Ok(())
-        };
+        let mut change_metadata = change_metadata.clone();
+        change_metadata.insert("ended", true);
+        let soft_delete =
+            |writer: &mut Self, key: String, last_revision: &Document| -> Result<()> {
+                writer.split_if_too_large(progress_before)?;
+                let fields = key_fields(&last_revision.try_to_object()?, &followed.table.key);
+                let document = encode_revision(fields, change_metadata.clone())?;
+                writer.push(table, key, document);
+                Ok(())
+            };
         self.index_pending();
-        let pending = self.newest.iter().filter(|((of, _), _)| *of == table);
+        let pending = self
+            .newest_pending_index_by_key
+            .iter()
+            .filter(|((table_index, _), _)| *table_index == table);
         let pending: BTreeMap<String, Document> = pending
-            .map(|((_, key), at)| (key.clone(), self.pending[*at].document.clone()))
+            .map(|((_, key), index)| (key.clone(), self.pending_revisions[*index].document.clone()))
             .collect();
-        for (key, last) in &pending {
-            if last.get(ENDED)?.is_none() {
-                end(self, key.clone(), last)?;
+        for (key, last_revision) in &pending {
+            // `ENDED` is the field that marks a soft-deleted record.
+            if last_revision.get(ENDED)?.is_none() {
+                soft_delete(self, key.clone(), last_revision)?;
             }
         }
-        if let Some(run) = self.copies.of(&followed) {
-            run.is_truncated = true;
+        if let Some(copy_state) = self.copies.get_mut(&followed) {
+            copy_state.is_truncated = true;
         }
-        let mut records = Pages::new(self.follower.db.collection(&followed.collection));
+        let mut records = RecordPager::new(self.follower.db.collection(&followed.collection));
         while let Some(record) = records.next_if(|_| true)? {
-            self.follower.check_stop()?;
+            self.follower.check_not_stopped()?;
             if !pending.contains_key(&record.key) {
-                end(self, record.key, &record.document)?;
+                soft_delete(self, record.key, &record.document)?;
             }
         }
         Ok(())
     }
 
-    /// Commits the open transaction up to `before` in parts, once it is known to be too large for one commit.
-    fn cut_if_full(&mut self, before: Partial) -> Result<()> {
-        let is_cut = self.journal.position.partial.is_some_and(|it| it.lsn == before.lsn);
-        let must_cut = self.open.reaches(if is_cut { BATCH } else { WHOLE_MAX });
-        let last = self.cuts.last().map(|(size, _)| *size).unwrap_or_default();
-        let part = Size { rows: self.open.rows - last.rows, bytes: self.open.bytes - last.bytes };
-        if must_cut || part.reaches(BATCH) {
-            self.cuts.push((self.open, before));
+    /// Commits the open transaction up to `progress_before` in parts, once it is known to be too large for one commit.
+    fn split_if_too_large(&mut self, progress_before: PartialTransaction) -> Result<()> {
+        let is_split =
+            self.journal.position.partial.is_some_and(|it| it.lsn == progress_before.lsn);
+        let must_split =
+            self.open_txn_size.reaches(if is_split { BATCH_SIZE } else { UNSPLIT_TRANSACTION_MAX });
+        let last_split_size = self.split_points.last().map(|(size, _)| *size).unwrap_or_default();
+        let part = BatchSize {
+            rows: self.open_txn_size.rows - last_split_size.rows,
+            bytes: self.open_txn_size.bytes - last_split_size.bytes,
+        };
+        if must_split || part.reaches(BATCH_SIZE) {
+            self.split_points.push((self.open_txn_size, progress_before));
         }
-        if must_cut {
-            if self.whole.rows > 0 {
-                self.commit_whole()?;
+        if must_split {
+            if self.complete_txns_size.rows > 0 {
+                self.commit_complete_txns()?;
             }
-            let mut stored = 0;
-            for (end, position) in std::mem::take(&mut self.cuts) {
-                self.commit(end.rows - stored, Some(position))?;
-                stored = end.rows;
+            let mut stored_rows = 0;
+            for (end, position) in std::mem::take(&mut self.split_points) {
+                self.commit(end.rows - stored_rows, Some(position))?;
+                stored_rows = end.rows;
             }
-            self.open = Size::default();
+            self.open_txn_size = BatchSize::default();
         }
         Ok(())
     }
 
-    fn commit_whole(&mut self) -> Result<()> {
-        let partial = self.journal.position.partial.filter(|partial| partial.lsn >= self.reached);
-        self.commit(self.whole.rows, partial)?;
-        self.whole = Size::default();
-        self.is_urgent = false;
-        self.follower.progress.reach(self.reached, self.oldest_us.take());
+    fn commit_complete_txns(&mut self) -> Result<()> {
+        let partial =
+            self.journal.position.partial.filter(|partial| partial.lsn >= self.reached_lsn);
+        self.commit(self.complete_txns_size.rows, partial)?;
+        self.complete_txns_size = BatchSize::default();
+        self.must_commit_position = false;
+        self.follower
+            .progress
+            .record_stored_lsn(self.reached_lsn, self.oldest_pending_commit_us.take());
         Ok(())
     }
 
-    fn commit(&mut self, count: usize, partial: Option<Partial>) -> Result<()> {
-        let (commit, time_us) = self.last;
+    fn commit(&mut self, revision_count: usize, partial: Option<PartialTransaction>) -> Result<()> {
+        let (commit_lsn, time_us) = self.last_commit_lsn_and_time_us;
         // Both the catalog and the stream can show a migration.
-        if !self.is_bounded && !self.must_restart {
-            self.reach.advance(*self.link.look.lock(), self.reached, time_us);
+        if !self.has_end_lsn && !self.must_restart {
+            self.watermark.advance(
+                *self.stream_state.last_catalog_check.lock(),
+                self.reached_lsn,
+                time_us,
+            );
         }
-        let checked_us = self.journal.position.checked_us.max(self.reach.time_us);
-        let position = Position {
-            lsn: Some(self.reached),
+        // PostgreSQL's time up to which all commits are stored, and no migration has been missed.
+        let checked_us = self.journal.position.checked_us.max(self.watermark.time_us);
+        // `has_coverage` states that the journal records which period each collection covers.
+        let position = StreamPosition {
+            lsn: Some(self.reached_lsn),
             partial,
             time_us,
-            commit,
+            commit: commit_lsn,
             checked_us,
             has_coverage: true,
         };
-        self.erasures.values_mut().for_each(|erasures| erasures.is_fresh = false);
-        if count == 0 && position == self.journal.position {
+        self.erasures_by_table
+            .values_mut()
+            .for_each(|erasures| erasures.is_read_since_last_commit = false);
+        if revision_count == 0 && position == self.journal.position {
             return Ok(());
         }
-        if count > 0 || self.is_urgent {
-            self.active_us = self.follower.progress.now_us();
+        if revision_count > 0 || self.must_commit_position {
+            self.last_activity_us = self.follower.progress.now_us();
         }
-        self.newest = HashMap::new();
-        self.indexed = 0;
-        self.journal.store(self.pending.drain(..count).collect(), position, None)?;
-        self.link.stored.store(self.reached.0, Ordering::Release);
-        self.committed_us = self.follower.progress.now_us();
-        self.follower.progress.update(|status| status.changes += count as u64);
+        self.newest_pending_index_by_key = HashMap::new();
+        self.indexed_revision_count = 0;
+        self.journal.store_revisions(
+            self.pending_revisions.drain(..revision_count).collect(),
+            position,
+            None,
+        )?;
+        self.stream_state.stored_lsn.store(self.reached_lsn.0, Ordering::Release);
+        self.last_batch_commit_us = self.follower.progress.now_us();
+        self.follower.progress.update_status(|status| status.changes += revision_count as u64);
         Ok(())
     }
 }

@@ -1,20 +1,22 @@
-//! Finds the reasons why changes may be missing between the stored position and the stream.
+//! Finds the reasons why changes may be missing between the stored position and the stream. The journal is
+//! the collection in which the follower keeps that position and its tables.
 
 use blockdb::Result;
 
-use super::followed::{Followed, Rows};
+use super::followed_table::{FollowedTable, RowSyncState};
 use super::journal::Journal;
 use crate::client::{Address, Connection};
 use crate::lsn::Lsn;
+use crate::source::fail_on_problems;
 use crate::source::publication::Publication;
-use crate::source::refuse;
-use crate::source::server::{self, Server};
+use crate::source::server::{self, ServerInfo};
 use crate::source::slot::Slot;
 use crate::source::table::Table;
 use crate::source::timeline::{self, Timeline};
 
 /// The state of PostgreSQL's side.
-pub(crate) struct Replication {
+pub(crate) struct ReplicationState {
+    /// The name of both the slot and the publication.
     pub name: String,
     pub slot: Option<Slot>,
     pub publication: Option<Publication>,
@@ -22,35 +24,40 @@ pub(crate) struct Replication {
     pub timelines: Vec<Timeline>,
 }
 
-impl Replication {
+impl ReplicationState {
     /// Reads the slot and the publication with this name.
     pub fn read(
-        sql: &mut Connection,
+        conn: &mut Connection,
         address: &Address,
-        server: &Server,
+        server: &ServerInfo,
         name: String,
-    ) -> Result<Replication> {
-        let slot = Slot::read(sql, &name)?;
-        let publication = Publication::read(sql, &name)?;
-        let timelines = timeline::history(address, server)?;
-        Ok(Replication { name, slot, publication, wal_end: server::wal_end(sql)?, timelines })
+    ) -> Result<ReplicationState> {
+        let slot = Slot::read(conn, &name)?;
+        let publication = Publication::read(conn, &name)?;
+        let timelines = timeline::read_history(address, server)?;
+        Ok(ReplicationState { name, slot, publication, wal_end: server::wal_end(conn)?, timelines })
     }
 
     /// The position from which the server has other WAL than the one that the history has followed.
-    pub fn fork(&self, server: &Server, journal: &Journal<'_>) -> Option<Lsn> {
-        let fork = timeline::fork(&journal.source.timelines, &self.timelines);
+    pub fn fork_lsn(&self, server: &ServerInfo, journal: &Journal<'_>) -> Option<Lsn> {
+        let fork = timeline::fork_lsn(&journal.source.timelines, &self.timelines);
         fork.filter(|_| journal.source.identity == server.identity)
     }
 
     /// Why the history cannot continue on a server that was promoted since. Such a gap needs no person.
-    pub fn failover_gap(&self, server: &Server, journal: &Journal<'_>) -> Option<String> {
-        let fork = self.fork(server, journal)?;
-        let stored = journal.position.lsn?;
+    pub fn failover_gap_reason(
+        &self,
+        server: &ServerInfo,
+        journal: &Journal<'_>,
+    ) -> Option<String> {
+        let fork = self.fork_lsn(server, journal)?;
+        let stored_lsn = journal.position.lsn?;
         // A part of a transaction is stored before the position passes its commit.
-        if fork < stored || journal.position.partial.is_some_and(|partial| fork <= partial.lsn) {
-            let id = server.timeline;
+        if fork < stored_lsn || journal.position.partial.is_some_and(|partial| fork <= partial.lsn)
+        {
+            let timeline_id = server.timeline;
             return Some(format!(
-                "PostgreSQL's timeline {id} forks at {fork}, but the history has reached {stored}: the promoted \
+                "PostgreSQL's timeline {timeline_id} forks at {fork}, but the history has reached {stored_lsn}: the promoted \
                  server lacks the changes in between"
             ));
         }
@@ -59,13 +66,14 @@ impl Replication {
     }
 
     /// Whether the slot has passed the history, so that it may serve another one.
-    pub fn is_ahead_of(&self, journal: &Journal<'_>) -> bool {
-        let confirmed = self.slot.as_ref().and_then(|slot| slot.confirmed);
-        journal.position.lsn.is_some() && confirmed > journal.position.lsn
+    pub fn is_slot_ahead_of(&self, journal: &Journal<'_>) -> bool {
+        // PostgreSQL does not send transactions that were committed before the position `slot_confirmed_lsn`.
+        let slot_confirmed_lsn = self.slot.as_ref().and_then(|slot| slot.confirmed);
+        journal.position.lsn.is_some() && slot_confirmed_lsn > journal.position.lsn
     }
 
     /// Why the slot cannot continue the history.
-    pub fn slot_gap(&self, server: &Server, journal: &Journal<'_>) -> Option<String> {
+    pub fn slot_gap_reason(&self, server: &ServerInfo, journal: &Journal<'_>) -> Option<String> {
         let name = &self.name;
         let source = &journal.source;
         if !journal.is_new() && source.identity != server.identity {
@@ -74,12 +82,12 @@ impl Replication {
                 source.identity, server.identity
             ));
         }
-        if let Some(gap) = self.failover_gap(server, journal) {
+        if let Some(gap) = self.failover_gap_reason(server, journal) {
             return Some(gap);
         }
-        let Some(stored) = journal.position.lsn else {
+        let Some(stored_lsn) = journal.position.lsn else {
             // The follower clears the position only for a removal, or together with a gap in each table.
-            let is_continued = source.active().any(|it| it.rows > Rows::AfterGap);
+            let is_continued = source.active_tables().any(|it| it.rows > RowSyncState::AfterGap);
             return (is_continued && source.publication.is_some())
                 .then(|| "the position in the journal was overwritten".to_owned());
         };
@@ -93,45 +101,46 @@ impl Replication {
                 "PostgreSQL has invalidated the slot {name}, for example because of max_slot_wal_keep_size"
             ));
         }
-        if let Some(confirmed) = slot.confirmed.filter(|confirmed| *confirmed > stored) {
+        if let Some(confirmed) = slot.confirmed.filter(|confirmed| *confirmed > stored_lsn) {
             return Some(format!(
-                "the slot {name} is at {confirmed}, but the history ends at {stored}: the slot was advanced or \
+                "the slot {name} is at {confirmed}, but the history ends at {stored_lsn}: the slot was advanced or \
                  created again, or BlockDB was restored from a backup"
             ));
         }
-        if self.wal_end < stored {
+        if self.wal_end < stored_lsn {
             let end = self.wal_end;
             return Some(format!(
-                "PostgreSQL's WAL ends at {end}, before the history at {stored}: it was restored"
+                "PostgreSQL's WAL ends at {end}, before the history at {stored_lsn}: it was restored"
             ));
         }
         // The slot cannot decode changes from a time without the publication.
-        let known = source.publication.as_ref().map(|(oid, _)| *oid);
-        (self.publication.as_ref().map(|found| found.oid) != known)
+        let known_publication_oid = source.publication.as_ref().map(|(oid, _)| *oid);
+        (self.publication.as_ref().map(|found| found.oid) != known_publication_oid)
             .then(|| format!("the publication {name} was dropped"))
     }
 
     /// Why the stream may lack changes of a followed table.
-    pub fn table_gap(
+    pub fn table_gap_reason(
         &self,
         journal: &Journal<'_>,
-        followed: &Followed,
+        followed: &FollowedTable,
         table: &Table,
     ) -> Option<String> {
         let name = &self.name;
-        let found = self.publication.as_ref()?;
+        let publication = self.publication.as_ref()?;
+        // `changed_by` is the id of the transaction that last changed the options of the publication.
         let (_, changed_by) = journal.source.publication.as_ref()?;
         Some(if followed.table.oid != table.oid {
             format!(
                 "the table {} was dropped and created again, or replaced by another one",
                 table.name
             )
-        } else if found.membership(table.oid) != followed.membership {
+        } else if publication.membership_oid(table.oid) != followed.membership {
             format!(
                 "the table {} was removed from the publication {name}, or filtered in it",
                 table.name
             )
-        } else if found.changed_by != *changed_by {
+        } else if publication.changed_by != *changed_by {
             format!("the publication {name} was altered")
         } else {
             return None;
@@ -142,13 +151,19 @@ impl Replication {
 /// Fails if `slot` is read by the follower of another history than that of `journal`, which must be read after `slot`.
 /// A follower confirms only stored positions, so its own journal cannot be behind, unless a read-only handle shows an
 /// earlier state of it.
-pub(crate) fn check_owner(name: &str, slot: Option<&Slot>, journal: &Journal<'_>) -> Result<()> {
-    let stored = journal.position.lsn;
-    let is_behind = |slot: &Slot| journal.is_new() || (stored.is_some() && slot.confirmed > stored);
+pub(crate) fn check_slot_owner(
+    name: &str,
+    slot: Option<&Slot>,
+    journal: &Journal<'_>,
+) -> Result<()> {
+    let stored_lsn = journal.position.lsn;
+    let is_behind =
+        |slot: &Slot| journal.is_new() || (stored_lsn.is_some() && slot.confirmed > stored_lsn);
+    // `is_suitable` means that the slot belongs to this database and to the plugin `pgoutput`.
     if !slot.is_some_and(|slot| slot.is_active && slot.is_suitable && is_behind(slot)) {
         return Ok(());
     }
-    refuse(&[format!(
+    fail_on_problems(&[format!(
         "a running follower uses the slot {name} for another history, and this database is a copy or lacks it; \
          use the --db and --prefix of that follower, or begin a new history with another --name"
     )])

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::hosting::collections::erasure_fence_key;
-use blockdb::proof::answer::followed::POSITION_KEY as POSITION;
+use blockdb::proof::answer::followed::JOURNAL_POSITION_KEY as POSITION;
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result, Timestamp,
     TransactionOptions, Value,
@@ -14,24 +14,24 @@ use blockdb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::followed::{Followed, Rows};
-use super::revision::{Revision, hash_unprovable};
-use super::{coverage, periods, target};
-use crate::exclusion::Exclusion;
+use super::followed_table::{FollowedTable, RowSyncState};
+use super::revision::{PendingRevision, hash_unprovable_values};
+use super::{coverage, gap_periods, target_collection};
+use crate::exclusion_patterns::Exclusion;
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName};
 use crate::source::timeline::Timeline;
 
-const SOURCE: &str = "source";
+const SOURCE_KEY: &str = "source";
 /// The largest batch must not expire on a slow disk.
-const COMMIT_MS_MAX: u64 = 300_000;
+const COMMIT_TIMEOUT_MS: u64 = 300_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct StreamPosition {
     /// All transactions that were committed before it are stored. `None` while there is no slot.
     pub lsn: Option<Lsn>,
     /// A large transaction of which only the beginning is stored.
-    pub partial: Option<Partial>,
+    pub partial: Option<PartialTransaction>,
     /// PostgreSQL's time of the last commit before `lsn`, in microseconds since 1970.
     #[serde(default)]
     pub time_us: Option<i64>,
@@ -46,19 +46,20 @@ pub(crate) struct Position {
     pub has_coverage: bool,
 }
 
-impl Position {
+impl StreamPosition {
     /// The position after the slot is gone. The history still covers what it did.
-    pub fn without_slot(self) -> Position {
-        Position {
+    pub fn without_slot(self) -> StreamPosition {
+        StreamPosition {
             checked_us: self.checked_us,
             has_coverage: self.has_coverage,
-            ..Position::default()
+            ..StreamPosition::default()
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Partial {
+pub(crate) struct PartialTransaction {
+    /// PostgreSQL's transaction id.
     pub transaction: u32,
     /// The position of its commit.
     pub lsn: Lsn,
@@ -67,13 +68,13 @@ pub(crate) struct Partial {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Source {
-    /// See [`Server::identity`](crate::source::server::Server::identity).
+pub(crate) struct SourceState {
+    /// See [`ServerInfo::identity`](crate::source::server::ServerInfo::identity).
     pub identity: String,
     /// The publication's OID, and the transaction that last changed it. `None` after it was removed on request.
     pub publication: Option<(u32, String)>,
     /// The last entry with a collection is its present table.
-    pub tables: Vec<Followed>,
+    pub tables: Vec<FollowedTable>,
     /// The timelines that lead to the position.
     #[serde(default)]
     pub timelines: Vec<Timeline>,
@@ -96,7 +97,7 @@ pub(crate) struct Source {
 
 /// How far the copy of a table has come.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Cursor {
+pub(crate) struct CopyCursor {
     /// The position at which its copy began.
     pub copy: Lsn,
     /// The columns of the last key, in the order of the index.
@@ -105,82 +106,86 @@ pub(crate) struct Cursor {
     pub revisions: u64,
 }
 
-impl Source {
+impl SourceState {
     /// The tables that are followed now.
-    pub fn active(&self) -> impl Iterator<Item = &Followed> {
+    pub fn active_tables(&self) -> impl Iterator<Item = &FollowedTable> {
+        // `membership` is the OID of the table's entry in the publication. It is `None` if the table is not followed.
         self.tables.iter().filter(|followed| followed.membership.is_some())
     }
 
-    pub fn names(&self) -> Vec<TableName> {
-        self.active().map(|followed| followed.table.name.clone()).collect()
+    pub fn active_table_names(&self) -> Vec<TableName> {
+        self.active_tables().map(|followed| followed.table.name.clone()).collect()
     }
 
     /// The tables and schemas as the settings name them. Earlier versions stored only the tables.
-    pub fn listed(&self) -> BTreeSet<String> {
+    pub fn listed_names(&self) -> BTreeSet<String> {
         match self.listed.is_empty() {
-            true => self.names().iter().map(ToString::to_string).collect(),
+            true => self.active_table_names().iter().map(ToString::to_string).collect(),
             false => self.listed.clone(),
         }
     }
 
     /// Whether a column or a table is left out that `exclusion` names. Earlier versions stored only these.
-    pub fn applies(&self, exclusion: &Exclusion) -> bool {
+    pub fn is_exclusion_applied(&self, exclusion: &Exclusion) -> bool {
         match &exclusion.column {
-            Some(column) => self
-                .tables
-                .iter()
-                .any(|it| it.has_name(&exclusion.table) && it.excluded_names.contains(column)),
+            Some(column) => self.tables.iter().any(|it| {
+                it.has_or_had_name(&exclusion.table) && it.excluded_names.contains(column)
+            }),
             None => self.skipped.iter().any(|(name, _)| *name == exclusion.table),
         }
     }
 
     /// The present entry of each collection.
-    pub fn heads(&self) -> Vec<&Followed> {
+    pub fn newest_table_per_collection(&self) -> Vec<&FollowedTable> {
         let mut collections = BTreeSet::new();
         self.tables.iter().rev().filter(|entry| collections.insert(&entry.collection)).collect()
     }
 
     pub fn needs_copy(&self) -> bool {
-        self.active().any(|followed| followed.rows != Rows::Current)
+        // `rows` says whether the collection has all rows of the table.
+        self.active_tables().any(|followed| followed.rows != RowSyncState::Current)
     }
 
     /// The index of the table that stores the changes of the relation `oid`.
-    pub fn receiver(&self, oid: u32) -> Option<usize> {
+    pub fn table_index_for_oid(&self, oid: u32) -> Option<usize> {
         let candidates = self.tables.iter().enumerate();
-        let candidates = candidates.filter(|(_, f)| f.table.oid == oid && f.rows != Rows::Absent);
+        let candidates =
+            candidates.filter(|(_, f)| f.table.oid == oid && f.rows != RowSyncState::Absent);
         candidates.max_by_key(|(_, followed)| followed.membership.is_some()).map(|(index, _)| index)
     }
 }
 
 /// A record for auditors: something that the revisions of rows do not show.
-pub(crate) struct Event(Object);
+pub(crate) struct JournalEvent(Object);
 
-impl Event {
-    pub fn new(kind: &str) -> Event {
-        Event(Object::new()).with("event", kind)
+impl JournalEvent {
+    pub fn new(kind: &str) -> JournalEvent {
+        JournalEvent(Object::new()).with_field("event", kind)
     }
 
-    pub fn about(kind: &str, followed: &Followed) -> Event {
-        let event = Event::new(kind).with("table", followed.table.name.to_string());
-        event.with("collection", followed.collection.as_str())
+    pub fn for_table(kind: &str, followed: &FollowedTable) -> JournalEvent {
+        let event = JournalEvent::new(kind).with_field("table", followed.table.name.to_string());
+        event.with_field("collection", followed.collection.as_str())
     }
 
     /// Changes of the table after `since` may be missing.
-    pub fn gap(followed: &Followed, reason: &str, since: Option<Timestamp>) -> Event {
-        Event::about("gap", followed).with("reason", reason).with("since", since)
+    pub fn gap(followed: &FollowedTable, reason: &str, since: Option<Timestamp>) -> JournalEvent {
+        JournalEvent::for_table("gap", followed)
+            .with_field("reason", reason)
+            .with_field("since", since)
     }
 
-    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Event {
+    pub fn with_field(mut self, name: &str, value: impl Into<Value>) -> JournalEvent {
         self.0.insert(name, value);
         self
     }
 }
 
-pub(crate) fn texts(texts: impl IntoIterator<Item = String>) -> Value {
-    Value::Array(texts.into_iter().map(Value::String).collect())
+pub(crate) fn string_array(strings: impl IntoIterator<Item = String>) -> Value {
+    Value::Array(strings.into_iter().map(Value::String).collect())
 }
 
-fn cursor_key(followed: &Followed) -> String {
+fn cursor_key(followed: &FollowedTable) -> String {
     format!("copy.{}", followed.collection)
 }
 
@@ -188,51 +193,61 @@ pub(crate) struct Journal<'a> {
     pub db: &'a Db,
     pub name: String,
     /// The revision of the position; 0 if the journal is new.
-    revision: u64,
-    pub position: Position,
-    pub source: Source,
+    position_revision: u64,
+    pub position: StreamPosition,
+    pub source: SourceState,
 }
 
 impl<'a> Journal<'a> {
     pub fn load(db: &'a Db, name: String) -> Result<Self> {
         let (position, source) = Default::default();
-        let mut journal = Journal { db, name, revision: 0, position, source };
-        if target::describe(db, &journal.name)?.is_none_or(|info| info.records == 0) {
+        let mut journal = Journal { db, name, position_revision: 0, position, source };
+        if target_collection::describe_collection(db, &journal.name)?
+            .is_none_or(|info| info.records == 0)
+        {
             return Ok(journal);
         }
         // The first commit has both records. If another one comes between these reads, the position's revision is outdated.
-        let position = journal.get(POSITION)?;
-        journal.revision = position.revision;
-        journal.position = journal.read(&position.document)?;
-        journal.source = journal.read(&journal.get(SOURCE)?.document)?;
+        let position = journal.get_record(POSITION)?;
+        journal.position_revision = position.revision;
+        journal.position = journal.deserialize(&position.document)?;
+        journal.source = journal.deserialize(&journal.get_record(SOURCE_KEY)?.document)?;
         Ok(journal)
     }
 
     /// The settings with an address that passes over a former primary, which can return with its outdated rows.
     /// With `resync`, an address of a single server accepts it. In a list, the right primary may only be down.
-    pub fn narrow(db: &Db, settings: &Settings, resync: bool) -> Result<Settings> {
-        let source = Journal::load(db, settings.journal())?.source;
+    pub fn settings_with_min_timeline(
+        db: &Db,
+        settings: &Settings,
+        resync: bool,
+    ) -> Result<Settings> {
+        let source = Journal::load(db, settings.journal_name())?.source;
         let mut settings = settings.clone();
-        let system = source.identity.split('/').next().and_then(|text| text.parse().ok());
+        let system_identifier =
+            source.identity.split('/').next().and_then(|text| text.parse().ok());
         let timeline = source.timelines.last().map(|it| it.id).filter(|id| *id > 1);
-        let is_chosen = resync && settings.address.servers().count() == 1;
-        settings.address.timeline_min = system.zip(timeline).filter(|_| !is_chosen);
+        let is_explicit_server = resync && settings.address.servers().count() == 1;
+        settings.address.system_id_and_min_timeline =
+            system_identifier.zip(timeline).filter(|_| !is_explicit_server);
         Ok(settings)
     }
 
-    fn get(&self, key: &str) -> Result<Record> {
+    fn get_record(&self, key: &str) -> Result<Record> {
         let found = match self.db.collection(&self.name).get(key) {
             Err(error) if error.code() == Code::Erased => None,
             found => found?,
         };
-        found.ok_or_else(|| self.unreadable(&format!("the record {key} is missing or erased")))
+        found.ok_or_else(|| {
+            self.not_a_journal_error(&format!("the record {key} is missing or erased"))
+        })
     }
 
-    fn read<T: DeserializeOwned>(&self, document: &Document) -> Result<T> {
-        document.deserialize().map_err(|error| self.unreadable(&error.detail()))
+    fn deserialize<T: DeserializeOwned>(&self, document: &Document) -> Result<T> {
+        document.deserialize().map_err(|error| self.not_a_journal_error(&error.detail()))
     }
 
-    fn unreadable(&self, cause: &dyn std::fmt::Display) -> Error {
+    fn not_a_journal_error(&self, cause: &dyn std::fmt::Display) -> Error {
         let detail = format!(
             "the collection {} is not the journal of a follower: {cause}; begin a new history with another --prefix",
             self.name
@@ -241,7 +256,7 @@ impl<'a> Journal<'a> {
     }
 
     pub fn is_new(&self) -> bool {
-        self.revision == 0
+        self.position_revision == 0
     }
 
     /// Creates the collection if it is missing.
@@ -251,30 +266,34 @@ impl<'a> Journal<'a> {
     }
 
     /// The stored progress of the running copy of a table.
-    pub fn cursor(&self, followed: &Followed, copy: Lsn) -> Result<Cursor> {
+    pub fn cursor(&self, followed: &FollowedTable, copy_start_lsn: Lsn) -> Result<CopyCursor> {
         let found =
             self.db.collection(&self.name).get_many(&[&cursor_key(followed)])?.pop().flatten();
-        let cursor: Option<Cursor> = found.map(|record| self.read(&record.document)).transpose()?;
-        Ok(cursor.filter(|it| it.copy == copy).unwrap_or(Cursor { copy, ..Cursor::default() }))
+        let cursor: Option<CopyCursor> =
+            found.map(|record| self.deserialize(&record.document)).transpose()?;
+        Ok(cursor
+            .filter(|it| it.copy == copy_start_lsn)
+            .unwrap_or(CopyCursor { copy: copy_start_lsn, ..CopyCursor::default() }))
     }
 
     /// The time up to which the history is complete. With a `fork`, later positions do not count, because the promoted server lacks them.
-    pub fn reached(&self, fork: Option<Lsn>) -> Result<Option<Timestamp>> {
+    pub fn complete_until(&self, fork_lsn: Option<Lsn>) -> Result<Option<Timestamp>> {
         // The search doubles its steps backwards, and then halves the interval. Each position that counts gives a safe result.
         let mut found = None;
         let mut low = 0;
-        let mut high = self.revision + 1;
+        let mut high = self.position_revision + 1;
         let mut step = 1;
         while high - low > 1 {
             let probe = high - step.min((high - low) / 2);
-            let position: Position =
+            let position: StreamPosition =
                 match self.db.collection(&self.name).get_revision(POSITION, probe) {
-                    Err(error) if error.code() == Code::Erased => Position::default(),
-                    record => {
-                        record?.map(|it| self.read(&it.document)).transpose()?.unwrap_or_default()
-                    }
+                    Err(error) if error.code() == Code::Erased => StreamPosition::default(),
+                    record => record?
+                        .map(|it| self.deserialize(&it.document))
+                        .transpose()?
+                        .unwrap_or_default(),
                 };
-            if position.lsn.is_some_and(|lsn| fork.is_none_or(|fork| lsn <= fork)) {
+            if position.lsn.is_some_and(|lsn| fork_lsn.is_none_or(|fork| lsn <= fork)) {
                 found = position.checked_us.or(position.time_us);
                 low = probe;
             } else {
@@ -286,26 +305,40 @@ impl<'a> Journal<'a> {
     }
 
     /// Commits revisions together with the position after them, and with the progress of the copy of a table.
-    pub fn store(
+    pub fn store_revisions(
         &mut self,
-        mut revisions: Vec<Revision>,
-        position: Position,
-        cursor: Option<(usize, &Cursor)>,
+        mut revisions: Vec<PendingRevision>,
+        position: StreamPosition,
+        cursor: Option<(usize, &CopyCursor)>,
     ) -> Result<()> {
         loop {
             let mut writes = OperationList::default();
             let tables = &self.source.tables;
             let mut fences = BTreeMap::new();
-            for Revision { table, key, document, expect, seen_size } in &revisions {
-                writes.put(&tables[*table].collection, key, document.clone(), *expect);
+            for PendingRevision {
+                table_index,
+                key,
+                document,
+                expected_revision,
+                erasure_fence_size,
+            } in &revisions
+            {
+                writes.put(
+                    &tables[*table_index].collection,
+                    key,
+                    document.clone(),
+                    *expected_revision,
+                );
                 // The first revision of a table has seen the fewest erasures.
-                fences.entry(*table).or_insert(*seen_size);
+                fences.entry(*table_index).or_insert(*erasure_fence_size);
             }
-            for (table, seen_size) in fences {
-                writes.get(&tables[table].collection, &erasure_fence_key(seen_size));
+            for (table, erasure_fence_size) in fences {
+                writes.get(&tables[table].collection, &erasure_fence_key(erasure_fence_size));
             }
             // The journal is never erased, so it must not have a personal key.
-            if let Some((table, cursor)) = cursor.filter(|(at, _)| !tables[*at].has_personal_keys) {
+            if let Some((table, cursor)) =
+                cursor.filter(|(index, _)| !tables[*index].has_personal_keys)
+            {
                 let key = cursor_key(&tables[table]);
                 writes.put(&self.name, &key, Document::from_serialize(cursor)?, None);
             }
@@ -314,11 +347,14 @@ impl<'a> Journal<'a> {
                 outcome => return outcome,
             };
             let mut has_replaced = false;
-            for table in revisions.iter().map(|it| it.table).collect::<BTreeSet<_>>() {
-                let own = revisions.iter_mut().filter(|it| it.table == table);
+            for table in revisions.iter().map(|it| it.table_index).collect::<BTreeSet<_>>() {
+                let table_revisions = revisions.iter_mut().filter(|it| it.table_index == table);
                 let collection = &self.source.tables[table].collection;
-                has_replaced |=
-                    hash_unprovable(self.db, collection, own.map(|it| &mut it.document))?;
+                has_replaced |= hash_unprovable_values(
+                    self.db,
+                    collection,
+                    table_revisions.map(|it| &mut it.document),
+                )?;
             }
             if !has_replaced {
                 return Err(error
@@ -327,9 +363,14 @@ impl<'a> Journal<'a> {
         }
     }
 
-    fn commit(&mut self, mut writes: OperationList, position: Position) -> Result<()> {
-        writes.put(&self.name, POSITION, Document::from_serialize(&position)?, Some(self.revision));
-        let options = TransactionOptions { timeout_ms: COMMIT_MS_MAX, ..Default::default() };
+    fn commit(&mut self, mut writes: OperationList, position: StreamPosition) -> Result<()> {
+        writes.put(
+            &self.name,
+            POSITION,
+            Document::from_serialize(&position)?,
+            Some(self.position_revision),
+        );
+        let options = TransactionOptions { timeout_ms: COMMIT_TIMEOUT_MS, ..Default::default() };
         self.db.run(&writes, options).map_err(|error| match error.code() {
             Code::PreconditionFailed => {
                 Error::new(Code::Conflict, "another follower or --resync has changed the journal")
@@ -338,39 +379,48 @@ impl<'a> Journal<'a> {
             Code::Erased => Error::new(Code::Conflict, error.detail()),
             _ => error,
         })?;
-        (self.revision, self.position) = (self.revision + 1, position);
+        (self.position_revision, self.position) = (self.position_revision + 1, position);
         Ok(())
     }
 
     /// Changes the entry of one table, and commits it with the events that `change` returns.
-    pub fn amend(
+    pub fn amend_table(
         &mut self,
-        table: usize,
-        change: impl FnOnce(&mut Followed) -> Vec<Event>,
+        table_index: usize,
+        change: impl FnOnce(&mut FollowedTable) -> Vec<JournalEvent>,
     ) -> Result<()> {
         let mut source = self.source.clone();
-        let events = change(&mut source.tables[table]);
-        if source == self.source { Ok(()) } else { self.record(source, self.position, events) }
+        let events = change(&mut source.tables[table_index]);
+        if source == self.source {
+            Ok(())
+        } else {
+            self.commit_source(source, self.position, events)
+        }
     }
 
     /// Commits a new description of the source, and the events that explain it.
-    pub fn record(&mut self, source: Source, position: Position, events: Vec<Event>) -> Result<()> {
+    pub fn commit_source(
+        &mut self,
+        source: SourceState,
+        position: StreamPosition,
+        events: Vec<JournalEvent>,
+    ) -> Result<()> {
         let mut writes = OperationList::default();
         let lsn = self.position.lsn.or(position.lsn).map(|lsn| lsn.to_string());
         let mut events: Vec<Object> =
-            events.into_iter().map(|it| it.with("lsn", lsn.clone()).0).collect();
+            events.into_iter().map(|it| it.with_field("lsn", lsn.clone()).0).collect();
         if position.has_coverage {
-            coverage::revise(self, &source, &mut events, &mut writes)?;
+            coverage::update_coverage(self, &source, &mut events, &mut writes)?;
         }
         for event in &events {
             writes.insert(&self.name, Document::from_value(event)?);
         }
         if !self.is_new() && self.source.listed.is_empty() && !source.listed.is_empty() {
-            events.splice(..0, periods::earlier_events(&self.db.collection(&self.name))?);
+            events.splice(..0, gap_periods::legacy_events(&self.db.collection(&self.name))?);
         }
-        periods::revise(self.db, &events, &mut writes)?;
+        gap_periods::update_gaps(self.db, &events, &mut writes)?;
         if source != self.source {
-            writes.put(&self.name, SOURCE, Document::from_serialize(&source)?, None);
+            writes.put(&self.name, SOURCE_KEY, Document::from_serialize(&source)?, None);
         }
         if !writes.is_empty() || position != self.position {
             self.commit(writes, position)?;

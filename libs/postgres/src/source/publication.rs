@@ -6,18 +6,19 @@
 use blockdb::Result;
 use serde::Deserialize;
 
-use super::catalog::GENERATED_VERSION;
+use super::catalog::GENERATED_COLUMNS_VERSION;
 use super::table::Table;
-use super::{is_locked_out, passing, select};
-use crate::client::{Connection, identifier, literal};
+use super::{is_lock_not_available, query_rows, transient_error};
+use crate::client::{Connection, quote_identifier, quote_literal};
 
 #[derive(Debug, PartialEq, Deserialize)]
 pub(crate) struct Publication {
     pub oid: u32,
     /// The transaction that last changed its options. It shows an option that was turned off and on again.
     pub changed_by: String,
-    /// Whether it has the options of [`options`].
+    /// Whether it has the options of [`publication_options`].
     is_complete: bool,
+    /// Whether the role has the rights of its owner.
     pub is_owned: bool,
     /// Whether it has all tables of the database or of a schema.
     pub is_wide: bool,
@@ -35,82 +36,104 @@ struct Membership {
 }
 
 impl Publication {
-    pub fn read(sql: &mut Connection, name: &str) -> Result<Option<Publication>> {
-        let (is_whole, has_schemas) = match sql.server_version() {
+    pub fn read(conn: &mut Connection, name: &str) -> Result<Option<Publication>> {
+        let (is_whole_sql, has_schemas_sql) = match conn.server_version() {
             ..150_000 => ("true", "false"),
             _ => (
                 "prqual IS NULL AND prattrs IS NULL",
                 "EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid)",
             ),
         };
-        let generated =
-            if sql.server_version() >= GENERATED_VERSION { "pubgencols = 's'" } else { "true" };
+        let generated_columns_condition = if conn.server_version() >= GENERATED_COLUMNS_VERSION {
+            "pubgencols = 's'"
+        } else {
+            "true"
+        };
         let query = format!(
             "SELECT p.oid::int8, p.xmin::text AS changed_by, pg_has_role(pubowner, 'USAGE') AS is_owned,
-                pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot AND {generated} AS is_complete,
-                puballtables OR {has_schemas} AS is_wide,
+                pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot AND {generated_columns_condition} AS is_complete,
+                puballtables OR {has_schemas_sql} AS is_wide,
                 ARRAY(SELECT json_build_object('oid', r.oid::int8, 'table', prrelid::int8, 'name', prrelid::regclass::text,
-                    'is_whole', {is_whole}) FROM pg_publication_rel r WHERE prpubid = p.oid ORDER BY r.oid) AS members
+                    'is_whole', {is_whole_sql}) FROM pg_publication_rel r WHERE prpubid = p.oid ORDER BY r.oid) AS members
             FROM pg_publication p WHERE pubname = {}",
-            literal(name)
+            quote_literal(name)
         );
-        Ok(select(sql, &query)?.pop())
+        Ok(query_rows(conn, &query)?.pop())
     }
 
     /// The OID of the entry that publishes all rows and columns of a table.
-    pub fn membership(&self, table: u32) -> Option<u32> {
+    pub fn membership_oid(&self, table: u32) -> Option<u32> {
         self.members.iter().find(|m| m.table == table && m.is_whole).map(|member| member.oid)
     }
 }
 
-fn options(version: u32) -> String {
-    let generated =
-        if version >= GENERATED_VERSION { ", publish_generated_columns = stored" } else { "" };
+fn publication_options(version: u32) -> String {
+    let generated_columns_option = if version >= GENERATED_COLUMNS_VERSION {
+        ", publish_generated_columns = stored"
+    } else {
+        ""
+    };
     format!(
-        "publish = 'insert, update, delete, truncate', publish_via_partition_root = true{generated}"
+        "publish = 'insert, update, delete, truncate', publish_via_partition_root = true{generated_columns_option}"
     )
 }
 
 /// The statement that creates the publication without tables, or completes its options.
-pub(crate) fn creation(found: Option<&Publication>, name: &str, version: u32) -> Option<String> {
-    let name = identifier(name);
-    let options = options(version);
-    match found {
+pub(crate) fn create_statement(
+    existing: Option<&Publication>,
+    name: &str,
+    version: u32,
+) -> Option<String> {
+    let name = quote_identifier(name);
+    let options = publication_options(version);
+    match existing {
         None => Some(format!("CREATE PUBLICATION {name} WITH ({options});")),
-        Some(found) => {
-            (!found.is_complete).then(|| format!("ALTER PUBLICATION {name} SET ({options});"))
+        Some(existing) => {
+            (!existing.is_complete).then(|| format!("ALTER PUBLICATION {name} SET ({options});"))
         }
     }
 }
 
-/// The statements that remove all other tables than `kept`.
-pub(crate) fn removals(found: Option<&Publication>, name: &str, kept: &[u32]) -> Vec<String> {
-    let members = found.iter().flat_map(|found| &found.members);
-    let surplus = members.filter(|member| !kept.contains(&member.table));
-    surplus.map(|member| removal(name, member)).collect()
+/// The statements that remove all other tables than `retained_oids`.
+pub(crate) fn drop_table_statements(
+    existing: Option<&Publication>,
+    name: &str,
+    retained_oids: &[u32],
+) -> Vec<String> {
+    let members = existing.iter().flat_map(|existing| &existing.members);
+    let surplus = members.filter(|member| !retained_oids.contains(&member.table));
+    surplus.map(|member| drop_table_statement(name, member)).collect()
 }
 
-fn removal(name: &str, member: &Membership) -> String {
-    format!("ALTER PUBLICATION {} DROP TABLE ONLY {};", identifier(name), member.name)
+fn drop_table_statement(name: &str, member: &Membership) -> String {
+    format!("ALTER PUBLICATION {} DROP TABLE ONLY {};", quote_identifier(name), member.name)
 }
 
 /// The statements after which all rows and columns of `table` are published, unless they are already.
-pub(crate) fn addition(found: Option<&Publication>, name: &str, table: &Table) -> Option<String> {
-    let first = match found.and_then(|found| found.members.iter().find(|m| m.table == table.oid)) {
+pub(crate) fn add_table_statement(
+    existing: Option<&Publication>,
+    name: &str,
+    table: &Table,
+) -> Option<String> {
+    let drop_prefix = match existing
+        .and_then(|existing| existing.members.iter().find(|m| m.table == table.oid))
+    {
         Some(member) if member.is_whole => return None,
-        Some(member) => removal(name, member) + " ",
+        Some(member) => drop_table_statement(name, member) + " ",
         None => String::new(),
     };
-    let name = identifier(name);
-    let table = table.name.sql();
-    Some(format!("{first}ALTER PUBLICATION {name} ADD TABLE ONLY {table};"))
+    let name = quote_identifier(name);
+    let table = table.name.to_sql();
+    Some(format!("{drop_prefix}ALTER PUBLICATION {name} ADD TABLE ONLY {table};"))
 }
 
 /// Runs statements about at most one table, so that it holds no other while it waits. Reads and writes do not wait behind
 /// it. The time suffices to make autovacuum leave the table.
-pub(crate) fn alter(sql: &mut Connection, statements: &str) -> Result<()> {
-    match sql.query(&format!("SET LOCAL lock_timeout = '1500ms'; {statements}")) {
-        Err(_) if is_locked_out(sql) => Err(passing("another session has locked the table")),
+pub(crate) fn run_with_lock_timeout(conn: &mut Connection, statements: &str) -> Result<()> {
+    match conn.query(&format!("SET LOCAL lock_timeout = '1500ms'; {statements}")) {
+        Err(_) if is_lock_not_available(conn) => {
+            Err(transient_error("another session has locked the table"))
+        }
         result => result.map(drop),
     }
 }

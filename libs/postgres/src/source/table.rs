@@ -62,12 +62,12 @@ pub(crate) struct Partition {
 
 /// The effect of a changed definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Drift {
+pub(crate) enum DefinitionChange {
     None,
     /// The stored rows are still right.
-    Definition,
+    MetadataOnly,
     /// Rows may have changed, so a snapshot must be compared with them.
-    Rows,
+    AffectsRows,
 }
 
 impl Table {
@@ -76,7 +76,7 @@ impl Table {
     }
 
     /// The columns that the stream has.
-    pub fn sent(&self) -> impl Iterator<Item = &Column> {
+    pub fn streamed_columns(&self) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(|column| column.is_sent)
     }
 
@@ -85,7 +85,7 @@ impl Table {
     }
 
     /// The names of the columns other than the key and times, which most tables have in common.
-    fn distinctive(&self) -> impl Iterator<Item = &str> {
+    fn distinctive_columns(&self) -> impl Iterator<Item = &str> {
         let is_time = |column: &Column| matches!(column.type_oid, 1114 | 1184);
         let columns =
             self.columns.iter().filter(move |it| !is_time(it) && !self.key.contains(&it.name));
@@ -95,38 +95,41 @@ impl Table {
     /// The distinctive columns that `other` has too, if these are most of its own. Otherwise none.
     pub fn shared_columns(&self, other: &Table) -> Vec<&str> {
         let is_shared = |name: &&str| other.columns.iter().any(|it| it.name == *name);
-        let shared = Vec::from_iter(self.distinctive().filter(is_shared));
-        if shared.len() * 2 > self.distinctive().count() { shared } else { Vec::new() }
+        let shared = Vec::from_iter(self.distinctive_columns().filter(is_shared));
+        if shared.len() * 2 > self.distinctive_columns().count() { shared } else { Vec::new() }
     }
 
     /// Whether `other` has nearly all distinctive columns of this table, and at most as many more.
-    pub fn resembles(&self, other: &Table) -> bool {
+    pub fn has_similar_columns(&self, other: &Table) -> bool {
         let shared = self.shared_columns(other).len();
-        shared * 4 > self.distinctive().count() * 3 && shared * 2 >= other.distinctive().count()
+        shared * 4 > self.distinctive_columns().count() * 3
+            && shared * 2 >= other.distinctive_columns().count()
     }
 
     /// The table in a `FROM` clause. The stream lacks the rows of tables that inherit from it.
-    pub fn rows_sql(&self) -> String {
-        format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.name.sql())
+    pub fn sql_table_expression(&self) -> String {
+        format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.name.to_sql())
     }
 
     /// Whether the change to the later definition `new` can neither add or remove a key, nor spell one differently.
-    pub fn has_keys_of(&self, new: &Table) -> bool {
-        let key = |table: &Table| -> Vec<i16> {
+    pub fn preserves_keys_in(&self, new: &Table) -> bool {
+        let key_column_numbers = |table: &Table| -> Vec<i16> {
             let columns = table.columns.iter().filter(|column| table.key.contains(&column.name));
             columns.map(|column| column.number).collect()
         };
-        key(self) == key(new)
-            && !self.converted(new).any(|column| self.key.contains(&column.name))
-            && self.has_partitions_of(new)
+        key_column_numbers(self) == key_column_numbers(new)
+            && !self.converted_columns(new).any(|column| self.key.contains(&column.name))
+            && self.preserves_partitions_in(new)
     }
 
     /// The stream has no message when a partition is truncated, dropped, detached or attached.
-    fn has_partitions_of(&self, new: &Table) -> bool {
-        let known: BTreeSet<_> = self.partitions.iter().map(Partition::state).collect();
-        let (kept, added): (Vec<_>, Vec<_>) =
-            new.partitions.iter().partition(|partition| known.contains(&partition.state()));
-        kept.len() == known.len() && added.iter().all(|added| added.was_new)
+    fn preserves_partitions_in(&self, new: &Table) -> bool {
+        let old_identities: BTreeSet<_> = self.partitions.iter().map(Partition::identity).collect();
+        let (retained, added): (Vec<_>, Vec<_>) = new
+            .partitions
+            .iter()
+            .partition(|partition| old_identities.contains(&partition.identity()));
+        retained.len() == old_identities.len() && added.iter().all(|added| added.was_new)
     }
 
     fn has_rewritten_partition(&self, new: &Table) -> bool {
@@ -137,26 +140,26 @@ impl Table {
 
     /// Whether a partition has another file in `new`, and no change of a column explains it. It can have been unlogged for a while.
     pub fn may_have_lost_changes(&self, new: &Table) -> bool {
-        self.has_rewritten_partition(new) && self.converted(new).next().is_none()
+        self.has_rewritten_partition(new) && self.converted_columns(new).next().is_none()
     }
 
     /// The columns of the later definition `new` that have a new name, and can have values in rows that were not written since.
-    pub fn filled<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
+    pub fn backfilled_columns<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
         let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
-        new.sent().filter(move |column| match self.column(column.number) {
+        new.streamed_columns().filter(move |column| match self.column(column.number) {
             Some(old) => old.name != column.name || !old.is_sent,
             None => is_rewritten || column.fills_old_rows,
         })
     }
 
     /// The columns whose values may have changed with the later definition `new`.
-    pub fn converted<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
+    pub fn converted_columns<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
         let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
         self.columns.iter().filter(move |old| {
             new.column(old.number).is_some_and(|new| {
-                let is_known = old.changed_by.is_some();
+                let has_known_xid = old.changed_by.is_some();
                 let is_altered = old.type_name != new.type_name
-                    || (is_known && old.changed_by != new.changed_by);
+                    || (has_known_xid && old.changed_by != new.changed_by);
                 (is_altered && is_rewritten)
                     || old.is_relabelled(new)
                     || (old.type_oid != new.type_oid && !(old.is_text() && new.is_text()))
@@ -165,56 +168,65 @@ impl Table {
     }
 
     /// Whether a column was added and dropped again before the later definition `new`. Rows can have had its default meanwhile.
-    pub fn has_missed_column(&self, new: &Table) -> bool {
-        self.last_number.zip(new.last_number).is_some_and(|(known, last)| {
-            (known + 1..=last).any(|number| new.column(number).is_none())
+    pub fn has_column_added_and_dropped_before(&self, new: &Table) -> bool {
+        self.last_number.zip(new.last_number).is_some_and(|(old_last_number, new_last_number)| {
+            (old_last_number + 1..=new_last_number).any(|number| new.column(number).is_none())
         })
     }
 
     /// Compares this definition with a later one. Stored rows may have fields with the `former_names`.
-    pub fn drift(&self, new: &Table, former_names: &BTreeSet<String>) -> Drift {
+    pub fn definition_change(
+        &self,
+        new: &Table,
+        former_names: &BTreeSet<String>,
+    ) -> DefinitionChange {
         let is_rewritten = self.file != new.file;
-        let columns = new.columns.iter().map(|column| match self.column(column.number) {
-            Some(old) if old.name != column.name || old.is_sent != column.is_sent => Drift::Rows,
+        let column_changes = new.columns.iter().map(|column| match self.column(column.number) {
+            Some(old) if old.name != column.name || old.is_sent != column.is_sent => {
+                DefinitionChange::AffectsRows
+            }
             Some(old) if old.changed_by.is_some() && old.changed_by != column.changed_by => {
-                Drift::Definition
+                DefinitionChange::MetadataOnly
             }
             Some(old) if old.changed_by.is_some() && old.labels != column.labels => {
-                Drift::Definition
+                DefinitionChange::MetadataOnly
             }
-            Some(old) if old.type_name == column.type_name => Drift::None,
-            Some(_) => Drift::Definition,
-            None if is_rewritten || column.fills_old_rows => Drift::Rows,
-            None if former_names.contains(&column.name) => Drift::Rows,
-            None if self.columns.iter().any(|old| old.name == column.name) => Drift::Rows,
-            None => Drift::Definition,
+            Some(old) if old.type_name == column.type_name => DefinitionChange::None,
+            Some(_) => DefinitionChange::MetadataOnly,
+            None if is_rewritten || column.fills_old_rows => DefinitionChange::AffectsRows,
+            None if former_names.contains(&column.name) => DefinitionChange::AffectsRows,
+            None if self.columns.iter().any(|old| old.name == column.name) => {
+                DefinitionChange::AffectsRows
+            }
+            None => DefinitionChange::MetadataOnly,
         });
-        let has_other_key =
+        let has_key_changed =
             self.key != new.key || (!self.order.is_empty() && self.order != new.order);
-        let sizes = |table: &Table| (table.columns.len(), table.partitions.len());
-        let rest = if has_other_key
-            || self.has_missed_column(new)
-            || !self.has_partitions_of(new)
-            || self.converted(new).count() > 0
+        let column_and_partition_counts =
+            |table: &Table| (table.columns.len(), table.partitions.len());
+        let table_change = if has_key_changed
+            || self.has_column_added_and_dropped_before(new)
+            || !self.preserves_partitions_in(new)
+            || self.converted_columns(new).count() > 0
         {
-            Drift::Rows
-        } else if sizes(self) != sizes(new) {
-            Drift::Definition
+            DefinitionChange::AffectsRows
+        } else if column_and_partition_counts(self) != column_and_partition_counts(new) {
+            DefinitionChange::MetadataOnly
         } else {
-            Drift::None
+            DefinitionChange::None
         };
-        columns.fold(rest, Drift::max)
+        column_changes.fold(table_change, DefinitionChange::max)
     }
 }
 
 impl Column {
     /// Whether a stored value can have another text in the later definition `new` of its enum or composite type.
     pub fn is_relabelled(&self, new: &Column) -> bool {
-        let keeps_all = || {
+        let keeps_all_labels = || {
             !self.label_parts.is_empty()
                 && self.label_parts.iter().all(|it| new.label_parts.contains(it))
         };
-        self.changed_by.is_some() && self.labels != new.labels && !keeps_all()
+        self.changed_by.is_some() && self.labels != new.labels && !keeps_all_labels()
     }
 
     /// Whether its type is `text` or `varchar`, which hold the same values.
@@ -224,7 +236,7 @@ impl Column {
 }
 
 impl Partition {
-    fn state(&self) -> (u32, u32, &str) {
+    fn identity(&self) -> (u32, u32, &str) {
         (self.oid, self.file, &self.attached_by)
     }
 }

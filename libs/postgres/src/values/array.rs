@@ -3,47 +3,48 @@
 
 use blockdb::Value;
 
-use super::Kind;
+use super::ValueKind;
 
 /// PostgreSQL's `MAXDIM`.
 const DIMENSIONS_MAX: usize = 6;
 
 /// `None` if the text is malformed.
-pub(super) fn read(text: &str, element: &Kind, delimiter: u8) -> Option<Value> {
-    let mut reader = Reader { rest: text, element, delimiter: char::from(delimiter) };
-    reader.array(1).filter(|_| reader.rest.is_empty())
+pub(super) fn parse(text: &str, element: &ValueKind, delimiter: u8) -> Option<Value> {
+    let mut parser =
+        ArrayParser { rest: text, element_kind: element, delimiter: char::from(delimiter) };
+    parser.parse_array(1).filter(|_| parser.rest.is_empty())
 }
 
-struct Reader<'a> {
+struct ArrayParser<'a> {
     rest: &'a str,
-    element: &'a Kind,
+    element_kind: &'a ValueKind,
     delimiter: char,
 }
 
-impl Reader<'_> {
-    fn take(&mut self, expected: char) -> bool {
+impl ArrayParser<'_> {
+    fn consume(&mut self, expected: char) -> bool {
         self.rest.strip_prefix(expected).map(|rest| self.rest = rest).is_some()
     }
 
-    fn array(&mut self, dimension: usize) -> Option<Value> {
-        if dimension > DIMENSIONS_MAX || !self.take('{') {
+    fn parse_array(&mut self, dimension: usize) -> Option<Value> {
+        if dimension > DIMENSIONS_MAX || !self.consume('{') {
             return None;
         }
         let mut items = Vec::new();
-        while !self.take('}') {
-            if !items.is_empty() && !self.take(self.delimiter) {
+        while !self.consume('}') {
+            if !items.is_empty() && !self.consume(self.delimiter) {
                 return None;
             }
             items.push(match self.rest.chars().next()? {
-                '{' => self.array(dimension + 1)?,
-                '"' => self.quoted()?,
-                _ => self.bare()?,
+                '{' => self.parse_array(dimension + 1)?,
+                '"' => self.parse_quoted()?,
+                _ => self.parse_unquoted()?,
             });
         }
         Some(Value::Array(items))
     }
 
-    fn quoted(&mut self) -> Option<Value> {
+    fn parse_quoted(&mut self) -> Option<Value> {
         let mut characters = self.rest[1..].chars();
         let mut text = String::new();
         loop {
@@ -54,12 +55,12 @@ impl Reader<'_> {
             }
         }
         self.rest = characters.as_str();
-        self.element.read(&text)
+        self.element_kind.parse_text(&text)
     }
 
-    fn bare(&mut self) -> Option<Value> {
+    fn parse_unquoted(&mut self) -> Option<Value> {
         let (text, rest) = self.rest.split_at(self.rest.find([self.delimiter, '}'])?);
         self.rest = rest;
-        if text == "NULL" { Some(Value::Null) } else { self.element.read(text) }
+        if text == "NULL" { Some(Value::Null) } else { self.element_kind.parse_text(text) }
     }
 }

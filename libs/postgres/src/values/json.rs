@@ -11,34 +11,36 @@ const DEPTH_MAX: usize = 64;
 const RESERVED_NAMES: [&str; 2] = ["$binary", "$timestamp"];
 
 /// `None` if a document cannot hold the value.
-pub(super) fn read(text: &str) -> Option<Value> {
-    let mut reader = Reader { rest: text };
-    reader.value(0).filter(|value| !value.is_null() && reader.rest.trim_ascii().is_empty())
+pub(super) fn parse(text: &str) -> Option<Value> {
+    let mut parser = JsonParser { rest: text };
+    parser.parse_value(0).filter(|value| !value.is_null() && parser.rest.trim_ascii().is_empty())
 }
 
-struct Reader<'a> {
+struct JsonParser<'a> {
     rest: &'a str,
 }
 
-impl Reader<'_> {
-    fn take(&mut self, expected: char) -> bool {
+impl JsonParser<'_> {
+    fn consume(&mut self, expected: char) -> bool {
         self.rest = self.rest.trim_ascii_start();
         self.rest.strip_prefix(expected).map(|rest| self.rest = rest).is_some()
     }
 
     /// `depth` is the number of arrays and objects around the value.
-    fn value(&mut self, depth: usize) -> Option<Value> {
-        if self.take('[') {
-            return self.items(']', depth, |reader| reader.value(depth + 1)).map(Value::Array);
+    fn parse_value(&mut self, depth: usize) -> Option<Value> {
+        if self.consume('[') {
+            return self
+                .parse_items(']', depth, |parser| parser.parse_value(depth + 1))
+                .map(Value::Array);
         }
-        if self.take('{') {
-            let fields = self.items('}', depth, |reader| reader.field(depth + 1))?;
+        if self.consume('{') {
+            let fields = self.parse_items('}', depth, |parser| parser.parse_field(depth + 1))?;
             let count = fields.len();
             let object: Object = fields.into_iter().collect();
             return (object.len() == count).then_some(Value::Object(object));
         }
         if self.rest.starts_with('"') {
-            return self.string().map(Value::String);
+            return self.parse_string().map(Value::String);
         }
         let end = self.rest.find([',', ']', '}']).unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
@@ -47,11 +49,11 @@ impl Reader<'_> {
             "null" => Some(Value::Null),
             "true" => Some(Value::Bool(true)),
             "false" => Some(Value::Bool(false)),
-            digits => number(digits),
+            digits => parse_number(digits),
         }
     }
 
-    fn items<T>(
+    fn parse_items<T>(
         &mut self,
         end: char,
         depth: usize,
@@ -61,8 +63,8 @@ impl Reader<'_> {
             return None;
         }
         let mut items = Vec::new();
-        while !self.take(end) {
-            if !items.is_empty() && !self.take(',') {
+        while !self.consume(end) {
+            if !items.is_empty() && !self.consume(',') {
                 return None;
             }
             items.push(item(self)?);
@@ -70,15 +72,15 @@ impl Reader<'_> {
         Some(items)
     }
 
-    fn field(&mut self, depth: usize) -> Option<(String, Value)> {
-        let name = self.string()?;
-        if RESERVED_NAMES.contains(&name.as_str()) || !self.take(':') {
+    fn parse_field(&mut self, depth: usize) -> Option<(String, Value)> {
+        let name = self.parse_string()?;
+        if RESERVED_NAMES.contains(&name.as_str()) || !self.consume(':') {
             return None;
         }
-        Some((name, self.value(depth)?))
+        Some((name, self.parse_value(depth)?))
     }
 
-    fn string(&mut self) -> Option<String> {
+    fn parse_string(&mut self) -> Option<String> {
         let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter();
         let string = strings.next()?.ok()?;
         self.rest = &self.rest[strings.byte_offset()..];
@@ -86,7 +88,7 @@ impl Reader<'_> {
     }
 }
 
-fn number(text: &str) -> Option<Value> {
+fn parse_number(text: &str) -> Option<Value> {
     if let Ok(integer) = text.parse() {
         return Some(Value::Int(integer));
     }

@@ -6,7 +6,7 @@ use super::{array, json};
 
 /// How the values of a type are converted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueKind {
     /// `boolean`.
     Bool,
     /// Integers of up to 64 bits.
@@ -19,7 +19,7 @@ pub enum Kind {
         decimals: u8,
     },
     /// `timestamp with time zone`.
-    Moment,
+    TimestampTz,
     /// `bytea`.
     Binary,
     /// `json` and `jsonb`.
@@ -27,7 +27,7 @@ pub enum Kind {
     /// An array with any number of dimensions.
     Array {
         /// The kind of the elements.
-        element: Box<Kind>,
+        element: Box<ValueKind>,
         /// The character between elements.
         delimiter: u8,
     },
@@ -35,12 +35,12 @@ pub enum Kind {
     Text,
 }
 
-impl Kind {
+impl ValueKind {
     /// The value whose text is `text`. Fails only for a text that PostgreSQL does not print for this
     /// type. The error does not quote it, because it can be confidential. Invalid UTF-8 stays binary.
-    pub fn value(&self, text: &[u8]) -> Result<Value> {
+    pub fn parse_value(&self, text: &[u8]) -> Result<Value> {
         let Ok(text) = std::str::from_utf8(text) else { return Ok(Value::Binary(text.to_vec())) };
-        self.read(text).ok_or_else(|| {
+        self.parse_text(text).ok_or_else(|| {
             let length = text.len();
             Error::invalid(format!(
                 "PostgreSQL has sent {length} bytes that are an invalid {self:?} value"
@@ -48,29 +48,34 @@ impl Kind {
         })
     }
 
-    pub(super) fn read(&self, text: &str) -> Option<Value> {
-        let unchanged = || Value::String(text.to_owned());
+    pub(super) fn parse_text(&self, text: &str) -> Option<Value> {
+        let as_text = || Value::String(text.to_owned());
         Some(match self {
-            Kind::Text => unchanged(),
-            Kind::Integer => Value::Int(text.parse().ok()?),
-            Kind::Bool if text == "t" || text == "f" => Value::Bool(text == "t"),
-            Kind::Bool => return None,
-            Kind::Float => match text.parse::<f64>().ok()? {
+            ValueKind::Text => as_text(),
+            ValueKind::Integer => Value::Int(text.parse().ok()?),
+            ValueKind::Bool if text == "t" || text == "f" => Value::Bool(text == "t"),
+            ValueKind::Bool => return None,
+            ValueKind::Float => match text.parse::<f64>().ok()? {
                 float if float.is_finite() => Value::Float(float),
-                _ => unchanged(),
+                _ => as_text(),
             },
-            Kind::Money { decimals } => Value::String(amount(text, usize::from(*decimals))?),
-            Kind::Moment => Timestamp::parse_loosely(text).map_or_else(unchanged, Value::Timestamp),
-            Kind::Binary => Value::Binary(bytes(text)?),
-            Kind::Json => json::read(text).unwrap_or_else(unchanged),
-            Kind::Array { .. } if text.starts_with('[') => unchanged(),
-            Kind::Array { element, delimiter } => array::read(text, element, *delimiter)?,
+            ValueKind::Money { decimals } => {
+                Value::String(parse_money(text, usize::from(*decimals))?)
+            }
+            ValueKind::TimestampTz => {
+                // `parse_loosely` also accepts a space before the time and other notations of the offset.
+                Timestamp::parse_loosely(text).map_or_else(as_text, Value::Timestamp)
+            }
+            ValueKind::Binary => Value::Binary(parse_bytea(text)?),
+            ValueKind::Json => json::parse(text).unwrap_or_else(as_text),
+            ValueKind::Array { .. } if text.starts_with('[') => as_text(),
+            ValueKind::Array { element, delimiter } => array::parse(text, element, *delimiter)?,
         })
     }
 }
 
 /// Converts `-$1,234.56`. In the locale C, the point is always before the last two digits.
-fn amount(text: &str, decimals: usize) -> Option<String> {
+fn parse_money(text: &str, decimals: usize) -> Option<String> {
     let (sign, digits) = text.split_once('$')?;
     let units: u64 = digits.replace([',', '.'], "").parse().ok()?;
     let digits = format!("{units:0width$}", width = decimals + 1);
@@ -79,7 +84,7 @@ fn amount(text: &str, decimals: usize) -> Option<String> {
 }
 
 /// Converts `\x00ff`.
-fn bytes(text: &str) -> Option<Vec<u8>> {
+fn parse_bytea(text: &str) -> Option<Vec<u8>> {
     let (pairs, []) = text.strip_prefix("\\x")?.as_bytes().as_chunks() else { return None };
     let digit = |digit: u8| char::from(digit).to_digit(16);
     let mut bytes = Vec::with_capacity(pairs.len());

@@ -19,5 +19,5 @@ mod json;
 mod kind;
 mod types;
 
-pub use kind::Kind;
-pub use types::Types;
+pub use kind::ValueKind;
+pub use types::TypeCatalog;

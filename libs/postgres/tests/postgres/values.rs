@@ -1,8 +1,8 @@
 //! Values of a real server become values of documents without loss.
 
 use blockdb::{Document, Object, Value};
-use blockdb_postgres::client::{Address, Connection, Mode, literal};
-use blockdb_postgres::values::{Kind, Types};
+use blockdb_postgres::client::{Address, Connection, ConnectionMode, quote_literal};
+use blockdb_postgres::values::{TypeCatalog, ValueKind};
 use blockdb_test_support::postgres::PostgresServer;
 
 /// The type, the input for PostgreSQL, and the value in the JSON of a document.
@@ -95,18 +95,25 @@ fn document(value: Value) -> Document {
 fn every_value_is_exact_whatever_the_settings_of_the_role() {
     let server = PostgresServer::start();
     server.psql(SCHEMA);
-    let address = Address::parse_with(&server.url(), |_| None).unwrap();
-    for mode in [Mode::Sql, Mode::Replication] {
+    let address = Address::parse_with_env(&server.url(), |_| None).unwrap();
+    for mode in [ConnectionMode::Sql, ConnectionMode::Replication] {
         let mut connection = Connection::connect(&address, mode).unwrap();
-        let types = Types::load(&mut connection).unwrap();
-        assert_eq!(types.kind(u32::MAX), None);
-        for (name, input, expected) in CASES {
-            let sql = format!("SELECT '{name}'::regtype::oid, {}::{name}", literal(input));
+        let types = TypeCatalog::load(&mut connection).unwrap();
+        assert_eq!(types.value_kind(u32::MAX), None);
+        for (type_name, input, expected) in CASES {
+            let sql = format!(
+                "SELECT '{type_name}'::regtype::oid, {}::{type_name}",
+                quote_literal(input)
+            );
             let rows = connection.query(&sql).unwrap();
             let [Some(oid), Some(text)] = &rows[0][..] else { panic!("{rows:?}") };
-            let value = types.kind(oid.parse().unwrap()).unwrap().value(text.as_bytes()).unwrap();
+            let value = types
+                .value_kind(oid.parse().unwrap())
+                .unwrap()
+                .parse_value(text.as_bytes())
+                .unwrap();
             let expected = Document::from_json(&format!(r#"{{"value": {expected}}}"#)).unwrap();
-            assert_eq!(document(value).to_object(), expected.to_object(), "{name} {input}");
+            assert_eq!(document(value).to_object(), expected.to_object(), "{type_name} {input}");
         }
     }
 }
@@ -115,7 +122,7 @@ fn every_value_is_exact_whatever_the_settings_of_the_role() {
 fn json_of_any_depth_fits_into_a_document() {
     for depth in [1, 64, 65, 100, 100_000] {
         let text = "[".repeat(depth) + &"]".repeat(depth);
-        let value = Kind::Json.value(text.as_bytes()).unwrap();
+        let value = ValueKind::Json.parse_value(text.as_bytes()).unwrap();
         assert_eq!(value.as_str(), (depth > 64).then_some(&*text));
         document(value);
     }
@@ -124,16 +131,19 @@ fn json_of_any_depth_fits_into_a_document() {
 #[test]
 fn money_has_the_decimals_of_its_currency() {
     for (decimals, expected) in [(0, "-123456"), (3, "-123.456"), (7, "-0.0123456")] {
-        assert_eq!(Kind::Money { decimals }.value(b"-$1,234.56").unwrap().as_str(), Some(expected));
+        assert_eq!(
+            ValueKind::Money { decimals }.parse_value(b"-$1,234.56").unwrap().as_str(),
+            Some(expected)
+        );
     }
 }
 
 #[test]
 fn a_text_of_another_type_is_an_error() {
-    let array = Kind::Array { element: Box::new(Kind::Integer), delimiter: b',' };
-    for kind in [Kind::Bool, Kind::Integer, Kind::Float, Kind::Binary, array] {
+    let array = ValueKind::Array { element: Box::new(ValueKind::Integer), delimiter: b',' };
+    for kind in [ValueKind::Bool, ValueKind::Integer, ValueKind::Float, ValueKind::Binary, array] {
         for text in [&b""[..], b"{1,", b"{1}x", b"\\x0", b"{\"1"] {
-            assert!(kind.value(text).is_err(), "{kind:?} {text:?}");
+            assert!(kind.parse_value(text).is_err(), "{kind:?} {text:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Codes for 64-bit ARM.
+//! The SHA-256 implementations for 64-bit ARM.
 
 #![expect(unsafe_code, reason = "vectors and arrays of the same size are converted")]
 
@@ -7,22 +7,27 @@ mod sha;
 
 use std::arch::is_aarch64_feature_detected;
 
-use crate::code::{Code, Functions, PORTABLE, Width};
+use crate::code::{Implementation, LaneFunctions, PORTABLE, Width};
 
 /// Preferred ones first.
-pub(crate) static CODES: [Code; 3] = [
-    Code {
+pub(crate) static IMPLEMENTATIONS: [Implementation; 3] = [
+    Implementation {
         name: "sha",
         is_available: || is_aarch64_feature_detected!("sha2"),
-        width: Width::Two(Functions { compress: sha::compress, hash_pairs: None, alone_max: || 1 }),
+        width: Width::Two(LaneFunctions {
+            compress: sha::compress,
+            hash_pairs: None,
+            // With at most this many messages left, hashing them one after the other is faster.
+            sequential_count_max: || 1,
+        }),
     },
-    Code {
+    Implementation {
         name: "neon",
         is_available: || is_aarch64_feature_detected!("neon"),
-        width: Width::Four(Functions {
+        width: Width::Four(LaneFunctions {
             compress: neon::compress,
             hash_pairs: Some(neon::hash_pairs),
-            alone_max: || 1,
+            sequential_count_max: || 1,
         }),
     },
     PORTABLE,

@@ -73,7 +73,7 @@ fn upper(x: Vector, y: Vector) -> Vector {
 /// Transposes four blocks of sixteen words.
 #[inline]
 #[target_feature(enable = "neon")]
-fn words_of(blocks: &[&Block; 4]) -> [Vector; 16] {
+fn load_words(blocks: &[&Block; 4]) -> [Vector; 16] {
     let mut words = [splat(0); 16];
     for quarter in 0..4 {
         let (a, b) = (words_of_one(blocks[0], quarter), words_of_one(blocks[1], quarter));

@@ -19,12 +19,14 @@ fn four_rounds([abcd, efgh]: [Vector; 2], words: Vector) -> [Vector; 2] {
     [vsha256hq_u32(abcd, efgh, words), vsha256h2q_u32(efgh, abcd, words)]
 }
 
+/// Computes the next four message words from the sixteen before them.
 #[inline]
 #[target_feature(enable = "neon,sha2")]
 fn schedule(w0: Vector, w4: Vector, w8: Vector, w12: Vector) -> Vector {
     vsha256su1q_u32(vsha256su0q_u32(w0, w4), w8, w12)
 }
 
+/// Makes a vector of four round constants.
 #[inline]
 #[target_feature(enable = "neon")]
 fn constants(constants: &[u32; 4]) -> Vector {
@@ -34,7 +36,7 @@ fn constants(constants: &[u32; 4]) -> Vector {
 
 #[inline]
 #[target_feature(enable = "neon")]
-fn words_of(block: &Block) -> [Vector; 4] {
+fn load_words(block: &Block) -> [Vector; 4] {
     // SAFETY: both types have 64 bytes, and every value of them is valid.
     let mut words = unsafe { transmute::<Block, [Vector; 4]>(*block) };
     for words in &mut words {

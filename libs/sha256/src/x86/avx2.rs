@@ -62,7 +62,7 @@ fn majority(x: Vector, y: Vector, z: Vector) -> Vector {
 #[inline]
 #[target_feature(enable = "avx2")]
 fn words_of_one(block: &Block, half: usize) -> Vector {
-    let swap = _mm256_broadcastsi128_si256(_mm_set_epi32(
+    let byte_swap_mask = _mm256_broadcastsi128_si256(_mm_set_epi32(
         0x0c0d_0e0f,
         0x0809_0a0b,
         0x0405_0607,
@@ -70,13 +70,13 @@ fn words_of_one(block: &Block, half: usize) -> Vector {
     ));
     // SAFETY: both types have 64 bytes, and every value of them is valid.
     let halves = unsafe { transmute::<Block, [Vector; 2]>(*block) };
-    _mm256_shuffle_epi8(halves[half], swap)
+    _mm256_shuffle_epi8(halves[half], byte_swap_mask)
 }
 
 /// Transposes eight blocks of sixteen words.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn words_of(blocks: &[&Block; 8]) -> [Vector; 16] {
+fn load_words(blocks: &[&Block; 8]) -> [Vector; 16] {
     let mut words = [splat(0); 16];
     for half in 0..2 {
         // Groups of four blocks: the lower half of vector `4 * group + i` gets word `i` of each, the

@@ -71,7 +71,7 @@ fn words_of_one(block: &Block) -> Vector {
 /// Transposes sixteen blocks of sixteen words.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw")]
-fn words_of(blocks: &[&Block; 16]) -> [Vector; 16] {
+fn load_words(blocks: &[&Block; 16]) -> [Vector; 16] {
     let mut words = [splat(0); 16];
     // Groups of four blocks: quarter `q` of vector `4 * group + i` gets word `4 * q + i` of each.
     for group in 0..4 {

@@ -7,10 +7,12 @@ use std::arch::x86_64::{
 };
 use std::mem::transmute;
 
+// `interleaved_code!` defines `compress`. It calls `split`, `join`, `load_words`, `constants`, `schedule`
+// and `four_rounds` of this file.
 use crate::interleaved::interleaved_code;
 use crate::{Block, States};
 
-/// The code that runs.
+/// The compression function that uses the real instructions.
 pub(crate) use hardware::compress;
 
 /// The vector operations around the SHA instructions. Sources of the instructions are those of the
@@ -29,6 +31,7 @@ macro_rules! sha_code {
             [_mm_sha256rnds2_epu32(abef, middle, upper), middle]
         }
 
+        // The next four words of the message schedule, from the sixteen before.
         #[inline]
         #[target_feature(enable = $features)]
         fn schedule(w0: Vector, w4: Vector, w8: Vector, w12: Vector) -> Vector {
@@ -58,6 +61,7 @@ pub(crate) mod modelled {
 #[cfg(test)]
 mod model;
 
+/// Makes a vector of four round constants.
 #[inline]
 #[target_feature(enable = "sse2")]
 fn constants(constants: &[u32; 4]) -> Vector {
@@ -67,12 +71,12 @@ fn constants(constants: &[u32; 4]) -> Vector {
 
 #[inline]
 #[target_feature(enable = "ssse3")]
-fn words_of(block: &Block) -> [Vector; 4] {
-    let swap = _mm_set_epi32(0x0c0d_0e0f, 0x0809_0a0b, 0x0405_0607, 0x0001_0203);
+fn load_words(block: &Block) -> [Vector; 4] {
+    let byte_swap_mask = _mm_set_epi32(0x0c0d_0e0f, 0x0809_0a0b, 0x0405_0607, 0x0001_0203);
     // SAFETY: both types have 64 bytes, and every value of them is valid.
     let mut words = unsafe { transmute::<Block, [Vector; 4]>(*block) };
     for words in &mut words {
-        *words = _mm_shuffle_epi8(*words, swap);
+        *words = _mm_shuffle_epi8(*words, byte_swap_mask);
     }
     words
 }

@@ -58,7 +58,7 @@ fn majority(x: Vector, y: Vector, z: Vector) -> Vector {
     or(and(or(x, y), z), and(x, y))
 }
 
-/// A quarter of the words of a block, not yet native.
+/// A quarter of the words of a block, still in big-endian byte order.
 #[inline]
 #[target_feature(enable = "sse2")]
 fn words_of_one(block: &Block, quarter: usize) -> Vector {
@@ -70,7 +70,7 @@ fn words_of_one(block: &Block, quarter: usize) -> Vector {
 /// Transposes four blocks of sixteen words.
 #[inline]
 #[target_feature(enable = "sse2")]
-fn words_of(blocks: &[&Block; 4]) -> [Vector; 16] {
+fn load_words(blocks: &[&Block; 4]) -> [Vector; 16] {
     let mut words = [splat(0); 16];
     for quarter in 0..4 {
         let (a, b) = (words_of_one(blocks[0], quarter), words_of_one(blocks[1], quarter));

@@ -6,30 +6,30 @@ use std::collections::BTreeSet;
 use blockdb::Result;
 use bytes::Bytes;
 
-use super::sha256;
+use super::sha256_hex;
 use crate::ObjectStorage;
 
-const FOLDER: &str = "damaged/";
+const MARKS_FOLDER: &str = "damaged/";
 
 /// Whether the backup in `storage` has marked damage.
 pub async fn has_damage_marks(storage: &ObjectStorage) -> Result<bool> {
-    Ok(!storage.list(FOLDER).await?.is_empty())
+    Ok(!storage.list(MARKS_FOLDER).await?.is_empty())
 }
 
 pub(super) async fn add(storage: &ObjectStorage, names: &[String]) -> Result<()> {
     for name in names {
-        storage.put(&format!("{FOLDER}{name}"), Bytes::new()).await?;
+        storage.put(&format!("{MARKS_FOLDER}{name}"), Bytes::new()).await?;
     }
     Ok(())
 }
 
 /// The marked objects that are damaged when they are read again. Removes the other marks.
-pub(super) async fn confirm_damage(storage: &ObjectStorage) -> Result<BTreeSet<String>> {
+pub(super) async fn confirmed_damaged_objects(storage: &ObjectStorage) -> Result<BTreeSet<String>> {
     let mut damaged = BTreeSet::new();
-    for mark in storage.list(FOLDER).await? {
-        let name = mark.name.strip_prefix(FOLDER).unwrap_or(&mark.name);
+    for mark in storage.list(MARKS_FOLDER).await? {
+        let name = mark.name.strip_prefix(MARKS_FOLDER).unwrap_or(&mark.name);
         // Manifests and copies from the archive are not named by their hashes. Replacing them loses nothing.
-        if storage.get(name).await?.is_some_and(|content| name.ends_with(&sha256(&content))) {
+        if storage.get(name).await?.is_some_and(|content| name.ends_with(&sha256_hex(&content))) {
             storage.delete(&mark.name).await?;
         } else {
             damaged.insert(name.to_owned());
@@ -38,14 +38,14 @@ pub(super) async fn confirm_damage(storage: &ObjectStorage) -> Result<BTreeSet<S
     Ok(damaged)
 }
 
-/// Removes the marks of the `damaged` objects that the newest backup has not `used_parts`.
-pub(super) async fn remove(
+/// Removes the marks of the `damaged` objects that are not among the `used_parts` of the newest backup.
+pub(super) async fn remove_for_replaced_objects(
     storage: &ObjectStorage,
     damaged: &BTreeSet<String>,
     used_parts: &BTreeSet<&str>,
 ) -> Result<()> {
     for name in damaged.iter().filter(|name| !used_parts.contains(name.as_str())) {
-        storage.delete(&format!("{FOLDER}{name}")).await?;
+        storage.delete(&format!("{MARKS_FOLDER}{name}")).await?;
     }
     Ok(())
 }

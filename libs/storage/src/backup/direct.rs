@@ -1,5 +1,6 @@
-//! A direct backup in a bucket. The engine makes its objects (`core/src/backup/direct`). This file gives it
-//! the bucket, and completes each backup with a manifest, by the same rules as a backup of files.
+//! A direct backup in a bucket: one that is sent without a local copy. The engine makes its objects
+//! (`core/src/backup/direct`). This file gives it the bucket, and completes each backup with a manifest, by
+//! the same rules as a backup of files.
 //!
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
 
@@ -16,14 +17,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::fetch::fetch_states;
+use super::fetch::fetch_states_to_temp_dir;
 use super::{
-    BucketManifest, FORMAT_COPIES, FORMAT_DIRECT, PARTS_AT_ONCE, commit_backup, damage_marks,
-    list_parts, may_keep_deleted, newest_manifest, newest_manifest_for, random_id, to_json,
-    upload_part,
+    BucketManifest, CONCURRENT_PARTS, FORMAT_ARCHIVE_COPIES, FORMAT_DIRECT, commit_backup,
+    damage_marks, list_parts, may_keep_deleted_parts, newest_manifest, newest_manifest_for,
+    random_id, to_json_bytes, upload_part,
 };
 use crate::runtime::BlockingRuntime;
-use crate::{ObjectStorage, PlaceOptions};
+use crate::{ObjectStorage, ObjectStoreOptions};
 
 /// The object with the progress of an interrupted run.
 const PROGRESS_OBJECT: &str = "begun";
@@ -37,7 +38,7 @@ pub struct BlockingBucket {
     address: String,
     /// The options of `storage`. An archive that is copied from is opened with them, but with its own
     /// service and region.
-    options: PlaceOptions,
+    options: ObjectStoreOptions,
     /// The address and the storage of the archive from which it has last copied. The mutex is held during a copy.
     cached_archive: Mutex<Option<(String, ObjectStorage)>>,
     /// Runs the requests while the caller blocks.
@@ -51,14 +52,15 @@ struct SavedProgress {
     number: u64,
     /// The log generation of its database.
     incarnation: u64,
-    /// The groups that it has left out.
+    /// The groups that it has skipped.
     lacks: Vec<u32>,
+    /// The root of what it has sent so far, from which the next run continues.
     direct: BackupHead,
 }
 
 impl BlockingBucket {
     /// Opens the storage at `address`. See [`ObjectStorage::open`].
-    pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
+    pub fn open(address: &str, options: &ObjectStoreOptions) -> Result<BlockingBucket> {
         let storage = ObjectStorage::open(address, options)?;
         let address = storage.to_string();
         let options = options.clone();
@@ -74,40 +76,42 @@ impl BlockingBucket {
 
     /// Stores the next direct backup of `database`, without the groups in `skipped_groups`. Returns its time too, in
     /// microseconds since 1970. Damaged parts are sent again if they are marked. The errors are those of
-    /// `BackupManager::send_direct`.
-    pub fn store(
+    /// `BackupManager::upload_direct_backup`.
+    pub fn upload_direct_backup(
         &self,
         database: &Database,
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<(BackupReport, i64)> {
-        let damaged = self.runtime.block_on(|| damage_marks::confirm_damage(&self.storage))?;
-        let is_lost = |error: &Error| {
+        let damaged =
+            self.runtime.block_on(|| damage_marks::confirmed_damaged_objects(&self.storage))?;
+        let is_source_data_lost = |error: &Error| {
             error.code() == Code::Corrupt || error.reason() == Some(Reason::ArchiveUnavailable)
         };
-        let unrepaired = match self.store_replacing(database, retention, skipped_groups, &damaged) {
-            Err(error) if !damaged.is_empty() && is_lost(&error) => error,
-            stored => return stored,
-        };
+        let repair_error =
+            match self.store_excluding_damaged(database, retention, skipped_groups, &damaged) {
+                Err(error) if !damaged.is_empty() && is_source_data_lost(&error) => error,
+                result => return result,
+            };
         // Damage that the database cannot repair must not keep new records out of the backup.
         self.runtime.block_on(|| self.storage.delete(PROGRESS_OBJECT))?;
-        self.store_replacing(database, retention, skipped_groups, &BTreeSet::new())?;
+        self.store_excluding_damaged(database, retention, skipped_groups, &BTreeSet::new())?;
         let storage = &self.storage;
-        Err(unrepaired.note(format!(
+        Err(repair_error.note(format!(
             "the new state is stored, but the damaged backup in {storage} is not repaired"
         )))
     }
 
     /// Whether the backup has blocks that `database` lacks, so that it cannot continue this backup.
     pub fn is_ahead_of(&self, database: &Database) -> Result<bool> {
-        match self.runtime.block_on(|| fetch_states(&self.storage))? {
-            Some(folder) => database.backups().is_behind_folder(folder.path()),
-            None => database.backups().is_behind_bucket(self),
+        match self.runtime.block_on(|| fetch_states_to_temp_dir(&self.storage))? {
+            Some(folder) => database.backups().is_behind_folder_backup(folder.path()),
+            None => database.backups().is_behind_bucket_backup(self),
         }
     }
 
     /// One run that does not use the `damaged` objects.
-    fn store_replacing(
+    fn store_excluding_damaged(
         &self,
         database: &Database,
         retention: &BackupRetention,
@@ -116,12 +120,14 @@ impl BlockingBucket {
     ) -> Result<(BackupReport, i64)> {
         // Find the state to continue: that of an interrupted run, or else the last backup.
         let storage = &self.storage;
-        let id = database.status().id.to_string();
-        let last = self.runtime.block_on(|| newest_manifest_for(storage, &id))?;
-        last.iter().try_for_each(|(_, manifest)| manifest.check_kind(storage, true))?;
-        let number = last.as_ref().map_or(1, |it| it.0 + 1);
-        let generation = database.generation();
-        let is_new_generation = last
+        let database_id = database.status().id.to_string();
+        let last_manifest = self.runtime.block_on(|| newest_manifest_for(storage, &database_id))?;
+        last_manifest
+            .iter()
+            .try_for_each(|(_, manifest)| manifest.check_same_backup_kind(storage, true))?;
+        let number = last_manifest.as_ref().map_or(1, |it| it.0 + 1);
+        let generation = database.restore_generation();
+        let is_new_generation = last_manifest
             .as_ref()
             .and_then(|(_, manifest)| manifest.incarnation)
             .is_some_and(|it| it < generation);
@@ -134,38 +140,45 @@ impl BlockingBucket {
             (it.number, it.incarnation) == (number, generation) && it.lacks == skipped_groups
         });
         let is_resumed = progress.is_some();
-        let base = progress.map(|it| it.direct).or(last.and_then(|(_, manifest)| manifest.direct));
+        let previous_head = progress
+            .map(|it| it.direct)
+            .or(last_manifest.and_then(|(_, manifest)| manifest.direct));
         // Let the engine send the parts that the bucket lacks.
-        let save_progress = |direct| {
-            let text = to_json(&SavedProgress {
+        let save_progress = |head| {
+            let text = to_json_bytes(&SavedProgress {
                 number,
                 incarnation: generation,
                 lacks: skipped_groups.to_vec(),
-                direct,
+                direct: head,
             })?;
             self.runtime.block_on(|| storage.put(PROGRESS_OBJECT, text))
         };
         let prefix = format!("parts/{number:012}-{}", random_id()?);
-        let mut intact = self.runtime.block_on(|| list_parts(storage))?;
-        intact.retain(|name, _| !damaged.contains(name));
-        let sent = database.backups().send_direct(&BackupAttempt {
+        let mut intact_parts = self.runtime.block_on(|| list_parts(storage))?;
+        intact_parts.retain(|name, _| !damaged.contains(name));
+        let send_result = database.backups().upload_direct_backup(&BackupAttempt {
             bucket: self,
             prefix: &prefix,
-            existing_objects: &intact,
-            base: base.as_ref(),
+            existing_objects: &intact_parts,
+            previous_head: previous_head.as_ref(),
             retention,
             skipped_groups,
             save_progress: &save_progress,
         });
-        let UploadedBackup { head, objects, has_archived, time_us, report } = match sent {
-            Ok(sent) => sent,
-            Err(error) => return Err(self.handle_failure(error, is_resumed, is_new_generation)),
-        };
+        let UploadedBackup { head, objects, has_archived_copies, time_us, report } =
+            match send_result {
+                Ok(uploaded) => uploaded,
+                Err(error) => {
+                    return Err(self.handle_failure(error, is_resumed, is_new_generation));
+                }
+            };
 
         // Check that the bucket has each new part with its full size.
         let stored_parts: HashMap<String, u64> = self.runtime.block_on(|| list_parts(storage))?;
-        let mut new = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
-        if let Some((name, _)) = new.find(|(name, bytes)| stored_parts.get(*name) != Some(*bytes)) {
+        let mut new_objects = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
+        if let Some((name, _)) =
+            new_objects.find(|(name, bytes)| stored_parts.get(*name) != Some(*bytes))
+        {
             let detail = format!(
                 "{storage} lacks {name}, which was just sent: another node has stored a backup at the same time, or the nodes \
                  reach different services"
@@ -174,11 +187,12 @@ impl BlockingBucket {
         }
         // Store the manifest, which completes the backup. Then remove the marks of damage and the saved
         // progress.
+        // `copy` is the id of the local copy, which a direct backup lacks. `lacks` lists the skipped groups.
         let manifest = BucketManifest {
-            format: if has_archived { FORMAT_COPIES } else { FORMAT_DIRECT },
+            format: if has_archived_copies { FORMAT_ARCHIVE_COPIES } else { FORMAT_DIRECT },
             time_us,
             copy: String::new(),
-            database: id,
+            database: database_id,
             incarnation: Some(generation),
             lacks: skipped_groups.to_vec(),
             files: Vec::new(),
@@ -188,14 +202,14 @@ impl BlockingBucket {
         let used_parts = objects.keys().map(String::as_str).collect();
         self.runtime.block_on(|| async {
             commit_backup(storage, number, &manifest, &used_parts).await?;
-            damage_marks::remove(storage, damaged, &used_parts).await?;
+            damage_marks::remove_for_replaced_objects(storage, damaged, &used_parts).await?;
             storage
                 .delete(PROGRESS_OBJECT)
                 .await
                 .map_err(|error| error.note("the new backup is stored"))
         })?;
         let may_keep_erased =
-            self.runtime.block_on(|| async { Ok(may_keep_deleted(storage).await) })?;
+            self.runtime.block_on(|| async { Ok(may_keep_deleted_parts(storage).await) })?;
         Ok((BackupReport { may_keep_erased, ..report }, time_us))
     }
 
@@ -234,21 +248,26 @@ impl BackupBucket for BlockingBucket {
 
     fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {
         self.runtime.block_on(|| {
-            let receiving = names.iter().map(|name| self.storage.get(name));
-            stream::iter(receiving).buffered(PARTS_AT_ONCE).try_collect()
+            let downloads = names.iter().map(|name| self.storage.get(name));
+            stream::iter(downloads).buffered(CONCURRENT_PARTS).try_collect()
         })
     }
 
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {
         self.runtime.block_on(|| {
-            let sending = objects
+            let uploads = objects
                 .into_iter()
                 .map(|(name, bytes)| upload_part(&self.storage, None, name, bytes));
-            stream::iter(sending).buffer_unordered(PARTS_AT_ONCE).map_ok(drop).try_collect()
+            stream::iter(uploads).buffer_unordered(CONCURRENT_PARTS).map_ok(drop).try_collect()
         })
     }
 
-    fn copy(&self, source: &backups::ArchiveStore, from: &str, to: &str) -> Result<bool> {
+    fn copy_from_archive(
+        &self,
+        source: &backups::ArchiveStore,
+        source_name: &str,
+        target_name: &str,
+    ) -> Result<bool> {
         let mut cached = self.cached_archive.lock().unwrap_or_else(PoisonError::into_inner);
         let storage = match cached.take().filter(|(address, _)| address == source.address()) {
             Some((_, storage)) => storage,
@@ -259,20 +278,25 @@ impl BackupBucket for BlockingBucket {
                 let region = non_empty(source.region());
                 ObjectStorage::open(
                     source.address(),
-                    &PlaceOptions { endpoint, region, retain_days: None, ..self.options.clone() },
+                    &ObjectStoreOptions {
+                        endpoint,
+                        region,
+                        retain_days: None,
+                        ..self.options.clone()
+                    },
                 )?
             }
         };
         let (_, storage) = cached.insert((source.address().to_owned(), storage));
-        match self.runtime.block_on(|| self.storage.copy_from(storage, from, to)) {
+        match self.runtime.block_on(|| self.storage.copy_from(storage, source_name, target_name)) {
             // An erasure may have replaced it.
             Err(error) if error.code() == Code::NotFound => Ok(false),
-            copied => copied,
+            result => result,
         }
     }
 
     #[allow(clippy::disallowed_methods, reason = "this is the real clock of a bucket")]
-    fn pause(&self, time: Duration) {
+    fn sleep_before_retry(&self, time: Duration) {
         std::thread::sleep(time);
     }
 }

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep};
 
 use super::hashes::{self, PartHash};
 use super::{
-    BucketManifest, FilePart, PARTS_AT_ONCE, StoredFile, corrupt_error, manifest_numbers,
-    newest_manifest, replaced_error, sha256,
+    BucketManifest, CONCURRENT_PARTS, FilePart, StoredFile, backup_replaced_error, corrupt_error,
+    manifest_numbers, newest_manifest, sha256_hex,
 };
 use crate::ObjectStorage;
-use crate::runtime::blocking;
+use crate::runtime::run_blocking;
 
 /// A fetch fails if it has received nothing for this time.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,7 +46,7 @@ pub async fn fetch(storage: &ObjectStorage, folder: &Path) -> Result<()> {
 
 /// Returns a temporary folder with the keys and states of the newest backup. `None` unless it was sent from a local
 /// copy.
-pub(super) async fn fetch_states(storage: &ObjectStorage) -> Result<Option<TempDir>> {
+pub(super) async fn fetch_states_to_temp_dir(storage: &ObjectStorage) -> Result<Option<TempDir>> {
     if newest_manifest(storage).await?.is_none_or(|(_, manifest)| manifest.is_direct()) {
         return Ok(None);
     }
@@ -67,7 +67,7 @@ pub async fn reset_local_copy(
     folder: &Path,
 ) -> Result<()> {
     let root = folder.to_owned();
-    let files = blocking(move || truncate_to_matching(&root, manifest)).await?;
+    let files = run_blocking(move || truncate_to_matching(&root, manifest)).await?;
     Downloader { folder, files, last_progress: None, omits_ledgers: false }.run(storage).await
 }
 
@@ -76,18 +76,19 @@ fn truncate_to_matching(
     folder: &Path,
     manifest: BucketManifest,
 ) -> Result<HashMap<String, Vec<FilePart>>> {
-    let mut listed: HashMap<_, _> =
+    let mut parts_by_path: HashMap<_, _> =
         manifest.files.into_iter().map(|it| (it.path, it.parts)).collect();
-    let kept = hashes::list_files(folder)?.into_iter().map(|file| {
-        let mut parts = listed.remove(&file.name).unwrap_or_default();
+    let retained_files = hashes::list_files(folder)?.into_iter().map(|file| {
+        let mut parts = parts_by_path.remove(&file.name).unwrap_or_default();
         parts.truncate(
             file.count_matching_parts(&parts.iter().map(PartHash::from).collect::<Vec<_>>())?,
         );
-        let truncated = open(&file.path, false, parts.iter().map(|part| part.bytes).sum())?;
+        let truncated =
+            open_for_append(&file.path, false, parts.iter().map(|part| part.bytes).sum())?;
         truncated.sync_all().map_err(|error| Error::storage("sync", &file.path, error))?;
         Ok((file.name, parts))
     });
-    kept.collect()
+    retained_files.collect()
 }
 
 impl Downloader<'_> {
@@ -110,7 +111,8 @@ impl Downloader<'_> {
         let Some((number, manifest)) = newest_manifest(storage).await? else {
             return Err(Error::new(Code::NotFound, format!("there is no backup in {storage}")));
         };
-        manifest.check_kind(storage, false)?;
+        // A direct backup, which was sent without a local copy, has no files to fetch.
+        manifest.check_same_backup_kind(storage, false)?;
         let mut files = manifest.files;
         files.retain(|file| !(self.omits_ledgers && file.path.starts_with("collections/")));
         self.last_progress.get_or_insert_with(Instant::now);
@@ -122,9 +124,9 @@ impl Downloader<'_> {
         if let Some(StoredFile { path, .. }) = files.iter().find(|file| !is_inside(&file.path)) {
             return Err(corrupt_error(storage, "backups", &format!("invalid path {path:?}")));
         }
-        for path in self.missing_in(&files) {
+        for path in self.files_missing_from(&files) {
             let file = self.folder.join(&path);
-            blocking(move || remove(&file)).await?;
+            run_blocking(move || remove(&file)).await?;
             self.files.remove(&path);
         }
         for file in files {
@@ -134,17 +136,17 @@ impl Downloader<'_> {
     }
 
     /// The received files that `files` lacks.
-    fn missing_in(&self, files: &[StoredFile]) -> Vec<String> {
+    fn files_missing_from(&self, files: &[StoredFile]) -> Vec<String> {
         let names: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
         let received = self.files.keys();
         received.filter(|path| !names.contains(path.as_str())).cloned().collect()
     }
 
-    /// Changes one file into that of the backup `number`. Most files only grow, so their first parts remain.
+    /// Changes one file into that of the backup `backup_number`. Most files only grow, so their first parts remain.
     async fn update_file(
         &mut self,
         storage: &ObjectStorage,
-        number: u64,
+        backup_number: u64,
         file: StoredFile,
     ) -> Result<()> {
         let StoredFile { path, parts } = file;
@@ -157,45 +159,45 @@ impl Downloader<'_> {
             return Ok(());
         }
         local_parts.truncate(matching_parts);
-        let length: u64 = local_parts.iter().map(|part| part.bytes).sum();
+        let kept_bytes: u64 = local_parts.iter().map(|part| part.bytes).sum();
         let path = target_path.clone();
-        let mut file = blocking(move || open(&path, is_new, length)).await?;
-        let receiving = parts.into_iter().skip(matching_parts).map(|part| async move {
-            let bytes = download_part(storage, number, &part).await?;
+        let mut file = run_blocking(move || open_for_append(&path, is_new, kept_bytes)).await?;
+        let downloads = parts.into_iter().skip(matching_parts).map(|part| async move {
+            let bytes = download_part(storage, backup_number, &part).await?;
             Ok::<_, Error>((part, bytes))
         });
-        let mut receiving = stream::iter(receiving).buffered(PARTS_AT_ONCE);
-        while let Some((part, bytes)) = receiving.try_next().await? {
+        let mut downloads = stream::iter(downloads).buffered(CONCURRENT_PARTS);
+        while let Some((part, bytes)) = downloads.try_next().await? {
             let path = target_path.clone();
-            let written = blocking(move || {
+            let write_task = run_blocking(move || {
                 file.write_all(&bytes).map_err(|error| Error::storage("write", &path, error))?;
                 Ok(file)
             });
-            file = written.await?;
+            file = write_task.await?;
             local_parts.push(part);
             self.last_progress = Some(Instant::now());
         }
-        blocking(move || {
+        run_blocking(move || {
             file.sync_all().map_err(|error| Error::storage("sync", &target_path, error))
         })
         .await
     }
 }
 
-/// Returns the content of a part of the backup `number`. Fails with `unavailable` if a new backup has deleted it.
+/// Returns the content of a part of the backup `backup_number`. Fails with `unavailable` if a new backup has deleted it.
 pub(super) async fn download_part(
     storage: &ObjectStorage,
-    number: u64,
+    backup_number: u64,
     part: &FilePart,
 ) -> Result<Bytes> {
     let Some(bytes) = storage.get(&part.object).await? else {
         // A backup deletes parts after its manifest is stored.
-        return Err(match manifest_numbers(storage).await?.last() == Some(&number) {
+        return Err(match manifest_numbers(storage).await?.last() == Some(&backup_number) {
             true => corrupt_error(storage, &part.object, "the part is missing"),
-            false => replaced_error(storage),
+            false => backup_replaced_error(storage),
         });
     };
-    let (actual_hash, bytes) = blocking(move || Ok((sha256(&bytes), bytes))).await?;
+    let (actual_hash, bytes) = run_blocking(move || Ok((sha256_hex(&bytes), bytes))).await?;
     match actual_hash == part.sha256 {
         true => Ok(bytes),
         false => Err(corrupt_error(storage, &part.object, "the content differs from its hash")),
@@ -204,7 +206,7 @@ pub(super) async fn download_part(
 
 /// Opens a file to continue after its first `length` bytes. A new one must not exist.
 #[allow(clippy::disallowed_methods, reason = "a backup folder that is not in use yet")]
-fn open(path: &Path, is_new: bool, length: u64) -> Result<File> {
+fn open_for_append(path: &Path, is_new: bool, length: u64) -> Result<File> {
     let open = || {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         let mut file = OpenOptions::new().write(true).create_new(is_new).open(path)?;

@@ -17,7 +17,7 @@ use std::time::SystemTime;
 use blockdb::{Error, Result};
 use bytes::Bytes;
 
-use super::{BucketManifest, FilePart, PART_BYTES, sha256};
+use super::{BucketManifest, FilePart, PART_BYTES, sha256_hex};
 
 /// Length and time of the last change of a file. If both are the same, a large file is taken for unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ struct FileHashes {
     parts: Vec<PartHash>,
     /// `None` if this process has not read the file.
     stamp: Option<FileStamp>,
-    /// Whether the file is large, and the last backup has not changed it. [`FolderHashes::check`] does not read such files.
+    /// Whether the file is large, and the last backup has not changed it. [`FolderHashes::verify_folder`] does not read such files.
     is_stable: bool,
 }
 
@@ -80,7 +80,7 @@ impl FolderHashes {
     }
 
     /// Compares `folder` with these hashes. `None` if a file differs, is missing or is not expected.
-    pub fn check(mut self, folder: &Path) -> Result<Option<FolderHashes>> {
+    pub fn verify_folder(mut self, folder: &Path) -> Result<Option<FolderHashes>> {
         let local_files = list_files(folder)?;
         if local_files.len() != self.files.len() {
             return Ok(None);
@@ -102,9 +102,9 @@ impl FolderHashes {
         Ok(Some(self))
     }
 
-    /// Returns the hashes of `folder` after the engine has extended it. `None` if a file that [`FolderHashes::check`] has not
+    /// Returns the hashes of `folder` after the engine has extended it. `None` if a file that [`FolderHashes::verify_folder`] has not
     /// read no longer begins with its earlier content. The cause can be an erasure, or damage.
-    pub fn update(mut self, folder: &Path) -> Result<Option<FolderHashes>> {
+    pub fn rehash_after_backup(mut self, folder: &Path) -> Result<Option<FolderHashes>> {
         let mut next = FolderHashes::default();
         for file in list_files(folder)? {
             let stamp = Some(file.stamp);
@@ -133,7 +133,8 @@ impl LocalFile {
         let mut offset = 0;
         for (index, part) in parts.iter().enumerate() {
             let is_within = part.bytes <= (self.stamp.bytes - offset).min(PART_BYTES);
-            if !is_within || sha256(&read(&self.path, offset, part.bytes)?) != part.sha256 {
+            if !is_within || sha256_hex(&read_range(&self.path, offset, part.bytes)?) != part.sha256
+            {
                 return Ok(index);
             }
             offset += part.bytes;
@@ -146,7 +147,7 @@ impl LocalFile {
         let length = self.stamp.bytes;
         let parts = (0..length).step_by(PART_BYTES as usize).map(|offset| {
             let bytes = PART_BYTES.min(length - offset);
-            Ok(PartHash { bytes, sha256: sha256(&read(&self.path, offset, bytes)?) })
+            Ok(PartHash { bytes, sha256: sha256_hex(&read_range(&self.path, offset, bytes)?) })
         });
         parts.collect()
     }
@@ -157,24 +158,25 @@ pub(super) fn list_files(folder: &Path) -> Result<Vec<LocalFile>> {
     let mut local_files = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(dir) = folders.pop() {
-        let failed = |error| Error::storage("list", &dir, error);
+        let list_error = |error| Error::storage("list", &dir, error);
         let entries = match read_dir(&dir) {
             Err(error) if error.kind() == ErrorKind::NotFound && dir == folder => break,
-            entries => entries.map_err(failed)?,
+            entries => entries.map_err(list_error)?,
         };
         for entry in entries {
-            let entry = entry.map_err(failed)?;
-            let metadata = entry.metadata().map_err(failed)?;
+            let entry = entry.map_err(list_error)?;
+            let metadata = entry.metadata().map_err(list_error)?;
             let path = entry.path();
             let file_name = entry.file_name();
             if metadata.is_dir() {
                 folders.push(path);
             } else if file_name != "LOCK" && !file_name.to_string_lossy().ends_with(".tmp") {
-                let inner = path.strip_prefix(folder).unwrap_or(&path).components();
-                let inner: Vec<_> = inner.map(|it| it.as_os_str().to_string_lossy()).collect();
-                let modified = metadata.modified().map_err(failed)?;
+                let components = path.strip_prefix(folder).unwrap_or(&path).components();
+                let components: Vec<_> =
+                    components.map(|it| it.as_os_str().to_string_lossy()).collect();
+                let modified = metadata.modified().map_err(list_error)?;
                 let stamp = FileStamp { bytes: metadata.len(), modified };
-                local_files.push(LocalFile { name: inner.join("/"), path, stamp });
+                local_files.push(LocalFile { name: components.join("/"), path, stamp });
             }
         }
     }
@@ -183,14 +185,14 @@ pub(super) fn list_files(folder: &Path) -> Result<Vec<LocalFile>> {
 
 /// Returns the content of a part. `corrupt` if the file has changed since its hashes were computed.
 pub(super) fn read_part(path: &Path, offset: u64, hash: &PartHash) -> Result<Bytes> {
-    let bytes = read(path, offset, hash.bytes)?;
-    match sha256(&bytes) == hash.sha256 {
+    let bytes = read_range(path, offset, hash.bytes)?;
+    match sha256_hex(&bytes) == hash.sha256 {
         true => Ok(Bytes::from(bytes)),
         false => Err(Error::corrupt(path, offset, "the local copy differs from its hash")),
     }
 }
 
-fn read(path: &Path, offset: u64, length: u64) -> Result<Vec<u8>> {
+fn read_range(path: &Path, offset: u64, length: u64) -> Result<Vec<u8>> {
     let read = || {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(offset))?;

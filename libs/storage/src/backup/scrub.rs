@@ -1,5 +1,6 @@
-//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. `core/src/backup/scrub` has
-//! the terms.
+//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. A slice is the share of them
+//! that one call reads. A direct backup is one that was sent without a local copy. `core/src/backup/scrub`
+//! has the other terms.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,20 +8,20 @@ use std::path::{Path, PathBuf};
 use blockdb::hosting::backups::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
 use blockdb::{Code, Error, Options, Result, VerifiedBackup};
 
-use super::fetch::{download_part, fetch_states};
+use super::fetch::{download_part, fetch_states_to_temp_dir};
 use super::{
-    BlockingBucket, BucketManifest, corrupt_error, damage_marks, manifest_name, manifest_numbers,
-    newest_manifest, replaced_error,
+    BlockingBucket, BucketManifest, backup_replaced_error, corrupt_error, damage_marks,
+    manifest_name, manifest_numbers, newest_manifest,
 };
-use crate::restore::replace_temp_path;
-use crate::successor::locate;
-use crate::{ObjectStorage, PlaceOptions, folder_of};
+use crate::backup_successor::locate_backup;
+use crate::restore::replace_temp_path_in_error;
+use crate::{ObjectStorage, ObjectStoreOptions, folder_from_file_url};
 
 /// How often a verification continues with a newer backup.
-const BACKUPS_MAX: usize = 1000;
+const BACKUP_SWITCHES_MAX: usize = 1000;
 
 /// Lists the states of the backup at `backup`, and reads and hashes all its data. `backup` is the path of a folder,
-/// `file:///path`, or `s3://bucket/prefix`. `database` has the master key. It blocks until all is read, and backups
+/// `file:///path`, or `s3://bucket/prefix`. `database_options` has the master key. It blocks until all is read, and backups
 /// can run meanwhile. If a restore has replaced the database of `backup`, this reads the [next
 /// backup](crate::successor).
 ///
@@ -29,26 +30,27 @@ const BACKUPS_MAX: usize = 1000;
 /// `permission_denied` if it refuses a request.
 ///
 /// ```no_run
-/// use blockdb_storage::{PlaceOptions, options, verify_backup};
+/// use blockdb_storage::{ObjectStoreOptions, options, verify_backup};
 ///
-/// let report = verify_backup(&options(), "s3://backups/shop", &PlaceOptions::default())?;
+/// let report = verify_backup(&options(), "s3://backups/shop", &ObjectStoreOptions::default())?;
 /// assert!(report.faults.is_empty());
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn verify_backup(
-    database: &Options,
+    database_options: &Options,
     backup: impl AsRef<Path>,
-    storage_options: &PlaceOptions,
+    storage_options: &ObjectStoreOptions,
 ) -> Result<VerifiedBackup> {
-    let backup = &locate(backup.as_ref(), None, storage_options)?.address;
+    let backup = &locate_backup(backup.as_ref(), None, storage_options)?.address;
     let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
-        return database.verify_backup(backup);
+        return database_options.verify_backup(backup);
     };
-    let mut report = match folder_of(address) {
-        Some(folder) => database.verify_backup(folder)?,
+    let mut report = match folder_from_file_url(address) {
+        Some(folder) => database_options.verify_backup(folder)?,
         None => BlockingBucket::open(address, storage_options)?
-            .verify(&Scrubber::new(database, backup)?)?,
+            .verify(&Scrubber::new(database_options, backup)?)?,
     };
+    // `place` is the address of the backup.
     address.clone_into(&mut report.place);
     Ok(report)
 }
@@ -58,11 +60,11 @@ impl BlockingBucket {
     /// one.
     pub fn scrub(&self, scrubber: &Scrubber, slice: &ScrubSlice) -> Result<ScrubOutcome> {
         let storage = &self.storage;
-        let mut scrubbed = ScrubOutcome::default();
+        let mut outcome = ScrubOutcome::default();
         match self.runtime.block_on(|| newest_manifest(storage)) {
-            Ok(None) => return Err(no_backup(storage)),
+            Ok(None) => return Err(no_backup_error(storage)),
             Ok(Some((number, manifest))) => {
-                scrubbed = match &manifest.direct {
+                outcome = match &manifest.direct {
                     Some(head) => scrubber.scrub_direct(self, head, slice)?,
                     None => {
                         self.runtime.block_on(|| scrub_parts(storage, number, &manifest, slice))?
@@ -71,22 +73,24 @@ impl BlockingBucket {
                 if manifest.differs_from_checksum {
                     let name = manifest_name(number);
                     let error = corrupt_error(storage, &name, "the list differs from its checksum");
-                    scrubbed.record_damage(&name, error)?;
+                    outcome.record_damage(&name, error)?;
                 }
             }
             Err(error) if error.code() == Code::Corrupt => {
                 let number = self.runtime.block_on(|| manifest_numbers(storage))?.pop_last();
-                scrubbed.record_damage(
-                    &manifest_name(number.ok_or_else(|| no_backup(storage))?),
+                outcome.record_damage(
+                    &manifest_name(number.ok_or_else(|| no_backup_error(storage))?),
                     error,
                 )?;
             }
             Err(error) => return Err(error),
         }
-        let marked =
-            self.runtime.block_on(|| damage_marks::add(storage, &scrubbed.damaged_objects));
-        scrubbed.report.not_marked = marked.err().map(|error| error.detail_with_place());
-        Ok(scrubbed)
+        let mark_result =
+            self.runtime.block_on(|| damage_marks::add(storage, &outcome.damaged_objects));
+        // `not_marked` says why the damage could not be marked, so that the next backup will not repair it.
+        // `detail_with_place` adds the file and the offset of the fault to the message.
+        outcome.report.not_marked = mark_result.err().map(|error| error.detail_with_place());
+        Ok(outcome)
     }
 
     /// [`verify_backup`] for this storage.
@@ -94,23 +98,25 @@ impl BlockingBucket {
         // A wrong master key is refused before the long part.
         let mut report = self.read_states(scrubber)?;
         let mut slice = ScrubSlice::full_pass();
-        for _ in 0..BACKUPS_MAX {
-            let ScrubOutcome { report: slice_report, next, .. } = self.scrub(scrubber, &slice)?;
+        for _ in 0..BACKUP_SWITCHES_MAX {
+            let ScrubOutcome { report: slice_report, next_cursor, .. } =
+                self.scrub(scrubber, &slice)?;
             report.faults.extend(slice_report.faults);
             report.not_marked = report.not_marked.or(slice_report.not_marked);
+            // `master_key` is the id of the key that the backup needs.
             report.master_key = slice_report.master_key.or(report.master_key);
             if !slice_report.states.is_empty() {
                 report.states = slice_report.states;
             }
-            let Some(next) = next else { return Ok(report) };
-            slice.start = next;
+            let Some(next_cursor) = next_cursor else { return Ok(report) };
+            slice.start_cursor = next_cursor;
         }
-        Err(replaced_error(&self.storage))
+        Err(backup_replaced_error(&self.storage))
     }
 
     /// Opens the keys and states of a backup that was sent from a local copy. Empty for a direct backup.
     fn read_states(&self, scrubber: &Scrubber) -> Result<VerifiedBackup> {
-        let folder = match self.runtime.block_on(|| fetch_states(&self.storage)) {
+        let folder = match self.runtime.block_on(|| fetch_states_to_temp_dir(&self.storage)) {
             Ok(Some(folder)) => folder,
             Err(error) if error.code() != Code::Corrupt => return Err(error),
             // The scrub names a damaged object.
@@ -119,7 +125,7 @@ impl BlockingBucket {
         let address = self.storage.to_string();
         let report = scrubber.scrub_states(folder.path());
         let mut report =
-            report.map_err(|error| replace_temp_path(&address, folder.path(), error))?;
+            report.map_err(|error| replace_temp_path_in_error(&address, folder.path(), error))?;
         for fault in &mut report.faults {
             let name = fault.file.strip_prefix(folder.path()).unwrap_or(&fault.file);
             fault.file = PathBuf::from(format!("{address}/{}", name.display()));
@@ -137,25 +143,25 @@ async fn scrub_parts(
 ) -> Result<ScrubOutcome> {
     let parts = manifest.files.iter().flat_map(|file| &file.parts);
     let parts: BTreeMap<_, _> = parts.map(|part| (&part.object, part)).collect();
-    let mut budget = slice.budget(parts.values().map(|part| part.bytes));
-    let mut scrubbed = ScrubOutcome::default();
-    for (name, part) in parts.into_iter().filter(|(name, _)| **name >= slice.start.name) {
-        let next = Some(ScrubCursor { name: name.clone(), block: 0 });
-        if budget == 0 {
-            return Ok(ScrubOutcome { next, ..scrubbed });
+    let mut budget_bytes = slice.budget_bytes(parts.values().map(|part| part.bytes));
+    let mut outcome = ScrubOutcome::default();
+    for (name, part) in parts.into_iter().filter(|(name, _)| **name >= slice.start_cursor.name) {
+        let next_cursor = Some(ScrubCursor { name: name.clone(), block: 0 });
+        if budget_bytes == 0 {
+            return Ok(ScrubOutcome { next_cursor, ..outcome });
         }
-        budget = budget.saturating_sub(ScrubSlice::cost(part.bytes));
+        budget_bytes = budget_bytes.saturating_sub(ScrubSlice::cost_bytes(part.bytes));
         let Err(error) = download_part(storage, number, part).await else { continue };
         if error.code() == Code::Unavailable
             && manifest_numbers(storage).await?.last() != Some(&number)
         {
-            return Ok(ScrubOutcome { next, ..scrubbed });
+            return Ok(ScrubOutcome { next_cursor, ..outcome });
         }
-        scrubbed.record_damage(name, error)?;
+        outcome.record_damage(name, error)?;
     }
-    Ok(scrubbed)
+    Ok(outcome)
 }
 
-fn no_backup(storage: &ObjectStorage) -> Error {
+fn no_backup_error(storage: &ObjectStorage) -> Error {
     Error::new(Code::NotFound, format!("there is no backup in {storage}"))
 }

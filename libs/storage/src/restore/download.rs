@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Error, Result};
 
-use crate::folder::{create_folder, parent};
+use crate::folder::{create_folder, parent_folder};
 
-const PREFIX: &str = ".blockdb-restore-";
+const DOWNLOAD_FOLDER_PREFIX: &str = ".blockdb-restore-";
 
 /// A folder that this process has locked.
 pub struct DownloadFolder {
@@ -25,13 +25,14 @@ pub struct DownloadFolder {
 impl DownloadFolder {
     /// Creates the folder for a restore into `database`, and the missing folders above it.
     pub fn create(database: &Path) -> Result<DownloadFolder> {
-        let parent = parent(database);
+        let parent = parent_folder(database);
         create_folder(parent)?;
         let list_error = |error| Error::storage("list", parent, error);
         for entry in fs::read_dir(parent).map_err(list_error)? {
             let entry = entry.map_err(list_error)?;
-            let is_download = entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
-                && entry.file_type().is_ok_and(|kind| kind.is_dir());
+            let is_download =
+                entry.file_name().as_encoded_bytes().starts_with(DOWNLOAD_FOLDER_PREFIX.as_bytes())
+                    && entry.file_type().is_ok_and(|kind| kind.is_dir());
             match is_download.then(|| DownloadFolder::lock(entry.path())) {
                 Some(Ok(Some(leftover))) => leftover.remove()?,
                 // It belongs to another user, or another restore has just removed it.
@@ -45,7 +46,7 @@ impl DownloadFolder {
             }
         }
 
-        let mut name = OsString::from(PREFIX);
+        let mut name = OsString::from(DOWNLOAD_FOLDER_PREFIX);
         name.push(database.file_name().unwrap_or_default());
         let folder = parent.join(name);
         let builder = &mut DirBuilder::new();
@@ -103,7 +104,7 @@ pub fn missing_folders(database: &Path) -> Vec<&Path> {
 }
 
 /// Removes the [`missing_folders`] that a failed restore has created, up to the first one that has content.
-pub fn remove_empty(folders: &[&Path]) -> Result<()> {
+pub fn remove_empty_folders(folders: &[&Path]) -> Result<()> {
     for folder in folders {
         match fs::remove_dir(folder) {
             Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => break,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use blockdb_storage::PlaceOptions;
+use blockdb_storage::ObjectStoreOptions;
 use blockdb_test_support::wait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -37,7 +37,7 @@ pub struct Moto {
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
     /// How to reach the server.
-    pub options: PlaceOptions,
+    pub options: ObjectStoreOptions,
 }
 
 impl Moto {
@@ -57,12 +57,12 @@ impl Moto {
         let [url, key, secret] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             panic!("moto does not start: {line:?}")
         };
-        let options = PlaceOptions {
+        let options = ObjectStoreOptions {
             endpoint: Some(url.to_owned()),
             region: Some("us-east-1".to_owned()),
             access_key_id: Some(key.to_owned()),
             secret_access_key: Some(secret.to_owned()),
-            ..PlaceOptions::default()
+            ..ObjectStoreOptions::default()
         };
         Moto { process, input, output, options }
     }
@@ -107,39 +107,39 @@ pub enum ProxyFault {
     /// The server gets the request, but its response is lost.
     ResponseLost,
     /// The connection is closed in the middle of the response, or before an empty one.
-    Partial,
+    PartialResponse,
     Status(u16),
     /// The client gets the response of Amazon for a bucket in this other region.
     OtherRegion(&'static str),
     /// The server does not get the request, and the client gets this status and content.
     FakeResponse(u16, String),
     /// The response arrives later by this time.
-    Late(Duration),
+    Delayed(Duration),
     /// The client gets no response. The receiver is notified when the server has carried out the request, or at once
     /// if it never gets it.
-    Held {
-        is_carried_out: bool,
-        held: Sender<()>,
+    NeverAnswered {
+        is_forwarded: bool,
+        notify_tx: Sender<()>,
     },
 }
 
-/// Starts a proxy for `target` on a loopback port. `decide` returns the fault of each request. Requests keep their
+/// Starts a proxy for `target` on a loopback port. `choose_fault` returns the fault of each request. Requests keep their
 /// `Host`, which is signed.
-pub async fn proxy(
+pub async fn start_proxy(
     target: &str,
-    decide: impl Fn(&Request<Incoming>) -> Option<ProxyFault> + Send + Sync + 'static,
+    choose_fault: impl Fn(&Request<Incoming>) -> Option<ProxyFault> + Send + Sync + 'static,
 ) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let decide = Arc::new(decide);
+    let choose_fault = Arc::new(choose_fault);
     let target = target.to_owned();
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            let decide = decide.clone();
+            let choose_fault = choose_fault.clone();
             let target = target.clone();
             let service = service_fn(move |request: Request<Incoming>| {
-                let fault = decide(&request);
+                let fault = choose_fault(&request);
                 let target = target.clone();
                 async move { handle_request(request, fault, &target).await }
             });
@@ -152,14 +152,14 @@ pub async fn proxy(
     address
 }
 
-type Content = UnsyncBoxBody<Bytes, Error>;
+type ResponseBody = UnsyncBoxBody<Bytes, Error>;
 
 /// An error closes the connection without a response.
 async fn handle_request(
     request: Request<Incoming>,
     fault: Option<ProxyFault>,
     target: &str,
-) -> Result<Response<Content>, Error> {
+) -> Result<Response<ResponseBody>, Error> {
     let (mut head, body) = request.into_parts();
     let body = body.collect().await.map_err(Error::other)?.to_bytes();
     match &fault {
@@ -177,8 +177,8 @@ async fn handle_request(
             let response = Response::builder().status(*status).header("etag", "\"1\"");
             return Ok(response.body(full_body(content.clone().into())).unwrap());
         }
-        Some(ProxyFault::Held { is_carried_out: false, held }) => {
-            held.send(()).unwrap();
+        Some(ProxyFault::NeverAnswered { is_forwarded: false, notify_tx }) => {
+            notify_tx.send(()).unwrap();
             return pending().await;
         }
         _ => {}
@@ -189,14 +189,18 @@ async fn handle_request(
     let (head, body) = response.map_err(Error::other)?.into_parts();
     let body = body.collect().await.map_err(Error::other)?.to_bytes();
     match fault {
-        Some(ProxyFault::Partial) if !body.is_empty() => {
+        Some(ProxyFault::PartialResponse) if !body.is_empty() => {
             return Ok(Response::from_parts(head, truncated_body(&body)));
         }
-        Some(ProxyFault::ResponseLost | ProxyFault::Partial) => return Err(Error::other("lost")),
+        Some(ProxyFault::ResponseLost | ProxyFault::PartialResponse) => {
+            return Err(Error::other("lost"));
+        }
         // The delay is the fault.
-        Some(ProxyFault::Late(time)) => spawn_blocking(move || wait::let_time_pass(time)).await?,
-        Some(ProxyFault::Held { held, .. }) => {
-            held.send(()).unwrap();
+        Some(ProxyFault::Delayed(time)) => {
+            spawn_blocking(move || wait::let_time_pass(time)).await?
+        }
+        Some(ProxyFault::NeverAnswered { notify_tx, .. }) => {
+            notify_tx.send(()).unwrap();
             return pending().await;
         }
         _ => {}
@@ -204,12 +208,12 @@ async fn handle_request(
     Ok(Response::from_parts(head, full_body(body)))
 }
 
-fn full_body(content: Bytes) -> Content {
+fn full_body(content: Bytes) -> ResponseBody {
     Full::new(content).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// The first half of a content, and then an error.
-fn truncated_body(content: &Bytes) -> Content {
+fn truncated_body(content: &Bytes) -> ResponseBody {
     let first = content.slice(..content.len() / 2);
     let first = stream::once(async move { Ok(Frame::data(first)) });
     let rest = stream::once(async {

@@ -6,17 +6,17 @@ use blockdb::hosting::collections::EventTime;
 use blockdb::{Result, Value};
 use jiff::fmt::strtime::BrokenDownTime;
 
-use super::Guess;
-use super::loose::{self, Order};
-use crate::spreadsheet::text;
+use super::TimeFieldGuess;
+use super::lenient_parser::{self, DateOrder};
+use crate::spreadsheet::value_to_text;
 
 /// Other times have a year that was misread. These are 1980 and 2100, in microseconds.
-const PLAUSIBLE_US: std::ops::Range<i64> = 315_532_800_000_000..4_102_444_800_000_000;
+const PLAUSIBLE_TIME_RANGE_US: std::ops::Range<i64> = 315_532_800_000_000..4_102_444_800_000_000;
 /// Numbers since 1970, and dates without marks.
-const COUNTS: [&str; 3] = ["%Y%m%d", "%Y%m%d%H%M%S", "%s"];
+const NUMERIC_FORMATS: [&str; 3] = ["%Y%m%d", "%Y%m%d%H%M%S", "%s"];
 /// A notation is tried on all values only if it reads one of so many.
-const PROBES: usize = 5;
-const DAYS: &[&str] = &[
+const SAMPLE_VALUE_COUNT: usize = 5;
+const DATE_FORMATS: &[&str] = &[
     "%d.%m.%Y",
     "%d/%m/%Y",
     "%m/%d/%Y",
@@ -47,7 +47,7 @@ const DAYS: &[&str] = &[
     "%Y-%m-%d",
     "%Y年%m月%d日",
 ];
-const CLOCKS: &[&str] = &[
+const TIME_OF_DAY_FORMATS: &[&str] = &[
     "",
     " %H:%M",
     " %H:%M:%S%.f",
@@ -66,12 +66,12 @@ const CLOCKS: &[&str] = &[
     ", %I:%M %p",
 ];
 /// Notations that do not consist of a day and then a time of day.
-const OTHERS: [&str; 4] =
+const OTHER_FORMATS: [&str; 4] =
     ["%a %b %d %H:%M:%S%.f %Y", "%a %b %d %H:%M:%S %z %Y", "%Y%m%dT%H%M%SZ", "/Date(%s)/"];
 
 /// The notation of a field.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Notation {
+pub enum TimeNotation {
     /// One that needs no `time_format`.
     Default,
     Format(String),
@@ -83,79 +83,95 @@ pub enum Notation {
 }
 
 /// A notation, and the number of values that it reads.
-struct Fit {
-    notation: Notation,
+struct NotationMatch {
+    notation: TimeNotation,
     count: usize,
 }
 
-/// The guess with the notation that reads most values, and at least `needed`. `given` is the user's format.
-pub fn find(
+/// The guess with the notation that reads most values, and at least `min_matches`. `user_format` is the user's format.
+pub fn guess_notation(
     field: &str,
     values: &[&Value],
-    needed: usize,
-    given: Option<&str>,
-) -> Result<Option<Guess>> {
-    let exact = best_format(field, values, given)?;
-    let loose = (exact.count < values.len())
-        .then(|| best_order(values, given))
+    min_matches: usize,
+    user_format: Option<&str>,
+) -> Result<Option<TimeFieldGuess>> {
+    let exact = best_format(field, values, user_format)?;
+    let lenient = (exact.count < values.len())
+        .then(|| best_date_order(values, user_format))
         .filter(|it| it.count > exact.count);
-    let is_loose = loose.is_some();
-    let Fit { notation, count } = loose.unwrap_or(exact);
-    Ok((count >= needed).then(|| Guess { field: field.to_owned(), notation, is_loose }))
+    let needs_lenient_parsing = lenient.is_some();
+    let NotationMatch { notation, count } = lenient.unwrap_or(exact);
+    Ok((count >= min_matches).then(|| TimeFieldGuess {
+        field: field.to_owned(),
+        notation,
+        needs_lenient_parsing,
+    }))
 }
 
-fn best_format(field: &str, values: &[&Value], given: Option<&str>) -> Result<Fit> {
-    let reads = |time: &EventTime, value: &Value| {
-        time.read(value).is_some_and(|it| given.is_some() || PLAUSIBLE_US.contains(&it.micros()))
+fn best_format(field: &str, values: &[&Value], user_format: Option<&str>) -> Result<NotationMatch> {
+    let can_parse = |time: &EventTime, value: &Value| {
+        time.read(value).is_some_and(|it| {
+            user_format.is_some() || PLAUSIBLE_TIME_RANGE_US.contains(&it.micros())
+        })
     };
-    let time = EventTime::new(field, given, None)?;
-    let unread: Vec<&Value> = values.iter().copied().filter(|it| !reads(&time, it)).collect();
-    let notation = given.map_or(Notation::Default, |it| Notation::Format(it.to_owned()));
-    let mut best = Fit { notation, count: values.len() - unread.len() };
-    if given.is_some() || unread.is_empty() {
+    let time = EventTime::new(field, user_format, None)?;
+    let unparsed: Vec<&Value> = values.iter().copied().filter(|it| !can_parse(&time, it)).collect();
+    let notation =
+        user_format.map_or(TimeNotation::Default, |it| TimeNotation::Format(it.to_owned()));
+    let mut best = NotationMatch { notation, count: values.len() - unparsed.len() };
+    if user_format.is_some() || unparsed.is_empty() {
         return Ok(best);
     }
-    let probes = || unread.iter().step_by(unread.len().div_ceil(PROBES));
-    let days = DAYS.iter().filter(|day| {
-        probes().any(|it| BrokenDownTime::parse_prefix(day, text(it).trim()).is_ok())
+    let sample_values = || unparsed.iter().step_by(unparsed.len().div_ceil(SAMPLE_VALUE_COUNT));
+    let date_formats = DATE_FORMATS.iter().filter(|date_format| {
+        sample_values()
+            .any(|it| BrokenDownTime::parse_prefix(date_format, value_to_text(it).trim()).is_ok())
     });
-    let dates = days.flat_map(|day| CLOCKS.iter().map(move |clock| format!("{day}{clock}")));
-    for format in dates.chain(COUNTS.into_iter().chain(OTHERS).map(str::to_owned)) {
+    let date_time_formats = date_formats.flat_map(|date_format| {
+        TIME_OF_DAY_FORMATS.iter().map(move |time_format| format!("{date_format}{time_format}"))
+    });
+    for format in
+        date_time_formats.chain(NUMERIC_FORMATS.into_iter().chain(OTHER_FORMATS).map(str::to_owned))
+    {
         let time = EventTime::new(field, Some(&format), None)?;
-        if !probes().any(|it| reads(&time, it)) {
+        if !sample_values().any(|it| can_parse(&time, it)) {
             continue;
         }
-        let count = values.iter().filter(|it| reads(&time, it)).count();
+        let count = values.iter().filter(|it| can_parse(&time, it)).count();
         if count > best.count {
-            best = Fit { notation: Notation::Format(format), count };
-        } else if let Notation::Format(day_first) = &best.notation
+            best = NotationMatch { notation: TimeNotation::Format(format), count };
+        } else if let TimeNotation::Format(day_first) = &best.notation
             && count == best.count
             && day_first.starts_with("%d")
             && format.starts_with("%m")
         {
             best.notation =
-                Notation::Ambiguous { day_first: day_first.clone(), month_first: format };
+                TimeNotation::Ambiguous { day_first: day_first.clone(), month_first: format };
         }
     }
     Ok(best)
 }
 
-fn best_order(values: &[&Value], given: Option<&str>) -> Fit {
-    let count = |order| values.iter().filter_map(|it| loose::read(&text(it), order)).count();
-    if let Some(format) = given {
-        return Fit {
-            notation: Notation::Format(format.to_owned()),
-            count: count(Order::of(format)),
+fn best_date_order(values: &[&Value], user_format: Option<&str>) -> NotationMatch {
+    let count = |order| {
+        values.iter().filter_map(|it| lenient_parser::parse(&value_to_text(it), order)).count()
+    };
+    if let Some(format) = user_format {
+        return NotationMatch {
+            notation: TimeNotation::Format(format.to_owned()),
+            count: count(DateOrder::from_format(format)),
         };
     }
-    let [plain, by_day, by_month] = [None, Some(Order::Day), Some(Order::Month)].map(count);
-    let [day_first, month_first] = [Order::Day, Order::Month].map(|it| it.format().to_owned());
-    let count = by_day.max(by_month);
-    let notation = match by_day.cmp(&by_month) {
-        _ if plain == count => Notation::Default,
-        Ordering::Greater => Notation::Format(day_first),
-        Ordering::Less => Notation::Format(month_first),
-        Ordering::Equal => Notation::Ambiguous { day_first, month_first },
+    let [count_without_date_order, day_first_count, month_first_count] =
+        [None, Some(DateOrder::DayFirst), Some(DateOrder::MonthFirst)].map(count);
+    let [day_first, month_first] =
+        [DateOrder::DayFirst, DateOrder::MonthFirst].map(|it| it.to_time_format().to_owned());
+    let count = day_first_count.max(month_first_count);
+    let notation = match day_first_count.cmp(&month_first_count) {
+        _ if count_without_date_order == count => TimeNotation::Default,
+        Ordering::Greater => TimeNotation::Format(day_first),
+        Ordering::Less => TimeNotation::Format(month_first),
+        Ordering::Equal => TimeNotation::Ambiguous { day_first, month_first },
     };
-    Fit { notation, count }
+    NotationMatch { notation, count }
 }

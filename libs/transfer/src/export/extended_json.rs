@@ -7,18 +7,18 @@ use blockdb::{Document, Value};
 use serde_json::{Value as Json, json};
 
 /// Relaxed Extended JSON writes times in this range (1970 to 9999) as text.
-const TEXT_MS: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
+const TEXT_DATE_RANGE_MS: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
 
 /// One document on one line.
-pub fn write(document: &Document) -> String {
-    Json::Object(document.to_object().iter().map(field).collect()).to_string()
+pub fn format_document(document: &Document) -> String {
+    Json::Object(document.to_object().iter().map(encode_field).collect()).to_string()
 }
 
-fn field((name, value): (&str, &Value)) -> (String, Json) {
-    (name.to_owned(), extended(value))
+fn encode_field((name, value): (&str, &Value)) -> (String, Json) {
+    (name.to_owned(), encode_value(value))
 }
 
-fn extended(value: &Value) -> Json {
+fn encode_value(value: &Value) -> Json {
     match value {
         Value::Null => Json::Null,
         Value::Bool(value) => json!(value),
@@ -30,7 +30,7 @@ fn extended(value: &Value) -> Json {
         }
         Value::Timestamp(value) => {
             let ms = value.micros().div_euclid(1000);
-            match TEXT_MS.contains(&ms) {
+            match TEXT_DATE_RANGE_MS.contains(&ms) {
                 true => {
                     let text = value.to_string();
                     // MongoDB has no microseconds.
@@ -39,7 +39,7 @@ fn extended(value: &Value) -> Json {
                 false => json!({ "$date": { "$numberLong": ms.to_string() } }),
             }
         }
-        Value::Array(values) => values.iter().map(extended).collect(),
-        Value::Object(object) => Json::Object(object.iter().map(field).collect()),
+        Value::Array(values) => values.iter().map(encode_value).collect(),
+        Value::Object(object) => Json::Object(object.iter().map(encode_field).collect()),
     }
 }

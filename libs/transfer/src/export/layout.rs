@@ -4,56 +4,61 @@ use std::io::Write;
 
 use blockdb::{LogBound, Record, Result};
 
-use super::columns::{Columns, Fields};
+use super::columns::{ExportColumns, FieldCollector};
 #[cfg(feature = "parquet")]
-use super::parquet::Parquet;
-use super::selection::Selected;
-use super::{ExportOptions, FileFormat, Stream, Written, extended_json, table};
-use crate::failure::Outcome;
-use crate::presentation::{EVENT_TIME, Presentation};
-use crate::setup::Setup;
+use super::parquet::ParquetLayout;
+use super::selection::RecordSelection;
+use super::{ExportOptions, FileFormat, RecordStream, WriteProgress, extended_json, table};
+use crate::collection_setup::CollectionSetup;
+use crate::failure::TransferResult;
+use crate::presentation::{EVENT_TIME_COLUMN, RecordPresentation};
 
 /// The arrangement of the records in the file.
 pub(super) enum Layout {
-    /// A JSON object per line. The first one also contains the setup of the collection, if it is given.
-    Lines { setup: Option<Setup>, line: fn(&Record) -> String },
+    /// A JSON object per line. The first one also contains the setup of the collection (its settings, schema and
+    /// indexes), if it is given.
+    JsonLines { setup: Option<CollectionSetup>, format_line: fn(&Record) -> String },
     /// A CSV table.
-    Table(Box<Columns>),
+    Csv(Box<ExportColumns>),
     /// A Parquet file.
     #[cfg(feature = "parquet")]
-    Parquet(Box<Parquet>),
+    Parquet(Box<ParquetLayout>),
 }
 
 impl Layout {
     /// Chooses the layout. To find the columns of a table, it reads all records.
-    pub fn new(selected: &mut Selected, options: &ExportOptions) -> Result<Layout> {
+    pub fn new(selection: &mut RecordSelection, options: &ExportOptions) -> Result<Layout> {
         let fields = &options.fields;
-        let chosen = (!fields.is_empty()).then(|| Columns::chosen(fields)).transpose()?;
+        let selected_columns =
+            (!fields.is_empty()).then(|| ExportColumns::from_user_selection(fields)).transpose()?;
         let is_table = options.format == FileFormat::Csv;
-        if !is_table && fields.iter().any(|field| field == EVENT_TIME) {
+        if !is_table && fields.iter().any(|field| field == EVENT_TIME_COLUMN) {
             return Err(blockdb::Error::invalid(format!(
-                "only CSV has {EVENT_TIME}; name the field with the time"
+                "only CSV has {EVENT_TIME_COLUMN}; name the field with the time"
             )));
         }
-        let presentation = match is_table && selected.describe(options)?.is_some() {
-            true => Presentation::of(&selected.collection)?,
-            false => Presentation::default(),
+        let presentation = match is_table && selection.try_describe_collection(options)?.is_some() {
+            true => RecordPresentation::load(&selection.collection)?,
+            false => RecordPresentation::default(),
         };
-        Ok(match (options.format, chosen) {
-            (FileFormat::Csv, Some(chosen)) => {
-                Layout::Table(Box::new(chosen.shown_as(presentation)))
+        Ok(match (options.format, selected_columns) {
+            (FileFormat::Csv, Some(selected_columns)) => {
+                Layout::Csv(Box::new(selected_columns.with_presentation(presentation)))
             }
-            (FileFormat::Csv, None) => Layout::Table(selected.survey(|records| {
-                let mut fields = Fields::new(presentation);
+            (FileFormat::Csv, None) => Layout::Csv(selection.first_pass(|records| {
+                let mut fields = FieldCollector::new(presentation);
                 for record in records {
                     fields.add(&record?)?;
                 }
-                Ok(Box::new(fields.columns(!options.documents)))
+                // `options.documents` selects only the documents, without key, revision and time.
+                Ok(Box::new(fields.into_columns(!options.documents)))
             })?),
             #[cfg(feature = "parquet")]
-            (FileFormat::Parquet, chosen) => Layout::Parquet(Box::new(
-                selected.survey(|records| Parquet::of(records, chosen, !options.documents))?,
-            )),
+            (FileFormat::Parquet, selected_columns) => {
+                Layout::Parquet(Box::new(selection.first_pass(|records| {
+                    ParquetLayout::infer_from_records(records, selected_columns, !options.documents)
+                })?))
+            }
             #[cfg(not(feature = "parquet"))]
             (FileFormat::Parquet, _) => {
                 let detail =
@@ -61,63 +66,74 @@ impl Layout {
                 return Err(blockdb::Error::new(blockdb::Code::Unsupported, detail));
             }
             (FileFormat::Jsonl, _) => {
-                let line: fn(&Record) -> String = match () {
-                    () if options.extended_json => |record| extended_json::write(&record.document),
+                let format_line: fn(&Record) -> String = match () {
+                    () if options.extended_json => {
+                        |record| extended_json::format_document(&record.document)
+                    }
                     () if options.documents => |record| record.document.to_json(),
-                    () if selected.is_partial() => partial,
+                    () if selection.omits_revisions() => format_partial_record,
                     () => Record::to_json,
                 };
-                Layout::Lines { setup: setup(selected, options)?, line }
+                Layout::JsonLines { setup: setup_to_export(selection, options)?, format_line }
             }
         })
     }
 
     /// Whether the file gets JSON lines.
     pub fn is_json(&self) -> bool {
-        matches!(self, Layout::Lines { .. })
+        matches!(self, Layout::JsonLines { .. })
     }
 
     /// Whether the file gets the setup of the collection.
-    pub fn has_setup(&self) -> bool {
-        matches!(self, Layout::Lines { setup: Some(_), .. })
+    pub fn includes_collection_setup(&self) -> bool {
+        matches!(self, Layout::JsonLines { setup: Some(_), .. })
     }
 
     /// Writes all records.
-    pub fn write(&mut self, mut records: Stream<'_>, out: &mut dyn Write) -> Outcome<Written> {
-        let (setup, line) = match self {
-            Layout::Table(columns) => return table::write(columns, &mut records, out),
+    pub fn write(
+        &mut self,
+        mut records: RecordStream<'_>,
+        out: &mut dyn Write,
+    ) -> TransferResult<WriteProgress> {
+        let (setup, format_line) = match self {
+            Layout::Csv(columns) => return table::write(columns, &mut records, out),
             #[cfg(feature = "parquet")]
-            Layout::Parquet(file) => return file.write(&mut records, out),
-            Layout::Lines { setup, line } => (setup, *line),
+            Layout::Parquet(parquet_layout) => return parquet_layout.write(&mut records, out),
+            Layout::JsonLines { setup, format_line } => (setup, *format_line),
         };
-        let mut written = Written::default();
+        let mut progress = WriteProgress::default();
         for record in records {
             let record = record?;
             match setup.take() {
-                Some(setup) => writeln!(out, "{}", setup.add_to(&line(&record)))?,
-                None => writeln!(out, "{}", line(&record))?,
+                Some(setup) => {
+                    writeln!(out, "{}", setup.add_to_record_json(&format_line(&record)))?
+                }
+                None => writeln!(out, "{}", format_line(&record))?,
             }
-            written.add(&record);
+            progress.add(&record);
         }
-        Ok(written)
+        Ok(progress)
     }
 
     /// Names columns with JSON text, and chosen columns whose field no document has. Such a name is often mistyped.
     pub fn notes(&self, has_records: bool) -> Vec<String> {
         let (note, columns) = match self {
-            Layout::Lines { .. } => (None, None),
-            Layout::Table(columns) => (None, Some(&**columns)),
+            Layout::JsonLines { .. } => (None, None),
+            Layout::Csv(columns) => (None, Some(&**columns)),
             #[cfg(feature = "parquet")]
-            Layout::Parquet(file) => (file.note(), file.chosen()),
+            Layout::Parquet(parquet_layout) => {
+                (parquet_layout.json_fields_note(), parquet_layout.selected_columns())
+            }
         };
-        let missing = columns.filter(|_| has_records).into_iter().flat_map(Columns::missing);
+        let missing =
+            columns.filter(|_| has_records).into_iter().flat_map(ExportColumns::missing_fields);
         let missing = missing.map(|name| format!("no document has the field {name:?}"));
         note.into_iter().chain(missing).collect()
     }
 }
 
 /// A record of an export that leaves out earlier revisions, so that an import must not expect them.
-fn partial(record: &Record) -> String {
+fn format_partial_record(record: &Record) -> String {
     let mut line = record.to_json();
     if record.revision > 1 {
         line.insert_str(line.len() - 1, ",\"partial\":true");
@@ -126,11 +142,15 @@ fn partial(record: &Record) -> String {
 }
 
 /// The setup of the collection, if the newest records are exported. Earlier records alone can violate the schema.
-fn setup(selected: &Selected, options: &ExportOptions) -> Result<Option<Setup>> {
-    let is_part = (selected.after, selected.until) != (LogBound::Open, LogBound::Open)
-        || (selected.is_partial() && !selected.is_state());
-    if options.documents || options.extended_json || is_part {
+fn setup_to_export(
+    selection: &RecordSelection,
+    options: &ExportOptions,
+) -> Result<Option<CollectionSetup>> {
+    // `LogBound::Open` means that this end of the range has no limit.
+    let is_incomplete = (selection.after, selection.until) != (LogBound::Open, LogBound::Open)
+        || (selection.omits_revisions() && !selection.has_one_record_per_key());
+    if options.documents || options.extended_json || is_incomplete {
         return Ok(None);
     }
-    Ok(selected.describe(options)?.as_ref().and_then(Setup::of))
+    Ok(selection.try_describe_collection(options)?.as_ref().and_then(CollectionSetup::from_info))
 }

@@ -2,19 +2,19 @@
 //! per line, which an import reads. Other programs can get the documents alone, or a table in CSV or Parquet.
 //!
 //! ```text
-//!   selection (salvage) ──▶ layout: lines, table or parquet ──▶ packed ──▶ the file
+//!   selection (salvage) ──▶ layout: lines, table or parquet ──▶ compression ──▶ the file
 //! ```
 
 mod columns;
 mod extended_json;
+mod external_records;
 mod format;
-mod gaps;
-mod given;
 mod layout;
 mod options;
-mod packed;
+mod output_file;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod revision_gaps;
 mod salvage;
 mod selection;
 mod table;
@@ -26,23 +26,23 @@ use blockdb::hosting::collections::{FieldPath, PathValues};
 use blockdb::{Code, Collection, Error, LogBound, Record, Result};
 use serde::Serialize;
 
-use crate::advice::{self, NEWEST};
-use crate::failure::{Failure, Outcome};
-use crate::observer::Messages;
-use crate::similar;
+use crate::failure::{TransferError, TransferResult};
+use crate::observer::MessageSink;
+use crate::option_names::{self, NEWEST_OPTION};
+use crate::suggestions;
 
-use gaps::Gaps;
 use layout::Layout;
-use salvage::Salvage;
-use selection::Selected;
+use revision_gaps::RevisionGapDetector;
+use salvage::SalvageReader;
+use selection::RecordSelection;
 
+pub use external_records::write_records;
 pub use format::FileFormat;
-pub use given::write_records;
 pub use options::ExportOptions;
 pub use table::write_table;
 
 /// The observer learns the number of written records at multiples of this one.
-const PROGRESS_RECORDS: u64 = 1000;
+const PROGRESS_INTERVAL_RECORDS: u64 = 1000;
 
 /// The result of an export.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -75,7 +75,7 @@ pub fn export_file(
             "- is not the name of a file; for a file of this name, write ./-",
         ));
     }
-    Export::new(collection, options)?.complete(|export| export.write_file(path))
+    Export::new(collection, options)?.write_and_finish(|export| export.write_file(path))
 }
 
 /// Like [`export_file`], but writes to `out` without compression. It makes many small writes, so `out` should have a buffer.
@@ -84,7 +84,7 @@ pub fn export_to(
     out: &mut dyn Write,
     options: &ExportOptions,
 ) -> Result<ExportReport> {
-    Export::new(collection, options)?.complete(|export| {
+    Export::new(collection, options)?.write_and_finish(|export| {
         let report = export.write(out)?;
         out.flush()?;
         Ok(report)
@@ -93,153 +93,171 @@ pub fn export_to(
 
 /// The records that were written.
 #[derive(Default)]
-struct Written {
+struct WriteProgress {
     count: u64,
     /// The position of the last one.
-    last: Option<LogBound>,
+    last_position: Option<LogBound>,
 }
 
-impl Written {
+impl WriteProgress {
     fn add(&mut self, record: &Record) {
         self.count += 1;
-        self.last = Some(LogBound::from(record));
+        self.last_position = Some(LogBound::from(record));
     }
 }
 
 /// The records to write.
-type Stream<'a> = &'a mut dyn Iterator<Item = Result<Record>>;
+type RecordStream<'a> = &'a mut dyn Iterator<Item = Result<Record>>;
 
 /// An export whose records and columns are chosen.
 pub struct Export<'a> {
     options: &'a ExportOptions,
-    selected: Selected,
+    selection: RecordSelection,
     layout: Layout,
-    messages: Messages,
+    messages: MessageSink,
     /// Number of damaged records that were left out.
-    lost: u64,
+    damaged_count: u64,
 }
 
 impl<'a> Export<'a> {
     /// Checks the options. For a table, this can read all records to find its columns.
     pub fn new(collection: &Collection, options: &'a ExportOptions) -> Result<Self> {
         options.check()?;
-        options.caller.within(|| {
-            let messages = Messages::new(options.observer.clone());
-            let mut selected =
-                Selected::new(collection.clone(), options, messages.observer.clone())?;
-            if selected.is_state() {
+        // `caller` is the interface, such as the command line, in whose words messages name the options.
+        options.caller.run_as_caller(|| {
+            let messages = MessageSink::new(options.observer.clone());
+            let mut selection =
+                RecordSelection::new(collection.clone(), options, messages.observer.clone())?;
+            if selection.has_one_record_per_key() {
                 // The check of the coverage must precede the first read.
-                collection.warnings_at(selected.until)?.iter().for_each(|it| messages.warn(it));
+                // The warnings say if the collection may lack changes of a followed PostgreSQL table at that moment.
+                collection.warnings_at(selection.until)?.iter().for_each(|it| messages.warn(it));
             }
-            let layout = Layout::new(&mut selected, options)?;
-            Ok(Export { options, selected, layout, messages, lost: 0 })
+            let layout = Layout::new(&mut selection, options)?;
+            Ok(Export { options, selection, layout, messages, damaged_count: 0 })
         })
     }
 
     /// Writes the records to `out`.
-    pub fn write(&mut self, out: &mut dyn Write) -> Outcome<ExportReport> {
-        self.options.caller.within(|| self.write_with(|layout, records| layout.write(records, out)))
+    pub fn write(&mut self, out: &mut dyn Write) -> TransferResult<ExportReport> {
+        self.options
+            .caller
+            .run_as_caller(|| self.write_with(|layout, records| layout.write(records, out)))
     }
 
-    /// Writes the records to a file. Fails with [`Failure::Output`] only if it is a pipe whose reader has closed it.
-    pub fn write_file(&mut self, path: &Path) -> Outcome<ExportReport> {
+    /// Writes the records to a file. Fails with [`TransferError::Output`] only if it is a pipe whose reader has closed it.
+    pub fn write_file(&mut self, path: &Path) -> TransferResult<ExportReport> {
         let messages = self.messages.clone();
-        let write = |layout: &mut Layout, records: Stream<'_>| -> Outcome<Written> {
-            if let Some(sentence) = format::misleading(path).filter(|_| layout.is_json()) {
+        let write = |layout: &mut Layout,
+                     records: RecordStream<'_>|
+         -> TransferResult<WriteProgress> {
+            if let Some(sentence) = format::misleading_name_note(path).filter(|_| layout.is_json())
+            {
                 messages.note(&sentence);
             }
-            packed::write_file(path, &*messages.observer, |out| layout.write(records, out))
+            output_file::write_file(path, &*messages.observer, |out| layout.write(records, out))
         };
-        self.options.caller.within(|| self.write_with(write)).map_err(|failure| match failure {
-            Failure::Output(error) if error.kind() != ErrorKind::BrokenPipe => {
-                Failure::Error(Error::storage("write", path, error))
-            }
-            other => other,
-        })
+        self.options.caller.run_as_caller(|| self.write_with(write)).map_err(
+            |failure| match failure {
+                TransferError::Output(error) if error.kind() != ErrorKind::BrokenPipe => {
+                    TransferError::Error(Error::storage("write", path, error))
+                }
+                other => other,
+            },
+        )
     }
 
     /// Fails if damaged records were left out.
     pub fn finish(&self) -> Result<()> {
-        match self.lost {
+        match self.damaged_count {
             0 => Ok(()),
-            lost => Err(Error::new(
+            damaged_count => Err(Error::new(
                 Code::Corrupt,
                 format!(
-                    "{lost} damaged records are missing in the export; a backup may contain them"
+                    "{damaged_count} damaged records are missing in the export; a backup may contain them"
                 ),
             )),
         }
     }
 
     /// Runs `write` and finishes, for a caller that gets either a report or an error.
-    fn complete(
+    fn write_and_finish(
         mut self,
-        write: impl FnOnce(&mut Self) -> Outcome<ExportReport>,
+        write: impl FnOnce(&mut Self) -> TransferResult<ExportReport>,
     ) -> Result<ExportReport> {
         let report = write(&mut self).map_err(Error::from);
         let report = report.and_then(|report| self.finish().map(|()| report));
-        report.map_err(|error| self.messages.explain(error))
+        report.map_err(|error| self.messages.attach_to_error(error))
     }
 
     /// Passes the records to `write`, and reports what may be unintended.
     fn write_with(
         &mut self,
-        write: impl FnOnce(&mut Layout, Stream<'_>) -> Outcome<Written>,
-    ) -> Outcome<ExportReport> {
-        let selected = &self.selected;
+        write: impl FnOnce(&mut Layout, RecordStream<'_>) -> TransferResult<WriteProgress>,
+    ) -> TransferResult<ExportReport> {
+        let selection = &self.selection;
         let messages = &self.messages;
         let mut salvage = match self.options.skip_damaged {
-            true => {
-                Some(Salvage::new(&selected.collection, selected.after, selected.until, messages)?)
-            }
+            true => Some(SalvageReader::new(
+                &selection.collection,
+                selection.after,
+                selection.until,
+                messages,
+            )?),
             false => None,
         };
         let records: Box<dyn Iterator<Item = Result<Record>> + '_> = match &mut salvage {
-            Some(salvage) => Box::new(selected.matching(
+            Some(salvage) => Box::new(selection.filter_records(
                 salvage,
-                crate::period::filter_in(&selected.collection, &selected.filter)?,
+                crate::period::parse_filter_for(&selection.collection, &selection.filter)?,
             )),
-            None => selected.records()?,
+            None => selection.records()?,
         };
-        let field = self.ended_field()?;
-        let mut has_ended = false;
-        let mut gaps = if self.needs_all_revisions() { Gaps::of(selected)? } else { None };
+        let soft_delete_field = self.soft_delete_field()?;
+        let mut has_soft_deleted = false;
+        let mut gap_detector = if self.needs_all_revisions() {
+            RevisionGapDetector::for_selection(selection)?
+        } else {
+            None
+        };
         let mut records = records.zip(0..).map(|(record, count): (_, u64)| -> Result<Record> {
-            if count > 0 && count.is_multiple_of(PROGRESS_RECORDS) {
-                messages.observer.exported(count);
+            if count > 0 && count.is_multiple_of(PROGRESS_INTERVAL_RECORDS) {
+                messages.observer.on_records_exported(count);
             }
             let record = record?;
-            if let Some(gaps) = &mut gaps {
-                gaps.add(&record);
+            if let Some(gap_detector) = &mut gap_detector {
+                gap_detector.add(&record);
             }
-            if !has_ended && let Some(field) = &field {
-                has_ended =
-                    !PathValues::in_object(&record.document.try_to_object()?, field).is_missing();
+            if !has_soft_deleted && let Some(soft_delete_field) = &soft_delete_field {
+                has_soft_deleted =
+                    !PathValues::in_object(&record.document.try_to_object()?, soft_delete_field)
+                        .is_missing();
             }
             Ok(record)
         });
         let written = write(&mut self.layout, &mut records)?;
         drop(records);
-        self.lost = salvage.map_or(0, |salvage| salvage.lost);
+        self.damaged_count = salvage.map_or(0, |salvage| salvage.damaged_count);
 
         self.layout.notes(written.count > 0).iter().for_each(|sentence| messages.note(sentence));
-        self.note_filter(written.count > 0)?;
-        if let Some(sentence) = gaps.and_then(Gaps::note) {
+        self.report_filter_problems(written.count > 0)?;
+        if let Some(sentence) = gap_detector.and_then(RevisionGapDetector::note) {
             messages.note(&sentence);
         }
-        if let Some(field) = field.filter(|_| has_ended) {
+        if let Some(soft_delete_field) = soft_delete_field.filter(|_| has_soft_deleted) {
             messages.note(&format!(
-                "the export has soft-deleted records; {NEWEST} leaves them out, and a copy needs: {}",
-                advice::configure("NAME", &[("ended_field", field.to_string().into())])
+                "the export has soft-deleted records; {NEWEST_OPTION} leaves them out, and a copy needs: {}",
+                option_names::format_configure_call("NAME", &[("ended_field", soft_delete_field.to_string().into())])
             ));
         }
         // If there are no new records, the next export starts at the same position.
-        let next = written.last.unwrap_or(selected.after).to_string();
+        let next_position = written.last_position.unwrap_or(selection.after).to_string();
         Ok(ExportReport {
             exported: written.count,
-            next: Some(next).filter(|next| !next.is_empty() && !selected.is_state()),
+            next: Some(next_position)
+                .filter(|next| !next.is_empty() && !selection.has_one_record_per_key()),
             notes: messages.notes(),
-            seconds: messages.seconds(),
+            seconds: messages.elapsed_seconds(),
         })
     }
 
@@ -247,34 +265,43 @@ impl<'a> Export<'a> {
     fn needs_all_revisions(&self) -> bool {
         let ExportOptions { documents, extended_json, skip_damaged, .. } = *self.options;
         self.layout.is_json()
-            && !(documents || extended_json || skip_damaged || self.selected.is_partial())
+            && !(documents || extended_json || skip_damaged || self.selection.omits_revisions())
     }
 
-    /// The field that marks ended records, if the export can have some, and has no setup that names the field.
-    fn ended_field(&self) -> Result<Option<FieldPath>> {
-        if self.selected.is_state() || self.layout.has_setup() {
+    /// The field that marks soft-deleted records, if the export can have some and no setup names the field.
+    fn soft_delete_field(&self) -> Result<Option<FieldPath>> {
+        if self.selection.has_one_record_per_key() || self.layout.includes_collection_setup() {
             return Ok(None);
         }
-        let field = self.selected.describe(self.options)?.and_then(|it| it.settings.ended_field);
+        let field = self
+            .selection
+            .try_describe_collection(self.options)?
+            .and_then(|it| it.settings.ended_field);
         field.as_deref().map(FieldPath::parse).transpose()
     }
 
     /// Reports a filter that matches nothing, its fields that no record has, and its operands of another type.
-    fn note_filter(&self, has_matches: bool) -> Result<()> {
-        let selected = &self.selected;
+    fn report_filter_problems(&self, has_matches: bool) -> Result<()> {
+        let selection = &self.selection;
         let messages = &self.messages;
-        if selected.filter.is_empty() {
+        if selection.filter.is_empty() {
             return Ok(());
         }
         if !has_matches {
             messages.note("no record matches the filter");
-            let unknown = similar::unknown_fields_in(&selected.collection, &selected.filter, false);
-            unknown?.iter().for_each(|sentence| messages.note(sentence));
+            let unknown_field_notes =
+                suggestions::unknown_field_notes(&selection.collection, &selection.filter, false);
+            unknown_field_notes?.iter().for_each(|sentence| messages.note(sentence));
         }
-        let find = selected.collection.find(selected.filter.clone())?;
-        let find =
-            if selected.is_state() { find.as_of(selected.until) } else { find.all_revisions(true) };
-        similar::type_notes(&find).iter().for_each(|sentence| messages.note(sentence));
+        let query = selection.collection.find(selection.filter.clone())?;
+        let query = if selection.has_one_record_per_key() {
+            query.as_of(selection.until)
+        } else {
+            query.all_revisions(true)
+        };
+        suggestions::type_mismatch_notes(&query)
+            .iter()
+            .for_each(|sentence| messages.note(sentence));
         Ok(())
     }
 }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use blockdb::{Error, LogBound, Object, Result};
 
 use super::format::FileFormat;
-use crate::advice::{
-    self, AFTER, AS_OF, DOCUMENTS, EXTENDED_JSON, FIELDS, FILE_FORMAT, NEWEST, SKIP_DAMAGED,
+use crate::option_names::{
+    self, AFTER, AS_OF, DOCUMENTS, EXPORT_FORMAT_OPTION, EXTENDED_JSON, FIELDS_OPTION,
+    NEWEST_OPTION, SKIP_DAMAGED,
 };
-use crate::{Caller, Observer, When};
+use crate::{Caller, Observer, PeriodBound};
 
 /// The options of [`export_file`](crate::export_file). By default all revisions are written as JSON lines. Set options with
 /// `..Default::default()`, because later versions can have more.
 #[derive(Clone, Debug, Default)]
 pub struct ExportOptions {
-    /// The format of the file. [`FileFormat::of_file`] returns the one that fits its name.
+    /// The format of the file. [`FileFormat::from_file_name`] returns the one that fits its name.
     pub format: FileFormat,
     /// The columns of a table: fields of the documents, `$key`, `$seq`, `$revision`, `$time`, `$actor` and `$transaction`.
     /// By default each field has a column.
@@ -25,7 +26,7 @@ pub struct ExportOptions {
     pub extended_json: bool,
     /// Writes only records that match this filter.
     pub filter: Object,
-    /// Writes only the newest revision of each key, without ended records.
+    /// Writes only the newest revision of each key, without soft-deleted records.
     pub newest: bool,
     /// Like `newest`, for the state at this time or after this sequence number.
     pub as_of: Option<LogBound>,
@@ -33,9 +34,9 @@ pub struct ExportOptions {
     /// export.
     pub after: Option<LogBound>,
     /// Writes only records that were committed at or after this time.
-    pub since: Option<When>,
+    pub since: Option<PeriodBound>,
     /// Writes only records up to this time, to the end of this day, or up to this sequence number.
-    pub until: Option<When>,
+    pub until: Option<PeriodBound>,
     /// The time zone in which the days of `since` and `until` begin, such as `Europe/Zurich` (default: UTC).
     pub time_zone: Option<String>,
     /// The field whose times `since` and `until` limit (default: the commit time, so that no late event is missed).
@@ -51,38 +52,49 @@ pub struct ExportOptions {
 impl ExportOptions {
     /// Returns `invalid_argument` if options contradict each other. An export checks this itself.
     pub fn check(&self) -> Result<()> {
-        let fault = self.caller.within(|| self.conflict().or_else(|| self.format_conflict()));
-        fault.map_or(Ok(()), |detail| Err(Error::invalid(detail)))
+        let conflict =
+            // Within the closure, options are printed with the names of the caller's interface.
+            self.caller.run_as_caller(|| self.option_conflict().or_else(|| self.format_conflict()));
+        conflict.map_or(Ok(()), |detail| Err(Error::invalid(detail)))
     }
 
-    fn conflict(&self) -> Option<String> {
+    fn option_conflict(&self) -> Option<String> {
         let after = (AFTER, self.after.is_some());
         let as_of = (AS_OF, self.as_of.is_some());
-        let newest = (NEWEST, self.newest);
-        let skips = (SKIP_DAMAGED, self.skip_damaged);
-        let forms = ((DOCUMENTS, self.documents), (EXTENDED_JSON, self.extended_json));
-        let pairs = [(after, newest), (after, as_of), (skips, newest), (skips, as_of), forms];
+        let newest = (NEWEST_OPTION, self.newest);
+        let skip_damaged = (SKIP_DAMAGED, self.skip_damaged);
+        let output_forms = ((DOCUMENTS, self.documents), (EXTENDED_JSON, self.extended_json));
+        let pairs = [
+            (after, newest),
+            (after, as_of),
+            (skip_damaged, newest),
+            (skip_damaged, as_of),
+            output_forms,
+        ];
         let ((one, _), (other, _)) = pairs.into_iter().find(|(one, other)| one.1 && other.1)?;
         Some(format!("{one} cannot be combined with {other}"))
     }
 
     fn format_conflict(&self) -> Option<String> {
-        let format = |name: &str| FILE_FORMAT.with(name);
+        let format = |name: &str| EXPORT_FORMAT_OPTION.with_value(name);
         let either = |one: &str, other: &str| match self.caller {
             Caller::Command => format!("{} or {other}", format(one)),
             _ => format!("{} or {}", format(one), format(other)),
         };
         Some(match self.format {
             FileFormat::Jsonl if !self.fields.is_empty() => format!(
-                "{FIELDS} needs {}; for JSON, use {}",
+                "{FIELDS_OPTION} needs {}; for JSON, use {}",
                 either("csv", "parquet"),
-                advice::for_command_or("blockdb find NAME '{}' --fields", "find with fields")
+                option_names::cli_or_library_text(
+                    "blockdb find NAME '{}' --fields",
+                    "find with fields"
+                )
             ),
             FileFormat::Csv | FileFormat::Parquet if self.extended_json => {
                 format!("{EXTENDED_JSON} needs {}", format("jsonl"))
             }
             FileFormat::Csv if self.skip_damaged && self.fields.is_empty() => {
-                format!("{SKIP_DAMAGED} with {} needs {FIELDS}", format("csv"))
+                format!("{SKIP_DAMAGED} with {} needs {FIELDS_OPTION}", format("csv"))
             }
             FileFormat::Parquet if self.skip_damaged => {
                 format!("{SKIP_DAMAGED} needs {}", either("jsonl", "csv"))

@@ -10,162 +10,181 @@ use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
-use super::Written;
-use super::columns::Columns;
-use crate::advice::{DOCUMENTS, FIELDS};
-use crate::failure::Outcome;
-use crate::similar::listed;
-use crate::spreadsheet::headings::ATTRIBUTES;
+use super::WriteProgress;
+use super::columns::ExportColumns;
+use crate::failure::TransferResult;
+use crate::option_names::{DOCUMENTS, FIELDS_OPTION};
+use crate::spreadsheet::headings::ATTRIBUTE_COLUMNS;
+use crate::suggestions::quoted_list;
 
 /// Size of an encoded row group, which is kept in memory until it is complete. Readers are slow with many small ones.
-const GROUP_BYTES_MAX: usize = 64 << 20;
+const ROW_GROUP_BYTES_MAX: usize = 64 << 20;
 /// The writer of a column needs about 100 KB, however few values it has. A file with more columns than this is written
 /// one field after the other. Each value within an object counts as a column.
-const WRITERS_MAX: usize = 256;
+const COLUMN_WRITERS_MAX: usize = 256;
 /// Maximum number of columns within one field, whose writers exist at the same time.
 const FIELD_COLUMNS_MAX: usize = 2000;
 /// Number of cells in a batch. A missing value needs as much memory as a number.
 const BATCH_CELLS_MAX: usize = 16 << 20;
 
 /// The columns of a Parquet file.
-pub struct Parquet {
+pub struct ParquetLayout {
     converter: Converter,
     /// The columns that the user has chosen.
-    chosen: Option<Columns>,
-    /// For each column of the file, its place in a batch.
-    places: Vec<usize>,
+    selected_columns: Option<ExportColumns>,
+    /// For each column of the file, its index in a batch.
+    batch_column_indices: Vec<usize>,
     /// Number of columns in a batch, including those within objects.
-    width: usize,
+    leaf_column_count: usize,
 }
 
-impl Parquet {
-    /// Reads the records to find the types of the columns. Without `chosen`, each field of the documents has a column,
+impl ParquetLayout {
+    /// Reads the records to find the types of the columns. Without `selected_columns`, each field of the documents has a column,
     /// and so has each attribute if `has_attributes` is set.
-    pub fn of(
+    pub fn infer_from_records(
         records: impl Iterator<Item = Result<Record>>,
-        mut chosen: Option<Columns>,
+        mut selected_columns: Option<ExportColumns>,
         has_attributes: bool,
-    ) -> Result<Parquet> {
+    ) -> Result<ParquetLayout> {
+        // With `lenient`, a field with values of different types becomes JSON text instead of an error.
         let mut columns = blockdb_arrow::Columns::default().lenient();
-        chosen.iter().flat_map(Columns::headings).for_each(|name| columns.add(name));
+        selected_columns
+            .iter()
+            .flat_map(ExportColumns::headings)
+            .for_each(|name| columns.add(name));
         for record in records {
-            let record = selected(chosen.as_mut(), record?)?;
-            columns.include(&record).map_err(|error| reworded(error, &record.key))?;
+            let record = project_record(selected_columns.as_mut(), record?)?;
+            columns
+                .widen_for_record(&record)
+                .map_err(|error| reword_field_error(error, &record.key))?;
         }
         let converter = Converter::new(columns);
         let schema = converter.schema();
-        let places: Vec<usize> = match &chosen {
-            Some(chosen) => {
-                let place = |name: &String| schema.index_of(name).map_err(internal);
-                chosen.headings().iter().map(place).collect::<Result<_>>()?
+        let batch_column_indices: Vec<usize> = match &selected_columns {
+            Some(selected_columns) => {
+                let column_index = |name: &String| schema.index_of(name).map_err(internal_error);
+                selected_columns.headings().iter().map(column_index).collect::<Result<_>>()?
             }
             None if has_attributes => (0..schema.fields().len()).collect(),
-            None => (ATTRIBUTES.len()..schema.fields().len()).collect(),
+            None => (ATTRIBUTE_COLUMNS.len()..schema.fields().len()).collect(),
         };
-        if places.is_empty() {
+        if batch_column_indices.is_empty() {
             return Err(Error::invalid(format!(
                 "a Parquet file needs a column, but no document has a field; leave {DOCUMENTS} out"
             )));
         }
-        let stored = ArrowSchemaConverter::new().convert(&schema).map_err(internal)?;
-        let width = stored.num_columns();
-        let mut widths = vec![0; schema.fields().len()];
-        (0..width).for_each(|column| widths[stored.get_column_root_idx(column)] += 1);
-        if let Some(place) = widths.iter().position(|width| *width > FIELD_COLUMNS_MAX) {
+        let parquet_schema =
+            ArrowSchemaConverter::new().convert(&schema).map_err(internal_error)?;
+        let leaf_column_count = parquet_schema.num_columns();
+        let mut leaf_counts_by_field = vec![0; schema.fields().len()];
+        (0..leaf_column_count).for_each(|column| {
+            leaf_counts_by_field[parquet_schema.get_column_root_idx(column)] += 1
+        });
+        if let Some(column_index) =
+            leaf_counts_by_field.iter().position(|leaf_count| *leaf_count > FIELD_COLUMNS_MAX)
+        {
             return Err(Error::invalid(format!(
                 "the field {:?} needs {} columns, but the limit is {FIELD_COLUMNS_MAX}; choose other fields \
-                 with {FIELDS}",
-                schema.field(place).name(),
-                widths[place]
+                 with {FIELDS_OPTION}",
+                schema.field(column_index).name(),
+                leaf_counts_by_field[column_index]
             )));
         }
-        Ok(Parquet { converter, chosen, places, width })
+        Ok(ParquetLayout { converter, selected_columns, batch_column_indices, leaf_column_count })
     }
 
     /// The columns that the user has chosen.
-    pub fn chosen(&self) -> Option<&Columns> {
-        self.chosen.as_ref()
+    pub fn selected_columns(&self) -> Option<&ExportColumns> {
+        self.selected_columns.as_ref()
     }
 
     /// A sentence about the fields that become JSON text, if there are any.
-    pub fn note(&self) -> Option<String> {
+    pub fn json_fields_note(&self) -> Option<String> {
         let mut fields = self.converter.json_fields().peekable();
         fields.peek()?;
         Some(format!(
             "no type of Parquet fits all values of {}, so they are written as JSON text",
-            listed(fields)
+            quoted_list(fields)
         ))
     }
 
-    /// Writes the file. The records must be those that [`Parquet::of`] has read.
+    /// Writes the file. The records must be those that [`ParquetLayout::infer_from_records`] has read.
     pub(super) fn write(
         &mut self,
         records: &mut impl Iterator<Item = Result<Record>>,
         out: &mut dyn Write,
-    ) -> Outcome<Written> {
-        let schema = self.converter.schema().project(&self.places).map_err(internal)?;
+    ) -> TransferResult<WriteProgress> {
+        let schema =
+            self.converter.schema().project(&self.batch_column_indices).map_err(internal_error)?;
         let properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
-            .set_max_row_group_bytes(Some(GROUP_BYTES_MAX))
+            .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX))
             .build();
         // The writer fills a buffer, so that errors of `out` keep their kind, such as a full disk or a closed pipe.
         let mut writer = ArrowWriter::try_new(Vec::new(), schema.into(), Some(properties.clone()))
-            .map_err(internal)?;
-        let mut written = Written::default();
+            .map_err(internal_error)?;
+        let mut written = WriteProgress::default();
         let mut records = records.fuse().map(|record| {
             let record = record?;
             written.add(&record);
-            selected(self.chosen.as_mut(), record)
+            project_record(self.selected_columns.as_mut(), record)
         });
-        let rows_max = (BATCH_CELLS_MAX / self.width).max(1);
-        let mut next = || self.converter.batch(&mut records.by_ref().take(rows_max));
-        if self.width <= WRITERS_MAX {
-            while let Some(batch) = next()? {
-                writer.write(&batch.project(&self.places).map_err(internal)?).map_err(internal)?;
+        let rows_max = (BATCH_CELLS_MAX / self.leaf_column_count).max(1);
+        let mut next_batch =
+            || self.converter.convert_next_batch(&mut records.by_ref().take(rows_max));
+        if self.leaf_column_count <= COLUMN_WRITERS_MAX {
+            while let Some(batch) = next_batch()? {
+                writer
+                    .write(&batch.project(&self.batch_column_indices).map_err(internal_error)?)
+                    .map_err(internal_error)?;
                 out.write_all(&std::mem::take(writer.inner_mut()))?;
             }
-            out.write_all(&writer.into_inner().map_err(internal)?)?;
+            out.write_all(&writer.into_inner().map_err(internal_error)?)?;
             return Ok(written);
         }
         // Each batch is a row group. A writer for a file with only one field supplies the writers of its columns.
-        let (mut file, _) = writer.into_serialized_writer().map_err(internal)?;
-        while let Some(batch) = next()? {
-            let mut group = file.next_row_group().map_err(internal)?;
-            for place in &self.places {
-                let schema = batch.schema_ref().project(&[*place]).map_err(internal)?;
-                let values =
-                    compute_leaves(schema.field(0), batch.column(*place)).map_err(internal)?;
-                let alone =
+        let (mut file, _) = writer.into_serialized_writer().map_err(internal_error)?;
+        while let Some(batch) = next_batch()? {
+            let mut row_group = file.next_row_group().map_err(internal_error)?;
+            for column_index in &self.batch_column_indices {
+                let schema =
+                    batch.schema_ref().project(&[*column_index]).map_err(internal_error)?;
+                let values = compute_leaves(schema.field(0), batch.column(*column_index))
+                    .map_err(internal_error)?;
+                let single_field_writer =
                     ArrowWriter::try_new(Vec::new(), schema.into(), Some(properties.clone()));
-                let (_, factory) =
-                    alone.and_then(ArrowWriter::into_serialized_writer).map_err(internal)?;
-                let columns = factory.create_column_writers(0).map_err(internal)?;
+                let (_, factory) = single_field_writer
+                    .and_then(ArrowWriter::into_serialized_writer)
+                    .map_err(internal_error)?;
+                let columns = factory.create_column_writers(0).map_err(internal_error)?;
                 for (mut column, values) in columns.into_iter().zip(values) {
-                    column.write(&values).map_err(internal)?;
+                    column.write(&values).map_err(internal_error)?;
                     column
                         .close()
-                        .and_then(|chunk| chunk.append_to_row_group(&mut group))
-                        .map_err(internal)?;
+                        .and_then(|chunk| chunk.append_to_row_group(&mut row_group))
+                        .map_err(internal_error)?;
                 }
             }
-            group.close().map_err(internal)?;
+            row_group.close().map_err(internal_error)?;
             out.write_all(&std::mem::take(file.inner_mut()))?;
         }
-        out.write_all(&file.into_inner().map_err(internal)?)?;
+        out.write_all(&file.into_inner().map_err(internal_error)?)?;
         Ok(written)
     }
 }
 
 /// The record with only the chosen fields.
-fn selected(chosen: Option<&mut Columns>, record: Record) -> Result<Record> {
-    match chosen {
-        Some(chosen) => Ok(Record { document: chosen.select(&record)?, ..record }),
+fn project_record(selected_columns: Option<&mut ExportColumns>, record: Record) -> Result<Record> {
+    match selected_columns {
+        Some(selected_columns) => {
+            Ok(Record { document: selected_columns.select(&record)?, ..record })
+        }
         None => Ok(record),
     }
 }
 
 /// Replaces the advice for Python programs in an error about a field.
-fn reworded(error: Error, key: &str) -> Error {
+fn reword_field_error(error: Error, key: &str) -> Error {
     let Some(violation) = error.errors().first() else { return error };
     let cause = match violation.rule.as_str() {
         "name" => "has the name of an attribute",
@@ -173,12 +192,12 @@ fn reworded(error: Error, key: &str) -> Error {
         _ => return error,
     };
     Error::invalid(format!(
-        "the field {:?} of key {key:?} {cause}; choose other fields with {FIELDS}",
+        "the field {:?} of key {key:?} {cause}; choose other fields with {FIELDS_OPTION}",
         violation.path
     ))
 }
 
 /// The batches are built from the schema and written to memory, so such an error is a defect.
-fn internal(error: impl std::fmt::Display) -> Error {
+fn internal_error(error: impl std::fmt::Display) -> Error {
     Error::new(Code::Internal, format!("the Parquet file cannot be built: {error}"))
 }

@@ -7,47 +7,62 @@ use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Object, Record,
 
 use super::ExportOptions;
 use crate::Observer;
-use crate::period::{COMMIT_TIME, Period, filter_in};
+use crate::period::{COMMIT_TIME_FIELD, Period, parse_filter_for};
 
 /// Chosen records. They can be read several times.
-pub struct Selected {
+pub struct RecordSelection {
     pub collection: Collection,
     pub after: LogBound,
     pub until: LogBound,
     /// The filter as the user wrote it. It is empty if there is none.
     pub filter: Object,
     /// The filter of the query that reads the state at `until`. `None` if all revisions are read.
-    state: Option<Object>,
+    snapshot_filter: Option<Object>,
     /// Whether the first reading has found no record.
     is_empty: bool,
     observer: Arc<dyn Observer>,
 }
 
-impl Selected {
+impl RecordSelection {
     /// Applies the options to a collection.
     pub fn new(
         collection: Collection,
         options: &ExportOptions,
         observer: Arc<dyn Observer>,
-    ) -> Result<Selected> {
+    ) -> Result<RecordSelection> {
         let mut filter = options.filter.clone();
         Filter::parse(&filter)?;
         let mut period = Period::new(options.since, options.until, options.time_zone.clone());
-        if let Some(field) = options.time.as_deref().filter(|field| *field != COMMIT_TIME) {
-            filter =
-                std::mem::take(&mut period).by(&collection, Some(field))?.narrow_object(filter)?;
+        if let Some(field) = options.time.as_deref().filter(|field| *field != COMMIT_TIME_FIELD) {
+            filter = std::mem::take(&mut period)
+                .for_collection(&collection, Some(field))?
+                .add_to_filter(filter)?;
         }
-        let (after, until) = period.span(options.after)?;
-        let (until, state) = match options.as_of.unwrap_or_default() {
-            LogBound::Open if options.newest => (until, Some(period.narrow_since(filter.clone())?)),
+        let (after, until) = period.log_range(options.after)?;
+        let (until, snapshot_filter) = match options.as_of.unwrap_or_default() {
+            // `LogBound::Open` means that no moment is given, which stands for the present.
+            LogBound::Open if options.newest => {
+                (until, Some(period.add_since_to_filter(filter.clone())?))
+            }
             LogBound::Open => (until, None),
-            moment => (moment, Some(period.narrow_object(filter.clone())?)),
+            moment => (moment, Some(period.add_to_filter(filter.clone())?)),
         };
-        Ok(Selected { collection, after, until, filter, state, is_empty: false, observer })
+        Ok(RecordSelection {
+            collection,
+            after,
+            until,
+            filter,
+            snapshot_filter,
+            is_empty: false,
+            observer,
+        })
     }
 
     /// Describes the collection. `None` if this is not possible, but the records can be exported, which is more important.
-    pub fn describe(&self, options: &ExportOptions) -> Result<Option<CollectionInfo>> {
+    pub fn try_describe_collection(
+        &self,
+        options: &ExportOptions,
+    ) -> Result<Option<CollectionInfo>> {
         match self.collection.describe() {
             Ok(info) => Ok(Some(info)),
             Err(error) if options.skip_damaged || error.code() == Code::PermissionDenied => {
@@ -58,38 +73,38 @@ impl Selected {
     }
 
     /// Whether each key has one record.
-    pub fn is_state(&self) -> bool {
-        self.state.is_some()
+    pub fn has_one_record_per_key(&self) -> bool {
+        self.snapshot_filter.is_some()
     }
 
     /// Whether revisions are left out that no other export of a range of the log would supply.
-    pub fn is_partial(&self) -> bool {
-        self.is_state() || !self.filter.is_empty()
+    pub fn omits_revisions(&self) -> bool {
+        self.has_one_record_per_key() || !self.filter.is_empty()
     }
 
     /// The records in sequence order.
     pub fn records(&self) -> Result<Records> {
-        match &self.state {
+        match &self.snapshot_filter {
             _ if self.is_empty => Ok(Box::new(std::iter::empty())),
             Some(filter) => {
                 let find = self.collection.find(filter.clone())?.as_of(self.until).sort("$seq")?;
-                Ok(Box::new(self.matching(find.iter()?, Filter::parse(&Object::new())?)))
+                Ok(Box::new(self.filter_records(find.iter()?, Filter::parse(&Object::new())?)))
             }
             None => {
-                let filter = filter_in(&self.collection, &self.filter)?;
+                let filter = parse_filter_for(&self.collection, &self.filter)?;
                 Ok(Box::new(
-                    self.matching(self.collection.changes(self.after, self.until)?, filter),
+                    self.filter_records(self.collection.changes(self.after, self.until)?, filter),
                 ))
             }
         }
     }
 
-    /// Reads the records for the first time. Afterwards [`Selected::records`] returns the same ones, whatever is written.
-    pub fn survey<T>(
+    /// Reads the records for the first time. Afterwards [`RecordSelection::records`] returns the same ones, whatever is written.
+    pub fn first_pass<T>(
         &mut self,
         read: impl FnOnce(&mut dyn Iterator<Item = Result<Record>>) -> Result<T>,
     ) -> Result<T> {
-        if self.is_state() && self.until == LogBound::Open {
+        if self.has_one_record_per_key() && self.until == LogBound::Open {
             match self.collection.describe() {
                 Ok(info) => self.until = info.size.saturating_sub(1).into(),
                 // The writer of the table reports a record that does not fit its columns.
@@ -103,33 +118,34 @@ impl Selected {
         }))?;
         match last {
             None => self.is_empty = true,
-            Some(last) if !self.is_state() => self.until = last,
+            Some(last) if !self.has_one_record_per_key() => self.until = last,
             Some(_) => {}
         }
         Ok(result)
     }
 
     /// Leaves out the records that do not match the filter. Each record becomes an error once the export is cancelled.
-    pub fn matching<I: Iterator<Item = Result<Record>>>(
+    pub fn filter_records<I: Iterator<Item = Result<Record>>>(
         &self,
         records: I,
         filter: Filter,
     ) -> impl Iterator<Item = Result<Record>> + use<I> {
         let observer = self.observer.clone();
         records.filter_map(move |record| {
-            let checked = |record: Record| -> Result<Option<Record>> {
+            let check_record = |record: Record| -> Result<Option<Record>> {
                 if observer.is_cancelled() {
-                    return Err(interrupted());
+                    return Err(interrupted_error());
                 }
-                let is_match = filter.is_all() || filter.check(&record.encoded())?;
+                let is_match =
+                    filter.matches_everything() || filter.accepts_record(&record.encoded())?;
                 Ok(is_match.then_some(record))
             };
-            record.and_then(checked).transpose()
+            record.and_then(check_record).transpose()
         })
     }
 }
 
 /// The error of a cancelled export.
-pub fn interrupted() -> Error {
+pub fn interrupted_error() -> Error {
     Error::new(Code::Unavailable, "the export was interrupted")
 }

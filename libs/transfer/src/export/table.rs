@@ -4,11 +4,11 @@ use std::io::Write;
 
 use blockdb::{Find, Record, Result};
 
-use super::Written;
-use super::columns::{Columns, Fields};
-use crate::failure::Outcome;
-use crate::presentation::Presentation;
-use crate::spreadsheet::protect;
+use super::WriteProgress;
+use super::columns::{ExportColumns, FieldCollector};
+use crate::failure::TransferResult;
+use crate::presentation::RecordPresentation;
+use crate::spreadsheet::escape_formula;
 
 /// Without this mark, Excel reads the file in the encoding of the system.
 const BYTE_ORDER_MARK: &str = "\u{FEFF}";
@@ -18,39 +18,40 @@ const BYTE_ORDER_MARK: &str = "\u{FEFF}";
 pub fn write_table(
     find: &Find,
     fields: &[String],
-    presentation: Presentation,
+    presentation: RecordPresentation,
     out: &mut dyn Write,
-) -> Outcome<u64> {
+) -> TransferResult<u64> {
     let mut columns = if fields.is_empty() {
-        let mut all = Fields::new(presentation);
-        find.iter()?.try_for_each(|record| all.add(&record?))?;
-        all.columns(true)
+        let mut field_collector = FieldCollector::new(presentation);
+        find.iter()?.try_for_each(|record| field_collector.add(&record?))?;
+        // `true` adds the attributes of the records as columns.
+        field_collector.into_columns(true)
     } else {
-        Columns::chosen(fields)?.shown_as(presentation)
+        ExportColumns::from_user_selection(fields)?.with_presentation(presentation)
     };
     Ok(write(&mut columns, &mut find.iter()?, out)?.count)
 }
 
 /// Writes a line with the names of the columns, and one for each record.
 pub(super) fn write(
-    columns: &mut Columns,
+    columns: &mut ExportColumns,
     records: &mut impl Iterator<Item = Result<Record>>,
     out: &mut dyn Write,
-) -> Outcome<Written> {
+) -> TransferResult<WriteProgress> {
     out.write_all(BYTE_ORDER_MARK.as_bytes())?;
     let mut table = csv::Writer::from_writer(out);
-    let headings = columns.headings().iter().map(|heading| protect(heading).into_owned());
+    let headings = columns.headings().iter().map(|heading| escape_formula(heading).into_owned());
     table.write_record(headings)?;
-    let mut written = Written::default();
+    let mut progress = WriteProgress::default();
     let mut cells = Vec::new();
     for record in records {
         let record = record?;
-        columns.fill(&record, &mut cells)?;
+        columns.fill_row(&record, &mut cells)?;
         table.write_record(&cells)?;
-        written.add(&record);
+        progress.add(&record);
     }
     table.flush()?;
-    Ok(written)
+    Ok(progress)
 }
 
 #[cfg(test)]
@@ -62,7 +63,7 @@ mod tests {
     use crate::spreadsheet::restore;
 
     /// Parts of texts that spreadsheets, CSV or encodings treat specially.
-    const PARTS: [&str; 16] =
+    const SPECIAL_FRAGMENTS: [&str; 16] =
         ["=", "+", "-", "@", "'", "\"", ",", ";", "\t", "\r", "\n", " ", "a", "7", "é", "東"];
 
     fn record(seq: u64, document: Document) -> Record {
@@ -79,7 +80,7 @@ mod tests {
         }
     }
 
-    fn table(mut columns: Columns, records: &[Record]) -> String {
+    fn write_to_string(mut columns: ExportColumns, records: &[Record]) -> String {
         let mut out = Vec::new();
         write(&mut columns, &mut records.iter().cloned().map(Ok), &mut out).unwrap();
         String::from_utf8(out).unwrap()
@@ -88,26 +89,31 @@ mod tests {
     #[test]
     fn a_table_begins_with_a_mark_and_the_names_of_its_columns() {
         let names = ["$key", "=x", "name"].map(str::to_owned);
-        let columns = Columns::chosen(&names).unwrap();
-        let text = table(columns, &[record(1, doc! { "=x": -5, "name": "Zürich, \"Altstadt\"" })]);
+        let columns = ExportColumns::from_user_selection(&names).unwrap();
+        let text = write_to_string(
+            columns,
+            &[record(1, doc! { "=x": -5, "name": "Zürich, \"Altstadt\"" })],
+        );
         assert_eq!(text, "\u{FEFF}$key,'=x,name\n'=1,-5,\"Zürich, \"\"Altstadt\"\"\"\n");
     }
 
     #[test]
     fn generated_texts_are_restored_from_a_table() {
-        let mut dice = SeededRng::new(7);
-        let text = |dice: &mut SeededRng| -> String {
-            (0..dice.below(6)).map(|_| PARTS[dice.below(PARTS.len() as u64) as usize]).collect()
+        let mut rng = SeededRng::new(7);
+        let text = |rng: &mut SeededRng| -> String {
+            (0..rng.next_below(6))
+                .map(|_| SPECIAL_FRAGMENTS[rng.next_below(SPECIAL_FRAGMENTS.len() as u64) as usize])
+                .collect()
         };
         let mut records = Vec::new();
         for seq in 1..=2000 {
-            let fields = ["a", "b", "c"].map(|name| (name, Value::String(text(&mut dice))));
+            let fields = ["a", "b", "c"].map(|name| (name, Value::String(text(&mut rng))));
             let document = Document::try_from(fields.into_iter().collect::<Object>()).unwrap();
             records.push(record(seq, document));
         }
-        let mut fields = Fields::default();
+        let mut fields = FieldCollector::default();
         records.iter().for_each(|record| fields.add(record).unwrap());
-        let table = table(fields.columns(false), &records);
+        let table = write_to_string(fields.into_columns(false), &records);
         let mut reader = csv::Reader::from_reader(table.as_bytes());
         assert_eq!(reader.headers().unwrap(), vec!["a", "b", "c"]);
         let mut rows = 0;

@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use blockdb::{Error, Result};
 
 /// The files and folders in the folder of a database (`docs/internals/format.md`).
-const OWN_NAMES: [&str; 13] = [
+const DATABASE_ENTRY_NAMES: [&str; 13] = [
     "CLOCK",
     "LOCK",
     "LOCK.server",
@@ -24,7 +24,7 @@ const OWN_NAMES: [&str; 13] = [
     "shard",
 ];
 /// The ending of a file while the database replaces it.
-const TEMPORARY: &str = ".tmp";
+const TEMP_FILE_SUFFIX: &str = ".tmp";
 /// The beginning of the header of database files.
 const MAGIC: [u8; 8] = *b"BLOCKDB\0";
 /// Number of links that are followed in one path, as in Linux.
@@ -32,22 +32,26 @@ const LINKS_MAX: u32 = 40;
 
 /// Returns `invalid_argument` if a file or folder at `path` would replace files of a database or of a backup, or would be in
 /// one of its subfolders. Other names in the folder of a database are allowed. `path` may be missing.
-pub fn check_output(path: &Path) -> Result<()> {
+pub fn check_output_path(path: &Path) -> Result<()> {
     // An empty path has no absolute form. The attempt to write it fails later.
-    let named = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let absolute_path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let mut links_left = LINKS_MAX;
-    let resolved = resolve(&named, &mut links_left);
+    let resolved = resolve_links(&absolute_path, &mut links_left);
     // A subfolder of a database can be a link to another disk. Then only the path as it was named shows the database.
-    let is_direct = !named.components().any(|part| part == Component::ParentDir);
-    let database = database_of(&resolved).or_else(|| database_of(&named).filter(|_| is_direct));
-    let shown = path.display();
+    let has_no_parent_component =
+        !absolute_path.components().any(|part| part == Component::ParentDir);
+    let database = database_of(&resolved)
+        .or_else(|| database_of(&absolute_path).filter(|_| has_no_parent_component));
+    let display_path = path.display();
     Err(Error::invalid(match database {
         Some(folder) => format!(
-            "{shown} is among the files of the database in {}; choose a path outside of this folder",
+            "{display_path} is among the files of the database in {}; choose a path outside of this folder",
             folder.display()
         ),
-        None if has_header(&resolved) => {
-            format!("{shown} is a file of a database, and is not overwritten; choose another path")
+        None if has_database_file_header(&resolved) => {
+            format!(
+                "{display_path} is a file of a database, and is not overwritten; choose another path"
+            )
         }
         None => return Ok(()),
     }))
@@ -60,19 +64,21 @@ pub(crate) fn is_database(folder: &Path) -> bool {
 
 /// The folder of the database to whose own files and subfolders `path` belongs.
 fn database_of(path: &Path) -> Option<&Path> {
-    let own = path.ancestors().filter(|part| has_own_name(part));
-    own.filter_map(Path::parent).find(|folder| is_database(folder))
+    let database_entries = path.ancestors().filter(|part| has_database_entry_name(part));
+    database_entries.filter_map(Path::parent).find(|folder| is_database(folder))
 }
 
-fn has_own_name(path: &Path) -> bool {
+fn has_database_entry_name(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let name = name.strip_suffix(TEMPORARY).unwrap_or(&name);
+    let name = name.strip_suffix(TEMP_FILE_SUFFIX).unwrap_or(&name);
     let ignores_case = cfg!(any(windows, target_vendor = "apple"));
-    OWN_NAMES.iter().any(|own| *own == name || (ignores_case && own.eq_ignore_ascii_case(name)))
+    DATABASE_ENTRY_NAMES.iter().any(|entry_name| {
+        *entry_name == name || (ignores_case && entry_name.eq_ignore_ascii_case(name))
+    })
 }
 
 /// Whether a file begins like those of a database. The path of a hard link does not show its database.
-fn has_header(path: &Path) -> bool {
+fn has_database_file_header(path: &Path) -> bool {
     let mut beginning = [0; MAGIC.len()];
     // Reading a pipe would take its data.
     path.is_file()
@@ -82,14 +88,14 @@ fn has_header(path: &Path) -> bool {
 
 /// Removes links and `..` from an absolute path. Unlike `canonicalize`, it accepts missing parts, and follows a link to a
 /// missing file, because writing to such a link creates the file.
-fn resolve(path: &Path, links_left: &mut u32) -> PathBuf {
+fn resolve_links(path: &Path, links_left: &mut u32) -> PathBuf {
     if let Ok(existing) = path.canonicalize() {
         return existing;
     }
     let (Some(parent), Some(last)) = (path.parent(), path.components().next_back()) else {
         return path.to_owned();
     };
-    let mut folder = resolve(parent, links_left);
+    let mut folder = resolve_links(parent, links_left);
     if last == Component::ParentDir {
         folder.pop();
         return folder;
@@ -98,7 +104,7 @@ fn resolve(path: &Path, links_left: &mut u32) -> PathBuf {
     match path.read_link() {
         Ok(target) if *links_left > 0 => {
             *links_left -= 1;
-            resolve(&folder.join(target), links_left)
+            resolve_links(&folder.join(target), links_left)
         }
         _ => path,
     }

@@ -11,145 +11,147 @@ use std::time::Duration;
 use blockdb::{Code, Error, Result};
 
 use super::Conversions;
-use super::parse::{Batch, Mark};
+use super::parse::{BatchSavepoint, ImportBatch};
 use crate::Observer;
 
 /// Interval for checking for an interrupt while no full batch arrives.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A batch that is not full is taken after this many intervals without a full one.
-const POLLS_MAX: u32 = 5;
+const IDLE_POLLS_MAX: u32 = 5;
 
 /// The batch that the reading thread fills.
 #[derive(Debug, Default)]
-pub struct Open {
-    pub batch: Batch,
+pub struct OpenBatch {
+    pub batch: ImportBatch,
     /// Whether the batch must not be stored yet, because no document had the key field so far.
-    pub is_held: bool,
+    pub awaits_key_field: bool,
     /// Whether an earlier batch was handed over.
-    pub has_begun: bool,
+    pub has_sent_batch: bool,
     /// Where the documents of the current input begin in the batch. `None` if some were handed over with an earlier one.
-    begin: Option<Mark>,
+    input_start: Option<BatchSavepoint>,
 }
 
-impl Open {
+impl OpenBatch {
     /// Takes the batch and begins the next one.
-    pub fn take(&mut self) -> Batch {
-        self.has_begun = true;
-        self.begin = None;
+    pub fn take(&mut self) -> ImportBatch {
+        self.has_sent_batch = true;
+        self.input_start = None;
         std::mem::take(&mut self.batch)
     }
 
     /// Notes that the following documents belong to the next input.
     pub fn begin_input(&mut self) {
-        self.begin = Some(self.batch.mark());
+        self.input_start = Some(self.batch.savepoint());
     }
 
     /// Removes all documents of the current input. Returns false if some were handed over.
-    pub fn forget_input(&mut self) -> bool {
-        let Some(begin) = &self.begin else { return false };
-        self.batch.cut(begin);
+    pub fn discard_current_input(&mut self) -> bool {
+        let Some(input_start) = &self.input_start else { return false };
+        self.batch.rollback_to(input_start);
         true
     }
 }
 
 /// Locks the open batch. After a panic of the reading thread the import ends anyway.
-pub fn locked(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
-    open.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn lock_open_batch(open_batch: &Mutex<OpenBatch>) -> MutexGuard<'_, OpenBatch> {
+    open_batch.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The reading thread, and the receiver for its batches. The thread is not joined before the end of the input, because a
 /// read from a pipe may block forever.
-pub struct Batches {
-    receiver: Receiver<Result<Batch>>,
+pub struct BatchReceiver {
+    receiver: Receiver<Result<ImportBatch>>,
     thread: Option<JoinHandle<()>>,
     observer: Arc<dyn Observer>,
     /// The open batch, and whether the reading thread waits for input. `None` if only full batches are stored.
-    open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
-    /// The batch or error that [`Batches::next_if`] has received, but not returned.
-    declined: Option<Result<Batch>>,
+    open_batch: Option<(Arc<Mutex<OpenBatch>>, Arc<AtomicBool>)>,
+    /// The batch or error that [`BatchReceiver::next_if`] has received, but not returned.
+    peeked: Option<Result<ImportBatch>>,
     /// Number of intervals without a full batch.
-    polls: u32,
+    idle_polls: u32,
     /// Whether a batch was returned since the last pause.
-    is_flowing: bool,
+    has_batch_since_pause: bool,
     /// Whether a pause of the input is returned as an empty batch.
-    pub reports_pauses: bool,
+    pub yields_empty_batch_on_pause: bool,
     /// Applied to each batch that is returned.
     pub conversions: Conversions,
 }
 
-impl Batches {
+impl BatchReceiver {
     pub fn new(
-        receiver: Receiver<Result<Batch>>,
+        receiver: Receiver<Result<ImportBatch>>,
         thread: JoinHandle<()>,
         observer: Arc<dyn Observer>,
-        open: Option<(Arc<Mutex<Open>>, Arc<AtomicBool>)>,
+        open_batch: Option<(Arc<Mutex<OpenBatch>>, Arc<AtomicBool>)>,
     ) -> Self {
-        Batches {
+        BatchReceiver {
             receiver,
             thread: Some(thread),
             observer,
-            open,
-            declined: None,
-            polls: 0,
-            is_flowing: true,
-            reports_pauses: false,
+            open_batch,
+            peeked: None,
+            idle_polls: 0,
+            has_batch_since_pause: true,
+            yields_empty_batch_on_pause: false,
             conversions: Conversions::default(),
         }
     }
 
     /// Returns the next batch if it arrives soon and `is_wanted` accepts it. Only `next` notices the end of the input.
-    pub fn next_if(&mut self, is_wanted: impl FnOnce(&Batch) -> bool) -> Option<Batch> {
-        if self.declined.is_none() && !self.observer.is_cancelled() {
-            self.declined = self.receiver.recv_timeout(POLL).ok().map(|it| self.converted(it));
+    pub fn next_if(&mut self, is_wanted: impl FnOnce(&ImportBatch) -> bool) -> Option<ImportBatch> {
+        if self.peeked.is_none() && !self.observer.is_cancelled() {
+            self.peeked =
+                self.receiver.recv_timeout(POLL_INTERVAL).ok().map(|it| self.apply_conversions(it));
         }
-        self.declined.take_if(|next| next.as_ref().is_ok_and(is_wanted))?.ok()
+        self.peeked.take_if(|next| next.as_ref().is_ok_and(is_wanted))?.ok()
     }
 
     /// Takes the open batch if the input delivers nothing at the moment.
-    fn take_open(&mut self) -> Option<Result<Batch>> {
-        let (open, is_waiting) = self.open.as_ref()?;
-        let mut open = locked(open);
-        let documents = open.batch.len();
-        if !is_waiting.load(Ordering::Acquire) || open.is_held {
+    fn take_open_batch(&mut self) -> Option<Result<ImportBatch>> {
+        let (open_batch, is_waiting_for_input) = self.open_batch.as_ref()?;
+        let mut open_batch = lock_open_batch(open_batch);
+        let document_count = open_batch.batch.len();
+        if !is_waiting_for_input.load(Ordering::Acquire) || open_batch.awaits_key_field {
             return None;
         }
-        if documents == 0 {
-            let is_pause = self.reports_pauses && std::mem::take(&mut self.is_flowing);
-            return is_pause.then(|| Ok(Batch::default()));
+        if document_count == 0 {
+            let is_pause =
+                self.yields_empty_batch_on_pause && std::mem::take(&mut self.has_batch_since_pause);
+            return is_pause.then(|| Ok(ImportBatch::default()));
         }
-        self.is_flowing = true;
+        self.has_batch_since_pause = true;
         // The thread waits for input, so it has sent all earlier batches. It cannot add documents before the lock is
         // released.
-        Some(self.receiver.try_recv().unwrap_or_else(|_| Ok(open.take())))
+        Some(self.receiver.try_recv().unwrap_or_else(|_| Ok(open_batch.take())))
     }
 
-    fn converted(&self, batch: Result<Batch>) -> Result<Batch> {
+    fn apply_conversions(&self, batch: Result<ImportBatch>) -> Result<ImportBatch> {
         let mut batch = batch?;
         self.conversions.apply(&mut batch);
         Ok(batch)
     }
 
     /// Waits for the next batch of the reading thread.
-    fn receive(&mut self) -> Option<Result<Batch>> {
+    fn receive(&mut self) -> Option<Result<ImportBatch>> {
         loop {
             if self.observer.is_cancelled() {
                 let interrupted = Error::new(Code::Unavailable, "the import was interrupted");
-                self.reports_pauses = false;
-                return self.take_open().or(Some(Err(interrupted)));
+                self.yields_empty_batch_on_pause = false;
+                return self.take_open_batch().or(Some(Err(interrupted)));
             }
-            match self.receiver.recv_timeout(POLL) {
+            match self.receiver.recv_timeout(POLL_INTERVAL) {
                 Ok(batch) => {
-                    self.polls = 0;
-                    self.is_flowing = true;
+                    self.idle_polls = 0;
+                    self.has_batch_since_pause = true;
                     return Some(batch);
                 }
-                Err(RecvTimeoutError::Timeout) => self.polls += 1,
+                Err(RecvTimeoutError::Timeout) => self.idle_polls += 1,
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            if self.polls >= POLLS_MAX
-                && let Some(batch) = self.take_open()
+            if self.idle_polls >= IDLE_POLLS_MAX
+                && let Some(batch) = self.take_open_batch()
             {
-                self.polls = 0;
+                self.idle_polls = 0;
                 return Some(batch);
             }
         }
@@ -163,10 +165,10 @@ impl Batches {
     }
 }
 
-impl Iterator for Batches {
-    type Item = Result<Batch>;
+impl Iterator for BatchReceiver {
+    type Item = Result<ImportBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.declined.take().or_else(|| self.receive().map(|it| self.converted(it)))
+        self.peeked.take().or_else(|| self.receive().map(|it| self.apply_conversions(it)))
     }
 }

@@ -2,39 +2,40 @@
 
 use blockdb::{Code, Collection, CollectionInfo, CollectionOptions, Db, Error, Result};
 
-use super::erased::Erased;
-use super::existing::{Existing, OnExisting};
-use super::missing::ENDED_FIELD;
-use super::run::{Begun, Request, SETUP_LEFT_OUT};
-use super::store::Store;
-use crate::advice::{KEY_FIELD, configure};
-use crate::setup::Setup;
-use crate::similar;
+use super::erased_records::ErasedRecordFilter;
+use super::existing_keys::{ExistingKeyMerger, OnExisting};
+use super::missing_records::SOFT_DELETE_FIELD;
+use super::run::{ImportRequest, PreparedInput, SETUP_NOT_APPLIED_NOTE};
+use super::store::BatchWriter;
+use crate::collection_setup::CollectionSetup;
+use crate::option_names::{KEY_FIELD_OPTION, format_configure_call};
+use crate::suggestions;
 
-impl Request {
+impl ImportRequest {
     /// Creates the collection for an import.
-    pub(super) fn create_collection(&self, db: &Db, begun: &Begun) -> Result<()> {
+    pub(super) fn create_collection(&self, db: &Db, prepared: &PreparedInput) -> Result<()> {
         let mut options =
             CollectionOptions::new().revisions(self.options.on_existing == OnExisting::Revise);
-        let key_field = begun.first.as_ref().and_then(|batch| batch.key_field.as_ref());
+        let key_field = prepared.first_batch.as_ref().and_then(|batch| batch.key_field.as_ref());
         if let Some(field) =
             key_field.or(self.options.key_field.as_ref().filter(|it| !it.contains(',')))
         {
             options = options.key_field(field);
         }
-        let name = &self.name;
-        if !self.is_confirmed
-            && let Some(other) = similar::collection(db, name)?
+        let name = &self.collection_name;
+        if !self.is_new_collection_confirmed
+            && let Some(other) = suggestions::find_similar_collection(db, name)?
         {
             self.messages.note(&format!("the collection {name:?} is new; there is also {other:?}"));
         }
-        let time = &begun.decision.time;
-        let timed =
-            time.iter().fold(options.clone(), |all, (key, value)| all.set(key, value.clone()));
-        match db.create_collection(name, timed) {
+        let time_settings = &prepared.decision.time_settings;
+        let options_with_time = time_settings
+            .iter()
+            .fold(options.clone(), |all, (key, value)| all.set(key, value.clone()));
+        match db.create_collection(name, options_with_time) {
             // Earlier servers and nodes do not have these settings.
             Err(error)
-                if !time.is_empty()
+                if !time_settings.is_empty()
                     && matches!(error.code(), Code::InvalidArgument | Code::PreconditionFailed) =>
             {
                 db.create_collection(name, options)?;
@@ -46,10 +47,14 @@ impl Request {
     }
 
     /// Sets the event time of an existing collection. A time that was only recognised does not stop a writer who cannot set it.
-    pub(super) fn configure_time(&self, collection: &Collection, begun: &Begun) -> Result<()> {
+    pub(super) fn configure_time(
+        &self,
+        collection: &Collection,
+        prepared: &PreparedInput,
+    ) -> Result<()> {
         let refusals = [Code::PermissionDenied, Code::InvalidArgument, Code::PreconditionFailed];
-        match collection.configure(&begun.decision.time) {
-            Err(error) if !self.options.names_time() && refusals.contains(&error.code()) => {
+        match collection.configure(&prepared.decision.time_settings) {
+            Err(error) if !self.options.has_time_options() && refusals.contains(&error.code()) => {
                 self.messages.note(&format!("the event time was not set: {}", error.detail()));
                 Ok(())
             }
@@ -58,57 +63,71 @@ impl Request {
     }
 
     /// The treatment of existing keys. `None` if their documents are rejected.
-    pub(super) fn existing(
+    pub(super) fn existing_key_merger(
         &self,
         db: &Db,
         info: Option<&CollectionInfo>,
-    ) -> Result<Option<Existing>> {
+    ) -> Result<Option<ExistingKeyMerger>> {
         if self.options.on_existing == OnExisting::Reject {
             return Ok(None);
         }
-        let mut existing =
-            Existing::new(self.options.on_existing, db.collection(&self.name), info)?;
+        let mut merger = ExistingKeyMerger::new(
+            self.options.on_existing,
+            db.collection(&self.collection_name),
+            info,
+        )?;
         if info.is_some() {
-            existing.erased = Erased::of(&db.collection(&self.name))?;
+            merger.erased_filter =
+                ErasedRecordFilter::for_collection(&db.collection(&self.collection_name))?;
         }
-        existing.equality.continues = self.options.mark_missing;
+        merger.comparer.revives_soft_deleted = self.options.mark_missing;
         // With a chosen batch size, the pauses of a pipe are not noticed.
-        let is_paced = self.options.batch != blockdb::InsertMany::default().batch && self.is_piped;
-        existing.may_wait = !self.options.acks && self.options.state.is_none() && !is_paced;
-        Ok(Some(existing))
+        let has_custom_pipe_batch_size =
+            self.options.batch != blockdb::InsertMany::default().batch && self.is_piped;
+        // With `acks` each batch is acknowledged, and with `state` a file remembers the progress after each batch.
+        merger.can_defer_to_end_of_input =
+            !self.options.acks && self.options.state.is_none() && !has_custom_pipe_batch_size;
+        Ok(Some(merger))
     }
 
     /// Applies the setup of the exported collection to the new one.
-    pub(super) fn apply(&self, setup: &Setup, store: &mut Store) -> Result<()> {
-        match setup.apply(&store.collection) {
+    pub(super) fn apply_setup(
+        &self,
+        setup: &CollectionSetup,
+        writer: &mut BatchWriter,
+    ) -> Result<()> {
+        match setup.apply(&writer.collection) {
             Ok(()) => {}
             // The user can import records without the right to change settings.
             Err(error) if error.code() == Code::PermissionDenied => {
-                store.rejected.note(&format!("{SETUP_LEFT_OUT}: {error}"));
+                writer.reporter.note(&format!("{SETUP_NOT_APPLIED_NOTE}: {error}"));
             }
             Err(error) => {
-                let error = store.ended(error);
+                let error = writer.add_progress_note(error);
                 return Err(error
                     .note("the settings, the schema or the indexes of the export were refused"));
             }
         }
         let retention = setup.retention();
         if !retention.is_empty() {
-            store.rejected.note(&format!(
+            writer.reporter.note(&format!(
                 "retention periods are not copied, because a minimum can never be lowered; to set them: {}",
-                configure(&self.name, &retention)
+                format_configure_call(&self.collection_name, &retention)
             ));
         }
         Ok(())
     }
 
-    /// Reports that the marks of ended records have no effect, unless the collection has an `ended_field`.
-    pub(super) fn note_marks(&self, store: &mut Store) -> Result<()> {
-        if store.collection.describe()?.settings.ended_field.is_none() {
-            store.rejected.note(&format!(
-                "some documents have the field {ENDED_FIELD}, but are not soft-deleted in this collection; to soft-delete \
+    /// Reports that the marks of soft-deleted records have no effect, unless the collection has an `ended_field`.
+    pub(super) fn note_ineffective_soft_delete_marks(
+        &self,
+        writer: &mut BatchWriter,
+    ) -> Result<()> {
+        if writer.collection.describe()?.settings.ended_field.is_none() {
+            writer.reporter.note(&format!(
+                "some documents have the field {SOFT_DELETE_FIELD}, but are not soft-deleted in this collection; to soft-delete \
                  them: {}",
-                configure(&self.name, &[("ended_field", ENDED_FIELD.into())])
+                format_configure_call(&self.collection_name, &[("ended_field", SOFT_DELETE_FIELD.into())])
             ));
         }
         Ok(())
@@ -116,17 +135,18 @@ impl Request {
 
     /// Describes the collection if it exists. Returns an error if its settings do not fit the options.
     pub(super) fn existing_collection(&self, db: &Db) -> Result<Option<CollectionInfo>> {
-        let info = match db.collection(&self.name).describe() {
+        let info = match db.collection(&self.collection_name).describe() {
             Ok(info) => info,
             Err(error) if error.code() == Code::CollectionNotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let name = &self.name;
-        if let (Some(field), Some(own)) = (&self.options.key_field, &info.settings.key_field)
-            && own != field
+        let name = &self.collection_name;
+        if let (Some(field), Some(stored_key_field)) =
+            (&self.options.key_field, &info.settings.key_field)
+            && stored_key_field != field
         {
             return Err(Error::invalid(format!(
-                "{name:?} takes its keys from the field {own:?}, not {field:?}; leave {KEY_FIELD} out \
+                "{name:?} takes its keys from the field {stored_key_field:?}, not {field:?}; leave {KEY_FIELD_OPTION} out \
                  or import into another collection"
             )));
         }
@@ -134,7 +154,7 @@ impl Request {
             return Err(Error::invalid(format!(
                 "{name:?} keeps one revision per key, so changed documents cannot be stored; allow more \
                  with {}",
-                configure(name, &[("revisions", true.into())])
+                format_configure_call(name, &[("revisions", true.into())])
             )));
         }
         Ok(Some(info))

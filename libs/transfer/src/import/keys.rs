@@ -3,35 +3,35 @@
 
 use blockdb::{Document, Error, Object, Result, Value};
 
-use crate::advice::RECORDS_AT;
-use crate::similar::{is_similar, listed, paths};
+use crate::option_names::RECORDS_AT_OPTION;
+use crate::suggestions::{is_similar_field_name, matching_paths, quoted_list};
 
 /// An import stops after this many documents without the key field, if no document had it.
-const MISSING_MAX: u64 = 1000;
+const DOCUMENTS_WITHOUT_KEY_MAX: u64 = 1000;
 
 /// The field that contains the key, and whether any document has it.
 #[derive(Debug, Default)]
-pub struct KeyField {
-    name: Option<String>,
+pub struct KeyExtractor {
+    field_name: Option<String>,
     is_found: bool,
-    missing: u64,
+    missing_count: u64,
     advice: String,
 }
 
-impl KeyField {
+impl KeyExtractor {
     /// Takes keys from the field `name`. With `None`, the engine generates them.
     pub fn new(name: Option<String>) -> Self {
-        KeyField { name, ..KeyField::default() }
+        KeyExtractor { field_name: name, ..KeyExtractor::default() }
     }
 
     /// The name of the field.
-    pub fn name(&self) -> Option<&str> {
-        self.name.as_deref()
+    pub fn field_name(&self) -> Option<&str> {
+        self.field_name.as_deref()
     }
 
     /// The key of `document`. Returns `None` if the field is missing in it, or if there is no key field.
     pub fn key(&self, document: &Document) -> Result<Option<String>> {
-        let Some(field) = &self.name else { return Ok(None) };
+        let Some(field) = &self.field_name else { return Ok(None) };
         match document.get(field)? {
             None => Ok(None),
             Some(Value::String(key)) => Ok(Some(key)),
@@ -44,48 +44,50 @@ impl KeyField {
     }
 
     /// Whether no document was read yet.
-    pub fn is_unused(&self) -> bool {
-        !self.is_found && self.missing == 0
+    pub fn has_seen_no_documents(&self) -> bool {
+        !self.is_found && self.missing_count == 0
     }
 
     /// Records that a document has the field.
-    pub fn found(&mut self) {
+    pub fn mark_field_found(&mut self) {
         self.is_found = true;
     }
 
     /// Records that `document` lacks the field, and returns the error for this document.
-    pub fn lacks(&mut self, document: &Document) -> Error {
-        let field = self.name.as_deref().unwrap_or_default();
-        if self.missing == 0 && !self.is_found {
-            self.advice = advice(field, &document.to_object());
+    pub fn record_missing(&mut self, document: &Document) -> Error {
+        let field = self.field_name.as_deref().unwrap_or_default();
+        if self.missing_count == 0 && !self.is_found {
+            self.advice = missing_field_advice(field, &document.to_object());
         }
-        self.missing += 1;
+        self.missing_count += 1;
         Error::invalid(format!("the key field {field:?} is missing"))
     }
 
     /// Whether all documents read so far lack the field, and there was at least one.
-    pub fn is_in_doubt(&self) -> bool {
-        self.missing > 0 && !self.is_found
+    pub fn is_missing_in_all(&self) -> bool {
+        self.missing_count > 0 && !self.is_found
     }
 
     /// The error for an input whose documents all lack the field. It is returned after the first thousand documents,
     /// or at the end of the input.
-    pub fn refusal(&self, has_ended: bool) -> Option<Error> {
-        if !self.is_in_doubt() || (self.missing < MISSING_MAX && !has_ended) {
+    pub fn missing_field_error(&self, has_ended: bool) -> Option<Error> {
+        if !self.is_missing_in_all()
+            || (self.missing_count < DOCUMENTS_WITHOUT_KEY_MAX && !has_ended)
+        {
             return None;
         }
-        let which = match (self.missing, has_ended) {
+        let subject = match (self.missing_count, has_ended) {
             (1, true) => "the only document has no".to_owned(),
             (count, true) => format!("none of the {count} documents has a"),
             (count, false) => format!("none of the first {count} documents has a"),
         };
-        let field = self.name.as_deref().unwrap_or_default();
-        Some(Error::invalid(format!("{which} field {field:?}; {}", self.advice)))
+        let field = self.field_name.as_deref().unwrap_or_default();
+        Some(Error::invalid(format!("{subject} field {field:?}; {}", self.advice)))
     }
 }
 
 /// Suggests what the user may have meant by `field`, given the fields of `object`.
-pub fn advice(field: &str, object: &Object) -> String {
+pub fn missing_field_advice(field: &str, object: &Object) -> String {
     let arrays = object.iter().filter_map(|(name, value)| match value {
         Value::Array(items) => Some((name, items.first()?)),
         _ => None,
@@ -96,15 +98,16 @@ pub fn advice(field: &str, object: &Object) -> String {
         {
             return format!(
                 "the documents are in the array {name:?}: use {advice}",
-                advice = RECORDS_AT.with(name)
+                advice = RECORDS_AT_OPTION.with_value(name)
             );
         }
     }
-    let names = paths(object, &|value| matches!(value, Value::String(_) | Value::Int(_)));
-    let similar: Vec<&String> = names.iter().filter(|name| is_similar(field, name)).collect();
+    let names = matching_paths(object, &|value| matches!(value, Value::String(_) | Value::Int(_)));
+    let similar: Vec<&String> =
+        names.iter().filter(|name| is_similar_field_name(field, name)).collect();
     match similar.is_empty() {
-        false => format!("did you mean {}?", listed(similar.into_iter().map(String::as_str))),
-        true => format!("the fields are {}", listed(object.iter().map(|(name, _)| name))),
+        false => format!("did you mean {}?", quoted_list(similar.into_iter().map(String::as_str))),
+        true => format!("the fields are {}", quoted_list(object.iter().map(|(name, _)| name))),
     }
 }
 
@@ -129,7 +132,7 @@ mod tests {
             ("nonsense", "the fields are \"id\", "),
         ];
         for (field, expected) in cases {
-            let found = advice(field, &document.to_object());
+            let found = missing_field_advice(field, &document.to_object());
             assert!(found.contains(expected), "{field}: {found}");
         }
     }

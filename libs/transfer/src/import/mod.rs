@@ -11,32 +11,32 @@
 
 mod batches;
 mod collection;
-mod columns;
 mod conversions;
 mod decision;
-mod dots;
-mod equality;
-mod erased;
-mod existing;
-mod exports;
+mod document_comparison;
+mod dotted_names;
+mod erased_records;
+mod existing_keys;
+mod export_formats;
 mod identity;
+mod input_pass;
 mod inputs;
 mod keys;
-mod missing;
+mod missing_records;
 mod options;
 mod parse;
-mod pass;
 mod preview;
+mod reader_thread;
 mod rejected;
-mod repeats;
+mod repeated_keys;
 mod row;
 mod run;
-mod seen;
+mod seen_keys;
 mod sources;
-mod state;
+mod state_file;
 mod store;
-mod thread;
-mod times;
+mod stored_field_types;
+mod timestamp_fields;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,19 +45,19 @@ use blockdb::{Db, Error, Result};
 use serde::Serialize;
 
 use crate::RejectedLine;
-use crate::advice::{self, STATE};
-use crate::failure::Outcome;
+use crate::failure::TransferResult;
+use crate::option_names::{self, STATE};
 
 pub use conversions::Conversions;
-pub use existing::OnExisting;
-pub use identity::{FileEntry, ReadingChanges};
+pub use existing_keys::OnExisting;
+pub use identity::{JournalFileEntry, ReadingChanges};
 pub use options::ImportOptions;
 pub use preview::{ImportPreview, PreviewField, PreviewRecord};
-pub use run::{Import, Sources};
+pub use run::{Import, ImportSources};
 
 /// How long a program waits for a state file that another import uses. A cancelled import holds it until its batch is
 /// stored, and an asynchronous caller does not wait for that.
-const STATE_WAIT: Duration = Duration::from_secs(5);
+const STATE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of an import.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -69,7 +69,7 @@ pub struct ImportReport {
     pub revised: u64,
     /// Number of documents that changed nothing, because they are stored already or their records were erased.
     pub unchanged: u64,
-    /// Number of records that `mark_missing` has ended.
+    /// Number of records that `mark_missing` has soft-deleted.
     pub ended: u64,
     /// Number of rejected documents and files.
     pub rejected: u64,
@@ -97,7 +97,7 @@ pub fn import_files(
     files: &[impl AsRef<Path>],
     options: &ImportOptions,
 ) -> Result<ImportReport> {
-    with_import(name, &owned(files), options, |import| import.store(db))
+    with_import(name, &to_path_bufs(files), options, |import| import.store(db))
 }
 
 /// Reads all of `files` like [`import_files`], but stores nothing. Describes the documents, their fields and their keys.
@@ -109,25 +109,31 @@ pub fn preview_import(
     options: &ImportOptions,
 ) -> Result<ImportPreview> {
     if options.state.is_some() {
-        let detail = || format!("{} reads the whole input; leave {STATE} out", advice::preview());
-        return Err(Error::invalid(options.caller.within(detail)));
+        let detail = || {
+            format!(
+                "{} reads the whole input; leave {STATE} out",
+                option_names::dry_run_option_name()
+            )
+        };
+        // `caller` is the interface, such as the command line. It decides how a message spells the options.
+        return Err(Error::invalid(options.caller.run_as_caller(detail)));
     }
-    with_import(name, &owned(files), options, |import| import.preview(Some(db)))
+    with_import(name, &to_path_bufs(files), options, |import| import.preview(Some(db)))
 }
 
-fn owned(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {
+fn to_path_bufs(files: &[impl AsRef<Path>]) -> Vec<PathBuf> {
     files.iter().map(|file| file.as_ref().to_owned()).collect()
 }
 
-/// Opens the input, and passes it to `act`.
+/// Opens the input, and passes it to `action`.
 fn with_import<T>(
     name: &str,
     files: &[PathBuf],
     options: &ImportOptions,
-    act: impl FnOnce(Import) -> Outcome<T>,
+    action: impl FnOnce(Import) -> TransferResult<T>,
 ) -> Result<T> {
-    let sources = Sources::find(name, files, options, None, STATE_WAIT)?;
+    let sources = ImportSources::find(name, files, options, None, STATE_LOCK_TIMEOUT)?;
     let messages = sources.messages();
-    let done = sources.open().and_then(|import| Ok(act(import)?));
-    done.map_err(|error| messages.explain(error))
+    let result = sources.open().and_then(|import| Ok(action(import)?));
+    result.map_err(|error| messages.attach_to_error(error))
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use blockdb::hosting::collections::EventTime;
 use blockdb::{Error, InsertMany, OnError, Result};
 
-use super::existing::OnExisting;
-use crate::advice::{
-    AS_IS, BATCH, MARK_MISSING, MISSING_MAX, ON_EXISTING, RECORDS, RECORDS_AT, SEPARATOR, STATE,
+use super::existing_keys::OnExisting;
+use crate::input::{RecordsLocation, TableOptions, check_separator};
+use crate::option_names::{
+    AS_IS_OPTION, BATCH, MARK_MISSING_OPTION, MISSING_MAX, ON_EXISTING_OPTION, RECORDS_AT_OPTION,
+    RECORDS_OPTION, SEPARATOR, STATE,
 };
-use crate::input::{Place, TableOptions, check_separator};
-use crate::{Caller, ColumnType, Decimal, Encoding, InputFormat, Observer};
+use crate::{Caller, ColumnType, DecimalSeparator, Encoding, InputFormat, Observer};
 
 /// Maximum number of documents in a batch.
 const BATCH_MAX: usize = 100_000;
@@ -37,9 +38,10 @@ pub struct ImportOptions {
     pub time_zone: Option<String>,
     /// What to do with a rejected document. By default the first one ends the import, and nothing of its batch is stored.
     pub on_error: OnError,
-    /// Marks records as ended whose keys are not in the input. Needs [`OnExisting::Revise`].
+    /// Soft-deletes the records whose keys are not in the input. Needs [`OnExisting::Revise`].
     pub mark_missing: bool,
-    /// Number of records that `mark_missing` may end. By default half of them, and none if a file is empty.
+    /// Number of records that `mark_missing` may soft-delete. By default half of them, and none if a file is
+    /// empty.
     pub missing_max: Option<u64>,
     /// A file that remembers how far each input is stored. The next import with it continues there.
     pub state: Option<PathBuf>,
@@ -69,7 +71,7 @@ pub struct ImportOptions {
     /// For tables: the character between the fields.
     pub separator: Option<u8>,
     /// For tables: the character before the decimals of a number.
-    pub decimal: Option<Decimal>,
+    pub decimal: Option<DecimalSeparator>,
     /// For tables: the line of the header, if it is not the first row. 0 if there is none.
     pub header: Option<u64>,
     /// For tables: the names of the columns. With `header`, they replace those of the header.
@@ -125,40 +127,43 @@ impl ImportOptions {
     pub(super) fn check(&self) -> Result<()> {
         EventTime::new("time", self.time_format.as_deref(), self.time_zone.as_deref())?;
         Err(Error::invalid(if self.mark_missing && self.on_existing != OnExisting::Revise {
-            format!("{MARK_MISSING} needs {}", ON_EXISTING.with("revise"))
+            format!("{MARK_MISSING_OPTION} needs {}", ON_EXISTING_OPTION.with_value("revise"))
         } else if self.missing_max.is_some() && !self.mark_missing {
-            format!("{MISSING_MAX} needs {MARK_MISSING}")
+            format!("{MISSING_MAX} needs {MARK_MISSING_OPTION}")
         } else if self.mark_missing && self.state.is_some() {
-            format!("{MARK_MISSING} needs the whole input, so it cannot be combined with {STATE}")
+            format!(
+                "{MARK_MISSING_OPTION} needs the whole input, so it cannot be combined with {STATE}"
+            )
         } else if self.as_is && self.records {
-            format!("{AS_IS} cannot be combined with {RECORDS}")
+            format!("{AS_IS_OPTION} cannot be combined with {RECORDS_OPTION}")
         } else if self.as_is && self.records_at.is_some() {
-            format!("{AS_IS} cannot be combined with {RECORDS_AT}")
+            format!("{AS_IS_OPTION} cannot be combined with {RECORDS_AT_OPTION}")
         } else if !(1..=BATCH_MAX).contains(&self.batch) {
             format!("{BATCH} must be from 1 to {BATCH_MAX}, got {}", self.batch)
-        } else if let Some((byte, Err(why))) = self.separator.map(|it| (it, check_separator(it))) {
-            format!("invalid {SEPARATOR} {:?}: {why}", char::from(byte))
+        } else if let Some((byte, Err(reason))) = self.separator.map(|it| (it, check_separator(it)))
+        {
+            format!("invalid {SEPARATOR} {:?}: {reason}", char::from(byte))
         } else {
             return Ok(());
         }))
     }
 
     /// Whether an option describes the event time.
-    pub(super) fn names_time(&self) -> bool {
+    pub(super) fn has_time_options(&self) -> bool {
         self.time_field.is_some() || self.time_format.is_some() || self.time_zone.is_some()
     }
 
     /// The place of the documents in the input.
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn records_location(&self) -> RecordsLocation {
         match &self.records_at {
-            Some(path) => Place::List(path.split('.').map(str::to_owned).collect()),
-            None if self.as_is || self.records => Place::Values,
-            None => Place::Detected,
+            Some(path) => RecordsLocation::List(path.split('.').map(str::to_owned).collect()),
+            None if self.as_is || self.records => RecordsLocation::TopLevel,
+            None => RecordsLocation::AutoDetect,
         }
     }
 
     /// The options for the reader of tables.
-    pub(super) fn tables(&self) -> TableOptions {
+    pub(super) fn table_options(&self) -> TableOptions {
         TableOptions {
             format: self.format,
             types: self.types.clone(),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use blockdb::{Collection, Document, Object, Result, Value};
 use serde::Serialize;
 
-use super::missing::Missing;
-use super::parse::Batch;
-use super::rejected::{Rejected, Rejection};
-use super::run::{Begun, Request};
-use super::seen::SeenKeys;
+use super::missing_records::MissingRecordTracker;
+use super::parse::ImportBatch;
+use super::rejected::{Rejection, RejectionReporter};
+use super::run::{ImportRequest, PreparedInput};
+use super::seen_keys::SeenKeys;
 use crate::RejectedLine;
 
 /// Number of records shown.
@@ -35,7 +35,7 @@ pub struct ImportPreview {
     pub has_keys: bool,
     /// Number of documents whose key occurs earlier in the input.
     pub repeated_keys: u64,
-    /// Number of records that `mark_missing` would end. `None` without this option.
+    /// Number of records that `mark_missing` would soft-delete. `None` without this option.
     pub ended: Option<u64>,
     /// The first 1,000 fields, sorted by name.
     pub fields: Vec<PreviewField>,
@@ -71,60 +71,68 @@ pub struct PreviewRecord {
     pub document: Document,
 }
 
-impl Request {
+impl ImportRequest {
     /// Reads all inputs and describes their documents. `collection` is `None` if it does not exist.
     pub(super) fn preview(
         &self,
         collection: Option<Collection>,
-        begun: Begun,
-        mut rejected: Rejected,
+        prepared: PreparedInput,
+        mut reporter: RejectionReporter,
     ) -> Result<ImportPreview> {
-        let mut survey = Survey::new();
-        let mut missing = match &collection {
-            Some(collection) if self.options.mark_missing => {
-                Some(Missing::new(collection, begun.files, self.options.missing_max)?)
-            }
+        let mut builder = PreviewBuilder::new();
+        let mut missing_tracker = match &collection {
+            Some(collection) if self.options.mark_missing => Some(MissingRecordTracker::new(
+                collection,
+                prepared.file_names,
+                self.options.missing_max,
+            )?),
             _ => None,
         };
-        for batch in begun.first.map(Ok).into_iter().chain(begun.rest) {
+        for batch in prepared.first_batch.map(Ok).into_iter().chain(prepared.remaining_batches) {
             let mut batch = batch?;
-            batch.notes.iter().for_each(|each| rejected.note(each));
-            if let Some(missing) = &mut missing {
-                missing.add(&batch);
+            batch.notes.iter().for_each(|each| reporter.note(each));
+            if let Some(missing_tracker) = &mut missing_tracker {
+                missing_tracker.add(&batch);
             }
-            reject_faulty_rows(&mut batch, collection.as_ref())?;
-            let refused = std::mem::take(&mut batch.rejected);
-            let count = refused.len() as u64;
-            rejected.tell(refused, count);
-            survey.add(batch);
+            reject_unconvertible_rows(&mut batch, collection.as_ref())?;
+            let rejections = std::mem::take(&mut batch.rejected);
+            let count = rejections.len() as u64;
+            reporter.report(rejections, count);
+            builder.add(batch);
         }
-        rejected.finish();
-        let mut preview = survey.finish();
-        if begun.decision.has_content_keys {
+        reporter.finish();
+        let mut preview = builder.finish();
+        if prepared.decision.has_hashed_content_keys {
             preview.key_field.clone_from(&self.options.key_field);
         }
+        // `ended` counts the records that are soft-deleted because the input lacks their keys.
         preview.ended = self.options.mark_missing.then_some(0);
-        if let Some((mut missing, collection)) = missing.zip(collection) {
-            let count = missing.count(&collection, &mut rejected)?;
+        if let Some((mut missing_tracker, collection)) = missing_tracker.zip(collection) {
+            let count = missing_tracker.count_missing(&collection, &mut reporter)?;
             preview.ended = Some(count);
-            if let Err(error) = missing.check(count) {
-                rejected.note(error.detail());
+            if let Err(error) = missing_tracker.check_soft_delete_limit(count) {
+                reporter.note(error.detail());
             }
         }
-        let errors = self.messages.errors();
+        let errors = self.messages.rejected_lines();
         let notes = self.messages.notes();
-        Ok(ImportPreview { rejected: rejected.count(), errors, notes, ..preview })
+        Ok(ImportPreview { rejected: reporter.count(), errors, notes, ..preview })
     }
 }
 
 /// Rejects the rows that cannot become documents, unless their keys exist: then only their edited cells count.
-fn reject_faulty_rows(batch: &mut Batch, collection: Option<&Collection>) -> Result<()> {
+fn reject_unconvertible_rows(
+    batch: &mut ImportBatch,
+    collection: Option<&Collection>,
+) -> Result<()> {
     for item in std::mem::take(&mut batch.items) {
-        if let Some(fault) = item.row.as_ref().and_then(|row| row.fault.as_ref()) {
+        if let Some(conversion_error) =
+            item.row.as_ref().and_then(|row| row.conversion_error.as_ref())
+        {
             let stored =
                 collection.zip(item.key.as_deref()).map(|(collection, key)| collection.get(key));
             if stored.transpose()?.flatten().is_none() {
-                batch.rejected.push(Rejection::new(item.line.clone(), fault));
+                batch.rejected.push(Rejection::new(item.line.clone(), conversion_error));
                 continue;
             }
         }
@@ -134,19 +142,23 @@ fn reject_faulty_rows(batch: &mut Batch, collection: Option<&Collection>) -> Res
 }
 
 /// Collects the description of the documents.
-struct Survey {
+struct PreviewBuilder {
     preview: ImportPreview,
     keys: SeenKeys,
     fields: BTreeMap<String, PreviewField>,
 }
 
-impl Survey {
+impl PreviewBuilder {
     fn new() -> Self {
-        Survey { preview: ImportPreview::default(), keys: SeenKeys::new(), fields: BTreeMap::new() }
+        PreviewBuilder {
+            preview: ImportPreview::default(),
+            keys: SeenKeys::new(),
+            fields: BTreeMap::new(),
+        }
     }
 
     /// Adds the documents of a batch.
-    fn add(&mut self, batch: Batch) {
+    fn add(&mut self, batch: ImportBatch) {
         for format in batch.formats {
             if !self.preview.formats.contains(&format) {
                 self.preview.formats.push(format);
@@ -169,7 +181,7 @@ impl Survey {
     fn finish(mut self) -> ImportPreview {
         ImportPreview {
             has_keys: self.preview.first.iter().any(|record| record.key.is_some()),
-            repeated_keys: self.keys.sort() as u64,
+            repeated_keys: self.keys.sort_and_count_duplicates() as u64,
             fields: self
                 .fields
                 .into_iter()
@@ -179,9 +191,9 @@ impl Survey {
         }
     }
 
-    fn add_fields(&mut self, before: &str, object: &Object, levels: usize) {
+    fn add_fields(&mut self, prefix: &str, object: &Object, levels: usize) {
         for (name, value) in object.iter() {
-            let path = format!("{before}{name}");
+            let path = format!("{prefix}{name}");
             match value {
                 Value::Object(inner) if levels > 1 && !inner.is_empty() => {
                     self.add_fields(&format!("{path}."), inner, levels - 1);

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use blockdb::{Code, Reason};
 
 use crate::RejectedLine;
-use crate::observer::Messages;
+use crate::observer::MessageSink;
 
 /// Maximum number of rejected lines that are reported individually.
-pub const TOLD_MAX: u64 = 100;
+pub const REPORTED_REJECTIONS_MAX: u64 = 100;
 
 /// A line of an input. Lines are ordered as they are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InputLine {
     /// Position of the file among the inputs.
-    pub file: usize,
+    pub file_index: usize,
     /// The name of the file. `None` if there is only one input.
     pub name: Option<Arc<str>>,
     /// Line number, from 1. 0 means the whole file.
@@ -25,9 +25,9 @@ pub struct InputLine {
 
 impl InputLine {
     /// Describes the lines from this one to `last`.
-    pub fn to(&self, last: &InputLine) -> String {
+    pub fn describe_range_to(&self, last: &InputLine) -> String {
         match &self.name {
-            _ if self.file != last.file => format!("{self} to {last}"),
+            _ if self.file_index != last.file_index => format!("{self} to {last}"),
             _ if self.number == last.number => self.to_string(),
             None => format!("lines {} to {}", self.number, last.number),
             Some(name) => format!("{name}, lines {} to {}", self.number, last.number),
@@ -66,21 +66,22 @@ impl Rejection {
 
     /// The error of an import that stops at this line.
     pub fn to_error(&self) -> blockdb::Error {
+        // `within` puts the line before the message.
         blockdb::Error::new(self.code, &self.detail).with_reason(self.reason).within(&self.line)
     }
 }
 
 /// Counts rejected lines and reports them.
-pub struct Rejected {
-    messages: Messages,
+pub struct RejectionReporter {
+    messages: MessageSink,
     count: u64,
-    told: u64,
+    reported_count: u64,
 }
 
-impl Rejected {
+impl RejectionReporter {
     /// Creates an empty counter.
-    pub fn new(messages: Messages) -> Self {
-        Rejected { messages, count: 0, told: 0 }
+    pub fn new(messages: MessageSink) -> Self {
+        RejectionReporter { messages, count: 0, reported_count: 0 }
     }
 
     /// Reports a note about the input, unless it was reported before.
@@ -93,14 +94,14 @@ impl Rejected {
         self.count
     }
 
-    /// Reports rejected lines. `count` is their total number; `known` contains those with details.
-    pub fn tell(&mut self, mut known: Vec<Rejection>, count: u64) {
+    /// Reports rejected lines. `count` is their total number; `rejections` contains those with details.
+    pub fn report(&mut self, mut rejections: Vec<Rejection>, count: u64) {
         self.count += count;
-        known.sort_by(|one, next| one.line.cmp(&next.line));
-        let room = TOLD_MAX.saturating_sub(self.told) as usize;
-        known.truncate(room);
-        self.told += known.len() as u64;
-        for Rejection { line, code, reason, detail } in known {
+        rejections.sort_by(|one, next| one.line.cmp(&next.line));
+        let remaining_slots = REPORTED_REJECTIONS_MAX.saturating_sub(self.reported_count) as usize;
+        rejections.truncate(remaining_slots);
+        self.reported_count += rejections.len() as u64;
+        for Rejection { line, code, reason, detail } in rejections {
             let file = line.name.as_deref().map(str::to_owned);
             let line = Some(line.number).filter(|number| *number > 0);
             self.messages.reject(RejectedLine { file, line, code, reason, detail });
@@ -110,16 +111,17 @@ impl Rejected {
     /// Reports the total number, if some lines were not reported individually.
     pub fn finish(&self) {
         let count = self.count;
-        let told = self.told;
-        if count > told {
-            self.messages
-                .note(&format!("{count} lines were rejected, of which {told} are listed here"));
+        let reported_count = self.reported_count;
+        if count > reported_count {
+            self.messages.note(&format!(
+                "{count} lines were rejected, of which {reported_count} are listed here"
+            ));
         }
     }
 }
 
 /// Whether an error concerns a single item, so that the import can continue with the others.
-pub fn is_about_item(code: Code) -> bool {
+pub fn is_item_error(code: Code) -> bool {
     matches!(
         code,
         Code::InvalidArgument

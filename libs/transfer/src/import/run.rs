@@ -4,103 +4,103 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::collections::validate_name;
+use blockdb::hosting::collections::validate_collection_name;
 use blockdb::{Code, CollectionInfo, Db, Error, OnError, Result};
 
-use super::batches::Batches;
-use super::decision::{Decision, Glance};
-use super::existing::OnExisting;
-use super::identity::Hasher;
-use super::inputs::Inputs;
-use super::missing::{self, Missing};
-use super::parse::{Batch, DateRewrite, Parse};
+use super::batches::BatchReceiver;
+use super::decision::{FileLookahead, ImportDecision};
+use super::existing_keys::OnExisting;
+use super::identity::KeyedHasher;
+use super::inputs::ImportInputs;
+use super::missing_records::{self, MissingRecordTracker};
+use super::parse::{DateRewrite, ImportBatch, ParseOptions};
 use super::preview::ImportPreview;
-use super::rejected::{Rejected, is_about_item};
-use super::sources::{self, Source};
-use super::state::State;
-use super::store::Store;
-use super::times::Times;
-use super::{ImportOptions, ImportReport, columns, thread};
-use crate::advice::{self, KEY_FIELD, ON_EXISTING, STATE};
-use crate::doubt::Doubts;
-use crate::failure::{Failure, NOTHING_STORED, Outcome};
-use crate::input::{StoredTypes, TableOptions};
-use crate::observer::Messages;
-use crate::profile::StoredProfile;
+use super::rejected::{RejectionReporter, is_item_error};
+use super::sources::{self, InputFile};
+use super::state_file::ImportStateFile;
+use super::store::BatchWriter;
+use super::timestamp_fields::TimestampFields;
+use super::{ImportOptions, ImportReport, reader_thread, stored_field_types};
+use crate::ambiguity::AmbiguityRecorder;
+use crate::failure::{NOTHING_STORED_NOTE, TransferError, TransferResult};
+use crate::import_profile::StoredProfile;
+use crate::input::{StoredTypesGuard, TableOptions};
+use crate::observer::MessageSink;
+use crate::option_names::{self, KEY_FIELD_OPTION, ON_EXISTING_OPTION, STATE};
 
 /// Added to the error that ends an import before the setup of the exported collection is applied.
-pub(super) const SETUP_LEFT_OUT: &str =
+pub(super) const SETUP_NOT_APPLIED_NOTE: &str =
     "the new collection has not got the settings, the schema and the indexes of the exported one";
 
 /// What the caller has asked for.
-pub(super) struct Request {
+pub(super) struct ImportRequest {
     /// The name of the collection.
-    pub name: String,
+    pub collection_name: String,
     pub options: ImportOptions,
     /// The options for tables. Its clones share the types that are known.
-    pub tables: TableOptions,
+    pub table_options: TableOptions,
     /// What the collection remembers.
-    pub stored: StoredProfile,
+    pub stored_import_profile: StoredProfile,
     /// Whether all inputs can be read twice.
-    pub is_on_disk: bool,
+    pub can_reread_inputs: bool,
     /// Whether the input is standard input.
     pub is_piped: bool,
     /// Whether the user has agreed to a new collection, so that a note about similar names is needless.
-    pub is_confirmed: bool,
-    pub messages: Messages,
+    pub is_new_collection_confirmed: bool,
+    pub messages: MessageSink,
 }
 
 /// An import whose files were found. None of them is open yet.
-pub struct Sources {
-    request: Request,
-    sources: Vec<Source>,
+pub struct ImportSources {
+    request: ImportRequest,
+    sources: Vec<InputFile>,
     /// Whether messages name the file.
-    are_several: bool,
-    state: Option<State>,
+    has_multiple_files: bool,
+    state: Option<ImportStateFile>,
 }
 
 /// An import whose input is open.
 pub struct Import {
-    request: Request,
-    input: Input,
-    state: Option<State>,
-    rejected: Rejected,
+    request: ImportRequest,
+    input: InputStage,
+    state: Option<ImportStateFile>,
+    reporter: RejectionReporter,
 }
 
-enum Input {
-    Unread(Box<Inputs>),
-    Begun(Box<Begun>),
+enum InputStage {
+    Unread(Box<ImportInputs>),
+    Prepared(Box<PreparedInput>),
 }
 
 /// An input whose first batch has been read.
-pub(super) struct Begun {
-    pub first: Option<Batch>,
-    pub rest: Batches,
+pub(super) struct PreparedInput {
+    pub first_batch: Option<ImportBatch>,
+    pub remaining_batches: BatchReceiver,
     /// The names of the inputs.
-    pub files: Vec<String>,
-    pub decision: Decision,
+    pub file_names: Vec<String>,
+    pub decision: ImportDecision,
     /// `None` for a pipe.
-    pub glance: Option<Glance>,
+    pub lookahead: Option<FileLookahead>,
 }
 
-impl Sources {
-    /// Checks the options, finds the files, and locks the state file within `state_wait`. `database` is the folder of the
+impl ImportSources {
+    /// Checks the options, finds the files, and locks the state file within `state_lock_timeout`. `database_folder` is the folder of the
     /// database, which can be in a folder that is imported. If it is unknown, all databases are left out.
     pub fn find(
         name: &str,
         files: &[PathBuf],
         options: &ImportOptions,
-        database: Option<&Path>,
-        state_wait: Duration,
-    ) -> Result<Sources> {
-        options.caller.within(|| {
-            let messages = Messages::new(options.observer.clone());
+        database_folder: Option<&Path>,
+        state_lock_timeout: Duration,
+    ) -> Result<ImportSources> {
+        options.caller.run_as_caller(|| {
+            let messages = MessageSink::new(options.observer.clone());
             // Check the name first, so that an invalid one leaves no new database behind.
-            validate_name(name)?;
+            validate_collection_name(name)?;
             options.check()?;
-            let sources = sources::find(files, database, options.state.as_deref())?;
+            let sources = sources::find_input_files(files, database_folder, options.state.as_deref())?;
             if options.acks && sources.len() > 1 {
-                return Err(Error::invalid(advice::for_command_or(
+                return Err(Error::invalid(option_names::cli_or_library_text(
                     "--acks prints line numbers, so it needs a single file",
                     "acks reports line numbers, so it needs a single file",
                 )));
@@ -112,216 +112,251 @@ impl Sources {
                 )));
             }
             // A folder or a pattern can have several files next time, so messages name the file.
-            let are_several = !matches!(&sources[..], [source] if source.path == files[0]);
-            let state = options.state.as_deref().map(|path| State::open(path, state_wait));
+            let has_multiple_files = !matches!(&sources[..], [source] if source.path == files[0]);
+            let state = options.state.as_deref().map(|path| ImportStateFile::open(path, state_lock_timeout));
             let name = name.to_owned();
-            let tables = options.tables();
+            let table_options = options.table_options();
             let options = options.clone();
-            let request = Request {
-                name,
+            let request = ImportRequest {
+                collection_name: name,
                 options,
-                tables,
-                stored: StoredProfile::default(),
-                is_on_disk: sources.iter().all(|source| sources::is_on_disk(&source.path)),
+                table_options,
+                stored_import_profile: StoredProfile::default(),
+                can_reread_inputs: sources.iter().all(|source| sources::is_on_disk(&source.path)),
                 is_piped,
-                is_confirmed: false,
+                is_new_collection_confirmed: false,
                 messages,
             };
-            Ok(Sources { request, sources, are_several, state: state.transpose()? })
+            Ok(ImportSources { request, sources, has_multiple_files, state: state.transpose()? })
         })
     }
 
     /// Whether an earlier import has used the state file.
     pub fn is_resumed(&self) -> bool {
-        self.state.as_ref().is_some_and(State::is_begun)
+        self.state.as_ref().is_some_and(ImportStateFile::was_used)
     }
 
     /// Notes that the user has agreed to create the collection if it does not exist.
-    pub fn confirm(&mut self) {
-        self.request.is_confirmed = true;
+    pub fn confirm_new_collection(&mut self) {
+        self.request.is_new_collection_confirmed = true;
     }
 
     /// Receives the question if the import fails because the input can be read in several ways.
-    pub fn doubts(&self) -> Doubts {
-        self.request.tables.doubts.clone()
+    pub fn ambiguities(&self) -> AmbiguityRecorder {
+        self.request.table_options.doubts.clone()
     }
 
-    pub(super) fn messages(&self) -> Messages {
+    pub(super) fn messages(&self) -> MessageSink {
         self.request.messages.clone()
     }
 
     /// Leaves out the files that are completely stored. A single input is opened, which can wait for a pipe.
     pub fn open(self) -> Result<Import> {
-        let Sources { request, mut sources, are_several, mut state } = self;
-        request.options.caller.within(|| {
+        let ImportSources { request, mut sources, has_multiple_files, mut state } = self;
+        request.options.caller.run_as_caller(|| {
             if let Some(state) = &mut state {
                 let count = sources.len();
-                sources = state.begin(sources)?;
+                sources = state.begin_import(sources)?;
                 if sources.len() < count {
-                    let stored = count - sources.len();
-                    request.messages.note(&format!("{stored} of {count} files are stored already"));
+                    let stored_file_count = count - sources.len();
+                    request
+                        .messages
+                        .note(&format!("{stored_file_count} of {count} files are stored already"));
                 }
             }
-            let (contents, tables) = state.as_ref().map(|it| (it.contents(), it.tables())).unzip();
-            let tables = TableOptions { tables, ..request.tables.clone() };
+            let (content_index, earlier_tables) =
+                state.as_ref().map(|it| (it.content_index(), it.earlier_tables())).unzip();
+            let table_options =
+                TableOptions { tables: earlier_tables, ..request.table_options.clone() };
             let observer = request.messages.observer.clone();
-            let mut inputs = Inputs::new(sources, are_several, &request.options, tables, observer)?;
-            inputs.contents = contents;
-            let rejected = Rejected::new(request.messages.clone());
-            Ok(Import { request, input: Input::Unread(Box::new(inputs)), state, rejected })
+            let mut inputs = ImportInputs::new(
+                sources,
+                has_multiple_files,
+                &request.options,
+                table_options,
+                observer,
+            )?;
+            inputs.tracked_contents = content_index;
+            let reporter = RejectionReporter::new(request.messages.clone());
+            Ok(Import { request, input: InputStage::Unread(Box::new(inputs)), state, reporter })
         })
     }
 }
 
 impl Import {
     /// Reads the first batch for a database that does not exist yet, so that an unreadable input leaves none behind.
-    pub fn read_ahead(self) -> Outcome<Import> {
-        let Import { mut request, input, state, mut rejected } = self;
-        let begun = request.options.caller.within(|| request.begin(input, None, &mut rejected))?;
-        Ok(Import { request, input: Input::Begun(Box::new(begun)), state, rejected })
+    pub fn read_first_batch(self) -> TransferResult<Import> {
+        let Import { mut request, input, state, mut reporter } = self;
+        let prepared = request
+            .options
+            .caller
+            .run_as_caller(|| request.prepare_input(input, None, &mut reporter))?;
+        Ok(Import { request, input: InputStage::Prepared(Box::new(prepared)), state, reporter })
     }
 
     /// Stores all documents.
-    pub fn store(self, db: &Db) -> Outcome<ImportReport> {
-        let Import { mut request, input, mut state, mut rejected } = self;
-        request.options.caller.within(|| {
+    pub fn store(self, db: &Db) -> TransferResult<ImportReport> {
+        let Import { mut request, input, mut state, mut reporter } = self;
+        request.options.caller.run_as_caller(|| {
             let info = request.existing_collection(db)?;
             if let Some(state) = &mut state {
-                state.check(&db.collection(&request.name), info.as_ref())?;
+                state.check_target(&db.collection(&request.collection_name), info.as_ref())?;
             }
-            let _types = info.as_ref().map(|_| request.read_profile(db)).transpose()?;
-            let begun = request.begin(input, info.as_ref(), &mut rejected)?;
-            request.tables.doubts.close();
-            let store = request.write(db, info.as_ref(), begun, rejected, state)?;
-            store.rejected.finish();
-            let existing = store.existing.as_ref();
+            let _stored_types_guard =
+                info.as_ref().map(|_| request.read_profile(db)).transpose()?;
+            let prepared = request.prepare_input(input, info.as_ref(), &mut reporter)?;
+            request.table_options.doubts.mark_writing_begun();
+            let writer = request.write(db, info.as_ref(), prepared, reporter, state)?;
+            writer.reporter.finish();
+            let merger = writer.merger.as_ref();
             Ok(ImportReport {
-                inserted: store.inserted,
-                revised: existing.map_or(0, |existing| existing.revised),
-                unchanged: existing.map_or(0, |existing| existing.unchanged) + store.recognised,
-                ended: store.marked,
-                rejected: store.rejected.count(),
-                rounded: store.rounded,
-                errors: request.messages.errors(),
+                inserted: writer.inserted_count,
+                revised: merger.map_or(0, |merger| merger.revised_count),
+                unchanged: merger.map_or(0, |merger| merger.unchanged_count)
+                    + writer.already_stored_count,
+                ended: writer.soft_deleted_count,
+                rejected: writer.reporter.count(),
+                rounded: writer.rounded_count,
+                errors: request.messages.rejected_lines(),
                 notes: request.messages.notes(),
-                seconds: request.messages.seconds(),
+                seconds: request.messages.elapsed_seconds(),
             })
         })
     }
 
     /// Reads all documents and describes them. `db` is `None` if the database does not exist.
-    pub fn preview(self, db: Option<&Db>) -> Outcome<ImportPreview> {
-        let Import { mut request, input, mut rejected, .. } = self;
-        request.options.caller.within(|| {
+    pub fn preview(self, db: Option<&Db>) -> TransferResult<ImportPreview> {
+        let Import { mut request, input, mut reporter, .. } = self;
+        request.options.caller.run_as_caller(|| {
             let info = db.map(|db| request.existing_collection(db)).transpose()?.flatten();
             let db = db.filter(|_| info.is_some());
-            let _types = db.map(|db| request.read_profile(db)).transpose()?;
-            let begun = request.begin(input, info.as_ref(), &mut rejected)?;
-            Ok(request.preview(db.map(|db| db.collection(&request.name)), begun, rejected)?)
+            let _stored_types_guard = db.map(|db| request.read_profile(db)).transpose()?;
+            let prepared = request.prepare_input(input, info.as_ref(), &mut reporter)?;
+            Ok(request.preview(
+                db.map(|db| db.collection(&request.collection_name)),
+                prepared,
+                reporter,
+            )?)
         })
     }
 }
 
-impl Request {
+impl ImportRequest {
     /// Reads what the collection remembers. Until the result is dropped, columns also get the types of stored fields.
-    fn read_profile(&mut self, db: &Db) -> Result<StoredTypes> {
-        let collection = db.collection(&self.name);
-        self.stored = StoredProfile::read(&collection)?;
-        let mut types = self.stored.profile.reading.inferred.clone();
-        Ok(self.tables.known.set_stored(move || {
-            types.extend(columns::stored_types(&collection));
+    fn read_profile(&mut self, db: &Db) -> Result<StoredTypesGuard> {
+        let collection = db.collection(&self.collection_name);
+        self.stored_import_profile = StoredProfile::read(&collection)?;
+        // `inferred` has the column types that earlier imports have determined from values.
+        let mut types = self.stored_import_profile.profile.reading.inferred.clone();
+        Ok(self.table_options.known.set_stored_types_loader(move || {
+            types.extend(stored_field_types::stored_types(&collection));
             types
         }))
     }
 
     /// Starts the reading thread, and waits for the first batch. `info` describes the collection if it exists.
-    fn begin(
+    fn prepare_input(
         &mut self,
-        input: Input,
+        input: InputStage,
         info: Option<&CollectionInfo>,
-        rejected: &mut Rejected,
-    ) -> Outcome<Begun> {
+        reporter: &mut RejectionReporter,
+    ) -> TransferResult<PreparedInput> {
         let mut inputs = match input {
-            Input::Unread(inputs) => *inputs,
-            Input::Begun(begun) => return Ok(*begun),
+            InputStage::Unread(inputs) => *inputs,
+            InputStage::Prepared(prepared) => return Ok(*prepared),
         };
-        self.recall(&mut inputs);
+        self.apply_remembered_options(&mut inputs);
         let options = &self.options;
-        let own_key_field = || info.and_then(|info| info.settings.key_field.clone());
+        let stored_key_field = || info.and_then(|info| info.settings.key_field.clone());
         let schema = info.and_then(|info| info.schema.as_ref()).filter(|_| !options.as_is);
-        let parse = Parse {
-            key_field: options.key_field.clone().or_else(own_key_field),
-            records: options.records,
+        let parse_options = ParseOptions {
+            key_field: options.key_field.clone().or_else(stored_key_field),
+            // `options.records` reads the input as an export of BlockDB.
+            expects_records: options.records,
             as_is: options.as_is,
-            rounds: options.round_decimals,
-            keeps_all: options.keep_all,
+            rounds_decimals: options.round_decimals,
+            rewrites_unstorable_values: options.keep_all,
             expands_dots: options.expand_dots,
-            unpack: options.unpack.clone(),
-            times: schema.and_then(|schema| Times::of(&schema.source)).map(Arc::new),
-            dates: DateRewrite::of(options, info),
-            derived_time: Arc::default(),
-            compared: self.stored.profile.compared.clone(),
-            batch: options.batch,
-            skips_inputs: inputs.are_several && options.on_error == OnError::Skip,
-            is_tracked: options.state.is_some(),
-            repeats: options.on_existing != OnExisting::Reject,
-            revises: options.on_existing == OnExisting::Revise,
-            hasher: own_key_field().is_none().then(|| Hasher::new(&self.stored.secret)),
-            compares_rows: options.on_existing == OnExisting::Skip
-                || (options.on_existing == OnExisting::Reject && self.stored.profile.compares_rows),
+            unpack_field: options.unpack.clone(),
+            timestamp_fields: schema
+                .and_then(|schema| TimestampFields::from_schema(&schema.source))
+                .map(Arc::new),
+            date_rewrite: DateRewrite::from_options(options, info),
+            derived_event_time: Arc::default(),
+            earlier_table_columns: self.stored_import_profile.profile.compared.clone(),
+            batch_size: options.batch,
+            skips_unreadable_inputs: inputs.has_multiple_files && options.on_error == OnError::Skip,
+            tracks_position: options.state.is_some(),
+            reimports_changed_files: options.on_existing != OnExisting::Reject,
+            revises_existing: options.on_existing == OnExisting::Revise,
+            key_hasher: stored_key_field()
+                .is_none()
+                .then(|| KeyedHasher::new(&self.stored_import_profile.secret)),
+            derives_keys_from_rows: options.on_existing == OnExisting::Skip
+                || (options.on_existing == OnExisting::Reject
+                    && self.stored_import_profile.profile.derives_keys_from_rows),
         };
-        let unstored = |error: Error| error.note(NOTHING_STORED);
-        let is_first = info.is_none_or(|info| info.records == 0);
-        let names = is_first.then(|| self.find_records(&mut inputs, parse.key_field.as_deref()));
-        let names = names.transpose().map_err(unstored)?.unwrap_or_default();
-        let glance = self.is_on_disk.then(|| Glance {
+        let add_nothing_stored_note = |error: Error| error.note(NOTHING_STORED_NOTE);
+        let is_first_import = info.is_none_or(|info| info.records == 0);
+        let field_names = is_first_import.then(|| {
+            self.locate_records_and_field_names(&mut inputs, parse_options.key_field.as_deref())
+        });
+        let field_names =
+            field_names.transpose().map_err(add_nothing_stored_note)?.unwrap_or_default();
+        let lookahead = self.can_reread_inputs.then(|| FileLookahead {
             paths: inputs.sources.iter().map(|source| source.path.clone()).collect(),
             encoding: options.encoding,
-            place: inputs.place.clone(),
-            tables: inputs.tables.clone(),
-            parse: parse.clone(),
+            records_location: inputs.records_location.clone(),
+            table_options: inputs.table_options.clone(),
+            parse_options: parse_options.clone(),
         });
-        let skips_inputs = parse.skips_inputs;
-        let derived_time = parse.derived_time.clone();
-        let name = |file: usize| inputs.source(file).path.display().to_string();
-        let files = (0..inputs.len()).map(name).collect();
-        let mut rest = thread::spawn(inputs, parse, self.messages.observer.clone())?;
-        let mut first = rest.next().transpose().map_err(|error| match error.code() {
-            Code::Unavailable => unstored(error),
-            _ => error,
-        })?;
-        if let Some(doubt) = self.tables.doubts.first().filter(|_| is_first) {
-            return Err(unstored(doubt.to_error()).into());
+        let skips_inputs = parse_options.skips_unreadable_inputs;
+        let derived_time = parse_options.derived_event_time.clone();
+        let file_name = |file: usize| inputs.source(file).path.display().to_string();
+        let file_names = (0..inputs.len()).map(file_name).collect();
+        let mut remaining_batches =
+            reader_thread::spawn(inputs, parse_options, self.messages.observer.clone())?;
+        let mut first_batch =
+            remaining_batches.next().transpose().map_err(|error| match error.code() {
+                Code::Unavailable => add_nothing_stored_note(error),
+                _ => error,
+            })?;
+        if let Some(ambiguity) = self.table_options.doubts.first().filter(|_| is_first_import) {
+            return Err(add_nothing_stored_note(ambiguity.to_error()).into());
         }
-        if first.is_none() && options.state.is_none() && !options.mark_missing {
-            rejected.note("the input has no documents");
+        if first_batch.is_none() && options.state.is_none() && !options.mark_missing {
+            reporter.note("the input has no documents");
         }
-        if options.on_existing != OnExisting::Reject && first.as_ref().is_some_and(lacks_keys) {
+        if options.on_existing != OnExisting::Reject && first_batch.as_ref().is_some_and(lacks_keys)
+        {
             return Err(Error::invalid(format!(
-                "{ON_EXISTING} compares keys, but the documents have none; name the field that contains \
-                 the key with {KEY_FIELD}"
+                "{ON_EXISTING_OPTION} compares keys, but the documents have none; name the field that contains \
+                 the key with {KEY_FIELD_OPTION}"
             ))
             .into());
         }
-        if let Some(batch) = first.as_mut().filter(|batch| skips_inputs && batch.items.is_empty())
+        if let Some(batch) =
+            first_batch.as_mut().filter(|batch| skips_inputs && batch.items.is_empty())
             && !batch.rejected.is_empty()
         {
             // None of the files has a document.
-            let refused = std::mem::take(&mut batch.rejected);
-            let count = refused.len() as u64;
-            rejected.tell(refused, count);
-            rejected.note(NOTHING_STORED);
-            return Err(Failure::Rejected);
+            let rejections = std::mem::take(&mut batch.rejected);
+            let count = rejections.len() as u64;
+            reporter.report(rejections, count);
+            reporter.note(NOTHING_STORED_NOTE);
+            return Err(TransferError::AllFilesRejected);
         }
-        first.iter().flat_map(|batch| &batch.notes).for_each(|each| rejected.note(each));
-        let decision = first.as_ref().map(|batch| self.decide(batch, names, glance.as_ref(), info));
-        let decision = decision.transpose().map_err(unstored)?.unwrap_or_default();
+        first_batch.iter().flat_map(|batch| &batch.notes).for_each(|each| reporter.note(each));
+        let decision = first_batch
+            .as_ref()
+            .map(|batch| self.decide(batch, field_names, lookahead.as_ref(), info));
+        let decision = decision.transpose().map_err(add_nothing_stored_note)?.unwrap_or_default();
         if let Some(time) = &decision.conversions.time {
             derived_time.get_or_init(|| time.clone());
         }
-        first.iter_mut().for_each(|batch| decision.conversions.apply(batch));
-        rest.conversions = decision.conversions.clone();
-        Ok(Begun { first, rest, files, decision, glance })
+        first_batch.iter_mut().for_each(|batch| decision.conversions.apply(batch));
+        remaining_batches.conversions = decision.conversions.clone();
+        Ok(PreparedInput { first_batch, remaining_batches, file_names, decision, lookahead })
     }
 
     /// Creates the collection if `info` is `None`, and writes all batches.
@@ -329,71 +364,87 @@ impl Request {
         &mut self,
         db: &Db,
         info: Option<&CollectionInfo>,
-        mut begun: Begun,
-        rejected: Rejected,
-        mut state: Option<State>,
-    ) -> Result<Store> {
-        let collection = db.collection(&self.name);
+        mut prepared: PreparedInput,
+        reporter: RejectionReporter,
+        mut state: Option<ImportStateFile>,
+    ) -> Result<BatchWriter> {
+        let collection = db.collection(&self.collection_name);
         if info.is_none() {
-            self.create_collection(db, &begun)?;
-        } else if !begun.decision.time.is_empty() {
-            self.configure_time(&collection, &begun)?;
+            self.create_collection(db, &prepared)?;
+        } else if !prepared.decision.time_settings.is_empty() {
+            self.configure_time(&collection, &prepared)?;
         }
-        let mut identity =
-            self.identify(&collection, &begun).map_err(|it| it.note("0 records were stored"))?;
+        let mut deduplicator = self
+            .prepare_deduplication(&collection, &prepared)
+            .map_err(|it| it.note("0 records were stored"))?;
         let options = &self.options;
-        let first = begun.first.as_ref();
-        let existing = self.existing(db, info)?;
-        let mut store = Store::new(db, &self.name, options.on_error, existing, rejected);
-        store.collection.note_import();
-        store.turns_on_revisions = info.is_none() && options.on_existing != OnExisting::Revise;
-        store.begin_seq = info.map_or(0, |info| info.size);
-        let ended_field =
-            options.mark_missing.then(|| missing::prepare(&store.collection)).transpose()?;
-        let mut missing = match options.mark_missing {
-            true => Some(Missing::new(&store.collection, begun.files, options.missing_max)?),
+        let first_batch = prepared.first_batch.as_ref();
+        let merger = self.existing_key_merger(db, info)?;
+        let mut writer =
+            BatchWriter::new(db, &self.collection_name, options.on_error, merger, reporter);
+        // In an embedded database, this lets the usual fields of a large import get columns.
+        writer.collection.note_import();
+        writer.may_enable_revisions = info.is_none() && options.on_existing != OnExisting::Revise;
+        writer.import_start_seq = info.map_or(0, |info| info.size);
+        let soft_delete_field = options
+            .mark_missing
+            .then(|| missing_records::prepare_soft_delete_field(&writer.collection))
+            .transpose()?;
+        let mut missing_tracker = match options.mark_missing {
+            true => Some(MissingRecordTracker::new(
+                &writer.collection,
+                prepared.file_names,
+                options.missing_max,
+            )?),
             false => None,
         };
-        let setup = first.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
-        begun.rest.reports_pauses =
-            store.existing.as_ref().is_some_and(|existing| existing.may_wait);
-        let mut has_marks = false;
+        let setup = first_batch.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
+        prepared.remaining_batches.yields_empty_batch_on_pause =
+            writer.merger.as_ref().is_some_and(|merger| merger.can_defer_to_end_of_input);
+        let mut has_soft_delete_marks = false;
         // A state file and acknowledgements need the result of each batch before the next one is written.
-        let may_overlap = state.is_none() && !options.acks && !identity.knows_rows;
-        let mut first = begun.first.map(Ok);
-        let mut rest = begun.rest;
-        while let Some(batch) = first.take().or_else(|| rest.next()) {
-            let written = batch.and_then(|mut batch| {
+        let can_pipeline_batches =
+            state.is_none() && !options.acks && !deduplicator.may_have_stored_rows;
+        let mut first = prepared.first_batch.map(Ok);
+        let mut remaining_batches = prepared.remaining_batches;
+        while let Some(batch) = first.take().or_else(|| remaining_batches.next()) {
+            let write_result = batch.and_then(|mut batch| {
                 if batch.is_empty() {
-                    store.settle()?;
+                    writer.flush_deferred()?;
                 }
-                has_marks = has_marks || missing::has_marks(&batch);
-                if let Some(missing) = &mut missing {
+                has_soft_delete_marks =
+                    has_soft_delete_marks || missing_records::has_soft_delete_marks(&batch);
+                if let Some(missing) = &mut missing_tracker {
                     missing.add(&batch);
                 }
                 if let Some(state) = &mut state {
-                    state.send(&store.collection, &mut batch)?;
+                    state.record_batch(&writer.collection, &mut batch)?;
                 }
-                store.recognised += identity.remove_stored(&mut batch)?;
-                identity.give_keys(&mut batch);
+                writer.already_stored_count += deduplicator.remove_stored(&mut batch)?;
+                deduplicator.assign_keys(&mut batch);
                 let last_line = batch.last_line;
-                let size = batch.items.len();
-                let fits = |next: &Batch| next.items.len() == size && is_plain(next);
-                let mut following = || {
-                    let mut next = may_overlap.then(|| rest.next_if(fits))??;
-                    identity.give_keys(&mut next);
+                let item_count = batch.items.len();
+                let can_follow_in_pipeline = |next: &ImportBatch| {
+                    next.items.len() == item_count && is_plain_insert_batch(next)
+                };
+                let mut next_batch = || {
+                    let mut next = can_pipeline_batches
+                        .then(|| remaining_batches.next_if(can_follow_in_pipeline))??;
+                    deduplicator.assign_keys(&mut next);
                     Some(next)
                 };
-                store.write(batch, &mut following).map(|()| last_line)
+                writer.write(batch, &mut next_batch).map(|()| last_line)
             });
             // The batches before a rejected document are stored completely.
-            let written = match written {
-                Err(error) if is_about_item(error.code()) => store.settle().and(Err(error)),
+            let write_result = match write_result {
+                Err(error) if is_item_error(error.code()) => {
+                    writer.flush_deferred().and(Err(error))
+                }
                 written => written,
             };
-            let last_line = written.map_err(|error| match setup {
-                None => store.ended(error),
-                Some(_) => store.ended(error).note(SETUP_LEFT_OUT),
+            let last_line = write_result.map_err(|error| match setup {
+                None => writer.add_progress_note(error),
+                Some(_) => writer.add_progress_note(error).note(SETUP_NOT_APPLIED_NOTE),
             })?;
             if options.acks {
                 self.messages.observer.committed(last_line)?;
@@ -401,39 +452,43 @@ impl Request {
         }
 
         // The steps that need the whole input.
-        store.settle().map_err(|error| store.ended(error))?;
-        if let Some((missing, field)) = missing.zip(ended_field) {
-            let marked = missing.mark(db, &store.collection, &field, &mut store.rejected);
-            store.marked = marked.map_err(|error| store.ended(error))?;
+        writer.flush_deferred().map_err(|error| writer.add_progress_note(error))?;
+        if let Some((missing, field)) = missing_tracker.zip(soft_delete_field) {
+            let marked =
+                missing.soft_delete_missing(db, &writer.collection, &field, &mut writer.reporter);
+            writer.soft_deleted_count = marked.map_err(|error| writer.add_progress_note(error))?;
         }
         if let Some(state) = &mut state {
             state.finish()?;
-            if store.rejected.count() > 0 {
-                store.rejected.note(&format!(
+            if writer.reporter.count() > 0 {
+                writer.reporter.note(&format!(
                     "{STATE} does not read rejected lines of a stored file again, even with other options; import \
                      them without {STATE} from a new file outside the input, in a table with its header"
                 ));
             }
         }
-        self.conclude(&collection, &identity, store.rejected.count() == 0)
-            .map_err(|error| store.ended(error))?;
+        // The journal in the collection's profile lists the files without keys, and whether each is complete.
+        self.finish_journal(&collection, &deduplicator, writer.reporter.count() == 0)
+            .map_err(|error| writer.add_progress_note(error))?;
         if let Some(setup) = setup {
-            self.apply(&setup, &mut store)?;
+            self.apply_setup(&setup, &mut writer)?;
         }
-        if has_marks {
-            self.note_marks(&mut store)?;
+        if has_soft_delete_marks {
+            self.note_ineffective_soft_delete_marks(&mut writer)?;
         }
-        Ok(store)
+        Ok(writer)
     }
 }
 
 /// Whether a batch has only first revisions, and nothing to report.
-fn is_plain(batch: &Batch) -> bool {
-    let is_quiet = batch.rejected.is_empty() && batch.notes.is_empty() && batch.rounded == 0;
-    is_quiet && batch.items.iter().all(|item| item.revision <= 1) && !missing::has_marks(batch)
+fn is_plain_insert_batch(batch: &ImportBatch) -> bool {
+    let is_quiet = batch.rejected.is_empty() && batch.notes.is_empty() && batch.rounded_count == 0;
+    is_quiet
+        && batch.items.iter().all(|item| item.revision <= 1)
+        && !missing_records::has_soft_delete_marks(batch)
 }
 
 /// Whether the documents of an import get generated keys.
-fn lacks_keys(first: &Batch) -> bool {
-    first.key_field.is_none() && first.items.iter().any(|item| item.key.is_none())
+fn lacks_keys(first_batch: &ImportBatch) -> bool {
+    first_batch.key_field.is_none() && first_batch.items.iter().any(|item| item.key.is_none())
 }

@@ -6,27 +6,27 @@ use blockdb::{
     Result, TransactionOptions, Value,
 };
 
-use super::existing::{Existing, OnExisting};
-use super::parse::{Batch, Item};
-use super::rejected::{InputLine, Rejected, Rejection, is_about_item};
-use crate::advice::{AFTER, NEWEST, SINCE};
+use super::existing_keys::{ExistingKeyMerger, OnExisting};
+use super::parse::{ImportBatch, ImportItem};
+use super::rejected::{InputLine, Rejection, RejectionReporter, is_item_error};
+use crate::option_names::{AFTER, NEWEST_OPTION, SINCE};
 
-/// Number of documents after which a [`Series`] ends. Their lines are kept in memory, and rejected ones are reported at its end.
+/// Number of documents after which a [`BatchSeries`] ends. Their lines are kept in memory, and rejected ones are reported at its end.
 const SERIES_ITEMS_MAX: usize = 100_000;
 
 /// Returns the next batch of the input, if it has as many documents, only first revisions, and nothing to report.
-type Following<'a> = &'a mut dyn FnMut() -> Option<Batch>;
+type NextBatchFn<'a> = &'a mut dyn FnMut() -> Option<ImportBatch>;
 
 /// The items of several batches of one size, for one bulk insert. The engine then prepares a batch while earlier ones are
 /// synced, and batches that wait share a sync.
-struct Series<'a> {
-    items: std::vec::IntoIter<Item>,
+struct BatchSeries<'a> {
+    items: std::vec::IntoIter<ImportItem>,
     /// The lines of all batches so far.
     lines: Vec<InputLine>,
-    following: Following<'a>,
+    next_batch: NextBatchFn<'a>,
 }
 
-impl Iterator for Series<'_> {
+impl Iterator for BatchSeries<'_> {
     type Item = Keyed;
 
     fn next(&mut self) -> Option<Keyed> {
@@ -34,7 +34,7 @@ impl Iterator for Series<'_> {
         // The engine only works ahead if it knows that a whole batch follows. A small batch size was chosen by the user.
         if self.items.as_slice().is_empty()
             && (InsertMany::default().batch..SERIES_ITEMS_MAX).contains(&self.lines.len())
-            && let Some(batch) = (self.following)()
+            && let Some(batch) = (self.next_batch)()
         {
             self.lines.extend(batch.items.iter().map(|item| item.line.clone()));
             self.items = batch.items.into_iter();
@@ -47,156 +47,168 @@ impl Iterator for Series<'_> {
     }
 }
 
-/// Rejected lines of one batch. `count` can exceed the length of `known`, because the engine returns details only for
+/// Rejected lines of one batch. `count` can exceed the length of `rejections`, because the engine returns details only for
 /// the first errors.
-pub(super) struct LeftOut {
-    known: Vec<Rejection>,
+pub(super) struct RejectedLines {
+    rejections: Vec<Rejection>,
     count: u64,
 }
 
-impl LeftOut {
+impl RejectedLines {
     pub fn add(&mut self, rejection: Rejection) {
-        self.known.push(rejection);
+        self.rejections.push(rejection);
         self.count += 1;
     }
 }
 
 /// A document to write, and the revision after which it is appended. `None` for a first revision.
-pub(super) type Write = (Item, Option<u64>);
+pub(super) type PendingWrite = (ImportItem, Option<u64>);
 
 /// Writes batches and counts the results.
-pub struct Store {
+pub struct BatchWriter {
     db: Db,
     pub(super) collection: Collection,
     pub(super) on_error: OnError,
     /// The treatment of existing keys. `None` if their documents are rejected.
-    pub existing: Option<Existing>,
+    pub merger: Option<ExistingKeyMerger>,
     /// Number of records written.
-    pub inserted: u64,
+    pub inserted_count: u64,
     /// Number of rows without a key field that were stored already.
-    pub recognised: u64,
+    pub already_stored_count: u64,
     /// Rejected lines.
-    pub rejected: Rejected,
+    pub reporter: RejectionReporter,
     /// Number of rounded decimals.
-    pub rounded: u64,
-    /// Number of records that were marked as ended.
-    pub marked: u64,
+    pub rounded_count: u64,
+    /// Number of records that were soft-deleted.
+    pub soft_deleted_count: u64,
     /// Whether the first revision above 1 may turn revisions on. True if this import created the collection.
-    pub turns_on_revisions: bool,
+    pub may_enable_revisions: bool,
     /// Records from this sequence number on were written by this import, or by others at the same time.
-    pub begin_seq: u64,
+    pub import_start_seq: u64,
 }
 
-impl Store {
+impl BatchWriter {
     pub fn new(
         db: &Db,
         name: &str,
         on_error: OnError,
-        existing: Option<Existing>,
-        rejected: Rejected,
+        merger: Option<ExistingKeyMerger>,
+        reporter: RejectionReporter,
     ) -> Self {
-        Store {
+        BatchWriter {
             db: db.clone(),
             collection: db.collection(name),
             on_error,
-            existing,
-            recognised: 0,
-            inserted: 0,
-            rejected,
-            rounded: 0,
-            marked: 0,
-            turns_on_revisions: false,
-            begin_seq: 0,
+            merger,
+            already_stored_count: 0,
+            inserted_count: 0,
+            reporter,
+            rounded_count: 0,
+            soft_deleted_count: 0,
+            may_enable_revisions: false,
+            import_start_seq: 0,
         }
     }
 
-    /// Commits a batch, and reports its rejected lines in order. If it has only new documents, the batches of `following`
+    /// Commits a batch, and reports its rejected lines in order. If it has only new documents, the batches of `next_batch`
     /// are committed too.
-    pub fn write(&mut self, batch: Batch, following: Following<'_>) -> Result<()> {
-        batch.notes.iter().for_each(|each| self.rejected.note(each));
+    pub fn write(&mut self, batch: ImportBatch, next_batch: NextBatchFn<'_>) -> Result<()> {
+        batch.notes.iter().for_each(|each| self.reporter.note(each));
         if let (OnError::Stop, Some(first)) = (self.on_error, batch.rejected.first()) {
             return Err(first.to_error());
         }
-        let is_new = self.existing.is_none() && batch.items.iter().all(|item| item.revision <= 1);
-        let mut left_out = LeftOut { count: batch.rejected.len() as u64, known: batch.rejected };
-        self.rounded += batch.rounded;
-        let written = match is_new {
-            true => self.insert(batch.items, following, &mut left_out),
-            false => self.write_items(batch.items, &mut left_out),
+        let has_only_new_documents =
+            self.merger.is_none() && batch.items.iter().all(|item| item.revision <= 1);
+        let mut skipped =
+            RejectedLines { count: batch.rejected.len() as u64, rejections: batch.rejected };
+        self.rounded_count += batch.rounded_count;
+        let write_result = match has_only_new_documents {
+            true => self.insert(batch.items, next_batch, &mut skipped),
+            false => self.write_items(batch.items, &mut skipped),
         };
-        self.rejected.tell(left_out.known, left_out.count);
-        written
+        self.reporter.report(skipped.rejections, skipped.count);
+        write_result
     }
 
     /// Writes the documents that have waited for the end of the input, or for a pause in it.
-    pub fn settle(&mut self) -> Result<()> {
-        let Some(mut existing) = self.existing.take() else { return Ok(()) };
-        let mut left_out = LeftOut { count: 0, known: Vec::new() };
-        let settled = existing.settle(self, &mut left_out);
-        self.existing = Some(existing);
-        self.rejected.tell(left_out.known, left_out.count);
-        settled
+    pub fn flush_deferred(&mut self) -> Result<()> {
+        let Some(mut merger) = self.merger.take() else { return Ok(()) };
+        let mut skipped = RejectedLines { count: 0, rejections: Vec::new() };
+        let result = merger.flush_deferred(self, &mut skipped);
+        self.merger = Some(merger);
+        self.reporter.report(skipped.rejections, skipped.count);
+        result
     }
 
-    fn write_items(&mut self, items: Vec<Item>, left_out: &mut LeftOut) -> Result<()> {
-        if let Some(mut existing) = self.existing.take() {
-            let merged = existing.merge(self, items, left_out);
-            self.existing = Some(existing);
-            return merged;
+    fn write_items(&mut self, items: Vec<ImportItem>, skipped: &mut RejectedLines) -> Result<()> {
+        if let Some(mut merger) = self.merger.take() {
+            let merge_result = merger.merge(self, items, skipped);
+            self.merger = Some(merger);
+            return merge_result;
         }
-        if items.iter().any(|item| item.is_partial && item.revision > 1) {
+        if items.iter().any(|item| item.is_from_partial_export && item.revision > 1) {
             // Earlier revisions may be left out, so the stored records determine the numbers.
-            let mut existing = Existing::new(OnExisting::Reject, self.collection.clone(), None)?;
-            let merged = existing.merge(self, items, left_out);
-            self.inserted += existing.revised;
-            return merged;
+            let mut merger =
+                ExistingKeyMerger::new(OnExisting::Reject, self.collection.clone(), None)?;
+            let merge_result = merger.merge(self, items, skipped);
+            self.inserted_count += merger.revised_count;
+            return merge_result;
         }
         // Later revisions of an export share one transaction, because each single write needs a sync.
-        let before = |item: &Item| item.revision.checked_sub(1).filter(|before| *before > 0);
-        let writes: Vec<Write> = items
+        let previous_revision = |item: &ImportItem| {
+            item.revision.checked_sub(1).filter(|previous_revision| *previous_revision > 0)
+        };
+        let writes: Vec<PendingWrite> = items
             .into_iter()
             .map(|item| {
-                let before = before(&item);
-                (item, before)
+                let previous_revision = previous_revision(&item);
+                (item, previous_revision)
             })
             .collect();
         match self.commit(&writes) {
             Ok(()) => {
-                self.inserted += writes.len() as u64;
+                self.inserted_count += writes.len() as u64;
                 Ok(())
             }
-            Err(error) if is_about_item(error.code()) || is_about_others(error.code()) => {
-                self.write_singly(writes, left_out)
+            Err(error) if is_item_error(error.code()) || is_contention_error(error.code()) => {
+                self.write_singly(writes, skipped)
             }
             Err(error) => Err(error),
         }
     }
 
     /// Writes each later revision alone, so that a rejected one does not affect the others.
-    fn write_singly(&mut self, writes: Vec<Write>, left_out: &mut LeftOut) -> Result<()> {
-        let mut run = Vec::with_capacity(writes.len());
-        for (item, before) in writes {
-            let Some(before) = before else {
-                run.push(item);
+    fn write_singly(
+        &mut self,
+        writes: Vec<PendingWrite>,
+        skipped: &mut RejectedLines,
+    ) -> Result<()> {
+        let mut new_items = Vec::with_capacity(writes.len());
+        for (item, previous_revision) in writes {
+            let Some(previous_revision) = previous_revision else {
+                new_items.push(item);
                 continue;
             };
-            self.insert(std::mem::take(&mut run), &mut || None, left_out)?;
-            self.inserted += u64::from(self.put(item, before, left_out)?);
+            self.insert(std::mem::take(&mut new_items), &mut || None, skipped)?;
+            self.inserted_count +=
+                u64::from(self.put_revision(item, previous_revision, skipped)?);
         }
-        self.insert(run, &mut || None, left_out)
+        self.insert(new_items, &mut || None, skipped)
     }
 
     /// Writes all documents in one transaction. The caller counts them.
-    pub(super) fn commit(&mut self, writes: &[Write]) -> Result<()> {
-        if writes.iter().any(|(_, before)| before.is_some()) {
-            self.allow_revisions()?;
+    pub(super) fn commit(&mut self, writes: &[PendingWrite]) -> Result<()> {
+        if writes.iter().any(|(_, previous_revision)| previous_revision.is_some()) {
+            self.enable_revisions_if_allowed()?;
         }
         let name = self.collection.name();
         let mut list = OperationList::default();
-        for (item, before) in writes {
+        for (item, previous_revision) in writes {
             let document = item.document.clone();
-            match (&item.key, before) {
-                (Some(key), Some(before)) => list.put(name, key, document, Some(*before)),
+            match (&item.key, previous_revision) {
+                (Some(key), Some(previous_revision)) => {
+                    list.put(name, key, document, Some(*previous_revision))
+                }
                 (Some(key), None) => list.insert(name, (key.as_str(), document)),
                 (None, _) => list.insert(name, document),
             }
@@ -205,67 +217,78 @@ impl Store {
         Ok(())
     }
 
-    /// Inserts first revisions as one batch, and then the batches of `following`.
+    /// Inserts first revisions as one batch, and then the batches of `next_batch`.
     pub(super) fn insert(
         &mut self,
-        items: Vec<Item>,
-        following: Following<'_>,
-        left_out: &mut LeftOut,
+        items: Vec<ImportItem>,
+        next_batch: NextBatchFn<'_>,
+        skipped: &mut RejectedLines,
     ) -> Result<()> {
-        let size @ (1..) = items.len() else { return Ok(()) };
+        let batch_size @ (1..) = items.len() else { return Ok(()) };
         let lines = items.iter().map(|item| item.line.clone()).collect();
-        let mut series = Series { items: items.into_iter(), lines, following };
-        let options = InsertMany { batch: size, on_error: self.on_error };
-        let mut done = 0;
+        let mut series = BatchSeries { items: items.into_iter(), lines, next_batch };
+        let options = InsertMany { batch: batch_size, on_error: self.on_error };
+        let mut processed_count = 0;
         let mut result = BulkResult::default();
-        let ended = self.collection.insert_many_with(&mut series, options, &mut |count, so_far| {
-            done = count as usize;
-            result = so_far.clone();
-        });
-        let result = ended.as_ref().unwrap_or(&result);
+        let outcome =
+            self.collection.insert_many_with(&mut series, options, &mut |count, so_far| {
+                processed_count = count as usize;
+                result = so_far.clone();
+            });
+        let result = outcome.as_ref().unwrap_or(&result);
         let lines = series.lines;
-        self.inserted += result.inserted;
-        let known = result.errors.iter().filter_map(|error| {
+        self.inserted_count += result.inserted;
+        let detailed_rejections = result.errors.iter().filter_map(|error| {
             let line = lines.get(usize::try_from(error.index).ok()?)?.clone();
             Some(Rejection::new(line, &error.to_error()))
         });
-        left_out.known.extend(known);
-        left_out.count += result.rejected;
-        let Err(mut error) = ended else { return Ok(()) };
+        skipped.rejections.extend(detailed_rejections);
+        skipped.count += result.rejected;
+        let Err(mut error) = outcome else { return Ok(()) };
 
-        // The message counts from the beginning of the batch that has failed.
-        if let Some(stop) = error.bulk_stop().filter(|_| done > 0) {
-            let item = stop.item.map(|item| item % size as u64);
+        // `BulkStop` tells how far a failed bulk insert has come. The message must count from the beginning of the
+        // batch that has failed.
+        if let Some(stop) = error.bulk_stop().filter(|_| processed_count > 0) {
+            let item = stop.item.map(|item| item % batch_size as u64);
             error = error.without_bulk_stop().ending_bulk(BulkStop { item, inserted: 0 });
         }
-        let first = done.min(lines.len() - size);
-        Err(of_lines(error, &lines[first], &lines[first + size - 1]))
+        let failed_batch_start = processed_count.min(lines.len() - batch_size);
+        Err(add_line_range(
+            error,
+            &lines[failed_batch_start],
+            &lines[failed_batch_start + batch_size - 1],
+        ))
     }
 
     /// Turns revisions on before the first later revision is written, if this import may do so.
-    fn allow_revisions(&mut self) -> Result<()> {
-        if std::mem::take(&mut self.turns_on_revisions) {
+    fn enable_revisions_if_allowed(&mut self) -> Result<()> {
+        if std::mem::take(&mut self.may_enable_revisions) {
             self.collection.configure(&[("revisions".to_owned(), Value::Bool(true))])?;
         }
         Ok(())
     }
 
-    /// Appends a document to revision `before`. Returns false if it was rejected.
-    pub(super) fn put(&mut self, item: Item, before: u64, left_out: &mut LeftOut) -> Result<bool> {
-        self.allow_revisions()?;
+    /// Appends a document to revision `previous_revision`. Returns false if it was rejected.
+    pub(super) fn put_revision(
+        &mut self,
+        item: ImportItem,
+        previous_revision: u64,
+        skipped: &mut RejectedLines,
+    ) -> Result<bool> {
+        self.enable_revisions_if_allowed()?;
         let key = item.key.unwrap_or_default();
-        match self.collection.put(&key, item.document, Some(before)) {
+        match self.collection.put(&key, item.document, Some(previous_revision)) {
             Ok(_) => Ok(true),
-            Err(error) if is_about_item(error.code()) => {
-                let error = if item.revision > 1 && !item.is_partial {
-                    without_earlier(error)
+            Err(error) if is_item_error(error.code()) => {
+                let error = if item.revision > 1 && !item.is_from_partial_export {
+                    add_missing_revisions_hint(error)
                 } else {
                     error
                 };
                 if self.on_error == OnError::Stop {
                     return Err(error.within(item.line));
                 }
-                left_out.add(Rejection::new(item.line, &error));
+                skipped.add(Rejection::new(item.line, &error));
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -273,13 +296,13 @@ impl Store {
     }
 
     /// Adds the number of stored records, including new revisions, to the error that ended the import.
-    pub fn ended(&self, error: Error) -> Error {
-        let revised = self.existing.as_ref().map_or(0, |existing| existing.revised);
-        let stored = match self.inserted + revised {
+    pub fn add_progress_note(&self, error: Error) -> Error {
+        let revised = self.merger.as_ref().map_or(0, |merger| merger.revised_count);
+        let stored = match self.inserted_count + revised {
             1 => "1 record was stored".to_owned(),
             count => format!("{count} records were stored"),
         };
-        error.note(match self.rejected.count() {
+        error.note(match self.reporter.count() {
             0 => stored,
             1 => format!("{stored}, 1 line was rejected"),
             rejected => format!("{stored}, {rejected} lines were rejected"),
@@ -288,29 +311,29 @@ impl Store {
 }
 
 /// Whether an error is caused by other clients.
-pub(super) fn is_about_others(code: Code) -> bool {
+pub(super) fn is_contention_error(code: Code) -> bool {
     matches!(code, Code::Conflict | Code::Deadlock | Code::LockTimeout)
 }
 
 /// Rewords an error of `insert_many`. It removes the number of inserted records, because the engine counts only those of
 /// one call. An error about a document gets the lines of the batch.
-pub(super) fn of_lines(error: Error, first: &InputLine, last: &InputLine) -> Error {
+pub(super) fn add_line_range(error: Error, first: &InputLine, last: &InputLine) -> Error {
     let error = match error.bulk_stop().and_then(|stop| stop.item) {
         Some(_) => error,
         None => error.without_bulk_stop(),
     };
-    match is_about_item(error.code()) {
-        true => error.within(format!("in {}", first.to(last))),
+    match is_item_error(error.code()) {
+        true => error.within(format!("in {}", first.describe_range_to(last))),
         false => error,
     }
 }
 
 /// Adds a hint if a later revision was rejected: an export can lack the earlier ones.
-pub(super) fn without_earlier(error: Error) -> Error {
+pub(super) fn add_missing_revisions_hint(error: Error) -> Error {
     match error.code() {
         Code::PreconditionFailed => error.note(format!(
             "the export lacks earlier revisions: if it was made with {AFTER} or {SINCE}, import the part before it \
-             first; if they were erased or have expired, export with {NEWEST}, and import that file into a new \
+             first; if they were erased or have expired, export with {NEWEST_OPTION}, and import that file into a new \
              collection"
         )),
         _ => error,
@@ -329,7 +352,7 @@ mod tests {
         let line = |number| InputLine { number, ..InputLine::default() };
         let full = Error::storage("write", Path::new("log/wal_1"), ErrorKind::StorageFull.into());
         let full = full.ending_bulk(blockdb::BulkStop { item: None, inserted: 0 });
-        let error = of_lines(full, &line(1), &line(1000));
+        let error = add_line_range(full, &line(1), &line(1000));
         assert_eq!(error.code(), Code::StorageFull);
         assert_eq!(error.detail_with_place(), "write failed: no storage space (log/wal_1)");
     }

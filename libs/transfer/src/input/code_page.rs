@@ -7,29 +7,30 @@ use blockdb::{Error, Result};
 use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, UTF_8, WINDOWS_1250, WINDOWS_1251, WINDOWS_1252};
 
 use super::{Encoding, TableOptions};
-use crate::doubt::{Choice, Setting};
-use crate::event_time::words::names_date;
+use crate::ambiguity::{AmbiguityChoice, ImportSetting};
+use crate::event_time::date_words::is_date_name;
 
 /// The note about stray bytes.
-pub const ESCAPED_NOTE: &str = r"some bytes are not UTF-8, and are stored as text such as \xFC";
+pub const INVALID_BYTES_NOTE: &str =
+    r"some bytes are not UTF-8, and are stored as text such as \xFC";
 /// So many invalid lines are not stray, if they are also one of so many lines.
-const MANY_LINES: usize = 20;
+const STRAY_LINE_THRESHOLD: usize = 20;
 /// The lines from which a language is detected.
-const DETECTED_LINES: usize = 200;
+const DETECTION_SAMPLE_LINES: usize = 200;
 /// The different bytes beyond ASCII that this needs, in languages with Latin letters and in others.
-const LATIN_BYTES_MIN: usize = 3;
-const OTHER_BYTES_MIN: usize = 16;
+const DISTINCT_LATIN_BYTES_MIN: usize = 3;
+const DISTINCT_NON_LATIN_BYTES_MIN: usize = 16;
 /// The characters of an example in a question.
 const EXAMPLE_CHARS: usize = 24;
 
 /// The lines of a text.
 #[derive(Default)]
-struct Lines<'t> {
+struct LineStats<'t> {
     count: usize,
     /// The number of valid lines that are not ASCII.
-    unicode: usize,
+    non_ascii_count: usize,
     invalid: Vec<&'t [u8]>,
-    is_first_invalid: bool,
+    has_invalid_header: bool,
 }
 
 /// Whether a text has an invalid byte. A character at its end may be incomplete.
@@ -37,21 +38,21 @@ fn is_invalid(text: &[u8]) -> bool {
     std::str::from_utf8(text).is_err_and(|error| error.error_len().is_some())
 }
 
-/// Whether a line can be the header of a statement.
+/// Whether a line can be the header of a bank statement.
 fn is_header(line: &[u8]) -> bool {
-    !line.iter().any(u8::is_ascii_digit) && names_date(&String::from_utf8_lossy(line))
+    !line.iter().any(u8::is_ascii_digit) && is_date_name(&String::from_utf8_lossy(line))
 }
 
-impl<'t> Lines<'t> {
-    fn of(text: &'t [u8]) -> Self {
-        let mut lines = Lines::default();
+impl<'t> LineStats<'t> {
+    fn from_text(text: &'t [u8]) -> Self {
+        let mut lines = LineStats::default();
         for line in text.split_inclusive(|byte| b"\r\n".contains(byte)).filter(|it| it.len() > 1) {
             if is_invalid(line) {
-                lines.is_first_invalid |=
-                    lines.count == 0 || (lines.count < 2 * MANY_LINES && is_header(line));
+                lines.has_invalid_header |=
+                    lines.count == 0 || (lines.count < 2 * STRAY_LINE_THRESHOLD && is_header(line));
                 lines.invalid.push(line);
             } else if !line.is_ascii() {
-                lines.unicode += 1;
+                lines.non_ascii_count += 1;
             }
             lines.count += 1;
         }
@@ -59,30 +60,35 @@ impl<'t> Lines<'t> {
     }
 
     /// Whether the invalid lines are exceptions. Logs with a document in each line can have more of them.
-    fn are_stray(&self, is_log: bool) -> bool {
+    fn has_only_stray_bytes(&self, is_log: bool) -> bool {
         let invalid = self.invalid.len();
-        let is_rare = invalid * MANY_LINES < self.count;
+        let is_rare = invalid * STRAY_LINE_THRESHOLD < self.count;
         match is_log {
-            true => invalid == 1 || is_rare || (invalid < MANY_LINES && invalid * 2 <= self.count),
-            false => !self.is_first_invalid && (invalid == 1 || is_rare),
+            true => {
+                invalid == 1
+                    || is_rare
+                    || (invalid < STRAY_LINE_THRESHOLD && invalid * 2 <= self.count)
+            }
+            false => !self.has_invalid_header && (invalid == 1 || is_rare),
         }
     }
 }
 
-/// The code page of an input that begins with `text`. Returns `None` for UTF-8, and a doubt if several are possible.
-pub fn detect(
+/// The code page of an input that begins with `text`. Returns `None` for UTF-8, and an ambiguity error if
+/// several are possible.
+pub fn detect_code_page(
     text: &[u8],
     is_json: bool,
-    has_ended: bool,
+    is_whole_input: bool,
     options: &TableOptions,
 ) -> Result<Option<Encoding>> {
     if !is_invalid(text) {
         return Ok(None);
     }
-    let lines = Lines::of(text);
+    let lines = LineStats::from_text(text);
     let is_log = is_json
         && text.split(|byte| *byte == b'\n').next().is_some_and(|it| it.trim_ascii().len() > 1);
-    let are_stray = lines.are_stray(is_log);
+    let are_stray = lines.has_only_stray_bytes(is_log);
     // Texts contain the other control characters: tabs, line ends, colours and the marks of text sequences.
     if !is_json
         && !are_stray
@@ -93,39 +99,45 @@ pub fn detect(
         ));
     }
     // A short line in an Asian code page can be valid UTF-8 by chance.
-    if lines.unicode * MANY_LINES >= lines.invalid.len() && (is_json || !lines.is_first_invalid) {
+    if lines.non_ascii_count * STRAY_LINE_THRESHOLD >= lines.invalid.len()
+        && (is_json || !lines.has_invalid_header)
+    {
         return Ok(None);
     }
-    let remembered = options.remembered.encoding.as_deref().and_then(|it| Encoding::parse(it).ok());
+    // These options tell how the earlier files of the collection were read.
+    let remembered_read_options =
+        options.remembered.encoding.as_deref().and_then(|it| Encoding::parse(it).ok());
     if let Some(encoding) =
-        remembered.filter(|it| !it.is_utf8() || is_json || !lines.is_first_invalid)
+        remembered_read_options.filter(|it| !it.is_utf8() || is_json || !lines.has_invalid_header)
     {
         return Ok(Some(encoding).filter(|it| !it.is_utf8()));
     }
     // If all other lines are ASCII, the code page changes none of them.
-    let is_harmless = lines.unicode == 0 && (has_ended || !are_stray);
+    let is_harmless = lines.non_ascii_count == 0 && (is_whole_input || !are_stray);
     if !is_json && is_harmless && is_western(&lines.invalid.concat()) {
         return Ok(Some(Encoding(WINDOWS_1252)));
     }
-    if let Some(encoding) = by_language(&lines).filter(|_| !is_json && !are_stray) {
+    if let Some(encoding) = detect_by_headings(&lines).filter(|_| !is_json && !are_stray) {
         return Ok(Some(encoding));
     }
     if are_stray {
         return Ok(None);
     }
-    let text = lines.invalid[..lines.invalid.len().min(DETECTED_LINES)].concat();
+    let text = lines.invalid[..lines.invalid.len().min(DETECTION_SAMPLE_LINES)].concat();
     let mut detector = chardetng::EncodingDetector::new();
     detector.feed(&text, false);
     let likeliest = detector.guess(None, false);
-    let letters: BTreeSet<&u8> = text.iter().filter(|it| !it.is_ascii()).collect();
-    let letters_min = if is_latin(&text) { LATIN_BYTES_MIN } else { OTHER_BYTES_MIN };
+    let non_ascii_bytes: BTreeSet<&u8> = text.iter().filter(|it| !it.is_ascii()).collect();
+    let distinct_bytes_min =
+        if is_latin(&text) { DISTINCT_LATIN_BYTES_MIN } else { DISTINCT_NON_LATIN_BYTES_MIN };
     // In a log, a client could choose the bytes.
-    if !is_json && lines.unicode == 0 && letters.len() >= letters_min {
+    if !is_json && lines.non_ascii_count == 0 && non_ascii_bytes.len() >= distinct_bytes_min {
         return Ok(Some(Encoding(likeliest)));
     }
-    Err(options
-        .doubts
-        .raise("the input is not UTF-8, but in a code page".to_owned(), choices(&lines, likeliest)))
+    Err(options.doubts.record_and_make_error(
+        "the input is not UTF-8, but in a code page".to_owned(),
+        encoding_choices(&lines, likeliest),
+    ))
 }
 
 /// Whether most characters beyond ASCII are single ones, as in languages with Latin letters.
@@ -149,9 +161,10 @@ fn is_western(text: &[u8]) -> bool {
     is_latin(text) && decoded.chars().all(is_usual)
 }
 
-/// The code page in which the first lines have a usual heading of statements. These bytes mean nothing in the others.
-fn by_language(lines: &Lines<'_>) -> Option<Encoding> {
-    let text = lines.invalid[..lines.invalid.len().min(2 * MANY_LINES)].concat();
+/// The code page in which the first lines have a usual heading of bank statements. These bytes mean nothing
+/// in the others.
+fn detect_by_headings(lines: &LineStats<'_>) -> Option<Encoding> {
+    let text = lines.invalid[..lines.invalid.len().min(2 * STRAY_LINE_THRESHOLD)].concat();
     let headings = [
         (GBK, "日期 时间 金额"),
         (SHIFT_JIS, "日付 金額 残高 利用日"),
@@ -167,8 +180,11 @@ fn by_language(lines: &Lines<'_>) -> Option<Encoding> {
 }
 
 /// The common code pages that can read the lines, each with an example.
-fn choices(lines: &Lines<'_>, likeliest: &'static encoding_rs::Encoding) -> Vec<Choice> {
-    let text = lines.invalid[..lines.invalid.len().min(MANY_LINES)].concat();
+fn encoding_choices(
+    lines: &LineStats<'_>,
+    likeliest: &'static encoding_rs::Encoding,
+) -> Vec<AmbiguityChoice> {
+    let text = lines.invalid[..lines.invalid.len().min(STRAY_LINE_THRESHOLD)].concat();
     let mut candidates = match is_latin(&text) {
         true => vec![WINDOWS_1252, WINDOWS_1250],
         false => vec![GBK, SHIFT_JIS, EUC_KR, BIG5, WINDOWS_1251, WINDOWS_1252, WINDOWS_1250],
@@ -181,17 +197,20 @@ fn choices(lines: &Lines<'_>, likeliest: &'static encoding_rs::Encoding) -> Vec<
         let words = decoded.split(|it: char| it.is_ascii() && !it.is_ascii_alphabetic());
         let words: Vec<&str> = words.filter(|word| !word.is_ascii()).take(EXAMPLE_CHARS).collect();
         let example: String = words.join(" ").chars().take(EXAMPLE_CHARS).collect();
-        Some(Choice::new(
+        Some(AmbiguityChoice::new(
             format!("it contains {example:?}"),
-            [Setting::Encoding(Encoding(encoding))],
+            [ImportSetting::Encoding(Encoding(encoding))],
         ))
     };
-    let escaping = Choice::new(r"store such bytes as \xFC", [Setting::Encoding(Encoding(UTF_8))]);
+    let escaping = AmbiguityChoice::new(
+        r"store such bytes as \xFC",
+        [ImportSetting::Encoding(Encoding(UTF_8))],
+    );
     candidates.into_iter().filter_map(choice).chain([escaping]).collect()
 }
 
 /// Replaces each invalid byte by `backslash`, `x` and its digits. Returns `None` if the text has none.
-pub fn escape_invalid(text: &[u8], backslash: &str) -> Option<String> {
+pub fn escape_invalid_utf8(text: &[u8], backslash: &str) -> Option<String> {
     std::str::from_utf8(text).err()?;
     let mut escaped = String::with_capacity(text.len());
     for chunk in text.utf8_chunks() {

@@ -6,7 +6,7 @@ use std::io::{BufRead, Error, ErrorKind, Read, Result};
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
 /// Code pages of Windows that have another name in the standard.
-const CODE_PAGES: [(&str, &str); 6] = [
+const CODE_PAGE_ALIASES: [(&str, &str); 6] = [
     ("utf-8-sig", "utf-8"),
     ("latin-1", "windows-1252"),
     ("cp932", "shift_jis"),
@@ -20,10 +20,10 @@ const CODE_PAGES: [(&str, &str); 6] = [
 pub struct Encoding(pub(super) &'static encoding_rs::Encoding);
 
 impl Encoding {
-    /// Detects the encoding of a JSON text that begins with `first`: by its byte-order mark, or by a zero among the
+    /// Detects the encoding of a JSON text that begins with `first_bytes`: by its byte-order mark, or by a zero among the
     /// first two bytes, which cannot occur in UTF-8 JSON.
-    pub(crate) fn of(first: &[u8]) -> Encoding {
-        Encoding(match first {
+    pub(crate) fn detect(first_bytes: &[u8]) -> Encoding {
+        Encoding(match first_bytes {
             [0xFF, 0xFE, ..] => UTF_16LE,
             [0xFE, 0xFF, ..] => UTF_16BE,
             [character, 0, ..] if *character != 0 => UTF_16LE,
@@ -36,7 +36,7 @@ impl Encoding {
     /// advice for the user.
     pub fn parse(name: &str) -> std::result::Result<Encoding, String> {
         let lower = name.to_lowercase();
-        let page = CODE_PAGES.iter().find(|(page, _)| *page == lower);
+        let page = CODE_PAGE_ALIASES.iter().find(|(page, _)| *page == lower);
         let label = page.map_or(&*lower, |(_, label)| *label);
         let found = encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
         found.map(Encoding).ok_or_else(|| {
@@ -64,15 +64,22 @@ pub struct Transcoder<R> {
     decoder: Decoder,
     /// Decoded text that was not read yet.
     decoded: Vec<u8>,
-    taken: usize,
-    has_ended: bool,
+    read_offset: usize,
+    is_source_exhausted: bool,
 }
 
 impl<R: BufRead> Transcoder<R> {
     pub fn new(source: R, encoding: Encoding) -> Self {
         // The reader of documents skips byte-order marks, because joined files can have several.
         let decoder = encoding.0.new_decoder_without_bom_handling();
-        Transcoder { source, encoding, decoder, decoded: Vec::new(), taken: 0, has_ended: false }
+        Transcoder {
+            source,
+            encoding,
+            decoder,
+            decoded: Vec::new(),
+            read_offset: 0,
+            is_source_exhausted: false,
+        }
     }
 
     fn decode_more(&mut self) -> Result<()> {
@@ -84,8 +91,8 @@ impl<R: BufRead> Transcoder<R> {
             self.decoder.decode_to_utf8_without_replacement(bytes, &mut self.decoded, is_last);
         self.source.consume(read);
         self.decoded.truncate(written);
-        self.taken = 0;
-        self.has_ended = is_last && result == DecoderResult::InputEmpty;
+        self.read_offset = 0;
+        self.is_source_exhausted = is_last && result == DecoderResult::InputEmpty;
         match result {
             DecoderResult::InputEmpty | DecoderResult::OutputFull => Ok(()),
             DecoderResult::Malformed(..) => {
@@ -99,17 +106,17 @@ impl<R: BufRead> Transcoder<R> {
 }
 
 impl<R: BufRead> Read for Transcoder<R> {
-    fn read(&mut self, into: &mut [u8]) -> Result<usize> {
+    fn read(&mut self, buf: &mut [u8]) -> Result<usize> {
         // The decoded part can be empty, because the bytes ended within a character.
-        while self.taken == self.decoded.len() {
-            if self.has_ended {
+        while self.read_offset == self.decoded.len() {
+            if self.is_source_exhausted {
                 return Ok(0);
             }
             self.decode_more()?;
         }
-        let length = into.len().min(self.decoded.len() - self.taken);
-        into[..length].copy_from_slice(&self.decoded[self.taken..self.taken + length]);
-        self.taken += length;
+        let length = buf.len().min(self.decoded.len() - self.read_offset);
+        buf[..length].copy_from_slice(&self.decoded[self.read_offset..self.read_offset + length]);
+        self.read_offset += length;
         Ok(length)
     }
 }
@@ -120,9 +127,9 @@ mod tests {
 
     use super::*;
 
-    fn decoded(bytes: &[u8], encoding: &str, piece: usize) -> Result<String> {
+    fn decoded(bytes: &[u8], encoding: &str, chunk_size: usize) -> Result<String> {
         let mut text = String::new();
-        let source = BufReader::with_capacity(piece, bytes);
+        let source = BufReader::with_capacity(chunk_size, bytes);
         Transcoder::new(source, Encoding::parse(encoding).unwrap()).read_to_string(&mut text)?;
         Ok(text)
     }
@@ -132,12 +139,12 @@ mod tests {
         let text = "{\"name\":\"Núñez 🦀 東京\"}";
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        assert_eq!(Encoding::of(&little), Encoding::parse("utf-16le").unwrap());
-        assert_eq!(Encoding::of(&big), Encoding::parse("utf-16be").unwrap());
-        assert!(Encoding::of(text.as_bytes()).is_utf8());
-        for piece in [1, 2, 3, 5, 1000] {
-            assert_eq!(decoded(&little, "utf-16", piece).unwrap(), text);
-            assert_eq!(decoded(&big, "UTF-16BE", piece).unwrap(), text);
+        assert_eq!(Encoding::detect(&little), Encoding::parse("utf-16le").unwrap());
+        assert_eq!(Encoding::detect(&big), Encoding::parse("utf-16be").unwrap());
+        assert!(Encoding::detect(text.as_bytes()).is_utf8());
+        for chunk_size in [1, 2, 3, 5, 1000] {
+            assert_eq!(decoded(&little, "utf-16", chunk_size).unwrap(), text);
+            assert_eq!(decoded(&big, "UTF-16BE", chunk_size).unwrap(), text);
             for (encoding, bytes, expected) in [
                 ("windows-1252", &b"\x80 N\xFA\xF1ez"[..], "€ Núñez"),
                 ("latin1", b"\x80 N\xFA\xF1ez", "€ Núñez"),
@@ -148,11 +155,11 @@ mod tests {
                 ("cp932", b"\x95\\ \x93\x8C\x8B\x9E", "表 東京"),
                 ("cp949", b"\xBC\xAD\xBF\xEF", "서울"),
             ] {
-                assert_eq!(decoded(bytes, encoding, piece).unwrap(), expected, "{encoding}");
+                assert_eq!(decoded(bytes, encoding, chunk_size).unwrap(), expected, "{encoding}");
             }
-            assert!(decoded(&little[..little.len() - 1], "utf-16le", piece).is_err());
-            assert!(decoded(b"\x00\xDC", "utf-16le", piece).is_err());
-            assert!(decoded(b"\xB1", "gbk", piece).is_err());
+            assert!(decoded(&little[..little.len() - 1], "utf-16le", chunk_size).is_err());
+            assert!(decoded(b"\x00\xDC", "utf-16le", chunk_size).is_err());
+            assert!(decoded(b"\xB1", "gbk", chunk_size).is_err());
         }
     }
 

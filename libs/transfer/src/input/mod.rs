@@ -9,20 +9,20 @@
 //!
 //! A sheet of a `workbook` is first converted to CSV, and a `parquet` file to lines of JSON.
 
-mod archive;
 mod code_page;
+mod compression;
 mod encoding;
-mod format;
-mod logs;
-mod packing;
+mod foreign_formats;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod reader;
-mod remembered;
+mod remembered_options;
+mod server_logs;
 mod table;
 pub mod time;
-mod watched;
+mod wait_tracking;
 mod workbook;
+mod zip_archive;
 
 use std::io::Read;
 use std::path::Path;
@@ -31,57 +31,62 @@ use blockdb::{Document, Result};
 
 use crate::files;
 
-pub use code_page::{ESCAPED_NOTE, escape_invalid};
+pub use code_page::{INVALID_BYTES_NOTE, escape_invalid_utf8};
 pub use encoding::Encoding;
-pub use reader::{Documents, Place, ReadAhead};
-pub use remembered::{NamedLayout, Remembered};
-pub use table::values::{begins_with_date, names_payments};
+pub use reader::{DocumentReader, ReadAhead, RecordsLocation};
+pub use remembered_options::{RememberedReadOptions, UserTableLayout};
+pub use table::values::{begins_with_date, has_payment_columns};
 pub use table::{
-    Cells, Column, Decimal, EarlierTables, Format, StoredTypes, Structure, TableOptions, Type,
-    Types, WholeFile, check_separator, is_placeholder, number, parse_separator, parse_type,
-    type_named, type_option,
+    Column, ColumnType, DecimalSeparator, EarlierTables, InputFormat, RereadableFile, RowCells,
+    StoredTypesGuard, TableOptions, TableStructure, TypesByField, check_separator,
+    declarable_type_by_name, format_type_option, is_missing_value_marker, number, parse_separator,
+    parse_type,
 };
 
 /// Maximum length of a document in JSON. A document of the maximum size of 16 MiB fits, including base64 and escapes.
 /// The server has the same limit per line.
 pub const DOCUMENT_TEXT_BYTES_MAX: usize = 64 << 20;
-const READ_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Begins and ends a code block in Markdown. People copy these lines together with the documents.
-const FENCE: &[u8] = b"```";
+const MARKDOWN_FENCE: &[u8] = b"```";
 
 /// Opens the file `name`, or standard input for `-`. `on_read` receives the number of bytes of each read.
 pub fn open(
     name: &Path,
     encoding: Option<Encoding>,
     on_read: impl FnMut(usize) + Send + 'static,
-) -> Result<Documents> {
+) -> Result<DocumentReader> {
     let raw: Box<dyn Read + Send> = match name == Path::new("-") {
         true => Box::new(std::io::stdin()),
         false => Box::new(files::open(name)?),
     };
-    Documents::new(Box::new(Counted { raw, on_read }), source_name(name), encoding)
+    DocumentReader::new(
+        Box::new(CountingReader { raw, on_read }),
+        input_display_name(name),
+        encoding,
+    )
 }
 
 /// A source that reports the length of its reads.
-struct Counted<F> {
+struct CountingReader<F> {
     raw: Box<dyn Read + Send>,
     on_read: F,
 }
 
-impl<F: FnMut(usize)> Read for Counted<F> {
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        self.raw.read(into).inspect(|bytes| (self.on_read)(*bytes))
+impl<F: FnMut(usize)> Read for CountingReader<F> {
+    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
+        self.raw.read(buf).inspect(|bytes| (self.on_read)(*bytes))
     }
 }
 
 /// The name of an input in error messages.
-pub fn source_name(name: &Path) -> &Path {
+pub fn input_display_name(name: &Path) -> &Path {
     if name == Path::new("-") { Path::new("standard input") } else { name }
 }
 
 /// Reads all documents of an input in memory. The first rejected one is an error.
-pub fn documents_in(bytes: &'static [u8], name: &Path) -> Result<Vec<Document>> {
-    let mut input = Documents::new(Box::new(bytes), name, None)?;
+pub fn read_all_documents(bytes: &'static [u8], name: &Path) -> Result<Vec<Document>> {
+    let mut input = DocumentReader::new(Box::new(bytes), name, None)?;
     let mut documents = Vec::new();
     while let Some((_, document)) = input.next(&mut |text| Document::from_json_slice(text))? {
         documents.push(document?);

@@ -1,6 +1,6 @@
 //! Times as other programs write them.
 
-use blockdb::hosting::collections::Reading;
+use blockdb::hosting::collections::Coercion;
 use blockdb::{Error, Result, Timestamp, Value};
 
 /// Number of decimals of a second that a timestamp keeps.
@@ -13,7 +13,7 @@ const SHOWN_CHARS: usize = 48;
 
 /// Parses a time with an offset, see [`Timestamp::parse_loosely`]. A time that would be rounded is refused.
 pub fn parse(text: &str) -> Result<Timestamp> {
-    Timestamp::parse_loosely(text).filter(|_| is_exact(text)).ok_or_else(|| {
+    Timestamp::parse_loosely(text).filter(|_| fits_microseconds(text)).ok_or_else(|| {
         let shown: String = text.chars().take(SHOWN_CHARS).collect();
         Error::invalid(format!(
             "{shown:?} is not a time with an offset from UTC and at most six decimals, such as \
@@ -23,11 +23,12 @@ pub fn parse(text: &str) -> Result<Timestamp> {
 }
 
 /// Like [`parse`], but also reads seconds, milliseconds and microseconds since 1970.
-pub fn parse_or_count(text: &str) -> Result<Timestamp> {
+pub fn parse_text_or_epoch(text: &str) -> Result<Timestamp> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    // `Coercion::Time` is the conversion of `$time(…)` in queries, which also reads numbers since 1970.
     if EPOCH_DIGITS.contains(&digits)
-        && is_exact(text)
-        && let Value::Timestamp(time) = Reading::Time.read(&Value::from(text))
+        && fits_microseconds(text)
+        && let Value::Timestamp(time) = Coercion::Time.coerce(&Value::from(text))
     {
         return Ok(time);
     }
@@ -35,7 +36,7 @@ pub fn parse_or_count(text: &str) -> Result<Timestamp> {
 }
 
 /// Whether all decimals after the sixth are zeros.
-fn is_exact(text: &str) -> bool {
+fn fits_microseconds(text: &str) -> bool {
     let decimals = text.split_once(['.', ',']).map_or("", |(_, decimals)| decimals);
     decimals.bytes().take_while(u8::is_ascii_digit).skip(DECIMALS_KEPT).all(|digit| digit == b'0')
 }

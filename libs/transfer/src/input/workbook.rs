@@ -8,10 +8,10 @@ use std::sync::Arc;
 use blockdb::{Code, Error, Result};
 use calamine::{Data, ExcelDateTime, Reader, SheetType, SheetVisible, Sheets};
 
-use super::{Decimal, Place, TableOptions, number};
-use crate::advice::RECORDS_AT;
-use crate::doubt::{Choice, Setting};
-use crate::similar::listed;
+use super::{DecimalSeparator, RecordsLocation, TableOptions, number};
+use crate::ambiguity::{AmbiguityChoice, ImportSetting};
+use crate::option_names::RECORDS_AT_OPTION;
+use crate::suggestions::quoted_list;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The cells up to the last row and column with a value.
@@ -30,13 +30,13 @@ struct Grid {
     width: usize,
 }
 
-fn unreadable(cause: impl Display) -> Error {
+fn unreadable_error(cause: impl Display) -> Error {
     Error::invalid(format!(
         "the input is not a readable workbook: {cause}; save the sheet as CSV, and import that"
     ))
 }
 
-fn too_large(limit: &str) -> Error {
+fn too_large_error(limit: &str) -> Error {
     Error::new(
         Code::TooLarge,
         format!("the workbook has more than {limit}; save the sheet as CSV, and import that"),
@@ -45,39 +45,42 @@ fn too_large(limit: &str) -> Error {
 
 impl Workbook {
     /// Whether an unpacked input begins like an Office document: a zip archive, or a compound file (MS-CFB, section 2.2).
-    pub fn begins(first: &[u8]) -> bool {
-        first.starts_with(b"PK\x03\x04") || first.starts_with(b"\xD0\xCF\x11\xE0")
+    pub fn has_workbook_magic(first_bytes: &[u8]) -> bool {
+        first_bytes.starts_with(b"PK\x03\x04") || first_bytes.starts_with(b"\xD0\xCF\x11\xE0")
     }
 
     pub fn read(source: impl Read, name: &Path) -> Result<Self> {
         let mut bytes = Vec::new();
         let read = source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
         if read.map_err(|error| Error::storage("read", name, error))? as u64 > FILE_BYTES_MAX {
-            return Err(too_large(&format!("{} MiB", FILE_BYTES_MAX >> 20)));
+            return Err(too_large_error(&format!("{} MiB", FILE_BYTES_MAX >> 20)));
         }
         let opened = calamine::open_workbook_auto_from_rs(Cursor::new(Arc::from(bytes)));
-        opened
-            .map(Workbook)
-            .map_err(|_| unreadable("it is damaged, has a password, or is another kind of file"))
+        opened.map(Workbook).map_err(|_| {
+            unreadable_error("it is damaged, has a password, or is another kind of file")
+        })
     }
 
-    /// The sheet that `place` names, or else the only visible one with values. Several such sheets are a doubt.
+    /// The sheet that `location` names, or else the only visible one with values. Several such sheets are an
+    /// ambiguity error.
     pub fn into_csv(
         mut self,
-        place: &Place,
+        location: &RecordsLocation,
         options: &mut TableOptions,
         notes: &mut Vec<String>,
     ) -> Result<Arc<[u8]>> {
-        let all = self.0.sheet_names();
-        let names = match place {
-            Place::List(path) | Place::Likely(path) if all.contains(&path.join(".")) => {
+        let all_sheet_names = self.0.sheet_names();
+        let names = match location {
+            RecordsLocation::List(path) | RecordsLocation::ListOrAutoDetect(path)
+                if all_sheet_names.contains(&path.join(".")) =>
+            {
                 vec![path.join(".")]
             }
-            Place::List(path) => {
+            RecordsLocation::List(path) => {
                 return Err(Error::invalid(format!(
-                    "{RECORDS_AT} names the sheet {:?}, but the workbook has {}",
+                    "{RECORDS_AT_OPTION} names the sheet {:?}, but the workbook has {}",
                     path.join("."),
-                    listed(all.iter().map(String::as_str))
+                    quoted_list(all_sheet_names.iter().map(String::as_str))
                 )));
             }
             _ => {
@@ -93,33 +96,34 @@ impl Workbook {
         let mut choices = Vec::new();
         let mut last = None;
         for name in names {
-            let grid = self.grid(&name)?;
+            let grid = self.read_grid(&name)?;
             if !grid.rows.is_empty() {
-                choices.push(Choice::new(
+                choices.push(AmbiguityChoice::new(
                     format!("read {name:?}, which ends in row {}", grid.rows.len()),
-                    [Setting::RecordsAt(name)],
+                    [ImportSetting::RecordsAt(name)],
                 ));
                 last = Some(grid);
             }
         }
         if choices.len() > 1 {
-            return Err(options
-                .doubts
-                .raise(format!("the workbook has {} sheets with values", choices.len()), choices));
+            return Err(options.doubts.record_and_make_error(
+                format!("the workbook has {} sheets with values", choices.len()),
+                choices,
+            ));
         }
         let Some(grid) = last else { return Ok(Arc::default()) };
         notes.push(format!("the sheet {:?} of the workbook is read", grid.name));
-        if let Some(row) = self.row_without_result(&grid)? {
+        if let Some(row) = self.first_row_with_unevaluated_formula(&grid)? {
             notes.push(format!("formulas without a saved result are empty cells, first in row {row}; Excel or LibreOffice adds the results when it saves the file"));
         }
         grid.to_csv(options)
     }
 
     /// The number of the first row with a formula that has no value. Libraries write such formulas.
-    fn row_without_result(&mut self, grid: &Grid) -> Result<Option<u32>> {
+    fn first_row_with_unevaluated_formula(&mut self, grid: &Grid) -> Result<Option<u32>> {
         let Sheets::Xlsx(workbook) = &mut self.0 else { return Ok(None) };
-        let mut cells = workbook.worksheet_cells_reader(&grid.name).map_err(unreadable)?;
-        while let Some(formula) = cells.next_formula().map_err(unreadable)? {
+        let mut cells = workbook.worksheet_cells_reader(&grid.name).map_err(unreadable_error)?;
+        while let Some(formula) = cells.next_formula().map_err(unreadable_error)? {
             let (row, column) = formula.get_position();
             let value = grid.rows.get(row as usize).and_then(|it| it.get(column as usize));
             if !formula.get_value().is_empty() && value.is_none_or(|it| *it == Data::Empty) {
@@ -129,18 +133,18 @@ impl Workbook {
         Ok(None)
     }
 
-    fn grid(&mut self, name: &str) -> Result<Grid> {
+    fn read_grid(&mut self, name: &str) -> Result<Grid> {
         let mut grid = Grid { name: name.to_owned(), rows: Vec::new(), width: 0 };
         // A range would need memory for each empty cell, before its size can be checked.
         if let Sheets::Xlsx(workbook) = &mut self.0 {
-            let mut cells = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
-            while let Some(cell) = cells.next_cell().map_err(unreadable)? {
+            let mut cells = workbook.worksheet_cells_reader(name).map_err(unreadable_error)?;
+            while let Some(cell) = cells.next_cell().map_err(unreadable_error)? {
                 let (row, column) = cell.get_position();
                 grid.set(row as usize, column as usize, cell.get_value().clone().into())?;
             }
             return Ok(grid);
         }
-        let range = self.0.worksheet_range(name).map_err(unreadable)?;
+        let range = self.0.worksheet_range(name).map_err(unreadable_error)?;
         let (top, left) = range.start().unwrap_or_default();
         for (row, column, value) in range.used_cells() {
             grid.set(top as usize + row, left as usize + column, value.clone())?;
@@ -157,7 +161,10 @@ impl Grid {
         let height = self.rows.len().max(row + 1);
         self.width = self.width.max(column + 1);
         if height.saturating_mul(self.width) > CELLS_MAX {
-            return Err(too_large(&format!("{CELLS_MAX} cells in the sheet {:?}", self.name)));
+            return Err(too_large_error(&format!(
+                "{CELLS_MAX} cells in the sheet {:?}",
+                self.name
+            )));
         }
         self.rows.resize_with(height, Vec::new);
         let cells = &mut self.rows[row];
@@ -170,24 +177,28 @@ impl Grid {
     fn to_csv(&self, options: &mut TableOptions) -> Result<Arc<[u8]>> {
         let has_comma = |cell: &Data| {
             let Data::String(text) = cell else { return false };
-            let amount = number::amount(text.trim());
-            amount.read(Decimal::Comma).is_some() && amount.read(Decimal::Point).is_none()
+            let amount = number::strip_accounting_notation(text.trim());
+            amount.parse(DecimalSeparator::Comma).is_some()
+                && amount.parse(DecimalSeparator::Point).is_none()
         };
         let decimal =
             options.decimal.unwrap_or_else(|| match self.rows.iter().flatten().any(has_comma) {
-                true => Decimal::Comma,
-                false => options.remembered.decimal.unwrap_or(Decimal::Point),
+                true => DecimalSeparator::Comma,
+                false => options.remembered.decimal.unwrap_or(DecimalSeparator::Point),
             });
         // Texts keep their own marks, unless a number could be misread next to them.
         let may_be_misread = |cell: &Data| {
             matches!(cell, Data::Float(_))
-                && number::plain(&cell_text(cell, Decimal::Point), Decimal::Point)
-                    .is_some_and(|it| it.could_be_thousands)
+                && number::parse_plain(
+                    &cell_text(cell, DecimalSeparator::Point),
+                    DecimalSeparator::Point,
+                )
+                .is_some_and(|it| it.could_be_thousands)
         };
-        if decimal == Decimal::Comma && self.rows.iter().flatten().any(may_be_misread) {
+        if decimal == DecimalSeparator::Comma && self.rows.iter().flatten().any(may_be_misread) {
             options.decimal = Some(decimal);
         }
-        let decimal = options.decimal.unwrap_or(Decimal::Point);
+        let decimal = options.decimal.unwrap_or(DecimalSeparator::Point);
         let margin = self
             .rows
             .iter()
@@ -197,20 +208,20 @@ impl Grid {
         let mut writer = csv::Writer::from_writer(Vec::new());
         for row in &self.rows {
             let cells = (margin..self.width)
-                .map(|at| cell_text(row.get(at).unwrap_or(&Data::Empty), decimal));
-            writer.write_record(cells).map_err(unreadable)?;
+                .map(|column| cell_text(row.get(column).unwrap_or(&Data::Empty), decimal));
+            writer.write_record(cells).map_err(unreadable_error)?;
         }
-        Ok(writer.into_inner().map_err(unreadable)?.into())
+        Ok(writer.into_inner().map_err(unreadable_error)?.into())
     }
 }
 
 /// Numbers get the `decimal` mark with which the table will be read. Otherwise 1.234 could become 1234.
-fn cell_text(cell: &Data, decimal: Decimal) -> String {
+fn cell_text(cell: &Data, decimal: DecimalSeparator) -> String {
     match cell {
         Data::Float(exact) => {
             let rounded = format!("{exact:.*e}", DIGITS_SHOWN - 1).parse::<f64>().ok();
             let text = rounded.filter(|_| exact.fract() != 0.0).unwrap_or(*exact).to_string();
-            if decimal == Decimal::Comma { text.replace('.', ",") } else { text }
+            if decimal == DecimalSeparator::Comma { text.replace('.', ",") } else { text }
         }
         Data::DateTime(time) => time_text(time),
         other => other.to_string(),

@@ -2,14 +2,14 @@
 
 use blockdb::Value;
 
-use super::{protect, text};
+use super::{escape_formula, value_to_text};
 
 /// Arrays and objects become JSON. Null becomes an empty cell, like a missing field.
-pub fn cell(value: &Value) -> String {
+pub fn format_cell(value: &Value) -> String {
     match value {
         // The digits of base64 contain `+`.
-        Value::String(_) | Value::Binary(_) => protect(&text(value)).into_owned(),
-        _ => text(value).into_owned(),
+        Value::String(_) | Value::Binary(_) => escape_formula(&value_to_text(value)).into_owned(),
+        _ => value_to_text(value).into_owned(),
     }
 }
 
@@ -31,12 +31,12 @@ mod tests {
             "list": ["=1", 2],
             "empty": {},
         };
-        let shown = |name: &str| cell(&document.get(name).unwrap().unwrap());
+        let shown = |name: &str| format_cell(&document.get(name).unwrap().unwrap());
         assert_eq!((&*shown("int"), &*shown("float"), &*shown("whole")), ("-5", "-2.5", "12.0"));
         assert_eq!((&*shown("text"), &*shown("yes"), &*shown("nothing")), ("'-5", "true", ""));
         assert_eq!((&*shown("list"), &*shown("empty")), ("[\"=1\",2]", "{}"));
-        assert_eq!(cell(&Value::Binary(vec![0xFB, 0xEF, 0xBE])), "'++++");
+        assert_eq!(format_cell(&Value::Binary(vec![0xFB, 0xEF, 0xBE])), "'++++");
         let time = "2026-01-31T12:00:00.000000Z";
-        assert_eq!(cell(&Value::Timestamp(time.parse().unwrap())), time);
+        assert_eq!(format_cell(&Value::Timestamp(time.parse().unwrap())), time);
     }
 }

@@ -14,14 +14,15 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use blockdb::Value;
 
-const MARK: char = '\'';
+const FORMULA_GUARD: char = '\'';
 
 /// The characters that begin a formula, also in their wide forms, and control characters that a spreadsheet skips before
 /// a formula.
-const STARTS: [char; 12] = ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
+const FORMULA_START_CHARS: [char; 12] =
+    ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
 
 /// A value as text, without protection. Arrays and objects become JSON. Null is empty, like a missing field.
-pub fn text(value: &Value) -> Cow<'_, str> {
+pub fn value_to_text(value: &Value) -> Cow<'_, str> {
     Cow::Owned(match value {
         Value::Null => String::new(),
         Value::String(text) => return Cow::Borrowed(text.as_str()),
@@ -34,23 +35,23 @@ pub fn text(value: &Value) -> Cow<'_, str> {
 }
 
 /// The cell for a text. Do not use it for numbers, because `-5` is not a formula.
-pub fn protect(text: &str) -> Cow<'_, str> {
-    match is_risky(text) {
-        true => Cow::Owned(format!("{MARK}{text}")),
+pub fn escape_formula(text: &str) -> Cow<'_, str> {
+    match needs_escaping(text) {
+        true => Cow::Owned(format!("{FORMULA_GUARD}{text}")),
         false => Cow::Borrowed(text),
     }
 }
 
-/// The text of a cell that [`protect`] has changed. Returns `None` for any other cell. A protected cell is always a text:
+/// The text of a cell that [`escape_formula`] has changed. Returns `None` for any other cell. A protected cell is always a text:
 /// `'-5` is the text `-5` and not a number.
 pub fn restore(cell: &str) -> Option<&str> {
-    cell.strip_prefix(MARK).filter(|text| is_risky(text))
+    cell.strip_prefix(FORMULA_GUARD).filter(|text| needs_escaping(text))
 }
 
 /// Whether a cell would be read as a formula, or as the missing value of PostgreSQL and MySQL.
-fn is_risky(text: &str) -> bool {
-    let text = text.trim_start_matches(MARK);
-    text.starts_with(STARTS) || text == "\\N"
+fn needs_escaping(text: &str) -> bool {
+    let text = text.trim_start_matches(FORMULA_GUARD);
+    text.starts_with(FORMULA_START_CHARS) || text == "\\N"
 }
 
 #[cfg(test)]
@@ -70,7 +71,7 @@ mod tests {
             ("'=1", "''=1"),
             ("''=1", "'''=1"),
         ] {
-            assert_eq!(protect(text), cell);
+            assert_eq!(escape_formula(text), cell);
             assert_eq!(restore(cell), Some(text));
         }
     }
@@ -78,7 +79,7 @@ mod tests {
     #[test]
     fn all_other_texts_are_unchanged() {
         for text in ["", "'", "'tis", "a=1", "1-2", "''", "Zürich", " =1"] {
-            assert_eq!(protect(text), text);
+            assert_eq!(escape_formula(text), text);
             assert_eq!(restore(text), None, "{text}");
         }
     }

@@ -9,7 +9,7 @@
 //! occur every few days in an ordinary series. So a server with hundreds of series only reports strong ones.
 
 mod extremes;
-mod floats;
+mod float_encoding;
 mod hourly_means;
 mod range;
 #[cfg(test)]
@@ -17,7 +17,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use blockdb::hosting::system::Field;
+use blockdb::hosting::system::BinaryField;
 
 use self::extremes::Extremes;
 use self::hourly_means::{HourlyMeans, NormalBounds};
@@ -27,7 +27,7 @@ use crate::{DAY_S, HOUR_S};
 /// The age of a series before its first strong finding. Each day of the week has been seen by then.
 pub const LEARNING_DAYS: i64 = 8;
 /// The number of values in the long mean.
-const RECENT_VALUES: usize = 48;
+const LONG_MEAN_VALUES: usize = 48;
 /// An episode ends after this number of ordinary values.
 const EPISODE_GAP_VALUES: u32 = 12;
 /// A strong rise is this multiple of the upper bound, and of each burst of the last four weeks.
@@ -113,7 +113,7 @@ pub struct Detector {
     start_s: i64,
     /// The newest values with their times, the oldest first.
     recent: VecDeque<(i64, f32)>,
-    hours: HourlyMeans,
+    hourly_means: HourlyMeans,
     /// The extremes of the value, of the long mean, and of the distance from the daily range.
     extremes: [Extremes; 3],
     /// The highest burst of each day, the day of the newest value first.
@@ -131,9 +131,9 @@ impl Detector {
         Detector {
             kind,
             start_s,
-            recent: VecDeque::with_capacity(RECENT_VALUES),
-            hours: HourlyMeans::new(start_s.div_euclid(HOUR_S)),
-            extremes: [Extremes::NEW; 3],
+            recent: VecDeque::with_capacity(LONG_MEAN_VALUES),
+            hourly_means: HourlyMeans::new(start_s.div_euclid(HOUR_S)),
+            extremes: [Extremes::EMPTY; 3],
             bursts: [0.0; BURST_DAYS],
             last_rise_s: start_s - DAY_S,
             normal_streak: EPISODE_GAP_VALUES,
@@ -154,26 +154,27 @@ impl Detector {
         let at_s = at_s.max(self.newest_s());
         self.push_value(at_s, value);
 
-        let in_last_hour =
+        let last_hour_values =
             self.recent.iter().rev().take_while(|(time_s, _)| *time_s > at_s - HOUR_S);
-        let count = in_last_hour.count();
-        let last_hour = self.mean_of_newest(count);
+        let last_hour_count = last_hour_values.count();
+        let last_hour = self.mean_of_newest(last_hour_count);
         let expected = self.expectation(at_s.div_euclid(HOUR_S));
-        let slight = self.find_extreme(last_hour, expected.daily_range);
-        let rise = self.find_rise(last_hour, count, expected.bounds);
-        let strong = rise.or_else(|| self.find_drop(last_hour, count, expected.bounds));
+        let slight_anomaly = self.find_extreme(last_hour, expected.daily_range);
+        let rise = self.find_rise(last_hour, last_hour_count, expected.bounds);
+        let strong_anomaly =
+            rise.or_else(|| self.find_drop(last_hour, last_hour_count, expected.bounds));
 
         let starts_episode = self.normal_streak >= EPISODE_GAP_VALUES;
-        let is_unusual = slight.is_some() || strong.is_some();
+        let is_unusual = slight_anomaly.is_some() || strong_anomaly.is_some();
         self.normal_streak = if is_unusual { 0 } else { self.normal_streak.saturating_add(1) };
-        let anomaly =
-            strong.or(slight.filter(|anomaly| starts_episode && !self.is_noise(anomaly)))?;
-        Some(SeriesAnomaly { starts_episode, is_strong: strong.is_some(), ..anomaly })
+        let anomaly = strong_anomaly
+            .or(slight_anomaly.filter(|anomaly| starts_episode && !self.is_noise(anomaly)))?;
+        Some(SeriesAnomaly { starts_episode, is_strong: strong_anomaly.is_some(), ..anomaly })
     }
 
     /// The usual value of a step in the hour of `at_s`, which must be less than a day after the newest value.
     pub(crate) fn baseline(&self, at_s: i64) -> Option<f64> {
-        self.hours.baseline(at_s.div_euclid(HOUR_S), 1).map(f64::from)
+        self.hourly_means.baseline(at_s.div_euclid(HOUR_S), 1).map(f64::from)
     }
 
     fn newest_s(&self) -> i64 {
@@ -187,11 +188,11 @@ impl Detector {
             self.bursts.rotate_right(days);
             self.bursts[..days].fill(0.0);
         }
-        if self.recent.len() == RECENT_VALUES {
+        if self.recent.len() == LONG_MEAN_VALUES {
             self.recent.pop_front();
         }
         self.recent.push_back((at_s, value));
-        self.hours.add(at_s.div_euclid(HOUR_S), value);
+        self.hourly_means.add(at_s.div_euclid(HOUR_S), value);
     }
 
     /// The newest `count` values, of which there must be at least one.
@@ -205,8 +206,8 @@ impl Detector {
         let expected =
             self.expectation.filter(|it| it.hour == hour).unwrap_or_else(|| HourExpectation {
                 hour,
-                daily_range: self.hours.daily_range(hour),
-                bounds: self.hours.bounds(hour, 1),
+                daily_range: self.hourly_means.daily_range(hour),
+                bounds: self.hourly_means.normal_bounds(hour, 1),
             });
         *self.expectation.insert(expected)
     }
@@ -220,25 +221,25 @@ impl Detector {
         let at_s = self.newest_s();
         let value = self.mean_of_newest(1);
         let long_mean =
-            (self.recent.len() == RECENT_VALUES).then(|| self.mean_of_newest(RECENT_VALUES));
+            (self.recent.len() == LONG_MEAN_VALUES).then(|| self.mean_of_newest(LONG_MEAN_VALUES));
         let [value_extremes, mean_extremes, distance_extremes] = &mut self.extremes;
         let by_value = value_extremes
             .add(at_s, value.mean)
             .map(|fallback_baseline| (value, fallback_baseline));
-        let by_long = long_mean
+        let by_long_mean = long_mean
             .and_then(|long_mean| Some((long_mean, mean_extremes.add(at_s, long_mean.mean)?)));
         let by_distance = daily_range.and_then(|range| {
-            let distance = range.excess(last_hour.mean);
+            let distance = range.signed_distance_outside(last_hour.mean);
             distance_extremes.add(at_s, distance).map(|_| (last_hour, last_hour.mean - distance))
         });
-        let (span, fallback_baseline) = by_value.or(by_distance).or(by_long)?;
+        let (span, fallback_baseline) = by_value.or(by_distance).or(by_long_mean)?;
         Some(self.to_anomaly(span, fallback_baseline))
     }
 
     /// Compares the last hour, which has `count` values, with its upper bound. Remembers it if it is only a burst.
     fn find_rise(
         &mut self,
-        hour: WindowMean,
+        last_hour: WindowMean,
         count: usize,
         bounds: Option<NormalBounds>,
     ) -> Option<SeriesAnomaly> {
@@ -248,9 +249,13 @@ impl Detector {
             // Steps that were not observed may have had no events.
             SeriesKind::Count { step_s, rise_min } => {
                 let steps = HOUR_S as f32 / step_s as f32;
-                (hour.mean * (count as f32 / steps).min(1.0), rise_min / steps, COUNT_BURST_WEIGHT)
+                (
+                    last_hour.mean * (count as f32 / steps).min(1.0),
+                    rise_min / steps,
+                    COUNT_BURST_WEIGHT,
+                )
             }
-            SeriesKind::Gauge { rise_min } => (hour.mean, rise_min, 1.0),
+            SeriesKind::Gauge { rise_min } => (last_hour.mean, rise_min, 1.0),
         };
         let high = bounds.range.high;
         // The bursts of today are left out, so that a gradual rise does not raise its own limit.
@@ -261,7 +266,7 @@ impl Detector {
         {
             self.last_rise_s = at_s;
             self.bursts[0] = 0.0;
-            return Some(self.to_anomaly(hour, high));
+            return Some(self.to_anomaly(last_hour, high));
         }
         // The beginning and the end of a strong rise are not ordinary bursts.
         if observed > BURST_FACTOR * high && at_s - self.last_rise_s > HOUR_S {
@@ -273,7 +278,7 @@ impl Detector {
     /// Compares the last hour with its lower bound. At the end of an hour, also compares the last [`DROP_HOURS`].
     fn find_drop(
         &self,
-        hour: WindowMean,
+        last_hour: WindowMean,
         count: usize,
         bounds: Option<NormalBounds>,
     ) -> Option<SeriesAnomaly> {
@@ -288,11 +293,11 @@ impl Detector {
             (is_drop && self.has_learned(bounds)).then(|| self.to_anomaly(span, low))
         };
         let hour_bounds = bounds.filter(|_| count as i64 * step_s >= HOUR_S);
-        hour_bounds.and_then(|bounds| check_drop(hour, bounds)).or_else(|| {
-            let last = (end_s % HOUR_S == 0).then_some(at_s.div_euclid(HOUR_S))?;
-            let mean = self.hours.mean(last, DROP_HOURS)?;
+        hour_bounds.and_then(|bounds| check_drop(last_hour, bounds)).or_else(|| {
+            let last_hour_index = (end_s % HOUR_S == 0).then_some(at_s.div_euclid(HOUR_S))?;
+            let mean = self.hourly_means.mean(last_hour_index, DROP_HOURS)?;
             let span = WindowMean { from_s: end_s - DROP_HOURS * HOUR_S, mean };
-            check_drop(span, self.hours.bounds(last, DROP_HOURS)?)
+            check_drop(span, self.hourly_means.normal_bounds(last_hour_index, DROP_HOURS)?)
         })
     }
 
@@ -311,9 +316,11 @@ impl Detector {
             SeriesKind::Gauge { .. } => (self.newest_s(), 1.0),
         };
         // The whole hours that are nearest to the span.
-        let length = ((to_s - from_s + HOUR_S / 2) / HOUR_S).max(1);
-        let last = (from_s.midpoint(to_s) + (length - 1) * HOUR_S / 2).div_euclid(HOUR_S);
-        let baseline = self.hours.baseline(last, length).unwrap_or(fallback_baseline);
+        let hour_count = ((to_s - from_s + HOUR_S / 2) / HOUR_S).max(1);
+        let last_hour_index =
+            (from_s.midpoint(to_s) + (hour_count - 1) * HOUR_S / 2).div_euclid(HOUR_S);
+        let baseline =
+            self.hourly_means.baseline(last_hour_index, hour_count).unwrap_or(fallback_baseline);
         let observed = f64::from(mean) * steps;
         let baseline = f64::from(baseline) * steps;
         SeriesAnomaly { from_s, to_s, observed, baseline, is_strong: false, starts_episode: false }
@@ -326,30 +333,36 @@ impl Detector {
 
     /// Appends the state to `out`.
     pub(crate) fn save(&self, out: &mut Vec<u8>) {
-        (self.start_s, self.last_rise_s, self.normal_streak, self.recent.len() as u8).put(out);
-        self.recent.iter().for_each(|(at_s, value)| (*at_s, value.to_bits()).put(out));
-        self.hours.put(out);
-        self.extremes.iter().for_each(|extremes| extremes.put(out));
-        floats::put(&self.bursts, out);
+        (self.start_s, self.last_rise_s, self.normal_streak, self.recent.len() as u8)
+            .encode_to(out);
+        self.recent.iter().for_each(|(at_s, value)| (*at_s, value.to_bits()).encode_to(out));
+        self.hourly_means.encode_to(out);
+        self.extremes.iter().for_each(|extremes| extremes.encode_to(out));
+        float_encoding::encode(&self.bursts, out);
     }
 
-    /// Removes a saved state from the front of `from`. Returns `None` if the bytes are invalid.
-    pub(crate) fn load(kind: SeriesKind, from: &mut &[u8]) -> Option<Self> {
-        let (start_s, last_rise_s, normal_streak, count): (i64, i64, u32, u8) = Field::take(from)?;
-        let mut recent = VecDeque::with_capacity(RECENT_VALUES);
-        for _ in 0..Some(usize::from(count)).filter(|count| *count <= RECENT_VALUES)? {
-            let (at_s, bits) = Field::take(from)?;
+    /// Removes a saved state from the front of `input`. Returns `None` if the bytes are invalid.
+    pub(crate) fn load(kind: SeriesKind, input: &mut &[u8]) -> Option<Self> {
+        let (start_s, last_rise_s, normal_streak, count): (i64, i64, u32, u8) =
+            BinaryField::decode_from(input)?;
+        let mut recent = VecDeque::with_capacity(LONG_MEAN_VALUES);
+        for _ in 0..Some(usize::from(count)).filter(|count| *count <= LONG_MEAN_VALUES)? {
+            let (at_s, bits) = BinaryField::decode_from(input)?;
             recent.push_back((at_s, f32::from_bits(bits)));
         }
-        let hours = Field::take(from)?;
-        let extremes = [Field::take(from)?, Field::take(from)?, Field::take(from)?];
-        let bursts = floats::take(from)?;
+        let hourly_means = BinaryField::decode_from(input)?;
+        let extremes = [
+            BinaryField::decode_from(input)?,
+            BinaryField::decode_from(input)?,
+            BinaryField::decode_from(input)?,
+        ];
+        let bursts = float_encoding::decode(input)?;
         let expectation = None;
         Some(Detector {
             kind,
             start_s,
             recent,
-            hours,
+            hourly_means,
             extremes,
             bursts,
             last_rise_s,

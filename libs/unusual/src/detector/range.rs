@@ -25,7 +25,7 @@ impl ValueRange {
     }
 
     /// By how much `value` is above the range (positive) or below it (negative). The range must not be empty.
-    pub fn excess(self, value: f32) -> f32 {
+    pub fn signed_distance_outside(self, value: f32) -> f32 {
         value - value.clamp(self.low, self.high)
     }
 }

@@ -12,6 +12,7 @@ fn strong_anomalies(count: impl Fn(i64) -> Option<f64>) -> Vec<(i64, f64, f64)> 
     let mut detector = Detector::new(HOURLY, 0);
     let findings = (0..28 * 24).filter_map(|hour| {
         let finding = detector.observe(hour * HOUR_S, count(hour)?)?;
+        // A finding is strong or slight. Only the first value of an episode can have a slight one.
         finding.is_strong.then_some((hour, finding.observed.round(), finding.baseline.round()))
     });
     findings.collect()
@@ -50,22 +51,22 @@ fn an_incident_does_not_hide_the_same_one_on_the_next_day() {
 #[test]
 fn a_lasting_change_becomes_usual_within_five_days() {
     for count in [0.0, 50_000.0] {
-        let found = strong_anomalies(|hour| Some(if hour < 240 { 500.0 } else { count }));
-        let (first, last) = (found[0].0, found[found.len() - 1].0);
+        let anomalies = strong_anomalies(|hour| Some(if hour < 240 { 500.0 } else { count }));
+        let (first, last) = (anomalies[0].0, anomalies[anomalies.len() - 1].0);
         assert!(first == 240 && (240 + 24..240 + 120).contains(&last), "{first} to {last}");
     }
 }
 
 #[test]
 fn a_daily_job_may_be_an_hour_late_but_must_run() {
-    let job = |on_day_12: i64| {
+    let run_job = |start_hour_on_day_12: i64| {
         strong_anomalies(|hour| {
-            let runs_at = if hour / 24 == 12 { on_day_12 } else { 2 };
+            let runs_at = if hour / 24 == 12 { start_hour_on_day_12 } else { 2 };
             Some(if hour % 24 == runs_at { 6000.0 } else { 0.0 })
         })
     };
-    assert_eq!(job(3), []);
-    assert_eq!(job(-1)[0], (12 * 24 + 4, 0.0, 6000.0));
+    assert_eq!(run_job(3), []);
+    assert_eq!(run_job(-1)[0], (12 * 24 + 4, 0.0, 6000.0));
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn a_loaded_state_has_a_fixed_size_and_continues_with_the_same_findings() {
         |hour: i64| office_count(hour) * if hour % 101 == 0 { 1000.0 * hour as f64 } else { 1.0 };
     let mut running = Detector::new(HOURLY, 0);
     let mut loaded = Detector::new(HOURLY, 0);
-    let mut findings = 0;
+    let mut finding_count = 0;
     for hour in 0..1000 {
         let mut bytes = Vec::new();
         loaded.save(&mut bytes);
@@ -120,7 +121,7 @@ fn a_loaded_state_has_a_fixed_size_and_continues_with_the_same_findings() {
         loaded = Detector::load(HOURLY, &mut &bytes[..]).unwrap();
         let finding = running.observe(hour * HOUR_S, count(hour));
         assert_eq!(loaded.observe(hour * HOUR_S, count(hour)), finding);
-        findings += usize::from(finding.is_some());
+        finding_count += usize::from(finding.is_some());
     }
-    assert!(findings >= 2, "{findings}");
+    assert!(finding_count >= 2, "{finding_count}");
 }

@@ -14,7 +14,7 @@ pub struct Incident {
     /// The collection or the token.
     pub subject: ActivitySubject,
     /// The series.
-    pub measure: ActivityMetric,
+    pub metric: ActivityMetric,
     /// The period, the seen and the usual value.
     pub anomaly: SeriesAnomaly,
 }
@@ -32,7 +32,7 @@ impl fmt::Display for ActivitySubject {
 impl fmt::Display for Incident {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SeriesAnomaly { from_s, to_s, observed, baseline, .. } = self.anomaly;
-        let (unit, divisor, digits) = match self.measure {
+        let (unit, divisor, digits) = match self.metric {
             ActivityMetric::Writes => ("writes", 1.0, 0),
             ActivityMetric::Reads => ("reads", 1.0, 0),
             ActivityMetric::SentKib => ("MiB read", 1024.0, 1),

@@ -12,13 +12,13 @@ use crate::detector::{Detector, SeriesKind};
 use crate::{HOUR_S, WEEK_S};
 
 /// The length of a step in seconds.
-pub const STEP_S: i64 = 300;
+pub const OBSERVATION_STEP_S: i64 = 300;
 /// The number of watched collections, and that of watched tokens. Each needs about 20 KiB.
 pub const SUBJECTS_MAX: usize = 500;
 /// A subject without activity for this time is forgotten. Its detectors know only zeros by then.
 const IDLE_S_MAX: i64 = 4 * WEEK_S;
-/// An incident ends this long after its last finding. Long drops are only searched once an hour.
-const INCIDENT_HOLD_S: i64 = HOUR_S + STEP_S;
+/// An incident ends this long after its last anomaly. Long drops are only searched once an hour.
+const INCIDENT_HOLD_S: i64 = HOUR_S + OBSERVATION_STEP_S;
 /// The mean latency of fewer requests depends too much on a single one.
 const TIMED_REQUESTS_MIN: u64 = 20;
 /// Incidents that the text of the alert describes.
@@ -60,7 +60,8 @@ impl ActivityMetric {
     ];
 
     fn series_kind(self) -> SeriesKind {
-        let count = |rise_min| SeriesKind::Count { step_s: STEP_S as u32, rise_min };
+        // `rise_min` is the least rise above the usual level that raises an alert. For counts, it is per hour.
+        let count = |rise_min| SeriesKind::Count { step_s: OBSERVATION_STEP_S as u32, rise_min };
         match self {
             ActivityMetric::Writes | ActivityMetric::Reads => count(1000.0),
             ActivityMetric::SentKib => count(10.0 * 1024.0),
@@ -88,8 +89,8 @@ pub struct Activity {
 }
 
 impl Activity {
-    fn value(&self, measure: ActivityMetric) -> Option<f64> {
-        match measure {
+    fn value(&self, metric: ActivityMetric) -> Option<f64> {
+        match metric {
             ActivityMetric::Writes => self.writes.map(|count| count as f64),
             ActivityMetric::Reads => self.reads.map(|count| count as f64),
             ActivityMetric::SentKib => self.sent_bytes.map(|bytes| bytes as f64 / 1024.0),
@@ -110,7 +111,7 @@ impl Activity {
 struct LastIncident {
     incident: Incident,
     /// The end of the last step with an anomaly, in seconds since 1970.
-    until_s: i64,
+    last_anomaly_end_s: i64,
 }
 
 /// The state of one subject. Its arrays have the order of [`ActivityMetric::ALL`].
@@ -132,20 +133,22 @@ impl SubjectState {
     ) -> Vec<Incident> {
         let series = self.detectors.iter_mut().zip(&mut self.incidents);
         let mut new_incidents = Vec::new();
-        for (measure, (detector, last)) in ActivityMetric::ALL.into_iter().zip(series) {
-            let Some(value) = activity.value(measure) else { continue };
+        for (metric, (detector, last_incident)) in ActivityMetric::ALL.into_iter().zip(series) {
+            let Some(value) = activity.value(metric) else { continue };
             let detector =
-                detector.get_or_insert_with(|| Detector::new(measure.series_kind(), at_s));
+                detector.get_or_insert_with(|| Detector::new(metric.series_kind(), at_s));
             let Some(anomaly) = detector.observe(at_s, value) else { continue };
             // Fewer refusals are not a problem, and fewer responses are reported as fewer reads.
             let is_rise = anomaly.observed > anomaly.baseline;
+            // A strong anomaly is one that deserves an alert.
             if !anomaly.is_strong
-                || !(is_rise || matches!(measure, ActivityMetric::Writes | ActivityMetric::Reads))
+                || !(is_rise || matches!(metric, ActivityMetric::Writes | ActivityMetric::Reads))
             {
                 continue;
             }
-            let mut incident = Incident { subject: subject.clone(), measure, anomaly };
-            match last.take().filter(|it| is_recent(it.until_s, at_s)) {
+            let mut incident = Incident { subject: subject.clone(), metric, anomaly };
+            match last_incident.take().filter(|it| is_incident_ongoing(it.last_anomaly_end_s, at_s))
+            {
                 None => new_incidents.push(incident.clone()),
                 // A rise is described by its peak, and not by its end.
                 Some(LastIncident { incident: peak, .. })
@@ -155,7 +158,8 @@ impl SubjectState {
                 }
                 Some(_) => {}
             }
-            *last = Some(LastIncident { incident, until_s: at_s + STEP_S });
+            *last_incident =
+                Some(LastIncident { incident, last_anomaly_end_s: at_s + OBSERVATION_STEP_S });
         }
         new_incidents
     }
@@ -192,7 +196,7 @@ impl ActivityMonitor {
     }
 
     /// Learns that the tokens that are not watched sent no request in the step that begins at `at_s`.
-    pub fn observe_unused(&mut self, at_s: i64) {
+    pub fn observe_unused_tokens(&mut self, at_s: i64) {
         let zero = Some(0);
         let writes = zero;
         let reads = zero;
@@ -202,7 +206,7 @@ impl ActivityMonitor {
         self.idle_token_baseline.observe(&ActivitySubject::Anonymous, at_s, &idle);
     }
 
-    /// Begins to watch an old token with the history of [`ActivityMonitor::observe_unused`], so that its first activity is judged.
+    /// Begins to watch an old token with the history of [`ActivityMonitor::observe_unused_tokens`], so that its first activity is judged.
     /// Without this call it learns for [`LEARNING_DAYS`](crate::LEARNING_DAYS) first, as a new token should.
     pub fn track_dormant_token(&mut self, token: &ActivitySubject, activity: &Activity) {
         if !activity.is_idle() && !self.subjects.contains_key(token) && self.has_capacity(token) {
@@ -230,11 +234,13 @@ impl ActivityMonitor {
 
     /// The text of the alert, if an incident has not ended.
     pub fn alert_text(&self, now_s: i64) -> Option<String> {
-        let all = self.subjects.values().flat_map(|state| state.incidents.iter().flatten());
-        let mut current = all.filter(|it| is_recent(it.until_s, now_s));
-        let described = current.by_ref().take(ALERT_INCIDENTS_MAX);
-        let mut texts: Vec<String> = described.map(|it| it.incident.to_string()).collect();
-        match current.count() {
+        let all_incidents =
+            self.subjects.values().flat_map(|state| state.incidents.iter().flatten());
+        let mut ongoing_incidents =
+            all_incidents.filter(|it| is_incident_ongoing(it.last_anomaly_end_s, now_s));
+        let listed_incidents = ongoing_incidents.by_ref().take(ALERT_INCIDENTS_MAX);
+        let mut texts: Vec<String> = listed_incidents.map(|it| it.incident.to_string()).collect();
+        match ongoing_incidents.count() {
             0 => {}
             more => texts.push(format!("{more} more are in the log")),
         }
@@ -243,6 +249,6 @@ impl ActivityMonitor {
 }
 
 /// Whether an incident lasts at `now_s`. It also ends if the clock is set back by more than [`INCIDENT_HOLD_S`].
-fn is_recent(until_s: i64, now_s: i64) -> bool {
-    (now_s - until_s).abs() < INCIDENT_HOLD_S
+fn is_incident_ongoing(last_anomaly_end_s: i64, now_s: i64) -> bool {
+    (now_s - last_anomaly_end_s).abs() < INCIDENT_HOLD_S
 }

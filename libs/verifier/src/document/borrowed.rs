@@ -36,12 +36,12 @@ impl<'a> DocumentRef<'a> {
 
     /// The value at a dotted path, like [`Document::get`].
     pub fn get(&self, path: &str) -> Result<Option<Value>> {
-        decode::get(self.0, path)
+        decode::value_at_path(self.0, path)
     }
 
     /// The text at a dotted path. Returns `None` if there is no value or one of another type.
     pub fn text(&self, path: &str) -> Result<Option<&'a str>> {
-        decode::text(self.0, path)
+        decode::text_at_path(self.0, path)
     }
 
     /// Passes all texts at any depth, and optionally the digits of all numbers, to `is_match` until it returns true.
@@ -52,19 +52,19 @@ impl<'a> DocumentRef<'a> {
         includes_numbers: bool,
         mut is_match: impl FnMut(&str) -> bool,
     ) -> Result<bool> {
-        decode::any_text(&mut { self.0 }, 1, includes_numbers, &mut is_match)
+        decode::any_text_matches(&mut { self.0 }, 1, includes_numbers, &mut is_match)
     }
 
     /// Sets each of `values` to the top-level field with the name at the same index, or to null. `names` must be in
     /// canonical order, and as many as `values`.
     #[doc(hidden)]
-    pub fn read_named(&self, names: &[String], values: &mut [Value]) -> Result<()> {
-        decode::read_named(self.0, names, values)
+    pub fn read_named_fields(&self, names: &[String], values: &mut [Value]) -> Result<()> {
+        decode::read_named_fields(self.0, names, values)
     }
 
     /// The binary value at a dotted path. Returns `None` if there is no value or one of another type.
     pub fn binary(&self, path: &str) -> Result<Option<&'a [u8]>> {
-        decode::binary(self.0, path)
+        decode::binary_at_path(self.0, path)
     }
 
     /// Copies the document.

@@ -5,7 +5,9 @@
 use minicbor::Decoder;
 use minicbor::data::Type;
 
-use super::encode::{MICROS_KEY, SECONDS_KEY, TIMESTAMP_TAG, check_depth, float_bytes, head_bytes};
+use super::encode::{
+    MICROS_KEY, SECONDS_KEY, TIMESTAMP_TAG, check_depth, encoded_head_len, shortest_float_len,
+};
 use super::{Timestamp, check_field_name, check_size};
 use crate::error::{Code, Error, Result};
 
@@ -13,11 +15,11 @@ use crate::error::{Code, Error, Result};
 /// `invalid_argument` with the offset of the first deviation, or `too_large` with the limit.
 pub fn check_canonical(bytes: &[u8]) -> Result<()> {
     check_size(bytes.len())?;
-    let mut check = Validator { decoder: Decoder::new(bytes), bytes };
-    match check.object(1) {
-        Ok(()) if check.decoder.position() == bytes.len() => Ok(()),
-        Ok(()) => Err(check.error(Deviation::NotCanonical("bytes after the document"))),
-        Err(deviation) => Err(check.error(deviation)),
+    let mut validator = Validator { decoder: Decoder::new(bytes), bytes };
+    match validator.check_object(1) {
+        Ok(()) if validator.decoder.position() == bytes.len() => Ok(()),
+        Ok(()) => Err(validator.to_error(Violation::NotCanonical("bytes after the document"))),
+        Err(violation) => Err(validator.to_error(violation)),
     }
 }
 
@@ -26,69 +28,69 @@ struct Validator<'b> {
     bytes: &'b [u8],
 }
 
-enum Deviation {
+enum Violation {
     /// Well-formed CBOR that is not canonical, or that no document may contain.
     NotCanonical(&'static str),
     /// Malformed CBOR, or another type than expected.
     Malformed(minicbor::decode::Error),
     /// A violation of a rule that applies to documents from all sources.
-    Refused(super::Refusal),
+    Refused(super::InvalidValueError),
 }
 
-impl From<minicbor::decode::Error> for Deviation {
+impl From<minicbor::decode::Error> for Violation {
     fn from(error: minicbor::decode::Error) -> Self {
-        Deviation::Malformed(error)
+        Violation::Malformed(error)
     }
 }
 
-impl From<super::Refusal> for Deviation {
-    fn from(refusal: super::Refusal) -> Self {
-        Deviation::Refused(refusal)
+impl From<super::InvalidValueError> for Violation {
+    fn from(refusal: super::InvalidValueError) -> Self {
+        Violation::Refused(refusal)
     }
 }
 
 impl<'b> Validator<'b> {
-    fn error(&self, deviation: Deviation) -> Error {
-        let (code, what) = match deviation {
-            Deviation::NotCanonical(what) => (Code::InvalidArgument, what.to_owned()),
-            Deviation::Malformed(error) => (Code::InvalidArgument, error.to_string()),
-            Deviation::Refused(refusal) => (refusal.code, refusal.to_string()),
+    fn to_error(&self, violation: Violation) -> Error {
+        let (code, reason) = match violation {
+            Violation::NotCanonical(reason) => (Code::InvalidArgument, reason.to_owned()),
+            Violation::Malformed(error) => (Code::InvalidArgument, error.to_string()),
+            Violation::Refused(refusal) => (refusal.code, refusal.to_string()),
         };
         let offset = self.decoder.position();
-        Error::new(code, format!("not a canonical document, before byte {offset}: {what}"))
+        Error::new(code, format!("not a canonical document, before byte {offset}: {reason}"))
     }
 
-    fn object(&mut self, depth: usize) -> Result<(), Deviation> {
+    fn check_object(&mut self, depth: usize) -> Result<(), Violation> {
         check_depth(depth)?;
         let start = self.decoder.position();
-        let Some(fields) = self.decoder.map()? else {
-            return Err(Deviation::NotCanonical("an object of indefinite length"));
+        let Some(field_count) = self.decoder.map()? else {
+            return Err(Violation::NotCanonical("an object of indefinite length"));
         };
-        self.check_shortest_head(start, fields, 0)?;
-        let mut previous: &'b [u8] = &[];
-        for _ in 0..fields {
+        self.check_shortest_head(start, field_count, 0)?;
+        let mut previous_encoded_name: &'b [u8] = &[];
+        for _ in 0..field_count {
             let start = self.decoder.position();
             let name = self.decoder.str()?;
             self.check_shortest_head(start, name.len() as u64, name.len())?;
             check_field_name(name)?;
             let encoded = &self.bytes[start..self.decoder.position()];
-            if previous >= encoded {
-                return Err(Deviation::NotCanonical("fields out of order or given twice"));
+            if previous_encoded_name >= encoded {
+                return Err(Violation::NotCanonical("fields out of order or given twice"));
             }
-            previous = encoded;
-            self.value(depth)?;
+            previous_encoded_name = encoded;
+            self.check_value(depth)?;
         }
         Ok(())
     }
 
-    fn value(&mut self, depth: usize) -> Result<(), Deviation> {
+    fn check_value(&mut self, depth: usize) -> Result<(), Violation> {
         let start = self.decoder.position();
         match self.decoder.datatype()? {
             Type::Null => Ok(self.decoder.null()?),
             Type::Bool => self.decoder.bool().map(drop).map_err(Into::into),
-            Type::U8 | Type::U16 | Type::U32 | Type::U64 => self.int().map(drop),
-            Type::I8 | Type::I16 | Type::I32 | Type::I64 | Type::Int => self.int().map(drop),
-            Type::F16 | Type::F32 | Type::F64 => self.float(start),
+            Type::U8 | Type::U16 | Type::U32 | Type::U64 => self.check_int().map(drop),
+            Type::I8 | Type::I16 | Type::I32 | Type::I64 | Type::Int => self.check_int().map(drop),
+            Type::F16 | Type::F32 | Type::F64 => self.check_float(start),
             Type::String => {
                 let text = self.decoder.str()?;
                 self.check_shortest_head(start, text.len() as u64, text.len())
@@ -97,27 +99,27 @@ impl<'b> Validator<'b> {
                 let bytes = self.decoder.bytes()?;
                 self.check_shortest_head(start, bytes.len() as u64, bytes.len())
             }
-            Type::Array => self.array(depth + 1),
-            Type::Map => self.object(depth + 1),
-            Type::Tag => self.timestamp(start),
-            _ => Err(Deviation::NotCanonical("an item that no document holds")),
+            Type::Array => self.check_array(depth + 1),
+            Type::Map => self.check_object(depth + 1),
+            Type::Tag => self.check_timestamp(start),
+            _ => Err(Violation::NotCanonical("an item that no document holds")),
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<(), Deviation> {
+    fn check_array(&mut self, depth: usize) -> Result<(), Violation> {
         check_depth(depth)?;
         let start = self.decoder.position();
-        let Some(items) = self.decoder.array()? else {
-            return Err(Deviation::NotCanonical("an array of indefinite length"));
+        let Some(item_count) = self.decoder.array()? else {
+            return Err(Violation::NotCanonical("an array of indefinite length"));
         };
-        self.check_shortest_head(start, items, 0)?;
-        for _ in 0..items {
-            self.value(depth)?;
+        self.check_shortest_head(start, item_count, 0)?;
+        for _ in 0..item_count {
+            self.check_value(depth)?;
         }
         Ok(())
     }
 
-    fn int(&mut self) -> Result<i64, Deviation> {
+    fn check_int(&mut self) -> Result<i64, Violation> {
         let start = self.decoder.position();
         let value = self.decoder.i64()?;
         // CBOR encodes a negative integer n as -1 - n, which is its bitwise complement.
@@ -125,50 +127,50 @@ impl<'b> Validator<'b> {
         Ok(value)
     }
 
-    fn float(&mut self, start: usize) -> Result<(), Deviation> {
+    fn check_float(&mut self, start: usize) -> Result<(), Violation> {
         let value = self.decoder.f64()?;
         if !value.is_finite() {
-            return Err(Deviation::NotCanonical("NaN or an infinity"));
+            return Err(Violation::NotCanonical("NaN or an infinity"));
         }
-        if self.decoder.position() - start != 1 + float_bytes(value) {
-            return Err(Deviation::NotCanonical("a float that has a shorter form"));
+        if self.decoder.position() - start != 1 + shortest_float_len(value) {
+            return Err(Violation::NotCanonical("a float that has a shorter form"));
         }
         Ok(())
     }
 
-    fn timestamp(&mut self, start: usize) -> Result<(), Deviation> {
+    fn check_timestamp(&mut self, start: usize) -> Result<(), Violation> {
         let tag = self.decoder.tag()?.as_u64();
         if tag != TIMESTAMP_TAG {
-            return Err(Deviation::NotCanonical("a tag other than 1001"));
+            return Err(Violation::NotCanonical("a tag other than 1001"));
         }
         self.check_shortest_head(start, tag, 0)?;
         let start = self.decoder.position();
-        let parts = self.decoder.map()?;
+        let entry_count = self.decoder.map()?;
         self.check_shortest_head(start, 2, 0)?;
-        let seconds = (self.int()? == SECONDS_KEY).then(|| self.int()).transpose()?;
-        let micros = (self.int()? == MICROS_KEY).then(|| self.int()).transpose()?;
-        match (parts, seconds, micros) {
+        let seconds = (self.check_int()? == SECONDS_KEY).then(|| self.check_int()).transpose()?;
+        let micros = (self.check_int()? == MICROS_KEY).then(|| self.check_int()).transpose()?;
+        match (entry_count, seconds, micros) {
             (Some(2), Some(seconds), Some(micros))
                 if Timestamp::from_seconds_and_micros(seconds, micros).is_some() =>
             {
                 Ok(())
             }
-            _ => Err(Deviation::NotCanonical(
+            _ => Err(Violation::NotCanonical(
                 "a time that is not seconds and microseconds of years 0 to 9999",
             )),
         }
     }
 
     /// Checks that the head of the current item is the shortest for `number`. The item starts at
-    /// `start`, and its head is followed by `payload` bytes.
+    /// `start`, and its head is followed by `payload_bytes` bytes.
     fn check_shortest_head(
         &self,
         start: usize,
         number: u64,
-        payload: usize,
-    ) -> Result<(), Deviation> {
-        if self.decoder.position() - start != head_bytes(number) + payload {
-            return Err(Deviation::NotCanonical("a number or length that has a shorter form"));
+        payload_bytes: usize,
+    ) -> Result<(), Violation> {
+        if self.decoder.position() - start != encoded_head_len(number) + payload_bytes {
+            return Err(Violation::NotCanonical("a number or length that has a shorter form"));
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 
 use super::from_json::{parse_binary, parse_timestamp};
-use super::{BINARY_FIELD, Document, Object, Refusal, TIMESTAMP_FIELD, Timestamp, Value};
+use super::{BINARY_FIELD, Document, InvalidValueError, Object, TIMESTAMP_FIELD, Timestamp, Value};
 use crate::error::Result;
 
 /// Converts a value into a serde type.
@@ -20,9 +20,9 @@ pub(super) fn from_value<T: DeserializeOwned>(value: Value) -> Result<T> {
     T::deserialize(ValueDeserializer(value)).map_err(Into::into)
 }
 
-impl de::Error for Refusal {
+impl de::Error for InvalidValueError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Refusal::new(message.to_string())
+        InvalidValueError::new(message.to_string())
     }
 }
 
@@ -37,8 +37,8 @@ impl<'de> Deserialize<'de> for Object {
         match Value::deserialize(deserializer)? {
             Value::Object(object) => Ok(object),
             other => {
-                let found = other.type_name();
-                Err(de::Error::custom(format!("expected an object, found {found}")))
+                let actual_type = other.type_name();
+                Err(de::Error::custom(format!("expected an object, found {actual_type}")))
             }
         }
     }
@@ -64,8 +64,8 @@ impl<'de> Deserialize<'de> for Timestamp {
                 None => parse_timestamp(&text).map_err(de::Error::custom),
             },
             other => {
-                let found = other.type_name();
-                Err(de::Error::custom(format!("expected a timestamp, found {found}")))
+                let actual_type = other.type_name();
+                Err(de::Error::custom(format!("expected a timestamp, found {actual_type}")))
             }
         }
     }
@@ -167,23 +167,28 @@ impl FieldAccess {
 }
 
 impl<'de> MapAccess<'de> for FieldAccess {
-    type Error = Refusal;
+    type Error = InvalidValueError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Refusal> {
+    ) -> Result<Option<K::Value>, InvalidValueError> {
         self.current = self.fields.next();
         match &self.current {
-            Some((name, _)) => seed.deserialize(FieldName(name.clone())).map(Some),
+            Some((name, _)) => seed.deserialize(FieldNameDeserializer(name.clone())).map(Some),
             None => Ok(None),
         }
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Refusal> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(
+        &mut self,
+        seed: V,
+    ) -> Result<V::Value, InvalidValueError> {
         let field = self.current.take();
-        let (name, value) = field.ok_or_else(|| Refusal::new("a value without a field name"))?;
-        seed.deserialize(ValueDeserializer(value)).map_err(|refusal| refusal.prepend_segment(&name))
+        let (name, value) =
+            field.ok_or_else(|| InvalidValueError::new("a value without a field name"))?;
+        seed.deserialize(ValueDeserializer(value))
+            .map_err(|error| error.prepend_path_segment(&name))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -192,11 +197,11 @@ impl<'de> MapAccess<'de> for FieldAccess {
 }
 
 /// A field name as the key of a map: a string, or the number that it represents.
-struct FieldName(String);
+struct FieldNameDeserializer(String);
 
-macro_rules! number_names {
+macro_rules! deserialize_parsed_field_names {
     ($($method:ident $visit:ident;)*) => {
-        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValueError> {
             match self.0.parse() {
                 Ok(number) => visitor.$visit(number),
                 Err(_) => visitor.visit_string(self.0),
@@ -205,16 +210,16 @@ macro_rules! number_names {
     };
 }
 
-impl<'de> Deserializer<'de> for FieldName {
-    type Error = Refusal;
+impl<'de> Deserializer<'de> for FieldNameDeserializer {
+    type Error = InvalidValueError;
 
-    number_names! {
+    deserialize_parsed_field_names! {
         deserialize_i8 visit_i64; deserialize_i16 visit_i64; deserialize_i32 visit_i64;
         deserialize_i64 visit_i64; deserialize_u8 visit_u64; deserialize_u16 visit_u64;
         deserialize_u32 visit_u64; deserialize_u64 visit_u64; deserialize_bool visit_bool;
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValueError> {
         visitor.visit_string(self.0)
     }
 
@@ -222,11 +227,14 @@ impl<'de> Deserializer<'de> for FieldName {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Refusal> {
+    ) -> Result<V::Value, InvalidValueError> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_option<V: Visitor<'de>>(
+        self,
+        visitor: V,
+    ) -> Result<V::Value, InvalidValueError> {
         visitor.visit_some(self)
     }
 
@@ -235,8 +243,8 @@ impl<'de> Deserializer<'de> for FieldName {
         name: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Refusal> {
-        let name_of_variant: StringDeserializer<Refusal> = self.0.into_deserializer();
+    ) -> Result<V::Value, InvalidValueError> {
+        let name_of_variant: StringDeserializer<InvalidValueError> = self.0.into_deserializer();
         name_of_variant.deserialize_enum(name, variants, visitor)
     }
 
@@ -249,7 +257,7 @@ impl<'de> Deserializer<'de> for FieldName {
 /// Deserializes a value.
 struct ValueDeserializer(Value);
 
-impl<'de> IntoDeserializer<'de, Refusal> for ValueDeserializer {
+impl<'de> IntoDeserializer<'de, InvalidValueError> for ValueDeserializer {
     type Deserializer = ValueDeserializer;
 
     fn into_deserializer(self) -> ValueDeserializer {
@@ -258,9 +266,9 @@ impl<'de> IntoDeserializer<'de, Refusal> for ValueDeserializer {
 }
 
 impl<'de> Deserializer<'de> for ValueDeserializer {
-    type Error = Refusal;
+    type Error = InvalidValueError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValueError> {
         match self.0 {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(value),
@@ -280,29 +288,39 @@ impl<'de> Deserializer<'de> for ValueDeserializer {
         }
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValueError> {
         match self.0 {
             Value::Timestamp(value) => visitor.visit_string(value.to_string()),
             other => ValueDeserializer(other).deserialize_any(visitor),
         }
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_string<V: Visitor<'de>>(
+        self,
+        visitor: V,
+    ) -> Result<V::Value, InvalidValueError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, InvalidValueError> {
         match self.0 {
             Value::Binary(bytes) => visit_items(bytes, visitor),
             other => ValueDeserializer(other).deserialize_any(visitor),
         }
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value, InvalidValueError> {
         self.deserialize_seq(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
+    fn deserialize_option<V: Visitor<'de>>(
+        self,
+        visitor: V,
+    ) -> Result<V::Value, InvalidValueError> {
         match self.0 {
             Value::Null => visitor.visit_none(),
             other => visitor.visit_some(ValueDeserializer(other)),
@@ -313,7 +331,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Refusal> {
+    ) -> Result<V::Value, InvalidValueError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -322,13 +340,19 @@ impl<'de> Deserializer<'de> for ValueDeserializer {
         name: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Refusal> {
+    ) -> Result<V::Value, InvalidValueError> {
         match self.0 {
-            Value::String(variant) => FieldName(variant).deserialize_enum(name, variants, visitor),
-            Value::Object(object) => visitor.visit_enum(Variant(FieldAccess::new(object))),
+            Value::String(variant) => {
+                FieldNameDeserializer(variant).deserialize_enum(name, variants, visitor)
+            }
+            Value::Object(object) => {
+                visitor.visit_enum(VariantDeserializer(FieldAccess::new(object)))
+            }
             other => {
-                let found = other.type_name();
-                Err(Refusal::new(format!("expected a variant of {name}, found {found}")))
+                let actual_type = other.type_name();
+                Err(InvalidValueError::new(format!(
+                    "expected a variant of {name}, found {actual_type}"
+                )))
             }
         }
     }
@@ -339,9 +363,9 @@ impl<'de> Deserializer<'de> for ValueDeserializer {
     }
 }
 
-fn visit_items<'de, T, V>(items: Vec<T>, visitor: V) -> Result<V::Value, Refusal>
+fn visit_items<'de, T, V>(items: Vec<T>, visitor: V) -> Result<V::Value, InvalidValueError>
 where
-    T: IntoDeserializer<'de, Refusal>,
+    T: IntoDeserializer<'de, InvalidValueError>,
     V: Visitor<'de>,
 {
     let mut access = SeqDeserializer::new(items.into_iter());
@@ -351,38 +375,47 @@ where
 }
 
 /// An enum variant with its payload, encoded as an object with one field.
-struct Variant(FieldAccess);
+struct VariantDeserializer(FieldAccess);
 
-impl<'de> EnumAccess<'de> for Variant {
-    type Error = Refusal;
-    type Variant = Payload;
+impl<'de> EnumAccess<'de> for VariantDeserializer {
+    type Error = InvalidValueError;
+    type Variant = VariantPayload;
 
     fn variant_seed<V: DeserializeSeed<'de>>(
         mut self,
         seed: V,
-    ) -> Result<(V::Value, Payload), Refusal> {
+    ) -> Result<(V::Value, VariantPayload), InvalidValueError> {
         let variant = self.0.next_key_seed(seed)?;
         match (variant, self.0.current, self.0.fields.len()) {
-            (Some(variant), Some((_, value)), 0) => Ok((variant, Payload(value))),
-            _ => Err(Refusal::new("a variant with its payload is an object of one field")),
+            (Some(variant), Some((_, value)), 0) => Ok((variant, VariantPayload(value))),
+            _ => {
+                Err(InvalidValueError::new("a variant with its payload is an object of one field"))
+            }
         }
     }
 }
 
-struct Payload(Value);
+struct VariantPayload(Value);
 
-impl<'de> VariantAccess<'de> for Payload {
-    type Error = Refusal;
+impl<'de> VariantAccess<'de> for VariantPayload {
+    type Error = InvalidValueError;
 
-    fn unit_variant(self) -> Result<(), Refusal> {
+    fn unit_variant(self) -> Result<(), InvalidValueError> {
         Deserialize::deserialize(ValueDeserializer(self.0))
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Refusal> {
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(
+        self,
+        seed: T,
+    ) -> Result<T::Value, InvalidValueError> {
         seed.deserialize(ValueDeserializer(self.0))
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Refusal> {
+    fn tuple_variant<V: Visitor<'de>>(
+        self,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value, InvalidValueError> {
         ValueDeserializer(self.0).deserialize_seq(visitor)
     }
 
@@ -390,13 +423,16 @@ impl<'de> VariantAccess<'de> for Payload {
         self,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Refusal> {
+    ) -> Result<V::Value, InvalidValueError> {
         match self.0 {
             Value::Object(object) => Deserializer::deserialize_any(
                 MapAccessDeserializer::new(FieldAccess::new(object)),
                 visitor,
             ),
-            other => Err(Refusal::new(format!("expected an object, found {}", other.type_name()))),
+            other => Err(InvalidValueError::new(format!(
+                "expected an object, found {}",
+                other.type_name()
+            ))),
         }
     }
 }

@@ -5,7 +5,7 @@
 use minicbor::Encoder;
 use minicbor::data::Tag;
 
-use super::{Object, Refusal, Timestamp, Value, check_field_name};
+use super::{InvalidValueError, Object, Timestamp, Value, check_field_name};
 use crate::limits::DOCUMENT_DEPTH_MAX;
 
 /// The tag of RFC 9581 for a time as a map.
@@ -15,51 +15,53 @@ pub(super) const SECONDS_KEY: i64 = 1;
 /// Map key of the remaining microseconds.
 pub(super) const MICROS_KEY: i64 = -6;
 
-const VEC_WRITES: &str = "writing to a vector cannot fail";
+const VEC_WRITE_CANNOT_FAIL: &str = "writing to a vector cannot fail";
 
 /// The length of the encoding of `object`, which is at nesting level `depth`. Containers that are
 /// nested too deeply count as empty, because [`encode_object`] refuses them.
-pub(super) fn object_bytes(object: &Object, depth: usize) -> usize {
+pub(super) fn encoded_object_len(object: &Object, depth: usize) -> usize {
     if depth > DOCUMENT_DEPTH_MAX {
         return 0;
     }
-    let field = |(name, value): (&str, &Value)| text_bytes(name.len()) + value_bytes(value, depth);
-    head_bytes(object.len() as u64) + object.iter().map(field).sum::<usize>()
+    let field_len = |(name, value): (&str, &Value)| {
+        encoded_string_len(name.len()) + encoded_value_len(value, depth)
+    };
+    encoded_head_len(object.len() as u64) + object.iter().map(field_len).sum::<usize>()
 }
 
-fn value_bytes(value: &Value, depth: usize) -> usize {
+fn encoded_value_len(value: &Value, depth: usize) -> usize {
     match value {
         Value::Null | Value::Bool(_) => 1,
-        Value::Int(value) => int_bytes(*value),
-        Value::Float(value) => 1 + float_bytes(*value),
-        Value::String(text) => text_bytes(text.len()),
-        Value::Binary(bytes) => text_bytes(bytes.len()),
+        Value::Int(value) => encoded_int_len(*value),
+        Value::Float(value) => 1 + shortest_float_len(*value),
+        Value::String(text) => encoded_string_len(text.len()),
+        Value::Binary(bytes) => encoded_string_len(bytes.len()),
         Value::Timestamp(time) => {
             let (seconds, micros) = time.seconds_and_micros();
             // The tag, the head of the map, and its two keys.
-            head_bytes(TIMESTAMP_TAG) + 3 + int_bytes(seconds) + int_bytes(micros)
+            encoded_head_len(TIMESTAMP_TAG) + 3 + encoded_int_len(seconds) + encoded_int_len(micros)
         }
         Value::Array(_) if depth >= DOCUMENT_DEPTH_MAX => 0,
         Value::Array(items) => {
-            let items_bytes = items.iter().map(|item| value_bytes(item, depth + 1));
-            head_bytes(items.len() as u64) + items_bytes.sum::<usize>()
+            let items_bytes = items.iter().map(|item| encoded_value_len(item, depth + 1));
+            encoded_head_len(items.len() as u64) + items_bytes.sum::<usize>()
         }
-        Value::Object(object) => object_bytes(object, depth + 1),
+        Value::Object(object) => encoded_object_len(object, depth + 1),
     }
 }
 
 /// The length of a text or binary value with its head.
-fn text_bytes(bytes: usize) -> usize {
-    head_bytes(bytes as u64) + bytes
+fn encoded_string_len(payload_bytes: usize) -> usize {
+    encoded_head_len(payload_bytes as u64) + payload_bytes
 }
 
 /// The length of an integer. CBOR stores a negative number `n` as `-1 - n`.
-fn int_bytes(value: i64) -> usize {
-    head_bytes(if value < 0 { !value } else { value } as u64)
+fn encoded_int_len(value: i64) -> usize {
+    encoded_head_len(if value < 0 { !value } else { value } as u64)
 }
 
 /// The length of the shortest head, RFC 8949 section 3.
-pub(super) fn head_bytes(number: u64) -> usize {
+pub(super) fn encoded_head_len(number: u64) -> usize {
     match number {
         0..=0x17 => 1,
         0x18..=0xff => 2,
@@ -74,19 +76,23 @@ pub(super) fn encode_object(
     object: &Object,
     out: &mut Vec<u8>,
     depth: usize,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidValueError> {
     check_depth(depth)?;
     put_map_head(out, object.len());
     for (name, value) in object.iter() {
         check_field_name(name)?;
         put_text(out, name);
-        encode_value(value, out, depth).map_err(|refusal| refusal.prepend_segment(name))?;
+        encode_value(value, out, depth).map_err(|refusal| refusal.prepend_path_segment(name))?;
     }
     Ok(())
 }
 
 /// Appends `value`, which is in a container at level `depth`.
-pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), Refusal> {
+pub(super) fn encode_value(
+    value: &Value,
+    out: &mut Vec<u8>,
+    depth: usize,
+) -> Result<(), InvalidValueError> {
     match value {
         Value::Null => put_null(out),
         Value::Bool(value) => put_bool(out, *value),
@@ -100,7 +106,7 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>, depth: usize) -> Re
             put_array_head(out, items.len());
             for (index, item) in items.iter().enumerate() {
                 encode_value(item, out, depth + 1)
-                    .map_err(|refusal| refusal.prepend_segment(&index.to_string()))?;
+                    .map_err(|refusal| refusal.prepend_path_segment(&index.to_string()))?;
             }
         }
         Value::Object(object) => encode_object(object, out, depth + 1)?,
@@ -108,21 +114,21 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>, depth: usize) -> Re
     Ok(())
 }
 
-pub(super) fn check_depth(depth: usize) -> Result<(), Refusal> {
-    if depth > DOCUMENT_DEPTH_MAX { Err(Refusal::too_deep()) } else { Ok(()) }
+pub(super) fn check_depth(depth: usize) -> Result<(), InvalidValueError> {
+    if depth > DOCUMENT_DEPTH_MAX { Err(InvalidValueError::too_deep_error()) } else { Ok(()) }
 }
 
 pub(super) fn put_null(out: &mut Vec<u8>) {
-    Encoder::new(out).null().expect(VEC_WRITES);
+    Encoder::new(out).null().expect(VEC_WRITE_CANNOT_FAIL);
 }
 
 pub(super) fn put_bool(out: &mut Vec<u8>, value: bool) {
-    Encoder::new(out).bool(value).expect(VEC_WRITES);
+    Encoder::new(out).bool(value).expect(VEC_WRITE_CANNOT_FAIL);
 }
 
 #[inline]
 pub(super) fn put_int(out: &mut Vec<u8>, value: i64) {
-    Encoder::new(out).i64(value).expect(VEC_WRITES);
+    Encoder::new(out).i64(value).expect(VEC_WRITE_CANNOT_FAIL);
 }
 
 #[inline]
@@ -132,7 +138,7 @@ pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
         Ok(length @ 0..=0x17) => out.push(0x60 | length),
         Ok(length) => out.extend_from_slice(&[0x78, length]),
         Err(_) => {
-            Encoder::new(out).str(text).expect(VEC_WRITES);
+            Encoder::new(out).str(text).expect(VEC_WRITE_CANNOT_FAIL);
             return;
         }
     }
@@ -140,33 +146,33 @@ pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
 }
 
 pub(super) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
-    Encoder::new(out).bytes(bytes).expect(VEC_WRITES);
+    Encoder::new(out).bytes(bytes).expect(VEC_WRITE_CANNOT_FAIL);
 }
 
-pub(super) fn put_array_head(out: &mut Vec<u8>, items: usize) {
-    Encoder::new(out).array(items as u64).expect(VEC_WRITES);
+pub(super) fn put_array_head(out: &mut Vec<u8>, item_count: usize) {
+    Encoder::new(out).array(item_count as u64).expect(VEC_WRITE_CANNOT_FAIL);
 }
 
-pub(super) fn put_map_head(out: &mut Vec<u8>, fields: usize) {
-    Encoder::new(out).map(fields as u64).expect(VEC_WRITES);
+pub(super) fn put_map_head(out: &mut Vec<u8>, field_count: usize) {
+    Encoder::new(out).map(field_count as u64).expect(VEC_WRITE_CANNOT_FAIL);
 }
 
-pub(super) fn put_float(out: &mut Vec<u8>, value: f64) -> Result<(), Refusal> {
+pub(super) fn put_float(out: &mut Vec<u8>, value: f64) -> Result<(), InvalidValueError> {
     if !value.is_finite() {
-        return Err(Refusal::new(format!("{value} is not a number a document can hold")));
+        return Err(InvalidValueError::new(format!("{value} is not a number a document can hold")));
     }
     let mut encoder = Encoder::new(out);
-    match float_bytes(value) {
-        2 => encoder.f16(value as f32).expect(VEC_WRITES),
-        4 => encoder.f32(value as f32).expect(VEC_WRITES),
-        _ => encoder.f64(value).expect(VEC_WRITES),
+    match shortest_float_len(value) {
+        2 => encoder.f16(value as f32).expect(VEC_WRITE_CANNOT_FAIL),
+        4 => encoder.f32(value as f32).expect(VEC_WRITE_CANNOT_FAIL),
+        _ => encoder.f64(value).expect(VEC_WRITE_CANNOT_FAIL),
     };
     Ok(())
 }
 
 /// The length of the shortest float (half, single or double precision) that represents a finite
 /// `value` exactly.
-pub(super) fn float_bytes(value: f64) -> usize {
+pub(super) fn shortest_float_len(value: f64) -> usize {
     let single = value as f32;
     if f64::from(single) != value {
         8
@@ -177,9 +183,10 @@ pub(super) fn float_bytes(value: f64) -> usize {
     }
 }
 
-pub(super) fn put_timestamp(out: &mut Vec<u8>, time: Timestamp) -> Result<(), Refusal> {
+pub(super) fn put_timestamp(out: &mut Vec<u8>, time: Timestamp) -> Result<(), InvalidValueError> {
+    // Only the years 0 to 9999 have a text in RFC 3339.
     if !time.has_text() {
-        return Err(Refusal::new(format!("{time} is outside the years 0 to 9999")));
+        return Err(InvalidValueError::new(format!("{time} is outside the years 0 to 9999")));
     }
     let (seconds, micros) = time.seconds_and_micros();
     Encoder::new(out)
@@ -187,6 +194,6 @@ pub(super) fn put_timestamp(out: &mut Vec<u8>, time: Timestamp) -> Result<(), Re
         .and_then(|encoder| encoder.map(2))
         .and_then(|encoder| encoder.i64(SECONDS_KEY)?.i64(seconds))
         .and_then(|encoder| encoder.i64(MICROS_KEY)?.i64(micros))
-        .expect(VEC_WRITES);
+        .expect(VEC_WRITE_CANNOT_FAIL);
     Ok(())
 }

@@ -19,8 +19,8 @@ pub fn key_from_value(value: &Value) -> Result<String> {
         Value::String(text) => text.clone(),
         Value::Int(number) => number.to_string(),
         other => {
-            let found = other.type_name();
-            let detail = format!("a key must be a string or an integer, found {found}");
+            let actual_type = other.type_name();
+            let detail = format!("a key must be a string or an integer, found {actual_type}");
             return Err(Error::invalid(detail));
         }
     };

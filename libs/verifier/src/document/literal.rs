@@ -20,7 +20,7 @@ impl<T: Into<Value>> Literal for T {
     }
 }
 
-macro_rules! wide_integers {
+macro_rules! impl_literal_for_wide_integers {
     ($($source:ty)*) => {$(
         impl Literal for $source {
             #[track_caller]
@@ -43,7 +43,7 @@ macro_rules! wide_integers {
     )*};
 }
 
-wide_integers! { u64 usize isize i128 u128 }
+impl_literal_for_wide_integers! { u64 usize isize i128 u128 }
 
 #[cfg(test)]
 mod tests {

@@ -5,11 +5,11 @@ use serde::de::IgnoredAny;
 
 /// A common mistake in a text that is otherwise JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Mistake {
+struct SyntaxMistake {
     /// Offset in the text.
-    at: usize,
+    offset: usize,
     /// The text found.
-    found: String,
+    found_text: String,
     /// The cause, and how to correct it.
     advice: &'static str,
 }
@@ -35,10 +35,10 @@ const COMMA_ADVICE: &str = "JSON allows no comma before a closing bracket: remov
 
 /// Describes why the parser refused `text`, with the cause if it is a common mistake.
 pub fn explain(text: &[u8], error: &serde_json::Error) -> String {
-    let (mistake, end) = scan(text);
+    let (mistake, end) = find_mistake_and_end(text);
     let mistake = mistake.or_else(|| comment_after(text, end));
-    let found = mistake.map(|mistake| (line_and_column(text, mistake.at), mistake));
-    match found {
+    let located_mistake = mistake.map(|mistake| (line_and_column(text, mistake.offset), mistake));
+    match located_mistake {
         // A mistake after the refused position is not the reason.
         Some((position, mistake)) if position <= (error.line(), error.column()) => {
             let (line, column) = position;
@@ -46,7 +46,7 @@ pub fn explain(text: &[u8], error: &serde_json::Error) -> String {
                 1 => format!("column {column}"),
                 _ => format!("line {line} column {column}"),
             };
-            format!("found {} at {position}; {}", mistake.found, mistake.advice)
+            format!("found {} at {position}; {}", mistake.found_text, mistake.advice)
         }
         _ => error.to_string(),
     }
@@ -55,35 +55,37 @@ pub fn explain(text: &[u8], error: &serde_json::Error) -> String {
 /// Finds the end of the first value of `text`, which the parser has refused. Returns [`End::Unknown`] if it has no
 /// common mistake.
 pub fn find_end(text: &[u8]) -> End {
-    match scan(text) {
+    match find_mistake_and_end(text) {
         (None, End::At(_)) => End::Unknown,
         (_, end) => end,
     }
 }
 
 /// Line and column of an offset, both from 1.
-fn line_and_column(text: &[u8], at: usize) -> (usize, usize) {
-    let before = &text[..at];
+fn line_and_column(text: &[u8], offset: usize) -> (usize, usize) {
+    let before = &text[..offset];
     let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-    (1 + before.iter().filter(|byte| **byte == b'\n').count(), 1 + at - start)
+    (1 + before.iter().filter(|byte| **byte == b'\n').count(), 1 + offset - start)
 }
 
 /// Finds the first mistake and the end of the first value.
-fn scan(text: &[u8]) -> (Option<Mistake>, End) {
+fn find_mistake_and_end(text: &[u8]) -> (Option<SyntaxMistake>, End) {
     let mut first_mistake = None;
-    let mut at = 0;
+    let mut offset = 0;
     let mut depth = 0_usize;
     let mut is_after_comma = false;
-    while let Some(byte) = text.get(at).copied() {
-        let start = at;
+    while let Some(byte) = text.get(offset).copied() {
+        let start = offset;
         let length = match byte {
-            b'"' | b'\'' => string_length(&text[at..]),
-            b'/' | b'#' => comment_length(&text[at..]),
-            _ if is_word(byte) => Ok(text[at..].iter().take_while(|byte| is_word(**byte)).count()),
+            b'"' | b'\'' => string_length(&text[offset..]),
+            b'/' | b'#' => comment_length(&text[offset..]),
+            _ if is_word_byte(byte) => {
+                Ok(text[offset..].iter().take_while(|byte| is_word_byte(**byte)).count())
+            }
             _ => Ok(1),
         };
         match length {
-            Ok(length) => at += length,
+            Ok(length) => offset += length,
             Err(end) => return (first_mistake, end),
         }
         let advice = match byte {
@@ -99,7 +101,7 @@ fn scan(text: &[u8]) -> (Option<Mistake>, End) {
             b'"' | b':' | b',' => None,
             b'\'' => Some(QUOTES_ADVICE),
             b'/' | b'#' => Some(COMMENT_ADVICE),
-            _ if is_word(byte) => match word_advice(&text[start..at]) {
+            _ if is_word_byte(byte) => match word_advice(&text[start..offset]) {
                 Ok(advice) => advice,
                 Err(()) => return (first_mistake, End::Unknown),
             },
@@ -109,41 +111,47 @@ fn scan(text: &[u8]) -> (Option<Mistake>, End) {
         if let Some(advice) = advice
             && first_mistake.is_none()
         {
-            let found = String::from_utf8_lossy(&text[start..at]);
+            let found = String::from_utf8_lossy(&text[start..offset]);
             let found = match byte {
                 b'/' | b'#' => "a comment".to_owned(),
                 b'\'' => "a string in single quotes".to_owned(),
                 _ => format!("\"{found}\""),
             };
-            first_mistake = Some(Mistake { at: start, found, advice });
+            first_mistake = Some(SyntaxMistake { offset: start, found_text: found, advice });
         }
         if depth == 0 {
-            return (first_mistake, End::At(at));
+            return (first_mistake, End::At(offset));
         }
     }
     (first_mistake, End::Missing)
 }
 
 /// A comment after the end of a complete document.
-fn comment_after(text: &[u8], end: End) -> Option<Mistake> {
+fn comment_after(text: &[u8], end: End) -> Option<SyntaxMistake> {
     let End::At(end) = end else { return None };
-    let rest = text[end..].iter().position(|byte| !byte.is_ascii_whitespace() && *byte != b',')?;
-    let at = end + rest;
-    let is_comment =
-        text[at] == b'#' || text[at..].starts_with(b"//") || text[at..].starts_with(b"/*");
-    is_comment.then(|| Mistake { at, found: "a comment".to_owned(), advice: COMMENT_ADVICE })
+    let gap_len =
+        text[end..].iter().position(|byte| !byte.is_ascii_whitespace() && *byte != b',')?;
+    let offset = end + gap_len;
+    let is_comment = text[offset] == b'#'
+        || text[offset..].starts_with(b"//")
+        || text[offset..].starts_with(b"/*");
+    is_comment.then(|| SyntaxMistake {
+        offset,
+        found_text: "a comment".to_owned(),
+        advice: COMMENT_ADVICE,
+    })
 }
 
 /// Length of the string at the beginning of `text`, with its quotes.
 fn string_length(text: &[u8]) -> Result<usize, End> {
-    let mut at = 1;
+    let mut offset = 1;
     loop {
-        match text.get(at).ok_or(End::Missing)? {
-            b'\\' => at += 2,
+        match text.get(offset).ok_or(End::Missing)? {
+            b'\\' => offset += 2,
             // The closing quote is missing. The next one may belong to another document.
             b'\n' => return Err(End::Unknown),
-            byte if *byte == text[0] => return Ok(at + 1),
-            _ => at += 1,
+            byte if *byte == text[0] => return Ok(offset + 1),
+            _ => offset += 1,
         }
     }
 }
@@ -157,7 +165,7 @@ fn comment_length(text: &[u8]) -> Result<usize, End> {
     }
 }
 
-fn is_word(byte: u8) -> bool {
+fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'+' | b'-' | b'.' | b'$')
 }
 
@@ -168,8 +176,8 @@ fn word_advice(word: &[u8]) -> Result<Option<&'static str>, ()> {
         return Ok(None);
     }
     let text = String::from_utf8_lossy(word);
-    let plain = text.trim_start_matches(['+', '-']).to_ascii_lowercase();
-    match (&*text, &*plain) {
+    let unsigned_lowercase = text.trim_start_matches(['+', '-']).to_ascii_lowercase();
+    match (&*text, &*unsigned_lowercase) {
         (_, "nan" | "inf" | "infinity") => Ok(Some(NUMBER_ADVICE)),
         ("None" | "True" | "False", _) => Ok(Some(PYTHON_ADVICE)),
         ("undefined", _) => Ok(Some(JAVASCRIPT_ADVICE)),
@@ -181,7 +189,7 @@ fn word_advice(word: &[u8]) -> Result<Option<&'static str>, ()> {
 mod tests {
     use super::*;
 
-    fn explained(text: &str) -> String {
+    fn explain_parse_error(text: &str) -> String {
         explain(text.as_bytes(), &serde_json::from_str::<IgnoredAny>(text).unwrap_err())
     }
 
@@ -202,7 +210,11 @@ mod tests {
             (r#"{"a": [1, 2,], "b": 2}"#, "found \"]\" at column 13; JSON allows no comma"),
             (r#"{"a": undefined}"#, "found \"undefined\" at column 7; "),
         ] {
-            assert!(explained(text).starts_with(expected), "{text}: {}", explained(text));
+            assert!(
+                explain_parse_error(text).starts_with(expected),
+                "{text}: {}",
+                explain_parse_error(text)
+            );
         }
     }
 
@@ -210,7 +222,11 @@ mod tests {
     fn other_mistakes_are_explained_by_the_parser() {
         for text in [r#"{"a" 1, "b": NaN}"#, r#"{"a": 1 "b": NaN}"#, "{a: 1}", r#"{"a": 01}"#, "{"]
         {
-            assert!(explained(text).contains(" at line 1 column "), "{text}: {}", explained(text));
+            assert!(
+                explain_parse_error(text).contains(" at line 1 column "),
+                "{text}: {}",
+                explain_parse_error(text)
+            );
         }
     }
 

@@ -20,6 +20,7 @@
 //! This module uses no files or threads, and only `Timestamp::now` reads a clock. `docs/internals/format/document.md`
 //! describes every byte.
 
+mod api_schema;
 mod borrowed;
 mod canonical;
 mod decode;
@@ -27,15 +28,14 @@ mod deserialize;
 mod encode;
 #[doc(hidden)]
 pub mod fields;
-mod flat;
+mod flat_writer;
 mod from_json;
 mod key;
 mod literal;
 pub mod mistake;
 mod number;
 mod object;
-mod route;
-mod schema;
+mod path_route;
 mod serialize;
 mod timestamp;
 mod to_json;
@@ -59,16 +59,17 @@ use from_json::DecimalPolicy;
 pub use borrowed::DocumentRef;
 pub use canonical::check_canonical;
 #[doc(hidden)]
-pub use flat::{FlatValue, FlatWriter};
+pub use flat_writer::{FlatValue, FlatWriter};
 pub use key::{key_from_value, validate_key};
 #[doc(hidden)]
 pub use literal::Literal;
 pub use object::Object;
 #[doc(hidden)]
 pub use object::compare_names;
-pub(crate) use route::ESCAPABLE;
+pub(crate) use path_route::ESCAPABLE_CHARS;
+// `Route` is the rest of a path at some object of a document, and `Unescaped` a path without its backslashes.
 #[doc(hidden)]
-pub use route::{Route, Unescaped};
+pub use path_route::{Route, Unescaped};
 pub use timestamp::Timestamp;
 pub use to_json::write_value_json;
 pub use value::Value;
@@ -101,7 +102,7 @@ impl Document {
     /// timestamp outside the years 0 to 9999 or a reserved name, and `too_large` with the limit.
     pub fn from_value(object: &Object) -> Result<Self> {
         // With the exact capacity, the vector never grows and becomes the document as it is.
-        let mut out = Vec::with_capacity(encode::object_bytes(object, 1));
+        let mut out = Vec::with_capacity(encode::encoded_object_len(object, 1));
         encode::encode_object(object, &mut out, 1)?;
         Document::from_encoded(out)
     }
@@ -115,7 +116,7 @@ impl Document {
 
     /// [`Document::from_json`] for bytes, which must be UTF-8.
     pub fn from_json_slice(text: &[u8]) -> Result<Self> {
-        Document::from_encoded(from_json::read_json(text, DecimalPolicy::Exact)?.0)
+        Document::from_encoded(from_json::read_json(text, DecimalPolicy::Refuse)?.0)
     }
 
     /// Like [`Document::from_json_slice`], but decimals that would lose digits are rounded to the
@@ -130,7 +131,7 @@ impl Document {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn from_json_rounded(text: &[u8]) -> Result<(Self, u64)> {
-        let (bytes, rounded) = from_json::read_json(text, DecimalPolicy::Rounded)?;
+        let (bytes, rounded) = from_json::read_json(text, DecimalPolicy::Round)?;
         Ok((Document::from_encoded(bytes)?, rounded))
     }
 
@@ -166,7 +167,7 @@ impl Document {
     pub fn from_serialize<T: Serialize + ?Sized>(value: &T) -> Result<Self> {
         match serialize::to_value(value)? {
             Value::Object(object) => Document::from_value(&object),
-            other => Err(not_an_object(other.type_name())),
+            other => Err(not_an_object_error(other.type_name())),
         }
     }
 
@@ -199,7 +200,7 @@ impl Document {
     /// The value at a dotted path. Unlike in filters, a path leads only through objects. Other
     /// fields are skipped without decoding them. A name may contain dots, as in filters.
     pub fn get(&self, path: &str) -> Result<Option<Value>> {
-        decode::get(&self.0, path)
+        decode::value_at_path(&self.0, path)
     }
 
     /// The text at a dotted path, without a copy. Returns `None` if there is no value or one of
@@ -227,7 +228,7 @@ impl Document {
 
     /// Like [`Document::try_to_object`], but only with the top-level fields whose names `is_wanted` accepts.
     #[doc(hidden)]
-    pub fn fields_named(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Object> {
+    pub fn decode_fields_matching(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Object> {
         decode::decode_fields(&self.0, is_wanted)
     }
 
@@ -290,32 +291,36 @@ impl TryFrom<Object> for Document {
 /// The reason why a document cannot contain a value, and the path to it. Each container prepends
 /// its segment while the error is returned, so paths cost nothing without an error.
 #[derive(Debug)]
-struct Refusal {
+struct InvalidValueError {
     code: Code,
     path: String,
     message: String,
 }
 
-impl Refusal {
+impl InvalidValueError {
     fn new(message: impl Into<String>) -> Self {
-        Refusal { code: Code::InvalidArgument, path: String::new(), message: message.into() }
+        InvalidValueError {
+            code: Code::InvalidArgument,
+            path: String::new(),
+            message: message.into(),
+        }
     }
 
-    fn too_deep() -> Self {
+    fn too_deep_error() -> Self {
         let message =
             format!("the nesting of a document is limited to {DOCUMENT_DEPTH_MAX} levels");
-        Refusal { code: Code::TooLarge, ..Refusal::new(message) }
+        InvalidValueError { code: Code::TooLarge, ..InvalidValueError::new(message) }
     }
 
     /// Prepends `segment`, the position of the value in its object or array.
-    fn prepend_segment(mut self, segment: &str) -> Self {
+    fn prepend_path_segment(mut self, segment: &str) -> Self {
         let dot = if self.path.is_empty() { "" } else { "." };
         self.path = format!("{segment}{dot}{}", self.path);
         self
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for InvalidValueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.path.is_empty() {
             write!(f, "field {}: ", self.path)?;
@@ -324,29 +329,29 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for InvalidValueError {}
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        Error::new(refusal.code, refusal.to_string())
+impl From<InvalidValueError> for Error {
+    fn from(error: InvalidValueError) -> Self {
+        Error::new(error.code, error.to_string())
     }
 }
 
 /// Refuses the two field names that are reserved for binary data and timestamps in JSON.
-fn check_field_name(name: &str) -> Result<(), Refusal> {
+fn check_field_name(name: &str) -> Result<(), InvalidValueError> {
     if name == BINARY_FIELD || name == TIMESTAMP_FIELD {
         let message = format!("the field name {name} is reserved for {{\"{name}\": text}}");
-        return Err(Refusal::new(message).prepend_segment(name));
+        return Err(InvalidValueError::new(message).prepend_path_segment(name));
     }
     Ok(())
 }
 
-fn check_size(bytes: usize) -> Result<()> {
-    check_limit("the size of a document in bytes", bytes, DOCUMENT_BYTES_MAX)
+fn check_size(document_bytes: usize) -> Result<()> {
+    check_limit("the size of a document in bytes", document_bytes, DOCUMENT_BYTES_MAX)
 }
 
-fn not_an_object(found: &str) -> Error {
-    Error::invalid(format!("a document must be an object with named fields, found {found}"))
+fn not_an_object_error(actual_type: &str) -> Error {
+    Error::invalid(format!("a document must be an object with named fields, found {actual_type}"))
 }
 
 /// Creates a [`Document`] with JSON-like syntax. Values are integers of any type, or expressions

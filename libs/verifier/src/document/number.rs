@@ -17,7 +17,7 @@ const DIGITS_PRESERVED: usize = 15;
 /// Length of the shortest number that may lose a digit: one more digit, and a decimal point.
 const LOSSY_BYTES_MIN: usize = DIGITS_PRESERVED + 2;
 /// Maximum number of significant digits in the exact decimal expansion of a float.
-const DIGITS_EXACT: usize = 767;
+const EXACT_EXPANSION_DIGITS_MAX: usize = 767;
 /// Maximum length of a number quoted in an error message.
 const QUOTED_BYTES_MAX: usize = 40;
 
@@ -33,49 +33,50 @@ pub(super) struct LossyNumber<'a> {
 
 impl LossyNumber<'_> {
     /// The error message for the number.
-    pub fn detail(&self) -> String {
-        let shown = String::from_utf8_lossy(&self.token[..self.token.len().min(QUOTED_BYTES_MAX)]);
+    pub fn error_message(&self) -> String {
+        let quoted_number =
+            String::from_utf8_lossy(&self.token[..self.token.len().min(QUOTED_BYTES_MAX)]);
         if self.is_integer {
-            return too_large(&shown);
+            return integer_too_large_message(&quoted_number);
         }
         let value: f64 = parse(self.token).unwrap_or_default();
         format!(
-            "a 64-bit float does not keep the digits of {shown}, it would become {value:?}; write it \
+            "a 64-bit float does not keep the digits of {quoted_number}, it would become {value:?}; write it \
              as a string, or as an integer in minor units such as cents"
         )
     }
 }
 
-/// The error message for the integer `shown`.
-pub(super) fn too_large(shown: &str) -> String {
-    format!("an integer beyond 64 bits signed, found {shown}; write it as a string")
+/// The error message for the integer `quoted_number`.
+pub(super) fn integer_too_large_message(quoted_number: &str) -> String {
+    format!("an integer beyond 64 bits signed, found {quoted_number}; write it as a string")
 }
 
 /// Whether `text`, which must be valid JSON, may contain a number that a document cannot represent.
-/// Nearly always false, after reading only every 16th byte. `has_tiny` must be true if a zero or
+/// Nearly always false, after reading only every 16th byte. `has_zero_or_subnormal` must be true if a zero or
 /// subnormal float was read.
-pub(super) fn may_lose_digits(text: &[u8], has_tiny: bool) -> bool {
-    (has_tiny && has_small_exponent(text)) || has_long_loss(text)
+pub(super) fn may_lose_digits(text: &[u8], has_zero_or_subnormal: bool) -> bool {
+    (has_zero_or_subnormal && has_small_exponent(text)) || has_long_lossy_number(text)
 }
 
 /// All numbers of `text`, which must be valid JSON, that a document cannot represent.
 pub(super) fn lossy_numbers(text: &[u8]) -> impl Iterator<Item = LossyNumber<'_>> {
-    let mut at = 0;
+    let mut offset = 0;
     let mut index = 0;
     std::iter::from_fn(move || {
-        while let Some(byte) = text.get(at) {
+        while let Some(byte) = text.get(offset) {
             match byte {
-                b'"' => at = string_end(text, at),
+                b'"' => offset = string_end(text, offset),
                 b'-' | b'0'..=b'9' => {
-                    let token = token_from(text, at);
-                    at += token.len();
+                    let token = number_token_at(text, offset);
+                    offset += token.len();
                     index += 1;
                     if !is_representable(token) {
                         let is_integer = is_integer(token);
                         return Some(LossyNumber { index: index - 1, is_integer, token });
                     }
                 }
-                _ => at += 1,
+                _ => offset += 1,
             }
         }
         None
@@ -84,20 +85,21 @@ pub(super) fn lossy_numbers(text: &[u8]) -> impl Iterator<Item = LossyNumber<'_>
 
 /// Searches for a long number that loses digits. This may also find digits inside strings; the
 /// exact search by [`lossy_numbers`] then finds nothing.
-fn has_long_loss(text: &[u8]) -> bool {
-    let mut at = LOSSY_BYTES_MIN - 2;
-    while let Some(byte) = text.get(at) {
-        let mut end = at;
+fn has_long_lossy_number(text: &[u8]) -> bool {
+    let mut offset = LOSSY_BYTES_MIN - 2;
+    while let Some(byte) = text.get(offset) {
+        let mut end = offset;
         if is_number_byte(byte) {
-            let before = text[..at].iter().rev().take_while(|byte| is_number_byte(byte)).count();
-            let token = token_from(text, at - before);
-            end = at - before + token.len();
-            let is_text = text[..at - before].ends_with(b"\"");
-            if token.len() >= LOSSY_BYTES_MIN && !is_text && !is_representable(token) {
+            let preceding_len =
+                text[..offset].iter().rev().take_while(|byte| is_number_byte(byte)).count();
+            let token = number_token_at(text, offset - preceding_len);
+            end = offset - preceding_len + token.len();
+            let is_in_string = text[..offset - preceding_len].ends_with(b"\"");
+            if token.len() >= LOSSY_BYTES_MIN && !is_in_string && !is_representable(token) {
                 return true;
             }
         }
-        at = end + LOSSY_BYTES_MIN - 1;
+        offset = end + LOSSY_BYTES_MIN - 1;
     }
     false
 }
@@ -105,14 +107,14 @@ fn has_long_loss(text: &[u8]) -> bool {
 /// Whether the text has a negative exponent with three digits. Without one, a float can only be
 /// zero or subnormal if the number is zero or long, and long numbers are found separately.
 fn has_small_exponent(text: &[u8]) -> bool {
-    memchr_iter(b'-', text).any(|at| {
-        let digits = text.get(at + 1..at + 4);
-        matches!(text[..at].last(), Some(b'e' | b'E'))
+    memchr_iter(b'-', text).any(|offset| {
+        let digits = text.get(offset + 1..offset + 4);
+        matches!(text[..offset].last(), Some(b'e' | b'E'))
             && digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_digit))
     })
 }
 
-fn token_from(text: &[u8], start: usize) -> &[u8] {
+fn number_token_at(text: &[u8], start: usize) -> &[u8] {
     let length = text[start..].iter().take_while(|byte| is_number_byte(byte)).count();
     &text[start..start + length]
 }
@@ -127,13 +129,13 @@ fn is_integer(token: &[u8]) -> bool {
 
 /// The offset after the string that starts at `start`.
 fn string_end(text: &[u8], start: usize) -> usize {
-    let mut at = start + 1;
-    while let Some(found) = text.get(at..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
-        at += found;
-        if text[at] == b'"' {
-            return at + 1;
+    let mut offset = start + 1;
+    while let Some(distance) = text.get(offset..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
+        offset += distance;
+        if text[offset] == b'"' {
+            return offset + 1;
         }
-        at += 2;
+        offset += 2;
     }
     text.len()
 }
@@ -147,8 +149,8 @@ fn is_representable(token: &[u8]) -> bool {
     if is_integer(token) {
         return parse::<i64>(token).is_some();
     }
-    match (Decimal::read(token), parse::<f64>(token)) {
-        (Some(written), Some(value)) => written.round_trips(value),
+    match (Decimal::parse(token), parse::<f64>(token)) {
+        (Some(decimal), Some(value)) => decimal.round_trips(value),
         _ => false,
     }
 }
@@ -162,7 +164,7 @@ struct Decimal<'a> {
 }
 
 impl<'a> Decimal<'a> {
-    fn read(token: &'a [u8]) -> Option<Self> {
+    fn parse(token: &'a [u8]) -> Option<Self> {
         let token = token.strip_prefix(b"-").unwrap_or(token);
         let end = token.iter().position(|byte| matches!(byte, b'e' | b'E')).unwrap_or(token.len());
         let exponent = match token.get(end + 1..) {
@@ -172,18 +174,18 @@ impl<'a> Decimal<'a> {
             None => 0,
         };
         let mantissa = &token[..end];
-        let point = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(end);
-        let mut integer_part = &mantissa[..point];
-        let mut fraction = mantissa.get(point + 1..).unwrap_or_default();
+        let point_offset = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(end);
+        let mut integer_part = &mantissa[..point_offset];
+        let mut fraction = mantissa.get(point_offset + 1..).unwrap_or_default();
         if !integer_part.iter().chain(fraction).all(u8::is_ascii_digit) {
             return None;
         }
         integer_part = trim_leading_zeros(integer_part);
-        let first = match integer_part.len() {
+        let first_digit_exponent = match integer_part.len() {
             0 => {
-                let zeros = fraction.len();
+                let untrimmed_len = fraction.len();
                 fraction = trim_leading_zeros(fraction);
-                -1 - (zeros - fraction.len()) as i64
+                -1 - (untrimmed_len - fraction.len()) as i64
             }
             digits => digits as i64 - 1,
         };
@@ -191,10 +193,14 @@ impl<'a> Decimal<'a> {
         if fraction.is_empty() {
             integer_part = trim_trailing_zeros(integer_part);
         }
-        Some(Decimal { integer_part, fraction, exponent: exponent.saturating_add(first) })
+        Some(Decimal {
+            integer_part,
+            fraction,
+            exponent: exponent.saturating_add(first_digit_exponent),
+        })
     }
 
-    fn len(&self) -> usize {
+    fn digit_count(&self) -> usize {
         self.integer_part.len() + self.fraction.len()
     }
 
@@ -202,16 +208,16 @@ impl<'a> Decimal<'a> {
         self.integer_part.iter().chain(self.fraction)
     }
 
-    fn is_same(&self, text: &[u8]) -> bool {
-        Decimal::read(text).is_some_and(|other| {
-            (self.exponent, self.len()) == (other.exponent, other.len())
+    fn has_same_digits(&self, text: &[u8]) -> bool {
+        Decimal::parse(text).is_some_and(|other| {
+            (self.exponent, self.digit_count()) == (other.exponent, other.digit_count())
                 && self.digits().eq(other.digits())
         })
     }
 
     /// Whether `value`, the nearest float, gives the same digits.
     fn round_trips(&self, value: f64) -> bool {
-        let length = self.len();
+        let length = self.digit_count();
         if length == 0 || (length <= DIGITS_PRESERVED && value.abs() >= f64::MIN_POSITIVE) {
             return true;
         }
@@ -219,24 +225,25 @@ impl<'a> Decimal<'a> {
         // BlockDB.
         let mut shortest = [0; 32];
         let mut rest = &mut shortest[..];
-        let written = write!(rest, "{value:e}").is_ok();
-        let unused = rest.len();
-        if written && self.is_same(&shortest[..shortest.len() - unused]) {
+        let is_formatted = write!(rest, "{value:e}").is_ok();
+        let unused_bytes = rest.len();
+        if is_formatted && self.has_same_digits(&shortest[..shortest.len() - unused_bytes]) {
             return true;
         }
         // After its last digit the exact expansion of a float has only zeros, while this decimal
         // ends with a non-zero digit.
-        length <= DIGITS_EXACT
-            && (self.is_same(format!("{value:.*e}", length - 1).as_bytes()) || self.is_tie(value))
+        length <= EXACT_EXPANSION_DIGITS_MAX
+            && (self.has_same_digits(format!("{value:.*e}", length - 1).as_bytes())
+                || self.is_tie(value))
     }
 
     /// Whether `value` is exactly halfway between this decimal and its neighbour. In this case
     /// printf rounds to even, but JavaScript's `toFixed` rounds up.
     fn is_tie(&self, value: f64) -> bool {
-        let exact = format!("{value:.*e}", DIGITS_EXACT);
-        let Some(exact) = Decimal::read(exact.as_bytes()) else { return false };
+        let exact = format!("{value:.*e}", EXACT_EXPANSION_DIGITS_MAX);
+        let Some(exact) = Decimal::parse(exact.as_bytes()) else { return false };
         let mut digits: Vec<u8> = exact.digits().copied().collect();
-        if digits.len() != self.len() + 1 || digits.pop() != Some(b'5') {
+        if digits.len() != self.digit_count() + 1 || digits.pop() != Some(b'5') {
             return false;
         }
         if exact.exponent == self.exponent && self.digits().eq(&digits) {
@@ -273,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_decimal_is_kept_if_its_float_printed_alike_gives_the_same_digits() {
-        let kept = [
+        let representable = [
             "0.1",
             "12.5",
             "12.50",
@@ -301,7 +308,7 @@ mod tests {
             "1125899906842624.3",
             "33.33333333333333",
         ];
-        let lost = [
+        let lossy = [
             "12345678901234567.89",
             "9007199254740993.01",
             "9007199254740993.0",
@@ -314,11 +321,11 @@ mod tests {
             "2.2250738585072011e-308",
             "1125899906842624.4",
         ];
-        for text in kept {
+        for text in representable {
             assert!(is_representable(text.as_bytes()), "{text}");
             assert!(is_representable(format!("-{text}").replace("--", "-").as_bytes()), "-{text}");
         }
-        for text in lost {
+        for text in lossy {
             assert!(!is_representable(text.as_bytes()), "{text}");
             assert!(!is_representable(format!("-{text}").as_bytes()), "-{text}");
         }

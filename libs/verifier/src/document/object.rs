@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Refusal, Value};
+use super::{InvalidValueError, Value};
 
 /// A map from field names to values. It is always in canonical order and has no duplicate names.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,9 +26,9 @@ impl Object {
         let name = name.into();
         let value = value.into();
         match self.search(&name) {
-            Ok(at) => Some(std::mem::replace(&mut self.0[at].1, value)),
-            Err(at) => {
-                self.0.insert(at, (name, value));
+            Ok(index) => Some(std::mem::replace(&mut self.0[index].1, value)),
+            Err(index) => {
+                self.0.insert(index, (name, value));
                 None
             }
         }
@@ -36,17 +36,17 @@ impl Object {
 
     /// The value of a field.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.search(name).ok().map(|at| &self.0[at].1)
+        self.search(name).ok().map(|index| &self.0[index].1)
     }
 
     /// The value of a field, for changes.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
-        self.search(name).ok().map(|at| &mut self.0[at].1)
+        self.search(name).ok().map(|index| &mut self.0[index].1)
     }
 
     /// Removes a field. Returns its value.
     pub fn remove(&mut self, name: &str) -> Option<Value> {
-        self.search(name).ok().map(|at| self.0.remove(at).1)
+        self.search(name).ok().map(|index| self.0.remove(index).1)
     }
 
     /// Whether the field exists, even if it is null.
@@ -75,21 +75,25 @@ impl Object {
     }
 
     /// Creates an object from unordered `fields`. Refuses duplicate fields.
-    pub(super) fn from_fields(mut fields: Vec<(String, Value)>) -> Result<Self, Refusal> {
+    pub(super) fn from_fields(mut fields: Vec<(String, Value)>) -> Result<Self, InvalidValueError> {
         fields.sort_by(|(a, _), (b, _)| compare_names(a, b));
         match fields.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            Some(pair) => Err(Refusal::new("the field is given twice").prepend_segment(&pair[0].0)),
+            Some(pair) => {
+                Err(InvalidValueError::new("the field is given twice")
+                    .prepend_path_segment(&pair[0].0))
+            }
             None => Ok(Object(fields)),
         }
     }
 
     /// Appends a field. Returns false without a change if it would not be in canonical order.
     pub(super) fn push(&mut self, name: &str, value: Value) -> bool {
-        let last = self.0.last().is_none_or(|(last, _)| compare_names(last, name).is_lt());
-        if last {
+        let is_in_order =
+            self.0.last().is_none_or(|(last_name, _)| compare_names(last_name, name).is_lt());
+        if is_in_order {
             self.0.push((name.to_owned(), value));
         }
-        last
+        is_in_order
     }
 
     /// The position of the field, or the position at which to insert it. The end is checked first,
@@ -125,7 +129,7 @@ impl<K: Into<String>, V: Into<Value>> FromIterator<(K, V)> for Object {
             fields.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         fields.reverse();
         fields.sort_by(|(a, _), (b, _)| compare_names(a, b));
-        fields.dedup_by(|later, kept| later.0 == kept.0);
+        fields.dedup_by(|later, earlier| later.0 == earlier.0);
         Object(fields)
     }
 }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::cases::sample;
+use crate::cases::sample_of_cases;
 use crate::doc;
 use crate::limits::KEY_BYTES_MAX;
 use crate::text::hex;
@@ -15,25 +15,26 @@ fn unhex(text: &str) -> Vec<u8> {
     let text: String = text.split_whitespace().collect();
     (0..text.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap())
+        .map(|offset| u8::from_str_radix(&text[offset..offset + 2], 16).unwrap())
         .collect()
 }
 
-fn refused(outcome: Result<Document>) -> (Code, String) {
+fn error_code_and_detail(outcome: Result<Document>) -> (Code, String) {
     let error = outcome.unwrap_err();
     (error.code(), error.detail().to_owned())
 }
 
-fn json_refused(text: &str) -> (Code, String) {
-    refused(Document::from_json(text))
+fn json_parse_error(text: &str) -> (Code, String) {
+    error_code_and_detail(Document::from_json(text))
 }
 
 /// The test vector of `docs/internals/format/document.md`, on which other CBOR libraries agree.
-const VECTOR: &str = "a960f66166f93e00616e1b00200000000000016269646261316362696e4300ff10636e6567
+const TEST_VECTOR_HEX: &str =
+    "a960f66166f93e00616e1b00200000000000016269646261316362696e4300ff10636e6567
     3b7fffffffffffffff646e616d6566d090d0b4d0b0657468697264fb3fb999999999999a666e6573746564a26161f4
     6162830102f5";
 
-fn vector_document() -> Document {
+fn test_vector_document() -> Document {
     doc! {
         "": null, "f": 1.5, "n": (1_i64 << 53) + 1, "id": "a1",
         "bin": Bytes::from_static(&[0, 255, 16]), "neg": i64::MIN, "name": "Ада", "third": 0.1,
@@ -43,18 +44,18 @@ fn vector_document() -> Document {
 
 #[test]
 fn the_vector_shared_with_other_libraries_has_these_bytes() {
-    assert_eq!(hex(vector_document().as_bytes()), hex(&unhex(VECTOR)));
-    check_canonical(&unhex(VECTOR)).unwrap();
+    assert_eq!(hex(test_vector_document().as_bytes()), hex(&unhex(TEST_VECTOR_HEX)));
+    check_canonical(&unhex(TEST_VECTOR_HEX)).unwrap();
     let json = r#"{"n":9007199254740993,"nested":{"b":[1,2,true],"a":false},"third":0.1,"neg":
         -9223372036854775808,"":null,"name":"\u0410\u0434\u0430","bin":{"$binary":"AP8Q"},"id":"a1",
         "f":15e-1}"#;
-    assert_eq!(Document::from_json(json).unwrap(), vector_document());
+    assert_eq!(Document::from_json(json).unwrap(), test_vector_document());
 }
 
 #[test]
 fn a_timestamp_is_tag_1001_with_seconds_and_microseconds() {
-    let at = Timestamp::parse("2026-11-24T05:00:00.25Z").unwrap();
-    let document = doc! { "at": at, "epoch": Timestamp::from_micros(0) };
+    let time = Timestamp::parse("2026-11-24T05:00:00.25Z").unwrap();
+    let document = doc! { "at": time, "epoch": Timestamp::from_micros(0) };
     let bytes = "a2 626174 d903e9a2011a6b0519d0251a0003d090 6565706f6368 d903e9a201002500";
     assert_eq!(hex(document.as_bytes()), hex(&unhex(bytes)));
     assert_eq!(
@@ -62,7 +63,7 @@ fn a_timestamp_is_tag_1001_with_seconds_and_microseconds() {
         r#"{"at":{"$timestamp":"2026-11-24T05:00:00.250000Z"},"epoch":{"$timestamp":"1970-01-01T00:00:00.000000Z"}}"#
     );
     assert_eq!(Document::from_json(&document.to_json()).unwrap(), document);
-    assert_eq!(document.get("at").unwrap(), Some(Value::Timestamp(at)));
+    assert_eq!(document.get("at").unwrap(), Some(Value::Timestamp(time)));
 }
 
 #[test]
@@ -78,16 +79,16 @@ fn timestamps_cover_the_years_0_to_9999_and_read_only_rfc_3339() {
     }
     assert_eq!(Timestamp::parse(texts[0]).unwrap(), Timestamp::MIN);
     assert_eq!(Timestamp::parse(texts[1]).unwrap(), Timestamp::MAX);
-    let same = [
+    let equivalent_texts = [
         "2026-11-24T05:00:00Z",
         "2026-11-24t05:00:00.0z",
         "2026-11-24T00:00:00-05:00",
         "2026-11-24T10:30:00.000000000+05:30",
     ];
-    for text in same {
+    for text in equivalent_texts {
         assert_eq!(Timestamp::parse(text).unwrap().to_string(), "2026-11-24T05:00:00.000000Z");
     }
-    let wrong = [
+    let invalid_texts = [
         "",
         "2026-11-24",
         "2026-11-24T05:00:00",
@@ -108,13 +109,13 @@ fn timestamps_cover_the_years_0_to_9999_and_read_only_rfc_3339() {
         "2026-11-24T05:00:00.12🦀",
         "２026-11-24T05:00:00Z",
     ];
-    for text in wrong {
+    for text in invalid_texts {
         let error = Timestamp::parse(text).unwrap_err();
         assert_eq!(error.code(), Code::InvalidArgument, "{text}");
     }
     for micros in [i64::MIN, Timestamp::MIN.micros() - 1, Timestamp::MAX.micros() + 1, i64::MAX] {
         let object = Object::from_iter([("at", Timestamp::from_micros(micros))]);
-        let (code, detail) = refused(Document::from_value(&object));
+        let (code, detail) = error_code_and_detail(Document::from_value(&object));
         assert_eq!(code, Code::InvalidArgument);
         assert!(detail.starts_with("field at: "), "{detail}");
     }
@@ -139,8 +140,8 @@ fn floats_take_the_shortest_form_that_is_exact() {
     for (value, bytes) in cases {
         let document = doc! { "f": value };
         assert_eq!(hex(&document.as_bytes()[3..]), bytes, "{value}");
-        let Some(Value::Float(back)) = document.get("f").unwrap() else { panic!("not a float") };
-        assert_eq!(back.to_bits(), value.to_bits());
+        let Some(Value::Float(decoded)) = document.get("f").unwrap() else { panic!("not a float") };
+        assert_eq!(decoded.to_bits(), value.to_bits());
         assert_eq!(Document::from_json(&document.to_json()).unwrap(), document);
     }
 }
@@ -165,7 +166,7 @@ fn json_floats_are_read_exactly_or_refused() {
     }
     for text in ["12345678901234567.89", "9007199254740993.0", "1e-400", "-99999999999999999999.99"]
     {
-        let (code, detail) = json_refused(&format!(r#"{{"a":0.5,"b":[1,{{"n":{text}}}]}}"#));
+        let (code, detail) = json_parse_error(&format!(r#"{{"a":0.5,"b":[1,{{"n":{text}}}]}}"#));
         assert_eq!(code, Code::InvalidArgument);
         assert!(
             detail.starts_with("field b.1.n: a 64-bit float does not keep the digits"),
@@ -173,7 +174,7 @@ fn json_floats_are_read_exactly_or_refused() {
         );
         assert!(detail.contains(text) && detail.contains("minor units"), "{detail}");
     }
-    let (code, _) = json_refused(r#"{"n":1e400}"#);
+    let (code, _) = json_parse_error(r#"{"n":1e400}"#);
     assert_eq!(code, Code::InvalidArgument);
 }
 
@@ -186,7 +187,7 @@ fn integers_beyond_64_bits_are_refused_by_path_and_large_floats_are_not() {
         "100000000000000000000000000000000",
     ] {
         let text = format!(r#"{{"s":"1 \" 2","o":[1,1e30,{{"deep":{number}}}],"z":3}}"#);
-        let (code, detail) = json_refused(&text);
+        let (code, detail) = json_parse_error(&text);
         assert_eq!(code, Code::InvalidArgument);
         assert!(detail.starts_with("field o.2.deep: an integer beyond"), "{detail}");
     }
@@ -210,16 +211,16 @@ fn reserved_names_stand_for_binary_and_timestamp_and_nothing_else() {
         r#"{"a":{"$timestamp":"yesterday"}}"#,
         r#"{"a":{"$binary":"AA==","$binary":"AA=="}}"#,
     ] {
-        let (code, detail) = json_refused(text);
+        let (code, detail) = json_parse_error(text);
         assert_eq!(code, Code::InvalidArgument, "{text}");
         assert!(detail.starts_with("field a"), "{detail}");
     }
     for name in ["$binary", "$timestamp"] {
         let object = Object::from_iter([(name, "AA==")]);
-        assert_eq!(refused(Document::from_value(&object)).0, Code::InvalidArgument);
+        assert_eq!(error_code_and_detail(Document::from_value(&object)).0, Code::InvalidArgument);
     }
     check_canonical(&unhex("a1 67 2462696e617279 00")).unwrap_err();
-    assert_eq!(json_refused(r#"{"$binary":"AA=="}"#).0, Code::InvalidArgument);
+    assert_eq!(json_parse_error(r#"{"$binary":"AA=="}"#).0, Code::InvalidArgument);
     assert_eq!(doc! { "size": { "$gt": 1 } }.to_json(), r#"{"size":{"$gt":1}}"#);
 }
 
@@ -239,7 +240,7 @@ fn json_that_is_not_a_document_is_refused_with_its_position() {
         ("", "not JSON"),
     ];
     for (text, expected) in cases {
-        let (code, detail) = json_refused(text);
+        let (code, detail) = json_parse_error(text);
         assert_eq!(code, Code::InvalidArgument, "{text}");
         assert!(detail.contains(expected), "{text}: {detail}");
     }
@@ -265,15 +266,16 @@ fn every_constructor_enforces_the_nesting_limit() {
     check_canonical(deepest.as_bytes()).unwrap();
 
     let too_deep = nested(DOCUMENT_DEPTH_MAX + 1);
-    assert_eq!(refused(Document::from_value(&too_deep)).0, Code::TooLarge);
-    assert_eq!(refused(Document::from_serialize(&too_deep)).0, Code::TooLarge);
+    assert_eq!(error_code_and_detail(Document::from_value(&too_deep)).0, Code::TooLarge);
+    assert_eq!(error_code_and_detail(Document::from_serialize(&too_deep)).0, Code::TooLarge);
     let arrays = |levels: usize| format!("{{\"a\":{}{}}}", "[".repeat(levels), "]".repeat(levels));
     Document::from_json(&arrays(DOCUMENT_DEPTH_MAX - 1)).unwrap();
-    assert_eq!(json_refused(&arrays(DOCUMENT_DEPTH_MAX)).0, Code::TooLarge);
-    assert_eq!(json_refused(&arrays(100_000)).0, Code::TooLarge);
+    assert_eq!(json_parse_error(&arrays(DOCUMENT_DEPTH_MAX)).0, Code::TooLarge);
+    assert_eq!(json_parse_error(&arrays(100_000)).0, Code::TooLarge);
     let mut bytes = unhex("a16161");
     bytes.extend(std::iter::repeat_n(0x81, 100_000));
     assert_eq!(check_canonical(&bytes).unwrap_err().code(), Code::TooLarge);
+    // `from_trusted` takes the bytes as a document without validating them.
     let trusted = Document::from_trusted(bytes.into());
     assert_eq!(trusted.try_to_object().unwrap_err().code(), Code::Corrupt);
     assert_eq!(trusted.to_json(), "null");
@@ -289,14 +291,14 @@ fn a_timestamp_or_binary_in_the_deepest_object_is_not_one_level_more() {
 
 #[test]
 fn every_constructor_enforces_the_size_limit() {
-    let fits = "x".repeat(DOCUMENT_BYTES_MAX - 8);
-    let document = doc! { "a": fits.clone() };
+    let longest_text = "x".repeat(DOCUMENT_BYTES_MAX - 8);
+    let document = doc! { "a": longest_text.clone() };
     assert_eq!(document.len_bytes(), DOCUMENT_BYTES_MAX);
     assert_eq!(Document::from_canonical(document.clone().into_bytes()).unwrap(), document);
-    let beyond = format!("{fits}x");
-    let object = Object::from_iter([("a", beyond.as_str())]);
-    assert_eq!(refused(Document::from_value(&object)).0, Code::TooLarge);
-    assert_eq!(json_refused(&format!("{{\"a\":\"{beyond}\"}}")).0, Code::TooLarge);
+    let oversized_text = format!("{longest_text}x");
+    let object = Object::from_iter([("a", oversized_text.as_str())]);
+    assert_eq!(error_code_and_detail(Document::from_value(&object)).0, Code::TooLarge);
+    assert_eq!(json_parse_error(&format!("{{\"a\":\"{oversized_text}\"}}")).0, Code::TooLarge);
 }
 
 #[test]
@@ -360,7 +362,7 @@ fn bytes_that_a_document_would_write_differently_are_refused() {
     ];
     for case in cases {
         let bytes = unhex(case);
-        let (code, detail) = refused(Document::from_canonical(bytes.clone().into()));
+        let (code, detail) = error_code_and_detail(Document::from_canonical(bytes.clone().into()));
         assert_eq!(code, Code::InvalidArgument, "{case}: {detail}");
         let trusted = Document::from_trusted(bytes.into());
         let _ = (trusted.to_json(), trusted.to_object(), trusted.get("a.b"));
@@ -370,13 +372,13 @@ fn bytes_that_a_document_would_write_differently_are_refused() {
 #[test]
 fn every_change_of_one_byte_is_refused_or_is_another_document() {
     let times = doc! { "t": Timestamp::MIN, "u": Timestamp::from_micros(1), "f": [1e-7, 1e30] };
-    for document in [vector_document(), times] {
+    for document in [test_vector_document(), times] {
         let bytes = document.into_bytes();
-        for at in 0..bytes.len() {
-            for change in 1..=255 {
-                let mut changed = bytes.to_vec();
-                changed[at] ^= change;
-                assert_refused_or_canonical(changed);
+        for offset in 0..bytes.len() {
+            for xor_mask in 1..=255 {
+                let mut mutated_bytes = bytes.to_vec();
+                mutated_bytes[offset] ^= xor_mask;
+                assert_refused_or_canonical(mutated_bytes);
             }
         }
     }
@@ -384,7 +386,7 @@ fn every_change_of_one_byte_is_refused_or_is_another_document() {
 
 #[test]
 fn a_path_reaches_into_objects_only() {
-    let document = vector_document();
+    let document = test_vector_document();
     assert_eq!(document.get("nested.b").unwrap().unwrap().as_array().unwrap().len(), 3);
     assert_eq!(document.get("").unwrap(), Some(Value::Null));
     for path in ["nested.c", "nested.b.0", "id.x", "zz", "nested.", "a.b.c", "name "] {
@@ -394,7 +396,7 @@ fn a_path_reaches_into_objects_only() {
 
 #[test]
 fn texts_and_binary_values_are_borrowed_from_the_document() {
-    let document = vector_document();
+    let document = test_vector_document();
     assert_eq!(document.text("name").unwrap(), Some("Ада"));
     assert_eq!(document.binary("bin").unwrap(), Some(&[0, 255, 16][..]));
     for path in ["n", "bin", "nested", "zz"] {
@@ -434,8 +436,8 @@ fn an_object_keeps_canonical_order_and_the_later_value() {
     assert_eq!(object.insert("aa", 1), Some("aa".into()));
     assert_eq!(object.remove("a"), Some("a".into()));
     assert_eq!((object.len(), object.get("a"), object.get("aa")), (4, None, Some(&Value::Int(1))));
-    let twice = Object::from_iter([("a", 1), ("b", 2), ("a", 3)]);
-    assert_eq!((twice.len(), twice.get("a")), (2, Some(&Value::Int(3))));
+    let with_duplicate = Object::from_iter([("a", 1), ("b", 2), ("a", 3)]);
+    assert_eq!((with_duplicate.len(), with_duplicate.get("a")), (2, Some(&Value::Int(3))));
 }
 
 #[test]
@@ -462,7 +464,7 @@ enum Shape {
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
-struct Everything {
+struct AllTypes {
     text: String,
     letter: char,
     some: Option<u32>,
@@ -479,14 +481,14 @@ struct Everything {
 
 #[test]
 fn serde_types_round_trip() {
-    let everything = Everything {
+    let everything = AllTypes {
         text: "t".into(),
         letter: 'ß',
         some: Some(4),
         none: None,
         at: Timestamp::from_micros(-1),
         any: Value::Array(vec![Value::Binary(vec![1, 2]), Value::Timestamp(Timestamp::MAX)]),
-        inner: vector_document(),
+        inner: test_vector_document(),
         shapes: vec![
             Shape::Point,
             Shape::Circle(1.5),
@@ -499,7 +501,7 @@ fn serde_types_round_trip() {
         list: vec![1, 2],
     };
     let document = Document::from_serialize(&everything).unwrap();
-    assert_eq!(document.deserialize::<Everything>().unwrap(), everything);
+    assert_eq!(document.deserialize::<AllTypes>().unwrap(), everything);
     assert_eq!(document.get("by_number.7").unwrap(), Some(Value::Bool(true)));
     assert_eq!(document.get("at").unwrap(), Some(Value::Timestamp(everything.at)));
     assert_eq!(document.get("inner.bin").unwrap(), Some(Value::Binary(vec![0, 255, 16])));
@@ -507,18 +509,20 @@ fn serde_types_round_trip() {
     let json = serde_json::to_string(&document).unwrap();
     assert_eq!(json, document.to_json());
     assert_eq!(serde_json::from_str::<Document>(&json).unwrap(), document);
-    assert_eq!(serde_json::from_str::<Everything>(&json).unwrap(), everything);
+    assert_eq!(serde_json::from_str::<AllTypes>(&json).unwrap(), everything);
 }
 
 #[test]
 fn serde_faults_name_their_field() {
     let deep = serde_json::json!({ "a": { "b": [0, u64::MAX] } });
-    let (code, detail) = refused(Document::from_serialize(&deep));
+    let (code, detail) = error_code_and_detail(Document::from_serialize(&deep));
     assert_eq!(code, Code::InvalidArgument);
     assert!(detail.starts_with("field a.b.1: "), "{detail}");
-    assert_eq!(refused(Document::from_serialize(&[1])).0, Code::InvalidArgument);
+    assert_eq!(error_code_and_detail(Document::from_serialize(&[1])).0, Code::InvalidArgument);
     assert!(
-        refused(Document::from_value(&Object::from_iter([("f", f64::NAN)]))).1.contains("field f")
+        error_code_and_detail(Document::from_value(&Object::from_iter([("f", f64::NAN)])))
+            .1
+            .contains("field f")
     );
 
     #[derive(Deserialize, Debug)]
@@ -526,27 +530,27 @@ fn serde_faults_name_their_field() {
     struct IntegerMap {
         nested: std::collections::BTreeMap<String, i64>,
     }
-    let error = vector_document().deserialize::<IntegerMap>().unwrap_err();
+    let error = test_vector_document().deserialize::<IntegerMap>().unwrap_err();
     assert!(error.detail().starts_with("field nested.a: "), "{error}");
 }
 
 fn any_value() -> impl Strategy<Value = Value> {
     let float = any::<f64>().prop_filter("finite", |float| float.is_finite());
-    let half = any::<i16>().prop_map(|number| f64::from(number) / 8.0);
+    let small_fraction = any::<i16>().prop_map(|number| f64::from(number) / 8.0);
     let time = (Timestamp::MIN.micros()..=Timestamp::MAX.micros()).prop_map(Timestamp::from_micros);
-    let leaf = prop_oneof![
+    let scalar = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::Bool),
         any::<i64>().prop_map(Value::Int),
         (-300_i64..300).prop_map(Value::Int),
         float.prop_map(Value::Float),
-        half.prop_map(Value::Float),
+        small_fraction.prop_map(Value::Float),
         any::<f32>().prop_filter("finite", |f| f.is_finite()).prop_map(Value::from),
         any::<String>().prop_map(Value::String),
         prop::collection::vec(any::<u8>(), 0..40).prop_map(Value::Binary),
         time.prop_map(Value::Timestamp),
     ];
-    leaf.prop_recursive(5, 64, 30, |inner| {
+    scalar.prop_recursive(5, 64, 30, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..30).prop_map(Value::Array),
             prop::collection::vec((".{0,6}", inner), 0..30)
@@ -565,7 +569,7 @@ proptest! {
     #[test]
     fn nothing_is_lost_between_values_bytes_and_json(object in any_object()) {
         let document = Document::from_value(&object).unwrap();
-        prop_assert_eq!(encode::object_bytes(&object, 1), document.len_bytes());
+        prop_assert_eq!(encode::encoded_object_len(&object, 1), document.len_bytes());
         prop_assert_eq!(Document::from_canonical(document.clone().into_bytes()).unwrap(), document.clone());
         prop_assert_eq!(document.try_to_object().unwrap(), object.clone());
         let json = document.to_json();
@@ -598,11 +602,12 @@ proptest! {
     #[test]
     fn a_changed_byte_is_refused_or_is_another_document(object in any_object(), seed in any::<u8>()) {
         let bytes = Document::from_value(&object).unwrap().into_bytes().to_vec();
-        for at in sample(20, 0..bytes.len().min(200)) {
-            for change in [1, 0x20, 0x80, seed | 1] {
-                let mut changed = bytes.clone();
-                changed[at] ^= change;
-                assert_refused_or_canonical(changed);
+        // A soak tries every offset, and other runs one in 20.
+        for offset in sample_of_cases(20, 0..bytes.len().min(200)) {
+            for xor_mask in [1, 0x20, 0x80, seed | 1] {
+                let mut mutated_bytes = bytes.clone();
+                mutated_bytes[offset] ^= xor_mask;
+                assert_refused_or_canonical(mutated_bytes);
             }
         }
     }

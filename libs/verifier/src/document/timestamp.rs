@@ -64,9 +64,9 @@ impl Timestamp {
     /// outside the years 0 to 9999 in UTC, has a leap second, or is finer than a microsecond.
     pub fn parse(text: &str) -> Result<Self> {
         parse_rfc3339(text.as_bytes()).ok_or_else(|| {
-            let shown: String = text.chars().take(48).collect();
+            let excerpt: String = text.chars().take(48).collect();
             Error::invalid(format!(
-                "{shown:?} is not a time in RFC 3339 with at most six decimals, such as \
+                "{excerpt:?} is not a time in RFC 3339 with at most six decimals, such as \
                  2026-11-24T05:00:00Z"
             ))
         })
@@ -93,7 +93,7 @@ impl Timestamp {
     /// its local date as `YYYY-MM-DD`, and its offset is below 24 hours. The query planner needs both.
     #[doc(hidden)]
     pub fn nanos_of_text(text: &str) -> Option<i128> {
-        read_loosely(text.as_bytes())
+        parse_lenient_nanos(text.as_bytes())
     }
 
     /// The time, rounded down to a microsecond. Returns `None` if it is out of range.
@@ -125,83 +125,92 @@ impl Timestamp {
 }
 
 fn parse_rfc3339(text: &[u8]) -> Option<Timestamp> {
-    let (head, tail) = text.split_at_checked(19)?;
+    let (date_and_time, fraction_and_offset) = text.split_at_checked(19)?;
     let separators = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
-    if separators.iter().any(|&(at, separator)| head[at].to_ascii_uppercase() != separator) {
+    if separators
+        .iter()
+        .any(|&(index, separator)| date_and_time[index].to_ascii_uppercase() != separator)
+    {
         return None;
     }
-    let field = |at: usize| parse_digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
-    let year = i16::try_from(parse_digits(&head[..4])?).ok()?;
+    let field = |index: usize| {
+        parse_digits(&date_and_time[index..index + 2]).and_then(|n| i8::try_from(n).ok())
+    };
+    let year = i16::try_from(parse_digits(&date_and_time[..4])?).ok()?;
     let civil =
         DateTime::new(year, field(5)?, field(8)?, field(11)?, field(14)?, field(17)?, 0).ok()?;
-    let (micros, offset) = match tail.strip_prefix(b".") {
+    let (micros, offset) = match fraction_and_offset.strip_prefix(b".") {
         Some(rest) => parse_fraction(rest)?,
-        None => (0, tail),
+        None => (0, fraction_and_offset),
     };
-    let seconds = civil.duration_since(EPOCH).as_secs() - offset_seconds(offset)?;
+    let seconds = civil.duration_since(EPOCH).as_secs() - parse_offset_seconds(offset)?;
     Timestamp::from_seconds_and_micros(seconds, micros)
 }
 
-fn read_loosely(text: &[u8]) -> Option<i128> {
-    let (head, mut tail) = text.split_at_checked(16)?;
-    let has_separators = head[4] == b'-' && head[7] == b'-' && head[13] == b':';
-    if !has_separators || !matches!(head[10], b'T' | b't' | b' ') {
+fn parse_lenient_nanos(text: &[u8]) -> Option<i128> {
+    let (date_and_minute, mut remaining_text) = text.split_at_checked(16)?;
+    let has_separators =
+        date_and_minute[4] == b'-' && date_and_minute[7] == b'-' && date_and_minute[13] == b':';
+    if !has_separators || !matches!(date_and_minute[10], b'T' | b't' | b' ') {
         return None;
     }
     let mut second = 0;
     let mut nanos = 0;
-    if let [b':', s1, s2, rest @ ..] = tail {
+    if let [b':', s1, s2, rest @ ..] = remaining_text {
         second = i8::try_from(parse_digits(&[*s1, *s2])?).ok()?;
-        tail = rest;
-        if let [b'.' | b',', rest @ ..] = tail {
+        remaining_text = rest;
+        if let [b'.' | b',', rest @ ..] = remaining_text {
             let length = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
             let significant = &rest[..length.min(9)];
             nanos = parse_digits(significant)? * 10_i64.pow(9 - significant.len() as u32);
-            tail = &rest[length..];
+            remaining_text = &rest[length..];
         }
     }
-    let field = |at: usize| parse_digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
-    let year = i16::try_from(parse_digits(&head[..4])?).ok()?;
+    let field = |offset: usize| {
+        parse_digits(&date_and_minute[offset..offset + 2]).and_then(|n| i8::try_from(n).ok())
+    };
+    let year = i16::try_from(parse_digits(&date_and_minute[..4])?).ok()?;
     let civil =
         DateTime::new(year, field(5)?, field(8)?, field(11)?, field(14)?, second, 0).ok()?;
-    let seconds = civil.duration_since(EPOCH).as_secs() - loose_offset_seconds(tail)?;
+    let seconds =
+        civil.duration_since(EPOCH).as_secs() - parse_lenient_offset_seconds(remaining_text)?;
     Some(i128::from(seconds) * 1_000_000_000 + i128::from(nanos))
 }
 
 /// Parses the end of a time. The name of a zone may follow its offset, as Go and Java write it:
 /// `-0500 EST`, `+01:00[Europe/Zurich]`.
-fn loose_offset_seconds(text: &[u8]) -> Option<i64> {
+fn parse_lenient_offset_seconds(text: &[u8]) -> Option<i64> {
     let text = text.strip_prefix(b" ").unwrap_or(text);
     let end = text.iter().position(|byte| matches!(byte, b' ' | b'[')).unwrap_or(text.len());
     let (offset, zone) = text.split_at(end);
     let seconds = match *offset {
         [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return zone.is_empty().then_some(0),
-        [sign, h1, h2] => offset_seconds(&[sign, h1, h2, b':', b'0', b'0'])?,
-        [sign, h1, h2, m1, m2] => offset_seconds(&[sign, h1, h2, b':', m1, m2])?,
-        _ => offset_seconds(offset)?,
+        [sign, h1, h2] => parse_offset_seconds(&[sign, h1, h2, b':', b'0', b'0'])?,
+        [sign, h1, h2, m1, m2] => parse_offset_seconds(&[sign, h1, h2, b':', m1, m2])?,
+        _ => parse_offset_seconds(offset)?,
     };
-    let is_name = match zone {
+    let is_valid_zone_name = match zone {
         [] | [b'[', .., b']'] => true,
         [b' ', name @ ..] => {
             (3..=5).contains(&name.len()) && name.iter().all(u8::is_ascii_uppercase)
         }
         _ => false,
     };
-    is_name.then_some(seconds)
+    is_valid_zone_name.then_some(seconds)
 }
 
 /// Parses a fraction of a second. Returns its microseconds and the remaining text.
 fn parse_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let length = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (decimals, rest) = text.split_at(length);
-    let (significant, finer) = decimals.split_at(length.min(6));
-    if finer.iter().any(|&digit| digit != b'0') {
+    let (significant, submicro_digits) = decimals.split_at(length.min(6));
+    if submicro_digits.iter().any(|&digit| digit != b'0') {
         return None;
     }
     Some((parse_digits(significant)? * 10_i64.pow(6 - significant.len() as u32), rest))
 }
 
-fn offset_seconds(text: &[u8]) -> Option<i64> {
+fn parse_offset_seconds(text: &[u8]) -> Option<i64> {
     match text {
         b"Z" | b"z" => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {

@@ -8,7 +8,7 @@ use minicbor::data::Type;
 use minicbor::decode::Error as Malformed;
 use serde::Serialize;
 
-use super::decode::{check_depth, corrupt, definite_len, read_timestamp};
+use super::decode::{check_depth, corrupt_error, definite_len, read_timestamp};
 use super::{BINARY_FIELD, TIMESTAMP_FIELD};
 use crate::error::Result;
 
@@ -18,9 +18,9 @@ type WriteResult = Result<(), Malformed>;
 /// result.
 pub(super) fn write_json(bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
     let mut decoder = Decoder::new(bytes);
-    write_object(&mut decoder, out, 1).map_err(corrupt)?;
+    write_object(&mut decoder, out, 1).map_err(corrupt_error)?;
     if decoder.position() != bytes.len() {
-        return Err(corrupt(Malformed::message("bytes after the document")));
+        return Err(corrupt_error(Malformed::message("bytes after the document")));
     }
     Ok(())
 }
@@ -42,21 +42,21 @@ pub(super) fn write_json(bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
 pub fn write_value_json(value: &[u8], out: &mut Vec<u8>) -> Result<()> {
     let start = out.len();
     let mut decoder = Decoder::new(value);
-    let written = write_value(&mut decoder, out, 1).and_then(|()| {
+    let result = write_value(&mut decoder, out, 1).and_then(|()| {
         let is_complete = decoder.position() == value.len();
         is_complete.then_some(()).ok_or_else(|| Malformed::message("bytes after the value"))
     });
-    written.map_err(|error| {
+    result.map_err(|error| {
         out.truncate(start);
-        corrupt(error)
+        corrupt_error(error)
     })
 }
 
 fn write_object(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> WriteResult {
     check_depth(depth)?;
     out.push(b'{');
-    for field in 0..definite_len(decoder.map()?)? {
-        if field > 0 {
+    for field_index in 0..definite_len(decoder.map()?)? {
+        if field_index > 0 {
             out.push(b',');
         }
         write_scalar(decoder.str()?, out);
@@ -70,8 +70,8 @@ fn write_object(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> W
 fn write_array(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> WriteResult {
     check_depth(depth)?;
     out.push(b'[');
-    for item in 0..definite_len(decoder.array()?)? {
-        if item > 0 {
+    for item_index in 0..definite_len(decoder.array()?)? {
+        if item_index > 0 {
             out.push(b',');
         }
         write_value(decoder, out, depth)?;
@@ -92,7 +92,9 @@ fn write_value(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> Wr
         Type::Bytes => write_binary(decoder.bytes()?, out),
         Type::Tag => {
             let text = read_timestamp(decoder)?.to_string();
-            write_tagged(TIMESTAMP_FIELD, out, |out| out.extend_from_slice(text.as_bytes()));
+            write_reserved_field(TIMESTAMP_FIELD, out, |out| {
+                out.extend_from_slice(text.as_bytes())
+            });
         }
         Type::Array => write_array(decoder, out, depth + 1)?,
         Type::Map => write_object(decoder, out, depth + 1)?,
@@ -106,7 +108,7 @@ fn write_scalar<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
 }
 
 fn write_binary(bytes: &[u8], out: &mut Vec<u8>) {
-    write_tagged(BINARY_FIELD, out, |out| {
+    write_reserved_field(BINARY_FIELD, out, |out| {
         let start = out.len();
         out.resize(start + bytes.len().div_ceil(3) * 4, 0);
         STANDARD.encode_slice(bytes, &mut out[start..]).expect("four characters for three bytes");
@@ -115,7 +117,7 @@ fn write_binary(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Appends an object with one reserved field. `write` appends its text, which must need no
 /// escaping.
-fn write_tagged(field: &str, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+fn write_reserved_field(field: &str, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(b"{\"");
     out.extend_from_slice(field.as_bytes());
     out.extend_from_slice(b"\":\"");

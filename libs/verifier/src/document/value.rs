@@ -99,7 +99,7 @@ impl Value {
     }
 }
 
-macro_rules! value_from {
+macro_rules! impl_from_for_value {
     ($($source:ty => |$name:ident| $value:expr;)*) => {
         $(impl From<$source> for Value {
             fn from($name: $source) -> Self {
@@ -109,7 +109,7 @@ macro_rules! value_from {
     };
 }
 
-value_from! {
+impl_from_for_value! {
     () => |_unit| Value::Null;
     bool => |value| Value::Bool(value);
     i8 => |value| Value::Int(value.into());
@@ -141,7 +141,7 @@ impl From<uuid::Uuid> for Value {
     }
 }
 
-macro_rules! value_try_from {
+macro_rules! impl_try_from_for_value {
     ($($source:ty)*) => {
         $(
             /// Returns `invalid_argument` for values beyond signed 64 bits.
@@ -158,7 +158,7 @@ macro_rules! value_try_from {
     };
 }
 
-value_try_from! { u64 usize isize i128 u128 }
+impl_try_from_for_value! { u64 usize isize i128 u128 }
 
 impl<T: Into<Value>> From<Option<T>> for Value {
     fn from(value: Option<T>) -> Self {

@@ -42,7 +42,7 @@ pub struct LeafBatch {
     /// The leaves. Each is preceded by its hash prefix.
     bytes: Vec<u8>,
     /// The end of each leaf in `bytes`.
-    ends: Vec<usize>,
+    end_offsets: Vec<usize>,
 }
 
 #[allow(clippy::len_without_is_empty, reason = "only the engine uses it")]
@@ -52,13 +52,13 @@ impl LeafBatch {
         self.bytes.push(LEAF_PREFIX);
         let start = self.bytes.len();
         encode_leaf(leaf, &mut self.bytes);
-        self.ends.push(self.bytes.len());
+        self.end_offsets.push(self.bytes.len());
         self.bytes.len() - start
     }
 
     /// Leaves in the batch.
     pub fn len(&self) -> usize {
-        self.ends.len()
+        self.end_offsets.len()
     }
 
     /// The encoded leaves, without prefixes.
@@ -68,22 +68,22 @@ impl LeafBatch {
 
     /// Each leaf with its prefix.
     fn prefixed_leaves(&self) -> impl Iterator<Item = &[u8]> {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
+        let starts = std::iter::once(&0).chain(&self.end_offsets);
+        starts.zip(&self.end_offsets).map(|(start, end)| &self.bytes[*start..*end])
     }
 
     /// Appends the hashes of all leaves to `hashes` and empties the batch.
     pub fn hash_into(&mut self, hashes: &mut Vec<Hash>) {
         let messages: Vec<_> = self.prefixed_leaves().map(|leaf| [leaf]).collect();
-        let before = hashes.len();
-        hashes.resize(before + messages.len(), [0; 32]);
-        blockdb_sha256::hash_each(&messages, &mut hashes[before..]);
+        let start_index = hashes.len();
+        hashes.resize(start_index + messages.len(), [0; 32]);
+        blockdb_sha256::hash_each(&messages, &mut hashes[start_index..]);
         self.clear();
     }
 
     /// Removes all leaves.
     pub fn clear(&mut self) {
         self.bytes.clear();
-        self.ends.clear();
+        self.end_offsets.clear();
     }
 }

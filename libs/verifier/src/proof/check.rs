@@ -13,21 +13,21 @@
 //! contains only what was proven. It never states that a record is the newest revision of its key
 //! or the only one, because the tree cannot prove that.
 
-use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, VerifiedCheckpoint};
+use super::checkpoint::{Checkpoint, CheckpointRelation, ConsistencyProof, VerifiedCheckpoint};
 use super::cose::CoseReceipt;
 use super::header::{BlockHeader, HEADER_SALT};
 use super::history::{LogName, compare_in_history, second_history, succession};
 use super::keys::VerifierKeys;
-use super::leaf::keyed::document_of;
+use super::leaf::keyed_body::strip_key_from_body;
 use super::leaf::{Leaf, LeafKind, LeafRef, decode_leaf};
 use super::merkle::consistency_length;
 use super::receipt::{BlockProof, Receipt};
 use super::replacement::Replacement;
 use super::tlog_proof::TlogProof;
-use super::{Cosigner, Hash, hash_leaf, violation};
-use crate::bugs::bug;
+use super::{Cosigner, Hash, hash_leaf, integrity_error};
+use crate::bugs::seeded_bug;
 use crate::error::{Code, Error, Reason, Result};
-use crate::text::refuse_file_name;
+use crate::text::check_not_file_name;
 
 /// Requirements of the caller in addition to a valid receipt.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,7 +76,7 @@ pub struct Verdict {
     /// The header of the record's block, if the receipt contains and proves it.
     pub block: Option<BlockHeader>,
     /// The relation of the checkpoint to the one in [`CheckOptions::since`].
-    pub since: Option<Progress>,
+    pub since: Option<CheckpointRelation>,
     /// How the log began, if it is not the first one of its name.
     pub replaces: Option<Replacement>,
 }
@@ -112,17 +112,18 @@ pub enum CoseStatus {
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> Result<Verdict> {
-    Receipt::refuse_checkpoint(receipt)?;
+    Receipt::check_is_not_checkpoint(receipt)?;
     if super::answer::is_answer(receipt) {
         return Err(Error::invalid(
             "this is a completeness proof, and not a receipt of one record; use `check_answer`",
         ));
     }
-    refuse_file_name("the receipt", receipt)?;
-    refuse_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
+    check_not_file_name("the receipt", receipt)?;
+    check_not_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
     let receipt = Receipt::read(receipt).map_err(|error| part_error("receipt", error))?;
     let verdict = verify_parts(&receipt, keys, options)?;
-    let body = receipt.opening.map(|opening| document_of(&verdict.leaf, opening.body));
+    // The opening is the salt and the body, which match the commitment in the leaf.
+    let body = receipt.opening.map(|opening| strip_key_from_body(&verdict.leaf, opening.body));
     Ok(Verdict { body, ..verdict })
 }
 
@@ -134,7 +135,7 @@ pub fn check_receipt(
 ) -> Result<Verdict> {
     let verdict = verify_parts(receipt, keys, options)?;
     let body = receipt.opening.as_ref();
-    let body = body.map(|opening| document_of(&verdict.leaf, opening.body.clone()));
+    let body = body.map(|opening| strip_key_from_body(&verdict.leaf, opening.body.clone()));
     Ok(Verdict { body, ..verdict })
 }
 
@@ -145,13 +146,13 @@ fn verify_parts(
     options: CheckOptions<'_>,
 ) -> Result<Verdict> {
     let proof = read_proof(&receipt.proof).map_err(|error| part_error("proof", error))?;
-    let fresh;
+    let newly_verified;
     let verified = match options.known {
         Some(known) if known.note() == proof.checkpoint => known,
         _ => {
-            fresh = VerifiedCheckpoint::verify(&proof.checkpoint, keys)
+            newly_verified = VerifiedCheckpoint::verify(&proof.checkpoint, keys)
                 .map_err(|error| part_error("checkpoint", error))?;
-            &fresh
+            &newly_verified
         }
     };
     let checkpoint = verified.checkpoint();
@@ -161,7 +162,7 @@ fn verify_parts(
     proof
         .verify(&hash_leaf(&receipt.leaf), checkpoint)
         .map_err(|error| part_error("proof", error))?;
-    if let Some(opening) = receipt.opening.as_ref().filter(|_| !bug!("body_not_compared")) {
+    if let Some(opening) = receipt.opening.as_ref().filter(|_| !seeded_bug!("body_not_compared")) {
         leaf.check_body(&opening.salt, &opening.body).map_err(|error| part_error("body", error))?;
     }
     let key = disclosed_key(&leaf, receipt, options).map_err(|error| part_error("body", error))?;
@@ -199,7 +200,9 @@ pub fn collection_of(origin: &str) -> &str {
 fn read_proof(text: &str) -> Result<TlogProof> {
     let proof = TlogProof::parse(text)?;
     if proof.extra.is_some() {
-        return Err(violation("unexpected extra line in the proof: it would be unauthenticated"));
+        return Err(integrity_error(
+            "unexpected extra line in the proof: it would be unauthenticated",
+        ));
     }
     Ok(proof)
 }
@@ -208,7 +211,7 @@ pub(super) fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -
     let origin = &checkpoint.origin;
     match options.origin.filter(|expected| expected != origin) {
         Some(expected) => {
-            Err(violation(format!("expected the log {expected:?}, found {origin:?}")))
+            Err(integrity_error(format!("expected the log {expected:?}, found {origin:?}")))
         }
         None => Ok(()),
     }
@@ -217,13 +220,13 @@ pub(super) fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -
 /// Missing signatures are not evidence against the log, because witnesses sign a new record some seconds later. This
 /// is checked last, so that it hides no invalid part.
 pub(super) fn check_witnesses(verified: &VerifiedCheckpoint, required: usize) -> Result<()> {
-    let found = verified.witnesses().len();
-    if found >= required {
+    let witness_count = verified.witnesses().len();
+    if witness_count >= required {
         return Ok(());
     }
     let verb = if required == 1 { "is" } else { "are" };
     let detail = format!(
-        "checkpoint: {found} of the configured witnesses cosigned it, but {required} {verb} required; everything else is \
+        "checkpoint: {witness_count} of the configured witnesses cosigned it, but {required} {verb} required; everything else is \
          valid; witnesses sign new records within seconds, so request another receipt; if that lacks them too, they are \
          not asked or they refuse this history"
     );
@@ -238,14 +241,14 @@ fn check_leaf<'a>(
 ) -> Result<LeafRef<'a>> {
     let leaf = decode_leaf(bytes)?;
     if leaf.kind != LeafKind::Record {
-        return Err(violation(format!("it is a {:?} leaf and not a record", leaf.kind)));
+        return Err(integrity_error(format!("it is a {:?} leaf and not a record", leaf.kind)));
     }
     if leaf.seq != proof.index {
         let detail = format!("it has seq {}, but the proof is for leaf {}", leaf.seq, proof.index);
-        return Err(violation(detail));
+        return Err(integrity_error(detail));
     }
     if let Some(key) = leaf.key {
-        let key = std::str::from_utf8(key).map_err(|_| violation("its key is not UTF-8"))?;
+        let key = std::str::from_utf8(key).map_err(|_| integrity_error("its key is not UTF-8"))?;
         expect_key(key, options)?;
     }
     Ok(leaf)
@@ -253,8 +256,10 @@ fn check_leaf<'a>(
 
 fn expect_key(key: &str, options: CheckOptions<'_>) -> Result<()> {
     match options.key.filter(|expected| *expected != key) {
-        Some(expected) => Err(violation(format!("expected the key {expected:?}, found {key:?}"))
-            .with_reason(Reason::OtherQuestion)),
+        Some(expected) => {
+            Err(integrity_error(format!("expected the key {expected:?}, found {key:?}"))
+                .with_reason(Reason::OtherQuestion))
+        }
         None => Ok(()),
     }
 }
@@ -269,7 +274,7 @@ fn disclosed_key<'a>(
     let body = receipt.opening.as_ref().map_or(&[][..], |opening| &opening.body);
     if leaf.key.is_none() && receipt.opening.is_none() {
         return match options.key {
-            Some(expected) => Err(violation(format!(
+            Some(expected) => Err(integrity_error(format!(
                 "it is missing, and only the body contains the key, so the key cannot be compared with {expected:?}"
             ))),
             None => Ok(""),
@@ -288,11 +293,12 @@ fn check_cose(
 ) -> Result<CoseStatus> {
     let Some(bytes) = &receipt.cose else { return Ok(CoseStatus::Absent) };
     let (cose, algorithm) = CoseReceipt::decode_with_algorithm(bytes)?;
-    let root = cose.leaf_root(&receipt.leaf, &checkpoint.origin)?;
+    let root = cose.compute_root_from_leaf(&receipt.leaf, &checkpoint.origin)?;
     if cose.size() != Some(checkpoint.size) || root != checkpoint.root {
         let detail = format!("it is not of the {} leaves of the checkpoint", checkpoint.size);
-        return Err(violation(detail));
+        return Err(integrity_error(detail));
     }
+    // These are the keys that may sign COSE receipts of this origin.
     let keys = keys.cose(&checkpoint.origin);
     if keys.is_empty() {
         return Ok(CoseStatus::PathHolds);
@@ -311,21 +317,24 @@ fn check_block(
 ) -> Result<BlockHeader> {
     let leaf = decode_leaf(&block.leaf)?;
     if leaf.kind != LeafKind::BlockHeader || leaf.collection != record.collection {
-        return Err(violation("it is not a block header of the record's collection"));
+        return Err(integrity_error("it is not a block header of the record's collection"));
     }
     leaf.check_body(&HEADER_SALT, &block.body)?;
     let header = BlockHeader::decode(&block.body)?;
-    let end = header.first_seq.checked_add(header.count);
-    if end != Some(leaf.seq) || header.timestamp != leaf.time_us {
-        return Err(violation(format!("the header does not match its position, seq {}", leaf.seq)));
+    let end_seq = header.first_seq.checked_add(header.count);
+    if end_seq != Some(leaf.seq) || header.timestamp != leaf.time_us {
+        return Err(integrity_error(format!(
+            "the header does not match its position, seq {}",
+            leaf.seq
+        )));
     }
     if record.seq < header.first_seq || record.seq >= leaf.seq {
         let detail = format!("block {} does not hold seq {}", header.id, record.seq);
-        return Err(violation(detail));
+        return Err(integrity_error(detail));
     }
     let proof = read_proof(&block.proof)?;
     if proof.checkpoint != record_proof.checkpoint || proof.index != leaf.seq {
-        return Err(violation("its proof is of another checkpoint or leaf"));
+        return Err(integrity_error("its proof is of another checkpoint or leaf"));
     }
     proof.verify(&hash_leaf(&block.leaf), checkpoint)?;
     Ok(header)
@@ -340,46 +349,48 @@ pub(super) fn check_since(
     checkpoint: &Checkpoint,
     replaces: Option<&Replacement>,
     keys: &VerifierKeys,
-) -> Result<Option<Progress>> {
-    if let Some(since) = proof {
-        check_length(since, checkpoint.size)?;
+) -> Result<Option<CheckpointRelation>> {
+    if let Some(consistency_proof) = proof {
+        check_consistency_path_len(consistency_proof, checkpoint.size)?;
     }
-    let Some(held) = options.since else { return Ok(None) };
-    let held = VerifiedCheckpoint::verify(held, keys)
+    let Some(trusted_checkpoint) = options.since else { return Ok(None) };
+    let trusted_checkpoint = VerifiedCheckpoint::verify(trusted_checkpoint, keys)
         .map_err(|error| part_error("the checkpoint you hold", error))?;
-    let held = held.checkpoint();
-    if let Some((earlier, later)) = succession(held, checkpoint) {
+    let trusted_checkpoint = trusted_checkpoint.checkpoint();
+    if let Some((earlier, later)) = succession(trusted_checkpoint, checkpoint) {
+        // `separates` is true if a line `accept` in the key file declares the two logs different histories.
         if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
             let origin = &checkpoint.origin;
-            let other = &held.origin;
+            let trusted_origin = &trusted_checkpoint.origin;
             let detail = format!(
-                "you have accepted that {origin} and {other} are different histories, so your checkpoint proves \
+                "you have accepted that {origin} and {trusted_origin} are different histories, so your checkpoint proves \
                  nothing about this receipt; use one of {origin}"
             );
             return Err(Error::new(Code::Unverified, detail));
         }
-        if earlier == held
-            && replaces.is_some_and(|replacement| !replacement.may_contain(held.size))
+        if earlier == trusted_checkpoint
+            && replaces.is_some_and(|replacement| !replacement.may_contain(trusted_checkpoint.size))
         {
-            return Err(second_history(held, &checkpoint.origin));
+            return Err(second_history(trusted_checkpoint, &checkpoint.origin));
         }
     }
     // Two checkpoints of one size are compared by their roots. The receipt may contain a proof for
     // an earlier checkpoint, which is not needed then.
-    let is_needed = |since: &&ConsistencyProof| {
-        held.size != checkpoint.size || since.held_size == checkpoint.size
+    let is_needed = |consistency_proof: &&ConsistencyProof| {
+        // `held_size` is the size of the checkpoint that the caller holds.
+        trusted_checkpoint.size != checkpoint.size || consistency_proof.held_size == checkpoint.size
     };
-    compare_in_history(held, checkpoint, proof.filter(is_needed)).map(Some)
+    compare_in_history(trusted_checkpoint, checkpoint, proof.filter(is_needed)).map(Some)
 }
 
 /// Checks that the path has the length that its two sizes require.
-fn check_length(since: &ConsistencyProof, size: u64) -> Result<()> {
-    let (old, new) = (since.held_size.min(size), since.held_size.max(size));
+fn check_consistency_path_len(consistency_proof: &ConsistencyProof, size: u64) -> Result<()> {
+    let (old, new) = (consistency_proof.held_size.min(size), consistency_proof.held_size.max(size));
     let expected_len = consistency_length(old, new);
-    let found = since.path.len();
-    if since.held_size == 0 || found != expected_len {
-        return Err(violation(format!(
-            "consistency proof from size {old} to {new} needs {expected_len} hashes, got {found}"
+    let actual_len = consistency_proof.path.len();
+    if consistency_proof.held_size == 0 || actual_len != expected_len {
+        return Err(integrity_error(format!(
+            "consistency proof from size {old} to {new} needs {expected_len} hashes, got {actual_len}"
         )));
     }
     Ok(())

@@ -8,12 +8,12 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use super::keys::{Signer, VerifierKey, VerifierKeys, sign_log};
+use super::keys::{Signer, VerifierKey, VerifierKeys, sign_as_log};
 use super::merkle::verify_consistency;
 use super::note::{Note, check_name};
-use super::text::{hash_from_base64, parse_decimal, to_base64};
-use super::{Hash, empty_root, violation};
-use crate::bugs::bug;
+use super::text_encoding::{hash_from_base64, parse_decimal, to_base64};
+use super::{Hash, empty_root, integrity_error};
+use crate::bugs::seeded_bug;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Reason, Result};
 
@@ -43,27 +43,29 @@ impl Checkpoint {
 
     /// Parses the text of a note.
     pub fn parse_text(text: &str) -> Result<Self> {
-        let checkpoint = Checkpoint::parse_any_root(text)?;
+        let checkpoint = Checkpoint::parse_without_root_check(text)?;
         checkpoint.check_root()?;
         Ok(checkpoint)
     }
 
     /// [`Checkpoint::parse_text`], but an empty log can have any root.
-    pub(super) fn parse_any_root(text: &str) -> Result<Self> {
+    pub(super) fn parse_without_root_check(text: &str) -> Result<Self> {
         let lines = text
             .strip_suffix('\n')
-            .ok_or_else(|| violation("invalid checkpoint: it must end with a newline"))?;
+            .ok_or_else(|| integrity_error("invalid checkpoint: it must end with a newline"))?;
         let mut lines = lines.split('\n');
-        let mut line = |what: &str| match lines.next() {
-            None | Some("") => Err(violation(format!("invalid checkpoint: the {what} is missing"))),
+        let mut next_line = |field_name: &str| match lines.next() {
+            None | Some("") => {
+                Err(integrity_error(format!("invalid checkpoint: the {field_name} is missing")))
+            }
             Some(line) => Ok(line),
         };
-        let origin = line("origin")?.to_owned();
-        let size = parse_decimal(line("size")?, "the size of a checkpoint")?;
-        let root = hash_from_base64(line("root")?, "the root of a checkpoint")?;
+        let origin = next_line("origin")?.to_owned();
+        let size = parse_decimal(next_line("size")?, "the size of a checkpoint")?;
+        let root = hash_from_base64(next_line("root")?, "the root of a checkpoint")?;
         let extensions: Vec<String> = lines.map(str::to_owned).collect();
         if extensions.iter().any(String::is_empty) {
-            return Err(violation("invalid checkpoint: it contains an empty line"));
+            return Err(integrity_error("invalid checkpoint: it contains an empty line"));
         }
         Ok(Checkpoint { origin, size, root, extensions })
     }
@@ -71,7 +73,7 @@ impl Checkpoint {
     /// Fails if an empty log has another root than [`empty_root`].
     pub(super) fn check_root(&self) -> Result<()> {
         if self.size == 0 && self.root != empty_root() {
-            return Err(violation("an empty log must have the root SHA-256(\"\")"));
+            return Err(integrity_error("an empty log must have the root SHA-256(\"\")"));
         }
         Ok(())
     }
@@ -87,7 +89,7 @@ impl Checkpoint {
         check_name(&self.origin)?;
         let mut note = Note::unsigned(self.to_string())?;
         for key in keys {
-            let signature = sign_log(*key, &self.origin, note.text())?;
+            let signature = sign_as_log(*key, &self.origin, note.text())?;
             note.push(signature)?;
         }
         Ok(note)
@@ -142,18 +144,20 @@ impl VerifiedCheckpoint {
         }
         let parsed = Note::parse(note)?;
         let checkpoint = Checkpoint::parse_text(parsed.text())?;
-        let logs = keys.logs(&checkpoint.origin);
-        if logs.is_empty() {
+        // These are the keys that may sign checkpoints of this origin.
+        let log_keys = keys.logs(&checkpoint.origin);
+        if log_keys.is_empty() {
             let detail = format!("no configured key covers the origin {:?}", checkpoint.origin);
-            return Err(violation(detail));
+            return Err(integrity_error(detail));
         }
         let candidate_keys: Vec<VerifierKey> =
-            logs.iter().chain(keys.witnesses()).cloned().collect();
+            log_keys.iter().chain(keys.witnesses()).cloned().collect();
         let mut log_key_ids = Vec::new();
-        let mut cosigned = Vec::<&VerifierKey>::new();
+        let mut counted_witness_keys = Vec::<&VerifierKey>::new();
         let mut witnesses = Vec::new();
         let mut revoked_after = None;
         for signer in parsed.signers(&candidate_keys)? {
+            // `signer.key` is an index into the keys. Only the signature of a witness has a time.
             let key = &candidate_keys[signer.key];
             match signer.time_s {
                 // A log can sign with such a key itself, under its own name (C2SP tlog-checkpoint).
@@ -161,11 +165,12 @@ impl VerifiedCheckpoint {
                 Some(_) if is_revoked_witness(key, keys, checkpoint.size) => {}
                 // Several lines in the caller's file may describe the same witness. It counts only
                 // once.
-                Some(_) if cosigned.contains(&key) => {}
+                Some(_) if counted_witness_keys.contains(&key) => {}
                 Some(time_s) => {
-                    cosigned.extend(lines_of_witness(key, keys));
+                    counted_witness_keys.extend(key_lines_of_witness(key, keys));
                     witnesses.push(Cosigner { name: key.name().to_owned(), time_s });
                 }
+                // `until` is the size after which the key is revoked.
                 None if key.until().is_some_and(|until| checkpoint.size > until) => {
                     revoked_after = key.until();
                 }
@@ -175,7 +180,7 @@ impl VerifiedCheckpoint {
         if log_key_ids.is_empty() {
             let origin = &checkpoint.origin;
             return Err(match revoked_after {
-                Some(until) => violation(format!(
+                Some(until) => integrity_error(format!(
                     "the key that signed {} entries of {origin} was revoked after {until}",
                     checkpoint.size
                 )),
@@ -224,17 +229,17 @@ impl VerifiedCheckpoint {
 /// The lines of the witness with `key` in the caller's file. Lines with the same name or the same key
 /// describe one witness. So a line can also belong to it through other lines: a witness that was
 /// renamed has a line with its old key under both names, and may have a new key under the new name.
-fn lines_of_witness<'k>(key: &'k VerifierKey, keys: &'k VerifierKeys) -> Vec<&'k VerifierKey> {
+fn key_lines_of_witness<'k>(key: &'k VerifierKey, keys: &'k VerifierKeys) -> Vec<&'k VerifierKey> {
     let mut lines = vec![key];
-    let mut compared = 0;
-    while let Some(known) = lines.get(compared).copied() {
+    let mut next_index = 0;
+    while let Some(known) = lines.get(next_index).copied() {
         for line in keys.witnesses() {
             let is_same = line.name() == known.name() || line.as_bytes() == known.as_bytes();
             if is_same && !lines.contains(&line) {
                 lines.push(line);
             }
         }
-        compared += 1;
+        next_index += 1;
     }
     lines
 }
@@ -247,7 +252,7 @@ fn is_revoked_witness(key: &VerifierKey, keys: &VerifierKeys, size: u64) -> bool
 
 /// The relation of a checkpoint to the one that the client held before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum CheckpointRelation {
     /// Both have the same leaves.
     Same,
     /// The new checkpoint contains all leaves of the held one.
@@ -273,37 +278,43 @@ pub fn compare(
     held: &Checkpoint,
     presented: &Checkpoint,
     proof: Option<&ConsistencyProof>,
-) -> Result<Progress> {
+) -> Result<CheckpointRelation> {
     if held.origin != presented.origin {
         let detail = format!(
             "{:?} is another log than {:?}, whose checkpoint you hold",
             presented.origin, held.origin
         );
-        return Err(violation(detail));
+        return Err(integrity_error(detail));
     }
     if let Some(proof) = proof.filter(|proof| proof.held_size != held.size) {
-        return Err(violation(format!(
+        return Err(integrity_error(format!(
             "the consistency proof is for a checkpoint of {} entries, but you hold one of {}",
             proof.held_size, held.size
         )));
     }
-    let (old, new, progress) = match presented.size.cmp(&held.size) {
-        Ordering::Equal if presented.root != held.root && !bug!("fork_of_one_size_passes") => {
+    let (old, new, relation) = match presented.size.cmp(&held.size) {
+        Ordering::Equal
+            if presented.root != held.root && !seeded_bug!("fork_of_one_size_passes") =>
+        {
             let detail = format!("two roots for {} entries of {}: a fork", held.size, held.origin);
-            return Err(violation(detail));
+            return Err(integrity_error(detail));
         }
-        Ordering::Equal if proof.is_none() => return Ok(Progress::Same),
-        Ordering::Equal => (held, presented, Progress::Same),
-        Ordering::Greater => (held, presented, Progress::Ahead),
-        Ordering::Less => (presented, held, Progress::Behind),
+        Ordering::Equal if proof.is_none() => return Ok(CheckpointRelation::Same),
+        Ordering::Equal => (held, presented, CheckpointRelation::Same),
+        Ordering::Greater => (held, presented, CheckpointRelation::Ahead),
+        Ordering::Less => (presented, held, CheckpointRelation::Behind),
     };
     let Some(proof) = proof else {
-        return Err(violation(format!(
+        return Err(integrity_error(format!(
             "no consistency proof connects the {} entries shown with the {} entries of the checkpoint \
              that you hold; request one for this checkpoint",
             presented.size, held.size
         )));
     };
     verify_consistency(old.size, &old.root, new.size, &new.root, &proof.path)?;
-    Ok(progress)
+    Ok(relation)
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::CheckpointRelation as Progress;

@@ -14,10 +14,10 @@ use minicbor::data::{Tag, Type};
 use minicbor::decode::Error as Malformed;
 use minicbor::{Decoder, Encoder};
 
-use super::keys::{KeyKind, Signer, VerifierKey, VerifierKeys, checked_signature, expect_kind};
-use super::leaf::{DecodeResult, decode_leaf, fixed_bytes};
+use super::keys::{KeyKind, Signer, VerifierKey, VerifierKeys, check_key_kind, sign_and_verify};
+use super::leaf::{DecodeResult, decode_leaf, to_byte_array};
 use super::merkle::{PATH_HASHES_MAX, inclusion_root, verify_consistency};
-use super::{Hash, hash_leaf, violation};
+use super::{Hash, hash_leaf, integrity_error};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::COSE_RECEIPT_BYTES_MAX;
 
@@ -25,11 +25,11 @@ use crate::limits::COSE_RECEIPT_BYTES_MAX;
 const SIGN1_TAG: u64 = 18;
 /// Header parameters: algorithm, key id, CWT claims (RFC 9597), the verifiable data structure and
 /// its proofs (RFC 9942).
-const ALG: i64 = 1;
-const KID: i64 = 4;
-const CLAIMS: i64 = 15;
-const VDS: i64 = 395;
-const VDP: i64 = 396;
+const ALG_LABEL: i64 = 1;
+const KID_LABEL: i64 = 4;
+const CWT_CLAIMS_LABEL: i64 = 15;
+const DATA_STRUCTURE_LABEL: i64 = 395;
+const PROOFS_LABEL: i64 = 396;
 /// EdDSA, RFC 9053 section 2.2.
 const EDDSA: i64 = -8;
 /// Ed25519, by which RFC 9864 section 2.2 replaces EdDSA.
@@ -37,14 +37,14 @@ const ED25519: i64 = -19;
 /// RFC9162_SHA256.
 const RFC9162_SHA256: i64 = 1;
 /// Kinds of proofs.
-const INCLUSION: i64 = -1;
-const CONSISTENCY: i64 = -2;
+const INCLUSION_PROOF_LABEL: i64 = -1;
+const CONSISTENCY_PROOF_LABEL: i64 = -2;
 /// CWT claims, RFC 8392.
-const ISSUER: i64 = 1;
-const SUBJECT: i64 = 2;
+const ISSUER_CLAIM: i64 = 1;
+const SUBJECT_CLAIM: i64 = 2;
 
-const VEC_WRITES: &str = "writing to a vector cannot fail";
-const NOT_OF_INCLUSION: &str = "the COSE receipt proves consistency, expected inclusion";
+const VEC_WRITE_CANNOT_FAIL: &str = "writing to a vector cannot fail";
+const NOT_INCLUSION_MESSAGE: &str = "the COSE receipt proves consistency, expected inclusion";
 
 /// The data that the signature covers in addition to the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,11 +89,14 @@ pub enum CoseProof {
 }
 
 impl CoseProof {
+    /// The label of the kind, the two numbers in the order of their encoding, and the path.
     fn parts(&self) -> (i64, u64, u64, &[Hash]) {
         match self {
-            CoseProof::Inclusion { size, index, path } => (INCLUSION, *size, *index, path),
+            CoseProof::Inclusion { size, index, path } => {
+                (INCLUSION_PROOF_LABEL, *size, *index, path)
+            }
             CoseProof::Consistency { old_size, new_size, path } => {
-                (CONSISTENCY, *old_size, *new_size, path)
+                (CONSISTENCY_PROOF_LABEL, *old_size, *new_size, path)
             }
         }
     }
@@ -119,8 +122,9 @@ impl CoseReceipt {
         proof: CoseProof,
         root: &Hash,
     ) -> Result<Self> {
+        // This is the public key. It covers the origin that equals its name, and those one level below it.
         let verifier = key.verifier();
-        expect_kind(&verifier, KeyKind::Cose)?;
+        check_key_kind(&verifier, KeyKind::Cose)?;
         if let Some(CoseClaims { issuer, .. }) = &claims
             && !verifier.covers(issuer)
         {
@@ -139,15 +143,15 @@ impl CoseReceipt {
         proof: CoseProof,
         root: &Hash,
     ) -> Result<Self> {
-        expect_kind(&key.verifier(), KeyKind::Cose)?;
+        check_key_kind(&key.verifier(), KeyKind::Cose)?;
         let (.., path) = proof.parts();
         if path.is_empty() || path.len() > PATH_HASHES_MAX {
-            let found = path.len();
+            let hash_count = path.len();
             return Err(Error::invalid(format!(
-                "a COSE receipt needs a path of 1 to {PATH_HASHES_MAX} hashes, found {found}"
+                "a COSE receipt needs a path of 1 to {PATH_HASHES_MAX} hashes, found {hash_count}"
             )));
         }
-        let signature = checked_signature(key, &CoseReceipt::message(&headers, root))?;
+        let signature = sign_and_verify(key, &CoseReceipt::message(&headers, root))?;
         let receipt = CoseReceipt { headers, proof, signature };
         let bytes = receipt.encode().len();
         check_limit("the size of a COSE receipt in bytes", bytes, COSE_RECEIPT_BYTES_MAX)?;
@@ -175,21 +179,21 @@ impl CoseReceipt {
 
     fn encode_as(&self, algorithm: i64) -> Vec<u8> {
         let mut out = Vec::new();
-        self.write(&mut Encoder::new(&mut out), algorithm).expect(VEC_WRITES);
+        self.write(&mut Encoder::new(&mut out), algorithm).expect(VEC_WRITE_CANNOT_FAIL);
         out
     }
 
     fn write(&self, encoder: &mut Encoder<&mut Vec<u8>>, algorithm: i64) -> EncodeResult {
         let (kind, first, second, path) = self.proof.parts();
         let mut proof = Vec::new();
-        let mut inner = Encoder::new(&mut proof);
-        inner.array(3)?.u64(first)?.u64(second)?.array(path.len() as u64)?;
+        let mut proof_encoder = Encoder::new(&mut proof);
+        proof_encoder.array(3)?.u64(first)?.u64(second)?.array(path.len() as u64)?;
         for hash in path {
-            inner.bytes(hash)?;
+            proof_encoder.bytes(hash)?;
         }
         encoder.tag(Tag::new(SIGN1_TAG))?.array(4)?;
         encoder.bytes(&protected_header(&self.headers, algorithm))?;
-        encoder.map(1)?.i64(VDP)?.map(1)?.i64(kind)?.array(1)?.bytes(&proof)?;
+        encoder.map(1)?.i64(PROOFS_LABEL)?.map(1)?.i64(kind)?.array(1)?.bytes(&proof)?;
         encoder.null()?.bytes(&self.signature)?.ok()
     }
 
@@ -206,15 +210,15 @@ impl CoseReceipt {
     /// [`CoseReceipt::decode`], and the algorithm number that the signature must cover.
     pub(super) fn decode_with_algorithm(bytes: &[u8]) -> Result<(Self, i64)> {
         if bytes.len() > COSE_RECEIPT_BYTES_MAX {
-            return Err(violation(format!(
+            return Err(integrity_error(format!(
                 "the COSE receipt has {} bytes, the limit is {COSE_RECEIPT_BYTES_MAX}",
                 bytes.len()
             )));
         }
-        let (receipt, algorithm) = read(&mut Decoder::new(bytes))
-            .map_err(|error| violation(format!("not a COSE receipt: {error}")))?;
+        let (receipt, algorithm) = read_receipt(&mut Decoder::new(bytes))
+            .map_err(|error| integrity_error(format!("not a COSE receipt: {error}")))?;
         if receipt.encode_as(algorithm) != bytes {
-            return Err(violation("not the canonical encoding of a COSE receipt"));
+            return Err(integrity_error("not the canonical encoding of a COSE receipt"));
         }
         Ok((receipt, algorithm))
     }
@@ -233,28 +237,29 @@ impl CoseReceipt {
     /// this record. Returns the root. The size is not proven, so revoked keys are not accepted, even
     /// if they are still valid up to a size.
     pub fn verify_leaf(&self, leaf: &[u8], origin: &str, keys: &VerifierKeys) -> Result<Hash> {
-        let root = self.leaf_root(leaf, origin)?;
+        let root = self.compute_root_from_leaf(leaf, origin)?;
+        // `keys.cose` returns the keys that may sign COSE receipts of this log.
         self.verify_root(&root, None, &keys.cose(origin), &[EDDSA, ED25519])?;
         Ok(root)
     }
 
     /// Like [`CoseReceipt::verify_leaf`], but does not verify the signature.
-    pub(super) fn leaf_root(&self, leaf: &[u8], origin: &str) -> Result<Hash> {
-        let fields = decode_leaf(leaf)?;
+    pub(super) fn compute_root_from_leaf(&self, leaf: &[u8], origin: &str) -> Result<Hash> {
+        let decoded_leaf = decode_leaf(leaf)?;
         let CoseProof::Inclusion { index, .. } = &self.proof else {
-            return Err(violation(NOT_OF_INCLUSION));
+            return Err(integrity_error(NOT_INCLUSION_MESSAGE));
         };
-        if *index != fields.seq {
-            let detail = format!("the COSE receipt is of leaf {index}, not {}", fields.seq);
-            return Err(violation(detail));
+        if *index != decoded_leaf.seq {
+            let detail = format!("the COSE receipt is of leaf {index}, not {}", decoded_leaf.seq);
+            return Err(integrity_error(detail));
         }
         if let Some(claims) = &self.headers.claims {
-            let subject = fields.key.unwrap_or(origin.as_bytes());
+            let subject = decoded_leaf.key.unwrap_or(origin.as_bytes());
             if claims.issuer != origin || claims.subject.as_bytes() != subject {
                 let CoseClaims { issuer, subject } = claims;
                 let detail =
                     format!("the COSE receipt is of another record: {subject:?} in {issuer:?}");
-                return Err(violation(detail));
+                return Err(integrity_error(detail));
             }
         }
         self.entry_root(leaf)
@@ -265,7 +270,7 @@ impl CoseReceipt {
             CoseProof::Inclusion { size, index, path } => {
                 inclusion_root(&hash_leaf(entry), *index, *size, path)
             }
-            CoseProof::Consistency { .. } => Err(violation(NOT_OF_INCLUSION)),
+            CoseProof::Consistency { .. } => Err(integrity_error(NOT_INCLUSION_MESSAGE)),
         }
     }
 
@@ -280,16 +285,16 @@ impl CoseReceipt {
         keys: &VerifierKeys,
     ) -> Result<()> {
         let CoseProof::Consistency { old_size, new_size, path } = &self.proof else {
-            return Err(violation("the COSE receipt proves inclusion, expected consistency"));
+            return Err(integrity_error("the COSE receipt proves inclusion, expected consistency"));
         };
         if (*old_size, *new_size) != (old.0, new.0) {
-            return Err(violation(format!(
+            return Err(integrity_error(format!(
                 "the COSE receipt is for the sizes {old_size} and {new_size}, not {} and {}",
                 old.0, new.0
             )));
         }
         if self.headers.claims.as_ref().is_some_and(|claims| claims.issuer != origin) {
-            return Err(violation("the COSE receipt is of another log"));
+            return Err(integrity_error("the COSE receipt is of another log"));
         }
         verify_consistency(old.0, old.1, new.0, new.1, path)?;
         self.verify_root(new.1, Some(new.0), &keys.cose(origin), &[EDDSA, ED25519])
@@ -312,6 +317,7 @@ impl CoseReceipt {
             |algorithm: &i64| sig_structure(&protected_header(&self.headers, *algorithm), root);
         let messages: Vec<Vec<u8>> = algorithms.iter().map(message).collect();
         let kid = self.headers.kid.as_deref();
+        // `until` is the largest log size for which a revoked key is still trusted.
         let is_signed = keys.iter().any(|key| {
             key.kind() == KeyKind::Cose
                 && kid.is_none_or(|kid| kid == key.id().to_be_bytes())
@@ -320,7 +326,9 @@ impl CoseReceipt {
         });
         match is_signed {
             true => Ok(()),
-            false => Err(violation("no configured key for COSE receipts has signed this root")),
+            false => {
+                Err(integrity_error("no configured key for COSE receipts has signed this root"))
+            }
         }
     }
 }
@@ -330,7 +338,7 @@ type EncodeResult = Result<(), minicbor::encode::Error<std::convert::Infallible>
 /// The protected header, as the bytes that are signed.
 fn protected_header(headers: &CoseHeaders, algorithm: i64) -> Vec<u8> {
     let mut out = Vec::new();
-    write_protected(&mut Encoder::new(&mut out), headers, algorithm).expect(VEC_WRITES);
+    write_protected(&mut Encoder::new(&mut out), headers, algorithm).expect(VEC_WRITE_CANNOT_FAIL);
     out
 }
 
@@ -339,15 +347,22 @@ fn write_protected(
     headers: &CoseHeaders,
     algorithm: i64,
 ) -> EncodeResult {
-    let optional = u64::from(headers.kid.is_some()) + u64::from(headers.claims.is_some());
-    encoder.map(2 + optional)?.i64(ALG)?.i64(algorithm)?;
+    let optional_header_count =
+        u64::from(headers.kid.is_some()) + u64::from(headers.claims.is_some());
+    encoder.map(2 + optional_header_count)?.i64(ALG_LABEL)?.i64(algorithm)?;
     if let Some(kid) = &headers.kid {
-        encoder.i64(KID)?.bytes(kid)?;
+        encoder.i64(KID_LABEL)?.bytes(kid)?;
     }
     if let Some(CoseClaims { issuer, subject }) = &headers.claims {
-        encoder.i64(CLAIMS)?.map(2)?.i64(ISSUER)?.str(issuer)?.i64(SUBJECT)?.str(subject)?;
+        encoder
+            .i64(CWT_CLAIMS_LABEL)?
+            .map(2)?
+            .i64(ISSUER_CLAIM)?
+            .str(issuer)?
+            .i64(SUBJECT_CLAIM)?
+            .str(subject)?;
     }
-    encoder.i64(VDS)?.i64(RFC9162_SHA256)?.ok()
+    encoder.i64(DATA_STRUCTURE_LABEL)?.i64(RFC9162_SHA256)?.ok()
 }
 
 /// The Sig_structure of RFC 9052 section 4.4, without external data.
@@ -357,24 +372,24 @@ fn sig_structure(protected: &[u8], root: &Hash) -> Vec<u8> {
     let mut write = || -> EncodeResult {
         encoder.array(4)?.str("Signature1")?.bytes(protected)?.bytes(&[])?.bytes(root)?.ok()
     };
-    write().expect(VEC_WRITES);
+    write().expect(VEC_WRITE_CANNOT_FAIL);
     out
 }
 
 /// Reads every field. Returns the algorithm too. The caller encodes the result again and compares it
 /// with the input, which finds numbers that are not in their shortest form, and additional bytes.
-fn read(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseReceipt, i64)> {
+fn read_receipt(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseReceipt, i64)> {
     ensure(decoder.tag()?.as_u64() == SIGN1_TAG, "the tag is not 18")?;
     ensure(decoder.array()? == Some(4), "not an array of four items")?;
     let (headers, algorithm) = read_protected(&mut Decoder::new(decoder.bytes()?))?;
-    let is_proof = decoder.map()? == Some(1) && decoder.i64()? == VDP;
+    let is_proof = decoder.map()? == Some(1) && decoder.i64()? == PROOFS_LABEL;
     ensure(is_proof, "expected the one unprotected header 396")?;
     ensure(decoder.map()? == Some(1), "proofs of more than one kind")?;
     let kind = decoder.i64()?;
     ensure(decoder.array()? == Some(1), "not exactly one proof")?;
     let proof = read_proof(kind, &mut Decoder::new(decoder.bytes()?))?;
     decoder.null()?;
-    Ok((CoseReceipt { headers, proof, signature: fixed_bytes(decoder.bytes()?)? }, algorithm))
+    Ok((CoseReceipt { headers, proof, signature: to_byte_array(decoder.bytes()?)? }, algorithm))
 }
 
 fn read_protected(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseHeaders, i64)> {
@@ -385,7 +400,7 @@ fn read_protected(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseHeaders, i64)>
     let mut algorithm = None;
     for _ in 0..count {
         match decoder.i64()? {
-            ALG => match decoder.i64()? {
+            ALG_LABEL => match decoder.i64()? {
                 number @ (EDDSA | ED25519) => algorithm = Some(number),
                 other => {
                     return Err(Malformed::message(format!(
@@ -393,9 +408,11 @@ fn read_protected(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseHeaders, i64)>
                     )));
                 }
             },
-            KID => headers.kid = Some(decoder.bytes()?.to_vec()),
-            CLAIMS => headers.claims = Some(read_claims(decoder)?),
-            VDS => ensure(decoder.i64()? == RFC9162_SHA256, "the tree is not RFC9162_SHA256")?,
+            KID_LABEL => headers.kid = Some(decoder.bytes()?.to_vec()),
+            CWT_CLAIMS_LABEL => headers.claims = Some(read_claims(decoder)?),
+            DATA_STRUCTURE_LABEL => {
+                ensure(decoder.i64()? == RFC9162_SHA256, "the tree is not RFC9162_SHA256")?
+            }
             _ => return Err(Malformed::message("an unknown protected header")),
         }
     }
@@ -404,10 +421,10 @@ fn read_protected(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseHeaders, i64)>
 }
 
 fn read_claims(decoder: &mut Decoder<'_>) -> DecodeResult<CoseClaims> {
-    let expected = "expected the claims issuer and subject";
-    ensure(decoder.map()? == Some(2) && decoder.i64()? == ISSUER, expected)?;
+    let error_message = "expected the claims issuer and subject";
+    ensure(decoder.map()? == Some(2) && decoder.i64()? == ISSUER_CLAIM, error_message)?;
     let issuer = decoder.str()?.to_owned();
-    ensure(decoder.i64()? == SUBJECT, expected)?;
+    ensure(decoder.i64()? == SUBJECT_CLAIM, error_message)?;
     Ok(CoseClaims { issuer, subject: decoder.str()?.to_owned() })
 }
 
@@ -415,22 +432,24 @@ fn read_proof(kind: i64, decoder: &mut Decoder<'_>) -> DecodeResult<CoseProof> {
     ensure(decoder.array()? == Some(3), "a proof without three fields")?;
     let first = decoder.u64()?;
     let second = decoder.u64()?;
-    let path = read_path(decoder)?;
+    let path = read_hash_path(decoder)?;
     ensure(!path.is_empty(), "a path without hashes")?;
     match kind {
-        INCLUSION => Ok(CoseProof::Inclusion { size: first, index: second, path }),
-        CONSISTENCY => Ok(CoseProof::Consistency { old_size: first, new_size: second, path }),
+        INCLUSION_PROOF_LABEL => Ok(CoseProof::Inclusion { size: first, index: second, path }),
+        CONSISTENCY_PROOF_LABEL => {
+            Ok(CoseProof::Consistency { old_size: first, new_size: second, path })
+        }
         _ => Err(Malformed::message("an unknown kind of proof")),
     }
 }
 
 /// An array of at most 63 hashes.
-pub(super) fn read_path(decoder: &mut Decoder<'_>) -> DecodeResult<Vec<Hash>> {
+pub(super) fn read_hash_path(decoder: &mut Decoder<'_>) -> DecodeResult<Vec<Hash>> {
     let count = decoder.array()?.filter(|count| *count <= PATH_HASHES_MAX as u64);
     let count = count.ok_or_else(|| Malformed::message("a path of more than 63 hashes"))?;
     (0..count)
         .map(|_| match decoder.datatype()? {
-            Type::Bytes => fixed_bytes(decoder.bytes()?),
+            Type::Bytes => to_byte_array(decoder.bytes()?),
             _ => Err(Malformed::message("a path with an item that is not a byte string")),
         })
         .collect()

@@ -2,15 +2,16 @@
 //! the time and the user. So a verifier can check that a missing document was erased deliberately, and when, although
 //! nothing is left of its content.
 
+use super::integrity_error;
 use super::positions::{Positions, Run};
-use super::violation;
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
 
 /// The erasure of records, as a leaf in the log of their collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erasure {
-    /// The records. A run may contain headers of blocks, which are not affected, but no other leaves.
+    /// The records, as runs of consecutive positions. A run may contain headers of blocks, which are not
+    /// affected, but no other leaves.
     pub positions: Positions,
     /// The number of erased records.
     pub records: u64,
@@ -23,8 +24,8 @@ pub struct Erasure {
 impl Erasure {
     /// The body of the leaf.
     pub fn to_document(&self) -> Result<Document> {
-        let number = |number: u64| Value::Int(number as i64);
-        let run = |(first, last): &Run| match first == last {
+        let number = |count: u64| Value::Int(count as i64);
+        let encode_run = |(first, last): &Run| match first == last {
             true => number(*first),
             false => Value::Array(vec![number(*first), number(*last)]),
         };
@@ -32,36 +33,41 @@ impl Erasure {
         object.insert("keys", number(self.keys));
         object.insert("reason", Value::String(self.reason.clone()));
         object.insert("records", number(self.records));
-        object.insert("positions", Value::Array(self.positions.runs().iter().map(run).collect()));
+        object.insert(
+            "positions",
+            Value::Array(self.positions.runs().iter().map(encode_run).collect()),
+        );
         Document::from_value(&object)
     }
 
     /// Reads the body of the leaf `seq`. Accepts only the exact form of [`Erasure::to_document`].
     pub fn from_document(body: &Document, seq: u64) -> Result<Erasure> {
         let object = body.try_to_object()?;
-        let number = |value: Option<&Value>| {
+        let decode_number = |value: Option<&Value>| {
             value.and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok())
         };
-        let run = |value: &Value| match value.as_array() {
-            None => number(Some(value)).map(|seq| (seq, seq)),
-            Some([first, last]) => number(Some(first)).zip(number(Some(last))),
+        let decode_run = |value: &Value| match value.as_array() {
+            None => decode_number(Some(value)).map(|seq| (seq, seq)),
+            Some([first, last]) => decode_number(Some(first)).zip(decode_number(Some(last))),
             Some(_) => None,
         };
         let runs = object.get("positions").and_then(Value::as_array);
-        let runs = runs.and_then(|runs| runs.iter().map(run).collect::<Option<Vec<Run>>>());
+        let runs = runs.and_then(|runs| runs.iter().map(decode_run).collect::<Option<Vec<Run>>>());
         let reason = object.get("reason").and_then(Value::as_str);
-        let counts = number(object.get("records")).zip(number(object.get("keys")));
+        let counts = decode_number(object.get("records")).zip(decode_number(object.get("keys")));
         let (Some(runs), Some(reason), Some((records, keys))) = (runs, reason, counts) else {
-            return Err(violation("not the body of an erasure leaf"));
+            return Err(integrity_error("not the body of an erasure leaf"));
         };
         let positions = Positions::from_runs(runs);
         let erasure = Erasure { positions, records, keys, reason: reason.to_owned() };
         if erasure.positions.last().is_none_or(|last| last >= seq) {
-            return Err(violation(format!("the erasure at seq {seq} names no earlier record")));
+            return Err(integrity_error(format!(
+                "the erasure at seq {seq} names no earlier record"
+            )));
         }
         match erasure.to_document()? == *body {
             true => Ok(erasure),
-            false => Err(violation("not the canonical body of an erasure leaf")),
+            false => Err(integrity_error("not the canonical body of an erasure leaf")),
         }
     }
 }
@@ -93,8 +99,8 @@ pub struct Erasures {
 impl Erasures {
     /// Adds the erasure in the leaf `seq`.
     pub fn add(&mut self, seq: u64, erasure: &Erasure) {
-        let ends = erasure.positions.first().zip(erasure.positions.last());
-        self.leaves.extend(ends.map(|(first, last)| ErasureLeaf { seq, first, last }));
+        let seq_bounds = erasure.positions.first().zip(erasure.positions.last());
+        self.leaves.extend(seq_bounds.map(|(first, last)| ErasureLeaf { seq, first, last }));
         self.positions.add(&erasure.positions);
         self.records = self.records.saturating_add(erasure.records);
         self.keys = self.keys.saturating_add(erasure.keys);

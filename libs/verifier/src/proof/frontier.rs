@@ -53,16 +53,20 @@ impl Frontier {
         self.extend_with(leaf_hashes, |_, _, _| ());
     }
 
-    /// Like [`Frontier::extend`]. Also passes all completed inner nodes to `on_node`, lowest
+    /// Like [`Frontier::extend`]. Also passes all completed inner nodes to `on_level_nodes`, lowest
     /// level first, as (level, index of the first, hashes).
-    pub fn extend_with(&mut self, leaf_hashes: &[Hash], mut on_node: impl FnMut(u8, u64, &[Hash])) {
+    pub fn extend_with(
+        &mut self,
+        leaf_hashes: &[Hash],
+        mut on_level_nodes: impl FnMut(u8, u64, &[Hash]),
+    ) {
         let mut nodes = self.take_peak(0, leaf_hashes.len());
         nodes.extend_from_slice(leaf_hashes);
         // The unpaired last node of each level, lowest first.
-        let mut peaks = Vec::new();
+        let mut new_peaks = Vec::new();
         for level in 1.. {
             if !nodes.len().is_multiple_of(2) {
-                peaks.extend(nodes.pop());
+                new_peaks.extend(nodes.pop());
             }
             if nodes.is_empty() {
                 break;
@@ -71,10 +75,10 @@ impl Frontier {
             let first_new = parents.len();
             parents.resize(first_new + nodes.len() / 2, [0; 32]);
             hash_nodes(&nodes, &mut parents[first_new..]);
-            on_node(level, self.size >> level, &parents[first_new..]);
+            on_level_nodes(level, self.size >> level, &parents[first_new..]);
             nodes = parents;
         }
-        self.peaks.extend(peaks.into_iter().rev());
+        self.peaks.extend(new_peaks.into_iter().rev());
         self.size += leaf_hashes.len() as u64;
     }
 

@@ -4,8 +4,8 @@
 
 use minicbor::{Decoder, Encoder};
 
-use super::leaf::{COMMITMENT_SHA256, LeafKind, LeafRef, encode_leaf, fixed_bytes};
-use super::{Hash, commitment, hash_leaf, violation};
+use super::leaf::{COMMITMENT_SHA256, LeafKind, LeafRef, encode_leaf, to_byte_array};
+use super::{Hash, commitment, hash_leaf, integrity_error};
 use crate::error::Result;
 
 /// The salt of a header's commitment. It is constant because a header contains nothing secret.
@@ -50,9 +50,9 @@ impl BlockHeader {
     /// Decodes a body. Accepts only the exact bytes of [`BlockHeader::body`].
     pub fn decode(body: &[u8]) -> Result<Self> {
         let header = BlockHeader::read(&mut Decoder::new(body))
-            .map_err(|error| violation(format!("not a block header: {error}")))?;
+            .map_err(|error| integrity_error(format!("not a block header: {error}")))?;
         if header.body() != body {
-            return Err(violation("not the canonical encoding of a block header"));
+            return Err(integrity_error("not the canonical encoding of a block header"));
         }
         Ok(header)
     }
@@ -63,10 +63,10 @@ impl BlockHeader {
         }
         Ok(BlockHeader {
             id: decoder.u64()?,
-            previous_hash: fixed_bytes(decoder.bytes()?)?,
+            previous_hash: to_byte_array(decoder.bytes()?)?,
             first_seq: decoder.u64()?,
             count: decoder.u64()?,
-            merkle_root: fixed_bytes(decoder.bytes()?)?,
+            merkle_root: to_byte_array(decoder.bytes()?)?,
             timestamp: decoder.i64()?,
         })
     }
@@ -85,6 +85,7 @@ impl BlockHeader {
             schema: None,
             txn: None,
             actor: None,
+            // `commit_alg` is the algorithm of the commitment to the body.
             commit_alg: COMMITMENT_SHA256,
             commitment: commitment(&HEADER_SALT, &body),
             body_len: body.len() as u64,

@@ -7,8 +7,8 @@
 
 use std::fmt;
 
-use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, compare};
-use super::text::parse_decimal;
+use super::checkpoint::{Checkpoint, CheckpointRelation, ConsistencyProof, compare};
+use super::text_encoding::parse_decimal;
 use crate::error::{Error, Reason, Result};
 
 /// The name of a collection that stands for all collections of a database, in an [`Acceptance`].
@@ -68,13 +68,13 @@ impl fmt::Display for LogName<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acceptance {
     origin: String,
-    instead_of: Option<String>,
+    abandoned_origin: Option<String>,
 }
 
 impl Acceptance {
     /// Accepts the log `origin`. The collection `*` stands for all collections.
     pub fn of(origin: &str) -> Self {
-        Acceptance { origin: origin.to_owned(), instead_of: None }
+        Acceptance { origin: origin.to_owned(), abandoned_origin: None }
     }
 
     /// Parses the words after `accept`.
@@ -88,7 +88,7 @@ impl Acceptance {
             }
         };
         let log = LogName::of(origin);
-        let fault = match instead_of.map(LogName::of) {
+        let problem = match instead_of.map(LogName::of) {
             _ if log.database().is_empty() || log.collection().contains('~') => {
                 "use the whole origin, as in the first line of a checkpoint"
             }
@@ -100,18 +100,18 @@ impl Acceptance {
             }
             _ => {
                 let instead_of = instead_of.map(str::to_owned);
-                return Ok(Acceptance { origin: origin.to_owned(), instead_of });
+                return Ok(Acceptance { origin: origin.to_owned(), abandoned_origin: instead_of });
             }
         };
-        Err(Error::invalid(format!("cannot accept {origin:?}: {fault}")))
+        Err(Error::invalid(format!("cannot accept {origin:?}: {problem}")))
     }
 
-    /// Whether the logs `one` and `other` of one name need not agree.
-    pub(super) fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
-        let (low, high) = (one.number.min(other.number), one.number.max(other.number));
-        let accepted = LogName::of(&self.origin).number;
-        let is_between = self.applies_to(one) && low < accepted && accepted <= high;
-        is_between || self.abandons(one) || self.abandons(other)
+    /// Whether the logs `log` and `other` of one name need not agree.
+    pub(super) fn separates_histories(&self, log: LogName<'_>, other: LogName<'_>) -> bool {
+        let (low, high) = (log.number.min(other.number), log.number.max(other.number));
+        let accepted_number = LogName::of(&self.origin).number;
+        let is_between = self.applies_to(log) && low < accepted_number && accepted_number <= high;
+        is_between || self.abandons(log) || self.abandons(other)
     }
 
     /// The accepted log with the name of `log`, if it is a later one.
@@ -122,7 +122,7 @@ impl Acceptance {
 
     /// Whether `log` was abandoned in favour of an earlier one.
     pub(super) fn abandons(&self, log: LogName<'_>) -> bool {
-        let later = self.instead_of.as_deref().map(LogName::of);
+        let later = self.abandoned_origin.as_deref().map(LogName::of);
         later.is_some_and(|later| later.number == log.number && self.applies_to(log))
     }
 
@@ -138,7 +138,7 @@ impl fmt::Display for Acceptance {
     /// Writes the line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "accept {}", self.origin)?;
-        self.instead_of.iter().try_for_each(|later| write!(f, " instead of {later}"))
+        self.abandoned_origin.iter().try_for_each(|later| write!(f, " instead of {later}"))
     }
 }
 
@@ -166,7 +166,7 @@ pub fn compare_in_history(
     held: &Checkpoint,
     presented: &Checkpoint,
     proof: Option<&ConsistencyProof>,
-) -> Result<Progress> {
+) -> Result<CheckpointRelation> {
     let ordered = succession(held, presented);
     if let Some((earlier, later)) = ordered.filter(|(earlier, later)| earlier.size > later.size) {
         return Err(second_history(earlier, &later.origin));
@@ -174,14 +174,19 @@ pub fn compare_in_history(
     // Every log extends the empty log, and there are no proofs for size 0.
     let is_one_history = ordered.is_some() || held.origin == presented.origin;
     if is_one_history && (held.size == 0) != (presented.size == 0) {
-        return Ok(if presented.size == 0 { Progress::Behind } else { Progress::Ahead });
+        return Ok(if presented.size == 0 {
+            CheckpointRelation::Behind
+        } else {
+            CheckpointRelation::Ahead
+        });
     }
     let Some((earlier, later)) = ordered else { return compare(held, presented, proof) };
-    let renamed = Checkpoint { origin: presented.origin.clone(), ..held.clone() };
+    let held_with_presented_origin =
+        Checkpoint { origin: presented.origin.clone(), ..held.clone() };
     // A missing proof is not evidence.
     let is_decided =
         proof.map_or(held.size == presented.size, |proof| proof.held_size == held.size);
-    compare(&renamed, presented, proof).map_err(|error| match is_decided {
+    compare(&held_with_presented_origin, presented, proof).map_err(|error| match is_decided {
         true => second_history(earlier, &later.origin),
         false => error,
     })
@@ -191,12 +196,12 @@ pub fn compare_in_history(
 pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
     let size = earlier.size;
     let origin = &earlier.origin;
-    let line = Acceptance::of(later);
+    let acceptance = Acceptance::of(later);
     Error::because(
         Reason::OtherHistory,
         format!(
             "the log {later} replaces {origin}, but does not contain its {size} signed entries: a restore has lost records, or \
-             the collection was dropped and created again; if the operator has explained this, add the line `{line}` to the \
+             the collection was dropped and created again; if the operator has explained this, add the line `{acceptance}` to the \
              file with the verifier keys"
         ),
     )
@@ -204,12 +209,13 @@ pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
 
 /// The error for the log `origin`, which is shown as the current one although `later` has replaced it.
 pub fn replaced_log(origin: &str, later: &str) -> Error {
-    let line = Acceptance { origin: origin.to_owned(), instead_of: Some(later.to_owned()) };
+    let acceptance =
+        Acceptance { origin: origin.to_owned(), abandoned_origin: Some(later.to_owned()) };
     Error::because(
         Reason::OtherHistory,
         format!(
             "{origin} has been replaced by {later}, so this is an older copy; if the later log was a trial, or the operator \
-             has given it up, add the line `{line}` to the file with the verifier keys"
+             has given it up, add the line `{acceptance}` to the file with the verifier keys"
         ),
     )
 }

@@ -3,8 +3,8 @@
 //! hashes, the empty tree has no consistency proof, and trees of equal size need an empty path. All
 //! errors are `integrity_violation`.
 
-use super::{Hash, hash_node, violation};
-use crate::bugs::bug;
+use super::{Hash, hash_node, integrity_error};
+use crate::bugs::seeded_bug;
 use crate::error::Result;
 
 /// The longest valid path.
@@ -19,8 +19,10 @@ pub fn verify_inclusion(
     path: &[Hash],
     root: &Hash,
 ) -> Result<()> {
-    if inclusion_root(leaf_hash, index, size, path)? != *root && !bug!("any_path_is_included") {
-        return Err(violation(format!(
+    if inclusion_root(leaf_hash, index, size, path)? != *root
+        && !seeded_bug!("any_path_is_included")
+    {
+        return Err(integrity_error(format!(
             "the inclusion path of leaf {index} does not match the root of {size} leaves"
         )));
     }
@@ -32,29 +34,29 @@ pub fn verify_inclusion(
 /// signature over it.
 pub fn inclusion_root(leaf_hash: &Hash, index: u64, size: u64, path: &[Hash]) -> Result<Hash> {
     if index >= size {
-        return Err(violation(format!("leaf {index} is not in a tree of {size}")));
+        return Err(integrity_error(format!("leaf {index} is not in a tree of {size}")));
     }
-    // `position` is the index of the current node and `last` that of the tree's last node, both on
+    // `position` is the index of the current node and `last_position` that of the tree's last node, both on
     // the level that the path has reached.
     let mut position = index;
-    let mut last = size - 1;
+    let mut last_position = size - 1;
     check_length(path, inclusion_length(index, size))?;
     let mut hash = *leaf_hash;
     for sibling in path {
-        if last == 0 {
-            return Err(violation("the inclusion path is too long"));
+        if last_position == 0 {
+            return Err(integrity_error("the inclusion path is too long"));
         }
-        if position & 1 == 1 || position == last {
+        if position & 1 == 1 || position == last_position {
             hash = hash_node(sibling, &hash);
-            skip_missing_siblings(&mut position, &mut last);
+            skip_missing_siblings(&mut position, &mut last_position);
         } else {
             hash = hash_node(&hash, sibling);
         }
         position >>= 1;
-        last >>= 1;
+        last_position >>= 1;
     }
-    if last != 0 {
-        return Err(violation("the inclusion path is too short"));
+    if last_position != 0 {
+        return Err(integrity_error("the inclusion path is too short"));
     }
     Ok(hash)
 }
@@ -69,7 +71,7 @@ pub fn verify_consistency(
     path: &[Hash],
 ) -> Result<()> {
     if old_size == 0 || old_size > new_size {
-        return Err(violation(format!(
+        return Err(integrity_error(format!(
             "no consistency proof exists from tree size {old_size} to {new_size}"
         )));
     }
@@ -77,24 +79,27 @@ pub fn verify_consistency(
         return if path.is_empty() && old_root == new_root {
             Ok(())
         } else {
-            Err(violation(format!(
+            Err(integrity_error(format!(
                 "trees of equal size ({old_size}) must have equal roots and an empty proof"
             )))
         };
     }
     // If the old tree is perfect, its root is the first node and is omitted from the path.
-    let (start, rest) = match path.split_first() {
+    let (start_hash, rest) = match path.split_first() {
         _ if old_size.is_power_of_two() => (old_root, path),
         Some((start, rest)) => (start, rest),
-        None => return Err(violation("the consistency path is empty")),
+        None => return Err(integrity_error("the consistency path is empty")),
     };
     let shift = (old_size - 1).trailing_ones();
     let position = (old_size - 1) >> shift;
-    let last = (new_size - 1) >> shift;
-    check_length(rest, path_length(position, last))?;
-    let (old, new) = compute_both_roots(start, position, last, rest)?;
-    if (old != *old_root && !bug!("old_root_not_compared")) || new != *new_root {
-        return Err(violation(format!(
+    let last_position = (new_size - 1) >> shift;
+    check_length(rest, path_length(position, last_position))?;
+    let (computed_old_root, computed_new_root) =
+        compute_both_roots(start_hash, position, last_position, rest)?;
+    if (computed_old_root != *old_root && !seeded_bug!("old_root_not_compared"))
+        || computed_new_root != *new_root
+    {
+        return Err(integrity_error(format!(
             "the consistency path does not match the roots of {old_size} and {new_size} leaves"
         )));
     }
@@ -103,37 +108,37 @@ pub fn verify_consistency(
 
 /// Computes the old and the new root from the node at `position` and `path`.
 fn compute_both_roots(
-    start: &Hash,
+    start_hash: &Hash,
     mut position: u64,
-    mut last: u64,
+    mut last_position: u64,
     path: &[Hash],
 ) -> Result<(Hash, Hash)> {
-    let (mut old, mut new) = (*start, *start);
+    let (mut old_root, mut new_root) = (*start_hash, *start_hash);
     for sibling in path {
-        if last == 0 {
-            return Err(violation("the consistency path is too long"));
+        if last_position == 0 {
+            return Err(integrity_error("the consistency path is too long"));
         }
-        if position & 1 == 1 || position == last {
-            old = hash_node(sibling, &old);
-            new = hash_node(sibling, &new);
-            skip_missing_siblings(&mut position, &mut last);
+        if position & 1 == 1 || position == last_position {
+            old_root = hash_node(sibling, &old_root);
+            new_root = hash_node(sibling, &new_root);
+            skip_missing_siblings(&mut position, &mut last_position);
         } else {
-            new = hash_node(&new, sibling);
+            new_root = hash_node(&new_root, sibling);
         }
         position >>= 1;
-        last >>= 1;
+        last_position >>= 1;
     }
-    if last != 0 {
-        return Err(violation("the consistency path is too short"));
+    if last_position != 0 {
+        return Err(integrity_error("the consistency path is too short"));
     }
-    Ok((old, new))
+    Ok((old_root, new_root))
 }
 
 /// The last node of a level has no sibling if it is a left child. It moves up unchanged.
-fn skip_missing_siblings(position: &mut u64, last: &mut u64) {
+fn skip_missing_siblings(position: &mut u64, last_position: &mut u64) {
     while *position & 1 == 0 && *position != 0 {
         *position >>= 1;
-        *last >>= 1;
+        *last_position >>= 1;
     }
 }
 
@@ -149,22 +154,24 @@ pub fn consistency_length(old_size: u64, new_size: u64) -> usize {
         return 0;
     }
     let shift = (old_size - 1).trailing_ones();
-    let rest = path_length((old_size - 1) >> shift, (new_size - 1) >> shift);
-    rest + usize::from(!old_size.is_power_of_two())
+    let sibling_count = path_length((old_size - 1) >> shift, (new_size - 1) >> shift);
+    sibling_count + usize::from(!old_size.is_power_of_two())
 }
 
-/// Below the level where the paths of `position` and `last` meet, every level has a sibling. Above
+/// Below the level where the paths of `position` and `last_position` meet, every level has a sibling. Above
 /// it, only levels where the node is a right child have one.
-fn path_length(position: u64, last: u64) -> usize {
-    let inner = u64::BITS - (position ^ last).leading_zeros();
-    let border = position.checked_shr(inner).unwrap_or(0).count_ones();
-    (inner + border) as usize
+fn path_length(position: u64, last_position: u64) -> usize {
+    let inner_levels = u64::BITS - (position ^ last_position).leading_zeros();
+    let border_levels = position.checked_shr(inner_levels).unwrap_or(0).count_ones();
+    (inner_levels + border_levels) as usize
 }
 
 fn check_length(path: &[Hash], expected: usize) -> Result<()> {
     if path.len() != expected || path.len() > PATH_HASHES_MAX {
-        let found = path.len();
-        return Err(violation(format!("expected a path of {expected} hashes, found {found}")));
+        let actual_len = path.len();
+        return Err(integrity_error(format!(
+            "expected a path of {expected} hashes, found {actual_len}"
+        )));
     }
     Ok(())
 }

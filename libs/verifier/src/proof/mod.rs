@@ -17,7 +17,7 @@
 //! ```
 //!
 //! In a collection with personal keys, the body contains the key and the document, and the leaf has no key
-//! (`leaf/keyed.rs`).
+//! (`leaf/keyed_body.rs`).
 //!
 //! All functions are pure: they take bytes and return bytes or a verdict. Only
 //! [`VerifierKeys::from_file`] reads a file.
@@ -29,7 +29,7 @@
 //! - Verification hashes the stored bytes. Re-encoded data is only compared with them, to ensure
 //!   the canonical encoding.
 //! - Only the caller's [`VerifierKeys`] are trusted, and the verdict about a receipt never claims that a record is
-//!   the latest. That needs an [`answer`].
+//!   the latest. That needs a completeness proof ([`answer`]).
 //! - Random bytes, times and earlier checkpoints are passed as arguments. Secrets are wiped when
 //!   dropped.
 //!
@@ -57,7 +57,7 @@ pub mod range;
 pub mod receipt;
 pub mod replacement;
 pub mod source;
-mod text;
+mod text_encoding;
 pub mod tile;
 pub mod timestamp;
 pub mod tlog_proof;
@@ -70,10 +70,10 @@ use crate::error::{Code, Error};
 
 pub use answer::period;
 pub use assessment::removals::{Removal, RemovalKind, Removals};
-pub use assessment::{Assessment, Reader, Requirement, Standing};
+pub use assessment::{Assessment, CheckStatus, Reader, Requirement};
 pub use check::{CheckOptions, CoseStatus, Verdict, check, check_receipt};
 pub use checkpoint::{
-    Checkpoint, ConsistencyProof, Cosigner, Progress, VerifiedCheckpoint, compare,
+    Checkpoint, CheckpointRelation, ConsistencyProof, Cosigner, VerifiedCheckpoint, compare,
 };
 pub use cose::{CoseClaims, CoseHeaders, CoseProof, CoseReceipt};
 pub use erasure::{Erasure, ErasureLeaf, Erasures};
@@ -84,7 +84,7 @@ pub use keys::{
     KeptCheckpoint, KeyKind, Signer, SigningKey, VerifierKey, VerifierKeys, WitnessKey,
 };
 #[doc(hidden)]
-pub use leaf::keyed::{keyed_commitment, keyed_head, split_keyed};
+pub use leaf::keyed_body::{keyed_commitment, keyed_head, split_keyed};
 pub use leaf::{COMMITMENT_SHA256, Leaf, LeafKind, LeafRef, decode_leaf, encode_leaf};
 pub use merkle::{inclusion_root, verify_consistency, verify_inclusion};
 pub use note::{Note, NoteSignature};
@@ -128,13 +128,15 @@ pub fn commitment(salt: &[u8; 16], body: &[u8]) -> Hash {
 }
 
 /// Creates an `integrity_violation` error.
-fn violation(detail: impl Into<String>) -> Error {
+fn integrity_error(detail: impl Into<String>) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
 
 // Programs for version 0.1 use this name.
 #[doc(hidden)]
-pub use self::CoseStatus as CoseStanding;
+pub use self::{
+    CheckStatus as Standing, CheckpointRelation as Progress, CoseStatus as CoseStanding,
+};
 
 #[cfg(test)]
 mod tests;

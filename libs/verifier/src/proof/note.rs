@@ -6,9 +6,9 @@
 
 use std::fmt;
 
+use super::integrity_error;
 use super::keys::VerifierKey;
-use super::text::{count_base64, from_base64, to_base64};
-use super::violation;
+use super::text_encoding::{from_base64, lenient_base64_len, to_base64};
 use crate::error::{Error, Result};
 use crate::limits::{KEY_NAME_BYTES_MAX, NOTE_BYTES_MAX, NOTE_SIGNATURES_MAX};
 
@@ -22,7 +22,7 @@ const KEY_ID_BYTES: usize = 4;
 pub struct Note {
     text: String,
     signatures: Vec<NoteSignature>,
-    ignored: Vec<ForeignLine>,
+    foreign_lines: Vec<ForeignLine>,
 }
 
 /// A signature line that no key of BlockDB can have made. It is kept so that the note can be written
@@ -61,19 +61,19 @@ impl Note {
     /// newline, is too long, or contains a control character.
     pub fn unsigned(text: impl Into<String>) -> Result<Self> {
         let text = text.into();
-        if !text.ends_with('\n') || has_control(&text) || text.len() > NOTE_BYTES_MAX {
+        if !text.ends_with('\n') || has_control_chars(&text) || text.len() > NOTE_BYTES_MAX {
             return Err(Error::invalid(format!(
                 "invalid text of a note: it must end with a newline, have at most {NOTE_BYTES_MAX} \
                  bytes, and contain no control characters"
             )));
         }
-        Ok(Note { text, signatures: Vec::new(), ignored: Vec::new() })
+        Ok(Note { text, signatures: Vec::new(), foreign_lines: Vec::new() })
     }
 
     /// Adds a signature line. Returns `invalid_argument` if the name is invalid or the note is full.
     pub fn push(&mut self, signature: NoteSignature) -> Result<()> {
         check_name(&signature.name)?;
-        if self.signatures.len() + self.ignored.len() >= NOTE_SIGNATURES_MAX {
+        if self.signatures.len() + self.foreign_lines.len() >= NOTE_SIGNATURES_MAX {
             let detail =
                 format!("the note already has {NOTE_SIGNATURES_MAX} signatures, the limit");
             return Err(Error::invalid(detail));
@@ -101,7 +101,7 @@ impl Note {
             key.id() == line.key_id && key.name() == line.name
         };
         let mut note =
-            Note { text: self.text.clone(), signatures: Vec::new(), ignored: Vec::new() };
+            Note { text: self.text.clone(), signatures: Vec::new(), foreign_lines: Vec::new() };
         for index in &key_indexes {
             let line = self.signatures.iter().find(|line| matches_key(line, &keys[*index]));
             note.signatures.extend(line.cloned());
@@ -112,35 +112,36 @@ impl Note {
     /// Parses a note with at least one signature line. The text ends at the last blank line.
     pub fn parse(note: &str) -> Result<Self> {
         if note.len() > NOTE_BYTES_MAX {
-            let found = note.len();
-            let detail = format!("the note has {found} bytes, the limit is {NOTE_BYTES_MAX}");
-            return Err(violation(detail));
+            let note_len = note.len();
+            let detail = format!("the note has {note_len} bytes, the limit is {NOTE_BYTES_MAX}");
+            return Err(integrity_error(detail));
         }
-        if has_control(note) {
-            return Err(violation("the note contains a control character"));
+        if has_control_chars(note) {
+            return Err(integrity_error("the note contains a control character"));
         }
-        let end = note.rfind("\n\n").ok_or_else(|| violation("the note has no blank line"))? + 1;
+        let end =
+            note.rfind("\n\n").ok_or_else(|| integrity_error("the note has no blank line"))? + 1;
         let text = &note[..end];
         let lines = &note[end + 1..];
         let lines = lines
             .strip_suffix('\n')
-            .ok_or_else(|| violation("the note does not end in a signature line"))?;
+            .ok_or_else(|| integrity_error("the note does not end in a signature line"))?;
         let mut signatures = Vec::new();
-        let mut ignored = Vec::new();
+        let mut foreign_lines = Vec::new();
         for (index, line) in lines.split('\n').enumerate() {
             if index == NOTE_SIGNATURES_MAX {
                 let detail = format!("the note has more than {NOTE_SIGNATURES_MAX} signatures");
-                return Err(violation(detail));
+                return Err(integrity_error(detail));
             }
             match NoteSignature::parse(line) {
                 Ok(signature) => signatures.push(signature),
-                Err(_) if is_foreign(line) => {
-                    ignored.push(ForeignLine { index, line: line.to_owned() })
+                Err(_) if is_foreign_signature_line(line) => {
+                    foreign_lines.push(ForeignLine { index, line: line.to_owned() })
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok(Note { text: text.to_owned(), signatures, ignored })
+        Ok(Note { text: text.to_owned(), signatures, foreign_lines })
     }
 
     /// The signed text, including its last newline.
@@ -156,11 +157,12 @@ impl Note {
     /// Returns the valid signatures of `keys` in the order of the lines, one per key. An invalid
     /// signature of one of `keys` makes the whole note invalid. Signatures of other keys are ignored.
     pub fn signers(&self, keys: &[VerifierKey]) -> Result<Vec<Signer>> {
-        let has_name = |key: &VerifierKey, line: &str| name_of(line) == Some(key.name());
-        for ForeignLine { line, .. } in &self.ignored {
+        let has_name =
+            |key: &VerifierKey, line: &str| signature_line_name(line) == Some(key.name());
+        for ForeignLine { line, .. } in &self.foreign_lines {
             if let Some(key) = keys.iter().find(|key| key.signs_notes() && has_name(key, line)) {
                 let detail = format!("the signature of {} is not in canonical base64", key.name());
-                return Err(violation(detail));
+                return Err(integrity_error(detail));
             }
         }
         let mut signers: Vec<Signer> = Vec::new();
@@ -180,7 +182,7 @@ impl Note {
             });
             let Some(signer) = verified else {
                 let detail = format!("the signature of {} is invalid", line.name);
-                return Err(violation(detail));
+                return Err(integrity_error(detail));
             };
             if signers.iter().all(|earlier| earlier.key != signer.key) {
                 signers.push(signer);
@@ -196,9 +198,11 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.text)?;
         let mut signatures = self.signatures.iter();
-        let mut ignored = self.ignored.iter().peekable();
-        for index in 0..self.signatures.len() + self.ignored.len() {
-            if let Some(ForeignLine { line, .. }) = ignored.next_if(|next| next.index == index) {
+        let mut foreign_lines = self.foreign_lines.iter().peekable();
+        for index in 0..self.signatures.len() + self.foreign_lines.len() {
+            if let Some(ForeignLine { line, .. }) =
+                foreign_lines.next_if(|next| next.index == index)
+            {
                 writeln!(f, "{line}")?;
             } else if let Some(signature) = signatures.next() {
                 writeln!(f, "{signature}")?;
@@ -213,11 +217,11 @@ impl NoteSignature {
     pub fn parse(line: &str) -> Result<Self> {
         let rest = line
             .strip_prefix(SIGNATURE_PREFIX)
-            .ok_or_else(|| violation("a signature line does not begin with an em dash"))?;
+            .ok_or_else(|| integrity_error("a signature line does not begin with an em dash"))?;
         let (name, signature) = rest
             .split_once(' ')
-            .ok_or_else(|| violation("a signature line has a name, but no signature"))?;
-        check_name(name).map_err(|error| violation(error.detail()))?;
+            .ok_or_else(|| integrity_error("a signature line has a name, but no signature"))?;
+        check_name(name).map_err(|error| integrity_error(error.detail()))?;
         let bytes = from_base64(signature, "a signature")?;
         match bytes.split_first_chunk::<KEY_ID_BYTES>() {
             Some((id, signature)) if !signature.is_empty() => Ok(NoteSignature {
@@ -225,7 +229,7 @@ impl NoteSignature {
                 key_id: u32::from_be_bytes(*id),
                 signature: signature.to_vec(),
             }),
-            _ => Err(violation("a signature line has a key id, but no signature")),
+            _ => Err(integrity_error("a signature line has a key id, but no signature")),
         }
     }
 }
@@ -238,37 +242,37 @@ impl fmt::Display for NoteSignature {
 }
 
 /// The name in a signature line.
-fn name_of(line: &str) -> Option<&str> {
+fn signature_line_name(line: &str) -> Option<&str> {
     line.strip_prefix(SIGNATURE_PREFIX)?.split(' ').next()
 }
 
 /// Whether a line that [`NoteSignature::parse`] refuses can be the signature of another program's
 /// key. Other programs allow longer names, and base64 in which the unused last bits are set.
-fn is_foreign(line: &str) -> bool {
-    let Some(name) = name_of(line) else { return false };
+fn is_foreign_signature_line(line: &str) -> bool {
+    let Some(name) = signature_line_name(line) else { return false };
     let is_name = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '+');
     let signature = &line[SIGNATURE_PREFIX.len() + name.len()..];
-    let bytes = signature.strip_prefix(' ').and_then(count_base64);
-    is_name && bytes.is_some_and(|bytes| bytes > KEY_ID_BYTES)
+    let signature_bytes = signature.strip_prefix(' ').and_then(lenient_base64_len);
+    is_name && signature_bytes.is_some_and(|bytes| bytes > KEY_ID_BYTES)
 }
 
 /// Refuses invalid names of keys and origins. A name has 1 to 255 bytes and contains no white space
 /// of Unicode, no plus sign and no control character.
 pub fn check_name(name: &str) -> Result<()> {
-    let fault = if name.is_empty() {
+    let problem = if name.is_empty() {
         "is empty".to_owned()
     } else if name.len() > KEY_NAME_BYTES_MAX {
         format!("has {} bytes, the limit is {KEY_NAME_BYTES_MAX}", name.len())
-    } else if let Some(wrong) =
+    } else if let Some(invalid_char) =
         name.chars().find(|c| c.is_whitespace() || c.is_control() || *c == '+')
     {
-        format!("contains {wrong:?}; spaces, control characters and + are not allowed")
+        format!("contains {invalid_char:?}; spaces, control characters and + are not allowed")
     } else {
         return Ok(());
     };
-    Err(Error::invalid(format!("the name {name:?} of a key {fault}")))
+    Err(Error::invalid(format!("the name {name:?} of a key {problem}")))
 }
 
-fn has_control(text: &str) -> bool {
+fn has_control_chars(text: &str) -> bool {
     text.bytes().any(|byte| byte < 0x20 && byte != b'\n')
 }

@@ -39,7 +39,9 @@ impl Positions {
     /// Adds a run that does not begin before the last one.
     fn push(&mut self, (first, last): Run) {
         match self.runs.last_mut() {
-            Some(before) if first <= before.1.saturating_add(1) => before.1 = before.1.max(last),
+            Some(previous_run) if first <= previous_run.1.saturating_add(1) => {
+                previous_run.1 = previous_run.1.max(last)
+            }
             _ => self.runs.push((first, last)),
         }
     }
@@ -119,8 +121,8 @@ impl Positions {
         self.runs.reserve(existing.len() + other.runs.len());
         let mut others = other.runs.iter().copied().peekable();
         for run in existing {
-            while let Some(before) = others.next_if(|before| *before < run) {
-                self.push(before);
+            while let Some(earlier_run) = others.next_if(|earlier_run| *earlier_run < run) {
+                self.push(earlier_run);
             }
             self.push(run);
         }
@@ -132,14 +134,14 @@ impl Positions {
         let mut remaining = Vec::with_capacity(self.runs.len());
         for &(mut first, last) in &self.runs {
             let start = other.runs.partition_point(|run| run.1 < first);
-            let mut has_tail = true;
+            let mut has_remainder = true;
             for removed in other.runs[start..].iter().take_while(|run| run.0 <= last) {
                 if removed.0 > first {
                     remaining.push((first, removed.0 - 1));
                 }
-                if removed.1 < last { first = removed.1 + 1 } else { has_tail = false }
+                if removed.1 < last { first = removed.1 + 1 } else { has_remainder = false }
             }
-            if has_tail {
+            if has_remainder {
                 remaining.push((first, last));
             }
         }
@@ -161,7 +163,9 @@ mod tests {
 
     /// A few positions that follow from `seed`, so that they have runs and gaps.
     fn sample_set(seed: u64) -> BTreeSet<u64> {
-        (0..40).filter(|at| (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> at) & 3 > 1).collect()
+        (0..40)
+            .filter(|position| (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> position) & 3 > 1)
+            .collect()
     }
 
     #[test]
@@ -181,13 +185,13 @@ mod tests {
                     assert!(set.within(seq, end).iter().eq(a.range(seq..end).copied()));
                 }
             }
-            let mut sum = set.clone();
-            let mut rest = set;
+            let mut union_set = set.clone();
+            let mut difference_set = set;
             let other: Positions = b.iter().copied().collect();
-            sum.add(&other);
-            assert_eq!(sum, a.union(&b).copied().collect());
-            rest.remove(&other);
-            assert_eq!(rest, a.difference(&b).copied().collect());
+            union_set.add(&other);
+            assert_eq!(union_set, a.union(&b).copied().collect());
+            difference_set.remove(&other);
+            assert_eq!(difference_set, a.difference(&b).copied().collect());
         }
     }
 

@@ -11,8 +11,8 @@
 //! and `size`, and other counts are refused. As for every path, only the signature proves the size.
 
 use super::merkle::inclusion_length;
-use super::source::{left_leaves, range_root};
-use super::{Frontier, Hash, HashSource, hash_node, violation};
+use super::source::{left_subtree_size, range_root};
+use super::{Frontier, Hash, HashSource, hash_node, integrity_error};
 use crate::error::{Error, Result};
 
 /// The roots of the subtrees on both sides of the range, each side from left to right.
@@ -40,7 +40,7 @@ pub fn range_proof(
     let mut start = 0;
     let mut stop = size;
     while stop - start > 1 {
-        let middle = start + left_leaves(stop - start);
+        let middle = start + left_subtree_size(stop - start);
         if first < middle {
             stop = middle;
         } else {
@@ -51,7 +51,7 @@ pub fn range_proof(
     start = 0;
     stop = size;
     while stop - start > 1 {
-        let middle = start + left_leaves(stop - start);
+        let middle = start + left_subtree_size(stop - start);
         if end <= middle {
             proof.right.push(range_root(source, middle, stop)?);
             stop = middle;
@@ -90,12 +90,12 @@ pub fn verify_range(
     let Some(end) = end else {
         let detail =
             format!("{count} leaves from {first} on are not a valid range in a tree of {size}");
-        return Err(violation(detail));
+        return Err(integrity_error(detail));
     };
-    let left_expected = left_length(first);
-    let right_expected = right_length(end, size);
+    let left_expected = left_hash_count(first);
+    let right_expected = right_hash_count(end, size);
     if (proof.left.len(), proof.right.len()) != (left_expected, right_expected) {
-        return Err(violation(format!(
+        return Err(integrity_error(format!(
             "the leaves from {first} up to {end} of {size} have {left_expected} hashes on their left and \
              {right_expected} on their right, found {} and {}",
             proof.left.len(),
@@ -104,8 +104,8 @@ pub fn verify_range(
     }
     let (left, right) = (proof.left.iter(), proof.right.iter());
     let mut walker = RangeWalker { first, end, leaf_hashes, left, right };
-    if walker.subtree(0, size)? != *root {
-        return Err(violation(format!(
+    if walker.subtree_root(0, size)? != *root {
+        return Err(integrity_error(format!(
             "the proof of the leaves from {first} up to {end} does not match the root of {size} \
              leaves"
         )));
@@ -114,14 +114,14 @@ pub fn verify_range(
 }
 
 /// The number of subtrees before leaf `first`.
-fn left_length(first: u64) -> usize {
+fn left_hash_count(first: u64) -> usize {
     first.count_ones() as usize
 }
 
 /// The number of subtrees after leaf `end - 1`: the length of its inclusion path without the left
 /// siblings.
-fn right_length(end: u64, size: u64) -> usize {
-    inclusion_length(end - 1, size) - left_length(end - 1)
+fn right_hash_count(end: u64, size: u64) -> usize {
+    inclusion_length(end - 1, size) - left_hash_count(end - 1)
 }
 
 /// The unused part of a proof while the tree is traversed from left to right.
@@ -136,22 +136,23 @@ struct RangeWalker<'a> {
 impl RangeWalker<'_> {
     /// The root of the leaves from `start` up to `stop`, which form a node of the tree. Each split
     /// halves the range, so the recursion has at most 64 levels.
-    fn subtree(&mut self, start: u64, stop: u64) -> Result<Hash> {
-        let too_short = || violation("the proof of the range is too short");
+    fn subtree_root(&mut self, start: u64, stop: u64) -> Result<Hash> {
+        let too_short_error = || integrity_error("the proof of the range is too short");
         if stop <= self.first {
-            return self.left.next().copied().ok_or_else(too_short);
+            return self.left.next().copied().ok_or_else(too_short_error);
         }
         if start >= self.end {
-            return self.right.next().copied().ok_or_else(too_short);
+            return self.right.next().copied().ok_or_else(too_short_error);
         }
         if self.first <= start && stop <= self.end {
-            let inside = (start - self.first) as usize..(stop - self.first) as usize;
+            let hash_range = (start - self.first) as usize..(stop - self.first) as usize;
+            // A `Frontier` computes a root from appended leaf hashes, and keeps only the roots of perfect subtrees.
             let mut tree = Frontier::new();
-            tree.extend(&self.leaf_hashes[inside]);
+            tree.extend(&self.leaf_hashes[hash_range]);
             return Ok(tree.root());
         }
-        let middle = start + left_leaves(stop - start);
-        let left = self.subtree(start, middle)?;
-        Ok(hash_node(&left, &self.subtree(middle, stop)?))
+        let middle = start + left_subtree_size(stop - start);
+        let left = self.subtree_root(start, middle)?;
+        Ok(hash_node(&left, &self.subtree_root(middle, stop)?))
     }
 }

@@ -11,12 +11,12 @@ use minicbor::{Decoder, Encoder};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::checkpoint::ConsistencyProof;
-use super::cose::read_path;
-use super::leaf::{DecodeResult, fixed_bytes};
+use super::cose::read_hash_path;
+use super::leaf::{DecodeResult, to_byte_array};
 use super::note::Note;
-use super::text::{from_base64, hash_from_base64, to_base64};
+use super::text_encoding::{from_base64, hash_from_base64, to_base64};
 use super::tlog_proof::TlogProof;
-use super::{Hash, violation};
+use super::{Hash, integrity_error};
 use crate::error::{Code, Error, Result};
 use crate::limits::{
     BODY_BYTES_MAX, COSE_RECEIPT_BYTES_MAX, LEAF_BYTES_MAX, RECEIPT_BYTES_MAX, TLOG_PROOF_BYTES_MAX,
@@ -27,7 +27,7 @@ pub const RECEIPT_MEDIA_TYPE: &str = "application/vnd.blockdb.receipt+cbor";
 /// The version of this layout, field `v`.
 const RECEIPT_VERSION: u64 = 1;
 
-const VEC_WRITES: &str = "writing to a vector cannot fail";
+const VEC_WRITE_CANNOT_FAIL: &str = "writing to a vector cannot fail";
 
 /// One record and its proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,9 +76,9 @@ impl Receipt {
 
     /// The encoded receipt. The caller must not exceed the limits that [`Receipt::decode`] checks.
     pub fn encode(&self) -> Vec<u8> {
-        let opening = self.opening.as_ref().map_or(0, |opening| opening.body.len());
-        let mut out = Vec::with_capacity(256 + self.leaf.len() + self.proof.len() + opening);
-        self.write(&mut Encoder::new(&mut out)).expect(VEC_WRITES);
+        let body_len = self.opening.as_ref().map_or(0, |opening| opening.body.len());
+        let mut out = Vec::with_capacity(256 + self.leaf.len() + self.proof.len() + body_len);
+        self.write(&mut Encoder::new(&mut out)).expect(VEC_WRITE_CANNOT_FAIL);
         debug_assert!(out.len() <= RECEIPT_BYTES_MAX, "a receipt of {} bytes", out.len());
         out
     }
@@ -88,12 +88,12 @@ impl Receipt {
         &self,
         encoder: &mut Encoder<W>,
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        let fields = 3
+        let field_count = 3
             + 2 * u64::from(self.opening.is_some())
             + u64::from(self.cose.is_some())
             + u64::from(self.block.is_some())
             + u64::from(self.since.is_some());
-        encoder.map(fields)?.str("v")?.u64(RECEIPT_VERSION)?;
+        encoder.map(field_count)?.str("v")?.u64(RECEIPT_VERSION)?;
         if let Some(opening) = &self.opening {
             encoder.str("body")?.bytes(&opening.body)?;
         }
@@ -123,17 +123,17 @@ impl Receipt {
     /// `unsupported` for a newer version and `integrity_violation` for anything else.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         if bytes.len() > RECEIPT_BYTES_MAX {
-            return Err(too_long(bytes.len(), RECEIPT_BYTES_MAX));
+            return Err(too_long_error(bytes.len(), RECEIPT_BYTES_MAX));
         }
-        let mut fields = Fields::default();
+        let mut fields = ReceiptFields::default();
         fields
             .read(&mut Decoder::new(bytes))
-            .map_err(|error| violation(format!("not a receipt: {error}")))?;
+            .map_err(|error| integrity_error(format!("not a receipt: {error}")))?;
         let receipt = fields.into_receipt()?;
         let mut expected = ComparingWriter(bytes);
-        let written = receipt.write(&mut Encoder::new(&mut expected));
-        if written.is_err() || !expected.0.is_empty() {
-            return Err(violation("not the canonical encoding of a receipt"));
+        let result = receipt.write(&mut Encoder::new(&mut expected));
+        if result.is_err() || !expected.0.is_empty() {
+            return Err(integrity_error("not the canonical encoding of a receipt"));
         }
         Ok(receipt)
     }
@@ -143,7 +143,8 @@ impl Receipt {
     pub fn read(bytes: &[u8]) -> Result<Self> {
         // A receipt is a CBOR map, and no CBOR map starts with one of these bytes.
         if let [0xEF | 0xFE | 0xFF, ..] | [b'{', 0, ..] = bytes {
-            let text = crate::text::decode(bytes).map_err(|error| violation(error.detail()))?;
+            let text =
+                crate::text::decode_text(bytes).map_err(|error| integrity_error(error.detail()))?;
             return Receipt::from_json(text.as_bytes());
         }
         match bytes.trim_ascii_start().first() {
@@ -154,7 +155,7 @@ impl Receipt {
 
     /// Refuses a checkpoint with a helpful error. Users confuse the two, because both are small
     /// files about a log.
-    pub(super) fn refuse_checkpoint(bytes: &[u8]) -> Result<()> {
+    pub(super) fn check_is_not_checkpoint(bytes: &[u8]) -> Result<()> {
         let is_checkpoint = std::str::from_utf8(bytes).is_ok_and(|text| Note::parse(text).is_ok());
         match is_checkpoint {
             true => Err(Error::invalid(
@@ -176,9 +177,9 @@ impl Receipt {
     pub fn from_json(text: &[u8]) -> Result<Self> {
         // Base64 adds a third; the other characters fit into the rest.
         if text.len() > 2 * RECEIPT_BYTES_MAX {
-            return Err(too_long(text.len(), 2 * RECEIPT_BYTES_MAX));
+            return Err(too_long_error(text.len(), 2 * RECEIPT_BYTES_MAX));
         }
-        let parse_error = |error| violation(format!("not a receipt in JSON: {error}"));
+        let parse_error = |error| integrity_error(format!("not a receipt in JSON: {error}"));
         let json: JsonReceipt = match serde_json::from_slice(text) {
             Ok(json) => json,
             // A newer version may have unknown fields.
@@ -225,8 +226,8 @@ impl Write for ComparingWriter<'_> {
     }
 }
 
-fn too_long(found: usize, max: usize) -> Error {
-    violation(format!("the receipt has {found} bytes, the limit is {max}"))
+fn too_long_error(actual_bytes: usize, max: usize) -> Error {
+    integrity_error(format!("the receipt has {actual_bytes} bytes, the limit is {max}"))
 }
 
 fn newer_version_error(version: u64) -> Error {
@@ -238,7 +239,7 @@ fn newer_version_error(version: u64) -> Error {
 
 /// The fields of either form, before the mandatory ones are checked.
 #[derive(Default)]
-struct Fields {
+struct ReceiptFields {
     version: u64,
     leaf: Option<Vec<u8>>,
     proof: Option<String>,
@@ -249,14 +250,14 @@ struct Fields {
     since: Option<ConsistencyProof>,
 }
 
-impl Fields {
+impl ReceiptFields {
     /// Reads the map. For a newer version, only the version is read. Duplicate fields are detected
     /// later, when the result is encoded again.
     fn read(&mut self, decoder: &mut Decoder<'_>) -> DecodeResult<()> {
         let count = decoder.map()?.filter(|count| *count <= 8);
         let count = count.ok_or_else(|| Malformed::message("expected at most eight fields"))?;
-        for number in 0..count {
-            match (number, decoder.str()?) {
+        for field_index in 0..count {
+            match (field_index, decoder.str()?) {
                 (0, "v") => {
                     self.version = decoder.u64()?;
                     if self.version > RECEIPT_VERSION {
@@ -282,20 +283,20 @@ impl Fields {
             return Err(newer_version_error(self.version));
         }
         if self.version != RECEIPT_VERSION {
-            return Err(violation("invalid receipt version; it must be 1"));
+            return Err(integrity_error("invalid receipt version; it must be 1"));
         }
         let (Some(leaf), Some(proof)) = (self.leaf, self.proof) else {
-            return Err(violation("invalid receipt: leaf or proof is missing"));
+            return Err(integrity_error("invalid receipt: leaf or proof is missing"));
         };
         let opening = match (self.salt, self.body) {
             (None, None) => None,
             (Some(salt), Some(body)) => {
-                let salt = fixed_bytes(&salt)
-                    .map_err(|_| violation("invalid salt: it must have 16 bytes"))?;
+                let salt = to_byte_array(&salt)
+                    .map_err(|_| integrity_error("invalid salt: it must have 16 bytes"))?;
                 Some(Opening { salt, body })
             }
             _ => {
-                return Err(violation(
+                return Err(integrity_error(
                     "invalid receipt: it must have both salt and body, or neither",
                 ));
             }
@@ -309,19 +310,19 @@ impl Fields {
 
 impl Receipt {
     fn check_lengths(&self) -> Result<()> {
-        let body = self.opening.as_ref().map_or(0, |opening| opening.body.len());
-        let cose = self.cose.as_ref().map_or(0, Vec::len);
-        let (leaf, proof) =
+        let body_len = self.opening.as_ref().map_or(0, |opening| opening.body.len());
+        let cose_len = self.cose.as_ref().map_or(0, Vec::len);
+        let (block_leaf_len, block_proof_len) =
             self.block.as_ref().map_or((0, 0), |block| (block.leaf.len(), block.proof.len()));
-        for (what, found, max) in [
-            ("leaf", self.leaf.len().max(leaf), LEAF_BYTES_MAX),
-            ("proof", self.proof.len().max(proof), TLOG_PROOF_BYTES_MAX),
-            ("body", body, BODY_BYTES_MAX),
-            ("COSE receipt", cose, COSE_RECEIPT_BYTES_MAX),
+        for (part_name, actual_len, max) in [
+            ("leaf", self.leaf.len().max(block_leaf_len), LEAF_BYTES_MAX),
+            ("proof", self.proof.len().max(block_proof_len), TLOG_PROOF_BYTES_MAX),
+            ("body", body_len, BODY_BYTES_MAX),
+            ("COSE receipt", cose_len, COSE_RECEIPT_BYTES_MAX),
         ] {
-            if found > max {
-                let detail = format!("the {what} has {found} bytes, the limit is {max}");
-                return Err(violation(detail));
+            if actual_len > max {
+                let detail = format!("the {part_name} has {actual_len} bytes, the limit is {max}");
+                return Err(integrity_error(detail));
             }
         }
         Ok(())
@@ -343,7 +344,7 @@ fn read_since(decoder: &mut Decoder<'_>) -> DecodeResult<ConsistencyProof> {
     if decoder.array()? != Some(2) {
         return Err(Malformed::message("expected an array of two items for since"));
     }
-    Ok(ConsistencyProof { held_size: decoder.u64()?, path: read_path(decoder)? })
+    Ok(ConsistencyProof { held_size: decoder.u64()?, path: read_hash_path(decoder)? })
 }
 
 /// The JSON form. Absent parts are omitted.
@@ -353,6 +354,7 @@ struct JsonReceipt {
     v: u64,
     leaf: String,
     proof: String,
+    // `given` accepts a missing field, but not `null`.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
     body: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
@@ -399,9 +401,9 @@ impl JsonReceipt {
         }
     }
 
-    fn into_fields(self) -> Result<Fields> {
-        let bytes = |text: Option<String>, what: &str| {
-            text.map(|text| from_base64(&text, what)).transpose()
+    fn into_fields(self) -> Result<ReceiptFields> {
+        let bytes = |text: Option<String>, field_name: &str| {
+            text.map(|text| from_base64(&text, field_name)).transpose()
         };
         let block = self.block.map(|(leaf, proof, body)| -> Result<BlockProof> {
             let leaf = from_base64(&leaf, "the leaf of block")?;
@@ -412,7 +414,7 @@ impl JsonReceipt {
             let path: Vec<Hash> = hashes.collect::<Result<_>>()?;
             Ok(ConsistencyProof { held_size, path })
         });
-        Ok(Fields {
+        Ok(ReceiptFields {
             version: self.v,
             leaf: Some(from_base64(&self.leaf, "leaf")?),
             proof: Some(self.proof),

@@ -14,17 +14,17 @@ use super::leaf::{LeafKind, decode_leaf};
 use super::merkle::verify_inclusion;
 use super::note::{Note, NoteSignature};
 use super::receipt::Opening;
-use super::{Hash, hash_leaf, violation};
+use super::{Hash, hash_leaf, integrity_error};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Error, Result};
 
 /// The name in the line.
-const LINE_NAME: &str = "blockdb/replaces";
+const SIGNATURE_LINE_NAME: &str = "blockdb/replaces";
 /// The signature type: 0xff, which C2SP signed-note reserves for types without a number, and a name.
 const SIGNATURE_TYPE: &[u8] = b"\xffblockdb/replaces@1";
 /// The first byte of the line of a log that began empty, and of a restored one.
-const CREATED: u8 = 0;
-const RESTORED: u8 = 1;
+const CREATED_TAG: u8 = 0;
+const RESTORED_TAG: u8 = 1;
 
 /// How a log that is not the first one of its name began. `to_string` gives a sentence for users.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Replacement {
     }
 
     /// How the log began, for a reader who does not know the names of logs.
-    pub fn in_words(&self) -> String {
+    pub fn description_for_reader(&self) -> String {
         match self {
             Replacement::Restored { time, .. } => format!(
                 "the collection was restored from a backup at {time}, which loses what was stored after that backup"
@@ -90,25 +90,29 @@ impl Replacement {
     /// Reads the statement in the signed `note` of `checkpoint`. `None` for the first log of a name.
     pub(super) fn from_note(note: &str, checkpoint: &Checkpoint) -> Result<Option<Self>> {
         let log = LogName::of(&checkpoint.origin);
+        // `number` is the log generation.
         if log.number == 1 {
             return Ok(None);
         }
         let note = Note::parse(note)?;
         let id = key_id();
-        let line =
-            note.signatures().iter().find(|line| line.name == LINE_NAME && line.key_id == id);
+        let line = note
+            .signatures()
+            .iter()
+            .find(|line| line.name == SIGNATURE_LINE_NAME && line.key_id == id);
         let replacement = match line.map(|line| &line.signature[..]) {
             None => Replacement::Unknown,
-            Some([CREATED, number @ ..]) => {
-                let number = u64::from_be_bytes(number.try_into().map_err(|_| malformed())?);
+            Some([CREATED_TAG, number @ ..]) => {
+                let number =
+                    u64::from_be_bytes(number.try_into().map_err(|_| malformed_line_error())?);
                 if number >= log.number {
-                    return Err(malformed());
+                    return Err(malformed_line_error());
                 }
                 let earlier = (number > 0).then(|| LogName { number, ..log }.to_string());
                 Replacement::Created { earlier }
             }
-            Some([RESTORED, proof @ ..]) => verify_restored(proof, checkpoint)?,
-            Some(_) => return Err(malformed()),
+            Some([RESTORED_TAG, proof @ ..]) => verify_restored(proof, checkpoint)?,
+            Some(_) => return Err(malformed_line_error()),
         };
         Ok(Some(replacement))
     }
@@ -138,31 +142,31 @@ impl fmt::Display for Replacement {
     }
 }
 
-/// The line of a log that began empty. `earlier` is the number of the dropped log, if one is known.
-pub fn created_line(earlier: Option<u64>) -> NoteSignature {
-    line([&[CREATED][..], &earlier.unwrap_or(0).to_be_bytes()].concat())
+/// The line of a log that began empty. `earlier_log_number` is the number of the dropped log, if one is known.
+pub fn created_line(earlier_log_number: Option<u64>) -> NoteSignature {
+    signature_line([&[CREATED_TAG][..], &earlier_log_number.unwrap_or(0).to_be_bytes()].concat())
 }
 
 /// The line of a restored log: the leaf that the restore has added, its opening, and its inclusion path.
 pub fn restored_line(leaf: &[u8], opening: &Opening, path: &[Hash]) -> NoteSignature {
-    let mut bytes = vec![RESTORED];
+    let mut bytes = vec![RESTORED_TAG];
     for part in [leaf, &opening.body[..]] {
         bytes.extend((part.len() as u32).to_be_bytes());
         bytes.extend(part);
     }
     bytes.extend(opening.salt);
     bytes.extend(path.iter().flatten());
-    line(bytes)
+    signature_line(bytes)
 }
 
-fn line(signature: Vec<u8>) -> NoteSignature {
-    NoteSignature { name: LINE_NAME.to_owned(), key_id: key_id(), signature }
+fn signature_line(signature: Vec<u8>) -> NoteSignature {
+    NoteSignature { name: SIGNATURE_LINE_NAME.to_owned(), key_id: key_id(), signature }
 }
 
 /// The key id of C2SP signed-note, with an empty public key.
 fn key_id() -> u32 {
     let hash = Sha256::new()
-        .chain_update(LINE_NAME)
+        .chain_update(SIGNATURE_LINE_NAME)
         .chain_update(b"\n")
         .chain_update(SIGNATURE_TYPE)
         .finalize();
@@ -171,17 +175,18 @@ fn key_id() -> u32 {
 
 /// Verifies the bytes of [`restored_line`] after the first one.
 fn verify_restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement> {
-    let (encoded, rest) = split_length_prefixed(bytes)?;
+    let (encoded_leaf, rest) = split_length_prefixed(bytes)?;
     let (body, rest) = split_length_prefixed(rest)?;
-    let (salt, path) = rest.split_first_chunk::<16>().ok_or_else(malformed)?;
-    let (path, []) = path.as_chunks::<32>() else { return Err(malformed()) };
-    let leaf = decode_leaf(encoded)?;
-    verify_inclusion(&hash_leaf(encoded), leaf.seq, checkpoint.size, path, &checkpoint.root)?;
+    let (salt, path) = rest.split_first_chunk::<16>().ok_or_else(malformed_line_error)?;
+    let (path, []) = path.as_chunks::<32>() else { return Err(malformed_line_error()) };
+    let leaf = decode_leaf(encoded_leaf)?;
+    verify_inclusion(&hash_leaf(encoded_leaf), leaf.seq, checkpoint.size, path, &checkpoint.root)?;
     leaf.check_body(salt, body)?;
 
     // The leaf of an earlier restore is in the log too, so the number must be that of this log.
     let body = Document::from_canonical(body.to_vec().into())?.try_to_object()?;
     let log = LogName::of(&checkpoint.origin);
+    // `incarnation` is the log generation that this leaf begins, as is `log.number` for the checkpoint.
     let number = body.get("incarnation").and_then(Value::as_i64).map(i64::cast_unsigned);
     let earlier = body.get("continues").and_then(Value::as_str).map(LogName::of);
     let earlier = earlier.filter(|earlier| earlier.name == log.collection());
@@ -194,16 +199,16 @@ fn verify_restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement>
                 _ => Replacement::Restored { earlier, size: leaf.seq, time },
             })
         }
-        _ => Err(violation(format!("leaf {} does not begin the log {log}", leaf.seq))),
+        _ => Err(integrity_error(format!("leaf {} does not begin the log {log}", leaf.seq))),
     }
 }
 
 /// Splits off bytes that follow their length.
 fn split_length_prefixed(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
-    let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(malformed)?;
-    rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(malformed)
+    let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(malformed_line_error)?;
+    rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(malformed_line_error)
 }
 
-fn malformed() -> Error {
-    violation(format!("the line {LINE_NAME} is malformed"))
+fn malformed_line_error() -> Error {
+    integrity_error(format!("the line {SIGNATURE_LINE_NAME} is malformed"))
 }

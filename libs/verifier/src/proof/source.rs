@@ -31,7 +31,7 @@ pub fn inclusion_path(source: &impl HashSource, index: u64, size: u64) -> Result
     let mut path = Vec::with_capacity(inclusion_length(index, size));
     let (mut start, mut end) = (0, size);
     while end - start > 1 {
-        let middle = start + left_leaves(end - start);
+        let middle = start + left_subtree_size(end - start);
         if index < middle {
             path.push(range_root(source, middle, end)?);
             end = middle;
@@ -58,7 +58,7 @@ pub fn consistency_path(
     let mut path = Vec::new();
     let (mut start, mut end) = (0, new_size);
     while end > old_size {
-        let middle = start + left_leaves(end - start);
+        let middle = start + left_subtree_size(end - start);
         if old_size <= middle {
             path.push(range_root(source, middle, end)?);
             end = middle;
@@ -83,9 +83,9 @@ pub fn root_at(source: &impl HashSource, size: u64) -> Result<Hash> {
 /// The root of the leaves from `start` to `end`. The range must be a subtree of RFC 9162: `start`
 /// is a multiple of the smallest power of two that holds the range.
 pub(super) fn range_root(source: &impl HashSource, start: u64, end: u64) -> Result<Hash> {
-    let leaves = end - start;
-    match leaves.is_power_of_two() {
-        true => source.node(leaves.ilog2() as u8, start >> leaves.ilog2()),
+    let leaf_count = end - start;
+    match leaf_count.is_power_of_two() {
+        true => source.node(leaf_count.ilog2() as u8, start >> leaf_count.ilog2()),
         false => source.edge(start, end),
     }
 }
@@ -94,19 +94,19 @@ pub(super) fn range_root(source: &impl HashSource, start: u64, end: u64) -> Resu
 /// to the largest.
 #[doc(hidden)]
 pub fn fold_peaks(source: &impl HashSource, start: u64, end: u64) -> Result<Hash> {
-    let mut leaves = end - start;
+    let mut leaf_count = end - start;
     let mut root = None;
-    while leaves > 0 {
-        let level = leaves.trailing_zeros();
-        leaves -= 1 << level;
-        let peak = source.node(level as u8, (start + leaves) >> level)?;
+    while leaf_count > 0 {
+        let level = leaf_count.trailing_zeros();
+        leaf_count -= 1 << level;
+        let peak = source.node(level as u8, (start + leaf_count) >> level)?;
         root = Some(root.map_or(peak, |right| hash_node(&peak, &right)));
     }
     root.ok_or_else(|| Error::invalid("a range of no leaves"))
 }
 
-/// The number of leaves in the left subtree of a node with `leaves` leaves (at least two): the
-/// largest power of two below `leaves`.
-pub(super) fn left_leaves(leaves: u64) -> u64 {
-    1 << (leaves - 1).ilog2()
+/// The number of leaves in the left subtree of a node with `leaf_count` leaves (at least two): the
+/// largest power of two below `leaf_count`.
+pub(super) fn left_subtree_size(leaf_count: u64) -> u64 {
+    1 << (leaf_count - 1).ilog2()
 }

@@ -24,8 +24,12 @@ pub struct TileSpan {
 
 /// The hashes from which [`perfect_root`] computes the node at `level` and `index`.
 pub fn tile_span(level: u8, index: u64) -> TileSpan {
-    let folded = level % TILE_HEIGHT;
-    TileSpan { level: level / TILE_HEIGHT, first: index << folded, count: 1 << folded }
+    let levels_above_tile = level % TILE_HEIGHT;
+    TileSpan {
+        level: level / TILE_HEIGHT,
+        first: index << levels_above_tile,
+        count: 1 << levels_above_tile,
+    }
 }
 
 /// The number of hashes in a tile level for a tree of `size` leaves.
@@ -41,9 +45,9 @@ pub fn perfect_root(hashes: &[Hash]) -> Result<Hash> {
             hashes.len()
         )));
     }
-    let mut level = hashes.to_vec();
-    while level.len() > 1 {
-        level = parents(&level);
+    let mut level_hashes = hashes.to_vec();
+    while level_hashes.len() > 1 {
+        level_hashes = parents(&level_hashes);
     }
-    Ok(level[0])
+    Ok(level_hashes[0])
 }

@@ -9,27 +9,27 @@
 use sha2::{Digest, Sha256};
 
 use super::note::{NoteSignature, check_name};
-use super::{Checkpoint, Hash, verify_consistency, violation};
+use super::{Checkpoint, Hash, integrity_error, verify_consistency};
 use crate::error::{Error, Result};
 
 /// The signature type: 0xff, which C2SP signed-note reserves for types without a number, and a name.
-const TYPE: &[u8] = b"\xffblockdb/rfc3161@1";
+const TIMESTAMP_SIGNATURE_TYPE: &[u8] = b"\xffblockdb/rfc3161@1";
 /// The signature type of an [`EarlierStamp`].
-const EARLIER_TYPE: &[u8] = b"\xffblockdb/rfc3161-earlier@1";
+const EARLIER_STAMP_SIGNATURE_TYPE: &[u8] = b"\xffblockdb/rfc3161-earlier@1";
 
 /// The line with the token of an authority.
 pub fn timestamp_line(authority: &str, token: Vec<u8>) -> Result<NoteSignature> {
     check_name(authority)?;
     Ok(NoteSignature {
         name: authority.to_owned(),
-        key_id: key_id(authority, TYPE),
+        key_id: key_id(authority, TIMESTAMP_SIGNATURE_TYPE),
         signature: token,
     })
 }
 
 /// Whether the line contains a time stamp. Its token is not verified.
 pub fn is_timestamp(line: &NoteSignature) -> bool {
-    line.key_id == key_id(&line.name, TYPE)
+    line.key_id == key_id(&line.name, TIMESTAMP_SIGNATURE_TYPE)
 }
 
 /// The time stamp of another checkpoint of the same history.
@@ -50,28 +50,29 @@ impl EarlierStamp {
     /// the hashes, and the token.
     pub fn to_line(&self) -> Result<NoteSignature> {
         check_name(&self.authority)?;
-        let too_long = |_| Error::invalid("the stamped checkpoint or its proof is too long");
+        let too_long_error = |_| Error::invalid("the stamped checkpoint or its proof is too long");
         let mut signature =
-            u16::try_from(self.text.len()).map_err(too_long)?.to_be_bytes().to_vec();
+            u16::try_from(self.text.len()).map_err(too_long_error)?.to_be_bytes().to_vec();
         signature.extend(self.text.as_bytes());
-        signature.push(u8::try_from(self.path.len()).map_err(too_long)?);
+        signature.push(u8::try_from(self.path.len()).map_err(too_long_error)?);
         signature.extend(self.path.as_flattened());
         signature.extend(&self.token);
-        let key_id = key_id(&self.authority, EARLIER_TYPE);
+        let key_id = key_id(&self.authority, EARLIER_STAMP_SIGNATURE_TYPE);
         Ok(NoteSignature { name: self.authority.clone(), key_id, signature })
     }
 
     /// Decodes a signature line. Returns `None` for a line of another type, and `integrity_violation` for a malformed
     /// one.
-    pub fn of_line(line: &NoteSignature) -> Result<Option<Self>> {
-        if line.key_id != key_id(&line.name, EARLIER_TYPE) {
+    pub fn from_signature_line(line: &NoteSignature) -> Result<Option<Self>> {
+        if line.key_id != key_id(&line.name, EARLIER_STAMP_SIGNATURE_TYPE) {
             return Ok(None);
         }
         let decode = || {
             let (length, rest) = line.signature.split_first_chunk()?;
             let (text, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-            let (count, rest) = rest.split_first()?;
-            let (path, token) = rest.split_at_checked(usize::from(*count) * size_of::<Hash>())?;
+            let (hash_count, rest) = rest.split_first()?;
+            let (path, token) =
+                rest.split_at_checked(usize::from(*hash_count) * size_of::<Hash>())?;
             Some(EarlierStamp {
                 authority: line.name.clone(),
                 text: std::str::from_utf8(text).ok()?.to_owned(),
@@ -79,7 +80,9 @@ impl EarlierStamp {
                 token: token.to_vec(),
             })
         };
-        decode().map(Some).ok_or_else(|| violation("invalid time stamp: its line is malformed"))
+        decode()
+            .map(Some)
+            .ok_or_else(|| integrity_error("invalid time stamp: its line is malformed"))
     }
 
     /// Checks that the stamped checkpoint contains the leaf `index` of the checkpoint `presented`. The caller must
@@ -92,18 +95,19 @@ impl EarlierStamp {
             (presented, &stamped)
         };
         if index >= old.size {
-            return Err(violation(
+            return Err(integrity_error(
                 "invalid time stamp: its checkpoint does not contain the record",
             ));
         }
         verify_consistency(old.size, &old.root, new.size, &new.root, &self.path)
-            .map_err(|_| violation("invalid time stamp: it belongs to another history"))
+            .map_err(|_| integrity_error("invalid time stamp: it belongs to another history"))
     }
 }
 
 /// The key id of C2SP signed-note, with an empty public key, because a token names its certificate itself.
-fn key_id(authority: &str, kind: &[u8]) -> u32 {
-    let hash = Sha256::new().chain_update(authority).chain_update(b"\n").chain_update(kind);
+fn key_id(authority: &str, signature_type: &[u8]) -> u32 {
+    let hash =
+        Sha256::new().chain_update(authority).chain_update(b"\n").chain_update(signature_type);
     let hash: [u8; 32] = hash.finalize().into();
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
@@ -123,8 +127,8 @@ mod tests {
         let key = SigningKey::from_seed("tsa.example", KeyKind::Log, &[1; 32]).unwrap();
         let mut note = Note::unsigned("text\n").unwrap();
         note.push(line.clone()).unwrap();
-        let again = Note::parse(&note.to_string()).unwrap();
-        assert_eq!(again.signatures(), [line]);
-        assert_eq!(again.signers(&[key.verifier().clone()]).unwrap(), []);
+        let reparsed = Note::parse(&note.to_string()).unwrap();
+        assert_eq!(reparsed.signatures(), [line]);
+        assert_eq!(reparsed.signers(&[key.verifier().clone()]).unwrap(), []);
     }
 }

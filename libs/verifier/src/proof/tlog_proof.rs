@@ -6,13 +6,13 @@ use std::fmt;
 
 use super::checkpoint::Checkpoint;
 use super::merkle::{PATH_HASHES_MAX, verify_inclusion};
-use super::text::{from_base64, parse_decimal, read_hash, to_base64};
-use super::{Hash, violation};
+use super::text_encoding::{decode_hash_in_place, from_base64, parse_decimal, to_base64};
+use super::{Hash, integrity_error};
 use crate::error::{Error, Result};
 use crate::limits::{NOTE_BYTES_MAX, TLOG_PROOF_BYTES_MAX, TLOG_PROOF_EXTRA_BYTES_MAX};
 
 /// The first line.
-const HEADER: &str = "c2sp.org/tlog-proof@v1";
+const HEADER_LINE: &str = "c2sp.org/tlog-proof@v1";
 
 /// Length of a line of the path, with its newline.
 const PATH_LINE_BYTES: usize = 45;
@@ -50,30 +50,32 @@ impl TlogProof {
     /// verified.
     pub fn parse(text: &str) -> Result<Self> {
         if text.len() > TLOG_PROOF_BYTES_MAX {
-            let found = text.len();
+            let actual_len = text.len();
             let detail =
-                format!("the proof has {found} bytes, the limit is {TLOG_PROOF_BYTES_MAX}");
-            return Err(violation(detail));
+                format!("the proof has {actual_len} bytes, the limit is {TLOG_PROOF_BYTES_MAX}");
+            return Err(integrity_error(detail));
         }
         let mut rest = text;
-        if next_line(&mut rest)? != HEADER {
-            return Err(violation(format!("not a proof: the first line is not {HEADER}")));
+        if take_line(&mut rest)? != HEADER_LINE {
+            return Err(integrity_error(format!(
+                "not a proof: the first line is not {HEADER_LINE}"
+            )));
         }
-        let mut line = next_line(&mut rest)?;
+        let mut line = take_line(&mut rest)?;
         let extra = line.strip_prefix("extra ").map(read_extra).transpose()?;
         if extra.is_some() {
-            line = next_line(&mut rest)?;
+            line = take_line(&mut rest)?;
         }
         let index = line
             .strip_prefix("index ")
-            .ok_or_else(|| violation("invalid proof: the index line is missing"))?;
+            .ok_or_else(|| integrity_error("invalid proof: the index line is missing"))?;
         let index = parse_decimal(index, "the index of a leaf")?;
         let path = read_path(&mut rest)?;
         let checkpoint = &rest[1..];
         if checkpoint.is_empty() || checkpoint.len() > NOTE_BYTES_MAX {
-            let found = checkpoint.len();
-            return Err(violation(format!(
-                "invalid checkpoint in the proof: it has {found} bytes, expected 1 to \
+            let actual_len = checkpoint.len();
+            return Err(integrity_error(format!(
+                "invalid checkpoint in the proof: it has {actual_len} bytes, expected 1 to \
                  {NOTE_BYTES_MAX}"
             )));
         }
@@ -89,14 +91,16 @@ impl TlogProof {
 
 /// Removes the path from `rest`, up to the blank line that follows it.
 fn read_path(rest: &mut &str) -> Result<Vec<Hash>> {
-    // One entry more than the maximum; see `read_hash`.
+    // One entry more than the maximum; see `decode_hash_in_place`.
     let mut path = vec![[0; 32]; PATH_HASHES_MAX.min(rest.len() / PATH_LINE_BYTES) + 1];
     let mut count = 0;
     while rest.as_bytes().first() != Some(&b'\n') {
         if count == PATH_HASHES_MAX {
-            return Err(violation(format!("the path has more than {PATH_HASHES_MAX} hashes")));
+            return Err(integrity_error(format!(
+                "the path has more than {PATH_HASHES_MAX} hashes"
+            )));
         }
-        read_hash(path_line(rest)?, &mut path[count..], "a line of the path")?;
+        decode_hash_in_place(take_path_line(rest)?, &mut path[count..], "a line of the path")?;
         count += 1;
     }
     path.truncate(count);
@@ -104,23 +108,23 @@ fn read_path(rest: &mut &str) -> Result<Vec<Hash>> {
 }
 
 /// Removes the next line from `rest` and returns it without its newline.
-fn next_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
+fn take_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
     let (line, tail) = rest
         .split_once('\n')
-        .ok_or_else(|| violation("invalid proof: a line does not end with a newline"))?;
+        .ok_or_else(|| integrity_error("invalid proof: a line does not end with a newline"))?;
     *rest = tail;
     Ok(line)
 }
 
 /// Removes a line of the path from `rest`. All have the same length, so there is no search for the
 /// newline.
-fn path_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
+fn take_path_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
     match rest.split_at_checked(PATH_LINE_BYTES) {
         Some((line, tail)) if line.as_bytes()[PATH_LINE_BYTES - 1] == b'\n' => {
             *rest = tail;
             Ok(&line[..PATH_LINE_BYTES - 1])
         }
-        _ => Err(violation(
+        _ => Err(integrity_error(
             "invalid path: each line must have 44 characters, and a blank line must follow the \
              last",
         )),
@@ -130,10 +134,11 @@ fn path_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
 fn read_extra(text: &str) -> Result<Vec<u8>> {
     let extra = from_base64(text, "the extra line")?;
     if extra.len() > TLOG_PROOF_EXTRA_BYTES_MAX {
-        let found = extra.len();
-        let detail =
-            format!("the extra line has {found} bytes, the limit is {TLOG_PROOF_EXTRA_BYTES_MAX}");
-        return Err(violation(detail));
+        let actual_len = extra.len();
+        let detail = format!(
+            "the extra line has {actual_len} bytes, the limit is {TLOG_PROOF_EXTRA_BYTES_MAX}"
+        );
+        return Err(integrity_error(detail));
     }
     Ok(extra)
 }
@@ -141,7 +146,7 @@ fn read_extra(text: &str) -> Result<Vec<u8>> {
 impl fmt::Display for TlogProof {
     /// The text form, which [`TlogProof::parse`] reads.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{HEADER}")?;
+        writeln!(f, "{HEADER_LINE}")?;
         if let Some(extra) = &self.extra {
             writeln!(f, "extra {}", to_base64(extra))?;
         }

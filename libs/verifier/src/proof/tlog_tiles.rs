@@ -5,7 +5,7 @@
 use std::fmt;
 
 use super::tile::{TILE_HEIGHT, TILE_WIDTH, tile_level_hashes};
-use super::{Hash, violation};
+use super::{Hash, integrity_error};
 use crate::error::{Error, Result};
 use crate::limits::LEAF_BYTES_MAX;
 
@@ -16,7 +16,7 @@ const INDEX_MAX: u64 = u64::MAX >> TILE_HEIGHT;
 /// Hashes or entries of a full file.
 const WIDTH_MAX: u16 = TILE_WIDTH as u16;
 /// Length of the length field of an entry in a bundle.
-const LENGTH_BYTES: usize = 2;
+const LENGTH_PREFIX_BYTES: usize = 2;
 
 /// The content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,17 +43,17 @@ pub struct TilePath {
 
 impl TilePath {
     /// The length of a file of hashes. The length of a bundle depends on its entries.
-    pub fn hash_bytes(&self) -> usize {
+    pub fn hash_file_bytes(&self) -> usize {
         usize::from(self.width) * size_of::<Hash>()
     }
 
     /// Parses a path such as `tile/0/x001/234.p/5` or `tile/entries/000`.
     pub fn parse(path: &str) -> Result<Self> {
-        TilePath::read(path)
+        TilePath::try_parse(path)
             .ok_or_else(|| Error::invalid(format!("{path:?} is not the path of a tile or bundle")))
     }
 
-    fn read(path: &str) -> Option<Self> {
+    fn try_parse(path: &str) -> Option<Self> {
         let (content, rest) = path.strip_prefix("tile/")?.split_once('/')?;
         let content = match content {
             "entries" => TileContent::Entries,
@@ -69,20 +69,20 @@ impl TilePath {
                 parse_short_decimal(width, 3).filter(|width| (1..WIDTH_MAX).contains(width))?,
             ),
         };
-        Some(TilePath { content, index: read_index(index)?, width })
+        Some(TilePath { content, index: parse_index(index)?, width })
     }
 }
 
-/// A decimal of at most `digits` digits, without leading zeros.
-fn parse_short_decimal(text: &str, digits: usize) -> Option<u16> {
+/// A decimal of at most `digits_max` digits, without leading zeros.
+fn parse_short_decimal(text: &str, digits_max: usize) -> Option<u16> {
     let is_canonical = text == "0" || !text.starts_with('0');
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    (is_canonical && is_number && text.len() <= digits).then(|| text.parse().ok()).flatten()
+    (is_canonical && is_number && text.len() <= digits_max).then(|| text.parse().ok()).flatten()
 }
 
 /// Parses groups of three digits. All but the last group start with `x`, and the first is not
 /// `x000`.
-fn read_index(text: &str) -> Option<u64> {
+fn parse_index(text: &str) -> Option<u64> {
     let mut index: u64 = 0;
     let mut groups = text.split('/').peekable();
     let mut is_first = true;
@@ -127,18 +127,18 @@ impl fmt::Display for TilePath {
 pub fn tile_files(size: u64) -> impl Iterator<Item = TilePath> {
     (0..=LEVEL_MAX)
         .map_while(move |level| {
-            let hashes = tile_level_hashes(size, level);
-            (hashes > 0).then(|| files(TileContent::Hashes { level }, hashes))
+            let hash_count = tile_level_hashes(size, level);
+            (hash_count > 0).then(|| tile_paths(TileContent::Hashes { level }, hash_count))
         })
         .flatten()
 }
 
 /// The entry bundles of a log of `size` leaves.
 pub fn bundle_files(size: u64) -> impl Iterator<Item = TilePath> {
-    files(TileContent::Entries, size)
+    tile_paths(TileContent::Entries, size)
 }
 
-fn files(content: TileContent, count: u64) -> impl Iterator<Item = TilePath> {
+fn tile_paths(content: TileContent, count: u64) -> impl Iterator<Item = TilePath> {
     (0..count.div_ceil(TILE_WIDTH)).map(move |index| {
         let width = (count - index * TILE_WIDTH).min(TILE_WIDTH) as u16;
         TilePath { content, index, width }
@@ -154,9 +154,9 @@ pub fn encode_tile(hashes: &[Hash]) -> Vec<u8> {
 pub fn decode_tile(bytes: &[u8], width: u16) -> Result<Vec<Hash>> {
     let (hashes, rest) = bytes.as_chunks::<32>();
     if hashes.len() != usize::from(width) || !rest.is_empty() {
-        let found = bytes.len();
-        return Err(violation(format!(
-            "invalid length of a tile of {width} hashes: {found} bytes"
+        let actual_len = bytes.len();
+        return Err(integrity_error(format!(
+            "invalid length of a tile of {width} hashes: {actual_len} bytes"
         )));
     }
     Ok(hashes.to_vec())
@@ -177,17 +177,19 @@ pub fn decode_bundle(bytes: &[u8], width: u16) -> Result<Vec<&[u8]>> {
     let mut leaves = Vec::with_capacity(usize::from(width.min(WIDTH_MAX)));
     let mut rest = bytes;
     for number in 0..width {
-        let truncated = || violation(format!("the bundle ends in entry {number} of {width}"));
-        let (length, tail) = rest.split_first_chunk::<LENGTH_BYTES>().ok_or_else(truncated)?;
+        let truncated_error =
+            || integrity_error(format!("the bundle ends in entry {number} of {width}"));
+        let (length, tail) =
+            rest.split_first_chunk::<LENGTH_PREFIX_BYTES>().ok_or_else(truncated_error)?;
         let length = usize::from(u16::from_be_bytes(*length));
-        let (leaf, tail) = tail.split_at_checked(length).ok_or_else(truncated)?;
+        let (leaf, tail) = tail.split_at_checked(length).ok_or_else(truncated_error)?;
         leaves.push(leaf);
         rest = tail;
     }
     if !rest.is_empty() {
         let detail =
             format!("{} unexpected bytes after the {width} entries of a bundle", rest.len());
-        return Err(violation(detail));
+        return Err(integrity_error(detail));
     }
     Ok(leaves)
 }

@@ -12,8 +12,8 @@ use super::checkpoint::Checkpoint;
 use super::keys::VerifierKey;
 use super::merkle::{PATH_HASHES_MAX, verify_consistency};
 use super::note::{Note, NoteSignature};
-use super::text::{hash_from_base64, parse_decimal, to_base64};
-use super::{Hash, violation};
+use super::text_encoding::{hash_from_base64, parse_decimal, to_base64};
+use super::{Hash, integrity_error};
 use crate::error::{Code, Error, Result};
 use crate::limits::NOTE_BYTES_MAX;
 
@@ -39,28 +39,30 @@ impl AddCheckpoint {
     /// Parses the body. The note is not parsed.
     pub fn parse(body: &str) -> Result<Self> {
         let mut rest = body;
-        let mut line = || {
+        let mut next_line = || {
             let (line, after) = rest.split_once('\n')?;
             rest = after;
             Some(line)
         };
-        let old_size = line().and_then(|line| line.strip_prefix("old ")).ok_or_else(|| {
-            violation("invalid request: the first line must be `old` and the size of a checkpoint")
+        let old_size = next_line().and_then(|line| line.strip_prefix("old ")).ok_or_else(|| {
+            integrity_error(
+                "invalid request: the first line must be `old` and the size of a checkpoint",
+            )
         })?;
         let old_size = parse_decimal(old_size, "the old size")?;
         let mut path = Vec::new();
         loop {
-            match line() {
+            match next_line() {
                 Some("") => break,
                 Some(_) if path.len() == PATH_HASHES_MAX => {
                     let detail =
                         format!("the consistency path has more than {PATH_HASHES_MAX} lines");
-                    return Err(violation(detail));
+                    return Err(integrity_error(detail));
                 }
                 Some(hash) => path.push(hash_from_base64(hash, "a line of the consistency path")?),
                 None => {
                     let detail = "invalid request: the empty line before the checkpoint is missing";
-                    return Err(violation(detail));
+                    return Err(integrity_error(detail));
                 }
             }
         }
@@ -137,32 +139,38 @@ pub struct Submission {
     pub checkpoint: Checkpoint,
     /// The checkpoint with the valid signatures of trusted keys. Other signatures are left out.
     pub note: Note,
-    path: Vec<Hash>,
+    consistency_path: Vec<Hash>,
 }
 
 impl Submission {
-    /// Reads the body of a request and verifies the signature. `keys` returns the trusted keys of the log with an
-    /// origin.
+    /// Reads the body of a request and verifies the signature. `log_keys_for` returns the trusted keys of the log
+    /// with an origin.
     pub fn read(
         body: &str,
-        keys: impl FnOnce(&str) -> Vec<VerifierKey>,
+        log_keys_for: impl FnOnce(&str) -> Vec<VerifierKey>,
     ) -> Result<Submission, Refusal> {
         let request = AddCheckpoint::parse(body).map_err(Refusal::Malformed)?;
         let note = Note::parse(&request.note).map_err(Refusal::Malformed)?;
-        let checkpoint = Checkpoint::parse_any_root(note.text()).map_err(Refusal::Malformed)?;
+        let checkpoint =
+            Checkpoint::parse_without_root_check(note.text()).map_err(Refusal::Malformed)?;
         let origin = &checkpoint.origin;
-        let mut keys = keys(origin);
+        let mut keys = log_keys_for(origin);
         if keys.is_empty() {
             return Err(Refusal::UnknownLog(origin.clone()));
         }
         // A revoked key is trusted up to a size.
         keys.retain(|key| key.until().is_none_or(|until| checkpoint.size <= until));
-        let (note, signers) = note.signed_by(&keys).map_err(Refusal::Unsigned)?;
-        if signers.is_empty() {
+        let (note, signer_indexes) = note.signed_by(&keys).map_err(Refusal::Unsigned)?;
+        if signer_indexes.is_empty() {
             let detail = format!("no trusted key has signed this checkpoint of {origin:?}");
-            return Err(Refusal::Unsigned(violation(detail)));
+            return Err(Refusal::Unsigned(integrity_error(detail)));
         }
-        Ok(Submission { old_size: request.old_size, checkpoint, note, path: request.path })
+        Ok(Submission {
+            old_size: request.old_size,
+            checkpoint,
+            note,
+            consistency_path: request.path,
+        })
     }
 
     /// Checks that the checkpoint continues `last`, the last one that the witness has cosigned for this log. No other
@@ -172,21 +180,25 @@ impl Submission {
         let next = &self.checkpoint;
         if old_size > next.size {
             let detail = format!("the log had {old_size} leaves, and now it has {}", next.size);
-            return Err(Refusal::Shrunk(violation(detail)));
+            return Err(Refusal::Shrunk(integrity_error(detail)));
         }
         let last_size = last.map_or(0, |last| last.size);
         if old_size != last_size {
             return Err(Refusal::OtherSize(last_size));
         }
         next.check_root().map_err(Refusal::Inconsistent)?;
-        let continues = match last.filter(|_| old_size > 0) {
-            Some(last) => {
-                verify_consistency(old_size, &last.root, next.size, &next.root, &self.path)
-            }
-            None if self.path.is_empty() => Ok(()),
-            None => Err(violation("the consistency path from size 0 must be empty")),
+        let consistency_result = match last.filter(|_| old_size > 0) {
+            Some(last) => verify_consistency(
+                old_size,
+                &last.root,
+                next.size,
+                &next.root,
+                &self.consistency_path,
+            ),
+            None if self.consistency_path.is_empty() => Ok(()),
+            None => Err(integrity_error("the consistency path from size 0 must be empty")),
         };
-        continues.map_err(Refusal::Inconsistent)
+        consistency_result.map_err(Refusal::Inconsistent)
     }
 }
 
@@ -203,9 +215,9 @@ pub fn cosignature_in(response: &str, text: &str, witness: &VerifierKey) -> Resu
             Ok(line.clone())
         }
         (Some(_), _) => {
-            Err(violation(format!("the cosignature of {} has no time", witness.name())))
+            Err(integrity_error(format!("the cosignature of {} has no time", witness.name())))
         }
-        (None, _) => Err(violation(format!(
+        (None, _) => Err(integrity_error(format!(
             "the response of {} has no signature of the key {:08x}",
             witness.name(),
             witness.id()

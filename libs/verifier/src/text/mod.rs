@@ -1,6 +1,6 @@
 //! Text that people write and read: files, durations, and bytes as hexadecimal digits.
 //!
-//! [`decode`] reads text files as editors and shells save them: in UTF-8 with or without a byte-order mark, or in
+//! [`decode_text`] reads text files as editors and shells save them: in UTF-8 with or without a byte-order mark, or in
 //! UTF-16, which Windows PowerShell writes with `>`. Everything that reads a text of the caller's,
 //! JSON, keys or checkpoints, decodes it here.
 
@@ -20,18 +20,18 @@ pub fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(UTF8_BOM).unwrap_or(text)
 }
 
-/// Refuses the name of a file where its content is expected. `what` names the content.
+/// Refuses the name of a file where its content is expected. `content_name` names the content.
 #[doc(hidden)]
-pub fn refuse_file_name(what: &str, content: &[u8]) -> Result<()> {
+pub fn check_not_file_name(content_name: &str, content: &[u8]) -> Result<()> {
     const NAME_BYTES_MAX: usize = 1024;
     // No such content is one line with a dot or a slash, except for JSON.
-    let is_name = |text: &&str| {
+    let is_file_name = |text: &&str| {
         text.contains(['.', '/', '\\']) && !text.contains(|it: char| it.is_control() || it == '"')
     };
-    let short = Some(content).filter(|content| content.len() <= NAME_BYTES_MAX);
-    match short.and_then(|content| std::str::from_utf8(content).ok()).filter(is_name) {
+    let short_content = Some(content).filter(|content| content.len() <= NAME_BYTES_MAX);
+    match short_content.and_then(|content| std::str::from_utf8(content).ok()).filter(is_file_name) {
         Some(name) => Err(Error::invalid(format!(
-            "{what} is {name:?}, which looks like the name of a file; pass the content of the file"
+            "{content_name} is {name:?}, which looks like the name of a file; pass the content of the file"
         ))),
         None => Ok(()),
     }
@@ -41,13 +41,13 @@ pub fn refuse_file_name(what: &str, content: &[u8]) -> Result<()> {
 ///
 /// ```
 /// # use blockdb_verifier as blockdb;
-/// use blockdb::text::decode;
-/// assert_eq!(decode(b"\xEF\xBB\xBF{}")?, "{}");
-/// assert_eq!(decode(b"\xFF\xFE{\0}\0")?, "{}");
-/// assert!(decode(b"M\xFCller").is_err());
+/// use blockdb::text::decode_text;
+/// assert_eq!(decode_text(b"\xEF\xBB\xBF{}")?, "{}");
+/// assert_eq!(decode_text(b"\xFF\xFE{\0}\0")?, "{}");
+/// assert!(decode_text(b"M\xFCller").is_err());
 /// # Ok::<(), blockdb::Error>(())
 /// ```
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
+pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>> {
     let is_little_endian = match bytes {
         // A mark alone is not text.
         [0xFF, 0xFE, _, ..] => Some(true),
@@ -59,16 +59,16 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
     };
     let Some(is_little_endian) = is_little_endian else {
         let text = strip_bom(bytes);
-        let text = std::str::from_utf8(text).map_err(|error| not_utf8(text, error))?;
+        let text = std::str::from_utf8(text).map_err(|error| not_utf8_error(text, error))?;
         return Ok(Cow::Borrowed(text));
     };
-    let units = bytes.chunks(2).map(|pair| match (pair, is_little_endian) {
-        ([one, other], true) => u16::from_le_bytes([*one, *other]),
-        ([one, other], false) => u16::from_be_bytes([*one, *other]),
+    let utf16_units = bytes.chunks(2).map(|pair| match (pair, is_little_endian) {
+        ([first_byte, second_byte], true) => u16::from_le_bytes([*first_byte, *second_byte]),
+        ([first_byte, second_byte], false) => u16::from_be_bytes([*first_byte, *second_byte]),
         // Half a unit: a surrogate alone is refused below.
         _ => 0xD800,
     });
-    let text: std::result::Result<String, _> = char::decode_utf16(units).collect();
+    let text: std::result::Result<String, _> = char::decode_utf16(utf16_units).collect();
     let mut text =
         text.map_err(|_| Error::invalid("damaged UTF-16; save the text again, best as UTF-8"))?;
     if text.starts_with('\u{FEFF}') {
@@ -78,16 +78,19 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
 }
 
 /// A file in PEM as UTF-8, without byte-order mark. Comments around its blocks may have any encoding, so bytes that
-/// [`decode`] refuses are left to the parser.
+/// [`decode_text`] refuses are left to the parser.
 pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
-    decode(bytes).map_or_else(|_| strip_bom(bytes).to_vec(), |text| text.into_owned().into_bytes())
+    decode_text(bytes)
+        .map_or_else(|_| strip_bom(bytes).to_vec(), |text| text.into_owned().into_bytes())
 }
 
-/// The error for `text`, which is not UTF-8 at the position in `fault`.
-pub(crate) fn not_utf8(text: &[u8], fault: std::str::Utf8Error) -> Error {
-    let at = fault.valid_up_to();
-    let byte = text.get(at).copied().unwrap_or_default();
-    Error::invalid(format!("not UTF-8: byte 0x{byte:02X} at position {at}; save the text as UTF-8"))
+/// The error for `text`, which is not UTF-8 at the position in `utf8_error`.
+pub(crate) fn not_utf8_error(text: &[u8], utf8_error: std::str::Utf8Error) -> Error {
+    let offset = utf8_error.valid_up_to();
+    let byte = text.get(offset).copied().unwrap_or_default();
+    Error::invalid(format!(
+        "not UTF-8: byte 0x{byte:02X} at position {offset}; save the text as UTF-8"
+    ))
 }
 
 #[cfg(test)]
@@ -97,22 +100,22 @@ mod tests {
     #[test]
     fn a_text_is_the_same_in_every_encoding_that_it_names() {
         let text = "{\"name\":\"Núñez 🦀\"}\r\n";
-        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let marked = |mark: &[u8], text: &[u8]| [mark, text].concat();
+        let utf16_le: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16_be: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let with_bom = |mark: &[u8], text: &[u8]| [mark, text].concat();
         for bytes in [
             text.as_bytes().to_vec(),
-            marked(UTF8_BOM, text.as_bytes()),
-            marked(b"\xFF\xFE", &little),
-            marked(b"\xFE\xFF", &big),
-            little.clone(),
-            big.clone(),
+            with_bom(UTF8_BOM, text.as_bytes()),
+            with_bom(b"\xFF\xFE", &utf16_le),
+            with_bom(b"\xFE\xFF", &utf16_be),
+            utf16_le.clone(),
+            utf16_be.clone(),
         ] {
-            assert_eq!(decode(&bytes).unwrap(), text);
+            assert_eq!(decode_text(&bytes).unwrap(), text);
         }
-        assert_eq!(decode(b"").unwrap(), "");
-        assert!(decode(&little[..little.len() - 1]).is_err());
-        let error = decode(b"{\"name\":\"N\xFA\xF1ez\"}").unwrap_err();
+        assert_eq!(decode_text(b"").unwrap(), "");
+        assert!(decode_text(&utf16_le[..utf16_le.len() - 1]).is_err());
+        let error = decode_text(b"{\"name\":\"N\xFA\xF1ez\"}").unwrap_err();
         assert!(error.detail().contains("not UTF-8: byte 0xFA at position 10"), "{error}");
     }
 }

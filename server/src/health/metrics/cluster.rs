@@ -24,50 +24,56 @@ impl Collector for ClusterCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut writer = MetricWriter(encoder);
         let status = self.cluster.status();
-        writer.gauge(
+        writer.write_gauge(
             "cluster_leader",
             "Number of the node that leads, 0 if none is known",
             status.leader,
         )?;
-        writer.gauge(
+        writer.write_gauge(
             "cluster_leads",
             "1 if this node leads",
             u64::from(status.leader == status.node),
         )?;
-        writer.gauge(
+        writer.write_gauge(
             "cluster_term",
             "Term of the cluster; each election raises it",
             status.term,
         )?;
-        writer.gauge(
+        writer.write_gauge(
             "cluster_problems",
             "Problems of the cluster",
             status.problems.len() as u64,
         )?;
-        writer.gauge(
+        writer.write_gauge(
             "cluster_lease",
             "1 if this node has a lease for reads",
             u64::from(self.cluster.has_lease()),
         )?;
-        let consensus = self.cluster.replication_stats();
-        writer.counter(
+        let replication = self.cluster.replication_stats();
+        writer.write_counter(
             "cluster_agreements",
             "Batches of writes that other nodes confirmed",
-            consensus.count,
+            replication.count,
         )?;
-        let seconds = [([], consensus.total_us as f64 / 1e6)].into_iter();
+        let seconds = [([], replication.total_us as f64 / 1e6)].into_iter();
         let help = "Time that these confirmations took";
-        writer.family::<0>("cluster_agreement_seconds", help, MetricType::Counter, seconds)?;
+        writer.write_family::<0>(
+            "cluster_agreement_seconds",
+            help,
+            MetricType::Counter,
+            seconds,
+        )?;
         // Only the leader knows these two.
         let ids: Vec<String> = status.nodes.iter().map(|node| node.node.to_string()).collect();
         let nodes = || ids.iter().map(|number| [("node", &**number)]).zip(&status.nodes);
+        // `behind` is the number of log entries that a node lacks, and `silent_ms` the time since its last response.
         let lag_entries = nodes().filter_map(|(label, node)| Some((label, node.behind? as f64)));
         let help = "Log entries that a node lacks";
-        writer.family("cluster_behind_entries", help, MetricType::Gauge, lag_entries)?;
+        writer.write_family("cluster_behind_entries", help, MetricType::Gauge, lag_entries)?;
         let silence_seconds =
             nodes().filter_map(|(label, node)| Some((label, node.silent_ms? as f64 / 1e3)));
         let help = "Time since the last response of a node";
-        writer.family("cluster_silent_seconds", help, MetricType::Gauge, silence_seconds)?;
+        writer.write_family("cluster_silent_seconds", help, MetricType::Gauge, silence_seconds)?;
         self.write_groups(&mut writer)
     }
 }
@@ -83,19 +89,25 @@ impl ClusterCollector {
         let labelled_replicas =
             || ids.iter().map(|number| [("group", &**number)]).zip(replicas.values());
         let leads = labelled_replicas()
-            .map(|(label, replica)| (label, f64::from(replica.cluster().is_leader())));
-        writer.family("group_leads", "1 if this node leads the group", MetricType::Gauge, leads)?;
+            .map(|(label, replica)| (label, f64::from(replica.raft_node().is_leader())));
+        writer.write_family(
+            "group_leads",
+            "1 if this node leads the group",
+            MetricType::Gauge,
+            leads,
+        )?;
         let leases = labelled_replicas()
-            .map(|(label, replica)| (label, f64::from(replica.cluster().has_lease())));
-        writer.family(
+            .map(|(label, replica)| (label, f64::from(replica.raft_node().has_lease())));
+        writer.write_family(
             "group_lease",
             "1 if this node has a lease for reads of the group",
             MetricType::Gauge,
             leases,
         )?;
-        let leaderless_seconds = labelled_replicas()
-            .map(|(label, replica)| (label, replica.cluster().contact().lost_for().as_secs_f64()));
+        let leaderless_seconds = labelled_replicas().map(|(label, replica)| {
+            (label, replica.raft_node().leader_contact().time_without_leader().as_secs_f64())
+        });
         let help = "Time without contact to a leader of the group";
-        writer.family("group_lost_seconds", help, MetricType::Gauge, leaderless_seconds)
+        writer.write_family("group_lost_seconds", help, MetricType::Gauge, leaderless_seconds)
     }
 }

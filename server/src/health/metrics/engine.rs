@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::hosting::access::TenantUsage;
-use blockdb::hosting::node::groups::add_stats;
-use blockdb::hosting::{EffortStats, largest_collections};
+use blockdb::hosting::node::groups::add_group_stats;
+use blockdb::hosting::{EffortStats, largest_collection_stats};
 use blockdb::{CollectionStats, DatabaseStats};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
@@ -18,7 +18,7 @@ use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::pending_erasures;
 use crate::node::groups::{self, RunningReplicas};
-use crate::requests::access::TenantCounts;
+use crate::requests::access::TenantMetrics;
 
 /// Reads the metrics from the engine.
 #[derive(Debug)]
@@ -34,73 +34,87 @@ pub struct EngineCollector {
 impl Collector for EngineCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut writer = MetricWriter(encoder);
-        let panics = self.app.panics.load(std::sync::atomic::Ordering::Relaxed);
-        writer.counter("panics", "Requests that ended in a panic", panics)?;
+        let panics = self.app.panic_count.load(std::sync::atomic::Ordering::Relaxed);
+        writer.write_counter("panics", "Requests that ended in a panic", panics)?;
         // A closed database has no statistics.
-        let Ok(mut total) = self.app.engine.stats() else { return Ok(()) };
-        let databases = groups::databases(&self.app.db, &self.replicas);
+        let Ok(mut total) = self.app.unchecked_engine.stats() else { return Ok(()) };
+        let databases = groups::all_databases(&self.app.db, &self.replicas);
         let mut stats_by_group = vec![("0".to_owned(), total.clone())];
         for db in &databases[1..] {
             let Ok(group_stats) = db.database().stats() else { continue };
-            add_stats(&mut total, &group_stats);
+            add_group_stats(&mut total, &group_stats);
             stats_by_group.push((db.database().status().group.to_string(), group_stats));
         }
         self.write_database(&mut writer, &total)?;
-        let pending_removals = pending_erasures::waiting_removals(&databases);
+        let pending_removals = pending_erasures::total_pending_removals(&databases);
         let help = "Collections and logs whose files may still contain erased documents";
-        writer.gauge("removals_waiting", help, pending_removals.count)?;
+        writer.write_gauge("removals_waiting", help, pending_removals.count)?;
         let help = "How long the oldest removal of erased documents has waited";
-        writer.gauge("removal_wait_seconds", help, pending_removals.oldest_ms / 1000)?;
+        writer.write_gauge("removal_wait_seconds", help, pending_removals.oldest_age_ms / 1000)?;
         write_group_counters(&mut writer, &stats_by_group, databases.len() > 1)?;
         self.write_tenants(&mut writer)?;
         let count_max = self.config.load().metrics.collections_max as usize;
-        write_collections(&mut writer, &largest_collections(&databases, count_max))
+        write_collections(&mut writer, &largest_collection_stats(&databases, count_max))
     }
 }
 
 impl EngineCollector {
     fn write_database(&self, writer: &mut MetricWriter<'_>, stats: &DatabaseStats) -> fmt::Result {
-        writer.gauge("collections", "Live collections", stats.collections)?;
-        writer.gauge("log_bytes", "Size of the write-ahead log", stats.log_bytes)?;
-        writer.gauge("memory_bytes_max", "The memory budget", stats.memory_bytes_max)?;
-        writer.gauge("cache_bytes", "Bytes in the block cache", stats.cache_bytes)?;
-        writer.gauge("memtable_bytes", "Bytes in memtables", stats.memtable_bytes)?;
+        writer.write_gauge("collections", "Live collections", stats.collections)?;
+        writer.write_gauge("log_bytes", "Size of the write-ahead log", stats.log_bytes)?;
+        writer.write_gauge("memory_bytes_max", "The memory budget", stats.memory_bytes_max)?;
+        writer.write_gauge("cache_bytes", "Bytes in the block cache", stats.cache_bytes)?;
+        writer.write_gauge("memtable_bytes", "Bytes in memtables", stats.memtable_bytes)?;
         let help = "Bytes of records that are not in the ledger yet";
-        writer.gauge("pending_bytes", help, stats.pending_bytes)?;
-        writer.counter("cache_hits", "Reads that the block cache served", stats.cache_hits)?;
-        writer.counter("cache_misses", "Reads that the block cache missed", stats.cache_misses)?;
-        writer.gauge("open_files", "Open files", stats.open_files)?;
+        writer.write_gauge("pending_bytes", help, stats.pending_bytes)?;
+        writer.write_counter(
+            "cache_hits",
+            "Reads that the block cache served",
+            stats.cache_hits,
+        )?;
+        writer.write_counter(
+            "cache_misses",
+            "Reads that the block cache missed",
+            stats.cache_misses,
+        )?;
+        writer.write_gauge("open_files", "Open files", stats.open_files)?;
         let help = "Most tables on level 0 of one collection or index";
-        writer.gauge("level0_tables_max", help, stats.level0_tables_max)?;
+        writer.write_gauge("level0_tables_max", help, stats.level0_tables_max)?;
         let help = "Milliseconds by which commit times are ahead of the clock";
-        writer.signed_gauge("times_ahead_ms", help, stats.times_ahead_ms)?;
+        writer.write_signed_gauge("times_ahead_ms", help, stats.times_ahead_ms)?;
         let help = "Milliseconds by which expiry is late, because the clock is doubted";
-        writer.gauge("clock_doubt_ms", help, stats.clock_doubt_ms)?;
+        writer.write_gauge("clock_doubt_ms", help, stats.clock_doubt_ms)?;
         let help = "Records that were erased because of their age";
-        writer.counter("expired_records", help, stats.expired_records)?;
+        writer.write_counter("expired_records", help, stats.expired_records)?;
         let help = "Dropped collections that were purged after their retention time";
-        writer.counter("purged_collections", help, stats.purged_collections)?;
-        writer.gauge("waiting_for_locks", "Calls that wait for a lock", stats.waiting_for_locks)?;
-        writer.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
-        if let Ok(Some(free)) = self.app.engine.free_bytes() {
-            writer.gauge("disk_free_bytes", "Free disk space for the database", free)?;
+        writer.write_counter("purged_collections", help, stats.purged_collections)?;
+        writer.write_gauge(
+            "waiting_for_locks",
+            "Calls that wait for a lock",
+            stats.waiting_for_locks,
+        )?;
+        writer.write_gauge("transactions_open", "Open transactions", stats.transactions.active)?;
+        if let Ok(Some(free)) = self.app.unchecked_engine.free_bytes() {
+            writer.write_gauge("disk_free_bytes", "Free disk space for the database", free)?;
         }
         Ok(())
     }
 
     fn write_tenants(&self, writer: &mut MetricWriter<'_>) -> fmt::Result {
-        let access = &self.app.access;
-        let database = &self.app.engine;
+        let authenticator = &self.app.authenticator;
+        let database = &self.app.unchecked_engine;
         // If the registry cannot be read, every request fails with that error.
-        let Ok(table) = access.registry().table() else { return Ok(()) };
-        let tenants: Vec<_> = table
+        let Ok(access_table) = authenticator.registry().table() else { return Ok(()) };
+        let tenants: Vec<_> = access_table
             .tenants()
-            .map(|tenant| (tenant, tenant.usage(database), access.limits.counts(&tenant.name)))
+            .map(|tenant| {
+                (tenant, tenant.usage(database), authenticator.tenant_limiter.counts(&tenant.name))
+            })
             .collect();
         if tenants.is_empty() {
             return Ok(());
         }
-        type Getter = fn(&TenantUsage, &TenantCounts) -> u64;
+        type Getter = fn(&TenantUsage, &TenantMetrics) -> u64;
         let metrics: [(&str, &str, MetricType, Getter); 5] = [
             ("records", "Records of a tenant", MetricType::Gauge, |usage, _| usage.records),
             (
@@ -109,17 +123,17 @@ impl EngineCollector {
                 MetricType::Gauge,
                 |usage, _| usage.bytes,
             ),
-            ("feeds", "Its open feeds", MetricType::Gauge, |_, counts| counts.feeds.into()),
+            ("feeds", "Its open feeds", MetricType::Gauge, |_, counts| counts.open_feeds.into()),
             ("requests", "Its requests", MetricType::Counter, |_, counts| counts.requests),
             ("refused", "Requests refused by its limits", MetricType::Counter, |_, counts| {
-                counts.refused
+                counts.refused_requests
             }),
         ];
         for (name, help, kind, read) in metrics {
             let values = tenants.iter().map(|(tenant, usage, counts)| {
                 ([("tenant", tenant.name.as_str())], read(usage, counts) as f64)
             });
-            writer.family(&format!("tenant_{name}"), help, kind, values)?;
+            writer.write_family(&format!("tenant_{name}"), help, kind, values)?;
         }
         Ok(())
     }
@@ -138,7 +152,7 @@ fn write_group_counters(
             (Vec::from_iter(label), stats)
         })
     };
-    writer.counter_family(
+    writer.write_counter_family(
         "entries",
         "Log entries applied",
         labelled_stats().map(|(labels, stats)| (labels, stats.applied)),
@@ -155,20 +169,20 @@ fn write_group_counters(
     ];
     for ([plural_name, name], verb_phrase, read) in activities {
         let help = format!("How often the engine {verb_phrase}");
-        writer.counter_family(
+        writer.write_counter_family(
             plural_name,
             &help,
             labelled_stats().map(|(labels, stats)| (labels, read(stats).count)),
         )?;
         let seconds =
             labelled_stats().map(|(labels, stats)| (labels, read(stats).total_us as f64 / 1e6));
-        writer.counter_family(
+        writer.write_counter_family(
             &format!("{name}_seconds"),
             &format!("Time in which the engine {verb_phrase}"),
             seconds,
         )?;
         let bytes = labelled_stats().map(|(labels, stats)| (labels, read(stats).bytes));
-        writer.counter_family(
+        writer.write_counter_family(
             &format!("{name}_bytes"),
             &format!("Bytes written when the engine {verb_phrase}"),
             bytes,
@@ -185,7 +199,7 @@ fn write_group_counters(
         outcomes
             .map(|(outcome, count)| ([&labels[..], &[("outcome", outcome)]].concat(), count as f64))
     });
-    writer.counter_family("transactions", "Transactions ended", by_outcome)
+    writer.write_counter_family("transactions", "Transactions ended", by_outcome)
 }
 
 fn write_collections(
@@ -235,7 +249,7 @@ fn write_collections(
         let values = collections
             .iter()
             .map(|collection| ([("collection", &*collection.collection)], read(collection) as f64));
-        writer.family(&format!("collection_{name}"), help, kind, values)?;
+        writer.write_family(&format!("collection_{name}"), help, kind, values)?;
     }
     let operations = || {
         collections.iter().flat_map(|collection| {
@@ -246,10 +260,10 @@ fn write_collections(
     };
     let counts = operations().map(|(labels, stats)| (labels, stats.count as f64));
     let help = "Operations on a collection";
-    writer.family("collection_operations", help, MetricType::Counter, counts)?;
+    writer.write_family("collection_operations", help, MetricType::Counter, counts)?;
     let seconds = operations().map(|(labels, stats)| (labels, stats.total_us as f64 / 1e6));
     let help = "Time that these operations took";
-    writer.family("collection_operation_seconds", help, MetricType::Counter, seconds)?;
+    writer.write_family("collection_operation_seconds", help, MetricType::Counter, seconds)?;
     let indexes = || {
         collections.iter().flat_map(|collection| {
             let labels = |name| [("collection", &*collection.collection), ("index", name)];
@@ -257,34 +271,34 @@ fn write_collections(
         })
     };
     let uses = indexes().map(|(labels, index)| (labels, index.uses as f64));
-    writer.family("index_uses", "Queries that used an index", MetricType::Counter, uses)?;
+    writer.write_family("index_uses", "Queries that used an index", MetricType::Counter, uses)?;
     let entries = indexes().map(|(labels, index)| (labels, index.entries as f64));
-    writer.family("index_entries", "Entries of an index", MetricType::Gauge, entries)?;
+    writer.write_family("index_entries", "Entries of an index", MetricType::Gauge, entries)?;
     let bytes = indexes().map(|(labels, index)| (labels, index.bytes as f64));
-    writer.family("index_bytes", "Bytes of an index's tables", MetricType::Gauge, bytes)
+    writer.write_family("index_bytes", "Bytes of an index's tables", MetricType::Gauge, bytes)
 }
 
 /// The output of one scrape.
 pub(super) struct MetricWriter<'a>(pub DescriptorEncoder<'a>);
 
 impl MetricWriter<'_> {
-    pub fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+    pub fn write_counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         self.0
             .encode_descriptor(name, help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(&value, None)
     }
 
-    pub fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+    pub fn write_gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&(value as f64))
     }
 
     /// A gauge that may be negative.
-    fn signed_gauge(&mut self, name: &str, help: &str, value: i64) -> fmt::Result {
+    fn write_signed_gauge(&mut self, name: &str, help: &str, value: i64) -> fmt::Result {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&(value as f64))
     }
 
     /// A counter whose values may have no labels.
-    fn counter_family<'a, V: EncodeCounterValue>(
+    fn write_counter_family<'a, V: EncodeCounterValue>(
         &mut self,
         name: &str,
         help: &str,
@@ -302,7 +316,7 @@ impl MetricWriter<'_> {
         Ok(())
     }
 
-    pub fn family<'a, const N: usize>(
+    pub fn write_family<'a, const N: usize>(
         &mut self,
         name: &str,
         help: &str,

@@ -15,7 +15,7 @@ use crate::jobs::backups::BackupScheduler;
 use crate::jobs::cdc::CdcStatusCell;
 use crate::jobs::cosigning::{WitnessList, WitnessStatus};
 use crate::jobs::publishing::PublishProgress;
-use crate::jobs::status::AttesterStatus;
+use crate::jobs::status::ExternalServiceStatus;
 
 /// Reads the metrics at each scrape.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct JobsCollector {
     /// The status of scheduled backups.
     pub backups: Arc<BackupScheduler>,
     /// The status of the followed PostgreSQL database.
-    pub source_status: Arc<CdcStatusCell>,
+    pub cdc_status: Arc<CdcStatusCell>,
 }
 
 impl Collector for JobsCollector {
@@ -34,7 +34,7 @@ impl Collector for JobsCollector {
         write_witnesses(&mut writer, &self.attestation_jobs.witnesses)?;
         write_publishing(&mut writer, &self.attestation_jobs.publishing)?;
         write_backups(&mut writer, &self.backups)?;
-        write_source(&mut writer, &self.source_status)
+        write_cdc_source(&mut writer, &self.cdc_status)
     }
 }
 
@@ -44,62 +44,75 @@ fn write_witnesses(writer: &mut MetricWriter<'_>, witness_list: &WitnessList) ->
     if witnesses.is_empty() {
         return Ok(());
     }
-    let per_witness = |value: fn(&WitnessStatus, Instant) -> u64| {
+    let per_witness = |read_value: fn(&WitnessStatus, Instant) -> u64| {
         witnesses
             .iter()
-            .map(move |witness| ([("witness", witness.name())], value(witness, now) as f64))
+            .map(move |witness| ([("witness", witness.name())], read_value(witness, now) as f64))
     };
-    let cosigned = per_witness(|witness, _| witness.status.successes());
+    let cosignature_counts = per_witness(|witness, _| witness.status.success_count());
     let help = "Checkpoints that a witness has cosigned";
-    writer.family("witness_cosignatures", help, Counter, cosigned)?;
-    let failed = per_witness(|witness, _| witness.status.failures());
+    writer.write_family("witness_cosignatures", help, Counter, cosignature_counts)?;
+    let failure_counts = per_witness(|witness, _| witness.status.failure_count());
     let help = "Refusals and missing responses of a witness";
-    writer.family("witness_failures", help, Counter, failed)?;
-    let failing = per_witness(|witness, now| witness.alert_message(now).is_some().into());
+    writer.write_family("witness_failures", help, Counter, failure_counts)?;
+    let failing_flags = per_witness(|witness, now| witness.alert_message(now).is_some().into());
     let help = "1 while a witness refuses a log or does not respond";
-    writer.family("witness_failing", help, Gauge, failing)
+    writer.write_family("witness_failing", help, Gauge, failing_flags)
 }
 
 fn write_publishing(
     writer: &mut MetricWriter<'_>,
-    status: &AttesterStatus<PublishProgress>,
+    status: &ExternalServiceStatus<PublishProgress>,
 ) -> fmt::Result {
     if !status.is_enabled() {
         return Ok(());
     }
-    writer.counter("published_checkpoints", "Checkpoints copied", status.successes())?;
-    writer.counter("publish_failures", "Failures to copy a checkpoint", status.failures())?;
+    writer.write_counter("published_checkpoints", "Checkpoints copied", status.success_count())?;
+    writer.write_counter(
+        "publish_failures",
+        "Failures to copy a checkpoint",
+        status.failure_count(),
+    )?;
     let help = "When the last checkpoint was copied, in seconds since 1970; 0 since the start";
-    writer.gauge("last_published_seconds", help, status.last_us().unsigned_abs() / 1_000_000)
+    writer.write_gauge(
+        "last_published_seconds",
+        help,
+        status.last_published_us().unsigned_abs() / 1_000_000,
+    )
 }
 
 fn write_backups(writer: &mut MetricWriter<'_>, backups: &BackupScheduler) -> fmt::Result {
     let Some(state) = backups.state() else { return Ok(()) };
     let seconds = |time_us: i64| time_us.max(0).unsigned_abs() / 1_000_000;
     let help = "Time of the last good backup in seconds since 1970; 0 if there is none";
-    writer.gauge("backup_last_seconds", help, seconds(state.last_us.unwrap_or(0)))?;
+    writer.write_gauge("backup_last_seconds", help, seconds(state.last_backup_us.unwrap_or(0)))?;
     let help = "Time at which the next backup is due, in seconds since 1970";
-    writer.gauge("backup_due_seconds", help, seconds(state.due_us))?;
-    writer.counter("backups", "Backups that this server has made", state.success_count)?;
-    writer.counter(
+    writer.write_gauge("backup_due_seconds", help, seconds(state.due_us))?;
+    writer.write_counter("backups", "Backups that this server has made", state.success_count)?;
+    writer.write_counter(
         "backup_failures",
         "Failed attempts to make or find a backup",
         state.failure_count,
     )
 }
 
-fn write_source(writer: &mut MetricWriter<'_>, source_status: &CdcStatusCell) -> fmt::Result {
-    let Some(source) = source_status.load_full() else { return Ok(()) };
+fn write_cdc_source(writer: &mut MetricWriter<'_>, cdc_status: &CdcStatusCell) -> fmt::Result {
+    let Some(source) = cdc_status.load_full() else { return Ok(()) };
     // An unknown value is omitted, because 0 would mean that all is well.
     let labelled =
         |value: Option<f64>| value.map(|it| ([("source", &*source.name)], it)).into_iter();
-    let follows = f64::from(matches!(source.state, "copying" | "following"));
-    writer.family("source_following", "1 while rows are stored", Gauge, labelled(Some(follows)))?;
+    let following_flag = f64::from(matches!(source.state, "copying" | "following"));
+    writer.write_family(
+        "source_following",
+        "1 while rows are stored",
+        Gauge,
+        labelled(Some(following_flag)),
+    )?;
     let help = "Time from a commit in PostgreSQL until it is stored";
-    writer.family("source_delay_seconds", help, Gauge, labelled(source.delay_seconds))?;
+    writer.write_family("source_delay_seconds", help, Gauge, labelled(source.delay_seconds))?;
     let retained = labelled(source.retained_bytes.map(|bytes| bytes as f64));
-    writer.family("source_retained_bytes", "WAL that the slot retains", Gauge, retained)?;
-    writer.family(
+    writer.write_family("source_retained_bytes", "WAL that the slot retains", Gauge, retained)?;
+    writer.write_family(
         "source_changes",
         "Changes stored",
         Counter,

@@ -21,6 +21,7 @@ use prometheus_client::registry::Registry;
 use crate::app::App;
 use crate::config::Config;
 use crate::health::monitor::{Alert, CheckResult};
+// Attestation jobs obtain the signatures of witnesses and time stamps. CDC is change data capture.
 use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::cdc::CdcStatusCell;
 use crate::node::cluster::ClusterNode;
@@ -49,7 +50,7 @@ pub struct ServerMetrics {
     verified_records: Counter,
     verification_faults: Counter,
     verification_seconds: Histogram,
-    verification_age: Gauge,
+    verification_age_seconds: Gauge,
     totals: AtomicTotals,
     cluster: Option<Arc<ClusterNode>>,
 }
@@ -60,9 +61,9 @@ struct AtomicTotals {
     /// All requests that have got a response.
     requests: AtomicU64,
     /// The requests that failed through no fault of their clients.
-    failed: AtomicU64,
+    failed_requests: AtomicU64,
     /// The requests that took longer than `alerts.latency_ms_max`.
-    slow: AtomicU64,
+    slow_requests: AtomicU64,
     /// The connections that were refused, or closed after a timeout.
     connections_lost: AtomicU64,
 }
@@ -73,15 +74,15 @@ pub struct ServerTotals {
     /// Requests answered.
     pub requests: u64,
     /// Requests that failed through no fault of their clients.
-    pub failed: u64,
+    pub failed_requests: u64,
     /// Requests that took longer than `alerts.latency_ms_max`.
-    pub slow: u64,
+    pub slow_requests: u64,
     /// Connections that were refused, or closed after a timeout.
     pub connections_lost: u64,
     /// The term of the cluster, which each election raises.
-    pub terms: u64,
+    pub raft_term: u64,
     /// Elections in which a leader has transferred the lead as planned.
-    pub planned_terms: u64,
+    pub planned_election_count: u64,
 }
 
 /// Buckets from 50 us, the time of a cached read, to 26 s.
@@ -110,7 +111,7 @@ impl ServerMetrics {
             verified_records: Counter::default(),
             verification_faults: Counter::default(),
             verification_seconds: latency_histogram(),
-            verification_age: Gauge::default(),
+            verification_age_seconds: Gauge::default(),
             totals: AtomicTotals::default(),
             cluster: cluster.cloned(),
         };
@@ -128,7 +129,7 @@ impl ServerMetrics {
         let help = "Time to verify a sample";
         registry.register("verification_seconds", help, metrics.verification_seconds.clone());
         let help = "Time since the oldest complete verification of a collection";
-        let age = metrics.verification_age.clone();
+        let age = metrics.verification_age_seconds.clone();
         registry.register("verification_age_seconds", help, age);
         let app = app.clone();
         let config = config.clone();
@@ -140,7 +141,7 @@ impl ServerMetrics {
         registry.register_collector(Box::new(jobs::JobsCollector {
             attestation_jobs,
             backups,
-            source_status: cdc_status,
+            cdc_status,
         }));
         if let Some(cluster) = cluster {
             let collector =
@@ -160,21 +161,21 @@ impl ServerMetrics {
     /// Counts a request that was answered.
     pub fn record_request(
         &self,
-        call: &RequestClass,
+        request_class: &RequestClass,
         outcome: RequestOutcome,
         elapsed: Duration,
         is_slow: bool,
     ) {
-        self.requests.record(call, outcome, elapsed);
+        self.requests.record(request_class, outcome, elapsed);
         self.totals.requests.fetch_add(1, Ordering::Relaxed);
         self.totals
-            .failed
+            .failed_requests
             .fetch_add(u64::from(outcome == RequestOutcome::Failed), Ordering::Relaxed);
-        self.totals.slow.fetch_add(u64::from(is_slow), Ordering::Relaxed);
+        self.totals.slow_requests.fetch_add(u64::from(is_slow), Ordering::Relaxed);
     }
 
     /// Counts a connection that was refused, or closed after a timeout.
-    pub fn record_lost_connection(&self, reason: &'static str) {
+    pub fn record_refused_or_timed_out(&self, reason: &'static str) {
         self.connections_lost.get_or_create(&[("reason", reason)]).inc();
         self.totals.connections_lost.fetch_add(1, Ordering::Relaxed);
     }
@@ -193,7 +194,7 @@ impl ServerMetrics {
     /// Counts a sample that was verified. `oldest` is the collection that waits longest for a complete verification.
     pub fn record_sample(&self, sample: &VerifiedSample, oldest: Option<&OldestVerification>) {
         let age_ms = oldest.map_or(0, |oldest| oldest.age_ms);
-        self.verification_age.set(i64::try_from(age_ms / 1000).unwrap_or(i64::MAX));
+        self.verification_age_seconds.set(i64::try_from(age_ms / 1000).unwrap_or(i64::MAX));
         self.verified_records.inc_by(sample.records);
         self.verification_faults.inc_by(sample.faults.len() as u64);
         self.verification_seconds.observe(sample.seconds);
@@ -204,11 +205,11 @@ impl ServerMetrics {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         ServerTotals {
             requests: read(&self.totals.requests),
-            failed: read(&self.totals.failed),
-            slow: read(&self.totals.slow),
+            failed_requests: read(&self.totals.failed_requests),
+            slow_requests: read(&self.totals.slow_requests),
             connections_lost: read(&self.totals.connections_lost),
-            terms: self.cluster.as_ref().map_or(0, |cluster| cluster.status().term),
-            planned_terms: self
+            raft_term: self.cluster.as_ref().map_or(0, |cluster| cluster.status().term),
+            planned_election_count: self
                 .cluster
                 .as_ref()
                 .map_or(0, |cluster| cluster.planned_term_changes()),

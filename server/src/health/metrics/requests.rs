@@ -20,12 +20,12 @@ pub struct RequestMetrics {
     counts: Family<Labels<3>, Counter>,
     latencies: LatencyFamily,
     /// By kind and protocol.
-    series: [[CallSeries; Protocol::COUNT]; RequestKind::COUNT],
+    series: [[RequestClassSeries; Protocol::COUNT]; RequestKind::COUNT],
 }
 
 /// The series of one class of requests.
 #[derive(Debug, Default)]
-struct CallSeries {
+struct RequestClassSeries {
     /// By outcome.
     counts: [OnceLock<Counter>; RequestOutcome::COUNT],
     latency: OnceLock<Histogram>,
@@ -50,14 +50,14 @@ impl RequestMetrics {
     }
 
     /// Counts a request that was answered.
-    pub fn record(&self, call: &RequestClass, outcome: RequestOutcome, elapsed: Duration) {
-        let series = &self.series[call.kind as usize][call.protocol as usize];
-        let kind = ("kind", call.kind.as_str());
-        let protocol = ("protocol", call.protocol.as_str());
+    pub fn record(&self, request_class: &RequestClass, outcome: RequestOutcome, elapsed: Duration) {
+        let series = &self.series[request_class.kind as usize][request_class.protocol as usize];
+        let kind = ("kind", request_class.kind.as_str());
+        let protocol = ("protocol", request_class.protocol.as_str());
         let labels = [kind, protocol, ("outcome", outcome.as_str())];
         let counter = || self.counts.get_or_create(&labels).clone();
         series.counts[outcome as usize].get_or_init(counter).inc();
-        if call.kind != RequestKind::Feed {
+        if request_class.kind != RequestKind::Feed {
             let histogram = || self.latencies.get_or_create(&[kind, protocol]).clone();
             series.latency.get_or_init(histogram).observe(elapsed.as_secs_f64());
         }

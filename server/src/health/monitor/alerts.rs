@@ -19,7 +19,7 @@ const REQUESTS_MIN: u64 = 20;
 /// Time without a leader that raises no alert. An election takes about two seconds.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Time without a response of a node that raises no alert. A node that is upgraded needs a few seconds.
-const SILENT_MS_MAX: u64 = 10_000;
+const UNRESPONSIVE_MS_MAX: u64 = 10_000;
 
 /// How urgent an alert is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -201,62 +201,62 @@ pub struct AlertInputs {
     /// The files that were repaired.
     repaired_files: Option<String>,
     /// The collection that was not verified for too long.
-    verification_delay: Option<String>,
+    verification_delay_message: Option<String>,
     /// The error of the disk space check.
     disk_error: Option<String>,
-    /// Counts of the last minute.
-    recent: ServerTotals,
+    /// Counts of the last minute. Here `raft_term` is the number of unplanned elections.
+    recent_totals: ServerTotals,
     /// The used share of the memory for memtables or for pending records, whichever is higher. 1 means full.
-    memory_share: f64,
+    memory_used_ratio: f64,
     /// The most tables on level 0 of one collection or index.
-    level0_tables: u64,
+    level0_table_count: u64,
     /// By how much commit times are ahead of the clock.
-    times_ahead_ms: i64,
+    commit_time_ahead_ms: i64,
     /// By how much expiry is late, because the clock is doubted.
-    clock_doubt_ms: u64,
+    expiry_delay_ms: u64,
     /// Whether the server was started with `--insecure`.
     is_insecure: bool,
     /// The required protections that do not work.
     protection_failures: Vec<String>,
     /// Why the configuration file is invalid.
-    invalid_settings: Option<String>,
+    config_error: Option<String>,
     /// A problem with certificates.
-    certificate: Option<String>,
+    certificate_warning: Option<String>,
     /// Problems with witnesses.
     witness_problems: Vec<String>,
     /// The witnesses that have cosigned another history.
-    forks: Vec<String>,
+    fork_reports: Vec<String>,
     /// Why copies of checkpoints are missing.
     publish_error: Option<String>,
     /// Why the next backup is late.
-    backup: Option<String>,
+    backup_warning: Option<String>,
     /// Why the work on the archive keeps failing.
-    archive: Option<String>,
+    archive_error: Option<String>,
     /// What is wrong with the followed database.
-    source: Option<String>,
+    cdc_warning: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
     leaderless_for: Duration,
     /// Numbers of the voting nodes that do not respond. Only the leader knows them.
-    lost_voters: Vec<String>,
+    unresponsive_voters: Vec<String>,
     /// Problems of the cluster.
     cluster_problems: Vec<String>,
     /// Describes unusual activity of a collection or a token.
-    anomaly: Option<String>,
+    anomaly_message: Option<String>,
 }
 
 impl AlertInputs {
-    /// Measures a running server. `before` and `now` are the counts at the beginning and the end of the window.
+    /// Measures a running server. `start_totals` and `end_totals` are the counts at the beginning and the end of the window.
     pub fn measure(
         server: &ServerContext,
         report: &HealthReport,
-        before: &ServerTotals,
-        now: &ServerTotals,
+        start_totals: &ServerTotals,
+        end_totals: &ServerTotals,
     ) -> Self {
         let now_us = server.database().wall_us();
         let now_s = now_us / 1_000_000;
         let config = server.config.load();
         let thresholds = &config.alerts;
-        let oldest = report.oldest_check.as_ref();
+        let oldest_verification = report.oldest_check.as_ref();
         let backups = server.app.backups.state();
         let check_error = |name: &str| {
             let check = report.checks.get(name).filter(|check| !check.ok);
@@ -266,60 +266,68 @@ impl AlertInputs {
         let cluster = server.cluster.as_ref();
         let status = cluster.map(|cluster| cluster.status_for_alerts()).unwrap_or_default();
         // A new leader has not heard from any node yet.
-        let is_term_stable = now.terms == before.terms;
-        let is_lost = |node: &&NodeStatus| {
-            let is_silent = node.silent_ms.map_or(is_term_stable, |ms| ms > SILENT_MS_MAX);
+        let is_term_stable = end_totals.raft_term == start_totals.raft_term;
+        // `behind` is the number of log entries that a node lacks. Only the leader knows it.
+        let is_unresponsive_voter = |node: &&NodeStatus| {
+            let is_silent = node.silent_ms.map_or(is_term_stable, |ms| ms > UNRESPONSIVE_MS_MAX);
             is_silent && node.behind.is_some() && node.role == "voter"
         };
-        let lost = status.nodes.iter().filter(is_lost).map(|node| node.node.to_string());
+        let unresponsive_voter_ids =
+            status.nodes.iter().filter(is_unresponsive_voter).map(|node| node.node.to_string());
         // Collect the findings of the health checks and the jobs, and the counts within the window.
         let tuning = server.database().tuning();
         let mut inputs = AlertInputs {
             node_error: check_error("read").or_else(|| check_error("write")),
             integrity_error: check_error("verification"),
             repaired_files: report.repaired.clone(),
-            verification_delay: oldest
+            verification_delay_message: oldest_verification
                 .and_then(|it| it.alert_text(config.health.verified_days_max)),
             disk_error: check_error("disk_space"),
             is_insecure: config.insecure,
             protection_failures: protection_failures(server),
-            invalid_settings: server.invalid_settings.load().as_deref().cloned(),
-            certificate: server.tls.warning(now_s.unsigned_abs(), thresholds.certificate_days_min),
+            config_error: server.config_reload_error.load().as_deref().cloned(),
+            certificate_warning: server
+                .tls
+                .warning(now_s.unsigned_abs(), thresholds.certificate_days_min),
             witness_problems: server.attestation_jobs.alert_messages(),
-            forks: server.fork_reports(),
+            fork_reports: server.fork_reports(),
             publish_error: server.attestation_jobs.publishing.alert_message(Instant::now()),
-            backup: backups
+            backup_warning: backups
                 .and_then(|state| state.alert_message(now_us, thresholds.backup_minutes_max)),
-            archive: server.databases().iter().find_map(|db| {
+            archive_error: server.databases().iter().find_map(|db| {
                 let (since_ms, error) = db.database().archive_problem()?;
-                (since_ms > SILENT_MS_MAX).then_some(error)
+                (since_ms > UNRESPONSIVE_MS_MAX).then_some(error)
             }),
-            source: server
+            cdc_warning: server
                 .cdc_status
                 .load_full()
                 .and_then(|source| source.alert_message(thresholds)),
-            leaderless_for: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost_for()),
-            lost_voters: lost.collect(),
-            cluster_problems: lasting_problems(status),
-            anomaly: server.anomalies.alert_message(),
-            recent: ServerTotals {
-                requests: now.requests - before.requests,
-                failed: now.failed - before.failed,
-                slow: now.slow - before.slow,
-                connections_lost: now.connections_lost - before.connections_lost,
-                terms: unplanned_elections(before, now),
-                planned_terms: now.planned_terms.saturating_sub(before.planned_terms),
+            leaderless_for: cluster
+                .map_or(Duration::ZERO, |cluster| cluster.leader_contact().time_without_leader()),
+            unresponsive_voters: unresponsive_voter_ids.collect(),
+            cluster_problems: problems_outside_election(status),
+            anomaly_message: server.anomaly_job.alert_message(),
+            recent_totals: ServerTotals {
+                requests: end_totals.requests - start_totals.requests,
+                failed_requests: end_totals.failed_requests - start_totals.failed_requests,
+                slow_requests: end_totals.slow_requests - start_totals.slow_requests,
+                connections_lost: end_totals.connections_lost - start_totals.connections_lost,
+                // In the counts of a window, this field holds a number of elections and not a term.
+                raft_term: unplanned_elections(start_totals, end_totals),
+                planned_election_count: end_totals
+                    .planned_election_count
+                    .saturating_sub(start_totals.planned_election_count),
             },
             ..AlertInputs::default()
         };
         // This fails only if the engine is closed, which the checks report.
         if let Ok(stats) = stats_of_node(&server.databases()) {
             let share = |bytes: u64, bytes_max: u64| bytes as f64 / bytes_max.max(1) as f64;
-            inputs.memory_share = share(stats.memtable_bytes, tuning.memtable_bytes_max())
+            inputs.memory_used_ratio = share(stats.memtable_bytes, tuning.memtable_bytes_max())
                 .max(share(stats.pending_bytes, tuning.pending_bytes_max()));
-            inputs.level0_tables = stats.level0_tables_max;
-            inputs.times_ahead_ms = stats.times_ahead_ms;
-            inputs.clock_doubt_ms = stats.clock_doubt_ms;
+            inputs.level0_table_count = stats.level0_tables_max;
+            inputs.commit_time_ahead_ms = stats.times_ahead_ms;
+            inputs.expiry_delay_ms = stats.clock_doubt_ms;
         }
         inputs
     }
@@ -327,10 +335,10 @@ impl AlertInputs {
 
 /// The required protections that do not work, on any node.
 fn protection_failures(server: &ServerContext) -> Vec<String> {
-    let local = server.protections.failures();
-    let Some(cluster) = &server.cluster else { return local };
+    let local_failures = server.protections.shortfalls();
+    let Some(cluster) = &server.cluster else { return local_failures };
     let mut by_node = cluster.missing_protections();
-    by_node.insert(cluster.identity().node, local);
+    by_node.insert(cluster.identity().node_id, local_failures);
     let messages = by_node
         .iter()
         .flat_map(|(node, causes)| causes.iter().map(move |cause| format!("node {node}: {cause}")));
@@ -339,13 +347,18 @@ fn protection_failures(server: &ServerContext) -> Vec<String> {
 
 /// The number of elections that no leader has planned. A node of a new cluster, or one that has just joined, is in
 /// term 0 until it knows the term of its cluster. So nothing is known about the elections since then.
-fn unplanned_elections(before: &ServerTotals, now: &ServerTotals) -> u64 {
-    let planned = now.planned_terms.saturating_sub(before.planned_terms);
-    if before.terms == 0 { 0 } else { (now.terms - before.terms).saturating_sub(planned) }
+fn unplanned_elections(start_totals: &ServerTotals, end_totals: &ServerTotals) -> u64 {
+    let planned_count =
+        end_totals.planned_election_count.saturating_sub(start_totals.planned_election_count);
+    if start_totals.raft_term == 0 {
+        0
+    } else {
+        (end_totals.raft_term - start_totals.raft_term).saturating_sub(planned_count)
+    }
 }
 
 /// The problems of a cluster, without those of an election. If no node is elected, [`Alert::NoLeader`] is raised.
-fn lasting_problems(status: StatusResponse) -> Vec<String> {
+fn problems_outside_election(status: StatusResponse) -> Vec<String> {
     // A node that does not belong to the cluster any more does not list itself.
     let is_member = status.nodes.iter().any(|node| node.node == status.node);
     if status.leader == 0 && is_member { Vec::new() } else { status.problems }
@@ -353,7 +366,7 @@ fn lasting_problems(status: StatusResponse) -> Vec<String> {
 
 /// The alerts to raise.
 pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<RaisedAlert> {
-    let recent = &inputs.recent;
+    let recent = &inputs.recent_totals;
     let share = |count: u64| count as f64 / recent.requests.max(1) as f64;
     let has_enough_requests = recent.requests >= REQUESTS_MIN;
     let raise_if = |is_raised: bool, detail: String| is_raised.then_some(detail);
@@ -362,33 +375,36 @@ pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<Rai
         Alert::NodeFailure => inputs.node_error.clone(),
         Alert::IntegrityFailure => inputs.integrity_error.clone(),
         Alert::RepairedDamage => inputs.repaired_files.clone(),
-        Alert::VerificationDelay => inputs.verification_delay.clone(),
+        Alert::VerificationDelay => inputs.verification_delay_message.clone(),
         Alert::DiskSpace => inputs.disk_error.clone(),
         Alert::ErrorRate => raise_if(
-            has_enough_requests && share(recent.failed) > thresholds.error_share_max,
-            format!("{} of {} requests failed in a minute", recent.failed, recent.requests),
+            has_enough_requests && share(recent.failed_requests) > thresholds.error_share_max,
+            format!(
+                "{} of {} requests failed in a minute",
+                recent.failed_requests, recent.requests
+            ),
         ),
         Alert::Latency => raise_if(
-            has_enough_requests && share(recent.slow) > 0.01,
+            has_enough_requests && share(recent.slow_requests) > 0.01,
             format!(
                 "{} of {} requests took more than {} ms",
-                recent.slow, recent.requests, thresholds.latency_ms_max
+                recent.slow_requests, recent.requests, thresholds.latency_ms_max
             ),
         ),
         Alert::MemoryPressure => raise_if(
-            inputs.memory_share > thresholds.memory_share_max,
-            format!("memory for writing is {:.0} % full", inputs.memory_share * 100.0),
+            inputs.memory_used_ratio > thresholds.memory_share_max,
+            format!("memory for writing is {:.0} % full", inputs.memory_used_ratio * 100.0),
         ),
         Alert::CompactionDelay => raise_if(
-            inputs.level0_tables > u64::from(thresholds.level0_tables_max),
-            format!("{} tables wait on level 0 of one collection", inputs.level0_tables),
+            inputs.level0_table_count > u64::from(thresholds.level0_tables_max),
+            format!("{} tables wait on level 0 of one collection", inputs.level0_table_count),
         ),
         Alert::Network => raise_if(
             recent.connections_lost > u64::from(thresholds.connections_lost_max),
             format!("{} connections lost in a minute", recent.connections_lost),
         ),
-        Alert::Clock => clock_skew_warning(inputs.times_ahead_ms)
-            .or_else(|| clock_jump_warning(inputs.clock_doubt_ms)),
+        Alert::Clock => clock_skew_warning(inputs.commit_time_ahead_ms)
+            .or_else(|| clock_jump_warning(inputs.expiry_delay_ms)),
         Alert::Insecure => raise_if(
             inputs.is_insecure,
             "started with --insecure: every client that reaches this server can read and write"
@@ -398,18 +414,20 @@ pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<Rai
             !inputs.protection_failures.is_empty(),
             format!("required protections do not work: {}", inputs.protection_failures.join(" | ")),
         ),
-        Alert::Settings => inputs.invalid_settings.as_ref().map(|cause| {
+        Alert::Settings => inputs.config_error.as_ref().map(|cause| {
             format!("the earlier settings stay in force, and the next start would fail: {cause}")
         }),
-        Alert::Certificate => inputs.certificate.clone(),
+        Alert::Certificate => inputs.certificate_warning.clone(),
         Alert::Witness => {
             raise_if(!inputs.witness_problems.is_empty(), inputs.witness_problems.join("; "))
         }
-        Alert::OtherHistory => raise_if(!inputs.forks.is_empty(), inputs.forks.join("; ")),
+        Alert::OtherHistory => {
+            raise_if(!inputs.fork_reports.is_empty(), inputs.fork_reports.join("; "))
+        }
         Alert::Publish => inputs.publish_error.clone(),
-        Alert::Backup => inputs.backup.clone(),
-        Alert::Archive => inputs.archive.clone(),
-        Alert::Source => inputs.source.clone(),
+        Alert::Backup => inputs.backup_warning.clone(),
+        Alert::Archive => inputs.archive_error.clone(),
+        Alert::Source => inputs.cdc_warning.clone(),
         Alert::NoLeader => raise_if(
             inputs.leaderless_for > LEADERLESS_MAX,
             format!(
@@ -418,21 +436,24 @@ pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<Rai
             ),
         ),
         Alert::NodeLost => raise_if(
-            !inputs.lost_voters.is_empty(),
-            format!("no response from node {}: start or replace it", inputs.lost_voters.join(", ")),
+            !inputs.unresponsive_voters.is_empty(),
+            format!(
+                "no response from node {}: start or replace it",
+                inputs.unresponsive_voters.join(", ")
+            ),
         ),
         Alert::Cluster => raise_if(
             inputs.leaderless_for.is_zero() && !inputs.cluster_problems.is_empty(),
             inputs.cluster_problems.join("; "),
         ),
         Alert::Elections => raise_if(
-            recent.terms > u64::from(thresholds.elections_max),
+            recent.raft_term > u64::from(thresholds.elections_max),
             format!(
                 "{} unplanned elections in a minute: check whether nodes or the network are overloaded",
-                recent.terms
+                recent.raft_term
             ),
         ),
-        Alert::Unusual => inputs.anomaly.clone(),
+        Alert::Unusual => inputs.anomaly_message.clone(),
     };
     // Return these alerts in the order of `Alert::ALL`.
     let raise = |alert: &Alert| {

@@ -33,11 +33,11 @@ impl ReadinessChecks {
     pub async fn run(&mut self, server: &ServerContext) -> HealthReport {
         let db = server.app.db.clone();
         let free_bytes_min = server.config.load().alerts.disk_free_bytes_min;
-        let reader = db.clone();
-        let writer = db.clone();
+        let read_db = db.clone();
+        let write_db = db.clone();
         let (read, write, disk) = tokio::join!(
-            self.read.run(move || check_read(&reader)),
-            self.write.run(move || check_write(writer.database())),
+            self.read.run(move || check_read(&read_db)),
+            self.write.run(move || check_write(write_db.database())),
             self.disk.run(move || check_disk_space(db.database(), free_bytes_min)),
         );
         let mut report = HealthReport::default();
@@ -45,7 +45,7 @@ impl ReadinessChecks {
         report.add("write", write);
         report.add("disk_space", disk);
         if let Some(cluster) = &server.cluster {
-            report.add("cluster", check_leader(cluster.contact()));
+            report.add("cluster", check_leader(cluster.leader_contact()));
         }
         report
     }
@@ -89,11 +89,12 @@ fn check_write(database: &Database) -> Result<String> {
 
 /// Reports whether this node has contact with a leader, and how long the last confirmation took.
 fn check_leader(contact: &LeaderContact) -> CheckResult {
-    let leaderless_for = contact.lost_for();
-    let shutdown_cause = contact.retirement();
-    let ok = leaderless_for.is_zero() && shutdown_cause.is_none();
-    let detail = match shutdown_cause {
-        Some(shutdown_cause) => shutdown_cause.detail().to_owned(),
+    let leaderless_for = contact.time_without_leader();
+    // A node is retired when its membership in the cluster has ended.
+    let retirement_error = contact.retirement_error();
+    let ok = leaderless_for.is_zero() && retirement_error.is_none();
+    let detail = match retirement_error {
+        Some(retirement_error) => retirement_error.detail().to_owned(),
         None if ok => "a majority of the nodes confirms the leader".to_owned(),
         None => format!("no contact with a leader for {} s", leaderless_for.as_secs()),
     };

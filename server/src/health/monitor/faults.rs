@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use blockdb::hosting::backups::is_object;
+use blockdb::hosting::backups::is_archive_object;
 use blockdb::hosting::{DamagedFile, Database, VerificationPasses};
 use blockdb::{Db, Fault};
 
@@ -19,10 +19,10 @@ pub struct OpenFaults {
     /// The faults that samples have found, at most [`FAULTS_MAX`].
     faults: Vec<Fault>,
     /// The damaged and repaired files that the engines reported in the last round.
-    damages: Vec<DamagedFile>,
+    damaged_files: Vec<DamagedFile>,
     /// By the folder of a collection: the files with faults from before its current pass, which this pass has not
     /// found.
-    unconfirmed: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
+    unconfirmed_files: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
     /// The replicas of further groups in the last round, by folder.
     replicas: BTreeMap<PathBuf, Weak<Database>>,
 }
@@ -30,9 +30,9 @@ pub struct OpenFaults {
 impl OpenFaults {
     /// Adds the results of a sample of `databases`.
     pub fn add(&mut self, new_faults: &[Fault], passes: &VerificationPasses, databases: &[Db]) {
-        for (name, dir) in &passes.begun {
+        for (name, dir) in &passes.started_collections {
             let faults = self.faults.iter().filter(|fault| fault.collection.as_ref() == Some(name));
-            let damaged = self.damages.iter().filter(|damage| !damage.is_repaired);
+            let damaged = self.damaged_files.iter().filter(|damage| !damage.is_repaired);
             // A pass does not read the generated TOML files.
             let is_local = |file: &Path| {
                 file.starts_with(dir)
@@ -40,22 +40,22 @@ impl OpenFaults {
             };
             // The names of archived objects have the id of their collection as one part.
             let id = dir.file_name().and_then(|name| name.to_str()?.strip_prefix("col_"));
-            let is_read =
+            let is_covered_by_pass =
                 |file: &&PathBuf| is_local(file) || file.iter().any(|part| part.to_str() == id);
-            let damaged = damaged.map(|damage| &damage.file).filter(is_read);
+            let damaged = damaged.map(|damage| &damage.file).filter(is_covered_by_pass);
             let files = faults.map(|fault| &fault.file).chain(damaged).cloned().collect();
-            self.unconfirmed.insert(dir.clone(), files);
+            self.unconfirmed_files.insert(dir.clone(), files);
         }
         for fault in new_faults {
-            self.unconfirmed.values_mut().for_each(|files| drop(files.take(&fault.file)));
+            self.unconfirmed_files.values_mut().for_each(|files| drop(files.take(&fault.file)));
             self.record(fault);
         }
-        for dir in &passes.ended {
-            for file in self.unconfirmed.remove(dir).unwrap_or_default() {
+        for dir in &passes.finished_dirs {
+            for file in self.unconfirmed_files.remove(dir).unwrap_or_default() {
                 self.clear_file(&file, databases);
             }
         }
-        self.unconfirmed.retain(|_, files| !files.is_empty());
+        self.unconfirmed_files.retain(|_, files| !files.is_empty());
     }
 
     /// Logs a fault and keeps it, unless an earlier pass has found it.
@@ -92,17 +92,21 @@ impl OpenFaults {
     pub fn refresh(&mut self, databases: &[Db]) {
         let engines = || databases.iter().map(Db::database);
         let replicas = engines().skip(1).map(|it| (it.dir().to_owned(), Arc::downgrade(it)));
-        for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
-            if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
+        for (dir, previous_replica) in std::mem::replace(&mut self.replicas, replicas.collect()) {
+            if !self
+                .replicas
+                .get(&dir)
+                .is_some_and(|current_replica| current_replica.ptr_eq(&previous_replica))
+            {
                 self.faults.retain(|fault| !fault.file.starts_with(&dir));
             }
         }
         for database in engines() {
             // The files of a collection that has moved to another group are deleted.
-            self.faults.retain(|fault| !database.is_discarded(&fault.file));
+            self.faults.retain(|fault| !database.belongs_to_removed_collection(&fault.file));
         }
         let damages: Vec<DamagedFile> = engines().flat_map(|it| it.damaged_files()).collect();
-        for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
+        for damage in damages.iter().filter(|damage| !self.damaged_files.contains(damage)) {
             let file = damage.file.display();
             let description = &damage.what;
             match damage.is_repaired {
@@ -113,12 +117,12 @@ impl OpenFaults {
                 false => tracing::error!(%file, offset = damage.offset, "{description}"),
             }
         }
-        self.damages = damages;
+        self.damaged_files = damages;
     }
 
     /// The text of the alert about repaired files.
     pub fn repair_alert(&self) -> Option<String> {
-        let repaired = || self.damages.iter().filter(|damage| damage.is_repaired);
+        let repaired = || self.damaged_files.iter().filter(|damage| damage.is_repaired);
         let last = repaired().next_back()?;
         Some(format!(
             "{} damaged files were repaired since the start, the last one: {}; check the disk and the memory of this \
@@ -130,13 +134,17 @@ impl OpenFaults {
 
     /// Whether all open faults are those of objects in an archive.
     pub fn are_all_archived(&self) -> bool {
-        let damaged = self.damages.iter().filter(|it| !it.is_repaired).map(|it| &it.file);
-        self.faults.iter().map(|fault| &fault.file).chain(damaged).all(|file| is_object(file))
+        let damaged = self.damaged_files.iter().filter(|it| !it.is_repaired).map(|it| &it.file);
+        self.faults
+            .iter()
+            .map(|fault| &fault.file)
+            .chain(damaged)
+            .all(|file| is_archive_object(file))
     }
 
     /// The text of the alert about open faults.
     pub fn alert_message(&self) -> Option<String> {
-        let damage = self.damages.iter().find(|damage| !damage.is_repaired);
+        let damage = self.damaged_files.iter().find(|damage| !damage.is_repaired);
         let first = self.faults.first().map(|fault| (&fault.file, &fault.what));
         let (file, description) = first.or(damage.map(|damage| (&damage.file, &damage.what)))?;
         let file = file.display();

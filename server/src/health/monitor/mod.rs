@@ -22,7 +22,7 @@ use std::time::Duration;
 use blockdb::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::context::{ServerContext, ms};
+use crate::context::{ServerContext, duration_from_ms};
 use crate::health::metrics::ServerTotals;
 use crate::tasks::spawn_blocking;
 use alerts::{AlertInputs, evaluate_alerts};
@@ -30,7 +30,7 @@ use checks::ReadinessChecks;
 
 pub use alerts::{Alert, RaisedAlert, Severity};
 pub use report::{CheckResult, HealthReport};
-pub use scrubbing::Sampler;
+pub use scrubbing::Scrubber;
 
 /// Alerts about requests and connections count what happened in this time.
 const ALERT_WINDOW: Duration = Duration::from_secs(60);
@@ -43,21 +43,21 @@ const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct HealthMonitor {
     checks: ReadinessChecks,
-    sampler: Sampler,
-    sampled_at: Option<Instant>,
+    scrubber: Scrubber,
+    last_verified_sample_at: Option<Instant>,
     /// The counts of each round within [`ALERT_WINDOW`], and one older, oldest first.
-    counts: VecDeque<(Instant, ServerTotals)>,
+    totals_history: VecDeque<(Instant, ServerTotals)>,
     /// When the log last warned about `--insecure`.
-    warned_at: Option<Instant>,
+    insecure_warned_at: Option<Instant>,
 }
 
 impl HealthMonitor {
     /// Runs the checks at the configured interval until the future is dropped.
     pub async fn run(mut self, server: Arc<ServerContext>) {
         loop {
-            sleep(ms(server.config.load().health.interval_ms)).await;
+            sleep(duration_from_ms(server.config.load().health.interval_ms)).await;
             self.run_round(&server).await;
-            log_expired(&server);
+            log_deletion_counts(&server);
         }
     }
 
@@ -65,53 +65,63 @@ impl HealthMonitor {
     /// known.
     pub async fn run_round(&mut self, server: &Arc<ServerContext>) {
         let config = server.config.load_full();
-        let sample_interval = ms(config.health.sample_interval_ms);
-        let is_due =
-            self.sampled_at.is_none_or(|sampled_at| sampled_at.elapsed() >= sample_interval);
-        if is_due || self.sampler.is_verifying() {
-            self.sampled_at = Some(Instant::now());
-            self.sampler.verify_next(server).await;
+        let sample_interval = duration_from_ms(config.health.sample_interval_ms);
+        let is_due = self
+            .last_verified_sample_at
+            .is_none_or(|sampled_at| sampled_at.elapsed() >= sample_interval);
+        if is_due || self.scrubber.is_verifying() {
+            self.last_verified_sample_at = Some(Instant::now());
+            self.scrubber.verify_next(server).await;
         }
         let mut report = self.checks.run(server).await;
-        self.sampler.add_to(&mut report, server);
+        self.scrubber.add_to_report(&mut report, server);
         if let Some(cluster) = &server.cluster {
             let mut problems = report.problems();
-            problems.extend(pending_erasures::overdue_message(&server.databases(), &config));
-            cluster.peer_state().set_problems(problems);
+            problems
+                .extend(pending_erasures::overdue_removals_message(&server.databases(), &config));
+            cluster.peer_state().set_health_problems(problems);
         }
-        let inputs = self.measure(server, &report);
+        let inputs = self.collect_alert_inputs(server, &report);
         report.alerts = evaluate_alerts(&inputs, &config.alerts);
-        self.publish(server, &report);
+        self.update_metrics_and_log_alerts(server, &report);
         if config.insecure
-            && self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= ALERT_WINDOW)
+            && self.insecure_warned_at.is_none_or(|warned_at| warned_at.elapsed() >= ALERT_WINDOW)
         {
-            self.warned_at = Some(Instant::now());
+            self.insecure_warned_at = Some(Instant::now());
             tracing::warn!("--insecure: every client that reaches this server can read and write");
         }
         server.publish_health(report).await;
     }
 
-    fn measure(&mut self, server: &ServerContext, report: &HealthReport) -> AlertInputs {
+    fn collect_alert_inputs(
+        &mut self,
+        server: &ServerContext,
+        report: &HealthReport,
+    ) -> AlertInputs {
         let now = Instant::now();
-        let counts = server.metrics.totals();
-        self.counts.push_back((now, counts));
+        let totals = server.metrics.totals();
+        self.totals_history.push_back((now, totals));
         // Keep the newest count that is older than the window. Differences are counted from it.
-        while self.counts.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= ALERT_WINDOW) {
-            self.counts.pop_front();
+        while self
+            .totals_history
+            .get(1)
+            .is_some_and(|(at, _)| now.duration_since(*at) >= ALERT_WINDOW)
+        {
+            self.totals_history.pop_front();
         }
-        let before = self.counts.front().map_or(counts, |(_, counts)| *counts);
-        AlertInputs::measure(server, report, &before, &counts)
+        let start_totals = self.totals_history.front().map_or(totals, |(_, counts)| *counts);
+        AlertInputs::measure(server, report, &start_totals, &totals)
     }
 
     /// Updates the metrics, and logs each alert that was raised or cleared since the last report.
-    fn publish(&self, server: &ServerContext, report: &HealthReport) {
+    fn update_metrics_and_log_alerts(&self, server: &ServerContext, report: &HealthReport) {
         for (name, check) in &report.checks {
             server.metrics.set_check(name, check);
         }
-        let before = server.health.load();
+        let previous_report = server.health.load();
         for alert in Alert::ALL {
             let raised = report.alerts.iter().find(|raised| raised.alert == *alert);
-            let was_raised = before.alerts.iter().any(|raised| raised.alert == *alert);
+            let was_raised = previous_report.alerts.iter().any(|raised| raised.alert == *alert);
             server.metrics.set_alert(*alert, raised.is_some());
             let name = alert.as_str();
             let severity = alert.severity().as_str();
@@ -130,17 +140,17 @@ impl HealthMonitor {
 }
 
 /// Logs what has expired since the last call.
-fn log_expired(server: &ServerContext) {
+fn log_deletion_counts(server: &ServerContext) {
     for db in server.databases() {
-        for (collection, destroyed) in db.database().take_destroyed() {
-            if destroyed.records > 0 {
+        for (collection, deletion_counts) in db.database().take_deletion_counts() {
+            if deletion_counts.records > 0 {
                 tracing::info!(
                     collection,
-                    records = destroyed.records,
+                    records = deletion_counts.records,
                     "expired records were erased"
                 );
             }
-            if destroyed.collections > 0 {
+            if deletion_counts.collections > 0 {
                 tracing::info!(
                     collection,
                     "a dropped collection was purged after its retention time"
@@ -151,10 +161,11 @@ fn log_expired(server: &ServerContext) {
 }
 
 /// Rolls back abandoned transactions, and records repeated refusals, until the future is dropped.
-pub async fn roll_back_abandoned(server: Arc<ServerContext>) {
+pub async fn roll_back_abandoned_transactions(server: Arc<ServerContext>) {
     loop {
         sleep(LEASE_CHECK_INTERVAL).await;
-        server.app.access.clone().audit_repeated_refusals(false).await;
+        // `false` means that the server is not shutting down.
+        server.app.authenticator.clone().audit_repeated_refusals(false).await;
         let transactions = server.app.transactions.clone();
         // Rolling back takes locks, so it may block. It fails only by a panic, which is logged.
         let _ = spawn_blocking(move || transactions.roll_back_abandoned()).await;

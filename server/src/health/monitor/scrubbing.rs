@@ -26,19 +26,19 @@ struct SampleOutcome {
     /// The verified records and their faults.
     sample: Result<VerifiedSample>,
     /// The position of the next sample.
-    sampling: SampleVerifier,
+    verifier: SampleVerifier,
     /// The collection whose last complete verification is the oldest.
     oldest: Option<OldestVerification>,
 }
 
 /// Verifies the database one sample at a time.
 #[derive(Debug, Default)]
-pub struct Sampler {
+pub struct Scrubber {
     /// The newest sample.
     last_sample: VerifiedSample,
     /// The position of the next sample. The running task takes it, and returns it.
-    sampling: SampleVerifier,
-    oldest_check: Option<OldestVerification>,
+    verifier: SampleVerifier,
+    oldest_verification: Option<OldestVerification>,
     faults: OpenFaults,
     /// Why the last sample could not be verified.
     failure: Option<String>,
@@ -46,7 +46,7 @@ pub struct Sampler {
     task: Option<Task<SampleOutcome>>,
 }
 
-impl Sampler {
+impl Scrubber {
     /// Whether a sample was begun and is not complete.
     pub fn is_verifying(&self) -> bool {
         self.task.is_some()
@@ -58,14 +58,14 @@ impl Sampler {
         let mut task = self.task.take().unwrap_or_else(|| {
             let records_max = u64::from(server.config.load().health.sample_records);
             let databases = server.databases();
-            let mut sampling = std::mem::take(&mut self.sampling);
+            let mut verifier = std::mem::take(&mut self.verifier);
             spawn_blocking(move || {
-                let sample = sampling.verify_next(&databases, records_max);
+                let sample = verifier.verify_next(&databases, records_max);
                 let oldest =
                     databases.iter().filter_map(|db| OldestVerification::find(db.database()));
                 SampleOutcome {
                     sample,
-                    sampling,
+                    verifier,
                     oldest: oldest.max_by_key(|oldest| oldest.age_ms),
                 }
             })
@@ -74,27 +74,31 @@ impl Sampler {
             self.task = Some(task);
             return;
         };
-        let SampleOutcome { sample, sampling, oldest } = match outcome {
+        let SampleOutcome { sample, verifier, oldest } = match outcome {
             Ok(outcome) => outcome,
             Err(_) => {
                 self.failure = Some("verification panicked; see the server's log".to_owned());
                 return;
             }
         };
-        self.sampling = sampling;
-        self.oldest_check = oldest;
+        self.verifier = verifier;
+        self.oldest_verification = oldest;
         self.failure = match sample {
             Err(error) => Some(error.to_string()),
             Ok(sample) => {
-                server.metrics.record_sample(&sample, self.oldest_check.as_ref());
+                server.metrics.record_sample(&sample, self.oldest_verification.as_ref());
+                // A pass is one complete verification of a collection. `passes` has those that began or ended in the sample.
                 self.faults.add(&sample.faults, &sample.passes, &server.databases());
                 #[cfg(feature = "console")]
-                for &(id, size) in &sample.passes.covered {
-                    let at_us = server.database().wall_us();
-                    server
-                        .app
-                        .verifications
-                        .record(id, blockdb_console::trust::CoveredPrefix { at_us, size });
+                for &(id, size) in &sample.passes.verified_leaf_counts {
+                    let verified_at_us = server.database().wall_us();
+                    server.app.verifications.record(
+                        id,
+                        blockdb_console::trust::CoveredPrefix {
+                            at_us: verified_at_us,
+                            leaf_count: size,
+                        },
+                    );
                 }
                 self.last_sample = sample;
                 None
@@ -103,13 +107,14 @@ impl Sampler {
     }
 
     /// Updates the list of damaged and repaired files, and adds the results of all samples so far to `report`.
-    pub fn add_to(&mut self, report: &mut HealthReport, server: &ServerContext) {
+    pub fn add_to_report(&mut self, report: &mut HealthReport, server: &ServerContext) {
         self.faults.refresh(&server.databases());
         let has_only_archived_faults = self.failure.is_none() && self.faults.are_all_archived();
+        // With `bears_damage` the server stays ready despite damage, because no other node could avoid it.
         report.bears_damage = server.cluster.is_none() || has_only_archived_faults;
         report.add(VERIFICATION_CHECK, self.check_result());
         report.repaired = self.faults.repair_alert();
-        report.oldest_check = self.oldest_check.clone();
+        report.oldest_check = self.oldest_verification.clone();
     }
 
     /// The result of all samples so far.
@@ -117,7 +122,7 @@ impl Sampler {
         let VerifiedSample { collection, records, seconds, blocked_by_archive, .. } =
             &self.last_sample;
         let fault_message = self.faults.alert_message();
-        let ok = fault_message.is_none() && self.failure.is_none();
+        let is_ok = fault_message.is_none() && self.failure.is_none();
         let detail = match (fault_message, &self.failure) {
             (Some(fault_message), _) => fault_message,
             (None, Some(failure)) => format!("a sample could not be verified: {failure}"),
@@ -125,7 +130,7 @@ impl Sampler {
                 "the first sample is being verified".to_owned()
             }
             (None, None) => {
-                let oldest = self.oldest_check.as_ref().map_or(String::new(), |oldest| {
+                let oldest = self.oldest_verification.as_ref().map_or(String::new(), |oldest| {
                     let age = format_duration(i64::try_from(oldest.age_ms).unwrap_or(i64::MAX));
                     let name = &oldest.collection;
                     match oldest.was_verified {
@@ -144,7 +149,7 @@ impl Sampler {
                 )
             }
         };
-        CheckResult { ok, detail, took_ms: seconds * 1000.0 }
+        CheckResult { ok: is_ok, detail, took_ms: seconds * 1000.0 }
     }
 }
 
@@ -158,11 +163,11 @@ mod tests {
 
     use super::*;
 
-    fn open(folder: &tempfile::TempDir) -> Db {
+    fn open_db(folder: &tempfile::TempDir) -> Db {
         Options::new().durability(Durability::None).open(folder.path()).unwrap()
     }
 
-    fn create(db: &Db, name: &str, blocks: u64) -> Collection {
+    fn create_with_blocks(db: &Db, name: &str, blocks: u64) -> Collection {
         let collection = db.create_collection(name, Default::default()).unwrap();
         append_blocks(&collection, 0..blocks);
         collection
@@ -176,31 +181,38 @@ mod tests {
         }
     }
 
-    fn pass_state(collection: &Collection, db: &Db) -> ScrubProgress {
+    fn scrub_progress(collection: &Collection, db: &Db) -> ScrubProgress {
         let state = db.database().shard.snapshot();
-        *state.by_name(collection.name()).unwrap().collection.operations.scrub.lock()
+        *state
+            .by_name(collection.name())
+            .unwrap()
+            .collection
+            .operation_counters
+            .scrub_progress
+            .lock()
     }
 
     #[test]
     fn a_collection_that_grows_without_a_pause_delays_no_other_and_is_verified_itself() {
         let folder = tempfile::tempdir().unwrap();
-        let db = open(&folder);
-        let busy = create(&db, "aaa", 100);
-        let quiet = create(&db, "zzz", 60);
-        let mut sampling = SampleVerifier::default();
+        let db = open_db(&folder);
+        let busy = create_with_blocks(&db, "aaa", 100);
+        let quiet = create_with_blocks(&db, "zzz", 60);
+        let mut verifier = SampleVerifier::default();
         // `aaa` gets more blocks than are verified in the same time.
-        let mut end = 100;
+        let mut block_count = 100;
         let mut is_pass_complete = [false; 2];
         for _ in 0..100 {
             if is_pass_complete == [true; 2] {
                 break;
             }
-            sampling.verify_next(from_ref(&db), 40).unwrap();
+            verifier.verify_next(from_ref(&db), 40).unwrap();
             for (is_pass_complete, collection) in is_pass_complete.iter_mut().zip([&busy, &quiet]) {
-                *is_pass_complete |= pass_state(collection, &db).end_block == 0;
+                // `end_block` is 0 when no pass is under way.
+                *is_pass_complete |= scrub_progress(collection, &db).end_block == 0;
             }
-            append_blocks(&busy, end..end + 40);
-            end += 40;
+            append_blocks(&busy, block_count..block_count + 40);
+            block_count += 40;
         }
         assert_eq!(is_pass_complete, [true; 2]);
     }
@@ -208,19 +220,19 @@ mod tests {
     #[test]
     fn a_pass_continues_after_a_restart_and_the_oldest_one_is_named() {
         let folder = tempfile::tempdir().unwrap();
-        let db = open(&folder);
-        let events = create(&db, "events", 50);
-        let mut sampling = SampleVerifier::default();
-        while pass_state(&events, &db).next_block == 0 {
-            sampling.verify_next(from_ref(&db), 10).unwrap();
+        let db = open_db(&folder);
+        let events = create_with_blocks(&db, "events", 50);
+        let mut verifier = SampleVerifier::default();
+        while scrub_progress(&events, &db).next_block == 0 {
+            verifier.verify_next(from_ref(&db), 10).unwrap();
         }
-        let before = pass_state(&events, &db);
+        let before = scrub_progress(&events, &db);
         db.close().unwrap();
-        let db = open(&folder);
-        assert_eq!(pass_state(&db.collection("events"), &db), before);
+        let db = open_db(&folder);
+        assert_eq!(scrub_progress(&db.collection("events"), &db), before);
         let state = db.database().shard.snapshot();
         let collection = state.by_name("events").unwrap().collection.clone();
-        collection.operations.scrub.lock().last_complete_ms = 1;
+        collection.operation_counters.scrub_progress.lock().last_complete_start_ms = 1;
         let oldest = OldestVerification::find(db.database()).unwrap();
         assert_eq!(oldest.collection, "events");
         assert!(oldest.alert_text(30).unwrap().contains("events was not verified completely for"));
@@ -232,10 +244,10 @@ mod tests {
     /// The detail of the health check after the next sample.
     fn detail_after_sample(db: &Db, records_max: u64) -> String {
         let last_sample = SampleVerifier::default().verify_next(from_ref(db), records_max).unwrap();
-        Sampler {
+        Scrubber {
             last_sample,
-            oldest_check: OldestVerification::find(db.database()),
-            ..Sampler::default()
+            oldest_verification: OldestVerification::find(db.database()),
+            ..Scrubber::default()
         }
         .check_result()
         .detail
@@ -244,12 +256,15 @@ mod tests {
     #[test]
     fn the_time_of_the_start_is_not_reported_as_a_complete_verification() {
         let folder = tempfile::tempdir().unwrap();
-        let db = open(&folder);
-        create(&db, "events", 50);
-        let first = detail_after_sample(&db, 10);
-        assert!(first.contains("events has waited") && !first.contains("completely"), "{first}");
-        let later = detail_after_sample(&db, 1000);
-        assert!(later.contains("was verified completely"), "{later}");
+        let db = open_db(&folder);
+        create_with_blocks(&db, "events", 50);
+        let first_detail = detail_after_sample(&db, 10);
+        assert!(
+            first_detail.contains("events has waited") && !first_detail.contains("completely"),
+            "{first_detail}"
+        );
+        let later_detail = detail_after_sample(&db, 1000);
+        assert!(later_detail.contains("was verified completely"), "{later_detail}");
     }
 
     #[test]
@@ -262,37 +277,37 @@ mod tests {
         let options = Options::new().durability(Durability::None).tuning(tuning);
         let options = options.archive_stores(Arc::new(stores.clone())).archive(settings);
         let db = options.open(folder.path()).unwrap();
-        let events = create(&db, "events", 50);
-        db.database().archive().move_due(&mut || {}).unwrap();
+        let events = create_with_blocks(&db, "events", 50);
+        db.database().archive().move_due_segments(&mut || {}).unwrap();
         assert!(events.describe().unwrap().archive.is_some());
-        stores.state().fail_from_request = Some(0);
+        stores.state().first_failing_request = Some(0);
         let detail = detail_after_sample(&db, 1000);
         assert!(detail.contains("of events waits for the archive"), "{detail}");
         assert!(detail.contains("events has waited") && !detail.contains("completely"), "{detail}");
-        assert_eq!(pass_state(&events, &db).last_complete_ms, 0);
+        assert_eq!(scrub_progress(&events, &db).last_complete_start_ms, 0);
     }
 
     #[test]
     fn a_sample_does_not_continue_in_another_collection_of_the_same_name() {
         let folder = tempfile::tempdir().unwrap();
-        let db = open(&folder);
-        let events = create(&db, "events", 3);
-        let mut sampling = SampleVerifier::default();
-        while pass_state(&events, &db).next_block < 2 {
-            sampling.verify_next(from_ref(&db), 1).unwrap();
+        let db = open_db(&folder);
+        let events = create_with_blocks(&db, "events", 3);
+        let mut verifier = SampleVerifier::default();
+        while scrub_progress(&events, &db).next_block < 2 {
+            verifier.verify_next(from_ref(&db), 1).unwrap();
         }
         db.drop_collection("events", false).unwrap();
-        create(&db, "events", 1);
-        let sample = sampling.verify_next(from_ref(&db), 1000).unwrap();
+        create_with_blocks(&db, "events", 1);
+        let sample = verifier.verify_next(from_ref(&db), 1000).unwrap();
         assert!(sample.faults.is_empty(), "block 2 does not exist in the new collection");
-        assert_eq!(pass_state(&events, &db).end_block, 0);
+        assert_eq!(scrub_progress(&events, &db).end_block, 0);
     }
 
     #[test]
     fn a_replica_that_was_closed_is_left_out_of_a_sample() {
         let folder = tempfile::tempdir().unwrap();
-        let db = open(&folder);
-        create(&db, "events", 1);
+        let db = open_db(&folder);
+        create_with_blocks(&db, "events", 1);
         db.close().unwrap();
         let sample = SampleVerifier::default().verify_next(from_ref(&db), 1000).unwrap();
         assert_eq!((sample.records, sample.faults.len()), (0, 0));

@@ -3,7 +3,7 @@
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
 use blockdb::hosting::access::{
-    AccessRequest, AccessResponse as Answered, Grant, NewTenant, NewToken,
+    AccessRequest, AccessResult as Answered, Grant, NewTenant, NewToken,
 };
 use blockdb::{Code, Error};
 use serde::Deserialize;
@@ -12,23 +12,30 @@ use serde_json::{Value, json};
 use crate::app::App;
 use crate::http::call::HttpCall;
 use crate::http::pagination::PageLimits;
-use crate::http::response::{created, json as json_text, serialize_response, with_header};
+use crate::http::response::{
+    created_response, json_response as json_text, serialize_response, with_header,
+};
 use crate::http::route::{HttpResult, Route};
 use crate::http::schema::{
-    count, flag, list, list_or_page, object, optional_count, optional_text, page_limit, reference,
-    strict_object, text, time,
+    array_of, bool_schema, count_schema, list_or_page_schema, nullable_count_schema,
+    nullable_text_schema, object_schema, page_limit_schema, schema_ref, strict_object_schema,
+    text_schema, time_schema,
 };
 use crate::requests::cursors;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     let paginated = |route: Route| {
-        let route = route.query("limit", page_limit(), "Maximum number of items. Returns pages.");
-        route.query("cursor", text(), "The `next_cursor` of the previous page.")
+        let route = route.with_query_param(
+            "limit",
+            page_limit_schema(),
+            "Maximum number of items. Returns pages.",
+        );
+        route.with_query_param("cursor", text_schema(), "The `next_cursor` of the previous page.")
     };
-    let tokens = || object(json!({ "tokens": list(reference("Token")) }));
-    let roles = || object(json!({ "roles": list(reference("Role")) }));
-    let tenants = || object(json!({ "tenants": list(reference("Tenant")) }));
+    let tokens_schema = || object_schema(json!({ "tokens": array_of(schema_ref("Token")) }));
+    let roles_schema = || object_schema(json!({ "roles": array_of(schema_ref("Role")) }));
+    let tenants_schema = || object_schema(json!({ "tenants": array_of(schema_ref("Tenant")) }));
     let routes = [
         paginated(
             Route::new(
@@ -38,10 +45,10 @@ pub fn routes() -> Vec<Route> {
                 "Lists tokens.",
                 list_tokens,
             )
-            .responds(
+            .with_json_response(
                 200,
                 "Tokens by name, without their secrets.",
-                list_or_page("tokens", reference("Token")),
+                list_or_page_schema("tokens", schema_ref("Token")),
             ),
         ),
         Route::new(
@@ -51,17 +58,17 @@ pub fn routes() -> Vec<Route> {
             "Creates a token.",
             create_token,
         )
-        .json_body(strict_object(json!({
-            "name": text(),
-            "roles": list(text()),
-            "on?": list(text()),
-            "tenant?": optional_text(),
-            "expires_in_seconds?": optional_count(),
+        .json_body(strict_object_schema(json!({
+            "name": text_schema(),
+            "roles": array_of(text_schema()),
+            "on?": array_of(text_schema()),
+            "tenant?": nullable_text_schema(),
+            "expires_in_seconds?": nullable_count_schema(),
         })))
-        .responds(
+        .with_json_response(
             201,
             "The token. It is stored nowhere and never returned again.",
-            object(json!({ "token": text(), "info": reference("Token") })),
+            object_schema(json!({ "token": text_schema(), "info": schema_ref("Token") })),
         ),
         Route::new(
             Method::DELETE,
@@ -70,13 +77,13 @@ pub fn routes() -> Vec<Route> {
             "Revokes a token.",
             revoke_token,
         )
-        .responds(200, "All tokens.", tokens()),
+        .with_json_response(200, "All tokens.", tokens_schema()),
         paginated(
             Route::new(Method::GET, "/v1/access/roles", "listRoles", "Lists roles.", list_roles)
-                .responds(
+                .with_json_response(
                     200,
                     "The built-in roles, and then your own by name.",
-                    list_or_page("roles", reference("Role")),
+                    list_or_page_schema("roles", schema_ref("Role")),
                 ),
         ),
         Route::new(
@@ -86,8 +93,8 @@ pub fn routes() -> Vec<Route> {
             "Creates or replaces a role.",
             set_role,
         )
-        .json_body(strict_object(json!({ "grants": list(reference("Grant")) })))
-        .responds(200, "All roles.", roles()),
+        .json_body(strict_object_schema(json!({ "grants": array_of(schema_ref("Grant")) })))
+        .with_json_response(200, "All roles.", roles_schema()),
         Route::new(
             Method::DELETE,
             "/v1/access/roles/{name}",
@@ -95,7 +102,7 @@ pub fn routes() -> Vec<Route> {
             "Removes a role.",
             remove_role,
         )
-        .responds(200, "All roles.", roles()),
+        .with_json_response(200, "All roles.", roles_schema()),
         paginated(
             Route::new(
                 Method::GET,
@@ -104,10 +111,10 @@ pub fn routes() -> Vec<Route> {
                 "Lists tenants with their usage.",
                 list_tenants,
             )
-            .responds(
+            .with_json_response(
                 200,
                 "Tenants by name.",
-                list_or_page("tenants", reference("Tenant")),
+                list_or_page_schema("tenants", schema_ref("Tenant")),
             ),
         ),
         Route::new(
@@ -117,14 +124,14 @@ pub fn routes() -> Vec<Route> {
             "Creates a tenant, or changes its limits.",
             set_tenant,
         )
-        .json_body(strict_object(json!({
-            "prefix?": optional_text(),
-            "records_max?": optional_count(),
-            "bytes_max?": optional_count(),
-            "requests_per_second?": optional_count(),
-            "feeds_max?": optional_count(),
+        .json_body(strict_object_schema(json!({
+            "prefix?": nullable_text_schema(),
+            "records_max?": nullable_count_schema(),
+            "bytes_max?": nullable_count_schema(),
+            "requests_per_second?": nullable_count_schema(),
+            "feeds_max?": nullable_count_schema(),
         })))
-        .responds(200, "All tenants.", tenants()),
+        .with_json_response(200, "All tenants.", tenants_schema()),
         Route::new(
             Method::DELETE,
             "/v1/access/tenants/{name}",
@@ -132,39 +139,40 @@ pub fn routes() -> Vec<Route> {
             "Removes a tenant. Its collections stay.",
             remove_tenant,
         )
-        .responds(200, "All tenants.", tenants()),
+        .with_json_response(200, "All tenants.", tenants_schema()),
     ];
     routes
         .into_iter()
-        .map(|route| route.with_write_errors().fails_with(&[Code::NotFound]))
+        .map(|route| route.with_write_errors().with_error_codes(&[Code::NotFound]))
         .collect()
 }
 
 /// The schemas of this module.
-pub fn components() -> Value {
-    let grant = json!({ "may": list(text()), "on?": text() });
+pub fn openapi_schemas() -> Value {
+    // `may` lists the permissions, and `on` names the collections in which they apply.
+    let grant = json!({ "may": array_of(text_schema()), "on?": text_schema() });
     json!({
-        "Grant": strict_object(grant),
-        "Token": object(json!({
-            "name": text(),
-            "roles": list(text()),
-            "on": list(text()),
-            "tenant": optional_text(),
-            "created_at": time(),
+        "Grant": strict_object_schema(grant),
+        "Token": object_schema(json!({
+            "name": text_schema(),
+            "roles": array_of(text_schema()),
+            "on": array_of(text_schema()),
+            "tenant": nullable_text_schema(),
+            "created_at": time_schema(),
             "expires_at": { "type": ["string", "null"], "format": "date-time" },
             "state": { "enum": ["valid", "expired", "revoked"] },
         })),
-        "Role": object(json!({ "name": text(), "grants": list(reference("Grant")), "built_in": flag() })),
-        "Tenant": object(json!({
-            "name": text(),
-            "prefix": text(),
-            "collections": count(),
-            "records": count(),
-            "records_max": optional_count(),
-            "bytes": count(),
-            "bytes_max": optional_count(),
-            "requests_per_second": optional_count(),
-            "feeds_max": optional_count(),
+        "Role": object_schema(json!({ "name": text_schema(), "grants": array_of(schema_ref("Grant")), "built_in": bool_schema() })),
+        "Tenant": object_schema(json!({
+            "name": text_schema(),
+            "prefix": text_schema(),
+            "collections": count_schema(),
+            "records": count_schema(),
+            "records_max": nullable_count_schema(),
+            "bytes": count_schema(),
+            "bytes_max": nullable_count_schema(),
+            "requests_per_second": nullable_count_schema(),
+            "feeds_max": nullable_count_schema(),
         })),
     })
 }
@@ -172,23 +180,27 @@ pub fn components() -> Value {
 /// Executes `request` and returns the list of the changed objects. Only requests for a list can ask for a page.
 async fn manage_access(call: &HttpCall, request: AccessRequest) -> HttpResult {
     let limits = PageLimits::from_call(call)?;
-    let cursor = call.query("cursor");
-    let list = move |app: &App| {
+    let cursor = call.query_param("cursor");
+    let run_and_serialize = move |app: &App| {
         let last_name = cursor.as_deref().map(cursors::decode).transpose()?;
         let mut result = app.manage_access(&request)?;
         if let Some(last_name) = last_name {
-            result = result.after(&last_name);
+            result = result.skip_past_name(&last_name);
         }
-        if !limits.has_cursor {
+        if !limits.is_paginated {
             return Ok(json!(result).to_string());
         }
-        let last_name = result.shorten(limits.items_max, limits.bytes_max);
+        let last_name = result.truncate_to_page(limits.items_max, limits.bytes_max);
         let mut body = json!(result);
         body["next_cursor"] = json!(last_name.map(|name| cursors::encode(&name)));
         Ok(body.to_string())
     };
     // The lists contain names of users and their rights.
-    Ok(with_header(json_text(call.app.call_as_admin(list).await?), CACHE_CONTROL, "no-store"))
+    Ok(with_header(
+        json_text(call.app.call_as_admin(run_and_serialize).await?),
+        CACHE_CONTROL,
+        "no-store",
+    ))
 }
 
 async fn list_tokens(call: HttpCall) -> HttpResult {
@@ -200,8 +212,9 @@ async fn create_token(mut call: HttpCall) -> HttpResult {
     let location = format!("/v1/access/tokens/{}", new_token.name);
     let request = AccessRequest::CreateToken(new_token);
     match call.app.call_as_admin(move |app| app.manage_access(&request)).await? {
+        // `Answered` is `AccessResult`, and `Issued` has the new token.
         Answered::Issued(token) => Ok(with_header(
-            created(&location, serialize_response(&token)?),
+            created_response(&location, serialize_response(&token)?),
             CACHE_CONTROL,
             "no-store",
         )),
@@ -210,7 +223,7 @@ async fn create_token(mut call: HttpCall) -> HttpResult {
 }
 
 async fn revoke_token(call: HttpCall) -> HttpResult {
-    manage_access(&call, AccessRequest::RevokeToken { name: call.path("name") }).await
+    manage_access(&call, AccessRequest::RevokeToken { name: call.path_param("name") }).await
 }
 
 async fn list_roles(call: HttpCall) -> HttpResult {
@@ -220,17 +233,17 @@ async fn list_roles(call: HttpCall) -> HttpResult {
 /// The body of a request that sets a role.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Grants {
+struct SetRoleBody {
     grants: Vec<Grant>,
 }
 
 async fn set_role(mut call: HttpCall) -> HttpResult {
-    let Grants { grants } = call.parse_body().await?;
-    manage_access(&call, AccessRequest::SetRole { name: call.path("name"), grants }).await
+    let SetRoleBody { grants } = call.parse_body().await?;
+    manage_access(&call, AccessRequest::SetRole { name: call.path_param("name"), grants }).await
 }
 
 async fn remove_role(call: HttpCall) -> HttpResult {
-    manage_access(&call, AccessRequest::RemoveRole { name: call.path("name") }).await
+    manage_access(&call, AccessRequest::RemoveRole { name: call.path_param("name") }).await
 }
 
 async fn list_tenants(call: HttpCall) -> HttpResult {
@@ -240,7 +253,7 @@ async fn list_tenants(call: HttpCall) -> HttpResult {
 /// The body of a request that sets a tenant.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Limits {
+struct SetTenantBody {
     prefix: Option<String>,
     records_max: Option<u64>,
     bytes_max: Option<u64>,
@@ -249,13 +262,13 @@ struct Limits {
 }
 
 async fn set_tenant(mut call: HttpCall) -> HttpResult {
-    let Limits { prefix, records_max, bytes_max, requests_per_second, feeds_max } =
+    let SetTenantBody { prefix, records_max, bytes_max, requests_per_second, feeds_max } =
         call.parse_body().await?;
-    let name = call.path("name");
+    let name = call.path_param("name");
     let tenant = NewTenant { name, prefix, records_max, bytes_max, requests_per_second, feeds_max };
     manage_access(&call, AccessRequest::SetTenant(tenant)).await
 }
 
 async fn remove_tenant(call: HttpCall) -> HttpResult {
-    manage_access(&call, AccessRequest::RemoveTenant { name: call.path("name") }).await
+    manage_access(&call, AccessRequest::RemoveTenant { name: call.path_param("name") }).await
 }

@@ -7,13 +7,15 @@ use blockdb::hosting::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Error, Event, LogBound, LogPosition, Object, Record, Records, Result};
 use serde_json::json;
 
-use super::feed::{self, FeedScope};
+use super::event_stream::{self, FeedScope};
 use crate::app::App;
 use crate::http::call::{HttpCall, line_limit};
 use crate::http::formats::ResponseFormat;
-use crate::http::response::{EVENT_STREAM, NDJSON, json as json_text, json_array, page_json};
-use crate::http::route::{HttpResult, Route, on};
-use crate::http::schema::{self, flag, position, reference, text};
+use crate::http::response::{
+    EVENT_STREAM, NDJSON, json_array, json_response as json_text, page_json,
+};
+use crate::http::route::{HttpResult, Route, collection_route};
+use crate::http::schema::{self, bool_schema, position_schema, schema_ref, text_schema};
 use crate::http::stream;
 
 /// Records that are read for one page, so that a filter with few matches does not hold a thread for long.
@@ -25,33 +27,45 @@ const SSE_CONFLICT: &str = "cannot be combined with text/event-stream";
 pub fn routes() -> Vec<Route> {
     let with_sse_params = |route: Route| {
         route
-            .query("receipt", flag(), "Adds a receipt in base64 to each server-sent event.")
-            .header("Last-Event-ID", text(), "Events continue after this one.")
-            .deprecates(&["receipt", "Last-Event-ID"])
+            .with_query_param(
+                "receipt",
+                bool_schema(),
+                "Adds a receipt in base64 to each server-sent event.",
+            )
+            .with_header_param("Last-Event-ID", text_schema(), "Events continue after this one.")
+            .with_deprecated_params(&["receipt", "Last-Event-ID"])
             // The position belongs to another log.
-            .fails_with(&[Code::PreconditionFailed])
+            .with_error_codes(&[Code::PreconditionFailed])
     };
     vec![
         with_sse_params(
-            on!(
+            collection_route!(
                 Method::GET,
                 "/changes",
                 "getChanges",
                 "Lists all revisions in sequence order.",
-                changes
+                list_changes
             )
-            .query("after", position(), "Only changes after this position.")
-            .query("until", position(), "Only changes up to this position, inclusive.")
-            .query("limit", schema::page_limit(), "Maximum number of records.")
-            .query("cursor", text(), "The `next_cursor` of the previous page.")
-            .query("filter", text(), "Only records that match this filter, in JSON.")
-            .responds(
+            .with_query_param("after", position_schema(), "Only changes after this position.")
+            .with_query_param(
+                "until",
+                position_schema(),
+                "Only changes up to this position, inclusive.",
+            )
+            .with_query_param("limit", schema::page_limit_schema(), "Maximum number of records.")
+            .with_query_param("cursor", text_schema(), "The `next_cursor` of the previous page.")
+            .with_query_param(
+                "filter",
+                text_schema(),
+                "Only records that match this filter, in JSON.",
+            )
+            .with_json_response(
                 200,
                 "A page, which can be shorter than `limit`. Each record has a `cursor`.",
-                reference("RecordPage"),
+                schema_ref("RecordPage"),
             )
-            .ndjson_variant("getChangeLines")
-            .variant(ResponseFormat::Events, "followChanges"),
+            .with_ndjson_variant("getChangeLines")
+            .with_format_variant(ResponseFormat::EventStream, "followChanges"),
         ),
         with_sse_params(
             Route::new(
@@ -59,23 +73,31 @@ pub fn routes() -> Vec<Route> {
                 "/v1/changes",
                 "getAllChanges",
                 "Lists changes of many collections in the order of their commits.",
-                all_changes,
+                list_all_changes,
             )
-            .query("prefix", text(), "Only collections whose names start with this.")
-            .query("limit", schema::page_limit(), "Maximum number of events.")
-            .query(
+            .with_query_param(
+                "prefix",
+                text_schema(),
+                "Only collections whose names start with this.",
+            )
+            .with_query_param("limit", schema::page_limit_schema(), "Maximum number of events.")
+            .with_query_param(
                 "after",
-                text(),
+                text_schema(),
                 "Only changes after the event with this cursor, or after this time.",
             )
-            .query("cursor", text(), "The `next_cursor` of the previous page. It replaces `after`.")
-            .responds(
+            .with_query_param(
+                "cursor",
+                text_schema(),
+                "The `next_cursor` of the previous page. It replaces `after`.",
+            )
+            .with_json_response(
                 200,
                 "A page. The cursor of its last event stays valid for later requests.",
-                schema::page("events", reference("Event")),
+                schema::page_schema("events", schema_ref("Event")),
             )
-            .ndjson_variant("getAllChangeLines")
-            .variant(ResponseFormat::Events, "followAllChanges"),
+            .with_ndjson_variant("getAllChangeLines")
+            .with_format_variant(ResponseFormat::EventStream, "followAllChanges"),
         ),
     ]
 }
@@ -88,15 +110,16 @@ struct ChangesQuery {
     filter: Object,
 }
 
-async fn changes(call: HttpCall) -> HttpResult {
-    let name = call.path("collection");
-    let after = call.position("after")?;
-    let filter_param = call.filter("filter")?;
+async fn list_changes(call: HttpCall) -> HttpResult {
+    let name = call.path_param("collection");
+    let after = call.position_param("after")?;
+    let filter_param = call.filter_param("filter")?;
     if call.accepts(EVENT_STREAM) {
         call.refuse_params(&["until", "limit", "cursor"], SSE_CONFLICT)?;
         let scope = FeedScope::Collection(name.clone());
+        // `LogBound::Open` means that no position was given.
         let start_param = (after != LogBound::Open).then(|| after.to_string());
-        return feed::follow(call, scope, start_param, move |app, start| {
+        return event_stream::stream_events(call, scope, start_param, move |app, start| {
             let collection = app.db.collection(&name);
             let after = LogBound::parse(start)?;
             match filter_param {
@@ -106,15 +129,17 @@ async fn changes(call: HttpCall) -> HttpResult {
         })
         .await;
     }
-    feed::refuse_options(&call)?;
+    event_stream::refuse_sse_options(&call)?;
     let filter = filter_param.unwrap_or_default();
-    let query = ChangesQuery { collection: name, after, until: call.position("until")?, filter };
+    let query =
+        ChangesQuery { collection: name, after, until: call.position_param("until")?, filter };
     if call.accepts(NDJSON) {
-        let limit = call.line_limit()?;
-        return stream::lines(&call, move |app| {
+        let limit = call.ndjson_line_limit()?;
+        return stream::ndjson_response(&call, move |app| {
             let filter = Filter::parse(&query.filter)?;
-            let time = app.db.collection(&query.collection).describe()?.settings.event_time()?;
-            let filter = filter.with_event_time(time.as_ref());
+            let event_time =
+                app.db.collection(&query.collection).describe()?.settings.event_time()?;
+            let filter = filter.with_event_time(event_time.as_ref());
             let records = app.db.collection(&query.collection).changes(query.after, query.until)?;
             let matches = records.filter_map(move |record| match record {
                 Ok(record) => matches_filter(&filter, &record)
@@ -127,19 +152,20 @@ async fn changes(call: HttpCall) -> HttpResult {
         .await;
     }
     let limit = call.page_limit()?;
-    let cursor = call.query("cursor");
+    let cursor = call.query_param("cursor");
     let (records, next_cursor) =
-        call.run(move |app| query.page(app, limit, cursor.as_deref())).await?;
+        call.run(move |app| query.read_page(app, limit, cursor.as_deref())).await?;
     Ok(json_text(page_json("records", json_array(records), next_cursor.as_deref())))
 }
 
 fn matches_filter(filter: &Filter, record: &Record) -> Result<bool> {
-    filter.check(&record.encoded())
+    // `encoded` returns the record in the form that filters read.
+    filter.accepts_record(&record.encoded())
 }
 
 impl ChangesQuery {
     /// Up to `limit` records, and the cursor of the next page. All pages end where the log ended for the first page.
-    fn page(
+    fn read_page(
         &self,
         app: &App,
         limit: u64,
@@ -147,10 +173,11 @@ impl ChangesQuery {
     ) -> Result<(Vec<String>, Option<String>)> {
         let filter = Filter::parse(&self.filter)?;
         let info = app.db.collection(&self.collection).describe()?;
-        let scope = self.cursor_scope(app, &info.id)?;
-        let query = query_hash(scope.as_bytes(), &filter, &Sort::default());
+        let cursor_scope = self.cursor_scope(app, &info.id)?;
+        let expected_query_hash = query_hash(cursor_scope.as_bytes(), &filter, &Sort::default());
         let filter = filter.with_event_time(info.settings.event_time()?.as_ref());
         // A cursor contains the end of the log for the first page.
+        // `size` is the number of leaves in the log.
         let mut end_seq = info.size;
         let mut after = self.after;
         if let Some(cursor) = cursor {
@@ -161,11 +188,12 @@ impl ChangesQuery {
                     ),
                     Err(_) => error,
                 })?;
-            cursor.check(query)?;
+            cursor.check_query_hash(expected_query_hash)?;
             end_seq = cursor.end_seq;
+            // `LogBound::Place` is a position that is given as a sequence number or a time.
             after = LogBound::Place(LogPosition::Seq(cursor.last_seq));
         }
-        let mut records = self.records(app, after, end_seq)?;
+        let mut records = self.read_records(app, after, end_seq)?;
         let mut items = Vec::new();
         let mut scanned = 0;
         let mut bytes = 0;
@@ -185,16 +213,22 @@ impl ChangesQuery {
         if records.next().transpose()?.is_none() {
             return Ok((items, None));
         }
-        let cursor = QueryCursor { query, end_seq, after: Vec::new(), last_seq };
+        let cursor = QueryCursor {
+            query_hash: expected_query_hash,
+            end_seq,
+            last_position: Vec::new(),
+            last_seq,
+        };
         Ok((items, Some(cursor.encode()?)))
     }
 
     /// Identifies the query and the log for which a cursor is valid. After a restore the log is a different one.
-    fn cursor_scope(&self, app: &App, id: &str) -> Result<String> {
-        let log = match app.engine.collection(&self.collection)?.descriptor.log_generation() {
-            1 => id.to_owned(),
-            generation => format!("{id}~{generation}"),
-        };
+    fn cursor_scope(&self, app: &App, collection_id: &str) -> Result<String> {
+        let log =
+            match app.unchecked_engine.collection(&self.collection)?.descriptor.log_generation() {
+                1 => collection_id.to_owned(),
+                generation => format!("{collection_id}~{generation}"),
+            };
         // The text of numbers and times must not change, so that older cursors stay valid.
         let bound_text = |bound| match bound {
             LogBound::Open => "None".to_owned(),
@@ -205,30 +239,30 @@ impl ChangesQuery {
     }
 
     /// The records after `after` and up to the end of the request, in a log of `end_seq` leaves.
-    fn records(&self, app: &App, after: LogBound, end_seq: u64) -> Result<Records> {
+    fn read_records(&self, app: &App, after: LogBound, end_seq: u64) -> Result<Records> {
         let collection = app.db.collection(&self.collection);
         let last_seq = end_seq.saturating_sub(1);
-        let is_within = move |record: &Result<Record>| match record {
+        let is_before_end = move |record: &Result<Record>| match record {
             Ok(record) => record.seq <= last_seq,
             Err(_) => true,
         };
-        Ok(Box::new(collection.changes(after, self.until)?.take_while(is_within)))
+        Ok(Box::new(collection.changes(after, self.until)?.take_while(is_before_end)))
     }
 }
 
-async fn all_changes(call: HttpCall) -> HttpResult {
-    let prefix = call.query("prefix").unwrap_or_default();
-    let cursor = call.query("cursor").or_else(|| call.query("after"));
+async fn list_all_changes(call: HttpCall) -> HttpResult {
+    let prefix = call.query_param("prefix").unwrap_or_default();
+    let cursor = call.query_param("cursor").or_else(|| call.query_param("after"));
     if call.accepts(EVENT_STREAM) {
         call.refuse_params(&["limit"], SSE_CONFLICT)?;
         let scope = FeedScope::Prefix(prefix.clone());
         let open = move |app: &App, start: &str| app.db.watch(&prefix, Some(start));
-        return feed::follow(call, scope, cursor, open).await;
+        return event_stream::stream_events(call, scope, cursor, open).await;
     }
-    feed::refuse_options(&call)?;
+    event_stream::refuse_sse_options(&call)?;
     if call.accepts(NDJSON) {
-        let limit = line_limit(call.number("limit")?, None)?;
-        return stream::lines(&call, move |app| {
+        let limit = line_limit(call.number_param("limit")?, None)?;
+        return stream::ndjson_response(&call, move |app| {
             let events = app.db.changes(&prefix, cursor.as_deref())?;
             Ok(events.take(limit).map(|event| event.map(|event| event_json(&event))))
         })
@@ -240,15 +274,15 @@ async fn all_changes(call: HttpCall) -> HttpResult {
             let mut events = app.db.changes(&prefix, cursor.as_deref())?;
             let mut items = Vec::new();
             let mut bytes = 0;
-            let mut last = None;
+            let mut last_cursor = None;
             while (items.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
                 let Some(event) = events.next().transpose()? else { return Ok((items, None)) };
                 bytes += event.record.document.len_bytes();
                 items.push(event_json(&event));
-                last = Some(event.cursor);
+                last_cursor = Some(event.cursor);
             }
             let has_more = events.next().transpose()?.is_some();
-            Ok((items, last.filter(|_| has_more)))
+            Ok((items, last_cursor.filter(|_| has_more)))
         })
         .await?;
     Ok(json_text(page_json("events", json_array(events), next_cursor.as_deref())))

@@ -8,78 +8,81 @@ use serde_json::json;
 use crate::app::App;
 use crate::http::call::HttpCall;
 use crate::http::pagination::{ListItem, PageLimits};
-use crate::http::response::{NDJSON, created, serialize_response};
-use crate::http::route::{HttpResult, Route, on};
+use crate::http::response::{NDJSON, created_response, serialize_response};
+use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{
-    self, collection_name, flag, reference, settings_input, strict_object, text,
+    self, bool_schema, collection_name_schema, collection_settings_schemas, schema_ref,
+    strict_object_schema, text_schema,
 };
 use crate::http::stream;
 use crate::requests::cursors;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let mut create_fields = settings_input();
+    let mut create_fields = collection_settings_schemas();
+    // A `?` at the end of a name marks an optional field.
     create_fields["personal_keys?"] = json!({ "type": ["boolean", "null"] });
-    create_fields["name"] = collection_name();
+    create_fields["name"] = collection_name_schema();
     create_fields["schema?"] = json!({ "type": "object" });
-    create_fields["indexes?"] = schema::list(strict_object(json!({
-        "name": text(),
-        "fields": schema::list(text()),
-        "unique?": flag(),
-        "sparse?": flag(),
-        "background?": flag(),
+    create_fields["indexes?"] = schema::array_of(strict_object_schema(json!({
+        "name": text_schema(),
+        "fields": schema::array_of(text_schema()),
+        "unique?": bool_schema(),
+        "sparse?": bool_schema(),
+        "background?": bool_schema(),
     })));
-    create_fields["if_not_exists?"] = flag();
+    create_fields["if_not_exists?"] = bool_schema();
     vec![
         Route::new(Method::GET, "/v1/collections", "listCollections", "Lists collections.", list_collections)
-            .query("prefix", text(), "Only collections whose names start with this.")
-            .query("limit", schema::page_limit(), "Maximum number of collections.")
-            .query("cursor", text(), "The `next_cursor` of the previous page.")
-            .responds(200, "Collections by name.", schema::page("collections", reference("Collection")))
-            .ndjson_variant("listCollectionLines"),
+            .with_query_param("prefix", text_schema(), "Only collections whose names start with this.")
+            .with_query_param("limit", schema::page_limit_schema(), "Maximum number of collections.")
+            .with_query_param("cursor", text_schema(), "The `next_cursor` of the previous page.")
+            .with_json_response(200, "Collections by name.", schema::page_schema("collections", schema_ref("Collection")))
+            .with_ndjson_variant("listCollectionLines"),
         Route::new(
             Method::POST,
             "/v1/collections",
             "createCollection",
             "Creates a collection. With `if_not_exists`, an existing one gets a new schema and missing indexes.",
-            create,
+            create_collection,
         )
-        .json_body(strict_object(create_fields))
-        .responds(200, "The collection existed already, with these settings.", reference("Collection"))
-        .responds(201, "The collection was created.", reference("Collection"))
+        .json_body(strict_object_schema(create_fields))
+        .with_json_response(200, "The collection existed already, with these settings.", schema_ref("Collection"))
+        .with_json_response(201, "The collection was created.", schema_ref("Collection"))
         .links_to("name", "collection", &["describeCollection", "insertRecords", "scanRecords"])
         .with_write_errors().idempotent()
-        .fails_with(&[Code::CollectionExists, Code::PreconditionFailed])
-        .fails_with(&[Code::SchemaViolation, Code::DuplicateKey]),
-        on!(
+        .with_error_codes(&[Code::CollectionExists, Code::PreconditionFailed])
+        .with_error_codes(&[Code::SchemaViolation, Code::DuplicateKey]),
+        collection_route!(
             Method::PATCH,
             "",
             "configureCollection",
             "Changes settings; null restores a default.",
-            configure
+            configure_collection
         )
-        .json_body(strict_object(settings_input()))
-        .responds(200, "The changed collection.", reference("Collection"))
+        .json_body(strict_object_schema(collection_settings_schemas()))
+        .with_json_response(200, "The changed collection.", schema_ref("Collection"))
         .with_write_errors()
-        .fails_with(&[Code::Unsupported, Code::PreconditionFailed]),
+        .with_error_codes(&[Code::Unsupported, Code::PreconditionFailed]),
     ]
 }
 
 async fn list_collections(call: HttpCall) -> HttpResult {
-    let prefix = call.query("prefix").unwrap_or_default();
+    let prefix = call.query_param("prefix").unwrap_or_default();
     if call.accepts(NDJSON) {
-        let limit = call.line_limit()?;
-        return stream::lines(&call, move |app| {
+        let limit = call.ndjson_line_limit()?;
+        return stream::ndjson_response(&call, move |app| {
             let infos = app.db.collections_after(&prefix, None)?.take(limit);
             Ok(infos.map(|info| info.map(|info| json!(info).to_string())))
         })
         .await;
     }
     // Clients expect as many collections as `limit` allows, however long their schemas are.
-    let limits = PageLimits { bytes_max: usize::MAX, ..PageLimits::page(&call)? };
-    let last = call.query("cursor").map(|cursor| cursors::decode(&cursor)).transpose()?;
+    let limits = PageLimits { bytes_max: usize::MAX, ..PageLimits::single_page(&call)? };
+    let last_name =
+        call.query_param("cursor").map(|cursor| cursors::decode(&cursor)).transpose()?;
     let open_items = move |app: &App| {
-        let infos = app.db.collections_after(&prefix, last.as_deref())?;
+        let infos = app.db.collections_after(&prefix, last_name.as_deref())?;
         Ok(infos.map(|info| {
             info.map(|info| ListItem {
                 text: json!(info).to_string(),
@@ -87,10 +90,10 @@ async fn list_collections(call: HttpCall) -> HttpResult {
             })
         }))
     };
-    limits.send(&call, "collections", open_items).await
+    limits.send_list(&call, "collections", open_items).await
 }
 
-async fn create(mut call: HttpCall) -> HttpResult {
+async fn create_collection(mut call: HttpCall) -> HttpResult {
     let body = call.body_object().await?;
     let (name, options) = read_options(&body)?;
     if !options.if_not_exists {
@@ -106,7 +109,7 @@ async fn create(mut call: HttpCall) -> HttpResult {
         .await?;
     let location = format!("/v1/collections/{}", info.name);
     let response = serialize_response(&info)?;
-    Ok(if existed { response } else { created(&location, response) })
+    Ok(if existed { response } else { created_response(&location, response) })
 }
 
 /// Reads the name and the options of a new collection.
@@ -136,8 +139,8 @@ fn read_options(body: &Object) -> Result<(String, CollectionOptions)> {
 }
 
 fn read_index(index: &Value) -> Result<IndexDeclaration> {
-    let read = Document::from_serialize(index).and_then(|index| index.deserialize());
-    read.map_err(|error| error.within("indexes"))
+    let declaration = Document::from_serialize(index).and_then(|index| index.deserialize());
+    declaration.map_err(|error| error.within("indexes"))
 }
 
 fn expected_type(field: &str) -> &'static str {
@@ -149,11 +152,11 @@ fn expected_type(field: &str) -> &'static str {
     }
 }
 
-async fn configure(mut call: HttpCall) -> HttpResult {
+async fn configure_collection(mut call: HttpCall) -> HttpResult {
     let body = call.body_object().await?;
     let changes: Vec<(String, Value)> =
         body.iter().map(|(field, value)| (field.to_owned(), value.clone())).collect();
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     let configure = move |app: &App| app.db.collection(&name).configure(&changes);
     serialize_response(&call.app.call_as_admin(configure).await?)
 }

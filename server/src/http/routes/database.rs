@@ -11,12 +11,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::http::call::{HttpCall, parse};
+use crate::http::call::{HttpCall, parse_json_body};
 use crate::http::progress::{self, CallProgress};
 use crate::http::response::{NDJSON, TEXT, serialize_response, with_media_type};
 use crate::http::route::{HttpResult, Route};
-use crate::http::schema::{optional_count, reference, strict_object, text};
-use crate::tasks::StopWhenDropped;
+use crate::http::schema::{nullable_count_schema, schema_ref, strict_object_schema, text_schema};
+use crate::tasks::StopOnDrop;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -26,16 +26,16 @@ pub fn routes() -> Vec<Route> {
             "/v1/verifier-key",
             "getVerifierKey",
             "Returns the verifier keys. Check them over another channel.",
-            verifier_key,
+            get_verifier_key,
         )
-        .query("collection", text(), "Returns the keys under the name of this collection's log, as third-party libraries need them.")
-        .responds_as(200, "One key per line, the newest first.", TEXT, text())
-        .fails_with(&[Code::NotFound, Code::CollectionNotFound]),
+        .with_query_param("collection", text_schema(), "Returns the keys under the name of this collection's log, as third-party libraries need them.")
+        .responds_as(200, "One key per line, the newest first.", TEXT, text_schema())
+        .with_error_codes(&[Code::NotFound, Code::CollectionNotFound]),
         Route::new(Method::POST, "/v1/verify", "verify", "Hashes all data again.", verify_all)
-            .json_body(verify_options(false))
+            .json_body(verify_options_schema(false))
             .optional_body()
-            .responds(200, "The verified data, and its faults.", reference("VerifyReport"))
-            .ndjson_variant("verifyWithProgress"),
+            .with_json_response(200, "The verified data, and its faults.", schema_ref("VerifyReport"))
+            .with_ndjson_variant("verifyWithProgress"),
         Route::new(
             Method::POST,
             "/v1/backup",
@@ -43,9 +43,9 @@ pub fn routes() -> Vec<Route> {
             "Copies new data into a backup, a folder on the server.",
             backup,
         )
-        .json_body(strict_object(json!({ "folder": text() })))
-        .responds(200, "The content of the backup, and how much was copied.", reference("BackupReport"))
-        .fails_with(&[
+        .json_body(strict_object_schema(json!({ "folder": text_schema() })))
+        .with_json_response(200, "The content of the backup, and how much was copied.", schema_ref("BackupReport"))
+        .with_error_codes(&[
             Code::IntegrityViolation,
             Code::Corrupt,
             Code::StorageFailed,
@@ -56,7 +56,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// The schema for the options of a verification.
-pub fn verify_options(is_for_collection: bool) -> Value {
+pub fn verify_options_schema(is_for_collection: bool) -> Value {
     let mut fields = json!({
         "verifier_key?": {
             "type": ["string", "null"],
@@ -73,17 +73,19 @@ pub fn verify_options(is_for_collection: bool) -> Value {
         },
     });
     if is_for_collection {
-        fields["from_block?"] = optional_count();
+        fields["from_block?"] = nullable_count_schema();
     }
-    strict_object(fields)
+    strict_object_schema(fields)
 }
 
-async fn verifier_key(call: HttpCall) -> HttpResult {
-    let collection = call.query("collection");
+async fn get_verifier_key(call: HttpCall) -> HttpResult {
+    let collection = call.query_param("collection");
     let lines = call.run(move |app| {
         let all_keys = app.db.verifier_key()?;
         let Some(name) = collection else { return Ok(all_keys) };
+        // `logs` selects the keys that may sign checkpoints of this origin.
         let keys = VerifierKeys::parse(&all_keys)?.logs(&app.db.collection(&name).origin()?);
+        // `until` is the largest checkpoint size for which a revoked key is still trusted.
         let lines = keys.iter().map(|key| match key.until() {
             Some(size) => format!("{key} until {size}\n"),
             None => format!("{key}\n"),
@@ -100,7 +102,7 @@ async fn verify_all(call: HttpCall) -> HttpResult {
 /// The body of a request for a verification.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked {
+struct VerifyRequestBody {
     verifier_key: Option<String>,
     against: Option<String>,
     expect: Option<String>,
@@ -110,26 +112,27 @@ struct Asked {
 /// The body of a request that makes a backup.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Target {
+struct BackupRequestBody {
     folder: String,
 }
 
 async fn backup(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let Target { folder } = parse(&body)?;
+    let BackupRequestBody { folder } = parse_json_body(&body)?;
     serialize_response(&call.app.backup(folder).await?)
 }
 
 /// Verifies the data that `options` select, with the options in the body.
 pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
     let body = call.body_text().await?;
-    let stop = StopWhenDropped::default();
+    let stop = StopOnDrop::default();
     let progress = Arc::new(CallProgress::default());
     let stop_flag = stop.0.clone();
     let shared_progress = progress.clone();
     let verify = move |app: &App| {
         // Checking thousands of keys takes longer than other requests may wait.
-        let request: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };
+        let request: VerifyRequestBody =
+            if body.is_empty() { VerifyRequestBody::default() } else { parse_json_body(&body)? };
         let expect = request.expect.map(|text| STANDARD.decode(text)).transpose();
         let options = VerifyOptions {
             // Leave half of the processors to other requests. A permit of a tenant covers only one thread.
@@ -144,12 +147,14 @@ pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
             stop: Some(stop_flag),
             ..options
         };
+        // `verify_as_given` trusts only the keys in `options`, and not those of the server's own handle.
         let report = app.db.verify_as_given(&options, &|done, total| progress.set(done, total))?;
         // With the caller's own keys or claims, a fault need not be one of the database.
         #[cfg(feature = "console")]
         if body.is_empty() || body.trim() == "{}" {
-            app.verifications.record_report(&app.engine, &report);
+            app.verifications.record_report(&app.unchecked_engine, &report);
         }
+        // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
         Ok(report.into_claim())
     };
     if !call.accepts(NDJSON) {

@@ -22,7 +22,7 @@ use blockdb::{Code, Error, Result};
 use serde_json::{Value, json};
 
 use crate::http::call::header_list;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 
 /// The tag of a record as JSON, before it is compressed.
 pub fn etag_of(version: &Version) -> String {
@@ -34,11 +34,11 @@ pub fn etag_of(version: &Version) -> String {
 /// Reads the text between the quotes of such a tag. Ignores the media type and the coding.
 fn parse_version(opaque: &str) -> Option<Version> {
     let mut parts = opaque.split('-');
-    let number = |parts: &mut std::str::Split<'_, char>| parts.next()?.parse::<u64>().ok();
-    let revision = number(&mut parts).filter(|revision| *revision > 0)?;
-    let seq = number(&mut parts)?;
+    let next_number = |parts: &mut std::str::Split<'_, char>| parts.next()?.parse::<u64>().ok();
+    let revision = next_number(&mut parts).filter(|revision| *revision > 0)?;
+    let seq = next_number(&mut parts)?;
     let collection = CollectionId::parse(parts.next()?)?;
-    let generation = number(&mut parts)?;
+    let generation = next_number(&mut parts)?;
     Some(Version { collection, incarnation: generation, seq, revision })
 }
 
@@ -81,6 +81,7 @@ pub fn parse_precondition(
     if_none_match: Option<&str>,
 ) -> Result<PutCondition> {
     Ok(match (if_match.map(str::trim), if_none_match.map(str::trim)) {
+        // `Anything` sets no condition.
         (None, None) => PutCondition::Anything,
         (Some("*"), None) => PutCondition::Present,
         (Some(value), None) => PutCondition::OneOf(parse_revisions(&IF_MATCH, value)?),
@@ -104,8 +105,8 @@ fn parse_revisions(header: &HeaderName, value: &str) -> Result<Vec<KnownRevision
     })?;
     // `If-Match` ignores weak tags (section 13.1.1), `If-None-Match` does not (section 13.1.2). Tags of other servers
     // name no revision.
-    let compared = tags.iter().filter(|tag| !tag.is_weak || header == IF_NONE_MATCH);
-    let revisions = compared.filter_map(|tag| {
+    let comparable_tags = tags.iter().filter(|tag| !tag.is_weak || header == IF_NONE_MATCH);
+    let revisions = comparable_tags.filter_map(|tag| {
         let version = || parse_version(tag.opaque).map(KnownRevision::Version);
         parse_revision(tag.opaque).map(KnownRevision::Revision).or_else(version)
     });
@@ -141,26 +142,28 @@ pub async fn etag_middleware(request: Request, next: Next) -> Response {
         return response;
     }
     // Section 13.2.2 demands this order.
-    if let Err(error) = if_match.and_then(|if_match| check_match(if_match.as_deref(), &tag)) {
-        return Problem::from(error).into_response();
+    if let Err(error) = if_match.and_then(|if_match| check_if_match(if_match.as_deref(), &tag)) {
+        return HttpProblem::from(error).into_response();
     }
     // The response to HEAD is never compressed, but the client can hold a compressed response to GET.
     let is_cached = |client_tags: &str| is_cached_by_client(client_tags, &tag, is_head);
     match client_tags.iter().filter_map(|client_tags| client_tags.to_str().ok()).any(is_cached) {
-        true => not_modified(response),
+        true => not_modified_response(response),
         false => response,
     }
 }
 
 /// Fails unless `If-Match` names the record with `tag`. The header means the same as for a put, so the tag of any
 /// encoding matches.
-fn check_match(if_match: Option<&str>, tag: &str) -> Result<()> {
+fn check_if_match(if_match: Option<&str>, tag: &str) -> Result<()> {
     let matches = match (parse_precondition(if_match, None)?, parse_version(tag.trim_matches('"')))
     {
-        (PutCondition::OneOf(revisions), Some(version)) => revisions.iter().any(|one| match one {
-            KnownRevision::Revision(revision) => *revision == version.revision,
-            KnownRevision::Version(exact) => *exact == version,
-        }),
+        (PutCondition::OneOf(revisions), Some(version)) => {
+            revisions.iter().any(|known_revision| match known_revision {
+                KnownRevision::Revision(revision) => *revision == version.revision,
+                KnownRevision::Version(exact) => *exact == version,
+            })
+        }
         (PutCondition::OneOf(_), None) => false,
         _ => true,
     };
@@ -174,18 +177,20 @@ fn check_match(if_match: Option<&str>, tag: &str) -> Result<()> {
 }
 
 /// Whether `If-None-Match` names `tag`, which is strong; weak tags match by their text (section 13.1.2). With
-/// `any_coding`, the tag of the same response after compression matches as well.
-fn is_cached_by_client(header: &str, tag: &str, any_coding: bool) -> bool {
+/// `accepts_any_coding`, the tag of the same response after compression matches as well.
+fn is_cached_by_client(header: &str, tag: &str, accepts_any_coding: bool) -> bool {
     let is_same = |client_tag: &EntityTag<'_>| {
         let coding = client_tag.opaque.strip_prefix(tag.trim_matches('"'));
-        coding.is_some_and(|coding| coding.is_empty() || (any_coding && coding.starts_with('-')))
+        coding.is_some_and(|coding| {
+            coding.is_empty() || (accepts_any_coding && coding.starts_with('-'))
+        })
     };
     header.trim() == "*"
-        || parse_tags(header).is_some_and(|client_tag| client_tag.iter().any(is_same))
+        || parse_tags(header).is_some_and(|client_tags| client_tags.iter().any(is_same))
 }
 
 /// Removes the body and the headers that describe it.
-fn not_modified(response: Response) -> Response {
+fn not_modified_response(response: Response) -> Response {
     let (mut parts, _) = response.into_parts();
     parts.status = StatusCode::NOT_MODIFIED;
     for name in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING, TRANSFER_ENCODING] {
@@ -206,9 +211,9 @@ mod tests {
     fn a_tag_is_read_back_with_any_coding() {
         let tag = etag_of(&version());
         for tag in [tag.clone(), tag.replace("json\"", "json-gzip\""), format!("\"x\", {tag}")] {
-            let expected = parse_precondition(Some(&tag), None).unwrap();
+            let condition = parse_precondition(Some(&tag), None).unwrap();
             assert_eq!(
-                expected,
+                condition,
                 PutCondition::OneOf(vec![KnownRevision::Version(version())]),
                 "{tag}"
             );
@@ -218,8 +223,8 @@ mod tests {
     #[test]
     fn a_plain_revision_is_accepted_with_and_without_quotes() {
         for text in ["3", "\"3\"", " \"3\" "] {
-            let expected = parse_precondition(Some(text), None).unwrap();
-            assert_eq!(expected, PutCondition::OneOf(vec![KnownRevision::Revision(3)]), "{text}");
+            let condition = parse_precondition(Some(text), None).unwrap();
+            assert_eq!(condition, PutCondition::OneOf(vec![KnownRevision::Revision(3)]), "{text}");
         }
     }
 
@@ -239,12 +244,13 @@ mod tests {
     fn conditions_that_are_malformed_are_refused_with_their_text() {
         assert_eq!(parse_precondition(None, Some("*")).unwrap(), PutCondition::Absent);
         assert_eq!(parse_precondition(Some("*"), None).unwrap(), PutCondition::Present);
-        for wrong in ["three", "\"3", "\"3\" \"4\"", "*, \"3\""] {
-            for error in
-                [parse_precondition(Some(wrong), None), parse_precondition(None, Some(wrong))]
-            {
+        for malformed_header in ["three", "\"3", "\"3\" \"4\"", "*, \"3\""] {
+            for error in [
+                parse_precondition(Some(malformed_header), None),
+                parse_precondition(None, Some(malformed_header)),
+            ] {
                 let detail = error.unwrap_err().detail().to_owned();
-                assert!(detail.contains(wrong), "{detail}");
+                assert!(detail.contains(malformed_header), "{detail}");
             }
         }
         assert!(parse_precondition(Some("*"), Some("*")).is_err());
@@ -271,14 +277,14 @@ mod tests {
         let gzip = tag.replace("json", "json-gzip");
         let list = format!("\"another\", {tag}");
         for if_match in [None, Some("*"), Some("3"), Some("\"3\""), Some(&*gzip), Some(&*list)] {
-            check_match(if_match, &tag).unwrap();
+            check_if_match(if_match, &tag).unwrap();
         }
         let older = tag.replace("\"3-17", "\"2-9");
         for if_match in ["\"2\"", "\"another\"", &older, &format!("W/{tag}")] {
-            let error = check_match(Some(if_match), &tag).unwrap_err();
+            let error = check_if_match(Some(if_match), &tag).unwrap_err();
             assert_eq!(error.code(), Code::PreconditionFailed, "{if_match}");
         }
-        assert_eq!(check_match(Some("three"), &tag).unwrap_err().code(), Code::InvalidArgument);
+        assert_eq!(check_if_match(Some("three"), &tag).unwrap_err().code(), Code::InvalidArgument);
     }
 
     #[test]

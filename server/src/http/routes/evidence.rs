@@ -1,29 +1,32 @@
-//! The routes that return proven records as one file: a page with their receipts, or a period file of any size.
+//! The routes that return proven records as one file: a page with their receipts, or a period file of any
+//! size. A period file has every revision and erasure of a time range.
 
 use std::collections::BTreeMap;
 
 use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION};
 use axum::http::{HeaderName, Method};
-use blockdb::api::witnessed::Recipient;
+use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
-use blockdb::proof::period::any_times_of;
+use blockdb::proof::period::period_time_range;
 use blockdb::{Code, Document, Error, LogBound, Result, Timestamp};
-use blockdb_evidence::{PeriodWriter, Selection, collect_for, to_source_time_filter};
+use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient, to_source_time_filter};
 use blockdb_transfer::period::Period;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::attachment;
-use super::queries::{Fields, Query, parse_filter};
-use super::warnings::AsOfWarnings;
+use super::file_download;
+use super::queries::{FieldList, FindRequestBody, parse_filter};
+use super::warning_header::AsOfWarnings;
 use crate::app::App;
-use crate::http::call::{HttpCall, parse};
+use crate::http::call::{HttpCall, parse_json_body};
 use crate::http::response::{with_header, with_media_type};
-use crate::http::route::{HttpResult, Route, on};
-use crate::http::schema::{self, flag, or_null, reference_or_null, sort, strict_object};
+use crate::http::route::{HttpResult, Route, collection_route};
+use crate::http::schema::{
+    self, bool_schema, or_null, schema_ref_or_null, sort_schema, strict_object_schema,
+};
 
 /// The header with the number of records in the file.
 const RECORDS_HEADER: HeaderName = HeaderName::from_static("blockdb-records");
@@ -34,7 +37,7 @@ const INCOMPLETE_HEADER: HeaderName = HeaderName::from_static("blockdb-incomplet
 const STALE_HEADER: HeaderName = HeaderName::from_static("blockdb-stale");
 /// The reason can quote the filter, and proxies limit the size of headers.
 const REASON_CHARS_MAX: usize = 400;
-const PERIOD_MEDIA: &str = "application/octet-stream";
+const PERIOD_MEDIA_TYPE: &str = "application/octet-stream";
 const ERROR_CODES: &[Code] = &[
     Code::NotFound,
     Code::PreconditionFailed,
@@ -47,43 +50,43 @@ const ERROR_CODES: &[Code] = &[
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     vec![
-        on!(
+        collection_route!(
             Method::POST,
             "/evidence",
             "makeEvidence",
             "Returns the matching records as an HTML file that checks itself.",
             make_evidence
         )
-        .json_body(strict_object(json!({
-            "filter?": reference_or_null("Filter"),
-            "sort?": or_null(sort()),
-            "limit?": schema::optional_count(),
-            "as_of?": or_null(schema::time()),
-            "as_of_seq?": schema::optional_count(),
-            "all_revisions?": flag(),
-            "since?": or_null(schema::text()),
-            "until?": or_null(schema::text()),
-            "time_zone?": or_null(schema::text()),
-            "verifier_key?": or_null(schema::text()),
+        .json_body(strict_object_schema(json!({
+            "filter?": schema_ref_or_null("Filter"),
+            "sort?": or_null(sort_schema()),
+            "limit?": schema::nullable_count_schema(),
+            "as_of?": or_null(schema::time_schema()),
+            "as_of_seq?": schema::nullable_count_schema(),
+            "all_revisions?": bool_schema(),
+            "since?": or_null(schema::text_schema()),
+            "until?": or_null(schema::text_schema()),
+            "time_zone?": or_null(schema::text_schema()),
+            "verifier_key?": or_null(schema::text_schema()),
         })))
-        .responds_as(200, "The evidence file, as an attachment.", "text/html", schema::binary())
-        .fails_with(ERROR_CODES),
-on!(Method::POST, "/period", "provePeriod", "Returns every revision and erasure of a period as a file, with the proof that none is missing.", prove_period)
-        .json_body(strict_object(json!({
-            "filter?": reference_or_null("Filter"),
-            "since?": or_null(schema::text()),
-            "until?": or_null(schema::text()),
-            "time_zone?": or_null(schema::text()),
-            "verifier_key?": or_null(schema::text()),
+        .responds_as(200, "The evidence file, as an attachment.", "text/html", schema::binary_schema())
+        .with_error_codes(ERROR_CODES),
+collection_route!(Method::POST, "/period", "provePeriod", "Returns every revision and erasure of a period as a file, with the proof that none is missing.", prove_period)
+        .json_body(strict_object_schema(json!({
+            "filter?": schema_ref_or_null("Filter"),
+            "since?": or_null(schema::text_schema()),
+            "until?": or_null(schema::text_schema()),
+            "time_zone?": or_null(schema::text_schema()),
+            "verifier_key?": or_null(schema::text_schema()),
         })))
-.responds_as(200, "The period file, as an attachment.", PERIOD_MEDIA, schema::binary())
-.fails_with(ERROR_CODES),
+.responds_as(200, "The period file, as an attachment.", PERIOD_MEDIA_TYPE, schema::binary_schema())
+.with_error_codes(ERROR_CODES),
     ]
 }
 
 /// Reads the body of `find`. Its fields for parts of a result are refused, because the file would contain more.
 fn parse_selection(body: &str) -> Result<Selection> {
-    let query: Query = parse(body)?;
+    let query: FindRequestBody = parse_json_body(body)?;
     let has_fields = query.fields.is_some_and(|fields| !fields.is_empty());
     for (name, is_given) in [
         ("fields", has_fields),
@@ -99,7 +102,7 @@ fn parse_selection(body: &str) -> Result<Selection> {
     }
     Ok(Selection {
         filter: parse_filter(query.filter.as_deref())?,
-        sort: query.sort.map(Fields::into_list).unwrap_or_default(),
+        sort: query.sort.map(FieldList::into_list).unwrap_or_default(),
         limit: query.limit,
         as_of: query.as_of,
         as_of_seq: query.as_of_seq,
@@ -119,7 +122,7 @@ struct EvidenceRequest {
 
 impl EvidenceRequest {
     fn parse(body: &str) -> Result<EvidenceRequest> {
-        let mut fields: BTreeMap<String, &RawValue> = parse(body)?;
+        let mut fields: BTreeMap<String, &RawValue> = parse_json_body(body)?;
         let mut take_field = |name: &str| -> Result<Option<String>> {
             let text = fields.remove(name).map_or(Ok(None), |it| serde_json::from_str(it.get()));
             text.map_err(|_| Error::invalid(format!("`{name}` must be a text")))
@@ -138,16 +141,17 @@ impl EvidenceRequest {
 
 async fn make_evidence(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     let (mut selection, keys, is_period) = call
-        .convert(body.len(), move || {
+        .run_json_conversion(body.len(), move || {
             let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
             let mut selection = parse_selection(&query)?;
-            let is_period = selection.filter.is_empty() && !period.is_open();
-            selection.filter = period.narrow_object(selection.filter)?;
-            Ok::<_, Error>((selection, keys, is_period))
+            let is_time_range_only = selection.filter.is_empty() && !period.is_unbounded();
+            selection.filter = period.add_to_filter(selection.filter)?;
+            Ok::<_, Error>((selection, keys, is_time_range_only))
         })
         .await?;
+    // `moment` reads a time or a sequence number. Without both it returns the present.
     let as_of = LogBound::moment(selection.as_of.as_deref(), selection.as_of_seq)?;
     let warnings = AsOfWarnings::fetch(&call, as_of).await?;
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
@@ -155,18 +159,19 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
         .run(move |app: &App| {
             if is_period {
                 let range = Document::from_value(&selection.filter)?;
+                // A captured PostgreSQL table is filtered by the times of its source instead of the commit times.
                 selection.filter =
                     to_source_time_filter(&app.db.collection(&name), range)?.to_object();
             }
-            collect_for(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
+            collect_for_recipient(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
                 .map_err(with_http_status)
         })
         .await
         .map_err(|error| warnings.add_to_error(error))?;
     let response = with_media_type("text/html; charset=utf-8", evidence.html);
     let mut response = with_header(response, RECORDS_HEADER, &evidence.records.to_string());
-    if let Some(why) = evidence.unproven_reason {
-        let detail: String = why.detail.chars().take(REASON_CHARS_MAX).collect();
+    if let Some(reason) = evidence.unproven_reason {
+        let detail: String = reason.detail.chars().take(REASON_CHARS_MAX).collect();
         let detail = utf8_percent_encode(&detail, NON_ALPHANUMERIC);
         response = with_header(response, INCOMPLETE_HEADER, &detail.to_string());
     }
@@ -181,45 +186,49 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
 /// The other fields of a request for a period file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct OfPeriod<'a> {
+struct PeriodRequestFields<'a> {
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
 }
 
 async fn prove_period(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let name = call.path("collection");
-    let parsed = call.convert(body.len(), move || {
+    let name = call.path_param("collection");
+    let parsed = call.run_json_conversion(body.len(), move || {
         let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
-        let fields: OfPeriod<'_> = parse(&query)?;
-        let range = period.narrow_object(parse_filter(fields.filter)?)?;
+        let fields: PeriodRequestFields<'_> = parse_json_body(&query)?;
+        let range = period.add_to_filter(parse_filter(fields.filter)?)?;
         Ok::<_, Error>((Document::from_value(&range)?, keys))
     });
     let (range, keys) = parsed.await?;
-    if any_times_of(&range).is_none() {
+    if period_time_range(&range).is_none() {
         let detail = "a period file has all that was stored in a period; give `since` and `until`, or a filter with only a range of $time";
         return Err(Error::invalid(detail).into());
     }
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.period\"");
-    let opening = call.run(move |app: &App| {
+    let writer_future = call.run(move |app: &App| {
         let range = to_source_time_filter(&app.db.collection(&name), range)?;
         PeriodWriter::begin(&app.db, &name, &range, recipient(app, keys.as_ref()))
             .map_err(with_http_status)
     });
-    let writer = opening.await?.on_one_thread();
-    let file = attachment::stream_body(&call, move |_, out| {
+    let writer = writer_future.await?.on_one_thread();
+    let file = file_download::stream_body(&call, move |_, out| {
         writer.write(out, "the response".as_ref(), &|_, _| {}).map(drop)
     });
-    let response =
-        with_header(with_media_type(PERIOD_MEDIA, file.await?), CONTENT_DISPOSITION, &disposition);
+    let response = with_header(
+        with_media_type(PERIOD_MEDIA_TYPE, file.await?),
+        CONTENT_DISPOSITION,
+        &disposition,
+    );
     Ok(with_header(response, CACHE_CONTROL, "no-store"))
 }
 
-fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> Recipient<'a> {
-    Recipient {
+fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> ProofRecipient<'a> {
+    // `has_server` means that this server asks witnesses, so that waiting for cosignatures can help.
+    ProofRecipient {
         keys,
-        is_served: app.attestation_jobs().is_some_and(|it| !it.witnesses.load().is_empty()),
+        has_server: app.attestation_jobs().is_some_and(|it| !it.witnesses.load().is_empty()),
     }
 }
 

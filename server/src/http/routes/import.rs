@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use blockdb::api::bulk_input::Skipping;
+use blockdb::api::bulk_input::SkipPolicy;
 use blockdb::hosting::limits::BATCH_RECORDS_MAX;
 use blockdb::hosting::supervision;
 use blockdb::hosting::text::strip_bom;
@@ -20,16 +20,16 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-use super::records::read_item;
+use super::records::parse_new_record;
 use crate::config::Limits;
 use crate::http::call::{HttpCall, media_type_error};
-use crate::http::response::{NDJSON, OCTETS, serialize_response};
-use crate::http::route::{HttpResult, Route, on};
-use crate::http::schema::{binary, reference, text};
+use crate::http::response::{NDJSON, OCTET_STREAM, serialize_response};
+use crate::http::route::{HttpResult, Route, collection_route};
+use crate::http::schema::{binary_schema, schema_ref, text_schema};
 use crate::http::state::BodyQuota;
 use crate::requests::import::{ImportDecoder, ImportElement, ImportRequest};
-use crate::requests::middleware::limits;
-use crate::requests::problem::Problem;
+use crate::requests::middleware::request_limits;
+use crate::requests::problem::HttpProblem;
 
 /// Size limit of a line, which allows for the largest document as JSON.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -45,7 +45,7 @@ const RETRY_ADVICE: &str =
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let route = on!(
+    let route = collection_route!(
         Method::POST,
         "/import",
         "importRecords",
@@ -53,59 +53,66 @@ pub fn routes() -> Vec<Route> {
         import
     );
     vec![
-        with_options(route)
+        with_import_params(route)
             // Java's native client can only send a string, and Python's generator knows only the second media type.
-            .body_as(NDJSON, text())
-            .body_as(OCTETS, binary())
-            .responds(200, "The counts, and the first refused lines.", reference("BulkResult"))
+            .with_body_media_type(NDJSON, text_schema())
+            .with_body_media_type(OCTET_STREAM, binary_schema())
+            .with_json_response(
+                200,
+                "The counts, and the first refused lines.",
+                schema_ref("BulkResult"),
+            )
             .with_write_errors()
-            .refuses_idempotency_key(RETRY_ADVICE)
-            .fails_with(&[Code::DuplicateKey, Code::SchemaViolation]),
+            .with_idempotency_key_refused(RETRY_ADVICE)
+            .with_error_codes(&[Code::DuplicateKey, Code::SchemaViolation]),
     ]
 }
 
 /// Adds the parameters of an import. They have no defaults, because generated clients would send these with single
 /// records.
-pub fn with_options(route: Route) -> Route {
+pub fn with_import_params(route: Route) -> Route {
     let on_error = json!({ "enum": ["stop", "skip"], "type": "string" });
     let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
-    route.query("on_error", on_error, "For lines: stop at a refused line, or skip it.").query(
-        "batch",
-        batch,
-        "For lines: the number of records per commit.",
-    )
+    route
+        .with_query_param("on_error", on_error, "For lines: stop at a refused line, or skip it.")
+        .with_query_param("batch", batch, "For lines: the number of records per commit.")
 }
 
 async fn import(call: HttpCall) -> HttpResult {
-    if ![NDJSON, OCTETS].contains(&&*call.media_type()) {
+    if ![NDJSON, OCTET_STREAM].contains(&&*call.media_type()) {
         return Err(media_type_error(&call.media_type(), &[NDJSON]));
     }
-    let mut import = options(&call)?;
-    import.skipping.identical = true;
-    run(call, import).await
+    let mut import = parse_import_request(&call)?;
+    import.skip_policy.should_skip_identical = true;
+    run_import(call, import).await
 }
 
 /// Inserts lines that were sent to the route for one record. There, a record that is stored already is an error.
 pub async fn insert_lines(call: HttpCall) -> HttpResult {
     call.refuse_idempotency_key(RETRY_ADVICE)?;
-    let import = options(&call)?;
-    run(call, import).await
+    let import = parse_import_request(&call)?;
+    run_import(call, import).await
 }
 
-async fn run(mut call: HttpCall, import: ImportRequest) -> HttpResult {
+async fn run_import(mut call: HttpCall, import: ImportRequest) -> HttpResult {
     let permit = call.app.try_stream_permit()?;
-    let (chunks, incoming) = mpsc::channel(BUFFERED_CHUNKS);
-    let lines =
-        LineReader::new(incoming, import.skipping.on_error, call.body_quota(), limits::current());
+    let (chunk_sender, chunk_receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    let lines = LineReader::new(
+        chunk_receiver,
+        import.skip_policy.on_error,
+        call.new_body_quota(),
+        request_limits::current(),
+    );
     // If the client disconnects, the batches that have arrived are inserted all the same.
     let task = call.app.spawn_call(call.app.caller_permits(), permit, None, false, move |app| {
-        import.run(app, lines, &mut |_, _| {}).map_err(with_advice)
+        import.run(app, lines, &mut |_, _| {}).map_err(add_retry_advice)
     });
-    let received = forward_body(&mut call, chunks).await;
-    let result = task.await.map_err(|_| call.app.record_panic())?;
-    match received {
+    let forward_result = forward_body(&mut call, chunk_sender).await;
+    let result = task.await.map_err(|_| call.app.count_panic_and_make_error())?;
+    match forward_result {
         Ok(()) => serialize_response(&result?),
         Err(problem) => {
+            // `bulk_stop` tells the client how far the import had come.
             Err(problem.with_bulk_stop(result.err().and_then(|error| error.bulk_stop())))
         }
     }
@@ -114,16 +121,16 @@ async fn run(mut call: HttpCall, import: ImportRequest) -> HttpResult {
 /// Passes the body on to the thread that inserts.
 async fn forward_body(
     call: &mut HttpCall,
-    pieces: mpsc::Sender<Option<Bytes>>,
-) -> Result<(), Problem> {
-    let mut chunks = call.chunks();
+    chunk_sender: mpsc::Sender<Option<Bytes>>,
+) -> Result<(), HttpProblem> {
+    let mut chunks = call.take_body_chunks();
     let mut drained_bytes = 0;
     loop {
         let chunk = chunks.next().await?;
         let is_last = chunk.is_none();
         let length = chunk.as_ref().map_or(0, Bytes::len);
         // Sending fails once the import has ended.
-        if pieces.send(chunk).await.is_err() {
+        if chunk_sender.send(chunk).await.is_err() {
             drained_bytes += length;
         }
         if is_last || drained_bytes > DRAINED_BYTES_MAX {
@@ -133,7 +140,7 @@ async fn forward_body(
 }
 
 /// Adds advice to the errors that a repeated import can cause.
-fn with_advice(error: Error) -> Error {
+fn add_retry_advice(error: Error) -> Error {
     match error.reason() {
         Some(Reason::IdenticalDocument) => error.note(
             "POST …/import passes over such records, and on_error=skip over all refused lines",
@@ -148,14 +155,14 @@ fn with_advice(error: Error) -> Error {
     }
 }
 
-fn options(call: &HttpCall) -> Result<ImportRequest> {
-    let batch = call.number("batch")?;
+fn parse_import_request(call: &HttpCall) -> Result<ImportRequest> {
+    let batch = call.number_param("batch")?;
     if let Some(batch) = batch.filter(|batch| !(1..=BATCH_RECORDS_MAX as u64).contains(batch)) {
         return Err(Error::invalid(format!(
             "batch must be 1 to {BATCH_RECORDS_MAX}, found {batch}"
         )));
     }
-    let on_error = match call.query("on_error").as_deref() {
+    let on_error = match call.query_param("on_error").as_deref() {
         None | Some("stop") => OnError::Stop,
         Some("skip") => OnError::Skip,
         Some(other) => {
@@ -163,34 +170,37 @@ fn options(call: &HttpCall) -> Result<ImportRequest> {
         }
     };
     Ok(ImportRequest {
-        collection: call.path("collection"),
-        batch: batch.map(|batch| batch as usize),
-        skipping: Skipping { on_error, identical: false },
+        collection: call.path_param("collection"),
+        batch_size: batch.map(|batch| batch as usize),
+        skip_policy: SkipPolicy { on_error, should_skip_identical: false },
     })
 }
 
 impl ImportDecoder for LineReader {
     fn decode(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Result<Option<ImportElement>> {
         loop {
-            match self.next(&wait_max) {
+            match self.next_line(&wait_max) {
                 Some(NextLine::Line(Ok(line))) if strip_bom(&line).trim_ascii().is_empty() => {}
                 Some(NextLine::Line(line)) => {
-                    return Ok(Some(ImportElement::Item(line.and_then(|line| parse_line(&line)))));
+                    return Ok(Some(ImportElement::Item(
+                        line.and_then(|line| parse_record_line(&line)),
+                    )));
                 }
-                Some(NextLine::TimedOut) => return Ok(Some(ImportElement::Pause)),
+                Some(NextLine::TimedOut) => return Ok(Some(ImportElement::InputIdle)),
                 None => return self.fatal_error.take().map_or(Ok(None), Err),
             }
         }
     }
 }
 
-fn parse_line(line: &[u8]) -> Result<Keyed> {
-    supervision::check()?;
-    supervision::begin_conversion(line.len())?;
+fn parse_record_line(line: &[u8]) -> Result<Keyed> {
+    // This fails if the result of the call is not needed any more.
+    supervision::check_cancelled()?;
+    supervision::begin_json_conversion(line.len())?;
     // If the body was joined from several files, any line can begin with a byte-order mark.
     let text = str::from_utf8(strip_bom(line));
     let text = text.map_err(|_| Error::invalid("the line is not UTF-8; send the text as UTF-8"))?;
-    read_item(text)
+    parse_new_record(text)
 }
 
 /// Splits chunks into lines, without their newlines.
@@ -202,7 +212,7 @@ struct LineReader {
     /// The beginning of the current line, from earlier chunks.
     line: Vec<u8>,
     /// Length of that beginning, which is not kept if it is too long.
-    length: usize,
+    line_bytes: usize,
     /// Why the current line is refused.
     line_error: Option<Error>,
     /// Set at the end of the body, or after a fault that ends the import.
@@ -210,7 +220,7 @@ struct LineReader {
     /// Decides whether a line that is too long is skipped, or ends the import.
     on_error: OnError,
     /// Size limit of a line.
-    bytes_max: usize,
+    line_bytes_max: usize,
     /// The memory of the current line.
     quota: BodyQuota,
     /// The limits at the start of the request, against which `quota` is checked.
@@ -238,11 +248,11 @@ impl LineReader {
             chunks,
             chunk: Bytes::new(),
             line: Vec::new(),
-            length: 0,
+            line_bytes: 0,
             line_error: None,
             has_ended: false,
             on_error,
-            bytes_max: LINE_BYTES_MAX,
+            line_bytes_max: LINE_BYTES_MAX,
             quota,
             limits,
             fatal_error: None,
@@ -251,12 +261,13 @@ impl LineReader {
 
     /// Returns the next line, or `None` at the end. `wait_max` returns how long the next chunk may take. It is only
     /// called if a chunk is needed.
-    fn next(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Option<NextLine> {
+    fn next_line(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Option<NextLine> {
         while !self.has_ended {
             let end = self.chunk.iter().position(|byte| *byte == b'\n');
             let part = self.chunk.split_to(end.unwrap_or(self.chunk.len()));
             self.append(&part);
             if let Some(fault) = self.line_error.as_ref().filter(|fault| !self.can_skip(fault)) {
+                // `again` clones the error.
                 self.fatal_error = Some(fault.again());
                 self.has_ended = true;
                 return Some(NextLine::Line(self.finish_line()));
@@ -270,7 +281,7 @@ impl LineReader {
                 Ok(Some(Some(chunk))) => self.chunk = chunk,
                 Ok(Some(None)) => {
                     self.has_ended = true;
-                    return (self.length > 0).then(|| NextLine::Line(self.finish_line()));
+                    return (self.line_bytes > 0).then(|| NextLine::Line(self.finish_line()));
                 }
                 Ok(None) => {
                     self.has_ended = true;
@@ -288,7 +299,7 @@ impl LineReader {
     fn can_skip(&self, fault: &Error) -> bool {
         self.on_error == OnError::Skip
             && fault.code() == Code::TooLarge
-            && self.length <= 2 * self.bytes_max
+            && self.line_bytes <= 2 * self.line_bytes_max
     }
 
     /// Waits for the next message of the channel, at most for the time `wait_max`.
@@ -296,7 +307,7 @@ impl LineReader {
         match self.chunks.try_recv() {
             Ok(chunk) => return Ok(Some(chunk)),
             Err(TryRecvError::Disconnected) => return Ok(None),
-            Err(TryRecvError::Empty) => supervision::release_cpu(),
+            Err(TryRecvError::Empty) => supervision::release_cpu_permit(),
         }
         match wait_max {
             None => Ok(self.chunks.blocking_recv()),
@@ -308,19 +319,19 @@ impl LineReader {
 
     /// Adds `part` to the current line, unless the line becomes too long. Counts the length in any case.
     fn append(&mut self, part: &[u8]) {
-        self.length += part.len();
+        self.line_bytes += part.len();
         if self.line_error.is_some() {
             return;
         }
-        if self.length > self.bytes_max {
+        if self.line_bytes > self.line_bytes_max {
             // Free the memory while the rest of the line is skipped.
             self.line = Vec::new();
             let limit = "the length of a line in bytes";
             self.line_error =
-                Some(Error::too_large(limit, self.length as u64, self.bytes_max as u64));
+                Some(Error::too_large(limit, self.line_bytes as u64, self.line_bytes_max as u64));
             return;
         }
-        if self.length > LINE_BYTES_UNCOUNTED
+        if self.line_bytes > LINE_BYTES_UNCOUNTED
             && let Err(fault) = self.quota.reserve(part.len() as u64, &self.limits)
         {
             self.line_error = Some(fault);
@@ -331,7 +342,7 @@ impl LineReader {
 
     /// Ends the current line.
     fn finish_line(&mut self) -> Result<Vec<u8>> {
-        if std::mem::take(&mut self.length) > LINE_BYTES_UNCOUNTED {
+        if std::mem::take(&mut self.line_bytes) > LINE_BYTES_UNCOUNTED {
             self.quota = self.quota.for_next_body();
         }
         let line = std::mem::take(&mut self.line);
@@ -348,13 +359,13 @@ mod tests {
 
     fn reader(chunks: mpsc::Receiver<Option<Bytes>>, on_error: OnError) -> LineReader {
         let limits = Limits::default();
-        let tenant = PermitPools::new(&limits).body_quota(None, BodyStage::Decompressed);
-        LineReader::new(chunks, on_error, BodyQuota::new(Arc::default(), tenant), limits)
+        let tenant_quota = PermitPools::new(&limits).body_quota(None, BodyStage::Decompressed);
+        LineReader::new(chunks, on_error, BodyQuota::new(Arc::default(), tenant_quota), limits)
     }
 
     /// Reads all lines, however long the chunks take.
     fn read_all(lines: &mut LineReader) -> impl Iterator<Item = Result<Vec<u8>>> {
-        std::iter::from_fn(|| match lines.next(|| None)? {
+        std::iter::from_fn(|| match lines.next_line(|| None)? {
             NextLine::Line(line) => Some(line),
             NextLine::TimedOut => panic!("nothing limits the time"),
         })
@@ -388,17 +399,18 @@ mod tests {
     /// after the beginning of the last line.
     fn read_to_a_line_without_end(on_error: OnError, lengths: &[usize]) -> (Vec<Code>, usize) {
         let (send, receive) = mpsc::channel(1);
-        let begin: String = lengths.iter().map(|length| "x".repeat(*length) + "\n").collect();
-        let sending = std::thread::spawn(move || {
-            send.blocking_send(Some(begin.into())).unwrap();
+        let leading_lines: String =
+            lengths.iter().map(|length| "x".repeat(*length) + "\n").collect();
+        let sender_thread = std::thread::spawn(move || {
+            send.blocking_send(Some(leading_lines.into())).unwrap();
             let chunk = || Some(Bytes::from_static(&[b'x'; 100]));
             std::iter::from_fn(|| send.blocking_send(chunk()).ok()).count() * 100
         });
-        let mut lines = LineReader { bytes_max: 1000, ..reader(receive, on_error) };
+        let mut lines = LineReader { line_bytes_max: 1000, ..reader(receive, on_error) };
         let errors = read_all(&mut lines).filter_map(|line| Some(line.err()?.code())).collect();
         assert_eq!(lines.fatal_error.as_ref().map(Error::code), Some(Code::TooLarge));
         drop(lines);
-        (errors, sending.join().unwrap())
+        (errors, sender_thread.join().unwrap())
     }
 
     #[test]

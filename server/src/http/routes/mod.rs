@@ -1,17 +1,17 @@
 //! The routes under `/v1` with their handlers, one module for each kind of resource.
 
 pub mod access;
-#[cfg(feature = "console")]
-mod attachment;
 mod changes;
 mod collections;
 #[cfg(feature = "console")]
 mod console;
 mod database;
 pub mod etags;
+pub mod event_stream;
 #[cfg(feature = "console")]
 mod evidence;
-pub mod feed;
+#[cfg(feature = "console")]
+mod file_download;
 mod get_many;
 mod import;
 pub mod operations;
@@ -21,9 +21,9 @@ mod records;
 mod tlog;
 mod transaction_ops;
 pub mod transactions;
-pub mod warnings;
+pub mod warning_header;
 
-use super::formats::with_variants;
+use super::formats::route_and_variants;
 use super::route::Route;
 
 /// All routes of the OpenAPI document.
@@ -46,7 +46,7 @@ pub fn all() -> Vec<Route> {
     ]
     .into_iter()
     .flatten()
-    .flat_map(with_variants)
+    .flat_map(route_and_variants)
     .collect();
     routes.extend(operations::routes(&routes));
     routes

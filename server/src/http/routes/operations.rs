@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::api::operation::{ALL, Control, DynamicDispatch, OperationSpec, Registration};
+use blockdb::api::operation::{
+    ALL_OPERATIONS, DynamicDispatch, OperationControl, OperationRegistration, OperationSpec,
+};
 use blockdb::{BackupReport, Document, Error, Object, Result, Value};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -15,22 +17,23 @@ use crate::app::App;
 use crate::http::call::HttpCall;
 use crate::http::openapi::path_params;
 use crate::http::portable_schema::allows_type;
-use crate::http::response::{JSON, created, json as json_text};
+use crate::http::response::{JSON, created_response, json_response as json_text};
 use crate::http::route::{BodySpec, HttpResult, ParamLocation, ResponseSpec, Route, RouteParam};
 use crate::http::schema;
-use crate::requests::problem::Problem;
+use crate::requests::problem::HttpProblem;
 
-/// The routes of all operations that `others` do not serve.
-pub fn routes(others: &[Route]) -> Vec<Route> {
+/// The routes of all operations that `existing_routes` do not serve.
+pub fn routes(existing_routes: &[Route]) -> Vec<Route> {
     let is_served = |method: &str, path: &str| {
-        others.iter().any(|route| route.method == method && *route.path == *path)
+        existing_routes.iter().any(|route| route.method == method && *route.path == *path)
     };
-    let generated = ALL.iter().filter_map(|registration| {
-        let generic = registration.generic?;
+    let generated = ALL_OPERATIONS.iter().filter_map(|registration| {
+        // `generic` is `None` for an operation that cannot be executed by its name.
+        let dispatch = registration.generic?;
         let http = registration.facts.http?;
         let (method, path) = http.split_once(' ')?;
         let path = format!("/v1{path}");
-        (!is_served(method, &path)).then(|| build_route(registration, generic, method, path))
+        (!is_served(method, &path)).then(|| build_route(registration, dispatch, method, path))
     });
     generated.collect()
 }
@@ -38,16 +41,19 @@ pub fn routes(others: &[Route]) -> Vec<Route> {
 /// The schemas to which the schemas of the operations refer.
 pub fn components() -> Json {
     let (mut request_generator, mut response_generator) = generators();
-    for generic in ALL.iter().filter_map(|registration| registration.generic) {
-        (generic.arguments)(&mut request_generator);
-        (generic.answer)(&mut response_generator);
+    for dispatch in ALL_OPERATIONS.iter().filter_map(|registration| registration.generic) {
+        // `arguments` and `answer` generate the JSON Schemas of the request and of the response.
+        (dispatch.arguments)(&mut request_generator);
+        (dispatch.answer)(&mut response_generator);
     }
     response_generator.subschema_for::<BackupReport>();
     let definitions = request_generator
         .take_definitions(true)
         .into_iter()
         .chain(response_generator.take_definitions(true));
-    Json::Object(definitions.map(|(name, schema)| (name, schema::simplified(schema))).collect())
+    Json::Object(
+        definitions.map(|(name, schema)| (name, schema::simplified_schema(schema))).collect(),
+    )
 }
 
 /// The generators of schemas for requests and for responses. In a response, a field with a default is always present.
@@ -65,9 +71,9 @@ fn generators() -> (SchemaGenerator, SchemaGenerator) {
 struct ArgumentLayout {
     spec: OperationSpec,
     /// The arguments in the path, with their schemas.
-    in_path: Vec<(String, Json)>,
+    path_arguments: Vec<(String, Json)>,
     /// The arguments in the query.
-    in_query: Vec<(String, Json)>,
+    query_arguments: Vec<(String, Json)>,
     /// Whether the body contains arguments.
     has_body: bool,
     /// Whether one of them must be given.
@@ -75,33 +81,35 @@ struct ArgumentLayout {
 }
 
 fn build_route(
-    registration: &'static Registration,
-    generic: DynamicDispatch,
+    registration: &'static OperationRegistration,
+    dispatch: DynamicDispatch,
     method: &str,
     path: String,
 ) -> Route {
     let spec = registration.facts;
     // Divide the arguments of the operation into path parameters and others.
     let (mut request_generator, mut response_generator) = generators();
-    let mut schema = schema::simplified((generic.arguments)(&mut request_generator).to_value());
+    let mut schema =
+        schema::simplified_schema((dispatch.arguments)(&mut request_generator).to_value());
     let fields = schema["properties"].take();
     let is_required = |name: &str| {
-        schema["required"].as_array().is_some_and(|names| names.iter().any(|one| one == name))
+        schema["required"]
+            .as_array()
+            .is_some_and(|names| names.iter().any(|required_name| required_name == name))
     };
     let fields = match fields {
         Json::Object(fields) => fields.into_iter().collect(),
         _ => Vec::new(),
     };
-    let (in_path, others): (Vec<_>, Vec<_>) =
+    let (in_path, non_path_arguments): (Vec<_>, Vec<_>) =
         fields.into_iter().partition(|(name, _)| path_params(&path).any(|param| param == name));
     // The other arguments form the body, or the query if the method has no body.
-    let has_body = !matches!(method, "GET" | "DELETE") && !others.is_empty();
-    let needs_body = has_body && others.iter().any(|(name, _)| is_required(name));
+    let has_body = !matches!(method, "GET" | "DELETE") && !non_path_arguments.is_empty();
+    let needs_body = has_body && non_path_arguments.iter().any(|(name, _)| is_required(name));
     let body = has_body.then(|| {
-        let body_argument = spec
-            .route
-            .body
-            .and_then(|body_argument| others.iter().find(|(name, _)| name == body_argument));
+        let body_argument = spec.route.body.and_then(|body_argument| {
+            non_path_arguments.iter().find(|(name, _)| name == body_argument)
+        });
         let schema = match body_argument {
             Some((_, schema)) => schema.clone(),
             None => {
@@ -109,12 +117,14 @@ fn build_route(
                     true => (name.clone(), schema.clone()),
                     false => (format!("{name}?"), schema.clone()),
                 };
-                schema::strict_object(Json::Object(others.iter().map(schema_field).collect()))
+                schema::strict_object_schema(Json::Object(
+                    non_path_arguments.iter().map(schema_field).collect(),
+                ))
             }
         };
-        BodySpec { optional: !needs_body, media: vec![(JSON, schema)] }
+        BodySpec { is_optional: !needs_body, media_types: vec![(JSON, schema)] }
     });
-    let in_query = if has_body { Vec::new() } else { others };
+    let in_query = if has_body { Vec::new() } else { non_path_arguments };
     let params = in_query.iter().map(|(name, schema)| {
         let mut schema = schema.clone();
         let description = schema.as_object_mut().and_then(|schema| schema.remove("description"));
@@ -131,8 +141,10 @@ fn build_route(
         }
     });
     // Derive the status and the body of the response from the type of the result.
-    let result_schema = schema::simplified((generic.answer)(&mut response_generator).to_value());
+    let result_schema =
+        schema::simplified_schema((dispatch.answer)(&mut response_generator).to_value());
     let has_result = result_schema["type"] != "null";
+    // `creates` is the path of the resource that the operation creates.
     let (status, description) = match spec.route.creates {
         _ if !has_result => (204, "It is done."),
         Some(_) => (201, "The created object."),
@@ -140,23 +152,27 @@ fn build_route(
     };
     let media = if has_result { vec![(JSON, result_schema)] } else { Vec::new() };
     // Assemble the route with its handler.
+    // `id` overrides the `operationId` in the OpenAPI document. `about` is the summary.
     let name = spec.route.id.map_or_else(|| camel_case(spec.name), str::to_owned);
-    let arguments = Arc::new(ArgumentLayout {
+    let layout = Arc::new(ArgumentLayout {
         spec,
-        in_path,
-        in_query: in_query.clone(),
+        path_arguments: in_path,
+        query_arguments: in_query.clone(),
         has_body,
         needs_body,
     });
     let method = Method::from_bytes(method.as_bytes()).unwrap_or_default();
-    let handler = move |call: HttpCall| perform(registration, arguments.clone(), status, call);
-    let mut route = Route::dynamic(method, path.into(), name.into(), spec.about.into(), handler);
+    let handler =
+        move |call: HttpCall| handle_operation(registration, layout.clone(), status, call);
+    let mut route =
+        Route::from_runtime_parts(method, path.into(), name.into(), spec.about.into(), handler);
     route.params = params.collect();
     route.body = body;
-    route.responses = vec![ResponseSpec { status, description: description.into(), media }];
+    route.responses =
+        vec![ResponseSpec { status, description: description.into(), media_types: media }];
     let route = if spec.writes { route.with_write_errors() } else { route };
     let route = if spec.can_repeat { route.idempotent() } else { route };
-    route.fails_with(spec.route.errors)
+    route.with_error_codes(spec.route.errors)
 }
 
 /// The name of an operation in the spelling of generated clients.
@@ -171,7 +187,7 @@ fn camel_case(name: &str) -> String {
 
 impl ArgumentLayout {
     /// The arguments in the body.
-    async fn read_body(&self, call: &mut HttpCall) -> Result<Object, Problem> {
+    async fn read_body(&self, call: &mut HttpCall) -> Result<Object, HttpProblem> {
         if !self.has_body {
             return Ok(Object::new());
         }
@@ -181,7 +197,7 @@ impl ArgumentLayout {
             return Ok(Object::new());
         }
         let read = move || Document::from_json(&text)?.try_to_object();
-        let body = call.convert(length, read).await?;
+        let body = call.run_json_conversion(length, read).await?;
         Ok(match self.spec.route.body {
             Some(name) => Object::from_iter([(name, body)]),
             None => body,
@@ -190,13 +206,16 @@ impl ArgumentLayout {
 
     /// Adds the arguments in path and query to those in the body.
     fn merge_path_and_query(&self, call: &HttpCall, mut arguments: Object) -> Result<Document> {
-        for (name, schema) in &self.in_path {
-            if arguments.insert(name, parse_argument(name, schema, call.path(name))?).is_some() {
+        for (name, schema) in &self.path_arguments {
+            if arguments
+                .insert(name, parse_argument(name, schema, call.path_param(name))?)
+                .is_some()
+            {
                 return Err(Error::invalid(format!("{name} belongs into the path, not the body")));
             }
         }
-        for (name, schema) in &self.in_query {
-            if let Some(text) = call.query(name) {
+        for (name, schema) in &self.query_arguments {
+            if let Some(text) = call.query_param(name) {
                 arguments.insert(name, parse_argument(name, schema, text)?);
             }
         }
@@ -227,24 +246,27 @@ fn parse_argument(name: &str, schema: &Json, text: String) -> Result<Value> {
     }
 }
 
-async fn perform(
-    registration: &'static Registration,
-    arguments: Arc<ArgumentLayout>,
+async fn handle_operation(
+    registration: &'static OperationRegistration,
+    layout: Arc<ArgumentLayout>,
     status: u16,
     mut call: HttpCall,
 ) -> HttpResult {
     let spec = registration.facts;
-    let body = arguments.read_body(&mut call).await?;
-    let values = arguments.merge_path_and_query(&call, body)?;
-    let location = spec.route.creates.map(|path| created_path(path, &values)).transpose()?;
-    let execute = move |app: &App| app.perform(registration, &values, &Control::default());
+    let body = layout.read_body(&mut call).await?;
+    let arguments = layout.merge_path_and_query(&call, body)?;
+    let location = spec.route.creates.map(|path| created_path(path, &arguments)).transpose()?;
+    let execute = move |app: &App| {
+        app.execute_operation(registration, &arguments, &OperationControl::default())
+    };
+    // An urgent operation is short, and does not queue behind the calls of other clients.
     let result = match spec.is_urgent {
         true => call.app.call_as_admin(execute).await?,
         false => call.run(execute).await?,
     };
     Ok(match location {
         _ if status == 204 => StatusCode::NO_CONTENT.into_response(),
-        Some(location) => created(&location, json_text(result)),
+        Some(location) => created_response(&location, json_text(result)),
         None => json_text(result),
     })
 }

@@ -6,43 +6,50 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::warnings::AsOfWarnings;
+use super::warning_header::AsOfWarnings;
 use crate::app::App;
-use crate::http::call::{HttpCall, line_limit, page_limit, parse};
-use crate::http::response::{NDJSON, json as json_text, records_page_json};
-use crate::http::route::{HttpResult, Route, on};
+use crate::http::call::{HttpCall, line_limit, page_limit, parse_json_body};
+use crate::http::response::{NDJSON, json_response as json_text, records_page_json};
+use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{
-    self, count, fields, flag, object, or_null, reference, reference_or_null, sort, strict_object,
+    self, bool_schema, count_schema, field_paths_schema, object_schema, or_null, schema_ref,
+    schema_ref_or_null, sort_schema, strict_object_schema,
 };
 use crate::http::stream;
 
 /// The schemas of this module.
 pub fn components() -> Value {
-    let find = strict_object(json!({
-        "filter?": reference_or_null("Filter"),
-        "sort?": or_null(sort()),
-        "fields?": or_null(fields()),
-        "skip?": schema::optional_count(),
-        "limit?": or_null(schema::page_limit()),
-        "cursor?": schema::optional_text(),
-        "as_of?": or_null(schema::time()),
-        "as_of_seq?": schema::optional_count(),
-        "all_revisions?": flag(),
+    let find = strict_object_schema(json!({
+        "filter?": schema_ref_or_null("Filter"),
+        "sort?": or_null(sort_schema()),
+        "fields?": or_null(field_paths_schema()),
+        "skip?": schema::nullable_count_schema(),
+        "limit?": or_null(schema::page_limit_schema()),
+        "cursor?": schema::nullable_text_schema(),
+        "as_of?": or_null(schema::time_schema()),
+        "as_of_seq?": schema::nullable_count_schema(),
+        "all_revisions?": bool_schema(),
     }));
     json!({ "FindRecordsRequest": find })
 }
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let find = reference("FindRecordsRequest");
-    let skipped = schema::list(reference("LeftOut"));
+    let find = schema_ref("FindRecordsRequest");
+    let skipped_schema = schema::array_of(schema_ref("LeftOut"));
     vec![
-        on!(Method::POST, "/find", "findRecords", "Finds records by a filter.", find_records)
-            .json_body(find.clone())
-            .responds(200, "A page.", reference("RecordPage"))
-            .ndjson_variant("findRecordLines")
-            .fails_with(&[Code::PreconditionFailed]),
-        on!(
+        collection_route!(
+            Method::POST,
+            "/find",
+            "findRecords",
+            "Finds records by a filter.",
+            find_records
+        )
+        .json_body(find.clone())
+        .with_json_response(200, "A page.", schema_ref("RecordPage"))
+        .with_ndjson_variant("findRecordLines")
+        .with_error_codes(&[Code::PreconditionFailed]),
+        collection_route!(
             Method::POST,
             "/explain",
             "explainQuery",
@@ -50,36 +57,40 @@ pub fn routes() -> Vec<Route> {
             explain_query
         )
         .json_body(find)
-        .responds(200, "The plan, and how much the query has read.", reference("Explain"))
-        .fails_with(&[Code::PreconditionFailed]),
-        on!(
+        .with_json_response(
+            200,
+            "The plan, and how much the query has read.",
+            schema_ref("Explain"),
+        )
+        .with_error_codes(&[Code::PreconditionFailed]),
+        collection_route!(
             Method::POST,
             "/count",
             "countRecords",
             "Counts the records that match a filter.",
             count_records
         )
-        .json_body(strict_object(json!({
-            "filter?": reference_or_null("Filter"),
-            "as_of?": or_null(schema::time()),
-            "as_of_seq?": schema::optional_count(),
-            "all_revisions?": flag(),
+        .json_body(strict_object_schema(json!({
+            "filter?": schema_ref_or_null("Filter"),
+            "as_of?": or_null(schema::time_schema()),
+            "as_of_seq?": schema::nullable_count_schema(),
+            "all_revisions?": bool_schema(),
         })))
-        .responds(
+        .with_json_response(
             200,
             "The number of records.",
-            object(json!({ "count": count(), "left_out?": skipped })),
+            object_schema(json!({ "count": count_schema(), "left_out?": skipped_schema })),
         )
-        .fails_with(&[Code::PreconditionFailed]),
+        .with_error_codes(&[Code::PreconditionFailed]),
     ]
 }
 
 /// The body of `find`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Query {
+pub(super) struct FindRequestBody {
     pub filter: Option<Box<RawValue>>,
-    pub sort: Option<Fields>,
+    pub sort: Option<FieldList>,
     pub fields: Option<Vec<String>>,
     pub skip: Option<u64>,
     pub limit: Option<u64>,
@@ -95,19 +106,19 @@ pub(super) struct Query {
 /// Fields as a list, or in one string separated by commas.
 #[derive(Deserialize)]
 #[serde(untagged)]
-pub enum Fields {
+pub enum FieldList {
     /// `["user", "-$seq"]`
     List(Vec<String>),
     /// `"user,-$seq"`
     Text(String),
 }
 
-impl Fields {
+impl FieldList {
     /// The list.
     pub fn into_list(self) -> Vec<String> {
         match self {
-            Fields::List(fields) => fields,
-            Fields::Text(text) => blockdb::hosting::collections::FieldPath::split_list(&text),
+            FieldList::List(fields) => fields,
+            FieldList::Text(text) => blockdb::hosting::collections::FieldPath::split_list(&text),
         }
     }
 }
@@ -130,22 +141,23 @@ async fn explain_query(call: HttpCall) -> HttpResult {
 async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     let body = call.body_text().await?;
     let length = body.len();
-    let read = move || {
-        let mut query: Query = parse(&body)?;
+    let parse_request = move || {
+        let mut query: FindRequestBody = parse_json_body(&body)?;
+        // `moment` reads a time or a sequence number. Without both it returns the present.
         let as_of = LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?;
         Ok::<_, Error>((parse_filter(query.filter.take().as_deref())?, as_of, query))
     };
-    let (filter, as_of, query) = call.convert(length, read).await?;
-    let Query { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
-    let name = call.path("collection");
+    let (filter, as_of, query) = call.run_json_conversion(length, parse_request).await?;
+    let FindRequestBody { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
+    let name = call.path_param("collection");
     let build_query = move |app: &App| {
-        let sort = sort.map(Fields::into_list).unwrap_or_default();
+        let sort = sort.map(FieldList::into_list).unwrap_or_default();
         let fields = fields.unwrap_or_default();
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
         Ok::<_, Error>(find.skip(skip.unwrap_or(0)).as_of(as_of).all_revisions(all_revisions))
     };
     if explain || wants_plan {
-        if cursor.is_some() || call.format.is_some() {
+        if cursor.is_some() || call.forced_media_type.is_some() {
             return Err(Error::invalid(
                 "a plan has no pages or lines; send the query without `cursor` to …/explain",
             )
@@ -160,20 +172,21 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     }
     if call.accepts(NDJSON) {
         let limit = line_limit(limit, cursor.as_deref())?;
-        let uncovered = AsOfWarnings::fetch(&call, as_of).await?;
-        let lines = stream::lines(&call, move |app| {
+        let as_of_warnings = AsOfWarnings::fetch(&call, as_of).await?;
+        let lines = stream::ndjson_response(&call, move |app| {
             let records = build_query(app)?.limit(limit as u64).iter()?;
             Ok(records.map(|record| record.map(|record| record.to_json())))
         });
-        return uncovered.add_to_response(lines.await);
+        return as_of_warnings.add_to_response(lines.await);
     }
     let limit = page_limit(limit)?;
     let read_page = move |app: &App| {
+        // `tallying` collects in `warnings` the values that the query cannot compare or sort.
         let warnings = QueryWarnings::default();
         let page = records_page_json(
             &build_query(app)?.tallying(&warnings).page(limit, cursor.as_deref())?,
         );
-        Ok(with_skipped(page, &warnings))
+        Ok(add_skipped_field(page, &warnings))
     };
     Ok(json_text(call.run(read_page).await?))
 }
@@ -181,7 +194,7 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
 /// The body of `count`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Count<'a> {
+struct CountRequestBody<'a> {
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
     as_of: Option<String>,
@@ -192,20 +205,21 @@ struct Count<'a> {
 
 async fn count_records(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     let count = move |app: &App| {
-        let Count { filter: raw, as_of, as_of_seq, all_revisions } = parse(&body)?;
+        let CountRequestBody { filter: raw_filter, as_of, as_of_seq, all_revisions } =
+            parse_json_body(&body)?;
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-        let find = app.db.collection(&name).find(parse_filter(raw)?)?;
+        let find = app.db.collection(&name).find(parse_filter(raw_filter)?)?;
         let warnings = QueryWarnings::default();
         let count = find.as_of(as_of).all_revisions(all_revisions).tallying(&warnings).count()?;
-        Ok(with_skipped(json!({ "count": count }).to_string(), &warnings))
+        Ok(add_skipped_field(json!({ "count": count }).to_string(), &warnings))
     };
     Ok(json_text(call.run(count).await?))
 }
 
 /// Adds the field `left_out` to a JSON object, if the query has left something out.
-pub(super) fn with_skipped(mut object: String, warnings: &QueryWarnings) -> String {
+pub(super) fn add_skipped_field(mut object: String, warnings: &QueryWarnings) -> String {
     let skipped = warnings.take();
     if !skipped.is_empty() {
         object.insert_str(object.len() - 1, &format!(",\"left_out\":{}", json!(skipped)));

@@ -10,8 +10,8 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::queries::{Fields, parse_filter};
-use crate::http::call::{page_limit, parse};
+use super::queries::{FieldList, parse_filter};
+use crate::http::call::{page_limit, parse_json_body};
 use crate::http::response::json_array;
 
 /// One operation in an open transaction.
@@ -23,7 +23,7 @@ pub enum TransactionOp {
     /// Reads a record. With `for_update`, its key is locked for writing.
     Get { collection: String, key: String, for_update: bool },
     /// Reads records in the order of their keys.
-    Scan(Scan),
+    Scan(ScanOpFields),
     /// Reads records that match a filter.
     Find(FindArgs),
     /// Counts the records of a collection that match a filter.
@@ -34,14 +34,14 @@ pub enum TransactionOp {
 
 /// Only the name of an operation, which decides how its other fields are parsed.
 #[derive(Deserialize)]
-struct Named {
+struct OpName {
     op: String,
 }
 
 /// The fields of `insert` and `put`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Write<'a> {
+struct WriteOpFields<'a> {
     #[serde(rename = "op")]
     _op: IgnoredAny,
     collection: String,
@@ -54,7 +54,7 @@ struct Write<'a> {
 /// The fields of `get`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Get {
+struct GetOpFields {
     #[serde(rename = "op")]
     _op: IgnoredAny,
     collection: String,
@@ -66,7 +66,7 @@ struct Get {
 /// The fields of `scan`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Scan {
+pub struct ScanOpFields {
     #[serde(rename = "op")]
     _op: IgnoredAny,
     collection: String,
@@ -82,13 +82,13 @@ pub struct Scan {
 /// The fields of `find`, as the client sends them.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Search<'a> {
+struct FindOpFields<'a> {
     #[serde(rename = "op")]
     _op: IgnoredAny,
     collection: String,
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
-    sort: Option<Fields>,
+    sort: Option<FieldList>,
     fields: Option<Vec<String>>,
     skip: Option<u64>,
     limit: Option<u64>,
@@ -97,7 +97,7 @@ struct Search<'a> {
 /// The fields of `count`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Tally<'a> {
+struct CountOpFields<'a> {
     #[serde(rename = "op")]
     _op: IgnoredAny,
     collection: String,
@@ -118,10 +118,11 @@ pub struct FindArgs {
 impl TransactionOp {
     /// Reads an operation. `invalid_argument` names the field that is wrong.
     pub fn parse(text: &str) -> Result<TransactionOp> {
-        let missing = |field| Error::invalid(format!("\"put\" needs the field {field:?}"));
-        Ok(match &parse::<Named>(text)?.op[..] {
+        let missing_field_error =
+            |field| Error::invalid(format!("\"put\" needs the field {field:?}"));
+        Ok(match &parse_json_body::<OpName>(text)?.op[..] {
             "insert" => {
-                let write: Write<'_> = parse(text)?;
+                let write: WriteOpFields<'_> = parse_json_body(text)?;
                 if write.expect.is_some() {
                     return Err(Error::invalid("\"insert\" takes no field \"expect\""));
                 }
@@ -129,9 +130,9 @@ impl TransactionOp {
                 TransactionOp::Insert { collection: write.collection, key: write.key, document }
             }
             "put" => {
-                let write: Write<'_> = parse(text)?;
+                let write: WriteOpFields<'_> = parse_json_body(text)?;
                 let document = Document::from_json(write.document.get())?;
-                let key = write.key.ok_or_else(|| missing("key"))?;
+                let key = write.key.ok_or_else(|| missing_field_error("key"))?;
                 TransactionOp::Put {
                     collection: write.collection,
                     key,
@@ -140,27 +141,27 @@ impl TransactionOp {
                 }
             }
             "get" => {
-                let get: Get = parse(text)?;
+                let get: GetOpFields = parse_json_body(text)?;
                 TransactionOp::Get {
                     collection: get.collection,
                     key: get.key,
                     for_update: get.for_update,
                 }
             }
-            "scan" => TransactionOp::Scan(parse(text)?),
+            "scan" => TransactionOp::Scan(parse_json_body(text)?),
             "find" => {
-                let search: Search<'_> = parse(text)?;
+                let find_fields: FindOpFields<'_> = parse_json_body(text)?;
                 TransactionOp::Find(FindArgs {
-                    collection: search.collection,
-                    filter: parse_filter(search.filter)?,
-                    sort: search.sort.map(Fields::into_list).unwrap_or_default(),
-                    fields: search.fields.unwrap_or_default(),
-                    skip: search.skip.unwrap_or(0),
-                    limit: search.limit,
+                    collection: find_fields.collection,
+                    filter: parse_filter(find_fields.filter)?,
+                    sort: find_fields.sort.map(FieldList::into_list).unwrap_or_default(),
+                    fields: find_fields.fields.unwrap_or_default(),
+                    skip: find_fields.skip.unwrap_or(0),
+                    limit: find_fields.limit,
                 })
             }
             "count" => {
-                let count: Tally<'_> = parse(text)?;
+                let count: CountOpFields<'_> = parse_json_body(text)?;
                 TransactionOp::Count(count.collection, parse_filter(count.filter)?)
             }
             "aggregate" => {
@@ -175,8 +176,8 @@ impl TransactionOp {
                 )
             }
             other => {
-                let known = "insert, put, get, scan, find, count and aggregate";
-                return Err(Error::invalid(format!("unknown op {other:?}; there are {known}")));
+                let known_ops = "insert, put, get, scan, find, count and aggregate";
+                return Err(Error::invalid(format!("unknown op {other:?}; there are {known_ops}")));
             }
         })
     }
@@ -188,6 +189,7 @@ impl TransactionOp {
         };
         match self {
             TransactionOp::Insert { collection: name, key, document } => {
+                // `Keyed` is a document with an optional key.
                 let item = Keyed { key, document };
                 let key = transaction.collection(&name).insert(item)?;
                 Ok(write_result(name, key))
@@ -212,9 +214,9 @@ impl TransactionOp {
             }
             TransactionOp::Find(find) => {
                 let limit = page_limit(find.limit)?;
-                let found = transaction.collection(&find.collection).find(find.filter)?;
-                let found = found.sort_by(&find.sort)?.fields(&find.fields)?;
-                first_records_json(found.skip(find.skip).limit(limit + 1).iter()?, limit)
+                let find_query = transaction.collection(&find.collection).find(find.filter)?;
+                let find_query = find_query.sort_by(&find.sort)?.fields(&find.fields)?;
+                first_records_json(find_query.skip(find.skip).limit(limit + 1).iter()?, limit)
             }
             TransactionOp::Count(name, filter) => {
                 let count = transaction.collection(&name).find(filter)?.count()?;

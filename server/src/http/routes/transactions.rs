@@ -10,18 +10,21 @@ use serde_json::{Value, json};
 
 use super::transaction_ops::TransactionOp;
 use crate::app::App;
-use crate::http::call::{HttpCall, parse};
+use crate::http::call::{HttpCall, parse_json_body};
 use crate::http::pagination::{ListItem, PageLimits};
-use crate::http::response::{created, json as json_text, serialize_response, to_json_text};
+use crate::http::response::{
+    created_response, json_response as json_text, serialize_response, to_json_text,
+};
 use crate::http::route::{HttpResult, Route};
 use crate::http::schema::{
-    collection_name, count, fields, flag, key, list, object, optional_count, optional_text,
-    or_null, reference, reference_or_null, sort, strict_object, text, time,
+    array_of, bool_schema, collection_name_schema, count_schema, field_paths_schema, key_schema,
+    nullable_count_schema, nullable_text_schema, object_schema, or_null, schema_ref,
+    schema_ref_or_null, sort_schema, strict_object_schema, text_schema, time_schema,
 };
-use crate::http::spool::Spool;
+use crate::http::spool::SpooledText;
 use crate::http::stream;
-use crate::requests::problem::Problem;
-use crate::requests::transactions::LEASE;
+use crate::requests::problem::HttpProblem;
+use crate::requests::transactions::LEASE_DURATION;
 
 /// Errors that concurrent transactions can cause.
 const CONTENTION_ERRORS: &[Code] =
@@ -40,13 +43,21 @@ pub fn routes() -> Vec<Route> {
     let with_options = |route: Route| {
         let timeout_ms = json!({ "type": "integer", "minimum": 1, "maximum": TRANSACTION_MS_MAX });
         route
-            .query("read_only", flag(), "Read one snapshot, and lock nothing.")
-            .query("timeout_ms", timeout_ms, "Roll the transaction back after this time.")
-            .query("lock_timeout_ms", count(), "How long one operation waits for locks.")
+            .with_query_param("read_only", bool_schema(), "Read one snapshot, and lock nothing.")
+            .with_query_param(
+                "timeout_ms",
+                timeout_ms,
+                "Roll the transaction back after this time.",
+            )
+            .with_query_param(
+                "lock_timeout_ms",
+                count_schema(),
+                "How long one operation waits for locks.",
+            )
     };
-    let outcome = || {
+    let state_schema = || {
         let states = json!({ "enum": ["active", "committed", "rolled_back"] });
-        object(json!({ "transaction": text(), "state": states }))
+        object_schema(json!({ "transaction": text_schema(), "state": states }))
     };
     vec![
         with_options(Route::new(
@@ -56,13 +67,13 @@ pub fn routes() -> Vec<Route> {
             "Carries out operations in order, all or nothing.",
             transact,
         ))
-        .accepts_idempotency_key()
-        .json_body(list(reference("Operation")))
-        .responds(200, "One result for each operation.", transact_result_schema())
+        .with_idempotency_key_header()
+        .json_body(array_of(schema_ref("Operation")))
+        .with_json_response(200, "One result for each operation.", transact_result_schema())
         .with_write_errors()
-        .fails_with(&[Code::Erased])
-        .fails_with(CONTENTION_ERRORS)
-        .fails_with(WRITE_ERRORS),
+        .with_error_codes(&[Code::Erased])
+        .with_error_codes(CONTENTION_ERRORS)
+        .with_error_codes(WRITE_ERRORS),
         with_options(Route::new(
             Method::POST,
             "/v1/transactions/begin",
@@ -70,17 +81,17 @@ pub fn routes() -> Vec<Route> {
             "Begins a transaction. End it with commit or rollback.",
             begin,
         ))
-        .responds(
+        .with_json_response(
             201,
             "Its id. It is rolled back after `lease_ms` without a request.",
-            object(json!({ "transaction": text(), "started_at": time(), "lease_ms": count() })),
+            object_schema(json!({ "transaction": text_schema(), "started_at": time_schema(), "lease_ms": count_schema() })),
         )
         .links_to(
             "transaction",
             "id",
             &["operate", "commitTransaction", "rollBackTransaction", "getTransaction"],
         )
-        .fails_with(&[Code::ReadOnly]),
+        .with_error_codes(&[Code::ReadOnly]),
         Route::new(
             Method::GET,
             "/v1/transactions/{id}",
@@ -88,8 +99,8 @@ pub fn routes() -> Vec<Route> {
             "Whether a transaction is open, or how it ended.",
             get_state,
         )
-        .responds(200, "The state.", outcome())
-        .fails_with(&[Code::NotFound]),
+        .with_json_response(200, "The state.", state_schema())
+        .with_error_codes(&[Code::NotFound]),
         Route::new(
             Method::POST,
             "/v1/transactions/{id}/operations",
@@ -97,17 +108,17 @@ pub fn routes() -> Vec<Route> {
             "Carries out operations in an open transaction, up to the first that fails.",
             execute_operations,
         )
-        .json_body(list(reference("Step")))
-        .responds(
+        .json_body(array_of(schema_ref("Step")))
+        .with_json_response(
             200,
             "One result for each operation.",
-            object(json!({ "results": list(reference_or_null("StepResult")) })),
+            object_schema(json!({ "results": array_of(schema_ref_or_null("StepResult")) })),
         )
         .with_write_errors()
-        .refuses_idempotency_key("if it gets no response, roll the transaction back and run it again, or send all operations to POST /v1/transactions")
-        .fails_with(&[Code::Erased])
-        .fails_with(CONTENTION_ERRORS)
-        .fails_with(WRITE_ERRORS),
+        .with_idempotency_key_refused("if it gets no response, roll the transaction back and run it again, or send all operations to POST /v1/transactions")
+        .with_error_codes(&[Code::Erased])
+        .with_error_codes(CONTENTION_ERRORS)
+        .with_error_codes(WRITE_ERRORS),
         Route::new(
             Method::POST,
             "/v1/transactions/{id}/commit",
@@ -115,10 +126,10 @@ pub fn routes() -> Vec<Route> {
             "Commits a transaction: all writes or none.",
             commit,
         )
-        .responds(200, "The written records.", reference("Commit"))
+        .with_json_response(200, "The written records.", schema_ref("Commit"))
         .with_write_errors().idempotent()
-        .fails_with(CONTENTION_ERRORS)
-        .fails_with(WRITE_ERRORS),
+        .with_error_codes(CONTENTION_ERRORS)
+        .with_error_codes(WRITE_ERRORS),
         Route::new(
             Method::POST,
             "/v1/transactions/{id}/rollback",
@@ -127,7 +138,7 @@ pub fn routes() -> Vec<Route> {
             roll_back,
         )
         .responds_empty(204, "It was rolled back.")
-        .fails_with(&[Code::TransactionExpired]),
+        .with_error_codes(&[Code::TransactionExpired]),
     ]
 }
 
@@ -136,54 +147,55 @@ pub fn routes() -> Vec<Route> {
 pub fn components() -> Value {
     let operation = json!({
         "op": { "enum": ["insert", "put", "get"] },
-        "collection": collection_name(),
-        "key?": only_for("insert, put and get", optional_text()),
-        "document?": reference("Document"),
-        "expect?": only_for("put", optional_count()),
+        "collection": collection_name_schema(),
+        "key?": only_for("insert, put and get", nullable_text_schema()),
+        "document?": schema_ref("Document"),
+        "expect?": only_for("put", nullable_count_schema()),
     });
+    // A step is an operation in an open transaction, which can also scan, find, count and aggregate.
     let mut step = operation.clone();
     step["op"] = json!({ "enum": ["insert", "put", "get", "scan", "find", "count", "aggregate"] });
-    step["for_update?"] = only_for("get", flag());
-    step["prefix?"] = only_for("scan", text());
-    step["start?"] = only_for("scan", optional_text());
-    step["end?"] = only_for("scan", optional_text());
-    step["reverse?"] = only_for("scan", flag());
-    step["limit?"] = only_for("scan, find and aggregate", optional_count());
-    step["filter?"] = reference("Filter");
-    step["sort?"] = only_for("find and aggregate", or_null(sort()));
-    step["fields?"] = only_for("find", or_null(fields()));
-    step["skip?"] = only_for("find", optional_count());
+    step["for_update?"] = only_for("get", bool_schema());
+    step["prefix?"] = only_for("scan", text_schema());
+    step["start?"] = only_for("scan", nullable_text_schema());
+    step["end?"] = only_for("scan", nullable_text_schema());
+    step["reverse?"] = only_for("scan", bool_schema());
+    step["limit?"] = only_for("scan, find and aggregate", nullable_count_schema());
+    step["filter?"] = schema_ref("Filter");
+    step["sort?"] = only_for("find and aggregate", or_null(sort_schema()));
+    step["fields?"] = only_for("find", or_null(field_paths_schema()));
+    step["skip?"] = only_for("find", nullable_count_schema());
     step["per?"] = only_for(
         "aggregate",
         json!({ "enum": ["minute", "hour", "day", "week", "month", "year"] }),
     );
     for name in ["time?", "time_zone?"] {
-        step[name] = only_for("aggregate", optional_text());
+        step[name] = only_for("aggregate", nullable_text_schema());
     }
     for name in ["by?", "sum?", "min?", "max?", "avg?", "distinct?"] {
-        step[name] = only_for("aggregate", or_null(fields()));
+        step[name] = only_for("aggregate", or_null(field_paths_schema()));
     }
-    let mut result = object(json!({
-        "collection?": text(),
-        "key?": key(),
-        "seq?": count(),
-        "revision?": count(),
-        "timestamp?": time(),
-        "schema?": count(),
-        "transaction?": text(),
-        "actor?": text(),
-        "document?": reference("Document"),
-        "records?": only_for("scan and find", list(reference("Record"))),
-        "has_more?": only_for("scan and find", flag()),
-        "count?": only_for("count", count()),
-        "groups?": only_for("aggregate", list(reference("Document"))),
+    let mut result = object_schema(json!({
+        "collection?": text_schema(),
+        "key?": key_schema(),
+        "seq?": count_schema(),
+        "revision?": count_schema(),
+        "timestamp?": time_schema(),
+        "schema?": count_schema(),
+        "transaction?": text_schema(),
+        "actor?": text_schema(),
+        "document?": schema_ref("Document"),
+        "records?": only_for("scan and find", array_of(schema_ref("Record"))),
+        "has_more?": only_for("scan and find", bool_schema()),
+        "count?": only_for("count", count_schema()),
+        "groups?": only_for("aggregate", array_of(schema_ref("Document"))),
     }));
     result["description"] = json!(
         "A write returns its key. `get` returns the fields of a record, or null if the key is missing."
     );
     // Without this, the default Java client of openapi-generator throws for null in a list of results.
     result["additionalProperties"] = json!(true);
-    json!({ "Operation": strict_object(operation), "Step": strict_object(step), "StepResult": result })
+    json!({ "Operation": strict_object_schema(operation), "Step": strict_object_schema(step), "StepResult": result })
 }
 
 fn only_for(operations: &str, mut schema: Value) -> Value {
@@ -192,29 +204,30 @@ fn only_for(operations: &str, mut schema: Value) -> Value {
 }
 
 fn transact_result_schema() -> Value {
-    object(json!({
-        "transaction": text(),
+    object_schema(json!({
+        "transaction": text_schema(),
         "timestamp": { "type": ["string", "null"], "format": "date-time" },
-        "results": list(reference_or_null("StepResult")),
+        "results": array_of(schema_ref_or_null("StepResult")),
     }))
 }
 
-fn options(call: &HttpCall) -> Result<TransactionOptions> {
+fn parse_transaction_options(call: &HttpCall) -> Result<TransactionOptions> {
     let default = TransactionOptions::default();
     Ok(TransactionOptions {
-        read_only: call.flag("read_only")?,
-        timeout_ms: call.number("timeout_ms")?.unwrap_or(default.timeout_ms),
-        lock_timeout_ms: call.number("lock_timeout_ms")?.unwrap_or(default.lock_timeout_ms),
+        read_only: call.bool_param("read_only")?,
+        timeout_ms: call.number_param("timeout_ms")?.unwrap_or(default.timeout_ms),
+        lock_timeout_ms: call.number_param("lock_timeout_ms")?.unwrap_or(default.lock_timeout_ms),
     })
 }
 
 async fn transact(mut call: HttpCall) -> HttpResult {
-    let options = options(&call)?;
-    let id = call.request_id()?;
+    let options = parse_transaction_options(&call)?;
+    let request_id = call.request_id()?;
     let body = call.body_text().await?;
-    stream::json(&call, move |app| {
+    stream::json_response(&call, move |app| {
+        // `holding_at_most` drops documents beyond this size from the results. `reload_document` reads them again.
         let list = OperationList::from_json(&body)?.holding_at_most(RESPONSE_BYTES_MAX);
-        let outcome = match id {
+        let outcome = match request_id {
             Some(id) => app.db.run_once(&list, options, &id)?,
             None => app.db.run(&list, options)?,
         };
@@ -229,11 +242,11 @@ async fn transact(mut call: HttpCall) -> HttpResult {
         Ok(PageLimits::UNLIMITED.json_fragments(prefix, results))
     })
     .await
-    .map_err(Problem::for_write)
+    .map_err(HttpProblem::with_status_for_write)
 }
 
 async fn begin(call: HttpCall) -> HttpResult {
-    let options = options(&call)?;
+    let options = parse_transaction_options(&call)?;
     let (id, started_at) = call
         .run(move |app| {
             let transaction = app.db.begin(options)?;
@@ -241,31 +254,31 @@ async fn begin(call: HttpCall) -> HttpResult {
             Ok((app.transactions.register(transaction)?, started_at))
         })
         .await?;
-    let lease_ms = LEASE.as_millis() as u64;
+    let lease_ms = LEASE_DURATION.as_millis() as u64;
     let body = json!({ "transaction": id, "started_at": started_at, "lease_ms": lease_ms });
-    Ok(created(&format!("/v1/transactions/{id}"), serialize_response(&body)?))
+    Ok(created_response(&format!("/v1/transactions/{id}"), serialize_response(&body)?))
 }
 
 async fn get_state(call: HttpCall) -> HttpResult {
-    let id = call.path("id");
-    let outcome =
+    let id = call.path_param("id");
+    let read_state =
         move |app: &App| Ok(json!({ "transaction": id, "state": app.transactions.outcome(&id)? }));
-    call.run_to_json(outcome).await
+    call.run_to_json(read_state).await
 }
 
 async fn execute_operations(mut call: HttpCall) -> HttpResult {
-    let id = call.path("id");
+    let id = call.path_param("id");
     let body = call.body_text().await?;
-    stream::json(&call, move |app| {
+    stream::json_response(&call, move |app| {
         // Read all operations before the first one is executed.
-        let raw: Vec<&RawValue> = parse(&body)?;
+        let raw: Vec<&RawValue> = parse_json_body(&body)?;
         let steps = raw.iter().enumerate().map(|(index, raw)| {
             TransactionOp::parse(raw.get())
                 .map_err(|error| error.note(format!("in operation {index}")))
         });
         let steps = steps.collect::<Result<Vec<_>>>()?;
         let transaction = app.transactions.acquire(&id)?;
-        let mut results = Spool::new(&app.engine);
+        let mut results = SpooledText::new(&app.unchecked_engine);
         results.push("{\"results\":[")?;
         for (index, step) in steps.into_iter().enumerate() {
             let outcome = step.execute(&transaction);
@@ -277,23 +290,23 @@ async fn execute_operations(mut call: HttpCall) -> HttpResult {
         results.into_chunks()
     })
     .await
-    .map_err(Problem::for_write)
+    .map_err(HttpProblem::with_status_for_write)
 }
 
 async fn commit(call: HttpCall) -> HttpResult {
-    let id = call.path("id");
+    let id = call.path_param("id");
     let commit = move |app: &App| to_json_text(&app.transactions.commit(&id)?);
-    Ok(json_text(call.app.call_unqueued(commit).await?))
+    Ok(json_text(call.app.call_without_admission(commit).await?))
 }
 
 async fn roll_back(call: HttpCall) -> HttpResult {
-    let id = call.path("id");
+    let id = call.path_param("id");
     let roll_back = move |app: &App| {
         // Fails if the transaction has ended already, so that the client is informed.
         drop(app.transactions.acquire(&id)?);
         app.transactions.rollback(&id);
         Ok(())
     };
-    call.app.call_unqueued(roll_back).await?;
+    call.app.call_without_admission(roll_back).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

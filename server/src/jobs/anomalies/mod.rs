@@ -1,8 +1,9 @@
 //! Learns the usual activity of the server, for the alert `unusual`. Every five minutes it passes the counts of
-//! collections and requests to a [`ActivityMonitor`]. Every hour and at the end it saves what the watch has learned.
+//! collections and requests to an [`ActivityMonitor`]. Every hour and at shutdown it saves the learned model.
 //!
-//! Only complete steps are learned. So the time in which the server was stopped or suspended does not count as
-//! silence.
+//! A step is one such period of five minutes. A subject is a collection, a token or all anonymous clients.
+//! Only complete steps are learned. So the time in which the server was stopped or suspended does not
+//! count as silence.
 
 #[cfg(test)]
 mod tests;
@@ -15,17 +16,19 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
-use blockdb::hosting::system::{FileReaders, FileReplacement, Mutex, read_if_exists};
+use blockdb::hosting::system::{FileReadPermission, FileReplacement, Mutex, read_if_exists};
 use blockdb::hosting::{CollectionId, Database};
-use blockdb_unusual::{Activity, ActivityMonitor, ActivitySubject, STEP_S, SUBJECTS_MAX};
+use blockdb_unusual::{
+    Activity, ActivityMonitor, ActivitySubject, OBSERVATION_STEP_S, SUBJECTS_MAX,
+};
 
-use self::tokens::TokenLifecycle;
+use self::tokens::TokenStates;
 use crate::context::ServerContext;
 use crate::tasks::spawn_blocking;
 
 const SAVE_INTERVAL_S: i64 = 3600;
 /// A step is complete if its counts are taken within this time of its start and of its end.
-const LATE_S_MAX: i64 = 30;
+const SNAPSHOT_DELAY_S_MAX: i64 = 30;
 
 /// The learned activity of a server.
 #[derive(Debug, Default)]
@@ -42,10 +45,10 @@ struct DetectorState {
     /// `None` until the file has been read.
     detector: Option<ActivityMonitor>,
     /// The counters at the start of the current step.
-    step_start: Option<CounterSnapshot>,
-    /// Whether the watch has learned something since it was saved.
+    step_start_counters: Option<CounterSnapshot>,
+    /// Whether the detector has learned something since it was saved.
     is_dirty: bool,
-    /// Whether a subject was left out because of `SUBJECTS_MAX`. This is logged only once.
+    /// Whether a subject was skipped because of `SUBJECTS_MAX`. This is logged only once.
     has_logged_limit: bool,
 }
 
@@ -53,9 +56,9 @@ struct DetectorState {
 #[derive(Debug)]
 struct CounterSnapshot {
     /// The nearest border between two steps.
-    at_s: i64,
+    step_boundary_s: i64,
     /// Whether the reading was on time, and this node had current data.
-    is_valid: bool,
+    is_timely_and_current: bool,
     /// Whether this node answers the requests of the whole database. Those of other nodes depend on who leads.
     serves_all_requests: bool,
     collections: BTreeMap<String, CollectionTotals>,
@@ -75,15 +78,16 @@ pub async fn run(server: Arc<ServerContext>) {
         let task_server = server.clone();
         let at_s = now_s();
         // This fails only by a panic, which is logged.
-        let _ = spawn_blocking(move || task_server.anomalies.step(&task_server, at_s)).await;
-        let remaining_s = STEP_S - now_s().rem_euclid(STEP_S);
+        let _ =
+            spawn_blocking(move || task_server.anomaly_job.advance_step(&task_server, at_s)).await;
+        let remaining_s = OBSERVATION_STEP_S - now_s().rem_euclid(OBSERVATION_STEP_S);
         tokio::time::sleep(Duration::from_secs(remaining_s.unsigned_abs())).await;
     }
 }
 
 /// Saves what was learned since the last full hour. Call it before the database is closed.
-pub async fn finish(server: Arc<ServerContext>) {
-    let save = move || server.anomalies.state.lock().save(server.database());
+pub async fn save_on_shutdown(server: Arc<ServerContext>) {
+    let save = move || server.anomaly_job.state.lock().save(server.database());
     // This fails only by a panic, which is logged.
     let _ = spawn_blocking(save).await;
 }
@@ -95,29 +99,31 @@ impl AnomalyJob {
     }
 
     /// Ends the current step at `now_s`, and begins the next one.
-    fn step(&self, server: &ServerContext, now_s: i64) {
+    fn advance_step(&self, server: &ServerContext, now_s: i64) {
         let mut state = self.state.lock();
-        let end = CounterSnapshot::take(server, now_s);
-        let DetectorState { detector, step_start, is_dirty, has_logged_limit } = &mut *state;
+        let step_end = CounterSnapshot::take(server, now_s);
+        let DetectorState { detector, step_start_counters: step_start, is_dirty, has_logged_limit } =
+            &mut *state;
         let detector = detector.get_or_insert_with(|| load_model(server.database()));
-        if step_start
-            .as_ref()
-            .is_some_and(|step_start| step_start.is_valid && step_start.at_s == end.at_s)
-        {
+        if step_start.as_ref().is_some_and(|step_start| {
+            step_start.is_timely_and_current
+                && step_start.step_boundary_s == step_end.step_boundary_s
+        }) {
             // The timer was a little faster than the clock.
             return;
         }
-        let requests = server.app.traffic.take();
+        let requests = server.app.traffic.take_activities();
         if let Some(step_start) =
-            step_start.take().filter(|step_start| step_start.is_one_step_before(&end))
+            step_start.take().filter(|step_start| step_start.is_one_step_before(&step_end))
         {
-            let tokens = TokenLifecycle::load(server, end.at_s);
-            for (subject, activity) in activities(&step_start, &end, requests) {
+            let tokens = TokenStates::load(server, step_end.step_boundary_s);
+            for (subject, activity) in activity_between(&step_start, &step_end, requests) {
                 // Beyond the limit, a token that is not watched may have been active.
+                // A token is established if it has existed for the days of learning.
                 if tokens.is_established(&subject) && !*has_logged_limit {
                     detector.track_dormant_token(&subject, &activity);
                 }
-                for incident in detector.observe(&subject, step_start.at_s, &activity) {
+                for incident in detector.observe(&subject, step_start.step_boundary_s, &activity) {
                     tracing::warn!("unusual activity of {incident}");
                 }
                 if !*has_logged_limit && !detector.has_capacity(&subject) {
@@ -127,17 +133,17 @@ impl AnomalyJob {
                     );
                 }
             }
-            if step_start.serves_all_requests && end.serves_all_requests {
-                detector.observe_unused(step_start.at_s);
+            if step_start.serves_all_requests && step_end.serves_all_requests {
+                detector.observe_unused_tokens(step_start.step_boundary_s);
             }
-            forget_removed(detector, &tokens, &end);
+            forget_removed(detector, &tokens, &step_end);
             *is_dirty = true;
         }
-        server.app.traffic.set_subjects(detector.subjects());
+        server.app.traffic.set_watched_subjects(detector.subjects());
         self.alert_message.store(detector.alert_text(now_s).map(Arc::new));
-        let is_due = end.at_s % SAVE_INTERVAL_S == 0;
-        *step_start = Some(end);
-        if is_due {
+        let is_save_due = step_end.step_boundary_s % SAVE_INTERVAL_S == 0;
+        *step_start = Some(step_end);
+        if is_save_due {
             state.save(server.database());
         }
     }
@@ -146,12 +152,12 @@ impl AnomalyJob {
 impl DetectorState {
     /// After a failure, the next hour tries again.
     fn save(&mut self, database: &Database) {
-        let is_due = self.is_dirty && !database.status().is_read_only;
-        let Some(detector) = self.detector.as_ref().filter(|_| is_due) else {
+        let should_save = self.is_dirty && !database.status().is_read_only;
+        let Some(detector) = self.detector.as_ref().filter(|_| should_save) else {
             return;
         };
-        let path = model_path(database);
-        let replacement = FileReplacement::new(&path).readers(FileReaders::Owner);
+        let path = detector_model_path(database);
+        let replacement = FileReplacement::new(&path).readable_by(FileReadPermission::Owner);
         match replacement.write(&*database.host().vfs, &detector.to_bytes()) {
             Ok(()) => self.is_dirty = false,
             Err(error) => tracing::warn!(%error, "the usual activity was not saved"),
@@ -160,12 +166,12 @@ impl DetectorState {
 }
 
 /// An encrypted database encrypts the files of this folder. Backups and new nodes do not get this one.
-fn model_path(database: &Database) -> PathBuf {
+fn detector_model_path(database: &Database) -> PathBuf {
     database.dir().join("global_metadata").join("activity")
 }
 
 fn load_model(database: &Database) -> ActivityMonitor {
-    let path = model_path(database);
+    let path = detector_model_path(database);
     let read = || -> Result<ActivityMonitor> {
         let bytes = read_if_exists(&*database.host().vfs, &path, ActivityMonitor::BYTES_MAX)?;
         bytes.map_or_else(
@@ -182,17 +188,18 @@ fn load_model(database: &Database) -> ActivityMonitor {
 
 impl CounterSnapshot {
     fn take(server: &ServerContext, now_s: i64) -> Self {
-        let at_s = (now_s + STEP_S / 2).div_euclid(STEP_S) * STEP_S;
+        let step_boundary_s =
+            (now_s + OBSERVATION_STEP_S / 2).div_euclid(OBSERVATION_STEP_S) * OBSERVATION_STEP_S;
         let databases = server.databases();
         let mut collections = BTreeMap::new();
         for db in &databases {
             for view in db.database().collections() {
                 let name = &view.descriptor.name;
                 // The database's own collections begin with `_`. They only reflect the activity of tokens.
-                if !name.starts_with('_') && view.descriptor.status.is_owned_here() {
+                if !name.starts_with('_') && view.descriptor.status.is_owned_by_this_group() {
                     let totals = CollectionTotals {
                         id: view.id,
-                        records: view.records,
+                        records: view.record_count,
                         reads: view.read_count(),
                     };
                     collections.insert(name.clone(), totals);
@@ -200,25 +207,29 @@ impl CounterSnapshot {
             }
         }
         let cluster = server.cluster.as_ref();
-        let is_current = cluster.is_none_or(|cluster| cluster.contact().lost_for().is_zero());
+        let is_current =
+            cluster.is_none_or(|cluster| cluster.leader_contact().time_without_leader().is_zero());
         let database = server.database();
-        let leads_all = || database.is_leader() && !database.status().has_groups;
+        let leads_only_group = || database.is_leader() && !database.status().has_groups;
         CounterSnapshot {
-            at_s,
-            is_valid: is_current && (now_s - at_s).abs() <= LATE_S_MAX,
-            serves_all_requests: cluster.is_none() || leads_all(),
+            step_boundary_s,
+            is_timely_and_current: is_current
+                && (now_s - step_boundary_s).abs() <= SNAPSHOT_DELAY_S_MAX,
+            serves_all_requests: cluster.is_none() || leads_only_group(),
             collections,
         }
     }
 
     fn is_one_step_before(&self, end: &CounterSnapshot) -> bool {
-        self.is_valid && end.is_valid && self.at_s + STEP_S == end.at_s
+        self.is_timely_and_current
+            && end.is_timely_and_current
+            && self.step_boundary_s + OBSERVATION_STEP_S == end.step_boundary_s
     }
 }
 
 /// The activity between two readings. The writes and reads of collections come from the engine, which also counts
 /// those of transactions and imports. Every replica has the same writes.
-fn activities(
+fn activity_between(
     start: &CounterSnapshot,
     end: &CounterSnapshot,
     requests: Vec<(ActivitySubject, Activity)>,
@@ -227,13 +238,14 @@ fn activities(
     let mut requests: BTreeMap<_, _> =
         requests.into_iter().filter(|_| serves_all_requests).collect();
     let mut by_subject = BTreeMap::new();
-    for (name, now) in &end.collections {
-        let before = start.collections.get(name).filter(|before| before.id == now.id);
-        let Some(before) = before else { continue };
+    for (name, end_totals) in &end.collections {
+        let start_totals =
+            start.collections.get(name).filter(|start_totals| start_totals.id == end_totals.id);
+        let Some(start_totals) = start_totals else { continue };
         let subject = ActivitySubject::Collection(name.clone());
         let activity = Activity {
-            writes: Some(now.records.saturating_sub(before.records)),
-            reads: serves_all_requests.then(|| now.reads.saturating_sub(before.reads)),
+            writes: Some(end_totals.records.saturating_sub(start_totals.records)),
+            reads: serves_all_requests.then(|| end_totals.reads.saturating_sub(start_totals.reads)),
             ..requests.remove(&subject).unwrap_or_default()
         };
         by_subject.insert(subject, activity);
@@ -245,9 +257,13 @@ fn activities(
 }
 
 /// Forgets dropped collections, and tokens that were revoked or have expired, because their silence is intended.
-fn forget_removed(detector: &mut ActivityMonitor, tokens: &TokenLifecycle, now: &CounterSnapshot) {
-    detector.prune(now.at_s, |subject| match subject {
-        ActivitySubject::Collection(name) => now.collections.contains_key(name),
+fn forget_removed(
+    detector: &mut ActivityMonitor,
+    tokens: &TokenStates,
+    snapshot: &CounterSnapshot,
+) {
+    detector.prune(snapshot.step_boundary_s, |subject| match subject {
+        ActivitySubject::Collection(name) => snapshot.collections.contains_key(name),
         ActivitySubject::Token(name) => !tokens.is_invalid(name),
         ActivitySubject::Anonymous => true,
     });

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::ops::Range;
 use std::path::Path;
 
-use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResult, NewToken};
 use blockdb::internals::host::{Clock, Host};
 use blockdb::{ConnectOptions, Db, Durability, MasterKey, Options, doc};
 use blockdb_test_support::{ports, wait};
@@ -13,20 +13,20 @@ use tokio::runtime::Runtime;
 
 use super::*;
 use crate::requests::middleware::{RequestKind, RequestOutcome};
-use crate::requests::traffic::RequestAccount;
+use crate::requests::traffic::RequestSubjects;
 use crate::{Config, Server};
 
-const HOUR: i64 = 3600 / STEP_S;
-const DAY: i64 = 24 * HOUR;
+const STEPS_PER_HOUR: i64 = 3600 / OBSERVATION_STEP_S;
+const STEPS_PER_DAY: i64 = 24 * STEPS_PER_HOUR;
 /// 2026-01-05T00:00:00Z
-const ORIGIN_S: i64 = 1_767_571_200;
+const START_TIME_S: i64 = 1_767_571_200;
 
 #[derive(Debug)]
 struct StoppedClock(Arc<dyn Clock>);
 
 impl Clock for StoppedClock {
     fn wall_us(&self) -> i64 {
-        ORIGIN_S * 1_000_000
+        START_TIME_S * 1_000_000
     }
 
     fn monotonic_us(&self) -> u64 {
@@ -48,49 +48,56 @@ impl TestServer {
         let db = options.open(folder).unwrap();
         let runtime = Runtime::new().unwrap();
         let mut config = Config::default();
-        config.server.listen = ports::ANY.to_owned();
+        config.server.listen = ports::ANY_PORT_ADDRESS.to_owned();
         config.auth.required = true;
         config.health.interval_ms = 20;
         let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
         wait::until("the job has started", || {
-            server.context().anomalies.state.lock().step_start.is_some()
+            server.context().anomaly_job.state.lock().step_start_counters.is_some()
         });
         TestServer { server, db, runtime }
     }
 
     /// Creates the collection `events` and the token `shop`, and returns its secret.
-    fn prepare(&self) -> String {
+    fn create_collection_and_token(&self) -> String {
         self.db.create_collection("events", Default::default()).unwrap();
         let name = "shop".to_owned();
         let roles = vec!["reader".to_owned()];
         let token = NewToken { name, roles, ..NewToken::default() };
         match self.db.manage_access(&AccessRequest::CreateToken(token)).unwrap() {
-            AccessResponse::Issued(issued) => issued.token,
+            AccessResult::Issued(issued) => issued.token,
             other => panic!("{other:?}"),
         }
     }
 
-    /// Runs `steps`. In each, `events` gets `writes` records, and `shop` sends `reads` requests.
-    fn simulate_steps(&self, steps: Range<i64>, writes: usize, reads: usize) -> Option<String> {
+    /// Runs `steps`. In each, `events` gets `writes_per_step` records, and `shop` sends `reads_per_step` requests.
+    fn simulate_steps(
+        &self,
+        steps: Range<i64>,
+        writes_per_step: usize,
+        reads_per_step: usize,
+    ) -> Option<String> {
         let context = self.server.context();
-        context.anomalies.step(context, ORIGIN_S + steps.start * STEP_S);
+        context.anomaly_job.advance_step(context, START_TIME_S + steps.start * OBSERVATION_STEP_S);
         for step in steps {
-            for _ in 0..writes {
+            for _ in 0..writes_per_step {
                 self.db.collection("events").insert(doc! {}).unwrap();
             }
-            let account = RequestAccount::default();
+            let account = RequestSubjects::default();
             account.set_caller(&context.app.traffic, Some("shop"));
-            (0..reads).for_each(|_| {
+            (0..reads_per_step).for_each(|_| {
                 account.count_request(RequestKind::Read, RequestOutcome::Ok, Duration::ZERO)
             });
-            context.anomalies.step(context, ORIGIN_S + (step + 1) * STEP_S);
+            context
+                .anomaly_job
+                .advance_step(context, START_TIME_S + (step + 1) * OBSERVATION_STEP_S);
         }
-        context.anomalies.alert_message()
+        context.anomaly_job.alert_message()
     }
 
     fn watched_subjects(&self) -> Vec<ActivitySubject> {
-        let learner = self.server.context().anomalies.state.lock();
-        let subjects = learner.detector.as_ref().unwrap().subjects();
+        let state = self.server.context().anomaly_job.state.lock();
+        let subjects = state.detector.as_ref().unwrap().subjects();
         subjects.filter(|subject| **subject != ActivitySubject::Anonymous).cloned().collect()
     }
 
@@ -103,15 +110,17 @@ impl TestServer {
 fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
     let folder = tempfile::tempdir().unwrap();
     let fixture = TestServer::start(folder.path(), Options::new());
-    fixture.prepare();
-    assert_eq!(fixture.simulate_steps(0..8 * DAY + 7, 3, 10), None);
+    fixture.create_collection_and_token();
+    assert_eq!(fixture.simulate_steps(0..8 * STEPS_PER_DAY + 7, 3, 10), None);
     fixture.stop();
 
     // The five hours without a server are not silence.
     let fixture = TestServer::start(folder.path(), Options::new());
-    let now = 8 * DAY + 6 * HOUR;
-    assert_eq!(fixture.simulate_steps(now..now + HOUR, 3, 10), None);
-    let alert = fixture.simulate_steps(now + HOUR..now + 2 * HOUR, 0, 1000).unwrap();
+    let now_step = 8 * STEPS_PER_DAY + 6 * STEPS_PER_HOUR;
+    assert_eq!(fixture.simulate_steps(now_step..now_step + STEPS_PER_HOUR, 3, 10), None);
+    let alert = fixture
+        .simulate_steps(now_step + STEPS_PER_HOUR..now_step + 2 * STEPS_PER_HOUR, 0, 1000)
+        .unwrap();
     assert_eq!(
         alert,
         "collection \"events\": 0 writes in the hour until 2026-01-13T08:00:00Z, usually 36; \
@@ -125,7 +134,14 @@ fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
     // A dropped collection and a revoked token may be silent.
     fixture.db.drop_collection("events", false).unwrap();
     fixture.db.manage_access(&AccessRequest::RevokeToken { name: "shop".to_owned() }).unwrap();
-    assert_eq!(fixture.simulate_steps(now + 2 * HOUR..now + 2 * HOUR + 1, 0, 0), None);
+    assert_eq!(
+        fixture.simulate_steps(
+            now_step + 2 * STEPS_PER_HOUR..now_step + 2 * STEPS_PER_HOUR + 1,
+            0,
+            0
+        ),
+        None
+    );
     assert_eq!(fixture.watched_subjects(), []);
     fixture.stop();
 }
@@ -134,14 +150,18 @@ fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
 fn an_old_token_that_was_never_used_raises_the_alert_which_lasts_over_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let fixture = TestServer::start(folder.path(), Options::new());
-    fixture.prepare();
-    assert_eq!(fixture.simulate_steps(0..8 * DAY + 6, 0, 0), None);
-    let alert = fixture.simulate_steps(8 * DAY + 6..8 * DAY + 7, 0, 3000).unwrap();
+    fixture.create_collection_and_token();
+    assert_eq!(fixture.simulate_steps(0..8 * STEPS_PER_DAY + 6, 0, 0), None);
+    let alert =
+        fixture.simulate_steps(8 * STEPS_PER_DAY + 6..8 * STEPS_PER_DAY + 7, 0, 3000).unwrap();
     assert!(alert.starts_with("token \"shop\": 3000 reads in the hour"), "{alert}");
     fixture.stop();
 
     let fixture = TestServer::start(folder.path(), Options::new());
-    assert_eq!(fixture.simulate_steps(8 * DAY + 8..8 * DAY + 8, 0, 0), Some(alert));
+    assert_eq!(
+        fixture.simulate_steps(8 * STEPS_PER_DAY + 8..8 * STEPS_PER_DAY + 8, 0, 0),
+        Some(alert)
+    );
     fixture.stop();
 }
 
@@ -156,19 +176,19 @@ fn the_file_is_encrypted_with_the_database_and_replaced_if_it_is_damaged() {
             TestServer::start(&dir, options.clone())
         };
         let fixture = TestServer::start(&dir, options.clone());
-        fixture.prepare();
+        fixture.create_collection_and_token();
         fixture.simulate_steps(0..2, 1, 1);
         let fixture = restart(fixture);
         assert_eq!(fixture.watched_subjects().len(), 2);
         let report = fixture.db.verify(&Default::default(), &|_, _| {}).unwrap();
         assert!(report.faults.is_empty(), "{report:?}");
 
-        let file = model_path(fixture.db.database());
+        let file = detector_model_path(fixture.db.database());
         let mut bytes = std::fs::read(&file).unwrap();
         assert_eq!(bytes.windows(6).any(|text| text == b"events"), name == "plain");
         // Parts of an encrypted file are unused, so most of it is overwritten.
-        let kept = bytes.len() / 8;
-        bytes[kept..].fill(0x55);
+        let intact_prefix_len = bytes.len() / 8;
+        bytes[intact_prefix_len..].fill(0x55);
         std::fs::write(&file, bytes).unwrap();
         let fixture = restart(fixture);
         assert_eq!(fixture.watched_subjects(), []);
@@ -183,7 +203,7 @@ fn the_file_is_encrypted_with_the_database_and_replaced_if_it_is_damaged() {
 fn requests_of_both_protocols_count_for_their_token_and_their_collection() {
     let folder = tempfile::tempdir().unwrap();
     let fixture = TestServer::start(folder.path(), Options::new());
-    let token = fixture.prepare();
+    let token = fixture.create_collection_and_token();
     let address = fixture.server.address();
     fixture.simulate_steps(0..2, 1, 0);
     fixture.db.collection("events").insert(doc! { "text": "x".repeat(50_000) }).unwrap();
@@ -203,7 +223,7 @@ fn requests_of_both_protocols_count_for_their_token_and_their_collection() {
         socket.read_to_end(&mut Vec::new()).unwrap();
     }
 
-    let counts = BTreeMap::from_iter(fixture.server.context().app.traffic.take());
+    let counts = BTreeMap::from_iter(fixture.server.context().app.traffic.take_activities());
     let shop = counts[&ActivitySubject::Token("shop".to_owned())];
     let events = counts[&ActivitySubject::Collection("events".to_owned())];
     assert_eq!((shop.writes, shop.refusals), (Some(0), Some(2)), "{shop:?}");
@@ -222,15 +242,16 @@ fn a_node_learns_requests_only_while_it_leads_but_always_learns_writes() {
         let collections =
             [("events".to_owned(), CollectionTotals { id, records: count, reads: count })];
         CounterSnapshot {
-            at_s,
-            is_valid: true,
+            step_boundary_s: at_s,
+            is_timely_and_current: true,
             serves_all_requests,
             collections: collections.into(),
         }
     };
     let requests =
         vec![(ActivitySubject::Anonymous, Activity { reads: Some(0), ..Activity::default() })];
-    let by_subject = activities(&snapshot(0, true, 5), &snapshot(STEP_S, false, 9), requests);
+    let by_subject =
+        activity_between(&snapshot(0, true, 5), &snapshot(OBSERVATION_STEP_S, false, 9), requests);
     let writes = Activity { writes: Some(4), ..Activity::default() };
     assert_eq!(by_subject, [(ActivitySubject::Collection("events".to_owned()), writes)].into());
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::hosting::access::{AccessRequest, AccessResponse};
+use blockdb::hosting::access::{AccessRequest, AccessResult};
 use blockdb::{Result, Timestamp};
 use blockdb_unusual::{ActivitySubject, LEARNING_DAYS};
 
@@ -10,25 +10,25 @@ use crate::context::ServerContext;
 
 /// The names of the recent tokens, and of the invalid ones.
 #[derive(Debug)]
-pub struct TokenLifecycle {
+pub struct TokenStates {
     /// The tokens that are younger than the days of learning. `None` if the tokens cannot be listed.
     recent: Option<BTreeSet<String>>,
     /// The tokens that were revoked or have expired.
     invalid: BTreeSet<String>,
 }
 
-impl TokenLifecycle {
+impl TokenStates {
     pub fn load(server: &ServerContext, now_s: i64) -> Self {
-        TokenLifecycle::list(server, now_s).unwrap_or_else(|error| {
+        TokenStates::list(server, now_s).unwrap_or_else(|error| {
             tracing::warn!(%error, "the tokens cannot be listed; revoked ones are still watched");
-            TokenLifecycle { recent: None, invalid: BTreeSet::new() }
+            TokenStates { recent: None, invalid: BTreeSet::new() }
         })
     }
 
     fn list(server: &ServerContext, now_s: i64) -> Result<Self> {
         let (mut recent, mut invalid) = (BTreeSet::new(), BTreeSet::new());
         let recent_since = Timestamp::from_micros((now_s - LEARNING_DAYS * 24 * 3600) * 1_000_000);
-        if let AccessResponse::Tokens(tokens) =
+        if let AccessResult::Tokens(tokens) =
             server.app.db.manage_access(&AccessRequest::Tokens {})?
         {
             for token in tokens {
@@ -39,7 +39,7 @@ impl TokenLifecycle {
                 }
             }
         }
-        Ok(TokenLifecycle { recent: Some(recent), invalid })
+        Ok(TokenStates { recent: Some(recent), invalid })
     }
 
     /// Whether `subject` is a token that has existed for the days of learning, or a user of an identity provider.

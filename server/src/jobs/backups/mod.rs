@@ -10,11 +10,11 @@
 //! followers have different delays, and the leader has the longest one. So one node makes the backup, and another one
 //! takes over if it does not. Between backups, `scrubbing.rs` verifies them.
 
+mod destination;
 mod plan;
 mod schedule;
 mod scrubbing;
 mod state_file;
-mod target;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::hosting::Database;
-use blockdb::hosting::backups::{BackupSchedule, group_names};
+use blockdb::hosting::backups::{BackupSchedule, format_group_names};
 use blockdb::hosting::system::Backoff;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
@@ -44,7 +44,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::f
 /// How much longer each node of a cluster waits than the node with the rank before it.
 const NODE_STAGGER_US: i64 = 120 * 1_000_000;
 /// A state that is later than now by more than this was dated by a wrong clock.
-const AHEAD_US_MAX: i64 = 600 * 1_000_000;
+const FUTURE_SKEW_US_MAX: i64 = 600 * 1_000_000;
 
 const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `backup --now` \
                            renews only the backup of the node that gets the call";
@@ -77,15 +77,15 @@ pub struct BackupStatus {
     /// Whether the destination was read since the start.
     has_read_destination: bool,
     /// Whether the destination is on the disk of the database. `None` until this is checked.
-    is_local: Option<bool>,
+    is_on_database_disk: Option<bool>,
     /// Whether the server is a node of a cluster.
-    is_node: bool,
+    is_cluster_node: bool,
     /// The time of the newest backup in the destination, by the clock of the log. Any node may have stored it.
-    pub last_us: Option<i64>,
+    pub last_backup_us: Option<i64>,
     /// The groups that this backup lacks.
     missing_groups: Vec<u32>,
     /// When this server began its last good backup, by the clock of the machine.
-    began_us: Option<i64>,
+    last_started_us: Option<i64>,
     /// When the next one is due.
     pub due_us: i64,
     /// Whether a backup is being made.
@@ -119,14 +119,14 @@ pub fn check(settings: &BackupSettings) -> Result<()> {
 }
 
 impl BackupScheduler {
-    fn lock(&self) -> MutexGuard<'_, BackupStatus> {
+    fn lock_state(&self) -> MutexGuard<'_, BackupStatus> {
         // Each change is complete, so a panic elsewhere leaves a valid state.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies the settings, if they have changed.
     pub fn configure(&self, settings: &BackupSettings, now_us: i64) {
-        let mut state = self.lock();
+        let mut state = self.lock_state();
         if state.configured_us > 0 && state.settings == *settings {
             return;
         }
@@ -153,7 +153,7 @@ impl BackupScheduler {
         self.plan.store(plan.map(Arc::new));
     }
 
-    /// Returns the requests of [`BackupScheduler::await_settings`]. The caller applies a changed configuration file, and then
+    /// Returns the requests of [`BackupScheduler::wait_for_config_reload`]. The caller applies a changed configuration file, and then
     /// drops the request. Only the first caller gets any.
     pub fn take_reload_requests(&self) -> mpsc::UnboundedReceiver<oneshot::Sender<()>> {
         let (sender, receiver) = mpsc::unbounded_channel();
@@ -162,27 +162,27 @@ impl BackupScheduler {
     }
 
     /// Waits until the changes that were made to the configuration file before this call are in force.
-    pub async fn await_settings(&self) {
-        let (request, dropped) = oneshot::channel();
+    pub async fn wait_for_config_reload(&self) {
+        let (request, request_dropped) = oneshot::channel();
         if self.reload_requests.get().is_some_and(|requests| requests.send(request).is_ok()) {
             // The process responds by dropping the request.
-            let _ = dropped.await;
+            let _ = request_dropped.await;
         }
     }
 
     /// The state, if backups are configured.
     pub fn state(&self) -> Option<BackupStatus> {
-        self.plan.load().is_some().then(|| self.lock().clone())
+        self.plan.load().is_some().then(|| self.lock_state().clone())
     }
 
     /// The state for operators, if backups are configured.
     pub fn summary(&self) -> Option<BackupSummary> {
         let text = |time_us| Timestamp::from_micros(time_us).to_string();
         self.state().map(|state| BackupSummary {
-            last: state.last_us.map(text),
+            last: state.last_backup_us.map(text),
             due: text(state.due_us),
             is_running: state.is_running,
-            failure: state.problem(),
+            failure: state.failure_or_partial_warning(),
         })
     }
 
@@ -194,14 +194,14 @@ impl BackupScheduler {
     /// The destination of the backups; `unsupported` if none is configured.
     pub fn destination(&self) -> Result<String> {
         self.plan()?;
-        Ok(self.lock().settings.place.clone())
+        Ok(self.lock_state().settings.place.clone())
     }
 
     fn plan(&self) -> Result<Arc<BackupPlan>> {
-        let missing = || {
+        let not_configured_error = || {
             Error::new(Code::Unsupported, "the server has no setting `backup.place`; name a folder")
         };
-        self.plan.load_full().ok_or_else(missing)
+        self.plan.load_full().ok_or_else(not_configured_error)
     }
 
     /// Ends a backup that is being made.
@@ -211,12 +211,14 @@ impl BackupScheduler {
 
     /// Makes a backup now. Waits for one that is being made. A partial backup is stored, and then reported as
     /// `precondition_failed`, so that no caller takes it for a complete one.
-    pub async fn run(&self, database: &Arc<Database>) -> Result<BackupReport> {
+    pub async fn back_up_now(&self, database: &Arc<Database>) -> Result<BackupReport> {
         let mut copy_cache = self.run_lock.lock().await;
         let plan = self.plan()?;
         let report = self.run_locked(&plan, database, &mut copy_cache).await?;
-        let Some(partial) = partial_warning(&plan.skipped_groups) else { return Ok(report) };
-        let detail = format!("{} records were stored, but {partial}", report.records);
+        let Some(partial_message) = partial_warning(&plan.skipped_groups) else {
+            return Ok(report);
+        };
+        let detail = format!("{} records were stored, but {partial_message}", report.records);
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
@@ -228,15 +230,15 @@ impl BackupScheduler {
     ) -> Result<BackupReport> {
         let clock = &database.host().clock;
         let began_us = clock.wall_us();
-        self.lock().is_running = true;
+        self.lock_state().is_running = true;
         let mut is_stopping = self.is_stopping.subscribe();
         let stopping = async {
             // This fails only if the sender was dropped. Then the server has ended.
             let _ = is_stopping.wait_for(|is_stopping| *is_stopping).await;
         };
-        let mut scrub_state = self.lock().scrub_state.clone();
+        let mut scrub_state = self.lock_state().scrub_state.clone();
         let work = async {
-            scrub_state.inspect(plan, database).await?;
+            scrub_state.inspect_destination(plan, database).await?;
             self.warn_if_local(database).await;
             plan.run(database, copy_cache).await
         };
@@ -261,7 +263,7 @@ impl BackupScheduler {
     /// Locks the state. Returns `None` if new settings have replaced `plan`, because the state then describes another
     /// destination.
     fn lock_if_current(&self, plan: &Arc<BackupPlan>) -> Option<MutexGuard<'_, BackupStatus>> {
-        let state = self.lock();
+        let state = self.lock_state();
         self.plan.load_full().is_some_and(|current| Arc::ptr_eq(&current, plan)).then_some(state)
     }
 
@@ -276,9 +278,9 @@ impl BackupScheduler {
     async fn scrub_if_due(&self, database: &Arc<Database>) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(_guard) = self.run_lock.try_lock() else { return };
-        let BackupStatus { mut scrub_state, last_us, .. } = self.lock().clone();
+        let BackupStatus { mut scrub_state, last_backup_us, .. } = self.lock_state().clone();
         if scrub_state.is_due(database) {
-            scrub_state.run_step(&plan, database, last_us).await;
+            scrub_state.run_step(&plan, database, last_backup_us).await;
             self.set_scrub_state(&plan, scrub_state);
         }
     }
@@ -290,33 +292,33 @@ impl BackupScheduler {
         let place = settings.place.clone();
         let dir = database.dir().to_owned();
         let is_local = spawn_blocking(move || is_on_same_device(&place, &dir)).await.ok();
-        let mut state = self.lock();
-        if is_local == Some(true) && state.is_local != is_local {
+        let mut state = self.lock_state();
+        if is_local == Some(true) && state.is_on_database_disk != is_local {
             tracing::warn!(place = %settings.place, "{LOCAL_BACKUPS_WARNING}");
         }
-        state.is_node = database.is_replica();
-        state.is_local = is_local.filter(|_| state.settings == settings);
+        state.is_cluster_node = database.is_replica();
+        state.is_on_database_disk = is_local.filter(|_| state.settings == settings);
     }
 
-    /// Makes a backup if it is due for this node. `rank` is the number of nodes that try before this one.
-    async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
+    /// Makes a backup if it is due for this node. `nodes_before` is the number of nodes that try before this one.
+    async fn run_if_due(&self, database: &Arc<Database>, nodes_before: i64) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(mut copy_cache) = self.run_lock.try_lock() else { return };
         let now_us = database.wall_us();
-        if !self.lock().is_due(now_us, rank) {
+        if !self.lock_state().is_due(now_us, nodes_before) {
             return;
         }
         // Another node may have made it meanwhile.
-        match plan.newest(database).await {
+        match plan.newest_backup(database).await {
             Ok(newest) => {
                 if newest.is_some() {
-                    let mut scrub_state = self.lock().scrub_state.clone();
+                    let mut scrub_state = self.lock_state().scrub_state.clone();
                     scrub_state.record_has_backups(database).await;
                     self.set_scrub_state(&plan, scrub_state);
                 }
                 let Some(mut state) = self.lock_if_current(&plan) else { return };
                 let (last_us, missing_groups) = newest.unzip();
-                state.record_newest(&plan, last_us, now_us);
+                state.record_newest_backup(&plan, last_us, now_us);
                 state.missing_groups = missing_groups.unwrap_or_default();
             }
             Err(error) => {
@@ -327,7 +329,7 @@ impl BackupScheduler {
                 return;
             }
         }
-        if self.lock().is_due(now_us, rank) {
+        if self.lock_state().is_due(now_us, nodes_before) {
             match self.run_locked(&plan, database, &mut copy_cache).await {
                 Ok(BackupReport { blocks, bytes, .. }) => {
                     match partial_warning(&plan.skipped_groups) {
@@ -345,9 +347,10 @@ impl BackupScheduler {
 impl BackupSchedule for BackupScheduler {
     fn status(&self) -> Option<ScheduledBackups> {
         let BackupSummary { last, due, is_running, failure } = self.summary()?;
-        let destination = Some(self.lock().settings.place.clone());
-        let BackupStatus { is_local, is_node, .. } = *self.lock();
-        let warning = (is_local == Some(true)).then(|| match is_node {
+        let destination = Some(self.lock_state().settings.place.clone());
+        let BackupStatus { is_on_database_disk: is_local, is_cluster_node, .. } =
+            *self.lock_state();
+        let warning = (is_local == Some(true)).then(|| match is_cluster_node {
             true => format!("{LOCAL_BACKUPS_WARNING}. {PER_NODE_WARNING}"),
             false => LOCAL_BACKUPS_WARNING.to_owned(),
         });
@@ -368,9 +371,9 @@ impl BackupStatus {
         &self.settings.place
     }
 
-    fn is_due(&self, now_us: i64, rank: i64) -> bool {
+    fn is_due(&self, now_us: i64, nodes_before: i64) -> bool {
         // The first check after a start has to find the last backup, so it does not wait.
-        let delay_us = if self.has_read_destination { rank * NODE_STAGGER_US } else { 0 };
+        let delay_us = if self.has_read_destination { nodes_before * NODE_STAGGER_US } else { 0 };
         let due_us = self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX));
         now_us >= due_us.saturating_add(delay_us).max(self.retry_at_us)
     }
@@ -378,11 +381,11 @@ impl BackupStatus {
     /// Records the newest backup in the destination, and when the next one is due. After the clock of the machine was
     /// wrong, the log can be ahead of it for years or behind it for days. Then the backups of this server count from
     /// their beginning, so that they neither end nor follow each other without a pause.
-    fn record_newest(&mut self, plan: &BackupPlan, last_us: Option<i64>, now_us: i64) {
+    fn record_newest_backup(&mut self, plan: &BackupPlan, last_us: Option<i64>, now_us: i64) {
         self.has_read_destination = true;
-        self.last_us = last_us.max(self.last_us);
-        let is_plausible = |last_us: &i64| *last_us <= now_us.saturating_add(AHEAD_US_MAX);
-        if let Some(last_us) = self.last_us.filter(is_plausible).max(self.began_us) {
+        self.last_backup_us = last_us.max(self.last_backup_us);
+        let is_plausible = |last_us: &i64| *last_us <= now_us.saturating_add(FUTURE_SKEW_US_MAX);
+        if let Some(last_us) = self.last_backup_us.filter(is_plausible).max(self.last_started_us) {
             self.due_us = plan.schedule.next_us(last_us);
         }
     }
@@ -397,9 +400,9 @@ impl BackupStatus {
         self.is_running = false;
         match result {
             Ok((report, time_us)) => {
-                self.began_us = Some(began_us);
+                self.last_started_us = Some(began_us);
                 self.missing_groups.clone_from(&plan.skipped_groups);
-                self.record_newest(plan, Some(time_us), now_us);
+                self.record_newest_backup(plan, Some(time_us), now_us);
                 self.failure = None;
                 self.retry_at_us = 0;
                 self.backoff = None;
@@ -431,7 +434,7 @@ impl BackupStatus {
     }
 
     /// Why the last attempt has failed, or else what the last backup lacks. `None` after a complete one.
-    pub fn problem(&self) -> Option<String> {
+    pub fn failure_or_partial_warning(&self) -> Option<String> {
         self.failure.clone().or_else(|| partial_warning(&self.missing_groups))
     }
 
@@ -442,10 +445,11 @@ impl BackupStatus {
         messages.reduce(|first, second| format!("{first}. Also, {second}"))
     }
 
-    /// Like [`BackupStatus::alert_message`], without damage that is repaired.
+    /// Why backups, which the database may require as a protection, do not work. Unlike
+    /// [`BackupStatus::alert_message`], this ignores damage that is repaired.
     pub fn protection_failure(&self, now_us: i64, minutes_max: u32) -> Option<String> {
         self.scrub_state
-            .problem(self.failure.as_deref())
+            .damage_or_failure_message(self.failure.as_deref())
             .or_else(|| self.overdue_message(now_us, minutes_max))
     }
 
@@ -455,13 +459,13 @@ impl BackupStatus {
         if late_us <= i64::from(minutes_max) * 60_000_000 {
             return partial_warning(&self.missing_groups);
         }
-        let last = match self.last_us {
+        let last = match self.last_backup_us {
             Some(last_us) => {
                 format!("the last good backup is of {}", Timestamp::from_micros(last_us))
             }
             None => "there is no good backup yet".to_owned(),
         };
-        let reason = match (self.problem(), self.is_running) {
+        let reason = match (self.failure_or_partial_warning(), self.is_running) {
             (Some(failure), _) => format!(": {failure}"),
             (None, true) => "; one is being made".to_owned(),
             (None, false) => String::new(),
@@ -475,7 +479,7 @@ fn partial_warning(missing_groups: &[u32]) -> Option<String> {
     (!missing_groups.is_empty()).then(|| {
         format!(
             "the last backup is partial: it lacks the collections of {}; clear backup.without_groups when all groups work",
-            group_names(missing_groups)
+            format_group_names(missing_groups)
         )
     })
 }
@@ -488,16 +492,17 @@ fn node_rank(status: &StatusResponse) -> i64 {
 }
 
 /// Makes backups by the schedule, until the future is dropped.
-pub async fn run(server: Arc<ServerContext>) {
+pub async fn run_schedule(server: Arc<ServerContext>) {
     loop {
         sleep(POLL_INTERVAL).await;
         let database = server.database();
-        let rank = server.cluster.as_ref().map_or(0, |cluster| node_rank(&cluster.status()));
-        if server.app.backups.lock().is_local.is_none() {
+        let nodes_before =
+            server.cluster.as_ref().map_or(0, |cluster| node_rank(&cluster.status()));
+        if server.app.backups.lock_state().is_on_database_disk.is_none() {
             server.app.backups.warn_if_local(database).await;
         }
         server.app.backups.scrub_if_due(database).await;
-        server.app.backups.run_if_due(database, rank).await;
+        server.app.backups.run_if_due(database, nodes_before).await;
     }
 }
 

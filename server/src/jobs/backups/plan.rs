@@ -20,17 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::backups::{behind_original_error, taken_over_error};
+use blockdb::hosting::backups::{backups_continued_by_copy_error, behind_original_error};
 use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{BackupReport, BackupRetention, Code, Error, Result, Timestamp};
 use blockdb_storage::backup::{self, BackupUpload, BlockingBucket, BucketManifest, FolderHashes};
-use blockdb_storage::runtime::blocking;
-use blockdb_storage::{ObjectStorage, PlaceOptions};
+use blockdb_storage::runtime::run_blocking;
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::destination::BackupDestination;
 use super::schedule::BackupCadence;
-use super::target::BackupDestination;
 use crate::config::BackupSettings;
 
 /// How long other nodes wait for one that has stopped in the middle of a backup. It repeats its claim more often.
@@ -53,9 +53,9 @@ pub struct BackupPlan {
     /// The retention rules for earlier backups.
     retention: BackupRetention,
     /// Where they are stored.
-    pub target: BackupDestination,
+    pub destination: BackupDestination,
     /// The restored database that may continue the backups of its original.
-    take_over: String,
+    take_over_restore_name: String,
 }
 
 /// What this process knows about the local copy, so that unchanged files are not read again.
@@ -70,7 +70,8 @@ pub struct LocalCopyCache {
 
 /// The node that makes a backup now.
 #[derive(Debug, Serialize, Deserialize)]
-struct Claim {
+struct BackupClaim {
+    // The id of the local copy of that node, or `node-N` for a backup without a local copy.
     copy: String,
     until_us: i64,
 }
@@ -85,7 +86,7 @@ impl BackupPlan {
         if settings.place.is_empty() {
             return Ok(None);
         }
-        let target = BackupDestination::new(settings)?;
+        let destination = BackupDestination::new(settings)?;
         let retention = BackupRetention {
             last: settings.keep_last,
             daily: settings.keep_daily,
@@ -103,62 +104,64 @@ impl BackupPlan {
             schedule,
             skipped_groups,
             retention,
-            target,
-            take_over: settings.take_over.clone(),
+            destination,
+            take_over_restore_name: settings.take_over.clone(),
         }))
     }
 
     /// Backups in `object_store`, as if it were a bucket.
     #[cfg(test)]
     pub fn for_test(object_store: ObjectStorage, local_copy: std::path::PathBuf) -> BackupPlan {
-        let schedule = BackupCadence::Every(3_600_000_000);
+        let schedule = BackupCadence::IntervalUs(3_600_000_000);
         let retention = BackupRetention { last: 1000, ..BackupRetention::default() };
-        let target = BackupDestination::Bucket {
+        let destination = BackupDestination::BucketViaLocalCopy {
             object_store,
-            options: PlaceOptions::default(),
+            options: ObjectStoreOptions::default(),
             local_copy,
         };
         BackupPlan {
             schedule,
             skipped_groups: Vec::new(),
             retention,
-            target,
-            take_over: String::new(),
+            destination,
+            take_over_restore_name: String::new(),
         }
     }
 
     /// Whether the backups are in the folder `dir`.
     pub fn writes_to(&self, dir: &Path) -> bool {
-        matches!(&self.target, BackupDestination::Folder(folder) if folder.as_path() == dir)
+        matches!(&self.destination, BackupDestination::Folder(folder) if folder.as_path() == dir)
     }
 
     /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if
     /// the destination has no backup. Fails if it has the backups of another database.
-    pub async fn newest(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
-        match &self.target {
+    pub async fn newest_backup(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
+        match &self.destination {
             BackupDestination::Folder(dir) => {
                 self.check_folder(database, dir).await?;
                 let database = database.clone();
                 let dir = dir.clone();
                 let read = move || {
                     Ok((
-                        database.backups().state_times(&dir)?,
+                        database.backups().backup_times(&dir)?,
                         database.backups().missing_groups(&dir)?,
                     ))
                 };
-                let (times, missing_groups) = blocking(read).await?;
+                let (times, missing_groups) = run_blocking(read).await?;
                 Ok(times.last().map(|time| (time.micros(), missing_groups)))
             }
-            BackupDestination::Bucket { object_store, local_copy, .. } => {
+            BackupDestination::BucketViaLocalCopy { object_store, local_copy, .. } => {
                 let Some(manifest) = self.checked_manifest(database, object_store).await? else {
                     return Ok(None);
                 };
                 let local_copy = local_copy.clone();
-                let last = manifest.copy;
-                blocking(move || remove_stale_copy(&local_copy, &last)).await?;
+                // `copy` is the id of the local copy from which the newest backup was stored.
+                let last_copy_id = manifest.copy;
+                run_blocking(move || remove_stale_copy(&local_copy, &last_copy_id)).await?;
+                // `lacks` lists the groups that the newest backup has skipped.
                 Ok(Some((manifest.time_us, manifest.lacks)))
             }
-            BackupDestination::Direct { object_store, .. } => Ok(self
+            BackupDestination::DirectBucket { object_store, .. } => Ok(self
                 .checked_manifest(database, object_store)
                 .await?
                 .map(|manifest| (manifest.time_us, manifest.lacks))),
@@ -174,8 +177,10 @@ impl BackupPlan {
         let newest = backup::newest_manifest_for(object_store, &database_id(database)).await?;
         let Some((_, manifest)) = newest else { return Ok(None) };
         self.check_owner(database, manifest.incarnation).await?;
-        manifest
-            .check_kind(object_store, matches!(self.target, BackupDestination::Direct { .. }))?;
+        manifest.check_same_backup_kind(
+            object_store,
+            matches!(self.destination, BackupDestination::DirectBucket { .. }),
+        )?;
         Ok(Some(manifest))
     }
 
@@ -185,13 +190,13 @@ impl BackupPlan {
         database: &Arc<Database>,
         cache: &mut LocalCopyCache,
     ) -> Result<(BackupReport, i64)> {
-        match &self.target {
+        match &self.destination {
             BackupDestination::Folder(dir) => self.back_up_to_folder(database, dir).await,
-            BackupDestination::Bucket { object_store, local_copy, .. } => {
+            BackupDestination::BucketViaLocalCopy { object_store, local_copy, .. } => {
                 // Check the owner first, because a claim would delay the backups of the owner.
                 self.checked_manifest(database, object_store).await?;
                 let dir = local_copy.clone();
-                let id = blocking(move || copy_id(&dir)).await?;
+                let id = run_blocking(move || read_or_create_copy_id(&dir)).await?;
                 with_claim(
                     object_store,
                     &id,
@@ -200,11 +205,11 @@ impl BackupPlan {
                 )
                 .await
             }
-            BackupDestination::Direct { object_store, options } => {
+            BackupDestination::DirectBucket { object_store, options } => {
                 self.checked_manifest(database, object_store).await?;
                 // A node that was killed need not wait for the end of its own claim.
-                let member = database.restart_member();
-                let id = format!("node-{}", member.map_or(0, |member| member.identity.node));
+                let member = database.restart_point_member_state();
+                let id = format!("node-{}", member.map_or(0, |member| member.identity.node_id));
                 with_claim(
                     object_store,
                     &id,
@@ -220,15 +225,15 @@ impl BackupPlan {
         &self,
         database: &Arc<Database>,
         object_store: &ObjectStorage,
-        options: PlaceOptions,
+        options: ObjectStoreOptions,
     ) -> Result<(BackupReport, i64)> {
         let database = database.clone();
         let address = object_store.to_string();
         let retention = self.retention;
         let skipped_groups = self.skipped_groups.clone();
-        blocking(move || {
+        run_blocking(move || {
             let bucket = BlockingBucket::open(&address, &options)?;
-            bucket.store(&database, &retention, &skipped_groups)
+            bucket.upload_direct_backup(&database, &retention, &skipped_groups)
         })
         .await
     }
@@ -237,49 +242,57 @@ impl BackupPlan {
         &self,
         database: &Arc<Database>,
         object_store: &ObjectStorage,
-        copy: &Path,
-        id: &str,
+        copy_dir: &Path,
+        copy_id: &str,
         cache: &mut LocalCopyCache,
     ) -> Result<(BackupReport, i64)> {
-        let current = copy.join(CURRENT_FOLDER);
+        let current_dir = copy_dir.join(CURRENT_FOLDER);
         let database_id = database_id(database);
         loop {
-            let last = backup::newest_manifest_for(object_store, &database_id).await?;
-            last.iter().try_for_each(|(_, manifest)| manifest.check_kind(object_store, false))?;
-            let backup_number = last.as_ref().map_or(0, |(backup_number, _)| *backup_number);
+            let last_backup = backup::newest_manifest_for(object_store, &database_id).await?;
+            last_backup.iter().try_for_each(|(_, manifest)| {
+                manifest.check_same_backup_kind(object_store, false)
+            })?;
+            let backup_number = last_backup.as_ref().map_or(0, |(backup_number, _)| *backup_number);
             // Without a backup in the bucket, a known copy still has the earlier states.
-            let is_current = last.as_ref().is_none_or(|(backup_number, manifest)| {
-                *backup_number == cache.backup_number && manifest.copy == id
+            let is_current = last_backup.as_ref().is_none_or(|(backup_number, manifest)| {
+                *backup_number == cache.backup_number && manifest.copy == copy_id
             });
             let cached_checksums = cache.checksums.take().filter(|_| is_current);
-            let checked = sync_local_copy(
+            let verified_checksums = sync_local_copy(
                 object_store,
-                copy,
-                last.map(|(_, manifest)| manifest),
+                copy_dir,
+                last_backup.map(|(_, manifest)| manifest),
                 cached_checksums,
             )
             .await?;
-            let (report, time_us) = self.back_up_to_folder(database, &current).await?;
-            let dir = current.clone();
+            let (report, time_us) = self.back_up_to_folder(database, &current_dir).await?;
+            let dir = current_dir.clone();
             // The second iteration has no cached checksums and reads all files, so it is the last one.
-            let Some(sums) = blocking(move || checked.update(&dir)).await? else { continue };
-            let generation = database.generation();
-            let folder = current.as_path();
-            let database = database_id.as_str();
+            let Some(checksums) =
+                run_blocking(move || verified_checksums.rehash_after_backup(&dir)).await?
+            else {
+                continue;
+            };
+            let restore_generation = database.restore_generation();
+            let folder = current_dir.as_path();
+            let database_id_text = database_id.as_str();
             let source = BackupUpload {
                 folder,
-                hashes: &sums,
-                copy_id: id,
-                database_id: database,
-                generation,
+                hashes: &checksums,
+                copy_id,
+                database_id: database_id_text,
+                generation: restore_generation,
                 time_us,
             };
-            let result = backup::store(object_store, source, &self.skipped_groups).await;
+            let result =
+                backup::upload_backup_folder(object_store, source, &self.skipped_groups).await;
             let is_damaged = result.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
             let backup_number = *result.as_ref().unwrap_or(&backup_number);
-            *cache = LocalCopyCache { backup_number, checksums: (!is_damaged).then_some(sums) };
+            *cache =
+                LocalCopyCache { backup_number, checksums: (!is_damaged).then_some(checksums) };
             result?;
-            let may_keep_erased = backup::may_keep_deleted(object_store).await;
+            let may_keep_erased = backup::may_keep_deleted_parts(object_store).await;
             return Ok((BackupReport { may_keep_erased, ..report }, time_us));
         }
     }
@@ -291,17 +304,17 @@ impl BackupPlan {
         database: &Arc<Database>,
         backup_generation: Option<u64>,
     ) -> Result<()> {
-        let own_generation = database.generation();
+        let own_generation = database.restore_generation();
         let name = format!("restore-{own_generation}");
-        let destination = self.target.to_string();
+        let destination = self.destination.to_string();
         match backup_generation {
             Some(backup_generation) if backup_generation > own_generation => {
-                Err(taken_over_error(&destination, backup_generation))
+                Err(backups_continued_by_copy_error(&destination, backup_generation))
             }
             Some(backup_generation)
-                if backup_generation < own_generation && self.take_over != name =>
+                if backup_generation < own_generation && self.take_over_restore_name != name =>
             {
-                if self.target.is_ahead_of(database).await? {
+                if self.destination.is_ahead_of(database).await? {
                     return Err(behind_original_error(&destination));
                 }
                 let detail = format!(
@@ -315,17 +328,18 @@ impl BackupPlan {
     }
 
     async fn check_folder(&self, database: &Arc<Database>, dir: &Path) -> Result<()> {
-        let reader = database.clone();
+        let task_database = database.clone();
         let dir = dir.to_owned();
-        let owner = blocking(move || match reader.backups().backup_generation(&dir) {
-            Ok(Some(owner)) => Ok(Some(owner)),
-            // Damage can hide the owner.
-            _ => reader
-                .backups()
-                .repair(&dir)
-                .and_then(|()| reader.backups().backup_generation(&dir)),
-        });
-        self.check_owner(database, owner.await?).await
+        let backup_generation =
+            run_blocking(move || match task_database.backups().backup_generation(&dir) {
+                Ok(Some(owner)) => Ok(Some(owner)),
+                // Damage can hide the owner.
+                _ => task_database
+                    .backups()
+                    .repair_marked_damage(&dir)
+                    .and_then(|()| task_database.backups().backup_generation(&dir)),
+            });
+        self.check_owner(database, backup_generation.await?).await
     }
 
     async fn back_up_to_folder(
@@ -338,11 +352,12 @@ impl BackupPlan {
         let dir = dir.to_owned();
         let retention = self.retention;
         let skipped_groups = self.skipped_groups.clone();
-        blocking(move || {
-            let report = database.backups().write(&dir, &retention, &skipped_groups)?;
-            let times = database.backups().state_times(&dir)?;
-            let missing = || Error::corrupt(&dir, 0, "the backup is missing after it was made");
-            Ok((report, times.last().ok_or_else(missing)?.micros()))
+        run_blocking(move || {
+            let report = database.backups().write_backup(&dir, &retention, &skipped_groups)?;
+            let times = database.backups().backup_times(&dir)?;
+            let missing_backup_error =
+                || Error::corrupt(&dir, 0, "the backup is missing after it was made");
+            Ok((report, times.last().ok_or_else(missing_backup_error)?.micros()))
         })
         .await
     }
@@ -351,44 +366,44 @@ impl BackupPlan {
 /// Makes sure that the local copy matches the cached checksums, or else the last backup. Returns its checksums.
 async fn sync_local_copy(
     object_store: &ObjectStorage,
-    copy: &Path,
-    last: Option<BucketManifest>,
+    copy_dir: &Path,
+    last_manifest: Option<BucketManifest>,
     cached_checksums: Option<FolderHashes>,
 ) -> Result<FolderHashes> {
-    let current = copy.join(CURRENT_FOLDER);
-    let incoming = copy.join(INCOMING_FOLDER);
-    blocking(move || remove_folder(&incoming)).await?;
+    let current_dir = copy_dir.join(CURRENT_FOLDER);
+    let incoming = copy_dir.join(INCOMING_FOLDER);
+    run_blocking(move || remove_folder(&incoming)).await?;
     let check = |sums: FolderHashes| {
-        let dir = current.clone();
-        blocking(move || sums.check(&dir))
+        let dir = current_dir.clone();
+        run_blocking(move || sums.verify_folder(&dir))
     };
     if let Some(expected) =
-        cached_checksums.or_else(|| last.as_ref().map(FolderHashes::from_manifest))
+        cached_checksums.or_else(|| last_manifest.as_ref().map(FolderHashes::from_manifest))
         && let Some(checked) = check(expected).await?
     {
         return Ok(checked);
     }
-    let Some(manifest) = last else {
+    let Some(manifest) = last_manifest else {
         // The bucket has no backup to compare the copy with, so the engine writes it again.
-        let dir = current.clone();
-        return blocking(move || remove_folder(&dir)).await.map(|()| FolderHashes::default());
+        let dir = current_dir.clone();
+        return run_blocking(move || remove_folder(&dir)).await.map(|()| FolderHashes::default());
     };
     // The copy is damaged, a run was interrupted, or another node has stored the last backup.
-    tracing::info!(copy = %copy.display(), "the local copy differs from the last backup and is reset to it");
+    tracing::info!(copy = %copy_dir.display(), "the local copy differs from the last backup and is reset to it");
     let expected = FolderHashes::from_manifest(&manifest);
-    backup::reset_local_copy(object_store, manifest, &current).await.map_err(
-        |error| match error.code() {
+    backup::reset_local_copy(object_store, manifest, &current_dir).await.map_err(|error| {
+        match error.code() {
             Code::Corrupt => {
                 error.note("the local copy lacks this part too; set backup.place to a new prefix")
             }
             _ => error,
-        },
-    )?;
-    let changed = || {
+        }
+    })?;
+    let changed_error = || {
         let detail = format!("{object_store}: the backup or its local copy has changed meanwhile");
         Error::new(Code::Unavailable, detail)
     };
-    check(expected).await?.ok_or_else(changed)
+    check(expected).await?.ok_or_else(changed_error)
 }
 
 fn database_id(database: &Database) -> String {
@@ -416,7 +431,7 @@ async fn with_claim<T>(
 
 /// Records for other nodes that this one makes a backup.
 async fn put_claim(object_store: &ObjectStorage, id: &str, now_us: i64) -> Result<()> {
-    let claim = Claim { copy: id.to_owned(), until_us: now_us.saturating_add(CLAIM_TTL_US) };
+    let claim = BackupClaim { copy: id.to_owned(), until_us: now_us.saturating_add(CLAIM_TTL_US) };
     let text = serde_json::to_vec(&claim)
         .map_err(|error| Error::new(Code::Internal, format!("cannot write the claim: {error}")))?;
     object_store.put(CLAIM_OBJECT, text.into()).await
@@ -437,12 +452,12 @@ async fn check_claim(object_store: &ObjectStorage, id: &str, now_us: i64) -> Res
     let Some(text) = object_store.get(CLAIM_OBJECT).await? else { return Ok(()) };
     // An unreadable claim is replaced. It only saves work, because `blockdb_storage::backup` accepts one of two
     // backups.
-    let claim = serde_json::from_slice::<Claim>(&text).ok();
-    let is_other = |claim: &Claim| {
+    let claim = serde_json::from_slice::<BackupClaim>(&text).ok();
+    let is_held_by_other_node = |claim: &BackupClaim| {
         claim.copy != id
             && (now_us..=now_us.saturating_add(2 * CLAIM_TTL_US)).contains(&claim.until_us)
     };
-    let Some(other) = claim.filter(is_other) else { return Ok(()) };
+    let Some(other) = claim.filter(is_held_by_other_node) else { return Ok(()) };
     let until = Timestamp::from_micros(other.until_us);
     let detail = format!(
         "{object_store}: another node makes a backup now; if it has stopped, try again after {until}"
@@ -453,19 +468,19 @@ async fn check_claim(object_store: &ObjectStorage, id: &str, now_us: i64) -> Res
 /// The id of a local copy. The first call creates it. Refuses a folder with foreign files, because the copy is
 /// replaced without a confirmation.
 #[allow(clippy::disallowed_methods, reason = "the folder of a backup, not the database's")]
-fn copy_id(copy: &Path) -> Result<String> {
-    let path = copy.join("id");
+fn read_or_create_copy_id(copy_dir: &Path) -> Result<String> {
+    let path = copy_dir.join("id");
     match std::fs::read_to_string(&path) {
         Ok(id) if !id.is_empty() => return Ok(id),
         // A power loss has interrupted the first call.
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {
             if let Some(other) =
-                [CURRENT_FOLDER, INCOMING_FOLDER].iter().find(|name| copy.join(name).exists())
+                [CURRENT_FOLDER, INCOMING_FOLDER].iter().find(|name| copy_dir.join(name).exists())
             {
                 return Err(Error::invalid(format!(
                     "{} contains {other:?}, which is not from BlockDB; set backup.copy to a new folder",
-                    copy.display()
+                    copy_dir.display()
                 )));
             }
         }
@@ -473,25 +488,25 @@ fn copy_id(copy: &Path) -> Result<String> {
     }
     let id = backup::random_id()?;
     let create = || {
-        std::fs::create_dir_all(copy)?;
+        std::fs::create_dir_all(copy_dir)?;
         let mut file = File::create(&path)?;
         file.write_all(id.as_bytes())?;
         file.sync_all()?;
         // The name must be durable before the copy is made.
-        RealVfs.sync_dir(copy)
+        RealVfs.sync_dir(copy_dir)
     };
     create().map_err(|error| Error::storage("create", &path, error))?;
     Ok(id)
 }
 
-/// Removes the local copy if the last backup was stored from the copy `last`, which belongs to another node. It would
+/// Removes the local copy if the last backup was stored from the copy `last_copy_id`, which belongs to another node. It would
 /// be replaced before the next use, and until then it would keep documents that were erased since.
-fn remove_stale_copy(copy: &Path, last: &str) -> Result<()> {
-    match copy_id(copy)? == last {
+fn remove_stale_copy(copy_dir: &Path, last_copy_id: &str) -> Result<()> {
+    match read_or_create_copy_id(copy_dir)? == last_copy_id {
         true => Ok(()),
         false => [CURRENT_FOLDER, INCOMING_FOLDER]
             .iter()
-            .try_for_each(|name| remove_folder(&copy.join(name))),
+            .try_for_each(|name| remove_folder(&copy_dir.join(name))),
     }
 }
 

@@ -14,7 +14,7 @@ const SECOND_US: i64 = 1_000_000;
 #[derive(Clone, Debug, PartialEq)]
 pub enum BackupCadence {
     /// So many microseconds after the last one.
-    Every(i64),
+    IntervalUs(i64),
     /// Every day at this time.
     Daily(Time, TimeZone),
 }
@@ -22,7 +22,7 @@ pub enum BackupCadence {
 impl BackupCadence {
     /// Parses `6h`, `03:30` or `03:30 Europe/Berlin`.
     pub fn parse(text: &str) -> Result<BackupCadence> {
-        let refuse = |reason: &str| {
+        let invalid_error = |reason: &str| {
             Error::invalid(format!(
                 "invalid schedule {text:?}: {reason}; use an interval, as 6h, or a time, as 03:30 or 03:30 Europe/Berlin"
             ))
@@ -31,7 +31,7 @@ impl BackupCadence {
         let first = words.next().unwrap_or_default();
         let zone = words.next();
         if words.next().is_some() {
-            return Err(refuse("it has too many parts"));
+            return Err(invalid_error("it has too many parts"));
         }
         if let Some((hour, minute)) = first.split_once(':') {
             let number = |digits: &str| {
@@ -40,33 +40,33 @@ impl BackupCadence {
             };
             let time = number(hour).zip(number(minute));
             let time = time.and_then(|(hour, minute)| Time::new(hour, minute, 0, 0).ok());
-            let time = time.ok_or_else(|| refuse("the time of day is invalid"))?;
+            let time = time.ok_or_else(|| invalid_error("the time of day is invalid"))?;
             let zone = match zone {
                 None => TimeZone::UTC,
                 Some(name) => {
-                    TimeZone::get(name).map_err(|_| refuse("the time zone is unknown"))?
+                    TimeZone::get(name).map_err(|_| invalid_error("the time zone is unknown"))?
                 }
             };
             return Ok(BackupCadence::Daily(time, zone));
         }
         if zone.is_some() {
-            return Err(refuse("an interval has no time zone"));
+            return Err(invalid_error("an interval has no time zone"));
         }
-        let interval = duration::parse(first, &[MINUTES, HOURS, DAYS]);
+        let interval = duration::parse_duration(first, &[MINUTES, HOURS, DAYS]);
         let interval_us = interval.map(|it| i64::try_from(it.as_micros()).unwrap_or(i64::MAX));
         match interval_us {
             Some(interval_us) if interval_us >= INTERVAL_US_MIN => {
-                Ok(BackupCadence::Every(interval_us))
+                Ok(BackupCadence::IntervalUs(interval_us))
             }
-            Some(_) => Err(refuse("the interval is too short")),
-            None => Err(refuse("the interval needs a number and m, h or d")),
+            Some(_) => Err(invalid_error("the interval is too short")),
+            None => Err(invalid_error("the interval needs a number and m, h or d")),
         }
     }
 
     /// When the backup after the one of `last_us` is due. Both are microseconds since 1970.
     pub fn next_us(&self, last_us: i64) -> i64 {
         match self {
-            BackupCadence::Every(interval_us) => last_us.saturating_add(*interval_us),
+            BackupCadence::IntervalUs(interval_us) => last_us.saturating_add(*interval_us),
             BackupCadence::Daily(time, zone) => {
                 let next = next_daily(last_us, *time, zone);
                 // Only times outside of the calendar have none.
@@ -94,7 +94,7 @@ fn next_daily(last_us: i64, time: Time, zone: &TimeZone) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn next(schedule: &str, last: &str) -> String {
+    fn next_backup_time(schedule: &str, last: &str) -> String {
         let last_us = blockdb::Timestamp::parse(last).unwrap().micros();
         let next_us = BackupCadence::parse(schedule).unwrap().next_us(last_us);
         blockdb::Timestamp::from_micros(next_us).to_string()[..16].to_owned()
@@ -114,7 +114,7 @@ mod tests {
             ("02:30 Europe/Berlin", "2026-03-28T12:00:00Z", "2026-03-29T01:30"),
             ("02:30 Europe/Berlin", "2026-03-29T01:30:00Z", "2026-03-30T00:30"),
         ] {
-            assert_eq!(next(schedule, last), expected, "{schedule} after {last}");
+            assert_eq!(next_backup_time(schedule, last), expected, "{schedule} after {last}");
         }
     }
 

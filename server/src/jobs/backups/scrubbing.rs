@@ -1,15 +1,15 @@
 //! Watches the destination between backups: whether its backups are still there, and whether they are intact.
 //!
-//! The node that has made the last backup reads one slice of it each minute, and begins a pass each week. Damage that
-//! any scrub has marked, also that of `blockdb backup --verify`, makes the next backup due at once. This backup
-//! repairs it.
+//! The node that has made the last backup reads one slice of it each minute, and begins a pass over the whole
+//! backup each week. Damage that any scrub has marked, also that of `blockdb backup --verify`, makes the next
+//! backup due at once. This backup repairs it.
 
 use std::sync::Arc;
 
 use blockdb::hosting::Database;
 use blockdb::hosting::backups::{ScrubCursor, ScrubSlice};
 use blockdb::{Code, Error, Result, Timestamp};
-use blockdb_storage::runtime::blocking;
+use blockdb_storage::runtime::run_blocking;
 
 use super::plan::BackupPlan;
 use super::state_file::DestinationState;
@@ -36,12 +36,12 @@ pub struct BackupScrubState {
     /// The content of the file. `None` until it is read.
     persisted: Option<DestinationState>,
     /// Why this node must not write there.
-    refusal: Option<String>,
+    write_refusal_reason: Option<String>,
     /// Why the last failed check has failed.
     last_error: Option<String>,
     consecutive_failures: u32,
     /// When the next check is due, in monotonic microseconds.
-    next_us: u64,
+    next_check_us: u64,
     /// When damage was noticed, if no backup has tried to repair it yet.
     pub repair_due_us: Option<i64>,
 }
@@ -49,19 +49,19 @@ pub struct BackupScrubState {
 impl BackupScrubState {
     /// Whether [`BackupScrubState::run_step`] is due.
     pub fn is_due(&self, database: &Database) -> bool {
-        database.host().clock.monotonic_us() >= self.next_us
+        database.host().clock.monotonic_us() >= self.next_check_us
     }
 
-    /// Inspects the destination, and reads the next slice. `last_us` is the newest backup that this node has seen
+    /// Inspects the destination, and reads the next slice. `newest_backup_us` is the newest backup that this node has seen
     /// there.
     pub async fn run_step(
         &mut self,
         plan: &BackupPlan,
         database: &Arc<Database>,
-        last_us: Option<i64>,
+        newest_backup_us: Option<i64>,
     ) {
         let mut pause_us = IDLE_PAUSE_US;
-        match self.read_slice(plan, database, last_us).await {
+        match self.scrub_next_slice(plan, database, newest_backup_us).await {
             Ok(has_more) => {
                 self.consecutive_failures = 0;
                 pause_us = if has_more { SLICE_PAUSE_US } else { IDLE_PAUSE_US };
@@ -74,27 +74,30 @@ impl BackupScrubState {
                 self.consecutive_failures += 1;
             }
         }
-        self.next_us = database.host().clock.monotonic_us() + pause_us.unsigned_abs();
+        self.next_check_us = database.host().clock.monotonic_us() + pause_us.unsigned_abs();
         self.persist(database).await;
     }
 
     /// Returns whether the pass has more slices.
-    async fn read_slice(
+    async fn scrub_next_slice(
         &mut self,
         plan: &BackupPlan,
         database: &Arc<Database>,
-        last_us: Option<i64>,
+        newest_backup_us: Option<i64>,
     ) -> Result<bool> {
-        self.inspect(plan, database).await?;
+        self.inspect_destination(plan, database).await?;
         let now_us = database.wall_us();
-        let Some(start) = next_slice(&self.state, last_us, now_us) else { return Ok(false) };
+        let Some(start) = next_slice_start(&self.state, newest_backup_us, now_us) else {
+            return Ok(false);
+        };
         let slices_max = (PASS_INTERVAL_US / SLICE_PAUSE_US).unsigned_abs();
-        let slice = ScrubSlice { start, bytes_min: SLICE_BYTES, slices_max };
-        let outcome = plan.target.scrub(database, slice).await?;
+        let slice = ScrubSlice { start_cursor: start, bytes_min: SLICE_BYTES, slices_max };
+        let outcome = plan.destination.scrub(database, slice).await?;
         for fault in &outcome.report.faults {
             tracing::warn!(file = %fault.file.display(), what = fault.what, "the backup is damaged");
             self.record_damage_marks(true, now_us);
         }
+        // `not_marked` is the reason why the damage could not be recorded in the destination.
         if let Some(reason) = outcome.report.not_marked {
             let detail = format!("its damage cannot be marked for a repair: {reason}");
             return Err(Error::new(Code::Corrupt, detail));
@@ -102,7 +105,7 @@ impl BackupScrubState {
         if self.state.cursor.is_none() {
             self.state.pass_began_us = Some(now_us);
         }
-        self.state.cursor = outcome.next;
+        self.state.cursor = outcome.next_cursor;
         if self.state.cursor.is_none() {
             tracing::info!("the whole backup was read");
         }
@@ -110,21 +113,26 @@ impl BackupScrubState {
     }
 
     /// Looks for marks of damage. Fails if the earlier backups are gone, or belong to the original of this database.
-    pub async fn inspect(&mut self, plan: &BackupPlan, database: &Arc<Database>) -> Result<()> {
+    pub async fn inspect_destination(
+        &mut self,
+        plan: &BackupPlan,
+        database: &Arc<Database>,
+    ) -> Result<()> {
         // A refusal ends if the operator has deleted the file.
         let is_stored = self.persisted.as_ref() == Some(&self.state);
-        if self.persisted.is_none() || self.refusal.is_some() && is_stored {
+        if self.persisted.is_none() || self.write_refusal_reason.is_some() && is_stored {
             self.load(plan, database).await?;
         }
+        // `place` is the address of the destination, and `folder` that of the database whose backups are there.
         let DestinationState { place: destination, folder, .. } = &self.state;
         let file = DestinationState::path(database);
         let file = file.display();
-        self.refusal = if self.state.is_copy {
+        self.write_refusal_reason = if self.state.is_copy {
             Some(format!(
                 "this database is a copy of the one in {folder}, whose backups are in {destination}; set another backup.place. If the original \
                  is gone for good, delete {file}"
             ))
-        } else if self.state.had_backups && plan.target.is_empty().await? {
+        } else if self.state.had_backups && plan.destination.is_empty().await? {
             Some(format!(
                 "the earlier backups in {destination} are gone; mount it again, or check its endpoint. To begin without them, set another \
                  backup.place, or delete {file}"
@@ -132,12 +140,12 @@ impl BackupScrubState {
         } else {
             None
         };
-        if let Some(refusal) = &self.refusal {
+        if let Some(refusal) = &self.write_refusal_reason {
             return Err(Error::new(Code::PreconditionFailed, refusal.clone()));
         }
         if self.state.had_backups {
             self.record_damage_marks(
-                plan.target.has_damage_marks(database).await?,
+                plan.destination.has_damage_marks(database).await?,
                 database.wall_us(),
             );
         }
@@ -163,19 +171,20 @@ impl BackupScrubState {
         self.persist(database).await;
     }
 
-    /// Records the end of an attempt. `made_us` is the time of its state, if it has succeeded.
+    /// Records the end of an attempt. `backup_time_us` is the time of its state, if it has succeeded.
     pub async fn record_attempt(
         &mut self,
         plan: &BackupPlan,
         database: &Arc<Database>,
-        made_us: Option<i64>,
+        backup_time_us: Option<i64>,
     ) {
         self.repair_due_us = None;
-        if made_us.is_some() {
+        if backup_time_us.is_some() {
             self.state.had_backups = true;
-            self.state.made_us = made_us;
+            // `made_us` is the time of the last backup that this node has stored.
+            self.state.made_us = backup_time_us;
             if self.state.is_damaged
-                && let Err(error) = self.inspect(plan, database).await
+                && let Err(error) = self.inspect_destination(plan, database).await
             {
                 tracing::warn!(%error, "the repair of the backup is not confirmed yet");
             }
@@ -188,17 +197,19 @@ impl BackupScrubState {
     pub fn start_pass_now(&mut self) {
         if self.state.cursor.is_none() && !self.state.is_damaged {
             self.state.pass_began_us = None;
-            self.next_us = 0;
+            self.next_check_us = 0;
         }
     }
 
     async fn load(&mut self, plan: &BackupPlan, database: &Arc<Database>) -> Result<()> {
-        let reader = database.clone();
-        let destination = plan.target.to_string();
-        let persisted = blocking(move || DestinationState::load(&reader, &destination)).await?;
-        let reader = database.clone();
+        let task_database = database.clone();
+        let destination = plan.destination.to_string();
+        let persisted =
+            run_blocking(move || DestinationState::load(&task_database, &destination)).await?;
+        let task_database = database.clone();
         let state = persisted.clone();
-        self.state = blocking(move || state.with_folder(&reader)).await?;
+        self.state =
+            run_blocking(move || state.record_folder_or_detect_copy(&task_database)).await?;
         self.persisted = Some(persisted);
         // A restart may have interrupted the repair.
         self.repair_due_us = self.state.is_damaged.then(|| database.wall_us());
@@ -211,19 +222,19 @@ impl BackupScrubState {
         if !self.state.had_backups || self.persisted.as_ref().is_none_or(|it| *it == self.state) {
             return;
         }
-        let writer = database.clone();
+        let task_database = database.clone();
         let state = self.state.clone();
-        match blocking(move || state.store(&writer).map(|()| state)).await {
+        match run_blocking(move || state.store(&task_database).map(|()| state)).await {
             Ok(state) => self.persisted = Some(state),
             Err(error) => tracing::warn!(%error, "a restart would forget the state of the backups"),
         }
     }
 
     /// A message for operators if the backups are gone, damaged or unreadable. `failure` is that of the last backup.
-    pub fn problem(&self, failure: Option<&str>) -> Option<String> {
+    pub fn damage_or_failure_message(&self, failure: Option<&str>) -> Option<String> {
         let destination = &self.state.place;
-        if self.refusal.is_some() {
-            return self.refusal.clone();
+        if self.write_refusal_reason.is_some() {
+            return self.write_refusal_reason.clone();
         }
         if self.state.is_damaged {
             return Some(match failure {
@@ -240,9 +251,9 @@ impl BackupScrubState {
         Some(format!("the backup in {destination} cannot be verified: {reason}"))
     }
 
-    /// [`BackupScrubState::problem`], or else a message about a recent repair.
+    /// [`BackupScrubState::damage_or_failure_message`], or else a message about a recent repair.
     pub fn alert_message(&self, now_us: i64, failure: Option<&str>) -> Option<String> {
-        if let Some(problem) = self.problem(failure) {
+        if let Some(problem) = self.damage_or_failure_message(failure) {
             return Some(problem);
         }
         let destination = &self.state.place;
@@ -256,8 +267,12 @@ impl BackupScrubState {
 }
 
 /// Where the next slice begins. `None` if no pass is due, or if another node has made the last backup.
-fn next_slice(state: &DestinationState, last_us: Option<i64>, now_us: i64) -> Option<ScrubCursor> {
-    if state.made_us.is_none() || state.made_us < last_us {
+fn next_slice_start(
+    state: &DestinationState,
+    newest_backup_us: Option<i64>,
+    now_us: i64,
+) -> Option<ScrubCursor> {
+    if state.made_us.is_none() || state.made_us < newest_backup_us {
         return None;
     }
     let is_pass_recent =
@@ -278,13 +293,13 @@ mod tests {
     fn the_node_of_the_last_backup_finishes_its_pass_and_begins_one_each_week() {
         let mut state = DestinationState { made_us: Some(5), ..DestinationState::default() };
         let first = Some(ScrubCursor::default());
-        assert_eq!(next_slice(&state, Some(5), 0), first);
-        assert_eq!(next_slice(&state, Some(6), 0), None);
+        assert_eq!(next_slice_start(&state, Some(5), 0), first);
+        assert_eq!(next_slice_start(&state, Some(6), 0), None);
         state.pass_began_us = Some(0);
-        assert_eq!(next_slice(&state, Some(5), PASS_INTERVAL_US - 1), None);
-        assert_eq!(next_slice(&state, Some(5), PASS_INTERVAL_US), first);
-        assert_eq!(next_slice(&state, Some(5), -PASS_INTERVAL_US), first);
+        assert_eq!(next_slice_start(&state, Some(5), PASS_INTERVAL_US - 1), None);
+        assert_eq!(next_slice_start(&state, Some(5), PASS_INTERVAL_US), first);
+        assert_eq!(next_slice_start(&state, Some(5), -PASS_INTERVAL_US), first);
         state.cursor = Some(ScrubCursor { name: "a".to_owned(), block: 7 });
-        assert_eq!(next_slice(&state, None, 2 * PASS_INTERVAL_US), state.cursor);
+        assert_eq!(next_slice_start(&state, None, 2 * PASS_INTERVAL_US), state.cursor);
     }
 }

@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 pub struct DestinationState {
     /// The destination. All other fields are reset if it changes.
     pub place: String,
-    /// Whether it has had a backup of this database.
+    /// Whether the destination has ever had a backup of this database.
     pub had_backups: bool,
     /// The folder of the database that has made them.
     pub folder: String,
@@ -26,7 +26,7 @@ pub struct DestinationState {
     pub is_copy: bool,
     /// The time of the last state that this node has stored.
     pub made_us: Option<i64>,
-    /// When the last pass of the scrub began.
+    /// When the last pass of the scrub began. The scrub reads the stored backups to find damage.
     pub pass_began_us: Option<i64>,
     /// Where this pass continues. `None` if it is complete.
     pub cursor: Option<ScrubCursor>,
@@ -72,19 +72,24 @@ impl DestinationState {
 
     /// Records the folder of the database, unless the same database still runs in the recorded one. Then this one is a
     /// copy.
-    pub fn with_folder(mut self, database: &Database) -> Result<DestinationState> {
+    pub fn record_folder_or_detect_copy(mut self, database: &Database) -> Result<DestinationState> {
         let vfs = &database.host().vfs;
         let storage_error = |error| Error::storage("inspect", database.dir(), error);
-        let own_dir = vfs.resolve(database.dir()).map_err(storage_error)?;
+        let own_dir = vfs.resolve_symlinks(database.dir()).map_err(storage_error)?;
         let recorded_dir = Path::new(&self.folder);
         // All nodes of a cluster have the same database.
-        let is_node = database.restart_member().is_some();
-        if !is_node && self.had_backups && !self.folder.is_empty() && recorded_dir != own_dir {
+        let is_cluster_node = database.restart_point_member_state().is_some();
+        if !is_cluster_node
+            && self.had_backups
+            && !self.folder.is_empty()
+            && recorded_dir != own_dir
+        {
             // A folder that is gone or cannot be read proves nothing. A mount can give one folder two paths.
-            let system = recorded_dir.join("collections").join(database.status().id.folder());
+            let system_collection_dir =
+                recorded_dir.join("collections").join(database.status().id.folder_name());
             let own_id = vfs.folder_identity(&own_dir).map_err(storage_error)?.id;
-            self.is_copy |= vfs.list(&system).is_ok()
-                && vfs.folder_identity(recorded_dir).is_ok_and(|birth| birth.id != own_id)
+            self.is_copy |= vfs.list(&system_collection_dir).is_ok()
+                && vfs.folder_identity(recorded_dir).is_ok_and(|identity| identity.id != own_id)
                 && vfs.is_locked(&recorded_dir.join("LOCK")).is_ok_and(|is_locked| is_locked);
         }
         if !self.is_copy {

@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use blockdb::{Db, EraseOptions, Options, VerifyOptions, doc};
 use blockdb_proto::cluster::NodeStatus;
-use blockdb_storage::{ObjectStorage, PlaceOptions, backup};
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
@@ -18,16 +18,16 @@ use super::*;
 
 mod damage;
 
-struct Setup {
+struct BackupFixture {
     dir: TempDir,
     db: Db,
 }
 
-impl Setup {
+impl BackupFixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
-        Setup { dir, db }
+        BackupFixture { dir, db }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -35,11 +35,12 @@ impl Setup {
     }
 
     fn object_store(&self) -> ObjectStorage {
-        ObjectStorage::open(self.path("place").to_str().unwrap(), &PlaceOptions::default()).unwrap()
+        ObjectStorage::open(self.path("place").to_str().unwrap(), &ObjectStoreOptions::default())
+            .unwrap()
     }
 
-    fn plan(&self, copy: &str) -> BackupPlan {
-        BackupPlan::for_test(self.object_store(), self.path(copy))
+    fn plan_with_local_copy(&self, local_copy_dir_name: &str) -> BackupPlan {
+        BackupPlan::for_test(self.object_store(), self.path(local_copy_dir_name))
     }
 
     fn insert(&self, key: &str) {
@@ -68,33 +69,37 @@ impl Setup {
         time_us: Option<i64>,
     ) -> BTreeSet<String> {
         let options = Options::new();
-        let to = self.path(name);
+        let restore_dir = self.path(name);
         match time_us {
-            None => options.restore(fetched, &to, &[]).unwrap(),
+            None => options.restore(fetched, &restore_dir, &[]).unwrap(),
             Some(time_us) => {
-                options.restore_at(fetched, &to, Timestamp::from_micros(time_us)).unwrap()
+                options.restore_at(fetched, &restore_dir, Timestamp::from_micros(time_us)).unwrap()
             }
         };
-        let db = options.open(&to).unwrap();
+        let db = options.open(&restore_dir).unwrap();
         let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
         assert!(report.is_clean(), "{:?}", report.faults);
-        keys(&db)
+        stored_keys(&db)
     }
 
-    async fn newest(&self) -> Option<i64> {
-        backup::newest_manifest(&self.object_store()).await.unwrap().map(|(_, list)| list.time_us)
+    async fn newest_backup_us(&self) -> Option<i64> {
+        backup::newest_manifest(&self.object_store())
+            .await
+            .unwrap()
+            .map(|(_, manifest)| manifest.time_us)
     }
 }
 
-fn keys(db: &Db) -> BTreeSet<String> {
+fn stored_keys(db: &Db) -> BTreeSet<String> {
     let records = db.collection("default").scan(..).all().unwrap();
     records.into_iter().map(|record| record.key).collect()
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+fn list_files_recursively(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let each = entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] });
-    each.collect()
+    let nested_files = entries
+        .flat_map(|path| if path.is_dir() { list_files_recursively(&path) } else { vec![path] });
+    nested_files.collect()
 }
 
 fn key_set(keys: &[&str]) -> BTreeSet<String> {
@@ -103,27 +108,33 @@ fn key_set(keys: &[&str]) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn a_backup_in_a_bucket_is_restored_in_each_state_and_loses_erased_documents() {
-    let setup = Setup::new();
+    let fixture = BackupFixture::new();
     let mut cache = LocalCopyCache::default();
-    let plan = setup.plan("copy");
-    setup.insert("a");
-    setup.insert("b");
-    let first_us = setup.back_up(&plan, &mut cache).await.unwrap();
-    setup.insert("c");
+    let plan = fixture.plan_with_local_copy("copy");
+    fixture.insert("a");
+    fixture.insert("b");
+    let first_us = fixture.back_up(&plan, &mut cache).await.unwrap();
+    fixture.insert("c");
     // Another process continues the backup.
-    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
-    assert_eq!(setup.restore_keys("newest", None).await, key_set(&["a", "b", "c"]));
-    assert_eq!(setup.restore_keys("first", Some(first_us)).await, key_set(&["a", "b"]));
-    let count = files(&setup.path("place")).len();
+    fixture.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
+    assert_eq!(fixture.restore_keys("newest", None).await, key_set(&["a", "b", "c"]));
+    assert_eq!(fixture.restore_keys("first", Some(first_us)).await, key_set(&["a", "b"]));
+    let file_count_before = list_files_recursively(&fixture.path("place")).len();
 
     let options = EraseOptions { reason: "a request".into(), ..EraseOptions::default() };
-    setup.db.collection("default").erase(&["a"], &options).unwrap();
+    fixture.db.collection("default").erase(&["a"], &options).unwrap();
     for _ in 0..3 {
-        setup.back_up(&plan, &mut cache).await.unwrap();
+        fixture.back_up(&plan, &mut cache).await.unwrap();
     }
-    assert!(files(&setup.path("place")).len() < count + 20, "unused parts are deleted");
-    assert_eq!(setup.restore_keys("erased", Some(first_us)).await.len(), 1);
-    assert_eq!(plan.newest(setup.db.database()).await.unwrap().unzip().0, setup.newest().await);
+    assert!(
+        list_files_recursively(&fixture.path("place")).len() < file_count_before + 20,
+        "unused parts are deleted"
+    );
+    assert_eq!(fixture.restore_keys("erased", Some(first_us)).await.len(), 1);
+    assert_eq!(
+        plan.newest_backup(fixture.db.database()).await.unwrap().unzip().0,
+        fixture.newest_backup_us().await
+    );
 }
 
 /// Runs `future` on a runtime of its own, which accesses one file at a time. Access that has begun ends before this
@@ -139,10 +150,10 @@ async fn poll_steps<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32
     for _ in 0..steps {
         // While the only thread for files is occupied, no access can end during the poll.
         let (release, released) = mpsc::channel();
-        let occupied = spawn_blocking(move || released.recv().unwrap());
+        let blocking_task = spawn_blocking(move || released.recv().unwrap());
         let polled = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
         release.send(()).unwrap();
-        occupied.await.unwrap();
+        blocking_task.await.unwrap();
         spawn_blocking(|| ()).await.unwrap();
         if let Poll::Ready(output) = polled {
             return Some(output);
@@ -153,19 +164,19 @@ async fn poll_steps<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32
 
 #[test]
 fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
-    let setup = Setup::new();
+    let fixture = BackupFixture::new();
     let mut cache = LocalCopyCache::default();
-    let plan = setup.plan("copy");
-    setup.insert("first");
-    block_on_serial(setup.back_up(&plan, &mut cache)).unwrap();
+    let plan = fixture.plan_with_local_copy("copy");
+    fixture.insert("first");
+    block_on_serial(fixture.back_up(&plan, &mut cache)).unwrap();
     let mut is_finished = false;
     for (round, steps) in [1, 4, 9, 16, 25, 36, 49, 10_000].into_iter().enumerate() {
-        setup.insert(&format!("k{round}"));
-        let mut in_progress = Box::pin(setup.back_up(&plan, &mut cache));
+        fixture.insert(&format!("k{round}"));
+        let mut in_progress = Box::pin(fixture.back_up(&plan, &mut cache));
         is_finished =
             block_on_serial(poll_steps(in_progress.as_mut(), steps)).transpose().unwrap().is_some();
         drop(in_progress);
-        let restored_keys = block_on_serial(setup.restore_keys(&format!("round-{round}"), None));
+        let restored_keys = block_on_serial(fixture.restore_keys(&format!("round-{round}"), None));
         assert!(restored_keys.contains("first"), "round {round}");
         assert!(
             !is_finished || restored_keys.len() == round + 2,
@@ -177,25 +188,25 @@ fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
 
 #[test]
 fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
-    let setup = Setup::new();
+    let fixture = BackupFixture::new();
     let mut cache = LocalCopyCache::default();
-    let plan = setup.plan("copy");
-    let object_store = setup.object_store();
-    setup.insert("first");
-    block_on_serial(setup.back_up(&plan, &mut cache)).unwrap();
+    let plan = fixture.plan_with_local_copy("copy");
+    let object_store = fixture.object_store();
+    fixture.insert("first");
+    block_on_serial(fixture.back_up(&plan, &mut cache)).unwrap();
     for (round, steps) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
-        let fetched = setup.path(&format!("fetched-{round}"));
+        let fetched = fixture.path(&format!("fetched-{round}"));
         block_on_serial(async {
             let mut fetching = Box::pin(backup::fetch(&object_store, &fetched));
             assert!(
                 poll_steps(fetching.as_mut(), steps).await.is_none(),
                 "it was fetched too early"
             );
-            setup.insert(&format!("k{round}"));
-            setup.back_up(&plan, &mut cache).await.unwrap();
+            fixture.insert(&format!("k{round}"));
+            fixture.back_up(&plan, &mut cache).await.unwrap();
             fetching.await.unwrap();
         });
-        let restored_keys = setup.restore_keys_from(&fetched, &format!("round-{round}"), None);
+        let restored_keys = fixture.restore_keys_from(&fetched, &format!("round-{round}"), None);
         // The fourth step receives the first part. If the new backup deletes only received parts, the earlier one is
         // fetched.
         let keys_min = if steps < 4 { round + 2 } else { round + 1 };
@@ -205,112 +216,120 @@ fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
 
 #[tokio::test]
 async fn another_node_takes_over_with_all_states_and_a_running_one_is_not_disturbed() {
-    let setup = Setup::new();
-    let one = setup.plan("one");
-    let other = setup.plan("other");
-    setup.insert("a");
-    let first_us = setup.back_up(&one, &mut LocalCopyCache::default()).await.unwrap();
-    setup.insert("b");
-    setup.back_up(&other, &mut LocalCopyCache::default()).await.unwrap();
-    assert_eq!(setup.restore_keys("first", Some(first_us)).await, key_set(&["a"]));
+    let fixture = BackupFixture::new();
+    let first_node_plan = fixture.plan_with_local_copy("one");
+    let second_node_plan = fixture.plan_with_local_copy("other");
+    fixture.insert("a");
+    let first_us = fixture.back_up(&first_node_plan, &mut LocalCopyCache::default()).await.unwrap();
+    fixture.insert("b");
+    fixture.back_up(&second_node_plan, &mut LocalCopyCache::default()).await.unwrap();
+    assert_eq!(fixture.restore_keys("first", Some(first_us)).await, key_set(&["a"]));
     // The copy of the first node would keep documents that are erased from now on.
-    assert!(setup.path("one/current").exists());
-    one.newest(setup.db.database()).await.unwrap();
-    assert!(!setup.path("one/current").exists() && setup.path("one/id").exists());
+    assert!(fixture.path("one/current").exists());
+    first_node_plan.newest_backup(fixture.db.database()).await.unwrap();
+    assert!(!fixture.path("one/current").exists() && fixture.path("one/id").exists());
 
-    let now_us = setup.db.database().shard.env.host.clock.wall_us();
+    let now_us = fixture.db.database().shard.env.host.clock.wall_us();
     let claim = format!(r#"{{"copy":"a third one","until_us":{}}}"#, now_us + 60_000_000);
-    setup.object_store().put("running", claim.into()).await.unwrap();
-    let error = setup.back_up(&one, &mut LocalCopyCache::default()).await.unwrap_err();
+    fixture.object_store().put("running", claim.into()).await.unwrap();
+    let error =
+        fixture.back_up(&first_node_plan, &mut LocalCopyCache::default()).await.unwrap_err();
     assert_eq!(error.code(), Code::Locked, "{error}");
     let claim = format!(r#"{{"copy":"a third one","until_us":{}}}"#, now_us - 1);
-    setup.object_store().put("running", claim.into()).await.unwrap();
-    setup.back_up(&one, &mut LocalCopyCache::default()).await.unwrap();
+    fixture.object_store().put("running", claim.into()).await.unwrap();
+    fixture.back_up(&first_node_plan, &mut LocalCopyCache::default()).await.unwrap();
 }
 
 #[tokio::test]
 async fn parts_that_the_bucket_has_deleted_are_stored_again() {
-    let setup = Setup::new();
+    let fixture = BackupFixture::new();
     let mut cache = LocalCopyCache::default();
-    let plan = setup.plan("copy");
-    setup.insert("a");
-    setup.back_up(&plan, &mut cache).await.unwrap();
-    for part in files(&setup.path("place/parts")) {
+    let plan = fixture.plan_with_local_copy("copy");
+    fixture.insert("a");
+    fixture.back_up(&plan, &mut cache).await.unwrap();
+    // The bucket stores the files of a backup in pieces, which are called parts.
+    for part in list_files_recursively(&fixture.path("place/parts")) {
         std::fs::remove_file(part).unwrap();
     }
-    setup.back_up(&plan, &mut cache).await.unwrap();
-    assert_eq!(setup.restore_keys("again", None).await, key_set(&["a"]));
+    fixture.back_up(&plan, &mut cache).await.unwrap();
+    assert_eq!(fixture.restore_keys("again", None).await, key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn a_local_copy_that_has_lost_files_is_fetched_again() {
-    let setup = Setup::new();
-    let plan = setup.plan("copy");
-    setup.insert("a");
-    let first_us = setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
-    for file in files(&setup.path("copy/current/collections")) {
+    let fixture = BackupFixture::new();
+    let plan = fixture.plan_with_local_copy("copy");
+    fixture.insert("a");
+    let first_us = fixture.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
+    for file in list_files_recursively(&fixture.path("copy/current/collections")) {
         std::fs::remove_file(file).unwrap();
     }
-    setup.insert("b");
-    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
-    assert_eq!(setup.restore_keys("newest", None).await, key_set(&["a", "b"]));
-    assert_eq!(setup.restore_keys("first", Some(first_us)).await, key_set(&["a"]));
+    fixture.insert("b");
+    fixture.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
+    assert_eq!(fixture.restore_keys("newest", None).await, key_set(&["a", "b"]));
+    assert_eq!(fixture.restore_keys("first", Some(first_us)).await, key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn a_folder_of_others_is_not_taken_for_the_local_copy() {
-    let setup = Setup::new();
-    setup.back_up(&setup.plan("copy"), &mut LocalCopyCache::default()).await.unwrap();
-    let foreign_file = setup.path("app/current/index.html");
+    let fixture = BackupFixture::new();
+    fixture
+        .back_up(&fixture.plan_with_local_copy("copy"), &mut LocalCopyCache::default())
+        .await
+        .unwrap();
+    let foreign_file = fixture.path("app/current/index.html");
     std::fs::create_dir_all(foreign_file.parent().unwrap()).unwrap();
     std::fs::write(&foreign_file, "own").unwrap();
-    let plan = setup.plan("app");
-    let error = setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
+    let plan = fixture.plan_with_local_copy("app");
+    let error = fixture.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
     assert!(error.detail().contains("backup.copy"), "{error}");
-    plan.newest(setup.db.database()).await.unwrap_err();
+    plan.newest_backup(fixture.db.database()).await.unwrap_err();
     assert!(foreign_file.exists());
 }
 
 #[tokio::test]
 async fn a_backup_uses_the_parts_that_an_interrupted_one_has_sent() {
-    let setup = Setup::new();
-    let plan = setup.plan("copy");
-    setup.insert("a");
-    // A file with the name of the folder for the lists.
-    let lists = setup.path("place/backups");
-    std::fs::create_dir(setup.path("place")).unwrap();
-    std::fs::write(&lists, "").unwrap();
-    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
-    let sent = files(&setup.path("place/parts"));
-    std::fs::remove_file(&lists).unwrap();
-    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
-    assert!(sent.iter().any(|part| part.exists()), "{sent:?}");
-    assert_eq!(setup.restore_keys("again", None).await, key_set(&["a"]));
+    let fixture = BackupFixture::new();
+    let plan = fixture.plan_with_local_copy("copy");
+    fixture.insert("a");
+    // A file has the name of the folder for the manifests, so the backup fails after it has sent its parts.
+    let manifests_path = fixture.path("place/backups");
+    std::fs::create_dir(fixture.path("place")).unwrap();
+    std::fs::write(&manifests_path, "").unwrap();
+    fixture.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
+    let uploaded_parts = list_files_recursively(&fixture.path("place/parts"));
+    std::fs::remove_file(&manifests_path).unwrap();
+    fixture.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
+    assert!(uploaded_parts.iter().any(|part| part.exists()), "{uploaded_parts:?}");
+    assert_eq!(fixture.restore_keys("again", None).await, key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn backups_of_another_database_do_not_count() {
-    let setup = Setup::new();
-    let other = Setup::new();
-    setup.back_up(&setup.plan("copy"), &mut LocalCopyCache::default()).await.unwrap();
+    let fixture = BackupFixture::new();
+    let other = BackupFixture::new();
+    fixture
+        .back_up(&fixture.plan_with_local_copy("copy"), &mut LocalCopyCache::default())
+        .await
+        .unwrap();
     // A configuration that was copied to another server.
-    let plan = BackupPlan::for_test(setup.object_store(), other.path("copy"));
-    let error = plan.newest(other.db.database()).await.unwrap_err();
+    let plan = BackupPlan::for_test(fixture.object_store(), other.path("copy"));
+    let error = plan.newest_backup(other.db.database()).await.unwrap_err();
     assert!(error.detail().contains("another database"), "{error}");
     other.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
-    assert!(setup.newest().await.is_some());
+    assert!(fixture.newest_backup_us().await.is_some());
 
-    let folder = setup.path("folder");
-    setup.db.backup(&folder).unwrap();
-    let error = other.db.database().backups().state_times(&folder).unwrap_err();
+    let folder = fixture.path("folder");
+    fixture.db.backup(&folder).unwrap();
+    let error = other.db.database().backups().backup_times(&folder).unwrap_err();
     assert!(error.detail().contains("another database"), "{error}");
 }
 
 #[tokio::test]
 async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
-    let setup = Setup::new();
-    setup.insert("a");
-    let folder = setup.path("backup");
+    let fixture = BackupFixture::new();
+    fixture.insert("a");
+    let folder = fixture.path("backup");
     let settings = BackupSettings {
         place: folder.to_str().unwrap().to_owned(),
         schedule: "1h".to_owned(),
@@ -319,13 +338,13 @@ async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
     // A file with the name of the folder.
     std::fs::write(&folder, "").unwrap();
     let backups = BackupScheduler::default();
-    let database = setup.db.database().clone();
+    let database = fixture.db.database().clone();
     let now_us = || database.shard.env.host.clock.wall_us();
     backups.configure(&settings, now_us());
     backups.run_if_due(&database, 0).await;
     let state = backups.state().unwrap();
     assert!(
-        state.failure.is_some() && state.failure_count == 1 && state.last_us.is_none(),
+        state.failure.is_some() && state.failure_count == 1 && state.last_backup_us.is_none(),
         "{state:?}"
     );
     assert_eq!(state.alert_message(now_us(), 60), None);
@@ -336,51 +355,51 @@ async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
     assert_eq!(backups.state().unwrap().failure_count, 1);
 
     std::fs::remove_file(&folder).unwrap();
-    backups.lock().retry_at_us = 0;
+    backups.lock_state().retry_at_us = 0;
     backups.run_if_due(&database, 0).await;
     let state = backups.state().unwrap();
     assert!(state.failure.is_none() && state.success_count == 1, "{state:?}");
-    assert_eq!(state.due_us, state.last_us.unwrap() + 3_600_000_000);
+    assert_eq!(state.due_us, state.last_backup_us.unwrap() + 3_600_000_000);
     // Nothing is due, but a client can ask for one.
     backups.run_if_due(&database, 0).await;
     assert_eq!(backups.state().unwrap().success_count, 1);
-    backups.run(&database).await.unwrap();
+    backups.back_up_now(&database).await.unwrap();
     assert_eq!(backups.state().unwrap().success_count, 2);
-    Options::new().restore(&folder, setup.path("again"), &[]).unwrap();
-    assert_eq!(keys(&Db::open(setup.path("again")).unwrap()), key_set(&["a"]));
+    Options::new().restore(&folder, fixture.path("again"), &[]).unwrap();
+    assert_eq!(stored_keys(&Db::open(fixture.path("again")).unwrap()), key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn a_backup_does_not_count_for_a_place_that_was_set_meanwhile() {
-    let setup = Setup::new();
+    let fixture = BackupFixture::new();
     let backups = BackupScheduler::default();
     let settings = |name: &str| BackupSettings {
-        place: setup.path(name).to_str().unwrap().to_owned(),
+        place: fixture.path(name).to_str().unwrap().to_owned(),
         ..BackupSettings::default()
     };
     backups.configure(&settings("old"), 1);
     let change = async { backups.configure(&settings("new"), 2) };
-    let (result, ()) = tokio::join!(backups.run(setup.db.database()), change);
+    let (result, ()) = tokio::join!(backups.back_up_now(fixture.db.database()), change);
     result.unwrap();
-    assert!(setup.path("old").exists());
-    assert_eq!(backups.state().unwrap().last_us, None);
+    assert!(fixture.path("old").exists());
+    assert_eq!(backups.state().unwrap().last_backup_us, None);
 }
 
 #[test]
 fn a_log_that_a_wrong_clock_has_dated_neither_ends_the_backups_nor_repeats_them_at_once() {
-    let setup = Setup::new();
+    let fixture = BackupFixture::new();
     let hour_us = 3_600_000_000;
-    let plan = setup.plan("copy");
+    let plan = fixture.plan_with_local_copy("copy");
     let now_us = 500_000 * hour_us;
     for log_us in [now_us + 9_000 * hour_us, now_us - 9_000 * hour_us] {
         let mut state = BackupStatus { due_us: now_us, ..BackupStatus::default() };
-        state.record_newest(&plan, Some(log_us), now_us);
+        state.record_newest_backup(&plan, Some(log_us), now_us);
         assert!(state.is_due(now_us, 0), "{state:?}");
         let result = Ok((BackupReport::default(), log_us + 1));
         state.record_result(&plan, result, now_us, now_us + 5).unwrap();
         assert_eq!(state.due_us, now_us + hour_us);
         // The next check of the destination finds the same backup.
-        state.record_newest(&plan, Some(log_us + 1), now_us + hour_us);
+        state.record_newest_backup(&plan, Some(log_us + 1), now_us + hour_us);
         assert!(state.is_due(now_us + hour_us, 0), "{state:?}");
     }
 }

@@ -12,10 +12,10 @@ use serde::Serialize;
 
 use crate::config::Thresholds;
 
-#[cfg(not(feature = "postgres"))]
-pub use absent::{check, has_password, run};
 #[cfg(feature = "postgres")]
 pub use postgres::{check, has_password, run};
+#[cfg(not(feature = "postgres"))]
+pub use without_postgres::{check, has_password, run};
 
 /// The state of the source; empty if none is configured.
 pub type CdcStatusCell = ArcSwapOption<CdcStatus>;
@@ -48,20 +48,22 @@ pub struct CdcStatus {
 
 impl CdcStatus {
     /// The text of the alert `source`, if it is raised.
-    pub fn alert_message(&self, limits: &Thresholds) -> Option<String> {
+    pub fn alert_message(&self, thresholds: &Thresholds) -> Option<String> {
         let name = &self.name;
         let retained_mb = self.retained_bytes.unwrap_or(0) >> 20;
         // A first copy takes as long as the tables are large, so only the WAL that it retains is limited.
         let delay_s = self.delay_seconds.filter(|_| self.state != "copying").unwrap_or(0.0);
-        let late_s = delay_s.max(self.stalled.as_secs_f64());
+        let lag_s = delay_s.max(self.stalled.as_secs_f64());
         let is_storing = matches!(self.state, "copying" | "following");
         let problem = if self.state == "stopped" {
             "has stopped, and PostgreSQL keeps its WAL".to_owned()
-        } else if is_storing && self.stalled.as_secs_f64() > f64::from(limits.source_seconds_max) {
+        } else if is_storing
+            && self.stalled.as_secs_f64() > f64::from(thresholds.source_seconds_max)
+        {
             "lacks a table".to_owned()
-        } else if late_s > f64::from(limits.source_seconds_max) {
-            format!("is {late_s:.0} s behind")
-        } else if retained_mb > u64::from(limits.source_retained_mb_max) {
+        } else if lag_s > f64::from(thresholds.source_seconds_max) {
+            format!("is {lag_s:.0} s behind")
+        } else if retained_mb > u64::from(thresholds.source_retained_mb_max) {
             format!("makes PostgreSQL keep {retained_mb} MiB of WAL")
         } else {
             return None;
@@ -73,7 +75,7 @@ impl CdcStatus {
 
 /// A build without the feature `postgres` refuses the section.
 #[cfg(not(feature = "postgres"))]
-mod absent {
+mod without_postgres {
     use std::sync::Arc;
 
     use blockdb::{Db, Error, Result};

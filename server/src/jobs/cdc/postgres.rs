@@ -1,17 +1,20 @@
-//! Starts and stops the follower when the settings or the leader change.
+//! Starts and stops the follower, which captures the changes of a PostgreSQL database, when the settings or
+//! the Raft leader change.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::{Code, Db, Error, Result};
 use blockdb_postgres::client::Address;
-use blockdb_postgres::{Phase, Progress, Settings, Status, Weight, follow};
+use blockdb_postgres::{
+    FollowerPhase, FollowerProgress, FollowerStatus, NoteLevel, Settings, follow,
+};
 use tokio::time::{Instant, sleep};
 
 use super::CdcStatus;
 use crate::config::FollowSettings;
 use crate::context::{self, ServerContext};
-use crate::tasks::{StopWhenDropped, spawn_blocking};
+use crate::tasks::{StopOnDrop, spawn_blocking};
 
 /// How often the settings and the lead are checked, and the state is renewed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,7 +30,7 @@ pub fn check(section: &FollowSettings) -> Result<()> {
 pub fn has_password(address: &str) -> bool {
     let without_secret = |name: &str| std::env::var(name).ok().filter(|_| name != "PGPASSWORD");
     !address.is_empty()
-        && Address::parse_with(address, without_secret).map_or(true, |it| it.has_password())
+        && Address::parse_with_env(address, without_secret).map_or(true, |it| it.has_password())
 }
 
 fn parse_settings(section: &FollowSettings) -> Result<Option<Settings>> {
@@ -37,15 +40,16 @@ fn parse_settings(section: &FollowSettings) -> Result<Option<Settings>> {
     if section.address.is_empty() {
         return Err(Error::invalid("follow.address is missing; name the PostgreSQL database"));
     }
-    let refuse = |error: Error| Error::invalid(format!("[follow]: {}", error.detail()));
-    let address = Address::parse(&section.address).map_err(refuse)?;
+    let invalid_section_error =
+        |error: Error| Error::invalid(format!("[follow]: {}", error.detail()));
+    let address = Address::parse(&section.address).map_err(invalid_section_error)?;
     let settings = Settings {
         exclude: section.exclude.clone(),
         name: Some(section.name.clone()).filter(|name| !name.is_empty()),
         prefix: section.prefix.clone(),
         ..Settings::new(address, section.tables.clone())
     };
-    settings.validate().map_err(refuse)?;
+    settings.validate().map_err(invalid_section_error)?;
     Ok(Some(settings))
 }
 
@@ -62,8 +66,8 @@ pub async fn run(server: Arc<ServerContext>, all_groups_db: impl Fn() -> Option<
             Ok(Some(settings)) => {
                 CdcJob::new(&server, settings).run(&all_groups_db, &is_current).await
             }
-            disabled => {
-                if let Err(error) = disabled {
+            none_or_error => {
+                if let Err(error) = none_or_error {
                     tracing::error!(%error, "no tables are followed");
                 }
                 server.cdc_status.store(None);
@@ -79,7 +83,7 @@ pub async fn run(server: Arc<ServerContext>, all_groups_db: impl Fn() -> Option<
 struct CdcJob<'a> {
     server: &'a ServerContext,
     settings: Arc<Settings>,
-    progress: Arc<Progress>,
+    progress: Arc<FollowerProgress>,
     /// The error that has stopped the follower. It stays until a later attempt stores again.
     failure: Option<String>,
     stalled_since: Option<Instant>,
@@ -87,10 +91,10 @@ struct CdcJob<'a> {
 
 impl<'a> CdcJob<'a> {
     fn new(server: &'a ServerContext, settings: Settings) -> Self {
-        let source = settings.slot();
-        let progress = Arc::new(Progress::new(move |severity, message| match severity {
-            Weight::Routine => tracing::info!(source, "{message}"),
-            Weight::Warning => tracing::warn!(source, "{message}"),
+        let source = settings.slot_name();
+        let progress = Arc::new(FollowerProgress::new(move |severity, message| match severity {
+            NoteLevel::Info => tracing::info!(source, "{message}"),
+            NoteLevel::Warning => tracing::warn!(source, "{message}"),
         }));
         CdcJob {
             server,
@@ -111,8 +115,12 @@ impl<'a> CdcJob<'a> {
         while is_current() {
             if !is_leader() {
                 self.failure = None;
-                let changes = self.progress.status().changes;
-                self.publish_status(Status { state: Phase::Standby, changes, ..Status::default() });
+                let change_count = self.progress.status().changes;
+                self.publish_status(FollowerStatus {
+                    state: FollowerPhase::Standby,
+                    changes: change_count,
+                    ..FollowerStatus::default()
+                });
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
@@ -121,11 +129,11 @@ impl<'a> CdcJob<'a> {
             let should_run =
                 || is_current() && is_leader() && all_groups_db().is_some() == is_sharded;
             let db = sharded_db.unwrap_or_else(|| server.app.db.clone());
-            let result = self.attempt(db, should_run).await;
+            let result = self.run_follower(db, should_run).await;
             // A node that has lost the lead cannot write, which is not a failure of the source.
             let Some(error) = result.err().filter(|_| should_run()) else { continue };
             if self.failure.replace(error.detail().to_owned()).as_deref() != Some(error.detail()) {
-                tracing::error!(source = self.settings.slot(), %error, "the follower has stopped");
+                tracing::error!(source = self.settings.slot_name(), %error, "the follower has stopped");
             }
             let retry_at = Instant::now() + RETRY_DELAY;
             while should_run() && Instant::now() < retry_at {
@@ -136,8 +144,8 @@ impl<'a> CdcJob<'a> {
     }
 
     /// Runs the follower until it fails or is not wanted any more.
-    async fn attempt(&mut self, db: Db, should_run: impl Fn() -> bool) -> Result<()> {
-        let stop = StopWhenDropped::default();
+    async fn run_follower(&mut self, db: Db, should_run: impl Fn() -> bool) -> Result<()> {
+        let stop = StopOnDrop::default();
         let settings = self.settings.clone();
         let progress = self.progress.clone();
         let stop_flag = stop.0.clone();
@@ -153,34 +161,35 @@ impl<'a> CdcJob<'a> {
         follower.await.map_err(|_| Error::new(Code::Internal, "the follower panicked"))?
     }
 
-    fn publish_status(&mut self, status: Status) {
-        if matches!(status.state, Phase::Copying | Phase::Following) {
+    fn publish_status(&mut self, status: FollowerStatus) {
+        if matches!(status.state, FollowerPhase::Copying | FollowerPhase::Following) {
             self.failure = None;
         }
         // While changes are stored, an error is that of one table.
         let is_stalled = match status.state {
-            Phase::Copying | Phase::Following => status.error.is_some(),
-            state => matches!(state, Phase::Connecting | Phase::Waiting),
+            FollowerPhase::Copying | FollowerPhase::Following => status.error.is_some(),
+            state => matches!(state, FollowerPhase::Connecting | FollowerPhase::Waiting),
         };
         self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or_else(Instant::now));
         let state = match status.state {
             // Another follower has the source, so the failure of this one has no effect.
-            Phase::Standby => "standby",
+            FollowerPhase::Standby => "standby",
             _ if self.failure.is_some() => "stopped",
-            Phase::Connecting => "connecting",
-            Phase::Waiting => "waiting",
-            Phase::Copying => "copying",
-            Phase::Following => "following",
-            Phase::Stopped => "stopped",
+            FollowerPhase::Connecting => "connecting",
+            FollowerPhase::Waiting => "waiting",
+            FollowerPhase::Copying => "copying",
+            FollowerPhase::Following => "following",
+            FollowerPhase::Stopped => "stopped",
         };
         self.server.cdc_status.store(Some(Arc::new(CdcStatus {
-            name: self.settings.slot(),
+            name: self.settings.slot_name(),
             kind: "postgres",
             address: self.settings.address.to_string(),
             tables: self.settings.tables.clone(),
             state,
             delay_seconds: status.delay_seconds,
             retained_bytes: status.retained_bytes,
+            // `changes` is the number of revisions stored since the start, without those of snapshots.
             changes: status.changes,
             error: status.error.or_else(|| self.failure.clone()),
             stalled: self.stalled_since.map_or(Duration::ZERO, |since| since.elapsed()),

@@ -16,7 +16,7 @@ mod targets;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use blockdb::api::witness::{Exchange, store};
+use blockdb::api::witness::{CosignExchange, store_cosignatures};
 use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Note, VerifierKey};
@@ -29,8 +29,8 @@ use tokio::time::Instant;
 use super::attestation::AttestationJobs;
 use super::driver::AttestationJob;
 use crate::config::{Config, WitnessSettings};
-use crate::context::ms;
-use crate::tasks::{blocking, spawn_blocking};
+use crate::context::duration_from_ms;
+use crate::tasks::{run_blocking, spawn_blocking};
 use status::CosignGuard;
 pub use status::WitnessStatus;
 use targets::CosignTargets;
@@ -40,28 +40,33 @@ pub type WitnessList = ArcSwap<Vec<Arc<WitnessStatus>>>;
 
 /// The witnesses, and how to reach them.
 #[derive(Debug)]
-struct Witnesses {
+struct WitnessSet {
     members: Vec<Arc<WitnessStatus>>,
     keys: Vec<VerifierKey>,
     /// How many of them must sign.
     quorum: usize,
-    sender: PostClient,
+    http_client: PostClient,
 }
 
-impl Witnesses {
+impl WitnessSet {
     fn new(settings: &WitnessSettings) -> Result<Self> {
-        let (addresses, quorum) = settings::read(settings)?;
+        let (addresses, quorum) = settings::parse_witness_settings(settings)?;
         let keys = addresses.iter().map(|address| address.key.clone()).collect();
         let members =
             addresses.into_iter().map(|address| Arc::new(WitnessStatus::new(address))).collect();
-        Ok(Witnesses { members, keys, quorum, sender: PostClient::new(ms(settings.timeout_ms))? })
+        Ok(WitnessSet {
+            members,
+            keys,
+            quorum,
+            http_client: PostClient::new(duration_from_ms(settings.timeout_ms))?,
+        })
     }
 }
 
 /// Asks the configured witnesses about each new checkpoint.
 #[derive(Debug)]
 pub struct CosigningJob {
-    witnesses: Arc<Witnesses>,
+    witnesses: Arc<WitnessSet>,
     targets: CosignTargets,
     /// Dropping it ends all requests.
     requests: JoinSet<()>,
@@ -74,12 +79,12 @@ impl AttestationJob for CosigningJob {
         &config.witness
     }
 
-    fn start(group: &AttestationJobs, settings: &WitnessSettings) -> Option<Self> {
-        let witnesses = Witnesses::new(settings);
+    fn start(jobs: &AttestationJobs, settings: &WitnessSettings) -> Option<Self> {
+        let witnesses = WitnessSet::new(settings);
         let witnesses =
             witnesses.inspect_err(|error| tracing::error!(%error, "no witness is asked")).ok();
         let members = witnesses.as_ref().map(|witnesses| witnesses.members.clone());
-        group.witnesses.store(Arc::new(members.unwrap_or_default()));
+        jobs.witnesses.store(Arc::new(members.unwrap_or_default()));
         let witnesses = Arc::new(witnesses.filter(|witnesses| !witnesses.members.is_empty())?);
         Some(CosigningJob {
             witnesses,
@@ -88,26 +93,26 @@ impl AttestationJob for CosigningJob {
         })
     }
 
-    fn prepare(&mut self, _: &AttestationJobs) -> bool {
+    fn begin_tick(&mut self, _: &AttestationJobs) -> bool {
         // Remove the requests that have ended.
         while self.requests.try_join_next().is_some() {}
         true
     }
 
-    async fn tick_as_leader(&mut self, group: &AttestationJobs) {
+    async fn tick_as_leader(&mut self, jobs: &AttestationJobs) {
         let CosigningJob { witnesses, targets, requests } = self;
-        *targets = refresh_targets(witnesses, &group.db, std::mem::take(targets)).await;
-        spawn_requests(witnesses, &group.db, targets, requests);
+        *targets = refresh_targets(witnesses, &jobs.db, std::mem::take(targets)).await;
+        spawn_requests(witnesses, &jobs.db, targets, requests);
     }
 
     fn tick_as_follower(&mut self, _: &AttestationJobs) {
-        self.witnesses.members.iter().for_each(|witness| witness.retain(|_| false));
+        self.witnesses.members.iter().for_each(|witness| witness.retain_logs(|_| false));
         self.targets = CosignTargets::default();
     }
 }
 
 async fn refresh_targets(
-    witnesses: &Arc<Witnesses>,
+    witnesses: &Arc<WitnessSet>,
     db: &Db,
     mut targets: CosignTargets,
 ) -> CosignTargets {
@@ -130,7 +135,7 @@ struct CosignRequest {
     /// The id of the collection, under which the result is recorded for the witness.
     id: CollectionId,
     /// The size and the root that the witness has to cosign.
-    head: TreeHead,
+    tree_head: TreeHead,
     /// The checkpoint with its signatures so far. The tasks of all witnesses share it, and each
     /// adds its own. The lock is never held across an `await`.
     note: Arc<Mutex<Note>>,
@@ -138,7 +143,7 @@ struct CosignRequest {
 
 /// Begins to ask the witnesses that have not cosigned the newest checkpoint of a collection.
 fn spawn_requests(
-    witnesses: &Arc<Witnesses>,
+    witnesses: &Arc<WitnessSet>,
     db: &Db,
     targets: &mut CosignTargets,
     requests: &mut JoinSet<()>,
@@ -147,46 +152,56 @@ fn spawn_requests(
     let now = Instant::now();
     for (id, target) in &mut targets.by_collection {
         let id = *id;
-        let head = target.head;
-        let Some(note) = &target.note else { continue };
+        let head = target.tree_head;
+        let Some(note) = &target.signed_note else { continue };
         let cosigned = members.iter().filter(|witness| witness.has_cosigned(id, head)).count();
         if cosigned == members.len() {
-            target.note = None;
+            target.signed_note = None;
             continue;
         }
-        let due: Vec<_> = members.iter().filter(|witness| witness.is_due(id, head, now)).collect();
+        let due_witnesses: Vec<_> =
+            members.iter().filter(|witness| witness.should_ask_now(id, head, now)).collect();
         // Enough witnesses have to sign the same checkpoint. If too few are free, let the others answer first.
-        let can_reach_quorum = cosigned + due.len() >= witnesses.quorum;
+        let can_reach_quorum = cosigned + due_witnesses.len() >= witnesses.quorum;
         if !can_reach_quorum && members.iter().any(|witness| witness.is_in_flight(id)) {
             continue;
         }
-        for witness in due {
+        for witness in due_witnesses {
             let guard = witness.begin_request(id);
             let collection = db.collection(&target.name);
-            let cosign_request = CosignRequest { guard, collection, id, head, note: note.clone() };
-            requests.spawn(ask(witnesses.clone(), cosign_request));
+            let cosign_request =
+                CosignRequest { guard, collection, id, tree_head: head, note: note.clone() };
+            requests.spawn(cosign_with_witness(witnesses.clone(), cosign_request));
         }
     }
 }
 
 /// Asks one witness about one checkpoint, and stores its cosignature.
-async fn ask(witnesses: Arc<Witnesses>, cosign_request: CosignRequest) {
-    let CosignRequest { guard, collection, id, head, note } = cosign_request;
+async fn cosign_with_witness(witnesses: Arc<WitnessSet>, cosign_request: CosignRequest) {
+    let CosignRequest { guard, collection, id, tree_head: head, note } = cosign_request;
     let witness = &guard.witness;
     // The semaphore is never closed.
     let Ok(_permit) = witness.permits.acquire().await else { return };
     // Another request may have failed meanwhile.
-    if witness.status.is_paused(Instant::now()) {
+    if witness.status.is_backing_off(Instant::now()) {
         return;
     }
     let text = note.lock().to_string();
-    let exchange = Exchange::begin(&collection, &text, &witness.address.key, witness.last_size(id));
+    let exchange = CosignExchange::begin(
+        &collection,
+        &text,
+        &witness.address.key,
+        witness.last_cosigned_size(id),
+    );
     let response = match exchange {
-        Ok(exchange) => request_cosignature(&witnesses.sender, &witness.address, exchange).await,
+        Ok(exchange) => {
+            request_cosignature(&witnesses.http_client, &witness.address, exchange).await
+        }
         Err(error) => Err(error),
     };
     let cosigned = response.and_then(|line| {
         let mut note = note.lock();
+        // `put` adds the signature line, or replaces the one of the same key.
         note.put(line)?;
         Ok(note.to_string())
     });
@@ -201,8 +216,8 @@ async fn ask(witnesses: Arc<Witnesses>, cosign_request: CosignRequest) {
         }
     };
     let task_witnesses = witnesses.clone();
-    let stored = blocking("asking a witness", move || {
-        store(&collection, &text, &task_witnesses.keys, task_witnesses.quorum)
+    let stored = run_blocking("asking a witness", move || {
+        store_cosignatures(&collection, &text, &task_witnesses.keys, task_witnesses.quorum)
     })
     .await;
     match stored {

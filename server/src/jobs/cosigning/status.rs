@@ -12,7 +12,7 @@ use blockdb_audit::cosigning::WitnessAddress;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::jobs::status::{AttesterStatus, overdue_s};
+use crate::jobs::status::{ExternalServiceStatus, seconds_if_overdue};
 
 /// Time without a response that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ pub struct WitnessStatus {
     /// Each request needs one permit.
     pub permits: Semaphore,
     /// Its counters and its backoff, with the progress for each log. The status has its own lock.
-    pub status: AttesterStatus<BTreeMap<CollectionId, CosignProgress>>,
+    pub status: ExternalServiceStatus<BTreeMap<CollectionId, CosignProgress>>,
 }
 
 /// How far the witness has cosigned the log of one collection.
@@ -41,18 +41,18 @@ pub struct CosignProgress {
     last_cosigned: Option<TreeHead>,
     /// Whether a request is under way.
     is_in_flight: bool,
-    failure: Option<Failure>,
+    failure: Option<CosignFailure>,
 }
 
 /// Why the witness has not cosigned the newest checkpoint of a log.
 #[derive(Debug)]
-struct Failure {
+struct CosignFailure {
     collection: String,
     reason: String,
     /// The first failure since the last cosignature.
     since: Instant,
     /// The refused checkpoint, which is not sent again before this time. `None` if the witness cannot respond.
-    refused: Option<(TreeHead, Instant)>,
+    refused_checkpoint: Option<(TreeHead, Instant)>,
     /// Whether an operator must act.
     is_permanent: bool,
     /// Whether the witness has cosigned another history of the log.
@@ -69,7 +69,7 @@ pub struct CosignGuard {
 
 impl Drop for CosignGuard {
     fn drop(&mut self) {
-        if let Some(log) = self.witness.logs().get_mut(&self.id) {
+        if let Some(log) = self.witness.lock_log_progress().get_mut(&self.id) {
             log.is_in_flight = false;
         }
     }
@@ -79,11 +79,11 @@ impl WitnessStatus {
     /// A witness that was not asked yet.
     pub fn new(address: WitnessAddress) -> Self {
         let permits = Semaphore::new(CONCURRENT_REQUESTS_MAX);
-        WitnessStatus { address, permits, status: AttesterStatus::default() }
+        WitnessStatus { address, permits, status: ExternalServiceStatus::default() }
     }
 
-    fn logs(&self) -> MutexGuard<'_, BTreeMap<CollectionId, CosignProgress>> {
-        self.status.progress()
+    fn lock_log_progress(&self) -> MutexGuard<'_, BTreeMap<CollectionId, CosignProgress>> {
+        self.status.lock_progress()
     }
 
     /// The name of the witness.
@@ -92,40 +92,43 @@ impl WitnessStatus {
     }
 
     /// Whether to ask the witness now about the checkpoint `head` of the collection `id`.
-    pub fn is_due(&self, id: CollectionId, head: TreeHead, now: Instant) -> bool {
+    pub fn should_ask_now(&self, id: CollectionId, head: TreeHead, now: Instant) -> bool {
         let is_due = |log: &CosignProgress| {
-            let refused = log.failure.as_ref().and_then(|failure| failure.refused);
+            let refused = log.failure.as_ref().and_then(|failure| failure.refused_checkpoint);
             let is_refused =
                 refused.is_some_and(|(refused_head, until)| refused_head == head && now < until);
             !log.is_in_flight && !is_refused && log.last_cosigned != Some(head)
         };
-        !self.status.is_paused(now) && self.logs().get(&id).is_none_or(is_due)
+        !self.status.is_backing_off(now) && self.lock_log_progress().get(&id).is_none_or(is_due)
     }
 
     /// Whether a request about the collection `id` is under way.
     pub fn is_in_flight(&self, id: CollectionId) -> bool {
-        self.logs().get(&id).is_some_and(|log| log.is_in_flight)
+        self.lock_log_progress().get(&id).is_some_and(|log| log.is_in_flight)
     }
 
     /// Whether the witness has cosigned the checkpoint `head` of the collection `id`.
     pub fn has_cosigned(&self, id: CollectionId, head: TreeHead) -> bool {
-        self.logs().get(&id).is_some_and(|log| log.last_cosigned == Some(head))
+        self.lock_log_progress().get(&id).is_some_and(|log| log.last_cosigned == Some(head))
     }
 
     /// The size of the last checkpoint of the collection `id` that it has cosigned, or 0 if this is not known.
-    pub fn last_size(&self, id: CollectionId) -> u64 {
-        self.logs().get(&id).and_then(|log| log.last_cosigned).map_or(0, |last| last.size)
+    pub fn last_cosigned_size(&self, id: CollectionId) -> u64 {
+        self.lock_log_progress()
+            .get(&id)
+            .and_then(|log| log.last_cosigned)
+            .map_or(0, |last| last.size)
     }
 
     /// Begins a request about the collection `id`.
     pub fn begin_request(self: &Arc<Self>, id: CollectionId) -> CosignGuard {
-        self.logs().entry(id).or_default().is_in_flight = true;
+        self.lock_log_progress().entry(id).or_default().is_in_flight = true;
         CosignGuard { witness: self.clone(), id }
     }
 
     /// Records that the database has its cosignature of the checkpoint `head`.
-    pub fn record_stored(&self, id: CollectionId, head: TreeHead) {
-        let mut logs = self.logs();
+    pub fn record_cosignature_stored(&self, id: CollectionId, head: TreeHead) {
+        let mut logs = self.lock_log_progress();
         let log = logs.entry(id).or_default();
         log.failure = None;
         if log.last_cosigned.is_none_or(|last| last.size <= head.size) {
@@ -136,8 +139,8 @@ impl WitnessStatus {
     /// Records that it has cosigned the checkpoint `head` of the collection `id`.
     pub fn record_cosigned(&self, id: CollectionId, head: TreeHead) {
         self.status.count_success();
-        self.record_stored(id, head);
-        self.status.resume();
+        self.record_cosignature_stored(id, head);
+        self.status.clear_backoff();
     }
 
     /// Records that it has not cosigned the checkpoint `head` of the collection `id`, which is called `collection`.
@@ -152,24 +155,24 @@ impl WitnessStatus {
         self.status.count_failure();
         let is_unreachable = error.code() == Code::Unavailable;
         match is_unreachable {
-            true => self.status.pause(RETRY_BACKOFF, now),
-            false => self.status.resume(),
+            true => self.status.start_backoff(RETRY_BACKOFF, now),
+            false => self.status.clear_backoff(),
         }
-        let mut logs = self.logs();
+        let mut logs = self.lock_log_progress();
         let log = logs.entry(id).or_default();
-        log.failure = Some(Failure {
+        log.failure = Some(CosignFailure {
             collection: collection.to_owned(),
             reason: error.detail().to_owned(),
             since: log.failure.as_ref().map_or(now, |failure| failure.since),
-            refused: (!is_unreachable).then(|| (head, now + REFUSAL_RETRY_DELAY)),
+            refused_checkpoint: (!is_unreachable).then(|| (head, now + REFUSAL_RETRY_DELAY)),
             is_permanent: !error.retryable(),
             is_fork: error.code() == Code::IntegrityViolation,
         });
     }
 
     /// Forgets the logs of collections for which `is_live` returns false.
-    pub fn retain(&self, is_live: impl Fn(CollectionId) -> bool) {
-        self.logs().retain(|id, log| log.is_in_flight || is_live(*id));
+    pub fn retain_logs(&self, is_live: impl Fn(CollectionId) -> bool) {
+        self.lock_log_progress().retain(|id, log| log.is_in_flight || is_live(*id));
     }
 
     /// A message for operators if the witness has cosigned another history of a log.
@@ -178,11 +181,11 @@ impl WitnessStatus {
     }
 
     /// Names the first failure for which `predicate` returns true, and counts the others.
-    fn describe_refusals(&self, predicate: impl Fn(&Failure) -> bool) -> Option<String> {
-        let logs = self.logs();
+    fn describe_refusals(&self, predicate: impl Fn(&CosignFailure) -> bool) -> Option<String> {
+        let logs = self.lock_log_progress();
         let failures = logs.values().filter_map(|log| log.failure.as_ref());
         let mut refusals = failures.filter(|failure| predicate(failure));
-        let Failure { collection, reason, .. } = refusals.next()?;
+        let CosignFailure { collection, reason, .. } = refusals.next()?;
         let more = match refusals.count() {
             0 => String::new(),
             more => format!("; and {more} more collections"),
@@ -195,11 +198,12 @@ impl WitnessStatus {
         if let Some(refusal) = self.describe_refusals(|failure| failure.is_permanent) {
             return Some(refusal);
         }
-        let logs = self.logs();
+        let logs = self.lock_log_progress();
         let name = self.name();
         let failures = logs.values().filter_map(|log| log.failure.as_ref());
-        let Failure { collection, reason, since, .. } = failures.min_by_key(|one| one.since)?;
-        let seconds = overdue_s(*since, now, SILENCE_MAX)?;
+        let CosignFailure { collection, reason, since, .. } =
+            failures.min_by_key(|failure| failure.since)?;
+        let seconds = seconds_if_overdue(*since, now, SILENCE_MAX)?;
         Some(format!("{name} has not cosigned {collection:?} for {seconds} s: {reason}"))
     }
 }
@@ -220,27 +224,31 @@ mod tests {
     #[test]
     fn a_witness_that_does_not_answer_is_asked_less_often_and_named_after_a_while() {
         let witness = WitnessStatus::new(WitnessAddress::parse(WITNESS).unwrap());
-        let begin = Instant::now();
-        let silent = Error::new(Code::Unavailable, "no answer");
-        let mut now = begin;
+        let started_at = Instant::now();
+        let unreachable_error = Error::new(Code::Unavailable, "no answer");
+        let mut now = started_at;
         for pause_s in [2, 4, 8, 16, 32, 60, 60] {
-            witness.record_failure(ORDERS, "orders", tree_head(5), &silent, now);
-            witness.record_failure(EVENTS, "events", tree_head(5), &silent, now);
+            witness.record_failure(ORDERS, "orders", tree_head(5), &unreachable_error, now);
+            witness.record_failure(EVENTS, "events", tree_head(5), &unreachable_error, now);
             let pause = Duration::from_secs(pause_s);
-            assert!(!witness.is_due(ORDERS, tree_head(5), now + pause - Duration::from_millis(1)));
-            assert!(witness.is_due(ORDERS, tree_head(5), now + pause), "{pause_s}");
+            assert!(!witness.should_ask_now(
+                ORDERS,
+                tree_head(5),
+                now + pause - Duration::from_millis(1)
+            ));
+            assert!(witness.should_ask_now(ORDERS, tree_head(5), now + pause), "{pause_s}");
             now += pause;
         }
-        assert_eq!(witness.alert_message(begin + SILENCE_MAX), None);
-        let alert = witness.alert_message(begin + Duration::from_secs(31)).unwrap();
+        assert_eq!(witness.alert_message(started_at + SILENCE_MAX), None);
+        let alert = witness.alert_message(started_at + Duration::from_secs(31)).unwrap();
         assert!(alert.contains("has not cosigned \"orders\" for 31 s: no answer"), "{alert}");
         witness.record_cosigned(ORDERS, tree_head(5));
-        assert!(!witness.status.is_paused(begin));
+        assert!(!witness.status.is_backing_off(started_at));
         // It answers, but it still fails for one log.
         assert!(witness.alert_message(now).unwrap().contains("\"events\""));
         witness.record_cosigned(EVENTS, tree_head(5));
         assert_eq!(witness.alert_message(now), None);
-        assert_eq!((witness.status.successes(), witness.status.failures()), (2, 14));
+        assert_eq!((witness.status.success_count(), witness.status.failure_count()), (2, 14));
     }
 
     #[test]
@@ -252,14 +260,14 @@ mod tests {
         witness.record_failure(EVENTS, "events", tree_head(5), &refusal, now);
         let alert = witness.alert_message(now).unwrap();
         assert!(alert.contains("\"orders\": unknown log; and 1 more"), "{alert}");
-        assert!(!witness.is_due(ORDERS, tree_head(5), now), "the same checkpoint");
+        assert!(!witness.should_ask_now(ORDERS, tree_head(5), now), "the same checkpoint");
         assert!(
-            witness.is_due(ORDERS, tree_head(5), now + REFUSAL_RETRY_DELAY)
-                && witness.is_due(ORDERS, tree_head(6), now)
+            witness.should_ask_now(ORDERS, tree_head(5), now + REFUSAL_RETRY_DELAY)
+                && witness.should_ask_now(ORDERS, tree_head(6), now)
         );
         witness.record_cosigned(EVENTS, tree_head(5));
         assert!(witness.alert_message(now).unwrap().contains("\"orders\""));
-        witness.retain(|id| id != ORDERS);
+        witness.retain_logs(|id| id != ORDERS);
         assert_eq!(witness.alert_message(now), None);
     }
 
@@ -269,15 +277,17 @@ mod tests {
         let now = Instant::now();
         let request = witness.begin_request(ORDERS);
         assert!(
-            !witness.is_due(ORDERS, tree_head(6), now) && witness.is_due(EVENTS, tree_head(6), now)
+            !witness.should_ask_now(ORDERS, tree_head(6), now)
+                && witness.should_ask_now(EVENTS, tree_head(6), now)
         );
         witness.record_cosigned(ORDERS, tree_head(5));
         drop(request);
         assert!(
-            !witness.is_due(ORDERS, tree_head(5), now) && witness.is_due(ORDERS, tree_head(6), now)
+            !witness.should_ask_now(ORDERS, tree_head(5), now)
+                && witness.should_ask_now(ORDERS, tree_head(6), now)
         );
         // A response about an earlier checkpoint changes nothing.
         witness.record_cosigned(ORDERS, tree_head(4));
-        assert_eq!(witness.last_size(ORDERS), 5);
+        assert_eq!(witness.last_cosigned_size(ORDERS), 5);
     }
 }

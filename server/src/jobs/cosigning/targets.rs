@@ -16,9 +16,9 @@ pub struct CosignTarget {
     /// The name of the collection.
     pub name: String,
     /// Size and root.
-    pub head: TreeHead,
+    pub tree_head: TreeHead,
     /// The checkpoint, to which each request adds its cosignature; `None` if all witnesses have signed.
-    pub note: Option<Arc<Mutex<Note>>>,
+    pub signed_note: Option<Arc<Mutex<Note>>>,
 }
 
 /// The checkpoints of all collections.
@@ -27,25 +27,27 @@ pub struct CosignTargets {
     /// By collection.
     pub by_collection: BTreeMap<CollectionId, CosignTarget>,
     /// The log entry up to which `by_collection` is complete. Every signature is an entry.
-    applied: Option<u64>,
+    applied_index: Option<u64>,
 }
 
 impl CosignTargets {
     /// Adds the checkpoints that were signed since the last call. This may read files.
     pub fn refresh(&mut self, db: &Db, witnesses: &[Arc<WitnessStatus>]) {
         let database = db.database();
-        let applied = database.status().applied_index;
-        if self.applied == Some(applied) {
+        let applied_index = database.status().applied_index;
+        if self.applied_index == Some(applied_index) {
             return;
         }
-        self.applied = Some(applied);
-        let live: BTreeMap<_, _> =
+        self.applied_index = Some(applied_index);
+        let live_collections: BTreeMap<_, _> =
             database.collections().into_iter().map(|it| (it.id, it)).collect();
-        self.by_collection.retain(|id, _| live.contains_key(id));
-        witnesses.iter().for_each(|witness| witness.retain(|id| live.contains_key(&id)));
-        for (id, view) in &live {
-            let Some(head) = view.signed else { continue };
-            if self.by_collection.get(id).is_some_and(|target| target.head == head) {
+        self.by_collection.retain(|id, _| live_collections.contains_key(id));
+        witnesses
+            .iter()
+            .for_each(|witness| witness.retain_logs(|id| live_collections.contains_key(&id)));
+        for (id, view) in &live_collections {
+            let Some(head) = view.signed_head else { continue };
+            if self.by_collection.get(id).is_some_and(|target| target.tree_head == head) {
                 continue;
             }
             let name = &view.descriptor.name;
@@ -57,12 +59,15 @@ impl CosignTargets {
                         lines.any(|line| line.key_id == key.id() && line.name == key.name())
                     };
                     let signers = witnesses.iter().filter(has_signed);
-                    signers.for_each(|witness| witness.record_stored(*id, head));
+                    signers.for_each(|witness| witness.record_cosignature_stored(*id, head));
                     let note = Some(Arc::new(Mutex::new(note)));
-                    self.by_collection.insert(*id, CosignTarget { name: name.clone(), head, note });
+                    self.by_collection.insert(
+                        *id,
+                        CosignTarget { name: name.clone(), tree_head: head, signed_note: note },
+                    );
                 }
                 // The checkpoint is being signed.
-                Ok(None) => self.applied = None,
+                Ok(None) => self.applied_index = None,
                 Err(error) => {
                     tracing::warn!(name, %error, "the checkpoint cannot be read for the witnesses");
                 }

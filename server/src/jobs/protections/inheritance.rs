@@ -1,5 +1,6 @@
-//! Compares the settings of one server with the required protections. The server takes the settings that it lacks from
-//! the record, and reports what it still cannot do.
+//! Compares the settings of one server with the required protections: safeguards such as tokens and
+//! backups, which a record in the system collection lists. The server takes the settings that it lacks from
+//! this record, and reports what it still cannot do.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,10 +41,11 @@ pub struct ProtectionVerdict {
 pub fn effective_config(local_config: &Config, inherited: &InheritedSettings) -> Result<Config> {
     let mut config = local_config.clone();
     for (protection, values) in inherited {
+        // Only a protection that is a job has a section of settings. `give_up` lists those that the operator waives.
         if let Some(section) = protection.section()
             && !local_config.server.give_up.contains(protection)
         {
-            config = section.fill(&config, values)?;
+            config = section.fill_defaults_from(&config, values)?;
         }
     }
     Ok(config)
@@ -63,12 +65,13 @@ impl ProtectionCheck<'_> {
                 (_, Some(section)) => {
                     self.compare_job(protection, section, requirement, &mut verdict.inherited)
                 }
+                // `wanted` has the protections that the server's own settings turn on.
                 _ if self.declaration.wanted.contains_key(name) => Ok(()),
-                (Protection::Tokens, None) => Err(missing_protection(
+                (Protection::Tokens, None) => Err(missing_protection_error(
                     protection,
                     "clients need no token here; set auth.required and restart",
                 )),
-                (_, None) => Err(missing_protection(
+                (_, None) => Err(missing_protection_error(
                     protection,
                     "the files are not encrypted here; restart with the master key and --encrypt",
                 )),
@@ -87,10 +90,13 @@ impl ProtectionCheck<'_> {
         requirement: &Requirement,
         inherited: &mut InheritedSettings,
     ) -> Result<()> {
+        // The site identifies the copy of the database that the server runs.
         let site = &self.declaration.site;
+        // `settings_for` adapts the recorded `requirement.settings` to the folder of this server.
         let settings = requirement.settings_for(site.folder.as_deref());
         let mut values = section.non_default_values(self.local_config);
-        let enabling_setting = section.cluster_wide[0];
+        // These settings must be the same on all nodes. The first one turns the protection on.
+        let enabling_setting = section.cluster_wide_settings[0];
         let may_inherit = !settings.is_empty() && requirement.applies_to(site);
         if !values.contains_key(enabling_setting) && !may_inherit {
             let previous_value = settings
@@ -101,25 +107,25 @@ impl ProtectionCheck<'_> {
                 "{} is missing{previous_value}; set it, unless this is a copy",
                 section.enabling_setting()
             );
-            return Err(missing_protection(protection, &cause));
+            return Err(missing_protection_error(protection, &cause));
         }
 
         // The recorded settings do not suit another destination.
-        let mut missing = settings.clone();
-        missing.retain(|name, _| !values.contains_key(name));
+        let mut settings_to_inherit = settings.clone();
+        settings_to_inherit.retain(|name, _| !values.contains_key(name));
         if may_inherit
-            && !missing.is_empty()
+            && !settings_to_inherit.is_empty()
             && values
                 .get(enabling_setting)
                 .is_none_or(|local_value| Some(local_value) == settings.get(enabling_setting))
         {
-            let config = section.fill(self.local_config, &missing)?;
-            self.check_folder(&missing)?;
-            if self.already_inherited.get(&protection) != Some(&missing) {
+            let config = section.fill_defaults_from(self.local_config, &settings_to_inherit)?;
+            self.check_folder(&settings_to_inherit)?;
+            if self.already_inherited.get(&protection) != Some(&settings_to_inherit) {
                 check_job(protection, &config)?;
             }
             values = section.non_default_values(&config);
-            inherited.insert(protection, missing);
+            inherited.insert(protection, settings_to_inherit);
         }
 
         let differs = |name: &&&str| {
@@ -128,7 +134,7 @@ impl ProtectionCheck<'_> {
                 && local_value != settings.get(**name)
                 && local_value != requirement.settings.get(**name)
         };
-        let Some(name) = section.cluster_wide.iter().find(differs) else { return Ok(()) };
+        let Some(name) = section.cluster_wide_settings.iter().find(differs) else { return Ok(()) };
         let required_value =
             settings.get(*name).map_or("the default".to_owned(), ToString::to_string);
         Err(Error::invalid(format!(
@@ -144,7 +150,8 @@ impl ProtectionCheck<'_> {
         else {
             return Ok(());
         };
-        let folder = blockdb_storage::folder_of(destination).unwrap_or_else(|| destination.into());
+        let folder = blockdb_storage::folder_from_file_url(destination)
+            .unwrap_or_else(|| destination.into());
         let is_in_server_folder = self
             .declaration
             .site
@@ -167,15 +174,17 @@ impl ProtectionCheck<'_> {
 /// Fails if this process cannot do a job, for example without the credentials of its bucket.
 fn check_job(protection: Protection, config: &Config) -> Result<()> {
     match protection {
-        Protection::Witnesses => cosigning::settings::read(&config.witness).map(drop),
-        Protection::Publishing => publishing::open(&config.publish).map(drop),
+        Protection::Witnesses => {
+            cosigning::settings::parse_witness_settings(&config.witness).map(drop)
+        }
+        Protection::Publishing => publishing::open_object_store(&config.publish).map(drop),
         Protection::Backups => backups::check(&config.backup),
         Protection::Timestamps => timestamping::check(&config.timestamp),
         Protection::Tokens | Protection::Encryption => Ok(()),
     }
 }
 
-fn missing_protection(protection: Protection, cause: &str) -> Error {
+fn missing_protection_error(protection: Protection, cause: &str) -> Error {
     Error::invalid(format!(
         "{cause}. To do without, add {:?} to server.give_up",
         protection.as_str()

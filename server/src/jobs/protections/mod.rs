@@ -1,4 +1,5 @@
-//! Keeps the protections of a database in force on each of its servers.
+//! Keeps the protections of a database in force on each of its servers. A protection is a safeguard that the
+//! database requires: tokens, encryption, witnesses, published checkpoints, backups or time stamps.
 //!
 //! ```text
 //!   own settings ──▶ declaration ──▶ the leader adopts what is new ──▶ record in the system collection
@@ -20,21 +21,21 @@ use std::time::Duration;
 
 use blockdb::hosting::access::{AuditEvent, AuditOutcome};
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{Database, record_protections};
+use blockdb::hosting::{Database, store_required_protections};
 use blockdb::{Document, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use self::inheritance::{InheritedSettings, ProtectionCheck, ProtectionVerdict, effective_config};
 #[cfg(feature = "authority")]
-pub use self::required::move_paths;
+pub use self::required::rebase_paths;
 use self::required::{DeploymentSite, ProtectionDeclaration, RequiredProtections};
 use crate::config::Config;
 use crate::config::paths::server_folder_of;
 use crate::config::protection::Protection;
 use crate::context::ServerContext;
 use crate::tasks::{Task, spawn_blocking};
-use crate::tick;
+use crate::timer_alignment;
 
 /// The time between two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ pub struct ProtectionState {
     /// Locked while the settings in force are replaced.
     settings: Mutex<SettingSources>,
     /// The shortfalls of this server in its last round.
-    failures: Mutex<Vec<String>>,
+    shortfalls: Mutex<Vec<String>>,
     /// Locked during a round.
     round_state: tokio::sync::Mutex<RoundState>,
 }
@@ -56,9 +57,9 @@ pub struct ProtectionState {
 #[derive(Debug, Default)]
 struct RoundState {
     /// A check that has not ended. Its thread cannot be stopped, so no other check begins meanwhile.
-    unfinished: Option<Task<Result<CheckedProtections>>>,
+    running_check: Option<Task<Result<CheckedProtections>>>,
     /// The last check that has succeeded.
-    last: Option<CheckedProtections>,
+    last_check: Option<CheckedProtections>,
 }
 
 /// The result of a check.
@@ -93,7 +94,7 @@ impl ProtectionState {
         let settings = Mutex::new(SettingSources { local, inherited: InheritedSettings::new() });
         ProtectionState {
             settings,
-            failures: Mutex::default(),
+            shortfalls: Mutex::default(),
             round_state: tokio::sync::Mutex::default(),
         }
     }
@@ -104,8 +105,8 @@ impl ProtectionState {
     }
 
     /// The shortfalls of this server.
-    pub fn failures(&self) -> Vec<String> {
-        self.failures.lock().clone()
+    pub fn shortfalls(&self) -> Vec<String> {
+        self.shortfalls.lock().clone()
     }
 }
 
@@ -126,57 +127,58 @@ fn change_settings(server: &ServerContext, change: impl FnOnce(&mut SettingSourc
 }
 
 /// Reads the protections that `database` requires.
-pub fn required_by(database: &Database) -> Result<RequiredProtections> {
-    parse(database.protections()?.as_ref())
+pub fn read_required_protections(database: &Database) -> Result<RequiredProtections> {
+    parse_requirements(database.protections()?.as_ref())
 }
 
-fn parse(record: Option<&Document>) -> Result<RequiredProtections> {
+fn parse_requirements(record: Option<&Document>) -> Result<RequiredProtections> {
     record.map_or_else(|| Ok(RequiredProtections::default()), Document::deserialize)
 }
 
 /// Whether a server of `database` with the settings `local` demands tokens.
-pub fn demands_tokens(database: &Database, local: &Config) -> Result<bool> {
+pub fn requires_tokens(database: &Database, local: &Config) -> Result<bool> {
     let is_waived = local.server.give_up.contains(&Protection::Tokens);
-    Ok(local.auth.required || !is_waived && required_by(database)?.enforces_tokens)
+    Ok(local.auth.required || !is_waived && read_required_protections(database)?.enforces_tokens)
 }
 
 /// Records the protections of the new, encrypted `database` of the server in `folder`.
 #[cfg(feature = "authority")]
-pub fn require_from_start(
+pub fn record_initial_protections(
     database: &Arc<Database>,
     folder: &std::path::Path,
     config: &Config,
 ) -> Result<()> {
     let folder = Some(folder.to_string_lossy().into_owned());
-    let site = DeploymentSite { folder, lineage: database.lineage(), is_cluster: false };
+    // `lineage` identifies this copy of the database. A restore changes it.
+    let site = DeploymentSite { folder, lineage: database.restore_generation(), is_cluster: false };
     let mut required = RequiredProtections::default();
-    required.adopt(0, &ProtectionDeclaration::new(site, config, true));
+    required.apply_declaration(0, &ProtectionDeclaration::new(site, config, true));
     required.enforces_tokens = true;
-    record_protections(database, None, &Document::from_serialize(&required)?, &[])
+    store_required_protections(database, None, &Document::from_serialize(&required)?, &[])
 }
 
 /// Runs rounds until the future is dropped.
 pub async fn run(server: Arc<ServerContext>) {
     loop {
-        tick::next(ROUND_INTERVAL).await;
-        run_round(&server).await;
+        timer_alignment::wait_for_next_tick(ROUND_INTERVAL).await;
+        run_check_round(&server).await;
     }
 }
 
 /// Records new settings if this node leads, applies the record, and finds the shortfalls.
-pub async fn run_round(server: &Arc<ServerContext>) {
+pub async fn run_check_round(server: &Arc<ServerContext>) {
     let mut round_state = server.protections.round_state.lock().await;
-    let task = round_state.unfinished.get_or_insert_with(|| {
+    let task = round_state.running_check.get_or_insert_with(|| {
         let task_server = server.clone();
-        spawn_blocking(move || check(&task_server))
+        spawn_blocking(move || check_protections(&task_server))
     });
     let outcome = timeout(CHECK_TIME_MAX, task).await;
     if outcome.is_ok() {
-        round_state.unfinished = None;
+        round_state.running_check = None;
     }
     let failure = match outcome {
         Ok(Ok(Ok(checked))) => {
-            round_state.last = Some(checked);
+            round_state.last_check = Some(checked);
             None
         }
         Ok(Ok(Err(error))) => Some(error.to_string()),
@@ -185,51 +187,56 @@ pub async fn run_round(server: &Arc<ServerContext>) {
     };
 
     // The earlier shortfalls stay until a check shows that they have ended.
-    let last = round_state.last.as_ref();
+    let last = round_state.last_check.as_ref();
     let mut shortfalls = last.map(|last| last.report.shortfalls.clone()).unwrap_or_default();
     shortfalls.extend(failure.map(|cause| format!("they cannot be checked: {cause}")));
     if let Some((cluster, last)) = server.cluster.as_ref().zip(last) {
         let report = NodeProtections { shortfalls: shortfalls.clone(), ..last.report.clone() };
         let report = serde_json::to_string(&report).expect("a report has a form in JSON");
-        cluster.peer_state().set_protections(report, last.requires_encryption);
+        cluster.peer_state().set_security_report(report, last.requires_encryption);
     }
-    *server.protections.failures.lock() = shortfalls;
+    *server.protections.shortfalls.lock() = shortfalls;
 }
 
-fn check(server: &ServerContext) -> Result<CheckedProtections> {
+fn check_protections(server: &ServerContext) -> Result<CheckedProtections> {
     let database = server.database();
     let sources = server.protections.settings.lock().clone();
-    let master_key = database.master_key_id()?;
-    let declared = build_declaration(server, &sources.local, master_key.is_some());
-    let node = server.cluster.as_ref().map_or(0, |cluster| cluster.identity().node);
+    let master_key_id = database.master_key_id()?;
+    let declared = build_declaration(server, &sources.local, master_key_id.is_some());
+    let node = server.cluster.as_ref().map_or(0, |cluster| cluster.identity().node_id);
     let mut peer_reports =
-        server.cluster.as_ref().map(|cluster| cluster.protections()).unwrap_or_default();
+        server.cluster.as_ref().map(|cluster| cluster.protection_reports()).unwrap_or_default();
     peer_reports.remove(&node);
 
-    let record = database.protections()?;
-    let mut required = parse(record.as_ref())?;
+    let required_protections_record = database.protections()?;
+    let mut required = parse_requirements(required_protections_record.as_ref())?;
 
     // Record what is new. This fails during a change of the leader, and the next round repeats it.
     let mut shortfalls = Vec::new();
     if database.is_leader() && !database.status().is_read_only {
         let peer_reports = peer_reports.iter().map(|(node, report)| (*node, &report.declared));
         let declarations = [(node, &declared)].into_iter().chain(peer_reports);
-        if let Err(error) = adopt(server.database(), record.as_ref(), &mut required, declarations)
-            && !error.retryable()
+        if let Err(error) = record_declarations(
+            server.database(),
+            required_protections_record.as_ref(),
+            &mut required,
+            declarations,
+        ) && !error.retryable()
         {
             shortfalls.push(format!("the settings cannot be recorded: {error}"));
         }
     }
 
     // A node that has just got new settings need not wait until the leader has recorded them.
-    required.adopt(node, &declared);
+    required.apply_declaration(node, &declared);
     let comparison = ProtectionCheck {
         local_config: &sources.local,
         declaration: &declared,
         dir: database.dir(),
         already_inherited: &sources.inherited,
     };
-    let ProtectionVerdict { inherited, failures: mut causes } = comparison.compare_with(&required);
+    let ProtectionVerdict { inherited, failures: mut failure_causes } =
+        comparison.compare_with(&required);
     if inherited != sources.inherited {
         for protection in inherited.keys().filter(|each| !sources.inherited.contains_key(each)) {
             let name = protection.as_str();
@@ -242,20 +249,20 @@ fn check(server: &ServerContext) -> Result<CheckedProtections> {
 
     // The right settings are not enough: the jobs must also succeed.
     if required.get(Protection::Backups).is_some() {
-        causes.extend(
-            master_key_mismatch(node, master_key.as_deref(), &peer_reports)
+        failure_causes.extend(
+            master_key_mismatch(node, master_key_id.as_deref(), &peer_reports)
                 .map(|cause| (Protection::Backups, cause)),
         );
     }
     for protection in Protection::ALL.into_iter().filter(|each| required.get(*each).is_some()) {
-        let cause = causes.remove(&protection).or_else(|| job_failure(server, protection));
+        let cause = failure_causes.remove(&protection).or_else(|| job_failure(server, protection));
         shortfalls.extend(cause.map(|cause| format!("{}: {cause}", protection.as_str())));
     }
     shortfalls
-        .extend(missing_signing_key(server.database()).map(|cause| format!("signing: {cause}")));
+        .extend(signing_key_problem(server.database()).map(|cause| format!("signing: {cause}")));
 
     Ok(CheckedProtections {
-        report: NodeProtections { declared, master_key, shortfalls },
+        report: NodeProtections { declared, master_key: master_key_id, shortfalls },
         requires_encryption: required.get(Protection::Encryption).is_some(),
     })
 }
@@ -270,26 +277,27 @@ fn build_declaration(
         server_folder_of(database.dir(), local).map(|path| path.to_string_lossy().into_owned());
     let site = DeploymentSite {
         folder,
-        lineage: database.lineage(),
+        lineage: database.restore_generation(),
         is_cluster: server.cluster.is_some(),
     };
     // This setting changes only at a start.
     let mut config = local.clone();
-    config.auth.required = server.app.access.is_required();
+    config.auth.required = server.app.authenticator.is_required();
     ProtectionDeclaration::new(site, &config, is_encrypted)
 }
 
 /// Records the `declarations` of nodes, if they have changed. `recorded` is the content of `record`, and gets the
 /// changes.
-fn adopt<'d>(
+fn record_declarations<'d>(
     database: &Arc<Database>,
     record: Option<&Document>,
     recorded: &mut RequiredProtections,
     declarations: impl Iterator<Item = (u64, &'d ProtectionDeclaration)>,
 ) -> Result<()> {
     let mut required = recorded.clone();
-    let changes: Vec<_> =
-        declarations.flat_map(|(node, declared)| required.adopt(node, declared)).collect();
+    let changes: Vec<_> = declarations
+        .flat_map(|(node, declared)| required.apply_declaration(node, declared))
+        .collect();
     if required == *recorded {
         return Ok(());
     }
@@ -299,7 +307,7 @@ fn adopt<'d>(
         ..AuditEvent::new(None, change.operation, AuditOutcome::Begun)
     });
     let next = Document::from_serialize(&required)?;
-    record_protections(database, record, &next, &events.collect::<Vec<_>>())?;
+    store_required_protections(database, record, &next, &events.collect::<Vec<_>>())?;
     *recorded = required;
     for change in &changes {
         tracing::info!(
@@ -320,7 +328,7 @@ fn job_failure(server: &ServerContext, protection: Protection) -> Option<String>
     let mut groups = [&*server.attestation_jobs].into_iter().chain(other_groups);
     match protection {
         Protection::Tokens | Protection::Encryption => None,
-        Protection::Witnesses => groups.find_map(|group| group.witness_quorum_error(now)),
+        Protection::Witnesses => groups.find_map(|group| group.witness_quorum_problem(now)),
         Protection::Publishing => groups.find_map(|group| group.publishing.alert_message(now)),
         Protection::Timestamps => groups.find_map(|group| group.timestamping.alert_message(now)),
         Protection::Backups => {
@@ -333,24 +341,24 @@ fn job_failure(server: &ServerContext, protection: Protection) -> Option<String>
 /// Compares the master key of `node` with that of the first node that has one. A backup has only one key.
 fn master_key_mismatch(
     node: u64,
-    local: Option<&str>,
+    local_key_id: Option<&str>,
     peer_reports: &BTreeMap<u64, NodeProtections>,
 ) -> Option<String> {
-    let local = local?;
-    let (first, key) = peer_reports
+    let local_key_id = local_key_id?;
+    let (first_node, first_key_id) = peer_reports
         .range(..node)
-        .find_map(|(first, report)| Some((first, report.master_key.as_deref()?)))?;
-    (key != local).then(|| {
+        .find_map(|(first_node, report)| Some((first_node, report.master_key.as_deref()?)))?;
+    (first_key_id != local_key_id).then(|| {
         format!(
-            "the master key is {local} here and {key} on node {first}, so they cannot continue each other's backups; append the \
+            "the master key is {local_key_id} here and {first_key_id} on node {first_node}, so they cannot continue each other's backups; append the \
              newer key to the key file of the other node, and run `blockdb key rotate --master` there"
         )
     })
 }
 
 /// Loads signing keys that were put back. Returns why nothing can be signed.
-fn missing_signing_key(database: &Database) -> Option<String> {
-    match database.keys().load_missing() {
+fn signing_key_problem(database: &Database) -> Option<String> {
+    match database.keys().reload_missing_key() {
         Ok(missing) => missing.map(|id| {
             format!(
                 "the signing key {id:08x} is missing, so nothing is signed; unless this is a trial restore, put its files into {}. \

@@ -1,5 +1,5 @@
-//! The record of the protections that a database requires, and the rules by which the settings of its servers change
-//! it.
+//! The record of the protections that a database requires, and the rules by which the settings of its servers
+//! change it. A protection is a safeguard such as tokens, encryption, witnesses or backups.
 //!
 //! A setting changes the record when an operator adds or edits it. A missing setting changes nothing, and neither does
 //! one that a node has had all along. So nodes with different files do not overwrite each other.
@@ -75,7 +75,7 @@ impl ProtectionDeclaration {
         for protection in Protection::ALL {
             let name = protection.as_str().to_owned();
             let values = match (protection, protection.section()) {
-                (_, Some(section)) => section.values_if_enabled(config),
+                (_, Some(config_section)) => config_section.values_if_enabled(config),
                 (Protection::Tokens, None) => config.auth.required.then(ProtectionValues::new),
                 (_, None) => is_encrypted.then(ProtectionValues::new),
             };
@@ -123,17 +123,17 @@ impl Requirement {
     pub fn settings_for(&self, folder: Option<&str>) -> ProtectionValues {
         let mut settings = self.settings.clone();
         if let Some((from, to)) = self.site.folder.as_ref().zip(folder) {
-            move_paths(&mut settings, Path::new(from), Path::new(to));
+            rebase_paths(&mut settings, Path::new(from), Path::new(to));
         }
         settings
     }
 }
 
 /// Replaces the folder `from` by `to` in all paths of `table`.
-pub fn move_paths(table: &mut ProtectionValues, from: &Path, to: &Path) {
+pub fn rebase_paths(table: &mut ProtectionValues, from: &Path, to: &Path) {
     for (_, value) in table.iter_mut() {
         match value {
-            Value::Table(inner) => move_paths(inner, from, to),
+            Value::Table(inner) => rebase_paths(inner, from, to),
             Value::String(text) => {
                 if let Ok(relative) = Path::new(text).strip_prefix(from) {
                     *text = to.join(relative).to_string_lossy().into_owned();
@@ -151,7 +151,7 @@ impl RequiredProtections {
     }
 
     /// Applies what is new in the declaration of `node`. Returns the changes of protections that were required before.
-    pub fn adopt(
+    pub fn apply_declaration(
         &mut self,
         node: u64,
         declaration: &ProtectionDeclaration,
@@ -160,18 +160,21 @@ impl RequiredProtections {
         if self.nodes.is_empty() && wanted.is_empty() {
             return Vec::new();
         }
-        let before = self.nodes.insert(node.to_string(), declaration.clone());
-        let before = before.filter(|before| before.site == *site);
-        let source = match node {
+        let previous_declaration = self.nodes.insert(node.to_string(), declaration.clone());
+        let previous_declaration =
+            previous_declaration.filter(|previous_declaration| previous_declaration.site == *site);
+        let changed_by = match node {
             0 => "the settings of the server".to_owned(),
             _ => format!("the settings of node {node}"),
         };
         let mut changes = Vec::new();
 
         for name in given_up {
-            let is_new = before.as_ref().is_none_or(|before| !before.given_up.contains(name));
+            let is_new = previous_declaration
+                .as_ref()
+                .is_none_or(|previous_declaration| !previous_declaration.given_up.contains(name));
             if is_new && self.protections.remove(name).is_some() {
-                let detail = format!("by server.give_up in {source}");
+                let detail = format!("by server.give_up in {changed_by}");
                 changes.push(ProtectionChange {
                     operation: "give_up_protection",
                     protection: name.clone(),
@@ -183,9 +186,12 @@ impl RequiredProtections {
 
         for protection in Protection::ALL {
             let current = self.get(protection);
-            let Some(settings) =
-                settings_after_edit(protection, current, before.as_ref(), declaration)
-            else {
+            let Some(settings) = settings_after_edit(
+                protection,
+                current,
+                previous_declaration.as_ref(),
+                declaration,
+            ) else {
                 continue;
             };
             let name = protection.as_str().to_owned();
@@ -193,7 +199,7 @@ impl RequiredProtections {
                 .is_some_and(|current| current.settings_for(site.folder.as_deref()) != settings)
             {
                 let lines = settings.iter().map(|(name, value)| format!(", {name} = {value}"));
-                let detail = format!("by {source}{}", lines.collect::<String>());
+                let detail = format!("by {changed_by}{}", lines.collect::<String>());
                 changes.push(ProtectionChange {
                     operation: "change_protection",
                     protection: name.clone(),
@@ -204,7 +210,9 @@ impl RequiredProtections {
         }
 
         // A server that has become a node also passes on the settings that it has inherited.
-        for requirement in self.protections.values_mut().filter(|each| each.applies_to(site)) {
+        for requirement in
+            self.protections.values_mut().filter(|candidate| candidate.applies_to(site))
+        {
             requirement.site.is_cluster |= site.is_cluster;
         }
         changes
@@ -242,7 +250,8 @@ fn settings_after_edit(
         return enabled.cloned();
     };
     let mut settings = cluster_requirement.settings_for(after.site.folder.as_deref());
-    let enabling_setting = section.cluster_wide[0];
+    // These settings must be equal on all nodes. The first one turns the protection on.
+    let enabling_setting = section.cluster_wide_settings[0];
     if enabled.is_some()
         && new.get(enabling_setting) != old.get(enabling_setting)
         && new.get(enabling_setting) != settings.get(enabling_setting)

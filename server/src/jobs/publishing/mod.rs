@@ -12,15 +12,18 @@ use std::time::Duration;
 use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result};
-use blockdb_storage::{ObjectStorage, PlaceOptions, latest, publish, publish_copy};
+use blockdb_storage::{
+    ObjectStorage, ObjectStoreOptions, publish_signed_checkpoint, publish_without_updating_latest,
+    read_latest_checkpoint,
+};
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::attestation::AttestationJobs;
 use super::driver::{AttestationJob, POLL_INTERVAL};
 use crate::config::{Config, PublishSettings};
-use crate::context::ms;
-use crate::tasks::blocking;
+use crate::context::duration_from_ms;
+use crate::tasks::run_blocking;
 pub use status::PublishProgress;
 
 /// Checkpoints that are sent at the same time.
@@ -34,19 +37,19 @@ struct NewestCheckpoint {
     /// The id of the collection.
     id: CollectionId,
     /// The size and the root of the checkpoint.
-    head: TreeHead,
+    tree_head: TreeHead,
     /// The name of the collection.
     name: String,
 }
 
 /// Opens the object store in the settings; `None` if nothing is published. This sends no request.
-pub fn open(settings: &PublishSettings) -> Result<Option<ObjectStorage>> {
+pub fn open_object_store(settings: &PublishSettings) -> Result<Option<ObjectStorage>> {
     if settings.place.is_empty() {
         return Ok(None);
     }
-    let options = PlaceOptions {
+    let options = ObjectStoreOptions {
         retain_days: Some(settings.retain_days).filter(|days| *days > 0),
-        timeout: Some(ms(settings.timeout_ms)),
+        timeout: Some(duration_from_ms(settings.timeout_ms)),
         ..settings.place_options()
     };
     let object_store = ObjectStorage::open(&settings.place, &options);
@@ -60,7 +63,7 @@ pub fn open(settings: &PublishSettings) -> Result<Option<ObjectStorage>> {
 pub struct PublishingJob {
     object_store: ObjectStorage,
     interval: Duration,
-    published: PublishedHeads,
+    published_heads: PublishedHeads,
     /// When the last round began.
     round_started_at: Option<Instant>,
 }
@@ -72,17 +75,17 @@ impl AttestationJob for PublishingJob {
         &config.publish
     }
 
-    fn start(group: &AttestationJobs, settings: &PublishSettings) -> Option<Self> {
-        let object_store = open(settings).unwrap_or_else(|error| {
+    fn start(jobs: &AttestationJobs, settings: &PublishSettings) -> Option<Self> {
+        let object_store = open_object_store(settings).unwrap_or_else(|error| {
             tracing::error!(%error, "no checkpoint is published");
             None
         });
-        group.publishing.reset_destination(object_store.as_ref().map(ObjectStorage::to_string));
-        let interval = ms(settings.interval_ms);
+        jobs.publishing.reset_destination(object_store.as_ref().map(ObjectStorage::to_string));
+        let interval = duration_from_ms(settings.interval_ms);
         Some(PublishingJob {
             object_store: object_store?,
             interval,
-            published: PublishedHeads::new(),
+            published_heads: PublishedHeads::new(),
             round_started_at: None,
         })
     }
@@ -91,36 +94,36 @@ impl AttestationJob for PublishingJob {
         POLL_INTERVAL.min(self.interval)
     }
 
-    async fn tick_as_leader(&mut self, group: &AttestationJobs) {
+    async fn tick_as_leader(&mut self, jobs: &AttestationJobs) {
         if self.round_started_at.is_none_or(|began| began.elapsed() >= self.interval) {
             self.round_started_at = Some(Instant::now());
-            run_round(group, &self.object_store, &mut self.published).await;
+            run_round(jobs, &self.object_store, &mut self.published_heads).await;
         }
     }
 
-    fn tick_as_follower(&mut self, group: &AttestationJobs) {
-        group.publishing.record_complete();
+    fn tick_as_follower(&mut self, jobs: &AttestationJobs) {
+        jobs.publishing.record_nothing_pending();
     }
 }
 
 /// Signs the logs with new blocks, and publishes the newest checkpoint of each collection that has a new one.
 async fn run_round(
-    group: &AttestationJobs,
+    jobs: &AttestationJobs,
     object_store: &ObjectStorage,
     published: &mut PublishedHeads,
 ) {
-    let db = &group.db;
-    if let Err(error) = sign(db.clone()).await {
+    let db = &jobs.db;
+    if let Err(error) = sign_pending_logs(db.clone()).await {
         // Checkpoints that were signed before are still copied.
         tracing::warn!(%error, "new blocks cannot be signed for publishing");
     }
-    let due = unpublished_checkpoints(db, published);
-    if due.is_empty() {
-        return group.publishing.record_complete();
+    let unpublished = unpublished_checkpoints(db, published);
+    if unpublished.is_empty() {
+        return jobs.publishing.record_nothing_pending();
     }
-    group.publishing.record_waiting(Instant::now());
-    let mut uploads = stream::iter(due)
-        .map(|NewestCheckpoint { id, head, name }| async move {
+    jobs.publishing.record_waiting(Instant::now());
+    let mut uploads = stream::iter(unpublished)
+        .map(|NewestCheckpoint { id, tree_head: head, name }| async move {
             let outcome = publish_checkpoint(db.clone(), object_store, &name, head).await;
             (id, head, name, outcome)
         })
@@ -130,36 +133,38 @@ async fn run_round(
         match outcome {
             Ok(true) => {
                 published.insert(id, head);
-                let clock = &group.db.database().host().clock;
-                group.publishing.record_stored(clock.wall_us());
-                group.publishing.record_copy(id, head.size, clock.wall_us());
+                let clock = &jobs.db.database().host().clock;
+                jobs.publishing.record_publish_success(clock.wall_us());
+                jobs.publishing.record_published_size(id, head.size, clock.wall_us());
             }
             // It is being signed.
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(name, %error, "a checkpoint was not published");
-                group.publishing.record_failure(&name, &error);
+                jobs.publishing.record_failure(&name, &error);
                 is_complete = false;
             }
         }
     }
     if is_complete {
-        group.publishing.record_complete();
+        jobs.publishing.record_nothing_pending();
     }
 }
 
-async fn sign(db: Db) -> Result<()> {
-    blocking("signing the logs", move || db.database().sign_pending()).await
+async fn sign_pending_logs(db: Db) -> Result<()> {
+    run_blocking("signing the logs", move || db.database().sign_pending()).await
 }
 
 /// The collections whose newest checkpoint is not in `published`. Forgets dropped collections.
 fn unpublished_checkpoints(db: &Db, published: &mut PublishedHeads) -> Vec<NewestCheckpoint> {
     let live = db.database().collections().into_iter();
-    let live = live.filter_map(|view| Some((view.id, view.signed?, view.descriptor.name.clone())));
+    let live =
+        live.filter_map(|view| Some((view.id, view.signed_head?, view.descriptor.name.clone())));
     let live: BTreeMap<_, _> = live.map(|(id, head, name)| (id, (head, name))).collect();
     published.retain(|id, _| live.contains_key(id));
-    let all = live.into_iter().map(|(id, (head, name))| NewestCheckpoint { id, head, name });
-    all.filter(|newest| published.get(&newest.id) != Some(&newest.head)).collect()
+    let checkpoints =
+        live.into_iter().map(|(id, (head, name))| NewestCheckpoint { id, tree_head: head, name });
+    checkpoints.filter(|newest| published.get(&newest.id) != Some(&newest.tree_head)).collect()
 }
 
 /// Publishes the checkpoint `head` or a newer one. Returns false if none of them can be read yet.
@@ -170,18 +175,19 @@ async fn publish_checkpoint(
     head: TreeHead,
 ) -> Result<bool> {
     let collection = db.collection(name);
-    let read = blocking("reading a checkpoint", move || collection.last_checkpoint()).await;
-    let Some(note) = read? else { return Ok(false) };
+    let read_result =
+        run_blocking("reading a checkpoint", move || collection.last_checkpoint()).await;
+    let Some(note) = read_result? else { return Ok(false) };
     let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
     if checkpoint.size < head.size {
         return Ok(false);
     }
-    if let Some(last) = latest(object_store, &checkpoint.origin).await?
-        && let Some(difference) = detect_fork(db, name, &last).await?
+    if let Some(latest_published) = read_latest_checkpoint(object_store, &checkpoint.origin).await?
+        && let Some(difference) = detect_fork(db, name, &latest_published).await?
     {
         // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both
         // histories.
-        match publish_copy(object_store, &note).await {
+        match publish_without_updating_latest(object_store, &note).await {
             // The store has a checkpoint of this size from the other history. The error below reports this fork too.
             Err(error) if error.code() == Code::IntegrityViolation => {}
             copied => drop(copied?),
@@ -189,11 +195,11 @@ async fn publish_checkpoint(
         let detail = format!(
             "{object_store}: the newest published checkpoint of {} has {} leaves, and {difference}; it is kept; run `blockdb verify \
              --against {object_store}`",
-            last.origin, last.size
+            latest_published.origin, latest_published.size
         );
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
-    publish(object_store, &note).await?;
+    publish_signed_checkpoint(object_store, &note).await?;
     Ok(true)
 }
 
@@ -202,5 +208,5 @@ async fn detect_fork(db: Db, name: &str, published: &Checkpoint) -> Result<Optio
     let name = name.to_owned();
     let published = published.clone();
     let compare = move || db.database().find_contradiction(&name, &published);
-    blocking("comparing a checkpoint", compare).await
+    run_blocking("comparing a checkpoint", compare).await
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use blockdb::api::remote::identity::split_database;
-use blockdb::api::remote::status::explain;
-use blockdb::api::remote::{Credentials, Security, addresses};
+use blockdb::api::remote::identity::split_database_id;
+use blockdb::api::remote::status::describe_connection_failure;
+use blockdb::api::remote::{ClientSecurity, Credentials, split_addresses};
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_proto::cluster::cluster_client::ClusterClient;
 use blockdb_proto::cluster::{
@@ -25,25 +25,25 @@ pub enum NodeAdminRequest {
     /// Prepare the node that receives the request for maintenance.
     Drain,
     /// Remove a node.
-    Remove(u64),
+    RemoveNode(u64),
 }
 
 /// A request to the operator interface that concerns groups.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupAdminRequest {
     /// List the groups, with the placement of this collection.
-    Show(Option<String>),
+    ListGroups(Option<String>),
     /// Add groups.
-    Add(AddGroupsRequest),
+    AddGroups(AddGroupsRequest),
     /// Move a collection to this group, or cancel its move.
-    Move(String, Option<u32>),
+    MoveCollection(String, Option<u32>),
     /// Begin or end the balancing of replicas.
-    Balance(bool),
+    SetBalancing(bool),
     /// Set whether new collections are spread over the groups.
-    Spread(bool),
+    SetSpreadNewCollections(bool),
 }
 
-type Client = ClusterClient<InterceptedService<Channel, Credentials>>;
+type AdminClient = ClusterClient<InterceptedService<Channel, Credentials>>;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A node without a response for this long is not counted for a majority.
@@ -53,11 +53,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends `request` to the first of `urls` that can be reached. They are separated by commas.
 pub fn send_node_request(urls: &str, request: NodeAdminRequest) -> Result<StatusResponse> {
-    send_node_request_as(urls, request, &ConnectOptions::new())
+    send_node_request_with_options(urls, request, &ConnectOptions::new())
 }
 
 /// [`send_node_request`] with the token and the authority of `options`.
-pub fn send_node_request_as(
+pub fn send_node_request_with_options(
     urls: &str,
     request: NodeAdminRequest,
     options: &ConnectOptions,
@@ -70,7 +70,7 @@ pub fn send_node_request_as(
             client.transfer_lead(NodeRequest { node: node.unwrap_or(0) }).await
         }
         NodeAdminRequest::Drain => client.drain(Empty {}).await,
-        NodeAdminRequest::Remove(node) => client.remove(NodeRequest { node }).await,
+        NodeAdminRequest::RemoveNode(node) => client.remove(NodeRequest { node }).await,
     })
 }
 
@@ -82,15 +82,17 @@ pub fn send_group_request(
 ) -> Result<GroupsResponse> {
     call_first_reachable(urls, options, RESPONSE_TIMEOUT, async |mut client| {
         match group_request.clone() {
-            GroupAdminRequest::Show(collection) => {
+            GroupAdminRequest::ListGroups(collection) => {
                 client.groups(GroupsRequest { collection }).await
             }
-            GroupAdminRequest::Add(request) => client.add_groups(request).await,
-            GroupAdminRequest::Move(collection, group) => {
+            GroupAdminRequest::AddGroups(request) => client.add_groups(request).await,
+            GroupAdminRequest::MoveCollection(collection, group) => {
                 client.move_collection(MoveRequest { collection, group }).await
             }
-            GroupAdminRequest::Balance(on) => client.balance(SwitchRequest { on }).await,
-            GroupAdminRequest::Spread(on) => client.spread(SwitchRequest { on }).await,
+            GroupAdminRequest::SetBalancing(on) => client.balance(SwitchRequest { on }).await,
+            GroupAdminRequest::SetSpreadNewCollections(on) => {
+                client.spread(SwitchRequest { on }).await
+            }
         }
     })
 }
@@ -110,14 +112,15 @@ fn call_first_reachable<T>(
     urls: &str,
     options: &ConnectOptions,
     timeout: Duration,
-    call: impl AsyncFn(Client) -> Result<Response<T>, Status>,
+    call: impl AsyncFn(AdminClient) -> Result<Response<T>, Status>,
 ) -> Result<T> {
+    // `security` loads the token and the certificates that the options name.
     let security = options.security()?;
-    let (urls, database) = split_database(urls)?;
-    let credentials = security.credentials().meant_for(database);
+    let (urls, database_id) = split_database_id(urls)?;
+    let credentials = security.credentials().for_database(database_id);
     let mut last_error = Error::invalid("no address of a server was given");
     let mut has_response = false;
-    for url in addresses(urls) {
+    for url in split_addresses(urls) {
         let status = match call_url(&url, (&security, &credentials), timeout, &call)? {
             Ok(response) => return Ok(response),
             Err(status) => status,
@@ -136,17 +139,20 @@ fn call_first_reachable<T>(
 }
 
 /// The status of the cluster as its leader knows it. Other nodes do not know which nodes are missing or late.
-pub fn full_status(urls: &str, options: &ConnectOptions) -> Result<StatusResponse> {
-    let mut status = send_node_request_as(urls, NodeAdminRequest::Status, options)?;
+pub fn fetch_leader_status(urls: &str, options: &ConnectOptions) -> Result<StatusResponse> {
+    let mut status = send_node_request_with_options(urls, NodeAdminRequest::Status, options)?;
     let scheme = if urls.starts_with("https:") { "https" } else { "http" };
     let is_other_leader =
+        // The fields `node` and `leader` are node ids. `status.node` is the node that has responded.
         |node: &&NodeStatus| node.node == status.leader && node.node != status.node;
     let leader = status.nodes.iter().find(is_other_leader);
     let Some(url) = leader.map(|leader| format!("{scheme}://{}", leader.client_address)) else {
         return Ok(status);
     };
     // Without a response of the leader, the status is that of the first node.
-    if let Ok(leader_status) = send_node_request_as(&url, NodeAdminRequest::Status, options) {
+    if let Ok(leader_status) =
+        send_node_request_with_options(&url, NodeAdminRequest::Status, options)
+    {
         // A node that has just been removed does not know it yet.
         let lists_node = |nodes: &[NodeStatus]| nodes.iter().any(|node| node.node == status.node);
         if lists_node(&status.nodes) && !lists_node(&leader_status.nodes) {
@@ -172,15 +178,15 @@ pub enum QuorumProbe {
 }
 
 /// Asks the other members of a stopped node, at `urls`, whether the cluster of this node still has a majority.
-/// `is_related` recognises the cluster of the node, or a newer one that continues it, by the id in its status.
+/// `is_same_or_successor_cluster` recognises the cluster of the node, or a newer one that continues it, by the id in its status.
 pub fn probe_quorum(
-    is_related: impl Fn(&[u8]) -> bool,
+    is_same_or_successor_cluster: impl Fn(&[u8]) -> bool,
     urls: &[String],
     options: &ConnectOptions,
 ) -> Result<QuorumProbe> {
     let mut unreachable_urls = Vec::new();
     for url in urls {
-        let status = match full_status(url, options) {
+        let status = match fetch_leader_status(url, options) {
             Ok(status) => status,
             Err(error)
                 if matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied) =>
@@ -196,7 +202,7 @@ pub fn probe_quorum(
                 continue;
             }
         };
-        if is_related(&status.cluster) && has_majority(&status) {
+        if is_same_or_successor_cluster(&status.cluster) && has_majority(&status) {
             return Ok(QuorumProbe::Running(status));
         }
     }
@@ -207,6 +213,7 @@ pub fn probe_quorum(
 fn has_majority(status: &StatusResponse) -> bool {
     let voters = || status.nodes.iter().filter(|node| ["leader", "voter"].contains(&&*node.role));
     let is_responsive = |node: &&NodeStatus| {
+        // `silent_ms` is the time since the leader last heard from the node.
         node.node == status.leader || node.silent_ms.is_some_and(|ms| ms < UNRESPONSIVE_AFTER_MS)
     };
     status.leader > 0 && voters().filter(is_responsive).count() > voters().count() / 2
@@ -214,9 +221,9 @@ fn has_majority(status: &StatusResponse) -> bool {
 
 fn call_url<T>(
     url: &str,
-    (security, credentials): (&Security, &Credentials),
+    (security, credentials): (&ClientSecurity, &Credentials),
     timeout: Duration,
-    call: &impl AsyncFn(Client) -> Result<Response<T>, Status>,
+    call: &impl AsyncFn(AdminClient) -> Result<Response<T>, Status>,
 ) -> Result<Result<T, Status>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
@@ -242,7 +249,8 @@ fn error_from_status(url: &str, status: &Status) -> Error {
         tonic::Code::Unauthenticated => Error::new(Code::Unauthenticated, status.message()),
         tonic::Code::PermissionDenied => Error::new(Code::PermissionDenied, status.message()),
         _ if std::error::Error::source(status).is_some() => {
-            Error::new(Code::Unavailable, explain(url, status).1)
+            // The second element is the message.
+            Error::new(Code::Unavailable, describe_connection_failure(url, status).1)
         }
         _ => Error::new(Code::Unavailable, format!("{url}: {}", status.message())),
     }

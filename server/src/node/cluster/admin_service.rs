@@ -20,10 +20,11 @@ use crate::requests::access::Caller;
 use crate::tasks::spawn_blocking;
 
 /// The service for operators.
+/// The fields are this node in group 0, and the manager of its further groups.
 #[derive(Debug)]
 pub struct ClusterAdminService(pub Arc<ClusterNode>, pub(crate) Arc<GroupManager>);
 
-fn to_status(error: &Error) -> Status {
+fn error_to_status(error: &Error) -> Status {
     let detail = error.detail().to_owned();
     match error.code() {
         Code::InvalidArgument => Status::invalid_argument(detail),
@@ -41,8 +42,8 @@ async fn run_audited<R, T: Send + 'static>(
     object: String,
     action: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Status> {
-    let Some(Caller { guard }) = request.extensions().get().cloned() else {
-        return action.await.map_err(|error| to_status(&error));
+    let Some(Caller { access_guard: guard }) = request.extensions().get().cloned() else {
+        return action.await.map_err(|error| error_to_status(&error));
     };
     let start_guard = guard.clone();
     let start_object = object.clone();
@@ -62,7 +63,7 @@ async fn write_audit_event<T: Send + 'static>(
 ) -> Result<T, Status> {
     let result = spawn_blocking(record).await;
     let result = result.map_err(|_| Status::internal("recording the operation panicked"))?;
-    result.map_err(|error| to_status(&error))
+    result.map_err(|error| error_to_status(&error))
 }
 
 fn node_name(node_id: u64) -> String {
@@ -79,31 +80,32 @@ impl ClusterService for ClusterAdminService {
 
     async fn transfer_lead(&self, request: Request<NodeRequest>) -> StatusResult {
         let node_id = request.get_ref().node;
-        let transfer = members::transfer_leadership(self.0.node(), node_id);
+        let transfer = members::transfer_leadership(self.0.raft_node(), node_id);
         run_audited(&request, "transfer_lead", node_name(node_id), transfer).await?;
         Ok(Response::new(self.0.status()))
     }
 
     async fn drain(&self, request: Request<Empty>) -> StatusResult {
         let drain = async {
+            // `self.0` is this node in group 0, and `self.1` the manager of the other groups.
             self.0.drain().await?;
             self.1.drain().await?;
             self.1.announce_maintenance().await
         };
-        run_audited(&request, "drain", node_name(self.0.identity().node), drain).await?;
+        run_audited(&request, "drain", node_name(self.0.identity().node_id), drain).await?;
         Ok(Response::new(self.0.status()))
     }
 
     async fn remove(&self, request: Request<NodeRequest>) -> StatusResult {
         let node_id = request.get_ref().node;
-        let ClusterNode { identity, node, database, .. } = &*self.0;
-        if members::member(node, node_id).is_some() {
+        let ClusterNode { identity, raft_node: node, database, .. } = &*self.0;
+        if members::find_member_addresses(node, node_id).is_some() {
             // A removal that is refused must not have moved replicas.
-            self.0.check_remaining_voters(node_id).map_err(|error| to_status(&error))?;
-            members::check_removal(node, node_id).await.map_err(|error| to_status(&error))?;
-            self.1.decommission(node_id).await.map_err(|error| to_status(&error))?;
+            self.0.check_remaining_voters(node_id).map_err(|error| error_to_status(&error))?;
+            members::check_removal(node, node_id).await.map_err(|error| error_to_status(&error))?;
+            self.1.decommission(node_id).await.map_err(|error| error_to_status(&error))?;
         }
-        if node_id == identity.node {
+        if node_id == identity.node_id {
             // Another leader has to remove this one. `forward.rs` sends the request to it after this refusal.
             run_audited(&request, "drain", node_name(node_id), self.0.drain()).await?;
             let detail = format!("node {node_id} has handed over the lead: run the command again");
@@ -120,7 +122,7 @@ impl ClusterService for ClusterAdminService {
 
     async fn add_groups(&self, request: Request<AddGroupsRequest>) -> GroupsResult {
         let object = request.get_ref().count.to_string();
-        let action = self.1.add(request.get_ref().clone());
+        let action = self.1.add_groups(request.get_ref().clone());
         run_audited(&request, "add_groups", object, action).await.map(Response::new)
     }
 
@@ -148,10 +150,10 @@ impl ClusterService for ClusterAdminService {
     ) -> Result<Response<RecoverGroupResponse>, Status> {
         let params = request.get_ref();
         let object = format!("group {}", params.group);
-        let action = self.1.recover(params.clone());
+        let action = self.1.recover_group(params.clone());
         let response = match params.confirmed {
             true => run_audited(&request, "recover_group", object, action).await,
-            false => action.await.map_err(|error| to_status(&error)),
+            false => action.await.map_err(|error| error_to_status(&error)),
         };
         response.map(Response::new)
     }
@@ -160,7 +162,7 @@ impl ClusterService for ClusterAdminService {
 type GroupsResult = Result<Response<GroupsResponse>, Status>;
 
 fn groups_response(status: Result<GroupsResponse, Error>) -> GroupsResult {
-    status.map(Response::new).map_err(|error| to_status(&error))
+    status.map(Response::new).map_err(|error| error_to_status(&error))
 }
 
 fn on_or_off(switch: &SwitchRequest) -> String {
@@ -169,6 +171,7 @@ fn on_or_off(switch: &SwitchRequest) -> String {
 
 /// The status as JSON.
 pub fn status_to_json(status: &StatusResponse) -> Value {
+    // `behind` counts the log entries that a node lacks. `silent_ms` is the time since its last response.
     let nodes: Vec<Value> = status
         .nodes
         .iter()

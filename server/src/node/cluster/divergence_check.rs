@@ -12,7 +12,7 @@ use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
 use blockdb::{Code, Error};
 
 use super::node_health::{NodeHealth, PeerHealthMap};
-use crate::tick;
+use crate::timer_alignment;
 
 /// Time between two comparisons.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -51,21 +51,26 @@ pub async fn compare_ledgers_loop(
     // For each node, the connection to it, and the ends of ledgers that it has confirmed.
     let mut peer_states: BTreeMap<u64, (PeerConnection, BTreeMap<_, u64>)> = BTreeMap::new();
     loop {
-        let knows_time = database.has_trusted_time();
-        tick::next(if knows_time { CHECK_INTERVAL } else { STARTUP_CHECK_INTERVAL }).await;
+        let has_trusted_time = database.has_trusted_time();
+        timer_alignment::wait_for_next_tick(if has_trusted_time {
+            CHECK_INTERVAL
+        } else {
+            STARTUP_CHECK_INTERVAL
+        })
+        .await;
         // The time of each voter, and when it arrived by the monotonic clock.
-        let mut clocks = Vec::new();
-        // Send each other node the ends of the ledgers that it has not confirmed yet.
+        let mut voter_times = Vec::new();
+        // Send each other node the ends of the ledgers that it has not confirmed yet. `end` is a number of leaves.
         let local_ends = ledger_ends(&database);
         let mut diverged_now = Vec::new();
         let mut reports = BTreeMap::new();
-        let others = members::other_members(&node, identity.node);
+        let others = members::other_members(&node, identity.node_id);
         peer_states.retain(|node_id, _| others.contains_key(node_id));
         let voters = members::voters(&node);
         for (node_id, member) in &others {
             let (peer, confirmed_ends) = peer_states
                 .entry(*node_id)
-                .or_insert_with(|| (peers.peer(*node_id, member), BTreeMap::new()));
+                .or_insert_with(|| (peers.connection_to(*node_id, member), BTreeMap::new()));
             let is_new = |end: &&_| {
                 let end: &blockdb_proto::cluster::LedgerEnd = end;
                 confirmed_ends.get(&end.collection) != Some(&end.end)
@@ -80,11 +85,12 @@ pub async fn compare_ledgers_loop(
             if let Some(report) = response.report {
                 // An old node sends no time.
                 if voters.contains(node_id) && report.time_us != 0 {
-                    clocks.push((report.time_us, clock.monotonic_us()));
+                    voter_times.push((report.time_us, clock.monotonic_us()));
                 }
                 let health = NodeHealth::from_report(report, sent_us, clock.wall_us());
                 reports.insert(*node_id, health);
             }
+            // `differing` lists the collections whose ledgers differ on the other node.
             if response.differing.is_empty() {
                 confirmed_ends
                     .extend(unconfirmed_ends.into_iter().map(|end| (end.collection, end.end)));
@@ -102,8 +108,9 @@ pub async fn compare_ledgers_loop(
         let advance_to_now = |(time_us, received_us): (i64, u64)| {
             time_us.saturating_add_unsigned(now_us - received_us)
         };
-        let mut times_us: Vec<i64> = clocks.into_iter().map(advance_to_now).collect();
-        times_us.extend(voters.contains(&identity.node).then(|| clock.wall_us()));
+        let mut times_us: Vec<i64> = voter_times.into_iter().map(advance_to_now).collect();
+        // The trusted time, by which records expire, is derived from the clocks of the voters.
+        times_us.extend(voters.contains(&identity.node_id).then(|| clock.wall_us()));
         database.update_voter_times(&times_us, voters.len());
         // Publish the results. If most voters have other data, this node must stop writing.
         let diverged_voters =
@@ -114,7 +121,7 @@ pub async fn compare_ledgers_loop(
             let detail = format!(
                 "the data of this node differs from that of {diverged_voters} others. \
                  Keep a copy of its folder, remove it with `blockdb cluster remove {}`, and join with an empty folder",
-                identity.node
+                identity.node_id
             );
             database.poison(&Error::new(Code::IntegrityViolation, detail));
             return;

@@ -5,18 +5,18 @@ use std::sync::PoisonError;
 
 use axum::body::Body;
 use axum::http::{Request, Response};
-use blockdb::api::remote::reads::{READS, SEEN};
+use blockdb::api::remote::reads::{READS_HEADER, SEEN_POSITION_HEADER};
 use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
 use blockdb::hosting::node::members;
 use blockdb::hosting::node::peers::PeerConnection;
-use blockdb::hosting::node::raft::SharedRound;
+use blockdb::hosting::node::raft::RequestCoalescer;
 use blockdb::{Code, Error, Reads, Result};
 use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::ClusterNode;
 use super::forward::{buffer_body, serve_on_leader};
-use crate::requests::forwarded::Forwardable;
+use crate::requests::forwarded::ForwardIfRefused;
 use crate::requests::middleware::{
     Protocol, RequestClass, RequestKind, RequestOutcome, error_response,
 };
@@ -44,48 +44,45 @@ impl ReadConsistency {
     };
 
     /// Replaces `session` by `linearizable`. A client knows one position, and each group has a log of its own.
-    pub fn without_session(self) -> ReadConsistency {
+    pub fn with_session_as_linearizable(self) -> ReadConsistency {
         if self.mode == Reads::Session { ReadConsistency::LINEARIZABLE } else { self }
     }
 
-    /// Reads the requirements from the headers of a request. `has_tokens` means that requests need tokens. `None` if
+    /// Reads the requirements from the headers of a request. `requires_tokens` means that requests need tokens. `None` if
     /// the leader must answer the request.
     pub fn from_request(
         request: &Request<Body>,
-        has_tokens: bool,
+        requires_tokens: bool,
     ) -> Result<Option<ReadConsistency>> {
         let headers = request.headers();
-        let Some(mode) = headers.get(READS) else { return Ok(None) };
+        let Some(mode) = headers.get(READS_HEADER) else { return Ok(None) };
         let mode = String::from_utf8_lossy(mode.as_bytes()).parse()?;
         let staleness_max = match mode {
             Reads::Linearizable => Some(Duration::ZERO),
             Reads::Within(time) => Some(time),
             Reads::Session | Reads::Local => None,
         };
-        let staleness_max = match has_tokens {
+        let staleness_max = match requires_tokens {
             true => Some(staleness_max.map_or(TOKEN_STALENESS_MAX, |staleness_max| {
                 staleness_max.min(TOKEN_STALENESS_MAX)
             })),
             false => staleness_max,
         };
-        let seen_index = match headers.get(SEEN) {
-            Some(seen_index) => {
-                seen_index.to_str().ok().and_then(|seen_index| seen_index.parse().ok()).ok_or_else(
-                    || {
-                        Error::invalid(format!(
-                            "invalid header {SEEN}; copy it from an earlier response"
-                        ))
-                    },
-                )?
-            }
+        let seen_index = match headers.get(SEEN_POSITION_HEADER) {
+            Some(seen_index) => seen_index
+                .to_str()
+                .ok()
+                .and_then(|seen_index| seen_index.parse().ok())
+                .ok_or_else(|| {
+                    Error::invalid(format!(
+                        "invalid header {SEEN_POSITION_HEADER}; copy it from an earlier response"
+                    ))
+                })?,
             None => 0,
         };
-        let call = RequestClass::classify(request.method(), request.uri().path(), headers);
-        Ok(matches!(call.kind, RequestKind::Read | RequestKind::Feed).then_some(ReadConsistency {
-            mode,
-            seen_index,
-            staleness_max,
-        }))
+        let request_class = RequestClass::classify(request.method(), request.uri().path(), headers);
+        Ok(matches!(request_class.kind, RequestKind::Read | RequestKind::Feed)
+            .then_some(ReadConsistency { mode, seen_index, staleness_max }))
     }
 }
 
@@ -94,9 +91,9 @@ impl ReadConsistency {
 #[derive(Default)]
 pub struct ReadIndexCache {
     /// The entry, and a time at which it was the newest. The time is that of this node's clock.
-    entry: std::sync::Mutex<Option<(Instant, u64)>>,
+    cached_index: std::sync::Mutex<Option<(Instant, u64)>>,
     /// The requests to the leader, which concurrent reads share.
-    round: SharedRound<u64>,
+    shared_request: RequestCoalescer<u64>,
     /// The number of the leader and the connection to it. The read that runs the round holds the lock.
     leader_connection: Mutex<Option<(u64, PeerConnection)>>,
 }
@@ -104,7 +101,7 @@ pub struct ReadIndexCache {
 impl ReadIndexCache {
     /// Returns the entry if it was the newest at `earliest` or later.
     fn confirmed_since(&self, earliest: Option<Instant>) -> Option<u64> {
-        let entry = *self.entry.lock().unwrap_or_else(PoisonError::into_inner);
+        let entry = *self.cached_index.lock().unwrap_or_else(PoisonError::into_inner);
         entry
             .filter(|(requested_at, _)| earliest.is_none_or(|earliest| *requested_at >= earliest))
             .map(|(_, it)| it)
@@ -112,7 +109,7 @@ impl ReadIndexCache {
 
     /// Records the response to a request that was sent at `requested_at`.
     fn record(&self, requested_at: Instant, index: u64) {
-        let mut entry = self.entry.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entry = self.cached_index.lock().unwrap_or_else(PoisonError::into_inner);
         if entry.is_none_or(|(last, _)| last < requested_at) {
             *entry = Some((requested_at, index));
         }
@@ -120,7 +117,7 @@ impl ReadIndexCache {
 }
 
 /// Answers a read with data of this node if it can, and lets the leader answer otherwise.
-pub async fn serve<F: Future<Output = Response<Body>>>(
+pub async fn serve_read<F: Future<Output = Response<Body>>>(
     cluster: &ClusterNode,
     protocol: Protocol,
     consistency: ReadConsistency,
@@ -128,15 +125,17 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
     // Only a follower keeps a copy of the request, because the response of the leader is final.
-    let (mut request, copy) = match cluster.is_leader() {
+    let (mut request, buffered_request) = match cluster.is_leader() {
         true => (request, None),
         false => match buffer_body(request, MESSAGE_BYTES_MAX).await {
-            Ok(copy) => (copy.clone().map(Body::from), Some(copy)),
+            Ok(buffered_request) => {
+                (buffered_request.clone().map(Body::from), Some(buffered_request))
+            }
             Err(error) => return error_response(protocol, &error),
         },
     };
     let leased_index = (consistency.mode == Reads::Linearizable)
-        .then(|| cluster.read_index.leased_index())
+        .then(|| cluster.read_index.read_index_from_lease())
         .flatten();
     let wait_result = match leased_index {
         Some(required_index) => cluster.wait_until_applied(required_index).await,
@@ -145,16 +144,16 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     if wait_result.is_err() {
         return serve_on_leader(cluster, protocol, request, handler).await;
     }
-    let copy = copy.filter(|_| !cluster.is_leader());
-    if copy.is_some() {
-        request.extensions_mut().insert(Forwardable);
+    let buffered_request = buffered_request.filter(|_| !cluster.is_leader());
+    if buffered_request.is_some() {
+        request.extensions_mut().insert(ForwardIfRefused);
     }
     let replica = &cluster.database;
     let permit = replica.write_permit();
-    let reads_before = replica.reads_as_leader();
+    let leader_only_reads_before = replica.leader_only_read_count();
     let response = handler(request).await;
     // The response may be for a moment that only the leader knows completely.
-    if replica.reads_as_leader() != reads_before
+    if replica.leader_only_read_count() != leader_only_reads_before
         && let Err(error) = async { cluster.confirm_leadership(permit?).await }.await
     {
         return error_response(protocol, &error);
@@ -162,15 +161,17 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     let is_final = RequestOutcome::from_response(protocol, &response) == RequestOutcome::Ok
         || cluster.is_leader();
     // Without a leader there is no better response.
-    match copy.filter(|_| !is_final && members::leader(&cluster.node).is_some()) {
-        Some(copy) => serve_on_leader(cluster, protocol, copy.map(Body::from), handler).await,
+    match buffered_request.filter(|_| !is_final && members::leader(&cluster.raft_node).is_some()) {
+        Some(buffered_request) => {
+            serve_on_leader(cluster, protocol, buffered_request.map(Body::from), handler).await
+        }
         None => response,
     }
 }
 
 impl ClusterNode {
     /// The newest entry that this node has applied.
-    pub fn applied(&self) -> u64 {
+    pub fn applied_index(&self) -> u64 {
         self.database.status().applied_index
     }
 
@@ -181,7 +182,7 @@ impl ClusterNode {
 
     /// Whether this node has a lease, with which it answers linearizable reads without a message.
     pub fn has_lease(&self) -> bool {
-        self.read_index.leased_index().is_some()
+        self.read_index.read_index_from_lease().is_some()
     }
 
     /// Waits until this node has everything that was acknowledged before this call.
@@ -203,13 +204,13 @@ impl ClusterNode {
 
     /// Waits until this node has applied the entry `required_index`.
     async fn wait_until_applied(&self, required_index: u64) -> Result<()> {
-        if self.applied() >= required_index {
+        if self.applied_index() >= required_index {
             return Ok(());
         }
-        let mut applied = self.node.watch_apply_progress();
-        let has_caught_up = applied
+        let mut applied = self.raft_node.watch_apply_progress();
+        let catch_up = applied
             .wait_until(move |entry| entry.is_some_and(|entry| entry.index >= required_index));
-        match timeout(CATCH_UP_TIMEOUT, has_caught_up).await {
+        match timeout(CATCH_UP_TIMEOUT, catch_up).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(Error::new(Code::Unavailable, "this node is behind the others")),
         }
@@ -220,24 +221,24 @@ impl ClusterNode {
         let cache = &self.read_index_cache;
         // A linearizable read needs a request that is sent after it began.
         if !staleness_max.is_zero()
-            && let Some(entry) = cache.confirmed_since(Instant::now().checked_sub(staleness_max))
+            && let Some(index) = cache.confirmed_since(Instant::now().checked_sub(staleness_max))
         {
-            return Ok(entry);
+            return Ok(index);
         }
         if self.is_leader() {
             let requested_at = Instant::now();
-            let entry = self.read_index.confirmed_index(None).await?;
-            cache.record(requested_at, entry);
-            return Ok(entry);
+            let index = self.read_index.confirmed_index(None).await?;
+            cache.record(requested_at, index);
+            return Ok(index);
         }
         let request_index = || async {
             let requested_at = Instant::now();
-            let entry =
+            let index =
                 self.leader_client.read_index(&mut *cache.leader_connection.lock().await).await?;
-            cache.record(requested_at, entry);
-            Ok::<u64, Error>(entry)
+            cache.record(requested_at, index);
+            Ok::<u64, Error>(index)
         };
-        cache.round.join_next(request_index).await
+        cache.shared_request.join_next_round(request_index).await
     }
 }
 

@@ -11,8 +11,10 @@ use axum::http::request::Parts;
 use axum::http::uri::{Authority, Scheme, Uri};
 use axum::http::{HeaderName, HeaderValue, Request, Response, Version};
 use blockdb::api::catalogue::{self, Operation};
-use blockdb::api::remote::pool::{PermitBody, Pool, TrafficClass, connection_window_bytes};
-use blockdb::api::remote::reads::{LEADER, SEEN};
+use blockdb::api::remote::pool::{
+    ConnectionPool, PermitBody, TrafficClass, connection_window_bytes,
+};
+use blockdb::api::remote::reads::{LEADER_ADDRESS_HEADER, SEEN_POSITION_HEADER};
 use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
@@ -27,10 +29,10 @@ use super::client_address;
 use super::follower_reads::{self, ReadConsistency};
 use super::{ClusterNode, LeaderLocation};
 use crate::node::groups::{self, GroupManager, RerouteReason};
-use crate::requests::forwarded::Forwarded;
+use crate::requests::forwarded::ForwardedFor;
 use crate::requests::middleware::{Endpoint, Protocol, RequestOutcome, error_response};
-use crate::requests::problem::body_incomplete;
-use crate::requests::{console, last_write};
+use crate::requests::problem::body_incomplete_error;
+use crate::requests::{console, write_tracking};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
 const BUFFERED_BODY_BYTES_MAX: u64 = 1 << 20;
@@ -38,8 +40,8 @@ const BUFFERED_BODY_BYTES_MAX: u64 = 1 << 20;
 const ADMIN_PATH_PREFIX: &str = "/blockdb.cluster.v1.Cluster/";
 /// The request to remove a node.
 const REMOVE_NODE_PATH: &str = "/blockdb.cluster.v1.Cluster/Remove";
-const LEADER_HEADER: HeaderName = HeaderName::from_static(LEADER);
-const SEEN_HEADER: HeaderName = HeaderName::from_static(SEEN);
+const LEADER_HEADER: HeaderName = HeaderName::from_static(LEADER_ADDRESS_HEADER);
+const SEEN_POSITION_HEADER_NAME: HeaderName = HeaderName::from_static(SEEN_POSITION_HEADER);
 /// Data of one response that a node reads ahead of its client.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const ATTEMPTS_MAX: usize = 250;
@@ -47,16 +49,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A pool of connections to leaders.
 #[derive(Debug)]
-pub struct ForwardingPool(Pool<Client<HttpsConnector<HttpConnector>, Body>>);
+pub struct ForwardingPool(ConnectionPool<Client<HttpsConnector<HttpConnector>, Body>>);
 
 impl ForwardingPool {
     /// A pool that uses `tls` for leaders that demand it.
     pub fn new(tls: Arc<ClientConfig>) -> Self {
-        ForwardingPool(Pool::new(move || ForwardingPool::connection(&tls)))
+        ForwardingPool(ConnectionPool::new(move || ForwardingPool::new_client(&tls)))
     }
 
     /// A client that sends all requests to one leader over one connection.
-    fn connection(tls: &ClientConfig) -> Client<HttpsConnector<HttpConnector>, Body> {
+    fn new_client(tls: &ClientConfig) -> Client<HttpsConnector<HttpConnector>, Body> {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
@@ -79,11 +81,11 @@ impl ForwardingPool {
 }
 
 /// How a request uses its connection to the leader.
-fn connection_use(parts: &Parts, is_small_body: bool) -> TrafficClass {
+fn traffic_class(parts: &Parts, is_small_body: bool) -> TrafficClass {
     let header_contains = |name: HeaderName, media_type: &str| {
         parts.headers.get(name).and_then(|value| value.to_str().ok()?.find(media_type)).is_some()
     };
-    match TrafficClass::of(parts.uri.path()) {
+    match TrafficClass::from_path(parts.uri.path()) {
         // The body of a gRPC request has no length.
         TrafficClass::Call
             if !is_small_body && !header_contains(CONTENT_TYPE, "application/grpc") =>
@@ -100,7 +102,7 @@ fn connection_use(parts: &Parts, is_small_body: bool) -> TrafficClass {
         {
             TrafficClass::Stream
         }
-        usage => usage,
+        class => class,
     }
 }
 
@@ -114,7 +116,7 @@ fn is_served_locally(path: &str) -> bool {
         "/blockdb.cluster.v1.Cluster/Status",
         "/blockdb.cluster.v1.Cluster/Drain",
     ];
-    let is_page = path == "/" || console::is_page(path);
+    let is_page = path == "/" || console::is_console_path(path);
     is_page
         || local_prefixes.iter().any(|prefix| path.starts_with(prefix))
         || is_node_operation(path)
@@ -135,67 +137,70 @@ fn is_node_operation(path: &str) -> bool {
 
 /// Answers `request` with `handler` if this node may do so, and forwards it to the leader otherwise. A header of the
 /// response states the newest log entry whose effects it may show.
-pub async fn serve<F: Future<Output = Response<Body>>>(
-    cluster: &ClusterNode,
+pub async fn serve_or_forward<F: Future<Output = Response<Body>>>(
+    cluster_node: &ClusterNode,
     groups: &GroupManager,
     protocol: Protocol,
-    has_tokens: bool,
+    requires_tokens: bool,
     mut request: Request<Body>,
     handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    client_address::verify_and_extract(cluster.identity, &mut request);
+    client_address::extract_signed_client_address(cluster_node.identity, &mut request);
     if is_served_locally(request.uri().path()) {
         return handler(request).await;
     }
-    if let Some(retired_error) = cluster.contact.retirement() {
+    if let Some(retired_error) = cluster_node.leader_contact.retirement_error() {
         return error_response(protocol, &retired_error);
     }
-    if groups.has_groups() {
+    if groups.has_secondary_groups() {
         // The future is large, and most clusters have one group.
-        return Box::pin(groups::serve(groups, protocol, request, handler)).await;
+        return Box::pin(groups::serve_routed(groups, protocol, request, handler)).await;
     }
-    let mut response = match ReadConsistency::from_request(&request, has_tokens) {
+    let mut response = match ReadConsistency::from_request(&request, requires_tokens) {
         Ok(Some(consistency)) => {
-            follower_reads::serve(cluster, protocol, consistency, request, handler).await
+            follower_reads::serve_read(cluster_node, protocol, consistency, request, handler).await
         }
-        Ok(None) => serve_on_root_leader(cluster, protocol, request, handler).await,
+        Ok(None) => serve_on_group_zero_leader(cluster_node, protocol, request, handler).await,
         Err(error) => error_response(protocol, &error),
     };
-    response.headers_mut().entry(SEEN_HEADER).or_insert_with(|| cluster.applied().into());
+    response
+        .headers_mut()
+        .entry(SEEN_POSITION_HEADER_NAME)
+        .or_insert_with(|| cluster_node.applied_index().into());
     response
 }
 
 /// Like [`serve_on_leader`] for group 0, whose leader also answers operators.
-pub async fn serve_on_root_leader<F: Future<Output = Response<Body>>>(
-    cluster: &ClusterNode,
+pub async fn serve_on_group_zero_leader<F: Future<Output = Response<Body>>>(
+    cluster_node: &ClusterNode,
     protocol: Protocol,
     request: Request<Body>,
     handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
     match request.uri().path() == REMOVE_NODE_PATH {
-        true => serve_node_removal(cluster, protocol, request, handler).await,
-        false => serve_on_leader(cluster, protocol, request, handler).await,
+        true => serve_node_removal(cluster_node, protocol, request, handler).await,
+        false => serve_on_leader(cluster_node, protocol, request, handler).await,
     }
 }
 
 /// Answers `request` with `handler` if this node leads, and forwards it otherwise.
 pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
-    cluster: &ClusterNode,
+    cluster_node: &ClusterNode,
     protocol: Protocol,
     request: Request<Body>,
     handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    let was_forwarded = request.extensions().get::<Forwarded>().is_some();
-    match cluster.leader().await {
+    let was_forwarded = request.extensions().get::<ForwardedFor>().is_some();
+    match cluster_node.leader().await {
         Err(error) => error_response(protocol, &error),
         Ok(LeaderLocation::Local(permit)) => {
             // A client may have read newer data from another node. The response must not be older.
-            if let Err(error) = cluster.read_index.catch_up().await {
+            if let Err(error) = cluster_node.read_index.wait_for_announced_commit().await {
                 return error_response(protocol, &error);
             }
             // The operator may have asked this node to transfer the leadership.
             let is_admin_request = request.uri().path().starts_with(ADMIN_PATH_PREFIX);
-            let (response, write_permit) = last_write::track_writes(handler(request)).await;
+            let (response, write_permit) = write_tracking::track_writes(handler(request)).await;
             // A failure contains no data. After a write without a majority, it reports an unknown outcome.
             let has_failed =
                 RequestOutcome::from_response(protocol, &response) == RequestOutcome::Failed;
@@ -204,7 +209,7 @@ pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
                 return response;
             }
             // A deposed leader does not know that another node leads, and would return old data.
-            match cluster.confirm_leadership(permit).await {
+            match cluster_node.confirm_leadership(permit).await {
                 Ok(()) => response,
                 Err(error) => {
                     // Not `not_leader`, which promises that nothing was written.
@@ -217,38 +222,43 @@ pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
             }
         }
         Ok(LeaderLocation::Remote(_)) if was_forwarded => RerouteReason::NotLeader
-            .refuse(protocol, &Error::new(Code::NotLeader, "another node leads now")),
-        Ok(LeaderLocation::Remote(address)) => match forward(cluster, address, request).await {
-            Ok(response) => response,
-            Err(error) if error.code() == Code::NotLeader => {
-                RerouteReason::NotLeader.refuse(protocol, &error)
+            .refusal_response(protocol, &Error::new(Code::NotLeader, "another node leads now")),
+        Ok(LeaderLocation::Remote(address)) => {
+            match forward_with_retries(cluster_node, address, request).await {
+                Ok(response) => response,
+                Err(error) if error.code() == Code::NotLeader => {
+                    RerouteReason::NotLeader.refusal_response(protocol, &error)
+                }
+                Err(error) => error_response(protocol, &error),
             }
-            Err(error) => error_response(protocol, &error),
-        },
+        }
     }
 }
 
 /// Answers a request to remove a node. If this node leads and is the one to remove, it hands over the leadership and
 /// refuses the request. Then the request is forwarded to the new leader.
 async fn serve_node_removal<F: Future<Output = Response<Body>>>(
-    cluster: &ClusterNode,
+    cluster_node: &ClusterNode,
     protocol: Protocol,
     request: Request<Body>,
     handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    let copy = match buffer_body(request, BUFFERED_BODY_BYTES_MAX as usize).await {
-        Ok(copy) => copy,
+    let buffered_request = match buffer_body(request, BUFFERED_BODY_BYTES_MAX as usize).await {
+        Ok(buffered_request) => buffered_request,
         Err(error) => return error_response(protocol, &error),
     };
-    let request = || copy.clone().map(Body::from);
-    let was_leader = cluster.database.is_leader();
-    let response = serve_on_leader(cluster, protocol, request(), handler).await;
+    let request = || buffered_request.clone().map(Body::from);
+    let was_leader = cluster_node.database.is_leader();
+    let response = serve_on_leader(cluster_node, protocol, request(), handler).await;
     let has_failed = RequestOutcome::from_response(protocol, &response) == RequestOutcome::Failed;
-    let leader = members::leader(&cluster.node).filter(|(node, _)| *node != cluster.identity.node);
+    let leader = members::leader(&cluster_node.raft_node)
+        .filter(|(node, _)| *node != cluster_node.identity.node_id);
     match leader {
         Some((_, leader)) if was_leader && has_failed => {
-            let sent = forward(cluster, leader.client_address().to_owned(), request()).await;
-            sent.unwrap_or_else(|error| error_response(protocol, &error))
+            let forward_result =
+                forward_with_retries(cluster_node, leader.client_address().to_owned(), request())
+                    .await;
+            forward_result.unwrap_or_else(|error| error_response(protocol, &error))
         }
         _ => response,
     }
@@ -257,12 +267,12 @@ async fn serve_node_removal<F: Future<Output = Response<Body>>>(
 /// Reads the body of a request, so that the request can be cloned.
 pub async fn buffer_body(request: Request<Body>, bytes_max: usize) -> Result<Request<Bytes>> {
     let (parts, body) = request.into_parts();
-    Ok(Request::from_parts(parts, to_bytes(body, bytes_max).await.map_err(body_incomplete)?))
+    Ok(Request::from_parts(parts, to_bytes(body, bytes_max).await.map_err(body_incomplete_error)?))
 }
 
 /// Converts the headers of a request for a new HTTP/2 connection. Also returns whether its body is short enough to be
 /// kept.
-fn prepare_headers(cluster: &ClusterNode, parts: &mut Parts, body: &Body) -> bool {
+fn prepare_headers(cluster_node: &ClusterNode, parts: &mut Parts, body: &Body) -> bool {
     for name in [CONNECTION, UPGRADE, TRANSFER_ENCODING, HOST, TE] {
         parts.headers.remove(name);
     }
@@ -270,7 +280,7 @@ fn prepare_headers(cluster: &ClusterNode, parts: &mut Parts, body: &Body) -> boo
     if media_type.starts_with(b"application/grpc") {
         parts.headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    client_address::sign(cluster.identity, parts);
+    client_address::sign_client_address(cluster_node.identity, parts);
     parts.version = Version::HTTP_2;
     // A body without a length is a stream.
     let length =
@@ -280,17 +290,19 @@ fn prepare_headers(cluster: &ClusterNode, parts: &mut Parts, body: &Body) -> boo
 
 /// Sends a prepared request to the node at `address`. Fails with `not_leader` if the request did not arrive, or if
 /// repeating it is harmless.
-async fn send(
-    cluster: &ClusterNode,
+async fn send_to_node(
+    cluster_node: &ClusterNode,
     address: &str,
     mut parts: Parts,
     body: Body,
     is_small_body: bool,
 ) -> Result<Response<Body>> {
-    let can_repeat = Endpoint::can_forward_again(&parts.method, parts.uri.path());
-    parts.uri = uri_at(&parts.uri, address, cluster.tls.clients.load().is_some())?;
-    let forwarding = cluster.forwarding_pool();
-    let (client, permit) = forwarding.1.0.take(connection_use(&parts, is_small_body))?;
+    let can_repeat = Endpoint::can_retry_forwarding(&parts.method, parts.uri.path());
+    parts.uri =
+        rewrite_uri(&parts.uri, address, cluster_node.tls.client_tls_config.load().is_some())?;
+    // This is a pair of the TLS configuration and the `ForwardingPool` that uses it.
+    let forwarding = cluster_node.forwarding_pool();
+    let (client, permit) = forwarding.1.0.acquire(traffic_class(&parts, is_small_body))?;
     match client.request(Request::from_parts(parts, body)).await {
         Ok(response) => Ok(response.map(|body| Body::new(PermitBody::new(body, permit)))),
         Err(error) if error.is_connect() || can_repeat => {
@@ -306,25 +318,29 @@ async fn send(
 
 /// Sends a request to the node at `address`. Fails with `not_leader` if it can be sent to another one instead.
 pub async fn forward_once(
-    cluster: &ClusterNode,
+    cluster_node: &ClusterNode,
     address: &str,
     request: Request<Body>,
 ) -> Result<Response<Body>> {
     let (mut parts, body) = request.into_parts();
-    let is_small_body = prepare_headers(cluster, &mut parts, &body);
-    send(cluster, address, parts, body, is_small_body).await
+    let is_small_body = prepare_headers(cluster_node, &mut parts, &body);
+    send_to_node(cluster_node, address, parts, body, is_small_body).await
 }
 
-async fn forward(
-    cluster: &ClusterNode,
+async fn forward_with_retries(
+    cluster_node: &ClusterNode,
     mut address: String,
     request: Request<Body>,
 ) -> Result<Response<Body>> {
     let (mut parts, body) = request.into_parts();
-    let is_small_body = prepare_headers(cluster, &mut parts, &body);
+    let is_small_body = prepare_headers(cluster_node, &mut parts, &body);
     let (buffered_body, mut streamed_body): (Option<Bytes>, Option<Body>) = match is_small_body {
         true => (
-            Some(to_bytes(body, BUFFERED_BODY_BYTES_MAX as usize).await.map_err(body_incomplete)?),
+            Some(
+                to_bytes(body, BUFFERED_BODY_BYTES_MAX as usize)
+                    .await
+                    .map_err(body_incomplete_error)?,
+            ),
             None,
         ),
         false => (None, Some(body)),
@@ -336,7 +352,7 @@ async fn forward(
             (None, Some(body)) => body,
             (None, None) => break,
         };
-        match send(cluster, &address, parts.clone(), body, is_small_body).await {
+        match send_to_node(cluster_node, &address, parts.clone(), body, is_small_body).await {
             Ok(mut response) => {
                 // Clients that know this address go there directly from now on.
                 let leader = HeaderValue::try_from(&address);
@@ -348,22 +364,23 @@ async fn forward(
         }
         // Until the election is over, the old leader's address is returned.
         sleep(RETRY_DELAY).await;
-        match cluster.leader().await? {
+        match cluster_node.leader().await? {
             LeaderLocation::Remote(next) => address = next,
-            LeaderLocation::Local(_) => address = cluster.client_address()?,
+            LeaderLocation::Local(_) => address = cluster_node.client_address()?,
         }
     }
     let detail = format!(
         "the leader at {address} cannot be reached, and there is no new one yet: more than half of the voters must run"
     );
     // With further groups, the caller has kept the message of a gRPC call, and can send it again.
-    let status = cluster.database.status();
+    let status = cluster_node.database.status();
+    // `has_groups` means that the cluster has groups besides group 0.
     let has_groups = status.is_secondary_group || status.has_groups;
     Err(Error::new(if has_groups { Code::NotLeader } else { Code::Unavailable }, detail))
 }
 
 /// The same resource at another node. All nodes of a cluster use TLS for clients, or none does.
-fn uri_at(uri: &Uri, address: &str, is_encrypted: bool) -> Result<Uri> {
+fn rewrite_uri(uri: &Uri, address: &str, is_encrypted: bool) -> Result<Uri> {
     let address_error = |error: String| Error::new(Code::Internal, format!("{address:?}: {error}"));
     let mut parts = uri.clone().into_parts();
     parts.scheme = Some(if is_encrypted { Scheme::HTTPS } else { Scheme::HTTP });

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use blockdb::api::remote::Credentials;
 use blockdb::hosting::node::members::FeatureLevel;
-use blockdb::hosting::node::peers::{ENCRYPTED_HEADER, NodeCertificate, client};
-use blockdb::hosting::node::recovering::ReceivingFolder;
+use blockdb::hosting::node::peers::{ENCRYPTED_FILES_HEADER, NodeCertificate, new_peer_client};
+use blockdb::hosting::node::recovery::ReceivingFolder;
 use blockdb::{Code, Error, Options, Result};
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -17,8 +17,9 @@ use tonic::{Request, Status, Streaming};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a response of a node that adds the new one. The leader waits until the others have confirmed this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for each piece of a copy. Before the first one, the other node ends its blocks and syncs its ledgers.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for each chunk of a copy. Before the first one, the other node seals its blocks and syncs its
+/// ledgers.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Attempts to copy the data, for each address. The other nodes may still be starting or electing a leader.
 const COPY_ATTEMPTS_MAX: usize = 30;
@@ -53,7 +54,7 @@ fn is_permanent(status: &Status) -> bool {
 /// Joins the cluster that one of `seeds`, peer addresses of its nodes, belongs to: gets a number, and copies
 /// everything into the folder `dir`. Without a certificate, the node needs the `credentials` of an administrator,
 /// unless the cluster does not authenticate.
-pub async fn join(
+pub async fn join_cluster(
     dir: &Path,
     options: &Options,
     seeds: &[String],
@@ -62,18 +63,23 @@ pub async fn join(
     credentials: &Credentials,
 ) -> Result<()> {
     // Check the folder first, because node numbers are never reused.
-    let folder = ReceivingFolder::without_data(dir, options)?;
-    let id = folder.id().to_vec().into();
-    let level = FeatureLevel::CURRENT.number();
-    let unencrypted = !folder.is_encrypted()?;
-    let request = JoinRequest { folder: id, level, unencrypted, ..request.clone() };
+    let folder = ReceivingFolder::for_empty_node(dir, options)?;
+    let folder_id = folder.folder_id().to_vec().into();
+    let feature_level = FeatureLevel::CURRENT.number();
+    let is_unencrypted = !folder.is_encrypted()?;
+    let request = JoinRequest {
+        folder: folder_id,
+        level: feature_level,
+        unencrypted: is_unencrypted,
+        ..request.clone()
+    };
     let deadline = Instant::now() + JOIN_TIMEOUT;
-    let mut last = Error::invalid("no address of a node was given");
+    let mut last_error = Error::invalid("no address of a node was given");
     let mut addresses_to_try: Vec<String> = seeds.to_vec();
     let mut logged_errors = BTreeSet::new();
     while Instant::now() < deadline {
         for address in std::mem::replace(&mut addresses_to_try, seeds.to_vec()) {
-            let mut client = client(&address, certificate)?;
+            let mut client = new_peer_client(&address, certificate)?;
             let (metadata, extensions, ()) = credentials
                 .clone()
                 .call(Request::new(()))
@@ -84,14 +90,15 @@ pub async fn join(
             match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")))
             {
                 Ok(response) => {
-                    let is_encrypted = response.metadata().get(ENCRYPTED_HEADER).is_some();
+                    let is_encrypted = response.metadata().get(ENCRYPTED_FILES_HEADER).is_some();
                     let response = response.into_inner();
+                    // `target` has the number of the new node. A node that does not lead names the leader instead.
                     let Some(target) = response.target else {
                         addresses_to_try = vec![response.leader_peer_address];
                         break;
                     };
                     // A leader admits such a node if encryption was given up, or if it has an earlier version.
-                    if is_encrypted && unencrypted {
+                    if is_encrypted && is_unencrypted {
                         tracing::warn!(
                             "the data of the cluster is encrypted, but this node has no master key and stores its copy \
                              unencrypted; to encrypt it, set BLOCKDB_MASTER_KEY and start the node again with --encrypt"
@@ -100,25 +107,25 @@ pub async fn join(
                     tracing::info!(node = target.node, "joined; the ledgers are being copied");
                     // If the leader is lost meanwhile, another member can send the data.
                     let sources = [&[address][..], seeds].concat();
-                    return copy(&folder, &sources, &target, certificate).await;
+                    return copy_from_peers(&folder, &sources, &target, certificate).await;
                 }
                 Err(status) if is_permanent(&status) => return Err(error_from_status(&status)),
                 Err(status) => {
-                    last = join_error(&address, &status);
+                    last_error = join_error(&address, &status);
                     // The attempts take a minute, so report each cause when it first occurs.
-                    if logged_errors.insert(last.detail().to_owned()) {
-                        tracing::warn!("{}; trying again", last.detail());
+                    if logged_errors.insert(last_error.detail().to_owned()) {
+                        tracing::warn!("{}; trying again", last_error.detail());
                     }
                 }
             }
         }
         sleep(RETRY_DELAY).await;
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Copies everything from one of the nodes at `addresses` into the folder of node `target`.
-pub async fn copy(
+pub async fn copy_from_peers(
     folder: &ReceivingFolder,
     addresses: &[String],
     target: &Target,
@@ -126,7 +133,7 @@ pub async fn copy(
 ) -> Result<()> {
     let mut last_error = Error::invalid("there is no node to copy from");
     for address in addresses.iter().cycle().take(COPY_ATTEMPTS_MAX * addresses.len()) {
-        match try_copy(folder, address, target, certificate).await {
+        match try_copy_from_peer(folder, address, target, certificate).await {
             Ok(()) => return Ok(()),
             Err(error) => {
                 tracing::warn!(%error, from = address, "copying the ledgers failed");
@@ -141,7 +148,7 @@ pub async fn copy(
 }
 
 /// Copies everything from the node at `address`, in one attempt.
-pub async fn try_copy(
+pub async fn try_copy_from_peer(
     folder: &ReceivingFolder,
     address: &str,
     target: &Target,
@@ -149,34 +156,34 @@ pub async fn try_copy(
 ) -> Result<()> {
     let request =
         CopyRequest { target: Some(target.clone()), level: FeatureLevel::CURRENT.number() };
-    let pieces = client(address, certificate)?
+    let chunks = new_peer_client(address, certificate)?
         .copy(request)
         .await
         .map_err(|status| error_from_status(&status))?;
-    let mut pieces = pieces.into_inner();
+    let mut chunks = chunks.into_inner();
     // Do not delete the old data before the other node has begun to send.
-    let mut next = next_piece(&mut pieces).await?;
+    let mut next = receive_chunk(&mut chunks).await?;
     if next.is_none() {
         return Err(Error::new(Code::Unavailable, "the other node sent no data"));
     }
-    let mut incoming = folder.begin()?;
+    let mut incoming_copy = folder.begin_copy()?;
     let mut bytes = 0;
-    while let Some(piece) = next {
-        bytes += piece.bytes.len();
+    while let Some(chunk) = next {
+        bytes += chunk.bytes.len();
         // Blocking is fine here: the server has not started.
-        tokio::task::block_in_place(|| incoming.write_piece(&piece))?;
-        next = next_piece(&mut pieces).await?;
+        tokio::task::block_in_place(|| incoming_copy.write_chunk(&chunk))?;
+        next = receive_chunk(&mut chunks).await?;
     }
-    tokio::task::block_in_place(|| incoming.finish())?;
+    tokio::task::block_in_place(|| incoming_copy.finish())?;
     tracing::info!(bytes, "copied the ledgers and verified their hashes");
     Ok(())
 }
 
-async fn next_piece(pieces: &mut Streaming<CopyPiece>) -> Result<Option<CopyPiece>> {
-    match timeout(PIECE_TIMEOUT, pieces.message()).await {
-        Ok(piece) => piece.map_err(|status| error_from_status(&status)),
+async fn receive_chunk(chunks: &mut Streaming<CopyPiece>) -> Result<Option<CopyPiece>> {
+    match timeout(CHUNK_TIMEOUT, chunks.message()).await {
+        Ok(chunk) => chunk.map_err(|status| error_from_status(&status)),
         Err(_) => {
-            let detail = format!("the other node sent nothing for {} s", PIECE_TIMEOUT.as_secs());
+            let detail = format!("the other node sent nothing for {} s", CHUNK_TIMEOUT.as_secs());
             Err(Error::new(Code::Unavailable, detail))
         }
     }

@@ -32,7 +32,7 @@ impl JoiningNodes {
     /// The status of the cluster according to the node `identity`, without the problems of joining nodes.
     pub fn status(&self, node: &RaftNode<TypeConfig>, identity: ReplicaIdentity) -> StatusResponse {
         let voters = members::voters(node);
-        let others = members::other_members(node, identity.node).into_keys();
+        let others = members::other_members(node, identity.node_id).into_keys();
         let learners = others.filter(|node_id| !voters.contains(node_id)).collect();
         members::status(node, identity, &self.still_joining(&learners))
     }

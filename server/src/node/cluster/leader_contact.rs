@@ -10,8 +10,8 @@ use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, timeout};
 
-use super::leader_client::LeaderLink;
-use crate::tick;
+use super::leader_client::LeaderRpcClient;
+use crate::timer_alignment;
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,16 +24,16 @@ const ELECTION_GRACE: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug)]
 pub struct LeaderContact {
     /// Only the task `monitor` writes it. Requests and health checks read it.
-    last: Arc<Mutex<LastContact>>,
+    last_contact: Arc<Mutex<LastContact>>,
     /// Why this node does not belong to the cluster any more.
-    retirement: Arc<OnceLock<String>>,
+    retirement_reason: Arc<OnceLock<String>>,
 }
 
 /// The last contact.
 #[derive(Clone, Copy, Debug)]
 struct LastContact {
     /// When a leader last confirmed its majority, or else when this node started.
-    at: Instant,
+    confirmed_at: Instant,
     /// How long this confirmation took. Zero until the first one.
     round_trip: Duration,
 }
@@ -41,49 +41,53 @@ struct LastContact {
 impl LeaderContact {
     /// Starts with the contact present.
     pub(crate) fn new() -> Self {
-        let last = LastContact { at: Instant::now(), round_trip: Duration::ZERO };
-        LeaderContact { last: Arc::new(Mutex::new(last)), retirement: Arc::default() }
+        let last = LastContact { confirmed_at: Instant::now(), round_trip: Duration::ZERO };
+        LeaderContact {
+            last_contact: Arc::new(Mutex::new(last)),
+            retirement_reason: Arc::default(),
+        }
     }
 
-    fn last(&self) -> LastContact {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_contact(&self) -> LastContact {
+        *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The time without contact. Zero if it is short enough for an election, or if this node does not belong to the
     /// cluster any more.
-    pub fn lost_for(&self) -> Duration {
-        let lost_for = Some(self.last().at.elapsed()).filter(|lost_for| *lost_for > ELECTION_GRACE);
-        lost_for.filter(|_| self.retirement.get().is_none()).unwrap_or_default()
+    pub fn time_without_leader(&self) -> Duration {
+        let lost_for = Some(self.last_contact().confirmed_at.elapsed())
+            .filter(|lost_for| *lost_for > ELECTION_GRACE);
+        lost_for.filter(|_| self.retirement_reason.get().is_none()).unwrap_or_default()
     }
 
     /// Whether a leader with a majority has answered recently. False after the start of this node, until one answers.
     pub fn is_connected(&self) -> bool {
-        let last = self.last();
-        !last.round_trip.is_zero() && last.at.elapsed() <= ELECTION_GRACE
+        let last = self.last_contact();
+        !last.round_trip.is_zero() && last.confirmed_at.elapsed() <= ELECTION_GRACE
     }
 
     /// Records that this node does not belong to the cluster any more. Returns false if this was known.
     pub fn mark_retired(&self, reason: &Error) -> bool {
-        self.retirement.set(reason.detail().to_owned()).is_ok()
+        self.retirement_reason.set(reason.detail().to_owned()).is_ok()
     }
 
     /// The error for all requests for data, if this node does not belong to the cluster any more. With this code,
     /// clients try another node.
-    pub fn retirement(&self) -> Option<Error> {
-        self.retirement.get().map(|reason| Error::new(Code::Unavailable, reason))
+    pub fn retirement_error(&self) -> Option<Error> {
+        self.retirement_reason.get().map(|reason| Error::new(Code::Unavailable, reason))
     }
 
     /// How long a majority of the nodes last took to confirm the leader.
     pub fn round_trip(&self) -> Duration {
-        self.last().round_trip
+        self.last_contact().round_trip
     }
 
     /// Returns `unavailable` if the contact is lost, or if this node does not belong to the cluster any more.
-    pub fn check(&self) -> Result<()> {
-        if let Some(retired_error) = self.retirement() {
+    pub fn check_connected(&self) -> Result<()> {
+        if let Some(retired_error) = self.retirement_error() {
             return Err(retired_error);
         }
-        match self.lost_for() {
+        match self.time_without_leader() {
             Duration::ZERO => Ok(()),
             lost_for => Err(Error::new(
                 Code::Unavailable,
@@ -99,7 +103,7 @@ impl LeaderContact {
     /// Checks the contact periodically, as long as the node runs.
     pub async fn monitor(
         self,
-        leader_client: LeaderLink,
+        leader_client: LeaderRpcClient,
         node: RaftNode<TypeConfig>,
         database: Arc<Database>,
     ) {
@@ -119,14 +123,15 @@ impl LeaderContact {
                 false => leader_client.read_index(&mut cached_leader).await.ok(),
             };
             first_read_index = first_read_index.or(read_index);
-            if first_read_index.is_some_and(|entry| applied() >= entry) {
+            if first_read_index.is_some_and(|index| applied() >= index) {
                 database.mark_up_to_date();
             }
             if read_index.is_some() {
-                let last = LastContact { at: Instant::now(), round_trip: started_at.elapsed() };
-                *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
+                let last =
+                    LastContact { confirmed_at: Instant::now(), round_trip: started_at.elapsed() };
+                *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = last;
             }
-            tick::next(CHECK_INTERVAL).await;
+            timer_alignment::wait_for_next_tick(CHECK_INTERVAL).await;
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Light nodes: what operators see of them, and how one becomes a voter. They have no data of group 0, so they must
-//! copy it first.
+//! Light nodes: what operators see of them, and how one becomes a voter. A light node is a learner in group 0
+//! that has only its system collection. So it must copy the data of group 0 before it can vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use blockdb_proto::cluster::StatusResponse;
 use tokio::sync::mpsc;
 
 use super::ClusterNode;
-use crate::tick;
+use crate::timer_alignment;
 
 /// With fewer voters, the loss of one stops group 0.
 const VOTERS_MIN: usize = 3;
@@ -25,15 +25,16 @@ const FEW_VOTERS_ADVICE: &str = "wait until a light node has taken a vote, or ad
 /// Asks for a copy of all data when the cluster wants this light node to vote.
 pub async fn watch_for_promotion(
     database: Arc<Database>,
-    local_node: u64,
+    local_node_id: u64,
     restart_requests: mpsc::Sender<RestartRequest>,
 ) {
     loop {
-        tick::next(ROLE_CHECK_INTERVAL).await;
-        match members::for_applied_members(&database).map(|mut records| records.remove(&local_node))
+        timer_alignment::wait_for_next_tick(ROLE_CHECK_INTERVAL).await;
+        match members::load_for_applied_members(&database)
+            .map(|mut records| records.remove(&local_node_id))
         {
             // The channel is full if the node is about to copy the data.
-            Ok(Some(local_node)) if local_node.role == NodeRole::Promoting => {
+            Ok(Some(record)) if record.role == NodeRole::Promoting => {
                 let _ = restart_requests.try_send(RestartRequest::BecomeFullNode);
             }
             Ok(_) => {}
@@ -43,12 +44,12 @@ pub async fn watch_for_promotion(
 }
 
 impl ClusterNode {
-    fn light_nodes(&self) -> Result<Vec<u64>> {
+    fn light_node_ids(&self) -> Result<Vec<u64>> {
         if !self.database.status().has_groups {
             return Ok(Vec::new());
         }
         Ok(self
-            .records()?
+            .node_records()?
             .into_iter()
             .filter(|(_, record)| record.role == NodeRole::Light)
             .map(|(node, _)| node)
@@ -57,33 +58,33 @@ impl ClusterNode {
 
     /// Corrects the role of light nodes, which Raft takes for learners. Reports if too few voters are left.
     pub(super) fn describe_light_nodes(&self, status: &mut StatusResponse) {
-        let light = self.light_nodes().unwrap_or_else(|error| {
+        let light_node_ids = self.light_node_ids().unwrap_or_else(|error| {
             status.problems.push(format!("the roles of the nodes cannot be read: {error}"));
             Vec::new()
         });
-        for node in status.nodes.iter_mut().filter(|node| light.contains(&node.node)) {
+        for node in status.nodes.iter_mut().filter(|node| light_node_ids.contains(&node.node)) {
             node.role = NodeRole::Light.as_str().to_owned();
         }
-        let voters = members::voters(&self.node).len();
-        if !light.is_empty() && voters < VOTERS_MIN {
-            status
-                .problems
-                .push(format!("the voters of group 0 are down to {voters}: {FEW_VOTERS_ADVICE}"));
+        let voter_count = members::voters(&self.raft_node).len();
+        if !light_node_ids.is_empty() && voter_count < VOTERS_MIN {
+            status.problems.push(format!(
+                "the voters of group 0 are down to {voter_count}: {FEW_VOTERS_ADVICE}"
+            ));
         }
     }
 
     /// Refuses to remove a running voter if too few would be left, although the cluster has further nodes.
-    pub(super) fn check_remaining_voters(&self, removed: u64) -> Result<()> {
-        let voters = members::voters(&self.node);
-        let is_needed = voters.contains(&removed) && voters.len() <= VOTERS_MIN;
+    pub(super) fn check_remaining_voters(&self, removed_node_id: u64) -> Result<()> {
+        let voters = members::voters(&self.raft_node);
+        let is_needed = voters.contains(&removed_node_id) && voters.len() <= VOTERS_MIN;
         if !is_needed
-            || !members::is_responsive(&self.node, removed)
-            || self.light_nodes()?.is_empty()
+            || !members::is_responsive(&self.raft_node, removed_node_id)
+            || self.light_node_ids()?.is_empty()
         {
             return Ok(());
         }
         let detail = format!(
-            "node {removed} is one of the last {} voters of group 0: {FEW_VOTERS_ADVICE}",
+            "node {removed_node_id} is one of the last {} voters of group 0: {FEW_VOTERS_ADVICE}",
             voters.len()
         );
         Err(Error::new(Code::PreconditionFailed, detail))

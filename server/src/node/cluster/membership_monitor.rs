@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::leader_contact::LeaderContact;
 use crate::tasks::spawn_blocking;
-use crate::tick;
+use crate::timer_alignment;
 
 /// Interval of the requests. Each one goes to the next member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,13 +31,13 @@ pub struct MembershipMonitor {
     /// The cluster and the number of this node.
     identity: ReplicaIdentity,
     /// Lists the other members. Its elections are disabled when the membership ends.
-    node: RaftNode<TypeConfig>,
+    raft_node: RaftNode<TypeConfig>,
     /// Its folder stores the end of the membership.
     database: Arc<Database>,
     /// Creates the connections to the other members.
     peers: PeerNetwork,
     /// Shared with the `ClusterNode`. Ending it makes all requests for data fail.
-    contact: LeaderContact,
+    leader_contact: LeaderContact,
     /// Members whose address belongs to another cluster now, each with a message for operators. The other cluster may
     /// continue this one.
     address_conflicts: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -48,19 +48,19 @@ pub struct MembershipMonitor {
 impl MembershipMonitor {
     pub fn new(
         identity: ReplicaIdentity,
-        node: RaftNode<TypeConfig>,
+        raft_node: RaftNode<TypeConfig>,
         database: Arc<Database>,
         peers: PeerNetwork,
-        contact: LeaderContact,
+        leader_contact: LeaderContact,
     ) -> Self {
         let address_conflicts = Arc::default();
         let retire_lock = Arc::default();
         MembershipMonitor {
             identity,
-            node,
+            raft_node,
             database,
             peers,
-            contact,
+            leader_contact,
             address_conflicts,
             retire_lock,
         }
@@ -83,8 +83,10 @@ impl MembershipMonitor {
     /// Asks the member `node_id` what it knows about this node. Returns `None` if it does not answer, or if this node
     /// does not belong to the cluster any more.
     pub async fn query_member(&self, node_id: NodeId) -> Option<PeerLogReport> {
-        let member = members::other_members(&self.node, self.identity.node).remove(&node_id)?;
-        self.query_peer(node_id, member.peer_address(), &self.peers.peer(node_id, &member)).await
+        let member =
+            members::other_members(&self.raft_node, self.identity.node_id).remove(&node_id)?;
+        self.query_peer(node_id, member.peer_address(), &self.peers.connection_to(node_id, &member))
+            .await
     }
 
     async fn query_peer(
@@ -93,8 +95,10 @@ impl MembershipMonitor {
         address: &str,
         peer: &PeerConnection,
     ) -> Option<PeerLogReport> {
-        let local_member = self.database.applied_member()?;
+        let local_member = self.database.applied_member_state()?;
         let response = peer.request_rejoin_info(&local_member).await.ok()?;
+        // The standing is this node's membership as the peer sees it. `Continued` means that the peer belongs to a
+        // newer cluster, which a recovery has made from this one.
         let status = response.standing();
         // The other nodes may have been out of reach when the operator recovered one of them.
         let has_leader = status == Found::Continued && self.has_leader().await;
@@ -118,13 +122,14 @@ impl MembershipMonitor {
     /// Whether the cluster of this node still has a leader. Then a recovered node does not end it, and the operator
     /// has to decide which of the two clusters continues.
     async fn has_leader(&self) -> bool {
-        if self.contact.is_connected() {
+        if self.leader_contact.is_connected() {
             return true;
         }
-        let Some(local_member) = self.database.applied_member() else { return false };
-        for (node_id, member) in members::other_members(&self.node, self.identity.node) {
+        let Some(local_member) = self.database.applied_member_state() else { return false };
+        for (node_id, member) in members::other_members(&self.raft_node, self.identity.node_id) {
             let response =
-                self.peers.peer(node_id, &member).request_rejoin_info(&local_member).await;
+                self.peers.connection_to(node_id, &member).request_rejoin_info(&local_member).await;
+            // `leads` means that the responding node is the leader.
             if response.is_ok_and(|response| response.leads) {
                 return true;
             }
@@ -135,13 +140,13 @@ impl MembershipMonitor {
     /// Asks all other members once. Members that cannot be reached are left out after a moment.
     pub async fn query_all_members(&self) {
         let mut requests = JoinSet::new();
-        for (node_id, _) in members::other_members(&self.node, self.identity.node) {
+        for (node_id, _) in members::other_members(&self.raft_node, self.identity.node_id) {
             let monitor = self.clone();
             requests.spawn(async move { monitor.query_member(node_id).await });
         }
-        let all = async { while requests.join_next().await.is_some() {} };
+        let all_responses = async { while requests.join_next().await.is_some() {} };
         // The members that have not answered are asked again later.
-        let _ = timeout(STARTUP_CHECK_TIMEOUT, all).await;
+        let _ = timeout(STARTUP_CHECK_TIMEOUT, all_responses).await;
     }
 
     /// Asks one member after the other, until this node does not belong to the cluster any more.
@@ -149,16 +154,17 @@ impl MembershipMonitor {
         let mut last_queried = 0;
         // The connections stay open. The number of a member is never used for another address.
         let mut peers = BTreeMap::new();
-        while self.contact.retirement().is_none() {
-            tick::next(CHECK_INTERVAL).await;
-            let others = members::other_members(&self.node, self.identity.node);
+        while self.leader_contact.retirement_error().is_none() {
+            timer_alignment::wait_for_next_tick(CHECK_INTERVAL).await;
+            let others = members::other_members(&self.raft_node, self.identity.node_id);
             peers.retain(|node_id, _| others.contains_key(node_id));
             self.address_conflicts.lock().retain(|node_id, _| others.contains_key(node_id));
             let next = others.range(last_queried + 1..).next().or_else(|| others.first_key_value());
             let Some((node_id, member)) = next else { continue };
             last_queried = *node_id;
-            let peer =
-                peers.entry(last_queried).or_insert_with(|| self.peers.peer(last_queried, member));
+            let peer = peers
+                .entry(last_queried)
+                .or_insert_with(|| self.peers.connection_to(last_queried, member));
             self.query_peer(last_queried, member.peer_address(), peer).await;
         }
     }
@@ -169,12 +175,12 @@ impl MembershipMonitor {
         // the others wait until the reason is stored.
         let _guard = self.retire_lock.lock().await;
         let database = &self.database;
-        let error = reason.error(self.identity.node, database.dir());
-        if !self.contact.mark_retired(&error) {
+        let error = reason.to_error(self.identity.node_id, database.dir());
+        if !self.leader_contact.mark_retired(&error) {
             return;
         }
-        self.node.runtime_config().elect(false);
-        tracing::error!(node = self.identity.node, "{}", error.detail());
+        self.raft_node.runtime_config().elect(false);
+        tracing::error!(node = self.identity.node_id, "{}", error.detail());
         let vfs = database.host().vfs.clone();
         let dir = database.dir().to_owned();
         let task = spawn_blocking(move || reason.store(&*vfs, &dir));

@@ -16,6 +16,7 @@ mod join;
 mod joining_nodes;
 mod leader_client;
 mod leader_contact;
+// A light node is a learner in group 0 that stores only the system collection of that group.
 mod light_nodes;
 mod membership_monitor;
 mod node_health;
@@ -53,23 +54,25 @@ use crate::tasks::spawn_blocking;
 use crate::transport::tls::TlsConfigs;
 use divergence_check::DivergedNodes;
 use joining_nodes::JoiningNodes;
-use leader_client::LeaderLink;
+use leader_client::LeaderRpcClient;
 pub use leader_contact::LeaderContact;
 use membership_monitor::MembershipMonitor;
 use node_health::{NodeHealth, PeerHealthMap};
 use startup::NodeResources;
 
 pub use admin_client::{
-    GroupAdminRequest, NodeAdminRequest, QuorumProbe, full_status, probe_quorum, recover_group,
-    send_group_request, send_node_request, send_node_request_as,
+    GroupAdminRequest, NodeAdminRequest, QuorumProbe, fetch_leader_status, probe_quorum,
+    recover_group, send_group_request, send_node_request, send_node_request_with_options,
 };
 pub use admin_service::{ClusterAdminService, status_to_json};
-pub(crate) use follower_reads::{ReadConsistency, serve as read};
+pub(crate) use follower_reads::{ReadConsistency, serve_read as read};
 pub use forward::ForwardingPool;
-pub(crate) use forward::{forward_once, serve, serve_on_leader, serve_on_root_leader};
-pub(crate) use join::try_copy;
-pub use join::{copy, join};
-pub use peer_listener::{check_address, check_advertised_address};
+pub(crate) use forward::{
+    forward_once, serve_on_group_zero_leader, serve_on_leader, serve_or_forward,
+};
+pub(crate) use join::try_copy_from_peer;
+pub use join::{copy_from_peers, join_cluster};
+pub use peer_listener::{check_advertised_address, check_peer_address};
 
 /// Default address on which nodes listen for each other.
 pub const PEER_ADDRESS_DEFAULT: &str = "127.0.0.1:7421";
@@ -93,7 +96,7 @@ pub struct ClusterNode {
     /// The cluster, and the id of this replica in its group.
     identity: ReplicaIdentity,
     /// The handle of the local Raft node.
-    node: RaftNode<TypeConfig>,
+    raft_node: RaftNode<TypeConfig>,
     /// The Raft log of the group. `stop` closes it after the shutdown of Raft.
     log: RaftLog,
     /// This node's replica, which is the state machine of the group.
@@ -102,19 +105,19 @@ pub struct ClusterNode {
     read_index: Arc<ReadIndex>,
     /// The thread of Raft, the services and the connections that all groups of this node share.
     resources: NodeResources,
-    /// The problems of further groups, while this node leads group 0.
+    /// The problems of the groups other than group 0, while this node leads group 0.
     group_problems: ArcSwap<Vec<String>>,
     /// What the cluster does about silent nodes, while this node leads group 0.
-    healing_problems: ArcSwap<Vec<String>>,
+    node_replacement_problems: ArcSwap<Vec<String>>,
     /// The state that is shared with the `PeerService`, such as the problems that this node reports
     /// to others.
     peer_state: Arc<PeerServiceState>,
     /// The newest entry that the leader has reported, and the ReadIndex requests that concurrent
     /// reads share.
     read_index_cache: follower_reads::ReadIndexCache,
-    /// Receives the requests to copy all data and restart. `ClusterNode::restart_request` holds the lock while
-    /// it waits for one.
-    restart_request: Mutex<mpsc::Receiver<RestartRequest>>,
+    /// Receives the requests to copy all data and restart. `ClusterNode::wait_for_restart_request` holds the
+    /// lock while it waits for one.
+    restart_receiver: Mutex<mpsc::Receiver<RestartRequest>>,
     /// The current certificates, for connections to other nodes.
     tls: Arc<TlsConfigs>,
     /// The nodes whose ledgers differed from those of this node at the last comparison. Only the
@@ -124,20 +127,20 @@ pub struct ClusterNode {
     /// them after each round.
     peer_health: PeerHealthMap,
     /// When this node last reached a leader with a majority, and whether its membership has ended.
-    contact: LeaderContact,
+    leader_contact: LeaderContact,
     /// Checks with the other nodes that this one is still a member.
     membership_monitor: MembershipMonitor,
     /// Tracks the nodes that are joining, so that they raise no alert.
     joining_nodes: JoiningNodes,
     /// Sends this node's own requests to the current leader.
-    leader_client: LeaderLink,
+    leader_client: LeaderRpcClient,
     /// Background tasks. They are stopped when the set is dropped.
     tasks: Mutex<JoinSet<()>>,
 }
 
 impl std::fmt::Debug for ClusterNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Cluster").field("node", &self.identity.node).finish_non_exhaustive()
+        f.debug_struct("ClusterNode").field("node", &self.identity.node_id).finish_non_exhaustive()
     }
 }
 
@@ -153,14 +156,14 @@ impl ClusterNode {
     }
 
     /// The Raft node.
-    pub fn node(&self) -> &RaftNode<TypeConfig> {
-        &self.node
+    pub fn raft_node(&self) -> &RaftNode<TypeConfig> {
+        &self.raft_node
     }
 
     /// Nodes and problems of the cluster.
     pub fn status(&self) -> StatusResponse {
         let mut status =
-            self.with_problems(members::status(&self.node, self.identity, &BTreeSet::new()));
+            self.with_problems(members::status(&self.raft_node, self.identity, &BTreeSet::new()));
         // As with other problems, only the leader lists those of other nodes.
         for (node, causes) in self.missing_protections() {
             if node == status.node || status.leader == status.node {
@@ -171,64 +174,68 @@ impl ClusterNode {
         status
     }
 
-    /// What each node that responds has last reported about its protections, by its number.
-    pub(crate) fn protections(&self) -> BTreeMap<u64, NodeProtections> {
-        let local_report = self.peer_state.protections();
+    /// What each node that responds has last reported about its protections, by its number. A protection is a
+    /// safeguard that the database requires, such as tokens or backups.
+    pub(crate) fn protection_reports(&self) -> BTreeMap<u64, NodeProtections> {
+        let local_report = self.peer_state.protections_json();
         let health_by_node = self.peer_health.load();
-        let others = health_by_node.iter().map(|(node, health)| (*node, &health.protections));
+        let others = health_by_node.iter().map(|(node, health)| (*node, &health.protections_json));
         // The report of an earlier version is empty.
         let parse =
             |(node, report): (u64, &String)| Some((node, serde_json::from_str(report).ok()?));
-        others.chain([(self.identity.node, &local_report)]).filter_map(parse).collect()
+        others.chain([(self.identity.node_id, &local_report)]).filter_map(parse).collect()
     }
 
     /// The required protections that do not work on each node.
     pub(crate) fn missing_protections(&self) -> BTreeMap<u64, Vec<String>> {
-        self.protections().into_iter().map(|(node, report)| (node, report.shortfalls)).collect()
+        self.protection_reports()
+            .into_iter()
+            .map(|(node, report)| (node, report.shortfalls))
+            .collect()
     }
 
     /// [`ClusterNode::status`] without the problems that a node causes while it joins, and without protections, which
     /// have their own alert.
     pub fn status_for_alerts(&self) -> StatusResponse {
-        self.with_problems(self.joining_nodes.status(&self.node, self.identity))
+        self.with_problems(self.joining_nodes.status(&self.raft_node, self.identity))
     }
 
     /// Adds the problems that Raft does not know.
     fn with_problems(&self, mut status: StatusResponse) -> StatusResponse {
-        if let Some(retired_error) = self.contact.retirement() {
-            status.nodes.retain(|node| node.node != self.identity.node);
+        if let Some(retired_error) = self.leader_contact.retirement_error() {
+            status.nodes.retain(|node| node.node != self.identity.node_id);
             status.problems = vec![retired_error.detail().to_owned()];
             return status;
         }
         self.describe_light_nodes(&mut status);
-        status.problems.extend(rolling_upgrade::problems(&self.database, &status));
+        status.problems.extend(rolling_upgrade::upgrade_problems(&self.database, &status));
         status.problems.extend(self.diverged_nodes.problems());
         status.problems.extend(self.membership_monitor.problems());
-        status.problems.extend(self.healing_problems.load().iter().cloned());
+        status.problems.extend(self.node_replacement_problems.load().iter().cloned());
         status.problems.extend(self.group_problems.load().iter().cloned());
-        let lost_for = self.contact.lost_for();
-        if !lost_for.is_zero() {
+        let time_without_leader = self.leader_contact.time_without_leader();
+        if !time_without_leader.is_zero() {
             status.problems.push(format!(
                 "this node has had no contact with a leader for {} s: {NO_QUORUM_ADVICE}",
-                lost_for.as_secs()
+                time_without_leader.as_secs()
             ));
         }
         // Only the leader lists the problems of other nodes. `cluster status` always asks the leader, too.
-        let mut health_by_node = match status.leader == self.identity.node {
+        let mut health_by_node = match status.leader == self.identity.node_id {
             true => BTreeMap::clone(&self.peer_health.load()),
             false => BTreeMap::new(),
         };
-        let local_health = NodeHealth::local(self.is_drained(), self.peer_state.problems());
-        health_by_node.insert(self.identity.node, local_health);
-        status.problems.extend(node_health::problems(&health_by_node, status.leader));
+        let local_health = NodeHealth::local(self.is_drained(), self.peer_state.health_problems());
+        health_by_node.insert(self.identity.node_id, local_health);
+        status.problems.extend(node_health::health_problems(&health_by_node, status.leader));
         status
     }
 
     /// How many changes of the term were planned by a leader. Only differences count. A learner does not know which
     /// ones were planned, so all count.
     pub fn planned_term_changes(&self) -> u64 {
-        let is_voter = members::voters(&self.node).contains(&self.identity.node);
-        if is_voter { self.peer_state.transfers() } else { self.status().term }
+        let is_voter = members::voters(&self.raft_node).contains(&self.identity.node_id);
+        if is_voter { self.peer_state.leader_transfer_count() } else { self.status().term }
     }
 
     /// The state that is shared with the peer service, which reports it to other nodes.
@@ -238,12 +245,12 @@ impl ClusterNode {
 
     /// The error that stopped this node, if it has failed.
     pub fn failure(&self) -> Option<Error> {
-        members::fatal_error(&self.node)
+        members::fatal_error(&self.raft_node)
     }
 
     /// The state of this node's contact with its cluster.
-    pub fn contact(&self) -> &LeaderContact {
-        &self.contact
+    pub fn leader_contact(&self) -> &LeaderContact {
+        &self.leader_contact
     }
 
     /// How often the other nodes confirmed writes of this one, and how long that took.
@@ -259,13 +266,13 @@ impl ClusterNode {
 
     /// The connections to the leader, with the newest certificates.
     fn forwarding_pool(&self) -> Arc<(Arc<ClientConfig>, ForwardingPool)> {
-        let cached = self.resources.forwarding.load_full();
-        let newest_tls = self.tls.forwarding.load_full();
+        let cached = self.resources.forwarding_pool.load_full();
+        let newest_tls = self.tls.forwarding_client.load_full();
         if Arc::ptr_eq(&cached.0, &newest_tls) {
             return cached;
         }
         let forwarding = Arc::new(new_forwarding_pool(newest_tls));
-        self.resources.forwarding.store(forwarding.clone());
+        self.resources.forwarding_pool.store(forwarding.clone());
         forwarding
     }
 
@@ -279,7 +286,7 @@ impl ClusterNode {
 
     /// Hands over the leadership of this group, and takes no part in its elections any more.
     pub(crate) async fn step_down(&self) -> Result<()> {
-        members::drain(&self.node).await
+        members::drain(&self.raft_node).await
     }
 
     /// Whether this node was prepared for maintenance.
@@ -293,14 +300,14 @@ impl ClusterNode {
     }
 
     /// The nodes of the cluster with their records.
-    pub(crate) fn records(&self) -> Result<BTreeMap<u64, NodeRecord>> {
-        members::records(&self.node, &self.database)
+    pub(crate) fn node_records(&self) -> Result<BTreeMap<u64, NodeRecord>> {
+        members::member_records(&self.raft_node, &self.database)
     }
 
     /// The nodes whose clocks differ from those of most nodes.
     pub(crate) fn nodes_with_clock_skew(&self) -> BTreeSet<u64> {
         let mut health_by_node = BTreeMap::clone(&self.peer_health.load());
-        health_by_node.insert(self.identity.node, NodeHealth::local(false, Vec::new()));
+        health_by_node.insert(self.identity.node_id, NodeHealth::local(false, Vec::new()));
         node_health::skewed_clocks(&health_by_node).map(|(node, _)| node).collect()
     }
 
@@ -309,32 +316,37 @@ impl ClusterNode {
         &self.resources.group_call_service
     }
 
-    /// The Raft group of this replica. `root` is the same node in group 0.
-    pub(crate) fn raft_group(&self, root: &ClusterNode) -> Arc<dyn RaftGroup> {
-        let node = self.node.clone();
+    /// The Raft group of this replica. `group_zero_node` is the same node in group 0.
+    pub(crate) fn raft_group(&self, group_zero_node: &ClusterNode) -> Arc<dyn RaftGroup> {
+        let node = self.raft_node.clone();
         let read_index = self.read_index.clone();
-        let runtime = self.resources.raft.clone();
-        Arc::new(OpenRaftGroup { node, read_index, root: root.node.clone(), runtime })
+        let runtime = self.resources.raft_thread.clone();
+        Arc::new(OpenRaftGroup {
+            node,
+            read_index,
+            group_zero_node: group_zero_node.raft_node.clone(),
+            runtime,
+        })
     }
 
-    /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
+    /// This replica for the recovery of its group. `group_zero_node` is the replica of group 0 on the same node.
     pub(crate) fn as_started_replica(
         &self,
-        root: &ClusterNode,
+        group_zero_node: &ClusterNode,
     ) -> blockdb::hosting::node::groups::StartedReplica {
         let database = self.database.clone();
         let log = self.log.clone();
         blockdb::hosting::node::groups::StartedReplica {
-            id: self.identity.node,
+            id: self.identity.node_id,
             database,
             log,
-            raft: self.raft_group(root),
+            raft: self.raft_group(group_zero_node),
         }
     }
 
     /// Records that the thread of Raft runs several groups.
-    pub(crate) fn share_raft_thread(&self) {
-        self.resources.raft.mark_shared();
+    pub(crate) fn mark_raft_thread_shared(&self) {
+        self.resources.raft_thread.mark_runs_several_groups();
     }
 
     /// A message about each node whose ledgers of this group differ from those of this node.
@@ -347,9 +359,9 @@ impl ClusterNode {
         self.group_problems.store(Arc::new(problems));
     }
 
-    /// Replaces the problems of healing in the status.
-    pub(crate) fn set_healing_problems(&self, problems: Vec<String>) {
-        self.healing_problems.store(Arc::new(problems));
+    /// Replaces the problems in the status that concern the replacement of silent nodes.
+    pub(crate) fn set_node_replacement_problems(&self, problems: Vec<String>) {
+        self.node_replacement_problems.store(Arc::new(problems));
     }
 
     /// The leader. Waits for an election; `unavailable` if none succeeds in time.
@@ -359,12 +371,12 @@ impl ClusterNode {
             if let Ok(permit) = self.database.write_permit() {
                 return Ok(LeaderLocation::Local(permit));
             }
-            match members::leader(&self.node) {
-                Some((node_id, member)) if node_id != self.identity.node => {
+            match members::leader(&self.raft_node) {
+                Some((node_id, member)) if node_id != self.identity.node_id => {
                     return Ok(LeaderLocation::Remote(member.client_address().to_owned()));
                 }
                 _ if Instant::now() > deadline => {
-                    let detail = match self.log.group() {
+                    let detail = match self.log.group_number() {
                         0 => "no node leads the cluster: more than half of its voters must run"
                             .to_owned(),
                         group => format!(
@@ -381,12 +393,12 @@ impl ClusterNode {
     /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
     /// newest. Concurrent calls share one request to the other nodes.
     pub async fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
-        self.read_index.confirm(permit).await
+        self.read_index.confirm_leadership(permit).await
     }
 
     /// Waits for a request of another node that needs a restart.
-    pub async fn restart_request(&self) -> RestartRequest {
-        match self.restart_request.lock().await.recv().await {
+    pub async fn wait_for_restart_request(&self) -> RestartRequest {
+        match self.restart_receiver.lock().await.recv().await {
             Some(request) => request,
             None => std::future::pending().await,
         }
@@ -396,14 +408,16 @@ impl ClusterNode {
     pub async fn stop(&self) {
         if self.database.is_leader() && self.status().nodes.len() > 1 {
             // All nodes may be stopping at the same time. Then no node can take the leadership.
-            match timeout(TRANSFER_TIMEOUT, members::transfer_leadership(&self.node, 0)).await {
+            // The target 0 selects any other voter.
+            match timeout(TRANSFER_TIMEOUT, members::transfer_leadership(&self.raft_node, 0)).await
+            {
                 Ok(Ok(())) => tracing::info!("another node leads now"),
                 _ => tracing::warn!("the lead was not transferred; the other nodes elect a leader"),
             }
         }
-        self.resources.services.remove(self.log.group());
+        self.resources.peer_services.remove(self.log.group_number());
         self.tasks.lock().await.shutdown().await;
-        if self.node.shutdown().await.is_err() {
+        if self.raft_node.shutdown().await.is_err() {
             tracing::warn!("the Raft tasks ended early");
         }
         // This process may open the log again. A thread that still syncs old entries must not write to it then.

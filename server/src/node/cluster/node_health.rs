@@ -32,8 +32,9 @@ pub struct NodeHealth {
     version: String,
     /// Problems that the node has found in its own health checks.
     problems: Vec<String>,
-    /// What it reports about its protections. Empty for an earlier version, and before its first check.
-    pub protections: String,
+    /// Its report on required safeguards such as tokens and backups, as JSON. Empty for an earlier version, and
+    /// before its first check.
+    pub protections_json: String,
 }
 
 impl NodeHealth {
@@ -45,7 +46,7 @@ impl NodeHealth {
             is_drained,
             version,
             problems,
-            protections: String::new(),
+            protections_json: String::new(),
         }
     }
 
@@ -53,18 +54,19 @@ impl NodeHealth {
     /// according to the clock of this node.
     pub fn from_report(report: NodeReport, sent_us: i64, received_us: i64) -> Self {
         let round_trip_us = received_us - sent_us;
-        let is_exact = (0..=ROUND_TRIP_US_MAX).contains(&round_trip_us);
+        let is_round_trip_short = (0..=ROUND_TRIP_US_MAX).contains(&round_trip_us);
         // The other node has read its clock between the two times, so the middle has the smallest possible error.
         let offset_us = report.time_us.saturating_sub(sent_us + round_trip_us / 2);
-        let clock_offset_ms = (is_exact && report.time_us != 0).then_some(offset_us / 1_000);
+        let clock_offset_ms =
+            (is_round_trip_short && report.time_us != 0).then_some(offset_us / 1_000);
         let NodeReport { drained: is_drained, version, problems, protections, .. } = report;
-        NodeHealth { clock_offset_ms, is_drained, version, problems, protections }
+        NodeHealth { clock_offset_ms, is_drained, version, problems, protections_json: protections }
     }
 }
 
 /// Returns the problems that the health of the nodes shows, each with a solution. `leader` is the number of the
 /// leader.
-pub fn problems(health_by_node: &BTreeMap<u64, NodeHealth>, leader: u64) -> Vec<String> {
+pub fn health_problems(health_by_node: &BTreeMap<u64, NodeHealth>, leader: u64) -> Vec<String> {
     let mut problems = clock_problems(health_by_node, leader);
     let drained = health_by_node.iter().filter(|(_, health)| health.is_drained);
     problems.extend(drained.map(|(node, _)| {
@@ -75,11 +77,11 @@ pub fn problems(health_by_node: &BTreeMap<u64, NodeHealth>, leader: u64) -> Vec<
     let self_reported =
         health_by_node.iter().flat_map(|(node, it)| it.problems.iter().map(move |it| (node, it)));
     problems.extend(self_reported.map(|(node, problem)| format!("node {node}: {problem}")));
-    problems.extend(mixed_versions(health_by_node));
+    problems.extend(mixed_versions_problem(health_by_node));
     problems
 }
 
-fn mixed_versions(health_by_node: &BTreeMap<u64, NodeHealth>) -> Option<String> {
+fn mixed_versions_problem(health_by_node: &BTreeMap<u64, NodeHealth>) -> Option<String> {
     let with_version = || health_by_node.iter().filter(|(_, health)| !health.version.is_empty());
     let versions: BTreeSet<&str> = with_version().map(|(_, it)| it.version.as_str()).collect();
     let nodes: Vec<String> =
@@ -155,12 +157,12 @@ mod tests {
     const NOW_US: i64 = 1_790_000_000_000_000;
 
     /// The health of nodes 1, 2 and so on, whose clocks are ahead of one clock by these times.
-    fn with_clocks(clock_offset_ms: &[i64]) -> BTreeMap<u64, NodeHealth> {
+    fn health_with_offsets(offsets_ms: &[i64]) -> BTreeMap<u64, NodeHealth> {
         let health = |clock_offset_ms: &i64| NodeHealth {
             clock_offset_ms: Some(*clock_offset_ms),
             ..NodeHealth::default()
         };
-        (1..).zip(clock_offset_ms.iter().map(health)).collect()
+        (1..).zip(offsets_ms.iter().map(health)).collect()
     }
 
     #[test]
@@ -183,7 +185,11 @@ mod tests {
     #[test]
     fn a_clock_is_a_problem_if_it_differs_from_most_others_by_more_than_the_limit() {
         for in_sync in [&[0][..], &[0, 5_000], &[0, -5_000, 5_000], &[0, 0, 3_000, 3_000]] {
-            assert_eq!(problems(&with_clocks(in_sync), 1), Vec::<String>::new(), "{in_sync:?}");
+            assert_eq!(
+                health_problems(&health_with_offsets(in_sync), 1),
+                Vec::<String>::new(),
+                "{in_sync:?}"
+            );
         }
         let cases: [(&[i64], u64, &str); 3] = [
             (&[0, 0, 5_001], 3, "5 seconds ahead of"),
@@ -191,22 +197,23 @@ mod tests {
             // The differences are measured from node 1, whose clock is the wrong one.
             (&[0, 60_000, 60_000, 60_010], 1, "60 seconds behind"),
         ];
-        for (clocks, wrong, skew) in cases {
-            let problems = problems(&with_clocks(clocks), 9);
-            let expected = format!("the clock of node {wrong} is {skew} those of most nodes: ");
+        for (clocks, skewed_node, skew) in cases {
+            let problems = health_problems(&health_with_offsets(clocks), 9);
+            let expected =
+                format!("the clock of node {skewed_node} is {skew} those of most nodes: ");
             assert_eq!(problems.len(), 1, "{problems:?}");
             assert!(problems[0].starts_with(&expected), "{problems:?}");
-            let health_by_node = with_clocks(clocks);
-            assert!(skewed_clocks(&health_by_node).map(|(node, _)| node).eq([wrong]));
+            let health_by_node = health_with_offsets(clocks);
+            assert!(skewed_clocks(&health_by_node).map(|(node, _)| node).eq([skewed_node]));
         }
     }
 
     #[test]
     fn a_leader_with_a_wrong_clock_is_to_transfer_the_lead_first() {
-        let clocks = with_clocks(&[0, -10_000, -10_000]);
+        let clocks = health_with_offsets(&[0, -10_000, -10_000]);
         let command = "`blockdb cluster transfer-leader`, then synchronise";
-        assert!(problems(&clocks, 1)[0].contains(command));
-        assert!(!problems(&clocks, 2)[0].contains(command));
+        assert!(health_problems(&clocks, 1)[0].contains(command));
+        assert!(!health_problems(&clocks, 2)[0].contains(command));
     }
 
     #[test]
@@ -218,7 +225,7 @@ mod tests {
             (2, reported(drained)),
             (3, reported(NodeReport::default())),
         ]);
-        let problems = problems(&health_by_node, 1);
+        let problems = health_problems(&health_by_node, 1);
         assert_eq!(problems.len(), 1, "{problems:?}");
         assert!(problems[0].starts_with("node 2 is drained"), "{problems:?}");
     }
@@ -232,7 +239,7 @@ mod tests {
             (2, NodeHealth::from_report(full, NOW_US, NOW_US)),
         ]);
         assert_eq!(
-            problems(&health_by_node, 1),
+            health_problems(&health_by_node, 1),
             ["node 1: a damaged file", "node 2: the disk is full"]
         );
     }
@@ -244,7 +251,7 @@ mod tests {
                 |version: &str| NodeHealth { version: version.to_owned(), ..NodeHealth::default() };
             let health_by_node: BTreeMap<u64, NodeHealth> =
                 (1..).zip(versions.map(health)).collect();
-            problems(&health_by_node, 1)
+            health_problems(&health_by_node, 1)
         };
         assert_eq!(with_versions(["1.2.0", "1.2.0", ""]), Vec::<String>::new());
         let problems = with_versions(["1.2.0", "1.3.0", ""]);
@@ -257,7 +264,7 @@ mod tests {
         let cases: [(&[i64], &str); 2] =
             [(&[0, 10_000], "(node 2)"), (&[9_000, 0, 0, 9_000], "(node 1, 4)")];
         for (clocks, ahead) in cases {
-            let problems = problems(&with_clocks(clocks), 1);
+            let problems = health_problems(&health_with_offsets(clocks), 1);
             assert_eq!(problems.len(), 1, "{problems:?}");
             assert!(problems[0].contains(ahead), "{problems:?}");
             assert!(!problems[0].contains("transfer-leader"), "{problems:?}");

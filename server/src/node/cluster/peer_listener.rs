@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
 use blockdb::hosting::node::members::MemberAddresses;
 use blockdb::hosting::node::peers::PeerDispatcher;
@@ -22,11 +22,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
-use crate::config::wildcard;
+use crate::config::wildcard_address;
 use crate::node::groups::GroupCallService;
 use crate::requests::access::Authenticator;
 use crate::transport::socket::Socket;
-use crate::transport::tls::{TlsConfigs, TlsPeer, TlsPort, check_node};
+use crate::transport::tls::{TlsConfigs, TlsListenerConfig, TlsPeer, check_node_certificate};
 
 /// Time limit for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,14 +47,17 @@ const JOIN_PATH: &str = "/blockdb.cluster.v1.Peer/Join";
 const GROUP_CALL_PATH: &str = "/blockdb.cluster.v1.Calls/Call";
 
 /// Refuses an address of a node that other machines can reach, unless nodes authenticate each other.
-pub fn check_address(address: &str, allows_remote: bool) -> Result<()> {
-    let refuse = |reason: &str| Error::invalid(format!("the address {address:?} {reason}"));
+pub fn check_peer_address(address: &str, allows_remote: bool) -> Result<()> {
+    let invalid_address_error =
+        |reason: &str| Error::invalid(format!("the address {address:?} {reason}"));
     let mut resolved = address.to_socket_addrs().map_err(|error| {
-        refuse(&format!("is invalid: {error}; use host and port, such as 127.0.0.1:7421"))
+        invalid_address_error(&format!(
+            "is invalid: {error}; use host and port, such as 127.0.0.1:7421"
+        ))
     })?;
     match allows_remote || resolved.all(|resolved| resolved.ip().is_loopback()) {
         true => Ok(()),
-        false => Err(refuse(
+        false => Err(invalid_address_error(
             "can be reached by other machines, so the nodes need certificates. `blockdb certs ./certs --host NAME` \
              creates them, and `blockdb serve --certs ./certs` uses them",
         )),
@@ -76,8 +79,8 @@ pub fn check_advertised_address(address: &str) -> Result<()> {
 /// node then listens on all its addresses. Without certificates, it listens only on the loopback address of the name.
 pub async fn listen(addresses: &MemberAddresses, allows_remote: bool) -> Result<TcpListener> {
     let address = addresses.peer_address();
-    check_address(address, allows_remote)?;
-    let local: SocketAddr = match address.parse() {
+    check_peer_address(address, allows_remote)?;
+    let bind_address: SocketAddr = match address.parse() {
         Ok(address) => address,
         Err(_) => {
             let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -85,34 +88,34 @@ pub async fn listen(addresses: &MemberAddresses, allows_remote: bool) -> Result<
             let ip: IpAddr = match resolved {
                 _ if address.starts_with("localhost:") => Ipv4Addr::LOCALHOST.into(),
                 Some(resolved) if !allows_remote => resolved.ip(),
-                _ => wildcard::for_name(address)?,
+                _ => wildcard_address::unspecified_ip_for_host(address)?,
             };
             (ip, port.unwrap_or_default()).into()
         }
     };
-    TcpListener::bind(local).await.map_err(|error| {
-        let detail = format!("cannot listen on {local} for other nodes: {error}");
+    TcpListener::bind(bind_address).await.map_err(|error| {
+        let detail = format!("cannot listen on {bind_address} for other nodes: {error}");
         Error::new(Code::Unavailable, detail)
     })
 }
 
 /// Answers other nodes with the services until the future is dropped. That closes the port and all connections, so
-/// that no node reaches this one after it has stopped. New nodes are admitted by `access`.
+/// that no node reaches this one after it has stopped. New nodes are admitted by `authenticator`.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<TlsConfigs>,
-    (services, handler): (PeerDispatcher, GroupCallService),
-    access: Arc<Authenticator>,
+    (services, group_call_service): (PeerDispatcher, GroupCallService),
+    authenticator: Arc<Authenticator>,
 ) {
     // The port has two services: that of Raft, and that of the calls between groups.
-    let peer = PeerServer::new(services)
+    let peer_server = PeerServer::new(services)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let calls = CallsServer::new(handler)
+    let calls_server = CallsServer::new(group_call_service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let service = Arc::new((peer, calls));
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    let service = Arc::new((peer_server, calls_server));
+    let handshake_permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let mut connections = JoinSet::new();
     loop {
         // Accept the next connection, unless too many handshakes are in progress.
@@ -129,29 +132,29 @@ pub async fn serve(
                 continue;
             }
         };
-        let Ok(permit) = handshakes.clone().try_acquire_owned() else {
+        let Ok(permit) = handshake_permits.clone().try_acquire_owned() else {
             tracing::warn!(%address, "too many connections to the port for nodes");
             continue;
         };
         // Serve it in a task of its own, which holds the permit only during the handshake.
-        let port = tls.nodes.load_full();
+        let tls_config = tls.node_listener_config.load_full();
         let service = service.clone();
-        let access = access.clone();
+        let authenticator = authenticator.clone();
         let tls = tls.clone();
         connections.spawn(async move {
-            let Some((socket, peer)) = handshake(stream, address, port).await else { return };
+            let Some((socket, peer)) = handshake(stream, address, tls_config).await else { return };
             drop(permit);
             let has_certificate = peer.is_some();
             // Pass each request to its service. A node that wants to join must be admitted first.
             let handler = service_fn(move |request: Request<Incoming>| {
                 let service = service.clone();
-                let access = access.clone();
+                let authenticator = authenticator.clone();
                 async move {
                     if request.uri().path() == JOIN_PATH {
                         let admitted =
-                            access.admit_node(request.headers(), address.ip(), has_certificate);
+                            authenticator.admit_node(request.headers(), address.ip(), has_certificate);
                         if let Err(error) = admitted.await {
-                            return Ok(status_of(&error).into_http());
+                            return Ok(status_from_error(&error).into_http());
                         }
                     }
                     match request.uri().path() == GROUP_CALL_PATH {
@@ -169,7 +172,7 @@ pub async fn serve(
             // longer accepted.
             let certificate_rejected = async {
                 match peer {
-                    Some(peer) => peer.wait_until_refused(&tls).await,
+                    Some(peer) => peer.wait_until_certificate_refused(&tls).await,
                     None => std::future::pending().await,
                 }
             };
@@ -189,12 +192,12 @@ pub async fn serve(
 async fn handshake(
     stream: TcpStream,
     address: SocketAddr,
-    port: Option<Arc<TlsPort>>,
+    tls_config: Option<Arc<TlsListenerConfig>>,
 ) -> Option<(Socket, Option<TlsPeer>)> {
     // Heartbeats must not wait for more data.
     let _ = stream.set_nodelay(true);
-    let Some(port) = port else { return Some((Socket::Plain(stream), None)) };
-    let (stream, peer) = match timeout(HANDSHAKE_TIMEOUT, port.accept(stream)).await {
+    let Some(tls_config) = tls_config else { return Some((Socket::Plain(stream), None)) };
+    let (stream, peer) = match timeout(HANDSHAKE_TIMEOUT, tls_config.accept(stream)).await {
         Ok(Ok(accepted)) => accepted,
         Ok(Err(error)) => {
             tracing::warn!(%address, %error, "a node was refused");
@@ -202,7 +205,7 @@ async fn handshake(
         }
         Err(_) => return None,
     };
-    if let Err(error) = check_node(stream.get_ref().1.peer_certificates()) {
+    if let Err(error) = check_node_certificate(stream.get_ref().1.peer_certificates()) {
         tracing::warn!(%address, %error, "refused: not the certificate of a node");
         return None;
     }

@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::tasks::blocking;
-use crate::tick;
+use crate::tasks::run_blocking;
+use crate::timer_alignment;
 
 /// After a longer sync, the disk counts as slow. This is a fraction of the shortest time until an election.
 const INLINE_SYNC_TIME_MAX: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ pub struct RaftThread {
     /// Number of syncs that another thread still has to make, because the disk was slow.
     syncs_to_offload: Arc<AtomicU32>,
     /// Whether the thread runs several groups. A sync of one would delay the others.
-    is_shared: Arc<AtomicBool>,
+    runs_several_groups: Arc<AtomicBool>,
 }
 
 impl RaftThread {
@@ -64,13 +64,13 @@ impl RaftThread {
             handle,
             _keep_alive: Arc::new(keep_alive),
             syncs_to_offload: Arc::default(),
-            is_shared: Arc::default(),
+            runs_several_groups: Arc::default(),
         })
     }
 
     /// Lets other threads make all syncs from now on.
-    pub fn mark_shared(&self) {
-        self.is_shared.store(true, Ordering::Relaxed);
+    pub fn mark_runs_several_groups(&self) {
+        self.runs_several_groups.store(true, Ordering::Relaxed);
     }
 
     /// Runs `task` to its end. The connections that it opens and the tasks that it starts belong to this thread.
@@ -79,7 +79,7 @@ impl RaftThread {
         task: impl AsyncFnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let handle = self.handle.clone();
-        blocking("starting the cluster", move || handle.block_on(task())).await
+        run_blocking("starting the cluster", move || handle.block_on(task())).await
     }
 
     /// Runs `future` on this thread until it ends or `tasks` is dropped.
@@ -93,10 +93,10 @@ impl RaftThread {
 }
 
 impl RaftRuntime for RaftThread {
-    fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
+    fn block_on_future<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
         // Requests should write on other threads than those of the connections. If one does not, a panic here would
         // stop the node.
-        tokio::task::block_in_place(|| self.handle.wait(future))
+        tokio::task::block_in_place(|| self.handle.block_on_future(future))
     }
 
     fn spawn_task(&self, future: impl Future<Output = ()> + Send + 'static) {
@@ -108,11 +108,11 @@ impl RaftRuntime for RaftThread {
     }
 
     fn until_next_tick(&self, interval: Duration) -> Duration {
-        tick::until_next(interval)
+        timer_alignment::time_until_next_tick(interval)
     }
 
-    fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
-        if self.is_shared.load(Ordering::Relaxed) {
+    fn run_follower_sync(&self, sync: impl FnOnce() + Send + 'static) {
+        if self.runs_several_groups.load(Ordering::Relaxed) {
             return self.spawn_blocking_task(sync);
         }
         // No other thread changes the counter.

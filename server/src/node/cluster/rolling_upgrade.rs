@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::node::groups::node_of;
+use blockdb::hosting::node::groups::replica_node_id;
 use blockdb::hosting::node::members::{self, FeatureLevel, NodeId};
 use blockdb::hosting::node::peers::{PeerConnection, PeerNetwork};
 use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
@@ -14,14 +14,15 @@ use blockdb_proto::cluster::StatusResponse;
 use futures_util::future::join_all;
 
 use crate::tasks::spawn_blocking;
-use crate::tick;
+use crate::timer_alignment;
 
 /// Time between two rounds of requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Messages for operators about the nodes in `status` that are refused, or for which an upgrade waits.
-pub fn problems(database: &Database, status: &StatusResponse) -> Vec<String> {
-    database.feature_level_problems(&status.nodes.iter().map(|it| node_of(it.node)).collect())
+pub fn upgrade_problems(database: &Database, status: &StatusResponse) -> Vec<String> {
+    database
+        .feature_level_problems(&status.nodes.iter().map(|it| replica_node_id(it.node)).collect())
 }
 
 /// Collects the feature levels of the members of group 0, and raises the level of the cluster.
@@ -30,7 +31,7 @@ pub struct FeatureLevelUpgrade {
     node: RaftNode<TypeConfig>,
     database: Arc<Database>,
     peers: PeerNetwork,
-    clients: BTreeMap<NodeId, PeerConnection>,
+    connections: BTreeMap<NodeId, PeerConnection>,
 }
 
 impl FeatureLevelUpgrade {
@@ -40,24 +41,27 @@ impl FeatureLevelUpgrade {
         database: Arc<Database>,
         peers: PeerNetwork,
     ) -> Self {
-        FeatureLevelUpgrade { local_id, node, database, peers, clients: BTreeMap::new() }
+        FeatureLevelUpgrade { local_id, node, database, peers, connections: BTreeMap::new() }
     }
 
     /// Asks each member once, and raises the level if that is due. Returns false if the upgrade was already complete.
     pub async fn poll_members(&mut self) -> bool {
         let database = self.database.clone();
-        let (false, Some(local_member)) = (database.is_upgraded(), database.applied_member())
+        let (false, Some(local_member)) =
+            (database.has_current_feature_level(), database.applied_member_state())
         else {
             return false;
         };
         let others = members::other_members(&self.node, self.local_id);
-        self.clients.retain(|node_id, _| others.contains_key(node_id));
+        self.connections.retain(|node_id, _| others.contains_key(node_id));
         for (node_id, member) in &others {
-            self.clients.entry(*node_id).or_insert_with(|| self.peers.peer(*node_id, member));
+            self.connections
+                .entry(*node_id)
+                .or_insert_with(|| self.peers.connection_to(*node_id, member));
         }
         // The status names the nodes that do not answer.
         let levels =
-            join_all(self.clients.values().map(|peer| peer.feature_level(&local_member))).await;
+            join_all(self.connections.values().map(|peer| peer.feature_level(&local_member))).await;
         let levels: Vec<Option<u64>> = levels.into_iter().map(Result::ok).collect();
         let mut level_by_node: BTreeMap<_, _> = others.into_keys().zip(levels).collect();
         // A node may have joined meanwhile.
@@ -76,7 +80,7 @@ impl FeatureLevelUpgrade {
     /// Repeats the rounds until the upgrade is complete.
     pub async fn run_until_complete(mut self) {
         while self.poll_members().await {
-            tick::next(POLL_INTERVAL).await;
+            timer_alignment::wait_for_next_tick(POLL_INTERVAL).await;
         }
     }
 }

@@ -8,7 +8,7 @@ use blockdb::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 
 use super::{ClusterNode, POLL_INTERVAL};
-use crate::tasks::blocking;
+use crate::tasks::run_blocking;
 
 /// Time limit for committing the signing entry, and for storing the signatures. All nodes may be stopping at the same
 /// time, and then too few are left for a majority.
@@ -23,7 +23,8 @@ impl ClusterNode {
         let commit_result = with_timeout(STEP_TIMEOUT, self.commit_signing_entry()).await;
         if self.database.is_leader()
             && let Err(error) =
-                with_timeout(ANNOUNCE_TIMEOUT, members::announce_committed(&self.node)).await
+                with_timeout(ANNOUNCE_TIMEOUT, members::replicate_commit_to_peers(&self.raft_node))
+                    .await
         {
             tracing::debug!(%error, "not all nodes have confirmed the last signatures");
         }
@@ -45,12 +46,12 @@ impl ClusterNode {
     async fn commit_signing_entry(&self) -> Result<()> {
         let database = self.database.clone();
         if database.is_leader() {
-            let sign = move || database.sign_all();
-            return blocking("signing the logs", sign).await.map(drop);
+            let sign = move || database.seal_and_sign_all();
+            return run_blocking("signing the logs", sign).await.map(drop);
         }
-        let (_, leader) = self.leader_client.leader()?;
-        let applied = leader.sign_logs().await?;
-        while self.applied() < applied {
+        let (_, leader) = self.leader_client.leader_connection()?;
+        let signing_entry_index = leader.sign_logs().await?;
+        while self.applied_index() < signing_entry_index {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -60,9 +61,9 @@ impl ClusterNode {
     async fn store_checkpoints(&self) -> Result<usize> {
         let database = self.database.clone();
         let deadline_us = database.host().clock.monotonic_us() + STEP_TIMEOUT.as_micros() as u64;
-        members::apply_committed(&self.node).await;
+        members::wait_until_committed_applied(&self.raft_node).await;
         let store = move || database.store_committed_checkpoints(deadline_us);
-        blocking("signing the logs", store).await
+        run_blocking("signing the logs", store).await
     }
 }
 

@@ -8,17 +8,17 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use blockdb::Result;
 use blockdb::hosting::Database;
-use blockdb::hosting::limits::PROPOSAL_MS_MAX;
-use blockdb::hosting::node::founding;
-use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, Rejoin};
+use blockdb::hosting::limits::PROPOSAL_WAIT_MS_MAX;
+use blockdb::hosting::node::cluster_bootstrap;
+use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, RejoinTask};
 use blockdb::hosting::node::peers::{
     PeerChannelCache, PeerDispatcher, PeerNetwork, PeerService, PeerServiceState, RestartRequest,
 };
 use blockdb::hosting::node::raft::{
-    self, AnnouncedCommit, PRIMARY_GROUP, RaftStartParams, RaftTiming, ReadIndex, ReadLeases,
+    self, AnnouncedCommitIndex, PRIMARY_GROUP, RaftStartParams, RaftTiming, ReadIndex, ReadLeases,
     TypeConfig,
 };
-use blockdb::hosting::node::recovering::MissingEntries;
+use blockdb::hosting::node::recovery::MissingEntries;
 use futures_util::FutureExt;
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout};
 use super::divergence_check::{self, DivergedNodes};
 use super::forward::ForwardingPool;
 use super::joining_nodes::JoiningNodes;
-use super::leader_client::{self, LeaderLink};
+use super::leader_client::{self, LeaderRpcClient};
 use super::leader_contact::LeaderContact;
 use super::light_nodes;
 use super::membership_monitor::MembershipMonitor;
@@ -41,7 +41,7 @@ use super::{
 use crate::config::{ClusterSettings, Config};
 use crate::node::groups::GroupCallService;
 use crate::requests::access::Authenticator;
-use crate::tasks::blocking;
+use crate::tasks::run_blocking;
 use crate::transport::tls::TlsConfigs;
 
 /// Interval of the log message while a starting node waits for a quorum.
@@ -51,10 +51,10 @@ const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(super) struct NodeResources {
     /// The one thread that runs Raft for all groups.
-    pub raft: RaftThread,
+    pub raft_thread: RaftThread,
     /// The `PeerService` of each running group. A group adds its own at its start, and removes it
     /// at its shutdown.
-    pub services: PeerDispatcher,
+    pub peer_services: PeerDispatcher,
     /// Serves the requests that the `GroupRouter` of another node sends.
     pub group_call_service: GroupCallService,
     /// Set by `ClusterNode::drain`, and not cleared before a restart. While it is set, each group of
@@ -65,36 +65,36 @@ pub(super) struct NodeResources {
     /// The connections of the tasks outside of Raft, as opposed to `raft_channels`.
     task_channels: PeerChannelCache,
     /// Connections to the ports of other nodes for clients, and the certificates that they use.
-    pub forwarding: Arc<ArcSwap<(Arc<ClientConfig>, ForwardingPool)>>,
+    pub forwarding_pool: Arc<ArcSwap<(Arc<ClientConfig>, ForwardingPool)>>,
 }
 
 impl ClusterNode {
     /// Starts the node of `database`. Without certificates in `tls` it listens on loopback addresses only, unless the
     /// server is insecure. Returns when all entries that were applied before the restart are applied again. If the
     /// other nodes have deleted some of them, or if the node has lost some that it has acknowledged, it must copy all
-    /// data, and the inner result is the missing entries. New nodes are admitted by `access`.
+    /// data, and the inner result is the missing entries. New nodes are admitted by `authenticator`.
     pub async fn start(
         database: Arc<Database>,
         tls: Arc<TlsConfigs>,
-        access: Arc<Authenticator>,
+        authenticator: Arc<Authenticator>,
         config: &Config,
     ) -> Result<Result<ClusterNode, MissingEntries>> {
         let identity = database.identity()?;
         let (_, addresses) = members::local_member(&database)?;
-        let allows_remote = config.insecure || tls.nodes.load().is_some();
+        let allows_remote = config.insecure || tls.node_listener_config.load().is_some();
         let resources = NodeResources {
-            raft: RaftThread::start()?,
-            services: PeerDispatcher::default(),
+            raft_thread: RaftThread::start()?,
+            peer_services: PeerDispatcher::default(),
             group_call_service: GroupCallService::new(identity),
             is_drained: Arc::default(),
             raft_channels: PeerChannelCache::default(),
             task_channels: PeerChannelCache::default(),
-            forwarding: Arc::new(ArcSwap::from_pointee(new_forwarding_pool(
-                tls.forwarding.load_full(),
+            forwarding_pool: Arc::new(ArcSwap::from_pointee(new_forwarding_pool(
+                tls.forwarding_client.load_full(),
             ))),
         };
         let listener = resources
-            .raft
+            .raft_thread
             .run(async move || peer_listener::listen(&addresses, allows_remote).await)
             .await?;
         let mut cluster =
@@ -103,9 +103,9 @@ impl ClusterNode {
 
         // These tasks concern the node as a whole, so only group 0 has them.
         let ClusterNode {
-            node,
+            raft_node,
             database,
-            contact,
+            leader_contact,
             membership_monitor,
             joining_nodes,
             leader_client,
@@ -113,22 +113,28 @@ impl ClusterNode {
             ..
         } = &mut cluster;
         let tasks = tasks.get_mut();
-        let NodeResources { raft, services, group_call_service, is_drained, .. } = resources;
+        let NodeResources {
+            raft_thread,
+            peer_services: services,
+            group_call_service,
+            is_drained,
+            ..
+        } = resources;
         let peers = PeerNetwork::new(identity, tls.node_certificate.clone());
         let mut level_upgrade =
-            FeatureLevelUpgrade::new(identity.node, node.clone(), database.clone(), peers);
-        raft.spawn(
+            FeatureLevelUpgrade::new(identity.node_id, raft_node.clone(), database.clone(), peers);
+        raft_thread.spawn(
             tasks,
-            peer_listener::serve(listener, tls, (services, group_call_service), access),
+            peer_listener::serve(listener, tls, (services, group_call_service), authenticator),
         );
         tasks.spawn(membership_monitor.clone().run().boxed());
-        tasks.spawn(members::promote_learners_loop(node.clone(), database.clone()).boxed());
+        tasks.spawn(members::promote_learners_loop(raft_node.clone(), database.clone()).boxed());
         tasks.spawn(
             status_log::log_status_changes(
-                node.clone(),
+                raft_node.clone(),
                 identity,
                 database.clone(),
-                contact.clone(),
+                leader_contact.clone(),
                 joining_nodes.clone(),
             )
             .boxed(),
@@ -142,15 +148,15 @@ impl ClusterNode {
             );
         }
 
-        let missing = cluster.catch_up().await;
-        if matches!(missing, Ok(None)) {
+        let catch_up_result = cluster.catch_up().await;
+        if matches!(catch_up_result, Ok(None)) {
             // The first call of a client may need to know what the other nodes can read.
             level_upgrade.poll_members().await;
             cluster.tasks.get_mut().spawn(level_upgrade.run_until_complete().boxed());
         } else {
             cluster.stop().await;
         }
-        Ok(missing?.map_or(Ok(cluster), Err))
+        Ok(catch_up_result?.map_or(Ok(cluster), Err))
     }
 
     /// Starts a replica of another group on this node. `election_ms` replaces the setting of the node. The caller must
@@ -181,19 +187,19 @@ impl ClusterNode {
         settings: &ClusterSettings,
     ) -> Result<ClusterNode> {
         let identity = database.identity()?;
-        let log = founding::open_log(&database)?;
+        let log = cluster_bootstrap::open_log(&database)?;
         let timing = RaftTiming {
-            heartbeat_ms: settings.heartbeat_ms.into(),
-            election_ms: settings.election_ms.into(),
+            heartbeat_interval_ms: settings.heartbeat_ms.into(),
+            election_timeout_ms: settings.election_ms.into(),
         };
 
         // Start Raft on the log of the database.
-        let announced_commit = AnnouncedCommit::default();
+        let announced_commit = AnnouncedCommitIndex::default();
         let raft_database = database.clone();
         let network = |channels: &PeerChannelCache| {
-            let peers =
-                PeerNetwork::new(identity, tls.node_certificate.clone()).for_group(log.group());
-            if log.group() == PRIMARY_GROUP {
+            let peers = PeerNetwork::new(identity, tls.node_certificate.clone())
+                .for_group(log.group_number());
+            if log.group_number() == PRIMARY_GROUP {
                 peers
             } else {
                 peers.with_shared_channels(channels.clone())
@@ -203,23 +209,23 @@ impl ClusterNode {
         database.set_erasure_wait_s(settings.erasure_wait_s);
         let leases = settings.read_leases.then(|| Arc::new(ReadLeases::new(log.clone(), &timing)));
         let params = RaftStartParams {
-            node_id: identity.node,
-            config: raft::config(&timing)?,
+            node_id: identity.node_id,
+            settings: raft::settings_from_timing(&timing)?,
             network: network(&resources.raft_channels),
             announced_commit: announced_commit.clone(),
             leases: leases.clone(),
             log: log.clone(),
-            log_bytes_max: database.tuning().log_bytes_max,
+            retained_log_bytes: database.tuning().log_bytes_max,
             lag_bytes_max: u64::from(settings.log_mb) << 20,
-            runtime: resources.raft.clone(),
-            proposal_timeout: Duration::from_millis(PROPOSAL_MS_MAX),
+            runtime: resources.raft_thread.clone(),
+            proposal_timeout: Duration::from_millis(PROPOSAL_WAIT_MS_MAX),
         };
         let node = resources
-            .raft
-            .run(async move || raft::start::<TypeConfig, _, _>(&raft_database, params).await)
+            .raft_thread
+            .run(async move || raft::start_node::<TypeConfig, _, _>(&raft_database, params).await)
             .await?;
         // The node asks the others what it has promised to them, before it takes part in their decisions.
-        let rejoin = Rejoin::begin(node.clone(), log.clone()).await?;
+        let rejoin = RejoinTask::begin(node.clone(), log.clone()).await?;
         // Serve the requests of the other nodes, and connect the database to the leader.
         let read_index = Arc::new(ReadIndex::new(
             node.clone(),
@@ -236,38 +242,40 @@ impl ClusterNode {
             node.clone(),
             read_index.clone(),
             database.clone(),
+            // The `gate` is what the handlers of Raft messages check while the node is still rejoining.
             (log.clone(), rejoin.gate().clone()),
             restart_sender.clone(),
             settings.prefers_lead,
         );
         resources
-            .services
+            .peer_services
             .add(service.with_drained(resources.is_drained.clone()).with_state(peer_state.clone()));
-        let leader_client = LeaderLink::new(
+        let leader_client = LeaderRpcClient::new(
             identity,
             node.clone(),
             peers.clone(),
             (log.clone(), rejoin.gate().clone()),
         );
-        database.leader.set(Arc::new(leader_client.clone()));
+        database.leader_client.set(Arc::new(leader_client.clone()));
 
         // Start the background tasks, which run until the node stops.
         let diverged_nodes = DivergedNodes::default();
         let peer_health = PeerHealthMap::default();
-        let contact = LeaderContact::new();
+        let leader_contact = LeaderContact::new();
         let membership_monitor = MembershipMonitor::new(
             identity,
             node.clone(),
             database.clone(),
             peers.clone(),
-            contact.clone(),
+            leader_contact.clone(),
         );
         let mut tasks = JoinSet::new();
+        // A light node has only the system collection of group 0, which is its catalog.
         if database.status().is_catalog_only {
             tasks.spawn(
                 light_nodes::watch_for_promotion(
                     database.clone(),
-                    identity.node,
+                    identity.node_id,
                     restart_sender.clone(),
                 )
                 .boxed(),
@@ -287,33 +295,36 @@ impl ClusterNode {
             .boxed(),
         );
         tasks.spawn(
-            contact.clone().monitor(leader_client.clone(), node.clone(), database.clone()).boxed(),
+            leader_contact
+                .clone()
+                .monitor(leader_client.clone(), node.clone(), database.clone())
+                .boxed(),
         );
         tasks.spawn(
-            leader_client::stay_drained(
+            leader_client::keep_drained_loop(
                 node.clone(),
                 resources.is_drained.clone(),
-                contact.clone(),
+                leader_contact.clone(),
             )
             .boxed(),
         );
         Ok(ClusterNode {
             identity,
-            node,
+            raft_node: node,
             log,
             database,
             read_index,
             resources,
             group_problems: ArcSwap::default(),
-            healing_problems: ArcSwap::default(),
+            node_replacement_problems: ArcSwap::default(),
             joining_nodes: JoiningNodes::new(peer_state.clone()),
             peer_state,
             read_index_cache: follower_reads::ReadIndexCache::default(),
-            restart_request: Mutex::new(restart_receiver),
+            restart_receiver: Mutex::new(restart_receiver),
             tls,
             diverged_nodes,
             peer_health,
-            contact,
+            leader_contact,
             membership_monitor,
             leader_client,
             tasks: Mutex::new(tasks),
@@ -326,15 +337,19 @@ impl ClusterNode {
         // A node that was removed must not offer its old data.
         self.membership_monitor.query_all_members().await;
         let database = &self.database;
-        let seen = self.database.restart_member().map_or(0, |member| member.min_readable_index);
+        // `seen` is the index of the log entry that this node must apply before its data may be read.
+        let seen = self
+            .database
+            .restart_point_member_state()
+            .map_or(0, |member| member.min_readable_index);
         let mut logged_at = Instant::now();
         loop {
             if let Ok(RestartRequest::CopyMissingData(missing)) =
-                timeout(POLL_INTERVAL, self.restart_request()).await
+                timeout(POLL_INTERVAL, self.wait_for_restart_request()).await
             {
                 return Ok(Some(missing));
             }
-            if let Some(retired_error) = self.contact.retirement() {
+            if let Some(retired_error) = self.leader_contact.retirement_error() {
                 return Err(retired_error);
             }
             // The folder may be an older copy, from before the other nodes have joined.
@@ -350,7 +365,7 @@ impl ClusterNode {
         }
         let database = self.database.clone();
         let open = move || database.finish_opening();
-        let report = blocking("the opening of the database", open).await?;
+        let report = run_blocking("the opening of the database", open).await?;
         report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(None)
     }
@@ -358,18 +373,18 @@ impl ClusterNode {
 
 /// Rejoins the replica to its group. If it has lost entries, requests a copy through `restart_sender`.
 async fn run_rejoin(
-    rejoin: Rejoin<TypeConfig>,
+    rejoin: RejoinTask<TypeConfig>,
     membership_monitor: MembershipMonitor,
     restart_sender: mpsc::Sender<RestartRequest>,
 ) {
-    let on_lost_entries = |lost: MissingEntries| {
+    let on_lost_entries = |missing_entries: MissingEntries| {
         tracing::error!(
-            entry = lost.last_purged.index,
+            entry = missing_entries.last_purged.index,
             "the folder of this node is an older copy: it lacks log entries that the node has acknowledged. The node \
              does not vote, and copies all data of another one"
         );
         // The channel is full if the node is about to copy the data.
-        let _ = restart_sender.try_send(RestartRequest::CopyMissingData(lost));
+        let _ = restart_sender.try_send(RestartRequest::CopyMissingData(missing_entries));
     };
     rejoin.run(|member| membership_monitor.query_member(member), on_lost_entries).await;
 }

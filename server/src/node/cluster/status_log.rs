@@ -10,7 +10,7 @@ use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
 use super::joining_nodes::JoiningNodes;
 use super::leader_contact::LeaderContact;
 use super::rolling_upgrade;
-use crate::tick;
+use crate::timer_alignment;
 
 /// Interval of the checks for changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -20,25 +20,26 @@ pub async fn log_status_changes(
     node: RaftNode<TypeConfig>,
     identity: ReplicaIdentity,
     database: Arc<Database>,
-    contact: LeaderContact,
-    joiners: JoiningNodes,
+    leader_contact: LeaderContact,
+    joining_nodes: JoiningNodes,
 ) {
     // A problem is logged when it is seen twice, because it may end at once.
     let mut previous_problems = Vec::new();
     let mut logged_problems = Vec::new();
     let mut leader = 0;
-    while contact.retirement().is_none() {
-        tick::next(CHECK_INTERVAL).await;
-        let mut status = joiners.status(&node, identity);
-        status.problems.extend(rolling_upgrade::problems(&database, &status));
-        if status.leader == 0 && contact.lost_for().is_zero() {
+    // The error is set once this node has left the cluster.
+    while leader_contact.retirement_error().is_none() {
+        timer_alignment::wait_for_next_tick(CHECK_INTERVAL).await;
+        let mut status = joining_nodes.status(&node, identity);
+        status.problems.extend(rolling_upgrade::upgrade_problems(&database, &status));
+        if status.leader == 0 && leader_contact.time_without_leader().is_zero() {
             // An election is normal when nodes start and after the loss of a leader.
             continue;
         }
         if status.leader != leader && status.leader > 0 {
             let node = status.leader;
             let term = status.term;
-            match node == identity.node {
+            match node == identity.node_id {
                 true => tracing::info!(node, term, "this node leads the cluster"),
                 false => tracing::info!(node, term, "another node leads the cluster"),
             }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use blockdb::hosting::node::groups::{
-    ClusterSurvey, GroupRouter, MovePhase, NewGroups, PlacementPolicy, ReplicaAllocator, node_of,
+    ClusterSurvey, GroupRouter, MovePhase, NewGroups, PlacementPolicy, ReplicaAllocator,
+    replica_node_id,
 };
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::{
@@ -21,13 +22,20 @@ impl GroupManager {
         let stall_reasons = self.move_stall_reasons.lock().clone();
         self.run_blocking(move |router| {
             collection.iter().try_for_each(|name| router.check_exists(name))?;
+            // A survey is the state that all nodes report, with the directory that maps collections to groups.
             let survey = router.survey()?;
             let mut status = groups_status(&survey);
-            let others =
-                survey.directory.moving.iter().filter(|name| Some(*name) != collection.as_ref());
-            for name in collection.iter().chain(others) {
-                let obstacle = stall_reasons.get(name).cloned().unwrap_or_default();
-                status.places.push(PlaceStatus { obstacle, ..placement_status(&survey, name) });
+            let other_moving_collections = survey
+                .directory
+                .moving_collections
+                .iter()
+                .filter(|name| Some(*name) != collection.as_ref());
+            for name in collection.iter().chain(other_moving_collections) {
+                let stall_reason = stall_reasons.get(name).cloned().unwrap_or_default();
+                status.places.push(PlaceStatus {
+                    obstacle: stall_reason,
+                    ..placement_status(&survey, name)
+                });
             }
             Ok(status)
         })
@@ -35,10 +43,17 @@ impl GroupManager {
     }
 
     /// Adds groups.
-    pub async fn add(&self, request: AddGroupsRequest) -> Result<GroupsResponse> {
+    pub async fn add_groups(&self, request: AddGroupsRequest) -> Result<GroupsResponse> {
         let AddGroupsRequest { count, replicas, lead_in: leader_region, election_ms } = request;
         self.apply_admin_change(None, move |router| {
-            router.add_groups(&NewGroups { count, replicas, leader_region, election_ms }).map(drop)
+            router
+                .add_groups(&NewGroups {
+                    count,
+                    replica_count: replicas,
+                    leader_region,
+                    election_ms,
+                })
+                .map(drop)
         })
         .await
     }
@@ -55,34 +70,35 @@ impl GroupManager {
 
     /// Begins or ends the balancing of replicas. Nodes whose removal was given up get their shares too.
     pub async fn set_balancing(&self, is_on: bool) -> Result<GroupsResponse> {
-        self.require_groups_if(is_on)?;
-        let change = move |goals: &mut PlacementPolicy| {
-            goals.is_balancing = is_on;
+        self.require_secondary_groups_if(is_on)?;
+        let change = move |policy: &mut PlacementPolicy| {
+            policy.is_balancing = is_on;
             if is_on {
-                goals.leaving.clear();
+                // `leaving` lists the nodes that are being decommissioned.
+                policy.leaving.clear();
             }
         };
-        self.apply_admin_change(None, move |router| router.update_placement_goals(change)).await
+        self.apply_admin_change(None, move |router| router.update_placement_policy(change)).await
     }
 
     /// Sets whether new collections are spread over the groups.
     pub async fn set_spreading(&self, is_on: bool) -> Result<GroupsResponse> {
-        self.require_groups_if(is_on)?;
+        self.require_secondary_groups_if(is_on)?;
         self.apply_admin_change(None, move |router| {
-            router.update_placement_goals(|goals| goals.spreads_collections = is_on)
+            router.update_placement_policy(|policy| policy.spreads_collections = is_on)
         })
         .await
     }
 
     /// Fails with `conflict` while the node `node` has replicas. They begin to move to other nodes.
     pub async fn decommission(&self, node: u64) -> Result<()> {
-        let remaining_groups = if self.has_groups() {
+        let remaining_groups = if self.has_secondary_groups() {
             self.run_blocking(move |router| ReplicaAllocator::new(router)?.begin_decommission(node))
                 .await?
         } else {
             Vec::new()
         };
-        self.admin_requested.notify_waiters();
+        self.admin_request_signal.notify_waiters();
         if remaining_groups.is_empty() {
             return Ok(());
         }
@@ -94,8 +110,8 @@ impl GroupManager {
         Err(Error::new(Code::Conflict, detail))
     }
 
-    fn require_groups_if(&self, is_needed: bool) -> Result<()> {
-        match is_needed && !self.has_groups() {
+    fn require_secondary_groups_if(&self, is_needed: bool) -> Result<()> {
+        match is_needed && !self.has_secondary_groups() {
             true => Err(Error::new(
                 Code::PreconditionFailed,
                 "the cluster has only group 0; add others with `blockdb cluster add-groups`",
@@ -107,24 +123,25 @@ impl GroupManager {
     async fn apply_admin_change(
         &self,
         collection: Option<String>,
-        record: impl FnOnce(&Arc<GroupRouter>) -> Result<()> + Send + 'static,
+        change: impl FnOnce(&Arc<GroupRouter>) -> Result<()> + Send + 'static,
     ) -> Result<GroupsResponse> {
-        self.run_blocking(record).await?;
-        self.admin_requested.notify_waiters();
+        self.run_blocking(change).await?;
+        self.admin_request_signal.notify_waiters();
         self.status(collection).await
     }
 }
 
 fn groups_status(survey: &ClusterSurvey) -> GroupsResponse {
-    let plan = |rebalance: bool| -> Vec<PlannedStep> {
+    let planned_steps = |should_rebalance: bool| -> Vec<PlannedStep> {
         survey
-            .plan(rebalance)
+            .plan(should_rebalance)
             .take(STEPS_MAX)
             .map(|(group, step)| PlannedStep { group, step: step.to_string() })
             .collect()
     };
-    let (plan, balanced_plan, goals) = (plan(false), plan(true), &survey.directory.policy);
-    let self_report =
+    let (plan, balanced_plan, policy) =
+        (planned_steps(false), planned_steps(true), &survey.directory.policy);
+    let self_reports =
         survey.reports.iter().filter_map(|(node, report)| Some((*node, &report.as_ref().ok()?.0)));
     let group_ids = std::iter::once(0).chain(survey.directory.groups.keys().copied());
     let groups = group_ids.map(|group_id| {
@@ -139,9 +156,9 @@ fn groups_status(survey: &ClusterSurvey) -> GroupsResponse {
         places: Vec::new(),
         plan,
         balanced_plan,
-        is_balancing: goals.is_balancing,
-        spreads: goals.spreads_collections,
-        regions: self_report
+        is_balancing: policy.is_balancing,
+        spreads: policy.spreads_collections,
+        regions: self_reports
             .filter(|(_, self_report)| !self_report.region.is_empty())
             .map(|(node, self_report)| (node, self_report.region.clone()))
             .collect(),
@@ -150,10 +167,10 @@ fn groups_status(survey: &ClusterSurvey) -> GroupsResponse {
 }
 
 fn group_status(survey: &ClusterSurvey, group_id: u32) -> GroupStatus {
-    let leader = survey.leader(group_id);
+    let leader = survey.leader_report(group_id);
     let group_record = survey.directory.groups.get(&group_id);
     let nodes = |ids: &mut dyn Iterator<Item = &u64>| {
-        let mut nodes: Vec<u64> = ids.copied().map(node_of).collect();
+        let mut nodes: Vec<u64> = ids.copied().map(replica_node_id).collect();
         nodes.sort_unstable();
         nodes
     };
@@ -172,17 +189,19 @@ fn group_status(survey: &ClusterSurvey, group_id: u32) -> GroupStatus {
     let is_recovering = group_record.is_some_and(|group| group.is_recovering());
     GroupStatus {
         group: group_id,
-        leader: leader.map_or(0, |leader| node_of(leader.id)),
+        leader: leader.map_or(0, |leader| replica_node_id(leader.id)),
         voters,
         joining,
         leaving: group_record.map(|group| nodes(&mut group.leaving.iter())).unwrap_or_default(),
         is_complete: silent.is_empty()
             && !is_recovering
+            // A group `is_founded` once its first replica has become a leader.
             && group_record.map_or(leader.is_some(), |group| {
                 group.is_founded && group.leaving.is_empty() && survey.has_desired_members(group_id)
             }),
-        collections: leader.map_or(0, |leader| leader.collections),
-        bytes: leader.map_or(0, |leader| leader.bytes),
+        collections: leader.map_or(0, |leader| leader.collection_count),
+        bytes: leader.map_or(0, |leader| leader.document_bytes),
+        // `lead_in` is the region in which the group should have its leader.
         lead_in: group_record.and_then(|group| group.lead_in.clone()),
         silent,
         is_recovering,

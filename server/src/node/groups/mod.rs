@@ -12,11 +12,11 @@
 //! the nodes.
 
 mod admin;
-mod background;
+mod group_tasks;
 mod recovery;
 mod replica_runner;
+mod request_target;
 mod routing;
-mod target;
 mod transport;
 
 use std::collections::BTreeMap;
@@ -36,17 +36,17 @@ use crate::config::Config;
 use crate::context::ServerContext;
 use crate::jobs::attestation::AttestationJobs;
 use crate::node::cluster::ClusterNode;
-use crate::tasks::blocking;
+use crate::tasks::run_blocking;
 use transport::GrpcGroupTransport;
 
-pub use routing::{RerouteReason, serve};
+pub use routing::{RerouteReason, serve_routed};
 pub use transport::GroupCallService;
 
 /// A running replica of a group other than 0.
 #[derive(Debug)]
 pub struct RunningReplica {
     /// The Raft node of the replica, with its background tasks.
-    cluster: Arc<ClusterNode>,
+    raft_node: Arc<ClusterNode>,
     /// Serves the requests of clients for the collections of this group.
     app: App,
     /// Has the logs of this group attested by outsiders, such as witnesses.
@@ -60,7 +60,7 @@ impl RunningReplica {
     }
 
     /// The witnesses that have cosigned another history of a log of this group.
-    pub(crate) fn other_histories(&self) -> Vec<String> {
+    pub(crate) fn fork_reports(&self) -> Vec<String> {
         self.attestation.fork_reports()
     }
 }
@@ -71,15 +71,18 @@ type ReplicasByGroup = BTreeMap<u32, Arc<RunningReplica>>;
 
 impl RunningReplica {
     /// The node in its group.
-    pub fn cluster(&self) -> &Arc<ClusterNode> {
-        &self.cluster
+    pub fn raft_node(&self) -> &Arc<ClusterNode> {
+        &self.raft_node
     }
 }
 
-/// Returns `root`, which is group 0, and the databases of the further `replicas`.
-pub fn databases(root: &Db, replicas: &RunningReplicas) -> Vec<Db> {
+/// Returns `group_zero_db`, which is group 0, and the databases of the further `replicas`.
+pub fn all_databases(group_zero_db: &Db, replicas: &RunningReplicas) -> Vec<Db> {
     let replicas = replicas.load();
-    std::iter::once(root).chain(replicas.values().map(|replica| &replica.app.db)).cloned().collect()
+    std::iter::once(group_zero_db)
+        .chain(replicas.values().map(|replica| &replica.app.db))
+        .cloned()
+        .collect()
 }
 
 /// The groups of a running node.
@@ -88,23 +91,23 @@ pub struct GroupManager {
     /// The engine's side of the groups, which sends each call to the leader of its group.
     router: Arc<GroupRouter>,
     /// This node in group 0.
-    root: Arc<ClusterNode>,
+    group_zero_node: Arc<ClusterNode>,
     /// Answers requests for group 0.
-    app: App,
+    group_zero_app: App,
     /// Answers requests for the whole database.
-    cluster_app: App,
+    all_groups_app: App,
     /// The configuration in force. It is only read here.
     config: Arc<ArcSwap<Config>>,
     /// Shared with `ServerContext`, whose metrics and health checks read it without a lock.
     replicas: RunningReplicas,
     /// Why replicas do not run, by group.
-    failures: Mutex<BTreeMap<u32, String>>,
+    replica_failures: Mutex<BTreeMap<u32, String>>,
     /// Why moves do not advance, by collection.
     move_stall_reasons: Mutex<BTreeMap<String, String>>,
     /// When this node last had all changes of tokens.
     tokens_synced_at: Mutex<Option<Instant>>,
     /// Wakes the tasks that carry out what an operator has asked for.
-    admin_requested: Notify,
+    admin_request_signal: Notify,
     /// Set by `stop`, so that the background tasks end.
     is_stopping: watch::Sender<bool>,
     /// The background tasks. `stop` holds the lock until all of them have ended.
@@ -112,63 +115,66 @@ pub struct GroupManager {
 }
 
 impl GroupManager {
-    /// Starts the replicas that the directory lists for the node `root`, now and later. `running` serves its group 0.
-    pub fn start(root: Arc<ClusterNode>, running: &ServerContext) -> Result<Arc<GroupManager>> {
-        let app = &running.app;
-        let config = running.config.clone();
-        let slot = Arc::<OnceLock<Weak<GroupManager>>>::default();
-        let transport = Arc::new(GrpcGroupTransport::new(root.clone(), slot.clone()));
+    /// Starts the replicas that the directory lists for the node `root`, now and later. `context` serves its group 0.
+    pub fn start(root: Arc<ClusterNode>, context: &ServerContext) -> Result<Arc<GroupManager>> {
+        let app = &context.app;
+        let config = context.config.clone();
+        let manager_cell = Arc::<OnceLock<Weak<GroupManager>>>::default();
+        let transport = Arc::new(GrpcGroupTransport::new(root.clone(), manager_cell.clone()));
         let router = GroupRouter::new(
-            root.identity().node,
-            app.engine.clone(),
+            root.identity().node_id,
+            app.unchecked_engine.clone(),
             root.raft_group(&root),
             transport,
         );
         let groups = Arc::new(GroupManager {
-            cluster_app: app.for_all_groups(&router, root.contact().clone())?,
-            app: app.clone(),
+            all_groups_app: app.for_all_groups(&router, root.leader_contact().clone())?,
+            group_zero_app: app.clone(),
             router,
-            root,
+            group_zero_node: root,
             config,
-            replicas: running.replicas.clone(),
-            failures: Mutex::default(),
+            replicas: context.replicas.clone(),
+            replica_failures: Mutex::default(),
             move_stall_reasons: Mutex::default(),
             tokens_synced_at: Mutex::default(),
-            admin_requested: Notify::new(),
+            admin_request_signal: Notify::new(),
             is_stopping: watch::Sender::new(false),
             tasks: tokio::sync::Mutex::default(),
         });
-        slot.get_or_init(|| Arc::downgrade(&groups));
-        groups.root.group_call_service().connect(&groups.router, app.permit_pools.clone());
+        manager_cell.get_or_init(|| Arc::downgrade(&groups));
+        groups
+            .group_zero_node
+            .group_call_service()
+            .connect(&groups.router, app.permit_pools.clone());
         groups
             .tasks
             .try_lock()
             .expect("no other task knows the groups yet")
-            .spawn(background::run(groups.clone()));
+            .spawn(group_tasks::run(groups.clone()));
         Ok(groups)
     }
 
     /// Whether the cluster has further groups, as far as this node knows.
-    pub fn has_groups(&self) -> bool {
-        self.app.engine.status().has_groups
+    pub fn has_secondary_groups(&self) -> bool {
+        self.group_zero_app.unchecked_engine.status().has_groups
     }
 
     /// The collections of all groups, if the cluster has further groups.
     pub fn cluster_db(&self) -> Option<Db> {
-        self.has_groups().then(|| self.cluster_app.db.clone())
+        self.has_secondary_groups().then(|| self.all_groups_app.db.clone())
     }
 
     /// Hands over the leadership of all further groups. The node must be drained already.
     pub async fn drain(&self) -> Result<()> {
         let replicas = self.replicas.load_full();
-        let drained = futures_util::future::join_all(
-            replicas.values().map(|replica| replica.cluster.step_down()),
+        let step_down_results = futures_util::future::join_all(
+            replicas.values().map(|replica| replica.raft_node.step_down()),
         )
         .await;
         let first_error = replicas
             .keys()
-            .zip(drained)
-            .find_map(|(group, drained)| Some(drained.err()?.note(format!("in group {group}"))));
+            .zip(step_down_results)
+            .find_map(|(group, result)| Some(result.err()?.note(format!("in group {group}"))));
         first_error.map_or(Ok(()), Err)
     }
 
@@ -195,13 +201,13 @@ impl GroupManager {
     }
 
     /// For how long a node may be silent before it is replaced. `None` if only operators do this.
-    fn replace_after(&self) -> Option<Duration> {
+    fn silent_node_timeout(&self) -> Option<Duration> {
         let seconds = self.config.load().cluster.replace_after_s;
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
     /// Ends all calls that wait for locks or for other nodes.
-    pub fn end_waits(&self) {
+    pub fn cancel_waits(&self) {
         self.router.stop();
     }
 
@@ -225,25 +231,25 @@ impl GroupManager {
         task: impl FnOnce(&Arc<GroupRouter>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let router = self.router.clone();
-        blocking("a task of the groups", move || task(&router)).await
+        run_blocking("a task of the groups", move || task(&router)).await
     }
 
     /// What is wrong with the replicas of this node.
     fn local_problems(&self) -> Vec<String> {
-        let failures = self.failures.lock().clone().into_iter();
+        let failures = self.replica_failures.lock().clone().into_iter();
         let mut problems: Vec<String> = failures
             .map(|(group, failure)| format!("its replica of group {group} does not run: {failure}"))
             .collect();
-        problems.extend(self.router.in_doubt_problems());
+        problems.extend(self.router.in_doubt_txn_problems());
         problems.extend(self.router.clock_ahead_problems());
         for (group, replica) in self.replicas.load().iter() {
-            let unpublished = replica.attestation.publishing.alert_message(Instant::now());
+            let publishing_alert = replica.attestation.publishing.alert_message(Instant::now());
             let replica_problems = replica
                 .attestation
                 .alert_messages()
                 .into_iter()
-                .chain(unpublished)
-                .chain(replica.cluster.divergence_problems());
+                .chain(publishing_alert)
+                .chain(replica.raft_node.divergence_problems());
             problems.extend(replica_problems.map(|problem| format!("in group {group}, {problem}")));
         }
         problems

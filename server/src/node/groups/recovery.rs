@@ -1,7 +1,7 @@
 //! The call of operators that recovers a group. The leader of group 0 answers it.
 
 use blockdb::Result;
-use blockdb::hosting::node::groups::{RecoveryErasures, RecoveryPlan, Remains};
+use blockdb::hosting::node::groups::{RecoveryErasureFile, RecoveryPlan, SurvivorReport};
 use blockdb_proto::cluster::{
     KeptCollection, RecoverGroupRequest, RecoverGroupResponse, ReplicaEnd,
 };
@@ -10,14 +10,20 @@ use super::GroupManager;
 
 impl GroupManager {
     /// Returns what a group would lose. If the request is confirmed, records its recovery.
-    pub async fn recover(&self, request: RecoverGroupRequest) -> Result<RecoverGroupResponse> {
-        let RecoverGroupRequest { group, confirmed, gives_up: accept_loss, erasures } = request;
-        let root = self.app.engine.clone();
+    pub async fn recover_group(
+        &self,
+        request: RecoverGroupRequest,
+    ) -> Result<RecoverGroupResponse> {
+        let RecoverGroupRequest { group, confirmed, gives_up: accepts_loss, erasures } = request;
+        let group_zero_database = self.group_zero_app.unchecked_engine.clone();
         let task = self.run_blocking(move |router| {
-            erasures.iter().try_for_each(|text| RecoveryErasures(&root).check(text))?;
-            let plan = RecoveryPlan::examine(router, group)?;
+            // `erasures` is the text of a file of erasures, which must belong to this database.
+            erasures
+                .iter()
+                .try_for_each(|text| RecoveryErasureFile(&group_zero_database).check(text))?;
+            let plan = RecoveryPlan::assess_loss(router, group)?;
             if confirmed {
-                plan.execute(router, accept_loss, erasures.as_deref())?;
+                plan.execute(router, accepts_loss, erasures.as_deref())?;
             }
             Ok(plan_to_response(&plan))
         });
@@ -28,17 +34,17 @@ impl GroupManager {
             for finding in findings {
                 tracing::warn!(group, "{finding}");
             }
-            self.admin_requested.notify_waiters();
+            self.admin_request_signal.notify_waiters();
         }
         Ok(response)
     }
 }
 
 fn plan_to_response(plan: &RecoveryPlan) -> RecoverGroupResponse {
-    let replica_end = |(node, survivor): (&u64, &Option<Remains>)| ReplicaEnd {
+    let replica_end = |(node, survivor_report): (&u64, &Option<SurvivorReport>)| ReplicaEnd {
         node: *node,
-        term: survivor.as_ref().map(|it| it.term),
-        entry: survivor.as_ref().map(|it| it.entry),
+        term: survivor_report.as_ref().map(|it| it.term),
+        entry: survivor_report.as_ref().map(|it| it.last_index),
     };
     let kept_collection = |(name, records): (&String, &Option<u64>)| KeptCollection {
         name: name.clone(),
@@ -49,9 +55,9 @@ fn plan_to_response(plan: &RecoveryPlan) -> RecoverGroupResponse {
         node: plan.best_replica().map(|(node, _)| node),
         time_us: plan.best_replica().map_or(0, |(_, best)| best.time_us),
         collections: plan.collections.iter().map(kept_collection).collect(),
-        transactions: plan.transactions.iter().map(ToString::to_string).collect(),
-        moves: plan.moves.clone(),
-        findings: plan.findings.clone(),
+        transactions: plan.unresolved_transactions.iter().map(ToString::to_string).collect(),
+        moves: plan.abandoned_moves.clone(),
+        findings: plan.operator_messages.clone(),
         deletes_records: plan.deletes_records(),
     }
 }

@@ -5,14 +5,14 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::api::remote::status::{error_of, is_of_server, status_of};
+use blockdb::api::remote::status::{error_from_grpc_status, is_server_error, status_from_error};
 use blockdb::hosting::backups::BackupBucket;
 use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
 use blockdb::hosting::node::groups::{
     GroupMessage, GroupRouter, GroupTransport, NodeSelfReport, may_wait_for_lock,
 };
 use blockdb::hosting::node::members::{self, ReplicaIdentity};
-use blockdb::hosting::node::peers::{NodeCertificate, Recipient, channel, identity_target};
+use blockdb::hosting::node::peers::{NodeCertificate, Recipient, identity_target, new_channel};
 use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
@@ -63,9 +63,9 @@ impl GroupCallService {
         }
     }
 
-    /// Passes all further calls to `router`. Those that a tenant has caused get its part of `shares`.
-    pub fn connect(&self, router: &Arc<GroupRouter>, shares: Arc<ArcSwap<PermitPools>>) {
-        self.target.get_or_init(|| (Arc::downgrade(router), shares));
+    /// Passes all further calls to `router`. Calls on behalf of a tenant use its permits in `permit_pools`.
+    pub fn connect(&self, router: &Arc<GroupRouter>, permit_pools: Arc<ArcSwap<PermitPools>>) {
+        self.target.get_or_init(|| (Arc::downgrade(router), permit_pools));
     }
 
     async fn handle_call(
@@ -75,10 +75,14 @@ impl GroupCallService {
         body: Bytes,
         tenant: &str,
     ) -> Result<Bytes> {
-        let node = self.target.get().and_then(|(router, shares)| Some((router.upgrade()?, shares)));
-        let (router, shares) =
-            node.ok_or_else(|| Error::new(Code::NotLeader, "the node is starting or stopping"))?;
-        let share = (!tenant.is_empty()).then(|| shares.load().for_tenant_name(Some(tenant)));
+        let connected_target = self
+            .target
+            .get()
+            .and_then(|(router, permit_pools)| Some((router.upgrade()?, permit_pools)));
+        let (router, permit_pools) = connected_target
+            .ok_or_else(|| Error::new(Code::NotLeader, "the node is starting or stopping"))?;
+        let tenant_permits =
+            (!tenant.is_empty()).then(|| permit_pools.load().for_tenant_name(Some(tenant)));
         let permit = may_wait_for_lock(&name)
             .then(|| self.lock_wait_permits.clone().try_acquire_owned())
             .transpose();
@@ -88,15 +92,17 @@ impl GroupCallService {
                 "too many calls of other nodes wait at the leader of the group",
             )
         })?;
-        let handle = move || {
+        let run_call = move || {
             let _permit = permit;
             let handle = || router.dispatch(group, &name, &body);
-            match share {
-                Some(share) => CallSupervisor::new(share, None, false).supervise(None, handle),
+            match tenant_permits {
+                Some(tenant_permits) => {
+                    CallSupervisor::new(tenant_permits, None, false).supervise(None, handle)
+                }
                 None => handle(),
             }
         };
-        let result = self.runtime.spawn_blocking(handle).await;
+        let result = self.runtime.spawn_blocking(run_call).await;
         result.map_err(|_| {
             Error::new(Code::Unavailable, "the call ended early; see the log of the node")
         })?
@@ -114,7 +120,9 @@ impl Calls for GroupCallService {
                 true => self.handle_call(group, name, body, &tenant).await,
                 false => Err(Error::new(Code::NotLeader, "the address belongs to another node")),
             };
-        response.map(|body| Response::new(CallResponse { body })).map_err(|error| status_of(&error))
+        response
+            .map(|body| Response::new(CallResponse { body }))
+            .map_err(|error| status_from_error(&error))
     }
 }
 
@@ -125,8 +133,8 @@ type CachedClient = (Option<Arc<NodeCertificate>>, CallsClient<Channel>);
 #[derive(Clone, Debug)]
 pub struct GrpcGroupTransport {
     /// This node in group 0, which knows the addresses of all nodes.
-    root: Arc<ClusterNode>,
-    /// Set by `GroupManager::start`. The reference is weak, because the groups own this network through
+    group_zero_node: Arc<ClusterNode>,
+    /// Set by `GroupManager::start`. The reference is weak, because the groups own this transport through
     /// their router.
     groups: Arc<OnceLock<Weak<GroupManager>>>,
     /// One client for each node, replaced when the certificate changes. The lock is never held
@@ -138,14 +146,23 @@ pub struct GrpcGroupTransport {
 
 impl GrpcGroupTransport {
     /// Must be called on the runtime of the server.
-    pub fn new(root: Arc<ClusterNode>, groups: Arc<OnceLock<Weak<GroupManager>>>) -> Self {
-        GrpcGroupTransport { root, groups, clients: Arc::default(), runtime: Handle::current() }
+    pub fn new(
+        group_zero_node: Arc<ClusterNode>,
+        groups: Arc<OnceLock<Weak<GroupManager>>>,
+    ) -> Self {
+        GrpcGroupTransport {
+            group_zero_node,
+            groups,
+            clients: Arc::default(),
+            runtime: Handle::current(),
+        }
     }
 
     fn client(&self, node: u64) -> Result<CallsClient<Channel>> {
         let mut clients = self.clients.lock();
-        let certificate = self.root.certificate();
-        let Some(member) = members::member(self.root.node(), node) else {
+        let certificate = self.group_zero_node.certificate();
+        let Some(member) = members::find_member_addresses(self.group_zero_node.raft_node(), node)
+        else {
             clients.remove(&node);
             return Err(Error::new(Code::NotLeader, format!("the cluster has no node {node}")));
         };
@@ -155,7 +172,7 @@ impl GrpcGroupTransport {
         if let Some((_, client)) = clients.get(&node).filter(is_current) {
             return Ok(client.clone());
         }
-        let client = CallsClient::new(channel(member.peer_address(), certificate.as_deref())?)
+        let client = CallsClient::new(new_channel(member.peer_address(), certificate.as_deref())?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         clients.insert(node, (certificate, client.clone()));
@@ -163,13 +180,14 @@ impl GrpcGroupTransport {
     }
 
     async fn deliver(&self, message: GroupMessage) -> Result<Bytes> {
-        let GroupMessage { node, group, name, body, timeout: time_limit, tenant } = message;
+        let GroupMessage { node, group, call_name: name, body, timeout: time_limit, tenant } =
+            message;
         let tenant = tenant.as_deref().unwrap_or_default();
-        let identity = self.root.identity();
+        let identity = self.group_zero_node.identity();
         let response = async {
-            if node == identity.node {
+            if node == identity.node_id {
                 return self
-                    .root
+                    .group_zero_node
                     .group_call_service()
                     .handle_call(group, name.to_owned(), body, tenant)
                     .await;
@@ -181,8 +199,9 @@ impl GrpcGroupTransport {
                     MESSAGE_BYTES_MAX as u64,
                 ));
             }
+            // The target names the cluster, the node and the group, so that another recipient refuses the call.
             let target = Some(identity_target(Recipient {
-                node: ReplicaIdentity { node, ..identity },
+                node: ReplicaIdentity { node_id: node, ..identity },
                 group,
             }));
             let name = name.to_owned();
@@ -191,7 +210,7 @@ impl GrpcGroupTransport {
                 self.client(node)?.call(CallRequest { target, name, body, tenant }).await;
             response
                 .map(|response| response.into_inner().body)
-                .map_err(|status| error_from_status(node, &status))
+                .map_err(|status| call_error(node, &status))
         };
         let timeout_error = |_| {
             Error::new(
@@ -204,9 +223,9 @@ impl GrpcGroupTransport {
 }
 
 /// Returns the error of the other node, or says whether the call may have reached it.
-fn error_from_status(node: u64, status: &Status) -> Error {
-    if is_of_server(status) {
-        return error_of(status);
+fn call_error(node: u64, status: &Status) -> Error {
+    if is_server_error(status) {
+        return error_from_grpc_status(status);
     }
     let mut causes =
         std::iter::successors(std::error::Error::source(status), |cause| cause.source());
@@ -226,13 +245,13 @@ fn error_from_status(node: u64, status: &Status) -> Error {
 
 impl GroupTransport for GrpcGroupTransport {
     fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
-        let network = self.clone();
+        let transport = self.clone();
         let count = messages.len();
         let (sender, receiver) = mpsc::sync_channel(1);
         spawn_on(&self.runtime, async move {
             // Sending fails only if the waiting thread has ended.
             drop(sender.send(
-                join_all(messages.into_iter().map(|message| network.deliver(message))).await,
+                join_all(messages.into_iter().map(|message| transport.deliver(message))).await,
             ));
         });
         let stopping_error = |_| Err(Error::new(Code::Unavailable, "the server is stopping"));
@@ -240,10 +259,10 @@ impl GroupTransport for GrpcGroupTransport {
     }
 
     fn send_one_way(&self, message: GroupMessage) {
-        let network = self.clone();
+        let transport = self.clone();
         spawn_on(&self.runtime, async move {
-            let name = message.name;
-            if let Err(error) = network.deliver(message).await {
+            let name = message.call_name;
+            if let Err(error) = transport.deliver(message).await {
                 tracing::debug!(call = name, %error, "a call to a group has failed");
             }
         });
@@ -254,13 +273,13 @@ impl GroupTransport for GrpcGroupTransport {
         std::thread::sleep(time);
     }
 
-    fn nodes(&self) -> Result<BTreeMap<u64, bool>> {
-        let records = self.root.records()?.into_iter();
-        Ok(records.map(|(node, record)| (node, record.keeps_replicas())).collect())
+    fn nodes_with_hosting_flag(&self) -> Result<BTreeMap<u64, bool>> {
+        let records = self.group_zero_node.node_records()?.into_iter();
+        Ok(records.map(|(node, record)| (node, record.should_host_replicas())).collect())
     }
 
     fn nodes_with_clock_skew(&self) -> BTreeSet<u64> {
-        self.root.nodes_with_clock_skew()
+        self.group_zero_node.nodes_with_clock_skew()
     }
 
     fn self_report(&self) -> NodeSelfReport {
@@ -270,7 +289,7 @@ impl GroupTransport for GrpcGroupTransport {
         let region = groups.config.load().cluster.region.clone();
         NodeSelfReport {
             region,
-            is_drained: self.root.is_drained(),
+            is_drained: self.group_zero_node.is_drained(),
             problems: groups.local_problems(),
         }
     }

@@ -26,7 +26,7 @@ use crate::requests::problem::EVENT_STREAM;
 /// The path at which a ticket is exchanged for the token.
 const SESSION_PATH: &str = "/console/session";
 /// A ticket in JSON has less than a tenth of this.
-const SESSION_BYTES_MAX: usize = 1024;
+const TICKET_BODY_BYTES_MAX: usize = 1024;
 /// The last segments of the paths at which POST only reads.
 const READ_ONLY_POSTS: [&str; 11] = [
     "find",
@@ -41,7 +41,7 @@ const READ_ONLY_POSTS: [&str; 11] = [
     "filter",
     "times",
 ];
-const ADVICE: &str = "open the newest address that the terminal of `blockdb ui` shows";
+const TICKET_ADVICE: &str = "open the newest address that the terminal of `blockdb ui` shows";
 
 /// The entry for all requests.
 pub struct ViewerGate {
@@ -58,7 +58,7 @@ pub struct ViewerGate {
 }
 
 #[derive(Deserialize)]
-struct Session {
+struct TicketExchangeBody {
     ticket: String,
 }
 
@@ -73,35 +73,34 @@ impl ViewerGate {
     }
 
     async fn route(&self, mut request: Request<Body>) -> Result<Response<Body>> {
-        http::trim_slash(request.uri_mut());
-        if let Some(redirection) = console::redirection(&request) {
+        http::trim_trailing_slash(request.uri_mut());
+        if let Some(redirection) = console::redirect_browser(&request) {
             return Ok(redirection);
         }
         if (request.method(), request.uri().path()) == (&Method::POST, SESSION_PATH) {
             return self.exchange_ticket(request.into_body()).await;
         }
-        if !console::is_page(request.uri().path()) {
-            self.admit(&request)?;
+        if !console::is_console_path(request.uri().path()) {
+            self.check_token_and_read_only(&request)?;
         }
-        let (app, outdated) = self.snapshots.current();
+        let (app, snapshot_replaced) = self.snapshots.current();
         request.extensions_mut().insert(RoutedApp(app));
         let result = self.routes.clone().oneshot(request).await;
         let response = result.unwrap_or_else(|never| match never {});
         // A snapshot gets no new records. Its feeds end, and their clients continue with the next one.
         Ok(match response.headers().get(CONTENT_TYPE).is_some_and(|media| media == EVENT_STREAM) {
-            true => {
-                response.map(|it| Body::from_stream(it.into_data_stream().take_until(outdated)))
-            }
+            true => response
+                .map(|it| Body::from_stream(it.into_data_stream().take_until(snapshot_replaced))),
             false => response,
         })
     }
 
-    fn admit(&self, request: &Request<Body>) -> Result<()> {
+    fn check_token_and_read_only(&self, request: &Request<Body>) -> Result<()> {
         let authorization =
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
-        if !token.is_some_and(|token| self.tickets.accepts(token)) {
-            let detail = format!("this tab has no access yet; {ADVICE}");
+        if !token.is_some_and(|token| self.tickets.is_valid_token(token)) {
+            let detail = format!("this tab has no access yet; {TICKET_ADVICE}");
             return Err(Error::because(Reason::TicketNeeded, detail));
         }
         let last_segment = request.uri().path().rsplit('/').next().unwrap_or_default();
@@ -120,13 +119,18 @@ impl ViewerGate {
     }
 
     async fn exchange_ticket(&self, body: Body) -> Result<Response<Body>> {
-        let invalid =
+        let invalid_body_error =
             |reason: String| Error::invalid(format!("send {{\"ticket\": \"…\"}}: {reason}"));
-        let body = to_bytes(body, SESSION_BYTES_MAX).await.map_err(|it| invalid(it.to_string()))?;
-        let Session { ticket } =
-            serde_json::from_slice(&body).map_err(|it| invalid(it.to_string()))?;
+        let body = to_bytes(body, TICKET_BODY_BYTES_MAX)
+            .await
+            .map_err(|it| invalid_body_error(it.to_string()))?;
+        let TicketExchangeBody { ticket } =
+            serde_json::from_slice(&body).map_err(|it| invalid_body_error(it.to_string()))?;
         let token = self.tickets.exchange(&ticket).ok_or_else(|| {
-            Error::because(Reason::TicketNeeded, format!("this address works only once; {ADVICE}"))
+            Error::because(
+                Reason::TicketNeeded,
+                format!("this address works only once; {TICKET_ADVICE}"),
+            )
         })?;
         (self.on_new_address)(&self.address_for_browser());
         Ok(([(CACHE_CONTROL, "no-store")], Json(json!({ "token": token }))).into_response())

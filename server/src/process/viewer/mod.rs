@@ -5,7 +5,8 @@
 //!   browser ─▶ middleware ─▶ gate: ticket, token, only reads ─▶ the HTTP routes ─▶ the newest snapshot ◀── snapshots
 //! ```
 //!
-//! It takes no lock and joins no shared folder, so it cannot delay a writer.
+//! It takes no lock and joins no shared folder, so it cannot delay a writer. The address for the browser has
+//! a *ticket*, which is valid once. Later requests carry the token of this run.
 
 mod gate;
 mod snapshots;
@@ -14,14 +15,14 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::Router;
-use blockdb::hosting::IN_MEMORY;
+use blockdb::hosting::IN_MEMORY_PATH;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_console::tickets::Tickets;
 use tokio::net::TcpListener;
 
 use self::gate::ViewerGate;
 use self::snapshots::FolderSnapshots;
-use super::on_runtime;
+use super::run_on_new_runtime;
 use super::signals::Signals;
 use crate::app::App;
 use crate::config::{Config, LogSettings};
@@ -34,15 +35,15 @@ use crate::transport::connections;
 use crate::transport::socket::ServerListener;
 use crate::transport::tls::TlsConfigs;
 
-/// Serves the console for `db`, which was opened read-only, until a signal ends the process. `on_ready` gets the first
-/// address for a browser. Each address works once, and `next` gets the one that replaces it.
-pub fn view(
+/// Serves the console for `db`, which was opened read-only, until a signal ends the process. `on_ready` gets
+/// the first address for a browser. Each address works once, and `on_new_address` gets its replacement.
+pub fn serve_read_only_console(
     db: Db,
     on_ready: impl FnOnce(&str) -> Result<()>,
     on_new_address: impl Fn(&str) + Send + Sync + 'static,
 ) -> Result<()> {
-    let log = LogSettings { level: "warn".to_owned(), ..LogSettings::default() };
-    on_runtime(&log, async move |_| {
+    let log_settings = LogSettings { level: "warn".to_owned(), ..LogSettings::default() };
+    run_on_new_runtime(&log_settings, async move |_| {
         let mut signals = Signals::new()?;
         let listen_error =
             |error| Error::new(Code::Unavailable, format!("cannot listen on 127.0.0.1: {error}"));
@@ -50,11 +51,11 @@ pub fn view(
         let address = listener.local_addr().map_err(listen_error)?;
 
         // Limits and connections belong to a database that outlives the snapshots. No request reads it.
-        let empty = Db::open(IN_MEMORY)?;
+        let placeholder_db = Db::open(IN_MEMORY_PATH)?;
         let config = Config::default();
         let tls = Arc::new(TlsConfigs::new(&config.tls)?);
-        let access = Arc::new(Authenticator::new(&empty, &config.auth)?);
-        let app = App::with_access(empty, access, None, &config.limits);
+        let authenticator = Arc::new(Authenticator::new(&placeholder_db, &config.auth)?);
+        let app = App::with_authenticator(placeholder_db, authenticator, None, &config.limits);
         let server = Arc::new(ServerContext::new(app.clone(), config, tls, None));
 
         let tickets = Tickets::new(db.database().host().random.clone());

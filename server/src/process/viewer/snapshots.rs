@@ -37,20 +37,21 @@ impl FolderSnapshots {
     /// Replaces the snapshot whenever the folder may have changed, until the future is dropped.
     pub async fn refresh_loop(self: Arc<Self>) {
         let mut version = None;
-        let mut failure_count = None;
+        let mut consecutive_failures = None;
         loop {
             let started_at = Instant::now();
             let snapshots = self.clone();
             let last_version = version.take();
             match spawn_blocking(move || snapshots.refresh(last_version)).await {
-                Ok(Ok(new_version)) => (version, failure_count) = (new_version, None),
+                Ok(Ok(new_version)) => (version, consecutive_failures) = (new_version, None),
                 Ok(Err(error)) => {
                     // A writer can replace a file while it is read, so only a repeated failure is reported.
-                    let count = failure_count.map_or(1, |count: u32| count.saturating_add(1));
+                    let count =
+                        consecutive_failures.map_or(1, |count: u32| count.saturating_add(1));
                     if count == 3 {
                         tracing::warn!(%error, "the folder cannot be read again; the console shows an earlier state");
                     }
-                    failure_count = Some(count);
+                    consecutive_failures = Some(count);
                 }
                 Err(error) => return tracing::error!(%error, "the console shows no newer records"),
             }
@@ -60,14 +61,16 @@ impl FolderSnapshots {
 
     /// Opens the folder again, unless no process writes and its version is still `last_version`. Returns the version.
     fn refresh(&self, last_version: Option<FolderVersion>) -> Result<Option<FolderVersion>> {
-        let old = self.0.borrow().clone();
-        let (has_changed, new_version) = old.engine.has_changed(last_version)?;
-        if has_changed {
-            let new = old.for_snapshot(old.db.refreshed()?);
+        let old_snapshot = self.0.borrow().clone();
+        let (check_folder_changed, new_version) =
+            old_snapshot.unchecked_engine.has_changed(last_version)?;
+        if check_folder_changed {
+            let new_snapshot = old_snapshot.for_snapshot(old_snapshot.db.refreshed()?);
             // Also without new records, the writer may have deleted tables that the old snapshot needs.
             self.0.send_if_modified(|current| {
-                let has_new_records = current.engine.leaf_counts() != new.engine.leaf_counts();
-                *current = new;
+                let has_new_records = current.unchecked_engine.leaf_counts()
+                    != new_snapshot.unchecked_engine.leaf_counts();
+                *current = new_snapshot;
                 has_new_records
             });
         }

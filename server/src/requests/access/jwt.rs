@@ -1,7 +1,7 @@
 //! JSON Web Tokens of an identity provider (RFC 7519). The algorithm, the issuer and the audience are fixed by the
 //! configuration, and a token without an expiry is refused.
 
-use blockdb::hosting::access::{AccessTable, Pattern, Principal};
+use blockdb::hosting::access::{AccessTable, CollectionPattern, Principal};
 use blockdb::{Code, Error, Result};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
@@ -22,7 +22,7 @@ const PEM_BEGIN: &str = "-----BEGIN";
 /// Signatures are checked with `ring`, which TLS uses too.
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| no_signer(),
-    verifier_factory: verifier,
+    verifier_factory: create_verifier,
     key_utils: KeyUtils::new_unimplemented(),
 };
 
@@ -35,7 +35,7 @@ struct RingVerifier {
     key: UnparsedPublicKey<Vec<u8>>,
 }
 
-fn verifier(
+fn create_verifier(
     algorithm: &Algorithm,
     key: &DecodingKey,
 ) -> jsonwebtoken::errors::Result<Box<dyn JwtVerifier>> {
@@ -70,7 +70,7 @@ pub struct JwtAuthenticator {
     roles_claim: String,
 }
 
-fn unauthenticated(detail: impl Into<String>) -> Error {
+fn unauthenticated_error(detail: impl Into<String>) -> Error {
     Error::new(Code::Unauthenticated, detail)
 }
 
@@ -98,10 +98,13 @@ impl JwtAuthenticator {
         };
         // The file may contain several keys, each in its own PEM block.
         let text = String::from_utf8_lossy(&pem);
-        let begins = text.match_indices(PEM_BEGIN).map(|(at, _)| at).collect::<Vec<_>>();
-        let ends = begins.iter().skip(1).copied().chain([text.len()]);
-        let blocks =
-            begins.iter().zip(ends).map(|(begin, end)| parse_key(text[*begin..end].as_bytes()));
+        let block_starts =
+            text.match_indices(PEM_BEGIN).map(|(offset, _)| offset).collect::<Vec<_>>();
+        let block_ends = block_starts.iter().skip(1).copied().chain([text.len()]);
+        let blocks = block_starts
+            .iter()
+            .zip(block_ends)
+            .map(|(begin, end)| parse_key(text[*begin..end].as_bytes()));
         let keys = blocks.collect::<Result<Vec<_>, _>>().unwrap_or_default();
         if keys.is_empty() {
             return Err(Error::invalid(format!(
@@ -124,7 +127,7 @@ impl JwtAuthenticator {
     }
 
     /// The principal of a token. Its roles are in a claim: `writer` in all collections, `writer@acme.*` in some.
-    pub fn authenticate(&self, token: &str, table: &AccessTable) -> Result<Principal> {
+    pub fn authenticate(&self, token: &str, access_table: &AccessTable) -> Result<Principal> {
         let decode_with = |key| decode::<Map<String, Value>>(token, key, &self.validation);
         let is_wrong_key = |error: &jsonwebtoken::errors::Error| {
             matches!(error.kind(), ErrorKind::InvalidSignature)
@@ -132,20 +135,24 @@ impl JwtAuthenticator {
         // Try the keys in their order. Only a wrong signature leads to the next one.
         let mut attempts = self.keys.iter().map(decode_with);
         let first =
-            attempts.next().ok_or_else(|| unauthenticated("the server has no key for it"))?;
+            attempts.next().ok_or_else(|| unauthenticated_error("the server has no key for it"))?;
         let result = attempts.fold(first, |result, next| match result {
             Err(error) if is_wrong_key(&error) => next,
             result => result,
         });
         let claims = result
             .map_err(|error| {
-                unauthenticated(format!("invalid JSON Web Token: {}", describe_error(error.kind())))
+                unauthenticated_error(format!(
+                    "invalid JSON Web Token: {}",
+                    describe_error(error.kind())
+                ))
             })?
             .claims;
         let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
-        let name = name.ok_or_else(|| unauthenticated("the JSON Web Token has no subject"))?;
+        let name =
+            name.ok_or_else(|| unauthenticated_error("the JSON Web Token has no subject"))?;
         if name.len() > 256 {
-            return Err(unauthenticated(
+            return Err(unauthenticated_error(
                 "the subject of the JSON Web Token is longer than 256 bytes",
             ));
         }
@@ -155,18 +162,18 @@ impl JwtAuthenticator {
             Some(Value::String(roles)) => roles.split([' ', ',']).collect(),
             _ => Vec::new(),
         };
-        let mut rights = Vec::new();
+        let mut role_patterns = Vec::new();
         for role in roles.into_iter().filter(|role| !role.is_empty()) {
             let (role, pattern) = role.split_once('@').unwrap_or((role, "*"));
             // Other applications have roles in the same claim, which mean nothing here.
-            if let Ok(pattern) = Pattern::parse(pattern) {
-                rights.push((role, vec![pattern]));
+            if let Ok(pattern) = CollectionPattern::parse(pattern) {
+                role_patterns.push((role, vec![pattern]));
             }
         }
-        let rights: Vec<(&str, &[Pattern])> =
-            rights.iter().map(|(role, pattern)| (*role, &pattern[..])).collect();
+        let role_patterns: Vec<(&str, &[CollectionPattern])> =
+            role_patterns.iter().map(|(role, pattern)| (*role, &pattern[..])).collect();
         // No token of the database has a colon in its name.
-        let principal = table.principal(&format!("jwt:{name}"), &rights, None);
+        let principal = access_table.build_principal(&format!("jwt:{name}"), &role_patterns, None);
         let expires_s = claims.get("exp").and_then(Value::as_i64).unwrap_or_default();
         let expires_at_us =
             Some(expires_s.saturating_add(LEEWAY_S as i64).saturating_mul(1_000_000));

@@ -32,7 +32,7 @@ struct Session {
 }
 
 impl Session {
-    fn is_open(&self) -> bool {
+    fn is_active(&self) -> bool {
         self.last_seen.elapsed() < SESSION_IDLE_MAX
             && self.audit_failed_at.is_none_or(|failed_at| failed_at.elapsed() < AUDIT_RETRY_DELAY)
     }
@@ -40,15 +40,15 @@ impl Session {
 
 impl LoginSessions {
     /// Remembers a request. Returns whether it is a new login.
-    fn touch(&self, client: &str) -> bool {
+    fn record_request(&self, client: &str) -> bool {
         let mut sessions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let last_seen = Instant::now();
-        if let Some(session) = sessions.get_mut(client).filter(|session| session.is_open()) {
+        if let Some(session) = sessions.get_mut(client).filter(|session| session.is_active()) {
             session.last_seen = last_seen;
             return false;
         }
         if sessions.len() >= CLIENTS_MAX {
-            sessions.retain(|_, session| session.is_open());
+            sessions.retain(|_, session| session.is_active());
         }
         if sessions.len() >= CLIENTS_MAX {
             sessions.clear();
@@ -75,10 +75,10 @@ impl Authenticator {
         client_address: Option<String>,
         error: Error,
     ) -> Error {
-        let access = self.clone();
+        let authenticator = self.clone();
         let audit_task = spawn_blocking(move || {
-            let user = token.and_then(|token| access.registry.token_name(&token));
-            access.audit_refusal(user.as_deref(), "login", client_address.as_deref(), error)
+            let user = token.and_then(|token| authenticator.registry.token_name(&token));
+            authenticator.audit_refusal(user.as_deref(), "login", client_address.as_deref(), error)
         });
         audit_task.await.unwrap_or_else(|_| audit_panic_error())
     }
@@ -114,18 +114,22 @@ impl Authenticator {
     ) -> Result<()> {
         let client =
             format!("{} {}", principal.name, client_address.as_deref().unwrap_or_default());
-        if !self.logins.touch(&client) {
+        if !self.logins.record_request(&client) {
             return Ok(());
         }
         if is_forwardable {
             return Err(Error::new(Code::NotLeader, "the leader records logins"));
         }
-        let access = self.clone();
+        let authenticator = self.clone();
         let principal = principal.clone();
         let audit_task = spawn_blocking(move || {
             let event = AuditEvent::new(Some(&principal.name), "login", AuditOutcome::Done);
             let tenant = principal.tenant.as_ref().map(|tenant| tenant.name.as_str());
-            access.audit.record(&AuditEvent { from: client_address.as_deref(), tenant, ..event })
+            authenticator.audit.record(&AuditEvent {
+                from: client_address.as_deref(),
+                tenant,
+                ..event
+            })
         });
         // When the disk is full, or without a leader, reads continue. Administrative operations are refused then.
         if let Err(error) = audit_task.await.unwrap_or_else(|_| Err(audit_panic_error())) {

@@ -20,20 +20,20 @@ use arc_swap::ArcSwap;
 use axum::body::Body;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
-use blockdb::api::catalogue::{ADMINISTRATION, Administration};
+use blockdb::api::catalogue::{ADMIN_OPERATIONS, AdminOperation};
 use blockdb::hosting::access::{
-    self, AccessGuard, AccessRegistry, AuditLog, Pattern, Permission, Principal,
+    self, AccessGuard, AccessRegistry, AuditLog, CollectionPattern, Permission, Principal,
 };
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::sleep;
 
 use jwt::JwtAuthenticator;
 use logins::LoginSessions;
-pub use rate_limits::{FeedPermit, TenantCounts, TenantLimiter};
+pub use rate_limits::{FeedPermit, TenantLimiter, TenantMetrics};
 
 use crate::config::AuthSettings;
 use crate::requests::console;
-use crate::requests::forwarded::{Forwardable, Forwarded, Proxied};
+use crate::requests::forwarded::{ForwardIfRefused, ForwardedFor, ProxiedClientIp};
 use crate::tasks::spawn_blocking;
 use crate::transport::connections::ClientAddress;
 
@@ -44,14 +44,18 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// Its rights.
-    pub guard: Arc<AccessGuard>,
+    pub access_guard: Arc<AccessGuard>,
 }
 
 impl Caller {
     /// Whether a read that needs `permission` records nothing in the audit log.
-    pub fn is_unaudited(&self, permission: Permission, name: &str) -> bool {
-        let is_audited = self.guard.audited_reads.iter().any(|pattern| pattern.covers(name));
-        self.guard.principal.may(permission, name) && !is_audited
+    pub fn is_unaudited(&self, permission: Permission, collection: &str) -> bool {
+        let is_audited = self
+            .access_guard
+            .audited_read_patterns
+            .iter()
+            .any(|pattern| pattern.matches_name(collection));
+        self.access_guard.principal.has_permission(permission, collection) && !is_audited
     }
 }
 
@@ -61,7 +65,7 @@ struct LiveSettings {
     /// Verifies JSON Web Tokens. `None` if they are not configured.
     jwt: Option<JwtAuthenticator>,
     /// The collections whose reads are recorded in the audit log.
-    audited_reads: Arc<[Pattern]>,
+    audited_reads: Arc<[CollectionPattern]>,
 }
 
 /// Authenticates requests.
@@ -69,7 +73,7 @@ struct LiveSettings {
 pub struct Authenticator {
     /// Whether tokens were required at the start. Use the method `is_required`, which also
     /// considers the cluster.
-    is_required: bool,
+    is_required_at_start: bool,
     /// Whether each client could open the files of the database itself.
     pub(crate) clients_have_file_access: bool,
     /// The database without access checks, in which the first administrator is created.
@@ -81,7 +85,7 @@ pub struct Authenticator {
     /// `reconfigure` replaces them as a whole, and requests load them without a lock.
     settings: ArcSwap<LiveSettings>,
     /// Limits of tenants.
-    pub limits: Arc<TenantLimiter>,
+    pub tenant_limiter: Arc<TenantLimiter>,
     /// The recent clients, so that a login is recorded once and not with each request.
     logins: LoginSessions,
 }
@@ -93,21 +97,24 @@ enum PathPolicy {
     /// Open to all users. The engine checks the rest.
     Authenticated,
     /// An operation of administrators that the engine does not see.
-    Administration(&'static Administration),
+    Administration(&'static AdminOperation),
 }
 
 impl PathPolicy {
     fn for_path(path: &str) -> PathPolicy {
         let is_health = ["/health/live", "/health/ready"].contains(&path);
-        if is_health || console::is_page(path) || path.starts_with("/grpc.health.v1.Health/") {
+        if is_health
+            || console::is_console_path(path)
+            || path.starts_with("/grpc.health.v1.Health/")
+        {
             return PathPolicy::Public;
         }
-        let matches_path = |operation: &&Administration| {
+        let matches_path = |operation: &&AdminOperation| {
             let route = operation.http.split_once(' ').map(|(_, route)| route);
             let is_checked_by_engine = path.starts_with("/v1/") || path.starts_with("/blockdb.v1.");
             !is_checked_by_engine && (operation.grpc == path || route == Some(path))
         };
-        ADMINISTRATION
+        ADMIN_OPERATIONS
             .iter()
             .find(matches_path)
             .map_or(PathPolicy::Authenticated, PathPolicy::Administration)
@@ -118,15 +125,16 @@ impl PathPolicy {
 /// contains both addresses.
 fn client_address_of(request: &Request<Body>) -> Option<String> {
     let peer = request.extensions().get::<ClientAddress>()?.0.ip().to_string();
-    let by_proxy = || request.extensions().get().map(|Proxied(client)| Forwarded(Some(*client)));
-    Some(match request.extensions().get::<Forwarded>().copied().or_else(by_proxy) {
-        Some(Forwarded(Some(client))) => format!("{client}, forwarded by {peer}"),
-        Some(Forwarded(None)) => format!("forwarded by {peer}"),
+    let by_proxy =
+        || request.extensions().get().map(|ProxiedClientIp(client)| ForwardedFor(Some(*client)));
+    Some(match request.extensions().get::<ForwardedFor>().copied().or_else(by_proxy) {
+        Some(ForwardedFor(Some(client))) => format!("{client}, forwarded by {peer}"),
+        Some(ForwardedFor(None)) => format!("forwarded by {peer}"),
         None => peer,
     })
 }
 
-fn unauthenticated(detail: impl Into<String>) -> Error {
+fn unauthenticated_error(detail: impl Into<String>) -> Error {
     Error::new(Code::Unauthenticated, detail)
 }
 
@@ -135,33 +143,37 @@ fn audit_panic_error() -> Error {
 }
 
 /// The token of a request. `None` if it has no `Authorization` header.
-fn token_of(headers: &HeaderMap) -> Result<Option<&str>> {
+fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
-    let (Some(value), rest) = (values.next(), values.next()) else { return Ok(None) };
+    let (Some(value), second_value) = (values.next(), values.next()) else { return Ok(None) };
     let token = value.to_str().ok().and_then(|text| text.split_once(' '));
     match token {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") && rest.is_none() => {
+        Some((scheme, token))
+            if scheme.eq_ignore_ascii_case("bearer") && second_value.is_none() =>
+        {
             Ok(Some(token.trim()))
         }
-        _ => Err(unauthenticated("invalid Authorization header; send one with `Bearer TOKEN`")),
+        _ => {
+            Err(unauthenticated_error("invalid Authorization header; send one with `Bearer TOKEN`"))
+        }
     }
 }
 
 impl Authenticator {
     /// Controls access to `db` as `settings` state.
     pub fn new(db: &Db, settings: &AuthSettings) -> Result<Authenticator> {
-        let access = Authenticator {
-            is_required: settings.required,
+        let authenticator = Authenticator {
+            is_required_at_start: settings.required,
             clients_have_file_access: false,
             db: db.clone(),
             registry: Arc::new(AccessRegistry::new(db.database())),
             audit: Arc::new(AuditLog::new(db.database())),
             settings: ArcSwap::default(),
-            limits: Arc::default(),
+            tenant_limiter: Arc::default(),
             logins: LoginSessions::default(),
         };
-        access.reconfigure(settings)?;
-        Ok(access)
+        authenticator.reconfigure(settings)?;
+        Ok(authenticator)
     }
 
     /// For the other processes that use the folder of `db`. The permissions of its files decide who can connect.
@@ -174,12 +186,12 @@ impl Authenticator {
 
     /// Applies changed settings, except `auth.required`, which needs a restart.
     pub fn reconfigure(&self, settings: &AuthSettings) -> Result<()> {
-        let audited = settings.audited_reads.iter().map(|text| Pattern::parse(text));
-        let rules = LiveSettings {
+        let audited = settings.audited_reads.iter().map(|text| CollectionPattern::parse(text));
+        let live_settings = LiveSettings {
             jwt: JwtAuthenticator::new(settings)?,
             audited_reads: audited.collect::<Result<Vec<_>>>()?.into(),
         };
-        self.settings.store(Arc::new(rules));
+        self.settings.store(Arc::new(live_settings));
         Ok(())
     }
 
@@ -187,7 +199,7 @@ impl Authenticator {
     /// settings, so that one wrong configuration does not open the whole cluster.
     pub fn is_required(&self) -> bool {
         let has_tokens = || self.registry.table().map_or(true, |table| table.has_tokens());
-        self.is_required || (self.db.database().is_replica() && has_tokens())
+        self.is_required_at_start || (self.db.database().is_replica() && has_tokens())
     }
 
     /// The tokens, roles and tenants.
@@ -201,8 +213,8 @@ impl Authenticator {
         while self.db.database().is_replica() && !self.db.database().is_leader() {
             sleep(LEADER_POLL_INTERVAL).await;
         }
-        let access = self.clone();
-        let create = move || access::ensure_administrator(access.db.database());
+        let authenticator = self.clone();
+        let create = move || access::ensure_administrator(authenticator.db.database());
         match spawn_blocking(create).await {
             Ok(Ok(None)) => {}
             Ok(Ok(Some(path))) => {
@@ -221,16 +233,16 @@ impl Authenticator {
         if !self.is_required() {
             return;
         }
-        let result = spawn_blocking(move || self.audit.flush_repeats(is_shutdown)).await;
+        let result = spawn_blocking(move || self.audit.flush_repeat_counts(is_shutdown)).await;
         if let Err(error) = result.unwrap_or_else(|_| Err(audit_panic_error())) {
             tracing::error!(%error, "repeated refusals were not recorded");
         }
     }
 
     fn authenticate(&self, token: &str) -> Result<Arc<Principal>> {
-        let rules = self.settings.load();
-        match &rules.jwt {
-            Some(jwt) if !access::is_token(token) => {
+        let live_settings = self.settings.load();
+        match &live_settings.jwt {
+            Some(jwt) if !access::has_token_format(token) => {
                 jwt.authenticate(token, &*self.registry.table()?).map(Arc::new)
             }
             _ => self.registry.authenticate(token),
@@ -238,18 +250,18 @@ impl Authenticator {
     }
 
     /// Authenticates the sender of a request, and puts the [`Caller`] into its extensions.
-    pub async fn admit(self: &Arc<Self>, request: &mut Request<Body>) -> Result<()> {
+    pub async fn authenticate_request(self: &Arc<Self>, request: &mut Request<Body>) -> Result<()> {
         if !self.is_required() {
             return Ok(());
         }
         let policy = PathPolicy::for_path(request.uri().path());
         let client_address = client_address_of(request);
-        let is_forwardable = request.extensions().get::<Forwardable>().is_some();
-        let presented = token_of(request.headers()).map(|token| token.map(str::to_owned));
-        let token = presented.as_ref().ok().cloned().flatten();
-        let authenticated = presented.and_then(|token| match token {
+        let is_forwardable = request.extensions().get::<ForwardIfRefused>().is_some();
+        let presented_token = bearer_token(request.headers()).map(|token| token.map(str::to_owned));
+        let token = presented_token.as_ref().ok().cloned().flatten();
+        let authenticated = presented_token.and_then(|token| match token {
             Some(token) => self.authenticate(&token),
-            None => Err(unauthenticated(
+            None => Err(unauthenticated_error(
                 "this server needs a token: set BLOCKDB_TOKEN, or send the header \
                  `Authorization: Bearer TOKEN`",
             )),
@@ -263,30 +275,31 @@ impl Authenticator {
         };
         self.audit.check_not_throttled(&principal.name)?;
         if let Some(tenant) = &principal.tenant {
-            self.limits.take_requests(tenant, 1)?;
+            self.tenant_limiter.admit_requests(tenant, 1)?;
         }
         self.audit_login(&principal, client_address.clone(), is_forwardable).await?;
         let guard = self.new_guard(principal, client_address, is_forwardable);
-        if let PathPolicy::Administration(Administration { name, needs, .. }) = policy
-            && !guard.principal.satisfies(*needs, None)
+        // `needs` is the permission that the operation requires.
+        if let PathPolicy::Administration(AdminOperation { name, needs, .. }) = policy
+            && !guard.principal.meets_requirement(*needs, None)
         {
             let guard = guard.clone();
             let check = move || guard.check(name, *needs, None);
             spawn_blocking(check).await.map_err(|_| audit_panic_error())??;
         }
-        request.extensions_mut().insert(Caller { guard });
+        request.extensions_mut().insert(Caller { access_guard: guard });
         Ok(())
     }
 
     /// Whether a request has a token that this node accepts, or needs none. Records nothing.
     pub fn accepts_token(&self, headers: &HeaderMap) -> bool {
         let is_valid = |token: &str| self.authenticate(token).is_ok();
-        !self.is_required() || token_of(headers).is_ok_and(|token| token.is_some_and(is_valid))
+        !self.is_required() || bearer_token(headers).is_ok_and(|token| token.is_some_and(is_valid))
     }
 
     /// The tenant of the token of a request, if the server uses tokens and knows this one. Records nothing.
     pub fn tenant_of(&self, headers: &HeaderMap) -> Option<Arc<access::Tenant>> {
-        let token = token_of(headers).ok().flatten().filter(|_| self.is_required())?;
+        let token = bearer_token(headers).ok().flatten().filter(|_| self.is_required())?;
         self.authenticate(token).ok()?.tenant.clone()
     }
 
@@ -305,8 +318,8 @@ impl Authenticator {
             principal,
             registry: self.registry.clone(),
             client_address: client_address.map(Arc::from),
-            audit: self.audit.clone(),
-            audited_reads: self.settings.load().audited_reads.clone(),
+            audit_log: self.audit.clone(),
+            audited_read_patterns: self.settings.load().audited_reads.clone(),
             is_rechecked_by_leader: is_forwardable,
         })
     }

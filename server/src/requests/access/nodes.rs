@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use blockdb::hosting::access::{AuditEvent, AuditOutcome, Needs, Permission};
+use blockdb::hosting::access::{AccessRequirement, AuditEvent, AuditOutcome, Permission};
 use blockdb::{Error, Result};
 
-use super::{Authenticator, audit_panic_error, token_of, unauthenticated};
+use super::{Authenticator, audit_panic_error, bearer_token, unauthenticated_error};
 use crate::tasks::spawn_blocking;
 
 /// The operation in the audit log.
@@ -23,10 +23,10 @@ impl Authenticator {
         address: IpAddr,
         has_certificate: bool,
     ) -> Result<()> {
-        let token = token_of(headers).map(|token| token.map(str::to_owned));
-        let access = self.clone();
-        let task = spawn_blocking(move || match access.is_required() {
-            true => access.authorize_node(token, address.to_string(), has_certificate),
+        let token = bearer_token(headers).map(|token| token.map(str::to_owned));
+        let authenticator = self.clone();
+        let task = spawn_blocking(move || match authenticator.is_required() {
+            true => authenticator.authorize_node(token, address.to_string(), has_certificate),
             false => Ok(()),
         });
         task.await.map_err(|_| audit_panic_error())?
@@ -41,24 +41,27 @@ impl Authenticator {
         let is_leader = self.db.database().is_leader();
         if has_certificate {
             let event = AuditEvent::new(None, JOIN_OPERATION, AuditOutcome::Begun);
+            // `from` is the address of the sender.
             let event = AuditEvent { from: Some(&address), ..event };
             return if is_leader { self.audit.record(&event) } else { Ok(()) };
         }
-        let missing_token = || {
-            unauthenticated(
+        let missing_token_error = || {
+            unauthenticated_error(
                 "a new node needs the token of an administrator, because the nodes of this cluster have no certificates: \
                  set BLOCKDB_TOKEN, or use --token-file",
             )
         };
-        let presented = token.as_ref().ok().cloned().flatten();
+        let presented_token = token.as_ref().ok().cloned().flatten();
         let authenticated =
-            token.and_then(|token| self.authenticate(&token.ok_or_else(missing_token)?));
+            token.and_then(|token| self.authenticate(&token.ok_or_else(missing_token_error)?));
         let principal = authenticated.map_err(|error: Error| {
-            let user = presented.and_then(|token| self.registry.token_name(&token));
+            let user = presented_token.and_then(|token| self.registry.token_name(&token));
             self.audit_refusal(user.as_deref(), JOIN_OPERATION, Some(&address), error)
         })?;
+        // The guard checks the permissions of the principal, and writes to the audit log.
         let guard = self.new_guard(principal, Some(address), false);
-        guard.check(JOIN_OPERATION, Needs::One(Permission::Grant), None)?;
+        // `Permission::Grant` is the permission to manage tokens, roles and tenants.
+        guard.check(JOIN_OPERATION, AccessRequirement::Single(Permission::Grant), None)?;
         if is_leader {
             guard.record_start(JOIN_OPERATION, None, Default::default())
         } else {

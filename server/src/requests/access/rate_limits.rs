@@ -20,24 +20,24 @@ struct TenantBucket {
     /// When `tokens` was last refilled.
     refilled_at: Instant,
     /// The metrics. Their number of open feeds is also checked against the limit.
-    counts: TenantCounts,
+    counts: TenantMetrics,
 }
 
 /// Metrics of a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TenantCounts {
+pub struct TenantMetrics {
     /// Admitted requests.
     pub requests: u64,
     /// Requests and feeds that were refused because of a limit.
-    pub refused: u64,
+    pub refused_requests: u64,
     /// Open feeds.
-    pub feeds: u32,
+    pub open_feeds: u32,
 }
 
 /// An open feed of a tenant.
 #[derive(Debug)]
 pub struct FeedPermit {
-    limits: Arc<TenantLimiter>,
+    limiter: Arc<TenantLimiter>,
     tenant: String,
 }
 
@@ -48,24 +48,28 @@ impl TenantLimiter {
         let new_bucket = || TenantBucket {
             tokens: capacity,
             refilled_at: Instant::now(),
-            counts: TenantCounts::default(),
+            counts: TenantMetrics::default(),
         };
         update(buckets.entry(tenant.name.clone()).or_insert_with(new_bucket))
     }
 
     /// Counts `count` requests, or none of them. `rate_limited` if the tenant sends too many.
-    pub fn take_requests(&self, tenant: &Tenant, count: u32) -> Result<()> {
+    pub fn admit_requests(&self, tenant: &Tenant, count: u32) -> Result<()> {
         self.with_bucket(tenant, |bucket| {
-            let Some(max) = tenant.requests_per_second.map(f64::from) else {
+            let Some(rate_per_second) = tenant.requests_per_second.map(f64::from) else {
                 bucket.counts.requests += u64::from(count);
                 return Ok(());
             };
             let elapsed_s = bucket.refilled_at.elapsed().as_secs_f64();
             bucket.refilled_at = Instant::now();
-            bucket.tokens = (bucket.tokens + elapsed_s * max).min(max.max(1.0));
+            bucket.tokens =
+                (bucket.tokens + elapsed_s * rate_per_second).min(rate_per_second.max(1.0));
             if bucket.tokens < f64::from(count) {
-                bucket.counts.refused += 1;
-                let detail = format!("tenant {:?} may send {max} requests per second", tenant.name);
+                bucket.counts.refused_requests += 1;
+                let detail = format!(
+                    "tenant {:?} may send {rate_per_second} requests per second",
+                    tenant.name
+                );
                 return Err(Error::new(Code::RateLimited, detail));
             }
             bucket.tokens -= f64::from(count);
@@ -77,26 +81,26 @@ impl TenantLimiter {
     /// Counts an open feed until the returned value is dropped. `rate_limited` if the tenant has too many.
     pub fn acquire_feed(self: &Arc<Self>, tenant: &Tenant) -> Result<FeedPermit> {
         self.with_bucket(tenant, |bucket| {
-            if let Some(max) = tenant.feeds_max.filter(|max| bucket.counts.feeds >= *max) {
-                bucket.counts.refused += 1;
+            if let Some(max) = tenant.feeds_max.filter(|max| bucket.counts.open_feeds >= *max) {
+                bucket.counts.refused_requests += 1;
                 let detail = format!("tenant {:?} may have {max} open feeds", tenant.name);
                 return Err(Error::new(Code::RateLimited, detail));
             }
-            bucket.counts.feeds += 1;
-            Ok(FeedPermit { limits: self.clone(), tenant: tenant.name.clone() })
+            bucket.counts.open_feeds += 1;
+            Ok(FeedPermit { limiter: self.clone(), tenant: tenant.name.clone() })
         })
     }
 
     /// The metrics of a tenant.
-    pub fn counts(&self, tenant: &str) -> TenantCounts {
+    pub fn counts(&self, tenant: &str) -> TenantMetrics {
         self.0.lock().get(tenant).map(|bucket| bucket.counts).unwrap_or_default()
     }
 }
 
 impl Drop for FeedPermit {
     fn drop(&mut self) {
-        if let Some(bucket) = self.limits.0.lock().get_mut(&self.tenant) {
-            bucket.counts.feeds -= 1;
+        if let Some(bucket) = self.limiter.0.lock().get_mut(&self.tenant) {
+            bucket.counts.open_feeds -= 1;
         }
     }
 }

@@ -18,9 +18,9 @@ pub struct CpuSemaphore(Arc<Mutex<SemaphoreState>>);
 #[derive(Debug)]
 struct SemaphoreState {
     /// The number of all permits. It never changes.
-    count: usize,
+    total_permits: usize,
     /// The unused permits. While there are any, both queues are empty.
-    free: usize,
+    free_permits: usize,
     /// The operations that wait for their first permit, in the order of arrival.
     newcomers: VecDeque<oneshot::Sender<CpuPermit>>,
     /// The operations that have had a permit before, in the order of arrival.
@@ -39,8 +39,8 @@ impl CpuSemaphore {
         let newcomers = VecDeque::new();
         let returning_waiters = VecDeque::new();
         CpuSemaphore(Arc::new(Mutex::new(SemaphoreState {
-            count,
-            free: count,
+            total_permits: count,
+            free_permits: count,
             newcomers,
             returning_waiters,
             newcomer_streak: 0,
@@ -51,14 +51,13 @@ impl CpuSemaphore {
     pub async fn acquire(&self, is_first: bool) -> CpuPermit {
         let receiver = {
             let mut state = self.0.lock();
-            if state.free > 0 {
-                state.free -= 1;
+            if state.free_permits > 0 {
+                state.free_permits -= 1;
                 return CpuPermit(Some(self.clone()));
             }
             let (sender, receiver) = oneshot::channel();
-            let waiting =
-                if is_first { &mut state.newcomers } else { &mut state.returning_waiters };
-            waiting.push_back(sender);
+            let queue = if is_first { &mut state.newcomers } else { &mut state.returning_waiters };
+            queue.push_back(sender);
             receiver
         };
         receiver.await.expect("a waiting operation stays in the list until it gets a turn")
@@ -67,10 +66,10 @@ impl CpuSemaphore {
     /// Returns a permit if one is free, and fewer than `used_max` are in use. No operation waits while one is free.
     pub fn try_acquire(&self, used_max: usize) -> Option<CpuPermit> {
         let mut state = self.0.lock();
-        if state.free == 0 || state.count - state.free >= used_max {
+        if state.free_permits == 0 || state.total_permits - state.free_permits >= used_max {
             return None;
         }
-        state.free -= 1;
+        state.free_permits -= 1;
         Some(CpuPermit(Some(self.clone())))
     }
 
@@ -79,14 +78,15 @@ impl CpuSemaphore {
         let state = self.0.lock();
         !state.newcomers.is_empty()
             || !state.returning_waiters.is_empty()
-            || state.count - state.free > used_max
+            || state.total_permits - state.free_permits > used_max
     }
 }
 
 impl SemaphoreState {
     fn next_waiter(&mut self) -> Option<oneshot::Sender<CpuPermit>> {
-        let is_later = self.newcomer_streak >= NEWCOMER_STREAK_MAX || self.newcomers.is_empty();
-        if is_later && let Some(next) = self.returning_waiters.pop_front() {
+        let prefers_returning =
+            self.newcomer_streak >= NEWCOMER_STREAK_MAX || self.newcomers.is_empty();
+        if prefers_returning && let Some(next) = self.returning_waiters.pop_front() {
             self.newcomer_streak = 0;
             return Some(next);
         }
@@ -102,7 +102,7 @@ impl Drop for CpuPermit {
             let next = {
                 let mut state = semaphore.0.lock();
                 let next = state.next_waiter();
-                state.free += usize::from(next.is_none());
+                state.free_permits += usize::from(next.is_none());
                 next
             };
             let Some(next) = next else { return };
@@ -125,9 +125,10 @@ mod tests {
     async fn first_turns_come_before_most_others_and_none_is_lost() {
         let semaphore = CpuSemaphore::new(1);
         let mut permit = semaphore.acquire(true).await;
-        let later: Vec<_> = (0..2).map(|_| semaphore.acquire(false).boxed()).collect();
-        let first: Vec<_> = (0..6).map(|_| semaphore.acquire(true).boxed()).collect();
-        let mut waiting: Vec<_> = later.into_iter().chain(first).map(Some).collect();
+        let returning_waiters: Vec<_> = (0..2).map(|_| semaphore.acquire(false).boxed()).collect();
+        let newcomers: Vec<_> = (0..6).map(|_| semaphore.acquire(true).boxed()).collect();
+        let mut waiting: Vec<_> =
+            returning_waiters.into_iter().chain(newcomers).map(Some).collect();
         // Join the queues.
         for waiter in waiting.iter_mut().flatten() {
             assert!(waiter.now_or_never().is_none());
@@ -148,6 +149,6 @@ mod tests {
         }
         assert_eq!(order, [2, 4, 5, 0, 6, 7, 1]);
         drop(permit);
-        assert_eq!(semaphore.0.lock().free, 1);
+        assert_eq!(semaphore.0.lock().free_permits, 1);
     }
 }

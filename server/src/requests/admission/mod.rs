@@ -38,7 +38,7 @@ const STREAMS_MAX: usize = 256;
 /// Operations that use more than a few MiB: sorts, and large batches of imports.
 const MEMORY_PERMITS_MAX: usize = 16;
 /// Administrative calls that run at the same time.
-const ADMINISTRATION_MAX: usize = 16;
+const ADMIN_CALLS_MAX: usize = 16;
 
 /// What a permit allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ struct PermitSet {
 #[derive(Debug)]
 struct PermitPool {
     /// The name of the tenant. Empty for the permits of all clients.
-    name: Arc<str>,
+    tenant_name: Arc<str>,
     /// The permits for each [`PermitKind`].
     permits: [PermitSet; 4],
     /// Limits how many long operations use the processors at the same time.
@@ -76,12 +76,12 @@ struct PermitPool {
 }
 
 impl PermitPool {
-    fn new(name: &str, counts: [usize; 4], cpu_permits: usize) -> Arc<Self> {
-        let permits = counts
+    fn new(name: &str, permit_counts: [usize; 4], cpu_permits: usize) -> Arc<Self> {
+        let permits = permit_counts
             .map(|capacity| PermitSet { semaphore: Arc::new(Semaphore::new(capacity)), capacity });
         let name = name.into();
-        let cpu_permits = CpuSemaphore::new(cpu_permits);
-        Arc::new(PermitPool { name, permits, cpu: cpu_permits, bodies_bytes: Default::default() })
+        let cpu = CpuSemaphore::new(cpu_permits);
+        Arc::new(PermitPool { tenant_name: name, permits, cpu, bodies_bytes: Default::default() })
     }
 
     fn permits_for(&self, kind: PermitKind) -> &PermitSet {
@@ -117,7 +117,7 @@ pub struct CallerPermits {
 impl CallerPermits {
     /// The name of the caller's tenant.
     pub fn tenant(&self) -> Option<Arc<str>> {
-        self.tenant.as_ref().map(|tenant| tenant.name.clone())
+        self.tenant.as_ref().map(|tenant| tenant.tenant_name.clone())
     }
 
     /// Waits for a permit.
@@ -133,13 +133,16 @@ impl CallerPermits {
         Ok(AdmissionPermit { _tenant: tenant_permit, _global: acquire(&self.global).await? })
     }
 
-    /// Waits for a CPU permit. `is_first` means that the operation has had none yet.
-    pub async fn acquire_cpu(&self, is_first: bool) -> CpuPermits {
+    /// Waits for a CPU permit. `is_first_slice` means that the operation has had none yet.
+    pub async fn acquire_cpu(&self, is_first_slice: bool) -> CpuPermits {
         let tenant_permit = match &self.tenant {
-            Some(tenant) => Some(tenant.cpu.acquire(is_first).await),
+            Some(tenant) => Some(tenant.cpu.acquire(is_first_slice).await),
             None => None,
         };
-        CpuPermits { _tenant: tenant_permit, _global: self.global.cpu.acquire(is_first).await }
+        CpuPermits {
+            _tenant: tenant_permit,
+            _global: self.global.cpu.acquire(is_first_slice).await,
+        }
     }
 
     /// Returns a CPU permit without waiting, if a processor is idle and the tenant has a permit left.
@@ -266,9 +269,9 @@ pub struct PermitPools {
     /// Separate permits, so that administrative calls can run on an overloaded server.
     administration: Arc<Semaphore>,
     /// The number of permits that a tenant gets for each [`PermitKind`].
-    tenant_counts: [usize; 4],
+    tenant_permit_counts: [usize; 4],
     /// The number of CPU permits that a tenant gets.
-    tenant_cpu_count: usize,
+    tenant_cpu_permit_count: usize,
     /// The pools by the name of their tenant. Each is created at its first use, and never removed.
     tenants: Mutex<HashMap<String, Arc<PermitPool>>>,
 }
@@ -283,18 +286,19 @@ impl PermitPools {
     }
 
     fn for_processors(limits: &Limits, processors: usize) -> Self {
-        let calls = (limits.calls_max as usize).min(QUEUE_MAX);
-        let queue = (calls + limits.queue_max as usize).min(QUEUE_MAX);
-        let counts = [queue, calls, STREAMS_MAX, MEMORY_PERMITS_MAX];
+        let call_permit_count = (limits.calls_max as usize).min(QUEUE_MAX);
+        let queue_permit_count = (call_permit_count + limits.queue_max as usize).min(QUEUE_MAX);
+        let permit_counts =
+            [queue_permit_count, call_permit_count, STREAMS_MAX, MEMORY_PERMITS_MAX];
         let tenant_share =
             |count: usize| ((count as f64 * limits.tenant_share_max.min(1.0)) as usize).max(1);
         PermitPools {
             limits: limits.clone(),
-            global: PermitPool::new("", counts, calls),
+            global: PermitPool::new("", permit_counts, call_permit_count),
             processors,
-            administration: Arc::new(Semaphore::new(ADMINISTRATION_MAX)),
-            tenant_counts: counts.map(tenant_share),
-            tenant_cpu_count: tenant_share(processors),
+            administration: Arc::new(Semaphore::new(ADMIN_CALLS_MAX)),
+            tenant_permit_counts: permit_counts.map(tenant_share),
+            tenant_cpu_permit_count: tenant_share(processors),
             tenants: Mutex::default(),
         }
     }
@@ -326,7 +330,11 @@ impl PermitPools {
         match tenants.get(tenant) {
             Some(pool) => pool.clone(),
             None => {
-                let pool = PermitPool::new(tenant, self.tenant_counts, self.tenant_cpu_count);
+                let pool = PermitPool::new(
+                    tenant,
+                    self.tenant_permit_counts,
+                    self.tenant_cpu_permit_count,
+                );
                 tenants.insert(tenant.to_owned(), pool.clone());
                 pool
             }
@@ -360,10 +368,10 @@ mod tests {
         for (calls_max, queue_max) in [(64, u32::MAX), (u32::MAX, 1)] {
             let limits = Limits { calls_max, queue_max, ..Limits::default() };
             let permits = PermitPools::new(&limits).for_tenant(None);
-            let waiting = permits.capacity(PermitKind::Queue)
+            let blocked_threads_max = permits.capacity(PermitKind::Queue)
                 + permits.capacity(PermitKind::Stream)
-                + ADMINISTRATION_MAX;
-            assert!(waiting + 512 < THREADS_MAX, "{waiting}");
+                + ADMIN_CALLS_MAX;
+            assert!(blocked_threads_max + 512 < THREADS_MAX, "{blocked_threads_max}");
             assert!(permits.capacity(PermitKind::Call) <= permits.capacity(PermitKind::Queue));
         }
     }
@@ -372,13 +380,14 @@ mod tests {
     fn further_threads_get_only_idle_processors_and_give_way_to_other_calls() {
         let limits = Limits { tenant_share_max: 0.5, ..Limits::default() };
         let pools = PermitPools::for_processors(&limits, 4);
-        let spare_turns = |supervisor: &CallSupervisor| -> Vec<_> {
+        let take_helper_permits = |supervisor: &CallSupervisor| -> Vec<_> {
             std::iter::from_fn(|| supervisor.try_helper_permit()).collect()
         };
 
         // The call itself needs one of the processors.
+        // The arguments after the permits are the client, and whether its disconnect cancels the call.
         let supervisor = CallSupervisor::new(pools.for_tenant(None), None, false);
-        let mut cpu_permits = spare_turns(&supervisor);
+        let mut cpu_permits = take_helper_permits(&supervisor);
         assert_eq!(cpu_permits.len(), 3);
         assert!(!cpu_permits[0].is_contended());
         let short_call = pools.try_acquire_call().unwrap();
@@ -390,7 +399,7 @@ mod tests {
         // A tenant has half of them, and its next query ends the further thread.
         let acme = pools.for_tenant_name(Some("acme"));
         let supervisor = CallSupervisor::new(acme.clone(), None, false);
-        let cpu_permits = spare_turns(&supervisor);
+        let cpu_permits = take_helper_permits(&supervisor);
         assert_eq!(cpu_permits.len(), 1);
         assert!(!cpu_permits[0].is_contended());
         let mut next_query = acme.acquire_cpu(true).boxed();
@@ -422,11 +431,11 @@ mod tests {
         let take_all = |permits: &CallerPermits, kind| -> Vec<AdmissionPermit> {
             std::iter::from_fn(|| permits.try_acquire(kind, 1)).collect()
         };
-        let held = take_all(&acme, PermitKind::Call);
-        assert_eq!(held.len(), 3);
+        let held_permits = take_all(&acme, PermitKind::Call);
+        assert_eq!(held_permits.len(), 3);
         assert_eq!(take_all(&other, PermitKind::Call).len(), 3);
         assert_eq!(take_all(&without_tenant, PermitKind::Call).len(), 3);
-        drop(held);
+        drop(held_permits);
         assert_eq!(take_all(&without_tenant, PermitKind::Call).len(), 6);
         // A call with more operations than a tenant has permits gets all of them.
         let all_permits = acme.try_acquire(PermitKind::Queue, 100).unwrap();

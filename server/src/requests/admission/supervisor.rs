@@ -30,7 +30,7 @@ pub struct CallSupervisor {
     /// Whether the call ends when its client disconnects.
     cancel_on_disconnect: bool,
     /// The permit of a short call.
-    permit: RefCell<Option<AdmissionPermit>>,
+    call_permit: RefCell<Option<AdmissionPermit>>,
     /// The CPU permits that a long call holds during its time slice.
     cpu_permit: RefCell<Option<CpuPermits>>,
     /// Whether the call has had a CPU permit. Its first time slice has priority over later ones.
@@ -38,9 +38,9 @@ pub struct CallSupervisor {
     /// When the call has to acquire a CPU permit again.
     slice_end: Cell<Instant>,
     /// The permit for large memory, while a part of the call holds it. Further parts share it.
-    memory: RefCell<Weak<AdmissionPermit>>,
+    memory_permit: RefCell<Weak<AdmissionPermit>>,
     /// Tells the further threads of the call that it waits for memory. Most calls have none.
-    is_waiting: OnceCell<Arc<AtomicBool>>,
+    is_waiting_for_memory: OnceCell<Arc<AtomicBool>>,
 }
 
 /// The CPU permit of a further thread of a call.
@@ -63,7 +63,9 @@ impl HelperPermit for HelperThreadPermit {
     }
 
     fn check_caller(&self) -> Result<()> {
-        self.client.as_ref().map_or(Ok(()), |client| client.check(self.cancel_on_disconnect))
+        self.client
+            .as_ref()
+            .map_or(Ok(()), |client| client.check_may_continue(self.cancel_on_disconnect))
     }
 }
 
@@ -78,18 +80,18 @@ impl CallSupervisor {
             permits,
             client,
             cancel_on_disconnect,
-            permit: RefCell::default(),
+            call_permit: RefCell::default(),
             cpu_permit: RefCell::default(),
             had_cpu_permit: Cell::default(),
             slice_end: Cell::new(Instant::now()),
-            memory: RefCell::default(),
-            is_waiting: OnceCell::new(),
+            memory_permit: RefCell::default(),
+            is_waiting_for_memory: OnceCell::new(),
         }
     }
 
     /// Runs `work` on the current thread. `permit` is for a short call, and streams need none.
     pub fn supervise<T>(self, permit: Option<AdmissionPermit>, work: impl FnOnce() -> T) -> T {
-        self.permit.replace(permit);
+        self.call_permit.replace(permit);
         if !self.permits.has_tenant() {
             self.slice_end.set(Instant::now() + SHORT_CALL_MAX);
         }
@@ -104,8 +106,8 @@ impl CallSupervisor {
         Ok(())
     }
 
-    fn set_waiting(&self, is_waiting: bool) {
-        if let Some(flag) = self.is_waiting.get() {
+    fn set_waiting_for_memory(&self, is_waiting: bool) {
+        if let Some(flag) = self.is_waiting_for_memory.get() {
             flag.store(is_waiting, Ordering::Relaxed);
         }
     }
@@ -124,11 +126,11 @@ impl CallSupervisor {
 }
 
 impl Supervisor for CallSupervisor {
-    fn check(&self) -> Result<()> {
-        self.check_caller()?;
+    fn check_cancelled(&self) -> Result<()> {
+        self.check_caller_connected()?;
         if Instant::now() >= self.slice_end.get() {
             // Waiting operations get their time slice before this call gets its next one.
-            drop((self.permit.take(), self.cpu_permit.take()));
+            drop((self.call_permit.take(), self.cpu_permit.take()));
             self.acquire_cpu()?;
         }
         Ok(())
@@ -138,37 +140,39 @@ impl Supervisor for CallSupervisor {
         if self.cpu_permit.borrow().is_none() {
             // The call keeps its permit until it has the CPU permit, so that only a few calls hold large documents.
             self.acquire_cpu()?;
-            drop(self.permit.take());
+            drop(self.call_permit.take());
         }
         Ok(())
     }
 
-    fn check_rights(&self) -> Result<()> {
-        self.client.as_ref().map_or(Ok(()), |client| client.check_rights())
+    fn check_still_authorized(&self) -> Result<()> {
+        self.client.as_ref().map_or(Ok(()), |client| client.check_token_valid())
     }
 
-    fn check_caller(&self) -> Result<()> {
-        self.client.as_ref().map_or(Ok(()), |client| client.check(self.cancel_on_disconnect))
+    fn check_caller_connected(&self) -> Result<()> {
+        self.client
+            .as_ref()
+            .map_or(Ok(()), |client| client.check_may_continue(self.cancel_on_disconnect))
     }
 
-    fn release_cpu(&self) {
-        drop((self.permit.take(), self.cpu_permit.take()));
+    fn release_cpu_permit(&self) {
+        drop((self.call_permit.take(), self.cpu_permit.take()));
         self.slice_end.set(Instant::now());
     }
 
     fn acquire_memory(&self) -> Result<MemoryPermit> {
-        let held = self.memory.borrow().upgrade();
+        let held = self.memory_permit.borrow().upgrade();
         if let Some(permit) = held {
             return Ok(permit);
         }
         // An operation that has the memory may be waiting for a CPU permit.
-        self.release_cpu();
+        self.release_cpu_permit();
         // Further threads must not fill the memory meanwhile.
-        self.set_waiting(true);
+        self.set_waiting_for_memory(true);
         let permit = self.wait_for(self.permits.acquire(PermitKind::Memory));
-        self.set_waiting(false);
+        self.set_waiting_for_memory(false);
         let permit = Arc::new(permit?);
-        self.memory.replace(Arc::downgrade(&permit));
+        self.memory_permit.replace(Arc::downgrade(&permit));
         Ok(permit)
     }
 
@@ -182,14 +186,14 @@ impl Supervisor for CallSupervisor {
             self.cpu_permit.replace(Some(self.permits.try_acquire_idle_cpu()?));
             self.had_cpu_permit.set(true);
             self.slice_end.set(Instant::now() + TIME_SLICE);
-            drop(self.permit.take());
+            drop(self.call_permit.take());
         }
         Some(Box::new(HelperThreadPermit {
             _cpu_permit: self.permits.try_acquire_idle_cpu()?,
             permits: self.permits.clone(),
             client: self.client.clone(),
             cancel_on_disconnect: self.cancel_on_disconnect,
-            is_call_waiting: self.is_waiting.get_or_init(Arc::default).clone(),
+            is_call_waiting: self.is_waiting_for_memory.get_or_init(Arc::default).clone(),
         }))
     }
 }

@@ -28,7 +28,7 @@ pub struct BodyMeter {
     /// The limit of `total_bytes`. A body that exceeds it fails with `rate_limited`.
     total_bytes_max: u64,
     /// The bytes of all bodies of the caller's tenant. It is set once, after the authentication.
-    tenant: OnceLock<TenantBodyQuota>,
+    tenant_quota: OnceLock<TenantBodyQuota>,
     /// The limit of all bodies of one tenant together.
     tenant_bytes_max: u64,
     /// The first limit that was exceeded. This error replaces the response of the route.
@@ -41,7 +41,7 @@ impl BodyMeter {
     pub fn new(total_bytes: &Arc<AtomicU64>, limits: &Limits, protocol: Protocol) -> Self {
         let total_bytes_max = u64::from(limits.bodies_bytes_max);
         let bytes_max = match protocol {
-            Protocol::Http => total_bytes_max.min(limits.body_bytes()),
+            Protocol::Http => total_bytes_max.min(limits.effective_body_bytes_max()),
             Protocol::Grpc => total_bytes_max,
         };
         BodyMeter {
@@ -49,16 +49,16 @@ impl BodyMeter {
             bytes: AtomicU64::new(0),
             bytes_max,
             total_bytes_max,
-            tenant: OnceLock::new(),
-            tenant_bytes_max: limits.tenant_bodies_bytes(),
+            tenant_quota: OnceLock::new(),
+            tenant_bytes_max: limits.tenant_bodies_bytes_max(),
             refusal: OnceLock::new(),
         }
     }
 
     /// Counts the bytes from now on for the caller's tenant too.
-    pub fn set_tenant(&self, tenant: TenantBodyQuota) {
+    pub fn set_tenant_quota(&self, quota: TenantBodyQuota) {
         // A request that is answered twice, by this node and by the leader, has the same tenant.
-        let _ = self.tenant.set(tenant);
+        let _ = self.tenant_quota.set(quota);
     }
 
     /// The reason why the body was refused, if it was.
@@ -75,9 +75,9 @@ impl BodyMeter {
             let detail = "the bodies of other requests leave no room for this one; try again later";
             Error::new(Code::RateLimited, detail)
         } else {
-            let tenant =
-                self.tenant.get().map(|tenant| tenant.reserve(bytes, self.tenant_bytes_max));
-            match tenant {
+            let tenant_reservation =
+                self.tenant_quota.get().map(|quota| quota.reserve(bytes, self.tenant_bytes_max));
+            match tenant_reservation {
                 Some(Err(refusal)) => refusal,
                 _ => return Ok(()),
             }

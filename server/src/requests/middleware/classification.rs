@@ -76,7 +76,7 @@ pub enum RequestOutcome {
     /// Refused because of the request itself.
     Refused,
     /// Refused because of load.
-    Limited,
+    RateLimited,
     /// Failed because of the server.
     Failed,
 }
@@ -90,7 +90,7 @@ impl RequestOutcome {
         match self {
             RequestOutcome::Ok => "ok",
             RequestOutcome::Refused => "refused",
-            RequestOutcome::Limited => "limited",
+            RequestOutcome::RateLimited => "limited",
             RequestOutcome::Failed => "failed",
         }
     }
@@ -100,7 +100,7 @@ impl RequestOutcome {
         let status = tonic::Status::from_header_map(headers);
         match status.map_or(tonic::Code::Ok, |status| status.code()) {
             tonic::Code::Ok => RequestOutcome::Ok,
-            tonic::Code::ResourceExhausted => RequestOutcome::Limited,
+            tonic::Code::ResourceExhausted => RequestOutcome::RateLimited,
             tonic::Code::Unknown
             | tonic::Code::Internal
             | tonic::Code::Unavailable
@@ -117,7 +117,7 @@ impl RequestOutcome {
             return RequestOutcome::from_grpc_status(response.headers());
         }
         match status {
-            429 => RequestOutcome::Limited,
+            429 => RequestOutcome::RateLimited,
             // 501 (not implemented) is caused by the request, not by a fault of the server.
             400..=499 | 501 => RequestOutcome::Refused,
             500.. => RequestOutcome::Failed,
@@ -138,8 +138,10 @@ impl RequestClass {
             ),
             false => (Endpoint::for_http(method, path), Protocol::Http),
         };
+        // An export of logs or traces over OpenTelemetry writes records.
+        // A signal is a kind of data in OpenTelemetry, such as logs or traces.
         #[cfg(feature = "otlp")]
-        if crate::requests::otlp::signal_at(path).flatten().is_some() {
+        if crate::requests::otlp::signal_for_path(path).flatten().is_some() {
             return RequestClass { kind: RequestKind::Write, protocol };
         }
         RequestClass {

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::requests::cancelled_writes::NumberedWrite;
-use crate::requests::traffic::{RequestAccount, TrafficCounters};
+use crate::requests::traffic::{RequestSubjects, TrafficCounters};
 
 /// How often the token of a request in progress is checked. The request ends within a second after a revocation.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,15 +23,15 @@ pub struct RequestClient {
     /// Set when the client has disconnected, its deadline has passed or the response is complete.
     /// It is never cleared.
     is_gone: AtomicBool,
-    /// The numbered writes of this request. The thread that executes them checks whether the client
-    /// has cancelled one.
-    writes: Mutex<Vec<NumberedWrite>>,
+    /// The writes of this request that have a number in a request slot. The thread that executes them checks
+    /// whether the client has cancelled one.
+    numbered_writes: Mutex<Vec<NumberedWrite>>,
     /// Why the caller has lost its rights.
     revocation: OnceLock<Error>,
-    /// Wakes the callers of `wait_for_cancellation` after `is_gone` or `refusal` was set.
+    /// Wakes the callers of `wait_for_cancellation` after `is_gone` or `revocation` was set.
     changed: Notify,
     /// The token and the collection for which the request counts.
-    pub(crate) account: RequestAccount,
+    pub(crate) traffic_account: RequestSubjects,
 }
 
 fn client_gone_error() -> Error {
@@ -46,9 +46,10 @@ impl RequestClient {
     }
 
     /// The account of the request with its caller. Call this when the request has been admitted or refused.
-    pub(crate) fn resolve_account(&self, traffic: &TrafficCounters) -> &RequestAccount {
-        self.account.set_caller(traffic, self.caller.get().map(|caller| &*caller.principal.name));
-        &self.account
+    pub(crate) fn resolve_traffic_account(&self, traffic: &TrafficCounters) -> &RequestSubjects {
+        self.traffic_account
+            .set_caller(traffic, self.caller.get().map(|caller| &*caller.principal.name));
+        &self.traffic_account
     }
 
     /// Whether the request has an authenticated caller.
@@ -57,43 +58,44 @@ impl RequestClient {
     }
 
     /// Records that the client needs no response any more.
-    pub fn mark_gone(&self) {
+    pub fn mark_client_gone(&self) {
         self.is_gone.store(true, Ordering::Release);
         self.changed.notify_waiters();
     }
 
     /// Fails if an operation has to end. Some operations only end if the caller has lost its rights.
-    pub fn check(&self, cancel_on_disconnect: bool) -> Result<()> {
+    pub fn check_may_continue(&self, cancel_on_disconnect: bool) -> Result<()> {
         if let Some(refusal) = self.revocation.get() {
+            // `Error::again` clones an error.
             return Err(refusal.again());
         }
         let is_gone = cancel_on_disconnect && self.is_gone.load(Ordering::Acquire);
-        if is_gone { Err(client_gone_error()) } else { self.check_writes() }
+        if is_gone { Err(client_gone_error()) } else { self.check_writes_not_cancelled() }
     }
 
     /// The numbered writes of the request.
-    pub(crate) fn writes(&self) -> MutexGuard<'_, Vec<NumberedWrite>> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn numbered_writes(&self) -> MutexGuard<'_, Vec<NumberedWrite>> {
+        self.numbered_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Fails if the client has cancelled a write of the request. It may still seem to be connected.
-    pub fn check_writes(&self) -> Result<()> {
-        self.writes().iter().try_for_each(NumberedWrite::check)
+    pub fn check_writes_not_cancelled(&self) -> Result<()> {
+        self.numbered_writes().iter().try_for_each(NumberedWrite::check_not_cancelled)
     }
 
     /// Fails if the token of the caller has expired or was revoked.
-    pub fn check_rights(&self) -> Result<()> {
+    pub fn check_token_valid(&self) -> Result<()> {
         self.caller.get().map_or(Ok(()), |caller| caller.current_principal().map(drop))
     }
 
-    /// Waits until [`RequestClient::check`] fails, and returns its error.
+    /// Waits until [`RequestClient::check_may_continue`] fails, and returns its error.
     pub async fn wait_for_cancellation(&self, cancel_on_disconnect: bool) -> Error {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             // From here on, no change is missed.
             changed.as_mut().enable();
-            if let Err(error) = self.check(cancel_on_disconnect) {
+            if let Err(error) = self.check_may_continue(cancel_on_disconnect) {
                 return error;
             }
             changed.await;
@@ -105,7 +107,7 @@ impl RequestClient {
     pub async fn wait_for_revocation(&self) -> Error {
         loop {
             sleep(TOKEN_CHECK_INTERVAL).await;
-            let refusal = self.check_rights().err();
+            let refusal = self.check_token_valid().err();
             if let Some(error) = refusal.filter(|error| error.code() == Code::Unauthenticated) {
                 // Only one task checks the token at a time, so this is the first reason.
                 let _ = self.revocation.set(error.again());
@@ -122,6 +124,6 @@ pub struct ClientGuard(pub Arc<RequestClient>);
 
 impl Drop for ClientGuard {
     fn drop(&mut self) {
-        self.0.mark_gone();
+        self.0.mark_client_gone();
     }
 }

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use blockdb::hosting::text::duration::{self, Unit};
+use blockdb::hosting::text::duration::{self, DurationUnit};
 use tokio::time::{Instant, timeout_at};
 
 use super::classification::{Protocol, RequestClass};
@@ -12,7 +12,7 @@ use super::classification::{Protocol, RequestClass};
 /// By how much the wait for a lock may exceed the deadline.
 const GRACE_MS: u64 = 100;
 /// The units of the header `grpc-timeout` (gRPC over HTTP/2, "Requests").
-const UNITS: [Unit; 6] = [
+const UNITS: [DurationUnit; 6] = [
     ("H", Duration::from_secs(3600)),
     ("M", Duration::from_secs(60)),
     ("S", Duration::from_secs(1)),
@@ -31,18 +31,18 @@ pub fn parse_timeout(class: &RequestClass, headers: &HeaderMap) -> Option<Durati
     let text = headers.get("grpc-timeout").filter(|_| class.protocol == Protocol::Grpc)?;
     let text = text.to_str().ok()?;
     // The protocol allows eight digits and the unit.
-    duration::parse(text, &UNITS).filter(|_| text.len() <= 9)
+    duration::parse_duration(text, &UNITS).filter(|_| text.len() <= 9)
 }
 
 /// Runs `handler` until `deadline`; returns `None` if it is not finished by then. Database calls inside it can read
-/// the remaining time with [`remaining_ms`].
+/// the remaining time with [`max_lock_wait_ms`].
 pub async fn run_until<F: Future>(deadline: Instant, handler: F) -> Option<F::Output> {
     timeout_at(deadline, DEADLINE.scope(deadline, handler)).await.ok()
 }
 
 /// How long the current call may wait for locks, in milliseconds: until its deadline and a little longer, so that the
 /// client gets the status of the deadline and not that of the lock. `u64::MAX` without a deadline.
-pub fn remaining_ms() -> u64 {
+pub fn max_lock_wait_ms() -> u64 {
     let remaining = |deadline: &Instant| deadline.saturating_duration_since(Instant::now());
     DEADLINE
         .try_with(remaining)
@@ -57,9 +57,9 @@ mod tests {
 
     #[test]
     fn a_timeout_has_at_most_eight_digits_and_a_unit() {
-        let read = |media: &'static str, timeout: &'static str| {
+        let parse = |content_type: &'static str, timeout: &'static str| {
             let mut headers = HeaderMap::new();
-            headers.insert("content-type", HeaderValue::from_static(media));
+            headers.insert("content-type", HeaderValue::from_static(content_type));
             headers.insert("grpc-timeout", HeaderValue::from_static(timeout));
             parse_timeout(
                 &RequestClass::classify(&Method::POST, "/blockdb.v1.BlockDB/Get", &headers),
@@ -77,8 +77,8 @@ mod tests {
             ("", None),
             ("5s", None),
         ] {
-            assert_eq!(read("application/grpc", text), expected, "{text:?}");
+            assert_eq!(parse("application/grpc", text), expected, "{text:?}");
         }
-        assert_eq!(read("application/json", "300m"), None);
+        assert_eq!(parse("application/json", "300m"), None);
     }
 }

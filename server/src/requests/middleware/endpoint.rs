@@ -1,13 +1,13 @@
 //! Finds the properties of a request from its HTTP route or gRPC method, before its body is read.
 //!
 //! An *endpoint* is one route or one method. Several operations can share it. The tables are built once from
-//! [`operation::ALL`], and a lookup allocates nothing.
+//! [`operation::ALL_OPERATIONS`], and a lookup allocates nothing.
 
 use std::sync::LazyLock;
 
 use axum::http::Method;
-use blockdb::api::operation::{self, OperationScope, OperationSpec, PERFORM};
-use blockdb::hosting::access::Needs;
+use blockdb::api::operation::{self, GRPC_PERFORM_METHOD, OperationScope, OperationSpec};
+use blockdb::hosting::access::AccessRequirement;
 use blockdb::hosting::access::Permission::{Follow, Read, Write};
 
 use super::RequestKind;
@@ -26,14 +26,15 @@ const ALIASES: &[(&str, &str)] = &[
 /// responds.
 const KIND_OVERRIDES: &[(&str, RequestKind)] = &[
     // Its kind depends on the operation that the message names.
-    (PERFORM, RequestKind::Other),
+    (GRPC_PERFORM_METHOD, RequestKind::Other),
     // Sealing needs the permission to write, but writes no record.
     ("Seal", RequestKind::Other),
     ("POST /collections/{collection}/seal", RequestKind::Other),
 ];
 
-static METHODS: LazyLock<Vec<(&str, Endpoint)>> = LazyLock::new(|| endpoints(|facts| facts.grpc));
-static ROUTES: LazyLock<Vec<RouteEntry>> = LazyLock::new(routes);
+static GRPC_METHODS: LazyLock<Vec<(&str, Endpoint)>> =
+    LazyLock::new(|| build_endpoints(|spec| spec.grpc));
+static HTTP_ROUTES: LazyLock<Vec<RouteEntry>> = LazyLock::new(build_routes);
 
 /// The combined properties of the operations that share an HTTP route or a gRPC method.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +51,7 @@ impl Endpoint {
     /// The endpoint of a method of `blockdb.v1.BlockDB`. `None` if no operation names the method.
     pub fn for_grpc(method: &str) -> Option<Endpoint> {
         let base = VARIANT_SUFFIXES.iter().find_map(|suffix| method.strip_suffix(suffix));
-        let find = |method_name: &str| METHODS.iter().find(|(name, _)| *name == method_name);
+        let find = |method_name: &str| GRPC_METHODS.iter().find(|(name, _)| *name == method_name);
         find(method).or_else(|| find(base?)).map(|(_, endpoint)| *endpoint)
     }
 
@@ -65,14 +66,15 @@ impl Endpoint {
         // An extension only selects the format of the response. A parameter matches also without its end.
         let last = &mut segments[count - 1];
         *last = last.split('.').next()?;
-        let route = ROUTES.iter().find(|route| route.matches(method.as_str(), &segments[..count]));
+        let route =
+            HTTP_ROUTES.iter().find(|route| route.matches(method.as_str(), &segments[..count]));
         route.map(|route| route.endpoint)
     }
 
     /// Whether a node may forward a request again after the leader may have executed it.
     ///
     /// [`OperationSpec::can_repeat`] alone is not enough. For writes it relies on a request id, which an HTTP client can omit.
-    pub fn can_forward_again(method: &Method, path: &str) -> bool {
+    pub fn can_retry_forwarding(method: &Method, path: &str) -> bool {
         matches!(*method, Method::GET | Method::HEAD)
             && Endpoint::for_http(method, path).is_none_or(|endpoint| endpoint.can_repeat)
     }
@@ -81,13 +83,20 @@ impl Endpoint {
     fn from_specs(operations: &[OperationSpec]) -> Endpoint {
         let any = |test: fn(&OperationSpec) -> bool| operations.iter().any(test);
         // A transaction needs only a login, because each of its writes is checked separately.
-        let kind = if any(|it| it.writes && matches!(it.needs, Needs::One(Write) | Needs::Login)) {
+        let kind = if any(|it| {
+            // `needs` is the access that an operation requires. `Follow` is the permission to read feeds of changes.
+            it.writes
+                && matches!(
+                    it.needs,
+                    AccessRequirement::Single(Write) | AccessRequirement::Authenticated
+                )
+        }) {
             RequestKind::Write
         } else if any(|it| it.writes) {
             RequestKind::Other
         } else if any(|it| it.is_feed) {
             RequestKind::Feed
-        } else if any(|it| matches!(it.needs, Needs::One(Read | Follow))) {
+        } else if any(|it| matches!(it.needs, AccessRequirement::Single(Read | Follow))) {
             RequestKind::Read
         } else {
             RequestKind::Other
@@ -98,8 +107,8 @@ impl Endpoint {
 
     /// Applies the entry of [`KIND_OVERRIDES`] for `name`, if there is one.
     fn with_override(self, name: &str) -> Endpoint {
-        let exception = KIND_OVERRIDES.iter().find(|(endpoint, _)| *endpoint == name);
-        exception.map_or(self, |&(_, kind)| Endpoint { kind, ..self })
+        let kind_override = KIND_OVERRIDES.iter().find(|(endpoint, _)| *endpoint == name);
+        kind_override.map_or(self, |&(_, kind)| Endpoint { kind, ..self })
     }
 }
 
@@ -121,8 +130,11 @@ impl RouteEntry {
 }
 
 /// Groups all operations by their name in one interface.
-fn endpoints(name_of: fn(&OperationSpec) -> Option<&'static str>) -> Vec<(&'static str, Endpoint)> {
-    let specs = || operation::ALL.iter().map(|registration| registration.facts);
+fn build_endpoints(
+    name_of: fn(&OperationSpec) -> Option<&'static str>,
+) -> Vec<(&'static str, Endpoint)> {
+    // `facts` is the `OperationSpec` of a registered operation.
+    let specs = || operation::ALL_OPERATIONS.iter().map(|registration| registration.facts);
     let mut endpoints: Vec<(&str, Endpoint)> = Vec::new();
     for name in specs().filter_map(|spec| name_of(&spec)) {
         if endpoints.iter().all(|(known, _)| *known != name) {
@@ -134,9 +146,9 @@ fn endpoints(name_of: fn(&OperationSpec) -> Option<&'static str>) -> Vec<(&'stat
     endpoints
 }
 
-fn routes() -> Vec<RouteEntry> {
+fn build_routes() -> Vec<RouteEntry> {
     let mut routes = Vec::new();
-    let mut by_name = endpoints(|spec| spec.http);
+    let mut by_name = build_endpoints(|spec| spec.http);
     for (alias, original) in ALIASES {
         let found = by_name.iter().find(|(name, _)| name == original);
         let (_, endpoint) = *found.expect("an operation names the route of each alias");

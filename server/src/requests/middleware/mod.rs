@@ -7,7 +7,7 @@ mod client;
 pub mod deadline;
 mod endpoint;
 mod idle_timeout;
-pub mod limits;
+pub mod request_limits;
 mod response_body;
 mod shutdown;
 mod unread_body;
@@ -23,7 +23,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response};
 use axum::response::IntoResponse;
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::{Code, Error};
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture, Either};
@@ -33,11 +33,11 @@ use tracing::Instrument;
 
 use crate::app::App;
 use crate::config::{Limits, hosts, proxies};
-use crate::context::{ServerContext, ServerPhase, ms};
+use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::requests::access::Caller;
 use crate::requests::admission::BodyStage;
-use crate::requests::forwarded::Proxied;
-use crate::requests::problem::{EVENT_STREAM, Problem};
+use crate::requests::forwarded::ProxiedClientIp;
+use crate::requests::problem::{EVENT_STREAM, HttpProblem};
 use crate::transport::connections::{self, ConnectionRefusal, InFlightRequest, RequestHandler};
 
 use body_limits::{BodyMeter, MeteredBody};
@@ -90,7 +90,7 @@ pub struct Middleware {
     /// The number in the next generated request id.
     next_request_number: AtomicU64,
     /// Total size of the request bodies that are held in memory.
-    bodies_bytes: Arc<AtomicU64>,
+    total_body_bytes: Arc<AtomicU64>,
 }
 
 impl RequestHandler for Middleware {
@@ -129,11 +129,11 @@ impl RequestHandler for Middleware {
         let client_guard = ClientGuard::default();
         request.extensions_mut().insert(client_guard.0.clone());
         #[cfg(feature = "otlp")]
-        let export = crate::requests::otlp::OtlpExport::from_request(&request);
+        let otlp_export = crate::requests::otlp::OtlpExport::from_request(&request);
         let (request, body_tracker) = BodyReadTracker::track(request);
         let handler = self.check_and_route(request, &class).instrument(span.clone());
         let handler = async {
-            let revocation = match self.server.app.access.is_required() {
+            let revocation = match self.server.app.authenticator.is_required() {
                 true => Either::Left(client_guard.0.wait_for_revocation()),
                 false => Either::Right(future::pending()),
             };
@@ -146,12 +146,12 @@ impl RequestHandler for Middleware {
         let mut response = match deadline {
             None => handler.await,
             Some(deadline) => deadline::run_until(deadline, handler).await.unwrap_or_else(|| {
-                client_guard.0.mark_gone();
+                client_guard.0.mark_client_gone();
                 error_response(class.protocol, &Error::new(Code::Timeout, DEADLINE_MESSAGE))
             }),
         };
         #[cfg(feature = "otlp")]
-        if let Some(export) = export {
+        if let Some(export) = otlp_export {
             response = export.convert_refusal(response).await;
         }
         // Complete the headers.
@@ -159,7 +159,7 @@ impl RequestHandler for Middleware {
         let headers = response.headers_mut();
         headers.entry(REQUEST_ID).or_insert(id);
         body_tracker.close_if_unread(headers);
-        if outcome == RequestOutcome::Limited {
+        if outcome == RequestOutcome::RateLimited {
             let (name, value) = match class.protocol {
                 Protocol::Grpc => ("grpc-retry-pushback-ms", RETRY_AFTER_MS),
                 Protocol::Http => (RETRY_AFTER.as_str(), RETRY_AFTER_S),
@@ -168,11 +168,11 @@ impl RequestHandler for Middleware {
         }
         // Record metrics and a log line.
         let elapsed = started_at.elapsed();
-        let is_slow = elapsed > ms(self.server.config.load().alerts.latency_ms_max);
+        let is_slow = elapsed > duration_from_ms(self.server.config.load().alerts.latency_ms_max);
         self.server.metrics.record_request(&class, outcome, elapsed, is_slow);
         client_guard
             .0
-            .resolve_account(&self.server.app.traffic)
+            .resolve_traffic_account(&self.server.app.traffic)
             .count_request(class.kind, outcome, elapsed);
         let status = response.status().as_u16();
         let ms = elapsed.as_secs_f64() * 1000.0;
@@ -184,12 +184,13 @@ impl RequestHandler for Middleware {
         }
         // A feed has no end of its own, so it ends when the server stops. Neither have the streams of health checks
         // and reflection.
-        let has_events = has_content_type(response.headers(), EVENT_STREAM);
-        let is_feed = class.kind == RequestKind::Feed || has_events || path.starts_with("/grpc.");
-        let shutdown = is_feed.then(|| self.server.wait_for_phase(ServerPhase::Draining));
+        let is_event_stream = has_content_type(response.headers(), EVENT_STREAM);
+        let is_feed =
+            class.kind == RequestKind::Feed || is_event_stream || path.starts_with("/grpc.");
+        let shutdown_signal = is_feed.then(|| self.server.wait_for_phase(ServerPhase::Draining));
         let abort_style = match class.protocol {
             Protocol::Grpc => AbortStyle::Grpc,
-            Protocol::Http if has_events => AbortStyle::Events,
+            Protocol::Http if is_event_stream => AbortStyle::ServerSentEvents,
             Protocol::Http => AbortStyle::Http,
         };
         response.map(|body| {
@@ -197,7 +198,7 @@ impl RequestHandler for Middleware {
                 body,
                 in_flight,
                 client_guard,
-                shutdown,
+                shutdown_signal,
                 deadline,
                 abort_style,
                 class.kind,
@@ -212,7 +213,13 @@ impl Middleware {
         let id_prefix = format!("{:x}-", server.database().wall_us() as u64);
         let routes = Box::new(routes);
         let next_request_number = AtomicU64::new(1);
-        Middleware { routes, server, id_prefix, next_request_number, bodies_bytes: Arc::default() }
+        Middleware {
+            routes,
+            server,
+            id_prefix,
+            next_request_number,
+            total_body_bytes: Arc::default(),
+        }
     }
 
     async fn check_and_route(
@@ -225,11 +232,11 @@ impl Middleware {
         }
         let config = self.server.config.load_full();
         let limits = &config.limits;
-        let has_tls = self.server.tls.clients.load().is_some();
+        let has_tls = self.server.tls.client_tls_config.load().is_some();
         // Reject the request before its body is read, if possible.
-        let checked = hosts::check_request(&request, &config.server, has_tls)
+        let check_result = hosts::check_request(&request, &config.server, has_tls)
             .and_then(|()| check_size(&request, class.protocol, limits));
-        if let Err(error) = checked {
+        if let Err(error) = check_result {
             return error_response(class.protocol, &error);
         }
         if !config.server.proxies.is_empty()
@@ -237,37 +244,38 @@ impl Middleware {
             && let Some(client) =
                 proxies::client_address(&config.server.proxies, peer.ip(), request.headers())
         {
-            request.extensions_mut().insert(Proxied(client));
+            request.extensions_mut().insert(ProxiedClientIp(client));
         }
         let mut meter = None;
         if !request.body().is_end_stream() {
             // Axum's limit is replaced by the limits below. A stream has no limit for its whole body.
             DefaultBodyLimit::disable().apply(&mut request);
-            let is_stream = is_stream(&request);
+            let is_stream = has_streamed_body(&request);
             if !is_stream {
-                let metered = Arc::new(BodyMeter::new(&self.bodies_bytes, limits, class.protocol));
-                request.extensions_mut().insert(metered.clone());
-                meter = Some(metered);
+                let body_meter =
+                    Arc::new(BodyMeter::new(&self.total_body_bytes, limits, class.protocol));
+                request.extensions_mut().insert(body_meter.clone());
+                meter = Some(body_meter);
             }
-            let idle_timeout = ms(limits.idle_ms);
+            let idle_timeout = duration_from_ms(limits.idle_ms);
             let meter = meter.clone();
             // The bodies of single gRPC calls are complete almost at once.
             let can_pause = class.protocol == Protocol::Http || is_stream;
             let server = can_pause.then(|| self.server.clone());
             request = request.map(|body| {
-                let metered = match meter {
+                let metered_body = match meter {
                     Some(meter) => Body::new(MeteredBody::new(body, meter)),
                     None => body,
                 };
                 let shutdown_aware = match server {
-                    Some(server) => Body::new(ShutdownAwareBody::new(metered, server)),
-                    None => metered,
+                    Some(server) => Body::new(ShutdownAwareBody::new(metered_body, server)),
+                    None => metered_body,
                 };
                 Body::new(IdleTimeoutBody::new(shutdown_aware, idle_timeout))
             });
         }
-        let routed = async { self.routes.route(request, class.protocol).await };
-        let handler = limits::scope(limits.clone(), routed);
+        let route_future = async { self.routes.route(request, class.protocol).await };
+        let handler = request_limits::run_with_limits(limits.clone(), route_future);
         let result = AssertUnwindSafe(handler).catch_unwind().await;
         if let Some(error) = meter.as_ref().and_then(|meter| meter.refusal()) {
             return error_response(class.protocol, error);
@@ -275,7 +283,7 @@ impl Middleware {
         match result {
             Ok(response) => response,
             Err(_) => {
-                self.server.app.panics.fetch_add(1, Ordering::Relaxed);
+                self.server.app.panic_count.fetch_add(1, Ordering::Relaxed);
                 let detail = "a defect of the server ended this request; see the log of the server";
                 error_response(class.protocol, &Error::new(Code::Internal, detail))
             }
@@ -283,10 +291,10 @@ impl Middleware {
     }
 
     fn request_id(&self, headers: &HeaderMap) -> HeaderValue {
-        let client_id = headers.get(REQUEST_ID).filter(|id| {
+        let client_request_id = headers.get(REQUEST_ID).filter(|id| {
             id.len() <= REQUEST_ID_BYTES_MAX && id.as_bytes().iter().all(u8::is_ascii_graphic)
         });
-        client_id.cloned().unwrap_or_else(|| {
+        client_request_id.cloned().unwrap_or_else(|| {
             let number = self.next_request_number.fetch_add(1, Ordering::Relaxed);
             let mut id = String::with_capacity(REQUEST_ID_BYTES_MAX);
             id.push_str(&self.id_prefix);
@@ -303,23 +311,23 @@ impl Middleware {
 /// Connects a request with its authenticated caller. The request ends if the caller's token becomes invalid, and its
 /// body counts for the caller's tenant.
 pub fn bind_caller(app: &App, extensions: &Extensions) {
-    let Some(Caller { guard }) = extensions.get() else { return };
+    let Some(Caller { access_guard: guard }) = extensions.get() else { return };
     if let Some(client) = extensions.get::<Arc<RequestClient>>() {
         client.set_caller(guard);
     }
     let tenant = guard.principal.tenant.as_deref();
     if let Some(meter) = extensions.get::<Arc<BodyMeter>>().filter(|_| tenant.is_some()) {
-        meter.set_tenant(app.permit_pools.load().body_quota(tenant, BodyStage::Received));
+        meter.set_tenant_quota(app.permit_pools.load().body_quota(tenant, BodyStage::Received));
     }
 }
 
 fn has_content_type(headers: &HeaderMap, content_type: &str) -> bool {
-    let media = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    media.starts_with(content_type.as_bytes())
+    let media_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    media_type.starts_with(content_type.as_bytes())
 }
 
 /// Whether the body is processed line by line or message by message, and never held as a whole.
-fn is_stream(request: &Request<Body>) -> bool {
+fn has_streamed_body(request: &Request<Body>) -> bool {
     has_content_type(request.headers(), "application/x-ndjson")
         || (request.uri().path().ends_with("/import")
             && has_content_type(request.headers(), "application/octet-stream"))
@@ -334,16 +342,16 @@ fn check_size(request: &Request<Body>, protocol: Protocol, limits: &Limits) -> R
         headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum();
     let header_bytes_max = u64::from(limits.header_bytes_max);
     if header_bytes as u64 > header_bytes_max {
-        let limit = "the size of the header in bytes";
-        return Err(Error::too_large(limit, header_bytes as u64, header_bytes_max));
+        let limit_name = "the size of the header in bytes";
+        return Err(Error::too_large(limit_name, header_bytes as u64, header_bytes_max));
     }
-    if protocol == Protocol::Grpc || is_stream(request) {
+    if protocol == Protocol::Grpc || has_streamed_body(request) {
         return Ok(());
     }
-    let declared =
+    let declared_bytes =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let body_bytes_max = limits.body_bytes();
-    match declared {
+    let body_bytes_max = limits.effective_body_bytes_max();
+    match declared_bytes {
         Some(length) if length > body_bytes_max => {
             Err(Error::too_large("the size of the body in bytes", length, body_bytes_max))
         }
@@ -354,10 +362,11 @@ fn check_size(request: &Request<Body>, protocol: Protocol, limits: &Limits) -> R
 /// The response to a request that its route does not answer: a problem document (RFC 9457) or a gRPC status.
 pub fn error_response(protocol: Protocol, error: &Error) -> Response<Body> {
     if protocol == Protocol::Grpc {
-        return status_of(error).into_http();
+        return status_from_error(error).into_http();
     }
     let is_unauthenticated = error.code() == Code::Unauthenticated;
-    let mut response = Problem::from(error.again()).into_response();
+    // `Error::again` clones an error.
+    let mut response = HttpProblem::from(error.again()).into_response();
     if is_unauthenticated {
         // RFC 9110 section 11.6.1
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use axum::body::{Body, HttpBody};
 use axum::http::HeaderMap;
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::{Code, Error};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
@@ -18,7 +18,7 @@ use crate::requests::problem::error_event;
 use crate::transport::connections::InFlightRequest;
 
 /// Most responses have no more frames. Only longer ones need to check the token of the caller.
-const FRAMES_UNCHECKED: u32 = 4;
+const UNCHECKED_FRAMES_MAX: u32 = 4;
 
 type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -28,7 +28,7 @@ pub enum AbortStyle {
     /// With a status in the trailers.
     Grpc,
     /// With a last event.
-    Events,
+    ServerSentEvents,
     /// Without the end mark of the body, because plain HTTP cannot send a status after the header.
     Http,
 }
@@ -47,9 +47,9 @@ pub struct GuardedBody {
     /// Completes when the caller has lost its rights.
     revocation: Option<BoxedFuture<Error>>,
     /// Number of frames so far.
-    frames: u32,
+    frame_count: u32,
     abort_style: AbortStyle,
-    kind: RequestKind,
+    request_kind: RequestKind,
     is_ended: bool,
 }
 
@@ -66,11 +66,11 @@ impl GuardedBody {
         kind: RequestKind,
     ) -> Self {
         // The header is ready. hyper does not ask for the body before the client has read earlier responses.
-        in_flight.record_frame(true);
+        in_flight.set_next_part_ready(true);
         let shutdown = shutdown.map(|shutdown| Box::pin(shutdown) as _);
         let deadline = deadline.map(|deadline| Box::pin(sleep_until(deadline)));
         let revocation = None;
-        let frames = 0;
+        let frame_count = 0;
         let is_ended = false;
         GuardedBody {
             body,
@@ -79,23 +79,23 @@ impl GuardedBody {
             shutdown,
             deadline,
             revocation,
-            frames,
+            frame_count,
             abort_style,
-            kind,
+            request_kind: kind,
             is_ended,
         }
     }
 
     /// Counts the data that the caller reads, and a gRPC stream that ends with a refusal.
     fn count_frame(&self, frame: &Frame<Bytes>) {
-        let account = &self.client_guard.0.account;
-        if let Some(data) = frame.data_ref().filter(|_| self.kind != RequestKind::Write) {
-            account.count_sent(data.len());
+        let account = &self.client_guard.0.traffic_account;
+        if let Some(data) = frame.data_ref().filter(|_| self.request_kind != RequestKind::Write) {
+            account.count_sent_bytes(data.len());
         }
         let has_failed =
             |trailers: &&HeaderMap| trailers.get("grpc-status").is_some_and(|it| it != "0");
         if let Some(trailers) = frame.trailers_ref().filter(has_failed) {
-            account.count_outcome(RequestOutcome::from_grpc_status(trailers));
+            account.count_if_refused(RequestOutcome::from_grpc_status(trailers));
         }
     }
 
@@ -105,11 +105,11 @@ impl GuardedBody {
         self.body = Body::empty();
         match self.abort_style {
             AbortStyle::Http => Some(Err(axum::Error::new(error))),
-            AbortStyle::Events => Some(Ok(Frame::data(error_event(error)))),
+            AbortStyle::ServerSentEvents => Some(Ok(Frame::data(error_event(error)))),
             AbortStyle::Grpc => {
                 let mut trailers = HeaderMap::new();
                 // This cannot fail: a plain text message is always a valid header value.
-                let _ = status_of(&error).add_header(&mut trailers);
+                let _ = status_from_error(&error).add_header(&mut trailers);
                 Some(Ok(Frame::trailers(trailers)))
             }
         }
@@ -140,23 +140,23 @@ impl HttpBody for GuardedBody {
         if self.is_ended {
             return Poll::Ready(None);
         }
-        if self.shutdown.as_mut().is_some_and(|ending| ending.as_mut().poll(cx).is_ready()) {
+        if self.shutdown.as_mut().is_some_and(|shutdown| shutdown.as_mut().poll(cx).is_ready()) {
             // Clients reconnect and continue after the last event that they received.
             let detail = "the server is stopping; continue after the last event";
-            let last = self.abort(Error::new(Code::Unavailable, detail));
+            let last_frame = self.abort(Error::new(Code::Unavailable, detail));
             // Browsers reconnect without an error if the response ends normally.
-            return Poll::Ready(last.filter(|_| self.abort_style == AbortStyle::Grpc));
+            return Poll::Ready(last_frame.filter(|_| self.abort_style == AbortStyle::Grpc));
         }
         if self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(self.abort(Error::new(Code::Timeout, DEADLINE_MESSAGE)));
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
-        self.in_flight.record_frame(frame.is_ready());
+        self.in_flight.set_next_part_ready(frame.is_ready());
         if let Poll::Ready(Some(Ok(frame))) = &frame {
             self.count_frame(frame);
         }
-        self.frames = self.frames.saturating_add(1);
-        if (frame.is_pending() || self.frames > FRAMES_UNCHECKED)
+        self.frame_count = self.frame_count.saturating_add(1);
+        if (frame.is_pending() || self.frame_count > UNCHECKED_FRAMES_MAX)
             && !matches!(frame, Poll::Ready(None))
             && let Poll::Ready(error) = self.poll_revoked(cx)
         {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use blockdb::api::remote::status::status_of;
+use blockdb::api::remote::status::status_from_error;
 use blockdb::{Code, Error};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
@@ -23,7 +23,7 @@ pub struct ShutdownAwareBody {
     body: Body,
     server: Arc<ServerContext>,
     /// Completes when the server begins to stop. `None` until the client lets the server wait.
-    shutdown: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    shutdown_signal: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     is_stopping: bool,
     /// Runs while the server is stopping and waits for the next frame.
     frame_timer: Option<Pin<Box<Sleep>>>,
@@ -32,7 +32,13 @@ pub struct ShutdownAwareBody {
 impl ShutdownAwareBody {
     /// Wraps `body`.
     pub fn new(body: Body, server: Arc<ServerContext>) -> Self {
-        ShutdownAwareBody { body, server, shutdown: None, is_stopping: false, frame_timer: None }
+        ShutdownAwareBody {
+            body,
+            server,
+            shutdown_signal: None,
+            is_stopping: false,
+            frame_timer: None,
+        }
     }
 }
 
@@ -51,7 +57,7 @@ impl HttpBody for ShutdownAwareBody {
         if !self.is_stopping {
             let server = self.server.clone();
             let stopping = self
-                .shutdown
+                .shutdown_signal
                 .get_or_insert_with(|| Box::pin(server.wait_for_phase(ServerPhase::Draining)));
             ready!(stopping.as_mut().poll(cx));
             self.is_stopping = true;
@@ -64,7 +70,7 @@ impl HttpBody for ShutdownAwareBody {
         );
         // The body is a part of a gRPC call or of an HTTP request. Both find this status in the error.
         let error = Error::new(Code::Unavailable, "the server is stopping");
-        Poll::Ready(Some(Err(axum::Error::new(status_of(&error)))))
+        Poll::Ready(Some(Err(axum::Error::new(status_from_error(&error)))))
     }
 
     fn is_end_stream(&self) -> bool {

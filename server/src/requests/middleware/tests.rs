@@ -21,25 +21,26 @@ use crate::transport::tls::TlsConfigs;
 struct Fixture {
     middleware: Middleware,
     /// Number of reads of `/endless` that are running.
-    reads: Arc<AtomicU64>,
+    active_reads: Arc<AtomicU64>,
     _dir: tempfile::TempDir,
 }
 
 impl Fixture {
     fn new(config: Config) -> Self {
         let dir = tempfile::tempdir().unwrap();
+        // The numbers are the limits of running calls and of waiting calls.
         let app = App::new(Db::open(dir.path().join("data")).unwrap(), 4, 4);
         let rate_limited = || async { StatusCode::TOO_MANY_REQUESTS };
         let rate_limited_grpc =
             || async { tonic::Status::resource_exhausted("later").into_http::<Body>() };
         let reader_app = app.clone();
-        let reads = Arc::new(AtomicU64::new(0));
-        let read_count = reads.clone();
+        let active_reads = Arc::new(AtomicU64::new(0));
+        let handler_active_reads = active_reads.clone();
         let endless = move |request: Request<Body>| async move {
             let read = move |_: &App| -> Result<(), Error> {
-                read_count.fetch_add(1, Ordering::Relaxed);
-                while supervision::check_now().is_ok() {}
-                read_count.fetch_sub(1, Ordering::Relaxed);
+                handler_active_reads.fetch_add(1, Ordering::Relaxed);
+                while supervision::check_cancelled_now().is_ok() {}
+                handler_active_reads.fetch_sub(1, Ordering::Relaxed);
                 Ok(())
             };
             let result = reader_app.for_request(request.extensions()).unwrap().call(read).await;
@@ -60,7 +61,7 @@ impl Fixture {
             .route("/endless", get(endless));
         let tls = Arc::new(TlsConfigs::new(&config.tls).unwrap());
         let context = Arc::new(ServerContext::new(app, config, tls, None));
-        Fixture { middleware: Middleware::new(router, context), reads, _dir: dir }
+        Fixture { middleware: Middleware::new(router, context), active_reads, _dir: dir }
     }
 
     /// Sends `request` to `localhost`, unless it has a host.
@@ -80,7 +81,7 @@ impl Fixture {
     }
 }
 
-async fn text(response: Response<GuardedBody>) -> String {
+async fn body_text(response: Response<GuardedBody>) -> String {
     let body = axum::body::to_bytes(Body::new(response.into_body()), 1 << 20).await.unwrap();
     String::from_utf8(body.to_vec()).unwrap()
 }
@@ -90,10 +91,10 @@ async fn a_panic_ends_its_request_alone_and_is_counted() {
     let fixture = Fixture::new(Config::default());
     let response = fixture.get("/panics").await;
     assert_eq!(response.status(), 500);
-    assert!(text(response).await.contains(r#""code":"internal""#));
-    assert_eq!(text(fixture.get("/well").await).await, "well");
-    assert_eq!(fixture.middleware.server.app.panics.load(Ordering::Relaxed), 1);
-    assert_eq!(fixture.middleware.server.metrics.totals().failed, 1);
+    assert!(body_text(response).await.contains(r#""code":"internal""#));
+    assert_eq!(body_text(fixture.get("/well").await).await, "well");
+    assert_eq!(fixture.middleware.server.app.panic_count.load(Ordering::Relaxed), 1);
+    assert_eq!(fixture.middleware.server.metrics.totals().failed_requests, 1);
 }
 
 #[tokio::test]
@@ -109,11 +110,11 @@ async fn a_body_that_is_too_large_is_refused_by_its_length_or_while_it_is_read()
         };
         request.body(body).unwrap()
     };
-    assert_eq!(text(fixture.send(post(None, Body::from("0123456789"))).await).await, "10");
+    assert_eq!(body_text(fixture.send(post(None, Body::from("0123456789"))).await).await, "10");
     let endless = Body::from_stream(stream::pending::<std::io::Result<Bytes>>());
     let response = fixture.send(post(Some("10737418240"), endless)).await;
     assert_eq!(response.status(), 413);
-    assert!(text(response).await.contains("limited to 10, found 10737418240"));
+    assert!(body_text(response).await.contains("limited to 10, found 10737418240"));
     let chunks = stream::repeat_with(|| Ok::<_, std::io::Error>(Bytes::from("0123")));
     assert_eq!(fixture.send(post(None, Body::from_stream(chunks))).await.status(), 413);
 }
@@ -124,30 +125,31 @@ async fn the_total_size_of_small_bodies_is_limited_but_streams_are_not() {
     config.limits.bodies_bytes_max = 100;
     let fixture = Arc::new(Fixture::new(config));
     let post = |body: Body| Request::post("/length").body(body).unwrap();
-    let (hang, hanging) = tokio::sync::oneshot::channel::<()>();
-    let (report_read, beginning_is_read) = tokio::sync::oneshot::channel::<()>();
-    let beginning = stream::iter([Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 60]))]);
+    let (release_tx, release_rx) = tokio::sync::oneshot::channel::<()>();
+    let (first_chunk_read_tx, first_chunk_read_rx) = tokio::sync::oneshot::channel::<()>();
+    let first_chunk = stream::iter([Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 60]))]);
     let end = stream::once(async move {
-        report_read.send(()).unwrap();
-        let _ = hanging.await;
+        first_chunk_read_tx.send(()).unwrap();
+        let _ = release_rx.await;
         Ok(Bytes::new())
     });
-    let held = post(Body::from_stream(beginning.chain(end)));
-    let holder = fixture.clone();
-    let held = tokio::spawn(async move { text(holder.send(held).await).await });
-    beginning_is_read.await.unwrap();
-    let sixty = || Body::from(vec![b'x'; 60]);
-    let refused = fixture.send(post(sixty())).await;
+    let stalled_request = post(Body::from_stream(first_chunk.chain(end)));
+    let task_fixture = fixture.clone();
+    let stalled_request =
+        tokio::spawn(async move { body_text(task_fixture.send(stalled_request).await).await });
+    first_chunk_read_rx.await.unwrap();
+    let sixty_byte_body = || Body::from(vec![b'x'; 60]);
+    let refused = fixture.send(post(sixty_byte_body())).await;
     assert_eq!(
         (refused.status().as_u16(), &refused.headers()[RETRY_AFTER]),
         (429, &"1".parse().unwrap())
     );
-    let mut lines = post(sixty());
-    lines.headers_mut().insert(CONTENT_TYPE, "application/x-ndjson".parse().unwrap());
-    assert_eq!(text(fixture.send(lines).await).await, "60");
-    hang.send(()).unwrap();
-    assert_eq!(held.await.unwrap(), "60");
-    assert_eq!(text(fixture.send(post(sixty())).await).await, "60");
+    let mut ndjson_request = post(sixty_byte_body());
+    ndjson_request.headers_mut().insert(CONTENT_TYPE, "application/x-ndjson".parse().unwrap());
+    assert_eq!(body_text(fixture.send(ndjson_request).await).await, "60");
+    release_tx.send(()).unwrap();
+    assert_eq!(stalled_request.await.unwrap(), "60");
+    assert_eq!(body_text(fixture.send(post(sixty_byte_body())).await).await, "60");
 }
 
 #[tokio::test]
@@ -155,8 +157,8 @@ async fn a_stalled_body_ends_its_request() {
     let mut config = Config::default();
     config.limits.idle_ms = 50;
     let fixture = Fixture::new(config);
-    let beginning = stream::iter([Ok::<_, std::io::Error>(Bytes::from("0123"))]);
-    let body = Body::from_stream(beginning.chain(stream::pending()));
+    let first_chunk = stream::iter([Ok::<_, std::io::Error>(Bytes::from("0123"))]);
+    let body = Body::from_stream(first_chunk.chain(stream::pending()));
     let response = fixture.send(Request::post("/length").body(body).unwrap()).await;
     assert_eq!(response.status(), 400);
 }
@@ -177,9 +179,9 @@ async fn a_request_keeps_its_id_or_gets_one() {
     assert_eq!(fixture.send(with_id).await.headers()[REQUEST_ID], "mine-1");
     let with_invalid_id =
         Request::get("/well").header(REQUEST_ID, "a b").body(Body::empty()).unwrap();
-    let [one, two] = [fixture.send(with_invalid_id).await, fixture.get("/well").await];
-    assert_ne!(one.headers()[REQUEST_ID], "a b");
-    assert_ne!(one.headers()[REQUEST_ID], two.headers()[REQUEST_ID]);
+    let [first, second] = [fixture.send(with_invalid_id).await, fixture.get("/well").await];
+    assert_ne!(first.headers()[REQUEST_ID], "a b");
+    assert_ne!(first.headers()[REQUEST_ID], second.headers()[REQUEST_ID]);
 }
 
 #[tokio::test]
@@ -190,18 +192,18 @@ async fn a_feed_ends_with_the_server() {
     assert_eq!(events.next().await.unwrap().unwrap(), "data: 1\n\n");
     assert!(events.next().now_or_never().is_none(), "the feed waits for more events");
     // The reader runs first, so the end of the server has to wake it.
-    let reading = tokio::spawn(async move { events.next().await.is_none() });
+    let reader_task = tokio::spawn(async move { events.next().await.is_none() });
     tokio::task::yield_now().await;
-    assert!(!reading.is_finished());
+    assert!(!reader_task.is_finished());
     fixture.middleware.server.enter_phase(ServerPhase::Draining);
-    assert!(reading.await.unwrap(), "the feed ends without an error");
+    assert!(reader_task.await.unwrap(), "the feed ends without an error");
 }
 
 async fn status_for_host(fixture: &Fixture, host: &[u8]) -> (u16, String) {
     let host = HeaderValue::from_bytes(host).unwrap();
     let request = Request::get("/well").header("host", host).body(Body::empty()).unwrap();
     let response = fixture.send(request).await;
-    (response.status().as_u16(), text(response).await)
+    (response.status().as_u16(), body_text(response).await)
 }
 
 #[tokio::test]
@@ -225,6 +227,7 @@ async fn only_host_names_of_this_server_are_answered() {
 async fn names_and_pages_that_the_operator_lists_are_answered() {
     let mut config = Config::default();
     config.server.hosts = vec!["db.example.com".to_owned()];
+    // These are the origins of web pages that may call the server (CORS).
     config.server.origins = vec!["https://app.example.com".to_owned()];
     let fixture = Fixture::new(config);
     for host in ["db.example.com", "DB.Example.com:443", "db.example.com.", "localhost"] {
@@ -233,7 +236,7 @@ async fn names_and_pages_that_the_operator_lists_are_answered() {
     for host in ["example.com", "evil.db.example.com", "db.example.com.evil.test"] {
         assert_eq!(status_for_host(&fixture, host.as_bytes()).await.0, 403, "{host}");
     }
-    let page = |origin: &str| {
+    let request_from_origin = |origin: &str| {
         let request = Request::get("/well").header("host", "localhost:7420");
         request.header("origin", origin).body(Body::empty()).unwrap()
     };
@@ -244,7 +247,7 @@ async fn names_and_pages_that_the_operator_lists_are_answered() {
         ("http://evil.test", 403),
         ("null", 403),
     ] {
-        assert_eq!(fixture.send(page(origin)).await.status(), status, "{origin}");
+        assert_eq!(fixture.send(request_from_origin(origin)).await.status(), status, "{origin}");
     }
     // HTTP/2 sends the host in the request target.
     for (uri, status) in [("http://db.example.com/well", 200), ("http://evil.test/well", 403)] {
@@ -261,8 +264,9 @@ async fn a_malformed_host_is_refused_and_not_taken_for_none() {
         assert_eq!(status, 400, "{}", String::from_utf8_lossy(host));
         assert!(body.contains("invalid_argument"), "{body}");
     }
-    let twice = Request::get("/well").header("host", "localhost").header("host", "evil.test");
-    assert_eq!(fixture.send(twice.body(Body::empty()).unwrap()).await.status(), 400);
+    let two_hosts_request =
+        Request::get("/well").header("host", "localhost").header("host", "evil.test");
+    assert_eq!(fixture.send(two_hosts_request.body(Body::empty()).unwrap()).await.status(), 400);
 }
 
 #[tokio::test]
@@ -292,18 +296,18 @@ async fn a_stream_over_grpc_ends_with_a_status_at_the_deadline_of_the_client() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_ends_when_its_client_disconnects_or_its_deadline_passes() {
     let fixture = Arc::new(Fixture::new(Config::default()));
-    let reads = || fixture.reads.load(Ordering::Relaxed);
+    let active_read_count = || fixture.active_reads.load(Ordering::Relaxed);
     let client = fixture.clone();
     let request = tokio::spawn(async move { client.get("/endless").await.status() });
-    wait::until("the read runs", || reads() == 1);
+    wait::until("the read runs", || active_read_count() == 1);
     // Dropping the request is what happens when the connection closes.
     request.abort();
     assert!(request.await.unwrap_err().is_cancelled());
-    wait::until("the read ends without its client", || reads() == 0);
+    wait::until("the read ends without its client", || active_read_count() == 0);
 
     let request = Request::get("/endless").header(CONTENT_TYPE, "application/grpc");
     let request = request.header("grpc-timeout", "100m").body(Body::empty()).unwrap();
     let response = timeout(wait::TIMEOUT, fixture.send(request)).await.unwrap();
     assert_eq!(response.headers()["grpc-status"], "4", "DEADLINE_EXCEEDED");
-    wait::until("the read ends at its deadline", || reads() == 0);
+    wait::until("the read ends at its deadline", || active_read_count() == 0);
 }

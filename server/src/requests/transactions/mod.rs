@@ -1,4 +1,4 @@
-//! Transactions that clients hold open. Each has a lease: if its client sends no request for [`LEASE`], the
+//! Transactions that clients hold open. Each has a lease: if its client sends no request for [`LEASE_DURATION`], the
 //! transaction is rolled back, which frees its locks. The engine's own timeout ends a transaction even if its client
 //! stays active.
 
@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use self::outcomes::{RecentOutcome, RecentOutcomes};
 
 /// A transaction is rolled back after this time without a call.
-pub const LEASE: Duration = Duration::from_secs(10);
+pub const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// Limit on open transactions of all callers together.
-const OPEN_MAX: usize = 10_000;
+const OPEN_TRANSACTIONS_MAX: usize = 10_000;
 
 /// The transactions of one caller. A caller cannot see or use those of others.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct OpenTransactions {
     /// The authenticated caller; `None` if the server does not authenticate.
     caller: Option<Arc<str>>,
     /// The rights of the caller. Its transactions are rolled back if its token is revoked.
-    guard: Option<Arc<AccessGuard>>,
+    access_guard: Option<Arc<AccessGuard>>,
     /// Whether the transactions can use several groups. Then they do not end with the lead of this node.
     spans_groups: bool,
 }
@@ -54,14 +54,14 @@ struct LeasedTransaction {
     /// The caller that has begun it. No other one can find it.
     caller: Option<Arc<str>>,
     /// The rights of the caller.
-    guard: Option<Arc<AccessGuard>>,
+    access_guard: Option<Arc<AccessGuard>>,
     /// Each `TransactionInUse` holds another reference.
     transaction: Arc<Transaction>,
     /// Calls in progress. The lease does not run out during a call.
     active_calls: usize,
     /// When the last call ended, or when the transaction was registered.
     renewed_at: Instant,
-    /// The permit to write when the transaction was registered. The transaction cannot commit with another one.
+    /// The leader's write epoch when the transaction was registered. It cannot commit in another epoch.
     write_permit: Option<WritePermit>,
 }
 
@@ -80,21 +80,21 @@ impl OpenTransactions {
         OpenTransactions {
             registry: Arc::new(registry),
             caller: None,
-            guard: None,
+            access_guard: None,
             spans_groups: false,
         }
     }
 
     /// Sets whether the database has several groups.
-    pub(crate) fn spanning_groups(self, spans_groups: bool) -> Self {
+    pub(crate) fn with_spans_groups(self, spans_groups: bool) -> Self {
         OpenTransactions { spans_groups, ..self }
     }
 
     /// The same state for an authenticated caller.
-    pub fn for_caller(&self, caller: &Arc<AccessGuard>) -> Self {
-        let name = caller.principal.name.clone();
-        let guard = caller.clone();
-        OpenTransactions { caller: Some(name), guard: Some(guard), ..self.clone() }
+    pub fn for_caller(&self, access_guard: &Arc<AccessGuard>) -> Self {
+        let name = access_guard.principal.name.clone();
+        let guard = access_guard.clone();
+        OpenTransactions { caller: Some(name), access_guard: Some(guard), ..self.clone() }
     }
 
     /// The permit to write now, if this node leads its cluster. A single server always has the same one.
@@ -106,6 +106,7 @@ impl OpenTransactions {
     /// commit.
     fn commit_request_id(&self, id: &str) -> RequestId {
         match &self.caller {
+            // The first argument is the scope in which the id is valid.
             None => RequestId::named("transaction", id),
             Some(caller) => RequestId::named(&format!("transaction of {caller}"), id),
         }
@@ -118,7 +119,9 @@ impl OpenTransactions {
         caller: &Option<Arc<str>>,
         state: Option<TransactionState>,
     ) {
-        let outcome = RecentOutcome { state, order: transaction.write_order() };
+        // The write order is the order in which the transaction wrote its collections. It sorts the records in the
+        // result of a repeated commit.
+        let outcome = RecentOutcome { state, write_order: transaction.write_order() };
         self.registry.outcomes.record(&outcome_key(&transaction.id(), caller), outcome);
     }
 
@@ -131,18 +134,20 @@ impl OpenTransactions {
     pub fn register(&self, transaction: Transaction) -> Result<String> {
         self.roll_back_abandoned();
         let mut open = self.registry.open.lock();
-        if open.len() >= OPEN_MAX {
-            let detail = format!("{OPEN_MAX} transactions are open; end some or try again later");
+        if open.len() >= OPEN_TRANSACTIONS_MAX {
+            let detail = format!(
+                "{OPEN_TRANSACTIONS_MAX} transactions are open; end some or try again later"
+            );
             return Err(Error::new(Code::RateLimited, detail));
         }
         let id = transaction.id();
         let transaction = Arc::new(transaction);
         let caller = self.caller.clone();
-        let guard = self.guard.clone();
+        let guard = self.access_guard.clone();
         let write_permit = self.write_permit();
         let leased = LeasedTransaction {
             caller,
-            guard,
+            access_guard: guard,
             transaction,
             active_calls: 0,
             renewed_at: Instant::now(),
@@ -199,6 +204,7 @@ impl OpenTransactions {
         impl Drop for EnteredTransactions {
             fn drop(&mut self) {
                 for transaction in &self.0 {
+                    // `enter` and `leave` mark the current thread as running inside the function of the transaction.
                     transaction.leave();
                 }
             }
@@ -219,6 +225,7 @@ impl OpenTransactions {
 
     /// Like [`OpenTransactions::commit`], but the result may lack the records.
     pub fn commit_without_records(&self, id: &str) -> Result<CommitInfo> {
+        // `commit_briefly` commits once like `commit_once`, but may omit the records from its result.
         self.commit_with(id, Transaction::commit_briefly)
     }
 
@@ -227,27 +234,29 @@ impl OpenTransactions {
         id: &str,
         commit: fn(&Transaction, &RequestId) -> Result<CommitInfo>,
     ) -> Result<CommitInfo> {
-        let request = self.commit_request_id(id);
+        let request_id = self.commit_request_id(id);
         let in_use = match self.acquire(id) {
             Ok(in_use) => in_use,
             Err(error) => {
-                let stored = self.registry.db.committed(&request)?.ok_or(error)?;
+                // `committed` looks up the stored result of the commit with this request id.
+                let stored_commit = self.registry.db.committed(&request_id)?.ok_or(error)?;
                 return Ok(self
                     .recent_outcome(id)
-                    .map(|it| it.order)
+                    .map(|it| it.write_order)
                     .unwrap_or_default()
-                    .restore(stored));
+                    .reorder_records(stored_commit));
             }
         };
-        let committed = match commit(&in_use, &request) {
+        let commit_result = match commit(&in_use, &request_id) {
             // An earlier call of the same commit has succeeded meanwhile.
             Err(error) if in_use.state() == TransactionState::Committed => {
-                let stored = self.registry.db.committed(&request)?.ok_or(error);
-                stored.map(|stored| in_use.write_order().restore(stored))
+                let stored_commit = self.registry.db.committed(&request_id)?.ok_or(error);
+                stored_commit
+                    .map(|stored_commit| in_use.write_order().reorder_records(stored_commit))
             }
-            committed => committed,
+            commit_result => commit_result,
         };
-        match committed.as_ref().map_err(Error::code) {
+        match commit_result.as_ref().map_err(Error::code) {
             // The transaction stays until its lease runs out, so that the client can restart it.
             Err(Code::Conflict | Code::Deadlock) => {}
             // Only the log knows the outcome.
@@ -257,7 +266,7 @@ impl OpenTransactions {
             }
             _ => self.remove_if_ended(&in_use),
         }
-        committed
+        commit_result
     }
 
     fn remove_if_ended(&self, transaction: &Transaction) {
@@ -279,6 +288,7 @@ impl OpenTransactions {
     /// Restarts a transaction that ended with `conflict` or `deadlock`. The new one is as old as the first, so that it
     /// has priority now.
     pub fn restart(&self, id: &str) -> Result<Transaction> {
+        // `Transaction::again` begins the next attempt.
         let next = self.acquire(id)?.again()?;
         self.registry.open.lock().remove(id);
         Ok(next)
@@ -321,12 +331,14 @@ impl OpenTransactions {
             let mut open = self.registry.open.lock();
             let permit = self.write_permit();
             let is_revoked = |leased: &LeasedTransaction| {
-                let refusal =
-                    leased.guard.as_ref().and_then(|caller| caller.current_principal().err());
+                let refusal = leased
+                    .access_guard
+                    .as_ref()
+                    .and_then(|access_guard| access_guard.current_principal().err());
                 refusal.is_some_and(|error| error.code() == Code::Unauthenticated)
             };
             let is_expired = |leased: &LeasedTransaction| {
-                leased.renewed_at.elapsed() > LEASE
+                leased.renewed_at.elapsed() > LEASE_DURATION
                     || leased.write_permit != permit
                     || is_revoked(leased)
             };
@@ -411,9 +423,9 @@ mod tests {
         for id in &ids {
             transactions.acquire(id).unwrap().rollback();
         }
-        let late = begin();
-        late.collection("events").insert(doc! {}).unwrap();
-        late.commit_once(&transactions.commit_request_id(&ids[0])).unwrap();
+        let late_transaction = begin();
+        late_transaction.collection("events").insert(doc! {}).unwrap();
+        late_transaction.commit_once(&transactions.commit_request_id(&ids[0])).unwrap();
         assert_eq!(outcomes(), [COMMITTED, ROLLED_BACK]);
 
         // Now only `RecentOutcomes` has their states.

@@ -18,7 +18,7 @@ pub struct RecentOutcome {
     /// `None` if its commit has an unknown outcome. Then only the log knows.
     pub state: Option<TransactionState>,
     /// The order of its writes, which the stored result of its commit lacks.
-    pub order: WriteOrder,
+    pub write_order: WriteOrder,
 }
 
 /// Outcomes by transaction.
@@ -36,25 +36,28 @@ struct OutcomeTable {
     /// The keys of `by_id`, in the order in which they are evicted.
     oldest_first: VecDeque<String>,
     /// The number of writes in the orders of `by_id`.
-    writes: usize,
+    write_count: usize,
 }
 
 impl RecentOutcomes {
     /// Remembers how the transaction `id` has ended.
     pub fn record(&self, id: &str, mut outcome: RecentOutcome) {
-        if outcome.order.mixed_writes() == 0 {
-            outcome.order = WriteOrder::default();
+        if outcome.write_order.interleaved_write_count() == 0 {
+            outcome.write_order = WriteOrder::default();
         }
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        table.writes += outcome.order.mixed_writes();
+        table.write_count += outcome.write_order.interleaved_write_count();
         match table.by_id.insert(id.to_owned(), outcome) {
-            Some(earlier) => table.writes -= earlier.order.mixed_writes(),
+            Some(earlier) => table.write_count -= earlier.write_order.interleaved_write_count(),
             None => table.oldest_first.push_back(id.to_owned()),
         }
-        while (table.oldest_first.len() > OUTCOMES_MAX || table.writes > WRITES_MAX)
+        while (table.oldest_first.len() > OUTCOMES_MAX || table.write_count > WRITES_MAX)
             && let Some(oldest) = table.oldest_first.pop_front()
         {
-            table.writes -= table.by_id.remove(&oldest).map_or(0, |it| it.order.mixed_writes());
+            table.write_count -= table
+                .by_id
+                .remove(&oldest)
+                .map_or(0, |it| it.write_order.interleaved_write_count());
         }
     }
 

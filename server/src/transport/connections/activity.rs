@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use blockdb::api::remote::Observer;
+use blockdb::api::remote::ConnectionObserver;
 use tokio::time::Instant;
 
 use crate::config::Limits;
-use crate::context::ms;
+use crate::context::duration_from_ms;
 
 /// The first bytes of every HTTP/2 connection (RFC 9113 section 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI";
@@ -33,21 +33,21 @@ pub struct ConnectionActivity {
     /// The origin of all times in this struct.
     opened_at: Instant,
     /// Requests whose response is not complete.
-    requests: AtomicU64,
+    in_flight_count: AtomicU64,
     /// Those of them whose next part of the response is not ready, so that the client waits for the server.
-    working: AtomicU64,
+    working_count: AtomicU64,
     /// Number of parts of responses so far, and of writes that the client has accepted.
     progress_count: AtomicU64,
     /// Since when there is no such request.
-    idle_since: AtomicU64,
+    idle_since_ms: AtomicU64,
     /// Since when a header is incomplete; 0 if none is. The first header counts from the start of the connection.
-    header_since: AtomicU64,
+    header_since_ms: AtomicU64,
     /// Since when the client accepts no bytes; 0 if it does.
-    unread_since: AtomicU64,
+    write_blocked_since_ms: AtomicU64,
     /// Set when the preface of HTTP/2 has arrived. The timeout for headers does not apply from then
     /// on.
     is_http2: AtomicBool,
-    /// Whether [`ConnectionActivity::poll`] has to poll the connection again.
+    /// Whether [`ConnectionActivity::poll_connection`] has to poll the connection again.
     needs_repoll: AtomicBool,
 }
 
@@ -81,12 +81,12 @@ impl Default for ConnectionActivity {
     fn default() -> Self {
         ConnectionActivity {
             opened_at: Instant::now(),
-            requests: AtomicU64::new(0),
-            working: AtomicU64::new(0),
+            in_flight_count: AtomicU64::new(0),
+            working_count: AtomicU64::new(0),
             progress_count: AtomicU64::new(0),
-            idle_since: AtomicU64::new(1),
-            header_since: AtomicU64::new(1),
-            unread_since: AtomicU64::new(0),
+            idle_since_ms: AtomicU64::new(1),
+            header_since_ms: AtomicU64::new(1),
+            write_blocked_since_ms: AtomicU64::new(0),
             is_http2: AtomicBool::new(false),
             needs_repoll: AtomicBool::new(false),
         }
@@ -100,78 +100,79 @@ impl ConnectionActivity {
 
     /// Counts a request until the returned value is dropped.
     pub fn begin_request(self: &Arc<Self>) -> InFlightRequest {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        self.working.fetch_add(1, Ordering::Relaxed);
-        self.header_since.store(0, Ordering::Relaxed);
+        self.in_flight_count.fetch_add(1, Ordering::Relaxed);
+        self.working_count.fetch_add(1, Ordering::Relaxed);
+        self.header_since_ms.store(0, Ordering::Relaxed);
         InFlightRequest { activity: self.clone(), is_working: true }
     }
 
     /// Returns the progress count if the server waits for the client, which has to read responses or to finish a
     /// header.
-    pub fn progress_if_waiting(&self) -> Option<u64> {
-        let is_working = self.working.load(Ordering::Relaxed) > 0;
+    pub fn progress_if_waiting_for_client(&self) -> Option<u64> {
+        let is_working = self.working_count.load(Ordering::Relaxed) > 0;
         (!is_working).then(|| self.progress_count.load(Ordering::Relaxed))
     }
 
     /// Polls the connection, and again while it holds back complete responses.
-    pub fn poll<F: Future>(
+    pub fn poll_connection<F: Future>(
         &self,
         mut connection: Pin<&mut F>,
         cx: &mut Context<'_>,
     ) -> Poll<F::Output> {
         loop {
-            let polled = connection.as_mut().poll(cx);
-            if polled.is_ready() || !self.needs_repoll.swap(false, Ordering::Relaxed) {
-                return polled;
+            let poll_result = connection.as_mut().poll(cx);
+            if poll_result.is_ready() || !self.needs_repoll.swap(false, Ordering::Relaxed) {
+                return poll_result;
             }
         }
     }
 
     /// The timeout that the client has exceeded, if any.
     pub fn exceeded_timeout(&self, limits: &Limits) -> Option<CloseReason> {
-        let now = self.now_ms();
+        let now_ms = self.now_ms();
         let has_expired = |since: &AtomicU64, limit: Duration| match since.load(Ordering::Relaxed) {
             0 => false,
-            since => now.saturating_sub(since) as u128 > limit.as_millis(),
+            since => now_ms.saturating_sub(since) as u128 > limit.as_millis(),
         };
-        let idle = ms(limits.idle_ms);
-        if has_expired(&self.unread_since, idle) {
+        let idle_timeout = duration_from_ms(limits.idle_ms);
+        if has_expired(&self.write_blocked_since_ms, idle_timeout) {
             return Some(CloseReason::UnreadResponse);
         }
-        if self.requests.load(Ordering::Relaxed) > 0 {
+        if self.in_flight_count.load(Ordering::Relaxed) > 0 {
             return None;
         }
-        if has_expired(&self.header_since, ms(limits.header_read_ms)) {
+        if has_expired(&self.header_since_ms, duration_from_ms(limits.header_read_ms)) {
             return Some(CloseReason::SlowHeader);
         }
-        has_expired(&self.idle_since, idle).then_some(CloseReason::Idle)
+        has_expired(&self.idle_since_ms, idle_timeout).then_some(CloseReason::Idle)
     }
 }
 
-impl Observer for ConnectionActivity {
+impl ConnectionObserver for ConnectionActivity {
     fn note_read(&self, bytes: &[u8]) {
-        if self.is_http2.load(Ordering::Relaxed) || self.requests.load(Ordering::Relaxed) > 0 {
+        if self.is_http2.load(Ordering::Relaxed) || self.in_flight_count.load(Ordering::Relaxed) > 0
+        {
             return;
         }
         if bytes.starts_with(HTTP2_PREFACE) {
             // HTTP/2 sends headers as frames among others, so only the idle timeout applies from now on.
             self.is_http2.store(true, Ordering::Relaxed);
-            self.header_since.store(0, Ordering::Relaxed);
-        } else if self.header_since.load(Ordering::Relaxed) == 0 {
-            self.header_since.store(self.now_ms(), Ordering::Relaxed);
+            self.header_since_ms.store(0, Ordering::Relaxed);
+        } else if self.header_since_ms.load(Ordering::Relaxed) == 0 {
+            self.header_since_ms.store(self.now_ms(), Ordering::Relaxed);
         }
     }
 
     fn note_write(&self, written: &Poll<io::Result<usize>>) {
         match written {
             Poll::Ready(written) => {
-                self.unread_since.store(0, Ordering::Relaxed);
+                self.write_blocked_since_ms.store(0, Ordering::Relaxed);
                 if written.as_ref().is_ok_and(|bytes| *bytes >= PROGRESS_BYTES_MIN) {
                     self.progress_count.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            Poll::Pending if self.unread_since.load(Ordering::Relaxed) == 0 => {
-                self.unread_since.store(self.now_ms(), Ordering::Relaxed);
+            Poll::Pending if self.write_blocked_since_ms.load(Ordering::Relaxed) == 0 => {
+                self.write_blocked_since_ms.store(self.now_ms(), Ordering::Relaxed);
             }
             Poll::Pending => {}
         }
@@ -183,7 +184,7 @@ impl Observer for ConnectionActivity {
 
     fn poll_again(&self, waker: &Waker) {
         // A task that wakes itself also wakes another thread. Without requests, there is no task to wait for.
-        match self.requests.load(Ordering::Relaxed) {
+        match self.in_flight_count.load(Ordering::Relaxed) {
             0 => self.needs_repoll.store(true, Ordering::Relaxed),
             _ => waker.wake_by_ref(),
         }
@@ -194,26 +195,26 @@ impl Observer for ConnectionActivity {
 #[derive(Debug)]
 pub struct InFlightRequest {
     activity: Arc<ConnectionActivity>,
-    /// Whether this request counts in `ConnectionActivity::working`.
+    /// Whether this request counts in `ConnectionActivity::working_count`.
     is_working: bool,
 }
 
 impl InFlightRequest {
     /// The connection of the request.
-    pub fn activity(&self) -> &Arc<ConnectionActivity> {
+    pub fn connection_activity(&self) -> &Arc<ConnectionActivity> {
         &self.activity
     }
 
     /// Records whether the next part of the response is ready, so that the server waits for the client.
-    pub fn record_frame(&mut self, is_ready: bool) {
+    pub fn set_next_part_ready(&mut self, is_ready: bool) {
         if is_ready {
             self.activity.progress_count.fetch_add(1, Ordering::Relaxed);
         }
         if self.is_working == is_ready {
             self.is_working = !is_ready;
             match is_ready {
-                true => self.activity.working.fetch_sub(1, Ordering::Relaxed),
-                false => self.activity.working.fetch_add(1, Ordering::Relaxed),
+                true => self.activity.working_count.fetch_sub(1, Ordering::Relaxed),
+                false => self.activity.working_count.fetch_add(1, Ordering::Relaxed),
             };
         }
     }
@@ -222,10 +223,10 @@ impl InFlightRequest {
 impl Drop for InFlightRequest {
     fn drop(&mut self) {
         if self.is_working {
-            self.activity.working.fetch_sub(1, Ordering::Relaxed);
+            self.activity.working_count.fetch_sub(1, Ordering::Relaxed);
         }
-        if self.activity.requests.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.activity.idle_since.store(self.activity.now_ms(), Ordering::Relaxed);
+        if self.activity.in_flight_count.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.activity.idle_since_ms.store(self.activity.now_ms(), Ordering::Relaxed);
         }
     }
 }

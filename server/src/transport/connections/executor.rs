@@ -12,7 +12,7 @@ use hyper::rt::Executor;
 use hyper_util::rt::TokioExecutor;
 
 /// A task that still wakes itself after this many polls in a row really yields.
-const POLLS_MAX: usize = 2;
+const CONSECUTIVE_POLLS_MAX: usize = 2;
 
 /// The bits of [`InnerWaker::state`].
 const POLLING: u8 = 1;
@@ -38,16 +38,16 @@ struct RepollingFuture<F> {
 #[derive(Default)]
 struct InnerWaker {
     /// The polling task sets `POLLING`, and any waker sets `WOKEN`. A wake-up during a poll is not
-    /// passed to `task`.
+    /// passed to `task_waker`.
     state: AtomicU8,
     /// Gets the wake-ups between two polls.
-    task: AtomicWaker,
+    task_waker: AtomicWaker,
 }
 
 impl Wake for InnerWaker {
     fn wake(self: Arc<Self>) {
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING == 0 {
-            self.task.wake();
+            self.task_waker.wake();
         }
     }
 }
@@ -62,14 +62,14 @@ impl<F: Future> Future for RepollingFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.waker.task.register(cx.waker());
+        self.waker.task_waker.register(cx.waker());
         let waker = Waker::from(self.waker.clone());
-        for _ in 0..POLLS_MAX {
+        for _ in 0..CONSECUTIVE_POLLS_MAX {
             self.waker.state.swap(POLLING, Ordering::AcqRel);
-            let polled = self.future.as_mut().poll(&mut Context::from_waker(&waker));
+            let poll_result = self.future.as_mut().poll(&mut Context::from_waker(&waker));
             let was_woken = self.waker.state.swap(0, Ordering::AcqRel) & WOKEN != 0;
-            if polled.is_ready() || !was_woken {
-                return polled;
+            if poll_result.is_ready() || !was_woken {
+                return poll_result;
             }
         }
         cx.waker().wake_by_ref();
@@ -94,8 +94,8 @@ mod tests {
 
     #[test]
     fn only_the_first_wake_up_during_a_poll_is_kept_from_the_task() {
-        for (self_wakeups, expected_polls, passed_on) in [(0, 1, 0), (1, 2, 0), (9, 2, 1)] {
-            let task = Arc::new(CountedWakeups::default());
+        for (self_wakeups, expected_polls, forwarded_wakeups) in [(0, 1, 0), (1, 2, 0), (9, 2, 1)] {
+            let task_wakeups = Arc::new(CountedWakeups::default());
             let mut wakers = Vec::new();
             let mut future = RepollingFuture::new(poll_fn(|cx| {
                 if wakers.len() < self_wakeups {
@@ -104,14 +104,14 @@ mod tests {
                 wakers.push(cx.waker().clone());
                 Poll::<()>::Pending
             }));
-            let waker = Waker::from(task.clone());
+            let waker = Waker::from(task_wakeups.clone());
             assert!(Pin::new(&mut future).poll(&mut Context::from_waker(&waker)).is_pending());
             drop(future);
             assert_eq!(wakers.len(), expected_polls);
-            assert_eq!(task.0.load(Ordering::Relaxed), passed_on);
+            assert_eq!(task_wakeups.0.load(Ordering::Relaxed), forwarded_wakeups);
 
             wakers[0].wake_by_ref();
-            assert_eq!(task.0.load(Ordering::Relaxed), passed_on + 1);
+            assert_eq!(task_wakeups.0.load(Ordering::Relaxed), forwarded_wakeups + 1);
         }
     }
 }

@@ -5,12 +5,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Once;
 
-use blockdb::hosting::guests::ChallengeResponse;
+use blockdb::hosting::local_clients::ChallengeResponse;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::context::{ServerContext, ServerPhase, ms};
+use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::transport::socket::{LocalStream, Socket};
 use crate::transport::tls::TlsPeer;
 
@@ -21,12 +21,12 @@ const DRAINED_BYTES_MAX: u64 = 1 << 20;
 const TLS_REQUIRED_TEXT: &str = "this port uses TLS: begin the address with https://\n";
 
 /// The stream to serve, and its client if it uses TLS; `None` if the client did not finish the handshake.
-pub async fn perform(
+pub async fn perform_handshake(
     socket: Socket,
     address: SocketAddr,
     server: &ServerContext,
 ) -> Option<(Socket, Option<TlsPeer>)> {
-    let time_limit = ms(server.config.load().limits.header_read_ms);
+    let time_limit = duration_from_ms(server.config.load().limits.header_read_ms);
     let stream = match socket {
         Socket::Plain(stream) => stream,
         Socket::Local(stream) => {
@@ -39,14 +39,14 @@ pub async fn perform(
         }
         encrypted @ Socket::Encrypted(_) => return Some((encrypted, None)),
     };
-    let Some(acceptor) = server.tls.clients.load_full() else {
+    let Some(acceptor) = server.tls.client_tls_config.load_full() else {
         return Some((Socket::Plain(stream), None));
     };
     let shutdown = server.wait_for_phase(ServerPhase::Draining);
     let handshake = async {
-        let mut first = [0];
-        let is_plain = stream.peek(&mut first).await.is_ok_and(|count| count > 0)
-            && first[0] != HANDSHAKE_RECORD;
+        let mut first_byte = [0];
+        let is_plain = stream.peek(&mut first_byte).await.is_ok_and(|count| count > 0)
+            && first_byte[0] != HANDSHAKE_RECORD;
         if is_plain {
             refuse_plaintext(stream).await;
             return None;
@@ -65,7 +65,7 @@ pub async fn perform(
         socket = timeout(time_limit, handshake) => socket.ok().flatten(),
     };
     if socket.is_none() {
-        server.metrics.record_lost_connection("tls_handshake");
+        server.metrics.record_refused_or_timed_out("tls_handshake");
     }
     socket
 }
@@ -73,32 +73,33 @@ pub async fn perform(
 /// Logs the first client that lacks TLS 1.3, because its own error does not name the cause. Scanners could fill the
 /// log with more.
 fn warn_of_old_tls(address: SocketAddr, error: &io::Error) {
-    static FIRST: Once = Once::new();
+    static WARN_ONCE: Once = Once::new();
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     if matches!(cause, Some(rustls::Error::PeerIncompatible(_))) {
-        FIRST.call_once(|| {
+        WARN_ONCE.call_once(|| {
             tracing::warn!(%address, %error, "a client may lack TLS 1.3; nginx needs `proxy_ssl_protocols TLSv1.3`");
         });
     }
 }
 
-/// Reads the proof of another process, and welcomes it if the proof is valid.
+/// Challenges another process. If its response is valid, sends the tag with which the owner proves itself.
 async fn authenticate_local_client(
     mut stream: LocalStream,
     server: &ServerContext,
 ) -> Option<LocalStream> {
     let database = server.database();
     let mut proof = ChallengeResponse::default();
-    let challenge = database.challenge();
+    let challenge = database.new_challenge();
     // The other process may have ended.
     stream.write_all(&challenge).await.ok()?;
     stream.read_exact(&mut proof).await.ok()?;
     // If the keys of the database cannot be read, nobody may enter.
-    let Some(welcome) = database.authenticate_client(&challenge, &proof).unwrap_or_default() else {
+    let Some(owner_tag) = database.authenticate_client(&challenge, &proof).unwrap_or_default()
+    else {
         tracing::warn!("a process without the keys of the database was refused");
         return None;
     };
-    stream.write_all(&welcome).await.ok()?;
+    stream.write_all(&owner_tag).await.ok()?;
     Some(stream)
 }
 

@@ -51,8 +51,8 @@ impl ConnectionLimit {
     }
 
     /// The error for the requests of a refused connection from `address`.
-    pub fn error(self, address: IpAddr, limits: &Limits) -> Error {
-        let (from, setting, max) = match self {
+    pub fn refusal_error(self, address: IpAddr, limits: &Limits) -> Error {
+        let (from_clause, setting, max) = match self {
             ConnectionLimit::Total => (String::new(), "connections_max", limits.connections_max),
             ConnectionLimit::PerAddress => (
                 format!(" from {address}"),
@@ -61,7 +61,7 @@ impl ConnectionLimit {
             ),
         };
         let detail = format!(
-            "the server has reached its limit of {max} connections{from}; raise `limits.{setting}`"
+            "the server has reached its limit of {max} connections{from_clause}; raise `limits.{setting}`"
         );
         Error::new(Code::Unavailable, detail)
     }
@@ -110,14 +110,18 @@ mod tests {
         let limits =
             Limits { connections_max: 3, connections_per_address_max: 2, ..Limits::default() };
         let limiter = Arc::new(ConnectionLimiter::default());
-        let [one, two, three] = [1, 2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
-        let first = limiter.try_acquire(one, &limits).unwrap();
-        let _second = limiter.try_acquire(one, &limits).unwrap();
-        assert_eq!(limiter.try_acquire(one, &limits).unwrap_err(), ConnectionLimit::PerAddress);
-        let third = limiter.try_acquire(two, &limits).unwrap();
-        assert_eq!(limiter.try_acquire(three, &limits).unwrap_err(), ConnectionLimit::Total);
+        let [address_1, address_2, address_3] =
+            [1, 2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
+        let first = limiter.try_acquire(address_1, &limits).unwrap();
+        let _second = limiter.try_acquire(address_1, &limits).unwrap();
+        assert_eq!(
+            limiter.try_acquire(address_1, &limits).unwrap_err(),
+            ConnectionLimit::PerAddress
+        );
+        let third = limiter.try_acquire(address_2, &limits).unwrap();
+        assert_eq!(limiter.try_acquire(address_3, &limits).unwrap_err(), ConnectionLimit::Total);
         drop((first, third));
-        let _fourth = limiter.try_acquire(one, &limits).unwrap();
+        let _fourth = limiter.try_acquire(address_1, &limits).unwrap();
         assert_eq!(limiter.counts.lock().by_address.len(), 1);
     }
 }

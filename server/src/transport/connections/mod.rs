@@ -33,10 +33,10 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::config::Limits;
-use crate::context::{ServerContext, ServerPhase, ms};
+use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::tasks::spawn;
 use crate::transport::socket::{ServerListener, Socket};
-use crate::transport::tls::CertificateVerdict;
+use crate::transport::tls::CertificateCheckResult;
 
 use activity::CloseReason;
 pub use activity::{ConnectionActivity, InFlightRequest};
@@ -84,7 +84,7 @@ pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>)
     let server = handler.context().clone();
     let limiter = Arc::new(ConnectionLimiter::default());
     let (open_guard, mut all_closed) = mpsc::channel::<()>(1);
-    let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+    let refusal_permits = Arc::new(Semaphore::new(REFUSALS_MAX));
     let mut warned_at = None::<Instant>;
     let draining = server.wait_for_phase(ServerPhase::Draining);
     tokio::pin!(draining);
@@ -102,22 +102,23 @@ pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>)
             }
         };
         match limiter.try_acquire(address.ip(), &server.config.load().limits) {
-            Ok(place) => {
+            Ok(connection_permit) => {
                 let handler = handler.clone();
                 let open_guard = open_guard.clone();
                 spawn(async move {
-                    serve(socket, address, place, handler).await;
+                    serve(socket, address, connection_permit, handler).await;
                     drop(open_guard);
                 });
             }
-            Err(exceeded) => {
-                server.metrics.record_lost_connection(exceeded.as_str());
-                let error = exceeded.error(address.ip(), &server.config.load().limits);
-                if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            Err(exceeded_limit) => {
+                server.metrics.record_refused_or_timed_out(exceeded_limit.as_str());
+                let error =
+                    exceeded_limit.refusal_error(address.ip(), &server.config.load().limits);
+                if warned_at.is_none_or(|warning_time| warning_time.elapsed() >= WARNING_INTERVAL) {
                     tracing::warn!(client = %address, reason = error.detail(), "connections are refused");
                     warned_at = Some(Instant::now());
                 }
-                if let Ok(permit) = refusals.clone().try_acquire_owned() {
+                if let Ok(permit) = refusal_permits.clone().try_acquire_owned() {
                     let handler = handler.clone();
                     let open_guard = open_guard.clone();
                     spawn(async move {
@@ -143,23 +144,25 @@ async fn refuse(
     handler: Arc<impl RequestHandler>,
 ) {
     let server = handler.context().clone();
-    let Some((socket, _)) = handshake::perform(socket, address, &server).await else { return };
+    let Some((socket, _)) = handshake::perform_handshake(socket, address, &server).await else {
+        return;
+    };
     let activity = Arc::new(ConnectionActivity::default());
-    let refused = ConnectionRefusal(Arc::new(error));
+    let refusal = ConnectionRefusal(Arc::new(error));
     let io = TokioIo::new(CoalescingStream::new(socket, activity.clone()));
     let request_activity = activity.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
         let in_flight = request_activity.begin_request();
         let mut request = request.map(Body::new);
-        request.extensions_mut().insert(refused.clone());
+        request.extensions_mut().insert(refusal.clone());
         async move { Ok::<_, Infallible>(handler.handle(request, in_flight).await) }
     });
-    let mut builder = builder(&server.config.load().limits);
+    let mut builder = connection_builder(&server.config.load().limits);
     builder.http1().keep_alive(false);
     let connection = builder.serve_connection(io, service);
     tokio::pin!(connection);
-    if let Err(error) = poll_fn(|cx| activity.poll(connection.as_mut(), cx)).await {
+    if let Err(error) = poll_fn(|cx| activity.poll_connection(connection.as_mut(), cx)).await {
         tracing::debug!(%address, error, "a refused connection failed");
     }
 }
@@ -173,8 +176,8 @@ async fn serve(
 ) {
     // Complete the handshake, and connect the socket to the handler of the requests.
     let server = handler.context().clone();
-    let established = handshake::perform(socket, address, &server).await;
-    let Some((socket, mut peer)) = established else { return };
+    let established = handshake::perform_handshake(socket, address, &server).await;
+    let Some((socket, mut tls_peer)) = established else { return };
     server.metrics.connections.inc();
     let activity = Arc::new(ConnectionActivity::default());
     let needs_reset = Arc::new(AtomicBool::new(false));
@@ -186,6 +189,7 @@ async fn serve(
             let in_flight = activity.begin_request();
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(ClientAddress(address));
+            // In HTTP/1.0, a response of unknown length ends with the connection. A reset shows that it was cut short.
             let needs_reset = (request.version() == Version::HTTP_10).then(|| needs_reset.clone());
             async move {
                 let response = handler.handle(request, in_flight).await;
@@ -197,7 +201,7 @@ async fn serve(
             }
         })
     };
-    let builder = builder(&server.config.load().limits);
+    let builder = connection_builder(&server.config.load().limits);
     let io = TokioIo::new(CoalescingStream::new(socket, activity.clone()));
     let connection = builder.serve_connection(io, service);
     tokio::pin!(connection);
@@ -209,10 +213,10 @@ async fn serve(
     check_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_shutting_down: bool = false;
     let mut close_reason: Option<CloseReason> = None;
-    let mut progress = None;
+    let mut progress_count = None;
     loop {
         tokio::select! {
-            result = poll_fn(|cx| activity.poll(connection.as_mut(), cx)) => {
+            result = poll_fn(|cx| activity.poll_connection(connection.as_mut(), cx)) => {
                 if let Err(error) = result {
                     tracing::debug!(%address, error, "a connection failed");
                 }
@@ -226,8 +230,8 @@ async fn serve(
             _ = check_timer.tick() => {
                 // A server that stops does not wait for a client that has accepted nothing since the last tick.
                 if server.phase() >= ServerPhase::Draining {
-                    let last_progress = std::mem::replace(&mut progress, activity.progress_if_waiting());
-                    if progress.is_some() && progress == last_progress {
+                    let last_progress = std::mem::replace(&mut progress_count, activity.progress_if_waiting_for_client());
+                    if progress_count.is_some() && progress_count == last_progress {
                         break;
                     }
                 }
@@ -237,12 +241,12 @@ async fn serve(
                     break;
                 }
                 close_reason = activity.exceeded_timeout(&server.config.load().limits);
-                let verdict = peer.as_mut().map(|peer| peer.recheck(server.tls.clients.load_full()));
-                if let Some(CertificateVerdict::Refused(error)) = &verdict {
+                let verdict = tls_peer.as_mut().map(|peer| peer.recheck(server.tls.client_tls_config.load_full()));
+                if let Some(CertificateCheckResult::Refused(error)) = &verdict {
                     tracing::warn!(%address, %error, "the certificate of a client is not accepted any more");
                     close_reason = Some(CloseReason::Certificate);
                 }
-                if close_reason.is_some() || verdict == Some(CertificateVerdict::AuthorityReplaced) {
+                if close_reason.is_some() || verdict == Some(CertificateCheckResult::AuthorityReplaced) {
                     connection.as_mut().graceful_shutdown();
                     is_shutting_down = true;
                 }
@@ -254,7 +258,7 @@ async fn serve(
     if let Some(close_reason) =
         close_reason.filter(|close_reason| *close_reason != CloseReason::Idle)
     {
-        server.metrics.record_lost_connection(close_reason.as_str());
+        server.metrics.record_refused_or_timed_out(close_reason.as_str());
         tracing::debug!(%address, reason = close_reason.as_str(), "closed a connection after a timeout");
     }
     server.metrics.connections.dec();
@@ -263,17 +267,17 @@ async fn serve(
 
 /// How often timeouts are checked: four times within the shortest one, but at intervals between 10 ms and 1 s.
 fn timeout_check_interval(limits: &Limits) -> Duration {
-    let shortest = ms(limits.header_read_ms.min(limits.idle_ms));
+    let shortest = duration_from_ms(limits.header_read_ms.min(limits.idle_ms));
     (shortest / 4).clamp(Duration::from_millis(10), Duration::from_secs(1))
 }
 
-fn builder(limits: &Limits) -> Builder<StreamExecutor> {
+fn connection_builder(limits: &Limits) -> Builder<StreamExecutor> {
     let mut builder = Builder::new(StreamExecutor);
     let header_bytes_max = limits.header_bytes_max;
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(ms(limits.idle_ms))
+        .header_read_timeout(duration_from_ms(limits.idle_ms))
         // hyper refuses buffers smaller than 8 KiB. `requests::middleware` enforces the exact limit.
         .max_buf_size((header_bytes_max as usize).max(8 << 10));
     builder
@@ -282,7 +286,7 @@ fn builder(limits: &Limits) -> Builder<StreamExecutor> {
         .max_concurrent_streams(limits.streams_max)
         .max_header_list_size(header_bytes_max)
         .max_send_buf_size(SEND_BUFFER_BYTES_MAX)
-        .keep_alive_interval(ms(limits.idle_ms))
-        .keep_alive_timeout(ms(limits.header_read_ms));
+        .keep_alive_interval(duration_from_ms(limits.idle_ms))
+        .keep_alive_timeout(duration_from_ms(limits.header_read_ms));
     builder
 }

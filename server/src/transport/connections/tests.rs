@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use blockdb::api::remote::{CoalescingStream, Observer};
+use blockdb::api::remote::{CoalescingStream, ConnectionObserver};
 use tokio::io::{AsyncWriteExt, sink};
 
 use super::ConnectionActivity;
@@ -20,7 +20,8 @@ fn the_last_response_is_sent_without_waiting_for_other_tasks() {
             stream.write_all(b"response").await?;
             stream.flush().await
         });
-        let polled = activity.poll(connection.as_mut(), &mut Context::from_waker(Waker::noop()));
-        assert_eq!(polled.is_pending(), has_request);
+        let poll_result =
+            activity.poll_connection(connection.as_mut(), &mut Context::from_waker(Waker::noop()));
+        assert_eq!(poll_result.is_pending(), has_request);
     }
 }

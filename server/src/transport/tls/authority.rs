@@ -20,13 +20,13 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, DnsName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 
-use super::{certificates, crypto_provider, unusable_error, x509};
+use super::{crypto_provider, parse_certificates, unusable_file_error, x509};
 
 /// Validity of the CA certificate: ten years.
-pub const AUTHORITY_DAYS: u32 = 3650;
+pub const CA_VALIDITY_DAYS: u32 = 3650;
 /// The default validity of other certificates. They also begin a day early, and Apple's systems accept 825 days in
 /// all.
-pub const CERTIFICATE_DAYS: u32 = 824;
+pub const CERTIFICATE_VALIDITY_DAYS: u32 = 824;
 /// The names of the machine itself.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const DAY_US: i64 = 24 * 3600 * 1_000_000;
@@ -59,12 +59,12 @@ pub enum CertificateSubject<'a> {
 }
 
 impl CertificateAuthority {
-    /// Creates an authority that is valid for [`AUTHORITY_DAYS`] from `now`. Returns it with its certificate and key.
+    /// Creates an authority that is valid for [`CA_VALIDITY_DAYS`] from `now`. Returns it with its certificate and key.
     pub fn generate(now: Timestamp) -> Result<(CertificateAuthority, CertificateAndKey)> {
-        let mut params = params("BlockDB private authority", Vec::new())?;
+        let mut params = certificate_params("BlockDB private authority", Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        set_validity(&mut params, now, AUTHORITY_DAYS)?;
+        set_validity(&mut params, now, CA_VALIDITY_DAYS)?;
         let key = KeyPair::generate().map_err(creation_error)?;
         let certificate = params.self_signed(&key).map_err(creation_error)?.pem();
         let identity = CertificateAndKey { certificate, key: key.serialize_pem() };
@@ -80,24 +80,26 @@ impl CertificateAuthority {
     ) -> Result<CertificateAuthority> {
         let key = KeyPair::from_pem(&identity.key).map_err(|error| {
             let advice = "it must be RSA, P-256, P-384 or Ed25519, without a password, as `openssl pkey -in FILE` prints it";
-            unusable_error(&format!("the key of {path}"), format!("{error}; {advice}"))
+            unusable_file_error(&format!("the key of {path}"), format!("{error}; {advice}"))
         })?;
-        for certificate in certificates(path, identity.certificate.as_bytes())?.into_iter().rev() {
+        for certificate in
+            parse_certificates(path, identity.certificate.as_bytes())?.into_iter().rev()
+        {
             let fields = x509::parse(path, &certificate)?.tbs_certificate;
             if fields.subject_public_key_info.subject_public_key.raw_bytes() == key.public_key_raw()
             {
-                let issuer = issuer::read(path, &fields, key, now)?;
+                let issuer = issuer::issuer_from_certificate(path, &fields, key, now)?;
                 let is_root = fields.subject == fields.issuer;
                 let chain = if is_root { String::new() } else { identity.certificate.clone() };
                 return Ok(CertificateAuthority { issuer, certificate, chain });
             }
         }
-        Err(unusable_error(path, "the key next to it belongs to another CA"))
+        Err(unusable_file_error(path, "the key next to it belongs to another CA"))
     }
 
     /// Whether a client that trusts the certificates in `pem` trusts this authority. `path` is their file, for errors.
     pub fn is_trusted_by(&self, path: &str, pem: &str) -> Result<bool> {
-        Ok(certificates(path, pem.as_bytes())?.contains(&self.certificate))
+        Ok(parse_certificates(path, pem.as_bytes())?.contains(&self.certificate))
     }
 
     /// Creates a key, and signs a certificate for it that is valid for `days` from `now`.
@@ -117,7 +119,7 @@ impl CertificateAuthority {
             }
         };
         check_hosts(&hosts)?;
-        let mut params = params(&format!("BlockDB {kind}"), hosts)?;
+        let mut params = certificate_params(&format!("BlockDB {kind}"), hosts)?;
         set_validity(&mut params, now, days)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
@@ -136,7 +138,7 @@ impl CertificateAuthority {
             creation_error(format!("clients that trust the CA would refuse it: {error}"))
 .note(format!("a CA with name constraints must also permit localhost, client.blockdb and {NODE_DNS_NAME}"))
         };
-        let certificate = certificates("the new certificate", pem.as_bytes())?.remove(0);
+        let certificate = parse_certificates("the new certificate", pem.as_bytes())?.remove(0);
         let now = UnixTime::since_unix_epoch(since_epoch(now));
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).map_err(creation_error)?;
@@ -171,7 +173,7 @@ pub fn check_hosts(hosts: &[String]) -> Result<()> {
 }
 
 /// The names for a server's certificate: `hosts`, and those of the machine itself.
-pub fn with_local_names(hosts: &[String]) -> Vec<String> {
+pub fn with_localhost_names(hosts: &[String]) -> Vec<String> {
     let missing = LOCAL_NAMES.into_iter().filter(|name| !hosts.iter().any(|host| host == name));
     hosts.iter().cloned().chain(missing.map(str::to_owned)).collect()
 }
@@ -180,7 +182,7 @@ fn creation_error(error: impl std::fmt::Display) -> Error {
     Error::invalid(format!("the certificate cannot be created: {error}"))
 }
 
-fn params(name: &str, hosts: Vec<String>) -> Result<CertificateParams> {
+fn certificate_params(name: &str, hosts: Vec<String>) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts).map_err(creation_error)?;
     params.distinguished_name.push(DnType::OrganizationName, "BlockDB");
     params.distinguished_name.push(DnType::CommonName, name);
@@ -193,7 +195,7 @@ fn since_epoch(time: Timestamp) -> Duration {
 
 /// The validity begins on the day before `now`, because the clocks of other machines may be slow.
 fn set_validity(params: &mut CertificateParams, now: Timestamp, days: u32) -> Result<()> {
-    let midnight = |days: i64| {
+    let midnight_after_days = |days: i64| {
         let time_us = now.micros().saturating_add(days.saturating_mul(DAY_US));
         let time = jiff::Timestamp::from_microsecond(time_us).map_err(creation_error)?;
         let date = Offset::UTC.to_datetime(time).date();
@@ -201,7 +203,7 @@ fn set_validity(params: &mut CertificateParams, now: Timestamp, days: u32) -> Re
         let day = date.day().unsigned_abs();
         Ok::<_, Error>(date_time_ymd(date.year().into(), month, day))
     };
-    params.not_before = midnight(-1)?;
-    params.not_after = midnight(days.into())?;
+    params.not_before = midnight_after_days(-1)?;
+    params.not_after = midnight_after_days(days.into())?;
     Ok(())
 }

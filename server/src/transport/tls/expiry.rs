@@ -20,7 +20,7 @@ pub struct CertificateExpiry {
     /// The setting that names its file.
     setting: &'static str,
     /// Seconds since the epoch.
-    at_s: u64,
+    expires_at_s: u64,
 }
 
 impl CertificateExpiry {
@@ -41,18 +41,20 @@ impl CertificateExpiry {
         match verification {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after, ..
-            })) => Some(CertificateExpiry { setting, at_s: not_after.as_secs() }),
+            })) => Some(CertificateExpiry { setting, expires_at_s: not_after.as_secs() }),
             _ => None,
         }
     }
 
     /// A message for operators if fewer than `days` are left at `now_s`.
     pub fn warning(&self, now_s: u64, days: u32) -> Option<String> {
-        let CertificateExpiry { setting, at_s } = self;
-        let remaining_s = at_s.saturating_sub(now_s);
-        let is_due = remaining_s < u64::from(days) * DAY_S;
-        is_due.then(|| match remaining_s / DAY_S {
-            _ if now_s >= *at_s => format!("{setting} has expired, and connections fail: renew it"),
+        let CertificateExpiry { setting, expires_at_s } = self;
+        let remaining_s = expires_at_s.saturating_sub(now_s);
+        let is_expiring = remaining_s < u64::from(days) * DAY_S;
+        is_expiring.then(|| match remaining_s / DAY_S {
+            _ if now_s >= *expires_at_s => {
+                format!("{setting} has expired, and connections fail: renew it")
+            }
             0 => format!("{setting} expires within a day: renew it"),
             remaining_days => format!("{setting} expires in {remaining_days} days: renew it"),
         })

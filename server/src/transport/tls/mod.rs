@@ -4,7 +4,7 @@
 #[cfg(feature = "authority")]
 pub mod authority;
 mod expiry;
-mod port;
+mod listener_config;
 mod x509;
 
 use std::fmt;
@@ -23,35 +23,35 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::config::{TlsSettings, read_file};
 use expiry::CertificateExpiry;
-pub use port::{CertificateVerdict, TlsPeer, TlsPort};
-pub use x509::names_of;
+pub use listener_config::{CertificateCheckResult, TlsListenerConfig, TlsPeer};
+pub use x509::subject_alt_names;
 
 /// HTTP/2 first: gRPC needs it.
-const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The TLS configurations in force. `renew` replaces each of them atomically, and readers take no lock.
+/// The TLS configurations in force. `reload_if_changed` replaces each of them atomically, and readers take no lock.
 pub struct TlsConfigs {
     /// For clients; `None` if they connect unencrypted.
-    pub clients: ArcSwapOption<TlsPort>,
+    pub client_tls_config: ArcSwapOption<TlsListenerConfig>,
     /// For other nodes of the cluster; `None` if they connect unencrypted.
-    pub nodes: ArcSwapOption<TlsPort>,
+    pub node_listener_config: ArcSwapOption<TlsListenerConfig>,
     /// The identity of this node.
     pub node_certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// For requests that are forwarded to the leader.
-    pub forwarding: ArcSwap<ClientConfig>,
+    pub forwarding_client: ArcSwap<ClientConfig>,
     /// The files as they were read last.
     loaded_files: ArcSwap<PemFiles>,
     /// When the certificates in use expire, for the alert. `reload_files` replaces them with the
     /// configurations.
     expiries: ArcSwap<Vec<CertificateExpiry>>,
     /// Why the newest files are not in use.
-    failure: ArcSwapOption<String>,
+    reload_error: ArcSwapOption<String>,
 }
 
 impl fmt::Debug for TlsConfigs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls")
-            .field("clients", &self.clients.load().is_some())
+        f.debug_struct("TlsConfigs")
+            .field("clients", &self.client_tls_config.load().is_some())
             .finish_non_exhaustive()
     }
 }
@@ -71,7 +71,7 @@ struct PemFiles {
     node_key: Vec<u8>,
     /// The setting `tls.client_certificates`. It is here so that its change also rebuilds the
     /// configurations.
-    demands_certificates: bool,
+    requires_client_certificates: bool,
 }
 
 impl PemFiles {
@@ -80,7 +80,7 @@ impl PemFiles {
             true => Ok(Vec::new()),
             // An empty file would turn TLS off.
             false => match blockdb::hosting::text::decode_pem(&read_file(name, path)?) {
-                bytes if bytes.is_empty() => Err(unusable_error(name, "the file is empty")),
+                bytes if bytes.is_empty() => Err(unusable_file_error(name, "the file is empty")),
                 bytes => Ok(bytes),
             },
         };
@@ -90,70 +90,73 @@ impl PemFiles {
             authority: read("tls.authority", &settings.authority)?,
             node_certificate: read("tls.node_certificate", &settings.node_certificate)?,
             node_key: read("tls.node_key", &settings.node_key)?,
-            demands_certificates: settings.client_certificates,
+            requires_client_certificates: settings.client_certificates,
         })
     }
 }
 
-fn unusable_error(name: &str, cause: impl fmt::Display) -> Error {
+fn unusable_file_error(name: &str, cause: impl fmt::Display) -> Error {
     Error::invalid(format!("{name} cannot be used: {cause}"))
 }
 
-fn certificates(name: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+fn parse_certificates(name: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let parsed = parsed.map_err(|error| unusable_error(name, error))?;
+    let parsed = parsed.map_err(|error| unusable_file_error(name, error))?;
     match parsed.is_empty() {
-        true => Err(unusable_error(name, "it contains no certificate in PEM")),
+        true => Err(unusable_file_error(name, "it contains no certificate in PEM")),
         false => Ok(parsed),
     }
 }
 
-fn key(name: &str, pem: &[u8]) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable_error(name, error))
+fn parse_private_key(name: &str, pem: &[u8]) -> Result<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable_file_error(name, error))
 }
 
-fn roots(name: &str, pem: &[u8]) -> Result<RootCertStore> {
+fn parse_root_store(name: &str, pem: &[u8]) -> Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(name, pem)? {
-        roots.add(certificate).map_err(|error| unusable_error(name, error))?;
+    for certificate in parse_certificates(name, pem)? {
+        roots.add(certificate).map_err(|error| unusable_file_error(name, error))?;
     }
     Ok(roots)
 }
 
-fn server_config(
-    names: [&str; 2],
-    identity: [&[u8]; 2],
+fn build_listener_config(
+    setting_names: [&str; 2],
+    certificate_and_key: [&[u8]; 2],
     authority: &[u8],
-    demands_certificates: bool,
-) -> Result<Arc<TlsPort>> {
+    requires_client_certificates: bool,
+) -> Result<Arc<TlsListenerConfig>> {
     let builder = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| unusable_error("TLS 1.3", error))?;
-    let verifier = match demands_certificates {
+        .map_err(|error| unusable_file_error("TLS 1.3", error))?;
+    let verifier = match requires_client_certificates {
         false => WebPkiClientVerifier::no_client_auth(),
         true => {
-            let roots = Arc::new(roots("tls.authority", authority)?);
+            let roots = Arc::new(parse_root_store("tls.authority", authority)?);
             let verifier =
                 WebPkiClientVerifier::builder_with_provider(roots, crypto_provider()).build();
-            verifier.map_err(|error| unusable_error("tls.authority", error))?
+            verifier.map_err(|error| unusable_file_error("tls.authority", error))?
         }
     };
     let builder = builder.with_client_cert_verifier(verifier.clone());
-    let certificates = certificates(names[0], identity[0])?;
+    let certificates = parse_certificates(setting_names[0], certificate_and_key[0])?;
     let mut config = builder
-        .with_single_cert(certificates, key(names[1], identity[1])?)
-        .map_err(|error| unusable_error(names[0], error))?;
-    config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+        .with_single_cert(
+            certificates,
+            parse_private_key(setting_names[1], certificate_and_key[1])?,
+        )
+        .map_err(|error| unusable_file_error(setting_names[0], error))?;
+    config.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     // Each connection needs a full handshake. A resumed session would accept a certificate that has expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Ok(Arc::new(TlsPort::new(config, verifier, authority)))
+    Ok(Arc::new(TlsListenerConfig::new(config, verifier, authority)))
 }
 
 fn forwarding_config(files: &PemFiles) -> Result<Arc<ClientConfig>> {
     let mut roots = match files.authority.is_empty() {
         true => RootCertStore::empty(),
-        false => roots("tls.authority", &files.authority)?,
+        false => parse_root_store("tls.authority", &files.authority)?,
     };
     if !files.node_certificate.is_empty() {
         // The certificates for clients may be from a public authority.
@@ -165,89 +168,96 @@ fn forwarding_config(files: &PemFiles) -> Result<Arc<ClientConfig>> {
     }
     let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| unusable_error("TLS 1.3", error))?
+        .map_err(|error| unusable_file_error("TLS 1.3", error))?
         .with_root_certificates(roots);
     if files.node_certificate.is_empty() {
         return Ok(Arc::new(builder.with_no_client_auth()));
     }
-    let certificates = certificates("tls.node_certificate", &files.node_certificate)?;
-    let config = builder.with_client_auth_cert(certificates, key("tls.node_key", &files.node_key)?);
-    Ok(Arc::new(config.map_err(|error| unusable_error("tls.node_certificate", error))?))
+    let certificates = parse_certificates("tls.node_certificate", &files.node_certificate)?;
+    let config = builder
+        .with_client_auth_cert(certificates, parse_private_key("tls.node_key", &files.node_key)?);
+    Ok(Arc::new(config.map_err(|error| unusable_file_error("tls.node_certificate", error))?))
 }
 
 impl TlsConfigs {
     /// Reads the files that `settings` name.
     pub fn new(settings: &TlsSettings) -> Result<TlsConfigs> {
         let tls = TlsConfigs {
-            clients: ArcSwapOption::default(),
-            nodes: ArcSwapOption::default(),
+            client_tls_config: ArcSwapOption::default(),
+            node_listener_config: ArcSwapOption::default(),
             node_certificate: Arc::default(),
-            forwarding: ArcSwap::new(forwarding_config(&PemFiles::default())?),
+            forwarding_client: ArcSwap::new(forwarding_config(&PemFiles::default())?),
             loaded_files: ArcSwap::default(),
             expiries: ArcSwap::default(),
-            failure: ArcSwapOption::default(),
+            reload_error: ArcSwapOption::default(),
         };
-        tls.renew(settings)?;
+        tls.reload_if_changed(settings)?;
         Ok(tls)
     }
 
     /// Reads the files again. Returns whether they have changed. After an error the earlier ones stay in use.
-    pub fn renew(&self, settings: &TlsSettings) -> Result<bool> {
+    pub fn reload_if_changed(&self, settings: &TlsSettings) -> Result<bool> {
         let renewed = self.reload_files(settings);
-        self.failure.store(renewed.as_ref().err().map(|error| Arc::new(error.to_string())));
+        self.reload_error.store(renewed.as_ref().err().map(|error| Arc::new(error.to_string())));
         renewed
     }
 
     /// Why the newest files are not in use.
-    pub fn failure(&self) -> Option<Arc<String>> {
-        self.failure.load_full()
+    pub fn reload_error(&self) -> Option<Arc<String>> {
+        self.reload_error.load_full()
     }
 
     /// A message for operators if a certificate cannot be used, or expires within `days`. `now_s` is the current time
     /// in seconds since the epoch.
     pub fn warning(&self, now_s: u64, days: u32) -> Option<String> {
-        let failure =
-            self.failure().map(|reason| format!("the earlier certificates stay in use: {reason}"));
+        let failure = self
+            .reload_error()
+            .map(|reason| format!("the earlier certificates stay in use: {reason}"));
         let expiries = self.expiries.load();
         failure.or_else(|| expiries.iter().find_map(|expiry| expiry.warning(now_s, days)))
     }
 
     fn reload_files(&self, settings: &TlsSettings) -> Result<bool> {
         let files = PemFiles::read(settings)?;
-        let before = self.loaded_files.load();
-        if **before == files {
+        let previous_files = self.loaded_files.load();
+        if **previous_files == files {
             return Ok(false);
         }
         let is_removed = |old: &[u8], new: &[u8]| !old.is_empty() && new.is_empty();
-        if is_removed(&before.certificate, &files.certificate)
-            || is_removed(&before.node_certificate, &files.node_certificate)
+        if is_removed(&previous_files.certificate, &files.certificate)
+            || is_removed(&previous_files.node_certificate, &files.node_certificate)
         {
             return Err(Error::invalid(
                 "TLS cannot be turned off while the server runs; restart it",
             ));
         }
         // Build all configurations before one is stored, so that an error changes nothing.
-        let clients = match files.certificate.is_empty() {
+        let client_listener = match files.certificate.is_empty() {
             true => None,
             false => {
                 let identity = [&files.certificate[..], &files.key];
                 let names = ["tls.certificate", "tls.key"];
-                Some(server_config(names, identity, &files.authority, files.demands_certificates)?)
+                Some(build_listener_config(
+                    names,
+                    identity,
+                    &files.authority,
+                    files.requires_client_certificates,
+                )?)
             }
         };
-        let (nodes, node) = match files.node_certificate.is_empty() {
+        let (node_listener, node_certificate) = match files.node_certificate.is_empty() {
             true => (None, None),
             false => {
                 let names = ["tls.node_certificate", "tls.node_key"];
                 let identity = [&files.node_certificate[..], &files.node_key];
-                let node = NodeCertificate {
+                let node_certificate = NodeCertificate {
                     authority: files.authority.clone(),
                     certificate: files.node_certificate.clone(),
                     key: files.node_key.clone(),
                 };
                 (
-                    Some(server_config(names, identity, &files.authority, true)?),
-                    Some(Arc::new(node)),
+                    Some(build_listener_config(names, identity, &files.authority, true)?),
+                    Some(Arc::new(node_certificate)),
                 )
             }
         };
@@ -258,7 +268,7 @@ impl TlsConfigs {
             ("tls.authority", &files.authority),
         ] {
             if !pem.is_empty() {
-                let chain = certificates(name, pem)?;
+                let chain = parse_certificates(name, pem)?;
                 expiries.extend(
                     chain
                         .iter()
@@ -266,11 +276,11 @@ impl TlsConfigs {
                 );
             }
         }
-        self.forwarding.store(forwarding_config(&files)?);
+        self.forwarding_client.store(forwarding_config(&files)?);
         self.expiries.store(Arc::new(expiries));
-        self.clients.store(clients);
-        self.nodes.store(nodes);
-        self.node_certificate.store(node);
+        self.client_tls_config.store(client_listener);
+        self.node_listener_config.store(node_listener);
+        self.node_certificate.store(node_certificate);
         self.loaded_files.store(Arc::new(files));
         Ok(true)
     }
@@ -278,10 +288,13 @@ impl TlsConfigs {
 
 /// Refuses a client certificate that does not belong to a node. The authority may have signed certificates of clients
 /// too.
-pub fn check_node(certificates: Option<&[CertificateDer<'_>]>) -> Result<(), rustls::Error> {
-    let missing = || rustls::Error::General("the other side has no certificate".to_owned());
-    let certificate = certificates.and_then(<[_]>::first).ok_or_else(missing)?;
-    let name = ServerName::try_from(NODE_DNS_NAME).map_err(|_| missing())?;
+pub fn check_node_certificate(
+    certificates: Option<&[CertificateDer<'_>]>,
+) -> Result<(), rustls::Error> {
+    let missing_certificate_error =
+        || rustls::Error::General("the other side has no certificate".to_owned());
+    let certificate = certificates.and_then(<[_]>::first).ok_or_else(missing_certificate_error)?;
+    let name = ServerName::try_from(NODE_DNS_NAME).map_err(|_| missing_certificate_error())?;
     verify_server_name(&ParsedCertificate::try_from(certificate)?, &name)
 }
 

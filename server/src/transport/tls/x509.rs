@@ -8,25 +8,27 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use super::{certificates, unusable_error};
+use super::{parse_certificates, unusable_file_error};
 
 /// Parses a certificate. `path` is its file, for errors.
 pub(super) fn parse(path: &str, der: &[u8]) -> Result<Certificate> {
-    Certificate::from_der(der).map_err(|error| unusable_error(path, error))
+    Certificate::from_der(der).map_err(|error| unusable_file_error(path, error))
 }
 
 /// Returns the host names and IP addresses of the first certificate in `pem`. `path` is its file, for errors.
-pub fn names_of(path: &str, pem: &[u8]) -> Result<Vec<String>> {
-    let certificate = parse(path, &certificates(path, pem)?[0])?;
+pub fn subject_alt_names(path: &str, pem: &[u8]) -> Result<Vec<String>> {
+    let certificate = parse(path, &parse_certificates(path, pem)?[0])?;
     let extension = certificate.tbs_certificate.get::<SubjectAltName>();
-    match extension.map_err(|error| unusable_error(path, error))? {
-        Some((_is_critical, names)) => Ok(names.0.iter().filter_map(host).collect()),
+    match extension.map_err(|error| unusable_file_error(path, error))? {
+        Some((_is_critical, names)) => {
+            Ok(names.0.iter().filter_map(host_from_general_name).collect())
+        }
         None => Ok(Vec::new()),
     }
 }
 
 /// Returns `None` for other kinds of names, such as mail addresses.
-fn host(name: &GeneralName) -> Option<String> {
+fn host_from_general_name(name: &GeneralName) -> Option<String> {
     match name {
         GeneralName::DnsName(name) => Some(name.as_str().to_owned()),
         GeneralName::IpAddress(bytes) => {

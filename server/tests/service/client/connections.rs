@@ -18,19 +18,21 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::runtime::Runtime;
 
 use super::{connect_with_timeout, repeat_after_timeouts};
-use crate::serving::{NEVER_MS, Served, config, without_timeouts};
+use crate::serving::{
+    TestServer, UNREACHABLE_TIMEOUT_MS, test_config, tx_options_without_timeouts,
+};
 
 /// Starts the whole server at `listen`.
-fn whole(db: &Db, listen: &str) -> Served {
-    let mut config = config();
+fn start_full_server(db: &Db, listen: &str) -> TestServer {
+    let mut config = test_config();
     config.server.listen = listen.to_owned();
     // Tests notice if the server waits for its clients.
-    config.server.shutdown_ms = NEVER_MS;
-    Served::whole(db, config)
+    config.server.shutdown_ms = UNREACHABLE_TIMEOUT_MS;
+    TestServer::start_with_all_services(db, config)
 }
 
 /// Creates a database with the collection `events`. Its records have 6 MB, which is more than a server sends ahead.
-fn filled(folder: &std::path::Path) -> Db {
+fn create_large_db(folder: &std::path::Path) -> Db {
     let db = Db::open(folder).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let text = "x".repeat(300_000);
@@ -41,8 +43,8 @@ fn filled(folder: &std::path::Path) -> Db {
 #[test]
 fn calls_wait_neither_for_feeds_nor_for_scans_whose_reader_pauses() {
     let folder = tempfile::tempdir().unwrap();
-    let served = whole(&filled(folder.path()), ports::ANY);
-    let remote = Db::connect(&served.url).unwrap();
+    let server = start_full_server(&create_large_db(folder.path()), ports::ANY_PORT_ADDRESS);
+    let remote = Db::connect(&server.url).unwrap();
     let events = remote.collection("events");
     // A server accepts 100 requests at once on one connection.
     let mut feeds: Vec<_> = (0..120).map(|_| events.watch(None).unwrap()).collect();
@@ -68,31 +70,31 @@ fn a_client_refuses_an_address_that_has_another_database() {
         db.create_collection("events", Default::default()).unwrap();
         db
     };
-    let one = open("one");
-    let other = open("other");
-    let later = ports::reserve_address();
+    let first_db = open("one");
+    let second_db = open("other");
+    let second_address = ports::reserve_address();
     let [first_id, second_id] =
-        [&one, &other].map(|db| db.collection("_system").describe().unwrap().id);
-    let mut first = whole(&one, &ports::reserve_address());
-    let urls = format!("{},http://{later}", first.url);
+        [&first_db, &second_db].map(|db| db.collection("_system").describe().unwrap().id);
+    let mut first = start_full_server(&first_db, &ports::reserve_address());
+    let urls = format!("{},http://{second_address}", first.url);
     // The second server does not run yet.
     let events = Db::connect(&urls).unwrap().collection("events");
     events.insert(("e-1", doc! {})).unwrap();
-    let mut second = whole(&other, &later);
-    let refused = Db::connect(&urls).unwrap_err();
+    let mut second = start_full_server(&second_db, &second_address);
+    let connect_error = Db::connect(&urls).unwrap_err();
     first.stop();
-    let failed_over = events.insert(("e-2", doc! {})).unwrap_err();
+    let failover_error = events.insert(("e-2", doc! {})).unwrap_err();
     // A new client only reaches the second server.
-    let named = Db::connect(&format!("{urls}?database={first_id}")).unwrap_err();
-    assert!(named.detail().contains("another database"), "{named}");
-    let meant = Db::connect(&format!("{urls}?database={second_id}")).unwrap();
-    assert_eq!(meant.collection("events").count().unwrap(), 0);
-    for error in [refused, failed_over] {
+    let wrong_id_error = Db::connect(&format!("{urls}?database={first_id}")).unwrap_err();
+    assert!(wrong_id_error.detail().contains("another database"), "{wrong_id_error}");
+    let second_client = Db::connect(&format!("{urls}?database={second_id}")).unwrap();
+    assert_eq!(second_client.collection("events").count().unwrap(), 0);
+    for error in [connect_error, failover_error] {
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
         assert!(error.detail().contains("different databases"), "{error}");
         assert!(urls.split(',').all(|url| error.detail().contains(url)), "{error}");
     }
-    assert_eq!(other.collection("events").count().unwrap(), 0);
+    assert_eq!(second_db.collection("events").count().unwrap(), 0);
     second.stop();
 }
 
@@ -102,31 +104,31 @@ fn connecting_waits_for_a_server_that_is_starting() {
     let db = Db::open(folder.path()).unwrap();
     let address = ports::reserve_address();
     let url = format!("http://{address}");
-    let refused = ConnectOptions::new().impatient().connect(&url).unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable);
-    assert!(
-        refused.detail().contains(&url) && refused.detail().contains("is running"),
-        "{refused}"
-    );
+    // `impatient` fails at once if no server listens, instead of waiting for one to start.
+    let error = ConnectOptions::new().impatient().connect(&url).unwrap_err();
+    assert_eq!(error.code(), Code::Unavailable);
+    assert!(error.detail().contains(&url) && error.detail().contains("is running"), "{error}");
     let connecting = std::thread::spawn(move || Db::connect(&url).map(drop));
     // The server starts late.
     wait::let_time_pass(Duration::from_millis(300));
     assert!(!connecting.is_finished());
-    let _served = Served::grpc_at(db, &address, |routes| routes);
+    let _server = TestServer::start_grpc_at(db, &address, |routes| routes);
     connecting.join().unwrap().unwrap();
 }
 
 #[test]
 fn one_time_limit_holds_for_all_addresses() {
     // These ports accept connections and never answer, like paused processes.
-    let silent = [(); 200].map(|()| TcpListener::bind(ports::ANY).unwrap());
-    let urls = silent.each_ref().map(|port| format!("http://{}", port.local_addr().unwrap()));
-    let begun = Instant::now();
+    let silent_listeners = [(); 200].map(|()| TcpListener::bind(ports::ANY_PORT_ADDRESS).unwrap());
+    let urls = silent_listeners
+        .each_ref()
+        .map(|listener| format!("http://{}", listener.local_addr().unwrap()));
+    let started_at = Instant::now();
     let error = ConnectOptions::new().timeout_ms(1000).connect(&urls.join(",")).unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
     assert!(error.detail().contains("within 1000 ms"), "{error}");
     // With a limit for each address, this would take 200 seconds.
-    assert!(begun.elapsed() < wait::TIMEOUT, "{:?}", begun.elapsed());
+    assert!(started_at.elapsed() < wait::TIMEOUT, "{:?}", started_at.elapsed());
 }
 
 #[test]
@@ -134,24 +136,26 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let hangs = Arc::new(AtomicBool::new(false));
+    let should_hang = Arc::new(AtomicBool::new(false));
     let serve = || {
-        let hangs = hangs.clone();
+        let should_hang = should_hang.clone();
         let hang = move |request: Request, next: Next| {
-            let hangs = hangs.clone();
+            let should_hang = should_hang.clone();
             async move {
-                if hangs.load(Ordering::Relaxed) {
+                if should_hang.load(Ordering::Relaxed) {
                     std::future::pending::<()>().await;
                 }
                 next.run(request).await
             }
         };
-        Served::grpc_at(db.clone(), ports::ANY, |routes| routes.layer(from_fn(hang)))
+        TestServer::start_grpc_at(db.clone(), ports::ANY_PORT_ADDRESS, |routes| {
+            routes.layer(from_fn(hang))
+        })
     };
-    let served = [serve(), serve()];
-    let urls = served.each_ref().map(|each| each.url.clone()).join(",");
+    let servers = [serve(), serve()];
+    let urls = servers.each_ref().map(|server| server.url.clone()).join(",");
     let remote = connect_with_timeout(&urls, 500);
-    hangs.store(true, Ordering::Relaxed);
+    should_hang.store(true, Ordering::Relaxed);
     type Call = fn(&Db) -> Result<()>;
     let calls: [(&str, Call); 12] = [
         ("insert", |db| db.collection("events").insert(doc! {}).map(drop)),
@@ -167,15 +171,15 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
         ("run", |db| db.run(&OperationList::default(), Default::default()).map(drop)),
         ("verifier_key", |db| db.verifier_key().map(drop)),
     ];
-    let (ended, endings) = channel();
+    let (result_tx, result_rx) = channel();
     for (name, call) in calls {
-        let ended = ended.clone();
+        let result_tx = result_tx.clone();
         let remote = remote.clone();
         // A call that never ends fails the test and not the process.
-        std::thread::spawn(move || ended.send((name, call(&remote))));
+        std::thread::spawn(move || result_tx.send((name, call(&remote))));
     }
     for _ in calls {
-        let (name, result) = endings.recv_timeout(wait::TIMEOUT).expect("all calls end");
+        let (name, result) = result_rx.recv_timeout(wait::TIMEOUT).expect("all calls end");
         let error = result.unwrap_err();
         assert_eq!(error.code(), Code::Timeout, "{name}");
         assert!(error.detail().contains("within 500 ms"), "{name}: {error}");
@@ -186,68 +190,71 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
 #[test]
 fn a_server_that_stops_does_not_wait_for_clients_that_leave_the_end_of_a_response_unread() {
     let folder = tempfile::tempdir().unwrap();
-    let mut served = whole(&filled(folder.path()), ports::ANY);
+    let mut server = start_full_server(&create_large_db(folder.path()), ports::ANY_PORT_ADDRESS);
     let path = "/v1/collections/events/records";
-    let address = served.address;
+    let address = server.address;
     // HTTP/1: the client reads only the status.
-    let mut first = TcpStream::connect(address).unwrap();
-    write!(first, "GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    let mut http1_connection = TcpStream::connect(address).unwrap();
+    write!(http1_connection, "GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     let mut status = [0; 15];
-    first.read_exact(&mut status).unwrap();
+    http1_connection.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 200 OK");
     // HTTP/2: the client accepts 1,000 bytes of the body.
-    let client = Runtime::new().unwrap();
-    let unread = client.block_on(async {
+    let client_runtime = Runtime::new().unwrap();
+    let unread_response = client_runtime.block_on(async {
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.initial_stream_window_size(1000);
         let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
-        let request = hyper::Request::get(format!("{}{path}/e-07", served.url));
+        let request = hyper::Request::get(format!("{}{path}/e-07", server.url));
         sender.send_request(request.body(Body::empty()).unwrap()).await.unwrap()
     });
-    assert_eq!(unread.status(), 200);
-    served.stop();
-    drop((first, unread));
+    assert_eq!(unread_response.status(), 200);
+    server.stop();
+    drop((http1_connection, unread_response));
 }
 
 #[test]
 fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let folder = tempfile::tempdir().unwrap();
-    let db = filled(folder.path());
-    let mut served = whole(&db, &ports::reserve_address());
-    let remote = Db::connect(&served.url).unwrap();
+    let db = create_large_db(folder.path());
+    let mut server = start_full_server(&db, &ports::reserve_address());
+    let remote = Db::connect(&server.url).unwrap();
     // Its client does not read on.
     let mut scan = remote.collection("events").scan(..).iter().unwrap();
     scan.next().unwrap().unwrap();
     // A feed that has lost its server tries to reconnect until the timeout of its client.
-    let impatient = connect_with_timeout(&served.url, 1000).collection("events");
-    let mut feed = repeat_after_timeouts(|| impatient.watch(None));
-    let holder = db.begin(without_timeouts()).unwrap();
-    holder.collection("events").insert(("held", doc! {})).unwrap();
-    let ask = |kind: &str, length: usize, body: &str| {
-        let mut stream = served.stream();
+    let short_timeout_events = connect_with_timeout(&server.url, 1000).collection("events");
+    let mut feed = repeat_after_timeouts(|| short_timeout_events.watch(None));
+    let blocking_tx = db.begin(tx_options_without_timeouts()).unwrap();
+    blocking_tx.collection("events").insert(("held", doc! {})).unwrap();
+    let begin_post = |content_type: &str, length: usize, body: &str| {
+        let mut stream = server.connect_tcp();
         let head =
             "POST /v1/collections/events/records HTTP/1.1\r\nhost: localhost\r\nconnection: close";
-        write!(stream, "{head}\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n{body}")
-            .unwrap();
+        write!(
+            stream,
+            "{head}\r\ncontent-type: {content_type}\r\ncontent-length: {length}\r\n\r\n{body}"
+        )
+        .unwrap();
         stream
     };
     let record = r#"{"key":"held","document":{}}"#;
-    let waiting = ask("application/json", record.len(), record);
+    let blocked_insert = begin_post("application/json", record.len(), record);
     // The rest of this import never comes.
-    let importing = ask("application/x-ndjson", 1000, "{\"document\":{}}\n");
-    wait::until("the insert waits for the lock", || served.waiting_for_locks() == 1);
+    let stalled_import = begin_post("application/x-ndjson", 1000, "{\"document\":{}}\n");
+    wait::until("the insert waits for the lock", || server.lock_waiter_count() == 1);
     let imported = feed.next_within(wait::TIMEOUT).unwrap();
     assert!(imported.is_some(), "the import has begun");
     // The lock stays held and the clients stay silent, and no timeout of the server ends them.
-    served.stop();
+    server.stop();
     for (mut stream, reason) in
-        [(waiting, "database is closing"), (importing, "server is stopping")]
+        [(blocked_insert, "database is closing"), (stalled_import, "server is stopping")]
     {
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 503") && answer.contains(reason), "{answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 503") && response.contains(reason), "{response}");
     }
     assert!(feed.next_within(wait::TIMEOUT).is_err());
 }

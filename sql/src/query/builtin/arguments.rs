@@ -6,26 +6,27 @@ use std::collections::BTreeSet;
 use chrono::{NaiveDateTime, NaiveTime};
 use regex::Regex;
 
-use crate::failure::{Failure, Outcome, state};
-use crate::limits::CREATED_BYTES_MAX;
-use crate::values::{Interval, Numeric, Type, Value, Zone};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::limits::FUNCTION_OUTPUT_BYTES_MAX;
+use crate::values::{Interval, Numeric, SqlTimeZone, Value, ValueType};
 
-/// The readers panic for a value of another type. The binder has converted all arguments to the types of the parameters.
-pub struct Arguments<'a> {
+/// The typed getters panic for a value of another type. The binder has converted all arguments to the types
+/// of the parameters.
+pub struct BuiltinArgs<'a> {
     /// For each argument, its values in all rows, or one value for all of them.
     columns: &'a [Vec<Value>],
     pub row: usize,
     /// The zone of the connection.
-    pub zone: &'a Zone,
-    pub result: Type,
+    pub zone: &'a SqlTimeZone,
+    pub result_type: ValueType,
     /// The last regular expression, and the text from which it was made.
-    pub(super) regex: RefCell<Option<(String, Regex)>>,
-    /// The keys of an array that is the same in all rows. Null has an empty key.
-    keys: OnceCell<BTreeSet<Vec<u8>>>,
-    created_bytes: Cell<usize>,
+    pub(super) cached_regex: RefCell<Option<(String, Regex)>>,
+    /// The comparison keys of the elements of an array that is the same in all rows. Null has an empty key.
+    constant_array_keys: OnceCell<BTreeSet<Vec<u8>>>,
+    reserved_bytes: Cell<usize>,
 }
 
-macro_rules! reader {
+macro_rules! argument_getter {
     ($name:ident -> $result:ty, $($pattern:pat => $value:expr),+) => {
         pub fn $name(&self, place: usize) -> $result {
             match self.value(place) {
@@ -36,69 +37,90 @@ macro_rules! reader {
     };
 }
 
-impl<'a> Arguments<'a> {
-    pub fn new(columns: &'a [Vec<Value>], zone: &'a Zone, result: Type) -> Arguments<'a> {
-        let (regex, keys, created_bytes) = Default::default();
-        Arguments { columns, row: 0, zone, result, regex, keys, created_bytes }
+impl<'a> BuiltinArgs<'a> {
+    pub fn new(
+        columns: &'a [Vec<Value>],
+        zone: &'a SqlTimeZone,
+        result_type: ValueType,
+    ) -> BuiltinArgs<'a> {
+        let (regex, keys, reserved_bytes) = Default::default();
+        BuiltinArgs {
+            columns,
+            row: 0,
+            zone,
+            result_type,
+            cached_regex: regex,
+            constant_array_keys: keys,
+            reserved_bytes,
+        }
     }
 
-    pub fn value(&self, place: usize) -> &'a Value {
-        match &self.columns[place][..] {
+    pub fn value(&self, index: usize) -> &'a Value {
+        match &self.columns[index][..] {
             [constant] => constant,
-            all => &all[self.row],
+            row_values => &row_values[self.row],
         }
     }
 
     pub fn values(&self) -> impl Iterator<Item = &'a Value> {
-        (0..self.columns.len()).map(|place| self.value(place))
+        (0..self.columns.len()).map(|index| self.value(index))
     }
 
-    pub fn has(&self, place: usize) -> bool {
-        place < self.columns.len()
+    pub fn has_argument(&self, index: usize) -> bool {
+        index < self.columns.len()
     }
 
-    reader!(integer -> i64, Value::Integer(it) => *it);
-    reader!(float -> f64, Value::Float(it) => *it);
-    reader!(numeric -> &'a Numeric, Value::Numeric(it) => it);
-    reader!(text -> &'a str, Value::Text(it) | Value::Json(it) => it);
-    reader!(bytes -> &'a [u8], Value::Bytes(it) => it);
-    reader!(interval -> Interval, Value::Interval(it) => *it);
-    reader!(array -> &'a [Value], Value::Array(it) => it);
-    // A moment is in UTC.
-    reader!(time -> NaiveDateTime,
-        Value::Local(it) | Value::Moment(it) => *it,
+    argument_getter!(integer -> i64, Value::Integer(it) => *it);
+    argument_getter!(float -> f64, Value::Float(it) => *it);
+    argument_getter!(numeric -> &'a Numeric, Value::Numeric(it) => it);
+    argument_getter!(text -> &'a str, Value::Text(it) | Value::Json(it) => it);
+    argument_getter!(bytes -> &'a [u8], Value::Bytes(it) => it);
+    argument_getter!(interval -> Interval, Value::Interval(it) => *it);
+    argument_getter!(array -> &'a [Value], Value::Array(it) => it);
+    // A `timestamptz` is returned in UTC, and a date as its midnight.
+    argument_getter!(time -> NaiveDateTime,
+        Value::Timestamp(it) | Value::TimestampTz(it) => *it,
         Value::Date(it) => it.and_time(NaiveTime::MIN));
 
     /// The time on the clock of the connection.
-    pub fn local(&self, place: usize) -> NaiveDateTime {
-        match self.value(place) {
-            Value::Moment(moment) => self.zone.local(*moment),
-            _ => self.time(place),
+    pub fn local_time(&self, index: usize) -> NaiveDateTime {
+        match self.value(index) {
+            Value::TimestampTz(moment) => self.zone.utc_to_local(*moment),
+            _ => self.time(index),
         }
     }
 
     /// Applies a function to the keys of an array. A constant array is read once for all rows.
-    pub fn with_keys<T>(
+    pub fn with_array_keys<T>(
         &self,
-        place: usize,
+        index: usize,
         apply: impl FnOnce(&BTreeSet<Vec<u8>>) -> T,
-    ) -> Outcome<T> {
-        if let Some(keys) = self.keys.get() {
+    ) -> SqlResult<T> {
+        if let Some(keys) = self.constant_array_keys.get() {
             return Ok(apply(keys));
         }
-        let keys = self.array(place).iter().map(Value::key).collect::<Outcome<BTreeSet<_>>>()?;
-        let is_constant = self.columns[place].len() == 1;
-        Ok(if is_constant { apply(self.keys.get_or_init(|| keys)) } else { apply(&keys) })
+        let keys = self
+            .array(index)
+            .iter()
+            .map(Value::comparison_key)
+            .collect::<SqlResult<BTreeSet<_>>>()?;
+        let is_constant = self.columns[index].len() == 1;
+        Ok(if is_constant {
+            apply(self.constant_array_keys.get_or_init(|| keys))
+        } else {
+            apply(&keys)
+        })
     }
 
     /// Counts memory that the function is about to use.
-    pub fn reserve(&self, count: i64, each_bytes: usize) -> Outcome<()> {
-        let bytes = usize::try_from(count).unwrap_or(0).saturating_mul(each_bytes);
-        self.created_bytes.set(self.created_bytes.get().saturating_add(bytes));
-        if self.created_bytes.get() > CREATED_BYTES_MAX {
-            let message =
-                format!("a function would create more than {CREATED_BYTES_MAX} bytes at once");
-            return Err(Failure::new(state::OUT_OF_MEMORY, message));
+    pub fn reserve_memory(&self, count: i64, item_bytes: usize) -> SqlResult<()> {
+        let bytes = usize::try_from(count).unwrap_or(0).saturating_mul(item_bytes);
+        self.reserved_bytes.set(self.reserved_bytes.get().saturating_add(bytes));
+        if self.reserved_bytes.get() > FUNCTION_OUTPUT_BYTES_MAX {
+            let message = format!(
+                "a function would create more than {FUNCTION_OUTPUT_BYTES_MAX} bytes at once"
+            );
+            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message));
         }
         Ok(())
     }

@@ -1,95 +1,141 @@
 //! Operators and functions for numbers. An overflow is an error.
 
-use crate::failure::{Failure, Outcome, state};
-use crate::query::builtin::{Arguments, Builtin, builtin, invalid};
-use crate::values::Type::{Bigint, Float, Integer, Numeric};
-use crate::values::{self, Value, division_by_zero, too_large};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::query::builtin::{Builtin, BuiltinArgs, builtin, invalid_parameter_error};
+use crate::values::ValueType::{Bigint, Float, Integer, Numeric};
+use crate::values::{self, Value, division_by_zero_error, out_of_range_error};
 
-pub const ALL: &[Builtin] = &[
-    builtin("+", &[Integer, Integer], Integer, |a| integers(a, i64::checked_add)),
-    builtin("+", &[Bigint, Bigint], Bigint, |a| integers(a, i64::checked_add)),
-    builtin("+", &[Numeric, Numeric], Numeric, |a| exact(a.numeric(0).plus(a.numeric(1)))),
-    builtin("+", &[Float, Float], Float, |a| Value::of_float(a.float(0) + a.float(1))),
-    builtin("-", &[Integer, Integer], Integer, |a| integers(a, i64::checked_sub)),
-    builtin("-", &[Bigint, Bigint], Bigint, |a| integers(a, i64::checked_sub)),
-    builtin("-", &[Numeric, Numeric], Numeric, |a| exact(a.numeric(0).minus(a.numeric(1)))),
-    builtin("-", &[Float, Float], Float, |a| Value::of_float(a.float(0) - a.float(1))),
-    builtin("*", &[Integer, Integer], Integer, |a| integers(a, i64::checked_mul)),
-    builtin("*", &[Bigint, Bigint], Bigint, |a| integers(a, i64::checked_mul)),
-    builtin("*", &[Numeric, Numeric], Numeric, |a| exact(a.numeric(0).times(a.numeric(1)))),
-    builtin("*", &[Float, Float], Float, |a| Value::of_float(a.float(0) * a.float(1))),
-    builtin("/", &[Integer, Integer], Integer, |a| divide(a, i64::checked_div)),
-    builtin("/", &[Bigint, Bigint], Bigint, |a| divide(a, i64::checked_div)),
-    builtin("/", &[Numeric, Numeric], Numeric, |a| exact(a.numeric(0).divided_by(a.numeric(1))?)),
-    builtin("/", &[Float, Float], Float, |a| match a.float(1) {
-        0.0 => Err(division_by_zero()),
-        divisor => Value::of_float(a.float(0) / divisor),
+pub const FUNCTIONS: &[Builtin] = &[
+    builtin("+", &[Integer, Integer], Integer, |args| checked_binary(args, i64::checked_add)),
+    builtin("+", &[Bigint, Bigint], Bigint, |args| checked_binary(args, i64::checked_add)),
+    builtin("+", &[Numeric, Numeric], Numeric, |args| {
+        numeric_value(args.numeric(0).plus(args.numeric(1)))
     }),
-    builtin("%", &[Integer, Integer], Integer, |a| divide(a, |x, y| Some(x.wrapping_rem(y)))),
-    builtin("%", &[Bigint, Bigint], Bigint, |a| divide(a, |x, y| Some(x.wrapping_rem(y)))),
-    builtin("%", &[Numeric, Numeric], Numeric, |a| exact(a.numeric(0).modulo(a.numeric(1))?)),
-    builtin("&", &[Integer, Integer], Integer, |a| integers(a, |x, y| Some(x & y))),
-    builtin("&", &[Bigint, Bigint], Bigint, |a| integers(a, |x, y| Some(x & y))),
-    builtin("-", &[Integer], Integer, |a| integer(a, i64::checked_neg)),
-    builtin("-", &[Bigint], Bigint, |a| integer(a, i64::checked_neg)),
-    builtin("-", &[Numeric], Numeric, |a| exact(a.numeric(0).negated())),
-    builtin("-", &[Float], Float, |a| Value::of_float(-a.float(0))),
-    builtin("abs", &[Integer], Integer, |a| integer(a, i64::checked_abs)),
-    builtin("abs", &[Bigint], Bigint, |a| integer(a, i64::checked_abs)),
-    builtin("abs", &[Numeric], Numeric, |a| exact(a.numeric(0).abs())),
-    builtin("abs", &[Float], Float, |a| Value::of_float(a.float(0).abs())),
-    builtin("sign", &[Numeric], Numeric, |a| exact(values::Numeric::new(a.numeric(0).signum(), 0))),
-    builtin("sign", &[Float], Float, |a| {
-        Value::of_float(if a.float(0) == 0.0 { 0.0 } else { a.float(0).signum() })
+    builtin("+", &[Float, Float], Float, |args| {
+        Value::from_finite_float(args.float(0) + args.float(1))
     }),
-    builtin("round", &[Numeric], Numeric, |a| exact(a.numeric(0).round(0))),
-    builtin("round", &[Numeric, Integer], Numeric, |a| exact(a.numeric(0).round(a.integer(1)))),
-    builtin("round", &[Float], Float, |a| Value::of_float(a.float(0).round_ties_even())),
+    builtin("-", &[Integer, Integer], Integer, |args| checked_binary(args, i64::checked_sub)),
+    builtin("-", &[Bigint, Bigint], Bigint, |args| checked_binary(args, i64::checked_sub)),
+    builtin("-", &[Numeric, Numeric], Numeric, |args| {
+        numeric_value(args.numeric(0).minus(args.numeric(1)))
+    }),
+    builtin("-", &[Float, Float], Float, |args| {
+        Value::from_finite_float(args.float(0) - args.float(1))
+    }),
+    builtin("*", &[Integer, Integer], Integer, |args| checked_binary(args, i64::checked_mul)),
+    builtin("*", &[Bigint, Bigint], Bigint, |args| checked_binary(args, i64::checked_mul)),
+    builtin("*", &[Numeric, Numeric], Numeric, |args| {
+        numeric_value(args.numeric(0).times(args.numeric(1)))
+    }),
+    builtin("*", &[Float, Float], Float, |args| {
+        Value::from_finite_float(args.float(0) * args.float(1))
+    }),
+    builtin("/", &[Integer, Integer], Integer, |args| checked_division(args, i64::checked_div)),
+    builtin("/", &[Bigint, Bigint], Bigint, |args| checked_division(args, i64::checked_div)),
+    builtin("/", &[Numeric, Numeric], Numeric, |args| {
+        numeric_value(args.numeric(0).divided_by(args.numeric(1))?)
+    }),
+    builtin("/", &[Float, Float], Float, |args| match args.float(1) {
+        0.0 => Err(division_by_zero_error()),
+        divisor => Value::from_finite_float(args.float(0) / divisor),
+    }),
+    builtin("%", &[Integer, Integer], Integer, |args| {
+        checked_division(args, |x, y| Some(x.wrapping_rem(y)))
+    }),
+    builtin("%", &[Bigint, Bigint], Bigint, |args| {
+        checked_division(args, |x, y| Some(x.wrapping_rem(y)))
+    }),
+    builtin("%", &[Numeric, Numeric], Numeric, |args| {
+        numeric_value(args.numeric(0).modulo(args.numeric(1))?)
+    }),
+    builtin("&", &[Integer, Integer], Integer, |args| checked_binary(args, |x, y| Some(x & y))),
+    builtin("&", &[Bigint, Bigint], Bigint, |args| checked_binary(args, |x, y| Some(x & y))),
+    builtin("-", &[Integer], Integer, |args| checked_unary(args, i64::checked_neg)),
+    builtin("-", &[Bigint], Bigint, |args| checked_unary(args, i64::checked_neg)),
+    builtin("-", &[Numeric], Numeric, |args| numeric_value(args.numeric(0).negated())),
+    builtin("-", &[Float], Float, |args| Value::from_finite_float(-args.float(0))),
+    builtin("abs", &[Integer], Integer, |args| checked_unary(args, i64::checked_abs)),
+    builtin("abs", &[Bigint], Bigint, |args| checked_unary(args, i64::checked_abs)),
+    builtin("abs", &[Numeric], Numeric, |args| numeric_value(args.numeric(0).abs())),
+    builtin("abs", &[Float], Float, |args| Value::from_finite_float(args.float(0).abs())),
+    builtin("sign", &[Numeric], Numeric, |args| {
+        // `Numeric::new` takes the digits and the scale, which is the number of decimal places.
+        numeric_value(values::Numeric::new(args.numeric(0).signum(), 0))
+    }),
+    builtin("sign", &[Float], Float, |args| {
+        Value::from_finite_float(if args.float(0) == 0.0 { 0.0 } else { args.float(0).signum() })
+    }),
+    builtin("round", &[Numeric], Numeric, |args| numeric_value(args.numeric(0).round(0))),
+    builtin("round", &[Numeric, Integer], Numeric, |args| {
+        numeric_value(args.numeric(0).round(args.integer(1)))
+    }),
+    builtin("round", &[Float], Float, |args| {
+        Value::from_finite_float(args.float(0).round_ties_even())
+    }),
     // PostgreSQL lacks this one. The float is rounded as the decimal that it prints as.
-    builtin("round", &[Float, Integer], Numeric, |a| {
-        exact(values::Numeric::of_float(a.float(0))?.round(a.integer(1)))
+    builtin("round", &[Float, Integer], Numeric, |args| {
+        numeric_value(values::Numeric::from_float(args.float(0))?.round(args.integer(1)))
     }),
-    builtin("trunc", &[Numeric], Numeric, |a| exact(a.numeric(0).truncate(0))),
-    builtin("trunc", &[Numeric, Integer], Numeric, |a| exact(a.numeric(0).truncate(a.integer(1)))),
-    builtin("trunc", &[Float], Float, |a| Value::of_float(a.float(0).trunc())),
-    builtin("floor", &[Numeric], Numeric, |a| exact(a.numeric(0).floor())),
-    builtin("floor", &[Float], Float, |a| Value::of_float(a.float(0).floor())),
-    builtin("ceil", &[Numeric], Numeric, |a| exact(a.numeric(0).negated().floor().negated())),
-    builtin("ceil", &[Float], Float, |a| Value::of_float(a.float(0).ceil())),
-    builtin("sqrt", &[Numeric], Numeric, |a| match a.numeric(0) {
-        number if number.signum() < 0 => Err(invalid(format!("{number} has no square root"))),
-        number => exact(number.root(number.scale_of_root())),
+    builtin("trunc", &[Numeric], Numeric, |args| numeric_value(args.numeric(0).truncate(0))),
+    builtin("trunc", &[Numeric, Integer], Numeric, |args| {
+        numeric_value(args.numeric(0).truncate(args.integer(1)))
     }),
-    builtin("sqrt", &[Float], Float, |a| Value::of_float(a.float(0).sqrt())),
-    builtin("^", &[Float, Float], Float, |a| Value::of_float(a.float(0).powf(a.float(1)))),
-    builtin("exp", &[Float], Float, |a| Value::of_float(a.float(0).exp())),
-    builtin("ln", &[Float], Float, |a| Value::of_float(a.float(0).ln())),
-    builtin("log", &[Float], Float, |a| Value::of_float(a.float(0).log10())),
+    builtin("trunc", &[Float], Float, |args| Value::from_finite_float(args.float(0).trunc())),
+    builtin("floor", &[Numeric], Numeric, |args| numeric_value(args.numeric(0).floor())),
+    builtin("floor", &[Float], Float, |args| Value::from_finite_float(args.float(0).floor())),
+    builtin("ceil", &[Numeric], Numeric, |args| {
+        numeric_value(args.numeric(0).negated().floor().negated())
+    }),
+    builtin("ceil", &[Float], Float, |args| Value::from_finite_float(args.float(0).ceil())),
+    builtin("sqrt", &[Numeric], Numeric, |args| match args.numeric(0) {
+        number if number.signum() < 0 => {
+            Err(invalid_parameter_error(format!("{number} has no square root")))
+        }
+        number => numeric_value(number.sqrt(number.sqrt_scale())),
+    }),
+    builtin("sqrt", &[Float], Float, |args| Value::from_finite_float(args.float(0).sqrt())),
+    builtin("^", &[Float, Float], Float, |args| {
+        Value::from_finite_float(args.float(0).powf(args.float(1)))
+    }),
+    builtin("exp", &[Float], Float, |args| Value::from_finite_float(args.float(0).exp())),
+    builtin("ln", &[Float], Float, |args| Value::from_finite_float(args.float(0).ln())),
+    builtin("log", &[Float], Float, |args| Value::from_finite_float(args.float(0).log10())),
     // Without these, a `numeric` would become a float, and the result would have other digits than in PostgreSQL.
-    builtin("^", &[Numeric, Numeric], Numeric, only_floats),
-    builtin("exp", &[Numeric], Numeric, only_floats),
-    builtin("ln", &[Numeric], Numeric, only_floats),
-    builtin("log", &[Numeric], Numeric, only_floats),
+    builtin("^", &[Numeric, Numeric], Numeric, reject_numeric_argument),
+    builtin("exp", &[Numeric], Numeric, reject_numeric_argument),
+    builtin("ln", &[Numeric], Numeric, reject_numeric_argument),
+    builtin("log", &[Numeric], Numeric, reject_numeric_argument),
 ];
 
-fn exact(number: values::Numeric) -> Outcome<Value> {
+fn numeric_value(number: values::Numeric) -> SqlResult<Value> {
     Ok(Value::Numeric(number))
 }
 
-fn integer(a: &Arguments, operation: fn(i64) -> Option<i64>) -> Outcome<Value> {
-    operation(a.integer(0)).map(Value::Integer).ok_or_else(|| too_large(a.result))
+fn checked_unary(args: &BuiltinArgs, operation: fn(i64) -> Option<i64>) -> SqlResult<Value> {
+    operation(args.integer(0))
+        .map(Value::Integer)
+        .ok_or_else(|| out_of_range_error(args.result_type))
 }
 
-fn integers(a: &Arguments, operation: fn(i64, i64) -> Option<i64>) -> Outcome<Value> {
-    operation(a.integer(0), a.integer(1)).map(Value::Integer).ok_or_else(|| too_large(a.result))
+fn checked_binary(args: &BuiltinArgs, operation: fn(i64, i64) -> Option<i64>) -> SqlResult<Value> {
+    operation(args.integer(0), args.integer(1))
+        .map(Value::Integer)
+        .ok_or_else(|| out_of_range_error(args.result_type))
 }
 
-fn divide(a: &Arguments, operation: fn(i64, i64) -> Option<i64>) -> Outcome<Value> {
-    if a.integer(1) == 0 { Err(division_by_zero()) } else { integers(a, operation) }
+fn checked_division(
+    args: &BuiltinArgs,
+    operation: fn(i64, i64) -> Option<i64>,
+) -> SqlResult<Value> {
+    if args.integer(1) == 0 {
+        Err(division_by_zero_error())
+    } else {
+        checked_binary(args, operation)
+    }
 }
 
-fn only_floats(_: &Arguments) -> Outcome<Value> {
+fn reject_numeric_argument(_: &BuiltinArgs) -> SqlResult<Value> {
     let message =
         "power, exp, ln and log are not supported for numeric; cast the argument with ::float";
-    Err(Failure::new(state::NOT_SUPPORTED, message))
+    Err(SqlError::new(sqlstate::NOT_SUPPORTED, message))
 }

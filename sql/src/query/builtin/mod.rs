@@ -7,42 +7,48 @@ mod arguments;
 mod arithmetic;
 mod arrays;
 mod json;
-mod patterns;
+mod pattern_matching;
 mod texts;
 mod times;
 mod to_char;
 
-pub use arguments::Arguments;
+pub use arguments::BuiltinArgs;
 pub use texts::quote_ident;
 
-use crate::failure::{Failure, Outcome, state};
-use crate::values::{Type, Value};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::values::{Value, ValueType};
 
 /// Computes the result for one row.
-pub type Body = fn(&Arguments) -> Outcome<Value>;
+pub type FunctionImpl = fn(&BuiltinArgs) -> SqlResult<Value>;
 
 /// A function for arguments of certain types. It is null if an argument is null.
 pub struct Builtin {
     name: &'static str,
     /// [`ANY_ARRAY`] stands for all arrays.
-    pub parameters: &'static [Type],
-    pub result: Type,
-    pub body: Body,
+    pub parameters: &'static [ValueType],
+    pub result_type: ValueType,
+    pub implementation: FunctionImpl,
 }
 
-pub const ANY_ARRAY: Type = Type::Array(&Type::Unknown);
+pub const ANY_ARRAY: ValueType = ValueType::Array(&ValueType::Unknown);
 
 const fn builtin(
     name: &'static str,
-    parameters: &'static [Type],
-    result: Type,
-    body: Body,
+    parameters: &'static [ValueType],
+    result_type: ValueType,
+    implementation: FunctionImpl,
 ) -> Builtin {
-    Builtin { name, parameters, result, body }
+    Builtin { name, parameters, result_type, implementation }
 }
 
-static ALL: [&[Builtin]; 6] =
-    [arithmetic::ALL, arrays::ALL, json::ALL, patterns::ALL, texts::ALL, times::ALL];
+static FUNCTION_TABLES: [&[Builtin]; 6] = [
+    arithmetic::FUNCTIONS,
+    arrays::FUNCTIONS,
+    json::FUNCTIONS,
+    pattern_matching::FUNCTIONS,
+    texts::FUNCTIONS,
+    times::FUNCTIONS,
+];
 
 /// Other names of functions.
 const ALIASES: [(&str, &str); 8] = [
@@ -57,51 +63,64 @@ const ALIASES: [(&str, &str); 8] = [
 ];
 
 /// Chooses a function by the rules of the PostgreSQL manual, sections 10.2 and 10.3.
-pub fn find(written: &str, types: &[Type]) -> Outcome<&'static Builtin> {
-    let name =
-        ALIASES.iter().find(|(alias, _)| *alias == written).map_or(written, |(_, name)| name);
-    let is_operator = !written.starts_with(char::is_alphabetic);
-    let fits = |found: Type, wanted: Type| match wanted {
-        ANY_ARRAY => matches!(found, Type::Array(_)),
-        _ => found.widens_to(wanted),
+pub fn resolve_function(called_name: &str, types: &[ValueType]) -> SqlResult<&'static Builtin> {
+    let name = ALIASES
+        .iter()
+        .find(|(alias, _)| *alias == called_name)
+        .map_or(called_name, |(_, name)| name);
+    let is_operator = !called_name.starts_with(char::is_alphabetic);
+    let is_accepted = |actual: ValueType, expected: ValueType| match expected {
+        ANY_ARRAY => matches!(actual, ValueType::Array(_)),
+        _ => actual.casts_implicitly_to(expected),
     };
     let rank = |builtin: &&Builtin| {
         // First: an unknown operand has the type of the other one. Then: exact types, preferred types, text for unknown ones.
-        let is_symmetric = matches!(builtin.parameters, [a, b] if a == b && types.contains(a));
-        let mut rank =
-            [usize::from(is_operator && is_symmetric && types.contains(&Type::Unknown)), 0, 0, 0];
-        for (found, wanted) in types.iter().zip(builtin.parameters) {
-            let is_preferred = matches!(wanted, Type::Float | Type::Moment | Type::Text);
-            match (*found, *wanted) {
-                (Type::Unknown, _) => {
-                    rank[3] += usize::from(is_preferred) + usize::from(*wanted == Type::Text)
+        let has_equal_parameter_types =
+            matches!(builtin.parameters, [a, b] if a == b && types.contains(a));
+        let mut rank = [
+            usize::from(
+                is_operator && has_equal_parameter_types && types.contains(&ValueType::Unknown),
+            ),
+            0,
+            0,
+            0,
+        ];
+        for (actual, expected) in types.iter().zip(builtin.parameters) {
+            let is_preferred =
+                matches!(expected, ValueType::Float | ValueType::TimestampTz | ValueType::Text);
+            match (*actual, *expected) {
+                (ValueType::Unknown, _) => {
+                    rank[3] += usize::from(is_preferred) + usize::from(*expected == ValueType::Text)
                 }
-                (Type::Smallint, Type::Integer) => rank[1] += 1,
-                _ if found == wanted => rank[1] += 1,
+                (ValueType::Smallint, ValueType::Integer) => rank[1] += 1,
+                _ if actual == expected => rank[1] += 1,
                 _ => rank[2] += usize::from(is_preferred),
             }
         }
         std::cmp::Reverse(rank)
     };
-    let candidates = ALL.iter().copied().flatten().filter(|it| {
+    let candidates = FUNCTION_TABLES.iter().copied().flatten().filter(|it| {
         it.name == name
             && it.parameters.len() == types.len()
-            && types.iter().zip(it.parameters).all(|(found, wanted)| fits(*found, *wanted))
+            && types
+                .iter()
+                .zip(it.parameters)
+                .all(|(actual, expected)| is_accepted(*actual, *expected))
     });
-    candidates.min_by_key(rank).ok_or_else(|| unknown(written, types))
+    candidates.min_by_key(rank).ok_or_else(|| unknown_function_error(called_name, types))
 }
 
 /// The error for a function or an operator that does not exist for these types.
-pub fn unknown(name: &str, types: &[Type]) -> Failure {
-    let types = types.iter().map(Type::to_string).collect::<Vec<_>>().join(", ");
+pub fn unknown_function_error(name: &str, types: &[ValueType]) -> SqlError {
+    let types = types.iter().map(ValueType::to_string).collect::<Vec<_>>().join(", ");
     let kind = if name.starts_with(char::is_alphabetic) { "function" } else { "operator" };
     let message = format!(
         "the {kind} {name} is not supported for ({types}); cast the arguments, or use one that \
          docs/guides/sql.md lists"
     );
-    Failure::new(state::UNKNOWN_FUNCTION, message)
+    SqlError::new(sqlstate::UNKNOWN_FUNCTION, message)
 }
 
-fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(state::INVALID_PARAMETER, message)
+fn invalid_parameter_error(message: impl Into<String>) -> SqlError {
+    SqlError::new(sqlstate::INVALID_PARAMETER, message)
 }

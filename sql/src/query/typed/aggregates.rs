@@ -14,15 +14,17 @@ use datafusion::logical_expr::{
     AggregateUDF, Expr, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition, cast, lit,
 };
 
-use crate::failure::{Failure, Outcome, state};
-use crate::query::builtin::{self, Arguments, Body};
-use crate::query::typed::binder::{Binder, Operand, array_type, common, exactly, types};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::query::builtin::{self, BuiltinArgs, FunctionImpl};
+use crate::query::typed::binder::{
+    Binder, Operand, array_type, common_type, expect_operands, operand_types,
+};
 use crate::query::typed::decimal_sum::DECIMAL_SUM;
-use crate::query::typed::unsupported;
-use crate::query::typed::window_list::window_list;
-use crate::values::{Interval, Numeric, Type, Value};
+use crate::query::typed::unsupported_error;
+use crate::query::typed::window_array_agg::window_array_agg_udaf;
+use crate::values::{Interval, Numeric, Value, ValueType};
 
-pub const NAMES: [&str; 18] = [
+pub const AGGREGATE_NAMES: [&str; 18] = [
     "array_agg",
     "avg",
     "bool_and",
@@ -44,15 +46,15 @@ pub const NAMES: [&str; 18] = [
 ];
 
 /// A call with the clauses of the aggregate: `DISTINCT`, `ORDER BY`, `FILTER` and `OVER`.
-struct Clauses(Expr);
+struct AggregateClauses(Expr);
 
-impl Clauses {
+impl AggregateClauses {
     fn is_distinct(&self) -> bool {
         matches!(&self.0, Expr::AggregateFunction(call) if call.params.distinct)
     }
 
     /// Another aggregate with these clauses. Only `array_agg` keeps the order.
-    fn apply(&self, function: Arc<AggregateUDF>, argument: Expr) -> Expr {
+    fn with_aggregate(&self, function: Arc<AggregateUDF>, argument: Expr) -> Expr {
         let mut expr = self.0.clone();
         match &mut expr {
             Expr::AggregateFunction(call) => {
@@ -67,7 +69,7 @@ impl Clauses {
             }
             Expr::WindowFunction(call) => {
                 let function =
-                    if function.name() == "array_agg" { window_list() } else { function };
+                    if function.name() == "array_agg" { window_array_agg_udaf() } else { function };
                 (call.fun, call.params.args) = (function.into(), vec![argument])
             }
             _ => unreachable!("lowering passes a call of array_agg"),
@@ -76,291 +78,361 @@ impl Clauses {
     }
 
     fn count(&self, value: Expr) -> Expr {
-        self.apply(count_udaf(), value)
+        self.with_aggregate(count_udaf(), value)
     }
 
     /// With 128 bits, a sum of integers cannot overflow.
     fn sum_of_integers(&self, value: Expr) -> Expr {
-        self.apply(sum_udaf(), cast(value, DataType::Decimal128(20, 0)))
+        self.with_aggregate(sum_udaf(), cast(value, DataType::Decimal128(20, 0)))
     }
 
     fn sum_of_decimals(&self, value: Expr) -> Expr {
-        self.apply(DECIMAL_SUM.clone(), value)
+        self.with_aggregate(DECIMAL_SUM.clone(), value)
     }
 }
 
 impl Binder {
-    pub fn aggregate(
+    pub fn bind_aggregate(
         &self,
         name: &str,
+        // `clauses` is a placeholder call of `array_agg` that carries `DISTINCT`, `ORDER BY`, `FILTER` and `OVER`.
         clauses: Expr,
-        all: Vec<Operand>,
+        operands: Vec<Operand>,
         schema: &DFSchema,
-    ) -> Outcome<Expr> {
-        let clauses = self.with_keys(clauses, schema)?;
-        if !NAMES.contains(&name) {
-            return self.window_function(name, clauses, all);
+    ) -> SqlResult<Expr> {
+        let clauses = self.bind_aggregate_clauses(clauses, schema)?;
+        if !AGGREGATE_NAMES.contains(&name) {
+            return self.bind_window_function(name, clauses, operands);
         }
-        let unknown = builtin::unknown(name, &types(&all));
-        let Some(first) = all.first().map(|it| it.of.or_text()) else {
-            return if name == "count" { Ok(clauses.count(lit(1_i64))) } else { Err(unknown) };
+        let unknown_function_error =
+            builtin::unknown_function_error(name, &operand_types(&operands));
+        let Some(first_type) = operands.first().map(|it| it.sql_type.unknown_to_text()) else {
+            return if name == "count" {
+                Ok(clauses.count(lit(1_i64)))
+            } else {
+                Err(unknown_function_error)
+            };
         };
-        let is_exact = match name {
+        let supports_distinct = match name {
             "count" | "min" | "max" => true,
-            "sum" | "avg" => first.is_integer(),
-            _ => matches!(name, "array_agg" | "string_agg") && !first.needs_key(),
+            "sum" | "avg" => first_type.is_integer(),
+            _ => matches!(name, "array_agg" | "string_agg") && !first_type.needs_sort_key(),
         };
-        if clauses.is_distinct() && !is_exact {
-            let what = format_args!("{name} of DISTINCT values of the type {first}");
-            return Err(unsupported(what, "select the distinct values in a subquery"));
+        if clauses.is_distinct() && !supports_distinct {
+            let what = format_args!("{name} of DISTINCT values of the type {first_type}");
+            return Err(unsupported_error(what, "select the distinct values in a subquery"));
         }
         match name {
-            "string_agg" => return self.string_agg(&clauses, exactly(name, all)?),
+            "string_agg" => {
+                return self.bind_string_agg(&clauses, expect_operands(name, operands)?);
+            }
             "percentile_cont" | "percentile_disc" => {
-                return self.percentile(name, &clauses, exactly(name, all)?);
+                return self.bind_percentile(name, &clauses, expect_operands(name, operands)?);
             }
             _ => {}
         }
-        let [operand] = exactly(name, all)?;
-        let value = self.convert(operand, first)?;
+        let [operand] = expect_operands(name, operands)?;
+        let value = self.convert(operand, first_type)?;
         // Beyond PostgreSQL, decimal text is added up as well.
-        let is_number = first.widens_to(Type::Float) || first == Type::Text;
-        match (name, first) {
-            ("count", _) if clauses.is_distinct() => Ok(clauses.count(self.sort_key(value, first))),
-            ("array_agg", Type::Float) if clauses.is_distinct() => {
-                Ok(clauses.apply(array_agg_udaf(), self.sort_key(value, first)))
+        let is_number =
+            first_type.casts_implicitly_to(ValueType::Float) || first_type == ValueType::Text;
+        match (name, first_type) {
+            ("count", _) if clauses.is_distinct() => {
+                Ok(clauses.count(self.sort_key(value, first_type)))
+            }
+            ("array_agg", ValueType::Float) if clauses.is_distinct() => {
+                Ok(clauses.with_aggregate(array_agg_udaf(), self.sort_key(value, first_type)))
             }
             ("count", _) => Ok(clauses.count(value)),
-            ("array_agg", _) => array_type(first).map(|_| clauses.apply(array_agg_udaf(), value)),
-            ("bool_and" | "every", Type::Boolean) => Ok(clauses.apply(min_udaf(), value)),
-            ("bool_or", Type::Boolean) => Ok(clauses.apply(max_udaf(), value)),
-            ("min", _) => Ok(self.extreme(&clauses, min_udaf(), value, first)),
-            ("max", _) => Ok(self.extreme(&clauses, max_udaf(), value, first)),
-            ("sum" | "avg", Type::Interval) => {
+            ("array_agg", _) => {
+                array_type(first_type).map(|_| clauses.with_aggregate(array_agg_udaf(), value))
+            }
+            ("bool_and" | "every", ValueType::Boolean) => {
+                Ok(clauses.with_aggregate(min_udaf(), value))
+            }
+            ("bool_or", ValueType::Boolean) => Ok(clauses.with_aggregate(max_udaf(), value)),
+            ("min", _) => Ok(self.min_or_max(&clauses, min_udaf(), value, first_type)),
+            ("max", _) => Ok(self.min_or_max(&clauses, max_udaf(), value, first_type)),
+            ("sum" | "avg", ValueType::Interval) => {
                 Ok(self.sum_of_intervals(&clauses, value, name == "avg"))
             }
-            ("bool_and" | "bool_or" | "every", _) => Err(unknown),
-            _ if is_number => self.statistic(name, &clauses, Operand { expr: value, of: first }),
-            _ => Err(unknown),
+            ("bool_and" | "bool_or" | "every", _) => Err(unknown_function_error),
+            _ if is_number => {
+                self.bind_statistic(name, &clauses, Operand { expr: value, sql_type: first_type })
+            }
+            _ => Err(unknown_function_error),
         }
     }
 
-    fn with_keys(&self, mut call: Expr, schema: &DFSchema) -> Outcome<Clauses> {
+    fn bind_aggregate_clauses(
+        &self,
+        mut call: Expr,
+        schema: &DFSchema,
+    ) -> SqlResult<AggregateClauses> {
         if let Expr::WindowFunction(it) = &call {
-            check_range(&it.params, schema)?;
+            check_range_frame(&it.params, schema)?;
         }
         let is_window = matches!(call, Expr::WindowFunction(_));
         let (keys, filter): (Vec<&mut Expr>, _) = match &mut call {
             Expr::AggregateFunction(it) => {
-                (sorted(&mut it.params.order_by).collect(), &mut it.params.filter)
+                (sort_exprs_mut(&mut it.params.order_by).collect(), &mut it.params.filter)
             }
             Expr::WindowFunction(it) if !it.params.distinct => {
                 let it = &mut it.params;
-                (sorted(&mut it.order_by).chain(&mut it.partition_by).collect(), &mut it.filter)
+                (
+                    sort_exprs_mut(&mut it.order_by).chain(&mut it.partition_by).collect(),
+                    &mut it.filter,
+                )
             }
-            _ => return Err(unsupported("DISTINCT in a window function", "use a subquery")),
+            _ => return Err(unsupported_error("DISTINCT in a window function", "use a subquery")),
         };
         for key in keys {
-            let Operand { expr, of } = Operand::new(std::mem::take(key), schema)?;
-            *key = self.sort_key(expr, of);
+            let Operand { expr, sql_type } = Operand::new(std::mem::take(key), schema)?;
+            *key = self.sort_key(expr, sql_type);
             // DataFusion's windows cannot be ordered by bytes.
-            if is_window && (of.needs_key() || of == Type::Bytes) {
-                *key = self
-                    .convert(Operand { expr: std::mem::take(key), of: Type::Bytes }, Type::Text)?;
+            if is_window && (sql_type.needs_sort_key() || sql_type == ValueType::Bytes) {
+                *key = self.convert(
+                    Operand { expr: std::mem::take(key), sql_type: ValueType::Bytes },
+                    ValueType::Text,
+                )?;
             }
         }
         if let Some(filter) = filter {
-            **filter = self.condition(Operand::new(std::mem::take(&mut **filter), schema)?)?;
+            **filter = self.to_boolean(Operand::new(std::mem::take(&mut **filter), schema)?)?;
         }
-        Ok(Clauses(call))
+        Ok(AggregateClauses(call))
     }
 
-    fn window_function(
+    fn bind_window_function(
         &self,
         name: &str,
-        Clauses(mut call): Clauses,
-        mut all: Vec<Operand>,
-    ) -> Outcome<Expr> {
+        AggregateClauses(mut call): AggregateClauses,
+        mut operands: Vec<Operand>,
+    ) -> SqlResult<Expr> {
         // DataFusion needs a literal of this type for a count of rows.
-        let count = |operand| match self.require(operand, Type::Bigint)? {
-            count @ Expr::Literal(ScalarValue::Int64(Some(1..)), _) => Ok(count),
-            count @ Expr::Literal(ScalarValue::Int64(Some(_)), _)
-                if matches!(name, "lag" | "lead") =>
-            {
-                Ok(count)
-            }
-            _ => Err(unsupported(
-                format_args!("{name} with this count of rows"),
-                "write a positive number",
-            )),
+        let row_count_literal =
+            |operand| match self.convert_implicitly(operand, ValueType::Bigint)? {
+                literal @ Expr::Literal(ScalarValue::Int64(Some(1..)), _) => Ok(literal),
+                literal @ Expr::Literal(ScalarValue::Int64(Some(_)), _)
+                    if matches!(name, "lag" | "lead") =>
+                {
+                    Ok(literal)
+                }
+                _ => Err(unsupported_error(
+                    format_args!("{name} with this count of rows"),
+                    "write a positive number",
+                )),
+            };
+        let value = |operand: Operand, sql_type: ValueType| {
+            self.convert(operand, sql_type.unknown_to_text())
         };
-        let value = |operand: Operand, of: Type| self.convert(operand, of.or_text());
-        let first = all.first().map_or(Type::Unknown, |it| it.of);
-        let (arguments, narrowed) = match (name, all.len()) {
-            ("row_number" | "rank" | "dense_rank", 0) => (Vec::new(), Some(Type::Bigint)),
+        let first_type = operands.first().map_or(ValueType::Unknown, |it| it.sql_type);
+        let (arguments, result_cast) = match (name, operands.len()) {
+            ("row_number" | "rank" | "dense_rank", 0) => (Vec::new(), Some(ValueType::Bigint)),
             ("percent_rank" | "cume_dist", 0) => (Vec::new(), None),
-            ("ntile", 1) => (vec![count(all.remove(0))?], Some(Type::Integer)),
+            ("ntile", 1) => {
+                (vec![row_count_literal(operands.remove(0))?], Some(ValueType::Integer))
+            }
             ("lag" | "lead" | "first_value" | "last_value", 1) => {
-                (vec![value(all.remove(0), first)?], None)
+                (vec![value(operands.remove(0), first_type)?], None)
             }
-            ("lag" | "lead" | "nth_value", 2) => {
-                (vec![value(all.remove(0), first)?, count(all.remove(0))?], None)
-            }
-            ("lag" | "lead", 3) if all[2].is_constant() => {
-                let of = common([&all[0], &all[2]])?;
+            ("lag" | "lead" | "nth_value", 2) => (
+                vec![
+                    value(operands.remove(0), first_type)?,
+                    row_count_literal(operands.remove(0))?,
+                ],
+                None,
+            ),
+            ("lag" | "lead", 3) if operands[2].is_constant() => {
+                let sql_type = common_type([&operands[0], &operands[2]])?;
                 (
                     vec![
-                        value(all.remove(0), of)?,
-                        count(all.remove(0))?,
-                        value(all.remove(0), of)?,
+                        value(operands.remove(0), sql_type)?,
+                        row_count_literal(operands.remove(0))?,
+                        value(operands.remove(0), sql_type)?,
                     ],
                     None,
                 )
             }
-            _ => return Err(builtin::unknown(name, &types(&all))),
+            _ => return Err(builtin::unknown_function_error(name, &operand_types(&operands))),
         };
         let function = all_default_window_functions().into_iter().find(|it| it.name() == name);
         if let (Expr::WindowFunction(call), Some(function)) = (&mut call, function) {
             (call.fun, call.params.args) =
                 (WindowFunctionDefinition::WindowUDF(function), arguments);
         }
-        match narrowed {
-            Some(to) => self.convert(Operand { expr: call, of: Type::Unknown }, to),
+        match result_cast {
+            Some(to) => self.convert(Operand { expr: call, sql_type: ValueType::Unknown }, to),
             None => Ok(call),
         }
     }
 
-    /// For a type with keys, each value travels as its text behind its key.
-    fn extreme(
+    /// For a type that DataFusion compares wrongly, each value is packed as its comparison key and its text.
+    fn min_or_max(
         &self,
-        clauses: &Clauses,
+        clauses: &AggregateClauses,
         function: Arc<AggregateUDF>,
         value: Expr,
-        of: Type,
+        sql_type: ValueType,
     ) -> Expr {
-        if !of.needs_key() {
-            return clauses.apply(function, value);
+        if !sql_type.needs_sort_key() {
+            return clauses.with_aggregate(function, value);
         }
-        let pack: Body = |a| {
-            let key = a.value(0).key()?;
+        let pack: FunctionImpl = |args| {
+            let key = args.value(0).comparison_key()?;
             Ok(Value::Bytes(
-                [&key, a.value(0).text(a.zone).as_bytes(), &key.len().to_be_bytes()].concat(),
+                [&key, args.value(0).to_text(args.zone).as_bytes(), &key.len().to_be_bytes()]
+                    .concat(),
             ))
         };
-        let unpack: Body = |a| {
-            let (rest, length) = a.bytes(0).split_last_chunk().expect("`pack` appends the length");
+        let unpack: FunctionImpl = |args| {
+            let (rest, length) =
+                args.bytes(0).split_last_chunk().expect("`pack` appends the length");
             let text = String::from_utf8_lossy(&rest[usize::from_be_bytes(*length)..]);
-            Value::Text(text.into_owned()).cast(a.result, a.zone)
+            Value::Text(text.into_owned()).cast(args.result_type, args.zone)
         };
-        let packed = self.call("with_key", Type::Bytes, pack).on(vec![value]);
-        self.call("without_key", of, unpack).on(vec![clauses.apply(function, packed)])
+        let packed = self.new_call("with_key", ValueType::Bytes, pack).into_expr(vec![value]);
+        self.new_call("without_key", sql_type, unpack)
+            .into_expr(vec![clauses.with_aggregate(function, packed)])
     }
 
     /// A sum, an average, a variance or a standard deviation.
-    fn statistic(&self, name: &str, clauses: &Clauses, operand: Operand) -> Outcome<Expr> {
-        let (value, of) = (operand.expr.clone(), operand.of);
-        let decimal = match of {
+    fn bind_statistic(
+        &self,
+        name: &str,
+        clauses: &AggregateClauses,
+        operand: Operand,
+    ) -> SqlResult<Expr> {
+        let (value, sql_type) = (operand.expr.clone(), operand.sql_type);
+        let decimal = match sql_type {
             // Unlike in PostgreSQL, floats are added as the decimals that they print as, so amounts are right to the cent.
-            Type::Float => {
-                let body: Body = |a| Numeric::of_float(a.float(0)).map(Value::Numeric);
-                self.call("as_printed", Type::Numeric, body).on(vec![value.clone()])
+            ValueType::Float => {
+                let body: FunctionImpl =
+                    |args| Numeric::from_float(args.float(0)).map(Value::Numeric);
+                self.new_call("as_printed", ValueType::Numeric, body).into_expr(vec![value.clone()])
             }
-            _ => self.convert(operand, Type::Numeric)?,
+            _ => self.convert(operand, ValueType::Numeric)?,
         };
-        let sum = match of.is_integer() {
+        let sum = match sql_type.is_integer() {
             true => clauses.sum_of_integers(value.clone()),
             false => clauses.sum_of_decimals(decimal.clone()),
         };
-        let result = match (name, of) {
-            (_, Type::Float) => Type::Float,
-            ("sum", Type::Smallint | Type::Integer) => Type::Bigint,
-            _ => Type::Numeric,
+        let result_type = match (name, sql_type) {
+            (_, ValueType::Float) => ValueType::Float,
+            ("sum", ValueType::Smallint | ValueType::Integer) => ValueType::Bigint,
+            _ => ValueType::Numeric,
         };
-        let (body, arguments): (Body, _) = match name {
-            "sum" => (|a| a.value(0).cast(a.result, a.zone), vec![sum]),
+        let (body, arguments): (FunctionImpl, _) = match name {
+            "sum" => (|args| args.value(0).cast(args.result_type, args.zone), vec![sum]),
             "avg" => (average, vec![sum, clauses.count(value)]),
             _ => {
-                let square: Body = |a| Ok(Value::Numeric(a.numeric(0).times(a.numeric(0))));
-                let squares = clauses
-                    .sum_of_decimals(self.call("square", Type::Numeric, square).on(vec![decimal]));
-                (spread, vec![sum, clauses.count(value), squares, lit(name)])
+                let square: FunctionImpl =
+                    |args| Ok(Value::Numeric(args.numeric(0).times(args.numeric(0))));
+                let squares = clauses.sum_of_decimals(
+                    self.new_call("square", ValueType::Numeric, square).into_expr(vec![decimal]),
+                );
+                (variance_or_stddev, vec![sum, clauses.count(value), squares, lit(name)])
             }
         };
-        Ok(self.call(&format!("final_{name}"), result, body).on(arguments))
+        Ok(self.new_call(&format!("final_{name}"), result_type, body).into_expr(arguments))
     }
 
-    fn sum_of_intervals(&self, clauses: &Clauses, value: Expr, is_average: bool) -> Expr {
-        let parts: [(&str, Body); 3] = [
-            ("months", |a| Ok(Value::Integer(a.interval(0).months))),
-            ("days", |a| Ok(Value::Integer(a.interval(0).days))),
-            ("micros", |a| Ok(Value::Integer(a.interval(0).micros))),
+    fn sum_of_intervals(&self, clauses: &AggregateClauses, value: Expr, is_average: bool) -> Expr {
+        let parts: [(&str, FunctionImpl); 3] = [
+            ("months", |args| Ok(Value::Integer(args.interval(0).months))),
+            ("days", |args| Ok(Value::Integer(args.interval(0).days))),
+            ("micros", |args| Ok(Value::Integer(args.interval(0).micros))),
         ];
         let sum = |(name, body)| {
-            clauses.sum_of_integers(self.call(name, Type::Bigint, body).on(vec![value.clone()]))
+            clauses.sum_of_integers(
+                self.new_call(name, ValueType::Bigint, body).into_expr(vec![value.clone()]),
+            )
         };
         let mut arguments = parts.map(sum).to_vec();
         arguments.extend(is_average.then(|| clauses.count(value)));
-        let body: Body = |a| {
-            let part = |place| a.numeric(place).to_integer();
+        let body: FunctionImpl = |args| {
+            let part = |index| args.numeric(index).to_integer();
             let sum = Interval { months: part(0)?, days: part(1)?, micros: part(2)? };
-            Ok(Value::Interval(if a.has(3) {
-                sum.scaled(|it| it / a.integer(3) as f64)?
+            Ok(Value::Interval(if args.has_argument(3) {
+                sum.scaled(|it| it / args.integer(3) as f64)?
             } else {
                 sum
             }))
         };
-        self.call("final_interval", Type::Interval, body).on(arguments)
+        self.new_call("final_interval", ValueType::Interval, body).into_expr(arguments)
     }
 
-    fn string_agg(&self, clauses: &Clauses, [value, separator]: [Operand; 2]) -> Outcome<Expr> {
+    fn bind_string_agg(
+        &self,
+        clauses: &AggregateClauses,
+        [value, separator]: [Operand; 2],
+    ) -> SqlResult<Expr> {
         if !separator.is_constant() {
-            return Err(unsupported("string_agg with a changing separator", "use a quoted text"));
+            return Err(unsupported_error(
+                "string_agg with a changing separator",
+                "use a quoted text",
+            ));
         }
-        let texts = clauses.apply(array_agg_udaf(), self.require(value, Type::Text)?);
-        let body: Body = |a| {
-            let all = if a.value(0).is_null() { &[] } else { a.array(0) };
-            let all: Vec<_> =
-                all.iter().filter(|it| !it.is_null()).map(|it| it.text(a.zone)).collect();
-            let separator = a.value(1).text(a.zone);
-            a.reserve(all.len() as i64, separator.len())?;
-            Ok(if all.is_empty() { Value::Null } else { Value::Text(all.join(&separator)) })
+        let texts = clauses
+            .with_aggregate(array_agg_udaf(), self.convert_implicitly(value, ValueType::Text)?);
+        let body: FunctionImpl = |args| {
+            let texts_to_join = if args.value(0).is_null() { &[] } else { args.array(0) };
+            let texts_to_join: Vec<_> = texts_to_join
+                .iter()
+                .filter(|it| !it.is_null())
+                .map(|it| it.to_text(args.zone))
+                .collect();
+            let separator = args.value(1).to_text(args.zone);
+            args.reserve_memory(texts_to_join.len() as i64, separator.len())?;
+            Ok(if texts_to_join.is_empty() {
+                Value::Null
+            } else {
+                Value::Text(texts_to_join.join(&separator))
+            })
         };
         Ok(self
-            .call("final_string_agg", Type::Text, body)
-            .with_nulls()
-            .on(vec![texts, self.require(separator, Type::Text)?]))
+            .new_call("final_string_agg", ValueType::Text, body)
+            .accepting_nulls()
+            .into_expr(vec![texts, self.convert_implicitly(separator, ValueType::Text)?]))
     }
 
-    fn percentile(
+    fn bind_percentile(
         &self,
         name: &str,
-        clauses: &Clauses,
+        clauses: &AggregateClauses,
         [fraction, value]: [Operand; 2],
-    ) -> Outcome<Expr> {
-        let (of, body): (Type, Body) = match (name, value.of) {
-            ("percentile_disc", of) => (of.or_text(), |a| percentile(a, false)),
-            (_, Type::Interval) => (Type::Interval, |a| percentile(a, true)),
-            _ => (Type::Float, |a| percentile(a, true)),
+    ) -> SqlResult<Expr> {
+        let (sql_type, body): (ValueType, FunctionImpl) = match (name, value.sql_type) {
+            ("percentile_disc", sql_type) => {
+                (sql_type.unknown_to_text(), |args| compute_percentile(args, false))
+            }
+            (_, ValueType::Interval) => {
+                (ValueType::Interval, |args| compute_percentile(args, true))
+            }
+            _ => (ValueType::Float, |args| compute_percentile(args, true)),
         };
-        array_type(of)?;
-        let sorted = clauses.apply(array_agg_udaf(), self.require(value, of)?);
-        Ok(self.call(name, of, body).on(vec![sorted, self.require(fraction, Type::Float)?]))
+        array_type(sql_type)?;
+        let sorted =
+            clauses.with_aggregate(array_agg_udaf(), self.convert_implicitly(value, sql_type)?);
+        Ok(self
+            .new_call(name, sql_type, body)
+            .into_expr(vec![sorted, self.convert_implicitly(fraction, ValueType::Float)?]))
     }
 }
 
 /// DataFusion computes the ends of a `RANGE` frame from the values of the order, so these must be plain numbers.
-fn check_range(window: &WindowFunctionParams, schema: &DFSchema) -> Outcome<()> {
+fn check_range_frame(window: &WindowFunctionParams, schema: &DFSchema) -> SqlResult<()> {
     let frame = &window.window_frame;
-    let has_size =
+    let has_offset =
         |it: &WindowFrameBound| !it.is_unbounded() && *it != WindowFrameBound::CurrentRow;
     if frame.units == WindowFrameUnits::Range
-        && (has_size(&frame.start_bound) || has_size(&frame.end_bound))
+        && (has_offset(&frame.start_bound) || has_offset(&frame.end_bound))
     {
         for key in &window.order_by {
-            let of = Operand::new(key.expr.clone(), schema)?.of;
-            if !of.is_integer() && of != Type::Float {
-                return Err(unsupported(
-                    format_args!("RANGE with a size for {of}"),
+            let sql_type = Operand::new(key.expr.clone(), schema)?.sql_type;
+            if !sql_type.is_integer() && sql_type != ValueType::Float {
+                return Err(unsupported_error(
+                    format_args!("RANGE with a size for {sql_type}"),
                     "order by an integer or a float",
                 ));
             }
@@ -369,55 +441,59 @@ fn check_range(window: &WindowFunctionParams, schema: &DFSchema) -> Outcome<()> 
     Ok(())
 }
 
-fn sorted(order: &mut [Sort]) -> impl Iterator<Item = &mut Expr> {
+fn sort_exprs_mut(order: &mut [Sort]) -> impl Iterator<Item = &mut Expr> {
     order.iter_mut().map(|it| &mut it.expr)
 }
 
-fn average(a: &Arguments) -> Outcome<Value> {
-    Value::Numeric(a.numeric(0).divided_by(&Numeric::new(a.integer(1), 0))?).cast(a.result, a.zone)
+fn average(args: &BuiltinArgs) -> SqlResult<Value> {
+    Value::Numeric(args.numeric(0).divided_by(&Numeric::new(args.integer(1), 0))?)
+        .cast(args.result_type, args.zone)
 }
 
 /// The arguments are the sum, the count, the sum of squares, and the name of the aggregate.
-fn spread(a: &Arguments) -> Outcome<Value> {
-    let (sum, count, name) = (a.numeric(0), Numeric::new(a.integer(1), 0), a.text(3));
-    let free = Numeric::new(a.integer(1) - i64::from(!name.ends_with("_pop")), 0);
-    if free.signum() == 0 {
+fn variance_or_stddev(args: &BuiltinArgs) -> SqlResult<Value> {
+    let (sum, count, name) = (args.numeric(0), Numeric::new(args.integer(1), 0), args.text(3));
+    let degrees_of_freedom = Numeric::new(args.integer(1) - i64::from(!name.ends_with("_pop")), 0);
+    if degrees_of_freedom.signum() == 0 {
         return Ok(Value::Null);
     }
-    let result = match count.times(a.numeric(2)).minus(&sum.times(sum)) {
+    let result = match count.times(args.numeric(2)).minus(&sum.times(sum)) {
         zero if zero.signum() == 0 => Numeric::default(),
-        dividend => dividend.divided_by(&count.times(&free))?,
+        dividend => dividend.divided_by(&count.times(&degrees_of_freedom))?,
     };
-    let result = if name.starts_with("stddev") { result.root(result.scale()) } else { result };
-    Value::Numeric(result).cast(a.result, a.zone)
+    let result = if name.starts_with("stddev") { result.sqrt(result.scale()) } else { result };
+    Value::Numeric(result).cast(args.result_type, args.zone)
 }
 
 /// The arguments are the sorted values and the fraction.
-fn percentile(a: &Arguments, is_continuous: bool) -> Outcome<Value> {
-    let (all, fraction): (Vec<_>, _) =
-        (a.array(0).iter().filter(|it| !it.is_null()).collect(), a.float(1));
+fn compute_percentile(args: &BuiltinArgs, is_continuous: bool) -> SqlResult<Value> {
+    let (values, fraction): (Vec<_>, _) =
+        (args.array(0).iter().filter(|it| !it.is_null()).collect(), args.float(1));
     if !(0.0..=1.0).contains(&fraction) {
         let message = format!("the percentile {fraction} is invalid; use a fraction from 0 to 1");
-        return Err(Failure::new(state::OUT_OF_RANGE, message));
+        return Err(SqlError::new(sqlstate::OUT_OF_RANGE, message));
     }
-    if all.is_empty() {
+    if values.is_empty() {
         return Ok(Value::Null);
     }
     if !is_continuous {
-        return Ok(all[((fraction * all.len() as f64).ceil() as usize).saturating_sub(1)].clone());
+        return Ok(
+            values[((fraction * values.len() as f64).ceil() as usize).saturating_sub(1)].clone()
+        );
     }
-    let place = fraction * (all.len() - 1) as f64;
-    match (all[place.floor() as usize], all[place.ceil() as usize]) {
+    let rank = fraction * (values.len() - 1) as f64;
+    match (values[rank.floor() as usize], values[rank.ceil() as usize]) {
         (Value::Float(low), Value::Float(high)) => {
-            Value::of_float(low + (high - low) * place.fract())
+            Value::from_finite_float(low + (high - low) * rank.fract())
         }
         (Value::Interval(low), Value::Interval(high)) => {
             let part = high
-                .plus(low.negated())
-                .map(|it| it.scaled(|it| it * place.fract()))
+                .checked_add(low.negated())
+                .map(|it| it.scaled(|it| it * rank.fract()))
                 .transpose()?;
-            let sum = part.and_then(|part| low.plus(part));
-            sum.map(Value::Interval).ok_or_else(|| crate::values::too_large(Type::Interval))
+            let sum = part.and_then(|part| low.checked_add(part));
+            sum.map(Value::Interval)
+                .ok_or_else(|| crate::values::out_of_range_error(ValueType::Interval))
         }
         _ => unreachable!("the binder passes floats or intervals"),
     }

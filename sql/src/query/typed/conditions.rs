@@ -1,5 +1,5 @@
-//! The part of the binder for comparisons and conditions. Simple ones remain operators of DataFusion, so that they can
-//! become filters of `find` and keys of joins.
+//! The part of the binder for comparisons and conditions. Simple ones remain operators of DataFusion, so that
+//! they can become filters of BlockDB's `find` and keys of joins.
 
 use std::sync::Arc;
 
@@ -11,209 +11,261 @@ use datafusion::logical_expr::{
     Case, Expr, LogicalPlanBuilder, Operator, Subquery, binary_expr, lit,
 };
 
-use crate::failure::{Failure, Outcome, state};
-use crate::limits::REPEATED_PARTS_MAX;
-use crate::query::builtin::{self, Arguments, Body};
-use crate::query::typed::binder::{Binder, Operand, array_type, common};
-use crate::query::typed::call::OPAQUE;
-use crate::query::typed::step::Place;
-use crate::values::{Type, Value};
+use crate::failure::{SqlError, SqlResult, sqlstate};
+use crate::limits::REPEATED_EXPR_NODES_MAX;
+use crate::query::builtin::{self, BuiltinArgs, FunctionImpl};
+use crate::query::typed::binder::{Binder, Operand, array_type, common_type};
+use crate::query::typed::call::OPAQUE_FUNCTION_NAME;
+use crate::query::typed::step::ConditionPosition;
+use crate::values::{Value, ValueType};
 
 /// The type in which two values are compared. Beyond PostgreSQL, a text is read as a time if the other value is one.
-fn compared(left: Type, right: Type) -> Outcome<Type> {
+fn comparison_type(left: ValueType, right: ValueType) -> SqlResult<ValueType> {
     match (left, right) {
-        (Type::Text, Type::Moment) | (Type::Moment, Type::Text) => Ok(Type::Moment),
-        _ => left.with(right).map(Type::or_text),
+        (ValueType::Text, ValueType::TimestampTz) | (ValueType::TimestampTz, ValueType::Text) => {
+            Ok(ValueType::TimestampTz)
+        }
+        _ => left.common_type(right).map(ValueType::unknown_to_text),
     }
 }
 
 /// A further copy of an operand, of which so many exist already.
-fn repeated(operand: &Operand, copies: usize) -> Outcome<Operand> {
-    let mut parts = 0;
+fn copy_operand(operand: &Operand, existing_copy_count: usize) -> SqlResult<Operand> {
+    let mut node_count = 0;
     operand.expr.apply(|_| {
-        parts += copies;
+        node_count += existing_copy_count;
         Ok(TreeNodeRecursion::Continue)
     })?;
-    if parts > REPEATED_PARTS_MAX {
+    if node_count > REPEATED_EXPR_NODES_MAX {
         let message = "an operand of BETWEEN or CASE is too complex; compute it in a subquery";
-        return Err(Failure::new(state::TOO_COMPLEX, message));
+        return Err(SqlError::new(sqlstate::TOO_COMPLEX, message));
     }
     Ok(operand.clone())
 }
 
 /// The subquery of an operand, and its only column.
-fn rows_of(operand: Operand) -> (Subquery, Operand) {
-    let Expr::ScalarSubquery(rows) = operand.expr else {
+fn split_subquery(operand: Operand) -> (Subquery, Operand) {
+    let Expr::ScalarSubquery(subquery) = operand.expr else {
         unreachable!("lowering passes a subquery")
     };
-    let expr = Expr::Column(Column::from(rows.subquery.schema().qualified_field(0)));
-    (rows, Operand { expr, of: operand.of })
+    let expr = Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)));
+    (subquery, Operand { expr, sql_type: operand.sql_type })
 }
 
 impl Binder {
-    pub fn condition(&self, operand: Operand) -> Outcome<Expr> {
-        self.require(operand, Type::Boolean)
+    pub fn to_boolean(&self, operand: Operand) -> SqlResult<Expr> {
+        self.convert_implicitly(operand, ValueType::Boolean)
     }
 
-    fn comparable(&self, operand: Operand, of: Type) -> Outcome<Expr> {
-        Ok(self.key(self.convert(operand, of)?, of))
+    fn to_comparable(&self, operand: Operand, sql_type: ValueType) -> SqlResult<Expr> {
+        Ok(self.comparison_key(self.convert(operand, sql_type)?, sql_type))
     }
 
-    pub fn compare(&self, left: Operand, operator: Operator, right: Operand) -> Outcome<Expr> {
-        let of = compared(left.of, right.of)?;
-        Ok(binary_expr(self.comparable(left, of)?, operator, self.comparable(right, of)?))
+    pub fn bind_comparison(
+        &self,
+        left: Operand,
+        operator: Operator,
+        right: Operand,
+    ) -> SqlResult<Expr> {
+        let sql_type = comparison_type(left.sql_type, right.sql_type)?;
+        Ok(binary_expr(
+            self.to_comparable(left, sql_type)?,
+            operator,
+            self.to_comparable(right, sql_type)?,
+        ))
     }
 
-    pub fn between(&self, [value, low, high]: [Operand; 3], is_negated: bool) -> Outcome<Expr> {
-        let within = self.compare(repeated(&value, 1)?, Operator::GtEq, low)?.and(self.compare(
-            value,
-            Operator::LtEq,
-            high,
-        )?);
+    pub fn bind_between(
+        &self,
+        [value, low, high]: [Operand; 3],
+        is_negated: bool,
+    ) -> SqlResult<Expr> {
+        let within = self
+            .bind_comparison(copy_operand(&value, 1)?, Operator::GtEq, low)?
+            .and(self.bind_comparison(value, Operator::LtEq, high)?);
         Ok(if is_negated { !within } else { within })
     }
 
-    pub fn like(&self, [value, pattern, escape]: [Operand; 3]) -> Outcome<Expr> {
-        let is_plain = escape.expr == lit("\\") && pattern.is_constant();
-        match is_plain && value.of == Type::Text && pattern.of.or_text() == Type::Text {
-            true => Ok(value.expr.like(self.convert(pattern, Type::Text)?)),
-            false => self.builtin("like", vec![value, pattern, escape]),
+    pub fn bind_like(&self, [value, pattern, escape]: [Operand; 3]) -> SqlResult<Expr> {
+        let is_simple_pattern = escape.expr == lit("\\") && pattern.is_constant();
+        match is_simple_pattern
+            && value.sql_type == ValueType::Text
+            && pattern.sql_type.unknown_to_text() == ValueType::Text
+        {
+            true => Ok(value.expr.like(self.convert(pattern, ValueType::Text)?)),
+            false => self.bind_builtin("like", vec![value, pattern, escape]),
         }
     }
 
     /// DataFusion's simplifier merges the lists of one column as if the column were never null. It also makes lists of
     /// equalities in `OR`. Where the difference between null and false matters, it must not see them.
-    fn at_place(&self, condition: Expr, place: Place) -> Expr {
-        match place {
-            Place::Required | Place::Filter => condition,
-            Place::Value => {
-                self.call(OPAQUE, Type::Boolean, |a| Ok(a.value(0).clone())).on(vec![condition])
-            }
+    fn guard_from_simplifier(&self, condition: Expr, position: ConditionPosition) -> Expr {
+        // In a filter, null has the same effect as false. Only a condition whose value is used can tell them apart.
+        match position {
+            ConditionPosition::RequiredConjunct | ConditionPosition::Filter => condition,
+            ConditionPosition::Value => self
+                .new_call(OPAQUE_FUNCTION_NAME, ValueType::Boolean, |args| {
+                    Ok(args.value(0).clone())
+                })
+                .into_expr(vec![condition]),
         }
     }
 
-    pub fn or(&self, left: Operand, right: Operand, place: Place) -> Outcome<Expr> {
-        Ok(self.at_place(self.condition(left)?.or(self.condition(right)?), place))
+    pub fn bind_or(
+        &self,
+        left: Operand,
+        right: Operand,
+        position: ConditionPosition,
+    ) -> SqlResult<Expr> {
+        Ok(self.guard_from_simplifier(self.to_boolean(left)?.or(self.to_boolean(right)?), position))
     }
 
-    pub fn in_list(
+    pub fn bind_in_list(
         &self,
         value: Operand,
         items: Vec<Operand>,
         is_negated: bool,
-        place: Place,
-    ) -> Outcome<Expr> {
-        let of =
-            compared(value.of, items.iter().try_fold(Type::Unknown, |all, it| all.with(it.of))?)?;
-        let is_plain = |it: &Operand| {
+        position: ConditionPosition,
+    ) -> SqlResult<Expr> {
+        let sql_type = comparison_type(
+            value.sql_type,
+            items
+                .iter()
+                .try_fold(ValueType::Unknown, |widest, it| widest.common_type(it.sql_type))?,
+        )?;
+        let is_non_null_constant = |it: &Operand| {
             it.is_constant() && !it.expr.as_literal().is_some_and(ScalarValue::is_null)
         };
-        if !items.iter().all(is_plain) {
+        if !items.iter().all(is_non_null_constant) {
             let items = Operand {
-                expr: self.array(self.convert_all(items, of)?, of)?,
-                of: array_type(of)?,
+                expr: self.array_expr(self.convert_all(items, sql_type)?, sql_type)?,
+                sql_type: array_type(sql_type)?,
             };
-            return self.quantified(
+            return self.bind_any_or_all(
                 value,
                 if is_negated { Operator::NotEq } else { Operator::Eq },
                 is_negated,
                 items,
             );
         }
-        let mut value = self.comparable(value, of)?;
-        let mut items: Vec<_> =
-            items.into_iter().map(|it| self.comparable(it, of)).collect::<Outcome<_>>()?;
+        let mut value = self.to_comparable(value, sql_type)?;
+        let mut items: Vec<_> = items
+            .into_iter()
+            .map(|it| self.to_comparable(it, sql_type))
+            .collect::<SqlResult<_>>()?;
         // In a list, DataFusion tells negative zero from zero.
         let is_nonzero = |it: &Expr| matches!(it.as_literal(), Some(ScalarValue::Float64(Some(it))) if *it != 0.0);
-        if of == Type::Float && !items.iter().all(is_nonzero) {
-            value = self.sort_key(value, of);
-            items = items.into_iter().map(|it| self.sort_key(it, of)).collect();
+        if sql_type == ValueType::Float && !items.iter().all(is_nonzero) {
+            value = self.sort_key(value, sql_type);
+            items = items.into_iter().map(|it| self.sort_key(it, sql_type)).collect();
         }
-        Ok(match (value.in_list(items, is_negated), place) {
+        Ok(match (value.in_list(items, is_negated), position) {
             // Two of these in `OR` would become true for null.
-            (excluded, Place::Filter) if is_negated => self.at_place(excluded, Place::Value),
-            (condition, _) => self.at_place(condition, place),
+            (not_in_list, ConditionPosition::Filter) if is_negated => {
+                self.guard_from_simplifier(not_in_list, ConditionPosition::Value)
+            }
+            (condition, _) => self.guard_from_simplifier(condition, position),
         })
     }
 
-    pub fn semi_join(&self, value: Operand, rows: Operand) -> Outcome<Expr> {
-        let (mut rows, column) = rows_of(rows);
-        let of = compared(value.of, column.of)?;
-        if column.of != of || of.needs_key() {
-            let column = self.comparable(column, of)?;
+    pub fn bind_semi_join(&self, value: Operand, rows: Operand) -> SqlResult<Expr> {
+        let (mut rows, column) = split_subquery(rows);
+        let sql_type = comparison_type(value.sql_type, column.sql_type)?;
+        if column.sql_type != sql_type || sql_type.needs_sort_key() {
+            let column = self.to_comparable(column, sql_type)?;
             rows.subquery =
                 Arc::new(LogicalPlanBuilder::from(rows.subquery).project([column])?.build()?);
         }
-        Ok(Expr::InSubquery(InSubquery::new(Box::new(self.comparable(value, of)?), rows, false)))
+        Ok(Expr::InSubquery(InSubquery::new(
+            Box::new(self.to_comparable(value, sql_type)?),
+            rows,
+            false,
+        )))
     }
 
     /// The rows of a subquery as an array. DataFusion's joins for `IN` cannot tell null from false.
-    pub fn array_of_rows(&self, rows: Operand) -> Outcome<Operand> {
-        let (mut rows, column) = rows_of(rows);
-        let element = column.of.or_text();
-        let (of, values) = (array_type(element)?, array_agg(self.convert(column, element)?));
+    pub fn subquery_as_array(&self, rows: Operand) -> SqlResult<Operand> {
+        let (mut rows, column) = split_subquery(rows);
+        let element = column.sql_type.unknown_to_text();
+        let (sql_type, values) = (array_type(element)?, array_agg(self.convert(column, element)?));
         let plan =
             LogicalPlanBuilder::from(rows.subquery).aggregate(Vec::<Expr>::new(), [values])?;
         rows.subquery = Arc::new(plan.build()?);
-        let body: Body = |a| {
-            Ok(if a.value(0).is_null() { Value::Array(Vec::new()) } else { a.value(0).clone() })
+        let body: FunctionImpl = |args| {
+            Ok(if args.value(0).is_null() {
+                Value::Array(Vec::new())
+            } else {
+                args.value(0).clone()
+            })
         };
         Ok(Operand {
-            expr: self.call("rows", of, body).with_nulls().on(vec![Expr::ScalarSubquery(rows)]),
-            of,
+            expr: self
+                .new_call("rows", sql_type, body)
+                .accepting_nulls()
+                .into_expr(vec![Expr::ScalarSubquery(rows)]),
+            sql_type,
         })
     }
 
-    pub fn quantified(
+    pub fn bind_any_or_all(
         &self,
         value: Operand,
         operator: Operator,
         is_all: bool,
-        others: Operand,
-    ) -> Outcome<Expr> {
-        let of = match others.of {
-            Type::Array(element) => compared(value.of, *element)?,
-            Type::Unknown => value.of.or_text(),
-            other => return Err(builtin::unknown("any", &[value.of, other])),
+        candidates: Operand,
+    ) -> SqlResult<Expr> {
+        let sql_type = match candidates.sql_type {
+            ValueType::Array(element) => comparison_type(value.sql_type, *element)?,
+            ValueType::Unknown => value.sql_type.unknown_to_text(),
+            other => return Err(builtin::unknown_function_error("any", &[value.sql_type, other])),
         };
         // All values meet a condition if none meets its opposite.
         let operator =
             if is_all { operator.negate().expect("it is a comparison") } else { operator };
         let arguments = vec![
-            self.convert(value, of)?,
-            self.convert(others, array_type(of)?)?,
+            self.convert(value, sql_type)?,
+            self.convert(candidates, array_type(sql_type)?)?,
             lit(operator.to_string()),
         ];
-        let any = self.call("any", Type::Boolean, any).with_nulls().on(arguments);
+        let any = self
+            .new_call("any", ValueType::Boolean, evaluate_any)
+            .accepting_nulls()
+            .into_expr(arguments);
         Ok(if is_all { !any } else { any })
     }
 
-    pub fn case(&self, operand: Option<Operand>, mut all: Vec<Operand>) -> Outcome<Expr> {
-        let last = all.pop().expect("lowering passes the last result");
-        let of = common(all.iter().skip(1).step_by(2).chain([&last]))?;
-        let (mut pairs, mut all) = (Vec::new(), all.into_iter());
-        while let (Some(condition), Some(result)) = (all.next(), all.next()) {
+    pub fn bind_case(
+        &self,
+        operand: Option<Operand>,
+        mut operands: Vec<Operand>,
+    ) -> SqlResult<Expr> {
+        let else_result = operands.pop().expect("lowering passes the last result");
+        let sql_type = common_type(operands.iter().skip(1).step_by(2).chain([&else_result]))?;
+        let (mut pairs, mut operands) = (Vec::new(), operands.into_iter());
+        while let (Some(condition), Some(result)) = (operands.next(), operands.next()) {
             let condition = match &operand {
-                Some(operand) => {
-                    self.compare(repeated(operand, pairs.len())?, Operator::Eq, condition)?
-                }
-                None => self.condition(condition)?,
+                Some(operand) => self.bind_comparison(
+                    copy_operand(operand, pairs.len())?,
+                    Operator::Eq,
+                    condition,
+                )?,
+                None => self.to_boolean(condition)?,
             };
-            pairs.push((Box::new(condition), Box::new(self.convert(result, of)?)));
+            pairs.push((Box::new(condition), Box::new(self.convert(result, sql_type)?)));
         }
-        Ok(Expr::Case(Case::new(None, pairs, Some(Box::new(self.convert(last, of)?)))))
+        Ok(Expr::Case(Case::new(None, pairs, Some(Box::new(self.convert(else_result, sql_type)?)))))
     }
 }
 
 /// The arguments are a value, an array and an operator. Without a match, null on either side makes the result null.
-fn any(a: &Arguments) -> Outcome<Value> {
-    match (a.value(0), a.value(1)) {
-        (_, Value::Array(all)) if all.is_empty() => return Ok(Value::Boolean(false)),
+fn evaluate_any(args: &BuiltinArgs) -> SqlResult<Value> {
+    match (args.value(0), args.value(1)) {
+        (_, Value::Array(elements)) if elements.is_empty() => return Ok(Value::Boolean(false)),
         (Value::Null, _) | (_, Value::Null) => return Ok(Value::Null),
         _ => {}
     }
-    let (key, operator) = (a.value(0).key()?, a.text(2));
-    let is_met = a.with_keys(1, |keys| {
+    let (key, operator) = (args.value(0).comparison_key()?, args.text(2));
+    let is_met = args.with_array_keys(1, |keys| {
         let (least, greatest) =
             (keys.iter().find(|it| !it.is_empty()), keys.last().filter(|it| !it.is_empty()));
         let is_met = match operator {

@@ -14,95 +14,98 @@ use datafusion::sql::sqlparser::ast::{
     UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
 };
 
-use crate::failure::{Failure, Outcome};
-use crate::query::dialect::normalized;
-use crate::query::functions::is_of_catalog;
-use crate::query::typed::step::{Place, Step};
-use crate::query::typed::{aggregates, unsupported};
-use crate::values::Type;
+use crate::failure::{SqlError, SqlResult};
+use crate::query::dialect::normalize_ident;
+use crate::query::functions::is_catalog_function;
+use crate::query::typed::step::{BindStep, ConditionPosition};
+use crate::query::typed::{aggregates, unsupported_error};
+use crate::values::ValueType;
 
 /// Functions that return rows. Their steps return arrays.
-pub const WITH_ROWS: [&str; 4] =
+pub const SET_RETURNING_FUNCTIONS: [&str; 4] =
     ["generate_series", "jsonb_array_elements", "jsonb_array_elements_text", "jsonb_object_keys"];
 
 /// Returns the steps that the statement now refers to.
-pub fn lower(statement: &mut Statement) -> Outcome<Vec<Step>> {
+pub fn lower(statement: &mut Statement) -> SqlResult<Vec<BindStep>> {
     let mut lowering = Lowering::default();
-    lowering.note_names(statement);
+    lowering.collect_column_names(statement);
     statement.visit(&mut lowering).break_value().map_or(Ok(lowering.steps), Err)
 }
 
 /// The visitor reaches an expression without its parent. So the parent notes the address, and the visit removes the note.
 #[derive(Default)]
 pub struct Lowering {
-    steps: Vec<Step>,
+    steps: Vec<BindStep>,
     /// Numbers that are positions of columns or sizes of windows.
-    pub kept: HashSet<*const Expr>,
-    pub places: HashMap<*const Expr, Place>,
+    pub preserved_literals: HashSet<*const Expr>,
+    pub condition_positions: HashMap<*const Expr, ConditionPosition>,
     /// The types of the elements of arrays that are cast.
-    elements: HashMap<*const Expr, Type>,
+    array_element_types: HashMap<*const Expr, ValueType>,
     /// The columns of unions and of `VALUES` so far.
-    pub columns: usize,
+    pub union_column_count: usize,
     /// The names of all columns that the statement uses.
-    pub names: HashSet<String>,
+    pub column_names: HashSet<String>,
 }
 
-fn flow(outcome: Outcome<()>) -> ControlFlow<Failure> {
+fn to_control_flow(outcome: SqlResult<()>) -> ControlFlow<SqlError> {
     outcome.map_or_else(ControlFlow::Break, ControlFlow::Continue)
 }
 
 impl VisitorMut for Lowering {
-    type Break = Failure;
+    type Break = SqlError;
 
-    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Failure> {
-        flow(self.before_query(query))
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        to_control_flow(self.before_query(query))
     }
 
-    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Failure> {
-        flow(self.after_query(query))
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        to_control_flow(self.after_query(query))
     }
 
-    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Failure> {
-        flow(self.before_select(select))
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        to_control_flow(self.before_select(select))
     }
 
-    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Failure> {
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
         self.after_select(select);
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Failure> {
-        flow(self.before_table(table))
+    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<SqlError> {
+        to_control_flow(self.before_table(table))
     }
 
-    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Failure> {
-        flow(self.after_table(table))
+    fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<SqlError> {
+        to_control_flow(self.after_table(table))
     }
 
-    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Failure> {
-        flow(self.before(expr))
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        to_control_flow(self.before_expr(expr))
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Failure> {
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         let address = &raw const *expr;
-        if self.kept.remove(&address) {
+        if self.preserved_literals.remove(&address) {
             return ControlFlow::Continue(());
         }
-        let place = self.places.remove(&address).unwrap_or(Place::Value);
-        let element = self.elements.remove(&address);
-        flow(self.replacement(take(expr), place, element).map(|new| *expr = new))
+        let position =
+            self.condition_positions.remove(&address).unwrap_or(ConditionPosition::Value);
+        let array_element_type = self.array_element_types.remove(&address);
+        to_control_flow(
+            self.lower_expr(take_expr(expr), position, array_element_type).map(|new| *expr = new),
+        )
     }
 }
 
-pub fn take(expr: &mut Expr) -> Expr {
+pub fn take_expr(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::value(Value::Null))
 }
 
-fn text(text: impl Into<String>) -> Expr {
+fn string_literal(text: impl Into<String>) -> Expr {
     Expr::value(Value::SingleQuotedString(text.into()))
 }
 
-pub fn function(name: &str, arguments: Vec<Expr>) -> Expr {
+pub fn function_expr(name: &str, arguments: Vec<Expr>) -> Expr {
     let args = arguments.into_iter().map(|it| FunctionArg::Unnamed(FunctionArgExpr::Expr(it)));
     let list =
         FunctionArgumentList { duplicate_treatment: None, args: args.collect(), clauses: vec![] };
@@ -120,22 +123,23 @@ pub fn function(name: &str, arguments: Vec<Expr>) -> Expr {
 
 /// The name of a function without the schema `pg_catalog`.
 pub fn function_name(name: &ObjectName) -> String {
-    let parts = name.0.iter().filter_map(|part| part.as_ident()).map(normalized);
+    let parts = name.0.iter().filter_map(|part| part.as_ident()).map(normalize_ident);
     let name = parts.collect::<Vec<_>>().join(".");
     name.strip_prefix("pg_catalog.").unwrap_or(&name).to_owned()
 }
 
-pub fn arguments(all: Vec<FunctionArg>) -> Outcome<Vec<Expr>> {
-    let plain = |argument| match argument {
+pub fn positional_arguments(args: Vec<FunctionArg>) -> SqlResult<Vec<Expr>> {
+    let positional_expr = |argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        other => {
-            Err(unsupported(format_args!("the argument {other}"), "pass values without names"))
-        }
+        other => Err(unsupported_error(
+            format_args!("the argument {other}"),
+            "pass values without names",
+        )),
     };
-    all.into_iter().map(plain).collect()
+    args.into_iter().map(positional_expr).collect()
 }
 
-fn comparison(operator: &BinaryOperator) -> Option<Operator> {
+fn comparison_operator(operator: &BinaryOperator) -> Option<Operator> {
     Some(match operator {
         BinaryOperator::Eq => Operator::Eq,
         BinaryOperator::NotEq => Operator::NotEq,
@@ -148,37 +152,43 @@ fn comparison(operator: &BinaryOperator) -> Option<Operator> {
 }
 
 impl Lowering {
-    pub fn step(&mut self, step: Step, arguments: Vec<Expr>) -> Expr {
-        self.step_with(step, Expr::value(Value::Null), arguments)
+    pub fn add_step(&mut self, step: BindStep, arguments: Vec<Expr>) -> Expr {
+        self.add_step_with_clauses(step, Expr::value(Value::Null), arguments)
     }
 
-    fn step_with(&mut self, step: Step, clauses: Expr, arguments: Vec<Expr>) -> Expr {
+    fn add_step_with_clauses(
+        &mut self,
+        step: BindStep,
+        clauses: Expr,
+        arguments: Vec<Expr>,
+    ) -> Expr {
         let op = BinaryOperator::Custom(self.steps.len().to_string());
         self.steps.push(step);
         Expr::BinaryOp {
             left: Box::new(clauses),
             op,
-            right: Box::new(function("make_array", arguments)),
+            right: Box::new(function_expr("make_array", arguments)),
         }
     }
 
-    fn call(&mut self, name: &str, arguments: Vec<Expr>) -> Expr {
-        self.step(Step::Call(name.to_owned()), arguments)
+    fn add_call_step(&mut self, name: &str, arguments: Vec<Expr>) -> Expr {
+        self.add_step(BindStep::Call(name.to_owned()), arguments)
     }
 
-    fn negated(&mut self, is_negated: bool, condition: Expr) -> Expr {
-        if is_negated { self.step(Step::Not, vec![condition]) } else { condition }
+    fn negate_if(&mut self, is_negated: bool, condition: Expr) -> Expr {
+        if is_negated { self.add_step(BindStep::Not, vec![condition]) } else { condition }
     }
 
     /// Checks an expression while its parts are still as they were written.
-    fn before(&mut self, expr: &mut Expr) -> Outcome<()> {
+    fn before_expr(&mut self, expr: &mut Expr) -> SqlResult<()> {
         match &*expr {
             Expr::Function(Function { over: Some(WindowType::WindowSpec(window)), .. }) => {
                 return self.before_window(window);
             }
             Expr::Cast { expr, data_type, .. } if matches!(**expr, Expr::Array(_)) => {
-                if let Step::Cast(Type::Array(element), _) = Step::cast(data_type)? {
-                    self.elements.insert(&raw const **expr, *element);
+                if let BindStep::Cast(ValueType::Array(element), _) = BindStep::cast_to(data_type)?
+                {
+                    self.array_element_types.insert(&raw const **expr, *element);
                 }
                 return Ok(());
             }
@@ -192,23 +202,28 @@ impl Lowering {
             Expr::UnaryOp { op: UnaryOperator::Minus, expr }
                 if matches!(**expr, Expr::BinaryOp { op: BinaryOperator::PGExp, .. }) => {}
             Expr::Tuple(_) => {
-                return Err(unsupported(
+                return Err(unsupported_error(
                     format_args!("the row {expr}"),
                     "compare its columns one by one, or use EXISTS",
                 ));
             }
             _ => return Ok(()),
         }
-        Err(unsupported(expr, "add parentheses, or read JSON with -> and ->>"))
+        Err(unsupported_error(expr, "add parentheses, or read JSON with -> and ->>"))
     }
 
     /// The parts of `expr` are already replaced.
-    fn replacement(&mut self, expr: Expr, place: Place, element: Option<Type>) -> Outcome<Expr> {
-        let is = |this: &mut Lowering, operator, inner: Box<Expr>, truth: Value| {
-            let inner = this.step(Step::Condition, vec![*inner]);
-            this.step(Step::Compare(operator), vec![inner, Expr::value(truth)])
+    fn lower_expr(
+        &mut self,
+        expr: Expr,
+        position: ConditionPosition,
+        array_element_type: Option<ValueType>,
+    ) -> SqlResult<Expr> {
+        let truth_test = |this: &mut Lowering, operator, inner: Box<Expr>, truth: Value| {
+            let inner = this.add_step(BindStep::Condition, vec![*inner]);
+            this.add_step(BindStep::Compare(operator), vec![inner, Expr::value(truth)])
         };
-        let (same, other) = (Operator::IsNotDistinctFrom, Operator::IsDistinctFrom);
+        let (not_distinct, distinct) = (Operator::IsNotDistinctFrom, Operator::IsDistinctFrom);
         Ok(match expr {
             Expr::Identifier(_)
             | Expr::CompoundIdentifier(_)
@@ -220,84 +235,90 @@ impl Lowering {
             | Expr::Cube(_)
             | Expr::Rollup(_)
             | Expr::Nested(_) => expr,
-            Expr::Value(literal) => self.literal(literal)?,
+            Expr::Value(literal) => self.lower_literal(literal)?,
             Expr::TypedString(it) => {
-                let literal = self.literal(it.value)?;
-                self.step(Step::cast(&it.data_type)?, vec![literal])
+                let literal = self.lower_literal(it.value)?;
+                self.add_step(BindStep::cast_to(&it.data_type)?, vec![literal])
             }
-            Expr::Interval(interval) => self.interval(interval)?,
+            Expr::Interval(interval) => self.lower_interval(interval)?,
             Expr::Cast {
                 kind: CastKind::Cast | CastKind::DoubleColon,
                 expr,
                 data_type,
                 array: false,
                 format: None,
-            } => self.step(Step::cast(&data_type)?, vec![*expr]),
+            } => self.add_step(BindStep::cast_to(&data_type)?, vec![*expr]),
             Expr::Collate { expr, collation } if function_name(&collation) == "default" => *expr,
-            Expr::IsTrue(inner) => is(self, same, inner, Value::Boolean(true)),
-            Expr::IsFalse(inner) => is(self, same, inner, Value::Boolean(false)),
-            Expr::IsUnknown(inner) => is(self, same, inner, Value::Null),
-            Expr::IsNotTrue(inner) => is(self, other, inner, Value::Boolean(true)),
-            Expr::IsNotFalse(inner) => is(self, other, inner, Value::Boolean(false)),
-            Expr::IsNotUnknown(inner) => is(self, other, inner, Value::Null),
+            Expr::IsTrue(inner) => truth_test(self, not_distinct, inner, Value::Boolean(true)),
+            Expr::IsFalse(inner) => truth_test(self, not_distinct, inner, Value::Boolean(false)),
+            Expr::IsUnknown(inner) => truth_test(self, not_distinct, inner, Value::Null),
+            Expr::IsNotTrue(inner) => truth_test(self, distinct, inner, Value::Boolean(true)),
+            Expr::IsNotFalse(inner) => truth_test(self, distinct, inner, Value::Boolean(false)),
+            Expr::IsNotUnknown(inner) => truth_test(self, distinct, inner, Value::Null),
             Expr::IsDistinctFrom(left, right) => {
-                self.step(Step::Compare(other), vec![*left, *right])
+                self.add_step(BindStep::Compare(distinct), vec![*left, *right])
             }
             Expr::IsNotDistinctFrom(left, right) => {
-                self.step(Step::Compare(same), vec![*left, *right])
+                self.add_step(BindStep::Compare(not_distinct), vec![*left, *right])
             }
-            Expr::Between { expr, negated, low, high } => {
-                self.call(if negated { "not between" } else { "between" }, vec![*expr, *low, *high])
-            }
-            Expr::InList { expr, list, negated } => self.step(
-                Step::InList { is_negated: negated, place },
+            Expr::Between { expr, negated, low, high } => self.add_call_step(
+                if negated { "not between" } else { "between" },
+                vec![*expr, *low, *high],
+            ),
+            Expr::InList { expr, list, negated } => self.add_step(
+                BindStep::InList { is_negated: negated, position },
                 [*expr].into_iter().chain(list).collect(),
             ),
             Expr::InSubquery { expr, subquery, negated } => {
                 let operator = if negated { Operator::NotEq } else { Operator::Eq };
-                let step = match (place, negated) {
-                    (Place::Required, false) => Step::SemiJoin,
-                    _ => Step::Quantified { operator, is_all: negated, is_subquery: true },
+                let step = match (position, negated) {
+                    (ConditionPosition::RequiredConjunct, false) => BindStep::SemiJoin,
+                    _ => BindStep::Quantified { operator, is_all: negated, is_subquery: true },
                 };
-                self.step(step, vec![*expr, Expr::Subquery(subquery)])
+                self.add_step(step, vec![*expr, Expr::Subquery(subquery)])
             }
             Expr::AnyOp { left, compare_op, right, .. } => {
-                self.quantified(*left, &compare_op, *right, false)?
+                self.lower_any_or_all(*left, &compare_op, *right, false)?
             }
             Expr::AllOp { left, compare_op, right } => {
-                self.quantified(*left, &compare_op, *right, true)?
+                self.lower_any_or_all(*left, &compare_op, *right, true)?
             }
-            Expr::BinaryOp { left, op, right } => self.operator(*left, &op, *right, place),
-            Expr::UnaryOp { op: UnaryOperator::Not, expr } => self.negated(true, *expr),
-            Expr::UnaryOp { op, expr } => self.call(&op.to_string(), vec![*expr]),
+            Expr::BinaryOp { left, op, right } => {
+                self.lower_binary_operator(*left, &op, *right, position)
+            }
+            Expr::UnaryOp { op: UnaryOperator::Not, expr } => self.negate_if(true, *expr),
+            Expr::UnaryOp { op, expr } => self.add_call_step(&op.to_string(), vec![*expr]),
             Expr::Like { negated, any: false, expr, pattern, escape_char } => {
-                self.pattern("like", negated, *expr, *pattern, escape_char)
+                self.lower_pattern_match("like", negated, *expr, *pattern, escape_char)
             }
             Expr::ILike { negated, any: false, expr, pattern, escape_char } => {
-                self.pattern("ilike", negated, *expr, *pattern, escape_char)
+                self.lower_pattern_match("ilike", negated, *expr, *pattern, escape_char)
             }
             Expr::SimilarTo { negated, expr, pattern, escape_char } => {
-                self.pattern("similar to", negated, *expr, *pattern, escape_char)
+                self.lower_pattern_match("similar to", negated, *expr, *pattern, escape_char)
             }
             Expr::AtTimeZone { timestamp, time_zone } => {
-                self.call("timezone", vec![*time_zone, *timestamp])
+                self.add_call_step("timezone", vec![*time_zone, *timestamp])
             }
-            Expr::Extract { field, expr, .. } => {
-                self.call("extract", vec![text(field.to_string().trim_matches('\'')), *expr])
-            }
+            Expr::Extract { field, expr, .. } => self.add_call_step(
+                "extract",
+                vec![string_literal(field.to_string().trim_matches('\'')), *expr],
+            ),
             Expr::Ceil { expr, field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) } => {
-                self.call("ceil", vec![*expr])
+                self.add_call_step("ceil", vec![*expr])
             }
             Expr::Floor {
                 expr,
                 field: CeilFloorKind::DateTimeField(DateTimeField::NoDateTime),
-            } => self.call("floor", vec![*expr]),
-            Expr::Position { expr, r#in } => self.call("strpos", vec![*r#in, *expr]),
+            } => self.add_call_step("floor", vec![*expr]),
+            Expr::Position { expr, r#in } => self.add_call_step("strpos", vec![*r#in, *expr]),
             Expr::Substring { expr, substring_from, substring_for, shorthand, .. } => {
-                let start = substring_from
-                    .map_or_else(|| self.step(Step::Number("1".into()), vec![]), |it| *it);
-                let all = [*expr, start].into_iter().chain(substring_for.map(|it| *it));
-                self.call(if shorthand { "substr" } else { "substring" }, all.collect())
+                let start = substring_from.map_or_else(
+                    || self.add_step(BindStep::NumberLiteral("1".into()), vec![]),
+                    |it| *it,
+                );
+                let args = [*expr, start].into_iter().chain(substring_for.map(|it| *it));
+                self.add_call_step(if shorthand { "substr" } else { "substring" }, args.collect())
             }
             Expr::Trim { trim_where, trim_what, expr, trim_characters } => {
                 let name = match trim_where {
@@ -309,30 +330,30 @@ impl Lowering {
                     .map(|it| *it)
                     .into_iter()
                     .chain(trim_characters.into_iter().flatten());
-                self.call(name, [*expr].into_iter().chain(characters).collect())
+                self.add_call_step(name, [*expr].into_iter().chain(characters).collect())
             }
             Expr::Case { operand, conditions, else_result, .. } => {
-                let step = Step::Case { has_operand: operand.is_some() };
+                let step = BindStep::Case { has_operand: operand.is_some() };
                 let pairs = conditions.into_iter().flat_map(|it| [it.condition, it.result]);
                 let last = else_result.map_or(Expr::value(Value::Null), |it| *it);
-                self.step(
+                self.add_step(
                     step,
                     operand.map(|it| *it).into_iter().chain(pairs).chain([last]).collect(),
                 )
             }
-            Expr::Array(array) => self.step(Step::Array(element), array.elem),
+            Expr::Array(array) => self.add_step(BindStep::Array(array_element_type), array.elem),
             Expr::CompoundFieldAccess { root, mut access_chain } => match access_chain.pop() {
                 Some(AccessExpr::Subscript(Subscript::Index { index })) => {
-                    self.step(Step::Element, vec![*root, index])
+                    self.add_step(BindStep::Subscript, vec![*root, index])
                 }
                 _ => unreachable!("`before` refuses other accesses"),
             },
-            Expr::Function(function) => self.function(function)?,
+            Expr::Function(function) => self.lower_function(function)?,
             other => {
                 // Its text would show the steps in it.
                 let kind: String =
                     format!("{other:?}").chars().take_while(char::is_ascii_alphabetic).collect();
-                return Err(unsupported(
+                return Err(unsupported_error(
                     format_args!("this form of {}", kind.to_uppercase()),
                     "see docs/guides/sql.md",
                 ));
@@ -340,16 +361,18 @@ impl Lowering {
         })
     }
 
-    fn literal(&mut self, literal: ValueWithSpan) -> Outcome<Expr> {
+    fn lower_literal(&mut self, literal: ValueWithSpan) -> SqlResult<Expr> {
         Ok(match literal.value {
-            Value::Number(digits, false) => self.step(Step::Number(digits), Vec::new()),
+            Value::Number(digits, false) => {
+                self.add_step(BindStep::NumberLiteral(digits), Vec::new())
+            }
             Value::SingleQuotedString(it)
             | Value::EscapedStringLiteral(it)
-            | Value::UnicodeStringLiteral(it) => text(it),
-            Value::DollarQuotedString(it) => text(it.value),
+            | Value::UnicodeStringLiteral(it) => string_literal(it),
+            Value::DollarQuotedString(it) => string_literal(it.value),
             Value::Boolean(_) | Value::Null | Value::Placeholder(_) => Expr::Value(literal),
             other => {
-                return Err(unsupported(
+                return Err(unsupported_error(
                     format_args!("the value {other}"),
                     "use a number or a quoted text",
                 ));
@@ -357,7 +380,7 @@ impl Lowering {
         })
     }
 
-    fn interval(&mut self, interval: Interval) -> Outcome<Expr> {
+    fn lower_interval(&mut self, interval: Interval) -> SqlResult<Expr> {
         let Interval {
             value,
             leading_field,
@@ -366,7 +389,7 @@ impl Lowering {
             fractional_seconds_precision: None,
         } = interval
         else {
-            return Err(unsupported(
+            return Err(unsupported_error(
                 "this form of INTERVAL",
                 "write it like interval '1 day 2 hours'",
             ));
@@ -376,39 +399,40 @@ impl Lowering {
             (
                 Some(unit),
                 Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(count), .. }),
-            ) if count.parse::<i64>().is_ok() => text(format!("{count} {unit}")),
+            ) if count.parse::<i64>().is_ok() => string_literal(format!("{count} {unit}")),
             _ => {
-                return Err(unsupported(
+                return Err(unsupported_error(
                     "a unit after an interval",
                     "write it like interval '1.5 days'",
                 ));
             }
         };
-        Ok(self.step(Step::Cast(Type::Interval, Vec::new()), vec![value]))
+        Ok(self.add_step(BindStep::Cast(ValueType::Interval, Vec::new()), vec![value]))
     }
 
-    fn operator(
+    fn lower_binary_operator(
         &mut self,
         left: Expr,
         operator: &BinaryOperator,
         right: Expr,
-        place: Place,
+        position: ConditionPosition,
     ) -> Expr {
         let symbol = operator.to_string();
-        let (is_negated, positive) = (symbol.starts_with("!~"), symbol.trim_start_matches('!'));
-        let step = match (operator, comparison(operator), positive) {
-            (BinaryOperator::And, ..) => Step::And,
-            (BinaryOperator::Or, ..) => Step::Or(place),
-            (_, Some(operator), _) => Step::Compare(operator),
-            (.., "~~") => return self.pattern("like", is_negated, left, right, None),
-            (.., "~~*") => return self.pattern("ilike", is_negated, left, right, None),
-            _ => Step::Call(if is_negated { positive } else { &symbol }.to_owned()),
+        let (is_negated, unnegated_symbol) =
+            (symbol.starts_with("!~"), symbol.trim_start_matches('!'));
+        let step = match (operator, comparison_operator(operator), unnegated_symbol) {
+            (BinaryOperator::And, ..) => BindStep::And,
+            (BinaryOperator::Or, ..) => BindStep::Or(position),
+            (_, Some(operator), _) => BindStep::Compare(operator),
+            (.., "~~") => return self.lower_pattern_match("like", is_negated, left, right, None),
+            (.., "~~*") => return self.lower_pattern_match("ilike", is_negated, left, right, None),
+            _ => BindStep::Call(if is_negated { unnegated_symbol } else { &symbol }.to_owned()),
         };
-        let result = self.step(step, vec![left, right]);
-        self.negated(is_negated, result)
+        let result = self.add_step(step, vec![left, right]);
+        self.negate_if(is_negated, result)
     }
 
-    fn pattern(
+    fn lower_pattern_match(
         &mut self,
         name: &str,
         is_negated: bool,
@@ -416,52 +440,58 @@ impl Lowering {
         pattern: Expr,
         escape: Option<ValueWithSpan>,
     ) -> Expr {
-        let matches = self.call(name, vec![value, pattern, escape.map_or(text("\\"), Expr::Value)]);
-        self.negated(is_negated, matches)
+        let matches = self.add_call_step(
+            name,
+            vec![value, pattern, escape.map_or(string_literal("\\"), Expr::Value)],
+        );
+        self.negate_if(is_negated, matches)
     }
 
-    fn quantified(
+    fn lower_any_or_all(
         &mut self,
         left: Expr,
         symbol: &BinaryOperator,
         right: Expr,
         is_all: bool,
-    ) -> Outcome<Expr> {
-        let operator = comparison(symbol);
+    ) -> SqlResult<Expr> {
+        let operator = comparison_operator(symbol);
         let operator = operator.ok_or_else(|| {
-            unsupported(format_args!("{symbol} with ANY or ALL"), "use OR or AND")
+            unsupported_error(format_args!("{symbol} with ANY or ALL"), "use OR or AND")
         })?;
         let is_subquery = matches!(right, Expr::Subquery(_));
-        Ok(self.step(Step::Quantified { operator, is_all, is_subquery }, vec![left, right]))
+        Ok(self.add_step(BindStep::Quantified { operator, is_all, is_subquery }, vec![left, right]))
     }
 
-    fn function(&mut self, mut call: Function) -> Outcome<Expr> {
+    fn lower_function(&mut self, mut call: Function) -> SqlResult<Expr> {
         let name = function_name(&call.name);
         let name = if name == "user" { "current_user".to_owned() } else { name };
-        if is_of_catalog(&name) || matches!(name.as_str(), "grouping" | "unnest") {
+        if is_catalog_function(&name) || matches!(name.as_str(), "grouping" | "unnest") {
             call.name = Ident::new(name).into();
             return Ok(Expr::Function(call));
         }
-        let refusal = || {
-            unsupported(format_args!("this form of the function {name}"), "see docs/guides/sql.md")
+        let unsupported_form_error = || {
+            unsupported_error(
+                format_args!("this form of the function {name}"),
+                "see docs/guides/sql.md",
+            )
         };
         let mut list = match std::mem::replace(&mut call.args, FunctionArguments::None) {
-            FunctionArguments::None => return Ok(self.call(&name, Vec::new())),
-            FunctionArguments::Subquery(_) => return Err(refusal()),
+            FunctionArguments::None => return Ok(self.add_call_step(&name, Vec::new())),
+            FunctionArguments::Subquery(_) => return Err(unsupported_form_error()),
             FunctionArguments::List(list) => list,
         };
         let mut values = match list.args[..] {
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] if name == "count" => Vec::new(),
-            _ => arguments(std::mem::take(&mut list.args))?,
+            _ => positional_arguments(std::mem::take(&mut list.args))?,
         };
-        if call.over.is_none() && !aggregates::NAMES.contains(&name.as_str()) {
+        if call.over.is_none() && !aggregates::AGGREGATE_NAMES.contains(&name.as_str()) {
             let has_clauses = call.filter.is_some() || list.duplicate_treatment.is_some();
             if has_clauses || !list.clauses.is_empty() || !call.within_group.is_empty() {
-                return Err(refusal());
+                return Err(unsupported_form_error());
             }
-            let result = self.call(&name, values);
-            return Ok(if WITH_ROWS.contains(&name.as_str()) {
-                function("unnest", vec![result])
+            let result = self.add_call_step(&name, values);
+            return Ok(if SET_RETURNING_FUNCTIONS.contains(&name.as_str()) {
+                function_expr("unnest", vec![result])
             } else {
                 result
             });
@@ -474,10 +504,10 @@ impl Lowering {
                 list.clauses
                     .push(FunctionArgumentClause::OrderBy(std::mem::take(&mut call.within_group)));
             }
-            _ => return Err(refusal()),
+            _ => return Err(unsupported_form_error()),
         }
-        list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(text("")))];
+        list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(string_literal("")))];
         (call.name, call.args) = (Ident::new("array_agg").into(), FunctionArguments::List(list));
-        Ok(self.step_with(Step::Aggregate(name), Expr::Function(call), values))
+        Ok(self.add_step_with_clauses(BindStep::Aggregate(name), Expr::Function(call), values))
     }
 }

@@ -17,7 +17,7 @@ mod keys;
 mod lowering;
 mod step;
 mod subqueries;
-mod window_list;
+mod window_array_agg;
 
 use std::sync::Arc;
 
@@ -26,16 +26,20 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::parser::Statement as FusionStatement;
 use datafusion::sql::sqlparser::ast::Statement;
 
-use crate::failure::{Failure, Outcome, state};
+use crate::failure::{SqlError, SqlResult, sqlstate};
 use crate::query::typed::binder::Binder;
-use crate::values::Zone;
+use crate::values::SqlTimeZone;
 
-pub async fn plan(state: &SessionState, mut statement: Statement) -> Outcome<LogicalPlan> {
+pub async fn plan_with_pg_types(
+    state: &SessionState,
+    mut statement: Statement,
+) -> SqlResult<LogicalPlan> {
     let steps = lowering::lower(&mut statement)?;
-    let zone = Zone::new(state.config_options().execution.time_zone.as_deref().unwrap_or("UTC"))?;
+    let zone =
+        SqlTimeZone::new(state.config_options().execution.time_zone.as_deref().unwrap_or("UTC"))?;
     let now = state.execution_props().query_execution_start_time;
     let now =
-        now.ok_or_else(|| Failure::new(state::INTERNAL, "the statement has no start time"))?;
+        now.ok_or_else(|| SqlError::new(sqlstate::INTERNAL, "the statement has no start time"))?;
     let binder = Arc::new(Binder::new(steps, zone, now.naive_utc()));
     let mut state = state.clone();
     state.register_expr_planner(binder.clone())?;
@@ -43,16 +47,16 @@ pub async fn plan(state: &SessionState, mut statement: Statement) -> Outcome<Log
     loop {
         let statement = FusionStatement::Statement(Box::new(statement.clone()));
         let plan = state.statement_to_plan(statement).await;
-        if !binder.take_widened() {
+        if !binder.take_has_widened_union_type() {
             let plan = plan?;
             subqueries::check(&plan)?;
-            return keys::apply(plan, &binder);
+            return keys::apply_comparison_keys(plan, &binder);
         }
     }
 }
 
 /// The error for something that PostgreSQL has, and that would have another result here.
-fn unsupported(what: impl std::fmt::Display, advice: &str) -> Failure {
-    let what: String = what.to_string().chars().take(200).collect();
-    Failure::new(state::NOT_SUPPORTED, format!("{what} is not supported; {advice}"))
+fn unsupported_error(feature: impl std::fmt::Display, advice: &str) -> SqlError {
+    let feature: String = feature.to_string().chars().take(200).collect();
+    SqlError::new(sqlstate::NOT_SUPPORTED, format!("{feature} is not supported; {advice}"))
 }

@@ -10,19 +10,19 @@ use postgres::{Client, SimpleQueryMessage};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-pub use server::Server;
+pub use server::PostgresServer;
 
+use crate::fixture::{ServerFixture, SqlListener};
 use crate::oracle::grammar::Grammar;
-use crate::site::{Port, Site};
 
 /// The second one has daylight saving time.
 const ZONES: [&str; 2] = ["UTC", "Europe/Zurich"];
 
-fn number(variable: &str, default: u64) -> u64 {
+fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |value| value.parse().unwrap())
 }
 
-fn source(name: &str) -> String {
+fn read_oracle_file(name: &str) -> String {
     std::fs::read_to_string(format!("{}/tests/sql/oracle/{name}", env!("CARGO_MANIFEST_DIR")))
         .unwrap()
 }
@@ -31,42 +31,50 @@ fn source(name: &str) -> String {
 enum Verdict {
     Equal,
     /// Both report an error.
-    Invalid,
-    Refused,
+    BothFailed,
+    RejectedByBlockDb,
     Different,
 }
 
 /// The same tables in BlockDB and in PostgreSQL.
-struct Pair {
-    own: Client,
-    oracle: Client,
+struct DifferentialFixture {
+    blockdb_client: Client,
+    postgres_client: Client,
     verdicts: Vec<Verdict>,
-    _processes: (Port, Site, Server),
+    _processes: (SqlListener, ServerFixture, PostgresServer),
 }
 
 /// Whether the query has `ORDER BY` outside of all parentheses.
 fn is_ordered(query: &str) -> bool {
-    let is_outside = |before: &str| before.matches('(').count() == before.matches(')').count();
-    query.match_indices(" order by ").any(|(place, _)| is_outside(&query[..place]))
+    let is_outside_parentheses =
+        |before: &str| before.matches('(').count() == before.matches(')').count();
+    query.match_indices(" order by ").any(|(offset, _)| is_outside_parentheses(&query[..offset]))
 }
 
 /// The rows, after the types of the columns if they are wanted. An error is its SQLSTATE and its message.
-fn answer(client: &mut Client, query: &str, with_types: bool) -> Result<Vec<String>, String> {
-    let reason = |error: postgres::Error| {
+fn query_rows(
+    client: &mut Client,
+    query: &str,
+    should_include_types: bool,
+) -> Result<Vec<String>, String> {
+    let format_error = |error: postgres::Error| {
         let error = error.as_db_error().unwrap_or_else(|| panic!("{query}: {error:?}"));
         format!("{} {}", error.code().code(), error.message())
     };
-    let row = |message: &SimpleQueryMessage| {
+    let format_row = |message: &SimpleQueryMessage| {
         let SimpleQueryMessage::Row(row) = message else { return None };
-        Some(format!("{:?}", (0..row.len()).map(|place| row.get(place)).collect::<Vec<_>>()))
+        Some(format!(
+            "{:?}",
+            (0..row.len()).map(|column_index| row.get(column_index)).collect::<Vec<_>>()
+        ))
     };
     let mut rows: Vec<_> =
-        client.simple_query(query).map_err(reason)?.iter().filter_map(row).collect();
+        client.simple_query(query).map_err(format_error)?.iter().filter_map(format_row).collect();
     if !is_ordered(query) {
         rows.sort();
     }
-    if with_types {
-        let statement = client.prepare(query).map_err(reason)?;
+    if should_include_types {
+        let statement = client.prepare(query).map_err(format_error)?;
         let types =
             statement.columns().iter().map(|it| it.type_().name().replace("varchar", "text"));
         rows.insert(0, types.collect::<Vec<_>>().join(", "));
@@ -74,37 +82,48 @@ fn answer(client: &mut Client, query: &str, with_types: bool) -> Result<Vec<Stri
     Ok(rows)
 }
 
-impl Pair {
-    fn new(random: &mut StdRng) -> Pair {
-        let (site, server) = (Site::new(), Server::start());
+impl DifferentialFixture {
+    fn new(rng: &mut StdRng) -> DifferentialFixture {
+        let (fixture, server) = (ServerFixture::new(), PostgresServer::start());
         let mut oracle = server.connect();
-        data::fill(random, &site, &mut oracle);
-        let (port, own) = site.client(&[]);
-        Pair { own, oracle, verdicts: Vec::new(), _processes: (port, site, server) }
+        data::create_random_tables(rng, &fixture, &mut oracle);
+        let (listener, blockdb_client) = fixture.start_listener_and_connect(&[]);
+        DifferentialFixture {
+            blockdb_client,
+            postgres_client: oracle,
+            verdicts: Vec::new(),
+            _processes: (listener, fixture, server),
+        }
     }
 
     fn set_zone(&mut self, zone: &str) {
-        for client in [&mut self.own, &mut self.oracle] {
+        for client in [&mut self.blockdb_client, &mut self.postgres_client] {
             client.batch_execute(&format!("set time zone '{zone}'")).unwrap();
         }
     }
 
     /// Returns the verdict, and what has led to it.
-    fn judge(&mut self, query: &str, zone: &str) -> (Verdict, String) {
-        let found = answer(&mut self.own, query, zone == ZONES[0]);
-        let (verdict, detail) = match (found, answer(&mut self.oracle, query, zone == ZONES[0])) {
-            (Ok(found), Ok(expected)) if found == expected => (Verdict::Equal, String::new()),
-            (Ok(found), Ok(expected)) => {
-                let place = found.iter().zip(&expected).take_while(|(a, b)| a == b).count();
-                (
-                    Verdict::Different,
-                    format!("{:?} instead of {:?}", found.get(place), expected.get(place)),
-                )
-            }
-            (Ok(_), Err(reason)) => (Verdict::Different, format!("rows instead of {reason}")),
-            (Err(_), Err(reason)) => (Verdict::Invalid, reason),
-            (Err(reason), Ok(_)) => (Verdict::Refused, reason),
-        };
+    fn compare_query(&mut self, query: &str, zone: &str) -> (Verdict, String) {
+        let actual = query_rows(&mut self.blockdb_client, query, zone == ZONES[0]);
+        let (verdict, detail) =
+            match (actual, query_rows(&mut self.postgres_client, query, zone == ZONES[0])) {
+                (Ok(actual), Ok(expected)) if actual == expected => (Verdict::Equal, String::new()),
+                (Ok(actual), Ok(expected)) => {
+                    let mismatch_index =
+                        actual.iter().zip(&expected).take_while(|(a, b)| a == b).count();
+                    (
+                        Verdict::Different,
+                        format!(
+                            "{:?} instead of {:?}",
+                            actual.get(mismatch_index),
+                            expected.get(mismatch_index)
+                        ),
+                    )
+                }
+                (Ok(_), Err(reason)) => (Verdict::Different, format!("rows instead of {reason}")),
+                (Err(_), Err(reason)) => (Verdict::BothFailed, reason),
+                (Err(reason), Ok(_)) => (Verdict::RejectedByBlockDb, reason),
+            };
         self.verdicts.push(verdict);
         (verdict, format!("{verdict:?} in {zone}: {query}\n    {detail}"))
     }
@@ -115,7 +134,7 @@ impl Pair {
 
     fn print_counts(&self, kind: &str) {
         let [equal, invalid, refused, different] =
-            [Verdict::Equal, Verdict::Invalid, Verdict::Refused, Verdict::Different]
+            [Verdict::Equal, Verdict::BothFailed, Verdict::RejectedByBlockDb, Verdict::Different]
                 .map(|it| self.count(it));
         println!(
             "{} {kind} queries in {} time zones: {equal} equal, {invalid} errors in both, \
@@ -129,45 +148,48 @@ impl Pair {
 #[test]
 #[ignore = "needs PostgreSQL 15"]
 fn generated_queries_give_the_results_of_postgresql_or_are_refused() {
-    let mut random = StdRng::seed_from_u64(number("BLOCKDB_SEED", 1));
-    let (mut pair, grammar) = (Pair::new(&mut random), Grammar::parse(&source("queries.grammar")));
-    let count = number("BLOCKDB_QUERIES", 2000);
-    let queries: Vec<_> = (0..count).map(|_| grammar.expand("query", &mut random)).collect();
+    let mut rng = StdRng::seed_from_u64(env_number("BLOCKDB_SEED", 1));
+    let (mut fixture, grammar) =
+        (DifferentialFixture::new(&mut rng), Grammar::parse(&read_oracle_file("queries.grammar")));
+    let count = env_number("BLOCKDB_QUERIES", 2000);
+    let queries: Vec<_> = (0..count).map(|_| grammar.expand("query", &mut rng)).collect();
     for zone in ZONES {
-        pair.set_zone(zone);
+        fixture.set_zone(zone);
         for query in &queries {
-            let (verdict, report) = pair.judge(query, zone);
+            let (verdict, report) = fixture.compare_query(query, zone);
             if verdict != Verdict::Equal {
                 println!("{report}");
             }
         }
     }
-    pair.print_counts("generated");
-    assert_eq!(pair.count(Verdict::Different), 0);
+    fixture.print_counts("generated");
+    assert_eq!(fixture.count(Verdict::Different), 0);
     assert!(
-        pair.count(Verdict::Equal) * 10 >= pair.verdicts.len() * 9,
+        fixture.count(Verdict::Equal) * 10 >= fixture.verdicts.len() * 9,
         "too few queries have results"
     );
 }
 
 #[test]
 #[ignore = "needs PostgreSQL 15"]
-fn written_queries_give_the_results_of_postgresql_or_are_refused() {
-    let (mut pair, mut wrong) = (Pair::new(&mut StdRng::seed_from_u64(1)), Vec::new());
+fn handwritten_queries_give_the_results_of_postgresql_or_are_refused() {
+    let (mut fixture, mut failures) =
+        (DifferentialFixture::new(&mut StdRng::seed_from_u64(1)), Vec::new());
     for zone in ZONES {
-        pair.set_zone(zone);
-        for line in
-            source("written.sql").lines().filter(|it| !it.is_empty() && !it.starts_with("--"))
+        fixture.set_zone(zone);
+        for line in read_oracle_file("written.sql")
+            .lines()
+            .filter(|it| !it.is_empty() && !it.starts_with("--"))
         {
             let (query, expected) = match line.rsplit_once(" -- ") {
-                Some((query, "refused")) => (query, Verdict::Refused),
-                Some((query, "invalid")) => (query, Verdict::Invalid),
+                Some((query, "refused")) => (query, Verdict::RejectedByBlockDb),
+                Some((query, "invalid")) => (query, Verdict::BothFailed),
                 _ => (line, Verdict::Equal),
             };
-            let (verdict, report) = pair.judge(query, zone);
-            wrong.extend((verdict != expected).then_some(report));
+            let (verdict, report) = fixture.compare_query(query, zone);
+            failures.extend((verdict != expected).then_some(report));
         }
     }
-    pair.print_counts("written");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    fixture.print_counts("written");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -7,40 +7,40 @@ use std::process::Command;
 
 use postgres::{Client, NoTls};
 
-use crate::site::{command, printed};
+use crate::fixture::{isolated_command, run_for_stdout};
 
 /// The programs of Debian's package. `BLOCKDB_TEST_POSTGRES` names another folder.
-const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
+const DEFAULT_BIN_DIR: &str = "/usr/lib/postgresql/15/bin";
 /// The user `nobody`. PostgreSQL does not run as root.
-const NOBODY: u32 = 65534;
+const NOBODY_UID: u32 = 65534;
 
-pub struct Server {
+pub struct PostgresServer {
     folder: tempfile::TempDir,
     is_root: bool,
 }
 
-impl Server {
-    pub fn start() -> Server {
+impl PostgresServer {
+    pub fn start() -> PostgresServer {
         let folder = tempfile::tempdir().unwrap();
         let is_root = folder.path().metadata().unwrap().uid() == 0;
         if is_root {
-            chown(folder.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+            chown(folder.path(), Some(NOBODY_UID), Some(NOBODY_UID)).unwrap();
         }
         let options = format!("-h '' -k '{}' -F -c jit=off", folder.path().display());
-        let server = Server { folder, is_root };
+        let server = PostgresServer { folder, is_root };
         // This locale orders texts by their bytes, and knows the cases of all letters.
         let settings = ["--no-sync", "--locale=C.UTF-8", "--auth=trust", "--username=oracle"];
-        printed(server.program("initdb").args(settings));
-        printed(server.program("pg_ctl").args(["start", "--log=log", "-o", &options]));
+        run_for_stdout(server.command("initdb").args(settings));
+        run_for_stdout(server.command("pg_ctl").args(["start", "--log=log", "-o", &options]));
         server
     }
 
-    fn program(&self, name: &str) -> Command {
-        let programs =
-            std::env::var_os("BLOCKDB_TEST_POSTGRES").map_or(PROGRAMS.into(), PathBuf::from);
-        let mut program = command(programs.join(name), self.folder.path());
+    fn command(&self, name: &str) -> Command {
+        let bin_dir =
+            std::env::var_os("BLOCKDB_TEST_POSTGRES").map_or(DEFAULT_BIN_DIR.into(), PathBuf::from);
+        let mut program = isolated_command(bin_dir.join(name), self.folder.path());
         if self.is_root {
-            program.uid(NOBODY).gid(NOBODY);
+            program.uid(NOBODY_UID).gid(NOBODY_UID);
         }
         program.arg("--pgdata=data");
         program
@@ -57,9 +57,9 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for PostgresServer {
     fn drop(&mut self) {
         // The server may not have started.
-        let _ = self.program("pg_ctl").args(["stop", "--mode=immediate"]).output();
+        let _ = self.command("pg_ctl").args(["stop", "--mode=immediate"]).output();
     }
 }

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use blockdb::{Db, Document, Value, VerifyOptions, doc};
-use data::Order;
+use data::KeyOrder;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The allocator of the command.
@@ -30,42 +30,50 @@ use rustix::time::{ClockId, clock_gettime};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const ROUNDS: usize = 3;
-const BATCH: u64 = 1_000;
+const BATCH_RECORDS: u64 = 1_000;
 /// The tests in the order in which they run on one folder. A test may need the data that the previous one left.
 const TESTS: [&str; 6] =
     ["load, growing keys", "verify", "load, random keys", "batches of 1,000", "", "reopen, killed"];
 /// The test that writes records and then waits to be killed.
-const KILLED: usize = 4;
+const KILLED_TEST_INDEX: usize = 4;
 
 fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let first = arguments.next().context("the number of records is missing")?;
-    let rest: Vec<String> = arguments.collect();
+    let remaining_arguments: Vec<String> = arguments.collect();
     if let Some(test) = first.strip_prefix("test=") {
-        return run(test.parse()?, rest[0].parse()?, Path::new(&rest[1]));
+        return run_test(
+            test.parse()?,
+            remaining_arguments[0].parse()?,
+            Path::new(&remaining_arguments[1]),
+        );
     }
     let records: u64 = first.parse()?;
-    let mut times: BTreeMap<(usize, usize), Vec<[f64; 2]>> = BTreeMap::new();
-    let mut names = vec![String::new(); rest.len()];
+    let mut wall_and_cpu_us: BTreeMap<(usize, usize), Vec<[f64; 2]>> = BTreeMap::new();
+    let mut implementation_names = vec![String::new(); remaining_arguments.len()];
     for round in 0..ROUNDS {
-        for turn in 0..rest.len() {
-            let variant = (turn + round) % rest.len();
-            for (test, time, name) in measure(&rest[variant], records)? {
-                times.entry((test, variant)).or_default().push(time);
-                names[variant] = name;
+        for turn in 0..remaining_arguments.len() {
+            let variant_index = (turn + round) % remaining_arguments.len();
+            for (test, time, implementation_name) in
+                measure(&remaining_arguments[variant_index], records)?
+            {
+                wall_and_cpu_us.entry((test, variant_index)).or_default().push(time);
+                implementation_names[variant_index] = implementation_name;
             }
         }
     }
     println!(
         "| microseconds per record, by the clock / of processor time | {} |",
-        names.join(" | ")
+        implementation_names.join(" | ")
     );
-    println!("|---|{}", "---:|".repeat(names.len()));
-    for (test, name) in TESTS.iter().enumerate().filter(|(test, _)| *test != KILLED) {
-        let cells = (0..names.len()).map(|variant| {
-            let median = |kind: usize| {
-                let mut times: Vec<f64> =
-                    times[&(test, variant)].iter().map(|time| time[kind]).collect();
+    println!("|---|{}", "---:|".repeat(implementation_names.len()));
+    for (test, name) in TESTS.iter().enumerate().filter(|(test, _)| *test != KILLED_TEST_INDEX) {
+        let cells = (0..implementation_names.len()).map(|variant| {
+            let median = |clock_index: usize| {
+                let mut times: Vec<f64> = wall_and_cpu_us[&(test, variant)]
+                    .iter()
+                    .map(|time| time[clock_index])
+                    .collect();
                 times.sort_by(f64::total_cmp);
                 times[times.len() / 2]
             };
@@ -79,12 +87,13 @@ fn main() -> Result<()> {
 /// Runs all tests with an implementation or a program. Returns the index of each test, its times, and the
 /// implementation used.
 fn measure(variant: &str, records: u64) -> Result<Vec<(usize, [f64; 2], String)>> {
-    let own = std::env::current_exe()?;
+    let current_program = std::env::current_exe()?;
     let is_program = variant.contains('/');
     let folder = tempfile::tempdir_in(".")?;
     let mut measured = Vec::new();
     for (test, name) in TESTS.iter().enumerate() {
-        let mut command = Command::new(if is_program { Path::new(variant) } else { &own });
+        let mut command =
+            Command::new(if is_program { Path::new(variant) } else { &current_program });
         command.arg(format!("test={test}")).arg(records.to_string()).arg(folder.path());
         if !is_program {
             command.env("BLOCKDB_SHA256", variant);
@@ -92,7 +101,7 @@ fn measure(variant: &str, records: u64) -> Result<Vec<(usize, [f64; 2], String)>
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let mut line = String::new();
         BufReader::new(child.stdout.take().context("it is piped")?).read_line(&mut line)?;
-        if test == KILLED {
+        if test == KILLED_TEST_INDEX {
             child.kill()?;
             child.wait()?;
             continue;
@@ -109,41 +118,41 @@ fn measure(variant: &str, records: u64) -> Result<Vec<(usize, [f64; 2], String)>
 }
 
 /// Runs one test. Prints its elapsed and its processor time per record, and the implementation.
-fn run(test: usize, records: u64, folder: &Path) -> Result<()> {
-    let (started, before) = (Instant::now(), processor_time());
+fn run_test(test: usize, records: u64, folder: &Path) -> Result<()> {
+    let (started, cpu_time_before) = (Instant::now(), processor_time());
     let (db, count) = match test {
-        0 => (load(&folder.join("growing"), Order::Time, records)?, records),
+        0 => (populate_database(&folder.join("growing"), KeyOrder::Ascending, records)?, records),
         1 => {
             let db = Db::open(folder.join("growing"))?;
             let report = db.verify(&VerifyOptions::default(), &|_, _| {})?;
             ensure!(report.is_clean(), "verify found faults: {:?}", report.faults);
             (db, records)
         }
-        2 => (load(&folder.join("random"), Order::Random, records)?, records),
-        3 => (batches(&folder.join("batches"), records)?, records),
-        KILLED => {
-            let _open = batches(&folder.join("killed"), records / 10)?;
+        2 => (populate_database(&folder.join("random"), KeyOrder::Random, records)?, records),
+        3 => (load_in_batches(&folder.join("batches"), records)?, records),
+        KILLED_TEST_INDEX => {
+            let _open = load_in_batches(&folder.join("killed"), records / 10)?;
             println!("ready to be killed");
             std::thread::sleep(Duration::from_secs(60));
             return Ok(());
         }
         _ => {
             let db = Db::open(folder.join("killed"))?;
-            let key = record(Order::Time, records / 10 - 1).0;
+            let key = record(KeyOrder::Ascending, records / 10 - 1).0;
             ensure!(db.collection("bench").get(&key)?.is_some(), "a durable record was lost");
             (db, records / 10)
         }
     };
-    let (clock, processor) = (started.elapsed(), processor_time() - before);
-    let each = |time: Duration| time.as_secs_f64() * 1e6 / count as f64;
+    let (wall_time, cpu_time) = (started.elapsed(), processor_time() - cpu_time_before);
+    let us_per_record = |time: Duration| time.as_secs_f64() * 1e6 / count as f64;
     // Old builds with only one implementation do not report its name.
     let stats = serde_json::to_value(db.stats()?)?;
-    let code = stats["sha256"].as_str().unwrap_or("one by one, before");
-    println!("{} {} {code}", each(clock), each(processor));
+    let implementation = stats["sha256"].as_str().unwrap_or("one by one, before");
+    println!("{} {} {implementation}", us_per_record(wall_time), us_per_record(cpu_time));
     Ok(db.close()?)
 }
 
-fn load(dir: &Path, order: Order, records: u64) -> Result<Db> {
+fn populate_database(dir: &Path, order: KeyOrder, records: u64) -> Result<Db> {
     let db = Db::open(dir)?;
     let bench = db.create_collection("bench", Default::default())?;
     bench.insert_many((0..records).map(|index| record(order, index)))?;
@@ -151,17 +160,17 @@ fn load(dir: &Path, order: Order, records: u64) -> Result<Db> {
     Ok(db)
 }
 
-fn batches(dir: &Path, records: u64) -> Result<Db> {
+fn load_in_batches(dir: &Path, records: u64) -> Result<Db> {
     let db = Db::open(dir)?;
     let bench = db.create_collection("bench", Default::default())?;
-    for first in (0..records).step_by(BATCH as usize) {
-        let end = records.min(first + BATCH);
-        bench.insert_many((first..end).map(|index| record(Order::Time, index)))?;
+    for first in (0..records).step_by(BATCH_RECORDS as usize) {
+        let end = records.min(first + BATCH_RECORDS);
+        bench.insert_many((first..end).map(|index| record(KeyOrder::Ascending, index)))?;
     }
     Ok(db)
 }
 
-fn record(order: Order, index: u64) -> (String, Document) {
+fn record(order: KeyOrder, index: u64) -> (String, Document) {
     let item = data::item(order, index);
     let key = item.key.iter().copied().map(char::from).collect();
     (key, doc! { "v": Value::Binary(item.value.to_vec()) })

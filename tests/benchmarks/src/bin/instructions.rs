@@ -26,14 +26,14 @@ use blockdb::internals::disk::real::RealVfs;
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Collection, Db, Document, Options, Record, Value, doc};
-use data::{Numbers, Order};
+use data::{KeyOrder, RandomIndexes};
 
 /// The allocator of the command.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const COLLECTION: &str = "bench";
-const FIELD: &str = "v";
+const VALUE_FIELD: &str = "v";
 /// Records in the database before the operations begin.
 const RECORDS: u64 = 20_000;
 /// With this budget, no background work becomes urgent before [`INSERTS_MAX`] records are inserted.
@@ -51,16 +51,16 @@ fn main() -> Result<()> {
     let count: u64 = arguments.next().context(usage)?.parse().context(usage)?;
     let run = match &*operation {
         "insert" => insert,
-        "get" | "get-any" => get,
+        "get" | "get-any" => get_request,
         "scan" => scan,
         "scan-100" => scan_100,
         _ => bail!("{usage}"),
     };
-    let uncached = matches!(&*operation, "get-any" | "scan-100");
-    let memory_mb = if uncached { MEMORY_MB_MIN } else { MEMORY_MB };
+    let is_uncached = matches!(&*operation, "get-any" | "scan-100");
+    let memory_mb = if is_uncached { MEMORY_MB_MIN } else { MEMORY_MB };
     let folder = tempfile::tempdir_in(".")?;
     let path = folder.path().join("db");
-    load(&path)?;
+    populate_database(&path)?;
     let db = open(&path, memory_mb)?;
     run(&db.collection(COLLECTION), count)?;
     // Closing would write the blocks and tables of the inserted records. This is background work.
@@ -73,7 +73,7 @@ fn open(path: &Path, memory_mb: u64) -> Result<Db> {
     Ok(Options::new().memory_mb(memory_mb).host(host).open(path)?)
 }
 
-fn load(path: &Path) -> Result<()> {
+fn populate_database(path: &Path) -> Result<()> {
     let db = open(path, MEMORY_MB)?;
     let bench = db.create_collection(COLLECTION, Default::default())?;
     bench.insert_many((0..RECORDS).map(record))?;
@@ -81,16 +81,20 @@ fn load(path: &Path) -> Result<()> {
 }
 
 fn key(index: u64) -> String {
-    String::from_utf8(data::key(Order::Time, index).to_vec()).expect("keys are ASCII")
+    String::from_utf8(data::key(KeyOrder::Ascending, index).to_vec()).expect("keys are ASCII")
 }
 
 fn record(index: u64) -> (String, Document) {
-    (key(index), doc! { FIELD: Value::Binary(data::value(index).to_vec()) })
+    (key(index), doc! { VALUE_FIELD: Value::Binary(data::value(index).to_vec()) })
 }
 
 /// Reads the field of a record, as a program would do.
-fn check(record: &Record) -> Result<()> {
-    ensure!(record.document.get(FIELD)?.is_some(), "record {:?} has lost its field", record.key);
+fn read_field(record: &Record) -> Result<()> {
+    ensure!(
+        record.document.get(VALUE_FIELD)?.is_some(),
+        "record {:?} has lost its field",
+        record.key
+    );
     Ok(())
 }
 
@@ -103,20 +107,20 @@ fn insert(bench: &Collection, count: u64) -> Result<()> {
 }
 
 /// Reads each record once to fill the cache, then `count` random records.
-fn get(bench: &Collection, count: u64) -> Result<()> {
-    for index in (0..RECORDS).chain(Numbers::new(SEED, RECORDS).take(count as usize)) {
-        check(&bench.get(&key(index))?.context("a record is missing")?)?;
+fn get_request(bench: &Collection, count: u64) -> Result<()> {
+    for index in (0..RECORDS).chain(RandomIndexes::new(SEED, RECORDS).take(count as usize)) {
+        read_field(&bench.get(&key(index))?.context("a record is missing")?)?;
     }
     Ok(())
 }
 
 /// Scans the collection once to fill the cache, then again until `count` more records are read.
 fn scan(bench: &Collection, count: u64) -> Result<()> {
-    let mut left = RECORDS + count;
-    while left > 0 {
-        for record in bench.scan(..).limit(left) {
-            check(&record?)?;
-            left -= 1;
+    let mut remaining_records = RECORDS + count;
+    while remaining_records > 0 {
+        for record in bench.scan(..).limit(remaining_records) {
+            read_field(&record?)?;
+            remaining_records -= 1;
         }
     }
     Ok(())
@@ -124,20 +128,20 @@ fn scan(bench: &Collection, count: u64) -> Result<()> {
 
 /// Reads `count` records in scans of 100 that begin at random keys, without a copy of the documents.
 fn scan_100(bench: &Collection, count: u64) -> Result<()> {
-    let mut left = count;
-    for index in Numbers::new(SEED, RECORDS - 100) {
-        if left == 0 {
+    let mut remaining_records = count;
+    for index in RandomIndexes::new(SEED, RECORDS - 100) {
+        if remaining_records == 0 {
             break;
         }
-        let limit = left.min(100);
-        let mut read = 0;
+        let limit = remaining_records.min(100);
+        let mut read_count = 0;
         let first = key(index);
         bench.scan(first.as_str()..).limit(limit).for_each(|record| {
-            read += u64::from(record.document.binary(FIELD)?.is_some());
+            read_count += u64::from(record.document.binary(VALUE_FIELD)?.is_some());
             Ok(())
         })?;
-        ensure!(read == limit, "a scan returned {read} of {limit} records");
-        left -= limit;
+        ensure!(read_count == limit, "a scan returned {read_count} of {limit} records");
+        remaining_records -= limit;
     }
     Ok(())
 }

@@ -21,14 +21,14 @@ use rustix::time::{ClockId, clock_gettime};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Calls per turn, which take one or two milliseconds.
-const TURN: usize = 250;
-/// Turns per result.
-const TURNS: usize = 200;
+/// Calls per sample, which take one or two milliseconds.
+const CALLS_PER_SAMPLE: usize = 250;
+/// Samples per result.
+const SAMPLE_COUNT: usize = 200;
 /// Number of receipts checked in rotation. They do not fit into the processor's cache.
-const RECEIPTS: usize = 5_000;
+const RECEIPT_COUNT: usize = 5_000;
 /// Single writes per turn, and number of turns with and without a load of proofs.
-const WRITES: usize = 100;
+const WRITES_PER_TURN: usize = 100;
 const WRITE_TURNS: usize = 30;
 
 fn key(number: u64) -> String {
@@ -49,7 +49,7 @@ fn document(number: u64) -> Document {
 
 /// Returns pseudo-random numbers below `count` (SplitMix64), the same in every run. Multiples of a constant are
 /// unsuitable: they are spread evenly and would reach every tile much too soon.
-fn scattered(count: u64) -> impl Iterator<Item = u64> {
+fn scramble(count: u64) -> impl Iterator<Item = u64> {
     (1u64..).map(move |step| {
         let mut mixed = step.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -59,53 +59,53 @@ fn scattered(count: u64) -> impl Iterator<Item = u64> {
 }
 
 /// Returns the processor time of this thread in microseconds.
-fn thread_us() -> f64 {
+fn thread_cpu_us() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
 }
 
-/// Returns the time of one call in microseconds, for each turn.
-fn turns(mut call: impl FnMut() -> Result<()>) -> Result<Vec<f64>> {
-    let turn = |_| {
-        let begun_us = thread_us();
-        for _ in 0..TURN {
+/// Returns the time of one call in microseconds, for each sample.
+fn sample_call_us(mut call: impl FnMut() -> Result<()>) -> Result<Vec<f64>> {
+    let take_sample = |_| {
+        let started_us = thread_cpu_us();
+        for _ in 0..CALLS_PER_SAMPLE {
             call()?;
         }
-        Ok((thread_us() - begun_us) / TURN as f64)
+        Ok((thread_cpu_us() - started_us) / CALLS_PER_SAMPLE as f64)
     };
-    (0..TURNS).map(turn).collect()
+    (0..SAMPLE_COUNT).map(take_sample).collect()
 }
 
-fn sorted(mut figures: Vec<f64>) -> Vec<f64> {
-    figures.sort_by(f64::total_cmp);
-    figures
+fn sorted(mut values: Vec<f64>) -> Vec<f64> {
+    values.sort_by(f64::total_cmp);
+    values
 }
 
 /// Prints a row with times.
-fn tell(what: &str, turns: Vec<f64>) {
-    let turns = sorted(turns);
-    let (median, best) = (turns[turns.len() / 2], turns[0]);
-    println!("| {what}, us | {median:.1} | {best:.1} |");
+fn print_time_row(label: &str, samples_us: Vec<f64>) {
+    let samples_us = sorted(samples_us);
+    let (median, best) = (samples_us[samples_us.len() / 2], samples_us[0]);
+    println!("| {label}, us | {median:.1} | {best:.1} |");
 }
 
 /// Prints a row with rates.
-fn tell_rate(what: &str, turns: Vec<f64>) {
-    let turns = sorted(turns);
-    let (median, best) = (1e6 / turns[turns.len() / 2], 1e6 / turns[0]);
-    println!("| {what}, per second | {median:.0} | {best:.0} |");
+fn print_rate_row(label: &str, samples_us: Vec<f64>) {
+    let samples_us = sorted(samples_us);
+    let (median, best) = (1e6 / samples_us[samples_us.len() / 2], 1e6 / samples_us[0]);
+    println!("| {label}, per second | {median:.0} | {best:.0} |");
 }
 
 /// Creates proofs for random leaves, new ones in each turn. The first turns read tiles that no earlier proof has
 /// needed.
-fn make(db: &Db) -> Result<()> {
+fn measure_proof_creation(db: &Db) -> Result<()> {
     let database = db.database();
     let size =
         database.prover().last_checkpoint("records")?.expect("signed after loading").tree_head.size;
     let view = database.shard.snapshot().by_name("records")?.clone();
     let tiles = view.collection.ledger.tiles();
-    let mut leaves = scattered(size);
+    let mut leaves = scramble(size);
     for pass in ["first", "second", "third", "fourth"] {
-        let taken = turns(|| {
+        let samples_us = sample_call_us(|| {
             let leaf = leaves.next().expect("no end");
             std::hint::black_box(blockdb::proof::inclusion_path(
                 &tiles.proof_source(),
@@ -114,84 +114,90 @@ fn make(db: &Db) -> Result<()> {
             )?);
             Ok(())
         })?;
-        tell(&format!("creating a proof, {pass} 50,000"), taken);
+        print_time_row(&format!("creating a proof, {pass} 50,000"), samples_us);
     }
     Ok(())
 }
 
 /// Creates receipts, and checks them without the database.
-fn check(records: &Collection, count: u64, keys: &VerifierKeys, note: &str) -> Result<()> {
-    let mut numbers = scattered(count);
+fn read_field(
+    records: &Collection,
+    count: u64,
+    keys: &VerifierKeys,
+    signed_checkpoint: &str,
+) -> Result<()> {
+    let mut numbers = scramble(count);
     let mut receipts: Vec<Vec<u8>> = Vec::new();
-    let taken = turns(|| {
+    let samples_us = sample_call_us(|| {
         receipts.push(records.prove(&key(numbers.next().expect("no end")))?);
         Ok(())
     })?;
-    tell("creating a whole receipt", taken);
-    receipts.truncate(RECEIPTS);
-    let body = document(0).as_bytes().len();
+    print_time_row("creating a whole receipt", samples_us);
+    receipts.truncate(RECEIPT_COUNT);
+    let body_bytes = document(0).as_bytes().len();
     let largest = receipts.iter().map(Vec::len).max().unwrap_or(0);
-    println!("| the largest receipt without its document, bytes | {} | |", largest - body);
-    let mut next = receipts.iter().cycle();
-    let taken = turns(|| {
-        std::hint::black_box(blockdb::check(next.next().expect("no end"), keys)?);
+    println!("| the largest receipt without its document, bytes | {} | |", largest - body_bytes);
+    let mut receipt_cycle = receipts.iter().cycle();
+    let samples_us = sample_call_us(|| {
+        std::hint::black_box(blockdb::check(receipt_cycle.next().expect("no end"), keys)?);
         Ok(())
     })?;
-    tell("checking a receipt", taken);
-    let known = VerifiedCheckpoint::verify(note, keys)?;
-    let taken = turns(|| {
-        let options = CheckOptions { known: Some(&known), ..Default::default() };
-        let receipt = next.next().expect("no end");
+    print_time_row("checking a receipt", samples_us);
+    let known_checkpoint = VerifiedCheckpoint::verify(signed_checkpoint, keys)?;
+    let samples_us = sample_call_us(|| {
+        let options = CheckOptions { known: Some(&known_checkpoint), ..Default::default() };
+        let receipt = receipt_cycle.next().expect("no end");
         std::hint::black_box(blockdb::proof::check(receipt, keys, options)?);
         Ok(())
     })?;
-    tell("checking a receipt whose checkpoint is known", taken);
+    print_time_row("checking a receipt whose checkpoint is known", samples_us);
     Ok(())
 }
 
 /// Verified reads. The proof is checked each time, but the signature of the checkpoint was verified before.
-fn read(records: &Collection, count: u64) -> Result<()> {
-    for (among, range) in [("10,000", 10_000), ("100,000", 100_000), ("all", count)] {
+fn measure_verified_reads(records: &Collection, count: u64) -> Result<()> {
+    for (range_label, range) in [("10,000", 10_000), ("100,000", 100_000), ("all", count)] {
         let range = range.min(count);
-        let mut numbers = scattered(range);
+        let mut numbers = scramble(range);
         let mut number = || numbers.next().expect("no end");
         // The records that fit into the cache are read before the measurement.
         for number in 0..range.min(100_000) {
             records.get_verified(&key(number))?;
         }
-        let verified = turns(|| Ok(records.get_verified(&key(number())).map(drop)?))?;
-        tell_rate(&format!("verified reads among {among} records"), verified);
-        let plain = turns(|| Ok(records.get(&key(number())).map(drop)?))?;
-        tell_rate(&format!("plain reads among {among} records"), plain);
+        let verified_samples_us =
+            sample_call_us(|| Ok(records.get_verified(&key(number())).map(drop)?))?;
+        print_rate_row(&format!("verified reads among {range_label} records"), verified_samples_us);
+        let plain_samples_us = sample_call_us(|| Ok(records.get(&key(number())).map(drop)?))?;
+        print_rate_row(&format!("plain reads among {range_label} records"), plain_samples_us);
     }
     let end = count.min(1_000_000);
-    let (begun_us, mut scanned) = (thread_us(), 0u64);
+    let (started_us, mut scanned) = (thread_cpu_us(), 0u64);
     for record in records.scan_verified(None, Some(end))? {
         record?;
         scanned += 1;
     }
-    let rate = scanned as f64 * 1e6 / (thread_us() - begun_us);
+    let rate = scanned as f64 * 1e6 / (thread_cpu_us() - started_us);
     println!("| records of a verified scan, per second | {rate:.0} | |");
     Ok(())
 }
 
 /// Reads and hashes the whole collection on one thread.
-fn verify(db: &Db, count: u64) -> Result<()> {
-    let mut taken = Vec::new();
+fn measure_verify(db: &Db, count: u64) -> Result<()> {
+    let mut samples_us = Vec::new();
     for _ in 0..(20_000_000 / count).clamp(1, 5) {
-        let begun_us = thread_us();
+        let started_us = thread_cpu_us();
         let options =
             VerifyOptions { collection: Some("records".into()), threads: 1, ..Default::default() };
         let report = db.verify(&options, &|_, _| {})?;
         anyhow::ensure!(report.is_clean(), "{:?}", report.faults);
-        taken.push((thread_us() - begun_us) / count as f64);
+        samples_us.push((thread_cpu_us() - started_us) / count as f64);
     }
-    tell_rate("records of `verify`", taken);
+    print_rate_row("records of `verify`", samples_us);
     Ok(())
 }
 
 /// The work of the other thread while inserts are measured.
-const OTHERS: [&str; 4] = [
+const BACKGROUND_LOADS: [&str; 4] = [
     "alone",
     "next to a thread that only counts",
     "next to proofs of another database",
@@ -202,15 +208,21 @@ const OTHERS: [&str; 4] = [
 /// to threads that create proofs of another database or of the same one. The situations alternate, so that other disk
 /// activity affects all of them equally. Proofs of another database share only the machine with the writes. The
 /// additional delay from proofs of the same database is therefore the time for which they block writes.
-fn write(db: &Db, records: &Collection, other_records: &Collection, count: u64) -> Result<()> {
-    let latency = db.collection("latency");
-    let (other, stop, proofs) = (AtomicUsize::new(0), AtomicBool::new(false), AtomicU64::new(0));
-    let mut taken = OTHERS.map(|_| Vec::new());
+fn insert_and_measure_latency(
+    db: &Db,
+    records: &Collection,
+    other_records: &Collection,
+    count: u64,
+) -> Result<()> {
+    let latency_collection = db.collection("latency");
+    let (background_load_index, stop, proof_count) =
+        (AtomicUsize::new(0), AtomicBool::new(false), AtomicU64::new(0));
+    let mut samples_us = BACKGROUND_LOADS.map(|_| Vec::new());
     std::thread::scope(|scope| {
         let prover = scope.spawn(|| {
-            let mut numbers = scattered(count);
+            let mut numbers = scramble(count);
             while !stop.load(Ordering::Relaxed) {
-                match other.load(Ordering::Relaxed) {
+                match background_load_index.load(Ordering::Relaxed) {
                     0 => std::thread::sleep(Duration::from_micros(100)),
                     1 => {
                         std::hint::black_box((0..10_000u64).map(std::hint::black_box).sum::<u64>());
@@ -220,34 +232,37 @@ fn write(db: &Db, records: &Collection, other_records: &Collection, count: u64) 
                     }
                     _ => {
                         records.prove(&key(numbers.next().expect("no end")))?;
-                        proofs.fetch_add(1, Ordering::Relaxed);
+                        proof_count.fetch_add(1, Ordering::Relaxed);
                     }
                 }
             }
             Ok::<(), blockdb::Error>(())
         });
         let mut write = |turn: usize| -> Result<()> {
-            other.store(turn % OTHERS.len(), Ordering::Relaxed);
+            background_load_index.store(turn % BACKGROUND_LOADS.len(), Ordering::Relaxed);
             std::thread::sleep(Duration::from_millis(5));
-            for number in 0..WRITES {
-                let begun = Instant::now();
-                latency.insert((&*format!("{turn:04}-{number:04}"), document(number as u64)))?;
-                taken[turn % OTHERS.len()].push(begun.elapsed().as_secs_f64() * 1e6);
+            for number in 0..WRITES_PER_TURN {
+                let started = Instant::now();
+                latency_collection
+                    .insert((&*format!("{turn:04}-{number:04}"), document(number as u64)))?;
+                samples_us[turn % BACKGROUND_LOADS.len()]
+                    .push(started.elapsed().as_secs_f64() * 1e6);
             }
             Ok(())
         };
-        let written = (0..OTHERS.len() * WRITE_TURNS).try_for_each(&mut write);
+        let write_result = (0..BACKGROUND_LOADS.len() * WRITE_TURNS).try_for_each(&mut write);
         stop.store(true, Ordering::Relaxed);
         prover.join().map_err(|_| anyhow::anyhow!("the prover panicked"))??;
-        written
+        write_result
     })?;
     println!("\n| a durable insert, us | p50 | p99 |\n|---|---:|---:|");
-    for (what, taken) in OTHERS.into_iter().zip(taken) {
-        let taken = sorted(taken);
-        let (p50, p99) = (taken[taken.len() / 2], taken[taken.len() * 99 / 100]);
-        println!("| {what} | {p50:.0} | {p99:.0} |");
+    for (label, samples_us) in BACKGROUND_LOADS.into_iter().zip(samples_us) {
+        let samples_us = sorted(samples_us);
+        let (p50, p99) =
+            (samples_us[samples_us.len() / 2], samples_us[samples_us.len() * 99 / 100]);
+        println!("| {label} | {p50:.0} | {p99:.0} |");
     }
-    println!("\nproofs made meanwhile: {}", proofs.load(Ordering::Relaxed));
+    println!("\nproofs made meanwhile: {}", proof_count.load(Ordering::Relaxed));
     Ok(())
 }
 
@@ -259,30 +274,35 @@ fn main() -> Result<()> {
     let db = Db::open(&path)?;
     let records = db.create_collection("records", Default::default())?;
     db.create_collection("latency", Default::default())?;
-    let begun = Instant::now();
+    let started = Instant::now();
     records.insert_many((0..count).map(|number| (key(number), document(number))))?;
+    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
-    println!("{count} records of 256 bytes, loaded in {:.1} s", begun.elapsed().as_secs_f64());
-    let begun = Instant::now();
-    let note = records.checkpoint()?;
-    println!("checkpoint: {:.2} ms, {} bytes", begun.elapsed().as_secs_f64() * 1e3, note.len());
-    let line = db.verifier_key()?;
-    let keys = VerifierKeys::parse(&line)?;
+    println!("{count} records of 256 bytes, loaded in {:.1} s", started.elapsed().as_secs_f64());
+    let started = Instant::now();
+    let signed_checkpoint = records.checkpoint()?;
+    println!(
+        "checkpoint: {:.2} ms, {} bytes",
+        started.elapsed().as_secs_f64() * 1e3,
+        signed_checkpoint.len()
+    );
+    let verifier_key = db.verifier_key()?;
+    let keys = VerifierKeys::parse(&verifier_key)?;
     db.close()?;
 
-    let db = Options::new().verifier_key(&line).open(&path)?;
+    let db = Options::new().verifier_key(&verifier_key).open(&path)?;
     let records = db.collection("records");
     println!("\n| one thread | median | best |\n|---|---:|---:|");
-    make(&db)?;
-    check(&records, count, &keys, &note)?;
-    read(&records, count)?;
-    verify(&db, count)?;
-    let other = Db::open(folder.path().join("other"))?;
-    let other_records = other.create_collection("records", Default::default())?;
+    measure_proof_creation(&db)?;
+    read_field(&records, count, &keys, &signed_checkpoint)?;
+    measure_verified_reads(&records, count)?;
+    measure_verify(&db, count)?;
+    let other_db = Db::open(folder.path().join("other"))?;
+    let other_records = other_db.create_collection("records", Default::default())?;
     other_records.insert_many((0..count).map(|number| (key(number), document(number))))?;
-    other.settle()?;
+    other_db.settle()?;
     other_records.checkpoint()?;
-    write(&db, &records, &other_records, count)?;
+    insert_and_measure_latency(&db, &records, &other_records, count)?;
     db.close()?;
     Ok(())
 }

@@ -8,18 +8,18 @@ use blockdb::{
 };
 use std::path::Path;
 
-use super::{Engine, Reader, Settings, mib};
-use crate::data::{Item, Key};
+use super::{Engine, EngineSettings, Reader, bytes_to_mib};
+use crate::data::{BenchRecord, Key};
 
 const COLLECTION: &str = "bench";
 const FIELD: &str = "v";
 
 pub struct Blockdb {
     db: Db,
-    bench: Collection,
+    collection: Collection,
 }
 
-pub fn options(settings: &Settings) -> String {
+pub fn options(settings: &EngineSettings) -> String {
     format!(
         "memory_mb {}, other settings default: durability sync, duplicate check, SHA-256, Merkle \
          log, blocks; a record is a document with one binary field; values are read where they are \
@@ -27,39 +27,39 @@ pub fn options(settings: &Settings) -> String {
          in batches of 1,000, each of which is synced before it is visible (waiting batches share a \
          sync), then seal, so the time includes the ledger and the tiles; ingest-unsynced with \
          durability none, where the log is synced before each block and by the seal",
-        mib(settings.memory_bytes)
+        bytes_to_mib(settings.memory_bytes)
     )
 }
 
-fn open(dir: &Path, settings: &Settings) -> Result<Db> {
+fn open(dir: &Path, settings: &EngineSettings) -> Result<Db> {
     let durability = if settings.is_unsynced { Durability::None } else { Durability::Sync };
-    let options = Options::new().memory_mb(mib(settings.memory_bytes) as u64);
+    let options = Options::new().memory_mb(bytes_to_mib(settings.memory_bytes) as u64);
     Ok(options.durability(durability).open(dir)?)
 }
 
 impl Blockdb {
-    pub fn open(dir: &Path, settings: &Settings) -> Result<Self> {
+    pub fn open(dir: &Path, settings: &EngineSettings) -> Result<Self> {
         let db = open(dir, settings)?;
         let options = CollectionOptions::new().if_not_exists(true);
-        let bench = db.create_collection(COLLECTION, options)?;
-        Ok(Self { db, bench })
+        let collection = db.create_collection(COLLECTION, options)?;
+        Ok(Self { db, collection })
     }
 }
 
 /// Reopens the folder and verifies all hashes.
-pub fn verify(dir: &Path, settings: &Settings) -> Result<()> {
+pub fn verify(dir: &Path, settings: &EngineSettings) -> Result<()> {
     let db = open(dir, settings)?;
     let report = db.verify(&VerifyOptions::default(), &|_, _| {})?;
     ensure!(report.is_clean(), "verify found faults: {:?}", report.faults);
     Ok(db.close()?)
 }
 
-fn record(item: &Item) -> (String, Document) {
+fn record(item: &BenchRecord) -> (String, Document) {
     let key = String::from_utf8(item.key.to_vec()).expect("keys of the benchmark are ASCII");
     (key, doc! { FIELD: Value::Binary(item.value.to_vec()) })
 }
 
-fn text(key: &[u8]) -> Result<&str> {
+fn key_as_str(key: &[u8]) -> Result<&str> {
     std::str::from_utf8(key).context("keys of the benchmark are ASCII")
 }
 
@@ -73,31 +73,32 @@ fn visit_field(document: DocumentRef<'_>, visit: &mut dyn FnMut(&[u8])) -> block
 }
 
 impl Engine for Blockdb {
-    fn put_durable(&self, item: &Item) -> Result<()> {
-        self.bench.insert(record(item))?;
+    fn put_durable(&self, item: &BenchRecord) -> Result<()> {
+        self.collection.insert(record(item))?;
         Ok(())
     }
 
-    fn put_batch_durable(&self, items: &[Item]) -> Result<()> {
-        self.bench.insert_many(items.iter().map(record))?;
+    fn put_batch_durable(&self, items: &[BenchRecord]) -> Result<()> {
+        self.collection.insert_many(items.iter().map(record))?;
         Ok(())
     }
 
-    fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
-        self.bench.insert_many(items.map(|item| record(&item)))?;
-        self.bench.seal()?;
+    fn ingest(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()> {
+        self.collection.insert_many(items.map(|item| record(&item)))?;
+        self.collection.seal()?;
         Ok(())
     }
 
-    fn ingest_synced(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
+    fn ingest_synced(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()> {
         self.ingest(items)
     }
 
     fn reader(&self) -> Result<Box<dyn Reader + '_>> {
-        Ok(Box::new(BlockdbReader(&self.bench)))
+        Ok(Box::new(BlockdbReader(&self.collection)))
     }
 
-    fn finish(&self) -> Result<()> {
+    fn wait_for_background_work(&self) -> Result<()> {
+        // `settle` waits until all writes are sealed and no background work is left.
         Ok(self.db.settle()?)
     }
 
@@ -110,13 +111,14 @@ struct BlockdbReader<'a>(&'a Collection);
 
 impl Reader for BlockdbReader<'_> {
     fn get(&mut self, key: &Key, visit: &mut dyn FnMut(&[u8])) -> Result<bool> {
-        let Some(record) = self.0.get(text(key)?)? else { return Ok(false) };
+        let Some(record) = self.0.get(key_as_str(key)?)? else { return Ok(false) };
         visit_field(record.document.borrowed(), visit)?;
         Ok(true)
     }
 
     fn scan(&mut self, start: &[u8], limit: usize, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
-        let mut scan = if start.is_empty() { self.0.scan(..) } else { self.0.scan(text(start)?..) };
+        let mut scan =
+            if start.is_empty() { self.0.scan(..) } else { self.0.scan(key_as_str(start)?..) };
         if limit < usize::MAX {
             scan = scan.limit(limit as u64);
         }

@@ -5,13 +5,13 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Engine, Reader, Settings, mib};
+use super::{Engine, EngineSettings, Reader, mib};
 use crate::data::{Item, Key};
 
 const INGEST_BATCH: usize = 1_000;
 /// fjall has no call that waits for compaction. It counts as idle after this many checks without activity.
-const QUIET_LOOKS: u32 = 5;
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const IDLE_POLL_COUNT: u32 = 5;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Fjall {
     db: Database,
@@ -19,26 +19,26 @@ pub struct Fjall {
 }
 
 /// A quarter of the memory is for memtables (one being filled and one being written), and the rest for the block cache.
-fn split(settings: &Settings) -> (usize, usize) {
+fn split_memory_budget(settings: &EngineSettings) -> (usize, usize) {
     let buffer = settings.memory_bytes / 8;
     (settings.memory_bytes - 2 * buffer, buffer)
 }
 
-pub fn options(settings: &Settings) -> String {
-    let (cache, buffer) = split(settings);
+pub fn options(settings: &EngineSettings) -> String {
+    let (cache, buffer) = split_memory_budget(settings);
     format!(
         "cache {} MiB, memtables of {} MiB; durable writes as batches with PersistMode::SyncData; \
          ingest in batches of {INGEST_BATCH} not synced, then persist(SyncAll); no duplicate \
          check; background work counts as finished after {} ms without activity",
         mib(cache),
         mib(buffer),
-        QUIET_LOOKS * LOOK_INTERVAL.as_millis() as u32
+        IDLE_POLL_COUNT * POLL_INTERVAL.as_millis() as u32
     )
 }
 
 impl Fjall {
-    pub fn open(dir: &Path, settings: &Settings) -> Result<Self> {
-        let (cache, buffer) = split(settings);
+    pub fn open(dir: &Path, settings: &EngineSettings) -> Result<Self> {
+        let (cache, buffer) = split_memory_budget(settings);
         let db = Database::builder(dir).cache_size(cache as u64).open()?;
         let options = || KeyspaceCreateOptions::default().max_memtable_size(buffer as u64);
         let bench = db.keyspace("bench", options)?;
@@ -85,12 +85,13 @@ impl Engine for Fjall {
         Ok(Box::new(FjallReader(&self.bench)))
     }
 
+    // Flushes the memtable, and waits until the background work has ended.
     fn finish(&self) -> Result<()> {
         self.bench.rotate_memtable_and_wait()?;
-        let mut quiet = 0;
-        while quiet < QUIET_LOOKS {
-            std::thread::sleep(LOOK_INTERVAL);
-            quiet = if self.is_busy() { 0 } else { quiet + 1 };
+        let mut idle_polls = 0;
+        while idle_polls < IDLE_POLL_COUNT {
+            std::thread::sleep(POLL_INTERVAL);
+            idle_polls = if self.is_busy() { 0 } else { idle_polls + 1 };
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! A common interface for all engines. The workloads use only this trait.
 //!
 //! Each adapter uses the public API of its engine as the engine's documentation recommends, with the limits in
-//! `Settings`. `options` describes all other settings that differ from the defaults, and the report prints them. All
+//! `EngineSettings`. `describe_options` describes all other settings that differ from the defaults, and the report prints them. All
 //! engines get the same memory, and the same durability for the same call.
 
 #[cfg(feature = "blockdb")]
@@ -15,19 +15,19 @@ mod sqlite;
 use anyhow::Result;
 use std::path::Path;
 
-use crate::data::{Item, Key};
+use crate::data::{BenchRecord, Key};
 
 #[cfg(not(feature = "peers"))]
-const NO_FJALL: &str = "this program was built without the feature `peers`";
+const FJALL_MISSING_MESSAGE: &str = "this program was built without the feature `peers`";
 #[cfg(not(feature = "rocksdb"))]
-const NO_ROCKSDB: &str = "this program was built without the feature `rocksdb`";
+const ROCKSDB_MISSING_MESSAGE: &str = "this program was built without the feature `rocksdb`";
 
 /// Records per sync in [`Engine::ingest_synced`]. It is the default batch of BlockDB.
-pub const SYNCED_BATCH: usize = 1_000;
+pub const SYNCED_BATCH_RECORDS: usize = 1_000;
 
 /// Settings that all engines share.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
-pub struct Settings {
+pub struct EngineSettings {
     /// Memory for caches and write buffers together.
     pub memory_bytes: usize,
     /// Number of concurrent reading threads, for engines with a cache per connection.
@@ -40,17 +40,17 @@ pub struct Settings {
 /// An open engine.
 pub trait Engine: Sync {
     /// Adds one record. It survives a power loss once the call has returned.
-    fn put_durable(&self, item: &Item) -> Result<()>;
+    fn put_durable(&self, item: &BenchRecord) -> Result<()>;
     /// Adds all records or none. They survive a power loss once the call has returned.
-    fn put_batch_durable(&self, items: &[Item]) -> Result<()>;
+    fn put_batch_durable(&self, items: &[BenchRecord]) -> Result<()>;
     /// Adds many records in the engine's usual batches. They survive a power loss once the call has returned.
-    fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()>;
+    fn ingest(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()>;
     /// Like [`Engine::ingest`], but each batch is durable before it is visible.
-    fn ingest_synced(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
-        let mut batch = Vec::with_capacity(SYNCED_BATCH);
+    fn ingest_synced(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()> {
+        let mut batch = Vec::with_capacity(SYNCED_BATCH_RECORDS);
         for item in items {
             batch.push(item);
-            if batch.len() == SYNCED_BATCH {
+            if batch.len() == SYNCED_BATCH_RECORDS {
                 self.put_batch_durable(&batch)?;
                 batch.clear();
             }
@@ -60,7 +60,7 @@ pub trait Engine: Sync {
     /// Returns a reader for one thread.
     fn reader(&self) -> Result<Box<dyn Reader + '_>>;
     /// Waits until background work has finished: flushes, compaction and checkpoints.
-    fn finish(&self) -> Result<()>;
+    fn wait_for_background_work(&self) -> Result<()>;
     /// Closes the engine cleanly.
     fn close(self: Box<Self>) -> Result<()>;
 }
@@ -87,7 +87,7 @@ pub trait Reader {
     serde::Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum EngineKind {
     #[cfg(feature = "blockdb")]
     Blockdb,
     Rocksdb,
@@ -98,7 +98,7 @@ pub enum Kind {
     Sqlite,
 }
 
-impl Kind {
+impl EngineKind {
     pub fn name(self) -> &'static str {
         match self {
             #[cfg(feature = "blockdb")]
@@ -111,12 +111,12 @@ impl Kind {
     }
 
     /// Returns true for BlockDB, and false for the engines it is compared with.
-    pub fn is_ours(self) -> bool {
+    pub fn is_blockdb(self) -> bool {
         self.name() == "blockdb"
     }
 
     /// Returns the name in the lock file of the package whose version the report shows.
-    pub fn package(self) -> &'static str {
+    pub fn package_name(self) -> &'static str {
         match self {
             #[cfg(feature = "blockdb")]
             Self::Blockdb => "blockdb",
@@ -127,7 +127,7 @@ impl Kind {
     }
 
     /// Describes the settings that differ from the engine's defaults, for the report.
-    pub fn options(self, settings: &Settings) -> String {
+    pub fn describe_options(self, settings: &EngineSettings) -> String {
         match self {
             #[cfg(feature = "blockdb")]
             Self::Blockdb => blockdb::options(settings),
@@ -136,17 +136,17 @@ impl Kind {
                 rocksdb::options(settings, self == Self::RocksdbCheck)
             }
             #[cfg(not(feature = "rocksdb"))]
-            Self::Rocksdb | Self::RocksdbCheck => NO_ROCKSDB.to_owned(),
+            Self::Rocksdb | Self::RocksdbCheck => ROCKSDB_MISSING_MESSAGE.to_owned(),
             #[cfg(feature = "peers")]
             Self::Fjall => fjall::options(settings),
             #[cfg(not(feature = "peers"))]
-            Self::Fjall => NO_FJALL.to_owned(),
+            Self::Fjall => FJALL_MISSING_MESSAGE.to_owned(),
             Self::Sqlite => sqlite::options(settings),
         }
     }
 
     /// Opens the engine in a folder, and creates the folder if it is missing.
-    pub fn open(self, dir: &Path, settings: &Settings) -> Result<Box<dyn Engine>> {
+    pub fn open(self, dir: &Path, settings: &EngineSettings) -> Result<Box<dyn Engine>> {
         Ok(match self {
             #[cfg(feature = "blockdb")]
             Self::Blockdb => Box::new(blockdb::Blockdb::open(dir, settings)?),
@@ -155,17 +155,17 @@ impl Kind {
                 Box::new(rocksdb::Rocksdb::open(dir, settings, self == Self::RocksdbCheck)?)
             }
             #[cfg(not(feature = "rocksdb"))]
-            Self::Rocksdb | Self::RocksdbCheck => anyhow::bail!(NO_ROCKSDB),
+            Self::Rocksdb | Self::RocksdbCheck => anyhow::bail!(ROCKSDB_MISSING_MESSAGE),
             #[cfg(feature = "peers")]
             Self::Fjall => Box::new(fjall::Fjall::open(dir, settings)?),
             #[cfg(not(feature = "peers"))]
-            Self::Fjall => anyhow::bail!(NO_FJALL),
+            Self::Fjall => anyhow::bail!(FJALL_MISSING_MESSAGE),
             Self::Sqlite => Box::new(sqlite::Sqlite::open(dir, settings)?),
         })
     }
 
     /// Verifies the written data if the engine supports this. The time is not measured.
-    pub fn verify(self, dir: &Path, settings: &Settings) -> Result<()> {
+    pub fn verify(self, dir: &Path, settings: &EngineSettings) -> Result<()> {
         match self {
             #[cfg(feature = "blockdb")]
             Self::Blockdb => blockdb::verify(dir, settings),
@@ -178,7 +178,7 @@ impl Kind {
 }
 
 /// Converts bytes to mebibytes, for the descriptions of options.
-fn mib(bytes: usize) -> usize {
+fn bytes_to_mib(bytes: usize) -> usize {
     bytes >> 20
 }
 

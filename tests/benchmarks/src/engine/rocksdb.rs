@@ -7,7 +7,7 @@ use rocksdb::{
 };
 use std::path::Path;
 
-use super::{Engine, Reader, Settings, mib};
+use super::{Engine, EngineSettings, Reader, mib};
 use crate::data::{Item, Key};
 
 const INGEST_BATCH: usize = 1_000;
@@ -16,18 +16,18 @@ const BLOOM_BITS: f64 = 10.0;
 pub struct Rocksdb {
     db: DB,
     /// Look up every key before it is written, and reject existing keys.
-    check: bool,
+    checks_duplicates: bool,
 }
 
 /// A quarter of the memory is for two write buffers, and the rest for the block cache.
-fn split(settings: &Settings) -> (usize, usize) {
+fn split_memory_budget(settings: &EngineSettings) -> (usize, usize) {
     let buffer = settings.memory_bytes / 8;
     (settings.memory_bytes - 2 * buffer, buffer)
 }
 
-pub fn options(settings: &Settings, check: bool) -> String {
-    let (cache, buffer) = split(settings);
-    let check = match check {
+pub fn options(settings: &EngineSettings, checks_duplicates: bool) -> String {
+    let (cache, buffer) = split_memory_budget(settings);
+    let duplicate_note = match checks_duplicates {
         true => "; each key is looked up before it is written (no lock: two writers could race)",
         false => "; no duplicate check",
     };
@@ -35,15 +35,15 @@ pub fn options(settings: &Settings, check: bool) -> String {
         "block cache {} MiB, 2 write buffers of {} MiB, LZ4 on every level, Bloom filter of \
          {BLOOM_BITS} bits, index and filters outside the cache (default); durable writes with \
          sync=true; ingest in batches of {INGEST_BATCH} with the log on and not synced, then one \
-         synced flush of the log{check}",
+         synced flush of the log{duplicate_note}",
         mib(cache),
         mib(buffer)
     )
 }
 
 impl Rocksdb {
-    pub fn open(dir: &Path, settings: &Settings, check: bool) -> Result<Self> {
-        let (cache, buffer) = split(settings);
+    pub fn open(dir: &Path, settings: &EngineSettings, checks_duplicates: bool) -> Result<Self> {
+        let (cache, buffer) = split_memory_budget(settings);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&Cache::new_lru_cache(cache));
         table.set_bloom_filter(BLOOM_BITS, false);
@@ -53,11 +53,11 @@ impl Rocksdb {
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_write_buffer_size(buffer);
         options.set_max_write_buffer_number(2);
-        Ok(Self { db: DB::open(&options, dir)?, check })
+        Ok(Self { db: DB::open(&options, dir)?, checks_duplicates })
     }
 
     fn refuse_duplicate(&self, key: &Key) -> Result<()> {
-        if self.check && self.db.get_pinned(key)?.is_some() {
+        if self.checks_duplicates && self.db.get_pinned(key)?.is_some() {
             bail!("duplicate key");
         }
         Ok(())
@@ -73,7 +73,7 @@ impl Rocksdb {
     }
 }
 
-fn synced() -> WriteOptions {
+fn sync_write_options() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
     options
@@ -82,11 +82,11 @@ fn synced() -> WriteOptions {
 impl Engine for Rocksdb {
     fn put_durable(&self, item: &Item) -> Result<()> {
         self.refuse_duplicate(&item.key)?;
-        Ok(self.db.put_opt(item.key, item.value, &synced())?)
+        Ok(self.db.put_opt(item.key, item.value, &sync_write_options())?)
     }
 
     fn put_batch_durable(&self, items: &[Item]) -> Result<()> {
-        Ok(self.db.write_opt(self.batch(items)?, &synced())?)
+        Ok(self.db.write_opt(self.batch(items)?, &sync_write_options())?)
     }
 
     fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
@@ -129,11 +129,11 @@ impl Reader for RocksdbReader<'_> {
     fn scan(&mut self, start: &[u8], limit: usize, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         let mut cursor = self.0.raw_iterator_opt(ReadOptions::default());
         cursor.seek(start);
-        let mut left = limit;
-        while left > 0 {
+        let mut remaining = limit;
+        while remaining > 0 {
             let Some(value) = cursor.value() else { break };
             visit(value);
-            left -= 1;
+            remaining -= 1;
             cursor.next();
         }
         Ok(cursor.status()?)

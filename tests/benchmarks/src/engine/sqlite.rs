@@ -8,10 +8,10 @@ use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{Engine, Reader, Settings, mib};
-use crate::data::{Item, Key};
+use super::{Engine, EngineSettings, Reader, bytes_to_mib};
+use crate::data::{BenchRecord, Key};
 
-const INGEST_BATCH: usize = 10_000;
+const INGEST_BATCH_RECORDS: usize = 10_000;
 const INSERT: &str = "INSERT INTO bench (key, value) VALUES (?1, ?2)";
 const GET: &str = "SELECT value FROM bench WHERE key = ?1";
 const SCAN: &str = "SELECT value FROM bench WHERE key >= ?1 ORDER BY key LIMIT ?2";
@@ -19,21 +19,21 @@ const SCAN: &str = "SELECT value FROM bench WHERE key >= ?1 ORDER BY key LIMIT ?
 pub struct Sqlite {
     path: PathBuf,
     writer: Mutex<Connection>,
-    cache_bytes: usize,
+    reader_cache_bytes: usize,
 }
 
-pub fn options(settings: &Settings) -> String {
+pub fn options(settings: &EngineSettings) -> String {
     format!(
         "journal_mode=WAL, cache_size {} MiB (divided among readers), WITHOUT ROWID, \
          primary key = duplicate check; durable writes with synchronous=FULL, one connection \
-         writes; ingest in transactions of {INGEST_BATCH} with synchronous=NORMAL, then \
+         writes; ingest in transactions of {INGEST_BATCH_RECORDS} with synchronous=NORMAL, then \
          wal_checkpoint(TRUNCATE)",
-        mib(settings.memory_bytes)
+        bytes_to_mib(settings.memory_bytes)
     )
 }
 
 impl Sqlite {
-    pub fn open(dir: &Path, settings: &Settings) -> Result<Self> {
+    pub fn open(dir: &Path, settings: &EngineSettings) -> Result<Self> {
         std::fs::create_dir_all(dir)?;
         let path = dir.join("bench.sqlite");
         let writer = connect(&path, settings.memory_bytes)?;
@@ -42,7 +42,7 @@ impl Sqlite {
              WITHOUT ROWID",
         )?;
         let cache_bytes = settings.memory_bytes / settings.readers.max(1);
-        Ok(Self { path, writer: Mutex::new(writer), cache_bytes })
+        Ok(Self { path, writer: Mutex::new(writer), reader_cache_bytes: cache_bytes })
     }
 
     fn writer(&self) -> MutexGuard<'_, Connection> {
@@ -64,19 +64,19 @@ fn checkpoint(connection: &Connection) -> Result<()> {
     Ok(())
 }
 
-fn insert(transaction: &Transaction<'_>, item: &Item) -> Result<()> {
+fn insert(transaction: &Transaction<'_>, item: &BenchRecord) -> Result<()> {
     transaction.prepare_cached(INSERT)?.execute(params![&item.key[..], &item.value[..]])?;
     Ok(())
 }
 
 impl Engine for Sqlite {
-    fn put_durable(&self, item: &Item) -> Result<()> {
+    fn put_durable(&self, item: &BenchRecord) -> Result<()> {
         let writer = self.writer();
         writer.prepare_cached(INSERT)?.execute(params![&item.key[..], &item.value[..]])?;
         Ok(())
     }
 
-    fn put_batch_durable(&self, items: &[Item]) -> Result<()> {
+    fn put_batch_durable(&self, items: &[BenchRecord]) -> Result<()> {
         let mut writer = self.writer();
         let transaction = writer.transaction()?;
         for item in items {
@@ -85,13 +85,13 @@ impl Engine for Sqlite {
         Ok(transaction.commit()?)
     }
 
-    fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
+    fn ingest(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()> {
         let mut writer = self.writer();
         writer.pragma_update(None, "synchronous", "NORMAL")?;
         let mut items = items.peekable();
         while items.peek().is_some() {
             let transaction = writer.transaction()?;
-            for item in items.by_ref().take(INGEST_BATCH) {
+            for item in items.by_ref().take(INGEST_BATCH_RECORDS) {
                 insert(&transaction, &item)?;
             }
             transaction.commit()?;
@@ -101,10 +101,10 @@ impl Engine for Sqlite {
     }
 
     fn reader(&self) -> Result<Box<dyn Reader + '_>> {
-        Ok(Box::new(SqliteReader(connect(&self.path, self.cache_bytes)?)))
+        Ok(Box::new(SqliteReader(connect(&self.path, self.reader_cache_bytes)?)))
     }
 
-    fn finish(&self) -> Result<()> {
+    fn wait_for_background_work(&self) -> Result<()> {
         checkpoint(&self.writer())
     }
 

@@ -7,38 +7,38 @@ use std::time::Duration;
 use blockdb::internals::raft::consensus::{self, RaftRuntime, RaftStartParams, RaftTiming};
 use blockdb::internals::raft::leader::read_index::ReadIndex;
 use blockdb::internals::raft::membership::bootstrap;
-use blockdb::internals::raft::membership::rejoin::Rejoin;
+use blockdb::internals::raft::membership::rejoin::RejoinTask;
 use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
 use blockdb::internals::raft::state_transfer::copy_sender;
-use blockdb::internals::raft::{AnnouncedCommit, RaftLog};
+use blockdb::internals::raft::{AnnouncedCommitIndex, RaftLog};
 use blockdb::internals::shard::epoch::WritePermit;
 use blockdb::internals::shard::state::directory::ReplicaId;
 use blockdb::internals::sharding::placement::local_replicas::StartPrerequisite;
 use blockdb::internals::sharding::{
-    CollectionMover, GroupChange, GroupMembership, GroupRouter, Healer, InDoubtResolver,
-    OpenRaftGroup, RaftGroup, ReplicaAllocator, StartedReplica,
+    CollectionMover, GroupChange, GroupMembership, GroupRouter, InDoubtResolver, OpenRaftGroup,
+    RaftGroup, ReplicaAllocator, SilentNodeReplacer, StartedReplica,
 };
 use blockdb::{Code, Db, Error, Result};
 
-use super::links::{Port, Switch};
-use crate::network::{Network, Types, Wires};
-use crate::runtime::Handle;
+use super::transport::{NodeTransport, SimNetworkSwitch};
+use crate::network::{SimNetwork, SimNetworkFactory, Types};
+use crate::runtime::RuntimeHandle;
 
 type Raft = consensus::RaftNode<Types>;
 
 /// The leader of each group, from which new replicas copy.
-pub type Leaders = BTreeMap<u32, Db>;
+pub type LeadersByGroup = BTreeMap<u32, Db>;
 
 /// A Raft group whose members are read within the runtime, which has the simulated clock.
-struct Timed(OpenRaftGroup<Types, Wires, Handle>);
+struct SimClockRaftGroup(OpenRaftGroup<Types, SimNetworkFactory, RuntimeHandle>);
 
-impl RaftGroup for Timed {
+impl RaftGroup for SimClockRaftGroup {
     fn leader(&self) -> Option<ReplicaId> {
         self.0.leader()
     }
 
-    fn catch_up(&self) -> Result<()> {
-        self.0.catch_up()
+    fn wait_for_announced_commit(&self) -> Result<()> {
+        self.0.wait_for_announced_commit()
     }
 
     fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
@@ -46,11 +46,11 @@ impl RaftGroup for Timed {
     }
 
     fn members(&self) -> GroupMembership {
-        self.0.runtime.wait(async { self.0.members() })
+        self.0.runtime.block_on_future(async { self.0.members() })
     }
 
-    fn change(&self, change: GroupChange) -> Result<()> {
-        self.0.change(change)
+    fn apply_change(&self, change: GroupChange) -> Result<()> {
+        self.0.apply_change(change)
     }
 }
 
@@ -58,78 +58,90 @@ pub struct Replica {
     id: ReplicaId,
     pub db: Db,
     pub raft: Raft,
-    pub lead: Arc<dyn RaftGroup>,
+    pub raft_group: Arc<dyn RaftGroup>,
     log: RaftLog,
-    network: Network,
+    network: SimNetwork,
     pub is_ready: bool,
-    settler: InDoubtResolver,
+    in_doubt_resolver: InDoubtResolver,
 }
 
 impl Replica {
     /// `root` is the Raft node of group 0 on the same node.
-    fn start(switch: &Switch, db: Db, id: ReplicaId, root: Option<&Raft>) -> Result<Replica> {
-        let runtime = switch.waiting.clone();
+    fn start(
+        switch: &SimNetworkSwitch,
+        db: Db,
+        id: ReplicaId,
+        group_zero_raft: Option<&Raft>,
+    ) -> Result<Replica> {
+        let runtime = switch.runtime.clone();
         let database = db.database();
-        let network = switch.state().networks[&database.shard.env.group].clone();
+        let network = switch.state().networks[&database.shard.env.group_id].clone();
         let log = bootstrap::open_log(db.database())?;
-        let announced = AnnouncedCommit::default();
+        let announced = AnnouncedCommitIndex::default();
         let start = RaftStartParams {
             node_id: id,
-            config: consensus::config(&RaftTiming::default())?,
-            network: network.of(id),
+            settings: consensus::settings_from_timing(&RaftTiming::default())?,
+            network: network.factory_for(id),
             announced_commit: announced.clone(),
             leases: None,
             log: log.clone(),
-            log_bytes_max: 64 << 20,
+            retained_log_bytes: 64 << 20,
             lag_bytes_max: 64 << 20,
             runtime: runtime.clone(),
             proposal_timeout: Duration::from_secs(2),
         };
-        let raft = runtime.wait(consensus::start::<Types, _, _>(database, start))?;
+        let raft =
+            runtime.block_on_future(consensus::start_node::<Types, _, _>(database, start))?;
         let read_index = Arc::new(ReadIndex::new(
             raft.clone(),
             log.clone(),
             database,
             announced,
             None,
-            network.of(id),
+            network.factory_for(id),
         ));
-        let returning = runtime.wait(Rejoin::begin(raft.clone(), log.clone()))?;
-        let mut weather = network.weather();
-        weather.nodes.insert(id, raft.clone());
-        weather.started.insert(id, (log.clone(), returning.gate().clone()));
-        drop(weather);
-        let asking = network.clone();
-        let reporting = network.clone();
+        let rejoin = runtime.block_on_future(RejoinTask::begin(raft.clone(), log.clone()))?;
+        let mut network_state = network.state();
+        network_state.running_nodes.insert(id, raft.clone());
+        network_state.logs_and_rejoin_gates.insert(id, (log.clone(), rejoin.gate().clone()));
+        drop(network_state);
+        let query_network = network.clone();
+        let report_network = network.clone();
         runtime.spawn_task(async move {
-            let ask = |other| {
-                let network = asking.clone();
-                async move { network.recall(id, other).await }
+            let query_peer = |other| {
+                let network = query_network.clone();
+                async move { network.query_peer_log(id, other).await }
             };
-            let report = |lost| {
-                reporting.weather().to_copy.insert(id, lost);
+            let report = |missing_entries| {
+                report_network.state().ledger_copy_requests.insert(id, missing_entries);
             };
-            returning.run(ask, report).await;
+            rejoin.run(query_peer, report).await;
         });
-        let root = root.unwrap_or(&raft).clone();
-        let lead = Arc::new(Timed(OpenRaftGroup { node: raft.clone(), read_index, root, runtime }));
+        let group_zero_raft = group_zero_raft.unwrap_or(&raft).clone();
+        let raft_group = Arc::new(SimClockRaftGroup(OpenRaftGroup {
+            node: raft.clone(),
+            read_index,
+            group_zero_node: group_zero_raft,
+            runtime,
+        }));
         Ok(Replica {
             id,
             db,
             raft,
-            lead,
+            raft_group,
             log,
             network,
             is_ready: false,
-            settler: InDoubtResolver::default(),
+            in_doubt_resolver: InDoubtResolver::default(),
         })
     }
 
     /// Completes the opening when the replica has applied the entries of its last run. Returns whether this has happened now.
     fn finish_opening(&mut self) -> Result<bool> {
         let shard = &self.db.database().shard;
-        let seen = shard.restart_member().map_or(0, |(_, member)| member.min_readable_index);
-        if self.is_ready || shard.snapshot().applied < seen {
+        let min_readable_index =
+            shard.restart_point_member_state().map_or(0, |(_, member)| member.min_readable_index);
+        if self.is_ready || shard.snapshot().applied_index < min_readable_index {
             return Ok(false);
         }
         self.db.database().finish_opening()?;
@@ -137,59 +149,77 @@ impl Replica {
         Ok(true)
     }
 
-    pub fn end_raft(&self, switch: &Switch) {
-        self.network.weather().nodes.remove(&self.id);
+    pub fn shutdown_raft(&self, switch: &SimNetworkSwitch) {
+        self.network.state().running_nodes.remove(&self.id);
         // The node may have failed already because of its disk.
-        let _ = switch.waiting.wait(self.raft.shutdown());
+        let _ = switch.runtime.block_on_future(self.raft.shutdown());
     }
 }
 
 /// Copies the data of `source` to the replica `id`.
-pub fn copy(source: &Db, id: ReplicaId, folder: &ReceivingFolder) -> Result<()> {
-    let mut taking = folder.begin()?;
-    copy_sender::send(source.database(), id, &mut |piece| taking.write_piece(&piece))?;
-    taking.finish()
+pub fn copy_replica_data(source: &Db, id: ReplicaId, folder: &ReceivingFolder) -> Result<()> {
+    let mut receiver = folder.begin_copy()?;
+    copy_sender::send_replica_files(source.database(), id, &mut |chunk| {
+        receiver.write_chunk(&chunk)
+    })?;
+    receiver.finish()
 }
 
-pub struct Node {
-    number: u64,
+pub struct SimNode {
+    node_id: u64,
     /// `None` until the opening of group 0 is complete.
-    pub hub: Option<Arc<GroupRouter>>,
+    pub router: Option<Arc<GroupRouter>>,
     pub replicas: BTreeMap<u32, Replica>,
-    healer: Healer,
+    node_replacer: SilentNodeReplacer,
     mover: CollectionMover,
-    switch: Arc<Switch>,
+    switch: Arc<SimNetworkSwitch>,
 }
 
-impl Node {
-    pub fn start(switch: &Arc<Switch>, number: u64, root: Db) -> Result<Node> {
-        let replicas = BTreeMap::from([(0, Replica::start(switch, root, number, None)?)]);
+impl SimNode {
+    pub fn start(
+        switch: &Arc<SimNetworkSwitch>,
+        node_id: u64,
+        group_zero_db: Db,
+    ) -> Result<SimNode> {
+        let replicas = BTreeMap::from([(0, Replica::start(switch, group_zero_db, node_id, None)?)]);
         let (healer, mover) = Default::default();
-        Ok(Node { number, hub: None, replicas, healer, mover, switch: switch.clone() })
+        Ok(SimNode {
+            node_id,
+            router: None,
+            replicas,
+            node_replacer: healer,
+            mover,
+            switch: switch.clone(),
+        })
     }
 
-    /// Runs each task once, and returns their results. Nodes are replaced after they were silent for `patience`.
-    pub fn round(&mut self, leaders: &Leaders, patience: Option<Duration>) -> Vec<Result<()>> {
+    /// Runs each task once, and returns their results. Nodes are replaced after they were silent for `replace_after`.
+    pub fn run_tasks_once(
+        &mut self,
+        leaders: &LeadersByGroup,
+        replace_after: Option<Duration>,
+    ) -> Vec<Result<()>> {
         let mut results = vec![self.finish_openings()];
-        let Some(hub) = self.hub.clone() else { return results };
-        results.push(hub.register_unknown_groups());
-        for group in hub.directory().groups.keys() {
-            results.push(self.supervise(&hub, *group, leaders));
+        let Some(router) = self.router.clone() else { return results };
+        results.push(router.register_unknown_groups());
+        for group in router.directory().groups.keys() {
+            results.push(self.reconcile_replica(&router, *group, leaders));
         }
-        hub.send_branch_heartbeats();
-        hub.expire_branches();
+        // A branch is the part that a transaction over several groups has in one of them.
+        router.send_branch_heartbeats();
+        router.expire_branches();
         for (group, replica) in self.replicas.iter_mut().filter(|(_, it)| it.is_ready) {
             let shard = &replica.db.database().shard;
-            results.push(replica.settler.run_once(&hub, *group));
-            results.push(hub.reconcile_members(*group).map(drop));
+            results.push(replica.in_doubt_resolver.run_once(&router, *group));
+            results.push(router.reconcile_members(*group).map(drop));
             results.push(shard.run_background());
         }
-        results.push(hub.delete_stray_copies());
-        results.push(self.healer.run_once(&hub, patience));
-        self.mover.advance(&hub);
-        if hub.led_groups().contains(&0) {
-            results.push(hub.finish_recoveries());
-            results.push(ReplicaAllocator::new(&hub).and_then(|it| it.apply_plan()).map(drop));
+        results.push(router.delete_stray_collection_copies());
+        results.push(self.node_replacer.run_once(&router, replace_after));
+        self.mover.advance(&router);
+        if router.led_groups().contains(&0) {
+            results.push(router.finish_recoveries());
+            results.push(ReplicaAllocator::new(&router).and_then(|it| it.apply_plan()).map(drop));
         }
         results
     }
@@ -200,55 +230,68 @@ impl Node {
                 continue;
             }
             let database = replica.db.database().clone();
-            let lead = replica.lead.clone();
-            if let Some(hub) = &self.hub {
-                hub.add_replica(*group, replica.id, database, lead);
+            let raft_group = replica.raft_group.clone();
+            if let Some(router) = &self.router {
+                router.add_replica(*group, replica.id, database, raft_group);
                 continue;
             }
-            let node = self.number;
+            let node = self.node_id;
             let switch = self.switch.clone();
-            let port = Arc::new(Port { node, root: Arc::downgrade(&database), switch });
-            let hub = self.hub.insert(GroupRouter::new(node, database, lead, port));
-            self.switch.state().hubs.insert(node, Arc::downgrade(hub));
+            let transport =
+                Arc::new(NodeTransport { node, root_database: Arc::downgrade(&database), switch });
+            let router =
+                self.router.insert(GroupRouter::new(node, database, raft_group, transport));
+            self.switch.state().routers.insert(node, Arc::downgrade(router));
         }
         Ok(())
     }
 
     /// Takes one step towards the replica of `group` that the directory wants on this node.
-    fn supervise(&mut self, hub: &Arc<GroupRouter>, group: u32, leaders: &Leaders) -> Result<()> {
-        let wanted = hub.assigned_replicas().get(&group).copied();
-        let no_leader = || Error::new(Code::Unavailable, format!("group {group} has no leader"));
+    fn reconcile_replica(
+        &mut self,
+        router: &Arc<GroupRouter>,
+        group: u32,
+        leaders: &LeadersByGroup,
+    ) -> Result<()> {
+        let assigned_replica = router.assigned_replicas().get(&group).copied();
+        let no_leader_error =
+            || Error::new(Code::Unavailable, format!("group {group} has no leader"));
         let copy_to = |id, folder: &ReceivingFolder| {
-            copy(leaders.get(&group).ok_or_else(no_leader)?, id, folder)
+            copy_replica_data(leaders.get(&group).ok_or_else(no_leader_error)?, id, folder)
         };
         if let Some(running) = self.replicas.get(&group) {
-            let missing = running.network.weather().to_copy.remove(&running.id);
-            if wanted == Some(running.id) && missing.is_none() {
+            let missing_entries = running.network.state().ledger_copy_requests.remove(&running.id);
+            if assigned_replica == Some(running.id) && missing_entries.is_none() {
                 return Ok(());
             }
             let running = self.replicas.remove(&group).expect("it runs");
-            hub.remove_replica(group);
-            hub.survivors.set_started(group, None);
-            running.end_raft(&self.switch);
+            router.remove_replica(group);
+            router.recovery_candidates.set_started_replica(group, None);
+            running.shutdown_raft(&self.switch);
             running.db.close()?;
-            let Some(missing) = missing else { return Ok(()) };
-            let folder = hub.replica_folder(group)?;
-            let folder =
-                ReceivingFolder::for_stopped_node(&folder.dir, &folder.options, Some(&missing))?;
+            let Some(missing_entries) = missing_entries else { return Ok(()) };
+            let folder = router.replica_folder(group)?;
+            let folder = ReceivingFolder::for_stopped_node(
+                &folder.dir,
+                &folder.options,
+                Some(&missing_entries),
+            )?;
             return folder.map_or(Ok(()), |folder| copy_to(running.id, &folder));
         }
-        let Some(id) = wanted else { return hub.delete_replica(group).map(drop) };
-        let folder = hub.replica_folder(group)?;
-        if let StartPrerequisite::Copy(receiving, _) = folder.prepare(hub, id, &|_| {})? {
+        let Some(id) = assigned_replica else { return router.delete_replica(group).map(drop) };
+        let folder = router.replica_folder(group)?;
+        if let StartPrerequisite::StateTransfer(receiving, _) =
+            folder.prepare(router, id, &|_| {})?
+        {
             return copy_to(id, &receiving);
         }
         let db = folder.options.create(false).as_member().open(folder.dir)?;
         let replica = Replica::start(&self.switch, db, id, Some(&self.replicas[&0].raft))?;
         let database = replica.db.database().clone();
         let log = replica.log.clone();
-        hub.survivors.set_started(
+        router.recovery_candidates.set_started_replica(
             group,
-            Some(StartedReplica { id, database, log, raft: replica.lead.clone() }),
+            Some(StartedReplica { id, database, log, raft: replica.raft_group.clone() }),
         );
         self.replicas.insert(group, replica);
         Ok(())

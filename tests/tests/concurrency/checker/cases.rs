@@ -2,15 +2,18 @@
 //! ones that may look suspicious. Many come from Hermitage, Martin Kleppmann's test suite for isolation levels. The
 //! notation is that of `history::notation`.
 
+// `G0` to `G2Item` are Adya's names. `OTV` is "observed transaction vanishes", `PMP` is
+// "predicate-many-preceders", and `P4` is a lost update.
 use blockdb_tests::history::AnomalyKind::{
-    self, Contradiction, G0, G1a, G1b, G1c, G2, G2Item, GSingle, Internal, OTV, P4, PMP, Unwritten,
+    self, Contradiction, G0, G1a, G1b, G1c, G2, G2Item, GSingle, MissedOwnWrite, OTV, P4, PMP,
+    UnwrittenValue,
 };
 
 /// Description, history, and expected kinds.
 pub type Case = (&'static str, &'static str, &'static [AnomalyKind]);
 
 /// Histories that no serial order explains.
-pub const BAD: &[Case] = &[
+pub const ANOMALOUS_HISTORIES: &[Case] = &[
     // Write cycles.
     (
         "two wrote two keys in opposite orders",
@@ -233,23 +236,23 @@ pub const BAD: &[Case] = &[
         "w1(x=5) c1 q2(a..z 0..9: x=5, x=5) c2",
         &[Contradiction],
     ),
-    ("a version is missing", "w1(x=1@1) c1 w2(x=3@3) c2", &[Unwritten]),
+    ("a version is missing", "w1(x=1@1) c1 w2(x=3@3) c2", &[UnwrittenValue]),
     (
         "two versions are missing, and one transaction has no answer",
         "w1(x=1@1) c1 w3(x=9@?) u3 w2(x=4@4) c2",
-        &[Unwritten],
+        &[UnwrittenValue],
     ),
-    ("a value from nowhere", "r1(x=9@1) c1", &[Unwritten]),
-    ("an element from nowhere", "p1(x+1) c1 l2(x=1,9) c2", &[Unwritten]),
-    ("a transaction did not see its own write", "w9(x=0) c9 w1(x=1) r1(x=0) c1", &[Internal]),
-    ("a transaction found nothing after its own write", "w1(x=1) r1(x) c1", &[Internal]),
-    ("a transaction did not see its own append", "p1(x+1) l1(x=) c1", &[Internal]),
-    ("a predicate did not select its own record", "w1(x=5) q1(a..z 0..9: ) c1", &[Internal]),
-    ("a transaction saw its write before it wrote", "r1(x=1) w1(x=1) c1", &[Internal]),
+    ("a value from nowhere", "r1(x=9@1) c1", &[UnwrittenValue]),
+    ("an element from nowhere", "p1(x+1) c1 l2(x=1,9) c2", &[UnwrittenValue]),
+    ("a transaction did not see its own write", "w9(x=0) c9 w1(x=1) r1(x=0) c1", &[MissedOwnWrite]),
+    ("a transaction found nothing after its own write", "w1(x=1) r1(x) c1", &[MissedOwnWrite]),
+    ("a transaction did not see its own append", "p1(x+1) l1(x=) c1", &[MissedOwnWrite]),
+    ("a predicate did not select its own record", "w1(x=5) q1(a..z 0..9: ) c1", &[MissedOwnWrite]),
+    ("a transaction saw its write before it wrote", "r1(x=1) w1(x=1) c1", &[MissedOwnWrite]),
 ];
 
 /// Serializable histories that violate real-time order.
-pub const LATE: &[Case] = &[
+pub const REAL_TIME_VIOLATIONS: &[Case] = &[
     ("a stale read", "w1(x=1) c1 r2(x) c2", &[GSingle]),
     ("a stale list", "p1(x+1) c1 l2(x=) c2", &[GSingle]),
     ("a stale scan", "w1(x=1) c1 q2(a..z 0..9: ) c2", &[GSingle]),
@@ -278,7 +281,7 @@ pub const LATE: &[Case] = &[
 ];
 
 /// Description and history.
-pub const GOOD: &[(&str, &str)] = &[
+pub const VALID_HISTORIES: &[(&str, &str)] = &[
     ("nothing", ""),
     ("one after the other", "w1(x=1) c1 r2(x=1) w2(x=2) c2 r3(x=2) c3"),
     ("interleaved without contact", "w1(x=1) w2(y=1) r1(x=1) r2(y=1) c2 c1"),

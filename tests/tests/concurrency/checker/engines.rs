@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+// The anomalies have their names from Adya's thesis and from the Hermitage tests.
 use blockdb_tests::history::AnomalyKind::{G0, G1a, G1b, G1c, G2, G2Item, GSingle, OTV, P4, PMP};
 use blockdb_tests::history::{
-    AnomalyKind, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory,
+    AnomalyKind, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnHistory, TxnOutcome,
 };
 
-use super::{Dice, KEYS};
+use super::{KEYS, SplitMix64};
 
 /// The isolation level of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Level {
+enum IsolationLevel {
     ReadUncommitted,
     ReadCommitted,
     Snapshot,
@@ -20,8 +21,8 @@ enum Level {
 }
 
 #[derive(Clone, Debug)]
-struct Cell {
-    by: usize,
+struct Version {
+    writer: usize,
     value: i64,
     committed_at: Option<u64>,
 }
@@ -29,57 +30,72 @@ struct Cell {
 /// All versions of registers and lists, including uncommitted ones.
 #[derive(Default)]
 struct Engine {
-    registers: BTreeMap<&'static str, Vec<Cell>>,
-    lists: BTreeMap<&'static str, Vec<Cell>>,
+    registers: BTreeMap<&'static str, Vec<Version>>,
+    lists: BTreeMap<&'static str, Vec<Version>>,
     now: u64,
     next_value: i64,
 }
 
 impl Engine {
-    fn sees(level: Level, cell: &Cell, by: usize, began: u64) -> bool {
-        let committed = cell.committed_at;
-        cell.by == by
+    fn is_visible(
+        level: IsolationLevel,
+        version: &Version,
+        txn: usize,
+        snapshot_time: u64,
+    ) -> bool {
+        let committed = version.committed_at;
+        version.writer == txn
             || match level {
-                Level::ReadUncommitted => true,
-                Level::ReadCommitted => committed.is_some(),
-                Level::Snapshot | Level::Serializable => committed.is_some_and(|at| at <= began),
+                IsolationLevel::ReadUncommitted => true,
+                IsolationLevel::ReadCommitted => committed.is_some(),
+                IsolationLevel::Snapshot | IsolationLevel::Serializable => {
+                    committed.is_some_and(|committed_at| committed_at <= snapshot_time)
+                }
             }
     }
 
-    fn step(&mut self, level: Level, dice: &mut Dice, by: usize, began: u64) -> HistoryOp {
-        let key = KEYS[dice.below(KEYS.len())];
+    fn random_op(
+        &mut self,
+        level: IsolationLevel,
+        rng: &mut SplitMix64,
+        txn: usize,
+        snapshot_time: u64,
+    ) -> HistoryOp {
+        let key = KEYS[rng.below(KEYS.len())];
         self.next_value += 1;
         let value = self.next_value;
-        let sees = |cell: &&Cell| Engine::sees(level, cell, by, began);
-        let seen = |cells: &Vec<Cell>| -> Option<ObservedVersion> {
-            let cell = cells.iter().rfind(sees)?;
-            let version = cells.iter().position(|known| known.value == cell.value)? as u64 + 1;
+        let is_visible = |cell: &&Version| Engine::is_visible(level, cell, txn, snapshot_time);
+        let visible_version = |versions: &Vec<Version>| -> Option<ObservedVersion> {
+            let cell = versions.iter().rfind(is_visible)?;
+            let version = versions.iter().position(|known| known.value == cell.value)? as u64 + 1;
             Some(ObservedVersion { value: cell.value, version })
         };
-        match dice.below(5) {
+        match rng.below(5) {
             0 => {
-                let cells = self.registers.entry(key).or_default();
-                cells.push(Cell { by, value, committed_at: None });
+                let versions = self.registers.entry(key).or_default();
+                versions.push(Version { writer: txn, value, committed_at: None });
                 HistoryOp::Write { key: key.to_owned(), value, version: None }
             }
             1 => {
-                let cells = self.lists.entry(key).or_default();
-                cells.push(Cell { by, value, committed_at: None });
+                let versions = self.lists.entry(key).or_default();
+                versions.push(Version { writer: txn, value, committed_at: None });
                 HistoryOp::Append { key: key.to_owned(), element: value }
             }
             2 => {
-                let seen = self.registers.get(key).and_then(seen);
-                HistoryOp::Read { key: key.to_owned(), seen }
+                let visible_version = self.registers.get(key).and_then(visible_version);
+                HistoryOp::Read { key: key.to_owned(), seen: visible_version }
             }
             3 => {
-                let cells = self.lists.get(key).map_or(&[][..], Vec::as_slice);
-                let elements = cells.iter().filter(sees).map(|cell| cell.value).collect();
+                let versions = self.lists.get(key).map_or(&[][..], Vec::as_slice);
+                let elements = versions.iter().filter(is_visible).map(|cell| cell.value).collect();
                 HistoryOp::ReadList { key: key.to_owned(), elements }
             }
             _ => {
-                let predicate = ReadPredicate::values("a", "z", i64::MIN, i64::MAX);
+                let predicate = ReadPredicate::from_value_range("a", "z", i64::MIN, i64::MAX);
                 let all = self.registers.iter();
-                let matched = all.filter_map(|(key, cells)| Some((key.to_string(), seen(cells)?)));
+                let matched = all.filter_map(|(key, versions)| {
+                    Some((key.to_string(), visible_version(versions)?))
+                });
                 HistoryOp::ReadWhere {
                     predicate,
                     matched: matched.collect(),
@@ -90,94 +106,102 @@ impl Engine {
     }
 
     /// Ends a transaction. Returns false if it must be rolled back.
-    fn end(&mut self, level: Level, by: usize, began: u64, roll_back: bool) -> bool {
+    fn try_commit(
+        &mut self,
+        level: IsolationLevel,
+        txn: usize,
+        snapshot_time: u64,
+        should_roll_back: bool,
+    ) -> bool {
         let all = || self.registers.values().chain(self.lists.values());
         // The first committer wins, for each key. A serializable engine runs one transaction at a time.
-        let conflict = level == Level::Snapshot
-            && all().any(|cells| {
-                cells.iter().any(|cell| cell.by == by)
-                    && cells.iter().any(|cell| cell.committed_at.is_some_and(|at| at > began))
+        let has_conflict = level == IsolationLevel::Snapshot
+            && all().any(|versions| {
+                versions.iter().any(|cell| cell.writer == txn)
+                    && versions
+                        .iter()
+                        .any(|cell| cell.committed_at.is_some_and(|at| at > snapshot_time))
             });
-        let commits = !roll_back && !conflict;
+        let is_committed = !should_roll_back && !has_conflict;
         self.now += 1;
         let lists = &mut self.lists;
         let registers = &mut self.registers;
-        for cells in registers.values_mut().chain(lists.values_mut()) {
-            if commits {
-                let own = cells.iter_mut().filter(|cell| cell.by == by);
+        for versions in registers.values_mut().chain(lists.values_mut()) {
+            if is_committed {
+                let own = versions.iter_mut().filter(|cell| cell.writer == txn);
                 own.for_each(|cell| cell.committed_at = Some(self.now));
-            } else if level != Level::ReadUncommitted {
-                cells.retain(|cell| cell.by != by);
+            } else if level != IsolationLevel::ReadUncommitted {
+                versions.retain(|cell| cell.writer != txn);
             }
         }
-        commits
+        is_committed
     }
 }
 
 /// Runs `count` transactions, a few at a time, on an engine of `level`.
-fn simulate(level: Level, seed: u64, count: usize) -> TxnHistory {
+fn simulate(level: IsolationLevel, seed: u64, count: usize) -> TxnHistory {
     let mut engine = Engine::default();
-    let mut dice = Dice(seed);
-    let at_once = if level == Level::Serializable { 1 } else { 3 };
-    let mut open: Vec<(usize, u64, u64, Vec<HistoryOp>)> = Vec::new();
-    let mut begun = 0;
-    let mut moment = 0;
+    let mut rng = SplitMix64(seed);
+    let concurrency = if level == IsolationLevel::Serializable { 1 } else { 3 };
+    let mut open_txns: Vec<(usize, u64, u64, Vec<HistoryOp>)> = Vec::new();
+    let mut started_count = 0;
+    let mut tick = 0;
     let mut history = TxnHistory::default();
     while history.transactions.len() < count {
-        moment += 1;
-        if open.len() < at_once && begun < count {
-            open.push((begun, engine.now, moment, Vec::new()));
-            begun += 1;
+        tick += 1;
+        if open_txns.len() < concurrency && started_count < count {
+            open_txns.push((started_count, engine.now, tick, Vec::new()));
+            started_count += 1;
             continue;
         }
-        let place = dice.below(open.len());
-        let (by, began, _, ops) = &mut open[place];
+        let index = rng.below(open_txns.len());
+        let (txn, snapshot_time, _, ops) = &mut open_txns[index];
         if ops.len() < 4 {
-            let op = engine.step(level, &mut dice, *by, *began);
+            let op = engine.random_op(level, &mut rng, *txn, *snapshot_time);
             ops.push(op);
             continue;
         }
-        let (by, began, first, ops) = open.swap_remove(place);
-        let commits = engine.end(level, by, began, dice.below(10) == 0);
-        let end = if commits { TxnEnd::Committed } else { TxnEnd::Aborted };
-        let span = Some((first, moment));
+        let (txn, snapshot_time, start_tick, ops) = open_txns.swap_remove(index);
+        let is_committed = engine.try_commit(level, txn, snapshot_time, rng.below(10) == 0);
+        let outcome = if is_committed { TxnOutcome::Committed } else { TxnOutcome::Aborted };
+        let span = Some((start_tick, tick));
         history.transactions.push(RecordedTxn {
-            id: by as u64,
-            process: by as u64,
+            id: txn as u64,
+            process: txn as u64,
             ops,
-            end,
-            span,
+            outcome,
+            time_span: span,
         });
     }
-    number(&mut history, &engine);
+    assign_version_numbers(&mut history, &engine);
     history
 }
 
 /// Sets the version number of each write and read.
-fn number(history: &mut TxnHistory, engine: &Engine) {
-    let of = |key: &str, value: i64| {
-        let cells = engine.registers.get(key)?;
-        Some(cells.iter().position(|cell| cell.value == value)? as u64 + 1)
+fn assign_version_numbers(history: &mut TxnHistory, engine: &Engine) {
+    let version_of = |key: &str, value: i64| {
+        let versions = engine.registers.get(key)?;
+        Some(versions.iter().position(|cell| cell.value == value)? as u64 + 1)
     };
     for op in history.transactions.iter_mut().flat_map(|transaction| &mut transaction.ops) {
         match op {
-            HistoryOp::Write { key, value, version } => *version = of(key, *value),
+            HistoryOp::Write { key, value, version } => *version = version_of(key, *value),
             HistoryOp::Read { key, seen: Some(seen) } => {
-                seen.version = of(key, seen.value).unwrap_or(u64::MAX - seen.value as u64);
+                seen.version = version_of(key, seen.value).unwrap_or(u64::MAX - seen.value as u64);
             }
             HistoryOp::ReadWhere { matched, .. } => matched.iter_mut().for_each(|(key, seen)| {
-                seen.version = of(key, seen.value).unwrap_or(u64::MAX - seen.value as u64);
+                seen.version = version_of(key, seen.value).unwrap_or(u64::MAX - seen.value as u64);
             }),
             _ => {}
         }
     }
 }
 
-fn kinds_at(level: Level) -> BTreeSet<AnomalyKind> {
+fn anomaly_kinds_at(level: IsolationLevel) -> BTreeSet<AnomalyKind> {
     let mut kinds = BTreeSet::new();
     for seed in 0..300 {
         let history = simulate(level, seed, 30);
-        kinds.extend(history.check().kinds());
+        kinds.extend(history.check().anomaly_kinds_ignoring_real_time());
     }
     kinds
 }
@@ -185,7 +209,7 @@ fn kinds_at(level: Level) -> BTreeSet<AnomalyKind> {
 #[test]
 fn an_engine_that_runs_one_at_a_time_is_clean() {
     for seed in 0..300 {
-        let history = simulate(Level::Serializable, seed, 40);
+        let history = simulate(IsolationLevel::Serializable, seed, 40);
         let report = history.check();
         assert!(report.is_clean(), "seed {seed}: {}", history.explain(&report));
     }
@@ -193,20 +217,20 @@ fn an_engine_that_runs_one_at_a_time_is_clean() {
 
 #[test]
 fn a_snapshot_engine_shows_write_skew_and_nothing_less() {
-    assert_eq!(kinds_at(Level::Snapshot), BTreeSet::from([G2Item, G2]));
+    assert_eq!(anomaly_kinds_at(IsolationLevel::Snapshot), BTreeSet::from([G2Item, G2]));
 }
 
 #[test]
 fn a_read_committed_engine_loses_updates_and_shows_no_uncommitted_data() {
-    let kinds = kinds_at(Level::ReadCommitted);
-    let weak = [OTV, PMP, P4, GSingle];
-    assert!(weak.iter().all(|kind| kinds.contains(kind)), "{kinds:?}");
+    let kinds = anomaly_kinds_at(IsolationLevel::ReadCommitted);
+    let allowed_anomalies = [OTV, PMP, P4, GSingle];
+    assert!(allowed_anomalies.iter().all(|kind| kinds.contains(kind)), "{kinds:?}");
     assert!([G1a, G1b].iter().all(|kind| !kinds.contains(kind)), "{kinds:?}");
 }
 
 #[test]
 fn an_engine_without_isolation_shows_all_anomalies() {
-    let kinds = kinds_at(Level::ReadUncommitted);
+    let kinds = anomaly_kinds_at(IsolationLevel::ReadUncommitted);
     for kind in [G0, G1a, G1b, G1c, OTV, P4, GSingle] {
         assert!(kinds.contains(&kind), "{kind}: {kinds:?}");
     }

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use blockdb_tests::history::AnomalyKind::{G1a, G2, Internal, P4, Unwritten};
+// As in the literature: `G1a` is an aborted read, `G2` a cycle with phantoms, and `P4` a lost update.
+use blockdb_tests::history::AnomalyKind::{G1a, G2, MissedOwnWrite, P4, UnwrittenValue};
 use blockdb_tests::history::{
     AnomalyKind, AnomalyReport, HistoryOp, HistoryRecorder, RecordedRead, TxnHistory, TxnRecording,
 };
 
-use super::Dice;
+use super::SplitMix64;
 
 /// The part of a document that predicates test.
 #[derive(Clone, Debug)]
 struct Document {
+    /// A unique number, which identifies the write of this document.
     token: i64,
     group: u64,
 }
@@ -25,16 +27,16 @@ struct Store {
 }
 
 impl Store {
-    fn found(&self, key: &str) -> RecordedRead {
+    fn read_newest(&self, key: &str) -> RecordedRead {
         let revisions = self.records.get(key).map_or(&[][..], Vec::as_slice);
         let newest = revisions.last().map(|document| document.token);
         RecordedRead { revision: revisions.len() as u64, token: newest }
     }
 
-    fn of_group(&self, group: u64) -> Vec<(String, RecordedRead)> {
+    fn records_in_group(&self, group: u64) -> Vec<(String, RecordedRead)> {
         let newest = self.records.iter().filter_map(|(key, all)| Some((key, all.last()?)));
         let selected = newest.filter(|(_, document)| document.group == group);
-        selected.map(|(key, _)| (key.clone(), self.found(key))).collect()
+        selected.map(|(key, _)| (key.clone(), self.read_newest(key))).collect()
     }
 }
 
@@ -42,36 +44,36 @@ impl Store {
 fn transact(
     store: &Mutex<Store>,
     recorder: &HistoryRecorder<Document>,
-    process: u64,
-    dice: &mut Dice,
+    client_id: u64,
+    rng: &mut SplitMix64,
 ) {
-    let mut recording = recorder.begin(process);
+    let mut recording = recorder.begin(client_id);
     let mut store = store.lock().expect("no thread fails");
     let before = store.clone();
     let mut revisions = Vec::new();
-    for _ in 0..1 + dice.below(4) {
-        let key = format!("k{}", dice.below(6));
-        match dice.below(5) {
-            0 => recording.read("records", &key, store.found(&key)),
+    for _ in 0..1 + rng.below(4) {
+        let key = format!("k{}", rng.below(6));
+        match rng.below(5) {
+            0 => recording.read("records", &key, store.read_newest(&key)),
             1 => {
-                let document = Document { token: recorder.token(), group: dice.below(3) as u64 };
+                let document = Document { token: recorder.new_token(), group: rng.below(3) as u64 };
                 recording.write("records", &key, document.token, document.clone());
                 store.records.entry(key.clone()).or_default().push(document);
-                revisions.push(store.found(&key).revision);
+                revisions.push(store.read_newest(&key).revision);
             }
             2 => {
-                let group = dice.below(3) as u64;
-                let found = store.of_group(group);
-                let asked = format!("group = {group}");
-                recording.predicate("records", &asked, found, move |_, d| d.group == group);
+                let group = rng.below(3) as u64;
+                let found = store.records_in_group(group);
+                let description = format!("group = {group}");
+                recording.read_where("records", &description, found, move |_, d| d.group == group);
             }
             3 => {
                 let keys = store.records.keys().filter(|key| ("k1".."k4").contains(&key.as_str()));
-                let found = keys.map(|key| (key.clone(), store.found(key))).collect();
+                let found = keys.map(|key| (key.clone(), store.read_newest(key))).collect();
                 recording.scan("records", "k1".."k4", found);
             }
             _ => {
-                let element = recorder.token();
+                let element = recorder.new_token();
                 let list = store.lists.entry(key.clone()).or_default();
                 recording.read_list("lists", &key, list);
                 recording.append("lists", &key, element);
@@ -79,12 +81,12 @@ fn transact(
             }
         }
     }
-    match dice.below(10) {
+    match rng.below(10) {
         0 => {
             *store = before;
             recording.aborted();
         }
-        1 => recording.unknown(),
+        1 => recording.end_with_unknown_outcome(),
         2 => {
             *store = before;
             drop(recording);
@@ -101,12 +103,12 @@ fn threads_on_a_store_that_keeps_them_apart_are_recorded_as_such() {
     let store = Mutex::new(Store::default());
     let recorder = HistoryRecorder::new();
     std::thread::scope(|scope| {
-        for process in 0..4 {
+        for client_id in 0..4 {
             let store = &store;
             let recorder = recorder.clone();
             scope.spawn(move || {
-                let mut dice = Dice(process);
-                (0..250).for_each(|_| transact(store, &recorder, process, &mut dice));
+                let mut rng = SplitMix64(client_id);
+                (0..250).for_each(|_| transact(store, &recorder, client_id, &mut rng));
             });
         }
     });
@@ -114,45 +116,45 @@ fn threads_on_a_store_that_keeps_them_apart_are_recorded_as_such() {
     let report = history.check();
     assert!(report.is_clean(), "{}", history.explain(&report));
     assert_eq!(history.transactions.len(), 1000);
-    assert!(report.transactions > 750 && report.edges > 1000, "{report}");
+    assert!(report.transaction_count > 750 && report.edge_count > 1000, "{report}");
 }
 
 /// Checks a short history of a few clients that record only revisions.
-fn judged(story: impl Fn(&HistoryRecorder)) -> (TxnHistory, AnomalyReport) {
+fn record_and_check(scenario: impl Fn(&HistoryRecorder)) -> (TxnHistory, AnomalyReport) {
     let recorder = HistoryRecorder::new();
-    story(&recorder);
+    scenario(&recorder);
     let history = recorder.history();
     let report = history.check();
     (history, report)
 }
 
-fn kinds(story: impl Fn(&HistoryRecorder)) -> Vec<AnomalyKind> {
-    let (history, report) = judged(story);
+fn anomaly_kinds(scenario: impl Fn(&HistoryRecorder)) -> Vec<AnomalyKind> {
+    let (history, report) = record_and_check(scenario);
     println!("{}", history.explain(&report));
-    report.kinds()
+    report.anomaly_kinds_ignoring_real_time()
 }
 
-fn wrote(recorder: &HistoryRecorder, recording: &mut TxnRecording, key: &str) {
-    recording.write("c", key, recorder.token(), ());
+fn record_write(recorder: &HistoryRecorder, recording: &mut TxnRecording, key: &str) {
+    recording.write("c", key, recorder.new_token(), ());
 }
 
 #[test]
 fn revisions_alone_reveal_a_lost_update_and_a_phantom() {
-    let lost = kinds(|recorder| {
+    let lost = anomaly_kinds(|recorder| {
         let [mut first, mut second] = [1, 2].map(|process| recorder.begin(process));
         for recording in [&mut first, &mut second] {
             recording.read("c", "x", 0);
-            wrote(recorder, recording, "x");
+            record_write(recorder, recording, "x");
         }
         first.committed(&[1]);
         second.committed(&[2]);
     });
     assert_eq!(lost, [P4]);
-    let phantoms = kinds(|recorder| {
+    let phantoms = anomaly_kinds(|recorder| {
         let mut both = [1, 2].map(|process| recorder.begin(process));
         for (recording, key) in both.iter_mut().zip(["x", "y"]) {
             recording.scan("c", "a".."z", Vec::new());
-            wrote(recorder, recording, key);
+            record_write(recorder, recording, key);
         }
         both.into_iter().for_each(|recording| recording.committed(&[1]));
     });
@@ -161,43 +163,43 @@ fn revisions_alone_reveal_a_lost_update_and_a_phantom() {
 
 #[test]
 fn an_unacknowledged_revision_is_attributed_to_the_transaction_without_an_answer() {
-    let (history, report) = judged(|recorder| {
+    let (history, report) = record_and_check(|recorder| {
         let mut unanswered = recorder.begin(1);
-        wrote(recorder, &mut unanswered, "x");
-        unanswered.unknown();
+        record_write(recorder, &mut unanswered, "x");
+        unanswered.end_with_unknown_outcome();
         let mut reader = recorder.begin(2);
         reader.read("c", "x", 1);
         reader.committed(&[]);
     });
-    assert!(report.is_clean() && report.transactions == 2, "{}", history.explain(&report));
+    assert!(report.is_clean() && report.transaction_count == 2, "{}", history.explain(&report));
     // With two unanswered writers, the writer of the version is ambiguous.
-    let (history, report) = judged(|recorder| {
+    let (history, report) = record_and_check(|recorder| {
         for process in [1, 2] {
             let mut unanswered = recorder.begin(process);
-            wrote(recorder, &mut unanswered, "x");
+            record_write(recorder, &mut unanswered, "x");
         }
         let mut reader = recorder.begin(3);
         reader.read("c", "x", 1);
         reader.committed(&[]);
     });
-    assert!(report.is_clean() && report.undecided == 1, "{}", history.explain(&report));
+    assert!(report.is_clean() && report.undecided_count == 1, "{}", history.explain(&report));
     // If all writers were rolled back, the version was never written.
-    let unwritten = kinds(|recorder| {
+    let unwritten = anomaly_kinds(|recorder| {
         let mut rolled_back = recorder.begin(1);
-        wrote(recorder, &mut rolled_back, "x");
+        record_write(recorder, &mut rolled_back, "x");
         rolled_back.aborted();
         let mut reader = recorder.begin(2);
         reader.read("c", "x", 1);
         reader.committed(&[]);
     });
-    assert_eq!(unwritten, [Unwritten]);
+    assert_eq!(unwritten, [UnwrittenValue]);
 }
 
 #[test]
 fn a_token_identifies_the_writer_of_a_document() {
-    let aborted = kinds(|recorder| {
+    let aborted = anomaly_kinds(|recorder| {
         let mut rolled_back = recorder.begin(1);
-        let token = recorder.token();
+        let token = recorder.new_token();
         rolled_back.write("c", "x", token, ());
         let mut reader = recorder.begin(2);
         reader.read("c", "x", (1, token));
@@ -209,32 +211,38 @@ fn a_token_identifies_the_writer_of_a_document() {
 
 #[test]
 fn own_writes_are_known_before_their_revisions_are() {
-    let story = |found: RecordedRead| {
-        judged(move |recorder| {
+    let scenario = |found: RecordedRead| {
+        record_and_check(move |recorder| {
             let mut first = recorder.begin(1);
-            wrote(recorder, &mut first, "x");
+            record_write(recorder, &mut first, "x");
             first.committed(&[1]);
-            let mut own = recorder.begin(1);
-            own.read("c", "x", 1);
-            wrote(recorder, &mut own, "x");
-            own.read("c", "x", found);
-            own.committed(&[2]);
+            let mut second = recorder.begin(1);
+            second.read("c", "x", 1);
+            record_write(recorder, &mut second, "x");
+            second.read("c", "x", found);
+            second.committed(&[2]);
         })
     };
-    assert!(story(RecordedRead::from(2)).1.is_clean());
-    assert_eq!(story(RecordedRead::from(1)).1.kinds(), [Internal]);
-    assert_eq!(story(RecordedRead::ABSENT).1.kinds(), [Internal]);
+    assert!(scenario(RecordedRead::from(2)).1.is_clean());
+    assert_eq!(
+        scenario(RecordedRead::from(1)).1.anomaly_kinds_ignoring_real_time(),
+        [MissedOwnWrite]
+    );
+    assert_eq!(
+        scenario(RecordedRead::ABSENT).1.anomaly_kinds_ignoring_real_time(),
+        [MissedOwnWrite]
+    );
 }
 
 #[test]
 fn equal_keys_in_two_collections_are_distinct() {
-    let (history, report) = judged(|recorder| {
+    let (history, report) = record_and_check(|recorder| {
         let mut writer = recorder.begin(1);
-        writer.write("c", "x", recorder.token(), ());
-        writer.write("c.d", "x", recorder.token(), ());
+        writer.write("c", "x", recorder.new_token(), ());
+        writer.write("c.d", "x", recorder.new_token(), ());
         writer.committed(&[1, 1]);
         let mut reader = recorder.begin(1);
-        reader.predicate("c", "all", vec![("x".to_owned(), RecordedRead::from(1))], |_, ()| true);
+        reader.read_where("c", "all", vec![("x".to_owned(), RecordedRead::from(1))], |_, ()| true);
         reader.read("c.d", "x", 1);
         reader.committed(&[]);
     });

@@ -5,71 +5,71 @@ use blockdb::doc;
 
 use super::*;
 
-const DOCUMENTS: usize = 300;
+const DOCUMENT_COUNT: usize = 300;
 const PATHS: [&str; 4] = ["s.t", "s.n", "s.p.n", "r.n"];
 
-fn scalar(chance: &mut Chance) -> Value {
-    match chance.below(8) {
-        0 => Value::Float(chance.below(12) as f64 / 2.0),
-        1..=3 => Value::from(*chance.pick(&["exam", "quiz", "homework"])),
-        _ => Value::Int(chance.below(6) as i64),
+fn random_scalar(rng: &mut SplitMix64) -> Value {
+    match rng.below(8) {
+        0 => Value::Float(rng.below(12) as f64 / 2.0),
+        1..=3 => Value::from(*rng.pick(&["exam", "quiz", "homework"])),
+        _ => Value::Int(rng.below(6) as i64),
     }
 }
 
 /// An object with some of the fields `t`, `n` and `p`. The value of `p` is like that of `s`.
-fn element(chance: &mut Chance, depth: usize) -> Value {
+fn random_element(rng: &mut SplitMix64, depth: usize) -> Value {
     let mut fields = Object::new();
     for name in ["t", "n"] {
-        match chance.below(10) {
+        match rng.below(10) {
             0 | 1 => None,
             2 => fields.insert(name, Value::Null),
-            3 if name == "n" => fields.insert(name, vec![scalar(chance), scalar(chance)]),
-            _ => fields.insert(name, scalar(chance)),
+            3 if name == "n" => fields.insert(name, vec![random_scalar(rng), random_scalar(rng)]),
+            _ => fields.insert(name, random_scalar(rng)),
         };
     }
-    if depth > 0 && chance.below(2) == 0 {
-        fields.insert("p", elements(chance, depth - 1));
+    if depth > 0 && rng.below(2) == 0 {
+        fields.insert("p", random_elements(rng, depth - 1));
     }
     Value::Object(fields)
 }
 
 /// Usually an array of objects. Some elements are other values, and so are some results.
-fn elements(chance: &mut Chance, depth: usize) -> Value {
-    let one = |chance: &mut Chance| match chance.below(12) {
-        0 => scalar(chance),
-        1 => Value::Array(vec![element(chance, 0)]),
-        _ => element(chance, depth),
+fn random_elements(rng: &mut SplitMix64, depth: usize) -> Value {
+    let random_item = |rng: &mut SplitMix64| match rng.below(12) {
+        0 => random_scalar(rng),
+        1 => Value::Array(vec![random_element(rng, 0)]),
+        _ => random_element(rng, depth),
     };
-    match chance.below(12) {
-        0 => scalar(chance),
+    match rng.below(12) {
+        0 => random_scalar(rng),
         // An object with an array would be a second array in an index, which is refused.
-        1 => object("t", scalar(chance)),
-        _ => Value::Array((0..chance.below(4)).map(|_| one(chance)).collect()),
+        1 => single_field_object("t", random_scalar(rng)),
+        _ => Value::Array((0..rng.below(4)).map(|_| random_item(rng)).collect()),
     }
 }
 
-fn document(chance: &mut Chance, values: &Values) -> Document {
+fn random_document(rng: &mut SplitMix64, values: &SampleValues) -> Document {
     let mut fields = Object::new();
-    for field in FIELDS {
-        match chance.below(8) {
+    for field in FILTERED_FIELDS {
+        match rng.below(8) {
             0 => None,
-            _ if field == "tags" => fields.insert(field, vec![chance.pick(&values[field]).clone()]),
+            _ if field == "tags" => fields.insert(field, vec![rng.pick(&values[field]).clone()]),
             1 => fields.insert(field, Value::Null),
-            _ => fields.insert(field, chance.pick(&values[field]).clone()),
+            _ => fields.insert(field, rng.pick(&values[field]).clone()),
         };
     }
-    fields.insert("s", elements(chance, 1));
-    fields.insert("r", elements(chance, 0));
-    if chance.below(60) == 0 {
+    fields.insert("s", random_elements(rng, 1));
+    fields.insert("r", random_elements(rng, 0));
+    if rng.below(60) == 0 {
         // Too long for an index.
-        let long = object("n", "x".repeat(2000));
-        fields.insert("r", vec![long, element(chance, 0)]);
+        let long = single_field_object("n", "x".repeat(2000));
+        fields.insert("r", vec![long, random_element(rng, 0)]);
     }
     Document::from_value(&fields).expect("encodes")
 }
 
 /// Creates the table `reached`, with a row for each value at a path and for each element of such a value.
-fn add_reached(sqlite: &Connection) {
+fn create_path_values_table(sqlite: &Connection) {
     let mut sql = "CREATE TABLE reached (owner TEXT, path TEXT, v, kind TEXT);".to_owned();
     for path in PATHS {
         let rows = path.split('.').fold("SELECT key AS owner, doc AS j FROM t".to_owned(), |rows, name| {
@@ -90,45 +90,59 @@ fn add_reached(sqlite: &Connection) {
 }
 
 /// One condition on a path through arrays.
-fn condition(chance: &mut Chance) -> Question {
-    let path = *chance.pick(&PATHS);
-    let value = scalar(chance);
-    let some = |test: &str| {
+fn random_array_condition(rng: &mut SplitMix64) -> GeneratedQuery {
+    let path = *rng.pick(&PATHS);
+    let value = random_scalar(rng);
+    let exists_sql = |test: &str| {
         format!("EXISTS (SELECT 1 FROM reached WHERE owner = t.key AND path = '{path}' AND {test})")
     };
-    let kind =
+    let type_check_sql =
         if value.as_str().is_some() { "kind = 'text'" } else { "kind IN ('integer', 'real')" };
-    let compared = |sign: &str| some(&format!("{kind} AND v {sign} ?"));
-    let bound = vec![sql_value(&value)];
-    let (filter, sql, values) = match chance.below(12) {
-        0..=3 => (value, compared("="), bound),
-        4 => (object("$ne", value), format!("NOT {}", compared("=")), bound),
-        5 => (object("$gte", value), compared(">="), bound),
-        6 => (object("$lt", value), compared("<"), bound),
-        7 => (object("$in", vec![value, Value::Null]), some("(v = ? OR kind = 'null')"), bound),
-        8 => (Value::Null, some("kind = 'null'"), vec![]),
-        9 => (object("$ne", Value::Null), format!("NOT {}", some("kind = 'null'")), vec![]),
-        10 => (object("$exists", true), some("kind <> 'null'"), vec![]),
-        _ => (object("$exists", false), format!("NOT {}", some("kind <> 'null'")), vec![]),
+    let comparison_sql = |sign: &str| exists_sql(&format!("{type_check_sql} AND v {sign} ?"));
+    let sql_params = vec![sql_value(&value)];
+    let (filter, sql, values) = match rng.below(12) {
+        0..=3 => (value, comparison_sql("="), sql_params),
+        4 => {
+            (single_field_object("$ne", value), format!("NOT {}", comparison_sql("=")), sql_params)
+        }
+        5 => (single_field_object("$gte", value), comparison_sql(">="), sql_params),
+        6 => (single_field_object("$lt", value), comparison_sql("<"), sql_params),
+        7 => (
+            single_field_object("$in", vec![value, Value::Null]),
+            exists_sql("(v = ? OR kind = 'null')"),
+            sql_params,
+        ),
+        8 => (Value::Null, exists_sql("kind = 'null'"), vec![]),
+        9 => (
+            single_field_object("$ne", Value::Null),
+            format!("NOT {}", exists_sql("kind = 'null'")),
+            vec![],
+        ),
+        10 => (single_field_object("$exists", true), exists_sql("kind <> 'null'"), vec![]),
+        _ => (
+            single_field_object("$exists", false),
+            format!("NOT {}", exists_sql("kind <> 'null'")),
+            vec![],
+        ),
     };
-    Question { filter: object(path, filter), sql, values }
+    GeneratedQuery { filter: single_field_object(path, filter), sql, sql_params: values }
 }
 
 #[test]
 fn generated_documents_with_arrays_of_objects_give_the_results_of_sqlite() {
-    let seed = variable("BLOCKDB_SEED", 1);
-    let mut chance = Chance(seed);
-    let values = values_of(&packages());
+    let seed = env_number("BLOCKDB_SEED", 1);
+    let mut rng = SplitMix64(seed);
+    let values = sample_values(&load_packages());
     let folder = tempfile::tempdir().expect("a folder");
     let db = Db::open(folder.path()).expect("it opens");
-    let records = db.create_collection("records", Default::default()).expect("a collection");
+    let indexed = db.create_collection("records", Default::default()).expect("a collection");
     let mut documents: Vec<Document> =
-        (0..DOCUMENTS).map(|_| document(&mut chance, &values)).collect();
+        (0..DOCUMENT_COUNT).map(|_| random_document(&mut rng, &values)).collect();
     documents.push(doc! {});
-    let plain = db.create_collection("plain", Default::default()).expect("a collection");
-    plain.insert_many(documents.clone()).expect("inserted");
+    let unindexed = db.create_collection("plain", Default::default()).expect("a collection");
+    unindexed.insert_many(documents.clone()).expect("inserted");
     // Some records are older than the indexes, and some are newer.
-    records.insert_many(documents.drain(..DOCUMENTS / 2)).expect("inserted");
+    indexed.insert_many(documents.drain(..DOCUMENT_COUNT / 2)).expect("inserted");
     for (name, fields, sparse) in [
         ("one_array", &["s.t", "-s.n"][..], false),
         ("nested", &["s.p.n"], true),
@@ -136,19 +150,20 @@ fn generated_documents_with_arrays_of_objects_give_the_results_of_sqlite() {
         ("two_arrays", &["r.n", "tags"], false),
     ] {
         let options = IndexOptions { sparse, ..IndexOptions::default() };
-        records.create_index(name, fields, options).expect("the index is built");
+        indexed.create_index(name, fields, options).expect("the index is built");
     }
-    records.insert_many(documents).expect("inserted");
-    let mixed = |chance: &mut Chance| match chance.below(4) {
-        0 => Question::condition(chance, &values),
-        _ => condition(chance),
+    indexed.insert_many(documents).expect("inserted");
+    let random_condition = |rng: &mut SplitMix64| match rng.below(4) {
+        0 => GeneratedQuery::random_condition(rng, &values),
+        _ => random_array_condition(rng),
     };
-    let ask = |chance: &mut Chance| Question::nested(chance, &mixed, 2);
-    for (collection, name) in [(&plain, "arrays"), (&records, "arrays with indexes")] {
-        let sqlite = judge(collection);
-        add_reached(&sqlite);
-        compare_asked(collection, &sqlite, seed, name, 150, &ask);
-        groups::compare_groups(collection, &sqlite, seed, name, &ask);
+    let generate_query =
+        |rng: &mut SplitMix64| GeneratedQuery::random_nested(rng, &random_condition, 2);
+    for (collection, name) in [(&unindexed, "arrays"), (&indexed, "arrays with indexes")] {
+        let sqlite = load_into_sqlite(collection);
+        create_path_values_table(&sqlite);
+        compare_generated_queries(collection, &sqlite, seed, name, 150, &generate_query);
+        groups::compare_groups(collection, &sqlite, seed, name, &generate_query);
     }
     let report = db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
     assert!(report.is_clean(), "{:?}", report.faults);

@@ -9,24 +9,27 @@ use blockdb::{
 
 use super::*;
 
-fn people(db: &Db, personal_keys: bool) -> Result<Collection> {
+fn create_people(db: &Db, personal_keys: bool) -> Result<Collection> {
+    // A record in which the `ended_field` is set counts as soft-deleted.
     let options = CollectionOptions::new().revisions(true).set("ended_field", "left");
     db.create_collection("people", options.set("personal_keys", personal_keys))
 }
 
 fn erase(people: &Collection, key: &str, revision: Option<u64>) -> Result<()> {
+    // Without a revision number, all revisions are erased.
     let revisions = ErasedRevisions::of(revision, revision.is_none());
     let options = EraseOptions { revisions, reason: "test".to_owned(), in_background: false };
     people.erase(&[key], &options).map(drop)
 }
 
 /// Writes revisions as three actors: alone, in transactions and in bulk.
-fn write(db: &Db, steps: std::ops::Range<i64>) -> Result<()> {
+fn write_history(db: &Db, steps: std::ops::Range<i64>) -> Result<()> {
     for step in steps {
         let db = db.writing_as([Some("ada"), Some("bob"), None][step as usize % 3]);
         let key = format!("k{:02}", step * 7 % 11);
-        let left = (step % 13 == 5).then_some(true);
-        let document = doc! { "size": step * 31 % 17, "name": key.clone(), "left": left };
+        let soft_delete_flag = (step % 13 == 5).then_some(true);
+        let document =
+            doc! { "size": step * 31 % 17, "name": key.clone(), "left": soft_delete_flag };
         match step % 5 {
             0 => db
                 .transaction(|tx| tx.collection("people").put(&key, document.clone(), None))
@@ -42,9 +45,10 @@ fn write(db: &Db, steps: std::ops::Range<i64>) -> Result<()> {
 }
 
 /// Compares queries with a plain filter and sort over all records up to `as_of`.
-fn compare(people: &Collection, as_of: LogBound) -> Result<()> {
-    let all: Vec<Record> = people.changes(None, as_of)?.collect::<Result<_>>()?;
-    let transaction = all.iter().find_map(|record| record.transaction.clone());
+/// `LogBound::Open` means the present.
+fn assert_queries_match_model(people: &Collection, as_of: LogBound) -> Result<()> {
+    let all_records: Vec<Record> = people.changes(None, as_of)?.collect::<Result<_>>()?;
+    let transaction = all_records.iter().find_map(|record| record.transaction.clone());
     let filters = [
         doc! {},
         doc! { "$actor": "ada" },
@@ -59,42 +63,45 @@ fn compare(people: &Collection, as_of: LogBound) -> Result<()> {
     ];
     let sorts = "$seq -$seq $key -$key $key,-$revision $actor,-size -$transaction name,-size";
     for (filter, all_revisions) in filters.iter().flat_map(|it| [(it, true), (it, false)]) {
-        let parsed = Filter::parse(&filter.to_object())?;
+        let parsed_filter = Filter::parse(&filter.to_object())?;
         let mut expected = Vec::new();
-        for record in &all {
-            let is_newest = all.iter().all(|it| it.key != record.key || it.seq <= record.seq);
-            let is_ended = record.document.get("left")?.is_some_and(|left| !left.is_null());
-            if (all_revisions || (is_newest && !is_ended)) && parsed.check(&record.encoded())? {
+        for record in &all_records {
+            let is_newest =
+                all_records.iter().all(|it| it.key != record.key || it.seq <= record.seq);
+            let is_soft_deleted = record.document.get("left")?.is_some_and(|left| !left.is_null());
+            if (all_revisions || (is_newest && !is_soft_deleted))
+                && parsed_filter.accepts_record(&record.encoded())?
+            {
                 expected.push(record.clone());
             }
         }
         let find = people.find(filter.clone())?.all_revisions(all_revisions).as_of(as_of);
-        let claim = format!("{}, all revisions: {all_revisions}", filter.to_json());
-        assert_eq!(find.count()?, expected.len() as u64, "{claim}");
-        assert_eq!(find.explain()?.records_found, expected.len() as u64, "{claim}");
+        let context = format!("{}, all revisions: {all_revisions}", filter.to_json());
+        assert_eq!(find.count()?, expected.len() as u64, "{context}");
+        assert_eq!(find.explain()?.records_found, expected.len() as u64, "{context}");
         for sort in sorts.split(' ') {
             let order = Sort::parse(&sort.split(',').map(str::to_owned).collect::<Vec<_>>())?;
             expected.sort_by_cached_key(|record| order.sort_key(&record.encoded()).expect("a key"));
             let find = find.clone().sort(sort)?;
-            assert_eq!(find.all()?, expected, "{claim}, {sort}");
+            assert_eq!(find.all()?, expected, "{context}, {sort}");
             let mut page = find.page(7, None)?;
             let mut paged = page.records;
             while let Some(cursor) = page.next_cursor {
                 page = find.page(7, Some(&cursor))?;
                 paged.extend(page.records);
             }
-            assert_eq!(paged, expected, "{claim}, pages by {sort}");
+            assert_eq!(paged, expected, "{context}, pages by {sort}");
         }
         let mut query = Aggregate::new().filter(filter.to_object()).all_revisions(all_revisions);
         query.as_of = (as_of != LogBound::Open).then(|| as_of.to_string());
         let mut counts: BTreeMap<Option<String>, u32> = BTreeMap::new();
         expected.iter().for_each(|record| *counts.entry(record.actor.clone()).or_default() += 1);
-        let first = counts.keys().flatten().next().cloned();
-        let extreme = doc! { "count": expected.len() as u32, "min": { "$actor": first } };
-        assert_eq!(people.aggregate(&query.clone().min("$actor"))?, [extreme], "{claim}");
+        let min_actor = counts.keys().flatten().next().cloned();
+        let expected_min = doc! { "count": expected.len() as u32, "min": { "$actor": min_actor } };
+        assert_eq!(people.aggregate(&query.clone().min("$actor"))?, [expected_min], "{context}");
         let group = |(actor, count): (Option<String>, u32)| doc! { "by": { "$actor": actor }, "count": count };
         let groups: Vec<Document> = counts.into_iter().map(group).collect();
-        assert_eq!(people.aggregate(&query.by("$actor"))?, groups, "{claim}");
+        assert_eq!(people.aggregate(&query.by("$actor"))?, groups, "{context}");
     }
     Ok(())
 }
@@ -104,26 +111,26 @@ fn queries_by_actor_and_in_all_revisions_find_the_same_with_every_plan() -> Resu
     for personal_keys in [false, true] {
         let dir = tempfile::tempdir().expect("a folder");
         let db = Db::open(dir.path())?;
-        let people = people(&db, personal_keys)?;
-        write(&db, 0..30)?;
+        let people = create_people(&db, personal_keys)?;
+        write_history(&db, 0..30)?;
         people.seal()?;
         if !personal_keys {
-            compare(&people, LogBound::Open)?;
+            assert_queries_match_model(&people, LogBound::Open)?;
         }
         // The indexes get some records from the builder, and the others from the writers.
         people.create_index("actor", &["$actor", "-size"], IndexOptions::default())?;
         let options = IndexOptions { sparse: true, unique: true, ..IndexOptions::default() };
         people.create_index("name", &["name"], options)?;
-        write(&db, 30..60)?;
+        write_history(&db, 30..60)?;
         erase(&people, "k05", None)?;
         erase(&people, "k07", Some(1))?;
-        compare(&people, 25_u64.into())?;
+        assert_queries_match_model(&people, 25_u64.into())?;
         let plan = people.find(doc! { "$actor": "ada", "size": 3 })?.explain()?;
         assert_eq!(plan.index.as_deref(), Some("actor"));
-        write(&db, 60..66)?;
+        write_history(&db, 60..66)?;
         db.close()?;
         let db = Db::open(dir.path())?;
-        compare(&db.collection("people"), LogBound::Open)?;
+        assert_queries_match_model(&db.collection("people"), LogBound::Open)?;
         assert_eq!(db.verify(&Default::default(), &|_, _| {})?.faults.len(), 0);
     }
     Ok(())
@@ -133,7 +140,7 @@ fn queries_by_actor_and_in_all_revisions_find_the_same_with_every_plan() -> Resu
 fn a_unique_index_with_the_actor_compares_the_values_of_each_actor() -> Result<()> {
     let db = Db::open(":memory:")?;
     let unique = IndexOptions { unique: true, ..IndexOptions::default() };
-    people(&db, false)?.create_index("once", &["$actor", "vote"], unique)?;
+    create_people(&db, false)?.create_index("once", &["$actor", "vote"], unique)?;
     let vote = |actor| db.writing_as(Some(actor)).collection("people").insert(doc! { "vote": 1 });
     vote("ada")?;
     vote("bob")?;
@@ -144,19 +151,20 @@ fn a_unique_index_with_the_actor_compares_the_values_of_each_actor() -> Result<(
 #[test]
 fn transactions_feeds_and_holds_filter_by_actor() -> Result<()> {
     let db = Db::open(":memory:")?;
-    let people = people(&db, false)?;
+    let people = create_people(&db, false)?;
     let mut feed = people.watch_matching(None, doc! { "$actor": "ada", "$revision": 1 })?;
     db.writing_as(Some("bob")).collection("people").put("b", doc! {}, None)?;
     db.writing_as(Some("ada")).transaction(|tx| {
-        let own = tx.collection("people");
-        own.put("a", doc! {}, None)?;
+        let tx_people = tx.collection("people");
+        tx_people.put("a", doc! {}, None)?;
         assert_eq!(
-            own.find(doc! { "$actor": "ada", "$transaction": { "$ne": null } })?.count()?,
+            tx_people.find(doc! { "$actor": "ada", "$transaction": { "$ne": null } })?.count()?,
             1
         );
-        let by_actor = own.aggregate(&Aggregate::new().by("$actor").sort("-by.$actor").limit(1))?;
+        let by_actor =
+            tx_people.aggregate(&Aggregate::new().by("$actor").sort("-by.$actor").limit(1))?;
         assert_eq!(by_actor, [doc! { "by": { "$actor": "bob" }, "count": 1 }]);
-        assert!(own.aggregate(&Aggregate::new().all_revisions(true)).is_err());
+        assert!(tx_people.aggregate(&Aggregate::new().all_revisions(true)).is_err());
         Ok(())
     })?;
     assert_eq!(feed.next().expect("an event")?.record.key, "a");
@@ -166,7 +174,7 @@ fn transactions_feeds_and_holds_filter_by_actor() -> Result<()> {
 }
 
 /// One line per change, with the actor of each field.
-fn described(changes: impl Iterator<Item = Result<Change>>) -> Result<Vec<String>> {
+fn describe_changes(changes: impl Iterator<Item = Result<Change>>) -> Result<Vec<String>> {
     let line = |change: Change| {
         let kind = change.kind.as_str();
         let key = change.key.as_deref().unwrap_or("?");
@@ -190,7 +198,7 @@ fn described(changes: impl Iterator<Item = Result<Change>>) -> Result<Vec<String
 #[test]
 fn a_diff_names_the_actor_of_each_field_and_shows_ended_and_erased_keys() -> Result<()> {
     let db = Db::open(":memory:")?;
-    people(&db, false)?;
+    create_people(&db, false)?;
     let [ada, bob] = ["ada", "bob"].map(|actor| db.writing_as(Some(actor)).collection("people"));
     ada.put("changed", doc! { "role": "guest", "home": { "city": "Ulm", "zip": 1 } }, None)?;
     ada.put("ended", doc! {}, None)?;
@@ -209,19 +217,26 @@ fn a_diff_names_the_actor_of_each_field_and_shows_ended_and_erased_keys() -> Res
         "ended ended by bob; left - true bob",
         "erased gone by bob; erased [1]",
     ];
-    assert_eq!(described(ada.diff(&start, None)?)?, expected);
-    assert_eq!(described(ada.diff(&start, &end)?)?, expected[..3]);
-    assert_eq!(described(ada.diff_key("gone", &end, None)?)?, expected[3..]);
+    assert_eq!(describe_changes(ada.diff(&start, None)?)?, expected);
+    assert_eq!(describe_changes(ada.diff(&start, &end)?)?, expected[..3]);
+    assert_eq!(describe_changes(ada.diff_key("gone", &end, None)?)?, expected[3..]);
     // The record was written before this moment, so its later erasure explains why it is missing.
-    assert_eq!(described(ada.diff_key("gone", None, &start)?)?, expected[3..]);
-    let between = |from, to| described(std::iter::once(ada.diff_revisions("changed", from, to)));
-    assert_eq!(between(Some(1), None)?, expected[1..2]);
-    assert_eq!(between(None, Some(2))?, [r#"changed changed by bob; role "guest" "admin" bob"#]);
-    assert!(between(Some(2), Some(2)).is_err() && between(None, Some(4)).is_err());
+    assert_eq!(describe_changes(ada.diff_key("gone", None, &start)?)?, expected[3..]);
+    let describe_revision_diff =
+        |from, to| describe_changes(std::iter::once(ada.diff_revisions("changed", from, to)));
+    assert_eq!(describe_revision_diff(Some(1), None)?, expected[1..2]);
+    assert_eq!(
+        describe_revision_diff(None, Some(2))?,
+        [r#"changed changed by bob; role "guest" "admin" bob"#]
+    );
+    assert!(
+        describe_revision_diff(Some(2), Some(2)).is_err()
+            && describe_revision_diff(None, Some(4)).is_err()
+    );
     // The values of an erased revision never appear.
     erase(&bob, "undone", Some(2))?;
     let expected = ["changed undone by bob; erased [2]", "erased undone by bob; erased [2]"];
-    assert_eq!(described(ada.diff_key("undone", &start, None)?)?, expected);
+    assert_eq!(describe_changes(ada.diff_key("undone", &start, None)?)?, expected);
     assert_eq!(ada.erasures(&end, None)?.len(), 2);
     Ok(())
 }
@@ -229,10 +244,10 @@ fn a_diff_names_the_actor_of_each_field_and_shows_ended_and_erased_keys() -> Res
 #[test]
 fn a_diff_does_not_name_erased_personal_keys() -> Result<()> {
     let db = Db::open(":memory:")?;
-    let people = people(&db, true)?;
+    let people = create_people(&db, true)?;
     let first = people.put("ada@example.org", doc! {}, None)?;
     erase(&people, "ada@example.org", None)?;
-    assert_eq!(described(people.diff(&first, None)?)?, ["erased ? by ?; erased [1]"]);
+    assert_eq!(describe_changes(people.diff(&first, None)?)?, ["erased ? by ?; erased [1]"]);
     assert_eq!(people.diff_key("ada@example.org", &first, None)?.count(), 0);
     Ok(())
 }
@@ -240,7 +255,7 @@ fn a_diff_does_not_name_erased_personal_keys() -> Result<()> {
 #[test]
 fn a_large_diff_has_each_key_once() -> Result<()> {
     let db = Db::open(":memory:")?;
-    let people = people(&db, false)?;
+    let people = create_people(&db, false)?;
     let keys: Vec<String> = (0..DIFF_BATCH_RECORDS + 1501).map(|n| format!("k{n:06}")).collect();
     people.insert_many(keys.iter().map(|key| (key.clone(), doc! {})))?;
     // The first query ends between the revisions of this key.

@@ -1,48 +1,55 @@
-//! Logs with true statements, and with the false ones that only an audit can find.
+//! Logs with true map commitments, and with the false ones that only an audit can find. A *map* is an index,
+//! sorted by the fields of its `Definition`, and consists of *runs*: sorted Merkle trees over ranges of
+//! leaves. In the names of cases, an "ending" is an entry that cancels a replaced record, and a "statement"
+//! is a map commitment.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
 use blockdb::proof::answer::{
-    Amount, Definition, Form, LogFacts, ProvenQuery, Statement, ValueKinds,
+    Amount, Definition, Form, LogFacts, MapCommitment, ProvenQuery, ValueKinds,
 };
 use blockdb::proof::{Erasure, LeafKind, Signer, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, Code, Timestamp, Value, doc};
 use serde_json::json;
 
-use super::forge::{Entries, Forge};
+use super::forged_log::{ForgedLog, RunEntries};
 
-pub fn definitions() -> [Definition; 2] {
+pub fn map_definitions() -> [Definition; 2] {
     [Definition::default(), Definition::new(&["customer"], Some("amount")).unwrap()]
 }
 
 /// A log with six records and a revision of the first one, at the positions 1 to 7.
-fn small() -> Forge {
-    let mut forge = Forge::new(1);
+fn small_log() -> ForgedLog {
+    let mut log = ForgedLog::new(1);
     for n in 0..7 {
-        forge.put(&format!("k{}", n % 6), doc! { "customer": n % 3, "amount": n + 1 });
+        log.put(&format!("k{}", n % 6), doc! { "customer": n % 3, "amount": n + 1 });
     }
-    forge
+    log
 }
 
-/// Adds a statement whose map `map` has the entries that `edit` leaves.
-fn lie(forge: &mut Forge, map: usize, edit: impl FnOnce(&mut Entries)) {
-    let mut runs = definitions().map(|definition| forge.runs(&definition, &[]));
-    runs[map][0] = forge.forged(&runs[map][0], edit);
-    forge.state_with(runs.into(), |_| {});
+/// Adds a map commitment in which `edit` has changed the entries of the map with the index `map_index`.
+fn commit_forged_entries(
+    log: &mut ForgedLog,
+    map_index: usize,
+    edit: impl FnOnce(&mut RunEntries),
+) {
+    let mut runs = map_definitions().map(|definition| log.build_runs(&definition, &[]));
+    runs[map_index][0] = log.forge_run(&runs[map_index][0], edit);
+    log.commit_runs(runs.into(), |_| {});
 }
 
-fn misstate(forge: &mut Forge, edit: impl FnOnce(&mut Statement)) {
-    let runs = definitions().map(|definition| forge.runs(&definition, &[]));
-    forge.state_with(runs.into(), edit);
+fn commit_forged_commitment(log: &mut ForgedLog, edit: impl FnOnce(&mut MapCommitment)) {
+    let runs = map_definitions().map(|definition| log.build_runs(&definition, &[]));
+    log.commit_runs(runs.into(), edit);
 }
 
-fn tell(forge: &mut Forge) {
-    forge.state(&definitions(), &[]);
+fn commit_true_maps(log: &mut ForgedLog) {
+    log.commit_maps(&map_definitions(), &[]);
 }
 
 /// Values at the edges of the encodings, in runs of 2, 16 and 17 entries.
-fn edges(forge: &mut Forge) {
+fn build_edge_value_log(log: &mut ForgedLog) {
     let object = doc! { "v": { "b": 1, "aa": null } }.get("v").unwrap().unwrap();
     let values: [Value; 14] = [
         (-0.0).into(),
@@ -62,254 +69,284 @@ fn edges(forge: &mut Forge) {
     ];
     let amounts: [Value; 5] =
         [i64::MAX.into(), i64::MAX.into(), 0.1.into(), "-1e-30".into(), Value::Null];
-    *forge = Forge::new(1);
+    *log = ForgedLog::new(1);
     for n in 0..29 {
-        forge.put(
+        log.put(
             &format!("k\0{n}"),
             doc! { "v": values[n % 14].clone(), "o": { "amount": amounts[n % 5].clone() } },
         );
     }
-    let of = |fields: &[&str]| Definition::new(fields, Some("o.amount")).unwrap();
-    forge.state(
-        &[Definition::default(), of(&["v"]), of(&["$number(v)", "$time(v)", "$actor"])],
+    let definition_for = |fields: &[&str]| Definition::new(fields, Some("o.amount")).unwrap();
+    log.commit_maps(
+        &[
+            Definition::default(),
+            definition_for(&["v"]),
+            definition_for(&["$number(v)", "$time(v)", "$actor"]),
+        ],
         &[1, 15, 30],
     );
 }
 
 /// Texts that are amounts or times, and texts that only look so. Statements depend on this difference, so it must never change.
-fn spellings(forge: &mut Forge) {
+fn build_spellings_log(log: &mut ForgedLog) {
     let amounts = "5|+5|-05.50|.5|5.|1e+3|1E-03|1e3|1e+0003| 5|5 |1,5|1_000|0x10|NaN|-|\u{665}|99999999|100000000|9999999999|10000000000";
-    let clocks = "T12:00:00Z|t12:00z| 12:00:00 UTC|T12:00:00GMT|T12:00:00,5+01|T12:00:00.123456789-0130|T12:00 +01:00 CET|\
+    let time_suffixes = "T12:00:00Z|t12:00z| 12:00:00 UTC|T12:00:00GMT|T12:00:00,5+01|T12:00:00.123456789-0130|T12:00 +01:00 CET|\
                   T12:00:00+01:00[Europe/Paris]|T12:00:00||T12Z|T24:00:00Z|T23:59:60Z|T12:00:00+24:00|T12:00:00 CET|T12:00:00.Z|T1200Z";
-    let times = clocks.split('|').map(|clock| format!("2026-01-02{clock}"));
+    let times = time_suffixes.split('|').map(|clock| format!("2026-01-02{clock}"));
     let days =
         ["2026-02-29", "2028-02-29", "2026-1-2", "20260102"].map(|day| format!("{day}T12:00:00Z"));
-    *forge = Forge::new(1);
+    *log = ForgedLog::new(1);
     for (n, text) in amounts.split('|').map(str::to_owned).chain(times).chain(days).enumerate() {
-        forge.put(&format!("k{n}"), doc! { "v": text });
+        log.put(&format!("k{n}"), doc! { "v": text });
     }
-    forge.state(&[Definition::new(&["$number(v)", "$time(v)"], None).unwrap()], &[]);
+    log.commit_maps(&[Definition::new(&["$number(v)", "$time(v)"], None).unwrap()], &[]);
 }
 
-fn personal(forge: &mut Forge, erased: &[u64]) {
-    *forge = Forge::new(1);
-    forge.has_personal_keys = true;
+fn build_personal_key_log(log: &mut ForgedLog, erased: &[u64]) {
+    *log = ForgedLog::new(1);
+    log.has_personal_keys = true;
     for key in ["ada", "bob", "ada"] {
-        forge.put(key, doc! { "customer": 1, "amount": 1 });
+        log.put(key, doc! { "customer": 1, "amount": 1 });
     }
-    forge.erase(erased);
-    tell(forge);
+    log.erase(erased);
+    commit_true_maps(log);
 }
 
-/// Two records expire, and one is erased. The facts count `records`, up to the time of the expired ones plus `later_us`.
-fn expire(forge: &mut Forge, records: u64, later_us: i64) {
+/// Two records expire, and one is erased. A `LogFacts` leaf then claims that `claimed_expired_count` records have expired,
+/// none of them committed after the time of the expired ones plus `time_offset_us`.
+fn expire_and_commit(log: &mut ForgedLog, claimed_expired_count: u64, time_offset_us: i64) {
     let positions = [2, 3].into_iter().collect();
     let reason = "older than 30 days".to_owned();
     let erasure = Erasure { positions, records: 2, keys: 0, reason };
-    let seq = forge.add(LeafKind::Erasure, &erasure.to_document().unwrap());
-    forge.erasures.add(seq, &erasure);
-    forge.erase(&[4]);
-    let until = Timestamp::from_micros(forge.ledger.read(3).unwrap().unwrap().time_us + later_us);
-    let facts = LogFacts { expired: Some((records, until)), ..LogFacts::default() };
-    forge.add(LeafKind::Settings, &facts.to_document().unwrap());
-    tell(forge);
+    let seq = log.add_leaf(LeafKind::Erasure, &erasure.to_document().unwrap());
+    log.erasures.add(seq, &erasure);
+    log.erase(&[4]);
+    let until =
+        Timestamp::from_micros(log.ledger.read(3).unwrap().unwrap().time_us + time_offset_us);
+    let facts = LogFacts { expired: Some((claimed_expired_count, until)), ..LogFacts::default() };
+    log.add_leaf(LeafKind::Settings, &facts.to_document().unwrap());
+    commit_true_maps(log);
 }
 
-/// The name of a log, the findings about its statements, and what is added to the small log.
-type Log = (&'static str, &'static [&'static str], fn(&mut Forge));
+/// The name of a log, the audit verdicts on its map commitments, and what is added to the small log.
+type AuditCase = (&'static str, &'static [&'static str], fn(&mut ForgedLog));
 
-const WRONG: &[&str] = &["wrong"];
+const EXPECT_WRONG: &[&str] = &["wrong"];
 
-const LOGS: &[Log] = &[
-    ("edges", &["right"], edges),
-    ("spellings", &["right"], spellings),
-    ("erased records", &["right"], |it| (it.erase(&[1, 3]), tell(it)).1),
-    ("an erased newest revision", &["right"], |it| (it.erase(&[7]), tell(it)).1),
-    ("personal keys", &["right"], |it| personal(it, &[1, 3])),
-    ("28 an omitted key", WRONG, |it| lie(it, 0, |all| drop(all.remove(3)))),
-    ("28 an omitted ending", WRONG, |it| {
-        lie(it, 1, |all| all.retain(|entry| entry.1.replaced_by == 0))
+const AUDIT_CASES: &[AuditCase] = &[
+    ("edges", &["right"], build_edge_value_log),
+    ("spellings", &["right"], build_spellings_log),
+    ("erased records", &["right"], |it| (it.erase(&[1, 3]), commit_true_maps(it)).1),
+    ("an erased newest revision", &["right"], |it| (it.erase(&[7]), commit_true_maps(it)).1),
+    ("personal keys", &["right"], |it| build_personal_key_log(it, &[1, 3])),
+    ("28 an omitted key", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 0, |entries| drop(entries.remove(3)))
     }),
-    ("28 a repeated entry", WRONG, |it| lie(it, 1, |all| all.insert(0, all[0].clone()))),
-    ("28 an added entry", WRONG, |it| {
-        lie(it, 0, |all| {
-            all.push((
+    ("28 an omitted ending", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 1, |entries| entries.retain(|entry| entry.1.replaced_by == 0))
+    }),
+    ("28 a repeated entry", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 1, |entries| entries.insert(0, entries[0].clone()))
+    }),
+    ("28 an added entry", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 0, |entries| {
+            entries.push((
                 b"\x20z\0".to_vec(),
-                blockdb::internals::maps::MapEntryMeta { chain_hash: [0; 32], ..all[0].1 },
+                blockdb::internals::maps::MapEntryMeta { chain_hash: [0; 32], ..entries[0].1 },
             ))
         })
     }),
-    ("28 a record that cannot be in the map", WRONG, |it| {
+    ("28 a record that cannot be in the map", EXPECT_WRONG, |it| {
         it.put("k9", doc! { "tags": ["a"] });
-        misstate(it, |statement| {
-            statement.maps[1].definition = Definition::new(&["tags"], None).unwrap()
+        commit_forged_commitment(it, |commitment| {
+            commitment.maps[1].definition = Definition::new(&["tags"], None).unwrap()
         })
     }),
-    ("29 an unsorted run", WRONG, |it| lie(it, 0, |all| all.swap(2, 5))),
-    ("30 a wrong amount", WRONG, |it| {
-        lie(it, 1, |all| all[0].1.amount = Amount { digits: 7, power: 30 })
+    ("29 an unsorted run", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 0, |entries| entries.swap(2, 5))
     }),
-    ("30 wrong kinds", WRONG, |it| {
-        misstate(it, |statement| statement.maps[1].kinds[0] = ValueKinds(ValueKinds::TEXT))
+    ("30 a wrong amount", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 1, |entries| {
+            entries[0].1.amount = Amount { digits: 7, power: 30 }
+        })
     }),
-    ("31 the ending of another key", WRONG, |it| {
+    ("30 wrong kinds", EXPECT_WRONG, |it| {
+        commit_forged_commitment(it, |commitment| {
+            commitment.maps[1].kinds[0] = ValueKinds(ValueKinds::TEXT)
+        })
+    }),
+    ("31 the ending of another key", EXPECT_WRONG, |it| {
         it.put("k9", doc! {});
-        it.open.last_mut().unwrap().prev_seq = Some(2);
-        tell(it);
+        it.open_block.last_mut().unwrap().prev_seq = Some(2);
+        commit_true_maps(it);
     }),
-    ("31 two endings of one record", WRONG, |it| {
+    ("31 two endings of one record", EXPECT_WRONG, |it| {
         it.put("k0", doc! {});
-        it.open.last_mut().unwrap().prev_seq = Some(1);
-        tell(it);
+        it.open_block.last_mut().unwrap().prev_seq = Some(1);
+        commit_true_maps(it);
     }),
-    ("31 a personal key without its earlier revision", WRONG, |it| personal(it, &[3])),
-    ("32 a record that is left out like an erased one", WRONG, |it| {
-        lie(it, 1, |all| all.retain(|entry| entry.1.seq != 2))
+    ("31 a personal key without its earlier revision", EXPECT_WRONG, |it| {
+        build_personal_key_log(it, &[3])
     }),
-    ("32 a missing document without an erasure", WRONG, |it| {
-        tell(it);
-        it.withhold(2);
+    ("32 a record that is left out like an erased one", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 1, |entries| entries.retain(|entry| entry.1.seq != 2))
     }),
-    ("32 a wrong number of erased records", WRONG, |it| {
-        (it.erase(&[2]), misstate(it, |statement| statement.erased = 0)).1
+    ("32 a missing document without an erasure", EXPECT_WRONG, |it| {
+        commit_true_maps(it);
+        it.withhold_document(2);
     }),
-    ("32 an erasure that names more records than it counts", WRONG, |it| {
-        it.erase_counting(&[2, 3], 1);
-        tell(it);
+    ("32 a wrong number of erased records", EXPECT_WRONG, |it| {
+        (it.erase(&[2]), commit_forged_commitment(it, |commitment| commitment.erased = 0)).1
     }),
-    ("32 an erasure of an erasure", WRONG, |it| {
+    ("32 an erasure that names more records than it counts", EXPECT_WRONG, |it| {
+        it.erase_with_count(&[2, 3], 1);
+        commit_true_maps(it);
+    }),
+    ("32 an erasure of an erasure", EXPECT_WRONG, |it| {
         let first = it.erase(&[2]);
         it.erase(&[first]);
-        tell(it);
+        commit_true_maps(it);
     }),
     ("33 a false statement between two true ones", &["right", "wrong", "right"], |it| {
-        tell(it);
-        lie(it, 0, |all| drop(all.pop()));
-        tell(it);
+        commit_true_maps(it);
+        commit_forged_entries(it, 0, |entries| drop(entries.pop()));
+        commit_true_maps(it);
     }),
     ("33 an end before that of an earlier statement", &["right", "wrong"], |it| {
-        let early = it.runs(&definitions()[0], &[]);
+        let early = it.build_runs(&map_definitions()[0], &[]);
         it.put("k9", doc! {});
-        tell(it);
-        it.state_with(vec![early], |_| {});
+        commit_true_maps(it);
+        it.commit_runs(vec![early], |_| {});
     }),
-    ("34 a withheld statement", WRONG, |it| {
-        let seq = it.state(&definitions(), &[]).seq;
+    ("34 a withheld statement", EXPECT_WRONG, |it| {
+        let seq = it.commit_maps(&map_definitions(), &[]).seq;
         it.erase(&[seq]);
     }),
     (
         "35 a false statement, and an erasure that prevents its check",
         &["unchecked", "right"],
         |it| {
-            lie(it, 1, |all| all.retain(|entry| entry.1.seq != 2));
+            commit_forged_entries(it, 1, |entries| entries.retain(|entry| entry.1.seq != 2));
             it.erase(&[3]);
-            tell(it);
+            commit_true_maps(it);
         },
     ),
-    ("35 an erasure does not hide a false map of the keys", WRONG, |it| {
-        lie(it, 0, |all| drop(all.pop()));
+    ("35 an erasure does not hide a false map of the keys", EXPECT_WRONG, |it| {
+        commit_forged_entries(it, 0, |entries| drop(entries.pop()));
         it.erase(&[3]);
     }),
-    ("facts that count the expired records", &["right"], |it| expire(it, 2, 0)),
-    ("facts that count another erasure as expiry", WRONG, |it| expire(it, 3, 0)),
-    ("facts with too early an end of expiry", WRONG, |it| expire(it, 2, -1)),
+    ("facts that count the expired records", &["right"], |it| expire_and_commit(it, 2, 0)),
+    ("facts that count another erasure as expiry", EXPECT_WRONG, |it| expire_and_commit(it, 3, 0)),
+    ("facts with too early an end of expiry", EXPECT_WRONG, |it| expire_and_commit(it, 2, -1)),
 ];
 
-/// The result for a whole statement.
-fn word(finding: &MapAuditResult) -> Option<&'static str> {
+/// Returns the verdict on a whole map commitment, as the vector files spell it.
+fn verdict_name(finding: &MapAuditResult) -> Option<&'static str> {
     match finding {
+        // `map` is set if only one map of the commitment could be checked.
         MapAuditResult::Valid(audited) => audited.map.is_none().then_some("right"),
         MapAuditResult::Invalid(..) => Some("wrong"),
         MapAuditResult::Unchecked(..) => Some("unchecked"),
     }
 }
 
-/// One round of an audit that continues.
-fn round(forge: &Forge) -> Vec<MapAuditResult> {
-    let folder = forge.scratch();
-    let mut audit = MapAudit::resume(&forge.ledger, &folder, &|| Ok(())).unwrap();
+/// Resumes the audit, runs one round and saves its progress.
+fn run_audit_round(log: &ForgedLog) -> Vec<MapAuditResult> {
+    let folder = log.audit_folder();
+    let mut audit = MapAudit::resume(&log.ledger, &folder, &|| Ok(())).unwrap();
     let findings = audit.run(&|_| true).unwrap();
     audit.save_progress().map(|()| findings).unwrap()
 }
 
 #[test]
-fn the_audit_reports_every_false_statement() {
-    let vectors = LOGS.iter().map(|(name, expected, write)| {
-        let mut forge = small();
-        write(&mut forge);
+fn the_audit_reports_every_false_map_commitment() {
+    let vectors = AUDIT_CASES.iter().map(|(name, expected, build_log)| {
+        let mut log = small_log();
+        build_log(&mut log);
         let findings =
-            MapAudit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
+            MapAudit::new(&log.ledger, &log.audit_folder(), &|| Ok(())).run(&|_| true).unwrap();
         assert_eq!(
-            findings.iter().filter_map(word).collect::<Vec<_>>(),
+            findings.iter().filter_map(verdict_name).collect::<Vec<_>>(),
             *expected,
             "{name}: {findings:?}"
         );
-        assert_eq!(round(&forge), findings, "{name}");
-        let leaves = forge.show(&Vec::from_iter(0..forge.size())).0.into_iter().map(|shown| {
-            let opening = shown.opening.into_iter().flat_map(|it| [it.salt.to_vec(), it.body]);
-            [shown.leaf]
-                .into_iter()
-                .chain(opening)
-                .map(|bytes| STANDARD.encode(bytes))
-                .collect::<Vec<_>>()
-        });
+        assert_eq!(run_audit_round(&log), findings, "{name}");
+        let leaves = log.leaves_with_proof(&Vec::from_iter(0..log.size())).0.into_iter().map(
+            |proven_leaf| {
+                // The opening of a leaf is its salt and its body.
+                let opening =
+                    proven_leaf.opening.into_iter().flat_map(|it| [it.salt.to_vec(), it.body]);
+                [proven_leaf.leaf]
+                    .into_iter()
+                    .chain(opening)
+                    .map(|bytes| STANDARD.encode(bytes))
+                    .collect::<Vec<_>>()
+            },
+        );
         json!({ "name": name, "leaves": leaves.collect::<Vec<_>>(), "findings": expected })
     });
-    super::compare_file("map.jsonl", vectors);
+    super::compare_vector_file("map.jsonl", vectors);
 }
 
 #[test]
 fn an_audit_that_continues_needs_no_erased_record_again_and_remembers_what_was_replaced() {
-    let (mut forge, words) =
-        (small(), |forge: &Forge| round(forge).iter().filter_map(word).collect::<Vec<_>>());
-    tell(&mut forge);
-    assert_eq!(words(&forge), ["right"]);
-    forge.put("k7", doc! { "customer": 5 });
-    tell(&mut forge);
-    forge.erase(&[2]);
-    assert_eq!((words(&forge), words(&forge)), (vec!["right"], vec![]));
-    tell(&mut forge);
-    forge.put("k0", doc! {});
-    forge.open.last_mut().unwrap().prev_seq = Some(1);
-    tell(&mut forge);
-    assert_eq!(words(&forge), ["right", "wrong"]);
-    tell(&mut forge);
-    assert_eq!(words(&forge), ["wrong"]);
+    let (mut log, verdicts) = (small_log(), |log: &ForgedLog| {
+        run_audit_round(log).iter().filter_map(verdict_name).collect::<Vec<_>>()
+    });
+    commit_true_maps(&mut log);
+    assert_eq!(verdicts(&log), ["right"]);
+    log.put("k7", doc! { "customer": 5 });
+    commit_true_maps(&mut log);
+    log.erase(&[2]);
+    assert_eq!((verdicts(&log), verdicts(&log)), (vec!["right"], vec![]));
+    commit_true_maps(&mut log);
+    log.put("k0", doc! {});
+    log.open_block.last_mut().unwrap().prev_seq = Some(1);
+    commit_true_maps(&mut log);
+    assert_eq!(verdicts(&log), ["right", "wrong"]);
+    commit_true_maps(&mut log);
+    assert_eq!(verdicts(&log), ["wrong"]);
 }
 
 #[test]
-fn the_signature_of_an_auditor_holds_only_for_its_statement_and_its_log() {
-    let mut forge = small();
-    let mut fork = small();
-    fork.open[2].prev_seq = Some(1);
-    let first = forge.state(&definitions(), &[]);
-    let [MapAuditResult::Valid(audited)] = round(&forge)[..] else {
+fn the_signature_of_an_auditor_holds_only_for_its_map_commitment_and_its_log() {
+    let mut genuine_log = small_log();
+    let mut fork = small_log();
+    fork.open_block[2].prev_seq = Some(1);
+    let first = genuine_log.commit_maps(&map_definitions(), &[]);
+    let [MapAuditResult::Valid(audited)] = run_audit_round(&genuine_log)[..] else {
         panic!("the statement is right")
     };
-    let second = forge.state(&definitions(), &[]);
-    let auditor = &forge.signers.older;
-    let other = &forge.signers.log;
-    let audits = format!("torn{}", audited.sign(auditor).unwrap()).replace('\n', "\r\n");
-    let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
-    let check = |forge: &Forge, stated, signer: &dyn Signer| {
-        let question =
+    let second = genuine_log.commit_maps(&map_definitions(), &[]);
+    let auditor = &genuine_log.signers.previous_log_key;
+    let other_signer = &genuine_log.signers.log_key;
+    let signed_audits = format!("torn{}", audited.sign(auditor).unwrap()).replace('\n', "\r\n");
+    let keys = VerifierKeys::parse(&genuine_log.signers.verifier_key_file()).unwrap();
+    let check = |log: &ForgedLog, committed, signer: &dyn Signer| {
+        let query =
             ProvenQuery { filter: doc! { "$key": "k1" }, form: Form::Records, as_of_seq: None };
         let key = signer.verifier().to_string();
         let options = AnswerOptions {
-            auditor: Some(Auditor { key: &key, audits: &audits }),
+            auditor: Some(Auditor { key: &key, audits: &signed_audits }),
             ..Default::default()
         };
-        let checked =
-            blockdb::check_answer(&forge.answer(stated, 0, &question, 9).encode(), &keys, options);
+        let checked = blockdb::check_answer(
+            &log.honest_proof(committed, 0, &query, 9).encode(),
+            &keys,
+            options,
+        );
         checked.map(|it| it.auditor).map_err(|error| error.code())
     };
-    assert_eq!(check(&forge, &first, auditor), Ok(Some(auditor.name().to_owned())));
-    assert_eq!(check(&forge, &second, auditor), Err(Code::Unverified));
-    assert_eq!(check(&forge, &first, other), Err(Code::Unverified));
+    assert_eq!(check(&genuine_log, &first, auditor), Ok(Some(auditor.name().to_owned())));
+    assert_eq!(check(&genuine_log, &second, auditor), Err(Code::Unverified));
+    assert_eq!(check(&genuine_log, &first, other_signer), Err(Code::Unverified));
     // The same leaf at the same position, after other leaves.
     fork.seal();
-    let mut copied = fork.state_with(first.runs.clone(), |_| {});
+    let mut copied = fork.commit_runs(first.runs.clone(), |_| {});
     copied.runs.truncate(1);
-    assert_eq!(fork.show(&[first.seq]).0, forge.show(&[first.seq]).0);
+    assert_eq!(
+        fork.leaves_with_proof(&[first.seq]).0,
+        genuine_log.leaves_with_proof(&[first.seq]).0
+    );
     assert_eq!(check(&fork, &copied, auditor), Err(Code::Unverified));
 }

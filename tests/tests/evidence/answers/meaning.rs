@@ -1,8 +1,13 @@
-//! What answers and periods say besides their records: the present time, expiry, the ended field, and single maps.
+//! What completeness proofs and periods say besides their records: the present time, expiry, the soft-delete
+//! field, and single maps.
+//!
+//! The `claim` of a checked proof has its query, and up to where the result is complete. A period proves all
+//! records of a time range; it is closed if the log continues after it, so that no record can be added.
 
 use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
+// In these names, an answer is a completeness proof. Its `Form` is the kind of its query.
 use blockdb::proof::answer::{
-    Answer, AnswerVerdict, Form, Head, LogFacts, ProvenQuery, check_answer,
+    Answer, AnswerHeader, AnswerVerdict, Form, LogFacts, ProvenQuery, check_answer,
 };
 use blockdb::proof::period::{self, Period};
 use blockdb::proof::{Assessment, LeafKind, Note, Signer, VerifierKeys};
@@ -11,183 +16,198 @@ use blockdb::{
 };
 use blockdb_tests::simulation::{SimMachine, tiny_tuning};
 
-use super::audits::definitions;
-use super::forge::Forge;
+use super::audits::map_definitions;
+use super::forged_log::ForgedLog;
 
 const DAY_US: u64 = 86_400_000_000;
 
-fn ask(db: &Db) -> AnswerVerdict {
-    let answer = db.collection("pay").prove_find(doc! {}, &Default::default()).unwrap();
+fn prove_and_check(db: &Db) -> AnswerVerdict {
+    let proof = db.collection("pay").prove_find(doc! {}, &Default::default()).unwrap();
     let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
-    check_answer(&answer, &keys, AnswerOptions::default()).unwrap()
+    check_answer(&proof, &keys, AnswerOptions::default()).unwrap()
 }
 
-fn size(db: &Db) -> u64 {
+fn log_size(db: &Db) -> u64 {
     db.collection("pay").describe().unwrap().size
 }
 
-fn provable(options: CollectionOptions) -> (SimMachine, Db) {
+fn open_provable_db(options: CollectionOptions) -> (SimMachine, Db) {
     let machine = SimMachine::new(tiny_tuning(), Durability::Sync, 1);
     let db = machine.open().unwrap();
-    let pay = db.create_collection("pay", options.set("provable", true)).unwrap();
+    let payments = db.create_collection("pay", options.set("provable", true)).unwrap();
     for key in ["a", "b", "c"] {
-        pay.insert((key, doc! {})).unwrap();
+        payments.insert((key, doc! {})).unwrap();
     }
     (machine, db)
 }
 
 #[test]
 fn an_idle_collection_answers_up_to_the_present_and_grows_only_when_it_is_asked() {
-    let (machine, db) = provable(CollectionOptions::new());
-    let first = ask(&db).claim;
-    let before = size(&db);
+    let (machine, db) = open_provable_db(CollectionOptions::new());
+    let first = prove_and_check(&db).claim;
+    let size_before = log_size(&db);
     machine.clock.advance_us(59_000_000);
-    assert_eq!(ask(&db).claim, first);
+    assert_eq!(prove_and_check(&db).claim, first);
     machine.clock.advance_us(90 * DAY_US);
+    // Waits until all writes are sealed and no background work is left.
     db.settle().unwrap();
-    assert_eq!(size(&db), before);
+    assert_eq!(log_size(&db), size_before);
 
-    let fresh = ask(&db).claim;
+    let fresh = prove_and_check(&db).claim;
     assert!(fresh.time_us - first.time_us >= 90 * DAY_US as i64, "{fresh:?}");
-    assert_eq!((ask(&db).claim, size(&db)), (fresh.clone(), before + 2));
+    assert_eq!((prove_and_check(&db).claim, log_size(&db)), (fresh.clone(), size_before + 2));
     db.close().unwrap();
     machine.clock.advance_us(DAY_US);
-    assert_eq!(ask(&machine.open_read_only().unwrap()).claim, fresh);
+    assert_eq!(prove_and_check(&machine.open_read_only().unwrap()).claim, fresh);
 }
 
 #[test]
 fn a_period_of_an_idle_collection_is_closed_by_one_leaf() {
-    let (machine, db) = provable(CollectionOptions::new());
-    let until = ask(&db).claim.time_us + DAY_US as i64;
-    let before = size(&db);
+    let (machine, db) = open_provable_db(CollectionOptions::new());
+    let until_us = prove_and_check(&db).claim.time_us + DAY_US as i64;
+    let size_before = log_size(&db);
     machine.clock.advance_us(2 * DAY_US);
-    let filter = doc! { "$time": { "$lte": Timestamp::from_micros(until) } };
+    let filter = doc! { "$time": { "$lte": Timestamp::from_micros(until_us) } };
     let request = doc! { "collection": "pay", "filter": filter.to_object(), "period": true };
     let first = db.perform_named("collection.prove_find", &request).unwrap();
     machine.clock.advance_us(DAY_US);
     assert_eq!(db.perform_named("collection.prove_find", &request).unwrap(), first);
-    assert_eq!(size(&db), before + 2);
+    assert_eq!(log_size(&db), size_before + 2);
 
-    let piece: blockdb::api::operation::answers::AnswerPiece =
+    let chunk: blockdb::api::operation::answers::CompletenessProofChunk =
         serde_json::from_str(&first).unwrap();
     let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
-    let found = period::check_period(&piece.answer.0, &keys, Default::default()).unwrap().period;
-    assert_eq!((found.is_closed, found.time_us, found.records.len()), (true, until, 3));
+    let found_period =
+        period::check_period(&chunk.answer.0, &keys, Default::default()).unwrap().period;
+    assert_eq!(
+        (found_period.is_closed, found_period.time_us, found_period.records.len()),
+        (true, until_us, 3)
+    );
 }
 
 #[test]
 fn expiry_is_shown_with_its_end_apart_from_other_erasures() {
-    let (machine, db) = provable(CollectionOptions::new().set("retain_max_days", 1));
-    let pay = db.collection("pay");
-    let last = pay.get("c").unwrap().unwrap().timestamp;
+    let (machine, db) = open_provable_db(CollectionOptions::new().set("retain_max_days", 1));
+    let payments = db.collection("pay");
+    let last = payments.get("c").unwrap().unwrap().timestamp;
     machine.clock.advance_us(2 * DAY_US);
+    // `true` confirms that the clock is right, so the expired records are erased and not only counted.
     db.expire(true).unwrap();
-    pay.insert(("awkward", doc! {})).unwrap();
+    payments.insert(("awkward", doc! {})).unwrap();
     let options = EraseOptions { reason: "asked".to_owned(), ..Default::default() };
-    pay.erase(&["awkward"], &options).unwrap();
+    payments.erase(&["awkward"], &options).unwrap();
 
-    let claim = ask(&db).claim;
+    let claim = prove_and_check(&db).claim;
     let mut assessment = Assessment::default();
-    let (records, until) = claim.facts.expired.unwrap();
+    let (expired_count, latest_expired_time) = claim.facts.expired.unwrap();
     assert!(
-        records == 3 && (0..1_000_000).contains(&(until.micros() - last.micros())),
+        expired_count == 3
+            && (0..1_000_000).contains(&(latest_expired_time.micros() - last.micros())),
         "{claim:?}"
     );
     claim.assess(&mut assessment);
     assert!(assessment.requirements[1].text.contains("1 other erased"), "{assessment:?}");
     assert!(db.verify(&Default::default(), &|_, _| {}).unwrap().faults.is_empty());
     db.close().unwrap();
-    assert_eq!(ask(&machine.open_read_only().unwrap()).claim, claim);
+    assert_eq!(prove_and_check(&machine.open_read_only().unwrap()).claim, claim);
 }
 
 #[test]
 fn an_answer_that_counts_ended_records_is_refused_and_its_facts_cannot_be_changed() {
-    let mut forge = Forge::new(1);
-    forge.put("k", doc! { "customer": 1, "cancelled": true });
+    let mut log = ForgedLog::new(1);
+    log.put("k", doc! { "customer": 1, "cancelled": true });
     let facts = LogFacts { ended_field: Some("cancelled".to_owned()), ..LogFacts::default() };
-    let seq = forge.add(LeafKind::Settings, &facts.to_document().unwrap());
-    let stated = forge.state(&definitions(), &[]);
-    let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
-    let code = |filter, edit: fn(&mut Vec<u8>)| {
-        let question = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
-        let Answer { head, pages } = forge.answer(&stated, 0, &question, 9);
-        let (leaves, path) = forge.show(&[seq]);
+    let seq = log.add_leaf(LeafKind::Settings, &facts.to_document().unwrap());
+    let committed = log.commit_maps(&map_definitions(), &[]);
+    let keys = VerifierKeys::parse(&log.signers.verifier_key_file()).unwrap();
+    let error_code = |filter, edit: fn(&mut Vec<u8>)| {
+        let query = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
+        let Answer { head, pages } = log.honest_proof(&committed, 0, &query, 9);
+        let (leaves, path) = log.leaves_with_proof(&[seq]);
         let mut note = Note::parse(&head.checkpoint).unwrap();
-        let mut line = LogFacts::line(&leaves, &path);
-        edit(&mut line.signature);
-        note.put(line).unwrap();
-        let answer = Answer { head: Head { checkpoint: note.to_string(), ..head }, pages };
-        check_answer(&answer.encode(), &keys, Default::default()).err().map(|it| it.code())
+        // The leaf with the facts and its proof travel as a signature line of the checkpoint's note.
+        let mut signature_line = LogFacts::line(&leaves, &path);
+        edit(&mut signature_line.signature);
+        note.put(signature_line).unwrap();
+        let proof = Answer { head: AnswerHeader { checkpoint: note.to_string(), ..head }, pages };
+        check_answer(&proof.encode(), &keys, Default::default()).err().map(|it| it.code())
     };
-    assert_eq!(code(doc! { "$key": "k" }, |_| {}), None);
-    assert_eq!(code(doc! {}, |_| {}), Some(Code::Unverified));
-    let rename = |line: &mut Vec<u8>| {
-        let at = line.windows(9).position(|it| it == b"cancelled").unwrap();
-        line[at] = b'x';
+    assert_eq!(error_code(doc! { "$key": "k" }, |_| {}), None);
+    assert_eq!(error_code(doc! {}, |_| {}), Some(Code::Unverified));
+    let rename_field = |line: &mut Vec<u8>| {
+        let offset = line.windows(9).position(|it| it == b"cancelled").unwrap();
+        line[offset] = b'x';
     };
-    assert_eq!(code(doc! { "$key": "k" }, rename), Some(Code::IntegrityViolation));
+    assert_eq!(error_code(doc! { "$key": "k" }, rename_field), Some(Code::IntegrityViolation));
 }
 
 #[test]
 fn after_an_erasure_an_auditor_signs_each_map_that_it_can_still_build() {
-    let mut forge = Forge::new(1);
-    let erased = forge.put("k1", doc! { "customer": 1 });
-    forge.put("k2", doc! { "customer": 2 });
-    let stated = forge.state(&definitions(), &[]);
-    let answers = [(0, doc! { "$key": "k9" }), (1, doc! { "customer": 9 })].map(|(map, filter)| {
-        let question = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
-        forge.answer(&stated, map, &question, 9).encode()
+    let mut log = ForgedLog::new(1);
+    let erased_seq = log.put("k1", doc! { "customer": 1 });
+    log.put("k2", doc! { "customer": 2 });
+    let committed = log.commit_maps(&map_definitions(), &[]);
+    let proofs = [(0, doc! { "$key": "k9" }), (1, doc! { "customer": 9 })].map(|(map, filter)| {
+        let query = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
+        log.honest_proof(&committed, map, &query, 9).encode()
     });
-    forge.erase(&[erased]);
+    log.erase(&[erased_seq]);
     let findings =
-        MapAudit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
-    let [MapAuditResult::Unchecked(..), MapAuditResult::Valid(right)] = &findings[..] else {
+        MapAudit::new(&log.ledger, &log.audit_folder(), &|| Ok(())).run(&|_| true).unwrap();
+    let [MapAuditResult::Unchecked(..), MapAuditResult::Valid(audited_map)] = &findings[..] else {
         panic!("{findings:?}")
     };
 
-    let signer = &forge.signers.older;
-    let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
+    let signer = &log.signers.previous_log_key;
+    let keys = VerifierKeys::parse(&log.signers.verifier_key_file()).unwrap();
     let key = Signer::verifier(signer).to_string();
-    let audits = right.sign(signer).unwrap();
+    let audits = audited_map.sign(signer).unwrap();
     let options = AnswerOptions {
         auditor: Some(Auditor { key: &key, audits: &audits }),
         ..Default::default()
     };
-    let codes = answers.map(|it| check_answer(&it, &keys, options).err().map(|it| it.code()));
+    let codes = proofs.map(|it| check_answer(&it, &keys, options).err().map(|it| it.code()));
     assert_eq!(codes, [None, Some(Code::Unverified)]);
 }
 
 #[test]
 fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_it() {
     // Each block has one time. The period is the second one, with the leaves 3 to 6.
-    let mut forge = Forge::new(1);
+    let mut log = ForgedLog::new(1);
     for keys in [&["before"][..], &["kept", "erased", "replaced"], &["after"], &["replaced"]] {
         for key in keys {
-            forge.put(key, doc! {});
+            log.put(key, doc! {});
         }
-        forge.seal();
+        log.seal();
     }
-    let erasure = forge.erase(&[4]);
-    let replacing = 9;
-    let time = Timestamp::from_micros(forge.ledger.read(3).unwrap().unwrap().time_us);
+    let erasure_seq = log.erase(&[4]);
+    let replacing_seq = 9;
+    let time = Timestamp::from_micros(log.ledger.read(3).unwrap().unwrap().time_us);
     let check = |seqs: &[u64], form| {
         let filter = doc! { "$time": { "$gte": time, "$lte": time } };
-        let question = ProvenQuery { filter, form, as_of_seq: None };
-        let (leaves, path) = forge.show(seqs);
-        let head = Head { question, map: 0, checkpoint: String::new(), leaves, path, since: None };
+        let query = ProvenQuery { filter, form, as_of_seq: None };
+        let (leaves, path) = log.leaves_with_proof(seqs);
+        let head = AnswerHeader {
+            question: query,
+            map: 0,
+            checkpoint: String::new(),
+            leaves,
+            path,
+            since: None,
+        };
         let period =
-            Period::of(&period::decode(&period::encode(&head))?, &forge.checkpoint(forge.size()))?;
+            Period::of(&period::decode(&period::encode(&head))?, &log.checkpoint(log.size()))?;
         Ok::<_, blockdb::Error>((
             Vec::from_iter(period.records),
             period.is_closed,
             period.time_us >= time.micros(),
         ))
     };
-    let all = [2, 3, 4, 5, 6, 7, replacing, erasure];
-    assert_eq!(check(&all, Form::Records).unwrap(), (vec![3], true, true));
-    assert_eq!(check(&all, Form::History).unwrap(), (vec![3, 5], true, true));
-    assert_eq!(check(&all[..6], Form::Records).unwrap(), (vec![3, 4, 5], true, true));
+    let all_seqs = [2, 3, 4, 5, 6, 7, replacing_seq, erasure_seq];
+    assert_eq!(check(&all_seqs, Form::Records).unwrap(), (vec![3], true, true));
+    assert_eq!(check(&all_seqs, Form::History).unwrap(), (vec![3, 5], true, true));
+    assert_eq!(check(&all_seqs[..6], Form::Records).unwrap(), (vec![3, 4, 5], true, true));
     // After a gap, the proof is complete only up to an earlier time.
     assert_eq!(check(&[2, 3, 5, 6, 7], Form::Records).unwrap(), (vec![3], false, false));
-    assert_eq!(check(&all[1..], Form::Records).unwrap_err().code(), Code::IntegrityViolation);
+    assert_eq!(check(&all_seqs[1..], Form::Records).unwrap_err().code(), Code::IntegrityViolation);
 }

@@ -10,10 +10,10 @@ use blockdb::Durability;
 use blockdb_tests::simulation::{SimMachine, tiny_tuning};
 
 /// Accounts on each shard.
-const ACCOUNTS: u64 = 4;
+const ACCOUNTS_PER_SHARD: u64 = 4;
 /// Initial balance of each account.
-const BALANCE: i64 = 1_000;
+const INITIAL_BALANCE: i64 = 1_000;
 
-fn machine(seed: u64) -> SimMachine {
+fn new_machine(seed: u64) -> SimMachine {
     SimMachine::new(tiny_tuning(), Durability::Sync, seed)
 }

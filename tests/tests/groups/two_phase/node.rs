@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use blockdb::document::Value;
-use blockdb::internals::ledger::BodySlot;
+use blockdb::internals::ledger::LedgerBodySlot;
 use blockdb::internals::shard::Shard;
 use blockdb::internals::shard::commit::committer::CommitOutcome;
 use blockdb::internals::shard::entry::idempotency::IdempotencyKey;
@@ -14,19 +14,19 @@ use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId};
 use blockdb::internals::shard::read::KeyRange;
 use blockdb::internals::shard::state::CollectionView;
 use blockdb::internals::shard::two_phase::{Participant, TxnLockHolder};
-use blockdb::internals::transaction::locks::{LockMode, key_lock};
+use blockdb::internals::transaction::locks::{LockMode, lock_id_for_key};
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, IndexOptions, Result, TransactionOptions, doc,
 };
 use blockdb_tests::simulation::SimMachine;
-use blockdb_tests::simulation::crash_images::Crash;
+use blockdb_tests::simulation::crash_images::SimCrash;
 
-use super::{ACCOUNTS, BALANCE};
+use super::{ACCOUNTS_PER_SHARD, INITIAL_BALANCE};
 
 /// One change of one account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leg {
+pub struct TransferLeg {
     /// The shard.
     pub shard: u32,
     /// The account.
@@ -37,7 +37,7 @@ pub struct Leg {
 
 /// A way to read all accounts of a shard.
 #[derive(Clone, Copy, Debug)]
-pub enum Look {
+pub enum ReadKind {
     /// One key at a time.
     Get,
     /// All keys in one snapshot.
@@ -54,34 +54,34 @@ pub enum Look {
     Transaction,
 }
 
-impl Look {
+impl ReadKind {
     /// All kinds of reads.
-    pub const ALL: [Look; 7] = [
-        Look::Get,
-        Look::GetMany,
-        Look::Scan,
-        Look::Ranges,
-        Look::Find,
-        Look::Changes,
-        Look::Transaction,
+    pub const ALL: [ReadKind; 7] = [
+        ReadKind::Get,
+        ReadKind::GetMany,
+        ReadKind::Scan,
+        ReadKind::Ranges,
+        ReadKind::Find,
+        ReadKind::Changes,
+        ReadKind::Transaction,
     ];
 }
 
 /// One shard.
-pub struct Node {
+pub struct ShardNode {
     /// Its disk and clock.
     pub machine: SimMachine,
     db: Option<Db>,
-    openings: u64,
+    open_count: u64,
 }
 
 /// The key of an account.
-pub fn account(number: u64) -> String {
+pub fn account_key(number: u64) -> String {
     format!("a-{number}")
 }
 
 /// The key of the record that a transfer writes on each of its shards.
-fn trace_of(txn: TxnId) -> String {
+fn transfer_key(txn: TxnId) -> String {
     format!("t-{txn}")
 }
 
@@ -92,17 +92,17 @@ fn balance_of(document: &Document) -> Result<i64> {
     }
 }
 
-impl Node {
+impl ShardNode {
     /// Creates a shard with filled accounts.
     pub fn new(machine: SimMachine) -> Result<Self> {
-        let mut node = Node { machine, db: None, openings: 0 };
+        let mut node = ShardNode { machine, db: None, open_count: 0 };
         node.open()?;
         let db = node.db();
         let options = || CollectionOptions::new().revisions(true).block_records(5);
         let accounts = db.create_collection("accounts", options())?;
         db.create_collection("transfers", CollectionOptions::new().block_records(7))?;
-        for number in 0..ACCOUNTS {
-            accounts.insert((account(number), doc! { "balance": BALANCE }))?;
+        for number in 0..ACCOUNTS_PER_SHARD {
+            accounts.insert((account_key(number), doc! { "balance": INITIAL_BALANCE }))?;
         }
         accounts.create_index("by_balance", &["balance"], IndexOptions::default())?;
         Ok(node)
@@ -123,12 +123,12 @@ impl Node {
 
     /// Its steps of two-phase commit.
     pub fn participant(&self) -> Participant<'_> {
-        self.shard().participant()
+        self.shard().two_phase_participant()
     }
 
     fn open(&mut self) -> Result<()> {
-        self.openings += 1;
-        let machine = self.machine.with_disk(self.machine.disk.clone(), self.openings);
+        self.open_count += 1;
+        let machine = self.machine.with_disk(self.machine.disk.clone(), self.open_count);
         self.db = Some(machine.open()?);
         Ok(())
     }
@@ -141,7 +141,7 @@ impl Node {
     }
 
     /// Reopens the database on the disk that `crash` leaves.
-    pub fn crash(&mut self, crash: Crash) -> Result<()> {
+    pub fn crash(&mut self, crash: SimCrash) -> Result<()> {
         self.machine.disk = crash.image_of(&self.machine.disk);
         self.db = None;
         self.open()
@@ -153,111 +153,126 @@ impl Node {
     }
 
     /// Prepares this shard's part of a transfer.
-    pub fn prepare(&self, terms: &PrepareParams, legs: &[Leg]) -> Result<Hash> {
-        self.prepare_for(None, terms, legs)
+    pub fn prepare(&self, params: &PrepareParams, legs: &[TransferLeg]) -> Result<Hash> {
+        self.prepare_with_request(None, params, legs)
     }
 
-    /// [`Node::prepare`] for a request of a client.
-    pub fn prepare_for(
+    /// [`ShardNode::prepare`] for a request of a client.
+    pub fn prepare_with_request(
         &self,
         request: Option<IdempotencyKey>,
-        terms: &PrepareParams,
-        legs: &[Leg],
+        params: &PrepareParams,
+        legs: &[TransferLeg],
     ) -> Result<Hash> {
         // The message was repeated, and its locks are already held.
-        if let Some(there) = self.shard().snapshot().two_phase.get(terms.txn)
-            && there.params == *terms
+        if let Some(prepared) = self.shard().snapshot().two_phase.prepared_txn(params.txn)
+            && prepared.params == *params
         {
-            return Ok(there.digest);
+            return Ok(prepared.digest);
         }
-        self.evaluate(terms, legs, |proposal, holder| {
+        self.build_and_submit_proposal(params, legs, |proposal, holder| {
             self.participant().prepare(
-                terms.clone(),
+                params.clone(),
                 proposal.with_idempotency_key(request),
                 holder,
             )
         })
     }
 
-    /// Commits a transfer that all other participants have prepared. This is its home.
-    pub fn close_transfer(
+    /// Commits a transfer that all other participants have prepared. This shard is its primary, which decides.
+    pub fn prepare_and_commit_transfer(
         &self,
-        terms: &PrepareParams,
-        legs: &[Leg],
-        others: &[PrepareVote],
+        params: &PrepareParams,
+        legs: &[TransferLeg],
+        other_votes: &[PrepareVote],
     ) -> Result<CommitOutcome> {
-        self.evaluate(terms, legs, |proposal, holder| {
-            self.participant().prepare_and_commit(terms.clone(), proposal, others.to_vec(), holder)
+        self.build_and_submit_proposal(params, legs, |proposal, holder| {
+            self.participant().prepare_and_commit(
+                params.clone(),
+                proposal,
+                other_votes.to_vec(),
+                holder,
+            )
         })
     }
 
-    /// Evaluates this shard's part of a transfer under locks, and passes it to `log`.
-    fn evaluate<T>(
+    /// Evaluates this shard's part of a transfer under locks, and passes it to `submit`.
+    fn build_and_submit_proposal<T>(
         &self,
-        terms: &PrepareParams,
-        legs: &[Leg],
-        log: impl FnOnce(Proposal, Box<dyn TxnLockHolder>) -> Result<T>,
+        params: &PrepareParams,
+        legs: &[TransferLeg],
+        submit: impl FnOnce(Proposal, Box<dyn TxnLockHolder>) -> Result<T>,
     ) -> Result<T> {
         let shard = self.shard();
         let locks = &self.db().database().locks;
         let permit = shard.write_permit()?;
         let [accounts, transfers] = self.views()?;
-        let trace = trace_of(terms.txn);
-        let mut owner = locks.begin();
+        let transfer_record_key = transfer_key(params.txn);
+        let mut lock_owner = locks.new_owner();
         let deadline = locks.deadline_in_ms(0);
-        let mut wanted = vec![key_lock(transfers.collection.id, trace.as_bytes())];
-        wanted.extend(
-            legs.iter()
-                .map(|leg| key_lock(accounts.collection.id, account(leg.account).as_bytes())),
-        );
-        owner.lock_all(wanted, LockMode::Exclusive, deadline)?;
+        let mut lock_keys =
+            vec![lock_id_for_key(transfers.collection.id, transfer_record_key.as_bytes())];
+        lock_keys.extend(legs.iter().map(|leg| {
+            lock_id_for_key(accounts.collection.id, account_key(leg.account).as_bytes())
+        }));
+        lock_owner.lock_all(lock_keys, LockMode::Exclusive, deadline)?;
         // This key is only read. Its lock is released after the prepare.
-        owner.lock(key_lock(transfers.collection.id, b"rules"), LockMode::Shared, deadline)?;
+        lock_owner.lock(
+            lock_id_for_key(transfers.collection.id, b"rules"),
+            LockMode::Shared,
+            deadline,
+        )?;
         let mut collections = [&accounts.collection, &transfers.collection];
         collections.sort_by_key(|collection| collection.id);
-        let _gates = collections.map(|collection| collection.collection_lock.read());
+        let _collection_guards = collections.map(|collection| collection.collection_lock.read());
         let [accounts, transfers] = self.views()?;
-        let mut batch = BatchBuilder::new(permit, Some(terms.txn.0));
-        batch.begin_part(accounts.collection.id);
+        let mut batch = BatchBuilder::new(permit, Some(params.txn.0));
+        batch.begin_collection_part(accounts.collection.id);
         for leg in legs {
-            let key = account(leg.account);
+            let key = account_key(leg.account);
             let newest = accounts.collection.newest_revision(key.as_bytes(), accounts.end_seq)?;
             let newest = newest.ok_or_else(|| Error::new(Code::NotFound, key.clone()))?;
-            let BodySlot::Live { body, .. } = accounts.collection.read(newest.seq)?.slot else {
+            let LedgerBodySlot::Live { body, .. } = accounts.collection.read(newest.seq)?.body_slot
+            else {
                 return Err(Error::new(Code::NotFound, key));
             };
             let balance = balance_of(&Document::from_canonical(body)?)? + leg.delta;
             let body = doc! { "balance": balance };
-            let record = record(&key, body.as_bytes(), self.salt());
+            let record = new_record(&key, body.as_bytes(), self.random_salt());
+            // The `rank` of a key's entry is its revision.
             let revision = newest.rank + 1;
             let prev_seq = Some(newest.seq);
             batch.add_record(&NewRecord { revision, prev_seq, ..record });
         }
-        batch.begin_part(transfers.collection.id);
-        let legs = doc! { "legs": legs.len() as i64 };
-        batch.add_record(&record(&trace, legs.as_bytes(), self.salt()));
-        log(batch.finish(), Box::new(owner))
+        batch.begin_collection_part(transfers.collection.id);
+        let transfer_document = doc! { "legs": legs.len() as i64 };
+        batch.add_record(&new_record(
+            &transfer_record_key,
+            transfer_document.as_bytes(),
+            self.random_salt(),
+        ));
+        submit(batch.finish(), Box::new(lock_owner))
     }
 
-    fn salt(&self) -> [u8; 16] {
+    fn random_salt(&self) -> [u8; 16] {
         let mut salt = [0; 16];
         self.shard().env.host.random.fill(&mut salt);
         salt
     }
 
     /// Returns the sum of all balances, read in the given way.
-    pub fn sum(&self, look: Look) -> Result<i64> {
+    pub fn total_balance(&self, read_kind: ReadKind) -> Result<i64> {
         let accounts = self.db().collection("accounts");
-        let keys: Vec<String> = (0..ACCOUNTS).map(account).collect();
-        let records = match look {
-            Look::Get => keys.iter().filter_map(|key| accounts.get(key).transpose()).collect(),
-            Look::GetMany => {
+        let keys: Vec<String> = (0..ACCOUNTS_PER_SHARD).map(account_key).collect();
+        let records = match read_kind {
+            ReadKind::Get => keys.iter().filter_map(|key| accounts.get(key).transpose()).collect(),
+            ReadKind::GetMany => {
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 accounts.get_many(&keys).map(|found| found.into_iter().flatten().collect())
             }
-            Look::Scan => accounts.scan(..).all(),
-            Look::Ranges => {
-                let middle = account(ACCOUNTS / 2).into_bytes();
+            ReadKind::Scan => accounts.scan(..).all(),
+            ReadKind::Ranges => {
+                let middle = account_key(ACCOUNTS_PER_SHARD / 2).into_bytes();
                 let low = (Bound::Unbounded, Bound::Excluded(middle.clone()));
                 let high = (Bound::Included(middle), Bound::Unbounded);
                 let range =
@@ -267,8 +282,8 @@ impl Node {
                     Ok(found)
                 })
             }
-            Look::Find => accounts.find(doc! { "balance": { "$gt": -1_000_000 } })?.all(),
-            Look::Changes => {
+            ReadKind::Find => accounts.find(doc! { "balance": { "$gt": -1_000_000 } })?.all(),
+            ReadKind::Changes => {
                 let mut newest = BTreeMap::new();
                 for record in accounts.changes(None, None)? {
                     let record = record?;
@@ -276,13 +291,13 @@ impl Node {
                 }
                 Ok(newest.into_values().collect())
             }
-            Look::Transaction => {
+            ReadKind::Transaction => {
                 let transaction = self.db().begin(TransactionOptions::default())?;
                 transaction.collection("accounts").scan(..)?.collect()
             }
         }?;
-        if records.len() as u64 != ACCOUNTS {
-            return Err(Error::invalid(format!("{look:?} finds {} accounts", records.len())));
+        if records.len() as u64 != ACCOUNTS_PER_SHARD {
+            return Err(Error::invalid(format!("{read_kind:?} finds {} accounts", records.len())));
         }
         records.iter().map(|record| balance_of(&record.document)).sum()
     }
@@ -294,18 +309,18 @@ impl Node {
     }
 
     /// Returns true if the transfer exists on this shard.
-    pub fn shows(&self, txn: TxnId) -> Result<bool> {
-        Ok(self.db().collection("transfers").get(&trace_of(txn))?.is_some())
+    pub fn has_transfer(&self, txn: TxnId) -> Result<bool> {
+        Ok(self.db().collection("transfers").get(&transfer_key(txn))?.is_some())
     }
 }
 
-fn record<'a>(key: &'a str, body: &'a [u8], salt: [u8; 16]) -> NewRecord<'a> {
+fn new_record<'a>(key: &'a str, body: &'a [u8], salt: [u8; 16]) -> NewRecord<'a> {
     NewRecord {
         kind: LeafKind::Record,
         key: Some(key.as_bytes()),
         revision: 1,
         prev_seq: None,
-        schema: 0,
+        schema_version: 0,
         actor: None,
         body,
         salt,

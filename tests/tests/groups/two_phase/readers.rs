@@ -7,31 +7,31 @@ use blockdb::document::Value;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::simulated::{SeededRng, SimRandom};
 use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId, TxnVerdict};
-use blockdb::internals::transaction::locks::{LockMode, LockStats, key_lock};
+use blockdb::internals::transaction::locks::{LockMode, LockStats, lock_id_for_key};
 use blockdb::{Collection, Db, Durability, Options, Record, doc};
 use blockdb_tests::simulation::oracle;
 
-use super::node::{Leg, account};
-use super::{ACCOUNTS, BALANCE};
+use super::node::{TransferLeg, account_key};
+use super::{ACCOUNTS_PER_SHARD, INITIAL_BALANCE};
 
 const SHARDS: u32 = 3;
 
 /// Signals the readers that the writers have ended, even after a panic.
-struct Over<'a>(&'a AtomicBool);
+struct SetFlagOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for SetFlagOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
 /// Three real databases with background threads.
-struct Threads {
-    nodes: Vec<Db>,
+struct ThreadedShards {
+    dbs: Vec<Db>,
     _dir: tempfile::TempDir,
 }
 
-impl Threads {
+impl ThreadedShards {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let open = |number: u32| {
@@ -40,61 +40,68 @@ impl Threads {
             let db = options.open(path).expect("it opens");
             let settings = blockdb::CollectionOptions::new().revisions(true);
             let accounts = db.create_collection("accounts", settings).expect("created");
-            for number in 0..ACCOUNTS {
-                accounts.insert((account(number), doc! { "balance": BALANCE })).expect("new");
+            for number in 0..ACCOUNTS_PER_SHARD {
+                accounts
+                    .insert((account_key(number), doc! { "balance": INITIAL_BALANCE }))
+                    .expect("new");
             }
             db
         };
-        let nodes = (0..SHARDS).map(open).collect();
-        Threads { nodes, _dir: dir }
+        let dbs = (0..SHARDS).map(open).collect();
+        ThreadedShards { dbs, _dir: dir }
     }
 
     fn accounts(&self, shard: u32) -> Collection {
-        self.nodes[shard as usize].collection("accounts")
+        self.dbs[shard as usize].collection("accounts")
     }
 
-    /// Evaluates `change` for the accounts of each shard under locks, and commits. It decides, calls `told`, and then
+    /// Evaluates `change` for the accounts of each shard under locks, and commits. It decides, calls `on_decided`, and then
     /// resolves the shards in random order.
     fn transfer(
         &self,
-        legs: &[Leg],
-        change: impl Fn(i64, &Leg) -> i64,
-        dice: &mut SeededRng,
-        told: impl FnOnce(),
+        legs: &[TransferLeg],
+        change: impl Fn(i64, &TransferLeg) -> i64,
+        rng: &mut SeededRng,
+        on_decided: impl FnOnce(),
     ) {
         use blockdb::internals::shard::entry::{BatchBuilder, NewRecord};
         use blockdb::proof::LeafKind;
         let clock = blockdb::internals::host::real::RealClock::new();
-        let txn = TxnId::new(clock.wall_us(), &SimRandom::new(dice.next_u64()));
+        let txn = TxnId::new(clock.wall_us(), &SimRandom::new(rng.next_u64()));
         let mut participants: Vec<u32> = legs.iter().map(|leg| leg.shard).collect();
         participants.sort_unstable();
         participants.dedup();
-        let primary = participants[dice.below(participants.len() as u64) as usize];
-        let mut owners = Vec::new();
+        let primary = participants[rng.next_below(participants.len() as u64) as usize];
+        let mut lock_owners = Vec::new();
         for shard in &participants {
-            let database = self.nodes[*shard as usize].database();
+            let database = self.dbs[*shard as usize].database();
             let id = database.shard.snapshot().by_name("accounts").expect("there").collection.id;
-            let mut owner = database.locks.begin();
-            let own = legs.iter().filter(|leg| leg.shard == *shard);
-            let locks = own.map(|leg| key_lock(id, account(leg.account).as_bytes())).collect();
+            // `begin` creates a lock owner, which releases its locks when it is dropped.
+            let mut lock_owner = database.locks.new_owner();
+            let shard_legs = legs.iter().filter(|leg| leg.shard == *shard);
+            let locks = shard_legs
+                .map(|leg| lock_id_for_key(id, account_key(leg.account).as_bytes()))
+                .collect();
             let deadline = database.locks.deadline_in_ms(60_000);
-            owner.lock_all(locks, LockMode::Exclusive, deadline).expect("nobody waits in a cycle");
-            owners.push(owner);
+            lock_owner
+                .lock_all(locks, LockMode::Exclusive, deadline)
+                .expect("nobody waits in a cycle");
+            lock_owners.push(lock_owner);
         }
-        let mut digests = Vec::new();
-        for (shard, owner) in participants.iter().zip(owners) {
-            let database = self.nodes[*shard as usize].database();
+        let mut votes = Vec::new();
+        for (shard, lock_owner) in participants.iter().zip(lock_owners) {
+            let database = self.dbs[*shard as usize].database();
             let collection =
                 database.shard.snapshot().by_name("accounts").expect("there").collection.clone();
-            let _gate = collection.collection_lock.read();
+            let _collection_guard = collection.collection_lock.read();
             let view = database.shard.snapshot().by_name("accounts").expect("there").clone();
             let mut batch = BatchBuilder::new(
                 database.shard.write_permit().expect("a log of its own"),
                 Some(txn.0),
             );
-            batch.begin_part(collection.id);
+            batch.begin_collection_part(collection.id);
             for leg in legs.iter().filter(|leg| leg.shard == *shard) {
-                let key = account(leg.account);
+                let key = account_key(leg.account);
                 let newest =
                     collection.newest_revision(key.as_bytes(), view.end_seq).expect("readable");
                 let newest = newest.expect("an account");
@@ -103,69 +110,73 @@ impl Threads {
                     panic!("no balance in {record:?}")
                 };
                 let body = doc! { "balance": change(balance, leg) };
+                // The `rank` of a key's entry is its revision.
                 batch.add_record(&NewRecord {
                     kind: LeafKind::Record,
                     key: Some(key.as_bytes()),
                     revision: newest.rank + 1,
                     prev_seq: Some(newest.seq),
-                    schema: 0,
+                    schema_version: 0,
                     actor: None,
                     body: body.as_bytes(),
                     salt: [1; 16],
                 });
             }
-            let terms = PrepareParams {
+            let params = PrepareParams {
                 txn,
                 attempt: 1,
-                primary,
+                primary_shard: primary,
                 local_shard: *shard,
                 participants: participants.clone(),
             };
-            let prepared =
-                database.shard.participant().prepare(terms, batch.finish(), Box::new(owner));
+            let prepared = database.shard.two_phase_participant().prepare(
+                params,
+                batch.finish(),
+                Box::new(lock_owner),
+            );
             let digest = Some(prepared.expect("prepared"));
-            digests.push(PrepareVote { shard: *shard, digest });
+            votes.push(PrepareVote { shard: *shard, digest });
         }
-        let primary = &self.nodes[primary as usize].database().shard;
+        let primary = &self.dbs[primary as usize].database().shard;
         let (verdict, time_us) = primary
-            .participant()
-            .decide(txn, TxnVerdict::Commit, 1, digests)
+            .two_phase_participant()
+            .decide(txn, TxnVerdict::Commit, 1, votes)
             .expect("all are prepared");
-        told();
-        let from = dice.below(3) as usize;
+        on_decided();
+        let first_index = rng.next_below(3) as usize;
         for number in 0..participants.len() {
-            let shard = participants[(from + number) % participants.len()];
-            (0..dice.below(20)).for_each(|_| std::thread::yield_now());
-            let shard = &self.nodes[shard as usize].database().shard;
-            shard.participant().resolve(txn, verdict, time_us).expect("decided");
+            let shard = participants[(first_index + number) % participants.len()];
+            (0..rng.next_below(20)).for_each(|_| std::thread::yield_now());
+            let shard = &self.dbs[shard as usize].database().shard;
+            shard.two_phase_participant().resolve(txn, verdict, time_us).expect("decided");
         }
-        primary.participant().acknowledge(txn).expect("all have resolved");
+        primary.two_phase_participant().acknowledge_all_resolved(txn).expect("all have resolved");
     }
 
     /// Reads the first account of a shard in a transaction, by a scan or by a query.
-    fn balance_in_transaction(&self, shard: u32, by_query: bool) -> i64 {
-        let found = self.nodes[shard as usize].transaction(|tx| {
+    fn balance_in_transaction(&self, shard: u32, uses_query: bool) -> i64 {
+        let found = self.dbs[shard as usize].transaction(|tx| {
             let accounts = tx.collection("accounts");
-            match by_query {
-                true => accounts.find(doc! { "$key": account(0) })?.first(),
-                false => accounts.scan_prefix(&account(0))?.next().transpose(),
+            match uses_query {
+                true => accounts.find(doc! { "$key": account_key(0) })?.first(),
+                false => accounts.scan_prefix(&account_key(0))?.next().transpose(),
             }
         });
         balance_of(&found.expect("in time").expect("an account"))
     }
 
-    fn finish(self) {
-        for db in &self.nodes {
+    fn assert_clean(self) {
+        for db in &self.dbs {
             assert_eq!(db.database().locks.stats(), LockStats::default());
-            assert!(!db.database().shard.participant().has_prepared());
+            assert!(!db.database().shard.two_phase_participant().has_prepared_txns());
             oracle::verify(db).expect("clean");
         }
     }
 }
 
-fn balance(collection: &Collection, number: u64, look: u64) -> i64 {
-    let key = account(number);
-    let record = match look % 3 {
+fn read_balance(collection: &Collection, number: u64, read_kind: u64) -> i64 {
+    let key = account_key(number);
+    let record = match read_kind % 3 {
         0 => collection.get(&key).expect("in time"),
         1 => collection.scan_prefix(&key).first().expect("in time"),
         _ => {
@@ -185,110 +196,118 @@ fn balance_of(record: &Record) -> i64 {
 
 #[test]
 fn a_plain_reader_never_sees_an_answered_transaction_at_one_shard_and_not_at_another() {
-    let threads = Threads::new();
-    let answered = AtomicI64::new(BALANCE);
-    let over = AtomicBool::new(false);
+    let shards = ThreadedShards::new();
+    let acked_balance = AtomicI64::new(INITIAL_BALANCE);
+    let writers_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for reader in 0..2 {
-            let threads = &threads;
-            let answered = &answered;
-            let over = &over;
+            let shards = &shards;
+            let acked_balance = &acked_balance;
+            let writers_done = &writers_done;
             scope.spawn(move || {
-                let mut dice = SeededRng::new(reader);
-                let mut newest = BALANCE;
-                while !over.load(Ordering::Acquire) {
-                    let known = answered.load(Ordering::Acquire);
-                    let accounts = threads.accounts(dice.below(u64::from(SHARDS)) as u32);
-                    let found = balance(&accounts, 0, dice.next_u64());
-                    assert!(found >= known, "answered {known}, and {found} is read");
+                let mut rng = SeededRng::new(reader);
+                let mut newest = INITIAL_BALANCE;
+                while !writers_done.load(Ordering::Acquire) {
+                    let acked_before_read = acked_balance.load(Ordering::Acquire);
+                    let accounts = shards.accounts(rng.next_below(u64::from(SHARDS)) as u32);
+                    let found = read_balance(&accounts, 0, rng.next_u64());
+                    assert!(
+                        found >= acked_before_read,
+                        "answered {acked_before_read}, and {found} is read"
+                    );
                     assert!(found >= newest, "read {newest} elsewhere, and {found} here");
                     newest = found;
                 }
             });
         }
-        let _over = Over(&over);
-        let mut dice = SeededRng::new(5);
-        let legs: Vec<Leg> = (0..SHARDS).map(|shard| Leg { shard, account: 0, delta: 1 }).collect();
+        let _done_guard = SetFlagOnDrop(&writers_done);
+        let mut rng = SeededRng::new(5);
+        let legs: Vec<TransferLeg> =
+            (0..SHARDS).map(|shard| TransferLeg { shard, account: 0, delta: 1 }).collect();
         let count = if blockdb_tests::is_debug_build() { 200 } else { 2_000 };
         for _ in 0..count {
-            let told = || {
-                answered.fetch_add(1, Ordering::AcqRel);
+            let on_decided = || {
+                acked_balance.fetch_add(1, Ordering::AcqRel);
             };
-            threads.transfer(&legs, |balance, leg| balance + leg.delta, &mut dice, told);
+            shards.transfer(&legs, |balance, leg| balance + leg.delta, &mut rng, on_decided);
         }
     });
-    threads.finish();
+    shards.assert_clean();
 }
 
 #[test]
 fn a_reader_with_shared_locks_at_all_shards_sees_the_whole_sum() {
-    let threads = Threads::new();
-    let over = AtomicBool::new(false);
+    let shards = ThreadedShards::new();
+    let writers_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let threads = &threads;
-        let over = &over;
-        let _over = Over(over);
+        let shards = &shards;
+        let writers_done = &writers_done;
+        let _done_guard = SetFlagOnDrop(writers_done);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
                 scope.spawn(move || {
-                    let mut dice = SeededRng::new(writer);
+                    let mut rng = SeededRng::new(writer);
                     for _ in 0..300 {
-                        let from = dice.below(u64::from(SHARDS)) as u32;
-                        let leg = |shard, delta, account| Leg { shard, account, delta };
-                        let delta = dice.below(9) as i64;
+                        let from = rng.next_below(u64::from(SHARDS)) as u32;
+                        let leg = |shard, delta, account| TransferLeg { shard, account, delta };
+                        let delta = rng.next_below(9) as i64;
                         let legs = [
-                            leg(from, -delta, dice.below(ACCOUNTS)),
-                            leg((from + 1) % SHARDS, delta, dice.below(ACCOUNTS)),
+                            leg(from, -delta, rng.next_below(ACCOUNTS_PER_SHARD)),
+                            leg((from + 1) % SHARDS, delta, rng.next_below(ACCOUNTS_PER_SHARD)),
                         ];
-                        threads.transfer(&legs, |old, leg| old + leg.delta, &mut dice, || {});
+                        shards.transfer(&legs, |old, leg| old + leg.delta, &mut rng, || {});
                     }
                 })
             })
             .collect();
         scope.spawn(move || {
-            while !over.load(Ordering::Acquire) {
-                let mut owners = Vec::new();
-                for db in &threads.nodes {
+            while !writers_done.load(Ordering::Acquire) {
+                let mut lock_owners = Vec::new();
+                for db in &shards.dbs {
                     let database = db.database();
                     let state = database.shard.snapshot();
                     let id = state.by_name("accounts").expect("there").collection.id;
-                    let locks = (0..ACCOUNTS).map(|n| key_lock(id, account(n).as_bytes()));
-                    let mut owner = database.locks.begin();
+                    let locks = (0..ACCOUNTS_PER_SHARD)
+                        .map(|n| lock_id_for_key(id, account_key(n).as_bytes()));
+                    let mut lock_owner = database.locks.new_owner();
                     let deadline = database.locks.deadline_in_ms(60_000);
-                    owner.lock_all(locks.collect(), LockMode::Shared, deadline).expect("in order");
-                    owners.push(owner);
+                    lock_owner
+                        .lock_all(locks.collect(), LockMode::Shared, deadline)
+                        .expect("in order");
+                    lock_owners.push(lock_owner);
                 }
                 let sum: i64 = (0..SHARDS)
-                    .flat_map(|shard| (0..ACCOUNTS).map(move |number| (shard, number)))
-                    .map(|(shard, number)| balance(&threads.accounts(shard), number, number))
+                    .flat_map(|shard| (0..ACCOUNTS_PER_SHARD).map(move |number| (shard, number)))
+                    .map(|(shard, number)| read_balance(&shards.accounts(shard), number, number))
                     .sum();
-                assert_eq!(sum, i64::from(SHARDS) * ACCOUNTS as i64 * BALANCE);
+                assert_eq!(sum, i64::from(SHARDS) * ACCOUNTS_PER_SHARD as i64 * INITIAL_BALANCE);
             }
         });
         writers.into_iter().for_each(|writer| writer.join().expect("no panic"));
     });
-    threads.finish();
+    shards.assert_clean();
 }
 
 #[test]
 fn a_scan_in_a_transaction_contains_every_transaction_that_was_answered_before() {
-    let threads = Threads::new();
-    let legs: Vec<Leg> = (0..SHARDS).map(|shard| Leg { shard, account: 0, delta: 1 }).collect();
-    let mut dice = SeededRng::new(6);
+    let shards = ThreadedShards::new();
+    let legs: Vec<TransferLeg> =
+        (0..SHARDS).map(|shard| TransferLeg { shard, account: 0, delta: 1 }).collect();
+    let mut rng = SeededRng::new(6);
     let count = if blockdb_tests::is_debug_build() { 100 } else { 1_000 };
     for number in 1..=count {
         std::thread::scope(|scope| {
-            let threads = &threads;
-            let told = || {
+            let shards = &shards;
+            let on_decided = || {
                 for shard in 0..SHARDS {
                     scope.spawn(move || {
-                        let found = threads.balance_in_transaction(shard, number % 2 == 0);
-                        assert_eq!(found, BALANCE + number, "shard {shard}");
+                        let found = shards.balance_in_transaction(shard, number % 2 == 0);
+                        assert_eq!(found, INITIAL_BALANCE + number, "shard {shard}");
                     });
                 }
             };
-            threads.transfer(&legs, |balance, leg| balance + leg.delta, &mut dice, told);
+            shards.transfer(&legs, |balance, leg| balance + leg.delta, &mut rng, on_decided);
         });
     }
-    threads.finish();
+    shards.assert_clean();
 }

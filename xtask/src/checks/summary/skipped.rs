@@ -1,5 +1,5 @@
-//! Checks that a run has left out, each with its reason. The last table lists them, so that `ok` never stands for a check that
-//! did not run.
+//! Checks that a run has left out, each with its reason. The summary table lists them, so that `ok` never
+//! stands for a check that did not run. A part is a group of checks that has one row in this table.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -8,15 +8,15 @@ use crate::terminal;
 
 /// The error of a part that cannot run on this machine. It contains the reason, and does not make the run fail.
 #[derive(Debug)]
-pub struct PartSkipped(pub String);
+pub struct CheckSkipped(pub String);
 
-impl fmt::Display for PartSkipped {
+impl fmt::Display for CheckSkipped {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl std::error::Error for PartSkipped {}
+impl std::error::Error for CheckSkipped {}
 
 /// The checks that no full run includes, and the commands that run them.
 pub const MANUAL_CHECKS: [(&str, &str); 7] = [
@@ -36,11 +36,11 @@ pub const MANUAL_CHECKS: [(&str, &str); 7] = [
 static SKIPPED_CHECKS: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 
 /// Reports that a part runs without `check`, now and again in the last table.
-pub fn record(check: &str, reason: &str) {
+pub fn record_skipped_check(check: &str, reason: &str) {
     let mut checks = SKIPPED_CHECKS.lock().unwrap_or_else(PoisonError::into_inner);
     let entry = (check.to_owned(), reason.to_owned());
     if !checks.contains(&entry) {
-        terminal::skipped(&format!("{check}: {reason}"));
+        terminal::print_skipped(&format!("{check}: {reason}"));
         checks.push(entry);
     }
 }

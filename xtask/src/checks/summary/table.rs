@@ -1,10 +1,10 @@
-//! Measures the parts of a run, and prints its last table.
+//! Measures the parts of a run, and prints its summary table. A part is a check that can run alone.
 
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 
-use super::skipped::PartSkipped;
+use super::skipped::CheckSkipped;
 use crate::checks::{CiPart, leaked_processes};
 use crate::{step, terminal};
 
@@ -46,12 +46,12 @@ pub fn measure_part(part: CiPart, work: impl Fn(CiPart) -> anyhow::Result<()>) -
 
 /// Returns the outcome for the result of a part, and prints its error.
 fn to_outcome(part: CiPart, result: anyhow::Result<()>) -> PartOutcome {
-    match result.map_err(anyhow::Error::downcast::<PartSkipped>) {
+    match result.map_err(anyhow::Error::downcast::<CheckSkipped>) {
         Ok(()) => PartOutcome::Passed,
         // The reason must fit in one row.
-        Err(Ok(PartSkipped(reason))) => PartOutcome::Skipped(reason.replace("\n ", "")),
+        Err(Ok(CheckSkipped(reason))) => PartOutcome::Skipped(reason.replace("\n ", "")),
         Err(Err(error)) => {
-            terminal::row(false, &format!("{}: {error:#}", part.name()));
+            terminal::print_result_row(false, &format!("{}: {error:#}", part.name()));
             PartOutcome::Failed
         }
     }
@@ -60,24 +60,36 @@ fn to_outcome(part: CiPart, result: anyhow::Result<()>) -> PartOutcome {
 /// Prints the times of all parts, each skipped check with its reason, the sums, and the duration of the run. The sums are larger
 /// if parts ran at the same time.
 pub fn print(results: &[PartResult], skipped: &[(String, String)], elapsed: Duration) {
-    let row = |is_ok: bool, name: &str, compile_time: Duration, run_time: Duration| {
+    let print_times_row = |is_ok: bool, name: &str, compile_time: Duration, run_time: Duration| {
         let compile_time = terminal::format_duration(compile_time);
         let run_time = terminal::format_duration(run_time);
-        terminal::row(is_ok, &format!("{name:<14} {compile_time:>14} {run_time:>14}"));
+        terminal::print_result_row(is_ok, &format!("{name:<14} {compile_time:>14} {run_time:>14}"));
     };
-    let skip = |name: &str, reason: &str| terminal::skipped(&format!("{name:<14} {reason}"));
-    terminal::row(true, &format!("{:<14} {:>14} {:>14}", "part", "compiling", "running"));
+    let print_skipped_row =
+        |name: &str, reason: &str| terminal::print_skipped(&format!("{name:<14} {reason}"));
+    terminal::print_result_row(
+        true,
+        &format!("{:<14} {:>14} {:>14}", "part", "compiling", "running"),
+    );
     for PartResult { part, outcome, compile_time, run_time } in results {
         match outcome {
-            PartOutcome::Skipped(reason) => skip(&part.name(), reason),
-            _ => row(*outcome == PartOutcome::Passed, &part.name(), *compile_time, *run_time),
+            PartOutcome::Skipped(reason) => print_skipped_row(&part.name(), reason),
+            _ => print_times_row(
+                *outcome == PartOutcome::Passed,
+                &part.name(),
+                *compile_time,
+                *run_time,
+            ),
         }
     }
-    skipped.iter().for_each(|(check, reason)| skip(check, reason));
+    skipped.iter().for_each(|(check, reason)| print_skipped_row(check, reason));
     let sum = |field: fn(&PartResult) -> Duration| results.iter().map(field).sum();
     let is_ok = results.iter().all(|part| part.outcome != PartOutcome::Failed);
-    row(is_ok, "sum", sum(|part| part.compile_time), sum(|part| part.run_time));
-    terminal::row(is_ok, &format!("{:<14} {:>29}", "duration", terminal::format_duration(elapsed)));
+    print_times_row(is_ok, "sum", sum(|part| part.compile_time), sum(|part| part.run_time));
+    terminal::print_result_row(
+        is_ok,
+        &format!("{:<14} {:>29}", "duration", terminal::format_duration(elapsed)),
+    );
 }
 
 #[cfg(test)]
@@ -92,13 +104,13 @@ mod tests {
             let results = [
                 measure_part(CiPart::Fmt, |_| Ok(())),
                 measure_part(CiPart::Network, |_| {
-                    Err(PartSkipped("it needs root".to_owned()).into())
+                    Err(CheckSkipped("it needs root".to_owned()).into())
                 }),
                 measure_part(CiPart::Deny, |_| Err(anyhow!("a licence is unknown"))),
             ];
             print(&results, &[("browser".to_owned(), "it is missing".to_owned())], Duration::ZERO);
         };
-        terminal::capture(&file, run).unwrap();
+        terminal::with_captured_output(&file, run).unwrap();
         let text =
             anstream::adapter::strip_str(&std::fs::read_to_string(file).unwrap()).to_string();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");

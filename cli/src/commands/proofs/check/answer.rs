@@ -1,21 +1,21 @@
-//! `check` for an answer: a query result with the proof that it is complete.
+//! `check` for a completeness proof (`Answer` in the API): a query result with the proof that it is complete.
 
 use std::path::PathBuf;
 
-use blockdb::api::proofs::progress_word;
+use blockdb::api::proofs::checkpoint_relation_name;
 use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, Form};
-use blockdb::proof::{self, CheckOptions, Reader, Standing, Verdict, VerifierKeys};
+use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Reason};
-use blockdb_transfer::When;
+use blockdb_transfer::PeriodBound;
 use blockdb_transfer::period::Period;
-use blockdb_transfer::steps::source_name;
+use blockdb_transfer::steps::input_display_name;
 use clap::Args;
 
-use super::{Check, CheckRequest};
+use super::{CheckCommand, CheckRequest};
 use crate::args::option_parser;
 use crate::commands::proofs::{receipt, verdict};
 use crate::commands::records::find::parse_filter;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::input;
 use crate::output::{Output, RecordColumns};
 
@@ -23,8 +23,8 @@ use crate::output::{Output, RecordColumns};
 #[derive(Args, Debug)]
 pub struct AnswerRequirements {
     /// End of the required period. A day counts to its end
-    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
-    until: Option<When>,
+    #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
+    until: Option<PeriodBound>,
     /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
@@ -50,8 +50,8 @@ pub struct AnswerRequirements {
     #[arg(long, value_name = "SEQ")]
     as_of_seq: Option<u64>,
     /// Time up to which the result must be complete, such as 15m, 2026-03-31 (to its end, in UTC) or 2026-03-31T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
-    complete_until: Option<When>,
+    #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
+    complete_until: Option<PeriodBound>,
     /// Public key of a monitor, or its file audits.key, that must have audited the proof's statement
     #[arg(long, value_name = "KEY|FILE", requires = "audits")]
     auditor: Option<String>,
@@ -65,7 +65,7 @@ pub struct AnswerRequirements {
 
 impl AnswerRequirements {
     /// Whether any of these options is set. `since` is the beginning of the required period.
-    pub fn is_any_set(&self, since: Option<When>) -> bool {
+    pub fn is_any_set(&self, since: Option<PeriodBound>) -> bool {
         since.or(self.until).is_some()
             || self.time.is_some()
             || self.filter.is_some()
@@ -80,7 +80,7 @@ impl AnswerRequirements {
     }
 
     /// Fails if any of these options is set. A receipt cannot satisfy them, and ignoring them would mislead the user.
-    pub fn reject_for_receipt(&self, since: Option<When>) -> blockdb::Result<()> {
+    pub fn reject_for_receipt(&self, since: Option<PeriodBound>) -> blockdb::Result<()> {
         match self.is_any_set(since) {
             true => Err(Error::invalid(
                 "a period, --newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need a completeness proof, and this file is not one; \
@@ -92,50 +92,53 @@ impl AnswerRequirements {
 
     /// The time of `--complete-until`.
     pub fn complete_until_us(&self) -> blockdb::Result<Option<i64>> {
-        let (_, until) = Period::new(None, self.complete_until, self.time_zone.clone()).times()?;
+        let (_, until) = Period::new(None, self.complete_until, self.time_zone.clone()).bounds()?;
         Ok(until.map(|time| time.micros()))
     }
 
-    /// Passes these options and those of the `log` to `check`.
-    pub fn with_options<T>(
+    /// Passes these options and those of the `checkpoint_options` to `check`.
+    pub fn with_answer_options<T>(
         &self,
         keys: &VerifierKeys,
-        since: Option<When>,
-        log: CheckOptions<'_>,
-        check: impl FnOnce(AnswerOptions<'_>) -> Outcome<T>,
-    ) -> Outcome<T> {
+        since: Option<PeriodBound>,
+        checkpoint_options: CheckOptions<'_>,
+        check: impl FnOnce(AnswerOptions<'_>) -> CommandResult<T>,
+    ) -> CommandResult<T> {
         let mut filter = self.filter.as_deref().map(parse_filter).transpose()?;
         let period =
-            Period::new(since, self.until, self.time_zone.clone()).of_field(self.time.as_deref());
-        if self.time.is_some() && period.is_open() {
+            Period::new(since, self.until, self.time_zone.clone()).with_field(self.time.as_deref());
+        if self.time.is_some() && period.is_unbounded() {
             return Err(Error::invalid(
                 "--time names the field of a period; add --since or --until",
             )
             .into());
         }
         // A period of the log has all its revisions.
-        let is_log_period = !period.is_open() && period.field().is_none() && filter.is_none();
-        let history = self.history || is_log_period && !self.totals && self.sum.is_none();
-        if !period.is_open() {
-            filter = Some(period.narrow_object(filter.unwrap_or_default())?);
+        let is_commit_time_period =
+            !period.is_unbounded() && period.field().is_none() && filter.is_none();
+        let requires_history =
+            self.history || is_commit_time_period && !self.totals && self.sum.is_none();
+        if !period.is_unbounded() {
+            filter = Some(period.add_to_filter(filter.unwrap_or_default())?);
         }
         let filter = filter.as_ref().map(Document::from_value).transpose()?;
-        let auditor = self.auditor()?;
+        let auditor = self.read_auditor_files()?;
         let receipt = self.expected_receipt(keys)?;
         let options = AnswerOptions {
-            log,
+            log: checkpoint_options,
             filter: filter.as_ref(),
+            // The form says whether the answer has records, all revisions or totals. `with_form` sets it below.
             form: None,
             as_of_seq: self.as_of_seq,
             sum: self.sum.as_deref(),
             auditor: auditor.as_ref().map(|(key, audits)| Auditor { key, audits }),
             expect: receipt.as_ref(),
         };
-        check(options.with_form(history, self.totals)?)
+        check(options.with_form(requires_history, self.totals)?)
     }
 
     /// The auditor's key and audits.
-    fn auditor(&self) -> blockdb::Result<Option<(String, String)>> {
+    fn read_auditor_files(&self) -> blockdb::Result<Option<(String, String)>> {
         let Some((key, audits)) = self.auditor.as_ref().zip(self.audits.as_ref()) else {
             return Ok(None);
         };
@@ -144,10 +147,13 @@ impl AnswerRequirements {
             Err(_) => input::read_text(key.as_ref(), "key")?,
         };
         // A monitor that has not met a statement yet has an empty file.
-        Ok(Some((key, blockdb::hosting::text::decode(&input::read_bytes(audits)?)?.into_owned())))
+        Ok(Some((
+            key,
+            blockdb::hosting::text::decode_text(&input::read_bytes(audits)?)?.into_owned(),
+        )))
     }
 
-    fn expected_receipt(&self, keys: &VerifierKeys) -> Outcome<Option<Verdict>> {
+    fn expected_receipt(&self, keys: &VerifierKeys) -> CommandResult<Option<Verdict>> {
         let Some(path) = &self.expect else { return Ok(None) };
         let checked = proof::check_receipt(&receipt::read(path)?.1, keys, CheckOptions::default());
         checked.map(Some).map_err(|error| {
@@ -156,9 +162,13 @@ impl AnswerRequirements {
     }
 }
 
-impl Check {
-    pub(super) fn run_on_answer(&self, request: CheckRequest<'_>, output: &mut Output) -> Outcome {
-        let CheckRequest { path, bytes, reader, options, .. } = request;
+impl CheckCommand {
+    pub(super) fn check_completeness_proof(
+        &self,
+        request: CheckRequest<'_>,
+        output: &mut Output,
+    ) -> CommandResult {
+        let CheckRequest { path, bytes, checking_party: verifier_trust, options, .. } = request;
         #[cfg(feature = "server")]
         if self.timestamp_authority.is_some() {
             return Err(Error::invalid(
@@ -166,49 +176,72 @@ impl Check {
             )
             .into());
         }
-        let head = AnswerDecoder(bytes).head().map_err(|error| match error.code() {
+        let head = AnswerDecoder(bytes).read_header().map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(format!(
                 "{} is a damaged completeness proof: {}",
-                source_name(path).display(),
+                input_display_name(path).display(),
                 error.detail()
             )),
             _ => error,
         })?;
-        let state = self.open_state(reader.keys)?;
+        let state = self.open_state(verifier_trust.keys)?;
         let has_state =
             state.as_ref().is_some_and(|state| state.has_checkpoint_for(&head.checkpoint));
-        let (verdict, mut assessment) =
-            self.of_answer.with_options(reader.keys, self.period_start(), options, |options| {
-                Reader { has_state, ..reader }.answer(bytes, options).map_err(to_failure)
-            })?;
-        let mut progress = None;
+        // `of_answer` has the command-line options for completeness proofs.
+        let (verdict, mut assessment) = self.of_answer.with_answer_options(
+            verifier_trust.keys,
+            self.period_start(),
+            options,
+            |options| {
+                // A `Reader` is the party that checks. With `has_state`, a stored checkpoint is compared afterwards.
+                Reader { has_state, ..verifier_trust }
+                    .answer(bytes, options)
+                    .map_err(to_command_failure)
+            },
+        )?;
+        let mut checkpoint_relation = None;
         if let Some(state) = state.filter(|_| assessment.is_proven()) {
-            let trusted = state.trust.held(&verdict.checkpoint.origin);
-            let proof = head.since.as_ref();
-            let replaces = verdict.replaces.as_ref();
-            progress = state.observe(&head.checkpoint, proof, replaces, &mut assessment)?;
-            let size = trusted.map_or(0, |trusted| trusted.checkpoint().size);
-            if let Err(stale_error) = verdict.claim.require_for(size, self.of_answer.as_of_seq) {
-                assessment.require("time", Standing::Open, stale_error.detail());
+            let stored_checkpoint = state.trust.held(&verdict.checkpoint.origin);
+            let consistency_proof = head.since.as_ref();
+            let replaced_log = verdict.replaces.as_ref();
+            checkpoint_relation = state.compare_and_store(
+                &head.checkpoint,
+                consistency_proof,
+                replaced_log,
+                &mut assessment,
+            )?;
+            let stored_size = stored_checkpoint
+                .map_or(0, |stored_checkpoint| stored_checkpoint.checkpoint().size);
+            // `require_for` fails if the answer does not cover the leaves of the stored checkpoint.
+            if let Err(stale_error) =
+                verdict.claim.require_for(stored_size, self.of_answer.as_of_seq)
+            {
+                // `add_required` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor
+                // refuted.
+                assessment.add_required("time", CheckStatus::Open, stale_error.detail());
             }
         }
-        request.save_if_proven(&head.checkpoint, &assessment, output);
-        verdict::show(output, &assessment, detail_rows(&verdict))?;
+        request.save_checkpoint_if_proven(&head.checkpoint, &assessment, output);
+        verdict::print_assessment(output, &assessment, detail_rows(&verdict))?;
         let mut checked = CheckedAnswer::assessed(verdict, assessment);
-        checked.since = checked.since.or(progress.map(progress_word));
-        let is_exported = self
-            .export(&checked.assessment, output, || Ok(checked.records.iter().cloned().map(Ok)))?;
+        checked.since = checked.since.or(checkpoint_relation.map(checkpoint_relation_name));
+        let is_exported = self.export_records(&checked.assessment, output, || {
+            Ok(checked.records.iter().cloned().map(Ok))
+        })?;
         if checked.assessment.is_proven() && output.is_json() {
-            output.line(&checked.to_json())?;
+            output.write_line(&checked.to_json())?;
         } else if checked.assessment.is_proven() && !checked.records.is_empty() && !is_exported {
-            output.records_with(RecordColumns::WithActor, checked.records.into_iter().map(Ok))?;
+            output.write_records_with(
+                RecordColumns::WithActor,
+                checked.records.into_iter().map(Ok),
+            )?;
         }
-        verdict::finish(output, &checked.assessment)
+        verdict::exit_outcome(output, &checked.assessment)
     }
 }
 
 /// The failure for an error of `check_answer`. The advice about keys fits only an error of the checkpoint.
-pub(super) fn to_failure(error: Error) -> CommandFailure {
+pub(super) fn to_command_failure(error: Error) -> CommandFailure {
     let is_checkpoint_error =
         matches!(error.reason(), Some(Reason::UnknownSigner | Reason::InvalidCheckpoint));
     if error.code() != Code::IntegrityViolation || is_checkpoint_error {
@@ -220,14 +253,16 @@ pub(super) fn to_failure(error: Error) -> CommandFailure {
 /// The rows that are printed below the verdict of an answer: its query and its result.
 pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
+    // `question` is the query that the proof answers.
     let as_of = claim.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
     let filter = &claim.question.filter;
     let as_of = as_of.unwrap_or_default();
-    let form = match claim.question.form {
+    let form_text = match claim.question.form {
         Form::History => "all revisions",
         Form::Totals => "totals of the newest revisions",
         Form::Records => "the newest revisions",
     };
+    // `content` is the document, or else the position and the reason of its erasure.
     let record_count = records.iter().filter(|record| record.content.is_ok()).count() as u64;
     let result =
         match (totals.zip(claim.definition.sum()), totals.map_or(record_count, |it| it.count)) {
@@ -237,7 +272,7 @@ pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)
             (None, 0) if records.is_empty() => "no record matches".to_owned(),
             (None, count) => format!("count {count}"),
         };
-    let query = format!("{form} for {filter}{as_of}, in {}", checkpoint.origin);
+    let query = format!("{form_text} for {filter}{as_of}, in {}", checkpoint.origin);
     let mut rows = vec![("question", query), ("result", result)];
     for record in records {
         if let Err((seq, reason)) = &record.content {

@@ -1,68 +1,77 @@
-//! `check` for an evidence file. The options apply to each of its records.
+//! `check` for an evidence file. The options apply to each of its records. An *answer* is a query result with
+//! its completeness proof, the `question` is its query, and `form` the kind of that query. `followed` reads
+//! the records that were captured from PostgreSQL.
 
 use blockdb::proof::Receipt;
 use blockdb::proof::answer::AnswerVerdict;
-use blockdb::proof::answer::followed::{ColumnChange, author, changed_columns, committed};
+use blockdb::proof::answer::followed::{ColumnChange, changed_columns, committed, revision_author};
 use blockdb::proof::period::PeriodVerdict;
 use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
-use blockdb_audit::timestamp::Authority;
+use blockdb_audit::timestamp::TimestampAuthority;
 use blockdb_evidence::{CheckedEvidence, Completeness};
 
-use super::{Check, CheckRequest, answer, json_line};
+use super::{CheckCommand, CheckRequest, answer, json_line};
 use crate::commands::proofs::verdict;
-use crate::exit::{CommandFailure, Outcome};
+use crate::exit::{CommandFailure, CommandResult};
 use crate::output::{Output, RecordColumns};
 
 const FORGERY_ADVICE: &str = "this file proves nothing; keep it, and ask its sender";
 
-impl Check {
+impl CheckCommand {
     /// Prints the verdict, and the records if the data is proven. The page around them can still show others.
-    pub(super) fn run_on_evidence(
+    pub(super) fn check_evidence_file(
         &self,
         request: CheckRequest<'_>,
         output: &mut Output,
-    ) -> Outcome {
-        self.refuse_checkpoints()?;
-        let CheckRequest { bytes, reader, options, .. } = request;
-        // Check the proofs and the time stamps, and print the verdict.
-        let mut evidence = self.of_answer.with_options(
-            reader.keys,
+    ) -> CommandResult {
+        self.reject_checkpoint_options()?;
+        let CheckRequest { bytes, checking_party: verifying_party, options, .. } = request;
+        // Check the proofs and the time stamps, and print the verdict. `of_answer` has the options for answers.
+        let mut evidence = self.of_answer.with_answer_options(
+            verifying_party.keys,
             self.period_start(),
             options,
             |answer_options| {
                 let answer_options =
                     self.of_answer.is_any_set(self.period_start()).then_some(answer_options);
-                blockdb_evidence::assess(bytes, &reader, options, answer_options)
-                    .map_err(to_failure)
+                blockdb_evidence::assess(bytes, &verifying_party, options, answer_options)
+                    .map_err(to_command_failure)
             },
         )?;
         let timestamps = self.confirm_timestamps(&evidence.receipts)?;
         if let Some((time, authority)) = timestamps.iter().max_by_key(|(time, _)| time.micros()) {
-            evidence.assessment.stamped(*time, authority);
+            // `check_commit_times` warns if a commit time does not agree with its time stamp.
+            evidence.assessment.add_time_stamp(*time, authority);
         }
         let commit_times = evidence.findings.records.iter().map(|it| it.record.timestamp);
-        evidence.assessment.dated(commit_times.zip(timestamps.iter().map(|(time, _)| *time)));
+        evidence
+            .assessment
+            .check_commit_times(commit_times.zip(timestamps.iter().map(|(time, _)| *time)));
         evidence
             .signed_checkpoints
             .iter()
-            .for_each(|note| request.save_if_proven(note, &evidence.assessment, output));
-        verdict::show(output, &evidence.assessment, detail_rows(&evidence))?;
+            .for_each(|note| request.save_checkpoint_if_proven(note, &evidence.assessment, output));
+        verdict::print_assessment(output, &evidence.assessment, detail_rows(&evidence))?;
         // Export or print the records, if they are proven.
-        let replaced = evidence.previous_documents()?;
-        let previous = |seq: u64| replaced.as_ref()?.get(&seq);
+        let previous_documents = evidence.previous_documents()?;
+        let previous_document = |seq: u64| previous_documents.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
         let mut records = findings.records;
         if !records.first().map_or(&assessment, |first| &first.assessment).is_proven() {
-            return verdict::finish(output, &assessment);
+            return verdict::exit_outcome(output, &assessment);
         }
         let with_documents = records.iter().filter(|checked| checked.body_matches);
-        let is_exported = self.export(&assessment, output, || {
+        let is_exported = self.export_records(&assessment, output, || {
             Ok(with_documents.clone().map(|it| {
-                blockdb_evidence::with_previous_values(it.record.clone(), previous(it.record.seq))
+                blockdb_evidence::with_previous_values(
+                    it.record.clone(),
+                    previous_document(it.record.seq),
+                )
             }))
         })?;
         if output.is_json() {
-            let complete = match &findings.completeness {
+            let completeness_json = match &findings.completeness {
+                // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
                 Completeness::Stated(verdict) => Some(answer_json_field(verdict)),
                 Completeness::Period(verdict) => Some(period_json_field(verdict)),
                 _ => None,
@@ -70,36 +79,37 @@ impl Check {
             for (index, checked) in records.iter_mut().enumerate() {
                 checked.assessment = assessment.clone();
                 let mut line = json_line(checked, timestamps.get(index).map(|(time, _)| *time));
-                if let Some(before) = previous(checked.record.seq) {
+                if let Some(before) = previous_document(checked.record.seq) {
                     line.insert_str(line.len() - 1, &format!(",\"before\":{}", before.to_json()));
                 }
-                if let Some(field) = &complete {
+                if let Some(field) = &completeness_json {
                     line.insert_str(line.len() - 1, &format!(",{field}"));
                 }
-                output.line(&line)?;
+                output.write_line(&line)?;
             }
-            if let Some(field) = complete.filter(|_| records.is_empty()) {
+            if let Some(field) = completeness_json.filter(|_| records.is_empty()) {
                 let assessment = serde_json::json!(assessment);
-                output.line(&format!("{{{field},\"assessment\":{assessment}}}"))?;
+                output.write_line(&format!("{{{field},\"assessment\":{assessment}}}"))?;
             }
-        } else if replaced.is_some() && !records.is_empty() && !is_exported {
+        } else if previous_documents.is_some() && !records.is_empty() && !is_exported {
             let mut rows = Vec::new();
             for checked in &records {
-                rows.extend(change_rows(&checked.record, previous(checked.record.seq))?);
+                rows.extend(change_rows(&checked.record, previous_document(checked.record.seq))?);
             }
-            output.rows(&["committed", "key", "change", "by", "before", "after"], rows)?;
+            output.write_rows(&["committed", "key", "change", "by", "before", "after"], rows)?;
         } else if !records.is_empty() && !is_exported {
             let with_documents = records.into_iter().filter(|checked| checked.body_matches);
-            output.records_with(
+            output.write_records_with(
                 RecordColumns::WithActor,
                 with_documents.map(|checked| Ok(checked.record)),
             )?;
         }
-        verdict::finish(output, &assessment)
+        verdict::exit_outcome(output, &assessment)
     }
 
     /// Fails if the user gives a checkpoint in a way that only receipts and completeness proofs support.
-    pub(super) fn refuse_checkpoints(&self) -> Outcome {
+    pub(super) fn reject_checkpoint_options(&self) -> CommandResult {
+        // `state` is the file in which the user keeps verified checkpoints.
         if self.checkpoint_file().is_some() || self.state.is_some() {
             let detail = "an evidence file is only compared with the auditor's folder, or with a checkpoint in the file of your verifier keys; \
               check it without a file in --since, --state and BLOCKDB_STATE";
@@ -109,38 +119,40 @@ impl Check {
     }
 
     /// For each receipt, the time before which its record existed and the authority. Empty if no authority is given.
-    fn confirm_timestamps(&self, receipts: &[Vec<u8>]) -> Outcome<Vec<(Timestamp, String)>> {
+    fn confirm_timestamps(&self, receipts: &[Vec<u8>]) -> CommandResult<Vec<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(Vec::new()) };
         if receipts.is_empty() {
             let detail = "the file has no record, so it has no time stamp; check it without --timestamp-authority";
             return Err(Error::new(Code::Unverified, detail).into());
         }
-        let authority = Authority::from_file(path)?;
+        let authority = TimestampAuthority::from_file(path)?;
         let confirm = |receipt: &Vec<u8>| match authority.confirm(&Receipt::decode(receipt)?) {
             Err(error) if error.code() == Code::IntegrityViolation => {
                 Err(CommandFailure::Alarm(error))
             }
-            confirmed => Ok(confirmed?),
+            result => Ok(result?),
         };
         receipts.iter().map(confirm).collect()
     }
 }
 
-/// The rows for a revision of a followed table: one for what a migration has changed, and one for the rest.
+/// The rows for a revision that was captured from a PostgreSQL table: one for what a migration has changed,
+/// and one for the rest.
 fn change_rows(
     record: &blockdb::Record,
     previous: Option<&blockdb::Document>,
 ) -> blockdb::Result<Vec<Vec<String>>> {
     let row = record.document.try_to_object()?;
     let previous_row = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
+    // `committed` is the time of PostgreSQL's commit, and `author` the user whom the application has named.
     let time = committed(&record.document)?.unwrap_or(record.timestamp);
-    let cells = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
+    let make_row = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
         let before: blockdb::Object =
             columns.iter().filter_map(|it| Some((it.name, it.before?.clone()))).collect();
         let after: blockdb::Object =
             columns.iter().filter_map(|it| Some((it.name, it.after?.clone()))).collect();
-        let is_known = previous.is_some() || change == "insert";
-        let before = if is_known {
+        let is_before_known = previous.is_some() || change == "insert";
+        let before = if is_before_known {
             serde_json::json!(before).to_string()
         } else {
             "not in the file".to_owned()
@@ -154,21 +166,25 @@ fn change_rows(
             serde_json::json!(after).to_string(),
         ]
     };
-    let (migrated, ordinary): (Vec<_>, Vec<_>) =
+    let (migrated_columns, other_columns): (Vec<_>, Vec<_>) =
         changed_columns(&previous_row, &row).into_iter().partition(|it| it.is_migrated);
     let operation = record.document.text("_change.op")?.unwrap_or_default();
-    let mut rows =
-        Vec::from_iter((!migrated.is_empty()).then(|| cells("migration", None, &migrated)));
-    if rows.is_empty() || !ordinary.is_empty() || operation != "snapshot" {
-        rows.push(cells(operation, author(&row), &ordinary));
+    let mut rows = Vec::from_iter(
+        (!migrated_columns.is_empty()).then(|| make_row("migration", None, &migrated_columns)),
+    );
+    if rows.is_empty() || !other_columns.is_empty() || operation != "snapshot" {
+        rows.push(make_row(operation, revision_author(&row), &other_columns));
     }
     Ok(rows)
 }
 
 /// The failure for an error in the check of an evidence file or a period file.
-pub(super) fn to_failure(error: Error) -> CommandFailure {
+pub(super) fn to_command_failure(error: Error) -> CommandFailure {
     match (error.code(), error.reason()) {
-        (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => answer::to_failure(error),
+        // The proof is for another query than the required one, or for another history of the log.
+        (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => {
+            answer::to_command_failure(error)
+        }
         (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => {
             CommandFailure::InvalidProof(error)
         }
@@ -182,6 +198,7 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     let findings = &evidence.findings;
     let mut rows = match &findings.completeness {
         Completeness::Stated(verdict) => answer::detail_rows(verdict),
+        // `replaces` describes the earlier log that this one has replaced after a restore.
         Completeness::Period(verdict) => verdict
             .replaces
             .iter()
@@ -206,6 +223,7 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
 pub(super) fn period_json_field(verdict: &PeriodVerdict) -> String {
     let period = &verdict.period;
     let query = &verdict.period.question;
+    // `replaced` counts the records that are left out because they have a later revision.
     let other_fields = serde_json::json!({
         "origin": verdict.checkpoint.origin,
         "form": query.form.as_str(),
@@ -229,6 +247,7 @@ fn answer_json_field(verdict: &AnswerVerdict) -> String {
     let checked = CheckedAnswer::of(verdict.clone());
     let filter = checked.filter.to_json();
     let time = checked.time.to_string();
+    // `covered` is the number of leaves of the log for which the answer is complete.
     let other_fields = serde_json::json!({
         "origin": checked.origin,
         "form": checked.form,

@@ -1,4 +1,4 @@
-//! `prove` for a query: writes an answer, which proves that the result is complete.
+//! `prove` for a query: writes a completeness proof (`Answer` in the API) for its result.
 
 use std::path::Path;
 
@@ -8,12 +8,12 @@ use blockdb::proof::answer::AnswerDecoder;
 use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
 use clap::Args;
 
-use super::{Prove, recipient, warn_if_unwitnessed};
+use super::{ProveCommand, proof_recipient, warn_if_unwitnessed};
 use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
-use crate::exit::Outcome;
+use crate::exit::CommandResult;
 use crate::files;
-use crate::output::{Output, print_note, print_type_notes};
+use crate::output::{Output, print_note, print_type_mismatch_notes};
 
 /// The options that ask for an answer.
 #[derive(Args, Debug)]
@@ -43,21 +43,22 @@ pub struct AnswerArgs {
 
 impl AnswerArgs {
     /// Whether the user wants an answer, and not a receipt.
-    pub fn wants_answer(&self) -> bool {
+    pub fn wants_completeness_proof(&self) -> bool {
         self.newest || self.history || self.filter.is_some() || self.totals || self.sum.is_some()
     }
 }
 
-impl Prove {
-    pub(super) fn run_for_answer(
+impl ProveCommand {
+    pub(super) fn prove_completeness(
         &self,
         cli: &Cli,
-        out: Option<&Path>,
+        output_path: Option<&Path>,
         output: &mut Output,
-    ) -> Outcome {
-        if out.is_none() && output.is_terminal() {
+    ) -> CommandResult {
+        if output_path.is_none() && output.is_terminal() {
             return Err(Error::invalid("a completeness proof is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
         }
+        // `question` has the options that describe the query. With `last`, an existing map commitment is used.
         let AnswerArgs { history, totals, as_of_seq, last, .. } = self.question;
         let filter = match &self.question.filter {
             Some(text) => Document::from_value(&parse_filter(text)?)?,
@@ -80,10 +81,14 @@ impl Prove {
         let keys = self.recipient_keys()?;
         let prove = |db: &Db| {
             let collection = db.collection(&self.name);
-            let answer = recipient(db, keys.as_ref()).answer(&collection, &filter, &options)?;
+            let answer = proof_recipient(db, keys.as_ref()).issue_completeness_proof(
+                &collection,
+                &filter,
+                &options,
+            )?;
             // Warn if the filter misses records only because their values have another type.
             if self.question.filter.is_some() && !filter.to_object().contains("$key") {
-                print_type_notes(&collection.find(filter.clone())?, cli.output);
+                print_type_mismatch_notes(&collection.find(filter.clone())?, cli.output);
             }
             Ok::<_, Error>(answer)
         };
@@ -94,12 +99,12 @@ impl Prove {
         let is_stale = |answer: &IssuedProof<Vec<u8>>| {
             !last
                 && AnswerDecoder(&answer.proof)
-                    .head()
+                    .read_header()
                     .is_ok_and(|it| it.is_stale(Host::real().clock.wall_us()))
         };
         let answer =
             warn_if_unwitnessed(cli.read_fresh_or_sign(try_read_only, is_stale, prove)?, cli);
-        let Some(path) = out else { return Ok(output.raw(&answer)?) };
+        let Some(path) = output_path else { return Ok(output.write_raw(&answer)?) };
         files::write(path, &answer)?;
         print_note(
             cli.output,

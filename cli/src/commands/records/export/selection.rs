@@ -6,11 +6,11 @@ use clap::Args;
 
 use crate::args::{AsOfArgs, option_parser};
 use crate::commands::records::find::parse_filter;
-use crate::period::LogPeriod;
+use crate::period::LogPeriodArgs;
 
 /// The options that choose records.
 #[derive(Args, Debug)]
-pub struct Selection {
+pub struct ExportSelectionArgs {
     /// Only records that match this JSON object
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
@@ -28,21 +28,23 @@ pub struct Selection {
     )]
     after: Option<LogBound>,
     #[command(flatten)]
-    pub period: LogPeriod,
+    pub period: LogPeriodArgs,
 }
 
-impl Selection {
+impl ExportSelectionArgs {
     /// Adds these options to `base`.
     pub fn add_to(&self, base: ExportOptions) -> Result<ExportOptions> {
         Ok(ExportOptions {
             filter: self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default(),
             newest: self.newest,
+            // `LogBound::Open` means that no moment is given, so the present is exported.
             as_of: Some(self.moment.to_bound()?).filter(|moment| *moment != LogBound::Open),
             after: self.after,
             since: self.period.since,
             until: self.period.until,
             time_zone: self.period.time_zone.clone(),
-            time: self.period.field().map(str::to_owned),
+            // `time` is the field that `since` and `until` apply to. `None` means the commit time.
+            time: self.period.time_field().map(str::to_owned),
             ..base
         })
     }

@@ -11,22 +11,22 @@ use indicatif::ProgressBar;
 use serde_json::{Map, Value};
 
 use crate::interrupt;
-use crate::output::{OutputFormat, print_note, printable, progress_bar};
+use crate::output::{OutputFormat, escape_control_chars, print_note, progress_bar};
 
 /// A process has one handler of Ctrl-C, also if it repeats its import after a question.
 static INTERRUPTED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// The observer of the command's import.
 #[derive(Debug)]
-pub struct Console {
+pub struct ImportConsole {
     format: OutputFormat,
     /// It is made at the first read, and only visible on a terminal.
     bar: OnceLock<ProgressBar>,
 }
 
-impl Console {
+impl ImportConsole {
     pub fn new(format: OutputFormat) -> Self {
-        Console { format, bar: OnceLock::new() }
+        ImportConsole { format, bar: OnceLock::new() }
     }
 
     /// From now on, Ctrl-C cancels the import instead of ending the process.
@@ -39,12 +39,12 @@ impl Console {
     }
 
     /// Removes the progress bar.
-    pub fn clear(&self) {
+    pub fn clear_progress_bar(&self) {
         self.bar.get_or_init(ProgressBar::hidden).finish_and_clear();
     }
 
     /// Hides the progress bar while `print` runs.
-    fn print(&self, print: impl FnOnce()) {
+    fn with_bar_suspended(&self, print: impl FnOnce()) {
         match self.bar.get() {
             Some(bar) => bar.suspend(print),
             None => print(),
@@ -52,18 +52,18 @@ impl Console {
     }
 }
 
-impl Observer for Console {
+impl Observer for ImportConsole {
     fn note(&self, sentence: &str) {
-        self.print(|| print_note(self.format, sentence));
+        self.with_bar_suspended(|| print_note(self.format, sentence));
     }
 
     fn rejected(&self, line: &RejectedLine) {
         let text = match self.format {
             OutputFormat::Json => to_json(line).to_string(),
-            OutputFormat::Table => printable(&line.to_string()),
+            OutputFormat::Table => escape_control_chars(&line.to_string()),
         };
         // If stderr cannot be written, the line is still counted, and the exit status reports the failure.
-        self.print(|| drop(writeln!(std::io::stderr(), "{text}")));
+        self.with_bar_suspended(|| drop(writeln!(std::io::stderr(), "{text}")));
     }
 
     fn reading(&self, progress: Progress) {
@@ -74,6 +74,7 @@ impl Observer for Console {
             };
             progress_bar(progress.bytes_total, template)
         });
+        // `file` is the number of the current file, and `files` the number of all.
         if progress.files > 1 {
             bar.set_message(format!(", file {} of {}", progress.file, progress.files));
         }
@@ -81,6 +82,7 @@ impl Observer for Console {
     }
 
     /// Prints the number immediately. If the reader has closed the pipe, the import continues.
+    // `line` is the number of the last committed input line, for `--acks`.
     fn committed(&self, line: u64) -> Result<()> {
         let mut stdout = std::io::stdout().lock();
         match writeln!(stdout, "{line}").and_then(|()| stdout.flush()) {

@@ -3,49 +3,52 @@
 use blockdb_transfer::{ImportPreview, ImportReport};
 use serde_json::json;
 
-use super::{Existing, Import};
+use super::{ImportCommand, OnExistingArg};
 use crate::output::{Output, print_note};
 
 /// Maximum number of characters of a document on a terminal.
 const DOCUMENT_CHARS_MAX: usize = 400;
 
-impl Import {
+impl ImportCommand {
     /// Prints the result. It has only the numbers that the options can change.
-    pub(super) fn print(
+    pub(super) fn print_report(
         &self,
         output: &mut Output,
         report: &ImportReport,
         seconds: f64,
     ) -> std::io::Result<()> {
+        // `ended` counts the records that `--mark-missing` has soft-deleted.
         let ImportReport { inserted, revised, unchanged, ended, rejected, rounded, .. } = *report;
-        let compares = unchanged > 0 || self.on_existing.is_some_and(|it| it != Existing::Reject);
+        let shows_comparison_counts =
+            unchanged > 0 || self.on_existing.is_some_and(|it| it != OnExistingArg::Reject);
         if output.is_json() {
-            let mut done =
+            let mut summary =
                 json!({ "inserted": inserted, "rejected": rejected, "seconds": seconds });
-            if compares {
-                done["revised"] = revised.into();
-                done["unchanged"] = unchanged.into();
+            if shows_comparison_counts {
+                summary["revised"] = revised.into();
+                summary["unchanged"] = unchanged.into();
             }
             if self.mark_missing {
-                done["ended"] = ended.into();
+                summary["ended"] = ended.into();
             }
             if self.round_decimals || rounded > 0 {
-                done["rounded"] = rounded.into();
+                summary["rounded"] = rounded.into();
             }
-            return output.object(&done);
+            return output.write_object(&summary);
         }
-        let part = |is_shown: bool, text: String| if is_shown { text } else { String::new() };
-        let existing = part(compares, format!("revised {revised}, unchanged {unchanged}, "));
-        let marked = part(self.mark_missing, format!("ended {ended}, "));
+        let text_if = |is_shown: bool, text: String| if is_shown { text } else { String::new() };
+        let comparison_text =
+            text_if(shows_comparison_counts, format!("revised {revised}, unchanged {unchanged}, "));
+        let soft_deleted_text = text_if(self.mark_missing, format!("ended {ended}, "));
         let rounded =
-            part(self.round_decimals || rounded > 0, format!("rounded {rounded} decimals, "));
-        let sentence = format!(
-            "inserted {inserted}, {existing}{marked}rejected {rejected}, {rounded}in {seconds:.1} s"
+            text_if(self.round_decimals || rounded > 0, format!("rounded {rounded} decimals, "));
+        let summary_line = format!(
+            "inserted {inserted}, {comparison_text}{soft_deleted_text}rejected {rejected}, {rounded}in {seconds:.1} s"
         );
         // With --acks, stdout contains only line numbers.
         match self.acks {
-            true => print_note(output.format(), &sentence),
-            false => output.line(&sentence)?,
+            true => print_note(output.format(), &summary_line),
+            false => output.write_line(&summary_line)?,
         }
         Ok(())
     }
@@ -63,7 +66,7 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
                 _ => true,
             });
         }
-        return output.object(&summary);
+        return output.write_object(&summary);
     }
     let keys = match (&preview.key_field, preview.has_keys) {
         (Some(field), _) => format!("field {field}"),
@@ -79,8 +82,8 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
         pair("repeated keys", preview.repeated_keys.to_string()),
     ];
     rows.extend(preview.ended.map(|ended| pair("would end", ended.to_string())));
-    output.rows(&[], rows)?;
-    output.line("")?;
+    output.write_rows(&[], rows)?;
+    output.write_line("")?;
 
     let fields = preview.fields.iter().map(|field| {
         let types = field.types.iter().map(|(name, count)| match field.types.len() {
@@ -90,14 +93,15 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
         let types: Vec<String> = types.collect();
         vec![field.name.clone(), types.join(", "), field.documents.to_string()]
     });
-    output.rows(&["field", "type", "documents"], fields.collect())?;
+    output.write_rows(&["field", "type", "documents"], fields.collect())?;
     if preview.has_more_fields {
-        output.line(&format!("… and more than {} fields", preview.fields.len()))?;
+        output.write_line(&format!("… and more than {} fields", preview.fields.len()))?;
     }
-    output.line("")?;
+    output.write_line("")?;
 
     let is_terminal = output.is_terminal();
-    let first = preview.first.iter().map(|record| {
+    // `first` has the first three documents of the input.
+    let sample_rows = preview.first.iter().map(|record| {
         let mut text = record.document.to_json();
         if is_terminal && let Some((end, _)) = text.char_indices().nth(DOCUMENT_CHARS_MAX) {
             text.truncate(end);
@@ -105,5 +109,5 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
         }
         vec![record.key.clone().unwrap_or_default(), text]
     });
-    output.rows(&["key", "document"], first.collect())
+    output.write_rows(&["key", "document"], sample_rows.collect())
 }

@@ -18,19 +18,19 @@ const BUFFER_BYTES: usize = 64 << 10;
 const SIZE_DEFAULT: (u16, u16) = (80, 24);
 
 /// Whether the terminal has to be restored. Restoring it twice would move the cursor back over a panic message.
-static IS_ENTERED: AtomicBool = AtomicBool::new(false);
+static IS_IN_RAW_MODE: AtomicBool = AtomicBool::new(false);
 
 /// One line of the screen.
 #[derive(Default)]
-pub struct Line {
+pub struct ScreenLine {
     pub text: String,
     pub is_bold: bool,
 }
 
-impl Line {
+impl ScreenLine {
     /// Cuts `text` to `width` columns. The caller has escaped control characters.
-    pub fn new(text: &str, width: usize, is_bold: bool) -> Line {
-        Line { text: pad_or_truncate(text, width).trim_end_matches(' ').to_owned(), is_bold }
+    pub fn new(text: &str, width: usize, is_bold: bool) -> ScreenLine {
+        ScreenLine { text: pad_or_truncate(text, width).trim_end_matches(' ').to_owned(), is_bold }
     }
 }
 
@@ -65,7 +65,7 @@ impl Terminal {
             print_panic(panic);
         }));
         terminal::enable_raw_mode()?;
-        IS_ENTERED.store(true, Ordering::SeqCst);
+        IS_IN_RAW_MODE.store(true, Ordering::SeqCst);
         let mut screen = Terminal { out: BufWriter::with_capacity(BUFFER_BYTES, io::stdout()) };
         // Terminals disagree about the width of some characters. Without wrapping, this affects only one line.
         execute!(screen.out, EnterAlternateScreen, DisableLineWrap, Hide)?;
@@ -73,7 +73,7 @@ impl Terminal {
     }
 
     /// Replaces the screen with the lines that `render` returns for the current width and height.
-    pub fn draw(&mut self, render: impl FnOnce(usize, usize) -> Vec<Line>) -> io::Result<()> {
+    pub fn draw(&mut self, render: impl FnOnce(usize, usize) -> Vec<ScreenLine>) -> io::Result<()> {
         let (width, height) = match terminal::size()? {
             (0, _) | (_, 0) => SIZE_DEFAULT,
             size => size,
@@ -81,7 +81,7 @@ impl Terminal {
         let mut lines = render(width.into(), height.into()).into_iter();
         // Each line overwrites the previous one. Clearing the screen first would flicker.
         for row in 0..height {
-            let Line { text, is_bold } = lines.next().unwrap_or_default();
+            let ScreenLine { text, is_bold } = lines.next().unwrap_or_default();
             queue!(self.out, MoveTo(0, row))?;
             if is_bold {
                 queue!(self.out, SetAttribute(Attribute::Bold))?;
@@ -109,11 +109,11 @@ impl Drop for Terminal {
 }
 
 fn restore() -> io::Result<()> {
-    if !IS_ENTERED.swap(false, Ordering::SeqCst) {
+    if !IS_IN_RAW_MODE.swap(false, Ordering::SeqCst) {
         return Ok(());
     }
     // Both steps run, even if the first fails.
-    let mode = terminal::disable_raw_mode();
-    let screen = execute!(io::stdout(), EnableLineWrap, LeaveAlternateScreen, Show);
-    mode.and(screen)
+    let raw_mode_result = terminal::disable_raw_mode();
+    let screen_result = execute!(io::stdout(), EnableLineWrap, LeaveAlternateScreen, Show);
+    raw_mode_result.and(screen_result)
 }

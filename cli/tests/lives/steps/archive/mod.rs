@@ -1,9 +1,10 @@
-//! The steps of a life with an archive. `upkeep.rs` has those of its operator, `faults.rs` those of its bucket, and `copies.rs`
-//! those with a second copy of the database. The steps of all other features meet archived segments too.
+//! The steps of a life (one simulated history of a database) with an archive. `maintenance.rs` has those of its
+//! operator, `faults.rs` those of its bucket, and `copies.rs` those with a second copy of the database.
+//! The steps of all other features meet archived segments too.
 
 mod copies;
 mod faults;
-mod upkeep;
+mod maintenance;
 
 use std::collections::BTreeSet;
 
@@ -12,50 +13,66 @@ use blockdb::internals::shard::archive::ArchiveProgress;
 use blockdb::{ArchiveSettings, Db};
 
 use super::{Step, erasing, records};
+use crate::check_result::{CheckResult, Failure};
 use crate::checks;
-use crate::life::Life;
-use crate::outcome::{Failure, Outcome};
-use crate::sites::{Bucket, OBJECTS, PLACES};
+use crate::deployments::{Bucket, OBJECTS_FOLDER, STORE_URLS};
+use crate::life::LifeSimulation;
 
 pub const STEPS: &[Step] = &[
-    Step::new("segments move to the archive", 10, move_segments).when(can_grow),
-    Step::new("two keys are erased within seconds", 3, erase_two).when(has_documents),
-    Step::new("the settings of the archive change", 2, upkeep::change_settings).when(exists),
-    Step::new("the archive is brought back", 1, upkeep::bring_back).when(is_filling),
-    Step::new("unused objects are deleted", 2, upkeep::clean).when(can_grow),
-    Step::new("the master key is replaced", 3, upkeep::replace_master_key)
-        .when(|life| can_grow(life) && !life.machine().masters.is_empty()),
-    Step::new("the bucket keeps remains", 2, faults::leave_remains).when(has_documents),
-    Step::new("the bucket is away", 4, faults::outage).when(can_grow),
-    Step::new("the bucket hangs", 1, faults::hang).when(has_documents),
-    Step::new("an object is lost", 3, faults::lose_object).when(is_filling),
-    Step::new("a copy erases and purges", 2, copies::run_copy).when(has_documents),
-    Step::new("a trial restore erases and purges", 1, copies::run_trial).when(has_documents),
-    Step::new("an old backup meets the archive of today", 8, copies::restore_old)
-        .when(|life| life.backups.iter().any(|backup| backup.archive.is_some())),
-    Step::new("a snapshot erases and purges", 1, copies::run_snapshot)
-        .when(|life| is_filling(life) && has_documents(life))
+    Step::new("segments move to the archive", 10, move_segments)
+        .possible_if(has_archive_and_collection),
+    Step::new("two keys are erased within seconds", 3, erase_two)
+        .possible_if(has_records_and_objects),
+    Step::new("the settings of the archive change", 2, maintenance::change_settings)
+        .possible_if(has_archive),
+    Step::new("the archive is brought back", 1, maintenance::move_segments_back)
+        .possible_if(is_archiving),
+    Step::new("unused objects are deleted", 2, maintenance::delete_unused_objects)
+        .possible_if(has_archive_and_collection),
+    Step::new("the master key is replaced", 3, maintenance::replace_master_key).possible_if(
+        |life| {
+            has_archive_and_collection(life) && !life.leader_machine().master_key_numbers.is_empty()
+        },
+    ),
+    Step::new("the bucket keeps remains", 2, faults::add_leftovers)
+        .possible_if(has_records_and_objects),
+    Step::new("the bucket is away", 4, faults::simulate_outage)
+        .possible_if(has_archive_and_collection),
+    Step::new("the bucket hangs", 1, faults::simulate_hang).possible_if(has_records_and_objects),
+    Step::new("an object is lost", 3, faults::lose_object).possible_if(is_archiving),
+    Step::new("a copy erases and purges", 2, copies::erase_on_copied_folder)
+        .possible_if(has_records_and_objects),
+    Step::new("a trial restore erases and purges", 1, copies::erase_on_trial_restore)
+        .possible_if(has_records_and_objects),
+    Step::new("an old backup meets the archive of today", 8, copies::restore_old_backup)
+        .possible_if(|life| life.backups.iter().any(|backup| backup.referenced_objects.is_some())),
+    Step::new("a snapshot erases and purges", 1, copies::erase_on_snapshot)
+        .possible_if(|life| is_archiving(life) && has_records_and_objects(life))
         .not_in_cluster(),
     Step::new("the folder moves to another machine", 1, copies::move_folder)
-        .when(|life| is_filling(life) && has_documents(life))
+        .possible_if(|life| is_archiving(life) && has_records_and_objects(life))
         .not_in_cluster(),
-    Step::new("the cluster is recovered", 1, copies::recover)
-        .when(|life| {
-            has_documents(life) && life.has_right_clock() && life.site.machines().len() > 1
+    Step::new("the cluster is recovered", 1, copies::recover_cluster)
+        .possible_if(|life| {
+            has_records_and_objects(life)
+                && life.has_correct_clock()
+                && life.running_db.machines().len() > 1
         })
         .only_in_cluster(),
 ];
 
 /// After this time, each closed segment is due.
-const DUE_US: i64 = 70_000_000;
-/// The pauses before the rounds of background work that [`work_until`] runs. A follower waits two minutes for its leader.
-const PAUSES_S: [i64; 20] = [6, 4, 4, 4, 4, 4, 8, 8, 8, 8, 30, 30, 30, 30, 30, 30, 30, 30, 30, 30];
+const SEGMENT_DUE_US: i64 = 70_000_000;
+/// The pauses before the rounds of background work that [`run_jobs_until`] runs. A follower waits two minutes for its leader.
+const ROUND_PAUSES_SECONDS: [i64; 20] =
+    [6, 4, 4, 4, 4, 4, 8, 8, 8, 8, 30, 30, 30, 30, 30, 30, 30, 30, 30, 30];
 
 /// Random settings with which segments move.
-pub fn settings(dice: &mut SeededRng) -> ArchiveSettings {
-    let mut pick = |choices: &[&str]| choices[dice.below(choices.len() as u64) as usize].to_owned();
+pub fn random_settings(rng: &mut SeededRng) -> ArchiveSettings {
+    let mut pick =
+        |choices: &[&str]| choices[rng.next_below(choices.len() as u64) as usize].to_owned();
     ArchiveSettings {
-        place: pick(&[PLACES[0], PLACES[0], PLACES[1]]),
+        place: pick(&[STORE_URLS[0], STORE_URLS[0], STORE_URLS[1]]),
         after: pick(&["0s", "1m"]),
         backups: pick(&["", "copies", "references", "references"]),
         ..ArchiveSettings::default()
@@ -63,108 +80,119 @@ pub fn settings(dice: &mut SeededRng) -> ArchiveSettings {
 }
 
 /// Whether the life has an archive.
-pub fn exists(life: &Life) -> bool {
-    life.machine().bucket.is_some()
+pub fn has_archive(life: &LifeSimulation) -> bool {
+    life.leader_machine().bucket.is_some()
 }
 
-fn can_grow(life: &Life) -> bool {
-    exists(life) && life.has_collection()
+fn has_archive_and_collection(life: &LifeSimulation) -> bool {
+    has_archive(life) && life.has_collection()
 }
 
 /// Whether segments move to the archive, and some have done so.
-fn is_filling(life: &Life) -> bool {
-    can_grow(life) && life.machine().archive.moves_segments() && has_objects(life)
+fn is_archiving(life: &LifeSimulation) -> bool {
+    has_archive_and_collection(life)
+        && life.leader_machine().archive_settings.moves_segments()
+        && has_objects(life)
 }
 
-fn has_objects(life: &Life) -> bool {
-    !bucket(life).own().objects.is_empty()
+fn has_objects(life: &LifeSimulation) -> bool {
+    !sim_bucket(life).active_content().objects.is_empty()
 }
 
 /// Whether the database has records and objects.
-fn has_documents(life: &Life) -> bool {
-    exists(life) && life.has_record() && has_objects(life)
+fn has_records_and_objects(life: &LifeSimulation) -> bool {
+    has_archive(life) && life.has_live_record() && has_objects(life)
 }
 
-fn bucket(life: &Life) -> Bucket {
-    life.machine().bucket.expect("the step needs an archive")
+fn sim_bucket(life: &LifeSimulation) -> Bucket {
+    life.leader_machine().bucket.expect("the step needs an archive")
 }
 
-/// The numbers of the documents in objects and remains.
-fn documents(life: &Life) -> Outcome<BTreeSet<u64>> {
-    let found = checks::documents_in(&life.machine().decrypted_objects()?, OBJECTS);
+/// The serial numbers of the documents in objects, old object versions and files of interrupted writes.
+fn archived_serial_numbers(life: &LifeSimulation) -> CheckResult<BTreeSet<u64>> {
+    let found = checks::document_numbers_in_files(
+        &life.leader_machine().decrypted_objects()?,
+        OBJECTS_FOLDER,
+    );
     Ok(found.into_iter().map(|(number, _)| number).collect())
 }
 
 /// The collection and the key of a record. If possible, an object has its document.
-fn pick_archived(life: &mut Life) -> Outcome<(String, u64)> {
-    let found = documents(life)?;
+fn pick_archived(life: &mut LifeSimulation) -> CheckResult<(String, u64)> {
+    let found = archived_serial_numbers(life)?;
     let mut keys = Vec::new();
-    for (name, log) in &life.model.logs {
-        let archived = log.live().filter(|entry| found.contains(&entry.number));
+    for (name, model_collection) in &life.model.collections {
+        let archived =
+            model_collection.live_records().filter(|entry| found.contains(&entry.serial_number));
         keys.extend(archived.map(|entry| (name.clone(), entry.key)));
     }
-    Ok(if keys.is_empty() { life.pick_record() } else { life.pick(&keys) })
+    Ok(if keys.is_empty() { life.pick_record() } else { life.pick_random(&keys) })
 }
 
 /// Writes enough blocks to close a segment.
-fn close_segment(life: &mut Life) -> Outcome {
+fn close_segment(life: &mut LifeSimulation) -> CheckResult {
     let name = life.pick_collection();
     let db = life.db();
     for _ in 0..3 {
-        (0..=life.dice.below(2)).try_for_each(|_| records::write_one(life, &db, &name))?;
-        life.site.engine().database().shard.seal_all()?;
+        (0..=life.rng.next_below(2)).try_for_each(|_| records::write_one(life, &db, &name))?;
+        life.running_db.leader_db().database().shard.seal_all()?;
     }
     Ok(())
 }
 
-/// Runs rounds of background work until `obstacle` returns `None` for each node.
-fn work_until(life: &mut Life, obstacle: impl Fn(&Db) -> Outcome<Option<String>>) -> Outcome {
-    let mut left = Vec::new();
-    for pause_s in PAUSES_S {
-        life.advance(pause_s * 1_000_000);
-        life.site.work()?;
-        left = life.site.engines().iter().map(&obstacle).collect::<Outcome<_>>()?;
-        if left.iter().all(Option::is_none) {
-            return checks::records(life);
+/// Runs rounds of background work until `pending_work` returns `None` for each node.
+fn run_jobs_until(
+    life: &mut LifeSimulation,
+    pending_work: impl Fn(&Db) -> CheckResult<Option<String>>,
+) -> CheckResult {
+    let mut pending = Vec::new();
+    for pause_s in ROUND_PAUSES_SECONDS {
+        life.advance_time(pause_s * 1_000_000);
+        life.running_db.run_expiry_and_jobs()?;
+        pending =
+            life.running_db.node_dbs().iter().map(&pending_work).collect::<CheckResult<_>>()?;
+        if pending.iter().all(Option::is_none) {
+            return checks::check_records(life);
         }
     }
-    Err(Failure(format!("after minutes, the nodes still wait: {left:?}")))
+    Err(Failure(format!("after minutes, the nodes still wait: {pending:?}")))
 }
 
 /// Lets time pass until all segments have moved and all removals are complete.
-fn settle(life: &mut Life) -> Outcome {
-    life.advance(DUE_US);
-    work_until(life, |db| {
+fn await_archive_idle(life: &mut LifeSimulation) -> CheckResult {
+    life.advance_time(SEGMENT_DUE_US);
+    run_jobs_until(life, |db| {
         let shard = &db.database().shard;
-        Ok(match (shard.archiver.run_round(shard, &|| Ok(())), shard.waiting_removals()) {
+        Ok(match (shard.archiver.run_round(shard, &|| Ok(())), shard.pending_removal_stats()) {
             (Ok(ArchiveProgress::Idle), removals) if removals.count == 0 => None,
             other => Some(format!("{other:?}")),
         })
     })
 }
 
-fn move_segments(life: &mut Life) -> Outcome {
+fn move_segments(life: &mut LifeSimulation) -> CheckResult {
     close_segment(life)?;
-    settle(life)
+    await_archive_idle(life)
 }
 
 /// In a cluster, the second erasure comes while the followers wait for the objects of the first one.
-fn erase_two(life: &mut Life) -> Outcome {
-    let before = documents(life)?;
+fn erase_two(life: &mut LifeSimulation) -> CheckResult {
+    let before = archived_serial_numbers(life)?;
     let (name, key) = pick_archived(life)?;
+    // `true` erases in the background.
     erasing::erase(life, &name, key, true)?;
     // Each node notices the erasure, and begins its removal some seconds later.
-    life.site.run_jobs()?;
-    life.advance(6_000_000);
-    life.site.run_jobs()?;
-    checks::records(life)?;
-    if life.has_record() {
+    life.running_db.run_jobs()?;
+    life.advance_time(6_000_000);
+    life.running_db.run_jobs()?;
+    checks::check_records(life)?;
+    if life.has_live_record() {
         let (name, key) = pick_archived(life)?;
         erasing::erase(life, &name, key, true)?;
     }
-    settle(life)?;
-    if !before.is_subset(&documents(life)?) {
-        life.count("a document has left the archive");
+    await_archive_idle(life)?;
+    if !before.is_subset(&archived_serial_numbers(life)?) {
+        life.count_event("a document has left the archive");
     }
-    erasing::await_removal(life)
+    erasing::await_erased_documents_removed_from_files(life)
 }

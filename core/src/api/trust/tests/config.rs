@@ -10,22 +10,27 @@ fn trust_from_config(disk: &SimDisk, verifier_key: Option<&str>) -> Result<Trust
 #[test]
 fn a_verifier_key_is_a_line_or_a_file_of_lines() {
     let disk = new_disk();
-    let line = database_key().verifier().to_string();
-    let file = format!("# rotated in May\n{}\n\n{line} until 100\n", key(DATABASE, 2).verifier());
+    let key_line = database_key().verifier().to_string();
+    let file = format!(
+        "# rotated in May\n{}\n\n{key_line} until 100\n",
+        log_key(DATABASE_KEY_NAME, 2).verifier()
+    );
     disk.write_file("/etc/shop.key", &file);
-    disk.write_file("/etc/a+b.key", &line);
-    let revoked = format!(" {line} until 7\n");
-    for (value, count) in [(&*line, 1), (&*revoked, 1), ("/etc/shop.key", 2), ("/etc/a+b.key", 1)] {
+    disk.write_file("/etc/a+b.key", &key_line);
+    let revoked = format!(" {key_line} until 7\n");
+    for (value, count) in
+        [(&*key_line, 1), (&*revoked, 1), ("/etc/shop.key", 2), ("/etc/a+b.key", 1)]
+    {
         let trust = trust_from_config(&disk, Some(value)).unwrap();
         assert_eq!(trust.keys().iter().count(), count, "{value}");
-        assert!(LOG.present(&trust, 7).is_ok());
+        assert!(ORDERS_LOG.present_checkpoint(&trust, 7).is_ok());
     }
     assert_eq!(
         trust_from_config(&disk, Some(&revoked)).unwrap().keys().iter().next().unwrap().until(),
         Some(7)
     );
     assert_eq!(
-        held_size(&trust_from_config(&disk, Some(&line)).unwrap(), ORDERS),
+        trusted_tree_size(&trust_from_config(&disk, Some(&key_line)).unwrap(), ORDERS_ORIGIN),
         Some(7),
         "the state is read"
     );
@@ -35,12 +40,12 @@ fn a_verifier_key_is_a_line_or_a_file_of_lines() {
 #[test]
 fn errors_name_the_setting_and_the_file() {
     let disk = new_disk();
-    let line = database_key().verifier().to_string();
+    let key_line = database_key().verifier().to_string();
     disk.write_file("/etc/empty", "# nothing\n");
-    disk.write_file("/etc/wrong", format!("{line}\nhello\n"));
+    disk.write_file("/etc/wrong", format!("{key_line}\nhello\n"));
     disk.write_file("/etc/binary", b"\xff\xfe");
     disk.write_file("/etc/huge", vec![b'#'; crate::limits::VERIFIER_KEYS_BYTES_MAX as usize + 1]);
-    let damaged = line.replace("shop+", "shop+0");
+    let damaged = key_line.replace("shop+", "shop+0");
     let cases = [
         ("/etc/none", Code::InvalidArgument, "/etc/none"),
         ("/etc/empty", Code::InvalidArgument, "/etc/empty: no verifier key"),
@@ -75,5 +80,5 @@ fn a_file_of_keys_is_read_from_the_machine() {
     assert_refused(VerifierKeys::from_file(&path), Code::InvalidArgument);
     let file = crate::disk::real::RealVfs::new().create(&path, false).unwrap();
     file.write_all_at(format!("{}\n", database_key().verifier()).as_bytes(), 0).unwrap();
-    assert_eq!(VerifierKeys::from_file(&path).unwrap(), keys_of([database_key().verifier()]));
+    assert_eq!(VerifierKeys::from_file(&path).unwrap(), verifier_keys([database_key().verifier()]));
 }

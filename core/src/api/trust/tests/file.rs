@@ -1,24 +1,27 @@
 //! Tests of the state file: restart, damage, power loss, evidence and format.
 
 use super::*;
-use crate::cases::sample;
-use crate::disk::replace::temporary_path;
+use crate::cases::sample_of_cases;
+use crate::disk::atomic_replace::temporary_path;
 use crate::disk::simulated::{CrashMode, DiskFault};
 
 #[test]
 fn verified_checkpoints_are_remembered_after_a_restart() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 5).unwrap();
-    LOG.present(&trust, 9).unwrap();
-    FakeLog::with_origin(EVENTS).present(&trust, 2).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 5).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 9).unwrap();
+    FakeLog::with_origin(EVENTS_ORIGIN).present_checkpoint(&trust, 2).unwrap();
     drop(trust);
     let trust = trust_on_disk(&disk).unwrap();
-    assert_eq!(held_size(&trust, ORDERS), Some(9));
-    assert_eq!(held_size(&trust, EVENTS), Some(2));
-    let observed = trust.observe(ORDERS, &LOG.note(9), no_proof_expected).unwrap();
-    assert_eq!(observed.progress, Some(Progress::Same));
-    assert_refused(LOG.present(&trust, 8), Code::IntegrityViolation);
+    assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(9));
+    assert_eq!(trusted_tree_size(&trust, EVENTS_ORIGIN), Some(2));
+    // `observe` verifies a checkpoint and remembers it. `progress` is its relation to the one remembered before.
+    let observed = trust
+        .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(9), no_proof_expected)
+        .unwrap();
+    assert_eq!(observed.progress, Some(CheckpointRelation::Same));
+    assert_refused(ORDERS_LOG.present_checkpoint(&trust, 8), Code::IntegrityViolation);
 }
 
 #[test]
@@ -26,20 +29,21 @@ fn the_written_file_matches_the_documented_example() {
     const DOCUMENT: &str = include_str!("../../../../../docs/internals/format/state.md");
     let example = DOCUMENT.split("```\n").nth(1).unwrap();
     let seed: [u8; 32] = std::array::from_fn(|n| 0x40 + n as u8);
-    let shop = SigningKey::from_seed(DATABASE, KeyKind::Log, &seed).unwrap();
+    let shop_key = SigningKey::from_seed(DATABASE_KEY_NAME, KeyKind::Log, &seed).unwrap();
     let disk = new_disk();
     disk.write_file(STATE_PATH, example);
-    let trust = with_keys(&disk, keys_of([shop.verifier()])).unwrap();
-    let note = trust.held(ORDERS).unwrap().note().to_owned();
+    let trust = trust_with_keys(&disk, verifier_keys([shop_key.verifier()])).unwrap();
+    // `held` returns the checkpoint that is remembered for a log.
+    let note = trust.held(ORDERS_ORIGIN).unwrap().note().to_owned();
     let disk = new_disk();
-    let trust = with_keys(&disk, keys_of([shop.verifier()])).unwrap();
-    trust.observe(ORDERS, &note, no_proof_expected).unwrap();
+    let trust = trust_with_keys(&disk, verifier_keys([shop_key.verifier()])).unwrap();
+    trust.observe(ORDERS_ORIGIN, &note, no_proof_expected).unwrap();
     assert_eq!(state_text(&disk), example);
     assert_eq!(state_format::rendered_bytes([note.as_str()].into_iter()), example.len() as u64);
     for limit in ["10,000 notes", "33,554,432 bytes", "from 1 to 100", "sixteen times"] {
         assert!(DOCUMENT.contains(limit), "{limit}");
     }
-    let limits = (TRUST_ORIGINS_MAX, TRUST_BYTES_MAX, COMPARISONS_MAX);
+    let limits = (TRUST_ORIGINS_MAX, TRUST_BYTES_MAX, CHECKPOINT_COMPARISON_ATTEMPTS_MAX);
     assert_eq!(limits, (10_000, 33_554_432, 16));
     assert_eq!(crate::limits::EVIDENCE_FILES_MAX, 100);
 }
@@ -47,51 +51,59 @@ fn the_written_file_matches_the_documented_example() {
 /// Creates a file with two logs of the database, one of them witnessed, and one log of another operator.
 fn three_log_state() -> (SimDisk, VerifierKeys) {
     let disk = new_disk();
-    let other = key("other.example", 3);
-    let all = [database_key().verifier(), other.verifier(), witness(7).verifier()];
-    let trust = with_keys(&disk, keys_of(all)).unwrap();
-    trust.observe(ORDERS, &LOG.cosigned(11, &[witness(7), witness(8)]), no_proof_expected).unwrap();
-    FakeLog::with_origin(EVENTS).present(&trust, 2).unwrap();
-    let note = FakeLog::with_origin("other.example/x").note_by(4, &[&other]);
+    let other_key = log_key("other.example", 3);
+    let all = [database_key().verifier(), other_key.verifier(), witness_key(7).verifier()];
+    let trust = trust_with_keys(&disk, verifier_keys(all)).unwrap();
+    trust
+        .observe(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.cosigned_note(11, &[witness_key(7), witness_key(8)]),
+            no_proof_expected,
+        )
+        .unwrap();
+    FakeLog::with_origin(EVENTS_ORIGIN).present_checkpoint(&trust, 2).unwrap();
+    let note = FakeLog::with_origin("other.example/x").note_signed_by(4, &[&other_key]);
     trust.observe("other.example/x", &note, no_proof_expected).unwrap();
-    (disk, keys_of([database_key().verifier(), witness(7).verifier()]))
+    (disk, verifier_keys([database_key().verifier(), witness_key(7).verifier()]))
 }
 
 #[test]
 fn every_changed_byte_is_refused_or_changes_nothing() {
     let (disk, keys) = three_log_state();
     let bytes = disk.read_file(STATE_PATH);
-    let intact = with_keys(&disk, keys.clone()).unwrap();
+    let intact = trust_with_keys(&disk, keys.clone()).unwrap();
     let held_checkpoints = |trust: &Trust| {
-        [ORDERS, EVENTS].map(|origin| trust.held(origin).map(|held| held.checkpoint().clone()))
+        [ORDERS_ORIGIN, EVENTS_ORIGIN]
+            .map(|origin| trust.held(origin).map(|held| held.checkpoint().clone()))
     };
     assert!(held_checkpoints(&intact).iter().all(Option::is_some));
-    let mut refusals = 0;
-    let mut same = 0;
-    for at in sample(5, 0..bytes.len()) {
+    let mut refused_count = 0;
+    let mut unchanged_count = 0;
+    // A normal run tries every fifth offset, and a soak all of them.
+    for offset in sample_of_cases(5, 0..bytes.len()) {
         for mask in [0x01, 0x02, 0x08, 0x20, 0x80, 0xff] {
             let mut changed = bytes.clone();
-            changed[at] ^= mask;
+            changed[offset] ^= mask;
             disk.write_file(STATE_PATH, &changed);
-            match with_keys(&disk, keys.clone()) {
+            match trust_with_keys(&disk, keys.clone()) {
                 Ok(trust) => {
                     assert_eq!(
                         held_checkpoints(&trust),
                         held_checkpoints(&intact),
-                        "byte {at} xor {mask:#x}"
+                        "byte {offset} xor {mask:#x}"
                     );
-                    same += 1;
+                    unchanged_count += 1;
                 }
                 Err(error) => {
                     let codes = [Code::Corrupt, Code::IntegrityViolation, Code::Unsupported];
-                    assert!(codes.contains(&error.code()), "byte {at}: {error}");
+                    assert!(codes.contains(&error.code()), "byte {offset}: {error}");
                     assert!(error.to_string().contains("/home/state"), "{error}");
-                    refusals += 1;
+                    refused_count += 1;
                 }
             }
         }
     }
-    assert!(refusals > same, "{refusals} refused, {same} the same");
+    assert!(refused_count > unchanged_count, "{refused_count} refused, {unchanged_count} the same");
 }
 
 #[test]
@@ -100,16 +112,16 @@ fn a_truncated_or_extended_file_is_refused() {
     let bytes = disk.read_file(STATE_PATH);
     for len in 0..bytes.len() {
         disk.write_file(STATE_PATH, &bytes[..len]);
-        assert_refused(with_keys(&disk, keys.clone()), Code::Corrupt);
+        assert_refused(trust_with_keys(&disk, keys.clone()), Code::Corrupt);
     }
     disk.write_file(STATE_PATH, [&bytes[..], b"\n"].concat());
-    assert_refused(with_keys(&disk, keys.clone()), Code::Corrupt);
+    assert_refused(trust_with_keys(&disk, keys.clone()), Code::Corrupt);
 }
 
 #[test]
 fn syntax_errors_name_the_line_and_the_expected_text() {
-    let note = LOG.note(3);
-    let event = FakeLog::with_origin(EVENTS).note(3);
+    let note = ORDERS_LOG.signed_checkpoint_note(3);
+    let events_note = FakeLog::with_origin(EVENTS_ORIGIN).signed_checkpoint_note(3);
     let cases = [
         ("".to_owned(), "line 1: the file ends, expected a header"),
         ("hello\nend\n".to_owned(), "line 1: not a state file"),
@@ -130,7 +142,7 @@ fn syntax_errors_name_the_line_and_the_expected_text() {
             "line 7: expected `checkpoint` and a number",
         ),
         (
-            format!("blockdb-state 1\ncheckpoint 5\n{note}checkpoint 5\n{event}end\n"),
+            format!("blockdb-state 1\ncheckpoint 5\n{note}checkpoint 5\n{events_note}end\n"),
             "line 13: the checkpoints are not in the order",
         ),
         (
@@ -159,7 +171,7 @@ fn syntax_errors_name_the_line_and_the_expected_text() {
 #[test]
 fn a_checkpoint_without_a_trusted_signature_is_refused_with_file_and_line() {
     let disk = new_disk();
-    let forged = LOG.note_by(3, &[&key(DATABASE, 9)]);
+    let forged = ORDERS_LOG.note_signed_by(3, &[&log_key(DATABASE_KEY_NAME, 9)]);
     disk.write_file(
         STATE_PATH,
         state_format::render(state_format::STATE_MAGIC, [forged.as_str()].into_iter()),
@@ -171,21 +183,22 @@ fn a_checkpoint_without_a_trusted_signature_is_refused_with_file_and_line() {
 #[test]
 fn logs_without_a_configured_key_are_kept_unchanged_and_not_trusted() {
     let (disk, keys) = three_log_state();
-    let other = key("other.example", 3);
-    let trust = with_keys(&disk, keys).unwrap();
+    let other_key = log_key("other.example", 3);
+    let trust = trust_with_keys(&disk, keys).unwrap();
     assert!(trust.held("other.example/x").is_none());
-    let path = |from, to| LOG.path(20, from, to);
-    trust.observe(ORDERS, &LOG.note(20), path).unwrap();
-    let theirs = with_keys(&disk, keys_of([other.verifier()])).unwrap();
-    assert_eq!(held_size(&theirs, "other.example/x"), Some(4));
-    assert_eq!(held_size(&theirs, ORDERS), None);
+    let fetch_proof = |from, to| ORDERS_LOG.consistency_proof(20, from, to);
+    trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(20), fetch_proof).unwrap();
+    let other_trust = trust_with_keys(&disk, verifier_keys([other_key.verifier()])).unwrap();
+    assert_eq!(trusted_tree_size(&other_trust, "other.example/x"), Some(4));
+    assert_eq!(trusted_tree_size(&other_trust, ORDERS_ORIGIN), None);
     // The format of such notes is checked too.
-    let unnamed = LOG.note(3).replace("\u{2014} blockdb", "\u{2014} clockdb");
+    let misnamed_note =
+        ORDERS_LOG.signed_checkpoint_note(3).replace("\u{2014} blockdb", "\u{2014} clockdb");
     disk.write_file(
         STATE_PATH,
-        state_format::render(state_format::STATE_MAGIC, [unnamed.as_str()].into_iter()),
+        state_format::render(state_format::STATE_MAGIC, [misnamed_note.as_str()].into_iter()),
     );
-    let outcome = with_keys(&disk, keys_of([other.verifier()]));
+    let outcome = trust_with_keys(&disk, verifier_keys([other_key.verifier()]));
     assert!(assert_refused(outcome, Code::IntegrityViolation).contains("line 3"));
 }
 
@@ -194,11 +207,11 @@ fn observe_until_error(disk: &SimDisk) -> [u64; 2] {
     let mut acknowledged = [0; 2];
     let Ok(trust) = trust_on_disk(disk) else { return acknowledged };
     for size in 1..=6 {
-        for (index, log) in [LOG, FakeLog::with_origin(EVENTS)].iter().enumerate() {
-            if let Err(error) = log.present(&trust, size) {
+        for (index, log) in [ORDERS_LOG, FakeLog::with_origin(EVENTS_ORIGIN)].iter().enumerate() {
+            if let Err(error) = log.present_checkpoint(&trust, size) {
                 assert_eq!(error.code(), Code::StorageFailed, "{error}");
-                let held = held_size(&trust, log.origin).unwrap_or(0);
-                assert_eq!(held, acknowledged[index], "what was not stored is not held");
+                let trusted_size = trusted_tree_size(&trust, log.origin).unwrap_or(0);
+                assert_eq!(trusted_size, acknowledged[index], "what was not stored is not held");
                 return acknowledged;
             }
             acknowledged[index] = size;
@@ -209,65 +222,69 @@ fn observe_until_error(disk: &SimDisk) -> [u64; 2] {
 
 #[test]
 fn a_power_loss_at_any_operation_leaves_the_acknowledged_state_or_the_next_one() {
-    let clean = new_disk();
-    let start = clean.ops();
-    assert_eq!(observe_until_error(&clean), [6, 6]);
-    for op in sample(7, start..=clean.ops()) {
+    let fault_free_disk = new_disk();
+    let first_op = fault_free_disk.op_count();
+    assert_eq!(observe_until_error(&fault_free_disk), [6, 6]);
+    for op in sample_of_cases(7, first_op..=fault_free_disk.op_count()) {
         let disk = new_disk();
-        disk.crash_at(op);
+        disk.crash_at_op(op);
         let acknowledged = observe_until_error(&disk);
-        for (seed, mode) in (0..).zip(CrashMode::HONEST) {
+        for (seed, mode) in (0..).zip(CrashMode::WITH_RELIABLE_SYNC) {
             let image = disk.crash_image(mode, op * 10 + seed);
             let trust =
                 trust_on_disk(&image).unwrap_or_else(|error| panic!("op {op}, {mode:?}: {error}"));
-            for (origin, acknowledged) in [ORDERS, EVENTS].iter().zip(acknowledged) {
-                let held = held_size(&trust, origin).unwrap_or(0);
+            for (origin, acknowledged) in [ORDERS_ORIGIN, EVENTS_ORIGIN].iter().zip(acknowledged) {
+                let trusted_size = trusted_tree_size(&trust, origin).unwrap_or(0);
                 assert!(
-                    (acknowledged..=acknowledged + 1).contains(&held),
-                    "op {op}: told {acknowledged}, held {held}"
+                    (acknowledged..=acknowledged + 1).contains(&trusted_size),
+                    "op {op}: told {acknowledged}, held {trusted_size}"
                 );
             }
-            LOG.present(&trust, 9).unwrap();
-            assert_eq!(held_size(&trust_on_disk(&image).unwrap(), ORDERS), Some(9), "it goes on");
+            ORDERS_LOG.present_checkpoint(&trust, 9).unwrap();
+            assert_eq!(
+                trusted_tree_size(&trust_on_disk(&image).unwrap(), ORDERS_ORIGIN),
+                Some(9),
+                "it goes on"
+            );
         }
     }
 }
 
 #[test]
 fn a_disk_failure_changes_no_state_and_the_same_call_works_later() {
-    let count = {
+    let op_count = {
         let disk = new_disk();
         let trust = trust_on_disk(&disk).unwrap();
-        LOG.present(&trust, 3).unwrap();
-        let start = disk.ops();
-        LOG.present(&trust, 4).unwrap();
-        disk.ops() - start
+        ORDERS_LOG.present_checkpoint(&trust, 3).unwrap();
+        let start = disk.op_count();
+        ORDERS_LOG.present_checkpoint(&trust, 4).unwrap();
+        disk.op_count() - start
     };
-    for op in 0..count {
+    for op in 0..op_count {
         for fault in [
             DiskFault::Once(std::io::ErrorKind::Other),
             DiskFault::ShortWrite,
             DiskFault::NoSpace,
-            DiskFault::SyncErrorThenClean,
+            DiskFault::SyncErrorThenDataLoss,
         ] {
             let disk = new_disk();
             let trust = trust_on_disk(&disk).unwrap();
-            LOG.present(&trust, 3).unwrap();
-            disk.fail_at(disk.ops() + op, fault);
-            let failed = LOG.present(&trust, 4);
-            if let Err(error) = failed {
+            ORDERS_LOG.present_checkpoint(&trust, 3).unwrap();
+            disk.fail_at_op(disk.op_count() + op, fault);
+            let result = ORDERS_LOG.present_checkpoint(&trust, 4);
+            if let Err(error) = result {
                 assert!(
                     [Code::StorageFailed, Code::StorageFull].contains(&error.code()),
                     "{error}"
                 );
-                assert_eq!(held_size(&trust, ORDERS), Some(3), "{fault:?} at {op}");
+                assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(3), "{fault:?} at {op}");
             }
             disk.clear_faults();
-            LOG.present(&trust, 4).unwrap();
-            assert_eq!(held_size(&trust, ORDERS), Some(4));
-            let image = disk.crash_image(CrashMode::M3, op);
+            ORDERS_LOG.present_checkpoint(&trust, 4).unwrap();
+            assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(4));
+            let image = disk.crash_image(CrashMode::LostDirEntries, op);
             assert_eq!(
-                held_size(&trust_on_disk(&image).unwrap(), ORDERS),
+                trusted_tree_size(&trust_on_disk(&image).unwrap(), ORDERS_ORIGIN),
                 Some(4),
                 "{fault:?} at {op}"
             );
@@ -279,41 +296,51 @@ fn a_disk_failure_changes_no_state_and_the_same_call_works_later() {
 fn evidence_holds_both_notes_once_and_the_error_names_it() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 50).unwrap();
-    let fork = LOG.forked(49);
+    ORDERS_LOG.present_checkpoint(&trust, 50).unwrap();
+    let fork = ORDERS_LOG.forked_at(49);
     for _ in 0..3 {
-        let error = assert_refused(fork.present(&trust, 50), Code::IntegrityViolation);
+        let error = assert_refused(fork.present_checkpoint(&trust, 50), Code::IntegrityViolation);
         assert!(error.contains("/home/state.evidence-1"), "{error}");
     }
     assert_eq!(evidence_files(&disk), [Path::new("/home/state.evidence-1")]);
     let text = String::from_utf8(disk.read_file("/home/state.evidence-1")).unwrap();
-    let held = LOG.note(50);
-    let shown = fork.note(50);
-    let expected = format!("blockdb-evidence 1\ncheckpoint 5\n{held}checkpoint 5\n{shown}end\n");
+    let trusted_note = ORDERS_LOG.signed_checkpoint_note(50);
+    let forked_note = fork.signed_checkpoint_note(50);
+    let expected =
+        format!("blockdb-evidence 1\ncheckpoint 5\n{trusted_note}checkpoint 5\n{forked_note}end\n");
     assert_eq!(text, expected);
-    let error = assert_refused(LOG.present(&trust, 40), Code::IntegrityViolation);
+    let error = assert_refused(ORDERS_LOG.present_checkpoint(&trust, 40), Code::IntegrityViolation);
     assert!(error.contains("/home/state.evidence-2"), "{error}");
-    let image = disk.crash_image(CrashMode::M3, 1);
+    let image = disk.crash_image(CrashMode::LostDirEntries, 1);
     assert_eq!(evidence_files(&image).len(), 2, "it is durable");
-    assert_eq!(held_size(&trust, ORDERS), Some(50));
+    assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(50));
 }
 
 #[test]
 fn evidence_is_bounded_and_a_fork_is_reported_even_if_it_cannot_be_stored() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 500).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 500).unwrap();
     for size in 300..300 + u64::from(crate::limits::EVIDENCE_FILES_MAX) {
-        assert_refused(LOG.forked(1).present(&trust, size), Code::IntegrityViolation);
+        assert_refused(
+            ORDERS_LOG.forked_at(1).present_checkpoint(&trust, size),
+            Code::IntegrityViolation,
+        );
     }
-    let error = assert_refused(LOG.forked(1).present(&trust, 2), Code::IntegrityViolation);
+    let error = assert_refused(
+        ORDERS_LOG.forked_at(1).present_checkpoint(&trust, 2),
+        Code::IntegrityViolation,
+    );
     assert!(error.contains("could not be kept"), "{error}");
     assert_eq!(evidence_files(&disk).len(), 100);
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 5).unwrap();
-    disk.fail_at(disk.ops(), DiskFault::NoSpace);
-    let error = assert_refused(LOG.forked(1).present(&trust, 5), Code::IntegrityViolation);
+    ORDERS_LOG.present_checkpoint(&trust, 5).unwrap();
+    disk.fail_at_op(disk.op_count(), DiskFault::NoSpace);
+    let error = assert_refused(
+        ORDERS_LOG.forked_at(1).present_checkpoint(&trust, 5),
+        Code::IntegrityViolation,
+    );
     assert!(error.contains("could not be kept"), "{error}");
 }
 
@@ -322,7 +349,7 @@ fn the_temporary_file_is_in_the_same_folder_and_contains_the_whole_file_name() {
     assert_eq!(temporary_path(Path::new("a/shop.state")), Path::new("a/shop.state.tmp"));
     let disk = new_disk();
     disk.write_file("/home/state.tmp", "left by a crash");
-    LOG.present(&trust_on_disk(&disk).unwrap(), 3).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust_on_disk(&disk).unwrap(), 3).unwrap();
     assert_eq!(
         disk.files().len(),
         3,
@@ -337,7 +364,7 @@ fn a_state_that_names_no_file_is_an_invalid_argument() {
     for path in ["", "/", "a/.."] {
         let state = Some((Arc::clone(&vfs), PathBuf::from(path)));
         assert_refused(
-            Trust::new(keys_of([database_key().verifier()]), state),
+            Trust::new(verifier_keys([database_key().verifier()]), state),
             Code::InvalidArgument,
         );
     }

@@ -1,4 +1,4 @@
-//! Tests of several handles on one file.
+//! Tests of several `Trust` handles on one state file, which has the largest verified checkpoint of each log.
 
 use super::*;
 use crate::disk::real::RealVfs;
@@ -6,20 +6,29 @@ use crate::disk::real::RealVfs;
 #[test]
 fn a_handle_never_moves_the_file_backwards() {
     let disk = new_disk();
-    let one = trust_on_disk(&disk).unwrap();
-    let two = trust_on_disk(&disk).unwrap();
-    LOG.present(&one, 5).unwrap();
-    LOG.present(&two, 3).expect_err("the log has 3 leaves and cannot prove the 5 of the file");
-    let observed = LOG.present_prefix(&two, 3).unwrap();
-    assert_eq!(observed.progress, Some(Progress::Behind), "the file's checkpoint was found");
-    assert_eq!(held_size(&two, ORDERS), Some(5));
-    LOG.present(&one, 9).unwrap();
+    let first_handle = trust_on_disk(&disk).unwrap();
+    let second_handle = trust_on_disk(&disk).unwrap();
+    ORDERS_LOG.present_checkpoint(&first_handle, 5).unwrap();
+    ORDERS_LOG
+        .present_checkpoint(&second_handle, 3)
+        .expect_err("the log has 3 leaves and cannot prove the 5 of the file");
+    let observed = ORDERS_LOG.present_checkpoint_of_longer_log(&second_handle, 3).unwrap();
+    assert_eq!(
+        observed.progress,
+        Some(CheckpointRelation::Behind),
+        "the file's checkpoint was found"
+    );
+    assert_eq!(trusted_tree_size(&second_handle, ORDERS_ORIGIN), Some(5));
+    ORDERS_LOG.present_checkpoint(&first_handle, 9).unwrap();
     // The second handle still holds 5, and is shown 7. This is larger than its own checkpoint and smaller
     // than the file's.
-    let observed = LOG.present_prefix(&two, 7).unwrap();
-    assert_eq!(observed.progress, Some(Progress::Behind));
+    let observed = ORDERS_LOG.present_checkpoint_of_longer_log(&second_handle, 7).unwrap();
+    assert_eq!(observed.progress, Some(CheckpointRelation::Behind));
     assert_eq!(
-        (held_size(&two, ORDERS), held_size(&trust_on_disk(&disk).unwrap(), ORDERS)),
+        (
+            trusted_tree_size(&second_handle, ORDERS_ORIGIN),
+            trusted_tree_size(&trust_on_disk(&disk).unwrap(), ORDERS_ORIGIN)
+        ),
         (Some(9), Some(9))
     );
 }
@@ -27,42 +36,55 @@ fn a_handle_never_moves_the_file_backwards() {
 #[test]
 fn a_handle_that_stores_one_log_undoes_nothing_of_another() {
     let disk = new_disk();
-    let events = FakeLog::with_origin(EVENTS);
-    let one = trust_on_disk(&disk).unwrap();
-    let two = trust_on_disk(&disk).unwrap();
-    LOG.present(&one, 5).unwrap();
-    events.present(&one, 5).unwrap();
-    LOG.present(&two, 8).unwrap();
-    events.present(&one, 6).unwrap();
-    let fresh = trust_on_disk(&disk).unwrap();
-    assert_eq!((held_size(&fresh, ORDERS), held_size(&fresh, EVENTS)), (Some(8), Some(6)));
-    assert_eq!(held_size(&one, ORDERS), Some(5), "it has not been shown the larger one");
-    LOG.present(&one, 8).unwrap();
-    assert_eq!(held_size(&one, ORDERS), Some(8));
+    let events = FakeLog::with_origin(EVENTS_ORIGIN);
+    let first_handle = trust_on_disk(&disk).unwrap();
+    let second_handle = trust_on_disk(&disk).unwrap();
+    ORDERS_LOG.present_checkpoint(&first_handle, 5).unwrap();
+    events.present_checkpoint(&first_handle, 5).unwrap();
+    ORDERS_LOG.present_checkpoint(&second_handle, 8).unwrap();
+    events.present_checkpoint(&first_handle, 6).unwrap();
+    let reopened = trust_on_disk(&disk).unwrap();
+    assert_eq!(
+        (trusted_tree_size(&reopened, ORDERS_ORIGIN), trusted_tree_size(&reopened, EVENTS_ORIGIN)),
+        (Some(8), Some(6))
+    );
+    assert_eq!(
+        trusted_tree_size(&first_handle, ORDERS_ORIGIN),
+        Some(5),
+        "it has not been shown the larger one"
+    );
+    ORDERS_LOG.present_checkpoint(&first_handle, 8).unwrap();
+    assert_eq!(trusted_tree_size(&first_handle, ORDERS_ORIGIN), Some(8));
 }
 
 #[test]
 fn two_handles_can_store_the_same_checkpoint() {
     let disk = new_disk();
-    let one = trust_on_disk(&disk).unwrap();
-    let two = trust_on_disk(&disk).unwrap();
-    assert_eq!(LOG.present(&one, 5).unwrap().progress, None);
-    assert_eq!(LOG.present(&two, 5).unwrap().progress, Some(Progress::Same));
+    let first_handle = trust_on_disk(&disk).unwrap();
+    let second_handle = trust_on_disk(&disk).unwrap();
+    assert_eq!(ORDERS_LOG.present_checkpoint(&first_handle, 5).unwrap().progress, None);
+    assert_eq!(
+        ORDERS_LOG.present_checkpoint(&second_handle, 5).unwrap().progress,
+        Some(CheckpointRelation::Same)
+    );
 }
 
 #[test]
 fn a_fork_between_two_handles_is_found_when_the_second_stores_its_checkpoint() {
-    let fork = LOG.forked(4);
-    for (first, second) in [(5, 5), (5, 9), (9, 5)] {
+    let fork = ORDERS_LOG.forked_at(4);
+    for (first_size, second_size) in [(5, 5), (5, 9), (9, 5)] {
         let disk = new_disk();
-        let one = trust_on_disk(&disk).unwrap();
-        let two = trust_on_disk(&disk).unwrap();
-        LOG.present(&one, first).unwrap();
-        let outcome = fork.present_prefix(&two, second);
+        let first_handle = trust_on_disk(&disk).unwrap();
+        let second_handle = trust_on_disk(&disk).unwrap();
+        ORDERS_LOG.present_checkpoint(&first_handle, first_size).unwrap();
+        let outcome = fork.present_checkpoint_of_longer_log(&second_handle, second_size);
         let error = assert_refused(outcome, Code::IntegrityViolation);
         assert!(error.contains("state.evidence-1"), "{error}");
-        assert_eq!(held_size(&two, ORDERS), None);
-        assert_eq!(held_size(&trust_on_disk(&disk).unwrap(), ORDERS), Some(first));
+        assert_eq!(trusted_tree_size(&second_handle, ORDERS_ORIGIN), None);
+        assert_eq!(
+            trusted_tree_size(&trust_on_disk(&disk).unwrap(), ORDERS_ORIGIN),
+            Some(first_size)
+        );
     }
 }
 
@@ -70,14 +92,16 @@ fn a_fork_between_two_handles_is_found_when_the_second_stores_its_checkpoint() {
 fn a_fork_of_another_log_is_reported_by_the_next_handle_that_stores() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 5).unwrap();
-    let forked = LOG.forked(2).note(5);
+    ORDERS_LOG.present_checkpoint(&trust, 5).unwrap();
+    let forked_note = ORDERS_LOG.forked_at(2).signed_checkpoint_note(5);
     disk.write_file(
         STATE_PATH,
-        state_format::render(state_format::STATE_MAGIC, [forked.as_str()].into_iter()),
+        state_format::render(state_format::STATE_MAGIC, [forked_note.as_str()].into_iter()),
     );
-    let error =
-        assert_refused(FakeLog::with_origin(EVENTS).present(&trust, 1), Code::IntegrityViolation);
+    let error = assert_refused(
+        FakeLog::with_origin(EVENTS_ORIGIN).present_checkpoint(&trust, 1),
+        Code::IntegrityViolation,
+    );
     assert!(error.contains("fork") && error.contains("state.evidence-1"), "{error}");
 }
 
@@ -85,11 +109,11 @@ fn a_fork_of_another_log_is_reported_by_the_next_handle_that_stores() {
 fn a_file_that_was_damaged_meanwhile_is_not_replaced() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 5).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 5).unwrap();
     disk.write_file(STATE_PATH, "blockdb-state 1\nen");
-    assert_refused(LOG.present(&trust, 6), Code::Corrupt);
+    assert_refused(ORDERS_LOG.present_checkpoint(&trust, 6), Code::Corrupt);
     assert_eq!(
-        (state_text(&disk).as_str(), held_size(&trust, ORDERS)),
+        (state_text(&disk).as_str(), trusted_tree_size(&trust, ORDERS_ORIGIN)),
         ("blockdb-state 1\nen", Some(5))
     );
 }
@@ -98,12 +122,15 @@ fn a_file_that_was_damaged_meanwhile_is_not_replaced() {
 fn a_removed_file_is_made_again_from_what_the_handle_remembers() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 5).unwrap();
-    FakeLog::with_origin(EVENTS).present(&trust, 2).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 5).unwrap();
+    FakeLog::with_origin(EVENTS_ORIGIN).present_checkpoint(&trust, 2).unwrap();
     disk.unlink(Path::new(STATE_PATH)).unwrap();
-    LOG.present(&trust, 6).unwrap();
-    let fresh = trust_on_disk(&disk).unwrap();
-    assert_eq!((held_size(&fresh, ORDERS), held_size(&fresh, EVENTS)), (Some(6), Some(2)));
+    ORDERS_LOG.present_checkpoint(&trust, 6).unwrap();
+    let reopened = trust_on_disk(&disk).unwrap();
+    assert_eq!(
+        (trusted_tree_size(&reopened, ORDERS_ORIGIN), trusted_tree_size(&reopened, EVENTS_ORIGIN)),
+        (Some(6), Some(2))
+    );
 }
 
 #[test]
@@ -111,29 +138,31 @@ fn a_lock_that_is_never_released_is_reported_as_unavailable() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
     let lock = disk.lock(Path::new("/home/state.lock"), "a process that hangs").unwrap();
-    let error = assert_refused(LOG.present(&trust, 5), Code::Unavailable);
+    let error = assert_refused(ORDERS_LOG.present_checkpoint(&trust, 5), Code::Unavailable);
     assert!(error.contains("a process that hangs"), "{error}");
     drop(lock);
-    LOG.present(&trust, 5).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 5).unwrap();
 }
 
 #[test]
 fn a_file_that_keeps_changing_is_reported_as_unavailable() {
     let disk = new_disk();
     let trust = trust_on_disk(&disk).unwrap();
-    LOG.present(&trust, 1).unwrap();
+    ORDERS_LOG.present_checkpoint(&trust, 1).unwrap();
     let size = Cell::new(1);
-    let outcome = trust.observe(ORDERS, &LOG.note(900), |from, to| {
-        size.set(size.get() + 1);
-        let note = LOG.note(size.get());
-        disk.write_file(
-            STATE_PATH,
-            state_format::render(state_format::STATE_MAGIC, [note.as_str()].into_iter()),
-        );
-        LOG.path(1000, from, to)
-    });
+    // `observe` verifies and stores a checkpoint. The closure supplies a consistency proof between two sizes.
+    let outcome =
+        trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(900), |from, to| {
+            size.set(size.get() + 1);
+            let note = ORDERS_LOG.signed_checkpoint_note(size.get());
+            disk.write_file(
+                STATE_PATH,
+                state_format::render(state_format::STATE_MAGIC, [note.as_str()].into_iter()),
+            );
+            ORDERS_LOG.consistency_proof(1000, from, to)
+        });
     assert_refused(outcome, Code::Unavailable);
-    LOG.present_prefix(&trust, 900).unwrap();
+    ORDERS_LOG.present_checkpoint_of_longer_log(&trust, 900).unwrap();
 }
 
 #[test]
@@ -143,22 +172,34 @@ fn handles_of_many_threads_agree_on_the_largest_checkpoint() {
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let open = || {
         let state = Some((Arc::clone(&vfs), path.clone()));
-        Trust::new(keys_of([database_key().verifier()]), state).unwrap()
+        Trust::new(verifier_keys([database_key().verifier()]), state).unwrap()
     };
-    let one = open();
-    let two = open();
+    let first_handle = open();
+    let second_handle = open();
     std::thread::scope(|scope| {
-        for (thread, trust) in [&one, &one, &two, &two].into_iter().enumerate() {
+        for (thread_index, trust) in
+            [&first_handle, &first_handle, &second_handle, &second_handle].into_iter().enumerate()
+        {
             scope.spawn(move || {
-                for size in 0..12 {
-                    LOG.present_prefix(trust, 1 + 4 * size + thread as u64).unwrap();
-                    FakeLog::with_origin(EVENTS).present_prefix(trust, 1 + size).unwrap();
+                for round in 0..12 {
+                    ORDERS_LOG
+                        .present_checkpoint_of_longer_log(
+                            trust,
+                            1 + 4 * round + thread_index as u64,
+                        )
+                        .unwrap();
+                    FakeLog::with_origin(EVENTS_ORIGIN)
+                        .present_checkpoint_of_longer_log(trust, 1 + round)
+                        .unwrap();
                 }
             });
         }
     });
-    let fresh = open();
-    assert_eq!((held_size(&fresh, ORDERS), held_size(&fresh, EVENTS)), (Some(48), Some(12)));
+    let reopened = open();
+    assert_eq!(
+        (trusted_tree_size(&reopened, ORDERS_ORIGIN), trusted_tree_size(&reopened, EVENTS_ORIGIN)),
+        (Some(48), Some(12))
+    );
     let mut names: Vec<String> =
         vfs.list(dir.path()).unwrap().into_iter().map(|entry| entry.name).collect();
     names.sort();

@@ -18,46 +18,46 @@ use crate::proof::{
     hash_node, root_at,
 };
 
-pub const DATABASE: &str = "blockdb.example/shop";
-pub const ORDERS: &str = "blockdb.example/shop/orders";
-pub const EVENTS: &str = "blockdb.example/shop/events";
+pub const DATABASE_KEY_NAME: &str = "blockdb.example/shop";
+pub const ORDERS_ORIGIN: &str = "blockdb.example/shop/orders";
+pub const EVENTS_ORIGIN: &str = "blockdb.example/shop/events";
 pub const STATE_PATH: &str = "/home/state";
 
-pub fn key(name: &str, seed: u8) -> SigningKey {
+pub fn log_key(name: &str, seed: u8) -> SigningKey {
     SigningKey::from_seed(name, KeyKind::Log, &[seed; 32]).unwrap()
 }
 
 /// The database's key.
 pub fn database_key() -> SigningKey {
-    key(DATABASE, 1)
+    log_key(DATABASE_KEY_NAME, 1)
 }
 
-pub fn witness(seed: u8) -> SigningKey {
+pub fn witness_key(seed: u8) -> SigningKey {
     let name = format!("witness.example/w{seed}");
     SigningKey::from_seed(&name, KeyKind::Witness, &[seed; 32]).unwrap()
 }
 
-pub fn keys_of(keys: impl IntoIterator<Item = VerifierKey>) -> VerifierKeys {
+pub fn verifier_keys(keys: impl IntoIterator<Item = VerifierKey>) -> VerifierKeys {
     let mut all = VerifierKeys::new();
     keys.into_iter().for_each(|key| all.push(key).unwrap());
     all
 }
 
-/// A log. From leaf `fork` on, its leaves depend on `lineage`.
+/// A log. From leaf `fork_index` on, its leaves depend on `branch_id`.
 #[derive(Clone, Copy)]
 pub struct FakeLog {
     pub origin: &'static str,
-    pub fork: u64,
-    pub lineage: u8,
+    pub fork_index: u64,
+    pub branch_id: u8,
 }
 
-pub const LOG: FakeLog = FakeLog { origin: ORDERS, fork: 0, lineage: 0 };
+pub const ORDERS_LOG: FakeLog = FakeLog { origin: ORDERS_ORIGIN, fork_index: 0, branch_id: 0 };
 
 impl HashSource for FakeLog {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
         if level == 0 {
-            let lineage = if index >= self.fork { self.lineage } else { 0 };
-            return Ok(hash_leaf(format!("{lineage} {index}").as_bytes()));
+            let branch_id = if index >= self.fork_index { self.branch_id } else { 0 };
+            return Ok(hash_leaf(format!("{branch_id} {index}").as_bytes()));
         }
         let (left, right) =
             (self.node(level - 1, 2 * index)?, self.node(level - 1, 2 * index + 1)?);
@@ -67,27 +67,27 @@ impl HashSource for FakeLog {
 
 impl FakeLog {
     pub fn with_origin(origin: &'static str) -> FakeLog {
-        FakeLog { origin, ..LOG }
+        FakeLog { origin, ..ORDERS_LOG }
     }
 
-    /// Returns a log with the same leaves up to `at`, and different ones after that.
-    pub fn forked(self, at: u64) -> FakeLog {
-        FakeLog { fork: at, lineage: 1, ..self }
+    /// Returns a log with the same leaves before the given index, and different ones from there on.
+    pub fn forked_at(self, fork_index: u64) -> FakeLog {
+        FakeLog { fork_index, branch_id: 1, ..self }
     }
 
     pub fn checkpoint(&self, size: u64) -> Checkpoint {
         Checkpoint::new(self.origin, size, root_at(self, size).unwrap()).unwrap()
     }
 
-    pub fn note(&self, size: u64) -> String {
-        self.note_by(size, &[&database_key()])
+    pub fn signed_checkpoint_note(&self, size: u64) -> String {
+        self.note_signed_by(size, &[&database_key()])
     }
 
-    pub fn note_by(&self, size: u64, keys: &[&dyn crate::proof::Signer]) -> String {
+    pub fn note_signed_by(&self, size: u64, keys: &[&dyn crate::proof::Signer]) -> String {
         self.checkpoint(size).sign(keys).unwrap().to_string()
     }
 
-    pub fn cosigned(&self, size: u64, witnesses: &[SigningKey]) -> String {
+    pub fn cosigned_note(&self, size: u64, witnesses: &[SigningKey]) -> String {
         let mut note = self.checkpoint(size).sign(&[&database_key()]).unwrap();
         for witness in witnesses {
             let line = witness.cosign(note.text(), 1_795_496_400).unwrap();
@@ -97,36 +97,40 @@ impl FakeLog {
     }
 
     /// Returns the consistency proof between two sizes, from a log that has `size` leaves.
-    pub fn path(&self, size: u64, from: u64, to: u64) -> Result<Vec<Hash>> {
-        let (old, new) = (from.min(to), from.max(to));
-        if new > size {
+    pub fn consistency_proof(&self, size: u64, from: u64, to: u64) -> Result<Vec<Hash>> {
+        let (old_size, new_size) = (from.min(to), from.max(to));
+        if new_size > size {
             return Err(Error::new(Code::NotFound, format!("the log has {size} leaves")));
         }
-        consistency_path(self, old, new)
+        consistency_path(self, old_size, new_size)
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has no more leaves.
-    pub fn present(&self, trust: &Trust, size: u64) -> Result<Observed> {
-        trust.observe(self.origin, &self.note(size), |from, to| self.path(size, from, to))
+    pub fn present_checkpoint(&self, trust: &Trust, size: u64) -> Result<Observed> {
+        trust.observe(self.origin, &self.signed_checkpoint_note(size), |from, to| {
+            self.consistency_proof(size, from, to)
+        })
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has many more leaves.
-    pub fn present_prefix(&self, trust: &Trust, size: u64) -> Result<Observed> {
-        trust.observe(self.origin, &self.note(size), |from, to| self.path(1 << 40, from, to))
+    pub fn present_checkpoint_of_longer_log(&self, trust: &Trust, size: u64) -> Result<Observed> {
+        trust.observe(self.origin, &self.signed_checkpoint_note(size), |from, to| {
+            self.consistency_proof(1 << 40, from, to)
+        })
     }
 }
 
 /// Creates a trust in the database's key, without a file.
-pub fn in_memory() -> Trust {
-    Trust::new(keys_of([database_key().verifier()]), None).unwrap()
+pub fn trust_in_memory() -> Trust {
+    Trust::new(verifier_keys([database_key().verifier()]), None).unwrap()
 }
 
 /// Creates a trust in the database's key, with a file on `disk`.
 pub fn trust_on_disk(disk: &SimDisk) -> Result<Trust> {
-    with_keys(disk, keys_of([database_key().verifier()]))
+    trust_with_keys(disk, verifier_keys([database_key().verifier()]))
 }
 
-pub fn with_keys(disk: &SimDisk, keys: VerifierKeys) -> Result<Trust> {
+pub fn trust_with_keys(disk: &SimDisk, keys: VerifierKeys) -> Result<Trust> {
     Trust::new(keys, Some((Arc::new(disk.clone()), PathBuf::from(STATE_PATH))))
 }
 
@@ -136,7 +140,8 @@ pub fn new_disk() -> SimDisk {
     disk
 }
 
-pub fn held_size(trust: &Trust, origin: &str) -> Option<u64> {
+pub fn trusted_tree_size(trust: &Trust, origin: &str) -> Option<u64> {
+    // `held` is the largest verified checkpoint that the trust remembers for this log.
     trust.held(origin).map(|held| held.checkpoint().size)
 }
 

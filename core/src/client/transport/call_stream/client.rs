@@ -1,5 +1,6 @@
-//! One connection of a client. It sends a call through a call stream if one is ready for it, and otherwise as an ordinary call.
-//! No call ever waits for a stream, because streams are opened in the background.
+//! One connection of a client. It sends a call through a call stream if one is ready for it, and otherwise as
+//! an ordinary call. A *call stream* is one HTTP/2 stream that carries many unary calls of one method. No
+//! call ever waits for a stream, because streams are opened in the background.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -20,7 +21,10 @@ use tonic::codegen::{Service, StdError};
 use tonic::transport::Channel;
 
 use super::messages::{BufferedBody, decode_response};
-use super::{HEADER, LIFETIME, MessageReader, OFFER, OPEN, REQUEST_BYTES_MAX, Received};
+use super::{
+    CALL_STREAM_HEADER, MessageReader, OFFER_HEADER_VALUE, OPEN_HEADER_VALUE, REQUEST_BYTES_MAX,
+    STREAM_LIFETIME, StreamItem,
+};
 use crate::limits::MESSAGE_BYTES_MAX;
 
 /// A stream is opened after this many ordinary calls with the same headers. If calls are rare, it ends unused, and has cost
@@ -34,7 +38,7 @@ pub struct GrpcConnection {
     /// Carries both the ordinary calls and the call streams.
     channel: Channel,
     /// The methods whose last ordinary response has offered call streams.
-    offers: Mutex<Vec<StreamOffer>>,
+    stream_offers: Mutex<Vec<StreamOffer>>,
 }
 
 struct StreamOffer {
@@ -50,7 +54,7 @@ struct StreamSlot {
     /// The headers of the last call, and of the stream.
     headers: HeaderMap,
     /// Ordinary calls with these headers since a stream was last opened.
-    ordinary_calls: u32,
+    ordinary_call_count: u32,
     /// A stream between two calls. A call takes it out, so that a call that is cancelled drops it.
     stream: Option<CallStream>,
 }
@@ -66,13 +70,13 @@ struct CallStream {
 impl GrpcConnection {
     /// Wraps `channel`.
     pub fn new(channel: Channel) -> Self {
-        GrpcConnection { channel, offers: Mutex::default() }
+        GrpcConnection { channel, stream_offers: Mutex::default() }
     }
 
     /// Sends a request, and waits for the headers of its response. Must be called on a Tokio runtime.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, StdError> {
         let (head, mut body) = request.into_parts();
-        if let Some(mut slot) = self.slot_with_stream(&head) {
+        if let Some(mut slot) = self.acquire_ready_slot(&head) {
             let buffered = BufferedBody::read(body).await?;
             let fits = buffered.data.len() <= REQUEST_BYTES_MAX;
             if let Some(mut stream) = slot.stream.take_if(|_| fits)
@@ -91,9 +95,9 @@ impl GrpcConnection {
     }
 
     /// Returns the slot whose stream is ready for this request. Otherwise counts an ordinary call, and may begin to open a stream.
-    fn slot_with_stream(&self, head: &Parts) -> Option<OwnedMutexGuard<StreamSlot>> {
+    fn acquire_ready_slot(&self, head: &Parts) -> Option<OwnedMutexGuard<StreamSlot>> {
         let is_same_method = |offer: &&StreamOffer| offer.path == head.uri.path();
-        let slot = self.offers.lock().iter().find(is_same_method)?.slot.clone();
+        let slot = self.stream_offers.lock().iter().find(is_same_method)?.slot.clone();
         let mut slot = slot.try_lock_owned().ok()?;
         if slot.headers != head.headers {
             *slot = StreamSlot { headers: head.headers.clone(), ..StreamSlot::default() };
@@ -102,10 +106,10 @@ impl GrpcConnection {
         if slot.stream.is_some() {
             return Some(slot);
         }
-        slot.ordinary_calls += 1;
-        if slot.ordinary_calls == CALLS_BEFORE_STREAM {
-            slot.ordinary_calls = 0;
-            tokio::spawn(fill_slot(slot, self.channel.clone(), head.clone()));
+        slot.ordinary_call_count += 1;
+        if slot.ordinary_call_count == CALLS_BEFORE_STREAM {
+            slot.ordinary_call_count = 0;
+            tokio::spawn(open_stream_in_slot(slot, self.channel.clone(), head.clone()));
         }
         None
     }
@@ -114,8 +118,8 @@ impl GrpcConnection {
     fn record_offer(&self, path: &str, headers: &HeaderMap) {
         // A proxy has to see each call, to balance, limit and log it. BlockDB itself sends neither header.
         let has_proxy = headers.contains_key(SERVER) || headers.contains_key(VIA);
-        let mut offers = self.offers.lock();
-        if has_proxy || headers.get(&HEADER) != Some(&OFFER) {
+        let mut offers = self.stream_offers.lock();
+        if has_proxy || headers.get(&CALL_STREAM_HEADER) != Some(&OFFER_HEADER_VALUE) {
             offers.retain(|offer| offer.path != path);
         } else if offers.iter().all(|offer| offer.path != path) {
             offers.push(StreamOffer { path: path.to_owned(), slot: Arc::default() });
@@ -132,22 +136,22 @@ async fn send_ordinary(
 }
 
 /// Opens the stream of `slot`, and drops it after its end. While it exists, the connection counts as busy, and sends pings.
-async fn fill_slot(mut slot: OwnedMutexGuard<StreamSlot>, channel: Channel, head: Parts) {
-    slot.stream = timeout(LIFETIME, CallStream::open(channel, head)).await.ok().flatten();
-    let unlocked = OwnedMutexGuard::mutex(&slot).clone();
+async fn open_stream_in_slot(mut slot: OwnedMutexGuard<StreamSlot>, channel: Channel, head: Parts) {
+    slot.stream = timeout(STREAM_LIFETIME, CallStream::open(channel, head)).await.ok().flatten();
+    let slot_mutex = OwnedMutexGuard::mutex(&slot).clone();
     drop(slot);
-    sleep(2 * LIFETIME).await;
-    unlocked.lock().await.stream.take_if(CallStream::has_ended);
+    sleep(2 * STREAM_LIFETIME).await;
+    slot_mutex.lock().await.stream.take_if(CallStream::has_ended);
 }
 
 impl CallStream {
     /// Returns `None` if the server does not accept the stream. The ordinary calls report a failure of the connection.
     async fn open(channel: Channel, mut head: Parts) -> Option<CallStream> {
-        head.headers.insert(&HEADER, OPEN.clone());
+        head.headers.insert(&CALL_STREAM_HEADER, OPEN_HEADER_VALUE.clone());
         let (requests, receiver) = mpsc::unbounded_channel();
         let request = Request::from_parts(head, Body::new(RequestBody(receiver)));
         let response = send_ordinary(channel, request).await.ok()?;
-        if response.headers().get(&HEADER) != Some(&OPEN) {
+        if response.headers().get(&CALL_STREAM_HEADER) != Some(&OPEN_HEADER_VALUE) {
             return None;
         }
         let responses = MessageReader::new(response.into_body(), RESPONSE_BYTES_MAX);
@@ -165,8 +169,8 @@ impl CallStream {
             return Ok(None);
         }
         match self.responses.receive().await? {
-            Received::Message(message) => decode_response(&message).map(Some),
-            Received::End(trailers) => match Status::from_header_map(&trailers) {
+            StreamItem::Message(message) => decode_response(&message).map(Some),
+            StreamItem::End(trailers) => match Status::from_header_map(&trailers) {
                 Some(status) if status.code() == tonic::Code::Ok => Ok(None),
                 Some(status) => Err(status.into()),
                 None => Err("the connection was closed during the call".into()),

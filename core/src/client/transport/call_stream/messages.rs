@@ -1,5 +1,6 @@
-//! The messages of call streams. Each has gRPC's prefix: one byte of flags, and its length in four bytes, big-endian ("gRPC over
-//! HTTP/2", Length-Prefixed-Message).
+//! The messages of call streams, which carry many unary calls in one HTTP/2 stream. Each message has gRPC's
+//! prefix: one byte of flags, and its length in four bytes, big-endian ("gRPC over HTTP/2",
+//! Length-Prefixed-Message).
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -27,7 +28,7 @@ pub struct MessageReader<B> {
 
 /// What a [`MessageReader`] has read.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Received {
+pub enum StreamItem {
     /// A message with its prefix.
     Message(Bytes),
     /// The end of the body, with its trailers, which may be empty.
@@ -41,17 +42,19 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> MessageReader<B> {
     }
 
     /// Waits for the next message. Dropping the future loses nothing.
-    pub async fn receive(&mut self) -> Result<Received, StdError> {
+    pub async fn receive(&mut self) -> Result<StreamItem, StdError> {
         loop {
-            if let Some(length) = self.complete_length(&self.unread)? {
-                return Ok(Received::Message(self.unread.split_to(length).freeze()));
+            if let Some(length) = self.complete_message_len(&self.unread)? {
+                return Ok(StreamItem::Message(self.unread.split_to(length).freeze()));
             }
             let frame = next_frame(&mut self.body).await.map_err(Into::into)?;
             let trailers = match frame.map(Frame::into_data) {
                 Some(Ok(data)) => {
                     // Usually a frame is exactly one message, which then needs no copy.
-                    if self.unread.is_empty() && self.complete_length(&data)? == Some(data.len()) {
-                        return Ok(Received::Message(data));
+                    if self.unread.is_empty()
+                        && self.complete_message_len(&data)? == Some(data.len())
+                    {
+                        return Ok(StreamItem::Message(data));
                     }
                     self.unread.extend_from_slice(&data);
                     continue;
@@ -62,12 +65,12 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> MessageReader<B> {
             if !self.unread.is_empty() {
                 return Err("a call stream has ended within a message".into());
             }
-            return Ok(Received::End(trailers));
+            return Ok(StreamItem::End(trailers));
         }
     }
 
     /// Returns the length of the first message of `bytes` with its prefix, if the message is complete.
-    fn complete_length(&self, bytes: &[u8]) -> Result<Option<usize>, StdError> {
+    fn complete_message_len(&self, bytes: &[u8]) -> Result<Option<usize>, StdError> {
         let Some([_flags, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
@@ -95,17 +98,17 @@ pub(super) struct BufferedBody {
 impl BufferedBody {
     /// Reads `body` to its end.
     pub async fn read<B: Body<Data = Bytes> + Unpin>(mut body: B) -> Result<Self, B::Error> {
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         let mut trailers = HeaderMap::new();
         while let Some(frame) = next_frame(&mut body).await? {
             match frame.into_data() {
-                Ok(data) => pieces.push(data),
+                Ok(data) => chunks.push(data),
                 Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
             }
         }
-        let data = match <[Bytes; 1]>::try_from(pieces) {
+        let data = match <[Bytes; 1]>::try_from(chunks) {
             Ok([only]) => only,
-            Err(pieces) => pieces.concat().into(),
+            Err(chunks) => chunks.concat().into(),
         };
         Ok(BufferedBody { data, trailers })
     }

@@ -23,17 +23,17 @@ use std::time::Duration;
 
 use tonic::codegen::http::{HeaderName, HeaderValue};
 
-pub use messages::{MessageReader, Received, encode_response};
+pub use messages::{MessageReader, StreamItem, encode_response};
 
 /// The header that offers, opens and accepts a call stream.
-pub static HEADER: HeaderName = HeaderName::from_static("blockdb-call-stream");
+pub static CALL_STREAM_HEADER: HeaderName = HeaderName::from_static("blockdb-call-stream");
 /// Its value in a response if the server accepts call streams for this method.
-pub static OFFER: HeaderValue = HeaderValue::from_static("offer");
+pub static OFFER_HEADER_VALUE: HeaderValue = HeaderValue::from_static("offer");
 /// Its value in the request that opens a stream, and in the response that accepts it.
-pub static OPEN: HeaderValue = HeaderValue::from_static("open");
+pub static OPEN_HEADER_VALUE: HeaderValue = HeaderValue::from_static("open");
 
 /// Larger requests are ordinary calls. The server holds this much for each stream before it has checked a token.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The server ends a stream after this time, as soon as no call is in progress. So a stream never keeps a connection open that the
 /// server wants to close.
-pub const LIFETIME: Duration = Duration::from_secs(1);
+pub const STREAM_LIFETIME: Duration = Duration::from_secs(1);

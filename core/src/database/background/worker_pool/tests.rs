@@ -26,7 +26,7 @@ fn pooled_options(threads: u64) -> Options {
     Options::new().host(host).tuning(tuning).durability(Durability::None).share_resources()
 }
 
-fn fill(db: &Db, name: &str, count: usize) {
+fn fill_collection(db: &Db, name: &str, count: usize) {
     let events = db.create_collection(name, Default::default()).unwrap();
     for first in (0..count).step_by(50) {
         let record = |number| (format!("{}-{number:06}", "k".repeat(100)), doc! { "n": 1 });
@@ -46,22 +46,26 @@ fn ten_databases_stay_within_one_budget_and_use_three_threads() {
             let env = &databases[0].database().shard.env;
             let mut peak_bytes = 0;
             while !is_done.load(SeqCst) {
-                let written = env.memtable_memory.total_bytes() + env.pending_memory.total_bytes();
-                peak_bytes = peak_bytes.max(written + env.cache.bytes());
+                let write_buffer_bytes =
+                    env.memtable_memory.total_bytes() + env.pending_record_memory.total_bytes();
+                peak_bytes = peak_bytes.max(write_buffer_bytes + env.cache.bytes());
                 // This is the interval between two samples.
                 wait::let_time_pass(Duration::from_millis(1));
             }
             peak_bytes
         });
-        let writers: Vec<_> =
-            databases.iter().map(|db| scope.spawn(|| fill(db, "events", 1000))).collect();
-        let written: Vec<_> = writers.into_iter().map(|writer| writer.join()).collect();
+        let writers: Vec<_> = databases
+            .iter()
+            .map(|db| scope.spawn(|| fill_collection(db, "events", 1000)))
+            .collect();
+        let writer_results: Vec<_> = writers.into_iter().map(|writer| writer.join()).collect();
         is_done.store(true, SeqCst);
-        assert!(written.iter().all(Result::is_ok));
+        assert!(writer_results.iter().all(Result::is_ok));
         let peak_bytes = watcher.join().unwrap();
         assert!(peak_bytes <= MEMORY_BYTES, "{peak_bytes}");
     });
     for db in databases {
+        // `settle` waits until all writes are durable and sealed, and no background work is left.
         db.settle().unwrap();
         assert_eq!(db.collection("events").count().unwrap(), 1000);
         db.close().unwrap();
@@ -79,7 +83,7 @@ fn an_idle_database_frees_memory_for_the_writes_of_another_one() {
     let env = &idle.database().shard.env;
     let budget_bytes = env.tuning.memtable_bytes_max();
     for number in 0.. {
-        fill(&idle, &format!("events-{number}"), 200);
+        fill_collection(&idle, &format!("events-{number}"), 200);
         if env.memtable_memory.shard_bytes() > budget_bytes * 7 / 10 {
             break;
         }
@@ -87,7 +91,7 @@ fn an_idle_database_frees_memory_for_the_writes_of_another_one() {
     let flushes = || idle.stats().unwrap().flushes.count;
     assert_eq!(flushes(), 0, "it can use most of the budget while the other database is empty");
     for round in 0..20 {
-        fill(&busy, &format!("events-{round}"), 500);
+        fill_collection(&busy, &format!("events-{round}"), 500);
     }
     let poll = || Ok((flushes() > 0).then_some(()));
     env.wait_for_workers("a flush", poll, || Ok(())).unwrap();
@@ -105,24 +109,24 @@ fn a_database_with_a_failure_does_not_stop_the_others() {
     let name = "blockdb-test";
     let worker = Worker {
         name,
-        health_index: shard.env.workers.register(name),
+        health_index: shard.env.worker_health.register(name),
         shard: shard.clone(),
-        stop: Arc::default(),
+        stop_flag: Arc::default(),
     };
     let mut slot = WorkerSlot {
         worker,
-        seen_wakeups: None,
+        seen_wakeup_counts: None,
         next_round: super::NextRun::Idle,
         has_panicked: false,
     };
     slot.run_round(|_| panic!("a defect"), 0);
-    assert_eq!(slot.due_in(&shard.env, 1), None);
+    assert_eq!(slot.time_until_due(&shard.env, 1), None);
     let error = failed.create_collection("events", Default::default()).unwrap_err();
     assert!(error.detail().contains("blockdb-test ended by a panic"), "{error}");
 
     // Its memory is never freed.
     shard.env.memtable_memory.add(MEMORY_BYTES);
-    fill(&other, "events", 2000);
+    fill_collection(&other, "events", 2000);
     other.settle().unwrap();
     other.close().unwrap();
     shard.env.memtable_memory.remove(MEMORY_BYTES);
@@ -136,7 +140,7 @@ fn a_database_is_closed_in_order_when_the_caller_panics() {
     let options = pooled_options(3).host(host).durability(Durability::Sync);
     let caller = || {
         let db = options.open("/db").unwrap();
-        fill(&db, "events", 100);
+        fill_collection(&db, "events", 100);
         db.collection("missing").count().unwrap();
     };
     assert!(catch_unwind(AssertUnwindSafe(caller)).is_err());

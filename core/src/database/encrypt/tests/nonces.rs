@@ -11,12 +11,14 @@ use parking_lot::Mutex;
 use super::*;
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
 
+// The byte offsets in this file are those of `docs/internals/format/encryption.md`. A *slot* is a page with
+// the length of a file and its last chunk.
 const PAGE_BYTES: usize = 4096;
 
-/// Nonces with the tags of their pieces. A piece that is copied to another file has the same tag.
-type Nonces = Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>;
+/// Maps each nonce to the tag of the chunk that it encrypted. A chunk copied to another file has the same tag.
+type NonceTags = Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>;
 
-fn record_nonce(nonces: &Nonces, nonce: &[u8], tag: &[u8]) {
+fn record_nonce(nonces: &NonceTags, nonce: &[u8], tag: &[u8]) {
     let previous_tag = nonces.lock().insert(nonce.to_owned(), tag.to_owned());
     assert!(
         previous_tag.is_none_or(|previous_tag| previous_tag == tag),
@@ -25,12 +27,12 @@ fn record_nonce(nonces: &Nonces, nonce: &[u8], tag: &[u8]) {
 }
 
 /// Records the nonce of a wrapped key after a file header.
-fn record_key_nonce(nonces: &Nonces, bytes: &[u8]) {
+fn record_key_nonce(nonces: &NonceTags, bytes: &[u8]) {
     record_nonce(nonces, &bytes[64..76], &bytes[108..124]);
 }
 
 /// Records the nonces of the pages of an encrypted file.
-fn record_page_nonces(nonces: &Nonces, bytes: &[u8]) {
+fn record_page_nonces(nonces: &NonceTags, bytes: &[u8]) {
     for page in bytes.chunks(PAGE_BYTES) {
         if page.starts_with(b"BLOCKDB\0") {
             record_key_nonce(nonces, page);
@@ -46,7 +48,7 @@ fn record_page_nonces(nonces: &Nonces, bytes: &[u8]) {
 }
 
 /// Records the nonces of the frames in a write to the log.
-fn record_frame_nonces(nonces: &Nonces, mut bytes: &[u8]) {
+fn record_frame_nonces(nonces: &NonceTags, mut bytes: &[u8]) {
     if bytes.starts_with(b"BLOCKDB\0") {
         record_key_nonce(nonces, bytes);
         return;
@@ -64,18 +66,18 @@ fn record_frame_nonces(nonces: &Nonces, mut bytes: &[u8]) {
 #[derive(Debug)]
 struct RecordingVfs {
     disk: SimDisk,
-    nonces: Nonces,
+    nonces: NonceTags,
 }
 
 #[derive(Debug)]
 struct RecordingFile {
     file: Arc<dyn VfsFile>,
     path: PathBuf,
-    nonces: Nonces,
+    nonces: NonceTags,
 }
 
 impl RecordingVfs {
-    fn file(&self, path: &Path, file: Arc<dyn VfsFile>) -> Arc<dyn VfsFile> {
+    fn wrap_file(&self, path: &Path, file: Arc<dyn VfsFile>) -> Arc<dyn VfsFile> {
         Arc::new(RecordingFile { file, path: path.to_owned(), nonces: self.nonces.clone() })
     }
 }
@@ -85,10 +87,10 @@ impl Vfs for RecordingVfs {
         self.disk.create_dir(path)
     }
     fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
-        Ok(self.file(path, self.disk.open(path, access)?))
+        Ok(self.wrap_file(path, self.disk.open(path, access)?))
     }
     fn create(&self, path: &Path, private: bool) -> io::Result<Arc<dyn VfsFile>> {
-        Ok(self.file(path, self.disk.create(path, private)?))
+        Ok(self.wrap_file(path, self.disk.create(path, private)?))
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.sync_dir(path)
@@ -121,10 +123,10 @@ impl VfsFile for RecordingFile {
         self.file.read_at(buf, offset)
     }
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
-        let is_in = |folder: &str| self.path.starts_with(Path::new("db").join(folder));
-        if is_in("log") {
+        let is_in_folder = |folder: &str| self.path.starts_with(Path::new("db").join(folder));
+        if is_in_folder("log") {
             record_frame_nonces(&self.nonces, buf);
-        } else if is_in("shard") || is_in("collections") {
+        } else if is_in_folder("shard") || is_in_folder("collections") {
             record_page_nonces(&self.nonces, buf);
         }
         self.file.write_all_at(buf, offset)
@@ -144,20 +146,21 @@ impl VfsFile for RecordingFile {
 fn no_nonce_repeats_in_a_database_that_crashes_again_and_again() {
     let mut disk = SimDisk::new();
     let key = new_master_key();
-    let nonces = Nonces::default();
+    let nonces = NonceTags::default();
     for run in 0..6 {
         let vfs = RecordingVfs { disk: disk.clone(), nonces: nonces.clone() };
-        let host = Host { vfs: Arc::new(vfs), ..host(&disk, run) };
+        let host = Host { vfs: Arc::new(vfs), ..simulated_host(&disk, run) };
         let db = Options::new().host(host).master_key(key.clone()).open("db").unwrap();
-        let first = run as u32 * 100;
-        insert_records(&db, first..first + 30);
+        let first_key = run as u32 * 100;
+        insert_records(&db, first_key..first_key + 30);
+        // `rotate` starts a new memtable, so that the old one is flushed.
         db.rotate("default").unwrap();
         db.run_background().unwrap();
-        insert_records(&db, first + 30..first + 40);
+        insert_records(&db, first_key + 30..first_key + 40);
         db.make_restart_point().unwrap();
-        insert_records(&db, first + 40..first + 50);
+        insert_records(&db, first_key + 40..first_key + 50);
         assert_intact(&db, 50 * (run + 1));
-        disk = disk.crash_image(CrashMode::HONEST[run as usize % 4], run);
+        disk = disk.crash_image(CrashMode::WITH_RELIABLE_SYNC[run as usize % 4], run);
     }
     let count = nonces.lock().len();
     assert!(count > 500, "{count} nonces");

@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::if_exists::{if_exists, read_if_exists, remove_if_exists};
-use crate::disk::replace::{FileReplacement, ReplaceSync};
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::limits::NOTE_BYTES_MAX;
@@ -20,19 +20,19 @@ use crate::proof::tile::{TILE_WIDTH, tile_level_hashes};
 use crate::proof::tlog_tiles::{TileContent, TilePath};
 
 /// Name of the signed checkpoint (C2SP tlog-tiles).
-const CHECKPOINT: &str = "checkpoint";
+const CHECKPOINT_FILE: &str = "checkpoint";
 /// The folder of all tiles and bundles.
-const TILES: &str = "tile";
+const TILES_FOLDER: &str = "tile";
 /// Name of a file until it is complete.
-const TEMPORARY: &str = "export.tmp";
+const TEMPORARY_FILE: &str = "export.tmp";
 /// The lock file. It exists only while an export runs.
-const LOCK: &str = "export.lock";
+const LOCK_FILE: &str = "export.lock";
 /// Bytes of an existing file that are compared at a time.
 const COMPARE_CHUNK_BYTES: usize = 64 << 10;
 
 /// The checkpoint in `dir`, if there is one. Only its length and encoding are checked.
 pub fn read_checkpoint(vfs: &dyn Vfs, dir: &Path) -> Result<Option<String>> {
-    let path = dir.join(CHECKPOINT);
+    let path = dir.join(CHECKPOINT_FILE);
     let Some(bytes) = read_if_exists(vfs, &path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
     let text = String::from_utf8(bytes).ok().filter(|text| text.len() <= NOTE_BYTES_MAX);
     text.map(Some).ok_or_else(|| {
@@ -53,15 +53,15 @@ pub struct ExportFolder<'a> {
 }
 
 impl<'a> ExportFolder<'a> {
-    /// Creates the folder if it is missing, locks it, and removes the temporary file of an
-    /// interrupted export. Returns `locked_error` while another export holds the lock.
+    /// Creates the folder if it is missing, locks it, and removes the temporary file of an interrupted export.
+    /// Fails with the code "locked" while another export holds the lock.
     pub fn lock(vfs: &'a dyn Vfs, dir: &'a Path) -> Result<ExportFolder<'a>> {
         // If there is a checkpoint, an earlier export has already done these steps.
         if read_checkpoint(vfs, dir)?.is_none() {
             make_dir(vfs, dir)?;
             sync_ancestors(vfs, dir)?;
         }
-        let path = dir.join(LOCK);
+        let path = dir.join(LOCK_FILE);
         let lock = vfs.lock(&path, "an export").map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => locked_error(dir),
             _ => Error::storage("lock", &path, error),
@@ -82,20 +82,20 @@ impl<'a> ExportFolder<'a> {
         Ok(folder)
     }
 
-    /// Bytes of the files written since the folder was taken.
+    /// Bytes of the files written since the folder was locked.
     pub fn bytes_written(&self) -> u64 {
         self.bytes_written
     }
 
     /// Writes a tile or bundle. If the file exists, its content must be equal. Returns whether the
     /// file was written.
-    pub fn put(&mut self, file: TilePath, bytes: &[u8]) -> Result<bool> {
+    pub fn write_if_missing(&mut self, file: TilePath, bytes: &[u8]) -> Result<bool> {
         let name = file.to_string();
         let path = self.dir.join(&name);
-        if let Some(old) =
+        if let Some(existing_file) =
             if_exists(self.vfs.open(&path, FileAccess::Read)).during("open", &path)?
         {
-            return check_equal(&*old, &path, bytes).map(|()| false);
+            return check_equal(&*existing_file, &path, bytes).map(|()| false);
         }
         self.create_parents(file.content, &name)?;
         self.write(&path, bytes)?;
@@ -103,21 +103,22 @@ impl<'a> ExportFolder<'a> {
     }
 
     /// Replaces the checkpoint after all files that it covers are durable.
-    pub fn publish(&mut self, note: &str) -> Result<()> {
-        self.visit(TILES, &|name, _| self.sync(&self.dir.join(name)))?;
-        self.sync(self.dir)?;
+    pub fn publish_checkpoint(&mut self, note: &str) -> Result<()> {
+        self.visit_folders(TILES_FOLDER, &|name, _| self.sync_dir(&self.dir.join(name)))?;
+        self.sync_dir(self.dir)?;
         if read_checkpoint(self.vfs, self.dir)?.as_deref() == Some(note) {
             return Ok(());
         }
-        self.write(&self.dir.join(CHECKPOINT), note.as_bytes())?;
-        self.sync(self.dir)
+        self.write(&self.dir.join(CHECKPOINT_FILE), note.as_bytes())?;
+        self.sync_dir(self.dir)
     }
 
     /// Removes partial files that have a full replacement in a log of `size` leaves. The removal is
     /// not synced: if a power loss restores the files, the next export removes them again.
-    pub fn remove_replaced(&self, size: u64) -> Result<()> {
-        self.visit(TILES, &|name, entries| {
-            let Some(full_tile) = full_tile_for_dir(name).filter(|file| is_full(file, size)) else {
+    pub fn remove_replaced_partials(&self, size: u64) -> Result<()> {
+        self.visit_folders(TILES_FOLDER, &|name, entries| {
+            let Some(full_tile) = full_tile_for_dir(name).filter(|file| is_full_in_log(file, size))
+            else {
                 return Ok(());
             };
             let is_partial_tile = |entry: &&DirEntry| {
@@ -138,13 +139,13 @@ impl<'a> ExportFolder<'a> {
     }
 
     fn temporary_path(&self) -> PathBuf {
-        self.dir.join(TEMPORARY)
+        self.dir.join(TEMPORARY_FILE)
     }
 
     /// Writes a file atomically, through a temporary file and a rename.
     fn write(&mut self, path: &Path, bytes: &[u8]) -> Result<()> {
         let file = FileReplacement::new(path).temp_path(self.temporary_path());
-        file.sync(ReplaceSync::Content).write(self.vfs, bytes)?;
+        file.sync(ReplaceSync::ContentOnly).write(self.vfs, bytes)?;
         self.bytes_written += bytes.len() as u64;
         Ok(())
     }
@@ -153,11 +154,12 @@ impl<'a> ExportFolder<'a> {
     /// enough to remember the last folder of each kind.
     fn create_parents(&mut self, content: TileContent, name: &str) -> Result<()> {
         let Some((folder, _)) = name.rsplit_once('/') else { return Ok(()) };
-        if self.last_created_dirs.get(&content).is_some_and(|made| made == folder) {
+        if self.last_created_dirs.get(&content).is_some_and(|created_dir| created_dir == folder) {
             return Ok(());
         }
-        let ends = folder.match_indices('/').map(|(at, _)| at).chain([folder.len()]);
-        for end in ends {
+        let prefix_lengths =
+            folder.match_indices('/').map(|(index, _)| index).chain([folder.len()]);
+        for end in prefix_lengths {
             let path = self.dir.join(&folder[..end]);
             self.vfs.create_dir(&path).during("create", &path)?;
         }
@@ -165,22 +167,26 @@ impl<'a> ExportFolder<'a> {
         Ok(())
     }
 
-    fn sync(&self, path: &Path) -> Result<()> {
+    fn sync_dir(&self, path: &Path) -> Result<()> {
         self.vfs.sync_dir(path).during("sync", path)
     }
 
     /// Calls `visitor` with the name and entries of `name` and of every folder below it, inner folders
     /// first. It follows only names that tiles can have, which limits the depth.
-    fn visit(&self, name: &str, visitor: &dyn Fn(&str, &[DirEntry]) -> Result<()>) -> Result<()> {
+    fn visit_folders(
+        &self,
+        name: &str,
+        visitor: &dyn Fn(&str, &[DirEntry]) -> Result<()>,
+    ) -> Result<()> {
         let path = self.dir.join(name);
         let Some(entries) = if_exists(self.vfs.list(&path)).during("list", &path)? else {
             return Ok(());
         };
         for entry in entries.iter().filter(|entry| entry.is_dir) {
-            let inner = format!("{name}/{}", entry.name);
-            let can_contain = |file| TilePath::parse(&format!("{inner}/{file}")).is_ok();
+            let subfolder = format!("{name}/{}", entry.name);
+            let can_contain = |file| TilePath::parse(&format!("{subfolder}/{file}")).is_ok();
             if can_contain("000") || can_contain("1") {
-                self.visit(&inner, visitor)?;
+                self.visit_folders(&subfolder, visitor)?;
             }
         }
         visitor(name, &entries)
@@ -191,7 +197,7 @@ impl Drop for ExportFolder<'_> {
     /// Removes the temporary file and the lock file. Errors are ignored.
     fn drop(&mut self) {
         let _ = self.vfs.unlink(&self.temporary_path());
-        let _ = self.vfs.unlink(&self.dir.join(LOCK));
+        let _ = self.vfs.unlink(&self.dir.join(LOCK_FILE));
     }
 }
 
@@ -224,7 +230,7 @@ fn sync_ancestors(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
                     error.kind(),
                     PermissionDenied | ReadOnlyFilesystem | Unsupported | InvalidInput
                 ) => {}
-            synced => synced.during("sync", ancestor)?,
+            result => result.during("sync", ancestor)?,
         }
     }
     Ok(())
@@ -232,16 +238,18 @@ fn sync_ancestors(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 
 /// Returns `integrity_violation` if an existing file has other content than `bytes`.
 fn check_equal(existing: &dyn VfsFile, path: &Path, bytes: &[u8]) -> Result<()> {
-    let storage = |error| Error::storage("read", path, error);
-    let mut is_equal = existing.size().map_err(storage)? == bytes.len() as u64;
+    let read_error = |error| Error::storage("read", path, error);
+    let mut is_equal = existing.size().map_err(read_error)? == bytes.len() as u64;
     let mut buffer = vec![0; bytes.len().min(COMPARE_CHUNK_BYTES)];
-    for (number, expected) in bytes.chunks(COMPARE_CHUNK_BYTES).enumerate() {
+    for (chunk_index, expected) in bytes.chunks(COMPARE_CHUNK_BYTES).enumerate() {
         if !is_equal {
             break;
         }
-        let read = &mut buffer[..expected.len()];
-        existing.read_exact_at(read, (number * COMPARE_CHUNK_BYTES) as u64).map_err(storage)?;
-        is_equal = read == expected;
+        let actual = &mut buffer[..expected.len()];
+        existing
+            .read_exact_at(actual, (chunk_index * COMPARE_CHUNK_BYTES) as u64)
+            .map_err(read_error)?;
+        is_equal = actual == expected;
     }
     if is_equal {
         return Ok(());
@@ -257,7 +265,7 @@ fn full_tile_for_dir(name: &str) -> Option<TilePath> {
 }
 
 /// Whether a log of `size` leaves contains this full file.
-fn is_full(file: &TilePath, size: u64) -> bool {
+fn is_full_in_log(file: &TilePath, size: u64) -> bool {
     let count = match file.content {
         TileContent::Hashes { level } => tile_level_hashes(size, level),
         TileContent::Entries => size,

@@ -6,8 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
+use crate::disk::atomic_replace::{FileReadPermission, FileReplacement};
 use crate::disk::if_exists::if_exists;
-use crate::disk::replace::{FileReaders, FileReplacement};
 use crate::disk::{FileAccess, Vfs};
 use crate::error::{Error, Result, Storage};
 use crate::host::Host;
@@ -46,7 +46,7 @@ pub(super) fn write_key(vfs: &dyn Vfs, path: &Path, key: &SigningKey) -> Result<
     let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
     // `verify` knows the temporary file by this name.
     let file = FileReplacement::new(path).temp_path(path.with_extension("tmp"));
-    file.readers(FileReaders::Owner).write(vfs, &line)
+    file.readable_by(FileReadPermission::Owner).write(vfs, &line)
 }
 
 /// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part
@@ -65,7 +65,7 @@ pub(crate) fn read_key(
         Ok(bytes)
     };
     let bytes = read().during("read", path)?;
-    let text = crate::text::decode(&bytes).map_err(|_| Error::invalid("not text"));
+    let text = crate::text::decode_text(&bytes).map_err(|_| Error::invalid("not text"));
     let key = text.and_then(|text| match text.starts_with("-----") {
         true => from_pem(name, kind, &text),
         false => SigningKey::parse(&Zeroizing::new(text.replace("\r\n", "\n"))),
@@ -79,13 +79,13 @@ pub(crate) fn read_key(
 /// contain any part of the secret.
 fn from_pem(name: &str, kind: KeyKind, text: &str) -> Result<SigningKey> {
     /// The DER before the seed.
-    const HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-    let key = || {
+    const DER_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let parse_key = || {
         let rest = text.trim().strip_prefix("-----BEGIN PRIVATE KEY-----")?;
         let encoded = rest.strip_suffix("-----END PRIVATE KEY-----")?.trim();
         let bytes = Zeroizing::new(STANDARD.decode(encoded).ok()?);
-        Some(SigningKey::from_seed(name, kind, bytes.strip_prefix(HEAD)?.try_into().ok()?))
+        Some(SigningKey::from_seed(name, kind, bytes.strip_prefix(DER_PREFIX)?.try_into().ok()?))
     };
     let detail = "the PEM is not an unencrypted Ed25519 key; create one with `openssl genpkey -algorithm ed25519`";
-    key().ok_or_else(|| Error::invalid(detail))?
+    parse_key().ok_or_else(|| Error::invalid(detail))?
 }

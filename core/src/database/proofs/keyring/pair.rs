@@ -6,7 +6,7 @@ use crate::error::{Code, Error, Result};
 use crate::proof::{KeyKind, VerifierKey};
 
 /// Prefix of the keys of system records about signing keys.
-pub(crate) const RECORD_PREFIX: &str = "signing/";
+pub(crate) const KEY_PAIR_RECORD_PREFIX: &str = "signing/";
 const ROTATION_HEADER: &str = "blockdb/rotation@1";
 
 /// One pair of keys, as recorded in the system collection.
@@ -36,8 +36,8 @@ impl KeyPair {
     pub(super) fn from_secrets(number: u32, secrets: &SecretKeys, created_us: i64) -> Self {
         KeyPair {
             number,
-            log: secrets.log.verifier(),
-            cose: secrets.cose.as_ref().map(|cose| cose.verifier()),
+            log: secrets.log_signer.verifier(),
+            cose: secrets.cose_signer.as_ref().map(|cose| cose.verifier()),
             created_us,
             overlap_until_us: created_us,
             rotation: None,
@@ -61,16 +61,16 @@ impl KeyPair {
     }
 
     pub(super) fn to_document(&self) -> Result<Document> {
-        let time = |us: i64| Value::Timestamp(Timestamp::from_micros(us));
+        let time_value = |us: i64| Value::Timestamp(Timestamp::from_micros(us));
         let mut object = Object::new();
         object.insert("number", Value::Int(i64::from(self.number)));
         object.insert("log", Value::String(self.log.to_string()));
         if let Some(cose) = &self.cose {
             object.insert("cose", Value::String(cose.to_string()));
         }
-        object.insert("created_at", time(self.created_us));
+        object.insert("created_at", time_value(self.created_us));
         if let Some(rotation) = &self.rotation {
-            object.insert("overlap_until", time(self.overlap_until_us));
+            object.insert("overlap_until", time_value(self.overlap_until_us));
             object.insert("rotation", Value::String(rotation.clone()));
         }
         if let Some(revocation) = &self.revocation {
@@ -84,55 +84,56 @@ impl KeyPair {
     }
 
     pub(crate) fn from_document(document: &Document) -> Result<Self> {
-        let malformed = |field: &str| {
+        let malformed_error = |field: &str| {
             Error::new(
                 Code::Corrupt,
                 format!("system collection: invalid {field} of a signing key"),
             )
         };
         let object = document.try_to_object()?;
-        let text = |field: &str| match object.get(field) {
+        let read_text = |field: &str| match object.get(field) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text.clone())),
-            Some(_) => Err(malformed(field)),
+            Some(_) => Err(malformed_error(field)),
         };
-        let time = |field: &str| match object.get(field) {
+        let read_time_us = |field: &str| match object.get(field) {
             Some(Value::Timestamp(time)) => Ok(Some(time.micros())),
             None => Ok(None),
-            Some(_) => Err(malformed(field)),
+            Some(_) => Err(malformed_error(field)),
         };
-        let key = |field: &str, kind: KeyKind| -> Result<Option<VerifierKey>> {
-            let Some(text) = text(field)? else { return Ok(None) };
-            let key = VerifierKey::parse(&text).map_err(|_| malformed(field))?;
-            (key.kind() == kind).then_some(Some(key)).ok_or_else(|| malformed(field))
+        let read_verifier_key = |field: &str, kind: KeyKind| -> Result<Option<VerifierKey>> {
+            let Some(text) = read_text(field)? else { return Ok(None) };
+            let key = VerifierKey::parse(&text).map_err(|_| malformed_error(field))?;
+            (key.kind() == kind).then_some(Some(key)).ok_or_else(|| malformed_error(field))
         };
         let number = match object.get("number") {
             Some(Value::Int(number)) => u32::try_from(*number).ok().filter(|number| *number > 0),
             _ => None,
         };
-        let created_us = time("created_at")?.ok_or_else(|| malformed("created_at"))?;
+        let created_us =
+            read_time_us("created_at")?.ok_or_else(|| malformed_error("created_at"))?;
         let more_revocations = match object.get("more_revocations") {
             None => Vec::new(),
             Some(Value::Array(more)) => {
-                let more = more.iter().map(|one| one.as_str().map(str::to_owned));
-                more.collect::<Option<_>>().ok_or_else(|| malformed("more_revocations"))?
+                let more = more.iter().map(|value| value.as_str().map(str::to_owned));
+                more.collect::<Option<_>>().ok_or_else(|| malformed_error("more_revocations"))?
             }
-            Some(_) => return Err(malformed("more_revocations")),
+            Some(_) => return Err(malformed_error("more_revocations")),
         };
         Ok(KeyPair {
-            number: number.ok_or_else(|| malformed("number"))?,
-            log: key("log", KeyKind::Log)?.ok_or_else(|| malformed("log"))?,
-            cose: key("cose", KeyKind::Cose)?,
+            number: number.ok_or_else(|| malformed_error("number"))?,
+            log: read_verifier_key("log", KeyKind::Log)?.ok_or_else(|| malformed_error("log"))?,
+            cose: read_verifier_key("cose", KeyKind::Cose)?,
             created_us,
-            overlap_until_us: time("overlap_until")?.unwrap_or(created_us),
-            rotation: text("rotation")?,
-            revocation: text("revocation")?,
+            overlap_until_us: read_time_us("overlap_until")?.unwrap_or(created_us),
+            rotation: read_text("rotation")?,
+            revocation: read_text("revocation")?,
             more_revocations,
         })
     }
 }
 
 /// The key of the system record of pair `number`.
-pub(crate) fn record_key(number: u32) -> String {
-    format!("{RECORD_PREFIX}{number}")
+pub(crate) fn key_pair_record_key(number: u32) -> String {
+    format!("{KEY_PAIR_RECORD_PREFIX}{number}")
 }

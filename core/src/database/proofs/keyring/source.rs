@@ -41,8 +41,8 @@ pub enum KeySource {
 /// The secrets of one pair.
 #[derive(Clone, Debug)]
 pub(super) struct SecretKeys {
-    pub log: Arc<dyn Signer>,
-    pub cose: Option<Arc<dyn Signer>>,
+    pub log_signer: Arc<dyn Signer>,
+    pub cose_signer: Option<Arc<dyn Signer>>,
 }
 
 /// The secrets of a new pair. They are created in the source, unless an earlier call was
@@ -50,23 +50,23 @@ pub(super) struct SecretKeys {
 pub(super) fn load_or_create_secrets(
     host: &Host,
     dir: &Path,
-    name: &str,
+    key_name: &str,
     number: u32,
     source: &KeySource,
 ) -> Result<SecretKeys> {
-    let (log, cose) = match source {
+    let (checkpoint_key_path, cose_key_path) = match source {
         KeySource::Signers { .. } => {
-            let secrets = provided_secrets(&*host.vfs, source, name)?
+            let secrets = provided_secrets(&*host.vfs, source, key_name)?
                 .expect("`given` returns the secrets of this source");
-            check_name(&secrets, name)?;
+            check_key_names(&secrets, key_name)?;
             return Ok(secrets);
         }
         KeySource::Command(command) => {
-            let log = CommandSigner::request_key(command, KeyKind::Log, name)?
+            let log = CommandSigner::request_key(command, KeyKind::Log, key_name)?
                 .ok_or_else(|| Error::invalid(format!("{command} holds no key for checkpoints")))?;
-            let cose = CommandSigner::request_key(command, KeyKind::Cose, name)?;
+            let cose = CommandSigner::request_key(command, KeyKind::Cose, key_name)?;
             let cose = cose.map(|cose| Arc::new(cose) as Arc<dyn Signer>);
-            return Ok(SecretKeys { log: Arc::new(log), cose });
+            return Ok(SecretKeys { log_signer: Arc::new(log), cose_signer: cose });
         }
         KeySource::Files { log, cose } => (log.clone(), cose.clone()),
         KeySource::Folder => {
@@ -75,10 +75,10 @@ pub(super) fn load_or_create_secrets(
             (log, Some(cose))
         }
     };
-    let key = |path: &Path, kind: KeyKind| -> Result<Arc<dyn Signer>> {
-        let key = match read_key(&*host.vfs, path, name, kind)? {
+    let load_or_generate_key = |path: &Path, kind: KeyKind| -> Result<Arc<dyn Signer>> {
+        let key = match read_key(&*host.vfs, path, key_name, kind)? {
             Some(key) => key,
-            None => generate_key(host, path, name, kind)?,
+            None => generate_key(host, path, key_name, kind)?,
         };
         if key.kind() != kind {
             return Err(Error::invalid(format!("{} is not a {kind:?} key", path.display())));
@@ -86,19 +86,21 @@ pub(super) fn load_or_create_secrets(
         Ok(Arc::new(key))
     };
     let secrets = SecretKeys {
-        log: key(&log, KeyKind::Log)?,
-        cose: cose.map(|path| key(&path, KeyKind::Cose)).transpose()?,
+        log_signer: load_or_generate_key(&checkpoint_key_path, KeyKind::Log)?,
+        cose_signer: cose_key_path
+            .map(|path| load_or_generate_key(&path, KeyKind::Cose))
+            .transpose()?,
     };
-    check_name(&secrets, name)?;
+    check_key_names(&secrets, key_name)?;
     Ok(secrets)
 }
 
-fn check_name(secrets: &SecretKeys, name: &str) -> Result<()> {
-    for signer in std::iter::once(&secrets.log).chain(&secrets.cose) {
+fn check_key_names(secrets: &SecretKeys, key_name: &str) -> Result<()> {
+    for signer in std::iter::once(&secrets.log_signer).chain(&secrets.cose_signer) {
         let key = signer.verifier();
-        if key.name() != name {
+        if key.name() != key_name {
             return Err(Error::invalid(format!(
-                "the signing key is named {:?}, this database's keys are named {name:?}",
+                "the signing key is named {:?}, this database's keys are named {key_name:?}",
                 key.name()
             )));
         }
@@ -108,12 +110,12 @@ fn check_name(secrets: &SecretKeys, name: &str) -> Result<()> {
 
 /// The secrets of a recorded pair if the source is a program. The public keys come from the record,
 /// so the database opens even while the program does not respond.
-pub(super) fn command_signers(source: &KeySource, pair: &KeyPair) -> Option<SecretKeys> {
+pub(super) fn external_program_signers(source: &KeySource, pair: &KeyPair) -> Option<SecretKeys> {
     let KeySource::Command(command) = source else { return None };
     let signer = |key: &VerifierKey| -> Arc<dyn Signer> {
         Arc::new(CommandSigner::new(command, key.clone()))
     };
-    Some(SecretKeys { log: signer(&pair.log), cose: pair.cose.as_ref().map(signer) })
+    Some(SecretKeys { log_signer: signer(&pair.log), cose_signer: pair.cose.as_ref().map(signer) })
 }
 
 /// The secrets that the source holds now; `None` for sources without files of their own and for
@@ -121,23 +123,27 @@ pub(super) fn command_signers(source: &KeySource, pair: &KeyPair) -> Option<Secr
 pub(super) fn provided_secrets(
     vfs: &dyn Vfs,
     source: &KeySource,
-    name: &str,
+    key_name: &str,
 ) -> Result<Option<SecretKeys>> {
     match source {
         KeySource::Folder | KeySource::Command(_) => Ok(None),
         KeySource::Signers { log, cose } => {
-            Ok(Some(SecretKeys { log: log.clone(), cose: cose.clone() }))
+            Ok(Some(SecretKeys { log_signer: log.clone(), cose_signer: cose.clone() }))
         }
         KeySource::Files { log, cose } => {
-            let Some(key) = read_key(vfs, log, name, KeyKind::Log)? else { return Ok(None) };
-            let cose = cose.as_ref().map(|path| read_key(vfs, path, name, KeyKind::Cose));
+            let Some(key) = read_key(vfs, log, key_name, KeyKind::Log)? else { return Ok(None) };
+            let cose = cose.as_ref().map(|path| read_key(vfs, path, key_name, KeyKind::Cose));
             let cose = cose.transpose()?.flatten().map(|key| Arc::new(key) as Arc<dyn Signer>);
-            Ok(Some(SecretKeys { log: Arc::new(key), cose }))
+            Ok(Some(SecretKeys { log_signer: Arc::new(key), cose_signer: cose }))
         }
     }
 }
 
-pub(super) fn read_pair(vfs: &dyn Vfs, dir: &Path, pair: &KeyPair) -> Result<Option<SecretKeys>> {
+pub(super) fn read_pair_secrets(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    pair: &KeyPair,
+) -> Result<Option<SecretKeys>> {
     let [log, cose] = key_paths(dir, pair.number);
     let source = KeySource::Files { log, cose: Some(cose) };
     provided_secrets(vfs, &source, pair.log.name())

@@ -5,7 +5,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::files::{create_key_folder, key_paths, read_key, write_key};
-use super::{KeyManager, Keyring, verifier_lines};
+use super::{KeyManager, Keyring, verifier_key_lines};
 use crate::database::Options;
 use crate::error::{Code, Error, Result};
 use crate::proof::{KeyKind, SigningKey};
@@ -19,6 +19,7 @@ impl KeyManager<'_> {
         for pair in Keyring::read_pairs(self.shard)?.iter().filter(|it| it.revocation.is_none()) {
             let paths = key_paths(&env.dir, pair.number);
             for (path, kind) in paths.iter().zip([KeyKind::Log, KeyKind::Cose]) {
+                // `log` is the pair's public key for checkpoints.
                 if let Some(key) = read_key(&*env.host.vfs, path, pair.log.name(), kind)? {
                     lines.extend([key.to_text().as_str(), "\n"]);
                 }
@@ -44,7 +45,7 @@ impl Options {
         let secret_of =
             |public_key| keys.iter().find(|key| Some(key.verifier()).as_ref() == public_key);
         if pairs.last().is_none_or(|newest| secret_of(Some(&newest.log)).is_none()) {
-            let database_keys = verifier_lines(&pairs, &|_| true)?.join(", ");
+            let database_keys = verifier_key_lines(&pairs, &|_| true)?.join(", ");
             return Err(Error::invalid(format!(
                 "the signing keys do not belong to the database in {}, which has the keys {database_keys}",
                 dir.display()

@@ -1,11 +1,11 @@
-//! An encrypted file after power losses, compared with a vector.
+//! An encrypted file after power losses, compared with a model of its bytes.
 
 use std::path::Path;
 
 use parking_lot::Mutex;
 
 use super::*;
-use crate::cases::{is_sampled, reduced_cases};
+use crate::cases::{reduced_case_count, should_run_case};
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::disk::{FileAccess, Vfs};
 use crate::host::simulated::{SeededRng, SimRandom};
@@ -20,25 +20,25 @@ fn open(disk: &SimDisk, keys: &FolderKeys, seed: u64) -> EncryptedFile {
     let file = disk.open(Path::new(PATH), FileAccess::ReadWrite).unwrap();
     let mut preamble = [0; PREAMBLE_BYTES];
     file.read_exact_at(&mut preamble, 0).unwrap();
-    let key = preamble::open(&preamble, keys).unwrap();
+    let key = preamble::unwrap_file_key(&preamble, keys).unwrap();
     EncryptedFile::open(file, key, preamble, Arc::new(SimRandom::new(seed)), true).unwrap()
 }
 
-fn read_prefix(file: &EncryptedFile, bytes: usize) -> io::Result<Vec<u8>> {
-    let mut text = vec![0; bytes];
-    let count = file.read_at(&mut text, 0)?;
-    assert_eq!(count, bytes);
-    Ok(text)
+fn read_prefix(file: &EncryptedFile, len: usize) -> io::Result<Vec<u8>> {
+    let mut content = vec![0; len];
+    let count = file.read_at(&mut content, 0)?;
+    assert_eq!(count, len);
+    Ok(content)
 }
 
 /// The bytes that a power loss must preserve: what was synced, without what was cut since.
 #[derive(Default)]
-struct Model {
+struct ReferenceModel {
     current: Vec<u8>,
     durable: Vec<u8>,
 }
 
-impl Model {
+impl ReferenceModel {
     fn truncate(&mut self, size: usize) {
         self.current.resize(size, 0);
         self.durable.truncate(size);
@@ -46,47 +46,48 @@ impl Model {
 }
 
 /// Runs random writes, and a random part of them again after a crash, and so on.
-fn run_with_crashes(seed: u64, crashes: usize) {
+fn run_with_crashes(seed: u64, crash_count: usize) {
     let keys = folder_keys();
     let mut rng = SeededRng::new(seed);
     let mut disk = SimDisk::new();
-    let created = disk.create(Path::new(PATH), false).unwrap();
-    EncryptedFile::create(created, &keys, Arc::new(SimRandom::new(seed)), true).unwrap();
+    let raw_file = disk.create(Path::new(PATH), false).unwrap();
+    EncryptedFile::create(raw_file, &keys, Arc::new(SimRandom::new(seed)), true).unwrap();
     disk.open(Path::new(PATH), FileAccess::Read).unwrap().sync_data().unwrap();
     disk.sync_dir(Path::new("")).unwrap();
-    let model = Arc::new(Mutex::new(Model::default()));
-    for crash in 0..crashes {
+    let model = Arc::new(Mutex::new(ReferenceModel::default()));
+    for crash_index in 0..crash_count {
         let images = Arc::new(Mutex::new(Vec::new()));
         let observed_model = model.clone();
         let image_sink = images.clone();
-        let first = seed * 1_000_000;
+        let seed_base = seed * 1_000_000;
         disk.set_observer(Some(Arc::new(move |disk, op| {
-            let mode = CrashMode::HONEST[op.index as usize % 4];
-            let image = disk.crash_image(mode, first + op.index);
+            let mode = CrashMode::WITH_RELIABLE_SYNC[op.index as usize % 4];
+            let image = disk.crash_image(mode, seed_base + op.index);
             image_sink.lock().push((
                 image,
                 observed_model.lock().durable.clone(),
                 format!("{mode:?} {op:?}"),
             ));
         })));
-        let file = open(&disk, &keys, seed * 1000 + crash as u64);
+        let file = open(&disk, &keys, seed * 1000 + crash_index as u64);
         for _ in 0..20 {
             let size = model.lock().current.len();
-            match rng.below(10) {
+            match rng.next_below(10) {
                 0 => {
-                    let size = rng.below(size as u64 + 1) as usize;
+                    let size = rng.next_below(size as u64 + 1) as usize;
                     model.lock().truncate(size);
                     file.set_len(size as u64).unwrap();
                 }
                 1..4 => {
-                    let at_sync = model.lock().current.clone();
+                    let content_at_sync = model.lock().current.clone();
                     file.sync_data().unwrap();
-                    model.lock().durable = at_sync;
+                    model.lock().durable = content_at_sync;
                 }
                 _ => {
-                    let bytes_max = [10, 3_000, 20_000][rng.below(3) as usize];
-                    let mut bytes = vec![0; 1 + rng.below(bytes_max) as usize];
+                    let bytes_max = [10, 3_000, 20_000][rng.next_below(3) as usize];
+                    let mut bytes = vec![0; 1 + rng.next_below(bytes_max) as usize];
                     rng.fill(&mut bytes);
+                    // The result is false only for a write that ends before the end of the file.
                     assert!(file.write_all_at(&bytes, size as u64).unwrap());
                     model.lock().current.extend_from_slice(&bytes);
                 }
@@ -114,10 +115,10 @@ fn run_with_crashes(seed: u64, crashes: usize) {
             assert_eq!(&actual, durable, "seed {seed}, {label}");
         }
         // Continue with one of the images, as an engine does: it cuts the file where it is known to be durable.
-        let (image, durable, _) = &images[rng.below(images.len() as u64) as usize];
+        let (image, durable, _) = &images[rng.next_below(images.len() as u64) as usize];
         disk = image.clone();
-        let file = open(&disk, &keys, seed * 1000 + 500 + crash as u64);
-        *model.lock() = Model { current: durable.clone(), durable: durable.clone() };
+        let file = open(&disk, &keys, seed * 1000 + 500 + crash_index as u64);
+        *model.lock() = ReferenceModel { current: durable.clone(), durable: durable.clone() };
         file.set_len(durable.len() as u64).unwrap();
         if rng.chance(1, 2) {
             file.sync_data().unwrap();
@@ -127,7 +128,8 @@ fn run_with_crashes(seed: u64, crashes: usize) {
 
 #[test]
 fn synced_bytes_survive_every_power_loss_whatever_is_written_after_them() {
-    for seed in 1..=u64::from(reduced_cases(20, 2_000)) {
+    // Runs 2,000 seeds in a soak test, and one in 20 of them otherwise.
+    for seed in 1..=u64::from(reduced_case_count(20, 2_000)) {
         run_with_crashes(seed, 4);
     }
 }
@@ -136,21 +138,23 @@ fn synced_bytes_survive_every_power_loss_whatever_is_written_after_them() {
 fn every_changed_byte_is_detected_or_harmless() {
     let keys = folder_keys();
     let disk = SimDisk::new();
-    let created = disk.create(Path::new(PATH), false).unwrap();
-    let file = EncryptedFile::create(created, &keys, Arc::new(SimRandom::new(1)), true).unwrap();
-    let written: Vec<u8> = (0..3 * CHUNK_BYTES + 100).map(|at| (at / 7) as u8).collect();
+    let raw_file = disk.create(Path::new(PATH), false).unwrap();
+    let file = EncryptedFile::create(raw_file, &keys, Arc::new(SimRandom::new(1)), true).unwrap();
+    let written: Vec<u8> =
+        (0..3 * ENCRYPTION_CHUNK_BYTES + 100).map(|offset| (offset / 7) as u8).collect();
     file.write_all_at(&written, 0).unwrap();
     let stored = disk.read_file(PATH);
-    let offsets = (PREAMBLE_BYTES..stored.len()).filter(|at| is_sampled(97, *at as u64));
-    for at in offsets {
-        disk.flip_bits(PATH, at as u64, 0x10);
+    let offsets =
+        (PREAMBLE_BYTES..stored.len()).filter(|offset| should_run_case(97, *offset as u64));
+    for offset in offsets {
+        disk.flip_bits(PATH, offset as u64, 0x10);
         let file = open(&disk, &keys, 0);
-        // Without its newest slot, the file is empty. Its readers notice that.
+        // A slot is a record of the file's end. Without its newest one, the file is empty. Its readers notice that.
         if file.size().unwrap() > 0 {
             let actual = read_prefix(&file, written.len());
-            assert!(actual.is_err() || actual.unwrap() == written, "byte {at}");
+            assert!(actual.is_err() || actual.unwrap() == written, "byte {offset}");
         }
-        disk.flip_bits(PATH, at as u64, 0x10);
+        disk.flip_bits(PATH, offset as u64, 0x10);
     }
 }
 
@@ -158,13 +162,13 @@ fn every_changed_byte_is_detected_or_harmless() {
 fn exchanged_chunks_are_detected() {
     let keys = folder_keys();
     let disk = SimDisk::new();
-    let created = disk.create(Path::new(PATH), false).unwrap();
-    let file = EncryptedFile::create(created, &keys, Arc::new(SimRandom::new(1)), true).unwrap();
-    file.write_all_at(&vec![7; 3 * CHUNK_BYTES], 0).unwrap();
+    let raw_file = disk.create(Path::new(PATH), false).unwrap();
+    let file = EncryptedFile::create(raw_file, &keys, Arc::new(SimRandom::new(1)), true).unwrap();
+    file.write_all_at(&vec![7; 3 * ENCRYPTION_CHUNK_BYTES], 0).unwrap();
     let mut bytes = disk.read_file(PATH);
-    let first = FIRST_CHUNK_PAGE as usize * PAGE_BYTES;
-    let (one, other) = bytes[first..].split_at_mut(PAGE_BYTES);
-    one.swap_with_slice(&mut other[..PAGE_BYTES]);
+    let first_chunk_offset = FIRST_CHUNK_PAGE as usize * PAGE_BYTES;
+    let (first_page, later_pages) = bytes[first_chunk_offset..].split_at_mut(PAGE_BYTES);
+    first_page.swap_with_slice(&mut later_pages[..PAGE_BYTES]);
     disk.write_file(PATH, bytes);
     let error = read_prefix(&open(&disk, &keys, 0), 100).unwrap_err();
     assert!(error.to_string().contains("at byte 0 was changed"), "{error}");

@@ -1,9 +1,10 @@
-//! An erasure in a collection with personal keys removes the keys too.
+//! An erasure in a collection with personal keys removes the keys too. Such a collection stores each key in
+//! the erasable body of its record, and not in the leaf.
 
 use std::time::Duration;
 
 use super::*;
-use crate::cases::is_sampled;
+use crate::cases::should_run_case;
 use crate::disk::simulated::CrashMode;
 use crate::proof::LeafKind;
 use crate::shard::commit::committer::CommitWork;
@@ -11,8 +12,8 @@ use crate::shard::entry::{BatchBuilder, NewRecord};
 
 const DAY_US: u64 = 86_400_000_000;
 
-fn with_personal_keys() -> CollectionOptions {
-    uncompressed().personal_keys(true)
+fn personal_keys_options() -> CollectionOptions {
+    uncompressed_options().personal_keys(true)
 }
 
 /// The files that contain a part of [`SECRET_TEXT`]. The keys in a table can be shortened.
@@ -33,8 +34,8 @@ fn assert_key_is_gone(db: &Db) {
     assert_eq!(people.get(SECRET_TEXT).unwrap(), None);
     assert_eq!(people.history(SECRET_TEXT).unwrap(), []);
     assert_eq!(people.prove(SECRET_TEXT).unwrap_err().code(), Code::NotFound);
-    let again = erase(db, "people", &[SECRET_TEXT], ErasedRevisions::All).unwrap_err();
-    assert_eq!(again.code(), Code::NotFound, "{again}");
+    let error = erase(db, "people", &[SECRET_TEXT], ErasedRevisions::All).unwrap_err();
+    assert_eq!(error.code(), Code::NotFound, "{error}");
     let keys = people.scan(..).all().unwrap().into_iter().map(|record| record.key);
     assert_eq!(keys.collect::<Vec<_>>(), ["a", "z"]);
     assert_eq!(people.count().unwrap(), 2);
@@ -46,20 +47,21 @@ fn an_erased_personal_key_is_in_no_file_and_can_be_used_again() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let people = db.create_collection("people", with_personal_keys().revisions(true)).unwrap();
+    let people = db.create_collection("people", personal_keys_options().revisions(true)).unwrap();
     people.create_index("by_number", &["number"], Default::default()).unwrap();
     for (number, key) in (0..).zip(["a", SECRET_TEXT, "z"]) {
         people.put(key, numbered_document(number), None).unwrap();
     }
     // The key is in tables, in the ledger, in a backup, and in the log.
+    // `rotate` ends the current memtable, and `settle` waits for the background work.
     db.rotate("people").unwrap();
     db.settle().unwrap();
     db.backup("backup").unwrap();
     people.put(SECRET_TEXT, numbered_document(7), None).unwrap();
     let files = files_with_secret_part(&disk);
     for path_part in ["sstable_", "blockchain_", "/db/log/", "/backup/"] {
-        let is_there = |file: &PathBuf| file.to_str().unwrap().contains(path_part);
-        assert!(files.iter().any(is_there), "{path_part}: {files:?}");
+        let has_path_part = |file: &PathBuf| file.to_str().unwrap().contains(path_part);
+        assert!(files.iter().any(has_path_part), "{path_part}: {files:?}");
     }
     let receipt = people.prove(SECRET_TEXT).unwrap();
 
@@ -95,23 +97,24 @@ fn a_crash_during_an_erasure_leaves_a_personal_key_that_can_be_erased_or_none() 
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let people = db.create_collection("people", with_personal_keys()).unwrap();
+    let people = db.create_collection("people", personal_keys_options()).unwrap();
     for key in ["a", SECRET_TEXT, "b", "z"] {
         people.insert((key, numbered_document(1))).unwrap();
     }
     db.rotate("people").unwrap();
     db.settle().unwrap();
-    let again = clock.clone();
+    let observer_clock = clock.clone();
     disk.set_observer(Some(Arc::new(move |disk, op| {
-        if !is_sampled(7, op.index) {
+        if !should_run_case(7, op.index) {
             return;
         }
-        let image = disk.crash_image(CrashMode::HONEST[op.index as usize % 4], op.index);
-        let db = open(&image, &again, 100 + op.index);
-        let is_known = db.collection("people").get(SECRET_TEXT).unwrap().is_some();
+        let image =
+            disk.crash_image(CrashMode::WITH_RELIABLE_SYNC[op.index as usize % 4], op.index);
+        let db = open(&image, &observer_clock, 100 + op.index);
+        let key_exists = db.collection("people").get(SECRET_TEXT).unwrap().is_some();
         match erase(&db, "people", &[SECRET_TEXT], ErasedRevisions::Only) {
-            Ok(erased) => assert!(is_known && erased.is_removed, "{op:?}"),
-            Err(error) => assert!(!is_known && error.code() == Code::NotFound, "{op:?}: {error}"),
+            Ok(erased) => assert!(key_exists && erased.is_removed, "{op:?}"),
+            Err(error) => assert!(!key_exists && error.code() == Code::NotFound, "{op:?}: {error}"),
         }
         // Each erasure ends earlier ones.
         assert!(erase(&db, "people", &["b"], ErasedRevisions::Only).unwrap().is_removed);
@@ -120,7 +123,7 @@ fn a_crash_during_an_erasure_leaves_a_personal_key_that_can_be_erased_or_none() 
     })));
     assert!(erase(&db, "people", &[SECRET_TEXT], ErasedRevisions::Only).unwrap().is_removed);
     disk.set_observer(None);
-    let image = disk.crash_image(CrashMode::M0, 1);
+    let image = disk.crash_image(CrashMode::OrderedPrefix, 1);
     assert_eq!(open(&image, &clock, 2).collection("people").get(SECRET_TEXT).unwrap(), None);
 }
 
@@ -131,7 +134,7 @@ fn a_personal_key_is_free_before_its_old_entries_have_left_the_tables() {
         let clock = SimClock::new(0);
         let db = open(&disk, &clock, 1);
         let people =
-            db.create_collection("people", with_personal_keys().revisions(revisions)).unwrap();
+            db.create_collection("people", personal_keys_options().revisions(revisions)).unwrap();
         let options = EraseOptions {
             revisions: ErasedRevisions::All,
             reason: "request 17".to_owned(),
@@ -173,7 +176,7 @@ fn a_personal_key_stays_known_while_one_of_its_revisions_is_held() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let options = with_personal_keys().revisions(true).set("retain_max_days", 10);
+    let options = personal_keys_options().revisions(true).set("retain_max_days", 10);
     let people = db.create_collection("people", options).unwrap();
     for number in 1..=3 {
         people.put("a", numbered_document(number), None).unwrap();
@@ -183,16 +186,17 @@ fn a_personal_key_stays_known_while_one_of_its_revisions_is_held() {
     people.hold("case 8", &["b"], None).unwrap();
     let shard = &db.database().shard;
     clock.advance_us(11 * DAY_US);
-    let expire = || shard.purger.purge_expired(shard, Duration::from_secs(3600)).unwrap();
+    let expire = || shard.purger.expire_and_purge(shard, Duration::from_secs(3600)).unwrap();
     expire();
-    let remaining = |key: &str| {
-        let remaining = people.history(key).unwrap();
-        remaining.into_iter().map(|record| record.revision).collect::<Vec<_>>()
+    let remaining_revisions = |key: &str| {
+        let records = people.history(key).unwrap();
+        records.into_iter().map(|record| record.revision).collect::<Vec<_>>()
     };
-    assert_eq!((remaining("a"), remaining("b")), (vec![2, 3], vec![1]));
+    assert_eq!((remaining_revisions("a"), remaining_revisions("b")), (vec![2, 3], vec![1]));
+    // The confirmation is needed, because records expire at once without the hold.
     people.release_confirmed("case 7").unwrap();
     expire();
-    assert_eq!((remaining("a"), remaining("b")), (vec![], vec![1]));
+    assert_eq!((remaining_revisions("a"), remaining_revisions("b")), (vec![], vec![1]));
     assert_eq!(people.get("a").unwrap(), None);
     // The stored hold does not contain the key.
     let stored = db.collection("_system").scan(..).all().unwrap();
@@ -205,7 +209,7 @@ fn a_hold_for_a_damaged_record_protects_all_records_until_it_is_released() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let people = db.create_collection("people", with_personal_keys()).unwrap();
+    let people = db.create_collection("people", personal_keys_options()).unwrap();
     people.insert(("a", numbered_document(1))).unwrap();
     people.seal().unwrap();
     let dir = db.database().shard.snapshot().by_name("people").unwrap().collection.dir.clone();
@@ -234,7 +238,7 @@ fn an_erasure_of_a_person_takes_the_earlier_revisions_of_a_personal_key_along() 
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let schema = doc! { "properties": { "customer": { "x-subject": true } } };
-    let options = with_personal_keys().revisions(true).schema(schema.try_to_object().unwrap());
+    let options = personal_keys_options().revisions(true).schema(schema.try_to_object().unwrap());
     let letters = db.create_collection("letters", options).unwrap();
     for customer in ["ada", "bob", "ada", "bob"] {
         letters.put("l", doc! { "customer": customer }, None).unwrap();
@@ -248,8 +252,8 @@ fn an_erasure_of_a_person_takes_the_earlier_revisions_of_a_personal_key_along() 
     assert_eq!((report.records(), report.collections[0].retained), (4, 0));
     assert_eq!(letters.history("l").unwrap().len(), 1, "the newest revision is about another one");
     assert_eq!(letters.get("m").unwrap(), None);
-    let again = db.erase_subject("ada", "request 1").unwrap();
-    assert_eq!(again.collections, report.collections);
+    let second_report = db.erase_subject("ada", "request 1").unwrap();
+    assert_eq!(second_report.collections, report.collections);
     assert_eq!(db.verify(&Default::default(), &|_, _| ()).unwrap().faults, []);
 }
 
@@ -258,7 +262,7 @@ fn a_restore_of_an_earlier_block_does_not_bring_a_personal_key_back() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let people = db.create_collection("people", with_personal_keys().block_records(4)).unwrap();
+    let people = db.create_collection("people", personal_keys_options().block_records(4)).unwrap();
     people.insert_many(["a", SECRET_TEXT, "z"].map(|key| (key, numbered_document(1)))).unwrap();
     people.hold("case 7", &["a"], None).unwrap();
     db.settle().unwrap();
@@ -286,24 +290,25 @@ fn a_restore_of_an_earlier_block_does_not_bring_a_personal_key_back() {
 #[test]
 fn whether_keys_are_personal_cannot_be_changed() {
     let db = open(&SimDisk::new(), &SimClock::new(0), 1);
-    db.create_collection("people", with_personal_keys()).unwrap();
-    db.create_collection("events", uncompressed()).unwrap();
+    db.create_collection("people", personal_keys_options()).unwrap();
+    db.create_collection("events", uncompressed_options()).unwrap();
     for (name, requested) in [("people", false), ("events", true)] {
-        let change = |on| [("personal_keys".to_owned(), crate::Value::Bool(on))];
-        let error = db.database().configure(name, &change(requested), &None).unwrap_err();
+        let setting_change =
+            |is_enabled| [("personal_keys".to_owned(), crate::Value::Bool(is_enabled))];
+        let error = db.database().configure(name, &setting_change(requested), &None).unwrap_err();
         assert_eq!(error.code(), Code::Unsupported, "{error}");
-        db.database().configure(name, &change(!requested), &None).unwrap();
+        db.database().configure(name, &setting_change(!requested), &None).unwrap();
     }
 }
 
 #[test]
 fn verify_finds_a_leaf_that_shows_a_personal_key() {
     let db = open(&SimDisk::new(), &SimClock::new(0), 1);
-    let people = db.create_collection("people", with_personal_keys()).unwrap();
+    let people = db.create_collection("people", personal_keys_options()).unwrap();
     people.insert(("a", numbered_document(1))).unwrap();
     let shard = &db.database().shard;
     let mut batch = BatchBuilder::new(shard.write_permit().unwrap(), None);
-    batch.begin_part(shard.snapshot().by_name("people").unwrap().collection.id);
+    batch.begin_collection_part(shard.snapshot().by_name("people").unwrap().collection.id);
     let body = numbered_document(2);
     let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
     batch.add_record(&NewRecord { key: Some(b"b"), ..record });

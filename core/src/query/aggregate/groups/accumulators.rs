@@ -1,26 +1,27 @@
-//! The state of one function in all groups. Each kind is one array, by the position of the group.
+//! The state of one function (a `Measure`) in all groups. Each kind is one array, by the position of the
+//! group.
 
 use super::{decode_next, unusable_value_error};
 use crate::document::Value;
 use crate::error::{Error, Result};
 use crate::query::aggregate::exact_sum::{ExactSum, SumOverflow};
-use crate::query::aggregate::min_max::MinMax;
+use crate::query::aggregate::min_max::MinMaxState;
 use crate::query::aggregate::{AggregateFunction, Measure};
 use crate::query::source::RecordSource;
 
 pub(super) enum Accumulators {
-    Totals(Vec<ExactSum>),
-    Extremes(Vec<MinMax>),
+    Sums(Vec<ExactSum>),
+    MinMax(Vec<MinMaxState>),
     /// The numbers of distinct values. The values themselves have partitions of their own.
-    Distinct(Vec<u64>),
+    DistinctCounts(Vec<u64>),
 }
 
 impl Accumulators {
     pub fn new(measure: &Measure) -> Self {
         match measure.function {
-            AggregateFunction::Sum | AggregateFunction::Avg => Accumulators::Totals(Vec::new()),
-            AggregateFunction::Min | AggregateFunction::Max => Accumulators::Extremes(Vec::new()),
-            AggregateFunction::Distinct => Accumulators::Distinct(Vec::new()),
+            AggregateFunction::Sum | AggregateFunction::Avg => Accumulators::Sums(Vec::new()),
+            AggregateFunction::Min | AggregateFunction::Max => Accumulators::MinMax(Vec::new()),
+            AggregateFunction::Distinct => Accumulators::DistinctCounts(Vec::new()),
         }
     }
 
@@ -32,15 +33,15 @@ impl Accumulators {
             (count * size_of::<T>()) as u64
         }
         match self {
-            Accumulators::Totals(totals) => extend(totals, count),
-            Accumulators::Extremes(extremes) => extend(extremes, count),
-            Accumulators::Distinct(counts) => extend(counts, count),
+            Accumulators::Sums(totals) => extend(totals, count),
+            Accumulators::MinMax(extremes) => extend(extremes, count),
+            Accumulators::DistinctCounts(counts) => extend(counts, count),
         }
     }
 
     /// The numbers of distinct values. Other functions have none.
     pub fn distinct_counts(&mut self) -> &mut [u64] {
-        if let Accumulators::Distinct(counts) = self { counts } else { &mut [] }
+        if let Accumulators::DistinctCounts(counts) = self { counts } else { &mut [] }
     }
 
     /// Adds the values of `other_group` in `other` to `group`. Returns how much the memory has grown.
@@ -52,13 +53,13 @@ impl Accumulators {
         other_group: usize,
     ) -> u64 {
         match (self, other) {
-            (Accumulators::Totals(totals), Accumulators::Totals(others)) => {
-                let bytes_before = totals[group].bytes();
+            (Accumulators::Sums(totals), Accumulators::Sums(others)) => {
+                let bytes_before = totals[group].heap_bytes();
                 totals[group].merge(&others[other_group]);
-                totals[group].bytes() - bytes_before
+                totals[group].heap_bytes() - bytes_before
             }
-            (Accumulators::Extremes(extremes), Accumulators::Extremes(others)) => {
-                extremes[group].merge(&others[other_group], measure.winning_order())
+            (Accumulators::MinMax(extremes), Accumulators::MinMax(others)) => {
+                extremes[group].merge(&others[other_group], measure.min_max_ordering())
             }
             _ => unreachable!("both have the same function, and different values are not merged"),
         }
@@ -74,11 +75,12 @@ impl Accumulators {
         record_count: u64,
     ) -> Result<u64> {
         let mut added_bytes = 0;
-        for value in source.values(&measure.target)?.values().iter().filter(|it| !it.is_null()) {
+        for value in source.values(&measure.input_field)?.values().iter().filter(|it| !it.is_null())
+        {
             added_bytes +=
                 self.add_value(group, measure, value, record_count).ok_or_else(|| {
                     let function = measure.function.as_str();
-                    let field = measure.target.as_str();
+                    let field = measure.input_field.as_str();
                     let expected = "numbers or decimal text such as -12.50";
                     unusable_value_error(&format!("{function} of {field}"), expected, value, source)
                 })?;
@@ -96,53 +98,61 @@ impl Accumulators {
         record_count: u64,
     ) -> Option<u64> {
         match self {
-            Accumulators::Totals(totals) => {
-                let bytes_before = totals[group].bytes();
+            Accumulators::Sums(totals) => {
+                let bytes_before = totals[group].heap_bytes();
                 let total = &mut totals[group];
-                (0..record_count).all(|_| total.add(value)).then(|| total.bytes() - bytes_before)
+                (0..record_count)
+                    .all(|_| total.add(value))
+                    .then(|| total.heap_bytes() - bytes_before)
             }
-            Accumulators::Extremes(extremes) => {
-                let event_time = measure.time.as_ref().map(|time| Value::from(time.read(value)));
+            Accumulators::MinMax(extremes) => {
+                // `event_time` is set if the values are compared as times of the collection's time field.
+                let event_time =
+                    measure.event_time.as_ref().map(|time| Value::from(time.read(value)));
                 let value = Some(event_time.as_ref().unwrap_or(value)).filter(|it| !it.is_null());
                 let add = |value| {
-                    extremes[group].add(measure.kind_of(value), value, measure.winning_order())
+                    extremes[group].add(
+                        measure.min_max_kind_of(value),
+                        value,
+                        measure.min_max_ordering(),
+                    )
                 };
                 Some(value.map_or(0, add))
             }
-            Accumulators::Distinct(_) => Some(0),
+            Accumulators::DistinctCounts(_) => Some(0),
         }
     }
 
     /// Whether `group` has compared texts by their characters. Fails if its sum overflows. This is called for every
     /// group, so that neither the warning nor the error depends on whether the group is returned.
     #[inline]
-    pub fn has_suspect_order(&self, group: usize, measure: &Measure) -> Result<bool> {
+    pub fn has_suspect_text_order(&self, group: usize, measure: &Measure) -> Result<bool> {
         match self {
-            Accumulators::Totals(states) if !states[group].cannot_overflow() => {
+            Accumulators::Sums(states) if !states[group].cannot_overflow() => {
                 self.finish(group, measure).map(|_| false)
             }
-            Accumulators::Extremes(extremes) => Ok(extremes[group].has_suspect_order()),
+            Accumulators::MinMax(extremes) => Ok(extremes[group].has_suspect_text_order()),
             _ => Ok(false),
         }
     }
 
     /// The result of `group`.
     pub fn finish(&self, group: usize, measure: &Measure) -> Result<Value> {
-        let field = measure.target.as_str();
+        let field = measure.input_field.as_str();
         let overflow_error = |SumOverflow| {
             Error::invalid(format!(
                 "the sum of {field} does not fit into 64 bits; use smaller groups, a filter, or `avg`"
             ))
         };
         match self {
-            Accumulators::Totals(totals) if measure.function == AggregateFunction::Avg => {
+            Accumulators::Sums(totals) if measure.function == AggregateFunction::Avg => {
                 totals[group].average().map_err(overflow_error)
             }
-            Accumulators::Totals(totals) => totals[group].sum().map_err(overflow_error),
-            Accumulators::Extremes(states) => {
-                decode_next(&mut &states[group].encoded(measure.winning_order())[..])
+            Accumulators::Sums(totals) => totals[group].sum().map_err(overflow_error),
+            Accumulators::MinMax(states) => {
+                decode_next(&mut &states[group].encode_result(measure.min_max_ordering())[..])
             }
-            Accumulators::Distinct(counts) => counts[group].try_into(),
+            Accumulators::DistinctCounts(counts) => counts[group].try_into(),
         }
     }
 }

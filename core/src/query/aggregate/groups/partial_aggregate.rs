@@ -1,5 +1,6 @@
 //! Computes one aggregate function for each class of rows (`row_classes.rs`). It needs only the codes of the
-//! column, which are its encoded values, and looks up no group.
+//! column, which are its encoded values, and looks up no group. A column of numbers has a `NumberRange`,
+//! which converts its codes to numbers. *Amounts* are numbers that it stores in millionths.
 
 use super::row_classes::{RowClass, RowClasses};
 use crate::error::Result;
@@ -14,7 +15,7 @@ pub(super) enum PartialAggregate<'a> {
     /// Sums, by the number of the class.
     Sums(&'a NumberRange, Vec<CodeSum>),
     /// The codes that occur in each class. The caller decodes them, and adds their values.
-    Codes(&'a Column, ClassCodes),
+    ValueCodes(&'a Column, ClassCodes),
 }
 
 /// The sum and the number of the codes of one class, without nulls.
@@ -42,16 +43,16 @@ impl<'a> PartialAggregate<'a> {
         classes: &RowClasses,
     ) -> Result<Option<Self>> {
         let flattened = column.flatten(rows);
-        let element_classes = flattened.parents.as_ref().map(|parents| RowClasses {
+        let element_classes = flattened.parent_positions.as_ref().map(|parents| RowClasses {
             class_ids: parents.iter().map(|parent| classes.class_ids[*parent as usize]).collect(),
-            id_end: classes.id_end,
+            class_id_end: classes.class_id_end,
         });
         let column = flattened.column;
         let classes = element_classes.as_ref().unwrap_or(classes);
         let rows = &*flattened.rows;
         let is_sum_or_avg =
             matches!(measure.function, AggregateFunction::Sum | AggregateFunction::Avg);
-        let codes = match (measure.function, column.numbers()) {
+        let codes = match (measure.function, column.number_range()) {
             (_, Some(numbers)) if is_sum_or_avg && numbers.scale.is_summable() => {
                 return Ok(Some(PartialAggregate::Sums(
                     numbers,
@@ -59,7 +60,8 @@ impl<'a> PartialAggregate<'a> {
                 )));
             }
             (AggregateFunction::Min | AggregateFunction::Max, _)
-                if measure.time.is_none() && column.has_min_max_order() =>
+                // `event_time` is set if the values must be compared as times, and not by their codes.
+                if measure.event_time.is_none() && column.is_ordered_for_min_max() =>
             {
                 let best_codes = extreme_codes(
                     measure.function == AggregateFunction::Max,
@@ -68,28 +70,35 @@ impl<'a> PartialAggregate<'a> {
                     classes,
                 );
                 ClassCodes::new(
-                    (0..).zip(&best_codes).map(|(at, code)| (at, *code, 1)),
-                    classes.id_end,
+                    (0..).zip(&best_codes).map(|(class_id, code)| (class_id, *code, 1)),
+                    classes.class_id_end,
                 )
             }
-            _ if classes.can_split_directly(column.max_code() + 1) => {
+            _ if classes.can_split_without_hashing(column.max_code() + 1) => {
                 ClassCodes::by_counting(column, rows, classes)
             }
             // A value often belongs to one group, so most repetitions are found by the last class of its code.
             (AggregateFunction::Distinct, None) => {
                 let mut last_class = vec![u32::MAX; column.max_code() as usize + 1];
-                let code = |(class_id, code): (&u32, u64)| {
-                    let is_known =
+                let to_class_code_entry = |(class_id, code): (&u32, u64)| {
+                    let is_repeat =
                         std::mem::replace(&mut last_class[code as usize], *class_id) == *class_id;
-                    (*class_id, if is_known { NULL_CODE } else { code }, 1)
+                    (*class_id, if is_repeat { NULL_CODE } else { code }, 1)
                 };
-                let codes: Vec<_> =
-                    classes.class_ids.iter().zip(column.codes(rows)).map(code).collect();
-                ClassCodes::new(codes.iter().copied(), classes.id_end)
+                let codes: Vec<_> = classes
+                    .class_ids
+                    .iter()
+                    .zip(column.codes(rows))
+                    .map(to_class_code_entry)
+                    .collect();
+                ClassCodes::new(codes.iter().copied(), classes.class_id_end)
             }
             _ => {
                 let codes = classes.class_ids.iter().zip(column.codes(rows));
-                ClassCodes::new(codes.map(|(class_id, code)| (*class_id, code, 1)), classes.id_end)
+                ClassCodes::new(
+                    codes.map(|(class_id, code)| (*class_id, code, 1)),
+                    classes.class_id_end,
+                )
             }
         };
         // A sum needs numbers, so check the values before any group changes.
@@ -100,7 +109,7 @@ impl<'a> PartialAggregate<'a> {
                 return Ok(None);
             }
         }
-        Ok(Some(PartialAggregate::Codes(column, codes)))
+        Ok(Some(PartialAggregate::ValueCodes(column, codes)))
     }
 }
 
@@ -110,7 +119,7 @@ impl ClassCodes {
         let entries = entries.filter(|(_, code, _)| *code != NULL_CODE);
         let mut starts = vec![0; class_count + 1];
         entries.clone().for_each(|(class_id, ..)| starts[class_id as usize] += 1);
-        (1..=class_count).for_each(|at| starts[at] += starts[at - 1]);
+        (1..=class_count).for_each(|class_id| starts[class_id] += starts[class_id - 1]);
         let mut codes = vec![(NULL_CODE, 0); starts[class_count] as usize];
         for (class_id, code, count) in entries {
             starts[class_id as usize] -= 1;
@@ -122,7 +131,7 @@ impl ClassCodes {
     /// Counts the rows of each pair of a class and a code, in a table of all pairs.
     fn by_counting(column: &Column, rows: &[RowIndex], classes: &RowClasses) -> Self {
         let width = column.max_code() as usize + 1;
-        let mut counts = vec![0_u32; classes.id_end * width];
+        let mut counts = vec![0_u32; classes.class_id_end * width];
         for (class_id, code) in classes.class_ids.iter().zip(column.codes(rows)) {
             counts[*class_id as usize * width + code as usize] += 1;
         }
@@ -154,16 +163,16 @@ fn extreme_codes(
     rows: &[RowIndex],
     classes: &RowClasses,
 ) -> Vec<u64> {
-    let mut best_codes = vec![NULL_CODE; classes.id_end];
-    let best = if is_max { column.max_code() } else { FIRST_VALUE_CODE };
+    let mut best_codes = vec![NULL_CODE; classes.class_id_end];
+    let best_possible_code = if is_max { column.max_code() } else { FIRST_VALUE_CODE };
     for step in 0..rows.len() {
         // Times grow, so their extremes are usually found at once.
-        let at = if is_max { rows.len() - 1 - step } else { step };
-        let current = &mut best_codes[classes.class_ids[at] as usize];
-        let code = column.code(rows[at]);
+        let row_position = if is_max { rows.len() - 1 - step } else { step };
+        let current = &mut best_codes[classes.class_ids[row_position] as usize];
+        let code = column.code(rows[row_position]);
         if code != NULL_CODE && (*current == NULL_CODE || (code > *current) == is_max) {
             *current = code;
-            if classes.id_end == 1 && code == best {
+            if classes.class_id_end == 1 && code == best_possible_code {
                 break;
             }
         }
@@ -181,7 +190,7 @@ fn sum_codes(
     // The rows are only looked at for their decimals if these decide the type or the notation of the sum.
     let decimals_max = match numbers.scale {
         NumberScale::Amounts { whole_as_integers: true } => numbers.decimals_max().min(1),
-        NumberScale::DecimalTexts { digits } if numbers.decimals_max() > digits => {
+        NumberScale::DecimalTexts { decimals_min: digits } if numbers.decimals_max() > digits => {
             numbers.decimals_max()
         }
         _ => 0,
@@ -191,20 +200,22 @@ fn sum_codes(
         sum.code_total += u128::from(if has_value { code } else { 0 });
         sum.count += u32::from(has_value);
         if sum.decimals < decimals_max && has_value {
-            sum.decimals = sum.decimals.max(decimal_places(numbers.number(code)));
+            sum.decimals = sum.decimals.max(decimal_places(numbers.decode_number(code)));
         }
     };
-    if classes.id_end == 1 && decimals_max == 0 && column.max_code() <= u32::MAX.into() {
+    if classes.class_id_end == 1 && decimals_max == 0 && column.max_code() <= u32::MAX.into() {
         // Only the code of null is below the first one here.
-        let add = |(all, nulls), code| (all + code, nulls + u64::from(code == NULL_CODE));
-        let (all, nulls): (u64, u64) = column.codes(rows).fold((0, 0), add);
-        let code_total = (all - nulls * NULL_CODE).into();
-        let count = rows.len() as u32 - nulls as u32;
+        let add = |(code_sum, null_count), code| {
+            (code_sum + code, null_count + u64::from(code == NULL_CODE))
+        };
+        let (code_sum, null_count): (u64, u64) = column.codes(rows).fold((0, 0), add);
+        let code_total = (code_sum - null_count * NULL_CODE).into();
+        let count = rows.len() as u32 - null_count as u32;
         return vec![CodeSum { code_total, count, decimals: 0 }];
     }
-    let mut sums = vec![CodeSum::default(); classes.id_end];
-    let code_total = classes.class_ids.iter().zip(column.codes(rows));
-    code_total.for_each(|(class_id, code)| add(&mut sums[*class_id as usize], code));
+    let mut sums = vec![CodeSum::default(); classes.class_id_end];
+    let classes_and_codes = classes.class_ids.iter().zip(column.codes(rows));
+    classes_and_codes.for_each(|(class_id, code)| add(&mut sums[*class_id as usize], code));
     sums
 }
 
@@ -213,17 +224,17 @@ impl CodeSum {
     pub fn add_to(&self, total: &mut ExactSum, numbers: &NumberRange) -> u64 {
         let count = self.count.into();
         let sum = numbers.sum(self.count, self.code_total);
-        let bytes_before = total.bytes();
+        let bytes_before = total.heap_bytes();
         match numbers.scale {
             _ if count == 0 => {}
             NumberScale::Amounts { whole_as_integers } => {
                 total.add_amounts(count, sum, self.decimals > 0 || !whole_as_integers);
             }
-            NumberScale::DecimalTexts { digits } => {
-                total.add_texts(count, sum, self.decimals.max(digits))
+            NumberScale::DecimalTexts { decimals_min: digits } => {
+                total.add_decimal_texts(count, sum, self.decimals.max(digits))
             }
             _ => total.add_integers(count, sum),
         }
-        total.bytes() - bytes_before
+        total.heap_bytes() - bytes_before
     }
 }

@@ -4,24 +4,24 @@
 use parking_lot::Mutex;
 
 use crate::error::Result;
-use crate::query::aggregate::partition_range::{PARTITIONS, PartitionRange};
-use crate::query::byte_set::ByteList;
+use crate::query::aggregate::partition_range::{PARTITION_COUNT, PartitionRange};
+use crate::query::byte_set::ByteStringList;
 
 /// The strings of a batch are read out of order, so they should stay in the processor's cache.
-const BYTES_MAX: usize = 1 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Byte strings. Each has a partition and a *tag*, a number by which the caller finds its own data for the string.
 pub(super) struct PartitionedBatch {
-    pub strings: ByteList,
+    pub strings: ByteStringList,
     tags: Vec<u32>,
     /// The positions of the strings of each partition.
-    by_partition: [Vec<u32>; PARTITIONS],
+    by_partition: [Vec<u32>; PARTITION_COUNT],
 }
 
 impl Default for PartitionedBatch {
     fn default() -> Self {
-        let by_partition = [const { Vec::new() }; PARTITIONS];
-        PartitionedBatch { strings: ByteList::default(), tags: Vec::new(), by_partition }
+        let by_partition = [const { Vec::new() }; PARTITION_COUNT];
+        PartitionedBatch { strings: ByteStringList::default(), tags: Vec::new(), by_partition }
     }
 }
 
@@ -33,12 +33,12 @@ impl PartitionedBatch {
 
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.strings.bytes.len() >= BYTES_MAX
+        self.strings.bytes.len() >= BATCH_BYTES_MAX
     }
 
     #[inline]
-    pub fn tag(&self, at: usize) -> usize {
-        self.tags[at] as usize
+    pub fn tag(&self, index: usize) -> usize {
+        self.tags[index] as usize
     }
 
     /// Ends the string that was appended to `strings`. Drops it unless `partition` returns its partition.
@@ -66,7 +66,7 @@ impl PartitionedBatch {
         range: PartitionRange,
         mut visit: impl FnMut(usize, &mut T, &[u32]) -> Result<()>,
     ) -> Result<()> {
-        let mut busy = Vec::new();
+        let mut contended_partitions = Vec::new();
         for partition in
             range.partitions().filter(|partition| !self.by_partition[*partition].is_empty())
         {
@@ -74,10 +74,10 @@ impl PartitionedBatch {
                 Some(mut content) => {
                     visit(partition, &mut *content, &self.by_partition[partition])?
                 }
-                None => busy.push(partition),
+                None => contended_partitions.push(partition),
             }
         }
-        for partition in busy {
+        for partition in contended_partitions {
             visit(partition, &mut *partitions[partition].lock(), &self.by_partition[partition])?;
         }
         Ok(())

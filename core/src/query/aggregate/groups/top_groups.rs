@@ -26,7 +26,7 @@ impl ResultRow {
     }
 
     /// The estimated memory.
-    pub fn bytes(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         let inline_bytes = size_of::<ResultRow>() + size_of_val(&*self.values);
         let value_bytes: usize = self.values.iter().map(min_max::heap_bytes).sum();
         (inline_bytes + self.sort_key.len() + self.key.len() + value_bytes) as u64
@@ -38,7 +38,7 @@ pub(super) struct TopGroups<'a> {
     aggregation: &'a Aggregation,
     pub rows: Vec<ResultRow>,
     /// The positions of the minima and maxima that have compared texts by their characters.
-    pub suspect_measures: BTreeSet<usize>,
+    pub text_ordered_measure_indexes: BTreeSet<usize>,
     limit: usize,
     /// A row that is beyond the limit. Rows after it are not computed.
     cutoff: Option<ResultRow>,
@@ -52,21 +52,21 @@ impl<'a> TopGroups<'a> {
         TopGroups {
             aggregation,
             rows: Vec::new(),
-            suspect_measures: BTreeSet::new(),
+            text_ordered_measure_indexes: BTreeSet::new(),
             limit: limit.unwrap_or(usize::MAX),
             cutoff: None,
             sort_key: Vec::new(),
         }
     }
 
-    /// An empty ranking for further groups, which is merged into this one.
-    pub fn fork(&self) -> Self {
+    /// An empty `TopGroups` with the same cutoff for further groups, which is merged into this one.
+    pub fn empty_with_same_cutoff(&self) -> Self {
         TopGroups { cutoff: self.cutoff.clone(), ..TopGroups::new(self.aggregation) }
     }
 
     pub fn merge(&mut self, mut other: Self) {
         self.rows.append(&mut other.rows);
-        self.suspect_measures.append(&mut other.suspect_measures);
+        self.text_ordered_measure_indexes.append(&mut other.text_ordered_measure_indexes);
         self.truncate_to_limit();
     }
 
@@ -74,14 +74,14 @@ impl<'a> TopGroups<'a> {
     pub fn add(&mut self, table: &GroupTable) -> Result<()> {
         // One function after the other, so that an error does not depend on the order of the groups in the table.
         for (measure_index, measure) in self.aggregation.measures.iter().enumerate() {
-            for at in 0..table.counts.len() {
-                if table.accumulators[measure_index].has_suspect_order(at, measure)? {
-                    self.suspect_measures.insert(measure_index);
+            for group_index in 0..table.counts.len() {
+                if table.accumulators[measure_index].has_suspect_text_order(group_index, measure)? {
+                    self.text_ordered_measure_indexes.insert(measure_index);
                 }
             }
         }
-        for at in 0..table.counts.len() {
-            let Some(row) = self.compute_row(table, at)? else { continue };
+        for group_index in 0..table.counts.len() {
+            let Some(row) = self.compute_row(table, group_index)? else { continue };
             self.rows.push(row);
             if self.rows.len() / 2 > self.limit {
                 self.truncate_to_limit();
@@ -98,29 +98,31 @@ impl<'a> TopGroups<'a> {
         }
     }
 
-    /// Computes the sort key and the results of the group `at`. Returns `None` if it is known to be beyond the
+    /// Computes the sort key and the results of the group `index`. Returns `None` if it is known to be beyond the
     /// limit.
-    fn compute_row(&mut self, table: &GroupTable, at: usize) -> Result<Option<ResultRow>> {
+    fn compute_row(&mut self, table: &GroupTable, index: usize) -> Result<Option<ResultRow>> {
         let measures = &self.aggregation.measures;
-        let key = table.keys.list.get(at);
-        let count = table.counts[at];
-        let result = |measure_index: usize| {
-            table.accumulators[measure_index].finish(at, &measures[measure_index])
+        let key = table.keys.strings.get(index);
+        let count = table.counts[index];
+        let measure_result = |measure_index: usize| {
+            table.accumulators[measure_index].finish(index, &measures[measure_index])
         };
-        let mut by = Vec::<Value>::new();
-        let mut start = None::<PeriodStart>;
+        let mut group_values = Vec::<Value>::new();
+        let mut period_start = None::<PeriodStart>;
         self.sort_key.clear();
         for GroupSortField { column, descending } in &self.aggregation.order.fields {
             // Most groups are dropped before their key and their other results are needed.
-            if by.is_empty() && matches!(column, ResultColumn::GroupField(_) | ResultColumn::Time) {
-                (by, start) = self.aggregation.decode_key(key)?;
+            if group_values.is_empty()
+                && matches!(column, ResultColumn::GroupField(_) | ResultColumn::Time)
+            {
+                (group_values, period_start) = self.aggregation.decode_key(key)?;
             }
             let value = match column {
-                ResultColumn::GroupField(at) => std::mem::take(&mut by[*at]),
-                ResultColumn::Time => start.map(|start| start.seconds).into(),
+                ResultColumn::GroupField(index) => std::mem::take(&mut group_values[*index]),
+                ResultColumn::Time => period_start.map(|period_start| period_start.seconds).into(),
                 ResultColumn::Count => count.try_into()?,
                 ResultColumn::Measure(measure_index) => {
-                    measures[*measure_index].sort_value(&result(*measure_index)?)
+                    measures[*measure_index].sort_value(&measure_result(*measure_index)?)
                 }
             };
             order::encode(&value, *descending, &mut self.sort_key);
@@ -132,7 +134,7 @@ impl<'a> TopGroups<'a> {
         {
             return Ok(None);
         }
-        let values = (0..measures.len()).map(result).collect::<Result<_>>()?;
+        let values = (0..measures.len()).map(measure_result).collect::<Result<_>>()?;
         Ok(Some(ResultRow { sort_key: self.sort_key.clone(), key: key.into(), count, values }))
     }
 }

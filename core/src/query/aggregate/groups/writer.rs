@@ -1,5 +1,8 @@
-//! Adds the records of one worker to the shared groups. It first aggregates them in a small private table, so that
-//! it locks the partitions once for many records. `columns.rs` adds rows of columns.
+//! Adds the records of one worker to the shared groups. It first aggregates them in a small private table, so
+//! that it locks the partitions once for many records. `columns.rs` adds rows of columns.
+//!
+//! A *pass* reads all records for those groups that fit into memory. The `target` of a measure is the field,
+//! or the metadata such as `$key`, that it reads.
 
 use super::accumulators::Accumulators;
 use super::partitioned_batch::PartitionedBatch;
@@ -11,7 +14,7 @@ use super::{
 use crate::error::Result;
 use crate::query::aggregate::partition_range::partition_of;
 use crate::query::aggregate::{AggregateFunction, Aggregation, Measure};
-use crate::query::byte_set::ByteList;
+use crate::query::byte_set::ByteStringList;
 use crate::query::order;
 use crate::query::source::RecordSource;
 
@@ -20,12 +23,12 @@ const PENDING_BYTES_MAX: u64 = 256 << 10;
 
 /// Adds records or rows of columns to groups. After the last one, call [`GroupWriter::flush`].
 pub struct GroupWriter<'g> {
-    pub(super) groups: &'g Aggregator<'g>,
+    pub(super) aggregator: &'g Aggregator<'g>,
     pending: PendingGroups,
     /// The key of the record that is being added.
-    key: Vec<u8>,
+    group_key: Vec<u8>,
     /// The keys of the next batch.
-    pub(super) keys: PartitionedBatch,
+    pub(super) batch_keys: PartitionedBatch,
     buffers: BatchBuffers,
     groups_bytes: u64,
 }
@@ -34,14 +37,14 @@ pub struct GroupWriter<'g> {
 struct PendingGroups {
     table: GroupTable,
     /// For each function, the values that it has to count if they are new.
-    values: Vec<DistinctValues>,
+    distinct_values: Vec<DistinctValues>,
     values_bytes: u64,
 }
 
 /// Encoded values, and the position of the group of each.
 #[derive(Default)]
 struct DistinctValues {
-    encoded: ByteList,
+    encoded: ByteStringList,
     groups: Vec<u32>,
 }
 
@@ -49,10 +52,10 @@ impl Aggregator<'_> {
     /// Creates a writer for the current pass. Each worker needs its own.
     pub fn writer(&self) -> GroupWriter<'_> {
         GroupWriter {
-            groups: self,
+            aggregator: self,
             pending: PendingGroups::new(self.aggregation),
-            key: Vec::new(),
-            keys: PartitionedBatch::default(),
+            group_key: Vec::new(),
+            batch_keys: PartitionedBatch::default(),
             buffers: BatchBuffers::default(),
             groups_bytes: self.bytes(),
         }
@@ -67,7 +70,7 @@ impl GroupWriter<'_> {
 
     /// Adds `record_count` records with the same values. Returns `too_large` if the groups need too many passes.
     pub fn add(&mut self, source: &impl RecordSource, record_count: u64) -> Result<()> {
-        let aggregation = self.groups.aggregation;
+        let aggregation = self.aggregator.aggregation;
         let Some(unnest_index) = aggregation.unnest_index else {
             return self.add_to_group(source, record_count, &[]);
         };
@@ -84,23 +87,23 @@ impl GroupWriter<'_> {
         if self.pending.table.counts.is_empty() {
             return Ok(());
         }
-        let empty = PendingGroups::new(self.groups.aggregation);
+        let empty = PendingGroups::new(self.aggregator.aggregation);
         let pending = std::mem::replace(&mut self.pending, empty);
-        for (at, key) in pending.table.keys.list.iter().enumerate() {
-            self.keys.strings.bytes.extend_from_slice(key);
-            self.keys.finish_string(at, |key| Some(partition_of(key)));
+        for (group_index, key) in pending.table.keys.strings.iter().enumerate() {
+            self.batch_keys.strings.bytes.extend_from_slice(key);
+            self.batch_keys.finish_string(group_index, |key| Some(partition_of(key)));
         }
         self.add_batch(&pending)
     }
 
     /// Adds `batch` to the groups that have `self.keys`, and clears these.
     pub(super) fn add_batch(&mut self, batch: &impl GroupBatch) -> Result<()> {
-        let partitions = self.groups.partitions.read();
-        partitions.add(self.groups.aggregation, &self.keys, batch, &mut self.buffers)?;
+        let partitions = self.aggregator.partitions.read();
+        partitions.add(self.aggregator.aggregation, &self.batch_keys, batch, &mut self.buffers)?;
         drop(partitions);
-        self.keys.clear();
-        self.groups.enforce_memory_limit()?;
-        self.groups_bytes = self.groups.bytes();
+        self.batch_keys.clear();
+        self.aggregator.enforce_memory_limit()?;
+        self.groups_bytes = self.aggregator.bytes();
         Ok(())
     }
 
@@ -114,34 +117,39 @@ impl GroupWriter<'_> {
         element: &[u8],
     ) -> Result<()> {
         self.encode_key(source, element)?;
-        let PendingGroups { table, values, values_bytes } = &mut self.pending;
-        let at = table.find_or_insert(&self.key);
-        table.counts[at] += record_count;
-        for (measure_index, measure) in self.groups.aggregation.measures.iter().enumerate() {
+        let PendingGroups { table, distinct_values, values_bytes } = &mut self.pending;
+        let group_index = table.find_or_insert(&self.group_key);
+        table.counts[group_index] += record_count;
+        for (measure_index, measure) in self.aggregator.aggregation.measures.iter().enumerate() {
             if measure.function != AggregateFunction::Distinct {
-                table.accumulator_bytes +=
-                    table.accumulators[measure_index].add(at, measure, source, record_count)?;
+                table.accumulator_bytes += table.accumulators[measure_index].add(
+                    group_index,
+                    measure,
+                    source,
+                    record_count,
+                )?;
                 continue;
             }
-            let DistinctValues { encoded, groups } = &mut values[measure_index];
-            for value in source.values(&measure.target)?.values().iter().filter(|it| !it.is_null())
+            let DistinctValues { encoded, groups } = &mut distinct_values[measure_index];
+            for value in
+                source.values(&measure.input_field)?.values().iter().filter(|it| !it.is_null())
             {
                 order::encode(value, false, &mut encoded.bytes);
                 encoded.finish_string_if(|_| true);
                 *values_bytes += (encoded.get(groups.len()).len() + 2 * size_of::<u32>()) as u64;
-                groups.push(at as u32);
+                groups.push(group_index as u32);
             }
         }
-        if table.bytes() + *values_bytes > PENDING_BYTES_MAX { self.flush() } else { Ok(()) }
+        if table.memory_bytes() + *values_bytes > PENDING_BYTES_MAX { self.flush() } else { Ok(()) }
     }
 
     /// Writes the key of the record's group: the encodings of its values, then its period.
     fn encode_key(&mut self, source: &impl RecordSource, element: &[u8]) -> Result<()> {
-        let aggregation = self.groups.aggregation;
-        let key = &mut self.key;
+        let aggregation = self.aggregator.aggregation;
+        let key = &mut self.group_key;
         key.clear();
-        for (at, target) in aggregation.group_by.iter().enumerate() {
-            if aggregation.unnest_index == Some(at) {
+        for (field_index, target) in aggregation.group_by.iter().enumerate() {
+            if aggregation.unnest_index == Some(field_index) {
                 key.extend_from_slice(element);
             } else {
                 order::encode(&source.values(target)?.into_value(), false, key);
@@ -149,7 +157,7 @@ impl GroupWriter<'_> {
         }
         let Some(time_grouping) = &aggregation.time_grouping else { return Ok(()) };
         let value = single_value(source, &time_grouping.target, "time")?;
-        let start = time_grouping.calendar.start_of(&value);
+        let start = time_grouping.calendar.period_start(&value);
         if start.is_none() && time_grouping.calendar.belongs_to_null_group(&value) {
             encode_period(None, key);
             return Ok(());
@@ -166,14 +174,15 @@ impl GroupWriter<'_> {
 
 impl PendingGroups {
     fn new(aggregation: &Aggregation) -> Self {
-        let values = aggregation.measures.iter().map(|_| DistinctValues::default()).collect();
-        PendingGroups { table: GroupTable::new(aggregation), values, values_bytes: 0 }
+        let distinct_values =
+            aggregation.measures.iter().map(|_| DistinctValues::default()).collect();
+        PendingGroups { table: GroupTable::new(aggregation), distinct_values, values_bytes: 0 }
     }
 }
 
 /// The batch has all keys of the table in their order, and the tag of a key is its position.
 impl GroupBatch for PendingGroups {
-    fn count(&self, tag: usize) -> u64 {
+    fn record_count(&self, tag: usize) -> u64 {
         self.table.counts[tag]
     }
 
@@ -185,18 +194,21 @@ impl GroupBatch for PendingGroups {
         slots: &[GroupSlot],
     ) -> Result<u64> {
         let pending = &self.table.accumulators[measure_index];
-        Ok(slots.iter().map(|it| accumulators.merge(it.group(), measure, pending, it.tag())).sum())
+        Ok(slots
+            .iter()
+            .map(|it| accumulators.merge(it.group_position(), measure, pending, it.tag()))
+            .sum())
     }
 
     fn add_distinct_values(
         &self,
         measure_index: usize,
         _: &PartitionedBatch,
-        pairs: &mut DistinctCollector<'_>,
+        collector: &mut DistinctCollector<'_>,
     ) -> Result<()> {
-        let DistinctValues { encoded, groups } = &self.values[measure_index];
-        for (value, key) in encoded.iter().zip(groups) {
-            pairs.add(*key as usize, |out| {
+        let DistinctValues { encoded, groups } = &self.distinct_values[measure_index];
+        for (value, group_index) in encoded.iter().zip(groups) {
+            collector.add(*group_index as usize, |out| {
                 out.extend_from_slice(value);
                 Ok(())
             })?;

@@ -6,70 +6,84 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::Record;
+use super::ModelRecord;
 use crate::document::{Document, Object, Timestamp, Value};
 
 /// Random records with some indexes, and queries for them.
 #[derive(Debug)]
-pub(super) struct Case {
-    pub records: BTreeMap<u64, Record>,
+pub(super) struct PlannerTestCase {
+    pub records: BTreeMap<u64, ModelRecord>,
+    /// The fields of each index, and whether it is sparse.
     pub indexes: Vec<(Vec<String>, bool)>,
+    /// The filter and the sort of each query.
     pub queries: Vec<(Object, Vec<String>)>,
     pub seed: u64,
     pub limit: Option<u64>,
 }
 
-pub(super) fn case() -> impl Strategy<Value = Case> {
+pub(super) fn planner_case_strategy() -> impl Strategy<Value = PlannerTestCase> {
     let records = any::<bool>().prop_flat_map(records);
     let indexes = prop::collection::vec(index(), 1..5);
     let queries = prop::collection::vec((filter(), sort()), 6..10);
     let limit = prop::option::of(0..20_u64);
     (records, indexes, queries, any::<u64>(), limit).prop_map(
-        |(records, indexes, queries, seed, limit)| Case { records, indexes, queries, seed, limit },
+        |(records, indexes, queries, seed, limit)| PlannerTestCase {
+            records,
+            indexes,
+            queries,
+            seed,
+            limit,
+        },
     )
 }
 
 /// A case in which `a` and `o` have texts, with word indexes next to the others, and searches next to other
 /// conditions.
-pub(super) fn case_with_words() -> impl Strategy<Value = Case> {
+pub(super) fn word_index_case_strategy() -> impl Strategy<Value = PlannerTestCase> {
     let texts = prop::collection::vec((text(0..6), text(0..4), text(0..4)), 17);
     let fields = [&["$words"][..], &["$words(a)"], &["$words(o.x)"], &["$words(a)", "$words(o.x)"]];
     let indexes = prop::collection::vec((select(fields.to_vec()), any::<bool>()), 0..3);
     let searches = prop::collection::vec((search(), any::<bool>()), 10);
-    (case(), texts, indexes, searches).prop_map(|(mut case, texts, indexes, searches)| {
-        for (record, (a, first, second)) in case.records.values_mut().zip(texts) {
-            let mut object = record.document.to_object();
-            object.insert("a", a);
-            object.insert("o", [first, second].map(|x| Object::from_iter([("x", x)])).to_vec());
-            record.document = Document::from_value(&object).unwrap();
-        }
-        let owned = |fields: &[&str]| fields.iter().map(|field| (*field).to_owned()).collect();
-        case.indexes.extend(indexes.into_iter().map(|(fields, sparse)| (owned(fields), sparse)));
-        for ((filter, _), (search, is_alone)) in case.queries.iter_mut().zip(searches) {
-            let both = vec![search.clone(), std::mem::take(filter)];
-            *filter = if is_alone { search } else { Object::from_iter([("$and", both)]) };
-        }
-        case
-    })
+    (planner_case_strategy(), texts, indexes, searches).prop_map(
+        |(mut case, texts, indexes, searches)| {
+            for (record, (a, first, second)) in case.records.values_mut().zip(texts) {
+                let mut object = record.document.to_object();
+                object.insert("a", a);
+                object.insert("o", [first, second].map(|x| Object::from_iter([("x", x)])).to_vec());
+                record.document = Document::from_value(&object).unwrap();
+            }
+            let owned = |fields: &[&str]| fields.iter().map(|field| (*field).to_owned()).collect();
+            case.indexes
+                .extend(indexes.into_iter().map(|(fields, sparse)| (owned(fields), sparse)));
+            for ((filter, _), (search, is_only_condition)) in case.queries.iter_mut().zip(searches)
+            {
+                let both = vec![search.clone(), std::mem::take(filter)];
+                *filter =
+                    if is_only_condition { search } else { Object::from_iter([("$and", both)]) };
+            }
+            case
+        },
+    )
 }
 
 /// Some words of a few, with and without spaces. The long ones differ after the part that an index stores.
-fn text(words: std::ops::Range<usize>) -> impl Strategy<Value = String> {
+fn text(word_count_range: std::ops::Range<usize>) -> impl Strategy<Value = String> {
     let long = "x".repeat(crate::limits::WORD_KEY_BYTES_MAX);
     let short = ["a ", "A-", "%62", "ab ", "b ", "b", "北", "北", "京", "京 "].map(str::to_owned);
     let all = [&short[..], &[format!("{long} "), format!("{long}y ")]].concat();
-    prop::collection::vec(select(all), words).prop_map(|words| words.concat())
+    prop::collection::vec(select(all), word_count_range).prop_map(|words| words.concat())
 }
 
 /// Conditions with `$words`, also nested.
 fn search() -> impl Strategy<Value = Object> {
     let operand = (select(vec!["", "", "\"", "\"", "*"]), text(1..4), select(vec!["", "", "*"]))
         .prop_map(|(quote, text, star)| format!("{quote}{}{star}", text.trim_end()));
-    let one = (select(vec![None, Some("a"), Some("o.x")]), operand).prop_map(|(path, operand)| {
-        let words = Object::from_iter([("$words", operand)]);
-        path.map_or(words.clone(), |path| Object::from_iter([(path, words)]))
-    });
-    one.prop_recursive(2, 6, 3, |inner| {
+    let words_condition =
+        (select(vec![None, Some("a"), Some("o.x")]), operand).prop_map(|(path, operand)| {
+            let words = Object::from_iter([("$words", operand)]);
+            path.map_or(words.clone(), |path| Object::from_iter([(path, words)]))
+        });
+    words_condition.prop_recursive(2, 6, 3, |inner| {
         let other = metadata_condition().prop_map(|condition| Object::from_iter([condition]));
         let branches = prop::collection::vec(prop_oneof![5 => inner.clone(), 1 => other], 2..4);
         prop_oneof![
@@ -81,7 +95,7 @@ fn search() -> impl Strategy<Value = Object> {
 
 /// Amounts and times in all types that filters compare with each other.
 fn coercible_value() -> impl Strategy<Value = Value> {
-    const NOON: i64 = 1_772_625_600;
+    const NOON_EPOCH_SECONDS: i64 = 1_772_625_600;
     let texts = [
         ["1", "1.0", "1.50", "-1", "+2", "10"],
         ["1.0000000000000000001", "1772625600", "2026-03-04", "2026-03-04 12:00", "1x", "2e+0"],
@@ -94,11 +108,21 @@ fn coercible_value() -> impl Strategy<Value = Value> {
             "1970-01-01T00:00:00Z",
         ],
     ];
-    let numbers = [NOON, NOON + 1, NOON * 1000, NOON * 1000 - 1, NOON * 1_000_000_000 + 500];
-    let times = [NOON * 1_000_000, NOON * 1_000_000 + 1, (NOON + 1800) * 1_000_000];
+    let numbers = [
+        NOON_EPOCH_SECONDS,
+        NOON_EPOCH_SECONDS + 1,
+        NOON_EPOCH_SECONDS * 1000,
+        NOON_EPOCH_SECONDS * 1000 - 1,
+        NOON_EPOCH_SECONDS * 1_000_000_000 + 500,
+    ];
+    let times = [
+        NOON_EPOCH_SECONDS * 1_000_000,
+        NOON_EPOCH_SECONDS * 1_000_000 + 1,
+        (NOON_EPOCH_SECONDS + 1800) * 1_000_000,
+    ];
     let mut values: Vec<Value> = texts.into_iter().flatten().map(Value::from).collect();
     values.extend(numbers.map(Value::Int));
-    values.extend([NOON as f64, NOON as f64 + 0.5].map(Value::Float));
+    values.extend([NOON_EPOCH_SECONDS as f64, NOON_EPOCH_SECONDS as f64 + 0.5].map(Value::Float));
     values.extend(times.repeat(3).into_iter().map(|us| Timestamp::from_micros(us).into()));
     select(values)
 }
@@ -122,12 +146,12 @@ fn scalar() -> impl Strategy<Value = Value> {
 }
 
 /// Values from a small range, so that conditions often match.
-fn value(arrays: bool) -> BoxedStrategy<Value> {
+fn value(with_arrays: bool) -> BoxedStrategy<Value> {
     let object = prop::collection::vec((select(vec!["x", "y"]), scalar()), 0..3)
         .prop_map(|fields| Value::Object(fields.into_iter().collect()))
         .boxed();
     let plain = prop_oneof![8 => scalar(), 1 => object.clone()];
-    if !arrays {
+    if !with_arrays {
         return plain.boxed();
     }
     let element = prop_oneof![
@@ -147,39 +171,41 @@ fn path() -> impl Strategy<Value = String> {
     select([&PATHS[..], &["a", "a", "b", "b"]].concat()).prop_map(str::to_owned)
 }
 
-fn document(arrays: bool) -> impl Strategy<Value = Document> {
+fn document(with_arrays: bool) -> impl Strategy<Value = Document> {
     // Fields are often missing. `b` is never an array, so that it can be indexed together with
     // array fields.
-    let field = |arrays: bool| prop::option::weighted(0.75, value(arrays));
-    let object = (field(arrays), field(false)).prop_map(|(x, y)| {
+    let field = |with_arrays: bool| prop::option::weighted(0.75, value(with_arrays));
+    let object = (field(with_arrays), field(false)).prop_map(|(x, y)| {
         let fields = [("x", x), ("y", y)].into_iter();
         Value::Object(fields.filter_map(|(name, value)| Some((name, value?))).collect())
     });
     let object = object.boxed();
     let element = prop_oneof![6 => object.clone(), 1 => scalar()];
     let objects = prop::collection::vec(element, 0..4).prop_map(Value::Array);
-    let inner = if arrays { prop_oneof![object, objects].boxed() } else { object };
+    let inner = if with_arrays { prop_oneof![object, objects].boxed() } else { object };
     // The path `o.y` also reaches a field with this whole name.
     let o = prop::option::weighted(0.6, inner);
     let dotted = prop::option::weighted(0.3, value(false));
-    (field(arrays), field(false), field(arrays), o, dotted).prop_map(|(a, b, c, o, dotted)| {
-        let fields = [("a", a), ("b", b), ("c", c), ("o", o), ("o.y", dotted)].into_iter();
-        let fields = fields.filter_map(|(name, value)| Some((name, value?)));
-        Document::from_value(&fields.collect()).unwrap()
-    })
+    (field(with_arrays), field(false), field(with_arrays), o, dotted).prop_map(
+        |(a, b, c, o, dotted)| {
+            let fields = [("a", a), ("b", b), ("c", c), ("o", o), ("o.y", dotted)].into_iter();
+            let fields = fields.filter_map(|(name, value)| Some((name, value?)));
+            Document::from_value(&fields.collect()).unwrap()
+        },
+    )
 }
 
-fn records(arrays: bool) -> impl Strategy<Value = BTreeMap<u64, Record>> {
-    let gaps = (1..3_u64, 0..3_i64, document(arrays));
-    (prop::collection::vec(gaps, 0..17), any::<u64>()).prop_map(|(rows, seed)| {
+fn records(with_arrays: bool) -> impl Strategy<Value = BTreeMap<u64, ModelRecord>> {
+    let row_strategy = (1..3_u64, 0..3_i64, document(with_arrays));
+    (prop::collection::vec(row_strategy, 0..17), any::<u64>()).prop_map(|(rows, seed)| {
         let mut seq = 0;
         let mut time_us = 0;
-        let row = |(at, (gap, pause, document)): (usize, (u64, i64, Document))| {
-            seq += gap;
-            time_us += pause / 2;
+        let row = |(index, (seq_step, time_step, document)): (usize, (u64, i64, Document))| {
+            seq += seq_step;
+            time_us += time_step / 2;
             // The order of keys differs from that of sequence numbers.
-            let key = format!("k{:02}", (at as u64 * 7 + seed % 17) % 17);
-            (seq, Record { key, seq, time_us, document })
+            let key = format!("k{:02}", (index as u64 * 7 + seed % 17) % 17);
+            (seq, ModelRecord { key, seq, time_us, document })
         };
         rows.into_iter().enumerate().map(row).collect()
     })
@@ -187,9 +213,9 @@ fn records(arrays: bool) -> impl Strategy<Value = BTreeMap<u64, Record>> {
 
 /// The fields of an index, some descending, and whether it is sparse.
 fn index() -> impl Strategy<Value = (Vec<String>, bool)> {
-    let wide = prop::sample::subsequence(PATHS.to_vec(), 1..4).prop_shuffle();
-    let few = prop::sample::subsequence(vec!["a", "b"], 1..3).prop_shuffle();
-    let paths = prop_oneof![wide, few];
+    let any_paths = prop::sample::subsequence(PATHS.to_vec(), 1..4).prop_shuffle();
+    let common_paths = prop::sample::subsequence(vec!["a", "b"], 1..3).prop_shuffle();
+    let paths = prop_oneof![any_paths, common_paths];
     (paths, prop::collection::vec(any::<bool>(), 3), any::<bool>()).prop_map(
         |(paths, directions, sparse)| {
             let sign = |descending: &bool| if *descending { "-" } else { "" };
@@ -204,7 +230,7 @@ fn index() -> impl Strategy<Value = (Vec<String>, bool)> {
 
 fn operators() -> impl Strategy<Value = Object> {
     let comparable = scalar().prop_filter("null has no sides", |value| !value.is_null());
-    let one = prop_oneof![
+    let operator = prop_oneof![
         4 => value(true).prop_map(|value| ("$eq", value)),
         1 => value(true).prop_map(|value| ("$ne", value)),
         1 => (select(vec!["$eq", "$gt", "$lte"]), decimal()),
@@ -215,19 +241,19 @@ fn operators() -> impl Strategy<Value = Object> {
         2 => any::<bool>().prop_map(|must_exist| ("$exists", Value::Bool(must_exist))),
         2 => select(vec!["", "a", "ab"]).prop_map(|text| ("$prefix", Value::from(text))),
     ];
-    prop::collection::vec(one, 1..4).prop_map(|operators| operators.into_iter().collect())
+    prop::collection::vec(operator, 1..4).prop_map(|operators| operators.into_iter().collect())
 }
 
 /// Conditions on a record's metadata.
 fn metadata_condition() -> impl Strategy<Value = (String, Value)> {
     let comparison = select(vec!["$eq", "$gt", "$gte", "$lt", "$lte", "$ne"]);
-    let key = (0..18_u32).prop_map(|at| Value::String(format!("k{at:02}")));
+    let key = (0..18_u32).prop_map(|index| Value::String(format!("k{index:02}")));
     let seq = prop_oneof![
         (0..30_i64).prop_map(Value::Int),
         (-2..40_i32).prop_map(|halves| Value::Float(f64::from(halves) / 2.0)),
     ];
     let time = (0..8_i64).prop_map(|us| Value::Timestamp(Timestamp::from_micros(us)));
-    let one = |name: &'static str, operand: BoxedStrategy<Value>| {
+    let condition_for = |name: &'static str, operand: BoxedStrategy<Value>| {
         let list = prop::collection::vec(operand.clone(), 0..4)
             .prop_map(|list| ("$in", Value::Array(list)));
         let operator = prop_oneof![3 => (comparison.clone(), operand), 1 => list];
@@ -239,9 +265,9 @@ fn metadata_condition() -> impl Strategy<Value = (String, Value)> {
         ("$key".to_owned(), Value::Object([("$prefix", text)].into_iter().collect()))
     });
     prop_oneof![
-        one("$key", key.boxed()),
-        one("$seq", seq.boxed()),
-        one("$time", time.boxed()),
+        condition_for("$key", key.boxed()),
+        condition_for("$seq", seq.boxed()),
+        condition_for("$time", time.boxed()),
         prefix
     ]
 }
@@ -286,7 +312,7 @@ fn sort() -> impl Strategy<Value = Vec<String>> {
     let fields = prop_oneof![3 => prop::collection::vec(field, 0..4), 1 => metadata_sort];
     fields.prop_map(|fields| {
         let mut seen = BTreeSet::new();
-        let new = |field: &String| seen.insert(field.trim_start_matches('-').to_owned());
-        fields.into_iter().filter(new).collect()
+        let is_first_use = |field: &String| seen.insert(field.trim_start_matches('-').to_owned());
+        fields.into_iter().filter(is_first_use).collect()
     })
 }

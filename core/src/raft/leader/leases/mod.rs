@@ -13,7 +13,7 @@
 //!
 //! **Why the rule holds.**
 //! - **In the term of the lease**, a commit needs the response of another node, and `network_adapter.rs` passes each
-//!   response through `ReadLeases::wait_for_holders`. The leader counts a lease from a later moment than its holder
+//!   response through `ReadLeases::wait_for_lease_holders`. The leader counts a lease from a later moment than its holder
 //!   does.
 //! - **A later leader** was elected after t, because the leadership was confirmed after t (`read_index.rs`). It does
 //!   not know the leases, so it releases no response for the length of one. Voters need not remember anything, so they
@@ -39,11 +39,11 @@ use tokio::sync::Notify;
 
 pub(super) use self::grants::LeaderView;
 use self::grants::LeaseGrants;
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::raft::consensus::RaftTiming;
 use crate::raft::log::raft_log::RaftLog;
-use crate::raft::types::{GroupTypes, LogId, NodeId};
+use crate::raft::types::{GroupTypeConfig, LogId, NodeId};
 
 /// A lease, as the leader grants it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct ReadLease {
     /// The holder needs this entry. Entries up to it may have been committed without the holder.
     pub start_index: u64,
     /// How long the lease lasts, from the moment at which the holder has asked for it.
-    pub length: Duration,
+    pub duration: Duration,
 }
 
 /// The lease of this node.
@@ -66,12 +66,12 @@ struct HeldLease {
 }
 
 /// The lease that a node holds in its group, and those that it has granted as the leader.
-pub struct ReadLeases<C: GroupTypes> {
+pub struct ReadLeases<C: GroupTypeConfig> {
     /// The log of this node. Its last entry and its last change of members decide whether a lease
     /// is valid.
     log: RaftLog,
     /// The length of the leases that this node requests, and waits for as a new leader.
-    length: Duration,
+    lease_duration: Duration,
     /// All times count from this moment.
     clock_base: InstantOf<C>,
     /// The newest lease of this node, which may have expired. Only `renew` writes it.
@@ -83,16 +83,16 @@ pub struct ReadLeases<C: GroupTypes> {
     match_advanced: Notify,
 }
 
-impl<C: GroupTypes> ReadLeases<C> {
+impl<C: GroupTypeConfig> ReadLeases<C> {
     /// Creates the leases of the node with this `log`. Runs on the runtime of Raft.
     pub fn new(log: RaftLog, timing: &RaftTiming) -> Self {
         // This is also the longest time that a message may take there and back.
-        let length = Duration::from_millis(timing.election_ms * 4 / 5);
+        let lease_duration = Duration::from_millis(timing.election_timeout_ms * 4 / 5);
         let local_lease = Mutex::default();
-        let grants = Mutex::new(LeaseGrants::new(length));
+        let grants = Mutex::new(LeaseGrants::new(lease_duration));
         ReadLeases {
             log,
-            length,
+            lease_duration,
             clock_base: C::now(),
             local_lease,
             grants,
@@ -101,8 +101,8 @@ impl<C: GroupTypes> ReadLeases<C> {
     }
 
     /// The length of the leases that this node asks for, and waits for as a new leader.
-    pub fn length(&self) -> Duration {
-        self.length
+    pub fn lease_duration(&self) -> Duration {
+        self.lease_duration
     }
 
     fn now(&self) -> Duration {
@@ -115,19 +115,20 @@ impl<C: GroupTypes> ReadLeases<C> {
         let requested_at = self.now();
         if let Some(lease) = request.await {
             *self.local_lease.lock() =
-                Some(HeldLease { lease, expires_at: requested_at + lease.length });
+                Some(HeldLease { lease, expires_at: requested_at + lease.duration });
         }
     }
 
     /// Returns the lease of this node and the last entry of its log, if the lease is valid.
-    pub(super) fn local_lease(&self) -> Option<(ReadLease, u64)> {
+    pub(super) fn valid_local_lease(&self) -> Option<(ReadLease, u64)> {
         let HeldLease { lease, expires_at } = (*self.local_lease.lock())?;
-        let (last, last_membership_index) = self.log.last_entry_and_membership();
-        let last =
-            last.filter(|it| it.leader_id.term == lease.term && it.index >= lease.start_index)?;
+        let (last_log_id, last_membership_index) = self.log.last_entry_and_membership();
+        let last_log_id = last_log_id
+            .filter(|it| it.leader_id.term == lease.term && it.index >= lease.start_index)?;
+        // `seeded_bug!` is false except in test builds that inject the named defect.
         let has_same_members =
-            last_membership_index <= lease.start_index || bug!("lease_outlives_members");
-        (has_same_members && self.now() < expires_at).then_some((lease, last.index))
+            last_membership_index <= lease.start_index || seeded_bug!("lease_outlives_members");
+        (has_same_members && self.now() < expires_at).then_some((lease, last_log_id.index))
     }
 
     /// Grants a lease to `node`, which has asked for one of this `length`. The leadership must have been confirmed
@@ -146,7 +147,7 @@ impl<C: GroupTypes> ReadLeases<C> {
 
     /// Records that `node` has stored the log up to `matched`. Returns when Raft may learn this, which is when all
     /// lease holders have the entry too, or their leases have expired.
-    pub(in crate::raft) async fn wait_for_holders(&self, node: NodeId, matched: LogId) {
+    pub(in crate::raft) async fn wait_for_lease_holders(&self, node: NodeId, matched: LogId) {
         let term = matched.leader_id.term;
         let index = matched.index;
         // A leader commits entries of earlier terms only together with one of its own.
@@ -161,9 +162,13 @@ impl<C: GroupTypes> ReadLeases<C> {
             // This is woken from now on, also before it is polled.
             let match_advanced = pin!(self.match_advanced.notified());
             let now = self.now();
-            let Some(expires_at) = self.grants.lock().release(term, index, now) else { return };
+            // `None` means that the entry is released. Otherwise this is when the leases that hold it back end.
+            let Some(blocked_until) = self.grants.lock().try_release_for_commit(term, index, now)
+            else {
+                return;
+            };
             // After a timeout, the leases are over or were renewed.
-            let _ = C::timeout(expires_at - now, match_advanced).await;
+            let _ = C::timeout(blocked_until - now, match_advanced).await;
         }
     }
 }

@@ -14,9 +14,9 @@ use crate::shard::open_collection::OpenCollection;
 use crate::{Code, CollectionOptions, Db, IndexOptions, Options, Result, Tuning, doc};
 
 /// Opens an empty database without worker threads. Two tables on level 0 are merged.
-fn open(disk: &Arc<SimDisk>) -> Db {
+fn open_db(disk: &Arc<SimDisk>) -> Db {
     let mut tuning = Tuning::for_memory(16 << 20);
-    tuning.compaction.level0_tables = 2;
+    tuning.compaction.level0_trigger_tables = 2;
     let host = Host::simulated(disk.clone(), SimClock::new(0), 1);
     Options::new().host(host).tuning(tuning).open("/db").unwrap()
 }
@@ -32,6 +32,7 @@ fn fill_memtables(db: &Db, name: &str, count: usize) {
         for number in 0..2i64 {
             records.insert((format!("{number}-{memtable}"), doc! { "number": number })).unwrap();
         }
+        // `rotate` freezes the memtable, so that it waits for a flush.
         db.rotate(name).unwrap();
     }
     // The flushes then need no further restart point.
@@ -39,17 +40,17 @@ fn fill_memtables(db: &Db, name: &str, count: usize) {
 }
 
 /// Creates collections with these numbers of overlapping tables on level 0.
-fn with_tables(disk: &Arc<SimDisk>, counts: [(&str, usize); 2]) -> Db {
-    let db = open(disk);
+fn open_db_with_tables(disk: &Arc<SimDisk>, counts: [(&str, usize); 2]) -> Db {
+    let db = open_db(disk);
     for (name, _) in counts {
         db.create_collection(name, Default::default()).unwrap();
     }
     counts.iter().for_each(|(name, count)| fill_memtables(&db, name, *count));
-    while db.database().shard.table_workers.flush_one(&db.database().shard).unwrap() {}
+    while db.database().shard.table_workers.flush_oldest_memtables(&db.database().shard).unwrap() {}
     db
 }
 
-fn level0(db: &Db, name: &str) -> usize {
+fn level0_table_count(db: &Db, name: &str) -> usize {
     collection(db, name).tables.load().level(0).len()
 }
 
@@ -73,21 +74,21 @@ fn table_files_on_disk(disk: &SimDisk, collection: &OpenCollection) -> BTreeSet<
 fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
     for step in 0.. {
         let disk = Arc::new(SimDisk::new());
-        let db = open(&disk);
+        let db = open_db(&disk);
         let events = db.create_collection("events", Default::default()).unwrap();
         events.create_index("by_number", &["number"], IndexOptions::default()).unwrap();
         fill_memtables(&db, "events", 2);
         let shard = &db.database().shard;
         let collection = collection(&db, "events");
-        let work = || -> Result<()> {
-            while run_round(shard, WorkerKind::Tables, &CancelFlag::default())?
+        let run_table_jobs = || -> Result<()> {
+            while run_round(shard, WorkerKind::TableWorker, &CancelFlag::default())?
                 == NextRun::Immediately
             {}
             Ok(())
         };
 
-        disk.fail_at(disk.ops() + step, DiskFault::NoSpace);
-        let result = work();
+        disk.fail_at_op(disk.op_count() + step, DiskFault::NoSpace);
+        let result = run_table_jobs();
         disk.clear_faults();
         assert_eq!(
             table_files_on_disk(&disk, &collection),
@@ -95,7 +96,7 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
             "step {step}: {result:?}"
         );
 
-        work().unwrap();
+        run_table_jobs().unwrap();
         assert_eq!(
             table_files_on_disk(&disk, &collection),
             live_table_files(&collection),
@@ -114,21 +115,21 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
 #[test]
 fn a_merge_that_needs_too_much_space_writes_nothing_and_does_not_delay_a_smaller_one() {
     let disk = Arc::new(SimDisk::new());
-    let db = with_tables(&disk, [("large", 3), ("small", 2)]);
+    let db = open_db_with_tables(&disk, [("large", 3), ("small", 2)]);
     let shard = &db.database().shard;
     let cancel = CancelFlag::default();
     let small = collection(&db, "small").tables.load_full();
     let small_bytes = small.tables().map(|table| table.meta().file_bytes).sum();
     disk.set_free_bytes(Some(small_bytes));
-    assert!(shard.table_workers.compact_one(shard, &cancel).unwrap());
-    assert_eq!((level0(&db, "large"), level0(&db, "small")), (3, 0));
+    assert!(shard.table_workers.run_one_compaction(shard, &cancel).unwrap());
+    assert_eq!((level0_table_count(&db, "large"), level0_table_count(&db, "small")), (3, 0));
 
-    let operations = disk.ops();
-    let error = shard.table_workers.compact_one(shard, &cancel).unwrap_err();
-    assert_eq!((error.code(), disk.ops()), (Code::StorageFull, operations), "{error}");
+    let op_count_before = disk.op_count();
+    let error = shard.table_workers.run_one_compaction(shard, &cancel).unwrap_err();
+    assert_eq!((error.code(), disk.op_count()), (Code::StorageFull, op_count_before), "{error}");
     disk.set_free_bytes(None);
-    assert!(shard.table_workers.compact_one(shard, &cancel).unwrap());
-    assert_eq!(level0(&db, "large"), 0);
+    assert!(shard.table_workers.run_one_compaction(shard, &cancel).unwrap());
+    assert_eq!(level0_table_count(&db, "large"), 0);
     db.close().unwrap();
 }
 
@@ -136,16 +137,16 @@ fn a_merge_that_needs_too_much_space_writes_nothing_and_does_not_delay_a_smaller
 fn the_collection_with_the_most_tables_is_compacted_first() {
     // Their ids have the opposite order in one of the two databases.
     for counts in [[("a", 3), ("b", 2)], [("a", 2), ("b", 3)]] {
-        let db = with_tables(&Arc::new(SimDisk::new()), counts);
+        let db = open_db_with_tables(&Arc::new(SimDisk::new()), counts);
         assert!(
             db.database()
                 .shard
                 .table_workers
-                .compact_one(&db.database().shard, &CancelFlag::default())
+                .run_one_compaction(&db.database().shard, &CancelFlag::default())
                 .unwrap()
         );
-        let left = counts.map(|(name, _)| level0(&db, name));
-        assert_eq!(left, counts.map(|(_, count)| if count == 3 { 0 } else { count }));
+        let remaining_counts = counts.map(|(name, _)| level0_table_count(&db, name));
+        assert_eq!(remaining_counts, counts.map(|(_, count)| if count == 3 { 0 } else { count }));
         db.close().unwrap();
     }
 }
@@ -153,7 +154,7 @@ fn the_collection_with_the_most_tables_is_compacted_first() {
 #[test]
 fn a_flush_in_the_middle_of_an_erasure_writes_no_entry_of_the_record() {
     let disk = Arc::new(SimDisk::new());
-    let db = open(&disk);
+    let db = open_db(&disk);
     let options = CollectionOptions::new().personal_keys(true);
     let people = db.create_collection("people", options).unwrap();
     people.insert(("a", doc! {})).unwrap();
@@ -164,10 +165,10 @@ fn a_flush_in_the_middle_of_an_erasure_writes_no_entry_of_the_record() {
     let positions = Positions::from_runs([(seq, seq)]);
     let erasure = Erasure { positions, records: 1, keys: 1, reason: String::new() };
 
-    let mut removals = collection.removals.lock();
-    collection.ledger.hide(&erasure.positions);
+    let mut removals = collection.pending_removals.lock();
+    collection.ledger.hide_records(&erasure.positions);
     std::thread::scope(|scope| {
-        let flush = scope.spawn(|| shard.table_workers.flush_one(shard).unwrap());
+        let flush = scope.spawn(|| shard.table_workers.flush_oldest_memtables(shard).unwrap());
         // A flush that does not wait for the erasure ends during this loop.
         for _ in 0..100_000 {
             std::thread::yield_now();

@@ -11,7 +11,7 @@ use crate::{ArchiveSettings, Code, CollectionOptions, Durability, Options, Tunin
 
 const DAY_US: u64 = 86_400_000_000;
 
-fn simulated_host() -> (SimDisk, SimClock, Options) {
+fn simulated_setup() -> (SimDisk, SimClock, Options) {
     let disk = SimDisk::new();
     let clock = SimClock::new(1_700_000_000_000_000);
     let tuning = Tuning { ledger_segment_bytes: 4 << 10, ..Tuning::for_memory(4 << 20) };
@@ -21,7 +21,7 @@ fn simulated_host() -> (SimDisk, SimClock, Options) {
 
 #[test]
 fn a_simulation_expires_records_and_writes_the_toml_files() {
-    let (disk, clock, options) = simulated_host();
+    let (disk, clock, options) = simulated_setup();
     let db = options.open("/db").unwrap();
     let logs =
         db.create_collection("logs", CollectionOptions::new().set("retain_max_days", 1)).unwrap();
@@ -35,40 +35,41 @@ fn a_simulation_expires_records_and_writes_the_toml_files() {
 
 #[test]
 fn a_simulation_moves_segments_and_an_outage_is_not_a_failure() {
-    let (_, clock, options) = simulated_host();
+    let (_, clock, options) = simulated_setup();
     let stores = MemoryStores::default();
+    // `place` is the object store, and `after` is the age at which a segment moves there.
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
     let db =
         options.archive_stores(Arc::new(stores.clone())).archive(settings).open("/db").unwrap();
     let events = db.create_collection("events", CollectionOptions::new().block_records(5)).unwrap();
     (0..200).for_each(|n| drop(events.insert(doc! { "n": n }).unwrap()));
-    let work = || {
+    let run_and_get_archive_status = || {
         for _ in 0..3 {
             clock.advance_us(4_000_000);
             db.run_background().unwrap();
         }
         (
             events.describe().unwrap().archive.is_some(),
-            db.database().shard.archive_problem().is_some(),
+            db.database().shard.archive_failure().is_some(),
         )
     };
-    stores.state().fail_from_request = Some(0);
-    assert_eq!(work(), (false, true));
-    stores.state().fail_from_request = None;
-    assert_eq!(work(), (true, false));
+    stores.state().first_failing_request = Some(0);
+    assert_eq!(run_and_get_archive_status(), (false, true));
+    stores.state().first_failing_request = None;
+    assert_eq!(run_and_get_archive_status(), (true, false));
 }
 
 #[test]
 fn a_simulation_syncs_the_log_after_its_interval() {
-    let (disk, clock, options) = simulated_host();
+    let (disk, clock, options) = simulated_setup();
     let db = options.durability(Durability::Interval(5)).open("/db").unwrap();
     db.create_collection("events", Default::default()).unwrap().insert(doc! {}).unwrap();
     db.run_background().unwrap();
-    let before = disk.ops();
+    let ops_before = disk.op_count();
     clock.advance_us(5_000);
     db.run_background().unwrap();
-    assert_eq!(disk.ops(), before + 1);
+    assert_eq!(disk.op_count(), ops_before + 1);
 }
 
 #[test]
@@ -76,13 +77,14 @@ fn a_failed_flush_disables_writes_unless_the_disk_is_full() {
     for (fault, code) in
         [(DiskFault::NoSpace, None), (DiskFault::Once(ErrorKind::Other), Some(Code::StorageFailed))]
     {
-        let (disk, _, options) = simulated_host();
+        let (disk, _, options) = simulated_setup();
         let db = options.open("/db").unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert(doc! {}).unwrap();
+        // `rotate` starts a new memtable, so that the old one is flushed.
         db.rotate("events").unwrap();
         db.make_restart_point().unwrap();
-        disk.fail_at(disk.ops(), fault);
+        disk.fail_at_op(disk.op_count(), fault);
         db.run_background().unwrap_err();
         disk.clear_faults();
         assert_eq!(events.insert(doc! {}).err().map(|error| error.code()), code);

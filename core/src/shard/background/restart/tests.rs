@@ -25,10 +25,10 @@ fn is_sync(op: &DiskOp) -> bool {
     matches!(op.kind, DiskOpKind::SyncData | DiskOpKind::SyncDir)
 }
 
-fn assert_intact(db: &Db, collections: usize, records: u64) {
-    for number in 0..collections {
-        let found = db.collection(&format!("c-{number}")).count().unwrap();
-        assert_eq!(found, records, "records of c-{number}");
+fn assert_intact(db: &Db, collection_count: usize, records_per_collection: u64) {
+    for number in 0..collection_count {
+        let record_count = db.collection(&format!("c-{number}")).count().unwrap();
+        assert_eq!(record_count, records_per_collection, "records of c-{number}");
     }
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:#?}", report.faults);
@@ -38,6 +38,7 @@ fn assert_intact(db: &Db, collections: usize, records: u64) {
 fn a_command_that_inserts_one_record_needs_ten_syncs() {
     let disk = SimDisk::new();
     let insert = || {
+        // With `for_one_write`, each write ends its block, which saves a sync.
         let db = options(&disk).for_one_write().open("/db").unwrap();
         db.collection("c-0").insert(doc! { "n": 1 }).unwrap();
         db.close().unwrap();
@@ -48,7 +49,7 @@ fn a_command_that_inserts_one_record_needs_ten_syncs() {
     insert();
     let synced = synced_paths(&disk, insert);
     assert_eq!(synced.len(), 10, "{synced:#?}");
-    for mode in CrashMode::HONEST {
+    for mode in CrashMode::WITH_RELIABLE_SYNC {
         for seed in 0..8 {
             let crashed = disk.crash_image(mode, seed);
             assert_intact(&options(&crashed).read_only(true).open("/db").unwrap(), 1, 2);
@@ -71,26 +72,26 @@ fn closing_many_collections_on_a_slow_disk_takes_about_a_second_and_loses_nothin
         let records = db.create_collection(&format!("c-{number}"), CollectionOptions::new());
         records.unwrap().insert(("a", doc! { "n": 1 })).unwrap();
     }
-    let slow = clock.clone();
+    let observer_clock = clock.clone();
     disk.set_observer(Some(Arc::new(move |_: &SimDisk, op: &DiskOp| {
         if is_sync(op) {
-            slow.advance_us(SYNC_US);
+            observer_clock.advance_us(SYNC_US);
         }
     })));
     let started_us = clock.monotonic_us();
     db.close().unwrap();
-    let took_us = clock.monotonic_us() - started_us;
-    assert!((500_000..2_000_000).contains(&took_us), "{took_us} us");
+    let elapsed_us = clock.monotonic_us() - started_us;
+    assert!((500_000..2_000_000).contains(&elapsed_us), "{elapsed_us} us");
     disk.set_observer(None);
 
-    let images = CrashMode::HONEST.map(|mode| disk.crash_image(mode, 1));
+    let images = CrashMode::WITH_RELIABLE_SYNC.map(|mode| disk.crash_image(mode, 1));
     for image in std::iter::once(&disk).chain(&images) {
         let reader = options(image).read_only(true).open("/db").unwrap();
         assert!(reader.recovery().unwrap().clean, "the log was closed");
         assert_intact(&reader, COLLECTIONS, 1);
         let db = options(image).open("/db").unwrap();
         assert_intact(&db, COLLECTIONS, 1);
-        db.database().close_completely().unwrap();
+        db.database().close_with_all_ledgers_synced().unwrap();
         let db = options(image).open("/db").unwrap();
         assert_eq!(db.recovery().unwrap().entries_replayed, 0);
         assert_intact(&db, COLLECTIONS, 1);
@@ -106,9 +107,9 @@ fn a_replica_without_time_to_sync_its_ledgers_keeps_the_earlier_restart_point() 
         records.insert(("a", doc! {})).unwrap();
         let shard = &db.database().shard;
         shard.seal_all().unwrap();
-        let before = shard.restart_point().applied;
+        let applied_before = shard.restart_point().applied_index;
         shard.sealer.close_replica(shard, if has_time { u64::MAX } else { 0 }).unwrap();
-        assert_eq!(shard.restart_point().applied > before, has_time);
+        assert_eq!(shard.restart_point().applied_index > applied_before, has_time);
     }
 }
 
@@ -120,10 +121,10 @@ fn long_work_is_cancelled_during_shutdown() {
     records.insert(("a", doc! {})).unwrap();
     let shard = &db.database().shard;
     shard.seal_all().unwrap();
-    shard.env.stopping.cancel();
+    shard.env.stop_flag.cancel();
     assert_eq!(shard.make_restart_point().unwrap_err().code(), Code::Closed);
-    assert_eq!(shard.signing.sign_unsigned(shard, u64::MAX).unwrap_err().code(), Code::Closed);
-    shard.env.stopping.reset();
+    assert_eq!(shard.signer.sign_unsigned(shard, u64::MAX).unwrap_err().code(), Code::Closed);
+    shard.env.stop_flag.reset();
     records.insert(("b", doc! {})).unwrap();
     db.close().unwrap();
     let db = options(&disk).read_only(true).open("/db").unwrap();
@@ -139,7 +140,7 @@ fn a_running_call_cannot_write_after_a_close_that_has_failed() {
     let records = db.create_collection("c-0", CollectionOptions::new()).unwrap();
     records.insert(("a", doc! {})).unwrap();
     let shard = db.database().shard.clone();
-    disk.fail_at(disk.ops(), DiskFault::NoSpace);
+    disk.fail_at_op(disk.op_count(), DiskFault::NoSpace);
     db.close().unwrap_err();
     disk.clear_faults();
     // Another process can open the folder now.
@@ -160,9 +161,10 @@ fn damage_after_a_quick_close_is_corrected_and_the_correction_survives_a_power_l
     // Ledgers are synced in the order of their ids, so the quick close does not reach this one.
     let state = db.database().shard.snapshot();
     let collection_of = |name: &str| state.by_name(name).unwrap().collection.clone();
-    let last = (0..COLLECTIONS).map(name).max_by_key(|name| collection_of(name).id).unwrap();
-    let dir = collection_of(&last).dir.clone();
-    db.rotate(&last).unwrap();
+    let last_name = (0..COLLECTIONS).map(name).max_by_key(|name| collection_of(name).id).unwrap();
+    let dir = collection_of(&last_name).dir.clone();
+    // `rotate` freezes the memtable, and `settle` waits until it is flushed.
+    db.rotate(&last_name).unwrap();
     db.settle().unwrap();
     db.close().unwrap();
 
@@ -185,9 +187,9 @@ fn damage_after_a_quick_close_is_corrected_and_the_correction_survives_a_power_l
         damaged.flip_bits(dir.join(file), offset, 1);
         let db = options(&damaged).open("/db").unwrap();
         assert_intact(&db, COLLECTIONS, 2);
-        for mode in CrashMode::HONEST {
+        for mode in CrashMode::WITH_RELIABLE_SYNC {
             let crashed = options(&damaged.crash_image(mode, 1)).open("/db").unwrap();
-            assert_eq!(crashed.collection(&last).count().unwrap(), 2, "{file}, {mode:?}");
+            assert_eq!(crashed.collection(&last_name).count().unwrap(), 2, "{file}, {mode:?}");
         }
         db.close().unwrap();
     }

@@ -25,17 +25,17 @@ pub(super) struct BlockDraft {
 
 impl BlockDraft {
     fn new(collection: Arc<OpenCollection>, job: SealJob) -> BlockDraft {
-        let parts = collection.pending.block_parts(job.first_seq, job.count);
+        let parts = collection.pending.block_parts(job.first_seq, job.leaf_count);
         BlockDraft { collection, job, parts }
     }
 
     fn is_large(&self) -> bool {
-        self.parts.iter().map(|part| part.bytes()).sum::<u64>() >= PARALLEL_BYTES_MIN
+        self.parts.iter().map(|part| part.memory_bytes()).sum::<u64>() >= PARALLEL_BYTES_MIN
     }
 
     fn prepare(self) -> Result<PreparedBlock> {
-        let mut leaves = pending_records::leaves(&self.parts);
-        self.collection.ledger.prepare(self.job.first_seq, &mut leaves, self.job.count)
+        let mut leaves = pending_records::pending_leaves(&self.parts);
+        self.collection.ledger.prepare_block(self.job.first_seq, &mut leaves, self.job.leaf_count)
     }
 }
 
@@ -49,7 +49,7 @@ struct InFlightBlock {
 pub(super) struct BlockPipeline<'p> {
     pipeline: Pipeline<'p, BlockDraft, Result<PreparedBlock>>,
     /// The large blocks that are not in the pipeline yet, in the order in which they are written.
-    waiting: VecDeque<BlockDraft>,
+    waiting_drafts: VecDeque<BlockDraft>,
     /// The blocks in the pipeline, oldest first.
     in_flight: VecDeque<InFlightBlock>,
 }
@@ -63,24 +63,29 @@ impl BlockPipeline<'_> {
     ) -> T {
         // The writer keeps a processor for itself, unless the sealer is so far behind that the writer would soon have
         // to wait.
-        let is_behind = cx.env.pending_memory.must_stall(cx.env.tuning.pending_bytes_max() / 2);
-        let all = Workers::for_host(&cx.env.host);
-        let available = if is_behind { all.count() } else { all.count() - 1 };
-        let workers = all.at_most(available.min(WORKERS_MAX).min(queued.len()));
+        let is_behind =
+            cx.env.pending_record_memory.must_stall(cx.env.tuning.pending_bytes_max() / 2);
+        let all_workers = Workers::for_host(&cx.env.host);
+        let available_count = if is_behind { all_workers.count() } else { all_workers.count() - 1 };
+        let workers = all_workers.at_most(available_count.min(WORKERS_MAX).min(queued.len()));
         let waiting = if workers.count() > 1 { large_drafts(cx, queued) } else { VecDeque::new() };
         workers.at_most(waiting.len()).pipeline(BlockDraft::prepare, |pipeline| {
-            write(&mut BlockPipeline { pipeline, waiting, in_flight: VecDeque::new() })
+            write(&mut BlockPipeline {
+                pipeline,
+                waiting_drafts: waiting,
+                in_flight: VecDeque::new(),
+            })
         })
     }
 
     /// Returns the prepared block of `job`, which is the next one to write.
-    pub fn take(
+    pub fn take_prepared(
         &mut self,
         collection: &Arc<OpenCollection>,
         job: &SealJob,
     ) -> Result<PreparedBlock> {
         while self.pipeline.has_capacity()
-            && let Some(draft) = self.waiting.pop_front()
+            && let Some(draft) = self.waiting_drafts.pop_front()
         {
             let first_seq = draft.job.first_seq;
             self.in_flight
@@ -102,7 +107,7 @@ impl BlockPipeline<'_> {
 
 /// The large ones among the blocks of `queued`. A collection is named once for each of its blocks.
 fn large_drafts(cx: ShardContext<'_>, queued: &[CollectionId]) -> VecDeque<BlockDraft> {
-    let state = cx.current();
+    let state = cx.current_state();
     let mut blocks_seen = BTreeMap::<CollectionId, usize>::new();
     let draft = |id: &CollectionId| {
         let collection = &state.collections.get(id)?.collection;

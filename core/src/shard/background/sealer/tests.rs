@@ -26,23 +26,23 @@ fn blocks_that_are_sealed_while_others_are_written_wait_for_the_next_call() {
     let options = CollectionOptions::new().block_records(1);
     let records = db.create_collection("c", options).unwrap();
     let shard = &db.database().shard;
-    shard.quiesce().unwrap();
+    shard.wait_for_background_work().unwrap();
     let insert = |number: i64| records.insert((format!("{number:04}"), doc! { "n": number }));
     for number in 0..200 {
         insert(number).unwrap();
     }
-    let seen = shard.env.progress_signal.count();
+    let notification_count = shard.env.progress_signal.count();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // Wait until the first block is written.
-            shard.env.progress_signal.wait(seen, Some(wait::TIMEOUT));
+            shard.env.progress_signal.wait(notification_count, Some(wait::TIMEOUT));
             for number in 200..250 {
                 insert(number).unwrap();
             }
         });
-        assert_eq!(shard.write_blocks().unwrap(), 200);
+        assert_eq!(shard.write_sealed_blocks().unwrap(), 200);
     });
-    assert_eq!(shard.write_blocks().unwrap(), 50);
+    assert_eq!(shard.write_sealed_blocks().unwrap(), 50);
     db.close().unwrap();
 }
 
@@ -70,18 +70,19 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     let db = open(Tuning::for_memory(64 << 20));
     let records = db.create_collection("c", CollectionOptions::new()).unwrap();
     let shard = &db.database().shard;
-    shard.quiesce().unwrap();
+    shard.wait_for_background_work().unwrap();
     records.insert(("a", doc! {})).unwrap();
+    // `rotate` starts a new memtable, so that the old one must be flushed.
     db.rotate("c").unwrap();
     let collection = shard.snapshot().by_name("c").unwrap().collection.clone();
     shard.sealer.early_sync_queue.lock().insert(collection.id);
-    let syncing = shard.sealer.early_sync_lock.lock();
+    let sync_guard = shard.sealer.early_sync_lock.lock();
     assert_eq!(
-        run_round(shard, WorkerKind::Tables, &CancelFlag::default()).unwrap(),
+        run_round(shard, WorkerKind::TableWorker, &CancelFlag::default()).unwrap(),
         NextRun::Immediately
     );
     assert_eq!(collection.tables.load().level(0).len(), 1, "the memtable was flushed");
-    drop(syncing);
+    drop(sync_guard);
     assert!(
         shard.sealer.sync_ledger_early(shard.context()).unwrap(),
         "the ledger still waits for its sync"

@@ -14,24 +14,25 @@ use crate::host::simulated::SimClock;
 use crate::{Collection, Db, Document, EraseOptions, Fault, Options, Result, Tuning};
 
 /// The leaves of a stripe.
-const ROWS: u64 = 256;
+const STRIPE_ROWS: u64 = 256;
 
-fn options(disk: &SimDisk, clock: &SimClock) -> Options {
-    let tuning = Tuning { ledger_segment_bytes: ROWS * 128, ..Tuning::for_memory(4 << 20) };
+fn test_options(disk: &SimDisk, clock: &SimClock) -> Options {
+    let tuning = Tuning { ledger_segment_bytes: STRIPE_ROWS * 128, ..Tuning::for_memory(4 << 20) };
     Options::new().host(Host::simulated(Arc::new(disk.clone()), clock.clone(), 1)).tuning(tuning)
 }
 
-fn open(disk: &SimDisk) -> Db {
-    options(disk, &SimClock::new(0)).open("/db").unwrap()
+fn open_db(disk: &SimDisk) -> Db {
+    test_options(disk, &SimClock::new(0)).open("/db").unwrap()
 }
 
 fn column_files(disk: &SimDisk) -> Vec<PathBuf> {
-    let is_column = |file: &PathBuf| file.parent().is_some_and(|dir| dir.ends_with(super::FOLDER));
+    let is_column =
+        |file: &PathBuf| file.parent().is_some_and(|dir| dir.ends_with(super::COLUMNS_FOLDER));
     disk.files().into_iter().filter(is_column).collect()
 }
 
 /// The columns that a filter uses, and the number of records that it reads.
-fn explain_columns(collection: &Collection, filter: Document) -> (Vec<String>, u64) {
+fn used_columns_and_read_count(collection: &Collection, filter: Document) -> (Vec<String>, u64) {
     let explain = collection.find(filter).unwrap().explain().unwrap();
     let names = explain.plan.get("columns").cloned().map(serde_json::from_value);
     (names.transpose().unwrap().unwrap_or_default(), explain.records_read)
@@ -43,6 +44,6 @@ fn erase(collection: &Collection, keys: &[&str]) -> Result<()> {
         .map(drop)
 }
 
-fn verify(db: &Db) -> Vec<Fault> {
+fn faults_found_by_verify(db: &Db) -> Vec<Fault> {
     db.verify(&Default::default(), &|_, _| {}).unwrap().faults
 }

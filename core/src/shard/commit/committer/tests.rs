@@ -30,7 +30,7 @@ fn proposal_in_txn(
     key: &str,
 ) -> Proposal {
     let mut batch = BatchBuilder::new(permit, txn);
-    batch.begin_part(collection);
+    batch.begin_collection_part(collection);
     let body = doc! { "n": 1 };
     let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
     batch.add_record(&NewRecord { key: Some(key.as_bytes()), ..record });
@@ -45,7 +45,7 @@ fn two_transactions_of_one_request_are_not_both_committed_in_one_group() {
     let shard = &db.database().shard;
     let id = shard.snapshot().by_name("c").unwrap().collection.id;
     let idempotency_key =
-        IdempotencyKey { request_slot: [9; 16], number: 1, digest: 1, ttl_seconds: 60 };
+        IdempotencyKey { request_slot: [9; 16], request_number: 1, digest: 1, ttl_seconds: 60 };
     let write = |txn: u8, key| {
         CommitWork::Write(
             proposal_in_txn(Some([txn; 16]), shard.write_permit().unwrap(), id, key)
@@ -53,15 +53,15 @@ fn two_transactions_of_one_request_are_not_both_committed_in_one_group() {
         )
     };
     let results = shard.commit_group(vec![write(1, "a"), write(2, "b")]);
-    let refusals: Vec<_> =
+    let error_codes: Vec<_> =
         results.into_iter().map(|result| result.err().map(|it| it.code())).collect();
-    assert_eq!(refusals, [None, Some(Code::Conflict)]);
+    assert_eq!(error_codes, [None, Some(Code::Conflict)]);
     assert_eq!(records.count().unwrap(), 1);
 }
 
 #[test]
 fn records_that_join_the_group_of_a_rotation_belong_to_the_next_memtable() {
-    for before in [0, 3] {
+    for earlier_write_count in [0, 3] {
         let disk = Arc::new(SimDisk::new());
         let options = Options::new().host(Host::simulated(disk, SimClock::new(0), 1));
         let db = options.open("/db").unwrap();
@@ -69,21 +69,21 @@ fn records_that_join_the_group_of_a_rotation_belong_to_the_next_memtable() {
         let shard = &db.database().shard;
         let id = shard.snapshot().by_name("c").unwrap().collection.id;
         let proposal = |key: &str| proposal(shard.write_permit().unwrap(), id, key);
-        for number in 0..before {
+        for number in 0..earlier_write_count {
             shard.commit(CommitWork::Write(proposal(&format!("a{number}")))).unwrap();
         }
         let group = vec![
             CommitWork::Write(proposal("b")),
-            CommitWork::Rotate(id),
+            CommitWork::RotateMemtable(id),
             CommitWork::Write(proposal("c")),
-            CommitWork::Rotate(id),
-            CommitWork::Rotate(id),
+            CommitWork::RotateMemtable(id),
+            CommitWork::RotateMemtable(id),
             CommitWork::Write(proposal("d")),
         ];
         for result in shard.commit_group(group) {
             result.unwrap();
         }
-        shard.quiesce().unwrap();
+        shard.wait_for_background_work().unwrap();
         shard.env.check_healthy().unwrap();
         let state = shard.snapshot();
         let view = &state.collections[&id];
@@ -105,12 +105,12 @@ fn a_segment_with_needed_entries_is_kept_after_a_full_disk() {
     let db = open(disk.clone(), 1);
     let records = db.create_collection("c", CollectionOptions::new()).unwrap();
     let shard = &db.database().shard;
-    shard.quiesce().unwrap();
+    shard.wait_for_background_work().unwrap();
     let insert =
         |key: &str, bytes: usize| records.insert((key, doc! { "text": "x".repeat(bytes) }));
 
     // This record needs a new segment, for which there is not enough space.
-    disk.fail_at(disk.ops(), DiskFault::NoSpace);
+    disk.fail_at_op(disk.op_count(), DiskFault::NoSpace);
     assert_eq!(insert("refused", 64 << 10).unwrap_err().code(), Code::StorageFull);
     disk.clear_faults();
     insert("old segment", 10).unwrap();
@@ -119,8 +119,8 @@ fn a_segment_with_needed_entries_is_kept_after_a_full_disk() {
     shard.make_restart_point().unwrap();
 
     let reopened = open(Arc::new(disk.process_crash_image()), 2);
-    let found = |key: &str| reopened.collection("c").get(key).unwrap().is_some();
-    assert_eq!(["refused", "old segment", "new segment"].map(found), [false, true, true]);
+    let has_key = |key: &str| reopened.collection("c").get(key).unwrap().is_some();
+    assert_eq!(["refused", "old segment", "new segment"].map(has_key), [false, true, true]);
 }
 
 /// Panics without a message on standard error.
@@ -145,35 +145,40 @@ fn a_panic_while_a_group_is_applied_refuses_all_writers_until_the_next_opening()
 
     // The committer panics as soon as another writer waits for it.
     let shard = db.database().shard.clone();
-    let (applied, is_applied) = mpsc::channel();
-    let interrupted = shard.clone();
-    *shard.committer.before_publish.lock() = Some(Box::new(move || {
-        applied.send(()).unwrap();
+    let (applied_sender, applied_receiver) = mpsc::channel();
+    let hook_shard = shard.clone();
+    *shard.committer.before_publish_hook.lock() = Some(Box::new(move || {
+        applied_sender.send(()).unwrap();
         wait::until("another writer waits", || {
-            !interrupted.committer.queue.lock().waiting.is_empty()
+            !hook_shard.committer.queue.lock().waiting.is_empty()
         });
         panic_quietly();
     }));
-    let committer = spawn(insert("half"));
-    is_applied.recv_timeout(wait::TIMEOUT).unwrap();
-    let (sender, results) = mpsc::channel();
-    let waiting = insert("waiting");
-    spawn(move || sender.send(waiting()).unwrap());
-    let woken = results.recv_timeout(wait::TIMEOUT).expect("the waiting writer wakes up");
-    assert!(committer.join().is_err(), "the caller that committed gets the panic");
+    let committer_thread = spawn(insert("half"));
+    applied_receiver.recv_timeout(wait::TIMEOUT).unwrap();
+    let (sender, result_receiver) = mpsc::channel();
+    let insert_waiting = insert("waiting");
+    spawn(move || sender.send(insert_waiting()).unwrap());
+    let waiter_result =
+        result_receiver.recv_timeout(wait::TIMEOUT).expect("the waiting writer wakes up");
+    assert!(committer_thread.join().is_err(), "the caller that committed gets the panic");
 
-    for refused in [woken, insert("late")()] {
-        let error = refused.unwrap_err();
+    for result in [waiter_result, insert("late")()] {
+        let error = result.unwrap_err();
         assert_eq!(error.code(), Code::StorageFailed, "{error}");
         assert!(error.detail().contains("writes are disabled after a failure"), "{error}");
         assert!(error.detail().contains("a commit ended by a panic"), "{error}");
     }
-    let found = |records: &Collection| {
+    let visible_keys = |records: &Collection| {
         ["before", "half", "waiting", "late"].map(|key| records.get(key).unwrap().is_some())
     };
-    assert_eq!(found(&records), [true, false, false, false], "the last published state");
+    assert_eq!(visible_keys(&records), [true, false, false, false], "the last published state");
     assert!(db.close().is_err());
     let db = open(2);
-    assert_eq!(found(&db.collection("c")), [true, true, false, false], "the state of the log");
+    assert_eq!(
+        visible_keys(&db.collection("c")),
+        [true, true, false, false],
+        "the state of the log"
+    );
     db.close().unwrap();
 }

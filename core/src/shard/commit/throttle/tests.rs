@@ -16,19 +16,19 @@ struct WaitCounter(Arc<AtomicU64>);
 
 impl WaitCounter {
     /// Runs `action`, and counts its waits.
-    fn observe<T>(&self, action: impl FnOnce() -> T) -> T {
+    fn count_waits_during<T>(&self, action: impl FnOnce() -> T) -> T {
         supervision::with_supervisor(Rc::new(self.clone()), action)
     }
 
     /// Returns when the observed thread has begun to wait three more times.
-    fn wait_for_more(&self) {
+    fn wait_for_three_more_waits(&self) {
         let before = self.0.load(SeqCst);
         wait::until("the writer keeps waiting", || self.0.load(SeqCst) >= before + 3);
     }
 }
 
 impl Supervisor for WaitCounter {
-    fn check(&self) -> Result<()> {
+    fn check_cancelled(&self) -> Result<()> {
         Ok(())
     }
 
@@ -36,11 +36,11 @@ impl Supervisor for WaitCounter {
         Ok(())
     }
 
-    fn check_rights(&self) -> Result<()> {
+    fn check_still_authorized(&self) -> Result<()> {
         Ok(())
     }
 
-    fn release_cpu(&self) {
+    fn release_cpu_permit(&self) {
         self.0.fetch_add(1, SeqCst);
     }
 
@@ -62,51 +62,59 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     for key in ["a", "z"] {
         events.insert((key, doc! {})).unwrap();
     }
+    // `rotate` freezes the memtable, and `settle` waits for all background work, which flushes it to a table.
     db.rotate("events").unwrap();
     db.settle().unwrap();
 
     // Every later table overlaps this one. While it is marked as busy, none of them can be merged.
     let shard = &db.database().shard;
     let collection = shard.snapshot().by_name("events").unwrap().collection.clone();
-    let oldest = collection.tables.load().level(0)[0].meta().number;
-    collection.lsm_state.lock().compacting.insert(oldest);
+    let oldest_table_number = collection.tables.load().level(0)[0].meta().number;
+    collection.lsm_state.lock().compacting_tables.insert(oldest_table_number);
 
-    let written = AtomicU64::new(0);
+    let written_count = AtomicU64::new(0);
     let should_stop = AtomicBool::new(false);
     let waits = WaitCounter::default();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !should_stop.load(SeqCst) {
-                let number = written.load(SeqCst);
+                let number = written_count.load(SeqCst);
                 let key = format!("k-{:05}", number * 7919 % 100_003);
-                waits.observe(|| events.insert((key, doc! { "n": number as i64 }))).unwrap();
-                written.store(number + 1, SeqCst);
+                waits
+                    .count_waits_during(|| events.insert((key, doc! { "n": number as i64 })))
+                    .unwrap();
+                written_count.store(number + 1, SeqCst);
             }
         });
         wait::until("the tables have reached the limit", || {
-            collection.unmerged_tables.load(SeqCst) >= 10
+            collection.unmerged_table_count.load(SeqCst) >= 10
                 && db.stats().unwrap().level0_tables_max >= 9
         });
-        let at_limit = written.load(SeqCst);
-        waits.wait_for_more();
-        let stopped_at = written.load(SeqCst);
+        let count_at_limit = written_count.load(SeqCst);
+        waits.wait_for_three_more_waits();
+        let count_when_stopped = written_count.load(SeqCst);
         // One write may have passed the throttle before.
-        assert!(stopped_at <= at_limit + 1, "{stopped_at} writes, {at_limit} at the limit");
+        assert!(
+            count_when_stopped <= count_at_limit + 1,
+            "{count_when_stopped} writes, {count_at_limit} at the limit"
+        );
         let stats = db.stats().unwrap();
         assert!((9..=11).contains(&stats.level0_tables_max), "{stats:?}");
         assert!(stats.slowdowns.count > 0, "it was stopped without being slowed: {stats:?}");
         assert!(events.get("a").unwrap().is_some(), "readers go on");
 
-        collection.lsm_state.lock().compacting.remove(&oldest);
+        collection.lsm_state.lock().compacting_tables.remove(&oldest_table_number);
         shard.table_workers.queue_compaction(collection.id);
         shard.env.work_signal.notify();
-        wait::until("the writer continues", || written.load(SeqCst) >= stopped_at + 500);
+        wait::until("the writer continues", || {
+            written_count.load(SeqCst) >= count_when_stopped + 500
+        });
         should_stop.store(true, SeqCst);
     });
     db.settle().unwrap();
     let stats = db.stats().unwrap();
     assert!(stats.stalls.count > 0 && stats.level0_tables_max < 6, "{stats:?}");
-    assert_eq!(events.count().unwrap(), written.load(SeqCst) + 2);
+    assert_eq!(events.count().unwrap(), written_count.load(SeqCst) + 2);
     db.close().unwrap();
 }
 
@@ -124,21 +132,24 @@ fn a_writer_that_waits_for_memory_ends_the_blocks_of_other_writes() {
     db.settle().unwrap();
 
     // No block is written while this lock is held, so the one of this record waits.
-    let sealer = db.database().shard.sealer.lock();
+    let sealer_guard = db.database().shard.sealer.lock();
     small.insert(("a", doc! {})).unwrap();
     // No timer ends the block of this record.
     large.insert(("a", doc! { "text": "x".repeat(600 << 10) })).unwrap();
     std::thread::scope(|scope| {
-        let (sender, written) = mpsc::channel();
-        let writer = &large;
+        let (sender, result_receiver) = mpsc::channel();
+        let large_collection = &large;
         let waits = WaitCounter::default();
         let counter = waits.clone();
-        scope
-            .spawn(move || sender.send(counter.observe(|| writer.insert(("b", doc! {})))).unwrap());
-        waits.wait_for_more();
-        assert!(written.try_recv().is_err(), "the writer did not wait for memory");
-        drop(sealer);
-        let result = written.recv_timeout(wait::TIMEOUT);
+        scope.spawn(move || {
+            sender
+                .send(counter.count_waits_during(|| large_collection.insert(("b", doc! {}))))
+                .unwrap()
+        });
+        waits.wait_for_three_more_waits();
+        assert!(result_receiver.try_recv().is_err(), "the writer did not wait for memory");
+        drop(sealer_guard);
+        let result = result_receiver.recv_timeout(wait::TIMEOUT);
         // If the writer still waits, this lets it go on.
         large.seal().unwrap();
         result.expect("the writer waits for the end of a block").unwrap();

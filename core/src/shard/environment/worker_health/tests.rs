@@ -16,7 +16,7 @@ fn open() -> (Arc<SimDisk>, SimClock, Db, Collection) {
     let disk = Arc::new(SimDisk::new());
     let clock = SimClock::new(1_000_000);
     let host = Host {
-        background: BackgroundMode::Threads,
+        background_mode: BackgroundMode::Threads,
         ..Host::simulated(disk.clone(), clock.clone(), 1)
     };
     let db = Options::new().host(host).open(Path::new("/db")).unwrap();
@@ -57,7 +57,7 @@ fn a_call_that_waits_for_a_stuck_worker_ends_with_its_name() {
 #[test]
 fn a_call_that_waits_on_a_full_disk_gets_an_error_and_succeeds_when_there_is_space() {
     let (disk, clock, db, events) = open();
-    disk.fail_at(disk.ops(), DiskFault::NoSpace);
+    disk.fail_at_op(disk.op_count(), DiskFault::NoSpace);
     let error = wait_for_error(&clock, 100_000, || events.seal());
     assert_eq!(error.code(), Code::StorageFull, "{error}");
     assert!(error.detail().contains("blockdb-sealer"), "{error}");
@@ -95,12 +95,12 @@ fn a_worker_that_fails_again_and_again_pauses_in_between() {
     let (_, _, db, _) = open();
     db.database().workers.lock().stop();
     let env = &db.database().shard.env;
-    let fail = || env.poison(&Error::new(Code::StorageFailed, "a fault made by the test"));
-    let before = env.work_signal.count();
-    fail();
-    let after_first = env.work_signal.count();
-    assert_ne!(after_first, before, "the first failure wakes everyone who waits");
-    fail();
-    assert_eq!(env.work_signal.count(), after_first);
+    let poison = || env.poison(&Error::new(Code::StorageFailed, "a fault made by the test"));
+    let count_before = env.work_signal.count();
+    poison();
+    let count_after_first = env.work_signal.count();
+    assert_ne!(count_after_first, count_before, "the first failure wakes everyone who waits");
+    poison();
+    assert_eq!(env.work_signal.count(), count_after_first);
     assert!(db.close().is_err());
 }

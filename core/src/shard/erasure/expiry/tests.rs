@@ -9,11 +9,11 @@ use crate::{CollectionOptions, Db, Options, doc};
 const DAY_US: u64 = 86_400_000_000;
 
 /// A collection whose records expire after a day.
-fn open(revisions: bool) -> (Db, SimClock) {
+fn open(has_revisions: bool) -> (Db, SimClock) {
     let clock = SimClock::new(0);
     let host = Host::simulated(Arc::new(SimDisk::new()), clock.clone(), 1);
     let db = Options::new().host(host).open("/db").unwrap();
-    let options = CollectionOptions::new().revisions(revisions).set("retain_max_days", 1);
+    let options = CollectionOptions::new().revisions(has_revisions).set("retain_max_days", 1);
     db.create_collection("logs", options).unwrap();
     (db, clock)
 }
@@ -29,15 +29,15 @@ fn expired_records_are_erased_in_steps_and_held_ones_stay() {
     logs.insert(("new", doc! {})).unwrap();
     let shard = &db.database().shard;
     let admin_op = super::AdminOp::begin(shard).unwrap();
-    let mut steps = 0;
+    let mut step_count = 0;
     while shard.expiry.run_step(&admin_op).unwrap() {
-        steps += 1;
-        assert!(steps < 5);
+        step_count += 1;
+        assert!(step_count < 5);
     }
-    assert_eq!(steps, 2);
-    let left: Vec<String> =
+    assert_eq!(step_count, 2);
+    let remaining_keys: Vec<String> =
         logs.scan(..).iter().unwrap().map(|record| record.unwrap().key).collect();
-    assert_eq!(left, ["000003", "new"]);
+    assert_eq!(remaining_keys, ["000003", "new"]);
     assert_eq!(logs.count().unwrap(), 2);
 }
 
@@ -53,8 +53,12 @@ fn a_revision_written_during_the_search_keeps_its_key_readable() {
     let view = || shard.snapshot().by_name("logs").unwrap().clone();
     let before = view();
     let expired =
-        ExpiredRecords::find(shard, &before, 0, shard.clock().trusted_times().unwrap()).unwrap();
-    assert_eq!((expired.records, expired.newest_seqs.len(), expired.next_seq), (2, 2, None));
+        ExpiredRecords::find(shard, &before, 0, shard.clock_guard().trusted_times().unwrap())
+            .unwrap();
+    assert_eq!(
+        (expired.record_count, expired.newest_revision_seqs.len(), expired.next_seq),
+        (2, 2, None)
+    );
     logs.put("a", doc! {}, None).unwrap();
     assert_eq!(expired.erased_key_count(&before, &view()).unwrap(), 1);
 }

@@ -20,27 +20,28 @@ fn open(disk: SimDisk, seed: u64) -> Db {
 
 #[test]
 fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() {
-    for purges_at_once in [true, false] {
+    for should_purge_now in [true, false] {
         let disk = SimDisk::new();
         let db = open(disk.clone(), 1);
         let create = |name| db.create_collection(name, Default::default()).unwrap();
         let dropped = create("dropped");
         let other = create("other");
         dropped.insert(("a", doc! { "n": 1 })).unwrap();
+        // Waits until all records are in blocks and no background work is left.
         db.settle().unwrap();
         let shard = &db.database().shard;
         let dir = shard.snapshot().by_name("dropped").unwrap().collection.dir.clone();
         // A purge cannot pass over a damaged file header.
         let ledger = dir.join("blockchain_000001.dat");
-        (40..44).for_each(|at| disk.flip_bits(&ledger, at, 1));
+        (40..44).for_each(|offset| disk.flip_bits(&ledger, offset, 1));
 
-        match (purges_at_once, db.drop_collection("dropped", purges_at_once)) {
+        match (should_purge_now, db.drop_collection("dropped", should_purge_now)) {
             (true, Err(error)) => {
                 assert_eq!(error.code(), Code::Corrupt, "{error}");
                 assert!(error.detail().contains("were not deleted"), "{error}");
             }
             (false, Ok(_)) => {
-                assert_eq!(shard.purger.purge_expired(shard, Duration::ZERO).unwrap(), 1)
+                assert_eq!(shard.purger.expire_and_purge(shard, Duration::ZERO).unwrap(), 1)
             }
             (_, result) => panic!("{result:?}"),
         }
@@ -61,7 +62,7 @@ fn the_purge_of_a_dropped_collection_leaves_a_newer_one_with_its_name() {
     db.drop_collection("events", false).unwrap();
     db.create_collection("events", Default::default()).unwrap().insert(("a", doc! {})).unwrap();
     let shard = &db.database().shard;
-    assert_eq!(shard.purger.purge_expired(shard, Duration::ZERO).unwrap(), 1);
+    assert_eq!(shard.purger.expire_and_purge(shard, Duration::ZERO).unwrap(), 1);
     assert!(db.collection("events").get("a").unwrap().is_some());
 }
 
@@ -86,36 +87,39 @@ fn open_small(disk: &SimDisk, seed: u64) -> Db {
 }
 
 fn sentinel_document(number: usize) -> Document {
-    let mark = String::from_utf8_lossy(SENTINEL);
-    doc! { "n": number as i64, "text": format!("{mark} {mark}"), "more": "the same in each document ".repeat(4) }
+    let sentinel = String::from_utf8_lossy(SENTINEL);
+    doc! { "n": number as i64, "text": format!("{sentinel} {sentinel}"), "more": "the same in each document ".repeat(4) }
 }
 
 /// The files in which `SENTINEL` is found, as it is or in a compressed frame of a ledger.
 fn files_with_sentinel(disk: &SimDisk) -> Vec<PathBuf> {
-    let has_mark = |bytes: &[u8]| bytes.windows(SENTINEL.len()).any(|found| found == SENTINEL);
-    let is_marked = |path: &PathBuf| {
+    let has_sentinel =
+        |bytes: &[u8]| bytes.windows(SENTINEL.len()).any(|window| window == SENTINEL);
+    let file_has_sentinel = |path: &PathBuf| {
         let bytes = disk.read_file(path);
-        has_mark(&bytes) || frames(&bytes).iter().any(|frame| has_mark(frame))
+        has_sentinel(&bytes) || decompressed_frames(&bytes).iter().any(|frame| has_sentinel(frame))
     };
-    disk.files().into_iter().filter(is_marked).collect()
+    disk.files().into_iter().filter(file_has_sentinel).collect()
 }
 
 /// The uncompressed frames of all blocks in a file, found by the magic bytes of the block heads.
 /// `docs/internals/format/ledger.md` describes the layout.
-fn frames(bytes: &[u8]) -> Vec<Vec<u8>> {
-    let number = |at: usize| u32::from_le_bytes(*bytes[at..].first_chunk().unwrap()) as usize;
-    let heads = bytes.windows(4).enumerate().filter(|(at, magic)| *at >= 4 && *magic == b"BLCK");
+fn decompressed_frames(bytes: &[u8]) -> Vec<Vec<u8>> {
+    let read_u32 =
+        |offset: usize| u32::from_le_bytes(*bytes[offset..].first_chunk().unwrap()) as usize;
+    let block_magics =
+        bytes.windows(4).enumerate().filter(|(offset, magic)| *offset >= 4 && *magic == b"BLCK");
     let mut frames = Vec::new();
-    for (magic, _) in heads {
-        let block = magic - 4;
-        let mut start = number(block + 8);
-        for entry in 0..number(block + 16) + number(block + 20) {
-            let entry = block + 160 + 17 * entry;
-            let end = number(entry + 4);
-            let raw_bytes = number(entry + 8);
-            let codec = Compression::from_number(bytes[entry + 16]).unwrap();
-            let stored = &bytes[block + start..block + end];
-            frames.push(codec.decompress(stored, raw_bytes, Path::new("frame"), 0).unwrap());
+    for (magic_offset, _) in block_magics {
+        let block_offset = magic_offset - 4;
+        let mut start = read_u32(block_offset + 8);
+        for frame_index in 0..read_u32(block_offset + 16) + read_u32(block_offset + 20) {
+            let entry_offset = block_offset + 160 + 17 * frame_index;
+            let end = read_u32(entry_offset + 4);
+            let uncompressed_len = read_u32(entry_offset + 8);
+            let codec = Compression::from_number(bytes[entry_offset + 16]).unwrap();
+            let stored = &bytes[block_offset + start..block_offset + end];
+            frames.push(codec.decompress(stored, uncompressed_len, Path::new("frame"), 0).unwrap());
             start = end;
         }
     }
@@ -124,7 +128,7 @@ fn frames(bytes: &[u8]) -> Vec<Vec<u8>> {
 
 /// Creates `erased` with marked documents and an index, and `kept` with others. Some of the documents are only in the
 /// log, in unused parts of its files, or in tables.
-fn fill(db: &Db) {
+fn populate_collections(db: &Db) {
     let erased = db.create_collection("erased", CollectionOptions::new()).unwrap();
     erased.create_index("by_text", &["text"], IndexOptions::default()).unwrap();
     let kept = db.create_collection("kept", CollectionOptions::new()).unwrap();
@@ -133,6 +137,7 @@ fn fill(db: &Db) {
             erased.insert((format!("e-{round}-{number}"), sentinel_document(number))).unwrap();
             kept.insert((format!("k-{round}-{number}"), doc! { "n": number as i64 })).unwrap();
         }
+        // Freezes the memtables, so that background work flushes them to tables.
         db.rotate("erased").unwrap();
         db.run_background().unwrap();
     }
@@ -143,19 +148,22 @@ fn fill(db: &Db) {
 fn a_purged_document_is_in_no_file_when_the_call_returns() {
     let disk = SimDisk::new();
     let db = open_small(&disk, 1);
-    fill(&db);
-    let found = files_with_sentinel(&disk);
-    let is_found = |part: &str| found.iter().any(|path| path.to_string_lossy().contains(part));
+    populate_collections(&db);
+    let sentinel_files = files_with_sentinel(&disk);
+    let is_found =
+        |part: &str| sentinel_files.iter().any(|path| path.to_string_lossy().contains(part));
     for part in ["blockchain_", "wal_", "spare_", "by_text_"] {
-        assert!(is_found(part), "the documents are in no {part} before: {found:?}");
+        assert!(is_found(part), "the documents are in no {part} before: {sentinel_files:?}");
     }
     let dir = db.database().shard.snapshot().by_name("erased").unwrap().collection.dir.clone();
 
     let dropped = db.drop_collection("erased", true).unwrap();
+    // `erased` says that no file of the database contains the documents any more.
     assert!(dropped.erased);
     assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
-    let is_table =
-        |path: &PathBuf| path.extension().is_some_and(|end| end == "sst" || end == "idx");
+    let is_table = |path: &PathBuf| {
+        path.extension().is_some_and(|extension| extension == "sst" || extension == "idx")
+    };
     let tables = disk.files().into_iter().filter(|path| path.starts_with(&dir) && is_table(path));
     assert_eq!(tables.collect::<Vec<_>>(), Vec::<PathBuf>::new(), "tables contain keys");
 
@@ -173,11 +181,11 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
 fn a_purge_after_the_retention_time_removes_the_documents_from_the_log() {
     let disk = SimDisk::new();
     let db = open_small(&disk, 1);
-    fill(&db);
+    populate_collections(&db);
     assert!(!db.drop_collection("erased", false).unwrap().erased);
     assert!(!files_with_sentinel(&disk).is_empty());
     assert_eq!(
-        db.database().shard.purger.purge_expired(&db.database().shard, Duration::ZERO).unwrap(),
+        db.database().shard.purger.expire_and_purge(&db.database().shard, Duration::ZERO).unwrap(),
         1
     );
     assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
@@ -187,28 +195,37 @@ fn a_purge_after_the_retention_time_removes_the_documents_from_the_log() {
 fn after_a_crash_at_any_step_the_collection_exists_or_no_file_has_its_documents() {
     let disk = SimDisk::new();
     let db = open_small(&disk, 1);
-    fill(&db);
+    populate_collections(&db);
     let images = Arc::new(Mutex::new(Vec::new()));
-    let taken = images.clone();
-    let modes = [CrashMode::M0, CrashMode::M1, CrashMode::M2, CrashMode::M3];
+    let observer_images = images.clone();
+    let modes = [
+        CrashMode::OrderedPrefix,
+        CrashMode::LostSectors,
+        CrashMode::TornSector,
+        CrashMode::LostDirEntries,
+    ];
     disk.set_observer(Some(Arc::new(move |disk, _| {
-        let mut taken = taken.lock();
-        let number = taken.len();
-        taken.push(disk.crash_image(modes[number % modes.len()], number as u64));
+        let mut observer_images = observer_images.lock();
+        let image_index = observer_images.len();
+        observer_images
+            .push(disk.crash_image(modes[image_index % modes.len()], image_index as u64));
     })));
     db.drop_collection("erased", true).unwrap();
     disk.set_observer(None);
     let images = std::mem::take(&mut *images.lock());
-    let mut exists = Vec::new();
+    let mut is_live_by_step = Vec::new();
     for (step, image) in images.iter().enumerate() {
         let reopened = open_small(image, 2 + step as u64);
         let is_live = reopened.collections("").unwrap().iter().any(|info| info.name == "erased");
-        exists.push(is_live);
+        is_live_by_step.push(is_live);
         match is_live {
             true => assert_eq!(reopened.collection("erased").count().unwrap(), 8 * 40 + 1),
             false => assert_eq!(files_with_sentinel(image), Vec::<PathBuf>::new(), "step {step}"),
         }
         assert_eq!(reopened.collection("kept").count().unwrap(), 8 * 40, "step {step}");
     }
-    assert!(exists.contains(&true) && exists.contains(&false), "{exists:?}");
+    assert!(
+        is_live_by_step.contains(&true) && is_live_by_step.contains(&false),
+        "{is_live_by_step:?}"
+    );
 }

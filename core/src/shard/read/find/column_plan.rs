@@ -11,15 +11,15 @@ use crate::shard::columns::{ColumnFile, ColumnFileMap, field_id};
 use crate::shard::state::CollectionView;
 
 /// The approximate nanoseconds for a row of columns, an index entry, a record of a scan and a record by its position.
-const ROW_NS: u64 = 5;
-const ENTRY_NS: u64 = 100;
-const SCANNED_NS: u64 = 600;
-const RECORD_NS: u64 = 1500;
+const COLUMN_ROW_COST_NS: u64 = 5;
+const INDEX_ENTRY_COST_NS: u64 = 100;
+const SCANNED_RECORD_COST_NS: u64 = 600;
+const RECORD_LOOKUP_COST_NS: u64 = 1500;
 
 /// The columns that a query can use.
 pub(super) struct UsableColumns {
     pub files: ColumnFileMap,
-    /// The fields, each with its id.
+    /// The fields or record properties (`Target`) that the query uses, each with the id of its column.
     pub fields: Vec<(Target, u64)>,
     /// The leaves of a stripe.
     pub stripe_rows: u64,
@@ -27,15 +27,21 @@ pub(super) struct UsableColumns {
 
 impl UsableColumns {
     /// Returns `None` if columns cannot help a query with this filter that needs these values of its matches.
-    pub fn new(view: &CollectionView, filter: &Filter, values: &[Target]) -> Result<Option<Self>> {
+    pub fn new(
+        view: &CollectionView,
+        filter: &Filter,
+        value_targets: &[Target],
+    ) -> Result<Option<Self>> {
         let columns = &view.collection.columns;
-        if view.end_seq < columns.rows_min() {
+        if view.end_seq < columns.min_leaves_for_columns() {
             return Ok(None);
         }
         let mut fields: Vec<(Target, u64)> = Vec::new();
-        for target in filter.targets().iter().chain(values) {
+        for target in filter.column_targets().iter().chain(value_targets) {
             let id = field_id(target.as_str());
-            if fields.len() < NAMED_COLUMNS_MAX && fields.iter().all(|(_, known)| *known != id) {
+            if fields.len() < NAMED_COLUMNS_MAX
+                && fields.iter().all(|(_, known_id)| *known_id != id)
+            {
                 fields.push((target.clone(), id));
             }
         }
@@ -64,71 +70,81 @@ impl UsableColumns {
     fn cost_ns(&self, filter: &Filter, seqs: &Range<u64>) -> u64 {
         let stripes = (seqs.start / self.stripe_rows * self.stripe_rows..seqs.end)
             .step_by(self.stripe_rows as usize);
-        let time_ns = |first_seq: u64| {
+        let stripe_cost_ns = |first_seq: u64| {
             let from = seqs.start.max(first_seq);
             let end = seqs.end.min(first_seq + self.stripe_rows);
             let files = self.stripe_files(first_seq);
             let has_all_values = files.len() == self.fields.len()
                 && !files.iter().any(|(_, it)| it.has_omitted_values());
-            let covered =
-                covered_end(&files).filter(|_| has_all_values).unwrap_or(from).clamp(from, end);
-            let row_ns = if is_excluded(filter, &files) { 0 } else { ROW_NS };
-            (covered - from) * row_ns + (end - covered) * SCANNED_NS
+            let covered_end_seq =
+                common_end_seq(&files).filter(|_| has_all_values).unwrap_or(from).clamp(from, end);
+            let row_ns =
+                if filter_excludes_stripe(filter, &files) { 0 } else { COLUMN_ROW_COST_NS };
+            (covered_end_seq - from) * row_ns + (end - covered_end_seq) * SCANNED_RECORD_COST_NS
         };
-        stripes.map(time_ns).sum()
+        stripes.map(stripe_cost_ns).sum()
     }
 }
 
 /// The end of the leaves that all of these files have.
-pub(super) fn covered_end(files: &[(&Target, &Arc<ColumnFile>)]) -> Option<u64> {
+pub(super) fn common_end_seq(files: &[(&Target, &Arc<ColumnFile>)]) -> Option<u64> {
     files.iter().map(|(_, file)| file.seqs.end).min()
 }
 
-pub(super) fn is_excluded(filter: &Filter, files: &[(&Target, &Arc<ColumnFile>)]) -> bool {
+pub(super) fn filter_excludes_stripe(
+    filter: &Filter,
+    files: &[(&Target, &Arc<ColumnFile>)],
+) -> bool {
     // A query has to detect the values that a conversion such as `$time(at)` has made null.
-    let is_conversion = |target: &Target| target.field().is_some_and(|it| it.reading().is_some());
-    filter.excludes(|field| value_range(files, field, is_conversion(field)))
+    let is_conversion =
+        |target: &Target| target.field().is_some_and(|it| it.conversion().is_some());
+    filter.excludes_stripe(|field| value_range(files, field, is_conversion(field)))
 }
 
 pub(super) fn value_range(
     files: &[(&Target, &Arc<ColumnFile>)],
     field: &Target,
-    needs_all: bool,
+    needs_all_values: bool,
 ) -> Option<NumberRange> {
-    files.iter().find(|(target, _)| *target == field)?.1.range(needs_all)
+    files.iter().find(|(target, _)| *target == field)?.1.number_range(needs_all_values)
 }
 
 impl CollectionView {
-    /// Returns the plan of `without_indexes` if it is faster with columns than `plan`, which reads an index and
+    /// Returns the plan of `plan_without_indexes` if it is faster with columns than `plan`, which reads an index and
     /// perhaps the records of its entries. Requests missing columns if they would make it faster.
-    pub(super) fn plan_for_columns(
+    pub(super) fn faster_column_scan_plan(
         &self,
         plan: &QueryPlan,
         reads_records: bool,
-        values: &[Target],
-        without_indexes: impl FnOnce() -> QueryPlan,
+        value_targets: &[Target],
+        plan_without_indexes: impl FnOnce() -> QueryPlan,
     ) -> Result<Option<QueryPlan>> {
         if !matches!(plan.access, QueryAccessPath::Index { .. })
-            || plan.estimate < self.collection.columns.rows_min()
+            || plan.estimated_read_count < self.collection.columns.min_leaves_for_columns()
         {
             return Ok(None);
         }
-        let scan_plan = without_indexes();
+        let scan_plan = plan_without_indexes();
         let QueryAccessPath::Ledger { range, .. } = &scan_plan.access else { return Ok(None) };
-        if scan_plan.residual.needs_record() || values.contains(&Target::Key) {
+        if scan_plan.residual_filter.needs_record() || value_targets.contains(&Target::Key) {
             return Ok(None);
         }
-        let Some(usable) = UsableColumns::new(self, &scan_plan.residual, values)? else {
+        let Some(usable_columns) =
+            UsableColumns::new(self, &scan_plan.residual_filter, value_targets)?
+        else {
             return Ok(None);
         };
         let (from_seq, end_seq) = self.seq_range(range)?;
-        let index_ns =
-            plan.estimate.saturating_mul(if reads_records { RECORD_NS } else { ENTRY_NS });
-        if usable.cost_ns(&scan_plan.residual, &(from_seq..end_seq)) < index_ns {
+        let index_ns = plan.estimated_read_count.saturating_mul(if reads_records {
+            RECORD_LOOKUP_COST_NS
+        } else {
+            INDEX_ENTRY_COST_NS
+        });
+        if usable_columns.cost_ns(&scan_plan.residual_filter, &(from_seq..end_seq)) < index_ns {
             return Ok(Some(scan_plan));
         }
-        if (end_seq - from_seq) * ROW_NS < index_ns {
-            self.collection.request_columns(&usable.targets(), plan.estimate);
+        if (end_seq - from_seq) * COLUMN_ROW_COST_NS < index_ns {
+            self.collection.request_columns(&usable_columns.targets(), plan.estimated_read_count);
         }
         Ok(None)
     }

@@ -43,7 +43,7 @@ pub struct ColumnReads {
     /// The fields.
     pub fields: Vec<String>,
     /// The number of leaves that they covered.
-    pub rows: u64,
+    pub row_count: u64,
 }
 
 /// Iterates over a range of the ledger.
@@ -51,10 +51,10 @@ pub(super) struct ColumnScan {
     pub selector: Arc<RowSelector>,
     /// The leaves of the stripes that were not begun.
     remaining: Range<u64>,
-    reverse: bool,
+    is_reverse: bool,
     /// Whether the stripes come in reverse order.
-    newest_first: bool,
-    bound: Option<SortBound>,
+    is_newest_first: bool,
+    sort_bound: Option<SortBound>,
     /// The selections that workers have computed for the next stripes.
     prefetched: VecDeque<Result<Option<SpanSelection>>>,
     /// The number of stripes whose columns were read.
@@ -73,17 +73,17 @@ pub(super) struct ColumnScan {
 
 impl ColumnScan {
     /// `seqs` must be among the leaves of `selector`.
-    pub fn new(selector: Arc<RowSelector>, seqs: Range<u64>, reverse: bool) -> Self {
+    pub fn new(selector: Arc<RowSelector>, seqs: Range<u64>, is_reverse: bool) -> Self {
         ColumnScan {
             reader: selector.view.collection.ledger.reader(),
             selector,
             remaining: seqs,
-            reverse,
-            newest_first: reverse,
-            bound: None,
+            is_reverse,
+            is_newest_first: is_reverse,
+            sort_bound: None,
             prefetched: VecDeque::new(),
             stripes_read: 0,
-            scan: LedgerScan::new(0..0, reverse),
+            scan: LedgerScan::new(0..0, is_reverse),
             seqs_to_read: Vec::new().into_iter(),
             lacks_column: false,
             uncovered_leaves: 0,
@@ -93,7 +93,7 @@ impl ColumnScan {
 
     /// The leaves that were not begun, if they are read in ascending order.
     pub fn remaining_ascending(&self) -> Option<Range<u64>> {
-        (!self.reverse && !self.newest_first).then(|| self.remaining.clone())
+        (!self.is_reverse && !self.is_newest_first).then(|| self.remaining.clone())
     }
 
     /// Continues with `seqs`, after `next` has returned `None`.
@@ -101,14 +101,14 @@ impl ColumnScan {
         self.remaining = seqs;
     }
 
-    /// Returns the next rows that match, or the next step among leaves. Without `values`, there are only leaves, and
-    /// they come in order.
+    /// Returns the next rows that match, or the next step among leaves. If the selector has no `value_targets`,
+    /// there are only leaves, and they come in order.
     #[inline]
     pub fn next(&mut self, scan_filter: &ScanFilter<'_>) -> Result<Option<ColumnScanStep>> {
         loop {
             let step = match self.seqs_to_read.next() {
                 Some(seq) => {
-                    let leaf = scan_filter.view.collection.read_with(&mut self.reader, seq)?;
+                    let leaf = scan_filter.view.collection.read_leaf_with(&mut self.reader, seq)?;
                     Some(ScanStep::Candidate(leaf))
                 }
                 None => self.scan.next(scan_filter)?,
@@ -129,23 +129,28 @@ impl ColumnScan {
         }
     }
 
-    /// Records that the matches are sorted afterwards, and that those after the sort key `last` are not needed. Only
+    /// Records that the matches are sorted afterwards, and that those after the sort key `last_key` are not needed. Only
     /// the call before the first match has no key.
-    pub fn set_sort_bound(&mut self, sort: &Sort, last: Option<&[u8]>) {
-        let RowSelector { view, filter, values, .. } = &*self.selector;
-        match last {
+    pub fn set_sort_bound(&mut self, sort: &Sort, last_key: Option<&[u8]>) {
+        let RowSelector { view, filter, value_targets, .. } = &*self.selector;
+        match last_key {
             // Most sort fields grow with time, so this order finds the result first.
-            None if values.is_some() => self.newest_first = sort.begins_descending(),
+            None if value_targets.is_some() => {
+                self.is_newest_first = sort.is_first_field_descending()
+            }
             // Values that the filter cannot compare must be noticed in each stripe.
-            Some(last) if view.mismatches.is_none() || !filter.can_mismatch() => {
-                self.bound = Some(SortBound { sort: sort.clone(), last_key: last.to_vec() });
+            Some(last_key)
+                if view.mismatch_tracker.is_none() || !filter.can_have_type_mismatch() =>
+            {
+                self.sort_bound =
+                    Some(SortBound { sort: sort.clone(), last_key: last_key.to_vec() });
             }
             _ => {}
         }
     }
 
     /// Returns some of the rows that `next` has just returned again, as leaves.
-    pub fn read_records(&mut self, stripe: &Stripe, rows: &[RowIndex]) {
+    pub fn requeue_as_records(&mut self, stripe: &Stripe, rows: &[RowIndex]) {
         let mut seqs: Vec<u64> =
             rows.iter().map(|row| stripe.seq(*row)).chain(&mut self.seqs_to_read).collect();
         seqs.sort_unstable();
@@ -154,21 +159,23 @@ impl ColumnScan {
 
     /// Goes to the next stripe, or to the next part of one that columns cover only partly.
     fn begin_stripe(&mut self, scan_filter: &ScanFilter<'_>) -> Result<Option<ColumnScanStep>> {
-        supervision::check_now()?;
-        let span = self.selector.take_span(&mut self.remaining, self.newest_first);
+        supervision::check_cancelled_now()?;
+        let span = self.selector.take_span(&mut self.remaining, self.is_newest_first);
         // The bound can have moved since a worker has read this stripe.
         let selection = match self.prefetched.pop_front() {
-            _ if self.selector.can_skip(&span, self.bound.as_ref()) => None,
+            _ if self.selector.can_skip(&span, self.sort_bound.as_ref()) => None,
             Some(selection) => selection?,
             None => self.select_from(&span, scan_filter)?,
         };
-        let Some(SpanSelection { fields, may_mismatch, candidates }) = selection else {
+        let Some(SpanSelection { fields, may_have_type_mismatch, candidates }) = selection else {
             self.reads.add(self.selector.fields_of(&span), &span.seqs);
             return Ok(None);
         };
         self.stripes_read += usize::from(!fields.is_empty());
         self.lacks_column = fields.len() < self.selector.field_count();
-        if let Some(tracker) = scan_filter.view.mismatches.as_ref().filter(|_| may_mismatch) {
+        if let Some(tracker) =
+            scan_filter.view.mismatch_tracker.as_ref().filter(|_| may_have_type_mismatch)
+        {
             tracker.flag_mismatch();
         }
         let Some(mut candidates) = candidates else {
@@ -176,7 +183,7 @@ impl ColumnScan {
             return Ok(None);
         };
         self.reads.add(fields.iter(), &span.seqs);
-        if self.reverse {
+        if self.is_reverse {
             candidates.undecided_seqs.reverse();
         }
         self.seqs_to_read = candidates.undecided_seqs.into_iter();
@@ -191,38 +198,39 @@ impl ColumnScan {
         scan_filter: &ScanFilter<'_>,
     ) -> Result<Option<SpanSelection>> {
         let selector = &*self.selector;
-        let bound = self.bound.as_ref();
-        let select = |span: &StripeSpan| selector.select(span, bound, scan_filter.cutoff);
+        let bound = self.sort_bound.as_ref();
+        let select = |span: &StripeSpan| selector.select(span, bound, scan_filter.sort_cutoff);
         let workers = scan_filter.view.collection.columns.workers();
-        let count = if scan_filter.cutoff.is_some() {
+        let prefetch_count = if scan_filter.sort_cutoff.is_some() {
             PREFETCH_STRIPES_MAX
         } else {
             self.stripes_read.min(PREFETCH_STRIPES_MAX)
         };
-        let is_sequential = !scan_filter.may_parallelize || !span.is_covered;
-        if is_sequential || workers.at_most(count / STRIPES_PER_WORKER).count() == 1 {
+        let is_sequential = !scan_filter.may_parallelize || !span.has_columns;
+        if is_sequential || workers.at_most(prefetch_count / STRIPES_PER_WORKER).count() == 1 {
             return select(span);
         }
         let mut spans = vec![span.clone()];
         let mut remaining = self.remaining.clone();
-        while spans.len() < count && !remaining.is_empty() {
-            spans.push(selector.take_span(&mut remaining, self.newest_first));
+        while spans.len() < prefetch_count && !remaining.is_empty() {
+            spans.push(selector.take_span(&mut remaining, self.is_newest_first));
         }
-        let covered = spans.iter().filter(|span| span.is_covered).count();
-        let selection = workers.at_most(covered / STRIPES_PER_WORKER).map(spans.len(), |at| {
-            supervision::check_now()?;
-            Ok(select(&spans[at]))
-        })?;
-        self.prefetched = selection.into();
+        let covered_count = spans.iter().filter(|span| span.has_columns).count();
+        let selections =
+            workers.at_most(covered_count / STRIPES_PER_WORKER).map(spans.len(), |index| {
+                supervision::check_cancelled_now()?;
+                Ok(select(&spans[index]))
+            })?;
+        self.prefetched = selections.into();
         self.prefetched.pop_front().expect("the first result is that of `span`")
     }
 }
 
 impl ColumnReads {
     fn add<'a>(&mut self, targets: impl Iterator<Item = &'a Target>, seqs: &Range<u64>) {
-        self.rows += seqs.end - seqs.start;
+        self.row_count += seqs.end - seqs.start;
         for name in targets.map(Target::as_str) {
-            if !self.fields.iter().any(|known| known == name) {
+            if !self.fields.iter().any(|field| field == name) {
                 self.fields.push(name.to_owned());
             }
         }
@@ -231,6 +239,6 @@ impl ColumnReads {
 
 impl Drop for ColumnScan {
     fn drop(&mut self) {
-        self.selector.add_uncovered(self.uncovered_leaves);
+        self.selector.add_uncovered_leaves(self.uncovered_leaves);
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision::{self, MemoryReservation};
-use crate::ledger::{BodySlot, StoredLeaf};
-use crate::limits::DISTINCT_RECORDS_MAX;
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
+use crate::limits::DEDUPLICATED_RECORDS_MAX;
 use crate::lsm::{TableSet, TableSetScan};
 use crate::proof::Erasures;
 use crate::query::plan::ByteRange;
@@ -24,23 +24,23 @@ const SEQ_SET_ENTRY_BYTES: u64 = 32;
 /// read the whole response, so it should rarely need a permit for much memory.
 #[derive(Default)]
 struct SeqSet {
-    groups: HashMap<u64, u64>,
+    bitmap_words: HashMap<u64, u64>,
     count: usize,
 }
 
 impl SeqSet {
     /// Adds `seq`. Returns false if it was there.
     fn insert(&mut self, seq: u64) -> bool {
-        let group = self.groups.entry(seq / 64).or_default();
+        let word = self.bitmap_words.entry(seq / 64).or_default();
         let bit = 1 << (seq % 64);
-        let is_new = *group & bit == 0;
-        *group |= bit;
+        let is_new = *word & bit == 0;
+        *word |= bit;
         self.count += usize::from(is_new);
         is_new
     }
 
     fn bytes(&self) -> u64 {
-        self.groups.len() as u64 * SEQ_SET_ENTRY_BYTES
+        self.bitmap_words.len() as u64 * SEQ_SET_ENTRY_BYTES
     }
 }
 
@@ -52,22 +52,21 @@ pub(super) struct EncodedEntry {
 
 /// Entries that agree in this many leading fields form a run, which is sorted by sequence number.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FieldRuns {
-    fields: usize,
+pub(super) struct IndexRunGrouping {
+    prefix_field_count: usize,
     newest_first: bool,
 }
 
-impl FieldRuns {
+impl IndexRunGrouping {
     /// Returns the runs of `plan` that are sorted while they are read. `None` if the whole result is one run, or if
     /// runs have equal commit times. Then the general sort is used, which keeps only as many records as the limit
     /// allows.
     pub fn from_plan(plan: &QueryPlan) -> Option<Self> {
         match plan.partial_sort {
-            Some(PartialSort { grouping: RunGrouping::Fields(fields), newest_first })
-                if !plan.sorted =>
-            {
-                Some(FieldRuns { fields, newest_first })
-            }
+            Some(PartialSort {
+                grouping: RunGrouping::Fields(prefix_field_count),
+                newest_first,
+            }) if !plan.is_sorted => Some(IndexRunGrouping { prefix_field_count, newest_first }),
             _ => None,
         }
     }
@@ -75,17 +74,17 @@ impl FieldRuns {
 
 /// Iterates over the entries of some ranges of an index, in order. If requested, it returns each record only once.
 pub(super) struct IndexScan {
-    mismatches: Option<Arc<super::MismatchTracker>>,
+    mismatch_tracker: Option<Arc<super::TypeMismatchTracker>>,
     index: Arc<SecondaryIndex>,
     tables: Arc<TableSet>,
     ranges: VecDeque<ByteRange>,
-    reverse: bool,
+    is_reverse: bool,
     end_seq: u64,
     scan: Option<TableSetScan>,
     /// The records returned so far, if each may be returned only once.
     seen: Option<SeqSet>,
-    runs: Option<FieldRuns>,
-    run: VecDeque<EncodedEntry>,
+    field_runs: Option<IndexRunGrouping>,
+    sorted_run: VecDeque<EncodedEntry>,
     lookahead: Option<EncodedEntry>,
     memory: MemoryReservation,
     /// The erased records. Their entries may still be in tables.
@@ -97,21 +96,21 @@ impl IndexScan {
         view: &CollectionView,
         index: Arc<SecondaryIndex>,
         ranges: &[ByteRange],
-        reverse: bool,
-        distinct: bool,
-        runs: Option<FieldRuns>,
+        is_reverse: bool,
+        is_distinct: bool,
+        field_runs: Option<IndexRunGrouping>,
     ) -> Self {
         IndexScan {
             tables: index.tables.load_full(),
             index,
             ranges: ranges.to_vec().into(),
-            reverse,
+            is_reverse,
             end_seq: view.end_seq,
-            mismatches: view.mismatches.clone(),
+            mismatch_tracker: view.mismatch_tracker.clone(),
             scan: None,
-            seen: distinct.then(SeqSet::default),
-            runs,
-            run: VecDeque::new(),
+            seen: is_distinct.then(SeqSet::default),
+            field_runs,
+            sorted_run: VecDeque::new(),
             lookahead: None,
             memory: MemoryReservation::default(),
             erasures: view.collection.erasures.load_full(),
@@ -120,7 +119,7 @@ impl IndexScan {
 
     /// Skips all entries before that of `leaf`. If runs are sorted, skips only to the beginning of its run.
     pub fn seek_to(&mut self, leaf: &StoredLeaf) -> Result<()> {
-        let BodySlot::Live { body, .. } = &leaf.slot else { return Ok(()) };
+        let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else { return Ok(()) };
         let fields = &self.index.fields;
         let document = Document::from_trusted(body.clone()).try_to_object()?;
         // A document that exceeds the limits cannot be sorted by the index.
@@ -128,14 +127,14 @@ impl IndexScan {
             return Ok(());
         };
         let [key] = &keys.keys[..] else { return Ok(()) };
-        let prefix_len = match self.runs {
+        let prefix_len = match self.field_runs {
             None => key.len(),
-            Some(runs) => fields.prefix_bytes(key, runs.fields).unwrap_or(0),
+            Some(runs) => fields.prefix_len(key, runs.prefix_field_count).unwrap_or(0),
         };
         // No encoded value begins with 255, so this byte sorts after all keys with the same prefix.
         let (from, to) = (&key[..prefix_len], [&key[..prefix_len], &[u8::MAX]].concat());
         for range in self.ranges.iter_mut() {
-            match self.reverse {
+            match self.is_reverse {
                 false if range.from[..] < *from => range.from = from.to_vec(),
                 true if range.to > to => range.to.clone_from(&to),
                 _ => {}
@@ -147,15 +146,15 @@ impl IndexScan {
 
     fn next_unsorted(&mut self) -> Result<Option<EncodedEntry>> {
         loop {
-            supervision::check()?;
+            supervision::check_cancelled()?;
             if self.scan.is_none() {
-                let range = match self.reverse {
+                let range = match self.is_reverse {
                     false => self.ranges.pop_front(),
                     true => self.ranges.pop_back(),
                 };
                 let Some(range) = range else { return Ok(None) };
                 let (from, to) = (Bound::Included(&range.from[..]), Bound::Excluded(&range.to[..]));
-                self.scan = Some(self.tables.scan(from, to, self.end_seq, self.reverse));
+                self.scan = Some(self.tables.scan(from, to, self.end_seq, self.is_reverse));
             }
             let Some(entry) = self.scan.as_mut().and_then(Iterator::next) else {
                 self.scan = None;
@@ -166,8 +165,8 @@ impl IndexScan {
                 continue;
             }
             if let Some(seen) = &mut self.seen {
-                if seen.count >= DISTINCT_RECORDS_MAX {
-                    let max = DISTINCT_RECORDS_MAX as u64;
+                if seen.count >= DEDUPLICATED_RECORDS_MAX {
+                    let max = DEDUPLICATED_RECORDS_MAX as u64;
                     return Err(Error::too_large(
                         "the number of records in a query over an index with arrays",
                         max + 1,
@@ -185,8 +184,8 @@ impl IndexScan {
 
     /// Returns the next entry, with runs sorted.
     pub fn next(&mut self) -> Result<Option<EncodedEntry>> {
-        let Some(runs) = self.runs else { return self.next_unsorted() };
-        if let Some(entry) = self.run.pop_front() {
+        let Some(runs) = self.field_runs else { return self.next_unsorted() };
+        if let Some(entry) = self.sorted_run.pop_front() {
             return Ok(Some(entry));
         }
         let Some(first) =
@@ -195,45 +194,45 @@ impl IndexScan {
             return Ok(None);
         };
         // The last run was returned. Other queries can use its memory while the client reads short runs.
-        self.run = VecDeque::new();
+        self.sorted_run = VecDeque::new();
         if self.seen.is_none() {
             self.memory = MemoryReservation::default();
         }
-        let prefix = self.prefix(runs.fields, &first.key).to_vec();
+        let prefix = self.run_prefix(runs.prefix_field_count, &first.key).to_vec();
         let mut run = vec![first];
         let mut bytes = 0;
         while let Some(entry) = self.next_unsorted()? {
-            if self.prefix(runs.fields, &entry.key) != prefix {
+            if self.run_prefix(runs.prefix_field_count, &entry.key) != prefix {
                 self.lookahead = Some(entry);
                 break;
             }
-            if run.len() >= DISTINCT_RECORDS_MAX {
-                let limit = "the number of records with equal sort fields";
-                let max = DISTINCT_RECORDS_MAX as u64;
-                return Err(Error::too_large(limit, max + 1, max));
+            if run.len() >= DEDUPLICATED_RECORDS_MAX {
+                let limit_name = "the number of records with equal sort fields";
+                let max = DEDUPLICATED_RECORDS_MAX as u64;
+                return Err(Error::too_large(limit_name, max + 1, max));
             }
             bytes += (entry.key.len() + size_of::<EncodedEntry>()) as u64;
             self.memory.grow_to(bytes)?;
             run.push(entry);
         }
         run.sort_by_key(|entry| if runs.newest_first { !entry.seq } else { entry.seq });
-        self.run = run.into();
-        Ok(self.run.pop_front())
+        self.sorted_run = run.into();
+        Ok(self.sorted_run.pop_front())
     }
 
     /// Returns the part of a key that all entries of a run share.
-    fn prefix<'k>(&self, fields: usize, key: &'k [u8]) -> &'k [u8] {
-        let size = self.index.fields.prefix_bytes(key, fields).unwrap_or(key.len());
-        &key[..size.min(key.len())]
+    fn run_prefix<'k>(&self, field_count: usize, key: &'k [u8]) -> &'k [u8] {
+        let prefix_len = self.index.fields.prefix_len(key, field_count).unwrap_or(key.len());
+        &key[..prefix_len.min(key.len())]
     }
 
     /// Whether the index entry matches the remaining filter.
     pub fn entry_matches(&self, filter: &Filter, entry: &EncodedEntry) -> Result<bool> {
-        if filter.is_all() {
+        if filter.matches_everything() {
             return Ok(true);
         }
-        super::MismatchTracker::check_filter(
-            self.mismatches.as_deref(),
+        super::TypeMismatchTracker::check_filter(
+            self.mismatch_tracker.as_deref(),
             filter,
             &self.decode(entry)?,
         )
@@ -249,27 +248,27 @@ impl IndexScan {
 
     /// Calls `visit` for the entries that match `filter`: once for successive entries with equal values, with their
     /// number.
-    pub fn each_value(
+    pub fn for_each_value(
         &mut self,
         filter: &Filter,
         mut visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,
     ) -> Result<()> {
-        let mut equal: Option<(EncodedEntry, u64)> = None;
+        let mut current_group: Option<(EncodedEntry, u64)> = None;
         while let Some(entry) = self.next()? {
             if !self.entry_matches(filter, &entry)? {
                 continue;
             }
-            if let Some((first, count)) = &mut equal
+            if let Some((first, count)) = &mut current_group
                 && first.key == entry.key
             {
                 *count += 1;
                 continue;
             }
-            if let Some((first, count)) = equal.replace((entry, 1)) {
+            if let Some((first, count)) = current_group.replace((entry, 1)) {
                 visit(&self.decode(&first)?, count)?;
             }
         }
-        match equal {
+        match current_group {
             Some((first, count)) => visit(&self.decode(&first)?, count),
             None => Ok(()),
         }
@@ -277,7 +276,7 @@ impl IndexScan {
 }
 
 #[cfg(test)]
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
 

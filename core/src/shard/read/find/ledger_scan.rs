@@ -1,10 +1,10 @@
-//! Reads a range of the ledger in order. In a long range, workers prefilter the next leaves in pieces: they drop those
-//! that the query does not need, and count them. The reader gets the same leaves and the same counts as if it had read
-//! alone.
+//! Reads a range of the ledger in order. In a long range, workers prefilter the next leaves in chunks: they
+//! drop those that the query does not need, and count them. The reader gets the same leaves and the same
+//! counts as if it had read alone.
 //!
-//! A worker stops at anything unusual: an error, a value that the filter cannot compare, or too many matches. The
-//! reader reads the rest of that piece itself. So it meets errors and such values in order, and only if it gets that
-//! far.
+//! A worker stops at anything unusual: an error, a value that the filter cannot compare, or too many matches.
+//! The reader reads the rest of that chunk itself. So it meets errors and such values in order, and only if
+//! it gets that far.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,17 +15,17 @@ use super::matches::{BoxedLeaves, ResidualFilter, leaves_in};
 use super::sort::{SortCutoff, sort_key};
 use crate::error::Result;
 use crate::host::supervision;
-use crate::ledger::{BodySlot, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::shard::state::CollectionView;
 
-/// A scan reads this many pieces alone before workers help, because many queries end early.
-const PIECES_MIN: u64 = 4;
-/// The maximum number of pieces that are prefiltered at a time.
-const PIECES_MAX: u64 = 16;
-/// The memory for the matches of one piece.
-const PIECE_MATCH_BYTES_MAX: usize = 256 << 10;
+/// A scan reads this many chunks alone before workers help, because many queries end early.
+const SEQUENTIAL_CHUNKS_MIN: u64 = 4;
+/// The maximum number of chunks that are prefiltered at a time.
+const PREFILTER_CHUNKS_MAX: u64 = 16;
+/// The memory for the matches of one chunk.
+const CHUNK_MATCH_BYTES_MAX: usize = 256 << 10;
 /// Tests make stripes so short that a part of one is not worth a task.
-const PIECE_LEAVES_MIN: u64 = 16;
+const CHUNK_LEAVES_MIN: u64 = 16;
 
 /// The next step of a scan.
 pub(super) enum ScanStep {
@@ -42,13 +42,13 @@ pub(super) enum ScanStep {
 pub(super) struct ScanFilter<'a> {
     pub view: &'a CollectionView,
     pub residual: &'a ResidualFilter,
-    pub cutoff: Option<SortCutoff<'a>>,
+    pub sort_cutoff: Option<SortCutoff<'a>>,
     /// Whether further threads may help. Not so if this query is itself one of several workers.
     pub may_parallelize: bool,
 }
 
-/// The result of a worker for one piece.
-struct FilteredPiece {
+/// The result of a worker for one chunk.
+struct FilteredChunk {
     steps: std::vec::IntoIter<ScanStep>,
     /// The leaves after these steps.
     unread: Range<u64>,
@@ -56,11 +56,11 @@ struct FilteredPiece {
 
 /// Iterates over the leaves of a range, and then over those of the next one.
 pub(super) struct LedgerScan {
-    reverse: bool,
+    is_reverse: bool,
     /// The leaves that the reader reads itself. They come first.
-    direct: Option<BoxedLeaves>,
-    /// The pieces that workers have filtered. They come next.
-    prefiltered: VecDeque<FilteredPiece>,
+    unfiltered_leaves: Option<BoxedLeaves>,
+    /// The chunks that workers have filtered. They come next.
+    prefiltered: VecDeque<FilteredChunk>,
     /// The leaves that no thread has started to read.
     remaining: Range<u64>,
     /// The number of leaves that were started, in all ranges.
@@ -68,20 +68,20 @@ pub(super) struct LedgerScan {
 }
 
 /// The number of leaves that one task reads. This takes a few milliseconds.
-pub(super) fn piece_leaves(view: &CollectionView) -> u64 {
-    view.collection.columns.rows_min().max(PIECE_LEAVES_MIN)
+pub(super) fn leaves_per_chunk(view: &CollectionView) -> u64 {
+    view.collection.columns.min_leaves_for_columns().max(CHUNK_LEAVES_MIN)
 }
 
 /// Whether the leaves from `seq` on are on this machine. Small pieces of archived ones would need further requests.
-pub(super) fn is_local(view: &CollectionView, seq: u64) -> bool {
+pub(super) fn is_stored_locally(view: &CollectionView, seq: u64) -> bool {
     // If this lookup fails, reading the leaves returns the error.
-    view.collection.ledger.archived_end().is_ok_and(|archived_end| archived_end <= seq)
+    view.collection.ledger.archived_end_seq().is_ok_and(|archived_end| archived_end <= seq)
 }
 
-/// Removes and returns up to `count` leaves from the start of `seqs`, or with `reverse` from its end.
-pub(super) fn take_leaves(seqs: &mut Range<u64>, count: u64, reverse: bool) -> Range<u64> {
+/// Removes and returns up to `count` leaves from the start of `seqs`, or with `is_reverse` from its end.
+pub(super) fn take_leaves(seqs: &mut Range<u64>, count: u64, is_reverse: bool) -> Range<u64> {
     let count = count.min(seqs.end.saturating_sub(seqs.start));
-    if reverse {
+    if is_reverse {
         seqs.end -= count;
         seqs.end..seqs.end + count
     } else {
@@ -91,10 +91,10 @@ pub(super) fn take_leaves(seqs: &mut Range<u64>, count: u64, reverse: bool) -> R
 }
 
 impl LedgerScan {
-    pub fn new(seqs: Range<u64>, reverse: bool) -> Self {
+    pub fn new(seqs: Range<u64>, is_reverse: bool) -> Self {
         LedgerScan {
-            reverse,
-            direct: None,
+            is_reverse,
+            unfiltered_leaves: None,
             prefiltered: VecDeque::new(),
             remaining: seqs,
             started_leaves: 0,
@@ -103,7 +103,7 @@ impl LedgerScan {
 
     /// The leaves that were not begun, if they are read in ascending order.
     pub fn remaining_ascending(&self) -> Option<Range<u64>> {
-        (!self.reverse).then(|| self.remaining.clone())
+        (!self.is_reverse).then(|| self.remaining.clone())
     }
 
     /// Continues with `seqs`, after `next` has returned `None`.
@@ -114,18 +114,18 @@ impl LedgerScan {
     #[inline]
     pub fn next(&mut self, scan_filter: &ScanFilter<'_>) -> Result<Option<ScanStep>> {
         loop {
-            if let Some(leaf) = self.direct.as_mut().and_then(Iterator::next) {
+            if let Some(leaf) = self.unfiltered_leaves.as_mut().and_then(Iterator::next) {
                 return leaf.map(|leaf| Some(ScanStep::Candidate(leaf)));
             }
-            self.direct = None;
-            let Some(piece) = self.prefiltered.front_mut() else {
+            self.unfiltered_leaves = None;
+            let Some(chunk) = self.prefiltered.front_mut() else {
                 if self.remaining.is_empty() {
                     return Ok(None);
                 }
                 self.start_next_range(scan_filter)?;
                 continue;
             };
-            match piece.steps.next() {
+            match chunk.steps.next() {
                 // The reader can pause for long, and must not return what was erased meanwhile.
                 Some(ScanStep::Match(leaf))
                     if scan_filter.view.collection.erasures.load().positions.contains(leaf.seq) =>
@@ -134,8 +134,8 @@ impl LedgerScan {
                 }
                 Some(step) => return Ok(Some(step)),
                 None => {
-                    self.direct =
-                        Some(leaves_in(scan_filter.view, piece.unread.clone(), self.reverse));
+                    self.unfiltered_leaves =
+                        Some(leaves_in(scan_filter.view, chunk.unread.clone(), self.is_reverse));
                     self.prefiltered.pop_front();
                 }
             }
@@ -147,82 +147,89 @@ impl LedgerScan {
     fn start_next_range(&mut self, scan_filter: &ScanFilter<'_>) -> Result<()> {
         let view = scan_filter.view;
         let workers = view.collection.columns.workers();
-        let piece = piece_leaves(view);
-        let reverse = self.reverse;
+        let chunk_len = leaves_per_chunk(view);
+        let is_reverse = self.is_reverse;
         let is_sequential = !scan_filter.may_parallelize
             || workers.count() == 1
-            || self.remaining.end - self.remaining.start < PIECES_MIN * piece
-            || !is_local(view, self.remaining.start);
-        let count = self.started_leaves.clamp(PIECES_MIN * piece, PIECES_MAX * piece);
-        let mut seqs =
-            take_leaves(&mut self.remaining, if is_sequential { u64::MAX } else { count }, reverse);
-        let is_early = self.started_leaves < PIECES_MIN * piece;
+            || self.remaining.end - self.remaining.start < SEQUENTIAL_CHUNKS_MIN * chunk_len
+            || !is_stored_locally(view, self.remaining.start);
+        let count = self
+            .started_leaves
+            .clamp(SEQUENTIAL_CHUNKS_MIN * chunk_len, PREFILTER_CHUNKS_MAX * chunk_len);
+        let mut seqs = take_leaves(
+            &mut self.remaining,
+            if is_sequential { u64::MAX } else { count },
+            is_reverse,
+        );
+        let is_early = self.started_leaves < SEQUENTIAL_CHUNKS_MIN * chunk_len;
         self.started_leaves += seqs.end - seqs.start;
         if is_sequential
             || is_early
-            || (scan_filter.residual.filter.is_all() && scan_filter.cutoff.is_none())
+            || (scan_filter.residual.filter.matches_everything()
+                && scan_filter.sort_cutoff.is_none())
         {
-            self.direct = Some(leaves_in(view, seqs, reverse));
+            self.unfiltered_leaves = Some(leaves_in(view, seqs, is_reverse));
             return Ok(());
         }
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         while !seqs.is_empty() {
-            pieces.push(take_leaves(&mut seqs, piece, reverse));
+            chunks.push(take_leaves(&mut seqs, chunk_len, is_reverse));
         }
-        let workers = workers.at_most(pieces.len() / 2);
+        let workers = workers.at_most(chunks.len() / 2);
         self.prefiltered =
-            workers.map_each(pieces, |seqs| scan_filter.prefilter(seqs, reverse))?.into();
+            workers.map_owned(chunks, |seqs| scan_filter.prefilter(seqs, is_reverse))?.into();
         Ok(())
     }
 }
 
 impl ScanFilter<'_> {
-    /// Filters one piece on a worker. Fails only if the query has to end.
-    fn prefilter(&self, seqs: Range<u64>, reverse: bool) -> Result<FilteredPiece> {
+    /// Filters one chunk on a worker. Fails only if the query has to end.
+    fn prefilter(&self, seqs: Range<u64>, is_reverse: bool) -> Result<FilteredChunk> {
         // Use a separate tracker, because that of the query covers only the leaves that its reader has reached.
         let tracks_mismatches =
-            self.view.mismatches.as_ref().is_some_and(|tracker| !tracker.has_mismatch());
-        let view = self.view.clone().with_warnings(tracks_mismatches);
+            self.view.mismatch_tracker.as_ref().is_some_and(|tracker| !tracker.has_mismatch());
+        let view = self.view.clone().with_mismatch_tracking(tracks_mismatches);
         let mut unread = seqs.clone();
         let mut steps = Vec::new();
-        let mut skipped = 0;
+        let mut skipped_count = 0;
         let mut match_bytes = 0;
-        for leaf in leaves_in(&view, seqs, reverse) {
-            supervision::check()?;
+        for leaf in leaves_in(&view, seqs, is_reverse) {
+            supervision::check_cancelled()?;
             let Ok(leaf) = leaf else { break };
-            let Ok(is_needed) = self.needs(&view, &leaf) else { break };
+            let Ok(is_needed) = self.needs_leaf(&view, &leaf) else { break };
             if is_needed {
                 match_bytes += 2 * size_of::<ScanStep>() + leaf.body_len as usize;
             }
-            if match_bytes > PIECE_MATCH_BYTES_MAX
-                || view.mismatches.as_ref().is_some_and(|it| it.has_mismatch())
+            if match_bytes > CHUNK_MATCH_BYTES_MAX
+                || view.mismatch_tracker.as_ref().is_some_and(|it| it.has_mismatch())
             {
                 break;
             }
-            unread = if reverse { unread.start..leaf.seq } else { leaf.seq + 1..unread.end };
+            unread = if is_reverse { unread.start..leaf.seq } else { leaf.seq + 1..unread.end };
             if is_needed {
-                steps.push(ScanStep::Skipped(std::mem::take(&mut skipped)));
+                steps.push(ScanStep::Skipped(std::mem::take(&mut skipped_count)));
                 steps.push(ScanStep::Match(detach_from_frames(leaf)));
             } else {
-                skipped += 1;
+                skipped_count += 1;
             }
         }
-        steps.push(ScanStep::Skipped(skipped));
-        Ok(FilteredPiece { steps: steps.into_iter(), unread })
+        steps.push(ScanStep::Skipped(skipped_count));
+        Ok(FilteredChunk { steps: steps.into_iter(), unread })
     }
 
-    fn needs(&self, view: &CollectionView, leaf: &StoredLeaf) -> Result<bool> {
+    fn needs_leaf(&self, view: &CollectionView, leaf: &StoredLeaf) -> Result<bool> {
         if !self.residual.accepts(view, leaf, false)? {
             return Ok(false);
         }
-        let Some(cutoff) = self.cutoff else { return Ok(true) };
+        let Some(cutoff) = self.sort_cutoff else { return Ok(true) };
         Ok(cutoff.admits(&sort_key(cutoff.sort, leaf)?))
     }
 }
 
 /// Copies the bytes of a leaf, which would keep its whole frames in memory.
 fn detach_from_frames(mut leaf: StoredLeaf) -> StoredLeaf {
-    let body = if let BodySlot::Live { body, .. } = &mut leaf.slot { Some(body) } else { None };
+    let body =
+        if let LedgerBodySlot::Live { body, .. } = &mut leaf.body_slot { Some(body) } else { None };
     for bytes in [body, leaf.key.as_mut(), leaf.txn.as_mut()].into_iter().flatten() {
         *bytes = Bytes::copy_from_slice(bytes);
     }

@@ -6,18 +6,20 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use super::column_scan::{ColumnReads, ColumnScan, ColumnScanStep, MatchChunk};
-use super::index_scan::{FieldRuns, IndexScan};
-use super::ledger_scan::{LedgerScan, ScanFilter, ScanStep, is_local, piece_leaves, take_leaves};
+use super::index_scan::{IndexRunGrouping, IndexScan};
+use super::ledger_scan::{
+    LedgerScan, ScanFilter, ScanStep, is_stored_locally, leaves_per_chunk, take_leaves,
+};
 use super::postings::Postings;
 use super::revisions::RevisionIter;
 use super::row_selector::RowSelector;
 use super::sort::SortCutoff;
-use super::{BATCH_MAX, MismatchTracker, ReadCounts};
+use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::parallel::Workers;
 use crate::host::{non_blocking, supervision};
-use crate::ledger::{BodySlot, LedgerReader, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::column::{RowIndex, Stripe};
 use crate::query::plan::LedgerRange;
@@ -30,8 +32,8 @@ use crate::shard::read::{KeyRange, KeyScan};
 use crate::shard::secondary_index::SecondaryIndex;
 use crate::shard::state::CollectionView;
 
-/// This many pieces of the ledger are worth a thread.
-const PIECES_PER_WORKER: usize = 2;
+/// This many chunks of the ledger are worth a thread.
+const CHUNKS_PER_WORKER: usize = 2;
 
 pub(super) type BoxedLeaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
 
@@ -40,32 +42,32 @@ enum AccessPath {
     Index(Box<IndexScan>),
     Postings(Box<Postings>),
     KeyRange(Box<KeyScan>),
-    Points(std::vec::IntoIter<String>),
+    PointLookups(std::vec::IntoIter<String>),
     Leaves(BoxedLeaves),
     Scan(Box<LedgerScan>),
     ColumnScan(Box<ColumnScan>),
 }
 
 impl AccessPath {
-    /// Opens the access path of `plan`. If `after` is given, reading starts at the position of this record.
+    /// Opens the access path of `plan`. If `resume_leaf` is given, reading starts at the position of this record.
     fn new(
         view: &CollectionView,
         plan: &QueryPlan,
         index: Option<Arc<SecondaryIndex>>,
-        runs: Option<FieldRuns>,
-        after: Option<&StoredLeaf>,
-        values: Option<&[Target]>,
+        run_grouping: Option<IndexRunGrouping>,
+        resume_leaf: Option<&StoredLeaf>,
+        value_targets: Option<&[Target]>,
     ) -> Result<Self> {
         Ok(match &plan.access {
-            QueryAccessPath::Nothing => AccessPath::Nothing,
-            QueryAccessPath::Keys { points } if view.shows_all_revisions => {
-                AccessPath::Leaves(Box::new(RevisionIter::for_keys(view, points)))
+            QueryAccessPath::NoPossibleMatch => AccessPath::Nothing,
+            QueryAccessPath::Keys { keys } if view.shows_all_revisions => {
+                AccessPath::Leaves(Box::new(RevisionIter::for_keys(view, keys)))
             }
-            QueryAccessPath::Keys { points } => AccessPath::Points(points.clone().into_iter()),
+            QueryAccessPath::Keys { keys } => AccessPath::PointLookups(keys.clone().into_iter()),
             QueryAccessPath::KeyRange { lower, upper, reverse } => {
                 let mut range =
                     KeyRange { lower: lower.clone(), upper: upper.clone(), reverse: *reverse };
-                if let Some(key) = after.and_then(|leaf| leaf.key.as_deref()) {
+                if let Some(key) = resume_leaf.and_then(|leaf| leaf.key.as_deref()) {
                     match reverse {
                         false => range.lower = Bound::Included(key.to_vec()),
                         true => range.upper = Bound::Included(key.to_vec()),
@@ -79,22 +81,30 @@ impl AccessPath {
             QueryAccessPath::Ledger { range, reverse } => {
                 // A scan reads ahead, and asks for columns.
                 non_blocking::check_may_block()?;
-                let seqs = remaining_seqs(view, range, *reverse, after)?;
-                let selector = RowSelector::new(view, seqs.clone(), &plan.residual, values)?;
+                let seqs = remaining_seqs(view, range, *reverse, resume_leaf)?;
+                let selector =
+                    RowSelector::new(view, seqs.clone(), &plan.residual_filter, value_targets)?;
                 AccessPath::from_ledger(selector.map(Arc::new), seqs, *reverse)
             }
-            QueryAccessPath::Index { ranges, reverse, distinct, .. } => {
-                let index = index.ok_or_else(|| missing_index(plan))?;
-                let mut scan = IndexScan::new(view, index, ranges, *reverse, *distinct, runs);
-                if let Some(leaf) = after {
+            QueryAccessPath::Index { ranges, reverse, needs_deduplication, .. } => {
+                let index = index.ok_or_else(|| missing_index_error(plan))?;
+                let mut scan = IndexScan::new(
+                    view,
+                    index,
+                    ranges,
+                    *reverse,
+                    *needs_deduplication,
+                    run_grouping,
+                );
+                if let Some(leaf) = resume_leaf {
                     scan.seek_to(leaf)?;
                 }
                 AccessPath::Index(Box::new(scan))
             }
             QueryAccessPath::Words { lookup, range, reverse, .. } => {
-                let index = index.ok_or_else(|| missing_index(plan))?;
+                let index = index.ok_or_else(|| missing_index_error(plan))?;
                 let (mut from_seq, mut end_seq) = view.seq_range(range)?;
-                match (after, reverse) {
+                match (resume_leaf, reverse) {
                     (None, _) => {}
                     (Some(leaf), false) => from_seq = leaf.seq.clamp(from_seq, end_seq),
                     (Some(leaf), true) => end_seq = leaf.seq.clamp(from_seq, end_seq),
@@ -131,15 +141,15 @@ impl AccessPath {
     }
 }
 
-/// The leaves of `range`, from those with the commit time of `after` on.
+/// The leaves of `range`, from those with the commit time of `resume_leaf` on.
 fn remaining_seqs(
     view: &CollectionView,
     range: &LedgerRange,
     reverse: bool,
-    after: Option<&StoredLeaf>,
+    resume_leaf: Option<&StoredLeaf>,
 ) -> Result<Range<u64>> {
     let (mut from_seq, mut end_seq) = view.seq_range(range)?;
-    if let Some(leaf) = after {
+    if let Some(leaf) = resume_leaf {
         match reverse {
             // Records with equal commit times may be sorted in the opposite order, so start with all of them.
             false => from_seq = from_seq.max(view.seq_at_time(leaf.time_us)?),
@@ -154,16 +164,16 @@ pub(super) fn leaves_in(view: &CollectionView, seqs: Range<u64>, reverse: bool) 
     match reverse {
         _ if seqs.is_empty() => Box::new(std::iter::empty()),
         false => {
-            let below = move |leaf: &Result<StoredLeaf>| {
+            let is_before_end = move |leaf: &Result<StoredLeaf>| {
                 leaf.as_ref().map_or(true, |leaf| leaf.seq < seqs.end)
             };
-            Box::new(view.leaves(seqs.start).take_while(below))
+            Box::new(view.leaves_from(seqs.start).take_while(is_before_end))
         }
         true => Box::new(ReverseLeaves::new(view, seqs.start, seqs.end)),
     }
 }
 
-fn missing_index(plan: &QueryPlan) -> Error {
+fn missing_index_error(plan: &QueryPlan) -> Error {
     let name = plan.index_name.as_deref().unwrap_or_default();
     Error::new(Code::Internal, format!("the query plan uses index {name:?}, which is not active"))
 }
@@ -180,30 +190,32 @@ pub(super) struct ResidualFilter {
 
 impl ResidualFilter {
     /// Whether a leaf is a record that is not erased, is the newest revision of its key if required, and matches the
-    /// filter. The filter is not evaluated if `skips_filter` is true.
+    /// filter. The filter is not evaluated if `should_skip_filter` is true.
     pub fn accepts(
         &self,
         view: &CollectionView,
         leaf: &StoredLeaf,
-        skips_filter: bool,
+        should_skip_filter: bool,
     ) -> Result<bool> {
-        let (LeafKind::Record, Some(key), BodySlot::Live { body, .. }) =
-            (leaf.kind, &leaf.key, &leaf.slot)
+        let (LeafKind::Record, Some(key), LedgerBodySlot::Live { body, .. }) =
+            (leaf.kind, &leaf.key, &leaf.body_slot)
         else {
             return Ok(false);
         };
-        non_blocking::spend_budget(body.len())?;
-        if self.newest_only && !view.collection.is_newest_of(key, leaf.seq, view.end_seq)? {
+        non_blocking::charge_examined_bytes(body.len())?;
+        if self.newest_only
+            && !view.collection.is_newest_revision_of(key, leaf.seq, view.end_seq)?
+        {
             return Ok(false);
         }
-        match skips_filter || self.filter.is_all() {
+        match should_skip_filter || self.filter.matches_everything() {
             true => Ok(true),
             false => {
                 let document = Document::from_trusted(body.clone());
-                MismatchTracker::check_filter(
-                    view.mismatches.as_deref(),
+                TypeMismatchTracker::check_filter(
+                    view.mismatch_tracker.as_deref(),
                     &self.filter,
-                    &query_record(leaf, &document)?,
+                    &to_encoded_record(leaf, &document)?,
                 )
             }
         }
@@ -211,7 +223,7 @@ impl ResidualFilter {
 }
 
 /// Returns the record of a leaf in the form that filters and sort orders use.
-pub(crate) fn query_record<'a>(
+pub(crate) fn to_encoded_record<'a>(
     leaf: &'a StoredLeaf,
     document: &'a Document,
 ) -> Result<EncodedRecord<'a>> {
@@ -234,64 +246,73 @@ pub(super) struct MatchIter {
     residual: ResidualFilter,
     path: AccessPath,
     /// Whether this order is the requested sort order.
-    pub in_order: bool,
+    pub is_in_order: bool,
     reader: LedgerReader,
     buffer: VecDeque<StoredLeaf>,
     batch_size: usize,
     batch_max: usize,
     /// See [`ScanFilter::may_parallelize`].
     may_parallelize: bool,
-    pub reads: ReadCounts,
+    pub read_counts: ReadCounts,
 }
 
 impl MatchIter {
     /// Prepares the matches of `plan`. If they come in the requested order, reading starts at the position of the
-    /// record `after`. This record itself may be among the results.
+    /// record `resume_leaf`. This record itself may be among the results.
     ///
-    /// A caller that needs only some `values` of the matches, in any order, may get rows of columns instead of
+    /// A caller that needs only some `value_targets` of the matches, in any order, may get rows of columns instead of
     /// records.
     pub fn new(
         view: &CollectionView,
         plan: &QueryPlan,
         index: Option<Arc<SecondaryIndex>>,
-        after: Option<&StoredLeaf>,
+        resume_leaf: Option<&StoredLeaf>,
         limit: Option<u64>,
-        values: Option<&[Target]>,
+        value_targets: Option<&[Target]>,
     ) -> Result<Self> {
-        let runs = FieldRuns::from_plan(plan);
-        let in_order = plan.sorted || runs.is_some();
-        if let Some(doubts) = &view.mismatches {
-            doubts.record_plan(plan, index.as_ref(), in_order && limit.is_some());
+        let run_grouping = IndexRunGrouping::from_plan(plan);
+        let is_in_order = plan.is_sorted || run_grouping.is_some();
+        if let Some(tracker) = &view.mismatch_tracker {
+            tracker.record_plan(plan, index.as_ref(), is_in_order && limit.is_some());
         }
-        let batch_max = limit.map_or(BATCH_MAX, |limit| limit.clamp(1, BATCH_MAX as u64) as usize);
+        let batch_max = limit
+            .map_or(BATCH_RECORDS_MAX, |limit| limit.clamp(1, BATCH_RECORDS_MAX as u64) as usize);
         // If each entry is a result, a small limit is one batch. Growing batches would read beyond it.
-        let is_one_batch = plan.residual.is_all() && limit == Some(batch_max as u64);
-        let meets_revisions = matches!(
+        let is_one_batch =
+            plan.residual_filter.matches_everything() && limit == Some(batch_max as u64);
+        let may_read_old_revisions = matches!(
             plan.access,
             QueryAccessPath::Ledger { .. }
                 | QueryAccessPath::Index { .. }
                 | QueryAccessPath::Words { .. }
         );
         let residual = ResidualFilter {
-            filter: plan.residual.clone(),
-            is_covered: plan.covered,
-            newest_only: meets_revisions && view.hides_old_revisions(),
+            filter: plan.residual_filter.clone(),
+            is_covered: plan.is_covered,
+            newest_only: may_read_old_revisions && view.hides_old_revisions(),
         };
         Ok(MatchIter {
-            path: AccessPath::new(view, plan, index, runs, after.filter(|_| in_order), values)?,
+            path: AccessPath::new(
+                view,
+                plan,
+                index,
+                run_grouping,
+                resume_leaf.filter(|_| is_in_order),
+                value_targets,
+            )?,
             reader: view.collection.ledger.reader(),
             view: view.clone(),
             residual,
-            in_order,
+            is_in_order,
             buffer: VecDeque::new(),
             batch_size: if is_one_batch { batch_max } else { batch_max.min(8) },
             batch_max,
             may_parallelize: true,
-            reads: ReadCounts::default(),
+            read_counts: ReadCounts::default(),
         })
     }
 
-    /// Returns the next matching record. Only for matches that were prepared without `values`.
+    /// Returns the next matching record. Only for matches that were prepared without `value_targets`.
     #[inline]
     pub fn next_record(&mut self) -> Result<Option<StoredLeaf>> {
         match self.next()? {
@@ -304,16 +325,16 @@ impl MatchIter {
     }
 
     /// Returns some of the rows that `next` has just returned again, as records.
-    pub fn read_records(&mut self, stripe: &Stripe, rows: &[RowIndex]) {
+    pub fn requeue_as_records(&mut self, stripe: &Stripe, rows: &[RowIndex]) {
         if let AccessPath::ColumnScan(column_scan) = &mut self.path {
-            column_scan.read_records(stripe, rows);
+            column_scan.requeue_as_records(stripe, rows);
         }
     }
 
     /// See [`ColumnScan::set_sort_bound`].
-    pub fn set_sort_bound(&mut self, sort: &Sort, last: Option<&[u8]>) {
+    pub fn set_sort_bound(&mut self, sort: &Sort, last_key: Option<&[u8]>) {
         if let AccessPath::ColumnScan(column_scan) = &mut self.path {
-            column_scan.set_sort_bound(sort, last);
+            column_scan.set_sort_bound(sort, last_key);
         }
     }
 
@@ -329,24 +350,31 @@ impl MatchIter {
     /// Returns the next matching record, or several ones as rows of columns.
     #[inline]
     pub fn next(&mut self) -> Result<Option<MatchChunk>> {
-        self.next_within(None)
+        self.next_admitted_by(None)
     }
 
     /// Like [`MatchIter::next`], for a sort. It may leave out matches that `cutoff` does not admit.
-    pub fn next_within(&mut self, cutoff: Option<SortCutoff<'_>>) -> Result<Option<MatchChunk>> {
+    pub fn next_admitted_by(
+        &mut self,
+        cutoff: Option<SortCutoff<'_>>,
+    ) -> Result<Option<MatchChunk>> {
         loop {
             if let Some(leaf) = self.buffer.pop_front() {
                 return Ok(Some(MatchChunk::Leaf(leaf)));
             }
-            self.view.check_live()?;
-            supervision::check()?;
+            self.view.check_not_dropped()?;
+            supervision::check_cancelled()?;
             let may_parallelize = self.may_parallelize;
-            let scan_filter =
-                ScanFilter { view: &self.view, residual: &self.residual, cutoff, may_parallelize };
+            let scan_filter = ScanFilter {
+                view: &self.view,
+                residual: &self.residual,
+                sort_cutoff: cutoff,
+                may_parallelize,
+            };
             let step = match &mut self.path {
                 AccessPath::Nothing => None,
                 AccessPath::Index(_) | AccessPath::Postings(_) => {
-                    if !self.fill()? {
+                    if !self.fill_buffer()? {
                         return Ok(None);
                     }
                     continue;
@@ -363,7 +391,7 @@ impl MatchIter {
                     }
                     None => None,
                 },
-                AccessPath::Points(points) => match points.next() {
+                AccessPath::PointLookups(keys) => match keys.next() {
                     None => None,
                     Some(key) => match self.view.get(key.as_bytes(), None)? {
                         None => continue,
@@ -373,13 +401,13 @@ impl MatchIter {
             };
             match step {
                 None => return Ok(None),
-                Some(ScanStep::Skipped(count)) => self.reads.records += count,
+                Some(ScanStep::Skipped(count)) => self.read_counts.record_count += count,
                 Some(ScanStep::Match(leaf)) => {
-                    self.reads.records += 1;
+                    self.read_counts.record_count += 1;
                     return Ok(Some(MatchChunk::Leaf(leaf)));
                 }
                 Some(ScanStep::Candidate(leaf)) => {
-                    self.reads.records += 1;
+                    self.read_counts.record_count += 1;
                     if self.residual.accepts(&self.view, &leaf, false)? {
                         return Ok(Some(MatchChunk::Leaf(leaf)));
                     }
@@ -388,56 +416,60 @@ impl MatchIter {
         }
     }
 
-    /// Lets workers read all matches, for a caller to whom their order does not matter. Each worker has a state from
-    /// `start`, and calls `read` with one piece of the matches after the other. It must read each piece to its end.
-    /// Returns the states. The error is the one that a single worker would meet first.
+    /// Lets workers read all matches, for a caller to whom their order does not matter. Each worker has a state
+    /// from `init_state`, and calls `read` with one chunk of the matches after the other. It must read each chunk to
+    /// its end. Returns the states. The error is the one that a single worker would meet first.
     pub fn fold_parallel<S: Send>(
         mut self,
         workers: &Workers,
-        start: impl Fn() -> S + Sync,
+        init_state: impl Fn() -> S + Sync,
         read: impl Fn(&mut S, &mut MatchIter) -> Result<()> + Sync,
     ) -> Result<Vec<S>> {
         /// A worker's state, and its matches.
-        struct Reading<S> {
+        struct WorkerState<S> {
             state: S,
             matches: MatchIter,
         }
 
-        let pieces = if workers.count() > 1 { self.split_into_pieces() } else { Vec::new() };
-        let workers = workers.at_most(pieces.len() / PIECES_PER_WORKER);
+        let chunks = if workers.count() > 1 { self.split_into_chunks() } else { Vec::new() };
+        let workers = workers.at_most(chunks.len() / CHUNKS_PER_WORKER);
         if workers.count() == 1 {
-            let mut state = start();
+            let mut state = init_state();
             read(&mut state, &mut self)?;
             return Ok(vec![state]);
         }
         let selector = self.selector().cloned();
         let MatchIter { view, residual, .. } = &self;
-        let begin = || {
+        let new_worker_state = || {
             let matches = MatchIter {
                 view: view.clone(),
                 residual: residual.clone(),
                 path: AccessPath::from_ledger(selector.clone(), 0..0, false),
-                in_order: false,
+                is_in_order: false,
                 reader: view.collection.ledger.reader(),
                 buffer: VecDeque::new(),
-                batch_size: BATCH_MAX,
-                batch_max: BATCH_MAX,
+                batch_size: BATCH_RECORDS_MAX,
+                batch_max: BATCH_RECORDS_MAX,
                 may_parallelize: false,
-                reads: ReadCounts::default(),
+                read_counts: ReadCounts::default(),
             };
-            Reading { state: start(), matches }
+            WorkerState { state: init_state(), matches }
         };
-        let readings = workers.fold(pieces.len(), begin, |Reading { state, matches }, at| {
-            match &mut matches.path {
-                AccessPath::Scan(scan) => scan.continue_with(pieces[at].clone()),
-                AccessPath::ColumnScan(column_scan) => {
-                    column_scan.continue_with(pieces[at].clone())
+        let worker_states = workers.fold(
+            chunks.len(),
+            new_worker_state,
+            |WorkerState { state, matches }, index| {
+                match &mut matches.path {
+                    AccessPath::Scan(scan) => scan.continue_with(chunks[index].clone()),
+                    AccessPath::ColumnScan(column_scan) => {
+                        column_scan.continue_with(chunks[index].clone())
+                    }
+                    _ => unreachable!("workers read the ledger"),
                 }
-                _ => unreachable!("workers read the ledger"),
-            }
-            read(state, matches)
-        })?;
-        Ok(readings.into_iter().map(|reading| reading.state).collect())
+                read(state, matches)
+            },
+        )?;
+        Ok(worker_states.into_iter().map(|worker| worker.state).collect())
     }
 
     fn selector(&self) -> Option<&Arc<RowSelector>> {
@@ -449,48 +481,48 @@ impl MatchIter {
     }
 
     /// Divides a range of the ledger that was not begun into the tasks of workers. Other access paths have none.
-    fn split_into_pieces(&self) -> Vec<Range<u64>> {
+    fn split_into_chunks(&self) -> Vec<Range<u64>> {
         let remaining = match &self.path {
             AccessPath::Scan(scan) => scan.remaining_ascending(),
             AccessPath::ColumnScan(column_scan) => column_scan.remaining_ascending(),
             _ => None,
         };
         let mut remaining = remaining.unwrap_or_default();
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         while !remaining.is_empty() {
             let span = self.selector().map(|selector| selector.take_span(&mut remaining, false));
-            let is_covered = span.as_ref().is_some_and(|span| span.is_covered);
-            let rows = self.view.collection.columns.stripe_rows();
+            let has_columns = span.as_ref().is_some_and(|span| span.has_columns);
+            let stripe_rows = self.view.collection.columns.stripe_rows();
             let mut seqs =
-                span.map_or_else(|| take_leaves(&mut remaining, rows, false), |it| it.seqs);
+                span.map_or_else(|| take_leaves(&mut remaining, stripe_rows, false), |it| it.seqs);
             // Documents take a hundred times as long as rows of columns.
-            let is_one_piece = is_covered || !is_local(&self.view, seqs.start);
-            let count = if is_one_piece { rows } else { 2 * piece_leaves(&self.view) };
+            let is_one_chunk = has_columns || !is_stored_locally(&self.view, seqs.start);
+            let count = if is_one_chunk { stripe_rows } else { 2 * leaves_per_chunk(&self.view) };
             while !seqs.is_empty() {
-                pieces.push(take_leaves(&mut seqs, count, false));
+                chunks.push(take_leaves(&mut seqs, count, false));
             }
         }
-        pieces
+        chunks
     }
 
     /// Resolves the next batch of index entries. Returns false if there were none.
-    fn fill(&mut self) -> Result<bool> {
+    fn fill_buffer(&mut self) -> Result<bool> {
         let view = &self.view;
         let residual = &self.residual;
-        let reads = &mut self.reads;
+        let reads = &mut self.read_counts;
         let mut seqs = Vec::with_capacity(self.batch_size);
         let mut has_entries = false;
         while seqs.len() < self.batch_size {
             let Some((seq, may_match)) = self.path.next_entry(residual)? else { break };
             has_entries = true;
-            reads.entries += 1;
+            reads.entry_count += 1;
             if may_match {
                 seqs.push(seq);
             }
         }
         self.batch_size = (self.batch_size * 2).min(self.batch_max);
         let accepted = view.collection.read_batch(&mut self.reader, &seqs, |leaf| {
-            reads.records += 1;
+            reads.record_count += 1;
             residual.accepts(view, leaf, residual.is_covered)
         })?;
         self.buffer.extend(accepted);
@@ -498,13 +530,13 @@ impl MatchIter {
     }
 
     /// Calls `visit` with the values of all matching index entries, and with the number of entries that have them.
-    /// Only for plans of [`query::plan_values`](crate::query::plan_values) that need no records.
-    pub fn each_value(
+    /// Only for plans of [`query::plan_value_read`](crate::query::plan_value_read) that need no records.
+    pub fn for_each_value(
         &mut self,
         visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,
     ) -> Result<()> {
         match &mut self.path {
-            AccessPath::Index(scan) => scan.each_value(&self.residual.filter, visit),
+            AccessPath::Index(scan) => scan.for_each_value(&self.residual.filter, visit),
             // No entry can match.
             _ => Ok(()),
         }
@@ -524,8 +556,8 @@ impl MatchIter {
         }
         let workers = self.view.collection.columns.workers().clone();
         let counts = self.fold_parallel(&workers, u64::default, |count, matches| {
-            while let Some(part) = matches.next()? {
-                *count += if let MatchChunk::Rows(_, rows) = part { rows.len() as u64 } else { 1 };
+            while let Some(chunk) = matches.next()? {
+                *count += if let MatchChunk::Rows(_, rows) = chunk { rows.len() as u64 } else { 1 };
             }
             Ok(())
         })?;

@@ -11,8 +11,9 @@
 //!                                                       ◄── order, limit, cursor ◄───────────┘
 //! ```
 //!
-//! Several workers share a long range of the ledger. For counts and groups, each takes whole pieces
-//! (`MatchIter::fold_parallel`). Where the order matters, they work ahead of one reader (`ledger_scan.rs`, `column_scan.rs`).
+//! Several workers share a long range of the ledger. For counts and groups, each takes whole chunks
+//! (`MatchIter::fold_parallel`). Where the order matters, they work ahead of one reader (`ledger_scan.rs`,
+//! `column_scan.rs`).
 
 mod aggregate;
 mod column_plan;
@@ -24,18 +25,18 @@ mod postings;
 mod revisions;
 mod row_selector;
 mod sort;
-mod superseded;
-mod warnings;
+mod superseded_revisions;
+mod type_mismatches;
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 pub use self::column_scan::ColumnReads;
 use self::matches::MatchIter;
-pub(crate) use self::matches::query_record;
+pub(crate) use self::matches::to_encoded_record;
 use self::revisions::RevisionIter;
 use self::sort::{SortedRecords, sort_key};
-pub use self::warnings::MismatchTracker;
+pub use self::type_mismatches::TypeMismatchTracker;
 use crate::error::Result;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::StoredLeaf;
@@ -47,7 +48,7 @@ use crate::shard::secondary_index::SecondaryIndex;
 use crate::shard::state::CollectionView;
 
 /// Maximum number of records that are resolved together.
-const BATCH_MAX: usize = 128;
+const BATCH_RECORDS_MAX: usize = 128;
 
 /// A parsed query.
 #[derive(Clone, Debug)]
@@ -66,9 +67,9 @@ pub struct ShardQuery {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadCounts {
     /// Index entries.
-    pub entries: u64,
+    pub entry_count: u64,
     /// Records.
-    pub records: u64,
+    pub record_count: u64,
 }
 
 /// Estimates for the query planner.
@@ -78,11 +79,11 @@ struct PlannerStats<'a> {
 }
 
 impl PlannerStatistics for PlannerStats<'_> {
-    fn records(&self) -> u64 {
-        self.view.records
+    fn record_count(&self) -> u64 {
+        self.view.record_count
     }
 
-    fn range_entries(&self, index: usize, from: &[u8], to: &[u8]) -> u64 {
+    fn estimate_range_entries(&self, index: usize, from: &[u8], to: &[u8]) -> u64 {
         let Some(index) = self.indexes.get(index) else { return u64::MAX };
         let (lower, upper) = (Bound::Included(from), Bound::Excluded(to));
         // An unreadable table is only estimated as expensive here. If the plan uses it, reading it returns the error.
@@ -96,7 +97,7 @@ impl PlannerStatistics for PlannerStats<'_> {
         index.tables.load().scan(lower, upper, self.view.end_seq, false).next().is_some()
     }
 
-    fn key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
+    fn estimate_key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
         self.view.collection.tables.load().estimate_entries(lower, upper).unwrap_or(u64::MAX)
     }
 }
@@ -104,10 +105,10 @@ impl PlannerStatistics for PlannerStats<'_> {
 impl CollectionView {
     /// Returns the indexes that queries on this snapshot may use.
     fn ready_indexes(&self) -> Vec<Arc<SecondaryIndex>> {
-        let running = self.collection.indexes.load();
+        let open_indexes = self.collection.indexes.load();
         let ready = self.descriptor.indexes.iter().filter(|index| index.is_ready());
         ready
-            .filter_map(|index| running.iter().find(|running| running.id == index.id))
+            .filter_map(|index| open_indexes.iter().find(|open_index| open_index.id == index.id))
             .filter(|index| index.is_complete() && !index.is_outdated())
             .cloned()
             .collect()
@@ -118,19 +119,19 @@ impl CollectionView {
         if query.sort.uses_event_time() {
             let (plan, index) =
                 self.plan(&ShardQuery { sort: Sort::default(), limit: None, ..query.clone() })?;
-            return Ok((QueryPlan { sorted: false, partial_sort: None, ..plan }, index));
+            return Ok((QueryPlan { is_sorted: false, partial_sort: None, ..plan }, index));
         }
-        let (mut plan, index) = self.plan_with(|stats, estimates| {
-            query::plan(&query.filter, &query.sort, query.limit, stats, estimates)
+        let (mut plan, index) = self.plan_with_ready_indexes(|planner_indexes, estimates| {
+            query::plan(&query.filter, &query.sort, query.limit, planner_indexes, estimates)
         })?;
         if self.shows_all_revisions {
-            revisions::correct_order(&mut plan, &query.sort);
+            revisions::adjust_order_for_revisions(&mut plan, &query.sort);
         }
-        if !plan.sorted && plan.partial_sort.is_none() && query.limit.is_some() {
+        if !plan.is_sorted && plan.partial_sort.is_none() && query.limit.is_some() {
             let scan_plan =
                 || query::plan(&query.filter, &query.sort, query.limit, &[], &self.planner_stats());
             if let Some(scan_plan) =
-                self.plan_for_columns(&plan, true, &query.sort.targets(), scan_plan)?
+                self.faster_column_scan_plan(&plan, true, &query.sort.targets(), scan_plan)?
             {
                 return Ok((scan_plan, None));
             }
@@ -143,34 +144,36 @@ impl CollectionView {
         PlannerStats { view: self, indexes: &[] }
     }
 
-    fn plan_with(
+    fn plan_with_ready_indexes(
         &self,
-        choose: impl FnOnce(&[PlannerIndex<'_>], &dyn PlannerStatistics) -> QueryPlan,
+        choose_plan: impl FnOnce(&[PlannerIndex<'_>], &dyn PlannerStatistics) -> QueryPlan,
     ) -> Result<(QueryPlan, Option<Arc<SecondaryIndex>>)> {
         let indexes = self.ready_indexes();
-        let mut stats = Vec::with_capacity(indexes.len());
+        let mut planner_indexes = Vec::with_capacity(indexes.len());
         for (id, index) in indexes.iter().enumerate() {
-            let holds_arrays = index.holds_arrays(self.end_seq)?;
-            stats.push(PlannerIndex {
+            let has_arrays = index.has_arrays(self.end_seq)?;
+            planner_indexes.push(PlannerIndex {
                 name: &index.name,
                 id,
                 fields: &index.fields,
-                unique: index.unique && !self.is_historical && !self.shows_all_revisions,
-                sparse: index.sparse,
-                holds_arrays,
-                has_overflow: holds_arrays && index.has_overflow(self.end_seq)?,
-                entries: index.tables.load().entry_count(),
+                unique: index.is_unique && !self.is_historical && !self.shows_all_revisions,
+                sparse: index.is_sparse,
+                has_arrays,
+                // An overflow is a record with more values than the index can take.
+                has_oversized_values: has_arrays && index.has_oversized_values(self.end_seq)?,
+                entry_count: index.tables.load().entry_count(),
             });
         }
         let estimates = PlannerStats { view: self, indexes: &indexes };
-        let plan = choose(&stats, &estimates);
-        let used = match &plan.access {
-            QueryAccessPath::Index { index, .. } | QueryAccessPath::Words { index, .. } => {
-                indexes.get(*index).cloned()
+        let plan = choose_plan(&planner_indexes, &estimates);
+        let used_index = match &plan.access {
+            QueryAccessPath::Index { index_id: index_position, .. }
+            | QueryAccessPath::Words { index_id: index_position, .. } => {
+                indexes.get(*index_position).cloned()
             }
             _ => None,
         };
-        Ok((plan, used))
+        Ok((plan, used_index))
     }
 
     /// Plans and executes a query.
@@ -186,16 +189,22 @@ impl CollectionView {
         plan: &QueryPlan,
         index: Option<Arc<SecondaryIndex>>,
     ) -> Result<QueryExecution> {
-        count_index_use(index.as_deref());
-        let after = query.after_seq.map(|seq| self.collection.read(seq)).transpose()?;
-        let after_key = after.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
-        let values = (!plan.sorted).then(|| query.sort.targets());
-        let matches =
-            MatchIter::new(self, plan, index, after.as_ref(), query.limit, values.as_deref())?;
-        let source = match matches.in_order {
+        record_index_use(index.as_deref());
+        let resume_leaf = query.after_seq.map(|seq| self.collection.read(seq)).transpose()?;
+        let after_key = resume_leaf.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
+        let value_targets = (!plan.is_sorted).then(|| query.sort.targets());
+        let matches = MatchIter::new(
+            self,
+            plan,
+            index,
+            resume_leaf.as_ref(),
+            query.limit,
+            value_targets.as_deref(),
+        )?;
+        let source = match matches.is_in_order {
             true => {
-                let skip = after_key.map(|key| (query.sort.clone(), key));
-                ResultSource::Direct { matches, skip }
+                let skip_through = after_key.map(|key| (query.sort.clone(), key));
+                ResultSource::Direct { matches, skip_through }
             }
             false => ResultSource::Sorted(SortedRecords::new(
                 self,
@@ -205,38 +214,42 @@ impl CollectionView {
                 after_key.as_deref(),
             )?),
         };
-        let mismatches =
-            self.mismatches.clone().inspect(|mismatches| mismatches.restart_sampling());
+        let mismatch_tracker = self
+            .mismatch_tracker
+            .clone()
+            .inspect(|mismatch_tracker| mismatch_tracker.restart_sampling());
         Ok(QueryExecution {
             source,
             remaining: query.limit,
-            mismatches: mismatches.map(|it| (it, query.sort.clone())),
+            mismatch_sampling: mismatch_tracker.map(|it| (it, query.sort.clone())),
         })
     }
 
     /// Returns the number of matching records. For all records of an earlier moment, reads all keys.
     pub fn count(&self, filter: &Filter) -> Result<u64> {
-        if filter.is_all() && self.shows_all_revisions {
+        if filter.matches_everything() && self.shows_all_revisions {
             return RevisionIter::in_range(self, KeyRange::all()).count_entries();
         }
-        if filter.is_all() {
+        if filter.matches_everything() {
             return match self.is_historical {
                 true => self.scan(&KeyRange::all()).count_keys(),
-                false => Ok(self.readable_keys()),
+                false => Ok(self.readable_key_count()),
             };
         }
-        let (plan, index) =
-            self.plan_with(|stats, estimates| query::plan_count(filter, stats, estimates))?;
-        let reads_records = !plan.covered || self.hides_old_revisions();
+        let (plan, index) = self.plan_with_ready_indexes(|planner_indexes, estimates| {
+            query::plan_count(filter, planner_indexes, estimates)
+        })?;
+        // A plan is covered if its remaining conditions can be checked without the documents.
+        let reads_records = !plan.is_covered || self.hides_old_revisions();
         let scan_plan = || query::plan_count(filter, &[], &self.planner_stats());
-        let scan_plan = self.plan_for_columns(&plan, reads_records, &[], scan_plan)?;
+        let scan_plan = self.faster_column_scan_plan(&plan, reads_records, &[], scan_plan)?;
         let (plan, index) = scan_plan.map_or((plan, index), |scan_plan| (scan_plan, None));
-        count_index_use(index.as_deref());
+        record_index_use(index.as_deref());
         MatchIter::new(self, &plan, index, None, None, Some(&[]))?.count()
     }
 }
 
-fn count_index_use(index: Option<&SecondaryIndex>) {
+fn record_index_use(index: Option<&SecondaryIndex>) {
     if let Some(index) = index {
         index.query_count.fetch_add(1, Ordering::Relaxed);
     }
@@ -244,7 +257,8 @@ fn count_index_use(index: Option<&SecondaryIndex>) {
 
 #[allow(clippy::large_enum_variant, reason = "a query has only one")]
 enum ResultSource {
-    Direct { matches: MatchIter, skip: Option<(Sort, Vec<u8>)> },
+    // The matches come in order. `skip_through` has the sort key of the cursor, up to which they are skipped.
+    Direct { matches: MatchIter, skip_through: Option<(Sort, Vec<u8>)> },
     Sorted(SortedRecords),
 }
 
@@ -252,7 +266,7 @@ enum ResultSource {
 pub struct QueryExecution {
     source: ResultSource,
     remaining: Option<u64>,
-    mismatches: Option<(Arc<MismatchTracker>, Sort)>,
+    mismatch_sampling: Option<(Arc<TypeMismatchTracker>, Sort)>,
 }
 
 impl QueryExecution {
@@ -262,10 +276,10 @@ impl QueryExecution {
     }
 
     /// Returns how many index entries and records were read so far.
-    pub fn reads(&self) -> ReadCounts {
+    pub fn read_counts(&self) -> ReadCounts {
         match &self.source {
-            ResultSource::Direct { matches, .. } => matches.reads,
-            ResultSource::Sorted(sorted) => sorted.reads,
+            ResultSource::Direct { matches, .. } => matches.read_counts,
+            ResultSource::Sorted(sorted) => sorted.read_counts,
         }
     }
 
@@ -277,26 +291,27 @@ impl QueryExecution {
         }
     }
 
-    fn step(&mut self) -> Result<Option<StoredLeaf>> {
+    fn next_result(&mut self) -> Result<Option<StoredLeaf>> {
         if self.remaining == Some(0) {
             return Ok(None);
         }
         let leaf = match &mut self.source {
             ResultSource::Sorted(sorted) => sorted.next()?,
-            ResultSource::Direct { matches, skip } => loop {
+            ResultSource::Direct { matches, skip_through } => loop {
                 let leaf = matches.next_record()?;
-                match (&leaf, &*skip) {
-                    (Some(found), Some((sort, after))) if sort_key(sort, found)? <= *after => {}
+                match (&leaf, &*skip_through) {
+                    (Some(candidate), Some((sort, after_key)))
+                        if sort_key(sort, candidate)? <= *after_key => {}
                     _ => {
-                        *skip = None;
+                        *skip_through = None;
                         break leaf;
                     }
                 }
             },
         };
         if let Some(leaf) = &leaf {
-            if let Some((mismatches, sort)) = &self.mismatches {
-                sort::sample_record(mismatches, sort, leaf)?;
+            if let Some((mismatch_tracker, sort)) = &self.mismatch_sampling {
+                sort::sample_sort_field_mismatches(mismatch_tracker, sort, leaf)?;
             }
             self.remaining = self.remaining.map(|remaining| remaining - 1);
         }
@@ -308,10 +323,10 @@ impl Iterator for QueryExecution {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let step = self.step();
-        if step.is_err() {
+        let result = self.next_result();
+        if result.is_err() {
             self.remaining = Some(0);
         }
-        step.transpose()
+        result.transpose()
     }
 }

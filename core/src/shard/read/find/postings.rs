@@ -21,14 +21,14 @@ const LINEAR_STEPS_MAX: usize = 64;
 /// consulted for every record.
 const PREFIX_LISTS_MAX: usize = 32;
 /// Memory of an entry of [`PostingList::Bitmap`].
-const GROUP_BYTES: u64 = 32;
+const BITMAP_ENTRY_BYTES: u64 = 32;
 
 /// Iterates over the sequence numbers of the records that a lookup selects.
 pub(super) struct Postings {
     source: PostingSource,
     list: PostingList,
     /// The position after the last result.
-    next: u64,
+    next_position: u64,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
 }
@@ -43,20 +43,25 @@ impl Postings {
         newest_first: bool,
     ) -> Result<Self> {
         let mut source = PostingSource {
-            set: index.tables.load_full(),
+            tables: index.tables.load_full(),
             seqs,
             newest_first,
-            collected_bytes: 0,
+            bitmap_bytes: 0,
             memory: MemoryReservation::default(),
         };
-        let list = source.list(lookup)?;
-        Ok(Postings { source, list, next: 0, erasures: view.collection.erasures.load_full() })
+        let list = source.build_list(lookup)?;
+        Ok(Postings {
+            source,
+            list,
+            next_position: 0,
+            erasures: view.collection.erasures.load_full(),
+        })
     }
 
     /// Returns the next sequence number.
     pub fn next(&mut self) -> Result<Option<u64>> {
-        while let Some(position) = self.list.seek(self.next, &self.source)? {
-            self.next = position + 1;
+        while let Some(position) = self.list.seek(self.next_position, &self.source)? {
+            self.next_position = position + 1;
             let seq = self.source.seq_at(position);
             if !self.erasures.contains(seq) {
                 return Ok(Some(seq));
@@ -68,10 +73,10 @@ impl Postings {
 
 /// The part of an index that a query reads. Positions count the sequence numbers of `seqs` in reading order, from 0.
 struct PostingSource {
-    set: Arc<TableSet>,
+    tables: Arc<TableSet>,
     seqs: Range<u64>,
     newest_first: bool,
-    collected_bytes: u64,
+    bitmap_bytes: u64,
     memory: MemoryReservation,
 }
 
@@ -87,48 +92,49 @@ impl PostingSource {
         if self.newest_first { self.seqs.end - 1 - position } else { self.seqs.start + position }
     }
 
-    fn list(&mut self, lookup: &WordLookup) -> Result<PostingList> {
-        let mut lists = |parts: &[WordLookup]| -> Result<Vec<PostingList>> {
-            parts.iter().map(|part| self.list(part)).collect()
+    fn build_list(&mut self, lookup: &WordLookup) -> Result<PostingList> {
+        let mut build_lists = |parts: &[WordLookup]| -> Result<Vec<PostingList>> {
+            parts.iter().map(|part| self.build_list(part)).collect()
         };
         Ok(match lookup {
             WordLookup::All(parts) => {
-                PostingList::Intersection { lists: lists(parts)?, resume_at: Some(0) }
+                PostingList::Intersection { lists: build_lists(parts)?, resume_at: Some(0) }
             }
-            WordLookup::Any(parts) => PostingList::Union(lists(parts)?),
+            WordLookup::Any(parts) => PostingList::Union(build_lists(parts)?),
             WordLookup::Key(key) => PostingList::for_key(key.clone()),
-            WordLookup::Prefix(prefix) => self.list_of_prefix(prefix)?,
+            WordLookup::Prefix(prefix) => self.build_prefix_list(prefix)?,
         })
     }
 
     /// Collects the entries of the rare keys with a prefix. Frequent keys get lists of their own, and are read on
     /// demand.
-    fn list_of_prefix(&mut self, prefix: &[u8]) -> Result<PostingList> {
+    fn build_prefix_list(&mut self, prefix: &[u8]) -> Result<PostingList> {
         // No key contains the byte 255 after its first byte.
         let end = [prefix, &[u8::MAX]].concat();
-        let set = self.set.clone();
+        let tables = self.tables.clone();
         let end_seq = self.seqs.end;
         let scan_from =
-            |lower: Bound<&[u8]>| set.scan(lower, Bound::Excluded(&end), end_seq, false);
+            |lower: Bound<&[u8]>| tables.scan(lower, Bound::Excluded(&end), end_seq, false);
         let mut scan = scan_from(Bound::Included(prefix));
         let mut lists = Vec::new();
-        let mut groups = BTreeMap::<u64, u64>::new();
+        let mut bitmap_words = BTreeMap::<u64, u64>::new();
         let mut key = Vec::new();
-        let mut repeats = 0;
+        let mut repeat_count = 0;
         while let Some(entry) = scan.next().transpose()? {
-            supervision::check()?;
-            repeats = if entry.key == key { repeats + 1 } else { 0 };
+            supervision::check_cancelled()?;
+            repeat_count = if entry.key == key { repeat_count + 1 } else { 0 };
             key = entry.key;
-            if repeats == LINEAR_STEPS_MAX && lists.len() < PREFIX_LISTS_MAX {
+            if repeat_count == LINEAR_STEPS_MAX && lists.len() < PREFIX_LISTS_MAX {
                 scan = scan_from(Bound::Excluded(&key));
                 lists.push(PostingList::for_key(key.clone()));
             } else if let Some(position) = self.position_of(entry.seq) {
-                *groups.entry(position / 64).or_default() |= 1 << (position % 64);
-                self.memory.grow_to(self.collected_bytes + groups.len() as u64 * GROUP_BYTES)?;
+                *bitmap_words.entry(position / 64).or_default() |= 1 << (position % 64);
+                self.memory
+                    .grow_to(self.bitmap_bytes + bitmap_words.len() as u64 * BITMAP_ENTRY_BYTES)?;
             }
         }
-        self.collected_bytes += groups.len() as u64 * GROUP_BYTES;
-        lists.push(PostingList::Bitmap(groups));
+        self.bitmap_bytes += bitmap_words.len() as u64 * BITMAP_ENTRY_BYTES;
+        lists.push(PostingList::Bitmap(bitmap_words));
         Ok(PostingList::Union(lists))
     }
 }
@@ -155,11 +161,14 @@ impl PostingList {
     fn seek(&mut self, from: u64, source: &PostingSource) -> Result<Option<u64>> {
         match self {
             PostingList::Key(list) => list.seek(from, source),
-            PostingList::Bitmap(groups) => {
-                Ok(groups.range(from / 64..).find_map(|(group, bits)| {
-                    let bits =
-                        if *group == from / 64 { bits & u64::MAX << (from % 64) } else { *bits };
-                    (bits != 0).then(|| group * 64 + u64::from(bits.trailing_zeros()))
+            PostingList::Bitmap(bitmap_words) => {
+                Ok(bitmap_words.range(from / 64..).find_map(|(word_index, bits)| {
+                    let bits = if *word_index == from / 64 {
+                        bits & u64::MAX << (from % 64)
+                    } else {
+                        *bits
+                    };
+                    (bits != 0).then(|| word_index * 64 + u64::from(bits.trailing_zeros()))
                 }))
             }
             PostingList::Union(lists) => {
@@ -174,11 +183,13 @@ impl PostingList {
                 // Each list skips to the candidate of the one before it, until all have the same.
                 let mut candidate = from.max(start);
                 let mut matching_lists = 0;
-                let mut at = 0;
+                let mut list_index = 0;
                 while matching_lists < lists.len() {
-                    let Some(found) = lists[at].seek(candidate, source)? else { return Ok(None) };
-                    matching_lists = if found == candidate { matching_lists + 1 } else { 1 };
-                    (candidate, at) = (found, (at + 1) % lists.len());
+                    let Some(position) = lists[list_index].seek(candidate, source)? else {
+                        return Ok(None);
+                    };
+                    matching_lists = if position == candidate { matching_lists + 1 } else { 1 };
+                    (candidate, list_index) = (position, (list_index + 1) % lists.len());
                 }
                 *resume_at = Some(candidate);
                 Ok(*resume_at)
@@ -210,9 +221,11 @@ impl KeyList {
             self.current = None;
             return Ok(None);
         }
+        // In an index, the rank that orders the entries of one key is their sequence number.
         let rank = source.seq_at(from);
         let end_seq = source.seqs.end;
-        let scan = source.set.scan_ranks(&self.key, rank, end_seq, !source.newest_first);
+        // A scan goes from higher to lower ranks, so the order of the ledger needs a reverse scan.
+        let scan = source.tables.scan_ranks(&self.key, rank, end_seq, !source.newest_first);
         self.current = next_position(self.scan.insert(scan), source)?;
         Ok(self.current)
     }
@@ -220,6 +233,6 @@ impl KeyList {
 
 /// Returns the position of the next entry; `None` at the end of the scan or of the sequence numbers.
 fn next_position(scan: &mut TableSetScan, source: &PostingSource) -> Result<Option<u64>> {
-    supervision::check()?;
+    supervision::check_cancelled()?;
     Ok(scan.next().transpose()?.and_then(|entry| source.position_of(entry.seq)))
 }

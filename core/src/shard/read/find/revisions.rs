@@ -14,17 +14,18 @@ use crate::shard::read::KeyRange;
 use crate::shard::state::CollectionView;
 
 /// Corrects the order of a plan that reads by key. The planner assumes one record per key.
-pub(super) fn correct_order(plan: &mut QueryPlan, sort: &Sort) {
+pub(super) fn adjust_order_for_revisions(plan: &mut QueryPlan, sort: &Sort) {
     if !matches!(plan.access, QueryAccessPath::Keys { .. } | QueryAccessPath::KeyRange { .. }) {
         return;
     }
-    let is_one_key = matches!(&plan.access, QueryAccessPath::Keys { points } if points.len() == 1);
+    let is_one_key = matches!(&plan.access, QueryAccessPath::Keys { keys } if keys.len() == 1);
     let revision_order = match sort.fields() {
+        // A `Target` is what a query sorts by: a field of the document, or the key, position or revision.
         [first, rest @ ..] if first.target == Target::Key => Some(rest),
-        all => Some(all).filter(|all| is_one_key || all.is_empty()),
+        sort_fields => Some(sort_fields).filter(|sort_fields| is_one_key || sort_fields.is_empty()),
     };
     plan.partial_sort = None;
-    plan.sorted = match revision_order {
+    plan.is_sorted = match revision_order {
         Some([]) => true,
         Some([next, ..]) => {
             matches!(next.target, Target::Seq | Target::Revision) && !next.descending
@@ -66,18 +67,18 @@ impl RevisionIter {
     /// Counts the revisions. Reads their keys, but no documents.
     pub fn count_entries(mut self) -> Result<u64> {
         let mut count = 0;
-        while self.next_key()? {
+        while self.advance_to_next_key()? {
             count += self.seqs.len() as u64;
         }
         Ok(count)
     }
 
     /// Sets the positions of the next key. Returns false if there is none.
-    fn next_key(&mut self) -> Result<bool> {
+    fn advance_to_next_key(&mut self) -> Result<bool> {
         self.seqs.clear();
         loop {
-            self.view.check_live()?;
-            supervision::check()?;
+            self.view.check_not_dropped()?;
+            supervision::check_cancelled()?;
             let collection = &self.view.collection;
             if let Some(entries) = &mut self.entries
                 && let Some(first) = entries.next().transpose()?
@@ -94,7 +95,7 @@ impl RevisionIter {
                 return Ok(true);
             }
             let Some(range) = self.ranges.pop_front() else { return Ok(false) };
-            collection.check_keys()?;
+            collection.check_no_lost_keys()?;
             let [lower, upper] =
                 [&range.lower, &range.upper].map(|bound| bound.as_ref().map(Vec::as_slice));
             let tables = collection.tables.load_full();
@@ -103,12 +104,12 @@ impl RevisionIter {
         }
     }
 
-    fn step(&mut self) -> Result<Option<StoredLeaf>> {
+    fn next_revision(&mut self) -> Result<Option<StoredLeaf>> {
         loop {
             if let Some(seq) = self.seqs.pop() {
-                return self.view.collection.read_with(&mut self.reader, seq).map(Some);
+                return self.view.collection.read_leaf_with(&mut self.reader, seq).map(Some);
             }
-            if !self.next_key()? {
+            if !self.advance_to_next_key()? {
                 return Ok(None);
             }
         }
@@ -119,6 +120,6 @@ impl Iterator for RevisionIter {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.step().transpose()
+        self.next_revision().transpose()
     }
 }

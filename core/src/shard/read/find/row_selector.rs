@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::column_plan::{UsableColumns, covered_end, is_excluded, value_range};
+use super::column_plan::{UsableColumns, common_end_seq, filter_excludes_stripe, value_range};
 use super::sort::SortCutoff;
-use super::superseded::SupersededSet;
+use super::superseded_revisions::SupersededSet;
 use crate::error::Result;
-use crate::host::bugs::bug;
+use crate::host::bugs::seeded_bug;
 use crate::query::column::{RowIndex, RowSelection, Stripe};
 use crate::query::{Filter, Sort, Target};
 use crate::shard::state::CollectionView;
@@ -25,11 +25,11 @@ const FULL_SCAN_DIVISOR: usize = 16;
 pub(super) struct StripeSpan {
     pub seqs: Range<u64>,
     /// Whether a column has these leaves.
-    pub is_covered: bool,
+    pub has_columns: bool,
     /// The first leaf of the stripe.
     first_seq: u64,
     /// These leaves, and all that the query reads after them.
-    remaining: Range<u64>,
+    remaining_seqs: Range<u64>,
 }
 
 /// A sort, and the key after which it needs no records.
@@ -43,7 +43,7 @@ pub(super) struct SpanSelection {
     /// The fields whose columns were read.
     pub fields: Vec<Target>,
     /// Whether one of them may have a value that the filter cannot compare.
-    pub may_mismatch: bool,
+    pub may_have_type_mismatch: bool,
     /// `None` if the leaves must be scanned.
     pub candidates: Option<SpanCandidates>,
 }
@@ -65,7 +65,7 @@ pub(super) struct RowSelector {
     /// The filter of the query, which is evaluated on the columns as far as possible.
     pub filter: Filter,
     /// The values that the caller needs of a match. `None` if it needs the record.
-    pub values: Option<Vec<Target>>,
+    pub value_targets: Option<Vec<Target>>,
     /// The column files that could serve the query when it began.
     columns: UsableColumns,
     /// All leaves that the query reads, over all stripes.
@@ -73,7 +73,7 @@ pub(super) struct RowSelector {
     /// The records that later revisions replace. The first worker that needs them computes them under this lock.
     superseded: Mutex<Option<Arc<SupersededSet>>>,
     /// The leaves that were read for lack of a column.
-    uncovered_leaves: AtomicU64,
+    uncovered_leaf_count: AtomicU64,
 }
 
 impl RowSelector {
@@ -82,19 +82,20 @@ impl RowSelector {
         view: &CollectionView,
         seqs: Range<u64>,
         filter: &Filter,
-        values: Option<&[Target]>,
+        value_targets: Option<&[Target]>,
     ) -> Result<Option<Self>> {
-        let values =
-            values.filter(|values| !values.contains(&Target::Key) && !filter.needs_record());
-        let columns = UsableColumns::new(view, filter, values.unwrap_or_default())?;
+        let value_targets = value_targets.filter(|value_targets| {
+            !value_targets.contains(&Target::Key) && !filter.needs_record()
+        });
+        let columns = UsableColumns::new(view, filter, value_targets.unwrap_or_default())?;
         Ok(columns.map(|columns| RowSelector {
             view: view.clone(),
             filter: filter.clone(),
-            values: values.map(<[Target]>::to_vec),
+            value_targets: value_targets.map(<[Target]>::to_vec),
             columns,
             seqs,
             superseded: Mutex::new(None),
-            uncovered_leaves: AtomicU64::new(0),
+            uncovered_leaf_count: AtomicU64::new(0),
         }))
     }
 
@@ -109,32 +110,43 @@ impl RowSelector {
     }
 
     /// Records that so many leaves were read for lack of a column.
-    pub fn add_uncovered(&self, leaves: u64) {
-        self.uncovered_leaves.fetch_add(leaves, Ordering::Relaxed);
+    pub fn add_uncovered_leaves(&self, leaf_count: u64) {
+        self.uncovered_leaf_count.fetch_add(leaf_count, Ordering::Relaxed);
     }
 
     /// Removes and returns the first span of `unread`, or its last one. `unread` must not be empty.
     pub fn take_span(&self, unread: &mut Range<u64>, newest_first: bool) -> StripeSpan {
-        let rows = self.columns.stripe_rows;
-        let first_seq = if newest_first { unread.end - 1 } else { unread.start } / rows * rows;
-        let mut seqs = unread.start.max(first_seq)..unread.end.min(first_seq + rows);
-        let covered = covered_end(&self.columns.stripe_files(first_seq)).unwrap_or(first_seq);
-        if seqs.start < covered && covered < seqs.end {
-            seqs = if newest_first { covered..seqs.end } else { seqs.start..covered };
+        let stripe_rows = self.columns.stripe_rows;
+        let first_seq =
+            if newest_first { unread.end - 1 } else { unread.start } / stripe_rows * stripe_rows;
+        let mut seqs = unread.start.max(first_seq)..unread.end.min(first_seq + stripe_rows);
+        let covered_end_seq =
+            common_end_seq(&self.columns.stripe_files(first_seq)).unwrap_or(first_seq);
+        if seqs.start < covered_end_seq && covered_end_seq < seqs.end {
+            seqs =
+                if newest_first { covered_end_seq..seqs.end } else { seqs.start..covered_end_seq };
         }
         *unread = if newest_first { unread.start..seqs.start } else { seqs.end..unread.end };
         let remaining =
             if newest_first { self.seqs.start..seqs.end } else { seqs.start..self.seqs.end };
-        StripeSpan { is_covered: seqs.end <= covered, seqs, first_seq, remaining }
+        StripeSpan {
+            has_columns: seqs.end <= covered_end_seq,
+            seqs,
+            first_seq,
+            remaining_seqs: remaining,
+        }
     }
 
     /// Whether the known ranges of the columns show that no record of `span` is needed.
     pub fn can_skip(&self, span: &StripeSpan, bound: Option<&SortBound>) -> bool {
         let files = self.columns.stripe_files(span.first_seq);
-        let range = |target: &Target, needs_all| value_range(&files, target, needs_all);
-        span.is_covered
-            && (is_excluded(&self.filter, &files)
-                || bound.is_some_and(|bound| bound.sort.excludes_stripe(&bound.last_key, range)))
+        let value_range_of =
+            |target: &Target, needs_all_values| value_range(&files, target, needs_all_values);
+        span.has_columns
+            && (filter_excludes_stripe(&self.filter, &files)
+                || bound.is_some_and(|bound| {
+                    bound.sort.excludes_stripe(&bound.last_key, value_range_of)
+                }))
     }
 
     /// Reads the columns of `span`. Returns `None` if their ranges show that no record is needed.
@@ -147,7 +159,7 @@ impl RowSelector {
         let mut stripe = Stripe { first_seq: span.first_seq, columns: Vec::new() };
         let files = self.columns.stripe_files(span.first_seq);
         // The range of a file is known after it was read once. So the others may not be needed.
-        for (target, file) in files.into_iter().filter(|_| span.is_covered) {
+        for (target, file) in files.into_iter().filter(|_| span.has_columns) {
             if self.can_skip(span, bound) {
                 return Ok(None);
             }
@@ -160,25 +172,29 @@ impl RowSelector {
         }
         let fields: Vec<Target> = stripe.columns.iter().map(|(target, _)| target.clone()).collect();
         if fields.is_empty() {
-            return Ok(Some(SpanSelection { fields, may_mismatch: false, candidates: None }));
+            return Ok(Some(SpanSelection {
+                fields,
+                may_have_type_mismatch: false,
+                candidates: None,
+            }));
         }
         let rows = stripe.record_rows(&span.seqs);
-        let may_mismatch =
-            self.view.mismatches.as_ref().is_some_and(|tracker| !tracker.has_mismatch())
-                && self.filter.may_mismatch_stripe(&stripe, &rows)?;
+        let may_have_type_mismatch =
+            self.view.mismatch_tracker.as_ref().is_some_and(|tracker| !tracker.has_mismatch())
+                && self.filter.may_have_type_mismatch_in(&stripe, &rows)?;
         let RowSelection { matched: mut matching, undecided } =
-            self.matches(&stripe, span, rows)?;
+            self.select_matching_rows(&stripe, span, rows)?;
         if undecided.len() * FULL_SCAN_DIVISOR > self.columns.stripe_rows as usize {
-            return Ok(Some(SpanSelection { fields, may_mismatch, candidates: None }));
+            return Ok(Some(SpanSelection { fields, may_have_type_mismatch, candidates: None }));
         }
         let undecided = undecided.into_iter().map(|row| stripe.seq(row)).collect();
         let stripe = (!matching.is_empty()).then(|| Box::new(stripe));
         if let Some((stripe, cutoff)) = stripe.as_ref().zip(cutoff) {
-            cutoff.narrow(stripe, &mut matching)?;
+            cutoff.prune_rows(stripe, &mut matching)?;
         }
         Ok(Some(SpanSelection {
             fields,
-            may_mismatch,
+            may_have_type_mismatch,
             candidates: Some(SpanCandidates {
                 stripe,
                 matching_rows: matching,
@@ -188,26 +204,26 @@ impl RowSelector {
     }
 
     /// Those of `rows` that may match.
-    fn matches(
+    fn select_matching_rows(
         &self,
         stripe: &Stripe,
         span: &StripeSpan,
         rows: Vec<RowIndex>,
     ) -> Result<RowSelection> {
-        let mut selection = self.filter.narrow(stripe, rows)?;
-        let Some(values) = &self.values else {
+        let mut selection = self.filter.select_candidate_rows(stripe, rows)?;
+        let Some(value_targets) = &self.value_targets else {
             selection.mark_undecided(|_| true);
             return Ok(selection);
         };
-        stripe.require_values(values, &mut selection);
+        stripe.mark_rows_without_values(value_targets, &mut selection);
         let erasures = &self.view.collection.erasures;
         let erased = erasures.load().positions.within(span.seqs.start, span.seqs.end);
-        if !erased.is_empty() && !bug!("column_counts_erased") {
+        if !erased.is_empty() && !seeded_bug!("column_counts_erased") {
             selection.matched.retain(|row| !erased.contains(stripe.seq(*row)));
         }
         if self.view.hides_old_revisions() && !selection.matched.is_empty() {
-            let superseded = self.superseded_among(&span.remaining)?;
-            if !superseded.is_empty() && !bug!("column_counts_replaced") {
+            let superseded = self.superseded_among(&span.remaining_seqs)?;
+            if !superseded.is_empty() && !seeded_bug!("column_counts_replaced") {
                 selection.matched.retain(|row| !superseded.contains(stripe.seq(*row)));
             }
         }
@@ -222,7 +238,7 @@ impl RowSelector {
             return Ok(superseded.clone());
         }
         let superseded = SupersededSet::find(&self.view, &self.columns.files, seqs.clone())?;
-        self.add_uncovered(superseded.scanned_leaves);
+        self.add_uncovered_leaves(superseded.scanned_leaf_count);
         Ok(cached.insert(Arc::new(superseded)).clone())
     }
 }
@@ -232,6 +248,6 @@ impl Drop for RowSelector {
         // A query with a limit ends when its caller stops.
         self.view
             .collection
-            .request_columns(&self.columns.targets(), *self.uncovered_leaves.get_mut());
+            .request_columns(&self.columns.targets(), *self.uncovered_leaf_count.get_mut());
     }
 }

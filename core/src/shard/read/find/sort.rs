@@ -4,12 +4,12 @@
 use std::collections::{BinaryHeap, VecDeque};
 
 use super::column_scan::{ColumnReads, MatchChunk};
-use super::matches::{MatchIter, query_record};
-use super::{BATCH_MAX, MismatchTracker, ReadCounts};
+use super::matches::{MatchIter, to_encoded_record};
+use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::host::supervision::MemoryReservation;
-use crate::ledger::{BodySlot, LedgerReader, StoredLeaf};
+use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
 use crate::limits::SORT_BYTES_MAX;
 use crate::query::Sort;
 use crate::query::column::{RowIndex, Stripe};
@@ -20,23 +20,26 @@ const SORT_ENTRY_BYTES: u64 = 48;
 
 /// Encodes the position of a record in the order of `sort`, so that comparing the bytes compares the positions.
 pub(super) fn sort_key(sort: &Sort, leaf: &StoredLeaf) -> Result<Vec<u8>> {
-    let body = match &leaf.slot {
-        BodySlot::Live { body, .. } => body.clone(),
+    let body = match &leaf.body_slot {
+        LedgerBodySlot::Live { body, .. } => body.clone(),
         _ => return Err(Error::invalid("the cursor's record was erased; repeat without a cursor")),
     };
     let document = Document::from_trusted(body);
-    sort.sort_key(&query_record(leaf, &document)?)
+    sort.sort_key(&to_encoded_record(leaf, &document)?)
 }
 
 /// Passes the sort fields of a record to `tracker`, if it needs another sample.
-pub(super) fn sample_record(
-    tracker: &MismatchTracker,
+pub(super) fn sample_sort_field_mismatches(
+    tracker: &TypeMismatchTracker,
     sort: &Sort,
     leaf: &StoredLeaf,
 ) -> Result<()> {
-    match &leaf.slot {
-        BodySlot::Live { body, .. } if tracker.claim_sample(sort) => tracker
-            .sample_sort_fields(sort, &query_record(leaf, &Document::from_trusted(body.clone()))?),
+    match &leaf.body_slot {
+        LedgerBodySlot::Live { body, .. } if tracker.claim_sample(sort) => tracker
+            .sample_sort_fields(
+                sort,
+                &to_encoded_record(leaf, &Document::from_trusted(body.clone()))?,
+            ),
         _ => Ok(()),
     }
 }
@@ -45,105 +48,123 @@ pub(super) fn sample_record(
 /// if the sort keys need more than `SORT_BYTES_MAX`.
 fn sort_seqs(
     matches: &mut MatchIter,
-    tracker: Option<&MismatchTracker>,
+    tracker: Option<&TypeMismatchTracker>,
     sort: &Sort,
     limit: Option<u64>,
     after_key: Option<&[u8]>,
 ) -> Result<Vec<u64>> {
-    let count = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let mut top = TopK { count, after_key, ..TopK::default() };
+    let max_results =
+        limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    let mut top_k = TopK { max_results, after_key, ..TopK::default() };
     matches.set_sort_bound(sort, None);
     loop {
         // The first matches are examined, also if the result does not need them.
-        let last = top.last_key().filter(|_| !tracker.is_some_and(|it| it.needs_samples(sort)));
-        let cutoff = last.map(|last| SortCutoff { sort, count, after: after_key, last });
-        let Some(part) = matches.next_within(cutoff)? else { break };
-        match part {
+        let last_key =
+            top_k.cutoff_key().filter(|_| !tracker.is_some_and(|it| it.needs_samples(sort)));
+        let cutoff = last_key.map(|last_key| SortCutoff {
+            sort,
+            max_results,
+            after_key,
+            cutoff_key: last_key,
+        });
+        let Some(chunk) = matches.next_admitted_by(cutoff)? else { break };
+        match chunk {
             MatchChunk::Leaf(leaf) => {
-                tracker.map(|tracker| sample_record(tracker, sort, &leaf)).transpose()?;
-                top.add(sort_key(sort, &leaf)?, leaf.seq)?;
+                tracker
+                    .map(|tracker| sample_sort_field_mismatches(tracker, sort, &leaf))
+                    .transpose()?;
+                top_k.add(sort_key(sort, &leaf)?, leaf.seq)?;
             }
             MatchChunk::Rows(stripe, mut rows) => {
-                matches.read_records(&stripe, &stripe.take_array_rows(&sort.targets(), &mut rows));
+                matches.requeue_as_records(
+                    &stripe,
+                    &stripe.take_array_rows(&sort.targets(), &mut rows),
+                );
                 if let Some(tracker) = tracker {
-                    let mut examined = rows.iter().take_while(|_| tracker.claim_sample(sort));
-                    examined.try_for_each(|row| {
-                        tracker.sample_sort_fields(sort, &stripe.source(*row))
+                    let mut sampled_rows = rows.iter().take_while(|_| tracker.claim_sample(sort));
+                    sampled_rows.try_for_each(|row| {
+                        tracker.sample_sort_fields(sort, &stripe.row_as_record(*row))
                     })?;
                 }
-                sort.prune_rows(&stripe, &mut rows, count, (after_key, top.last_key()))?;
+                sort.prune_rows(&stripe, &mut rows, max_results, (after_key, top_k.cutoff_key()))?;
                 for row in rows {
-                    top.add(sort.sort_key(&stripe.source(row))?, stripe.seq(row))?;
+                    top_k.add(sort.sort_key(&stripe.row_as_record(row))?, stripe.seq(row))?;
                 }
-                top.last_key()
+                top_k
+                    .cutoff_key()
                     .into_iter()
-                    .for_each(|last| matches.set_sort_bound(sort, Some(last)));
+                    .for_each(|last_key| matches.set_sort_bound(sort, Some(last_key)));
             }
         }
     }
-    Ok(top.heap.into_sorted_vec().into_iter().map(|(_, seq)| seq).collect())
+    Ok(top_k.heap.into_sorted_vec().into_iter().map(|(_, seq)| seq).collect())
 }
 
-/// The sort keys that can still be among the first `count` ones. Workers use it to drop other matches early.
+/// The sort keys that can still be among the first `max_results` ones. Workers use it to drop other matches early.
 #[derive(Clone, Copy)]
 pub(super) struct SortCutoff<'a> {
     pub sort: &'a Sort,
-    count: usize,
-    after: Option<&'a [u8]>,
-    last: &'a [u8],
+    max_results: usize,
+    after_key: Option<&'a [u8]>,
+    cutoff_key: &'a [u8],
 }
 
 impl SortCutoff<'_> {
     /// Whether a match with this sort key may be needed.
     pub fn admits(&self, key: &[u8]) -> bool {
-        key < self.last && self.after.is_none_or(|after| key > after)
+        key < self.cutoff_key && self.after_key.is_none_or(|after| key > after)
     }
 
     /// Removes rows that are not needed. Those with arrays stay, because only their records have the sort keys.
-    pub fn narrow(&self, stripe: &Stripe, rows: &mut Vec<RowIndex>) -> Result<()> {
-        let mut arrays = stripe.take_array_rows(&self.sort.targets(), rows);
-        self.sort.prune_rows(stripe, rows, self.count, (self.after, Some(self.last)))?;
-        rows.append(&mut arrays);
+    pub fn prune_rows(&self, stripe: &Stripe, rows: &mut Vec<RowIndex>) -> Result<()> {
+        let mut array_rows = stripe.take_array_rows(&self.sort.targets(), rows);
+        self.sort.prune_rows(
+            stripe,
+            rows,
+            self.max_results,
+            (self.after_key, Some(self.cutoff_key)),
+        )?;
+        rows.append(&mut array_rows);
         rows.sort_unstable();
         Ok(())
     }
 }
 
-/// The first `count` sort keys after `after_key`, each with its sequence number.
+/// The first `max_results` sort keys after `after_key`, each with its sequence number.
 #[derive(Default)]
 struct TopK<'a> {
-    count: usize,
+    max_results: usize,
     after_key: Option<&'a [u8]>,
     heap: BinaryHeap<(Vec<u8>, u64)>,
-    bytes: u64,
+    used_bytes: u64,
     memory: MemoryReservation,
 }
 
 impl TopK<'_> {
     /// The key before which further ones must be. `None` while there are too few.
-    fn last_key(&self) -> Option<&[u8]> {
-        self.heap.peek().filter(|_| self.heap.len() >= self.count).map(|(key, _)| &key[..])
+    fn cutoff_key(&self) -> Option<&[u8]> {
+        self.heap.peek().filter(|_| self.heap.len() >= self.max_results).map(|(key, _)| &key[..])
     }
 
     fn add(&mut self, key: Vec<u8>, seq: u64) -> Result<()> {
         if self.after_key.is_some_and(|after| &key[..] <= after) {
             return Ok(());
         }
-        if self.heap.len() >= self.count {
-            if self.last_key().is_none_or(|last| last <= &key[..]) {
+        if self.heap.len() >= self.max_results {
+            if self.cutoff_key().is_none_or(|last| last <= &key[..]) {
                 return Ok(());
             }
             if let Some((last, _)) = self.heap.pop() {
-                self.bytes -= last.len() as u64 + SORT_ENTRY_BYTES;
+                self.used_bytes -= last.len() as u64 + SORT_ENTRY_BYTES;
             }
         }
-        self.bytes += key.len() as u64 + SORT_ENTRY_BYTES;
-        if self.bytes > SORT_BYTES_MAX {
+        self.used_bytes += key.len() as u64 + SORT_ENTRY_BYTES;
+        if self.used_bytes > SORT_BYTES_MAX {
             let error =
-                Error::too_large("the memory of a sort in bytes", self.bytes, SORT_BYTES_MAX);
+                Error::too_large("the memory of a sort in bytes", self.used_bytes, SORT_BYTES_MAX);
             return Err(error.note("use a limit, or an index that has the order of the sort"));
         }
-        self.memory.grow_to(self.bytes)?;
+        self.memory.grow_to(self.used_bytes)?;
         self.heap.push((key, seq));
         Ok(())
     }
@@ -155,7 +176,7 @@ pub(super) struct SortedRecords {
     reader: LedgerReader,
     seqs: std::vec::IntoIter<u64>,
     buffer: VecDeque<StoredLeaf>,
-    pub reads: ReadCounts,
+    pub read_counts: ReadCounts,
     pub column_reads: ColumnReads,
 }
 
@@ -168,13 +189,14 @@ impl SortedRecords {
         limit: Option<u64>,
         after_key: Option<&[u8]>,
     ) -> Result<Self> {
-        let seqs = sort_seqs(&mut matches, view.mismatches.as_deref(), sort, limit, after_key)?;
+        let seqs =
+            sort_seqs(&mut matches, view.mismatch_tracker.as_deref(), sort, limit, after_key)?;
         Ok(SortedRecords {
             view: view.clone(),
             reader: view.collection.ledger.reader(),
             seqs: seqs.into_iter(),
             buffer: VecDeque::new(),
-            reads: matches.reads,
+            read_counts: matches.read_counts,
             column_reads: matches.column_reads(),
         })
     }
@@ -182,13 +204,13 @@ impl SortedRecords {
     /// Returns the next record.
     pub fn next(&mut self) -> Result<Option<StoredLeaf>> {
         if self.buffer.is_empty() {
-            self.view.check_live()?;
+            self.view.check_not_dropped()?;
         }
         while self.buffer.is_empty() && !self.seqs.as_slice().is_empty() {
-            let seqs: Vec<u64> = self.seqs.by_ref().take(BATCH_MAX).collect();
+            let seqs: Vec<u64> = self.seqs.by_ref().take(BATCH_RECORDS_MAX).collect();
             // Records may have been erased since they were sorted.
-            let is_kept = |leaf: &StoredLeaf| Ok(!leaf.is_erased());
-            let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, is_kept)?;
+            let is_not_erased = |leaf: &StoredLeaf| Ok(!leaf.is_erased());
+            let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, is_not_erased)?;
             self.buffer.extend(leaves);
         }
         Ok(self.buffer.pop_front())

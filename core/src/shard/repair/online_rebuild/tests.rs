@@ -13,10 +13,10 @@ use crate::{
     Code, CollectionOptions, Db, Durability, IndexOptions, Options, Tuning, VerifyOptions, doc,
 };
 
-const RECORDS: u64 = 600;
+const RECORD_COUNT: u64 = 600;
 
 /// Keys in an order in which every table has keys of the whole range.
-fn key(number: u64) -> String {
+fn scattered_key(number: u64) -> String {
     format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
@@ -34,18 +34,19 @@ fn open(disk: &SimDisk, clock: &SimClock, seed: u64) -> Db {
 }
 
 /// Creates the collections `damaged` and `other`. Returns the folder of the first one.
-fn fill(disk: &SimDisk, clock: &SimClock) -> PathBuf {
+fn populate_collections(disk: &SimDisk, clock: &SimClock) -> PathBuf {
     let db = open(disk, clock, 1);
     for name in ["damaged", "other"] {
-        let records = db.create_collection(name, CollectionOptions::new()).unwrap();
-        records.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
-        for first in (0..RECORDS).step_by(100) {
-            let items = (first..first + 100).map(|n| (key(n), doc! { "n": n as i64 }));
-            records.insert_many(items).unwrap();
+        let collection = db.create_collection(name, CollectionOptions::new()).unwrap();
+        collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
+        for first in (0..RECORD_COUNT).step_by(100) {
+            let items = (first..first + 100).map(|n| (scattered_key(n), doc! { "n": n as i64 }));
+            collection.insert_many(items).unwrap();
+            // Freezes the memtables, so that background work flushes them to tables.
             db.rotate(name).unwrap();
             db.run_background().unwrap();
         }
-        records.checkpoint().unwrap();
+        collection.checkpoint().unwrap();
     }
     let dir = db.database().shard.snapshot().by_name("damaged").unwrap().collection.dir.clone();
     db.close().unwrap();
@@ -53,22 +54,26 @@ fn fill(disk: &SimDisk, clock: &SimClock) -> PathBuf {
 }
 
 /// Uses `other` in all ways that the damage of another collection could prevent.
-fn check_other(db: &Db, clock: &SimClock, number: u64) {
+fn assert_other_collection_works(db: &Db, clock: &SimClock, round: u64) {
     let other = db.collection("other");
-    assert!(other.get(&key(7)).unwrap().is_some());
-    other.insert((format!("new-{number}"), doc! { "n": -1 })).unwrap();
-    assert_eq!(other.find(doc! { "n": -1 }).unwrap().count().unwrap(), number);
-    assert_eq!(other.scan(..).into_iter().filter(Result::is_ok).count() as u64, RECORDS + number);
+    assert!(other.get(&scattered_key(7)).unwrap().is_some());
+    other.insert((format!("new-{round}"), doc! { "n": -1 })).unwrap();
+    assert_eq!(other.find(doc! { "n": -1 }).unwrap().count().unwrap(), round);
+    assert_eq!(
+        other.scan(..).into_iter().filter(Result::is_ok).count() as u64,
+        RECORD_COUNT + round
+    );
     clock.advance_us(SIGN_INTERVAL_US);
+    // Waits until no background work is left.
     db.settle().unwrap();
-    other.prove(&key(7)).unwrap();
+    other.prove(&scattered_key(7)).unwrap();
 }
 
 #[test]
 fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_leaves_the_others_in_use() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
-    let dir = fill(&disk, &clock);
+    let dir = populate_collections(&disk, &clock);
     let files: Vec<PathBuf> =
         disk.files().into_iter().filter(|file| file.starts_with(&dir)).collect();
     for part in [
@@ -84,35 +89,35 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_leaves_the_others_i
         assert!(files.iter().any(has_part), "there is no {part}: {files:?}");
     }
     for (seed, file) in (2..).zip(&files) {
-        let bytes = disk.read_file(file).len() as u64;
-        let offsets = [9, bytes / 3, bytes / 2, bytes - 1];
+        let file_len = disk.read_file(file).len() as u64;
+        let offsets = [9, file_len / 3, file_len / 2, file_len - 1];
         let offset = offsets[seed as usize % offsets.len()];
         let disk = disk.process_crash_image();
         disk.flip_bits(file, offset, 1 << (seed % 8));
         let db = open(&disk, &clock, seed);
-        check_other(&db, &clock, 1);
+        assert_other_collection_works(&db, &clock, 1);
         // Whatever can be read from the damaged collection is right.
         let damaged = db.collection("damaged");
-        for number in 0..RECORDS {
-            match damaged.get(&key(number)) {
-                Ok(found) => assert_eq!(found.unwrap().document, doc! { "n": number as i64 }),
+        for number in 0..RECORD_COUNT {
+            match damaged.get(&scattered_key(number)) {
+                Ok(record) => assert_eq!(record.unwrap().document, doc! { "n": number as i64 }),
                 Err(error) => assert_eq!(error.code(), Code::Corrupt, "{error}"),
             }
         }
-        check_other(&db, &clock, 2);
+        assert_other_collection_works(&db, &clock, 2);
         db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
-        let damages = db.database().shard.env.pool.damages().list();
-        let location = format!("{} at {offset} of {bytes}", file.display());
+        let damages = db.database().shard.env.file_pool.damage_registry().list();
+        let location = format!("{} at {offset} of {file_len}", file.display());
         // Files for people are compared and written again at each opening.
-        let is_rendered = file.ends_with("metadata.toml");
+        let is_generated_toml = file.ends_with("metadata.toml");
         let is_reported = damages.iter().any(|damage| damage.file == *file);
-        assert!(is_reported || is_rendered, "{location}: {damages:?}");
+        assert!(is_reported || is_generated_toml, "{location}: {damages:?}");
         db.settle().unwrap();
-        check_other(&db, &clock, 3);
+        assert_other_collection_works(&db, &clock, 3);
 
         // The ledger is evidence, so it is not changed while the collection can be used. Everything else is rebuilt.
         let is_ledger = file.to_string_lossy().contains("blockchain_");
-        let damages = db.database().shard.env.pool.damages().list();
+        let damages = db.database().shard.env.file_pool.damage_registry().list();
         assert!(
             is_ledger || damages.iter().all(|damage| damage.is_repaired),
             "{location}: {damages:?}"
@@ -128,12 +133,12 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_leaves_the_others_i
 fn damaged_statistics_do_not_prevent_the_opening() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
-    fill(&disk, &clock);
+    populate_collections(&disk, &clock);
     disk.flip_bits("/db/shard/0/statistics", 80, 1);
     let db = open(&disk, &clock, 2);
     let warnings = &db.recovery().unwrap().warnings;
     assert!(warnings.iter().any(|warning| warning.contains("statistics")), "{warnings:?}");
-    check_other(&db, &clock, 1);
+    assert_other_collection_works(&db, &clock, 1);
     db.close().unwrap();
     assert!(open(&disk, &clock, 3).recovery().unwrap().warnings.is_empty());
 }
@@ -147,7 +152,7 @@ fn damaged_tables_are_rebuilt_while_their_collection_is_written_to() {
     let records = db.create_collection("damaged", CollectionOptions::new()).unwrap();
     records.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
     let insert = |numbers: std::ops::Range<u64>| {
-        let items = numbers.map(|n| (key(n), doc! { "n": n as i64 }));
+        let items = numbers.map(|n| (scattered_key(n), doc! { "n": n as i64 }));
         records.insert_many(items).unwrap();
     };
     (0..10).for_each(|round| insert(round * 1_000..(round + 1) * 1_000));
@@ -164,30 +169,31 @@ fn damaged_tables_are_rebuilt_while_their_collection_is_written_to() {
         .tables()
         .map(|table| collection.table_files.path(table.meta().number))
     {
-        let opened = vfs.open(&file, FileAccess::ReadWrite).unwrap();
+        let handle = vfs.open(&file, FileAccess::ReadWrite).unwrap();
         let mut byte = [0];
-        let middle = opened.size().unwrap() / 2;
-        opened.read_exact_at(&mut byte, middle).unwrap();
-        opened.write_all_at(&[byte[0] ^ 1], middle).unwrap();
+        let middle = handle.size().unwrap() / 2;
+        handle.read_exact_at(&mut byte, middle).unwrap();
+        handle.write_all_at(&[byte[0] ^ 1], middle).unwrap();
     }
-    let mut next = 10;
+    let mut next_round = 10;
     let is_repaired = || {
-        let damages = db.database().shard.env.pool.damages().list();
+        let damages = db.database().shard.env.file_pool.damage_registry().list();
         !damages.is_empty() && damages.iter().all(|damage| damage.is_repaired)
     };
     while !is_repaired() {
-        assert!(next < 2_000, "the tables are not rebuilt");
+        assert!(next_round < 2_000, "the tables are not rebuilt");
         // Until the tables are rebuilt, it may be unknown whether a key exists.
-        let items = (0..100).map(|n| (key(next * 1_000 + n), doc! { "n": -1 }));
+        let items = (0..100).map(|n| (scattered_key(next_round * 1_000 + n), doc! { "n": -1 }));
         if let Err(error) = records.insert_many(items) {
             assert_eq!(error.code(), Code::Corrupt, "{error}");
         }
-        next += 1;
-        let _ = (0..10_000).step_by(97).find(|number| records.get(&key(*number)).is_err());
+        next_round += 1;
+        let _ =
+            (0..10_000).step_by(97).find(|number| records.get(&scattered_key(*number)).is_err());
     }
     db.settle().unwrap();
     for number in 0..10_000 {
-        assert!(records.get(&key(number)).unwrap().is_some());
+        assert!(records.get(&scattered_key(number)).unwrap().is_some());
     }
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
@@ -195,47 +201,56 @@ fn damaged_tables_are_rebuilt_while_their_collection_is_written_to() {
 }
 
 /// Overwrites ten bytes, which cannot be corrected.
-fn destroy(disk: &SimDisk, file: &Path, offset: u64) {
-    (offset..offset + 10).for_each(|at| disk.flip_bits(file, at, 0x55));
+fn corrupt_beyond_repair(disk: &SimDisk, file: &Path, offset: u64) {
+    (offset..offset + 10).for_each(|byte_offset| disk.flip_bits(file, byte_offset, 0x55));
 }
 
 #[test]
 fn a_repair_keeps_the_readable_records_and_names_the_others() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
-    let dir = fill(&disk, &clock);
+    let dir = populate_collections(&disk, &clock);
     let ledger = dir.join("blockchain_000001.dat");
-    destroy(&disk, &ledger, disk.read_file(&ledger).len() as u64 / 2);
-    for loses_tables in [false, true] {
+    corrupt_beyond_repair(&disk, &ledger, disk.read_file(&ledger).len() as u64 / 2);
+    for are_tables_damaged in [false, true] {
         let disk = disk.process_crash_image();
-        if loses_tables {
+        if are_tables_damaged {
             let tables = disk.files().into_iter().filter(|file| file.starts_with(&dir));
-            let tables = tables.filter(|file| file.extension().is_some_and(|end| end == "sst"));
-            tables.for_each(|table| destroy(&disk, &table, 100));
+            let tables =
+                tables.filter(|file| file.extension().is_some_and(|extension| extension == "sst"));
+            tables.for_each(|table| corrupt_beyond_repair(&disk, &table, 100));
         }
         let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), 2);
         let report = Options::new().host(host).repair("/db", None).unwrap();
-        let lost = |name| {
+        let lost_leaves_of = |name| {
             let repaired =
                 report.collections.iter().find(|repaired| repaired.name == name).unwrap();
             repaired.lost.clone()
         };
-        assert_eq!(lost("other"), []);
-        let lost = lost("damaged");
+        assert_eq!(lost_leaves_of("other"), []);
+        let lost = lost_leaves_of("damaged");
         assert!(!lost.is_empty() && lost.iter().all(|lost| lost.file == ledger), "{lost:?}");
 
         let db = open(&disk, &clock, 3);
         let damaged = db.collection("damaged");
-        let unreadable: Vec<String> =
-            (0..RECORDS).map(key).filter(|key| !matches!(damaged.get(key), Ok(Some(_)))).collect();
-        let count: u64 = lost.iter().map(|lost| lost.leaves).sum();
-        assert!((1..=count).contains(&(unreadable.len() as u64)), "{unreadable:?} {lost:?}");
-        if !loses_tables {
-            let named: Vec<&String> = lost.iter().flat_map(|lost| &lost.keys).collect();
-            assert!(unreadable.iter().all(|key| named.contains(&key)), "{unreadable:?} {lost:?}");
+        let unreadable: Vec<String> = (0..RECORD_COUNT)
+            .map(scattered_key)
+            .filter(|key| !matches!(damaged.get(key), Ok(Some(_))))
+            .collect();
+        let lost_leaf_count: u64 = lost.iter().map(|lost| lost.leaves).sum();
+        assert!(
+            (1..=lost_leaf_count).contains(&(unreadable.len() as u64)),
+            "{unreadable:?} {lost:?}"
+        );
+        if !are_tables_damaged {
+            let reported_keys: Vec<&String> = lost.iter().flat_map(|lost| &lost.keys).collect();
+            assert!(
+                unreadable.iter().all(|key| reported_keys.contains(&key)),
+                "{unreadable:?} {lost:?}"
+            );
         }
         damaged.insert(("new", doc! {})).unwrap();
-        check_other(&db, &clock, 1);
+        assert_other_collection_works(&db, &clock, 1);
         db.close().unwrap();
     }
 }
@@ -244,7 +259,7 @@ fn a_repair_keeps_the_readable_records_and_names_the_others() {
 fn rebuilt_tables_keep_the_entries_of_records_between_the_last_flush_and_a_new_index() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
-    fill(&disk, &clock);
+    populate_collections(&disk, &clock);
     let db = open(&disk, &clock, 2);
     let records = db.collection("damaged");
     records.insert(("new", doc! { "m": 1 })).unwrap();
@@ -253,9 +268,9 @@ fn rebuilt_tables_keep_the_entries_of_records_between_the_last_flush_and_a_new_i
     let shard = &db.database().shard;
     shard
         .repair_queue
-        .queue_tables(&shard.env, &shard.snapshot().by_name("damaged").unwrap().collection);
+        .queue_table_rebuild(&shard.env, &shard.snapshot().by_name("damaged").unwrap().collection);
     db.settle().unwrap();
-    let found = records.find(doc! { "m": 1 }).unwrap().explain().unwrap();
-    assert_eq!((found.index.as_deref(), found.records_found), (Some("by_m"), 1));
+    let explanation = records.find(doc! { "m": 1 }).unwrap().explain().unwrap();
+    assert_eq!((explanation.index.as_deref(), explanation.records_found), (Some("by_m"), 1));
     assert!(db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap().is_clean());
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::host::simulated::SeededRng;
 
-fn node(region: &str) -> LayoutNode {
+fn node_in_region(region: &str) -> LayoutNode {
     LayoutNode {
         region: region.to_owned(),
-        keeps_replicas: true,
+        should_host_replicas: true,
         is_responsive: true,
         ..LayoutNode::default()
     }
@@ -24,56 +24,59 @@ fn group_on(nodes: &[u64]) -> LayoutGroup {
 }
 
 /// Takes all steps of the plan.
-fn after_plan(mut layout: ClusterLayout, rebalance: bool) -> ClusterLayout {
-    let steps: Vec<_> = layout.clone().plan(rebalance).take(10_000).collect();
+fn layout_after_plan(mut layout: ClusterLayout, should_rebalance: bool) -> ClusterLayout {
+    let steps: Vec<_> = layout.clone().plan(should_rebalance).take(10_000).collect();
     assert!(steps.len() < 10_000, "the plan does not end: {layout:?}");
     steps.into_iter().for_each(|(group, step)| layout.apply(group, step));
     layout
 }
 
 fn replicas_and_leaders(layout: &ClusterLayout) -> Vec<(usize, usize)> {
-    layout.node_loads().values().map(|load| (load.replicas, load.led_groups)).collect()
+    layout.node_loads().values().map(|load| (load.replica_count, load.led_group_count)).collect()
 }
 
 #[test]
 fn new_nodes_get_replicas_only_while_the_cluster_is_balanced() {
-    let nodes = (1..=6).map(|number| (number, node(""))).collect();
+    let nodes = (1..=6).map(|number| (number, node_in_region(""))).collect();
     let layout = ClusterLayout {
         nodes,
         groups: (1..=6).map(|number| (number, group_on(&[1, 2, 3]))).collect(),
     };
     assert_eq!(
-        replicas_and_leaders(&after_plan(layout.clone(), false)),
+        replicas_and_leaders(&layout_after_plan(layout.clone(), false)),
         [(6, 2), (6, 2), (6, 2), (0, 0), (0, 0), (0, 0)]
     );
-    let balanced = replicas_and_leaders(&after_plan(layout, true));
-    assert!(balanced.iter().all(|(replicas, leads)| *replicas == 3 && *leads <= 2), "{balanced:?}");
+    let balanced = replicas_and_leaders(&layout_after_plan(layout, true));
+    assert!(
+        balanced.iter().all(|(replicas, led_groups)| *replicas == 3 && *led_groups <= 2),
+        "{balanced:?}"
+    );
 }
 
 #[test]
 fn a_group_is_led_in_its_region_even_if_it_has_no_replica_there() {
-    let nodes = (1..).zip(["eu", "eu", "eu", "us"].map(node)).collect();
+    let nodes = (1..).zip(["eu", "eu", "eu", "us"].map(node_in_region)).collect();
     let group = LayoutGroup { leader_region: Some("us".to_owned()), ..group_on(&[1, 2, 3]) };
-    let layout = after_plan(ClusterLayout { nodes, groups: [(1, group)].into() }, false);
+    let layout = layout_after_plan(ClusterLayout { nodes, groups: [(1, group)].into() }, false);
     assert_eq!((layout.groups[&1].leader, layout.groups[&1].nodes.len()), (Some(4), 3));
 }
 
 #[test]
 fn a_node_with_a_wrong_clock_hands_over_its_leads_and_gets_none() {
-    let nodes =
-        (1..=3).map(|number| (number, LayoutNode { has_wrong_clock: number == 1, ..node("") }));
+    let nodes = (1..=3)
+        .map(|number| (number, LayoutNode { has_wrong_clock: number == 1, ..node_in_region("") }));
     let groups = (1..=6).map(|number| (number, group_on(&[1, 2, 3])));
     let layout = ClusterLayout { nodes: nodes.collect(), groups: groups.collect() };
-    assert_eq!(replicas_and_leaders(&after_plan(layout, false)), [(6, 0), (6, 3), (6, 3)]);
+    assert_eq!(replicas_and_leaders(&layout_after_plan(layout, false)), [(6, 0), (6, 3), (6, 3)]);
 }
 
 #[test]
 fn a_running_node_keeps_a_replica_that_has_no_other_place() {
     let mut layout = ClusterLayout {
-        nodes: (1..=3).map(|number| (number, node(""))).collect(),
+        nodes: (1..=3).map(|number| (number, node_in_region(""))).collect(),
         groups: [(1, group_on(&[1, 2, 3]))].into(),
     };
-    layout.nodes.entry(3).and_modify(|node| node.keeps_replicas = false);
+    layout.nodes.entry(3).and_modify(|node| node.should_host_replicas = false);
     assert_eq!(layout.clone().plan(true).count(), 0);
     layout.nodes.remove(&3);
     assert_eq!(layout.plan(true).collect::<Vec<_>>(), [(1, PlacementStep::Remove(3))]);
@@ -81,23 +84,31 @@ fn a_running_node_keeps_a_replica_that_has_no_other_place() {
 
 fn random_layout(seed: u64) -> ClusterLayout {
     let rng = std::cell::RefCell::new(SeededRng::new(seed));
-    let below = |count: u64| rng.borrow_mut().below(count);
-    let count = 1 + below(8);
-    let regions = 1 + below(3);
-    let nodes = (1..=count).map(|number| {
-        let base = node(&below(regions).to_string());
-        (number, LayoutNode { keeps_replicas: below(8) > 0, is_drained: below(10) == 0, ..base })
+    let random_below = |count: u64| rng.borrow_mut().next_below(count);
+    let node_count = 1 + random_below(8);
+    let region_count = 1 + random_below(3);
+    let nodes = (1..=node_count).map(|number| {
+        let base = node_in_region(&random_below(region_count).to_string());
+        (
+            number,
+            LayoutNode {
+                should_host_replicas: random_below(8) > 0,
+                is_drained: random_below(10) == 0,
+                ..base
+            },
+        )
     });
     let nodes = nodes.collect();
-    let groups = (1..=1 + below(8) as u32).map(|number| {
+    let groups = (1..=1 + random_below(8) as u32).map(|number| {
         // The node after the last one was removed.
-        let nodes: BTreeSet<u64> = (0..1 + below(3)).map(|_| 1 + below(count + 1)).collect();
-        let leader_region = (below(4) == 0).then(|| below(regions).to_string());
+        let nodes: BTreeSet<u64> =
+            (0..1 + random_below(3)).map(|_| 1 + random_below(node_count + 1)).collect();
+        let leader_region = (random_below(4) == 0).then(|| random_below(region_count).to_string());
         (
             number,
             LayoutGroup {
                 leader_region,
-                bytes: below(2) * below(1 << 32),
+                bytes: random_below(2) * random_below(1 << 32),
                 ..group_on(&Vec::from_iter(nodes))
             },
         )
@@ -108,8 +119,8 @@ fn random_layout(seed: u64) -> ClusterLayout {
 #[test]
 fn the_plans_of_random_clusters_end_and_reach_their_aims() {
     for seed in 0..10_000 {
-        let layout = after_plan(random_layout(seed), true);
-        let eligible_nodes = || layout.nodes.iter().filter(|(_, node)| node.keeps_replicas);
+        let layout = layout_after_plan(random_layout(seed), true);
+        let eligible_nodes = || layout.nodes.iter().filter(|(_, node)| node.should_host_replicas);
         let regions: BTreeSet<&str> =
             eligible_nodes().map(|(_, node)| node.region.as_str()).collect();
         for group in layout.groups.values() {

@@ -3,25 +3,25 @@
 
 #![allow(clippy::disallowed_methods)] // How long real threads take is asked of the real clock.
 
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod cleanup;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod contention;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod deadlock;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod exclusion;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod model;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod predicate;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod prepared;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod scan_predicate;
-#[cfg(explored)]
+#[cfg(schedule_exploration)]
 mod schedules;
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 mod speed;
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use std::thread::Scope;
 use std::time::{Duration, Instant};
 
 // The build of thread schedules does not have this crate.
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 use blockdb_test_support::wait;
 
 use super::*;
@@ -43,51 +43,51 @@ use crate::host::simulated::SimClock;
 /// for each other, and this deadline ends them. The clock starts with the manager.
 const FAR_DEADLINE: Deadline = Deadline::at_us(300_000_000);
 
-fn manager() -> LockManager {
+fn new_manager() -> LockManager {
     LockManager::new(Arc::new(RealClock::new()), BackgroundMode::Threads)
 }
 
 /// A manager whose deadlines pass only when the test advances the clock.
-fn with_stopped_clock() -> (LockManager, SimClock) {
+fn manager_with_stopped_clock() -> (LockManager, SimClock) {
     let clock = SimClock::new(0);
     (LockManager::new(Arc::new(clock.clone()), BackgroundMode::Threads), clock)
 }
 
 /// Fails if a wait may have lasted until [`FAR_DEADLINE`]. That would hide a lost wakeup.
 fn assert_before_far_deadline(manager: &LockManager) {
-    assert!(manager.deadline_in_ms(0) < FAR_DEADLINE, "a wait lasted until `SOME_DAY`");
+    assert!(manager.deadline_in_ms(0) < FAR_DEADLINE, "a wait lasted until `FAR_DEADLINE`");
 }
 
 /// Waits until `count` owners wait.
-#[cfg(not(explored))]
-fn until_waiting(manager: &LockManager, count: usize) {
+#[cfg(not(schedule_exploration))]
+fn wait_for_waiter_count(manager: &LockManager, count: usize) {
     wait::until_ok(&format!("{count} owners wait"), || {
         let stats = manager.stats();
-        if stats.waiting == count { Ok(()) } else { Err(stats) }
+        if stats.waiting_owner_count == count { Ok(()) } else { Err(stats) }
     });
 }
 
 /// A lock request on its own thread, which returns the owner afterwards.
 struct PendingRequest(Receiver<(LockOwner, Result<()>)>);
 
-#[cfg(not(explored))]
+#[cfg(not(schedule_exploration))]
 impl PendingRequest {
-    /// Starts the request, and returns when `waiting` owners wait, including this one.
+    /// Starts the request, and returns when `expected_waiters` owners wait, including this one.
     fn start<'scope>(
         scope: &'scope Scope<'scope, '_>,
         manager: &LockManager,
         mut owner: LockOwner,
-        take: impl FnOnce(&mut LockOwner) -> Result<()> + Send + 'scope,
-        waiting: usize,
+        acquire: impl FnOnce(&mut LockOwner) -> Result<()> + Send + 'scope,
+        expected_waiters: usize,
     ) -> PendingRequest {
-        let (send, receive) = channel();
+        let (sender, receiver) = channel();
         scope.spawn(move || {
-            let result = take(&mut owner);
+            let result = acquire(&mut owner);
             // The receiver is gone if the test has failed.
-            let _ = send.send((owner, result));
+            let _ = sender.send((owner, result));
         });
-        until_waiting(manager, waiting);
-        PendingRequest(receive)
+        wait_for_waiter_count(manager, expected_waiters);
+        PendingRequest(receiver)
     }
 
     fn try_join(&self) -> Option<(LockOwner, Result<()>)> {
@@ -117,7 +117,7 @@ fn lock_request(lock: u64, mode: LockMode) -> impl FnOnce(&mut LockOwner) -> Res
 
 /// An owner that holds `lock`.
 fn owner_with_lock(manager: &LockManager, lock: u64, mode: LockMode) -> LockOwner {
-    let mut owner = manager.begin();
+    let mut owner = manager.new_owner();
     owner.lock(lock, mode, FAR_DEADLINE).expect("free");
     owner
 }

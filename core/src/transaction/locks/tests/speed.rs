@@ -46,42 +46,43 @@ impl BaselineLocks {
 #[test]
 #[ignore = "a measurement"]
 fn uncontended_locks() {
-    let manager = manager();
+    let manager = new_manager();
     for count in [1u64, 4, 10, 100, 1000] {
-        let mut number = 0;
+        let mut next_key = 0;
         let mut keys = || -> Vec<u64> {
-            number += count;
-            let keys = number..number + count;
-            keys.map(|key| key_lock(CollectionId([7; 16]), &key.to_le_bytes())).collect()
+            next_key += count;
+            let keys = next_key..next_key + count;
+            keys.map(|key| lock_id_for_key(CollectionId([7; 16]), &key.to_le_bytes())).collect()
         };
         measure(&format!("batch of {count}, hashing, a key"), count as usize, || {
             black_box(keys());
         });
         measure(&format!("batch of {count}, hashed, taken, freed, a key"), count as usize, || {
-            let mut owner = manager.begin();
+            let mut owner = manager.new_owner();
             owner.lock_all(keys(), LockMode::Exclusive, Deadline::NEVER).expect("free");
-            black_box(owner.held_count());
+            black_box(owner.held_lock_count());
         });
-        let sets = BaselineLocks::default();
+        let baseline_locks = BaselineLocks::default();
         measure(
             &format!("batch of {count}, the same with plain sets, a key"),
             count as usize,
             || {
-                sets.release(black_box(sets.acquire(keys())));
+                baseline_locks.release(black_box(baseline_locks.acquire(keys())));
             },
         );
         measure(&format!("batch of {count}, one by one, a key"), count as usize, || {
-            let mut owner = manager.begin();
+            let mut owner = manager.new_owner();
             for key in keys() {
                 owner.lock(key, LockMode::Shared, Deadline::NEVER).expect("free");
             }
         });
     }
-    let owner = manager.begin();
+    let owner = manager.new_owner();
     let document = doc! {};
     measure("check of a write without predicates", 1, || {
         let writes = [(&b"k"[..], &document)];
-        black_box(owner.check_writes(CollectionId([7; 16]), writes)).expect("none");
+        black_box(owner.check_writes_against_predicates(CollectionId([7; 16]), writes))
+            .expect("none");
     });
-    measure("begin and drop", 1, || drop(black_box(manager.begin())));
+    measure("begin and drop", 1, || drop(black_box(manager.new_owner())));
 }

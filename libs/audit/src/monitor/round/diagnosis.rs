@@ -10,13 +10,13 @@ use crate::monitor::state::{FORK_MESSAGE, ROLLBACK_MESSAGE};
 
 impl RoundWorker<'_> {
     /// The logs that the auditor has verified, or has a checkpoint of.
-    fn known_logs(&self) -> impl Iterator<Item = &String> {
+    fn known_origins(&self) -> impl Iterator<Item = &String> {
         self.task.verified_sizes.keys().chain(&self.required_origins)
     }
 
     /// Reports the known logs whose collections the server has not listed.
-    pub(super) fn report_missing(&self) -> Result<()> {
-        for origin in self.known_logs().filter(|it| !self.task.options.ignore.contains(it)) {
+    pub(super) fn report_missing_logs(&self) -> Result<()> {
+        for origin in self.known_origins().filter(|it| !self.task.options.ignore.contains(it)) {
             if !self.listed_ids.contains_key(LogName::of(origin).collection()) {
                 self.emit(RoundEvent::LogMissing { origin: origin.clone() })?;
             }
@@ -41,7 +41,7 @@ impl RoundWorker<'_> {
         Ok(())
     }
 
-    /// The line of the server's newest key, if the auditor trusts only earlier ones of its list.
+    /// The server's newest verifier key as text, if the auditor trusts only earlier ones of its list.
     pub(super) fn newer_key(&self) -> Result<Option<String>> {
         let server_keys = VerifierKeys::parse(&self.db.verifier_key()?)?;
         let is_trusted = |key: &VerifierKey| {
@@ -56,8 +56,9 @@ impl RoundWorker<'_> {
     /// Adds advice to the failure of the collection `name`. Returns `error` unchanged if the cause cannot be
     /// determined.
     pub(super) fn explain_failure(&self, name: &str, error: Error) -> Result<Error> {
-        let is_hidden = matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound);
-        if is_hidden && !self.task.has_auditor_folder && !self.is_monitored(name) {
+        let is_inaccessible =
+            matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound);
+        if is_inaccessible && !self.task.has_auditor_folder && !self.is_monitored(name) {
             return Ok(error.note(
                 "your file has a checkpoint of it; if your token is not for it, add --ignore",
             ));
@@ -71,37 +72,39 @@ impl RoundWorker<'_> {
             return Ok(error);
         }
         if error.reason() == Some(Reason::UnknownSigner)
-            && let Ok(Some(line)) = self.newer_key()
+            && let Ok(Some(verifier_key)) = self.newer_key()
         {
             let detail = format!(
-                "it is signed with a new key; if the operator confirms it, run `blockdb auditor init --verifier-key {line}`"
+                "it is signed with a new key; if the operator confirms it, run `blockdb auditor init --verifier-key {verifier_key}`"
             );
             return Ok(Error::new(Code::Unverified, detail));
         }
-        let Ok(presented) = self.latest_checkpoint(name) else { return Ok(error) };
-        let log = LogName::of(&presented.origin);
+        let Ok(server_checkpoint) = self.latest_checkpoint(name) else { return Ok(error) };
+        let log = LogName::of(&server_checkpoint.origin);
         let is_shorter = self
             .task
             .verified_sizes
-            .get(&presented.origin)
-            .is_some_and(|size| presented.size < *size);
-        if is_shorter || self.task.options.ignore.contains(&presented.origin) {
+            .get(&server_checkpoint.origin)
+            .is_some_and(|size| server_checkpoint.size < *size);
+        if is_shorter || self.task.options.ignore.contains(&server_checkpoint.origin) {
             return Ok(Error::new(Code::IntegrityViolation, ROLLBACK_MESSAGE));
         }
-        if matches!(self.is_fork(name, &presented), Ok(true)) {
+        if matches!(self.is_fork(name, &server_checkpoint), Ok(true)) {
             return Ok(Error::new(Code::IntegrityViolation, FORK_MESSAGE));
         }
+        // `OtherHistory` means that the server's log does not continue the verified one.
         if error.reason() != Some(Reason::OtherHistory) {
             return Ok(error);
         }
+        // `name` is the origin of a log without its generation, and `number` is that generation.
         let same_name_logs =
-            self.known_logs().map(|it| LogName::of(it)).filter(|it| it.name == log.name);
+            self.known_origins().map(|it| LogName::of(it)).filter(|it| it.name == log.name);
         if log.collection() != name
             || same_name_logs.map(|it| it.number).max().unwrap_or(1) >= log.number
         {
             return Ok(error);
         }
-        self.emit(RoundEvent::LogReplaced { origin: presented.origin.clone() })?;
+        self.emit(RoundEvent::LogReplaced { origin: server_checkpoint.origin.clone() })?;
         let detail = match name.starts_with('_') {
             true => {
                 "a restore has lost the newest entries of this log of the database itself, as most restores do"
@@ -113,23 +116,37 @@ impl RoundWorker<'_> {
         Ok(Error::because(Reason::OtherHistory, detail))
     }
 
-    /// Whether `presented` does not continue the checkpoint of the same log in the auditor's folder, although it is not
+    /// Whether `server_checkpoint` does not continue the checkpoint of the same log in the auditor's folder, although it is not
     /// shorter.
-    fn is_fork(&self, name: &str, presented: &Checkpoint) -> Result<bool> {
+    fn is_fork(&self, name: &str, server_checkpoint: &Checkpoint) -> Result<bool> {
         let Some(folder) = AuditorFolder::open(&self.task.options.folder)? else {
             return Ok(false);
         };
         let keys = folder.trusted_keys()?;
-        let held = keys.checkpoint_for(&presented.origin).map(|it| &it.checkpoint);
-        let Some(held) = held.filter(|it| it.origin == presented.origin && it.size > 0) else {
+        let trusted_checkpoint =
+            keys.checkpoint_for(&server_checkpoint.origin).map(|it| &it.checkpoint);
+        let Some(trusted_checkpoint) =
+            trusted_checkpoint.filter(|it| it.origin == server_checkpoint.origin && it.size > 0)
+        else {
             return Ok(false);
         };
-        if held.size >= presented.size {
-            return Ok(held.size == presented.size && held.root != presented.root);
+        if trusted_checkpoint.size >= server_checkpoint.size {
+            return Ok(trusted_checkpoint.size == server_checkpoint.size
+                && trusted_checkpoint.root != server_checkpoint.root);
         }
-        let path = self.db.collection(name).consistency(held.size, presented.size)?.path;
-        Ok(verify_consistency(held.size, &held.root, presented.size, &presented.root, &path)
-            .is_err())
+        let consistency_path = self
+            .db
+            .collection(name)
+            .consistency(trusted_checkpoint.size, server_checkpoint.size)?
+            .path;
+        Ok(verify_consistency(
+            trusted_checkpoint.size,
+            &trusted_checkpoint.root,
+            server_checkpoint.size,
+            &server_checkpoint.root,
+            &consistency_path,
+        )
+        .is_err())
     }
 
     /// The newest checkpoint of a collection, with a valid signature. It is not compared with the verified history.

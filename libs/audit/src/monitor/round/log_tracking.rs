@@ -1,20 +1,20 @@
 //! The callbacks of the checker: they choose where each log is resumed, and pass verified leaves to the root history,
-//! the copy and the monitor.
+//! the copy (the monitor's own backup, `mirror`) and the monitor.
 
-use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
+use blockdb::api::leaves::{ERASURE_SEARCH_LEAVES_MAX, VerifiedLeaf};
 use blockdb::api::witnessed::WitnessWait;
 use blockdb::hosting::CollectionId;
 use blockdb::hosting::checker::{AuditInputs, AuditState, LogSummary, ResumePosition, SignedLog};
-use blockdb::hosting::collections::SYSTEM_NAME;
-use blockdb::proof::answer::Statement;
-use blockdb::proof::{Checkpoint, LogName, Progress};
+use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
+use blockdb::proof::answer::MapCommitment;
+use blockdb::proof::{Checkpoint, CheckpointRelation, LogName};
 use blockdb::{Code, CollectionInfo, Error, Result};
 
 use super::{RoundEvent, RoundWorker, collection_id, send_event};
 use crate::monitor::root_history::RootHistory;
 
 /// An estimate for the fields of a leaf, without its document.
-const LEAF_BYTES: u64 = 200;
+const LEAF_BYTES_ESTIMATE: u64 = 200;
 const RESUME_INVARIANT: &str = "the checker resumes a log before it reads it";
 
 /// The log that a round is reading.
@@ -35,13 +35,13 @@ impl AuditState for RoundWorker<'_> {
         !self.is_ignored(origin) && !self.is_ignored(LogName::of(origin).collection())
     }
 
-    fn begin(
+    fn choose_collections(
         &mut self,
         listed: &[CollectionInfo],
         required_origins: Vec<String>,
     ) -> Result<Vec<String>> {
         self.required_origins = required_origins;
-        self.copy_failure = self.open_copy().err();
+        self.mirror_failure = self.open_mirror().err();
         for info in listed {
             self.listed_ids.insert(info.name.clone(), collection_id(info)?);
             if self.is_ignored(&info.name) {
@@ -56,18 +56,18 @@ impl AuditState for RoundWorker<'_> {
         }
         // With another token, the server can list older collections too.
         let time_us = if reserved.is_empty() { 0 } else { self.task.started_us };
-        let watches = self
-            .judge
+        let audit_states = self
+            .retention_auditor
             .register_collections(user_collections.into_iter().map(|(_, id)| *id), time_us);
-        self.emit(RoundEvent::CollectionsListed { watches, time_us })?;
+        self.emit(RoundEvent::CollectionsListed { new_audit_states: audit_states, time_us })?;
 
         // `_system` shows which collections exist, so a second history of it can hide one.
         for (name, _) in reserved {
             if self.task.options.keys.witnesses_min() > 0
-                && (self.copy.is_some() || name.starts_with(SYSTEM_NAME))
+                && (self.mirror.is_some() || name.starts_with(SYSTEM_COLLECTION_NAME))
             {
                 // The copy reports a checkpoint that it cannot verify.
-                self.reserved_logs.extend(SignedLog::request(&self.db, name).ok());
+                self.reserved_logs.extend(SignedLog::fetch(&self.db, name).ok());
             }
         }
         Ok(self.listed_ids.keys().filter(|name| self.is_monitored(name)).cloned().collect())
@@ -78,13 +78,14 @@ impl AuditState for RoundWorker<'_> {
             && log.is_some_and(|it| it.observed.checkpoint.newer_key_id().is_some())
         {
             self.has_newer_key = true;
-            let line = self.newer_key()?.unwrap_or_else(|| "that it does not list".to_owned());
-            self.emit(RoundEvent::NewerKey { line })?;
+            let verifier_key =
+                self.newer_key()?.unwrap_or_else(|| "that it does not list".to_owned());
+            self.emit(RoundEvent::NewerKey { verifier_key })?;
         }
         self.emit(RoundEvent::CheckpointReceived)
     }
 
-    fn admit(&mut self, log: &SignedLog) -> Result<bool> {
+    fn should_track(&mut self, log: &SignedLog) -> Result<bool> {
         let is_monitored = self.is_monitored(&log.name);
         if is_monitored && !log.name.starts_with('_') {
             self.await_witnesses(log)?;
@@ -93,15 +94,17 @@ impl AuditState for RoundWorker<'_> {
         Ok(is_monitored)
     }
 
-    fn resume(&mut self, log: &SignedLog) -> Result<ResumePosition> {
+    fn resume_position(&mut self, log: &SignedLog) -> Result<ResumePosition> {
         // Find the size that is verified already, and refuse a log that has become shorter.
         let Checkpoint { ref origin, size, .. } = *log.checkpoint();
         let id = self.listed_ids[&log.name];
-        let is_copied = !self.keeps_audit_log(id, log)?;
-        let copied_size = self.copy.as_ref().filter(|_| is_copied).map(|copy| copy.size(id));
+        let is_copied = !self.mirror_keeps_old_audit_log(id, log)?;
+        let copied_size =
+            self.mirror.as_ref().filter(|_| is_copied).map(|mirror| mirror.leaf_count(id));
         let is_monitored = self.is_monitored(&log.name);
         let stored_size = self.task.verified_sizes.get(origin).copied().filter(|_| is_monitored);
-        let is_continued = self.task.has_checkpoints && log.observed.progress.is_some();
+        // `progress` compares the checkpoint with the one that was verified before, if there is one.
+        let is_continued = self.task.has_state_file && log.observed.progress.is_some();
         let verified_size = match stored_size {
             Some(stored_size) if is_continued => stored_size,
             // The file with the checkpoints was lost, so the verified leaves could belong to another history.
@@ -109,17 +112,20 @@ impl AuditState for RoundWorker<'_> {
             None if is_monitored => 0,
             None => copied_size.unwrap_or(size).min(size),
         };
-        if size < stored_size.unwrap_or(0) || log.observed.progress == Some(Progress::Behind) {
+        if size < stored_size.unwrap_or(0)
+            || log.observed.progress == Some(CheckpointRelation::Behind)
+        {
             let detail = format!(
                 "the server shows an older checkpoint, of {size} entries; it has shown a newer one before"
             );
             return Err(Error::new(Code::Unavailable, detail));
         }
         if copied_size.is_some_and(|copied_size| copied_size > size) {
-            self.close_outdated_copy(origin);
+            self.close_outdated_mirror(origin);
         }
 
-        let new_seq = self.judge.resume(
+        // `first_new_seq` is the first leaf that the audit of removals has not judged yet.
+        let first_new_seq = self.retention_auditor.resume(
             id,
             &log.name,
             &|seqs, visit| log.visit_leaves(seqs, visit),
@@ -130,7 +136,7 @@ impl AuditState for RoundWorker<'_> {
         // The last leaf of the copy is read again. It shows whether the copy has the same history.
         let mut first_seq = copied_size
             .map_or(verified_size, |copied_size| copied_size.saturating_sub(1).min(verified_size))
-            .min(new_seq);
+            .min(first_new_seq);
         let mut roots = None;
         if self.task.has_auditor_folder {
             let roots = roots.insert(RootHistory::open(&self.task.options.folder, origin)?);
@@ -141,7 +147,7 @@ impl AuditState for RoundWorker<'_> {
         }
         self.current_log =
             Some(CurrentLog { id, verified_size, roots, is_copied, is_foreign: false });
-        Ok(ResumePosition { first_seq, new_seq })
+        Ok(ResumePosition { first_seq, first_new_seq })
     }
 
     fn store_leaves(&mut self, log: &SignedLog, leaves: Vec<VerifiedLeaf>) -> Result<()> {
@@ -155,19 +161,24 @@ impl AuditState for RoundWorker<'_> {
             leaves.iter().for_each(|it| roots.add(&it.leaf));
         }
         let is_copied = current_log.is_copied;
-        let mut bytes = if leaves.is_empty() { SEARCHED_AT_ONCE * LEAF_BYTES } else { 0 };
+        // An empty batch means that the checker has searched this many later leaves for an erasure.
+        let mut bytes =
+            if leaves.is_empty() { ERASURE_SEARCH_LEAVES_MAX * LEAF_BYTES_ESTIMATE } else { 0 };
+        // `opening` is the salt and the body of a leaf. Block headers and erased records have none.
         for VerifiedLeaf { leaf, opening } in leaves {
-            bytes += LEAF_BYTES + opening.as_ref().map_or(0, |(_, body)| body.len() as u64);
+            bytes +=
+                LEAF_BYTES_ESTIMATE + opening.as_ref().map_or(0, |(_, body)| body.len() as u64);
             if !is_copied {
                 continue;
             }
-            if self.copy.as_ref().is_some_and(|copy| copy.is_contradicted_by(&leaf)) {
-                self.close_outdated_copy(&log.checkpoint().origin);
+            if self.mirror.as_ref().is_some_and(|mirror| mirror.is_contradicted_by(&leaf)) {
+                self.close_outdated_mirror(&log.checkpoint().origin);
             }
-            match (&mut self.copy, opening) {
-                (Some(copy), opening) => copy.append_leaf(&leaf, opening)?,
-                (None, Some((_, body))) if Statement::is_claimed(leaf.kind, &body) => {
-                    self.emit(RoundEvent::Unaudited { collection: log.name.clone() })?;
+            // Without a copy, a leaf that claims to be a map commitment (`MapCommitment`) cannot be audited.
+            match (&mut self.mirror, opening) {
+                (Some(mirror), opening) => mirror.append_leaf(&leaf, opening)?,
+                (None, Some((_, body))) if MapCommitment::is_claimed_by_leaf(leaf.kind, &body) => {
+                    self.emit(RoundEvent::MapsUnaudited { collection: log.name.clone() })?;
                 }
                 (None, _) => {}
             }
@@ -185,7 +196,7 @@ impl AuditState for RoundWorker<'_> {
             *self.current_log.as_ref().expect(RESUME_INVARIANT);
         let is_end = end_seq == Some(log.checkpoint().size);
         if !is_foreign {
-            self.judge(id, log, new_leaves, is_end)?;
+            self.audit_removals(id, log, new_leaves, is_end)?;
         }
         let Some(end_seq) = end_seq else { return Ok(()) };
         if let Some(roots) = &mut self.current_log.as_mut().expect(RESUME_INVARIANT).roots {
@@ -209,12 +220,12 @@ impl AuditState for RoundWorker<'_> {
     }
 }
 
-fn verified_event(log: &SignedLog, size: u64, is_newest: bool) -> RoundEvent {
+fn verified_event(log: &SignedLog, size: u64, is_up_to_checkpoint: bool) -> RoundEvent {
     RoundEvent::Verified {
         collection: log.name.clone(),
         origin: log.checkpoint().origin.clone(),
         size,
-        is_newest,
+        is_up_to_checkpoint,
     }
 }
 
@@ -222,12 +233,14 @@ impl RoundWorker<'_> {
     fn await_witnesses(&mut self, log: &SignedLog) -> Result<()> {
         let wait =
             self.witness_wait.get_or_insert_with(|| WitnessWait::begin(!self.db.is_embedded()));
-        let result = wait.require(&log.collection(), &self.task.options.keys, log.checkpoint());
+        let result =
+            wait.wait_until_cosigned(&log.collection(), &self.task.options.keys, log.checkpoint());
         result.map_err(|error| match error.code() {
             Code::Unverified if self.db.is_embedded() => Error::new(
                 Code::Unverified,
                 "the required witnesses have not signed its newest entries; without a server, the operator must run `blockdb witness ask` after the last write",
             ),
+            // `number` is the log generation.
             Code::Unverified if LogName::of(&log.checkpoint().origin).number > 1 => {
                 error.note("after a restore or a drop, their owners may have to accept it too")
             }
@@ -241,7 +254,7 @@ impl RoundWorker<'_> {
             match self.await_witnesses(&log) {
                 Ok(()) => {}
                 // A witness can accept only some logs of a database.
-                Err(error) if self.copy.is_none() && error.code() == Code::Unverified => self
+                Err(error) if self.mirror.is_none() && error.code() == Code::Unverified => self
                     .emit(RoundEvent::ListingUnverified(
                         "the witnesses have not signed all of _system",
                     ))?,
@@ -253,7 +266,7 @@ impl RoundWorker<'_> {
 
     /// Checks the erasures and drops in the leaves that were read. If this fails, the copy is closed, so that it does
     /// not apply them.
-    fn judge(
+    fn audit_removals(
         &mut self,
         id: CollectionId,
         log: &SignedLog,
@@ -261,29 +274,28 @@ impl RoundWorker<'_> {
         is_end: bool,
     ) -> Result<()> {
         let events = self.events;
-        let sources = AuditInputs {
+        let inputs = AuditInputs {
             read_leaves: &|seqs, visit| log.visit_leaves(seqs, visit),
-            mirror: self.copy.as_ref(),
+            mirror: self.mirror.as_ref(),
             now_us: self.task.options.clock.wall_us(),
             progress: &|leaves| {
-                send_event(events, RoundEvent::Progress { bytes: leaves * LEAF_BYTES })
+                send_event(events, RoundEvent::Progress { bytes: leaves * LEAF_BYTES_ESTIMATE })
             },
         };
-        let judgement = self.judge.evaluate(
+        let findings = self.retention_auditor.evaluate(
             id,
             &log.name,
             new_leaves,
             is_end.then_some(self.task.started_us),
-            &sources,
+            &inputs,
         );
-        let result =
-            judgement.and_then(|judgement| self.emit(RoundEvent::RemovalsChecked(judgement)));
-        if result.is_err() && self.copy.take().is_some() {
+        let result = findings.and_then(|findings| self.emit(RoundEvent::RemovalsChecked(findings)));
+        if result.is_err() && self.mirror.take().is_some() {
             let detail = format!(
                 "the removals from {:?} could not be judged, so the copy is unchanged",
                 log.name
             );
-            self.copy_failure = Some(Error::new(Code::Unavailable, detail));
+            self.mirror_failure = Some(Error::new(Code::Unavailable, detail));
         }
         result
     }

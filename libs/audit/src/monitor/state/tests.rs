@@ -33,8 +33,8 @@ impl Fixture {
     }
 
     fn unreachable_round(&mut self, now_us: i64) -> Vec<Alarm> {
-        let silence = Error::new(Code::Unavailable, "no answer");
-        self.finish_round(RoundResults::default(), Err(silence), now_us)
+        let unavailable_error = Error::new(Code::Unavailable, "no answer");
+        self.finish_round(RoundResults::default(), Err(unavailable_error), now_us)
     }
 
     /// A round in which the server responds, but shows no collection.
@@ -52,15 +52,16 @@ fn a_silent_server_is_an_alarm_after_the_chosen_time_until_it_answers() {
     let mut fixture = Fixture::new();
     assert!(fixture.unreachable_round(10).is_empty() && fixture.unreachable_round(109).is_empty());
     assert_eq!(fixture.exit_status(), 1);
-    let raised = fixture.unreachable_round(110);
+    let new_alarms = fixture.unreachable_round(110);
     assert_eq!(
-        (raised.len(), &*raised[0].subject, raised[0].kind),
+        (new_alarms.len(), &*new_alarms[0].subject, new_alarms[0].kind),
         (1, SERVER_SUBJECT, AlarmKind::Absence)
     );
     assert!(fixture.unreachable_round(500).is_empty(), "it is raised once");
     assert_eq!(fixture.exit_status(), 4);
     assert!(fixture.verified_round(600).is_empty());
     assert_eq!(fixture.exit_status(), 1, "the webhook has not received it");
+    // `is_due` means that the webhook has not received the alarm yet.
     fixture.state.alarms[0].is_due = false;
     fixture.state.prune_resolved_alarms();
     assert_eq!((fixture.exit_status(), fixture.state.alarms.len()), (0, 0));
@@ -71,10 +72,11 @@ fn a_removed_collection_is_an_alarm_even_if_the_server_is_silent_in_between() {
     let mut fixture = Fixture::new();
     assert!(fixture.empty_round(10).is_empty() && fixture.unreachable_round(50).is_empty());
     assert!(fixture.unreachable_round(120).is_empty(), "the server is silent since 50");
-    let raised = fixture.empty_round(130);
-    assert_eq!((raised.len(), &*raised[0].subject), (1, ORIGIN));
-    assert!(raised[0].detail.contains("does not show the collection \"orders\""));
+    let new_alarms = fixture.empty_round(130);
+    assert_eq!((new_alarms.len(), &*new_alarms[0].subject), (1, ORIGIN));
+    assert!(new_alarms[0].detail.contains("does not show the collection \"orders\""));
     fixture.ignored.push("orders".to_owned());
+    // `is_open` means that the alarm is neither resolved nor acknowledged.
     assert!(fixture.empty_round(140).is_empty() && !fixture.state.alarms[0].is_open);
 }
 
@@ -82,64 +84,65 @@ fn a_removed_collection_is_an_alarm_even_if_the_server_is_silent_in_between() {
 fn a_contradiction_is_an_alarm_at_once_and_stays_until_it_is_acknowledged() {
     let mut fixture = Fixture::new();
     let mut round = RoundResults::default();
-    let fork = Error::new(Code::IntegrityViolation, "two roots");
-    round.record_failure(&fixture.state, "orders", fork);
-    let raised = fixture.finish_round(round, Ok(()), 10);
-    assert_eq!((raised.len(), raised[0].kind), (1, AlarmKind::Contradiction));
+    let fork_error = Error::new(Code::IntegrityViolation, "two roots");
+    round.record_failure(&fixture.state, "orders", fork_error);
+    let new_alarms = fixture.finish_round(round, Ok(()), 10);
+    assert_eq!((new_alarms.len(), new_alarms[0].kind), (1, AlarmKind::Contradiction));
     assert!(fixture.verified_round(20).is_empty());
     assert_eq!(fixture.exit_status(), 3, "a server that is sound again does not close it");
-    assert_eq!((fixture.state.acknowledge(), fixture.state.acknowledge()), (1, 0));
+    assert_eq!((fixture.state.acknowledge_alarms(), fixture.state.acknowledge_alarms()), (1, 0));
     assert_eq!(fixture.exit_status(), 1, "the webhook has not received it");
 }
 
 #[test]
 fn a_contradiction_is_an_alarm_before_the_round_ends_and_only_once() {
     let mut fixture = Fixture::new();
-    let fork = Error::new(Code::IntegrityViolation, "two roots");
-    let silence = Error::new(Code::Unavailable, "no answer");
-    assert_eq!(fixture.state.raise_contradiction("orders", &silence, &[], 10), None);
+    let fork_error = Error::new(Code::IntegrityViolation, "two roots");
+    let unavailable_error = Error::new(Code::Unavailable, "no answer");
+    assert_eq!(fixture.state.raise_contradiction("orders", &unavailable_error, &[], 10), None);
     let ignored = ["orders".to_owned()];
-    assert_eq!(fixture.state.raise_contradiction("orders", &fork, &ignored, 10), None);
-    let raised = fixture.state.raise_contradiction("orders", &fork, &[], 10).unwrap();
-    assert_eq!((&*raised.subject, raised.kind), (ORIGIN, AlarmKind::Contradiction));
+    assert_eq!(fixture.state.raise_contradiction("orders", &fork_error, &ignored, 10), None);
+    let alarm = fixture.state.raise_contradiction("orders", &fork_error, &[], 10).unwrap();
+    assert_eq!((&*alarm.subject, alarm.kind), (ORIGIN, AlarmKind::Contradiction));
     assert_eq!(fixture.exit_status(), 3);
     let mut round = RoundResults::default();
-    round.record_failure(&fixture.state, "orders", fork);
+    round.record_failure(&fixture.state, "orders", fork_error);
     assert!(fixture.finish_round(round, Ok(()), 20).is_empty());
 }
 
 #[test]
 fn a_verified_later_log_takes_the_place_of_the_earlier_one() {
     let mut fixture = Fixture::new();
-    let later = format!("{ORIGIN}~2");
+    let later_origin = format!("{ORIGIN}~2");
     let mut round = RoundResults::default();
-    fixture.state.record_verified(&later, "orders", 1);
-    round.record_verified(later.clone(), "orders".to_owned());
+    fixture.state.record_verified(&later_origin, "orders", 1);
+    round.record_verified(later_origin.clone(), "orders".to_owned());
     assert!(
         fixture.finish_round(round, Ok(()), 10).is_empty() && fixture.state.failures.is_empty()
     );
-    assert!(fixture.state.logs.keys().eq([&later]));
+    assert!(fixture.state.logs.keys().eq([&later_origin]));
 }
 
 #[test]
 fn two_logs_of_one_name_in_the_state_of_an_earlier_version_stay_an_alarm() {
     let mut fixture = Fixture::new();
-    let later = format!("{ORIGIN}~2");
+    let later_origin = format!("{ORIGIN}~2");
     fixture.state.logs.insert(
-        later.clone(),
+        later_origin.clone(),
+        // `unchecked` lists the map commitments that could not be audited.
         MonitoredLog { collection: "orders".to_owned(), size: 1, unchecked: Default::default() },
     );
     for now_us in [10, 110] {
         let mut round = RoundResults::default();
-        fixture.state.record_verified(&later, "orders", 1);
-        round.record_verified(later.clone(), "orders".to_owned());
-        let raised = fixture.finish_round(round, Ok(()), now_us);
-        assert_eq!(raised.len(), usize::from(now_us == 110));
+        fixture.state.record_verified(&later_origin, "orders", 1);
+        round.record_verified(later_origin.clone(), "orders".to_owned());
+        let new_alarms = fixture.finish_round(round, Ok(()), now_us);
+        assert_eq!(new_alarms.len(), usize::from(now_us == 110));
     }
     assert!(fixture.state.alarms[0].detail.contains("has another log now"));
     fixture.ignored.push(ORIGIN.to_owned());
     let mut round = RoundResults::default();
-    round.record_verified(later, "orders".to_owned());
+    round.record_verified(later_origin, "orders".to_owned());
     assert!(
         fixture.finish_round(round, Ok(()), 120).is_empty() && !fixture.state.alarms[0].is_open
     );

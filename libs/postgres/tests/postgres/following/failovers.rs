@@ -3,19 +3,19 @@
 use std::process::Command;
 
 use blockdb_postgres::client::Address;
-use blockdb_postgres::{Phase, Settings, remove};
+use blockdb_postgres::{FollowerPhase, Settings, remove};
 use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 use serde_json::json;
 
-use super::{Pair, Running, SLOT, assert_has};
+use super::{FollowFixture, FollowerHandle, SLOT_NAME, assert_contains_all};
 
 /// The first version that copies slots to standbys.
-const SYNC_VERSION: u32 = 170_000;
+const SLOT_SYNC_VERSION: u32 = 170_000;
 
-impl Pair {
+impl FollowFixture {
     /// Settings with the addresses of both servers, the standby's first.
-    pub fn listing(&self, standby: &PostgresServer, tables: &str) -> Settings {
+    pub fn settings_with_standby(&self, standby: &PostgresServer, tables: &str) -> Settings {
         let first = standby.port();
         let second = self.postgres.port();
         let url = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
@@ -23,55 +23,63 @@ impl Pair {
     }
 
     /// Makes `standby` a new standby that has the slot: by PostgreSQL's own means, or else as a copy of its files.
-    pub fn equip(&self, standby: &mut PostgresServer, running: &mut Running) {
-        standby.replicate(&self.postgres);
-        let begin = self.sql_on(standby, "SELECT pg_last_wal_replay_lsn()");
-        let advance = |running: &mut Running| {
-            self.sql("CHECKPOINT");
-            self.catch_up(running);
+    pub fn rebuild_standby_with_slot(
+        &self,
+        standby: &mut PostgresServer,
+        follower: &mut FollowerHandle,
+    ) {
+        standby.start_as_standby_of(&self.postgres);
+        let standby_start_lsn = self.run_sql_on(standby, "SELECT pg_last_wal_replay_lsn()");
+        let advance = |follower: &mut FollowerHandle| {
+            self.run_sql("CHECKPOINT");
+            self.catch_up(follower);
         };
-        if self.version() >= SYNC_VERSION {
+        if self.server_version() >= SLOT_SYNC_VERSION {
             standby.configure(&["sync_replication_slots = on"]);
             self.restart_standby(standby);
             return wait::until("the standby has the slot", || {
-                advance(running);
-                self.sql_on(
+                advance(follower);
+                self.run_sql_on(
                     standby,
                     "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary",
                 ) == "1"
             });
         }
         wait::until("the slot has passed the start of the standby", || {
-            advance(running);
-            self.sql(&format!("SELECT restart_lsn >= '{begin}' FROM pg_replication_slots WHERE slot_name = '{SLOT}'")) == "t"
+            advance(follower);
+            self.run_sql(&format!("SELECT restart_lsn >= '{standby_start_lsn}' FROM pg_replication_slots WHERE slot_name = '{SLOT_NAME}'")) == "t"
         });
-        let end = self.sql("CHECKPOINT; SELECT pg_current_wal_flush_lsn()");
-        let [from, to] = [self.postgres.data(), standby.folder().to_owned()];
+        let flush_lsn = self.run_sql("CHECKPOINT; SELECT pg_current_wal_flush_lsn()");
+        let [from, to] = [self.postgres.data_folder(), standby.folder().to_owned()];
         let copy =
             |from, to| Command::new("cp").arg("-Rp").args([from, to]).status().unwrap().success();
         // The primary can rename or delete a file of the slot while it is copied.
-        wait::until("the slot is copied", || copy(from.join("pg_replslot").join(SLOT), to.clone()));
+        wait::until("the slot is copied", || {
+            copy(from.join("pg_replslot").join(SLOT_NAME), to.clone())
+        });
         wait::until("the standby has caught up", || {
-            self.sql_on(standby, &format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t"
+            self.run_sql_on(standby, &format!("SELECT pg_last_wal_replay_lsn() >= '{flush_lsn}'"))
+                == "t"
         });
         standby.stop();
-        assert!(copy(to.join(SLOT), standby.data().join("pg_replslot")));
+        assert!(copy(to.join(SLOT_NAME), standby.data_folder().join("pg_replslot")));
         self.restart_standby(standby);
     }
 
     /// Also waits for its stream, because a primary that shuts down sends its last WAL only to connected standbys.
     fn restart_standby(&self, standby: &mut PostgresServer) {
         standby.restart();
-        let state = "SELECT state FROM pg_stat_replication WHERE application_name = 'walreceiver'";
+        let sender_state_sql =
+            "SELECT state FROM pg_stat_replication WHERE application_name = 'walreceiver'";
         wait::until("the standby receives the WAL", || {
-            self.sql_on(standby, "SELECT status FROM pg_stat_wal_receiver") == "streaming"
-                && self.sql(state) == "streaming"
+            self.run_sql_on(standby, "SELECT status FROM pg_stat_wal_receiver") == "streaming"
+                && self.run_sql(sender_state_sql) == "streaming"
         });
     }
 
     /// Promotes the standby, and exchanges the two servers. The former primary must have ended.
     pub fn promote(&mut self, standby: &mut PostgresServer) {
-        self.sql_on(standby, "SELECT pg_promote()");
+        self.run_sql_on(standby, "SELECT pg_promote()");
         std::mem::swap(&mut self.postgres, standby);
     }
 }
@@ -79,101 +87,140 @@ impl Pair {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
-    let mut pair = Pair::with("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
+    let mut fixture =
+        FollowFixture::with_schema("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     let mut standby = PostgresServer::start();
-    standby.replicate(&pair.postgres);
-    let mut running = pair.follow_with(pair.listing(&standby, "t"));
+    standby.start_as_standby_of(&fixture.postgres);
+    let mut follower =
+        fixture.follow_and_catch_up_with(fixture.settings_with_standby(&standby, "t"));
     standby.stop();
     wait::until("the slot of the standby is dropped", || {
-        pair.postgres.try_psql("SELECT pg_drop_replication_slot('standby')").is_ok()
+        fixture.postgres.try_psql("SELECT pg_drop_replication_slot('standby')").is_ok()
     });
-    pair.equip(&mut standby, &mut running);
-    pair.sql("INSERT INTO t VALUES (2)");
-    pair.postgres.stop();
-    running.until(|status| status.error.as_ref().is_some_and(|it| it.contains("is a standby")));
-    pair.promote(&mut standby);
-    pair.change(&mut running, "INSERT INTO t VALUES (3)");
-    assert_eq!([pair.ops("t", "2"), pair.ops("t", "3")], ["insert", "insert"]);
-    assert_eq!((pair.gaps().len(), pair.events("failover").len()), (0, 1), "{}", running.notes());
+    fixture.rebuild_standby_with_slot(&mut standby, &mut follower);
+    fixture.run_sql("INSERT INTO t VALUES (2)");
+    fixture.postgres.stop();
+    follower
+        .wait_until(|status| status.error.as_ref().is_some_and(|it| it.contains("is a standby")));
+    fixture.promote(&mut standby);
+    fixture.run_sql_and_catch_up(&mut follower, "INSERT INTO t VALUES (3)");
+    assert_eq!(
+        [fixture.revision_operations("t", "2"), fixture.revision_operations("t", "3")],
+        ["insert", "insert"]
+    );
+    assert_eq!(
+        (fixture.tables_of_recorded_gaps().len(), fixture.journal_events("failover").len()),
+        (0, 1),
+        "{}",
+        follower.logged_notes()
+    );
 
     // The standby misses a commit that the history has. Its own WAL then passes the history's position.
-    pair.equip(&mut standby, &mut running);
+    fixture.rebuild_standby_with_slot(&mut standby, &mut follower);
     standby.stop();
-    pair.change(&mut running, "INSERT INTO t VALUES (4)");
-    drop(running);
-    pair.postgres.kill();
+    fixture.run_sql_and_catch_up(&mut follower, "INSERT INTO t VALUES (4)");
+    drop(follower);
+    fixture.postgres.kill();
     standby.restart();
-    pair.promote(&mut standby);
-    pair.sql("INSERT INTO t SELECT generate_series(100, 1000)");
-    let mut running = pair.follow_with(pair.listing(&standby, "t"));
-    assert_has(pair.events("gap")[0]["reason"].as_str().unwrap(), &["timeline 3 forks"]);
-    assert_eq!(pair.ops("t", "4"), "insert snapshot");
-    pair.assert_equal();
+    fixture.promote(&mut standby);
+    fixture.run_sql("INSERT INTO t SELECT generate_series(100, 1000)");
+    let mut follower =
+        fixture.follow_and_catch_up_with(fixture.settings_with_standby(&standby, "t"));
+    assert_contains_all(
+        fixture.journal_events("gap")[0]["reason"].as_str().unwrap(),
+        &["timeline 3 forks"],
+    );
+    assert_eq!(fixture.revision_operations("t", "4"), "insert snapshot");
+    fixture.assert_no_differences();
 
     // The former primary returns as it was, and is the first in the list.
-    drop(running);
+    drop(follower);
     standby.restart();
-    running = pair.follow_with(Settings { resync: true, ..pair.listing(&standby, "t") });
-    pair.change(&mut running, "INSERT INTO t VALUES (5)");
-    assert_eq!((pair.ops("t", "5"), pair.gaps().len()), ("insert".to_owned(), 1));
+    follower = fixture.follow_and_catch_up_with(Settings {
+        resync: true,
+        ..fixture.settings_with_standby(&standby, "t")
+    });
+    fixture.run_sql_and_catch_up(&mut follower, "INSERT INTO t VALUES (5)");
+    assert_eq!(
+        (fixture.revision_operations("t", "5"), fixture.tables_of_recorded_gaps().len()),
+        ("insert".to_owned(), 1)
+    );
 
     // A standby without the slot.
-    drop(running);
-    pair.postgres.configure(
-        &["sync_replication_slots = off"][..usize::from(pair.version() >= SYNC_VERSION)],
+    drop(follower);
+    fixture.postgres.configure(
+        &["sync_replication_slots = off"]
+            [..usize::from(fixture.server_version() >= SLOT_SYNC_VERSION)],
     );
-    standby.replicate(&pair.postgres);
-    pair.postgres.stop();
-    running = pair
-        .start(Settings { address: Address::parse(&standby.url()).unwrap(), ..pair.settings("t") });
-    running.until(|status| status.error.as_ref().is_some_and(|it| it.contains("is a standby")));
-    pair.promote(&mut standby);
-    running.reach(Phase::Following);
-    assert_eq!(pair.gaps(), ["t", "t"]);
-    pair.assert_equal();
+    standby.start_as_standby_of(&fixture.postgres);
+    fixture.postgres.stop();
+    follower = fixture.start_follower(Settings {
+        address: Address::parse(&standby.url()).unwrap(),
+        ..fixture.settings("t")
+    });
+    follower
+        .wait_until(|status| status.error.as_ref().is_some_and(|it| it.contains("is a standby")));
+    fixture.promote(&mut standby);
+    follower.wait_for_phase(FollowerPhase::Following);
+    assert_eq!(fixture.tables_of_recorded_gaps(), ["t", "t"]);
+    fixture.assert_no_differences();
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_former_primary_leaves_no_column_and_is_used_only_on_its_own_request() {
-    let mut pair = Pair::with(
+    let mut fixture = FollowFixture::with_schema(
         "CREATE TABLE t (id int PRIMARY KEY, pw text); INSERT INTO t VALUES (1, 'SECRET')",
     );
-    let mut running =
-        pair.follow_with(Settings { exclude: vec!["t.pw".into()], ..pair.settings("t") });
-    let migrate = |running: &mut Running, name: &str| {
-        let events = pair.events("table_altered").len();
-        pair.sql(&format!("BEGIN; ALTER TABLE t RENAME pw TO {name}; ALTER TABLE t ADD pw text DEFAULT 'SECRET'; COMMIT"));
-        running.until(|_| pair.events("table_altered").len() > events);
-        pair.catch_up(running);
+    let mut follower = fixture.follow_and_catch_up_with(Settings {
+        exclude: vec!["t.pw".into()],
+        ..fixture.settings("t")
+    });
+    let migrate = |follower: &mut FollowerHandle, name: &str| {
+        let altered_event_count = fixture.journal_events("table_altered").len();
+        fixture.run_sql(&format!("BEGIN; ALTER TABLE t RENAME pw TO {name}; ALTER TABLE t ADD pw text DEFAULT 'SECRET'; COMMIT"));
+        follower
+            .wait_until(|_| fixture.journal_events("table_altered").len() > altered_event_count);
+        fixture.catch_up(follower);
     };
-    migrate(&mut running, "first");
-    let mut other = PostgresServer::start();
-    other.replicate(&pair.postgres);
-    other.stop();
-    migrate(&mut running, "second");
-    drop(running);
-    pair.postgres.kill();
-    other.restart();
-    pair.promote(&mut other);
+    migrate(&mut follower, "first");
+    let mut other_server = PostgresServer::start();
+    other_server.start_as_standby_of(&fixture.postgres);
+    other_server.stop();
+    migrate(&mut follower, "second");
+    drop(follower);
+    fixture.postgres.kill();
+    other_server.restart();
+    fixture.promote(&mut other_server);
 
     // The new column has the number of the lost one.
-    pair.sql("ALTER TABLE t ADD price int DEFAULT 42; ALTER TABLE t RENAME pw TO hash");
-    drop(pair.follow("t"));
-    assert_eq!(pair.row("t", "1"), json!({"id": 1, "price": 42}));
+    fixture.run_sql("ALTER TABLE t ADD price int DEFAULT 42; ALTER TABLE t RENAME pw TO hash");
+    drop(fixture.start_following("t"));
+    assert_eq!(fixture.newest_row("t", "1"), json!({"id": 1, "price": 42}));
 
     // The right primary is down, and the former one is up.
-    pair.postgres.stop();
-    other.restart();
-    let both = Settings { resync: true, ..pair.listing(&other, "t") };
+    fixture.postgres.stop();
+    other_server.restart();
+    let both_servers_settings =
+        Settings { resync: true, ..fixture.settings_with_standby(&other_server, "t") };
     let causes = ["earlier timeline", "cannot connect"];
-    assert_has(remove(Some(&pair.db), &both).unwrap_err().detail(), &causes);
-    running = pair.start(both);
-    running.until(|status| status.error.is_some());
-    assert_has(&running.status().error.unwrap(), &causes);
-    drop(running);
-    assert_eq!((pair.gaps().len(), pair.events("removed").len()), (1, 0));
-    pair.postgres = other;
-    assert_has(&pair.resync("t").notes(), &["continues with an earlier timeline"]);
-    assert!(!json!(pair.revisions("t")).to_string().contains("SECRET"));
+    // `remove` drops the replication slot and the publication.
+    assert_contains_all(
+        remove(Some(&fixture.db), &both_servers_settings).unwrap_err().detail(),
+        &causes,
+    );
+    follower = fixture.start_follower(both_servers_settings);
+    follower.wait_until(|status| status.error.is_some());
+    assert_contains_all(&follower.status().error.unwrap(), &causes);
+    drop(follower);
+    assert_eq!(
+        (fixture.tables_of_recorded_gaps().len(), fixture.journal_events("removed").len()),
+        (1, 0)
+    );
+    fixture.postgres = other_server;
+    assert_contains_all(
+        &fixture.follow_with_resync("t").logged_notes(),
+        &["continues with an earlier timeline"],
+    );
+    assert!(!json!(fixture.revisions("t")).to_string().contains("SECRET"));
 }

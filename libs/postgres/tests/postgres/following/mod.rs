@@ -24,45 +24,53 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use blockdb::{Db, Error, Result, Timestamp};
-use blockdb_postgres::client::{Address, Connection, Mode};
-use blockdb_postgres::{Comparison, Phase, Progress, Settings, Status};
+use blockdb_postgres::client::{Address, Connection, ConnectionMode};
+use blockdb_postgres::{Comparison, FollowerPhase, FollowerProgress, FollowerStatus, Settings};
 use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 use serde_json::Value;
 
-const SLOT: &str = "blockdb_postgres";
-const JOURNAL: &str = "postgres.blockdb_postgres";
-const NOW: &str = "SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::int8";
+const SLOT_NAME: &str = "blockdb_postgres";
+/// The collection in which the follower keeps its position, its tables and events such as gaps.
+const JOURNAL_NAME: &str = "postgres.blockdb_postgres";
+const NOW_US_SQL: &str = "SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::int8";
 /// A text that PostgreSQL stores outside of its row, because it is large and hard to compress.
-const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
+const LARGE_TEXT_SQL: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
 
 /// A PostgreSQL and a BlockDB.
-struct Pair {
+struct FollowFixture {
     postgres: PostgresServer,
     db: Db,
     folder: tempfile::TempDir,
-    /// If present, statements run in these sessions instead of `psql`, by the process of their server. Those of one call are then one transaction.
-    sessions: Option<Mutex<HashMap<u32, Connection>>>,
+    /// If present, statements run in these sessions instead of `psql`, by the process id of their server. Those
+    /// of one call are then one transaction.
+    sql_sessions: Option<Mutex<HashMap<u32, Connection>>>,
 }
 
-impl Pair {
-    fn with(schema: &str) -> Pair {
+impl FollowFixture {
+    fn with_schema(schema: &str) -> FollowFixture {
         let postgres = PostgresServer::start();
         let folder = tempfile::tempdir().unwrap();
         postgres.psql(schema);
-        Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder, sessions: None }
+        FollowFixture {
+            postgres,
+            db: Db::open(folder.path().join("db")).unwrap(),
+            folder,
+            sql_sessions: None,
+        }
     }
 
-    fn sql(&self, statements: &str) -> String {
-        self.sql_on(&self.postgres, statements)
+    fn run_sql(&self, statements: &str) -> String {
+        self.run_sql_on(&self.postgres, statements)
     }
 
-    fn sql_on(&self, server: &PostgresServer, statements: &str) -> String {
-        let Some(sessions) = &self.sessions else { return server.psql(statements) };
+    fn run_sql_on(&self, server: &PostgresServer, statements: &str) -> String {
+        let Some(sessions) = &self.sql_sessions else { return server.psql(statements) };
         let mut sessions = sessions.lock().unwrap();
         let session = sessions.entry(server.process_id()).or_insert_with(|| {
             let mut session =
-                Connection::connect(&Address::parse(&server.url()).unwrap(), Mode::Sql).unwrap();
+                Connection::connect(&Address::parse(&server.url()).unwrap(), ConnectionMode::Sql)
+                    .unwrap();
             session.query("SET search_path = public").unwrap();
             session
         });
@@ -72,12 +80,13 @@ impl Pair {
         Vec::from_iter(session.query(statements).unwrap().into_iter().map(line)).join("\n")
     }
 
-    fn session(&self) -> Connection {
-        Connection::connect(&Address::parse(&self.postgres.url()).unwrap(), Mode::Sql).unwrap()
+    fn connect(&self) -> Connection {
+        Connection::connect(&Address::parse(&self.postgres.url()).unwrap(), ConnectionMode::Sql)
+            .unwrap()
     }
 
-    fn version(&self) -> u32 {
-        self.session().server_version()
+    fn server_version(&self) -> u32 {
+        self.connect().server_version()
     }
 
     fn settings(&self, tables: &str) -> Settings {
@@ -85,66 +94,68 @@ impl Pair {
         Settings::new(Address::parse(&self.postgres.url()).unwrap(), tables)
     }
 
-    fn start(&self, settings: Settings) -> Running {
-        self.start_observed(settings, |_| {})
+    fn start_follower(&self, settings: Settings) -> FollowerHandle {
+        self.start_follower_with_note_callback(settings, |_| {})
     }
 
     /// Starts a follower that calls `on_note` with each note, and waits for it.
-    fn start_observed(
+    fn start_follower_with_note_callback(
         &self,
         settings: Settings,
         on_note: impl Fn(&str) + Send + Sync + 'static,
-    ) -> Running {
+    ) -> FollowerHandle {
         let notes = Arc::new(Mutex::new(String::new()));
-        let noted = notes.clone();
+        let notes_for_callback = notes.clone();
         let db = self.db.clone();
-        let progress = Progress::new(move |_, note| {
+        let progress = FollowerProgress::new(move |_, note| {
             on_note(note);
-            *noted.lock().unwrap() += &format!("{note}\n");
+            *notes_for_callback.lock().unwrap() += &format!("{note}\n");
         });
         let shared = Arc::new((progress, AtomicBool::new(false)));
-        let own = shared.clone();
-        let thread =
-            thread::spawn(move || blockdb_postgres::follow(&db, &settings, &own.0, &own.1));
-        Running { shared, notes, thread: Some(thread) }
+        let thread_shared = shared.clone();
+        let thread = thread::spawn(move || {
+            blockdb_postgres::follow(&db, &settings, &thread_shared.0, &thread_shared.1)
+        });
+        FollowerHandle { progress_and_stop_flag: shared, notes, thread: Some(thread) }
     }
 
     /// Starts a follower, and waits until it has stored everything.
-    fn follow_with(&self, settings: Settings) -> Running {
-        let mut running = self.start(settings);
-        running.reach(Phase::Following);
-        self.catch_up(&mut running);
-        running
+    fn follow_and_catch_up_with(&self, settings: Settings) -> FollowerHandle {
+        let mut follower = self.start_follower(settings);
+        follower.wait_for_phase(FollowerPhase::Following);
+        self.catch_up(&mut follower);
+        follower
     }
 
-    fn follow(&self, tables: &str) -> Running {
-        self.follow_with(self.settings(tables))
+    fn start_following(&self, tables: &str) -> FollowerHandle {
+        self.follow_and_catch_up_with(self.settings(tables))
     }
 
-    fn resync(&self, tables: &str) -> Running {
-        self.follow_with(Settings { resync: true, ..self.settings(tables) })
+    fn follow_with_resync(&self, tables: &str) -> FollowerHandle {
+        self.follow_and_catch_up_with(Settings { resync: true, ..self.settings(tables) })
     }
 
     /// The message with which a follower stops.
-    fn refusal(&self, settings: Settings) -> String {
-        self.start(settings).failure().detail().to_owned()
+    fn follow_error_message(&self, settings: Settings) -> String {
+        self.start_follower(settings).wait_for_error().detail().to_owned()
     }
 
     /// Runs statements, and waits until their changes are stored.
-    fn change(&self, running: &mut Running, statements: &str) {
-        self.sql(statements);
-        self.catch_up(running);
+    fn run_sql_and_catch_up(&self, follower: &mut FollowerHandle, statements: &str) {
+        self.run_sql(statements);
+        self.catch_up(follower);
     }
 
-    fn catch_up(&self, running: &mut Running) {
-        let end = lsn(&self.sql("SELECT pg_logical_emit_message(true, 'blockdb-mark', '')"));
-        running.until(|_| {
+    fn catch_up(&self, follower: &mut FollowerHandle) {
+        let end =
+            parse_lsn(&self.run_sql("SELECT pg_logical_emit_message(true, 'blockdb-mark', '')"));
+        follower.wait_until(|_| {
             let is_current =
                 |table: &Value| table["rows"] == "current" || table["membership"].is_null();
-            self.document(JOURNAL, "position")["lsn"]
+            self.newest_document_or_null(JOURNAL_NAME, "position")["lsn"]
                 .as_str()
-                .is_some_and(|stored| lsn(stored) > end)
-                && self.document(JOURNAL, "source")["tables"]
+                .is_some_and(|stored| parse_lsn(stored) > end)
+                && self.newest_document_or_null(JOURNAL_NAME, "source")["tables"]
                     .as_array()
                     .unwrap()
                     .iter()
@@ -153,17 +164,23 @@ impl Pair {
     }
 
     /// PostgreSQL's time.
-    fn now(&self) -> Timestamp {
-        Timestamp::from_micros(self.sql(NOW).parse().unwrap())
+    fn postgres_now(&self) -> Timestamp {
+        Timestamp::from_micros(self.run_sql(NOW_US_SQL).parse().unwrap())
     }
 
-    /// Waits until the history in a collection has all changes and migrations so far, and returns a time without a warning.
-    fn cover(&self, running: &mut Running, collection: &str) -> Timestamp {
+    /// Waits until the history in a collection has all changes and migrations so far, and returns a time without
+    /// a warning. The message `look` asks the follower for a check of the catalog.
+    fn wait_until_history_is_complete(
+        &self,
+        follower: &mut FollowerHandle,
+        collection: &str,
+    ) -> Timestamp {
         loop {
-            let now = self.now();
-            self.sql("SELECT pg_logical_emit_message(true, 'blockdb-mark', 'look')");
+            let now = self.postgres_now();
+            self.run_sql("SELECT pg_logical_emit_message(true, 'blockdb-mark', 'look')");
             let warnings = || self.db.collection(collection).warnings_at(now).unwrap();
-            running.until(|_| warnings().iter().all(|it| it.until.is_some()));
+            // A warning without `until` is about a period that has not ended yet.
+            follower.wait_until(|_| warnings().iter().all(|it| it.until.is_some()));
             if warnings().is_empty() {
                 return now;
             }
@@ -181,131 +198,135 @@ impl Pair {
     }
 
     /// The newest document of a key, or null.
-    fn document(&self, collection: &str, key: &str) -> Value {
+    fn newest_document_or_null(&self, collection: &str, key: &str) -> Value {
         match self.db.collection(collection).get(key) {
             Err(error) if error.code() == blockdb::Code::CollectionNotFound => Value::Null,
-            found => found.unwrap().map_or(Value::Null, |record| json(&record)),
+            found => found.unwrap().map_or(Value::Null, |record| document_json(&record)),
         }
     }
 
     /// The newest document without `_change`.
-    fn row(&self, collection: &str, key: &str) -> Value {
-        let mut document = self.document(collection, key);
+    fn newest_row(&self, collection: &str, key: &str) -> Value {
+        let mut document = self.newest_document_or_null(collection, key);
         document.as_object_mut().unwrap().remove("_change");
         document
     }
 
     /// Stores a revision that PostgreSQL does not have.
-    fn falsify(&self, collection: &str, key: &str, document: Value) {
+    fn put_forged_revision(&self, collection: &str, key: &str, document: Value) {
         let document = blockdb::Document::from_json(&document.to_string()).unwrap();
         // The engine takes a write with the position for one of the follower.
         wait::until("no follower has written in between", || {
             let mut writes = blockdb::OperationList::default();
             writes.put(collection, key, document.clone(), None);
-            if (collection, key) != (JOURNAL, "position") {
-                let position = self.db.collection(JOURNAL).get("position").unwrap().unwrap();
-                writes.put(JOURNAL, "position", position.document, Some(position.revision));
+            if (collection, key) != (JOURNAL_NAME, "position") {
+                let position = self.db.collection(JOURNAL_NAME).get("position").unwrap().unwrap();
+                writes.put(JOURNAL_NAME, "position", position.document, Some(position.revision));
             }
             self.db.run(&writes, Default::default()).is_ok()
         });
     }
 
     /// The operations of all revisions of a key.
-    fn ops(&self, collection: &str, key: &str) -> String {
+    fn revision_operations(&self, collection: &str, key: &str) -> String {
         let history = self.db.collection(collection).history(key).unwrap();
-        let op = |record| json(record)["_change"]["op"].as_str().unwrap().to_owned();
+        let op = |record| document_json(record)["_change"]["op"].as_str().unwrap().to_owned();
         history.iter().map(op).collect::<Vec<_>>().join(" ")
     }
 
     fn revisions(&self, collection: &str) -> Vec<Value> {
         let records = self.db.collection(collection).changes(None, None).unwrap();
-        records.map(|record| json(&record.unwrap())).collect()
+        records.map(|record| document_json(&record.unwrap())).collect()
     }
 
-    fn events(&self, kind: &str) -> Vec<Value> {
-        self.revisions(JOURNAL).into_iter().filter(|event| event["event"] == kind).collect()
+    fn journal_events(&self, kind: &str) -> Vec<Value> {
+        self.revisions(JOURNAL_NAME).into_iter().filter(|event| event["event"] == kind).collect()
     }
 
     /// The tables of the recorded gaps.
-    fn gaps(&self) -> Vec<String> {
-        self.events("gap").iter().map(|gap| gap["table"].as_str().unwrap().to_owned()).collect()
+    fn tables_of_recorded_gaps(&self) -> Vec<String> {
+        self.journal_events("gap")
+            .iter()
+            .map(|gap| gap["table"].as_str().unwrap().to_owned())
+            .collect()
     }
 
-    fn compare(&self) -> (Vec<String>, Comparison) {
-        let mut found = Vec::new();
+    fn compare_with_source(&self) -> (Vec<String>, Comparison) {
+        let mut differences = Vec::new();
         let totals = blockdb_postgres::compare(
             &self.db,
             &self.settings(""),
-            &Progress::new(|_, _| {}),
+            &FollowerProgress::new(|_, _| {}),
             |it| {
                 let line =
                     format!("{:?} {} {} {}", it.kind, it.collection, it.key, it.columns.join(","));
-                found.push(line.trim_end().to_owned());
+                differences.push(line.trim_end().to_owned());
                 Ok(())
             },
         );
-        (found, totals.unwrap())
+        (differences, totals.unwrap())
     }
 
     #[track_caller]
-    fn assert_equal(&self) {
-        let (found, totals) = self.compare();
-        assert_eq!((found, totals.pending), (Vec::new(), 0));
+    fn assert_no_differences(&self) {
+        let (differences, totals) = self.compare_with_source();
+        // `pending` counts the rows that were not compared, because their changes are still in the slot.
+        assert_eq!((differences, totals.pending), (Vec::new(), 0));
     }
 
     /// Waits until the session of a follower has ended.
-    fn released(&self) {
-        let busy = "SELECT count(*) FROM (SELECT FROM pg_locks WHERE locktype = 'advisory' \
+    fn wait_for_slot_release(&self) {
+        let busy_count_sql = "SELECT count(*) FROM (SELECT FROM pg_locks WHERE locktype = 'advisory' \
                     UNION ALL SELECT FROM pg_replication_slots WHERE active) busy";
-        wait::until("the follower has no session", || self.sql(busy) == "0");
+        wait::until("the follower has no session", || self.run_sql(busy_count_sql) == "0");
     }
 }
 
 /// A follower on a thread. Dropping it stops it.
-struct Running {
-    shared: Arc<(Progress, AtomicBool)>,
+struct FollowerHandle {
+    progress_and_stop_flag: Arc<(FollowerProgress, AtomicBool)>,
     notes: Arc<Mutex<String>>,
     thread: Option<JoinHandle<Result<()>>>,
 }
 
-impl Running {
-    fn status(&self) -> Status {
-        self.shared.0.status()
+impl FollowerHandle {
+    fn status(&self) -> FollowerStatus {
+        self.progress_and_stop_flag.0.status()
     }
 
-    fn notes(&self) -> String {
+    fn logged_notes(&self) -> String {
         self.notes.lock().unwrap().clone()
     }
 
     /// Waits for a condition, and fails at once if the follower stops before it holds.
     #[track_caller]
-    fn until(&mut self, mut holds: impl FnMut(&Status) -> bool) {
+    fn wait_until(&mut self, mut condition: impl FnMut(&FollowerStatus) -> bool) {
         wait::until_ok("the follower has reached the state", || {
             let status = self.status();
-            if holds(&status) {
+            if condition(&status) {
                 return Ok(());
             }
-            let found = format!("{status:?}\n{}", self.notes());
-            assert!(status.state != Phase::Stopped, "{found}");
-            Err(found)
+            let report = format!("{status:?}\n{}", self.logged_notes());
+            assert!(status.state != FollowerPhase::Stopped, "{report}");
+            Err(report)
         });
     }
 
     #[track_caller]
-    fn reach(&mut self, phase: Phase) {
-        self.until(|status| status.state == phase);
+    fn wait_for_phase(&mut self, phase: FollowerPhase) {
+        self.wait_until(|status| status.state == phase);
     }
 
     #[track_caller]
-    fn failure(mut self) -> Error {
-        self.reach(Phase::Stopped);
+    fn wait_for_error(mut self) -> Error {
+        self.wait_for_phase(FollowerPhase::Stopped);
         self.thread.take().unwrap().join().unwrap().unwrap_err()
     }
 }
 
-impl Drop for Running {
+impl Drop for FollowerHandle {
     fn drop(&mut self) {
-        self.shared.1.store(true, Ordering::Relaxed);
+        self.progress_and_stop_flag.1.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take().filter(|_| !thread::panicking()) {
             thread.join().unwrap().unwrap();
         }
@@ -313,20 +334,20 @@ impl Drop for Running {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+fn assert_contains_all(text: &str, parts: &[&str]) {
     parts.iter().for_each(|part| assert!(text.contains(part), "{part:?} is not in: {text}"));
 }
 
 /// Runs the statements that a message advises.
-fn obey(pair: &Pair, message: &str) {
-    message.split('`').skip(1).step_by(2).for_each(|statement| drop(pair.sql(statement)));
+fn run_advised_statements(fixture: &FollowFixture, message: &str) {
+    message.split('`').skip(1).step_by(2).for_each(|statement| drop(fixture.run_sql(statement)));
 }
 
-fn json(record: &blockdb::Record) -> Value {
+fn document_json(record: &blockdb::Record) -> Value {
     serde_json::from_str(&record.document.to_json()).unwrap()
 }
 
-fn lsn(text: &str) -> u64 {
+fn parse_lsn(text: &str) -> u64 {
     let (high, low) = text.split_once('/').unwrap();
     u64::from_str_radix(high, 16).unwrap() << 32 | u64::from_str_radix(low, 16).unwrap()
 }

@@ -23,7 +23,7 @@ fn sigma1(x: u32) -> u32 {
     x.rotate_right(17) ^ x.rotate_right(19) ^ (x >> 10)
 }
 
-/// SHA256RNDS2: two rounds.
+/// SHA256RNDS2: two rounds. `wk` has the sums of their message words and round constants.
 pub(crate) fn _mm_sha256rnds2_epu32(source1: __m128i, source2: __m128i, wk: __m128i) -> __m128i {
     let [mut h, mut g, mut d, mut c] = words(source1);
     let [mut f, mut e, mut b, mut a] = words(source2);
@@ -32,9 +32,9 @@ pub(crate) fn _mm_sha256rnds2_epu32(source1: __m128i, source2: __m128i, wk: __m1
         let sum0 = a.rotate_right(2) ^ a.rotate_right(13) ^ a.rotate_right(22);
         let choice = (e & f) ^ (!e & g);
         let majority = (a & b) ^ (a & c) ^ (b & c);
-        let first = choice.wrapping_add(sum1).wrapping_add(*wk).wrapping_add(h);
-        (h, g, f, e) = (g, f, e, first.wrapping_add(d));
-        (d, c, b, a) = (c, b, a, first.wrapping_add(majority).wrapping_add(sum0));
+        let temp1 = choice.wrapping_add(sum1).wrapping_add(*wk).wrapping_add(h);
+        (h, g, f, e) = (g, f, e, temp1.wrapping_add(d));
+        (d, c, b, a) = (c, b, a, temp1.wrapping_add(majority).wrapping_add(sum0));
     }
     vector([f, e, b, a])
 }

@@ -1,123 +1,148 @@
-//! Notices that a bank has added, removed or renamed a column since the earlier files of a collection.
+//! Notices that the producer of a table, such as a bank, has added, removed or renamed a column since the
+//! earlier files of a collection. The `Profile` is what the collection remembers of these files. Its
+//! `compared` has the columns of each kind of table, by which rows are compared.
 
 use std::collections::BTreeMap;
 
 use blockdb::{Error, Result};
 
-use crate::advice::{COLUMNS, EXPAND_DOTS, HEADER, ON_EXISTING};
-use crate::doubt::{Choice, Setting};
-use crate::event_time::words::names_date;
+use crate::ambiguity::{AmbiguityChoice, ImportSetting};
+use crate::event_time::date_words::is_date_name;
 use crate::import::identity::common_columns;
-use crate::import::run::Request;
-use crate::input::{Structure, Type, number};
-use crate::profile::Profile;
-use crate::similar::listed;
+use crate::import::run::ImportRequest;
+use crate::import_profile::Profile;
+use crate::input::{ColumnType, TableStructure, number};
+use crate::option_names::{COLUMNS_OPTION, EXPAND_DOTS_OPTION, HEADER_OPTION, ON_EXISTING_OPTION};
+use crate::suggestions::quoted_list;
 
-fn absent<'n>(names: &'n [String], others: &[String]) -> Vec<&'n str> {
+fn names_missing_from<'n>(names: &'n [String], others: &[String]) -> Vec<&'n str> {
     names.iter().filter(|it| !others.contains(it)).map(String::as_str).collect()
 }
 
-impl Request {
+impl ImportRequest {
     /// The columns of an earlier table that has at least half of its names in common with this one.
     fn similar_table(&self, columns: &[String]) -> Option<&Vec<String>> {
-        self.stored
+        self.stored_import_profile
             .profile
             .compared
             .iter()
             .rev()
-            .find(|it| absent(it, columns).len() * 2 <= it.len())
+            .find(|it| names_missing_from(it, columns).len() * 2 <= it.len())
     }
 
-    /// Returns a doubt if amounts or times seem to have a new name, because sums and periods would lack these rows.
-    pub(super) fn check_renamed(&self, table: &Structure, time_field: Option<&str>) -> Result<()> {
-        let Profile { is_original, order, decimals, reading, .. } = &self.stored.profile;
-        let columns = table.names();
-        let new = absent(&columns, order);
+    /// Raises an ambiguity if amounts or times seem to have a new name, because sums and periods would lack these
+    /// rows.
+    pub(super) fn check_no_renamed_columns(
+        &self,
+        table: &TableStructure,
+        time_field: Option<&str>,
+    ) -> Result<()> {
+        // `is_original`: the collection was empty before it got this profile. `order`: the top-level fields of
+        // earlier files. `decimals`: their number of decimals by column. `reading`: the options and types used to
+        // read them.
+        let Profile { is_original, order, decimals, reading, .. } =
+            &self.stored_import_profile.profile;
+        let columns = table.column_names();
+        let added_columns = names_missing_from(&columns, order);
         let is_amount = |name: &str| {
             decimals.contains_key(name)
-                || (reading.inferred.get(name) == Some(&Type::Number) && number::names_amount(name))
+                || (reading.inferred.get(name) == Some(&ColumnType::Number)
+                    && number::is_amount_field_name(name))
         };
-        let old = self.similar_table(&columns).map(|it| absent(it, &columns)).unwrap_or_default();
-        let may_ask = self.is_on_disk
+        let removed_columns = self
+            .similar_table(&columns)
+            .map(|it| names_missing_from(it, &columns))
+            .unwrap_or_default();
+        let may_ask = self.can_reread_inputs
             && self.options.columns.is_empty()
             && self.options.time_field.is_none()
             && !self.options.as_is;
-        let lost_time = time_field.filter(|field| {
+        let missing_time_field = time_field.filter(|field| {
             *is_original
                 && order.iter().any(|it| it == field)
                 && !columns.iter().any(|it| it == field)
         });
         let mut renamed = BTreeMap::new();
-        if old.len() == new.len() && old.iter().any(|it| is_amount(it) || Some(*it) == time_field) {
-            renamed.extend(new.iter().copied().zip(old));
-        } else if let Some((date, field)) = new.iter().find(|it| names_date(it)).zip(lost_time) {
+        if removed_columns.len() == added_columns.len()
+            && removed_columns.iter().any(|it| is_amount(it) || Some(*it) == time_field)
+        {
+            renamed.extend(added_columns.iter().copied().zip(removed_columns));
+        } else if let Some((date, field)) =
+            added_columns.iter().find(|it| is_date_name(it)).zip(missing_time_field)
+        {
             // The bank has a new format.
-            let money = |name: &&str| number::names_money(name) && name != date;
+            let is_money_column = |name: &&str| number::is_money_field_name(name) && name != date;
             renamed.insert(*date, field);
             renamed.extend(
-                new.iter()
+                added_columns
+                    .iter()
                     .copied()
-                    .find(money)
-                    .zip(absent(order, &columns).into_iter().find(money)),
+                    .find(is_money_column)
+                    .zip(names_missing_from(order, &columns).into_iter().find(is_money_column)),
             );
         }
         if let Some(line) = table.header.filter(|_| may_ask && !renamed.is_empty()) {
-            let own: Vec<&str> =
+            let current_names: Vec<&str> =
                 table.columns.iter().map(|it| it.name.as_deref().unwrap_or_default()).collect();
-            let earlier: Vec<&str> =
-                own.iter().map(|name| *renamed.get(name).unwrap_or(name)).collect();
+            let earlier_names: Vec<&str> =
+                current_names.iter().map(|name| *renamed.get(name).unwrap_or(name)).collect();
             let choice = |meaning: &str, names: &[&str]| {
-                let mut settings =
-                    Vec::from_iter(self.options.header.is_none().then_some(Setting::Header(line)));
-                settings.push(Setting::Columns(names.iter().map(|it| (*it).to_owned()).collect()));
-                Choice::new(meaning, settings)
+                let mut settings = Vec::from_iter(
+                    self.options.header.is_none().then_some(ImportSetting::Header(line)),
+                );
+                settings.push(ImportSetting::Columns(
+                    names.iter().map(|it| (*it).to_owned()).collect(),
+                ));
+                AmbiguityChoice::new(meaning, settings)
             };
             // The command cannot name a column that has a comma.
-            if !own.iter().chain(&earlier).any(|it| it.contains(',')) {
+            if !current_names.iter().chain(&earlier_names).any(|it| it.contains(',')) {
                 let cause = format!(
                     "the table has {} instead of {}",
-                    listed(renamed.keys().copied()),
-                    listed(renamed.values().copied())
+                    quoted_list(renamed.keys().copied()),
+                    quoted_list(renamed.values().copied())
                 );
-                return Err(self.tables.doubts.raise(
+                return Err(self.table_options.doubts.record_and_make_error(
                     cause,
                     [
-                        choice("use the earlier names", &earlier),
-                        choice("these are other columns", &own),
+                        choice("use the earlier names", &earlier_names),
+                        choice("these are other columns", &current_names),
                     ],
                 ));
             }
         }
-        if let Some((new, old)) =
-            new.first().zip(absent(order, &columns).into_iter().find(|it| is_amount(it)))
+        if let Some((added_column, removed_column)) = added_columns
+            .first()
+            .zip(names_missing_from(order, &columns).into_iter().find(|it| is_amount(it)))
         {
-            self.messages.note(&format!("the column {new:?} is new and {old:?} is missing, so sums of {old:?} leave these rows out"));
+            self.messages.note(&format!("the column {added_column:?} is new and {removed_column:?} is missing, so sums of {removed_column:?} leave these rows out"));
         }
         Ok(())
     }
 
     /// Refuses to compare whole rows that lack a column, because none of them would be found.
-    pub(super) fn check_comparable(&self, columns: &[String]) -> Result<()> {
-        if let Some(common) = common_columns(&self.stored.profile.compared, columns) {
+    pub(super) fn check_has_compared_columns(&self, columns: &[String]) -> Result<()> {
+        if let Some(common) = common_columns(&self.stored_import_profile.profile.compared, columns)
+        {
             if common.len() < columns.len() && self.options.expand_dots {
                 return Err(Error::invalid(format!(
-                    "rows with a new column cannot be compared with {EXPAND_DOTS}; remove the column from the file"
+                    "rows with a new column cannot be compared with {EXPAND_DOTS_OPTION}; remove the column from the file"
                 )));
             }
             if common.len() < columns.len() {
                 self.messages.note(&format!(
                     "rows are compared without {}, which earlier files lack",
-                    listed(absent(columns, common).into_iter())
+                    quoted_list(names_missing_from(columns, common).into_iter())
                 ));
             }
             return Ok(());
         }
         let Some(earlier) = self.similar_table(columns) else { return Ok(()) };
         Err(Error::invalid(format!(
-            "the table lacks {}, so its rows cannot be compared with stored ones; give the columns their earlier names with {COLUMNS} and {HEADER}, \
+            "the table lacks {}, so its rows cannot be compared with stored ones; give the columns their earlier names with {COLUMNS_OPTION} and {HEADER_OPTION}, \
              or remove the stored rows from the file and use {}",
-            listed(absent(earlier, columns).into_iter()),
-            ON_EXISTING.with("reject")
+            quoted_list(names_missing_from(earlier, columns).into_iter()),
+            ON_EXISTING_OPTION.with_value("reject")
         )))
     }
 }

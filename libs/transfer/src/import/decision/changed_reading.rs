@@ -1,17 +1,19 @@
-//! Notices that an input is read differently from the earlier ones of its collection, so that equal rows can get other values.
+//! Notices that an input is read differently from the earlier ones of its collection, so that equal rows can
+//! get other values. The profile is what the collection remembers of earlier imports, and its `reading` has
+//! the options with which they were read.
 
 use blockdb::Result;
 
-use super::time::Beginning;
+use super::time::InputSample;
 use crate::import::ReadingChanges;
-use crate::import::run::Request;
-use crate::spreadsheet::text;
+use crate::import::run::ImportRequest;
+use crate::spreadsheet::value_to_text;
 
 /// Whether the first date in `field` begins with two short numbers. Only such dates depend on the order of day and month.
-pub fn has_numeric_dates(input: &Beginning<'_>, field: &str) -> Result<Option<bool>> {
+pub fn has_numeric_dates(input: &InputSample<'_>, field: &str) -> Result<Option<bool>> {
     for item in input.items {
         let Some(value) = item.document.get(field)? else { continue };
-        let date = text(&value);
+        let date = value_to_text(&value);
         if date.contains(|it: char| it.is_ascii_digit()) {
             let parts = date.split(|it: char| !it.is_alphanumeric()).filter(|it| !it.is_empty());
             return Ok(Some(parts.take(2).all(|it| it.parse::<u8>().is_ok())));
@@ -20,41 +22,50 @@ pub fn has_numeric_dates(input: &Beginning<'_>, field: &str) -> Result<Option<bo
     Ok(None)
 }
 
-impl Request {
-    /// The changes that this import makes, in a collection whose log has this `size`.
+impl ImportRequest {
+    /// The changes that this import makes, in a collection whose log has this `leaf_count`.
     pub(super) fn reading_changes(
         &self,
         has_numeric_dates: Option<bool>,
-        size: u64,
+        leaf_count: u64,
     ) -> ReadingChanges {
         let options = &self.options;
-        let profile = &self.stored.profile;
+        let profile = &self.stored_import_profile.profile;
         let reading = &profile.reading;
-        let numbers = options.decimal.is_some_and(|it| Some(it) != reading.decimal)
+        let has_number_change = options.decimal.is_some_and(|it| Some(it) != reading.decimal)
             || options.types.iter().any(|(name, kind)| reading.declared.get(name) != Some(kind));
-        let letters = options
+        let has_encoding_change = options
             .encoding
             .map(|it| it.name())
             .is_some_and(|it| !it.starts_with("utf-16") && Some(it) != reading.encoding);
-        let dates = (options.time_format.is_some() && options.time_format != profile.time_format)
+        let has_date_change = (options.time_format.is_some()
+            && options.time_format != profile.time_format)
             || has_numeric_dates
                 .zip(profile.has_numeric_dates)
                 .is_some_and(|(new, old)| new != old);
         // A text stays packed if its JSON needs an option that the import lacks.
-        let unpacks_others = options.unpack.is_some()
+        let unpacks_differently = options.unpack.is_some()
+            // `keep_all` stores values that would be rejected in another form, mostly as text.
             && (options.keep_all != profile.keep_all
                 || options.round_decimals != profile.round_decimals);
         // Without either option, a long decimal is rejected, so no record has it.
-        let rounds_others = options.round_decimals != profile.round_decimals
+        let rounds_differently = options.round_decimals != profile.round_decimals
             && (options.keep_all || profile.keep_all);
-        let nesting = size > 0
+        let has_nesting_change = leaf_count > 0
             && (options.unpack != profile.unpack
                 || options.expand_dots != profile.expand_dots
-                || unpacks_others
-                || rounds_others);
-        match size > 0 && (numbers || letters || dates) {
-            true => ReadingChanges { before_seq: size, numbers, letters, nesting },
-            false => ReadingChanges { nesting, ..Default::default() },
+                || unpacks_differently
+                || rounds_differently);
+        match leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
+            // `numbers`: a type or the decimal mark has changed. `letters`: the encoding has. `nesting`: the unpacking
+            // of a field, the expansion of dots or the rounding has.
+            true => ReadingChanges {
+                before_seq: leaf_count,
+                numbers: has_number_change,
+                letters: has_encoding_change,
+                nesting: has_nesting_change,
+            },
+            false => ReadingChanges { nesting: has_nesting_change, ..Default::default() },
         }
     }
 }

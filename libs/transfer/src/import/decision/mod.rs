@@ -1,12 +1,13 @@
-//! What an import decides before it stores anything, and what the collection remembers of it. Options win over the file, and
-//! the file wins over the profile. The reader decides about encodings and tables (`input/`).
+//! What an import decides before it stores anything, and what the collection remembers of it in its
+//! *profile*. Options win over the file, and the file wins over the profile. The reader decides about
+//! encodings and tables (`input/`).
 
 mod changed_columns;
 mod changed_reading;
-mod glance;
-mod later_times;
-mod order;
-mod pages;
+mod date_order;
+mod later_file_times;
+mod lookahead;
+mod paginated_json;
 mod time;
 
 use std::sync::Arc;
@@ -14,21 +15,22 @@ use std::sync::Arc;
 use blockdb::hosting::collections::FieldPath;
 use blockdb::{CollectionInfo, Error, InsertMany, Result, Value};
 
-pub use self::glance::Glance;
-use self::pages::Outline;
-use self::time::{Beginning, TimeSettings};
-use super::exports::{self, Kind};
+pub use self::lookahead::FileLookahead;
+use self::paginated_json::JsonOutline;
+use self::time::{InputSample, TimeSettings};
+use super::export_formats::{self, SourceFormat};
 use super::identity::common_columns;
-use super::inputs::Inputs;
-use super::parse::{Batch, Item};
-use super::run::Request;
+use super::inputs::ImportInputs;
+use super::parse::{ImportBatch, ImportItem};
+use super::run::ImportRequest;
 use super::{Conversions, OnExisting, ReadingChanges, keys};
 use crate::ImportOptions;
-use crate::advice::{
-    AS_IS, EXPAND_DOTS, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS, UNPACK,
+use crate::import_profile::Profile;
+use crate::input::{RecordsLocation, TableStructure, UserTableLayout, format_type_option};
+use crate::option_names::{
+    AS_IS_OPTION, EXPAND_DOTS_OPTION, KEEP_ALL_OPTION, KEY_FIELD_OPTION, ON_EXISTING_OPTION,
+    RECORDS_AT_OPTION, ROUND_DECIMALS_OPTION, UNPACK_OPTION,
 };
-use crate::input::{NamedLayout, Place, Structure, type_option};
-use crate::profile::Profile;
 
 /// Number of fields that a profile describes.
 const FIELDS_MAX: usize = 200;
@@ -37,161 +39,181 @@ const FIELDS_MAX: usize = 200;
 const TABLES_MAX: usize = 8;
 
 /// Number of documents that show which fields are common.
-const COMPARED: usize = 20;
+const SAMPLE_DOCUMENTS: usize = 20;
 
 /// The decisions about an input.
 #[derive(Default)]
-pub struct Decision {
+pub struct ImportDecision {
     /// The changes to the settings of the event time.
-    pub time: TimeSettings,
+    pub time_settings: TimeSettings,
     pub conversions: Conversions,
     /// The field with the dates, and the notation in which the collection has read them so far, or will.
     pub date_field: Option<String>,
     pub date_format: Option<String>,
     has_numeric_dates: Option<bool>,
     /// How the reading of a table differs from that of earlier ones.
-    pub changes: ReadingChanges,
+    pub reading_changes: ReadingChanges,
     /// Whether the collection has no records yet.
-    is_first: bool,
+    is_first_import: bool,
     /// Whether keys are hashes of values.
-    pub has_content_keys: bool,
+    pub has_hashed_content_keys: bool,
     /// The list with the documents.
-    list: Option<String>,
+    records_path: Option<String>,
     /// The top-level fields, in the order of the file.
-    order: Vec<String>,
+    field_order: Vec<String>,
     /// `None` for JSON and for exports.
-    pub table: Option<Box<Structure>>,
+    pub table: Option<Box<TableStructure>>,
     /// Whether the input is a file that is not an export.
-    sets_example: bool,
+    defines_profile: bool,
 }
 
-impl Request {
+impl ImportRequest {
     /// Adds the options that the collection remembers. For a pipe, it only adds those that identify rows.
-    pub(super) fn recall(&mut self, inputs: &mut Inputs) {
-        let profile = &self.stored.profile;
+    pub(super) fn apply_remembered_options(&mut self, inputs: &mut ImportInputs) {
+        let profile = &self.stored_import_profile.profile;
         let options = &mut self.options;
-        let mut recalled = Vec::new();
+        let mut remembered_options = Vec::new();
         if options.key_field.is_none() {
             options.key_field.clone_from(&profile.key_fields);
-            recalled.extend(profile.key_fields.as_ref().map(|fields| KEY_FIELD.with(fields)));
-            if profile.compares_rows
+            remembered_options.extend(
+                profile.key_fields.as_ref().map(|fields| KEY_FIELD_OPTION.with_value(fields)),
+            );
+            if profile.derives_keys_from_rows
                 && options.on_existing == OnExisting::Reject
                 && !options.is_on_existing_given
             {
                 options.on_existing = OnExisting::Skip;
-                recalled.push(ON_EXISTING.with("skip"));
+                remembered_options.push(ON_EXISTING_OPTION.with_value("skip"));
             }
         }
-        if self.is_on_disk && !options.as_is && !options.records {
+        // The option `records` reads the input as an export of BlockDB.
+        if self.can_reread_inputs && !options.as_is && !options.records {
             if options.unpack.is_none() {
                 options.unpack.clone_from(&profile.unpack);
-                recalled.extend(profile.unpack.as_ref().map(|field| UNPACK.with(field)));
+                remembered_options
+                    .extend(profile.unpack.as_ref().map(|field| UNPACK_OPTION.with_value(field)));
             }
             for (name, option, is_remembered) in [
-                (KEEP_ALL, &mut options.keep_all, profile.keep_all),
-                (ROUND_DECIMALS, &mut options.round_decimals, profile.round_decimals),
-                (EXPAND_DOTS, &mut options.expand_dots, profile.expand_dots),
+                (KEEP_ALL_OPTION, &mut options.keep_all, profile.keep_all),
+                (ROUND_DECIMALS_OPTION, &mut options.round_decimals, profile.round_decimals),
+                (EXPAND_DOTS_OPTION, &mut options.expand_dots, profile.expand_dots),
             ] {
                 if is_remembered && !std::mem::replace(option, true) {
-                    recalled.push(name.to_string());
+                    remembered_options.push(name.to_string());
                 }
             }
         }
+        // `reading.declared` has the column types that the user has declared in earlier imports.
         let declared = profile
             .reading
             .declared
             .iter()
             .filter(|(name, _)| !options.types.iter().any(|it| it.0 == **name || it.0 == "*"));
-        let types: Vec<String> = declared.map(|(name, kind)| type_option(name, *kind)).collect();
-        recalled.extend(types);
-        if !recalled.is_empty() {
-            self.messages.note(&format!("the collection remembers {}", recalled.join(", ")));
+        let types: Vec<String> =
+            declared.map(|(name, kind)| format_type_option(name, *kind)).collect();
+        remembered_options.extend(types);
+        if !remembered_options.is_empty() {
+            self.messages
+                .note(&format!("the collection remembers {}", remembered_options.join(", ")));
         }
-        inputs.place = match (options.place(), &profile.records_at) {
-            (Place::Detected, Some(path)) => {
-                Place::Likely(path.split('.').map(str::to_owned).collect())
+        inputs.records_location = match (options.records_location(), &profile.records_at) {
+            (RecordsLocation::AutoDetect, Some(path)) => {
+                RecordsLocation::ListOrAutoDetect(path.split('.').map(str::to_owned).collect())
             }
-            (place, _) => place,
+            (location, _) => location,
         };
-        inputs.tables.keeps_all = options.keep_all;
-        inputs.tables.remembered = Arc::new(profile.reading.clone());
+        inputs.table_options.keeps_all = options.keep_all;
+        inputs.table_options.remembered = Arc::new(profile.reading.clone());
     }
 
     /// Looks at the first file of a collection, and finds the records if it has pages. Returns the names of their fields.
-    pub(super) fn find_records(
+    pub(super) fn locate_records_and_field_names(
         &self,
-        inputs: &mut Inputs,
+        inputs: &mut ImportInputs,
         key_field: Option<&str>,
     ) -> Result<Vec<String>> {
-        let Some(first) = inputs.sources.first().filter(|_| self.is_on_disk) else {
+        let Some(first) = inputs.sources.first().filter(|_| self.can_reread_inputs) else {
             return Ok(Vec::new());
         };
-        let read = |place: &Place| Outline::read(&first.path, self.options.encoding, place);
-        let mut outline = read(&inputs.place);
-        if inputs.place == Place::Detected
-            && let Some(list) = outline.list(key_field, &self.tables.doubts)?
+        let read = |location: &RecordsLocation| {
+            JsonOutline::read(&first.path, self.options.encoding, location)
+        };
+        let mut outline = read(&inputs.records_location);
+        if inputs.records_location == RecordsLocation::AutoDetect
+            && let Some(list_path) =
+                outline.find_records_path(key_field, &self.table_options.doubts)?
         {
-            inputs.place = Place::Likely(list.split('.').map(str::to_owned).collect());
-            outline = read(&inputs.place);
+            inputs.records_location = RecordsLocation::ListOrAutoDetect(
+                list_path.split('.').map(str::to_owned).collect(),
+            );
+            outline = read(&inputs.records_location);
         }
-        Ok(outline.names().take(FIELDS_MAX).map(str::to_owned).collect())
+        Ok(outline.first_object_field_names().take(FIELDS_MAX).map(str::to_owned).collect())
     }
 
-    /// Decides about an input that begins with the batch `first`. `names` are those of [`Request::find_records`].
+    /// Decides about an input that begins with the batch `first_batch`. `field_names` are those of [`ImportRequest::locate_records_and_field_names`].
     pub(super) fn decide(
         &self,
-        first: &Batch,
-        names: Vec<String>,
-        glance: Option<&Glance>,
+        first_batch: &ImportBatch,
+        field_names: Vec<String>,
+        lookahead: Option<&FileLookahead>,
         info: Option<&CollectionInfo>,
-    ) -> Result<Decision> {
+    ) -> Result<ImportDecision> {
         // The size of batches must not change a decision.
-        let is_cut =
-            self.options.batch < InsertMany::default().batch && first.len() >= self.options.batch;
-        let longer = glance.filter(|_| is_cut).map(|it| it.beginning(&it.paths[0]));
-        let items =
-            longer.as_deref().filter(|it| it.len() > first.items.len()).unwrap_or(&first.items);
-        if first.has_content_keys && self.options.key_field != self.stored.profile.key_fields {
+        let is_batch_truncated = self.options.batch < InsertMany::default().batch
+            && first_batch.len() >= self.options.batch;
+        let longer_sample =
+            lookahead.filter(|_| is_batch_truncated).map(|it| it.first_items(&it.paths[0]));
+        let items = longer_sample
+            .as_deref()
+            .filter(|it| it.len() > first_batch.items.len())
+            .unwrap_or(&first_batch.items);
+        if first_batch.has_content_keys
+            && self.options.key_field != self.stored_import_profile.profile.key_fields
+        {
             self.check_key_fields(items)?;
         }
-        let list = glance.and_then(Glance::list);
+        let records_path = lookahead.and_then(FileLookahead::records_path);
         if let [only] = items
             && only.key.is_none()
-            && list.is_none()
+            && records_path.is_none()
             && !self.options.as_is
-            && first.formats == [Kind::Documents.name()]
-            && let Some(field) = exports::likely_list(&only.document.to_object())
+            && first_batch.formats == [SourceFormat::Documents.name()]
+            && let Some(field) = export_formats::likely_records_field(&only.document.to_object())
         {
             if info.is_none()
-                && glance.is_some()
-                && first.rejected.is_empty()
-                && pages::has_events(only.document.to_object().get(&field))
+                && lookahead.is_some()
+                && first_batch.rejected.is_empty()
+                && paginated_json::looks_like_record_list(only.document.to_object().get(&field))
             {
-                return Err(pages::doubt(&field, &self.tables.doubts));
+                return Err(paginated_json::list_ambiguity_error(
+                    &field,
+                    &self.table_options.doubts,
+                ));
             }
-            self.messages.note(&format!("the input is a single document with a list of objects in {field:?}; if these are the records, import them with {}", RECORDS_AT.with(&field)));
+            self.messages.note(&format!("the input is a single document with a list of objects in {field:?}; if these are the records, import them with {}", RECORDS_AT_OPTION.with_value(&field)));
         }
-        let is_export = items.iter().any(|it| it.is_numbered || it.is_exported_row());
-        let table = first.table.clone().filter(|_| !is_export);
+        let is_export = items.iter().any(|it| it.has_revision_number || it.is_exported_row());
+        let table = first_batch.first_table.clone().filter(|_| !is_export);
         let columns: Vec<String> = table
             .iter()
             .flat_map(|it| &it.columns)
             .filter_map(|it| it.name.clone())
             .take(FIELDS_MAX)
             .collect();
-        let is_first = info.is_none_or(|it| it.records == 0);
-        let profile = &self.stored.profile;
-        let derived = profile.conversions.time.as_ref();
-        let date_field = derived
+        let is_first_import = info.is_none_or(|it| it.records == 0);
+        let profile = &self.stored_import_profile.profile;
+        let stored_derived_time = profile.conversions.time.as_ref();
+        let date_field = stored_derived_time
             .and_then(|it| it.fields.first().cloned())
             .or(info.and_then(|it| it.settings.time_field.clone()));
-        if let Some(table) = table.as_ref().filter(|_| !is_first) {
-            self.check_renamed(table, date_field.as_deref())?;
-            if first.has_content_keys
+        if let Some(table) = table.as_ref().filter(|_| !is_first_import) {
+            self.check_no_renamed_columns(table, date_field.as_deref())?;
+            if first_batch.has_content_keys
                 && self.options.key_field.is_none()
                 && self.options.on_existing == OnExisting::Skip
             {
-                self.check_comparable(&columns)?;
+                self.check_has_compared_columns(&columns)?;
             }
         }
         let documents: Vec<_> = items.iter().map(|it| it.document.to_object()).collect();
@@ -199,12 +221,12 @@ impl Request {
             .options
             .unpack
             .as_ref()
-            .filter(|_| glance.is_some() && self.options.unpack != profile.unpack)
+            .filter(|_| lookahead.is_some() && self.options.unpack != profile.unpack)
             && !documents.iter().any(|it| it.contains(field))
             && !documents.is_empty()
         {
             return Err(Error::invalid(format!(
-                "none of the first documents has the field {field:?}; check {UNPACK}"
+                "none of the first documents has the field {field:?}; check {UNPACK_OPTION}"
             )));
         }
         if let Some(field) =
@@ -213,30 +235,31 @@ impl Request {
             && !documents.iter().any(|it| matches!(it.get(field), Some(Value::Object(_))))
         {
             self.messages.note(&format!(
-                "none of the first documents has a JSON object in {field:?}; {UNPACK} leaves lists and other values unchanged"
+                "none of the first documents has a JSON object in {field:?}; {UNPACK_OPTION} leaves lists and other values unchanged"
             ));
         }
-        let input = Beginning {
+        let input = InputSample {
             items,
             documents: &documents,
-            has_content_keys: first.has_content_keys,
+            has_content_keys: first_batch.has_content_keys,
             table: table.as_deref(),
             columns: &columns,
-            glance,
+            lookahead,
         };
         let time = self.decide_time(&input, info)?;
         let new_format =
             time.settings.iter().find(|it| it.0 == "time_format").and_then(|it| it.1.as_str());
         let date_format = match &time.derived {
-            Some(new) => derived.unwrap_or(new).format.clone(),
+            Some(new) => stored_derived_time.unwrap_or(new).format.clone(),
             None => new_format
                 .map(str::to_owned)
                 .or(info.and_then(|it| it.settings.time_format.clone())),
         };
         let new_field =
             time.settings.iter().find(|it| it.0 == "time_field").and_then(|it| it.1.as_str());
-        let source = time.derived.as_ref().and_then(|it| it.fields.first()).map(String::as_str);
-        let has_numeric_dates = match source.or(new_field).or(date_field.as_deref()) {
+        let derived_source_field =
+            time.derived.as_ref().and_then(|it| it.fields.first()).map(String::as_str);
+        let has_numeric_dates = match derived_source_field.or(new_field).or(date_field.as_deref()) {
             Some(field) => changed_reading::has_numeric_dates(&input, field)?,
             None => None,
         };
@@ -245,55 +268,57 @@ impl Request {
         let mut conversions = Conversions { time: time.derived, amounts: Vec::new() };
         // Other databases and a schema have their own types.
         let is_untyped = table.is_none()
-            && first.formats == [Kind::Documents.name()]
+            && first_batch.formats == [SourceFormat::Documents.name()]
             && info.is_none_or(|it| it.schema.is_none());
+        // `is_original` means that the collection had no records before it got its profile.
         if is_untyped
-            && glance.is_some()
+            && lookahead.is_some()
             && !self.options.as_is
-            && (is_first || profile.is_original)
+            && (is_first_import || profile.is_original)
         {
             conversions.amounts.clone_from(&profile.conversions.amounts);
-            conversions.find_amounts(&documents, first.key_field.as_deref());
+            conversions.find_amounts(&documents, first_batch.key_field.as_deref());
         }
         if !conversions.amounts.is_empty() {
             let names =
                 Vec::from_iter(conversions.amounts.iter().map(|it| it.names.join("."))).join(", ");
             self.messages.note(&format!(
-                "amounts are stored as numbers in {names}; {AS_IS} keeps their texts"
+                "amounts are stored as numbers in {names}; {AS_IS_OPTION} keeps their texts"
             ));
         }
         // The name of a rare field can be personal data, which no erasure would remove from the profile.
-        let objects = &documents[..documents.len().min(COMPARED)];
+        let objects = &documents[..documents.len().min(SAMPLE_DOCUMENTS)];
         let is_common = |name: &String| {
             objects.iter().filter(|it| it.contains(name)).count() > (objects.len() / 2).max(1)
         };
-        let order = columns.into_iter().chain(names.into_iter().filter(is_common)).collect();
-        let sets_example = glance.is_some() && !is_export && !first.items.is_empty();
-        Ok(Decision {
-            time: time.settings,
+        let field_order =
+            columns.into_iter().chain(field_names.into_iter().filter(is_common)).collect();
+        let defines_profile = lookahead.is_some() && !is_export && !first_batch.items.is_empty();
+        Ok(ImportDecision {
+            time_settings: time.settings,
             conversions,
             date_field,
             date_format,
             has_numeric_dates,
-            changes,
-            is_first,
-            has_content_keys: first.has_content_keys,
-            list,
-            order,
+            reading_changes: changes,
+            is_first_import,
+            has_hashed_content_keys: first_batch.has_content_keys,
+            records_path,
+            field_order,
             table,
-            sets_example,
+            defines_profile,
         })
     }
 
     /// Refuses a key with a misspelt field, because different rows would get the same key.
-    fn check_key_fields(&self, items: &[Item]) -> Result<()> {
+    fn check_key_fields(&self, items: &[ImportItem]) -> Result<()> {
         for field in self.options.key_field.iter().flat_map(|it| FieldPath::split_list(it)) {
             if !items.iter().any(|item| matches!(item.document.get(&field), Ok(Some(_)))) {
                 let error = Error::invalid(format!(
                     "none of the first documents has the key field {field:?}"
                 ));
                 return Err(items.iter().take(1).fold(error, |error, it| {
-                    error.note(keys::advice(&field, &it.document.to_object()))
+                    error.note(keys::missing_field_advice(&field, &it.document.to_object()))
                 }));
             }
         }
@@ -301,37 +326,39 @@ impl Request {
     }
 }
 
-impl Decision {
+impl ImportDecision {
     /// Adds to a profile what later imports need.
-    pub fn enter(&self, options: &ImportOptions, profile: &mut Profile) {
-        if self.has_content_keys {
+    pub fn update_profile(&self, options: &ImportOptions, profile: &mut Profile) {
+        if self.has_hashed_content_keys {
             profile.key_fields.clone_from(&options.key_field);
-            profile.compares_rows |= options.on_existing == OnExisting::Skip;
+            profile.derives_keys_from_rows |= options.on_existing == OnExisting::Skip;
         }
         if self.conversions.time.is_some() {
             profile.conversions.time.clone_from(&self.conversions.time);
         }
-        profile.reading_changes.nesting |= self.changes.nesting;
-        if !self.sets_example {
+        // `nesting` is set once imports have differed in unpacking a field, expanding dots or rounding.
+        profile.reading_changes.nesting |= self.reading_changes.nesting;
+        if !self.defines_profile {
             return;
         }
-        profile.is_original |= self.is_first;
+        profile.is_original |= self.is_first_import;
         if !self.conversions.amounts.is_empty() {
             profile.conversions.amounts.clone_from(&self.conversions.amounts);
         }
-        if options.time_format.is_some() && self.time.is_empty() {
+        if options.time_format.is_some() && self.time_settings.is_empty() {
             profile.time_format.clone_from(&options.time_format);
         }
         profile.keep_all = options.keep_all;
         profile.round_decimals = options.round_decimals;
         profile.expand_dots = options.expand_dots;
         profile.unpack.clone_from(&options.unpack);
-        for name in &self.order {
+        // `order` has the names of the top-level fields, in the order of the files.
+        for name in &self.field_order {
             if profile.order.len() < FIELDS_MAX && !profile.order.contains(name) {
                 profile.order.push(name.clone());
             }
         }
-        profile.records_at.clone_from(&self.list);
+        profile.records_at.clone_from(&self.records_path);
         let reading = &mut profile.reading;
         if let Some(encoding) =
             options.encoding.map(|it| it.name()).filter(|it| !it.starts_with("utf-16"))
@@ -344,27 +371,31 @@ impl Decision {
             return;
         };
         profile.has_numeric_dates = self.has_numeric_dates.or(profile.has_numeric_dates);
+        // `before_seq` is the size of the log at the last change. `numbers` is set after a change of a type or of
+        // the decimal mark, and `letters` after a change of the encoding.
         let changes = &mut profile.reading_changes;
-        changes.before_seq = changes.before_seq.max(self.changes.before_seq);
-        changes.numbers |= self.changes.numbers;
-        changes.letters |= self.changes.letters;
-        if self.is_first {
+        changes.before_seq = changes.before_seq.max(self.reading_changes.before_seq);
+        changes.numbers |= self.reading_changes.numbers;
+        changes.letters |= self.reading_changes.letters;
+        // `compared` has, for each kind of table, the columns by which its rows are compared.
+        if self.is_first_import {
             profile.compared.clear();
         }
         if profile.compared.len() < TABLES_MAX
             && table.columns.len() <= FIELDS_MAX
-            && common_columns(&profile.compared, &self.order).is_none()
+            && common_columns(&profile.compared, &self.field_order).is_none()
         {
-            profile.compared.push(table.names());
+            profile.compared.push(table.column_names());
         }
         if options.types.iter().any(|(name, _)| name == "*") {
             reading.declared.clear();
         }
         reading.declared.extend(options.types.iter().cloned());
-        let mut proven =
-            table.columns.iter().filter(|it| it.findings.proves_decimal).map(|it| it.decimal);
-        let proven = proven.next().filter(|first| proven.all(|it| it == *first));
-        reading.decimal = options.decimal.or(proven).or(reading.decimal);
+        let mut proven_decimal =
+            table.columns.iter().filter(|it| it.findings.proves_decimal_mark).map(|it| it.decimal);
+        let proven_decimal =
+            proven_decimal.next().filter(|first| proven_decimal.all(|it| it == *first));
+        reading.decimal = options.decimal.or(proven_decimal).or(reading.decimal);
         for column in table.columns.iter().take(FIELDS_MAX).filter(|it| it.findings.has_values) {
             let Some(name) = column.name.as_ref().filter(|it| profile.order.contains(it)) else {
                 continue;
@@ -375,13 +406,13 @@ impl Decision {
             reading
                 .currencies
                 .extend(column.findings.currency.map(|it| (name.clone(), it.to_owned())));
-            if let Some(decimals) = column.findings.decimals {
+            if let Some(decimals) = column.findings.fixed_decimal_places {
                 let known = profile.decimals.entry(name.clone()).or_default();
                 *known = decimals.max(*known);
             }
         }
         let ImportOptions { format, separator, header, no_quotes, .. } = *options;
-        let named = NamedLayout {
+        let user_layout = UserTableLayout {
             format,
             separator,
             header,
@@ -389,9 +420,11 @@ impl Decision {
             columns: options.columns.clone(),
             heading: Vec::new(),
         };
-        if named != NamedLayout::default() && table.columns.len() <= FIELDS_MAX {
-            reading.layout =
-                Some(NamedLayout { heading: table.heading.clone().unwrap_or_default(), ..named });
+        if user_layout != UserTableLayout::default() && table.columns.len() <= FIELDS_MAX {
+            reading.layout = Some(UserTableLayout {
+                heading: table.heading.clone().unwrap_or_default(),
+                ..user_layout
+            });
         }
     }
 }

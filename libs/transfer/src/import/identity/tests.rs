@@ -10,14 +10,17 @@ use proptest::test_runner::RngSeed;
 use super::*;
 use crate::{ColumnType, ImportOptions, ImportReport, Observer, import_files};
 
-struct Bank {
+struct BankImportFixture {
     db: Db,
     folder: tempfile::TempDir,
 }
 
-impl Bank {
+impl BankImportFixture {
     fn new() -> Self {
-        Bank { db: Db::open(":memory:").unwrap(), folder: tempfile::tempdir().unwrap() }
+        BankImportFixture {
+            db: Db::open(":memory:").unwrap(),
+            folder: tempfile::tempdir().unwrap(),
+        }
     }
 
     #[allow(clippy::disallowed_methods, reason = "the input is a real file")]
@@ -54,9 +57,9 @@ impl Bank {
 
 /// Ends an import after some batches. Like a crash, this leaves no trace in the profile.
 #[derive(Debug)]
-struct Interruption(AtomicU64);
+struct InterruptingObserver(AtomicU64);
 
-impl Observer for Interruption {
+impl Observer for InterruptingObserver {
     fn committed(&self, _line: u64) -> Result<()> {
         match self.0.fetch_sub(1, Ordering::Relaxed) {
             0 => Err(Error::new(Code::Unavailable, "interrupted")),
@@ -65,7 +68,7 @@ impl Observer for Interruption {
     }
 }
 
-fn skipping() -> ImportOptions {
+fn skip_existing_options() -> ImportOptions {
     ImportOptions { on_existing: OnExisting::Skip, ..Default::default() }
 }
 
@@ -78,22 +81,23 @@ proptest! {
         rows in prop::collection::vec((0..6_u8, prop_oneof![5 => Just(0), 1 => 1..6_usize]), 1..30),
         attempts in prop::collection::vec((1..8_usize, 0..12_u64, any::<[bool; 3]>()), 5),
     ) {
-        let bank = Bank::new();
-        let last = (1000, u64::MAX, [false; 3]);
-        let attempts = attempts.into_iter().chain([last]).enumerate();
+        let bank = BankImportFixture::new();
+        let final_attempt = (1000, u64::MAX, [false; 3]);
+        let attempts = attempts.into_iter().chain([final_attempt]).enumerate();
         let mut is_complete = false;
-        for (number, (batch, batches, [stops, is_text, has_moved])) in attempts {
-            let row = |(value, until): &(u8, usize)| match number < *until {
+        // `batch` is the size of a batch, and `batches_before_interrupt` their number before the import is interrupted.
+        for (number, (batch, batches_before_interrupt, [should_stop_on_error, is_amount_text, has_leading_blank_line])) in attempts {
+            let row = |(value, broken_until_attempt): &(u8, usize)| match number < *broken_until_attempt {
                 true => format!("t{value},{value}.50,broken\n"),
                 false => format!("t{value},{value}.50\n"),
             };
-            let text = "\n".repeat(has_moved.into()) + &rows.iter().map(row).collect::<String>();
+            let text = "\n".repeat(has_leading_blank_line.into()) + &rows.iter().map(row).collect::<String>();
             let options = ImportOptions {
                 batch,
-                on_error: if stops { OnError::Stop } else { OnError::Skip },
-                types: Vec::from_iter(is_text.then(|| ("amount".to_owned(), ColumnType::Text))),
+                on_error: if should_stop_on_error { OnError::Stop } else { OnError::Skip },
+                types: Vec::from_iter(is_amount_text.then(|| ("amount".to_owned(), ColumnType::Text))),
                 acks: true,
-                observer: Some(Arc::new(Interruption(batches.into()))),
+                observer: Some(Arc::new(InterruptingObserver(batches_before_interrupt.into()))),
                 ..Default::default()
             };
             is_complete = bank.import(&text, &options).is_ok_and(|report| report.rejected == 0);
@@ -110,18 +114,18 @@ proptest! {
 
 #[test]
 fn a_complete_file_is_stored_again_without_its_erased_rows() {
-    let bank = Bank::new();
+    let bank = BankImportFixture::new();
     bank.import("a,1\nb,2\n", &Default::default()).unwrap();
     bank.erase("b");
     let report = bank.import("a,1\nb,2\n", &Default::default()).unwrap();
     assert!(report.notes.concat().contains("was imported before"), "{report:?}");
-    bank.import("a,1\nb,2\n", &skipping()).unwrap();
+    bank.import("a,1\nb,2\n", &skip_existing_options()).unwrap();
     assert_eq!(bank.texts(), ["a", "a"]);
 }
 
 #[test]
 fn a_corrected_file_does_not_bring_an_erased_row_back() {
-    let bank = Bank::new();
+    let bank = BankImportFixture::new();
     let options = ImportOptions { on_error: OnError::Skip, ..Default::default() };
     bank.import("a,1\nbroken\nb,2\nc,3\nd,4,4\n", &options).unwrap();
     bank.erase("c");
@@ -131,9 +135,9 @@ fn a_corrected_file_does_not_bring_an_erased_row_back() {
 
 #[test]
 fn overlapping_files_share_rows_and_equal_rows_of_one_file_stay() {
-    let bank = Bank::new();
+    let bank = BankImportFixture::new();
     bank.import("a,1.00\nb,2.00\n", &Default::default()).unwrap();
-    bank.import("b,2\nb,2\nc,3\nd,4\n", &skipping()).unwrap();
+    bank.import("b,2\nb,2\nc,3\nd,4\n", &skip_existing_options()).unwrap();
     bank.erase("c");
     bank.import("b,2\nb,2\nc,3\nd,4\ne,5\n", &Default::default()).unwrap();
     assert_eq!(bank.texts(), ["a", "b", "b", "d", "e"]);
@@ -141,17 +145,17 @@ fn overlapping_files_share_rows_and_equal_rows_of_one_file_stay() {
 
 #[test]
 fn neither_a_changed_type_nor_an_erasure_lets_an_overlap_store_a_row_again() {
-    let bank = Bank::new();
+    let bank = BankImportFixture::new();
     bank.import("a,1.50\nb,2.50\n", &Default::default()).unwrap();
     let overlap = "b,2.50\nc,3.00\nd,open\n";
     assert_eq!(
-        bank.import(overlap, &ImportOptions { on_error: OnError::Skip, ..skipping() })
+        bank.import(overlap, &ImportOptions { on_error: OnError::Skip, ..skip_existing_options() })
             .unwrap()
             .rejected,
         1
     );
     let types = vec![("amount".to_owned(), ColumnType::Text)];
-    bank.import(overlap, &ImportOptions { types, ..skipping() }).unwrap();
+    bank.import(overlap, &ImportOptions { types, ..skip_existing_options() }).unwrap();
     bank.erase("b");
     bank.import(overlap, &Default::default()).unwrap();
     assert_eq!(bank.texts(), ["a", "c", "d"]);
@@ -161,7 +165,7 @@ fn neither_a_changed_type_nor_an_erasure_lets_an_overlap_store_a_row_again() {
 fn a_key_of_several_fields_is_remembered_and_differs_between_collections() {
     let keyed =
         |fields: &str| ImportOptions { key_field: Some(fields.into()), ..Default::default() };
-    let [one, other] = [Bank::new(), Bank::new()].map(|bank| {
+    let [one, other] = [BankImportFixture::new(), BankImportFixture::new()].map(|bank| {
         assert!(
             bank.import("a,1\n", &keyed("text,amuont")).unwrap_err().detail().contains("amuont")
         );
@@ -178,11 +182,11 @@ fn a_key_of_several_fields_is_remembered_and_differs_between_collections() {
 
 #[test]
 fn a_new_overlapping_file_does_not_bring_an_erased_row_back() {
-    let bank = Bank::new();
+    let bank = BankImportFixture::new();
     bank.import("a,1\nb,2\nc,3\nd,4\n", &Default::default()).unwrap();
     bank.erase("b");
     bank.erase("d");
-    let options = ImportOptions { on_error: OnError::Skip, ..skipping() };
+    let options = ImportOptions { on_error: OnError::Skip, ..skip_existing_options() };
     let report = bank.import("a,1\nb,2\nc,3\nd,4\ne,5\n", &options).unwrap();
     assert_eq!((report.unchanged, report.rejected), (3, 1));
     assert_eq!(bank.texts(), ["a", "c", "e"]);
@@ -197,25 +201,25 @@ fn an_option_that_changes_values_does_not_let_an_overlap_store_a_row_again() {
     let as_is = || ImportOptions { as_is: true, ..plain() };
     let keep = || ImportOptions { keep_all: true, ..plain() };
     let round = || ImportOptions { round_decimals: true, ..plain() };
-    let packed = r#"{"log":"{\"z\":N,\"a.b\":1}\n","s.name":"x"}"#;
-    let long = r#"{"n":N,"sum":12345678901234567.89}"#;
-    let packed_long = r#"{"log":"{\"n\":N,\"sum\":12345678901234567.89}"}"#;
+    let json_in_text = r#"{"log":"{\"z\":N,\"a.b\":1}\n","s.name":"x"}"#;
+    let long_decimal = r#"{"n":N,"sum":12345678901234567.89}"#;
+    let long_decimal_in_text = r#"{"log":"{\"n\":N,\"sum\":12345678901234567.89}"}"#;
     let cases = [
-        ("", packed, plain(), unpack()),
-        ("", packed, unpack(), as_is()),
-        ("", packed, plain(), dots()),
-        ("", packed, unpack(), dots()),
-        ("", packed, dots(), as_is()),
+        ("", json_in_text, plain(), unpack()),
+        ("", json_in_text, unpack(), as_is()),
+        ("", json_in_text, plain(), dots()),
+        ("", json_in_text, unpack(), dots()),
+        ("", json_in_text, dots(), as_is()),
         ("a.n,a.text,b\n", "N,x,y", plain(), dots()),
         ("id,log,b\n", r#"N,"{""a"":1}",y"#, plain(), unpack()),
-        ("", long, keep(), round()),
-        ("", long, round(), keep()),
-        ("", packed_long, unpack(), round()),
-        ("", packed_long, unpack(), keep()),
+        ("", long_decimal, keep(), round()),
+        ("", long_decimal, round(), keep()),
+        ("", long_decimal_in_text, unpack(), round()),
+        ("", long_decimal_in_text, unpack(), keep()),
     ];
     for (number, (header, row, earlier, later)) in cases.into_iter().enumerate() {
         for on_existing in [OnExisting::Reject, OnExisting::Skip] {
-            let bank = Bank::new();
+            let bank = BankImportFixture::new();
             let import = |rows: &[u8], options: ImportOptions| {
                 let rows = rows.iter().map(|n| row.replace('N', &n.to_string()) + "\n");
                 let path = bank.folder.path().join("input");
@@ -228,7 +232,7 @@ fn an_option_that_changes_values_does_not_let_an_overlap_store_a_row_again() {
                     &[3, 3, 4],
                     ImportOptions { on_existing: OnExisting::Skip, ..later.clone() },
                 ),
-                import(&[1, 2, 3, 3, 4, 5], skipping()),
+                import(&[1, 2, 3, 3, 4, 5], skip_existing_options()),
             ];
             assert_eq!(inserted, [3, 2, 1], "case {number}");
         }

@@ -2,43 +2,43 @@
 
 use blockdb::Document;
 
+use crate::collection_setup::CollectionSetup;
 use crate::import::rejected::{InputLine, Rejection};
-use crate::import::row::Row;
-use crate::import::state::position::{Position, Reached};
-use crate::input::Structure;
-use crate::setup::Setup;
+use crate::import::row::TableRow;
+use crate::import::state_file::position::{DocumentPosition, FileProgress};
+use crate::input::TableStructure;
 
 /// A document and its position in the input.
 #[derive(Debug)]
-pub struct Item {
+pub struct ImportItem {
     /// The line in which the document begins.
     pub line: InputLine,
     /// Its number among the documents of the file, from 1.
-    pub number: u64,
+    pub document_number: u64,
     /// A place in the file that does not depend on options: the line of a row, and otherwise `number`.
-    pub position: u64,
+    pub stable_position: u64,
     /// The key, if the input contains it.
     pub key: Option<String>,
     /// The revision number, if the input contains records; otherwise 1.
     pub revision: u64,
     /// Whether the input numbers its revisions, as an export does.
-    pub is_numbered: bool,
+    pub has_revision_number: bool,
     /// Whether the export may have left out earlier revisions.
-    pub is_partial: bool,
+    pub is_from_partial_export: bool,
     pub document: Document,
     /// The cells, if the input is a table that is compared with stored records.
-    pub row: Option<Box<Row>>,
+    pub row: Option<Box<TableRow>>,
 }
 
-impl Item {
+impl ImportItem {
     /// The key, unless it is missing or invalid.
     pub fn valid_key(&self) -> Option<&str> {
         self.key.as_deref().filter(|key| blockdb::document::validate_key(key).is_ok())
     }
 
     /// Whether the item comes from an export with all revisions, so that it keeps its number.
-    pub fn is_whole(&self) -> bool {
-        self.is_numbered && !self.is_partial
+    pub fn is_from_full_export(&self) -> bool {
+        self.has_revision_number && !self.is_from_partial_export
     }
 
     /// Whether the item is a row of a table with the column `$key`.
@@ -49,45 +49,45 @@ impl Item {
 
 /// Documents to be committed together.
 #[derive(Debug, Default)]
-pub struct Batch {
-    pub items: Vec<Item>,
+pub struct ImportBatch {
+    pub items: Vec<ImportItem>,
     /// Rejected documents.
     pub rejected: Vec<Rejection>,
     /// The line in which the last document of the batch begins.
     pub last_line: u64,
     /// Number of rounded decimals.
-    pub rounded: u64,
+    pub rounded_count: u64,
     /// The field that contains the key.
     pub key_field: Option<String>,
     /// Whether keys are hashes of several fields, or of whole documents.
     pub has_content_keys: bool,
     /// The first table that begins in this batch.
-    pub table: Option<Box<Structure>>,
+    pub first_table: Option<Box<TableStructure>>,
     /// Notes for the user about the inputs.
     pub notes: Vec<String>,
     /// Names of the formats of the inputs.
     pub formats: Vec<&'static str>,
     /// The position in each file after its last document in the batch, if positions are stored.
-    pub reached: Vec<Reached>,
+    pub file_progress: Vec<FileProgress>,
     /// How the tables are read that begin in this batch, by the id of their content, if positions are stored.
-    pub tables: Vec<(String, Structure)>,
+    pub tables_by_content_id: Vec<(String, TableStructure)>,
     /// The setup of the exported collection, if the batch has the first record of an export.
-    pub setup: Option<Box<Setup>>,
+    pub setup: Option<Box<CollectionSetup>>,
     /// Size of the encoded documents.
     pub bytes: usize,
 }
 
 /// The content of a batch at one moment.
 #[derive(Debug)]
-pub struct Mark {
-    items: usize,
-    rejected: usize,
-    rounded: u64,
-    reached: usize,
+pub struct BatchSavepoint {
+    item_count: usize,
+    rejected_count: usize,
+    rounded_count: u64,
+    file_progress_count: usize,
     bytes: usize,
 }
 
-impl Batch {
+impl ImportBatch {
     /// Number of documents, including the rejected ones.
     pub fn len(&self) -> usize {
         self.items.len() + self.rejected.len()
@@ -95,11 +95,11 @@ impl Batch {
 
     /// Whether there is nothing to store or to report.
     pub fn is_empty(&self) -> bool {
-        self.len() == 0 && self.reached.is_empty()
+        self.len() == 0 && self.file_progress.is_empty()
     }
 
     /// Adds a note, unless it is there.
-    pub fn note(&mut self, sentence: String) {
+    pub fn add_note(&mut self, sentence: String) {
         if !self.notes.contains(&sentence) {
             self.notes.push(sentence);
         }
@@ -112,38 +112,50 @@ impl Batch {
         }
     }
 
-    /// Sets the position after the last document of a file. `content` is the id of its content.
-    pub fn reach(&mut self, file: usize, content: &str, position: Position, head: &[u64]) {
-        match self.reached.last_mut() {
-            Some(last) if last.file == file => {
+    /// Sets the position after the last document of a file. `content_id` is the id of its content. `head_hashes`
+    /// are the hashes at its first documents, by which a state file recognises the input.
+    pub fn set_file_progress(
+        &mut self,
+        file_index: usize,
+        content_id: &str,
+        position: DocumentPosition,
+        head_hashes: &[u64],
+    ) {
+        match self.file_progress.last_mut() {
+            Some(last) if last.file_index == file_index => {
                 last.position = position;
-                head.clone_into(&mut last.head);
+                head_hashes.clone_into(&mut last.head_hashes);
             }
             _ => {
-                let content = content.to_owned();
-                let head = head.to_vec();
-                self.reached.push(Reached { file, content, position, head });
+                let content_id = content_id.to_owned();
+                let head_hashes = head_hashes.to_vec();
+                self.file_progress.push(FileProgress {
+                    file_index,
+                    content_id,
+                    position,
+                    head_hashes,
+                });
             }
         }
     }
 
     /// Marks the present end of the batch.
-    pub fn mark(&self) -> Mark {
-        Mark {
-            items: self.items.len(),
-            rejected: self.rejected.len(),
-            rounded: self.rounded,
-            reached: self.reached.len(),
+    pub fn savepoint(&self) -> BatchSavepoint {
+        BatchSavepoint {
+            item_count: self.items.len(),
+            rejected_count: self.rejected.len(),
+            rounded_count: self.rounded_count,
+            file_progress_count: self.file_progress.len(),
             bytes: self.bytes,
         }
     }
 
-    /// Removes everything after `mark`.
-    pub fn cut(&mut self, mark: &Mark) {
-        self.items.truncate(mark.items);
-        self.rejected.truncate(mark.rejected);
-        self.reached.truncate(mark.reached);
-        self.rounded = mark.rounded;
-        self.bytes = mark.bytes;
+    /// Removes everything after `savepoint`.
+    pub fn rollback_to(&mut self, savepoint: &BatchSavepoint) {
+        self.items.truncate(savepoint.item_count);
+        self.rejected.truncate(savepoint.rejected_count);
+        self.file_progress.truncate(savepoint.file_progress_count);
+        self.rounded_count = savepoint.rounded_count;
+        self.bytes = savepoint.bytes;
     }
 }

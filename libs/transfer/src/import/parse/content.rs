@@ -5,124 +5,142 @@ use blockdb::{Document, Error, Result, Value};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Content, Parsed, Reading, keep};
-use crate::import::dots;
-use crate::import::exports::{self, Kind, dynamodb, journald, mongodb};
-use crate::input::escape_invalid;
-use crate::setup::Setup;
+use super::{InputParser, ParsedContent, ParsedText, lenient_json};
+use crate::collection_setup::CollectionSetup;
+use crate::import::dotted_names;
+use crate::import::export_formats::{self, SourceFormat, dynamodb, journald, mongodb};
+use crate::input::escape_invalid_utf8;
 
-impl Reading {
+impl InputParser {
     /// Parses one text of the input. In a bulk request, it may be an action instead of a document.
-    pub fn read(&self, text: &[u8]) -> Result<Parsed> {
-        self.read_valid(text).or_else(|error| match escape_invalid(text, r"\\") {
-            Some(text) => Ok(Parsed { is_escaped: true, ..self.read_valid(text.as_bytes())? }),
+    pub fn parse_text(&self, text: &[u8]) -> Result<ParsedText> {
+        self.parse_valid_utf8(text).or_else(|error| match escape_invalid_utf8(text, r"\\") {
+            Some(text) => Ok(ParsedText {
+                has_escaped_bytes: true,
+                ..self.parse_valid_utf8(text.as_bytes())?
+            }),
             None => Err(error),
         })
     }
 
-    fn read_valid(&self, text: &[u8]) -> Result<Parsed> {
-        let kind = self.kind.unwrap_or_else(|| Kind::of(text));
-        let content = match kind {
-            Kind::Records => self.record(text)?,
-            Kind::Journal => Content::Refused(exports::journal()),
-            Kind::Converted => Content::Refused(exports::converted_table()),
-            Kind::Hits | Kind::Rows => {
-                let (key, document) = exports::wrapped(kind, text)?;
-                self.converted(key, document.get().as_bytes())?
+    fn parse_valid_utf8(&self, text: &[u8]) -> Result<ParsedText> {
+        let source_format = self.format.unwrap_or_else(|| SourceFormat::detect(text));
+        let content = match source_format {
+            SourceFormat::BlockDbRecords => self.parse_exported_record(text)?,
+            SourceFormat::QldbJournal => {
+                ParsedContent::UnsupportedFormat(export_formats::qldb_journal_error())
             }
-            Kind::Entries => match exports::resource(text)? {
-                None => Content::Nothing,
+            SourceFormat::ConvertedTable => {
+                ParsedContent::UnsupportedFormat(export_formats::converted_table_error())
+            }
+            SourceFormat::ElasticsearchHits | SourceFormat::CouchDbRows => {
+                let (key, document) = export_formats::unwrap_document(source_format, text)?;
+                self.parse_with_mongodb_types(key, document.get().as_bytes())?
+            }
+            SourceFormat::FhirEntries => match export_formats::unwrap_fhir_resource(text)? {
+                None => ParsedContent::EmptyList,
                 Some((key, resource)) => {
                     // A key field that the user has named comes first.
-                    let key = key.filter(|_| self.keys.name().is_none());
-                    self.converted(key, resource.get().as_bytes())?
+                    let key = key.filter(|_| self.key_extractor.field_name().is_none());
+                    self.parse_with_mongodb_types(key, resource.get().as_bytes())?
                 }
             },
-            Kind::DynamoDb => self.converted(None, dynamodb::convert(text)?.as_bytes())?,
-            Kind::Systemd => match journald::convert(text) {
-                Some(text) => self.converted(None, text.as_bytes())?,
-                None => self.converted(None, text)?,
+            SourceFormat::DynamoDb => {
+                self.parse_with_mongodb_types(None, dynamodb::convert(text)?.as_bytes())?
+            }
+            SourceFormat::Systemd => match journald::convert_byte_lists(text) {
+                Some(text) => self.parse_with_mongodb_types(None, text.as_bytes())?,
+                None => self.parse_with_mongodb_types(None, text)?,
             },
-            Kind::Bulk if self.action.is_none() => Content::Action(exports::bulk_key(text)?),
-            Kind::Documents | Kind::MongoDb | Kind::Bulk => self.converted(None, text)?,
-            Kind::Table if self.has_keys => {
+            SourceFormat::ElasticsearchBulk if self.pending_bulk_key.is_none() => {
+                ParsedContent::BulkAction(export_formats::bulk_key(text)?)
+            }
+            SourceFormat::Documents | SourceFormat::MongoDb | SourceFormat::ElasticsearchBulk => {
+                self.parse_with_mongodb_types(None, text)?
+            }
+            SourceFormat::Table if self.has_key_column => {
                 let row: RowWithKey<'_> = serde_json::from_slice(text)
                     .map_err(|error| Error::invalid(error.to_string()))?;
-                let (document, rounded) = self.document(row.document.get().as_bytes())?;
-                Content::Document { key: row.key, document, rounded }
+                let (document, rounded_count) =
+                    self.parse_document(row.document.get().as_bytes())?;
+                ParsedContent::Document { key: row.key, document, rounded_count }
             }
-            Kind::Table => {
-                let (document, rounded) = self.document(text)?;
-                Content::Document { key: None, document, rounded }
+            SourceFormat::Table => {
+                let (document, rounded_count) = self.parse_document(text)?;
+                ParsedContent::Document { key: None, document, rounded_count }
             }
         };
-        Ok(Parsed { kind, content, is_escaped: false, row: None })
+        Ok(ParsedText { format: source_format, content, has_escaped_bytes: false, row: None })
     }
 
     /// Reads a document, and converts values of MongoDB in it.
-    fn converted(&self, key: Option<String>, text: &[u8]) -> Result<Content> {
-        let converted = if self.parse.as_is { None } else { mongodb::convert(text)? };
+    fn parse_with_mongodb_types(&self, key: Option<String>, text: &[u8]) -> Result<ParsedContent> {
+        let converted = if self.options.as_is { None } else { mongodb::convert(text)? };
         let text = converted.as_ref().map_or(text, String::as_bytes);
-        let (document, rounded) = self.document(text)?;
-        Ok(Content::Document { key, document, rounded })
+        let (document, rounded_count) = self.parse_document(text)?;
+        Ok(ParsedContent::Document { key, document, rounded_count })
     }
 
-    fn record(&self, text: &[u8]) -> Result<Content> {
+    fn parse_exported_record(&self, text: &[u8]) -> Result<ParsedContent> {
         let record: RecordLine<'_> = serde_json::from_slice(text).map_err(|error| {
             let cause = explain(text, &error);
             Error::invalid(format!("this is not a record as export writes it: {cause}"))
         })?;
-        let (document, rounded) = self.document(record.document.get().as_bytes())?;
+        let (document, rounded_count) = self.parse_document(record.document.get().as_bytes())?;
         let revision = record.revision.unwrap_or(1);
         let setup = record.setup.map(Box::new);
-        Ok(Content::Record {
+        Ok(ParsedContent::Record {
             key: record.key,
             revision,
-            is_partial: record.partial,
+            is_from_partial_export: record.partial,
             document,
-            rounded,
+            rounded_count,
             setup,
         })
     }
 
-    fn document(&self, text: &[u8]) -> Result<(Document, u64)> {
-        let (document, rounded) = keep::read(text, &self.parse)?;
-        Ok((self.adapted(document)?, rounded))
+    /// Also returns how many numbers had to be rounded.
+    fn parse_document(&self, text: &[u8]) -> Result<(Document, u64)> {
+        let (document, rounded_count) = lenient_json::parse_document(text, &self.options)?;
+        Ok((self.apply_transforms(document)?, rounded_count))
     }
 
-    /// Like [`Reading::read`], for a row without a key that is already a document.
-    pub fn read_row(&self, document: Document) -> Result<Parsed> {
-        let content =
-            Content::Document { key: None, document: self.adapted(document)?, rounded: 0 };
-        Ok(Parsed { kind: Kind::Table, content, is_escaped: false, row: None })
+    /// Like [`InputParser::parse_text`], for a row without a key that is already a document.
+    pub fn read_row(&self, document: Document) -> Result<ParsedText> {
+        let content = ParsedContent::Document {
+            key: None,
+            document: self.apply_transforms(document)?,
+            rounded_count: 0,
+        };
+        Ok(ParsedText { format: SourceFormat::Table, content, has_escaped_bytes: false, row: None })
     }
 
     /// The document with an object instead of the JSON in `field`. Returns `None` if the field has to stay as it is, because
     /// a program can also print plain lines.
-    fn unpacked(&self, document: &Document, field: &str) -> Option<Document> {
+    fn unpack_field(&self, document: &Document, field: &str) -> Option<Document> {
         let mut object = document.to_object();
         let value = object.get_mut(field)?;
         let json = value.as_str().map(str::trim).filter(|it| it.starts_with('{'))?;
-        let (inner, _) = keep::read(json.as_bytes(), &self.parse).ok()?;
+        let (inner, _) = lenient_json::parse_document(json.as_bytes(), &self.options).ok()?;
         *value = Value::Object(inner.to_object());
         Document::from_value(&object).ok()
     }
 
     /// Unpacks a field and nests names with dots on request, and converts times if the schema of the collection asks for timestamps.
-    fn adapted(&self, document: Document) -> Result<Document> {
-        let document = match &self.parse.unpack {
-            Some(field) => self.unpacked(&document, field).unwrap_or(document),
+    fn apply_transforms(&self, document: Document) -> Result<Document> {
+        let document = match &self.options.unpack_field {
+            Some(field) => self.unpack_field(&document, field).unwrap_or(document),
             None => document,
         };
-        let document = match self.parse.expands_dots {
-            true => dots::expand(document.try_to_object()?)?.try_into()?,
+        let document = match self.options.expands_dots {
+            true => dotted_names::expand(document.try_to_object()?)?.try_into()?,
             false => document,
         };
-        let document = match &self.parse.dates {
+        let document = match &self.options.date_rewrite {
             Some(dates) => dates.apply(document)?,
             None => document,
         };
-        match &self.parse.times {
+        match &self.options.timestamp_fields {
             Some(times) => times.convert(document),
             None => Ok(document),
         }
@@ -146,5 +164,5 @@ struct RecordLine<'a> {
     partial: bool,
     #[serde(borrow)]
     document: &'a RawValue,
-    setup: Option<Setup>,
+    setup: Option<CollectionSetup>,
 }

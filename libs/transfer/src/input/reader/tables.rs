@@ -9,155 +9,162 @@ use blockdb::{Code, Error, Result};
 use memchr::{memchr, memchr_iter};
 use serde::de::IgnoredAny;
 
-use super::{Documents, Place, RECORD_SEPARATOR, format, too_long, without_comma};
-use crate::advice::{FORMAT, RECORDS_AT};
-use crate::input::logs;
-use crate::input::table::copy::{self, Statement};
+use super::{
+    DocumentReader, RECORD_SEPARATOR, RecordsLocation, foreign_formats, strip_trailing_comma,
+    too_long_error,
+};
+use crate::input::server_logs;
+use crate::input::table::pg_copy::{self, CopyStatement};
 use crate::input::table::{
-    Extent, Format, Found, Mistake, Sample, Structure, Table, TableOptions, Types,
+    InputFormat, QuoteError, RowExtent, RowOutcome, TableOptions, TableReader, TableSample,
+    TableStructure, TypesByField,
 };
 use crate::input::workbook::Workbook;
+use crate::option_names::{INPUT_FORMAT, RECORDS_AT_OPTION};
 
 /// Length of the text from which columns and their types are determined.
 const SAMPLE_BYTES: usize = 4 << 20;
 /// Length of the text that is searched for signs of other formats.
-const SIGNS_BYTES: usize = 4096;
+const FORMAT_DETECTION_BYTES: usize = 4096;
 /// Endings of compressed files.
-const PACKED: [&str; 5] = [".gz", ".zst", ".xz", ".bz2", ".zip"];
+const COMPRESSED_EXTENSIONS: [&str; 5] = [".gz", ".zst", ".xz", ".bz2", ".zip"];
 /// Endings of tables.
-const TABLES: [&str; 3] = [".csv", ".tsv", ".tab"];
+const TABLE_EXTENSIONS: [&str; 3] = [".csv", ".tsv", ".tab"];
 
 /// The note about joined files.
-const HEADER_REPEATED: &str = "rows that repeat the header are left out";
+const HEADER_REPEATED_NOTE: &str = "rows that repeat the header are left out";
 
 /// The kind of an input.
 #[derive(Debug, Default)]
-pub(super) enum Layout {
+pub(super) enum InputKind {
     /// Nothing was read yet.
     #[default]
     Unknown,
     Json,
     Table,
-    Dump(Dump),
+    Dump(DumpProgress),
 }
 
 /// The progress in a dump.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Dump {
+pub(super) struct DumpProgress {
     /// The only table to be read.
-    wanted: Option<String>,
+    requested_table: Option<String>,
     /// The table that was read.
-    read: Option<String>,
+    table_read: Option<String>,
 }
 
-impl Documents {
+impl DocumentReader {
     /// Sets how tables are read. Call this before the first document is read.
-    pub fn tables(mut self, options: TableOptions) -> Self {
+    pub fn with_table_options(mut self, options: TableOptions) -> Self {
         // A compressed file has a mark at its end, so an incomplete one is an error.
-        let may_grow = options.may_grow && !has_packed_name(&self.name);
+        let may_grow = options.may_grow && !has_compressed_name(&self.input_name);
         self.table_options = TableOptions { may_grow, ..options };
         self
     }
 
     /// Whether the input is a table. Reads its beginning.
     pub fn is_table(&mut self) -> Result<bool> {
-        if matches!(self.layout, Layout::Unknown) {
-            self.find_layout()?;
+        if matches!(self.input_kind, InputKind::Unknown) {
+            self.detect_input_kind()?;
         }
-        Ok(!matches!(self.layout, Layout::Json))
+        Ok(!matches!(self.input_kind, InputKind::Json))
     }
 
     /// Whether each document of the table is in an object with its key.
-    pub fn has_keys(&self) -> bool {
-        self.table.as_ref().is_some_and(|table| table.has_keys())
+    pub fn has_key_column(&self) -> bool {
+        self.table.as_ref().is_some_and(|table| table.has_key_column())
     }
 
     /// The names of the table's columns.
     pub fn column_names(&self) -> Vec<String> {
-        self.table.as_ref().map(|table| table.structure.names()).unwrap_or_default()
+        self.table.as_ref().map(|table| table.structure.column_names()).unwrap_or_default()
     }
 
     /// Whether an earlier import has read the same table with other options.
-    pub fn has_other_options(&self) -> bool {
+    pub fn was_read_with_other_options(&self) -> bool {
         self.table.as_ref().is_some_and(|table| table.structure.has_other_options)
     }
 
     /// The line of the last row, if it was not read because it may be incomplete.
-    pub fn waiting_row(&self) -> Option<u64> {
-        self.waiting_row
+    pub fn incomplete_row_line(&self) -> Option<u64> {
+        self.incomplete_row_line
     }
 
     /// Takes the cells of the row that was read last. Returns `None` if the row is malformed.
-    pub fn take_cells(&mut self) -> Option<crate::input::Cells> {
+    pub fn take_cells(&mut self) -> Option<crate::input::RowCells> {
         self.table.as_mut()?.take_cells()
     }
 
     /// Takes the structure of the table that was begun.
-    pub fn take_structure(&mut self) -> Option<Structure> {
+    pub fn take_table_structure(&mut self) -> Option<TableStructure> {
         self.structure.take()
     }
 
     /// Takes the sentences for the user about the table that was begun.
-    pub fn take_notes(&mut self) -> Vec<String> {
+    pub fn take_user_messages(&mut self) -> Vec<String> {
         std::mem::take(&mut self.notes)
     }
 
     /// Determines whether the input is a table.
-    pub(super) fn find_layout(&mut self) -> Result<()> {
-        self.layout = Layout::Json;
+    pub(super) fn detect_input_kind(&mut self) -> Result<()> {
+        self.input_kind = InputKind::Json;
         if let Some(workbook) = self.workbook.take() {
             self.open_sheet(*workbook)?;
         }
-        let is_named = self.table_options.format;
+        let declared_format = self.table_options.format;
         if self.first_byte()? == Some(b'`') {
-            self.skip_space()?;
+            self.skip_separators()?;
         }
         let Some(first) = self.first_byte()? else { return Ok(()) };
         // An array or object may be torn.
         let is_json = matches!(first, b'{' | b'[' | b'}' | b']' | RECORD_SEPARATOR);
-        if is_named == Some(Format::Json) || (is_named.is_none() && is_json) {
-            return self.check_options();
+        if declared_format == Some(InputFormat::Json) || (declared_format.is_none() && is_json) {
+            return self.reject_table_options();
         }
         // The headings and cells of an export can look like any other format.
-        let is_export = Table::is_export(&self.buffer[self.start..]);
-        let is_named = is_named.or(is_export.then_some(Format::Csv));
-        if !self.fill_sample(is_named.is_none())? {
-            return self.check_options();
+        let is_export = TableReader::is_export(&self.buffer[self.unread_offset..]);
+        let declared_format = declared_format.or(is_export.then_some(InputFormat::Csv));
+        if !self.fill_sample(declared_format.is_none())? {
+            return self.reject_table_options();
         }
-        self.start += self.buffer.len() - strip_bom(&self.buffer).len();
-        let beginning = &self.buffer[self.start..];
-        if copy::is_dump(beginning) {
-            copy::check_line_ends(beginning)?;
-            let wanted = match &self.place {
-                Place::List(path) => Some(path.join(".")),
+        self.unread_offset += self.buffer.len() - strip_bom(&self.buffer).len();
+        let beginning = &self.buffer[self.unread_offset..];
+        if pg_copy::is_dump(beginning) {
+            pg_copy::check_line_ends(beginning)?;
+            let requested_table = match &self.records_location {
+                RecordsLocation::List(path) => Some(path.join(".")),
                 _ => None,
             };
-            self.layout = Layout::Dump(Dump { wanted, read: None });
-            self.has_lines = Some(true);
+            self.input_kind = InputKind::Dump(DumpProgress { requested_table, table_read: None });
+            self.is_line_delimited = Some(true);
             return Ok(());
         }
-        let is_certain = is_named.is_some()
-            || has_table_name(&self.name)
-            || self.table_options.only_for_tables().is_some();
-        if is_named.is_none() {
-            let signs = &beginning[..beginning.len().min(SIGNS_BYTES)];
-            let log = logs::refusal(signs).filter(|_| !is_certain);
-            if let Some(refusal) = log.or_else(|| format::text(signs)) {
+        let is_known_table = declared_format.is_some()
+            || has_table_name(&self.input_name)
+            || self.table_options.first_table_only_option().is_some();
+        if declared_format.is_none() {
+            let prefix = &beginning[..beginning.len().min(FORMAT_DETECTION_BYTES)];
+            let log_format_error =
+                server_logs::log_format_error(prefix).filter(|_| !is_known_table);
+            if let Some(refusal) =
+                log_format_error.or_else(|| foreign_formats::text_format_error(prefix))
+            {
                 return Err(refusal);
             }
         }
-        if !self.begin_table(None, is_certain)? {
-            let refusal = match self.has_ended {
-                true => format::lone_header(&self.buffer[self.start..]),
+        if !self.begin_table(None, is_known_table)? {
+            let refusal = match self.has_input_ended {
+                true => foreign_formats::lone_header_error(&self.buffer[self.unread_offset..]),
                 false => None,
             };
             return refusal.map_or(Ok(()), Err);
         }
-        self.layout = Layout::Table;
-        match &self.place {
-            Place::List(path) => Err(Error::invalid(format!(
+        self.input_kind = InputKind::Table;
+        match &self.records_location {
+            RecordsLocation::List(path) => Err(Error::invalid(format!(
                 "{} is for JSON and dumps, but the input is a table; leave it out",
-                RECORDS_AT.with(path.join("."))
+                RECORDS_AT_OPTION.with_value(path.join("."))
             ))),
             _ => Ok(()),
         }
@@ -166,26 +173,26 @@ impl Documents {
     /// Makes a sheet the source, as CSV.
     fn open_sheet(&mut self, workbook: Workbook) -> Result<()> {
         let options = &mut self.table_options;
-        let place = std::mem::replace(&mut self.place, Place::Values);
-        let text = workbook.into_csv(&place, options, &mut self.notes)?;
-        options.format = Some(Format::Csv);
+        let location = std::mem::replace(&mut self.records_location, RecordsLocation::TopLevel);
+        let text = workbook.into_csv(&location, options, &mut self.notes)?;
+        options.format = Some(InputFormat::Csv);
         options.separator = Some(b',');
         options.may_grow = false;
-        if let Some(whole) = &mut options.whole {
-            whole.sheet = Some(text.clone());
+        if let Some(file) = &mut options.whole {
+            file.sheet = Some(text.clone());
         }
         self.source = Box::new(std::io::Cursor::new(text));
-        self.has_ended = false;
+        self.has_input_ended = false;
         Ok(())
     }
 
     /// Returns an error if the user has chosen an option for tables, although the input is JSON.
-    fn check_options(&self) -> Result<()> {
-        match self.table_options.only_for_tables() {
+    fn reject_table_options(&self) -> Result<()> {
+        match self.table_options.first_table_only_option() {
             None => Ok(()),
             Some(option) => Err(Error::invalid(format!(
                 "{option} is an option for tables, but the input is JSON; leave it out, or add {advice}",
-                advice = FORMAT.with("csv")
+                advice = INPUT_FORMAT.with_value("csv")
             ))),
         }
     }
@@ -193,11 +200,11 @@ impl Documents {
     /// The first byte of the input that is not white space.
     pub(super) fn first_byte(&mut self) -> Result<Option<u8>> {
         loop {
-            let text = strip_bom(&self.buffer[self.start..]).trim_ascii_start();
+            let text = strip_bom(&self.buffer[self.unread_offset..]).trim_ascii_start();
             if let Some(first) = text.first() {
                 return Ok(Some(*first));
             }
-            if !self.fill()? {
+            if !self.fill_buffer()? {
                 return Ok(None);
             }
         }
@@ -206,62 +213,67 @@ impl Documents {
     /// Reads the text from which a table is determined. If `may_be_json`, returns false as soon as a line is a document: the
     /// lines before it are damaged then.
     fn fill_sample(&mut self, may_be_json: bool) -> Result<bool> {
-        let mut searched = 0;
+        let mut searched_len = 0;
         while self.sample_length().is_none() {
-            let text = &self.buffer[self.start..];
-            if may_be_json && !copy::is_dump(text) && has_document(text, &mut searched) {
+            let text = &self.buffer[self.unread_offset..];
+            if may_be_json && !pg_copy::is_dump(text) && has_document(text, &mut searched_len) {
                 return Ok(false);
             }
-            if !self.fill()? {
+            if !self.fill_buffer()? {
                 break;
             }
         }
-        let text = &self.buffer[self.start..];
-        let last = text.get(searched..).unwrap_or_default();
+        let text = &self.buffer[self.unread_offset..];
+        let last = text.get(searched_len..).unwrap_or_default();
         let is_json = may_be_json
-            && !copy::is_dump(text)
-            && (begins_like_json(text) || (self.has_ended && is_document(last)));
+            && !pg_copy::is_dump(text)
+            && (begins_like_json(text) || (self.has_input_ended && is_document(last)));
         self.detect_code_page(is_json)?;
         Ok(!is_json)
     }
 
     /// Length of the text from which a table is determined. `None` if more input is necessary.
     fn sample_length(&self) -> Option<usize> {
-        let text = &self.buffer[self.start..];
+        let text = &self.buffer[self.unread_offset..];
         let lines = self.table_options.lines_needed();
         let end = lines.and_then(|lines| memchr_iter(b'\n', text).nth(lines - 1));
         let is_long = text.len() >= SAMPLE_BYTES;
         end.map(|end| end + 1).or_else(|| is_long.then_some(SAMPLE_BYTES))
     }
 
-    /// Begins a table at `start`. Returns false if the text is not a table.
-    fn begin_table(&mut self, statement: Option<&Statement>, is_certain: bool) -> Result<bool> {
-        let text = &self.buffer[self.start..];
+    /// Begins a table at `unread_offset`. Returns false if the text is not a table.
+    fn begin_table(
+        &mut self,
+        statement: Option<&CopyStatement>,
+        is_known_table: bool,
+    ) -> Result<bool> {
+        let text = &self.buffer[self.unread_offset..];
         let length = self.sample_length().unwrap_or(text.len());
         let is_complete = !self.table_options.may_grow || text.ends_with(b"\n");
-        let has_ended = self.has_ended && length == text.len() && is_complete;
+        let has_ended = self.has_input_ended && length == text.len() && is_complete;
         let text = &text[..length];
-        let sample = Sample { text, has_ended, line: self.line };
-        if let Some(whole) = &mut self.table_options.whole {
-            whole.encoding = Some(self.encoding);
+        let sample = TableSample { text, is_whole_table: has_ended, first_line: self.current_line };
+        if let Some(file) = &mut self.table_options.whole {
+            file.encoding = Some(self.encoding);
         }
-        let begun = Table::begin(sample, &self.table_options, statement, is_certain)?;
+        let begun = TableReader::begin(sample, &self.table_options, statement, is_known_table)?;
         let Some(mut table) = begun else { return Ok(false) };
+        // `structure.start` is the offset of the first row. `structure.end` is set if other tables follow.
         let length = table.structure.start;
         self.notes.append(&mut table.notes);
         self.structure = Some(table.structure.clone());
-        self.line += table.dialect().lines(&text[..length]);
-        if let Some(end) = table.structure.end.filter(|_| self.has_ended) {
-            self.buffer.truncate(self.start + end.max(length));
+        self.current_line += table.dialect().count_lines(&text[..length]);
+        if let Some(end) = table.structure.end.filter(|_| self.has_input_ended) {
+            self.buffer.truncate(self.unread_offset + end.max(length));
         }
-        self.start += length;
+        self.unread_offset += length;
         // The encoding was checked.
-        self.has_lines = Some(true);
+        self.is_line_delimited = Some(true);
         self.table = Some(Box::new(table));
         Ok(true)
     }
 
-    /// Reads the next row. The result is that of [`Documents::next`].
+    /// Reads the next row. The result is that of [`DocumentReader::next`].
     pub(super) fn next_row<T>(
         &mut self,
         read: &mut impl FnMut(&[u8]) -> Result<T>,
@@ -273,7 +285,7 @@ impl Documents {
                     false => return Ok(None),
                 }
             };
-            let row = self.row(&mut table, read)?;
+            let row = self.read_row(&mut table, read)?;
             self.notes.append(&mut table.notes);
             if row.is_some() {
                 self.table = Some(table);
@@ -283,113 +295,123 @@ impl Documents {
     }
 
     /// Reads the next row of `table`. Returns `None` at its end.
-    fn row<T>(
+    fn read_row<T>(
         &mut self,
-        table: &mut Table,
+        table: &mut TableReader,
         read: &mut impl FnMut(&[u8]) -> Result<T>,
     ) -> Result<Option<(u64, Result<T>)>> {
         let dialect = table.dialect();
         loop {
-            if self.start == self.buffer.len() && !self.fill()? {
+            if self.unread_offset == self.buffer.len() && !self.fill_buffer()? {
                 return Ok(None);
             }
-            let text = &self.buffer[self.start..];
-            let number = self.line;
-            let is_complete = self.has_ended && !self.table_options.may_grow;
-            let extent = match dialect.extent(text, is_complete) {
+            let text = &self.buffer[self.unread_offset..];
+            let line_number = self.current_line;
+            let is_complete = self.has_input_ended && !self.table_options.may_grow;
+            let extent = match dialect.row_extent(text, is_complete) {
                 // The rest of the line was not read yet.
-                Extent::Broken(_) if !is_complete && memchr(dialect.line_end, text).is_none() => {
-                    Extent::Open
+                RowExtent::BadQuotes(_)
+                    if !is_complete && memchr(dialect.line_end, text).is_none() =>
+                {
+                    RowExtent::Incomplete
                 }
                 extent => extent,
             };
-            let (next, item) = match extent {
-                Extent::Whole { length, next } if length > self.text_bytes_max => {
-                    (next, Some(Err(too_long())))
+            let (next_offset, item) = match extent {
+                RowExtent::Complete { length, next_offset } if length > self.text_bytes_max => {
+                    (next_offset, Some(Err(too_long_error())))
                 }
-                Extent::Whole { length, next } => match table.document(number, &text[..length]) {
-                    Ok(Found::Document(document)) => (next, Some(read(document))),
-                    Ok(Found::Nothing) => (next, None),
-                    Ok(Found::Summary) => {
-                        table.note_summary(number);
-                        (next, None)
-                    }
-                    Ok(Found::Header) => {
-                        if !self.notes.iter().any(|note| note == HEADER_REPEATED) {
-                            self.notes.push(HEADER_REPEATED.to_owned());
+                RowExtent::Complete { length, next_offset } => {
+                    match table.convert_row(line_number, &text[..length]) {
+                        Ok(RowOutcome::Document(document)) => (next_offset, Some(read(document))),
+                        Ok(RowOutcome::Empty) => (next_offset, None),
+                        Ok(RowOutcome::Summary) => {
+                            table.note_skipped_summary(line_number);
+                            (next_offset, None)
                         }
-                        (next, None)
-                    }
-                    Ok(Found::OtherHeader) => {
-                        return Err(Error::invalid(format!(
-                            "line {number} is a header with the columns in another order; if files were joined, \
+                        Ok(RowOutcome::RepeatedHeader) => {
+                            if !self.notes.iter().any(|note| note == HEADER_REPEATED_NOTE) {
+                                self.notes.push(HEADER_REPEATED_NOTE.to_owned());
+                            }
+                            (next_offset, None)
+                        }
+                        Ok(RowOutcome::ReorderedHeader) => {
+                            return Err(Error::invalid(format!(
+                                "line {line_number} is a header with the columns in another order; if files were joined, \
                              name each of them instead"
-                        )));
+                            )));
+                        }
+                        Ok(RowOutcome::End) => {
+                            let lines = dialect.count_lines(&text[..next_offset]);
+                            self.consume(next_offset, lines);
+                            return Ok(None);
+                        }
+                        Err(error) => (next_offset, Some(Err(error))),
                     }
-                    Ok(Found::End) => {
-                        let lines = dialect.lines(&text[..next]);
-                        self.consume(next, lines);
-                        return Ok(None);
-                    }
-                    Err(error) => (next, Some(Err(error))),
-                },
-                Extent::Open if text.len() > self.text_bytes_max => {
-                    let cause = "the row exceeds the limit; a quote may not be closed";
-                    return Err(self.at_line(number, &Error::new(Code::TooLarge, cause)));
                 }
-                Extent::Open if self.has_ended => {
-                    self.waiting_row = Some(number);
-                    self.start = self.buffer.len();
+                RowExtent::Incomplete if text.len() > self.text_bytes_max => {
+                    let cause = "the row exceeds the limit; a quote may not be closed";
+                    return Err(
+                        self.fatal_error_at_line(line_number, &Error::new(Code::TooLarge, cause))
+                    );
+                }
+                RowExtent::Incomplete if self.has_input_ended => {
+                    self.incomplete_row_line = Some(line_number);
+                    self.unread_offset = self.buffer.len();
                     return Ok(None);
                 }
-                Extent::Open => {
+                RowExtent::Incomplete => {
                     self.fill_rows(dialect.line_end)?;
                     continue;
                 }
-                Extent::Broken(_) if table.is_footer(line_of(text, dialect.line_end)) => {
-                    table.note_summary(number);
+                RowExtent::BadQuotes(_) if table.is_footer(line_of(text, dialect.line_end)) => {
+                    table.note_skipped_summary(line_number);
                     (text.len().min(line_of(text, dialect.line_end).len() + 1), None)
                 }
-                Extent::Broken(mistake) => {
+                RowExtent::BadQuotes(quote_error) => {
                     let length = line_of(text, dialect.line_end).len();
                     // The row ends in this line if the mistake is there, and all of its quotes are closed.
-                    let is_here = dialect.extent(&text[..length], true)
-                        == Extent::Broken(Mistake::TextAfterQuote);
-                    let has_pairs = memchr_iter(b'"', &text[..length]).count().is_multiple_of(2);
-                    if !is_here || !has_pairs {
-                        return Err(self.at_line(number, &mistake.error()));
+                    let is_error_in_this_line = dialect.row_extent(&text[..length], true)
+                        == RowExtent::BadQuotes(QuoteError::TextAfterQuote);
+                    let has_paired_quotes =
+                        memchr_iter(b'"', &text[..length]).count().is_multiple_of(2);
+                    if !is_error_in_this_line || !has_paired_quotes {
+                        return Err(self.fatal_error_at_line(line_number, &quote_error.to_error()));
                     }
                     // A state file has the hashes of the rows that earlier builds could read.
                     let options = &self.table_options;
-                    let may_repair =
-                        options.interprets() && options.whole.is_some() && options.tables.is_none();
+                    let may_repair = options.recognises_amounts()
+                        && options.whole.is_some()
+                        && options.tables.is_none();
                     let repaired =
                         dialect.with_doubled_quotes(&text[..length]).filter(|_| may_repair);
-                    let item = match repaired.map(|row| table.document(number, &row)) {
-                        Some(Ok(Found::Document(document))) => read(document),
-                        _ => Err(mistake.error()),
+                    let item = match repaired.map(|row| table.convert_row(line_number, &row)) {
+                        Some(Ok(RowOutcome::Document(document))) => read(document),
+                        _ => Err(quote_error.to_error()),
                     };
                     (text.len().min(length + 1), Some(item))
                 }
             };
-            let lines = dialect.lines(&text[..next]);
-            self.consume(next, lines);
+            let lines = dialect.count_lines(&text[..next_offset]);
+            self.consume(next_offset, lines);
             if let Some(item) = item {
-                return Ok(Some((number, item)));
+                return Ok(Some((line_number, item)));
             }
         }
     }
 
     pub(super) fn consume(&mut self, length: usize, lines: u64) {
-        self.start += length;
-        self.line += lines;
+        self.unread_offset += length;
+        self.current_line += lines;
     }
 
     /// Reads more input until the unread text has doubled, or may be complete.
     fn fill_rows(&mut self, line_end: u8) -> Result<()> {
-        let wanted = (self.buffer.len() - self.start) * 2;
-        while self.fill()? {
-            if self.buffer.len() - self.start >= wanted || self.buffer.ends_with(&[line_end]) {
+        let target_len = (self.buffer.len() - self.unread_offset) * 2;
+        while self.fill_buffer()? {
+            if self.buffer.len() - self.unread_offset >= target_len
+                || self.buffer.ends_with(&[line_end])
+            {
                 break;
             }
         }
@@ -398,46 +420,50 @@ impl Documents {
 
     /// Moves to the next table of a dump. Returns false at the end of the input.
     fn next_table(&mut self) -> Result<bool> {
-        let Layout::Dump(dump) = &self.layout else { return Ok(false) };
-        let Dump { wanted, read } = dump.clone();
-        if wanted.is_some() && read.is_some() {
+        let InputKind::Dump(dump) = &self.input_kind else { return Ok(false) };
+        let DumpProgress { requested_table, table_read } = dump.clone();
+        if requested_table.is_some() && table_read.is_some() {
             return Ok(false);
         }
-        let mut created = BTreeMap::new();
-        while let Some((number, statement)) = self.next_statement(&mut created)? {
+        let mut created_tables = BTreeMap::new();
+        while let Some((line_number, statement)) = self.next_statement(&mut created_tables)? {
             // Most dumps create all tables before the first row, so nothing was read yet.
             let is_wanted = |table: &&String| {
-                wanted.as_ref().is_none_or(|wanted| copy::is_named(table, wanted))
+                requested_table.as_ref().is_none_or(|requested_table| {
+                    pg_copy::matches_table_name(table, requested_table)
+                })
             };
-            let mut found = created.keys().filter(is_wanted);
+            let mut found = created_tables.keys().filter(is_wanted);
             if let (Some(first), Some(second)) = (found.next(), found.next()) {
                 return Err(Error::invalid(format!(
                     "the dump has several tables, such as {first:?} and {second:?}; name one of them, for \
                      example with {advice}",
-                    advice = RECORDS_AT.with(first)
+                    advice = RECORDS_AT_OPTION.with_value(first)
                 )));
             }
-            if let Some(read) = &read {
+            if let Some(table_read) = &table_read {
                 let table = statement.table;
                 return Err(Error::invalid(format!(
-                    "the dump has several tables: {table:?} begins in line {number}, after {read:?}; name one \
+                    "the dump has several tables: {table:?} begins in line {line_number}, after {table_read:?}; name one \
                      of them, for example with {advice}",
-                    advice = RECORDS_AT.with(&table)
+                    advice = RECORDS_AT_OPTION.with_value(&table)
                 )));
             }
-            if wanted.as_ref().is_some_and(|wanted| !copy::is_named(&statement.table, wanted)) {
-                while self.next_line()?.is_some_and(|line| !copy::is_end(&line)) {}
+            if requested_table.as_ref().is_some_and(|requested_table| {
+                !pg_copy::matches_table_name(&statement.table, requested_table)
+            }) {
+                while self.next_line()?.is_some_and(|line| !pg_copy::is_end_of_data(&line)) {}
                 continue;
             }
-            let read = Some(statement.table.clone());
-            self.layout = Layout::Dump(Dump { wanted, read });
+            let table_read = Some(statement.table.clone());
+            self.input_kind = InputKind::Dump(DumpProgress { requested_table, table_read });
             self.fill_sample(false)?;
             return self.begin_table(Some(&statement), true);
         }
-        match (read, wanted) {
+        match (table_read, requested_table) {
             (Some(_), _) => Ok(false),
-            (None, Some(wanted)) => {
-                Err(Error::invalid(format!("the dump has no table {wanted:?} with rows")))
+            (None, Some(requested_table)) => {
+                Err(Error::invalid(format!("the dump has no table {requested_table:?} with rows")))
             }
             (None, None) => Err(Error::invalid(
                 "the dump has no rows in the format of COPY; make it without --inserts and --schema-only",
@@ -445,54 +471,55 @@ impl Documents {
         }
     }
 
-    /// The next statement before rows, and its line. Adds the tables that are created before it to `created`, with the
+    /// The next statement before rows, and its line. Adds the tables that are created before it to `created_tables`, with the
     /// types of their columns.
     fn next_statement(
         &mut self,
-        created: &mut BTreeMap<String, Types>,
-    ) -> Result<Option<(u64, Statement)>> {
+        created_tables: &mut BTreeMap<String, TypesByField>,
+    ) -> Result<Option<(u64, CopyStatement)>> {
         // The table whose columns are described in the following lines.
-        let mut open = None;
+        let mut current_table_types = None;
         loop {
-            let number = self.line;
+            let line_number = self.current_line;
             let Some(line) = self.next_line()? else { return Ok(None) };
-            if let Some(mut statement) = Statement::parse(&line) {
-                statement.types = created.get(&statement.table).cloned().unwrap_or_default();
-                return Ok(Some((number, statement)));
+            if let Some(mut statement) = CopyStatement::parse(&line) {
+                statement.types = created_tables.get(&statement.table).cloned().unwrap_or_default();
+                return Ok(Some((line_number, statement)));
             }
-            if let Some(table) = copy::created(&line) {
-                open = Some(created.entry(table).or_default());
-            } else if let Some((name, kind)) = copy::column(&line) {
-                if let Some((types, kind)) = open.as_deref_mut().zip(kind) {
+            if let Some(table) = pg_copy::parse_create_table(&line) {
+                current_table_types = Some(created_tables.entry(table).or_default());
+            } else if let Some((name, kind)) = pg_copy::parse_column_definition(&line) {
+                if let Some((types, kind)) = current_table_types.as_deref_mut().zip(kind) {
                     types.insert(name, kind);
                 }
             } else {
-                open = None;
+                current_table_types = None;
             }
         }
     }
 
     /// Takes a line of a dump, without its end. Returns `None` at the end of the input.
     fn next_line(&mut self) -> Result<Option<Vec<u8>>> {
-        if self.start == self.buffer.len() && !self.fill()? {
+        if self.unread_offset == self.buffer.len() && !self.fill_buffer()? {
             return Ok(None);
         }
         let Some(length) = self.line_length()? else {
-            return Err(self.at_line(self.line, &too_long()));
+            return Err(self.fatal_error_at_line(self.current_line, &too_long_error()));
         };
-        let line = self.buffer[self.start..self.start + length].trim_ascii_end().to_vec();
-        self.take_line(length);
+        let line =
+            self.buffer[self.unread_offset..self.unread_offset + length].trim_ascii_end().to_vec();
+        self.consume_line(length);
         Ok(Some(line))
     }
 }
 
-/// Whether a line of `text` from `searched` on is a document. Sets `searched` to the first incomplete line.
-fn has_document(text: &[u8], searched: &mut usize) -> bool {
-    while let Some(length) = memchr(b'\n', &text[*searched..]) {
-        if is_document(&text[*searched..*searched + length]) {
+/// Whether a line of `text` from `searched_len` on is a document. Sets `searched_len` to the first incomplete line.
+fn has_document(text: &[u8], searched_len: &mut usize) -> bool {
+    while let Some(length) = memchr(b'\n', &text[*searched_len..]) {
+        if is_document(&text[*searched_len..*searched_len + length]) {
             return true;
         }
-        *searched += length + 1;
+        *searched_len += length + 1;
     }
     false
 }
@@ -502,7 +529,7 @@ fn line_of(text: &[u8], line_end: u8) -> &[u8] {
 }
 
 fn is_document(line: &[u8]) -> bool {
-    let line = without_comma(line).trim_ascii_start();
+    let line = strip_trailing_comma(line).trim_ascii_start();
     // A text of several lines can contain the line `{}`.
     line.starts_with(b"{")
         && memchr(b'"', line).is_some()
@@ -523,15 +550,15 @@ fn begins_like_json(text: &[u8]) -> bool {
 }
 
 /// Whether the name of the file ends like that of a compressed one.
-fn has_packed_name(name: &Path) -> bool {
+fn has_compressed_name(name: &Path) -> bool {
     let name = name.to_string_lossy().to_lowercase();
-    PACKED.iter().any(|ending| name.ends_with(ending))
+    COMPRESSED_EXTENSIONS.iter().any(|ending| name.ends_with(ending))
 }
 
 /// Whether the name of the file ends like that of a table.
 fn has_table_name(name: &Path) -> bool {
     let name = name.to_string_lossy().to_lowercase();
-    let unpacked = PACKED.iter().find_map(|ending| name.strip_suffix(*ending));
+    let unpacked = COMPRESSED_EXTENSIONS.iter().find_map(|ending| name.strip_suffix(*ending));
     let name = unpacked.unwrap_or(&name);
-    TABLES.iter().any(|ending| name.ends_with(*ending))
+    TABLE_EXTENSIONS.iter().any(|ending| name.ends_with(*ending))
 }

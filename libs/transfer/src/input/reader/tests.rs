@@ -7,16 +7,16 @@ use serde_json::Value;
 use super::*;
 
 /// Returns a few bytes per read, like a slow pipe.
-struct Trickle(Cursor<Vec<u8>>, usize);
+struct SlowReader(Cursor<Vec<u8>>, usize);
 
-impl Read for Trickle {
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        let length = into.len().min(self.1);
-        self.0.read(&mut into[..length])
+impl Read for SlowReader {
+    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
+        let length = buf.len().min(self.1);
+        self.0.read(&mut buf[..length])
     }
 }
 
-fn value(text: &[u8]) -> Result<Value> {
+fn parse_object(text: &[u8]) -> Result<Value> {
     match serde_json::from_slice(text) {
         Ok(value @ Value::Object(_)) => Ok(value),
         Ok(_) => Err(Error::invalid("no object")),
@@ -24,19 +24,23 @@ fn value(text: &[u8]) -> Result<Value> {
     }
 }
 
-type Found = Vec<(u64, Option<String>)>;
+type NumberedDocuments = Vec<(u64, Option<String>)>;
 
 /// Reads `bytes`. Returns the line and text of each document, and the error that ended reading.
-fn read(bytes: &[u8], piece: usize, text_bytes_max: usize) -> (Found, Option<Error>) {
-    let raw = Box::new(Trickle(Cursor::new(bytes.to_vec()), piece));
-    let mut documents = match Documents::new(raw, Path::new("test"), None) {
+fn read(
+    bytes: &[u8],
+    chunk_size: usize,
+    text_bytes_max: usize,
+) -> (NumberedDocuments, Option<Error>) {
+    let raw = Box::new(SlowReader(Cursor::new(bytes.to_vec()), chunk_size));
+    let mut documents = match DocumentReader::new(raw, Path::new("test"), None) {
         Ok(documents) => documents,
         Err(error) => return (Vec::new(), Some(error)),
     };
     documents.text_bytes_max = text_bytes_max;
     let mut found = Vec::new();
     loop {
-        match documents.next(&mut |text| value(text)) {
+        match documents.next(&mut |text| parse_object(text)) {
             Ok(Some((line, item))) => found.push((line, item.ok().map(|item| item.to_string()))),
             Ok(None) => return (found, None),
             Err(error) => return (found, Some(error)),
@@ -44,24 +48,25 @@ fn read(bytes: &[u8], piece: usize, text_bytes_max: usize) -> (Found, Option<Err
     }
 }
 
-fn texts(bytes: &[u8]) -> Vec<String> {
+fn read_all_texts(bytes: &[u8]) -> Vec<String> {
     let mut texts = Vec::new();
-    for piece in [1, 3, 1000] {
-        let (found, error) = read(bytes, piece, 100);
+    for chunk_size in [1, 3, 1000] {
+        let (found, error) = read(bytes, chunk_size, 100);
         assert!(error.is_none(), "{error:?}");
         let found: Vec<String> = found.into_iter().map(|(_, text)| text.unwrap()).collect();
-        assert!(piece == 1 || texts == found, "{texts:?} and {found:?}");
+        assert!(chunk_size == 1 || texts == found, "{texts:?} and {found:?}");
         texts = found;
     }
     texts
 }
 
-const EXPECTED: [&str; 3] = [r#"{"a":1}"#, r#"{"b":[{"x":"}\""},{"y":2}]}"#, r#"{"c":{}}"#];
+const EXPECTED_DOCUMENTS: [&str; 3] =
+    [r#"{"a":1}"#, r#"{"b":[{"x":"}\""},{"y":2}]}"#, r#"{"c":{}}"#];
 
 #[test]
 fn documents_are_the_same_in_every_layout() {
-    let [a, b, c] = EXPECTED;
-    let pretty: Vec<String> = EXPECTED
+    let [a, b, c] = EXPECTED_DOCUMENTS;
+    let pretty: Vec<String> = EXPECTED_DOCUMENTS
         .iter()
         .map(|text| format!("{:#}", serde_json::from_str::<Value>(text).unwrap()))
         .collect();
@@ -85,12 +90,12 @@ fn documents_are_the_same_in_every_layout() {
         "{\"a\":1}\n{\"b\": [\n{\"x\":\"}\\\"\"},\n{\"y\":2}\n]}\n{\"c\":{}}".to_owned(),
     ];
     for layout in layouts {
-        assert_eq!(texts(layout.as_bytes()), EXPECTED, "{layout}");
-        let little: Vec<u8> = layout.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(texts(&little), EXPECTED, "{layout}");
+        assert_eq!(read_all_texts(layout.as_bytes()), EXPECTED_DOCUMENTS, "{layout}");
+        let utf16_le: Vec<u8> = layout.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read_all_texts(&utf16_le), EXPECTED_DOCUMENTS, "{layout}");
     }
-    assert_eq!(texts(b""), [""; 0]);
-    assert_eq!(texts(b" [ ]\n"), [""; 0]);
+    assert_eq!(read_all_texts(b""), [""; 0]);
+    assert_eq!(read_all_texts(b" [ ]\n"), [""; 0]);
 }
 
 #[test]
@@ -107,8 +112,8 @@ fn a_damaged_line_is_rejected_alone_and_keeps_its_number() {
         (8, text("{\"e\":5}")),
         (9, None),
     ];
-    for piece in [1, 1000] {
-        let (found, error) = read(bytes, piece, 100);
+    for chunk_size in [1, 1000] {
+        let (found, error) = read(bytes, chunk_size, 100);
         assert_eq!((found, error.map(|error| error.to_string())), (expected.clone(), None));
     }
     let (found, error) = read(b"torn\":1}\n{\"b\":2}\n", 1000, 100);
@@ -150,12 +155,12 @@ fn a_document_is_given_before_there_is_more_input() {
         zstandard.write_all(text).unwrap();
         zstandard.flush().unwrap();
         for bytes in [text, gzip.get_ref(), zstandard.get_ref()] {
-            for place in [Place::Values, Place::Detected] {
+            for location in [RecordsLocation::TopLevel, RecordsLocation::AutoDetect] {
                 let (reader, mut writer) = std::io::pipe().unwrap();
                 writer.write_all(bytes).unwrap();
-                let documents = Documents::new(Box::new(reader), Path::new("test"), None);
-                let mut documents = documents.unwrap().at(place);
-                let (line, item) = documents.next(&mut |text| value(text)).unwrap().unwrap();
+                let documents = DocumentReader::new(Box::new(reader), Path::new("test"), None);
+                let mut documents = documents.unwrap().with_records_location(location);
+                let (line, item) = documents.next(&mut |text| parse_object(text)).unwrap().unwrap();
                 assert_eq!((line, item.unwrap()), (1, serde_json::json!({ "a": 1 })));
             }
         }
@@ -175,27 +180,30 @@ fn a_line_too_long_is_skipped_and_those_around_it_are_kept() {
 fn memory_does_not_grow_with_the_input_in_any_layout() {
     let document = format!(r#"{{"text":"{}"}}"#, "x".repeat(4000));
     let pretty = document.replace(':', ":\n");
-    let count = 8 * READ_BYTES / document.len();
-    for (first, document, between, last) in [
+    let count = 8 * READ_BUFFER_BYTES / document.len();
+    for (prefix, document, between, suffix) in [
         ("", &document, "\n", ""),
         ("", &document, " ", ""),
         ("[", &document, ",", "]"),
         ("", &pretty, "\n", ""),
         ("[\n", &pretty, ",\n", "\n]"),
     ] {
-        let text = format!("{first}{}{last}", vec![document.as_str(); count].join(between));
+        let text = format!("{prefix}{}{suffix}", vec![document.as_str(); count].join(between));
         let raw = Box::new(Cursor::new(text.into_bytes()));
-        let mut documents = Documents::new(raw, Path::new("test"), None).unwrap();
+        let mut documents = DocumentReader::new(raw, Path::new("test"), None).unwrap();
         documents.text_bytes_max = 10_000;
-        let mut found = 0;
-        let mut buffered = 0;
-        while let Some((_, item)) = documents.next(&mut |text| value(text)).unwrap() {
+        let mut document_count = 0;
+        let mut buffer_capacity_max = 0;
+        while let Some((_, item)) = documents.next(&mut |text| parse_object(text)).unwrap() {
             item.unwrap();
-            found += 1;
-            buffered = buffered.max(documents.buffer.capacity());
+            document_count += 1;
+            buffer_capacity_max = buffer_capacity_max.max(documents.buffer.capacity());
         }
-        assert_eq!(found, count);
-        assert!(buffered < 4 * READ_BYTES, "{buffered} bytes, with {between:?} between documents");
+        assert_eq!(document_count, count);
+        assert!(
+            buffer_capacity_max < 4 * READ_BUFFER_BYTES,
+            "{buffer_capacity_max} bytes, with {between:?} between documents"
+        );
     }
 }
 
@@ -210,8 +218,8 @@ fn packed_input_is_recognised_and_may_have_several_parts() {
     }
     let mut zstandard = zstd::encode_all(&text[..9], 1).unwrap();
     zstandard.extend(zstd::encode_all(&text[9..], 1).unwrap());
-    assert_eq!(texts(&gzip), texts(text));
-    assert_eq!(texts(&zstandard), texts(text));
+    assert_eq!(read_all_texts(&gzip), read_all_texts(text));
+    assert_eq!(read_all_texts(&zstandard), read_all_texts(text));
 
     let (_, error) = read(&gzip[..gzip.len() - 8], 1000, 100);
     assert!(error.unwrap().to_string().contains("test"), "the name of the file");

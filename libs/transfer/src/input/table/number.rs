@@ -9,26 +9,26 @@ use std::borrow::Cow;
 use blockdb::{Document, Value};
 use serde::{Deserialize, Serialize};
 
-pub use self::cents::cents;
+pub use self::cents::parse_cents;
 pub use self::currency::is_same_currency;
 use self::currency::{YEN_IN_SHIFT_JIS, without_currency};
 
 /// Significant digits that every 64-bit float preserves (IEEE 754, DBL_DIG).
-const DIGITS_KEPT: usize = 15;
+const F64_EXACT_DIGITS: usize = 15;
 /// Number of digits between two marks of thousands.
 const GROUP_DIGITS: usize = 3;
 /// Characters that separate thousands in addition to the comma or point: spaces of four widths, and apostrophes.
-const GROUP_MARKS: [char; 6] = [' ', '\u{2009}', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
+const THOUSANDS_SEPARATORS: [char; 6] = [' ', '\u{2009}', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 
 /// Invisible characters around numbers in Hebrew and Arabic text.
-const DIRECTION_MARKS: [char; 2] = ['\u{200E}', '\u{200F}'];
+const TEXT_DIRECTION_MARKS: [char; 2] = ['\u{200E}', '\u{200F}'];
 /// Number of letters in the code of a currency and a mark such as `CR`.
-const CODE_LETTERS: usize = 5;
+const CURRENCY_AND_MARK_LETTERS_MAX: usize = 5;
 /// Words in the names of columns with sums of money.
 const MONEY_WORDS: &str = "amount amt money balance debit debits credit credits withdrawal withdrawals deposit deposits inflow outflow betrag umsatz soll haben \
     belastung gutschrift saldo montant débit crédit solde importe monto importo bedrag belopp beløp beløb summa suma kwota částka összeg tutar сумма";
 /// Parts of such names in languages without spaces.
-const MONEY_PARTS: &str = "金额 金額 余额 残高 入金 出金 支出 收入 금액 잔액 입금 출금";
+const MONEY_SUBSTRINGS: &str = "金额 金額 余额 残高 入金 出金 支出 收入 금액 잔액 입금 출금";
 /// Words in the names of other columns whose numbers are not versions or codes.
 const QUANTITY_WORDS: &str = "price total cost fee fees gross quantity preis valor";
 
@@ -40,68 +40,68 @@ pub fn has_word(name: &str, words: &str) -> bool {
 }
 
 /// Whether the numbers in a field with this name identify something.
-pub fn names_code(name: &str) -> bool {
+pub fn is_code_field_name(name: &str) -> bool {
     name == "#" || has_word(name, "account card id no number code konto")
 }
 
 /// Whether a field with this name has sums of money.
-pub fn names_money(name: &str) -> bool {
-    (has_word(name, MONEY_WORDS) && !names_code(name))
+pub fn is_money_field_name(name: &str) -> bool {
+    (has_word(name, MONEY_WORDS) && !is_code_field_name(name))
         || name.ends_with("Amount")
         || name.ends_with("Balance")
-        || MONEY_PARTS.split(' ').any(|it| name.contains(it))
+        || MONEY_SUBSTRINGS.split(' ').any(|it| name.contains(it))
 }
 
 /// Whether the numbers in a field with this name are quantities.
-pub fn names_amount(name: &str) -> bool {
-    names_money(name) || has_word(name, QUANTITY_WORDS)
+pub fn is_amount_field_name(name: &str) -> bool {
+    is_money_field_name(name) || has_word(name, QUANTITY_WORDS)
 }
 
 /// The character before the decimals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Decimal {
+pub enum DecimalSeparator {
     /// 12.5
     Point,
     /// 12,5
     Comma,
 }
 
-impl Decimal {
+impl DecimalSeparator {
     fn mark(self) -> char {
         match self {
-            Decimal::Point => '.',
-            Decimal::Comma => ',',
+            DecimalSeparator::Point => '.',
+            DecimalSeparator::Comma => ',',
         }
     }
 
     /// The character that can then separate thousands.
-    pub(crate) fn other(self) -> Decimal {
+    pub(crate) fn other_mark(self) -> DecimalSeparator {
         match self {
-            Decimal::Point => Decimal::Comma,
-            Decimal::Comma => Decimal::Point,
+            DecimalSeparator::Point => DecimalSeparator::Comma,
+            DecimalSeparator::Comma => DecimalSeparator::Point,
         }
     }
 }
 
 /// A number that prints the same again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Plain {
+pub struct PlainNumber {
     /// Number of decimals.
     pub decimals: usize,
     /// Whether the number ends with a zero that only prints with this number of decimals, as in 12.50.
-    pub has_padding: bool,
+    pub has_trailing_zero: bool,
     /// Whether the decimals could be thousands, as in 1,234.
     pub could_be_thousands: bool,
 }
 
 /// Parses a number that prints the same again. Returns `None` for any other text.
-pub fn plain(text: &str, decimal: Decimal) -> Option<Plain> {
-    let (whole, rest) = split_digits(text.strip_prefix('-').unwrap_or(text))?;
+pub fn parse_plain(text: &str, decimal: DecimalSeparator) -> Option<PlainNumber> {
+    let (integer_part, rest) = split_digits(text.strip_prefix('-').unwrap_or(text))?;
     let (fraction, exponent) = match rest.strip_prefix([decimal.mark()]) {
         Some(rest) => split_digits(rest)?,
         None => ("", rest),
     };
-    if (whole.len() > 1 && whole.starts_with('0')) || text == "-0" {
+    if (integer_part.len() > 1 && integer_part.starts_with('0')) || text == "-0" {
         return None;
     }
     // Programs print the sign of an exponent. Without it, 12E5 may be the number of an article.
@@ -109,15 +109,17 @@ pub fn plain(text: &str, decimal: Decimal) -> Option<Plain> {
     if has_exponent && !is_digits(exponent.strip_prefix(['e', 'E'])?.strip_prefix(['+', '-'])?) {
         return None;
     }
-    let is_short = !has_exponent && whole.len() + fraction.len() <= DIGITS_KEPT;
-    if !is_short && !is_exact(&json(text, decimal)) {
+    let is_short = !has_exponent && integer_part.len() + fraction.len() <= F64_EXACT_DIGITS;
+    if !is_short && !is_exactly_representable(&to_json(text, decimal)) {
         return None;
     }
     let decimals = if has_exponent { 0 } else { fraction.len() };
-    Some(Plain {
+    Some(PlainNumber {
         decimals,
-        has_padding: decimals > 1 && fraction.ends_with('0'),
-        could_be_thousands: decimals == GROUP_DIGITS && whole.len() <= GROUP_DIGITS && whole != "0",
+        has_trailing_zero: decimals > 1 && fraction.ends_with('0'),
+        could_be_thousands: decimals == GROUP_DIGITS
+            && integer_part.len() <= GROUP_DIGITS
+            && integer_part != "0",
     })
 }
 
@@ -127,16 +129,16 @@ fn split_digits(text: &str) -> Option<(&str, &str)> {
     (count > 0).then(|| text.split_at(count))
 }
 
-/// A number accepted by [`plain`], in JSON.
-pub fn json(text: &str, decimal: Decimal) -> Cow<'_, str> {
+/// A number accepted by [`parse_plain`], in JSON.
+pub fn to_json(text: &str, decimal: DecimalSeparator) -> Cow<'_, str> {
     match decimal {
-        Decimal::Comma if text.contains(',') => Cow::Owned(text.replace(',', ".")),
+        DecimalSeparator::Comma if text.contains(',') => Cow::Owned(text.replace(',', ".")),
         _ => Cow::Borrowed(text),
     }
 }
 
 /// The value of a number in JSON: a float if it has decimals or an exponent, and otherwise an integer.
-pub fn value(json: &str) -> Option<Value> {
+pub fn value_from_json(json: &str) -> Option<Value> {
     match json.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
         true => json.parse().ok().map(Value::Float),
         false => json.parse().ok().map(Value::Int),
@@ -145,24 +147,24 @@ pub fn value(json: &str) -> Option<Value> {
 
 /// Parses a number in any common notation, and returns it in JSON. Used if the type is declared: `007`, `+5`, `.5` and
 /// `1,234.50` are numbers then.
-pub fn any(text: &str, decimal: Decimal) -> Option<String> {
+pub fn parse_any_notation(text: &str, decimal: DecimalSeparator) -> Option<String> {
     let (sign, digits) = match text.strip_prefix(['-', '\u{2212}']) {
         Some(digits) => ("-", digits),
         None => ("", text.strip_prefix('+').unwrap_or(text)),
     };
     let (mantissa, exponent) = digits.split_once(['e', 'E']).unzip();
     let mantissa = mantissa.unwrap_or(digits);
-    let (whole, fraction) = mantissa.split_once(decimal.mark()).unwrap_or((mantissa, ""));
-    let whole = without_groups(whole, decimal)?;
-    let has_digits = !whole.is_empty() || !fraction.is_empty();
+    let (integer_part, fraction) = mantissa.split_once(decimal.mark()).unwrap_or((mantissa, ""));
+    let integer_part = without_thousands_separators(integer_part, decimal)?;
+    let has_digits = !integer_part.is_empty() || !fraction.is_empty();
     if !has_digits || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let whole = match whole.trim_start_matches('0') {
+    let integer_part = match integer_part.trim_start_matches('0') {
         "" => "0",
-        whole => whole,
+        integer_part => integer_part,
     };
-    let mut json = format!("{sign}{whole}");
+    let mut json = format!("{sign}{integer_part}");
     if !fraction.is_empty() {
         json.push('.');
         json += fraction;
@@ -185,19 +187,19 @@ pub struct Amount<'a> {
 }
 
 /// A number in a notation for people.
-pub struct Formatted {
+pub struct FormattedNumber {
     pub json: String,
     /// Number of decimals.
-    pub decimals: usize,
+    pub decimal_places: usize,
     /// Whether it has marks between thousands.
-    pub is_grouped: bool,
+    pub has_thousands_marks: bool,
     /// Whether the notation excludes a version, a telephone number and an address.
-    pub is_amount: bool,
+    pub has_amount_notation: bool,
 }
 
 impl Amount<'_> {
     /// The number, if its decimals begin with `decimal`.
-    pub fn read(&self, decimal: Decimal) -> Option<Formatted> {
+    pub fn parse(&self, decimal: DecimalSeparator) -> Option<FormattedNumber> {
         let text = &*self.number;
         if !text
             .strip_suffix(decimal.mark())
@@ -211,10 +213,11 @@ impl Amount<'_> {
             return None;
         }
         let digits = text.trim_start_matches(['-', '+']);
-        let (whole, fraction) = digits.split_once(decimal.mark()).unwrap_or((digits, ""));
-        let is_code = fraction.is_empty() && whole.len() > 1 && whole.starts_with('0');
+        let (integer_part, fraction) = digits.split_once(decimal.mark()).unwrap_or((digits, ""));
+        let is_code =
+            fraction.is_empty() && integer_part.len() > 1 && integer_part.starts_with('0');
         // With these currencies, $1,200 is not a price with three decimals.
-        let has_thousands = decimal == Decimal::Comma
+        let has_thousands = decimal == DecimalSeparator::Comma
             && fraction.len() == GROUP_DIGITS
             && matches!(
                 self.currency,
@@ -223,25 +226,31 @@ impl Amount<'_> {
         if is_code || has_thousands || text == "-0" {
             return None;
         }
-        let json = any(text, decimal).filter(|json| is_exact(json))?;
-        let is_grouped = !whole.is_empty() && !is_digits(whole);
-        let is_marked = is_grouped || whole.is_empty() || digits.len() < text.len();
+        let json =
+            parse_any_notation(text, decimal).filter(|json| is_exactly_representable(json))?;
+        let is_grouped = !integer_part.is_empty() && !is_digits(integer_part);
+        let is_marked = is_grouped || integer_part.is_empty() || digits.len() < text.len();
         let is_amount = self.currency.is_some_and(|it| it != YEN_IN_SHIFT_JIS)
             || (is_marked && !fraction.is_empty())
-            || whole.contains([',', '\'', '\u{2019}']);
-        Some(Formatted { json, decimals: fraction.len(), is_grouped, is_amount })
+            || integer_part.contains([',', '\'', '\u{2019}']);
+        Some(FormattedNumber {
+            json,
+            decimal_places: fraction.len(),
+            has_thousands_marks: is_grouped,
+            has_amount_notation: is_amount,
+        })
     }
 }
 
 /// Removes the notations of accounting from a text: a currency, and brackets, `DR` or a minus at the end for a negative amount.
-pub fn amount(text: &str) -> Amount<'_> {
+pub fn strip_accounting_notation(text: &str) -> Amount<'_> {
     let is_digit = |character: char| character.is_ascii_digit();
     let unchanged = Amount { number: Cow::Borrowed(text), currency: None };
     if text.starts_with(is_digit) && text.ends_with(is_digit) || !text.contains(is_digit) {
         return unchanged;
     }
     // This excludes most texts and times, without a search among the currencies.
-    if text.bytes().filter(u8::is_ascii_alphabetic).nth(CODE_LETTERS).is_some()
+    if text.bytes().filter(u8::is_ascii_alphabetic).nth(CURRENCY_AND_MARK_LETTERS_MAX).is_some()
         || text.contains(':')
     {
         return unchanged;
@@ -261,8 +270,8 @@ pub fn amount(text: &str) -> Amount<'_> {
         {
             rest = inner.trim();
             sign = Some(found);
-        } else if rest.starts_with(DIRECTION_MARKS) || rest.ends_with(DIRECTION_MARKS) {
-            rest = rest.trim_matches(DIRECTION_MARKS).trim();
+        } else if rest.starts_with(TEXT_DIRECTION_MARKS) || rest.ends_with(TEXT_DIRECTION_MARKS) {
+            rest = rest.trim_matches(TEXT_DIRECTION_MARKS).trim();
         } else {
             break;
         }
@@ -278,7 +287,7 @@ pub fn amount(text: &str) -> Amount<'_> {
 
 /// Removes a sign, or a mark for a debit or a credit. Returns the rest, and `-` or `+`.
 fn without_sign(text: &str) -> Option<(&str, &'static str)> {
-    if let Some((rest, sign)) = without_side(text) {
+    if let Some((rest, sign)) = strip_debit_credit_mark(text) {
         return Some((rest, sign));
     }
     // In India and Switzerland, such a dash stands for the cents.
@@ -293,7 +302,7 @@ fn without_sign(text: &str) -> Option<(&str, &'static str)> {
 }
 
 /// Removes a mark for a debit or a credit, such as `DR` or `(Cr)`. Returns the rest, and `-` or `+`.
-pub fn without_side(text: &str) -> Option<(&str, &'static str)> {
+pub fn strip_debit_credit_mark(text: &str) -> Option<(&str, &'static str)> {
     match text.as_bytes() {
         [.., b'0'..=b'9'] => None,
         // Banks in Brazil and Germany write one letter after the cents.
@@ -313,26 +322,31 @@ pub fn without_side(text: &str) -> Option<(&str, &'static str)> {
 
 /// A number such as `6,718.50` without the marks between its thousands. Returns `None` for any other text. Digits with only
 /// spaces between them could be a telephone number.
-pub fn ungrouped(text: &str, decimal: Decimal) -> Option<String> {
+pub fn remove_digit_groups(text: &str, decimal: DecimalSeparator) -> Option<String> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     if !digits.starts_with(|first: char| first.is_ascii_digit()) || !digits.contains(['.', ',']) {
         return None;
     }
-    let (whole, rest) = digits.split_at(digits.find(decimal.mark()).unwrap_or(digits.len()));
-    let Cow::Owned(whole) = without_groups(whole, decimal)? else { return None };
-    let number = format!("{}{whole}{rest}", &text[..text.len() - digits.len()]);
-    plain(&number, decimal).map(|_| number)
+    let (integer_part, rest) = digits.split_at(digits.find(decimal.mark()).unwrap_or(digits.len()));
+    let Cow::Owned(integer_part) = without_thousands_separators(integer_part, decimal)? else {
+        return None;
+    };
+    let number = format!("{}{integer_part}{rest}", &text[..text.len() - digits.len()]);
+    parse_plain(&number, decimal).map(|_| number)
 }
 
 /// Removes the marks between thousands. Returns `None` if they are not at the right places.
-fn without_groups(whole: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
-    let Some(mark) = whole.chars().find(|character| !character.is_ascii_digit()) else {
-        return Some(Cow::Borrowed(whole));
+fn without_thousands_separators(
+    integer_part: &str,
+    decimal: DecimalSeparator,
+) -> Option<Cow<'_, str>> {
+    let Some(mark) = integer_part.chars().find(|character| !character.is_ascii_digit()) else {
+        return Some(Cow::Borrowed(integer_part));
     };
-    if mark != decimal.other().mark() && !GROUP_MARKS.contains(&mark) {
+    if mark != decimal.other_mark().mark() && !THOUSANDS_SEPARATORS.contains(&mark) {
         return None;
     }
-    let mut groups = whole.split(mark);
+    let mut groups = integer_part.split(mark);
     // With the other decimal character, 0.125 is not a group of thousands.
     let is_first =
         |first: &&str| is_digits(first) && first.len() <= GROUP_DIGITS && !first.starts_with('0');
@@ -357,8 +371,8 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Whether a document keeps all digits of a number in JSON.
-pub fn is_exact(number: &str) -> bool {
-    let is_short = number.len() <= DIGITS_KEPT && !number.contains(['e', 'E']);
+pub fn is_exactly_representable(number: &str) -> bool {
+    let is_short = number.len() <= F64_EXACT_DIGITS && !number.contains(['e', 'E']);
     is_short || Document::from_json(&format!("{{\"n\":{number}}}")).is_ok()
 }
 
@@ -370,7 +384,7 @@ mod tests {
     fn a_number_is_plain_only_if_it_prints_as_the_same_text() {
         for text in ["0", "-5", "12.50", "7.00", "-0.5", "9223372036854775807", "1.5e-07", "1E+16"]
         {
-            assert!(plain(text, Decimal::Point).is_some(), "{text}");
+            assert!(parse_plain(text, DecimalSeparator::Point).is_some(), "{text}");
         }
         for text in [
             "",
@@ -390,35 +404,44 @@ mod tests {
             "12345678901234567.89",
             "４",
         ] {
-            assert_eq!(plain(text, Decimal::Point), None, "{text}");
+            assert_eq!(parse_plain(text, DecimalSeparator::Point), None, "{text}");
         }
-        assert!(plain("12,50", Decimal::Comma).is_some_and(|number| number.has_padding));
-        assert!(plain("1,234", Decimal::Comma).is_some_and(|number| number.could_be_thousands));
-        assert!(plain("0,234", Decimal::Comma).is_some_and(|number| !number.could_be_thousands));
-        assert_eq!(json("-12,50", Decimal::Comma), "-12.50");
+        assert!(
+            parse_plain("12,50", DecimalSeparator::Comma)
+                .is_some_and(|number| number.has_trailing_zero)
+        );
+        assert!(
+            parse_plain("1,234", DecimalSeparator::Comma)
+                .is_some_and(|number| number.could_be_thousands)
+        );
+        assert!(
+            parse_plain("0,234", DecimalSeparator::Comma)
+                .is_some_and(|number| !number.could_be_thousands)
+        );
+        assert_eq!(to_json("-12,50", DecimalSeparator::Comma), "-12.50");
     }
 
     #[test]
     fn a_declared_number_can_have_any_notation() {
         let cases = [
-            ("007", Decimal::Point, Some("7")),
-            ("+.50", Decimal::Point, Some("0.50")),
-            ("1,234,567.5", Decimal::Point, Some("1234567.5")),
-            ("1.234,5", Decimal::Comma, Some("1234.5")),
-            ("1\u{A0}234,5", Decimal::Comma, Some("1234.5")),
-            ("12e5", Decimal::Point, Some("12e5")),
-            ("000", Decimal::Point, Some("0")),
-            ("0.125", Decimal::Comma, None),
-            ("12,34", Decimal::Point, None),
-            ("1234,567", Decimal::Point, None),
-            ("1,23,456", Decimal::Point, Some("123456")),
-            ("n/a", Decimal::Point, None),
-            ("", Decimal::Point, None),
-            (".", Decimal::Point, None),
-            ("$5", Decimal::Point, None),
+            ("007", DecimalSeparator::Point, Some("7")),
+            ("+.50", DecimalSeparator::Point, Some("0.50")),
+            ("1,234,567.5", DecimalSeparator::Point, Some("1234567.5")),
+            ("1.234,5", DecimalSeparator::Comma, Some("1234.5")),
+            ("1\u{A0}234,5", DecimalSeparator::Comma, Some("1234.5")),
+            ("12e5", DecimalSeparator::Point, Some("12e5")),
+            ("000", DecimalSeparator::Point, Some("0")),
+            ("0.125", DecimalSeparator::Comma, None),
+            ("12,34", DecimalSeparator::Point, None),
+            ("1234,567", DecimalSeparator::Point, None),
+            ("1,23,456", DecimalSeparator::Point, Some("123456")),
+            ("n/a", DecimalSeparator::Point, None),
+            ("", DecimalSeparator::Point, None),
+            (".", DecimalSeparator::Point, None),
+            ("$5", DecimalSeparator::Point, None),
         ];
         for (text, decimal, expected) in cases {
-            assert_eq!(any(text, decimal).as_deref(), expected, "{text}");
+            assert_eq!(parse_any_notation(text, decimal).as_deref(), expected, "{text}");
         }
     }
 }

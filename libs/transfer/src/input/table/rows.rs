@@ -8,17 +8,17 @@ use csv_core::{ReadRecordResult, Reader, ReaderBuilder, Terminator};
 use memchr::{memchr, memchr_iter, memchr2, memrchr};
 use serde::{Deserialize, Serialize};
 
-use super::copy;
-use crate::advice::NO_QUOTES;
+use super::pg_copy;
+use crate::option_names::NO_QUOTES;
 
 /// Number of fields for which a row has room at first.
 const FIELDS_EXPECTED: usize = 64;
 /// How PostgreSQL and MySQL write a missing value.
-pub const NULL: &[u8] = b"\\N";
+pub const NULL_MARKER: &[u8] = b"\\N";
 
 /// Notation of the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Notation {
+pub enum FieldNotation {
     /// Fields can be in quotes (RFC 4180).
     Quoted,
     /// Quotes are part of the values.
@@ -33,36 +33,36 @@ pub struct Dialect {
     pub separator: u8,
     /// The last byte of a row: a newline, or a carriage return in files of old Macs.
     pub line_end: u8,
-    pub notation: Notation,
+    pub notation: FieldNotation,
     /// Whether spaces after a separator are not part of the next field.
     pub skips_space: bool,
 }
 
 /// The result of searching for the end of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Extent {
+pub enum RowExtent {
     /// Length of the row, and the offset of the next one.
-    Whole { length: usize, next: usize },
+    Complete { length: usize, next_offset: usize },
     /// The row may continue after the end of the text.
-    Open,
+    Incomplete,
     /// The quotes are wrong, so the end is unknown.
-    Broken(Mistake),
+    BadQuotes(QuoteError),
 }
 
 /// A mistake in the quotes of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum QuoteError {
     /// The input ends within a quoted field.
     NotClosed,
     /// Text follows the closing quote of a field.
     TextAfterQuote,
 }
 
-impl Mistake {
-    pub fn error(self) -> Error {
+impl QuoteError {
+    pub fn to_error(self) -> Error {
         let cause = match self {
-            Mistake::NotClosed => "a field begins with a quote that is never closed",
-            Mistake::TextAfterQuote => "text follows the closing quote of a field",
+            QuoteError::NotClosed => "a field begins with a quote that is never closed",
+            QuoteError::TextAfterQuote => "text follows the closing quote of a field",
         };
         Error::invalid(format!(
             "{cause}; double the quotes within a quoted field, or use {NO_QUOTES} if quotes are part of the \
@@ -73,75 +73,82 @@ impl Mistake {
 
 impl Dialect {
     /// Finds the end of the row at the beginning of `text`. After the end of the input, the last row needs no line end.
-    pub fn extent(self, text: &[u8], has_ended: bool) -> Extent {
-        let line = match self.notation {
-            Notation::Escaped => copy::unescaped(self.line_end, text).next(),
-            Notation::Quoted | Notation::Plain => memchr(self.line_end, text),
+    pub fn row_extent(self, text: &[u8], is_end_of_input: bool) -> RowExtent {
+        let line_end_offset = match self.notation {
+            FieldNotation::Escaped => pg_copy::unescaped_offsets(self.line_end, text).next(),
+            FieldNotation::Quoted | FieldNotation::Plain => memchr(self.line_end, text),
         };
-        let first = &text[..line.unwrap_or(text.len())];
-        if self.notation == Notation::Quoted
-            && let Some(quote) = memchr(b'"', first)
+        let first_line = &text[..line_end_offset.unwrap_or(text.len())];
+        if self.notation == FieldNotation::Quoted
+            && let Some(quote) = memchr(b'"', first_line)
         {
-            let field = memrchr(self.separator, &first[..quote]).map_or(0, |before| before + 1);
-            return self.quoted_extent(text, field, has_ended);
+            let field_start =
+                memrchr(self.separator, &first_line[..quote]).map_or(0, |before| before + 1);
+            return self.quoted_extent(text, field_start, is_end_of_input);
         }
-        match line {
-            Some(end) => self.whole(text, end),
-            None if has_ended => self.whole(text, text.len()),
-            None => Extent::Open,
+        match line_end_offset {
+            Some(end) => self.complete_extent(text, end),
+            None if is_end_of_input => self.complete_extent(text, text.len()),
+            None => RowExtent::Incomplete,
         }
     }
 
-    fn quoted_extent(self, text: &[u8], mut at: usize, has_ended: bool) -> Extent {
-        // Each round begins at the first byte of a field, which is `at`.
+    fn quoted_extent(self, text: &[u8], mut offset: usize, is_end_of_input: bool) -> RowExtent {
+        // Each round begins at the first byte of a field, which is `offset`.
         loop {
             if self.skips_space {
-                at += text[at..].iter().take_while(|byte| **byte == b' ').count();
+                offset += text[offset..].iter().take_while(|byte| **byte == b' ').count();
             }
-            if text.get(at) == Some(&b'"') {
-                at = match after_quotes(text, at + 1, has_ended) {
+            if text.get(offset) == Some(&b'"') {
+                offset = match offset_after_closing_quote(text, offset + 1, is_end_of_input) {
                     Ok(after) => after,
                     Err(extent) => return extent,
                 };
-                at += text[at..].iter().take_while(|byte| self.is_blank(**byte)).count();
-                let padding = text[at..].iter().take_while(|byte| self.is_padding(**byte)).count();
-                let is_end = match text.get(at + padding) {
-                    None if !has_ended => return Extent::Open,
+                offset += text[offset..]
+                    .iter()
+                    .take_while(|byte| self.is_blank_after_quote(**byte))
+                    .count();
+                let padding = text[offset..]
+                    .iter()
+                    .take_while(|byte| self.is_line_end_padding(**byte))
+                    .count();
+                let is_end = match text.get(offset + padding) {
+                    None if !is_end_of_input => return RowExtent::Incomplete,
                     None => true,
                     Some(next) => {
                         *next == self.line_end || (padding == 0 && *next == self.separator)
                     }
                 };
                 if !is_end {
-                    return Extent::Broken(Mistake::TextAfterQuote);
+                    return RowExtent::BadQuotes(QuoteError::TextAfterQuote);
                 }
             }
-            match memchr2(self.separator, self.line_end, &text[at..]) {
-                Some(found) if text[at + found] == self.separator => at += found + 1,
-                Some(found) => return self.whole(text, at + found),
-                None if has_ended => return self.whole(text, text.len()),
-                None => return Extent::Open,
+            match memchr2(self.separator, self.line_end, &text[offset..]) {
+                Some(found) if text[offset + found] == self.separator => offset += found + 1,
+                Some(found) => return self.complete_extent(text, offset + found),
+                None if is_end_of_input => return self.complete_extent(text, text.len()),
+                None => return RowExtent::Incomplete,
             }
         }
     }
 
     /// The extent of a row whose line end is at `end`.
-    fn whole(self, text: &[u8], end: usize) -> Extent {
+    fn complete_extent(self, text: &[u8], end: usize) -> RowExtent {
         // MySQL does not escape a carriage return at the end of a value.
-        let padding_max = if self.notation == Notation::Escaped { 1 } else { end };
+        let padding_max = if self.notation == FieldNotation::Escaped { 1 } else { end };
         let last = text[..end].iter().rev().take(padding_max);
-        let length = end - last.take_while(|byte| self.is_padding(**byte)).count();
-        Extent::Whole { length, next: text.len().min(end + 1) }
+        let length = end - last.take_while(|byte| self.is_line_end_padding(**byte)).count();
+        RowExtent::Complete { length, next_offset: text.len().min(end + 1) }
     }
 
     /// Whether a byte before the line end belongs to it. Python on Windows writes two carriage returns before the newline,
     /// unless the file is opened with `newline=""`.
-    fn is_padding(self, byte: u8) -> bool {
+    fn is_line_end_padding(self, byte: u8) -> bool {
         matches!(byte, b'\r' | b'\n') && byte != self.line_end
     }
 
     /// Whether a byte can follow a closing quote. Some banks write a tab there, so that spreadsheets keep the digits.
-    fn is_blank(self, byte: u8) -> bool {
+    fn is_blank_after_quote(self, byte: u8) -> bool {
         matches!(byte, b'\t' | b' ') && byte != self.separator
     }
 
@@ -150,11 +157,11 @@ impl Dialect {
         let line = line.trim_ascii_end();
         let mut doubled = Vec::with_capacity(line.len());
         let mut is_quoted = false;
-        for (at, byte) in line.iter().enumerate() {
+        for (offset, byte) in line.iter().enumerate() {
             doubled.push(*byte);
             match byte {
-                b'"' if !is_quoted => is_quoted = at == 0 || line[at - 1] == self.separator,
-                b'"' if line.get(at + 1).is_none_or(|it| *it == self.separator) => {
+                b'"' if !is_quoted => is_quoted = offset == 0 || line[offset - 1] == self.separator,
+                b'"' if line.get(offset + 1).is_none_or(|it| *it == self.separator) => {
                     is_quoted = false
                 }
                 b'"' => {
@@ -171,31 +178,35 @@ impl Dialect {
     }
 
     /// Number of line ends in `text`.
-    pub fn lines(self, text: &[u8]) -> u64 {
+    pub fn count_lines(self, text: &[u8]) -> u64 {
         memchr_iter(self.line_end, text).count() as u64
     }
 }
 
-/// The offset after the closing quote of the field whose content begins at `at`.
-fn after_quotes(text: &[u8], mut at: usize, has_ended: bool) -> std::result::Result<usize, Extent> {
+/// The offset after the closing quote of the field whose content begins at `offset`.
+fn offset_after_closing_quote(
+    text: &[u8],
+    mut offset: usize,
+    is_end_of_input: bool,
+) -> std::result::Result<usize, RowExtent> {
     loop {
-        match memchr(b'"', &text[at..]) {
-            Some(found) => at += found + 1,
-            None if has_ended => return Err(Extent::Broken(Mistake::NotClosed)),
-            None => return Err(Extent::Open),
+        match memchr(b'"', &text[offset..]) {
+            Some(found) => offset += found + 1,
+            None if is_end_of_input => return Err(RowExtent::BadQuotes(QuoteError::NotClosed)),
+            None => return Err(RowExtent::Incomplete),
         }
-        match text.get(at) {
+        match text.get(offset) {
             // A doubled quote is part of the field.
-            Some(b'"') => at += 1,
-            None if !has_ended => return Err(Extent::Open),
-            _ => return Ok(at),
+            Some(b'"') => offset += 1,
+            None if !is_end_of_input => return Err(RowExtent::Incomplete),
+            _ => return Ok(offset),
         }
     }
 }
 
 /// The fields of one row.
 #[derive(Debug, Default)]
-pub struct Fields {
+pub struct RowFields {
     /// The values, one after the other.
     text: Vec<u8>,
     /// The offset of the end of each value. Only the first `count` are valid.
@@ -205,45 +216,46 @@ pub struct Fields {
     missing: Vec<bool>,
 }
 
-impl Fields {
+impl RowFields {
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// The value at `place`. `None` if the field is missing or empty.
-    pub fn get(&self, place: usize) -> Option<&[u8]> {
-        let end = *self.ends[..self.count].get(place)?;
-        let start = if place == 0 { 0 } else { self.ends[place - 1] };
+    /// The value at `index`. `None` if the field is missing or empty.
+    pub fn get(&self, index: usize) -> Option<&[u8]> {
+        let end = *self.ends[..self.count].get(index)?;
+        let start = if index == 0 { 0 } else { self.ends[index - 1] };
         let value = &self.text[start..end];
-        let is_missing = self.missing.get(place).copied().unwrap_or(value.is_empty());
+        let is_missing = self.missing.get(index).copied().unwrap_or(value.is_empty());
         (!is_missing).then_some(value)
     }
 
     /// Number of fields up to the last one with text.
-    pub fn filled(&self) -> usize {
+    pub fn len_without_trailing_blanks(&self) -> usize {
         let has_text =
-            |place: &usize| self.get(*place).is_some_and(|value| !value.trim_ascii().is_empty());
+            |index: &usize| self.get(*index).is_some_and(|value| !value.trim_ascii().is_empty());
         (0..self.count).rev().find(has_text).map_or(0, |last| last + 1)
     }
 
-    /// Whether the row fits a table with these `columns`, of which the last are `optional`.
+    /// Whether the row fits a table with these `column_count`, of which the last are `optional_count`.
     /// `width` includes fields at the end that have no name and no value.
-    pub fn fit(&self, columns: usize, optional: usize, width: usize) -> bool {
-        (columns - optional..=width).contains(&self.len()) && self.filled() <= columns
+    pub fn fits_table(&self, column_count: usize, optional_count: usize, width: usize) -> bool {
+        (column_count - optional_count..=width).contains(&self.len())
+            && self.len_without_trailing_blanks() <= column_count
     }
 
     /// The trimmed text of each field.
     pub fn texts(&self) -> Vec<String> {
         let text =
-            |place| String::from_utf8_lossy(self.get(place).unwrap_or_default()).trim().to_owned();
+            |index| String::from_utf8_lossy(self.get(index).unwrap_or_default()).trim().to_owned();
         (0..self.count).map(text).collect()
     }
 
-    /// Appends a space and `text` to the field at `place`, if the row has it.
-    pub fn append(&mut self, place: usize, text: &str) {
-        let Some(&end) = self.ends[..self.count].get(place) else { return };
+    /// Appends a space and `text` to the field at `index`, if the row has it.
+    pub fn append_to_field(&mut self, index: usize, text: &str) {
+        let Some(&end) = self.ends[..self.count].get(index) else { return };
         self.text.splice(end..end, b" ".iter().copied().chain(text.bytes()));
-        self.ends[place..self.count].iter_mut().for_each(|end| *end += 1 + text.len());
+        self.ends[index..self.count].iter_mut().for_each(|end| *end += 1 + text.len());
     }
 
     /// Removes all fields.
@@ -267,47 +279,52 @@ impl Fields {
 }
 
 /// Splits rows into fields. It reuses its memory for each row.
-pub struct Splitter {
+pub struct RowSplitter {
     pub dialect: Dialect,
-    pub fields: Fields,
+    pub fields: RowFields,
     /// Built when a row needs it, because this takes as long as splitting hundreds of rows.
     reader: Option<Reader>,
     /// The row without the spaces after separators.
-    packed: Vec<u8>,
+    stripped_row: Vec<u8>,
 }
 
-impl Splitter {
+impl RowSplitter {
     pub fn new(dialect: Dialect) -> Self {
-        Splitter { dialect, fields: Fields::default(), reader: None, packed: Vec::new() }
+        RowSplitter {
+            dialect,
+            fields: RowFields::default(),
+            reader: None,
+            stripped_row: Vec::new(),
+        }
     }
 
-    /// Splits a row, whose end was found with [`Dialect::extent`].
+    /// Splits a row, whose end was found with [`Dialect::row_extent`].
     pub fn split(&mut self, row: &[u8]) -> Result<()> {
-        if self.dialect.notation == Notation::Escaped {
-            return copy::split(row, self.dialect.separator, &mut self.fields);
+        if self.dialect.notation == FieldNotation::Escaped {
+            return pg_copy::split_row(row, self.dialect.separator, &mut self.fields);
         }
-        let has_tab = self.dialect.is_blank(b'\t') && memchr(b'\t', row).is_some();
+        let has_tab = self.dialect.is_blank_after_quote(b'\t') && memchr(b'\t', row).is_some();
         if !self.dialect.skips_space && !has_tab {
             self.parse(row);
             return Ok(());
         }
-        let mut packed = std::mem::take(&mut self.packed);
-        packed.clear();
-        self.dialect.pack(row, &mut packed);
-        self.parse(&packed);
-        self.packed = packed;
+        let mut stripped_row = std::mem::take(&mut self.stripped_row);
+        stripped_row.clear();
+        self.dialect.strip_padding(row, &mut stripped_row);
+        self.parse(&stripped_row);
+        self.stripped_row = stripped_row;
         Ok(())
     }
 
     /// Splits a row in which quotes only enclose whole fields. Returns `None` for any other row.
     fn parse_simple(&mut self, mut row: &[u8]) -> Option<()> {
         let Dialect { separator, notation, .. } = self.dialect;
-        let Fields { text, ends, count, .. } = &mut self.fields;
+        let RowFields { text, ends, count, .. } = &mut self.fields;
         text.clear();
         ends.clear();
         while !row.is_empty() || !ends.is_empty() {
             let (field, rest) = match row {
-                [b'"', inner @ ..] if notation == Notation::Quoted => {
+                [b'"', inner @ ..] if notation == FieldNotation::Quoted => {
                     let length = memchr(b'"', inner)?;
                     (&inner[..length], &inner[length + 1..])
                 }
@@ -332,7 +349,7 @@ impl Splitter {
         let reader = self.reader.get_or_insert_with(|| {
             ReaderBuilder::new().delimiter(separator).terminator(Terminator::Any(line_end)).build()
         });
-        let Fields { text, ends, count, .. } = &mut self.fields;
+        let RowFields { text, ends, count, .. } = &mut self.fields;
         // The parser needs a free byte even if it writes nothing.
         if text.len() < row.len() + 1 {
             text.resize(row.len() + 1, 0);
@@ -344,11 +361,11 @@ impl Splitter {
         let mut length = 0;
         for mut part in [row, &[self.dialect.line_end][..]] {
             while !part.is_empty() {
-                let (result, read, written, ended) =
+                let (result, read, written, ended_field_count) =
                     reader.read_record(part, &mut text[length..], &mut ends[*count..]);
                 part = &part[read..];
                 length += written;
-                *count += ended;
+                *count += ended_field_count;
                 if result == ReadRecordResult::OutputEndsFull {
                     ends.resize(ends.len() * 2, 0);
                 }
@@ -359,40 +376,40 @@ impl Splitter {
 
 impl Dialect {
     /// Copies a row without the spaces after separators and the tabs after quotes. Quoted fields keep theirs.
-    fn pack(self, row: &[u8], out: &mut Vec<u8>) {
-        let mut is_start = true;
-        let mut is_quoted = false;
-        let mut is_within = false;
+    fn strip_padding(self, row: &[u8], out: &mut Vec<u8>) {
+        let mut is_field_start = true;
+        let mut is_quoted_field = false;
+        let mut is_inside_quotes = false;
         for byte in row {
-            let is_after_quote = !is_start && is_quoted && !is_within;
-            if (is_start && *byte == b' ' && self.skips_space)
-                || (is_after_quote && self.is_blank(*byte))
+            let is_after_quote = !is_field_start && is_quoted_field && !is_inside_quotes;
+            if (is_field_start && *byte == b' ' && self.skips_space)
+                || (is_after_quote && self.is_blank_after_quote(*byte))
             {
                 continue;
             }
-            if is_start {
-                is_quoted = *byte == b'"' && self.notation == Notation::Quoted;
-                is_within = false;
+            if is_field_start {
+                is_quoted_field = *byte == b'"' && self.notation == FieldNotation::Quoted;
+                is_inside_quotes = false;
             }
-            if is_quoted && *byte == b'"' {
-                is_within = !is_within;
+            if is_quoted_field && *byte == b'"' {
+                is_inside_quotes = !is_inside_quotes;
             }
-            is_start = *byte == self.separator && !is_within;
+            is_field_start = *byte == self.separator && !is_inside_quotes;
             out.push(*byte);
         }
     }
 }
 
-/// A row of a [`Sample`].
+/// A row of a [`TableSample`].
 #[derive(Clone, Copy, Debug)]
-pub struct Row<'a> {
+pub struct RawRow<'a> {
     /// The line in which the row begins.
     pub line: u64,
     pub text: &'a [u8],
     /// The offset of the next row.
-    pub next: usize,
+    pub next_offset: usize,
     /// The mistake in the quotes of this line, if any.
-    pub mistake: Option<Mistake>,
+    pub quote_error: Option<QuoteError>,
 }
 
 /// The trimmed fields of a row.
@@ -403,55 +420,61 @@ pub struct TextRow {
 
 impl TextRow {
     /// Number of cells with text.
-    pub fn filled(&self) -> usize {
+    pub fn nonempty_count(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.is_empty()).count()
     }
 }
 
 /// The beginning of a table.
 #[derive(Clone, Copy, Debug)]
-pub struct Sample<'a> {
+pub struct TableSample<'a> {
     pub text: &'a [u8],
     /// Whether this is the whole table.
-    pub has_ended: bool,
+    pub is_whole_table: bool,
     /// The number of the first line.
-    pub line: u64,
+    pub first_line: u64,
 }
 
-impl<'a> Sample<'a> {
+impl<'a> TableSample<'a> {
     /// The sample after its first `length` bytes.
-    pub fn after(self, length: usize, dialect: Dialect) -> Self {
-        let line = self.line + dialect.lines(&self.text[..length]);
-        Sample { text: &self.text[length..], line, ..self }
+    pub fn skip_bytes(self, length: usize, dialect: Dialect) -> Self {
+        let line = self.first_line + dialect.count_lines(&self.text[..length]);
+        TableSample { text: &self.text[length..], first_line: line, ..self }
     }
 
     /// The well-formed rows that are not empty.
-    pub fn cells(self, dialect: Dialect) -> impl Iterator<Item = TextRow> {
-        let mut splitter = Splitter::new(dialect);
+    pub fn text_rows(self, dialect: Dialect) -> impl Iterator<Item = TextRow> {
+        let mut splitter = RowSplitter::new(dialect);
         self.rows(dialect).filter_map(move |row| {
-            splitter.split(row.text).ok().filter(|()| row.mistake.is_none())?;
-            (splitter.fields.filled() > 0)
+            splitter.split(row.text).ok().filter(|()| row.quote_error.is_none())?;
+            (splitter.fields.len_without_trailing_blanks() > 0)
                 .then(|| TextRow { line: row.line, cells: splitter.fields.texts() })
         })
     }
 
     /// The complete rows. After a mistake in the quotes, the next line is taken for a row.
-    pub fn rows(self, dialect: Dialect) -> impl Iterator<Item = Row<'a>> {
-        let mut at = 0;
-        let mut line = self.line;
+    pub fn rows(self, dialect: Dialect) -> impl Iterator<Item = RawRow<'a>> {
+        let mut offset = 0;
+        let mut line = self.first_line;
         std::iter::from_fn(move || {
-            let rest = self.text.get(at..).filter(|rest| !rest.is_empty())?;
-            let (length, next, mistake) = match dialect.extent(rest, self.has_ended) {
-                Extent::Whole { length, next } => (length, next, None),
-                Extent::Open => return None,
-                Extent::Broken(mistake) => {
-                    let length = memchr(dialect.line_end, rest).unwrap_or(rest.len());
-                    (length, rest.len().min(length + 1), Some(mistake))
-                }
+            let rest = self.text.get(offset..).filter(|rest| !rest.is_empty())?;
+            let (length, next_offset, quote_error) =
+                match dialect.row_extent(rest, self.is_whole_table) {
+                    RowExtent::Complete { length, next_offset: next } => (length, next, None),
+                    RowExtent::Incomplete => return None,
+                    RowExtent::BadQuotes(quote_error) => {
+                        let length = memchr(dialect.line_end, rest).unwrap_or(rest.len());
+                        (length, rest.len().min(length + 1), Some(quote_error))
+                    }
+                };
+            let row = RawRow {
+                line,
+                text: &rest[..length],
+                next_offset: offset + next_offset,
+                quote_error,
             };
-            let row = Row { line, text: &rest[..length], next: at + next, mistake };
-            at += next;
-            line += dialect.lines(&rest[..next]);
+            offset += next_offset;
+            line += dialect.count_lines(&rest[..next_offset]);
             Some(row)
         })
     }
@@ -464,44 +487,44 @@ mod tests {
     const CSV: Dialect = Dialect {
         separator: b',',
         line_end: b'\n',
-        notation: Notation::Quoted,
+        notation: FieldNotation::Quoted,
         skips_space: false,
     };
 
     fn fields(dialect: Dialect, row: &str) -> Vec<String> {
-        let mut splitter = Splitter::new(dialect);
+        let mut splitter = RowSplitter::new(dialect);
         // The memory of an earlier row must not change the result.
         splitter.split(b"an,earlier,row").unwrap();
         splitter.split(row.as_bytes()).unwrap();
-        let value = |place| splitter.fields.get(place).unwrap_or_default().to_vec();
-        (0..splitter.fields.len()).map(|place| String::from_utf8(value(place)).unwrap()).collect()
+        let value = |index| splitter.fields.get(index).unwrap_or_default().to_vec();
+        (0..splitter.fields.len()).map(|index| String::from_utf8(value(index)).unwrap()).collect()
     }
 
     #[test]
     fn a_row_ends_where_its_quotes_allow() {
-        let whole = |length, next| Extent::Whole { length, next };
+        let complete = |length, next| RowExtent::Complete { length, next_offset: next };
         let cases = [
-            ("a,b\nc", false, whole(3, 4)),
-            ("a,b\r\nc", false, whole(3, 5)),
-            ("a,b", false, Extent::Open),
-            ("a,b", true, whole(3, 3)),
-            ("\"a\nb\",c\n", false, whole(7, 8)),
-            ("\"a\"\"\nb\"\r\n", false, whole(7, 9)),
-            ("a,\"b\"", false, Extent::Open),
-            ("a,\"b\"", true, whole(5, 5)),
-            ("a,\"b\"\r", false, Extent::Open),
-            ("5\" pipe,b\n", false, whole(9, 10)),
-            ("\"a", true, Extent::Broken(Mistake::NotClosed)),
-            ("\"a\" b,c\n", false, Extent::Broken(Mistake::TextAfterQuote)),
-            ("\"\",\"\"\n", false, whole(5, 6)),
+            ("a,b\nc", false, complete(3, 4)),
+            ("a,b\r\nc", false, complete(3, 5)),
+            ("a,b", false, RowExtent::Incomplete),
+            ("a,b", true, complete(3, 3)),
+            ("\"a\nb\",c\n", false, complete(7, 8)),
+            ("\"a\"\"\nb\"\r\n", false, complete(7, 9)),
+            ("a,\"b\"", false, RowExtent::Incomplete),
+            ("a,\"b\"", true, complete(5, 5)),
+            ("a,\"b\"\r", false, RowExtent::Incomplete),
+            ("5\" pipe,b\n", false, complete(9, 10)),
+            ("\"a", true, RowExtent::BadQuotes(QuoteError::NotClosed)),
+            ("\"a\" b,c\n", false, RowExtent::BadQuotes(QuoteError::TextAfterQuote)),
+            ("\"\",\"\"\n", false, complete(5, 6)),
         ];
         for (text, has_ended, expected) in cases {
-            assert_eq!(CSV.extent(text.as_bytes(), has_ended), expected, "{text:?}");
+            assert_eq!(CSV.row_extent(text.as_bytes(), has_ended), expected, "{text:?}");
         }
         let mac = Dialect { line_end: b'\r', ..CSV };
-        assert_eq!(mac.extent(b"a,\"b\"\rc", false), whole(5, 6));
+        assert_eq!(mac.row_extent(b"a,\"b\"\rc", false), complete(5, 6));
         let spaced = Dialect { skips_space: true, ..CSV };
-        assert_eq!(spaced.extent(b"a, \"b\n\"\n", false), whole(7, 8));
+        assert_eq!(spaced.row_extent(b"a, \"b\n\"\n", false), complete(7, 8));
     }
 
     #[test]
@@ -512,7 +535,7 @@ mod tests {
         assert_eq!(fields(CSV, &",".repeat(1000)).len(), 1001);
         let spaced = Dialect { skips_space: true, ..CSV };
         assert_eq!(fields(spaced, "a, b c, \"d, \"\" e\",  f"), ["a", "b c", "d, \" e", "f"]);
-        let plain = Dialect { notation: Notation::Plain, ..CSV };
+        let plain = Dialect { notation: FieldNotation::Plain, ..CSV };
         assert_eq!(fields(plain, "\"a,b\""), ["\"a", "b\""]);
         let mac = Dialect { line_end: b'\r', ..CSV };
         assert_eq!(fields(mac, "a,b"), ["a", "b"]);

@@ -9,41 +9,41 @@ use blockdb::hosting::system::{Host, Workers};
 use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
-use super::copy;
-use super::evidence::Evidence;
-use super::heading::{Heading, Likeness};
+use super::evidence::ColumnEvidence;
+use super::full_scan::for_each_row_chunk;
 use super::options::TableOptions;
-use super::rows::{Dialect, NULL, Notation, Row, Sample, Splitter};
-use super::summary::{FOOTER_ROWS_MAX, Summaries};
-use super::types::Type;
-use super::whole::each_part;
-use crate::advice::HEADER;
+use super::pg_copy;
+use super::repeated_header::{HeaderMatch, HeaderMatcher};
+use super::rows::{Dialect, FieldNotation, NULL_MARKER, RawRow, RowSplitter, TableSample};
+use super::summary_rows::{FOOTER_ROWS_MAX, SummaryRows};
+use super::types::ColumnType;
+use crate::option_names::HEADER_OPTION;
 
 /// The rows that one task splits. This takes longer than the start of a thread.
 const TASK_ROWS: usize = 512;
 
 /// What is known about a table when its values are gathered.
-pub struct Shape<'a> {
+pub struct TableShape<'a> {
     pub dialect: Dialect,
     pub names: &'a [Option<String>],
     pub width: usize,
     /// The number of fields that a row can lack at its end.
-    pub optional: usize,
-    pub header: Option<u64>,
-    pub heading: &'a Heading,
+    pub optional_field_count: usize,
+    pub header_line: Option<u64>,
+    pub header_matcher: &'a HeaderMatcher,
 }
 
 /// What all rows of a table show.
-pub struct Gathered {
-    pub evidence: Vec<Evidence>,
+pub struct SurveyResult {
+    pub evidence: Vec<ColumnEvidence>,
     /// The rows that are not records. Their values do not count.
-    pub summaries: Summaries,
+    pub summaries: SummaryRows,
     pub is_day_first: Option<bool>,
 }
 
 /// The values of one column so far.
 struct ColumnSurvey {
-    evidence: Evidence,
+    evidence: ColumnEvidence,
     /// False if the column is declared or known to have another type.
     may_be_text: bool,
 }
@@ -51,9 +51,9 @@ struct ColumnSurvey {
 /// How many of some rows fit the header.
 #[derive(Default)]
 struct RowCounts {
-    fitting: u64,
-    misfits: u64,
-    first_misfit: Option<Misfit>,
+    matching_rows: u64,
+    mismatched_rows: u64,
+    first_mismatch: Option<FieldCountMismatch>,
     /// The order of day and month in the first date that shows it.
     is_day_first: Option<bool>,
 
@@ -63,9 +63,9 @@ struct RowCounts {
 
 /// A row with another number of fields than the header.
 #[derive(Clone, Copy)]
-struct Misfit {
+struct FieldCountMismatch {
     line: u64,
-    fields: usize,
+    field_count: usize,
 }
 
 /// The result of splitting some rows.
@@ -86,24 +86,29 @@ struct ColumnCells {
 }
 
 /// Gathers the values of the columns. Returns an error if most rows have another number of fields than the header.
-pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> Result<Gathered> {
-    let known = options.known.types();
-    let begin = |name: &Option<String>| {
+pub fn survey_columns(
+    sample: TableSample<'_>,
+    table: &TableShape<'_>,
+    options: &TableOptions,
+) -> Result<SurveyResult> {
+    let known_types = options.known.types();
+    let new_survey = |name: &Option<String>| {
         let name = name.as_deref().unwrap_or_default();
-        let declared = options.type_of(name);
-        let kind = declared.or(known.get(name).copied());
-        let may_be_text = kind.is_none_or(|kind| kind == Type::Text);
-        ColumnSurvey { evidence: Evidence::default(), may_be_text }
+        let declared = options.declared_type_of(name);
+        let kind = declared.or(known_types.get(name).copied());
+        let may_be_text = kind.is_none_or(|kind| kind == ColumnType::Text);
+        ColumnSurvey { evidence: ColumnEvidence::default(), may_be_text }
     };
-    let mut columns: Vec<ColumnSurvey> = table.names.iter().map(begin).collect();
+    let mut columns: Vec<ColumnSurvey> = table.names.iter().map(new_survey).collect();
     let mut counts = RowCounts::default();
     let workers = Workers::for_host(&Host::real());
-    let has_summaries = options.interprets() && table.dialect.notation != Notation::Escaped;
+    let has_summaries =
+        options.recognises_amounts() && table.dialect.notation != FieldNotation::Escaped;
     let mut summaries = match has_summaries {
-        true => Summaries::begin(sample, table),
-        false => Summaries::default(),
+        true => SummaryRows::from_first_rows(sample, table),
+        false => SummaryRows::default(),
     };
-    each_part(sample, table.dialect, options, |rows, is_last| {
+    for_each_row_chunk(sample, table.dialect, options, |rows, is_last| {
         if is_last && has_summaries {
             let last = &rows[rows.len().saturating_sub(FOOTER_ROWS_MAX)..];
             summaries.find_footer(last, sample, table.dialect, columns.len());
@@ -111,75 +116,84 @@ pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> 
         }
         let cannot_fail = "these tasks return no errors";
         let workers = workers.at_most(rows.len() / TASK_ROWS);
-        let split = |rows: &[Row<'_>]| Ok(table.split(rows, &columns, &summaries));
-        let mut pieces = workers.map_each(rows.chunks(TASK_ROWS), split).expect(cannot_fail);
-        pieces.retain(|piece| counts.add(&piece.counts));
-        let examine = |(place, column): (usize, &mut ColumnSurvey)| {
-            pieces.iter().for_each(|piece| column.add(&piece.columns[place]));
+        let split = |rows: &[RawRow<'_>]| Ok(table.split_rows(rows, &columns, &summaries));
+        let mut chunks = workers.map_owned(rows.chunks(TASK_ROWS), split).expect(cannot_fail);
+        chunks.retain(|chunk| counts.add(&chunk.counts));
+        let examine = |(column_index, column): (usize, &mut ColumnSurvey)| {
+            chunks.iter().for_each(|chunk| column.add(&chunk.columns[column_index]));
             Ok(())
         };
-        workers.map_each(columns.iter_mut().enumerate(), examine).expect(cannot_fail);
+        workers.map_owned(columns.iter_mut().enumerate(), examine).expect(cannot_fail);
         if counts.has_ended { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
 
-    if let Some(misfit) = counts.first_misfit.filter(|_| counts.misfits > counts.fitting) {
-        return Err(table.refusal(misfit));
+    if let Some(mismatch) =
+        counts.first_mismatch.filter(|_| counts.mismatched_rows > counts.matching_rows)
+    {
+        return Err(table.field_count_error(mismatch));
     }
     let evidence = columns.into_iter().map(|column| column.evidence).collect();
     let is_day_first = counts.is_day_first.or(summaries.is_day_first);
-    Ok(Gathered { evidence, summaries, is_day_first })
+    Ok(SurveyResult { evidence, summaries, is_day_first })
 }
 
-impl Shape<'_> {
+impl TableShape<'_> {
     /// Splits `rows`, and keeps the cells that `surveys` need.
-    fn split(
+    fn split_rows(
         &self,
-        rows: &[Row<'_>],
+        rows: &[RawRow<'_>],
         surveys: &[ColumnSurvey],
-        summaries: &Summaries,
+        summaries: &SummaryRows,
     ) -> SplitRows {
-        let is_escaped = self.dialect.notation == Notation::Escaped;
-        let needed: Vec<usize> =
-            (0..surveys.len()).filter(|place| surveys[*place].needs_values()).collect();
+        let is_escaped = self.dialect.notation == FieldNotation::Escaped;
+        let needed: Vec<usize> = (0..surveys.len())
+            .filter(|column_index| surveys[*column_index].needs_values())
+            .collect();
         let mut columns: Vec<ColumnCells> =
             surveys.iter().map(|_| ColumnCells::default()).collect();
         let mut counts = RowCounts::default();
-        let mut splitter = Splitter::new(self.dialect);
+        let mut splitter = RowSplitter::new(self.dialect);
         for row in rows {
-            if is_escaped && copy::is_end(row.text) {
+            if is_escaped && pg_copy::is_end_of_data(row.text) {
                 counts.has_ended = true;
                 break;
             }
-            if row.mistake.is_some() || splitter.split(strip_bom(row.text)).is_err() {
+            if row.quote_error.is_some() || splitter.split(strip_bom(row.text)).is_err() {
                 continue;
             }
             let fields = &splitter.fields;
-            match self.heading.likeness(fields) {
-                Likeness::None if fields.filled() > 0 && !summaries.has(row.text, fields) => {}
-                Likeness::OtherOrder => {
+            match self.header_matcher.compare(fields) {
+                HeaderMatch::None
+                    if fields.len_without_trailing_blanks() > 0
+                        && !summaries.is_summary_row(row.text, fields) => {}
+                HeaderMatch::Reordered => {
                     counts.has_ended = true;
                     break;
                 }
                 _ => continue,
             }
-            if !fields.fit(columns.len(), self.optional, self.width) {
+            if !fields.fits_table(columns.len(), self.optional_field_count, self.width) {
                 // A row that only continues a text says nothing about the header.
-                counts.misfits +=
+                counts.mismatched_rows +=
                     u64::from(summaries.date_column.is_none() || fields.get(0).is_some());
-                counts.first_misfit.get_or_insert(Misfit { line: row.line, fields: fields.len() });
+                counts.first_mismatch.get_or_insert(FieldCountMismatch {
+                    line: row.line,
+                    field_count: fields.len(),
+                });
                 continue;
             }
-            counts.fitting += 1;
-            if let (None, Some(place)) = (counts.is_day_first, summaries.date_column) {
-                counts.is_day_first = fields.get(place).and_then(is_day_first);
+            counts.matching_rows += 1;
+            if let (None, Some(column_index)) = (counts.is_day_first, summaries.date_column) {
+                counts.is_day_first = fields.get(column_index).and_then(is_day_first);
             }
 
-            for place in &needed {
-                let cell = fields.get(*place).filter(|cell| is_escaped || *cell != NULL);
+            for column_index in &needed {
+                let cell =
+                    fields.get(*column_index).filter(|cell| is_escaped || *cell != NULL_MARKER);
                 if let Some(cell) = cell {
                     // A cell with an invalid byte is stored as text.
                     let cell = std::str::from_utf8(cell).unwrap_or("\u{FFFD}");
-                    columns[*place].push(row.line, cell);
+                    columns[*column_index].push(row.line, cell);
                 }
             }
         }
@@ -187,15 +201,18 @@ impl Shape<'_> {
     }
 
     /// The error for a table most of whose rows do not fit.
-    fn refusal(&self, Misfit { line, fields }: Misfit) -> Error {
-        let columns = self.names.len();
-        let names = match self.header {
-            Some(header) => format!("the header in line {header} has {columns}"),
-            None => format!("there are names for {columns}"),
+    fn field_count_error(
+        &self,
+        FieldCountMismatch { line, field_count: fields }: FieldCountMismatch,
+    ) -> Error {
+        let column_count = self.names.len();
+        let expected_columns_text = match self.header_line {
+            Some(header) => format!("the header in line {header} has {column_count}"),
+            None => format!("there are names for {column_count}"),
         };
         Error::invalid(format!(
-            "line {line} has {fields} fields, but {names}; if another line is the header, name it with \
-             {HEADER}; if numbers have a decimal comma, save the table with another separator"
+            "line {line} has {fields} fields, but {expected_columns_text}; if another line is the header, name it with \
+             {HEADER_OPTION}; if numbers have a decimal comma, save the table with another separator"
         ))
     }
 }
@@ -206,10 +223,10 @@ impl RowCounts {
         if self.has_ended {
             return false;
         }
-        self.fitting += next.fitting;
-        self.misfits += next.misfits;
+        self.matching_rows += next.matching_rows;
+        self.mismatched_rows += next.mismatched_rows;
         self.is_day_first = self.is_day_first.or(next.is_day_first);
-        self.first_misfit = self.first_misfit.or(next.first_misfit);
+        self.first_mismatch = self.first_mismatch.or(next.first_mismatch);
 
         self.has_ended = next.has_ended;
         true

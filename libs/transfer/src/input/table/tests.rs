@@ -7,25 +7,27 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::input::{Documents, Place};
+use crate::input::{DocumentReader, RecordsLocation};
 
 /// Returns a few bytes per read, like a slow pipe.
-struct Pieces(Cursor<Vec<u8>>, usize);
+struct SlowReader(Cursor<Vec<u8>>, usize);
 
-impl Read for Pieces {
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        let length = into.len().min(self.1);
-        self.0.read(&mut into[..length])
+impl Read for SlowReader {
+    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
+        let length = buf.len().min(self.1);
+        self.0.read(&mut buf[..length])
     }
 }
 
 type Rows = Vec<(u64, std::result::Result<Value, String>)>;
 
 /// Reads `bytes`. Returns the line of each row, and its document or the reason why it was rejected.
-fn read(bytes: impl Into<Vec<u8>>, piece: usize, options: &TableOptions) -> Result<Rows> {
-    let raw = Box::new(Pieces(Cursor::new(bytes.into()), piece));
-    let documents = Documents::new(raw, Path::new("test"), None)?;
-    let mut documents = documents.at(Place::Detected).tables(options.clone());
+fn read(bytes: impl Into<Vec<u8>>, chunk_size: usize, options: &TableOptions) -> Result<Rows> {
+    let raw = Box::new(SlowReader(Cursor::new(bytes.into()), chunk_size));
+    let documents = DocumentReader::new(raw, Path::new("test"), None)?;
+    let mut documents = documents
+        .with_records_location(RecordsLocation::AutoDetect)
+        .with_table_options(options.clone());
     let mut parse = |text: &[u8]| {
         serde_json::from_slice::<Value>(text).map_err(|error| Error::invalid(error.to_string()))
     };
@@ -36,12 +38,12 @@ fn read(bytes: impl Into<Vec<u8>>, piece: usize, options: &TableOptions) -> Resu
     Ok(rows)
 }
 
-fn documents(text: impl Into<Vec<u8>>) -> Vec<Value> {
+fn read_documents(text: impl Into<Vec<u8>>) -> Vec<Value> {
     let rows = read(text, 1 << 20, &TableOptions::default()).unwrap();
     rows.into_iter().map(|(_, row)| row.unwrap()).collect()
 }
 
-fn refusal(text: &str) -> String {
+fn error_detail(text: &str) -> String {
     read(text, 1 << 20, &TableOptions::default()).unwrap_err().detail().to_owned()
 }
 
@@ -49,17 +51,17 @@ fn refusal(text: &str) -> String {
 fn no_part_of_a_line_end_becomes_part_of_a_value() {
     let expected = [json!({ "a": "x", "b": "1\n2\r3" }), json!({ "a": "y", "b": "z" })];
     for last in ["z", "\"z\""] {
-        for (between, end) in [("\r", "\r"), ("\r", "\n"), ("\r", ""), ("\r\r\n", "\r\r\n")] {
-            let text = format!("a,b{between}x,\"1\n2\r3\"{between}y,{last}{end}");
-            for piece in [1, 1 << 20] {
-                let rows = read(text.clone(), piece, &TableOptions::default()).unwrap();
+        for (line_end, end) in [("\r", "\r"), ("\r", "\n"), ("\r", ""), ("\r\r\n", "\r\r\n")] {
+            let text = format!("a,b{line_end}x,\"1\n2\r3\"{line_end}y,{last}{end}");
+            for chunk_size in [1, 1 << 20] {
+                let rows = read(text.clone(), chunk_size, &TableOptions::default()).unwrap();
                 let found: Vec<Value> = rows.into_iter().map(|(_, row)| row.unwrap()).collect();
                 assert_eq!(found, expected, "{text:?}");
             }
         }
     }
     // A single carriage return does not end a row if the others end with a newline.
-    assert_eq!(documents("a,b\nx,1\r2\ny,z\n")[0], json!({ "a": "x", "b": "1\r2" }));
+    assert_eq!(read_documents("a,b\nx,1\r2\ny,z\n")[0], json!({ "a": "x", "b": "1\r2" }));
 }
 
 #[test]
@@ -86,12 +88,13 @@ fn a_table_gives_the_same_documents_in_every_layout() {
         ("\t", "\r", false),
         ("|", "\n", true),
     ] {
-        let write = |value: &str| match quotes_all || value.contains([',', ';', '\t', '|', '"']) {
-            true => format!("\"{}\"", value.replace('"', "\"\"")),
-            false => value.to_owned(),
-        };
+        let quote_if_needed =
+            |value: &str| match quotes_all || value.contains([',', ';', '\t', '|', '"']) {
+                true => format!("\"{}\"", value.replace('"', "\"\"")),
+                false => value.to_owned(),
+            };
         let line = |fields: &[&str], between: &str| -> String {
-            fields.iter().map(|value| write(value)).collect::<Vec<_>>().join(between)
+            fields.iter().map(|value| quote_if_needed(value)).collect::<Vec<_>>().join(between)
         };
         let lines = |between: &str| -> Vec<String> {
             std::iter::once(&header).chain(&rows).map(|fields| line(fields, between)).collect()
@@ -118,9 +121,9 @@ fn a_table_gives_the_same_documents_in_every_layout() {
             layouts.push(text);
         }
         for layout in layouts {
-            assert_eq!(documents(layout.as_str()), expected, "{layout}");
+            assert_eq!(read_documents(layout.as_str()), expected, "{layout}");
             let utf16: Vec<u8> = layout.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            assert_eq!(documents(utf16), expected, "{layout}");
+            assert_eq!(read_documents(utf16), expected, "{layout}");
         }
     }
 }
@@ -128,7 +131,7 @@ fn a_table_gives_the_same_documents_in_every_layout() {
 #[test]
 fn a_table_can_be_copied_with_its_code_block_from_markdown() {
     let expected = [json!({ "id": "a", "n": 1 }), json!({ "id": "b", "n": 2 })];
-    assert_eq!(documents("```csv\nid,n\na,1\nb,2\n```\n"), expected);
+    assert_eq!(read_documents("```csv\nid,n\na,1\nb,2\n```\n"), expected);
 }
 
 #[test]
@@ -136,8 +139,8 @@ fn a_row_that_does_not_fit_is_rejected_with_its_line() {
     // With a decimal comma, an empty last field could belong to the table.
     let text = "id,name\n1,a\n2,\"b\nc\"\n3\n4,d,e\n5,\"f\" g\n\n6,h\n7,i,\n8,j\n";
     let options = TableOptions { separator: Some(b','), ..TableOptions::default() };
-    for piece in [1, 3, 1000] {
-        let rows = read(text, piece, &options).unwrap();
+    for chunk_size in [1, 3, 1000] {
+        let rows = read(text, chunk_size, &options).unwrap();
         let lines = |is_ok: bool| -> Vec<u64> {
             rows.iter().filter(|(_, row)| row.is_ok() == is_ok).map(|(line, _)| *line).collect()
         };
@@ -183,15 +186,15 @@ fn a_table_that_can_be_read_in_two_ways_is_refused_with_the_option() {
         (" id | name \n----+------\n  1 | Ada\n  2 | Bob\n", "psql --csv"),
         ("| id | name |\n|----|------|\n| 1 | Ada |\n", "psql --csv"),
     ] {
-        assert!(refusal(text).contains(word), "{text}: {}", refusal(text));
+        assert!(error_detail(text).contains(word), "{text}: {}", error_detail(text));
     }
-    let options = |types: &[(&str, Type)]| {
+    let options = |types: &[(&str, ColumnType)]| {
         let types = types.iter().map(|(name, kind)| ((*name).to_owned(), *kind)).collect();
         TableOptions { types, ..TableOptions::default() }
     };
-    let refused = read("a,b\n1,2\n", 9, &options(&[("c", Type::Int)])).unwrap_err();
+    let refused = read("a,b\n1,2\n", 9, &options(&[("c", ColumnType::Int)])).unwrap_err();
     assert!(refused.detail().contains("\"c\""), "{refused}");
-    let refused = read("{\"a\":1}\n", 9, &options(&[("a", Type::Int)])).unwrap_err();
+    let refused = read("{\"a\":1}\n", 9, &options(&[("a", ColumnType::Int)])).unwrap_err();
     assert!(refused.detail().contains("the input is JSON"), "{refused}");
 }
 
@@ -199,7 +202,7 @@ fn a_table_that_can_be_read_in_two_ways_is_refused_with_the_option() {
 fn options_replace_what_cannot_be_detected() {
     let options = TableOptions {
         columns: vec!["id".to_owned(), "at".to_owned()],
-        types: vec![("at".to_owned(), Type::Timestamp)],
+        types: vec![("at".to_owned(), ColumnType::Timestamp)],
         ..TableOptions::default()
     };
     let at = json!({ "$timestamp": "2026-03-04T09:30:00.000000Z" });
@@ -209,10 +212,11 @@ fn options_replace_what_cannot_be_detected() {
     let columns = vec!["id".to_owned(), "name".to_owned()];
     let options = TableOptions { columns, ..TableOptions::default() };
     assert_eq!(read("id,name\n1,a\n", 9, &options).unwrap().len(), 1);
+    // `header` is the number of the line that has the header.
     let options = TableOptions { header: Some(2), ..TableOptions::default() };
     let rows = read("from,to\n2024,2025\n1,2\n", 1000, &options).unwrap();
     assert_eq!(rows, [(3, Ok(json!({ "2024": 1, "2025": 2 })))]);
-    let options = TableOptions { format: Some(Format::Csv), ..TableOptions::default() };
+    let options = TableOptions { format: Some(InputFormat::Csv), ..TableOptions::default() };
     assert_eq!(read("id\n7\n", 1000, &options).unwrap(), [(2, Ok(json!({ "id": 7 })))]);
     assert_eq!(read("id,name\n", 1000, &options).unwrap(), []);
 }
@@ -224,25 +228,26 @@ fn a_dump_of_postgresql_is_read_with_its_escapes() {
     let dump = format!("--\n-- PostgreSQL database dump\n--\n\nSET x = 0;\n\n{users}\nSELECT 1;\n");
     let expected =
         [json!({ "id": 1, "name": "Ada\tB" }), json!({ "id": 2, "name": "", "note": "\\N \"x" })];
-    assert_eq!(documents(dump.as_str()), expected);
-    assert_eq!(documents(users), expected);
+    assert_eq!(read_documents(dump.as_str()), expected);
+    assert_eq!(read_documents(users), expected);
 
     let two = format!("{dump}COPY public.orders (id) FROM stdin;\n7\n\\.\n");
-    assert!(refusal(&two).contains("--records-at public.orders"), "{}", refusal(&two));
+    assert!(error_detail(&two).contains("--records-at public.orders"), "{}", error_detail(&two));
     let created = "CREATE TABLE public.users (\nCREATE TABLE public.orders (\n";
     let earlier = two.replace("SET x = 0;\n", created);
-    assert!(refusal(&earlier).contains("\"public.orders\" and \"public.users\""));
+    assert!(error_detail(&earlier).contains("\"public.orders\" and \"public.users\""));
     let raw = Box::new(Cursor::new(two.into_bytes()));
-    let place = Place::List(vec!["public".to_owned(), "orders".to_owned()]);
-    let mut orders = Documents::new(raw, Path::new("test"), None).unwrap().at(place);
+    let location = RecordsLocation::List(vec!["public".to_owned(), "orders".to_owned()]);
+    let mut orders =
+        DocumentReader::new(raw, Path::new("test"), None).unwrap().with_records_location(location);
     let (line, order) = orders.next(&mut |text| Ok(text.to_vec())).unwrap().unwrap();
     assert_eq!((line, order.unwrap().as_slice()), (14, &b"{\"id\":7}"[..]));
     assert!(orders.next(&mut |text| Ok(text.to_vec())).unwrap().is_none());
 
     // A file of COPY has no header, unless it was asked for.
-    assert!(refusal("1\tAda\n2\t\\N\n").contains("--columns"));
-    assert!(refusal("Ada\tx\nBob\t\\N\n").contains("--header 1"));
-    let found = documents("id\tpath\n1\tC:\\\\temp\n2\t\\N\n");
+    assert!(error_detail("1\tAda\n2\t\\N\n").contains("--columns"));
+    assert!(error_detail("Ada\tx\nBob\t\\N\n").contains("--header 1"));
+    let found = read_documents("id\tpath\n1\tC:\\\\temp\n2\t\\N\n");
     assert_eq!(found, [json!({ "id": 1, "path": "C:\\temp" }), json!({ "id": 2 })]);
 }
 
@@ -259,7 +264,7 @@ fn a_dump_has_the_types_of_its_tables() {
         }),
         json!({ "id": 2, "rate": 2.0, "ok": false }),
     ];
-    assert_eq!(documents(dump), expected);
+    assert_eq!(read_documents(dump), expected);
 }
 
 #[test]
@@ -273,10 +278,10 @@ fn totals_and_remarks_are_left_out_but_records_without_a_date_are_not() {
         "2026-03-03,Total,3",
         "\nDisclaimer\nNo warranty",
     ] {
-        assert_eq!(documents(format!("{dated}{footer}\n")), documents(dated), "{footer}");
+        assert_eq!(read_documents(format!("{dated}{footer}\n")), read_documents(dated), "{footer}");
     }
     for record in ["Pending,c,3", ",Total Energies,3", "2026-03-03,Total,7"] {
-        assert_eq!(documents(format!("{dated}{record}\n")).len(), 3, "{record}");
+        assert_eq!(read_documents(format!("{dated}{record}\n")).len(), 3, "{record}");
     }
     assert!(
         read(format!("{dated}2026-03-03,cut o"), 1000, &TableOptions::default()).unwrap()[2]
@@ -285,7 +290,7 @@ fn totals_and_remarks_are_left_out_but_records_without_a_date_are_not() {
     );
     for (last, count) in [("Total:,,3", 2), ("Total,all,3", 2), ("Total,y,7", 3)] {
         assert_eq!(
-            documents(format!("item,team,n\na,x,1\nb,y,2\n{last}\n")).len(),
+            read_documents(format!("item,team,n\na,x,1\nb,y,2\n{last}\n")).len(),
             count,
             "{last}"
         );
@@ -313,28 +318,29 @@ fn texts_that_were_protected_from_becoming_formulas_are_restored() {
         json!({ "id": 2, "=sum": "'=x", "n": "5" }),
         json!({ "id": 3, "=sum": "'tis", "n": "7" }),
     ];
-    assert_eq!(documents(text), expected);
+    assert_eq!(read_documents(text), expected);
     // A dump has texts as they are.
     let dump = "COPY t (id, a) FROM stdin;\n1\t'=x\n\\.\n";
-    assert_eq!(documents(dump), [json!({ "id": 1, "a": "'=x" })]);
+    assert_eq!(read_documents(dump), [json!({ "id": 1, "a": "'=x" })]);
 }
 
 #[test]
 fn a_table_keeps_its_structure_when_it_grows() {
     let raw = |text: &str| Box::new(Cursor::new(text.to_owned().into_bytes()));
     let text = "id,zip\n1,12345\n";
-    let mut first = Documents::new(raw(text), Path::new("test"), None).unwrap();
+    let mut first = DocumentReader::new(raw(text), Path::new("test"), None).unwrap();
     assert!(first.is_table().unwrap());
-    let structure = first.take_structure().unwrap();
+    let structure = first.take_table_structure().unwrap();
     // The structure is part of the state of an import.
     let structure = serde_json::to_string(&structure).unwrap();
-    let earlier = || Some(Box::new(serde_json::from_str::<Structure>(&structure).unwrap()));
-    let options = TableOptions { earlier: earlier(), ..TableOptions::default() };
+    let earlier_structure =
+        || Some(Box::new(serde_json::from_str::<TableStructure>(&structure).unwrap()));
+    let options = TableOptions { earlier: earlier_structure(), ..TableOptions::default() };
     let rows = read(format!("{text}2,01234\n"), 1000, &options).unwrap();
     assert!(rows[0].1 == Ok(json!({ "id": 1, "zip": 12345 })) && rows[1].1.is_err(), "{rows:?}");
 
-    let types = vec![("*".to_owned(), Type::Text)];
-    let options = TableOptions { earlier: earlier(), types, ..TableOptions::default() };
+    let types = vec![("*".to_owned(), ColumnType::Text)];
+    let options = TableOptions { earlier: earlier_structure(), types, ..TableOptions::default() };
     let other = read("id,name\n1,5\n", 1000, &options).unwrap();
     assert_eq!(other[0].1, Ok(json!({ "id": "1", "name": "5" })));
 }
@@ -344,7 +350,7 @@ proptest! {
     fn rows_that_were_written_are_read_again(
         rows in prop::collection::vec(prop::collection::vec("[a-c0 ,;\"\n\rü]{0,5}", 3), 0..12),
         separator in prop::sample::select(vec![',', ';']),
-        piece in 1_usize..50,
+        chunk_size in 1_usize..50,
     ) {
         let mut text = format!("x{separator}y{separator}z\n");
         let mut expected = Vec::new();
@@ -368,10 +374,10 @@ proptest! {
         }
         let options = TableOptions {
             separator: Some(separator as u8),
-            types: vec![("*".to_owned(), Type::Text)],
+            types: vec![("*".to_owned(), ColumnType::Text)],
             ..TableOptions::default()
         };
-        let found = read(text, piece, &options).unwrap();
+        let found = read(text, chunk_size, &options).unwrap();
         let found: Vec<Value> = found.into_iter().map(|(_, row)| row.unwrap()).collect();
         prop_assert_eq!(found, expected);
     }
@@ -379,13 +385,13 @@ proptest! {
 
 #[test]
 fn only_many_words_end_the_search_for_a_type() {
-    let is_settled = |value: &str, count: u64| {
-        let mut evidence = super::evidence::Evidence::default();
+    let is_surely_text = |value: &str, count: u64| {
+        let mut evidence = super::evidence::ColumnEvidence::default();
         (0..count).for_each(|line| evidence.add(line, value));
         evidence.is_surely_text()
     };
-    assert!(is_settled("Ada", 10_000) && !is_settled("Ada", 9_999));
+    assert!(is_surely_text("Ada", 10_000) && !is_surely_text("Ada", 9_999));
     for value in ["", "12", "2,5", "true", "NULL", "$5", "1,234.50"] {
-        assert!(!is_settled(value, 10_000), "{value}");
+        assert!(!is_surely_text(value, 10_000), "{value}");
     }
 }

@@ -7,19 +7,20 @@ use blockdb::{Error, Result, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::number::{self, Decimal};
-use crate::advice::column_type;
+use super::number::{self, DecimalSeparator};
 use crate::input::time;
+use crate::option_names::column_type_option;
 
 /// Number of characters of a value that messages show.
 const SHOWN_CHARS: usize = 40;
 /// Words with which databases, R and spreadsheets write a missing value.
-const MISSING: [&str; 7] = ["NULL", "NA", "N/A", "#N/A", "n.a.", "None", "Not available"];
+const MISSING_VALUE_WORDS: [&str; 7] =
+    ["NULL", "NA", "N/A", "#N/A", "n.a.", "None", "Not available"];
 
 /// Type of the values in a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Type {
+pub enum ColumnType {
     /// Text, exactly as it is in the cell.
     Text,
     /// Integers of 64 bits.
@@ -34,23 +35,23 @@ pub enum Type {
     Number,
 }
 
-impl Type {
+impl ColumnType {
     /// The name in messages.
     pub fn name(self) -> &'static str {
         match self {
-            Type::Text => "text",
-            Type::Int => "int",
-            Type::Float => "float",
-            Type::Bool => "bool",
-            Type::Timestamp => "timestamp",
-            Type::Number => "number",
+            ColumnType::Text => "text",
+            ColumnType::Int => "int",
+            ColumnType::Float => "float",
+            ColumnType::Bool => "bool",
+            ColumnType::Timestamp => "timestamp",
+            ColumnType::Number => "number",
         }
     }
 }
 
 /// The decimals that the numbers of a column have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Places {
+pub enum DecimalPlaces {
     /// The same number of decimals in each value, as in 12.50 and 7.00.
     Fixed(usize),
     /// As few decimals as necessary, as in 12.5 and 0.125.
@@ -64,11 +65,12 @@ pub enum Places {
 pub struct Column {
     /// `None` if the header has an empty field here, and no row has a value.
     pub name: Option<String>,
-    pub kind: Type,
+    pub kind: ColumnType,
     /// Whether the user has declared the type. Then more notations are accepted.
     pub is_declared: bool,
-    pub decimal: Decimal,
-    pub places: Places,
+    // The character before the decimals: a point or a comma.
+    pub decimal: DecimalSeparator,
+    pub places: DecimalPlaces,
     /// Whether a declared column reads amounts and words for a missing value, and another column of numbers reads marks
     /// between thousands. False in the state files of earlier builds, whose rows must be read as before.
     #[serde(default)]
@@ -80,24 +82,24 @@ pub struct Column {
     #[serde(default)]
     pub mixes_decimals: bool,
     #[serde(skip)]
-    pub findings: Findings,
+    pub findings: ColumnFindings,
 }
 
 /// What the values of a column show about later files.
 #[derive(Clone, Debug, Default)]
-pub struct Findings {
+pub struct ColumnFindings {
     pub has_values: bool,
     /// Whether a number can only be read with the column's character before decimals.
-    pub proves_decimal: bool,
+    pub proves_decimal_mark: bool,
     /// The number of decimals, if all numbers with decimals have the same.
-    pub decimals: Option<usize>,
+    pub fixed_decimal_places: Option<usize>,
     pub currency: Option<&'static str>,
 }
 
 impl Column {
     /// Appends `value` in JSON. Returns false without a change if a column that is not text has no value.
-    pub fn write(&self, value: &str, out: &mut Vec<u8>) -> Result<bool> {
-        if self.kind == Type::Text {
+    pub fn write_json(&self, value: &str, out: &mut Vec<u8>) -> Result<bool> {
+        if self.kind == ColumnType::Text {
             let written = serde_json::to_writer(&mut *out, value);
             written.map_err(|error| Error::invalid(error.to_string()))?;
             return Ok(true);
@@ -107,38 +109,41 @@ impl Column {
             return Ok(false);
         }
         let json = match self.kind {
-            Type::Text => None,
-            Type::Int => self.amount(value).and_then(to_int).map(Cow::Owned),
-            Type::Float => self.amount(value).map(to_float).map(Cow::Owned),
-            Type::Number => self.number(value),
-            Type::Bool => read_bool(value, self.is_declared).map(Cow::Borrowed),
-            Type::Timestamp => Some(Cow::Owned(self.time(value)?)),
+            ColumnType::Text => None,
+            ColumnType::Int => self.parse_any_number(value).and_then(to_int).map(Cow::Owned),
+            ColumnType::Float => self.parse_any_number(value).map(to_float).map(Cow::Owned),
+            ColumnType::Number => self.parse_number(value),
+            ColumnType::Bool => parse_bool(value, self.is_declared).map(Cow::Borrowed),
+            ColumnType::Timestamp => Some(Cow::Owned(self.timestamp_json(value)?)),
         };
-        let json = json.ok_or_else(|| self.refused(value))?;
+        let json = json.ok_or_else(|| self.type_mismatch_error(value))?;
         out.extend_from_slice(json.as_bytes());
         Ok(true)
     }
 
-    /// The value whose JSON [`Column::write`] appends. Returns `None` if that fails, or if a document would lose digits of it.
+    /// The value whose JSON [`Column::write_json`] appends. Returns `None` if that fails, or if a document would lose digits of it.
     #[inline]
-    pub fn value<'c>(&self, cell: &'c str) -> Option<FlatValue<'c>> {
-        let trimmed = if self.kind == Type::Text { cell } else { cell.trim() };
+    pub fn parse_value<'c>(&self, cell: &'c str) -> Option<FlatValue<'c>> {
+        let trimmed = if self.kind == ColumnType::Text { cell } else { cell.trim() };
         let value = match self.kind {
-            Type::Text => return Some(FlatValue::Text(cell)),
+            ColumnType::Text => return Some(FlatValue::Text(cell)),
             _ if self.lacks_value(trimmed) => return Some(FlatValue::Missing),
-            Type::Int => number::value(&to_int(self.amount(trimmed)?)?)?,
-            Type::Float => {
-                let json = to_float(self.amount(trimmed)?);
-                number::value(&json).filter(|_| number::is_exact(&json))?
+            ColumnType::Int => number::value_from_json(&to_int(self.parse_any_number(trimmed)?)?)?,
+            ColumnType::Float => {
+                let json = to_float(self.parse_any_number(trimmed)?);
+                number::value_from_json(&json)
+                    .filter(|_| number::is_exactly_representable(&json))?
             }
-            Type::Number => match number::cents(trimmed).filter(|it| {
-                self.reads_amounts && it.decimal == self.decimal && self.places == Places::Any
+            ColumnType::Number => match number::parse_cents(trimmed).filter(|it| {
+                self.reads_amounts
+                    && it.decimal_mark == self.decimal
+                    && self.places == DecimalPlaces::Any
             }) {
                 Some(cents) => Value::Float(cents.value),
-                None => number::value(&self.number(trimmed)?)?,
+                None => number::value_from_json(&self.parse_number(trimmed)?)?,
             },
-            Type::Bool => Value::Bool(read_bool(trimmed, self.is_declared)? == "true"),
-            Type::Timestamp => Value::Timestamp(time::parse_or_count(trimmed).ok()?),
+            ColumnType::Bool => Value::Bool(parse_bool(trimmed, self.is_declared)? == "true"),
+            ColumnType::Timestamp => Value::Timestamp(time::parse_text_or_epoch(trimmed).ok()?),
         };
         Some(FlatValue::Owned(value))
     }
@@ -146,89 +151,103 @@ impl Column {
     /// Whether a trimmed cell has no value, in a column that is not text.
     fn lacks_value(&self, cell: &str) -> bool {
         cell.is_empty()
-            || (self.is_declared && self.is_lenient && is_missing(cell))
-            || (self.reads_amounts && is_placeholder(cell))
+            || (self.is_declared && self.is_lenient && is_missing_value_word(cell))
+            || (self.reads_amounts && is_missing_value_marker(cell))
     }
 
     /// A number in any notation.
-    fn amount(&self, value: &str) -> Option<String> {
-        let amount = || self.is_lenient.then(|| number::amount(value).number);
-        number::any(value, self.decimal).or_else(|| number::any(&amount()?, self.decimal))
+    fn parse_any_number(&self, value: &str) -> Option<String> {
+        let amount = || self.is_lenient.then(|| number::strip_accounting_notation(value).number);
+        number::parse_any_notation(value, self.decimal)
+            .or_else(|| number::parse_any_notation(&amount()?, self.decimal))
     }
 
     /// A number or an amount, but not a code.
-    fn number<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
-        self.plain(value).or_else(|| {
+    fn parse_number<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
+        self.parse_plain_number(value).or_else(|| {
             if self.reads_amounts {
-                let amount = number::amount(value);
-                let other = || amount.read(self.decimal.other()).filter(|_| self.mixes_decimals);
-                let found = amount.read(self.decimal).or_else(other)?;
-                let is_meant = found.is_amount || found.is_grouped || self.places == Places::Any;
-                return is_meant.then_some(Cow::Owned(found.json));
+                let amount = number::strip_accounting_notation(value);
+                let parse_with_other_mark =
+                    || amount.parse(self.decimal.other_mark()).filter(|_| self.mixes_decimals);
+                let parsed = amount.parse(self.decimal).or_else(parse_with_other_mark)?;
+                // `has_amount_notation` means that the notation excludes a version, a telephone number and an address.
+                let is_meant_as_number = parsed.has_amount_notation
+                    || parsed.has_thousands_marks
+                    || self.places == DecimalPlaces::Any;
+                return is_meant_as_number.then_some(Cow::Owned(parsed.json));
             }
-            let digits = number::ungrouped(value, self.decimal).filter(|_| self.is_lenient)?;
-            Some(Cow::Owned(self.plain(&digits)?.into_owned()))
+            let digits =
+                number::remove_digit_groups(value, self.decimal).filter(|_| self.is_lenient)?;
+            Some(Cow::Owned(self.parse_plain_number(&digits)?.into_owned()))
         })
     }
 
-    fn plain<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
-        let found = number::plain(value, self.decimal)?;
-        let is_kept = match self.places {
-            Places::Fixed(places) => !found.has_padding || found.decimals == places,
-            Places::Shortest => !found.has_padding,
-            Places::Any => true,
+    fn parse_plain_number<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
+        let parsed = number::parse_plain(value, self.decimal)?;
+        let fits_decimal_places = match self.places {
+            DecimalPlaces::Fixed(places) => !parsed.has_trailing_zero || parsed.decimals == places,
+            DecimalPlaces::Shortest => !parsed.has_trailing_zero,
+            DecimalPlaces::Any => true,
         };
-        is_kept.then(|| number::json(value, self.decimal))
+        fits_decimal_places.then(|| number::to_json(value, self.decimal))
     }
 
     /// A time as BlockDB's JSON.
-    fn time(&self, value: &str) -> Result<String> {
+    fn timestamp_json(&self, value: &str) -> Result<String> {
         let name = self.name.as_deref().unwrap_or_default();
-        let time = time::parse_or_count(value).map_err(|error| {
-            error.note(format!("with {}, all values are text", type_option(name, Type::Text)))
+        let time = time::parse_text_or_epoch(value).map_err(|error| {
+            error.note(format!(
+                "with {}, all values are text",
+                format_type_option(name, ColumnType::Text)
+            ))
         })?;
         Ok(json!({ "$timestamp": time.to_string() }).to_string())
     }
 
-    fn refused(&self, value: &str) -> Error {
+    fn type_mismatch_error(&self, value: &str) -> Error {
         let name = self.name.as_deref().unwrap_or_default();
         let expected = match self.kind {
-            Type::Int => "integers",
-            Type::Bool => "only true and false",
+            ColumnType::Int => "integers",
+            ColumnType::Bool => "only true and false",
             _ => "numbers",
         };
-        let is_amount = number::any(&number::amount(value).number, self.decimal).is_some();
-        let other = match self.kind == Type::Number && (is_amount || is_missing(value)) {
-            true => format!("{} reads it, and ", type_option(name, Type::Float)),
-            false => String::new(),
-        };
+        let is_amount = number::parse_any_notation(
+            &number::strip_accounting_notation(value).number,
+            self.decimal,
+        )
+        .is_some();
+        let float_advice =
+            match self.kind == ColumnType::Number && (is_amount || is_missing_value_word(value)) {
+                true => format!("{} reads it, and ", format_type_option(name, ColumnType::Float)),
+                false => String::new(),
+            };
         Error::invalid(format!(
-            "the column {name:?} has {expected}, but this value is {:?}; correct it, or change the type for all later files: {other}with {}, all values are text",
-            shown(value),
-            type_option(name, Type::Text)
+            "the column {name:?} has {expected}, but this value is {:?}; correct it, or change the type for all later files: {float_advice}with {}, all values are text",
+            truncate_for_message(value),
+            format_type_option(name, ColumnType::Text)
         ))
     }
 }
 
 /// Whether a value is a word for a missing value.
-pub fn is_missing(value: &str) -> bool {
-    MISSING.iter().any(|word| value.eq_ignore_ascii_case(word))
+pub fn is_missing_value_word(value: &str) -> bool {
+    MISSING_VALUE_WORDS.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 /// Whether a cell stands for a missing number.
-pub fn is_placeholder(cell: &str) -> bool {
+pub fn is_missing_value_marker(cell: &str) -> bool {
     !cell.as_bytes().last().is_some_and(u8::is_ascii_digit)
         && (matches!(cell.trim_start_matches(['$', '€', '£', ' ']), "-" | "--" | "---" | "–" | "—")
-            || is_missing(cell))
+            || is_missing_value_word(cell))
 }
 
 /// The option that declares the type of a column.
-pub fn type_option(name: &str, kind: Type) -> String {
-    column_type(name, kind.name())
+pub fn format_type_option(name: &str, kind: ColumnType) -> String {
+    column_type_option(name, kind.name())
 }
 
 /// The beginning of a value, for messages.
-pub fn shown(value: &str) -> String {
+pub fn truncate_for_message(value: &str) -> String {
     value.chars().take(SHOWN_CHARS).collect()
 }
 
@@ -248,7 +267,7 @@ fn to_float(number: String) -> String {
 }
 
 /// Reads a truth value. Notations other than true and false need a declared type.
-pub fn read_bool(value: &str, is_declared: bool) -> Option<&'static str> {
+pub fn parse_bool(value: &str, is_declared: bool) -> Option<&'static str> {
     let is_one_of = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));
     if is_one_of(&["true"]) || (is_declared && is_one_of(&["t", "yes", "y", "1"])) {
         return Some("true");
@@ -261,10 +280,10 @@ pub fn read_bool(value: &str, is_declared: bool) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn written(kind: Type, is_declared: bool, value: &str) -> Option<String> {
+    fn cell_to_json(kind: ColumnType, is_declared: bool, value: &str) -> Option<String> {
         let name = Some("a".to_owned());
-        let places = Places::Fixed(2);
-        let decimal = Decimal::Point;
+        let places = DecimalPlaces::Fixed(2);
+        let decimal = DecimalSeparator::Point;
         let is_lenient = is_declared;
         let column = Column {
             name,
@@ -275,10 +294,10 @@ mod tests {
             is_lenient,
             reads_amounts: false,
             mixes_decimals: false,
-            findings: Findings::default(),
+            findings: ColumnFindings::default(),
         };
         let mut out = Vec::new();
-        column.write(value, &mut out).ok()?;
+        column.write_json(value, &mut out).ok()?;
         Some(String::from_utf8(out).unwrap())
     }
 
@@ -286,38 +305,38 @@ mod tests {
     fn values_are_converted_to_the_type_of_their_column() {
         let time = r#"{"$timestamp":"2026-03-04T09:30:00.000000Z"}"#;
         let cases = [
-            (Type::Text, " \"007\" ", Some(r#"" \"007\" ""#)),
-            (Type::Int, "007", Some("7")),
-            (Type::Int, "12.00", Some("12")),
-            (Type::Int, "-0", Some("0")),
-            (Type::Int, "12.5", None),
-            (Type::Int, "12.000", None),
-            (Type::Int, "9223372036854775808", None),
-            (Type::Float, "12", Some("12.0")),
-            (Type::Float, "1,200.50", Some("1200.50")),
-            (Type::Bool, "Yes", Some("true")),
-            (Type::Bool, "2", None),
-            (Type::Timestamp, "2026-03-04T09:30:00Z", Some(time)),
-            (Type::Timestamp, "2026-03-04 10:30:00+01", Some(time)),
-            (Type::Timestamp, "2026-03-04 04:00:00.0-0530", Some(time)),
-            (Type::Timestamp, "2026-03-04T09:30:00", None),
-            (Type::Timestamp, "2026-03-04", None),
-            (Type::Timestamp, " ", Some("")),
+            (ColumnType::Text, " \"007\" ", Some(r#"" \"007\" ""#)),
+            (ColumnType::Int, "007", Some("7")),
+            (ColumnType::Int, "12.00", Some("12")),
+            (ColumnType::Int, "-0", Some("0")),
+            (ColumnType::Int, "12.5", None),
+            (ColumnType::Int, "12.000", None),
+            (ColumnType::Int, "9223372036854775808", None),
+            (ColumnType::Float, "12", Some("12.0")),
+            (ColumnType::Float, "1,200.50", Some("1200.50")),
+            (ColumnType::Bool, "Yes", Some("true")),
+            (ColumnType::Bool, "2", None),
+            (ColumnType::Timestamp, "2026-03-04T09:30:00Z", Some(time)),
+            (ColumnType::Timestamp, "2026-03-04 10:30:00+01", Some(time)),
+            (ColumnType::Timestamp, "2026-03-04 04:00:00.0-0530", Some(time)),
+            (ColumnType::Timestamp, "2026-03-04T09:30:00", None),
+            (ColumnType::Timestamp, "2026-03-04", None),
+            (ColumnType::Timestamp, " ", Some("")),
         ];
         for (kind, value, expected) in cases {
-            assert_eq!(written(kind, true, value).as_deref(), expected, "{kind:?}: {value}");
+            assert_eq!(cell_to_json(kind, true, value).as_deref(), expected, "{kind:?}: {value}");
         }
-        assert_eq!(written(Type::Bool, false, "TRUE").as_deref(), Some("true"));
-        assert_eq!(written(Type::Bool, false, "1"), None);
+        assert_eq!(cell_to_json(ColumnType::Bool, false, "TRUE").as_deref(), Some("true"));
+        assert_eq!(cell_to_json(ColumnType::Bool, false, "1"), None);
     }
 
     #[test]
     fn a_number_without_declared_type_keeps_its_digits() {
         for value in ["5", "12.50", "12.5", "-0.25"] {
-            assert_eq!(written(Type::Number, false, value).as_deref(), Some(value));
+            assert_eq!(cell_to_json(ColumnType::Number, false, value).as_deref(), Some(value));
         }
         for value in ["007", "12.500", "1,200.00", "n/a"] {
-            assert_eq!(written(Type::Number, false, value), None, "{value}");
+            assert_eq!(cell_to_json(ColumnType::Number, false, value), None, "{value}");
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::number::{self, Decimal};
-use super::types::read_bool;
-use crate::event_time::{loose, words};
+use super::number::{self, DecimalSeparator};
+use super::types::parse_bool;
+use crate::event_time::{date_words, lenient_parser};
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -21,36 +21,40 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-const DAYS: [&str; 7] =
+const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 /// Marks after a number: percent, and credit and debit in the statements of banks.
-const MARKS: [&str; 3] = ["%", "CR", "DR"];
+const NUMBER_SUFFIXES: [&str; 3] = ["%", "CR", "DR"];
 
 /// Whether a field is a number, an amount or a truth value, or begins with a date, a time or a network address.
-pub fn is_value(text: &str) -> bool {
+pub fn is_data_value(text: &str) -> bool {
     let text = text.trim();
-    let bare = MARKS.iter().find_map(|mark| text.strip_suffix(mark)).unwrap_or(text);
-    let bare = number::amount(bare.trim_end()).number;
-    let is_number = |decimal| number::any(&bare, decimal).is_some();
-    let first = text.split(' ').next().unwrap_or_default();
-    is_number(Decimal::Point)
-        || is_number(Decimal::Comma)
-        || read_bool(text, false).is_some()
+    let number_text =
+        NUMBER_SUFFIXES.iter().find_map(|mark| text.strip_suffix(mark)).unwrap_or(text);
+    let number_text = number::strip_accounting_notation(number_text.trim_end()).number;
+    let is_number =
+        |decimal_separator| number::parse_any_notation(&number_text, decimal_separator).is_some();
+    let first_word = text.split(' ').next().unwrap_or_default();
+    // `false` accepts only "true" and "false", as in a column without a declared type.
+    is_number(DecimalSeparator::Point)
+        || is_number(DecimalSeparator::Comma)
+        || parse_bool(text, false).is_some()
         || begins_with_date(text)
-        || (text.starts_with(|c: char| c.is_ascii_digit()) && has_time_of_day(first))
-        || is_address(first)
+        || (text.starts_with(|c: char| c.is_ascii_digit()) && has_time_of_day(first_word))
+        || is_network_address(first_word)
 }
 
 /// Whether some columns include a date and a sum of money.
-pub fn names_payments<'n>(mut names: impl Iterator<Item = &'n String> + Clone) -> bool {
-    names.clone().any(|it| words::names_date(it)) && names.any(|it| number::names_money(it))
+pub fn has_payment_columns<'n>(mut names: impl Iterator<Item = &'n String> + Clone) -> bool {
+    names.clone().any(|it| date_words::is_date_name(it))
+        && names.any(|it| number::is_money_field_name(it))
 }
 
 /// Whether a name contains a time with seconds, a network address or a quoted text, like a part of a line in a log.
-pub fn is_like_log(name: &str) -> bool {
+pub fn looks_like_log_line(name: &str) -> bool {
     let words = || name.split([' ', '=', '(', ')']);
     has_time_of_day(name) && name.matches(':').count() > 1
-        || words().any(is_address)
+        || words().any(is_network_address)
         || (name.matches('"').count() > 1 && words().count() > 3)
 }
 
@@ -61,10 +65,10 @@ pub fn has_time_of_day(text: &str) -> bool {
 
 /// Whether a word is the English name of a month, or its first three or more letters.
 pub fn is_month(word: &str) -> bool {
-    is_one_of(&MONTHS, word)
+    is_abbreviation_of_any(&MONTHS, word)
 }
 
-fn is_one_of(names: &[&str], word: &str) -> bool {
+fn is_abbreviation_of_any(names: &[&str], word: &str) -> bool {
     let word = word.to_ascii_lowercase();
     word.len() >= 3 && names.iter().any(|name| name.starts_with(&word))
 }
@@ -74,10 +78,10 @@ pub fn begins_with_date(text: &str) -> bool {
     // Most ids, amounts and texts have too few numbers.
     let mut numbers = text.as_bytes().split(|it| !it.is_ascii_digit()).filter(|it| !it.is_empty());
     let Some(first) = numbers.next() else { return false };
-    let has_parts = first.len() >= "20260304".len()
+    let has_enough_numbers = first.len() >= "20260304".len()
         || (numbers.next().is_some()
             && (numbers.next().is_some() || text.contains(char::is_alphabetic)));
-    has_parts && (begins_with_english_date(text) || loose::is_date(text))
+    has_enough_numbers && (begins_with_english_date(text) || lenient_parser::is_date(text))
 }
 
 fn begins_with_english_date(text: &str) -> bool {
@@ -97,7 +101,7 @@ fn begins_with_english_date(text: &str) -> bool {
     }
     let parts =
         text.split(['-', '/', '.', ' ', ',', '年', '月', '日']).filter(|part| !part.is_empty());
-    let mut parts = parts.skip_while(|part| is_one_of(&DAYS, part));
+    let mut parts = parts.skip_while(|part| is_abbreviation_of_any(&WEEKDAYS, part));
     let (Some(first), Some(second), Some(third)) = (parts.next(), parts.next(), parts.next())
     else {
         return false;
@@ -106,17 +110,17 @@ fn begins_with_english_date(text: &str) -> bool {
     let is_number = |part: &str| {
         matches!(part.len(), 1 | 2 | 4) && part.bytes().all(|byte| byte.is_ascii_digit())
     };
-    let is_beginning = match (is_number(first), is_number(second)) {
+    let has_date_start = match (is_number(first), is_number(second)) {
         // The number of a question, such as 1.2.3, does not end with a year.
         (true, true) => first.len() == 4 || third.len() > 1,
         (true, false) => is_month(second),
         (false, true) => is_month(first),
         (false, false) => false,
     };
-    is_beginning && is_number(third)
+    has_date_start && is_number(third)
 }
 
-fn is_address(word: &str) -> bool {
+fn is_network_address(word: &str) -> bool {
     word.parse::<IpAddr>().is_ok() || word.parse::<SocketAddr>().is_ok()
 }
 
@@ -129,12 +133,12 @@ mod tests {
         let values = "3/4/26|2026/03/04|18.09.2017|04-Mar-26|March 4, 2026|2026-03-04T09:30:00Z|09:30|1,100.00|\
                       1.100,00|($8.00)|-£5|12,50 €|8.00-|007|5%|192.0.2.1|TRUE|Wed, 4 Mar 2026|04MAR2026|8.50 DR";
         for text in values.split('|') {
-            assert!(is_value(text), "{text}");
+            assert!(is_data_value(text), "{text}");
         }
         let names =
             "Date|No.|$|%|EUR|Amount ($)|Q1 2026|May|1.2.3 Age|2nd|Sales until 12:00|E5|-|$key";
         for text in names.split('|') {
-            assert!(!is_value(text) && !is_like_log(text), "{text}");
+            assert!(!is_data_value(text) && !looks_like_log_line(text), "{text}");
         }
     }
 }

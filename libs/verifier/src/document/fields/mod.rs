@@ -1,5 +1,5 @@
-//! The values of fields as queries and maps see them: their paths, their readings as amounts and times, and their
-//! order. They are here because a verifier needs them without the engine.
+//! The values of fields as queries and maps see them: their paths, their order, and their *readings*,
+//! which convert them to numbers or times. They are here because a verifier needs them without the engine.
 
 #[doc(hidden)]
 pub mod decimal;
@@ -10,8 +10,8 @@ pub mod reading;
 
 pub use path::{FieldPath, Target};
 pub use reached::PathValues;
-pub use reading::Reading;
+pub use reading::Coercion;
 
 // Programs for version 0.1 use this name.
 #[doc(hidden)]
-pub use self::PathValues as Reached;
+pub use self::{Coercion as Reading, PathValues as Reached};

@@ -52,7 +52,7 @@ const ESCAPE: u8 = 0x01;
 /// From this value on, floats cannot represent every integer, so an integer may be between two
 /// floats.
 const EXACT_INTEGERS_END: f64 = 9_007_199_254_740_992.0;
-const SIGN: u64 = 1 << 63;
+const SIGN_BIT: u64 = 1 << 63;
 
 /// The total order of values. Numerically equal integers and floats are equal.
 pub fn compare(a: &Value, b: &Value) -> Ordering {
@@ -116,37 +116,37 @@ fn compare_int_float(int: i64, float: f64) -> Ordering {
 }
 
 fn compare_arrays(a: &[Value], b: &[Value]) -> Ordering {
-    let unequal = a.iter().zip(b).map(|(a, b)| compare(a, b)).find(|order| order.is_ne());
-    unequal.unwrap_or_else(|| a.len().cmp(&b.len()))
+    let first_difference = a.iter().zip(b).map(|(a, b)| compare(a, b)).find(|order| order.is_ne());
+    first_difference.unwrap_or_else(|| a.len().cmp(&b.len()))
 }
 
 fn compare_objects(a: &Object, b: &Object) -> Ordering {
     let fields = a.iter().zip(b.iter());
-    let unequal = fields
+    let first_difference = fields
         .map(|((name_a, value_a), (name_b, value_b))| {
             name_a.as_bytes().cmp(name_b.as_bytes()).then_with(|| compare(value_a, value_b))
         })
         .find(|order| order.is_ne());
-    unequal.unwrap_or_else(|| a.len().cmp(&b.len()))
+    first_difference.unwrap_or_else(|| a.len().cmp(&b.len()))
 }
 
 /// Appends the encoding of `value`. The bytes of two encodings have the same order as [`compare`],
-/// or the reverse order if `descending` is set.
-pub fn encode(value: &Value, descending: bool, out: &mut Vec<u8>) {
+/// or the reverse order if `is_descending` is set.
+pub fn encode(value: &Value, is_descending: bool, out: &mut Vec<u8>) {
     let start = out.len();
     encode_ascending(value, out);
-    if descending {
+    if is_descending {
         complement(&mut out[start..]);
     }
 }
 
 /// Appends the encoding of a string without creating a [`Value`].
 #[doc(hidden)]
-pub fn encode_text(text: &str, descending: bool, out: &mut Vec<u8>) {
+pub fn encode_text(text: &str, is_descending: bool, out: &mut Vec<u8>) {
     let start = out.len();
-    put_bytes(tag::STRING, text.as_bytes(), out);
+    put_escaped_bytes(tag::STRING, text.as_bytes(), out);
     out.push(tag::END);
-    if descending {
+    if is_descending {
         complement(&mut out[start..]);
     }
 }
@@ -155,7 +155,7 @@ pub fn encode_text(text: &str, descending: bool, out: &mut Vec<u8>) {
 #[doc(hidden)]
 pub fn encode_prefix(prefix: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(prefix.len() + 1);
-    put_bytes(tag::STRING, prefix.as_bytes(), &mut out);
+    put_escaped_bytes(tag::STRING, prefix.as_bytes(), &mut out);
     out
 }
 
@@ -172,21 +172,21 @@ fn encode_ascending(value: &Value, out: &mut Vec<u8>) {
         Value::Null => out.push(tag::NULL),
         Value::Bool(value) => out.push(if *value { tag::TRUE } else { tag::FALSE }),
         Value::Int(value) => {
-            let (floor, distance) = int_parts(*value);
+            let (floor, distance) = split_floor_and_distance(*value);
             put_number(floor, distance, out);
         }
         Value::Float(value) => put_number(*value, 0, out),
         Value::String(text) => {
-            put_bytes(tag::STRING, text.as_bytes(), out);
+            put_escaped_bytes(tag::STRING, text.as_bytes(), out);
             out.push(tag::END);
         }
         Value::Binary(bytes) => {
-            put_bytes(tag::BINARY, bytes, out);
+            put_escaped_bytes(tag::BINARY, bytes, out);
             out.push(tag::END);
         }
         Value::Timestamp(time) => {
             out.push(tag::TIMESTAMP);
-            out.extend_from_slice(&(time.micros() as u64 ^ SIGN).to_be_bytes());
+            out.extend_from_slice(&(time.micros() as u64 ^ SIGN_BIT).to_be_bytes());
         }
         Value::Array(items) => {
             out.push(tag::ARRAY);
@@ -196,7 +196,7 @@ fn encode_ascending(value: &Value, out: &mut Vec<u8>) {
         Value::Object(object) => {
             out.push(tag::OBJECT);
             for (name, value) in object.iter() {
-                put_bytes(tag::STRING, name.as_bytes(), out);
+                put_escaped_bytes(tag::STRING, name.as_bytes(), out);
                 out.push(tag::END);
                 encode_ascending(value, out);
             }
@@ -207,7 +207,7 @@ fn encode_ascending(value: &Value, out: &mut Vec<u8>) {
 
 /// The greatest float that is not above the integer, and the distance between them. Floats from
 /// 2^62 on are 1,024 apart, so the distance is at most 1,023.
-fn int_parts(int: i64) -> (f64, u16) {
+fn split_floor_and_distance(int: i64) -> (f64, u16) {
     let nearest = int as f64;
     let floor = if compare_int_float(int, nearest).is_lt() { nearest.next_down() } else { nearest };
     (floor, (i128::from(int) - floor as i128) as u16)
@@ -215,14 +215,14 @@ fn int_parts(int: i64) -> (f64, u16) {
 
 /// Whether the encoding of this float is followed by two bytes for the distance of an integer above
 /// it.
-fn has_distance(floor: f64) -> bool {
+fn has_distance_suffix(floor: f64) -> bool {
     floor.abs() >= EXACT_INTEGERS_END
 }
 
 fn put_number(floor: f64, distance: u16, out: &mut Vec<u8>) {
     out.push(tag::NUMBER);
     out.extend_from_slice(&sortable_bits(floor).to_be_bytes());
-    if has_distance(floor) {
+    if has_distance_suffix(floor) {
         out.extend_from_slice(&distance.to_be_bytes());
     }
 }
@@ -235,24 +235,24 @@ fn sortable_bits(float: f64) -> u64 {
     }
     // Adding zero converts -0.0 to 0.0.
     let bits = (float + 0.0).to_bits();
-    if bits & SIGN == 0 { bits | SIGN } else { !bits }
+    if bits & SIGN_BIT == 0 { bits | SIGN_BIT } else { !bits }
 }
 
-fn float_of_sortable(bits: u64) -> f64 {
+fn float_from_sortable_bits(bits: u64) -> f64 {
     match bits {
         0 => f64::NAN,
-        _ if bits & SIGN == 0 => f64::from_bits(!bits),
-        _ => f64::from_bits(bits & !SIGN),
+        _ if bits & SIGN_BIT == 0 => f64::from_bits(!bits),
+        _ => f64::from_bits(bits & !SIGN_BIT),
     }
 }
 
 /// Appends a tag and `bytes` without an end mark. 0 is encoded as (1, 1) and 1 as (1, 2).
-fn put_bytes(tag: u8, mut bytes: &[u8], out: &mut Vec<u8>) {
+fn put_escaped_bytes(tag: u8, mut bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
-    while let Some(at) = memchr::memchr2(tag::END, ESCAPE, bytes) {
-        out.extend_from_slice(&bytes[..at]);
-        out.extend_from_slice(&[ESCAPE, bytes[at] + 1]);
-        bytes = &bytes[at + 1..];
+    while let Some(offset) = memchr::memchr2(tag::END, ESCAPE, bytes) {
+        out.extend_from_slice(&bytes[..offset]);
+        out.extend_from_slice(&[ESCAPE, bytes[offset] + 1]);
+        bytes = &bytes[offset + 1..];
     }
     out.extend_from_slice(bytes);
 }

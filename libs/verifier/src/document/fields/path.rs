@@ -1,10 +1,12 @@
 //! Names in filters, sorts, projections and indexes: a dotted path into the document, or one of the
-//! record's own values, such as `$key` and `$time`. `reached.rs` finds the values at a path.
+//! record's own values, such as `$key` and `$time`. [`PathValues`](super::PathValues) has the values at a
+//! path. A *reading* converts them to numbers or times. A *route* is the text of a path, with or without
+//! its backslash escapes, as a search follows it through a document.
 
 use std::fmt;
 
-use super::Reading;
-use crate::document::{ESCAPABLE, Route, Unescaped};
+use super::Coercion;
+use crate::document::{ESCAPABLE_CHARS, Route, Unescaped};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{DOCUMENT_DEPTH_MAX, FIELD_PATH_BYTES_MAX};
 
@@ -29,9 +31,10 @@ pub struct FieldPath {
     text: String,
     /// The start and the end of the names in `text`.
     span: (usize, usize),
-    reading: Option<Reading>,
+    reading: Option<Coercion>,
+    /// The names without their backslash escapes. `None` if they have no escape.
     unescaped: Option<Box<Unescaped>>,
-    /// False only for [`FieldPath::as_in_earlier_versions`].
+    /// False only for [`FieldPath::with_legacy_semantics`].
     has_dotted_names: bool,
 }
 
@@ -39,9 +42,10 @@ impl FieldPath {
     /// Parses a path. Returns `invalid_argument` if it is malformed.
     pub fn parse(text: &str) -> Result<Self> {
         check_limit("the length of a field path in bytes", text.len(), FIELD_PATH_BYTES_MAX)?;
-        let readings = [("$number", Reading::Number), ("$time", Reading::Time)];
-        let read = |(name, reading): (&str, Reading)| Some((argument(name, text)?, Some(reading)));
-        let (names, reading) = readings.into_iter().find_map(read).unwrap_or((text, None));
+        let readings = [("$number", Coercion::Number), ("$time", Coercion::Time)];
+        let parse_reading =
+            |(name, reading): (&str, Coercion)| Some((argument(name, text)?, Some(reading)));
+        let (names, reading) = readings.into_iter().find_map(parse_reading).unwrap_or((text, None));
         if names.is_empty() {
             return Err(Error::invalid(format!(
                 "invalid field path {text:?}: use field names separated by dots, or {EMPTY_NAME} for the empty name"
@@ -73,14 +77,14 @@ impl FieldPath {
     /// The exact spelling for these field names, outermost first. [`FieldPath::parse`] accepts it within its limits.
     pub fn from_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let mut text = String::new();
-        for (at, name) in names.into_iter().enumerate() {
-            text.extend((at > 0).then_some('.'));
+        for (index, name) in names.into_iter().enumerate() {
+            text.extend((index > 0).then_some('.'));
             let mut characters = name.as_ref().chars().peekable();
             while let Some(character) = characters.next() {
                 let needs_backslash = match character {
                     '.' => true,
                     '$' => text.is_empty(),
-                    '\\' => characters.peek().is_none_or(|next| ESCAPABLE.contains(next)),
+                    '\\' => characters.peek().is_none_or(|next| ESCAPABLE_CHARS.contains(next)),
                     _ => false,
                 };
                 text.extend(needs_backslash.then_some('\\'));
@@ -92,8 +96,8 @@ impl FieldPath {
         FieldPath::new(if text.is_empty() { EMPTY_NAME.to_owned() } else { text }, span, None)
     }
 
-    fn new(text: String, span: (usize, usize), reading: Option<Reading>) -> Self {
-        let unescaped = Unescaped::of(&text[span.0..span.1]).map(Box::new);
+    fn new(text: String, span: (usize, usize), reading: Option<Coercion>) -> Self {
+        let unescaped = Unescaped::from_escaped_path(&text[span.0..span.1]).map(Box::new);
         FieldPath { text, span, reading, unescaped, has_dotted_names: true }
     }
 
@@ -102,8 +106,8 @@ impl FieldPath {
     pub fn split_list(list: &str) -> Vec<String> {
         let mut paths = Vec::new();
         let mut path = String::new();
-        for piece in list.split(',') {
-            path.push_str(piece);
+        for segment in list.split(',') {
+            path.push_str(segment);
             if ends_with_escape(&path) {
                 path.push(',');
                 continue;
@@ -127,7 +131,7 @@ impl FieldPath {
 
     /// Whether the path has a dot, and neither a reading nor a protected character.
     #[inline]
-    pub(super) fn has_plain_dots(&self) -> bool {
+    pub(super) fn is_plain_dotted_path(&self) -> bool {
         self.reading.is_none() && self.unescaped.is_none() && self.text.bytes().any(|it| it == b'.')
     }
 
@@ -138,15 +142,17 @@ impl FieldPath {
 
     /// Like [`FieldPath::names`], but the dot of an abbreviation stays in its name: `No.`, `Amount excl. VAT`. That is
     /// a dot at an end of the path, before a space, or next to another dot.
-    pub fn likely_names(&self) -> Vec<&str> {
+    pub fn split_keeping_abbreviations(&self) -> Vec<&str> {
         let mut names = Vec::new();
         let mut route = Some(self.exact_route());
-        let separates = |(name, rest): &(&str, Option<Route<'_>>)| {
+        let is_separator = |(name, rest): &(&str, Option<Route<'_>>)| {
             let begins_name = |next: char| next != '.' && !next.is_whitespace();
             let ends_name = !name.is_empty() && !name.ends_with('.');
             rest.is_none_or(|rest| ends_name && rest.text().starts_with(begins_name))
         };
-        while let Some((name, rest)) = route.and_then(|route| route.steps().find(separates)) {
+        while let Some((name, rest)) =
+            route.and_then(|route| route.next_name_splits().find(is_separator))
+        {
             names.push(name);
             route = rest;
         }
@@ -159,13 +165,13 @@ impl FieldPath {
     }
 
     /// The conversion of the stored values, if the path is `$number(…)` or `$time(…)`.
-    pub fn reading(&self) -> Option<Reading> {
+    pub fn conversion(&self) -> Option<Coercion> {
         self.reading
     }
 
     /// The path with the meaning that it had before names could contain dots. Stored indexes may still follow it.
     #[doc(hidden)]
-    pub fn as_in_earlier_versions(&self) -> Self {
+    pub fn with_legacy_semantics(&self) -> Self {
         FieldPath { unescaped: None, has_dotted_names: false, ..self.clone() }
     }
 
@@ -180,9 +186,9 @@ impl FieldPath {
     fn written_route(&self) -> Route<'_> {
         let names = &self.text[self.span.0..self.span.1];
         if self.has_dotted_names {
-            Route::as_written(names)
+            Route::from_literal_path(names)
         } else {
-            Route::cut_at_every_dot(names)
+            Route::split_at_every_dot(names)
         }
     }
 
@@ -192,15 +198,16 @@ impl FieldPath {
 
     /// Whether the path can lead to the top-level field `name`, or into it.
     #[doc(hidden)]
-    pub fn can_begin_with(&self, name: &[u8]) -> bool {
-        self.routes().any(|route| route.ends_at(name) || route.inside(name).is_some())
+    pub fn can_lead_to_top_level_field(&self, name: &[u8]) -> bool {
+        self.routes().any(|route| route.ends_at(name) || route.descend_into(name).is_some())
     }
 
     /// Whether this path can name the same field as `other` or a field in it, in any spelling and with any reading.
     #[doc(hidden)]
-    pub fn is_or_passes(&self, other: &FieldPath) -> bool {
-        let passes = |route: Route<'_>, name: &str| route.steps().any(|(step, _)| step == name);
-        self.routes().any(|route| other.routes().any(|other| passes(route, other.text())))
+    pub fn is_same_or_nested_in(&self, other: &FieldPath) -> bool {
+        let passes_through =
+            |route: Route<'_>, name: &str| route.next_name_splits().any(|(step, _)| step == name);
+        self.routes().any(|route| other.routes().any(|other| passes_through(route, other.text())))
     }
 }
 
@@ -268,7 +275,7 @@ impl Target {
     }
 
     /// Whether every record has a value other than null.
-    pub fn is_always_there(&self) -> bool {
+    pub fn is_present_in_every_record(&self) -> bool {
         matches!(self, Target::Key | Target::Seq | Target::Time | Target::Revision)
     }
 
@@ -303,11 +310,11 @@ mod tests {
     #[test]
     fn a_path_matches_itself_and_its_parent_paths() {
         let path = |text: &str| FieldPath::parse(text).unwrap();
-        assert!(path("a.b").is_or_passes(&path("a")));
-        assert!(path("a.b").is_or_passes(&path("a.b")));
-        assert!(!path("ab").is_or_passes(&path("a")));
-        assert!(!path("a").is_or_passes(&path("a.b")));
-        assert!(path(r"$time(a\.b)").is_or_passes(&path("a.b")));
-        assert!(!path(r"a\.b").is_or_passes(&path("a")));
+        assert!(path("a.b").is_same_or_nested_in(&path("a")));
+        assert!(path("a.b").is_same_or_nested_in(&path("a.b")));
+        assert!(!path("ab").is_same_or_nested_in(&path("a")));
+        assert!(!path("a").is_same_or_nested_in(&path("a.b")));
+        assert!(path(r"$time(a\.b)").is_same_or_nested_in(&path("a.b")));
+        assert!(!path(r"a\.b").is_same_or_nested_in(&path("a")));
     }
 }

@@ -2,7 +2,7 @@
 //! Filters, sorts, groups and indexes all get their values from this file, so they agree.
 //!
 //! If dots can be parts of names, the first interpretation that finds a value other than null is used
-//! (`document/route.rs`). Each object of an array decides this for itself.
+//! (`document/path_route.rs`). Each object of an array decides this for itself.
 
 use std::borrow::Cow;
 
@@ -28,6 +28,7 @@ impl<'a> PathValues<'a> {
 
     /// The values at `path` in an object.
     pub fn in_object(object: &'a Object, path: &FieldPath) -> Self {
+        // The routes are the interpretations of the path: as written, and without its backslash escapes.
         let found = path.routes().find_map(|route| PathValues::follow_route(object, route));
         found.map_or(PathValues::MISSING, |found| found.apply_conversion(path))
     }
@@ -50,15 +51,15 @@ impl<'a> PathValues<'a> {
         document: DocumentRef<'_>,
         path: &FieldPath,
     ) -> Result<Option<(usize, Self)>> {
-        match path.has_plain_dots() {
+        match path.is_plain_dotted_path() {
             true => decode::values_in_one_array(document.as_bytes(), path.as_str()),
             false => Ok(None),
         }
     }
 
-    /// The values at the end of `route`; `None` if all are null. The length of the route limits the recursion.
-    fn follow_route(object: &'a Object, route: Route<'_>) -> Option<Self> {
-        route.steps().find_map(|(name, rest)| match (object.get(name)?, rest) {
+    /// The values at the end of `remaining_path`; `None` if all are null. The length of the route limits the recursion.
+    fn follow_route(object: &'a Object, remaining_path: Route<'_>) -> Option<Self> {
+        remaining_path.next_name_splits().find_map(|(name, rest)| match (object.get(name)?, rest) {
             (Value::Null, _) => None,
             (value, None) => Some(PathValues::One(Cow::Borrowed(value))),
             (Value::Object(inner), Some(rest)) => PathValues::follow_route(inner, rest),
@@ -74,7 +75,7 @@ impl<'a> PathValues<'a> {
                 .unwrap_or(PathValues::MISSING)
                 .append_to(&mut values);
         }
-        PathValues::many(values)
+        PathValues::from_array_values(values)
     }
 
     pub(in crate::document) fn append_to(self, values: &mut Vec<Cow<'a, Value>>) {
@@ -84,19 +85,19 @@ impl<'a> PathValues<'a> {
         }
     }
 
-    pub(in crate::document) fn many(values: Vec<Cow<'a, Value>>) -> Option<Self> {
+    pub(in crate::document) fn from_array_values(values: Vec<Cow<'a, Value>>) -> Option<Self> {
         values.iter().any(|value| !value.is_null()).then_some(PathValues::Many(values))
     }
 
-    /// Applies the reading of `path`, if it has one.
+    /// Applies the conversion of `path`, if it is `$number(…)` or `$time(…)`.
     #[inline]
     fn apply_conversion(self, path: &FieldPath) -> Self {
-        let Some(reading) = path.reading() else { return self };
+        let Some(coercion) = path.conversion() else { return self };
         match self {
-            PathValues::One(value) => PathValues::One(Cow::Owned(reading.read(&value))),
+            PathValues::One(value) => PathValues::One(Cow::Owned(coercion.coerce(&value))),
             PathValues::Many(values) => {
-                let values = values.iter().map(|value| Cow::Owned(reading.read(value)));
-                PathValues::many(values.collect()).unwrap_or(PathValues::MISSING)
+                let values = values.iter().map(|value| Cow::Owned(coercion.coerce(value)));
+                PathValues::from_array_values(values.collect()).unwrap_or(PathValues::MISSING)
             }
         }
     }
@@ -145,25 +146,25 @@ mod tests {
             "empty": [],
         };
         let object = document.to_object();
-        let reach = |path: &str| {
+        let values_at = |path: &str| {
             let path = FieldPath::parse(path).unwrap();
-            let reached = PathValues::in_object(&object, &path);
+            let path_values = PathValues::in_object(&object, &path);
             assert_eq!(
                 PathValues::in_document(document.borrowed(), &path).unwrap(),
-                reached,
+                path_values,
                 "{path}"
             );
-            let values = reached.values().iter().map(|value| value.clone().into_owned());
+            let values = path_values.values().iter().map(|value| value.clone().into_owned());
             let values = Value::Array(values.collect());
-            doc! { "many": matches!(reached, PathValues::Many(_)), "values": values }
+            doc! { "many": matches!(path_values, PathValues::Many(_)), "values": values }
         };
-        assert_eq!(reach("o.p.n"), doc! { "many": false, "values": [1] });
-        assert_eq!(reach("empty"), doc! { "many": false, "values": [[]] });
-        assert_eq!(reach("o.list.n"), doc! { "many": true, "values": [2] });
-        assert_eq!(reach("a.n"), doc! { "many": true, "values": [1, null, [3, 4]] });
-        assert_eq!(reach("b.c.n"), doc! { "many": true, "values": [1, 2, 3, null, null] });
+        assert_eq!(values_at("o.p.n"), doc! { "many": false, "values": [1] });
+        assert_eq!(values_at("empty"), doc! { "many": false, "values": [[]] });
+        assert_eq!(values_at("o.list.n"), doc! { "many": true, "values": [2] });
+        assert_eq!(values_at("a.n"), doc! { "many": true, "values": [1, null, [3, 4]] });
+        assert_eq!(values_at("b.c.n"), doc! { "many": true, "values": [1, 2, 3, null, null] });
         for missing in ["x", "o.x", "o.p.n.x", "a.x", "a.0", "a.0.n", "a.n.x", "empty.n"] {
-            assert_eq!(reach(missing), doc! { "many": false, "values": [null] }, "{missing}");
+            assert_eq!(values_at(missing), doc! { "many": false, "values": [null] }, "{missing}");
         }
     }
 }

@@ -19,7 +19,7 @@ pub const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 /// A conversion of stored values to numbers or to times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Reading {
+pub enum Coercion {
     /// Numbers, and decimal text such as `-12.50`. Text with more digits than a number has becomes the closest float.
     Number,
     /// Timestamps, times as text with an offset, and seconds, milliseconds, microseconds or nanoseconds since 1970,
@@ -27,20 +27,20 @@ pub enum Reading {
     Time,
 }
 
-impl Reading {
+impl Coercion {
     /// The number or the timestamp; null if the value cannot be read. An array is read element by element.
-    pub fn read(self, value: &Value) -> Value {
+    pub fn coerce(self, value: &Value) -> Value {
         match (self, value) {
             (_, Value::Array(items)) => {
-                Value::Array(items.iter().map(|item| self.read(item)).collect())
+                Value::Array(items.iter().map(|item| self.coerce(item)).collect())
             }
-            (Reading::Number, Value::Int(_) | Value::Float(_)) => value.clone(),
-            (Reading::Number, Value::String(text)) => {
-                Decimal::parse(text).and_then(|decimal| decimal.closest()).unwrap_or_default()
-            }
-            (Reading::Number, _) => Value::Null,
-            (Reading::Time, _) => {
-                let nanos = nanos(value).or_else(|| nanos(&Reading::Number.read(value)));
+            (Coercion::Number, Value::Int(_) | Value::Float(_)) => value.clone(),
+            (Coercion::Number, Value::String(text)) => Decimal::parse(text)
+                .and_then(|decimal| decimal.to_closest_number())
+                .unwrap_or_default(),
+            (Coercion::Number, _) => Value::Null,
+            (Coercion::Time, _) => {
+                let nanos = nanos(value).or_else(|| nanos(&Coercion::Number.coerce(value)));
                 nanos.and_then(Timestamp::from_nanos).into()
             }
         }
@@ -50,7 +50,7 @@ impl Reading {
 /// The moment of a timestamp, of a time as text with an offset, or of a number since 1970, in nanoseconds since 1970.
 #[doc(hidden)]
 pub fn nanos(value: &Value) -> Option<i128> {
-    let unit = |integer_part: i64| {
+    let units_per_second = |integer_part: i64| {
         EPOCH_UNITS
             .into_iter()
             .find(|per_second| EPOCH_SECONDS.contains(&(integer_part / per_second)))
@@ -62,8 +62,12 @@ pub fn nanos(value: &Value) -> Option<i128> {
         Value::Float(float) if *float < i64::MAX as f64 => (*float as i64, float.fract()),
         _ => return None,
     };
-    let unit_nanos = NANOS_PER_SECOND / i128::from(unit(integer_part)?);
+    let unit_nanos = NANOS_PER_SECOND / i128::from(units_per_second(integer_part)?);
     // A float of this size is only precise to a microsecond.
     let micros = (fraction * unit_nanos as f64 / 1000.0).round() as i128;
     Some(i128::from(integer_part) * unit_nanos + micros * 1000)
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::Coercion as Reading;

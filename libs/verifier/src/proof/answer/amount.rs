@@ -29,12 +29,14 @@ impl Amount {
             return Some(Amount::default());
         }
         let mut buffer = NumberBuffer::default();
-        let decimal = Decimal::of(value, &mut buffer)?;
+        let decimal = Decimal::from_value(value, &mut buffer)?;
+        // `decimal.first` is the power of ten of the first significant digit.
         if decimal.precision() > DIGITS_MAX || decimal.first >= DECIMAL_PLACES {
             return None;
         }
-        let power = u8::try_from(decimal.last() + DECIMAL_PLACES).ok()?;
-        let digits = decimal.digits().fold(0, |all, digit| all * 10 + i128::from(digit));
+        let power = u8::try_from(decimal.last_digit_exponent() + DECIMAL_PLACES).ok()?;
+        let digits =
+            decimal.digits().fold(0, |significand, digit| significand * 10 + i128::from(digit));
         Some(Amount { digits: if decimal.is_negative { -digits } else { digits }, power })
     }
 }
@@ -47,7 +49,7 @@ impl Sum {
     /// The sum with these big-endian bytes.
     pub fn from_bytes(bytes: &[u8; 32]) -> Sum {
         let words = bytes.as_chunks().0;
-        Sum([3, 2, 1, 0].map(|at| u64::from_be_bytes(words[at])))
+        Sum([3, 2, 1, 0].map(|index| u64::from_be_bytes(words[index])))
     }
 
     /// Its big-endian bytes.
@@ -120,9 +122,9 @@ pub struct Totals {
 
 impl Totals {
     /// These totals with one more entry. A tombstone subtracts its record again.
-    pub fn with(self, amount: Amount, is_tombstone: bool) -> Totals {
-        let one = Totals { count: 1, sum: Sum::from_amount(amount) };
-        if is_tombstone { self.minus(one) } else { self.plus(one) }
+    pub fn with_entry(self, amount: Amount, is_tombstone: bool) -> Totals {
+        let entry_totals = Totals { count: 1, sum: Sum::from_amount(amount) };
+        if is_tombstone { self.minus(entry_totals) } else { self.plus(entry_totals) }
     }
 
     /// Adds `other`.
@@ -140,8 +142,8 @@ impl Totals {
 mod tests {
     use super::*;
 
-    fn sum(values: &[Value]) -> String {
-        let add = |all: Totals, value| all.with(Amount::of(value).unwrap(), false);
+    fn sum_text(values: &[Value]) -> String {
+        let add = |totals: Totals, value| totals.with_entry(Amount::of(value).unwrap(), false);
         let sum = values.iter().fold(Totals::default(), add).sum;
         assert_eq!(Sum::from_bytes(&sum.to_bytes()), sum);
         sum.to_string()
@@ -149,15 +151,15 @@ mod tests {
 
     #[test]
     fn amounts_of_all_forms_add_up_exactly() {
-        assert_eq!(sum(&[]), "0");
-        assert_eq!(sum(&[0.1.into(), 0.2.into(), Value::Null, (-0.0).into()]), "0.3");
-        assert_eq!(sum(&["-12.50".into(), 2.into(), "1E+3".into()]), "989.5");
-        assert_eq!(sum(&[i64::MIN.into(), i64::MIN.into()]), "-18446744073709551616");
+        assert_eq!(sum_text(&[]), "0");
+        assert_eq!(sum_text(&[0.1.into(), 0.2.into(), Value::Null, (-0.0).into()]), "0.3");
+        assert_eq!(sum_text(&["-12.50".into(), 2.into(), "1E+3".into()]), "989.5");
+        assert_eq!(sum_text(&[i64::MIN.into(), i64::MIN.into()]), "-18446744073709551616");
         assert_eq!(
-            sum(&["1e+29".into(), "-1e-30".into()]),
+            sum_text(&["1e+29".into(), "-1e-30".into()]),
             format!("{}.{}", "9".repeat(29), "9".repeat(30))
         );
-        assert_eq!(sum(&[100.into(), "-100.05".into()]), "-0.05");
+        assert_eq!(sum_text(&[100.into(), "-100.05".into()]), "-0.05");
     }
 
     #[test]

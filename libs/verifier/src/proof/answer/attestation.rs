@@ -1,13 +1,13 @@
-//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It names the
-//! statement's leaf and the root of the leaves that it covers. So it holds in each log that has both, and in no other
-//! one.
+//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It
+//! names the statement's leaf and the root of the leaves that it covers. So it holds in each log that has
+//! both, and in no other one. An *answer* is a completeness proof, and a `Claim` is what its head proves.
 
 use std::fmt;
 
 use super::Claim;
 use crate::error::{Code, Error, Result};
-use crate::proof::keys::{expect_kind, sign_statement};
-use crate::proof::text::to_base64;
+use crate::proof::keys::{check_key_kind, sign_statement};
+use crate::proof::text_encoding::to_base64;
 use crate::proof::{Hash, KeyKind, Note, Signer, VerifierKey};
 
 /// A statement whose maps were built again from the log.
@@ -28,6 +28,7 @@ pub struct AuditedCommitment {
 impl AuditedCommitment {
     /// Whether this covers the map of an answer.
     pub fn vouches_for(&self, claim: &Claim) -> bool {
+        // `claim.statement` is the map commitment that the proof uses, and `claim.map` the position of its map.
         AuditedCommitment { map: None, ..*self } == claim.statement
             && self.map.is_none_or(|it| it == claim.map)
     }
@@ -57,7 +58,7 @@ pub struct Auditor<'a> {
 }
 
 impl<'a> Auditor<'a> {
-    /// The auditor of a caller's two options, which need each other.
+    /// Combines the options `auditor` and `audits`. Returns `None` without both, and fails if only one is given.
     pub fn of(key: Option<&'a str>, audits: Option<&'a str>) -> Result<Option<Self>> {
         if key.is_some() != audits.is_some() {
             return Err(Error::invalid("only one of auditor and audits is given; give both"));
@@ -67,21 +68,21 @@ impl<'a> Auditor<'a> {
 
     /// Returns the name of the auditor. Fails with `unverified` if no note about the map of `claim` has the signature.
     pub(super) fn require_signature(&self, claim: &Claim) -> Result<String> {
-        let line = self.key.trim_start_matches('\u{FEFF}').trim();
-        if line.contains('\n') {
+        let key_line = self.key.trim_start_matches('\u{FEFF}').trim();
+        if key_line.contains('\n') {
             return Err(Error::invalid(
                 "the auditor's key has several lines; it is the one line of the file auditor.key in the monitor's folder",
             ));
         }
-        let key = VerifierKey::parse(line)
+        let key = VerifierKey::parse(key_line)
             .map_err(|error| Error::invalid(format!("the auditor's key: {}", error.detail())))?;
-        expect_kind(&key, KeyKind::Log)?;
-        let audited = claim.statement;
+        check_key_kind(&key, KeyKind::Log)?;
+        let commitment = claim.statement;
         let audits = self.audits.replace("\r\n", "\n");
-        let texts = [None, Some(claim.map)]
-            .map(|map| format!("{}\n", AuditedCommitment { map, ..audited }));
-        let after = |text| audits.split(text).skip(1).map(move |rest| (text, rest));
-        for (text, rest) in texts.iter().map(String::as_str).flat_map(after) {
+        let expected_note_texts = [None, Some(claim.map)]
+            .map(|map| format!("{}\n", AuditedCommitment { map, ..commitment }));
+        let split_after = |text| audits.split(text).skip(1).map(move |rest| (text, rest));
+        for (text, rest) in expected_note_texts.iter().map(String::as_str).flat_map(split_after) {
             let note = Note::parse(&format!("{text}{}\n", rest.lines().next().unwrap_or_default()));
             // A crash of the auditor can leave half a line. It is followed by a whole note.
             let signers = note.and_then(|note| note.signers(std::slice::from_ref(&key)));
@@ -93,7 +94,7 @@ impl<'a> Auditor<'a> {
             "the completeness proof is valid, but {} has not signed its statement, leaf {}, in these audits; get them again after the \
              monitor's next round; if it is still missing, the monitor could not check it or has raised an alarm",
             key.name(),
-            audited.seq
+            commitment.seq
         );
         Err(Error::new(Code::Unverified, detail))
     }

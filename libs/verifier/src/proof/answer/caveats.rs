@@ -1,19 +1,26 @@
-//! The caveats of an answer: soft-deleted records, values of other types, erased records, and gaps of a followed
-//! table.
+//! The caveats of a completeness proof (an *answer*): soft-deleted ("ended") records, values of other types,
+//! erased records, and gaps of a followed table. `question` is the proven query, and `facts` is what the
+//! log states about the collection.
+//!
+//! `Assessment::add_notice` adds a warning to the verdict, and `Assessment::add_caveat` a mere note.
+//! `CheckStatus::Open` means neither proven nor refuted.
 
 use super::followed::CoverageWarning;
 use super::{Claim, Form};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::proof::{Assessment, Standing, violation};
+use crate::proof::{Assessment, CheckStatus, integrity_error};
 
 impl Claim {
     /// Refuses an answer that its facts contradict, or that counts soft-deleted records.
-    pub(super) fn check_facts(&self) -> Result<()> {
+    pub(super) fn check_log_facts(&self) -> Result<()> {
+        // `expired` has the number of expired records and their latest commit time. `erased` includes them.
         if self.facts.expired.is_some_and(|(records, _)| records > self.erased) {
-            return Err(violation("more records have expired than the statement counts as erased"));
+            return Err(integrity_error(
+                "more records have expired than the statement counts as erased",
+            ));
         }
-        match self.facts.ended_field.as_ref().filter(|it| self.question.counts_ended(it)) {
+        match self.facts.ended_field.as_ref().filter(|it| self.question.counts_soft_deleted(it)) {
             None => Ok(()),
             Some(field) => Err(Error::new(
                 Code::Unverified,
@@ -28,6 +35,7 @@ impl Claim {
     /// reached.
     pub fn complete_until_us(&self) -> Option<i64> {
         let followed_until = match &self.facts.coverage {
+            // `since` is the end of the table's first copy. The result is complete for no time while that copy runs.
             Some(coverage) => Some(coverage.since.and(coverage.until)?),
             None => self.facts.followed_until,
         };
@@ -36,74 +44,83 @@ impl Claim {
 
     fn assess_coverage(&self, assessment: &mut Assessment) {
         // The copy after a gap makes the newest state right again.
-        let is_past = self.question.form == Form::History || self.question.as_of_seq.is_some();
-        let statement_time = Timestamp::from_micros(self.time_us);
+        // `Form` is the kind of the query. `History` asks for all revisions, and `Totals` for a count and a sum.
+        let covers_past_state =
+            self.question.form == Form::History || self.question.as_of_seq.is_some();
+        let commitment_time = Timestamp::from_micros(self.time_us);
         match &self.facts.coverage {
-            Some(coverage) => {
-                coverage.assess(assessment, (!is_past).then_some(Timestamp::MAX), Timestamp::MAX)
+            Some(coverage) => coverage.assess(
+                assessment,
+                (!covers_past_state).then_some(Timestamp::MAX),
+                Timestamp::MAX,
+            ),
+            None => {
+                self.facts.gaps.iter().for_each(|gap| {
+                    gap.assess(assessment, covers_past_state || gap.until.is_none())
+                })
             }
-            None => self
-                .facts
-                .gaps
-                .iter()
-                .for_each(|gap| gap.assess(assessment, is_past || gap.until.is_none())),
         }
-        if self.facts.coverage.as_ref().is_some_and(|it| it.lags(statement_time)) {
-            let text = CoverageWarning::Behind(self.facts.followed_until).about("the collection");
-            assessment.mention("completeness", Standing::Open, text);
+        if self.facts.coverage.as_ref().is_some_and(|it| it.is_lagging_at(commitment_time)) {
+            let text =
+                CoverageWarning::Behind(self.facts.followed_until).message_for("the collection");
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         } else if let Some(time) = self.facts.followed_until {
             let text = format!(
                 "the collection follows PostgreSQL, and has its commits up to {time}; later ones may not be stored yet"
             );
-            assessment.limit("coverage", Standing::Open, text);
+            assessment.add_caveat("coverage", CheckStatus::Open, text);
         }
     }
 
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
-        for field in self.facts.ended_before.iter().filter(|it| self.question.counts_ended(it)) {
+        // `ended_before` has the fields that marked soft-deleted records under earlier settings.
+        for field in
+            self.facts.ended_before.iter().filter(|it| self.question.counts_soft_deleted(it))
+        {
             let text = format!(
                 "the field {field:?} has marked soft-deleted records of this collection earlier, and the result counts such records; \
                  to leave them out, request a proof whose filter has {{{field:?}: null}}"
             );
-            assessment.mention("completeness", Standing::Open, text);
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         }
         self.assess_coverage(assessment);
-        for (field, other) in &self.other_types {
+        for (field, other_type) in &self.other_types {
             let text = format!(
-                "the field {field:?} also has values of the type {other}, which this filter cannot match; ask for them too"
+                "the field {field:?} also has values of the type {other_type}, which this filter cannot match; ask for them too"
             );
-            assessment.mention("completeness", Standing::Open, text);
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         }
-        if !self.definition.is_of_keys() {
+        // The map of the keys has only texts, so only an index can have values of other types.
+        if !self.definition.is_key_map() {
             let text = "a value of another type than in the filter does not match, and the operator could hide that there are any; a schema \
                         excludes them";
-            assessment.limit("types", Standing::Open, text);
+            assessment.add_caveat("types", CheckStatus::Open, text);
         }
-        if let Some(sum) =
-            self.definition.converted_sum().filter(|_| self.question.form == Form::Totals)
+        if let Some(sum_field) =
+            self.definition.converted_sum_field().filter(|_| self.question.form == Form::Totals)
         {
             let text = format!(
-                "{sum} counts a value that it cannot read, such as \"1,000.00\", as 0; ask for the records to see such values"
+                "{sum_field} counts a value that it cannot read, such as \"1,000.00\", as 0; ask for the records to see such values"
             );
-            assessment.mention("completeness", Standing::Open, text);
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         }
-        let expired = self.facts.expired.map_or(0, |(records, until)| {
+        let expired_count = self.facts.expired.map_or(0, |(records, until)| {
             let text = format!(
                 "{records} records of the collection have expired, all committed up to {until}; indexes and personal keys leave \
                  them out"
             );
-            assessment.limit("erasures", Standing::Open, text);
+            assessment.add_caveat("erasures", CheckStatus::Open, text);
             records
         });
-        if self.erased > expired {
-            let records = self.erased - expired;
-            let other = if expired > 0 { " other" } else { "" };
+        if self.erased > expired_count {
+            let records = self.erased - expired_count;
+            let other_qualifier = if expired_count > 0 { " other" } else { "" };
             let (noun, pronoun) = if records == 1 { ("record", "it") } else { ("records", "them") };
             let text = format!(
-                "the collection has {records}{other} erased {noun}; indexes and personal keys leave {pronoun} out"
+                "the collection has {records}{other_qualifier} erased {noun}; indexes and personal keys leave {pronoun} out"
             );
-            assessment.limit("erasures", Standing::Open, text);
+            assessment.add_caveat("erasures", CheckStatus::Open, text);
         }
     }
 }

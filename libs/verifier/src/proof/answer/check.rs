@@ -1,25 +1,29 @@
-//! Checks an answer, using only the keys that the caller configured. [`Checker`] takes it page by page, so that a
-//! client need not keep all of a long one.
+//! Checks a completeness proof (an *answer*), using only the keys that the caller configured. [`Checker`]
+//! takes it page by page, so that a client need not keep all of a long one.
+//!
+//! The *statement* is the map commitment. The *head* is the first part of the proof: the query
+//! (`question`), the checkpoint and the statement. The *window* is the range of a map's entries that the
+//! query selects. Each page shows a part of it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::as_of_time::proven_date;
+use super::as_of_time::verify_as_of_time;
 use super::expected_receipt::{ExpectedReceipt, ReceiptOutcome};
-use super::page::{SignedTree, check_runs, map_value};
+use super::page::{SignedTree, check_runs, encode_map_value};
 use super::{
-    AnswerDecoder, AuditedCommitment, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head,
-    LogFacts, Page, ProvenQuery, StatedMap, Statement, Totals, after, is_answer, key_bound,
-    results,
+    AnswerDecoder, AnswerHeader, AuditedCommitment, Auditor, Bound, Definition, Entry, Form,
+    FoundRecord, LogFacts, MapCommitment, Page, ProvenQuery, StatedMap, Totals, after, is_answer,
+    key_bound, results,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result};
 use crate::proof::check::{check_origin, check_since, check_witnesses, collection_of, part_error};
 use crate::proof::{
-    CheckOptions, Checkpoint, Cosigner, LeafKind, Note, Progress, Replacement, Verdict,
-    VerifiedCheckpoint, VerifierKeys, hash_leaf, violation,
+    CheckOptions, Checkpoint, CheckpointRelation, Cosigner, LeafKind, Note, Replacement, Verdict,
+    VerifiedCheckpoint, VerifierKeys, hash_leaf, integrity_error,
 };
-use crate::text::refuse_file_name;
+use crate::text::check_not_file_name;
 
 /// Limit of the headers after the statement's end that a head shows.
 const HEADERS_MAX: usize = 16;
@@ -84,7 +88,7 @@ pub struct AnswerVerdict {
     /// The configured witnesses that cosigned it.
     pub witnesses: Vec<Cosigner>,
     /// Its relation to the checkpoint in [`CheckOptions::since`].
-    pub since: Option<Progress>,
+    pub since: Option<CheckpointRelation>,
     /// How the log began, if it is not the first one of its name.
     pub replaces: Option<Replacement>,
     /// The name of the auditor who has signed the statement. Without one, completeness is the operator's signed word.
@@ -108,42 +112,46 @@ pub fn check_answer(
     options: AnswerOptions<'_>,
 ) -> Result<AnswerVerdict> {
     if !is_answer(answer) {
-        refuse_file_name("the completeness proof", answer)?;
+        check_not_file_name("the completeness proof", answer)?;
         return Err(Error::invalid(
             "this is not a completeness proof; `prove_find` makes one, and `check` takes receipts",
         ));
     }
     let mut decoder = AnswerDecoder(answer);
-    let head = decoder.head()?;
+    let decoded_head = decoder.read_header()?;
     // Verify the checkpoint and the head, and compare both with the caller's expectations.
-    let in_checkpoint = |error: Error| {
+    let checkpoint_error = |error: Error| {
         let reason = error.reason().unwrap_or(Reason::InvalidCheckpoint);
         part_error("checkpoint", error).with_reason(reason)
     };
-    let verified = VerifiedCheckpoint::verify(&head.checkpoint, keys).map_err(in_checkpoint)?;
+    let verified =
+        VerifiedCheckpoint::verify(&decoded_head.checkpoint, keys).map_err(checkpoint_error)?;
     let checkpoint = verified.checkpoint();
-    check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
-    let mut checker = Checker::new(&head, checkpoint)?;
+    check_origin(checkpoint, options.log).map_err(checkpoint_error)?;
+    let mut checker = Checker::new(&decoded_head, checkpoint)?;
     options.compare(&checker)?;
-    let replaces = Replacement::from_note(&head.checkpoint, checkpoint).map_err(in_checkpoint)?;
-    let since = check_since(options.log, head.since.as_ref(), checkpoint, replaces.as_ref(), keys);
+    let replaces =
+        Replacement::from_note(&decoded_head.checkpoint, checkpoint).map_err(checkpoint_error)?;
+    let since =
+        check_since(options.log, decoded_head.since.as_ref(), checkpoint, replaces.as_ref(), keys);
     let since = since.map_err(|error| part_error("since", error))?;
     let expected = options.expect.map(|receipt| ExpectedReceipt { receipt, checkpoint, keys });
     if let Some(expected) = expected {
-        expected.require_history(replaces.as_ref())?;
+        expected.check_log_can_contain_record(replaces.as_ref())?;
         checker.expect_receipt(expected.receipt)?;
     }
     // Check the pages in order, and that none is missing.
     let mut records = Vec::new();
     for page in decoder {
-        records.extend(checker.page(&page?)?);
+        records.extend(checker.verify_page(&page?)?);
     }
     let receipt_outcome = expected
         .map(|it| it.find_outcome(&checker.claim, &records, checker.superseded_by))
         .transpose()?;
-    let lost = expected.filter(|it| checker.lacks_expected && it.is_replaced());
-    let totals = checker.finish().map_err(|error| match lost {
-        Some(expected) if error.code() == Code::IntegrityViolation => expected.replaced_error(),
+    let lost_receipt =
+        expected.filter(|it| checker.is_expected_entry_missing && it.is_log_replaced());
+    let totals = checker.finish().map_err(|error| match lost_receipt {
+        Some(expected) if error.code() == Code::IntegrityViolation => expected.log_replaced_error(),
         _ => error,
     })?;
     // Check the remaining requirements: freshness, witnesses and the auditor.
@@ -182,6 +190,7 @@ impl AnswerOptions<'_> {
     /// Refuses the answer to another query.
     pub fn compare(&self, checker: &Checker) -> Result<()> {
         let claim = &checker.claim;
+        // `kinds` says which types of values each field of the map has.
         let StatedMap { definition, kinds, .. } = &checker.map;
         let ProvenQuery { filter, form, as_of_seq } = &claim.question;
         // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
@@ -242,16 +251,16 @@ impl Claim {
 pub struct Checker {
     /// What the head proves.
     pub claim: Claim,
-    log: SignedTree,
+    signed_tree: SignedTree,
     collection: [u8; 16],
     map: StatedMap,
     /// The part of the query's window that no page has shown yet.
-    rest: Range<Bound>,
+    remaining_window: Range<Bound>,
     totals: Totals,
     /// The entry of the caller's receipt, if it is in the window.
     expected_entry: Option<ExpectedEntry>,
     /// Whether a page has covered the position of this entry without containing it.
-    lacks_expected: bool,
+    is_expected_entry_missing: bool,
     /// The position of the revision that has replaced this entry in an index.
     superseded_by: Option<u64>,
 }
@@ -267,31 +276,33 @@ struct ExpectedEntry {
 
 impl Checker {
     /// Checks the head against `checkpoint`, which the caller has verified.
-    pub fn new(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
+    pub fn new(head: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Checker> {
         Checker::check_head(head, checkpoint).map_err(|error| part_error("head", error))
     }
 
-    fn check_head(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
-        let log = SignedTree { size: checkpoint.size, root: checkpoint.root };
+    fn check_head(head: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Checker> {
+        let signed_tree = SignedTree { size: checkpoint.size, root: checkpoint.root };
         if head.leaves.len() > HEADERS_MAX + 2 {
-            return Err(violation("it has too many leaves"));
+            return Err(integrity_error("it has too many leaves"));
         }
         // Prove the leaves, and find the one statement among them.
-        let (leaves, root) = log.verify_leaves(&head.leaves, &head.path)?;
-        let mut others = leaves.iter().zip(&head.leaves).filter(|(leaf, disclosed)| {
+        let (leaves, covered_root) = signed_tree.verify_leaves(&head.leaves, &head.path)?;
+        let mut non_header_leaves = leaves.iter().zip(&head.leaves).filter(|(leaf, disclosed)| {
+            // An opening is the salt and the body of a leaf.
             leaf.kind != LeafKind::BlockHeader || disclosed.opening.is_some()
         });
-        let (Some((leaf, disclosed)), None) = (others.next(), others.next()) else {
-            return Err(violation("its leaves are not one statement and headers of blocks"));
+        let (Some((leaf, disclosed)), None) = (non_header_leaves.next(), non_header_leaves.next())
+        else {
+            return Err(integrity_error("its leaves are not one statement and headers of blocks"));
         };
         let body =
             disclosed.opening.as_ref().map(|opening| opening.body.clone()).unwrap_or_default();
-        let statement = Statement::of_leaf(leaf.kind, leaf.seq, &body.into())?;
-        let Some(Statement { end, erased, maps }) = statement else {
-            return Err(violation(format!("leaf {} is not a statement", leaf.seq)));
+        let statement = MapCommitment::from_leaf(leaf.kind, leaf.seq, &body.into())?;
+        let Some(MapCommitment { end, erased, maps }) = statement else {
+            return Err(integrity_error(format!("leaf {} is not a statement", leaf.seq)));
         };
         if leaves[0].seq + 1 != end {
-            return Err(violation(format!(
+            return Err(integrity_error(format!(
                 "its first leaf is not the header of a block that ends at {end}"
             )));
         }
@@ -299,12 +310,12 @@ impl Checker {
         let covered = end
             + leaves[1..].iter().zip(end..).take_while(|(it, seq)| it.seq == *seq).count() as u64;
         if leaves.iter().any(|other| other.seq >= covered && other.seq != leaf.seq) {
-            return Err(violation("it has an unused header"));
+            return Err(integrity_error("it has an unused header"));
         }
         // Find the window of the query in its map.
-        let map = usize::try_from(head.map).ok().and_then(|at| maps.into_iter().nth(at));
-        let map = map.ok_or_else(|| violation("the statement does not have its map"))?;
-        let rest = head.question.window(&map.definition, &map.kinds)?;
+        let map = usize::try_from(head.map).ok().and_then(|index| maps.into_iter().nth(index));
+        let map = map.ok_or_else(|| integrity_error("the statement does not have its map"))?;
+        let remaining_window = head.question.window(&map.definition, &map.kinds)?;
         let mut claim = Claim {
             question: head.question.clone(),
             definition: map.definition.clone(),
@@ -312,55 +323,55 @@ impl Checker {
                 seq: leaf.seq,
                 leaf_hash: hash_leaf(&disclosed.leaf),
                 end,
-                root,
+                root: covered_root,
                 map: None,
             },
             map: head.map,
             time_us: leaves[(covered - end) as usize].time_us,
-            as_of_us: proven_date(&head.checkpoint, &log, head.question.as_of_seq)?,
+            as_of_us: verify_as_of_time(&head.checkpoint, &signed_tree, head.question.as_of_seq)?,
             covered,
             erased,
-            facts: LogFacts::from_note(&head.checkpoint, &log, end)?,
+            facts: LogFacts::from_note(&head.checkpoint, &signed_tree, end)?,
             other_types: BTreeSet::new(),
         };
-        claim.check_facts()?;
+        claim.check_log_facts()?;
         claim.add_claimed_types(&head.checkpoint)?;
         claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;
         let collection = leaf.collection;
         let totals = Totals::default();
         Ok(Checker {
             claim,
-            log,
+            signed_tree,
             collection,
             map,
-            rest,
+            remaining_window,
             totals,
             expected_entry: None,
-            lacks_expected: false,
+            is_expected_entry_missing: false,
             superseded_by: None,
         })
     }
 
     /// The part of the query's window that no page has shown yet.
-    pub fn rest(&self) -> &Range<Bound> {
-        &self.rest
+    pub fn remaining_range(&self) -> &Range<Bound> {
+        &self.remaining_window
     }
 
     /// Leaves out the pages before `from`, for a server that checks one of its own. Fails if `from` is outside the
     /// window.
     pub fn skip_to(&mut self, from: Bound) -> Result<()> {
-        if !self.rest.contains(&from) {
+        if !self.remaining_window.contains(&from) {
             return Err(Error::invalid("the cursor belongs to another query"));
         }
-        self.rest.start = from;
+        self.remaining_window.start = from;
         Ok(())
     }
 
     fn expect_receipt(&mut self, receipt: &Verdict) -> Result<()> {
         let leaf = &receipt.leaf;
         let definition = &self.map.definition;
-        let is_erasable = !definition.is_of_keys() || leaf.key.is_none();
-        let why = if leaf.collection != self.collection {
+        let is_erasable = !definition.is_key_map() || leaf.key.is_none();
+        let reason = if leaf.collection != self.collection {
             "it is of another collection"
         } else if self.claim.question.form == Form::Totals {
             "totals show no records"
@@ -368,7 +379,7 @@ impl Checker {
             "it has no document"
         } else {
             let body = receipt.body.clone().map(|body| Document::from_canonical(body.into()));
-            let value = map_value(
+            let value = encode_map_value(
                 definition,
                 &receipt.key,
                 body.transpose()?.as_ref(),
@@ -377,7 +388,7 @@ impl Checker {
             // A record that the map cannot contain was erased before, or the audit reports it.
             let bound = value.ok().map(|bytes| Bound { bytes, seq: leaf.seq });
             let is_in_scope = self.claim.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
-            let bound = bound.filter(|bound| self.rest.contains(bound));
+            let bound = bound.filter(|bound| self.remaining_window.contains(bound));
             if bound.is_some() && is_in_scope && leaf.seq >= self.claim.statement.end {
                 let detail = format!(
                     "the completeness proof is older than the record of the receipt, seq {}, and so lacks it; request a new one",
@@ -390,12 +401,12 @@ impl Checker {
             return Ok(());
         };
         Err(Error::invalid(format!(
-            "the receipt cannot be compared with this completeness proof: {why}"
+            "the receipt cannot be compared with this completeness proof: {reason}"
         )))
     }
 
     /// Checks the next page, and returns its records.
-    pub fn page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
+    pub fn verify_page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
         self.check_page(page).map_err(|error| part_error("page", error))
     }
 
@@ -403,30 +414,34 @@ impl Checker {
         let question = &self.claim.question;
         let definition = &self.map.definition;
         let (entries, totals) = check_runs(page, &self.map, question.form)?;
-        let next = self.check_page_bounds(page, &entries)?;
+        let next_page_start = self.check_page_bounds(page, &entries)?;
         let result_entries = results(question, definition, &entries)?;
-        let records =
-            self.log.verify_records(page, &result_entries, (definition, self.collection))?;
+        let records = self.signed_tree.verify_records(
+            page,
+            &result_entries,
+            (definition, self.collection),
+        )?;
         if let Some(ExpectedEntry { bound, .. }) = &self.expected_entry {
             // Older revisions of a key may be skipped, but a newer one must not.
+            // `by` is 0 for a record. In a tombstone, it is the position of the superseding revision.
             let entry = Entry { value: &bound.bytes, seq: bound.seq, by: 0 };
-            self.lacks_expected |=
+            self.is_expected_entry_missing |=
                 (&page.from..&page.to).contains(&bound) && entries.binary_search(&entry).is_err();
             let tombstone = entries.iter().find(|it| it.seq == bound.seq && it.by > 0);
             self.superseded_by = self.superseded_by.or(tombstone.map(|it| it.by));
         }
         self.claim.add_proven_types(&self.map, page);
-        self.rest.start = next;
+        self.remaining_window.start = next_page_start;
         self.totals = totals;
         Ok(records)
     }
 
-    /// Checks that a page begins where the last one has soft-deleted. Returns where the next one must begin.
+    /// Checks that a page begins where the previous one ended. Returns where the next one must begin.
     fn check_page_bounds(&self, page: &Page, entries: &[Entry<'_>]) -> Result<Bound> {
         let Page { from, to, .. } = page;
-        let Range { start, end } = &self.rest;
+        let Range { start, end } = &self.remaining_window;
         let ProvenQuery { form, as_of_seq, .. } = &self.claim.question;
-        let wants_newest = *form == Form::Records && self.map.definition.is_of_keys();
+        let wants_newest = *form == Form::Records && self.map.definition.is_key_map();
         // So the proof of the newest revision does not grow with the history.
         let skips_older = wants_newest
             && (&from.bytes, 0) == (&start.bytes, start.seq)
@@ -435,10 +450,10 @@ impl Checker {
                 .first()
                 .is_some_and(|first| (first.value, first.seq) == (&from.bytes[..], from.seq));
         if from != start && !skips_older || from >= to || to > end {
-            return Err(violation("its bounds do not continue the range of the query"));
+            return Err(integrity_error("its bounds do not continue the range of the query"));
         }
         if *form == Form::Totals && to != end {
-            return Err(violation("totals have only one page"));
+            return Err(integrity_error("totals have only one page"));
         }
         if !wants_newest || to.seq == 0 {
             return Ok(to.clone());
@@ -447,30 +462,30 @@ impl Checker {
         let is_whole_key = to.bytes.last() == key_bound("").bytes.last();
         match is_whole_key && *as_of_seq == Some(to.seq - 1) {
             true => Ok(after(&to.bytes)),
-            false => Err(violation("it ends between the revisions of a key")),
+            false => Err(integrity_error("it ends between the revisions of a key")),
         }
     }
 
     /// Whether the last page was checked.
     pub fn is_complete(&self) -> bool {
-        self.rest.start >= self.rest.end
+        self.remaining_window.start >= self.remaining_window.end
     }
 
     /// Fails if pages are missing. Returns the totals, if the answer has this form.
     pub fn finish(&self) -> Result<Option<Totals>> {
         if let Some(ExpectedEntry { bound: Bound { seq, .. }, is_erasable }) =
-            self.expected_entry.as_ref().filter(|_| self.lacks_expected)
+            self.expected_entry.as_ref().filter(|_| self.is_expected_entry_missing)
         {
-            let found = format!(
+            let message = format!(
                 "the record of the receipt, seq {seq}, belongs in the result and is missing"
             );
             return Err(match *is_erasable && self.claim.erased > 0 {
                 true => Error::new(
                     Code::Unverified,
-                    format!("{found}; it can be among the {} erased ones", self.claim.erased),
+                    format!("{message}; it can be among the {} erased ones", self.claim.erased),
                 ),
-                false => violation(format!(
-                    "{found}; keep both files, which prove that the operator has signed a false statement"
+                false => integrity_error(format!(
+                    "{message}; keep both files, which prove that the operator has signed a false statement"
                 )),
             });
         }
@@ -481,7 +496,7 @@ impl Checker {
             ));
         }
         if self.totals.count > self.claim.statement.end {
-            return Err(violation("the totals count more records than the log has"));
+            return Err(integrity_error("the totals count more records than the log has"));
         }
         Ok((self.claim.question.form == Form::Totals).then_some(self.totals))
     }

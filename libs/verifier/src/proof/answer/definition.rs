@@ -1,4 +1,5 @@
-//! The definition of a map, and the value and amount that a record has in it.
+//! The definition of a map, and the value and amount that a record has in it. A map is the sorted index from
+//! which completeness proofs (answers) are made. The amount is the number in the field that the map sums up.
 
 use minicbor::Encoder;
 
@@ -14,7 +15,7 @@ use crate::limits::{INDEX_FIELDS_MAX, INDEX_VALUE_BYTES_MAX};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
     fields: Vec<Target>,
-    sum: Option<FieldPath>,
+    sum_field: Option<FieldPath>,
 }
 
 impl Definition {
@@ -26,17 +27,17 @@ impl Definition {
             path => FieldPath::parse(path).map(Target::Field),
         };
         let fields: Vec<Target> = fields.iter().map(parse).collect::<Result<_>>()?;
-        let is_repeated = (1..fields.len()).any(|at| fields[..at].contains(&fields[at]));
+        let is_repeated = (1..fields.len()).any(|index| fields[..index].contains(&fields[index]));
         if is_repeated || fields.is_empty() && sum.is_some() {
             return Err(Error::invalid(
                 "a map needs different fields, and a sum needs at least one",
             ));
         }
-        Ok(Definition { fields, sum: sum.map(FieldPath::parse).transpose()? })
+        Ok(Definition { fields, sum_field: sum.map(FieldPath::parse).transpose()? })
     }
 
     /// Whether this is the map of the keys.
-    pub fn is_of_keys(&self) -> bool {
+    pub fn is_key_map(&self) -> bool {
         self.fields.is_empty()
     }
 
@@ -47,26 +48,26 @@ impl Definition {
 
     /// The field that is summed up.
     pub fn sum(&self) -> Option<&str> {
-        self.sum.as_ref().map(FieldPath::as_str)
+        self.sum_field.as_ref().map(FieldPath::as_str)
     }
 
     /// This field, if it is a conversion such as `$number(amount)`. A conversion refuses no value.
-    pub(super) fn converted_sum(&self) -> Option<&str> {
-        self.sum.as_ref().filter(|path| path.reading().is_some()).map(FieldPath::as_str)
+    pub(super) fn converted_sum_field(&self) -> Option<&str> {
+        self.sum_field.as_ref().filter(|path| path.conversion().is_some()).map(FieldPath::as_str)
     }
 
     /// The CBOR array `[fields, sum]`.
     pub fn encode(&self) -> Vec<u8> {
         let mut encoder = Encoder::new(Vec::new());
-        let written = encoder.array(2).and_then(|it| it.encode(self.fields().collect::<Vec<_>>()));
-        written.and_then(|it| it.encode(self.sum())).expect("writing to a vector cannot fail");
+        let result = encoder.array(2).and_then(|it| it.encode(self.fields().collect::<Vec<_>>()));
+        result.and_then(|it| it.encode(self.sum())).expect("writing to a vector cannot fail");
         encoder.into_writer()
     }
 
     /// Appends the value of a record in an index map. Fails with `invalid_argument` for an array, and with
     /// `too_large`.
     #[doc(hidden)]
-    pub fn put_value(
+    pub fn encode_value(
         &self,
         document: DocumentRef<'_>,
         actor: Option<&str>,
@@ -78,10 +79,14 @@ impl Definition {
                 Some(path) => order::encode(&single_value(document, path)?, false, out),
                 None => order::encode(&actor.into(), false, out),
             }
-            let bytes = out.len() - start;
-            if bytes > INDEX_VALUE_BYTES_MAX {
+            let encoded_len = out.len() - start;
+            if encoded_len > INDEX_VALUE_BYTES_MAX {
                 let limit = format!("the encoded value of the field {target} in bytes");
-                return Err(Error::too_large(&limit, bytes as u64, INDEX_VALUE_BYTES_MAX as u64));
+                return Err(Error::too_large(
+                    &limit,
+                    encoded_len as u64,
+                    INDEX_VALUE_BYTES_MAX as u64,
+                ));
             }
         }
         Ok(())
@@ -90,7 +95,7 @@ impl Definition {
     /// The amount of a record. Fails with `invalid_argument` if it has another value there.
     #[doc(hidden)]
     pub fn amount(&self, document: DocumentRef<'_>) -> Result<Amount> {
-        let Some(path) = &self.sum else { return Ok(Amount::default()) };
+        let Some(path) = &self.sum_field else { return Ok(Amount::default()) };
         let value = single_value(document, path)?;
         Amount::of(&value).ok_or_else(|| {
             Error::invalid(format!(
@@ -103,8 +108,8 @@ impl Definition {
 
     /// Fails if a record cannot be in this map.
     #[doc(hidden)]
-    pub fn check(&self, document: DocumentRef<'_>, actor: Option<&str>) -> Result<()> {
-        self.put_value(document, actor, &mut Vec::new())?;
+    pub fn check_record_fits(&self, document: DocumentRef<'_>, actor: Option<&str>) -> Result<()> {
+        self.encode_value(document, actor, &mut Vec::new())?;
         self.amount(document).map(drop)
     }
 }
@@ -133,17 +138,17 @@ impl ValueKinds {
     /// A number that can be a time since 1970.
     pub const TIME_NUMBER: u8 = 8;
 
-    /// Adds the value of an entry to the kinds of each field. A sentinel adds nothing.
-    pub fn add(field_kinds: &mut [ValueKinds], mut value: &[u8]) {
+    /// Adds the value of an entry to the kinds of each field. An entry without decodable values adds nothing.
+    pub fn add(field_kinds: &mut [ValueKinds], mut encoded_values: &[u8]) {
         for ValueKinds(kinds) in field_kinds {
-            let Some(value) = order::decode(&mut value, false) else { return };
-            let is_time = |bit: u8| if nanos(&value).is_some() { bit } else { 0 };
+            let Some(value) = order::decode(&mut encoded_values, false) else { return };
+            let bit_if_time = |bit: u8| if nanos(&value).is_some() { bit } else { 0 };
             *kinds |= match &value {
                 Value::String(text) if Decimal::parse(text).is_some() => {
                     Self::TEXT | Self::DECIMAL_TEXT
                 }
-                Value::String(_) => Self::TEXT | is_time(Self::TIME_TEXT),
-                Value::Int(_) | Value::Float(_) => is_time(Self::TIME_NUMBER),
+                Value::String(_) => Self::TEXT | bit_if_time(Self::TIME_TEXT),
+                Value::Int(_) | Value::Float(_) => bit_if_time(Self::TIME_NUMBER),
                 _ => 0,
             };
         }

@@ -1,5 +1,9 @@
-//! The encoding of an answer: magic bytes, a head and pages, as a sequence of CBOR items. Decoding checks only the
-//! form, but accepts only the canonical encoding.
+//! The encoding of a completeness proof (an *answer*): magic bytes, a head and pages, as a sequence of CBOR
+//! items. Decoding checks only the form, but accepts only the canonical encoding.
+//!
+//! The *statement* is the map commitment. A map is a sorted list of entries, and consists of *runs*, each
+//! with its own Merkle tree. The hash of an entry is a *chain* over the bytes of its value, so that a proof
+//! can disclose only a prefix. A secret *blind* ends the chain, and a secret *mask* salts the totals.
 
 use std::convert::Infallible;
 
@@ -11,9 +15,9 @@ use super::hashes::Secret;
 use super::{Bound, Form, ProvenQuery, Sum, Totals};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::limits::FRESH_US;
-use crate::proof::leaf::{DecodeResult, decode_leaf, fixed_bytes};
-use crate::proof::{ConsistencyProof, Hash, Opening, violation};
+use crate::limits::PROOF_FRESHNESS_US;
+use crate::proof::leaf::{DecodeResult, decode_leaf, to_byte_array};
+use crate::proof::{ConsistencyProof, Hash, Opening, integrity_error};
 
 /// The first bytes of an answer: the text `blockdb/answer@1`.
 pub const ANSWER_MARK: &[u8] = b"\x70blockdb/answer@1";
@@ -30,14 +34,14 @@ pub fn is_answer(bytes: &[u8]) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The head.
-    pub head: Head,
+    pub head: AnswerHeader,
     /// The pages.
     pub pages: Vec<Page>,
 }
 
 /// The query, and the proof of the statement that answers it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct AnswerHeader {
     /// The query.
     pub question: ProvenQuery,
     /// The position of the map in the statement.
@@ -155,7 +159,7 @@ impl Answer {
     /// Reads a file. Returns `unsupported` for a newer version, and `integrity_violation` for other bytes.
     pub fn decode(bytes: &[u8]) -> Result<Answer> {
         let mut decoder = AnswerDecoder(bytes);
-        Ok(Answer { head: decoder.head()?, pages: decoder.collect::<Result<_>>()? })
+        Ok(Answer { head: decoder.read_header()?, pages: decoder.collect::<Result<_>>()? })
     }
 }
 
@@ -165,7 +169,7 @@ pub struct AnswerDecoder<'a>(pub &'a [u8]);
 
 impl AnswerDecoder<'_> {
     /// Reads the magic bytes and the head.
-    pub fn head(&mut self) -> Result<Head> {
+    pub fn read_header(&mut self) -> Result<AnswerHeader> {
         if is_answer(self.0) && !self.0.starts_with(ANSWER_MARK) {
             return Err(Error::new(
                 Code::Unsupported,
@@ -175,28 +179,28 @@ impl AnswerDecoder<'_> {
         self.0 = self
             .0
             .strip_prefix(ANSWER_MARK)
-            .ok_or_else(|| violation("not a completeness proof"))?;
-        self.head_after_magic()
+            .ok_or_else(|| integrity_error("not a completeness proof"))?;
+        self.decode_head_after_magic()
     }
 
-    pub(super) fn head_after_magic(&mut self) -> Result<Head> {
-        self.take_canonical("head", Head::read, Head::write)
+    pub(super) fn decode_head_after_magic(&mut self) -> Result<AnswerHeader> {
+        self.take_canonical("head", AnswerHeader::read, AnswerHeader::write)
     }
 
     fn take_canonical<T>(
         &mut self,
-        what: &str,
+        item_name: &str,
         read: fn(&mut Decoder<'_>) -> DecodeResult<T>,
         write: fn(&T, &mut CborEncoder) -> EncodeResult,
     ) -> Result<T> {
         let bytes = std::mem::take(&mut self.0);
         let mut decoder = Decoder::new(bytes);
-        let item =
-            read(&mut decoder).map_err(|error| violation(format!("invalid {what}: {error}")))?;
+        let item = read(&mut decoder)
+            .map_err(|error| integrity_error(format!("invalid {item_name}: {error}")))?;
         let (item_bytes, rest) = bytes.split_at(decoder.position());
         if encode_cbor(Vec::with_capacity(item_bytes.len()), |out| write(&item, out)) != item_bytes
         {
-            return Err(violation(format!("not the canonical encoding of a {what}")));
+            return Err(integrity_error(format!("not the canonical encoding of a {item_name}")));
         }
         self.0 = rest;
         Ok(item)
@@ -211,11 +215,12 @@ impl Iterator for AnswerDecoder<'_> {
     }
 }
 
-impl Head {
+impl AnswerHeader {
     /// Whether a database that can write would give a newer answer at the time `now_us`. Nothing is verified.
     pub fn is_stale(&self, now_us: i64) -> bool {
         let last = self.leaves.last().and_then(|shown| decode_leaf(&shown.leaf).ok());
-        self.question.as_of_seq.is_none() && last.is_some_and(|it| it.time_us < now_us - FRESH_US)
+        self.question.as_of_seq.is_none()
+            && last.is_some_and(|it| it.time_us < now_us - PROOF_FRESHNESS_US)
     }
 
     /// The beginning of the file: the mark and the head.
@@ -237,7 +242,7 @@ impl Head {
     }
 
     // The lengths of arrays with fixed items are compared when the result is written again.
-    fn read(decoder: &mut Decoder<'_>) -> DecodeResult<Head> {
+    fn read(decoder: &mut Decoder<'_>) -> DecodeResult<AnswerHeader> {
         decoder.array()?;
         let filter = Document::from_canonical(decoder.bytes()?.to_vec().into());
         let filter = filter.map_err(|_| Malformed::message("the filter is not a document"))?;
@@ -245,7 +250,7 @@ impl Head {
         let form =
             [Form::Records, Form::History, Form::Totals].into_iter().find(|it| it.as_str() == name);
         let form = form.ok_or_else(|| Malformed::message("an unknown form"))?;
-        Ok(Head {
+        Ok(AnswerHeader {
             question: ProvenQuery { filter, form, as_of_seq: decoder.decode()? },
             map: decoder.u64()?,
             checkpoint: decoder.str()?.to_owned(),
@@ -299,10 +304,10 @@ impl Page {
 }
 
 pub(super) fn encode_cbor(
-    start: Vec<u8>,
+    buffer: Vec<u8>,
     write: impl FnOnce(&mut CborEncoder) -> EncodeResult,
 ) -> Vec<u8> {
-    let mut out = Encoder::new(start);
+    let mut out = Encoder::new(buffer);
     write(&mut out).expect("writing to a vector cannot fail");
     out.into_writer()
 }
@@ -364,9 +369,10 @@ pub(super) fn read_leaf(decoder: &mut Decoder<'_>) -> DecodeResult<ShownLeaf> {
     let length = decoder.array()?;
     let leaf = decoder.bytes()?.to_vec();
     let opening = match length {
-        Some(3) => {
-            Some(Opening { salt: fixed_bytes(decoder.bytes()?)?, body: decoder.bytes()?.to_vec() })
-        }
+        Some(3) => Some(Opening {
+            salt: to_byte_array(decoder.bytes()?)?,
+            body: decoder.bytes()?.to_vec(),
+        }),
         _ => None,
     };
     Ok(ShownLeaf { leaf, opening })
@@ -391,21 +397,21 @@ fn read_entry(decoder: &mut Decoder<'_>) -> DecodeResult<ShownEntry> {
             value: bytes,
             seq: decoder.u64()?,
             by: decoder.u64()?,
-            blind: fixed_bytes(decoder.bytes()?)?,
+            blind: to_byte_array(decoder.bytes()?)?,
         },
-        _ => Content::Cut { bytes, rest: fixed_bytes(decoder.bytes()?)? },
+        _ => Content::Cut { bytes, rest: to_byte_array(decoder.bytes()?)? },
     };
     let running = match decoder.bytes()? {
         [] => RunningTotals::Absent,
-        open if open.len() == 56 => {
-            let count = u64::from_be_bytes(fixed_bytes(&open[16..24])?);
-            let sum = fixed_bytes(&open[24..])?;
+        disclosed_totals if disclosed_totals.len() == 56 => {
+            let count = u64::from_be_bytes(to_byte_array(&disclosed_totals[16..24])?);
+            let sum = to_byte_array(&disclosed_totals[24..])?;
             RunningTotals::Open(
-                fixed_bytes(&open[..16])?,
+                to_byte_array(&disclosed_totals[..16])?,
                 Totals { count, sum: Sum::from_bytes(&sum) },
             )
         }
-        hash => RunningTotals::Hidden(fixed_bytes(hash)?),
+        hash => RunningTotals::Hidden(to_byte_array(hash)?),
     };
     Ok(ShownEntry { content, running })
 }

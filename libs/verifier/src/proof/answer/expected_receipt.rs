@@ -1,9 +1,13 @@
-//! Compares an answer with a receipt that the reader has kept.
+//! Compares a completeness proof (an *answer*) with a receipt that the reader has kept.
+//!
+//! `Assessment::add_required` adds a finding that decides the verdict, and `Assessment::add_notice` a warning.
+//! `CheckStatus::Open` means neither proven nor refuted.
 
 use super::{Claim, FoundRecord};
 use crate::error::{Code, Error, Reason, Result};
 use crate::proof::{
-    Assessment, Checkpoint, LogName, Replacement, Standing, Verdict, VerifierKeys, violation,
+    Assessment, CheckStatus, Checkpoint, LogName, Replacement, Verdict, VerifierKeys,
+    integrity_error,
 };
 
 /// What a valid answer says about the record of a receipt.
@@ -34,10 +38,10 @@ impl ReceiptOutcome {
                     "the record of your receipt is not in the result: a later revision with seq {seq} has replaced it, and only \
                      the history of its key shows both"
                 );
-                return assessment.mention("receipt", Standing::Open, text);
+                return assessment.add_notice("receipt", CheckStatus::Open, text);
             }
         };
-        assessment.require("receipt", Standing::Proven, text);
+        assessment.add_required("receipt", CheckStatus::Proven, text);
     }
 }
 
@@ -51,24 +55,28 @@ pub(super) struct ExpectedReceipt<'a> {
 
 impl ExpectedReceipt<'_> {
     /// Fails if the checkpoints alone show that the log of the answer lacks the record.
-    pub fn require_history(self, replaces: Option<&Replacement>) -> Result<()> {
+    pub fn check_log_can_contain_record(self, replaces: Option<&Replacement>) -> Result<()> {
         let ExpectedReceipt { receipt, checkpoint, .. } = self;
-        let earlier = LogName::of(&receipt.origin);
-        let log = LogName::of(&checkpoint.origin);
-        let leaves = receipt.leaf.seq.saturating_add(1);
-        if earlier == log && receipt.size == checkpoint.size && receipt.root != checkpoint.root {
-            return Err(self.contradiction(&format!("both have {} entries", receipt.size)));
+        let receipt_log = LogName::of(&receipt.origin);
+        let proof_log = LogName::of(&checkpoint.origin);
+        let required_leaf_count = receipt.leaf.seq.saturating_add(1);
+        if receipt_log == proof_log
+            && receipt.size == checkpoint.size
+            && receipt.root != checkpoint.root
+        {
+            return Err(self.contradiction_error(&format!("both have {} entries", receipt.size)));
         }
-        if earlier.name == log.name && earlier.number > log.number {
+        // `number` is the log generation.
+        if receipt_log.name == proof_log.name && receipt_log.number > proof_log.number {
             let detail = format!(
-                "the completeness proof is of {log}, which {earlier}, the log of the receipt, has replaced; request a new one"
+                "the completeness proof is of {proof_log}, which {receipt_log}, the log of the receipt, has replaced; request a new one"
             );
             return Err(Error::new(Code::Unverified, detail));
         }
-        match self.is_replaced()
-            && replaces.is_some_and(|replacement| !replacement.may_contain(leaves))
+        match self.is_log_replaced()
+            && replaces.is_some_and(|replacement| !replacement.may_contain(required_leaf_count))
         {
-            true => Err(self.replaced_error()),
+            true => Err(self.log_replaced_error()),
             false => Ok(()),
         }
     }
@@ -82,11 +90,12 @@ impl ExpectedReceipt<'_> {
     ) -> Result<ReceiptOutcome> {
         let Verdict { key, leaf, .. } = self.receipt;
         let revision = leaf.revision.unwrap_or(1);
-        let mut later = None;
+        let mut later_revision_seq = None;
         for record in records.iter().filter(|it| it.leaf.seq == leaf.seq || it.key == *key) {
             let seq = record.leaf.seq;
             let other_revision = record.leaf.revision.unwrap_or(1);
             if record.leaf == *leaf {
+                // The error of `content` has the position and the reason of the record's erasure.
                 return Ok(record
                     .content
                     .as_ref()
@@ -96,48 +105,51 @@ impl ExpectedReceipt<'_> {
             let is_ordered =
                 leaf.key.is_none() || seq.cmp(&leaf.seq) == other_revision.cmp(&revision);
             if seq == leaf.seq || !is_ordered {
-                return Err(self.contradiction(&format!(
+                return Err(self.contradiction_error(&format!(
                     "the receipt has revision {revision} of {key:?} at seq {}, and the result has another record as revision {other_revision} of \
                      {:?} in leaf {seq}",
                     leaf.seq, record.key
                 )));
             }
-            later = later.or((seq > leaf.seq && !key.is_empty()).then_some(seq));
+            later_revision_seq =
+                later_revision_seq.or((seq > leaf.seq && !key.is_empty()).then_some(seq));
         }
-        let is_known = |seq: &u64| claim.question.as_of_seq.is_none_or(|last| *seq <= last);
+        // `question` is the query that the proof answers.
+        let is_in_scope = |seq: &u64| claim.question.as_of_seq.is_none_or(|last| *seq <= last);
         Ok(superseded_by
-            .filter(is_known)
-            .or(later)
+            .filter(is_in_scope)
+            .or(later_revision_seq)
             .map_or(ReceiptOutcome::Unrelated, ReceiptOutcome::Replaced))
     }
 
     /// Whether the answer is of a later log of the receipt's name.
-    pub fn is_replaced(self) -> bool {
-        let earlier = LogName::of(&self.receipt.origin);
-        let log = LogName::of(&self.checkpoint.origin);
-        earlier.name == log.name && earlier.number < log.number
+    pub fn is_log_replaced(self) -> bool {
+        let receipt_log = LogName::of(&self.receipt.origin);
+        let proof_log = LogName::of(&self.checkpoint.origin);
+        receipt_log.name == proof_log.name && receipt_log.number < proof_log.number
     }
 
     /// The error for a later log without the record. It is not an alarm if the reader has accepted that log.
-    pub fn replaced_error(self) -> Error {
-        let earlier = &self.receipt.origin;
-        let log = &self.checkpoint.origin;
+    pub fn log_replaced_error(self) -> Error {
+        let receipt_log = &self.receipt.origin;
+        let proof_log = &self.checkpoint.origin;
         let detail = format!(
-            "the log {earlier} was replaced by {log}, which lacks the record of the receipt, seq {}: a restore has lost it, or the \
+            "the log {receipt_log} was replaced by {proof_log}, which lacks the record of the receipt, seq {}: a restore has lost it, or the \
              collection was dropped and created again",
             self.receipt.leaf.seq
         );
-        match self.keys.separates(LogName::of(earlier), LogName::of(log)) {
+        // `separates` is true if the reader's key file accepts the two logs as different histories.
+        match self.keys.separates(LogName::of(receipt_log), LogName::of(proof_log)) {
             true => Error::new(Code::Unverified, detail),
             false => Error::because(Reason::OtherHistory, detail),
         }
     }
 
-    fn contradiction(self, what: &str) -> Error {
-        match self.is_replaced() {
-            true => self.replaced_error(),
-            false => violation(format!(
-                "the receipt and the completeness proof are of two histories: {what}; keep both files, which prove this"
+    fn contradiction_error(self, detail: &str) -> Error {
+        match self.is_log_replaced() {
+            true => self.log_replaced_error(),
+            false => integrity_error(format!(
+                "the receipt and the completeness proof are of two histories: {detail}; keep both files, which prove this"
             )),
         }
     }

@@ -1,23 +1,23 @@
-//! Collections that follow a table of PostgreSQL. Each revision has the time of its commit there, and one soft-deleted
-//! record lists the periods whose changes can be missing. It is an ordinary record, so every verifier accepts its
-//! leaf.
+//! Collections that follow a table of PostgreSQL. Each revision has the time of its commit there, and one
+//! soft-deleted record lists the periods whose changes can be missing. It is an ordinary record, so every
+//! verifier accepts its leaf. The *journal* is the collection in which the follower stores its own state.
 
 mod columns;
 mod coverage;
 
-pub use self::columns::{ColumnChange, author, changed_columns, is_migrated};
+pub use self::columns::{ColumnChange, changed_columns, is_migrated, revision_author};
 pub use self::coverage::{Coverage, CoverageWarning, LAG_US_MAX};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
-use crate::proof::{Assessment, Standing};
+use crate::proof::{Assessment, CheckStatus};
 
 /// The field that describes the change which a revision records.
-pub const CHANGE: &str = "_change";
-/// The field of [`CHANGE`] that lists the columns to which a migration has given other values since the previous
+pub const CHANGE_METADATA_FIELD: &str = "_change";
+/// The field of [`CHANGE_METADATA_FIELD`] that lists the columns to which a migration has given other values since the previous
 /// revision.
-pub const MIGRATED: &str = "migrated";
+pub const MIGRATED_COLUMNS_FIELD: &str = "migrated";
 /// The key of the journal's record that each commit of a follower revises.
-pub const POSITION_KEY: &str = "position";
+pub const JOURNAL_POSITION_KEY: &str = "position";
 /// The `ended_field` by which such a collection is known.
 pub const ENDED: &str = "_change.ended";
 /// The field with the time of PostgreSQL's commit.
@@ -53,7 +53,7 @@ pub struct Gap {
 
 impl Gap {
     /// Reads the form of [`Gap::to_list`]. Any other value has no gaps.
-    pub fn of_list(list: Option<&Value>) -> Vec<Gap> {
+    pub fn list_from_value(list: Option<&Value>) -> Vec<Gap> {
         let gaps = list.and_then(Value::as_array).unwrap_or_default().iter();
         let time = |gap: &Object, name: &str| gap.get(name).and_then(Value::as_timestamp);
         gaps.filter_map(Value::as_object)
@@ -62,8 +62,8 @@ impl Gap {
     }
 
     /// The gaps in the record with [`GAPS_KEY`].
-    pub fn of_record(record: &Document) -> Result<Vec<Gap>> {
-        Ok(Gap::of_list(record.get(GAPS)?.as_ref()))
+    pub fn list_from_record(record: &Document) -> Result<Vec<Gap>> {
+        Ok(Gap::list_from_value(record.get(GAPS)?.as_ref()))
     }
 
     /// The gaps as the value of a field.
@@ -78,7 +78,7 @@ impl Gap {
     }
 
     /// Whether a `later` list still has this period. An open one may have got its end.
-    pub fn is_kept_in(&self, later: &[Gap]) -> bool {
+    pub fn is_preserved_in(&self, later: &[Gap]) -> bool {
         later
             .iter()
             .any(|it| it.since <= self.since && (it.until.is_none() || it.until >= self.until))
@@ -87,9 +87,11 @@ impl Gap {
     /// Adds the gap to a verdict. It is a warning if it is relevant to the result.
     pub fn assess(&self, assessment: &mut Assessment, is_relevant: bool) {
         let text = format!("the collection has {self}");
+        // `add_notice` adds a warning, and `add_caveat` a mere note. `CheckStatus::Open` means neither proven nor
+        // refuted.
         match is_relevant {
-            true => assessment.mention("completeness", Standing::Open, text),
-            false => assessment.limit("coverage", Standing::Open, text),
+            true => assessment.add_notice("completeness", CheckStatus::Open, text),
+            false => assessment.add_caveat("coverage", CheckStatus::Open, text),
         }
     }
 }

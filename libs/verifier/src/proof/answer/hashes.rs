@@ -1,4 +1,6 @@
-//! The hashes of entries, runs and maps.
+//! The hashes of entries, runs and maps. A *map* is an index from which completeness proofs (answers) are
+//! made, and a *run* is one of its sorted parts. Entries of an index map have running *totals*, a count and a
+//! sum, which secret *masks* hide.
 //!
 //! The hash of an entry is a chain over the bytes of its value, from the last to the first. So a proof can show the
 //! beginning of a neighbour, and replace the rest by one hash. A secret *blind* at the end of the chain prevents
@@ -29,12 +31,12 @@ pub const SENTINELS: [[u8; 1]; 2] = [[0x00], [0xff]];
 
 fn prefixed_message<const N: usize>(prefix: u8, parts: &[&[u8]]) -> [u8; N] {
     let mut message = [prefix; N];
-    let mut at = 1;
+    let mut offset = 1;
     for part in parts {
-        message[at..at + part.len()].copy_from_slice(part);
-        at += part.len();
+        message[offset..offset + part.len()].copy_from_slice(part);
+        offset += part.len();
     }
-    debug_assert_eq!(at, N);
+    debug_assert_eq!(offset, N);
     message
 }
 
@@ -57,8 +59,8 @@ pub fn hash(message: &[u8]) -> Hash {
 }
 
 /// The key of a map. No answer contains it, or the salt of the log's first leaf.
-pub fn map_key(first_salt: &[u8; 16], definition: &Definition) -> Secret {
-    secret_of(&hash(&[b"blockdb/map-key/v1\n", &first_salt[..], &definition.encode()].concat()))
+pub fn map_key(genesis_salt: &[u8; 16], definition: &Definition) -> Secret {
+    secret_of(&hash(&[b"blockdb/map-key/v1\n", &genesis_salt[..], &definition.encode()].concat()))
 }
 
 /// The message whose hash begins with the blind of an entry.
@@ -81,7 +83,7 @@ pub fn chain(bytes: &[u8], rest: Hash) -> Hash {
     bytes.iter().rev().fold(rest, |rest, byte| hash(&chain_link(*byte, &rest)))
 }
 
-/// The message whose hash hides the running totals of an entry.
+/// The message whose hash hides the running totals of an entry. The secret `mask` is its salt.
 pub fn totals(mask: &Secret, totals: &Totals) -> [u8; 57] {
     prefixed_message(TOTALS_PREFIX, &[mask, &totals.count.to_be_bytes(), &totals.sum.to_bytes()])
 }
@@ -106,14 +108,14 @@ impl Masks {
     }
 
     /// The totals before the first entry. They are secret, so only differences have a meaning.
-    pub fn first_totals(&self) -> Totals {
+    pub fn initial_totals(&self) -> Totals {
         let [count, sum] = [FIRST_COUNT_PREFIX, FIRST_SUM_PREFIX]
             .map(|it| hash(&prefixed_message::<41>(it, &[&self.0])));
         Totals { count: u64::from_be_bytes(count.as_chunks().0[0]), sum: Sum::from_bytes(&sum) }
     }
 
     /// The message whose hash begins with the mask of the entry at `position`.
-    pub fn mask(&self, position: u64) -> [u8; 49] {
+    pub fn mask_message(&self, position: u64) -> [u8; 49] {
         prefixed_message(MASK_PREFIX, &[&self.0, &position.to_be_bytes()])
     }
 }
@@ -121,10 +123,10 @@ impl Masks {
 /// The root of a map. Each run is given by its end, its number of entries, and the root of its tree.
 pub fn map_root(runs: impl IntoIterator<Item = (u64, u64, Hash)>) -> Hash {
     let mut hasher = Sha256::new().chain_update(b"blockdb/map/v1\n");
-    for (end, count, tree) in runs {
-        hasher.update(end.to_be_bytes());
-        hasher.update(count.to_be_bytes());
-        hasher.update(tree);
+    for (end_seq, entry_count, tree_root) in runs {
+        hasher.update(end_seq.to_be_bytes());
+        hasher.update(entry_count.to_be_bytes());
+        hasher.update(tree_root);
     }
     hasher.finalize().into()
 }

@@ -1,9 +1,10 @@
-//! Facts about a log that a reader needs to interpret its answers: the field that marks soft-deleted records, which
-//! erasures were expiry, and how much the collection has of a PostgreSQL table that it follows.
+//! Facts about a log that a reader needs to interpret its answers (completeness proofs): the field that marks
+//! soft-deleted records, which erasures were expiry, and how much the collection has of a PostgreSQL table
+//! that it follows.
 //!
-//! A statement has no field for them, and earlier verifiers accept no further leaf in a head. So they are a leaf of
-//! their own, of the kind for settings, and an answer carries this leaf as a signature line of its checkpoint, which
-//! such verifiers ignore.
+//! A map commitment (statement) has no field for them, and earlier verifiers accept no further leaf in the
+//! head of a proof. So they are a leaf of their own, of the kind for settings, and an answer carries this
+//! leaf as a signature line of its checkpoint, which such verifiers ignore.
 
 use bytes::Bytes;
 use minicbor::Decoder;
@@ -16,10 +17,10 @@ use super::{ProvenQuery, ShownLeaf};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::assessment::removals::expiry_days;
-use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, violation};
+use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, integrity_error};
 
 /// The field that marks the leaf, and the name in its line.
-const MARKER_FIELD: &str = "blockdb/facts";
+const FACTS_MARKER: &str = "blockdb/facts";
 
 /// The body of such a leaf. Without any fact, the leaf only proves that the log had no further record up to its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,13 +37,13 @@ pub struct LogFacts {
     pub gaps: Vec<Gap>,
     /// What the history of a followed table covers. Leaves of earlier versions have only the two fields above.
     pub coverage: Option<Coverage>,
-    /// From this leaf on, only the follower with this journal writes records.
+    /// From this leaf on, only the follower that stores its state in the collection of this name writes records.
     pub journal: Option<String>,
 }
 
 impl LogFacts {
     /// The facts about a collection with this coverage, or about one that follows no table.
-    pub fn covering(coverage: Option<Coverage>) -> LogFacts {
+    pub fn from_coverage(coverage: Option<Coverage>) -> LogFacts {
         let Coverage { until, gaps, .. } = coverage.clone().unwrap_or_default();
         LogFacts { followed_until: until, gaps, coverage, ..LogFacts::default() }
     }
@@ -50,7 +51,7 @@ impl LogFacts {
     /// The body of the leaf.
     pub fn to_document(&self) -> Result<Document> {
         let mut object = self.coverage.as_ref().map(Coverage::to_object).unwrap_or_default();
-        object.insert(MARKER_FIELD, 1_i64);
+        object.insert(FACTS_MARKER, 1_i64);
         if let Some(field) = &self.ended_field {
             object.insert("ended", field.as_str());
         }
@@ -58,8 +59,8 @@ impl LogFacts {
             let fields: Vec<&str> = self.ended_before.iter().map(String::as_str).collect();
             object.insert("ended_before", fields);
         }
-        if let Some((records, until)) = self.expired {
-            object.insert("expired", records as i64);
+        if let Some((expired_count, until)) = self.expired {
+            object.insert("expired", expired_count as i64);
             object.insert("expired_until", until);
         }
         object.extend(self.followed_until.map(|time| ("followed_until", Value::from(time))));
@@ -69,18 +70,19 @@ impl LogFacts {
     }
 
     /// Whether a leaf with this kind and this body claims to have such facts.
-    pub fn is_claimed(kind: LeafKind, body: &Bytes) -> bool {
-        let read_marker = || Document::from_canonical(body.clone())?.get(MARKER_FIELD);
+    pub fn is_claimed_by_leaf(kind: LeafKind, body: &Bytes) -> bool {
+        let read_marker = || Document::from_canonical(body.clone())?.get(FACTS_MARKER);
         kind == LeafKind::Settings && read_marker().is_ok_and(|version| version.is_some())
     }
 
     /// Reads a leaf. Returns `None` unless it claims to have facts. Unknown fields are ignored, so that later versions
     /// can add some, and a field of another type states nothing.
-    pub fn of_leaf(kind: LeafKind, body: &Bytes) -> Option<LogFacts> {
-        let body = Some(body).filter(|body| LogFacts::is_claimed(kind, body))?;
+    pub fn from_leaf(kind: LeafKind, body: &Bytes) -> Option<LogFacts> {
+        let body = Some(body).filter(|body| LogFacts::is_claimed_by_leaf(kind, body))?;
         let object = Document::from_trusted(body.clone()).try_to_object().ok()?;
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let before = object.get("ended_before").and_then(Value::as_array).unwrap_or_default();
+        let to_text = |value: &Value| value.as_str().map(str::to_owned);
+        let earlier_fields =
+            object.get("ended_before").and_then(Value::as_array).unwrap_or_default();
         let expired = match (object.get("expired"), object.get("expired_until")) {
             (Some(Value::Int(records @ 1..)), Some(Value::Timestamp(until))) => {
                 Some((records.unsigned_abs(), *until))
@@ -88,13 +90,13 @@ impl LogFacts {
             _ => None,
         };
         Some(LogFacts {
-            ended_field: object.get("ended").and_then(text),
-            ended_before: before.iter().filter_map(text).collect(),
+            ended_field: object.get("ended").and_then(to_text),
+            ended_before: earlier_fields.iter().filter_map(to_text).collect(),
             expired,
             followed_until: object.get("followed_until").and_then(Value::as_timestamp),
-            gaps: Gap::of_list(object.get("gaps")),
-            coverage: Coverage::of_object(&object),
-            journal: object.get("journal").and_then(text),
+            gaps: Gap::list_from_value(object.get("gaps")),
+            coverage: Coverage::from_object(&object),
+            journal: object.get("journal").and_then(to_text),
         })
     }
 
@@ -106,32 +108,38 @@ impl LogFacts {
     /// The signature line with the leaf, which is the only one in `leaves`, and with its proof.
     pub fn line(leaves: &[ShownLeaf], path: &[Hash]) -> NoteSignature {
         let signature = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
-        NoteSignature { name: MARKER_FIELD.to_owned(), key_id: key_id(MARKER_FIELD), signature }
+        NoteSignature {
+            name: FACTS_MARKER.to_owned(),
+            key_id: signature_line_key_id(FACTS_MARKER),
+            signature,
+        }
     }
 
-    /// Reads and proves the line in `note`. Its leaf must be before `end`. A note without the line states nothing.
-    pub(super) fn from_note(note: &str, log: &SignedTree, end: u64) -> Result<LogFacts> {
+    /// Reads and proves the line in `note`. Its leaf must be before `statement_end`. A note without the line states nothing.
+    pub(super) fn from_note(note: &str, log: &SignedTree, statement_end: u64) -> Result<LogFacts> {
         // A server checks its own later pages without a note.
-        if !note.contains(MARKER_FIELD) {
+        if !note.contains(FACTS_MARKER) {
             return Ok(LogFacts::default());
         }
         let note = Note::parse(note)?;
-        let id = key_id(MARKER_FIELD);
+        let id = signature_line_key_id(FACTS_MARKER);
         let line =
-            note.signatures().iter().find(|line| line.name == MARKER_FIELD && line.key_id == id);
+            note.signatures().iter().find(|line| line.name == FACTS_MARKER && line.key_id == id);
         let Some(line) = line else { return Ok(LogFacts::default()) };
-        let malformed = || violation(format!("the line {MARKER_FIELD} is malformed"));
+        let malformed_error = || integrity_error(format!("the line {FACTS_MARKER} is malformed"));
         let mut decoder = Decoder::new(&line.signature);
-        let disclosed = read_list(&mut decoder, read_leaf).map_err(|_| malformed())?;
-        let path = read_hashes(&mut decoder).map_err(|_| malformed())?;
-        if LogFacts::line(&disclosed, &path) != *line {
-            return Err(malformed());
+        let disclosed_leaves = read_list(&mut decoder, read_leaf).map_err(|_| malformed_error())?;
+        let path = read_hashes(&mut decoder).map_err(|_| malformed_error())?;
+        if LogFacts::line(&disclosed_leaves, &path) != *line {
+            return Err(malformed_error());
         }
-        match (&log.verify_leaves(&disclosed, &path)?.0[..], &disclosed[0].opening) {
-            ([leaf], Some(opening)) if leaf.seq < end => {
-                LogFacts::of_leaf(leaf.kind, &opening.body.clone().into()).ok_or_else(malformed)
+        // The first part of the result has the decoded leaves. An opening is the salt and the body of a leaf.
+        match (&log.verify_leaves(&disclosed_leaves, &path)?.0[..], &disclosed_leaves[0].opening) {
+            ([leaf], Some(opening)) if leaf.seq < statement_end => {
+                LogFacts::from_leaf(leaf.kind, &opening.body.clone().into())
+                    .ok_or_else(malformed_error)
             }
-            _ => Err(malformed()),
+            _ => Err(malformed_error()),
         }
     }
 }
@@ -139,14 +147,14 @@ impl LogFacts {
 impl ProvenQuery {
     /// Whether the result can count records that `field` marks as soft-deleted, although a query would leave them out.
     /// The answer about one key shows its revision, as `get` does.
-    pub fn counts_ended(&self, field: &str) -> bool {
+    pub fn counts_soft_deleted(&self, field: &str) -> bool {
         !self.filter.to_object().contains(field) && self.key().is_none()
     }
 }
 
 /// The key id of C2SP signed-note, with an empty public key. The signature type is 0xff, which is reserved for types
 /// without a number, and a name.
-pub(super) fn key_id(name: &str) -> u32 {
+pub(super) fn signature_line_key_id(name: &str) -> u32 {
     let hash = Sha256::digest([name.as_bytes(), b"\n\xff", name.as_bytes(), b"@1"].concat());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }

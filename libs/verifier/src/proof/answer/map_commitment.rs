@@ -8,20 +8,20 @@ use super::{Definition, ValueKinds};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::INDEXES_MAX;
-use crate::proof::{Hash, LeafKind, violation};
+use crate::proof::{Hash, LeafKind, integrity_error};
 
 /// The field that marks a statement. Its value is the version.
 const MARKER_FIELD: &str = "blockdb/maps";
 const VERSION: i64 = 1;
-/// Limit of the runs of one map.
+/// Limit of the runs of one map. A run has the entries of a range of leaves, in a Merkle tree of its own.
 pub const RUNS_MAX: usize = 1024;
 
 /// The maps of the leaves before `end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Statement {
+pub struct MapCommitment {
     /// The number of leaves that the maps cover. The last one is the header of a block.
     pub end: u64,
-    /// The number of records that erasure leaves before `end` have erased.
+    /// The number of records that were erased by the erasure leaves before `end`.
     pub erased: u64,
     /// The maps.
     pub maps: Vec<StatedMap>,
@@ -40,7 +40,7 @@ pub struct StatedMap {
     pub root: Hash,
 }
 
-impl Statement {
+impl MapCommitment {
     /// The body of the leaf.
     pub fn to_document(&self) -> Result<Document> {
         let maps: Vec<Object> = self.maps.iter().map(StatedMap::to_object).collect();
@@ -53,15 +53,15 @@ impl Statement {
     }
 
     /// Whether a leaf with this kind and this body claims to be a statement.
-    pub fn is_claimed(kind: LeafKind, body: &Bytes) -> bool {
+    pub fn is_claimed_by_leaf(kind: LeafKind, body: &Bytes) -> bool {
         let read_marker = || Document::from_canonical(body.clone())?.get(MARKER_FIELD);
         kind == LeafKind::Settings && read_marker().is_ok_and(|version| version.is_some())
     }
 
     /// Reads the leaf `seq`. Returns `None` if it does not claim to be a statement. Accepts only the exact form of
-    /// [`Statement::to_document`], and returns `unsupported` for a newer one.
-    pub fn of_leaf(kind: LeafKind, seq: u64, body: &Bytes) -> Result<Option<Statement>> {
-        if !Statement::is_claimed(kind, body) {
+    /// [`MapCommitment::to_document`], and returns `unsupported` for a newer one.
+    pub fn from_leaf(kind: LeafKind, seq: u64, body: &Bytes) -> Result<Option<MapCommitment>> {
+        if !MapCommitment::is_claimed_by_leaf(kind, body) {
             return Ok(None);
         }
         let document = Document::from_trusted(body.clone());
@@ -73,22 +73,23 @@ impl Statement {
                 format!("statement version {version} is newer than this software supports");
             return Err(Error::new(Code::Unsupported, detail));
         }
-        let is_exact = |it: &Statement| it.to_document().is_ok_and(|again| again == document);
-        match Statement::read(&object).filter(is_exact) {
-            None => Err(violation(format!("leaf {seq} is not a valid statement"))),
-            Some(Statement { end, .. }) if end > seq => Err(violation(format!(
+        let is_exact =
+            |it: &MapCommitment| it.to_document().is_ok_and(|reencoded| reencoded == document);
+        match MapCommitment::from_object(&object).filter(is_exact) {
+            None => Err(integrity_error(format!("leaf {seq} is not a valid statement"))),
+            Some(MapCommitment { end, .. }) if end > seq => Err(integrity_error(format!(
                 "the statement in leaf {seq} covers {end} leaves, and so itself"
             ))),
             statement => Ok(statement),
         }
     }
 
-    fn read(object: &Object) -> Option<Statement> {
-        let end = number(object.get("end")?)?;
-        let erased = number(object.get("erased")?)?;
+    fn from_object(object: &Object) -> Option<MapCommitment> {
+        let end = as_u64(object.get("end")?)?;
+        let erased = as_u64(object.get("erased")?)?;
         let maps = object.get("maps")?.as_array().filter(|maps| maps.len() <= INDEXES_MAX + 1)?;
-        let maps = maps.iter().map(|map| StatedMap::read(map.as_object()?, end));
-        Some(Statement { end, erased, maps: maps.collect::<Option<_>>()? }).filter(|_| end > 0)
+        let maps = maps.iter().map(|map| StatedMap::from_object(map.as_object()?, end));
+        Some(MapCommitment { end, erased, maps: maps.collect::<Option<_>>()? }).filter(|_| end > 0)
     }
 }
 
@@ -103,15 +104,15 @@ impl StatedMap {
         object
     }
 
-    fn read(object: &Object, end: u64) -> Option<StatedMap> {
+    fn from_object(object: &Object, end: u64) -> Option<StatedMap> {
         let list = |name: &str| Some(object.get(name)?.as_array()?.iter());
         let fields: Vec<&str> = list("fields")?.map(Value::as_str).collect::<Option<_>>()?;
-        let kind =
-            |value: &Value| number(value).filter(|it| *it < 16).map(|it| ValueKinds(it as u8));
+        let parse_kinds =
+            |value: &Value| as_u64(value).filter(|it| *it < 16).map(|it| ValueKinds(it as u8));
         let map = StatedMap {
             definition: Definition::new(&fields, object.get("sum")?.as_str()).ok()?,
-            kinds: list("kinds")?.map(kind).collect::<Option<_>>()?,
-            ends: list("ends")?.map(number).collect::<Option<_>>()?,
+            kinds: list("kinds")?.map(parse_kinds).collect::<Option<_>>()?,
+            ends: list("ends")?.map(as_u64).collect::<Option<_>>()?,
             root: object.get("root")?.as_bytes()?.try_into().ok()?,
         };
         let ends = &map.ends;
@@ -126,6 +127,6 @@ impl StatedMap {
     }
 }
 
-fn number(value: &Value) -> Option<u64> {
+fn as_u64(value: &Value) -> Option<u64> {
     u64::try_from(value.as_i64()?).ok()
 }

@@ -11,7 +11,7 @@
 //! | map | a sorted list of entries that follows from the log: that of the keys, or that of the values of some fields |
 //! | run | the entries of the leaves `first..end`, with a tree of their own. A map consists of runs |
 //! | tombstone | also called an *ending*: the entry that says that a later revision has replaced a record |
-//! | statement | a leaf of the log with the root of each map |
+//! | statement | a map commitment: a leaf of the log with the root of each map |
 //! | facts | a leaf before the statement that names the soft-delete field, and counts the expired records |
 //! | window | the entries between the two bounds that follow from a query |
 //! | audit | building the runs again from the log, and comparing their roots |
@@ -38,25 +38,26 @@ mod query;
 mod type_mismatch;
 
 pub use amount::{Amount, Sum, Totals};
-pub use as_of_time::date_line;
+pub use as_of_time::as_of_time_line;
 pub use attestation::{AuditedCommitment, Auditor};
 pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
 pub use definition::{Definition, ValueKinds};
 pub use encoding::{
-    ANSWER_MARK, Answer, AnswerDecoder, Content, Head, Page, RunningTotals, ShownEntry, ShownLeaf,
-    ShownRun, is_answer,
+    ANSWER_MARK, Answer, AnswerDecoder, AnswerHeader, Content, Page, RunningTotals, ShownEntry,
+    ShownLeaf, ShownRun, is_answer,
 };
-pub use erasure_proof::erasure_line;
-pub(crate) use erasure_proof::proven_erasure;
+pub use erasure_proof::erasure_signature_line;
+pub(crate) use erasure_proof::verify_erasure_line;
 pub use expected_receipt::ReceiptOutcome;
 pub use log_facts::LogFacts;
-pub use map_commitment::{RUNS_MAX, StatedMap, Statement};
+pub use map_commitment::{MapCommitment, RUNS_MAX, StatedMap};
 pub use page::{Entry, FoundRecord, results};
 pub use query::{Bound, Form, ProvenQuery, after, key_bound};
 
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
 pub use self::{
-    AnswerDecoder as Pieces, AuditedCommitment as Audited, ProvenQuery as Question,
-    ReceiptOutcome as Fate, RunningTotals as Running, ValueKinds as Kinds,
+    AnswerDecoder as Pieces, AnswerHeader as Head, AuditedCommitment as Audited,
+    MapCommitment as Statement, ProvenQuery as Question, ReceiptOutcome as Fate,
+    RunningTotals as Running, ValueKinds as Kinds,
 };

@@ -1,4 +1,9 @@
-//! Checks the content of one page: its entries against the root of the map, and its records against the checkpoint.
+//! Checks the content of one page of a completeness proof: its entries against the root of the map, and its
+//! records against the checkpoint.
+//!
+//! A map consists of *runs*, each with the entries of a range of leaves in a Merkle tree of its own. For each
+//! run, a page shows the entries between its bounds and one neighbour on each side. `Content::Cut` discloses
+//! only a prefix of a value, and `RunningTotals::Open` the count and sum up to an entry.
 
 use std::ops::Range;
 
@@ -12,7 +17,9 @@ use super::{
 use crate::document::Document;
 use crate::error::Result;
 use crate::proof::multi::multi_root;
-use crate::proof::{Erasure, Hash, Leaf, LeafKind, LeafRef, decode_leaf, hash_leaf, violation};
+use crate::proof::{
+    Erasure, Hash, Leaf, LeafKind, LeafRef, decode_leaf, hash_leaf, integrity_error,
+};
 
 /// An entry of a map. The order of the fields is the order of the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,30 +45,32 @@ pub struct FoundRecord {
 
 /// The entries among the sorted `entries` whose records answer a query.
 pub fn results<'a>(
-    question: &ProvenQuery,
+    query: &ProvenQuery,
     definition: &Definition,
     entries: &[Entry<'a>],
 ) -> Result<Vec<Entry<'a>>> {
-    let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
-    let mut live: Vec<Entry<'a>> = Vec::new();
+    let last_seq = query.as_of_seq.unwrap_or(u64::MAX);
+    let mut live_entries: Vec<Entry<'a>> = Vec::new();
     for entry in entries.iter().filter(|entry| entry.seq <= last_seq && entry.by <= last_seq) {
-        let before = live.last().filter(|before| before.value == entry.value);
+        let previous = live_entries.last().filter(|previous| previous.value == entry.value);
         if entry.by > 0 {
-            if definition.is_of_keys() || before.is_none_or(|before| before.seq != entry.seq) {
-                return Err(violation(format!(
+            // `is_key_map` is true for the map of the keys, and false for that of an index.
+            if definition.is_key_map() || previous.is_none_or(|previous| previous.seq != entry.seq)
+            {
+                return Err(integrity_error(format!(
                     "an ending of leaf {} has no entry to end",
                     entry.seq
                 )));
             }
-            live.pop();
+            live_entries.pop();
             continue;
         }
-        if before.is_some() && definition.is_of_keys() && question.form == Form::Records {
-            live.pop();
+        if previous.is_some() && definition.is_key_map() && query.form == Form::Records {
+            live_entries.pop();
         }
-        live.push(*entry);
+        live_entries.push(*entry);
     }
-    Ok(live)
+    Ok(live_entries)
 }
 
 /// Checks all runs of a page. Returns the sorted entries between its bounds, or their totals if the form asks for
@@ -72,7 +81,7 @@ pub(super) fn check_runs<'p>(
     form: Form,
 ) -> Result<(Vec<Entry<'p>>, Totals)> {
     if page.runs.len() != map.ends.len() {
-        return Err(violation(format!(
+        return Err(integrity_error(format!(
             "it has {} runs, but the map has {}",
             page.runs.len(),
             map.ends.len()
@@ -80,68 +89,80 @@ pub(super) fn check_runs<'p>(
     }
     let mut entries = Vec::new();
     let mut totals = Totals::default();
-    let mut trees = Vec::new();
+    let mut run_summaries = Vec::new();
     for (run, seqs) in page.runs.iter().zip(map.runs()) {
-        trees.push((seqs.end, run.count, run_root(run, form, map.definition.is_of_keys())?));
-        let [lower, inside @ .., upper] = &run.entries[..] else {
-            return Err(violation("a run lacks a neighbour"));
+        run_summaries.push((
+            seqs.end,
+            run.count,
+            run_root(run, form, map.definition.is_key_map())?,
+        ));
+        let [lower, inside_entries @ .., upper] = &run.entries[..] else {
+            return Err(integrity_error("a run lacks a neighbour"));
         };
         if !is_below(lower, &page.from) || !is_at_or_above(upper, &page.to) {
-            return Err(violation(
+            return Err(integrity_error(
                 "a neighbour is not outside the window, so entries can be missing",
             ));
         }
-        if !inside
+        if !inside_entries
             .iter()
             .all(|entry| is_at_or_above(entry, &page.from) && is_below(entry, &page.to))
         {
-            return Err(violation("an entry is not inside the window"));
+            return Err(integrity_error("an entry is not inside the window"));
         }
-        match (form, lower.running, inside.last().map(|last| last.running)) {
+        // `running` has the count and the sum of the run up to this entry. `form` says whether the query asks for
+        // records or for totals.
+        match (form, lower.running, inside_entries.last().map(|last| last.running)) {
             (Form::Totals, RunningTotals::Open(_, before), Some(RunningTotals::Open(_, after))) => {
                 totals = totals.plus(after.minus(before));
             }
             (Form::Totals, ..) => {}
-            _ => add_entries(inside, &seqs, &mut entries)?,
+            _ => add_entries(inside_entries, &seqs, &mut entries)?,
         }
     }
-    if hashes::map_root(trees) != map.root {
-        return Err(violation("the entries do not match the root of the map"));
+    if hashes::map_root(run_summaries) != map.root {
+        return Err(integrity_error("the entries do not match the root of the map"));
     }
     entries.sort_unstable();
     Ok((entries, totals))
 }
 
 /// The root of the tree that the entries and the path of a run lead to.
-fn run_root(run: &ShownRun, form: Form, is_of_keys: bool) -> Result<Hash> {
-    let last = run.below.checked_add(run.inside).filter(|last| *last < run.count.saturating_sub(1));
-    let last = last.ok_or_else(|| violation("a window ends outside its run"))?;
+fn run_root(run: &ShownRun, form: Form, is_key_map: bool) -> Result<Hash> {
+    // `below` is the position of the lower neighbour, and `inside` the number of entries between the bounds.
+    let last_inside_position =
+        run.below.checked_add(run.inside).filter(|last| *last < run.count.saturating_sub(1));
+    let last_inside_position =
+        last_inside_position.ok_or_else(|| integrity_error("a window ends outside its run"))?;
     let disclosed_count = if form == Form::Totals { run.inside.min(2) } else { run.inside };
     if run.entries.len() as u64 != disclosed_count + 2 {
-        return Err(violation("a run does not have the stated number of entries"));
+        return Err(integrity_error("a run does not have the stated number of entries"));
     }
     let mut leaves = Vec::with_capacity(run.entries.len());
     for (position, entry) in ShownRun::positions(run.below, run.inside, form).zip(&run.entries) {
-        let chain = match &entry.content {
+        // A value is hashed byte by byte from its end, so that a prefix can be disclosed. `blind` is a secret salt,
+        // and `by` the position of the superseding revision.
+        let value_chain_hash = match &entry.content {
             Content::Whole { value, seq, by, blind } if !value.is_empty() => {
                 hashes::chain(value, hash(&hashes::chain_end(blind, *seq, *by)))
             }
             Content::Cut { bytes, rest } if !bytes.is_empty() => hashes::chain(bytes, *rest),
-            _ => return Err(violation("an entry has no value")),
+            _ => return Err(integrity_error("an entry has no value")),
         };
-        let is_open =
-            form == Form::Totals && run.inside > 0 && [run.below, last].contains(&position);
+        let discloses_totals = form == Form::Totals
+            && run.inside > 0
+            && [run.below, last_inside_position].contains(&position);
         leaves.push((
             position,
-            match (&entry.running, is_of_keys, is_open) {
-                (RunningTotals::Absent, true, _) => chain,
+            match (&entry.running, is_key_map, discloses_totals) {
+                (RunningTotals::Absent, true, _) => value_chain_hash,
                 (RunningTotals::Hidden(totals), false, false) => {
-                    hash(&hashes::counted(&chain, totals))
+                    hash(&hashes::counted(&value_chain_hash, totals))
                 }
                 (RunningTotals::Open(mask, totals), false, true) => {
-                    hash(&hashes::counted(&chain, &hash(&hashes::totals(mask, totals))))
+                    hash(&hashes::counted(&value_chain_hash, &hash(&hashes::totals(mask, totals))))
                 }
-                _ => return Err(violation("an entry has totals of the wrong form")),
+                _ => return Err(integrity_error("an entry has totals of the wrong form")),
             },
         ));
     }
@@ -164,20 +185,22 @@ fn is_at_or_above(entry: &ShownEntry, bound: &Bound) -> bool {
 }
 
 fn add_entries<'p>(
-    inside: &'p [ShownEntry],
+    inside_entries: &'p [ShownEntry],
     seqs: &Range<u64>,
     entries: &mut Vec<Entry<'p>>,
 ) -> Result<()> {
     let start = entries.len();
-    for disclosed in inside {
+    for disclosed in inside_entries {
         let Content::Whole { value, seq, by, .. } = &disclosed.content else {
-            return Err(violation("an entry inside the window is cut"));
+            return Err(integrity_error("an entry inside the window is cut"));
         };
         let entry = Entry { value, seq: *seq, by: *by };
         let belongs_to_run =
             if *by == 0 { seqs.contains(seq) } else { seqs.contains(by) && seq < by };
-        if !belongs_to_run || entries[start..].last().is_some_and(|before| *before >= entry) {
-            return Err(violation(format!("the entry of leaf {seq} is at the wrong position")));
+        if !belongs_to_run || entries[start..].last().is_some_and(|previous| *previous >= entry) {
+            return Err(integrity_error(format!(
+                "the entry of leaf {seq} is at the wrong position"
+            )));
         }
         entries.push(entry);
     }
@@ -196,12 +219,12 @@ impl SignedTree {
     /// one.
     pub fn verify_leaves<'s>(
         &self,
-        disclosed: &'s [ShownLeaf],
+        disclosed_leaves: &'s [ShownLeaf],
         path: &[Hash],
     ) -> Result<(Vec<LeafRef<'s>>, Hash)> {
         let mut leaves = Vec::new();
         let mut hashes = Vec::new();
-        for ShownLeaf { leaf: bytes, opening } in disclosed {
+        for ShownLeaf { leaf: bytes, opening } in disclosed_leaves {
             let leaf = decode_leaf(bytes)?;
             opening.iter().try_for_each(|opening| leaf.check_body(&opening.salt, &opening.body))?;
             hashes.push((leaf.seq, hash_leaf(bytes)));
@@ -209,7 +232,7 @@ impl SignedTree {
         }
         let (root, prefix_root) = multi_root(&hashes, self.size, path)?;
         if root != self.root || leaves.iter().any(|leaf| leaf.collection != leaves[0].collection) {
-            return Err(violation(format!(
+            return Err(integrity_error(format!(
                 "the leaves do not match the root of {} leaves",
                 self.size
             )));
@@ -234,7 +257,7 @@ impl SignedTree {
         let mut erasures = Vec::new();
         for (index, leaf) in leaves.iter().enumerate() {
             if let Some(body) = body(index).filter(|_| leaf.kind == LeafKind::Erasure) {
-                erasures.push((index, Erasure::from_document(&document(body)?, leaf.seq)?));
+                erasures.push((index, Erasure::from_document(&parse_document(body)?, leaf.seq)?));
             }
         }
         // Match each entry with its leaf, and with its document or erasure.
@@ -246,12 +269,12 @@ impl SignedTree {
             let index = index.filter(|index| {
                 leaves[*index].kind == LeafKind::Record && leaves[*index].collection == collection
             });
-            let index =
-                index.ok_or_else(|| violation(format!("the record of leaf {seq} is missing")))?;
+            let index = index
+                .ok_or_else(|| integrity_error(format!("the record of leaf {seq} is missing")))?;
             let leaf = &leaves[index];
-            let (key, stored) = leaf.key_and_document(body(index).unwrap_or_default())?;
+            let (key, document_bytes) = leaf.key_and_document(body(index).unwrap_or_default())?;
             let content = match body(index) {
-                Some(_) => Ok(document(stored)?),
+                Some(_) => Ok(parse_document(document_bytes)?),
                 None => {
                     let mut erased_by = None;
                     for (index, erasure) in
@@ -261,16 +284,17 @@ impl SignedTree {
                         erased_by
                             .get_or_insert_with(|| (leaves[*index].seq, erasure.reason.clone()));
                     }
-                    let withheld = || {
-                        violation(format!(
+                    let withheld_error = || {
+                        integrity_error(format!(
                             "the document of leaf {seq} is missing, and no erasure names it"
                         ))
                     };
-                    Err(erased_by.filter(|_| definition.is_of_keys()).ok_or_else(withheld)?)
+                    Err(erased_by.filter(|_| definition.is_key_map()).ok_or_else(withheld_error)?)
                 }
             };
-            if map_value(definition, key, content.as_ref().ok(), leaf.actor)? != entry.value {
-                return Err(violation(format!(
+            if encode_map_value(definition, key, content.as_ref().ok(), leaf.actor)? != entry.value
+            {
+                return Err(integrity_error(format!(
                     "the record of leaf {seq} does not have the value of its entry"
                 )));
             }
@@ -279,28 +303,28 @@ impl SignedTree {
         }
         match is_used.iter().position(|is_used| !is_used) {
             Some(index) => {
-                Err(violation(format!("leaf {} belongs to no entry", leaves[index].seq)))
+                Err(integrity_error(format!("leaf {} belongs to no entry", leaves[index].seq)))
             }
             None => Ok(records),
         }
     }
 }
 
-fn document(bytes: &[u8]) -> Result<Document> {
+fn parse_document(bytes: &[u8]) -> Result<Document> {
     Document::from_canonical(Bytes::copy_from_slice(bytes))
 }
 
 /// The value of a record in a map. An index map needs its document.
-pub(super) fn map_value(
+pub(super) fn encode_map_value(
     definition: &Definition,
     key: &str,
     document: Option<&Document>,
     actor: Option<&str>,
 ) -> Result<Vec<u8>> {
     let mut value = Vec::new();
-    match document.filter(|_| !definition.is_of_keys()) {
+    match document.filter(|_| !definition.is_key_map()) {
         Some(document) => {
-            definition.put_value(document.borrowed(), actor, &mut value).map(|()| value)
+            definition.encode_value(document.borrowed(), actor, &mut value).map(|()| value)
         }
         None => Ok(key_bound(key).bytes),
     }

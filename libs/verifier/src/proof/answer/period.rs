@@ -5,8 +5,12 @@
 //! the first revision with a later commit, or to a leaf that states how far the follower has come. It shows the
 //! document of each record that it leaves out.
 //!
-//! The form in this file is for pages. It has no documents, because receipts carry them. For a record without a
-//! receipt, it has the leaf that erases or replaces it. [`stream`] has the form of any size.
+//! The form in this file is for pages. It has no documents, because receipts carry them. For a record without
+//! a receipt, it has the leaf that erases or replaces it. [`stream`] has the form of any size.
+//!
+//! In a verdict, `Assessment::add_required` adds a finding that decides it, `Assessment::demand` such a finding
+//! that is not proven, `Assessment::add_notice` a warning, and `Assessment::add_caveat` a mere note.
+//! `CheckStatus::Open` means neither proven nor refuted.
 
 mod accumulator;
 pub mod stream;
@@ -17,14 +21,16 @@ use std::ops::{Range, RangeInclusive};
 use self::accumulator::PeriodAccumulator;
 use super::followed::{self, Coverage, CoverageWarning, Gap};
 use super::page::SignedTree;
-use super::{ANSWER_MARK, AnswerDecoder, AnswerOptions, Form, Head, OTHER_QUESTION, ProvenQuery};
+use super::{
+    ANSWER_MARK, AnswerDecoder, AnswerHeader, AnswerOptions, Form, OTHER_QUESTION, ProvenQuery,
+};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Reason, Result};
-use crate::proof::assessment::counted;
+use crate::proof::assessment::count_with_noun;
 use crate::proof::check::{check_origin, check_witnesses, collection_of, part_error};
 use crate::proof::{
-    Assessment, Checkpoint, Cosigner, Leaf, LeafKind, LeafRef, RemovalKind, Removals, Replacement,
-    Standing, VerifiedCheckpoint, VerifierKeys, violation,
+    Assessment, CheckStatus, Checkpoint, Cosigner, Leaf, LeafKind, LeafRef, RemovalKind, Removals,
+    Replacement, VerifiedCheckpoint, VerifierKeys, integrity_error,
 };
 
 const DAY_US: i64 = 86_400_000_000;
@@ -39,17 +45,17 @@ pub fn is_period(bytes: &[u8]) -> bool {
 }
 
 /// The bytes of the proof. It is a head without pages, whose leaves are those of the period.
-pub fn encode(head: &Head) -> Vec<u8> {
-    [PERIOD_MAGIC, &head.encode()[ANSWER_MARK.len()..]].concat()
+pub fn encode(header: &AnswerHeader) -> Vec<u8> {
+    [PERIOD_MAGIC, &header.encode()[ANSWER_MARK.len()..]].concat()
 }
 
 /// Reads the proof. Nothing is verified.
-pub fn decode(bytes: &[u8]) -> Result<Head> {
-    let mut rest = AnswerDecoder(bytes.strip_prefix(PERIOD_MAGIC).unwrap_or_default());
-    let head = rest.head_after_magic()?;
-    match rest.0.is_empty() && head.map == 0 && head.question.form != Form::Totals {
-        true => Ok(head),
-        false => Err(violation("not the proof of a period")),
+pub fn decode(bytes: &[u8]) -> Result<AnswerHeader> {
+    let mut decoder = AnswerDecoder(bytes.strip_prefix(PERIOD_MAGIC).unwrap_or_default());
+    let header = decoder.decode_head_after_magic()?;
+    match decoder.0.is_empty() && header.map == 0 && header.question.form != Form::Totals {
+        true => Ok(header),
+        false => Err(integrity_error("not the proof of a period")),
     }
 }
 
@@ -60,22 +66,22 @@ pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
 }
 
 /// [`times_of`] for a range of PostgreSQL's commit times, which a followed collection can prove.
-pub fn source_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
+pub fn source_time_range(filter: &Document) -> Option<RangeInclusive<i64>> {
     [followed::TIME, "$time(_change.time)"]
         .into_iter()
         .find_map(|field| time_range(filter, field, |_| None))
 }
 
 /// The times of a period of either kind.
-pub fn any_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
-    times_of(filter).or_else(|| source_times_of(filter))
+pub fn period_time_range(filter: &Document) -> Option<RangeInclusive<i64>> {
+    times_of(filter).or_else(|| source_time_range(filter))
 }
 
-/// [`times_of`] for any field, which also takes the operands in text that `read` accepts.
+/// [`times_of`] for any field, which also takes the operands in text that `parse_time` accepts.
 fn time_range(
     filter: &Document,
     field: &str,
-    read: fn(&str) -> Option<Timestamp>,
+    parse_time: fn(&str) -> Option<Timestamp>,
 ) -> Option<RangeInclusive<i64>> {
     let filter = filter.to_object();
     let mut first = i64::MIN;
@@ -84,7 +90,7 @@ fn time_range(
     {
         let time = match operand {
             Value::Timestamp(time) => *time,
-            other => read(other.as_str()?)?,
+            other => parse_time(other.as_str()?)?,
         };
         match operator {
             "$gte" => first = first.max(time.micros()),
@@ -98,12 +104,12 @@ fn time_range(
 }
 
 /// The document in the verified body of a record.
-fn document_of(record: &LeafRef<'_>, body: &[u8]) -> Result<Document> {
+fn record_document(record: &LeafRef<'_>, body: &[u8]) -> Result<Document> {
     Document::from_canonical(record.key_and_document(body)?.1.to_vec().into())
 }
 
 /// Reads a time, or a day as its beginning in UTC.
-fn time_or_day(text: &str) -> Option<Timestamp> {
+fn parse_time_or_day(text: &str) -> Option<Timestamp> {
     Timestamp::parse_loosely(text)
         .or_else(|| Timestamp::parse_loosely(&format!("{text}T00:00:00Z")))
 }
@@ -172,73 +178,84 @@ pub fn check_period(
     keys: &VerifierKeys,
     options: AnswerOptions<'_>,
 ) -> Result<PeriodVerdict> {
-    let head = decode(bytes)?;
-    let in_checkpoint = |error: Error| part_error("checkpoint", error);
-    let verified = VerifiedCheckpoint::verify(&head.checkpoint, keys).map_err(in_checkpoint)?;
+    let header = decode(bytes)?;
+    let checkpoint_error = |error: Error| part_error("checkpoint", error);
+    let verified =
+        VerifiedCheckpoint::verify(&header.checkpoint, keys).map_err(checkpoint_error)?;
     let checkpoint = verified.checkpoint();
-    check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
-    let period = Period::of(&head, checkpoint).map_err(|error| part_error("period", error))?;
-    period.compare(options)?;
+    check_origin(checkpoint, options.log).map_err(checkpoint_error)?;
+    let period = Period::of(&header, checkpoint).map_err(|error| part_error("period", error))?;
+    period.check_matches_query(options)?;
+    // `expect` is a checked receipt whose record the period must contain.
     options
         .expect
         .into_iter()
-        .try_for_each(|receipt| period.require_receipt(&head, &receipt.leaf))?;
+        .try_for_each(|receipt| period.require_receipt(&header, &receipt.leaf))?;
     check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
     Ok(PeriodVerdict {
         period,
         collection: collection_of(&checkpoint.origin).to_owned(),
         checkpoint: checkpoint.clone(),
         witnesses: verified.witnesses().to_vec(),
-        replaces: Replacement::from_note(&head.checkpoint, checkpoint).map_err(in_checkpoint)?,
+        replaces: Replacement::from_note(&header.checkpoint, checkpoint)
+            .map_err(checkpoint_error)?,
     })
 }
 
 impl Period {
-    /// Checks the leaves of `head` against `checkpoint`, which the caller has verified.
-    pub fn of(head: &Head, checkpoint: &Checkpoint) -> Result<Period> {
-        let question = &head.question;
+    /// Checks the leaves of `header` against `checkpoint`, which the caller has verified.
+    pub fn of(header: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Period> {
+        let question = &header.question;
         let mut accumulator = PeriodAccumulator::new(question)?;
         let log = SignedTree { size: checkpoint.size, root: checkpoint.root };
-        let (leaves, _) = log.verify_leaves(&head.leaves, &head.path)?;
-        let mut inside: BTreeMap<u64, &LeafRef<'_>> = BTreeMap::new();
-        let mut earlier = BTreeMap::new();
-        for (leaf, disclosed) in leaves.iter().zip(&head.leaves) {
+        let (leaves, _) = log.verify_leaves(&header.leaves, &header.path)?;
+        let mut period_leaves: BTreeMap<u64, &LeafRef<'_>> = BTreeMap::new();
+        let mut earlier_documents = BTreeMap::new();
+        for (leaf, disclosed) in leaves.iter().zip(&header.leaves) {
             if accumulator.add(leaf, disclosed.opening.as_ref().map(|it| &it.body[..]))? {
                 accumulator.add_undisclosed(leaf);
-                inside.insert(leaf.seq, leaf);
+                period_leaves.insert(leaf.seq, leaf);
             } else if let (LeafKind::Record, Some(opening)) = (leaf.kind, &disclosed.opening) {
-                earlier.insert(leaf.seq, document_of(leaf, &opening.body)?);
+                earlier_documents.insert(leaf.seq, record_document(leaf, &opening.body)?);
             }
         }
-        let records = accumulator.undisclosed().collect();
-        let mut period = Period { records, earlier, ..accumulator.finish()? };
+        let records = accumulator.undisclosed_seqs().collect();
+        let mut period = Period { records, earlier: earlier_documents, ..accumulator.finish()? };
 
         // Earlier versions have left out the records that a later revision replaces.
         let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
-        for next in leaves.iter().filter(|it| it.kind == LeafKind::Record && it.seq <= last_seq) {
-            let replaces =
-                |seq: &u64| *seq < next.seq && inside.get(seq).is_some_and(|it| it.key == next.key);
-            if let Some(seq) = next.prev_seq.filter(replaces)
+        for later_revision in
+            leaves.iter().filter(|it| it.kind == LeafKind::Record && it.seq <= last_seq)
+        {
+            let replaces = |seq: &u64| {
+                *seq < later_revision.seq
+                    && period_leaves.get(seq).is_some_and(|it| it.key == later_revision.key)
+            };
+            if let Some(seq) = later_revision.prev_seq.filter(replaces)
                 && question.form == Form::Records
                 && period.records.remove(&seq)
             {
                 period.count -= 1;
                 period.replaced += 1;
-                period.replaced_later += u64::from(!inside.contains_key(&next.seq));
+                period.replaced_later +=
+                    u64::from(!period_leaves.contains_key(&later_revision.seq));
             }
         }
         Ok(period)
     }
 
     /// Refuses the proof of another period or query than the one in `options`, with [`Reason::OtherQuestion`].
-    pub fn compare(&self, options: AnswerOptions<'_>) -> Result<()> {
+    pub fn check_matches_query(&self, options: AnswerOptions<'_>) -> Result<()> {
         let ProvenQuery { filter, as_of_seq, .. } = &self.question;
         let has_expectation = options.filter.is_some() || options.as_of_seq.is_some();
-        let in_source =
-            |it| time_range(it, followed::TIME, time_or_day).filter(|_| self.is_of_source());
-        let expected_times =
-            options.filter.map(|it| time_range(it, "$time", time_or_day).or_else(|| in_source(it)));
-        let is_other_period = expected_times.as_ref().is_some_and(|it| *it != any_times_of(filter));
+        let source_time_range = |it| {
+            time_range(it, followed::TIME, parse_time_or_day).filter(|_| self.uses_source_times())
+        };
+        let expected_times = options
+            .filter
+            .map(|it| time_range(it, "$time", parse_time_or_day).or_else(|| source_time_range(it)));
+        let is_other_period =
+            expected_times.as_ref().is_some_and(|it| *it != period_time_range(filter));
         if is_other_period
             || options.log.key.is_some()
             || options.sum.is_some()
@@ -249,7 +266,7 @@ impl Period {
             if let Some(times) = expected_times.flatten().filter(|_| is_other_period) {
                 detail += &format!(
                     ", and you have asked for those {}{}",
-                    self.verb(),
+                    self.commit_verb(),
                     describe_times(&times)
                 );
             }
@@ -259,17 +276,17 @@ impl Period {
     }
 
     /// Requires the leaf of a receipt, if its time is in the period.
-    fn require_receipt(&self, head: &Head, leaf: &Leaf) -> Result<()> {
-        let first = Leaf::decode(&head.leaves[0].leaf)?;
+    fn require_receipt(&self, header: &AnswerHeader, leaf: &Leaf) -> Result<()> {
+        let first = Leaf::decode(&header.leaves[0].leaf)?;
         if leaf.collection != first.collection {
             return Err(Error::invalid("the receipt is of another collection than this period"));
         }
         let has_its_seq =
             |it: &&super::ShownLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
         let disclosed =
-            head.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
+            header.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
         let is_in_scope = self.times().contains(&leaf.time_us)
-            && !(self.is_of_source() && self.earlier.contains_key(&leaf.seq))
+            && !(self.uses_source_times() && self.earlier.contains_key(&leaf.seq))
             && self.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
         let missing_text = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
         match disclosed {
@@ -289,7 +306,7 @@ impl Period {
                 Code::Unverified,
                 format!("{missing_text}, which is newer; request a new file"),
             )),
-            _ => Err(violation(format!(
+            _ => Err(integrity_error(format!(
                 "{missing_text}; keep both files, which contradict each other"
             ))),
         }
@@ -297,16 +314,16 @@ impl Period {
 
     /// The commit times of the query.
     pub fn times(&self) -> RangeInclusive<i64> {
-        any_times_of(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
+        period_time_range(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
     }
 
     /// Whether these are the times of PostgreSQL's commits.
-    pub fn is_of_source(&self) -> bool {
-        source_times_of(&self.question.filter).is_some()
+    pub fn uses_source_times(&self) -> bool {
+        source_time_range(&self.question.filter).is_some()
     }
 
-    fn verb(&self) -> &'static str {
-        if self.is_of_source() { "committed in PostgreSQL" } else { "stored" }
+    fn commit_verb(&self) -> &'static str {
+        if self.uses_source_times() { "committed in PostgreSQL" } else { "stored" }
     }
 
     /// The beginning of the period, if it has one.
@@ -324,7 +341,7 @@ impl Period {
         let as_of = self.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
         format!(
             "the records {}{}{}",
-            self.verb(),
+            self.commit_verb(),
             describe_times(&self.times()),
             as_of.unwrap_or_default()
         )
@@ -334,11 +351,12 @@ impl Period {
     pub fn assess(&self, assessment: &mut Assessment) {
         // State the times for which the proof is complete, and warn if it ends early.
         let time = Timestamp::from_micros(self.time_us);
-        let source = self.coverage.as_ref().filter(|_| self.is_of_source());
-        let begun_us = source.map_or(i64::MIN, |it| it.since.map_or(i64::MAX, |it| it.micros()));
-        let covered_times = begun_us.max(*self.times().start())..=self.time_us;
+        let source_coverage = self.coverage.as_ref().filter(|_| self.uses_source_times());
+        let coverage_start_us =
+            source_coverage.map_or(i64::MIN, |it| it.since.map_or(i64::MAX, |it| it.micros()));
+        let covered_times = coverage_start_us.max(*self.times().start())..=self.time_us;
         if !covered_times.is_empty() {
-            let mut text = match source {
+            let mut text = match source_coverage {
                 Some(_) => format!(
                     "the file has every change that PostgreSQL committed{}",
                     describe_times(&covered_times)
@@ -350,29 +368,29 @@ impl Period {
                     )
                 }
             };
-            if source.is_some() && !self.gaps.is_empty() {
+            if source_coverage.is_some() && !self.gaps.is_empty() {
                 text += ", outside of the gaps";
             }
             if !self.erased.0.is_empty() {
                 text += ", except the erased ones";
             }
-            assessment.require("completeness", Standing::Proven, text);
+            assessment.add_required("completeness", CheckStatus::Proven, text);
         }
         if self.is_unfinished() || self.time_us < *self.times().start() {
-            assessment.mention("completeness", Standing::Open, self.early_end_warning());
+            assessment.add_notice("completeness", CheckStatus::Open, self.early_end_warning());
         } else if !self.is_closed && self.question.as_of_seq.is_some() {
             let text =
                 format!("the file shows the earlier state of {time}, and ignores later records");
-            assessment.mention("completeness", Standing::Open, text);
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         } else if !self.is_closed {
-            assessment.limit(
+            assessment.add_caveat(
                 "coverage",
-                Standing::Open,
+                CheckStatus::Open,
                 format!("the file ends at {time}, and says nothing about later records"),
             );
         }
         // Add the caveats of a followed table.
-        match source {
+        match source_coverage {
             Some(coverage) => coverage.assess(
                 assessment,
                 self.start_time(),
@@ -380,12 +398,12 @@ impl Period {
             ),
             None => self.gaps.iter().for_each(|gap| gap.assess(assessment, true)),
         }
-        if source.is_none() && self.coverage.is_some() {
-            assessment.mention("completeness", Standing::Open, STORED_LATER_WARNING);
+        if source_coverage.is_none() && self.coverage.is_some() {
+            assessment.add_notice("completeness", CheckStatus::Open, STORED_LATER_WARNING);
         }
         // Add the records that were skipped or erased.
         if self.replaced > 0 {
-            assessment.mention("completeness", Standing::Open, self.skipped_warning());
+            assessment.add_notice("completeness", CheckStatus::Open, self.skipped_warning());
         }
         for removal in &self.erased.0 {
             let caveat = match removal.kind {
@@ -394,42 +412,45 @@ impl Period {
                 }
                 _ => "",
             };
-            assessment.mention(
+            assessment.add_notice(
                 "erasures",
-                Standing::Open,
+                CheckStatus::Open,
                 format!("the period lacks the content of {removal}{caveat}"),
             );
         }
         for removal in &self.erased_earlier.0 {
-            assessment.limit(
+            assessment.add_caveat(
                 "erasures",
-                Standing::Proven,
+                CheckStatus::Proven,
                 format!("from before the period, {removal}"),
             );
         }
         if self.unopened_erasures > 0 {
             let text = format!(
                 "the file does not describe {} made in the period",
-                counted(self.unopened_erasures, "erasure")
+                count_with_noun(self.unopened_erasures, "erasure")
             );
-            assessment.limit("erasures", Standing::Open, text);
+            assessment.add_caveat("erasures", CheckStatus::Open, text);
         }
     }
 
     /// Adds the requirements of `options` that the proof does not meet.
-    pub fn require(&self, assessment: &mut Assessment, options: AnswerOptions<'_>) {
-        let is_short = self.is_unfinished() || self.time_us < *self.times().start();
-        if options.filter.is_some() && options.as_of_seq.is_none() && is_short {
+    pub fn add_unmet_requirements(&self, assessment: &mut Assessment, options: AnswerOptions<'_>) {
+        let ends_early = self.is_unfinished() || self.time_us < *self.times().start();
+        if options.filter.is_some() && options.as_of_seq.is_none() && ends_early {
             assessment.demand("completeness", self.early_end_warning());
         }
         if let Some(coverage) = self.coverage.as_ref().filter(|_| options.filter.is_some()) {
-            if !self.is_of_source() {
+            if !self.uses_source_times() {
                 assessment.demand("completeness", STORED_LATER_WARNING.to_owned());
             } else if let Some(early @ CoverageWarning::Early(_)) = coverage
-                .doubts(self.start_time(), Some(Timestamp::from_micros(*self.times().end())))
+                .warnings_between(
+                    self.start_time(),
+                    Some(Timestamp::from_micros(*self.times().end())),
+                )
                 .first()
             {
-                assessment.demand("completeness", early.about("the collection"));
+                assessment.demand("completeness", early.message_for("the collection"));
             }
         }
         if options.form == Some(Form::History) && self.replaced > 0 {
@@ -438,7 +459,7 @@ impl Period {
     }
 
     fn early_end_warning(&self) -> String {
-        let when = match self.is_of_source() {
+        let when = match self.uses_source_times() {
             true => {
                 "the follower has passed it, or for a period up to this time if the table was dropped"
             }
@@ -453,7 +474,7 @@ impl Period {
     fn skipped_warning(&self) -> String {
         format!(
             "the file leaves out {} of the period, because later revisions replace them; a new file has them",
-            counted(self.replaced, "record")
+            count_with_noun(self.replaced, "record")
         )
     }
 }
@@ -462,14 +483,14 @@ impl Period {
 fn describe_times(times: &RangeInclusive<i64>) -> String {
     let mut words = String::new();
     let mut has_day = false;
-    for (word, time_us, of_day_us) in
+    for (word, time_us, day_boundary_us) in
         [("from", *times.start(), 0), ("through", *times.end(), DAY_US - 1)]
     {
         if time_us == i64::MIN || time_us == i64::MAX {
             continue;
         }
         let time = Timestamp::from_micros(time_us).to_string();
-        let day = time.split_once('T').filter(|_| time_us.rem_euclid(DAY_US) == of_day_us);
+        let day = time.split_once('T').filter(|_| time_us.rem_euclid(DAY_US) == day_boundary_us);
         has_day = day.is_some();
         words += &format!(" {word} {}", day.map_or(&time[..], |(day, _)| day));
     }

@@ -1,5 +1,6 @@
-//! Queries that can be proven, and the window of a map that answers them. A filter has the same meaning as in an
-//! ordinary query. If it would also match values outside the window, the query is refused.
+//! Queries that a completeness proof (an *answer*) can prove, and the *window* that answers them: a range of
+//! the entries of a map. A filter has the same meaning as in an ordinary query. If it would also match values
+//! outside the window, the query is refused.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use crate::document::fields::order;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Error, Result, check_limit};
 
-const KEY: &str = "$key";
+const KEY_FIELD: &str = "$key";
 /// Limit of a filter. Sixteen values of an index are shorter.
 const FILTER_BYTES_MAX: usize = 64 << 10;
 
@@ -90,29 +91,31 @@ pub fn key_bound(key: &str) -> Bound {
 
 /// The bound after all values that begin with `bytes`.
 pub fn after(bytes: &[u8]) -> Bound {
-    let Some(at) = bytes.iter().rposition(|byte| *byte < 0xff) else {
+    let Some(index) = bytes.iter().rposition(|byte| *byte < 0xff) else {
         return Bound::before(vec![0xff]);
     };
-    Bound::before([&bytes[..at], &[bytes[at] + 1]].concat())
+    Bound::before([&bytes[..index], &[bytes[index] + 1]].concat())
 }
 
 impl ProvenQuery {
     /// The key, if the filter names exactly one.
     pub fn key(&self) -> Option<String> {
         let filter = self.filter.to_object();
-        let operand = equality_operand(filter.get(KEY).filter(|_| filter.len() == 1)?)?;
+        let operand = equality_operand(filter.get(KEY_FIELD).filter(|_| filter.len() == 1)?)?;
         operand.as_str().map(str::to_owned)
     }
 
     /// Whether the filter names the first fields of a map, and no others, and the map allows the form.
     pub fn fits(&self, definition: &Definition) -> bool {
         let filter = self.filter.to_object();
-        let named = field_names(definition).into_iter().take_while(|name| filter.contains(name));
-        named.count() == filter.len()
+        let filtered_fields =
+            field_names(definition).into_iter().take_while(|name| filter.contains(name));
+        filtered_fields.count() == filter.len()
             && match self.form {
                 Form::Records => true,
-                Form::History => definition.is_of_keys(),
-                Form::Totals => !definition.is_of_keys(),
+                // `is_key_map` is true for the map of the records' keys.
+                Form::History => definition.is_key_map(),
+                Form::Totals => !definition.is_key_map(),
             }
     }
 
@@ -138,20 +141,20 @@ impl ProvenQuery {
         }
         let filter = self.filter.try_to_object()?;
         let mut prefix = Vec::new();
-        for (at, name) in field_names(definition).into_iter().enumerate() {
+        for (index, name) in field_names(definition).into_iter().enumerate() {
             let Some(condition) = filter.get(name) else { break };
-            let field = MapField { name, kinds: kinds.get(at).copied().unwrap_or_default() };
+            let field = MapField { name, kinds: kinds.get(index).copied().unwrap_or_default() };
             match (equality_operand(condition), condition.as_object()) {
                 (Some(operand), _) => {
-                    order::encode(&field.operand(operand, false)?, false, &mut prefix)
+                    order::encode(&field.convert_operand(operand, false)?, false, &mut prefix)
                 }
-                (None, Some(operators)) if at + 1 == filter.len() => {
-                    return field.range(&prefix, operators);
+                (None, Some(operators)) if index + 1 == filter.len() => {
+                    return field.range_window(&prefix, operators);
                 }
                 _ => {
-                    return Err(
-                        field.refuse("only the last field that the filter names can have a range")
-                    );
+                    return Err(field.unprovable_error(
+                        "only the last field that the filter names can have a range",
+                    ));
                 }
             }
         }
@@ -161,7 +164,7 @@ impl ProvenQuery {
 }
 
 fn field_names(definition: &Definition) -> Vec<&str> {
-    if definition.is_of_keys() { vec![KEY] } else { definition.fields().collect() }
+    if definition.is_key_map() { vec![KEY_FIELD] } else { definition.fields().collect() }
 }
 
 fn sole_field<'o>(object: &'o Object, name: &str) -> Option<&'o Value> {
@@ -182,19 +185,21 @@ struct MapField<'a> {
 }
 
 impl MapField<'_> {
-    fn refuse(&self, why: &str) -> Error {
-        Error::invalid(format!("the condition on {:?} cannot be proven: {why}", self.name))
+    fn unprovable_error(&self, reason: &str) -> Error {
+        Error::invalid(format!("the condition on {:?} cannot be proven: {reason}", self.name))
     }
 
     /// The value of the map that an operand stands for.
-    fn operand(&self, operand: &Value, is_range_bound: bool) -> Result<Value> {
-        let moment = operand.as_str().filter(|_| is_range_bound).and_then(Timestamp::nanos_of_text);
-        let (value, conflicting_kinds, conversion) = match (operand, moment) {
-            (Value::String(_), _) if self.name == KEY => return Ok(operand.clone()),
-            _ if self.name == KEY => return Err(self.refuse("keys are texts")),
+    fn convert_operand(&self, operand: &Value, is_range_bound: bool) -> Result<Value> {
+        let time_nanos =
+            operand.as_str().filter(|_| is_range_bound).and_then(Timestamp::nanos_of_text);
+        let (value, conflicting_kinds, conversion) = match (operand, time_nanos) {
+            (Value::String(_), _) if self.name == KEY_FIELD => return Ok(operand.clone()),
+            _ if self.name == KEY_FIELD => return Err(self.unprovable_error("keys are texts")),
             (_, Some(nanos)) => {
                 let time = Timestamp::from_nanos(nanos).filter(|_| nanos % 1000 == 0);
-                let time = time.ok_or_else(|| self.refuse("a time has at most six decimals"))?;
+                let time =
+                    time.ok_or_else(|| self.unprovable_error("a time has at most six decimals"))?;
                 (time.into(), ValueKinds::TEXT | ValueKinds::TIME_NUMBER, "$time")
             }
             (Value::Timestamp(_), _) => {
@@ -205,12 +210,12 @@ impl MapField<'_> {
             }
             (Value::Array(_) | Value::Object(_), _) => {
                 let decimal = operand.as_object().and_then(|object| sole_field(object, "$decimal"));
-                let decimal =
-                    decimal.ok_or_else(|| self.refuse("its operand is an array or an object"))?;
-                let number =
-                    Decimal::of(decimal, &mut NumberBuffer::default()).and_then(|it| it.exact());
+                let decimal = decimal
+                    .ok_or_else(|| self.unprovable_error("its operand is an array or an object"))?;
+                let number = Decimal::from_value(decimal, &mut NumberBuffer::default())
+                    .and_then(|it| it.to_exact_number());
                 let number = number.ok_or_else(|| {
-                    self.refuse("$decimal needs an amount that a number can hold")
+                    self.unprovable_error("$decimal needs an amount that a number can hold")
                 })?;
                 (number, ValueKinds::DECIMAL_TEXT, "$number")
             }
@@ -218,7 +223,7 @@ impl MapField<'_> {
         };
         if self.kinds.0 & conflicting_kinds != 0 {
             let name = self.name;
-            return Err(self.refuse(&format!(
+            return Err(self.unprovable_error(&format!(
                 "it also matches values of other types, which this field has; make an index on {conversion}({name}) provable, and use \
                  this name in the filter"
             )));
@@ -226,41 +231,52 @@ impl MapField<'_> {
         Ok(value)
     }
 
-    fn range(&self, prefix: &[u8], operators: &Object) -> Result<Range<Bound>> {
-        if let Some(start) = sole_field(operators, "$prefix") {
-            let start = start.as_str().ok_or_else(|| self.refuse("$prefix takes a text"))?;
+    fn range_window(&self, prefix: &[u8], operators: &Object) -> Result<Range<Bound>> {
+        if let Some(text_prefix) = sole_field(operators, "$prefix") {
+            let start = text_prefix
+                .as_str()
+                .ok_or_else(|| self.unprovable_error("$prefix takes a text"))?;
             let low = [prefix, &order::encode_prefix(start)].concat();
             return Ok(Bound::before(low.clone())..after(&low));
         }
-        let unknown = || {
-            self.refuse("use a value, $eq, $prefix, or a range with $gt or $gte and $lt or $lte")
+        let unsupported_error = || {
+            self.unprovable_error(
+                "use a value, $eq, $prefix, or a range with $gt or $gte and $lt or $lte",
+            )
         };
         let mut low = None;
         let mut high = None;
         let mut type_prefix = None;
         for (operator, operand) in operators.iter() {
-            let (side, is_after) = match operator {
+            let (bound_slot, is_after) = match operator {
                 "$gte" | "$gt" => (&mut low, operator == "$gt"),
                 "$lt" | "$lte" => (&mut high, operator == "$lte"),
-                _ => return Err(unknown()),
+                _ => return Err(unsupported_error()),
             };
-            let value = self.operand(operand, true)?;
+            let value = self.convert_operand(operand, true)?;
             let mut bytes = prefix.to_vec();
             if matches!(value, Value::Null | Value::Bool(_)) {
-                return Err(self.refuse("a range is over numbers, texts, binary values or times"));
+                return Err(
+                    self.unprovable_error("a range is over numbers, texts, binary values or times")
+                );
             }
             order::encode(&value, false, &mut bytes);
-            let tag = bytes[..=prefix.len()].to_vec();
-            if *type_prefix.get_or_insert_with(|| tag.clone()) != tag {
-                return Err(self.refuse("the two ends of its range have different types"));
+            let prefix_with_type_tag = bytes[..=prefix.len()].to_vec();
+            if *type_prefix.get_or_insert_with(|| prefix_with_type_tag.clone())
+                != prefix_with_type_tag
+            {
+                return Err(self.unprovable_error("the two ends of its range have different types"));
             }
-            if side.replace(if is_after { after(&bytes) } else { Bound::before(bytes) }).is_some() {
-                return Err(unknown());
+            if bound_slot
+                .replace(if is_after { after(&bytes) } else { Bound::before(bytes) })
+                .is_some()
+            {
+                return Err(unsupported_error());
             }
         }
-        let type_prefix = type_prefix.ok_or_else(unknown)?;
+        let type_prefix = type_prefix.ok_or_else(unsupported_error)?;
         let high = high.unwrap_or_else(|| after(&type_prefix));
         let low = low.unwrap_or(Bound::before(type_prefix));
-        if low < high { Ok(low..high) } else { Err(self.refuse("its range is empty")) }
+        if low < high { Ok(low..high) } else { Err(self.unprovable_error("its range is empty")) }
     }
 }

@@ -1,39 +1,44 @@
-//! Warnings that follow from a valid signed checkpoint alone: who has signed it, and how its log began.
+//! Warnings that follow from a valid signed checkpoint alone: who has signed it, and how its log began. An
+//! *answer* is a completeness proof.
 
-use super::{Assessment, Standing};
+use super::{Assessment, CheckStatus};
 use crate::proof::{Checkpoint, LogName, Note, Replacement, VerifiedCheckpoint, VerifierKeys};
 
 impl Assessment {
     /// Warns if only revoked keys have signed `note`. A thief of such a key can sign another history below the size of
     /// its line `until`. A witness excludes this, and so does a kept checkpoint that covers these leaves. The caller
     /// reports an invalid note.
-    pub fn signers(&mut self, keys: &VerifierKeys, note: &str) {
+    pub fn warn_if_signers_revoked(&mut self, keys: &VerifierKeys, note: &str) {
+        // `until` is the size after which a key is revoked.
         if keys.iter().all(|key| key.until().is_none()) {
             return;
         }
         let Ok(verified) = VerifiedCheckpoint::verify(note, keys) else { return };
         let Checkpoint { origin, size, .. } = verified.checkpoint();
-        let is_current = keys
+        // `logs` returns the keys that may sign this origin.
+        let has_current_key_signed = keys
             .logs(origin)
             .iter()
             .any(|key| key.until().is_none() && verified.log_key_ids().contains(&key.id()));
+        // `checkpoint_for` returns the checkpoint of this log that the reader keeps with the keys.
         let is_pinned = keys.checkpoint_for(origin).is_some_and(|it| it.checkpoint.size >= *size);
-        if !is_current && !is_pinned && verified.witnesses().is_empty() {
+        if !has_current_key_signed && !is_pinned && verified.witnesses().is_empty() {
             let text = format!(
                 "only a revoked key has signed {origin}, so a thief of this key can have written it; the current key \
                  signs this log after its next write"
             );
-            self.mention("revocation", Standing::Open, text);
+            // This adds a warning. `CheckStatus::Open` means neither proven nor refuted.
+            self.add_notice("revocation", CheckStatus::Open, text);
         }
     }
 
     /// Warns if the log of `note` can have begun empty in the place of an earlier one, unless `keys` accept it. The
     /// caller reports an invalid note.
-    pub fn predecessor(&mut self, keys: &VerifierKeys, note: &str) {
+    pub fn warn_if_log_may_replace_earlier(&mut self, keys: &VerifierKeys, note: &str) {
         let parsed = Note::parse(note).and_then(|it| Checkpoint::parse_text(it.text()));
         let Ok(checkpoint) = parsed else { return };
         let log = LogName::of(&checkpoint.origin);
-        let earlier = match Replacement::from_note(note, &checkpoint) {
+        let earlier_log_text = match Replacement::from_note(note, &checkpoint) {
             Ok(Some(replacement @ Replacement::Created { .. })) => replacement.to_string(),
             // Only the checkpoints in receipts and answers state how a log began.
             Ok(Some(Replacement::Unknown)) if keys.checkpoint_for(&checkpoint.origin).is_none() => {
@@ -41,11 +46,12 @@ impl Assessment {
             }
             _ => return,
         };
+        // `separates` is true if the key file accepts this log as another history than the first one of its name.
         if !keys.separates(LogName { number: 1, ..log }, log) {
             let text = format!(
-                "further records can be in an earlier log, because this one replaces {earlier}"
+                "further records can be in an earlier log, because this one replaces {earlier_log_text}"
             );
-            self.mention("completeness", Standing::Open, text);
+            self.add_notice("completeness", CheckStatus::Open, text);
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use serde::Serialize;
 
-use super::{Assessment, Requirement, Standing};
+use super::{Assessment, CheckStatus, Requirement};
 
 /// The topics whose sentences are facts about one file or database, also if they are not warnings.
 const FACT_TOPICS: [&str; 6] =
@@ -41,16 +41,19 @@ impl Rank {
     }
 
     /// `None` for a part of the footnote.
-    fn of_requirement(requirement: &Requirement) -> Option<Rank> {
+    fn from_requirement(requirement: &Requirement) -> Option<Rank> {
+        // `Open` is neither proven nor refuted. `Claimed` is stated by the server, and not checked here.
         match requirement.standing {
-            Standing::Failed => Some(Rank::Failed),
-            Standing::Open | Standing::Claimed if requirement.is_required => Some(Rank::Missing),
+            CheckStatus::Failed => Some(Rank::Failed),
+            CheckStatus::Open | CheckStatus::Claimed if requirement.is_required => {
+                Some(Rank::Missing)
+            }
             _ if requirement.is_warning => Some(Rank::Warning),
             _ if !requirement.is_required && FACT_TOPICS.contains(&&*requirement.topic) => {
                 Some(Rank::Note)
             }
-            Standing::Proven => Some(Rank::Proven),
-            Standing::Open | Standing::Claimed => None,
+            CheckStatus::Proven => Some(Rank::Proven),
+            CheckStatus::Open | CheckStatus::Claimed => None,
         }
     }
 }
@@ -71,7 +74,10 @@ impl Assessment {
     /// The verdict in a few words. The first of the [`Assessment::lines`] has the reason.
     pub fn headline(&self) -> String {
         match self.standing() {
-            Standing::Proven if !self.is_green() => "proven only with the warning below".to_owned(),
+            // A verdict is green if it is proven and has no warning.
+            CheckStatus::Proven if !self.is_green() => {
+                "proven only with the warning below".to_owned()
+            }
             _ => self.summary(),
         }
     }
@@ -79,7 +85,7 @@ impl Assessment {
     /// One line for each topic, in the order of display.
     pub fn lines(&self) -> Vec<Line> {
         let ranked =
-            self.requirements.iter().filter_map(|it| Some((Rank::of_requirement(it)?, it)));
+            self.requirements.iter().filter_map(|it| Some((Rank::from_requirement(it)?, it)));
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut lines: Vec<Line> = Vec::new();
@@ -88,8 +94,8 @@ impl Assessment {
                 continue;
             }
             let mut sentences = Vec::new();
-            for (own_rank, it) in ranked.iter().filter(|(_, it)| it.topic == *topic) {
-                match (rank, own_rank) {
+            for (sentence_rank, it) in ranked.iter().filter(|(_, it)| it.topic == *topic) {
+                match (rank, sentence_rank) {
                     // A topic that decides against the file is not also called proven.
                     (Rank::Failed | Rank::Missing, Rank::Proven) => {}
                     (Rank::Warning, Rank::Proven) => {
@@ -100,9 +106,9 @@ impl Assessment {
             }
             sentences.dedup();
             if sentences.len() > SENTENCES_MAX {
-                let omitted = sentences.split_off(SENTENCES_MAX).len();
+                let omitted_count = sentences.split_off(SENTENCES_MAX).len();
                 sentences.push(format!(
-                    "and {omitted} more, which the command lists with `--output json`"
+                    "and {omitted_count} more, which the command lists with `--output json`"
                 ));
             }
             lines.push(Line { topic: topic.clone(), rank, text: sentences.join("; ") });
@@ -112,12 +118,12 @@ impl Assessment {
 
     /// The limits that every check of this kind has. Empty if there are none.
     pub fn footnote(&self) -> String {
-        let limits = self.requirements.iter().filter(|it| Rank::of_requirement(it).is_none());
+        let limits = self.requirements.iter().filter(|it| Rank::from_requirement(it).is_none());
         limits.map(|it| &it.text[..]).collect::<Vec<_>>().join("; ")
     }
 }
 
 /// A count with its noun, such as `1 record` or `2 records`.
-pub fn counted(count: u64, noun: &str) -> String {
+pub fn count_with_noun(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

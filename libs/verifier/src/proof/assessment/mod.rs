@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Error, Reason, Result};
 
-pub use display::{Line, Rank, counted};
+// A `Line` is all that a verdict says about one topic. Its `Rank` orders the lines by severity.
+pub use display::{Line, Rank, count_with_noun};
+// The `Reader` is the person or program that checks a file. `relation` words how its checkpoint compares.
 pub use reader::{PresentedCheckpoint, Reader, relation, require_collection};
 pub use verified_history::{HistoryMatch, VerifiedHistory};
 
@@ -26,7 +28,7 @@ pub const FUTURE_US_MAX: i64 = 5 * 60_000_000;
 )]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub enum Standing {
+pub enum CheckStatus {
     /// This process has checked it.
     Proven,
     /// The server says so, and this process has not checked it.
@@ -45,7 +47,7 @@ pub struct Requirement {
     /// Later versions can add more.
     pub topic: String,
     /// What is known about it.
-    pub standing: Standing,
+    pub standing: CheckStatus,
     /// Whether the reader has asked for it. Then success needs its proof.
     pub is_required: bool,
     /// Whether the reader is warned of it. Then no page shows green.
@@ -68,7 +70,7 @@ pub struct Assessment {
 #[schemars(inline)]
 struct Written {
     /// The worst standing of what the reader has asked for.
-    standing: Standing,
+    standing: CheckStatus,
     /// The verdict in one sentence.
     summary: String,
     /// What the check has looked at.
@@ -76,53 +78,58 @@ struct Written {
 }
 
 impl From<Assessment> for Written {
-    fn from(it: Assessment) -> Self {
-        Written { standing: it.standing(), summary: it.summary(), requirements: it.requirements }
+    fn from(assessment: Assessment) -> Self {
+        Written {
+            standing: assessment.standing(),
+            summary: assessment.summary(),
+            requirements: assessment.requirements,
+        }
     }
 }
 
 impl From<Written> for Assessment {
-    fn from(it: Written) -> Self {
-        Assessment { requirements: it.requirements }
+    fn from(serialized: Written) -> Self {
+        Assessment { requirements: serialized.requirements }
     }
 }
 
 impl Assessment {
     /// Adds something that the reader has asked for.
-    pub fn require(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
+    pub fn add_required(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
         self.add(topic, standing, text.into()).is_required = true;
     }
 
     /// Adds something that the reader has not asked for, but must know. Unless it is proven, it is a warning.
-    pub fn mention(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
-        self.add(topic, standing, text.into()).is_warning = standing != Standing::Proven;
+    pub fn add_notice(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+        self.add(topic, standing, text.into()).is_warning = standing != CheckStatus::Proven;
     }
 
     /// Adds a limit that every check of this kind has, such as that no receipt shows a later revision. It is not a warning.
-    pub fn limit(&mut self, topic: &str, standing: Standing, text: impl Into<String>) {
+    pub fn add_caveat(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
         self.add(topic, standing, text.into());
     }
 
     /// Adds something that the reader has asked for and that is not proven. It replaces a warning with the same text.
+    // The requirement is added with the status `Open`, so the verdict cannot be a success.
     pub fn demand(&mut self, topic: &str, text: String) {
         self.requirements.retain(|it| it.text != text);
-        self.require(topic, Standing::Open, text);
+        self.add_required(topic, CheckStatus::Open, text);
     }
 
     /// The verdict about a file for another query, collection or key than the reader's. `None` for all other errors.
-    pub fn of_other_question(error: &Error) -> Option<Assessment> {
+    pub fn from_other_query_error(error: &Error) -> Option<Assessment> {
         (error.reason() == Some(Reason::OtherQuestion)).then(|| {
             let mut assessment = Assessment::default();
             let text = format!(
                 "{}; this is not a sign of forgery, so ask for the right file",
                 error.detail().trim_start_matches("leaf: ")
             );
-            assessment.require("query", Standing::Open, text);
+            assessment.add_required("query", CheckStatus::Open, text);
             assessment
         })
     }
 
-    fn add(&mut self, topic: &str, standing: Standing, text: String) -> &mut Requirement {
+    fn add(&mut self, topic: &str, standing: CheckStatus, text: String) -> &mut Requirement {
         let topic = topic.to_owned();
         let index = self.requirements.len();
         let is_required = false;
@@ -132,23 +139,25 @@ impl Assessment {
     }
 
     /// The worst standing of what the reader has asked for. A failure counts in any case, and a check of nothing is open.
-    pub fn standing(&self) -> Standing {
-        self.deciding().map_or(Standing::Open, |it| it.standing)
+    pub fn standing(&self) -> CheckStatus {
+        self.deciding().map_or(CheckStatus::Open, |it| it.standing)
     }
 
     /// The first requirement that has the standing of the whole.
     pub fn deciding(&self) -> Option<&Requirement> {
-        self.worst_first().find(|it| it.is_required || it.standing == Standing::Failed)
+        self.worst_first().find(|it| it.is_required || it.standing == CheckStatus::Failed)
     }
 
     /// The verdict in one sentence. A success has its first warning.
     pub fn summary(&self) -> String {
         match (self.standing(), self.warnings().next()) {
-            (Standing::Proven, None) => "proven".to_owned(),
-            (Standing::Proven, Some(it)) => format!("proven only with this warning: {}", it.text),
-            (Standing::Claimed, _) => "not proven here, only claimed by the server".to_owned(),
-            (Standing::Open, _) => "not proven".to_owned(),
-            (Standing::Failed, _) => "failed".to_owned(),
+            (CheckStatus::Proven, None) => "proven".to_owned(),
+            (CheckStatus::Proven, Some(it)) => {
+                format!("proven only with this warning: {}", it.text)
+            }
+            (CheckStatus::Claimed, _) => "not proven here, only claimed by the server".to_owned(),
+            (CheckStatus::Open, _) => "not proven".to_owned(),
+            (CheckStatus::Failed, _) => "failed".to_owned(),
         }
     }
 
@@ -156,15 +165,15 @@ impl Assessment {
     pub fn to_result(&self) -> Result<()> {
         let text = self.deciding().map_or("nothing was checked", |it| &it.text);
         match self.standing() {
-            Standing::Proven => Ok(()),
-            Standing::Claimed | Standing::Open => Err(Error::new(Code::Unverified, text)),
-            Standing::Failed => Err(Error::new(Code::IntegrityViolation, text)),
+            CheckStatus::Proven => Ok(()),
+            CheckStatus::Claimed | CheckStatus::Open => Err(Error::new(Code::Unverified, text)),
+            CheckStatus::Failed => Err(Error::new(Code::IntegrityViolation, text)),
         }
     }
 
     /// Whether everything that the reader has asked for is proven. A command then ends with 0.
     pub fn is_proven(&self) -> bool {
-        self.standing() == Standing::Proven
+        self.standing() == CheckStatus::Proven
     }
 
     /// What is not proven, although the reader has not asked for it. Commands and packages warn of each.
@@ -179,44 +188,45 @@ impl Assessment {
 
     /// The requirements, the worst first.
     pub fn worst_first(&self) -> impl Iterator<Item = &Requirement> {
-        let order = [Standing::Failed, Standing::Open, Standing::Claimed, Standing::Proven];
-        let with_status =
+        let order =
+            [CheckStatus::Failed, CheckStatus::Open, CheckStatus::Claimed, CheckStatus::Proven];
+        let with_standing =
             |standing| self.requirements.iter().filter(move |it| it.standing == standing);
-        order.into_iter().flat_map(with_status)
+        order.into_iter().flat_map(with_standing)
     }
 
-    /// The requirements in the order in which they are shown: the worst first, but the limits last.
+    /// The requirements in the order in which they are shown: the worst first, but the caveats last.
     pub fn in_order(&self) -> impl Iterator<Item = &Requirement> {
-        let is_limit = |it: &&Requirement| {
+        let is_caveat = |it: &&Requirement| {
             !it.is_required
                 && !it.is_warning
-                && matches!(it.standing, Standing::Claimed | Standing::Open)
+                && matches!(it.standing, CheckStatus::Claimed | CheckStatus::Open)
         };
         self.worst_first()
-            .filter(move |it| !is_limit(it))
-            .chain(self.worst_first().filter(is_limit))
+            .filter(move |it| !is_caveat(it))
+            .chain(self.worst_first().filter(is_caveat))
     }
 }
 
-impl Standing {
+impl CheckStatus {
     /// The words that commands and pages show.
     pub fn label(self) -> &'static str {
         match self {
-            Standing::Proven => "proven here",
-            Standing::Claimed => "claimed by the server",
-            Standing::Open => "open",
-            Standing::Failed => "failed",
+            CheckStatus::Proven => "proven here",
+            CheckStatus::Claimed => "claimed by the server",
+            CheckStatus::Open => "open",
+            CheckStatus::Failed => "failed",
         }
     }
 }
 
 // Programs for version 0.1 use this name.
 #[doc(hidden)]
-pub use self::PresentedCheckpoint as Shown;
+pub use self::{CheckStatus as Standing, PresentedCheckpoint as Shown};
 
 #[cfg(test)]
 mod tests {
-    use super::Standing::{Claimed, Failed, Open, Proven};
+    use super::CheckStatus::{Claimed, Failed, Open, Proven};
     use super::*;
 
     #[test]
@@ -224,15 +234,15 @@ mod tests {
         assert_eq!(Assessment::default().standing(), Open);
         for standing in [Proven, Claimed, Open, Failed] {
             let mut required = Assessment::default();
-            required.require("signature", Proven, "signed");
-            let mut mentioned = required.clone();
-            required.require("witnesses", standing, "asked for");
-            mentioned.mention("witnesses", standing, "not asked for");
+            required.add_required("signature", Proven, "signed");
+            let mut optional = required.clone();
+            required.add_required("witnesses", standing, "asked for");
+            optional.add_notice("witnesses", standing, "not asked for");
 
             assert_eq!(required.standing(), standing);
-            assert_eq!(mentioned.is_proven(), standing != Failed);
-            assert_eq!([required.is_green(), mentioned.is_green()], [standing == Proven; 2]);
-            assert_eq!(mentioned.worst_first().next().map(|it| it.standing), Some(standing));
+            assert_eq!(optional.is_proven(), standing != Failed);
+            assert_eq!([required.is_green(), optional.is_green()], [standing == Proven; 2]);
+            assert_eq!(optional.worst_first().next().map(|it| it.standing), Some(standing));
         }
     }
 }

@@ -1,22 +1,26 @@
-//! Assesses receipts and answers. Their proofs are verified without the reader's requirements first, so that an
-//! invalid file is an error, and a valid one has an [`Assessment`] that says what is still open.
+//! Assesses receipts and completeness proofs (*answers*). They are verified without the reader's requirements
+//! first, so that an invalid file is an error, and a valid one has an [`Assessment`] of what is still open.
+//!
+//! `Assessment::add_required` adds a finding that decides the verdict, `Assessment::add_notice` a warning, and
+//! `Assessment::add_caveat` a mere note. `CheckStatus::Open` means neither proven nor refuted, and
+//! `CheckStatus::Claimed` that only the server says so.
 
-use super::{Assessment, FUTURE_US_MAX, PresentedCheckpoint, Reader, Standing};
+use super::{Assessment, CheckStatus, FUTURE_US_MAX, PresentedCheckpoint, Reader};
 use crate::document::Timestamp;
 use crate::error::Result;
 use crate::proof::answer::{
-    AnswerDecoder, AnswerOptions, AnswerVerdict, check_answer, proven_erasure,
+    AnswerDecoder, AnswerOptions, AnswerVerdict, check_answer, verify_erasure_line,
 };
 use crate::proof::period::PeriodVerdict;
 use crate::proof::{
     CheckOptions, Checkpoint, LogName, Note, Receipt, Replacement, TlogProof, Verdict, check,
 };
-use crate::text::refuse_file_name;
+use crate::text::check_not_file_name;
 
 /// A server warns of an authority whose clock differs more from its own.
-const STAMP_EARLY_US_MAX: i64 = 10 * 60_000_000;
+const TIMESTAMP_EARLY_US_MAX: i64 = 10 * 60_000_000;
 /// A server requests a time stamp each hour by default. This leaves room for an outage.
-const STAMP_LATE_US_MAX: i64 = 2 * 86_400_000_000;
+const TIMESTAMP_LATE_US_MAX: i64 = 2 * 86_400_000_000;
 /// A restore numbers its logs by the clock in milliseconds, while a drop adds one. So a lower number is from drops alone.
 const RESTORED_LOG_NUMBER_MIN: u64 = 1_000_000_000;
 
@@ -35,7 +39,10 @@ impl Reader<'_> {
         bytes: &[u8],
         options: CheckOptions<'_>,
     ) -> Result<(Verdict, Assessment)> {
-        refuse_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
+        check_not_file_name(
+            "the checkpoint you hold",
+            options.since.unwrap_or_default().as_bytes(),
+        )?;
         let verdict = check(bytes, &self.keys.without_requirements(), options.of_record())?;
         let Verdict { size, root, ref origin, ref witnesses, .. } = verdict;
         let checkpoint = &Checkpoint { origin: origin.clone(), size, root, extensions: Vec::new() };
@@ -45,21 +52,22 @@ impl Reader<'_> {
         let presented = PresentedCheckpoint { checkpoint, witnesses, proof, replaces };
         let (mut assessment, since) = self.assess_log(presented, witnesses.len(), options)?;
         let note = TlogProof::parse(&receipt.proof)?.checkpoint;
-        assessment.signers(self.keys, &note);
-        match proven_erasure(&note, checkpoint, verdict.leaf.seq)? {
-            Some(text) => {
+        // This warns if only revoked keys have signed the checkpoint.
+        assessment.warn_if_signers_revoked(self.keys, &note);
+        match verify_erasure_line(&note, checkpoint, verdict.leaf.seq)? {
+            Some(erasure_description) => {
                 let time = Timestamp::from_micros(verdict.leaf.time_us);
-                assessment.require(
+                assessment.add_required(
                     "records",
-                    Standing::Proven,
+                    CheckStatus::Proven,
                     format!("the record was stored at {time}"),
                 );
-                assessment.limit("erasures", Standing::Proven, text);
+                assessment.add_caveat("erasures", CheckStatus::Proven, erasure_description);
             }
-            None => assessment.records(std::slice::from_ref(&verdict)),
+            None => assessment.add_proven_records(std::slice::from_ref(&verdict)),
         }
         assessment.incomplete();
-        assessment.own_clock();
+        assessment.add_clock_caveat();
         Ok((Verdict { since, ..verdict }, assessment))
     }
 
@@ -72,7 +80,7 @@ impl Reader<'_> {
         let proof_options = AnswerOptions { log: options.log.of_record(), ..options };
         let verdict = check_answer(bytes, &self.keys.without_requirements(), proof_options)?;
         let AnswerVerdict { checkpoint, witnesses, replaces, .. } = &verdict;
-        let head = AnswerDecoder(bytes).head()?;
+        let head = AnswerDecoder(bytes).read_header()?;
         let presented = PresentedCheckpoint {
             checkpoint,
             witnesses,
@@ -80,11 +88,12 @@ impl Reader<'_> {
             replaces: replaces.as_ref(),
         };
         let (mut assessment, since) = self.assess_log(presented, witnesses.len(), options.log)?;
-        assessment.signers(self.keys, &head.checkpoint);
-        let count = verdict.records.iter().filter(|found| found.content.is_ok()).count();
-        assessment.unchanged(count);
+        assessment.warn_if_signers_revoked(self.keys, &head.checkpoint);
+        let readable_record_count =
+            verdict.records.iter().filter(|found| found.content.is_ok()).count();
+        assessment.add_genuine_records(readable_record_count);
         self.assess_result(&mut assessment, &verdict, Some(options))?;
-        assessment.own_clock();
+        assessment.add_clock_caveat();
         Ok((AnswerVerdict { since, ..verdict }, assessment))
     }
 
@@ -101,29 +110,35 @@ impl Reader<'_> {
         // State the time or position up to which the result is complete.
         let time = Timestamp::from_micros(claim.time_us);
         let complete_until = claim.complete_until_us().map_or(time, Timestamp::from_micros);
-        let end = match (claim.earlier_position(), claim.as_of_us.map(Timestamp::from_micros)) {
+        let end_text = match (claim.earlier_position(), claim.as_of_us.map(Timestamp::from_micros))
+        {
             (None, _) => complete_until.to_string(),
             (Some(seq), Some(date)) => format!("{date} (seq {seq})"),
             (Some(seq), None) => format!("seq {seq}"),
         };
         if claim.earlier_position().is_some_and(|seq| options.as_of_seq != Some(seq)) {
             let text = format!(
-                "the file shows an earlier state, that of {end}, so it lacks matching records that were stored between then and {time}"
+                "the file shows an earlier state, that of {end_text}, so it lacks matching records that were stored between then and {time}"
             );
-            assessment.mention("completeness", Standing::Open, text);
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         }
         let until_us = claim.complete_until_us().filter(|_| claim.earlier_position().is_none());
         if self.assess_time(assessment, until_us) {
-            let text = format!("the operator has signed that the result is complete up to {end}");
-            assessment.require("completeness", Standing::Proven, text);
+            let text =
+                format!("the operator has signed that the result is complete up to {end_text}");
+            assessment.add_required("completeness", CheckStatus::Proven, text);
         }
         // Compare this end with the reader's checkpoint.
-        if let Some(note) = self.held_note(&verdict.checkpoint.origin, options.log.since) {
+        if let Some(note) =
+            self.trusted_checkpoint_note(&verdict.checkpoint.origin, options.log.since)
+        {
             let held_size = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
             // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the
             // present.
-            let is_pinned = self.keys.has_seen(&verdict.checkpoint)
+            // `lists_as_earlier_state` means that the reader's file lists the checkpoint as an earlier state of its own ones.
+            let is_pinned = self.keys.lists_as_earlier_state(&verdict.checkpoint)
                 || self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
+            // `memory` is the history that the reader has verified earlier.
             let allows_older = (self.memory.is_some()
                 || is_pinned && verdict.checkpoint.size < held_size)
                 && options.log.since.or(options.log.key).is_none()
@@ -137,10 +152,10 @@ impl Reader<'_> {
                     let text = format!(
                         "the result is of {time}, and your checkpoint is newer, so later records can be missing"
                     );
-                    assessment.mention("time", Standing::Open, text);
+                    assessment.add_notice("time", CheckStatus::Open, text);
                 }
                 (Err(stale_error), Some(_)) => {
-                    assessment.require("time", Standing::Open, stale_error.detail())
+                    assessment.add_required("time", CheckStatus::Open, stale_error.detail())
                 }
             }
         }
@@ -149,38 +164,39 @@ impl Reader<'_> {
         match &verdict.auditor {
             Some(name) => {
                 let text = format!("{name} has audited the index behind this result");
-                assessment.require("audit", Standing::Proven, text);
+                assessment.add_required("audit", CheckStatus::Proven, text);
             }
             None => {
                 let text = "completeness is the operator's signed word until `verify --expect` or `monitor --copy` audits it";
-                assessment.limit("audit", Standing::Claimed, text);
+                assessment.add_caveat("audit", CheckStatus::Claimed, text);
             }
         }
         if let Some(replacement) = &verdict.replaces {
             let log = LogName::of(&verdict.checkpoint.origin);
-            let cause = replacement.in_words();
+            let cause = replacement.description_for_reader();
+            // `Created` is a log that began empty. The others continue a restored or recovered state, or do not say.
             if !matches!(replacement, Replacement::Created { .. }) {
                 // The warning takes the place of the note about the restore.
                 assessment.requirements.retain(|it| it.text != cause);
                 let text = format!("{cause}, so matching records can be lost");
-                assessment.mention("completeness", Standing::Open, text);
+                assessment.add_notice("completeness", CheckStatus::Open, text);
             } else if !self.keys.separates(LogName { number: 1, ..log }, log) {
                 let text = format!("further records can be in an earlier log, because {cause}");
-                assessment.mention("completeness", Standing::Open, text);
+                assessment.add_notice("completeness", CheckStatus::Open, text);
             }
         }
         claim.assess(assessment);
         // Only a map of plain keys shows each erased record. Any other result can lack a match that was erased on
         // request.
         let shows_erased =
-            claim.definition.is_of_keys() && verdict.records.iter().any(|it| it.leaf.key.is_some());
-        let expired = claim.facts.expired.map_or(0, |(records, _)| records);
+            claim.definition.is_key_map() && verdict.records.iter().any(|it| it.leaf.key.is_some());
+        let expired_count = claim.facts.expired.map_or(0, |(records, _)| records);
         if verdict.records.iter().any(|it| it.content.is_err()) {
             let text = "the result lacks the content of matching records, because they were erased";
-            assessment.mention("erasures", Standing::Open, text);
-        } else if claim.erased > expired && !shows_erased {
+            assessment.add_notice("erasures", CheckStatus::Open, text);
+        } else if claim.erased > expired_count && !shows_erased {
             let text = "an erased record can have matched, and is then missing in this result";
-            assessment.mention("erasures", Standing::Open, text);
+            assessment.add_notice("erasures", CheckStatus::Open, text);
         }
         verdict.expected.iter().for_each(|outcome| outcome.assess(assessment));
         Ok(())
@@ -196,30 +212,33 @@ impl Reader<'_> {
         let period = &verdict.period;
         // A follower can store a commit at any later time.
         let until_us =
-            (period.is_of_source() || period.coverage.is_none()).then_some(period.time_us);
+            (period.uses_source_times() || period.coverage.is_none()).then_some(period.time_us);
         if self.assess_time(assessment, until_us) {
             period.assess(assessment);
         }
+        // `began_us` is the time of the log's first leaf, if the period begins before it.
         if let Some((began_us, replacement)) = period.began_us.zip(verdict.replaces.as_ref()) {
             let log = LogName::of(&verdict.checkpoint.origin);
-            assessment.time_before_log(log, replacement, Timestamp::from_micros(began_us));
+            assessment.assess_period_before_log(log, replacement, Timestamp::from_micros(began_us));
         }
+        // `cut_us` is the time of the first restore or recovery that has cut the log in the period.
         if let Some(time) = period.cut_us.map(Timestamp::from_micros) {
             let text = format!(
                 "the collection was restored or recovered at {time}, so records of the period can be lost"
             );
-            assessment.mention("completeness", Standing::Open, text);
+            assessment.add_notice("completeness", CheckStatus::Open, text);
         }
         let held_size =
             self.keys.checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
-        let is_open = !period.is_closed && period.question.as_of_seq.is_none();
-        if is_open
+        // A period is closed if the log continues after it, so that no record can be added to it.
+        let is_open_ended = !period.is_closed && period.question.as_of_seq.is_none();
+        if is_open_ended
             && !period.is_unfinished()
             && held_size.is_some_and(|held_size| period.seqs.end < held_size)
         {
             let text = "your checkpoint is newer than the end of the file, so later records can be missing; ask for a new file, or for a period with an end";
-            let add = if is_requested { Assessment::require } else { Assessment::mention };
-            add(assessment, "time", Standing::Open, text);
+            let add = if is_requested { Assessment::add_required } else { Assessment::add_notice };
+            add(assessment, "time", CheckStatus::Open, text);
         }
     }
 
@@ -235,7 +254,7 @@ impl Reader<'_> {
                 time(until_us),
                 time(now_us)
             );
-            assessment.require("completeness", Standing::Open, text);
+            assessment.add_required("completeness", CheckStatus::Open, text);
             return false;
         }
         if let Some(required_us) = self.complete_until_us.filter(|it| Some(*it) > until_us) {
@@ -243,23 +262,30 @@ impl Reader<'_> {
             let text = format!(
                 "you need a result that is complete up to {required_time}; request a new one"
             );
-            assessment.require("time", Standing::Open, text);
+            assessment.add_required("time", CheckStatus::Open, text);
         }
         true
     }
 }
 
 impl Assessment {
-    /// Adds the doubt about a period that begins before the first entry of `log`, which is of the time `began`. A dropped
+    /// Adds the doubt about a period that begins before the first entry of `log`, which is of the time `log_start_time`. A dropped
     /// collection prevents success. A loss by a restore is a warning, as it is within a log.
-    fn time_before_log(&mut self, log: LogName<'_>, replacement: &Replacement, began: Timestamp) {
-        let doubt = match replacement {
+    fn assess_period_before_log(
+        &mut self,
+        log: LogName<'_>,
+        replacement: &Replacement,
+        log_start_time: Timestamp,
+    ) {
+        let caveat = match replacement {
             // The statement is not signed, so the number of the log must confirm the restore.
             Replacement::Created { earlier: None } if log.number >= RESTORED_LOG_NUMBER_MIN => {
-                let cause = replacement.in_words();
+                let cause = replacement.description_for_reader();
                 self.requirements.retain(|it| it.text != cause);
-                let text = format!("{cause}, so records of the period before {began} can be lost");
-                return self.mention("completeness", Standing::Open, text);
+                let text = format!(
+                    "{cause}, so records of the period before {log_start_time} can be lost"
+                );
+                return self.add_notice("completeness", CheckStatus::Open, text);
             }
             Replacement::Restored { earlier, .. } | Replacement::Recovered { earlier, .. }
                 if LogName::of(earlier).number == 1 =>
@@ -273,64 +299,70 @@ impl Assessment {
             }
         };
         let text = format!(
-            "records of the period can be in an earlier log, because this one began at {began}, and {doubt}"
+            "records of the period can be in an earlier log, because this one began at {log_start_time}, and {caveat}"
         );
-        self.require("completeness", Standing::Open, text);
+        self.add_required("completeness", CheckStatus::Open, text);
     }
 
     /// Adds the records that receipts have proven.
-    pub fn records(&mut self, records: &[Verdict]) {
-        self.unchanged(records.len());
-        let absent = records.iter().filter(|it| !it.body_matches);
-        let absent: Vec<String> = absent.map(|it| it.leaf.seq.to_string()).collect();
-        if !absent.is_empty() {
+    pub fn add_proven_records(&mut self, records: &[Verdict]) {
+        self.add_genuine_records(records.len());
+        let missing_bodies = records.iter().filter(|it| !it.body_matches);
+        let missing_bodies: Vec<String> =
+            missing_bodies.map(|it| it.leaf.seq.to_string()).collect();
+        if !missing_bodies.is_empty() {
             let text = format!(
                 "the content is erased or withheld for seq {}, and the file does not show which",
-                absent.join(", ")
+                missing_bodies.join(", ")
             );
-            self.mention("documents", Standing::Open, text);
+            self.add_notice("documents", CheckStatus::Open, text);
         }
     }
 
     /// Adds that `count` records are genuine.
-    pub fn unchanged(&mut self, count: usize) {
+    pub fn add_genuine_records(&mut self, count: usize) {
         let text = match count {
             0 => return,
             1 => "the record is genuine and unchanged".to_owned(),
             _ => format!("all {count} records are genuine and unchanged"),
         };
-        self.require("records", Standing::Proven, text);
+        self.add_required("records", CheckStatus::Proven, text);
     }
 
     /// Adds that receipts alone do not prove completeness.
     pub fn incomplete(&mut self) {
         let text = "other records may match, and later revisions may exist";
-        self.limit("completeness", Standing::Open, text);
+        self.add_caveat("completeness", CheckStatus::Open, text);
     }
 
     /// Adds the caveat that the times in a log come from the operator's clock.
-    pub fn own_clock(&mut self) {
-        self.limit("clock", Standing::Claimed, "all times come from the clock of the database");
+    pub fn add_clock_caveat(&mut self) {
+        self.add_caveat(
+            "clock",
+            CheckStatus::Claimed,
+            "all times come from the clock of the database",
+        );
     }
 
     /// Adds the time stamp of an `authority`, which the caller has verified.
-    pub fn stamped(&mut self, time: Timestamp, authority: &str) {
+    pub fn add_time_stamp(&mut self, time: Timestamp, authority: &str) {
         let text = format!("each record existed before {time}, confirmed by {authority}");
-        self.require("time", Standing::Proven, text);
+        self.add_required("time", CheckStatus::Proven, text);
     }
 
     /// Compares the commit times of records with their verified time stamps, and warns of the first pair that does not
     /// agree.
-    pub fn dated(&mut self, pairs: impl IntoIterator<Item = (Timestamp, Timestamp)>) {
-        for (committed, stamp) in pairs {
-            let text = match stamp.micros().saturating_sub(committed.micros()) {
-                late_us if late_us > STAMP_LATE_US_MAX => "so it can be backdated",
-                late_us if late_us < -STAMP_EARLY_US_MAX => "so this date is false",
+    pub fn check_commit_times(&mut self, pairs: impl IntoIterator<Item = (Timestamp, Timestamp)>) {
+        for (commit_time, authority_time) in pairs {
+            let text = match authority_time.micros().saturating_sub(commit_time.micros()) {
+                late_us if late_us > TIMESTAMP_LATE_US_MAX => "so it can be backdated",
+                late_us if late_us < -TIMESTAMP_EARLY_US_MAX => "so this date is false",
                 _ => continue,
             };
-            let text =
-                format!("a record is dated {committed}, but its time stamp is of {stamp}, {text}");
-            return self.mention("time", Standing::Open, text);
+            let text = format!(
+                "a record is dated {commit_time}, but its time stamp is of {authority_time}, {text}"
+            );
+            return self.add_notice("time", CheckStatus::Open, text);
         }
     }
 }

@@ -1,18 +1,22 @@
-//! The requirements that follow from what the reader brings: keys, witnesses, checkpoints and the name of a log.
+//! The requirements that follow from what the reader brings: keys, witnesses, checkpoints and the name of a
+//! log.
+//!
+//! `Assessment::add_required` adds a finding that decides the verdict, `Assessment::add_notice` a warning, and
+//! `Assessment::add_caveat` a mere note. `CheckStatus::Open` means neither proven nor refuted.
 
 use std::collections::BTreeSet;
 
-use super::{Assessment, HistoryMatch, Standing, VerifiedHistory};
+use super::{Assessment, CheckStatus, HistoryMatch, VerifiedHistory};
 use crate::error::{Reason, Result};
 use crate::proof::check::{check_origin, check_since, part_error};
 use crate::proof::history::{needs_proof, succession};
 use crate::proof::{
-    CheckOptions, Checkpoint, ConsistencyProof, Cosigner, KeyKind, LogName, Progress, Replacement,
-    VerifiedCheckpoint, VerifierKeys, violation,
+    CheckOptions, Checkpoint, CheckpointRelation, ConsistencyProof, Cosigner, KeyKind, LogName,
+    Replacement, VerifiedCheckpoint, VerifierKeys, integrity_error,
 };
 
-const OLDER_THAN_KEY_FILE: &str = "the file is older than your key file, which does not list its state; ask the auditor to check it, and then for a new key file";
-const BEFORE_ACCEPTED_LOSS: &str = "this file is from before a restore or a drop that you have accepted, so the database can lack its records today";
+const OLDER_THAN_KEY_FILE_ADVICE: &str = "the file is older than your key file, which does not list its state; ask the auditor to check it, and then for a new key file";
+const BEFORE_ACCEPTED_LOSS_WARNING: &str = "this file is from before a restore or a drop that you have accepted, so the database can lack its records today";
 
 /// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can
 /// get more fields.
@@ -67,13 +71,14 @@ impl<'a> Reader<'a> {
         presented: PresentedCheckpoint<'_>,
         cosigner_count: usize,
         options: CheckOptions<'_>,
-    ) -> Result<(Assessment, Option<Progress>)> {
+    ) -> Result<(Assessment, Option<CheckpointRelation>)> {
         let origin = &presented.checkpoint.origin;
         let log = LogName::of(origin);
         require_collection(self.collection, log.collection())?;
-        let replaced = options.origin.map(LogName::of);
-        let replaced = replaced.filter(|it| it.name == log.name && it.number < log.number);
-        if replaced.is_none() {
+        let replaced_log = options.origin.map(LogName::of);
+        // The `number` of a log is its generation.
+        let replaced_log = replaced_log.filter(|it| it.name == log.name && it.number < log.number);
+        if replaced_log.is_none() {
             check_origin(presented.checkpoint, options).map_err(|error| {
                 part_error("checkpoint", error).with_reason(Reason::InvalidCheckpoint)
             })?;
@@ -81,7 +86,7 @@ impl<'a> Reader<'a> {
         let mut assessment = Assessment::default();
         let text =
             format!("the collection {:?} is signed with the key that you trust", log.collection());
-        assessment.require("signature", Standing::Proven, text);
+        assessment.add_required("signature", CheckStatus::Proven, text);
         let is_other_database = |name: &str| {
             name.contains('/') && !origin.starts_with(name) && !name.starts_with(log.database())
         };
@@ -95,39 +100,45 @@ impl<'a> Reader<'a> {
                 "you trust the keys of several databases, and this file is of {}",
                 log.database().trim_end_matches('/')
             );
-            assessment.mention("database", Standing::Open, text);
+            assessment.add_notice("database", CheckStatus::Open, text);
         }
         if let Some(replacement) = presented.replaces {
-            assessment.limit("restores", Standing::Open, replacement.in_words());
+            assessment.add_caveat(
+                "restores",
+                CheckStatus::Open,
+                replacement.description_for_reader(),
+            );
         }
         if self.keys.successor(log).is_some() {
-            assessment.mention("restores", Standing::Open, BEFORE_ACCEPTED_LOSS);
+            assessment.add_notice("restores", CheckStatus::Open, BEFORE_ACCEPTED_LOSS_WARNING);
         }
-        assessment.witnesses(self.keys, options.witnesses_min, cosigner_count);
-        self.name_witnesses(&mut assessment, presented.witnesses, cosigner_count);
-        let required = options.witnesses_min.max(self.keys.witnesses_min());
-        let detects_forks = self.has_state || (1..=cosigner_count).contains(&required);
-        let compared =
+        assessment.assess_witnesses(self.keys, options.witnesses_min, cosigner_count);
+        self.append_witness_names(&mut assessment, presented.witnesses, cosigner_count);
+        let required_witness_count = options.witnesses_min.max(self.keys.witnesses_min());
+        let detects_forks =
+            self.has_state || (1..=cosigner_count).contains(&required_witness_count);
+        let comparison =
             self.assess_history(&mut assessment, presented, options.since, detects_forks)?;
         if let Some(memory) = self.memory {
             for text in memory.warnings(origin)? {
-                assessment.mention("alarms", Standing::Open, text);
+                assessment.add_notice("alarms", CheckStatus::Open, text);
             }
         }
-        let is_continued = |log| compared.iter().any(|(held, _)| LogName::of(&held.origin) == log);
-        if let Some(expected) = replaced.filter(|expected| !is_continued(*expected)) {
+        let is_continued =
+            |log| comparison.iter().any(|(held, _)| LogName::of(&held.origin) == log);
+        if let Some(expected) = replaced_log.filter(|expected| !is_continued(*expected)) {
             let text = format!(
                 "expected the log {expected}, which {origin} has replaced; give a checkpoint of the earlier log, or require only \
                  the collection"
             );
-            assessment.require("history", Standing::Open, text);
+            assessment.add_required("history", CheckStatus::Open, text);
         }
-        Ok((assessment, compared.map(|(_, progress)| progress)))
+        Ok((assessment, comparison.map(|(_, checkpoint_relation)| checkpoint_relation)))
     }
 
     /// Appends to the sentence about the witnesses which of them have signed, and when. A count alone would hide a
     /// witness that the operator has added to the file. The time lets a reader notice an old copy of the database.
-    fn name_witnesses(
+    fn append_witness_names(
         &self,
         assessment: &mut Assessment,
         cosigners: &[Cosigner],
@@ -138,14 +149,15 @@ impl<'a> Reader<'a> {
             return;
         }
         let names: BTreeSet<&str> = cosigners.iter().map(|it| &it.name[..]).collect();
-        let all: BTreeSet<&str> = self.keys.witnesses().map(|key| key.name()).collect();
+        let configured_names: BTreeSet<&str> =
+            self.keys.witnesses().map(|key| key.name()).collect();
         let list = |names: &BTreeSet<&str>| names.iter().copied().collect::<Vec<_>>().join(", ");
         last.text += &format!("; signed by {}", list(&names));
         if let Some(time) = Cosigner::newest_time(cosigners) {
             last.text += &format!(" at {time}");
         }
-        if !all.is_subset(&names) {
-            last.text += &format!(", but not by {}", list(&(&all - &names)));
+        if !configured_names.is_subset(&names) {
+            last.text += &format!(", but not by {}", list(&(&configured_names - &names)));
         }
     }
 
@@ -160,27 +172,31 @@ impl<'a> Reader<'a> {
         presented: PresentedCheckpoint<'_>,
         since: Option<&str>,
         detects_forks: bool,
-    ) -> Result<Option<(Checkpoint, Progress)>> {
+    ) -> Result<Option<(Checkpoint, CheckpointRelation)>> {
         let origin = &presented.checkpoint.origin;
         let newest = self.keys.checkpoint_for(origin);
         // Compare with each checkpoint in the reader's file.
         let mut is_connected = false;
-        let mut is_contained = self.keys.has_seen(presented.checkpoint);
+        let mut is_contained = self.keys.lists_as_earlier_state(presented.checkpoint);
         for pinned in self.keys.checkpoints_of(origin) {
-            let (_, progress) = self.compare(&pinned.note, presented)?;
-            is_connected |= progress.is_some() && Some(pinned) == newest;
-            is_contained |= matches!(progress, Some(Progress::Same | Progress::Behind));
+            let (_, checkpoint_relation) = self.compare_with_trusted(&pinned.note, presented)?;
+            is_connected |= checkpoint_relation.is_some() && Some(pinned) == newest;
+            is_contained |= matches!(
+                checkpoint_relation,
+                Some(CheckpointRelation::Same | CheckpointRelation::Behind)
+            );
         }
         // Compare with the history that the reader has verified.
         let mut advice = None;
         if let Some(memory) = self.memory {
+            // `recall` compares the checkpoint with that history. Its flag says that nothing else connects the two.
             match memory.recall(presented.checkpoint, !is_connected && !is_contained)? {
                 HistoryMatch::Same => is_contained = true,
                 HistoryMatch::Continues if since.is_none() => {
-                    assessment.require(
+                    assessment.add_required(
                         "history",
-                        Standing::Proven,
-                        relation(Progress::Ahead, "your"),
+                        CheckStatus::Proven,
+                        relation(CheckpointRelation::Ahead, "your"),
                     );
                     return Ok(None);
                 }
@@ -189,79 +205,89 @@ impl<'a> Reader<'a> {
                     let detail = format!(
                         "the file is of another history of {origin} than the one that you have verified, and the operator has signed both; keep the file and your folder, which prove this"
                     );
-                    return Err(violation(detail).with_reason(Reason::OtherHistory));
+                    return Err(integrity_error(detail).with_reason(Reason::OtherHistory));
                 }
                 HistoryMatch::Unknown(text) => advice = Some(text),
                 HistoryMatch::First => {
                     let text = "this is your first file of this collection, so only later ones can be compared with it";
-                    assessment.limit("coverage", Standing::Open, text);
+                    assessment.add_caveat("coverage", CheckStatus::Open, text);
                 }
             }
         }
         // A file that only continues an earlier checkpoint can have left the history before the newest one, so it does
         // not count.
         if is_contained && !is_connected && since.is_none() {
-            assessment.require(
+            assessment.add_required(
                 "history",
-                Standing::Proven,
+                CheckStatus::Proven,
                 "the file is a part of the history that you have verified",
             );
             return Ok(None);
         }
-        let Some(note) = self.held_note(origin, since) else {
+        let Some(note) = self.trusted_checkpoint_note(origin, since) else {
             if let Some(advice) = advice.filter(|_| !detects_forks) {
                 let text = format!("you have never verified this collection: {advice}");
-                assessment.require("history", Standing::Open, text);
+                assessment.add_required("history", CheckStatus::Open, text);
             } else if self.memory.is_none() && presented.witnesses.is_empty() && !self.has_state {
                 let text = "nothing is remembered of this collection, so a file from an older or a rewritten copy would pass too (`blockdb auditor init` begins to remember)";
-                assessment.limit("history", Standing::Open, text);
+                assessment.add_caveat("history", CheckStatus::Open, text);
             }
             return Ok(None);
         };
         // Otherwise a consistency proof or a common witness must connect the two checkpoints.
-        let (verified, progress) = self.compare(note, presented)?;
+        let (verified, checkpoint_relation) = self.compare_with_trusted(note, presented)?;
         let held = verified.checkpoint();
-        if let Some(progress) = progress {
-            assessment.require("history", Standing::Proven, relation(progress, "your"));
-            return Ok(Some((held.clone(), progress)));
+        if let Some(checkpoint_relation) = checkpoint_relation {
+            assessment.add_required(
+                "history",
+                CheckStatus::Proven,
+                relation(checkpoint_relation, "your"),
+            );
+            return Ok(Some((held.clone(), checkpoint_relation)));
         }
-        let has_signed_both = |one: &&Cosigner| {
-            held.origin == *origin && verified.witnesses().iter().any(|it| it.name == one.name)
+        let has_signed_both = |cosigner: &&Cosigner| {
+            held.origin == *origin && verified.witnesses().iter().any(|it| it.name == cosigner.name)
         };
         let text = "it is not compared with your checkpoint, so it can be of a second history";
         match (since, presented.witnesses.iter().find(has_signed_both)) {
             (None, Some(Cosigner { name, .. })) => {
                 let text =
                     format!("the witness {name} has signed both this log and your checkpoint");
-                assessment.require("history", Standing::Proven, text);
+                assessment.add_required("history", CheckStatus::Proven, text);
             }
-            (None, None) if detects_forks => assessment.mention("history", Standing::Open, text),
+            (None, None) if detects_forks => {
+                assessment.add_notice("history", CheckStatus::Open, text)
+            }
             _ => {
                 let default_advice = match since {
-                    None if presented.checkpoint.size < held.size => OLDER_THAN_KEY_FILE,
+                    None if presented.checkpoint.size < held.size => OLDER_THAN_KEY_FILE_ADVICE,
                     None => "send your key file with the request for a new file",
                     Some(_) => "send your checkpoint with the request for a new file",
                 };
                 let advice = advice.as_deref().unwrap_or(default_advice);
                 let text = format!("{text}; {advice}");
-                assessment.require("history", Standing::Open, text);
+                assessment.add_required("history", CheckStatus::Open, text);
             }
         }
         Ok(None)
     }
 
     /// The note of the checkpoint that a file of the log `origin` must continue.
-    pub(super) fn held_note<'n>(&'n self, origin: &str, since: Option<&'n str>) -> Option<&'n str> {
+    pub(super) fn trusted_checkpoint_note<'n>(
+        &'n self,
+        origin: &str,
+        since: Option<&'n str>,
+    ) -> Option<&'n str> {
         since.or_else(|| self.keys.checkpoint_for(origin).map(|pinned| &pinned.note[..]))
     }
 
     /// Verifies the reader's checkpoint `note`, and relates `presented` to it. There is no relation if only the
     /// consistency proof is missing.
-    fn compare(
+    fn compare_with_trusted(
         &self,
         note: &str,
         presented: PresentedCheckpoint<'_>,
-    ) -> Result<(VerifiedCheckpoint, Option<Progress>)> {
+    ) -> Result<(VerifiedCheckpoint, Option<CheckpointRelation>)> {
         let verified = VerifiedCheckpoint::verify(note, self.keys)
             .map_err(|error| part_error("since", part_error("the checkpoint you hold", error)))?;
         let held = verified.checkpoint();
@@ -269,16 +295,17 @@ impl<'a> Reader<'a> {
         let proof = presented.proof.filter(|proof| proof.held_size == held.size);
         let held_log = LogName::of(&held.origin);
         let log = LogName::of(&checkpoint.origin);
-        let is_cut_off = succession(held, checkpoint).is_some_and(|(earlier, _)| earlier == held)
+        let lacks_held_checkpoint = succession(held, checkpoint)
+            .is_some_and(|(earlier, _)| earlier == held)
             && replaces.is_some_and(|replacement| !replacement.may_contain(held.size));
         let is_undecided =
-            held_log.name == log.name && needs_proof(held, checkpoint) && !is_cut_off;
+            held_log.name == log.name && needs_proof(held, checkpoint) && !lacks_held_checkpoint;
         if proof.is_none() && is_undecided && !self.keys.separates(held_log, log) {
             return Ok((verified, None));
         }
         let options = CheckOptions { since: Some(note), ..CheckOptions::default() };
-        let progress = check_since(options, proof, checkpoint, replaces, self.keys);
-        Ok((verified, progress.map_err(|error| part_error("since", error))?))
+        let checkpoint_relation = check_since(options, proof, checkpoint, replaces, self.keys);
+        Ok((verified, checkpoint_relation.map_err(|error| part_error("since", error))?))
     }
 }
 
@@ -286,15 +313,17 @@ impl<'a> Reader<'a> {
 pub fn require_collection(expected: Option<&str>, found: &str) -> Result<()> {
     let Some(expected) = expected.filter(|it| *it != found) else { return Ok(()) };
     let detail = format!("expected the collection {expected:?}, found {found:?}");
-    Err(violation(detail).with_reason(Reason::OtherQuestion))
+    Err(integrity_error(detail).with_reason(Reason::OtherQuestion))
 }
 
 /// The sentence about a compared checkpoint. `whose` is `your` or `the stored`.
-pub fn relation(progress: Progress, whose: &str) -> String {
-    match progress {
-        Progress::Ahead => format!("the log only grew since {whose} checkpoint"),
-        Progress::Behind => format!("the file is older than {whose} checkpoint of the same log"),
-        Progress::Same => format!("the log is the same as at {whose} checkpoint"),
+pub fn relation(checkpoint_relation: CheckpointRelation, whose: &str) -> String {
+    match checkpoint_relation {
+        CheckpointRelation::Ahead => format!("the log only grew since {whose} checkpoint"),
+        CheckpointRelation::Behind => {
+            format!("the file is older than {whose} checkpoint of the same log")
+        }
+        CheckpointRelation::Same => format!("the log is the same as at {whose} checkpoint"),
     }
 }
 
@@ -304,33 +333,39 @@ impl Assessment {
     ///
     /// A file that names a witness without requiring it gives a warning, because a new record has no such signature
     /// yet.
-    pub fn witnesses(&mut self, keys: &VerifierKeys, requested_min: usize, cosigner_count: usize) {
-        let configured = keys.witness_count();
-        let required = requested_min.max(keys.witnesses_min());
-        let count = format!("{cosigner_count} of {configured} configured witnesses signed");
-        if cosigner_count < required {
-            let verb = if required == 1 { "is" } else { "are" };
+    pub fn assess_witnesses(
+        &mut self,
+        keys: &VerifierKeys,
+        requested_min: usize,
+        cosigner_count: usize,
+    ) {
+        let configured_count = keys.witness_count();
+        let required_count = requested_min.max(keys.witnesses_min());
+        let count_text =
+            format!("{cosigner_count} of {configured_count} configured witnesses signed");
+        if cosigner_count < required_count {
+            let verb = if required_count == 1 { "is" } else { "are" };
             let text = format!(
-                "{cosigner_count} of the configured witnesses cosigned it, but {required} {verb} required; witnesses sign new records \
+                "{cosigner_count} of the configured witnesses cosigned it, but {required_count} {verb} required; witnesses sign new records \
                  within seconds, so ask again; if their signatures stay missing, they are not asked or they refuse this history"
             );
-            self.require("witnesses", Standing::Open, text);
-        } else if required > 0 {
-            self.require("witnesses", Standing::Proven, count);
-        } else if configured == 0 {
-            self.limit("witnesses", Standing::Open, "no witness confirms the history");
-        } else if cosigner_count == configured {
-            self.mention("witnesses", Standing::Proven, count);
+            self.add_required("witnesses", CheckStatus::Open, text);
+        } else if required_count > 0 {
+            self.add_required("witnesses", CheckStatus::Proven, count_text);
+        } else if configured_count == 0 {
+            self.add_caveat("witnesses", CheckStatus::Open, "no witness confirms the history");
+        } else if cosigner_count == configured_count {
+            self.add_notice("witnesses", CheckStatus::Proven, count_text);
         } else {
-            let who = match (configured, keys.witnesses().next()) {
+            let subject = match (configured_count, keys.witnesses().next()) {
                 (1, Some(key)) => format!("the witness {} has", key.name()),
                 _ => format!(
-                    "{} of your {configured} witnesses have",
-                    configured.saturating_sub(cosigner_count)
+                    "{} of your {configured_count} witnesses have",
+                    configured_count.saturating_sub(cosigner_count)
                 ),
             };
-            let text = format!("{who} not signed, so this can be a second history");
-            self.mention("witnesses", Standing::Open, text);
+            let text = format!("{subject} not signed, so this can be a second history");
+            self.add_notice("witnesses", CheckStatus::Open, text);
         }
     }
 }

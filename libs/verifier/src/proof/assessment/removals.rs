@@ -55,19 +55,19 @@ pub struct Removals(pub Vec<Removal>);
 
 impl Removals {
     /// Adds the next erasure leaf of the log, with its time and its actor. An operator can write any reason, so it counts as an expiry
-    /// only if its youngest record had the stated age, and if that was the setting `max_days` of the log. `None` means that the caller
-    /// cannot see the settings. `time_of` returns the time of the record at a position.
+    /// only if its youngest record had the stated age, and if that was the setting `retain_max_days` of the log. `None` means that the caller
+    /// cannot see the settings. `record_time_us_at` returns the time of the record at a position.
     pub fn add_erasure(
         &mut self,
         erasure: &Erasure,
         (time_us, actor): (i64, Option<&str>),
-        max_days: Option<u64>,
-        time_of: impl FnOnce(u64) -> Option<i64>,
+        retain_max_days: Option<u64>,
+        record_time_us_at: impl FnOnce(u64) -> Option<i64>,
     ) {
         let days = expiry_days(&erasure.reason).filter(|days| actor.is_none() && *days > 0);
         let is_expiry =
-            days.filter(|days| max_days.is_none_or(|it| it == *days)).is_some_and(|days| {
-                let youngest_us = erasure.positions.last().and_then(time_of);
+            days.filter(|days| retain_max_days.is_none_or(|it| it == *days)).is_some_and(|days| {
+                let youngest_us = erasure.positions.last().and_then(record_time_us_at);
                 let age_days = youngest_us.map(|it| time_us.saturating_sub(it) / DAY_US);
                 age_days.is_some_and(|age| u64::try_from(age).is_ok_and(|age| age >= days))
             });
@@ -94,17 +94,17 @@ impl Removals {
         reason: Option<&str>,
     ) {
         let time = Timestamp::from_micros(time_us).to_string();
-        let is_named = |it: &Removal| it.kind == kind && !it.is_remainder;
+        let is_detailed_entry = |it: &Removal| it.kind == kind && !it.is_remainder;
         let is_same = |it: &&mut Removal| {
-            is_named(it) && (it.actor.as_deref(), it.reason.as_deref()) == (actor, reason)
+            is_detailed_entry(it) && (it.actor.as_deref(), it.reason.as_deref()) == (actor, reason)
         };
         if let Some(existing) = self.0.iter_mut().find(is_same) {
             existing.records = existing.records.saturating_add(records);
             existing.last_time = time;
             return;
         }
-        let is_full = self.0.iter().filter(|it| is_named(it)).count() >= ENTRIES_MAX;
-        if let Some(index) = self.0.iter().position(is_named).filter(|_| is_full) {
+        let is_full = self.0.iter().filter(|it| is_detailed_entry(it)).count() >= ENTRIES_MAX;
+        if let Some(index) = self.0.iter().position(is_detailed_entry).filter(|_| is_full) {
             let oldest = self.0.remove(index);
             match self.0.iter_mut().find(|it| it.kind == kind && it.is_remainder) {
                 Some(remainder) => {
@@ -130,11 +130,12 @@ impl Removals {
 
 /// The `retain_max_days` that a leaf sets, with 0 for none. `None` if the leaf does not have the settings of its collection.
 pub fn max_days_of(kind: LeafKind, body: &Bytes) -> Option<u64> {
-    let read = || Document::from_canonical(body.clone()).and_then(|it| it.try_to_object()).ok();
+    let decode_body =
+        || Document::from_canonical(body.clone()).and_then(|it| it.try_to_object()).ok();
     let settings = match kind {
-        LeafKind::Genesis => read()?.get("settings")?.as_object()?.clone(),
+        LeafKind::Genesis => decode_body()?.get("settings")?.as_object()?.clone(),
         // Schemas, indexes and statements have the same kind, but not this field.
-        LeafKind::Settings => read().filter(|it| it.get("block_records").is_some())?,
+        LeafKind::Settings => decode_body().filter(|it| it.get("block_records").is_some())?,
         _ => return None,
     };
     Some(settings.get("retain_max_days").and_then(Value::as_i64).unwrap_or(0).unsigned_abs())
@@ -188,22 +189,33 @@ mod tests {
     #[test]
     fn a_summary_counts_every_record_in_a_bounded_list() {
         let mut removals = Removals::default();
-        let erasure_for = |reason: String| Erasure { records: 2, reason, ..Erasure::default() };
-        let old = |_| Some(-30 * DAY_US);
+        let erasure_without_positions =
+            |reason: String| Erasure { records: 2, reason, ..Erasure::default() };
+        let old_record_time = |_| Some(-30 * DAY_US);
         let erasure_for = |reason: String| Erasure {
             positions: [1].into_iter().collect(),
-            ..erasure_for(reason)
+            ..erasure_without_positions(reason)
         };
         for number in 0..100 {
-            removals.add_erasure(&erasure_for(expiry_reason(30)), (number, None), Some(30), old);
+            removals.add_erasure(
+                &erasure_for(expiry_reason(30)),
+                (number, None),
+                Some(30),
+                old_record_time,
+            );
             removals.add_erasure(
                 &erasure_for(format!("request {number}")),
                 (number, Some("ada")),
                 None,
-                old,
+                old_record_time,
             );
         }
-        removals.add_erasure(&erasure_for(expiry_reason(30)), (100, Some("ada")), Some(30), old);
+        removals.add_erasure(
+            &erasure_for(expiry_reason(30)),
+            (100, Some("ada")),
+            Some(30),
+            old_record_time,
+        );
         assert_eq!((removals.records(), removals.0.len()), (402, ENTRIES_MAX + 2));
         assert_eq!((removals.0[0].kind, removals.0[0].records), (RemovalKind::Expired, 200));
         assert_eq!((removals.0[1].is_remainder, removals.0[1].records), (true, 162));

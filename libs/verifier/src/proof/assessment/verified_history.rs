@@ -1,5 +1,5 @@
 //! What a reader remembers of the logs that it has verified. A file of such a log needs no consistency proof, whatever
-//! its age.
+//! its age. A *reader* is the person or program that checks proofs.
 
 use std::fmt::Debug;
 use std::panic::RefUnwindSafe;

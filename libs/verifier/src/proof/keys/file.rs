@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{SECRET_PREFIX, VerifierKeys};
 use crate::error::{Error, Result, Storage, check_limit};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
-use crate::text::decode;
+use crate::text::decode_text;
 
 impl VerifierKeys {
     /// Reads a file of verifier keys from the file system. [`VerifierKeys::parse`] describes its lines.
@@ -16,11 +16,12 @@ impl VerifierKeys {
         let path = path.as_ref();
         let file = match std::fs::File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Self::of_file(path, None),
-            opened => opened.during("open", path)?,
+            // `during` converts an I/O error, and adds the operation and the path to it.
+            result => result.during("open", path)?,
         };
         let size = file.metadata().during("read", path)?.len();
-        let limit = format!("the size of {} in bytes", path.display());
-        check_limit(&limit, size, VERIFIER_KEYS_BYTES_MAX)?;
+        let limit_name = format!("the size of {} in bytes", path.display());
+        check_limit(&limit_name, size, VERIFIER_KEYS_BYTES_MAX)?;
         let mut bytes = Vec::new();
         file.take(size).read_to_end(&mut bytes).during("read", path)?;
         Self::of_file(path, Some(&bytes))
@@ -32,14 +33,15 @@ impl VerifierKeys {
         let bytes = content.ok_or_else(|| {
             Error::invalid(format!("there is no file of verifier keys at {}", path.display()))
         })?;
-        let invalid = |what: &str| Error::invalid(format!("{}: {what}", path.display()));
-        let text = decode(bytes).map_err(|error| invalid(&format!("it is {}", error.detail())))?;
+        let invalid_error = |detail: &str| Error::invalid(format!("{}: {detail}", path.display()));
+        let text = decode_text(bytes)
+            .map_err(|error| invalid_error(&format!("it is {}", error.detail())))?;
         if Self::has_secret(&text) {
-            return Err(invalid(
+            return Err(invalid_error(
                 "it contains a signing key, which is secret; use a file of verifier keys",
             ));
         }
-        Self::parse(&text).map_err(|error| invalid(error.detail()))
+        Self::parse(&text).map_err(|error| invalid_error(error.detail()))
     }
 
     /// Whether a line of `text` is a signing key.

@@ -11,8 +11,8 @@
 //! wiped from memory when dropped, and `Debug` never prints them.
 
 mod file;
+mod log_state_hash;
 mod pinned_checkpoint;
-mod seen_state;
 mod trusted;
 mod witness;
 
@@ -25,14 +25,14 @@ use zeroize::Zeroizing;
 
 use super::cosignature::{self, ML_DSA_44_KEY_BYTES};
 use super::history::LogName;
+use super::integrity_error;
 use super::note::{Note, NoteSignature, check_name};
-use super::text::{from_base64, to_base64};
-use super::violation;
-use crate::bugs::bug;
+use super::text_encoding::{from_base64, to_base64};
+use crate::bugs::seeded_bug;
 use crate::error::{Error, Result};
 
+pub use log_state_hash::LogStateHash;
 pub use pinned_checkpoint::KeptCheckpoint;
-pub use seen_state::SeenState;
 pub use trusted::VerifierKeys;
 pub use witness::WitnessKey;
 
@@ -69,7 +69,7 @@ pub enum KeyKind {
 
 impl KeyKind {
     /// The signature type of an Ed25519 key, which precedes the key's bytes.
-    fn prefix(self) -> &'static [u8] {
+    fn type_prefix(self) -> &'static [u8] {
         match self {
             KeyKind::Log => &[0x01],
             KeyKind::Witness => &[0x04],
@@ -78,15 +78,15 @@ impl KeyKind {
     }
 
     /// Splits the signature type from the bytes of an Ed25519 key.
-    fn split(bytes: &[u8]) -> Result<(KeyKind, [u8; KEY_BYTES])> {
+    fn split_type_prefix(bytes: &[u8]) -> Result<(KeyKind, [u8; KEY_BYTES])> {
         for kind in [KeyKind::Log, KeyKind::Witness, KeyKind::Cose] {
-            if let Some(Ok(key)) = bytes.strip_prefix(kind.prefix()).map(TryInto::try_into) {
+            if let Some(Ok(key)) = bytes.strip_prefix(kind.type_prefix()).map(TryInto::try_into) {
                 return Ok((kind, key));
             }
         }
-        let found = bytes.first().copied().unwrap_or_default();
+        let type_byte = bytes.first().copied().unwrap_or_default();
         Err(Error::invalid(format!(
-            "unsupported key type {found:#04x} with {} bytes: use Ed25519 keys of 32 bytes for a \
+            "unsupported key type {type_byte:#04x} with {} bytes: use Ed25519 keys of 32 bytes for a \
              log (type 0x01), a witness (0x04) or COSE receipts (0xff)",
             bytes.len()
         )))
@@ -94,18 +94,18 @@ impl KeyKind {
 }
 
 /// The first four bytes of `SHA-256(name || 0x0a || type || public key)`.
-fn key_id(name: &str, prefix: &[u8], public: &[u8]) -> u32 {
+fn key_id(name: &str, type_prefix: &[u8], public: &[u8]) -> u32 {
     let hash = Sha256::new()
         .chain_update(name)
         .chain_update(b"\n")
-        .chain_update(prefix)
+        .chain_update(type_prefix)
         .chain_update(public)
         .finalize();
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
 
 /// Splits a key's text, without any prefix, into name, id and decoded bytes.
-fn split_text(text: &str) -> Result<(&str, u32, Zeroizing<Vec<u8>>)> {
+fn split_key_text(text: &str) -> Result<(&str, u32, Zeroizing<Vec<u8>>)> {
     let mut parts = text.splitn(3, '+');
     let (Some(name), Some(id), Some(bytes)) = (parts.next(), parts.next(), parts.next()) else {
         return Err(Error::invalid("invalid key: use the form name+id+base64"));
@@ -148,8 +148,8 @@ pub struct VerifierKey {
     name: String,
     kind: KeyKind,
     id: u32,
-    public: PublicKey,
-    until: Option<u64>,
+    public_key: PublicKey,
+    revoked_after_size: Option<u64>,
 }
 
 impl VerifierKey {
@@ -164,9 +164,15 @@ impl VerifierKey {
         let public = point.ok_or_else(|| {
             Error::invalid(format!("the key {name} is not an Ed25519 public key"))
         })?;
-        let id = key_id(name, kind.prefix(), public.as_bytes());
+        let id = key_id(name, kind.type_prefix(), public.as_bytes());
         let public = PublicKey::Ed25519(public);
-        Ok(VerifierKey { name: name.to_owned(), kind, id, public, until: None })
+        Ok(VerifierKey {
+            name: name.to_owned(),
+            kind,
+            id,
+            public_key: public,
+            revoked_after_size: None,
+        })
     }
 
     /// Creates the ML-DSA-44 key of a witness from the 1,312 bytes of FIPS 204. All values of these
@@ -177,20 +183,20 @@ impl VerifierKey {
             name: name.to_owned(),
             kind: KeyKind::Witness,
             id: key_id(name, &[ML_DSA_44_TYPE], public),
-            public: PublicKey::MlDsa44(Arc::new(*public)),
-            until: None,
+            public_key: PublicKey::MlDsa44(Arc::new(*public)),
+            revoked_after_size: None,
         })
     }
 
     /// Parses the text form. Returns `invalid_argument` if it is malformed.
     pub fn parse(text: &str) -> Result<Self> {
-        let (name, id, bytes) = split_text(text)?;
+        let (name, id, bytes) = split_key_text(text)?;
         let ml_dsa_44 = bytes.strip_prefix(&[ML_DSA_44_TYPE]);
         let ml_dsa_44 = ml_dsa_44.map(<&[u8; ML_DSA_44_KEY_BYTES]>::try_from);
         let key = if let Some(Ok(public)) = ml_dsa_44 {
             VerifierKey::new_ml_dsa_44(name, public)?
         } else {
-            let (kind, public) = KeyKind::split(&bytes).map_err(|error| {
+            let (kind, public) = KeyKind::split_type_prefix(&bytes).map_err(|error| {
                 Error::invalid(format!(
                     "{}; a witness can also have an ML-DSA-44 key of 1312 bytes (0x06)",
                     error.detail()
@@ -224,13 +230,13 @@ impl VerifierKey {
 
     /// The whole public key: 32 bytes for Ed25519 (RFC 8032), 1,312 for ML-DSA-44 (FIPS 204).
     pub fn as_bytes(&self) -> &[u8] {
-        self.public.as_bytes()
+        self.public_key.as_bytes()
     }
 
     /// The 32 bytes of an Ed25519 public key. An ML-DSA-44 key is longer, so its SHA-256 hash is
     /// returned, which also identifies the key; [`VerifierKey::as_bytes`] returns the key itself.
     pub fn public_bytes(&self) -> [u8; KEY_BYTES] {
-        match &self.public {
+        match &self.public_key {
             PublicKey::Ed25519(public) => public.to_bytes(),
             PublicKey::MlDsa44(public) => Sha256::digest(&public[..]).into(),
         }
@@ -238,12 +244,12 @@ impl VerifierKey {
 
     /// The largest checkpoint size for which the key is trusted; `None` if it was not revoked.
     pub fn until(&self) -> Option<u64> {
-        self.until
+        self.revoked_after_size
     }
 
     /// The same key, revoked: it is not trusted for checkpoints of more than `size` leaves.
     pub fn revoked_after(self, size: u64) -> Self {
-        VerifierKey { until: Some(size), ..self }
+        VerifierKey { revoked_after_size: Some(size), ..self }
     }
 
     /// Whether the key may sign for `origin`: the origin equals its name, or adds one log to it. Other spellings, such
@@ -252,11 +258,11 @@ impl VerifierKey {
         let Some(rest) = origin.strip_prefix(&self.name) else { return false };
         let Some(log) = rest.strip_prefix('/') else { return rest.is_empty() };
         let collection = LogName::of(log).name;
-        !collection.is_empty() && !collection.contains(['/', '~']) && !self.is_of_one_log()
+        !collection.is_empty() && !collection.contains(['/', '~']) && !self.is_single_log_key()
     }
 
     /// Whether the name has the form `<name>/<database>/<collection>`. A database is named by a UUID.
-    fn is_of_one_log(&self) -> bool {
+    fn is_single_log_key(&self) -> bool {
         let is_uuid = |part: &str| {
             let groups = part.split('-');
             groups.clone().map(str::len).eq([8, 4, 4, 4, 12])
@@ -269,20 +275,20 @@ impl VerifierKey {
     /// The key with an origin that it covers as its name. Its id is the one in that log's
     /// checkpoints. Third-party tools need this form.
     pub fn for_origin(&self, origin: &str) -> Result<Self> {
-        check_cover(&self.name, self.covers(origin), origin)?;
-        let id = key_id(origin, self.prefix(), self.as_bytes());
+        check_covers_origin(&self.name, self.covers(origin), origin)?;
+        let id = key_id(origin, self.type_prefix(), self.as_bytes());
         Ok(VerifierKey { name: origin.to_owned(), id, ..self.clone() })
     }
 
     /// The public key in PEM (RFC 8410, RFC 9881), for COSE tools.
     pub fn to_pem(&self) -> String {
-        let prefix: &[u8] = match self.public {
+        let prefix: &[u8] = match self.public_key {
             PublicKey::Ed25519(_) => &SPKI_PREFIX,
             PublicKey::MlDsa44(_) => &ML_DSA_44_SPKI_PREFIX,
         };
-        let der = to_base64(&[prefix, self.as_bytes()].concat());
+        let der_base64 = to_base64(&[prefix, self.as_bytes()].concat());
         let mut pem = "-----BEGIN PUBLIC KEY-----\n".to_owned();
-        let mut rest = &der[..];
+        let mut rest = &der_base64[..];
         while !rest.is_empty() {
             let (line, next) = rest.split_at(rest.len().min(PEM_LINE_CHARS));
             pem.extend([line, "\n"]);
@@ -292,9 +298,9 @@ impl VerifierKey {
     }
 
     /// The signature type, which precedes the key's bytes.
-    fn prefix(&self) -> &'static [u8] {
-        match self.public {
-            PublicKey::Ed25519(_) => self.kind.prefix(),
+    fn type_prefix(&self) -> &'static [u8] {
+        match self.public_key {
+            PublicKey::Ed25519(_) => self.kind.type_prefix(),
             PublicKey::MlDsa44(_) => &[ML_DSA_44_TYPE],
         }
     }
@@ -310,14 +316,16 @@ impl VerifierKey {
             KeyKind::Log => self.verify(text.as_bytes(), signature).map(|()| None),
             KeyKind::Witness => {
                 let (time_s, signature) = cosignature::split_time(signature)?;
-                let message = match self.public {
-                    PublicKey::Ed25519(_) => cosignature::text_message(text, time_s),
-                    PublicKey::MlDsa44(_) => cosignature::tree_message(&self.name, text, time_s)?,
+                let message = match self.public_key {
+                    PublicKey::Ed25519(_) => cosignature::ed25519_cosigned_message(text, time_s),
+                    PublicKey::MlDsa44(_) => {
+                        cosignature::ml_dsa_cosigned_message(&self.name, text, time_s)?
+                    }
                 };
                 self.verify(&message, signature)?;
                 Ok(Some(time_s))
             }
-            KeyKind::Cose => Err(violation("a key for COSE receipts does not sign notes")),
+            KeyKind::Cose => Err(integrity_error("a key for COSE receipts does not sign notes")),
         }
     }
 
@@ -325,25 +333,25 @@ impl VerifierKey {
     /// encoding. A signature of a witness does not include its time here.
     #[doc(hidden)]
     pub fn verify(&self, message: &[u8], signature: &[u8]) -> Result<()> {
-        let is_valid = match &self.public {
+        let is_valid = match &self.public_key {
             PublicKey::Ed25519(public) => {
                 let bytes: &[u8; SIGNATURE_BYTES] = signature.try_into().map_err(|_| {
-                    violation(format!("a signature of {} must have 64 bytes", self.name))
+                    integrity_error(format!("a signature of {} must have 64 bytes", self.name))
                 })?;
                 public.verify_strict(message, &Signature::from_bytes(bytes)).is_ok()
             }
             PublicKey::MlDsa44(public) => cosignature::verify_ml_dsa_44(public, message, signature),
         };
-        match is_valid || bug!("any_signature_holds") {
+        match is_valid || seeded_bug!("any_signature_holds") {
             true => Ok(()),
-            false => Err(violation(format!("the signature of {} is invalid", self.name))),
+            false => Err(integrity_error(format!("the signature of {} is invalid", self.name))),
         }
     }
 }
 
-fn check_cover(name: &str, covers: bool, origin: &str) -> Result<()> {
+fn check_covers_origin(name: &str, is_covered: bool, origin: &str) -> Result<()> {
     check_name(origin)?;
-    if !covers {
+    if !is_covered {
         return Err(Error::invalid(format!("the key {name} does not cover the origin {origin:?}")));
     }
     Ok(())
@@ -351,7 +359,7 @@ fn check_cover(name: &str, covers: bool, origin: &str) -> Result<()> {
 
 impl fmt::Display for VerifierKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = [self.prefix(), self.as_bytes()].concat();
+        let bytes = [self.type_prefix(), self.as_bytes()].concat();
         write!(f, "{}+{:08x}+{}", self.name, self.id, to_base64(&bytes))
     }
 }
@@ -382,11 +390,11 @@ impl Signer for SigningKey {
 }
 
 /// Signs a note's text for `origin` as the log. The signature is verified before it is used.
-pub(super) fn sign_log(signer: &dyn Signer, origin: &str, text: &str) -> Result<NoteSignature> {
+pub(super) fn sign_as_log(signer: &dyn Signer, origin: &str, text: &str) -> Result<NoteSignature> {
     let key = signer.verifier();
-    expect_kind(&key, KeyKind::Log)?;
+    check_key_kind(&key, KeyKind::Log)?;
     let key = key.for_origin(origin)?;
-    let signature = checked_signature(signer, text.as_bytes())?;
+    let signature = sign_and_verify(signer, text.as_bytes())?;
     Ok(NoteSignature { name: key.name, key_id: key.id, signature: signature.to_vec() })
 }
 
@@ -396,13 +404,13 @@ pub fn sign_statement(text: &str, signers: &[&dyn Signer]) -> Result<Note> {
     let mut note = Note::unsigned(text)?;
     for signer in signers {
         let key = signer.verifier();
-        note.push(sign_log(*signer, key.name(), text)?)?;
+        note.push(sign_as_log(*signer, key.name(), text)?)?;
     }
     Ok(note)
 }
 
 /// A verified signature. An external signer might use another key than the one that it reports.
-pub(super) fn checked_signature(
+pub(super) fn sign_and_verify(
     signer: &dyn Signer,
     message: &[u8],
 ) -> Result<[u8; SIGNATURE_BYTES]> {
@@ -411,7 +419,7 @@ pub(super) fn checked_signature(
     Ok(signature)
 }
 
-pub(super) fn expect_kind(key: &VerifierKey, kind: KeyKind) -> Result<()> {
+pub(super) fn check_key_kind(key: &VerifierKey, kind: KeyKind) -> Result<()> {
     if key.kind != kind {
         let detail = format!("expected a {kind:?} key, but {} is a {:?} key", key.name, key.kind);
         return Err(Error::invalid(detail));
@@ -441,8 +449,8 @@ impl SigningKey {
         let rest = text.strip_suffix('\n').unwrap_or(text).strip_prefix(SECRET_PREFIX).ok_or_else(
             || Error::invalid("invalid signing key: it must start with PRIVATE+KEY+"),
         )?;
-        let (name, id, bytes) = split_text(rest)?;
-        let (kind, seed) = KeyKind::split(&bytes)?;
+        let (name, id, bytes) = split_key_text(rest)?;
+        let (kind, seed) = KeyKind::split_type_prefix(&bytes)?;
         let key = SigningKey::from_seed(name, kind, &Zeroizing::new(seed))?;
         if key.verifier().id != id {
             let detail =
@@ -454,7 +462,7 @@ impl SigningKey {
 
     /// The text form without a newline, wiped when dropped. Use it only for the key's file.
     pub fn to_text(&self) -> Zeroizing<String> {
-        let bytes = Zeroizing::new([self.kind.prefix(), &self.secret.as_bytes()[..]].concat());
+        let bytes = Zeroizing::new([self.kind.type_prefix(), &self.secret.as_bytes()[..]].concat());
         let encoded = Zeroizing::new(to_base64(&bytes));
         let id = format!("{:08x}", self.verifier().id);
         // Concatenated in one allocation, because a growing string would leave copies of the secret
@@ -475,19 +483,26 @@ impl SigningKey {
     /// The public key.
     pub fn verifier(&self) -> VerifierKey {
         let public = self.secret.verifying_key();
-        let id = key_id(&self.name, self.kind.prefix(), public.as_bytes());
+        let id = key_id(&self.name, self.kind.type_prefix(), public.as_bytes());
         let public = PublicKey::Ed25519(public);
-        VerifierKey { name: self.name.clone(), kind: self.kind, id, public, until: None }
+        VerifierKey {
+            name: self.name.clone(),
+            kind: self.kind,
+            id,
+            public_key: public,
+            revoked_after_size: None,
+        }
     }
 
     /// Signs a checkpoint's text as a witness that saw it at `time_s`, in seconds since 1970. The
     /// witness must have verified a consistency proof from the checkpoint that it cosigned before.
     pub fn cosign(&self, text: &str, time_s: u64) -> Result<NoteSignature> {
-        expect_kind(&self.verifier(), KeyKind::Witness)?;
+        check_key_kind(&self.verifier(), KeyKind::Witness)?;
         if time_s > i64::MAX as u64 {
             return Err(Error::invalid(format!("invalid time {time_s}: it must be below 2^63")));
         }
-        let signature = self.secret.sign(&cosignature::text_message(text, time_s)).to_bytes();
+        let signature =
+            self.secret.sign(&cosignature::ed25519_cosigned_message(text, time_s)).to_bytes();
         let signature = [&time_s.to_be_bytes()[..], &signature].concat();
         Ok(NoteSignature { name: self.name.clone(), key_id: self.verifier().id, signature })
     }

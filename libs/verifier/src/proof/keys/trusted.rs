@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::pinned_checkpoint::KeptCheckpoint;
-use super::{KeyKind, ML_DSA_44_TYPE, SeenState, VerifierKey, split_text};
+use super::{KeyKind, LogStateHash, ML_DSA_44_TYPE, VerifierKey, split_key_text};
 use crate::error::{Error, Result};
 use crate::limits::VERIFIER_KEYS_MAX;
 use crate::proof::history::{Acceptance, LogName};
-use crate::proof::text::parse_decimal;
-use crate::proof::{Checkpoint, VerifiedCheckpoint, violation};
+use crate::proof::text_encoding::parse_decimal;
+use crate::proof::{Checkpoint, VerifiedCheckpoint, integrity_error};
 
 /// The keys that a caller trusts: keys of databases and logs, keys for COSE receipts, and keys of
 /// witnesses.
@@ -31,22 +31,22 @@ use crate::proof::{Checkpoint, VerifiedCheckpoint, violation};
 pub struct VerifierKeys {
     keys: Vec<VerifierKey>,
     /// Names and signature types of keys with an unknown type.
-    skipped: Vec<String>,
+    skipped_keys: Vec<String>,
     /// The logs that need not continue the earlier ones of their names.
-    accepted: Vec<Acceptance>,
+    acceptances: Vec<Acceptance>,
     /// The number of witnesses that must have signed everything that is proven with these keys.
     witnesses_min: usize,
     /// The checkpoints that every log must continue.
     checkpoints: Vec<KeptCheckpoint>,
-    /// The earlier states of their logs.
-    seen_states: BTreeSet<SeenState>,
+    /// Hashes of the earlier states of these logs that the reader has seen.
+    seen_states: BTreeSet<LogStateHash>,
 }
 
 /// The most lines of a wrapped key. They are enough for an ML-DSA-44 key in lines of 40 characters.
 const WRAPPED_LINES_MAX: usize = 50;
 
 /// Whether a line begins with a keyword of C2SP tlog-policy. The name of a key contains no space.
-fn is_policy(line: &str) -> bool {
+fn is_policy_line(line: &str) -> bool {
     let keyword = line.split_once([' ', '\t']).map(|(keyword, _)| keyword);
     matches!(keyword, Some("log" | "witness" | "group" | "quorum"))
 }
@@ -66,43 +66,44 @@ impl VerifierKeys {
         // A concatenated file may have a byte-order mark on any line.
         let lines: Vec<&str> =
             text.lines().map(|line| line.trim_start_matches('\u{FEFF}').trim()).collect();
-        let mut lines_read = 0;
-        for (number, &line) in lines.iter().enumerate() {
-            keys.seen_states.extend(SeenState::parse(line));
-            if number < lines_read || line.is_empty() || line.starts_with('#') {
+        let mut next_unread_line = 0;
+        for (line_index, &line) in lines.iter().enumerate() {
+            keys.seen_states.extend(LogStateHash::parse(line));
+            if line_index < next_unread_line || line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let line_error =
-                |error: Error| Error::invalid(format!("line {}: {}", number + 1, error.detail()));
-            if let Some((pinned, count)) =
-                KeptCheckpoint::at_start(&lines[number..]).map_err(line_error)?
+            let line_error = |error: Error| {
+                Error::invalid(format!("line {}: {}", line_index + 1, error.detail()))
+            };
+            if let Some((pinned, line_count)) =
+                KeptCheckpoint::parse_at_start(&lines[line_index..]).map_err(line_error)?
             {
                 keys.checkpoints.push(pinned);
-                lines_read = number + count;
+                next_unread_line = line_index + line_count;
                 continue;
             }
             if keys.add_rule(line).map_err(line_error)? {
                 continue;
             }
-            if is_policy(line) {
+            if is_policy_line(line) {
                 return Err(Error::invalid(format!(
                     "line {}: this is a C2SP tlog-policy file, which is not supported; write its keys into a file, one \
                      per line, and require a number of witnesses instead of its groups",
-                    number + 1
+                    line_index + 1
                 )));
             }
-            if let Some(unknown) = unknown_kind(line) {
-                keys.skipped.push(unknown);
+            if let Some(unknown) = describe_unknown_key(line) {
+                keys.skipped_keys.push(unknown);
                 continue;
             }
-            let key = parse_line(line).map(|key| (key, 1));
-            let key = key.or_else(|error| parse_wrapped(&lines[number..]).ok_or(error));
-            let (key, count) = key.map_err(line_error)?;
+            let key = parse_key_line(line).map(|key| (key, 1));
+            let key = key.or_else(|error| parse_wrapped_key(&lines[line_index..]).ok_or(error));
+            let (key, line_count) = key.map_err(line_error)?;
             keys.push(key)?;
-            lines_read = number + count;
+            next_unread_line = line_index + line_count;
         }
         if keys.is_empty() {
-            let skipped = match &keys.skipped[..] {
+            let skipped = match &keys.skipped_keys[..] {
                 [] => String::new(),
                 skipped => format!("; unknown ones were skipped: {}", skipped.join(", ")),
             };
@@ -116,14 +117,14 @@ impl VerifierKeys {
     /// Fails unless `text` has only keys of logs, as a database lists them. Witnesses, rules and checkpoints are the
     /// reader's choice, and a server under audit must not add any to the reader's file.
     pub fn require_only_logs(text: &str) -> Result<()> {
-        let is_of_log = |line: &str| {
+        let is_log_key_line = |line: &str| {
             line.is_empty()
-                || unknown_kind(line).is_some()
-                || parse_line(line).is_ok_and(|key| key.kind() != KeyKind::Witness)
+                || describe_unknown_key(line).is_some()
+                || parse_key_line(line).is_ok_and(|key| key.kind() != KeyKind::Witness)
         };
-        match text.lines().position(|line| !is_of_log(line.trim())) {
+        match text.lines().position(|line| !is_log_key_line(line.trim())) {
             None => Ok(()),
-            Some(index) => Err(violation(format!(
+            Some(index) => Err(integrity_error(format!(
                 "line {} of the verifier keys of this database is not the key of a log; do not trust this server",
                 index + 1
             ))),
@@ -154,39 +155,40 @@ impl VerifierKeys {
 
     /// Accepts a log that does not continue the earlier ones of its name.
     pub fn accept(&mut self, acceptance: Acceptance) -> Result<()> {
-        if self.accepted.len() >= VERIFIER_KEYS_MAX {
-            let limit = "the number of accepted logs";
+        if self.acceptances.len() >= VERIFIER_KEYS_MAX {
+            let limit_name = "the number of accepted logs";
             let max = VERIFIER_KEYS_MAX as u64;
-            return Err(Error::too_large(limit, max + 1, max));
+            return Err(Error::too_large(limit_name, max + 1, max));
         }
-        self.accepted.push(acceptance);
+        self.acceptances.push(acceptance);
         Ok(())
     }
 
     /// Whether the owner of these keys has accepted that two logs of one name are different histories.
+    /// A `LogName` is an origin, split into its name and its `number`, which is the log generation.
     pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
-        self.accepted.iter().any(|acceptance| acceptance.separates(one, other))
+        self.acceptances.iter().any(|acceptance| acceptance.separates_histories(one, other))
     }
 
     /// The later log that the owner of these keys has accepted in the place of `log`, which must not grow any more.
     /// Otherwise one line would allow two histories for ever.
     pub fn successor<'a>(&self, log: LogName<'a>) -> Option<LogName<'a>> {
-        let later = self.accepted.iter().filter_map(|acceptance| acceptance.successor(log));
+        let later = self.acceptances.iter().filter_map(|acceptance| acceptance.successor(log));
         later.filter(|later| !self.has_given_up(*later)).max_by_key(|later| later.number)
     }
 
     /// Whether the owner of these keys has accepted an earlier log instead of `log`.
     pub fn has_given_up(&self, log: LogName<'_>) -> bool {
-        self.accepted.iter().any(|acceptance| acceptance.abandons(log))
+        self.acceptances.iter().any(|acceptance| acceptance.abandons(log))
     }
 
     /// Requires the signatures of at least `count` witnesses. Returns `invalid_argument` if fewer have a key here.
     pub fn require_witnesses(&mut self, count: usize) -> Result<()> {
-        let known = self.witness_count();
-        if count > known {
+        let known_count = self.witness_count();
+        if count > known_count {
             let subject = if count == 1 { "witness is" } else { "witnesses are" };
             return Err(Error::invalid(format!(
-                "{count} {subject} required, but the verifier keys contain {known}; add the keys of the witnesses"
+                "{count} {subject} required, but the verifier keys contain {known_count}; add the keys of the witnesses"
             )));
         }
         self.witnesses_min = self.witnesses_min.max(count);
@@ -196,7 +198,7 @@ impl VerifierKeys {
     /// Adds the keys of witnesses, and requires the signatures of all witnesses.
     pub fn add_witnesses(&mut self, keys: &[VerifierKey]) -> Result<()> {
         for key in keys {
-            super::expect_kind(key, KeyKind::Witness)?;
+            super::check_key_kind(key, KeyKind::Witness)?;
             if !self.keys.contains(key) {
                 self.push(key.clone())?;
             }
@@ -229,17 +231,17 @@ impl VerifierKeys {
 
     /// The newest of these checkpoints. A file of the log `origin` needs a consistency proof from it.
     pub fn checkpoint_for(&self, origin: &str) -> Option<&KeptCheckpoint> {
-        let all = self.checkpoints_of(origin).into_iter();
-        all.max_by_key(|it| (LogName::of(&it.checkpoint.origin).number, it.checkpoint.size))
+        let candidates = self.checkpoints_of(origin).into_iter();
+        candidates.max_by_key(|it| (LogName::of(&it.checkpoint.origin).number, it.checkpoint.size))
     }
 
     /// Whether the file lists `presented` as an earlier state of the history of its own checkpoints.
-    pub fn has_seen(&self, presented: &Checkpoint) -> bool {
+    pub fn lists_as_earlier_state(&self, presented: &Checkpoint) -> bool {
         let Checkpoint { origin, size, root, .. } = presented;
         let number = |origin: &str| LogName::of(origin).number;
         self.checkpoint_for(origin)
             .is_some_and(|it| number(origin) <= number(&it.checkpoint.origin))
-            && self.seen_states.contains(&SeenState::of(origin, *size, root))
+            && self.seen_states.contains(&LogStateHash::of(origin, *size, root))
     }
 
     /// Adds a signed checkpoint. Fails unless one of these keys has signed it.
@@ -255,8 +257,8 @@ impl VerifierKeys {
             return Cow::Borrowed(self);
         }
         let keys = self.keys.clone();
-        let accepted = self.accepted.clone();
-        Cow::Owned(VerifierKeys { keys, accepted, ..VerifierKeys::default() })
+        let acceptances = self.acceptances.clone();
+        Cow::Owned(VerifierKeys { keys, acceptances, ..VerifierKeys::default() })
     }
 
     /// Removes the checkpoints for which `keep` is false.
@@ -281,15 +283,15 @@ impl VerifierKeys {
     /// signature type. Later witnesses may use other types. A note is valid without their signatures
     /// (C2SP signed-note).
     pub fn skipped(&self) -> &[String] {
-        &self.skipped
+        &self.skipped_keys
     }
 
     /// Adds a key.
     pub fn push(&mut self, key: VerifierKey) -> Result<()> {
         if self.keys.len() >= VERIFIER_KEYS_MAX {
-            let limit = "the number of verifier keys";
-            let found = self.keys.len() as u64 + 1;
-            return Err(Error::too_large(limit, found, VERIFIER_KEYS_MAX as u64));
+            let limit_name = "the number of verifier keys";
+            let key_count = self.keys.len() as u64 + 1;
+            return Err(Error::too_large(limit_name, key_count, VERIFIER_KEYS_MAX as u64));
         }
         self.keys.push(key);
         Ok(())
@@ -319,11 +321,17 @@ impl VerifierKeys {
     /// logs, the longest name determines up to which size a key is trusted.
     pub fn cose(&self, origin: &str) -> Vec<VerifierKey> {
         let most_specific = self.most_specific_keys(KeyKind::Cose, origin);
-        let until = |key: &VerifierKey| {
-            most_specific.iter().find(|other| other.public == key.public).and_then(|key| key.until)
+        let revoked_after_size = |key: &VerifierKey| {
+            most_specific
+                .iter()
+                .find(|other| other.public_key == key.public_key)
+                .and_then(|key| key.revoked_after_size)
         };
+        // A key covers the origin that equals its name, and those one level below it.
         let lines = self.keys.iter().filter(|key| key.kind == KeyKind::Cose && key.covers(origin));
-        lines.map(|key| VerifierKey { until: until(key), ..key.clone() }).collect()
+        lines
+            .map(|key| VerifierKey { revoked_after_size: revoked_after_size(key), ..key.clone() })
+            .collect()
     }
 
     /// The keys of witnesses.
@@ -334,7 +342,7 @@ impl VerifierKeys {
     fn most_specific_keys(&self, kind: KeyKind, origin: &str) -> Vec<&VerifierKey> {
         let mut most_specific: Vec<&VerifierKey> = Vec::new();
         for key in self.keys.iter().filter(|key| key.kind == kind && key.covers(origin)) {
-            match most_specific.iter_mut().find(|other| other.public == key.public) {
+            match most_specific.iter_mut().find(|other| other.public_key == key.public_key) {
                 Some(other) if is_more_specific(key, other) => *other = key,
                 Some(_) => {}
                 None => most_specific.push(key),
@@ -348,12 +356,12 @@ impl fmt::Display for VerifierKeys {
     /// Writes the lines that [`VerifierKeys::parse`] reads, without keys of unknown types and earlier states.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for key in &self.keys {
-            match key.until {
+            match key.revoked_after_size {
                 Some(until) => writeln!(f, "{key} until {until}")?,
                 None => writeln!(f, "{key}")?,
             }
         }
-        self.accepted.iter().try_for_each(|acceptance| writeln!(f, "{acceptance}"))?;
+        self.acceptances.iter().try_for_each(|acceptance| writeln!(f, "{acceptance}"))?;
         if self.witnesses_min > 0 {
             writeln!(f, "witnesses {}", self.witnesses_min)?;
         }
@@ -363,14 +371,14 @@ impl fmt::Display for VerifierKeys {
 
 /// Whether `key` has the longer name, or the same name and a smaller trusted size.
 fn is_more_specific(key: &VerifierKey, other: &VerifierKey) -> bool {
-    let until = |key: &VerifierKey| key.until.unwrap_or(u64::MAX);
+    let until = |key: &VerifierKey| key.revoked_after_size.unwrap_or(u64::MAX);
     (key.name.len(), until(other)) > (other.name.len(), until(key))
 }
 
 /// The name and type of a key with an unknown signature type; `None` for any other line.
-fn unknown_kind(line: &str) -> Option<String> {
-    let (name, _, bytes) = split_text(line.split_ascii_whitespace().next()?).ok()?;
-    let known = [KeyKind::Log, KeyKind::Witness, KeyKind::Cose].map(|kind| kind.prefix()[0]);
+fn describe_unknown_key(line: &str) -> Option<String> {
+    let (name, _, bytes) = split_key_text(line.split_ascii_whitespace().next()?).ok()?;
+    let known = [KeyKind::Log, KeyKind::Witness, KeyKind::Cose].map(|kind| kind.type_prefix()[0]);
     let is_known = |kind: u8| kind == ML_DSA_44_TYPE || known.contains(&kind);
     let kind = bytes.first().filter(|kind| !is_known(**kind))?;
     Some(format!("{name} (type {kind:#04x})"))
@@ -378,12 +386,12 @@ fn unknown_kind(line: &str) -> Option<String> {
 
 /// The key that `lines` begin with, if a mail program has wrapped it, and its number of lines. The id in a key rules
 /// out a wrong join.
-fn parse_wrapped(lines: &[&str]) -> Option<(VerifierKey, usize)> {
-    let mut counts = 2..=lines.len().min(WRAPPED_LINES_MAX);
-    counts.find_map(|count| Some((parse_line(&lines[..count].concat()).ok()?, count)))
+fn parse_wrapped_key(lines: &[&str]) -> Option<(VerifierKey, usize)> {
+    let mut line_counts = 2..=lines.len().min(WRAPPED_LINES_MAX);
+    line_counts.find_map(|count| Some((parse_key_line(&lines[..count].concat()).ok()?, count)))
 }
 
-fn parse_line(line: &str) -> Result<VerifierKey> {
+fn parse_key_line(line: &str) -> Result<VerifierKey> {
     let mut words = line.split_ascii_whitespace();
     let key = VerifierKey::parse(words.next().unwrap_or_default())?;
     match (words.next(), words.next(), words.next()) {

@@ -5,7 +5,7 @@ use ml_dsa::{KeyInit, Keypair, MlDsa44, Signer as _};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-use super::{KEY_BYTES, KeyKind, SigningKey, VerifierKey, expect_kind};
+use super::{KEY_BYTES, KeyKind, SigningKey, VerifierKey, check_key_kind};
 use crate::error::{Error, Result};
 use crate::proof::cosignature;
 use crate::proof::note::NoteSignature;
@@ -28,7 +28,7 @@ impl WitnessKey {
     /// Parses the text form of the Ed25519 key, as [`SigningKey::parse`] does.
     pub fn parse(text: &str) -> Result<Self> {
         let ed25519 = SigningKey::parse(text)?;
-        expect_kind(&ed25519.verifier(), KeyKind::Witness)?;
+        check_key_kind(&ed25519.verifier(), KeyKind::Witness)?;
         Ok(WitnessKey { ed25519 })
     }
 
@@ -44,7 +44,7 @@ impl WitnessKey {
 
     /// The public keys: Ed25519, then ML-DSA-44.
     pub fn verifiers(&self) -> [VerifierKey; 2] {
-        let public = self.ml_dsa_44().verifying_key().encode();
+        let public = self.derive_ml_dsa_44_key().verifying_key().encode();
         let public = public[..].try_into().expect("FIPS 204 fixes the length of a public key");
         let key = VerifierKey::new_ml_dsa_44(self.name(), public);
         [self.ed25519.verifier(), key.expect("the name was checked when the key was created")]
@@ -57,19 +57,19 @@ impl WitnessKey {
             // tlog-witness does not allow a cosignature without a time.
             return Err(Error::invalid("a witness must state a time, but the clock shows 1970"));
         }
-        let first = self.ed25519.cosign(text, time_s)?;
-        let message = cosignature::tree_message(self.name(), text, time_s)?;
-        let signature: ml_dsa::Signature<MlDsa44> = self.ml_dsa_44().sign(&message);
+        let ed25519_line = self.ed25519.cosign(text, time_s)?;
+        let message = cosignature::ml_dsa_cosigned_message(self.name(), text, time_s)?;
+        let signature: ml_dsa::Signature<MlDsa44> = self.derive_ml_dsa_44_key().sign(&message);
         let [_, key] = self.verifiers();
-        let second = NoteSignature {
+        let ml_dsa_line = NoteSignature {
             name: self.name().to_owned(),
             key_id: key.id(),
             signature: [&time_s.to_be_bytes()[..], &signature.encode()[..]].concat(),
         };
-        Ok([first, second])
+        Ok([ed25519_line, ml_dsa_line])
     }
 
-    fn ml_dsa_44(&self) -> ml_dsa::SigningKey<MlDsa44> {
+    fn derive_ml_dsa_44_key(&self) -> ml_dsa::SigningKey<MlDsa44> {
         let hash = Sha256::new()
             .chain_update(ML_DSA_44_DOMAIN)
             .chain_update(self.ed25519.secret.as_bytes())

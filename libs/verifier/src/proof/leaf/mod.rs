@@ -2,12 +2,12 @@
 //! hashed into the tree, so they must have exactly one valid encoding. The decoder encodes the
 //! result again and refuses other bytes.
 
-pub(super) mod keyed;
+pub(super) mod keyed_body;
 
 use minicbor::Decoder;
 use minicbor::data::Type;
 
-use super::{Hash, commitment, violation};
+use super::{Hash, commitment, integrity_error};
 use crate::error::{Code, Error, Result};
 use crate::limits::LEAF_BYTES_MAX;
 
@@ -17,18 +17,18 @@ const LEAF_VERSION: u8 = 1;
 /// must refuse it.
 const KEYED_BODY_VERSION: u8 = 2;
 /// The number of fields.
-const LEAF_FIELDS: u8 = 14;
+const LEAF_FIELD_COUNT: u8 = 14;
 /// `commit_alg` of [`commitment`]. Number 2 is reserved for documents that are encrypted before
 /// hashing.
 pub const COMMITMENT_SHA256: u8 = 1;
 
 /// CBOR major types, in the upper three bits of an item's first byte.
-const UNSIGNED: u8 = 0 << 5;
-const NEGATIVE: u8 = 1 << 5;
-const BYTES: u8 = 2 << 5;
-const TEXT: u8 = 3 << 5;
-const ARRAY: u8 = 4 << 5;
-const NULL: u8 = 0xf6;
+const MAJOR_UNSIGNED: u8 = 0 << 5;
+const MAJOR_NEGATIVE: u8 = 1 << 5;
+const MAJOR_BYTES: u8 = 2 << 5;
+const MAJOR_TEXT: u8 = 3 << 5;
+const MAJOR_ARRAY: u8 = 4 << 5;
+const CBOR_NULL: u8 = 0xf6;
 
 /// The kind of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -44,7 +44,7 @@ pub enum LeafKind {
     Erasure = 3,
     /// A change of schema or settings.
     Settings = 4,
-    /// The collection continues from an earlier state, under a new origin.
+    /// The collection continues from an earlier state, under a new origin with a higher log generation.
     Incarnation = 5,
 }
 
@@ -174,7 +174,7 @@ impl LeafRef<'_> {
 
     /// Like [`LeafRef::check_body`], with the commitment to salt and `body` already computed.
     #[doc(hidden)]
-    pub fn check_commitment(&self, found: &Hash, body: &[u8]) -> Result<()> {
+    pub fn check_commitment(&self, actual_commitment: &Hash, body: &[u8]) -> Result<()> {
         if self.commit_alg != COMMITMENT_SHA256 {
             let detail = format!(
                 "commitment algorithm {} is newer than this software supports",
@@ -182,7 +182,7 @@ impl LeafRef<'_> {
             );
             return Err(Error::new(Code::Unsupported, detail));
         }
-        if body.len() as u64 != self.body_len || *found != self.commitment {
+        if body.len() as u64 != self.body_len || *actual_commitment != self.commitment {
             let detail = format!("the body does not match the commitment of leaf {}", self.seq);
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
@@ -223,36 +223,36 @@ pub fn encode_leaf(leaf: &LeafRef<'_>, out: &mut Vec<u8>) {
         + leaf.txn.map_or(0, <[u8]>::len)
         + leaf.actor.map_or(0, str::len);
     out.reserve(160 + text_bytes);
-    let mut fields = FieldBuffer { bytes: [0; FIELDS_BYTES_MAX], len: 0 };
-    fields.put([ARRAY | LEAF_FIELDS, leaf.version(), leaf.kind as u8]);
-    fields.put_head(UNSIGNED, leaf.seq);
-    fields.put([BYTES | 16]);
+    let mut fields = FieldBuffer { bytes: [0; FIELD_BUFFER_BYTES], len: 0 };
+    fields.put([MAJOR_ARRAY | LEAF_FIELD_COUNT, leaf.version(), leaf.kind as u8]);
+    fields.put_head(MAJOR_UNSIGNED, leaf.seq);
+    fields.put([MAJOR_BYTES | 16]);
     fields.put(leaf.collection);
-    fields.put_text(BYTES, leaf.key, out);
-    fields.put_optional(leaf.revision);
-    fields.put_optional(leaf.prev_seq);
+    fields.put_text(MAJOR_BYTES, leaf.key, out);
+    fields.put_optional_number(leaf.revision);
+    fields.put_optional_number(leaf.prev_seq);
     match leaf.time_us {
-        time_us if time_us < 0 => fields.put_head(NEGATIVE, !time_us as u64),
-        time_us => fields.put_head(UNSIGNED, time_us as u64),
+        time_us if time_us < 0 => fields.put_head(MAJOR_NEGATIVE, !time_us as u64),
+        time_us => fields.put_head(MAJOR_UNSIGNED, time_us as u64),
     }
-    fields.put_optional(leaf.schema);
-    fields.put_text(BYTES, leaf.txn, out);
-    fields.put_text(TEXT, leaf.actor.map(str::as_bytes), out);
-    fields.put_head(UNSIGNED, u64::from(leaf.commit_alg));
-    fields.put([BYTES | 24, 32]);
+    fields.put_optional_number(leaf.schema);
+    fields.put_text(MAJOR_BYTES, leaf.txn, out);
+    fields.put_text(MAJOR_TEXT, leaf.actor.map(str::as_bytes), out);
+    fields.put_head(MAJOR_UNSIGNED, u64::from(leaf.commit_alg));
+    fields.put([MAJOR_BYTES | 24, 32]);
     fields.put(leaf.commitment);
-    fields.put_head(UNSIGNED, leaf.body_len);
+    fields.put_head(MAJOR_UNSIGNED, leaf.body_len);
     fields.append_to(out);
     debug_assert!(out.len() - start <= LEAF_BYTES_MAX, "a leaf of {} bytes", out.len() - start);
 }
 
 /// More than the length of all fields without the texts.
-const FIELDS_BYTES_MAX: usize = 160;
+const FIELD_BUFFER_BYTES: usize = 160;
 
 /// Fields between two texts. They are collected on the stack, where adding a field takes a few
 /// instructions. Appending to a vector is a call of `memcpy` for most of them.
 struct FieldBuffer {
-    bytes: [u8; FIELDS_BYTES_MAX],
+    bytes: [u8; FIELD_BUFFER_BYTES],
     len: usize,
 }
 
@@ -286,17 +286,17 @@ impl FieldBuffer {
     }
 
     #[inline]
-    fn put_optional(&mut self, number: Option<u64>) {
+    fn put_optional_number(&mut self, number: Option<u64>) {
         match number {
-            Some(number) => self.put_head(UNSIGNED, number),
-            None => self.put([NULL]),
+            Some(number) => self.put_head(MAJOR_UNSIGNED, number),
+            None => self.put([CBOR_NULL]),
         }
     }
 
     /// Adds a text. The fields before it are appended to `out`, and then the text.
     #[inline]
     fn put_text(&mut self, major: u8, text: Option<&[u8]>, out: &mut Vec<u8>) {
-        let Some(text) = text else { return self.put([NULL]) };
+        let Some(text) = text else { return self.put([CBOR_NULL]) };
         self.put_head(major, text.len() as u64);
         self.append_to(out);
         out.extend_from_slice(text);
@@ -315,15 +315,15 @@ pub fn decode_leaf(bytes: &[u8]) -> Result<LeafRef<'_>> {
     if bytes.len() > LEAF_BYTES_MAX {
         return Err(Error::too_large("the length of a leaf", bytes.len() as u64, 65_535));
     }
-    let leaf = read_leaf(&mut Decoder::new(bytes)).map_err(|fault| match fault {
+    let leaf = read_leaf(&mut Decoder::new(bytes)).map_err(|decode_error| match decode_error {
         DecodeError::NewerVersion(version) => Error::new(
             Code::Unsupported,
             format!("leaf version {version} is newer than this software supports"),
         ),
-        DecodeError::Malformed(error) => violation(format!("not a leaf: {error}")),
+        DecodeError::Malformed(error) => integrity_error(format!("not a leaf: {error}")),
     })?;
     if !leaf.has_fields_of_kind() {
-        return Err(violation(format!(
+        return Err(integrity_error(format!(
             "the fields of a {:?} leaf do not match its kind",
             leaf.kind
         )));
@@ -331,7 +331,7 @@ pub fn decode_leaf(bytes: &[u8]) -> Result<LeafRef<'_>> {
     let mut reencoded = Vec::with_capacity(bytes.len());
     encode_leaf(&leaf, &mut reencoded);
     if reencoded != bytes {
-        return Err(violation("not the canonical encoding of a leaf"));
+        return Err(integrity_error("not the canonical encoding of a leaf"));
     }
     Ok(leaf)
 }
@@ -348,13 +348,13 @@ impl From<minicbor::decode::Error> for DecodeError {
 }
 
 fn read_leaf<'b>(decoder: &mut Decoder<'b>) -> Result<LeafRef<'b>, DecodeError> {
-    let fields = decoder.array()?;
+    let field_count = decoder.array()?;
     let version = decoder.u64()?;
     if version > u64::from(KEYED_BODY_VERSION) {
         return Err(DecodeError::NewerVersion(version));
     }
     // The caller encodes the leaf again, so it finds the wrong one of both versions.
-    if version < u64::from(LEAF_VERSION) || fields != Some(u64::from(LEAF_FIELDS)) {
+    if version < u64::from(LEAF_VERSION) || field_count != Some(u64::from(LEAF_FIELD_COUNT)) {
         return Err(minicbor::decode::Error::message("the fields of another version").into());
     }
     let kind = LeafKind::from_number(decoder.u8()?)
@@ -362,23 +362,23 @@ fn read_leaf<'b>(decoder: &mut Decoder<'b>) -> Result<LeafRef<'b>, DecodeError> 
     Ok(LeafRef {
         kind,
         seq: decoder.u64()?,
-        collection: fixed_bytes(decoder.bytes()?)?,
-        key: optional(decoder, Decoder::bytes)?,
-        revision: optional(decoder, Decoder::u64)?,
-        prev_seq: optional(decoder, Decoder::u64)?,
+        collection: to_byte_array(decoder.bytes()?)?,
+        key: read_optional(decoder, Decoder::bytes)?,
+        revision: read_optional(decoder, Decoder::u64)?,
+        prev_seq: read_optional(decoder, Decoder::u64)?,
         time_us: decoder.i64()?,
-        schema: optional(decoder, Decoder::u64)?,
-        txn: optional(decoder, Decoder::bytes)?,
-        actor: optional(decoder, Decoder::str)?,
+        schema: read_optional(decoder, Decoder::u64)?,
+        txn: read_optional(decoder, Decoder::bytes)?,
+        actor: read_optional(decoder, Decoder::str)?,
         commit_alg: decoder.u8()?,
-        commitment: fixed_bytes(decoder.bytes()?)?,
+        commitment: to_byte_array(decoder.bytes()?)?,
         body_len: decoder.u64()?,
     })
 }
 
 pub(super) type DecodeResult<T> = Result<T, minicbor::decode::Error>;
 
-fn optional<'b, T>(
+fn read_optional<'b, T>(
     decoder: &mut Decoder<'b>,
     read: impl FnOnce(&mut Decoder<'b>) -> DecodeResult<T>,
 ) -> DecodeResult<Option<T>> {
@@ -389,6 +389,6 @@ fn optional<'b, T>(
     read(decoder).map(Some)
 }
 
-pub(super) fn fixed_bytes<const N: usize>(bytes: &[u8]) -> DecodeResult<[u8; N]> {
+pub(super) fn to_byte_array<const N: usize>(bytes: &[u8]) -> DecodeResult<[u8; N]> {
     bytes.try_into().map_err(|_| minicbor::decode::Error::message("a byte string of another size"))
 }

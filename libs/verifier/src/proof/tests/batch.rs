@@ -5,30 +5,31 @@ use super::super::batch::{LeafBatch, commitments, hash_leaves, parents};
 use crate::proof::*;
 
 /// Distinct leaf hashes.
-fn numbered(count: u64) -> Vec<Hash> {
+fn numbered_leaf_hashes(count: u64) -> Vec<Hash> {
     (0..count).map(|number| hash_leaf(&number.to_le_bytes())).collect()
 }
 
 #[test]
 fn leaves_appended_together_give_the_tree_that_they_give_one_by_one() {
-    let hashes = numbered(150);
+    let hashes = numbered_leaf_hashes(150);
     for start in (0..40).chain([63, 64, 65]) {
         for end in (start..start + 35).chain([start + 64, 150]) {
             let mut one_by_one = Frontier::new();
             one_by_one.extend(&hashes[..start]);
-            let mut together = one_by_one.clone();
+            let mut batched = one_by_one.clone();
             let mut expected = Vec::new();
-            let mut found = Vec::new();
+            let mut actual = Vec::new();
             for hash in &hashes[start..end] {
                 one_by_one
                     .push_with(*hash, |level, index, hash| expected.push((level, index, *hash)));
             }
-            together.extend_with(&hashes[start..end], |level, first, hashes| {
-                found.extend((first..).zip(hashes).map(|(index, hash)| (level, index, *hash)));
+            batched.extend_with(&hashes[start..end], |level, first_index, hashes| {
+                actual
+                    .extend((first_index..).zip(hashes).map(|(index, hash)| (level, index, *hash)));
             });
             expected.sort_unstable();
-            assert!(found == expected, "other nodes from {start} to {end}");
-            assert_eq!(together, one_by_one, "from {start} to {end}");
+            assert!(actual == expected, "other nodes from {start} to {end}");
+            assert_eq!(batched, one_by_one, "from {start} to {end}");
         }
     }
 }
@@ -37,10 +38,10 @@ fn leaves_appended_together_give_the_tree_that_they_give_one_by_one() {
 fn hashes_of_a_batch_are_those_of_its_members() {
     let bodies: Vec<Vec<u8>> = (0..100).map(|length| vec![length as u8; 7 * length]).collect();
     let salts: Vec<[u8; 16]> = (0..100).map(|number| [number; 16]).collect();
-    let found = commitments(salts.iter().zip(&bodies).map(|(salt, body)| (salt, &body[..])));
+    let actual = commitments(salts.iter().zip(&bodies).map(|(salt, body)| (salt, &body[..])));
     let expected: Vec<Hash> =
         salts.iter().zip(&bodies).map(|(salt, body)| commitment(salt, body)).collect();
-    assert_eq!(found, expected);
+    assert_eq!(actual, expected);
 
     let header = |id| BlockHeader {
         id,
@@ -60,9 +61,9 @@ fn hashes_of_a_batch_are_those_of_its_members() {
         assert_eq!(batch.push(&leaf.as_ref()), encoded.len());
     }
     assert!(batch.leaves().eq(encoded.iter().map(|leaf| &leaf[..])));
-    let mut found = vec![[9; 32]];
-    batch.hash_into(&mut found);
-    assert_eq!((found[0], &found[1..], batch.len()), ([9; 32], &expected[..], 0));
+    let mut actual = vec![[9; 32]];
+    batch.hash_into(&mut actual);
+    assert_eq!((actual[0], &actual[1..], batch.len()), ([9; 32], &expected[..], 0));
 
     let pairs = expected.chunks_exact(2).map(|pair| hash_node(&pair[0], &pair[1]));
     assert_eq!(parents(&expected[..39]), pairs.take(19).collect::<Vec<_>>());

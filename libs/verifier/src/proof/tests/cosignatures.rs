@@ -3,24 +3,26 @@
 
 use ml_dsa::{KeyInit, Keypair, MlDsa44, Signer as _};
 
-use super::fixture::{self, seed};
-use super::{ORDERS, TestLog, hex, is_violation, shop_key, shop_keys};
+use super::fixture::{self, test_key_seed};
+use super::{
+    ORDERS_ORIGIN, TestLog, hex, is_integrity_violation, shop_log_key, shop_verifier_keys,
+};
 use crate::error::{Code, Result};
 use crate::proof::*;
 
-const NAME: &str = "witness.example/w1";
+const WITNESS_NAME: &str = "witness.example/w1";
 const TIME_S: u64 = 1_795_496_400;
 
 /// An ML-DSA-44 key that signs.
-struct Witness {
+struct MlDsaWitness {
     name: &'static str,
     secret: ml_dsa::SigningKey<MlDsa44>,
 }
 
-impl Witness {
-    fn new(name: &'static str, first: u8) -> Self {
-        let secret = ml_dsa::SigningKey::new_from_slice(&seed(first)).unwrap();
-        Witness { name, secret }
+impl MlDsaWitness {
+    fn new(name: &'static str, first_seed_byte: u8) -> Self {
+        let secret = ml_dsa::SigningKey::new_from_slice(&test_key_seed(first_seed_byte)).unwrap();
+        MlDsaWitness { name, secret }
     }
 
     fn key(&self) -> VerifierKey {
@@ -50,28 +52,28 @@ impl Witness {
         }
     }
 
-    fn cosign_head(&self, head: &Checkpoint) -> NoteSignature {
-        self.cosign(&head.origin, head.size, &head.root, TIME_S)
+    fn cosign_checkpoint(&self, checkpoint: &Checkpoint) -> NoteSignature {
+        self.cosign(&checkpoint.origin, checkpoint.size, &checkpoint.root, TIME_S)
     }
 }
 
 /// The keys of the database and of `witnesses`.
-fn keys(witnesses: &[&Witness]) -> VerifierKeys {
+fn trusted_keys(witnesses: &[&MlDsaWitness]) -> VerifierKeys {
     let mut keys = VerifierKeys::new();
-    keys.push(shop_key().verifier()).unwrap();
+    keys.push(shop_log_key().verifier()).unwrap();
     witnesses.iter().for_each(|witness| keys.push(witness.key()).unwrap());
     keys
 }
 
 /// The checkpoint signed by the database, with more signature lines.
-fn signed(head: &Checkpoint, lines: &[NoteSignature]) -> String {
-    let mut note = head.sign(&[&shop_key()]).unwrap();
+fn signed_note(checkpoint: &Checkpoint, lines: &[NoteSignature]) -> String {
+    let mut note = checkpoint.sign(&[&shop_log_key()]).unwrap();
     lines.iter().for_each(|line| note.push(line.clone()).unwrap());
     note.to_string()
 }
 
 /// The names of the witnesses that count.
-fn witnesses(note: &str, keys: &VerifierKeys) -> Result<Vec<String>> {
+fn verified_witness_names(note: &str, keys: &VerifierKeys) -> Result<Vec<String>> {
     let verified = VerifiedCheckpoint::verify(note, keys)?;
     Ok(verified.witnesses().iter().map(|witness| witness.name.clone()).collect())
 }
@@ -88,16 +90,17 @@ fn a_checkpoint_that_torchwood_signed_verifies() {
     assert_eq!(parsed.to_string(), note);
     let signers = parsed.signers(std::slice::from_ref(&key)).unwrap();
     assert_eq!((signers.len(), signers[0].time_s), (1, Some(0)));
-    let larger = Note::parse(&note.replacen("\n1\n", "\n2\n", 1)).unwrap();
-    assert!(is_violation(larger.signers(&[key])));
+    let note_with_changed_size = Note::parse(&note.replacen("\n1\n", "\n2\n", 1)).unwrap();
+    assert!(is_integrity_violation(note_with_changed_size.signers(&[key])));
 }
 
 #[test]
 fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
-    let key = Witness::new(NAME, 0).key();
+    let key = MlDsaWitness::new(WITNESS_NAME, 0).key();
     // OpenSSL derives the same public key from this seed, and writes the same PEM.
     assert_eq!(key.id(), 0xdccc_f9ec);
     let hash = "9f107644c1084526af3bc8098680b05499a2325a644e388fb4f970e058d19d46";
+    // For an ML-DSA-44 key, `public_bytes` is the SHA-256 hash of the key.
     assert_eq!(hex(&key.public_bytes()), hash);
     let pem = key.to_pem();
     let lines: Vec<&str> = pem.lines().collect();
@@ -107,9 +110,11 @@ fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
     let text = key.to_string();
     assert!(text.starts_with("witness.example/w1+dcccf9ec+Bt"), "{text:.60}");
     assert_eq!(VerifierKey::parse(&text).unwrap(), key);
-    let file = VerifierKeys::parse(&format!("{}\n{text} until 40\n", fixture::LOG)).unwrap();
-    assert!(file.skipped().is_empty());
-    assert_eq!(file.witnesses().map(VerifierKey::until).collect::<Vec<_>>(), [Some(40)]);
+    let key_file =
+        VerifierKeys::parse(&format!("{}\n{text} until 40\n", fixture::LOG_VERIFIER_KEY)).unwrap();
+    // `skipped` lists keys of unsupported types, and `until` is the largest size that a revoked key may sign.
+    assert!(key_file.skipped().is_empty());
+    assert_eq!(key_file.witnesses().map(VerifierKey::until).collect::<Vec<_>>(), [Some(40)]);
     assert!(VerifierKey::parse(&text.replace("dcccf9ec", "dcccf9ed")).is_err());
     assert!(VerifierKey::parse(&text.replace("w1+", "w2+")).is_err());
     assert!(VerifierKey::parse(&text[..text.len() - 4]).is_err());
@@ -118,108 +123,142 @@ fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
 #[test]
 fn a_valid_cosignature_counts_and_one_of_other_facts_refuses_the_note() {
     let log = TestLog::new(9);
-    let witness = Witness::new(NAME, 1);
-    let head = log.checkpoint(9);
-    let keys = keys(&[&witness]);
-    let note = signed(&head, &[witness.cosign_head(&head)]);
+    let witness = MlDsaWitness::new(WITNESS_NAME, 1);
+    let checkpoint = log.checkpoint(9);
+    let keys = trusted_keys(&[&witness]);
+    let note = signed_note(&checkpoint, &[witness.cosign_checkpoint(&checkpoint)]);
     let verified = VerifiedCheckpoint::verify(&note, &keys).unwrap();
-    assert_eq!(verified.witnesses(), [Cosigner { name: NAME.to_owned(), time_s: TIME_S }]);
+    assert_eq!(verified.witnesses(), [Cosigner { name: WITNESS_NAME.to_owned(), time_s: TIME_S }]);
     // A client that does not know the witness ignores its line.
-    assert!(witnesses(&note, &shop_keys()).unwrap().is_empty());
+    assert!(verified_witness_names(&note, &shop_verifier_keys()).unwrap().is_empty());
 
-    let renamed = Witness::new("witness.example/w2", 1).cosign_head(&head);
-    let mut other_time = witness.cosign_head(&head);
+    let renamed = MlDsaWitness::new("witness.example/w2", 1).cosign_checkpoint(&checkpoint);
+    let mut other_time = witness.cosign_checkpoint(&checkpoint);
     other_time.signature[7] ^= 1;
-    let mut short = witness.cosign_head(&head);
-    short.signature.pop();
-    for (what, line) in [
-        ("origin", witness.cosign("blockdb.example/shop/other", 9, &head.root, TIME_S)),
-        ("size", witness.cosign(ORDERS, 8, &head.root, TIME_S)),
-        ("root", witness.cosign(ORDERS, 9, &log.checkpoint(8).root, TIME_S)),
+    let mut truncated_line = witness.cosign_checkpoint(&checkpoint);
+    truncated_line.signature.pop();
+    for (case_name, line) in [
+        ("origin", witness.cosign("blockdb.example/shop/other", 9, &checkpoint.root, TIME_S)),
+        ("size", witness.cosign(ORDERS_ORIGIN, 8, &checkpoint.root, TIME_S)),
+        ("root", witness.cosign(ORDERS_ORIGIN, 9, &log.checkpoint(8).root, TIME_S)),
         ("time", other_time),
-        ("name", NoteSignature { name: NAME.to_owned(), key_id: witness.key().id(), ..renamed }),
-        ("length", short),
-        ("time from 2^63 on", witness.cosign(ORDERS, 9, &head.root, 1 << 63)),
+        (
+            "name",
+            NoteSignature { name: WITNESS_NAME.to_owned(), key_id: witness.key().id(), ..renamed },
+        ),
+        ("length", truncated_line),
+        ("time from 2^63 on", witness.cosign(ORDERS_ORIGIN, 9, &checkpoint.root, 1 << 63)),
     ] {
-        assert!(is_violation(witnesses(&signed(&head, &[line]), &keys)), "{what}");
+        assert!(
+            is_integrity_violation(verified_witness_names(
+                &signed_note(&checkpoint, &[line]),
+                &keys
+            )),
+            "{case_name}"
+        );
     }
 }
 
 #[test]
 fn a_changed_byte_anywhere_in_a_cosignature_refuses_the_note() {
-    let head = TestLog::new(3).checkpoint(3);
-    let witness = Witness::new(NAME, 1);
-    let keys = keys(&[&witness]);
-    let good = witness.cosign_head(&head);
-    for at in (0..good.signature.len()).step_by(61).chain([good.signature.len() - 1]) {
-        let mut line = good.clone();
-        line.signature[at] ^= 1 << (at % 8);
-        assert!(is_violation(witnesses(&signed(&head, &[line]), &keys)), "byte {at}");
+    let checkpoint = TestLog::new(3).checkpoint(3);
+    let witness = MlDsaWitness::new(WITNESS_NAME, 1);
+    let keys = trusted_keys(&[&witness]);
+    let valid_line = witness.cosign_checkpoint(&checkpoint);
+    for offset in
+        (0..valid_line.signature.len()).step_by(61).chain([valid_line.signature.len() - 1])
+    {
+        let mut line = valid_line.clone();
+        line.signature[offset] ^= 1 << (offset % 8);
+        assert!(
+            is_integrity_violation(verified_witness_names(
+                &signed_note(&checkpoint, &[line]),
+                &keys
+            )),
+            "byte {offset}"
+        );
     }
 }
 
 #[test]
 fn a_witness_with_a_key_of_each_type_counts_once() {
-    let head = TestLog::new(3).checkpoint(3);
-    let (witness, other) = (Witness::new(NAME, 1), Witness::new("witness.example/w2", 2));
-    let old = fixture::witness_key();
-    assert_eq!(old.name(), NAME);
-    let mut keys = keys(&[&witness, &other]);
-    keys.push(old.verifier()).unwrap();
+    let checkpoint = TestLog::new(3).checkpoint(3);
+    let (witness, other) =
+        (MlDsaWitness::new(WITNESS_NAME, 1), MlDsaWitness::new("witness.example/w2", 2));
+    let ed25519_witness = fixture::witness_key();
+    assert_eq!(ed25519_witness.name(), WITNESS_NAME);
+    let mut keys = trusted_keys(&[&witness, &other]);
+    keys.push(ed25519_witness.verifier()).unwrap();
     let lines = [
-        old.cosign(&head.to_string(), TIME_S).unwrap(),
-        witness.cosign_head(&head),
-        other.cosign_head(&head),
+        ed25519_witness.cosign(&checkpoint.to_string(), TIME_S).unwrap(),
+        witness.cosign_checkpoint(&checkpoint),
+        other.cosign_checkpoint(&checkpoint),
     ];
-    assert_eq!(witnesses(&signed(&head, &lines), &keys).unwrap(), [NAME, "witness.example/w2"]);
+    assert_eq!(
+        verified_witness_names(&signed_note(&checkpoint, &lines), &keys).unwrap(),
+        [WITNESS_NAME, "witness.example/w2"]
+    );
 }
 
 #[test]
 fn a_renamed_witness_with_an_old_and_a_new_key_counts_once() {
     const RENAMED: &str = "witness.example/renamed";
-    let head = TestLog::new(3).checkpoint(3);
-    let old = fixture::witness_key();
-    let new = Witness::new(RENAMED, 1);
-    let mut keys = keys(&[&new]);
-    keys.push(old.verifier()).unwrap();
-    let both = [old.cosign(&head.to_string(), TIME_S).unwrap(), new.cosign_head(&head)];
-    let note = signed(&head, &both);
-    assert_eq!(witnesses(&note, &keys).unwrap(), [NAME, RENAMED], "nothing connects the lines");
+    let checkpoint = TestLog::new(3).checkpoint(3);
+    let ed25519_witness = fixture::witness_key();
+    let ml_dsa_witness = MlDsaWitness::new(RENAMED, 1);
+    let mut keys = trusted_keys(&[&ml_dsa_witness]);
+    keys.push(ed25519_witness.verifier()).unwrap();
+    let both = [
+        ed25519_witness.cosign(&checkpoint.to_string(), TIME_S).unwrap(),
+        ml_dsa_witness.cosign_checkpoint(&checkpoint),
+    ];
+    let note = signed_note(&checkpoint, &both);
+    assert_eq!(
+        verified_witness_names(&note, &keys).unwrap(),
+        [WITNESS_NAME, RENAMED],
+        "nothing connects the lines"
+    );
     // This line assigns the old key to the renamed witness.
-    let public = old.verifier().public_bytes();
+    let public = ed25519_witness.verifier().public_bytes();
     keys.push(VerifierKey::new(RENAMED, KeyKind::Witness, &public).unwrap()).unwrap();
-    assert_eq!(witnesses(&note, &keys).unwrap(), [NAME]);
+    assert_eq!(verified_witness_names(&note, &keys).unwrap(), [WITNESS_NAME]);
 }
 
 #[test]
 fn a_log_is_not_its_own_witness() {
-    let head = TestLog::new(3).checkpoint(3);
-    let log = Witness::new(ORDERS, 1);
-    let note = signed(&head, &[log.cosign_head(&head)]);
-    assert!(witnesses(&note, &keys(&[&log])).unwrap().is_empty());
+    let checkpoint = TestLog::new(3).checkpoint(3);
+    let self_witnessing_log = MlDsaWitness::new(ORDERS_ORIGIN, 1);
+    let note = signed_note(&checkpoint, &[self_witnessing_log.cosign_checkpoint(&checkpoint)]);
+    assert!(
+        verified_witness_names(&note, &trusted_keys(&[&self_witnessing_log])).unwrap().is_empty()
+    );
 }
 
 #[test]
 fn extension_lines_are_not_cosigned() {
-    let head = TestLog::new(3).checkpoint(3);
-    let witness = Witness::new(NAME, 1);
-    let text = format!("{head}more\n");
+    let checkpoint = TestLog::new(3).checkpoint(3);
+    let witness = MlDsaWitness::new(WITNESS_NAME, 1);
+    let text = format!("{checkpoint}more\n");
     let mut note = Note::unsigned(&*text).unwrap();
-    note.push(crate::proof::keys::sign_log(&shop_key(), ORDERS, &text).unwrap()).unwrap();
-    note.push(witness.cosign_head(&head)).unwrap();
-    assert_eq!(witnesses(&note.to_string(), &keys(&[&witness])).unwrap(), [NAME]);
+    note.push(crate::proof::keys::sign_as_log(&shop_log_key(), ORDERS_ORIGIN, &text).unwrap())
+        .unwrap();
+    note.push(witness.cosign_checkpoint(&checkpoint)).unwrap();
+    assert_eq!(
+        verified_witness_names(&note.to_string(), &trusted_keys(&[&witness])).unwrap(),
+        [WITNESS_NAME]
+    );
 }
 
 #[test]
 fn a_receipt_counts_ml_dsa_witnesses() {
     let log = TestLog::new(9);
-    let witness = Witness::new(NAME, 1);
-    let head = log.checkpoint(9);
-    let note = signed(&head, &[witness.cosign_head(&head)]);
+    let witness = MlDsaWitness::new(WITNESS_NAME, 1);
+    let checkpoint = log.checkpoint(9);
+    let note = signed_note(&checkpoint, &[witness.cosign_checkpoint(&checkpoint)]);
     let proof = TlogProof::new(5, inclusion_path(&log, 5, 9).unwrap(), note).unwrap();
     let receipt = Receipt::new(log.leaves[5].clone(), &proof).encode();
     let required = CheckOptions { witnesses_min: 1, ..Default::default() };
-    let verdict = check(&receipt, &keys(&[&witness]), required).unwrap();
+    let verdict = check(&receipt, &trusted_keys(&[&witness]), required).unwrap();
     assert_eq!(verdict.witnesses.len(), 1);
-    assert_eq!(check(&receipt, &keys(&[]), required).unwrap_err().code(), Code::Unverified);
+    assert_eq!(check(&receipt, &trusted_keys(&[]), required).unwrap_err().code(), Code::Unverified);
 }

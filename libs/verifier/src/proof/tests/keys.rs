@@ -2,26 +2,26 @@
 
 use proptest::prelude::*;
 
-use super::fixture::{self, seed};
+use super::fixture::{self, test_key_seed};
 use crate::error::Code;
 use crate::limits::VERIFIER_KEYS_MAX;
 use crate::proof::*;
 
-fn refused(text: &str) -> String {
+fn parse_error_detail(text: &str) -> String {
     let error = VerifierKeys::parse(text).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument, "{text:?}: {error}");
     error.detail().to_owned()
 }
 
-fn log(name: &str, first: u8) -> SigningKey {
-    SigningKey::from_seed(name, KeyKind::Log, &seed(first)).unwrap()
+fn log_key(name: &str, first_seed_byte: u8) -> SigningKey {
+    SigningKey::from_seed(name, KeyKind::Log, &test_key_seed(first_seed_byte)).unwrap()
 }
 
 #[test]
 fn the_keys_of_the_fixture_have_the_text_that_others_read() {
-    assert_eq!(fixture::log_key().verifier().to_string(), fixture::LOG);
-    assert_eq!(fixture::witness_key().verifier().to_string(), fixture::WITNESS);
-    for text in [fixture::LOG, fixture::WITNESS] {
+    assert_eq!(fixture::log_key().verifier().to_string(), fixture::LOG_VERIFIER_KEY);
+    assert_eq!(fixture::witness_key().verifier().to_string(), fixture::WITNESS_VERIFIER_KEY);
+    for text in [fixture::LOG_VERIFIER_KEY, fixture::WITNESS_VERIFIER_KEY] {
         assert_eq!(VerifierKey::parse(text).unwrap().to_string(), text);
     }
 }
@@ -34,10 +34,10 @@ fn a_signing_key_has_the_text_form_of_go_and_reads_back() {
         "PRIVATE+KEY+blockdb.example/orders+b47e2f55+AQABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f"
     );
     for kind in [KeyKind::Log, KeyKind::Witness, KeyKind::Cose] {
-        let key = SigningKey::from_seed("a/b", kind, &seed(9)).unwrap();
-        let read = SigningKey::parse(&format!("{}\n", *key.to_text())).unwrap();
-        assert_eq!((read.verifier(), read.kind()), (key.verifier(), kind));
-        assert_eq!(*read.to_text(), *key.to_text());
+        let key = SigningKey::from_seed("a/b", kind, &test_key_seed(9)).unwrap();
+        let parsed = SigningKey::parse(&format!("{}\n", *key.to_text())).unwrap();
+        assert_eq!((parsed.verifier(), parsed.kind()), (key.verifier(), kind));
+        assert_eq!(*parsed.to_text(), *key.to_text());
         let verifier = key.verifier();
         assert_eq!(VerifierKey::parse(&verifier.to_string()).unwrap(), verifier);
     }
@@ -61,20 +61,20 @@ fn no_secret_is_shown_by_debug_or_in_an_error() {
 
 #[test]
 fn a_key_with_one_changed_character_is_refused() {
-    for (at, _) in fixture::LOG.char_indices() {
-        let mut text = fixture::LOG.to_owned().into_bytes();
-        text[at] ^= 1;
+    for (offset, _) in fixture::LOG_VERIFIER_KEY.char_indices() {
+        let mut text = fixture::LOG_VERIFIER_KEY.to_owned().into_bytes();
+        text[offset] ^= 1;
         if let Ok(text) = String::from_utf8(text) {
-            refused(&text);
+            parse_error_detail(&text);
         }
     }
 }
 
 #[test]
 fn an_invalid_key_is_refused_with_its_line() {
-    let good = fixture::LOG;
-    let ecdsa = "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8";
-    VerifierKeys::parse(ecdsa).unwrap();
+    let valid_line = fixture::LOG_VERIFIER_KEY;
+    let go_sumdb_key = "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8";
+    VerifierKeys::parse(go_sumdb_key).unwrap();
     for (bad, reason) in [
         ("", "no verifier key"),
         ("# nothing\n\n", "no verifier key"),
@@ -86,16 +86,16 @@ fn an_invalid_key_is_refused_with_its_line() {
         ("a+b47e2f55+AQ==", "type 0x01"),
         ("a+b47e2f55+AgAA", "type 0x02"),
         ("a+b47e2f55+BgAA", "ML-DSA-44 key of 1312 bytes (0x06)"),
-        (&format!("{good}\n{good} unless 5"), "line 2: unexpected text after the key"),
-        (&format!("{good} until"), "after the key"),
-        (&format!("{good} until 05"), "leading zeros"),
-        (&format!("{good} until 5 6"), "after the key"),
-        (&format!("log {good}"), "line 1"),
+        (&format!("{valid_line}\n{valid_line} unless 5"), "line 2: unexpected text after the key"),
+        (&format!("{valid_line} until"), "after the key"),
+        (&format!("{valid_line} until 05"), "leading zeros"),
+        (&format!("{valid_line} until 5 6"), "after the key"),
+        (&format!("log {valid_line}"), "line 1"),
     ] {
-        let detail = refused(bad);
+        let detail = parse_error_detail(bad);
         assert!(detail.contains(reason), "{bad:?}: {detail}");
     }
-    let many = format!("{good}\n").repeat(VERIFIER_KEYS_MAX + 1);
+    let many = format!("{valid_line}\n").repeat(VERIFIER_KEYS_MAX + 1);
     assert_eq!(VerifierKeys::parse(&many).unwrap_err().code(), Code::TooLarge);
 }
 
@@ -104,16 +104,17 @@ fn a_public_key_under_which_anyone_can_sign_is_refused() {
     // The neutral element, and a point of order eight.
     let mut neutral = [0; 32];
     neutral[0] = 1;
-    let eight = super::hash("c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a");
-    for public in [neutral, eight, [0; 32], [0xff; 32]] {
+    let order_eight_point =
+        super::hash_from_hex("c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a");
+    for public in [neutral, order_eight_point, [0; 32], [0xff; 32]] {
         assert!(VerifierKey::new("a", KeyKind::Log, &public).is_err());
     }
 }
 
 #[test]
 fn a_key_covers_its_name_and_the_origins_one_level_below_it() {
-    let key = log("blockdb.example/shop", 1).verifier();
-    for (origin, covered) in [
+    let key = log_key("blockdb.example/shop", 1).verifier();
+    for (origin, is_covered) in [
         ("blockdb.example/shop", true),
         ("blockdb.example/shop/orders", true),
         ("blockdb.example/shop/orders~2", true),
@@ -125,8 +126,8 @@ fn a_key_covers_its_name_and_the_origins_one_level_below_it() {
         ("x/blockdb.example/shop/orders", false),
         ("", false),
     ] {
-        assert_eq!(key.covers(origin), covered, "{origin}");
-        assert_eq!(key.for_origin(origin).is_ok(), covered, "{origin}");
+        assert_eq!(key.covers(origin), is_covered, "{origin}");
+        assert_eq!(key.for_origin(origin).is_ok(), is_covered, "{origin}");
     }
     let orders = key.for_origin("blockdb.example/shop/orders").unwrap();
     assert_eq!(orders.public_bytes(), key.public_bytes());
@@ -138,11 +139,14 @@ fn a_key_covers_its_name_and_the_origins_one_level_below_it() {
 
 #[test]
 fn a_file_holds_newer_and_older_keys_comments_and_revocations() {
-    let (new, old) = (log("d", 1).verifier(), log("d", 2).verifier());
-    let text = format!("# keys of d\n\n  {new}  \r\n{old} until 40\n{}\n", fixture::WITNESS);
+    let (new, old) = (log_key("d", 1).verifier(), log_key("d", 2).verifier());
+    let text =
+        format!("# keys of d\n\n  {new}  \r\n{old} until 40\n{}\n", fixture::WITNESS_VERIFIER_KEY);
     let keys = VerifierKeys::parse(&text).unwrap();
-    let untils: Vec<Option<u64>> = keys.iter().map(VerifierKey::until).collect();
-    assert_eq!(untils, [None, Some(40), None]);
+    // `until` is the largest checkpoint size for which a revoked key is trusted, and `None` for other keys.
+    let revocation_sizes: Vec<Option<u64>> = keys.iter().map(VerifierKey::until).collect();
+    assert_eq!(revocation_sizes, [None, Some(40), None]);
+    // `logs` and `cose` return the keys that may sign checkpoints and COSE receipts of an origin.
     assert_eq!(keys.logs("d/c").len(), 2);
     assert_eq!(keys.logs("e/c").len(), 0);
     assert_eq!((keys.cose("d/c").len(), keys.witnesses().count()), (0, 1));
@@ -150,7 +154,7 @@ fn a_file_holds_newer_and_older_keys_comments_and_revocations() {
 
 #[test]
 fn a_file_can_hold_a_revoked_key_of_thousands_of_logs() {
-    let revoked = log("d", 2).verifier();
+    let revoked = log_key("d", 2).verifier();
     let line = |number: u64| {
         let key = revoked.for_origin(&format!("d/{number}")).unwrap();
         format!("{key} until {number}\n")
@@ -162,7 +166,8 @@ fn a_file_can_hold_a_revoked_key_of_thousands_of_logs() {
 
 #[test]
 fn keys_of_unknown_types_are_skipped_and_named() {
-    let text = format!("{}\na+b47e2f55+BQAA\nb/c+00000000+/gAA until 5\n", fixture::LOG);
+    let text =
+        format!("{}\na+b47e2f55+BQAA\nb/c+00000000+/gAA until 5\n", fixture::LOG_VERIFIER_KEY);
     let keys = VerifierKeys::parse(&text).unwrap();
     assert_eq!(keys.iter().count(), 1);
     assert_eq!(keys.skipped(), ["a (type 0x05)", "b/c (type 0xfe)"]);
@@ -170,7 +175,7 @@ fn keys_of_unknown_types_are_skipped_and_named() {
 
 #[test]
 fn of_lines_with_one_key_the_longest_name_decides_and_then_the_least_trust() {
-    let key = |name| log(name, 1).verifier();
+    let key = |name| log_key(name, 1).verifier();
     let mut keys = VerifierKeys::new();
     for key in [
         key("d").revoked_after(10),
@@ -181,15 +186,17 @@ fn of_lines_with_one_key_the_longest_name_decides_and_then_the_least_trust() {
     ] {
         keys.push(key).unwrap();
     }
-    let until = |origin: &str| keys.logs(origin).iter().map(VerifierKey::until).collect::<Vec<_>>();
-    assert_eq!(until("d/c"), [Some(20)]);
-    assert_eq!(until("d/e"), [None]);
-    assert_eq!(until("d/f"), [Some(10)]);
+    let revocation_sizes =
+        |origin: &str| keys.logs(origin).iter().map(VerifierKey::until).collect::<Vec<_>>();
+    assert_eq!(revocation_sizes("d/c"), [Some(20)]);
+    assert_eq!(revocation_sizes("d/e"), [None]);
+    assert_eq!(revocation_sizes("d/f"), [Some(10)]);
 }
 
 #[test]
 fn a_public_key_is_written_as_pem_for_cose_tools() {
-    let pem = SigningKey::from_seed("a", KeyKind::Cose, &seed(0)).unwrap().verifier().to_pem();
+    let pem =
+        SigningKey::from_seed("a", KeyKind::Cose, &test_key_seed(0)).unwrap().verifier().to_pem();
     // The private and public key of these 32 bytes equal those of other RFC 8032 implementations.
     let expected = "-----BEGIN PUBLIC KEY-----\n\
         MCowBQYDK2VwAyEAA6EHv/POEL4dcN0Y50vAmWfk1jCbpQ1fHdyGZBJVMbg=\n\
@@ -211,16 +218,23 @@ proptest! {
 #[test]
 fn a_file_of_keys_can_hold_checkpoints_as_they_are_printed() {
     let log = super::TestLog::new(9);
-    let first = log.note(3);
-    let second = log.note(9);
-    let text = format!("{first}{}\n{second}{}\nwitnesses 1\n", fixture::LOG, fixture::WITNESS);
+    let first = log.signed_note(3);
+    let second = log.signed_note(9);
+    let text = format!(
+        "{first}{}\n{second}{}\nwitnesses 1\n",
+        fixture::LOG_VERIFIER_KEY,
+        fixture::WITNESS_VERIFIER_KEY
+    );
     for text in [text.clone(), text.replace('\n', "\r\n")] {
         let keys = VerifierKeys::parse(&text).unwrap();
-        let notes: Vec<&str> = keys.checkpoints().iter().map(|kept| kept.note.as_str()).collect();
+        let notes: Vec<&str> =
+            keys.checkpoints().iter().map(|pinned| pinned.note.as_str()).collect();
         assert_eq!(notes, [&first, &second]);
         assert_eq!((keys.iter().count(), keys.witnesses_min()), (2, 1));
         assert_eq!(VerifierKeys::parse(&keys.to_string()).unwrap(), keys);
     }
-    let cut = format!("{}\n{}", fixture::LOG, log.checkpoint(3));
-    assert!(refused(&cut).starts_with("line 2: this checkpoint has no signature"));
+    let unsigned_text = format!("{}\n{}", fixture::LOG_VERIFIER_KEY, log.checkpoint(3));
+    assert!(
+        parse_error_detail(&unsigned_text).starts_with("line 2: this checkpoint has no signature")
+    );
 }

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{hash, hex, is_violation, unhex};
+use super::{hash_from_hex, hex, is_integrity_violation, unhex};
 use crate::error::Code;
 use crate::proof::*;
 
@@ -41,10 +41,10 @@ fn the_documented_leaf_has_these_bytes() {
     assert_eq!(Leaf::decode(&unhex(EXAMPLE_LEAF)).unwrap(), leaf);
 
     leaf.as_ref().check_body(&salt, &body).unwrap();
-    let mut other = salt;
-    other[0] ^= 1;
-    assert!(is_violation(leaf.as_ref().check_body(&other, &body)));
-    assert!(is_violation(leaf.as_ref().check_body(&salt, &body[1..])));
+    let mut other_salt = salt;
+    other_salt[0] ^= 1;
+    assert!(is_integrity_violation(leaf.as_ref().check_body(&other_salt, &body)));
+    assert!(is_integrity_violation(leaf.as_ref().check_body(&salt, &body[1..])));
     let newer = Leaf { commit_alg: 2, ..leaf };
     assert_eq!(newer.as_ref().check_body(&salt, &body).unwrap_err().code(), Code::Unsupported);
 }
@@ -66,9 +66,9 @@ fn the_documented_leaf_of_a_personal_key_has_these_bytes() {
     decoded.check_body(&salt, &body).unwrap();
     assert_eq!(decoded.key_and_document(&body).unwrap(), ("ada@x", &unhex("a1616e01")[..]));
     // The version says whether the body contains the key.
-    let mut older = documented.clone();
-    older[1] = 1;
-    assert!(is_violation(decode_leaf(&older)));
+    let mut with_version_1 = documented.clone();
+    with_version_1[1] = 1;
+    assert!(is_integrity_violation(decode_leaf(&with_version_1)));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn the_documented_block_header_has_these_bytes() {
         previous_hash: [0; 32],
         first_seq: 0,
         count: 1024,
-        merkle_root: hash(EXAMPLE_LEAF_HASH),
+        merkle_root: hash_from_hex(EXAMPLE_LEAF_HASH),
         timestamp: 1_795_496_400_000_000,
     };
     let collection = std::array::from_fn(|n| 0xa0 + n as u8);
@@ -100,8 +100,8 @@ fn the_documented_block_header_has_these_bytes() {
 
 #[test]
 fn a_leaf_with_fields_of_another_kind_is_refused() {
-    let good = unhex(EXAMPLE_LEAF);
-    for (what, at, length, replacement) in [
+    let valid_bytes = unhex(EXAMPLE_LEAF);
+    for (case_name, offset, length, replacement) in [
         ("a record without key", 21, 4, "f6"),
         ("a record without revision", 25, 1, "f6"),
         ("a record without schema", 36, 1, "f6"),
@@ -117,16 +117,16 @@ fn a_leaf_with_fields_of_another_kind_is_refused() {
         ("a tagged time", 27, 0, "c1"),
         ("a byte behind", 76, 0, "00"),
     ] {
-        let mut bytes = good.clone();
-        bytes.splice(at..at + length, unhex(replacement));
+        let mut bytes = valid_bytes.clone();
+        bytes.splice(offset..offset + length, unhex(replacement));
         let error = decode_leaf(&bytes).unwrap_err();
-        assert_eq!(error.code(), Code::IntegrityViolation, "{what}: {error}");
+        assert_eq!(error.code(), Code::IntegrityViolation, "{case_name}: {error}");
     }
-    let mut newer = good.clone();
+    let mut newer = valid_bytes.clone();
     newer[1] = 3;
     assert_eq!(decode_leaf(&newer).unwrap_err().code(), Code::Unsupported);
-    for length in 0..good.len() {
-        assert!(decode_leaf(&good[..length]).is_err());
+    for length in 0..valid_bytes.len() {
+        assert!(decode_leaf(&valid_bytes[..length]).is_err());
     }
     assert_eq!(decode_leaf(&vec![0; 65_536]).unwrap_err().code(), Code::TooLarge);
 }
@@ -136,9 +136,9 @@ fn any_leaf() -> impl Strategy<Value = Leaf> {
     let bytes = |length: usize| prop::collection::vec(any::<u8>(), 0..length);
     let identity = (0..6_u8, number(), any::<[u8; 16]>(), any::<i64>());
     let record = (prop::option::of(bytes(300)), number(), prop::option::of(number()), number());
-    let origin = (prop::option::of(bytes(40)), prop::option::of(".{0,20}"));
+    let txn_and_actor = (prop::option::of(bytes(40)), prop::option::of(".{0,20}"));
     let body = (any::<u8>(), any::<[u8; 32]>(), number());
-    (identity, record, origin, body).prop_map(|(identity, record, (txn, actor), body)| {
+    (identity, record, txn_and_actor, body).prop_map(|(identity, record, (txn, actor), body)| {
         let kind = LeafKind::from_number(identity.0).unwrap();
         let is_header = kind == LeafKind::BlockHeader;
         Leaf {
@@ -166,12 +166,12 @@ proptest! {
     fn a_leaf_has_one_encoding_and_it_reads_back(leaf in any_leaf()) {
         let bytes = leaf.encode();
         prop_assert_eq!(Leaf::decode(&bytes).unwrap(), leaf);
-        for at in 0..bytes.len() {
+        for offset in 0..bytes.len() {
             for bit in 0..8 {
-                let mut changed = bytes.clone();
-                changed[at] ^= 1 << bit;
-                if let Ok(other) = decode_leaf(&changed) {
-                    prop_assert_eq!(other.to_owned().encode(), changed);
+                let mut mutated_bytes = bytes.clone();
+                mutated_bytes[offset] ^= 1 << bit;
+                if let Ok(other) = decode_leaf(&mutated_bytes) {
+                    prop_assert_eq!(other.to_owned().encode(), mutated_bytes);
                 }
             }
         }
@@ -192,14 +192,14 @@ proptest! {
         prop_assert_eq!(BlockHeader::decode(&body).unwrap(), header.clone());
         let leaf = header.leaf([7; 16], 9);
         prop_assert_eq!(decode_leaf(&leaf).unwrap().time_us, timestamp);
-        for at in 0..body.len() {
-            prop_assert!(BlockHeader::decode(&body[..at]).is_err());
+        for offset in 0..body.len() {
+            prop_assert!(BlockHeader::decode(&body[..offset]).is_err());
             for bit in 0..8 {
-                let mut changed = body.clone();
-                changed[at] ^= 1 << bit;
-                if let Ok(other) = BlockHeader::decode(&changed) {
+                let mut mutated_bytes = body.clone();
+                mutated_bytes[offset] ^= 1 << bit;
+                if let Ok(other) = BlockHeader::decode(&mutated_bytes) {
                     prop_assert_ne!(&other, &header);
-                    prop_assert_eq!(other.body(), changed);
+                    prop_assert_eq!(other.body(), mutated_bytes);
                 }
             }
         }

@@ -2,23 +2,23 @@
 
 use proptest::prelude::*;
 
-use super::is_violation;
+use super::is_integrity_violation;
 use crate::error::Code;
 use crate::proof::note::check_name;
 use crate::proof::*;
 
 /// The example in the specification.
 const EXAMPLE_KEY: &str = "example.com/foo+530d903a+AekyeRrm56hApGFkyQR4ZCbV54Id2LKaANYcrnKv3U2k";
-const EXAMPLE: &str = "This is an example message.\n\n\u{2014} example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=\n";
+const EXAMPLE_NOTE: &str = "This is an example message.\n\n\u{2014} example.com/foo Uw2QOkn8srV1yJGh2VYRlL1Tnagv1YEq6TfXppzi2ONncAlTgK7Ztg1ERYNZXsYjOBH3mFXmRKuwHjG1Yu72IneyaQM=\n";
 
-fn key(name: &str, kind: KeyKind, seed: u8) -> SigningKey {
-    SigningKey::from_seed(name, kind, &[seed; 32]).unwrap()
+fn signing_key(name: &str, kind: KeyKind, seed_byte: u8) -> SigningKey {
+    SigningKey::from_seed(name, kind, &[seed_byte; 32]).unwrap()
 }
 
-fn signed(text: &str, keys: &[&SigningKey]) -> Note {
+fn signed_note(text: &str, keys: &[&SigningKey]) -> Note {
     let mut note = Note::unsigned(text).unwrap();
     for key in keys {
-        let signature = crate::proof::keys::sign_log(*key, key.name(), text).unwrap();
+        let signature = crate::proof::keys::sign_as_log(*key, key.name(), text).unwrap();
         note.push(signature).unwrap();
     }
     note
@@ -26,25 +26,26 @@ fn signed(text: &str, keys: &[&SigningKey]) -> Note {
 
 #[test]
 fn the_example_of_the_specification_verifies() {
-    let note = Note::parse(EXAMPLE).unwrap();
+    let note = Note::parse(EXAMPLE_NOTE).unwrap();
     assert_eq!(note.text(), "This is an example message.\n");
-    assert_eq!(note.to_string(), EXAMPLE);
+    assert_eq!(note.to_string(), EXAMPLE_NOTE);
     let key = VerifierKey::parse(EXAMPLE_KEY).unwrap();
     assert_eq!(key.to_string(), EXAMPLE_KEY);
     let signers = note.signers(std::slice::from_ref(&key)).unwrap();
+    // `key` is an index into the given keys. Only the signature of a witness has a time.
     assert_eq!((signers.len(), signers[0].key, signers[0].time_s), (1, 0, None));
-    let changed = EXAMPLE.replace("message", "massage");
-    assert!(is_violation(Note::parse(&changed).unwrap().signers(&[key])));
+    let changed = EXAMPLE_NOTE.replace("message", "massage");
+    assert!(is_integrity_violation(Note::parse(&changed).unwrap().signers(&[key])));
 }
 
 #[test]
 fn the_text_ends_at_the_last_blank_line() {
-    let key = key("a", KeyKind::Log, 1);
+    let key = signing_key("a", KeyKind::Log, 1);
     for text in ["x\n", "\n", "x\n\ny\n", "x\n\n\n", "\u{2014} a AAAAAAA=\n\n\u{2014}\n"] {
-        let note = signed(text, &[&key]).to_string();
-        let read = Note::parse(&note).unwrap();
-        assert_eq!((read.text(), read.to_string()), (text, note.clone()));
-        assert_eq!(read.signers(&[key.verifier()]).unwrap().len(), 1);
+        let note = signed_note(text, &[&key]).to_string();
+        let parsed = Note::parse(&note).unwrap();
+        assert_eq!((parsed.text(), parsed.to_string()), (text, note.clone()));
+        assert_eq!(parsed.signers(&[key.verifier()]).unwrap().len(), 1);
     }
 }
 
@@ -53,8 +54,8 @@ fn an_invalid_note_is_refused() {
     let line = "\u{2014} a AAAAAAA=\n";
     let good = format!("x\n\n{line}");
     Note::parse(&good).unwrap();
-    let many = |count: usize| format!("x\n\n{}", line.repeat(count));
-    Note::parse(&many(100)).unwrap();
+    let with_signature_count = |count: usize| format!("x\n\n{}", line.repeat(count));
+    Note::parse(&with_signature_count(100)).unwrap();
     for bad in [
         String::new(),
         "x".to_owned(),
@@ -83,10 +84,10 @@ fn an_invalid_note_is_refused() {
         good.replace("AAAAAAA=", "AAAAA-A="),
         good.replace("AAAAAAA=", "AAAAAAA= "),
         good.replace("AAAAAAA=", ""),
-        many(101),
+        with_signature_count(101),
         format!("{}\n\n{line}", "x".repeat(crate::limits::NOTE_BYTES_MAX)),
     ] {
-        assert!(is_violation(Note::parse(&bad)), "{bad:?}");
+        assert!(is_integrity_violation(Note::parse(&bad)), "{bad:?}");
     }
     for bad in ["", "x", "x\ny", "x\t\n", "\u{1f}\n"] {
         assert_eq!(Note::unsigned(bad).unwrap_err().code(), Code::InvalidArgument, "{bad:?}");
@@ -95,9 +96,12 @@ fn an_invalid_note_is_refused() {
 
 #[test]
 fn a_line_of_an_unknown_key_is_ignored_and_one_of_a_known_key_must_hold() {
-    let (a, b, other) =
-        (key("a", KeyKind::Log, 1), key("b", KeyKind::Log, 2), key("a", KeyKind::Log, 3));
-    let note = signed("x\n", &[&a, &b]);
+    let (a, b, other) = (
+        signing_key("a", KeyKind::Log, 1),
+        signing_key("b", KeyKind::Log, 2),
+        signing_key("a", KeyKind::Log, 3),
+    );
+    let note = signed_note("x\n", &[&a, &b]);
     let a = a.verifier();
     let b = b.verifier();
     let other = other.verifier();
@@ -113,53 +117,56 @@ fn a_line_of_an_unknown_key_is_ignored_and_one_of_a_known_key_must_hold() {
         line.signature[9] ^= u8::from(number == 0);
         broken.push(line).unwrap();
     }
-    assert!(is_violation(broken.signers(&[a, b.clone()])));
+    assert!(is_integrity_violation(broken.signers(&[a, b.clone()])));
     assert_eq!(broken.signers(&[b]).unwrap().len(), 1);
 }
 
 #[test]
 fn a_line_that_only_other_programs_write_is_ignored_unless_it_names_a_known_key() {
-    let (a, b) = (key("a", KeyKind::Log, 1), key("b", KeyKind::Log, 2));
-    let long = format!("\u{2014} {} AAAAAAA=", "x".repeat(300));
-    let padded = "\u{2014} w AAAAAAB=";
-    let signed = signed("x\n", &[&a, &b]).to_string();
-    let (first, last) = signed.rsplit_once("\u{2014} b").unwrap();
-    let text = format!("{first}{long}\n{padded}\n\u{2014} b{last}{padded}\n");
+    let (a, b) = (signing_key("a", KeyKind::Log, 1), signing_key("b", KeyKind::Log, 2));
+    let long_name_line = format!("\u{2014} {} AAAAAAA=", "x".repeat(300));
+    let non_canonical_base64_line = "\u{2014} w AAAAAAB=";
+    let signed = signed_note("x\n", &[&a, &b]).to_string();
+    let (before_second_signature, second_signature_rest) =
+        signed.rsplit_once("\u{2014} b").unwrap();
+    let text = format!(
+        "{before_second_signature}{long_name_line}\n{non_canonical_base64_line}\n\u{2014} b{second_signature_rest}{non_canonical_base64_line}\n"
+    );
     let note = Note::parse(&text).unwrap();
     assert_eq!(note.to_string(), text);
     assert_eq!(note.signatures().len(), 2);
     assert_eq!(note.signers(&[a.verifier(), b.verifier()]).unwrap().len(), 2);
-    let known = key("w", KeyKind::Log, 3).verifier();
-    assert!(is_violation(note.signers(&[a.verifier(), known])));
+    let known = signing_key("w", KeyKind::Log, 3).verifier();
+    assert!(is_integrity_violation(note.signers(&[a.verifier(), known])));
 }
 
 #[test]
 fn a_key_that_signed_twice_counts_once_and_both_lines_must_hold() {
-    let a = key("a", KeyKind::Log, 1);
-    let twice = signed("x\n", &[&a, &a]);
-    assert_eq!(twice.signers(&[a.verifier()]).unwrap().len(), 1);
-    let mut note = signed("x\n", &[&a]);
+    let a = signing_key("a", KeyKind::Log, 1);
+    let signed_twice = signed_note("x\n", &[&a, &a]);
+    assert_eq!(signed_twice.signers(&[a.verifier()]).unwrap().len(), 1);
+    let mut note = signed_note("x\n", &[&a]);
     let mut line = note.signatures()[0].clone();
     line.signature[0] ^= 1;
     note.push(line).unwrap();
-    assert!(is_violation(note.signers(&[a.verifier()])));
+    assert!(is_integrity_violation(note.signers(&[a.verifier()])));
 }
 
 #[test]
 fn a_signature_of_one_kind_is_never_taken_for_another() {
-    let witness = key("w", KeyKind::Witness, 1);
-    let log = key("w", KeyKind::Log, 1);
-    let mut note = signed("x\n", &[&log]);
+    let witness = signing_key("w", KeyKind::Witness, 1);
+    let log = signing_key("w", KeyKind::Log, 1);
+    let mut note = signed_note("x\n", &[&log]);
     note.push(witness.cosign("x\n", 7).unwrap()).unwrap();
     let signers = note.signers(&[witness.verifier()]).unwrap();
     assert_eq!((signers.len(), signers[0].time_s), (1, Some(7)));
-    let mut claimed = Note::unsigned("x\n").unwrap();
+    let mut forged_note = Note::unsigned("x\n").unwrap();
     let mut line = note.signatures()[0].clone();
     line.key_id = witness.verifier().id();
-    claimed.push(line).unwrap();
-    assert!(is_violation(claimed.signers(&[witness.verifier()])));
+    forged_note.push(line).unwrap();
+    assert!(is_integrity_violation(forged_note.signers(&[witness.verifier()])));
     assert!(witness.cosign("x\n", 1 << 63).is_err());
-    assert!(crate::proof::keys::sign_log(&witness, "w", "x\n").is_err());
+    assert!(crate::proof::keys::sign_as_log(&witness, "w", "x\n").is_err());
     assert!(log.cosign("x\n", 7).is_err());
 }
 
@@ -177,9 +184,9 @@ proptest! {
     #[test]
     fn arbitrary_text_is_read_without_a_panic_and_written_as_it_was(
         text in "([ax\n]|\u{2014} a [A-Za-z0-9+/]{8}\n){0,6}",
-        any in ".{0,80}",
+        arbitrary_text in ".{0,80}",
     ) {
-        for text in [text, any] {
+        for text in [text, arbitrary_text] {
             if let Ok(note) = Note::parse(&text) {
                 prop_assert_eq!(note.to_string(), text);
             }

@@ -20,7 +20,7 @@ impl ReferenceTree {
         ReferenceTree { leaves, cache: RefCell::default() }
     }
 
-    pub(super) fn numbered(count: usize) -> Self {
+    pub(super) fn with_numbered_leaves(count: usize) -> Self {
         ReferenceTree::new((0..count).map(|n| format!("record {n}").into_bytes()).collect())
     }
 
@@ -32,7 +32,7 @@ impl ReferenceTree {
             0 => Vec::new(),
             1 => [&[0], &self.leaves[start][..]].concat(),
             n => {
-                let middle = start + split(n);
+                let middle = start + split_point(n);
                 [&[1], &self.tree_hash(start, middle)[..], &self.tree_hash(middle, end)].concat()
             }
         };
@@ -45,39 +45,54 @@ impl ReferenceTree {
         self.tree_hash(0, size)
     }
 
-    pub(super) fn path(&self, m: usize, start: usize, end: usize) -> Vec<Hash> {
+    pub(super) fn inclusion_path(&self, leaf_index: usize, start: usize, end: usize) -> Vec<Hash> {
         let n = end - start;
         if n <= 1 {
             return Vec::new();
         }
-        let middle = start + split(n);
-        let (mut path, other) = if m < split(n) {
-            (self.path(m, start, middle), self.tree_hash(middle, end))
+        let middle = start + split_point(n);
+        let (mut path, sibling_hash) = if leaf_index < split_point(n) {
+            (self.inclusion_path(leaf_index, start, middle), self.tree_hash(middle, end))
         } else {
-            (self.path(m - split(n), middle, end), self.tree_hash(start, middle))
+            (
+                self.inclusion_path(leaf_index - split_point(n), middle, end),
+                self.tree_hash(start, middle),
+            )
         };
-        path.push(other);
+        path.push(sibling_hash);
         path
     }
 
-    pub(super) fn subproof(&self, m: usize, start: usize, end: usize, complete: bool) -> Vec<Hash> {
+    pub(super) fn consistency_subproof(
+        &self,
+        old_size: usize,
+        start: usize,
+        end: usize,
+        is_whole_old_tree: bool,
+    ) -> Vec<Hash> {
         let n = end - start;
-        if m == n {
-            return if complete { Vec::new() } else { vec![self.tree_hash(start, end)] };
+        if old_size == n {
+            return if is_whole_old_tree { Vec::new() } else { vec![self.tree_hash(start, end)] };
         }
-        let middle = start + split(n);
-        let (mut path, other) = if m <= split(n) {
-            (self.subproof(m, start, middle, complete), self.tree_hash(middle, end))
+        let middle = start + split_point(n);
+        let (mut path, sibling_hash) = if old_size <= split_point(n) {
+            (
+                self.consistency_subproof(old_size, start, middle, is_whole_old_tree),
+                self.tree_hash(middle, end),
+            )
         } else {
-            (self.subproof(m - split(n), middle, end, false), self.tree_hash(start, middle))
+            (
+                self.consistency_subproof(old_size - split_point(n), middle, end, false),
+                self.tree_hash(start, middle),
+            )
         };
-        path.push(other);
+        path.push(sibling_hash);
         path
     }
 }
 
 /// The largest power of two below `n`, found by a search.
-pub(super) fn split(n: usize) -> usize {
+pub(super) fn split_point(n: usize) -> usize {
     let mut k = 1;
     while 2 * k < n {
         k *= 2;

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::is_violation;
+use super::is_integrity_violation;
 use crate::error::Code;
 use crate::proof::Hash;
 use crate::proof::tlog_tiles::*;
@@ -90,9 +90,10 @@ fn a_log_of_70_000_leaves_has_the_files_of_another_implementation() {
     assert_eq!(paths(tile_files(256)), ["tile/0/000", "tile/1/000.p/1"]);
     assert_eq!(paths(tile_files(255)), ["tile/0/000.p/255"]);
     assert_eq!(paths(tile_files(0)).len() + paths(bundle_files(0)).len(), 0);
-    let largest = tile_files(u64::MAX).take(1).next().unwrap();
-    assert_eq!(largest.to_string(), "tile/0/000");
-    assert_eq!(largest.hash_bytes(), 8192);
+    let first_file_of_largest_log = tile_files(u64::MAX).take(1).next().unwrap();
+    assert_eq!(first_file_of_largest_log.to_string(), "tile/0/000");
+    // `hash_file_bytes` is the length of the file.
+    assert_eq!(first_file_of_largest_log.hash_file_bytes(), 8192);
 }
 
 #[test]
@@ -103,10 +104,10 @@ fn the_entries_of_the_fixture_have_these_bytes() {
     assert_eq!(super::hex(&bundle), "00000001000001100002202100023031");
     assert_eq!(decode_bundle(&bundle, 5).unwrap(), leaves);
     for width in [0, 4, 6] {
-        assert!(is_violation(decode_bundle(&bundle, width)));
+        assert!(is_integrity_violation(decode_bundle(&bundle, width)));
     }
-    for cut in 0..bundle.len() {
-        assert!(is_violation(decode_bundle(&bundle[..cut], 5)));
+    for truncated_len in 0..bundle.len() {
+        assert!(is_integrity_violation(decode_bundle(&bundle[..truncated_len], 5)));
     }
     push_entry(&mut bundle, &vec![7; 65_535]).unwrap();
     let error = push_entry(&mut bundle, &vec![7; 65_536]).unwrap_err();
@@ -121,7 +122,7 @@ fn a_tile_is_its_hashes_and_a_partial_one_its_beginning() {
     assert_eq!(decode_tile(&tile, 256).unwrap(), hashes);
     assert_eq!(encode_tile(&hashes[..5]), tile[..160]);
     for (bytes, width) in [(160, 4), (160, 6), (159, 5), (161, 5), (0, 1)] {
-        assert!(is_violation(decode_tile(&tile[..bytes], width)));
+        assert!(is_integrity_violation(decode_tile(&tile[..bytes], width)));
     }
 }
 
@@ -146,9 +147,9 @@ proptest! {
             }
         }
         if let Ok(leaves) = decode_bundle(&bundle, count) {
-            let mut again = Vec::new();
-            leaves.iter().for_each(|leaf| push_entry(&mut again, leaf).unwrap());
-            prop_assert_eq!(again, bundle);
+            let mut reencoded = Vec::new();
+            leaves.iter().for_each(|leaf| push_entry(&mut reencoded, leaf).unwrap());
+            prop_assert_eq!(reencoded, bundle);
         }
     }
 }

@@ -4,9 +4,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::is_violation;
+use super::is_integrity_violation;
 use super::reference_tree::ReferenceTree;
-use crate::cases::sample;
+use crate::cases::sample_of_cases;
 use crate::error::{Code, Error, Result};
 use crate::proof::tile::{TileSpan, perfect_root, tile_level_hashes, tile_span};
 use crate::proof::*;
@@ -23,14 +23,15 @@ impl HashSource for Tiles {
 
 #[test]
 fn all_sizes_to_256_give_the_paths_of_the_definition_and_no_index_but_the_right_one() {
-    let reference = ReferenceTree::numbered(256);
+    let reference = ReferenceTree::with_numbered_leaves(256);
     let leaf_hashes: Vec<Hash> = reference.leaves.iter().map(|leaf| hash_leaf(leaf)).collect();
-    for size in (1..=64).chain(sample(4, 65..=256)) {
+    // `sample_of_cases` yields every element in a soak, and one in four otherwise.
+    for size in (1..=64).chain(sample_of_cases(4, 65..=256)) {
         let root = reference.root(size);
         assert_eq!(root_at(&reference, size as u64).unwrap(), root);
         for index in 0..size {
             let path = inclusion_path(&reference, index as u64, size as u64).unwrap();
-            assert_eq!(path, reference.path(index, 0, size), "{index} of {size}");
+            assert_eq!(path, reference.inclusion_path(index, 0, size), "{index} of {size}");
             assert_eq!(path.len(), merkle::inclusion_length(index as u64, size as u64));
             let verify = |index: usize| {
                 let leaf = &leaf_hashes[index % 256];
@@ -38,7 +39,10 @@ fn all_sizes_to_256_give_the_paths_of_the_definition_and_no_index_but_the_right_
             };
             verify(index).unwrap();
             for wrong in [index + 1, index ^ 1, index ^ 2, size - 1, size] {
-                assert!(wrong == index || is_violation(verify(wrong)), "{wrong} of {size}");
+                assert!(
+                    wrong == index || is_integrity_violation(verify(wrong)),
+                    "{wrong} of {size}"
+                );
             }
         }
     }
@@ -46,16 +50,16 @@ fn all_sizes_to_256_give_the_paths_of_the_definition_and_no_index_but_the_right_
 
 #[test]
 fn all_pairs_of_sizes_to_256_give_the_consistency_paths_of_the_definition() {
-    let reference = ReferenceTree::numbered(256);
-    for new in (1..=64).chain(sample(4, 65..=256)) {
+    let reference = ReferenceTree::with_numbered_leaves(256);
+    for new in (1..=64).chain(sample_of_cases(4, 65..=256)) {
         let new_root = reference.root(new);
         for old in 1..=new {
             let old_root = reference.root(old);
             let path = consistency_path(&reference, old as u64, new as u64).unwrap();
-            assert_eq!(path, reference.subproof(old, 0, new, true), "{old} to {new}");
+            assert_eq!(path, reference.consistency_subproof(old, 0, new, true), "{old} to {new}");
             verify_consistency(old as u64, &old_root, new as u64, &new_root, &path).unwrap();
             let wrong = old + 1;
-            assert!(is_violation(verify_consistency(
+            assert!(is_integrity_violation(verify_consistency(
                 wrong as u64,
                 &old_root,
                 new as u64,
@@ -67,55 +71,79 @@ fn all_pairs_of_sizes_to_256_give_the_consistency_paths_of_the_definition() {
 }
 
 /// All changes of a path by one step.
-pub(super) fn mutations(path: &[Hash]) -> Vec<Vec<Hash>> {
-    let mut all = Vec::new();
-    for at in 0..path.len() {
+pub(super) fn path_mutations(path: &[Hash]) -> Vec<Vec<Hash>> {
+    let mut mutations = Vec::new();
+    for index in 0..path.len() {
         let mut flipped = path.to_vec();
-        flipped[at][at % 32] ^= 1 << (at % 8);
-        let mut without = path.to_vec();
-        without.remove(at);
-        all.extend([flipped, without]);
-        if at > 0 && path[at] != path[at - 1] {
+        flipped[index][index % 32] ^= 1 << (index % 8);
+        let mut with_hash_removed = path.to_vec();
+        with_hash_removed.remove(index);
+        mutations.extend([flipped, with_hash_removed]);
+        if index > 0 && path[index] != path[index - 1] {
             let mut swapped = path.to_vec();
-            swapped.swap(at, at - 1);
-            all.push(swapped);
+            swapped.swap(index, index - 1);
+            mutations.push(swapped);
         }
     }
-    for at in 0..=path.len() {
+    for index in 0..=path.len() {
         let mut longer = path.to_vec();
-        longer.insert(at, path.first().copied().unwrap_or([7; 32]));
-        all.push(longer);
+        longer.insert(index, path.first().copied().unwrap_or([7; 32]));
+        mutations.push(longer);
     }
-    all
+    mutations
 }
 
 #[test]
 fn every_path_that_is_changed_cut_lengthened_or_swapped_is_refused() {
-    let reference = ReferenceTree::numbered(70);
-    for size in (1..=20).chain(sample(4, 21..=70)) {
+    let reference = ReferenceTree::with_numbered_leaves(70);
+    for size in (1..=20).chain(sample_of_cases(4, 21..=70)) {
         let root = reference.root(size);
-        let n = size as u64;
+        let tree_size = size as u64;
         for index in 0..size {
             let leaf = reference.tree_hash(index, index + 1);
-            let path = reference.path(index, 0, size);
-            for path in mutations(&path) {
-                assert!(is_violation(verify_inclusion(&leaf, index as u64, n, &path, &root)));
+            let path = reference.inclusion_path(index, 0, size);
+            for path in path_mutations(&path) {
+                assert!(is_integrity_violation(verify_inclusion(
+                    &leaf,
+                    index as u64,
+                    tree_size,
+                    &path,
+                    &root
+                )));
             }
-            let other = reference.root(size - 1);
-            assert!(is_violation(verify_inclusion(&leaf, index as u64, n, &path, &other)));
-            let stranger = hash_leaf(b"stranger");
-            assert!(is_violation(verify_inclusion(&stranger, index as u64, n, &path, &root)));
+            let other_root = reference.root(size - 1);
+            assert!(is_integrity_violation(verify_inclusion(
+                &leaf,
+                index as u64,
+                tree_size,
+                &path,
+                &other_root
+            )));
+            let unknown_leaf = hash_leaf(b"stranger");
+            assert!(is_integrity_violation(verify_inclusion(
+                &unknown_leaf,
+                index as u64,
+                tree_size,
+                &path,
+                &root
+            )));
         }
         for old in 1..=size {
             let old_root = reference.root(old);
-            let m = old as u64;
-            let path = reference.subproof(old, 0, size, true);
-            for path in mutations(&path) {
-                assert!(is_violation(verify_consistency(m, &old_root, n, &root, &path)));
+            let old_size = old as u64;
+            let path = reference.consistency_subproof(old, 0, size, true);
+            for path in path_mutations(&path) {
+                assert!(is_integrity_violation(verify_consistency(
+                    old_size, &old_root, tree_size, &root, &path
+                )));
             }
             if old < size {
-                assert!(is_violation(verify_consistency(m, &root, n, &old_root, &path)));
-                assert!(is_violation(verify_consistency(m, &old_root, n, &old_root, &path)));
+                assert!(is_integrity_violation(verify_consistency(
+                    old_size, &root, tree_size, &old_root, &path
+                )));
+                assert!(is_integrity_violation(verify_consistency(
+                    old_size, &old_root, tree_size, &old_root, &path
+                )));
             }
         }
     }
@@ -139,9 +167,9 @@ fn seventy_thousand_leaves_have_the_root_of_another_implementation_and_proofs_fr
     }
     let root = frontier.root();
     assert_eq!(STANDARD.encode(root), "25Wlw4AqrnlkUtIrNNU+dJybwG++mtIplU2A2Oqj7hY=");
-    for (level, hashes) in [(0, 70_000), (1, 273), (2, 1), (3, 0), (8, 0)] {
-        assert_eq!(tile_level_hashes(size, level), hashes);
-        assert_eq!(tiles.0.get(level as usize).map_or(0, Vec::len) as u64, hashes);
+    for (level, hash_count) in [(0, 70_000), (1, 273), (2, 1), (3, 0), (8, 0)] {
+        assert_eq!(tile_level_hashes(size, level), hash_count);
+        assert_eq!(tiles.0.get(level as usize).map_or(0, Vec::len) as u64, hash_count);
     }
     assert_eq!(root_at(&tiles, size).unwrap(), root);
     for index in (0..size).step_by(4999).chain([255, 256, 65_535, 65_536, size - 1]) {
@@ -157,7 +185,7 @@ fn seventy_thousand_leaves_have_the_root_of_another_implementation_and_proofs_fr
 
 #[test]
 fn a_frontier_restored_from_its_peaks_continues_the_same_tree() {
-    let reference = ReferenceTree::numbered(100);
+    let reference = ReferenceTree::with_numbered_leaves(100);
     let mut frontier = Frontier::new();
     for size in 0..100_u64 {
         assert_eq!(frontier.peaks().len() as u32, size.count_ones());
@@ -185,14 +213,14 @@ fn tile_spans_fold_into_the_nodes_between_tile_levels() {
 
 #[test]
 fn a_source_that_fails_fails_the_path() {
-    struct Broken;
-    impl HashSource for Broken {
+    struct FailingSource;
+    impl HashSource for FailingSource {
         fn node(&self, _: u8, _: u64) -> Result<Hash> {
             Err(Error::new(Code::StorageFailed, "no tile"))
         }
     }
-    assert!(inclusion_path(&Broken, 1, 3).is_err());
-    assert!(consistency_path(&Broken, 1, 3).is_err());
-    assert!(root_at(&Broken, 3).is_err());
-    assert_eq!(root_at(&Broken, 0).unwrap(), empty_root());
+    assert!(inclusion_path(&FailingSource, 1, 3).is_err());
+    assert!(consistency_path(&FailingSource, 1, 3).is_err());
+    assert!(root_at(&FailingSource, 3).is_err());
+    assert_eq!(root_at(&FailingSource, 0).unwrap(), empty_root());
 }

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::reference_tree::ReferenceTree;
-use super::{hash, hex, is_violation, unhex};
+use super::{hash_from_hex, hex, is_integrity_violation, unhex};
 use crate::error::Code;
 use crate::proof::*;
 
@@ -33,22 +33,22 @@ const ROOTS: [&str; 9] = [
     "5dc9da79a70659a9ad559cb701ded9a2ab9d823aad2f4960cfe370eff4604328",
 ];
 
-const L0: &str = "6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d";
-const L1: &str = "96a296d224f285c67bee93c30f8a309157f0daa35dc5b87e410b78630a09cfc7";
-const L2: &str = "0298d122906dcfc10892cb53a73992fc5b9f493ea4c9badb27b791b4127a7fe7";
-const L3: &str = "07506a85fd9dd2f120eb694f86011e5bb4662e5c415a62917033d4a9624487e7";
-const L4: &str = "bc1a0643b12e4d2d7c77918f44e0f4f79a838b6cf9ec5b5c283e1f4d88599e6b";
-const L5: &str = "4271a26be0d8a84f0bd54c8c302e7cb3a3b5d1fa6780a40bcce2873477dab658";
-const L6: &str = "b08693ec2e721597130641e8211e7eedccb4c26413963eee6c1e2ed16ffb1a5f";
-const L7: &str = "46f6ffadd3d06a09ff3c5860d2755c8b9819db7df44251788c7d8e3180de8eb1";
-const N24: &str = "5f083f0a1a33ca076a95279832580db3e0ef4584bdff1f54c8a360f50de3031e";
-const N46: &str = "0ebc5d3437fbe2db158b9f126a1d118e308181031d0a949f8dededebc558ef6a";
-const N68: &str = "ca854ea128ed050b41b35ffc1b87b8eb2bde461e9e3b5596ece6b9d5975a0ae0";
-const N48: &str = "6b47aaf29ee3c2af9af889bc1fb9254dabd31177f16232dd6aab035ca39bf6e4";
+const LEAF_0: &str = "6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d";
+const LEAF_1: &str = "96a296d224f285c67bee93c30f8a309157f0daa35dc5b87e410b78630a09cfc7";
+const LEAF_2: &str = "0298d122906dcfc10892cb53a73992fc5b9f493ea4c9badb27b791b4127a7fe7";
+const LEAF_3: &str = "07506a85fd9dd2f120eb694f86011e5bb4662e5c415a62917033d4a9624487e7";
+const LEAF_4: &str = "bc1a0643b12e4d2d7c77918f44e0f4f79a838b6cf9ec5b5c283e1f4d88599e6b";
+const LEAF_5: &str = "4271a26be0d8a84f0bd54c8c302e7cb3a3b5d1fa6780a40bcce2873477dab658";
+const LEAF_6: &str = "b08693ec2e721597130641e8211e7eedccb4c26413963eee6c1e2ed16ffb1a5f";
+const LEAF_7: &str = "46f6ffadd3d06a09ff3c5860d2755c8b9819db7df44251788c7d8e3180de8eb1";
+const NODE_2_TO_4: &str = "5f083f0a1a33ca076a95279832580db3e0ef4584bdff1f54c8a360f50de3031e";
+const NODE_4_TO_6: &str = "0ebc5d3437fbe2db158b9f126a1d118e308181031d0a949f8dededebc558ef6a";
+const NODE_6_TO_8: &str = "ca854ea128ed050b41b35ffc1b87b8eb2bde461e9e3b5596ece6b9d5975a0ae0";
+const NODE_4_TO_8: &str = "6b47aaf29ee3c2af9af889bc1fb9254dabd31177f16232dd6aab035ca39bf6e4";
 
 impl ReferenceTree {
     /// The tree of [`LEAVES`].
-    fn shared_vectors() -> Self {
+    fn from_shared_vectors() -> Self {
         ReferenceTree::new(LEAVES.iter().map(|leaf| unhex(leaf)).collect())
     }
 }
@@ -56,7 +56,9 @@ impl ReferenceTree {
 #[test]
 fn hashes_are_those_of_other_implementations() {
     assert_eq!(hex(&empty_root()), ROOTS[0]);
-    for (leaf, expected) in LEAVES.iter().zip([L0, L1, L2, L3, L4, L5, L6, L7]) {
+    for (leaf, expected) in
+        LEAVES.iter().zip([LEAF_0, LEAF_1, LEAF_2, LEAF_3, LEAF_4, LEAF_5, LEAF_6, LEAF_7])
+    {
         assert_eq!(hex(&hash_leaf(&unhex(leaf))), expected);
     }
     let leaf = "101112131415161718191a1b1c1d1e1f";
@@ -66,13 +68,19 @@ fn hashes_are_those_of_other_implementations() {
     let right: Hash = std::array::from_fn(|n| 32 + n as u8);
     let expected = "1a378704c17da31e2d05b6d121c2bb2c7d76f6ee6fa8f983e596c2d034963c57";
     assert_eq!(hex(&hash_node(&left, &right)), expected);
-    assert_eq!(hash_node(&hash(L4), &hash(L5)), hash(N46));
-    assert_eq!(hash_node(&hash(N46), &hash(N68)), hash(N48));
+    assert_eq!(
+        hash_node(&hash_from_hex(LEAF_4), &hash_from_hex(LEAF_5)),
+        hash_from_hex(NODE_4_TO_6)
+    );
+    assert_eq!(
+        hash_node(&hash_from_hex(NODE_4_TO_6), &hash_from_hex(NODE_6_TO_8)),
+        hash_from_hex(NODE_4_TO_8)
+    );
 }
 
 #[test]
 fn roots_are_those_of_other_implementations() {
-    let reference = ReferenceTree::shared_vectors();
+    let reference = ReferenceTree::from_shared_vectors();
     let mut frontier = Frontier::new();
     for (size, root) in ROOTS.iter().enumerate() {
         assert_eq!(hex(&frontier.root()), *root);
@@ -88,19 +96,21 @@ fn roots_are_those_of_other_implementations() {
 fn inclusion_paths_are_those_of_other_implementations() {
     let cases: [(usize, usize, &[&str]); 6] = [
         (0, 1, &[]),
-        (0, 8, &[L1, N24, N48]),
+        (0, 8, &[LEAF_1, NODE_2_TO_4, NODE_4_TO_8]),
         (2, 3, &[ROOTS[2]]),
-        (1, 5, &[L0, N24, L4]),
-        (3, 5, &[L2, ROOTS[2], L4]),
+        (1, 5, &[LEAF_0, NODE_2_TO_4, LEAF_4]),
+        (3, 5, &[LEAF_2, ROOTS[2], LEAF_4]),
         (4, 5, &[ROOTS[4]]),
     ];
     for (index, size, path) in cases {
-        let path: Vec<Hash> = path.iter().map(|text| hash(text)).collect();
+        let path: Vec<Hash> = path.iter().map(|text| hash_from_hex(text)).collect();
         let actual =
-            inclusion_path(&ReferenceTree::shared_vectors(), index as u64, size as u64).unwrap();
+            inclusion_path(&ReferenceTree::from_shared_vectors(), index as u64, size as u64)
+                .unwrap();
         assert_eq!(actual, path);
         let leaf = hash_leaf(&unhex(LEAVES[index]));
-        verify_inclusion(&leaf, index as u64, size as u64, &path, &hash(ROOTS[size])).unwrap();
+        verify_inclusion(&leaf, index as u64, size as u64, &path, &hash_from_hex(ROOTS[size]))
+            .unwrap();
     }
 }
 
@@ -108,20 +118,21 @@ fn inclusion_paths_are_those_of_other_implementations() {
 fn consistency_paths_are_those_of_other_implementations() {
     let cases: [(usize, usize, &[&str]); 7] = [
         (1, 1, &[]),
-        (1, 8, &[L1, N24, N48]),
-        (2, 5, &[N24, L4]),
-        (3, 5, &[L2, L3, ROOTS[2], L4]),
-        (4, 5, &[L4]),
-        (6, 7, &[N46, L6, ROOTS[4]]),
-        (6, 8, &[N46, N68, ROOTS[4]]),
+        (1, 8, &[LEAF_1, NODE_2_TO_4, NODE_4_TO_8]),
+        (2, 5, &[NODE_2_TO_4, LEAF_4]),
+        (3, 5, &[LEAF_2, LEAF_3, ROOTS[2], LEAF_4]),
+        (4, 5, &[LEAF_4]),
+        (6, 7, &[NODE_4_TO_6, LEAF_6, ROOTS[4]]),
+        (6, 8, &[NODE_4_TO_6, NODE_6_TO_8, ROOTS[4]]),
     ];
     for (old, new, path) in cases {
-        let path: Vec<Hash> = path.iter().map(|text| hash(text)).collect();
+        let path: Vec<Hash> = path.iter().map(|text| hash_from_hex(text)).collect();
         let actual =
-            consistency_path(&ReferenceTree::shared_vectors(), old as u64, new as u64).unwrap();
+            consistency_path(&ReferenceTree::from_shared_vectors(), old as u64, new as u64)
+                .unwrap();
         assert_eq!(actual, path);
-        let old_root = hash(ROOTS[old]);
-        let new_root = hash(ROOTS[new]);
+        let old_root = hash_from_hex(ROOTS[old]);
+        let new_root = hash_from_hex(ROOTS[new]);
         verify_consistency(old as u64, &old_root, new as u64, &new_root, &path).unwrap();
     }
 }
@@ -155,17 +166,17 @@ const LONG_PATH: [&str; 22] = [
 
 #[test]
 fn a_path_of_22_hashes_from_a_public_log_holds() {
-    let path = LONG_PATH.map(hash);
-    let leaf = hash("7a395c866d5ecdb0cccb623e011dbc392cd348d1d1d72776174e127a24b09c78");
-    let root = hash("78316a05c9bcf14a3a4548f5b854a9adfcd46a4c034401b3ce7eb7ac2f1d0ecb");
+    let path = LONG_PATH.map(hash_from_hex);
+    let leaf = hash_from_hex("7a395c866d5ecdb0cccb623e011dbc392cd348d1d1d72776174e127a24b09c78");
+    let root = hash_from_hex("78316a05c9bcf14a3a4548f5b854a9adfcd46a4c034401b3ce7eb7ac2f1d0ecb");
     verify_inclusion(&leaf, 848_049, 3_630_887, &path, &root).unwrap();
-    assert!(is_violation(verify_inclusion(&leaf, 848_048, 3_630_887, &path, &root)));
+    assert!(is_integrity_violation(verify_inclusion(&leaf, 848_048, 3_630_887, &path, &root)));
 }
 
 /// One line of `testdata/merkle.jsonl`; hashes are base64.
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SharedCase {
+struct TransparencyDevCase {
     name: String,
     want_err: bool,
     proof: Option<Vec<String>>,
@@ -183,7 +194,7 @@ struct SharedCase {
     root2: Option<String>,
 }
 
-impl SharedCase {
+impl TransparencyDevCase {
     /// The result of the verification. Hashes that do not have 32 bytes are refused by their type.
     fn verify(&self) -> Option<()> {
         let hash = |text: &String| STANDARD.decode(text).ok()?.try_into().ok();
@@ -202,48 +213,90 @@ impl SharedCase {
 #[test]
 fn the_196_cases_of_transparency_dev_are_judged_as_there() {
     // This implementation accepts a root of 12 bytes. Here every hash has 32.
-    let exempt = "sizes-are-equal-one-and-proof-is-empty";
-    let mut accepted = 0;
+    let exempt_case_name = "sizes-are-equal-one-and-proof-is-empty";
+    let mut accepted_count = 0;
     for line in include_str!("../testdata/merkle.jsonl").lines() {
-        let case: SharedCase = serde_json::from_str(line).unwrap();
-        let expected = !case.want_err && !case.name.ends_with(exempt);
+        let case: TransparencyDevCase = serde_json::from_str(line).unwrap();
+        let expected = !case.want_err && !case.name.ends_with(exempt_case_name);
         assert_eq!(case.verify().is_some(), expected, "{}", case.name);
-        accepted += usize::from(expected);
+        accepted_count += usize::from(expected);
     }
-    assert_eq!(accepted, 11);
+    assert_eq!(accepted_count, 11);
 }
 
 #[test]
 fn another_leafs_path_is_refused_under_a_wrong_index() {
-    let reference = ReferenceTree::shared_vectors();
-    let root = hash(ROOTS[3]);
+    let reference = ReferenceTree::from_shared_vectors();
+    let root = hash_from_hex(ROOTS[3]);
     for leaf in 0..2 {
-        let path = reference.path(leaf, 0, 3);
-        assert!(is_violation(verify_inclusion(&hash([L0, L1][leaf]), 2, 3, &path, &root)));
-        let cut = &path[..1];
-        assert!(is_violation(verify_inclusion(&hash([L0, L1][leaf]), 2, 3, cut, &root)));
+        let path = reference.inclusion_path(leaf, 0, 3);
+        assert!(is_integrity_violation(verify_inclusion(
+            &hash_from_hex([LEAF_0, LEAF_1][leaf]),
+            2,
+            3,
+            &path,
+            &root
+        )));
+        let truncated_path = &path[..1];
+        assert!(is_integrity_violation(verify_inclusion(
+            &hash_from_hex([LEAF_0, LEAF_1][leaf]),
+            2,
+            3,
+            truncated_path,
+            &root
+        )));
     }
 }
 
 #[test]
 fn edge_cases_that_the_rfc_does_not_define_are_refused() {
-    let root = |size: usize| hash(ROOTS[size]);
-    assert!(is_violation(verify_consistency(0, &root(0), 1, &root(1), &[])));
-    assert!(is_violation(verify_consistency(0, &root(0), 0, &root(0), &[])));
-    assert!(is_violation(verify_consistency(3, &root(3), 3, &root(3), &[root(3)])));
-    assert!(is_violation(verify_consistency(3, &root(3), 3, &root(4), &[])));
-    assert!(is_violation(verify_consistency(5, &root(5), 2, &root(2), &[hash(N24), hash(L4)])));
-    assert!(is_violation(verify_consistency(3, &root(3), 4, &root(4), &[])));
-    assert!(is_violation(verify_inclusion(&root(0), 0, 0, &[], &root(0))));
-    assert!(is_violation(verify_inclusion(&hash(L0), 1, 1, &[], &root(1))));
-    let long = vec![root(1); 64];
-    assert!(is_violation(verify_inclusion(&hash(L0), 0, u64::MAX, &long, &root(1))));
-    assert!(is_violation(verify_inclusion(&hash(L0), u64::MAX - 1, u64::MAX, &long, &root(1))));
-    assert!(is_violation(verify_consistency(1, &root(1), u64::MAX, &root(1), &long)));
-    assert!(is_violation(verify_consistency(u64::MAX - 1, &root(1), u64::MAX, &root(1), &long)));
+    let root = |size: usize| hash_from_hex(ROOTS[size]);
+    assert!(is_integrity_violation(verify_consistency(0, &root(0), 1, &root(1), &[])));
+    assert!(is_integrity_violation(verify_consistency(0, &root(0), 0, &root(0), &[])));
+    assert!(is_integrity_violation(verify_consistency(3, &root(3), 3, &root(3), &[root(3)])));
+    assert!(is_integrity_violation(verify_consistency(3, &root(3), 3, &root(4), &[])));
+    assert!(is_integrity_violation(verify_consistency(
+        5,
+        &root(5),
+        2,
+        &root(2),
+        &[hash_from_hex(NODE_2_TO_4), hash_from_hex(LEAF_4)]
+    )));
+    assert!(is_integrity_violation(verify_consistency(3, &root(3), 4, &root(4), &[])));
+    assert!(is_integrity_violation(verify_inclusion(&root(0), 0, 0, &[], &root(0))));
+    assert!(is_integrity_violation(verify_inclusion(&hash_from_hex(LEAF_0), 1, 1, &[], &root(1))));
+    let long_path = vec![root(1); 64];
+    assert!(is_integrity_violation(verify_inclusion(
+        &hash_from_hex(LEAF_0),
+        0,
+        u64::MAX,
+        &long_path,
+        &root(1)
+    )));
+    assert!(is_integrity_violation(verify_inclusion(
+        &hash_from_hex(LEAF_0),
+        u64::MAX - 1,
+        u64::MAX,
+        &long_path,
+        &root(1)
+    )));
+    assert!(is_integrity_violation(verify_consistency(
+        1,
+        &root(1),
+        u64::MAX,
+        &root(1),
+        &long_path
+    )));
+    assert!(is_integrity_violation(verify_consistency(
+        u64::MAX - 1,
+        &root(1),
+        u64::MAX,
+        &root(1),
+        &long_path
+    )));
     for (old, new) in [(0, 1), (3, 2)] {
-        let error = consistency_path(&ReferenceTree::shared_vectors(), old, new).unwrap_err();
+        let error = consistency_path(&ReferenceTree::from_shared_vectors(), old, new).unwrap_err();
         assert_eq!(error.code(), Code::InvalidArgument);
     }
-    assert!(inclusion_path(&ReferenceTree::shared_vectors(), 3, 3).is_err());
+    assert!(inclusion_path(&ReferenceTree::from_shared_vectors(), 3, 3).is_err());
 }

@@ -2,59 +2,61 @@
 
 use axum::http::Method;
 use blockdb::{Aggregate, Code, Error, Result, Timestamp};
-use blockdb_transfer::period::COMMIT_TIME;
-use blockdb_unusual::stored::{self, AnomalyQuery, Episode};
+use blockdb_transfer::period::COMMIT_TIME_FIELD;
+use blockdb_unusual::collection_analysis::{self, AnomalyQuery, Episode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::http::call::{HttpCall, parse};
-use crate::http::route::{HttpResult, Route, on};
+use crate::http::call::{HttpCall, parse_json_body};
+use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::routes::queries::parse_filter;
 use crate::http::schema::{
-    count, flag, list, object, optional_count, optional_text, or_null, reference,
-    reference_or_null, strict_object, text, time,
+    array_of, bool_schema, count_schema, nullable_count_schema, nullable_text_schema,
+    object_schema, or_null, schema_ref, schema_ref_or_null, strict_object_schema, text_schema,
+    time_schema,
 };
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let episode = object(json!({
-        "from": time(), "to": time(), "seen": count(), "usual": count(), "strong": flag(),
+    // An episode is a period with unusual counts: `seen` records, where `usual` is the baseline.
+    let episode = object_schema(json!({
+        "from": time_schema(), "to": time_schema(), "seen": count_schema(), "usual": count_schema(), "strong": bool_schema(),
     }));
     vec![
-        on!(
+        collection_route!(
             Method::POST,
             "/unusual",
             "findUnusual",
             "Returns the hours with unusually many or few matching records.",
-            find
+            find_anomalies
         )
-        .json_body(strict_object(json!({
-            "filter?": reference_or_null("Filter"),
-            "time?": optional_text(),
-            "since?": or_null(time()),
-            "until?": or_null(time()),
-            "as_of?": or_null(time()),
-            "as_of_seq?": optional_count(),
-            "all_revisions?": flag(),
+        .json_body(strict_object_schema(json!({
+            "filter?": schema_ref_or_null("Filter"),
+            "time?": nullable_text_schema(),
+            "since?": or_null(time_schema()),
+            "until?": or_null(time_schema()),
+            "as_of?": or_null(time_schema()),
+            "as_of_seq?": nullable_count_schema(),
+            "all_revisions?": bool_schema(),
         })))
-        .responds(
+        .with_json_response(
             200,
             "The episodes, the oldest first. `judged_hours` is 0 if the history is too short. `time` names the clock.",
-            object(json!({
-                "time": text(), "judged_hours": count(), "left_out": count(), "untimed": count(),
-                "notes": list(reference("LeftOut")), "episodes": list(episode),
+            object_schema(json!({
+                "time": text_schema(), "judged_hours": count_schema(), "left_out": count_schema(), "untimed": count_schema(),
+                "notes": array_of(schema_ref("LeftOut")), "episodes": array_of(episode),
             })),
         )
-        .fails_with(&[Code::PreconditionFailed]),
+        .with_error_codes(&[Code::PreconditionFailed]),
     ]
 }
 
 /// The body of a request that looks for unusual hours.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Body<'a> {
+struct AnomalyRequestBody<'a> {
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
     time: Option<String>,
@@ -66,18 +68,28 @@ struct Body<'a> {
     all_revisions: bool,
 }
 
-async fn find(mut call: HttpCall) -> HttpResult {
+async fn find_anomalies(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     call.run_to_json(move |app| detect_anomalies(app, &name, &body)).await
 }
 
 fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
-    let Body { filter: raw, time, since, until, as_of, as_of_seq, all_revisions } = parse(body)?;
-    let filter = parse_filter(raw)?;
+    let AnomalyRequestBody {
+        filter: raw_filter,
+        time,
+        since,
+        until,
+        as_of,
+        as_of_seq,
+        all_revisions,
+    } = parse_json_body(body)?;
+    let filter = parse_filter(raw_filter)?;
     let collection = app.db.collection(name);
-    let time = time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME);
-    let records = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
+    let time =
+        time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME_FIELD);
+    // `time` is the field with the time of a record. Without one, the commit time counts.
+    let aggregate = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
     let parse_time =
         |text: &str| Timestamp::parse_loosely(text).map_or_else(|| Timestamp::parse(text), Ok);
     let optional_time = |text: Option<String>| text.as_deref().map(parse_time).transpose();
@@ -85,9 +97,10 @@ fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(Error::invalid("`since` is after `until`"));
     }
-    let query = AnomalyQuery { records, since, until };
-    let report = stored::find_anomalies(&collection, &query)?;
-    if let Some(field) = &query.records.time
+    let query = AnomalyQuery { aggregate, since, until };
+    let report = collection_analysis::find_anomalies(&collection, &query)?;
+    // `end` is the end of the last analyzed hour, and `None` if no record has a time.
+    if let Some(field) = &query.aggregate.time
         && report.end.is_none()
         && report.untimed_records > 0
     {
@@ -99,7 +112,7 @@ fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
     };
     let episodes: Vec<Value> = report.episodes.into_iter().map(episode_json).collect();
     Ok(json!({
-        "time": query.records.time.as_deref().unwrap_or(COMMIT_TIME),
+        "time": query.aggregate.time.as_deref().unwrap_or(COMMIT_TIME_FIELD),
         "judged_hours": report.analyzed_hours, "left_out": report.untimed_records + report.time_outliers,
         "untimed": report.untimed_records, "notes": report.skipped, "episodes": episodes,
     }))

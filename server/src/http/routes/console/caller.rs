@@ -2,56 +2,64 @@
 
 use axum::http::Method;
 use blockdb::hosting::access::Permission::{self, Audit, Follow, Grant, Prove, Read, Verify};
-use blockdb::hosting::access::{AUDIT_NAME, Principal};
+use blockdb::hosting::access::{AUDIT_COLLECTION_NAME, Principal};
 use blockdb::{Result, Timestamp};
 use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::http::call::HttpCall;
 use crate::http::route::{HttpResult, Route};
-use crate::http::schema::{flag, list, object, optional_text, or_null, text, time};
+use crate::http::schema::{
+    array_of, bool_schema, nullable_text_schema, object_schema, or_null, text_schema, time_schema,
+};
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     let names: Vec<&str> = Permission::ALL.iter().map(|it| it.as_str()).collect();
-    let permissions = list(json!({ "type": "string", "enum": names }));
-    let caller = object(json!({
-        "authenticates": flag(),
-        "name": optional_text(),
-        "tenant": optional_text(),
-        "expires_at": or_null(time()),
-        "read_only": flag(),
+    let permissions = array_of(json!({ "type": "string", "enum": names }));
+    let caller = object_schema(json!({
+        "authenticates": bool_schema(),
+        "name": nullable_text_schema(),
+        "tenant": nullable_text_schema(),
+        "expires_at": or_null(time_schema()),
+        "read_only": bool_schema(),
         "may": permissions,
-        "collections": list(object(json!({ "name": text(), "may": permissions }))),
+        "collections": array_of(object_schema(json!({ "name": text_schema(), "may": permissions }))),
     }));
     let summary = "Returns the name and the permissions of the caller.";
-    let route = Route::new(Method::GET, "/v1/access/self", "getCaller", summary, describe);
-    vec![route.responds(
+    let route = Route::new(Method::GET, "/v1/access/self", "getCaller", summary, get_caller);
+    vec![route.with_json_response(
         200,
         "The permissions in the whole database, and in each collection.",
         caller,
     )]
 }
 
-async fn describe(call: HttpCall) -> HttpResult {
+async fn get_caller(call: HttpCall) -> HttpResult {
     call.run_to_json(describe_caller).await
 }
 
 fn describe_caller(app: &App) -> Result<Value> {
-    let principal: Option<&Principal> = app.caller.as_ref().map(|it| &*it.guard.principal);
-    let read_only = app.engine.status().is_read_only;
+    let principal: Option<&Principal> = app.caller.as_ref().map(|it| &*it.access_guard.principal);
+    let read_only = app.unchecked_engine.status().is_read_only;
     let permissions = |collection: Option<&str>| -> Vec<&str> {
         let is_granted = |permission: &&Permission| match (principal, collection) {
-            (Some(principal), Some(name)) => principal.may(**permission, name),
-            (Some(principal), None) => principal.may_everywhere(**permission),
-            (None, Some(AUDIT_NAME)) => [Read, Follow, Prove, Verify].contains(permission),
+            (Some(principal), Some(name)) => principal.has_permission(**permission, name),
+            (Some(principal), None) => principal.has_permission_everywhere(**permission),
+            (None, Some(AUDIT_COLLECTION_NAME)) => {
+                [Read, Follow, Prove, Verify].contains(permission)
+            }
             (None, _) if read_only => [Read, Follow, Prove, Verify, Audit].contains(permission),
             // A server without authentication refuses to manage tokens.
             (None, _) => **permission != Grant,
         };
         Permission::ALL.iter().filter(is_granted).map(|permission| permission.as_str()).collect()
     };
-    let audit = app.db.collections(AUDIT_NAME)?.into_iter().filter(|it| it.name == AUDIT_NAME);
+    let audit = app
+        .db
+        .collections(AUDIT_COLLECTION_NAME)?
+        .into_iter()
+        .filter(|it| it.name == AUDIT_COLLECTION_NAME);
     let collections: Vec<Value> = (app.db.collections("")?.into_iter().chain(audit))
         .map(|info| json!({ "may": permissions(Some(&info.name)), "name": info.name }))
         .collect();

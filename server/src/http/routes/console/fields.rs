@@ -3,90 +3,95 @@
 
 use axum::http::Method;
 use blockdb::{Document, Result};
-use blockdb_transfer::presentation::Presentation;
-use blockdb_transfer::{fields, typed};
+use blockdb_transfer::presentation::RecordPresentation;
+use blockdb_transfer::{fields, query_syntax};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::app::App;
-use crate::http::call::{HttpCall, parse};
-use crate::http::route::{HttpResult, Route, on};
-use crate::http::schema::{count, flag, list, object, or_null, reference, strict_object, text};
+use crate::http::call::{HttpCall, parse_json_body};
+use crate::http::route::{HttpResult, Route, collection_route};
+use crate::http::schema::{
+    array_of, bool_schema, count_schema, object_schema, or_null, schema_ref, strict_object_schema,
+    text_schema,
+};
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let types = json!({ "type": "object", "additionalProperties": count() });
-    let field = object(json!({ "path": text(), "count": count(), "types": types }));
+    let counts_by_name_schema = json!({ "type": "object", "additionalProperties": count_schema() });
+    let field_schema = object_schema(
+        json!({ "path": text_schema(), "count": count_schema(), "types": counts_by_name_schema }),
+    );
     vec![
-        on!(
+        collection_route!(
             Method::GET,
             "/fields",
             "describeFields",
             "Returns the fields of the newest 10,000 records, with their types.",
-            describe
+            describe_fields
         )
-        .responds(
+        .with_json_response(
             200,
             "The fields. `complete` is false if other records can have more.",
-            object(json!({ "records": count(), "complete": flag(), "fields": list(field) })),
+            object_schema(json!({ "records": count_schema(), "complete": bool_schema(), "fields": array_of(field_schema) })),
         ),
-        on!(
+        collection_route!(
             Method::GET,
             "/layout",
             "describeLayout",
             "Returns how records are shown: their time, the order of fields, and decimals.",
-            layout
+            describe_layout
         )
-        .responds(
+        .with_json_response(
             200,
             "The layout. Without the setting, `time_field` is recognised in the newest records.",
-            object(json!({
-                "time_field": or_null(text()),
-                "time_zone": text(),
-                "times": list(text()),
-                "order": list(text()),
-                "decimals": types,
+            object_schema(json!({
+                "time_field": or_null(text_schema()),
+                "time_zone": text_schema(),
+                "times": array_of(text_schema()),
+                "order": array_of(text_schema()),
+                "decimals": counts_by_name_schema,
             })),
         ),
-        on!(
+        collection_route!(
             Method::POST,
             "/times",
             "readTimes",
             "Reads values of a field as times in the zone of the collection.",
             read_times
         )
-        .json_body(strict_object(json!({ "field": text(), "values": list(json!({})) })))
-        .responds(
+        .json_body(strict_object_schema(json!({ "field": text_schema(), "values": array_of(json!({})) })))
+        .with_json_response(
             200,
             "For each value a day, a time with its offset, or null.",
-            object(json!({ "times": list(or_null(text())) })),
+            object_schema(json!({ "times": array_of(or_null(text_schema())) })),
         ),
-        on!(
+        collection_route!(
             Method::POST,
             "/filter",
             "translateQuery",
             "Translates a typed query, such as `user:ada -failed`, to a filter.",
-            translate
+            handle_translate_query
         )
-        .json_body(strict_object(json!({ "query": text() })))
-        .responds(
+        .json_body(strict_object_schema(json!({ "query": text_schema() })))
+        .with_json_response(
             200,
             "The filter, `hints` that may explain an empty result, and `warnings` for every result.",
-            object(json!({ "filter": reference("Filter"), "hints": list(text()), "warnings": list(text()) })),
+            object_schema(json!({ "filter": schema_ref("Filter"), "hints": array_of(text_schema()), "warnings": array_of(text_schema()) })),
         ),
     ]
 }
 
-async fn describe(call: HttpCall) -> HttpResult {
-    let name = call.path("collection");
-    call.run_to_json(move |app| fields::describe(&app.db.collection(&name))).await
+async fn describe_fields(call: HttpCall) -> HttpResult {
+    let name = call.path_param("collection");
+    call.run_to_json(move |app| fields::sample_field_stats(&app.db.collection(&name))).await
 }
 
-async fn layout(call: HttpCall) -> HttpResult {
-    let name = call.path("collection");
+async fn describe_layout(call: HttpCall) -> HttpResult {
+    let name = call.path_param("collection");
     call.run_to_json(move |app| {
         let collection = app.db.collection(&name);
-        Presentation::of(&collection)?.layout(&collection)
+        RecordPresentation::load(&collection)?.console_layout(&collection)
     })
     .await
 }
@@ -94,25 +99,25 @@ async fn layout(call: HttpCall) -> HttpResult {
 /// The body of a request that reads values as times.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct ReadTimesBody {
     field: String,
     values: Vec<serde_json::Value>,
 }
 
 async fn read_times(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     call.run_to_json(move |app| {
-        let Written { field, values } = parse(&body)?;
+        let ReadTimesBody { field, values } = parse_json_body(&body)?;
         let collection = app.db.collection(&name);
         // Without this call, a caller who may not see the settings would get times in the default notation.
         collection.describe()?;
-        let presentation = Presentation::of(&collection)?;
-        let time = |value| {
+        let presentation = RecordPresentation::load(&collection)?;
+        let format_time = |value| {
             let document = Document::from_json(&json!({ "value": value }).to_string()).ok()?;
-            presentation.time(&field, &document.get("value").ok()??)
+            presentation.format_time(&field, &document.get("value").ok()??)
         };
-        Ok(json!({ "times": values.iter().map(time).collect::<Vec<_>>() }))
+        Ok(json!({ "times": values.iter().map(format_time).collect::<Vec<_>>() }))
     })
     .await
 }
@@ -120,7 +125,7 @@ async fn read_times(mut call: HttpCall) -> HttpResult {
 /// The body of a request that translates a typed query.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Body {
+struct TranslateQueryBody {
     query: String,
 }
 
@@ -131,14 +136,15 @@ struct Translation {
     warnings: Vec<String>,
 }
 
-async fn translate(mut call: HttpCall) -> HttpResult {
+async fn handle_translate_query(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     call.run_to_json(move |app| translate_query(app, &name, &body)).await
 }
 
 fn translate_query(app: &App, name: &str, body: &str) -> Result<Translation> {
-    let Body { query } = parse(body)?;
-    let typed::Typed { filter, hints, warnings } = typed::parse(&query, &app.db.collection(name))?;
+    let TranslateQueryBody { query } = parse_json_body(body)?;
+    let query_syntax::ParsedQuery { filter, hints, warnings } =
+        query_syntax::parse(&query, &app.db.collection(name))?;
     Ok(Translation { filter: Document::from_value(&filter)?, hints, warnings })
 }

@@ -1,4 +1,5 @@
-//! Public routes that the console needs in addition to the others.
+//! Public routes that the console needs in addition to the others. `caller` has the permissions of the
+//! caller, and `trust` the report of how well a collection is protected.
 
 mod anomalies;
 mod caller;

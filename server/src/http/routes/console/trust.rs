@@ -2,8 +2,8 @@
 //! tree.
 
 use axum::http::Method;
-use blockdb::hosting::access::{Needs, Permission};
-use blockdb::hosting::summarize_removals;
+use blockdb::hosting::access::{AccessRequirement, Permission};
+use blockdb::hosting::summarize_erasures;
 use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
 use blockdb_console::inclusion;
@@ -16,58 +16,63 @@ use crate::app::App;
 use crate::config::paths::is_on_same_device;
 use crate::http::call::HttpCall;
 use crate::http::response::with_media_type;
-use crate::http::route::{HttpResult, Route, on};
+use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{
-    count, flag, list, object, optional_count, optional_text, or_null, simplified, text, time,
+    array_of, bool_schema, count_schema, nullable_count_schema, nullable_text_schema,
+    object_schema, or_null, simplified_schema, text_schema, time_schema,
 };
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     // Describe the bodies of the responses.
     let one_of = |words: &[&str]| json!({ "type": "string", "enum": words });
-    let fact = object(json!({
+    let protection_schema = object_schema(json!({
         "name": one_of(&["signed", "witnessed", "published", "verified", "backed_up"]),
         "state": one_of(&["complete", "partial", "missing", "failed", "unknown"]),
-        "is_local": flag(),
-        "at": or_null(time()),
-        "size": optional_count(),
-        "detail": text(),
-        "command": or_null(list(text())),
-        "setting": optional_text(),
+        "is_local": bool_schema(),
+        "at": or_null(time_schema()),
+        "size": nullable_count_schema(),
+        "detail": text_schema(),
+        "command": or_null(array_of(text_schema())),
+        "setting": nullable_text_schema(),
     }));
-    let facts = object(json!({
-        "collection": text(), "size": count(), "folder": optional_text(), "facts": list(fact),
-        "assessment": simplified(schema_for!(Assessment).to_value()),
+    let trust_report_schema = object_schema(json!({
+        "collection": text_schema(), "size": count_schema(), "folder": nullable_text_schema(), "facts": array_of(protection_schema),
+        "assessment": simplified_schema(schema_for!(Assessment).to_value()),
     }));
-    let step = object(json!({
+    let path_step_schema = object_schema(json!({
         "side": one_of(&["left", "right"]),
-        "hash": text(), "first": count(), "end": count(), "parent": text(),
+        "hash": text_schema(), "first": count_schema(), "end": count_schema(), "parent": text_schema(),
     }));
-    let path = object(json!({
-        "seq": count(), "origin": text(), "size": count(), "signed": flag(),
-        "leaf_hash": text(), "root": text(), "path": list(step),
+    let inclusion_path_schema = object_schema(json!({
+        "seq": count_schema(), "origin": text_schema(), "size": count_schema(), "signed": bool_schema(),
+        "leaf_hash": text_schema(), "root": text_schema(), "path": array_of(path_step_schema),
     }));
     // Define the routes. Query parameters are optional by default, but `seq` is required.
-    let mut inclusion = on!(
+    let mut inclusion = collection_route!(
         Method::GET,
         "/inclusion",
         "getInclusion",
         "Returns the hashes between a leaf and the root. Seals no block.",
         get_inclusion
     )
-    .query("seq", count(), "The sequence number of the leaf.")
-    .responds(200, "The path, from the leaf upwards.", path)
-    .fails_with(&[Code::NotFound, Code::IntegrityViolation]);
+    .with_query_param("seq", count_schema(), "The sequence number of the leaf.")
+    .with_json_response(200, "The path, from the leaf upwards.", inclusion_path_schema)
+    .with_error_codes(&[Code::NotFound, Code::IntegrityViolation]);
     inclusion.params[0].required = true;
     vec![
-        on!(
+        collection_route!(
             Method::GET,
             "/trust",
             "getTrust",
             "Returns how far a collection is signed, witnessed, published, verified and backed up.",
             get_trust
         )
-        .responds(200, "Five facts, each with advice if something is missing.", facts),
+        .with_json_response(
+            200,
+            "Five facts, each with advice if something is missing.",
+            trust_report_schema,
+        ),
         inclusion,
         Route::new(
             Method::GET,
@@ -76,19 +81,21 @@ pub fn routes() -> Vec<Route> {
             "Returns the verifier keys, and a checkpoint of each collection that the caller sees.",
             make_auditor_file,
         )
-        .responds_as(200, "The file for `--verifier-key`.", "text/plain", text()),
-        on!(
+        .responds_as(200, "The file for `--verifier-key`.", "text/plain", text_schema()),
+        collection_route!(
             Method::GET,
             "/removals",
             "getRemovals",
             "Returns how many records were erased or have expired, when, and by whom.",
             list_removals
         )
-        .query("key", text(), "Count only the revisions of this key.")
-        .responds(
+        .with_query_param("key", text_schema(), "Count only the revisions of this key.")
+        .with_json_response(
             200,
             "One entry for each kind and user.",
-            object(json!({ "removals": simplified(schema_for!(Removals).to_value()) })),
+            object_schema(
+                json!({ "removals": simplified_schema(schema_for!(Removals).to_value()) }),
+            ),
         ),
     ]
 }
@@ -99,47 +106,48 @@ async fn make_auditor_file(call: HttpCall) -> HttpResult {
 }
 
 async fn list_removals(call: HttpCall) -> HttpResult {
-    let name = call.path("collection");
-    let key = call.query("key");
+    let name = call.path_param("collection");
+    let key = call.query_param("key");
     call.run_to_json(move |app| {
         let removals =
-            summarize_removals(app.checked_engine("find", &name)?, &name, key.as_deref())?;
+            summarize_erasures(app.authorized_engine("find", &name)?, &name, key.as_deref())?;
         Ok(json!({ "removals": removals }))
     })
     .await
 }
 
 async fn get_inclusion(call: HttpCall) -> HttpResult {
-    let missing = || Error::invalid("the parameter seq is missing");
-    let name = call.path("collection");
-    let seq = call.number("seq")?.ok_or_else(missing)?;
+    let missing_seq_error = || Error::invalid("the parameter seq is missing");
+    let name = call.path_param("collection");
+    let seq = call.number_param("seq")?.ok_or_else(missing_seq_error)?;
     call.run_to_json(move |app| {
-        inclusion::build_path(app.checked_engine("prove", &name)?, &name, seq)
+        inclusion::build_path(app.authorized_engine("prove", &name)?, &name, seq)
     })
     .await
 }
 
 async fn get_trust(call: HttpCall) -> HttpResult {
-    let name = call.path("collection");
+    let name = call.path_param("collection");
     call.run_to_json(move |app| trust_report(app, &name)).await
 }
 
 fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
-    app.check_permission("trust", Needs::Sight, name, None)?;
-    let id = app.engine.collection(name)?.id;
+    app.check_permission("trust", AccessRequirement::AnyPermission, name, None)?;
+    let id = app.unchecked_engine.collection(name)?.id;
     // A failure can name storage locations, and the collections of other users.
-    let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
-    let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
+    let principal = app.caller.as_ref().map(|caller| &caller.access_guard.principal);
+    let is_operator = principal.is_none_or(|it| it.has_permission_everywhere(Permission::Operate));
     let redact = |failure: Option<String>| {
         failure.map(
             |reason| if is_operator { reason } else { "an operator can see the reason".into() },
         )
     };
-    let is_local = |destination: &str| is_on_same_device(destination, app.engine.dir());
+    let is_on_database_device =
+        |destination: &str| is_on_same_device(destination, app.unchecked_engine.dir());
     let backups = app.backups.state().map(|state| ProtectionJob {
-        last_success: state.last_us,
-        failure: redact(state.problem()),
-        is_local: is_local(state.destination()),
+        last_success: state.last_backup_us,
+        failure: redact(state.failure_or_partial_warning()),
+        is_local: is_on_database_device(state.destination()),
     });
     let mut jobs = ProtectionJobs { backups, ..ProtectionJobs::default() };
     if let Some(attestation) = app.attestation_jobs() {
@@ -152,12 +160,12 @@ fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
             is_local: false,
         });
         jobs.publishing = publishing.destination().map(|destination| ProtectionJob {
-            is_local: is_local(&destination),
+            is_local: is_on_database_device(&destination),
             last_success: publishing
-                .last_copy(id)
-                .map(|(size, at_us)| CoveredPrefix { at_us, size }),
+                .last_published_size_and_time(id)
+                .map(|(size, at_us)| CoveredPrefix { at_us, leaf_count: size }),
             failure: redact(publishing.alert_message(now)),
         });
     }
-    trust::build_report(&app.engine, name, jobs, &app.verifications)
+    trust::build_report(&app.unchecked_engine, name, jobs, &app.verifications)
 }

@@ -1,7 +1,7 @@
 //! Tests of the connections between nodes: many requests at once, and restarts.
 
 use blockdb::doc;
-use blockdb::internals::raft::peer::{PeerConnection, client, identity_target};
+use blockdb::internals::raft::peer::{PeerConnection, identity_target, new_peer_client};
 use blockdb::internals::raft::{TypeConfig, Vote};
 use blockdb::internals::shard::commit::admin_op::AdminOp;
 use blockdb_proto::cluster as wire;
@@ -13,10 +13,10 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::timeout;
 
-use super::{SingleNodeCluster, peer};
+use super::{SingleNodeCluster, connect_peer};
 
 /// Sends a request without entries, from node 9 as the leader of `term`.
-async fn append(
+async fn send_empty_append(
     peer: &mut PeerConnection,
     term: u64,
 ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
@@ -32,17 +32,18 @@ async fn append(
 #[test]
 fn many_requests_of_other_nodes_leave_threads_for_the_log() {
     let node = SingleNodeCluster::bootstrap();
-    let server = node.serve(node.open(), ports::ANY).unwrap();
+    let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
     let cluster = server.context().cluster.clone().unwrap();
     let shard = &cluster.database.shard;
     // No event can be stored before this operation ends, because the first one creates the audit log.
     let op = wait::until_ok("the node leads", || AdminOp::begin(shard));
-    let entered = node.runtime.enter();
-    let connection = client(&node.peer_address, None).unwrap();
+    let runtime_guard = node.runtime.enter();
+    let connection = new_peer_client(&node.peer_address, None).unwrap();
     let audit_call = |target: Option<wire::Target>, number: i64| {
         let event = doc! { "number": number }.into_bytes();
         let request = wire::NoteRequest { target, event, user: None };
         let mut connection = connection.clone();
+        // The RPC `note` stores an event in the audit log.
         async move { connection.note(request).await }.boxed()
     };
     // These are more requests than the runtime has threads.
@@ -54,7 +55,7 @@ fn many_requests_of_other_nodes_leave_threads_for_the_log() {
             node.runtime.spawn(audit_call)
         })
         .collect();
-    drop(entered);
+    drop(runtime_guard);
     // The node reads this request after all others, and refuses it without a thread.
     let error = node.runtime.block_on(audit_call(None, 600)).unwrap_err();
     assert!(error.message().contains("another cluster"), "{error}");
@@ -76,13 +77,13 @@ fn the_first_request_after_the_restart_of_a_node_reaches_it() {
     let node = SingleNodeCluster::bootstrap();
     let mut connection = None;
     for _ in 0..2 {
-        let server = node.serve(node.open(), ports::ANY).unwrap();
+        let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
         let cluster = server.context().cluster.clone().unwrap();
         // From now on the node is in a later term than the request.
         node.runtime.block_on(cluster.leader()).unwrap();
-        let connect = || peer(cluster.identity(), &node.peer_address);
+        let connect = || connect_peer(cluster.identity(), &node.peer_address);
         let connection = connection.get_or_insert_with(connect);
-        let response = node.runtime.block_on(append(connection, 0)).unwrap();
+        let response = node.runtime.block_on(send_empty_append(connection, 0)).unwrap();
         assert!(matches!(response, Err(AppendError::HigherVote(_))), "{response:?}");
         node.runtime.block_on(server.stop()).unwrap();
     }
@@ -91,15 +92,15 @@ fn the_first_request_after_the_restart_of_a_node_reaches_it() {
 #[test]
 fn the_only_voter_stops_if_another_node_leads() {
     let node = SingleNodeCluster::bootstrap();
-    let server = node.serve(node.open(), ports::ANY).unwrap();
+    let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
     let cluster = server.context().cluster.clone().unwrap();
     node.runtime.block_on(async {
         cluster.leader().await.unwrap();
-        let mut connection = peer(cluster.identity(), &node.peer_address);
-        let error = append(&mut connection, 1000).await.unwrap_err();
+        let mut connection = connect_peer(cluster.identity(), &node.peer_address);
+        let error = send_empty_append(&mut connection, 1000).await.unwrap_err();
         assert!(error.to_string().contains("an older copy"), "{error}");
-        let stopped = timeout(wait::TIMEOUT, server.wait_for_failure()).await.unwrap();
-        assert!(stopped.detail().contains("`blockdb cluster remove 1`"), "{stopped}");
+        let failure = timeout(wait::TIMEOUT, server.wait_for_failure()).await.unwrap();
+        assert!(failure.detail().contains("`blockdb cluster remove 1`"), "{failure}");
     });
     // The database refuses everything now, so the server may report an error.
     let _ = node.runtime.block_on(server.stop());

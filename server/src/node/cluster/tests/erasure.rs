@@ -18,7 +18,7 @@ fn files_with_canary(folder: &Path) -> Vec<PathBuf> {
             found.extend(files_with_canary(&path));
         } else if std::fs::read(&path).is_ok_and(|bytes| {
             // The file may have been deleted since it was listed.
-            bytes.windows(CANARY.len()).any(|found| found == CANARY.as_bytes())
+            bytes.windows(CANARY.len()).any(|window| window == CANARY.as_bytes())
         }) {
             found.push(path);
         }
@@ -36,6 +36,7 @@ fn a_node_removes_purged_documents_from_its_log() {
     let before = files_with_canary(&data);
     assert!(before.iter().any(|path| path.starts_with(data.join("raft"))), "{before:?}");
     let tombstone = db.drop_collection("events", true).unwrap();
+    // `erased` would mean that the documents have left all files already.
     assert!(!tombstone.erased, "other nodes could need the log");
     wait::until_ok("no file has the document", || {
         let remaining = files_with_canary(&data);

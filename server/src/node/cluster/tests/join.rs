@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
 use blockdb::api::remote::Credentials;
-use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResult, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Options, Result};
 use blockdb_proto::cluster::JoinRequest;
 use blockdb_test_support::{ports, wait};
@@ -14,13 +14,13 @@ use tokio::time::timeout;
 use super::SingleNodeCluster;
 use crate::Config;
 use crate::Server;
-use crate::node::cluster::join;
+use crate::node::cluster::join_cluster;
 
 impl SingleNodeCluster {
     /// Starts a server that demands tokens.
     fn serve_with_tokens(&self, db: Db) -> Server {
         let mut config = Config::default();
-        config.server.listen = ports::ANY.to_owned();
+        config.server.listen = ports::ANY_PORT_ADDRESS.to_owned();
         config.auth.required = true;
         let started = async { timeout(wait::TIMEOUT, Server::start(db, config)).await };
         self.runtime.block_on(started).expect("the server starts in time").unwrap()
@@ -30,19 +30,19 @@ impl SingleNodeCluster {
     fn join(&self, dir: &Path, credentials: &Credentials) -> Result<()> {
         let request = JoinRequest {
             peer_address: ports::reserve_address(),
-            client_address: ports::ANY.to_owned(),
+            client_address: ports::ANY_PORT_ADDRESS.to_owned(),
             learner: true,
             ..JoinRequest::default()
         };
         let options = Options::new();
         let seeds = [self.peer_address.clone()];
-        let joining = join(dir, &options, &seeds, &request, None, credentials);
+        let joining = join_cluster(dir, &options, &seeds, &request, None, credentials);
         let joined = self.runtime.block_on(async { timeout(wait::TIMEOUT, joining).await });
         joined.expect("an answer in time")
     }
 }
 
-fn token(db: &Db, role: &str) -> String {
+fn create_token(db: &Db, role: &str) -> String {
     let name = format!("the-{role}");
     let roles = vec![role.to_owned()];
     match db.manage_access(&AccessRequest::CreateToken(NewToken {
@@ -50,13 +50,13 @@ fn token(db: &Db, role: &str) -> String {
         roles,
         ..Default::default()
     })) {
-        Ok(AccessResponse::Issued(issued)) => issued.token,
+        Ok(AccessResult::Issued(issued)) => issued.token,
         other => panic!("{other:?}"),
     }
 }
 
 /// Sends a GET request on a new connection. Returns the response.
-fn get(address: SocketAddr, path: &str, headers: &str) -> String {
+fn http_get(address: SocketAddr, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
@@ -73,7 +73,8 @@ fn a_node_without_a_certificate_joins_only_with_the_token_of_an_administrator() 
     let server = node.serve_with_tokens(db.clone());
     let cluster = server.context().cluster.clone().unwrap();
     node.runtime.block_on(cluster.leader()).unwrap();
-    let [reader, operator, admin] = ["reader", "operator", "admin"].map(|role| token(&db, role));
+    let [reader, operator, admin] =
+        ["reader", "operator", "admin"].map(|role| create_token(&db, role));
     let credentials =
         |token: &str| ConnectOptions::new().token(token).security().unwrap().credentials();
     let dir = node.folder.path().join("learner");
@@ -87,7 +88,7 @@ fn a_node_without_a_certificate_joins_only_with_the_token_of_an_administrator() 
     }
     assert_eq!(cluster.status().nodes.len(), 1);
     // An operator sees an id of the cluster, but not the one that admits nodes.
-    assert_ne!(cluster.status().cluster[..], cluster.identity().group);
+    assert_ne!(cluster.status().cluster[..], cluster.identity().group_id);
     node.join(&dir, &credentials(&admin)).unwrap();
 
     // The first call of a user to another node is a login, also if that node answers it itself.
@@ -95,10 +96,10 @@ fn a_node_without_a_certificate_joins_only_with_the_token_of_an_administrator() 
     let learner_node = learner.context().cluster.clone().unwrap();
     node.runtime.block_on(learner_node.leader()).unwrap();
     let header = format!("authorization: Bearer {operator}\r\n");
-    assert!(get(learner.address(), "/metrics", &header).starts_with("HTTP/1.1 200"));
+    assert!(http_get(learner.address(), "/metrics", &header).starts_with("HTTP/1.1 200"));
     // Only nodes can state the address of another client.
     let header = format!("authorization: Bearer {reader}\r\nblockdb-forwarded: 192.0.2.1\r\n");
-    assert!(get(server.address(), "/v1/collections", &header).starts_with("HTTP/1.1 200"));
+    assert!(http_get(server.address(), "/v1/collections", &header).starts_with("HTTP/1.1 200"));
     let events = db.collection("_audit").scan(..).all().unwrap();
     let events: Vec<String> = events.iter().map(|event| event.document.to_json()).collect();
     let has_event =

@@ -2,7 +2,7 @@
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response, StatusCode};
-use blockdb::api::group_insert::Insert;
+use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::{Code, CollectionOptions, Keyed, TransactionOptions, doc};
 use blockdb_test_support::ports;
 use futures_util::FutureExt;
@@ -14,15 +14,15 @@ use crate::app::App;
 use crate::http;
 use crate::node::cluster::LeaderLocation;
 use crate::node::cluster::forward::serve_on_leader;
-use crate::requests::last_write;
 use crate::requests::middleware::Protocol;
+use crate::requests::write_tracking;
 
 #[test]
 fn a_committed_transaction_is_not_reported_as_refused() {
     let node = SingleNodeCluster::bootstrap();
-    let server = node.serve(node.open(), ports::ANY).unwrap();
+    let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
     let cluster = server.context().cluster.clone().unwrap();
-    let raft = cluster.node();
+    let raft = cluster.raft_node();
     // The node stops before it can confirm that it leads.
     let handler = |_: Request<Body>| async move {
         raft.shutdown().await.unwrap();
@@ -42,16 +42,16 @@ fn a_committed_transaction_is_not_reported_as_refused() {
 #[test]
 fn a_change_that_was_already_made_is_confirmed() {
     let node = SingleNodeCluster::bootstrap();
-    let server = node.serve(node.open(), ports::ANY).unwrap();
-    let running = server.context();
-    let cluster = running.cluster.clone().unwrap();
-    let app = running.app.clone();
+    let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
+    let context = server.context();
+    let cluster = context.cluster.clone().unwrap();
+    let app = context.app.clone();
     let create = |app: &App| {
         let options = CollectionOptions::new().if_not_exists(true);
         app.db.create_collection("events", options).map(drop)
     };
     let create = || async {
-        let (created, write_permit) = last_write::track_writes(app.call(create)).await;
+        let (created, write_permit) = write_tracking::track_writes(app.call(create)).await;
         created.unwrap();
         write_permit
     };
@@ -62,13 +62,17 @@ fn a_change_that_was_already_made_is_confirmed() {
         assert_eq!(create().await, Some(permit));
         assert_eq!(create().await, None);
         let insert = || async {
-            let item =
-                || Ok(Insert { item: Keyed { key: None, document: doc! {} }, request: None });
+            let item = || {
+                Ok(InsertWithRequestId {
+                    item: Keyed { key: None, document: doc! {} },
+                    request: None,
+                })
+            };
             app.insert("events".to_owned(), 0, item).await.unwrap();
         };
-        assert_eq!(last_write::track_writes(insert()).await.1, Some(permit));
+        assert_eq!(write_tracking::track_writes(insert()).await.1, Some(permit));
         // The node stops before it can confirm that it leads.
-        let raft = cluster.node();
+        let raft = cluster.raft_node();
         let handler = |_: Request<Body>| async move {
             raft.shutdown().await.unwrap();
             Response::new(Body::empty())
@@ -88,10 +92,10 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
     let index = r#"{"name": "by_n", "fields": ["n"], "if_not_exists": true}"#;
     for (method, path, body) in [("PUT", "schema", schema), ("POST", "indexes", index)] {
         let node = SingleNodeCluster::bootstrap();
-        let server = node.serve(node.open(), ports::ANY).unwrap();
-        let running = server.context();
-        let cluster = running.cluster.clone().unwrap();
-        let routes = http::router(running.app.clone());
+        let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
+        let context = server.context();
+        let cluster = context.cluster.clone().unwrap();
+        let routes = http::router(context.app.clone());
         let request = || {
             let request = Request::builder().method(method);
             let request = request.uri(format!("/v1/collections/events/{path}"));
@@ -100,12 +104,12 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
         node.runtime.block_on(async {
             cluster.leader().await.unwrap();
             let create = |app: &App| app.db.create_collection("events", Default::default());
-            running.app.call(create).await.unwrap();
+            context.app.call(create).await.unwrap();
             let handler = |request| routes.clone().oneshot(request).map(Result::unwrap);
             let first = serve_on_leader(&cluster, Protocol::Http, request(), handler).await;
             assert!(first.status().is_success(), "{first:?}");
             // The same request again writes nothing. The node stops before it can confirm that it leads.
-            let raft = cluster.node();
+            let raft = cluster.raft_node();
             let handler = |request| async move {
                 let response = handler(request).await;
                 assert!(response.status().is_success(), "{response:?}");
@@ -122,7 +126,7 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
 #[test]
 fn a_lead_is_not_confirmed_if_the_node_has_lost_it_meanwhile() {
     let node = SingleNodeCluster::bootstrap();
-    let server = node.serve(node.open(), ports::ANY).unwrap();
+    let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
     let cluster = server.context().cluster.clone().unwrap();
     let permit = async || match cluster.leader().await {
         Ok(LeaderLocation::Local(permit)) => permit,
@@ -132,7 +136,7 @@ fn a_lead_is_not_confirmed_if_the_node_has_lost_it_meanwhile() {
         let first = permit().await;
         cluster.confirm_leadership(first).await.unwrap();
         // The node leads again after a moment.
-        cluster.database.shard.close_epoch();
+        cluster.database.shard.end_leader_epoch();
         let second = permit().await;
         cluster.confirm_leadership(second).await.unwrap();
         assert_eq!(cluster.confirm_leadership(first).await.unwrap_err().code(), Code::NotLeader);
@@ -144,7 +148,7 @@ fn a_lead_is_not_confirmed_if_the_node_has_lost_it_meanwhile() {
 fn open_transactions_end_when_the_node_loses_the_lead() {
     let node = SingleNodeCluster::bootstrap();
     let db = node.open();
-    let server = node.serve(db.clone(), ports::ANY).unwrap();
+    let server = node.serve(db.clone(), ports::ANY_PORT_ADDRESS).unwrap();
     let cluster = server.context().cluster.clone().unwrap();
     node.runtime.block_on(cluster.leader()).unwrap();
     let transactions = &server.context().app.transactions;
@@ -152,7 +156,7 @@ fn open_transactions_end_when_the_node_loses_the_lead() {
     transactions.roll_back_abandoned();
     assert_eq!(transactions.count(), 1);
     // The node leads again after a moment.
-    cluster.database.shard.close_epoch();
+    cluster.database.shard.end_leader_epoch();
     transactions.roll_back_abandoned();
     assert_eq!(transactions.count(), 0);
     node.runtime.block_on(server.stop()).unwrap();

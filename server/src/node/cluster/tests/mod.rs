@@ -45,7 +45,7 @@ impl SingleNodeCluster {
     fn bootstrap() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let peer_address = ports::reserve_address();
-        let member = MemberAddresses::new(peer_address.clone(), ports::ANY).unwrap();
+        let member = MemberAddresses::new(peer_address.clone(), ports::ANY_PORT_ADDRESS).unwrap();
         let nodes = [(folder.path().join("data"), member)];
         bootstrap::bootstrap_cluster(&Options::new(), &nodes).unwrap();
         let runtime = Runtime::new().unwrap();
@@ -54,10 +54,13 @@ impl SingleNodeCluster {
 
     /// Creates node 1 of a cluster with these sets of voters and these members. All members have the address of node
     /// 1.
-    fn bootstrap_with(voters: Vec<BTreeSet<NodeId>>, members: &[NodeId]) -> Self {
+    fn bootstrap_with_voters_and_members(
+        voters: Vec<BTreeSet<NodeId>>,
+        members: &[NodeId],
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let peer_address = ports::reserve_address();
-        let member = MemberAddresses::new(peer_address.clone(), ports::ANY).unwrap();
+        let member = MemberAddresses::new(peer_address.clone(), ports::ANY_PORT_ADDRESS).unwrap();
         let members: BTreeMap<_, _> = members.iter().map(|node| (*node, member.clone())).collect();
         let members = Membership::new(voters, members).unwrap();
         let data = folder.path().join("data");
@@ -76,16 +79,17 @@ impl SingleNodeCluster {
 
     /// Makes the stopped node wait at its next start, because its last run has seen log entries that no node has any
     /// more. Returns the request of a leader that the node copies all data, which ends the start.
-    fn lose_entries(&self) -> wire::CopyNeededRequest {
-        let (id, mut restart) = self.restart_point();
-        let member = restart.member.as_mut().unwrap();
+    fn simulate_lost_entries(&self) -> wire::CopyNeededRequest {
+        let (id, mut restart_point) = self.restart_point();
+        let member = restart_point.member_state.as_mut().unwrap();
         member.min_readable_index += 1000;
         let request = wire::CopyNeededRequest {
             target: Some(identity_target(member.identity)),
             vote: Some(wire::Vote { term: 1000, node: 9, committed: true }),
+            // `deleted` is the last entry that the leader has removed from its Raft log.
             deleted: Some(wire::LogId { term: 999, index: member.min_readable_index }),
         };
-        restart.store(&*Host::real().vfs, &self.folder.path().join("data"), id, 0).unwrap();
+        restart_point.store(&*Host::real().vfs, &self.folder.path().join("data"), id, 0).unwrap();
         request
     }
 
@@ -104,7 +108,7 @@ impl SingleNodeCluster {
     /// Opens and serves the database, and waits until the node leads its cluster.
     fn start_as_leader(&self) -> (Db, Server) {
         let db = self.open();
-        let server = self.serve(db.clone(), ports::ANY).unwrap();
+        let server = self.serve(db.clone(), ports::ANY_PORT_ADDRESS).unwrap();
         let cluster = server.context().cluster.clone().unwrap();
         self.runtime.block_on(cluster.leader()).unwrap();
         (db, server)
@@ -112,7 +116,7 @@ impl SingleNodeCluster {
 }
 
 /// Creates a connection to the node at `address`.
-fn peer(identity: ReplicaIdentity, address: &str) -> PeerConnection {
+fn connect_peer(identity: ReplicaIdentity, address: &str) -> PeerConnection {
     let member = MemberAddresses::new(address, "").unwrap();
-    PeerNetwork::new(identity, Arc::default()).peer(identity.node, &member)
+    PeerNetwork::new(identity, Arc::default()).connection_to(identity.node_id, &member)
 }

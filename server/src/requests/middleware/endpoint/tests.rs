@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use super::*;
 use crate::requests::middleware::RequestClass;
 
-const READS: &[&str] = &[
+const READ_ENDPOINTS: &[&str] = &[
     "GET /collections/{collection}/records",
     "GET /collections/{collection}/records/{key}",
     "GET /collections/{collection}/records/{key}/history",
@@ -32,7 +32,7 @@ const READS: &[&str] = &[
     "Count",
     "Changes",
 ];
-const WRITES: &[&str] = &[
+const WRITE_ENDPOINTS: &[&str] = &[
     "POST /collections/{collection}/records",
     "PUT /collections/{collection}/records/{key}",
     "POST /transactions",
@@ -49,19 +49,19 @@ const WRITES: &[&str] = &[
     "CommitInParts",
 ];
 
-/// The kind that metrics and clusters rely on. The lists are written by hand, because followers answer all `READS`.
+/// The kind that metrics and clusters rely on. The lists are written by hand, because followers answer all `READ_ENDPOINTS`.
 fn expected_kind(name: &str) -> RequestKind {
     let name = name.split('.').next().unwrap();
     match name {
         "Feed" => RequestKind::Feed,
-        _ if READS.contains(&name) => RequestKind::Read,
-        _ if WRITES.contains(&name) => RequestKind::Write,
+        _ if READ_ENDPOINTS.contains(&name) => RequestKind::Read,
+        _ if WRITE_ENDPOINTS.contains(&name) => RequestKind::Write,
         _ => RequestKind::Other,
     }
 }
 
 /// Returns the method and a path for a route such as `GET /collections/{collection}`.
-fn request(route: &str) -> (Method, String) {
+fn method_and_path(route: &str) -> (Method, String) {
     let (method, path) = route.split_once(' ').unwrap();
     (method.parse().unwrap(), format!("/v1{}", path.replace(['{', '}'], "")))
 }
@@ -80,13 +80,13 @@ fn every_http_route_has_its_kind_and_only_get_and_head_are_forwarded_again() {
     }
     assert!(routes.len() > 80, "{routes:?}");
     for route in routes {
-        let (method, path) = request(&route);
+        let (method, path) = method_and_path(&route);
         assert_eq!(
             RequestClass::classify(&method, &path, &HeaderMap::new()).kind,
             expected_kind(&route),
             "{route}"
         );
-        assert_eq!(Endpoint::can_forward_again(&method, &path), method.is_safe(), "{route}");
+        assert_eq!(Endpoint::can_retry_forwarding(&method, &path), method.is_safe(), "{route}");
     }
 }
 
@@ -105,14 +105,14 @@ fn every_grpc_method_has_its_kind_and_is_not_forwarded_again() {
             expected_kind(method),
             "{method}"
         );
-        assert!(!Endpoint::can_forward_again(&Method::POST, &path), "{method}");
+        assert!(!Endpoint::can_retry_forwarding(&Method::POST, &path), "{method}");
     }
 }
 
 #[test]
 fn every_operation_is_found_by_its_route_and_its_method() {
-    for spec in operation::ALL.iter().map(|registration| registration.facts) {
-        if let Some((method, path)) = spec.http.map(request) {
+    for spec in operation::ALL_OPERATIONS.iter().map(|registration| registration.facts) {
+        if let Some((method, path)) = spec.http.map(method_and_path) {
             let scope = Endpoint::for_http(&method, &path).map(|endpoint| endpoint.scope);
             assert_eq!(scope, Some(spec.scope), "{method} {path}");
         }

@@ -8,11 +8,11 @@ use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{Tag, Tagged};
 use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectKeyIdentifier};
 
-use crate::transport::tls::unusable_error;
+use crate::transport::tls::unusable_file_error;
 
 /// Returns the issuer with this certificate and key, if it may sign at `now`. `path` is the file of the certificate,
 /// for errors.
-pub fn read(
+pub fn issuer_from_certificate(
     path: &str,
     certificate: &TbsCertificate,
     key: KeyPair,
@@ -30,13 +30,13 @@ pub fn read(
                 "BlockDB cannot write the part {attribute} of its name; create the certificates with the tools of this CA, \
                  and name them in the settings [tls]"
             );
-            return Err(unusable_error(path, cause));
+            return Err(unusable_file_error(path, cause));
         };
         params.distinguished_name.push(kind, value);
     }
     let identifier = certificate.get::<SubjectKeyIdentifier>();
     if let Some((_is_critical, identifier)) =
-        identifier.map_err(|error| unusable_error(path, error))?
+        identifier.map_err(|error| unusable_file_error(path, error))?
     {
         params.key_identifier_method = KeyIdMethod::PreSpecified(identifier.0.into_bytes());
     }
@@ -45,20 +45,20 @@ pub fn read(
 
 /// rustls accepts any certificate as an authority. OpenSSL, Go and browsers also check these conditions.
 fn check_may_sign(path: &str, certificate: &TbsCertificate, now: Timestamp) -> Result<()> {
-    let invalid = |error: x509_cert::der::Error| unusable_error(path, error);
-    let is_authority = match certificate.get::<BasicConstraints>().map_err(invalid)? {
+    let decode_error = |error: x509_cert::der::Error| unusable_file_error(path, error);
+    let is_authority = match certificate.get::<BasicConstraints>().map_err(decode_error)? {
         Some((_is_critical, constraints)) => constraints.ca,
         // Certificates of version 1 have no extensions.
         None => certificate.extensions.is_none(),
     };
-    let usage = certificate.get::<KeyUsage>().map_err(invalid)?;
+    let usage = certificate.get::<KeyUsage>().map_err(decode_error)?;
     if !is_authority || usage.is_some_and(|(_is_critical, usage)| !usage.key_cert_sign()) {
-        return Err(unusable_error(path, "it is not the certificate of a CA"));
+        return Err(unusable_file_error(path, "it is not the certificate of a CA"));
     }
-    let end = certificate.validity.not_after;
-    if end.to_unix_duration() < super::since_epoch(now) {
-        let cause = format!("it has expired at {end}; create a new CA in another folder");
-        return Err(unusable_error(path, cause));
+    let not_after = certificate.validity.not_after;
+    if not_after.to_unix_duration() < super::since_epoch(now) {
+        let cause = format!("it has expired at {not_after}; create a new CA in another folder");
+        return Err(unusable_file_error(path, cause));
     }
     Ok(())
 }

@@ -18,9 +18,9 @@ use anyhow::Result;
 use blockdb::internals::lsm::cache::BlockCache;
 use clap::Parser;
 
-use caches::{OnePool, replay};
-use trace::Access;
-use workloads::Model;
+use caches::{SinglePoolCache, replay};
+use trace::CacheAccess;
+use workloads::TraceGenerator;
 
 /// Compares designs of the cache.
 #[derive(Parser)]
@@ -40,28 +40,29 @@ fn main() -> Result<()> {
     println!("| misses, ms (hits, %) | one pool | learning | Belady |");
     println!("|---|---:|---:|---:|");
     for path in &traces {
-        let trace = trace::read(path)?;
-        let blocks = trace.iter().map(|access| access.key).collect::<HashSet<_>>().len() as u64;
+        let trace = trace::read_trace_file(path)?;
+        let block_count =
+            trace.iter().map(|access| access.key).collect::<HashSet<_>>().len() as u64;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        compare(&name, &trace, blocks.div_ceil(4) * trace[0].weight());
+        compare(&name, &trace, block_count.div_ceil(4) * trace[0].cache_charge_bytes());
     }
     if traces.is_empty() {
-        for (name, write) in workloads::ALL {
-            let mut model = Model::new(seed);
-            write(&mut model);
-            compare(name, &model.trace, cache_mb << 20);
+        for (name, generate_trace) in workloads::WORKLOADS {
+            let mut generator = TraceGenerator::new(seed);
+            generate_trace(&mut generator);
+            compare(name, &generator.trace, cache_mb << 20);
         }
     }
     Ok(())
 }
 
-fn compare(name: &str, trace: &[Access], capacity: u64) {
-    let scores = [
-        replay(trace, OnePool::new(capacity)),
-        replay(trace, BlockCache::new(capacity)),
-        belady::replay(trace, capacity),
+fn compare(name: &str, trace: &[CacheAccess], capacity_bytes: u64) {
+    let all_stats = [
+        replay(trace, SinglePoolCache::new(capacity_bytes)),
+        replay(trace, BlockCache::new(capacity_bytes)),
+        belady::replay(trace, capacity_bytes),
     ];
-    let cells =
-        scores.map(|score| format!("{} ({:.1})", score.miss_ns / 1_000_000, score.hit_percent()));
+    let cells = all_stats
+        .map(|stats| format!("{} ({:.1})", stats.miss_ns / 1_000_000, stats.hit_percent()));
     println!("| {name} | {} |", cells.join(" | "));
 }

@@ -10,8 +10,8 @@ use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::command::free_ports;
-use crate::process::Process;
+use crate::command::free_local_addresses;
+use crate::process::ServerProcess;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {
@@ -41,7 +41,7 @@ struct RangeResponse {
 
 /// A response whose content is not used.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Ignored {}
+struct IgnoredResponse {}
 
 /// Returns the version of the program `etcd`.
 pub fn version(etcd: &str) -> Result<String> {
@@ -52,67 +52,68 @@ pub fn version(etcd: &str) -> Result<String> {
 }
 
 /// Starts three nodes of the program `etcd`. Returns them and their addresses.
-pub fn start(etcd: &str, folder: &Path) -> Result<(Vec<Process>, Vec<String>)> {
-    let ports = free_ports(6)?;
-    let peer = |node: usize| format!("http://{}", ports[node + 3]);
-    let cluster: Vec<String> = (0..3).map(|node| format!("n{node}={}", peer(node))).collect();
+pub fn start(etcd: &str, folder: &Path) -> Result<(Vec<ServerProcess>, Vec<String>)> {
+    let addresses = free_local_addresses(6)?;
+    let peer_url = |node: usize| format!("http://{}", addresses[node + 3]);
+    let cluster: Vec<String> = (0..3).map(|node| format!("n{node}={}", peer_url(node))).collect();
     let cluster = cluster.join(",");
     let start = |node: usize| {
-        let client = format!("http://{}", ports[node]);
+        let client_url = format!("http://{}", addresses[node]);
         let mut command = Command::new(etcd);
         command.arg("--data-dir").arg(folder.join(format!("etcd-{node}")));
         for (name, value) in [
             ("--name", &format!("n{node}")),
-            ("--listen-client-urls", &client),
-            ("--advertise-client-urls", &client),
-            ("--listen-peer-urls", &peer(node)),
-            ("--initial-advertise-peer-urls", &peer(node)),
+            ("--listen-client-urls", &client_url),
+            ("--advertise-client-urls", &client_url),
+            ("--listen-peer-urls", &peer_url(node)),
+            ("--initial-advertise-peer-urls", &peer_url(node)),
             ("--initial-cluster", &cluster),
         ] {
             command.args([name, value]);
         }
         let command = command.stdout(Stdio::null()).stderr(Stdio::null());
-        let sync_seconds = "etcd_disk_wal_fsync_duration_seconds_sum ";
-        Process::start(command, &ports[node], sync_seconds).context("etcd")
+        let sync_seconds_metric = "etcd_disk_wal_fsync_duration_seconds_sum ";
+        ServerProcess::start(command, &addresses[node], sync_seconds_metric).context("etcd")
     };
     let nodes = (0..3).map(start).collect::<Result<_>>()?;
-    Ok((nodes, (0..3).map(|node| format!("http://{}", ports[node])).collect()))
+    Ok((nodes, (0..3).map(|node| format!("http://{}", addresses[node])).collect()))
 }
 
 /// A client connected to one of the nodes.
 #[derive(Clone)]
-pub struct Client(Grpc<Channel>);
+pub struct EtcdClient(Grpc<Channel>);
 
-impl Client {
+impl EtcdClient {
     /// Creates a client that connects with its first call.
-    pub fn new(runtime: &Runtime, url: &str) -> Result<Client> {
+    pub fn new(runtime: &Runtime, url: &str) -> Result<EtcdClient> {
         let _entered = runtime.enter();
-        Ok(Client(Grpc::new(
+        Ok(EtcdClient(Grpc::new(
             Endpoint::from_shared(url.to_owned())?.tcp_nodelay(true).connect_lazy(),
         )))
     }
 
-    async fn call<Q, A>(&mut self, method: &'static str, question: Q) -> Result<A>
+    async fn call<Req, Resp>(&mut self, method: &'static str, request: Req) -> Result<Resp>
     where
-        Q: prost::Message + Send + Sync + 'static,
-        A: prost::Message + Default + Send + Sync + 'static,
+        Req: prost::Message + Send + Sync + 'static,
+        Resp: prost::Message + Default + Send + Sync + 'static,
     {
         self.0.ready().await?;
         let path = tonic::codegen::http::uri::PathAndQuery::from_static(method);
-        let answer = self.0.unary(tonic::Request::new(question), path, ProstCodec::default()).await;
-        Ok(answer?.into_inner())
+        let response =
+            self.0.unary(tonic::Request::new(request), path, ProstCodec::default()).await;
+        Ok(response?.into_inner())
     }
 
     /// Writes a value.
     pub async fn put(&mut self, key: &str, value: &str) -> Result<()> {
-        let question = PutRequest { key: key.into(), value: value.into() };
-        self.call::<_, Ignored>("/etcdserverpb.KV/Put", question).await.map(drop)
+        let request = PutRequest { key: key.into(), value: value.into() };
+        self.call::<_, IgnoredResponse>("/etcdserverpb.KV/Put", request).await.map(drop)
     }
 
     /// Reads the newest value.
     pub async fn get(&mut self, key: &str) -> Result<()> {
-        let question = RangeRequest { key: key.into() };
-        let answer: RangeResponse = self.call("/etcdserverpb.KV/Range", question).await?;
-        answer.found.first().map(drop).context("the key is there")
+        let request = RangeRequest { key: key.into() };
+        let response: RangeResponse = self.call("/etcdserverpb.KV/Range", request).await?;
+        response.found.first().map(drop).context("the key is there")
     }
 }

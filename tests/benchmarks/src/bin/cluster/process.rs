@@ -7,53 +7,53 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use crate::command::Running;
+use crate::command::ChildGuard;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running server.
-pub struct Process {
-    running: Running,
+pub struct ServerProcess {
+    child: ChildGuard,
     address: String,
     /// The metric that counts the seconds in which the server synced its log.
-    sync_seconds: &'static str,
+    sync_seconds_metric: &'static str,
 }
 
 /// The resources that a process has used.
 #[derive(Clone, Copy, Default)]
-pub struct Used {
+pub struct ResourceUsage {
     /// Processor time in microseconds.
     pub processor_us: f64,
     /// Time of log syncs in microseconds.
-    pub disk_us: f64,
+    pub log_sync_us: f64,
     /// Syncs of the log. 0 for etcd.
-    pub syncs: f64,
+    pub log_sync_count: f64,
     /// Bytes written to the disk.
     pub disk_bytes: f64,
     /// Requests of clients. 0 for etcd.
     pub requests: f64,
 }
 
-impl Process {
+impl ServerProcess {
     /// Starts a server that listens on `address`.
     pub fn start(
         command: &mut Command,
         address: &str,
-        sync_seconds: &'static str,
-    ) -> Result<Process> {
-        Ok(Process {
-            running: Running(command.spawn()?),
+        sync_seconds_metric: &'static str,
+    ) -> Result<ServerProcess> {
+        Ok(ServerProcess {
+            child: ChildGuard(command.spawn()?),
             address: address.to_owned(),
-            sync_seconds,
+            sync_seconds_metric,
         })
     }
 
     /// Reads `/metrics`. The server may still be starting.
     fn metrics(&self) -> Result<String> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut stream = loop {
             match TcpStream::connect(&self.address) {
-                Err(_) if begun.elapsed() < PATIENCE => {
+                Err(_) if started.elapsed() < STARTUP_TIMEOUT => {
                     std::thread::sleep(Duration::from_millis(100));
                 }
                 connected => break connected?,
@@ -68,41 +68,45 @@ impl Process {
 
     /// Waits until this node of BlockDB has a lease for reads.
     pub fn wait_for_lease(&self) -> Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         while !self.metrics()?.lines().any(|line| line == "blockdb_cluster_lease 1.0") {
-            anyhow::ensure!(begun.elapsed() < PATIENCE, "the node {} gets no lease", self.address);
+            anyhow::ensure!(
+                started.elapsed() < STARTUP_TIMEOUT,
+                "the node {} gets no lease",
+                self.address
+            );
             std::thread::sleep(Duration::from_millis(100));
         }
         Ok(())
     }
 
     /// Reads one of the files in which Linux describes the process.
-    fn read(&self, name: &str) -> Result<String> {
-        Ok(std::fs::read_to_string(format!("/proc/{}/{name}", self.running.0.id()))?)
+    fn read_proc_file(&self, name: &str) -> Result<String> {
+        Ok(std::fs::read_to_string(format!("/proc/{}/{name}", self.child.0.id()))?)
     }
 
     /// Returns the size of the memory that the process occupies.
     pub fn resident_bytes(&self) -> Result<f64> {
-        let status = self.read("status")?;
+        let status = self.read_proc_file("status")?;
         let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
         Ok(size.context("VmRSS in /proc/PID/status")?.trim().parse::<f64>()? * 1024.0)
     }
 
-    /// Returns the processor time since the start of the process. Unlike [`Process::used`], it causes no work in the process.
-    pub fn processor_us(&self) -> Result<f64> {
-        let stat = self.read("stat")?;
+    /// Returns the processor time since the start of the process. Unlike [`ServerProcess::resource_usage`], it causes no work in the process.
+    pub fn cpu_time_us(&self) -> Result<f64> {
+        let stat = self.read_proc_file("stat")?;
         // The program name, in brackets, may contain spaces.
         let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
-        let ticks = |at: usize| fields.get(at).and_then(|ticks| ticks.parse::<f64>().ok());
+        let ticks = |index: usize| fields.get(index).and_then(|ticks| ticks.parse::<f64>().ok());
         let ticks = ticks(11).zip(ticks(12)).context("the times in /proc/PID/stat")?;
         // Linux counts these times in hundredths of a second on all common machines.
         Ok((ticks.0 + ticks.1) * 10_000.0)
     }
 
     /// Returns the resources used since the start of the process.
-    pub fn used(&self) -> Result<Used> {
-        let processor_us = self.processor_us()?;
-        let io = self.read("io")?;
+    pub fn resource_usage(&self) -> Result<ResourceUsage> {
+        let processor_us = self.cpu_time_us()?;
+        let io = self.read_proc_file("io")?;
         let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
         let disk_bytes = written.context("write_bytes in /proc/PID/io")?.parse()?;
         let metrics = self.metrics()?;
@@ -112,14 +116,14 @@ impl Process {
             let texts = lines.map(|line| line.rsplit(' ').next().unwrap_or_default());
             texts.map(str::parse::<f64>).collect::<Result<Vec<f64>, _>>()
         };
-        let sync_seconds = values(self.sync_seconds.trim_end())?;
+        let sync_seconds = values(self.sync_seconds_metric.trim_end())?;
         anyhow::ensure!(
             !sync_seconds.is_empty(),
             "the server does not report the time of log syncs"
         );
-        let disk_us = sync_seconds.iter().sum::<f64>() * 1e6;
+        let log_sync_us = sync_seconds.iter().sum::<f64>() * 1e6;
         let requests = values("blockdb_requests_total")?.iter().sum::<f64>();
         let syncs = values("blockdb_log_syncs_total")?.iter().sum::<f64>();
-        Ok(Used { processor_us, disk_us, syncs, disk_bytes, requests })
+        Ok(ResourceUsage { processor_us, log_sync_us, log_sync_count: syncs, disk_bytes, requests })
     }
 }

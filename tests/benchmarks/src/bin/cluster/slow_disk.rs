@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::process::Used;
+use crate::process::ResourceUsage;
 
 /// The shortest time of a sync.
 pub const SYNC_MS: u32 = 5;
@@ -24,10 +24,10 @@ pub fn compile(folder: &Path) -> Result<PathBuf> {
 }
 
 /// Fails unless each node has synced its log, and the syncs were delayed. A static program does not load the library.
-pub fn check(nodes: &[Used]) -> Result<()> {
-    for used in nodes {
-        ensure!(used.syncs > 0.0, "a node has not synced its log");
-        let sync_ms = used.disk_us / used.syncs / 1000.0;
+pub fn check(nodes: &[ResourceUsage]) -> Result<()> {
+    for usage in nodes {
+        ensure!(usage.log_sync_count > 0.0, "a node has not synced its log");
+        let sync_ms = usage.log_sync_us / usage.log_sync_count / 1000.0;
         // The count and the time of the syncs are not read at the same moment.
         ensure!(
             sync_ms >= 0.95 * f64::from(SYNC_MS),

@@ -2,51 +2,51 @@
 
 /// The calls of a workload.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Calls {
+pub enum CallKind {
     Writes,
     Reads,
-    RecentReads,
+    BoundedStaleReads,
 }
 
 /// The number of concurrent clients.
 #[derive(Clone, Copy)]
-pub enum Clients {
+pub enum ClientCount {
     /// The same for each system.
-    InAll(usize),
+    Total(usize),
     /// A cluster has three times as many as a single server. Each client uses all nodes.
     PerNode(usize),
     /// They read from one node after the other. Each node then shares this machine with as many threads as a single server does.
-    InTurn(usize),
+    NodeByNode(usize),
 }
 
 /// A row of the table.
 #[derive(Clone, Copy)]
 pub struct Workload {
-    pub calls: Calls,
+    pub call_kind: CallKind,
     /// Whether the cluster has the setting `read_leases`.
     pub has_leases: bool,
-    pub clients: Clients,
+    pub clients: ClientCount,
 }
 
 pub const WORKLOADS: [Workload; 13] = [
-    Workload::of(Calls::Writes, Clients::InAll(1)),
-    Workload::of(Calls::Writes, Clients::InAll(16)),
-    Workload::of(Calls::Writes, Clients::InAll(64)),
-    Workload::of(Calls::Writes, Clients::InAll(256)),
-    Workload::of(Calls::Writes, Clients::InAll(256)).with_leases(),
-    Workload::of(Calls::Reads, Clients::InAll(64)),
-    Workload::of(Calls::Reads, Clients::InAll(256)),
-    Workload::of(Calls::Reads, Clients::PerNode(64)),
-    Workload::of(Calls::Reads, Clients::InAll(64)).with_leases(),
-    Workload::of(Calls::Reads, Clients::InAll(192)).with_leases(),
-    Workload::of(Calls::Reads, Clients::PerNode(64)).with_leases(),
-    Workload::of(Calls::Reads, Clients::InTurn(64)).with_leases(),
-    Workload::of(Calls::RecentReads, Clients::InAll(64)),
+    Workload::new(CallKind::Writes, ClientCount::Total(1)),
+    Workload::new(CallKind::Writes, ClientCount::Total(16)),
+    Workload::new(CallKind::Writes, ClientCount::Total(64)),
+    Workload::new(CallKind::Writes, ClientCount::Total(256)),
+    Workload::new(CallKind::Writes, ClientCount::Total(256)).with_leases(),
+    Workload::new(CallKind::Reads, ClientCount::Total(64)),
+    Workload::new(CallKind::Reads, ClientCount::Total(256)),
+    Workload::new(CallKind::Reads, ClientCount::PerNode(64)),
+    Workload::new(CallKind::Reads, ClientCount::Total(64)).with_leases(),
+    Workload::new(CallKind::Reads, ClientCount::Total(192)).with_leases(),
+    Workload::new(CallKind::Reads, ClientCount::PerNode(64)).with_leases(),
+    Workload::new(CallKind::Reads, ClientCount::NodeByNode(64)).with_leases(),
+    Workload::new(CallKind::BoundedStaleReads, ClientCount::Total(64)),
 ];
 
 impl Workload {
-    const fn of(calls: Calls, clients: Clients) -> Self {
-        Workload { calls, has_leases: false, clients }
+    const fn new(call_kind: CallKind, clients: ClientCount) -> Self {
+        Workload { call_kind, has_leases: false, clients }
     }
 
     const fn with_leases(self) -> Self {
@@ -54,26 +54,26 @@ impl Workload {
     }
 
     /// Returns the number of clients of a system with so many `nodes`.
-    pub fn clients(&self, nodes: usize) -> usize {
+    pub fn client_count(&self, nodes: usize) -> usize {
         match self.clients {
-            Clients::InAll(clients) | Clients::InTurn(clients) => clients,
-            Clients::PerNode(clients) => clients * nodes,
+            ClientCount::Total(clients) | ClientCount::NodeByNode(clients) => clients,
+            ClientCount::PerNode(clients) => clients * nodes,
         }
     }
 
     /// Returns the first cell of the row.
     pub fn name(&self) -> String {
-        let calls = match self.calls {
-            Calls::Writes => "writes",
-            Calls::Reads => "reads",
-            Calls::RecentReads => "1 s reads",
+        let calls = match self.call_kind {
+            CallKind::Writes => "writes",
+            CallKind::Reads => "reads",
+            CallKind::BoundedStaleReads => "1 s reads",
         };
         let leases = if self.has_leases { " with leases" } else { "" };
         let clients = match self.clients {
-            Clients::InAll(1) => "1 client".to_owned(),
-            Clients::InAll(clients) => format!("{clients} clients"),
-            Clients::PerNode(clients) => format!("{clients} clients per node"),
-            Clients::InTurn(clients) => format!("{clients} clients per node, in turn"),
+            ClientCount::Total(1) => "1 client".to_owned(),
+            ClientCount::Total(clients) => format!("{clients} clients"),
+            ClientCount::PerNode(clients) => format!("{clients} clients per node"),
+            ClientCount::NodeByNode(clients) => format!("{clients} clients per node, in turn"),
         };
         format!("{calls}{leases}, {clients}")
     }

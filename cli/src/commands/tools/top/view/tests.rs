@@ -11,7 +11,7 @@ fn render(screen: &Screen, width: usize, height: usize) -> Vec<String> {
 }
 
 /// A screen with empty collections that have these names.
-fn screen_of(names: &[&str]) -> Screen {
+fn screen_with_collections(names: &[&str]) -> Screen {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let stats = |name: &&str| {
@@ -20,7 +20,8 @@ fn screen_of(names: &[&str]) -> Screen {
         stats
     };
     let collections = names.iter().map(stats).collect();
-    let sample = StatsSample { collections, ..StatsSample::take(&db, Stopwatch::start()).unwrap() };
+    let sample =
+        StatsSample { collections, ..StatsSample::collect(&db, Stopwatch::start()).unwrap() };
     Screen::new("data".to_owned(), sample)
 }
 
@@ -30,8 +31,8 @@ fn rates_are_computed_from_the_difference_between_two_samples() {
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let sample = |at_s: u64| {
-        let taken = StatsSample::take(&db, Stopwatch::start()).unwrap();
-        StatsSample { elapsed: Duration::from_secs(at_s), ..taken }
+        let base_sample = StatsSample::collect(&db, Stopwatch::start()).unwrap();
+        StatsSample { elapsed: Duration::from_secs(at_s), ..base_sample }
     };
     let mut screen = Screen::new("a\u{1b}b".to_owned(), sample(0));
     for n in 0..30 {
@@ -50,8 +51,8 @@ fn rates_are_computed_from_the_difference_between_two_samples() {
 
 #[test]
 fn lines_fit_every_terminal_and_have_no_control_characters() {
-    let mut screen = screen_of(&["a\u{1b}[2J\r\n\u{9b}b", &"注文".repeat(50)]);
-    screen.history.extend([0, 1, u64::MAX]);
+    let mut screen = screen_with_collections(&["a\u{1b}[2J\r\n\u{9b}b", &"注文".repeat(50)]);
+    screen.write_rate_history.extend([0, 1, u64::MAX]);
     for (width, height) in (0..120).flat_map(|width| (0..18).map(move |height| (width, height))) {
         let lines = render(&screen, width, height);
         assert!(lines.len() <= height);
@@ -63,7 +64,7 @@ fn lines_fit_every_terminal_and_have_no_control_characters() {
 
 #[test]
 fn a_small_terminal_shows_all_columns_of_a_collection_with_a_long_name() {
-    let lines = render(&screen_of(&[&"n".repeat(200)]), 80, 9);
+    let lines = render(&screen_with_collections(&[&"n".repeat(200)]), 80, 9);
     let headings = &lines[7];
     let row = &lines[8];
     assert!(headings.starts_with("collection ") && headings.ends_with(" read us"), "{headings}");
@@ -73,6 +74,6 @@ fn a_small_terminal_shows_all_columns_of_a_collection_with_a_long_name() {
 #[test]
 fn the_graph_is_scaled_to_the_largest_visible_rate() {
     let history = VecDeque::from([1000, 0, 1, 8, 12, 16]);
-    assert_eq!(graph(&history, 5, 2), ["   ▄█", " ▁███"]);
-    assert_eq!(graph(&VecDeque::from([0, 0]), 5, 1), ["  "]);
+    assert_eq!(render_graph(&history, 5, 2), ["   ▄█", " ▁███"]);
+    assert_eq!(render_graph(&VecDeque::from([0, 0]), 5, 1), ["  "]);
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::super::{TlogExport, export_tlog, parse_checkpoint};
 use super::{EXPORT_DIR, ORIGIN, TestLog, exported_files, exported_names, naive_root};
-use crate::cases::sample;
+use crate::cases::sample_of_cases;
 use crate::disk::simulated::SimDisk;
 use crate::proof::tlog_tiles::{decode_bundle, decode_tile, tile_files};
 use crate::proof::{hash_leaf, hash_node};
@@ -47,8 +47,8 @@ fn an_exported_folder_can_be_read_as_a_complete_log() {
     let hashes = decode_tile(&files["tile/0/002.p/88"], 88).unwrap();
     let leaves = decode_bundle(&files["tile/entries/002.p/88"], 88).unwrap();
     assert_eq!(hashes, leaves.iter().map(|leaf| hash_leaf(leaf)).collect::<Vec<_>>());
-    let upper = decode_tile(&files["tile/1/000.p/2"], 2).unwrap();
-    let left = hash_node(&upper[0], &upper[1]);
+    let level_1_hashes = decode_tile(&files["tile/1/000.p/2"], 2).unwrap();
+    let left = hash_node(&level_1_hashes[0], &level_1_hashes[1]);
     let checkpoint = parse_checkpoint(std::str::from_utf8(&files["checkpoint"]).unwrap()).unwrap();
     assert_eq!(checkpoint.root, hash_node(&left, &naive_root(&hashes)));
     assert_eq!((&*checkpoint.origin, checkpoint.size), (ORIGIN, 600));
@@ -58,7 +58,7 @@ fn an_exported_folder_can_be_read_as_a_complete_log() {
 fn seventy_thousand_leaves_grow_over_the_edge_of_a_level() {
     let log = TestLog::new(70_000, 0);
     let disk = SimDisk::new();
-    for size in sample(3, [65_535, 65_536, 65_537]).chain([70_000]) {
+    for size in sample_of_cases(3, [65_535, 65_536, 65_537]).chain([70_000]) {
         log.export(size, &disk).unwrap();
         // Every partial file is full or unchanged at the next size, so none remains.
         assert!(exported_files(&disk) == log.expected_files(size), "{size}");
@@ -66,7 +66,7 @@ fn seventy_thousand_leaves_grow_over_the_edge_of_a_level() {
     let files = exported_files(&disk);
     assert_eq!(files["tile/1/000"].len(), 8_192);
     assert_eq!(files["tile/1/001.p/17"].len(), 17 * 32);
-    assert_eq!(files["tile/2/000.p/1"], naive_root(&log.levels[0][..65_536]));
+    assert_eq!(files["tile/2/000.p/1"], naive_root(&log.tile_levels[0][..65_536]));
     assert_eq!(files.keys().filter(|name| name.starts_with("tile/0/")).count(), 274);
 }
 
@@ -77,9 +77,9 @@ fn a_later_export_adds_keeps_and_removes_what_full_files_replace() {
     log.export(5, &disk).unwrap();
     log.export(200, &disk).unwrap();
     // Clients with the checkpoint of size 5 may still request its files.
-    let partial = ["tile/0/000.p/200", "tile/0/000.p/5"];
+    let partial_tiles = ["tile/0/000.p/200", "tile/0/000.p/5"];
     let bundles = ["tile/entries/000.p/200", "tile/entries/000.p/5"];
-    assert_eq!(exported_names(&disk), [&["checkpoint"], &partial[..], &bundles].concat());
+    assert_eq!(exported_names(&disk), [&["checkpoint"], &partial_tiles[..], &bundles].concat());
 
     let export = log.export(300, &disk).unwrap();
     assert!(exported_files(&disk) == log.expected_files(300));
@@ -87,13 +87,16 @@ fn a_later_export_adds_keeps_and_removes_what_full_files_replace() {
     let export = log.export(1_000, &disk).unwrap();
     let mut expected = log.expected_files(1_000);
     // The tile of level 1 is not full, so its earlier versions are kept.
-    expected.insert("tile/1/000.p/1".to_owned(), log.levels[1][0].to_vec());
+    expected.insert("tile/1/000.p/1".to_owned(), log.tile_levels[1][0].to_vec());
     assert!(exported_files(&disk) == expected);
     assert_eq!((export.tiles, export.bundles, export.files_kept), (4, 3, 2));
 
-    let again = log.export(1_000, &disk).unwrap();
-    let kept = export.tiles + export.bundles + export.files_kept;
-    assert_eq!(again, TlogExport { size: 1_000, files_kept: kept, ..TlogExport::default() });
+    let repeated_export = log.export(1_000, &disk).unwrap();
+    let file_count = export.tiles + export.bundles + export.files_kept;
+    assert_eq!(
+        repeated_export,
+        TlogExport { size: 1_000, files_kept: file_count, ..TlogExport::default() }
+    );
     assert!(exported_files(&disk) == expected);
 }
 
@@ -102,11 +105,11 @@ fn a_checkpoint_with_more_signatures_replaces_that_of_the_same_size() {
     let log = TestLog::new(10, 0);
     let disk = SimDisk::new();
     log.export(10, &disk).unwrap();
-    let note = log.note(10);
-    let (text, line) = note.split_at(note.find('\u{2014}').unwrap());
-    let twice = format!("{text}{line}{line}");
-    log.export_note(&twice, 10, &disk).unwrap();
-    assert_eq!(disk.read_file("/out/log/checkpoint"), twice.as_bytes());
+    let note = log.signed_note(10);
+    let (text, signature_line) = note.split_at(note.find('\u{2014}').unwrap());
+    let doubly_signed_note = format!("{text}{signature_line}{signature_line}");
+    log.export_note(&doubly_signed_note, 10, &disk).unwrap();
+    assert_eq!(disk.read_file("/out/log/checkpoint"), doubly_signed_note.as_bytes());
 }
 
 #[test]
@@ -123,25 +126,25 @@ fn unrelated_files_in_the_folder_are_not_changed() {
     let log = TestLog::new(600, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();
-    let foreign =
+    let unrelated_files =
         ["index.html", "tile/note", "tile/0/x000/000.p/5", "tile/0/000.p/x", "tile/9/1/2"];
-    for name in foreign {
+    for name in unrelated_files {
         disk.write_file(Path::new(EXPORT_DIR).join(name), name);
     }
     log.export(600, &disk).unwrap();
     let mut expected = log.expected_files(600);
-    expected.extend(foreign.map(|name| (name.to_owned(), name.as_bytes().to_vec())));
+    expected.extend(unrelated_files.map(|name| (name.to_owned(), name.as_bytes().to_vec())));
     assert!(exported_files(&disk) == expected);
 }
 
 #[test]
 fn progress_reaches_the_end() {
     let log = TestLog::new(700, 0);
-    let seen = RefCell::new(Vec::new());
-    let progress = |done, total| seen.borrow_mut().push((done, total));
-    let note = log.note(600);
+    let progress_calls = RefCell::new(Vec::new());
+    let progress = |done, total| progress_calls.borrow_mut().push((done, total));
+    let note = log.signed_note(600);
     let root = log.root(600);
     let disk = SimDisk::new();
     export_tlog(&log.ledger, &note, 600, &root, &disk, Path::new(EXPORT_DIR), &progress).unwrap();
-    assert_eq!(*seen.borrow(), [(256, 600), (512, 600), (600, 600)]);
+    assert_eq!(*progress_calls.borrow(), [(256, 600), (512, 600), (600, 600)]);
 }

@@ -27,7 +27,7 @@ const EXPORT_DIR: &str = "/out/log";
 const BLOCK_RECORDS: u64 = 999;
 
 /// Files by their name relative to the folder.
-type Files = BTreeMap<String, Vec<u8>>;
+type FilesByName = BTreeMap<String, Vec<u8>>;
 
 /// A ledger on a separate simulated disk, with its expected content.
 struct TestLog {
@@ -35,7 +35,7 @@ struct TestLog {
     ledger: Ledger,
     leaves: Vec<Vec<u8>>,
     /// The complete hashes of each tile level.
-    levels: Vec<Vec<Hash>>,
+    tile_levels: Vec<Vec<Hash>>,
 }
 
 impl TestLog {
@@ -52,32 +52,34 @@ impl TestLog {
             .iter(0, true)
             .map(|leaf| {
                 let mut bytes = Vec::new();
-                leaf.unwrap().encode(ledger.collection(), &mut bytes).unwrap();
+                leaf.unwrap().encode(ledger.collection_id(), &mut bytes).unwrap();
                 bytes
             })
             .collect();
         let mut levels = vec![leaves.iter().map(|leaf| hash_leaf(leaf)).collect::<Vec<Hash>>()];
         while levels[levels.len() - 1].len() >= 256 {
-            let below = &levels[levels.len() - 1];
-            levels.push(below.chunks_exact(256).map(naive_root).collect());
+            let lower_level = &levels[levels.len() - 1];
+            levels.push(lower_level.chunks_exact(256).map(naive_root).collect());
         }
-        TestLog { disk, ledger, leaves, levels }
+        TestLog { disk, ledger, leaves, tile_levels: levels }
     }
 
     fn root(&self, size: u64) -> Hash {
         // The leaves of full tiles are replaced by the hash of the tile.
-        let tiles = self.levels.get(1).map_or(&[][..], |hashes| &hashes[..size as usize / 256]);
-        let rest = &self.levels[0][tiles.len() * 256..size as usize];
-        let rest = (!rest.is_empty()).then(|| naive_root(rest));
-        naive_root(&tiles.iter().copied().chain(rest).collect::<Vec<Hash>>())
+        let tiles =
+            self.tile_levels.get(1).map_or(&[][..], |hashes| &hashes[..size as usize / 256]);
+        let remaining_leaf_hashes = &self.tile_levels[0][tiles.len() * 256..size as usize];
+        let remainder_root =
+            (!remaining_leaf_hashes.is_empty()).then(|| naive_root(remaining_leaf_hashes));
+        naive_root(&tiles.iter().copied().chain(remainder_root).collect::<Vec<Hash>>())
     }
 
-    fn note(&self, size: u64) -> String {
+    fn signed_note(&self, size: u64) -> String {
         signed_checkpoint(ORIGIN, size, self.root(size))
     }
 
     fn export(&self, size: u64, disk: &SimDisk) -> Result<TlogExport> {
-        self.export_note(&self.note(size), size, disk)
+        self.export_note(&self.signed_note(size), size, disk)
     }
 
     fn export_note(&self, note: &str, size: u64, disk: &SimDisk) -> Result<TlogExport> {
@@ -85,20 +87,21 @@ impl TestLog {
     }
 
     /// The expected files of a first export.
-    fn expected_files(&self, size: u64) -> Files {
+    fn expected_files(&self, size: u64) -> FilesByName {
         let tiles = tile_files(size).map(|file| {
             let TileContent::Hashes { level } = file.content else { panic!("a tile of hashes") };
-            let first = file.index as usize * 256;
-            let hashes = &self.levels[usize::from(level)][first..][..usize::from(file.width)];
+            let first_hash_index = file.index as usize * 256;
+            let hashes = &self.tile_levels[usize::from(level)][first_hash_index..]
+                [..usize::from(file.width)];
             (file.to_string(), hashes.concat())
         });
         let bundles = bundle_files(size).map(|file| {
-            let first = file.index as usize * 256;
-            let leaves = &self.leaves[first..][..usize::from(file.width)];
+            let first_leaf_index = file.index as usize * 256;
+            let leaves = &self.leaves[first_leaf_index..][..usize::from(file.width)];
             let entry = |leaf: &Vec<u8>| [&(leaf.len() as u16).to_be_bytes(), &leaf[..]].concat();
             (file.to_string(), leaves.iter().map(entry).collect::<Vec<_>>().concat())
         });
-        let note = ("checkpoint".to_owned(), self.note(size).into_bytes());
+        let note = ("checkpoint".to_owned(), self.signed_note(size).into_bytes());
         tiles.chain(bundles).chain([note]).collect()
     }
 }
@@ -111,8 +114,8 @@ fn open_ledger(disk: &SimDisk, position: LedgerPosition) -> Ledger {
 }
 
 fn add_block(ledger: &Ledger, count: u64, salt: u8) {
-    let first = ledger.position().end_seq;
-    let records: Vec<(String, Vec<u8>)> = (first..first + count)
+    let first_seq = ledger.position().end_seq;
+    let records: Vec<(String, Vec<u8>)> = (first_seq..first_seq + count)
         .map(|seq| (format!("key-{seq}"), vec![seq as u8; seq as usize % 40]))
         .collect();
     let mut leaves = records.iter().map(|(key, body)| PendingLeaf {
@@ -121,7 +124,7 @@ fn add_block(ledger: &Ledger, count: u64, salt: u8) {
         revision: Some(1),
         prev_seq: None,
         time_us: 1_700_000_000_000_000,
-        schema: Some(0),
+        schema_version: Some(0),
         txn: None,
         actor: None,
         salt: [salt; 16],
@@ -159,7 +162,7 @@ fn export_from(
     export_tlog(ledger, note, size, root, disk, Path::new(EXPORT_DIR), &|_, _| ())
 }
 
-fn exported_files(disk: &SimDisk) -> Files {
+fn exported_files(disk: &SimDisk) -> FilesByName {
     let files = disk.files().into_iter().map(|path| {
         let name = path.strip_prefix(EXPORT_DIR).unwrap().to_str().unwrap().replace('\\', "/");
         (name, disk.read_file(path))
@@ -177,8 +180,8 @@ fn clone_disk(disk: &SimDisk) -> SimDisk {
 }
 
 #[track_caller]
-fn assert_refused(outcome: Result<TlogExport>, code: Code, part: &str) {
+fn assert_refused(outcome: Result<TlogExport>, code: Code, expected_text: &str) {
     let error = outcome.unwrap_err();
     assert_eq!(error.code(), code, "{error}");
-    assert!(error.to_string().contains(part), "{error}");
+    assert!(error.to_string().contains(expected_text), "{error}");
 }

@@ -1,103 +1,114 @@
-//! Compares the answers of BlockDB with the audit table.
+//! Compares the query results of BlockDB with the audit table.
 
 use std::collections::BTreeMap;
 
-use blockdb::proof::answer::followed::{TIME, author, changed_columns};
+use blockdb::proof::answer::followed::{TIME, changed_columns, revision_author};
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Collection, Object, QueryWarnings, Timestamp, doc};
 use blockdb_evidence::{Selection, check, collect};
 use serde_json::{Value, json};
 
-use super::World;
-use super::audit::Audit;
-use crate::following::json;
+use super::OracleTest;
+use super::audit::AuditLog;
+use crate::following::document_json;
 
-const BLOCK_OPENING: &str = r#"<script type="application/vnd.blockdb.evidence">"#;
+const DATA_BLOCK_OPENING_TAG: &str = r#"<script type="application/vnd.blockdb.evidence">"#;
 
-/// The differences that the warnings of an answer cover.
+/// The differences that the warnings of a query result allow.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Excused {
+enum AllowedDifferences {
     Nothing,
     MigratedColumns,
     All,
 }
 
-impl Excused {
-    fn has(self, column: &str) -> bool {
-        self != Excused::Nothing && !["id", "n"].contains(&column)
+impl AllowedDifferences {
+    fn allows(self, column: &str) -> bool {
+        self != AllowedDifferences::Nothing && !["id", "n"].contains(&column)
     }
 }
 
 /// The values of a state by key and column. A column that is added without a value needs no revision, so null counts as missing.
 type Cells = BTreeMap<(String, String), Value>;
 
-fn cells(rows: impl IntoIterator<Item = (String, Value)>, excused: Excused) -> Cells {
+fn to_cells(rows: impl IntoIterator<Item = (String, Value)>, allowed: AllowedDifferences) -> Cells {
     let mut cells = Cells::new();
     for (key, row) in rows {
         let columns = row.as_object().unwrap().iter();
         cells.extend(columns.map(|(name, value)| ((key.clone(), name.clone()), value.clone())));
     }
     cells.retain(|(_, name), value| {
-        !["_change", "id"].contains(&name.as_str()) && !value.is_null() && !excused.has(name)
+        !["_change", "id"].contains(&name.as_str()) && !value.is_null() && !allowed.allows(name)
     });
     cells
 }
 
-fn differing(found: &Cells, expected: &Cells) -> String {
-    let cells = found.keys().chain(expected.keys()).filter(|it| found.get(it) != expected.get(it));
+fn describe_differences(actual: &Cells, expected: &Cells) -> String {
+    let cells =
+        actual.keys().chain(expected.keys()).filter(|it| actual.get(it) != expected.get(it));
     Vec::from_iter(
-        cells.map(|it| format!("{it:?} is {:?}, not {:?}", found.get(it), expected.get(it))),
+        cells.map(|it| format!("{it:?} is {:?}, not {:?}", actual.get(it), expected.get(it))),
     )
     .join("; ")
 }
 
-pub struct Answers<'w> {
-    pub world: &'w World,
-    pub audit: Audit,
+pub struct QueryChecker<'w> {
+    pub test: &'w OracleTest,
+    pub audit: AuditLog,
 }
 
-impl Answers<'_> {
+impl QueryChecker<'_> {
     fn table(&self) -> Collection {
-        self.world.pair.db.collection("t")
+        self.test.fixture.db.collection("t")
     }
 
-    fn time(&self, step: usize) -> Timestamp {
-        self.world.moments[step].time
+    fn step_time(&self, step: usize) -> Timestamp {
+        self.test.step_times[step].time
     }
 
     /// Fails if nothing in the rounds of these steps gives a reason for one of the `codes`.
-    fn excused<'c>(
+    fn allowed_differences<'c>(
         &self,
         first: usize,
         last: usize,
         codes: impl Iterator<Item = &'c str>,
-    ) -> Excused {
-        let World { moments, causes, erased, pair, .. } = self.world;
-        let causes = &causes[moments[first].round..=moments[last].round];
-        let excuse = |code: &str| {
-            if code == "erased_revision" && !erased.is_empty() {
-                return Excused::Nothing;
+    ) -> AllowedDifferences {
+        // A round is one iteration of the test, and `allowed_warnings` has the warning codes that each one can cause.
+        let OracleTest { step_times, allowed_warnings, erased_keys, fixture, .. } = self.test;
+        let allowed_warnings = &allowed_warnings[step_times[first].round..=step_times[last].round];
+        let allowed_by_code = |code: &str| {
+            if code == "erased_revision" && !erased_keys.is_empty() {
+                return AllowedDifferences::Nothing;
             }
             assert!(
-                causes.iter().any(|it| it.contains(code)),
+                allowed_warnings.iter().any(|it| it.contains(code)),
                 "the steps {first} to {last} have a needless {code}: {:?} {:?}",
-                self.table().warnings_between(self.time(first), self.time(last)),
-                pair.events("gap")
+                self.table().warnings_between(self.step_time(first), self.step_time(last)),
+                fixture.journal_events("gap")
             );
-            if code == "migration" { Excused::MigratedColumns } else { Excused::All }
+            if code == "migration" {
+                AllowedDifferences::MigratedColumns
+            } else {
+                AllowedDifferences::All
+            }
         };
-        codes.map(excuse).max().unwrap_or(Excused::Nothing)
+        codes.map(allowed_by_code).max().unwrap_or(AllowedDifferences::Nothing)
     }
 
     pub fn check_state(&self, step: usize) {
-        let tally = QueryWarnings::default();
-        let find = self.table().find(doc! {}).unwrap().as_of(self.time(step));
-        let rows = find.tallying(&tally).all().unwrap();
-        let excused = self.excused(step, step, tally.take().iter().map(|it| it.code.as_str()));
-        if excused != Excused::All {
-            let found = cells(rows.iter().map(|it| (it.key.clone(), json(it))), excused);
+        let query_warnings = QueryWarnings::default();
+        let find = self.table().find(doc! {}).unwrap().as_of(self.step_time(step));
+        let rows = find.tallying(&query_warnings).all().unwrap();
+        let allowed = self.allowed_differences(
+            step,
+            step,
+            query_warnings.take().iter().map(|it| it.code.as_str()),
+        );
+        if allowed != AllowedDifferences::All {
+            let actual =
+                to_cells(rows.iter().map(|it| (it.key.clone(), document_json(it))), allowed);
             assert_eq!(
-                differing(&found, &cells(self.audit.state(step), excused)),
+                describe_differences(&actual, &to_cells(self.audit.rows_after_step(step), allowed)),
                 "",
                 "the state after step {step}"
             );
@@ -105,15 +116,18 @@ impl Answers<'_> {
     }
 
     pub fn check_diff(&self, after: usize, until: usize) {
-        let warnings = self.table().warnings_between(self.time(after), self.time(until)).unwrap();
-        let excused = self.excused(after, until, warnings.iter().map(|it| it.code.as_str()));
-        if excused == Excused::All {
+        let warnings =
+            self.table().warnings_between(self.step_time(after), self.step_time(until)).unwrap();
+        let allowed =
+            self.allowed_differences(after, until, warnings.iter().map(|it| it.code.as_str()));
+        if allowed == AllowedDifferences::All {
             return;
         }
-        let mut state = cells(self.audit.state(after), excused);
-        for change in self.table().diff(self.time(after), self.time(until)).unwrap() {
+        let mut state = to_cells(self.audit.rows_after_step(after), allowed);
+        for change in self.table().diff(self.step_time(after), self.step_time(until)).unwrap() {
             let change = change.unwrap();
-            let Some(key) = change.key.clone().filter(|it| !self.world.erased.contains(it)) else {
+            let Some(key) = change.key.clone().filter(|it| !self.test.erased_keys.contains(it))
+            else {
                 continue;
             };
             let context = format!("from step {after} to {until}: {change:?}");
@@ -125,9 +139,9 @@ impl Answers<'_> {
                 let name = field.field.as_str();
                 let mut entries = self
                     .audit
-                    .between(after, until)
+                    .entries_between(after, until)
                     .filter(|it| it.key == key && it.before[name] != it.row[name]);
-                if excused.has(name) {
+                if allowed.allows(name) {
                     // No warning excuses that a user is named for what a migration did.
                     assert!(
                         field.actor.is_none()
@@ -148,42 +162,45 @@ impl Answers<'_> {
             }
         }
         assert_eq!(
-            differing(&state, &cells(self.audit.state(until), excused)),
+            describe_differences(&state, &to_cells(self.audit.rows_after_step(until), allowed)),
             "",
             "the difference from step {after} to {until}"
         );
     }
 
     pub fn check_evidence(&self, after: usize, until: usize) {
-        let db = &self.world.pair.db;
-        let first = self.time(after);
-        let last = self.time(until);
+        let db = &self.test.fixture.db;
+        let first = self.step_time(after);
+        let last = self.step_time(until);
         let filter =
+            // `TIME` is the field with the time of PostgreSQL's commit.
             Object::from_iter([(TIME, Object::from_iter([("$gt", first), ("$lte", last)]))]);
         let evidence =
             collect(db, "t", &Selection { filter, ..Selection::default() }, last).unwrap();
         let period = evidence.period.unwrap_or_else(|| panic!("{:?}", evidence.unproven_reason));
-        let doubts = period.coverage.unwrap().doubts(Some(first), Some(last));
-        let excused = self.excused(after, until, doubts.iter().map(|it| it.code()));
+        let coverage_warnings = period.coverage.unwrap().warnings_between(Some(first), Some(last));
+        let allowed =
+            self.allowed_differences(after, until, coverage_warnings.iter().map(|it| it.code()));
         let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
         // The page before the data block is the same in all files, and hashing it would take most of the time.
-        let block = &evidence.html[evidence.html.rfind(BLOCK_OPENING).unwrap()..];
-        let checked = check(block.as_bytes(), &keys, CheckOptions::default()).unwrap();
-        if excused == Excused::All {
+        let data_block = &evidence.html[evidence.html.rfind(DATA_BLOCK_OPENING_TAG).unwrap()..];
+        let checked = check(data_block.as_bytes(), &keys, CheckOptions::default()).unwrap();
+        if allowed == AllowedDifferences::All {
             return;
         }
-        let replaced = checked.previous_documents().unwrap().unwrap();
-        let mut shown = Vec::new();
+        let previous_documents = checked.previous_documents().unwrap().unwrap();
+        let mut actual = Vec::new();
         for record in checked.findings.records.iter().map(|it| &it.record) {
             let row = record.document.to_object();
-            let before = replaced.get(&record.seq).map(|it| it.to_object()).unwrap_or_default();
+            let before =
+                previous_documents.get(&record.seq).map(|it| it.to_object()).unwrap_or_default();
             for column in changed_columns(&before, &row) {
-                let author = author(&row).filter(|_| !column.is_migrated);
-                shown.push(json!([record.key, column.name, column.before, column.after, author]));
+                let author = revision_author(&row).filter(|_| !column.is_migrated);
+                actual.push(json!([record.key, column.name, column.before, column.after, author]));
             }
         }
         let mut expected = Vec::new();
-        for entry in self.audit.between(after, until) {
+        for entry in self.audit.entries_between(after, until) {
             for name in ["id", "n", "note", "v", "x0", "x1"] {
                 expected.push(json!([
                     entry.key,
@@ -194,10 +211,10 @@ impl Answers<'_> {
                 ]));
             }
         }
-        for changes in [&mut shown, &mut expected] {
-            changes.retain(|it| it[2] != it[3] && !excused.has(it[1].as_str().unwrap()));
+        for changes in [&mut actual, &mut expected] {
+            changes.retain(|it| it[2] != it[3] && !allowed.allows(it[1].as_str().unwrap()));
             changes.sort_by_key(Value::to_string);
         }
-        assert_eq!(shown, expected, "the evidence from step {after} to {until}");
+        assert_eq!(actual, expected, "the evidence from step {after} to {until}");
     }
 }

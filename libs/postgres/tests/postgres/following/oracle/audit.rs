@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::following::Pair;
+use crate::following::FollowFixture;
 
 pub const SCHEMA: &str = "CREATE SCHEMA audit;
     CREATE TABLE audit.log (key text, row jsonb, author text DEFAULT current_setting('audit.author'),
@@ -17,37 +17,38 @@ pub const SCHEMA: &str = "CREATE SCHEMA audit;
     END $$;
     CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION audit.note()";
 /// A migration fires no trigger.
-pub const AFTER_MIGRATION: &str = "INSERT INTO audit.log SELECT id, to_jsonb(t), NULL FROM t";
+pub const AUDIT_ALL_ROWS_SQL: &str = "INSERT INTO audit.log SELECT id, to_jsonb(t), NULL FROM t";
 
 #[derive(Deserialize)]
-pub struct Entry {
+pub struct AuditEntry {
     pub step: usize,
     pub key: String,
     /// Null after a deletion.
     pub row: Value,
     /// `None` for a migration.
     pub author: Option<String>,
+    /// The row of the previous entry with this key, or null.
     #[serde(skip)]
     pub before: Value,
 }
 
 /// The entries of the rows that are not erased.
-pub struct Audit(Vec<Entry>);
+pub struct AuditLog(Vec<AuditEntry>);
 
-impl Audit {
-    pub fn read(pair: &Pair, erased: &BTreeSet<String>) -> Audit {
-        let json = pair.sql("SELECT jsonb_agg(log ORDER BY number) FROM audit.log");
-        let mut entries: Vec<Entry> = serde_json::from_str(&json).unwrap();
+impl AuditLog {
+    pub fn read(fixture: &FollowFixture, erased: &BTreeSet<String>) -> AuditLog {
+        let json = fixture.run_sql("SELECT jsonb_agg(log ORDER BY number) FROM audit.log");
+        let mut entries: Vec<AuditEntry> = serde_json::from_str(&json).unwrap();
         entries.retain(|it| !erased.contains(&it.key));
         let mut rows = BTreeMap::new();
         for entry in &mut entries {
             entry.before = rows.insert(entry.key.clone(), entry.row.clone()).unwrap_or_default();
         }
-        Audit(entries)
+        AuditLog(entries)
     }
 
     /// The rows after a step.
-    pub fn state(&self, step: usize) -> BTreeMap<String, Value> {
+    pub fn rows_after_step(&self, step: usize) -> BTreeMap<String, Value> {
         let mut rows = BTreeMap::new();
         rows.extend(
             self.0.iter().filter(|it| it.step <= step).map(|it| (it.key.clone(), it.row.clone())),
@@ -56,7 +57,11 @@ impl Audit {
         rows
     }
 
-    pub fn between(&self, after: usize, until: usize) -> impl DoubleEndedIterator<Item = &Entry> {
+    pub fn entries_between(
+        &self,
+        after: usize,
+        until: usize,
+    ) -> impl DoubleEndedIterator<Item = &AuditEntry> {
         self.0.iter().filter(move |it| after < it.step && it.step <= until)
     }
 }

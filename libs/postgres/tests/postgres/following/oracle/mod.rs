@@ -13,52 +13,52 @@ use blockdb_postgres::Settings;
 use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 
-use self::answers::Answers;
-use self::audit::Audit;
-use super::reading::all_revisions;
-use super::{JOURNAL, Pair, Running, SLOT};
+use self::answers::QueryChecker;
+use self::audit::AuditLog;
+use super::reading::erase_all_revisions_options;
+use super::{FollowFixture, FollowerHandle, JOURNAL_NAME, SLOT_NAME};
 
 const ROUNDS: usize = 6;
-const KEYS: u64 = 12;
+const KEY_COUNT: u64 = 12;
 /// Each write gives `n` a new value, and no migration changes it.
 const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, v int DEFAULT 1, note text DEFAULT 'a'); CREATE TABLE other (id serial PRIMARY KEY)";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Trouble {
+enum Fault {
     Nothing,
-    Stop,
+    FollowerStopped,
     LostSlot,
-    Crash,
+    PostgresCrash,
     Switchover,
     LossyFailover,
 }
 
-/// A time between two transactions.
-struct Moment {
+/// A time between two transactions, and the round in which it lies.
+struct StepTime {
     time: Timestamp,
     round: usize,
 }
 
-struct World {
-    pair: Pair,
+struct OracleTest {
+    fixture: FollowFixture,
     standby: PostgresServer,
-    dice: SeededRng,
+    rng: SeededRng,
     /// The moment after each step.
-    moments: Vec<Moment>,
+    step_times: Vec<StepTime>,
     /// The codes of the warnings for which each round gives a reason.
-    causes: Vec<BTreeSet<&'static str>>,
+    allowed_warnings: Vec<BTreeSet<&'static str>>,
     /// The application does not write them again.
-    erased: BTreeSet<String>,
+    erased_keys: BTreeSet<String>,
     /// The keys whose rows may have got another key in this round.
-    moved: BTreeSet<String>,
+    moved_keys: BTreeSet<String>,
 }
 
-impl Drop for World {
+impl Drop for OracleTest {
     /// A seed does not decide the timing, so a failure prints all that the follower has stored.
     fn drop(&mut self) {
-        for name in ["t", JOURNAL].into_iter().filter(|_| std::thread::panicking()) {
+        for name in ["t", JOURNAL_NAME].into_iter().filter(|_| std::thread::panicking()) {
             for record in
-                self.pair.db.collection(name).changes(None, None).into_iter().flatten().flatten()
+                self.fixture.db.collection(name).changes(None, None).into_iter().flatten().flatten()
             {
                 println!(
                     "{name} {} {}: {}",
@@ -71,29 +71,29 @@ impl Drop for World {
     }
 }
 
-impl World {
+impl OracleTest {
     fn settings(&self) -> Settings {
-        self.pair.listing(&self.standby, "public.*")
+        self.fixture.settings_with_standby(&self.standby, "public.*")
     }
 
-    fn allow(&mut self, code: &'static str) {
-        self.causes.last_mut().unwrap().insert(code);
+    fn allow_warning(&mut self, code: &'static str) {
+        self.allowed_warnings.last_mut().unwrap().insert(code);
     }
 
-    fn key(&mut self) -> u64 {
-        std::iter::repeat_with(|| self.dice.below(KEYS))
-            .find(|id| !self.erased.contains(&id.to_string()))
+    fn random_key(&mut self) -> u64 {
+        std::iter::repeat_with(|| self.rng.next_below(KEY_COUNT))
+            .find(|id| !self.erased_keys.contains(&id.to_string()))
             .unwrap()
     }
 
-    fn write(&mut self) -> String {
-        let id = self.key();
-        let other = self.key();
-        let n = self.moments.len();
-        let statement = match self.dice.below(9) {
+    fn random_write_sql(&mut self) -> String {
+        let id = self.random_key();
+        let other = self.random_key();
+        let n = self.step_times.len();
+        let statement = match self.rng.next_below(9) {
             0 => format!("DELETE FROM t WHERE id = {id}"),
             1 => {
-                self.moved.insert(id.to_string());
+                self.moved_keys.insert(id.to_string());
                 format!(
                     "UPDATE t SET id = {other}, n = {n} WHERE id = {id} AND NOT EXISTS (SELECT FROM t WHERE id = {other})"
                 )
@@ -105,178 +105,195 @@ impl World {
                 "INSERT INTO t (id, n) VALUES ({id}, {n}) ON CONFLICT (id) DO UPDATE SET n = {n}, note = 'b{n}'"
             ),
         };
-        let user = ["ada", "bob", "eve"][self.dice.below(3) as usize];
+        let user = ["ada", "bob", "eve"][self.rng.next_below(3) as usize];
         format!(
             r#"SET LOCAL audit.author = {user}; SELECT pg_logical_emit_message(true, 'blockdb', '{{"user": "{user}"}}'); {statement}"#
         )
     }
 
-    fn migration(&mut self) -> String {
-        self.allow("migration");
-        let name = self.dice.below(2);
-        let n = self.moments.len();
-        let change = match self.dice.below(7) {
-            0 | 1 => format!("ADD IF NOT EXISTS x{name} int DEFAULT {n}"),
-            2 => format!("ADD IF NOT EXISTS x{name} int"),
-            3 | 4 => format!("DROP IF EXISTS x{name}"),
-            5 => format!("ALTER v TYPE {} USING v + id % 2", ["int", "bigint"][name as usize]),
+    fn random_migration_sql(&mut self) -> String {
+        self.allow_warning("migration");
+        let column_number = self.rng.next_below(2);
+        let n = self.step_times.len();
+        let change = match self.rng.next_below(7) {
+            0 | 1 => format!("ADD IF NOT EXISTS x{column_number} int DEFAULT {n}"),
+            2 => format!("ADD IF NOT EXISTS x{column_number} int"),
+            3 | 4 => format!("DROP IF EXISTS x{column_number}"),
+            5 => format!(
+                "ALTER v TYPE {} USING v + id % 2",
+                ["int", "bigint"][column_number as usize]
+            ),
             _ => "ALTER note TYPE text USING note || 'm'".to_owned(),
         };
-        format!("ALTER TABLE t {change}; {}", audit::AFTER_MIGRATION)
+        format!("ALTER TABLE t {change}; {}", audit::AUDIT_ALL_ROWS_SQL)
     }
 
-    fn step(&mut self, statements: &str) {
-        let step = self.moments.len();
-        self.pair.sql(&format!("BEGIN; SET LOCAL audit.step = {step}; {statements}; COMMIT"));
-        let time = self.pair.now();
+    fn run_step(&mut self, statements: &str) {
+        let step = self.step_times.len();
+        self.fixture
+            .run_sql(&format!("BEGIN; SET LOCAL audit.step = {step}; {statements}; COMMIT"));
+        let time = self.fixture.postgres_now();
         println!("step {step} before {time}: {statements}");
-        self.moments.push(Moment { time, round: self.causes.len() - 1 });
+        self.step_times.push(StepTime { time, round: self.allowed_warnings.len() - 1 });
     }
 
-    fn work(&mut self, migrates: bool) {
-        for _ in 0..4 + self.dice.below(8) {
-            let statements =
-                if migrates && self.dice.below(6) == 0 { self.migration() } else { self.write() };
-            self.step(&statements);
+    fn run_random_steps(&mut self, should_migrate: bool) {
+        for _ in 0..4 + self.rng.next_below(8) {
+            let statements = if should_migrate && self.rng.next_below(6) == 0 {
+                self.random_migration_sql()
+            } else {
+                self.random_write_sql()
+            };
+            self.run_step(&statements);
         }
     }
 
     /// The erasure does not wait for the follower.
     fn sometimes_erase(&mut self) {
-        if self.dice.below(8) != 0 {
+        if self.rng.next_below(8) != 0 {
             return;
         }
-        let key = self.key().to_string();
-        if self.moved.contains(&key) {
-            self.allow("gap");
+        let key = self.random_key().to_string();
+        if self.moved_keys.contains(&key) {
+            self.allow_warning("gap");
         }
-        let t = self.pair.db.collection("t");
+        let t = self.fixture.db.collection("t");
         println!("erasure of {key}");
-        t.erase(&[key.as_str()], &all_revisions()).unwrap();
-        self.erased.insert(key);
+        t.erase(&[key.as_str()], &erase_all_revisions_options()).unwrap();
+        self.erased_keys.insert(key);
     }
 
-    fn round(&mut self, mut running: Running) -> Running {
-        let trouble = match self.dice.below(12) {
-            0..=4 => Trouble::Nothing,
-            5..=7 => Trouble::Stop,
-            8 => Trouble::LostSlot,
-            9 => Trouble::Crash,
-            10 => Trouble::Switchover,
-            _ => Trouble::LossyFailover,
+    fn run_round(&mut self, mut follower: FollowerHandle) -> FollowerHandle {
+        let fault = match self.rng.next_below(12) {
+            0..=4 => Fault::Nothing,
+            5..=7 => Fault::FollowerStopped,
+            8 => Fault::LostSlot,
+            9 => Fault::PostgresCrash,
+            10 => Fault::Switchover,
+            _ => Fault::LossyFailover,
         };
-        println!("round {}: {trouble:?}", self.causes.len());
-        self.causes.push(BTreeSet::new());
-        self.moved.clear();
-        if matches!(trouble, Trouble::Switchover | Trouble::LossyFailover) {
-            self.pair.equip(&mut self.standby, &mut running);
+        println!("round {}: {fault:?}", self.allowed_warnings.len());
+        self.allowed_warnings.push(BTreeSet::new());
+        self.moved_keys.clear();
+        if matches!(fault, Fault::Switchover | Fault::LossyFailover) {
+            self.fixture.rebuild_standby_with_slot(&mut self.standby, &mut follower);
         }
-        let migrates = self.dice.below(2) == 0;
-        self.work(migrates);
+        let should_migrate = self.rng.next_below(2) == 0;
+        self.run_random_steps(should_migrate);
         self.sometimes_erase();
-        match trouble {
-            Trouble::Nothing => {}
-            Trouble::Stop | Trouble::LostSlot => {
-                drop(running);
-                self.pair.released();
-                self.work(migrates);
+        match fault {
+            Fault::Nothing => {}
+            Fault::FollowerStopped | Fault::LostSlot => {
+                drop(follower);
+                self.fixture.wait_for_slot_release();
+                self.run_random_steps(should_migrate);
                 self.sometimes_erase();
                 self.check_while_behind();
-                let resync = trouble == Trouble::LostSlot;
+                let resync = fault == Fault::LostSlot;
                 if resync {
-                    self.allow("gap");
-                    self.pair.sql(&format!("SELECT pg_drop_replication_slot('{SLOT}')"));
+                    self.allow_warning("gap");
+                    self.fixture
+                        .run_sql(&format!("SELECT pg_drop_replication_slot('{SLOT_NAME}')"));
                 }
-                running = self.pair.start(Settings { resync, ..self.settings() });
+                follower = self.fixture.start_follower(Settings { resync, ..self.settings() });
             }
-            Trouble::Crash => {
-                self.pair.postgres.kill();
-                self.pair.postgres.restart();
+            Fault::PostgresCrash => {
+                self.fixture.postgres.kill();
+                self.fixture.postgres.restart();
             }
-            Trouble::Switchover => {
-                self.pair.postgres.stop();
-                self.pair.promote(&mut self.standby);
+            Fault::Switchover => {
+                self.fixture.postgres.stop();
+                self.fixture.promote(&mut self.standby);
             }
-            Trouble::LossyFailover => self.lose_commits(migrates),
+            Fault::LossyFailover => self.fail_over_losing_commits(should_migrate),
         }
-        self.work(migrates);
+        self.run_random_steps(should_migrate);
         // Until the follower has seen the new primary, nothing can know that commits are lost.
-        if trouble != Trouble::LossyFailover {
+        if fault != Fault::LossyFailover {
             self.check_while_behind();
         }
-        self.pair.cover(&mut running, "t");
-        running
+        self.fixture.wait_until_history_is_complete(&mut follower, "t");
+        follower
     }
 
-    fn lose_commits(&mut self, migrates: bool) {
-        self.allow("gap");
-        let end = self.pair.sql("SELECT pg_current_wal_flush_lsn()");
+    fn fail_over_losing_commits(&mut self, should_migrate: bool) {
+        self.allow_warning("gap");
+        let end = self.fixture.run_sql("SELECT pg_current_wal_flush_lsn()");
         wait::until("the standby has caught up", || {
-            self.pair.sql_on(&self.standby, &format!("SELECT pg_last_wal_replay_lsn() >= '{end}'"))
+            self.fixture
+                .run_sql_on(&self.standby, &format!("SELECT pg_last_wal_replay_lsn() >= '{end}'"))
                 == "t"
         });
         self.standby.stop();
-        self.work(migrates);
-        self.pair.postgres.kill();
+        self.run_random_steps(should_migrate);
+        self.fixture.postgres.kill();
         self.standby.restart();
-        self.pair.promote(&mut self.standby);
+        self.fixture.promote(&mut self.standby);
     }
 
     fn check_while_behind(&mut self) {
-        self.allow("follower_behind");
-        self.check(self.moments.len().saturating_sub(20), 3);
-        self.causes.last_mut().unwrap().remove("follower_behind");
+        self.allow_warning("follower_behind");
+        self.check_query_results(self.step_times.len().saturating_sub(20), 3);
+        self.allowed_warnings.last_mut().unwrap().remove("follower_behind");
     }
 
-    /// Checks the state at each moment from `first` on, and a number of random `periods` between them.
-    fn check(&mut self, first: usize, periods: usize) {
-        let mut dice = SeededRng::new(self.dice.next_u64());
-        let end = self.moments.len();
-        let answers = Answers { audit: Audit::read(&self.pair, &self.erased), world: self };
-        (first..end).for_each(|step| answers.check_state(step));
-        for _ in 0..periods {
-            let after = first + dice.below((end - first - 1) as u64) as usize;
-            let length_max = [5, 20, 200][dice.below(3) as usize];
-            let until = (end - 1).min(after + 1 + dice.below(length_max) as usize);
-            answers.check_diff(after, until);
-            answers.check_evidence(after, until);
+    /// Checks the state after each step from `first_step` on, and a number of random `period_count` between them.
+    fn check_query_results(&mut self, first_step: usize, period_count: usize) {
+        let mut rng = SeededRng::new(self.rng.next_u64());
+        let end = self.step_times.len();
+        let checker =
+            QueryChecker { audit: AuditLog::read(&self.fixture, &self.erased_keys), test: self };
+        (first_step..end).for_each(|step| checker.check_state(step));
+        for _ in 0..period_count {
+            let after = first_step + rng.next_below((end - first_step - 1) as u64) as usize;
+            let length_max = [5, 20, 200][rng.next_below(3) as usize];
+            let until = (end - 1).min(after + 1 + rng.next_below(length_max) as usize);
+            checker.check_diff(after, until);
+            checker.check_evidence(after, until);
         }
     }
 }
 
 fn run(seed: u64) {
     println!("BLOCKDB_SEED={seed}");
-    let rows = format!(
-        "SET audit.step = 0; SET audit.author = ada; INSERT INTO t SELECT generate_series(0, {KEYS}), 0"
+    let initial_rows_sql = format!(
+        "SET audit.step = 0; SET audit.author = ada; INSERT INTO t SELECT generate_series(0, {KEY_COUNT}), 0"
     );
-    let mut world = World {
-        pair: Pair::with(&format!("{SCHEMA}; {}; {rows}", audit::SCHEMA)),
-        standby: PostgresServer::without_data(),
-        dice: SeededRng::new(seed),
-        moments: Vec::new(),
-        causes: vec![BTreeSet::new()],
-        erased: BTreeSet::new(),
-        moved: BTreeSet::new(),
+    let mut test = OracleTest {
+        fixture: FollowFixture::with_schema(&format!(
+            "{SCHEMA}; {}; {initial_rows_sql}",
+            audit::SCHEMA
+        )),
+        standby: PostgresServer::new_unstarted(),
+        rng: SeededRng::new(seed),
+        step_times: Vec::new(),
+        allowed_warnings: vec![BTreeSet::new()],
+        erased_keys: BTreeSet::new(),
+        moved_keys: BTreeSet::new(),
     };
-    world.pair.sessions = Some(Default::default());
-    let mut running = world.pair.follow_with(world.settings());
-    world.moments.push(Moment { time: world.pair.cover(&mut running, "t"), round: 0 });
+    test.fixture.sql_sessions = Some(Default::default());
+    let mut follower = test.fixture.follow_and_catch_up_with(test.settings());
+    test.step_times.push(StepTime {
+        time: test.fixture.wait_until_history_is_complete(&mut follower, "t"),
+        round: 0,
+    });
     for _ in 0..ROUNDS {
-        running = world.round(running);
+        follower = test.run_round(follower);
     }
-    world.check(0, 25);
-    world.pair.assert_equal();
+    test.check_query_results(0, 25);
+    test.fixture.assert_no_differences();
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn answers_equal_an_audit_trigger_or_have_a_warning_that_covers_the_difference() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let first: u64 = number("BLOCKDB_SEED", 1);
-    let count: u64 = number("BLOCKDB_SEEDS", 3);
+    let env_number =
+        |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let first: u64 = env_number("BLOCKDB_SEED", 1);
+    let count: u64 = env_number("BLOCKDB_SEEDS", 3);
     // A seed mostly waits for its servers.
     const THREADS: usize = 4;
-    let failures = |start| {
+    let failed_seeds_from = |start| {
         Vec::from_iter(
             (start..first + count)
                 .step_by(THREADS)
@@ -285,7 +302,7 @@ fn answers_equal_an_audit_trigger_or_have_a_warning_that_covers_the_difference()
     };
     let failed: Vec<u64> = std::thread::scope(|scope| {
         let threads = Vec::from_iter(
-            (first..).take(THREADS).map(|start| scope.spawn(move || failures(start))),
+            (first..).take(THREADS).map(|start| scope.spawn(move || failed_seeds_from(start))),
         );
         threads.into_iter().flat_map(|it| it.join().unwrap()).collect()
     });

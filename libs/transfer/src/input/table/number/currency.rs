@@ -1,6 +1,6 @@
 //! The signs and codes of currencies next to an amount. Other letters could change its value, like `MIO`.
 
-use super::DIRECTION_MARKS;
+use super::TEXT_DIRECTION_MARKS;
 
 /// Japanese fonts show this byte as the sign of the yen.
 pub const YEN_IN_SHIFT_JIS: &str = "\\";
@@ -29,7 +29,7 @@ const CURRENCIES: &[&[&str]] = &[
     &["Ksh", "KSh", "KES"],
 ];
 /// Further signs and codes, with spaces between them.
-const OTHERS: &str = "SEK NOK DKK NZD MXN HKD SGD ZAR HUF RON ILS AED THB IDR MYR TWD PHP VND PKR NGN EGP SAR ARS CLP COP BGN ISK \
+const OTHER_CURRENCIES: &str = "SEK NOK DKK NZD MXN HKD SGD ZAR HUF RON ILS AED THB IDR MYR TWD PHP VND PKR NGN EGP SAR ARS CLP COP BGN ISK \
     QAR KWD BHD OMR JOD KZT BYN GEL RSD HRK MAD BDT LKR NPR GHS TZS UGX PEN UYU BTC ETH USDT USDC \
     NZ$ HK$ S$ NT$ MX$ ₪ ₦ ₱ ฿ ₫ ₸ ₾ ৳ ₵ Ft Rs Rp RM lei лв";
 /// Signs that also begin codes, such as `R1200`. They count only before an amount with cents.
@@ -40,33 +40,35 @@ pub fn is_same_currency(one: &str, other: &str) -> bool {
     one == other || CURRENCIES.iter().any(|it| it.contains(&one) && it.contains(&other))
 }
 
-fn find(symbol: &str) -> Option<&'static str> {
+fn find_currency(symbol: &str) -> Option<&'static str> {
     // Many ids begin with one letter, and no currency is such a letter.
     if matches!(symbol.as_bytes(), [] | [b'A'..=b'Z' | b'a'..=b'z']) {
         return None;
     }
     let common = CURRENCIES.iter().flat_map(|it| it.iter().copied());
-    common.chain(OTHERS.split_ascii_whitespace()).find(|it| *it == symbol)
+    common.chain(OTHER_CURRENCIES.split_ascii_whitespace()).find(|it| *it == symbol)
 }
 
-fn is_symbol(character: char) -> bool {
+fn is_currency_symbol_char(character: char) -> bool {
     match character {
         '$' | '\\' | 'A'..='Z' | 'a'..='z' => true,
         '\u{2212}' | '–' => false,
-        other => !other.is_ascii() && !other.is_whitespace() && !DIRECTION_MARKS.contains(&other),
+        other => {
+            !other.is_ascii() && !other.is_whitespace() && !TEXT_DIRECTION_MARKS.contains(&other)
+        }
     }
 }
 
 /// Removes the currency before or after an amount. Returns the rest, and the currency.
 pub fn without_currency(text: &str) -> Option<(&str, &'static str)> {
-    let after = text.trim_start_matches(is_symbol);
-    if let Some(currency) = find(&text[..text.len() - after.len()]) {
+    let after = text.trim_start_matches(is_currency_symbol_char);
+    if let Some(currency) = find_currency(&text[..text.len() - after.len()]) {
         return match currency {
             "Rs" | "Rp" | "Fr" | "kr" | "Kr" => {
                 Some((after.strip_prefix('.').unwrap_or(after), currency))
             }
             // In `$12.50 CAD`, the code says which dollar is meant.
-            "$" | "€" | "£" => without_suffix(after)
+            "$" | "€" | "£" => without_currency_suffix(after)
                 .filter(|(_, code)| code.bytes().all(|it| it.is_ascii_uppercase()))
                 .or(Some((after, currency))),
             _ => Some((after, currency)),
@@ -78,11 +80,11 @@ pub fn without_currency(text: &str) -> Option<(&str, &'static str)> {
         return found.filter(|(rest, _)| rest.starts_with(' '));
     }
     // The sign before such a symbol is removed first.
-    without_suffix(text).filter(|(rest, _)| !rest.contains(['$', '€', '£']))
+    without_currency_suffix(text).filter(|(rest, _)| !rest.contains(['$', '€', '£']))
 }
 
-fn without_suffix(text: &str) -> Option<(&str, &'static str)> {
+fn without_currency_suffix(text: &str) -> Option<(&str, &'static str)> {
     let text = text.strip_suffix('.').unwrap_or(text);
-    let before = text.trim_end_matches(is_symbol);
-    Some((before, find(&text[before.len()..])?))
+    let before = text.trim_end_matches(is_currency_symbol_char);
+    Some((before, find_currency(&text[before.len()..])?))
 }

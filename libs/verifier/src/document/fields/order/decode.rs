@@ -2,55 +2,56 @@
 //! value equals the original but may have the other number type. Invalid bytes return `None`, and
 //! the recursion is bounded by the nesting limit of documents.
 
-use super::{ESCAPE, SIGN, complement, float_of_sortable, has_distance, tag};
+use super::{ESCAPE, SIGN_BIT, complement, float_from_sortable_bits, has_distance_suffix, tag};
 use crate::document::{Object, Timestamp, Value};
 use crate::limits::DOCUMENT_DEPTH_MAX;
 
 /// Removes one encoding from the front of `bytes` and returns its value. Returns `None` if the
 /// bytes are invalid.
-pub fn decode(bytes: &mut &[u8], descending: bool) -> Option<Value> {
-    let mut reader = Reader { bytes, mask: if descending { 0xFF } else { 0 } };
-    let value = reader.value(0)?;
+pub fn decode(bytes: &mut &[u8], is_descending: bool) -> Option<Value> {
+    let mut reader = Reader { bytes, xor_mask: if is_descending { 0xFF } else { 0 } };
+    let value = reader.read_value(0)?;
     *bytes = reader.bytes;
     Some(value)
 }
 
 /// The length of the encoding at the front of `bytes`.
 #[doc(hidden)]
-pub fn encoded_bytes(bytes: &[u8], descending: bool) -> Option<usize> {
+pub fn encoded_bytes(bytes: &[u8], is_descending: bool) -> Option<usize> {
     let mut rest = bytes;
-    decode(&mut rest, descending)?;
+    decode(&mut rest, is_descending)?;
     Some(bytes.len() - rest.len())
 }
 
 struct Reader<'a> {
     bytes: &'a [u8],
-    mask: u8,
+    /// 0xFF for a descending encoding, in which every byte is complemented, and otherwise 0.
+    xor_mask: u8,
 }
 
 impl Reader<'_> {
-    fn byte(&mut self) -> Option<u8> {
+    fn read_byte(&mut self) -> Option<u8> {
         let (first, rest) = self.bytes.split_first()?;
         self.bytes = rest;
-        Some(first ^ self.mask)
+        Some(first ^ self.xor_mask)
     }
 
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    fn read_bytes<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (head, rest) = self.bytes.split_first_chunk::<N>()?;
         let mut head = *head;
-        if self.mask != 0 {
+        if self.xor_mask != 0 {
             complement(&mut head);
         }
         self.bytes = rest;
         Some(head)
     }
 
-    fn value(&mut self, depth: usize) -> Option<Value> {
-        let tag = self.byte()?;
-        self.tagged(tag, depth)
+    fn read_value(&mut self, depth: usize) -> Option<Value> {
+        let tag = self.read_byte()?;
+        self.read_tagged_value(tag, depth)
     }
 
-    fn tagged(&mut self, tag: u8, depth: usize) -> Option<Value> {
+    fn read_tagged_value(&mut self, tag: u8, depth: usize) -> Option<Value> {
         if depth > DOCUMENT_DEPTH_MAX {
             return None;
         }
@@ -58,39 +59,42 @@ impl Reader<'_> {
             tag::NULL => Value::Null,
             tag::FALSE => Value::Bool(false),
             tag::TRUE => Value::Bool(true),
-            tag::NUMBER => self.number()?,
-            tag::STRING => Value::String(String::from_utf8(self.text()?).ok()?),
-            tag::BINARY => Value::Binary(self.text()?),
+            tag::NUMBER => self.read_number()?,
+            tag::STRING => Value::String(String::from_utf8(self.read_escaped_bytes()?).ok()?),
+            tag::BINARY => Value::Binary(self.read_escaped_bytes()?),
             tag::TIMESTAMP => {
-                let micros = u64::from_be_bytes(self.array()?) ^ SIGN;
+                let micros = u64::from_be_bytes(self.read_bytes()?) ^ SIGN_BIT;
                 Value::Timestamp(Timestamp::from_micros(micros as i64))
             }
-            tag::ARRAY => self.items(depth)?,
-            tag::OBJECT => self.fields(depth)?,
+            tag::ARRAY => self.read_array(depth)?,
+            tag::OBJECT => self.read_object(depth)?,
             _ => return None,
         })
     }
 
-    fn number(&mut self) -> Option<Value> {
-        let floor = float_of_sortable(u64::from_be_bytes(self.array()?));
-        let distance = if has_distance(floor) { u16::from_be_bytes(self.array()?) } else { 0 };
-        let in_range = floor >= i64::MIN as f64 && floor < -(i64::MIN as f64);
-        if in_range && floor.fract() == 0.0 {
-            return (floor as i64).checked_add(i64::from(distance)).map(Value::Int);
+    fn read_number(&mut self) -> Option<Value> {
+        // A number is stored as the greatest float that is not above it. Floats from 2^53 on are followed by
+        // the distance of the integer above them.
+        let floor = float_from_sortable_bits(u64::from_be_bytes(self.read_bytes()?));
+        let distance_above_floor =
+            if has_distance_suffix(floor) { u16::from_be_bytes(self.read_bytes()?) } else { 0 };
+        let is_in_i64_range = floor >= i64::MIN as f64 && floor < -(i64::MIN as f64);
+        if is_in_i64_range && floor.fract() == 0.0 {
+            return (floor as i64).checked_add(i64::from(distance_above_floor)).map(Value::Int);
         }
-        (distance == 0).then_some(Value::Float(floor))
+        (distance_above_floor == 0).then_some(Value::Float(floor))
     }
 
-    fn text(&mut self) -> Option<Vec<u8>> {
-        let unescaped_bytes =
-            memchr::memchr2(tag::END ^ self.mask, ESCAPE ^ self.mask, self.bytes)?;
+    fn read_escaped_bytes(&mut self) -> Option<Vec<u8>> {
+        let len_before_first_escape =
+            memchr::memchr2(tag::END ^ self.xor_mask, ESCAPE ^ self.xor_mask, self.bytes)?;
         let mut out: Vec<u8> =
-            self.bytes[..unescaped_bytes].iter().map(|byte| byte ^ self.mask).collect();
-        self.bytes = &self.bytes[unescaped_bytes..];
+            self.bytes[..len_before_first_escape].iter().map(|byte| byte ^ self.xor_mask).collect();
+        self.bytes = &self.bytes[len_before_first_escape..];
         loop {
-            match self.byte()? {
+            match self.read_byte()? {
                 tag::END => return Some(out),
-                ESCAPE => match self.byte()? {
+                ESCAPE => match self.read_byte()? {
                     byte @ 1..=2 => out.push(byte - 1),
                     _ => return None,
                 },
@@ -99,24 +103,24 @@ impl Reader<'_> {
         }
     }
 
-    fn items(&mut self, depth: usize) -> Option<Value> {
+    fn read_array(&mut self, depth: usize) -> Option<Value> {
         let mut items = Vec::new();
         loop {
-            match self.byte()? {
+            match self.read_byte()? {
                 tag::END => return Some(Value::Array(items)),
-                tag => items.push(self.tagged(tag, depth + 1)?),
+                tag => items.push(self.read_tagged_value(tag, depth + 1)?),
             }
         }
     }
 
-    fn fields(&mut self, depth: usize) -> Option<Value> {
+    fn read_object(&mut self, depth: usize) -> Option<Value> {
         let mut object = Object::new();
         loop {
-            match self.byte()? {
+            match self.read_byte()? {
                 tag::END => return Some(Value::Object(object)),
                 tag::STRING => {
-                    let name = String::from_utf8(self.text()?).ok()?;
-                    if object.insert(name, self.value(depth + 1)?).is_some() {
+                    let name = String::from_utf8(self.read_escaped_bytes()?).ok()?;
+                    if object.insert(name, self.read_value(depth + 1)?).is_some() {
                         return None;
                     }
                 }

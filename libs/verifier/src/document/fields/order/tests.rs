@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::document::Timestamp;
 
-fn encoded(value: &Value, descending: bool) -> Vec<u8> {
+fn encoded(value: &Value, is_descending: bool) -> Vec<u8> {
     let mut out = Vec::new();
-    encode(value, descending, &mut out);
+    encode(value, is_descending, &mut out);
     out
 }
 
@@ -20,13 +20,34 @@ fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
 
 /// One value for each position in the order, ascending.
 fn ascending_values() -> Vec<Value> {
-    let exact = EXACT_INTEGERS_END as i64;
+    let exact_integers_end = EXACT_INTEGERS_END as i64;
     let mut values = vec![Value::Null, Value::Bool(false), Value::Bool(true)];
     values.extend([f64::NAN, f64::NEG_INFINITY, f64::MIN, -1e19].map(Value::Float));
     values.extend([i64::MIN, i64::MIN + 1, i64::MIN + 1023, i64::MIN + 1024].map(Value::Int));
-    values.extend([-exact - 3, -exact - 2, -exact - 1, -exact, -exact + 1, -2].map(Value::Int));
+    values.extend(
+        [
+            -exact_integers_end - 3,
+            -exact_integers_end - 2,
+            -exact_integers_end - 1,
+            -exact_integers_end,
+            -exact_integers_end + 1,
+            -2,
+        ]
+        .map(Value::Int),
+    );
     values.extend([-1.5, -1.0, -f64::MIN_POSITIVE, -5e-324, 0.0, 5e-324, 0.1].map(Value::Float));
-    values.extend([1, 2, exact - 1, exact, exact + 1, exact + 2, exact + 3].map(Value::Int));
+    values.extend(
+        [
+            1,
+            2,
+            exact_integers_end - 1,
+            exact_integers_end,
+            exact_integers_end + 1,
+            exact_integers_end + 2,
+            exact_integers_end + 3,
+        ]
+        .map(Value::Int),
+    );
     values.extend([i64::MAX - 1024, i64::MAX - 1, i64::MAX].map(Value::Int));
     values.extend([-(i64::MIN as f64), 1e19, f64::MAX, f64::INFINITY].map(Value::Float));
     values.extend(
@@ -76,16 +97,26 @@ fn sample_values_and_their_encodings_have_the_same_order() {
 
 #[test]
 fn integers_and_floats_of_one_value_are_one_value() {
-    let exact = EXACT_INTEGERS_END as i64;
-    for int in [0, 1, -1, 12, exact, -exact, exact * 2, i64::MIN, 1 << 62] {
+    let exact_integers_end = EXACT_INTEGERS_END as i64;
+    for int in [
+        0,
+        1,
+        -1,
+        12,
+        exact_integers_end,
+        -exact_integers_end,
+        exact_integers_end * 2,
+        i64::MIN,
+        1 << 62,
+    ] {
         let float = int as f64;
         assert_eq!(compare(&Value::Int(int), &Value::Float(float)), Ordering::Equal);
         assert_eq!(encoded(&Value::Int(int), false), encoded(&Value::Float(float), false));
     }
     assert_eq!(compare(&Value::Float(-0.0), &Value::Int(0)), Ordering::Equal);
     assert_eq!(encoded(&Value::Float(-0.0), false), encoded(&Value::Int(0), false));
-    let inside = |number: Value| object([("a", Value::Array(vec![number]))]);
-    assert_eq!(compare(&inside(Value::Int(2)), &inside(Value::Float(2.0))), Ordering::Equal);
+    let nest = |number: Value| object([("a", Value::Array(vec![number]))]);
+    assert_eq!(compare(&nest(Value::Int(2)), &nest(Value::Float(2.0))), Ordering::Equal);
 }
 
 #[test]
@@ -127,7 +158,7 @@ fn any_value() -> impl Strategy<Value = Value> {
         0..5,
     )
     .prop_map(|chars| chars.into_iter().collect::<String>());
-    let leaf = prop_oneof![
+    let scalar = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::Bool),
         any_number(),
@@ -136,7 +167,7 @@ fn any_value() -> impl Strategy<Value = Value> {
             .prop_map(Value::Binary),
         any::<i64>().prop_map(|us| Value::Timestamp(Timestamp::from_micros(us))),
     ];
-    leaf.prop_recursive(3, 12, 3, move |inner| {
+    scalar.prop_recursive(3, 12, 3, move |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..3).prop_map(Value::Array),
             prop::collection::vec((text.clone(), inner), 0..3)
@@ -145,26 +176,26 @@ fn any_value() -> impl Strategy<Value = Value> {
     })
 }
 
-fn compare_tuples(a: &[Value], b: &[Value], directions: &[bool]) -> Ordering {
+fn compare_tuples(a: &[Value], b: &[Value], descending_flags: &[bool]) -> Ordering {
     let orders = a
         .iter()
         .zip(b)
-        .zip(directions)
+        .zip(descending_flags)
         .map(|((a, b), descending)| if *descending { compare(b, a) } else { compare(a, b) });
     orders.fold(Ordering::Equal, Ordering::then)
 }
 
-fn encode_tuple(values: &[Value], directions: &[bool]) -> Vec<u8> {
+fn encode_tuple(values: &[Value], descending_flags: &[bool]) -> Vec<u8> {
     let mut out = Vec::new();
     values
         .iter()
-        .zip(directions)
+        .zip(descending_flags)
         .for_each(|(value, is_descending)| encode(value, *is_descending, &mut out));
     out
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::cases::cases(2000)))]
+    #![proptest_config(ProptestConfig::with_cases(crate::cases::case_count(2000)))]
 
     #[test]
     fn bytes_of_tuples_compare_as_the_tuples_do(
@@ -193,7 +224,7 @@ proptest! {
     #[test]
     fn numbers_compare_as_with_unlimited_precision(a in any_number(), b in any_number()) {
         // A float up to 2^80 is exact in units of 2^-20 if it has no finer fraction.
-        let exact = |value: &Value| match value {
+        let to_fixed_point = |value: &Value| match value {
             Value::Int(int) => Some(i128::from(*int) << 20),
             Value::Float(float) if float.abs() < 1e24 => {
                 let scaled = float * 1_048_576.0;
@@ -201,7 +232,7 @@ proptest! {
             }
             _ => None,
         };
-        if let (Some(x), Some(y)) = (exact(&a), exact(&b)) {
+        if let (Some(x), Some(y)) = (to_fixed_point(&a), to_fixed_point(&b)) {
             prop_assert_eq!(compare(&a, &b), x.cmp(&y));
         }
         let (bytes_a, bytes_b) = (encoded(&a, false), encoded(&b, false));

@@ -1,8 +1,11 @@
 //! What the history of a followed table covers. Reads and proofs derive their warnings from this one value.
+//!
+//! `Assessment::add_notice` adds a warning to a verdict, and `Assessment::add_caveat` a mere note.
+//! `CheckStatus::Open` means neither proven nor refuted.
 
 use super::Gap;
 use crate::document::{Object, Timestamp, Value};
-use crate::proof::{Assessment, Standing};
+use crate::proof::{Assessment, CheckStatus};
 
 /// A follower that runs stores its position each minute. After this time, it counts as stopped or behind.
 pub const LAG_US_MAX: i64 = 120_000_000;
@@ -37,7 +40,7 @@ pub enum CoverageWarning {
 }
 
 impl Coverage {
-    /// Its fields in a leaf with facts, and in the journal.
+    /// Its fields in a leaf with facts about the log, and in the collection with the follower's state.
     pub fn to_object(&self) -> Object {
         Object::from_iter([
             ("followed_since", Value::from(self.since)),
@@ -48,18 +51,18 @@ impl Coverage {
     }
 
     /// Reads the form of [`Coverage::to_object`]. `None` if `object` has another one.
-    pub fn of_object(object: &Object) -> Option<Coverage> {
+    pub fn from_object(object: &Object) -> Option<Coverage> {
         Some(Coverage {
             since: object.get("followed_since")?.as_timestamp(),
             until: object.get("followed_until").and_then(Value::as_timestamp),
-            gaps: Gap::of_list(object.get("gaps")),
-            migrations: Gap::of_list(object.get("migrations")),
+            gaps: Gap::list_from_value(object.get("gaps")),
+            migrations: Gap::list_from_value(object.get("migrations")),
         })
     }
 
     /// The warnings about the states from `first` to `last`. `None` stands for the beginning and the end of the
     /// history.
-    pub fn doubts(
+    pub fn warnings_between(
         &self,
         first: Option<Timestamp>,
         last: Option<Timestamp>,
@@ -81,30 +84,30 @@ impl Coverage {
     }
 
     /// Whether the follower was stopped or behind at `now`.
-    pub fn lags(&self, now: Timestamp) -> bool {
+    pub fn is_lagging_at(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now.micros().saturating_sub(until.micros()) > LAG_US_MAX)
     }
 
     /// Adds to a verdict what a proof of the changes from `first` to `last` lacks. The caller states where the proof
     /// ends.
     pub fn assess(&self, assessment: &mut Assessment, first: Option<Timestamp>, last: Timestamp) {
-        for warning in self.doubts(first, Some(last)) {
-            let text = warning.about("the collection");
+        for warning in self.warnings_between(first, Some(last)) {
+            let text = warning.message_for("the collection");
             match warning {
                 CoverageWarning::Behind(_) => {}
                 // The proof has all revisions of its copy.
                 CoverageWarning::Migration(period)
                     if first <= period.since && !period.overlaps(last, last) =>
                 {
-                    assessment.limit("coverage", Standing::Open, text);
+                    assessment.add_caveat("coverage", CheckStatus::Open, text);
                 }
-                _ => assessment.mention("completeness", Standing::Open, text),
+                _ => assessment.add_notice("completeness", CheckStatus::Open, text),
             }
         }
         if let Some(since) = self.since.filter(|since| first.is_none() && *since <= last) {
-            assessment.limit(
+            assessment.add_caveat(
                 "coverage",
-                Standing::Open,
+                CheckStatus::Open,
                 format!("the history of the table begins at {since}"),
             );
         }
@@ -134,7 +137,7 @@ impl CoverageWarning {
     }
 
     /// The sentence about the collection `name`.
-    pub fn about(&self, name: &str) -> String {
+    pub fn message_for(&self, name: &str) -> String {
         match self {
             CoverageWarning::Early(Some(since)) => {
                 format!("the history of {name} only begins at {since}")

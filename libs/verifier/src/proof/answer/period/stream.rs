@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use minicbor::Decoder;
 
 use super::accumulator::PeriodAccumulator;
-use super::{Period, PeriodVerdict, decode, document_of, encode};
+use super::{Period, PeriodVerdict, decode, encode, record_document};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::limits::BODY_BYTES_MAX;
@@ -17,16 +17,16 @@ use crate::proof::answer::encoding::{
     encode_cbor, read_hashes, read_leaf, read_list, write_leaves,
 };
 use crate::proof::answer::page::SignedTree;
-use crate::proof::answer::{Form, Head, ShownLeaf};
+use crate::proof::answer::{AnswerHeader, Form, ShownLeaf};
 use crate::proof::check::{collection_of, part_error};
-use crate::proof::leaf::{DecodeResult, fixed_bytes};
+use crate::proof::leaf::{DecodeResult, to_byte_array};
 use crate::proof::{
     Checkpoint, Hash, LeafRef, RangeProof, Replacement, VerifiedCheckpoint, VerifierKeys, batch,
-    decode_leaf, verify_range, violation,
+    decode_leaf, integrity_error, verify_range,
 };
 
 /// The first bytes of a period file: the text `blockdb/stream@1`.
-pub const STREAM_MARK: &[u8] = b"\x70blockdb/stream@1";
+pub const PERIOD_FILE_MAGIC: &[u8] = b"\x70blockdb/stream@1";
 /// The last bytes of a period file: a frame without content.
 pub const END_FRAME: [u8; 4] = [0; 4];
 /// Limit of the content of a frame. It is enough for a full run and the largest document.
@@ -35,8 +35,8 @@ pub const FRAME_BYTES_MAX: usize = BODY_BYTES_MAX + (8 << 20);
 pub const RUN_LEAVES_MAX: usize = 4096;
 
 /// Whether these bytes begin like a period file of any version.
-pub fn is_stream(bytes: &[u8]) -> bool {
-    bytes.starts_with(&STREAM_MARK[..STREAM_MARK.len() - 1])
+pub fn is_period_file(bytes: &[u8]) -> bool {
+    bytes.starts_with(&PERIOD_FILE_MAGIC[..PERIOD_FILE_MAGIC.len() - 1])
 }
 
 /// A leaf of a run.
@@ -49,9 +49,9 @@ pub struct RunLeaf<'a> {
 }
 
 /// The mark and the first frame. `head` has no leaves.
-pub fn beginning(head: &Head) -> Vec<u8> {
+pub fn encode_file_start(head: &AnswerHeader) -> Vec<u8> {
     let head = encode(head);
-    [STREAM_MARK, &(head.len() as u32).to_be_bytes(), &head].concat()
+    [PERIOD_FILE_MAGIC, &(head.len() as u32).to_be_bytes(), &head].concat()
 }
 
 /// Appends the frame of neighbouring leaves to `file`.
@@ -73,13 +73,13 @@ pub fn write_run(leaves: &[RunLeaf<'_>], proof: &RangeProof, file: &mut Vec<u8>)
 }
 
 /// Appends the frame with the revisions that the records of the next run replace. `path` is their common proof.
-pub fn write_earlier(leaves: &[ShownLeaf], path: &[Hash], file: &mut Vec<u8>) {
+pub fn write_earlier_revisions(leaves: &[ShownLeaf], path: &[Hash], file: &mut Vec<u8>) {
     let frame = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
     file.extend((frame.len() as u32).to_be_bytes());
     file.extend(frame);
 }
 
-fn is_earlier_revisions(frame: &[u8]) -> bool {
+fn is_earlier_revisions_frame(frame: &[u8]) -> bool {
     Decoder::new(frame).array().is_ok()
 }
 
@@ -91,11 +91,11 @@ fn read_run(frame: &[u8]) -> DecodeResult<(Vec<RunLeaf<'_>>, RangeProof)> {
         if leaves.len() == RUN_LEAVES_MAX {
             return Err(minicbor::decode::Error::message("too many leaves"));
         }
-        let fields = decoder.array()?;
+        let field_count = decoder.array()?;
         let leaf = decoder.bytes()?;
-        let opening = match fields {
+        let opening = match field_count {
             Some(1) => None,
-            Some(3) => Some((fixed_bytes(decoder.bytes()?)?, decoder.bytes()?)),
+            Some(3) => Some((to_byte_array(decoder.bytes()?)?, decoder.bytes()?)),
             _ => return Err(minicbor::decode::Error::message("not a leaf")),
         };
         leaves.push(RunLeaf { leaf, opening });
@@ -105,34 +105,34 @@ fn read_run(frame: &[u8]) -> DecodeResult<(Vec<RunLeaf<'_>>, RangeProof)> {
 
 /// The decoded leaves of a frame. Nothing is verified.
 #[derive(Debug)]
-struct Run<'a> {
+struct DecodedRun<'a> {
     encoded: Vec<RunLeaf<'a>>,
     leaves: Vec<LeafRef<'a>>,
     proof: RangeProof,
 }
 
-impl<'a> Run<'a> {
-    fn read(frame: &'a [u8]) -> Result<Run<'a>> {
+impl<'a> DecodedRun<'a> {
+    fn read(frame: &'a [u8]) -> Result<DecodedRun<'a>> {
         let (encoded, proof) = read_run(frame)
-            .map_err(|error| violation(format!("a part of it is malformed: {error}")))?;
+            .map_err(|error| integrity_error(format!("a part of it is malformed: {error}")))?;
         let mut leaves = Vec::with_capacity(encoded.len());
-        for it in &encoded {
-            leaves.push(decode_leaf(it.leaf)?);
+        for run_leaf in &encoded {
+            leaves.push(decode_leaf(run_leaf.leaf)?);
         }
-        Ok(Run { encoded, leaves, proof })
+        Ok(DecodedRun { encoded, leaves, proof })
     }
 }
 
 /// The leaves of a frame that are in the signed log, with their genuine documents.
 #[derive(Debug)]
 pub struct VerifiedRun<'a> {
-    run: Option<Run<'a>>,
-    /// For a frame of [`write_earlier`], its documents by position.
-    pub earlier: BTreeMap<u64, Document>,
+    run: Option<DecodedRun<'a>>,
+    /// For a frame of [`write_earlier_revisions`], its documents by position.
+    pub earlier_revisions: BTreeMap<u64, Document>,
 }
 
 /// Gets the leaf and the body of each record of the period that has a document.
-pub type EachRecord<'a> = &'a mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>;
+pub type RecordCallback<'a> = &'a mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>;
 
 /// What a period file contains. It verifies no hash, so only the maker of a file uses it alone.
 #[derive(Debug)]
@@ -140,28 +140,30 @@ pub struct StreamSummary(PeriodAccumulator);
 
 impl StreamSummary {
     /// Begins after the head.
-    pub fn new(head: &Head) -> Result<StreamSummary> {
+    pub fn new(head: &AnswerHeader) -> Result<StreamSummary> {
         PeriodAccumulator::new(&head.question).map(StreamSummary)
     }
 
     /// Adds one or more whole frames, each with its length.
     pub fn add_frames(&mut self, mut frames: &[u8]) -> Result<()> {
         while !frames.is_empty() {
-            let next = frames.split_first_chunk().and_then(|(length, rest)| {
+            let frame_and_rest = frames.split_first_chunk().and_then(|(length, rest)| {
                 rest.split_at_checked(u32::from_be_bytes(*length) as usize)
             });
-            let (frame, rest) = next.ok_or_else(|| violation("a part of it is cut off"))?;
-            if !is_earlier_revisions(frame) {
-                self.add(&Run::read(frame)?, &mut |_, _| Ok(()))?;
+            let (frame, rest) =
+                frame_and_rest.ok_or_else(|| integrity_error("a part of it is cut off"))?;
+            if !is_earlier_revisions_frame(frame) {
+                self.add(&DecodedRun::read(frame)?, &mut |_, _| Ok(()))?;
             }
             frames = rest;
         }
         Ok(())
     }
 
-    fn add(&mut self, run: &Run<'_>, on_record: EachRecord<'_>) -> Result<()> {
+    fn add(&mut self, run: &DecodedRun<'_>, on_record: RecordCallback<'_>) -> Result<()> {
         for (leaf, encoded) in run.leaves.iter().zip(&run.encoded) {
             let body = encoded.opening.map(|(_, body)| body);
+            // `add` returns whether the leaf is a record of the period.
             match (self.0.add(leaf, body)?, body) {
                 (true, Some(body)) => on_record(leaf, body)?,
                 (true, None) => self.0.add_undisclosed(leaf),
@@ -173,12 +175,13 @@ impl StreamSummary {
 
     /// The result. Fails if the file withholds a document or an erasure.
     pub fn finish(self) -> Result<Period> {
-        if let Some(seq) = self.0.undisclosed().next() {
-            return Err(violation(format!(
+        if let Some(seq) = self.0.undisclosed_seqs().next() {
+            return Err(integrity_error(format!(
                 "it leaves out the document of the record with seq {seq}, and shows no erasure of it"
             )));
         }
         let period = self.0.finish()?;
+        // These are the erasure leaves whose bodies the file does not contain.
         if period.unopened_erasures > 0 {
             return Err(Error::new(
                 Code::IntegrityViolation,
@@ -193,8 +196,8 @@ impl StreamSummary {
 /// shows that they are all.
 #[derive(Debug)]
 pub struct StreamCheck {
-    head: Head,
-    signed: VerifiedCheckpoint,
+    head: AnswerHeader,
+    verified_checkpoint: VerifiedCheckpoint,
     summary: StreamSummary,
 }
 
@@ -203,55 +206,60 @@ impl StreamCheck {
     /// left to a [`Reader`](crate::proof::Reader).
     pub fn new(frame: &[u8], keys: &VerifierKeys) -> Result<StreamCheck> {
         let head = decode(frame)?;
+        // `question` is the query that the file answers.
         let is_full_history =
             head.question.form == Form::History && head.question.as_of_seq.is_none();
         if !is_full_history || !head.leaves.is_empty() || !head.path.is_empty() {
-            return Err(violation("not the head of a period file"));
+            return Err(integrity_error("not the head of a period file"));
         }
-        let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)
+        let verified_checkpoint = VerifiedCheckpoint::verify(&head.checkpoint, keys)
             .map_err(|error| part_error("checkpoint", error))?;
-        Ok(StreamCheck { summary: StreamSummary::new(&head)?, head, signed })
+        Ok(StreamCheck { summary: StreamSummary::new(&head)?, head, verified_checkpoint })
     }
 
     /// The head.
-    pub fn head(&self) -> &Head {
+    pub fn head(&self) -> &AnswerHeader {
         &self.head
     }
 
     /// The checkpoint that contains all leaves.
-    pub fn signed(&self) -> &VerifiedCheckpoint {
-        &self.signed
+    pub fn verified_checkpoint(&self) -> &VerifiedCheckpoint {
+        &self.verified_checkpoint
     }
 
-    /// Checks a frame of [`write_earlier`].
-    fn read_earlier(&self, frame: &[u8]) -> Result<BTreeMap<u64, Document>> {
-        let malformed = || violation("a part with earlier revisions is malformed");
+    /// Checks a frame of [`write_earlier_revisions`].
+    fn read_earlier_revisions(&self, frame: &[u8]) -> Result<BTreeMap<u64, Document>> {
+        let malformed_error = || integrity_error("a part with earlier revisions is malformed");
         let mut decoder = Decoder::new(frame);
-        let encoded = read_list(&mut decoder, read_leaf).map_err(|_| malformed())?;
-        let path = read_hashes(&mut decoder).map_err(|_| malformed())?;
+        let encoded = read_list(&mut decoder, read_leaf).map_err(|_| malformed_error())?;
+        let path = read_hashes(&mut decoder).map_err(|_| malformed_error())?;
         if decoder.position() < frame.len() {
-            return Err(malformed());
+            return Err(malformed_error());
         }
-        let Checkpoint { size, root, .. } = *self.signed.checkpoint();
-        let mut earlier = BTreeMap::new();
+        let Checkpoint { size, root, .. } = *self.verified_checkpoint.checkpoint();
+        let mut earlier_revisions = BTreeMap::new();
         for (leaf, encoded) in
             (SignedTree { size, root }).verify_leaves(&encoded, &path)?.0.iter().zip(&encoded)
         {
-            let opening = encoded.opening.as_ref().ok_or_else(malformed)?;
-            earlier.insert(leaf.seq, document_of(leaf, &opening.body)?);
+            let opening = encoded.opening.as_ref().ok_or_else(malformed_error)?;
+            earlier_revisions.insert(leaf.seq, record_document(leaf, &opening.body)?);
         }
-        Ok(earlier)
+        Ok(earlier_revisions)
     }
 
     /// Verifies the hashes in the content of a further frame. This is most of the work, and several threads can do it
     /// at once.
     pub fn verify<'a>(&self, frame: &'a [u8]) -> Result<VerifiedRun<'a>> {
-        if is_earlier_revisions(frame) {
-            return Ok(VerifiedRun { run: None, earlier: self.read_earlier(frame)? });
+        if is_earlier_revisions_frame(frame) {
+            return Ok(VerifiedRun {
+                run: None,
+                earlier_revisions: self.read_earlier_revisions(frame)?,
+            });
         }
-        let run = Run::read(frame)?;
-        let first_seq = run.leaves.first().ok_or_else(|| violation("a part of it is empty"))?.seq;
-        let Checkpoint { size, root, .. } = self.signed.checkpoint();
+        let run = DecodedRun::read(frame)?;
+        let first_seq =
+            run.leaves.first().ok_or_else(|| integrity_error("a part of it is empty"))?.seq;
+        let Checkpoint { size, root, .. } = self.verified_checkpoint.checkpoint();
         let hashes = batch::hash_leaves(run.encoded.iter().map(|it| it.leaf));
         verify_range(first_seq, &hashes, *size, &run.proof, root)?;
 
@@ -260,7 +268,9 @@ impl StreamCheck {
             batch::commitments(openings.map(|(salt, body)| (salt, *body))).into_iter();
         for ((leaf, encoded), seq) in run.leaves.iter().zip(&run.encoded).zip(first_seq..) {
             if leaf.seq != seq {
-                return Err(violation(format!("the entry with seq {seq} states another position")));
+                return Err(integrity_error(format!(
+                    "the entry with seq {seq} states another position"
+                )));
             }
             if let Some((_, body)) = encoded.opening {
                 leaf.check_commitment(
@@ -269,23 +279,24 @@ impl StreamCheck {
                 )?;
             }
         }
-        Ok(VerifiedRun { run: Some(run), earlier: BTreeMap::new() })
+        Ok(VerifiedRun { run: Some(run), earlier_revisions: BTreeMap::new() })
     }
 
     /// Adds the next frame, which this check has verified.
-    pub fn add(&mut self, run: &VerifiedRun<'_>, on_record: EachRecord<'_>) -> Result<()> {
+    pub fn add(&mut self, run: &VerifiedRun<'_>, on_record: RecordCallback<'_>) -> Result<()> {
         run.run.as_ref().map_or(Ok(()), |run| self.summary.add(run, on_record))
     }
 
     /// Ends the check. Fails if the file withholds a document or an erasure.
     pub fn finish(self) -> Result<PeriodVerdict> {
         let period = self.summary.finish()?;
-        let checkpoint = self.signed.checkpoint();
+        let checkpoint = self.verified_checkpoint.checkpoint();
         Ok(PeriodVerdict {
             period,
             collection: collection_of(&checkpoint.origin).to_owned(),
             checkpoint: checkpoint.clone(),
-            witnesses: self.signed.witnesses().to_vec(),
+            witnesses: self.verified_checkpoint.witnesses().to_vec(),
+            // `replaces` describes the earlier log that this one replaces after a restore or a recovery.
             replaces: Replacement::from_note(&self.head.checkpoint, checkpoint)?,
         })
     }

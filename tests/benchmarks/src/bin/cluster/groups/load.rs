@@ -9,7 +9,7 @@ use blockdb::{Db, Document, doc};
 
 use crate::VALUE_BYTES;
 
-pub static VALUE: LazyLock<String> = LazyLock::new(|| "x".repeat(VALUE_BYTES));
+pub static RECORD_VALUE: LazyLock<String> = LazyLock::new(|| "x".repeat(VALUE_BYTES));
 
 /// Returns a key that this program has not used yet.
 pub fn new_key() -> String {
@@ -18,7 +18,7 @@ pub fn new_key() -> String {
 }
 
 pub fn document() -> Document {
-    doc! { "v": VALUE.as_str() }
+    doc! { "v": RECORD_VALUE.as_str() }
 }
 
 /// Inserts a new record.
@@ -26,36 +26,36 @@ pub fn insert(db: &Db, collection: &str) -> Result<()> {
     Ok(db.collection(collection).insert((new_key(), document())).map(drop)?)
 }
 
-pub fn elapsed_ms(begun: Instant) -> f64 {
-    begun.elapsed().as_secs_f64() * 1e3
+pub fn elapsed_ms(started: Instant) -> f64 {
+    started.elapsed().as_secs_f64() * 1e3
 }
 
 /// Lets `clients` threads repeat `call` while `work` runs. Returns the result of `work`, and the milliseconds of the longest call.
-pub fn under_load<T>(
+pub fn run_under_load<T>(
     clients: usize,
     call: impl Fn(usize) -> Result<()> + Sync,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<(T, f64)> {
     /// Stops the threads even if `work` panics.
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
+    struct StopOnDrop<'a>(&'a AtomicBool);
+    impl Drop for StopOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Relaxed);
         }
     }
 
-    let is_over = AtomicBool::new(false);
+    let should_stop = AtomicBool::new(false);
     let repeat = |client: usize| {
         let mut longest_ms = 0.0_f64;
-        while !is_over.load(Ordering::Relaxed) {
-            let begun = Instant::now();
+        while !should_stop.load(Ordering::Relaxed) {
+            let started = Instant::now();
             call(client)?;
-            longest_ms = longest_ms.max(elapsed_ms(begun));
+            longest_ms = longest_ms.max(elapsed_ms(started));
         }
         anyhow::Ok(longest_ms)
     };
     std::thread::scope(|scope| {
-        let stop = Stop(&is_over);
+        let stop = StopOnDrop(&should_stop);
         let threads: Vec<_> =
             (0..clients).map(|client| scope.spawn(move || repeat(client))).collect();
         let result = work();

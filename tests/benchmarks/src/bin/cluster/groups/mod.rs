@@ -57,33 +57,33 @@ enum Part {
 pub fn run(arguments: &[String]) -> Result<()> {
     let Arguments { parts, seconds, move_mb } = Arguments::parse_from(arguments);
     ensure!(seconds > 0.0, "a round cannot take {seconds} seconds; use a positive number");
-    let length = Duration::try_from_secs_f64(seconds)?;
+    let round_duration = Duration::try_from_secs_f64(seconds)?;
     let parts = if parts.is_empty() { Part::value_variants() } else { &parts };
-    let (mut rows, mut failed) = (Vec::new(), Vec::new());
+    let (mut rows, mut failed_parts) = (Vec::new(), Vec::new());
     for part in parts {
-        let begun = Instant::now();
+        let started = Instant::now();
         let measured = match part {
-            Part::Writes => throughput::three_groups(length),
-            Part::Idle => idle::measure(length),
-            Part::Transactions => transactions::latency(length),
-            Part::Move => moving::measure(length, move_mb),
-            Part::Coordinator => transactions::lost_coordinator(),
-            Part::Cut => transactions::cut(length),
-            Part::Nodes => throughput::more_nodes(length),
+            Part::Writes => throughput::measure_three_groups(round_duration),
+            Part::Idle => idle::measure(round_duration),
+            Part::Transactions => transactions::measure_latency(round_duration),
+            Part::Move => moving::measure(round_duration, move_mb),
+            Part::Coordinator => transactions::measure_coordinator_loss(),
+            Part::Cut => transactions::measure_consistent_cut(round_duration),
+            Part::Nodes => throughput::measure_more_nodes(round_duration),
         };
         let name = format!("{part:?}").to_lowercase();
         match measured {
             Ok(measured) => {
-                eprintln!("{name}: done in {:.0} s", begun.elapsed().as_secs_f64());
+                eprintln!("{name}: done in {:.0} s", started.elapsed().as_secs_f64());
                 rows.extend(measured);
             }
             Err(error) => {
                 eprintln!("{name}: failed: {error:#}");
-                failed.push(name);
+                failed_parts.push(name);
             }
         }
     }
     table::print(&rows);
-    ensure!(failed.is_empty(), "these parts have failed: {}", failed.join(", "));
+    ensure!(failed_parts.is_empty(), "these parts have failed: {}", failed_parts.join(", "));
     Ok(())
 }

@@ -1,41 +1,47 @@
 //! The table of the results.
 
 /// One measurement.
-pub struct Row {
+pub struct ResultRow {
     name: String,
     unit: &'static str,
-    figure: f64,
+    value: f64,
     /// What the figure is compared with, and its figure in the same run.
-    peer: Option<(&'static str, f64)>,
+    baseline: Option<(&'static str, f64)>,
 }
 
-impl Row {
-    pub fn new(name: impl Into<String>, unit: &'static str, figure: f64) -> Row {
-        Row { name: name.into(), unit, figure, peer: None }
+impl ResultRow {
+    pub fn new(name: impl Into<String>, unit: &'static str, value: f64) -> ResultRow {
+        ResultRow { name: name.into(), unit, value, baseline: None }
     }
 
-    pub fn peer(self, name: &'static str, figure: f64) -> Row {
-        Row { peer: Some((name, figure)), ..self }
+    pub fn with_baseline(self, name: &'static str, value: f64) -> ResultRow {
+        ResultRow { baseline: Some((name, value)), ..self }
     }
 }
 
 /// Prints the rows as Markdown.
-pub fn print(rows: &[Row]) {
+pub fn print(rows: &[ResultRow]) {
     println!("| measurement | unit | figure | compared with | its figure | ratio |");
     println!("|---|---|---:|---|---:|---:|");
-    for Row { name, unit, figure, peer } in rows {
-        let comparison = match *peer {
-            Some((peer, other)) if other > 0.0 => {
-                format!("{peer} | {} | {:.2}", rounded(other), figure / other)
+    for ResultRow { name, unit, value, baseline } in rows {
+        let comparison = match *baseline {
+            Some((baseline, baseline_value)) if baseline_value > 0.0 => {
+                format!(
+                    "{baseline} | {} | {:.2}",
+                    format_rounded(baseline_value),
+                    value / baseline_value
+                )
             }
-            Some((peer, other)) => format!("{peer} | {} |", rounded(other)),
+            Some((baseline, baseline_value)) => {
+                format!("{baseline} | {} |", format_rounded(baseline_value))
+            }
             None => "| |".to_owned(),
         };
-        println!("| {name} | {unit} | {} | {comparison} |", rounded(*figure));
+        println!("| {name} | {unit} | {} | {comparison} |", format_rounded(*value));
     }
 }
 
-fn rounded(figure: f64) -> String {
-    let decimals = usize::from(figure < 100.0) + usize::from(figure < 10.0);
-    format!("{figure:.decimals$}")
+fn format_rounded(value: f64) -> String {
+    let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
+    format!("{value:.decimals$}")
 }

@@ -1,0 +1,67 @@
+//! The collections that an operation on many collections may use.
+
+use super::guard::AccessGuard;
+use super::pattern::CollectionPattern;
+use super::permission::{AccessRequirement, Permission};
+use super::registry::AccessTable;
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+
+/// Returns the patterns of the collections that belong to `tenant`, match one of `requested`, and in which the caller
+/// has `permission`. `None` and an empty list do not limit them, and neither does a caller without a guard. `database`
+/// must be group 0 if a tenant is named.
+///
+/// Errors: `permission_denied` if the caller has the permission in none of these collections; `not_found` for an
+/// unknown tenant; `invalid_argument` if `requested` is outside of the tenant.
+pub fn permitted_patterns(
+    database: &Database,
+    guard: Option<&AccessGuard>,
+    (operation, permission): (&str, Permission),
+    tenant: Option<&str>,
+    requested: &[String],
+) -> Result<Vec<CollectionPattern>> {
+    let mut patterns =
+        requested.iter().map(|text| CollectionPattern::parse(text)).collect::<Result<Vec<_>>>()?;
+    if patterns.is_empty() {
+        patterns.push(CollectionPattern::all());
+    }
+    let mut scope_error = None;
+    if let Some(name) = tenant {
+        let state = database.shard.snapshot();
+        let table = AccessTable::read(&state.collections[&state.system_collection_id])?;
+        let tenant_pattern = table.tenants.get(name).map(|tenant| tenant.pattern.clone());
+        patterns = intersect(&patterns, tenant_pattern.as_slice());
+        scope_error = patterns.is_empty().then(|| match tenant_pattern {
+            Some(pattern) => Error::invalid(format!(
+                "the collections {} do not belong to tenant {name:?}, which has {pattern}",
+                requested.join(", ")
+            )),
+            None => Error::new(Code::NotFound, format!("there is no tenant {name:?}")),
+        });
+    }
+    if let Some(guard) = guard {
+        let principal = guard.current_principal()?;
+        let rights = principal.rights.iter().filter(|right| right.permissions.has(permission));
+        patterns =
+            intersect(&patterns, &rights.map(|right| right.pattern.clone()).collect::<Vec<_>>());
+        if patterns.is_empty() {
+            // Only a caller with the permission in all collections learns whether another tenant exists.
+            // Without a collection, this requires the permission in all collections.
+            guard.check(operation, AccessRequirement::Single(permission), None)?;
+        }
+    }
+    scope_error.map_or(Ok(patterns), Err)
+}
+
+/// The patterns of the names that match a pattern of both lists.
+fn intersect(first: &[CollectionPattern], second: &[CollectionPattern]) -> Vec<CollectionPattern> {
+    let mut intersection = Vec::new();
+    for pattern in
+        first.iter().flat_map(|one| second.iter().filter_map(|other| one.intersect(other)))
+    {
+        if !intersection.contains(&pattern) {
+            intersection.push(pattern);
+        }
+    }
+    intersection
+}

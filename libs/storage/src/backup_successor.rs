@@ -1,0 +1,145 @@
+//! Links a backup to the one that follows it. A backup has one history, so a database that was restored to an earlier
+//! moment begins another one. Operators and their scripts keep the first address, and must not get the abandoned
+//! history from it.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::{Code, Error, Result, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::runtime::block_on;
+use crate::{ObjectStorage, ObjectStoreOptions, backup, folder_from_file_url};
+
+/// The name of the link in the earlier destination.
+const LINK_OBJECT_NAME: &str = "continued";
+/// More links than this are a cycle.
+const LINKS_MAX: usize = 1000;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Link {
+    /// The address of the next backup.
+    place: String,
+    /// When its database has replaced the earlier one, in microseconds since 1970.
+    time_us: i64,
+    /// The time of the state with which that database began, RFC 3339. `None` if no time describes it.
+    restored: Option<String>,
+}
+
+impl Link {
+    fn describe(&self) -> String {
+        format!("a restore has replaced this database at {}", Timestamp::from_micros(self.time_us))
+    }
+
+    /// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
+    fn missing_backup_error(&self) -> Error {
+        let advice = match &self.restored {
+            Some(time) => format!("`restore --at {time}` gives the state with which it began"),
+            None => "use `restore --at` with a time before the replacement".to_owned(),
+        };
+        let detail = format!(
+            "{}, but its destination {} has no backup; mount it, or name a later backup. If the new server has left none, {advice}",
+            self.describe(),
+            self.place
+        );
+        Error::new(Code::NotFound, detail)
+    }
+}
+
+/// The result of [`locate_backup`].
+#[derive(Debug)]
+pub struct LocatedBackup {
+    /// The backup to read.
+    pub address: PathBuf,
+    /// A sentence for the operator, if the database was replaced.
+    pub note: Option<String>,
+}
+
+/// Finds the backup of the history that was in use `at` a time, or is in use now. `first_address` is the address of an earlier
+/// one, or its own. Returns `not_found` if a link leads to this history, but its backup is missing.
+pub fn locate_backup(
+    first_address: &Path,
+    at: Option<Timestamp>,
+    options: &ObjectStoreOptions,
+) -> Result<LocatedBackup> {
+    let mut located = LocatedBackup { address: first_address.to_owned(), note: None };
+    let Some(first_address) = first_address.to_str() else { return Ok(located) };
+    let links = read_links(first_address, options)?;
+    let has_begun = |link: &&Link| at.is_none_or(|at| link.time_us <= at.micros());
+    let (begun_links, later_links) = links.split_at(links.iter().take_while(has_begun).count());
+    if let Some(link @ Link { place, .. }) = begun_links.last() {
+        if !has_backup(place, options)? {
+            return Err(link.missing_backup_error());
+        }
+        located.address = place.into();
+        located.note = Some(format!(
+            "{}, so the backups of {first_address} continue in {place}",
+            link.describe()
+        ));
+    }
+    if let Some(link @ Link { place, .. }) = later_links.first() {
+        located.note = Some(format!(
+            "warning: {}; later records, erasures and revocations can only be in {place}",
+            link.describe()
+        ));
+    }
+    Ok(located)
+}
+
+/// The last destination that follows `first_address`, or else `first_address`. It may have no backup yet.
+pub fn last_destination(first_address: &str, options: &ObjectStoreOptions) -> Result<String> {
+    Ok(read_links(first_address, options)?
+        .pop()
+        .map_or_else(|| first_address.to_owned(), |link| link.place))
+}
+
+/// Records in the backup `earlier` that it continues in `next_address` from `time` on. `restored_time` is the time of the
+/// restored state.
+pub fn write_link(
+    earlier: &str,
+    next_address: &str,
+    time: Timestamp,
+    restored_time: Option<String>,
+    options: &ObjectStoreOptions,
+) -> Result<()> {
+    let link =
+        Link { place: next_address.to_owned(), time_us: time.micros(), restored: restored_time };
+    let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
+    let earlier_storage = ObjectStorage::open(earlier, options)?;
+    block_on(|| earlier_storage.put(LINK_OBJECT_NAME, text.into()))
+}
+
+/// Whether the folder or bucket at `address` has a backup, which may be damaged.
+pub fn has_backup(address: &str, options: &ObjectStoreOptions) -> Result<bool> {
+    if let Some(folder) = as_folder(address) {
+        return Ok(folder.join("collections").is_dir());
+    }
+    let storage = ObjectStorage::open(address, options)?;
+    block_on(|| backup::has_backup(&storage))
+}
+
+fn as_folder(address: &str) -> Option<PathBuf> {
+    if address.contains("://") { folder_from_file_url(address) } else { Some(address.into()) }
+}
+
+/// The links that begin in `first_address`, in their order.
+fn read_links(first_address: &str, options: &ObjectStoreOptions) -> Result<Vec<Link>> {
+    let mut links: Vec<Link> = Vec::new();
+    while links.len() < LINKS_MAX {
+        let address = links.last().map_or(first_address, |link| &link.place);
+        if as_folder(address).is_some_and(|folder| !folder.join(LINK_OBJECT_NAME).exists()) {
+            return Ok(links);
+        }
+        let storage = ObjectStorage::open(address, options)?;
+        let Some(bytes) = block_on(|| storage.get(LINK_OBJECT_NAME))? else { return Ok(links) };
+        let link = serde_json::from_slice(&bytes).map_err(|error| {
+            let detail = format!("the address of the next backup is damaged: {error}; name that backup, or delete this file");
+            Error::corrupt(&Path::new(address).join(LINK_OBJECT_NAME), 0, detail)
+        })?;
+        links.push(link);
+    }
+    Err(Error::corrupt(
+        &Path::new(first_address).join(LINK_OBJECT_NAME),
+        0,
+        "the backups continue each other in a cycle",
+    ))
+}

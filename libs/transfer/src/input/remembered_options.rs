@@ -1,0 +1,38 @@
+//! How the earlier files of a collection were read. The reader uses this where the options and the file itself do not decide.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{DecimalSeparator, InputFormat, TypesByField};
+
+/// The part of a collection's profile that the reader needs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RememberedReadOptions {
+    /// The name of the encoding of files that are not valid UTF-8.
+    pub encoding: Option<String>,
+    pub decimal: Option<DecimalSeparator>,
+    /// The types that the user has declared.
+    pub declared: TypesByField,
+    /// The types that were determined from values.
+    pub inferred: TypesByField,
+    /// The currency of each column of amounts.
+    pub currencies: BTreeMap<String, String>,
+    /// How the user has described the table, if at all.
+    pub layout: Option<UserTableLayout>,
+}
+
+/// The options with which the user has described a table. They apply to tables with the same header.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UserTableLayout {
+    pub format: Option<InputFormat>,
+    pub separator: Option<u8>,
+    /// The number of the line that has the header.
+    pub header: Option<u64>,
+    pub columns: Vec<String>,
+    pub no_quotes: bool,
+    /// The fields of the header. Empty if the table had none.
+    pub heading: Vec<String>,
+}

@@ -1,0 +1,75 @@
+//! Types of columns that are known before a table is read: from earlier files of the same import, and from records that
+//! are stored. So a column has the same type in all files.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::types::ColumnType;
+
+/// Types by field.
+pub type TypesByField = BTreeMap<String, ColumnType>;
+
+#[derive(Default)]
+struct KnownTypesState {
+    types: TypesByField,
+    /// Reads the types of stored records. It runs when the first table begins, because other inputs do not need them.
+    load_stored_types: Option<Box<dyn FnOnce() -> TypesByField + Send>>,
+}
+
+/// Known types. Clones share them.
+#[derive(Clone, Default)]
+pub struct KnownTypes(Arc<Mutex<KnownTypesState>>);
+
+impl KnownTypes {
+    /// Sets the function that returns the types of stored records.
+    pub fn set_stored_types_loader(
+        &self,
+        loader: impl FnOnce() -> TypesByField + Send + 'static,
+    ) -> StoredTypesGuard {
+        self.lock().load_stored_types = Some(Box::new(loader));
+        StoredTypesGuard(self.clone())
+    }
+
+    /// The known types.
+    pub fn types(&self) -> TypesByField {
+        let mut state = self.lock();
+        if let Some(loader) = state.load_stored_types.take() {
+            state.types.extend(loader());
+        }
+        state.types.clone()
+    }
+
+    /// The types so far, without those that are learned later.
+    pub fn snapshot(&self) -> KnownTypes {
+        KnownTypes(Arc::new(Mutex::new(KnownTypesState {
+            types: self.types(),
+            load_stored_types: None,
+        })))
+    }
+
+    /// Adds the type of a column, which later files will use.
+    pub fn add_if_unknown(&self, name: &str, column_type: ColumnType) {
+        self.lock().types.entry(name.to_owned()).or_insert(column_type);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, KnownTypesState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Keeps the function that reads the types of stored records. Dropping it releases the database.
+#[must_use]
+pub struct StoredTypesGuard(KnownTypes);
+
+impl Drop for StoredTypesGuard {
+    fn drop(&mut self) {
+        self.0.lock().load_stored_types = None;
+    }
+}
+
+impl fmt::Debug for KnownTypes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("KnownTypes").field(&self.lock().types).finish()
+    }
+}
